@@ -58,6 +58,14 @@ struct ulid ulid_plus(struct ulid id, int64_t n)
     return id;
 }
 
+struct ulid ulid_first_at(uint64_t ms)
+{
+    struct ulid id = { { 0 } };
+
+    put_be(id.b, ms, 6);
+    return id;
+}
+
 int64_t ulid_behind(struct ulid first, struct ulid id)
 {
     int64_t n = (int64_t)get_be(id.b + 10, 6) - (int64_t)get_be(first.b + 10, 6);
@@ -284,4 +292,21 @@ int time_parse(struct str s, int64_t *ret_unix_us)
     }
     *ret_unix_us = us;
     return 0;
+}
+
+int time_parse_past(struct str s, int64_t now_us, int64_t *ret_unix_us)
+{
+    enum { DAY_LEN = 10 };
+    char midnight[] = "0000-00-00T00:00:00Z";
+    uint64_t ms;
+
+    if (str_duration_ms(s, &ms) == 0 && ms < INT64_MAX / 1000) {
+        *ret_unix_us = now_us - (int64_t)ms * 1000;
+        return 0;
+    }
+    if (s.n == DAY_LEN) {
+        memcpy(midnight, s.p, DAY_LEN);
+        s = str_of(midnight);
+    }
+    return time_parse(s, ret_unix_us);
 }

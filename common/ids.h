@@ -32,6 +32,7 @@ struct ulid ulid_next(struct ulid_gen *g, uint64_t now_ms, uint64_t entropy);
 /* The first of n + 1 ids in a row: ulid_plus() gives the others, which nobody else gets. */
 struct ulid ulid_block(struct ulid_gen *g, uint64_t now_ms, uint64_t entropy, uint32_t n);
 struct ulid ulid_plus(struct ulid id, int64_t n);
+struct ulid ulid_first_at(uint64_t ms); /* no id of that millisecond is lower */
 /* How many ids behind `first` this one is; -1: it is of another row, or before. */
 int64_t ulid_behind(struct ulid first, struct ulid id);
 void ulid_format(struct ulid id, char dst[ULID_TEXT_CAP]);
@@ -47,5 +48,7 @@ struct str ulid_key(const struct ulid *id); /* its bytes, for a map; good as lon
 char *time_format(int64_t unix_us, char dst[TIME_TEXT_CAP]);
 /* RFC 3339 with Z or an offset; -EINVAL. */
 int time_parse(struct str s, int64_t *ret_unix_us);
+/* The same, or the start of a day in UTC ("2026-11-23"), or a duration before now ("10m"). */
+int time_parse_past(struct str s, int64_t now_us, int64_t *ret_unix_us);
 
 #endif

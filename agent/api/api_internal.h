@@ -190,9 +190,8 @@ api_op_fn api_events;
 api_op_fn api_callback_list, api_callback_retry;
 /* uv_api_submit.c */
 api_op_fn api_job_submit, api_run_submit, api_batch_submit;
-/* What all lists of runs may be cut down by: job, state, limit, after. job: room for its name, to
- * be kept as long as the filter. False: answered. */
-bool api_runs_filter(struct api_call *c, struct runs_filter *f, char job[RUN_JOB_CAP]);
+/* Reads the filter of a list from the query. False: answered. */
+bool api_runs_filter(struct api_call *c, struct run_filter *f);
 /* uv_api_result.c: answers with the output of a run that was just accepted, once it has ended or in
  * a stream; after wait_ms with its record. type NULL: of a web hook, whose sender asked for none.
  */

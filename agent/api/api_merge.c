@@ -28,7 +28,7 @@ static void partial_write(struct json_w *w, const struct api_part *parts, size_t
 {
     json_kv_arr(w, "partial");
     for (size_t i = 0; i < n; i++) {
-        if (parts[i].missed) {
+        if (parts[i].missed || first_of(parts[i].root, "partial") != NULL) {
             json_w_cstr(w, parts[i].node);
         }
     }
@@ -66,7 +66,11 @@ static bool newest_write(struct json_w *w, const char *key, const struct api_par
     for (size_t i = 0; heads != NULL && i < limit && (v = greatest(heads, n, &at)) != NULL; i++) {
         json_w_value(w, v);
         *ret_last = text_of(v, "id");
-        heads[at] = v->next;
+        /* Two nodes speak for a run while they differ on who is alive. */
+        for (size_t k = 0; k < n; k++) {
+            bool same = k == at || (heads[k] != NULL && str_eq(text_of(heads[k], "id"), *ret_last));
+            heads[k] = same ? heads[k]->next : heads[k];
+        }
     }
     bool more = heads == NULL || greatest(heads, n, &at) != NULL;
     json_w_end(w);
@@ -75,6 +79,26 @@ static bool newest_write(struct json_w *w, const char *key, const struct api_par
 }
 
 /* ---- runs ---- */
+
+static void object_write(struct json_w *w, const char *key, const struct api_part *parts, size_t n);
+
+static void left_out_write(struct json_w *w, const struct api_part *parts, size_t n)
+{
+    size_t named = 0;
+
+    for (size_t i = 0; i < n; i++) {
+        if (!parts[i].older) {
+            continue;
+        }
+        if (named++ == 0) {
+            json_kv_arr(w, "left_out");
+        }
+        json_w_cstr(w, parts[i].node);
+    }
+    if (named != 0) {
+        json_w_end(w);
+    }
+}
 
 void api_merge_runs(struct buf *out, const struct api_part *parts, size_t n, size_t limit)
 {
@@ -94,6 +118,10 @@ void api_merge_runs(struct buf *out, const struct api_part *parts, size_t n, siz
     } else {
         json_w_null(&w);
     }
+    if (n != 0 && json_get(parts[0].root, "counts") != NULL) {
+        object_write(&w, "counts", parts, n);
+    }
+    left_out_write(&w, parts, n);
     partial_write(&w, parts, n);
     json_w_end(&w);
 }

@@ -21,10 +21,11 @@ struct api_part {
     const struct json *root;
     bool whole;  /* all is there that it says of itself */
     bool missed; /* it is not, though it should be: named in "partial" */
+    bool older;  /* its release does not know the question: named in "left_out", too */
 };
 
 /* GET /v1/runs: the newest `limit` runs of all lists, each of which is sorted so. "next" is the
- * cursor when there are more. */
+ * cursor when there are more; "counts" are added up. */
 void api_merge_runs(struct buf *out, const struct api_part *parts, size_t n, size_t limit);
 /* GET /v1/callbacks, /v1/deliveries: likewise, of the array `key`; "more" instead of a cursor. */
 void api_merge_newest(struct buf *out, const char *key, const struct api_part *parts, size_t n,

@@ -425,7 +425,6 @@ int api_query_flag(struct str query, const char *name, bool *ret, struct err *e)
 int api_query_since(struct str query, int64_t now_us, int64_t *ret_us, struct err *e)
 {
     char text[API_VALUE_CAP];
-    uint64_t ms;
     int rc = query_text(query, "since", text, e);
     if (rc == -ENOENT) {
         *ret_us = 0;
@@ -434,11 +433,7 @@ int api_query_since(struct str query, int64_t now_us, int64_t *ret_us, struct er
     if (rc != 0) {
         return rc;
     }
-    if (time_parse(str_of(text), ret_us) == 0) {
-        return 0;
-    }
-    if (str_duration_ms(str_of(text), &ms) == 0 && ms < INT64_MAX / 1000) {
-        *ret_us = now_us - (int64_t)ms * 1000;
+    if (time_parse_past(str_of(text), now_us, ret_us) == 0) {
         return 0;
     }
     return err_say(e, -EINVAL,

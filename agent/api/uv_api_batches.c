@@ -115,8 +115,8 @@ void api_batch_retry(struct api_call *c)
     }
 }
 
-static void list_came(void *arg, const struct answer_error *error, const struct run *runs,
-                      size_t runs_len, bool more)
+static void list_came(void *arg, const struct answer_error *error,
+                      const struct job_store_found *found)
 {
     struct api_call *c = arg;
     AUTO_BUF struct buf b = BUF_INIT(API_JSON_MAX);
@@ -130,11 +130,11 @@ static void list_came(void *arg, const struct answer_error *error, const struct 
     json_w_init(&w, &b, false);
     json_w_obj(&w);
     json_kv_arr(&w, "batches");
-    for (size_t i = 0; i < runs_len; i++) {
-        batch_write(c->api->node, &w, &runs[i]);
+    for (size_t i = 0; i < found->n; i++) {
+        batch_write(c->api->node, &w, &found->runs[i]);
     }
     json_w_end(&w);
-    json_kv_bool(&w, "more", more);
+    json_kv_bool(&w, "more", found->more);
     json_w_end(&w);
     (void)api_query_limit(c->head->query, &limit, NULL); /* it was right before */
     api_batches_send(c, buf_str(&b), limit);
@@ -143,10 +143,9 @@ static void list_came(void *arg, const struct answer_error *error, const struct 
 void api_batch_list(struct api_call *c)
 {
     static const char *const names[] = { "job", "state", "limit", "after", NULL };
-    struct runs_filter filter = { .batched = JOB_STORE_BATCHES };
-    char job[RUN_JOB_CAP];
+    struct run_filter filter = { .batched = RUN_FILTER_BATCHES };
 
-    if (api_query_known(c, names) && api_runs_filter(c, &filter, job)) {
-        runs_list(c->api->node, &filter, list_came, c);
+    if (api_query_known(c, names) && api_runs_filter(c, &filter)) {
+        runs_find(c->api->node, &filter, list_came, c);
     }
 }

@@ -13,7 +13,8 @@
 #include "common/loop/http_client.h"
 #include "common/mem.h"
 
-enum { ASK_MS = 900, PART_MAX = 4 * 1024 * 1024 };
+/* Counting may take a member a look at all its runs. */
+enum { ASK_MS = 900, COUNT_MS = 5000, PART_MAX = 4 * 1024 * 1024 };
 
 struct part {
     struct scatter *scatter;
@@ -25,6 +26,7 @@ struct part {
     bool whole;  /* text is */
     bool less;   /* it does not say everything */
     bool wanted; /* it should */
+    bool older;  /* it refused a question that this node took */
 };
 
 struct scatter {
@@ -60,6 +62,7 @@ static void scatter_send(struct scatter *s)
             parts[i].root = json_root(docs[i]);
         }
         parts[i].whole = parts[i].root != NULL && !p->less;
+        parts[i].older = p->older;
         parts[i].missed = !parts[i].whole && p->wanted;
     }
     if (parts == NULL || docs == NULL) {
@@ -88,6 +91,7 @@ static void part_done(void *arg, struct http_call *up, int rc, int status, const
     struct scatter *s = p->scatter;
     p->up = NULL;
     p->whole = rc == 0 && status == 200 && buf_error(&p->text) == 0;
+    p->older = rc == 0 && status == 400;
     if (--s->left == 0) {
         scatter_send(s);
     }
@@ -115,7 +119,9 @@ static void part_ask(struct part *p)
     }
     http_call_header(p->up, "Agent-Hop", "1");
     peer_identify(c->api->node, p->up);
-    http_call_deadline(p->up, ASK_MS);
+    bool counts = false;
+    (void)api_query_flag(c->head->query, "counts", &counts, NULL);
+    http_call_deadline(p->up, counts ? COUNT_MS : ASK_MS);
     http_call_send(p->up);
     s->left++;
 }

@@ -1,90 +1,93 @@
 /* Runs: list, read, cancel, retry, samples, placement, and the stream of their events. */
+#include <errno.h>
+
 #include "agent/api/api_internal.h"
 #include "common/mem.h"
+#include "common/sys/sys.h"
 
 /* -- list -- */
 
-static void list_came(void *arg, const struct answer_error *error, const struct run *runs,
-                      size_t runs_len, bool more)
+static void list_came(void *arg, const struct answer_error *error,
+                      const struct job_store_found *found)
 {
     struct api_call *c = arg;
     struct buf b = BUF_INIT(API_JSON_MAX);
     struct json_w w;
     char cursor[ULID_TEXT_CAP];
+    size_t limit = 0;
+    bool counts = false;
     if (error != NULL) {
         api_fail_node(c, error);
         return;
     }
+    (void)api_query_limit(c->head->query, &limit, NULL); /* both were right before */
+    (void)api_query_flag(c->head->query, "counts", &counts, NULL);
     json_w_init(&w, &b, false);
     json_w_obj(&w);
     json_kv_arr(&w, "runs");
-    for (size_t i = 0; i < runs_len; i++) {
-        run_to_json(&w, &runs[i]);
+    for (size_t i = 0; i < found->n; i++) {
+        run_to_json(&w, &found->runs[i]);
     }
     json_w_end(&w);
     json_w_key(&w, "next");
-    if (more && runs_len > 0) {
-        ulid_format(runs[runs_len - 1].id, cursor);
-        json_w_cstr(&w, cursor);
+    if (found->more && found->n > 0) {
+        json_w_cstr(&w, base_id_text(found->runs[found->n - 1].id, cursor));
     } else {
         json_w_null(&w);
     }
+    if (counts) {
+        json_kv_obj(&w, "counts");
+        for (unsigned s = 0; s < RUN_STATE_COUNT; s++) {
+            json_kv_u64(&w, run_state_name((enum run_state)s), found->counts[s]);
+        }
+        json_w_end(&w);
+    }
+    if (found->incomplete) {
+        json_kv_arr(&w, "partial");
+        json_w_cstr(&w, c->api->node->settings.node.name);
+        json_w_end(&w);
+    }
     json_w_end(&w);
-    size_t limit = 0;
-    struct err e;
-    (void)api_query_limit(c->head->query, &limit, &e); /* it was right before */
     api_runs_send(c, &b, limit);
 }
 
-/* Which runs of batches: none without the parameter, since they are many. */
-static bool batch_filter(struct api_call *c, struct runs_filter *f)
+/* Only labels come several times: a token's prefix is held against the first `job`. */
+static int filter_by(struct run_filter *f, struct str query, const char *name, struct err *e)
 {
-    char batch[64];
-    if (!api_query_text(c, "batch", "valid", batch, sizeof(batch))) {
-        return false;
-    }
-    if (strcmp(batch, "any") == 0) {
-        f->batched = JOB_STORE_ALL_BATCHED;
-    } else if (batch[0] != '\0') {
-        f->batched = JOB_STORE_ONE_BATCH;
-        if (ulid_parse(str_of(batch), &f->batch) != 0) {
-            api_fail(c, 400, "bad_request", "query parameter 'batch' is a batch's id, or any");
-            return false;
+    char value[RUN_LABELS_CAP];
+    int rc = 0;
+    for (size_t nth = 0; rc == 0 && (nth == 0 || strcmp(name, "label") == 0); nth++) {
+        rc = http1_query(query, name, nth, value, sizeof(value));
+        if (rc == -ENOENT) {
+            return 0;
         }
+        rc = rc == 0 ? run_filter_set(f, name, str_of(value), sys_wall_us(), e)
+                     : err_say(e, rc, "query parameter '%s' is not valid", name);
     }
-    return true;
+    return rc;
 }
 
-bool api_runs_filter(struct api_call *c, struct runs_filter *f, char job[RUN_JOB_CAP])
+bool api_runs_filter(struct api_call *c, struct run_filter *f)
 {
-    char states[256];
-    char after[64];
+    static const char *const names[] = { RUN_FILTER_NAMES };
     struct err e;
-    if (!api_query_text(c, "job", "valid", job, RUN_JOB_CAP) ||
-        !api_query_text(c, "state", "valid", states, sizeof(states)) ||
-        !api_query_text(c, "after", "valid", after, sizeof(after))) {
-        return false;
+    int rc = api_query_limit(c->head->query, &f->limit, &e);
+    rc = rc == 0 ? api_query_flag(c->head->query, "counts", &f->counts, &e) : rc;
+    for (size_t i = 0; rc == 0 && i < ARRAY_LEN(names); i++) {
+        rc = filter_by(f, c->head->query, names[i], &e);
     }
-    if (run_states_parse(str_of(states), &f->states, &e) != 0 ||
-        api_query_limit(c->head->query, &f->limit, &e) != 0) {
+    if (rc != 0) {
         api_fail(c, 400, "bad_request", "%s", e.text);
-        return false;
     }
-    if (after[0] != '\0' && ulid_parse(str_of(after), &f->after) != 0) {
-        api_fail(c, 400, "bad_request", "query parameter 'after' is not a cursor");
-        return false;
-    }
-    f->job = str_of(job);
-    return true;
+    return rc == 0;
 }
 
 void api_run_list(struct api_call *c)
 {
-    static const char *const names[] = { "job", "state", "limit", "after", "batch", NULL };
-    struct runs_filter filter = { 0 };
-    char job[RUN_JOB_CAP];
-    if (api_query_known(c, names) && api_runs_filter(c, &filter, job) && batch_filter(c, &filter)) {
-        runs_list(c->api->node, &filter, list_came, c);
+    static const char *const names[] = { RUN_FILTER_NAMES, "limit", "counts", NULL };
+    struct run_filter filter = { .batched = RUN_FILTER_NO_BATCHED };
+    if (api_query_known(c, names) && api_runs_filter(c, &filter)) {
+        runs_find(c->api->node, &filter, list_came, c);
     }
 }
 

@@ -74,6 +74,9 @@ typedef void answer_run_fn(void *arg, const struct answer_error *error, const st
                            bool replayed);
 typedef void answer_runs_fn(void *arg, const struct answer_error *error, const struct run *runs,
                             size_t runs_len, bool more);
+struct job_store_found;
+typedef void answer_found_fn(void *arg, const struct answer_error *error,
+                             const struct job_store_found *found);
 typedef void answer_text_fn(void *arg, const struct answer_error *error, struct str text);
 
 #endif

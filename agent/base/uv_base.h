@@ -177,6 +177,7 @@ struct query {
         answer_jobs_fn *jobs;
         answer_run_fn *run;
         answer_runs_fn *runs;
+        answer_found_fn *found;
         answer_text_fn *text;
     } fn;
     struct buf text; /* an answer that is put together in steps */

@@ -100,6 +100,15 @@ static const struct cli_option runs_options[] = {
     { "state", 's', "STATE,...", false,
       "only these: queued, placed, preparing, running, succeeded, failed, timed_out, cancelled, lost" },
     { "batch", 0, "BATCH|any", false, "the runs of a batch; any: those of all, too" },
+    { "on", 0, "NODE", false, "only runs whose last attempt is or was on this node" },
+    { "since", 0, "TIME", false, "accepted since: 1h, 2027-01-01, 2027-01-01T08:00:00Z" },
+    { "until", 0, "TIME", false, "accepted before" },
+    { "trigger", 0, "KIND|NAME", false, "set off by api, schedule, hook, ..., or by this trigger" },
+    { "reason", 0, "REASON", false, "ended by exit, signal, oom, timeout, image, node_lost, ..." },
+    { "label", 'l', "KEY[=VALUE]", true, "only runs with this label" },
+    { "parent", 0, "RUN", false, "only runs that this one caused" },
+    { "id", 0, "START", false, "only runs whose id begins so" },
+    { "count", 0, NULL, false, "count them by state instead; with -q: one number" },
     { "limit", 'n', "N", false, "at most N, newest first (default 20; 0: all)" },
 };
 static const struct cli_option batches_options[] = {
@@ -117,7 +126,8 @@ static const struct cli_example batches_examples[] = {
 static const struct cli_example runs_examples[] = {
     { "agent runs", "the newest 20" },
     { "agent runs -s failed,timed_out,lost -n 0", "all that went wrong" },
-    { "agent cancel $(agent runs -q -s queued -j encrypt)", "cancel what waits" },
+    { "agent runs --on b --since 1h --reason oom --count", "how many were out of memory there" },
+    { "agent runs -q -n 0 -s queued -j encrypt | xargs agent cancel", "cancel what waits" },
 };
 
 static const struct cli_option failed_options[] = {

@@ -269,6 +269,7 @@ void cli_view_json(struct cli_view *v, const struct json *root);
 /* One answer each; list answers take the whole answer ({"runs": […]}). */
 void cli_view_runs(struct cli_view *v, const struct json *list);
 void cli_view_run(struct cli_view *v, const struct json *run);
+void cli_view_counts(struct cli_view *v, const struct json *counts); /* of runs, by state */
 void cli_view_batches(struct cli_view *v, const struct json *list);
 void cli_view_jobs(struct cli_view *v, const struct json *list);
 void cli_view_job(struct cli_view *v, const struct json *job);

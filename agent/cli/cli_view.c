@@ -225,6 +225,38 @@ void cli_view_runs(struct cli_view *v, const struct json *list)
     }
 }
 
+void cli_view_counts(struct cli_view *v, const struct json *counts)
+{
+    static const char *const heads[] = { "STATE", ">RUNS", NULL };
+    struct cli_table t;
+    int64_t all = 0;
+
+    if (counts == NULL) {
+        return;
+    }
+    if (v->format == CLI_FORMAT_JSON) {
+        cli_view_json(v, counts);
+        return;
+    }
+    cli_table_init(&t, heads);
+    JSON_EACH (state, counts) {
+        int64_t n = 0;
+        if (json_int(state, &n) && n != 0) {
+            cli_table_cell(&t, cli_state_colour(state->key), state->key);
+            cli_table_cellf(&t, CLI_PLAIN, "%lld", (long long)n);
+            all += n;
+        }
+    }
+    cli_table_cell(&t, CLI_BOLD, STR("all"));
+    cli_table_cellf(&t, CLI_BOLD, "%lld", (long long)all);
+    if (v->format == CLI_FORMAT_TABLE) {
+        (void)cli_table_render(&t, v);
+    } else {
+        (void)buf_addf(v->out, "%lld\n", (long long)all);
+    }
+    cli_table_release(&t);
+}
+
 void cli_view_batches(struct cli_view *v, const struct json *list)
 {
     static const char *const heads[] = { "BATCH",    "JOB",     "STATE", ">RUNS", ">WAITING",

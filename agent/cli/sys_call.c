@@ -10,15 +10,18 @@ void cli_target(struct buf *target, const char *before, struct str name, const c
     (void)buf_adds(target, after);
 }
 
-void cli_target_option(const struct cli_ctx *ctx, struct buf *target, const char *option)
+void cli_target_add(struct buf *target, const char *name, const char *value)
 {
-    const char *value = cli_args_value(&ctx->args, option);
-
     if (value != NULL) {
         bool first = strchr(buf_cstr(target), '?') == NULL;
-        (void)buf_addf(target, "%c%s=", first ? '?' : '&', option);
+        (void)buf_addf(target, "%c%s=", first ? '?' : '&', name);
         cli_escape_url(target, str_of(value), false);
     }
+}
+
+void cli_target_option(const struct cli_ctx *ctx, struct buf *target, const char *option)
+{
+    cli_target_add(target, option, cli_args_value(&ctx->args, option));
 }
 
 int cli_call_as(struct cli_ctx *ctx, const struct cli_request *req, struct json_doc **ret_doc,

@@ -159,6 +159,8 @@ int cli_env_read(struct err *e);
 
 /* Appends "/v1/jobs/", the name escaped, "/runs". */
 void cli_target(struct buf *target, const char *before, struct str name, const char *after);
+/* Appends a parameter to the query; nothing when value is NULL. */
+void cli_target_add(struct buf *target, const char *name, const char *value);
 /* Appends the option's value as a parameter of the same name; nothing when it was not given. */
 void cli_target_option(const struct cli_ctx *ctx, struct buf *target, const char *option);
 

@@ -6,6 +6,7 @@
 #include "agent/cli/sys_cli.h"
 #include "agent/image/image.h"
 #include "common/ids.h"
+#include "common/insist.h"
 #include "common/sys/sys.h"
 
 enum { PAGE = 1000, RUNS_DEFAULT = 20 };
@@ -74,6 +75,22 @@ static void copy_members(struct json_w *w, const struct json *root, const char *
     }
 }
 
+/* A list that may lack runs says so. */
+static void warn_of_partial(const struct json *root)
+{
+    AUTO_BUF struct buf names = BUF_INIT(1024);
+    struct str name;
+    for (size_t i = 0; json_str(json_at(json_get(root, "partial"), i), &name); i++) {
+        (void)buf_adds(&names, i > 0 ? ", " : "");
+        cli_text_safe(&names, name);
+    }
+    if (names.len != 0) {
+        (void)cli_fail(0, "warning: runs of %s may be missing%s", buf_cstr(&names),
+                       cli_json_null(root, "left_out") ? ""
+                                                       : ": an earlier release cannot filter so");
+    }
+}
+
 /* All pages as one document: {"runs": […]}. */
 static int gather(struct cli_ctx *ctx, const struct pages *p, struct buf *out, struct err *e)
 {
@@ -97,6 +114,9 @@ static int gather(struct cli_ctx *ctx, const struct pages *p, struct buf *out, s
         rc = cli_get(ctx, buf_cstr(&target), &doc, e);
         if (rc != 0) {
             return rc;
+        }
+        if (have == 0) {
+            warn_of_partial(json_root(doc));
         }
         size_t got = 0;
         copy_members(&w, json_root(doc), p->key, &got);
@@ -154,28 +174,56 @@ int cli_cmd_table(struct cli_ctx *ctx)
     return rc != 0 ? rc : show_pages(ctx, &p);
 }
 
+/* An option that names a run, as a parameter with its whole id. */
+static int target_run(struct cli_ctx *ctx, struct buf *target, const char *option, struct err *e)
+{
+    const char *word = cli_args_value(&ctx->args, option);
+    char id[64];
+    if (word == NULL || strcmp(word, "any") == 0) {
+        cli_target_add(target, option, word);
+        return 0;
+    }
+    int rc = cli_resolve_run(ctx, word, id, sizeof id, e);
+    cli_target_add(target, option, rc == 0 ? id : NULL);
+    return rc;
+}
+
+static void view_counts(struct cli_view *v, const struct json *root)
+{
+    warn_of_partial(root);
+    cli_view_counts(v, json_get(root, "counts"));
+}
+
 int cli_cmd_runs(struct cli_ctx *ctx)
 {
+    static const char *const filters[] = { "job",   "state", "trigger", "reason",
+                                           "since", "until", "id" };
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     struct pages p = { .key = "runs", .view = cli_view_runs };
+    const char *label;
+    struct err e;
     int rc = limit_of(ctx, RUNS_DEFAULT, &p.limit);
+    if (rc != 0) {
+        return rc;
+    }
     (void)buf_adds(&target, "/v1/runs");
-    cli_target_option(ctx, &target, "job");
-    cli_target_option(ctx, &target, "state");
-    const char *batch = cli_args_value(&ctx->args, "batch");
-    if (rc == 0 && batch != NULL && strcmp(batch, "any") != 0) {
-        char id[64];
-        struct err e;
-        if (cli_resolve_run(ctx, batch, id, sizeof id, &e) != 0) {
-            return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
-        }
-        (void)buf_addf(&target, "%cbatch=%s", strchr(buf_cstr(&target), '?') == NULL ? '?' : '&',
-                       id);
-    } else {
-        cli_target_option(ctx, &target, "batch");
+    for (size_t i = 0; i < ARRAY_LEN(filters); i++) {
+        cli_target_option(ctx, &target, filters[i]);
+    }
+    for (size_t i = 0; (label = cli_args_next(&ctx->args, "label", &i)) != NULL;) {
+        cli_target_add(&target, "label", label);
+    }
+    cli_target_add(&target, "node", cli_args_value(&ctx->args, "on"));
+    if (target_run(ctx, &target, "batch", &e) != 0 || target_run(ctx, &target, "parent", &e) != 0) {
+        return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
+    }
+    if (cli_args_has(&ctx->args, "count")) {
+        cli_target_add(&target, "counts", "true");
+        cli_target_add(&target, "limit", "1");
+        return cli_show(ctx, buf_cstr(&target), view_counts);
     }
     p.target = buf_cstr(&target);
-    return rc != 0 ? rc : show_pages(ctx, &p);
+    return show_pages(ctx, &p);
 }
 
 int cli_cmd_batches(struct cli_ctx *ctx)
@@ -490,6 +538,17 @@ static int newest_run(struct cli_ctx *ctx, struct str job, char *dst, size_t cap
                : -ENOENT;
 }
 
+/* Among all runs that are kept, by the beginning of the id. A refusal means that it is none. */
+static int search_older(struct cli_ctx *ctx, struct str start, char *dst, size_t cap, struct err *e)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    cli_target(&target, "/v1/runs?id=", start, "");
+    return cli_get(ctx, buf_cstr(&target), &doc, e) == 0
+               ? search_runs(json_root(doc), start, dst, cap, e)
+               : -ENOENT;
+}
+
 int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap, struct err *e)
 {
     struct ulid id;
@@ -512,6 +571,7 @@ int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap
         rc = cli_get(ctx, "/v1/runs?limit=1000", &recent, e);
         rc = rc == 0 ? search_runs(json_root(recent), w, dst, cap, e) : rc;
         rc = rc == -ENOENT && !is_run ? search_image(json_root(recent), w, dst, cap) : rc;
+        rc = rc == -ENOENT && str_starts(w, "0") ? search_older(ctx, w, dst, cap, e) : rc;
     }
     return rc == -ENOENT ? err_say(e, rc, "there is no run '%s' (see 'agent runs')", word) : rc;
 }

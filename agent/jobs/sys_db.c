@@ -60,15 +60,20 @@ static const char *const migrations[JOB_STORE_VERSION] = {
 };
 
 /* What a binary that does not know it passes over: it needs no version, and the release before this
- * one still takes the file. owed: what has to start after runs that have ended. batch: which runs
- * are batches. */
+ * one still takes the file. owed: what has to start after runs that have ended. card:
+ * sys_db_card.c. */
 static const char beside[] =
     "CREATE TABLE IF NOT EXISTS owed("
     " seq INTEGER PRIMARY KEY, key TEXT NOT NULL UNIQUE, together TEXT NOT NULL,"
     " job TEXT NOT NULL, place INTEGER NOT NULL, prior TEXT NOT NULL, run BLOB NOT NULL,"
     " attempt INTEGER NOT NULL, succeeded INTEGER NOT NULL);"
     "CREATE INDEX IF NOT EXISTS owed_together ON owed(together);"
-    "CREATE TABLE IF NOT EXISTS batch(id BLOB NOT NULL PRIMARY KEY) WITHOUT ROWID;";
+    "CREATE TABLE IF NOT EXISTS card("
+    " owner INTEGER NOT NULL, id BLOB NOT NULL, state TEXT, batch BLOB, job TEXT, node TEXT,"
+    " reason TEXT, kind TEXT, name TEXT, parent BLOB, holders BLOB, labels TEXT,"
+    " PRIMARY KEY(owner, id)) WITHOUT ROWID;"
+    "CREATE INDEX IF NOT EXISTS card_by_parent ON card(owner, parent, id) WHERE parent IS NOT NULL;"
+    "CREATE INDEX IF NOT EXISTS card_of_batch ON card(owner, id) WHERE batch = id;";
 
 static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_RUN_ADD] = "INSERT INTO run(id, job, revision, state, epoch, attempt, created, ended,"
@@ -79,8 +84,13 @@ static const char *const statements[JOB_ST_COUNT_] = {
                        " record = ? WHERE id = ?",
     [JOB_ST_RUN_GET] = "SELECT record, spec FROM run WHERE id = ?",
     [JOB_ST_RUN_LIVE] = "SELECT record FROM run WHERE ended = 0 AND id > ? ORDER BY id LIMIT ?",
-    [JOB_ST_BATCH_PUT] = "INSERT OR IGNORE INTO batch(id) VALUES(?)",
-    [JOB_ST_BATCH_DELETE] = "DELETE FROM batch WHERE id = ?",
+    [JOB_ST_RUN_CARDLESS] = "SELECT record, rowid, 0 FROM run WHERE rowid <= ? ORDER BY rowid DESC",
+    [JOB_ST_COPY_CARDLESS] =
+        "SELECT record, rowid, owner FROM copy WHERE rowid <= ? ORDER BY rowid DESC",
+    [JOB_ST_CARD_PUT] = "INSERT INTO card VALUES(?,?,?,nullif(?,x''),?,?,?,?,?,nullif(?,x''),?,?)"
+                        " ON CONFLICT DO UPDATE SET state = ?3, node = ?6, reason = ?7",
+    [JOB_ST_CARD_DELETE] = "DELETE FROM card WHERE owner = ? AND id = ?",
+    [JOB_ST_CARD_OWNER] = "SELECT owner FROM card WHERE owner > ? ORDER BY owner LIMIT 1",
     [JOB_ST_RUN_BATCHED] =
         "SELECT id, attempt, state, ended FROM run WHERE id > ? AND id <= ? ORDER BY id",
     [JOB_ST_COPY_BATCHED] = "SELECT record FROM copy WHERE id > ? AND id <= ? ORDER BY id",
@@ -219,7 +229,8 @@ int job_db_open(const char *dir, bool writer, uint64_t max_pages, struct job_db 
         job_db_close(db);
         return r;
     }
-    if (max_pages != 0) {
+    r = writer ? job_db_cards_check(db) : 0;
+    if (r == 0 && max_pages != 0) {
         char sql[64];
         (void)snprintf(sql, sizeof sql, "PRAGMA max_page_count=%llu",
                        (unsigned long long)max_pages);

@@ -75,13 +75,3 @@ int job_db_batched(struct job_db *db, const struct ulid *batch, uint32_t len,
     r = own(db, batch, &last, len, v, ret_n);
     return r != 0 ? r : copies(db, batch, &last, len, v, ret_n);
 }
-
-int job_db_batch_put(struct job_db *db, const struct run *run)
-{
-    if (!run_is_batch(run)) {
-        return 0;
-    }
-    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_BATCH_PUT);
-    job_db_bind_id(&u, &run->id);
-    return sys_sqlite_run(&u);
-}

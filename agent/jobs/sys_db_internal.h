@@ -8,6 +8,8 @@
  *   sys_db_job.c   job documents, statistics, retention
  *   sys_db_replica.c  copies of other nodes' runs, claims of keys
  *   sys_db_owed.c  what has to start after runs that have ended
+ *   sys_db_card.c  a narrow row for each run, to search by
+ *   sys_db_find.c  lists and counts
  *   sys_db_batch.c the runs of a batch
  *   sys_db_start.c when runs of a job have started
  *
@@ -35,8 +37,11 @@ enum job_db_statement {
     JOB_ST_RUN_GET,
     JOB_ST_RUN_LIVE,
     JOB_ST_RUN_BATCHED,
-    JOB_ST_BATCH_PUT,
-    JOB_ST_BATCH_DELETE,
+    JOB_ST_RUN_CARDLESS,
+    JOB_ST_COPY_CARDLESS,
+    JOB_ST_CARD_PUT,
+    JOB_ST_CARD_DELETE,
+    JOB_ST_CARD_OWNER,
     JOB_ST_RUN_CALLERS,
     JOB_ST_RUN_DELETE,
     JOB_ST_RUN_OLD,
@@ -101,7 +106,13 @@ struct job_db_tally {
     int64_t newest_us; /* created, of those that came */
 };
 
-enum job_db_total_name { JOB_DB_KEPT, JOB_DB_COPIES, JOB_DB_TOTALS };
+enum job_db_total_name {
+    JOB_DB_KEPT,
+    JOB_DB_COPIES,
+    JOB_DB_CARDLESS_RUNS,
+    JOB_DB_CARDLESS_COPIES,
+    JOB_DB_TOTALS
+};
 
 struct job_db {
     struct sys_sqlite sql;
@@ -156,9 +167,6 @@ int job_db_accept(struct job_db *db, const struct run *run, struct str spec, str
 int job_db_put(struct job_db *db, const struct run *run, const struct run *former);
 /* *ret_spec is the caller's, NULL when there is none; ret_spec NULL: it is not read. */
 int job_db_get(struct job_db *db, const struct ulid *id, struct run *ret, struct job **ret_spec);
-/* runs has room for filter->limit. */
-int job_db_list(struct job_db *db, const struct job_store_filter *f, struct run *runs,
-                size_t *ret_n, bool *ret_more);
 int job_db_live(struct job_db *db, const struct ulid *after, size_t limit, struct run *runs,
                 size_t *ret_n, bool *ret_more);
 /* All attempts of the job that started since then; not in order. */
@@ -182,7 +190,24 @@ int job_db_read_run(struct sys_sqlite_use *u, int column, struct run *ret);
 int job_db_read_runs(struct sys_sqlite_use *u, size_t limit, struct run *runs, size_t *ret_n,
                      bool *ret_more);
 
+/* --- sys_db_card.c, sys_db_find.c --- */
+
+enum { JOB_DB_OWN = 0 }; /* as the owner on a card: the run is this node's, not a copy */
+int job_db_card_put(struct job_db *db, uint32_t owner, const struct run *run);
+int job_db_card_delete(struct job_db *db, uint32_t owner, const struct ulid *id);
+/* When the writer has opened the file: drops all cards if somebody wrote without them. */
+int job_db_cards_check(struct job_db *db);
+/* Makes some of the missing cards; sets *ret_more when others are missing still. */
+int job_db_cards_fill(struct job_db *db, bool *ret_more);
+/* ret->runs has room for f->limit. */
+int job_db_find(struct job_db *db, const struct run_filter *f,
+                const struct job_store_members *members, struct job_store_found *ret);
+
 /* --- sys_db_replica.c --- */
+
+/* The record in the first column of a statement that takes an id. -ENOENT. */
+int job_db_read_one(struct job_db *db, enum job_db_statement which, const struct ulid *id,
+                    struct run *ret);
 
 /* Fills in what came of it. */
 int job_db_replicate(struct job_db *db, struct job_replica *v);
@@ -199,7 +224,6 @@ int job_db_retain_copies(struct job_db *db, int64_t cutoff_us, uint64_t bytes,
 
 /* --- sys_db_batch.c --- */
 
-int job_db_batch_put(struct job_db *db, const struct run *run); /* a batch is listed as one, too */
 /* v has room for len. */
 int job_db_batched(struct job_db *db, const struct ulid *batch, uint32_t len,
                    struct job_store_batched *v, size_t *ret_n);

@@ -13,8 +13,7 @@ static int64_t bytes_of(const struct run *r)
 
 /* ---- what is here ---- */
 
-/* The record of a statement's first column. */
-static int read_one(struct job_db *db, enum job_db_statement which, const struct ulid *id,
+int job_db_read_one(struct job_db *db, enum job_db_statement which, const struct ulid *id,
                     struct run *ret)
 {
     int r = 0;
@@ -29,6 +28,11 @@ static int read_one(struct job_db *db, enum job_db_statement which, const struct
     return end != 0 ? end : !found ? -ENOENT : r;
 }
 
+static int card_delete(struct job_db *db, const struct run *copy)
+{
+    return run_is_ended(copy) ? job_db_card_delete(db, run_owner(copy), &copy->id) : 0;
+}
+
 static int copy_delete(struct job_db *db, const struct run *have)
 {
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_COPY_DELETE);
@@ -37,7 +41,7 @@ static int copy_delete(struct job_db *db, const struct run *have)
     if (r == 0) {
         job_db_add_total(db, JOB_DB_COPIES, -bytes_of(have));
     }
-    return r;
+    return r != 0 ? r : card_delete(db, have);
 }
 
 /* The other record of a run, once per owner and epoch. */
@@ -72,7 +76,7 @@ static int copy_add(struct job_db *db, const struct job_replica *v, struct str s
     if (r == 0) {
         job_db_add_total(db, JOB_DB_COPIES, bytes_of(&v->run));
     }
-    return r;
+    return r != 0 ? r : job_db_card_put(db, run_owner(&v->run), &v->run);
 }
 
 static int copy_put(struct job_db *db, const struct run *have, const struct job_replica *v)
@@ -86,8 +90,9 @@ static int copy_put(struct job_db *db, const struct run *have, const struct job_
     int r = sys_sqlite_run(&u);
     if (r == 0) {
         job_db_add_total(db, JOB_DB_COPIES, bytes_of(&v->run) - bytes_of(have));
+        r = card_delete(db, have);
     }
-    return r;
+    return r != 0 ? r : job_db_card_put(db, run_owner(&v->run), &v->run);
 }
 
 /* With its payload: of a record that this node gave up the copy has none. */
@@ -150,7 +155,7 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
 int job_db_replicate(struct job_db *db, struct job_replica *v)
 {
     struct run have;
-    int r = read_one(db, JOB_ST_COPY_GET, &v->run.id, &have);
+    int r = job_db_read_one(db, JOB_ST_COPY_GET, &v->run.id, &have);
 
     v->doubled = false;
     v->former = 0;
@@ -165,7 +170,7 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
     if (r == 0) {
         return judge(db, v, &have, false);
     }
-    r = r == -ENOENT ? read_one(db, JOB_ST_RUN_GET, &v->run.id, &have) : r;
+    r = r == -ENOENT ? job_db_read_one(db, JOB_ST_RUN_GET, &v->run.id, &have) : r;
     if (r == 0) {
         return judge(db, v, &have, true);
     }
@@ -327,7 +332,7 @@ int job_db_retain_copies(struct job_db *db, int64_t cutoff_us, uint64_t bytes,
     r = r != 0 ? r : find_old(db, cutoff_us, over, gone, limit, &n);
     for (size_t i = 0; r == 0 && i < n; i++) {
         struct run have;
-        r = read_one(db, JOB_ST_COPY_GET, &gone[i].id, &have);
+        r = job_db_read_one(db, JOB_ST_COPY_GET, &gone[i].id, &have);
         gone[i].attempts = r == 0 ? have.attempt : 0;
         r = r == 0 ? copy_delete(db, &have) : r;
     }

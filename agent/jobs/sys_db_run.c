@@ -132,7 +132,7 @@ static int run_add(struct job_db *db, const struct run *run, struct str spec)
     (void)sys_sqlite_row(&u);
     bool taken = (u.rc & 0xff) == SQLITE_CONSTRAINT;
     r = sys_sqlite_end(&u);
-    return taken ? -EALREADY : r != 0 ? r : job_db_batch_put(db, run);
+    return taken ? -EALREADY : r != 0 ? r : job_db_card_put(db, JOB_DB_OWN, run);
 }
 
 int job_db_accept(struct job_db *db, const struct run *run, struct str spec, struct str key,
@@ -214,13 +214,13 @@ int job_db_put(struct job_db *db, const struct run *run, const struct run *forme
     }
     job_db_add_total(db, JOB_DB_KEPT, kept_bytes(run) - h.bytes);
     r = r != 0 || former == NULL ? r : attempt_put(db, former);
+    r = r != 0 ? r : job_db_card_put(db, JOB_DB_OWN, run);
     return r != 0 ? r : run_put(db, run);
 }
 
 int job_db_delete_run(struct job_db *db, const struct ulid *id)
 {
-    static const enum job_db_statement deletes[] = { JOB_ST_ATTEMPTS_DELETE, JOB_ST_BATCH_DELETE,
-                                                     JOB_ST_RUN_DELETE };
+    static const enum job_db_statement deletes[] = { JOB_ST_ATTEMPTS_DELETE, JOB_ST_RUN_DELETE };
     struct head h;
     int r = head_get(db, id, &h);
 
@@ -228,6 +228,7 @@ int job_db_delete_run(struct job_db *db, const struct ulid *id)
     if (r == 0) {
         job_db_add_total(db, JOB_DB_KEPT, -h.bytes);
     }
+    r = r != 0 ? r : job_db_card_delete(db, JOB_DB_OWN, id);
     for (size_t i = 0; r == 0 && i < ARRAY_LEN(deletes); i++) {
         struct sys_sqlite_use u = sys_sqlite_use(&db->sql, deletes[i]);
         job_db_bind_id(&u, id);
@@ -292,114 +293,6 @@ int job_db_read_runs(struct sys_sqlite_use *u, size_t limit, struct run *runs, s
         *ret_more = more;
     }
     int end = sys_sqlite_end(u);
-    return end != 0 ? end : r;
-}
-
-/* One index scan per state, each in order and cut at the limit, then merged: no filter makes SQLite
- * walk rows that do not match. */
-static void list_sql(const struct job_store_filter *f, uint32_t states, struct buf *sql)
-{
-    buf_adds(sql, "SELECT record FROM (");
-    for (unsigned s = 0, first = 1; s < RUN_STATE_COUNT; s++) {
-        if ((states & BIT(s)) == 0) {
-            continue;
-        }
-        buf_addf(sql,
-                 "%sSELECT * FROM (SELECT id, record FROM run WHERE %sstate = '%s' AND id < ?1"
-                 " ORDER BY id DESC LIMIT ?2)",
-                 first ? "" : " UNION ALL ", f->job.n != 0 ? "job = ?3 AND " : "",
-                 run_state_name((enum run_state)s));
-        first = 0;
-    }
-    buf_adds(sql, ") ORDER BY id DESC LIMIT ?2");
-}
-
-static void batches_sql(const struct job_store_filter *f, uint32_t states, struct buf *sql)
-{
-    buf_addf(sql,
-             "SELECT r.record FROM batch b JOIN run r ON r.id = b.id WHERE b.id < ?1%s"
-             " AND r.state IN (''",
-             f->job.n != 0 ? " AND r.job = ?3" : "");
-    for (unsigned s = 0; s < RUN_STATE_COUNT; s++) {
-        if ((states & BIT(s)) != 0) {
-            buf_addf(sql, ",'%s'", run_state_name((enum run_state)s));
-        }
-    }
-    buf_adds(sql, ") ORDER BY b.id DESC LIMIT ?2");
-}
-
-/* As far as it goes without a run of a batch that is not wanted: the ids of all of them stand
- * together, and *before is set to go on below them. False: that was all. */
-static bool list_some(struct sys_sqlite_use *u, const struct job_store_filter *f,
-                      struct ulid *before, struct run *runs, size_t *n, bool *more, int *r)
-{
-    bool jump = false;
-
-    u->rc = SQLITE_OK;
-    u->bound = 0;
-    (void)sqlite3_reset(u->st);
-    job_db_bind_id(u, before);
-    sys_sqlite_bind_i64(u, (int64_t)f->limit + 1);
-    if (f->job.n != 0) {
-        sys_sqlite_bind_text(u, f->job);
-    }
-    while (*r == 0 && !jump && !*more && sys_sqlite_row(u)) {
-        struct run one;
-        *r = job_db_read_run(u, 0, &one);
-        if (*r != 0) {
-            break;
-        }
-        bool is_other = f->batched == JOB_STORE_ONE_BATCH && !ulid_eq(run_batch(&one), f->batch);
-        if (ulid_cmp(one.id, f->batch) <= 0) {
-            break; /* none of its runs has a lower id */
-        }
-        jump = is_other || (f->batched == JOB_STORE_NO_BATCHED && run_is_of_batch(&one));
-        if (jump) {
-            *before = is_other ? one.id : ulid_plus(run_batch(&one), 1);
-        } else if (*n == f->limit) {
-            *more = true;
-        } else {
-            runs[(*n)++] = one;
-        }
-    }
-    return jump;
-}
-
-int job_db_list(struct job_db *db, const struct job_store_filter *f, struct run *runs,
-                size_t *ret_n, bool *ret_more)
-{
-    AUTO_BUF struct buf sql = BUF_INIT(8192);
-    const uint32_t all = RUN_STATES_LIVE | RUN_STATES_ENDED;
-    struct sys_sqlite_use u = { .db = &db->sql }; /* of a statement that is made for it */
-    struct ulid before = f->after;
-    int r = 0;
-
-    if (ulid_is_zero(before)) {
-        memset(before.b, 0xff, sizeof before.b);
-    }
-    if (f->batched == JOB_STORE_ONE_BATCH) {
-        struct ulid end = ulid_plus(f->batch, RUN_BATCH_MAX + 1);
-        before = ulid_cmp(end, before) < 0 ? end : before;
-    }
-    if (f->batched == JOB_STORE_BATCHES) {
-        batches_sql(f, f->states != 0 ? f->states & all : all, &sql);
-    } else if (f->job.n == 0 && (f->states == 0 || f->states == all)) {
-        buf_adds(&sql, "SELECT record FROM run WHERE id < ?1 ORDER BY id DESC LIMIT ?2");
-    } else {
-        list_sql(f, f->states != 0 ? f->states & all : all, &sql);
-    }
-    if (buf_error(&sql) != 0) {
-        return -ENOMEM;
-    }
-    u.rc = sqlite3_prepare_v3(db->sql.c, buf_cstr(&sql), -1, 0, &u.st, NULL);
-    *ret_n = 0;
-    *ret_more = false;
-    for (bool go_on = u.rc == SQLITE_OK; go_on;) {
-        go_on = list_some(&u, f, &before, runs, ret_n, ret_more, &r);
-    }
-    int end = sys_sqlite_end(&u);
-    (void)sqlite3_finalize(u.st);
-    *ret_n = end == 0 && r == 0 ? *ret_n : 0;
     return end != 0 ? end : r;
 }
 

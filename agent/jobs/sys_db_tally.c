@@ -11,7 +11,10 @@
 static const char *total_text(enum job_db_total_name which)
 {
     static const char *const names[] = {
-        [JOB_DB_KEPT] = "kept_bytes", [JOB_DB_COPIES] = "copy_bytes"
+        [JOB_DB_KEPT] = "kept_bytes",
+        [JOB_DB_COPIES] = "copy_bytes",
+        [JOB_DB_CARDLESS_RUNS] = "cardless_runs",
+        [JOB_DB_CARDLESS_COPIES] = "cardless_copies",
     };
 
     return names[which];

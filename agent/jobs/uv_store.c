@@ -29,6 +29,7 @@ static void free_request(struct store_request *q)
     mem_free(q->jobs);
     mem_free(q->runs);
     mem_free(q->gone);
+    mem_free(q->search);
     mem_free(q->batched);
     mem_free(q->starts.v);
     mem_free(q->owed);

@@ -24,6 +24,7 @@
 #include "agent/jobs/jobs.h"
 #include "agent/jobs/replica.h"
 #include "agent/jobs/run.h"
+#include "agent/jobs/run_filter.h"
 #include "common/err.h"
 #include "common/ids.h"
 #include "common/loop/loop.h"
@@ -127,25 +128,27 @@ enum job_owed_name {
 int job_store_owe(struct job_store *s, enum job_owed_name which, struct str name,
                   const struct job_owed *v, size_t n);
 
-/* Of the runs of batches, which are many. */
-enum job_store_of_batch {
-    JOB_STORE_NO_BATCHED,
-    JOB_STORE_ALL_BATCHED,
-    JOB_STORE_ONE_BATCH,
-    JOB_STORE_BATCHES, /* batches alone */
+/* Who is alive, by the ids that records have. */
+struct job_store_members {
+    uint32_t self;
+    const uint32_t *others;
+    size_t others_len;
 };
-struct job_store_filter {
-    struct str job;    /* empty: any */
-    uint32_t states;   /* BIT(RUN_…) or 0: any */
-    struct ulid after; /* only ids below this one; zero: from the newest */
-    size_t limit;      /* 1 to JOB_STORE_LIST_MAX */
-    enum job_store_of_batch batched;
-    struct ulid batch; /* ONE_BATCH: only its runs */
+struct job_store_found {
+    struct run *runs; /* the newest first; the call-back may change them */
+    size_t n;
+    bool more;       /* older ones match, too */
+    bool incomplete; /* runs that an earlier release stored cannot all be searched yet */
+    uint64_t counts[RUN_STATE_COUNT]; /* when the filter asks for them */
 };
-/* more: there are older ones that match. */
+typedef void job_store_found_fn(void *arg, int status, struct job_store_found *found);
+/* One page, of 1 to JOB_STORE_LIST_MAX runs. With members (may be NULL) it has ended runs of owners
+ * that are gone, too, where this node is their first live holder. */
+int job_store_find(struct job_store *s, const struct run_filter *f,
+                   const struct job_store_members *members, job_store_found_fn *fn, void *arg);
+
+/* more: these are not all. */
 typedef void job_store_runs_fn(void *arg, int status, const struct run *runs, size_t n, bool more);
-int job_store_list_runs(struct job_store *s, const struct job_store_filter *f,
-                        job_store_runs_fn *fn, void *arg);
 /* What this node knows of a batch's runs, its own and copies of others', in their order. */
 struct job_store_batched {
     uint32_t index; /* from 0 */

@@ -50,6 +50,7 @@ struct store_request {
         job_store_accept_fn *accept;
         job_store_run_fn *run;
         job_store_runs_fn *runs;
+        job_store_found_fn *found;
         job_store_job_fn *job;
         job_store_jobs_fn *jobs;
         job_store_gone_fn *gone;
@@ -68,9 +69,7 @@ struct store_request {
     char name[JOB_STORE_KEY_MAX + 1]; /* a job, an idempotency key */
     uint32_t name_n;
     uint32_t revision;
-    uint32_t states;
-    enum job_store_of_batch of_batch;
-    struct ulid batch;
+    struct store_search *search;
     int64_t now_us;
     struct job_retention keep;
     uint64_t bytes;

@@ -243,36 +243,6 @@ static void runs_done(struct job_store *s, struct store_request *q)
     q->fn.runs(q->arg, q->status, q->runs, q->status == 0 ? q->n : 0, q->status == 0 && q->more);
 }
 
-static int list_work(struct job_db *db, struct store_request *q)
-{
-    const struct job_store_filter f = { .job = name_of(q),
-                                        .states = q->states,
-                                        .after = q->id,
-                                        .batched = q->of_batch,
-                                        .batch = q->batch,
-                                        .limit = q->limit };
-
-    return job_db_list(db, &f, q->runs, &q->n, &q->more);
-}
-
-int job_store_list_runs(struct job_store *s, const struct job_store_filter *f,
-                        job_store_runs_fn *fn, void *arg)
-{
-    struct store_request *q = job_store_request_new(list_work, runs_done, arg);
-
-    REQUIRE(f->limit >= 1 && f->limit <= JOB_STORE_LIST_MAX && f->job.n <= JOB_NAME_MAX);
-    if (q == NULL || with_runs(q, f->limit) != 0) {
-        return no_memory(q);
-    }
-    set_name(q, f->job);
-    q->states = f->states;
-    q->id = f->after;
-    q->of_batch = f->batched;
-    q->batch = f->batch;
-    q->fn.runs = fn;
-    return send_read(s, q);
-}
-
 static int batched_work(struct job_db *db, struct store_request *q)
 {
     return job_db_batched(db, &q->id, (uint32_t)q->limit, q->batched, &q->n);
@@ -529,7 +499,9 @@ int job_store_delete_job(struct job_store *s, struct str name, uint32_t if_match
 
 static int retain_work(struct job_db *db, struct store_request *q)
 {
-    return job_db_retain(db, q->now_us, &q->keep, q->gone, q->limit, &q->n, &q->more);
+    int r = job_db_retain(db, q->now_us, &q->keep, q->gone, q->limit, &q->n, &q->more);
+
+    return r != 0 ? r : job_db_cards_fill(db, &q->more);
 }
 
 static void retain_done(struct job_store *s, struct store_request *q)

@@ -140,14 +140,14 @@ static void finish(struct query *q)
     query_answer(q);
 }
 
-static void on_failures(void *arg, int status, const struct run *runs, size_t n, bool more)
+static void on_failures(void *arg, int status, struct job_store_found *found)
 {
     struct query *q = arg;
     struct json_w *w = &q->json;
 
     json_kv_arr(w, "failures");
-    for (size_t i = 0; status == 0 && i < n; i++) {
-        run_to_json(w, &runs[i]);
+    for (size_t i = 0; i < found->n; i++) {
+        run_to_json(w, &found->runs[i]);
     }
     json_w_end(w);
     finish(q);
@@ -174,7 +174,7 @@ static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t
     struct query *q = arg;
     struct json_w *w = &q->json;
     struct counts *c = q->state;
-    struct job_store_filter filter = {
+    struct run_filter filter = {
         .states = RUN_STATES_FAILED,
         .limit = STATUS_FAILURES_MAX,
     };
@@ -194,7 +194,7 @@ static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t
         job_write(w, c->v[k].job, NULL, &c->v[k]);
     }
     json_w_end(w);
-    base_asked(job_store_list_runs(q->node->store, &filter, on_failures, q));
+    base_asked(job_store_find(q->node->store, &filter, NULL, on_failures, q));
 }
 
 static void on_stats(void *arg, int status, const struct job_store_stats *stats,

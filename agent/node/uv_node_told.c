@@ -65,7 +65,7 @@ static bool load_moved(const struct node *n)
     return far >= LOAD_STEP_CENTI && far >= told / 4;
 }
 
-static void on_failures(void *arg, int status, const struct run *runs, size_t len, bool more)
+static void on_failures(void *arg, int status, struct job_store_found *found)
 {
     struct node *n = arg;
     AUTO_BUF struct buf out = BUF_INIT(ROW_FAILURES_BYTES + 1);
@@ -73,7 +73,7 @@ static void on_failures(void *arg, int status, const struct run *runs, size_t le
     if (status != 0 || n->closing) {
         return;
     }
-    row_failures_write(&out, runs, len);
+    row_failures_write(&out, found->runs, found->n);
     if (buf_error(&out) == 0) {
         cluster_write(n, TABLE_RUNS, STR(ROW_FAILURES), buf_str(&out));
     }
@@ -81,7 +81,7 @@ static void on_failures(void *arg, int status, const struct run *runs, size_t le
 
 static void tell_failures(struct node *n)
 {
-    const struct job_store_filter filter = {
+    const struct run_filter filter = {
         .states = RUN_STATES_FAILED,
         .limit = ROW_FAILURES_MAX,
     };
@@ -92,7 +92,7 @@ static void tell_failures(struct node *n)
     }
     if (failures != n->status->failures) {
         n->status->failures = failures;
-        base_asked(job_store_list_runs(n->store, &filter, on_failures, n));
+        base_asked(job_store_find(n->store, &filter, NULL, on_failures, n));
     }
 }
 

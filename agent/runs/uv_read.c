@@ -47,6 +47,14 @@ struct answer_error runs_error_of(int status, enum answer_code not_found, const 
 
 /* ---- runs ---- */
 
+/* Adds what no record has: what a run waits for, and how far it is. */
+static void say_more(const struct node *n, struct run *run)
+{
+    runs_pause_say(n, run);
+    runs_batch_say(n, run);
+    runs_rate_say(n, run);
+}
+
 static void answer_run(struct query *q, int status, const struct run *run)
 {
     struct run now;
@@ -60,9 +68,7 @@ static void answer_run(struct query *q, int status, const struct run *run)
                 run_before_end(&now); /* what is not durable is not told */
             }
             now.merged = run->merged;
-            runs_pause_say(q->node, &now);
-            runs_batch_say(q->node, &now);
-            runs_rate_say(q->node, &now);
+            say_more(q->node, &now);
             run = &now; /* the store may be behind by a lazy write */
         }
         q->fn.run(q->arg, status != 0 ? &e : NULL, status != 0 ? NULL : run, false);
@@ -122,20 +128,38 @@ void runs_attempts(struct node *n, struct ulid id, answer_runs_fn *fn, void *arg
     base_asked(job_store_attempts(n->store, id, on_runs, q));
 }
 
-void runs_list(struct node *n, const struct runs_filter *filter, answer_runs_fn *fn, void *arg)
+static void on_found(void *arg, int status, struct job_store_found *found)
+{
+    struct query *q = arg;
+
+    for (size_t i = 0; i < found->n && !q->node->closing; i++) {
+        if (!run_is_ended(&found->runs[i])) {
+            say_more(q->node, &found->runs[i]);
+        }
+    }
+    if (!q->forgotten && status != 0) {
+        const struct answer_error e = runs_error_of(status, ANSWER_INTERNAL, "run");
+        q->fn.found(q->arg, &e, NULL);
+    } else if (!q->forgotten) {
+        q->fn.found(q->arg, NULL, found);
+    }
+    query_free(q);
+}
+
+void runs_find(struct node *n, const struct run_filter *filter, answer_found_fn *fn, void *arg)
 {
     struct query *q = query_new(n, NULL, arg);
-    const struct job_store_filter f = {
-        .job = filter->job,
-        .states = filter->states,
-        .after = filter->after,
-        .limit = filter->limit,
-        .batched = filter->batched,
-        .batch = filter->batch,
-    };
+    uint32_t others[MEMBERS_MAX];
+    struct job_store_members members = { .self = n->id32, .others = others };
 
-    q->fn.runs = fn;
-    base_asked(job_store_list_runs(n->store, &f, on_runs, q));
+    LIST_EACH (l, member_list(n)) {
+        const struct member *m = LIST_ITEM(l, struct member, link);
+        if (m->alive && members.others_len < MEMBERS_MAX) {
+            others[members.others_len++] = m->id;
+        }
+    }
+    q->fn.found = fn;
+    base_asked(job_store_find(n->store, filter, &members, on_found, q));
 }
 
 /* ---- where they are ---- */

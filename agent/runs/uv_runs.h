@@ -82,15 +82,8 @@ int runs_feature_check(const struct node *n, const char *field, uint16_t feature
 void runs_get(struct node *n, struct ulid id, answer_run_fn *fn, void *arg);
 /* Its earlier attempts, the first first; none that another node knows. */
 void runs_attempts(struct node *n, struct ulid id, answer_runs_fn *fn, void *arg);
-struct runs_filter {
-    struct str job;    /* empty: any */
-    uint32_t states;   /* BIT(RUN_…) or 0: any */
-    struct ulid after; /* only older ones; zero: from the newest */
-    size_t limit;      /* 1 to 1,000 */
-    enum job_store_of_batch batched;
-    struct ulid batch; /* as in struct job_store_filter */
-};
-void runs_list(struct node *n, const struct runs_filter *filter, answer_runs_fn *fn, void *arg);
+/* This node's runs, and the ended ones of nodes that are gone as far as it answers for them. */
+void runs_find(struct node *n, const struct run_filter *filter, answer_found_fn *fn, void *arg);
 /* An attempt's output: of one that ran here, or that a peer ran for us and has handed over.
  * -ENOENT: neither. On a pool thread, too. */
 int runs_output_open(const struct node *n, struct ulid id, uint32_t attempt,

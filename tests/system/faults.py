@@ -1,9 +1,11 @@
 """What the tests of faults share: killing parts of a node, disks and clocks that are wrong, jobs
 whose output can be checked to the byte, and what a node leaves behind."""
+import contextlib
 import mmap
 import os
 import pathlib
 import signal
+import sqlite3
 import struct
 import tempfile
 import time
@@ -123,6 +125,15 @@ def await_output(node, run, expected, attempt=1, seconds=20):
         return path.exists() and path.read_bytes().startswith(expected)
     written.__doc__ = f"the job has written {expected!r}"
     wait_for(written, seconds)
+
+
+def await_copied_ends(*holders):
+    """Until no copy at these nodes is of a run that has not ended."""
+    for node in holders:
+        path = f"file:{node.data}/db/agent.db?mode=ro"
+        with contextlib.closing(sqlite3.connect(path, uri=True)) as db:
+            wait_until("the holder knows all ends", lambda db=db: not db.execute(
+                "SELECT 1 FROM copy WHERE ended = 0").fetchall())
 
 
 def log_of(node, run):

@@ -45,8 +45,8 @@ struct paper {
     size_t runs_len;
     unsigned answers; /* that reached the API */
     /* what the API asked for */
-    struct runs_filter filter;
-    char filter_job[64], name[256], document[4096], spool_name[64], key[300], reference[300];
+    struct run_filter filter;
+    char name[256], document[4096], spool_name[64], key[300], reference[300];
     uint64_t payload_bytes;
     uint32_t if_match, revision;
     uint8_t hash[32];
@@ -73,7 +73,7 @@ struct pending {
         answer_job_fn *job;
         answer_jobs_fn *jobs;
         answer_run_fn *run;
-        answer_runs_fn *runs;
+        answer_found_fn *found;
         answer_text_fn *text;
     } fn;
     struct ulid id;
@@ -156,7 +156,9 @@ static void pending_fire(struct loop_defer *d)
         p->fn.run(p->arg, e, e == NULL ? run : NULL, n->replayed);
         break;
     case KIND_RUNS:
-        p->fn.runs(p->arg, e, n->runs, e == NULL ? n->runs_len : 0, n->more);
+        p->fn.found(
+            p->arg, e,
+            &(struct job_store_found){ .runs = n->runs, .n = n->runs_len, .more = n->more });
         break;
     case KIND_TEXT:
         p->fn.text(p->arg, e, e == NULL ? str_of(p->text) : (struct str){ NULL, 0 });
@@ -299,12 +301,11 @@ void runs_submit_batch(struct node *node, const struct runs_submit *s, enum runs
     runs_submit(node, s, fn, arg);
 }
 
-void runs_list(struct node *node, const struct runs_filter *filter, answer_runs_fn *fn, void *arg)
+void runs_find(struct node *node, const struct run_filter *filter, answer_found_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);
     n->filter = *filter;
-    keep(n->filter_job, sizeof(n->filter_job), filter->job);
-    pend(n, KIND_RUNS, arg)->fn.runs = fn;
+    pend(n, KIND_RUNS, arg)->fn.found = fn;
 }
 
 struct watch *watch_run(struct node *node, const struct ulid *id, watch_fn *fn, void *arg)

@@ -285,7 +285,7 @@ TEST(runs)
     char *got = get(&n, "/v1/runs?job=encrypt&state=failed,lost&limit=5&after=" RUN_ID);
     STATUS(got, "200");
     HAS(got, "\"next\":\"" RUN_ID "\"");
-    assert_string_equal(n.filter_job, "encrypt");
+    assert_string_equal(n.filter.job, "encrypt");
     assert_int_equal(n.filter.states, BIT(RUN_FAILED) | BIT(RUN_LOST));
     assert_int_equal(n.filter.limit, 5);
     assert_true(ulid_eq(n.filter.after, n.runs[0].id));

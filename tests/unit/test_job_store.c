@@ -107,14 +107,19 @@ TEST(puts_never_go_back)
     unmake(f);
 }
 
+static void on_found(void *arg, int status, struct job_store_found *found)
+{
+    assert_int_equal(status, 0);
+    on_runs(arg, status, found->runs, found->n, found->more);
+}
+
 static void list(struct fixture *f, const char *job, uint32_t states, struct ulid after,
                  size_t limit)
 {
-    const struct job_store_filter filter = {
-        .job = str_of(job), .states = states, .after = after, .limit = limit
-    };
+    struct run_filter filter = { .states = states, .after = after, .limit = limit };
 
-    assert_int_equal(job_store_list_runs(f->s, &filter, on_runs, f), 0);
+    assert_int_equal(run_filter_set(&filter, "job", str_of(job), 0, NULL), 0);
+    assert_int_equal(job_store_find(f->s, &filter, NULL, on_found, f), 0);
     await(f, 1);
     assert_int_equal(f->status, 0);
 }
