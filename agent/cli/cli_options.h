@@ -1,0 +1,399 @@
+/* cli_options - the options and examples of each command, for the table in cli_commands.c alone. */
+#ifndef AGENT_CLI_CLI_OPTIONS_H
+#define AGENT_CLI_CLI_OPTIONS_H
+
+#include "agent/cli/cli_internal.h"
+#include "common/limits.h"
+
+static const struct cli_option serve_options[] = {
+    { "config", 'c', "FILE", false, "read agent.conf from FILE" },
+};
+static const struct cli_example serve_examples[] = {
+    { "agent serve --config /etc/agent/agent.conf", "as the systemd unit does it" },
+    { "agent serve -c b.conf --gossip.join=127.0.0.1:7946",
+      "a second node: b.conf gives it a name, a directory and ports of its own" },
+};
+
+static const struct cli_option status_options[] = {
+    { "watch", 'w', NULL, false, "again every two seconds, until q or Ctrl-C" },
+};
+static const struct cli_example status_examples[] = {
+    { "agent status", "nodes, jobs and the last failures" },
+    { "agent status --watch", "the same, as it changes" },
+    { "agent status -o json | jq .runs", "the same, for scripts" },
+};
+
+#define LIMIT_OPTION(type, member, field, letter, value, help, ...) \
+    { field, letter, value, false, help },
+#define NO_OPTION(...)
+
+static const struct cli_option submit_options[] = {
+    { "wait", 'w', NULL, false,
+      "wait for the end: stdin is the payload, stdout and stderr are the run's" },
+    { "detach", 0, NULL, false, "print the run's id at once (the default)" },
+    { "payload", 'p', "FILE", false, "send FILE as the payload ('-': stdin)" },
+    { "data", 'd', "TEXT|@FILE", false, "send TEXT, or FILE's content, as the payload" },
+    { "each", 0, NULL, false, "a run for each line of stdin, or of --payload" },
+    { "count", 0, "N", false, "N runs, which find their number in AGENT_INDEX" },
+    { "concurrency", 'j', "N", false, "with --each or --count: so many at a time" },
+    { "stop-after", 0, "N", false, "the same: no other begins once N have failed" },
+    { "then", 0, "JOB", false, "the same: start this job when all have succeeded" },
+    { "idempotency-key", 0, "KEY", false, "submit once only, however often this is repeated" },
+    { "progress", 0, "WHEN", false, "auto (default: on a terminal), always, or never" },
+    { "env", 'e', "KEY=VALUE", true, "an environment variable" },
+    LIMITS(LIMIT_OPTION, NO_OPTION) /* common/limits.h */
+    { "no-init", 0, NULL, false, "image: its program is process 1, instead of the agent's init" },
+    { "egress", 0, "RULE", true, "image: with network nat, what it may reach: example.org:443" },
+    { "retries", 0, "N", false, "image: how often a failed run is tried again; 0: once is all" },
+    { "retry-delay", 0, "TIME", false, "image: time before the first new try" },
+    { "label", 'l', "KEY=VALUE", true, "a label" },
+    { "require", 0, "WHAT", true, "a capability or label=value that the node must have" },
+    { "priority", 0, "N", false, "0 to 100, higher runs first" },
+    { "delay", 0, "TIME", false, "begin so much later: 10m; up to 90 days" },
+    { "at", 0, "TIME", false, "begin at this time: 2027-01-01T08:00Z" },
+    { "entrypoint", 0, "PROGRAM", false, "image: run this instead of the image's entrypoint" },
+    { "workdir", 'C', "DIR", false, "image: working directory" },
+    { "user", 'u', "USER[:GROUP]", false, "image: user, by name or number" },
+};
+static const struct cli_example submit_examples[] = {
+    { "agent submit encrypt --wait < file > file.enc", "a job as a filter" },
+    { "agent submit encrypt < file", "print the run's id and go" },
+    { "agent submit resize -e Q=9 -t 5m -p a.jpg -- -w 800", "this run with its own arguments" },
+    { "agent submit report --delay 10m", "in ten minutes" },
+    { "seq 1000 | agent submit --each resize --wait", "a run for each line; results in order" },
+    { "ls *.jpg | agent submit --each resize -- {} -w 800", "the line stands in the words" },
+    { "agent submit team/tools:1 --wait -- sha256sum < file", "one run of an image" },
+};
+
+static const struct cli_option jobs_options[] = {
+    { "limit", 'n', "N", false, "at most N (default: all)" },
+};
+static const struct cli_example jobs_examples[] = {
+    { "agent jobs", "all jobs" },
+    { "agent jobs rm encrypt", "forget a job; its runs stay" },
+};
+
+static const struct cli_option runs_options[] = {
+    { "job", 'j', "JOB", false, "only runs of this job" },
+    { "state", 's', "STATE,...", false,
+      "only these: queued, placed, preparing, running, succeeded, failed, timed_out, cancelled, lost" },
+    { "batch", 0, "BATCH|any", false, "the runs of a batch; any: those of all, too" },
+    { "on", 0, "NODE", false, "only runs whose last attempt is or was on this node" },
+    { "since", 0, "TIME", false, "accepted since: 1h, 2027-01-01, 2027-01-01T08:00:00Z" },
+    { "until", 0, "TIME", false, "accepted before" },
+    { "trigger", 0, "KIND|NAME", false, "set off by api, schedule, hook, ..., or by this trigger" },
+    { "reason", 0, "REASON", false, "ended by exit, signal, oom, timeout, image, node_lost, ..." },
+    { "label", 'l', "KEY[=VALUE]", true, "only runs with this label" },
+    { "parent", 0, "RUN", false, "only runs that this one caused" },
+    { "id", 0, "START", false, "only runs whose id begins so" },
+    { "count", 0, NULL, false, "count them by state instead; with -q: one number" },
+    { "limit", 'n', "N", false, "at most N, newest first (default 20; 0: all)" },
+};
+static const struct cli_option batches_options[] = {
+    { "job", 'j', "JOB", false, "only of this job" },
+    { "state", 's', "STATE,...", false,
+      "only these: queued, running, succeeded, failed, cancelled" },
+    { "limit", 'n', "N", false, "at most N, newest first (default 50)" },
+};
+static const struct cli_example batches_examples[] = {
+    { "agent batches", "how far they are" },
+    { "agent runs --batch 7QK2 -s failed", "what failed of one" },
+    { "agent retry 7QK2", "run that again" },
+};
+
+static const struct cli_example runs_examples[] = {
+    { "agent runs", "the newest 20" },
+    { "agent runs -s failed,timed_out,lost -n 0", "all that went wrong" },
+    { "agent runs --on b --since 1h --reason oom --count", "how many were out of memory there" },
+    { "agent runs -q -n 0 -s queued -j encrypt | xargs agent cancel", "cancel what waits" },
+};
+
+static const struct cli_option failed_options[] = {
+    { "job", 'j', "JOB", false, "only runs of this job" },
+    { "all", 0, NULL, false, "retry: all of them" },
+    { "limit", 'n', "N", false, "ls: at most N, newest first (default 20; 0: all)" },
+};
+static const struct cli_example failed_examples[] = {
+    { "agent failed", "what failed for good" },
+    { "agent failed retry --all -j encrypt", "once the cause is mended" },
+};
+
+static const struct cli_option logs_options[] = {
+    { "follow", 'f', NULL, false, "go on until the run ends" },
+    { "stdout", 0, NULL, false, "the run's stdout" },
+    { "stderr", 0, NULL, false, "the run's stderr (the default)" },
+    { "both", 'b', NULL, false, "both, by time" },
+    { "tail", 'n', "N", false, "only the last N lines" },
+    { "since", 0, "TIME", false, "only what is younger: 10m, or 2026-11-23T08:00:00Z" },
+    { "attempt", 0, "N", false, "of this attempt (default: the last)" },
+};
+static const struct cli_example logs_examples[] = {
+    { "agent logs last", "the newest run" },
+    { "agent logs -f encrypt", "the newest run of a job, live" },
+    { "agent logs --both -n 50 7QK2", "a run by the end of its id" },
+};
+
+static const struct cli_option output_options[] = {
+    { "follow", 'f', NULL, false, "go on until the run ends" },
+    { "attempt", 0, "N", false, "of this attempt (default: the last)" },
+};
+static const struct cli_example payload_examples[] = {
+    { "agent payload resize | file -", "the newest run of the job" },
+};
+static const struct cli_example output_examples[] = {
+    { "agent output 7QK2 > file.enc", "the result of a run" },
+};
+
+static const struct cli_example inspect_examples[] = {
+    { "agent inspect 7QK2", "one run: times, limits, resources" },
+    { "agent inspect encrypt -o json", "one job's document" },
+};
+
+static const struct cli_option explain_options[] = {
+    { "job", 'j', "JOB", false, "where a run of this job would go now" },
+};
+static const struct cli_example explain_examples[] = {
+    { "agent explain 7QK2", "why this run went where it went" },
+    { "agent explain --job encrypt", "where the next one would go" },
+};
+static const struct cli_example profile_examples[] = {
+    { "agent profile", "all jobs" },
+    { "agent profile encrypt", "one job: its time by node class, its memory, its limits" },
+};
+static const struct cli_option top_options[] = {
+    { "once", '1', NULL, false, "print once and end (the default without a terminal)" },
+};
+static const struct cli_example top_examples[] = {
+    { "agent top", "nodes and running runs, every two seconds, until q or Ctrl-C" },
+};
+
+static const struct cli_option retry_options[] = {
+    { "new", 0, NULL, false, "as a new run; one that succeeded, too" },
+};
+static const struct cli_option pause_options[] = {
+    { "triggers", 0, NULL, false, "its triggers, too: nothing sets it off meanwhile" },
+};
+static const struct cli_example pause_examples[] = {
+    { "agent pause resize", "until 'agent resume resize'" },
+    { "agent pause --triggers report", "no run begins, and no schedule adds one" },
+};
+static const struct cli_example resume_examples[] = {
+    { "agent resume resize", "what waits begins now" },
+};
+static const struct cli_example cancel_examples[] = {
+    { "agent cancel 7QK2", "stop signal, then SIGKILL after the job's grace time" },
+};
+static const struct cli_example retry_examples[] = {
+    { "agent retry 7QK2", "run it again with the same payload" },
+};
+
+static const struct cli_option apply_options[] = {
+    { "file", 'f', "FILE", true, "the document ('-': stdin)" },
+    { "dry-run", 0, NULL, false, "check all of them and say what would change, no more" },
+};
+static const struct cli_example apply_examples[] = {
+    { "agent apply -f encrypt.json", "create or change a job" },
+    { "agent apply -f jobs.yaml --dry-run", "would the node take them?" },
+    { "cat jobs/*.json | agent apply -f -", "several at once" },
+    { "agent inspect encrypt -o json > encrypt.json", "what is in force, to change and apply" },
+};
+
+static const struct cli_option push_options[] = {
+    { "all", 'a', NULL, false, "push every image of the archive under its own name" },
+    { "progress", 0, "WHEN", false, "auto (default: on a terminal), always, or never" },
+};
+static const struct cli_example push_examples[] = {
+    { "docker save team/encrypt:1 | agent push -", "from Docker" },
+    { "agent push ./layout team/encrypt:1", "an OCI layout, named here" },
+    { "tar -C rootfs -c . | agent push - team/tools:1", "any directory as a root file system" },
+};
+
+static const struct cli_option images_options[] = {
+    { "yes", 'y', NULL, false, "prune: do not ask" },
+};
+static const struct cli_example images_examples[] = {
+    { "agent images", "what this node holds, and what only others do" },
+    { "agent images rm team/encrypt:1", "remove a tag" },
+    { "agent images prune", "drop what no tag and no run needs" },
+};
+
+static const struct cli_example nodes_examples[] = {
+    { "agent nodes", "a table of nodes" },
+    { "agent nodes $(hostname)", "one node with its hardware" },
+};
+
+static const struct cli_example trigger_examples[] = {
+    { "agent trigger ls", "all of them" },
+    { "agent trigger ls report", "those of one job" },
+    { "agent trigger test deploy/github -H 'X-GitHub-Event: push' -p push.json",
+      "would this set it off?" },
+    { "agent trigger fire report/nightly", "now, not at its time" },
+    { "agent trigger pause report", "until 'agent trigger resume report'" },
+};
+static const struct cli_option trigger_options[] = {
+    { "payload", 'p', "FILE", false, "test, fire: the input ('-': stdin; default: nothing)" },
+    { "data", 'd', "TEXT|@FILE", false, "test, fire: the input itself" },
+    { "header", 'H', "HEADER", true, "test: a header of a web hook or event: 'X-Event: push'" },
+    { "query", 0, "QUERY", false, "test: the query of a web hook's URL: 'n=5&user=ann'" },
+    { "topic", 0, "TOPIC", false, "test: the topic of a sensor's message" },
+};
+static const struct cli_example schedule_examples[] = {
+    { "agent schedule next report", "when will it run?" },
+};
+static const struct cli_option hook_options[] = {
+    { "payload", 'p', "FILE", false, "test: the body ('-': stdin; default: {})" },
+    { "data", 'd', "TEXT|@FILE", false, "test: the body itself" },
+    { "limit", 0, "N", false, "deliveries: at most this many (100)" },
+};
+static const struct cli_example hook_examples[] = {
+    { "agent hook deliveries deploy/github", "what came, and what became of it" },
+    { "agent hook test deploy/github -p push.json | sh", "what the sender would do" },
+};
+static const struct cli_option callback_options[] = {
+    { "job", 'j', "JOB", false, "only this job's" },
+    { "state", 's', "STATE", false, "only waiting, delivered, gone, failed or off" },
+    { "limit", 0, "N", false, "at most this many (1000)" },
+};
+static const struct cli_example callback_examples[] = {
+    { "agent callback ls --state failed", "what nobody took" },
+    { "agent callback ls -q -s failed | xargs agent callback retry", "once more, all of it" },
+};
+static const struct cli_option events_options[] = {
+    { "type", 't', "PREFIX", false, "only events whose type begins with this" },
+    { "job", 'j', "JOB", false, "only this job's" },
+    { "count", 'n', "N", false, "end after this many" },
+    { "after", 0, "ID", false, "begin behind this event, when it is remembered" },
+};
+static const struct cli_example events_examples[] = {
+    { "agent events", "everything that happens on this node" },
+    { "agent events -t agent.run.failed -o json | jq .data.id", "runs that fail" },
+};
+static const struct cli_example secret_examples[] = {
+    { "openssl rand -hex 32 | agent secret set gh-hook", "a secret for a web hook" },
+    { "agent secret ls", "their names" },
+};
+
+static const struct cli_option drain_options[] = {
+    { "resume", 0, NULL, false, "take runs again" },
+};
+static const struct cli_example drain_examples[] = {
+    { "agent drain node-a", "before its maintenance: what runs there goes on" },
+    { "agent drain node-a --resume", "and back again" },
+};
+
+static const struct cli_example leave_examples[] = {
+    { "agent leave", "the node that is asked" },
+    { "agent leave node-a", "another one, from here" },
+};
+
+static const struct cli_example members_examples[] = {
+    { "agent members", "who is in the cluster, who lives" },
+    { "agent members -o json | jq '.members[] | select(.state != \"alive\") | .name'",
+      "those that do not" },
+};
+
+static const struct cli_option table_options[] = {
+    { "type", 't', "TYPE", false,
+      "only these: capability, load, image, job, token, secret, schedule, pause, profile" },
+    { "limit", 'n', "N", false, "at most N rows (default 0: all)" },
+};
+static const struct cli_example table_examples[] = {
+    { "agent table -t load", "what this node knows of everybody's load, and how old that is" },
+    { "agent table -t job -o json | jq '.rows[].value'", "the documents themselves" },
+};
+
+static const struct cli_option token_options[] = {
+    { "name", 0, "NAME", false, "whose it is: shown in the audit's lines" },
+    { "scope", 0, "SCOPE,...", false, "what it may do: read, submit, apply, push, admin" },
+    { "prefix", 0, "PREFIX", false, "only jobs and repositories whose names begin with PREFIX" },
+    { "expires", 0, "TIME", false, "from now, such as 30d, or a time: 2027-01-31T00:00:00Z" },
+    { "append", 0, "FILE", false,
+      "new: add the token's line to FILE (auth.tokens_file), and print the token alone" },
+};
+static const struct cli_example token_examples[] = {
+    { "agent token create --name ci --scope submit,push --expires 90d", "for a build machine" },
+    { "agent token new --name root --scope admin --append /etc/agent/tokens",
+      "the first one, in auth.tokens_file" },
+    { "agent token revoke ci", "it is good for nothing any more" },
+    { "AGENT_TOKEN=agt_... agent status", "show it to a node; --token-file FILE does so too" },
+    { "skopeo copy --dest-creds x:$AGENT_TOKEN oci:img docker://HOST:7575/team/img:1",
+      "any user name will do" },
+    { "echo $AGENT_TOKEN | docker login -u x --password-stdin HOST:7575", "for docker and podman" },
+};
+
+static const struct cli_option ca_options[] = {
+    { "dir", 0, "DIR", false, "the authority's directory (default: ca)" },
+    { "out", 0, "DIR", false, "issue: where NAME.pem and NAME.key go (default: here)" },
+    { "name", 0, "NAME", false, "init, rotate: the authority's name (default: agent-cluster)" },
+    { "days", 0, "N", false, "how long it is good (init, rotate: 3650; issue: 397)" },
+    { "client", 0, NULL, false, "issue: for a client, which no node takes for a node" },
+    { "finish", 0, NULL, false, "rotate: trust the old authority no more" },
+    { "output", 'o', "FORMAT", false, "show: table (default) or json" },
+    { "no-headers", 0, NULL, false, "show: leave the heading line away" },
+};
+static const struct cli_example ca_examples[] = {
+    { "agent ca init", "make ca/ca.pem, ca/ca.key, ca/crl.pem" },
+    { "agent ca issue node-a 10.0.0.1", "node-a.pem and node-a.key, for one node" },
+    { "agent ca revoke node-a", "whoever has that key is no node any more" },
+    { "AGENT_CA=ca/ca.pem agent status --node node-a:7575", "talk to it" },
+};
+
+static const struct cli_example keygen_examples[] = {
+    { "(umask 077; agent keygen > gossip.key)", "for gossip.key_file on every node" },
+};
+
+static const struct cli_option doctor_options[] = {
+    { "config", 'c', "FILE", false, "look at the settings of this agent.conf" },
+    { "output", 'o', "FORMAT", false, "table (default) or json" },
+    { "no-headers", 0, NULL, false, "leave the heading line of a table away" },
+};
+static const struct cli_example doctor_examples[] = {
+    { "sudo agent doctor", "root sees more: mounts, cgroups, the data directory" },
+};
+
+static const struct cli_example config_examples[] = {
+    { "agent config example > agent.conf", "every key with its default, unit and range" },
+    { "agent config check /etc/agent/agent.conf", "what would 'agent serve' say to it?" },
+};
+
+static const struct cli_example completion_examples[] = {
+    { "agent completion bash > /etc/bash_completion.d/agent", "bash" },
+    { "agent completion zsh > /usr/local/share/zsh/site-functions/_agent", "zsh" },
+    { "agent completion fish > ~/.config/fish/completions/agent.fish", "fish" },
+};
+
+static const struct cli_option backup_options[] = {
+    { "config", 'c', "FILE", false, "the node's agent.conf" },
+    { "images", 0, NULL, false, "images, too" },
+    { "keys", 0, NULL, false, "key files, certificates, tokens that agent.conf names, too" },
+};
+static const struct cli_example backup_examples[] = {
+    { "agent backup -c /etc/agent/agent.conf /backup/node-1", "while the node runs" },
+};
+static const struct cli_option restore_options[] = {
+    { "config", 'c', "FILE", false, "the node's agent.conf" },
+    { "keys", 0, "DIR", false, "the keys go to DIR, which is made" },
+};
+static const struct cli_example restore_examples[] = {
+    { "agent restore -c /etc/agent/agent.conf /backup/node-1", "node.data_dir missing or empty" },
+};
+
+static const struct cli_option version_options[] = {
+    { "deps", 0, NULL, false, "and of the libraries that are linked into it" },
+    { "output", 'o', "FORMAT", false, "table (default) or json" },
+};
+static const struct cli_example version_examples[] = {
+    { "agent version", "number and git revision" },
+    { "agent version --deps -o json", "what to look up in a list of vulnerabilities" },
+};
+
+static const struct cli_option help_options[] = {
+    { "man", 0, NULL, false, "print agent(8) as roff" },
+    { "man-conf", 0, NULL, false, "print agent.conf(5) as roff" },
+};
+static const struct cli_example help_examples[] = {
+    { "agent help submit", "the same as 'agent submit --help'" },
+    { "agent help --man | man -l -", "the manual page" },
+};
+
+#endif
