@@ -189,7 +189,7 @@ api_op_fn api_events;
 /* uv_api_callbacks.c */
 api_op_fn api_callback_list, api_callback_retry;
 /* uv_api_submit.c */
-api_op_fn api_job_submit, api_run_submit, api_batch_submit;
+api_op_fn api_run_submit, api_batch_submit;
 /* Reads the filter of a list from the query. False: answered. */
 bool api_runs_filter(struct api_call *c, struct run_filter *f);
 /* uv_api_result.c: answers with the output of a run that was just accepted, once it has ended or in

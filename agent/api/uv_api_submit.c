@@ -26,8 +26,10 @@ struct submit {
     char *spec; /* what the query says of the run; the body is its payload then. NULL: nothing */
     bool is_batch;
     enum runs_batch_form form;
-    char *rules;    /* of a batch; NULL: none beside its lines */
-    struct ulid id; /* of the run that is waited for */
+    char *rules;        /* of a batch; NULL: none beside its lines */
+    struct ulid id;     /* of the run that is waited for */
+    struct ulid parent; /* the run that calls; zero: none */
+    char parent_job[RUN_JOB_CAP];
 };
 
 static void submit_gone(struct api_call *c)
@@ -152,9 +154,14 @@ static void submit_go(struct submit *s, struct str document, const char *spool_n
         .idempotency_key = http1_header(c->head, "Idempotency-Key"),
         .callback_url = http1_header(c->head, "X-Callback-Url"),
         .callback_secret = http1_header(c->head, "X-Callback-Secret"),
+        .cause = { .run = s->parent,
+                   .job = str_of(s->parent_job),
+                   .token = str_of(http_req_user(c->req)) },
         .headers = headers,
         .headers_len = s->one_off ? 0 : api_headers_of(c->head, headers),
     };
+    run_trace_read(http1_header(c->head, "traceparent"), http1_header(c->head, "tracestate"),
+                   &n.cause.trace);
     memcpy(n.request_hash, hash, sizeof(n.request_hash));
     if (s->is_batch) {
         runs_submit_batch(c->api->node, &n, s->form, str_of(s->rules), submitted, c);
@@ -330,21 +337,19 @@ static bool spec_read(struct submit *s)
     return query_read(s->call, "spec", &s->spec);
 }
 
-static const char *const submit_names[] = { "spec", NULL };
-
-void api_job_submit(struct api_call *c)
+static void body_read(struct submit *s)
 {
-    uint8_t hash[32];
+    struct api_call *c = s->call;
     const struct http1_head *head = c->head;
-    struct submit *s = api_query_known(c, submit_names) ? submit_new(c) : NULL;
-    if (s == NULL || !spec_read(s)) {
-        return;
-    }
-    if (body_is_empty(head)) {
+    bool large = head->chunked || head->expect_continue || head->length >= SUBMIT_ASK_FIRST;
+    uint8_t hash[32];
+    if (s->one_off && s->spec == NULL) {
+        api_read_json(c, document_came);
+    } else if (!s->one_off && body_is_empty(head)) {
         if (hash_whole(c, (struct str){ NULL, 0 }, hash) == 0) {
             submit_go(s, str_of(s->spec), "", 0, hash);
         }
-    } else if (head->chunked || head->expect_continue || head->length >= SUBMIT_ASK_FIRST) {
+    } else if (!s->one_off && (large || s->is_batch)) {
         /* Nobody sends a gigabyte to hear that the name was misspelt. */
         node_job_get(c->api->node, str_of(c->param), 0, job_known, c);
     } else {
@@ -352,17 +357,36 @@ void api_job_submit(struct api_call *c)
     }
 }
 
+static void parent_came(void *arg, const struct answer_error *error, const struct run *run,
+                        bool replayed)
+{
+    struct api_call *c = arg;
+    struct submit *s = c->state;
+    if (error == NULL && str_starts(str_of(run->job), c->prefix)) {
+        s->parent = run->id;
+        memcpy(s->parent_job, run->job, sizeof(s->parent_job));
+    }
+    body_read(s);
+}
+
+/* Agent-Parent is a hint: a run that nobody knows, or that is not the token's, is passed over. */
+static void submit_begin(struct submit *s)
+{
+    struct ulid parent;
+    if (ulid_parse(http1_header(s->call->head, "Agent-Parent"), &parent) == 0) {
+        runs_get_anywhere(s->call->api->node, parent, parent_came, s->call);
+    } else {
+        body_read(s);
+    }
+}
+
 void api_run_submit(struct api_call *c)
 {
-    struct submit *s = api_query_known(c, submit_names) ? submit_new(c) : NULL;
-    if (s == NULL || !spec_read(s)) {
-        return;
-    }
-    s->one_off = true;
-    if (s->spec == NULL) {
-        api_read_json(c, document_came);
-    } else {
-        payload_read(s);
+    static const char *const names[] = { "spec", NULL };
+    struct submit *s = api_query_known(c, names) ? submit_new(c) : NULL;
+    if (s != NULL && spec_read(s)) {
+        s->one_off = c->route->op == API_RUN_SUBMIT;
+        submit_begin(s);
     }
 }
 
@@ -403,6 +427,6 @@ void api_batch_submit(struct api_call *c)
     if (body_is_empty(c->head)) {
         api_fail(c, 400, "bad_request", "a batch has at least one run");
     } else {
-        node_job_get(c->api->node, str_of(c->param), 0, job_known, c);
+        submit_begin(s);
     }
 }

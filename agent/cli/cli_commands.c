@@ -149,6 +149,7 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                       .args_min = 1,
                       .args_max = 1,
                       .words = CLI_WORD_RUN,
+                      OPTIONS(inspect_options),
                       EXAMPLES(inspect_examples) },
     [CLI_EXPLAIN] = { .name = "explain",
                       .usage = "RUN | --job JOB",

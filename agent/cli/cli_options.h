@@ -144,6 +144,9 @@ static const struct cli_example output_examples[] = {
     { "agent output 7QK2 > file.enc", "the result of a run" },
 };
 
+static const struct cli_option inspect_options[] = {
+    { "tree", 0, NULL, false, "only the run's chain: its first cause, and all that came of it" },
+};
 static const struct cli_example inspect_examples[] = {
     { "agent inspect 7QK2", "one run: times, limits, resources" },
     { "agent inspect encrypt -o json", "one job's document" },

@@ -195,6 +195,27 @@ static struct str job_or_image(const struct json *run)
     return job.n > 0 ? job : cli_json_str(run, "image");
 }
 
+/* Does another run of this depth follow, under the same parent? */
+static bool has_sibling(const struct json *run, int depth)
+{
+    for (run = run->next; run != NULL && cli_json_num(run, "depth") > depth; run = run->next) {
+    }
+    return run != NULL && cli_json_num(run, "depth") >= depth;
+}
+
+/* Runs of a chain have a depth, and stand as a tree. */
+static void id_cell(struct cli_table *t, const struct json *run)
+{
+    AUTO_BUF struct buf b = BUF_INIT(1024);
+    const double depth = cli_json_num(run, "depth");
+    for (int i = 1; i <= depth && buf_error(&b) == 0; i++) {
+        bool goes_on = has_sibling(run, i);
+        (void)buf_adds(&b, i < depth ? goes_on ? "|  " : "   " : goes_on ? "|- " : "`- ");
+    }
+    (void)buf_addstr(&b, cli_json_str(run, "id"));
+    text_cell(t, buf_str(&b));
+}
+
 static void runs_table(struct cli_view *v, const struct json *runs)
 {
     static const char *const heads[] = { "RUN",    "JOB",    "STATE",    "RESULT", "4NODE",
@@ -204,7 +225,7 @@ static void runs_table(struct cli_view *v, const struct json *runs)
     JSON_EACH (run, runs) {
         struct str state = cli_json_str(run, "state");
         const struct json *used = json_get(run, "resources");
-        text_cell(&t, cli_json_str(run, "id"));
+        id_cell(&t, run);
         text_cell(&t, job_or_image(run));
         cli_table_cell(&t, cli_state_colour(state), state);
         result_cell(&t, run);
@@ -222,6 +243,9 @@ void cli_view_runs(struct cli_view *v, const struct json *list)
     const struct json *runs = members_of(list, "runs");
     if (!no_table(v, list, runs, "run", "id")) {
         runs_table(v, runs);
+        bool more = false;
+        (void)json_bool(json_get(list, "more"), &more);
+        (void)buf_adds(v->out, more ? "... and more: 'agent runs --parent RUN' lists them\n" : "");
     }
 }
 

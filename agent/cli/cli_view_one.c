@@ -139,7 +139,7 @@ static void add_cause(struct buf *b, const struct json *cause)
     for (size_t i = 0; i < ARRAY_LEN(members); i++) {
         struct str s = cli_json_str(cause, members[i]);
         if (s.n != 0) {
-            (void)buf_adds(b, i == 2 ? ", whose run " : " ");
+            (void)buf_adds(b, i == 2 ? ", caused by run " : " ");
             cli_text_safe(b, s);
         }
     }
@@ -431,6 +431,8 @@ void cli_view_run(struct cli_view *v, const struct json *run)
     (void)buf_addstr(&b, cli_json_str(run, "trigger"));
     add_cause(&b, json_get(run, "cause"));
     row(v, "node", buf_str(&b));
+    row_if(v, "token", cli_json_str(json_get(run, "cause"), "token"));
+    row_if(v, "trace", cli_json_str(json_get(run, "cause"), "traceparent"));
     row_time(v, "created", run, "created_at");
     row_time(v, "started", run, "started_at");
     row_time(v, "ended", run, "ended_at");

@@ -32,6 +32,7 @@ struct batch {
     bool ended;         /* the input has */
     struct buf input;
     char id[64];
+    unsigned posted; /* batches so far */
     int signals;
     int interrupted;
     uint64_t seen, skip; /* bytes written; of the next answer, those */
@@ -191,6 +192,7 @@ static int post(struct batch *b, struct buf *body, const char *type, struct err 
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_BUF struct buf text = BUF_INIT(CLI_TARGET_MAX);
     AUTO_JSON struct json_doc *doc = NULL;
+    AUTO_BUF struct buf headers = BUF_INIT(8 * 1024);
     size_t words = a->rest_len;
 
     cli_target(&target, "/v1/jobs/", str_of(a->pos[0]), "/batches?batch=");
@@ -200,6 +202,7 @@ static int post(struct batch *b, struct buf *body, const char *type, struct err 
     a->rest_len = has_place(a) ? 0 : words; /* those are the lines' */
     rc = rc == 0 ? cli_submit_run_options(a, &text, e) : rc;
     a->rest_len = words;
+    rc = rc == 0 ? cli_submit_headers(ctx, b->posted++, &headers, e) : rc;
     if (rc != 0) {
         return rc;
     }
@@ -210,7 +213,7 @@ static int post(struct batch *b, struct buf *body, const char *type, struct err 
     const struct cli_request req = { .method = "POST",
                                      .target = buf_cstr(&target),
                                      .type = type,
-                                     .headers = "Accept: application/json\r\n",
+                                     .headers = buf_cstr(&headers),
                                      .body = buf_str(body) };
     rc = cli_call_as(ctx, &req, &doc, NULL, e);
     return rc != 0 ? rc : str_copy(b->id, sizeof b->id, cli_json_str(json_root(doc), "id"));

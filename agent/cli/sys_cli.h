@@ -184,6 +184,9 @@ int cli_show(struct cli_ctx *ctx, const char *target,
  * or an image, or "last". cap is at least 64. */
 int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap, struct err *e);
 
+/* The chain that a run is in (sys_chain.c): {"runs": [each with its "depth"], "more": false}. */
+int cli_chain(struct cli_ctx *ctx, const struct json *run, struct json_doc **ret, struct err *e);
+
 /* ---- commands; each returns the exit code ---- */
 
 int cli_cmd_status(struct cli_ctx *ctx);
@@ -231,6 +234,8 @@ void cli_dependencies(void (*fn)(void *arg, const char *name, const char *versio
 /* Follows a submitted run to its end (sys_wait.c): the run's streams to stdout and stderr. Returns
  * the run's exit code. */
 int cli_wait_run(struct cli_ctx *ctx, const char *id, struct cli_progress *progress);
+/* The headers of a command's nth submit, from 0: its key, and the run and trace that it is in. */
+int cli_submit_headers(const struct cli_ctx *ctx, unsigned nth, struct buf *headers, struct err *e);
 /* submit --each, --count (sys_batch.c). Returns the exit code. */
 int cli_submit_batch(struct cli_ctx *ctx, bool waits, struct cli_progress *progress);
 

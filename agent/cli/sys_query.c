@@ -585,6 +585,27 @@ static bool get_job(struct cli_ctx *ctx, struct str name, struct json_doc **ret_
     return cli_call(ctx, "GET", buf_cstr(&target), STR(""), ret_doc, &status, e) == 0;
 }
 
+/* People see its chain below a run that has one; --tree shows the chain alone. */
+static int show_run(struct cli_ctx *ctx, const struct json *run)
+{
+    AUTO_JSON struct json_doc *chain = NULL;
+    struct err e;
+    if (cli_args_has(&ctx->args, "tree")) {
+        if (cli_chain(ctx, run, &chain, &e) != 0) {
+            return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
+        }
+        cli_view_runs(&ctx->view, json_root(chain));
+        return cli_print(ctx, CLI_EXIT_OK);
+    }
+    cli_view_run(&ctx->view, run);
+    if (ctx->view.format == CLI_FORMAT_TABLE && cli_chain(ctx, run, &chain, &e) == 0 &&
+        json_at(json_get(json_root(chain), "runs"), 1) != NULL) {
+        (void)buf_addc(&ctx->out, '\n');
+        cli_view_runs(&ctx->view, json_root(chain));
+    }
+    return cli_print(ctx, CLI_EXIT_OK);
+}
+
 int cli_cmd_inspect(struct cli_ctx *ctx)
 {
     struct err e;
@@ -593,7 +614,7 @@ int cli_cmd_inspect(struct cli_ctx *ctx)
     struct str word = str_of(ctx->args.pos[0]);
     bool is_id = ulid_parse(word, &id) == 0 || str_starts(word, "run/");
     struct str job = str_starts(word, "job/") ? str_slice(word, 4, word.n) : word;
-    if (!is_id && get_job(ctx, job, &doc, &e)) {
+    if (!is_id && !cli_args_has(&ctx->args, "tree") && get_job(ctx, job, &doc, &e)) {
         cli_view_job(&ctx->view, json_root(doc));
         return cli_print(ctx, CLI_EXIT_OK);
     }
@@ -610,6 +631,5 @@ int cli_cmd_inspect(struct cli_ctx *ctx)
     if (rc != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
-    cli_view_run(&ctx->view, json_root(doc));
-    return cli_print(ctx, CLI_EXIT_OK);
+    return show_run(ctx, json_root(doc));
 }

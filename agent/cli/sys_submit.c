@@ -7,6 +7,7 @@
 
 #include "agent/cli/sys_cli.h"
 #include "common/docker.h"
+#include "common/insist.h"
 #include "common/sys/sys.h"
 
 enum { TARGET_MAX = 64 * 1024, DOCUMENT_MAX = 1024 * 1024 };
@@ -156,19 +157,40 @@ static int address(struct cli_ctx *ctx, bool has_payload, struct buf *target, st
     return 0;
 }
 
-static int headers_of(const struct cli_ctx *ctx, struct buf *headers, struct err *e)
+static bool is_printable(const char *text)
 {
-    const char *key = cli_args_value(&ctx->args, "idempotency-key");
-    (void)buf_adds(headers, "Accept: application/json\r\n");
-    if (key == NULL) {
-        return 0;
-    }
-    for (const char *p = key; *p != '\0'; p++) {
+    for (const char *p = text; *p != '\0'; p++) {
         if ((unsigned char)*p < 0x20 || (unsigned char)*p >= 0x7f) {
-            return err_say(e, -EINVAL, "'--idempotency-key': printable ASCII is wanted");
+            return false;
         }
     }
-    (void)buf_addf(headers, "Idempotency-Key: %s\r\n", key);
+    return true;
+}
+
+int cli_submit_headers(const struct cli_ctx *ctx, unsigned nth, struct buf *headers, struct err *e)
+{
+    enum { VALUE_MAX = 1024 };
+    static const struct {
+        const char *variable, *header;
+    } causes[] = { { "AGENT_RUN_ID", "Agent-Parent" },
+                   { "TRACEPARENT", "traceparent" },
+                   { "TRACESTATE", "tracestate" } };
+    const char *key = cli_args_value(&ctx->args, "idempotency-key");
+    (void)buf_adds(headers, "Accept: application/json\r\n");
+    for (size_t i = 0; i < ARRAY_LEN(causes); i++) {
+        const char *value = cli_variable(causes[i].variable);
+        if (value != NULL && strlen(value) <= VALUE_MAX && is_printable(value)) {
+            (void)buf_addf(headers, "%s: %s\r\n", causes[i].header, value);
+        }
+    }
+    if (key != NULL && !is_printable(key)) {
+        return err_say(e, -EINVAL, "'--idempotency-key': printable ASCII is wanted");
+    }
+    if (key != NULL && nth == 0) {
+        (void)buf_addf(headers, "Idempotency-Key: %s\r\n", key);
+    } else if (key != NULL) {
+        (void)buf_addf(headers, "Idempotency-Key: %s#%u\r\n", key, nth);
+    }
     return 0;
 }
 
@@ -180,7 +202,7 @@ static int post(struct cli_ctx *ctx, struct payload *load, const char *target,
     AUTO_BUF struct buf headers = BUF_INIT(8 * 1024);
     AUTO_BUF struct buf answer = BUF_INIT(CLI_ANSWER_MAX);
     bool has_payload = load->fd >= 0 || load->text.p != NULL;
-    int rc = headers_of(ctx, &headers, e);
+    int rc = cli_submit_headers(ctx, 0, &headers, e);
     if (rc == 0) {
         rc = cli_http_new(ctx, &h, e);
     }

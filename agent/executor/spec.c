@@ -10,7 +10,7 @@
 #include "common/mem.h"
 
 /* What the agent itself puts into a run's environment. */
-enum { OWN_ENV_MAX = 27 + RUN_WILDCARDS_MAX, OWN_ENV_TEXT_MAX = 1024 };
+enum { OWN_ENV_MAX = 32 + RUN_WILDCARDS_MAX, OWN_ENV_TEXT_MAX = 1024 };
 
 struct own_env {
     char text[OWN_ENV_MAX][OWN_ENV_TEXT_MAX];
@@ -41,6 +41,7 @@ static int own_env_cause(const struct run *r, struct own_env *o)
     };
     AUTO_JSON struct json_doc *doc = NULL;
     struct str text;
+    struct run_trace trace;
     int64_t code;
 
     if (r->cause[0] == '\0') {
@@ -60,6 +61,13 @@ static int own_env_cause(const struct run *r, struct own_env *o)
     }
     if (json_int(json_get(json_root(doc), "exit_code"), &code)) {
         own(o, "AGENT_CAUSE_EXIT_CODE=%" PRId64, code);
+    }
+    run_trace_of(r, &trace);
+    if (trace.parent[0] != '\0') {
+        own(o, "TRACEPARENT=%s", trace.parent);
+    }
+    if (trace.state[0] != '\0') {
+        own(o, "TRACESTATE=%s", trace.state);
     }
     return 0;
 }

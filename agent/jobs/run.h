@@ -43,7 +43,9 @@ enum {
     RUN_LABELS_CAP = 512,  /* a JSON object; a job document may not have longer ones */
     RUN_ATTEMPT_MAX = 9999,
     RUN_PROFILE_CAP = 48, /* the value of its job's profile_key, and a NUL */
-    RUN_CAUSE_CAP = 768,  /* a JSON object */
+    RUN_CAUSE_CAP = 1024, /* a JSON object */
+    RUN_TRACEPARENT_CAP = 56,
+    RUN_TRACESTATE_CAP = 513,
     RUN_WILDCARDS_MAX = 8,
     RUN_HOLDERS_MAX = 6, /* other nodes that have copies */
 };
@@ -242,19 +244,31 @@ struct run {
     char detail[RUN_DETAIL_CAP];
 };
 
+/* The headers of W3C Trace Context; "": there is none. */
+struct run_trace {
+    char parent[RUN_TRACEPARENT_CAP];
+    char state[RUN_TRACESTATE_CAP];
+};
+/* From outside. What is malformed is passed over, as the specification wants it. */
+void run_trace_read(struct str traceparent, struct str tracestate, struct run_trace *ret);
+/* What the run's present attempt hands on: the trace that set it off, with a span of its own. */
+void run_trace_of(const struct run *r, struct run_trace *ret);
+
 /* What set a run off, for whoever makes one. All may be empty. */
 struct run_cause {
     struct str trigger;                      /* its name within the job */
     struct str topic;                        /* of the message that it was */
     struct str wildcards[RUN_WILDCARDS_MAX]; /* what stood for '+' and '#' in it */
     size_t wildcards_len;
-    /* The run whose end it was, its job (empty: none), and its record when that is known. */
+    /* The run that caused it (zero: none), its job, and its record when it has ended. */
     struct ulid run;
     struct str job;
     const struct run *end;
+    struct str token; /* the name of the caller's */
+    struct run_trace trace;
 };
-/* As the record has it: members that say something, "" without any. A topic that has no room is
- * left out. */
+/* As the record has it: members that say something, "" without any. A topic or a tracestate that
+ * has no room is left out. */
 void run_cause_text(const struct run_cause *c, char dst[RUN_CAUSE_CAP]);
 
 /* A queued run of this image, with attempt 1, epoch 1, exit_code -1 and everything else empty. */

@@ -1,30 +1,37 @@
 /* What set a run off, as a JSON object in its record. */
 #include "agent/jobs/run.h"
 
-static void w_cause(struct buf *out, const struct run_cause *c, struct str topic)
+static void w_text(struct json_w *w, const char *key, struct str text)
 {
+    if (text.n != 0) {
+        json_kv_str(w, key, text);
+    }
+}
+
+static void w_cause(struct buf *out, const struct run_cause *c, bool whole)
+{
+    const struct str topic = whole ? c->topic : STR("");
     char id[ULID_TEXT_CAP];
     struct json_w w;
 
     json_w_init(&w, out, false);
     json_w_obj(&w);
-    if (c->trigger.n != 0) {
-        json_kv_str(&w, "trigger", c->trigger);
-    }
-    if (c->job.n != 0) {
+    w_text(&w, "trigger", c->trigger);
+    if (!ulid_is_zero(c->run)) {
         ulid_format(c->run, id);
         json_kv_cstr(&w, "run", id);
-        json_kv_str(&w, "job", c->job);
     }
+    w_text(&w, "job", c->job);
     if (c->end != NULL) {
         json_kv_cstr(&w, "state", run_state_name((enum run_state)c->end->state));
         if (c->end->exit_code >= 0) {
             json_kv_int(&w, "exit_code", c->end->exit_code);
         }
     }
-    if (topic.n != 0) {
-        json_kv_str(&w, "topic", topic);
-    }
+    w_text(&w, "token", c->token);
+    w_text(&w, "traceparent", str_of(c->trace.parent));
+    w_text(&w, "tracestate", whole ? str_of(c->trace.state) : STR(""));
+    w_text(&w, "topic", topic);
     if (topic.n != 0 && c->wildcards_len != 0) {
         json_kv_arr(&w, "wildcards");
         for (size_t i = 0; i < c->wildcards_len; i++) {
@@ -39,10 +46,10 @@ void run_cause_text(const struct run_cause *c, char dst[RUN_CAUSE_CAP])
 {
     AUTO_BUF struct buf text = BUF_INIT(RUN_CAUSE_CAP - 1);
 
-    w_cause(&text, c, c->topic);
+    w_cause(&text, c, true);
     if (buf_error(&text) != 0) { /* half a topic would be another one */
         buf_reset(&text);
-        w_cause(&text, c, (struct str){ 0 });
+        w_cause(&text, c, false);
     }
     const bool none = buf_error(&text) != 0 || buf_str(&text).n <= 2;
     (void)str_copy(dst, RUN_CAUSE_CAP, none ? STR("") : buf_str(&text));

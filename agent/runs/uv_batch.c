@@ -191,12 +191,13 @@ static void over(struct runs_batch *b)
         return;
     }
     (void)snprintf(key, sizeof key, "then:%s:%u", base_id_text(b->run.id, id), b->run.epoch);
-    const struct runs_submit s = {
+    struct runs_submit s = {
         .job = str_of(b->rules.then),
         .trigger = RUN_TRIGGER_AFTER,
         .cause = { .trigger = str_of(b->run.job), .run = b->run.id, .job = str_of(b->run.job) },
         .idempotency_key = str_of(key)
     };
+    run_trace_of(&b->run, &s.cause.trace);
     b->out++;
     runs_submit(b->node, &s, on_then, b);
 }

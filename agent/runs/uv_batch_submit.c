@@ -18,7 +18,16 @@
 
 enum { BUFFERED = 256 * 1024 };
 
-enum text { TEXT_JOB, TEXT_DOCUMENT, TEXT_KEY, TEXT_URL, TEXT_SECRET, TEXTS };
+enum text {
+    TEXT_JOB,
+    TEXT_DOCUMENT,
+    TEXT_KEY,
+    TEXT_URL,
+    TEXT_SECRET,
+    TEXT_CAUSE_JOB,
+    TEXT_TOKEN,
+    TEXTS
+};
 
 struct taking {
     struct loop_work work;
@@ -276,6 +285,8 @@ static void on_taken(struct loop_work *w, int status)
     s->idempotency_key = str_of(t->texts[TEXT_KEY]);
     s->callback_url = str_of(t->texts[TEXT_URL]);
     s->callback_secret = str_of(t->texts[TEXT_SECRET]);
+    s->cause.job = str_of(t->texts[TEXT_CAUSE_JOB]);
+    s->cause.token = str_of(t->texts[TEXT_TOKEN]);
     s->spool_name = str_of(t->kept);
     s->payload_bytes = t->bytes;
     s->batch_len = t->runs;
@@ -319,7 +330,9 @@ static void copy_texts(struct taking *t, const struct runs_submit *s)
                                      [TEXT_DOCUMENT] = str_trim(s->document),
                                      [TEXT_KEY] = s->idempotency_key,
                                      [TEXT_URL] = s->callback_url,
-                                     [TEXT_SECRET] = s->callback_secret };
+                                     [TEXT_SECRET] = s->callback_secret,
+                                     [TEXT_CAUSE_JOB] = s->cause.job,
+                                     [TEXT_TOKEN] = s->cause.token };
 
     for (size_t i = 0; i < TEXTS; i++) {
         t->texts[i] = mem_strndup(from[i].n != 0 ? from[i].p : "", from[i].n);

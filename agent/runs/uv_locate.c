@@ -208,3 +208,22 @@ void runs_where(struct node *n, struct ulid id, bool far, answer_text_fn *fn, vo
 {
     runs_locate(n, id, far, located, query_new(n, fn, arg));
 }
+
+static void located_record(void *arg, const char *name, const struct run *run)
+{
+    const struct answer_error e = runs_error_of(-ENOENT, ANSWER_UNKNOWN_RUN, "run");
+    struct query *q = arg;
+
+    if (!q->forgotten) {
+        q->fn.run(q->arg, run == NULL ? &e : NULL, run, false);
+    }
+    query_free(q);
+}
+
+void runs_get_anywhere(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
+{
+    struct query *q = query_new(n, NULL, arg);
+
+    q->fn.run = fn;
+    runs_locate(n, id, true, located_record, q);
+}

@@ -143,6 +143,9 @@ bool runs_is_mine(struct node *n, struct ulid id);
  * name; empty: this one (or nobody). far: all members are asked when nothing of it is here. */
 void runs_where(struct node *n, struct ulid id, bool far, answer_text_fn *fn, void *arg);
 
+/* The record of a run, from whichever node has one. */
+void runs_get_anywhere(struct node *n, struct ulid id, answer_run_fn *fn, void *arg);
+
 /* ---- what other nodes ask (agent/cluster/peer_msg.h has the bodies) ---- */
 
 void runs_said_started(struct node *n, struct query *q, struct str from, struct str body);

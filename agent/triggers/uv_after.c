@@ -349,6 +349,9 @@ static void submit(struct following *f, const struct run *prior)
                              .payload_bytes = f->bytes,
                              .idempotency_key = str_of(f->owed.key) };
 
+    if (prior != NULL) {
+        run_trace_of(prior, &s.cause.trace);
+    }
     triggers_hash(s.idempotency_key, s.request_hash);
     runs_submit(f->node, &s, on_followed, f);
     f->spool[0] = '\0'; /* runs_submit() has it, whatever it answers */

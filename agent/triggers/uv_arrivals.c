@@ -143,6 +143,10 @@ void triggers_arrive(struct node *n, const struct triggers_arrival *in, answer_r
                                       .headers_len = in->headers_len,
                                       .trigger = RUN_TRIGGER_HOOK,
                                       .cause = { .trigger = str_of(a->delivery->hook) } };
+    const struct trigger_hook_request req = { .headers = in->headers,
+                                              .headers_len = in->headers_len };
+    run_trace_read(trigger_hook_header(&req, "traceparent"),
+                   trigger_hook_header(&req, "tracestate"), &a->submit.cause.trace);
     list_init(&a->link);
     list_push_back(&all->list, &a->link);
     all->bytes += in->delivery->row.body.n;

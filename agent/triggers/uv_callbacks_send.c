@@ -108,21 +108,30 @@ static void on_done(void *arg, struct http_call *call, int rc, int status, const
     landed(f, f->status == 0 && rc == -EPERM, detail);
 }
 
-/* What OpenFaaS' receivers read. */
-static void header_openfaas(const struct callbacks_flight *f)
+/* What OpenFaaS' receivers read, and the run's trace. */
+static void headers_of_run(const struct callbacks_flight *f)
 {
     AUTO_JSON struct json_doc *doc = NULL;
-    double seconds = 0;
+    struct run_trace trace;
+    struct run run;
+    uint64_t us;
 
     http_call_headerf(f->call, "X-Call-Id", "%.26s", f->d->id);
     http_call_header(f->call, "X-Function-Status",
                      strcmp(f->d->type, "agent.run.succeeded") == 0 ? "200" : "500");
-    if (json_parse(f->body.data, f->body.len, NULL, &doc, NULL) == 0) {
-        const struct json *data = json_get(json_root(doc), "data");
-        const struct json *v = data != NULL ? json_get(data, "run_seconds") : NULL;
-        if (v != NULL && json_real(v, &seconds)) {
-            http_call_headerf(f->call, "X-Duration-Seconds", "%.6f", seconds);
-        }
+    if (json_parse(f->body.data, f->body.len, NULL, &doc, NULL) != 0 ||
+        run_from_json(json_get(json_root(doc), "data"), &run, NULL) != 0) {
+        return;
+    }
+    if (run_time_us(&run, &us)) {
+        http_call_headerf(f->call, "X-Duration-Seconds", "%.6f", (double)us / 1e6);
+    }
+    run_trace_of(&run, &trace);
+    if (trace.parent[0] != '\0') {
+        http_call_header(f->call, "traceparent", trace.parent);
+    }
+    if (trace.state[0] != '\0') {
+        http_call_header(f->call, "tracestate", trace.state);
     }
 }
 
@@ -183,7 +192,7 @@ void callbacks_flight_go(struct callbacks_flight *f)
     if (signature.len != 0) {
         http_call_header(f->call, "webhook-signature", buf_cstr(&signature));
     }
-    header_openfaas(f);
+    headers_of_run(f);
     http_call_body(f->call, f->body.data, f->body.len);
     http_call_deadline(f->call, c->node->settings.callbacks.timeout_ms);
     http_call_send(f->call);

@@ -750,6 +750,8 @@ static void event_submit(struct events *x, struct str job, const struct trigger_
                              .cause = { .trigger = str_of(t->name) },
                              .idempotency_key =
                                  triggers_known_by(key, "event", job, t->name, buf_str(&name)) };
+    run_trace_read(str_of(trigger_event_get(ev, "traceparent")),
+                   str_of(trigger_event_get(ev, "tracestate")), &s.cause.trace);
     triggers_hash(s.payload, s.request_hash);
     x->waiting++;
     x->runs++;

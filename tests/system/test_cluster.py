@@ -63,6 +63,18 @@ class Cluster:
             return r.status == 202
         wait_for(known, 20, 0.1)
 
+    def knows(self, job):
+        wait_until(f"every node knows '{job}'",
+                   lambda: all(n.http("GET", f"/v1/jobs/{job}").status == 200 for n in self))
+
+    def kill(self, name):
+        """Returns when all others know that it is dead."""
+        faults.kill_launcher(self[name])
+        others = [n for n in self if n.process.poll() is None]
+        wait_until(f"all know that {name} is dead", lambda: all(
+            m["state"] == "dead" for n in others
+            for m in n.http("GET", "/v1/members").json()["members"] if m["name"] == name), 40, 0.1)
+
     def ready(self, image_tar, push_to):
         """Whole, the image on those nodes, and every node takes runs for every other one."""
         self.whole()

@@ -94,15 +94,13 @@ def test_runs_that_were_stored_without_cards(node_with_image):
 def test_runs_of_a_dead_node_are_listed_and_counted_once(own_cluster):
     a, b, g = c = own_cluster(store__replicas=3)
     put(a, "j", "true", labels={"k": "v"}, require=["node.name=gamma"])
-    for node in c:
-        wait_until("it knows the job", lambda n=node: n.http("GET", "/v1/jobs/j").status == 200)
+    c.knows("j")
     runs = sorted((faults.trigger(node, "j") for node in (a, g, g, b) * 3), reverse=True)
     for run in runs:
         a.wait_run(run)
     assert counts(b, "node=gamma&job=j") == {"succeeded": 12}
     faults.await_copied_ends(a, b)
-    faults.kill_launcher(g)
-    wait_until("the holders answer", lambda: not find(a, "job=j")["partial"] and
-               ids(a, "job=j") == runs)
+    c.kill("gamma")
+    assert ids(a, "job=j") == runs
     assert ids(b, "label=k&limit=5") + ids(b, f"label=k&after={runs[4]}") == runs
     assert counts(b, "node=gamma&job=j") == {"succeeded": 12}

@@ -276,6 +276,11 @@ void runs_again(struct node *node, struct ulid id, answer_run_fn *fn, void *arg)
     runs_get(node, id, fn, arg);
 }
 
+void runs_get_anywhere(struct node *node, struct ulid id, answer_run_fn *fn, void *arg)
+{
+    runs_get(node, id, fn, arg);
+}
+
 void runs_attempts(struct node *node, struct ulid id, answer_runs_fn *fn, void *arg)
 {
     fn(arg, NULL, NULL, 0, false);

@@ -1,0 +1,62 @@
+/* W3C Trace Context: each attempt of a run is a span in the trace of whoever set the run off. */
+#include "agent/jobs/run.h"
+
+/* 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01 */
+enum { TRACE_AT = 3, TRACE_LEN = 32, SPAN_AT = 36, SPAN_LEN = 16, FLAGS_AT = 53, PARENT_LEN = 55 };
+_Static_assert(PARENT_LEN + 1 == RUN_TRACEPARENT_CAP, "with its NUL");
+
+/* A later version may have more fields behind these. */
+static bool parent_read(struct str s, char dst[RUN_TRACEPARENT_CAP])
+{
+    if (s.n < PARENT_LEN || str_starts(s, "ff") ||
+        (s.n > PARENT_LEN && (str_starts(s, "00") || s.p[PARENT_LEN] != '-'))) {
+        return false;
+    }
+    for (size_t i = 0; i < PARENT_LEN; i++) {
+        const char c = s.p[i];
+        bool is_dash = i == TRACE_AT - 1 || i == SPAN_AT - 1 || i == FLAGS_AT - 1;
+        if (is_dash ? c != '-' : (c < '0' || c > '9') && (c < 'a' || c > 'f')) {
+            return false;
+        }
+    }
+    (void)str_copy(dst, RUN_TRACEPARENT_CAP, str_slice(s, 0, PARENT_LEN));
+    dst[0] = dst[1] = '0';
+    return strspn(dst + TRACE_AT, "0") < TRACE_LEN && strspn(dst + SPAN_AT, "0") < SPAN_LEN;
+}
+
+void run_trace_read(struct str traceparent, struct str tracestate, struct run_trace *ret)
+{
+    ret->state[0] = '\0';
+    if (!parent_read(str_trim(traceparent), ret->parent)) {
+        ret->parent[0] = '\0';
+        return;
+    }
+    for (size_t i = 0; i < tracestate.n; i++) {
+        if (tracestate.p[i] != '\t' && (tracestate.p[i] < ' ' || tracestate.p[i] > '~')) {
+            return;
+        }
+    }
+    (void)str_copy(ret->state, sizeof ret->state, tracestate);
+}
+
+void run_trace_of(const struct run *r, struct run_trace *ret)
+{
+    AUTO_JSON struct json_doc *cause = NULL;
+    struct str parent = STR("");
+    struct str state = STR("");
+    uint8_t span[SPAN_LEN / 2];
+
+    if (r->cause[0] != '\0' && json_parse(r->cause, strlen(r->cause), NULL, &cause, NULL) == 0) {
+        (void)json_str(json_get(json_root(cause), "traceparent"), &parent);
+        (void)json_str(json_get(json_root(cause), "tracestate"), &state);
+    }
+    run_trace_read(parent, state, ret);
+    if (ret->parent[0] != '\0') {
+        /* The attempt changes the front: the runs of a batch differ at the end. */
+        memcpy(span, r->id.b + sizeof r->id.b - sizeof span, sizeof span);
+        span[0] ^= (uint8_t)((r->attempt - 1) >> 8);
+        span[1] ^= (uint8_t)(r->attempt - 1);
+        str_hex(ret->parent + SPAN_AT, span, sizeof span);
+        ret->parent[FLAGS_AT - 1] = '-';
+    }
+}
