@@ -176,14 +176,16 @@ api_op_fn api_dashboard, api_health, api_ready, api_metrics, api_openapi;
 api_op_fn api_node_get, api_node_drain, api_node_leave, api_member_list, api_table_list;
 api_op_fn api_image_list, api_image_delete, api_image_prune;
 /* uv_api_tokens.c */
-api_op_fn api_token_list, api_token_create, api_token_revoke;
+api_op_fn api_token_list, api_token_create, api_token_revoke, api_me;
 /* uv_api_jobs.c */
 api_op_fn api_job_list, api_job_get, api_job_put, api_job_delete;
 /* uv_api_runs.c */
 api_op_fn api_job_pause, api_job_resume, api_run_again, api_run_payload;
 api_op_fn api_job_check, api_job_lacks, api_job_placement, api_profile_list, api_profile_get;
 api_op_fn api_run_list, api_run_get, api_run_samples, api_run_placement;
-api_op_fn api_run_cancel, api_run_retry;
+api_op_fn api_run_cancel, api_run_retry, api_history;
+/* The path's run and the query's attempt (0: none is named). False: answered. */
+bool api_param_attempt(struct api_call *c, struct ulid *ret_run, uint32_t *ret_attempt);
 /* uv_api_events.c */
 api_op_fn api_events;
 /* uv_api_callbacks.c */

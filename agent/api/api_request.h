@@ -23,6 +23,8 @@ enum api_op {
     API_METRICS,
     API_OPENAPI,
     API_STATUS,
+    API_HISTORY,
+    API_ME,
     API_EVENTS,
     API_JOB_LIST,
     API_JOB_GET,
@@ -101,7 +103,7 @@ struct api_route {
     const char *method;
     const char *pattern;
     enum api_op op;
-    unsigned scopes; /* enum token_scope: one of these is needed; 0: open to everybody */
+    unsigned scopes; /* enum token_scope: these are needed. 0: open to everybody */
     enum api_reach reach;
     const char *summary;
 };

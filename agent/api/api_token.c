@@ -122,7 +122,7 @@ static void time_or_null(struct json_w *w, const char *key, int64_t us)
     }
 }
 
-void api_token_write(struct json_w *w, const struct token *t, const char *source)
+void api_token_rights_write(struct json_w *w, const struct token *t)
 {
     AUTO_BUF struct buf names = BUF_INIT(256);
     struct str piece;
@@ -135,8 +135,13 @@ void api_token_write(struct json_w *w, const struct token *t, const char *source
     }
     json_w_end(w);
     json_kv_cstr(w, "prefix", t->prefix);
-    time_or_null(w, "created_at", t->created_us);
     time_or_null(w, "expires_at", t->expires_us);
+}
+
+void api_token_write(struct json_w *w, const struct token *t, const char *source)
+{
+    api_token_rights_write(w, t);
+    time_or_null(w, "created_at", t->created_us);
     json_kv_cstr(w, "created_by", t->by);
     json_kv_cstr(w, "source", source);
 }

@@ -19,5 +19,7 @@ int api_token_parse(struct str text, int64_t now_us, struct token *ret, bool *re
                     struct err *e);
 /* The members of one token's object: all but the hash. source: "cluster", or "file". */
 void api_token_write(struct json_w *w, const struct token *t, const char *source);
+void api_token_rights_write(struct json_w *w,
+                            const struct token *t); /* name, scopes, prefix, end */
 
 #endif

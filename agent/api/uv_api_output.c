@@ -610,16 +610,15 @@ static struct follow *follow_new(struct api_call *c)
 static bool follow_query(struct api_call *c, struct follow *f)
 {
     struct err e;
-    uint64_t attempt = 0;
-    struct str q = c->head->query;
-    if (api_query_u64(q, "attempt", 1, RUN_ATTEMPT_MAX, 0, &attempt, &e) != 0 ||
-        api_query_flag(q, "follow", &f->follow, &e) != 0) {
+    if (api_query_flag(c->head->query, "follow", &f->follow, &e) != 0) {
         api_fail(c, 400, "bad_request", "%s", e.text);
         return false;
     }
-    f->attempt = (uint32_t)attempt;
-    f->attempt_given = attempt > 0;
-    return api_param_run(c, &f->id);
+    if (!api_param_attempt(c, &f->id, &f->attempt)) {
+        return false;
+    }
+    f->attempt_given = f->attempt > 0;
+    return true;
 }
 
 void api_run_output(struct api_call *c)

@@ -5,9 +5,15 @@ void api_profile_list(struct api_call *c)
 {
     struct buf b = BUF_INIT(API_JSON_MAX);
     struct json_w w;
+    struct err e;
+    bool classes = false;
 
+    if (api_query_flag(c->head->query, "classes", &classes, &e) != 0) {
+        api_fail(c, 400, "bad_request", "%s", e.text);
+        return;
+    }
     json_w_init(&w, &b, false);
-    learn_profiles_json(c->api->node, &w);
+    learn_profiles_json(c->api->node, classes, &w);
     api_send_json(c, 200, &b);
 }
 

@@ -91,6 +91,35 @@ void api_run_list(struct api_call *c)
     }
 }
 
+void api_history(struct api_call *c)
+{
+    static const char *const names[] = { "since", "step", NULL };
+    const int64_t now_us = sys_wall_us();
+    const int64_t day_us = (int64_t)24 * 3600 * 1000000;
+    struct buf b = BUF_INIT(API_JSON_MAX);
+    struct json_w w;
+    struct err e;
+    char step[64];
+    uint64_t step_ms = 0;
+    int64_t since_us = 0;
+    if (!api_query_known(c, names) || !api_query_text(c, "step", "a duration", step, sizeof step)) {
+        return;
+    }
+    int rc = step[0] == '\0' || str_duration_ms(str_of(step), &step_ms) == 0
+                 ? api_query_since(c->head->query, now_us, &since_us, &e)
+                 : err_say(&e, -EINVAL, "query parameter 'step' is not a duration");
+    json_w_init(&w, &b, false);
+    rc = rc == 0 ? runs_history(c->api->node, since_us != 0 ? since_us : now_us - day_us, step_ms,
+                                &w, &e)
+                 : rc;
+    if (rc == 0) {
+        api_send_json(c, 200, &b);
+    } else {
+        api_fail(c, rc == -EINVAL ? 400 : 500, rc == -EINVAL ? "bad_request" : "internal", "%s",
+                 e.text);
+    }
+}
+
 /* -- one -- */
 
 enum { ATTEMPTS_SHOWN = 32 };
@@ -143,25 +172,39 @@ void api_run_get(struct api_call *c)
     }
 }
 
+bool api_param_attempt(struct api_call *c, struct ulid *ret_run, uint32_t *ret_attempt)
+{
+    uint64_t attempt = 0;
+    struct err e;
+    if (api_query_u64(c->head->query, "attempt", 1, RUN_ATTEMPT_MAX, 0, &attempt, &e) != 0) {
+        api_fail(c, 400, "bad_request", "%s", e.text);
+        return false;
+    }
+    *ret_attempt = (uint32_t)attempt;
+    return api_param_run(c, ret_run);
+}
+
 void api_run_samples(struct api_call *c)
 {
     struct ulid id;
+    uint32_t attempt;
     char peer[RUN_NODE_CAP];
-    if (!api_param_run(c, &id)) {
+    if (!api_param_attempt(c, &id, &attempt)) {
         return;
     }
-    if (runs_is_elsewhere(c->api->node, id, 0, peer)) {
+    if (runs_is_elsewhere(c->api->node, id, attempt, peer)) {
         api_proxy(c, peer); /* where they are taken, as long as it runs */
     } else {
-        executor_samples(c->api->node, id, api_answer_text, c);
+        executor_samples(c->api->node, id, attempt, api_answer_text, c);
     }
 }
 
 void api_run_placement(struct api_call *c)
 {
     struct ulid id;
-    if (api_param_run(c, &id)) {
-        runs_placement(c->api->node, id, api_answer_text, c);
+    uint32_t attempt;
+    if (api_param_attempt(c, &id, &attempt)) {
+        runs_placement(c->api->node, id, attempt, api_answer_text, c);
     }
 }
 

@@ -302,3 +302,16 @@ void api_token_revoke(struct api_call *c)
         api_fail(c, 503, "table_full", "%s", e.text);
     }
 }
+
+void api_me(struct api_call *c)
+{
+    static const struct token anyone = { .scopes = TOKEN_ADMIN };
+    const struct token *t = c->has_token ? token_table_find(c->api->tokens, c->token_hash) : NULL;
+    struct buf b = BUF_INIT(API_JSON_MAX);
+    struct json_w w;
+    json_w_init(&w, &b, false);
+    json_w_obj(&w);
+    api_token_rights_write(&w, t != NULL ? t : &anyone);
+    json_w_end(&w);
+    api_send_json(c, 200, &b);
+}

@@ -124,7 +124,9 @@ struct node {
     struct supply *supply;
     struct executor *executor;
     struct runs *runs;
+    struct history *history;
     struct triggers *triggers;
+    struct firings *firings;
     struct callbacks *callbacks;
     struct jobs *jobs;
     struct status *status;
@@ -168,7 +170,8 @@ struct query {
     struct node *node;
     void *arg; /* of the caller */
     bool forgotten;
-    struct ulid id; /* what it is about, for whoever answers */
+    struct ulid id;   /* what it is about, for whoever answers */
+    uint32_t attempt; /* of that run; 0: its last */
     struct loop_defer later;
     struct answer_error error;     /* the answer, unless its code is ANSWER_OK */
     struct job_problems *problems; /* what it points to; NULL: nothing */

@@ -33,6 +33,7 @@ static const struct {
     { NULL, CLI_EVENTS },
     { "What goes on, and why there", CLI_STATUS },
     { NULL, CLI_TOP },
+    { NULL, CLI_HISTORY },
     { NULL, CLI_PROFILE },
     { NULL, CLI_EXPLAIN },
     { "Nodes", CLI_SERVE },

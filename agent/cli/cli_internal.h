@@ -32,6 +32,7 @@ enum cli_id {
     CLI_EXPLAIN,
     CLI_PROFILE,
     CLI_TOP,
+    CLI_HISTORY,
     CLI_CANCEL,
     CLI_RETRY,
     CLI_PAUSE,
@@ -294,6 +295,7 @@ void cli_view_explain(struct cli_view *v, const struct json *root);
  * NULL: there is none. Rates are of the last two. */
 extern const char *const cli_top_heads[];
 void cli_view_top_row(struct cli_table *t, const struct json *run, const struct json *samples);
+void cli_view_history(struct cli_view *v, const struct json *root);
 void cli_view_images(struct cli_view *v, const struct json *list);
 void cli_view_status(struct cli_view *v, const struct json *status);
 enum cli_colour cli_state_colour(struct str state);

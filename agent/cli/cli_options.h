@@ -163,6 +163,14 @@ static const struct cli_example profile_examples[] = {
     { "agent profile", "all jobs" },
     { "agent profile encrypt", "one job: its time by node class, its memory, its limits" },
 };
+static const struct cli_option history_options[] = {
+    { "since", 0, "TIME", false, "from when on: 7d, 2027-01-01 (default 24h; 90d at most)" },
+    { "step", 0, "TIME", false, "a line for so long, a multiple of 15m" },
+};
+static const struct cli_example history_examples[] = {
+    { "agent history --step 1h", "the last day, hour by hour" },
+    { "agent history --since 30d --step 1d", "the last month" },
+};
 static const struct cli_option top_options[] = {
     { "once", '1', NULL, false, "print once and end (the default without a terminal)" },
 };

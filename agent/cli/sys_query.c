@@ -36,6 +36,15 @@ int cli_cmd_status(struct cli_ctx *ctx)
                                              : cli_show(ctx, "/v1/status", cli_view_status);
 }
 
+int cli_cmd_history(struct cli_ctx *ctx)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    (void)buf_adds(&target, "/v1/history");
+    cli_target_option(ctx, &target, "since");
+    cli_target_option(ctx, &target, "step");
+    return cli_show(ctx, buf_cstr(&target), cli_view_history);
+}
+
 int cli_cmd_nodes(struct cli_ctx *ctx)
 {
     if (ctx->args.pos_len == 0) {

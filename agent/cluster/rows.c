@@ -410,6 +410,7 @@ void row_capability_write(struct buf *out, const struct row_capability *c)
     json_w_obj(&w);
     json_kv_str(&w, "version", c->version);
     json_kv_str(&w, "class", c->class_id);
+    json_kv_str(&w, "brand", c->brand);
     json_kv_u64(&w, "slots", c->size.slots);
     json_kv_u64(&w, "memory_bytes", c->size.memory_bytes);
     json_kv_u64(&w, "cpu_milli", c->size.cpu_milli);
@@ -447,6 +448,7 @@ int row_capability_parse(struct str text, struct row_capability *ret, struct err
     ret->size.cpu_milli = (uint32_t)cpus;
     (void)json_str(json_get(root, "version"), &ret->version);
     (void)json_str(json_get(root, "class"), &ret->class_id);
+    (void)json_str(json_get(root, "brand"), &ret->brand);
     JSON_EACH (f, facts) {
         struct str value;
         if (ret->facts_len < FACTS_MAX && json_str(f, &value)) {

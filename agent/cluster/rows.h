@@ -103,6 +103,7 @@ struct row_capability {
     struct facts_size size;
     struct str version;
     struct str class_id;
+    struct str brand; /* the processor's name; release 0.2.0 says none */
     struct route_fact facts[FACTS_MAX];
     size_t facts_len;
     struct json_doc *doc; /* what the texts point into, when it was parsed */

@@ -36,6 +36,24 @@ size_t executor_running(const struct node *n)
     return running;
 }
 
+uint64_t executor_share_us(const struct executor *x, uint64_t from_us, uint64_t to_us)
+{
+    from_us = from_us > x->began_us ? from_us : x->began_us;
+    return to_us > from_us ? to_us - from_us : 0;
+}
+
+uint64_t executor_busy_us(const struct node *n)
+{
+    const uint64_t now = sys_mono_us();
+    uint64_t sum = n->executor->busy_us;
+
+    LIST_EACH (pos, &n->executor->attempts) {
+        const struct attempt *a = LIST_ITEM(pos, struct attempt, link);
+        sum += a->stage == ATTEMPT_RUNNING ? executor_share_us(n->executor, a->started_us, now) : 0;
+    }
+    return sum;
+}
+
 void executor_adopt(struct node *n)
 {
     (void)sandbox_client_adopt(n->launcher);
@@ -52,6 +70,7 @@ static void tell_cluster(struct node *n, const struct facts_size *size)
     c->size = *size;
     c->version = str_of(version_number);
     c->class_id = str_of(n->class_id);
+    c->brand = str_of(n->facts.brand);
     c->facts_len = f->len;
     memcpy(c->facts, f->v, f->len * sizeof(c->facts[0]));
     row_capability_write(&out, c);
@@ -99,6 +118,7 @@ static int start(struct node *n, struct err *e)
 
     n->executor = x;
     x->node = n;
+    x->began_us = sys_mono_us();
     list_init(&x->attempts);
     list_init(&x->removals);
     map_init(&x->by_run, SIZE_MAX, sys_random_u64(), sys_random_u64());

@@ -69,11 +69,14 @@ void executor_say(struct query *q, enum peer_says says);
 /* The record of an attempt that another node owns, as it is here. False: there is none. */
 bool executor_guest(struct node *n, struct ulid run, struct run *ret);
 size_t executor_running(const struct node *n);
+/* How long attempts have run here since this process started, all together. */
+uint64_t executor_busy_us(const struct node *n);
 const struct sandbox_hello *executor_hello(const struct node *n);
 /* container_* of what runs. */
 void executor_metrics(struct node *n, struct buf *out);
-/* What was sampled of a run, as a JSON document. */
-void executor_samples(struct node *n, struct ulid run, answer_text_fn *fn, void *arg);
+/* What was sampled of a run, as a JSON document. attempt 0: the last. */
+void executor_samples(struct node *n, struct ulid run, uint32_t attempt, answer_text_fn *fn,
+                      void *arg);
 enum { SAMPLES_NAME_CAP = ULID_TEXT_CAP + 12 };
 void executor_samples_name(struct ulid id, uint32_t attempt, char dst[SAMPLES_NAME_CAP]);
 

@@ -90,6 +90,8 @@ struct executor {
     struct map by_run;
     size_t guests, guests_live;              /* other nodes'; of these, not ended */
     uint64_t guests_stop_ms, guests_wait_ms; /* a drain: stop them then; wait for reports so long */
+    uint64_t began_us;                       /* monotonic: the start of this process */
+    uint64_t busy_us;                        /* of attempts that have ended since */
     struct loop_timer sample, ping;
     struct list removals; /* directories to remove, a few at a time */
     unsigned removing;
@@ -103,6 +105,8 @@ static inline bool attempt_is_own(const struct attempt *a)
 /* -- uv_executor.c -- */
 /* What there is for runs has changed. */
 void executor_tell_room(struct node *n);
+/* How much of the time between two moments of the monotonic clock falls into this life. */
+uint64_t executor_share_us(const struct executor *x, uint64_t from_us, uint64_t to_us);
 
 /* -- uv_attempt.c -- */
 struct attempt *attempt_find(const struct node *n, struct ulid run);

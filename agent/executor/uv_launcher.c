@@ -110,6 +110,8 @@ static void result_of(const struct attempt *a, const struct sandbox_ended *s,
 
     if (a->stage == ATTEMPT_RUNNING) {
         meter = a->meter;
+        n->executor->busy_us += executor_share_us(
+            n->executor, a->started_us, elapsed != 0 ? a->started_us + elapsed : sys_mono_us());
     } else {
         telemetry_meter_init(&meter, &s->usage.base, r->started_wall_us, s->usage.peak_was_reset);
     }

@@ -309,12 +309,45 @@ void learn_size(struct node *n, struct run *run)
 
 /* ---- showing ---- */
 
-void learn_profiles_json(struct node *n, struct json_w *w)
+static void brand_add(struct route_brands *b, struct str class_id, struct str brand)
 {
+    for (size_t i = 0; i < b->len; i++) {
+        if (str_eqs(class_id, b->v[i].class_id)) {
+            return;
+        }
+    }
+    if (brand.n != 0 && b->len < ARRAY_LEN(b->v)) {
+        run_set_text(b->v[b->len].class_id, sizeof b->v[0].class_id, class_id);
+        run_set_text(b->v[b->len++].brand, sizeof b->v[0].brand, brand);
+    }
+}
+
+/* As the members that are known now name their processors. */
+static void brands_of(const struct node *n, struct route_brands *ret)
+{
+    struct row_capability *c = base_new(sizeof *c, "a capability row");
+    struct table_walk walk = { .type = TABLE_CAPABILITY };
+    struct table_row_view row;
+
+    while (table_next(table_core(n->table), &walk, &row)) {
+        if (row_capability_parse(row.value, c, NULL) == 0) {
+            brand_add(ret, c->class_id, c->brand);
+            row_capability_release(c);
+        }
+    }
+    mem_free(c);
+}
+
+void learn_profiles_json(struct node *n, bool classes, struct json_w *w)
+{
+    struct route_brands brands = { .len = 0 };
     struct str name = { "", 0 };
     struct route_totals *t = mem_zalloc(sizeof *t);
     uint32_t revision;
 
+    if (classes) {
+        brands_of(n, &brands);
+    }
     json_w_obj(w);
     json_kv_arr(w, "profiles");
     for (size_t i = 0;
@@ -334,6 +367,9 @@ void learn_profiles_json(struct node *n, struct json_w *w)
         json_kv_u64(w, "memory_p99_bytes", size.p99_bytes);
         json_kv_u64(w, "memory_limit_bytes", size.limit_bytes);
         json_kv_u64(w, "oom_kills", t->oom);
+        if (classes) {
+            route_learn_classes_to_json(learn_model(n), name, revision, &brands, w);
+        }
         json_w_end(w);
     }
     mem_free(t);
@@ -345,6 +381,8 @@ void learn_profiles_json(struct node *n, struct json_w *w)
 bool learn_profile_json(struct node *n, struct str job, struct json_w *w)
 {
     struct route_size_ask ask = ask_next(n, job);
+    struct route_brands brands = { .len = 0 };
 
-    return route_learn_to_json(learn_model(n), job, &ask, w);
+    brands_of(n, &brands);
+    return route_learn_to_json(learn_model(n), job, &ask, &brands, w);
 }

@@ -142,7 +142,8 @@ static void on_record(void *arg, int status, const struct run *run, const struct
     struct telemetry_series none;
     char name[SAMPLES_NAME_CAP];
 
-    if (a != NULL && a->stage == ATTEMPT_RUNNING) {
+    if (a != NULL && a->stage == ATTEMPT_RUNNING &&
+        (q->attempt == 0 || q->attempt == a->run.attempt)) {
         samples_write(n, &q->text, &a->series);
     } else if (status != 0) {
         query_refuse(q, status == -ENOENT ? ANSWER_UNKNOWN_RUN : ANSWER_INTERNAL,
@@ -150,7 +151,7 @@ static void on_record(void *arg, int status, const struct run *run, const struct
                      err_name(status));
         return;
     } else {
-        executor_samples_name(q->id, run->attempt, name);
+        executor_samples_name(q->id, q->attempt != 0 ? q->attempt : run->attempt, name);
         if (sys_read_file(n->dirs.samples, name, QUERY_TEXT_MAX, &q->text, NULL) != 0) {
             telemetry_series_init(&none, 0);
             buf_reset(&q->text);
@@ -160,11 +161,13 @@ static void on_record(void *arg, int status, const struct run *run, const struct
     query_answer(q);
 }
 
-void executor_samples(struct node *n, struct ulid run, answer_text_fn *fn, void *arg)
+void executor_samples(struct node *n, struct ulid run, uint32_t attempt, answer_text_fn *fn,
+                      void *arg)
 {
     struct query *q = query_new(n, fn, arg);
 
     q->id = run;
+    q->attempt = attempt;
     base_asked(job_store_get_record(n->store, run, on_record, q));
 }
 

@@ -64,6 +64,7 @@ static void brief_write(struct node *n, struct json_w *w)
     json_kv_cstr(w, "state", state_of(n));
     json_kv_cstr(w, "version", version_number);
     json_kv_cstr(w, "class", n->class_id);
+    json_kv_cstr(w, "brand", n->facts.brand);
     json_kv_u64(w, "cpus", n->facts.cpus_usable);
     json_kv_u64(w, "memory_bytes", room->memory_bytes);
     json_kv_u64(w, "memory_reserved_bytes", room_memory_used(executor_room(n)));

@@ -370,6 +370,7 @@ static void show(struct node *n, struct json_w *w, const struct member *p,
     json_kv_str(w, "version", m->is != NULL ? m->is->version : STR(""));
     if (m->is != NULL) {
         json_kv_str(w, "class", m->is->class_id);
+        json_kv_str(w, "brand", m->is->brand);
         json_kv_u64(w, "cpus", cpus_of(m->is));
         json_kv_u64(w, "memory_bytes", m->is->size.memory_bytes);
         json_kv_u64(w, "slots", m->is->size.slots);

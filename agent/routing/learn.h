@@ -103,10 +103,20 @@ const struct route_posterior *route_learn_model(struct route_learn *l, struct st
 
 /* Job names with rows, ascending: the first one after `after`; false at the end. */
 bool route_learn_next(const struct route_learn *l, struct str after, struct str *ret);
+/* The names of the classes' processors, to show beside them. Where one is taken it may be NULL. */
+struct route_brands {
+    struct {
+        char class_id[32], brand[96];
+    } v[64];
+    size_t len;
+};
+/* The member "classes" of a profile. */
+void route_learn_classes_to_json(struct route_learn *l, struct str job, uint32_t revision,
+                                 const struct route_brands *brands, struct json_w *w);
 /* One object: what is known of the job's newest revision, per class and in all, and the limits that
  * a run would get (GET /v1/profiles/{job}). False, and nothing written, when nothing is known. */
 struct route_size_ask; /* size.h */
 bool route_learn_to_json(struct route_learn *l, struct str job, const struct route_size_ask *ask,
-                         struct json_w *w);
+                         const struct route_brands *brands, struct json_w *w);
 
 #endif

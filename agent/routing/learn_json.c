@@ -132,12 +132,18 @@ static void features_to_json(struct json_w *w, const struct route_features *f)
 }
 
 static void class_to_json(struct json_w *w, const struct route_posterior *m,
-                          const struct route_class_sum *s, const struct route_profile *p)
+                          const struct route_class_sum *s, const struct route_profile *p,
+                          const struct route_brands *brands)
 {
     struct route_weights mean;
 
     json_w_obj(w);
     json_kv_cstr(w, "class", s->class_id);
+    for (size_t i = 0; brands != NULL && i < brands->len; i++) {
+        if (strcmp(brands->v[i].class_id, s->class_id) == 0) {
+            json_kv_cstr(w, "brand", brands->v[i].brand);
+        }
+    }
     features_to_json(w, &s->features);
     json_kv_real(w, "runs", s->n, 1);
     /* What was seen, and what is expected from it and from what other classes showed. */
@@ -247,13 +253,29 @@ static void parts_to_json(struct route_learn *l, struct str job, const struct ro
     mem_free(t);
 }
 
-bool route_learn_to_json(struct route_learn *l, struct str job, const struct route_size_ask *ask,
-                         struct json_w *w)
+void route_learn_classes_to_json(struct route_learn *l, struct str job, uint32_t revision,
+                                 const struct route_brands *brands, struct json_w *w)
 {
+    const struct route_profile *p = route_learn_find(l, job, revision);
+    const struct route_posterior *m = route_learn_model(l, job, revision);
     struct route_class_sum sums[ROUTE_SUMS_MAX];
+    size_t len = 0;
+
+    json_kv_arr(w, "classes");
+    if (p != NULL) {
+        route_profile_sums(p, 0, sums, &len);
+        for (size_t i = 0; i < len; i++) {
+            class_to_json(w, m, &sums[i], p, brands);
+        }
+    }
+    json_w_end(w);
+}
+
+bool route_learn_to_json(struct route_learn *l, struct str job, const struct route_size_ask *ask,
+                         const struct route_brands *brands, struct json_w *w)
+{
     struct route_size size;
     uint32_t revision;
-    size_t len = 0;
 
     if (!route_learn_revision(l, job, &revision)) {
         return false;
@@ -273,12 +295,7 @@ bool route_learn_to_json(struct route_learn *l, struct str job, const struct rou
     json_kv_u64(w, "revision", revision);
     json_kv_u64(w, "runs", t->runs);
     json_kv_real(w, "noise", m != NULL ? route_exp(sqrt(m->noise_var)) : 0, 3);
-    route_profile_sums(p, 0, sums, &len);
-    json_kv_arr(w, "classes");
-    for (size_t i = 0; i < len; i++) {
-        class_to_json(w, m, &sums[i], p);
-    }
-    json_w_end(w);
+    route_learn_classes_to_json(l, job, revision, brands, w);
     usage_to_json(w, t, &size);
     json_w_key(w, "limits");
     route_size_to_json(w, &size);

@@ -91,12 +91,12 @@ void runs_decision_keep(struct node *n, const struct runs_event *ev, const struc
     *p = (struct decision){ .id = ev->job.id, .attempt = ev->job.attempt, .text = text };
 }
 
-static const char *placement_of(const struct node *n, struct ulid id)
+static const char *placement_of(const struct node *n, struct ulid id, uint32_t attempt)
 {
     for (size_t i = 1; i <= DECISIONS_MAX; i++) {
         size_t at = (n->runs->decisions->next + DECISIONS_MAX - i) % DECISIONS_MAX;
         const struct decision *p = &n->runs->decisions->v[at];
-        if (p->text != NULL && ulid_eq(p->id, id)) {
+        if (p->text != NULL && ulid_eq(p->id, id) && (attempt == 0 || attempt == p->attempt)) {
             return p->text;
         }
     }
@@ -111,13 +111,17 @@ static bool waits_here(const struct node *n, struct ulid id, struct run *ret)
 static void on_placement_run(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct query *q = arg;
-    const char *text = status == 0 ? placement_of(q->node, q->id) : NULL;
+    const char *text = status == 0 ? placement_of(q->node, q->id, q->attempt) : NULL;
     char why[RUN_DETAIL_CAP];
     struct json_w w;
     struct run now;
 
     if (status != 0) {
         q->error = runs_error_of(status, ANSWER_UNKNOWN_RUN, "run");
+    } else if (q->attempt != 0 && q->attempt != run->attempt) {
+        (void)buf_adds(&q->text, text != NULL
+                                     ? text
+                                     : "{\"basis\":\"forgotten\",\"node\":null,\"candidates\":[]}");
     } else if (runs_paused(q->node, run->job) && waits_here(q->node, q->id, &now)) {
         (void)buf_adds(&q->text, "{\"basis\":\"paused\",\"node\":null,\"candidates\":[]}");
     } else if (waits_here(q->node, q->id, &now) && runs_rate_why(q->node, &now, why)) {
@@ -151,12 +155,13 @@ static void on_placement_run(void *arg, int status, const struct run *run, const
     query_answer(q);
 }
 
-void runs_placement(struct node *n, struct ulid id, answer_text_fn *fn, void *arg)
+void runs_placement(struct node *n, struct ulid id, uint32_t attempt, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
     struct run now;
 
     q->id = id;
+    q->attempt = attempt;
     base_asked(waits_here(n, id, &now) ? job_store_get_run(n->store, id, on_placement_run, q)
                                        : job_store_get_record(n->store, id, on_placement_run, q));
 }

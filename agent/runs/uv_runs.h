@@ -111,6 +111,14 @@ void runs_submit_batch(struct node *n, const struct runs_submit *submit, enum ru
 void runs_pause(struct node *n, struct str job, bool paused, answer_text_fn *fn, void *arg);
 bool runs_paused(const struct node *n, const char *job);
 
+/* ---- uv_history.c ---- */
+
+extern const struct node_part history_part;
+/* Ends and busy slots of the whole cluster over time. step_ms 0: about a hundred steps. -EINVAL: e
+ * names `since` or `step`. -ENOMEM. */
+int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json_w *w,
+                 struct err *e);
+
 /* ---- uv_rate_keep.c ---- */
 
 /* Is there a job with a rate, and a member that does not know what that is? As of the last seconds.
@@ -119,8 +127,9 @@ bool runs_rate_is_broken(const struct node *n);
 
 /* ---- uv_explain.c ---- */
 
-/* Why a run went where it went, or what it waits for, as a JSON document. */
-void runs_placement(struct node *n, struct ulid id, answer_text_fn *fn, void *arg);
+/* Why a run went where it went, or what it waits for, as a JSON document. attempt 0: the last. */
+void runs_placement(struct node *n, struct ulid id, uint32_t attempt, answer_text_fn *fn,
+                    void *arg);
 /* What would be decided now for a run of this job. */
 void runs_job_placement(struct node *n, struct str name, answer_text_fn *fn, void *arg);
 /* Is there a node that could ever take a run of this job? False: why[ERR_TEXT_MAX] says what is

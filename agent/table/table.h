@@ -51,6 +51,8 @@ enum table_type {
     TABLE_PAUSE = 14,     /* cluster-owned: triggers and queues of jobs that are held */
     TABLE_RUNS = 15,      /* node-owned: counts of runs, last failures; changes all the time */
     TABLE_SENSOR = 16,    /* cluster-owned: in which state sensors are */
+    TABLE_HISTORY = 17,   /* cluster-owned: what each node did, day by day */
+    TABLE_FIRED = 18,     /* cluster-owned: the last run of each trigger */
 };
 
 enum {

@@ -39,7 +39,15 @@ static const struct table_type_info infos[TABLE_TYPES] = {
                       .ownership = TABLE_OF_CLUSTER,
                       .value_max = 256,
                       .rows_bytes = 1 * MIB },
-    /* rows_bytes: 0.2, which does not know this type, takes no more of it. */
+    /* rows_bytes: 0.2, which does not know these three types, takes no more of one. */
+    [TABLE_HISTORY] = { .name = "history",
+                        .ownership = TABLE_OF_CLUSTER,
+                        .value_max = 8 * KIB,
+                        .rows_bytes = 4 * MIB },
+    [TABLE_FIRED] = { .name = "fired",
+                      .ownership = TABLE_OF_CLUSTER,
+                      .value_max = 256,
+                      .rows_bytes = 4 * MIB },
     [TABLE_SENSOR] = { .name = "sensor",
                        .ownership = TABLE_OF_CLUSTER,
                        .value_max = 2 * KIB,

@@ -33,6 +33,7 @@ static void list_entry(struct node *n, const struct trigger_entry *x, struct jso
             t.item = t.common = trigger_at(x->set, k, i);
             head(&t, w);
             t.kind->list(&t, w);
+            triggers_last_write(&t, w);
             if (t.common->options != NULL) {
                 json_w_key(w, "options");
                 json_w_raw(w, str_of(t.common->options->text));

@@ -16,7 +16,7 @@
 #include "common/err.h"
 
 struct triggers;
-extern const struct node_part triggers_part;
+extern const struct node_part triggers_part, triggers_last_part;
 
 /* With hooks and sensors. -ENOMEM, -EINVAL or -EIO (mqtt.url), -Exxx (its password). */
 int triggers_new(struct node *n, uint64_t k0, uint64_t k1, struct err *e);

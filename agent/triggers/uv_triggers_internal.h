@@ -203,4 +203,8 @@ void triggers_fan_drop(struct node *n, const struct trigger_entry *x, size_t pla
 void triggers_owed_name(const struct trigger_entry *x, size_t place, const char *prior,
                         struct job_owed *o);
 
+/* -- uv_last.c -- */
+/* The member "last" of a trigger in a list, when it has set a run off. */
+void triggers_last_write(const struct triggers_one *t, struct json_w *w);
+
 #endif

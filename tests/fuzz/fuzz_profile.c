@@ -65,7 +65,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t n)
         struct buf out = BUF_INIT(1 << 22);
         struct json_w w;
         json_w_init(&w, &out, false);
-        check(route_learn_to_json(l, name, &ask, &w));
+        check(route_learn_to_json(l, name, &ask, NULL, &w));
         check(buf_error(&out) == 0);
         buf_release(&out);
         route_learn_predict(l, name, 1, 0, NULL, &c, 1);

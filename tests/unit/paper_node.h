@@ -351,13 +351,21 @@ static void text_pend(struct paper *n, const char *text, answer_text_fn *fn, voi
     p->fn.text = fn;
 }
 
-void executor_samples(struct node *node, struct ulid id, answer_text_fn *fn, void *arg)
+void executor_samples(struct node *node, struct ulid id, uint32_t attempt, answer_text_fn *fn,
+                      void *arg)
 {
     struct paper *n = paper_of(node);
     text_pend(n, "{\"samples\":[]}", fn, arg);
 }
 
-void runs_placement(struct node *node, struct ulid id, answer_text_fn *fn, void *arg)
+int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json_w *w,
+                 struct err *e)
+{
+    return err_say(e, -EINVAL, "this node has no history");
+}
+
+void runs_placement(struct node *node, struct ulid id, uint32_t attempt, answer_text_fn *fn,
+                    void *arg)
 {
     struct paper *n = paper_of(node);
     text_pend(n, "{\"basis\":\"local\"}", fn, arg);
@@ -377,7 +385,7 @@ void node_job_lacks(struct node *node, struct str name, answer_text_fn *fn, void
     text_pend(n, "{\"lacks\":[]}", fn, arg);
 }
 
-void learn_profiles_json(struct node *node, struct json_w *w)
+void learn_profiles_json(struct node *node, bool classes, struct json_w *w)
 {
     json_w_obj(w);
     json_w_end(w);

@@ -284,7 +284,7 @@ static void profile_text(struct route_learn *l, const char *job, struct buf *out
 
     buf_reset(out);
     json_w_init(&w, out, false);
-    assert_true(route_learn_to_json(l, str_of(job), &ask, &w));
+    assert_true(route_learn_to_json(l, str_of(job), &ask, NULL, &w));
     assert_int_equal(buf_error(out), 0);
 }
 
@@ -511,7 +511,7 @@ TEST(parts_of_a_profile_are_bounded)
     const struct route_size_ask ask = { .first_bytes = 512 << 20, .node_max_bytes = 1U << 31 };
     struct json_w w;
     json_w_init(&w, &text, false);
-    assert_true(route_learn_to_json(l, STR("j"), &ask, &w));
+    assert_true(route_learn_to_json(l, STR("j"), &ask, NULL, &w));
     assert_non_null(strstr(buf_cstr(&text), "\"keys\":[{\"key\":\"0\""));
     assert_non_null(strstr(buf_cstr(&text), "\"key\":\"big\",\"revision\":1,\"runs\":40"));
     route_learn_free(l);
@@ -534,7 +534,7 @@ TEST(a_limit_is_shown_as_the_next_run_has_it)
     o.memory_need_bytes = 0;
     observe(l, "tiny", 1, &o);
     json_w_init(&w, &text, false);
-    assert_true(route_learn_to_json(l, STR("tiny"), &ask, &w));
+    assert_true(route_learn_to_json(l, STR("tiny"), &ask, NULL, &w));
     assert_non_null(strstr(buf_cstr(&text), "\"basis\":\"first\",\"memory_bytes\":536870912,"));
     route_learn_free(l);
 }

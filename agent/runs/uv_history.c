@@ -1,0 +1,261 @@
+/*
+ * This node's part of the cluster's history. It counts the ends of the runs that it owns and the
+ * time that its slots are busy, and adds both to its row for the day. The row belongs to the
+ * cluster, so it outlives the node.
+ */
+#include <errno.h>
+
+#include "agent/runs/history.h"
+#include "agent/runs/uv_runs_internal.h"
+#include "common/mem.h"
+#include "common/rendezvous.h"
+#include "common/sys/sys.h"
+
+enum {
+    /* Between two writes: a second for each member, within these. */
+    WRITE_MIN_MS = 5000,
+    WRITE_MAX_MS = 60000,
+    TIDY_MS = 60000,
+    TIDY_MAX = 64, /* rows at a time */
+};
+
+struct history {
+    int64_t quarter;
+    struct history_quarter unwritten; /* of that quarter */
+    uint64_t busy_ms;                 /* the executor's total, as far as it is counted */
+    uint64_t write_ms, tidy_ms;       /* when each is due */
+};
+
+static int64_t quarter_of(int64_t us)
+{
+    return us > 0 ? us / 1000000 / HISTORY_QUARTER_S : 0;
+}
+
+static bool day_get(const struct node *n, struct str key, struct history_day *ret)
+{
+    struct table_row_view row;
+
+    return table_get(table_core(n->table), TABLE_HISTORY, STR(""), key, &row) &&
+           history_day_read(row.value, ret) == 0;
+}
+
+static int day_put(struct node *n, struct str key, const struct history_day *d)
+{
+    AUTO_BUF struct buf row = BUF_INIT(HISTORY_ROW_MAX);
+
+    history_day_write(d, &row);
+    return buf_error(&row) != 0
+               ? buf_error(&row)
+               : table_write(n->table, TABLE_HISTORY, key, buf_str(&row), NULL, NULL, NULL);
+}
+
+/* This node's row with what is not written yet. Returns its key. */
+static struct str own_day(const struct node *n, char key[HISTORY_KEY_CAP], struct history_day *ret)
+{
+    const struct history *h = n->history;
+
+    *ret = (struct history_day){ .thin = false };
+    (void)day_get(n, history_key(n->settings.node.name, h->quarter / HISTORY_QUARTERS, key), ret);
+    run_set_text(ret->class_id, sizeof ret->class_id, str_of(n->class_id));
+    run_set_text(ret->brand, sizeof ret->brand, str_of(n->facts.brand));
+    history_join(&ret->quarters[h->quarter % HISTORY_QUARTERS], &h->unwritten);
+    return str_of(key);
+}
+
+/* ---- old rows ---- */
+
+static bool forget_oldest(struct node *n)
+{
+    struct table_walk walk = { .type = TABLE_HISTORY };
+    struct table_row_view row;
+    char key[HISTORY_KEY_CAP] = "";
+    int64_t oldest = n->history->quarter / HISTORY_QUARTERS;
+    int64_t day;
+
+    while (table_next(table_core(n->table), &walk, &row)) {
+        if (history_key_day(row.key, &day) == 0 && day < oldest) {
+            oldest = day;
+            (void)str_copy(key, sizeof key, row.key);
+        }
+    }
+    return table_remove(n->table, TABLE_HISTORY, str_of(key), NULL, NULL, NULL) == 0;
+}
+
+/* The first member in rendezvous order thins old days out and forgets the oldest, for all. */
+static void tidy(struct node *n)
+{
+    const int64_t today = n->history->quarter / HISTORY_QUARTERS;
+    struct table_walk walk = { .type = TABLE_HISTORY };
+    struct table_row_view row;
+    struct history_day d;
+    struct {
+        char key[HISTORY_KEY_CAP];
+        bool goes;
+    } due[TIDY_MAX];
+    uint32_t ids[MEMBER_IDS_MAX];
+    uint32_t first = 0;
+    size_t len = 0;
+
+    (void)rendezvous_pick(rendezvous_key(STR("history")), ids, member_ids(n, ids, MEMBER_IDS_MAX),
+                          &first, 1);
+    if (first != n->id32 || table_clock_off_ms(table_core(n->table)) != 0) {
+        return;
+    }
+    while (len < TIDY_MAX && table_next(table_core(n->table), &walk, &row)) {
+        int64_t day;
+        if (history_key_day(row.key, &day) != 0 || today - day <= HISTORY_FINE_DAYS) {
+            continue;
+        }
+        due[len].goes = today - day > HISTORY_DAYS;
+        if (due[len].goes || (history_day_read(row.value, &d) == 0 && !d.thin)) {
+            (void)str_copy(due[len++].key, HISTORY_KEY_CAP, row.key);
+        }
+    }
+    for (size_t i = 0; i < len; i++) {
+        if (due[i].goes) {
+            (void)table_remove(n->table, TABLE_HISTORY, str_of(due[i].key), NULL, NULL, NULL);
+        } else if (day_get(n, str_of(due[i].key), &d)) {
+            d.thin = true;
+            (void)day_put(n, str_of(due[i].key), &d);
+        }
+    }
+}
+
+/* ---- counting ---- */
+
+static void count(struct node *n)
+{
+    struct history *h = n->history;
+    const uint64_t busy_ms = executor_busy_us(n) / 1000;
+    struct history_quarter now = { .v[HISTORY_SLOTS] = executor_hello(n)->slots };
+    struct job_counts counts;
+
+    job_core_counts(queue_of(n), &counts);
+    now.v[HISTORY_QUEUED] = counts.queued;
+    if (busy_ms > h->busy_ms) {
+        now.v[HISTORY_BUSY_MS] = busy_ms - h->busy_ms;
+        h->busy_ms = busy_ms;
+    }
+    history_join(&h->unwritten, &now);
+}
+
+/* The table passes over a row that has not changed. */
+static void write_own(struct node *n)
+{
+    char text[HISTORY_KEY_CAP];
+    struct history_day d;
+    const struct str key = own_day(n, text, &d);
+    int rc = day_put(n, key, &d);
+
+    for (size_t i = 0; rc == -EDQUOT && i < TIDY_MAX && forget_oldest(n); i++) {
+        rc = day_put(n, key, &d);
+    }
+    if (rc != 0 && base_may_warn(n)) {
+        log_warn("the history lacks this node's last minute: %s", err_name(rc));
+    }
+    n->history->unwritten = (struct history_quarter){ { 0 } };
+}
+
+static void look(struct node *n)
+{
+    struct history *h = n->history;
+    const uint64_t now = loop_now_ms(n->loop);
+    const int64_t quarter = quarter_of(sys_wall_us());
+
+    count(n);
+    if (now >= h->write_ms || quarter != h->quarter) {
+        uint64_t pause = member_count(n) * 1000;
+        write_own(n);
+        h->quarter = quarter;
+        h->write_ms = now + (pause < WRITE_MIN_MS   ? WRITE_MIN_MS
+                             : pause < WRITE_MAX_MS ? pause
+                                                    : WRITE_MAX_MS);
+    }
+    if (now >= h->tidy_ms) {
+        h->tidy_ms = now + TIDY_MS;
+        tidy(n);
+    }
+}
+
+static void on_ended(struct node *n, const struct run *run)
+{
+    if (!run_is_batch(run)) {
+        n->history->unwritten.v[HISTORY_SUCCEEDED + run->state - RUN_SUCCEEDED]++;
+    }
+}
+
+/* ---- for the API ---- */
+
+int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json_w *w,
+                 struct err *e)
+{
+    enum { QUARTER_MS = HISTORY_QUARTER_S * 1000, KEPT = HISTORY_DAYS * HISTORY_QUARTERS };
+    const int64_t last = quarter_of(sys_wall_us());
+    const int64_t first = quarter_of(since_us);
+    struct table_walk walk = { .type = TABLE_HISTORY };
+    struct table_row_view row;
+    struct history_sum *sum = NULL;
+    struct history_day d;
+    char own[HISTORY_KEY_CAP];
+    int64_t day;
+
+    if (first > last || last - first > KEPT + 1) {
+        return err_say(e, -EINVAL, "since: the history has the last %d days", HISTORY_DAYS);
+    }
+    if (step_ms == 0) { /* a quarter for each day that is asked for */
+        step_ms = (uint64_t)(1 + (last - first - 2) / HISTORY_QUARTERS) * QUARTER_MS;
+    }
+    if (step_ms % QUARTER_MS != 0 || step_ms / QUARTER_MS > KEPT) {
+        return err_say(e, -EINVAL, "step: a multiple of 15m is wanted, up to %dd", HISTORY_DAYS);
+    }
+    int rc = history_sum_new(first, last, (uint32_t)(step_ms / QUARTER_MS), &sum);
+    if (rc == -E2BIG) {
+        return err_say(e, -EINVAL, "step: an answer has %d steps at most; take longer ones",
+                       HISTORY_BUCKETS_MAX);
+    }
+    count(n);
+    (void)own_day(n, own, &d);
+    rc = rc == 0 ? history_sum_add(sum, n->history->quarter / HISTORY_QUARTERS, &d) : rc;
+    while (rc == 0 && table_next(table_core(n->table), &walk, &row)) {
+        if (!str_eqs(row.key, own) && history_key_day(row.key, &day) == 0 &&
+            history_sum_covers(sum, day) && history_day_read(row.value, &d) == 0) {
+            rc = history_sum_add(sum, day, &d);
+        }
+    }
+    if (rc == 0) {
+        history_sum_write(sum, w);
+    }
+    history_sum_free(sum);
+    return rc == 0 ? 0 : err_set(e, rc, "add the history up");
+}
+
+/* ---- start and end ---- */
+
+static int start(struct node *n, struct err *e)
+{
+    n->history = base_new(sizeof *n->history, "the history");
+    n->history->quarter = quarter_of(sys_wall_us());
+    /* A node with a new disk hears of its row before it adds to it. */
+    n->history->write_ms = n->history->tidy_ms = loop_now_ms(n->loop) + WRITE_MIN_MS;
+    return 0;
+}
+
+static void close_all(struct node *n, void (*done)(struct node *n))
+{
+    count(n);
+    write_own(n);
+    done(n);
+}
+
+static void release(struct node *n)
+{
+    n->history = mem_free(n->history);
+}
+
+const struct node_part history_part = {
+    .start = start,
+    .look = look,
+    .run_ended = on_ended,
+    .close = close_all,
+    .release = release,
+};

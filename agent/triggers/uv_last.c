@@ -1,0 +1,170 @@
+/*
+ * The last run that each trigger set off, for lists of triggers at any node. It is a row of the
+ * shared table: "JOB/KIND/NAME", and the run's id, which also says when. Rows are written a few at
+ * a time, so that a busy trigger costs no more than a slow one.
+ */
+#include <stdio.h>
+
+#include "agent/triggers/uv_triggers_internal.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum { WRITE_MS = 2000, WRITE_MAX = 64, WAITING_MAX = 4096, KEY_CAP = TABLE_KEY_MAX + 1 };
+
+struct firing {
+    struct list link;
+    char run[ULID_TEXT_CAP];
+    char key[KEY_CAP];
+};
+
+struct firings {
+    struct list waiting; /* not written yet, the oldest first */
+    struct map by_key;
+    struct watch *watch;
+    uint64_t write_ms;
+};
+
+static struct str key_of(char dst[KEY_CAP], const char *job, unsigned kind, struct str name)
+{
+    (void)snprintf(dst, KEY_CAP, "%s/%s/%.*s", job, run_trigger_name((enum run_trigger)kind),
+                   STR_ARG(name));
+    return str_of(dst);
+}
+
+static void on_run(void *arg, const struct run *run)
+{
+    AUTO_JSON struct json_doc *cause = NULL;
+    struct firings *all = arg;
+    char key[KEY_CAP];
+    struct str name;
+
+    if (run->trigger == RUN_TRIGGER_API || run->state != RUN_QUEUED || run->attempt != 1 ||
+        json_parse(run->cause, strlen(run->cause), NULL, &cause, NULL) != 0 ||
+        !json_str(json_get(json_root(cause), "trigger"), &name)) {
+        return;
+    }
+    struct firing *f = map_get(&all->by_key, key_of(key, run->job, run->trigger, name));
+    if (f == NULL) {
+        f = base_new(sizeof *f, "a trigger's last run");
+        memcpy(f->key, key, sizeof f->key);
+        if (map_add(&all->by_key, str_of(f->key), f) != 0) {
+            mem_free(f); /* the list shows an earlier run */
+            return;
+        }
+        list_push_back(&all->waiting, &f->link);
+    }
+    ulid_format(run->id, f->run);
+}
+
+/* The newer of what the table has and what waits here. */
+static struct str last_of(const struct node *n, struct str key)
+{
+    const struct firing *f = map_get(&n->firings->by_key, key);
+    const struct str here = str_of(f != NULL ? f->run : "");
+    struct table_row_view row;
+    bool known = table_get(table_core(n->table), TABLE_FIRED, STR(""), key, &row);
+
+    return known && str_cmp(row.value, here) > 0 ? row.value : here;
+}
+
+void triggers_last_write(const struct triggers_one *t, struct json_w *w)
+{
+    char key[KEY_CAP];
+    struct str run =
+        last_of(t->node, key_of(key, t->job->name, t->kind->run, str_of(t->common->name)));
+    struct ulid id;
+
+    if (ulid_parse(run, &id) == 0) {
+        json_kv_obj(w, "last");
+        json_kv_time(w, "at", (int64_t)ulid_ms(id) * 1000);
+        json_kv_str(w, "run", run);
+        json_w_end(w);
+    }
+}
+
+static void firing_free(struct firings *all, struct firing *f)
+{
+    (void)map_remove(&all->by_key, str_of(f->key));
+    list_remove(&f->link);
+    mem_free(f);
+}
+
+static void write_some(struct node *n, size_t most)
+{
+    LIST_EACH_SAFE (l, &n->firings->waiting) {
+        struct firing *f = LIST_ITEM(l, struct firing, link);
+        if (most-- == 0) {
+            return;
+        }
+        if (str_eqs(last_of(n, str_of(f->key)), f->run)) {
+            (void)table_write(n->table, TABLE_FIRED, str_of(f->key), str_of(f->run), NULL, NULL,
+                              NULL);
+        }
+        firing_free(n->firings, f);
+    }
+}
+
+static void look(struct node *n)
+{
+    if (loop_now_ms(n->loop) >= n->firings->write_ms) {
+        n->firings->write_ms = loop_now_ms(n->loop) + WRITE_MS;
+        write_some(n, WRITE_MAX);
+    }
+}
+
+static void on_job_gone(struct node *n, const char *job)
+{
+    AUTO_BUF struct buf keys = BUF_INIT(WAITING_MAX * KEY_CAP);
+    struct table_walk walk = { .type = TABLE_FIRED };
+    struct table_row_view row;
+    char prefix[KEY_CAP];
+    struct str key;
+
+    (void)snprintf(prefix, sizeof prefix, "%s/", job);
+    LIST_EACH_SAFE (l, &n->firings->waiting) {
+        struct firing *f = LIST_ITEM(l, struct firing, link);
+        if (str_starts(str_of(f->key), prefix)) {
+            firing_free(n->firings, f);
+        }
+    }
+    while (table_next(table_core(n->table), &walk, &row)) {
+        if (str_starts(row.key, prefix)) {
+            buf_addf(&keys, "%.*s\n", STR_ARG(row.key));
+        }
+    }
+    for (struct str rest = buf_str(&keys); str_split(&rest, '\n', &key);) {
+        (void)table_remove(n->table, TABLE_FIRED, key, NULL, NULL, NULL);
+    }
+}
+
+static int start(struct node *n, struct err *e)
+{
+    struct firings *all = base_new(sizeof *all, "the triggers' last runs");
+
+    n->firings = all;
+    list_init(&all->waiting);
+    map_init(&all->by_key, WAITING_MAX, sys_random_u64(), sys_random_u64());
+    all->watch = watch_run(n, NULL, on_run, all);
+    return 0;
+}
+
+static void close_all(struct node *n, void (*done)(struct node *n))
+{
+    n->firings->watch = watch_end(n->firings->watch);
+    write_some(n, WAITING_MAX);
+    done(n);
+}
+
+static void release(struct node *n)
+{
+    map_release(&n->firings->by_key);
+    n->firings = mem_free(n->firings);
+}
+
+const struct node_part triggers_last_part = {
+    .start = start,
+    .look = look,
+    .job_gone = on_job_gone,
+    .close = close_all,
+    .release = release,
+};
