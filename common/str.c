@@ -592,6 +592,16 @@ size_t str_utf8_span(struct str s)
     return i;
 }
 
+bool str_is_printable(struct str s)
+{
+    for (size_t i = 0; i < s.n; i++) {
+        if (s.p[i] < ' ' || s.p[i] > '~') {
+            return false;
+        }
+    }
+    return true;
+}
+
 bool str_is_utf8(struct str s)
 {
     return str_utf8_span(s) == s.n;

@@ -70,6 +70,8 @@ int str_unhex(struct str s, void *dst, size_t n);
 char *str_fmt_size(char *dst, size_t cap, uint64_t bytes);
 char *str_fmt_duration(char *dst, size_t cap, uint64_t us);
 
+/* Only ASCII from the blank to the tilde? Such a text can be the value of a header. */
+bool str_is_printable(struct str s);
 /* Valid UTF-8 without NUL? */
 bool str_is_utf8(struct str s);
 /* Length of the longest front part of which that is true. */

@@ -84,6 +84,7 @@ void api_send_file(struct api_call *c, int file, uint64_t total, const char *wha
 /* The headers that every answer has. api_send_… and api_fail… add them; streams do it themselves.
  */
 void api_headers(struct api_call *c);
+void api_headers_cached(struct api_call *c, const char *cache_control);
 void api_fail(struct api_call *c, int status, const char *code, const char *fmt, ...)
     __attribute__((format(printf, 4, 5)));
 void api_fail_node(struct api_call *c, const struct answer_error *error);

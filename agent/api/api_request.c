@@ -256,12 +256,7 @@ bool api_accepts_output(const struct http1_head *head, char type[API_TYPE_CAP])
 
 bool api_key_ok(struct str key)
 {
-    for (size_t i = 0; i < key.n; i++) {
-        if (key.p[i] < 0x20 || key.p[i] > 0x7e) {
-            return false;
-        }
-    }
-    return key.n >= 1 && key.n <= 255;
+    return key.n >= 1 && key.n <= 255 && str_is_printable(key);
 }
 
 bool api_request_id_ok(struct str id)

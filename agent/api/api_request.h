@@ -155,6 +155,15 @@ enum { API_TYPE_CAP = 128 };
 /* Is something else than JSON wanted above all? Not without an Accept, nor with one that takes
  * anything alike. type: what to call the answer. */
 bool api_accepts_output(const struct http1_head *head, char type[API_TYPE_CAP]);
+/* What a job says of the answer that is its output; 0, "": nothing. Other headers, and values that
+ * no header may have, are passed over. */
+struct api_response {
+    int status;
+    char type[API_TYPE_CAP];
+    char location[2048];
+    char cache[256];
+};
+void api_response_read(struct str text, struct api_response *ret);
 /* 1 to 255 printable ASCII characters? */
 bool api_key_ok(struct str key);
 /* 1 to 128 of letters, digits and "._:=+/@-"? */

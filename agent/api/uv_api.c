@@ -83,7 +83,12 @@ _Static_assert(ARRAY_LEN(ops) == API_OPS, "every operation has its function");
 
 void api_headers(struct api_call *c)
 {
-    http_res_header(c->req, "Cache-Control", "no-store");
+    api_headers_cached(c, "no-store");
+}
+
+void api_headers_cached(struct api_call *c, const char *cache_control)
+{
+    http_res_header(c->req, "Cache-Control", cache_control);
     http_res_header(c->req, "X-Content-Type-Options", "nosniff");
     http_res_header(c->req, "X-Request-Id", c->request_id);
 }

@@ -37,6 +37,8 @@ struct follow {
     bool follow;
     bool raw; /* /output: bytes and ranges; else text */
     bool both;
+    bool times;   /* each line begins with its time */
+    bool in_line; /* the last one that was sent has no end yet */
     bool run_ended;
     bool changed;         /* the watch has spoken: what it said is newer than any answer */
     struct http_call *up; /* the peer's answer, while it comes */
@@ -58,6 +60,7 @@ struct follow {
     uint64_t left; /* bytes that a reader who does not follow gets at most */
     char *piece;
     size_t n;
+    int64_t piece_us; /* when it was written */
     int rc;
 };
 
@@ -100,14 +103,19 @@ static void follow_stop(struct api_call *c)
 static int source_read(struct follow *f, uint64_t *pos, struct sandbox_merge *m, size_t *ret_n)
 {
     enum sandbox_stream stream;
-    int64_t wall_us = INT64_MAX;
+    int rc = 0;
+    if (!f->both && f->times) {
+        m->pos[f->stream] = *pos;
+        rc = sandbox_output_timed(f->out, f->stream, m, f->piece, PIECE, ret_n, &f->piece_us, NULL);
+        *pos = m->pos[f->stream];
+        return rc;
+    }
     if (!f->both) {
         return sandbox_output_read(f->out, f->stream, pos, f->piece, PIECE, ret_n, NULL);
     }
-    int rc = 0;
     do {
-        rc = sandbox_output_merge(f->out, m, f->piece, PIECE, ret_n, &stream, &wall_us, NULL);
-    } while (rc == 0 && *ret_n > 0 && wall_us < f->since_us);
+        rc = sandbox_output_merge(f->out, m, f->piece, PIECE, ret_n, &stream, &f->piece_us, NULL);
+    } while (rc == 0 && *ret_n > 0 && f->piece_us < f->since_us);
     return rc;
 }
 
@@ -419,6 +427,7 @@ static bool peer_ask(struct follow *f)
     }
     if (!f->raw) {
         (void)buf_addf(&target, "&stream=%s", f->both ? "both" : streams[f->stream]);
+        (void)buf_adds(&target, f->times ? "&times=1" : "");
         if (f->since_us != 0) {
             (void)buf_addf(&target, "&since=%s", time_format(f->since_us, since));
         }
@@ -485,8 +494,26 @@ static void opened(struct loop_work *w, int status)
     }
 }
 
+static struct str with_times(struct follow *f, struct str data, struct buf *out)
+{
+    char when[TIME_TEXT_CAP];
+    (void)time_format(f->piece_us, when);
+    while (data.n > 0) {
+        ptrdiff_t end = str_find(data, '\n');
+        size_t n = end < 0 ? data.n : (size_t)end + 1;
+        if (!f->in_line) {
+            (void)buf_addf(out, "%s ", when);
+        }
+        (void)buf_add(out, data.p, n);
+        f->in_line = end < 0;
+        data = str_slice(data, n, data.n);
+    }
+    return buf_str(out);
+}
+
 static void was_read(struct loop_work *w, int status)
 {
+    AUTO_BUF struct buf timed = BUF_INIT((size_t)PIECE * (TIME_TEXT_CAP + 1));
     struct follow *f = CONTAINER_OF(w, struct follow, work);
     int rc = status != 0 ? status : f->rc;
     if (f->call == NULL) {
@@ -505,18 +532,18 @@ static void was_read(struct loop_work *w, int status)
         }
         return;
     }
-    struct str data = skip_known(f, (struct str){ f->piece, f->n });
-    if (data.n == 0) {
-        follow_work(f, work_read, was_read);
-        return;
-    }
-    size_t n = data.n;
+    struct str data = { f->piece, f->n };
     if (!f->follow && !f->stat.ended) {
         /* A run that writes faster than we read must not keep us for ever. */
-        n = f->left < n ? (size_t)f->left : n;
-        f->left -= n;
+        data.n = f->left < data.n ? (size_t)f->left : data.n;
+        f->left -= data.n;
     }
-    bool room = http_res_write(f->call->req, data.p, n);
+    data = skip_known(f, f->times ? with_times(f, data, &timed) : data);
+    if (buf_error(&timed) != 0) {
+        follow_fail(f, buf_error(&timed));
+        return;
+    }
+    bool room = data.n == 0 || http_res_write(f->call->req, data.p, data.n);
     if (!f->follow && !f->stat.ended && f->left == 0) {
         follow_end(f);
     } else if (room) {
@@ -635,7 +662,8 @@ void api_run_output(struct api_call *c)
 
 void api_run_logs(struct api_call *c)
 {
-    static const char *const names[] = { "follow", "attempt", "stream", "since", "tail", NULL };
+    static const char *const names[] = { "follow", "attempt", "stream", "since",
+                                         "tail",   "times",   NULL };
     struct follow *f = api_query_known(c, names) ? follow_new(c) : NULL;
     char stream[16] = "stderr";
     struct err e;
@@ -651,6 +679,7 @@ void api_run_logs(struct api_call *c)
         return;
     }
     if (api_query_since(c->head->query, sys_wall_us(), &f->since_us, &e) != 0 ||
+        api_query_flag(c->head->query, "times", &f->times, &e) != 0 ||
         api_query_u64(c->head->query, "tail", 0, TAIL_MAX, UINT64_MAX, &f->tail, &e) != 0) {
         api_fail(c, 400, "bad_request", "%s", e.text);
         return;

@@ -2,9 +2,9 @@
  * A run's output as the answer to its submit, for whoever waits and wants no JSON: so that a job
  * can serve an image, a page, a small API.
  *
- *   accepted ─> read (pool) ─┬─ it has ended, and that was all ─> the whole, with its state as
- * status ^                   ├─ more than 64 KiB are there ──────> a stream from here on └─ a
- * moment later ──┴─ time is up ──────────────────────> 202 and its record; it goes on
+ *   accepted ─> read (pool) ─┬─ it has ended ─────> the whole, with its state as status
+ *        ^                   ├─ over 64 KiB ──────> a stream from here on
+ *        └─ a moment later ──┴─ time is up ───────> 202 and its record; it goes on
  *
  * A stream whose run does not succeed breaks off, so that nobody takes half for whole.
  */
@@ -24,14 +24,17 @@ struct result {
     uint64_t until_ms;
     char type[API_TYPE_CAP]; /* "": as it looks */
     bool of_hook;
+    bool begun; /* its type is known */
     bool streams;
+    bool answered;
     /* The pool's while work is busy. */
     struct sandbox_output *out;
     uint32_t attempt; /* that out is of */
     bool whole;       /* its run had ended before it was read */
     uint64_t pos;
     struct buf held;
-    size_t n; /* read this time */
+    struct api_response said; /* by the job */
+    size_t n;                 /* read this time */
     int rc;
 };
 
@@ -74,6 +77,11 @@ static void work_read(struct loop_work *w)
         buf_grow(&r->held, n);
         r->n += n;
     }
+    if (r->rc == 0 && !r->streams) {
+        struct sandbox_note note;
+        bool has = sandbox_output_note(r->out, SANDBOX_NOTE_RESPONSE, &note);
+        api_response_read(has ? (struct str){ note.text, note.len } : STR(""), &r->said);
+    }
     r->rc = r->rc == -ENOENT ? 0 : r->rc; /* nothing yet */
 }
 
@@ -95,7 +103,14 @@ static void headers(struct result *r, const char *state)
     if (!r->of_hook) {
         http_res_headerf(req, "Preference-Applied", "wait=%u", (unsigned)(r->wait_ms / 1000));
     }
-    http_res_headerf(req, "Location", "/v1/runs/%s", id);
+    if (r->said.location[0] != '\0') {
+        http_res_header(req, "Location", r->said.location);
+    } else {
+        http_res_headerf(req, "Location", "/v1/runs/%s", id);
+    }
+    /* A job's page is no page of this node: its scripts reach neither the API nor a token. */
+    http_res_header(req, "Content-Security-Policy", "sandbox allow-scripts allow-forms");
+    api_headers_cached(r->call, r->said.cache[0] != '\0' ? r->said.cache : "no-store");
 }
 
 /* Senders of web hooks name no type, and some look at that of the answer. */
@@ -103,6 +118,9 @@ static const char *type_of(const struct result *r)
 {
     AUTO_JSON struct json_doc *doc = NULL;
 
+    if (r->said.type[0] != '\0') {
+        return r->said.type;
+    }
     if (r->type[0] != '\0') {
         return r->type;
     }
@@ -118,15 +136,22 @@ static void finish(struct result *r)
     api_due_clear(r->call);
     r->call->watch = watch_end(r->call->watch);
     r->call->on_stop = NULL;
+    r->answered = true;
 }
 
 static void send_whole(struct result *r)
 {
     int status = r->run.state == RUN_SUCCEEDED ? 200 : r->run.state == RUN_TIMED_OUT ? 504 : 500;
 
+    /* A job that failed may say which error it was, but not that all is well. */
+    if (r->said.status >= (status == 200 ? 200 : 400)) {
+        status = r->said.status;
+    } else {
+        r->said.cache[0] = status == 200 ? r->said.cache[0] : '\0';
+    }
+
     finish(r);
     headers(r, run_state_name((enum run_state)r->run.state));
-    api_headers(r->call);
     http_res_send(r->call->req, status, type_of(r), r->held.data, r->held.len);
 }
 
@@ -159,10 +184,9 @@ static void begin_stream(struct result *r)
 {
     r->streams = true;
     headers(r, "running");
-    api_headers(r->call);
     http_res_header(r->call->req, "X-Accel-Buffering", "no");
-    http_res_begin(r->call->req, 200, r->type[0] != '\0' ? r->type : "application/octet-stream",
-                   drained, r);
+    http_res_begin(r->call->req, r->said.status != 0 ? r->said.status : 200, type_of(r), drained,
+                   r);
 }
 
 static void was_read(struct loop_work *w, int status)
@@ -175,10 +199,14 @@ static void was_read(struct loop_work *w, int status)
         result_free(r);
         return;
     }
+    if (r->answered) {
+        return; /* the server stopped meanwhile */
+    }
     if (r->attempt != r->run.attempt) { /* it failed, and is tried again */
         r->out = sandbox_output_free(r->out);
         r->attempt = r->run.attempt;
         r->pos = 0;
+        memset(&r->said, 0, sizeof r->said);
         buf_reset(&r->held);
         rc = r->streams ? -ECANCELED : 0;
     } else if (rc == 0 && r->whole && r->n == 0 && !r->streams) {
@@ -212,7 +240,7 @@ static void look(struct api_call *c)
 {
     struct result *r = c->state;
 
-    if (!r->work.busy) {
+    if (r->begun && !r->work.busy) {
         r->whole = run_is_ended(&r->run) && r->attempt == r->run.attempt;
         INSIST(loop_work_start(&r->work, &r->api->owner, work_read, was_read) == 0);
     }
@@ -240,6 +268,19 @@ static void on_stop(struct api_call *c)
     }
 }
 
+static void job_came(void *arg, const struct answer_error *error, const struct job *job,
+                     bool created, bool changed)
+{
+    struct api_call *c = arg;
+    struct result *r = c->state;
+
+    if (job != NULL && job->output_type[0] != '\0') {
+        (void)str_copy(r->type, sizeof r->type, str_of(job->output_type));
+    }
+    r->begun = true;
+    look(c);
+}
+
 static void run_came(void *arg, const struct answer_error *error, const struct run *run,
                      bool replayed)
 {
@@ -249,7 +290,11 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
     if (error == NULL && !run_is_ended(&r->run)) {
         r->run = *run; /* its end may have come before the watch */
     }
-    look(c);
+    if (r->run.job[0] != '\0') {
+        node_job_get(c->api->node, str_of(r->run.job), r->run.revision, job_came, c);
+    } else {
+        job_came(c, NULL, NULL, false, false);
+    }
 }
 
 void api_result(struct api_call *c, const struct run *run, uint64_t wait_ms, const char *type)

@@ -8,7 +8,9 @@
 #include <unistd.h>
 
 #include "agent/base/files.h"
+#include "agent/sandbox/sandbox.h"
 #include "common/ids.h"
+#include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
@@ -265,14 +267,18 @@ static int gather_one(int runs_fd, const char *dir_name, size_t i, uint64_t *lef
 int files_output_gather(int runs_fd, const char *dir_name, struct bytes files[OUTPUT_FILES],
                         bool sent[OUTPUT_FILES])
 {
+    static const struct {
+        const char *file;
+        uint64_t from;
+    } own[] = { { "stdout", 0 }, { "stderr", 0 }, { "exit", SANDBOX_RESPONSE_AT } };
     uint64_t left = FILES_GATHER_MAX;
     uint64_t written = 0;
     int rc = 0;
 
-    for (size_t i = 0; i < 2; i++) { /* stdout, stderr */
+    for (size_t i = 0; i < ARRAY_LEN(own); i++) {
         uint64_t bytes = 0;
-        AUTO_FD int fd = files_output_open(runs_fd, dir_name, files_output_names[i], &bytes);
-        written += fd >= 0 ? bytes : 0;
+        AUTO_FD int fd = files_output_open(runs_fd, dir_name, own[i].file, &bytes);
+        written += fd >= 0 && bytes > own[i].from ? bytes : 0;
     }
     for (size_t i = 0; i < OUTPUT_FILES; i++) {
         files[i].p = mem_free(files[i].p);

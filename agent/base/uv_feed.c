@@ -128,6 +128,17 @@ void feed_event_end(struct node *n)
     loop_defer_post(n->loop, &v->tell);
 }
 
+static void feed_record(struct node *n, const char *type, const struct run *run)
+{
+    char id[ULID_TEXT_CAP];
+    struct json_w *w = feed_event_begin(n, type, base_id_text(run->id, id), run->job);
+
+    if (w != NULL) {
+        run_to_json(w, run);
+        feed_event_end(n);
+    }
+}
+
 void feed_run(struct node *n, const struct run *run)
 {
     char type[TYPE_CAP];
@@ -149,11 +160,12 @@ void feed_run(struct node *n, const struct run *run)
         }
     }
     (void)snprintf(type, sizeof type, "agent.run.%s", run_state_name((enum run_state)run->state));
-    struct json_w *w = feed_event_begin(n, type, id, run->job);
-    if (w != NULL) {
-        run_to_json(w, run);
-        feed_event_end(n);
-    }
+    feed_record(n, type, run);
+}
+
+void feed_progress(struct node *n, const struct run *run)
+{
+    feed_record(n, "agent.run.progress", run);
 }
 
 void feed_member(struct node *n, const char *what, const char *name)

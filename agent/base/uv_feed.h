@@ -27,6 +27,8 @@ void feed_event_end(struct node *n);
 
 /* agent.run.<state>, and agent.trigger.fired when it is new and nobody called for it. */
 void feed_run(struct node *n, const struct run *run);
+/* agent.run.progress: its job has said how far it is. */
+void feed_progress(struct node *n, const struct run *run);
 /* agent.node.<what>: joined, failed, left, draining, resumed. */
 void feed_member(struct node *n, const char *what, const char *name);
 /* agent.job.<what>: applied, deleted. */

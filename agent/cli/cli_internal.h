@@ -298,6 +298,8 @@ void cli_view_top_row(struct cli_table *t, const struct json *run, const struct 
 void cli_view_history(struct cli_view *v, const struct json *root);
 void cli_view_images(struct cli_view *v, const struct json *list);
 void cli_view_status(struct cli_view *v, const struct json *status);
+/* Appends "42% page 7 of 19", safe. False: the run's job has said nothing. */
+bool cli_run_progress(struct buf *out, const struct json *run);
 enum cli_colour cli_state_colour(struct str state);
 
 /* ---- answers and requests (cli_request.c) ---- */

@@ -123,6 +123,7 @@ static const struct cli_option logs_options[] = {
     { "stdout", 0, NULL, false, "the run's stdout" },
     { "stderr", 0, NULL, false, "the run's stderr (the default)" },
     { "both", 'b', NULL, false, "both, by time" },
+    { "times", 't', NULL, false, "begin each line with the time at which it was written" },
     { "tail", 'n', "N", false, "only the last N lines" },
     { "since", 0, "TIME", false, "only what is younger: 10m, or 2026-11-23T08:00:00Z" },
     { "attempt", 0, "N", false, "of this attempt (default: the last)" },

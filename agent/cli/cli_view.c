@@ -72,6 +72,17 @@ enum cli_colour cli_state_colour(struct str state)
     return str_eqs(state, "cancelled") ? CLI_DIM : CLI_YELLOW;
 }
 
+bool cli_run_progress(struct buf *out, const struct json *run)
+{
+    const struct json *p = json_get(run, "progress");
+    struct str text = cli_json_str(p, "text");
+    if (p != NULL) {
+        (void)buf_addf(out, "%.0f%%%s", cli_json_num(p, "percent"), text.n != 0 ? " " : "");
+        cli_text_safe(out, text);
+    }
+    return p != NULL;
+}
+
 /* The array of a list answer, or of the answer itself. Never NULL: an empty one. */
 static const struct json *members_of(const struct json *list, const char *key)
 {
@@ -184,6 +195,8 @@ static void result_cell(struct cli_table *t, const struct json *run)
         cli_table_cellf(t, CLI_PLAIN, "exit %.0f", cli_json_num(run, "exit_code"));
     } else if (str_eqs(reason, "signal") && !cli_json_null(run, "signal")) {
         cli_table_cellf(t, CLI_PLAIN, "signal %.0f", cli_json_num(run, "signal"));
+    } else if (reason.n == 0 && !cli_json_null(run, "progress")) {
+        cli_table_cellf(t, CLI_PLAIN, "%.0f%%", cli_json_num(json_get(run, "progress"), "percent"));
     } else {
         text_cell(t, reason);
     }

@@ -421,6 +421,9 @@ void cli_view_run(struct cli_view *v, const struct json *run)
     }
     run_state(v, run);
     row_if(v, "detail", cli_json_str(run, "detail"));
+    buf_reset(&b);
+    (void)cli_run_progress(&b, run);
+    row_if(v, "progress", buf_str(&b));
     row_if(v, "image", cli_json_str(run, "image"));
     row_if(v, "digest", cli_json_str(run, "image_digest"));
     row_command(v, "command", json_get(run, "command"));

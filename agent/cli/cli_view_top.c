@@ -2,9 +2,9 @@
 #include "agent/cli/cli_internal.h"
 #include "common/insist.h"
 
-const char *const cli_top_heads[] = { "RUN",      "JOB",    "5NODE",   ">CPU",
-                                      ">MEMORY",  ">3READ", ">4WRITE", ">1CACHE",
-                                      ">2MEM BW", ">TIME",  NULL };
+const char *const cli_top_heads[] = { "RUN",      "JOB",    "5NODE",     ">CPU",
+                                      ">MEMORY",  ">3READ", ">4WRITE",   ">1CACHE",
+                                      ">2MEM BW", ">TIME",  "6PROGRESS", NULL };
 
 static double seconds_between(const struct json *before, const struct json *last)
 {
@@ -60,4 +60,7 @@ void cli_view_top_row(struct cli_table *t, const struct json *run, const struct 
     bytes_cell(t, last, "cache_bytes", cli_json_num(last, "cache_bytes"), "");
     bytes_cell(t, last, bandwidth, rate(before, last, bandwidth), "/s");
     cli_table_cellf(t, CLI_PLAIN, "%.1f s", cli_json_num(last, "t"));
+    AUTO_BUF struct buf progress = BUF_INIT(1024);
+    (void)cli_run_progress(&progress, run);
+    cli_table_cell(t, CLI_PLAIN, buf_str(&progress));
 }

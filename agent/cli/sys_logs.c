@@ -165,7 +165,8 @@ static int print_logs(struct cli_ctx *ctx, const char *run, const char *stream, 
     const char *since = cli_args_value(a, "since");
     bool one = cli_args_has(a, "attempt");
     bool whole = since == NULL && !cli_args_has(a, "tail") && strcmp(stream, "both") != 0;
-    (void)buf_addf(&target, "/v1/runs/%s/logs?stream=%s&", run, stream);
+    (void)buf_addf(&target, "/v1/runs/%s/logs?stream=%s&%s", run, stream,
+                   cli_args_has(a, "times") ? "times=1&" : "");
     if (whole && !one && cli_args_has(a, "follow")) {
         return follow(ctx, run, buf_cstr(&target), bytes);
     }

@@ -157,16 +157,6 @@ static int address(struct cli_ctx *ctx, bool has_payload, struct buf *target, st
     return 0;
 }
 
-static bool is_printable(const char *text)
-{
-    for (const char *p = text; *p != '\0'; p++) {
-        if ((unsigned char)*p < 0x20 || (unsigned char)*p >= 0x7f) {
-            return false;
-        }
-    }
-    return true;
-}
-
 int cli_submit_headers(const struct cli_ctx *ctx, unsigned nth, struct buf *headers, struct err *e)
 {
     enum { VALUE_MAX = 1024 };
@@ -179,11 +169,11 @@ int cli_submit_headers(const struct cli_ctx *ctx, unsigned nth, struct buf *head
     (void)buf_adds(headers, "Accept: application/json\r\n");
     for (size_t i = 0; i < ARRAY_LEN(causes); i++) {
         const char *value = cli_variable(causes[i].variable);
-        if (value != NULL && strlen(value) <= VALUE_MAX && is_printable(value)) {
+        if (value != NULL && strlen(value) <= VALUE_MAX && str_is_printable(str_of(value))) {
             (void)buf_addf(headers, "%s: %s\r\n", causes[i].header, value);
         }
     }
-    if (key != NULL && !is_printable(key)) {
+    if (!str_is_printable(str_of(key))) {
         return err_say(e, -EINVAL, "'--idempotency-key': printable ASCII is wanted");
     }
     if (key != NULL && nth == 0) {

@@ -238,6 +238,9 @@ static void show_progress(struct wait *w)
         (void)buf_adds(&b, " on ");
         cli_text_safe(&b, node);
     }
+    if (!cli_json_null(run, "progress")) {
+        (void)buf_addf(&b, ", %.0f%%", cli_json_num(json_get(run, "progress"), "percent"));
+    }
     if (w->streams[0].seen > 0) {
         (void)buf_adds(&b, ", output ");
         cli_text_bytes(&b, (double)w->streams[0].seen);

@@ -323,6 +323,7 @@ void peer_report_result(const struct peer_report *r, struct job_result *ret)
         .started_us = run->started_us,
         .ended_us = run->ended_us,
         .usage = run->usage,
+        .progress = run->progress,
         .detail = run->detail,
     };
     if (run->retry_at_us > run->ended_us) {

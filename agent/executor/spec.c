@@ -90,6 +90,8 @@ static void own_env_fill(const struct spec_input *in, struct own_env *o)
     own(o, "AGENT_MEMORY_BYTES=%" PRIu64, r->limits.memory_bytes);
     own(o, "PAYLOAD_FILE=/run/agent/payload");
     own(o, "AGENT_RETRY_AFTER_FILE=/run/agent/retry-after");
+    own(o, "AGENT_PROGRESS_FILE=/run/agent/progress");
+    own(o, "AGENT_RESPONSE_FILE=/run/agent/response");
     if (run_is_of_batch(r)) {
         ulid_format(run_batch(r), id);
         own(o, "AGENT_BATCH_ID=%s", id);

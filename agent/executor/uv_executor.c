@@ -109,6 +109,7 @@ static void on_ping(struct loop_timer *t)
 
     if (!x->node->closing) { /* the launcher's client is the first to go */
         (void)sandbox_client_ping(x->node->launcher);
+        executor_progress_look(x->node);
     }
 }
 

@@ -68,6 +68,8 @@ void executor_say(struct query *q, enum peer_says says);
 
 /* The record of an attempt that another node owns, as it is here. False: there is none. */
 bool executor_guest(struct node *n, struct ulid run, struct run *ret);
+/* Adds how far the run is, when its attempt is here. */
+void executor_say_progress(const struct node *n, struct run *run);
 size_t executor_running(const struct node *n);
 /* How long attempts have run here since this process started, all together. */
 uint64_t executor_busy_us(const struct node *n);

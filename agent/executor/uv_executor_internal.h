@@ -136,8 +136,14 @@ void guest_ended(struct attempt *a, const struct job_result *result);
 void guest_over(struct attempt *a); /* nobody needs to hear of it any more */
 void guest_let_go(struct attempt *a);
 
+/* -- uv_progress.c -- */
+/* The last that its job has said. True: the attempt's record does not have that yet. */
+bool attempt_progress_read(const struct attempt *a, struct run_progress *ret);
+void executor_progress_look(struct node *n);
+
 /* -- uv_report.c -- */
 void report_started(struct attempt *a);
+void report_progress(struct attempt *a);
 void report_end(struct attempt *a); /* the next step of telling the owner the end */
 
 /* -- uv_samples.c -- */

@@ -120,6 +120,7 @@ static void result_of(const struct attempt *a, const struct sandbox_ended *s,
     spec_result_of(r, &totals, ret);
     ret->innocent = r->reason == SANDBOX_LOST && r->signal == SIGTERM; /* the machine's shutdown */
     ret->usage.cache_class = a->cache;
+    (void)attempt_progress_read(a, &ret->progress);
     if (ret->started_us != 0 && elapsed != 0) {
         room_learn(n->executor->room, elapsed);
     }

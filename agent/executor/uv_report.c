@@ -2,8 +2,7 @@
  * What an executor tells a run's owner: that it runs, and how it ended.
  *
  *   ended ─ gather small files (pool) ─ PUT each large one ─ POST end ─┬ kept, stale: let it go
- *             ^                            ^                           └ anything else: again,
- * later
+ *             ^                            ^                           └ anything else: again
  */
 #include <errno.h>
 #include <stdio.h>
@@ -63,16 +62,40 @@ static void on_told(void *arg, const struct peer_call_end *end)
     }
 }
 
-void report_started(struct attempt *a)
+static void tell_running(struct attempt *a, peer_call_fn *fn)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
     struct peer_report r = { .run = a->run };
 
-    if (a->told || a->call != NULL || a->unwanted) {
-        return;
+    if (a->call == NULL && !a->unwanted) {
+        peer_report_write(&body, &r);
+        a->call = peer_post(a->node, a->owner, "/v1/peer/started", &body, STARTED_MS, fn, a);
     }
-    peer_report_write(&body, &r);
-    a->call = peer_post(a->node, a->owner, "/v1/peer/started", &body, STARTED_MS, on_told, a);
+}
+
+void report_started(struct attempt *a)
+{
+    if (!a->told) {
+        tell_running(a, on_told);
+    }
+}
+
+/* Nothing depends on the answer. What did not arrive is read and told again. */
+static void on_progress_told(void *arg, const struct peer_call_end *end)
+{
+    struct attempt *a = arg;
+
+    a->call = NULL;
+    if (end->rc != 0) {
+        a->run.progress.at_us = 0;
+    }
+}
+
+void report_progress(struct attempt *a)
+{
+    if (a->told) {
+        tell_running(a, on_progress_told);
+    }
 }
 
 /* ---- files ---- */

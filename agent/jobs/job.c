@@ -365,6 +365,9 @@ static void w_job(struct json_w *w, const struct job *j, bool shown)
         json_kv_u64(w, "concurrency_per_key", j->policy.concurrency_per_key);
     }
     job_w_rates(w, j);
+    if (j->output_type[0] != '\0') {
+        json_kv_cstr(w, "output_type", j->output_type);
+    }
     json_kv_u64(w, "priority", j->policy.priority);
     w_list(w, "require", &j->require);
     if (j->prefer.n != 0) {

@@ -30,5 +30,6 @@ void job_run_end(struct run *r, enum run_reason why, const struct job_result *re
     r->output_truncated = res->output_truncated;
     r->log_truncated = res->log_truncated;
     r->usage = res->usage;
+    r->progress = res->progress;
     run_set_text(r->detail, sizeof r->detail, str_of(res->detail));
 }

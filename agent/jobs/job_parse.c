@@ -224,6 +224,7 @@ static const struct field job_fields[] = {
     { "concurrency_per_key", job_parse_concurrency_per_key, M_JOB },
     { "rate", job_parse_rate, M_JOB },
     { "rate_per_key", job_parse_rate_per_key, M_JOB },
+    { "output_type", job_parse_output_type, M_JOB },
     { "priority", job_parse_priority, M_ALL },
     { "prefer", job_parse_prefer, M_DEFINES },
     { "require", job_parse_require, M_ALL },

@@ -92,6 +92,7 @@ job_parse_fn job_parse_secrets, job_parse_payload, job_parse_payload_base64;
 job_parse_fn job_parse_args, job_parse_delay, job_parse_at;
 job_parse_fn job_parse_callers;                      /* job_callers.c */
 job_parse_fn job_parse_rate, job_parse_rate_per_key; /* job_rate.c */
+job_parse_fn job_parse_output_type;                  /* job_parse_payload.c */
 /* May a document set this variable? False: a problem. */
 bool job_parse_env_name(struct job_parse *p, const char *where, struct str name);
 /* Once all fields are read. */

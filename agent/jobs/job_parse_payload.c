@@ -49,3 +49,15 @@ void job_parse_payload_base64(struct job_parse *p, const struct json *v)
         keep_payload(p, bytes, n);
     }
 }
+
+void job_parse_output_type(struct job_parse *p, const struct json *v)
+{
+    struct str type = STR("");
+
+    if (!json_str(v, &type) || str_find(type, '/') <= 0 || !str_is_printable(type) ||
+        str_copy(p->j->output_type, sizeof p->j->output_type, type) != 0) {
+        job_parse_bad(p, "output_type",
+                      "must be a media type such as \"image/png\", of %d characters at most",
+                      JOB_TYPE_CAP - 1);
+    }
+}

@@ -61,6 +61,8 @@ enum job_init {
     JOB_INIT_JOB, /* the job's own program */
 };
 
+enum { JOB_TYPE_CAP = 128 };
+
 struct job {
     /* Set by the store; 0 and "" before. */
     uint32_t revision;
@@ -97,7 +99,8 @@ struct job {
     bool has_callers;
     struct job_list callers; /* options that a token may set which may only submit: "env.Q" */
     struct job_rate rate;
-    struct job_rate rate_per_key; /* of the runs with the same profile_key */
+    struct job_rate rate_per_key;   /* of the runs with the same profile_key */
+    char output_type[JOB_TYPE_CAP]; /* of an answer that is a run's output; "": not said */
 
     /* Of one run, never written back. */
     bool has_payload;

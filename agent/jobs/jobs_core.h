@@ -126,6 +126,7 @@ struct job_result {
     int64_t started_us; /* 0: not known, or never */
     int64_t ended_us;   /* 0: now */
     struct run_usage usage;
+    struct run_progress progress;
     const char *detail; /* "" or NULL: none */
 };
 

@@ -121,6 +121,7 @@ static void run_forget_attempt(struct run *r)
     r->preparing_us = 0;
     r->started_us = 0;
     r->start = RUN_START_NONE;
+    memset(&r->progress, 0, sizeof r->progress);
     r->node[0] = '\0';
 }
 

@@ -188,6 +188,15 @@ struct run_usage {
     uint64_t counts[RUN_COUNTS];
 };
 
+/* How far the job says that its attempt is. */
+struct run_progress {
+    int64_t at_us; /* 0: it has said nothing */
+    uint8_t percent;
+    char text[201];
+};
+/* By the last line of what the job wrote. False: that does not begin with 0 to 100. */
+bool run_progress_read(struct str file, int64_t at_us, struct run_progress *ret);
+
 /* A batch is a run, too: one that starts others and ends when they have. Theirs are the ids that
  * follow its own, in the order of its lines. */
 enum { RUN_BATCH_MAX = 100000 };
@@ -232,6 +241,7 @@ struct run {
     struct run_limits limits;
     struct run_policy policy;
     struct run_usage usage;
+    struct run_progress progress; /* the queue has it from the attempt's end on */
     /* Text last: the queue keeps only the used part of it in memory. */
     char job[RUN_JOB_CAP]; /* "": a one-off */
     char image[RUN_IMAGE_CAP];

@@ -246,6 +246,17 @@ static void w_batch(struct json_w *w, const struct run *r)
     json_w_end(w);
 }
 
+static void w_progress(struct json_w *w, const struct run_progress *p)
+{
+    if (p->at_us != 0) {
+        json_kv_obj(w, "progress");
+        json_kv_u64(w, "percent", p->percent);
+        json_kv_cstr(w, "text", p->text);
+        json_kv_time(w, "at", p->at_us);
+        json_w_end(w);
+    }
+}
+
 static void w_members(struct json_w *w, const struct run *r, bool stored)
 {
     char id[ULID_TEXT_CAP];
@@ -261,6 +272,7 @@ static void w_members(struct json_w *w, const struct run *r, bool stored)
     w_trigger(w, r, stored);
     w_batch(w, r);
     w_outcome(w, r);
+    w_progress(w, &r->progress);
     w_times(w, r);
     w_text(w, "start_kind",
            r->start == RUN_START_NONE ? "" : run_start_name((enum run_start)r->start));
@@ -700,6 +712,16 @@ static void r_trigger(struct reader *rd, struct run *r)
     rd->r = cause.r == -ENOMEM ? cause.r : rd->r;
 }
 
+static void r_progress(struct reader *up, struct run_progress *p)
+{
+    struct reader rd = { r_get(up, "progress"), up->e, up->r };
+
+    p->percent = (uint8_t)r_u64(&rd, "percent", 100);
+    r_text(&rd, "text", p->text, sizeof p->text);
+    p->at_us = r_time(&rd, "at");
+    up->r = rd.r;
+}
+
 static void r_holders(struct reader *rd, struct run *r)
 {
     const struct json *v = r_get(rd, "holders");
@@ -781,6 +803,7 @@ int run_from_json(const struct json *v, struct run *ret, struct err *e)
     r_limits(&rd, &r.limits);
     r_usage(&rd, &r.usage);
     r_batch(&rd, &r);
+    r_progress(&rd, &r.progress);
     r_policy(&rd, &r.policy);
     if (rd.r == 0) {
         *ret = r;

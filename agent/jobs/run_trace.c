@@ -29,14 +29,9 @@ void run_trace_read(struct str traceparent, struct str tracestate, struct run_tr
     ret->state[0] = '\0';
     if (!parent_read(str_trim(traceparent), ret->parent)) {
         ret->parent[0] = '\0';
-        return;
+    } else if (str_is_printable(tracestate)) {
+        (void)str_copy(ret->state, sizeof ret->state, tracestate);
     }
-    for (size_t i = 0; i < tracestate.n; i++) {
-        if (tracestate.p[i] != '\t' && (tracestate.p[i] < ' ' || tracestate.p[i] > '~')) {
-            return;
-        }
-    }
-    (void)str_copy(ret->state, sizeof ret->state, tracestate);
 }
 
 void run_trace_of(const struct run *r, struct run_trace *ret)

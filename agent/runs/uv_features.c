@@ -55,6 +55,9 @@ int runs_features_check(const struct node *n, const struct job *job, struct err 
     if (rc == 0 && job->rate_per_key.starts != 0) {
         rc = runs_feature_check(n, "rate_per_key", GOSSIP_FEATURE_CALLS, e);
     }
+    if (rc == 0 && job->output_type[0] != '\0') {
+        rc = runs_feature_check(n, "output_type", GOSSIP_FEATURE_CALLS, e);
+    }
     if (rc == 0 && job_has_secret_env(job)) {
         rc = runs_feature_check(n, "env\" of \"secrets", GOSSIP_FEATURE_CALLS, e);
     }

@@ -50,6 +50,12 @@ struct answer_error runs_error_of(int status, enum answer_code not_found, const 
 /* Adds what no record has: what a run waits for, and how far it is. */
 static void say_more(const struct node *n, struct run *run)
 {
+    const struct runs_remote *remote = runs_remote_find(n, run->id);
+
+    executor_say_progress(n, run);
+    if (remote != NULL && remote->attempt == run->attempt) {
+        run->progress = remote->progress;
+    }
     runs_pause_say(n, run);
     runs_batch_say(n, run);
     runs_rate_say(n, run);

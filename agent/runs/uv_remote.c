@@ -10,6 +10,7 @@
 #include <stdio.h>
 
 #include "agent/base/files.h"
+#include "agent/base/uv_feed.h"
 #include "agent/runs/uv_runs_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -313,8 +314,15 @@ void runs_said_started(struct node *n, struct query *q, struct str from, struct 
                             .start = (enum run_start)report.run.start,
                             .started_us = report.run.started_us };
     if (r != NULL && !r->ending) {
+        const bool is_news = report.run.progress.at_us != r->progress.at_us;
+        struct run now;
+        r->progress = report.run.progress;
         r->started = true;
         runs_step_job(n, &ev);
+        if (is_news && job_core_run(queue_of(n), ev.id, &now)) {
+            now.progress = report.run.progress;
+            feed_progress(n, &now);
+        }
     }
     executor_say(q, r != NULL ? PEER_SAYS_KEPT : PEER_SAYS_STALE);
     peer_report_release(&report);

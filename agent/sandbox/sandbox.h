@@ -246,9 +246,25 @@ struct sandbox_merge {
 int sandbox_output_merge(struct sandbox_output *o, struct sandbox_merge *m, void *dst, size_t n,
                          size_t *ret_n, enum sandbox_stream *ret_stream, int64_t *ret_wall_us,
                          struct err *e);
+/* One piece of stream s from m->pos[s] on, all of it written at *ret_wall_us. */
+int sandbox_output_timed(struct sandbox_output *o, enum sandbox_stream s, struct sandbox_merge *m,
+                         void *dst, size_t n, size_t *ret_n, int64_t *ret_wall_us, struct err *e);
 /* The position in a stream of the first byte written at or after wall_us (or its end). */
 int sandbox_output_seek(struct sandbox_output *o, enum sandbox_stream s, int64_t wall_us,
                         uint64_t *ret_pos, struct err *e);
+
+/* What the job last wrote to /run/agent/progress or /run/agent/response (sys_notes.c). */
+enum sandbox_note_kind { SANDBOX_NOTE_PROGRESS, SANDBOX_NOTE_RESPONSE };
+enum { SANDBOX_NOTE_MAX = 4096, SANDBOX_RESPONSE_AT = 1024 /* in the file `exit` */ };
+struct sandbox_note {
+    int64_t wall_us; /* when init saw it */
+    size_t len;
+    char text[SANDBOX_NOTE_MAX];
+};
+/* False: there is none. */
+bool sandbox_note_read(int exit_fd, enum sandbox_note_kind kind, struct sandbox_note *ret);
+bool sandbox_output_note(struct sandbox_output *o, enum sandbox_note_kind kind,
+                         struct sandbox_note *ret);
 
 /* The run's exit record. -ENOENT: it has not ended (or left none). -EBADMSG. */
 int sandbox_output_result(struct sandbox_output *o, struct sandbox_result *ret, struct err *e);

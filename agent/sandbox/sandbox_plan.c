@@ -132,6 +132,10 @@ static void plan_base(struct sandbox_plan *p, const char *at, const char *resolv
     add_dir(p, keep(p, "%s/etc", at), 0755);
     add_file(p, keep(p, "%s/etc/resolv.conf", at), resolv_conf, 0644);
     add(p, PLAN_LINK, keep(p, "%s/etc/mtab", at), "/proc/mounts");
+    add_dir(p, keep(p, "%s/run", at), 0755);
+    add_dir(p, keep(p, "%s/run/agent", at), 0755);
+    add_file(p, keep(p, "%s/run/agent/progress", at), "", 0666); /* sys_notes.c */
+    add_file(p, keep(p, "%s/run/agent/response", at), "", 0666);
 }
 
 /* Those that programs look for their limits in. */

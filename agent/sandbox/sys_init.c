@@ -33,6 +33,8 @@ enum { SHUTDOWN_US = 90 * 1000000 };
 /* A start is told so long after it: what is over by then is told in one message. */
 enum { TELL_AFTER_US = 1000 };
 
+enum { PROGRESS_US = 1000000 };
+
 struct init {
     struct sandbox_job *job;
     struct pump pump;
@@ -44,6 +46,7 @@ struct init {
     bool rest;               /* others may still end by themselves, within the grace */
     int status;              /* its wait status */
     uint64_t tell_us;        /* when STARTED is to be told; 0: it was */
+    uint64_t progress_us;    /* the next look at what the job says of it */
     uint64_t deadline_us;    /* 0: none */
     uint64_t kill_us;        /* when SIGKILL follows the stop signal; 0: not asked */
     uint64_t all_us;         /* when everybody left gets the stop signal; 0: they had it */
@@ -275,6 +278,7 @@ static void init_started(struct init *in)
     in->result.started_wall_us = in->job->exec_wall_us;
     in->result.setup_us = at - in->job->start.arrival_us;
     in->tell_us = at + TELL_AFTER_US;
+    in->progress_us = at + PROGRESS_US / 4;
     if (in->job->spec.limits.timeout_ms != 0) {
         in->deadline_us = at + in->job->spec.limits.timeout_ms * 1000;
     }
@@ -393,7 +397,7 @@ static uint64_t earlier(uint64_t a, uint64_t b)
     return a == 0 || (b != 0 && b < a) ? b : a;
 }
 
-/* Milliseconds until something is due; -1: nothing is. */
+/* Milliseconds until something is due. */
 static int init_timers(struct init *in)
 {
     uint64_t now = sys_mono_us();
@@ -411,19 +415,25 @@ static int init_timers(struct init *in)
         init_kill(in, in->why);
         in->kill_us = now + 1000000; /* once more, should a fork have slipped through */
     }
+    if (now >= in->progress_us) {
+        sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_PROGRESS);
+        in->progress_us = now + PROGRESS_US;
+    }
     uint64_t next =
         earlier(earlier(in->kill_us, in->all_us), earlier(in->deadline_us, in->tell_us));
-    if (next == 0) {
-        return -1;
-    }
-    uint64_t ms = (next - now + 999) / 1000;
-    return ms < 3600000 ? (int)ms : 3600000;
+    return (int)((earlier(next, in->progress_us) - now + 999) / 1000);
 }
 
-static void init_pump(struct init *in)
+/* Whoever sees the first output finds the response that the job wrote before it. */
+static void init_pump(struct init *in, short out_events)
 {
     struct pump_stream *out = &in->pump.out;
-    (void)sandbox_pump_step(&in->pump, out);
+    if (out->total == 0 && (out_events & POLLIN) != 0) {
+        sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_RESPONSE);
+    }
+    if (out_events != 0) {
+        (void)sandbox_pump_step(&in->pump, out);
+    }
     if (sandbox_pump_step(&in->pump, &in->pump.err) > 0) {
         sandbox_hits_look(&in->result.hits);
     }
@@ -442,7 +452,7 @@ static void init_serve(struct init *in)
             { .fd = in->pump.err.pipe, .events = POLLIN },
         };
         (void)poll(p, 3, init_timers(in));
-        init_pump(in);
+        init_pump(in, p[1].revents);
         init_take_signals(in);
         init_reap(in);
     }
@@ -458,6 +468,8 @@ static void init_drain(struct init *in)
     if (!in->alone) {
         (void)kill(-1, SIGKILL);
     }
+    sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_PROGRESS);
+    sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_RESPONSE);
     while (sandbox_pump_step(&in->pump, &in->pump.out) > 0) {
     }
     while (sandbox_pump_step(&in->pump, &in->pump.err) > 0) {

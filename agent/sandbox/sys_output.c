@@ -82,6 +82,13 @@ int sandbox_output_result(struct sandbox_output *o, struct sandbox_result *ret, 
     return rc < 0 ? err_set(e, rc, "the run's exit record") : 0;
 }
 
+bool sandbox_output_note(struct sandbox_output *o, enum sandbox_note_kind kind,
+                         struct sandbox_note *ret)
+{
+    AUTO_FD int fd = open_file(o->dir, "exit");
+    return fd >= 0 && sandbox_note_read(fd, kind, ret);
+}
+
 static uint64_t file_size(int fd)
 {
     struct stat st;
@@ -270,6 +277,21 @@ int sandbox_output_merge(struct sandbox_output *o, struct sandbox_merge *m, void
         }
     }
     return 0;
+}
+
+int sandbox_output_timed(struct sandbox_output *o, enum sandbox_stream s, struct sandbox_merge *m,
+                         void *dst, size_t n, size_t *ret_n, int64_t *ret_wall_us, struct err *e)
+{
+    enum sandbox_stream marked;
+    uint64_t offset;
+    for (; index_read(o, m->entry, &marked, ret_wall_us, &offset); m->entry++, m->next = 0) {
+        uint64_t end = marked == s ? index_end(o, m, s) : 0;
+        if (m->pos[s] < end) {
+            return merge_take(o, m, s, end, dst, n, ret_n, e);
+        }
+    }
+    *ret_wall_us = sys_wall_us(); /* its first mark is just being written */
+    return merge_take(o, m, s, UINT64_MAX, dst, n, ret_n, e);
 }
 
 int sandbox_output_seek(struct sandbox_output *o, enum sandbox_stream s, int64_t wall_us,

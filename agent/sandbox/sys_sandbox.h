@@ -255,6 +255,8 @@ struct pump {
 void sandbox_pump_init(struct pump *p, const struct sandbox_job *job);
 /* Adds the enum sandbox_hit bits of file systems that have no room now; in the sandbox. */
 void sandbox_hits_look(uint8_t *hits);
+/* Copies what the job's file says now, when that is news; in the sandbox. */
+void sandbox_note_take(int exit_fd, enum sandbox_note_kind kind);
 /* Moves what is there, at most a few MiB. 1: moved something, 0: nothing there, and pipe is -1 at
  * the end. */
 int sandbox_pump_step(struct pump *p, struct pump_stream *s);

@@ -149,7 +149,8 @@ function runFiles(run) {
 /* "failed (exit 3)"; what the state says already is not said twice. */
 function runState(run) {
   const why = run.reason === 'exit' ? (run.exit_code ? 'exit ' + run.exit_code : '')
-    : run.reason === 'signal' ? 'signal ' + run.signal : run.reason;
+    : run.reason === 'signal' ? 'signal ' + run.signal
+    : run.reason || (run.progress ? (run.progress.percent + '% ' + run.progress.text).trim() : '');
   return [run.state + (why && why !== run.state ? ' (' + why + ')' : ''), TINT[run.state]];
 }
 

@@ -103,7 +103,7 @@ static bool res_head(struct http_req *req, int status, const char *type, uint64_
         s->handler.on_answer(s->handler.arg, req, status);
     }
     head_start(s, status, type);
-    if (length == UINT64_MAX) {
+    if (length == UINT64_MAX && !status_bodyless(status)) {
         req->chunked = req->head->minor >= 1;
         req->keep = req->keep && req->chunked;
         if (req->chunked) {

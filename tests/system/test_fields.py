@@ -45,6 +45,7 @@ REGISTERED = {
     "concurrency_per_key": (1, {"profile_key": "/who"}),
     "rate": ("10/m", {}),
     "rate_per_key": ("5/30s", {"profile_key": "/who"}),
+    "output_type": ("image/png", {}),
     "priority": (70, {}),
     "prefer": (["node.name=n1"], {}),
     "require": (["node.name in (n0, n1)"], {}),

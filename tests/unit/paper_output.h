@@ -81,6 +81,19 @@ int sandbox_output_merge(struct sandbox_output *o, struct sandbox_merge *m, void
     return sandbox_output_read(o, SANDBOX_STDOUT, &m->pos[1], dst, n, ret_n, e);
 }
 
+int sandbox_output_timed(struct sandbox_output *o, enum sandbox_stream s, struct sandbox_merge *m,
+                         void *dst, size_t n, size_t *ret_n, int64_t *ret_wall_us, struct err *e)
+{
+    *ret_wall_us = 1000;
+    return sandbox_output_read(o, s, &m->pos[s], dst, n, ret_n, e);
+}
+
+bool sandbox_output_note(struct sandbox_output *o, enum sandbox_note_kind kind,
+                         struct sandbox_note *ret)
+{
+    return false;
+}
+
 int sandbox_output_seek(struct sandbox_output *o, enum sandbox_stream s, int64_t wall_us,
                         uint64_t *ret_pos, struct err *e)
 {

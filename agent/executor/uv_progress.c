@@ -1,0 +1,47 @@
+/* How far attempts say that they are: read once a second, and told to their owners. */
+#include "agent/base/files.h"
+#include "agent/base/uv_feed.h"
+#include "agent/executor/uv_executor_internal.h"
+#include "common/sys/sys.h"
+
+bool attempt_progress_read(const struct attempt *a, struct run_progress *ret)
+{
+    char dir[SANDBOX_DIR_CAP];
+    struct sandbox_note note;
+    uint64_t bytes = 0;
+
+    *ret = a->run.progress;
+    sandbox_dir_name(a->run.id, a->run.attempt, dir);
+    AUTO_FD int fd = files_output_open(a->node->dirs.runs, dir, "exit", &bytes);
+    return fd >= 0 && bytes > SANDBOX_RECORD_SIZE &&
+           sandbox_note_read(fd, SANDBOX_NOTE_PROGRESS, &note) && note.wall_us != ret->at_us &&
+           run_progress_read((struct str){ note.text, note.len }, note.wall_us, ret);
+}
+
+void executor_progress_look(struct node *n)
+{
+    LIST_EACH (pos, &n->executor->attempts) {
+        struct attempt *a = LIST_ITEM(pos, struct attempt, link);
+        struct run_progress now;
+        struct run run;
+        if (a->stage != ATTEMPT_RUNNING || a->call != NULL || !attempt_progress_read(a, &now)) {
+            continue;
+        }
+        a->run.progress = now;
+        if (!attempt_is_own(a)) {
+            report_progress(a);
+        } else if (n->executor->owner->knows(n, a->run.id, &run)) {
+            run.progress = now;
+            feed_progress(n, &run);
+        }
+    }
+}
+
+void executor_say_progress(const struct node *n, struct run *run)
+{
+    const struct attempt *a = attempt_match(n, run->id, run->attempt);
+
+    if (a != NULL) {
+        run->progress = a->run.progress;
+    }
+}

@@ -1,0 +1,73 @@
+/*
+ * Notes: what a job says through files in /run/agent. init copies them into the file `exit`, behind
+ * the place of the exit record, so they need no file of their own and no reader of the record sees
+ * them. A note is the time at which init saw it, its length, and its text.
+ */
+#include <fcntl.h>
+#include <sys/stat.h>
+
+#include "agent/sandbox/sys_sandbox.h"
+#include "common/cur.h"
+
+enum { NOTE_HEAD = 10 };
+
+static const struct {
+    const char *path;
+    size_t max;
+    bool tail; /* of a longer file the end counts */
+    uint64_t at;
+} kinds[] = {
+    [SANDBOX_NOTE_PROGRESS] = { "/run/agent/progress", 256, true, SANDBOX_RECORD_SIZE },
+    [SANDBOX_NOTE_RESPONSE] = { "/run/agent/response", SANDBOX_NOTE_MAX, false,
+                                SANDBOX_RESPONSE_AT },
+};
+
+bool sandbox_note_read(int exit_fd, enum sandbox_note_kind kind, struct sandbox_note *ret)
+{
+    uint8_t bytes[NOTE_HEAD + SANDBOX_NOTE_MAX];
+    ssize_t n = sys_pread_full(exit_fd, bytes, NOTE_HEAD + kinds[kind].max, kinds[kind].at);
+    struct cur c;
+
+    cur_init(&c, bytes, n > 0 ? (size_t)n : 0);
+    ret->wall_us = (int64_t)cur_le64(&c);
+    const struct str text = cur_bytes(&c, cur_le16(&c));
+    ret->len = text.n;
+    if (text.n != 0) {
+        memcpy(ret->text, text.p, text.n);
+    }
+    return text.n != 0;
+}
+
+/* The job may have put anything in the file's place: only a regular file is read. */
+static size_t job_file_read(enum sandbox_note_kind kind, uint8_t *dst)
+{
+    const size_t max = kinds[kind].max;
+    struct stat st;
+    AUTO_FD int root = sys_open_dir(AT_FDCWD, "/", true);
+    AUTO_FD int fd = sys_open_beneath(root, kinds[kind].path, O_RDONLY | O_NONBLOCK | O_NOCTTY, 0,
+                                      SYS_IN_ROOT | SYS_NO_SYMLINKS | SYS_NO_XDEV);
+
+    if (fd < 0 || fstat(fd, &st) < 0 || !S_ISREG(st.st_mode) || st.st_size == 0) {
+        return 0;
+    }
+    const uint64_t size = (uint64_t)st.st_size;
+    ssize_t n = sys_pread_full(fd, dst, max, kinds[kind].tail && size > max ? size - max : 0);
+    return n > 0 ? (size_t)n : 0;
+}
+
+void sandbox_note_take(int exit_fd, enum sandbox_note_kind kind)
+{
+    uint8_t bytes[NOTE_HEAD + SANDBOX_NOTE_MAX];
+    const size_t n = job_file_read(kind, bytes + NOTE_HEAD);
+    struct sandbox_note old;
+
+    if (n == 0 || (sandbox_note_read(exit_fd, kind, &old) && old.len == n &&
+                   memcmp(old.text, bytes + NOTE_HEAD, n) == 0)) {
+        return;
+    }
+    const uint64_t now = (uint64_t)sys_wall_us();
+    for (size_t i = 0; i < NOTE_HEAD; i++) {
+        bytes[i] = (uint8_t)(i < 8 ? now >> (8 * i) : n >> (8 * (i - 8)));
+    }
+    (void)sys_pwrite_full(exit_fd, bytes, NOTE_HEAD + n, kinds[kind].at);
+}
