@@ -200,11 +200,11 @@ bool api_runs_filter(struct api_call *c, struct run_filter *f);
  */
 void api_result(struct api_call *c, const struct run *run, uint64_t wait_ms, const char *type);
 /* uv_api_batches.c */
-api_op_fn api_batch_list, api_batch_get, api_batch_cancel, api_batch_retry;
+api_op_fn api_batch_list, api_batch_get, api_batch_cancel, api_batch_retry, api_batch_pause;
 void api_batch_send(struct api_call *c, int status, const struct run *batch);
 /* uv_api_batch_output.c */
 api_op_fn api_batch_output;
-void api_outputs(struct api_call *c, struct ulid batch, bool follow);
+void api_outputs(struct api_call *c, struct ulid batch, enum sandbox_stream stream, bool follow);
 /* The request's headers for the node; they point into head. */
 size_t api_headers_of(const struct http1_head *head, struct http1_header dst[HTTP1_HEADERS_MAX]);
 /* uv_api_output.c */

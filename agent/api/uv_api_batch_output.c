@@ -1,12 +1,14 @@
 /*
- * The outputs of a batch, one after the other in the order of its lines: raw, or as a line of JSON
- * for each run. Whoever follows waits for runs that have not ended; others get what there is.
+ * The results of a batch, in the order of its lines or as they end: the bytes of one stream, or a
+ * line of JSON for each run. Whoever follows waits for runs that have not ended; others get what
+ * there is.
  *
- *   the batch ─> its next run ─┬─ has ended ─> open (pool) ─> read a piece (pool) ─> write ─> …
+ *   the batch ─> its next run ─┬─ has ended ─> read a piece, or its line (pool) ─> write ─> …
  *        ^                     └─ has not: its end is waited for, or the batch's
  *        └───────────────────────────── each second ─────────┘
  */
 #include <errno.h>
+#include <stdio.h>
 
 #include "agent/api/api_internal.h"
 #include "common/base64.h"
@@ -14,8 +16,17 @@
 
 enum {
     PIECE = 64 * 1024,
-    LINE_OUTPUT_MAX = 1024 * 1024, /* longer ones are named, not shown, in a line of JSON */
+    LINE_STREAM_MAX = 1024 * 1024, /* longer ones are named, not shown, in a line of JSON */
     LOOK_MS = 1000,
+};
+
+enum mark { MARK_ASK, MARK_WAITS, MARK_DONE };
+
+struct wish {
+    enum sandbox_stream stream;
+    bool follow;
+    bool as_ended;
+    bool logs; /* lines have them, too */
 };
 
 struct outputs {
@@ -23,20 +34,21 @@ struct outputs {
     struct api_call *call; /* NULL: the request is gone */
     struct loop_work work;
     struct ulid batch;
-    uint32_t len;
-    uint32_t index; /* of the run that is being read */
-    bool over;      /* the batch has ended */
-    bool follow;
+    struct wish wish;
     bool lines;
-    bool asked;   /* for the run, or the batch */
-    bool blocked; /* the client has enough for now */
+    uint8_t *marks; /* enum mark, by index */
+    uint32_t len, done;
+    uint32_t from;  /* no run before it has to be asked for */
+    uint32_t index; /* of the run that is asked for, or read */
+    bool over;      /* the batch has ended */
+    bool idle;      /* it waits for an end */
+    bool blocked;   /* the client has enough for now */
     struct run run;
     /* The pool's while work is busy. */
     struct sandbox_output *out;
-    struct buf text; /* lines: the whole output */
     uint64_t pos;
-    char *piece;
-    size_t n;
+    struct buf text; /* to be written */
+    bool more;       /* of this run */
     int rc;
 };
 
@@ -44,7 +56,7 @@ static void outputs_free(struct outputs *o)
 {
     (void)sandbox_output_free(o->out);
     buf_release(&o->text);
-    mem_free(o->piece);
+    mem_free(o->marks);
     o->api->followers--;
     mem_free(o);
 }
@@ -65,44 +77,68 @@ static void outputs_stop(struct api_call *c)
     http_res_abort(c->req);
 }
 
-static void ask_batch(struct outputs *o);
-static void next(struct outputs *o);
-
 /* ---- on a pool thread ---- */
 
-static void work_read(struct loop_work *w)
+static uint64_t bytes_of(const struct run *r, enum sandbox_stream s)
 {
-    struct outputs *o = CONTAINER_OF(w, struct outputs, work);
-
-    o->n = 0;
-    o->rc = o->out != NULL
-                ? 0
-                : runs_output_open(o->api->node, o->run.id, o->run.attempt, &o->out, NULL);
-    if (o->rc == 0) {
-        o->rc = sandbox_output_read(o->out, SANDBOX_STDOUT, &o->pos, o->piece, PIECE, &o->n, NULL);
-    }
-    o->rc = o->rc == -ENOENT ? 0 : o->rc; /* it never came so far as to write anything */
+    return s == SANDBOX_STDOUT ? r->output_bytes : r->log_bytes;
 }
 
-/* ---- on the loop ---- */
-
-static void read_more(struct outputs *o);
-
-/* False: it is to wait. */
-static bool line_write(struct outputs *o)
+/* Appends from o->pos on, until `to` has more than max bytes. True: the stream may have more. */
+static bool read_up_to(struct outputs *o, enum sandbox_stream s, size_t max, struct buf *to)
 {
-    AUTO_BUF struct buf b = BUF_INIT(8 * LINE_OUTPUT_MAX);
-    AUTO_BUF struct buf coded = BUF_INIT(2 * LINE_OUTPUT_MAX);
+    size_t n = bytes_of(&o->run, s) != 0 ? 1 : 0;
+
+    if (o->rc == 0 && n != 0 && o->out == NULL) {
+        o->rc = runs_output_open(o->api->node, o->run.id, o->run.attempt, &o->out, NULL);
+    }
+    while (o->rc == 0 && n != 0 && to->len <= max) {
+        void *room = buf_reserve(to, PIECE);
+        o->rc =
+            room != NULL ? sandbox_output_read(o->out, s, &o->pos, room, PIECE, &n, NULL) : -ENOMEM;
+        if (o->rc == 0) {
+            buf_grow(to, n);
+        }
+    }
+    return n != 0;
+}
+
+static void stream_write(struct outputs *o, enum sandbox_stream s, struct json_w *w)
+{
+    AUTO_BUF struct buf text = BUF_INIT(2 * LINE_STREAM_MAX);
+    AUTO_BUF struct buf coded = BUF_INIT(2 * LINE_STREAM_MAX);
+    const bool out = s == SANDBOX_STDOUT;
+    char id[ULID_TEXT_CAP];
+    char url[64];
+
+    o->pos = 0;
+    const bool large = bytes_of(&o->run, s) > LINE_STREAM_MAX;
+    (void)read_up_to(o, s, large ? 0 : LINE_STREAM_MAX, &text);
+    if (o->rc == -ENOENT) { /* its node has died, and it was too large for a copy */
+        o->rc = 0;
+        json_kv_bool(w, out ? "output_gone" : "log_gone", true);
+    } else if (large) {
+        (void)snprintf(url, sizeof url, "/v1/runs/%s/%s", base_id_text(o->run.id, id),
+                       out ? "output" : "logs");
+        json_kv_cstr(w, out ? "output_url" : "log_url", url);
+    } else if (str_is_utf8(buf_str(&text))) {
+        json_kv_str(w, out ? "output" : "log", buf_str(&text));
+    } else {
+        o->rc = o->rc == 0 ? base64_encode(&coded, text.data, text.len) : o->rc;
+        json_kv_str(w, out ? "output_base64" : "log_base64", buf_str(&coded));
+    }
+}
+
+static void line_write(struct outputs *o)
+{
     const struct run *r = &o->run;
-    struct str text = buf_str(&o->text);
     char id[ULID_TEXT_CAP];
     struct json_w w;
 
-    ulid_format(r->id, id);
-    json_w_init(&w, &b, false);
+    json_w_init(&w, &o->text, false);
     json_w_obj(&w);
-    json_kv_u64(&w, "index", r->batch_index - 1);
-    json_kv_cstr(&w, "run", id);
+    json_kv_u64(&w, "index", o->index);
+    json_kv_cstr(&w, "run", base_id_text(r->id, id));
     json_kv_cstr(&w, "state", run_state_name((enum run_state)r->state));
     json_w_key(&w, "exit_code");
     if (r->exit_code >= 0) {
@@ -110,49 +146,48 @@ static bool line_write(struct outputs *o)
     } else {
         json_w_null(&w);
     }
-    if (r->output_bytes > LINE_OUTPUT_MAX) {
-        AUTO_BUF struct buf url = BUF_INIT(128);
-        (void)buf_addf(&url, "/v1/runs/%s/output", id);
-        json_kv_str(&w, "output_url", buf_str(&url));
-    } else if (str_is_utf8(text)) {
-        json_kv_str(&w, "output", text);
-    } else {
-        (void)base64_encode(&coded, text.p, text.n);
-        json_kv_str(&w, "output_base64", buf_str(&coded));
+    if (r->detail[0] != '\0') {
+        json_kv_cstr(&w, "detail", r->detail);
+    }
+    stream_write(o, SANDBOX_STDOUT, &w);
+    if (o->wish.logs) {
+        stream_write(o, SANDBOX_STDERR, &w);
     }
     json_w_end(&w);
-    (void)buf_addc(&b, '\n');
-    return buf_error(&b) != 0 || http_res_write(o->call->req, b.data, b.len);
+    (void)buf_addc(&o->text, '\n');
 }
 
-static void next_run(struct outputs *o)
+static void work_read(struct loop_work *w)
 {
-    o->blocked = o->lines && !line_write(o);
+    struct outputs *o = CONTAINER_OF(w, struct outputs, work);
+
     buf_reset(&o->text);
-    o->out = sandbox_output_free(o->out);
-    o->pos = 0;
-    o->index++;
-    if (!o->blocked) {
-        next(o);
+    if (o->lines) {
+        line_write(o);
+    } else {
+        o->more = read_up_to(o, o->wish.stream, PIECE, &o->text);
+    }
+    if (!o->more) {
+        o->out = sandbox_output_free(o->out);
+        o->pos = 0;
     }
 }
+
+/* ---- on the loop ---- */
+
+static void next(struct outputs *o);
+static void ask_batch(struct api_call *c);
 
 static void was_read(struct loop_work *w, int status)
 {
     struct outputs *o = CONTAINER_OF(w, struct outputs, work);
-    int rc = status != 0 ? status : o->rc;
 
     if (o->call == NULL) {
         outputs_free(o);
-    } else if (rc != 0) {
+    } else if (status != 0 || o->rc != 0 || buf_error(&o->text) != 0) {
         http_res_abort(o->call->req);
-    } else if (o->n == 0) {
-        next_run(o);
-    } else if (o->lines) {
-        (void)buf_add(&o->text, o->piece, o->n);
-        read_more(o);
-    } else if (http_res_write(o->call->req, o->piece, o->n)) {
-        read_more(o);
+    } else if (o->text.len == 0 || http_res_write(o->call->req, o->text.data, o->text.len)) {
+        next(o);
     } else {
         o->blocked = true;
     }
@@ -160,50 +195,16 @@ static void was_read(struct loop_work *w, int status)
 
 static void read_more(struct outputs *o)
 {
-    if (o->lines && o->run.output_bytes > LINE_OUTPUT_MAX) {
-        next_run(o);
-    } else {
-        INSIST(loop_work_start(&o->work, &o->api->owner, work_read, was_read) == 0);
-    }
+    INSIST(loop_work_start(&o->work, &o->api->owner, work_read, was_read) == 0);
 }
 
 static void outputs_drained(void *arg, struct http_req *req)
 {
     struct outputs *o = arg;
 
-    if (!o->blocked) {
-        return;
-    }
-    o->blocked = false;
-    if (o->lines) {
+    if (o->blocked) {
+        o->blocked = false;
         next(o);
-    } else {
-        read_more(o);
-    }
-}
-
-static void outputs_end(struct outputs *o)
-{
-    api_due_clear(o->call);
-    o->call->on_stop = NULL;
-    http_res_end(o->call->req);
-}
-
-static void look(struct api_call *c)
-{
-    struct outputs *o = c->state;
-
-    if (!o->asked) {
-        ask_batch(o);
-    }
-}
-
-static void run_changed(void *arg, const struct run *run)
-{
-    struct api_call *c = arg;
-
-    if (run_is_ended(run)) {
-        (void)api_due_set(c, 0, look);
     }
 }
 
@@ -212,38 +213,101 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
 {
     struct api_call *c = arg;
     struct outputs *o = c->state;
+    const bool ended = error == NULL && run_is_ended(run);
 
-    o->asked = false;
     if (error != NULL && error->code != ANSWER_UNKNOWN_RUN) {
         http_res_abort(c->req);
         return;
     }
-    if (error == NULL && run_is_ended(run)) {
-        api_due_clear(c);
-        c->watch = watch_end(c->watch);
+    if (ended || o->over || !o->wish.follow) {
+        o->marks[o->index] = MARK_DONE;
+        o->done++;
+    }
+    if (ended) {
         o->run = *run;
         read_more(o);
-    } else if (o->over || !o->follow) {
-        o->index++; /* it never came to be, or is still at work */
-        next(o);
     } else {
-        (void)api_due_set(c, LOOK_MS, look);
+        next(o);
     }
 }
 
 static void next(struct outputs *o)
 {
     struct api_call *c = o->call;
-    struct ulid id = ulid_plus(o->batch, (int64_t)o->index + 1);
 
-    if (o->index == o->len) {
-        outputs_end(o);
+    while (o->from < o->len && (o->marks[o->from] == MARK_DONE ||
+                                (o->marks[o->from] == MARK_WAITS && o->wish.as_ended))) {
+        o->from++;
+    }
+    if (o->more) {
+        read_more(o);
+    } else if (o->done == o->len) {
+        c->on_stop = NULL;
+        http_res_end(c->req);
+    } else if (o->from < o->len && o->marks[o->from] == MARK_ASK) {
+        o->index = o->from;
+        o->marks[o->index] = MARK_WAITS;
+        runs_get(c->api->node, ulid_plus(o->batch, (int64_t)o->index + 1), run_came, c);
+    } else {
+        o->idle = true;
+        (void)api_due_set(c, LOOK_MS, ask_batch);
+    }
+}
+
+static void ask_again(struct outputs *o, uint32_t index)
+{
+    if (index < o->len && o->marks[index] == MARK_WAITS) {
+        o->marks[index] = MARK_ASK;
+        o->from = index < o->from ? index : o->from;
+    }
+}
+
+static void on_changed(void *arg, const struct run *run)
+{
+    struct api_call *c = arg;
+    struct outputs *o = c->state;
+
+    if (!run_is_ended(run) || !ulid_eq(run_batch(run), o->batch)) {
         return;
     }
-    c->watch = watch_end(c->watch);
-    c->watch = o->follow ? watch_run(c->api->node, &id, run_changed, c) : NULL;
-    o->asked = true;
-    runs_get(c->api->node, id, run_came, c);
+    if (run_is_of_batch(run)) {
+        ask_again(o, run->batch_index - 1);
+    }
+    if (o->idle && run_is_batch(run)) {
+        ask_batch(c);
+    } else if (o->idle && o->from < o->len && o->marks[o->from] == MARK_ASK) {
+        o->idle = false;
+        api_due_clear(c);
+        next(o);
+    }
+}
+
+/* False: answered. */
+static bool begin(struct outputs *o, const struct answer_error *error, const struct run *batch)
+{
+    struct api_call *c = o->call;
+
+    if (error != NULL) {
+        api_fail_node(c, error);
+        return false;
+    }
+    if (!run_is_batch(batch)) {
+        api_fail(c, 404, "not_found", "this is a run by itself: /v1/runs/%s/output", c->param);
+        return false;
+    }
+    o->marks = mem_zalloc(batch->batch_len);
+    if (o->marks == NULL) {
+        api_fail(c, 503, "queue_full", "out of memory");
+        return false;
+    }
+    o->len = batch->batch_len;
+    c->watch = o->wish.follow ? watch_run(c->api->node, NULL, on_changed, c) : NULL;
+    c->on_stop = outputs_stop;
+    api_headers(c);
+    http_res_header(c->req, "X-Accel-Buffering", "no");
+    http_res_begin(c->req, 200, o->lines ? "application/x-ndjson" : "application/octet-stream",
+                   outputs_drained, o);
+    return true;
 }
 
 static void batch_came(void *arg, const struct answer_error *error, const struct run *run,
@@ -252,82 +316,71 @@ static void batch_came(void *arg, const struct answer_error *error, const struct
     struct api_call *c = arg;
     struct outputs *o = c->state;
 
-    o->asked = false;
-    if (http_res_started(c->req)) {
-        o->over = o->over || (error == NULL && run_is_ended(run));
-        next(o);
+    if (o->marks == NULL && !begin(o, error, run)) {
         return;
     }
-    if (error != NULL) {
-        api_fail_node(c, error);
-        return;
+    /* No watch tells of runs that another node has ended, or that never came to be. */
+    o->over = error == NULL && run_is_ended(run);
+    ask_again(o, o->from);
+    for (uint32_t i = 0; o->over && i < o->len; i++) {
+        ask_again(o, i);
     }
-    if (!run_is_batch(run)) {
-        api_fail(c, 404, "not_found", "this is a run by itself: /v1/runs/%s/output", c->param);
-        return;
-    }
-    o->len = run->batch_len;
-    o->over = run_is_ended(run);
-    c->on_stop = outputs_stop;
-    api_headers(c);
-    http_res_header(c->req, "X-Accel-Buffering", "no");
-    http_res_begin(c->req, 200, o->lines ? "application/x-ndjson" : "application/octet-stream",
-                   outputs_drained, o);
     next(o);
 }
 
-static void ask_batch(struct outputs *o)
+static void ask_batch(struct api_call *c)
 {
-    o->asked = true;
-    runs_get(o->api->node, o->batch, batch_came, o->call);
+    struct outputs *o = c->state;
+
+    o->idle = false;
+    api_due_clear(c);
+    runs_get(c->api->node, o->batch, batch_came, c);
 }
 
-static struct outputs *outputs_new(struct api_call *c)
+static void outputs_start(struct api_call *c, struct ulid batch, struct wish wish)
 {
     struct outputs *o = c->api->followers < API_FOLLOWERS_MAX ? mem_zalloc(sizeof(*o)) : NULL;
-    char *piece = o != NULL ? mem_alloc(PIECE) : NULL;
 
-    if (piece == NULL) {
-        mem_free(o);
+    if (o == NULL) {
         api_fail(c, 503, "queue_full", "too many clients read outputs");
-        return NULL;
+        return;
     }
-    o->piece = piece;
     o->api = c->api;
     o->call = c;
-    buf_init(&o->text, 2 * LINE_OUTPUT_MAX);
+    o->batch = batch;
+    o->wish = wish;
+    o->lines = str_among(http1_header(c->head, "Accept"), "application/x-ndjson application/jsonl");
+    buf_init(&o->text, 16 * LINE_STREAM_MAX);
     c->api->followers++;
     c->state = o;
     c->on_gone = outputs_gone;
-    return o;
+    ask_batch(c);
 }
 
-void api_outputs(struct api_call *c, struct ulid batch, bool follow)
+void api_outputs(struct api_call *c, struct ulid batch, enum sandbox_stream stream, bool follow)
 {
-    struct outputs *o = outputs_new(c);
-
-    if (o != NULL) {
-        o->batch = batch;
-        o->follow = follow;
-        o->lines =
-            str_among(http1_header(c->head, "Accept"), "application/x-ndjson application/jsonl");
-        ask_batch(o);
-    }
+    outputs_start(c, batch, (struct wish){ .stream = stream, .follow = follow });
 }
 
 void api_batch_output(struct api_call *c)
 {
-    static const char *const names[] = { "follow", NULL };
-    bool follow = false;
+    static const char *const names[] = { "follow", "order", "logs", NULL };
+    struct wish wish = { .stream = SANDBOX_STDOUT };
+    char order[16];
     struct ulid id;
     struct err e;
 
-    if (!api_query_known(c, names) || !api_param_run(c, &id)) {
+    if (!api_query_known(c, names) || !api_param_run(c, &id) ||
+        !api_query_text(c, "order", "lines or ended", order, sizeof order)) {
         return;
     }
-    if (api_query_flag(c->head->query, "follow", &follow, &e) != 0) {
+    wish.as_ended = strcmp(order, "ended") == 0;
+    if (order[0] != '\0' && !str_among(str_of(order), "lines ended")) {
+        api_fail(c, 400, "bad_request", "query parameter 'order' is not lines or ended");
+    } else if (api_query_flag(c->head->query, "follow", &wish.follow, &e) != 0 ||
+               api_query_flag(c->head->query, "logs", &wish.logs, &e) != 0) {
         api_fail(c, 400, "bad_request", "%s", e.text);
-        return;
+    } else {
+        outputs_start(c, id, wish);
     }
-    api_outputs(c, id, follow);
 }

@@ -50,7 +50,7 @@ static void batch_write(const struct node *n, struct json_w *w, const struct run
     ulid_format(ulid_plus(r->id, 1), id);
     json_kv_cstr(w, "first_run", id);
     json_kv_cstr(w, "owner", r->node[0] != '\0' ? r->node : r->entry_node);
-    json_kv_bool(w, "paused", runs_paused(n, r->job));
+    json_kv_bool(w, "paused", runs_paused(n, r->job) || runs_batch_paused(n, r));
     counts_write(w, r);
     json_kv_time(w, "created_at", r->created_us);
     json_kv_time(w, "started_at", r->started_us);
@@ -88,12 +88,47 @@ static void batch_came(void *arg, const struct answer_error *error, const struct
     }
 }
 
+/* Its end, the end of the client's patience, or the server's. */
+static void wait_over(struct api_call *c)
+{
+    struct ulid id;
+
+    api_due_clear(c);
+    c->watch = watch_end(c->watch);
+    c->on_stop = NULL;
+    if (api_param_run(c, &id)) {
+        runs_get(c->api->node, id, batch_came, c);
+    }
+}
+
+static void on_changed(void *arg, const struct run *run)
+{
+    if (run_is_ended(run)) {
+        wait_over(arg);
+    }
+}
+
 void api_batch_get(struct api_call *c)
+{
+    struct node *n = c->api->node;
+    const int64_t wait_s = api_prefer_wait(c->head, n->settings.http.wait_max_ms / 1000);
+    struct ulid id;
+
+    if (wait_s > 0 && ulid_parse(str_of(c->param), &id) == 0 && runs_is_mine(n, id) &&
+        (c->watch = watch_run(n, &id, on_changed, c)) != NULL) {
+        c->on_stop = wait_over;
+        (void)api_due_set(c, (uint64_t)wait_s * 1000, wait_over);
+    } else {
+        wait_over(c);
+    }
+}
+
+void api_batch_pause(struct api_call *c)
 {
     struct ulid id;
 
     if (api_param_run(c, &id)) {
-        runs_get(c->api->node, id, batch_came, c);
+        runs_pause_batch(c->api->node, id, c->route->op == API_BATCH_PAUSE, batch_came, c);
     }
 }
 
@@ -110,7 +145,10 @@ void api_batch_retry(struct api_call *c)
 {
     struct ulid id;
 
-    if (api_param_run(c, &id)) {
+    if (c->head->has_length && c->head->length > sizeof "{}") {
+        api_fail(c, 400, "bad_request",
+                 "this takes no body: all runs that did not succeed begin again");
+    } else if (api_param_run(c, &id)) {
         runs_retry(c->api->node, id, batch_came, c);
     }
 }

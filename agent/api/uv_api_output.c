@@ -574,12 +574,13 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
         api_fail_node(c, error);
         return;
     }
-    if (run_is_batch(run) && f->raw) {
+    if (run_is_batch(run)) {
+        enum sandbox_stream stream = f->stream;
         bool following = f->follow;
         c->watch = watch_end(c->watch);
         c->on_gone = NULL;
         follow_gone(c);
-        api_outputs(c, run->id, following);
+        api_outputs(c, run->id, stream, following);
         return;
     }
     if (f->attempt_given && f->attempt > run->attempt) {

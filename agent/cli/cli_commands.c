@@ -106,7 +106,7 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                       .text =
                           "A batch is what 'agent submit --each' makes: many runs of a job. Where "
                           "a command takes a RUN, a batch may stand: cancel, retry (what did not "
-                          "succeed), output (of all runs, in the order of their lines), inspect.",
+                          "succeed), output (of all runs, in the order of their lines), logs, inspect; pause and resume take its whole id.",
                       OPTIONS(batches_options),
                       .groups = LISTING,
                       EXAMPLES(batches_examples) },
@@ -217,7 +217,7 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                     .words = CLI_WORD_RUN,
                     EXAMPLES(retry_examples) },
     [CLI_PAUSE] = { .name = "pause",
-                    .usage = "JOB ... [--triggers]",
+                    .usage = "JOB|BATCH ... [--triggers]",
                     .summary = "hold a job's queue: its runs are taken in and wait",
                     .text = "On every node, over restarts. What runs goes on; \"queue_timeout\" "
                             "goes on counting.",
@@ -228,7 +228,7 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                     .words = CLI_WORD_JOB,
                     EXAMPLES(pause_examples) },
     [CLI_RESUME] = { .name = "resume",
-                     .usage = "JOB ... [--triggers]",
+                     .usage = "JOB|BATCH ... [--triggers]",
                      .summary = "let the queue of a paused job go on",
                      .text = "",
                      OPTIONS(pause_options),

@@ -38,6 +38,8 @@ static const struct cli_option submit_options[] = {
     { "concurrency", 'j', "N", false, "with --each or --count: so many at a time" },
     { "stop-after", 0, "N", false, "the same: no other begins once N have failed" },
     { "then", 0, "JOB", false, "the same: start this job when all have succeeded" },
+    { "as-ended", 0, NULL, false, "the same, with --wait: results as they come, not in order" },
+    { "tag", 0, NULL, false, "the same: a run's input line and a tab before each of its lines" },
     { "idempotency-key", 0, "KEY", false, "submit once only, however often this is repeated" },
     { "progress", 0, "WHEN", false, "auto (default: on a terminal), always, or never" },
     { "env", 'e', "KEY=VALUE", true, "an environment variable" },

@@ -5,6 +5,7 @@
 #include "agent/cli/sys_cli.h"
 #include "agent/hardware/hardware.h"
 #include "agent/image/origin.h"
+#include "common/ids.h"
 #include "common/mem.h"
 #include "common/settings.h"
 #include "common/sys/sys.h"
@@ -61,7 +62,11 @@ static int queue_post(struct cli_ctx *ctx, struct str job, bool pause)
     AUTO_JSON struct json_doc *none = NULL;
     struct err e;
 
-    cli_target(&target, "/v1/jobs/", job, pause ? "/pause" : "/resume");
+    struct ulid id;
+    const bool is_batch =
+        ulid_parse(job, &id) == 0 && strpbrk(job.p, "abcdefghjkmnpqrstvwxyz") == NULL;
+
+    cli_target(&target, is_batch ? "/v1/batches/" : "/v1/jobs/", job, pause ? "/pause" : "/resume");
     (void)buf_addf(&triggers, "/v1/triggers/%s/", what);
     cli_escape_url(&triggers, job, true);
     if (cli_call(ctx, "POST", buf_cstr(&target), STR("{}"), &doc, NULL, &e) != 0 ||
@@ -74,7 +79,7 @@ static int queue_post(struct cli_ctx *ctx, struct str job, bool pause)
         return cli_print(ctx, CLI_EXIT_OK);
     }
     double queued = cli_json_num(json_root(doc), "queued");
-    (void)buf_adds(&ctx->out, "job/");
+    (void)buf_adds(&ctx->out, is_batch ? "batch/" : "job/");
     cli_text_safe(&ctx->out, job);
     (void)buf_addf(&ctx->out, " %sd", what);
     if (queued > 0) {

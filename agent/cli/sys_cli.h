@@ -237,6 +237,12 @@ void cli_dependencies(void (*fn)(void *arg, const char *name, const char *versio
 int cli_wait_run(struct cli_ctx *ctx, const char *id, struct cli_progress *progress);
 /* The headers of a command's nth submit, from 0: its key, and the run and trace that it is in. */
 int cli_submit_headers(const struct cli_ctx *ctx, unsigned nth, struct buf *headers, struct err *e);
+enum { CLI_BATCH_MAX = 100000, CLI_BATCH_FAILED_MAX = 101 };
+/* Shows the results of a batch as they come (sys_batch_wait.c). lines: its input; signals: a
+ * signalfd that cancels it. Returns how many runs failed, up to CLI_BATCH_FAILED_MAX, or a higher
+ * exit code. */
+int cli_wait_batch(struct cli_ctx *ctx, const char *id, struct str lines, int signals,
+                   struct cli_progress *progress);
 /* submit --each, --count (sys_batch.c). Returns the exit code. */
 int cli_submit_batch(struct cli_ctx *ctx, bool waits, struct cli_progress *progress);
 

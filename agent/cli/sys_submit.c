@@ -272,6 +272,12 @@ int cli_cmd_submit(struct cli_ctx *ctx)
     if (cli_args_has(&ctx->args, "each") || cli_args_has(&ctx->args, "count")) {
         return cli_submit_batch(ctx, wait, &progress);
     }
+    for (size_t i = 0; i < ctx->args.given_len; i++) {
+        const char *option = ctx->args.given[i].option->name;
+        if (str_among(str_of(option), "concurrency stop-after then as-ended tag")) {
+            return cli_fail(CLI_EXIT_USAGE, "'--%s' needs '--each' or '--count'", option);
+        }
+    }
     int rc = submit(ctx, wait, &progress, &doc, &e);
     if (rc == -EINVAL) {
         return cli_fail(CLI_EXIT_USAGE, "%s", e.text);

@@ -242,6 +242,8 @@ uint64_t job_core_delay_ms(const struct job_core *c, const struct run *r);
 void job_core_set_deadline(const struct job_core *c, struct job_entry *e, const struct run *r);
 /* Into the queue (or into limbo, before RECOVERED); delayed when r->retry_at_us lies ahead. */
 void job_core_wait(struct job_core *c, struct job_entry *e, const struct run *r);
+/* From WAITING to DELAYED, without a change to its record. */
+void job_core_delay(struct job_core *c, struct job_entry *e, uint64_t ms);
 /* Out of WAITING or DELAYED. */
 void job_core_unwait(struct job_core *c, struct job_entry *e);
 void job_core_set_timer(struct job_core *c, struct job_entry *e, uint64_t at_ms);

@@ -141,6 +141,16 @@ void job_core_unwait(struct job_core *c, struct job_entry *e)
     job_core_ready(c, e->queue);
 }
 
+void job_core_delay(struct job_core *c, struct job_entry *e, uint64_t ms)
+{
+    job_core_unwait(c, e);
+    c->n_waiting++;
+    e->queue->waiting++;
+    e->phase = JOB_PH_DELAYED;
+    e->not_before_ms = c->now_ms + ms;
+    timer_for_wait(c, e);
+}
+
 /* Where it waits: among the others, or aside until a later wake. */
 static void put(struct job_core *c, struct job_entry *e, bool aside)
 {

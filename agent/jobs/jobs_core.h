@@ -77,7 +77,7 @@ enum job_event_type {
     JOB_EV_STORED,  /* id, seq, status: the STORE with this seq is done */
     JOB_EV_PLACED,  /* id, attempt, node, elsewhere */
     JOB_EV_HELD,    /* id, attempt: before RECOVERED, node has it (or is asked for it) */
-    JOB_EV_NO_ROOM, /* id, attempt, elsewhere */
+    JOB_EV_NO_ROOM, /* id, attempt, elsewhere. paused: this run alone rests for JOB_NO_ROOM_MS */
     JOB_EV_REFUSED, /* id, attempt, result (reason, detail): no node will ever take it */
     JOB_EV_STARTED, /* id, attempt, start, started_us */
     JOB_EV_ENDED,   /* id, attempt, result */

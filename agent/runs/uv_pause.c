@@ -1,7 +1,7 @@
 /*
  * Jobs whose queue is paused: their runs are taken in and wait, on every node and over restarts. A
  * row of the shared table says so, with the key "JOB/queue"; those of paused triggers lie beside it
- * (agent/triggers/uv_pause.c).
+ * (agent/triggers/uv_pause.c). A paused batch has the key "/BATCH" until it is resumed or ends.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -40,10 +40,39 @@ bool runs_paused(const struct node *n, const char *job)
            says_paused(row.value);
 }
 
+static struct str batch_key(char dst[KEY_CAP], struct ulid batch)
+{
+    dst[0] = '/';
+    ulid_format(batch, dst + 1);
+    return str_of(dst);
+}
+
+bool runs_batch_paused(const struct node *n, const struct run *run)
+{
+    char key[KEY_CAP];
+
+    return run->batch_len != 0 && table_get(table_core(n->table), TABLE_PAUSE, STR(""),
+                                            batch_key(key, run_batch(run)), NULL);
+}
+
+void runs_pause_ended(struct node *n, const struct run *run)
+{
+    char key[KEY_CAP];
+
+    if (run_is_batch(run)) {
+        (void)table_remove(n->table, TABLE_PAUSE, batch_key(key, run->id), NULL, NULL, NULL);
+    }
+}
+
 void runs_pause_say(const struct node *n, struct run *run)
 {
-    if (run->state == RUN_QUEUED && run->detail[0] == '\0' && runs_paused(n, run->job)) {
+    if ((run->state != RUN_QUEUED && !run_is_batch(run)) || run->detail[0] != '\0') {
+        return;
+    }
+    if (runs_paused(n, run->job)) {
         run_set_text(run->detail, sizeof run->detail, STR("the job's queue is paused"));
+    } else if (runs_batch_paused(n, run)) {
+        run_set_text(run->detail, sizeof run->detail, STR("the batch is paused"));
     }
 }
 
@@ -159,4 +188,40 @@ void runs_pause(struct node *n, struct str job, bool paused, answer_text_fn *fn,
         return;
     }
     log_info("the queue of job '%.*s' %s", STR_ARG(job), paused ? "is paused" : "goes on");
+}
+
+static void on_batch_written(void *arg, int status)
+{
+    struct query *q = arg;
+
+    if (!q->forgotten && !q->node->closing && (status == 0 || status == -ENOENT)) {
+        runs_get(q->node, q->id, q->fn.run, q->arg);
+    } else if (!q->forgotten && !q->node->closing) {
+        const struct answer_error e = runs_error_of(status, ANSWER_INTERNAL, "batch");
+        runs_refuse(q->node, &e, q->fn.run, q->arg);
+    }
+    query_free(q);
+}
+
+void runs_pause_batch(struct node *n, struct ulid id, bool paused, answer_run_fn *fn, void *arg)
+{
+    static const struct answer_error none = { .code = ANSWER_CONFLICT,
+                                              .detail = "no batch with this id is at work" };
+    char key[KEY_CAP];
+    struct run batch;
+
+    if (!job_core_run(queue_of(n), id, &batch) || !run_is_batch(&batch) || run_is_ended(&batch)) {
+        runs_refuse(n, &none, fn, arg);
+        return;
+    }
+    struct query *q = query_new(n, NULL, arg);
+    q->id = id;
+    q->fn.run = fn;
+    int rc =
+        paused ? table_write(n->table, TABLE_PAUSE, batch_key(key, id), STR("{\"paused\":true}"),
+                             on_batch_written, q, NULL)
+               : table_remove(n->table, TABLE_PAUSE, batch_key(key, id), on_batch_written, q, NULL);
+    if (rc != 0) {
+        on_batch_written(q, rc);
+    }
 }

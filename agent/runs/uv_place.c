@@ -281,8 +281,15 @@ static void place(struct runs_placing *p)
 static void place_now(struct loop_defer *d)
 {
     struct runs_placing *p = CONTAINER_OF(d, struct runs_placing, later);
+    struct node *n = p->node;
 
-    if (!p->node->closing) {
+    if (!n->closing && runs_batch_paused(n, &p->run)) {
+        struct job_event ev = {
+            .type = JOB_EV_NO_ROOM, .id = p->run.id, .attempt = p->run.attempt, .paused = true
+        };
+        placing_free(p);
+        runs_step_job(n, &ev);
+    } else if (!n->closing) {
         place(p);
     }
 }
@@ -322,7 +329,7 @@ static void on_document(void *arg, int status, const struct run *run, const stru
         if (p->doc == NULL) {
             base_out_of_memory("a job document");
         }
-        place(p);
+        place_now(&p->later);
     } else if (status == 0 || status == -ENOENT) {
         give_up(p, JOB_EV_REFUSED, "the job's document is not in the store any more");
     } else {

@@ -347,6 +347,7 @@ const struct node_part runs_part = {
     .member = on_member,
     .job = on_job,
     .job_gone = on_job_gone,
+    .run_ended = runs_pause_ended,
     .forget = forget,
     .close = close_timers,
     .release = release,

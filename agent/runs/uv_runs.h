@@ -110,6 +110,9 @@ void runs_submit_batch(struct node *n, const struct runs_submit *submit, enum ru
 /* Holds the job's queue on every node, or lets it go: {"paused": true, "queued": 12}. */
 void runs_pause(struct node *n, struct str job, bool paused, answer_text_fn *fn, void *arg);
 bool runs_paused(const struct node *n, const char *job);
+/* The same for one batch of this node's; answers with the batch. */
+void runs_pause_batch(struct node *n, struct ulid id, bool paused, answer_run_fn *fn, void *arg);
+bool runs_batch_paused(const struct node *n, const struct run *run); /* the batch, or a run of it */
 
 /* ---- uv_history.c ---- */
 

@@ -110,6 +110,7 @@ void runs_settle(struct loop_defer *d);
 
 /* -- uv_pause.c -- */
 int runs_pause_start(struct node *n);
+void runs_pause_ended(struct node *n, const struct run *run);
 void runs_pause_say(const struct node *n, struct run *run); /* what a waiting run waits for */
 void runs_pause_drop(struct node *n, const char *job);      /* there is no such job any more */
 

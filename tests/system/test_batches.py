@@ -1,9 +1,11 @@
 """Many runs with one request."""
 import json
+import subprocess
 
 import pytest
 
-from conftest import wait_until
+import faults
+from conftest import AGENT, wait_until
 from test_triggers import put
 
 
@@ -181,3 +183,47 @@ def test_the_command_line(node):
     assert len(node.cli("runs", "--batch", b, "-q").stdout.split()) == 3
     p = node.cli("submit", "--each", "cat", "-j", "none", stdin=b"x", check=False)
     assert p.returncode == 2 and b"'--concurrency none': 1 to 100000 is wanted" in p.stderr
+
+
+def test_outputs_and_logs_as_gnu_parallel_shows_them(node):
+    put(node, "do", 'eval "$(cat)"', retries={"max": 0})
+    lines = b"echo a; echo b >&2\nprintf '\\0'\nseq 300000\n"
+    p = node.cli("submit", "--each", "do", "-w", stdin=lines)
+    assert p.stdout == b"a\n\0" + b"".join(b"%d\n" % i for i in range(1, 300001))
+    assert p.stderr == node.cli("logs", "last").stdout == b"b\n"
+    p = node.cli("submit", "--each", "do", "-w", "-t", "1s", stdin=b"\nexec sleep 9", check=False)
+    assert (p.returncode, p.stderr) == (1, b"agent: line 2: ran longer than 1 s\n")
+    with subprocess.Popen([AGENT, "submit", "--node", node.addr, "--each", "do", "-w", "--tag",
+                           "--as-ended"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as p:
+        p.stdin.write(f"{faults.PAUSE}; echo late\r\nprintf x\n".encode())
+        p.stdin.close()
+        assert p.stdout.readline() == b"printf x\tx\n"
+        faults.go_on([node])
+        assert p.stdout.read() == f"{faults.PAUSE}; echo late\tlate\n".encode()
+    assert node.cli("submit", "do", "--tag", check=False).returncode == 2
+
+
+def test_the_same_batch_once_and_anew(node):
+    words = "submit", "--count", 2, "upper", "-p", "-", "--idempotency-key", "k"
+    first, again = (node.cli(*words, stdin=b"x").stdout.decode().strip() for _ in range(2))
+    assert first == again
+    new = node.http("POST", f"/v1/runs/{first}/again").json()
+    done = node.http("GET", f"/v1/batches/{new['id']}", headers={"Prefer": "wait=60"}).json()
+    assert (done["state"], done["cause"]["run"]) == ("succeeded", first)
+    assert output(node, new) == b"0/2 X \n1/2 X \n"
+
+
+def test_a_paused_batch_holds_up_no_other_run(node):
+    node.cli("pause", "upper")
+    b = batch(node, "upper", {"count": 200}, "application/json")
+    node.cli("pause", b["id"])
+    node.cli("resume", "upper")
+    for _ in range(2):
+        assert node.cli("submit", "-w", "upper", stdin=b"x").stdout == b"/ X \n"
+        now, = node.http("GET", "/v1/batches").json()["batches"]
+        assert now["paused"] and now["counts"]["queued"] == 200
+        node.stop()
+        node.start()
+    node.cli("resume", b["id"])
+    assert ended(node, b)["counts"]["succeeded"] == 200
+    assert node.http("POST", f"/v1/batches/{b['id']}/pause").status == 409

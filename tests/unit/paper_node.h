@@ -295,6 +295,16 @@ void runs_pause(struct node *n, struct str job, bool paused, answer_text_fn *fn,
 {
 }
 
+void runs_pause_batch(struct node *n, struct ulid id, bool paused, answer_run_fn *fn, void *arg)
+{
+    runs_get(n, id, fn, arg);
+}
+
+bool runs_batch_paused(const struct node *n, const struct run *run)
+{
+    return false;
+}
+
 bool runs_paused(const struct node *n, const char *job)
 {
     return false;
