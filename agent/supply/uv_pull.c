@@ -71,7 +71,8 @@ static void source_add(const struct node *n, struct sources *s, const struct mem
     }
 }
 
-/* Who offered the run first, then whoever says that it has the image. */
+/* Who offered the run first, then whoever says that it has the image. When nobody does, the owner
+ * may have heard of a row that is still on its way here: then any member is asked. */
 static void sources_find(const struct node *n, const char *first, const struct digest *d,
                          struct sources *s)
 {
@@ -88,6 +89,11 @@ static void sources_find(const struct node *n, const char *first, const struct d
     }
     if (owner != NULL && s->n == 0) {
         source_add(n, s, owner);
+        LIST_EACH (pos, member_list(n)) {
+            if (pos != &owner->link) {
+                source_add(n, s, LIST_ITEM(pos, struct member, link));
+            }
+        }
     }
 }
 

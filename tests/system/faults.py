@@ -87,14 +87,17 @@ def trigger(node, job, payload=b"", key=None, tries=200):
 PAUSE = "sleep 86399"
 
 
+def pausing(nodes):
+    """The processes of jobs that are in their pause. A sandbox alone may be a prepared one."""
+    return [int(d.name) for d in pathlib.Path("/proc").glob("[0-9]*")
+            if command_of(d) == PAUSE.replace(" ", "\0").encode() + b"\0"
+            and any(in_groups_of(node, int(d.name)) for node in nodes)]
+
+
 def go_on(nodes, count=1):
     """Ends the pause of so many jobs, as soon as they are in it."""
-    def pausing():
-        return [int(d.name) for d in pathlib.Path("/proc").glob("[0-9]*")
-                if command_of(d) == PAUSE.replace(" ", "\0").encode() + b"\0"
-                and any(in_groups_of(node, int(d.name)) for node in nodes)]
-    wait_until(f"{count} jobs pause", lambda: len(pausing()) >= count)
-    for pid in pausing():
+    wait_until(f"{count} jobs pause", lambda: len(pausing(nodes)) >= count)
+    for pid in pausing(nodes):
         os.kill(pid, signal.SIGTERM)
         await_death(pid)
 

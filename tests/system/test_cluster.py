@@ -457,7 +457,7 @@ def test_the_executor_dies_and_the_run_goes_elsewhere(own_cluster):
 
     def let_go():
         """the old attempt is gone from the node that came back"""
-        return not os.listdir(dead.data / "db/guests") and not faults.sandbox_pids(dead)
+        return not os.listdir(dead.data / "db/guests") and not faults.pausing([dead])
     try:
         wait_for(let_go, 40)
     except AssertionError as e:
