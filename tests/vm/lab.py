@@ -46,7 +46,9 @@ GUEST_MODULES = ["overlay", "veth", "virtio_net",
 TOOLS = ["/usr/sbin/nft", "/usr/bin/ip"]  # where they are installed, with their libraries
 DEFAULTS = {"arch": "amd64", "cpu": "max", "memory": "512", "smp": "1", "timeout": "150",
             "disk": "512"}
-QEMU = {"amd64": ["qemu-system-x86_64", "-accel", "tcg"],
+# One thread plays all processors of a guest: with one for each, QEMU 7.2 may go on with code that
+# the kernel has patched meanwhile, and the guest hangs.
+QEMU = {"amd64": ["qemu-system-x86_64", "-accel", "tcg,thread=single"],
         "arm64": ["qemu-system-aarch64", "-accel", "tcg", "-machine", "virt"]}
 # A busy machine gives its guests no time when they count the timer's interrupts (no_timer_check).
 KERNEL = {"amd64": "console=ttyS0 no_timer_check", "arm64": "console=ttyAMA0"}

@@ -230,7 +230,6 @@ static int ipc(void)
     int found = 0;
     for (int id = 0; id < 64; id++) {
         struct shmid_ds ds;
-        struct shm_info info;
         found += shmctl(id, SHM_STAT, &ds) >= 0;
     }
     int q = mq_open("/left", O_RDWR, 0600, NULL) >= 0;
