@@ -19,6 +19,7 @@
 #   make check-arm64                   the same for arm64, and a cluster of both architectures
 #   make check-all                     check and the checks that take long
 #   make bench-triggers [QUICK=1]     schedules, web hooks, messages: what they cost a node
+#   make bench-scale [QUICK=1]        starts, lists and status with a million runs in the history
 #   make bench-cluster                membership, beside memberlist
 #   make bench-isolation              what a job can reach, beside docker, podman, runc, bwrap
 #   make check-interop                mixed clusters with Debian's Go memberlist
@@ -333,7 +334,7 @@ $(DRIVERS): $(B)/%: $(B)/obj/tests/system/%.o $(B)/libagent.a packaging/link
 
 $(B)/probes/%: tests/system/probes/%.c tests/system/probes/probe.h
 	@mkdir -p $(@D); echo "  PROBE   $@"
-	@$(CC) -std=gnu11 -D_GNU_SOURCE -O1 -Wall -Wextra -static -o $@ $<
+	@$(CC) -std=gnu11 -D_GNU_SOURCE -O1 -Wall -Wextra $(CALLBACKS) -static -o $@ $<
 
 # Most of a test is waiting: WORKERS processes, each with whole files of tests, where pytest-xdist is there.
 WORKERS ?= 3
@@ -372,6 +373,11 @@ $(B)/bench/cron: $(B)/obj/tests/bench/cron.o
 $(B)/bench/start $(B)/bench/submit $(B)/bench/gossip $(B)/bench/cron: $(B)/libagent.a packaging/link
 	@mkdir -p $(@D); echo "  LINK    $@"
 	@packaging/link $(CC_obj) $(LDFLAGS_static) -o $@ $(filter %.o,$^) $(B)/libagent.a $(LIBS)
+
+.PHONY: bench-scale
+bench-scale: $(B)/agent $(B)/bench/submit
+	$(PYTHON) tests/bench/scale.py --agent $(abspath $(B)/agent) --bin $(abspath $(B)/bench) \
+		$(if $(QUICK),--quick)
 
 # The system tests' probes inside other programs' sandboxes.
 .PHONY: bench-isolation

@@ -31,6 +31,11 @@ int files_new(int dirfd, const char *name);
 int files_write(int dirfd, const char *name, const void *data, size_t n); /* not synced */
 /* The same, whole or not at all. */
 void files_write_samples(int samples_fd, const char *name, const void *data, size_t n);
+/* The names in a directory, one at a time, but for those that begin with a dot. NULL: it cannot be
+ * read. */
+struct files_walk *files_walk_new(int dirfd);
+const char *files_walk_next(struct files_walk *w);        /* NULL: that was all */
+struct files_walk *files_walk_free(struct files_walk *w); /* NULL is fine; returns NULL */
 /* Calls fn with the name of each file in the directory; it may remove the file. */
 void files_names(int dirfd, void (*fn)(void *arg, const char *name), void *arg);
 /* The same with its text, too. */

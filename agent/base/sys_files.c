@@ -86,22 +86,43 @@ void files_remove(int spool_fd, const char *name)
     (void)unlinkat(spool_fd, name, 0);
 }
 
-void files_names(int dirfd, void (*fn)(void *arg, const char *name), void *arg)
+/* A walk is a DIR, which pure headers do not name. */
+struct files_walk *files_walk_new(int dirfd)
 {
     int fd = openat(dirfd, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     DIR *dir = fd >= 0 ? fdopendir(fd) : NULL;
-    const struct dirent *entry;
 
     if (dir == NULL) {
         fd_close(fd);
-        return;
     }
-    while ((entry = readdir(dir)) != NULL) {
-        if (entry->d_name[0] != '.') {
-            fn(arg, entry->d_name);
-        }
+    return (struct files_walk *)dir;
+}
+
+const char *files_walk_next(struct files_walk *w)
+{
+    const struct dirent *entry;
+
+    while ((entry = readdir((DIR *)w)) != NULL && entry->d_name[0] == '.') {
     }
-    closedir(dir);
+    return entry != NULL ? entry->d_name : NULL;
+}
+
+struct files_walk *files_walk_free(struct files_walk *w)
+{
+    if (w != NULL) {
+        closedir((DIR *)w);
+    }
+    return NULL;
+}
+
+void files_names(int dirfd, void (*fn)(void *arg, const char *name), void *arg)
+{
+    struct files_walk *w = files_walk_new(dirfd);
+
+    for (const char *name; w != NULL && (name = files_walk_next(w)) != NULL;) {
+        fn(arg, name);
+    }
+    files_walk_free(w);
 }
 
 static void sweep(void *arg, const char *name)

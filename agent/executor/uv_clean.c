@@ -5,7 +5,8 @@
 #include "agent/jobs/uv_store.h"
 #include "common/mem.h"
 
-enum { REMOVING_MAX = 32 }; /* asked of the launcher at a time */
+enum { REMOVING_MAX = 32 };  /* asked of the launcher at a time */
+enum { CHECKING_MAX = 128 }; /* asked of the store with one look */
 
 struct executor_removal {
     struct list link;
@@ -92,11 +93,13 @@ static void on_looked_up(void *arg, int status, const struct run *run, const str
     struct orphan o = *(struct orphan *)arg;
 
     mem_free(arg);
+    o.node->executor->checking--;
     /* Its owner at another node may still have to hear of it. */
     const struct attempt *a = attempt_find(o.node, o.run);
     bool is_here = a != NULL && a->run.attempt == o.attempt;
     /* Forgotten by retention (or never durable) before its directory was removed. */
-    if (status == -ENOENT && !o.node->closing && !is_here) {
+    if (status == -ENOENT && !o.node->closing && !is_here &&
+        !o.node->executor->owner->has(o.node, o.run)) {
         executor_remove(o.node, o.run, o.attempt);
     }
 }
@@ -106,5 +109,22 @@ void executor_orphan_check(struct node *n, struct ulid id, uint32_t attempt)
     struct orphan *o = base_new(sizeof(*o), "a look at a directory");
 
     *o = (struct orphan){ .node = n, .run = id, .attempt = attempt };
+    n->executor->checking++;
     base_asked(job_store_get_record(n->store, id, on_looked_up, o));
+}
+
+void executor_orphans_look(struct node *n)
+{
+    struct executor *x = n->executor;
+    struct ulid run;
+    uint32_t attempt;
+
+    while (x->walk != NULL && x->checking < CHECKING_MAX) {
+        const char *name = files_walk_next(x->walk);
+        if (name == NULL) {
+            x->walk = files_walk_free(x->walk);
+        } else if (sandbox_dir_parse(str_of(name), &run, &attempt) == 0) {
+            executor_orphan_check(n, run, attempt);
+        }
+    }
 }

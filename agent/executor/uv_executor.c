@@ -1,7 +1,9 @@
 /* The start and the end of what runs attempts; what it tells of this machine. */
 #include "agent/executor/uv_executor.h"
 
+#include <errno.h>
 #include <string.h>
+#include <unistd.h>
 
 #include "agent/cluster/rows.h"
 #include "agent/executor/uv_executor_internal.h"
@@ -54,9 +56,41 @@ uint64_t executor_busy_us(const struct node *n)
     return sum;
 }
 
+/* The directory of its last attempt here, if there is one. Its record may be behind by an attempt.
+ */
+static void name_unfinished(struct node *n, const struct run *run)
+{
+    char name[SANDBOX_DIR_CAP] = "";
+    char last[SANDBOX_DIR_CAP] = "";
+
+    for (uint32_t attempt = run->attempt; attempt <= RUN_ATTEMPT_MAX; attempt++) {
+        sandbox_dir_name(run->id, attempt, name);
+        if (faccessat(n->dirs.runs, name, F_OK, 0) == 0) {
+            memcpy(last, name, sizeof last);
+        } else if (attempt > run->attempt) {
+            break;
+        }
+    }
+    if (last[0] != '\0' && buf_add(&n->executor->unfinished, last, sizeof last) == -ENOMEM) {
+        base_out_of_memory("the runs of an earlier life");
+    }
+}
+
 void executor_adopt(struct node *n)
 {
-    (void)sandbox_client_adopt(n->launcher);
+    struct executor *x = n->executor;
+
+    LIST_EACH (pos, &x->attempts) {
+        const struct attempt *a = LIST_ITEM(pos, struct attempt, link);
+        char name[SANDBOX_DIR_CAP] = "";
+        sandbox_dir_name(a->run.id, a->run.attempt, name);
+        (void)buf_add(&x->unfinished, name, sizeof name);
+    }
+    if (buf_error(&x->unfinished) == -ENOMEM ||
+        sandbox_client_adopt(n->launcher, buf_str(&x->unfinished)) != 0) {
+        n->on_broken(n->arg, "the launcher could not be asked what runs");
+    }
+    buf_release(&x->unfinished);
 }
 
 /* ---- this machine ---- */
@@ -122,6 +156,7 @@ static int start(struct node *n, struct err *e)
     x->began_us = sys_mono_us();
     list_init(&x->attempts);
     list_init(&x->removals);
+    buf_init(&x->unfinished, SANDBOX_KEEP_MAX);
     map_init(&x->by_run, SIZE_MAX, sys_random_u64(), sys_random_u64());
     facts_make(&n->settings, &n->facts, n->class_id, &x->facts);
     int rc = room_new(n->settings.node.name, sys_random_u64(), sys_random_u64(), &x->room);
@@ -145,6 +180,7 @@ static int start(struct node *n, struct err *e)
 static void look(struct node *n)
 {
     guests_look(n);
+    executor_orphans_look(n);
     executor_removals_look(n);
 }
 
@@ -152,6 +188,8 @@ static void look(struct node *n)
 static void ready(struct node *n)
 {
     guests_adopted(n);
+    n->executor->walk = files_walk_new(n->dirs.runs);
+    executor_orphans_look(n);
     (void)sandbox_client_ready(n->launcher, "accepting runs");
 }
 
@@ -205,6 +243,8 @@ static void release(struct node *n)
         attempt_free(LIST_ITEM(x->attempts.next, struct attempt, link));
     }
     executor_removals_free(n);
+    files_walk_free(x->walk);
+    buf_release(&x->unfinished);
     learn_release(n);
     map_release(&x->by_run);
     room_free(x->room);
@@ -217,6 +257,7 @@ const struct node_part executor_part = {
     .look = look,
     .reload = reload,
     .member = guests_member,
+    .run_recovered = name_unfinished,
     .close = close_all,
     .release = release,
 };

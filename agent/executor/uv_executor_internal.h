@@ -95,6 +95,11 @@ struct executor {
     struct loop_timer sample, ping;
     struct list removals; /* directories to remove, a few at a time */
     unsigned removing;
+    struct buf
+        unfinished; /* until the launcher is asked: directories of runs that have not ended */
+    struct files_walk
+        *walk;         /* once in a life over all directories, for those of nobody; then NULL */
+    unsigned checking; /* of these, at the store */
 };
 
 static inline bool attempt_is_own(const struct attempt *a)
@@ -168,6 +173,7 @@ void executor_removals_look(struct node *n);
 void executor_on_removed(void *arg, struct ulid run, uint32_t attempt, int rc, const char *text);
 /* An ended attempt has a directory: does anybody know its run? If not, the directory goes. */
 void executor_orphan_check(struct node *n, struct ulid id, uint32_t attempt);
+void executor_orphans_look(struct node *n);
 void executor_removals_free(struct node *n);
 
 #endif

@@ -37,11 +37,11 @@ enum {
     SANDBOX_TEXT_MAX = 256, /* an error sentence in a record or message, with its NUL */
     SANDBOX_SLOTS_MAX = 4096,
     SANDBOX_ENV_NAME_MAX = 256,
-    SANDBOX_KEEP_MAX = 8 * 1024 * 1024,  /* bytes of a list of layers to keep */
-    SANDBOX_EGRESS_MAX = 512,            /* destinations of a run, names resolved */
-    SANDBOX_SECRETS_MAX = 16,            /* files in /run/agent/secrets */
-    SANDBOX_SECRET_NAME_MAX = 128,       /* bytes of such a file's name */
-    SANDBOX_SECRETS_BYTES = 1 << 20,     /* of all of a run's secrets */
+    SANDBOX_KEEP_MAX = 8 * 1024 * 1024, /* bytes of a list of layers to keep, or of runs to adopt */
+    SANDBOX_EGRESS_MAX = 512,           /* destinations of a run, names resolved */
+    SANDBOX_SECRETS_MAX = 16,           /* files in /run/agent/secrets */
+    SANDBOX_SECRET_NAME_MAX = 128,      /* bytes of such a file's name */
+    SANDBOX_SECRETS_BYTES = 1 << 20,    /* of all of a run's secrets */
     SANDBOX_INDEX_MAX = 4 * 1024 * 1024, /* bytes that are kept of a layer's content */
 };
 

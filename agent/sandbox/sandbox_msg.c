@@ -34,7 +34,7 @@ static const struct {
     [SANDBOX_MSG_STOP] = { HAS_RUN, 1, 0, 0 },
     [SANDBOX_MSG_UNPACK] = { HAS_DIGEST, 1, 1, 1 },
     [SANDBOX_MSG_REMOVE_RUN] = { HAS_RUN, 1, 0, 0 },
-    [SANDBOX_MSG_ADOPT] = { 0, 1, 0, 0 },
+    [SANDBOX_MSG_ADOPT] = { 0, 1, 0, 1 },
     [SANDBOX_MSG_KEEP_LAYERS] = { 0, 1, 1, 1 },
     [SANDBOX_MSG_EGRESS] = { HAS_RUN | HAS_RECORD, 1, 0, 0 },
     [SANDBOX_MSG_HELLO] = { HAS_NUMBER, 2, 0, 0 },

@@ -23,7 +23,7 @@ enum sandbox_msg_type {
     SANDBOX_MSG_STOP = 4,       /* run, attempt */
     SANDBOX_MSG_UNPACK = 6,     /* digest; fd: blob */
     SANDBOX_MSG_REMOVE_RUN = 7, /* run, attempt */
-    SANDBOX_MSG_ADOPT = 9,
+    SANDBOX_MSG_ADOPT = 9,      /* fd (if any): names of directories, SANDBOX_DIR_CAP bytes each */
     SANDBOX_MSG_KEEP_LAYERS = 10,   /* fd: digests, one a line */
     SANDBOX_MSG_EGRESS = 11,        /* run, attempt, record: see sandbox_msg_nets_put() */
     SANDBOX_MSG_HELLO = 32,         /* number: SANDBOX_H_… */

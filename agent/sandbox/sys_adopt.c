@@ -3,7 +3,6 @@
  * ended. A live one is watched by pidfd for its death (it is no child of ours: waitid would say
  * ECHILD) and then read from its record, like any other.
  */
-#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <signal.h>
@@ -223,7 +222,7 @@ static void adopt_one(struct launcher *l, const char *name)
     struct sandbox_usage usage;
     AUTO_FD int dir = openat(l->runs, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC | O_NOFOLLOW);
     if (dir < 0 || sandbox_dir_parse(str_of(name), &run, &attempt) < 0 ||
-        sandbox_rundir_state_read(dir, &state) < 0) {
+        sandbox_slot_find(l, run, attempt) != NULL || sandbox_rundir_state_read(dir, &state) < 0) {
         return;
     }
     if (adopt_live(l, dir, &state, run, attempt)) {
@@ -255,49 +254,62 @@ static void sweep_groups(struct launcher *l)
 
 void sandbox_adopt_at_start(struct launcher *l)
 {
-    int fd = openat(l->runs, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
-    struct dirent *entry;
-    while (d != NULL && (entry = readdir(d)) != NULL) {
-        adopt_one(l, entry->d_name);
-    }
-    if (d != NULL) {
-        (void)closedir(d);
-    }
+    sandbox_recent_each(l, adopt_one);
     sweep_groups(l);
 }
 
 /* ---- for the agent ---- */
 
-static void tell_one(struct launcher *l, const char *name)
+/* The name is the agent's text. */
+static void tell_named(struct launcher *l, const char *name)
 {
     struct ulid run;
     uint32_t attempt;
     struct sandbox_usage usage = { .peak_was_reset = false };
-    AUTO_FD int dir = openat(l->runs, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC | O_NOFOLLOW);
-    if (dir < 0 || sandbox_dir_parse(str_of(name), &run, &attempt) < 0) {
+    if (sandbox_dir_parse(str_of(name), &run, &attempt) < 0 ||
+        sandbox_slot_find(l, run, attempt) != NULL) {
         return;
     }
-    struct slot *s = sandbox_slot_find(l, run, attempt);
-    if (s == NULL) {
+    AUTO_FD int dir = openat(l->runs, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC | O_NOFOLLOW);
+    if (dir >= 0) {
         sandbox_adopt_end(l, dir, run, attempt, &usage, true);
-    } else if (s->state != SLOT_SETUP) {
-        sandbox_slot_tell_started(s, true);
     }
 }
 
+void sandbox_adopt_stop(struct launcher *l)
+{
+    if (l->adopt.asked) {
+        fd_close(l->adopt.names);
+    }
+    memset(&l->adopt, 0, sizeof(l->adopt));
+}
+
+void sandbox_adopt_begin(struct launcher *l, int names)
+{
+    sandbox_adopt_stop(l);
+    l->adopt.asked = true;
+    l->adopt.names = names;
+    sandbox_adopt_continue(l);
+}
+
+/* What lives first: an attempt that has ended may have a later one. */
 void sandbox_adopt_continue(struct launcher *l)
 {
-    struct dirent *entry;
-    while (l->adopt_stream != NULL && sandbox_agent_send_room(l)) {
-        entry = readdir(l->adopt_stream);
-        if (entry != NULL) {
-            tell_one(l, entry->d_name);
-            continue;
+    char name[SANDBOX_DIR_CAP + 1] = "";
+    while (l->adopt.asked && sandbox_agent_send_room(l)) {
+        if (l->adopt.slot < l->slots_len) {
+            struct slot *s = &l->slots[l->adopt.slot++];
+            if (s->state != SLOT_SETUP && sandbox_slot_find(l, s->run, s->attempt) == s) {
+                sandbox_slot_tell_started(s, true);
+            }
+        } else if (l->adopt.at < SANDBOX_KEEP_MAX &&
+                   sys_pread_full(l->adopt.names, name, SANDBOX_DIR_CAP, l->adopt.at) > 0) {
+            l->adopt.at += SANDBOX_DIR_CAP;
+            tell_named(l, name);
+        } else {
+            struct sandbox_msg m = { .type = SANDBOX_MSG_ADOPTED };
+            sandbox_adopt_stop(l);
+            sandbox_agent_send(l, &m, NULL, 0);
         }
-        struct sandbox_msg m = { .type = SANDBOX_MSG_ADOPTED };
-        (void)closedir(l->adopt_stream);
-        l->adopt_stream = NULL;
-        sandbox_agent_send(l, &m, NULL, 0);
     }
 }

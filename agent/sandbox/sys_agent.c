@@ -1,5 +1,4 @@
 /* The agent process: who it is, starting and restarting it, and its socket. */
-#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <grp.h>
@@ -231,10 +230,7 @@ static void hang_up(struct launcher *l, const char *why)
     while (!list_empty(&l->queue)) {
         queue_drop(l, LIST_ITEM(l->queue.next, struct queued_msg, link));
     }
-    if (l->adopt_stream != NULL) {
-        (void)closedir(l->adopt_stream);
-        l->adopt_stream = NULL;
-    }
+    sandbox_adopt_stop(l);
     if (why != NULL && l->agent > 0) {
         (void)kill(l->agent, SIGKILL);
     }
@@ -509,17 +505,6 @@ static void on_egress(struct launcher *l, const struct sandbox_msg *m)
     sandbox_agent_send(l, &answer, NULL, 0);
 }
 
-static void on_adopt(struct launcher *l)
-{
-    if (l->adopt_stream != NULL) {
-        (void)closedir(l->adopt_stream);
-        l->adopt_stream = NULL;
-    }
-    int fd = openat(l->runs, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    l->adopt_stream = fd >= 0 ? fdopendir(fd) : NULL;
-    sandbox_adopt_continue(l);
-}
-
 /* The status is the agent's text: one line of it, or it could say more to systemd than a status. */
 static void tell_ready(const char *status)
 {
@@ -569,7 +554,7 @@ static void agent_request(struct launcher *l, const struct sandbox_msg *m, int f
         sandbox_worker_remove_run(l, m->run, m->attempt);
         break;
     case SANDBOX_MSG_ADOPT:
-        on_adopt(l);
+        sandbox_adopt_begin(l, fd_take(&fd[0]));
         break;
     case SANDBOX_MSG_KEEP_LAYERS:
         sandbox_worker_keep_layers(l, fd[0]);

@@ -131,7 +131,8 @@ static int make_directories(struct launcher *l, struct err *e)
     if (rc < 0 || data < 0 || fchmod(data, 0711) < 0) {
         return rc < 0 ? rc : err_set(e, -errno, "open '%s' (node.data_dir)", path);
     }
-    if ((rc = lock_directory(l, data, path, e)) != 0) {
+    if ((rc = lock_directory(l, data, path, e)) != 0 ||
+        (rc = sandbox_recent_open(l, data, e)) != 0) {
         return rc;
     }
     for (size_t i = 0; i < ARRAY_LEN(dirs); i++) {
@@ -157,6 +158,8 @@ static int make_directories(struct launcher *l, struct err *e)
             l->runs = fd_take(&fd);
         } else if (strcmp(dirs[i].name, "layers") == 0) {
             l->layers = fd_take(&fd);
+        } else if (strcmp(dirs[i].name, "slots") == 0) {
+            l->slots_dir = fd_take(&fd);
         }
     }
     return 0;

@@ -334,8 +334,7 @@ void sandbox_rundir_spare_drop(struct launcher *l, struct spare *s); /* removes 
  * than the usual files). */
 bool sandbox_rundir_recycle(struct launcher *l, const char *name, int dir);
 /* The spare directory becomes the run's. -EEXIST: that has one. */
-int sandbox_rundir_name(struct launcher *l, const struct spare *s, struct ulid run,
-                        uint32_t attempt, struct err *e);
+int sandbox_rundir_name(const struct slot *s, struct ulid run, uint32_t attempt, struct err *e);
 void sandbox_rundir_drop_spares(struct launcher *l);
 /* spool/<run>, checked: the descriptor, or -Exxx. */
 int sandbox_rundir_payload_open(struct launcher *l, struct ulid run, uint64_t *ret_bytes,
@@ -355,6 +354,9 @@ int sandbox_rundir_usage_read(int dir, struct sandbox_usage *ret);
 
 /* At start: live sandboxes become ADOPTED slots; groups of dead ones are emptied. */
 void sandbox_adopt_at_start(struct launcher *l);
+/* Begins the answer to an ADOPT, and takes its descriptor over; or ends it before its time. */
+void sandbox_adopt_begin(struct launcher *l, int names);
+void sandbox_adopt_stop(struct launcher *l);
 /* ADOPT: goes on with telling as long as the agent's socket takes messages. */
 void sandbox_adopt_continue(struct launcher *l);
 /* Completes and tells the end of a slot's run: *r is its record, as its init told it. */
@@ -494,8 +496,22 @@ struct launcher {
     uint64_t ordered_us; /* when the last run was ordered: the monotonic clock */
     bool chores;         /* there may be something to do that can wait */
     uint32_t orders;     /* slots whose init is owed one */
-    void *adopt_stream;  /* DIR of runs/; NULL: no ADOPT is being answered */
+    struct {             /* the ADOPT that is being answered */
+        bool asked;
+        int names;     /* what came with it; -1: nothing */
+        uint64_t at;   /* in that file */
+        uint32_t slot; /* the next to tell of */
+    } adopt;
+    int recent, slots_dir; /* sys_recent.c */
+    bool recent_whole;
 };
+
+/* sys_recent.c. Open it before the folders get their modes. */
+int sandbox_recent_open(struct launcher *l, int data, struct err *e);
+int sandbox_recent_note(struct launcher *l, uint32_t slot, struct ulid run, uint32_t attempt);
+/* Once, at the start: calls fn with each directory whose run may be alive; a name may come twice.
+ */
+void sandbox_recent_each(struct launcher *l, void (*fn)(struct launcher *l, const char *name));
 
 int sandbox_launcher_watch(struct launcher *l, struct watch *w, enum watch_kind kind, int fd,
                            void *owner, uint32_t events);

@@ -215,15 +215,15 @@ int sandbox_rundir_spare_take(struct launcher *l, struct spare *ret, struct err 
     return spare_make(l, ret, e);
 }
 
-int sandbox_rundir_name(struct launcher *l, const struct spare *s, struct ulid run,
-                        uint32_t attempt, struct err *e)
+int sandbox_rundir_name(const struct slot *s, struct ulid run, uint32_t attempt, struct err *e)
 {
     char name[SANDBOX_DIR_CAP];
     char from[SANDBOX_DIR_CAP];
     sandbox_dir_name(run, attempt, name);
-    spare_name(s->number, from);
-    if (renameat2(l->runs, from, l->runs, name, RENAME_NOREPLACE) < 0) {
-        return err_set(e, -errno, "make the run's directory '%s'", name);
+    spare_name(s->home.number, from);
+    int rc = sandbox_recent_note(s->l, s->box.slot, run, attempt);
+    if (rc < 0 || renameat2(s->l->runs, from, s->l->runs, name, RENAME_NOREPLACE) < 0) {
+        return err_set(e, rc < 0 ? rc : -errno, "make the run's directory '%s'", name);
     }
     return 0;
 }

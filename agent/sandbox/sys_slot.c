@@ -250,8 +250,7 @@ static int build_directory(struct slot *s, const struct run_order *o, struct err
     if (rc < 0) {
         return rc;
     }
-    if (o != NULL &&
-        (rc = sandbox_rundir_name(l, &s->home, o->spec->run, o->spec->attempt, e)) < 0) {
+    if (o != NULL && (rc = sandbox_rundir_name(s, o->spec->run, o->spec->attempt, e)) < 0) {
         sandbox_rundir_spare_drop(l, &s->home);
         return rc;
     }
@@ -496,7 +495,7 @@ static int slot_claim(struct slot *s, const struct run_order *o, struct err *e)
         sandbox_groups_base(s);
         (void)sandbox_rundir_state_write(s->home.dir, &s->file);
     }
-    return rc == 0 ? sandbox_rundir_name(s->l, &s->home, o->spec->run, o->spec->attempt, e) : rc;
+    return rc == 0 ? sandbox_rundir_name(s, o->spec->run, o->spec->attempt, e) : rc;
 }
 
 int sandbox_slot_start(struct slot *s, const struct run_order *o, struct err *e)

@@ -451,26 +451,28 @@ int sandbox_client_remove_run(struct sandbox_client *c, struct ulid run, uint32_
     return client_ask_run(c, SANDBOX_MSG_REMOVE_RUN, run, attempt);
 }
 
+static int send_list(struct sandbox_client *c, enum sandbox_msg_type type, struct str list)
+{
+    const struct sandbox_msg m = { .type = type };
+    AUTO_FD int fd = memfd_create("list", MFD_CLOEXEC);
+    int rc = fd < 0 ? -errno : list.n > 0 ? sys_write_full(fd, list.p, list.n) : 0;
+    return rc < 0 ? rc : client_send(c, &m, fd);
+}
+
 int sandbox_client_keep_layers(struct sandbox_client *c, const struct digest *diff_ids, size_t n)
 {
-    const struct sandbox_msg m = { .type = SANDBOX_MSG_KEEP_LAYERS };
     AUTO_BUF struct buf text = BUF_INIT(SANDBOX_KEEP_MAX);
-    AUTO_FD int fd = memfd_create("layers", MFD_CLOEXEC);
     char line[DIGEST_TEXT_CAP];
     for (size_t i = 0; i < n; i++) {
         (void)buf_addf(&text, "%s\n", digest_format(&diff_ids[i], line));
     }
-    int rc = fd < 0 ? -errno : buf_error(&text);
-    if (rc == 0 && text.len > 0) {
-        rc = sys_write_full(fd, text.data, text.len);
-    }
-    return rc < 0 ? rc : client_send(c, &m, fd);
+    return buf_error(&text) != 0 ? buf_error(&text)
+                                 : send_list(c, SANDBOX_MSG_KEEP_LAYERS, buf_str(&text));
 }
 
-int sandbox_client_adopt(struct sandbox_client *c)
+int sandbox_client_adopt(struct sandbox_client *c, struct str names)
 {
-    const struct sandbox_msg m = { .type = SANDBOX_MSG_ADOPT };
-    return client_send(c, &m, -1);
+    return send_list(c, SANDBOX_MSG_ADOPT, names);
 }
 
 int sandbox_client_ready(struct sandbox_client *c, const char *status)

@@ -111,9 +111,9 @@ int sandbox_client_remove_run(struct sandbox_client *c, struct ulid run, uint32_
 /* These are the layers that images refer to: any other that no live sandbox uses is removed, each
  * with its layer_removed. -ENOBUFS: the list is longer than SANDBOX_KEEP_MAX bytes. */
 int sandbox_client_keep_layers(struct sandbox_client *c, const struct digest *diff_ids, size_t n);
-/* Tell me all: started for every live run, ended for every other that has a directory, then
- * adopted. */
-int sandbox_client_adopt(struct sandbox_client *c);
+/* Asks for `started` of every live run, `ended` of each other one in names that has a directory,
+ * then `adopted`. names: as sandbox_dir_name() writes them, SANDBOX_DIR_CAP bytes each. */
+int sandbox_client_adopt(struct sandbox_client *c, struct str names);
 /* The agent serves now (systemd's READY=1), with a status line. */
 int sandbox_client_ready(struct sandbox_client *c, const char *status);
 /* The agent's loop is alive (the launcher feeds systemd's watchdog with these); about every second.

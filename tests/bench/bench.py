@@ -87,18 +87,23 @@ class Node:
             args.update({"node.name": "bench", "http.tls_cert": keys / "bench.pem",
                          "http.tls_key": keys / "bench.key", "http.tls_client_ca": self.ca})
         self.log = open(self.dir / "log", "wb")
+        self.command = [agent, "serve", *(f"--{k}={v}" for k, v in args.items())]
+        self.url, self.context = f"{scheme}://{self.addr}", context
+        self.start()
+
+    def start(self):
         started = time.monotonic()
-        self.process = subprocess.Popen([agent, "serve", *(f"--{k}={v}" for k, v in args.items())],
-                                        stdin=subprocess.DEVNULL, stdout=self.log, stderr=self.log)
+        self.process = subprocess.Popen(self.command, stdin=subprocess.DEVNULL, stdout=self.log,
+                                        stderr=self.log)
         while True:
             try:
-                with urllib.request.urlopen(f"{scheme}://{self.addr}/readyz", timeout=1,
-                                            context=context) as r:
+                with urllib.request.urlopen(f"{self.url}/readyz", timeout=1,
+                                            context=self.context) as r:
                     if r.status == 200:
                         break
             except OSError:
                 pass
-            if self.process.poll() is not None or time.monotonic() > started + 10:
+            if self.process.poll() is not None or time.monotonic() > started + 60:
                 sys.exit((self.dir / "log").read_text(errors="replace"))
             time.sleep(0.0005)
         self.ready_ms = (time.monotonic() - started) * 1000
@@ -463,6 +468,8 @@ def main():
     bench_many(args, result)
     bench_replicas(args, result)
     bench_forwarded(args, result)
+    import batches
+    batches.bench_batches(args, result)
     import compare
     result["compare"] = compare.compare(args.agent, args.quick)
     import pages

@@ -170,7 +170,7 @@ static void on_hello(void *arg, const struct sandbox_hello *h)
 {
     struct client *c = arg;
 
-    (void)sandbox_client_adopt(c->client);
+    (void)sandbox_client_adopt(c->client, STR(""));
 }
 
 static void on_adopted(void *arg)

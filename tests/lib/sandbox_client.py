@@ -312,6 +312,13 @@ class Launcher:
             f.flush()
             self.send(encode(KEEP_LAYERS), [f.fileno()])
 
+    def adopt(self):
+        """As an agent that takes every run for unfinished."""
+        with tempfile.TemporaryFile() as f:
+            f.writelines(p.name.encode().ljust(40, b"\0") for p in (self.data / "runs").iterdir())
+            f.flush()
+            self.send(encode(ADOPT), [f.fileno()])
+
     def remove_layer(self, layer):
         self.keep_layers({p.name for p in (self.data / "layers").iterdir()} - {layer.hex()})
 

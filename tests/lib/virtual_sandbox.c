@@ -371,11 +371,14 @@ int sandbox_client_remove_run(struct sandbox_client *c, struct ulid run, uint32_
     return 0;
 }
 
-int sandbox_client_adopt(struct sandbox_client *c)
+int sandbox_client_adopt(struct sandbox_client *c, struct str names)
 {
     LIST_EACH (pos, &c->host->boxes) {
         const struct box *b = LIST_ITEM(pos, struct box, link);
-        if (b->state != BOX_SETUP) {
+        char name[SANDBOX_DIR_CAP] = "";
+        sandbox_dir_name(b->run, b->attempt, name);
+        bool named = names.n != 0 && memmem(names.p, names.n, name, sizeof name) != NULL;
+        if (b->state == BOX_RUNS || (b->state != BOX_SETUP && named)) {
             say_of(b, b->state == BOX_RUNS ? SAY_STARTED : SAY_ENDED, true);
         }
     }

@@ -1,5 +1,6 @@
 """What nothing needs any more goes: layers of removed images, runs beyond retention, directories
 that belong to no run."""
+import os
 import shutil
 import sqlite3
 import threading
@@ -165,3 +166,26 @@ def test_directories_without_a_run_go_at_the_start(node, image_tar):
     node.start()
     wait_until("the orphan is removed", lambda: not (runs / orphan).exists())
     assert node.http("GET", f"/v1/runs/{run}/output").body == b"x"
+
+
+def test_a_start_reads_what_lives_and_finds_the_rest_later(node_with_image):
+    node = node_with_image()
+    faults.put_job(node, "long", faults.shell(f"{faults.PAUSE}; echo whole"))
+    old = node.wait_run(node.submit(IMAGE, "true"))["id"]
+    live = faults.trigger(node, "long")
+    wait_until("it pauses", lambda: faults.pausing([node]))
+    runs = node.data / "runs"
+    faults.kill_launcher(node)
+    (node.data / "slots").chmod(0o700)  # as release 0.2.0 leaves both
+    (node.data / "recent").write_bytes(b"")
+    node.start()
+    faults.kill_launcher(node)
+    shutil.copytree(runs / f"{old}.1", runs / f"{'0' * 25}1.1")  # of no run
+    files = [runs / f"{old}.1" / name for name in ("sandbox", "exit", "usage")]
+    for path in files:
+        os.utime(path, (1, 2))  # so even relatime notes a reader
+    node.start()
+    wait_until("the stray directory is gone", lambda: set(faults.run_dirs(node)) == {old, live})
+    assert [path.stat().st_atime for path in files] == [1] * 3
+    faults.go_on([node])
+    assert node.wait_run(live)["attempt"] == 1 and faults.output(node, live) == b"whole\n"

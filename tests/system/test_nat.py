@@ -283,7 +283,7 @@ def test_killed_and_started_again(lab, fresh):
     box.wait_started(live)
     box.kill()
     box.start()
-    box.send(sc.encode(sc.ADOPT))
+    box.adopt()
     assert box.wait("started", live)["numbers"][5] == 1
     box.wait("adopted")
     end = box.wait_ended(live)

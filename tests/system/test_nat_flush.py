@@ -78,7 +78,7 @@ def test_each_run_has_its_own_list_again(lab, fresh):  # noqa: F811
     box.wait_started(first)
     box.kill()
     box.start()
-    box.send(sc.encode(sc.ADOPT))
+    box.adopt()
     box.wait("adopted")
     second = box.run(box.image, ["sh", "-c", script], network=NAT,
                      egress=[(f"{OTHER4}/32", "any", 0, 0), (f"{OPEN4}/32", "tcp", 80, 80)])

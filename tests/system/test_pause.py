@@ -71,6 +71,10 @@ def test_held_on_every_node(own_cluster):  # noqa: F811
     assert {state(n, r) for n, r in runs} == {"queued"}
     wait_until("others' runs are counted", lambda: b", 3 runs wait" in
                c["alpha"].cli("pause", "tick").stdout)
+    c.kill("beta")  # who paused it; its run waits at its heir
+    wait_until("all wait still", lambda: [
+        r["state"] for r in c["alpha"].http("GET", "/v1/runs?job=tick").json()["runs"]
+    ] == ["queued"] * 3)
     c["alpha"].cli("resume", "tick")
-    for n, r in runs:
-        assert n.wait_run(r["id"])["state"] == "succeeded"
+    for _, r in runs:
+        assert c["alpha"].wait_run(r["id"])["state"] == "succeeded"

@@ -745,7 +745,7 @@ def test_kill_the_agent(fresh):
     box.close_sock()
     box.connect()
     assert box.agent_pid != old
-    box.send(sc.encode(sc.ADOPT))
+    box.adopt()
     started = box.wait_started(r)
     assert started["adopted"]
     box.wait("adopted")
@@ -766,7 +766,7 @@ def test_kill_the_launcher(fresh, both):
         time.sleep(0.01)
     assert len(box.survivors()) >= 2  # init and the job go on, spawners do not
     box.start()
-    box.send(sc.encode(sc.ADOPT))
+    box.adopt()
     started = box.wait_started(r)
     assert started["adopted"]
     box.wait("adopted")
@@ -784,7 +784,7 @@ def test_end_while_nobody_watches(fresh):
     while box.survivors():
         time.sleep(0.05)
     box.start()
-    box.send(sc.encode(sc.ADOPT))
+    box.adopt()
     end = box.wait_ended(r)
     check_marker(box, r, end)
     assert end["value"] == 1 and end["end"][1] > end["base"][1]  # the totals were still there
@@ -797,7 +797,7 @@ def stop_after_adoption(box, argv, **spec):
     box.wait_started(r)
     box.kill()
     box.start()
-    box.send(sc.encode(sc.ADOPT))
+    box.adopt()
     assert box.wait_started(r)["adopted"]
     box.send(sc.encode(sc.STOP, r, 1))
     return box.wait_ended(r)
@@ -818,7 +818,7 @@ def test_out_of_memory_after_adoption(fresh, away):
     if away:
         time.sleep(4)
     box.start()
-    box.send(sc.encode(sc.ADOPT))
+    box.adopt()
     end = box.wait_ended(r)
     assert (end["reason"], end["exit_code"]) == ("oom", 137), end
     assert end["ended_wall_us"] - end["started_wall_us"] < 15e6
@@ -842,7 +842,7 @@ def test_drain(fresh):
     assert box.process.returncode == 0
     assert box.survivors()
     box.start()
-    box.send(sc.encode(sc.ADOPT))
+    box.adopt()
     assert box.wait_started(r)["adopted"]
 
 

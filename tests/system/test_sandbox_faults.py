@@ -265,7 +265,7 @@ def test_a_directory_used_again_tells_of_its_run(fresh):
     record = (box.run_dir(r) / "exit").read_bytes()
     box.kill()
     box.start()
-    box.send(sc.encode(sc.ADOPT))
+    box.adopt()
     assert box.wait_started(r)["adopted"]
     # Of the record before it only a byte was left: its size tells them apart after a power cut.
     assert record == b"\0"
@@ -279,7 +279,7 @@ def test_fewer_slots(fresh):
     box.kill()
     box.settings["node.slots"] = 1
     box.start()
-    box.send(sc.encode(sc.ADOPT))
+    box.adopt()
     for r, e in started.items():
         if e["slot"] == 0:
             assert box.wait_started(r)["adopted"]

@@ -63,7 +63,7 @@ def test_files_of_groups(few):
         box.process.wait()
         box.close_sock()
         box.start()
-        box.send(sc.encode(sc.ADOPT))
+        box.adopt()
         box.wait("adopted")
         end = box.wait_ended(run)
         assert end["reason"] == "exit" and end["exit_code"] == 0

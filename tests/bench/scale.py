@@ -1,0 +1,97 @@
+#!/usr/bin/env python3
+"""Starts, lists and status of one node: with a short history, a long one, and a full queue besides.
+
+    scale.py --agent build/agent --bin build/bench [--quick]
+
+The history is one real run, copied in the store; each copy has an empty directory.
+"""
+import argparse
+import contextlib
+import json
+import sqlite3
+import statistics
+import subprocess
+import time
+import urllib.request
+
+import batches
+import bench
+
+WEEK_MS = 6 * 24 * 3600 * 1000
+DIGITS = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
+CALLS = ["status", "runs?limit=20", "runs?job=true&state=succeeded&limit=20",
+         "runs?node=n&limit=20", "runs?reason=oom", "runs?counts=true&limit=1",
+         "runs?counts=true&limit=1&since=1h", "history"]
+
+
+def get(node: bench.Node, call: str) -> dict:
+    with urllib.request.urlopen(f"http://{node.addr}/v1/{call}", timeout=60) as r:
+        return json.load(r)
+
+
+def copy_history(node: bench.Node, many: int) -> None:
+    data = node.dir / "data"
+    first_ms = int(time.time() * 1000) - WEEK_MS
+    with contextlib.closing(sqlite3.connect(data / "db/agent.db")) as db, db:
+        _, *row, record, spec = db.execute("SELECT * FROM run LIMIT 1").fetchone()
+        old = json.loads(record)["id"]
+        for i in range(many):
+            number = (first_ms + i * WEEK_MS // many) << 80 | many
+            text = "".join(DIGITS[number >> shift & 31] for shift in range(125, -1, -5))
+            db.execute("INSERT INTO run VALUES(?,?,?,?,?,?,?,?,?,?,?)",
+                       (number.to_bytes(16, "big"), *row, record.replace(old, text), spec))
+            (data / "runs" / f"{text}.1").mkdir()
+        db.execute("UPDATE run_count SET n = n + ? WHERE n > 0", (many,))
+
+
+def kill(node: bench.Node) -> None:
+    node.process.kill()
+    node.process.wait()
+    time.sleep(0.5)  # the agent process follows
+
+
+def measure(node: bench.Node) -> dict[str, float]:
+    kill(node)
+    node.start()
+    ms = {"ready after kill -9": node.ready_ms}
+    for call in CALLS:
+        took = []
+        for _ in range(5):
+            began = time.monotonic()
+            get(node, call)
+            took.append((time.monotonic() - began) * 1000)
+        ms[call] = statistics.median(took)
+    return ms
+
+
+def main() -> None:
+    p = argparse.ArgumentParser()
+    p.add_argument("--agent", required=True)
+    p.add_argument("--bin", required=True)
+    p.add_argument("--quick", action="store_true")
+    args = p.parse_args()
+    ended, queued = (20_000, 2_000) if args.quick else (1_000_000, 100_000)
+    node = batches.node_with_jobs(args.agent, {"node.name": "n", "store.max_queued": 2 * queued})
+    node.cli("submit", "--wait", "true", stdin=subprocess.DEVNULL)
+    columns = {}
+    for many in 1000, ended:
+        kill(node)
+        copy_history(node, many)
+        node.start()
+        began = time.monotonic()
+        while get(node, "runs?node=n&limit=1").get("partial"):
+            time.sleep(0.1)
+        print(f"{many} runs of an earlier release can be searched after "
+              f"{time.monotonic() - began:.0f} s")
+        columns[f"{many} ended"] = measure(node)
+    node.cli("pause", "true", stdout=subprocess.DEVNULL)
+    bench.submit(args, node, "POST", "/v1/jobs/true/runs", queued, 64)
+    columns[f"+{queued} queued"] = last = measure(node)
+    print(f"\n{'milliseconds':<42}" + "".join(f"{name:>16}" for name in columns))
+    for what in last:
+        print(f"{what:<42}" + "".join(f"{ms[what]:>16.1f}" for ms in columns.values()))
+    node.close()
+
+
+if __name__ == "__main__":
+    main()
