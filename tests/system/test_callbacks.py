@@ -5,6 +5,7 @@ import hashlib
 import hmac
 import http.server
 import json
+import socket
 import sqlite3
 import ssl
 import subprocess
@@ -256,6 +257,15 @@ def test_a_host_that_hangs_holds_up_nobody_else(caller, receiver):
     c = first_try(node, runs[0])
     assert c["state"] == "waiting" and c["status"] is None and c["detail"]
     slow.wait(6)
+
+
+def test_a_refused_connection_waits_for_another_try(caller):
+    node = caller()
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))  # ours, and it does not listen
+        put(node, "work", {"url": f"http://127.0.0.1:{closed.getsockname()[1]}/"})
+        c = first_try(node, run(node, "work"))
+    assert c["state"] == "waiting" and c["status"] is None and "refused" in c["detail"].lower(), c
 
 
 def test_redirects_are_not_followed(caller, receiver):

@@ -39,8 +39,8 @@ def by_slack(body):
             "X-Slack-Signature": "v0=" + mac(SECRET, f"v0:{now}:".encode() + body).hexdigest()}
 
 
-def by_stripe(body):
-    now = str(int(time.time()))
+def by_stripe(body, age_s=0):
+    now = str(int(time.time()) - age_s)
     return {"Stripe-Signature": f"t={now},v1={mac(SECRET, now.encode() + b'.' + body).hexdigest()}"}
 
 
@@ -143,6 +143,20 @@ def test_requests_as_others_write_them(hooked):
     # What a proxy writes anew is not what was signed.
     r = send(hooked, "stripe", json.dumps(json.loads(body)).encode(), by_stripe(body))
     assert r.status == 401 and "signature" in hooked.log()
+
+
+def test_a_senders_clock_may_be_some_minutes_off(hooked):
+    for age_s, status in (240, 202), (600, 409), (-120, 202):
+        assert send(hooked, "stripe", b"{}", by_stripe(b"{}", age_s)).status == status, age_s
+
+
+def test_secrets_as_editors_save_them(hooked):
+    for n, (form, encoding) in enumerate((("{}\r\n", "utf-8"), ("{} \n", "utf-8"),
+                                          ("{}\r\nolder\r\n", "utf-8-sig"), ("{}\r\n", "utf-16"))):
+        hooked.cli("secret", "set", "text", stdin=form.format(f"key{n}").encode(encoding))
+        body = b'{"ref":"refs/heads/main"}'
+        r = send(hooked, "github", body, by_github(body, str(n), secret=f"key{n}"))
+        assert r.status == 202, (form, encoding)
 
 
 def test_a_signing_token_of_gitlab(hooked):

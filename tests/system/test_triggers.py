@@ -158,6 +158,17 @@ def test_schedules_of_elsewhere_are_kept_as_every_release_reads_them(busy):
     assert "the program is `command`" in r["detail"], r
 
 
+def test_lines_of_everyday_crontabs(node):
+    lines = {"17 *\t* * *": "02-01T00:17", "47 6\t* * 7": "02-01T06:47",
+             "09,39 *     * * *": "02-01T00:09", "5-55/10 * * * *": "02-01T00:05",
+             "30 7-23 * * 1-5": "02-02T07:30", "0 */12 * * *": "02-01T12:00",
+             "*/5 14 * * *": "02-01T14:00", "0 0 31 * *": "03-31T00:00"}
+    for line, first in lines.items():  # from a Sunday on
+        put(node, "t", triggers={"schedules": [{"cron": line, "start_at": "2099-02-01T00:01:00Z"}]})
+        (listed,) = node.http("GET", "/v1/triggers?job=t").json()["triggers"]
+        assert listed["next"][0]["at"].startswith(f"2099-{first}:00"), line
+
+
 def test_schedules_that_are_hardly_meant_so_are_warned_of(busy, tmp_path):
     schedules = [{"cron": "* */15 * * * *"}, {"cron": "*/90 * * * *"}, {"cron": "@daily"},
                  {"cron": "@at 2026-01-01T00:00:00Z"}, {"start_at": "2026-01-01T00:00:00Z"},
@@ -614,6 +625,21 @@ def test_events_of_every_size_and_form(busy):
     assert r.status == 415 and "application/cloudevents+json" in r.json()["detail"]
 
 
+def test_an_events_token_stands_in_its_header(make_node, tmp_path):
+    """CloudEvents allows one in the address, too; but addresses are written to logs."""
+    tokens = tmp_path / "tokens"
+    node = make_node(start=False, auth__tokens_file=tokens)
+    token = node.cli("token", "new", "--name", "a", "--scope", "submit", "--append",
+                     tokens).stdout.decode().strip()
+    tokens.chmod(0o644)
+    node.start()
+    headers = {f"ce-{k}": v for k, v in event().items()}
+    assert node.http("POST", f"/v1/events?access_token={token}", b"", headers).status == 401
+    headers["Authorization"] = f"Bearer {token}"
+    assert node.http("POST", "/v1/events", b"", headers).status == 202
+    assert token not in node.log()
+
+
 def test_events_as_npm_sends_them(busy):
     """The package cloudevents encodes nothing in headers, and node.js writes them as Latin-1."""
     put(busy, "shop", 'echo "$CE_SUBJECT|$CE_SOURCE"; cat',
@@ -770,6 +796,14 @@ def test_a_test_shows_what_each_part_met(many):
     assert ask("e", *binary, body=b'{"price":9}')[1].endswith("payload.price is 9\n")
     p = many.cli("trigger", "test", "t/h", "-H", "no header", check=False)
     assert p.returncode == 1 and b"'no header' is no header" in p.stderr
+
+
+def test_a_missing_member_is_neither_equal_nor_unequal(node):
+    for when, code in (("payload.a != 'x'", 1), ("payload.a == null", 1),
+                       ("not (payload.a == 'x')", 0)):
+        put(node, "t", triggers={"hooks": [{"name": "h", "verify": "none", "when": when}]})
+        p = node.cli("trigger", "test", "t/h", "-d", "{}", check=False)
+        assert p.returncode == code and b"there is no such member" in p.stdout, p
 
 
 def test_senders_hear_which_part_did_not_hold(many):
