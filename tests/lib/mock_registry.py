@@ -5,6 +5,7 @@
     r.login = "joe:secret"                  wants Basic
     r.may = lambda who, name: ...           wants a token of /token, for who may have the name: "",
                                             "joe:secret" or "identity X"
+    r.realm = url                           names another token service than its own
     r.refusal = 429, {headers}, body        is every answer, but to /v2/
     s = Store(r)                            hands the same blobs out, at /store/DIGEST
     r.redirect = s.signed                   answers for .../blobs/DIGEST with a Location, a function
@@ -120,7 +121,7 @@ class RegistryHandler(Handler):
         if said and r.may(bytes.fromhex(said).decode().strip("\0"), name):
             return True
         self.answer(401, b'{"errors":[{"code":"X","message":"authentication required"}]}',
-                    WWW_Authenticate=f'Bearer realm="http://{r.addr}/moved/token",service="lab",'
+                    WWW_Authenticate=f'Bearer realm="{r.realm}",service="lab",'
                                      f'scope="repository:{name}:pull"')
         return False
 
@@ -162,6 +163,7 @@ class Registry(Server):
         self.blobs, self.manifests, self.redirect, self.login = {}, {}, None, None
         self.may = self.refusal = None
         super().__init__(host, port, RegistryHandler, namespace, certificate, tls12)
+        self.realm = f"http://{self.addr}/moved/token"
 
     def http(self, method, path, body=None, headers=None, timeout=None):
         """What lab_image.push() asks of a node, without a network."""

@@ -196,6 +196,16 @@ def test_redirects(registry, certificate, make_node):
     secure.close()
 
 
+def test_a_plain_registry_whose_token_service_has_tls(registry, certificate, make_node):
+    service = Registry(certificate=certificate)
+    registry.may, registry.realm = lambda who, name: True, f"https://{service.addr}/token"
+    node = make_node(registry__upstreams=f"hub=http://{registry.addr}",
+                     registry__ca_file=certificate / "ca.pem")
+    hello(node, "hub/lab/busybox:1")
+    assert service.asked
+    service.close()
+
+
 @pytest.mark.parametrize("ciphers, good", [
     ("ECDHE+AESGCM", True), ("ECDHE+CHACHA20", True), ("ECDHE+AES+SHA256:ECDHE+AES+SHA384", False)])
 def test_upstreams_with_older_tls(registry, certificate, make_node, ciphers, good):
