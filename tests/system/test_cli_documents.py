@@ -147,3 +147,38 @@ def test_agent_conf_as_people_save_it(tmp_path):
     conf.write_bytes("[node]\n".encode("utf-16"))
     p = agent(None, "config", "check", str(conf))
     assert p.returncode == 1 and b"the file is UTF-16" in p.stderr
+
+
+def test_a_tokens_file_as_people_save_it(make_node, tmp_path):
+    made = json.loads(agent(None, "token", "new", "--name", "a", "--scope", "read", "-o", "json")
+                      .stdout)
+    tokens = tmp_path / "tokens"
+    tokens.write_bytes(f"\ufeff{made['line']}\r\n".encode())
+    tokens.chmod(0o644)
+    closed = make_node(auth__tokens_file=tokens)
+    closed.cli("runs", env={"AGENT_TOKEN": made["token"]})
+    assert closed.http("GET", "/v1/runs").status == 401
+
+
+def test_a_path_with_blanks_and_letters_in_two_parts(node, tmp_path):
+    """macOS writes an umlaut as a letter and a mark (NFD); the job gets the same bytes."""
+    f = tmp_path / "my jo\u0308bs (1).json"
+    f.write_bytes('{"name": "a", "image": "x:1", "env": {"A": "o\u0308"}}'.encode())
+    agent(node, "apply", "-f", str(f), check=True)
+    assert node.jobs["a"]["env"] == {"A": "o\u0308"}
+
+
+def test_values_as_other_tools_take_them(make_node):
+    real = make_node()
+
+    def apply(**fields):
+        document = json.dumps({"name": "a", "image": "x:1", **fields}).encode()
+        return real.cli("apply", "-f", "-", "-o", "json", stdin=document, check=False)
+    for written, kept in (("512Mi", "512MiB"), ("512M", "512MiB"), ("0.5g", "512MiB"),
+                          ("512 MB", "512000000"), ("512mb", "512000000")):
+        assert str(json.loads(apply(memory=written).stdout)[0]["memory"]) == kept
+    for field, value, said in (("memory", "1,5GB", 'such as "512MiB"'),
+                               ("command", "a b", "must be an array of strings"),
+                               ("cpus", "0.5", "must be a number")):
+        p = apply(**{field: value})
+        assert p.returncode == 1 and said in p.stderr.decode(), p

@@ -1,15 +1,21 @@
 """What people try in the first half hour, and what they are told."""
+import contextlib
 import fcntl
 import os
 import pty
 import re
+import shlex
 import stat
 import struct
 import subprocess
 import termios
 import time
 
+from conftest import wait_until
+from netlab import Namespace
 from test_cli import AGENT, agent, finished, job, node, play, text  # noqa: F401 (two fixtures)
+from test_docs import blocks
+from test_triggers import put
 
 
 def test_help_of_a_word_within_a_command():
@@ -126,3 +132,35 @@ def test_one_place_for_address_authority_and_token(node, tmp_path):
     file.write_text("\nAGENT_ADRR=x\n")
     p = agent(None, "runs", env=home)
     assert p.returncode == 2 and f"{file}: line 2: AGENT_ADDR=".encode() in p.stderr
+
+
+def test_next_times_fit_on_a_terminal(node_with_image):
+    real = node_with_image()
+    put(real, "sum", triggers={"schedules": [{"cron": "30 2 * * *", "time_zone": "Europe/Berlin"}]})
+    lines = on_terminal(real, "schedule", "next", "sum", columns=80).splitlines()
+    assert len(lines) == 6 and max(map(len, lines)) <= 80, lines
+
+
+def test_settings_may_stand_before_a_backups_name(make_node, tmp_path):
+    old, new, file = make_node(), make_node(start=False), tmp_path / "backup"
+    put(old, "kept")
+    for command, at in ("backup", old), ("restore", new):
+        at.cli(command, f"--node.data_dir={at.data}", "--node.user=nobody", file)
+    old.stop()
+    assert new.start().http("GET", "/v1/jobs/kept").status == 200
+
+
+def test_the_second_node_of_the_readme(make_node):
+    """With the README's addresses, in a network of its own. Only directory and user are ours."""
+    (line,) = blocks("README.md", "A second node", "Between machines")
+    words = shlex.split(line.replace("\\\n", ""))
+    assert words[:3] == ["sudo", "agent", "serve"]
+    with contextlib.closing(Namespace()) as network:
+        first, second = (make_node(start=False, namespace=network) for _ in range(2))
+        for each, options, ip in (first, [], "127.0.0.1"), (second, words[3:], "127.0.0.2"):
+            each.settings = dict(o.removeprefix("--").split("=", 1) for o in options) | {
+                "node.data_dir": each.data, "node.user": "nobody"}
+            each.addr = f"{ip}:7575"
+            each.start()
+        wait_until("status shows both", lambda: re.search(
+            r"2 nodes.*^b +127\.0\.0\.2:7575 +alive", text(first.cli("status")), re.M | re.S))
