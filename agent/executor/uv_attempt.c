@@ -146,7 +146,8 @@ static void tell_queue(struct loop_defer *d)
     const struct job_result result = {
         .reason = a->reason,
         .exit_code = -1,
-        .innocent = a->reason == RUN_REASON_QUOTA, /* nothing has run: other nodes may have room */
+        /* Nothing has run, and the next attempt may fare better. */
+        .innocent = a->reason == RUN_REASON_QUOTA || a->reason == RUN_REASON_NODE_LOST,
         .detail = why,
     };
 
@@ -227,6 +228,19 @@ static bool may_begin(struct attempt *a)
     return false;
 }
 
+/* Two heirs of one run count its attempts each for itself, so this node may have run the other
+ * one's attempt of the same number (EEXIST). The run then goes on with the next number. */
+void attempt_refused(struct attempt *a, int rc, const char *why)
+{
+    bool later = rc == -ENOBUFS || rc == -ESTALE || rc == -EAGAIN || rc == -ESHUTDOWN;
+
+    if (rc == -EEXIST) {
+        attempt_not_started(a, RUN_REASON_NODE_LOST, "another owner had an attempt of this number");
+    } else {
+        attempt_not_started(a, later ? RUN_REASON_NONE : RUN_REASON_SANDBOX, why);
+    }
+}
+
 static void launch(struct attempt *a)
 {
     struct err e = { 0 };
@@ -246,7 +260,7 @@ static void launch(struct attempt *a)
         mem_wipe(secrets.data, secrets.cap);
     }
     if (rc != 0) {
-        attempt_not_started(a, rc == -ENOBUFS ? RUN_REASON_NONE : RUN_REASON_SANDBOX, err_text(&e));
+        attempt_refused(a, rc, err_text(&e));
     }
 }
 

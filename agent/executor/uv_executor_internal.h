@@ -124,6 +124,7 @@ void attempt_move(struct attempt *a, enum attempt_stage to);
 void attempt_prepare(struct attempt *a);
 /* It will not run, or not now (RUN_REASON_NONE). */
 void attempt_not_started(struct attempt *a, enum run_reason reason, const char *why);
+void attempt_refused(struct attempt *a, int rc, const char *why); /* by the launcher, with -Exxx */
 /* Its room is free again. */
 void attempt_give_room_back(struct attempt *a);
 

@@ -175,8 +175,7 @@ static void on_failed(void *arg, struct ulid run, uint32_t attempt, int rc, cons
         supply_want_lost(a->image);
     }
     a->slotless = rc == -EAGAIN || rc == -ESHUTDOWN; /* SHUTDOWN: the next life starts it */
-    attempt_not_started(a, rc == -ESTALE || a->slotless ? RUN_REASON_NONE : RUN_REASON_SANDBOX,
-                        text);
+    attempt_refused(a, rc, text);
 }
 
 static void on_unpacked(void *arg, const struct digest *diff_id, int rc, const char *text,
