@@ -475,15 +475,24 @@ int sandbox_cgroup_join(const struct cgroup_dirs *d, struct err *e)
     return 0;
 }
 
-/* Whoever died counts as a member until its processor has left it, a moment after it was told. */
+static bool has_living(int at, const char *name)
+{
+    char first;
+    AUTO_FD int dir = sys_open_dir(at, name, false);
+    AUTO_FD int procs = dir < 0 ? -1 : openat(dir, "cgroup.procs", O_RDONLY | O_CLOEXEC);
+    return procs < 0 || read(procs, &first, 1) != 0;
+}
+
+/* A process that died keeps its group busy until it has had a processor for the last time. On a
+ * crowded machine that takes long, so only a living member ends the wait early. */
 static int remove_soon(int at, const char *name)
 {
-    enum { TRIES = 50 };
+    enum { TRIES_LIVING = 50, TRIES = 1000 };
     const struct timespec pause = { .tv_nsec = 1000000 };
     int rc = 0;
     for (int i = 0; i < TRIES; i++) {
         rc = unlinkat(at, name, AT_REMOVEDIR) < 0 ? -errno : 0;
-        if (rc != -EBUSY) {
+        if (rc != -EBUSY || (i >= TRIES_LIVING && has_living(at, name))) {
             break;
         }
         (void)nanosleep(&pause, NULL);
