@@ -246,8 +246,9 @@ $(B)/cov/unit/%: $(B)/cov/tests/unit/%.o $(B)/cov/libtest.a $(B)/cov/libagent.a
 # cores, and tests/lib/virtual_*.c, for whole nodes.
 SIM := $(patsubst tests/sim/%.c,$(B)/sim/%,$(wildcard tests/sim/sim_*.c))
 SIM_WORLDS := $(patsubst %.c,$(B)/obj/%.o,$(wildcard tests/lib/*_world*.c))
-$(B)/sim/sim_node $(B)/sim/sim_replica: $(VIRTUAL_SRC:%.c=$(B)/obj/%.o)
-$(B)/sim/sim_node.clang $(B)/sim/sim_replica.clang: $(VIRTUAL_SRC:%.c=$(B)/clang/%.o)
+$(B)/sim/sim_node $(B)/sim/sim_replica $(B)/sim/sim_storm: $(VIRTUAL_SRC:%.c=$(B)/obj/%.o)
+$(B)/sim/sim_node.clang $(B)/sim/sim_replica.clang $(B)/sim/sim_storm.clang: \
+	$(VIRTUAL_SRC:%.c=$(B)/clang/%.o)
 .PHONY: sim soak check-sim
 sim: $(SIM)
 	@for s in $^; do $$s $(SIM_ARGS) || exit 1; done
@@ -259,10 +260,11 @@ soak: $(B)/agent $(B)/fault_layer
 	AGENT=$(abspath $(B)/agent) $(PYTHON) tests/system/soak.py --minutes $(MINUTES) \
 		$(if $(SEED),--seed $(SEED))
 else
-soak: $(B)/sim/sim_gossip $(B)/sim/sim_node $(B)/sim/sim_replica
+soak: $(B)/sim/sim_gossip $(B)/sim/sim_node $(B)/sim/sim_replica $(B)/sim/sim_storm
 	@for seed in $$(seq 1 $(SEEDS)); do \
 		$(B)/sim/sim_gossip --quick --plain --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_node --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
+		$(B)/sim/sim_storm --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_replica --worlds 1 --seed $$seed > $(B)/sim/soak.log || \
 		{ cat $(B)/sim/soak.log; exit 1; }; \
 	done; echo "ok   soak: $(SEEDS) seeds"

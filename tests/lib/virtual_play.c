@@ -377,6 +377,7 @@ static void fault(void)
         return;
     case VIRTUAL_FULL:
         virtual_node_fill_disk(h, true);
+        h->disk_us = play.opt.storm && virtual_chance(500) ? 500000 : h->disk_us;
         virtual_in(&t->ev, NULL, us, mends);
         return;
     case VIRTUAL_FAULTS:
@@ -537,6 +538,25 @@ static void log_line(void *arg, enum log_level level, const char *line, size_t l
            (int)len, line);
 }
 
+static void choose_storm(struct virtual_play *p)
+{
+    static const unsigned kinds[] = {
+        BIT(VIRTUAL_SLOW) | BIT(VIRTUAL_FULL),
+        BIT(VIRTUAL_SLOW),
+        BIT(VIRTUAL_HANG) | BIT(VIRTUAL_SLOW),
+        BIT(VIRTUAL_WIPE) | BIT(VIRTUAL_SLOW),
+        BIT(VIRTUAL_KILL) | BIT(VIRTUAL_SLOW),
+        BIT(VIRTUAL_POWER) | BIT(VIRTUAL_FULL),
+        BIT(VIRTUAL_SPLIT) | BIT(VIRTUAL_CUT) | BIT(VIRTUAL_LEAVE),
+    };
+
+    for (size_t f = 0; f < VIRTUAL_FAULTS; f++) {
+        p->weights[f] = (kinds[p->seed % ARRAY_LEN(kinds)] & BIT(f)) != 0 ? 1 : 0;
+    }
+    p->nodes = p->nodes != 0 ? p->nodes : 3 + (uint32_t)(p->seed % 3);
+    p->replicas = p->seed % 5 < 3 ? 2 : 3;
+}
+
 int virtual_play_main(const char *what, const struct virtual_play *opt, uint64_t worlds, int argc,
                       char **argv)
 {
@@ -563,7 +583,10 @@ int virtual_play_main(const char *what, const struct virtual_play *opt, uint64_t
     }
     for (uint64_t i = 0; i < worlds; i++, p.seed++) {
         struct virtual_play one = p;
-        one.nodes = p.nodes != 0 ? p.nodes : 5 + (uint32_t)(p.seed * 5 % 8);
+        if (p.storm) {
+            choose_storm(&one);
+        }
+        one.nodes = one.nodes != 0 ? one.nodes : 5 + (uint32_t)(p.seed * 5 % 8);
         one.entries = p.entries != 0 ? p.entries : 1 + one.nodes / 4;
         virtual_play(&one, &n);
         print(what, &one, &n);
