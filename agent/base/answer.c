@@ -1,5 +1,8 @@
 #include "agent/base/answer.h"
 
+#include <errno.h>
+#include <stdio.h>
+
 #include "common/insist.h"
 
 static const struct {
@@ -48,4 +51,36 @@ int answer_code_status(enum answer_code code)
 {
     REQUIRE((size_t)code < ARRAY_LEN(codes));
     return codes[code].status;
+}
+
+struct answer_error answer_of_store(int status, enum answer_code not_found, const char *what)
+{
+    struct answer_error e = { .code = ANSWER_INTERNAL };
+
+    switch (status) {
+    case -ENOENT:
+        e.code = not_found;
+        (void)snprintf(e.detail, sizeof e.detail, "there is no such %s", what);
+        break;
+    case -EAGAIN:
+        e.code = ANSWER_PRECONDITION;
+        (void)snprintf(e.detail, sizeof e.detail, "the %s has another revision now (If-Match)",
+                       what);
+        break;
+    case -ENOSPC:
+    case -EDQUOT:
+        e.code = ANSWER_DISK_FULL;
+        (void)snprintf(e.detail, sizeof e.detail, "the disk of this node is full");
+        break;
+    case -ENOBUFS:
+    case -ECANCELED:
+        e.code = ANSWER_QUEUE_FULL;
+        e.retry_after_s = 1;
+        (void)snprintf(e.detail, sizeof e.detail, "the store of this node is busy");
+        break;
+    default:
+        (void)snprintf(e.detail, sizeof e.detail, "the store says %s", err_name(status));
+        break;
+    }
+    return e;
 }

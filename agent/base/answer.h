@@ -60,6 +60,8 @@ struct answer_error {
 
 const char *answer_code_name(enum answer_code code); /* "unknown_job" */
 int answer_code_status(enum answer_code code);       /* 404 */
+/* Turns the store's -Exxx about a `what` ("run") into an answer. */
+struct answer_error answer_of_store(int status, enum answer_code not_found, const char *what);
 
 /* What a callback is given with an error is NULL, but for the error. */
 

@@ -59,7 +59,7 @@ static void on_job(void *arg, int status, const struct job *job, bool created, b
     if (!q->forgotten) {
         struct answer_error e = { 0 };
         if (status != 0) {
-            e = runs_error_of(status, ANSWER_UNKNOWN_JOB, "job");
+            e = answer_of_store(status, ANSWER_UNKNOWN_JOB, "job");
         }
         q->fn.job(q->arg, status != 0 ? &e : NULL, status != 0 ? NULL : job, created, changed);
     }
@@ -227,7 +227,7 @@ static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t
     if (!q->forgotten) {
         struct answer_error e = { 0 };
         if (status != 0) {
-            e = runs_error_of(status, ANSWER_INTERNAL, "job");
+            e = answer_of_store(status, ANSWER_INTERNAL, "job");
         }
         q->fn.jobs(q->arg, status != 0 ? &e : NULL, jobs, status != 0 ? 0 : n,
                    status == 0 && more && n > 0 ? jobs[n - 1]->name : NULL);

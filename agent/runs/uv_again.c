@@ -35,7 +35,7 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
         return;
     }
     if (status != 0) {
-        e = runs_error_of(status, ANSWER_UNKNOWN_RUN, "run");
+        e = answer_of_store(status, ANSWER_UNKNOWN_RUN, "run");
     } else if (spec == NULL) {
         e.code = ANSWER_CONFLICT;
         (void)snprintf(e.detail, sizeof e.detail,

@@ -305,7 +305,7 @@ static void on_job(void *arg, int status, const struct job *job, bool created, b
     struct job *copy = status == 0 ? job_dup(job) : NULL;
 
     if (status != 0) {
-        e = runs_error_of(status, ANSWER_UNKNOWN_JOB, "job");
+        e = answer_of_store(status, ANSWER_UNKNOWN_JOB, "job");
     } else if ((t->job = copy != NULL ? doc_new(copy) : NULL) == NULL) {
         base_out_of_memory("a batch");
     } else if (t->submit.is_caller && options.n != 0 &&

@@ -224,7 +224,7 @@ static void give_up(struct runs_copy *c, int status)
     if (c->n == 0) {
         runs_copy_free(c);
     }
-    runs_step_job(n, &ev);
+    n->runs->copies.on_event(n, &ev);
 }
 
 /* Store and holders: has everybody answered? */
@@ -261,9 +261,9 @@ static void accept_settle(struct runs_copy *c)
         buf_release(&c->record);
     }
     holders.run = &run;
-    runs_step_job(n, &ev);
+    n->runs->copies.on_event(n, &ev);
     if (moved) {
-        runs_step_job(n, &holders);
+        n->runs->copies.on_event(n, &holders);
     }
     c = runs_copy_find(n, run.id);
     if (c != NULL && !job_core_run(queue_of(n), run.id, &run)) {
@@ -528,7 +528,7 @@ static void fill_up(struct runs_copy *c)
     }
     size_t len = member_ids(n, live, MEMBER_IDS_MAX);
     if (job_replica_add_holder(&run, next, live, len)) {
-        runs_step_job(n, &ev);
+        n->runs->copies.on_event(n, &ev);
     }
 }
 

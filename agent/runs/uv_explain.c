@@ -117,7 +117,7 @@ static void on_placement_run(void *arg, int status, const struct run *run, const
     struct run now;
 
     if (status != 0) {
-        q->error = runs_error_of(status, ANSWER_UNKNOWN_RUN, "run");
+        q->error = answer_of_store(status, ANSWER_UNKNOWN_RUN, "run");
     } else if (q->attempt != 0 && q->attempt != run->attempt) {
         (void)buf_adds(&q->text, text != NULL
                                      ? text
@@ -189,7 +189,7 @@ static void on_job(void *arg, int status, const struct job *job, bool created, b
     if (status == 0) {
         what_if_job(q, job);
     } else {
-        q->error = runs_error_of(status, ANSWER_UNKNOWN_JOB, "job");
+        q->error = answer_of_store(status, ANSWER_UNKNOWN_JOB, "job");
     }
     query_answer(q);
 }

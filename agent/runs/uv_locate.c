@@ -211,7 +211,7 @@ void runs_where(struct node *n, struct ulid id, bool far, answer_text_fn *fn, vo
 
 static void located_record(void *arg, const char *name, const struct run *run)
 {
-    const struct answer_error e = runs_error_of(-ENOENT, ANSWER_UNKNOWN_RUN, "run");
+    const struct answer_error e = answer_of_store(-ENOENT, ANSWER_UNKNOWN_RUN, "run");
     struct query *q = arg;
 
     if (!q->forgotten) {

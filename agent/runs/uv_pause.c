@@ -197,7 +197,7 @@ static void on_batch_written(void *arg, int status)
     if (!q->forgotten && !q->node->closing && (status == 0 || status == -ENOENT)) {
         runs_get(q->node, q->id, q->fn.run, q->arg);
     } else if (!q->forgotten && !q->node->closing) {
-        const struct answer_error e = runs_error_of(status, ANSWER_INTERNAL, "batch");
+        const struct answer_error e = answer_of_store(status, ANSWER_INTERNAL, "batch");
         runs_refuse(q->node, &e, q->fn.run, q->arg);
     }
     query_free(q);

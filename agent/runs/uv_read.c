@@ -13,38 +13,6 @@ struct doc *runs_doc(struct node *n, struct ulid id)
     return docs_get(&n->runs->docs, str_of(base_id_text(id, key)));
 }
 
-struct answer_error runs_error_of(int status, enum answer_code not_found, const char *what)
-{
-    struct answer_error e = { .code = ANSWER_INTERNAL };
-
-    switch (status) {
-    case -ENOENT:
-        e.code = not_found;
-        (void)snprintf(e.detail, sizeof e.detail, "there is no such %s", what);
-        break;
-    case -EAGAIN:
-        e.code = ANSWER_PRECONDITION;
-        (void)snprintf(e.detail, sizeof e.detail, "the %s has another revision now (If-Match)",
-                       what);
-        break;
-    case -ENOSPC:
-    case -EDQUOT:
-        e.code = ANSWER_DISK_FULL;
-        (void)snprintf(e.detail, sizeof e.detail, "the disk of this node is full");
-        break;
-    case -ENOBUFS:
-    case -ECANCELED:
-        e.code = ANSWER_QUEUE_FULL;
-        e.retry_after_s = 1;
-        (void)snprintf(e.detail, sizeof e.detail, "the store of this node is busy");
-        break;
-    default:
-        (void)snprintf(e.detail, sizeof e.detail, "the store says %s", err_name(status));
-        break;
-    }
-    return e;
-}
-
 /* ---- runs ---- */
 
 /* Adds what no record has: what a run waits for, and how far it is. */
@@ -68,7 +36,7 @@ static void answer_run(struct query *q, int status, const struct run *run)
     if (!q->forgotten) {
         struct answer_error e = { 0 };
         if (status != 0) {
-            e = runs_error_of(status, ANSWER_UNKNOWN_RUN, "run");
+            e = answer_of_store(status, ANSWER_UNKNOWN_RUN, "run");
         } else if (job_core_run(queue_of(q->node), q->id, &now) && !run_is_ended(run)) {
             if (run_is_ended(&now)) {
                 run_before_end(&now); /* what is not durable is not told */
@@ -119,7 +87,7 @@ static void on_runs(void *arg, int status, const struct run *runs, size_t n, boo
     if (!q->forgotten) {
         struct answer_error e = { 0 };
         if (status != 0) {
-            e = runs_error_of(status, ANSWER_INTERNAL, "run");
+            e = answer_of_store(status, ANSWER_INTERNAL, "run");
         }
         q->fn.runs(q->arg, status != 0 ? &e : NULL, runs, status != 0 ? 0 : n, more);
     }
@@ -144,7 +112,7 @@ static void on_found(void *arg, int status, struct job_store_found *found)
         }
     }
     if (!q->forgotten && status != 0) {
-        const struct answer_error e = runs_error_of(status, ANSWER_INTERNAL, "run");
+        const struct answer_error e = answer_of_store(status, ANSWER_INTERNAL, "run");
         q->fn.found(q->arg, &e, NULL);
     } else if (!q->forgotten) {
         q->fn.found(q->arg, NULL, found);

@@ -90,8 +90,6 @@ int runs_output_open(const struct node *n, struct ulid id, uint32_t attempt,
                      struct sandbox_output **ret, struct err *e);
 /* The document of a run that is in memory: a new reference, or NULL. */
 struct doc *runs_doc(struct node *n, struct ulid id);
-/* What the store says when it does not do what was asked. */
-struct answer_error runs_error_of(int status, enum answer_code not_found, const char *what);
 
 /* ---- uv_batch.c ---- */
 

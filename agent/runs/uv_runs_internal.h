@@ -61,6 +61,9 @@ struct runs {
         struct list list;
         struct map by_run;
         size_t owed; /* of ended runs */
+        /* Copying knows neither the queue's effects nor take-overs. It reports to these: */
+        void (*on_event)(struct node *n, struct job_event *ev);       /* STORED, HOLDERS */
+        void (*on_refused)(struct node *n, const struct run *stands); /* another record stands */
     } copies;
     struct { /* uv_ahead.c: payloads whose records are to follow */
         struct list list;

@@ -5,6 +5,7 @@
 * an object of a pure file refers only to other pure objects and to the functions listed in
   pure_symbols.txt: no clock, descriptor, entropy, thread, environment, no malloc beside mem;
 * a pure object has no writable data;
+* no large group of objects calls each other in a circle (knots.py);
 * no object calls what common/banned.h cannot forbid because its name is an ordinary word.
 """
 import argparse
@@ -14,6 +15,7 @@ import re
 import subprocess
 import sys
 
+import knots
 import rules
 
 
@@ -118,7 +120,7 @@ def main():
             base = name.split(".")[0]
             if not any(fnmatch.fnmatchcase(base, p) for p in patterns):
                 problems.append(f"{source}: a pure file has the writable object {name}")
-    return rules.report("symbols", problems, len(objects))
+    return rules.report("symbols", problems + knots.problems(symbols), len(objects))
 
 
 sys.exit(main())
