@@ -134,7 +134,7 @@ static void limits(struct cli_view *v, const struct json *root)
     add_bytes(v->out, ", uses p50 ", m, "p50_bytes");
     add_bytes(v->out, ", p95 ", m, "p95_bytes");
     add_bytes(v->out, ", p99 ", m, "p99_bytes");
-    (void)buf_addf(v->out, "; %.0f out-of-memory kills\n", cli_json_num(m, "oom_kills"));
+    (void)buf_addf(v->out, "\n        %.0f out-of-memory kills\n", cli_json_num(m, "oom_kills"));
     add_bytes(v->out, "limit   ", l, "memory_bytes");
     (void)buf_adds(v->out, " (");
     cli_text_safe(v->out, cli_json_str(l, "basis"));

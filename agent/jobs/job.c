@@ -322,11 +322,8 @@ static void w_limits(struct json_w *w, const struct run_limits *l)
     }
 }
 
-static void w_job(struct json_w *w, const struct job *j, bool shown)
+static void w_program(struct json_w *w, const struct job *j)
 {
-    if (j->name[0] != '\0') {
-        json_kv_cstr(w, "name", j->name);
-    }
     json_kv_cstr(w, "image", j->image);
     if (j->has_entrypoint) {
         w_list(w, "entrypoint", &j->entrypoint);
@@ -347,6 +344,14 @@ static void w_job(struct json_w *w, const struct job *j, bool shown)
     if (j->init != JOB_INIT_BY_PROGRAM) {
         json_kv_bool(w, "init", j->init == JOB_INIT_AGENT);
     }
+}
+
+static void w_job(struct json_w *w, const struct job *j, bool shown)
+{
+    if (j->name[0] != '\0') {
+        json_kv_cstr(w, "name", j->name);
+    }
+    w_program(w, j);
     w_limits(w, &j->limits);
     if (j->has_egress) {
         w_list(w, "egress", &j->egress);

@@ -187,7 +187,9 @@ def test_answers_match_their_schemas(api, job, image):
                  "callbacks": [{"url": "https://example.org/"}], "require": ["no.such.thing"]})
     api("POST", f"/v1/hooks/{other}/h", b"{}")
     (delivery,) = wait_for(lambda: api("GET", f"/v1/deliveries?job={other}").json()["deliveries"])
-    concrete = {"{job}": name, "{id}": run["id"], "{delivery}": delivery["id"],
+    batch = api("POST", f"/v1/jobs/{name}/batches", {"count": 2}).json()
+    concrete = {"batches/{id}": "batches/" + batch["id"],
+                "{job}": name, "{id}": run["id"], "{delivery}": delivery["id"],
                 "{node}": api("GET", "/v1/nodes").json()["nodes"][0]["name"]}
     looked_at, wrong = 0, []
     for path, operations in root["paths"].items():

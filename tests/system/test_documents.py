@@ -165,7 +165,7 @@ def test_a_name_without_a_tag(shared_node, tmp_path):
     assert p.stdout == b"image\n", p
     shared_node.http("PUT", "/v1/jobs/bare", {"image": "bare", "command": ["echo", "job"]})
     assert shared_node.cli("submit", "--wait", "bare").stdout == b"job\n"
-    p = shared_node.cli("submit", "bare", "--", "echo", "image", check=False)
+    p = shared_node.cli("submit", "--workdir", "/", "bare", check=False)
     assert p.returncode == 2 and b"'bare' is a job" in p.stderr and b"bare:latest" in p.stderr, p
     p = shared_node.cli("submit", "nobody", check=False)
     assert p.returncode == 1 and p.stderr.endswith(b"; no job has that name, either\n"), p

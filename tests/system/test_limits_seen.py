@@ -164,4 +164,4 @@ def test_nice(box, user):
     look = "cut -d ' ' -f 19 /proc/self/stat"
     out = sh(box, f"{look}; sh -c \"{look}\"; renice -n -1 -p $$ 2>&1; {look}", nice=10, user=user)
     assert out.splitlines()[:2] + out.splitlines()[3:] == ["10"] * 3 and "denied" in out, out
-    assert sh(box, look) == "0\n"
+    assert sh(box, look) == f"{os.nice(0)}\n"

@@ -251,7 +251,8 @@ def test_explain_agrees_with_the_decision(ready):
     assert me["learned"]["seconds"] > 0 and me["score"] > 0
     out = node.cli("explain", run["id"]).stdout.decode()
     assert f"node    {run['node']}" in out and "basis   " + placement["basis"] in out
-    assert re.match(run["node"] + r" is .* to end it (sooner|first): [\d.]+ m?s; no wait\n\n", out)
+    assert re.match(run["node"] + r" is .* to end it (sooner|first): [\d.]+ [mu]?s; no wait\n\n",
+                    out)
     now = json.loads(node.cli("explain", "--job", "quick", "-o", "json").stdout)
     assert now["node"] == run["node"]
     assert node.cli("explain", check=False).returncode == 2

@@ -62,8 +62,8 @@ def test_a_job_says_the_head_of_its_answer(own_cluster):
     c.kill("gamma")
 
     def answer(node, head, script):
-        return node.http("POST", f'/v1/jobs/web/runs?spec={{"args":["{script}"]}}'.replace(" ", "+"),
-                         head, {"Prefer": "wait=30", "Accept": "text/*"})
+        target = f'/v1/jobs/web/runs?spec={{"args":["{script}"]}}'.replace(" ", "+")
+        return node.http("POST", target, head, {"Prefer": "wait=30", "Accept": "text/*"})
     for node in a, b:
         r = answer(node, "status: 302 Found\r\nLocation: /x\nSet-Cookie: a=b\n", "true")
         assert (r.status, r.headers["Location"], r.headers["Set-Cookie"]) == (302, "/x", None)
