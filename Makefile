@@ -286,6 +286,7 @@ check-sim: $(SIM) $(SIM:=.clang)
 		$(B)/sim/sim_replica.clang --worlds 3 | diff $(B)/sim/gcc.log -
 	@$(B)/sim/sim_node --worlds 3 > $(B)/sim/gcc.log && \
 		$(B)/sim/sim_node.clang --worlds 3 | diff $(B)/sim/gcc.log -
+	@$(B)/sim/sim_node --worlds 1 --seed 213 # two heirs give two attempts one number
 	@echo "ok   sim: gcc and clang agree"
 
 $(B)/sim/%.clang: $(B)/clang/tests/sim/%.o \

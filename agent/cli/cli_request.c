@@ -134,6 +134,9 @@ static int write_member(struct json_w *w, const struct cli_args *a, const char *
     if (kind == LIMITS_COUNT || kind == LIMITS_MILLI) {
         return write_number(w, option, option, value, e);
     }
+    if (strcmp(option, "timeout") == 0 && value[0] >= 'a' && cli_is_image(str_of(value))) {
+        return err_say(e, -EINVAL, "'-t %s': -t is --timeout, and a job has no terminal", value);
+    }
     json_kv_cstr(w, option, kind == LIMITS_TIME ? cli_duration(value, duration) : value);
     return 0;
 }

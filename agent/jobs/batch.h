@@ -1,12 +1,12 @@
 /*
  * batch - what the lines of a batch say. Pure.
  *
- *   {"batch": {"concurrency": 20, "stop_after": {"failed": 10}}}     the rules: always there in
- * what
- *   {"payload": "a.jpg"}                                             is kept, at will from clients
+ *   {"batch": {"concurrency": 20, "stop_after": {"failed": 10}}}     the rules
+ *   {"payload": "a.jpg"}                                             the payload of one run
  *   {"args": ["b.jpg"], "env": {"Q": "9"}}                           the options of one run
  *
- * With a count in the rules there is one line more, which is for all its runs.
+ * Clients may leave the rules out; a stored batch always has them. When the rules have a count, one
+ * more line follows, and it stands for all runs.
  */
 #ifndef AGENT_JOBS_BATCH_H
 #define AGENT_JOBS_BATCH_H

@@ -499,6 +499,8 @@ def test_docker_habits(job):
     job.early = (422, {"detail": "there is no image 'ls:latest'", "code": "unknown_image"})
     p = agent(job, "submit", "-d", "busybox:1", "ls")
     assert b"'-d busybox:1' sends that text as the payload: leave -d away" in p.stderr
+    p = agent(job, "submit", "-t", "busybox:1", "ls")
+    assert p.returncode == 2 and b"a job has no terminal" in p.stderr
 
 
 def test_early_refusal_ends_the_upload(job, tmp_path):
