@@ -211,6 +211,8 @@ class FakeNode:
                                    json.loads(q["spec"]))
             doc = json.loads(body)
             return self.submit(conn, None, doc["image"], b"", doc)
+        if path == "/v1/runs" and "parent" in q:  # no run causes another one here
+            return self.answer(conn, 200, {"runs": [], "next": None})
         if path == "/v1/runs":
             return self.list_runs(conn, q)
         m = re.fullmatch(r"/v1/runs/([^/]+)(/\w+)?", path)
