@@ -203,20 +203,32 @@ static void on_batch_written(void *arg, int status)
     query_free(q);
 }
 
+/* Tells a batch that nobody knows from one that has ended, or that is not this node's. */
+static void on_idle_batch(void *arg, const struct answer_error *error, const struct run *run,
+                          bool replayed)
+{
+    static const struct answer_error idle = { .code = ANSWER_CONFLICT,
+                                              .detail = "no batch with this id is at work" };
+    struct query *q = arg;
+
+    if (!q->forgotten && !q->node->closing) {
+        runs_refuse(q->node, error != NULL ? error : &idle, q->fn.run, q->arg);
+    }
+    query_free(q);
+}
+
 void runs_pause_batch(struct node *n, struct ulid id, bool paused, answer_run_fn *fn, void *arg)
 {
-    static const struct answer_error none = { .code = ANSWER_CONFLICT,
-                                              .detail = "no batch with this id is at work" };
+    struct query *q = query_new(n, NULL, arg);
     char key[KEY_CAP];
     struct run batch;
 
-    if (!job_core_run(queue_of(n), id, &batch) || !run_is_batch(&batch) || run_is_ended(&batch)) {
-        runs_refuse(n, &none, fn, arg);
-        return;
-    }
-    struct query *q = query_new(n, NULL, arg);
     q->id = id;
     q->fn.run = fn;
+    if (!job_core_run(queue_of(n), id, &batch) || !run_is_batch(&batch) || run_is_ended(&batch)) {
+        runs_get(n, id, on_idle_batch, q);
+        return;
+    }
     int rc =
         paused ? table_write(n->table, TABLE_PAUSE, batch_key(key, id), STR("{\"paused\":true}"),
                              on_batch_written, q, NULL)
