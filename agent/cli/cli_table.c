@@ -100,6 +100,9 @@ static void render_cell(struct buf *out, struct str text, size_t width, const st
     if (!c->right && !last) {
         (void)buf_addf(out, "%*s", pad, "");
     }
+    while (last && text.n == 0 && out->len > 0 && out->data[out->len - 1] == ' ') {
+        out->data[--out->len] = '\0'; /* no line ends in blanks */
+    }
     (void)buf_adds(out, last ? "\n" : "  ");
 }
 

@@ -871,8 +871,9 @@ TEST(together)
     start_peer(&n);
     char *a = get(&n, "/v1/runs?limit=10");
     STATUS(a, "200");
-    /* Both have it, both are asked. */
-    HAS(strstr(a, RUN_ID) + 1, RUN_ID);
+    /* Both nodes have the run; the list shows it once. */
+    HAS(a, RUN_ID);
+    assert_null(strstr(strstr(a, RUN_ID) + 1, RUN_ID));
     HAS(a, "\"partial\":[]");
     HAS(get(&n, "/v1/status"), "\"answered\":2");
     a = get(&n, "/v1/nodes");
