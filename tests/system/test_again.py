@@ -1,5 +1,6 @@
 """A run once more, what it got on stdin, and what became of its attempts."""
 from conftest import IMAGE, wait_until
+from test_cluster import own_cluster  # noqa: F401 (a fixture)
 from test_triggers import put
 
 
@@ -66,3 +67,19 @@ def test_each_attempt_is_known(node_with_image):
     assert [line.split()[:4] for line in table] == [
         ["1", "failed", "exit", "2"], ["2", "failed", "exit", "1"], ["3", "succeeded", "exit", "0"]]
     assert node.cli("logs", "--attempt", "2", run["id"]).stdout == b"2\n"
+
+
+def test_any_node_tells_the_attempts_when_their_node_is_dead(own_cluster):
+    a, b, _ = c = own_cluster()
+    put(a, "flaky", "cat; echo $AGENT_ATTEMPT >&2; exit $((2 - AGENT_ATTEMPT))",
+        retries={"max": 1, "delay": "0s"})
+    c.knows("flaky")
+    r = a.http("POST", '/v1/jobs/flaky/runs?spec={"require":["node.name=gamma"]}', b"hello")
+    old = a.wait_run(r.json()["id"])
+    new = a.wait_run(b.http("POST", f"/v1/runs/{old['id']}/again", b"").json()["id"])
+    c.kill("gamma")
+    assert [(x["node"], x["exit_code"]) for x in b.run(old["id"])["attempts"]] == [
+        ("gamma", 1), ("gamma", 0)]
+    assert b.cli("logs", "--attempt", "1", old["id"]).stdout == b"1\n"
+    assert b.cli("payload", old["id"]).stdout == b"hello"
+    assert new["cause"]["run"] == old["id"] and output(b, new) == b"hello"

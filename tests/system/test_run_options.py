@@ -135,7 +135,7 @@ def test_a_repeated_call_is_one_run(node):
 
 
 def test_a_second_node_runs_it_and_goes_on_with_it(make_node, image_tar):
-    a, b = cluster(make_node, 2, node__slots=4, gossip__profile="local")
+    a, b, _ = cluster(make_node, 3, node__slots=4, gossip__profile="local")
     a.cli("push", image_tar)
     put(a, "says", **BASE)
     there = {"args": ["x"], "env": {"Q": "9"}, "require": ["node.name=n1"]}
@@ -148,7 +148,7 @@ def test_a_second_node_runs_it_and_goes_on_with_it(make_node, image_tar):
     wait_states(b, {"n0": "dead"})
 
     def taken():
-        """the other node has taken the run over"""
+        """another node has taken the run over"""
         r = b.http("GET", f"/v1/runs/{later}")
         return r.status == 200 and r.json()["epoch"] == 2 and r.json()
     assert wait_for(taken, 30)["scheduled_at"] == planned
