@@ -68,9 +68,10 @@ def methods(node, top):
     rootfs = top / "rootfs"
     found = {"agent": lambda cmd, kind, n: [node.agent, "submit", "compare/box:1", "--wait", "--",
                                             *cmd]}
-    if shutil.which("podman"):
+    if shutil.which("podman") and shutil.which("runc"):  # crun refuses hybrid cgroups
         found["podman"] = lambda cmd, kind, n: [
             "podman", "--root", str(top / "podman"), "--runroot", str(top / "podman-run"),
+            "--runtime", "runc", "--storage-driver", "vfs",  # overlay would leave a mount behind
             "--cgroup-manager", "cgroupfs", "run", "--rm", "--network", "none", "--log-driver",
             "none", "--ulimit", "nofile=1024:1024", "--ulimit", "nproc=1024:1024", "--rootfs",
             str(rootfs) + ":O", *cmd]
