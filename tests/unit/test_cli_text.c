@@ -163,7 +163,7 @@ TEST(table)
     assert_int_equal(cli_table_render(&t, &v), 0);
     assert_string_equal(buf_cstr(&b), "NAME       N  LAST\n"
                                       "a\\x1b      5  x\n"
-                                      "\xe2\x82\xac      12345  \n");
+                                      "\xe2\x82\xac      12345\n");
     buf_reset(&b);
     v = (struct cli_view){ .out = &b, .colour = true };
     assert_int_equal(cli_table_render(&t, &v), 0);
