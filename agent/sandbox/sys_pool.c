@@ -148,7 +148,8 @@ static uint32_t boxes_of(const struct launcher *l, const struct box_key *k)
     return n;
 }
 
-/* The kind that lacks most. */
+/* The kind that lacks most; one without any sandbox goes first, or a busier kind would get every
+ * slot that becomes free. */
 static struct box_key *key_wanted(struct launcher *l, uint64_t now)
 {
     struct box_key *best = NULL;
@@ -158,8 +159,9 @@ static struct box_key *key_wanted(struct launcher *l, uint64_t now)
         uint32_t wanted =
             k->fd < 0 || now < k->bad_until_ms ? 0 : sandbox_pool_wanted(&k->use, now);
         uint32_t have = wanted == 0 ? 0 : boxes_of(l, k);
-        if (wanted > have && wanted - have > most) {
-            most = wanted - have;
+        uint32_t lack = wanted > have ? wanted - have + (have == 0 ? SANDBOX_SLOTS_MAX : 0) : 0;
+        if (lack > most) {
+            most = lack;
             best = k;
         }
     }

@@ -38,7 +38,8 @@ def sh(box, script, **spec):
         if kind == 2 or not box.prepares:
             assert end["exit_code"] == 0, (end, box.log_of(run))
             return box.output(run).decode()
-        box.execute(box.image, ["sleep", "0.1"], memory_bytes=64 * MIB, cpus_milli=0, pids=50)
+        box.execute(box.image, ["sleep", "0.1"], memory_bytes=64 * MIB, cpus_milli=0, pids=50,
+                    user=spec.get("user", ""))  # the user belongs to a sandbox's kind
     raise AssertionError("no start was warm")
 
 
