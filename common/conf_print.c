@@ -93,11 +93,12 @@ void conf_allowed(const struct conf_key *k, struct buf *out)
     }
 }
 
-/* In quotes when it would be read as something else without them. */
+/* In quotes when it would be read as something else without them, behind "key = ". */
 static void put_text(struct buf *out, const char *text)
 {
     bool doubt;
-    bool plain = str_eqs(conf_value(str_of(text), true, &doubt), text) && text[0] != ';';
+    bool plain =
+        str_eqs(conf_value(str_of(text), true, &doubt), text) && text[0] != ';' && text[0] != '#';
     const char *quote = plain ? "" : str_find(str_of(text), '"') >= 0 ? "'" : "\"";
     buf_addf(out, "%s%s%s", quote, text, quote);
 }

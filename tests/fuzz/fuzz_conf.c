@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "common/conf_value.h"
 #include "common/insist.h"
 #include "common/settings.h"
 
@@ -19,6 +20,23 @@ static void print_all(const struct settings *s, struct buf *out)
         conf_print(k, s, out);
         buf_addc(out, '\n');
     }
+}
+
+/* The syntax has no escapes, and quotes round a list's pieces are not printed: some texts that came
+ * with quotes cannot be written again. */
+static bool can_be_written(const struct settings *s, struct str input)
+{
+    const bool quoted = str_find(input, '"') >= 0 || str_find(input, '\'') >= 0;
+
+    for (size_t i = 0; quoted && i < settings_table.keys_len; i++) {
+        const struct conf_key *k = &settings_table.keys[i];
+        const char *text = conf_holds_text(k) ? (const char *)s + k->offset : "";
+        if ((k->type == CONF_LIST && strpbrk(text, "\"' \t\r") != NULL) ||
+            (strchr(text, '"') != NULL && strchr(text, '\'') != NULL)) {
+            return false;
+        }
+    }
+    return true;
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -36,6 +54,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         return 0;
     }
     (void)settings_check(&s, &e);
+    if (!can_be_written(&s, (struct str){ (const char *)data, size })) {
+        return 0;
+    }
     print_all(&s, &text);
     settings_defaults(&again);
     INSIST(conf_parse(&settings_table, "again", buf_str(&text), &again, NULL, &e) == 0);

@@ -2,12 +2,16 @@
 """Runs libFuzzer programs over their corpus: a number of executions each (smoke), or for a time.
 
 A target `fuzz_thing` reads tests/fuzz/corpus/thing. New inputs go to --new, never into the tracked
-corpus. With a fixed --seed two runs do the same.
+corpus. A smoke run does the same each time, so that a commit that passed once passes again: the
+same --seed, the inputs in the order of their names, and the same addresses, whose comparisons
+libFuzzer learns from. Runs for a time are for finding new faults.
 """
 import argparse
 import concurrent.futures
+import glob
 import json
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -21,20 +25,30 @@ def run(program, args, scratch):
     os.makedirs(new, exist_ok=True)
     cmd = [program, f"-seed={args.seed}", "-print_final_stats=1", "-timeout=20",
            "-rss_limit_mb=2048", f"-artifact_prefix={os.path.join(args.artifacts, name)}-"]
-    cmd.append(f"-max_total_time={args.seconds}" if args.seconds else f"-runs={args.runs}")
-    cmd.append(new)
-    if os.path.isdir(corpus):
-        cmd.append(corpus)
+    inputs = sorted(glob.glob(os.path.join(corpus, "*")))
+    if args.seconds:
+        cmd += [f"-max_total_time={args.seconds}", new]
+    else:
+        cmd = [*args.same_addresses, *cmd, f"-runs={args.runs}"]
+    if inputs:
+        cmd.append("-seed_inputs=" + ",".join(inputs))
     start = time.monotonic()
     p = subprocess.run(cmd, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                       stderr=subprocess.STDOUT)
+                       stderr=subprocess.STDOUT, env={"PATH": "/usr/bin:/bin"})
     text = p.stdout.decode(errors="replace")
     done = 0
     for line in text.splitlines():
         if line.startswith("stat::number_of_executed_units:"):
             done = int(line.split()[1])
-    inputs = len(os.listdir(corpus)) if os.path.isdir(corpus) else 0
-    return name, p.returncode, text, done, inputs, time.monotonic() - start
+    return name, p.returncode, text, done, len(inputs), time.monotonic() - start
+
+
+def same_addresses():
+    """The words before a command that switch address randomization off, where that is allowed."""
+    words = ["setarch", "-R"]
+    allowed = shutil.which(words[0]) and subprocess.run([*words, "true"],
+                                                        capture_output=True).returncode == 0
+    return words if allowed else []
 
 
 def main():
@@ -49,6 +63,7 @@ def main():
     ap.add_argument("--artifacts", default=".")
     ap.add_argument("programs", nargs="*")
     args = ap.parse_args()
+    args.same_addresses = same_addresses()
     passed = failed = 0
     with tempfile.TemporaryDirectory() as scratch, \
             concurrent.futures.ThreadPoolExecutor(args.jobs) as pool:
