@@ -2,6 +2,7 @@
 #include <errno.h>
 
 #include "agent/cli/cli_internal.h"
+#include "common/json_yaml.h"
 
 enum { DOCUMENT_DEPTH_MAX = 64 };
 
@@ -162,4 +163,9 @@ bool cli_documents_same(const struct json *a, const struct json *b)
     write_document(&second, b);
     return buf_error(&first) == 0 && buf_error(&second) == 0 &&
            str_eq(buf_str(&first), buf_str(&second));
+}
+
+int cli_yaml_to_json(struct str text, struct buf *out, struct err *e)
+{
+    return json_from_yaml(text, "a job's document is wanted, such as 'name: NAME'", out, e);
 }

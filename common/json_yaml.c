@@ -2,6 +2,8 @@
  * YAML into JSON, as YAML 1.2's core schema means it: `on`, `yes` and `no` are text, 010 is ten,
  * 12:30 is text. Over libyaml's events; positions are told in lines and columns of the file.
  */
+#include "common/json_yaml.h"
+
 #include <errno.h>
 #include <math.h>
 #include <stdarg.h>
@@ -9,8 +11,8 @@
 #include <stdlib.h>
 #include <yaml.h>
 
-#include "agent/cli/cli_internal.h"
 #include "common/insist.h"
+#include "common/json.h"
 #include "common/mem.h"
 
 enum {
@@ -43,6 +45,7 @@ struct key {
 
 struct yaml {
     struct str text;
+    const char *wanted;
     struct buf *out;
     struct err *e;
     struct buf key_text;
@@ -330,9 +333,7 @@ static int scalar(struct yaml *y, const yaml_event_t *ev)
     }
     if (y->depth == 0) {
         /* An empty document, or none at all. */
-        return s.n == 0 && plain
-                   ? 0
-                   : refuse(y, ev->start_mark, "a job's document is wanted, such as 'name: NAME'");
+        return s.n == 0 && plain ? 0 : refuse(y, ev->start_mark, "%s", y->wanted);
     }
     if (str_find(s, '\0') >= 0) {
         return refuse(y, ev->start_mark, "a NUL byte in a text");
@@ -477,7 +478,7 @@ static int convert(struct yaml *y, yaml_parser_t *p)
     }
 }
 
-int cli_yaml_to_json(struct str text, struct buf *out, struct err *e)
+int json_from_yaml(struct str text, const char *wanted, struct buf *out, struct err *e)
 {
     yaml_parser_t parser;
     struct yaml *y = mem_zalloc(sizeof *y);
@@ -486,6 +487,7 @@ int cli_yaml_to_json(struct str text, struct buf *out, struct err *e)
         return err_set(e, -ENOMEM, "read YAML");
     }
     y->text = text;
+    y->wanted = wanted;
     y->out = out;
     y->e = e;
     buf_init(&y->key_text, TEXT_MAX);
