@@ -1,0 +1,52 @@
+/*
+ * cdi - turns the texts of CDI (Container Device Interface) files into a list of devices. Pure: it
+ * looks at the host only through struct hardware_cdi_host. sys_cdi.h reads the files.
+ */
+#ifndef AGENT_HARDWARE_CDI_H
+#define AGENT_HARDWARE_CDI_H
+
+#include <stddef.h>
+#include <stdint.h>
+
+#include "common/err.h"
+#include "common/json.h"
+#include "common/str.h"
+
+enum {
+    HARDWARE_CDI_DIRS_MAX = 8,
+    HARDWARE_CDI_FILES_MAX = 64, /* in all directories */
+    HARDWARE_CDI_FILE_BYTES_MAX = 1024 * 1024,
+    HARDWARE_CDI_BYTES_MAX = 4 * 1024 * 1024, /* of all files */
+    HARDWARE_CDI_ALL_NAMES_MAX = 1024,        /* in all files */
+    HARDWARE_CDI_PROBLEMS_MAX = 128,
+    HARDWARE_CDI_KINDS_MAX = 8,
+    HARDWARE_CDI_DEVICES_MAX = 128,
+    HARDWARE_CDI_NAME_MAX = 63,  /* bytes of a kind or a name */
+    HARDWARE_CDI_PATH_MAX = 511, /* bytes of a path or of a link's target */
+    /* The limits below hold for one device. */
+    HARDWARE_CDI_NAMES_MAX = 8,
+    HARDWARE_CDI_NODES_MAX = 64,
+    HARDWARE_CDI_MOUNTS_MAX = 256,
+    HARDWARE_CDI_LINKS_MAX = 256,
+    HARDWARE_CDI_ENV_MAX = 128,
+    HARDWARE_CDI_FOLDERS_MAX = 32,
+};
+
+struct hardware_cdi; /* holds the files' texts, as they were read */
+
+struct hardware_cdi_host {
+    /* Gives st_mode and st_rdev of a path, following links. 0 or -Exxx. */
+    int (*stat)(void *arg, const char *path, uint32_t *ret_mode, uint64_t *ret_number);
+    /* Copies the SONAME of a library into dst[cap]. 0, or -Exxx when it has none. */
+    int (*soname)(void *arg, const char *path, char *dst, size_t cap);
+    void *arg;
+};
+
+/* Parses the texts and writes the members "devices" and "device_problems" (README.md shows them)
+ * into the object that is open. `unhealthy` has a name a line; `kept` (devices.not, may be NULL)
+ * has names that commas divide. Such a name, "kind=name" or bare, takes its devices out.
+ * Bad files are no error. -ENOMEM, -ENOBUFS (of w's buffer): what was written is then worthless. */
+int hardware_cdi_report(const struct hardware_cdi *c, const struct hardware_cdi_host *host,
+                        struct str unhealthy, const char *kept, struct json_w *w, struct err *e);
+
+#endif
