@@ -33,6 +33,7 @@ static int fake_stat(void *arg, const char *path, uint32_t *ret_mode, uint64_t *
         return -EACCES;
     }
     *ret_mode = strstr(path, "listens") != NULL     ? S_IFSOCK
+                : strstr(path, "folder") != NULL    ? S_IFDIR
                 : strstr(path, "disk") != NULL      ? S_IFBLK
                 : str_starts(str_of(path), "/dev/") ? S_IFCHR
                                                     : S_IFREG;
@@ -285,6 +286,7 @@ static const struct {
     { "mounts: [{hostPath: /a, containerPath: /b}, " MOUNT("/run/listens") MOUNT("/run/gone/socket")
       "]", "mounts", "[{host:/a,at:/b}]" },
     { "mounts: [" MOUNT("/dev/by-path/a") "]", "nodes", "[{host:/dev/by-path/a,at:/dev/by-path/a}]" },
+    { "mounts: [" MOUNT("/dev/folder") "]", "mounts", "[{host:/dev/folder,at:/dev/folder}]" },
     { "env: [A=1, AB=, A=2=3]", "env", "[A=2=3,AB=]" },
     { "additionalGIDs: [44], intelRdt: {closID: x}, netDevices: [], hooks: null", "env", "[]" },
     { "hooks: [" HOOK("create-symlinks, --link, '../c::/dev/by-path/0:1', '--link=a::/b'") "]",
