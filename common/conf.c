@@ -20,7 +20,8 @@
 const struct conf_key *conf_find(const struct conf_table *t, struct str section, struct str key)
 {
     for (size_t i = 0; i < t->keys_len; i++) {
-        if (str_eqs(section, t->keys[i].section) && str_eqs(key, t->keys[i].key)) {
+        if (str_eqs(section, t->keys[i].section) &&
+            (t->keys[i].type == CONF_NAMED || str_eqs(key, t->keys[i].key))) {
             return &t->keys[i];
         }
     }
@@ -138,6 +139,10 @@ static int parse_number(const struct conf_key *k, struct str value, uint64_t *re
         *ret = 0;
         return 0;
     }
+    if (k->most != NULL && str_eqs(value, k->most)) {
+        *ret = UINT64_MAX;
+        return 0;
+    }
     uint64_t v = 0;
     int r = k->type == CONF_SIZE       ? str_size(value, &v)
             : k->type == CONF_DURATION ? str_duration_ms(value, &v)
@@ -173,6 +178,8 @@ static int set_value(const struct conf_key *k, struct str value, void *obj)
     case CONF_ADDR:
     case CONF_LIST:
         return set_text(k, value, obj);
+    case CONF_NAMED:
+        return value.n == 0 ? 0 : -EINVAL; /* only its default comes here */
     case CONF_CHOICE:
         return set_choice(k, value, obj);
     case CONF_BOOL: {
@@ -284,6 +291,51 @@ static int bad_value(const struct conf_key *k, const char *where, struct str val
                    k->key, STR_ARG(shown), cut ? "…" : "", buf_cstr(&allowed));
 }
 
+/* The line of this name among those of a CONF_NAMED, with its newline; empty: there is none. */
+static struct str named_line(const char *lines, struct str name)
+{
+    struct str rest = str_of(lines);
+    struct str line;
+
+    while (str_split(&rest, '\n', &line)) {
+        if (str_eq(str_slice(line, 0, (size_t)str_find(line, '=')), name)) {
+            return (struct str){ line.p, line.n + 1 };
+        }
+    }
+    return STR("");
+}
+
+static int assign_named(const struct conf_key *k, const char *where, struct str name,
+                        struct str value, bool replaces, void *obj, struct err *e)
+{
+    char *lines = text_of(k, obj);
+    const struct str old = named_line(lines, name);
+    size_t len = strlen(lines);
+
+    if (!str_is_name(name)) {
+        return err_say(e, -EINVAL, "%sa name in [%s] has %s", where, k->section, STR_NAME_RULE);
+    }
+    if (old.n != 0 && !replaces) {
+        return err_say(e, -EINVAL, "%s%s.%.*s is there twice", where, k->section, STR_ARG(name));
+    }
+    if (!str_is_utf8(value) || str_find(value, '\n') >= 0) {
+        return bad_value(k, where, value, e);
+    }
+    if (len - old.n + name.n + value.n + 2 >= k->size) {
+        return err_say(e, -EINVAL, "%sthe lines of [%s] have more than %zu bytes together", where,
+                       k->section, k->size - 1);
+    }
+    if (old.n != 0) {
+        const size_t at = (size_t)(old.p - lines);
+        memmove(lines + at, old.p + old.n, len - at - old.n + 1);
+        len -= old.n;
+    }
+    if (value.n != 0) {
+        (void)snprintf(lines + len, k->size - len, "%.*s=%.*s\n", STR_ARG(name), STR_ARG(value));
+    }
+    return 0;
+}
+
 /* One assignment from wherever. line: see struct conf_seen. */
 static int assign(const struct conf_table *t, const char *where, struct str section, struct str key,
                   struct str value, uint32_t line, void *obj, struct conf_seen *seen, struct err *e)
@@ -291,6 +343,9 @@ static int assign(const struct conf_table *t, const char *where, struct str sect
     const struct conf_key *k = conf_find(t, section, key);
     if (k == NULL) {
         return unknown_key(t, where, section, key, e);
+    }
+    if (k->type == CONF_NAMED) {
+        return assign_named(k, where, key, value, line == UINT32_MAX, obj, e);
     }
     size_t i = (size_t)(k - t->keys);
     if (line != UINT32_MAX && seen->line[i] != 0) {

@@ -39,6 +39,9 @@ enum conf_type {
     CONF_DURATION, /* uint64_t, milliseconds */
     CONF_MILLI,    /* uint64_t, thousandths: "0.5" is 500 */
     CONF_CHOICE,   /* unsigned: the index in choices */
+    /* char[size]: all keys of a section whose names are free, kept as lines of "name=value". An
+     * empty value removes the name. The row's key only stands for them in the manual. */
+    CONF_NAMED,
 };
 
 struct conf_key {
@@ -51,6 +54,7 @@ struct conf_key {
     /* Numbers: in the member's unit. Text: least and most bytes (max 0: size - 1). */
     uint64_t min, max;
     const char *zero;           /* numbers: the word that stands for 0 ("auto", "none"), or NULL */
+    const char *most;           /* numbers: the word that stands for UINT64_MAX, or NULL */
     const char *unit;           /* for people: "a size", … NULL takes the type's */
     bool reloadable;            /* SIGHUP applies it */
     bool secret;                /* the value is never printed */
@@ -92,7 +96,8 @@ bool conf_is_override(const char *arg);
 
 /* NULL when unknown. */
 const struct conf_key *conf_find(const struct conf_table *t, struct str section, struct str key);
-/* One value as text, as one would write it ("(secret)" for a secret one). */
+/* One value as text, as one would write it ("(secret)" for a secret one). Of CONF_NAMED: whole
+ * lines. */
 void conf_print(const struct conf_key *k, const void *obj, struct buf *out);
 /* What the key takes, for people: "a size in bytes (…), 1MiB to 1TiB". */
 void conf_allowed(const struct conf_key *k, struct buf *out);

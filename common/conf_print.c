@@ -48,7 +48,7 @@ static void put_number(const struct conf_key *k, uint64_t v, struct buf *out)
 static bool is_text(const struct conf_key *k)
 {
     return k->type == CONF_TEXT || k->type == CONF_PATH || k->type == CONF_ADDR ||
-           k->type == CONF_LIST;
+           k->type == CONF_LIST || k->type == CONF_NAMED;
 }
 
 static const char *unit_of(const struct conf_key *k)
@@ -64,6 +64,7 @@ static const char *unit_of(const struct conf_key *k)
         [CONF_DURATION] = "a duration (250ms, 10s, 1h30m, 7d)",
         [CONF_MILLI] = "a number with up to three decimals",
         [CONF_CHOICE] = "",
+        [CONF_NAMED] = "text",
     };
     return k->unit != NULL ? k->unit : units[k->type];
 }
@@ -88,19 +89,30 @@ void conf_allowed(const struct conf_key *k, struct buf *out)
     put_number(k, k->min, out);
     buf_adds(out, " to ");
     put_number(k, k->max, out);
-    if (k->zero != NULL) {
-        buf_addf(out, ", or '%s'", k->zero);
+    if (k->zero != NULL || k->most != NULL) {
+        buf_addf(out, ", or '%s'", k->zero != NULL ? k->zero : k->most);
     }
 }
 
 /* In quotes when it would be read as something else without them, behind "key = ". */
-static void put_text(struct buf *out, const char *text)
+static void put_text(struct buf *out, struct str text)
 {
     bool doubt;
-    bool plain =
-        str_eqs(conf_value(str_of(text), true, &doubt), text) && text[0] != ';' && text[0] != '#';
-    const char *quote = plain ? "" : str_find(str_of(text), '"') >= 0 ? "'" : "\"";
-    buf_addf(out, "%s%s%s", quote, text, quote);
+    bool plain = str_eq(conf_value(text, true, &doubt), text) && !str_starts(text, ";") &&
+                 !str_starts(text, "#");
+    const char *quote = plain ? "" : str_find(text, '"') >= 0 ? "'" : "\"";
+    buf_addf(out, "%s%.*s%s", quote, STR_ARG(text), quote);
+}
+
+static void put_named(struct buf *out, struct str lines)
+{
+    struct str line;
+    struct str name;
+    while (str_split(&lines, '\n', &line) && str_split(&line, '=', &name)) {
+        buf_addf(out, "%.*s = ", STR_ARG(name));
+        put_text(out, line);
+        buf_addc(out, '\n');
+    }
 }
 
 void conf_print(const struct conf_key *k, const void *obj, struct buf *out)
@@ -108,8 +120,10 @@ void conf_print(const struct conf_key *k, const void *obj, struct buf *out)
     const char *at = (const char *)obj + k->offset;
     if (is_text(k) && k->secret && at[0] != '\0') {
         buf_adds(out, "(secret)");
+    } else if (k->type == CONF_NAMED) {
+        put_named(out, str_of(at));
     } else if (is_text(k)) {
-        put_text(out, at);
+        put_text(out, str_of(at));
     } else if (k->type == CONF_BOOL) {
         bool b;
         memcpy(&b, at, sizeof b);
@@ -123,6 +137,8 @@ void conf_print(const struct conf_key *k, const void *obj, struct buf *out)
         memcpy(&v, at, sizeof v);
         if (v == 0 && k->zero != NULL) {
             buf_adds(out, k->zero);
+        } else if (v == UINT64_MAX && k->most != NULL) {
+            buf_adds(out, k->most);
         } else {
             put_number(k, v, out);
         }

@@ -17,7 +17,8 @@ static size_t quoted_span(struct str s)
 
 bool conf_holds_text(const struct conf_key *k)
 {
-    return k->type == CONF_TEXT || k->type == CONF_PATH || k->type == CONF_LIST;
+    return k->type == CONF_TEXT || k->type == CONF_PATH || k->type == CONF_LIST ||
+           k->type == CONF_NAMED;
 }
 
 struct str conf_unquoted(struct str s)

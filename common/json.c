@@ -615,6 +615,23 @@ bool json_real(const struct json *v, double *ret)
     return true;
 }
 
+const char *json_text(const struct json *obj, const char *key)
+{
+    struct str s;
+    return json_str(json_get(obj, key), &s) ? s.p : "";
+}
+
+uint64_t json_count(const struct json *obj, const char *key)
+{
+    int64_t n = 0;
+    return json_int(json_get(obj, key), &n) && n > 0 ? (uint64_t)n : 0;
+}
+
+const struct json *json_first(const struct json *obj, const char *key)
+{
+    return json_at(json_get(obj, key), 0);
+}
+
 const char *json_type_name(enum json_type t)
 {
     static const char *const names[] = {

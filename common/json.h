@@ -69,7 +69,12 @@ bool json_str(const struct json *v, struct str *ret);
 bool json_int(const struct json *v, int64_t *ret);
 bool json_bool(const struct json *v, bool *ret);
 bool json_real(const struct json *v, double *ret); /* takes integers too */
-const char *json_type_name(enum json_type t);      /* "a string", "an object", … */
+/* Members of documents that we wrote ourselves, with what stands for one that is missing or of
+ * another type: a string or "", a number from 0 on or 0, the first element of an array or NULL. */
+const char *json_text(const struct json *obj, const char *key);
+uint64_t json_count(const struct json *obj, const char *key);
+const struct json *json_first(const struct json *obj, const char *key);
+const char *json_type_name(enum json_type t); /* "a string", "an object", … */
 
 #define JSON_EACH(pos, parent) \
     for (const struct json *pos = (parent)->child; pos != NULL; pos = pos->next)

@@ -6,6 +6,7 @@
 #include "common/insist.h"
 #include "common/log.h"
 #include "common/mem.h"
+#include "common/volume.h"
 
 _Static_assert(LOG_ERROR == 0 && LOG_WARN == 1 && LOG_INFO == 2 && LOG_DEBUG == 3, "log.level");
 _Static_assert(LOG_TEXT == 0 && LOG_JSON == 1, "log.format");
@@ -274,6 +275,9 @@ int settings_check(const struct settings *s, struct err *e)
     }
     if (r == 0) {
         r = check_mqtt(&s->mqtt, e);
+    }
+    if (r == 0) {
+        r = volume_check_all(s->volumes.lines, s->node.data_dir, e);
     }
     return r == 0 ? check_limits(s, e) : r;
 }

@@ -38,6 +38,7 @@ struct settings_node {
     char user[SETTINGS_TEXT_MAX];
     uint64_t slots;                            /* runs at a time; 0: auto */
     uint64_t memory;                           /* bytes for runs; 0: auto */
+    uint64_t disk;                             /* bytes for runs' disks; UINT64_MAX: auto */
     char labels[SETTINGS_LIST_MAX];            /* key=value,… */
     char capabilities_mask[SETTINGS_LIST_MAX]; /* capabilities that this node hides */
 };
@@ -136,7 +137,8 @@ struct settings_sandbox {
     uint64_t timeout_ms; /* default of a job */
     uint64_t timeout_max_ms;
     uint64_t grace_ms;
-    uint64_t disk_bytes; /* writable layer, default and most */
+    uint64_t disk_bytes; /* writable layer: the default, and the most that is kept in memory */
+    uint64_t disk_max;   /* most that a job may ask for; 0: what a node has */
     uint64_t disk_inodes;
     uint64_t output_bytes;
     uint64_t log_bytes;
@@ -144,6 +146,21 @@ struct settings_sandbox {
     uint64_t nofile;
     uint64_t core_bytes; /* RLIMIT_CORE */
     uint64_t prepared;   /* sandboxes kept ready; 0: none */
+};
+
+struct settings_volumes {
+    char lines[2 * SETTINGS_LIST_MAX]; /* common/volume.h reads them */
+};
+
+struct settings_caches {
+    uint64_t max_bytes;
+    uint64_t age_ms;
+};
+
+struct settings_devices {
+    char dirs[SETTINGS_PATH_MAX]; /* a list */
+    char unhealthy[SETTINGS_PATH_MAX];
+    char left_out[SETTINGS_PATH_MAX]; /* a list */
 };
 
 #define SETTINGS_RESCTRL_PATH "/sys/fs/resctrl"
@@ -185,6 +202,9 @@ struct settings {
     struct settings_registry registry;
     struct settings_routing routing;
     struct settings_sandbox sandbox;
+    struct settings_volumes volumes;
+    struct settings_caches caches;
+    struct settings_devices devices;
     struct settings_telemetry telemetry;
     struct settings_mqtt mqtt;
     struct settings_callbacks callbacks;

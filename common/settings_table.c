@@ -36,6 +36,9 @@ static const struct conf_section sections[] = {
     { "registry", "Other registries that images come from." },
     { "routing", "How the processor for a run is chosen." },
     { "sandbox", "What a run may use. A job's own limits stand within these." },
+    { "volumes", "Directories of this machine that jobs may mount, by name." },
+    { "caches", "What is kept for a job from run to run on this node." },
+    { "devices", "GPUs and other devices that jobs may ask for, described by CDI files." },
     { "telemetry", "What is measured while runs run." },
     { "mqtt", "Sensors: the broker whose topics trigger jobs." },
     { "callbacks", "Who is told of a run's end." },
@@ -51,7 +54,8 @@ static const struct conf_key keys[] = {
     { AT(node, data_dir), .key = "data_dir", .type = CONF_PATH, .def = "/var/lib/agent",
       .help =
           "Where everything durable lives: records, payloads, output, images, run directories. It may be\n"
-          "a symbolic link, and so may 'blobs' and 'layers' in it, where the images are." },
+          "a symbolic link, and so may 'blobs' and 'layers' in it, where the images are, and 'disks',\n"
+          "where runs' disks and caches are." },
     { AT(node, user), .key = "user", .type = CONF_TEXT, .def = "agent",
       .help = "The unprivileged account that the network-facing process runs as." },
     { AT(node, slots), .key = "slots", .type = CONF_INT, .def = "auto", .min = 1, .max = 4096,
@@ -62,6 +66,11 @@ static const struct conf_key keys[] = {
       .help =
           "Memory that all runs together may reserve. auto: nine tenths of what the machine (or our\n"
           "cgroup) has. A job's default limit is never more." },
+    { AT(node, disk), .key = "disk", .type = CONF_SIZE, .def = "auto", .max = TIB(1024),
+      .most = "auto", .reloadable = true,
+      .help =
+          "Disk that all runs and caches together may reserve. auto: nine tenths of what is free\n"
+          "beyond store.min_free_bytes. 0: no run has a disk or a cache here." },
     { AT(node, labels), .key = "labels", .type = CONF_LIST, .def = "",
       .help = "key=value pairs that jobs can ask for." },
     { AT(node, capabilities_mask), .key = "capabilities_mask", .type = CONF_LIST, .def = "",
@@ -309,10 +318,15 @@ static const struct conf_key keys[] = {
     { AT(sandbox, disk_bytes), .key = "disk_bytes", .type = CONF_SIZE, .def = "1GiB", .min = MIB(1),
       .max = TIB(16), .reloadable = true,
       .help =
-          "What a run may write to its file system; also the most that a job may ask for, there\n"
-          "and in /dev/shm." },
+          "What a run may write to its file system, which is memory up to this size and a disk of\n"
+          "its own beyond. Also the most that a job may ask for in /dev/shm." },
+    { AT(sandbox, disk_max), .key = "disk_max", .type = CONF_SIZE, .def = "auto", .min = MIB(1),
+      .max = TIB(15), .zero = "auto", .reloadable = true,
+      .help = "The largest disk that a job may ask for. auto: what a node has (node.disk)." },
     { AT(sandbox, disk_inodes), .key = "disk_inodes", .type = CONF_INT, .def = "100000", .min = 64,
-      .max = 100000000, .reloadable = true, .help = "Files and directories that a run may make." },
+      .max = 100000000, .reloadable = true,
+      .help =
+          "Files and directories that a run may make. On a disk: one for each 16 KiB, if that is more." },
     { AT(sandbox, output_bytes), .key = "output_bytes", .type = CONF_SIZE, .def = "1GiB",
       .min = KIB(4), .max = TIB(1), .reloadable = true,
       .help =
@@ -334,6 +348,40 @@ static const struct conf_key keys[] = {
           "The most sandboxes that wait ready for the next run of a job in use, one per slot.\n"
           "Each takes about 1 MiB beside what node.memory gives to runs; while the machine is short\n"
           "of memory none waits. none: each is built when its run comes." },
+
+    /* --- volumes --- */
+    { AT(volumes, lines), .key = "NAME", .type = CONF_NAMED, .def = "", .reloadable = true,
+      .unit = "a path, then words behind commas",
+      .help =
+          "One line for each volume, under a name of your choice: data = /srv/data, read-only\n"
+          "read-only: no job writes there. owner=UID:GID: the job's user is this one on disk; without\n"
+          "it a writable volume keeps all ids, from sandbox.uid_base on, and must begin empty.\n"
+          "jobs=render-* backup: only jobs of these names. ids=server: no ids are mapped, as the NFS\n"
+          "server gives all writers one." },
+
+    /* --- caches --- */
+    { AT(caches, max_bytes), .key = "max_bytes", .type = CONF_SIZE, .def = "20GiB", .max = TIB(15),
+      .reloadable = true,
+      .help =
+          "All caches of this node together, and never more than a fifth of the disk. The longest\n"
+          "unused ones go first." },
+    { AT(caches, age_ms), .key = "age", .type = CONF_DURATION, .def = "14d", .min = SECONDS(1),
+      .max = DAYS(3650), .reloadable = true,
+      .help = "A cache that no run has used for so long goes." },
+
+    /* --- devices --- */
+    { AT(devices, dirs), .key = "dirs", .type = CONF_LIST, .def = "/etc/cdi,/var/run/cdi",
+      .reloadable = true,
+      .help =
+          "Directories with CDI files (*.json, *.yaml); a later one wins. A change in them is seen\n"
+          "within seconds." },
+    { AT(devices, unhealthy), .key = "unhealthy", .type = CONF_PATH,
+      .def = "/run/agent/unhealthy-devices", .reloadable = true,
+      .help =
+          "A file with a device's name in each line, for whoever watches the hardware: no new run\n"
+          "gets these." },
+    { AT(devices, left_out), .key = "not", .type = CONF_LIST, .def = "", .reloadable = true,
+      .help = "Devices that are kept for others, such as nvidia.com/gpu=0." },
 
     /* --- telemetry --- */
     { AT(telemetry, interval_ms), .key = "interval", .type = CONF_DURATION, .def = "1s", .min = 100,

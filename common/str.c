@@ -643,3 +643,58 @@ const char *str_nearer(struct str written, const char *best, const char *other)
 
     return str_distance(written, str_of(other)) < most ? other : best;
 }
+
+bool str_is_name(struct str s)
+{
+    static const char first[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
+
+    if (s.n == 0 || s.n > STR_NAME_MAX || s.p[0] == '\0' || strchr(first, s.p[0]) == NULL) {
+        return false;
+    }
+    for (size_t i = 1; i < s.n; i++) {
+        char c = s.p[i];
+        if (c == '\0' || (strchr(first, c) == NULL && strchr("._-", c) == NULL)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static bool matches(struct str s, struct str pattern)
+{
+    size_t at = 0;
+    size_t i = 0;
+    size_t behind_star = 0; /* 0: no star so far */
+    size_t star_took = 0;
+
+    while (i < s.n) {
+        if (at < pattern.n && pattern.p[at] == '*') {
+            behind_star = ++at;
+            star_took = i;
+        } else if (at < pattern.n && pattern.p[at] == s.p[i]) {
+            at++;
+            i++;
+        } else if (behind_star != 0) {
+            at = behind_star;
+            i = ++star_took;
+        } else {
+            return false;
+        }
+    }
+    while (at < pattern.n && pattern.p[at] == '*') {
+        at++;
+    }
+    return at == pattern.n;
+}
+
+bool str_matches(struct str s, struct str patterns)
+{
+    struct str pattern;
+
+    while (str_split(&patterns, ' ', &pattern)) {
+        if (pattern.n != 0 && matches(s, pattern)) {
+            return true;
+        }
+    }
+    return false;
+}

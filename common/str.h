@@ -70,6 +70,13 @@ int str_unhex(struct str s, void *dst, size_t n);
 char *str_fmt_size(char *dst, size_t cap, uint64_t bytes);
 char *str_fmt_duration(char *dst, size_t cap, uint64_t us);
 
+/* Is it a name as jobs, secrets, volumes and caches have them? */
+enum { STR_NAME_MAX = 63 };
+#define STR_NAME_RULE "1 to 63 letters, digits, '.', '_', '-', and begins with a letter or digit"
+bool str_is_name(struct str s);
+/* Does it match one of these patterns, which blanks divide? '*' stands for any bytes. */
+bool str_matches(struct str s, struct str patterns);
+
 /* Only ASCII from the blank to the tilde? Such a text can be the value of a header. */
 bool str_is_printable(struct str s);
 /* Valid UTF-8 without NUL? */

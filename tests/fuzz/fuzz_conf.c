@@ -16,7 +16,10 @@ static void print_all(const struct settings *s, struct buf *out)
 {
     for (size_t i = 0; i < settings_table.keys_len; i++) {
         const struct conf_key *k = &settings_table.keys[i];
-        buf_addf(out, "[%s]\n%s = ", k->section, k->key);
+        buf_addf(out, "[%s]\n", k->section);
+        if (k->type != CONF_NAMED) {
+            buf_addf(out, "%s = ", k->key);
+        }
         conf_print(k, s, out);
         buf_addc(out, '\n');
     }

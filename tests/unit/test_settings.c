@@ -126,6 +126,7 @@ TEST(the_table_is_sound)
         }
         assert_true(k->type == CONF_BOOL     ? k->size == sizeof(bool)
                     : k->type == CONF_CHOICE ? k->size == sizeof(unsigned)
+                    : k->type == CONF_NAMED  ? k->size > 8
                     : k->type >= CONF_INT    ? k->size == sizeof(uint64_t)
                                              : k->size > 8);
     }
