@@ -6,6 +6,7 @@
 #include "agent/cli/sys_backup.h"
 #include "common/insist.h"
 #include "common/str.h"
+#include "common/ustar.h"
 
 const char *cli_backup_key(const struct settings *s, size_t nth, const char **ret_name)
 {
@@ -29,16 +30,6 @@ const char *cli_backup_key(const struct settings *s, size_t nth, const char **re
     return keys[nth].path;
 }
 
-static void sum_of(const char block[BACKUP_BLOCK], char dst[8])
-{
-    unsigned sum = 8 * ' ';
-    for (size_t i = 0; i < BACKUP_BLOCK; i++) {
-        sum += i < 148 || i >= 156 ? (unsigned char)block[i] : 0;
-    }
-    (void)snprintf(dst, 8, "%06o", sum & 0777777);
-    dst[7] = ' ';
-}
-
 int cli_backup_head(char block[BACKUP_BLOCK], const char *name, uint64_t size, struct err *e)
 {
     if (strlen(name) > 99) {
@@ -47,15 +38,10 @@ int cli_backup_head(char block[BACKUP_BLOCK], const char *name, uint64_t size, s
     if (size >> 33 != 0) {
         return err_say(e, -EFBIG, "'%s' has 8 GiB or more", name);
     }
-    memset(block, 0, BACKUP_BLOCK);
-    (void)snprintf(block, 100, "%s", name);
-    memcpy(block + 100, "0000600\0000000000\0000000000", 24);
-    (void)snprintf(block + 124, 12, "%011llo", (unsigned long long)size);
-    memcpy(block + 136, "00000000000", 12);
-    block[156] = '0';
-    memcpy(block + 257, "ustar", 6);
-    block[263] = block[264] = '0';
-    sum_of(block, block + 148);
+    const struct ustar_entry file = {
+        .type = USTAR_FILE, .name = str_of(name), .mode = 0600, .size = size
+    };
+    ustar_block(&file, block);
     return 0;
 }
 
