@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <grp.h>
+#include <limits.h>
 #include <netdb.h>
 #include <netinet/in.h>
 #include <stdio.h>
@@ -29,6 +30,8 @@
 #include "common/sys/sys_user.h"
 
 enum { BACKLOG = 4096 };
+
+static char config_path[PATH_MAX]; /* the real one; "": there is no file */
 
 /* ---- the unpacker that the launcher's confined children run ---- */
 
@@ -152,7 +155,6 @@ static int secrets_hand(const struct settings *s, struct sandbox_launcher_config
 static char **agent_argv(const struct daemon_options *opt)
 {
     char **argv = mem_calloc(opt->overrides_len + 4, sizeof(*argv));
-    char *config = opt->config != NULL ? realpath(opt->config, NULL) : NULL;
     size_t n = 0;
 
     if (argv == NULL) {
@@ -160,11 +162,10 @@ static char **agent_argv(const struct daemon_options *opt)
     }
     argv[n++] = mem_strdup("agent");
     argv[n++] = mem_strdup(DAEMON_AGENT_WORD);
-    argv[n++] = mem_strdup(config != NULL ? config : "");
+    argv[n++] = mem_strdup(config_path);
     for (size_t i = 0; i < opt->overrides_len; i++) {
         argv[n++] = mem_strdup(opt->overrides[i]);
     }
-    free(config);
     for (size_t i = 0; i < n; i++) {
         if (argv[i] == NULL) {
             return NULL;
@@ -235,6 +236,26 @@ static int data_dir_reach(const struct settings *s, struct err *e)
     return rc;
 }
 
+/* ---- SIGHUP ---- */
+
+/* The agent process reads the same file, and says what is wrong with it. */
+static void reload(const void *arg, int root, struct settings *s)
+{
+    const struct daemon_options *opt = arg;
+    AUTO_BUF struct buf text = BUF_INIT(CONF_FILE_MAX);
+    AUTO_MEM struct settings *next = mem_alloc(sizeof(*next));
+    AUTO_FD int fd = sys_open_beneath(root, config_path, O_RDONLY | O_NONBLOCK, 0, SYS_IN_ROOT);
+    char *bytes = fd < 0 ? NULL : buf_reserve(&text, CONF_FILE_MAX);
+    const ssize_t n = bytes == NULL ? -1 : sys_read_full(fd, bytes, CONF_FILE_MAX);
+    size_t taken;
+
+    if (n >= 0 && next != NULL &&
+        settings_parse(config_path, (struct str){ bytes, (size_t)n }, opt->overrides,
+                       opt->overrides_len, next, NULL) == 0) {
+        (void)settings_reload(s, next, &taken, NULL, NULL);
+    }
+}
+
 /* ---- start ---- */
 
 static void doubt(const char *sentence)
@@ -288,6 +309,10 @@ static int start(const struct daemon_options *opt, struct settings *s,
             return rc;
         }
         config->listen_fds_len = DAEMON_FDS;
+    }
+    if (opt->config != NULL && realpath(opt->config, config_path) != NULL) {
+        config->reload = reload;
+        config->reload_arg = opt;
     }
     config->agent_argv = agent_argv(opt);
     return config->agent_argv == NULL ? err_set(e, -ENOMEM, "the agent's arguments") : 0;

@@ -7,8 +7,9 @@ static const struct {
     const char *words;
     const char *hint;
 } hints[] = {
-    { "-v --volume --mount volumes volume mounts volumeMounts",
-      "jobs have no volumes; the payload comes on stdin, results go out on stdout" },
+    { "-v --volume --mount volumes volume volumeMounts",
+      "a job's document names a node's volume: \"mounts\": [{\"volume\": \"data\", \"at\": "
+      "\"/data\"}]" },
     { "-P --publish --publish-all --expose ports port expose",
       "jobs have no ports; a submit, a schedule or a web hook starts one, with its payload on "
       "stdin" },
@@ -17,8 +18,8 @@ static const struct {
     { "-i -it -ti --interactive --tty tty stdin_open",
       "runs have no terminal; with --wait stdin goes to the run, and stdout comes back" },
     { "exec attach cp",
-      "nobody gets into a run; its payload goes in, 'agent output' and 'agent logs' "
-      "show what comes out" },
+      "nobody gets into a run; its payload goes in, 'agent output', 'agent logs' and 'agent "
+      "files' show what comes out" },
     { "build", "images are built elsewhere: docker build, then docker save IMAGE | agent push -" },
     { "pull", "images come by 'agent push', and by themselves from registries "
               "(registry.upstreams)" },
@@ -29,8 +30,9 @@ static const struct {
     { "--restart restart restartPolicy",
       "jobs end, they are no services; \"retries\" repeats one that failed, \"triggers\" start it "
       "anew" },
-    { "--gpus --device --privileged --cap-add devices privileged cap_add",
-      "jobs have no devices and no privileges" },
+    { "--gpus --device gpus",
+      "a job's document asks for them: \"devices\": {\"nvidia.com/gpu\": 1}" },
+    { "--privileged --cap-add privileged cap_add", "jobs have no privileges" },
     { "cmd args", "the words behind the entrypoint are \"command\" here" },
     { "environment envs variables",
       "variables are \"env\" here, an object: {\"NAME\": \"value\"}" },

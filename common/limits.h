@@ -38,7 +38,7 @@
     OPTION(uint64_t, pids, "pids", 0, "N", "image: most processes and threads", .record = "pids", \
            .min = 2, .max = 4194304) \
     OPTION(uint64_t, disk_bytes, "disk", 0, "SIZE", \
-           "image: most bytes written to the file system", .record = "disk_bytes", \
+           "image: most bytes written; over 1GiB on a disk", .record = "disk_bytes", \
            .kind = LIMITS_BYTES, .min = 1 << 20, .max = INT64_MAX) \
     /* 0: the node's. */ \
     OPTION(uint64_t, shm_bytes, "shm", 0, "SIZE", "image: size of /dev/shm", \
@@ -65,7 +65,12 @@
            "image: nobody else on the sibling threads of its cores", .record = "isolate", \
            .kind = LIMITS_SWITCH, .optional = true) \
     OPTION(uint8_t, nice, "nice", 0, "N", "image: 0 to 19: how willingly it gives way to others", \
-           .record = "nice", .max = 19, .optional = true, .feature = 1 << 3)
+           .record = "nice", .max = 19, .optional = true, .feature = 1 << 3) \
+    /* The other members of a document's "disk": where it is, and how many files it holds (0: by \
+     * its size). */ \
+    OTHER(uint8_t, on_disk, .record = "disk_on", .kind = LIMITS_WORD, \
+          .words = { "memory", "disk" }, .max = 1, .optional = true) \
+    OTHER(uint64_t, disk_files, .record = "disk_files", .max = 1000000000, .optional = true)
 
 /* The members, for the beginning of a struct. */
 #define LIMITS_MEMBER(type, member, ...) type member;

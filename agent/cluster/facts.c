@@ -2,6 +2,7 @@
 
 #include <stdio.h>
 
+#include "agent/routing/data.h"
 #include "common/insist.h"
 
 static const struct {
@@ -37,6 +38,12 @@ void facts_class_of(const struct route_fact *facts, size_t n, struct facts_class
             c.features.llc_mib = (float)number_of(f->value, 1 << 20);
         } else if (str_eqs(f->name, FACT_MHZ)) {
             c.features.ghz = (float)number_of(f->value, 100000) / 1000;
+        } else if (str_eqs(f->name, ROUTE_FACT_DISK)) {
+            c.disk_bytes = number_of(f->value, INT64_MAX);
+        } else if (str_eqs(f->name, ROUTE_FACT_DISK_SPEED)) {
+            c.disk_mib_per_s = (uint32_t)number_of(f->value, UINT32_MAX);
+        } else if (str_starts(f->name, ROUTE_FACT_DEVICE)) {
+            c.has_devices = c.has_devices || number_of(f->value, UINT32_MAX) != 0;
         } else {
             for (size_t k = 0; k < ARRAY_LEN(feature_facts); k++) {
                 if (str_eqs(f->name, feature_facts[k].fact) && !str_eqs(f->value, "false")) {
@@ -54,6 +61,9 @@ void facts_class_tell(const struct facts_class *from, struct route_candidate *to
     to->features = from->features;
     to->isa = from->isa;
     to->arch = from->arch;
+    to->disk_bytes = from->disk_bytes;
+    to->disk_mib_per_s = from->disk_mib_per_s;
+    to->has_devices = from->has_devices;
 }
 
 /* ---- this node's own ---- */

@@ -46,6 +46,10 @@ struct facts_class {
     struct str arch;
     struct route_features features;
     uint8_t isa; /* x86-64 level; 0: not known */
+    /* Not of its class, but asked for at every decision, too. */
+    uint64_t disk_bytes;
+    uint32_t disk_mib_per_s;
+    bool has_devices;
 };
 void facts_class_of(const struct route_fact *facts, size_t n, struct facts_class *ret);
 /* Fills in what placement wants to know of a node's class. */

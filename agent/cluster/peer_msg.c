@@ -320,6 +320,8 @@ void peer_report_result(const struct peer_report *r, struct job_result *ret)
         .innocent = r->innocent,
         .output_bytes = run->output_bytes,
         .log_bytes = run->log_bytes,
+        .files_bytes = run->files_bytes,
+        .files_count = run->files_count,
         .started_us = run->started_us,
         .ended_us = run->ended_us,
         .usage = run->usage,

@@ -57,6 +57,37 @@ static struct route_cold_line cold_of(const struct json *root)
     return (struct route_cold_line){ (uint32_t)base, (uint32_t)mib, (uint32_t)runs };
 }
 
+/* "dev" has a kind's hash and how many of it are free, for each kind. */
+static void stock_write(struct json_w *w, const struct route_stock *s)
+{
+    if (s->disk_bytes != 0) {
+        json_kv_u64(w, "disk", s->disk_bytes);
+    }
+    if (s->kinds_len != 0) {
+        json_kv_arr(w, "dev");
+        for (size_t i = 0; i < s->kinds_len; i++) {
+            json_w_u64(w, s->kinds[i].hash);
+            json_w_u64(w, s->kinds[i].free);
+        }
+        json_w_end(w);
+    }
+}
+
+static void stock_read(const struct json *root, struct route_stock *s)
+{
+    const struct json *v = json_first(root, "dev");
+    int64_t hash;
+    int64_t free;
+
+    (void)u64_of(root, "disk", INT64_MAX, &s->disk_bytes);
+    while (s->kinds_len < NEEDS_KINDS_MAX && json_int(v, &hash) && json_int(v->next, &free) &&
+           free >= 0) {
+        s->kinds[s->kinds_len].hash = (uint32_t)hash;
+        s->kinds[s->kinds_len++].free = (uint32_t)free;
+        v = v->next->next;
+    }
+}
+
 void row_load_write(struct buf *out, const struct row_load *l)
 {
     struct json_w w;
@@ -80,6 +111,7 @@ void row_load_write(struct buf *out, const struct row_load *l)
         json_kv_u64(&w, "mib", two_digits(l->cold.mib_us));
         json_kv_u64(&w, "colds", two_digits(l->cold.runs));
     }
+    stock_write(&w, &l->stock);
     if (l->draining) {
         json_kv_bool(&w, "drain", true);
     }
@@ -109,6 +141,7 @@ int row_load_parse(struct str text, struct row_load *ret, struct err *e)
     (void)u64_of(root, "sens", SANDBOX_SLOTS_MAX, &v[5]);
     (void)json_bool(json_get(root, "drain"), &l.draining);
     l.cold = cold_of(root);
+    stock_read(root, &l.stock);
     l.slots_free = (unsigned)v[0];
     l.running = (unsigned)v[1];
     l.active = (unsigned)v[2];

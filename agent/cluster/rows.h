@@ -34,6 +34,7 @@ struct row_load {
     unsigned running, active, queued;
     unsigned polluters, sensitive; /* runs there, by their class of cache */
     struct route_cold_line cold;   /* of images that it has to fetch; runs 0: nothing measured */
+    struct route_stock stock;
     bool draining;
 };
 void row_load_write(struct buf *out, const struct row_load *l);

@@ -15,7 +15,10 @@ void room_request_of(const struct run *run, const struct job *job, struct str te
                                    .prefer = texts + JOB_REQUIRE_MAX + 1,
                                    .cache_sensitive = run->limits.cache == RUN_CACHE_SENSITIVE,
                                    .pollutes = run->limits.cache == RUN_CACHE_POLLUTER,
-                                   .profile_key = str_of(run->profile) };
+                                   .profile_key = str_of(run->profile),
+                                   .job = str_of(run->job),
+                                   .needs = job->needs,
+                                   .disk_bytes = room_disk_of(&run->limits) };
     for (size_t i = 0; i < job->require.n && i < JOB_REQUIRE_MAX; i++) {
         texts[i] = str_of(job->require.v[i]);
         ret->require_len = i + 1;

@@ -45,6 +45,8 @@ void learn_observation_of(const struct job_result *r, const struct telemetry_tot
     }
     /* Held back for more than a twentieth of its time: that was the quota, not the machine. */
     o.throttled = t->throttled_us > t->elapsed_us / 20;
+    /* Nor is the time of a run that filled a cache the machine's. */
+    o.throttled = o.throttled || r->usage.caches > RUN_CACHES_FOUND;
     if (t->mem_peak_bytes != 0) {
         o.memory_need_bytes = route_memory_need(t->mem_peak_bytes, t->mem_fixed_peak_bytes,
                                                 t->samples, limits->memory_bytes);

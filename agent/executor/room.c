@@ -13,6 +13,8 @@ struct hold {
     uint32_t attempt;
     uint64_t memory_bytes;
     enum run_cache cache;
+    uint64_t disk_bytes;
+    char *devices; /* NULL: none */
 };
 
 struct room {
@@ -23,6 +25,7 @@ struct room {
     uint64_t memory_used;
     unsigned cache_used[RUN_CACHE_COUNT]; /* of slots_used, by their class of cache */
     struct room_queue queue;
+    struct stock *stock;
     uint64_t run_us; /* how long attempts take: a moving mean; 0: none has ended */
     struct facts_class class_of;
     struct route_fact facts[FACTS_MAX];
@@ -33,7 +36,8 @@ int room_new(const char *name, uint64_t k0, uint64_t k1, struct room **ret)
 {
     struct room *r = mem_zalloc(sizeof *r);
 
-    if (r == NULL) {
+    if (r == NULL || (r->stock = stock_new()) == NULL) {
+        mem_free(r);
         return -ENOMEM;
     }
     run_set_text(r->name, sizeof r->name, str_of(name));
@@ -47,10 +51,12 @@ struct room *room_free(struct room *r)
     struct hold *h;
 
     for (size_t i = 0; r != NULL && (h = map_next(&r->holds, &i)) != NULL;) {
+        mem_free(h->devices);
         mem_free(h);
     }
     if (r != NULL) {
         map_release(&r->holds);
+        stock_free(r->stock);
     }
     return mem_free(r);
 }
@@ -73,6 +79,16 @@ uint64_t room_reserve_of(const struct run_limits *l)
                : l->memory_bytes;
 }
 
+uint64_t room_disk_of(const struct run_limits *l)
+{
+    return l->on_disk ? l->disk_bytes : 0;
+}
+
+struct stock *room_stock(const struct room *r)
+{
+    return r->stock;
+}
+
 int room_hold(struct room *r, struct ulid run, uint32_t attempt, uint64_t memory_bytes,
               enum run_cache cache)
 {
@@ -81,7 +97,9 @@ int room_hold(struct room *r, struct ulid run, uint32_t attempt, uint64_t memory
     if (h == NULL) {
         return -ENOMEM;
     }
-    *h = (struct hold){ run, attempt, memory_bytes, cache };
+    *h = (struct hold){
+        .run = run, .attempt = attempt, .memory_bytes = memory_bytes, .cache = cache
+    };
     int rc = map_add(&r->holds, ulid_key(&h->run), h);
     if (rc != 0) {
         mem_free(h);
@@ -91,6 +109,63 @@ int room_hold(struct room *r, struct ulid run, uint32_t attempt, uint64_t memory
     r->memory_used += memory_bytes;
     r->cache_used[cache]++;
     return 0;
+}
+
+static void hold_unequip(struct room *r, struct hold *h)
+{
+    if (h->disk_bytes != 0 || h->devices != NULL) {
+        stock_give_back(r->stock, h->disk_bytes, str_of(h->devices));
+    }
+    h->disk_bytes = 0;
+    h->devices = mem_free(h->devices);
+}
+
+int room_adopt_data(struct room *r, struct ulid run, uint64_t disk_bytes, struct str devices)
+{
+    struct hold *h = map_get(&r->holds, ulid_key(&run));
+
+    if (h == NULL || (disk_bytes == 0 && devices.n == 0)) {
+        return 0;
+    }
+    hold_unequip(r, h);
+    if (devices.n != 0 && (h->devices = mem_strndup(devices.p, devices.n)) == NULL) {
+        return -ENOMEM;
+    }
+    h->disk_bytes = disk_bytes;
+    stock_hold(r->stock, disk_bytes, devices);
+    return 0;
+}
+
+int room_equip(struct room *r, struct ulid run, uint64_t disk_bytes, const struct needs *needs)
+{
+    AUTO_BUF struct buf devices = BUF_INIT(SANDBOX_DEVICES_MAX);
+
+    if (room_devices_of(r, run) != NULL || (disk_bytes == 0 && needs == NULL)) {
+        return 0;
+    }
+    if (stock_choose(r->stock, needs, &devices) != 0) {
+        return -EBUSY;
+    }
+    return buf_error(&devices) != 0 ? -ENOMEM
+                                    : room_adopt_data(r, run, disk_bytes, buf_str(&devices));
+}
+
+int room_hold_for(struct room *r, struct ulid run, uint32_t attempt,
+                  const struct route_request *req)
+{
+    int rc = room_hold(r, run, attempt, req->memory_bytes, room_cache_of(req));
+
+    if (rc == 0 && (rc = room_equip(r, run, req->disk_bytes, req->needs)) != 0) {
+        (void)room_give_back(r, run, attempt);
+    }
+    return rc;
+}
+
+const char *room_devices_of(const struct room *r, struct ulid run)
+{
+    const struct hold *h = map_get(&r->holds, ulid_key(&run));
+
+    return h != NULL ? h->devices : NULL;
 }
 
 bool room_give_back(struct room *r, struct ulid run, uint32_t attempt)
@@ -105,6 +180,7 @@ bool room_give_back(struct room *r, struct ulid run, uint32_t attempt)
     r->slots_used--;
     r->memory_used -= h->memory_bytes;
     r->cache_used[h->cache]--;
+    hold_unequip(r, h);
     mem_free(h);
     return true;
 }
@@ -120,7 +196,7 @@ enum room_answer room_ask(struct room *r, struct ulid run, uint32_t attempt,
                           const struct route_request *req, uint64_t now_ms)
 {
     const struct hold *h = map_get(&r->holds, ulid_key(&run));
-    const struct route_candidate self = room_candidate(r);
+    const struct route_candidate self = room_candidate(r, req);
     struct route_verdict verdict;
     struct route_decision decision;
 
@@ -134,8 +210,7 @@ enum room_answer room_ask(struct room *r, struct ulid run, uint32_t attempt,
     if (!decision.possible) {
         return ROOM_IMPOSSIBLE;
     }
-    return decision.chosen == 0 && !is_wanted(r, now_ms) &&
-                   room_hold(r, run, attempt, req->memory_bytes, room_cache_of(req)) == 0
+    return decision.chosen == 0 && !is_wanted(r, now_ms) && room_hold_for(r, run, attempt, req) == 0
                ? ROOM_TAKEN
                : ROOM_BUSY;
 }
@@ -158,7 +233,7 @@ void room_learn(struct room *r, uint64_t run_us)
     r->run_us = r->run_us == 0 ? run_us : r->run_us - r->run_us / 8 + run_us / 8;
 }
 
-struct route_candidate room_candidate(const struct room *r)
+struct route_candidate room_candidate(const struct room *r, const struct route_request *req)
 {
     uint64_t memory = r->size.memory_bytes;
     struct route_candidate c = {
@@ -172,17 +247,21 @@ struct route_candidate room_candidate(const struct room *r)
         .slots_free = r->size.slots > r->slots_used ? r->size.slots - r->slots_used : 0,
         .polluters = r->cache_used[RUN_CACHE_POLLUTER],
         .sensitive = r->cache_used[RUN_CACHE_SENSITIVE],
+        .stock = stock_free_now(r->stock),
         .facts = r->facts,
         .facts_len = r->facts_len,
     };
 
+    if (req != NULL && req->needs != NULL) {
+        c.devices_taken = (uint8_t)stock_choose(r->stock, req->needs, NULL);
+    }
     facts_class_tell(&r->class_of, &c);
     return c;
 }
 
 void room_load_of(const struct room *r, uint64_t now_ms, struct room_load *ret)
 {
-    const struct route_candidate self = room_candidate(r);
+    const struct route_candidate self = room_candidate(r, NULL);
 
     *ret = (struct room_load){
         .slots_free = is_wanted(r, now_ms) ? 0 : self.slots_free,

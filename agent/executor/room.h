@@ -15,6 +15,7 @@
 #include <stdint.h>
 
 #include "agent/cluster/facts.h"
+#include "agent/executor/stock.h"
 #include "agent/jobs/jobs.h"
 #include "common/ids.h"
 
@@ -27,6 +28,8 @@ struct room *room_free(struct room *r); /* NULL is fine; returns NULL */
 void room_set(struct room *r, const struct facts_size *size, const struct route_fact *facts,
               size_t facts_len);
 
+struct stock *room_stock(const struct room *r); /* its disk and devices; lives as long */
+
 enum { ROOM_TEXTS_MAX = 2 * JOB_REQUIRE_MAX + 1 }; /* one is of `isolate` */
 /* What placement needs to know of a run. texts holds the texts that *ret points to. */
 void room_request_of(const struct run *run, const struct job *job, struct str texts[ROOM_TEXTS_MAX],
@@ -38,11 +41,20 @@ int room_document_check(const struct job *job, struct job_problems *problems, st
 
 /* The memory that is held for a run with these limits. */
 uint64_t room_reserve_of(const struct run_limits *l);
+uint64_t room_disk_of(const struct run_limits *l); /* and the disk */
 enum run_cache room_cache_of(const struct route_request *req);
 /* Holds room without asking whether there is any. -EEXIST: an attempt of this run holds some
  * already; -ENOMEM. */
 int room_hold(struct room *r, struct ulid run, uint32_t attempt, uint64_t memory_bytes,
               enum run_cache cache);
+/* The same with the disk and the devices of a request. -EBUSY: its devices are not free. */
+int room_hold_for(struct room *r, struct ulid run, uint32_t attempt,
+                  const struct route_request *req);
+/* Gives a run that holds room its disk and free devices, unless it has them. -EBUSY, -ENOMEM. */
+int room_equip(struct room *r, struct ulid run, uint64_t disk_bytes, const struct needs *needs);
+/* A run that holds room has had this disk and these devices since an earlier life. -ENOMEM. */
+int room_adopt_data(struct room *r, struct ulid run, uint64_t disk_bytes, struct str devices);
+const char *room_devices_of(const struct room *r, struct ulid run); /* NULL: none */
 /* False: this attempt held none. */
 bool room_give_back(struct room *r, struct ulid run, uint32_t attempt);
 
@@ -63,8 +75,9 @@ void room_set_queue(struct room *r, const struct room_queue *q);
 /* An attempt that took so long has ended here. */
 void room_learn(struct room *r, uint64_t run_us);
 
-/* This machine as placement sees it. Pointers are the room's, until it changes. */
-struct route_candidate room_candidate(const struct room *r);
+/* This machine as placement sees it for a request (NULL: none in particular). Pointers are the
+ * room's, until it changes. */
+struct route_candidate room_candidate(const struct room *r, const struct route_request *req);
 
 /* What others are told. */
 struct room_load {

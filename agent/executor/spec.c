@@ -125,19 +125,25 @@ static void own_env_fill(const struct spec_input *in, struct own_env *o)
 /* The job's environment with ours behind it: the later one wins. */
 static int env_make(const struct spec_input *in, struct image_strv *ret, struct err *e)
 {
+    AUTO_BUF struct buf data = BUF_INIT(SANDBOX_SPEC_MAX);
+    spec_data_env(in, &data);
     struct own_env *o = mem_zalloc(sizeof *o);
-    char **v = mem_calloc(in->job->env.n + OWN_ENV_MAX, sizeof *v);
+    /* An entry of `data` has two bytes at least. */
+    char **v = mem_calloc(in->job->env.n + data.len / 2 + OWN_ENV_MAX, sizeof *v);
     int rc = -ENOMEM;
 
-    if (o != NULL && v != NULL && own_env_cause(in->run, o) == 0) {
+    if (o != NULL && v != NULL && buf_error(&data) == 0 && own_env_cause(in->run, o) == 0) {
+        struct image_strv all = { .v = v, .n = 0 };
         own_env_fill(in, o);
         for (size_t i = 0; i < in->job->env.n; i++) {
-            v[i] = in->job->env.v[i];
+            v[all.n++] = in->job->env.v[i];
+        }
+        for (size_t at = 0; at < data.len; at += strlen(data.data + at) + 1) {
+            v[all.n++] = data.data + at;
         }
         for (size_t i = 0; i < o->n; i++) {
-            v[in->job->env.n + i] = o->text[i];
+            v[all.n++] = o->text[i];
         }
-        const struct image_strv all = { .v = v, .n = in->job->env.n + o->n };
         rc = image_env(in->config, &all, ret, e);
     }
     mem_free(v);
@@ -280,6 +286,7 @@ int spec_make(const struct spec_input *in, struct spec *ret, struct err *e)
         .process_one = process_one(in, &ret->argv),
     };
     limits_make(in, &ret->spec.limits);
+    spec_data_make(in, &ret->spec);
     rc = egress_make(in, ret, e);
     rc = rc != 0 ? rc : sandbox_spec_check(&ret->spec, e);
     if (rc != 0) {
@@ -311,6 +318,11 @@ _Static_assert((int)RUN_HIT_PIDS == (int)SANDBOX_HIT_PIDS &&
                    (int)RUN_HIT_SHM == (int)SANDBOX_HIT_SHM,
                "the same limits");
 
+_Static_assert((int)RUN_CACHES_FOUND == (int)SANDBOX_CACHES_FOUND &&
+                   (int)RUN_CACHES_MADE == (int)SANDBOX_CACHES_MADE &&
+                   (int)RUN_CACHES_MISSING == (int)SANDBOX_CACHES_MISSING,
+               "the same ways to find a cache");
+
 static uint32_t kib_of(uint64_t bytes)
 {
     return bytes >> 10 < UINT32_MAX ? (uint32_t)(bytes >> 10) : UINT32_MAX;
@@ -326,6 +338,9 @@ static void usage_of(const struct sandbox_result *r, const struct telemetry_tota
     };
 
     u->hits = r->hits;
+    u->caches = r->caches;
+    u->counts[RUN_DISK_PEAK_BYTES] = r->disk_peak_bytes;
+    u->counts[RUN_DISK_PEAK_FILES] = r->disk_peak_files;
     if ((t->has & TELEMETRY_HAS_CPU) == 0) {
         /* No cgroup to ask: what waiting for the processes told. */
         u->measured = r->started_wall_us != 0;
@@ -427,6 +442,8 @@ void spec_result_of(const struct sandbox_result *r, const struct telemetry_total
         .log_truncated = r->stderr_truncated,
         .output_bytes = r->stdout_kept,
         .log_bytes = r->stderr_bytes,
+        .files_bytes = r->files_bytes,
+        .files_count = r->files_count,
         .started_us = r->started_wall_us,
         .ended_us = r->ended_wall_us,
         .detail = detail_of(r),

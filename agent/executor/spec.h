@@ -33,6 +33,8 @@ struct spec_input {
     const struct settings *settings;
     const struct hardware_caps *mask;
     int64_t now_us;
+    const char *devices;              /* that the room holds for it; NULL: none */
+    const struct json_doc *inventory; /* which describes them */
 };
 
 /* -EINVAL, -E2BIG (the image or the job asks for what cannot be; e says what), -ENOMEM. */
@@ -43,5 +45,16 @@ void spec_release(struct spec *s);
  * into. */
 void spec_result_of(const struct sandbox_result *r, const struct telemetry_totals *t,
                     struct job_result *ret);
+
+/* ---- spec_data.c ---- */
+
+/* Fills in the spec's mounts, devices and files; they point into what `in` points to. */
+void spec_data_make(const struct spec_input *in, struct sandbox_spec *s);
+/* Appends the variables that its devices and files add, each with its NUL. */
+void spec_data_env(const struct spec_input *in, struct buf *out);
+/* Where files were why it failed, r->detail says so, in dst. in_memory_max: sandbox.disk_bytes;
+ * shared_bytes: of its memory that no process of it held any more. */
+void spec_data_explain(const struct run_limits *l, uint64_t in_memory_max, uint64_t shared_bytes,
+                       struct job_result *r, char dst[ERR_TEXT_MAX]);
 
 #endif

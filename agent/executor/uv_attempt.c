@@ -195,8 +195,12 @@ static int ask_launcher(struct attempt *a, struct str secrets, struct err *e)
         .settings = &n->settings,
         .mask = &n->facts.masked,
         .now_us = sys_wall_us(),
+        .devices = room_devices_of(n->executor->room, a->run.id),
+        .inventory = stock_inventory(room_stock(n->executor->room)),
     };
 
+    a->run.usage.devices[0] = '\0';
+    run_add_devices(&a->run.usage, str_of(in.devices));
     in.layers = supply_layers(a->image, &in.layers_len);
     int rc = spec_make(&in, &spec, e);
     if (rc == 0) {
@@ -219,6 +223,12 @@ static bool may_begin(struct attempt *a)
         attempt_not_started(a, attempt_is_own(a) ? RUN_REASON_NONE : RUN_REASON_CANCELLED, "");
         return false;
     }
+    /* An attempt of an earlier life that had not begun holds none so far. */
+    if (room_equip(n->executor->room, a->run.id, room_disk_of(&a->run.limits),
+                   a->doc->job->needs) != 0) {
+        attempt_not_started(a, RUN_REASON_NONE, "");
+        return false;
+    }
     if (supply_programs_fit(n, &a->run, a->doc->job, &e)) {
         return true;
     }
@@ -232,10 +242,14 @@ static bool may_begin(struct attempt *a)
  * one's attempt of the same number (EEXIST). The run then goes on with the next number. */
 void attempt_refused(struct attempt *a, int rc, const char *why)
 {
-    bool later = rc == -ENOBUFS || rc == -ESTALE || rc == -EAGAIN || rc == -ESHUTDOWN;
+    bool later =
+        rc == -ENOBUFS || rc == -ESTALE || rc == -EAGAIN || rc == -ESHUTDOWN || rc == -ENODEV;
 
     if (rc == -EEXIST) {
         attempt_not_started(a, RUN_REASON_NODE_LOST, "another owner had an attempt of this number");
+    } else if (rc == -ENOSPC) {
+        telemetry_count(a->node->metrics, TELEMETRY_DISK_REFUSED_TOTAL, TELEMETRY_NO_LABELS, 1);
+        attempt_not_started(a, RUN_REASON_QUOTA, why);
     } else {
         attempt_not_started(a, later ? RUN_REASON_NONE : RUN_REASON_SANDBOX, why);
     }

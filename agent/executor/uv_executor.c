@@ -131,6 +131,8 @@ void executor_tell_room(struct node *n)
                  (unsigned long long)size.memory_bytes);
         n->settings.sandbox.memory = size.memory_bytes;
     }
+    n->executor->facts.len = n->executor->own_facts;
+    stock_facts(room_stock(n->executor->room), &n->executor->facts);
     room_set(n->executor->room, &size, n->executor->facts.v, n->executor->facts.len);
     tell_cluster(n, &size);
 }
@@ -144,6 +146,7 @@ static void on_ping(struct loop_timer *t)
     if (!x->node->closing) { /* the launcher's client is the first to go */
         (void)sandbox_client_ping(x->node->launcher);
         executor_progress_look(x->node);
+        executor_data_look(x->node);
     }
 }
 
@@ -159,6 +162,7 @@ static int start(struct node *n, struct err *e)
     buf_init(&x->unfinished, SANDBOX_KEEP_MAX);
     map_init(&x->by_run, SIZE_MAX, sys_random_u64(), sys_random_u64());
     facts_make(&n->settings, &n->facts, n->class_id, &x->facts);
+    x->own_facts = x->facts.len;
     int rc = room_new(n->settings.node.name, sys_random_u64(), sys_random_u64(), &x->room);
     rc = rc == 0 ? learn_start(n, e) : err_set(e, rc, "the room for runs");
     rc = rc == 0 ? sandbox_client_start(n->loop, n->launcher_fd, &executor_launcher_events, n,
@@ -168,6 +172,7 @@ static int start(struct node *n, struct err *e)
                                      &x->dns, e)
                  : rc;
     if (rc == 0) {
+        executor_data_start(n);
         loop_timer_init(&x->sample, &n->owner, executor_sample_all);
         loop_timer_init(&x->ping, &n->owner, on_ping);
         loop_timer_start(&x->ping, PING_MS, PING_MS);
@@ -202,6 +207,11 @@ static void reload(struct node *n)
         executor_tell_room(n); /* node.memory */
         n->executor->owner->room(n);
     }
+}
+
+static void job_gone(struct node *n, const char *name)
+{
+    (void)executor_forget_caches(n, str_of(name), STR(""));
 }
 
 static void client_closed(void *arg)
@@ -257,6 +267,7 @@ const struct node_part executor_part = {
     .look = look,
     .reload = reload,
     .member = guests_member,
+    .job_gone = job_gone,
     .run_recovered = name_unfinished,
     .close = close_all,
     .release = release,

@@ -68,12 +68,14 @@ void executor_say(struct query *q, enum peer_says says);
 
 /* The record of an attempt that another node owns, as it is here. False: there is none. */
 bool executor_guest(struct node *n, struct ulid run, struct run *ret);
-/* Adds how far the run is, when its attempt is here. */
+/* Adds how far the run is and which devices it has, when its attempt is here. */
 void executor_say_progress(const struct node *n, struct run *run);
 size_t executor_running(const struct node *n);
 /* How long attempts have run here since this process started, all together. */
 uint64_t executor_busy_us(const struct node *n);
 const struct sandbox_hello *executor_hello(const struct node *n);
+/* Sets the gauges of disk, caches and devices. */
+void executor_data_metrics(struct node *n);
 /* container_* of what runs. */
 void executor_metrics(struct node *n, struct buf *out);
 /* What was sampled of a run, as a JSON document. attempt 0: the last. */
@@ -81,6 +83,13 @@ void executor_samples(struct node *n, struct ulid run, uint32_t attempt, answer_
                       void *arg);
 enum { SAMPLES_NAME_CAP = ULID_TEXT_CAP + 12 };
 void executor_samples_name(struct ulid id, uint32_t attempt, char dst[SAMPLES_NAME_CAP]);
+
+/* The members "disk", "volumes", "caches", "devices" and "device_problems" of this node, into an
+ * object that is open. */
+void executor_data_json(const struct node *n, struct json_w *w);
+/* No later run finds this cache of the job (name empty: any of them) on this node. Returns how many
+ * it knew of, or -Exxx: the launcher cannot be asked. */
+int executor_forget_caches(struct node *n, struct str job, struct str name);
 
 /* ---- the end of a life, and what it leaves ---- */
 

@@ -77,11 +77,18 @@ struct attempt {
     struct query *asks; /* who offered it and waits */
 };
 
+/* The counters of the data directory's disk; all 0: it was not looked at a second ago. */
+struct disk_look {
+    uint64_t bytes, busy_ms;
+};
+
 struct executor {
     struct node *node;
     const struct executor_owner *owner;
     struct room *room;
     struct facts facts;
+    size_t own_facts; /* of these; the stock's stand behind them */
+    struct disk_look disk;
     struct learn *learn;
     bool said_hello;
     struct sandbox_hello hello;
@@ -141,6 +148,16 @@ void guest_not_started(struct attempt *a, enum run_reason reason, const char *wh
 void guest_ended(struct attempt *a, const struct job_result *result);
 void guest_over(struct attempt *a); /* nobody needs to hear of it any more */
 void guest_let_go(struct attempt *a);
+
+/* -- uv_data.c -- */
+void executor_data_start(struct node *n);
+void executor_on_inventory(void *arg, struct json_doc *inventory);
+void executor_data_look(struct node *n); /* once a second */
+/* An attempt of an earlier life holds the disk and the devices that it has. */
+void attempt_adopt_data(struct attempt *a);
+/* What its end says of them, and what that teaches. r->detail may point into `detail` then. */
+void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t elapsed_us,
+                      struct job_result *r, char detail[ERR_TEXT_MAX]);
 
 /* -- uv_progress.c -- */
 /* The last that its job has said. True: the attempt's record does not have that yet. */

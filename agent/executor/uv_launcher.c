@@ -89,6 +89,9 @@ static void on_started(void *arg, struct sandbox_started *s)
         telemetry_meter_init(&a->meter, &s->base, s->started_wall_us, s->peak_was_reset);
         executor_used_begin(a, s->adopted);
         hold_room(n, &a->run);
+        if (s->adopted) {
+            attempt_adopt_data(a);
+        }
     }
     if (a != NULL && !attempt_is_own(a)) {
         guest_started(a, s->started_wall_us, kinds[s->kind]);
@@ -98,8 +101,8 @@ static void on_started(void *arg, struct sandbox_started *s)
 }
 
 /* What the attempt took, and how its end reads. */
-static void result_of(const struct attempt *a, const struct sandbox_ended *s,
-                      struct job_result *ret)
+static void result_of(struct attempt *a, const struct sandbox_ended *s, struct job_result *ret,
+                      char detail[ERR_TEXT_MAX])
 {
     struct node *n = a->node;
     const struct sandbox_result *r = &s->result;
@@ -121,6 +124,10 @@ static void result_of(const struct attempt *a, const struct sandbox_ended *s,
     ret->innocent = r->reason == SANDBOX_LOST && r->signal == SIGTERM; /* the machine's shutdown */
     ret->usage.cache_class = a->cache;
     (void)attempt_progress_read(a, &ret->progress);
+    if (s->adopted && a->stage != ATTEMPT_RUNNING) {
+        attempt_adopt_data(a);
+    }
+    attempt_end_data(a, s, elapsed, ret, detail);
     if (ret->started_us != 0 && elapsed != 0) {
         room_learn(n->executor->room, elapsed);
     }
@@ -140,6 +147,7 @@ static void on_ended(void *arg, const struct sandbox_ended *s)
 {
     struct node *n = arg;
     struct attempt *a = attempt_of(n, s->run, s->attempt, s->adopted);
+    char detail[ERR_TEXT_MAX];
     struct job_result result;
     struct run known;
 
@@ -152,7 +160,7 @@ static void on_ended(void *arg, const struct sandbox_ended *s)
         ended_for_nobody(n, s);
         return;
     }
-    result_of(a, s, &result);
+    result_of(a, s, &result, detail);
     if (!attempt_is_own(a)) {
         executor_samples_text(a, &a->report.samples);
         guest_ended(a, &result);
@@ -174,7 +182,8 @@ static void on_failed(void *arg, struct ulid run, uint32_t attempt, int rc, cons
     if (rc == -ESTALE) {
         supply_want_lost(a->image);
     }
-    a->slotless = rc == -EAGAIN || rc == -ESHUTDOWN; /* SHUTDOWN: the next life starts it */
+    /* SHUTDOWN: the next life starts it. NODEV: the next inventory says what has gone. */
+    a->slotless = rc == -EAGAIN || rc == -ESHUTDOWN || rc == -ENODEV;
     attempt_refused(a, rc, text);
 }
 
@@ -217,5 +226,6 @@ const struct sandbox_client_events executor_launcher_events = {
     .run_removed = executor_on_removed,
     .layer_removed = on_layer_removed,
     .adopted = on_adopted,
+    .inventory = executor_on_inventory,
     .lost = on_lost,
 };

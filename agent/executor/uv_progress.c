@@ -43,5 +43,6 @@ void executor_say_progress(const struct node *n, struct run *run)
 
     if (a != NULL) {
         run->progress = a->run.progress;
+        memcpy(run->usage.devices, a->run.usage.devices, sizeof run->usage.devices);
     }
 }

@@ -83,6 +83,7 @@ enum {
     /* Holds the queues of paused jobs, and lets runs wait for longer than 24 hours; to "callers"
      * and to secrets as variables. */
     GOSSIP_FEATURE_CALLS = 1 << 5,
+    GOSSIP_FEATURE_DATA = 1 << 6, /* disks, "mounts", "devices" and "files" of job documents */
 };
 
 /* Sets *ret_len (<= GOSSIP_META_OWN_MAX). */

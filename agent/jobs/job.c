@@ -174,6 +174,8 @@ struct job *job_free(struct job *j)
         job_list_release(&j->secrets);
         job_list_release(&j->callers);
         mem_free(j->workdir);
+        mem_free(j->needs);
+        mem_free(j->files);
         mem_free(j->user);
         mem_free(j->profile_key);
         mem_free(j->triggers);
@@ -196,6 +198,8 @@ struct job *job_dup(const struct job *j)
     d->require = d->prefer = d->egress = d->secrets = d->callers = (struct job_list){ 0 };
     d->workdir = j->workdir != NULL ? mem_strdup(j->workdir) : NULL;
     d->user = j->user != NULL ? mem_strdup(j->user) : NULL;
+    d->needs = j->needs != NULL ? mem_dup(j->needs, sizeof *j->needs) : NULL;
+    d->files = j->files != NULL ? mem_strdup(j->files) : NULL;
     d->profile_key = j->profile_key != NULL ? mem_strdup(j->profile_key) : NULL;
     d->triggers = j->triggers != NULL ? mem_strdup(j->triggers) : NULL;
     d->trigger_options = j->trigger_options != NULL ? mem_strdup(j->trigger_options) : NULL;
@@ -204,6 +208,7 @@ struct job *job_dup(const struct job *j)
     d->payload = NULL;
     d->payload_len = 0;
     if ((d->workdir == NULL) != (j->workdir == NULL) || (d->user == NULL) != (j->user == NULL) ||
+        (d->needs == NULL) != (j->needs == NULL) || (d->files == NULL) != (j->files == NULL) ||
         (d->profile_key == NULL) != (j->profile_key == NULL) ||
         (d->triggers == NULL) != (j->triggers == NULL) ||
         (d->trigger_options == NULL) != (j->trigger_options == NULL) ||
@@ -217,21 +222,11 @@ struct job *job_dup(const struct job *j)
     return d;
 }
 
+_Static_assert((int)JOB_NAME_MAX == (int)STR_NAME_MAX, "a job's name is such a name");
+
 bool job_name_ok(struct str name)
 {
-    static const char first[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
-
-    if (name.n == 0 || name.n > JOB_NAME_MAX || name.p[0] == '\0' ||
-        strchr(first, name.p[0]) == NULL) {
-        return false;
-    }
-    for (size_t i = 1; i < name.n; i++) {
-        char c = name.p[i];
-        if (c == '\0' || (strchr(first, c) == NULL && strchr("._-", c) == NULL)) {
-            return false;
-        }
-    }
-    return true;
+    return str_is_name(name);
 }
 
 /* --- as JSON --- */
@@ -316,6 +311,8 @@ static void w_limits(struct json_w *w, const struct run_limits *l)
     for (const struct limits_row *r = limits_table; r->size != 0; r++) {
         if (r->document != NULL && strcmp(r->document, "memory") == 0) {
             w_memory(w, l);
+        } else if (r->document != NULL && strcmp(r->document, "disk") == 0) {
+            job_w_disk(w, l);
         } else if (r->document != NULL && !is_first(r->document)) {
             job_w_limit(w, r->document, r, l);
         }
@@ -353,6 +350,7 @@ static void w_job(struct json_w *w, const struct job *j, bool shown)
     }
     w_program(w, j);
     w_limits(w, &j->limits);
+    job_w_data(w, j);
     if (j->has_egress) {
         w_list(w, "egress", &j->egress);
     }

@@ -27,6 +27,8 @@ void job_run_end(struct run *r, enum run_reason why, const struct job_result *re
     r->signal = (int16_t)(res->signal > 0 && res->signal <= 64 ? res->signal : 0);
     r->output_bytes = res->output_bytes;
     r->log_bytes = res->log_bytes;
+    r->files_bytes = res->files_bytes;
+    r->files_count = res->files_count;
     r->output_truncated = res->output_truncated;
     r->log_truncated = res->log_truncated;
     r->usage = res->usage;

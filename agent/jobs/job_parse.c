@@ -217,6 +217,10 @@ static const struct field job_fields[] = {
     { "secrets", job_parse_secrets, M_JOB },
     { "queue_timeout", job_parse_queue_timeout, M_DEFINES },
     { "memory", job_parse_memory, M_ALL },
+    { "disk", job_parse_disk, M_DEFINES },
+    { "mounts", job_parse_mounts, M_DEFINES },
+    { "devices", job_parse_devices, M_DEFINES },
+    { "files", job_parse_files, M_DEFINES },
     { "cpus", job_parse_limit, M_ALL },
     { "timeout", job_parse_limit, M_ALL },
     { "retries", job_parse_retries, M_DEFINES },
@@ -391,6 +395,7 @@ static int parse_tree(struct job_parse *p, const struct json *root, struct err *
     } else {
         job_parse_fields(p, root, job_fields, ARRAY_LEN(job_fields));
         job_parse_add_args(p);
+        job_parse_check_data(p);
         check_whole(p);
     }
     if (p->r != 0) {
@@ -475,6 +480,8 @@ int job_parse(struct str text, enum job_mode mode, struct str name, const struct
                            .host_network = settings->sandbox.allow_host_network,
                            .nat = settings->sandbox.allow_nat,
                            .memory_default = settings->sandbox.memory,
+                           .disk_max = settings->sandbox.disk_max,
+                           .cache_max = settings->caches.max_bytes,
                            .most = most_of(settings) };
     return parse_into(j, &p, json_root(doc), ret_job, e);
 }

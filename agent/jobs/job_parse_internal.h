@@ -25,6 +25,9 @@ struct job_parse {
     bool host_network, nat;  /* are they allowed? */
     uint64_t memory_default; /* sandbox.memory */
     struct run_limits most;  /* that this node's settings allow; 0: they say nothing */
+    uint64_t disk_max;       /* sandbox.disk_max; most.disk_bytes is what fits into memory */
+    uint64_t cache_max;      /* caches.max_bytes */
+    bool disk_in_memory;     /* the document says so outright */
     struct job_list args;    /* of an override: they go behind whatever the command is in the end */
 };
 
@@ -82,6 +85,9 @@ job_parse_fn job_parse_workdir, job_parse_user, job_parse_stop_signal, job_parse
 /* What it may use and reach (job_parse_limits.c). job_parse_limit() reads any field that
  * common/limits.h has a row for; memory and network say more than one number. */
 job_parse_fn job_parse_limit, job_parse_memory, job_parse_network, job_parse_egress;
+/* Its data (job_data.c). The check comes once all fields are read. */
+job_parse_fn job_parse_disk, job_parse_mounts, job_parse_devices, job_parse_files;
+void job_parse_check_data(struct job_parse *p);
 /* When, where and how often (job_parse_policy.c). */
 job_parse_fn job_parse_retries, job_parse_queue_timeout, job_parse_concurrency;
 job_parse_fn job_parse_concurrency_per_key, job_parse_priority;

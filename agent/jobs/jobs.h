@@ -18,6 +18,7 @@
 #include "agent/jobs/run.h"
 #include "common/err.h"
 #include "common/json.h"
+#include "common/needs.h"
 #include "common/settings.h"
 #include "common/str.h"
 
@@ -82,6 +83,8 @@ struct job {
     bool has_egress;         /* false: whatever the node does not close */
     struct job_list egress;  /* with network nat: what may be reached (common/egress.h) */
     struct job_list secrets; /* "name=file", sorted by name: job_secret_file(), job_secret_env() */
+    struct needs *needs;     /* mounts and devices; NULL: none */
+    char *files;             /* the folder whose content is kept with a run; NULL: none */
     char *workdir;           /* absolute; NULL: the image's */
     char *user;              /* NULL: the image's */
     int stop_signal;         /* 0: the image's, else SIGTERM */
@@ -168,6 +171,10 @@ struct str job_secret_file(const char *entry, struct str *ret_name);
 /* The variable that it is; empty: it is a file. */
 struct str job_secret_env(const char *entry);
 bool job_has_secret_env(const struct job *j);
+
+/* The first field that needs a node with disks, volumes, caches, devices and files as results;
+ * NULL: the job has none. */
+const char *job_data_field(const struct job *j);
 
 /* A run of this job, as run_init() and with image, command, labels, limits and policy filled in.
  * The caller adds trigger, digest, payload size, entry node. */

@@ -123,6 +123,7 @@ struct job_result {
     uint64_t retry_after_ms; /* the job asked for this long until its next attempt; 0: it did not */
     uint64_t output_bytes;
     uint64_t log_bytes;
+    uint64_t files_bytes, files_count;
     int64_t started_us; /* 0: not known, or never */
     int64_t ended_us;   /* 0: now */
     struct run_usage usage;

@@ -37,6 +37,10 @@ int job_parse_profile_key(const struct json *v, struct job *j, struct job_proble
 /* shown: as people write them, which earlier releases do not read. */
 void job_w_secrets(struct json_w *w, const struct job_list *secrets, bool shown);
 
+/* "disk"; and "mounts", "devices" and "files", as far as the job has them (job_data.c). */
+void job_w_disk(struct json_w *w, const struct run_limits *l);
+void job_w_data(struct json_w *w, const struct job *j);
+
 /* "SIGTERM", "TERM", "15", "SIGRTMIN+3"; 0: not a signal. */
 int job_signal_parse(struct str s);
 

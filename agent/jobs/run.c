@@ -107,6 +107,8 @@ static void run_forget_end(struct run *r)
     r->signal = 0;
     r->output_bytes = 0;
     r->log_bytes = 0;
+    r->files_bytes = 0;
+    r->files_count = 0;
     r->output_truncated = 0;
     r->log_truncated = 0;
     r->detail[0] = '\0';
@@ -221,6 +223,14 @@ const char *run_cache_name(enum run_cache c)
     return names[c];
 }
 
+const char *run_caches_name(enum run_caches c)
+{
+    static const char *const names[RUN_CACHES_COUNT] = { "none", "found", "made", "missing" };
+
+    REQUIRE(c < RUN_CACHES_COUNT);
+    return names[c];
+}
+
 const char *run_peak_name(enum run_peak p)
 {
     REQUIRE(p < RUN_PEAK_COUNT);
@@ -312,6 +322,21 @@ void run_set_text(char *dst, size_t cap, struct str s)
     for (size_t i = 0; i < n; i++) {
         if (dst[i] == '\0' || ((unsigned char)dst[i] & 0x80U) != 0) {
             dst[i] = '?';
+        }
+    }
+}
+
+void run_add_devices(struct run_usage *u, struct str names)
+{
+    size_t len = strlen(u->devices);
+    struct str name;
+
+    while (str_split(&names, ',', &name) && len + name.n + 1 < sizeof u->devices) {
+        if (name.n != 0 && str_is_printable(name)) {
+            u->devices[len] = ',';
+            len += len != 0 ? 1 : 0;
+            (void)str_copy(u->devices + len, sizeof u->devices - len, name);
+            len += name.n;
         }
     }
 }

@@ -48,6 +48,7 @@ enum {
     RUN_TRACESTATE_CAP = 513,
     RUN_WILDCARDS_MAX = 8,
     RUN_HOLDERS_MAX = 6, /* other nodes that have copies */
+    RUN_DEVICES_CAP = 512,
 };
 
 /* The longest that a run may be put off. */
@@ -146,9 +147,8 @@ struct run_policy {
 };
 
 /* What else is counted of a run, where it can be: 0 says nothing. Times (…_US) are how long at
- * least one of its processes waited for want of something; the last three are the processor's own
- * counters.
- */
+ * least one of its processes waited for want of something; cycles, instructions and misses are the
+ * processor's own counters. */
 enum run_count {
     RUN_MEMORY_ANONYMOUS, /* bytes, the mean over its samples; so are the next two */
     RUN_MEMORY_FILE,
@@ -163,11 +163,22 @@ enum run_count {
     RUN_CYCLES,
     RUN_INSTRUCTIONS,
     RUN_CACHE_MISSES,
+    RUN_DISK_PEAK_BYTES, /* of its own file system, in memory or on disk; without mounts */
+    RUN_DISK_PEAK_FILES,
     RUN_COUNTS
 };
 
 /* Limits that it reached without being ended for it. */
 enum run_hit { RUN_HIT_PIDS = 1, RUN_HIT_DISK = 2, RUN_HIT_FILES = 4, RUN_HIT_SHM = 8 };
+
+/* How an attempt found its job's caches; of several, the worst. */
+enum run_caches {
+    RUN_CACHES_NONE,
+    RUN_CACHES_FOUND,
+    RUN_CACHES_MADE,
+    RUN_CACHES_MISSING, /* the node had no room: the job found an ordinary directory */
+    RUN_CACHES_COUNT
+};
 
 enum { RUN_KNOWS_CACHE = 1, RUN_KNOWS_BANDWIDTH = 2 };
 struct run_usage {
@@ -176,6 +187,7 @@ struct run_usage {
     uint8_t knows;       /* RUN_KNOWS_… bits: what the processor told */
     uint8_t cache_class; /* enum run_cache: of service, that it ran in */
     uint8_t hits;        /* enum run_hit */
+    uint8_t caches;      /* enum run_caches */
     uint32_t samples;
     uint64_t cpu_user_us, cpu_system_us, cpu_total_us, cpu_throttled_us;
     uint64_t memory_peak_bytes, memory_mean_bytes;
@@ -186,6 +198,7 @@ struct run_usage {
     uint32_t cache_mean_kib, cache_max_kib; /* of the last level, with RUN_KNOWS_CACHE */
     uint64_t bandwidth_bytes;               /* to and from memory, with RUN_KNOWS_BANDWIDTH */
     uint64_t counts[RUN_COUNTS];
+    char devices[RUN_DEVICES_CAP]; /* "kind=name", with commas between; as many as fit */
 };
 
 /* How far the job says that its attempt is. */
@@ -231,6 +244,8 @@ struct run {
     uint64_t payload_bytes;
     uint64_t output_bytes;
     uint64_t log_bytes;
+    uint64_t files_bytes; /* of the tar file with its results; 0: it has none */
+    uint64_t files_count; /* entries in it */
     /* Who has the run's record and payload beside its owner, the first heir first; 32 bits of each
      * node's id, as in the run's id. */
     uint32_t holders[RUN_HOLDERS_MAX];
@@ -301,7 +316,8 @@ const char *run_reason_name(enum run_reason r);   /* "oom"; RUN_REASON_NONE: "no
 const char *run_trigger_name(enum run_trigger t); /* "api" */
 const char *run_start_name(enum run_start s);     /* "cold"; RUN_START_NONE: "none" */
 const char *run_cache_name(enum run_cache c);
-const char *run_peak_name(enum run_peak p); /* "kernel" */
+const char *run_caches_name(enum run_caches c); /* "found" */
+const char *run_peak_name(enum run_peak p);     /* "kernel" */
 /* -EINVAL. */
 int run_state_parse(struct str s, enum run_state *ret);
 /* "failed,timed_out" to a set of BIT(state). "" is the empty set. -EINVAL names the bad one. */
@@ -339,6 +355,9 @@ void run_attempt_json(struct json_w *w, const struct run *r);
 int run_from_json(const struct json *v, struct run *ret, struct err *e);
 /* As run_to_json(), with the members that only the store and other nodes need ("policy", …). */
 void run_to_record(struct json_w *w, const struct run *r);
+
+/* Adds names with commas between to u->devices, as far as they fit whole. */
+void run_add_devices(struct run_usage *u, struct str names);
 
 /* Sets a text member: cut at a whole character when it is too long; when it is not UTF-8 without
  * NUL, the bytes in question become '?'. */

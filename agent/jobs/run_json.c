@@ -98,6 +98,8 @@ static const char *const count_names[RUN_COUNTS] = {
     [RUN_CYCLES] = "cycles",
     [RUN_INSTRUCTIONS] = "instructions",
     [RUN_CACHE_MISSES] = "cache_misses",
+    [RUN_DISK_PEAK_BYTES] = "disk_peak_bytes",
+    [RUN_DISK_PEAK_FILES] = "disk_peak_files",
 };
 
 /* Members of "limits_hit", by their bits. */
@@ -257,6 +259,28 @@ static void w_progress(struct json_w *w, const struct run_progress *p)
     }
 }
 
+/* Members that only runs with data have. */
+static void w_data(struct json_w *w, const struct run *r)
+{
+    struct str rest = str_of(r->usage.devices);
+    struct str device;
+
+    if (r->files_bytes != 0) {
+        json_kv_u64(w, "files_bytes", r->files_bytes);
+        json_kv_u64(w, "files_count", r->files_count);
+    }
+    if (r->usage.caches != RUN_CACHES_NONE) {
+        json_kv_cstr(w, "caches", run_caches_name((enum run_caches)r->usage.caches));
+    }
+    if (rest.n != 0) {
+        json_kv_arr(w, "devices");
+        while (str_split(&rest, ',', &device)) {
+            json_w_str(w, device);
+        }
+        json_w_end(w);
+    }
+}
+
 static void w_members(struct json_w *w, const struct run *r, bool stored)
 {
     char id[ULID_TEXT_CAP];
@@ -282,6 +306,7 @@ static void w_members(struct json_w *w, const struct run *r, bool stored)
     json_kv_bool(w, "output_truncated", r->output_truncated);
     json_kv_bool(w, "log_truncated", r->log_truncated);
     json_kv_bool(w, "cancel_requested", r->cancel_asked);
+    w_data(w, r);
     w_limits(w, &r->limits);
     w_usage(w, &r->usage);
     w_json(w, "labels", r->labels, "{}");
@@ -499,6 +524,11 @@ static const char *name_peak(unsigned i)
 static const char *name_cache(unsigned i)
 {
     return run_cache_name((enum run_cache)i);
+}
+
+static const char *name_caches(unsigned i)
+{
+    return run_caches_name((enum run_caches)i);
 }
 
 /* A JSON value as text; an empty one as "". */
@@ -722,6 +752,24 @@ static void r_progress(struct reader *up, struct run_progress *p)
     up->r = rd.r;
 }
 
+static void r_data(struct reader *rd, struct run *r)
+{
+    const struct json *devices = r_get(rd, "devices");
+    struct str name;
+
+    r->files_bytes = r_u64(rd, "files_bytes", INT64_MAX);
+    r->files_count = r_u64(rd, "files_count", INT64_MAX);
+    r->usage.caches = r_name(rd, "caches", name_caches, RUN_CACHES_COUNT, RUN_CACHES_NONE);
+    if (devices == NULL || devices->type != JSON_ARRAY) {
+        return;
+    }
+    JSON_EACH (item, devices) {
+        if (json_str(item, &name)) {
+            run_add_devices(&r->usage, name);
+        }
+    }
+}
+
 static void r_holders(struct reader *rd, struct run *r)
 {
     const struct json *v = r_get(rd, "holders");
@@ -802,6 +850,7 @@ int run_from_json(const struct json *v, struct run *ret, struct err *e)
     r_times(&rd, &r);
     r_limits(&rd, &r.limits);
     r_usage(&rd, &r.usage);
+    r_data(&rd, &r);
     r_batch(&rd, &r);
     r_progress(&rd, &r.progress);
     r_policy(&rd, &r.policy);

@@ -1,5 +1,6 @@
 #include <errno.h>
 
+#include "agent/routing/data.h"
 #include "agent/routing/real.h"
 #include "agent/routing/routing.h"
 #include "common/insist.h"
@@ -16,6 +17,11 @@ static const char *route_verdict_name(enum route_verdict_kind kind)
         [ROUTE_OTHER_ARCH] = "other_architecture",
         [ROUTE_ISA] = "instructions_missing",
         [ROUTE_REFUSED] = "refused",
+        [ROUTE_TOO_MUCH_DISK] = "too_much_disk",
+        [ROUTE_NO_VOLUME] = "no_volume",
+        [ROUTE_NO_DEVICE] = "no_device",
+        [ROUTE_DISK_TAKEN] = "disk_taken",
+        [ROUTE_DEVICE_TAKEN] = "device_taken",
     };
 
     REQUIRE((size_t)kind < ARRAY_LEN(names));
@@ -106,10 +112,25 @@ static void architectures(struct json_w *w, const struct route_request *req)
     json_kv_str(w, "needs", req->platforms_len != 0 ? buf_str(&b) : req->arch);
 }
 
+static void data_to_json(struct json_w *w, const struct route_request *req,
+                         const struct route_verdict *v)
+{
+    char lack[ROUTE_LACK_CAP];
+
+    if (route_data_lack(req, v, lack)) {
+        json_kv_cstr(w, "detail", lack);
+    }
+    if (v->cache != ROUTE_CACHES_NONE) {
+        json_kv_bool(w, "caches_warm", v->cache == ROUTE_CACHES_WARM);
+    }
+    if (v->data_us != 0) {
+        seconds(w, "data_seconds", v->data_us);
+    }
+}
+
 static void candidate_to_json(struct json_w *w, const struct route_request *req,
                               const struct route_candidate *c, const struct route_verdict *v)
 {
-    bool scored = v->kind == ROUTE_FIT || v->kind == ROUTE_BUSY;
     uint8_t needed;
 
     json_w_obj(w);
@@ -130,7 +151,8 @@ static void candidate_to_json(struct json_w *w, const struct route_request *req,
     if (c->class_id.n != 0) {
         json_kv_str(w, "class", c->class_id);
     }
-    if (scored) {
+    data_to_json(w, req, v);
+    if (route_is_scored(v)) {
         seconds(w, "score", v->score_us);
         if (req->prefer_len != 0) {
             json_kv_u64(w, "preferences_held", v->preferred);

@@ -115,7 +115,7 @@ enum route_outcome {
 struct route_observation {
     enum route_outcome outcome;
     bool mixed;          /* of a job whose profile is split: says nothing of the node's health */
-    bool throttled;      /* a CPU quota held it back: its time is not learned */
+    bool throttled;      /* a CPU quota or a cold cache held it back: its time is not learned */
     uint64_t elapsed_us; /* exec to exit */
     uint64_t cpu_us;     /* user and system */
     uint64_t memory_need_bytes; /* route_memory_need(); 0: not measured */

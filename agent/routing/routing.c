@@ -2,6 +2,7 @@
 
 #include <math.h>
 
+#include "agent/routing/data.h"
 #include "agent/routing/real.h"
 #include "common/insist.h"
 
@@ -64,6 +65,11 @@ bool route_needs(const struct route_request *req, const struct route_candidate *
     return true;
 }
 
+bool route_is_scored(const struct route_verdict *v)
+{
+    return v->kind == ROUTE_FIT || v->kind == ROUTE_BUSY;
+}
+
 /* Can the node ever take it (ROUTE_FIT, ROUTE_BUSY), and if not, why? */
 static struct route_verdict judge(const struct route_request *req, const struct route_candidate *c)
 {
@@ -94,15 +100,13 @@ static struct route_verdict judge(const struct route_request *req, const struct 
     } else if (c->slots_free == 0 || req->memory_bytes > c->memory_free_bytes) {
         v.kind = ROUTE_BUSY;
     }
+    if (route_is_scored(&v) && (req->needs != NULL || req->disk_bytes != 0)) {
+        route_data_judge(req, c, &v);
+    }
     for (size_t i = 0; i < req->prefer_len; i++) {
         v.preferred += route_require_holds(req->prefer[i], c->facts, c->facts_len);
     }
     return v;
-}
-
-static bool scored(const struct route_verdict *v)
-{
-    return v->kind == ROUTE_FIT || v->kind == ROUTE_BUSY;
 }
 
 /* What a cold start weighs: less, the more often the job has run, since the image stays warm for
@@ -115,9 +119,9 @@ static uint64_t cold_cost(const struct route_candidate *c)
 }
 
 static uint64_t learned_score(const struct route_request *req, const struct route_candidate *c,
-                              uint64_t run_us, uint64_t run_min_us)
+                              uint64_t data_us, uint64_t run_us, uint64_t run_min_us)
 {
-    uint64_t there = add_sat(c->wait_us, c->forward_us);
+    uint64_t there = add_sat(add_sat(c->wait_us, c->forward_us), data_us);
     uint64_t sum = add_sat(add_sat(there, cold_cost(c)), run_us);
     unsigned neighbours =
         (req->cache_sensitive ? c->polluters : 0) + (req->pollutes ? c->sensitive : 0);
@@ -149,7 +153,7 @@ static void score_all(const struct route_request *req, const struct route_candid
     uint64_t mean_min = UINT64_MAX;
 
     for (size_t i = 0; i < n; i++) {
-        if (scored(&v[i]) && c[i].run_us != 0) {
+        if (route_is_scored(&v[i]) && c[i].run_us != 0) {
             run_min = c[i].run_us < run_min ? c[i].run_us : run_min;
             if (c[i].learned.mean_us != 0 && c[i].learned.mean_us < mean_min) {
                 mean_min = c[i].learned.mean_us;
@@ -159,7 +163,7 @@ static void score_all(const struct route_request *req, const struct route_candid
     run_min = run_min != UINT64_MAX ? run_min : 0;
     mean_min = mean_min != UINT64_MAX ? mean_min : 0;
     for (size_t i = 0; i < n; i++) {
-        if (!scored(&v[i])) {
+        if (!route_is_scored(&v[i])) {
             continue;
         }
         v[i].tie = req->rng != NULL ? rng_u64(req->rng) : 0;
@@ -169,8 +173,8 @@ static void score_all(const struct route_request *req, const struct route_candid
         }
         uint64_t run = c[i].run_us != 0 ? c[i].run_us : run_min;
         uint64_t mean = c[i].learned.mean_us != 0 ? c[i].learned.mean_us : mean_min;
-        v[i].score_us = learned_score(req, &c[i], run, run_min);
-        v[i].mean_score_us = learned_score(req, &c[i], mean, mean_min);
+        v[i].score_us = learned_score(req, &c[i], v[i].data_us, run, run_min);
+        v[i].mean_score_us = learned_score(req, &c[i], v[i].data_us, mean, mean_min);
     }
 }
 
@@ -346,11 +350,16 @@ void route_decide(const struct route_request *req, const struct route_candidate 
 
     for (size_t i = 0; i < candidates_len; i++) {
         verdicts[i] = judge(req, &candidates[i]);
-        passed += scored(&verdicts[i]);
-        required = required || verdicts[i].kind == ROUTE_REQUIREMENT;
+        passed += route_is_scored(&verdicts[i]);
+        const enum route_verdict_kind kind = verdicts[i].kind;
+        required = required || kind == ROUTE_REQUIREMENT || kind == ROUTE_NO_VOLUME ||
+                   kind == ROUTE_NO_DEVICE;
         /* One that refused has room again some day. */
-        d.possible = d.possible || scored(&verdicts[i]) || verdicts[i].kind == ROUTE_REFUSED;
+        d.equipped = d.equipped || route_is_scored(&verdicts[i]) || kind == ROUTE_REFUSED ||
+                     kind == ROUTE_DISK_TAKEN || kind == ROUTE_DEVICE_TAKEN;
+        d.possible = d.possible || d.equipped || kind == ROUTE_NO_VOLUME || kind == ROUTE_NO_DEVICE;
     }
+    route_data_weigh(req, candidates, candidates_len, verdicts);
     score_all(req, candidates, candidates_len, verdicts);
     switch (req->policy) {
     case ROUTE_LEARNED:

@@ -4,14 +4,13 @@
  * Pure. The caller describes the request and every node that gossip calls alive; the decision comes
  * with a verdict for each candidate, so that `agent explain` shows what was really decided. Hard
  * filters come first (draining, the user's requirements, architecture, instructions that the image
- * needs, sizes that can never fit), then whether the job fails there, then the user's preferences,
- * then room, then the policy:
+ * needs, sizes that can never fit, volumes and devices: data.h), then whether the job fails there,
+ * then the user's preferences, then room, then the policy:
  *
- *   learned         the least (wait + cold start + r) * (r / least r)^0.3, where r is the learned
- *                   time (learn.h fills run_us): the power keeps a fast node free for those that
- *                   need it most. Within 2 % of the best the local node runs it.
- *   least-loaded    the smallest share of its slots in use or waited for
- *   power-of-two    the less loaded of two drawn ones (Mitzenmacher 2001)
+ *   learned         the least (wait + cold start + data + r) * (r / least r)^0.3, where r is the
+ * learned time (learn.h fills run_us): the power keeps a fast node free for those that need it
+ * most. Within 2 % of the best the local node runs it. least-loaded    the smallest share of its
+ * slots in use or waited for power-of-two    the less loaded of two drawn ones (Mitzenmacher 2001)
  *   random          one drawn
  *
  * A requirement (and a preference) is a string of a job document:
@@ -31,6 +30,7 @@
 #include "agent/routing/profile.h"
 #include "common/err.h"
 #include "common/json.h"
+#include "common/needs.h"
 #include "common/rng.h"
 #include "common/str.h"
 
@@ -58,6 +58,16 @@ enum route_fails {
     ROUTE_FAILS_ALL,  /* always, and not elsewhere: others are waited for */
 };
 
+/* What is free of a node's disk and devices. */
+struct route_stock {
+    uint64_t disk_bytes;
+    size_t kinds_len;
+    struct {
+        uint32_t hash; /* route_kind_hash() */
+        uint32_t free;
+    } kinds[NEEDS_KINDS_MAX];
+};
+
 struct route_candidate {
     struct str node;
     bool local;
@@ -77,14 +87,20 @@ struct route_candidate {
     struct str class_id; /* node class; empty: nothing can be learned of it */
     struct route_features features;
     struct route_learned learned;
-    unsigned polluters;  /* runs there that take much cache and bandwidth */
-    unsigned sensitive;  /* runs there that suffer without cache */
-    uint64_t wait_us;    /* expected until a slot is free; 0 of a busy node: it does not say */
-    uint64_t forward_us; /* what sending the run there costs */
-    uint64_t cold_us;    /* expected for pull and unpack when not warm */
-    uint32_t cold_runs;  /* cold starts there that cold_us was learned from; 0: it is a guess */
-    uint64_t run_us;     /* expected service time, perhaps a draw of it; 0: not known */
-    uint64_t age_us;     /* how old this description is */
+    unsigned polluters;      /* runs there that take much cache and bandwidth */
+    unsigned sensitive;      /* runs there that suffer without cache */
+    uint64_t wait_us;        /* expected until a slot is free; 0 of a busy node: it does not say */
+    uint64_t forward_us;     /* what sending the run there costs */
+    uint64_t cold_us;        /* expected for pull and unpack when not warm */
+    uint32_t cold_runs;      /* cold starts there that cold_us was learned from; 0: it is a guess */
+    uint64_t run_us;         /* expected service time, perhaps a draw of it; 0: not known */
+    uint64_t age_us;         /* how old this description is */
+    uint64_t disk_bytes;     /* what the node can give to runs' disks in all */
+    uint32_t disk_mib_per_s; /* 0: not known */
+    bool has_devices;        /* usable ones */
+    uint8_t devices_taken;   /* 1 and the index of the run's kind that is in use there; 0: go by the
+                                stock */
+    const struct route_stock *stock; /* NULL: not known; the node says no when it is asked */
     const struct route_fact *facts;
     size_t facts_len;
 };
@@ -125,6 +141,10 @@ struct route_request {
     bool cache_sensitive;   /* the job suffers beside a polluter */
     bool pollutes;          /* the job is one */
     struct str profile_key; /* for the record: which part of the job's profile counts; empty: all */
+    struct str job;         /* whose volumes and caches; empty: a one-off */
+    const struct needs *needs; /* NULL: no mounts, no devices */
+    uint64_t disk_bytes;       /* of its own on disk; 0: none */
+    uint64_t io_bytes;         /* that its runs read and write, as learned */
 };
 
 enum route_verdict_kind {
@@ -137,7 +157,15 @@ enum route_verdict_kind {
     ROUTE_OTHER_ARCH, /* the image is for another architecture */
     ROUTE_ISA,        /* the image needs instructions that the node has not */
     ROUTE_REFUSED,    /* it said no, or nothing */
+    ROUTE_TOO_MUCH_DISK,
+    /* A run waits for these; require_index names the mount or the kind of device. */
+    ROUTE_NO_VOLUME, /* an operator may add it */
+    ROUTE_NO_DEVICE,
+    ROUTE_DISK_TAKEN, /* other runs hold it */
+    ROUTE_DEVICE_TAKEN,
 };
+
+enum route_caches { ROUTE_CACHES_NONE, ROUTE_CACHES_COLD, ROUTE_CACHES_WARM };
 
 struct route_verdict {
     enum route_verdict_kind kind;
@@ -147,6 +175,8 @@ struct route_verdict {
     uint64_t mean_score_us; /* the same from what is expected, without the draw */
     unsigned preferred;     /* preferences that hold */
     uint64_t tie;           /* drawn, if there is a generator */
+    uint64_t data_us;       /* of the score: cold caches, a slower disk, devices kept from others */
+    enum route_caches cache;
 };
 
 enum route_basis {
@@ -167,6 +197,7 @@ struct route_decision {
     ptrdiff_t chosen; /* index of a candidate with ROUTE_FIT (may_queue: or ROUTE_BUSY), or -1 */
     ptrdiff_t hold;   /* with ROUTE_BASIS_HOLD: the node that is worth waiting for; else -1 */
     bool possible;    /* some candidate could ever take it: waiting makes sense */
+    bool equipped;    /* and one of them has its volumes and devices today */
     enum route_basis basis;
 };
 
@@ -175,6 +206,9 @@ struct route_decision {
 int route_require_check(struct str require, struct err *e);
 /* Does it hold for these facts? A malformed one never holds. */
 bool route_require_holds(struct str require, const struct route_fact *facts, size_t facts_len);
+
+/* Is it ROUTE_FIT or ROUTE_BUSY? */
+bool route_is_scored(const struct route_verdict *v);
 
 /* The x86-64 level that the candidate would have to have: of the image, or of that one of the
  * index's which the candidate would run (or, when all are above it, of the lowest); 0: none is

@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "agent/routing/data.h"
 #include "agent/routing/size.h"
 #include "agent/runs/core_internal.h"
 #include "common/insist.h"
@@ -54,6 +55,8 @@ static void elsewhere_over(struct runs_core *c, const struct job_event *ev, stru
     if (p != NULL && job_core_run(c->jobs, ev->id, &run) && run.attempt == ev->attempt) {
         runs_core_peer_give(p, room_reserve_of(&run.limits));
         p->blocked_ms = 0; /* whatever it refused, there is a slot now */
+        p->stock_stale =
+            p->stock_stale || run.limits.on_disk || ev->result->usage.devices[0] != '\0';
         fx->capacity = true;
     }
 }
@@ -106,7 +109,7 @@ static void decide(struct runs_core *c, const struct run *run, const struct rout
     if (run != NULL && run->queued_us != 0 && c->now_us > run_waits_since(run)) {
         req.waited_us = (uint64_t)(c->now_us - run_waits_since(run));
     }
-    *self = room_candidate(c->room);
+    *self = room_candidate(c->room, request);
     if (run != NULL && job_core_keeps_room(c->jobs, run->id)) {
         self->slots_free = 0;
     }
@@ -173,15 +176,32 @@ bool runs_core_possible(struct runs_core *c, const struct route_request *request
     if (verdict->kind == ROUTE_DRAINING) {
         return true; /* it is not asked what it has */
     }
+    for (size_t i = 0; i < n && decision.possible; i++) {
+        const enum route_verdict_kind kind = c->verdicts[i].kind;
+        if (decision.equipped) {
+            verdict->kind = ROUTE_FIT;
+        } else if (kind == ROUTE_NO_VOLUME || kind == ROUTE_NO_DEVICE) {
+            *verdict = c->verdicts[i];
+        }
+    }
     return decision.possible;
 }
 
 static const char *why_not(const struct route_verdict *v, const struct route_request *req,
                            struct err *e)
 {
+    char lack[ROUTE_LACK_CAP];
     struct str r;
 
     switch (v->kind) {
+    case ROUTE_TOO_MUCH_DISK:
+    case ROUTE_NO_VOLUME:
+    case ROUTE_NO_DEVICE:
+    case ROUTE_DISK_TAKEN:
+    case ROUTE_DEVICE_TAKEN:
+        (void)route_data_lack(req, v, lack);
+        (void)err_say(e, -ENOENT, "no node has %s", lack + strlen("has no "));
+        break;
     case ROUTE_REQUIREMENT:
         r = req->require[v->require_index];
         (void)err_say(e, -ENOENT, "no node meets '%.*s'", STR_ARG(r));
@@ -277,8 +297,7 @@ static void place(struct runs_core *c, const struct runs_event *ev, struct runs_
         c->wanted_ms = c->now_ms + WANTED_MS;
     }
     if (fx->decision.chosen == 0 &&
-        room_hold(c->room, answer.id, answer.attempt, ev->request.memory_bytes,
-                  room_cache_of(&ev->request)) == 0) {
+        room_hold_for(c->room, answer.id, answer.attempt, &ev->request) == 0) {
         answer.type = JOB_EV_PLACED;
         answer.elsewhere = false;
         answer.node = c->candidates[0].node.p;
@@ -321,6 +340,7 @@ static void offered(struct runs_core *c, const struct runs_event *ev, struct run
         wait_ms = wait_ms < RUNS_REFUSED_MIN_MS ? RUNS_REFUSED_MIN_MS : wait_ms;
         p->blocked_ms = c->now_ms + (wait_ms < RUNS_REFUSED_MS ? wait_ms : RUNS_REFUSED_MS);
         p->p.wait_us = ev->peer.wait_us;
+        p->stock_stale = false;
     } else {
         p->blocked_ms = c->now_ms + RUNS_UNREACHED_MS;
     }

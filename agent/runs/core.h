@@ -63,6 +63,7 @@ struct runs_peer {
     unsigned polluters, sensitive; /* LOAD: runs there, by their class of cache */
     uint64_t wait_us;              /* expected by it until a slot is free */
     struct route_cold_line cold;   /* LOAD: of its cold starts; runs 0: it did not say */
+    struct route_stock stock;      /* LOAD */
     uint64_t age_ms;
     const uint64_t *images; /* IMAGES: row_image_hash() of what it holds, in any order */
     size_t images_len;
@@ -130,7 +131,9 @@ size_t runs_core_peers_len(const struct runs_core *c);
 bool runs_core_peer_next(const struct runs_core *c, size_t *pos, struct runs_peer *ret);
 /* Are all peers known that there are, as far as time tells? */
 bool runs_core_settled(const struct runs_core *c, uint64_t now_ms);
-/* Could this node or a known peer ever take such a run? verdict says why this one cannot. */
+/* Could this node or a known peer ever take such a run? verdict says why this one cannot. When they
+ * all lack a volume or a device, which may come, the answer is yes, and verdict is ROUTE_NO_VOLUME
+ * or ROUTE_NO_DEVICE; never else. */
 bool runs_core_possible(struct runs_core *c, const struct route_request *request,
                         struct route_verdict *verdict);
 

@@ -15,6 +15,7 @@ struct runs_core_peer {
     unsigned probe_slots_free;
     uint64_t probe_memory_free, probe_wait_us;
     uint64_t blocked_ms; /* not offered anything before this time */
+    bool stock_stale;    /* a run of ours has given some back since p.stock was said */
     struct route_fact *facts;
     char *facts_text; /* what the facts' strings point into */
     uint64_t *images; /* sorted */

@@ -12,6 +12,21 @@ void runs_core_set_policy(struct runs_core *c, enum route_policy policy)
     c->policy = policy;
 }
 
+/* What a run of this job reads and writes, in the mean. */
+static uint64_t io_bytes_of(const struct runs_core *c, const struct run *run)
+{
+    static const double most = 1e15;
+    char name[ROUTE_JOB_CAP];
+    struct route_totals t;
+
+    if (!route_learn_totals(c->learn, learn_name(run, true, name), run->revision, &t) ||
+        !(t.weight > 0)) {
+        return 0;
+    }
+    const double bytes = (t.read_bytes + t.write_bytes) / t.weight;
+    return bytes < most ? (uint64_t)bytes : (uint64_t)most;
+}
+
 /* What is known of the nodes' classes, and with a job what it would cost there. */
 void runs_core_learned(struct runs_core *c, const struct run *run, struct route_request *req,
                        size_t len)
@@ -26,5 +41,6 @@ void runs_core_learned(struct runs_core *c, const struct run *run, struct route_
     if (run != NULL && c->learn != NULL && c->policy == ROUTE_LEARNED) {
         route_learn_predict(c->learn, learn_name(run, true, name), run->revision, req->absent,
                             &c->rng, c->candidates, len);
+        req->io_bytes = req->disk_bytes != 0 || req->needs != NULL ? io_bytes_of(c, run) : 0;
     }
 }

@@ -3,6 +3,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "agent/routing/data.h"
 #include "agent/runs/core_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -211,13 +212,17 @@ bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p)
     peer->p.state = p->state;
     if ((p->has & RUNS_PEER_HAS_FACTS) != 0) {
         facts_take(peer, p);
+        more = true; /* a volume or a device, perhaps */
     }
     if ((p->has & RUNS_PEER_HAS_IMAGES) != 0) {
         images_take(peer, p);
     }
     if ((p->has & RUNS_PEER_HAS_LOAD) != 0) {
         more = more || p->slots_free > peer->p.slots_free ||
-               p->memory_free_bytes > peer->p.memory_free_bytes;
+               p->memory_free_bytes > peer->p.memory_free_bytes ||
+               route_stock_grew(&peer->p.stock, &p->stock);
+        peer->p.stock = p->stock;
+        peer->stock_stale = false;
         peer->p.slots_free = p->slots_free;
         peer->p.queued = p->queued;
         peer->p.memory_free_bytes = p->memory_free_bytes;
@@ -307,6 +312,7 @@ size_t runs_core_candidates(struct runs_core *c, uint64_t image, uint64_t image_
             .cold_us = route_cold_us(p->p.cold.runs != 0 ? &p->p.cold : &guess, image_bytes),
             .cold_runs = p->p.cold.runs,
             .age_us = age_ms(c, probed ? p->probed_ms : p->seen_ms) * 1000,
+            .stock = p->stock_stale ? NULL : &p->p.stock,
             .facts = p->p.facts,
             .facts_len = p->p.facts_len,
         };

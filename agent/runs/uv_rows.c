@@ -43,6 +43,7 @@ static void load_came(struct node *n, const struct table_row_view *row)
         ev.peer.polluters = l.polluters;
         ev.peer.sensitive = l.sensitive;
         ev.peer.cold = l.cold;
+        ev.peer.stock = l.stock;
         ev.peer.age_ms = age_of(row);
         (void)runs_step(n, &ev);
     }
@@ -146,6 +147,7 @@ void runs_rows_look(struct node *n)
         .running = (unsigned)executor_running(n),
         .active = room_slots_used(executor_room(n)),
         .queued = load.queued,
+        .stock = *stock_free_now(room_stock(executor_room(n))),
         .draining = load.draining,
     };
     learn_set_largest(n, runs_core_largest(n->runs->core));

@@ -23,7 +23,9 @@
 #include "common/egress.h"
 #include "common/err.h"
 #include "common/ids.h"
+#include "common/json.h"
 #include "common/limits.h"
+#include "common/needs.h"
 #include "common/settings.h"
 
 enum {
@@ -43,6 +45,9 @@ enum {
     SANDBOX_SECRET_NAME_MAX = 128,      /* bytes of such a file's name */
     SANDBOX_SECRETS_BYTES = 1 << 20,    /* of all of a run's secrets */
     SANDBOX_INDEX_MAX = 4 * 1024 * 1024, /* bytes that are kept of a layer's content */
+    SANDBOX_INVENTORY_MAX = 8 * 1024 * 1024,
+    SANDBOX_DEVICES_MAX = 16 * 1024, /* bytes of the names of a run's devices */
+    SANDBOX_FILES_MAX = 100000,      /* entries of a run's results */
 };
 
 /* ---- what to run ---- */
@@ -106,6 +111,12 @@ struct sandbox_spec {
     bool process_one;
     struct sandbox_limits limits;
     struct sandbox_egress egress; /* all zero unless limits.network is NAT */
+    /* Its data (DATA.md). Volumes and devices are names of the node's inventory. */
+    const char *job; /* whose volumes and caches they are; "": a one-off's */
+    const struct needs_mount *mounts;
+    size_t mounts_len;
+    const char *devices; /* "kind=name", with commas between */
+    const char *files;   /* the folder of its results; "": none */
 };
 
 /* The job gets a file whose name begins so as a variable, too: ".env.DB_PASSWORD". */
@@ -121,6 +132,9 @@ enum { SANDBOX_SECRETS_HEAD = 4096, SANDBOX_SECRETS_FILE_MAX = 4096 + SANDBOX_SE
 int sandbox_secrets_encode(const struct sandbox_secret *v, size_t n, struct buf *out,
                            struct err *e);
 
+/* Does it need a disk, a mount or a device? Its sandbox is built when the run comes, never ahead.
+ */
+bool sandbox_spec_has_outfit(const struct sandbox_spec *s);
 /* Ranges and lengths as above. -EINVAL with the sentence. */
 int sandbox_spec_check(const struct sandbox_spec *s, struct err *e);
 /* Appends the blob. -EINVAL (does not pass the check), -E2BIG (over SANDBOX_SPEC_MAX), -ENOMEM. */
@@ -158,6 +172,14 @@ enum sandbox_hit {
     SANDBOX_HIT_SHM = 8,   /* /dev/shm was full */
 };
 
+/* How a run found its caches; of several, the highest. Pinned: on disk. */
+enum sandbox_caches {
+    SANDBOX_CACHES_NONE,
+    SANDBOX_CACHES_FOUND,
+    SANDBOX_CACHES_MADE,
+    SANDBOX_CACHES_MISSING
+};
+
 struct sandbox_result {
     enum sandbox_reason reason;
     int exit_code;           /* 0 to 255; 128 + signal when killed by one; 124 on TIMEOUT */
@@ -182,6 +204,11 @@ struct sandbox_result {
     char
         retry_after[SANDBOX_RETRY_MAX]; /* what the job wrote to /run/agent/retry-after, as it is */
     uint8_t hits;                       /* enum sandbox_hit */
+    uint8_t caches;                     /* enum sandbox_caches */
+    uint64_t disk_peak_bytes;           /* of its own file system, as init saw it each second */
+    uint64_t disk_peak_files;
+    uint64_t files_bytes; /* of the file `files`, a tar of its results; 0: it left none */
+    uint64_t files_count;
 };
 
 enum { SANDBOX_RECORD_SIZE = 512 };
@@ -269,6 +296,13 @@ bool sandbox_output_note(struct sandbox_output *o, enum sandbox_note_kind kind,
 /* The run's exit record. -ENOENT: it has not ended (or left none). -EBADMSG. */
 int sandbox_output_result(struct sandbox_output *o, struct sandbox_result *ret, struct err *e);
 
+/* ---- the inventory: a node's disk, volumes, caches and devices, as JSON (DATA.md) ---- */
+
+/* Reads and parses its memory file. -EINVAL, -E2BIG, -ENOMEM. */
+int sandbox_inventory_read(int fd, struct json_doc **ret, struct err *e);
+/* The device "kind=name", by the first of its names; NULL: there is none. */
+const struct json *sandbox_inventory_device(const struct json_doc *inventory, struct str id);
+
 /* ---- the launcher ---- */
 
 struct sandbox_unpack_limits {
@@ -318,6 +352,10 @@ struct sandbox_launcher_config {
      * second. True: there is something new, and the agent process gets SIGUSR1. May be NULL. */
     bool (*refresh)(void *arg, int root, bool asked);
     void *refresh_arg;
+    /* On SIGHUP: takes what may change of the configuration into *s, as the agent process does;
+     * `root` as above. May be NULL. */
+    void (*reload)(const void *arg, int root, struct settings *s);
+    const void *reload_arg;
 };
 
 /* First in main(): returns at once, unless this process was started as a slot's spawner (the name

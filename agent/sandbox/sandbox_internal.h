@@ -38,6 +38,7 @@ int sandbox_secrets_decode(const uint8_t head[SANDBOX_SECRETS_HEAD], uint64_t si
 
 enum plan_op {
     PLAN_TMPFS = 1, /* at path: size, inodes, mode */
+    PLAN_DISK,      /* the detached mount fd goes to path */
     PLAN_SECRETS,   /* a tmpfs at path for a run's secrets: size, inodes, mode */
     PLAN_DIR,       /* mkdir path, mode; owned by the sandbox's root */
     PLAN_FILE,      /* path with text, mode */
@@ -61,6 +62,7 @@ struct plan_step {
     uint64_t size;
     uint64_t inodes;
     uint32_t mode;
+    int fd;
     bool nosuid; /* set-uid programs and file capabilities give nothing */
 };
 
@@ -81,6 +83,7 @@ struct plan_facts {
     const char *payload_dir; /* relative path of the payload's own top layer, or NULL */
     bool strict;             /* sandbox.strict: set-uid programs of the image give nothing */
     bool groups_v2;          /* the sandbox has a control group of v2 */
+    int disk;                /* spec->limits.on_disk: the detached mount of the run's disk */
 };
 
 /* What is the same for all runs of a slot. The texts must outlive the plan. */
@@ -129,7 +132,7 @@ enum {
 };
 
 /* Layers, user, working directory, network, the sizes of its file systems, whether there is one for
- * secrets and who is process 1 are the same. */
+ * secrets, the folder of results and who is process 1 are the same. */
 bool sandbox_pool_same(const struct sandbox_spec *a, const struct sandbox_spec *b);
 
 /* How much one kind of run is in use. Zero it to begin. */

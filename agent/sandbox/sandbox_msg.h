@@ -26,6 +26,7 @@ enum sandbox_msg_type {
     SANDBOX_MSG_ADOPT = 9,      /* fd (if any): names of directories, SANDBOX_DIR_CAP bytes each */
     SANDBOX_MSG_KEEP_LAYERS = 10,   /* fd: digests, one a line */
     SANDBOX_MSG_EGRESS = 11,        /* run, attempt, record: see sandbox_msg_nets_put() */
+    SANDBOX_MSG_FORGET_CACHES = 12, /* text: "JOB" or "JOB/NAME" */
     SANDBOX_MSG_HELLO = 32,         /* number: SANDBOX_H_… */
     SANDBOX_MSG_STARTED = 33,       /* run, attempt, number, base; fds: telemetry */
     SANDBOX_MSG_ENDED = 34,         /* run, attempt, value: adopted, record, number, base, end */
@@ -35,6 +36,7 @@ enum sandbox_msg_type {
     SANDBOX_MSG_LAYER_REMOVED = 38, /* digest, rc, text */
     SANDBOX_MSG_ADOPTED = 39,
     SANDBOX_MSG_EGRESS_SET = 40, /* run, attempt, rc, text */
+    SANDBOX_MSG_INVENTORY = 41,  /* fd: a sealed memory file */
 };
 
 enum sandbox_msg_side { SANDBOX_FROM_AGENT, SANDBOX_FROM_LAUNCHER };

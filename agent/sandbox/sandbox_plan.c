@@ -4,8 +4,8 @@
  *
  * Every mount point is a directory that we made, in the upper layer or in the slot's own layer,
  * which is above the image's. A directory there hides whatever the image has in its place, so
- * "dev", "proc", "sys" can be no links; no path of the image is ever resolved while we still are
- * root.
+ * "dev", "proc", "sys" can be no links; no step resolves a path of the image. Volumes, caches and
+ * devices come after the plan (sys_attach.c).
  */
 #include <errno.h>
 #include <inttypes.h>
@@ -94,15 +94,16 @@ size_t sandbox_plan_hosts(const char *hostname, char dst[SANDBOX_HOSTS_CAP])
     return (size_t)n;
 }
 
-/* The writable layer: one tmpfs that holds the upper and the work directory, with our own files
- * already in it when the overlay is mounted. */
+/* The writable layer: one tmpfs, or the run's disk, that holds the upper and the work directory,
+ * with our own files already in it when the overlay is mounted. */
 static void plan_upper(struct sandbox_plan *p, const struct sandbox_spec *s,
                        const struct plan_facts *f)
 {
-    struct plan_step *tmpfs = add(p, PLAN_TMPFS, "u", "");
-    tmpfs->size = s->limits.disk_bytes;
-    tmpfs->inodes = s->limits.disk_inodes;
-    tmpfs->mode = 0755;
+    struct plan_step *layer = add(p, s->limits.on_disk ? PLAN_DISK : PLAN_TMPFS, "u", "");
+    layer->size = s->limits.disk_bytes;
+    layer->inodes = s->limits.disk_inodes;
+    layer->mode = 0755;
+    layer->fd = f->disk;
     add_dir(p, "u/w", 0755);
     add_dir(p, "u/d", 0755);
     add_dir(p, "u/d/tmp", 01777);

@@ -19,7 +19,7 @@ bool sandbox_pool_same(const struct sandbox_spec *a, const struct sandbox_spec *
         x->disk_inodes != y->disk_inodes || x->shm_bytes != y->shm_bytes ||
         x->network != y->network || a->secrets != b->secrets || a->process_one != b->process_one ||
         !text_same(a->user, b->user) || !text_same(a->workdir, b->workdir) ||
-        a->volumes_len != b->volumes_len) {
+        !text_same(a->files, b->files) || a->volumes_len != b->volumes_len) {
         return false;
     }
     for (size_t i = 0; i < a->volumes_len; i++) {

@@ -86,6 +86,10 @@ void sandbox_record_encode(const struct sandbox_result *r, uint8_t dst[SANDBOX_R
         r->switches_voluntary,
         r->switches_involuntary,
     };
+    /* These stand where earlier releases write zeroes. */
+    const uint64_t later[] = {
+        r->hits, r->caches, r->disk_peak_bytes, r->disk_peak_files, r->files_bytes, r->files_count
+    };
     memset(dst, 0, SANDBOX_RECORD_SIZE);
     sandbox_put_le(dst, RECORD_MAGIC, 8);
     for (size_t i = 0; i < ARRAY_LEN(words); i++) {
@@ -93,12 +97,15 @@ void sandbox_record_encode(const struct sandbox_result *r, uint8_t dst[SANDBOX_R
     }
     size_t at = 8 + sizeof(words);
     _Static_assert(8 + sizeof(words) + SANDBOX_TEXT_MAX <= RECORD_SUM_AT, "the text fits");
-    _Static_assert(8 + sizeof(words) + SANDBOX_TEXT_MAX + SANDBOX_RETRY_MAX + 8 <= RECORD_SUM_AT,
+    _Static_assert(8 + sizeof(words) + SANDBOX_TEXT_MAX + SANDBOX_RETRY_MAX + sizeof(later) <=
+                       RECORD_SUM_AT,
                    "and what is behind it");
     memcpy(dst + at, r->text, strnlen(r->text, SANDBOX_TEXT_MAX - 1));
     memcpy(dst + at + SANDBOX_TEXT_MAX, r->retry_after,
            strnlen(r->retry_after, SANDBOX_RETRY_MAX - 1));
-    sandbox_put_le(dst + at + SANDBOX_TEXT_MAX + SANDBOX_RETRY_MAX, r->hits, 8);
+    for (size_t i = 0; i < ARRAY_LEN(later); i++) {
+        sandbox_put_le(dst + at + SANDBOX_TEXT_MAX + SANDBOX_RETRY_MAX + 8 * i, later[i], 8);
+    }
     sandbox_put_le(dst + RECORD_SUM_AT, sandbox_checksum(dst, RECORD_SUM_AT), 8);
 }
 
@@ -106,7 +113,8 @@ static bool result_ok(const struct sandbox_result *r)
 {
     return r->reason >= SANDBOX_EXIT && r->reason <= SANDBOX_LOST && r->exit_code >= 0 &&
            r->exit_code <= 255 && r->signal >= 0 && r->signal <= 64 &&
-           r->stdout_kept <= r->stdout_bytes && r->stderr_kept <= r->stderr_bytes;
+           r->caches <= SANDBOX_CACHES_MISSING && r->stdout_kept <= r->stdout_bytes &&
+           r->stderr_kept <= r->stderr_bytes;
 }
 
 int sandbox_record_decode(const void *p, size_t n, struct sandbox_result *ret)
@@ -149,6 +157,11 @@ int sandbox_record_decode(const void *p, size_t n, struct sandbox_result *ret)
     cur_copy(&c, r.retry_after, SANDBOX_RETRY_MAX); /* zeroes, in a record of an older launcher */
     r.retry_after[SANDBOX_RETRY_MAX - 1] = '\0';
     r.hits = (uint8_t)cur_le64(&c); /* 0 in an older one, too */
+    r.caches = (uint8_t)cur_le64(&c);
+    r.disk_peak_bytes = cur_le64(&c);
+    r.disk_peak_files = cur_le64(&c);
+    r.files_bytes = cur_le64(&c);
+    r.files_count = cur_le64(&c);
     if (!cur_ok(&c) || !result_ok(&r)) {
         return -EBADMSG;
     }

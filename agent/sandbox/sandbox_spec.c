@@ -1,8 +1,8 @@
 /*
  * The spec as a blob: "AGSP", version, then every field in the struct's order, the strings before
- * the destinations, and behind them the volumes and the newer limits, if there are any. Strings are
- * a 32-bit length that counts their NUL, and the bytes with it, so that a decoded spec points into
- * the blob.
+ * the destinations, and behind them the volumes, the newer limits and its data, if it has any.
+ * Strings are a 32-bit length that counts their NUL, and the bytes with it, so that a decoded spec
+ * points into the blob.
  */
 #include <errno.h>
 #include <string.h>
@@ -24,7 +24,8 @@ enum {
     SPEC_ISOLATE = 4,
     SPEC_VOLUMES = 8,
     SPEC_PROCESS_ONE = 16,
-    SPEC_NEWER_LIMITS = 32
+    SPEC_NEWER_LIMITS = 32,
+    SPEC_DATA = 64
 };
 
 static const char *text_of(const char *s)
@@ -119,6 +120,42 @@ static int env_check(const struct sandbox_spec *s, struct err *e)
     return 0;
 }
 
+bool sandbox_spec_has_outfit(const struct sandbox_spec *s)
+{
+    return s->limits.on_disk || s->mounts_len != 0 || text_of(s->devices)[0] != '\0';
+}
+
+static bool has_data(const struct sandbox_spec *s)
+{
+    return s->mounts_len != 0 || text_of(s->devices)[0] != '\0' || text_of(s->files)[0] != '\0';
+}
+
+static bool mount_ok(const struct sandbox_spec *s, const struct needs_mount *m)
+{
+    const bool cache_ok = m->cache_bytes >= NEEDS_DISK_MIN && m->cache_bytes <= NEEDS_DISK_MAX &&
+                          text_of(s->job)[0] != '\0';
+    return str_is_name(str_of(m->name)) && needs_place_problem(str_of(m->at)) == NULL &&
+           (m->path[0] == '\0' || needs_is_below(str_of(m->path))) &&
+           (m->cache_bytes == 0 || cache_ok);
+}
+
+static int data_check(const struct sandbox_spec *s, struct err *e)
+{
+    const struct str job = str_of(s->job);
+    const struct str files = str_of(s->files);
+    if ((job.n != 0 && !str_is_name(job)) || s->mounts_len > NEEDS_MOUNTS_MAX ||
+        str_of(s->devices).n > SANDBOX_DEVICES_MAX ||
+        (files.n != 0 && needs_place_problem(files) != NULL)) {
+        return err_say(e, -EINVAL, "the sandbox's job, mounts, devices or files are out of range");
+    }
+    for (size_t i = 0; i < s->mounts_len; i++) {
+        if (!mount_ok(s, &s->mounts[i])) {
+            return err_say(e, -EINVAL, "mount %zu has a wrong name, place or size", i + 1);
+        }
+    }
+    return 0;
+}
+
 int sandbox_spec_check(const struct sandbox_spec *s, struct err *e)
 {
     if (ulid_is_zero(s->run) || s->attempt < 1 || s->attempt > SANDBOX_ATTEMPT_MAX) {
@@ -163,6 +200,7 @@ int sandbox_spec_check(const struct sandbox_spec *s, struct err *e)
         return err_say(e, -EINVAL, "stop signal %d is not 1 to 64", s->stop_signal);
     }
     int rc = env_check(s, e);
+    rc = rc < 0 ? rc : data_check(s, e);
     rc = rc < 0 ? rc : limits_check(words, &s->limits, e);
     rc = rc < 0 ? rc : limits_check(newer_limits(), &s->limits, e);
     if (rc == 0 && s->limits.network != SANDBOX_NETWORK_NAT &&
@@ -186,6 +224,22 @@ static void add_limits(struct buf *out, const struct limits_row *r, const struct
     }
 }
 
+static void add_data(struct buf *out, const struct sandbox_spec *s)
+{
+    add_text(out, text_of(s->job));
+    add_text(out, text_of(s->devices));
+    add_text(out, text_of(s->files));
+    buf_add_le32(out, (uint32_t)s->mounts_len);
+    for (size_t i = 0; i < s->mounts_len; i++) {
+        const struct needs_mount *m = &s->mounts[i];
+        add_text(out, m->name);
+        add_text(out, m->at);
+        add_text(out, m->path);
+        buf_add_le64(out, m->cache_bytes);
+        buf_add_u8(out, (m->read_only ? 1 : 0) | (m->optional ? 2 : 0));
+    }
+}
+
 int sandbox_spec_encode(const struct sandbox_spec *s, struct buf *out, struct err *e)
 {
     int rc = sandbox_spec_check(s, e);
@@ -205,7 +259,8 @@ int sandbox_spec_encode(const struct sandbox_spec *s, struct buf *out, struct er
                           (s->limits.isolate ? SPEC_ISOLATE : 0u) |
                           (s->volumes_len != 0 ? SPEC_VOLUMES : 0u) |
                           (s->process_one ? SPEC_PROCESS_ONE : 0u) |
-                          (has_newer(&s->limits) ? SPEC_NEWER_LIMITS : 0u));
+                          (has_newer(&s->limits) ? SPEC_NEWER_LIMITS : 0u) |
+                          (has_data(s) ? SPEC_DATA : 0u));
     add_limits(out, words, &s->limits);
     for (size_t i = 0; i < s->layers_len; i++) {
         buf_add_le32(out, (uint32_t)s->layers[i].algo);
@@ -229,6 +284,9 @@ int sandbox_spec_encode(const struct sandbox_spec *s, struct buf *out, struct er
     }
     if (has_newer(&s->limits)) {
         add_limits(out, newer_limits(), &s->limits);
+    }
+    if (has_data(s)) {
+        add_data(out, s);
     }
     if (buf_error(out) == -ENOMEM) {
         return err_set(e, -ENOMEM, "encode the sandbox's spec");
@@ -304,12 +362,13 @@ void sandbox_spec_release(struct sandbox_spec *s)
         const void *in;
         void *out;
     } argv = { .in = s->argv }, env = { .in = s->env }, layers = { .in = s->layers },
-      nets = { .in = s->egress.nets }, volumes = { .in = s->volumes };
+      nets = { .in = s->egress.nets }, volumes = { .in = s->volumes }, mounts = { .in = s->mounts };
     mem_free(argv.out);
     mem_free(env.out);
     mem_free(layers.out);
     mem_free(nets.out);
     mem_free(volumes.out);
+    mem_free(mounts.out);
     *s = (struct sandbox_spec){ 0 };
 }
 
@@ -322,6 +381,38 @@ static int get_volumes(struct cur *c, struct sandbox_spec *s)
         return 0;
     }
     return get_strings(c, s->volumes_len, &s->volumes);
+}
+
+static void get_text_into(struct cur *c, char *dst, size_t cap)
+{
+    c->failed = str_copy(dst, cap, str_of(get_text(c))) < 0 || c->failed;
+}
+
+static int get_data(struct cur *c, struct sandbox_spec *s)
+{
+    s->job = get_text(c);
+    s->devices = get_text(c);
+    s->files = get_text(c);
+    const uint32_t n = cur_le32(c);
+    c->failed = c->failed || n > NEEDS_MOUNTS_MAX;
+    struct needs_mount *mounts = mem_calloc(cur_ok(c) ? n + 1 : 1, sizeof(*mounts));
+    if (mounts == NULL) {
+        return -ENOMEM;
+    }
+    s->mounts = mounts;
+    while (cur_ok(c) && s->mounts_len < n) {
+        struct needs_mount *m = &mounts[s->mounts_len++];
+        get_text_into(c, m->name, sizeof(m->name));
+        get_text_into(c, m->at, sizeof(m->at));
+        get_text_into(c, m->path, sizeof(m->path));
+        m->cache_bytes = cur_le64(c);
+        const uint8_t flags = cur_u8(c);
+        m->read_only = (flags & 1) != 0;
+        m->optional = (flags & 2) != 0;
+        c->failed = c->failed || flags > 3;
+    }
+    c->failed = c->failed || !has_data(s);
+    return 0;
 }
 
 static int decode_body(struct cur *c, uint32_t flags, struct sandbox_spec *s)
@@ -340,7 +431,7 @@ static int decode_body(struct cur *c, uint32_t flags, struct sandbox_spec *s)
         get_limits(c, newer_limits(), &s->limits);
         c->failed = c->failed || !has_newer(&s->limits);
     }
-    return rc;
+    return rc == 0 && (flags & SPEC_DATA) != 0 ? get_data(c, s) : rc;
 }
 
 int sandbox_spec_decode(const void *p, size_t n, struct sandbox_spec *ret, struct err *e)
@@ -363,9 +454,8 @@ int sandbox_spec_decode(const void *p, size_t n, struct sandbox_spec *ret, struc
     s.process_one = (flags & SPEC_PROCESS_ONE) != 0;
     get_limits(&c, words, &s.limits);
     s.limits.isolate = (flags & SPEC_ISOLATE) != 0;
-    if (!cur_ok(&c) || flags >= 2 * SPEC_NEWER_LIMITS || s.argv_len < 1 ||
-        s.argv_len > SANDBOX_ARGS_MAX || s.env_len > SANDBOX_ENV_MAX || s.layers_len < 1 ||
-        s.layers_len > SANDBOX_LAYERS_MAX) {
+    if (!cur_ok(&c) || flags >= 2 * SPEC_DATA || s.argv_len < 1 || s.argv_len > SANDBOX_ARGS_MAX ||
+        s.env_len > SANDBOX_ENV_MAX || s.layers_len < 1 || s.layers_len > SANDBOX_LAYERS_MAX) {
         return err_say(e, -EINVAL, "the sandbox's spec is broken");
     }
     int rc = decode_body(&c, flags, &s);

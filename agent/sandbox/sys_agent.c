@@ -14,6 +14,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "agent/sandbox/sys_data.h"
 #include "agent/sandbox/sys_idmap.h"
 #include "agent/sandbox/sys_launcher.h"
 #include "agent/sandbox/sys_nat.h"
@@ -193,6 +194,7 @@ int sandbox_agent_start(struct launcher *l, struct err *e)
     l->agent_ready = false;
     l->agent_started_ms = sys_mono_ms();
     l->agent_restart_ms = 0;
+    sandbox_survey_tell(l);
     agent_hello(l);
     return 0;
 }
@@ -345,10 +347,10 @@ static int run_start(struct launcher *l, struct waiting_run *m, const struct san
             return payload;
         }
     }
-    const struct box_key *key = sandbox_pool_key(l, spec);
-    struct slot *s = key == NULL ? NULL : sandbox_pool_choose(l, key, sandbox_slot_layered(&o));
+    const bool fresh = sandbox_slot_layered(&o) || sandbox_spec_has_outfit(spec);
+    struct slot *s = sandbox_pool_choose(l, spec, fresh ? NULL : sandbox_pool_key(l, spec));
     if (s == NULL) {
-        return err_say(e, key == NULL ? -ENOMEM : -EAGAIN, "no slot is free");
+        return err_say(e, -EAGAIN, "no slot is free");
     }
     *ret = s;
     return sandbox_slot_start(s, &o, e);
@@ -537,6 +539,7 @@ static void agent_request(struct launcher *l, const struct sandbox_msg *m, int f
             sandbox_workers_sweep(l);
         }
         sandbox_launcher_refresh(l, false);
+        sandbox_survey_look(l);
         break;
     case SANDBOX_MSG_RUN:
         on_run(l, m, fd);
@@ -559,6 +562,11 @@ static void agent_request(struct launcher *l, const struct sandbox_msg *m, int f
     case SANDBOX_MSG_KEEP_LAYERS:
         sandbox_worker_keep_layers(l, fd[0]);
         break;
+    case SANDBOX_MSG_FORGET_CACHES:
+        sandbox_cache_forget(l->disks, m->text);
+        sandbox_survey_ask(l);
+        break;
+    case SANDBOX_MSG_INVENTORY:
     case SANDBOX_MSG_HELLO:
     case SANDBOX_MSG_STARTED:
     case SANDBOX_MSG_ENDED:

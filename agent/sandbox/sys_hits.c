@@ -7,19 +7,27 @@
 
 #include "agent/sandbox/sys_sandbox.h"
 
-static uint8_t look(const char *dir, uint8_t full)
+static uint8_t hits_of(const struct statfs *s, uint8_t full)
 {
     enum { REST = 4096 }; /* the last part of so many: what is too small for the next write */
-    struct statfs s;
 
-    if (statfs(dir, &s) < 0) {
-        return 0;
-    }
-    return (uint8_t)((s.f_blocks != 0 && s.f_bavail <= s.f_blocks / REST ? full : 0) |
-                     (s.f_files != 0 && s.f_ffree == 0 ? SANDBOX_HIT_FILES : 0));
+    return (uint8_t)((s->f_blocks != 0 && s->f_bavail <= s->f_blocks / REST ? full : 0) |
+                     (s->f_files != 0 && s->f_ffree == 0 ? SANDBOX_HIT_FILES : 0));
 }
 
-void sandbox_hits_look(uint8_t *hits)
+/* An overlay answers for its upper layer. */
+void sandbox_hits_look(struct sandbox_result *r, bool hits)
 {
-    *hits |= look("/", SANDBOX_HIT_DISK) | look("/dev/shm", SANDBOX_HIT_SHM);
+    struct statfs s;
+
+    if (statfs("/", &s) == 0) {
+        const uint64_t bytes = (s.f_blocks - s.f_bfree) * (uint64_t)s.f_bsize;
+        const uint64_t files = s.f_files - s.f_ffree;
+        r->disk_peak_bytes = bytes > r->disk_peak_bytes ? bytes : r->disk_peak_bytes;
+        r->disk_peak_files = files > r->disk_peak_files ? files : r->disk_peak_files;
+        r->hits |= hits ? hits_of(&s, SANDBOX_HIT_DISK) : 0;
+    }
+    if (hits && statfs("/dev/shm", &s) == 0) {
+        r->hits |= hits_of(&s, SANDBOX_HIT_SHM);
+    }
 }

@@ -22,7 +22,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "agent/sandbox/sys_sandbox.h"
+#include "agent/sandbox/sys_data.h"
 #include "common/insist.h"
 
 enum { PIPE_BYTES = 1 << 20, OOM_GRACE_US = 50000, JOB_STACK = 128 * 1024 };
@@ -52,6 +52,7 @@ struct init {
     uint64_t all_us;         /* when everybody left gets the stop signal; 0: they had it */
     uint64_t shutdown_us;    /* when somebody outside sent us SIGTERM; 0: nobody did */
     enum sandbox_reason why; /* we ended it; 0: it ended by itself */
+    uint64_t filter_key;     /* kept only to read the job's results at the end */
 };
 
 /* The first report of the two brings the mount namespace. */
@@ -156,9 +157,15 @@ static int init_build(struct init *in, struct err *e)
     if (job->spec.process_one && job->empty_fd < 0) {
         return err_set(e, job->empty_fd, "open the sandbox's empty directory");
     }
-    int rc = sandbox_mount_apply(job->box, &job->plan, e);
+    int rc = job->outfit != NULL && job->outfit->has_dev ? sandbox_mount_own_dev(job->box, e) : 0;
+    rc = rc == 0 ? sandbox_mount_apply(job->box, &job->plan, e) : rc;
     if (rc == 0) {
         rc = open_own_files(job, e);
+    }
+    if (rc == 0 && job->outfit != NULL) {
+        rc = sandbox_outfit_attach(job, e);
+        in->result.caches = (uint8_t)job->outfit->caches;
+        job->outfit = sandbox_outfit_free(job->outfit);
     }
     if (rc == 0) {
         rc = open_pipe(job->out_pipe, e);
@@ -200,6 +207,11 @@ int sandbox_init_confine(const struct slot_box *box, struct err *e)
     return sandbox_caps_drop_all(e);
 }
 
+static bool has_results(const struct init *in)
+{
+    return in->job->fd[SPAWN_FD_FILES] >= 0;
+}
+
 /* A job that is process 1 itself was cloned with root's rights, and mounts its /proc with them.
  * Only one of us uses the memory at a time: it gives them up, then we do, then it goes on. */
 static int init_take_turns(struct init *in, struct err *e)
@@ -230,6 +242,7 @@ static int init_clone(struct init *in, struct err *e)
     if (rc < 0) {
         return rc;
     }
+    in->filter_key = has_results(in) ? sandbox_filter_key(job->box->filter) : 0;
     in->child = clone(sandbox_job_main, stack + sizeof(stack),
                       CLONE_VM | SIGCHLD | (one ? CLONE_NEWPID : 0), job);
     if (in->child < 0) {
@@ -241,7 +254,9 @@ static int init_clone(struct init *in, struct err *e)
     int *const theirs[] = { &job->out_pipe[1], &job->err_pipe[1], &job->exec_pipe[1],
                             &job->hostname_fd, &job->hosts_fd,    &job->payload_in,
                             &job->payload_out, &job->uts,         &job->secrets_fd };
-    (void)close(job->box->userns);
+    if (!has_results(in)) {
+        (void)close(job->box->userns);
+    }
     for (size_t i = 0; i < ARRAY_LEN(theirs); i++) {
         if (*theirs[i] >= 0) {
             (void)close(*theirs[i]); /* the numbers stay, as above */
@@ -418,6 +433,7 @@ static int init_timers(struct init *in)
     if (now >= in->progress_us) {
         sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_PROGRESS);
         in->progress_us = now + PROGRESS_US;
+        sandbox_hits_look(&in->result, false);
     }
     uint64_t next =
         earlier(earlier(in->kill_us, in->all_us), earlier(in->deadline_us, in->tell_us));
@@ -435,7 +451,7 @@ static void init_pump(struct init *in, short out_events)
         (void)sandbox_pump_step(&in->pump, out);
     }
     if (sandbox_pump_step(&in->pump, &in->pump.err) > 0) {
-        sandbox_hits_look(&in->result.hits);
+        sandbox_hits_look(&in->result, true);
     }
     if (out->total > out->cap && !in->job->spec.limits.output_truncate &&
         in->why != SANDBOX_OUTPUT) {
@@ -462,9 +478,8 @@ static void init_serve(struct init *in)
  * waiting for anyone who might still hold them. */
 static void init_drain(struct init *in)
 {
-    if (in->status != 0) { /* who succeeds made do with what there was */
-        sandbox_hits_look(&in->result.hits);
-    }
+    /* A job that succeeds made do with what there was. */
+    sandbox_hits_look(&in->result, in->status != 0);
     if (!in->alone) {
         (void)kill(-1, SIGKILL);
     }
@@ -532,6 +547,30 @@ static void result_retry(const struct init *in, struct sandbox_result *r)
     }
 }
 
+/* Nobody of the job is left when init enters its user namespace, where they would have rights over
+ * it. A run whose results cannot be kept has not succeeded. */
+static void result_files(struct init *in, struct sandbox_result *r)
+{
+    const struct sandbox_job *job = in->job;
+    struct err e = { 0 };
+    while (waitpid(-1, NULL, __WALL) > 0) {
+        (void)kill(-1, SIGKILL); /* a fork may have slipped through */
+    }
+    in->alone = true;
+    int rc = sandbox_job_enter(in->filter_key, job->box->userns, &e);
+    (void)prctl(PR_SET_DUMPABLE, 0, 0, 0, 0);
+    if (rc == 0) {
+        rc = sandbox_results_pack(job->spec.files, job->fd[SPAWN_FD_FILES],
+                                  job->spec.limits.output_bytes, r, &e);
+    }
+    if (rc < 0 && r->reason == SANDBOX_EXIT && r->exit_code == 0) {
+        r->reason = rc == -ENOSPC || rc == -EDQUOT || rc == -EIO ? SANDBOX_LOST : SANDBOX_OUTPUT;
+    }
+    if (rc < 0 && r->text[0] == '\0') {
+        sandbox_text(r->text, e.text);
+    }
+}
+
 /* Our death takes the kernel a while, on the processor that the next run may be waiting for: the
  * launcher says when. Without one it is now. */
 static void init_await_leave(const struct init *in)
@@ -564,6 +603,9 @@ static void init_finish(struct init *in)
     result_status(in, r);
     result_text(in, r);
     result_retry(in, r);
+    if (has_results(in)) {
+        result_files(in, r);
+    }
     write_record(in, ended.record);
     /* Nobody else may have been left: then the end is told before the kernel takes us down. */
     if (in->alone || (kill(-1, 0) < 0 && errno == ESRCH)) {
@@ -598,7 +640,10 @@ static int init_prepare(struct init *in, struct err *e)
         rc = init_build(in, e);
     }
     if (rc == 0) {
-        in->mounts = open("/proc/self/ns/mnt", O_RDONLY | O_CLOEXEC);
+        /* Whoever closes a disk's last mount waits until it is freed: never the launcher. */
+        in->mounts = sandbox_spec_has_outfit(&job->spec)
+                         ? -1
+                         : open("/proc/self/ns/mnt", O_RDONLY | O_CLOEXEC);
         job->uts = job->request.ahead != 0 ? open("/proc/self/ns/uts", O_RDONLY | O_CLOEXEC) : -1;
         for (int fd = 0; fd <= 2; fd++) {
             (void)dup2(job->null_fd,

@@ -18,7 +18,7 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-#include "agent/sandbox/sys_sandbox.h"
+#include "agent/sandbox/sys_data.h"
 #include "common/mem.h"
 
 static const char default_path[] = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -51,7 +51,7 @@ static int read_image_file(const char *path, struct buf *out, struct err *e)
     return 0;
 }
 
-static int find_user(const struct sandbox_spec *s, struct sandbox_user *ret, struct err *e)
+int sandbox_job_user(const struct sandbox_spec *s, struct sandbox_user *ret, struct err *e)
 {
     struct buf AUTO_BUF passwd = BUF_INIT(SANDBOX_PASSWD_MAX + 16);
     struct buf AUTO_BUF group = BUF_INIT(SANDBOX_PASSWD_MAX + 16);
@@ -272,12 +272,10 @@ static int job_descriptors(struct sandbox_job *job, struct err *e)
                                                          : 0;
 }
 
-/* Into the user namespace, with all rights that count in there. Not before job_descriptors(): an
- * error would reach nobody. */
-static int job_enter(const struct sandbox_job *job, struct err *e)
+int sandbox_job_enter(uint64_t key, int userns, struct err *e)
 {
-    int rc = sandbox_filter_enter(job->box->filter, JOB_FD_USERNS);
-    (void)close(JOB_FD_USERNS);
+    int rc = sandbox_filter_enter(key, userns);
+    (void)close(userns);
     if (rc < 0) {
         return err_set(e, rc, "enter the user namespace");
     }
@@ -287,12 +285,21 @@ static int job_enter(const struct sandbox_job *job, struct err *e)
     return 0;
 }
 
+/* The folder of its results is there from the start, and the job's user may write to it. */
+static int make_results(const char *folder, const struct sandbox_user *u, struct err *e)
+{
+    int rc = make_dir(folder, e);
+    AUTO_FD int dir = sys_open_beneath(AT_FDCWD, folder, O_PATH | O_DIRECTORY, 0, SYS_IN_ROOT);
+    (void)sandbox_walk_give_empty(dir, u->uid, u->gid);
+    return rc;
+}
+
 /* In the user namespace; nothing of the host is open but what the job may have. */
 static int job_confine(struct sandbox_job *job, struct sandbox_user *u, struct err *e)
 {
     const char *workdir = job->spec.workdir[0] != '\0' ? job->spec.workdir : "/";
     const uint64_t caps = sandbox_caps_of_job(job->box->strict);
-    int rc = find_user(&job->spec, u, e);
+    int rc = sandbox_job_user(&job->spec, u, e);
     if (rc == 0 && u->unnamed) {
         name_user(u);
     }
@@ -301,6 +308,9 @@ static int job_confine(struct sandbox_job *job, struct sandbox_user *u, struct e
     }
     for (size_t i = 0; rc == 0 && i < job->spec.volumes_len; i++) {
         (void)make_dir(job->spec.volumes[i], NULL); /* the image has a file there: it stays */
+    }
+    if (rc == 0 && str_of(job->spec.files).n != 0) {
+        rc = make_results(job->spec.files, u, e);
     }
     if (rc == 0) { /* as root inside: the job's user need not have the right to enter it */
         rc = enter_workdir(workdir, e);
@@ -482,7 +492,10 @@ int sandbox_job_main(void *arg)
         job_be_one(job);
     }
     int rc = job_descriptors(job, &e);
-    rc = rc == 0 ? job_enter(job, &e) : rc;
+    if (rc == 0) { /* before job_descriptors() an error would reach nobody */
+        rc = sandbox_job_enter(sandbox_filter_key(job->box->filter), JOB_FD_USERNS, &e);
+    }
+    sandbox_filter_forget(job->box->filter);
     if (rc == 0) {
         rc = job_confine(job, &u, &e);
     }

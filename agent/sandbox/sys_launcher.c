@@ -94,17 +94,17 @@ static int lock_directory(struct launcher *l, int data, const char *path, struct
     return 0;
 }
 
-/* Images may lie on another disk, behind a link that root has made; the other folders move files
- * between them. */
-static int open_folder(int data, const char *path, const char *name, bool images, struct err *e)
+/* Images and runs' disks may lie on another disk, behind a link that root has made; the other
+ * folders move files between them. */
+static int open_folder(int data, const char *path, const char *name, bool movable, struct err *e)
 {
     struct stat above = { 0 };
     struct stat st = { 0 };
     bool link = fstatat(data, name, &st, AT_SYMLINK_NOFOLLOW) == 0 && S_ISLNK(st.st_mode);
-    if (link && (!images || fstat(data, &above) < 0 || above.st_uid != 0 || st.st_uid != 0)) {
+    if (link && (!movable || fstat(data, &above) < 0 || above.st_uid != 0 || st.st_uid != 0)) {
         return err_say(e, -EINVAL,
-                       "'%s/%s' is a symbolic link: in node.data_dir only root's links 'blobs' and "
-                       "'layers' are followed; to move all of it, make '%s' the link",
+                       "'%s/%s' is a symbolic link: in node.data_dir only root's links 'blobs', "
+                       "'layers' and 'disks' are followed; to move all of it, make '%s' the link",
                        path, name, path);
     }
     int fd = openat(data, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC | (link ? 0 : O_NOFOLLOW));
@@ -119,11 +119,12 @@ static int make_directories(struct launcher *l, struct err *e)
     static const struct {
         const char *name;
         mode_t mode;
-        bool agents, images;
+        bool agents, movable;
     } dirs[] = {
-        { "spool", 0700, true, false },  { "blobs", 0700, true, true },
-        { "db", 0700, true, false },     { "runs", 0711, false, false },
-        { "layers", 0700, false, true }, { "slots", 0700, false, false },
+        { "spool", 0700, true, false },       { "blobs", 0700, true, true },
+        { "db", 0700, true, false },          { "runs", 0711, false, false },
+        { "layers", 0700, false, true },      { "slots", 0700, false, false },
+        { SANDBOX_DISKS, 0700, false, true },
     };
     const char *path = l->settings->node.data_dir;
     int rc = sys_mkdirs(AT_FDCWD, path, 0711, e);
@@ -141,7 +142,7 @@ static int make_directories(struct launcher *l, struct err *e)
         if (mkdirat(data, dirs[i].name, dirs[i].mode) < 0 && errno != EEXIST) {
             return err_set(e, -errno, "make '%s/%s'", path, dirs[i].name);
         }
-        AUTO_FD int fd = open_folder(data, path, dirs[i].name, dirs[i].images, e);
+        AUTO_FD int fd = open_folder(data, path, dirs[i].name, dirs[i].movable, e);
         if (fd < 0) {
             return fd;
         }
@@ -160,6 +161,8 @@ static int make_directories(struct launcher *l, struct err *e)
             l->layers = fd_take(&fd);
         } else if (strcmp(dirs[i].name, "slots") == 0) {
             l->slots_dir = fd_take(&fd);
+        } else if (strcmp(dirs[i].name, SANDBOX_DISKS) == 0) {
+            l->disks = fd_take(&fd);
         }
     }
     return 0;
@@ -433,6 +436,7 @@ static int launcher_start(struct launcher *l, struct err *e)
     }
     /* A node on which every run fails looks idle, and would draw all runs of the cluster. */
     rc = rc == 0 ? sandbox_idmap_find(l, e) : rc;
+    rc = rc == 0 ? sandbox_survey_start(l, e) : rc;
     if (rc < 0) {
         return rc;
     }
@@ -440,6 +444,7 @@ static int launcher_start(struct launcher *l, struct err *e)
     sandbox_adopt_at_start(l);
     sandbox_resctrl_sweep(l);
     sandbox_nat_start(l);
+    sandbox_survey_await(l);
     rc = sandbox_agent_start(l, e);
     if (rc == 0) {
         sandbox_workers_sweep(l);
@@ -467,6 +472,7 @@ static void on_signals(struct launcher *l)
             if (l->agent > 0) {
                 (void)sys_sd_notify("RELOADING=1");
                 sandbox_launcher_refresh(l, true);
+                sandbox_survey_reload(l);
                 if (l->agent_ready) {
                     (void)kill(l->agent, SIGHUP);
                 } else {
@@ -491,7 +497,7 @@ static void on_signals(struct launcher *l)
 
 static bool is_ours(const struct launcher *l, pid_t pid)
 {
-    bool ours = pid == l->agent;
+    bool ours = pid == l->agent || (l->survey.watch.fd >= 0 && pid == l->survey.pid);
     for (uint32_t i = 0; i < l->slots_len && !ours; i++) {
         const struct slot *s = &l->slots[i];
         ours = pid == s->spawner_pid || (s->init.fd >= 0 && pid == s->file.pid);
@@ -552,6 +558,9 @@ static void on_event(struct launcher *l, struct watch *w, uint32_t events)
     case WATCH_NAT:
         sandbox_nat_on_news(l);
         break;
+    case WATCH_SURVEY:
+        sandbox_survey_on_exit(l);
+        break;
     case WATCH_NONE:
     default:
         break;
@@ -603,7 +612,7 @@ static void launcher_serve(struct launcher *l)
 {
     while (!l->stopping || l->agent > 0) {
         struct epoll_event events[32];
-        int timeout = sandbox_slot_orders(l, do_chores(l, next_timeout(l)));
+        int timeout = sandbox_slot_orders(l, do_chores(l, sandbox_survey_due(l, next_timeout(l))));
         int n = epoll_wait(l->epoll, events, ARRAY_LEN(events), timeout);
         for (int i = 0; i < n; i++) {
             struct watch *w = events[i].data.ptr;
@@ -669,6 +678,7 @@ int sandbox_launcher_main(const struct sandbox_launcher_config *config)
     l.exe = l.exe_tree = l.host_mnt = l.host_root = l.host_net = l.host_uts = l.layers = l.runs =
         l.spool = l.storage_userns = -1;
     l.agent_sock.fd = l.agent_pid.fd = l.signals.fd = -1;
+    l.disks = l.survey.watch.fd = l.survey.making = l.survey.inventory = -1;
     for (size_t i = 0; i < BOX_KEYS_MAX; i++) {
         l.keys[i].fd = -1;
     }

@@ -34,6 +34,7 @@ enum watch_kind {
     WATCH_SLOT_OOM,
     WATCH_WORKER,
     WATCH_NAT,
+    WATCH_SURVEY,
 };
 struct watch {
     enum watch_kind kind;
@@ -180,6 +181,8 @@ struct slot {
     uint32_t job_uid, job_gid;                 /* READY: its job's, as the sandbox counts */
     char pend_hostname[64];
     bool cloned;          /* init exists */
+    bool outfitted;       /* its spawner holds a run's disk and caches, until CLEANED */
+    uint64_t disk_bytes;  /* of that disk */
     struct slot_nat *nat; /* sys_nat.c; NULL: no interface yet */
     /* The run, in SETUP, RUNNING and ADOPTED: */
     struct ulid run;
@@ -209,7 +212,8 @@ struct run_order {
 int sandbox_slot_make(struct slot *s, struct err *e);
 /* Does its payload become a layer, instead of a copy? NULL: no run, so no. */
 bool sandbox_slot_layered(const struct run_order *o);
-/* Builds a sandbox in a slot that has none, for the run of `order`, or ahead (NULL). */
+/* Builds a sandbox in a slot that has none, for the run of `order`, or ahead (NULL). A run with an
+ * outfit is of no kind: its key is NULL. */
 int sandbox_slot_build(struct slot *s, struct box_key *key, const struct run_order *order,
                        struct err *e);
 /* A FREE slot, or one that sandbox_pool_choose() gave. */
@@ -308,8 +312,9 @@ void sandbox_resctrl_end(struct launcher *l);      /* removes groups that no liv
 
 /* The run's kind: known, or made known. NULL: no memory. */
 struct box_key *sandbox_pool_key(struct launcher *l, const struct sandbox_spec *spec);
-/* The best slot for a run of this kind. `fresh`: it must not be one built ahead. NULL: none now. */
-struct slot *sandbox_pool_choose(struct launcher *l, const struct box_key *key, bool fresh);
+/* The best slot for a run. key NULL: no sandbox that was built ahead will do. NULL: none now. */
+struct slot *sandbox_pool_choose(struct launcher *l, const struct sandbox_spec *spec,
+                                 const struct box_key *key);
 /* Builds one sandbox ahead in a free slot, of the kind that lacks most; false: none is wanted, or
  * no slot is free. `busy`: only when that kind has none. */
 bool sandbox_pool_refill(struct launcher *l, bool busy);
@@ -342,6 +347,9 @@ int sandbox_rundir_payload_open(struct launcher *l, struct ulid run, uint64_t *r
 /* The payload becomes the one file of a layer of its own, dir/in, the topmost: readable inside as
  * /run/agent/payload, without a mount that would tell a host path. */
 int sandbox_rundir_payload_link(int dir, int payload, struct err *e);
+/* The files that only some runs have: `files` for its results, whose descriptor goes to home->fds,
+ * and `devices` with their names, for an agent that comes later. */
+int sandbox_rundir_add_data(struct spare *home, const struct sandbox_spec *spec, struct err *e);
 void sandbox_rundir_undo(struct launcher *l, struct ulid run, uint32_t attempt);
 int sandbox_rundir_state_write(int dir, const struct sandbox_state *s);
 int sandbox_rundir_state_read(int dir, struct sandbox_state *ret);
@@ -410,6 +418,30 @@ void sandbox_index_name(const struct digest *layer, char dst[SANDBOX_INDEX_NAME_
 void sandbox_unpack_layer(struct launcher *l, const struct digest *diff_id, int blob,
                           struct worker_answer *ret);
 
+/* ---- the survey of disks, volumes, caches and devices (sys_survey.c) ---- */
+
+#define SANDBOX_DISKS "disks" /* in data_dir: runs' disks without a name, and caches */
+
+struct survey {
+    struct settings *settings; /* as the last SIGHUP left them */
+    struct watch watch;        /* pidfd; fd -1: none is at work */
+    pid_t pid;
+    int making;    /* the memory file that it writes */
+    int inventory; /* the last one that is whole; -1 */
+    uint64_t began_ms, due_ms;
+    uint64_t stamp; /* of the devices' files, when it began */
+};
+/* Begins the first; then waits a short time for its end. */
+int sandbox_survey_start(struct launcher *l, struct err *e);
+void sandbox_survey_await(struct launcher *l);
+void sandbox_survey_on_exit(struct launcher *l);
+void sandbox_survey_tell(struct launcher *l);   /* the agent process gets the inventory */
+void sandbox_survey_ask(struct launcher *l);    /* something has changed: another one soon */
+void sandbox_survey_look(struct launcher *l);   /* asks when the devices' files have changed */
+void sandbox_survey_reload(struct launcher *l); /* SIGHUP */
+/* Begins one when it is time. Returns how long the loop may sleep, at most `ms` (-1: no limit). */
+int sandbox_survey_due(struct launcher *l, int ms);
+
 /* ---- the agent process (sys_agent.c) ---- */
 
 int sandbox_agent_user_find(struct launcher *l, const char *user, struct err *e);
@@ -465,7 +497,8 @@ struct launcher {
     bool stopping;
     bool orphans; /* we are pid 1, and a process has ended */
     int exe, exe_tree, host_mnt, host_root, host_net, host_uts;
-    int layers, runs, spool; /* directories */
+    int layers, runs, spool, disks; /* directories */
+    struct survey survey;
     int storage_userns;
     char boot_id[37];
     uint32_t tag; /* in the names of our control groups, interfaces and rules */

@@ -95,9 +95,8 @@ static int prepare_terminals(const struct slot_box *box, struct err *e)
     return mount_at("devpts", "dev/pts", MS_NOSUID | MS_NOEXEC, options, e);
 }
 
-/* Ours from the start: no image has a say in what /dev/null is. Read-only when it is done, so that
- * the runs of a slot can share it. */
-static int prepare_dev(const struct slot_box *box, struct err *e)
+/* Ours from the start: no image has a say in what /dev/null is. */
+int sandbox_mount_own_dev(const struct slot_box *box, struct err *e)
 {
     static const struct {
         const char *path;
@@ -111,7 +110,7 @@ static int prepare_dev(const struct slot_box *box, struct err *e)
         { "/proc/self/fd/1", "dev/stdout" }, { "/proc/self/fd/2", "dev/stderr" },
         { "pts/ptmx", "dev/ptmx" },
     };
-    int rc = mount_at("tmpfs", "dev", MS_NOSUID | MS_NOEXEC, "size=64k,nr_inodes=64,mode=755", e);
+    int rc = mount_at("tmpfs", "dev", MS_NOSUID | MS_NOEXEC, "size=64k,nr_inodes=4096,mode=755", e);
     /* The terminal of whoever opens it: we have none, so it is not tried. */
     if (rc == 0 &&
         (mknod("dev/tty", S_IFCHR | 0666, makedev(5, 0)) < 0 || chmod("dev/tty", 0666) < 0)) {
@@ -127,7 +126,13 @@ static int prepare_dev(const struct slot_box *box, struct err *e)
     if (rc == 0 && (mkdir("dev/pts", 0755) < 0 || mkdir("dev/shm", 0755) < 0)) {
         rc = err_set(e, -errno, "make directories of /dev");
     }
-    rc = rc == 0 ? prepare_terminals(box, e) : rc;
+    return rc == 0 ? prepare_terminals(box, e) : rc;
+}
+
+/* Read-only, so that the runs of a slot can share it. */
+static int prepare_dev(const struct slot_box *box, struct err *e)
+{
+    int rc = sandbox_mount_own_dev(box, e);
     if (rc == 0 && (rc = sandbox_mount_add("dev", MOUNT_ATTR_RDONLY)) < 0) {
         err_set(e, rc, "make /dev read-only");
     }
@@ -345,6 +350,10 @@ static int step_apply(const struct slot_box *box, const struct plan_step *s, str
     switch (s->op) {
     case PLAN_TMPFS:
         return step_tmpfs(box, s, e);
+    case PLAN_DISK:
+        return move_mount(s->fd, "", AT_FDCWD, s->path, MOVE_MOUNT_F_EMPTY_PATH) < 0
+                   ? err_set(e, -errno, "attach the run's disk")
+                   : 0;
     case PLAN_SECRETS:
         return step_secrets(box, s, e);
     case PLAN_DIR:

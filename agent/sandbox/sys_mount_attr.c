@@ -2,6 +2,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <sched.h>
+#include <stdio.h>
 #include <string.h>
 #include <sys/mount.h>
 #include <sys/statvfs.h>
@@ -72,6 +73,23 @@ int sandbox_mount_attach(const char *from, int userns, const char *to, struct er
         return err_set(e, rc, "make '%.19s' read-only", from);
     }
     return 0;
+}
+
+int sandbox_mount_place(int tree, uint64_t flags, int userns, int place)
+{
+    struct mount_attr a = { .attr_set = flags | (userns >= 0 ? MOUNT_ATTR_IDMAP : 0),
+                            .propagation = MS_PRIVATE,
+                            .userns_fd = userns >= 0 ? (unsigned)userns : 0 };
+    char path[32];
+    const bool set = mount_setattr(tree, "", AT_EMPTY_PATH, &a, sizeof(a)) == 0;
+    if ((!set && (userns >= 0 || errno != ENOSYS)) ||
+        move_mount(tree, "", place, "", MOVE_MOUNT_F_EMPTY_PATH | MOVE_MOUNT_T_EMPTY_PATH) < 0) {
+        return -errno;
+    }
+    snprintf(path, sizeof(path), "/proc/self/fd/%d", tree);
+    return set                                             ? 0
+           : mount(NULL, path, NULL, MS_PRIVATE, NULL) < 0 ? -errno
+                                                           : add_by_remount(path, flags);
 }
 
 /* A mount keeps its flags after it was detached again. */

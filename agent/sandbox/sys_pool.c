@@ -45,6 +45,7 @@ static int key_fill(struct box_key *k, const struct sandbox_spec *spec)
     bare.env = NULL;
     bare.env_len = 0;
     bare.payload = false;
+    bare.job = NULL;
     bare.egress = (struct sandbox_egress){ .limited = false };
     buf_init(&k->blob, SANDBOX_SPEC_MAX);
     int rc = sandbox_spec_encode(&bare, &k->blob, &e);
@@ -96,25 +97,31 @@ static bool changes_groups(const struct slot *s)
     return s->dirs.fd[CG_MEMORY] >= 0;
 }
 
-struct slot *sandbox_pool_choose(struct launcher *l, const struct box_key *key, bool fresh)
+/* To free a large disk takes seconds. */
+static bool cleans_long(const struct slot *s)
+{
+    return changes_groups(s) || s->outfitted;
+}
+
+struct slot *sandbox_pool_choose(struct launcher *l, const struct sandbox_spec *spec,
+                                 const struct box_key *key)
 {
     /* How good each state is for a run: the highest wins. */
     enum { NONE, OTHERS, SOON, DIRTY, EMPTY, FREE, FITTING, COMING, READY };
-    bool nat = key->spec.limits.network == SANDBOX_NETWORK_NAT;
+    bool nat = spec->limits.network == SANDBOX_NETWORK_NAT;
     struct slot *best = NULL;
     int worth = NONE;
     for (uint32_t i = 0; i < l->slots_len && worth < READY; i++) {
         struct slot *s = &l->slots[i];
-        bool ours = s->key == key && !fresh;
+        bool ours = key != NULL && s->key == key;
         int w = s->state == SLOT_READY       ? (ours ? READY : OTHERS)
                 : s->state == SLOT_PREPARING ? (ours ? COMING : OTHERS)
                 : s->state == SLOT_FREE      ? (sandbox_nat_ready(s) == nat ? FITTING : FREE)
                 : s->state == SLOT_EMPTY     ? EMPTY
                 : s->state == SLOT_DIRTY     ? DIRTY
                 /* The request waits in the spawner's socket for a moment. */
-                : s->state == SLOT_MAKING || (s->state == SLOT_CLEANING && !changes_groups(s))
-                    ? SOON
-                    : NONE;
+                : s->state == SLOT_MAKING || (s->state == SLOT_CLEANING && !cleans_long(s)) ? SOON
+                                                                                            : NONE;
         if (w > worth) {
             worth = w;
             best = s;

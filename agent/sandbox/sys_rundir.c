@@ -56,6 +56,20 @@ int sandbox_rundir_payload_link(int dir, int payload, struct err *e)
     return 0;
 }
 
+int sandbox_rundir_add_data(struct spare *home, const struct sandbox_spec *spec, struct err *e)
+{
+    const struct str devices = str_of(spec->devices);
+    int rc = 0;
+    if (str_of(spec->files).n != 0) {
+        rc = home->fds[SPAWN_FD_FILES] = make_file(home->dir, "files");
+    }
+    if (rc >= 0 && devices.n != 0) {
+        AUTO_FD int fd = make_file(home->dir, "devices");
+        rc = fd < 0 ? fd : sys_write_full(fd, devices.p, devices.n);
+    }
+    return rc < 0 ? err_set(e, rc, "make a run's file") : 0;
+}
+
 /* ---- spare directories: made ahead, so that a run begins with one rename ---- */
 
 static void spare_name(unsigned long number, char dst[SANDBOX_DIR_CAP])
@@ -181,11 +195,22 @@ static int spare_reuse(struct spare *s)
     return 0;
 }
 
+static bool has_more(int dir)
+{
+    static const char *const more[] = { "in", "files", "devices" };
+    for (size_t i = 0; i < ARRAY_LEN(more); i++) {
+        if (faccessat(dir, more[i], F_OK, AT_SYMLINK_NOFOLLOW) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 bool sandbox_rundir_recycle(struct launcher *l, const char *name, int dir)
 {
     char spare[SANDBOX_DIR_CAP];
     struct spare *s = &l->spares[l->spares_len];
-    if (l->spares_len >= SPARES_MAX || faccessat(dir, "in", F_OK, AT_SYMLINK_NOFOLLOW) == 0) {
+    if (l->spares_len >= SPARES_MAX || has_more(dir)) {
         return false;
     }
     spare_init(l, s);

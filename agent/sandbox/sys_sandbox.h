@@ -38,9 +38,9 @@ struct slot_box {
     const char *resolv_conf;
 };
 
-/* Launcher to spawner; SPAWN_BUILD with descriptors in the order of enum spawn_fd, SPAWN_CLEAN with
- * the dead sandbox's mount namespace (the last reference, whose end takes time), SPAWN_FORGET with
- * none. */
+/* Launcher to spawner; SPAWN_BUILD with those descriptors that it has, in the order of enum
+ * spawn_fd, SPAWN_CLEAN with the dead sandbox's mount namespace (the last reference, whose end
+ * takes time), SPAWN_FORGET with none. */
 enum spawn_kind { SPAWN_BUILD = 1, SPAWN_CLEAN = 2, SPAWN_FORGET = 3 };
 enum spawn_fd {
     SPAWN_FD_SPEC, /* what the sandbox is built from: no arguments, no environment */
@@ -50,16 +50,23 @@ enum spawn_fd {
     SPAWN_FD_TAIL,
     SPAWN_FD_INDEX,
     SPAWN_FD_EXIT,
-    SPAWN_FDS,
-    SPAWN_FD_CGROUP = SPAWN_FDS, /* v2 only */
-    SPAWN_FD_NET,                /* has_net only: the network namespace to run in */
+    SPAWN_FD_CGROUP, /* v2 only */
+    SPAWN_FD_NET,    /* network nat: the namespace to run in */
+    SPAWN_FD_FILES,  /* for its results */
+    /* For an outfit; the spawner closes them before the clone. */
+    SPAWN_FD_INVENTORY,
+    SPAWN_FD_DISKS,
+    SPAWN_FD_HOST_MOUNTS,
+    SPAWN_FD_HOST_ROOT,
     SPAWN_FDS_MAX
 };
 struct spawn_request {
     uint32_t kind;
     uint32_t ahead;         /* BUILD: it says PREPARED before its run comes */
     uint32_t payload_layer; /* BUILD: dir/in is the topmost layer */
-    uint32_t has_net;       /* BUILD: the last descriptor is SPAWN_FD_NET */
+    uint32_t has;           /* BUILD: a bit for each enum spawn_fd that comes along */
+    uint32_t freeing;       /* BUILD: the disk of a run that has ended is still being freed */
+    uint64_t disks_bytes;   /* BUILD: of all live runs, this one's too */
     char dir[SANDBOX_DIR_CAP];
     char hostname[64];   /* BUILD: "": the spec's */
     struct digest layer; /* SPAWN_FORGET */
@@ -108,6 +115,7 @@ struct sandbox_job {
     struct sandbox_spec spec; /* what it was built from, then the run's */
     struct sandbox_plan plan;
     int fd[SPAWN_FDS_MAX];
+    struct outfit *outfit; /* sys_data.h; NULL: it needs none */
     /* In the set-up process: */
     int null_fd;
     int uts; /* its UTS namespace; -1 */
@@ -158,6 +166,15 @@ int sandbox_init_confine(const struct slot_box *box, struct err *e);
  * returns. It shares init's memory until exec, so only one of both may run: init waits at exec_pipe
  * meanwhile. */
 int sandbox_job_main(void *arg);
+/* Under the filter: the caller becomes root of the job's user namespace. */
+int sandbox_job_enter(uint64_t key, int userns, struct err *e);
+/* As that root: who the spec's user is in the image. */
+int sandbox_job_user(const struct sandbox_spec *s, struct sandbox_user *ret, struct err *e);
+
+/* sys_results.c: writes what is in the folder to `out` as a tar file, and says in *r how much that
+ * is. -E2BIG: it is too much; `out` is empty after any failure. */
+int sandbox_results_pack(const char *folder, int out, uint64_t bytes_max, struct sandbox_result *r,
+                         struct err *e);
 
 /* sys_secrets_env.c: adds the run's secrets that are variables to env, which has room for
  * SANDBOX_SECRETS_MAX more. *ret_pages has them until somebody forgets it. */
@@ -182,6 +199,10 @@ int sandbox_mount_empty(void);
  * terminals) and sys, and what sandbox_plan_slot() says. */
 int sandbox_mount_prepare_slot(const struct slot_box *box, const struct sandbox_plan *base,
                                struct err *e);
+/* Before the plan is applied: a /dev of this sandbox's own covers the slot's, and is still
+ * writable.
+ */
+int sandbox_mount_own_dev(const struct slot_box *box, struct err *e);
 /* layers/<hex> becomes l/<n>, read-only, with the slot's ids as owners. */
 int sandbox_mount_attach_layer(const struct slot_box *box, const char *hex, unsigned n,
                                struct err *e);
@@ -209,14 +230,19 @@ int sandbox_caps_keep_only(uint64_t caps, struct err *e); /* permitted and effec
 int sandbox_filter_build(uint64_t key, bool strict, struct sock_fprog *ret, struct err *e);
 /* Needs no_new_privs, or root's rights. 0 or -Exxx. */
 int sandbox_filter_load(const struct sock_fprog *filter);
-/* Under the filter: enters a user namespace; then nobody in this memory knows the key any more. */
-int sandbox_filter_enter(const struct sock_fprog *filter, int userns);
+/* Its key; and that goes from the filter's copy in this memory. */
+uint64_t sandbox_filter_key(const struct sock_fprog *filter);
+void sandbox_filter_forget(const struct sock_fprog *filter);
+/* Under the filter: enters a user namespace. 0 or -Exxx. */
+int sandbox_filter_enter(uint64_t key, int userns);
 
 /* sys_userns.c: pooled namespaces, made in a short-lived child. */
 struct userns_ids {
     uint32_t inside;  /* 65,536 ids from here on … */
     uint32_t outside; /* … are these on the host */
     uint32_t maker;   /* the host's id that owns the namespace: it may do everything to it */
+    bool single;      /* one user instead of 65,536, and one group: */
+    uint32_t group_inside, group_outside;
 };
 /* With a network namespace of its own unless ret_netns is NULL. pids_max: of all ids in it
  * together; 0: no limit. */
@@ -253,8 +279,9 @@ struct pump {
     int null_fd;
 };
 void sandbox_pump_init(struct pump *p, const struct sandbox_job *job);
-/* Adds the enum sandbox_hit bits of file systems that have no room now; in the sandbox. */
-void sandbox_hits_look(uint8_t *hits);
+/* In the sandbox: takes what its file system holds now into the peaks; with `hits` also the enum
+ * sandbox_hit bits of file systems that have no room. */
+void sandbox_hits_look(struct sandbox_result *r, bool hits);
 /* Copies what the job's file says now, when that is news; in the sandbox. */
 void sandbox_note_take(int exit_fd, enum sandbox_note_kind kind);
 /* Moves what is there, at most a few MiB. 1: moved something, 0: nothing there, and pipe is -1 at

@@ -601,11 +601,19 @@ int sandbox_filter_load(const struct sock_fprog *filter)
     return syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, 0, filter) < 0 ? -errno : 0;
 }
 
-int sandbox_filter_enter(const struct sock_fprog *filter, int userns)
+uint64_t sandbox_filter_key(const struct sock_fprog *filter)
+{
+    const struct sock_filter *gate = filter->filter + ARRAY_LEN(prologue);
+    return (uint64_t)gate[KEY_HIGH].k << 32 | gate[KEY_LOW].k;
+}
+
+void sandbox_filter_forget(const struct sock_fprog *filter)
 {
     struct sock_filter *gate = filter->filter + ARRAY_LEN(prologue);
-    const uint64_t key = (uint64_t)gate[KEY_HIGH].k << 32 | gate[KEY_LOW].k;
-    int rc = syscall(SYS_setns, userns, CLONE_NEWUSER, key) < 0 ? -errno : 0;
     gate[KEY_HIGH].k = gate[KEY_LOW].k = 0;
-    return rc;
+}
+
+int sandbox_filter_enter(uint64_t key, int userns)
+{
+    return syscall(SYS_setns, userns, CLONE_NEWUSER, key) < 0 ? -errno : 0;
 }

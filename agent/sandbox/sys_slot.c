@@ -1,4 +1,4 @@
-/* A slot's life: made, given a sandbox, cleaned, used again; or taken over from an earlier
+/* A slot's life: given a sandbox, cleaned, used again; or taken over from an earlier
  * launcher.
  */
 #include <errno.h>
@@ -20,127 +20,13 @@
 #include "common/insist.h"
 #include "common/log.h"
 
-/* ---- making ---- */
-
-/* A node may run under a real-time policy, its jobs do not: one that spins would hold a processor,
- * and a version 1 group without a real-time budget takes no such process. */
-static void be_ordinary(void)
-{
-    const struct sched_param none = { .sched_priority = 0 };
-    const int policy = sched_getscheduler(0);
-    if (policy == SCHED_FIFO || policy == SCHED_RR) {
-        (void)sched_setscheduler(0, SCHED_OTHER, &none);
-    }
-}
-
-/* In the launcher's child: into the slot's groups, then a fresh start from a mount of its own. */
-static void spawner_child(struct slot *s, int sock)
-{
-    struct err e = { 0 };
-    be_ordinary();
-    sigset_t none;
-    for (int sig = 1; sig <= 64; sig++) {
-        (void)signal(sig, SIG_DFL);
-    }
-    sigemptyset(&none);
-    sigprocmask(SIG_SETMASK, &none, NULL);
-    s->box.sock = sock;
-    s->box.memory_dir = s->dirs.fd[CG_MEMORY];
-    AUTO_FD int exe = open_tree(AT_FDCWD, "exe", OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC);
-    int rc = exe < 0 ? err_set(&e, -errno, "clone the mount of the program") : 0;
-    if (rc == 0) {
-        rc = sandbox_cgroup_join(&s->dirs, &e);
-    }
-    if (rc == 0) {
-        (void)sandbox_spawner_exec(&s->box, exe, &e);
-    }
-    log_error("slot %u: %s", s->box.slot, e.text);
-    _exit(1);
-}
-
-static int slot_namespaces(struct slot *s, struct err *e)
-{
-    enum { PIDS_MAX = 32768 };
-    struct slot_box *b = &s->box;
-    const struct userns_ids ids = { .outside = b->root_id, .maker = b->init_id };
-    const struct userns_ids files = { .inside = b->storage_id,
-                                      .outside = b->root_id,
-                                      .maker = b->init_id };
-    int rc = 0;
-    if (b->userns < 0) {
-        rc = sandbox_userns_make(&ids, b->limit_nproc ? PIDS_MAX : 0, &b->userns, &b->netns, e);
-    }
-    if (rc == 0 && b->idmap < 0) {
-        rc = sandbox_userns_make(&files, 0, &b->idmap, NULL, e);
-    }
-    return rc;
-}
-
 static void slot_close_spawner(struct slot *s)
 {
     sandbox_launcher_unwatch(s->l, &s->sock);
     sandbox_launcher_unwatch(s->l, &s->spawner);
     telemetry_perf_close(&s->perf);
     s->spawner_pid = 0;
-}
-
-void sandbox_slot_watch_oom(struct slot *s)
-{
-    int event = sandbox_cgroup_oom_event(&s->dirs);
-    sandbox_launcher_unwatch(s->l, &s->oom); /* of the slot's last life */
-    if (event >= 0) {
-        (void)sandbox_launcher_watch(s->l, &s->oom, WATCH_SLOT_OOM, event, s, EPOLLIN);
-    }
-}
-
-int sandbox_slot_make(struct slot *s, struct err *e)
-{
-    struct launcher *l = s->l;
-    int sock[2] = { -1, -1 };
-    int rc = slot_namespaces(s, e);
-    if (rc == 0 && l->cg.version == 1) {
-        sandbox_cgroup_close(&s->dirs); /* of its last life */
-        rc = sandbox_cgroup_open(&l->cg, s->box.slot, &s->dirs, e);
-    }
-    if (rc == 0 && (rc = sys_seqpacket_pair(sock)) < 0) {
-        err_set(e, rc, "make a socket pair");
-    }
-    if (rc < 0) {
-        return rc;
-    }
-    pid_t pid = fork();
-    if (pid == 0) {
-        spawner_child(s, sock[1]);
-    }
-    fd_close(sock[1]);
-    int pidfd = pid > 0 ? sys_pidfd_open(pid) : -1;
-    if (pidfd < 0) {
-        fd_close(sock[0]);
-        return err_set(e, pid < 0 ? -errno : pidfd, "start slot %u's spawner", s->box.slot);
-    }
-    (void)fd_set_nonblock(sock[0], 1);
-    s->spawner_pid = pid;
-    s->state = SLOT_MAKING;
-    s->resolv_seen = l->resolv_changes;
-    s->limited = false;
-    sandbox_groups_count(s);
-    rc = sandbox_launcher_watch(l, &s->spawner, WATCH_SLOT_SPAWNER, pidfd, s, EPOLLIN);
-    if (rc < 0) {
-        telemetry_perf_close(&s->perf);
-        s->spawner_pid = 0;
-        s->state = SLOT_EMPTY;
-        fd_close(sock[0]); /* it reads the end of the stream, and leaves */
-        return err_set(e, rc, "watch slot %u's spawner", s->box.slot);
-    }
-    rc = sandbox_launcher_watch(l, &s->sock, WATCH_SLOT_SOCK, sock[0], s, EPOLLIN);
-    if (rc == 0 && l->cg.version == 1) {
-        struct telemetry_dirs dirs;
-        sandbox_cgroup_telemetry(&s->dirs, &dirs);
-        telemetry_fds_close(&s->fds);
-        (void)telemetry_open(&dirs, &s->fds, NULL);
-        sandbox_slot_watch_oom(s);
-    }
-    return rc < 0 ? err_set(e, rc, "watch slot %u's spawner", s->box.slot) : 0;
+    s->outfitted = false;
 }
 
 bool sandbox_slot_soon_free(const struct launcher *l)
@@ -175,6 +61,10 @@ void sandbox_slot_trim(struct launcher *l)
 static void slot_set_free(struct slot *s)
 {
     s->state = SLOT_FREE;
+    if (s->outfitted) {
+        sandbox_survey_ask(s->l); /* its caches rest; or it has not found what it needs */
+    }
+    s->outfitted = false;
     s->free_since_ms = sys_mono_ms();
     if (s->l->cg.version != 2) {
         sandbox_groups_base(s); /* now, when nobody waits for it */
@@ -243,7 +133,8 @@ bool sandbox_slot_layered(const struct run_order *o)
 }
 
 /* The sandbox's directory, with its note; for a run, under the run's name. */
-static int build_directory(struct slot *s, const struct run_order *o, struct err *e)
+static int build_directory(struct slot *s, const struct sandbox_spec *spec,
+                           const struct run_order *o, struct err *e)
 {
     struct launcher *l = s->l;
     int rc = sandbox_rundir_spare_take(l, &s->home, e);
@@ -257,10 +148,33 @@ static int build_directory(struct slot *s, const struct run_order *o, struct err
     if (sandbox_slot_layered(o)) {
         rc = sandbox_rundir_payload_link(s->home.dir, o->payload, e);
     }
+    rc = rc == 0 ? sandbox_rundir_add_data(&s->home, spec, e) : rc;
     if (rc == 0 && (rc = sandbox_rundir_state_write(s->home.dir, &s->file)) < 0) {
         err_set(e, rc, "write the run's state");
     }
     return rc;
+}
+
+/* The spawner gathers the outfit: it may wait, and the launcher may not. */
+static void build_outfit(struct slot *s, const struct sandbox_limits *limits,
+                         struct spawn_request *r, int fds[SPAWN_FDS_MAX])
+{
+    const struct launcher *l = s->l;
+    s->disk_bytes = limits->on_disk ? limits->disk_bytes : 0;
+    r->disks_bytes = s->disk_bytes;
+    for (uint32_t i = 0; i < l->slots_len; i++) {
+        const struct slot *o = &l->slots[i];
+        if (o->outfitted && (o->state == SLOT_SETUP || o->state == SLOT_RUNNING)) {
+            r->disks_bytes += o->disk_bytes;
+        } else if (o->outfitted && o->disk_bytes != 0) {
+            r->freeing = 1;
+        }
+    }
+    s->outfitted = true;
+    fds[SPAWN_FD_INVENTORY] = l->survey.inventory;
+    fds[SPAWN_FD_DISKS] = l->disks;
+    fds[SPAWN_FD_HOST_MOUNTS] = l->host_mnt;
+    fds[SPAWN_FD_HOST_ROOT] = l->host_root;
 }
 
 static int build_send(struct slot *s, const struct run_order *o, struct err *e)
@@ -279,19 +193,26 @@ static int build_send(struct slot *s, const struct run_order *o, struct err *e)
     }
     int fds[SPAWN_FDS_MAX];
     memcpy(fds, s->home.fds, sizeof(fds));
-    fds[SPAWN_FD_SPEC] = s->key->fd;
+    fds[SPAWN_FD_SPEC] = s->key != NULL ? s->key->fd : o->spec_fd;
     fds[SPAWN_FD_SOCK] = sock[1];
     fds[SPAWN_FD_CGROUP] = s->l->cg.version == 2 ? s->dirs.fd[CG_V2] : -1;
-    size_t n = fds[SPAWN_FD_CGROUP] >= 0 ? SPAWN_FD_CGROUP + 1 : SPAWN_FDS;
-    if (s->file.nat) {
-        r.has_net = 1;
-        fds[n++] = sandbox_nat_netns(s);
+    fds[SPAWN_FD_NET] = s->file.nat ? sandbox_nat_netns(s) : -1;
+    if (o != NULL && sandbox_spec_has_outfit(o->spec)) {
+        build_outfit(s, &o->spec->limits, &r, fds);
+    }
+    size_t n = 0;
+    for (size_t i = 0; i < SPAWN_FDS_MAX; i++) {
+        if (fds[i] >= 0) {
+            r.has |= BIT(i);
+            fds[n++] = fds[i];
+        }
     }
     (void)fd_set_nonblock(sock[0], 1);
     rc = sys_send_fds(s->sock.fd, &r, sizeof(r), fds, n);
     fd_close(sock[1]);
     if (rc < 0) {
         fd_close(sock[0]);
+        s->outfitted = false;
         return err_set(e, rc, "ask slot %u's spawner", s->box.slot);
     }
     /* Not read before CLONED, which may be late: the spawner can be slower than what it cloned. */
@@ -318,7 +239,7 @@ int sandbox_slot_build(struct slot *s, struct box_key *key, const struct run_ord
         if (!s->based) {
             sandbox_groups_base(s);
         }
-        rc = build_directory(s, o, e);
+        rc = build_directory(s, spec, o, e);
         named = rc == 0 && o != NULL;
     }
     rc = rc == 0 ? build_send(s, o, e) : rc;
@@ -498,6 +419,14 @@ static int slot_claim(struct slot *s, const struct run_order *o, struct err *e)
     return rc == 0 ? sandbox_rundir_name(s, o->spec->run, o->spec->attempt, e) : rc;
 }
 
+static int slot_build_for(struct slot *s, const struct run_order *o, struct err *e)
+{
+    const bool of_a_kind = !sandbox_spec_has_outfit(o->spec);
+    struct box_key *key = of_a_kind ? sandbox_pool_key(s->l, o->spec) : NULL;
+    return of_a_kind && key == NULL ? err_set(e, -ENOMEM, "build a sandbox")
+                                    : sandbox_slot_build(s, key, o, e);
+}
+
 int sandbox_slot_start(struct slot *s, const struct run_order *o, struct err *e)
 {
     const enum slot_state from = s->state;
@@ -509,7 +438,7 @@ int sandbox_slot_start(struct slot *s, const struct run_order *o, struct err *e)
         }
         return rc;
     }
-    rc = ahead ? slot_claim(s, o, e) : sandbox_slot_build(s, sandbox_pool_key(s->l, o->spec), o, e);
+    rc = ahead ? slot_claim(s, o, e) : slot_build_for(s, o, e);
     if (rc < 0) {
         sandbox_nat_run_over(s);
         return rc;
@@ -603,6 +532,9 @@ static int slot_dir(const struct slot *s)
 static void slot_cloned(struct slot *s, const struct slot_report *r, int pidfd)
 {
     s->cloned = true;
+    if (s->outfitted) {
+        sandbox_survey_ask(s->l); /* it may have made or dropped a cache */
+    }
     s->file.pid = r->pid;
     if (s->file.kind != SLOT_KIND_WARM) {
         s->file.kind = r->attached > 0 ? SLOT_KIND_COLD : SLOT_KIND_CACHED;
@@ -814,7 +746,7 @@ static bool another_waits_ready(const struct slot *s)
 static void slot_ended(struct slot *s, const struct slot_report *report)
 {
     slot_tell_end(s, report);
-    if (another_waits_ready(s)) {
+    if (!s->outfitted && another_waits_ready(s)) {
         s->l->chores = true;
     } else {
         sandbox_slot_let_go(s);
@@ -932,6 +864,9 @@ static void slot_box_gone(struct slot *s)
     if (s->spawner_pid == 0) {
         s->state = SLOT_EMPTY;
         sandbox_agent_slot_free(s->l);
+    } else if (s->outfitted) {
+        s->state = SLOT_DIRTY;
+        sandbox_slot_clean(s);
     } else {
         slot_set_free(s);
     }
@@ -967,6 +902,9 @@ void sandbox_slot_on_init(struct slot *s)
         sandbox_agent_slot_free(l);
     } else {
         s->state = SLOT_DIRTY;
+        if (s->outfitted) { /* the next run may wait for the room of its disk */
+            sandbox_slot_clean(s);
+        }
         sandbox_agent_slot_free(l);
     }
     l->chores = true;

@@ -2,11 +2,13 @@
  * A slot's spawner: forked once by the launcher, it sits in the slot's v1 cgroups and in a mount
  * namespace that holds the slot's templates and id-mapped layers. For each run it clones a set-up
  * process into new namespaces, as the launcher's child (CLONE_PARENT), so that no cgroup.procs is
- * written on the path of a run. Nothing of a run is left in it.
+ * written on the path of a run. While a run lives it holds that run's disk and caches; nothing else
+ * of a run is left in it.
  */
 #include <errno.h>
 #include <fcntl.h>
 #include <linux/sched.h>
+#include <poll.h>
 #include <sched.h>
 #include <stdio.h>
 #include <string.h>
@@ -17,8 +19,8 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
+#include "agent/sandbox/sys_data.h"
 #include "agent/sandbox/sys_mount_attr.h"
-#include "agent/sandbox/sys_sandbox.h"
 #include "common/insist.h"
 #include "common/mem.h"
 
@@ -29,8 +31,11 @@ struct spawner {
         uint64_t used;    /* for the eviction of the longest unused */
     } layer[SLOT_LAYERS_MAX];
     uint64_t clock;
+    int disk; /* of the run that lives, or has just ended; -1 */
+    struct cache_holds caches;
     char memory_view[PLAN_GROUP_CAP]; /* v1: the controllers of the hierarchy with memory, as runs
                                          see it */
+    size_t spec_len;
     char spec[SANDBOX_SPEC_MAX];
 };
 
@@ -119,6 +124,7 @@ static int spawner_plan(struct spawner *s, struct sandbox_job *job, uint32_t *at
         .payload_dir = job->request.payload_layer != 0 ? payload : NULL,
         .strict = s->box->strict,
         .groups_v2 = job->fd[SPAWN_FD_CGROUP] >= 0,
+        .disk = job->outfit != NULL ? job->outfit->disk : -1,
     };
     return sandbox_plan_make(&spec, &facts, &job->plan, e);
 }
@@ -133,6 +139,7 @@ static int spawner_decode(struct spawner *s, struct sandbox_job *job, struct err
     if (n < 0) {
         return err_set(e, (int)n, "read the sandbox's spec");
     }
+    s->spec_len = (size_t)n;
     int rc = sandbox_spec_decode(s->spec, (size_t)n, &job->spec, e);
     if (rc == 0 && job->request.hostname[0] != '\0') {
         job->spec.hostname = job->request.hostname;
@@ -156,29 +163,66 @@ static pid_t spawner_clone(struct sandbox_job *job, int *ret_pidfd)
     return pid < 0 ? (pid_t)-errno : (pid_t)pid;
 }
 
+/* The sandbox gets neither a way to the host nor the caches of earlier runs. */
+static void clone_forget(struct spawner *s, struct sandbox_job *job)
+{
+    for (size_t i = SPAWN_FD_INVENTORY; i < SPAWN_FDS_MAX; i++) {
+        job->fd[i] = fd_close(job->fd[i]);
+    }
+    for (size_t i = 0; i < s->caches.len; i++) {
+        fd_close(s->caches.v[i].mount);
+        fd_close(s->caches.v[i].file);
+    }
+}
+
+/* What the last run held of the node's disk goes. */
+static void spawner_let_go(struct spawner *s)
+{
+    s->disk = sandbox_disk_end(s->disk);
+    sandbox_cache_rest(&s->caches);
+}
+
+/* A sandbox with an outfit was built from its run's own spec, of which no later one shall know. */
+static void spawner_built(struct spawner *s, struct sandbox_job *job)
+{
+    if (job->outfit != NULL) {
+        s->disk = fd_take(&job->outfit->disk);
+        job->outfit = sandbox_outfit_free(job->outfit);
+        mem_wipe(s->spec, s->spec_len);
+    }
+    sandbox_spec_release(&job->spec);
+}
+
 static void spawner_build(struct spawner *s, struct sandbox_job *job)
 {
     struct err e = { 0 };
     struct slot_report r = { .kind = REPORT_CLONED };
     AUTO_FD int pidfd = -1;
     int rc = spawner_decode(s, job, &e);
+    spawner_let_go(s);
+    if (rc == 0 && sandbox_spec_has_outfit(&job->spec)) {
+        rc = sandbox_outfit_gather(job, &s->caches, &e);
+    }
     if (rc == 0) {
         rc = spawner_plan(s, job, &r.attached, &e);
     }
     if (rc == 0) {
         pid_t pid = spawner_clone(job, &pidfd);
         if (pid == 0) {
+            clone_forget(s, job);
             sandbox_init_main(job);
         }
         r.pid = pid;
         rc = pid < 0 ? err_set(&e, (int)pid, "clone the sandbox's first process") : 0;
     }
-    if (rc < 0) {
-        spawner_report(s, REPORT_FAILED, &e);
-    } else {
+    if (rc == 0) {
         (void)sys_send_fds(s->box->sock, &r, sizeof(r), &pidfd, 1);
     }
-    sandbox_spec_release(&job->spec);
+    spawner_built(s, job);
+    if (rc < 0) {
+        spawner_let_go(s);
+        spawner_report(s, REPORT_FAILED, &e);
+    }
 }
 
 static void spawner_renew(struct spawner *s)
@@ -200,6 +244,7 @@ static void spawner_clean(struct spawner *s, struct sandbox_job *job)
     char text[32];
     uint64_t used = UINT64_MAX;
     job->fd[0] = fd_close(job->fd[0]);
+    spawner_let_go(s);
     ssize_t n = s->box->memory_dir < 0 ? -1
                                        : sys_read_text(s->box->memory_dir, "memory.usage_in_bytes",
                                                        text, sizeof(text));
@@ -212,9 +257,29 @@ static void spawner_clean(struct spawner *s, struct sandbox_job *job)
     spawner_report(s, REPORT_CLEANED, NULL);
 }
 
+/* Caches that rest are let go in time, whether a request comes or not. */
+static void spawner_await(struct spawner *s)
+{
+    struct pollfd p = { .fd = s->box->sock, .events = POLLIN };
+    for (int ms; (ms = sandbox_cache_look(&s->caches)) >= 0 && poll(&p, 1, ms) == 0;) {
+    }
+}
+
+/* The descriptors came side by side: each goes to the place that its bit names. */
+static void spread_fds(struct sandbox_job *job, size_t n)
+{
+    for (size_t i = SPAWN_FDS_MAX; i > 0 && n > 0; i--) {
+        if ((job->request.has & BIT(i - 1)) != 0) {
+            const int fd = fd_take(&job->fd[--n]);
+            job->fd[i - 1] = fd;
+        }
+    }
+}
+
 static void spawner_serve(struct spawner *s, struct sandbox_job *job)
 {
     for (;;) {
+        spawner_await(s);
         size_t fds = 0;
         for (size_t i = 0; i < SPAWN_FDS_MAX; i++) {
             job->fd[i] = -1;
@@ -226,10 +291,8 @@ static void spawner_serve(struct spawner *s, struct sandbox_job *job)
         }
         job->request.dir[SANDBOX_DIR_CAP - 1] = '\0';
         job->request.hostname[sizeof(job->request.hostname) - 1] = '\0';
-        if (job->request.has_net != 0 && fds == SPAWN_FDS + 1) {
-            job->fd[SPAWN_FD_NET] = fd_take(&job->fd[SPAWN_FD_CGROUP]); /* no v2 group before it */
-        }
         if (job->request.kind == SPAWN_BUILD) {
+            spread_fds(job, fds);
             spawner_build(s, job);
         } else if (job->request.kind == SPAWN_FORGET) {
             spawner_forget(s, &job->request.layer);
@@ -381,6 +444,7 @@ static void spawner_main(const struct slot_box *box)
     sigfillset(&all);
     sigprocmask(SIG_SETMASK, &all, NULL);
     s->box = box;
+    s->disk = -1;
     job->box = box;
     (void)syscall(SYS_keyctl, 1 /* KEYCTL_JOIN_SESSION_KEYRING */, NULL, 0, 0, 0);
     /* init must outlive the memory limit, to say what happened. Refused without CAP_SYS_RESOURCE:

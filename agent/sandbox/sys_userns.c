@@ -83,18 +83,21 @@ static void net_sysctls_nat(void)
     net_sysctls();
 }
 
-static int userns_map(pid_t pid, const struct userns_ids *ids)
+static int map_write(pid_t pid, const char *file, uint32_t inside, uint32_t outside, int count)
 {
     char path[64];
     char text[64];
-    snprintf(text, sizeof(text), "%u %u %d", ids->inside, ids->outside, IDS_PER_SLOT);
-    snprintf(path, sizeof(path), "/proc/%d/gid_map", (int)pid);
-    int rc = sys_write_text(AT_FDCWD, path, text);
-    if (rc == 0) {
-        snprintf(path, sizeof(path), "/proc/%d/uid_map", (int)pid);
-        rc = sys_write_text(AT_FDCWD, path, text);
-    }
-    return rc;
+    snprintf(text, sizeof(text), "%u %u %d", inside, outside, count);
+    snprintf(path, sizeof(path), "/proc/%d/%s", (int)pid, file);
+    return sys_write_text(AT_FDCWD, path, text);
+}
+
+static int userns_map(pid_t pid, const struct userns_ids *ids)
+{
+    const int count = ids->single ? 1 : IDS_PER_SLOT;
+    int rc = map_write(pid, "gid_map", ids->single ? ids->group_inside : ids->inside,
+                       ids->single ? ids->group_outside : ids->outside, count);
+    return rc == 0 ? map_write(pid, "uid_map", ids->inside, ids->outside, count) : rc;
 }
 
 static int ns_open(pid_t pid, const char *name)

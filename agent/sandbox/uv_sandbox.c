@@ -11,6 +11,7 @@
 #include "agent/sandbox/sandbox_msg.h"
 #include "common/insist.h"
 #include "common/list.h"
+#include "common/log.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
@@ -213,6 +214,20 @@ static void tell_ended(struct sandbox_client *c, const struct sandbox_msg *m)
     c->events->ended(c->arg, &s);
 }
 
+static void tell_inventory(struct sandbox_client *c, int fd)
+{
+    struct json_doc *doc = NULL;
+    struct err e = { 0 };
+    if (c->events->inventory == NULL) {
+        return;
+    }
+    if (sandbox_inventory_read(fd, &doc, &e) < 0) {
+        log_warn("the node's inventory is passed over: %s", e.text);
+        return;
+    }
+    c->events->inventory(c->arg, doc);
+}
+
 static void client_tell(struct sandbox_client *c, const struct sandbox_msg *m, int *fds, size_t n)
 {
     const struct sandbox_client_events *ev = c->events;
@@ -245,6 +260,10 @@ static void client_tell(struct sandbox_client *c, const struct sandbox_msg *m, i
     case SANDBOX_MSG_EGRESS_SET:
         ev->egress_set(c->arg, m->run, m->attempt, m->rc, m->text);
         break;
+    case SANDBOX_MSG_INVENTORY:
+        tell_inventory(c, n == 1 ? fds[0] : -1);
+        break;
+    case SANDBOX_MSG_FORGET_CACHES:
     case SANDBOX_MSG_EGRESS:
     case SANDBOX_MSG_READY:
     case SANDBOX_MSG_PING:
@@ -475,11 +494,21 @@ int sandbox_client_adopt(struct sandbox_client *c, struct str names)
     return send_list(c, SANDBOX_MSG_ADOPT, names);
 }
 
+static int send_text(struct sandbox_client *c, enum sandbox_msg_type type, struct str text)
+{
+    struct sandbox_msg m = { .type = type };
+    (void)str_copy(m.text, sizeof(m.text), str_slice(text, 0, SANDBOX_TEXT_MAX - 1));
+    return client_send(c, &m, -1);
+}
+
+int sandbox_client_forget_caches(struct sandbox_client *c, struct str which)
+{
+    return send_text(c, SANDBOX_MSG_FORGET_CACHES, which);
+}
+
 int sandbox_client_ready(struct sandbox_client *c, const char *status)
 {
-    struct sandbox_msg m = { .type = SANDBOX_MSG_READY };
-    (void)str_copy(m.text, sizeof(m.text), str_slice(str_of(status), 0, SANDBOX_TEXT_MAX - 1));
-    return client_send(c, &m, -1);
+    return send_text(c, SANDBOX_MSG_READY, str_of(status));
 }
 
 int sandbox_client_ping(struct sandbox_client *c)

@@ -67,7 +67,8 @@ struct sandbox_client_events {
     void (*started)(void *arg, struct sandbox_started *s);
     void (*ended)(void *arg, const struct sandbox_ended *s);
     /* The run was not started, and that is not the job's or the image's fault. -EAGAIN: no free
-     * slot; -ESTALE: a layer is not unpacked here (UNPACK it, try again); others: see text. */
+     * slot; -ESTALE: a layer is not unpacked here (UNPACK it, try again); -ENOSPC: there is no room
+     * for its disk; -ENODEV: a volume or device has gone; others: see text. */
     void (*failed)(void *arg, struct ulid run, uint32_t attempt, int rc, const char *text);
     /* rc 0: the layer is there. -EBADMSG: the bytes are not diff_id's; -ENOSPC, -EFBIG, …
      * index_fd: what was kept of its content when it was unpacked, a file of at most
@@ -79,6 +80,9 @@ struct sandbox_client_events {
     void (*layer_removed)(void *arg, const struct digest *diff_id, int rc, const char *text);
     /* What sandbox_client_egress() asked for is in force, or why not; in the order of asking. */
     void (*egress_set)(void *arg, struct ulid run, uint32_t attempt, int rc, const char *text);
+    /* What the node has for jobs with data: before hello as a rule, and whenever the launcher has
+     * looked again. The document is the callee's. May be NULL. */
+    void (*inventory)(void *arg, struct json_doc *inventory);
     /* Every live and every ended run that has a directory was told. */
     void (*adopted)(void *arg);
     /* The launcher is gone. */
@@ -111,6 +115,9 @@ int sandbox_client_remove_run(struct sandbox_client *c, struct ulid run, uint32_
 /* These are the layers that images refer to: any other that no live sandbox uses is removed, each
  * with its layer_removed. -ENOBUFS: the list is longer than SANDBOX_KEEP_MAX bytes. */
 int sandbox_client_keep_layers(struct sandbox_client *c, const struct digest *diff_ids, size_t n);
+/* which: "JOB/NAME", or "JOB" for all of that job. No later run finds them; an inventory follows.
+ */
+int sandbox_client_forget_caches(struct sandbox_client *c, struct str which);
 /* Asks for `started` of every live run, `ended` of each other one in names that has a directory,
  * then `adopted`. names: as sandbox_dir_name() writes them, SANDBOX_DIR_CAP bytes each. */
 int sandbox_client_adopt(struct sandbox_client *c, struct str names);

@@ -74,7 +74,9 @@ const struct telemetry_disks *telemetry_disks_of(enum telemetry_file file, struc
         }
         struct telemetry_disk *d = &known.v[known.len++];
         (void)str_copy(d->device, sizeof(d->device), device);
-        d->place = !has_any(d->device, "slaves")   ? TELEMETRY_DISK_BOTTOM
+        /* A loop device stands on the disk that holds its file. */
+        d->place = str_starts(device, "7:") && !has_any(d->device, "holders") ? TELEMETRY_DISK_TOP
+                   : !has_any(d->device, "slaves") ? TELEMETRY_DISK_BOTTOM
                    : has_any(d->device, "holders") ? TELEMETRY_DISK_MIDDLE
                                                    : TELEMETRY_DISK_TOP;
     }

@@ -350,6 +350,15 @@ enum telemetry_metric {
     TELEMETRY_SCHEDULE_MISSED_TOTAL,    /* job */
     TELEMETRY_MEMBERS,                  /* state */
     TELEMETRY_RDT_RMIDS_FREE,           /* - */
+    TELEMETRY_DISK_RESERVED_BYTES,      /* - */
+    TELEMETRY_DISK_LIMIT_BYTES,         /* - */
+    TELEMETRY_DISK_REFUSED_TOTAL,       /* - */
+    TELEMETRY_CACHE_BYTES,              /* - */
+    TELEMETRY_CACHE_STARTS_TOTAL,       /* found: yes, no */
+    TELEMETRY_CACHE_DROPPED_TOTAL,      /* why */
+    TELEMETRY_DEVICES,                  /* kind */
+    TELEMETRY_DEVICES_FREE,             /* kind */
+    TELEMETRY_DEVICES_UNHEALTHY,        /* kind */
     TELEMETRY_HTTP_REQUESTS_TOTAL,      /* route, code */
     TELEMETRY_HTTP_DURATION,            /* route */
     TELEMETRY_DROPPED_TOTAL,            /* what: counted drops of any bounded thing */

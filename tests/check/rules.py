@@ -25,7 +25,7 @@ PREFIX["base"] = ["base_", "answer_", "doc_", "docs_", "event_", "feed_", "files
                   "watch_"]
 PREFIX["cluster"] = ["cluster_", "facts_", "member_", "peer_", "row_"]
 PREFIX["executor"] = ["executor_", "attempt_", "guest_", "guests_", "learn_", "report_", "room_",
-                      "spec_"]
+                      "spec_", "stock_"]
 PREFIX["runs"] = ["runs_", "history_", "progress_", "rate_", "rates_", "request_", "share_"]
 PREFIX["triggers"] = ["trigger_", "triggers_", "callback_", "callbacks_"]
 PREFIX["node"] = ["node_", "jobs_part", "status_part"]

@@ -27,6 +27,7 @@ import patience
 MSG_SIZE = 1536
 READY, PING, RUN, STOP, UNPACK, REMOVE_RUN, ADOPT, KEEP_LAYERS = 1, 2, 3, 4, 6, 7, 9, 10
 HELLO, STARTED, ENDED, FAILED, UNPACKED, RUN_REMOVED, LAYER_REMOVED, ADOPTED = range(32, 40)
+INVENTORY = 41
 NAMES = {HELLO: "hello", STARTED: "started", ENDED: "ended", FAILED: "failed", UNPACKED: "unpacked",
          RUN_REMOVED: "run_removed", LAYER_REMOVED: "layer_removed", ADOPTED: "adopted"}
 REASONS = {1: "exit", 2: "signal", 3: "oom", 4: "timeout", 5: "stopped", 6: "output", 7: "setup",
@@ -95,7 +96,7 @@ def spec_blob(run, attempt, layers, argv, env=(), workdir="", user="", hostname=
     for s in [workdir, user, hostname, *argv, *env]:
         s = s.encode() if isinstance(s, str) else s
         out += struct.pack("<I", len(s) + 1) + s + b"\0"
-    return out + egress_blob(egress) + (struct.pack("<Q", nice) if nice else b"")
+    return out + egress_blob(egress) + (struct.pack("<3Q", nice, 0, 0) if nice else b"")
 
 
 def secrets_blob(files):
@@ -271,6 +272,9 @@ class Launcher:
             raise EOFError("the launcher hung up:\n" + self.log_text())
         assert len(msg) == MSG_SIZE
         event = decode(msg)
+        if event["type"] == INVENTORY:  # it comes whenever the launcher has looked again
+            os.close(fds[0])
+            return self.receive(seconds)
         event["fds"] = list(fds)
         return event
 

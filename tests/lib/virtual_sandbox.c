@@ -391,6 +391,11 @@ int sandbox_client_keep_layers(struct sandbox_client *c, const struct digest *di
     return 0;
 }
 
+int sandbox_client_forget_caches(struct sandbox_client *c, struct str which)
+{
+    return 0;
+}
+
 int sandbox_client_ready(struct sandbox_client *c, const char *status)
 {
     return 0;

@@ -1,0 +1,105 @@
+/* A run's data in its spec, and in how its end reads. */
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "agent/executor/spec.h"
+
+enum { BYTES_A_FILE = 16384 };
+
+static const char library_path[] = "LD_LIBRARY_PATH=";
+
+void spec_data_make(const struct spec_input *in, struct sandbox_spec *s)
+{
+    const struct needs *n = in->job->needs;
+    struct sandbox_limits *l = &s->limits;
+
+    s->job = in->run->job;
+    s->mounts = n != NULL ? n->mounts : NULL;
+    s->mounts_len = n != NULL ? n->mounts_len : 0;
+    s->devices = in->devices;
+    s->files = in->job->files;
+    if (l->disk_files != 0) {
+        l->disk_inodes = l->disk_files;
+    } else if (l->on_disk && l->disk_bytes / BYTES_A_FILE > l->disk_inodes) {
+        l->disk_inodes = l->disk_bytes / BYTES_A_FILE;
+    }
+}
+
+/* The last entry of the list that sets the library path, or `before`. */
+static const char *library_path_in(char *const *env, size_t n, const char *before)
+{
+    for (size_t i = 0; i < n; i++) {
+        before = str_starts(str_of(env[i]), library_path) ? env[i] + strlen(library_path) : before;
+    }
+    return before;
+}
+
+static void add_folder(struct buf *path, struct str folder)
+{
+    struct str rest = buf_str(path);
+    struct str known;
+
+    while (str_split(&rest, ':', &known)) {
+        if (str_eq(known, folder)) {
+            return;
+        }
+    }
+    (void)buf_addf(path, "%s%.*s", path->len != 0 ? ":" : "", STR_ARG(folder));
+}
+
+void spec_data_env(const struct spec_input *in, struct buf *out)
+{
+    AUTO_BUF struct buf path = BUF_INIT(JOB_ARG_BYTES_MAX);
+    struct str rest = str_of(in->devices);
+    struct str id;
+    struct str text;
+
+    if (in->job->files != NULL) {
+        (void)buf_addf(out, "AGENT_FILES_DIR=%s%c", in->job->files, '\0');
+    }
+    if (rest.n == 0 || in->inventory == NULL) {
+        return;
+    }
+    const char *own = library_path_in(in->config->env.v, in->config->env.n, "");
+    (void)buf_adds(&path, library_path_in(in->job->env.v, in->job->env.n, own));
+    const size_t own_len = path.len;
+    while (str_split(&rest, ',', &id)) {
+        const struct json *d = sandbox_inventory_device(in->inventory, id);
+        for (const struct json *v = json_first(d, "env"); json_str(v, &text); v = v->next) {
+            (void)buf_addf(out, "%.*s%c", STR_ARG(text), '\0');
+        }
+        for (const struct json *v = json_first(d, "folders"); json_str(v, &text); v = v->next) {
+            add_folder(&path, text);
+        }
+    }
+    if (path.len != own_len) {
+        (void)buf_addf(out, "%s%s%c", library_path, buf_cstr(&path), '\0');
+    }
+    (void)buf_addf(out, "AGENT_DEVICES=%s%c", in->devices, '\0');
+    out->error = out->error != 0 ? out->error : buf_error(&path);
+}
+
+void spec_data_explain(const struct run_limits *l, uint64_t in_memory_max, uint64_t shared_bytes,
+                       struct job_result *r, char dst[ERR_TEXT_MAX])
+{
+    const uint64_t seen = r->usage.counts[RUN_DISK_PEAK_BYTES];
+    /* An init that was killed with its job has seen nothing; the kernel's count stands in. */
+    const uint64_t files = seen != 0 ? seen : shared_bytes;
+    const bool failed =
+        r->reason == RUN_REASON_SIGNAL || (r->reason == RUN_REASON_EXIT && r->exit_code != 0);
+    char limit[24];
+    char part[24];
+
+    if (r->reason == RUN_REASON_OOM && !l->on_disk && files >= l->memory_bytes / 4) {
+        (void)snprintf(dst, ERR_TEXT_MAX,
+                       "used more memory than its limit (%s), %s of it files that it wrote: "
+                       "\"disk\": \"%" PRIu64 "GiB\" puts them on disk",
+                       str_fmt_size(limit, sizeof limit, l->memory_bytes),
+                       str_fmt_size(part, sizeof part, files), (in_memory_max >> 30) + 1);
+        r->detail = dst;
+    } else if (failed && l->on_disk && r->usage.hits == RUN_HIT_DISK) {
+        (void)snprintf(dst, ERR_TEXT_MAX, "its disk was full (%s)",
+                       str_fmt_size(limit, sizeof limit, l->disk_bytes));
+        r->detail = dst;
+    }
+}

@@ -1,0 +1,392 @@
+/* What there is, what attempts hold of it, and what they teach. */
+#include <stdio.h>
+
+#include "agent/executor/stock_internal.h"
+#include "common/insist.h"
+#include "common/mem.h"
+
+enum { REST_MS = 10 * 60 * 1000 };
+
+struct stock *stock_new(void)
+{
+    return mem_zalloc(sizeof(struct stock));
+}
+
+struct stock *stock_free(struct stock *s)
+{
+    if (s != NULL) {
+        json_free(s->inventory);
+    }
+    return mem_free(s);
+}
+
+const struct json_doc *stock_inventory(const struct stock *s)
+{
+    return s->inventory;
+}
+
+const struct json *stock_part(const struct stock *s, const char *key)
+{
+    return s->inventory != NULL ? json_get(json_root(s->inventory), key) : NULL;
+}
+
+const struct json *stock_first_cache(const struct stock *s)
+{
+    return json_first(stock_part(s, "caches"), "list");
+}
+
+/* ---- devices ---- */
+
+struct str stock_unit_kind(const struct unit *u)
+{
+    return str_slice(str_of(u->id), 0, (size_t)str_find(str_of(u->id), '='));
+}
+
+bool stock_unit_is_usable(const struct unit *u)
+{
+    return u->device != NULL && json_get(u->device, "out") == NULL && u->rest_until_ms == 0;
+}
+
+bool stock_unit_has_name(const struct unit *u, struct str name)
+{
+    bool has = str_eqs(name, "all");
+    struct str its;
+
+    for (const struct json *v = json_first(u->device, "names"); !has && v != NULL; v = v->next) {
+        has = json_str(v, &its) && str_eq(its, name);
+    }
+    return has;
+}
+
+/* The unit of this name, a new one if need be. NULL: there are too many. */
+static struct unit *unit_of(struct stock *s, struct str id)
+{
+    for (size_t i = 0; i < s->units_len; i++) {
+        if (str_eqs(id, s->units[i].id)) {
+            return &s->units[i];
+        }
+    }
+    struct unit u = { .holds = 0 };
+    if (s->units_len == UNITS_MAX || str_copy(u.id, sizeof u.id, id) != 0) {
+        return NULL;
+    }
+    s->units[s->units_len] = u;
+    return &s->units[s->units_len++];
+}
+
+/* ---- counting ---- */
+
+static struct stock_kind *kind_of(struct stock_counts *c, struct str name)
+{
+    for (size_t i = 0; i < c->kinds_len; i++) {
+        if (str_eq(c->kinds[i].name, name)) {
+            return &c->kinds[i];
+        }
+    }
+    if (c->kinds_len == NEEDS_KINDS_MAX) {
+        return NULL;
+    }
+    c->kinds[c->kinds_len].name = name;
+    return &c->kinds[c->kinds_len++];
+}
+
+/* Caches that no run uses make way for a disk: only the others count as held. */
+void stock_count(const struct stock *s, struct stock_counts *ret)
+{
+    *ret = (struct stock_counts){ .disk_bytes = json_count(stock_part(s, "disk"), "bytes"),
+                                  .disk_held_bytes = s->disk_held_bytes };
+    for (const struct json *c = stock_first_cache(s); c != NULL; c = c->next) {
+        bool in_use = false;
+        (void)json_bool(json_get(c, "in_use"), &in_use);
+        ret->cache_bytes += json_count(c, "bytes");
+        ret->disk_held_bytes += in_use ? json_count(c, "bytes") : 0;
+    }
+    for (const struct unit *u = s->units; u < s->units + s->units_len; u++) {
+        struct stock_kind *k = u->device != NULL ? kind_of(ret, stock_unit_kind(u)) : NULL;
+        if (k != NULL) {
+            k->all++;
+            k->usable += stock_unit_is_usable(u) ? 1 : 0;
+            k->free += stock_unit_is_usable(u) && u->holds == 0 ? 1 : 0;
+        }
+    }
+}
+
+static void recount(struct stock *s)
+{
+    struct stock_counts c;
+
+    stock_count(s, &c);
+    s->free.disk_bytes = c.disk_bytes > c.disk_held_bytes ? c.disk_bytes - c.disk_held_bytes : 0;
+    s->free.kinds_len = c.kinds_len;
+    for (size_t i = 0; i < c.kinds_len; i++) {
+        s->free.kinds[i].hash = route_kind_hash(c.kinds[i].name);
+        s->free.kinds[i].free = c.kinds[i].free;
+    }
+}
+
+const struct route_stock *stock_free_now(const struct stock *s)
+{
+    return &s->free;
+}
+
+/* A unit that the last inventory did not have either, and that no run holds, is forgotten. */
+void stock_set(struct stock *s, struct json_doc *inventory)
+{
+    size_t kept = 0;
+
+    for (size_t i = 0; i < s->units_len; i++) {
+        if (s->units[i].device != NULL || s->units[i].holds != 0) {
+            memmove(&s->units[kept], &s->units[i], sizeof s->units[0]);
+            s->units[kept++].device = NULL;
+        }
+    }
+    s->units_len = kept;
+    json_free(s->inventory);
+    s->inventory = inventory;
+    for (const struct json *d = json_at(stock_part(s, "devices"), 0); d != NULL; d = d->next) {
+        char id[2 * NEEDS_NAME_CAP];
+        struct str name = { NULL, 0 };
+        (void)json_str(json_first(d, "names"), &name);
+        (void)snprintf(id, sizeof id, "%.63s=%.*s", json_text(d, "kind"),
+                       STR_ARG(str_slice(name, 0, STR_NAME_MAX)));
+        struct unit *u = unit_of(s, str_of(id));
+        if (u != NULL) {
+            u->device = d;
+        }
+    }
+    recount(s);
+}
+
+/* ---- holding ---- */
+
+static bool is_of(const struct unit *u, const struct needs_device *d)
+{
+    return stock_unit_is_usable(u) && str_eqs(stock_unit_kind(u), d->kind);
+}
+
+static bool choose_any(const struct stock *s, const struct needs_device *d, bool chosen[UNITS_MAX])
+{
+    for (uint32_t n = 0; n < d->count; n++) {
+        const struct unit *best = NULL;
+        for (size_t i = 0; i < s->units_len; i++) {
+            const struct unit *u = &s->units[i];
+            if (is_of(u, d) && u->holds == 0 && !chosen[i] &&
+                (best == NULL || u->used < best->used)) {
+                best = u;
+            }
+        }
+        if (best == NULL) {
+            return false;
+        }
+        chosen[best - s->units] = true;
+    }
+    return true;
+}
+
+static bool choose_named(const struct stock *s, const struct needs_device *d,
+                         bool chosen[UNITS_MAX])
+{
+    struct str rest = str_of(d->names);
+    struct str name;
+
+    while (str_split(&rest, ',', &name)) {
+        bool any = false;
+        for (size_t i = 0; i < s->units_len; i++) {
+            if (is_of(&s->units[i], d) && stock_unit_has_name(&s->units[i], name)) {
+                if (s->units[i].holds != 0) {
+                    return false;
+                }
+                any = chosen[i] = true;
+            }
+        }
+        if (!any) {
+            return false;
+        }
+    }
+    return true;
+}
+
+size_t stock_choose(const struct stock *s, const struct needs *n, struct buf *ret)
+{
+    bool chosen[UNITS_MAX] = { false };
+
+    for (size_t i = 0; n != NULL && i < n->devices_len; i++) {
+        if (!choose_any(s, &n->devices[i], chosen) || !choose_named(s, &n->devices[i], chosen)) {
+            return i + 1;
+        }
+    }
+    for (size_t i = 0; ret != NULL && i < s->units_len; i++) {
+        if (chosen[i]) {
+            (void)buf_addf(ret, "%s%s", ret->len != 0 ? "," : "", s->units[i].id);
+        }
+    }
+    return 0;
+}
+
+void stock_hold(struct stock *s, uint64_t disk_bytes, struct str devices)
+{
+    struct str id;
+
+    s->disk_held_bytes += disk_bytes;
+    while (str_split(&devices, ',', &id)) {
+        struct unit *u = unit_of(s, id);
+        if (u != NULL) {
+            u->holds++;
+        }
+    }
+    recount(s);
+}
+
+void stock_give_back(struct stock *s, uint64_t disk_bytes, struct str devices)
+{
+    struct str id;
+
+    INSIST(s->disk_held_bytes >= disk_bytes);
+    s->disk_held_bytes -= disk_bytes;
+    while (str_split(&devices, ',', &id)) {
+        struct unit *u = unit_of(s, id);
+        if (u != NULL && u->holds != 0) {
+            u->holds--;
+            u->used = ++s->clock;
+        }
+    }
+    recount(s);
+}
+
+/* ---- learning ---- */
+
+/* True: it was the third job in a row. One job that is broken takes no device out. */
+static bool unit_failed(struct unit *u, const char *job)
+{
+    for (unsigned i = 0; i < u->failed_len; i++) {
+        if (strcmp(u->failed[i], job) == 0) {
+            return false;
+        }
+    }
+    if (u->failed_len == ARRAY_LEN(u->failed)) {
+        return true;
+    }
+    (void)str_copy(u->failed[u->failed_len++], NEEDS_NAME_CAP, str_of(job));
+    return false;
+}
+
+bool stock_learn_devices(struct stock *s, struct str devices, const char *job, bool failed,
+                         uint64_t now_ms, struct buf *resting)
+{
+    bool changed = false;
+    struct str id;
+
+    while (str_split(&devices, ',', &id)) {
+        struct unit *u = unit_of(s, id);
+        if (u != NULL && failed && unit_failed(u, job)) {
+            (void)buf_addf(resting, "%s%s", changed ? ", " : "", u->id);
+            u->rest_until_ms = now_ms + REST_MS;
+            u->failed_len = 0;
+            changed = true;
+        } else if (u != NULL && !failed) {
+            u->failed_len = 0;
+        }
+    }
+    recount(s);
+    return changed;
+}
+
+bool stock_wake(struct stock *s, uint64_t now_ms)
+{
+    bool changed = false;
+
+    for (struct unit *u = s->units; u < s->units + s->units_len; u++) {
+        if (u->rest_until_ms != 0 && now_ms >= u->rest_until_ms) {
+            u->rest_until_ms = 0;
+            changed = true;
+        }
+    }
+    if (changed) {
+        recount(s);
+    }
+    return changed;
+}
+
+/* A fact that changes is sent to every node: only when it is off by a quarter. */
+static bool retell(uint64_t *told, uint64_t now)
+{
+    const bool off = now > *told + *told / 4 || now < *told - *told / 4;
+
+    *told = off ? now : *told;
+    return off;
+}
+
+const struct lesson *stock_lesson(const struct stock *s, struct str job)
+{
+    for (size_t i = 0; i < s->lessons_len; i++) {
+        if (str_eqs(job, s->lessons[i].job)) {
+            return &s->lessons[i];
+        }
+    }
+    return NULL;
+}
+
+/* When there are too many, they make room in turn. */
+static struct lesson *lesson_of(struct stock *s, struct str job)
+{
+    const struct lesson *known = stock_lesson(s, job);
+
+    if (known != NULL) {
+        return &s->lessons[known - s->lessons];
+    }
+    struct lesson *l =
+        &s->lessons[s->lessons_len < LESSONS_MAX ? s->lessons_len++ : ++s->clock % LESSONS_MAX];
+    *l = (struct lesson){ .measured = false };
+    (void)str_copy(l->job, sizeof l->job, job);
+    return l;
+}
+
+bool stock_learn_caches(struct stock *s, struct str job, bool made, uint64_t elapsed_us)
+{
+    struct lesson *l = lesson_of(s, job);
+
+    if (made) {
+        l->cold_us = elapsed_us;
+        return false;
+    }
+    if (elapsed_us == 0) {
+        return false;
+    }
+    if (l->cold_us == 0) { /* the run that made them failed, or was of an earlier life */
+        l->cold_us = l->measured ? elapsed_us + l->saved_ms * 1000 : elapsed_us;
+        return false;
+    }
+    l->warm_us = l->warm_us == 0 ? elapsed_us : l->warm_us - l->warm_us / 4 + elapsed_us / 4;
+    const bool first = !l->measured;
+    l->measured = true;
+    return retell(&l->saved_ms, l->cold_us > l->warm_us ? (l->cold_us - l->warm_us) / 1000 : 0) ||
+           first;
+}
+
+void stock_recall(struct stock *s, const struct route_fact *fact)
+{
+    uint64_t value;
+
+    if (str_u64_in(fact->value, 0, UINT32_MAX, &value) != 0) {
+        return;
+    }
+    if (str_starts(fact->name, ROUTE_FACT_CACHE)) {
+        struct lesson *l = lesson_of(s, str_slice(fact->name, strlen(ROUTE_FACT_CACHE), SIZE_MAX));
+        l->saved_ms = value;
+        l->measured = true;
+    } else if (str_eqs(fact->name, ROUTE_FACT_DISK_SPEED)) {
+        s->disk_mib_per_s = value;
+    }
+}
+
+bool stock_learn_disk(struct stock *s, uint64_t bytes, uint64_t busy_ms)
+{
+    enum { TELLS_BYTES = 16 << 20, KEPT_PART = 16 };
+
+    if (bytes < TELLS_BYTES || busy_ms == 0) {
+        return false; /* small requests say how far away a disk is, not how fast */
+    }
+    s->disk_moved_bytes += bytes - s->disk_moved_bytes / KEPT_PART;
+    s->disk_busy_ms += busy_ms - s->disk_busy_ms / KEPT_PART;
+    return retell(&s->disk_mib_per_s, (s->disk_moved_bytes >> 20) * 1000 / s->disk_busy_ms + 1);
+}

@@ -1,0 +1,71 @@
+/*
+ * stock - this machine's disk, volumes, caches and devices: what the launcher's inventory says
+ * there is (agent/sandbox/DATA.md), what attempts hold of it, and what they have taught. Pure.
+ *
+ * A device is named "kind=name", by the first of its names; a run's devices are such names with
+ * commas between. Holds go by name, so they outlive a new inventory.
+ */
+#ifndef AGENT_EXECUTOR_STOCK_H
+#define AGENT_EXECUTOR_STOCK_H
+
+#include "agent/cluster/facts.h"
+#include "agent/routing/data.h"
+#include "common/buf.h"
+#include "common/json.h"
+#include "common/needs.h"
+
+struct stock;
+
+struct stock *stock_new(void);             /* NULL: no memory */
+struct stock *stock_free(struct stock *s); /* NULL is fine; returns NULL */
+/* Takes the document over, in the place of the one before. */
+void stock_set(struct stock *s, struct json_doc *inventory);
+const struct json_doc *stock_inventory(const struct stock *s); /* NULL: none has come */
+
+/* Appends the facts that routing/data.h describes, as far as they fit. Their texts are the stock's,
+ * until the next call. */
+void stock_facts(struct stock *s, struct facts *to);
+/* What is free; good until the stock changes. */
+const struct route_stock *stock_free_now(const struct stock *s);
+
+/* ---- holding ---- */
+
+/* Chooses free devices for the needs, the longest unused first, and appends their names. Returns 0,
+ * or 1 and the index of the kind that cannot be had now. Holds nothing. ret may be NULL. */
+size_t stock_choose(const struct stock *s, const struct needs *n, struct buf *ret);
+/* Holds, without asking whether it is free; and gives the same back. */
+void stock_hold(struct stock *s, uint64_t disk_bytes, struct str devices);
+void stock_give_back(struct stock *s, uint64_t disk_bytes, struct str devices);
+
+/* ---- learning; true: the facts are others now ---- */
+
+/* A run of this job ("": a one-off) has ended on these devices. One on which runs of three jobs
+ * failed in a row rests for ten minutes: its name is appended to `resting`. */
+bool stock_learn_devices(struct stock *s, struct str devices, const char *job, bool failed,
+                         uint64_t now_ms, struct buf *resting);
+/* Devices whose rest is over are usable again. */
+bool stock_wake(struct stock *s, uint64_t now_ms);
+/* A run of this job has ended that made its caches, or found them. elapsed_us 0: it failed. */
+bool stock_learn_caches(struct stock *s, struct str job, bool made, uint64_t elapsed_us);
+/* What an earlier life told of a job's caches. */
+void stock_recall(struct stock *s, const struct route_fact *fact);
+/* The disk moved so many bytes while it was busy for so long. */
+bool stock_learn_disk(struct stock *s, uint64_t bytes, uint64_t busy_ms);
+
+/* ---- looking in ---- */
+
+struct stock_kind {
+    struct str name;
+    unsigned all, usable, free;
+};
+struct stock_counts {
+    uint64_t disk_bytes, disk_held_bytes, cache_bytes;
+    size_t kinds_len;
+    struct stock_kind kinds[NEEDS_KINDS_MAX];
+};
+void stock_count(const struct stock *s, struct stock_counts *ret);
+/* The members "disk", "volumes", "caches", "devices" and "device_problems" for people, into an
+ * object that is open. */
+void stock_to_json(const struct stock *s, struct json_w *w);
+
+#endif

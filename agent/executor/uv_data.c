@@ -1,0 +1,249 @@
+/* The stock at work: inventories come, attempts hold and teach, others are told. */
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+
+#include "agent/base/files.h"
+#include "agent/cluster/rows.h"
+#include "agent/executor/spec.h"
+#include "agent/executor/uv_executor_internal.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+static struct stock *stock_of(const struct node *n)
+{
+    return room_stock(n->executor->room);
+}
+
+static void facts_changed(struct node *n)
+{
+    if (n->executor->said_hello) {
+        executor_tell_room(n);
+        n->executor->owner->room(n);
+    }
+}
+
+/* ---- inventories ---- */
+
+/* Says each entry of a list that is out now, and was not for the same reason before. */
+static void say_out(const struct json *before, const struct json *now, const char *what,
+                    const char *name_key, const char *why_key)
+{
+    for (const struct json *v = json_at(now, 0); v != NULL; v = v->next) {
+        const struct json *old = json_at(before, 0);
+        struct str name = str_of(json_text(v, name_key));
+        while (old != NULL && (!str_eqs(name, json_text(old, name_key)) ||
+                               strcmp(json_text(v, why_key), json_text(old, why_key)) != 0)) {
+            old = old->next;
+        }
+        if (old == NULL && json_get(v, why_key) != NULL) {
+            struct str own = { NULL, 0 };
+            (void)json_str(json_first(v, "names"), &own);
+            log_warn("%s '%.*s%s%.*s' is out: %s", what, STR_ARG(name), own.n != 0 ? "=" : "",
+                     STR_ARG(own), json_text(v, why_key));
+        }
+    }
+}
+
+static void say_news(struct node *n, const struct json *before, const struct json *now)
+{
+    const char *no_disk = json_text(json_get(now, "disk"), "out");
+    const struct json *dropped = json_get(json_get(now, "caches"), "dropped");
+    const struct json *dropped_before = json_get(json_get(before, "caches"), "dropped");
+
+    if (no_disk[0] != '\0' && strcmp(no_disk, json_text(json_get(before, "disk"), "out")) != 0) {
+        log_info("runs have no disks and no caches here: %s", no_disk);
+    }
+    say_out(json_get(before, "volumes"), json_get(now, "volumes"), "volume", "name", "out");
+    say_out(json_get(before, "devices"), json_get(now, "devices"), "device", "kind", "out");
+    say_out(json_get(before, "device_problems"), json_get(now, "device_problems"), "CDI file",
+            "file", "why");
+    for (const struct json *why = dropped != NULL && dropped_before != NULL ? dropped->child : NULL;
+         why != NULL; why = why->next) {
+        const uint64_t total = json_count(dropped, why->key.p);
+        const uint64_t known = json_count(dropped_before, why->key.p);
+        if (total > known) {
+            telemetry_count(n->metrics, TELEMETRY_CACHE_DROPPED_TOTAL, TELEMETRY_LABELS(why->key.p),
+                            total - known);
+        }
+    }
+}
+
+void executor_on_inventory(void *arg, struct json_doc *inventory)
+{
+    struct node *n = arg;
+    const struct json_doc *before = stock_inventory(stock_of(n));
+
+    say_news(n, before != NULL ? json_root(before) : NULL, json_root(inventory));
+    stock_set(stock_of(n), inventory);
+    facts_changed(n);
+}
+
+/* What this node measured in an earlier life stands in the row that it wrote then. */
+void executor_data_start(struct node *n)
+{
+    struct row_capability *c = base_new(sizeof *c, "the capability row");
+    struct table_row_view row;
+
+    if (table_get(table_core(n->table), TABLE_CAPABILITY, str_of(n->settings.node.name), STR(""),
+                  &row) &&
+        row_capability_parse(row.value, c, NULL) == 0) {
+        for (size_t i = 0; i < c->facts_len; i++) {
+            stock_recall(stock_of(n), &c->facts[i]);
+        }
+        row_capability_release(c);
+    }
+    mem_free(c);
+}
+
+/* ---- attempts ---- */
+
+void attempt_adopt_data(struct attempt *a)
+{
+    AUTO_BUF struct buf devices = BUF_INIT(SANDBOX_DEVICES_MAX);
+    char path[SANDBOX_DIR_CAP + 16];
+    char dir[SANDBOX_DIR_CAP];
+
+    sandbox_dir_name(a->run.id, a->run.attempt, dir);
+    (void)snprintf(path, sizeof path, "%s/devices", dir);
+    (void)sys_read_file(a->node->dirs.runs, path, SANDBOX_DEVICES_MAX, &devices, NULL);
+    if (room_adopt_data(a->node->executor->room, a->run.id, room_disk_of(&a->run.limits),
+                        buf_str(&devices)) == -ENOMEM) {
+        base_out_of_memory("the devices of a run");
+    }
+    a->run.usage.devices[0] = '\0';
+    run_add_devices(&a->run.usage, buf_str(&devices));
+}
+
+void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t elapsed_us,
+                      struct job_result *r, char detail[ERR_TEXT_MAX])
+{
+    struct node *n = a->node;
+    AUTO_BUF struct buf resting = BUF_INIT(ERR_TEXT_MAX);
+    const struct str devices = str_of(room_devices_of(n->executor->room, a->run.id));
+    const bool good = r->reason == RUN_REASON_EXIT && r->exit_code == 0;
+    const bool failed = !good && (r->reason == RUN_REASON_EXIT || r->reason == RUN_REASON_SIGNAL);
+    const uint64_t shared = s->usage.end.mem_shmem;
+    bool changed = false;
+
+    spec_data_explain(&a->run.limits, n->settings.sandbox.disk_bytes, shared, r, detail);
+    memcpy(r->usage.devices, a->run.usage.devices, sizeof r->usage.devices);
+    if (devices.n != 0 && (good || failed) &&
+        stock_learn_devices(stock_of(n), devices, a->run.job, failed, loop_now_ms(n->loop),
+                            &resting)) {
+        log_warn("runs of three jobs failed in a row on %s: no run gets it for ten minutes",
+                 buf_cstr(&resting));
+        changed = true;
+    }
+    if (r->usage.caches != RUN_CACHES_NONE) {
+        telemetry_count(n->metrics, TELEMETRY_CACHE_STARTS_TOTAL,
+                        TELEMETRY_LABELS(r->usage.caches == RUN_CACHES_FOUND ? "yes" : "no"), 1);
+    }
+    if (r->usage.caches == RUN_CACHES_FOUND || r->usage.caches == RUN_CACHES_MADE) {
+        changed = stock_learn_caches(stock_of(n), str_of(a->run.job),
+                                     r->usage.caches == RUN_CACHES_MADE, good ? elapsed_us : 0) ||
+                  changed;
+    }
+    if (changed) {
+        executor_tell_room(n);
+    }
+}
+
+/* ---- each second ---- */
+
+/* Of /sys/dev/block/M:m/stat: sectors that were read and written, and the time with requests under
+ * way. False: the data directory is on no such disk (btrfs, a share). */
+static bool disk_counters(const struct node *n, struct disk_look *ret)
+{
+    enum { SECTORS_READ = 2, SECTORS_WRITTEN = 6, BUSY_MS = 9 };
+    const struct json *disk = json_get(json_root(stock_inventory(stock_of(n))), "disk");
+    uint64_t v[BUSY_MS + 1];
+    char path[64];
+    char text[512];
+    struct str word;
+    size_t len = 0;
+
+    (void)snprintf(path, sizeof path, "/sys/dev/block/%.24s/stat", json_text(disk, "device"));
+    struct str rest = sys_read_text(AT_FDCWD, path, text, sizeof text) > 0 ? str_of(text) : STR("");
+    while (len <= BUSY_MS && str_split(&rest, ' ', &word)) {
+        len += str_u64(word, &v[len]) == 0 ? 1 : 0;
+    }
+    if (len > BUSY_MS) {
+        *ret = (struct disk_look){ (v[SECTORS_READ] + v[SECTORS_WRITTEN]) * 512, v[BUSY_MS] };
+    }
+    return len > BUSY_MS;
+}
+
+/* The disk is watched only while runs use it. */
+static bool look_at_disk(struct node *n, const struct stock_counts *c)
+{
+    const struct disk_look before = n->executor->disk;
+    struct disk_look *now = &n->executor->disk;
+
+    if (c->disk_held_bytes == 0 || stock_inventory(stock_of(n)) == NULL || !disk_counters(n, now)) {
+        *now = (struct disk_look){ 0, 0 };
+        return false;
+    }
+    return before.bytes != 0 && now->bytes > before.bytes && now->busy_ms > before.busy_ms &&
+           stock_learn_disk(stock_of(n), now->bytes - before.bytes, now->busy_ms - before.busy_ms);
+}
+
+void executor_data_look(struct node *n)
+{
+    struct stock_counts c;
+
+    stock_count(stock_of(n), &c);
+    const bool faster = look_at_disk(n, &c);
+    if (stock_wake(stock_of(n), loop_now_ms(n->loop)) || faster) {
+        facts_changed(n);
+    }
+}
+
+/* ---- for others ---- */
+
+void executor_data_metrics(struct node *n)
+{
+    static const enum telemetry_metric by_kind[] = { TELEMETRY_DEVICES, TELEMETRY_DEVICES_FREE,
+                                                     TELEMETRY_DEVICES_UNHEALTHY };
+    struct stock_counts c;
+
+    stock_count(stock_of(n), &c);
+    telemetry_gauge(n->metrics, TELEMETRY_DISK_LIMIT_BYTES, TELEMETRY_NO_LABELS, c.disk_bytes);
+    telemetry_gauge(n->metrics, TELEMETRY_DISK_RESERVED_BYTES, TELEMETRY_NO_LABELS,
+                    c.disk_held_bytes);
+    telemetry_gauge(n->metrics, TELEMETRY_CACHE_BYTES, TELEMETRY_NO_LABELS, c.cache_bytes);
+    for (size_t m = 0; m < ARRAY_LEN(by_kind); m++) {
+        telemetry_gauge_clear(n->metrics, by_kind[m]);
+        for (const struct stock_kind *k = c.kinds; k < c.kinds + c.kinds_len; k++) {
+            const unsigned values[] = { k->all, k->free, k->all - k->usable };
+            char kind[NEEDS_NAME_CAP];
+            (void)str_copy(kind, sizeof kind, k->name);
+            telemetry_gauge(n->metrics, by_kind[m], TELEMETRY_LABELS(kind), values[m]);
+        }
+    }
+}
+
+void executor_data_json(const struct node *n, struct json_w *w)
+{
+    stock_to_json(stock_of(n), w);
+}
+
+int executor_forget_caches(struct node *n, struct str job, struct str name)
+{
+    const struct json_doc *inventory = stock_inventory(stock_of(n));
+    const struct json *c =
+        inventory != NULL ? json_first(json_get(json_root(inventory), "caches"), "list") : NULL;
+    char which[2 * NEEDS_NAME_CAP];
+    int found = 0;
+
+    if (!str_is_name(job) || (name.n != 0 && !str_is_name(name))) {
+        return 0;
+    }
+    for (; c != NULL; c = c->next) {
+        found += str_eqs(job, json_text(c, "job")) &&
+                 (name.n == 0 || str_eqs(name, json_text(c, "name")));
+    }
+    (void)snprintf(which, sizeof which, "%.*s/%.*s", STR_ARG(job), STR_ARG(name));
+    const int rc = n->closing ? -EPIPE : sandbox_client_forget_caches(n->launcher, str_of(which));
+    return rc < 0 ? rc : found;
+}

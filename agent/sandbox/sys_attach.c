@@ -1,0 +1,197 @@
+/*
+ * In the set-up process, when the sandbox's root is its root: volumes, caches and the parts of
+ * devices go to their places. These are the only mount points that are paths of the image. Its
+ * links are followed as the job would follow them, and never out of its own file system.
+ */
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/mount.h>
+#include <sys/stat.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "agent/sandbox/sys_data.h"
+#include "agent/sandbox/sys_mount_attr.h"
+#include "common/insist.h"
+
+struct attach {
+    const struct slot_box *box;
+    int root, dev;
+    uint32_t uid, gid; /* the job's user, as the host counts */
+};
+
+/* The image's /etc/passwd is read by a child without a right on the host. Where it has no such
+ * user, the job's process says so later. */
+static void find_user(const struct sandbox_job *job, struct attach *a)
+{
+    static struct sandbox_user u;
+    uint32_t ids[2] = { 0, 0 };
+    int said[2] = { -1, -1 };
+    const pid_t pid = fd_pipe(said) < 0 ? -1 : fork();
+
+    if (pid == 0) {
+        if (sandbox_init_confine(job->box, NULL) == 0 &&
+            sandbox_job_enter(sandbox_filter_key(job->box->filter), job->box->userns, NULL) == 0 &&
+            sandbox_job_user(&job->spec, &u, NULL) == 0) {
+            const uint32_t found[2] = { u.uid, u.gid };
+            (void)sys_write_full(said[1], found, sizeof(found));
+        }
+        _exit(0);
+    }
+    fd_close(said[1]);
+    if (pid > 0) {
+        (void)sys_read_full(said[0], ids, sizeof(ids));
+        (void)waitpid(pid, NULL, 0);
+    }
+    fd_close(said[0]);
+    a->uid = job->box->root_id + ids[0] % IDS_PER_SLOT;
+    a->gid = job->box->root_id + ids[1] % IDS_PER_SLOT;
+}
+
+/* ---- places ---- */
+
+/* /dev is a file system of its own. *ret_path is the place within the one that is returned. */
+static int root_of(const struct attach *a, const char *at, const char **ret_path)
+{
+    const bool dev = needs_path_within(str_of(at), STR("/dev"));
+    *ret_path = dev ? at + strlen("/dev") : at;
+    return dev ? a->dev : a->root;
+}
+
+/* A link of the image may lead to a directory that holds files of ours. */
+static bool hides_ours(int place)
+{
+    static const char *const ours[] = { "/", "/dev", "/etc", "/run", "/run/agent" };
+    struct stat st;
+    struct stat other;
+
+    for (size_t i = 0; i < ARRAY_LEN(ours); i++) {
+        if (fstat(place, &st) < 0 || (stat(ours[i], &other) == 0 && other.st_dev == st.st_dev &&
+                                      other.st_ino == st.st_ino)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static int place_of_directory(const struct attach *a, const char *at)
+{
+    const char *path;
+    const int root = root_of(a, at, &path);
+    AUTO_FD int place = sandbox_walk_dir(root, path, true);
+    return place >= 0 && hides_ours(place) ? -EBUSY : fd_take(&place);
+}
+
+/* Makes a node, a link, or an empty file to mount over, in the place of what the image has there. A
+ * file's descriptor, else 0; or -Exxx. */
+static int make_entry(const struct attach *a, const struct outfit_part *p)
+{
+    const char *path;
+    const char *name;
+    const int root = root_of(a, p->at, &path);
+    AUTO_FD int dir = sandbox_walk_above(root, path, &name);
+
+    if (dir < 0) {
+        return dir;
+    }
+    if (p->kind == PART_NODE) { /* a job may have several users */
+        return mknodat(dir, name, S_IFCHR | 0666, p->device) < 0 && errno != EEXIST ? -errno : 0;
+    }
+    (void)unlinkat(dir, name, 0);
+    if (p->kind == PART_LINK) {
+        return symlinkat(p->source, dir, name) < 0 ? -errno : 0;
+    }
+    int fd = openat(dir, name, O_RDONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0444);
+    return fd < 0 ? -errno : fd;
+}
+
+/* ---- mounts ---- */
+
+/* A user namespace that maps the part's owners; *ret stays as it is when they need none. */
+static int map_of(const struct attach *a, const struct outfit_part *p, int *ret, struct err *e)
+{
+    const struct userns_ids one = { .inside = p->uid,
+                                    .outside = a->uid,
+                                    .maker = a->box->init_id,
+                                    .single = true,
+                                    .group_inside = p->gid,
+                                    .group_outside = a->gid };
+
+    if (p->ids == MOUNT_IDS_ONE) {
+        return sandbox_userns_make(&one, 0, ret, NULL, e);
+    }
+    if (p->ids == MOUNT_IDS_ALL && a->box->root_id != a->box->storage_id) {
+        *ret = fd_dup(a->box->idmap, 3);
+        return *ret < 0 ? err_set(e, *ret, "map its owners") : 0;
+    }
+    return 0;
+}
+
+static int attach_mount(const struct attach *a, const struct outfit_part *p, int place,
+                        struct err *e)
+{
+    const uint64_t flags =
+        MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | (p->read_only ? MOUNT_ATTR_RDONLY : 0);
+    AUTO_FD int map = -1;
+    int rc = map_of(a, p, &map, e);
+
+    if (rc == 0 && (rc = sandbox_mount_place(p->fd, flags, map, place)) < 0) {
+        err_set(e, rc, "mount");
+    }
+    if (rc == 0 && p->gives_top) {
+        (void)sandbox_walk_give_empty(p->fd, a->uid, a->gid);
+    }
+    return rc;
+}
+
+static int attach_part(const struct attach *a, const struct outfit_part *p, struct err *e)
+{
+    struct stat st = { .st_mode = S_IFDIR };
+
+    if (p->kind == PART_NODE || p->kind == PART_LINK) {
+        int rc = make_entry(a, p);
+        return rc < 0 ? err_set(e, rc, "make it") : 0;
+    }
+    if (p->fd >= 0) {
+        (void)fstat(p->fd, &st);
+    }
+    AUTO_FD int place = S_ISDIR(st.st_mode) ? place_of_directory(a, p->at) : make_entry(a, p);
+    if (place == -EBUSY || place == -EXDEV) {
+        return err_say(e, -EINVAL, "that leads into another mount, or to the sandbox's own files");
+    }
+    if (place < 0) {
+        return err_set(e, place, "find that place in the image");
+    }
+    if (p->kind == PART_DIRECTORY) {
+        (void)sandbox_walk_give_empty(place, a->uid, a->gid);
+        return 0;
+    }
+    return attach_mount(a, p, place, e);
+}
+
+int sandbox_outfit_attach(const struct sandbox_job *job, struct err *e)
+{
+    const struct outfit *o = job->outfit;
+    AUTO_FD int root = sys_open_dir(AT_FDCWD, "/", true);
+    AUTO_FD int dev = sys_open_dir(AT_FDCWD, "/dev", true);
+    struct attach a = { .box = job->box, .root = root, .dev = dev };
+    const mode_t mask = umask(0);
+    int rc = 0;
+
+    if (job->spec.mounts_len != 0) {
+        find_user(job, &a);
+    }
+    for (size_t i = 0; rc == 0 && i < o->len; i++) {
+        rc = attach_part(&a, &o->parts[i], e);
+        if (rc < 0) {
+            err_prefix(e, "'%.60s' at '%.100s'", o->parts[i].name, o->parts[i].at);
+        }
+    }
+    (void)umask(mask);
+    if (rc == 0 && o->has_dev && (rc = sandbox_mount_add("/dev", MOUNT_ATTR_RDONLY)) < 0) {
+        err_set(e, rc, "make /dev read-only");
+    }
+    return rc;
+}

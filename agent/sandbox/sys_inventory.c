@@ -1,0 +1,21 @@
+/* The inventory as its readers take it: spawners, and the agent process. */
+#include <errno.h>
+#include <sys/stat.h>
+
+#include "agent/sandbox/sys_sandbox.h"
+#include "common/json.h"
+#include "common/mem.h"
+
+int sandbox_inventory_read(int fd, struct json_doc **ret, struct err *e)
+{
+    const struct json_limits limits = { .nodes_max = SANDBOX_INVENTORY_MAX / 8 };
+    struct stat st;
+
+    if (fstat(fd, &st) < 0 || st.st_size > SANDBOX_INVENTORY_MAX) {
+        return err_say(e, -EINVAL, "the node's inventory is too long");
+    }
+    AUTO_MEM char *text = mem_alloc((size_t)st.st_size + 1);
+    ssize_t n = text == NULL ? -ENOMEM : sys_pread_full(fd, text, (size_t)st.st_size, 0);
+    return n < 0 ? err_set(e, (int)n, "read the node's inventory")
+                 : json_parse(text, (size_t)n, &limits, ret, e);
+}

@@ -1,0 +1,200 @@
+/*
+ * Files as results: init packs what the job left in its folder into one tar file of the run's
+ * directory. All of the job's processes are dead by then, and init is root of the job's user
+ * namespace, so it reads what the job could read and nothing changes under it.
+ *
+ * It keeps regular files, directories, and links that stay below their own directory: whoever
+ * unpacks the file gets nothing outside of the place where they do.
+ */
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/sendfile.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "agent/sandbox/sys_sandbox.h"
+#include "common/ustar.h"
+
+enum { DEPTH_MAX = 64, NAME_BYTES_MAX = 2048, PIECE = 8 << 20 };
+
+static const char zeroes[USTAR_END];
+
+struct level {
+    int dir;
+    struct dirent **names; /* sorted */
+    int len, next;
+    size_t path_len; /* of the directory's own name in the archive, with its slash */
+};
+
+struct pack {
+    int out;
+    uint64_t bytes, bytes_max;
+    uint64_t count;
+    char path[NAME_BYTES_MAX + NAME_MAX + 2];
+    struct level levels[DEPTH_MAX];
+    size_t depth;
+    struct err *e;
+};
+
+static int put(struct pack *p, const void *data, size_t n)
+{
+    int rc = sys_write_full(p->out, data, n);
+    p->bytes += n;
+    return rc < 0 ? err_set(p->e, rc, "its files could not be kept") : 0;
+}
+
+static int put_head(struct pack *p, enum ustar_type type, const struct stat *st, struct str link)
+{
+    const struct ustar_entry entry = { .type = type,
+                                       .name = str_of(p->path),
+                                       .link = link,
+                                       .mode = st->st_mode & 0777,
+                                       .size = type == USTAR_FILE ? (uint64_t)st->st_size : 0,
+                                       .mtime_s = st->st_mtime > 0 ? (uint64_t)st->st_mtime : 0 };
+    struct buf AUTO_BUF head = BUF_INIT(4 * PATH_MAX);
+    char most[24];
+
+    ustar_head(&entry, &head);
+    if (buf_error(&head) < 0) {
+        return err_set(p->e, -ENOMEM, "its files could not be kept");
+    }
+    if (++p->count > SANDBOX_FILES_MAX) {
+        return err_say(p->e, -E2BIG, "left more than %d files as results", SANDBOX_FILES_MAX);
+    }
+    if (p->bytes + head.len + entry.size > p->bytes_max) {
+        return err_say(p->e, -E2BIG, "left more than %s of files as results",
+                       str_fmt_size(most, sizeof(most), p->bytes_max));
+    }
+    return put(p, head.data, head.len);
+}
+
+/* The copy's pages count as the job's memory until they are written: a piece at a time. */
+static int put_file(struct pack *p, int dir, const char *name, const struct stat *st)
+{
+    AUTO_FD int fd = openat(dir, name, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_NOCTTY | O_CLOEXEC);
+    uint64_t left = (uint64_t)st->st_size;
+    int rc = fd < 0 ? err_set(p->e, -errno, "read its result '%.150s'", p->path)
+                    : put_head(p, USTAR_FILE, st, STR(""));
+
+    while (rc == 0 && left > 0) {
+        const ssize_t n = sendfile(p->out, fd, NULL, left < PIECE ? (size_t)left : PIECE);
+        if (n <= 0) {
+            return err_set(p->e, n < 0 ? -errno : -EIO, "its result '%.150s' could not be kept",
+                           p->path);
+        }
+        left -= (uint64_t)n;
+        if ((p->bytes + (uint64_t)n) / PIECE != p->bytes / PIECE) {
+            (void)sync_file_range(p->out, 0, 0,
+                                  SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE);
+        }
+        p->bytes += (uint64_t)n;
+    }
+    return rc < 0 ? rc : put(p, zeroes, ustar_padding((uint64_t)st->st_size));
+}
+
+static int put_link(struct pack *p, int dir, const char *name, const struct stat *st)
+{
+    char target[PATH_MAX];
+    const ssize_t n = readlinkat(dir, name, target, sizeof(target));
+    struct str link = { target, n > 0 && n < NAME_BYTES_MAX ? (size_t)n : 0 };
+    const struct str below = str_starts(link, "./") ? str_slice(link, 2, SIZE_MAX) : link;
+
+    return needs_is_below(below) ? put_head(p, USTAR_LINK, st, link) : 0;
+}
+
+static int by_name(const struct dirent **a, const struct dirent **b)
+{
+    return strcmp((*a)->d_name, (*b)->d_name);
+}
+
+/* Takes dir over. */
+static int level_enter(struct pack *p, int dir)
+{
+    struct level *l = &p->levels[p->depth++];
+    *l = (struct level){ .dir = dir, .path_len = strlen(p->path) };
+    l->len = dir < 0 ? -1 : scandirat(dir, ".", &l->names, NULL, by_name);
+    return l->len < 0
+               ? err_set(p->e, dir < 0 ? dir : -errno, "read its results in '%.150s'", p->path)
+               : 0;
+}
+
+static void level_leave(struct pack *p)
+{
+    struct level *l = &p->levels[--p->depth];
+    for (int i = 0; i < l->len; i++) {
+        free(l->names[i]);
+    }
+    free((void *)l->names);
+    fd_close(l->dir);
+}
+
+/* A volume or cache that is mounted below the folder is no result. */
+static int put_directory(struct pack *p, int dir, const char *name, const struct stat *st)
+{
+    const size_t n = strlen(p->path);
+    AUTO_FD int fd =
+        sys_open_beneath(dir, name, O_RDONLY | O_DIRECTORY, 0, SYS_NO_SYMLINKS | SYS_NO_XDEV);
+
+    if (fd == -EXDEV) {
+        return 0;
+    }
+    if (p->depth == DEPTH_MAX || n >= NAME_BYTES_MAX) {
+        return err_say(p->e, -E2BIG, "left results more than %d directories or %d bytes deep",
+                       DEPTH_MAX, NAME_BYTES_MAX);
+    }
+    memcpy(p->path + n, "/", 2);
+    int rc = put_head(p, USTAR_DIR, st, STR(""));
+    return rc < 0 ? rc : level_enter(p, fd_take(&fd));
+}
+
+static int put_next(struct pack *p)
+{
+    struct level *l = &p->levels[p->depth - 1];
+    struct stat st;
+
+    if (l->next == l->len) {
+        level_leave(p);
+        return 0;
+    }
+    const char *name = l->names[l->next++]->d_name;
+    if (str_among(str_of(name), ". ..") || fstatat(l->dir, name, &st, AT_SYMLINK_NOFOLLOW) < 0) {
+        return 0;
+    }
+    (void)str_copy(p->path + l->path_len, sizeof(p->path) - l->path_len, str_of(name));
+    return S_ISREG(st.st_mode)   ? put_file(p, l->dir, name, &st)
+           : S_ISLNK(st.st_mode) ? put_link(p, l->dir, name, &st)
+           : S_ISDIR(st.st_mode) ? put_directory(p, l->dir, name, &st)
+                                 : 0;
+}
+
+int sandbox_results_pack(const char *folder, int out, uint64_t bytes_max, struct sandbox_result *r,
+                         struct err *e)
+{
+    static struct pack p;
+    AUTO_FD int root = sys_open_dir(AT_FDCWD, "/", true);
+    const int dir = sys_open_beneath(root, folder, O_RDONLY | O_DIRECTORY, 0, SYS_IN_ROOT);
+
+    if (dir < 0) {
+        return 0; /* the job has removed it */
+    }
+    p = (struct pack){ .out = out, .bytes_max = bytes_max, .e = e };
+    int rc = level_enter(&p, dir);
+    while (rc == 0 && p.depth > 0) {
+        rc = put_next(&p);
+    }
+    while (p.depth > 0) {
+        level_leave(&p);
+    }
+    rc = rc == 0 && p.count != 0 ? put(&p, zeroes, USTAR_END) : rc;
+    if (rc < 0) {
+        (void)!ftruncate(out, 0);
+        return rc;
+    }
+    r->files_bytes = p.bytes;
+    r->files_count = p.count;
+    return 0;
+}

@@ -1,0 +1,82 @@
+/* Paths in trees that a job or an image has made, walked by a process that still is root. */
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "agent/sandbox/sys_data.h"
+
+static int open_dir(int root, const char *path)
+{
+    return sys_open_beneath(root, path[0] != '\0' ? path : ".", O_PATH | O_DIRECTORY, 0,
+                            SYS_IN_ROOT | SYS_NO_XDEV);
+}
+
+/* With the owner of the directory above, or a job could not write beside its cache. */
+static int make_dir(int above, const char *name)
+{
+    struct stat st;
+    if (fstat(above, &st) < 0 || (mkdirat(above, name, 0755) < 0 && errno != EEXIST)) {
+        return -errno;
+    }
+    AUTO_FD int fd =
+        sys_open_beneath(above, name, O_PATH | O_DIRECTORY, 0, SYS_NO_SYMLINKS | SYS_NO_XDEV);
+    if (fd >= 0) {
+        (void)!fchownat(fd, "", st.st_uid, st.st_gid, AT_EMPTY_PATH);
+    }
+    return fd_take(&fd);
+}
+
+int sandbox_walk_dir(int root, const char *path, bool make)
+{
+    char part[PATH_MAX];
+    const size_t n = strlen(path);
+    AUTO_FD int dir = open_dir(root, path);
+
+    if (dir != -ENOENT || !make || n >= sizeof(part)) {
+        return fd_take(&dir);
+    }
+    dir = open_dir(root, "");
+    for (size_t end = 1, begin = path[0] == '/' ? 1 : 0; dir >= 0 && end <= n; end++) {
+        if (path[end] != '/' && path[end] != '\0') {
+            continue;
+        }
+        (void)str_copy(part, sizeof(part), (struct str){ path, end });
+        int next = open_dir(root, part);
+        next = next == -ENOENT ? make_dir(dir, part + begin) : next;
+        fd_close(dir);
+        dir = next;
+        begin = end + 1;
+    }
+    return fd_take(&dir);
+}
+
+int sandbox_walk_above(int root, const char *path, const char **ret_name)
+{
+    char above[PATH_MAX];
+    const ptrdiff_t slash = str_rfind(str_of(path), '/');
+    int rc = str_copy(above, sizeof(above), (struct str){ path, slash < 0 ? 0 : (size_t)slash });
+
+    *ret_name = path + slash + 1;
+    return rc < 0 ? rc : sandbox_walk_dir(root, above, true);
+}
+
+bool sandbox_walk_give_empty(int dir, uint32_t uid, uint32_t gid)
+{
+    int fd = openat(dir, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
+    const struct dirent *entry;
+
+    if (d == NULL) {
+        fd_close(fd);
+        return false;
+    }
+    /* A file system that was just made has the last of these. */
+    while ((entry = readdir(d)) != NULL && str_among(str_of(entry->d_name), ". .. lost+found")) {
+    }
+    const bool given = entry == NULL && fchown(fd, uid, gid) == 0;
+    (void)closedir(d);
+    return given;
+}
