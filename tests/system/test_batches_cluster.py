@@ -1,9 +1,10 @@
 """Batches over several nodes: when their owner dies, another one goes on with them."""
 import faults
 from conftest import wait_until
-from faults import shell
+from faults import PAUSE, shell
 from test_batches import batch, output
 from test_cluster import own_cluster as cluster  # noqa: F401 (a fixture)
+from test_triggers import ended_runs
 
 
 def test_the_owner_dies_at_half(cluster):
@@ -26,6 +27,28 @@ def test_the_owner_dies_at_half(cluster):
     done = wait_until("it has ended", lambda: ended_at(a, b), 90, 0.2)
     assert done["state"] == "succeeded" and done["counts"]["succeeded"] == 400, done
     assert output(a, b) == lines.replace(b"\n", b"")
+
+
+def test_the_heir_cancels_one_and_hands_all_outputs_of_another_on(cluster):
+    a, b, g = c = cluster(store__replicas=3)
+    for job in "do", "other":
+        faults.put_job(g, job, shell('eval "$(cat)"', require=["node.name=beta"]))
+    faults.put_job(g, "next", shell("cat", triggers={"after": [
+        {"job": "do", "on": "ended", "payload": "output"}]}))
+    c.knows("next")
+    rules = {"batch": {"concurrency": 1}}
+    lines = [{"payload": x} for x in ("echo 1", "echo 2; false", f"{PAUSE}; echo 3", "echo 4")]
+    kept, dropped = batch(g, "do", [rules, *lines]), batch(g, "other", [rules, *lines[2:] * 2])
+    wait_until("both are in the middle", lambda: len(faults.pausing([b])) == 2)
+    c.kill("gamma")
+    wait_until("the heir takes the cancel", lambda: a.http(
+        "POST", f"/v1/batches/{dropped['id']}/cancel").status == 202, 40, 0.1)
+    assert wait_until("it has ended", lambda: ended_at(b, dropped))["counts"]["cancelled"] == 4
+    faults.go_on([b])
+    done = wait_until("it has ended", lambda: ended_at(a, kept), 40)
+    assert (done["state"], done["counts"]["succeeded"]) == ("failed", 3), done
+    (run,) = ended_runs(a, "next", 1)
+    assert run["cause"]["run"] == kept["id"] and faults.output(a, run["id"]) == b"1\n2\n3\n4\n"
 
 
 def ended_at(node, b):

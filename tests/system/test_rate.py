@@ -197,6 +197,27 @@ def test_a_rate_is_the_clusters(own_cluster):  # noqa: F811
     assert times[-1] - times[0] < 20  # 12 s are the least
 
 
+def test_a_keys_rate_is_the_clusters(own_cluster):  # noqa: F811
+    a, b, _ = c = own_cluster()
+    put(a, "sync", "true", rate_per_key="1/h", profile_key="/who")
+    known_everywhere(c, "sync")
+    keys = [f"k{i}" for i in range(6)]  # each has a keeper of its own
+
+    def call(node, key):
+        return submit(node, "sync", json.dumps({"who": key}).encode())
+
+    def wait_for_their_rate(runs):
+        wait_until("they wait for their rate", lambda: all(
+            "waits for its rate" in (b.run(run)["detail"] or "") for run in runs), 40, 0.1)
+    for key in keys:
+        assert a.wait_run(call(a, key))["state"] == "succeeded"
+    wait_for_their_rate([call(b, key) for key in keys])
+    c.kill("gamma")
+    wait_for_their_rate([call(b, key) for key in keys])
+    assert b.wait_run(call(b, "new"))["state"] == "succeeded"
+    assert len(all_starts(c, "sync")) == len(keys) + 1
+
+
 def test_the_keeper_dies_within_its_period(own_cluster):  # noqa: F811
     c = own_cluster()
     put(c["alpha"], "sync", "true", rate="6/8s")

@@ -3,6 +3,9 @@ import http.client
 
 import pytest
 
+import members
+from conftest import wait_until
+from test_cluster import own_cluster  # noqa: F401 (a fixture)
 from test_triggers import put
 
 
@@ -79,3 +82,21 @@ def test_a_hook_answers_with_it(node):
     r = put(node, "slack", "true", triggers={"hooks": [{"name": "in", "verify": "none"}]},
             trigger_options={"hook/in": {"reply": "all"}}, status=(422,))
     assert r["errors"][0]["field"] == "trigger_options.hook/in.reply"
+
+
+def test_a_hook_answers_at_any_node_when_the_first_is_dead(own_cluster, tmp_path):  # noqa: F811
+    """With its options, and a secret as a variable, both of which only the dead node was given."""
+    a, b, g = c = own_cluster(secrets__key_file=members.key_file(tmp_path, "key", members.key()))
+    g.cli("secret", "set", "db", stdin=b"hunter2\n")
+    put(g, "slack", 'echo "$0 $Q ${#DB} $AGENT_NODE $(cat)"', require=["node.name=beta"],
+        secrets={"db": {"env": "DB"}}, triggers={"hooks": [{"name": "in", "verify": "none"}]},
+        trigger_options={"hook/in": {"reply": "output", "wait": "30s", "args": ["x"],
+                                     "env": {"Q": "9"}}})
+    for n in a, b:
+        wait_until("it has the hook and the secret", lambda n=n: n.http(
+            "GET", "/v1/triggers?job=slack").json()["triggers"] and n.http(
+            "GET", "/v1/secrets").json()["secrets"])
+    c.kill("gamma")
+    for n in a, b:
+        r = n.http("POST", "/v1/hooks/slack/in", b"hi")
+        assert (r.status, r.body) == (200, b"x 9 7 beta hi\n")
