@@ -288,6 +288,28 @@ def take_over(c, dead, heirs):
 
 
 @pytest.mark.timeout(600)
+def test_what_an_old_node_would_not_keep_to(make_node):
+    """It is refused while that node is a member; of what was there before it, status warns."""
+    if not PREVIOUS.exists():
+        pytest.skip("no binary of the previous release: make previous (it needs its commit)")
+    new = make_node(node__name="new")
+    faults.put_job(new, "rated", shell("true", rate="1/s"))
+    old = make_node(start=False, node__name="old", gossip__join=new.settings["gossip.listen"])
+    old.binary = str(PREVIOUS)
+    old.start()
+    wait_for(lambda: "their job's rate" in str(new.http("GET", "/v1/status").json()["warnings"]))
+    daily = {"schedules": [{"cron": "@daily"}]}
+    answers = [new.http("PUT", "/v1/jobs/j", shell("true", **fields)) for fields in (
+        {"rate": "1/s"}, {"callers": ["args"]}, {"output_type": "image/png"},
+        {"secrets": {"db": {"env": "DB"}}}, {"triggers": {"schedules": [{"cron": "0 0 L * *"}]}},
+        {"triggers": daily, "trigger_options": {"schedule/0": {"payload": "x"}}})]
+    answers += [new.http("POST", "/v1/jobs/rated/pause"),
+                new.http("POST", "/v1/jobs/rated/batches", {"count": 2})]
+    for r in answers:
+        assert r.status == 409 and r.json()["detail"].endswith("upgrade old"), r.body
+    faults.put_job(new, "j", shell("true", triggers=daily))
+
+
 def test_a_rolling_upgrade_under_load(old_cluster, image_tar):
     c = old_cluster
     stored = Stored(c, image_tar)
