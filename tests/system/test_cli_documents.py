@@ -175,7 +175,8 @@ def test_values_as_other_tools_take_them(make_node):
         document = json.dumps({"name": "a", "image": "x:1", **fields}).encode()
         return real.cli("apply", "-f", "-", "-o", "json", stdin=document, check=False)
     for written, kept in (("512Mi", "512MiB"), ("512M", "512MiB"), ("0.5g", "512MiB"),
-                          ("512 MB", "512000000"), ("512mb", "512000000")):
+                          ("512 MB", "512000000"), ("512mb", "512000000"),
+                          ("512MiB", "512MiB"), (268435456, "268435456")):
         assert str(json.loads(apply(memory=written).stdout)[0]["memory"]) == kept
     for field, value, said in (("memory", "1,5GB", 'such as "512MiB"'),
                                ("command", "a b", "must be an array of strings"),

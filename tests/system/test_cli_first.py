@@ -141,6 +141,15 @@ def test_next_times_fit_on_a_terminal(node_with_image):
     assert len(lines) == 6 and max(map(len, lines)) <= 80, lines
 
 
+def test_a_profile_fits_on_a_terminal(shared_node, image):
+    put(shared_node, "measured", "true")
+    shared_node.cli("submit", "--wait", "measured")
+    wait_until("it has a profile", lambda: shared_node.http(
+        "GET", "/v1/profiles/measured").status == 200)
+    lines = on_terminal(shared_node, "profile", "measured", columns=80).splitlines()
+    assert len(lines) > 3 and max(map(len, lines)) <= 80, lines
+
+
 def test_settings_may_stand_before_a_backups_name(make_node, tmp_path):
     old, new, file = make_node(), make_node(start=False), tmp_path / "backup"
     put(old, "kept")

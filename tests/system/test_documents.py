@@ -167,9 +167,10 @@ def test_a_name_without_a_tag(shared_node, tmp_path):
     assert shared_node.cli("submit", "--wait", "bare").stdout == b"job\n"
     p = shared_node.cli("submit", "--workdir", "/", "bare", check=False)
     assert p.returncode == 2 and b"'bare' is a job" in p.stderr and b"bare:latest" in p.stderr, p
-    p = shared_node.cli("submit", "nobody", check=False)
-    assert p.returncode == 1 and p.stderr.endswith(b"; no job has that name, either\n"), p
-    assert b"nobody:latest" in p.stderr, p
+    for command in (), ("echo", "hi"):
+        p = shared_node.cli("submit", "nobody", *command, check=False)
+        assert p.returncode == 1 and p.stderr.endswith(b"; no job has that name, either\n"), p
+        assert b"nobody:latest" in p.stderr, p
 
 
 def test_a_missing_interpreter_is_named(shared_node):

@@ -456,6 +456,9 @@ def test_documents_that_cannot_be(busy):
         zone = problems(schedules=[{"cron": "@daily", "time_zone": written}])
         assert said in zone["triggers.schedules[0].time_zone"], zone
     assert '"schedules"' in problems(cron="@daily")["triggers.cron"]
+    for written, meant in ("timezone", "time_zone"), ("schedule", "cron"):  # as Dkron has them
+        said = problems(schedules=[{written: "x"}])[f"triggers.schedules[0].{written}"]
+        assert f'did you mean "{meant}"' in said
     for name in "Europe/Kiev", "Europe/Kyiv":  # the older name of a zone goes on
         put(busy, "good", triggers={"schedules": [{"cron": "@daily", "time_zone": name}]})
     put(busy, "first", triggers={"after": [{"job": "second"}]})
