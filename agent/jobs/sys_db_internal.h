@@ -216,6 +216,8 @@ int job_db_copy(struct job_db *db, const struct ulid *id, struct run *ret, struc
 int job_db_copies(struct job_db *db, uint32_t owner, const struct ulid *after, size_t limit,
                   struct run *runs, size_t *ret_n, bool *ret_more);
 int job_db_adopt(struct job_db *db, const struct run *run);
+/* Forgets the copy of this run, if there is one: the run is made anew here. */
+int job_db_drop_copy(struct job_db *db, const struct ulid *id);
 /* How many records of this run did not stand. */
 int job_db_merged(struct job_db *db, const struct ulid *id, uint32_t *ret);
 int job_db_claim(struct job_db *db, struct str key, struct job_claim *c);

@@ -246,6 +246,14 @@ int job_db_adopt(struct job_db *db, const struct run *run)
     return r != 0 ? r : job_db_accept(db, run, buf_str(&spec), STR(""), &replayed, &have);
 }
 
+int job_db_drop_copy(struct job_db *db, const struct ulid *id)
+{
+    struct run have;
+    int r = job_db_read_one(db, JOB_ST_COPY_GET, id, &have);
+
+    return r == -ENOENT ? 0 : r != 0 ? r : copy_delete(db, &have);
+}
+
 int job_db_merged(struct job_db *db, const struct ulid *id, uint32_t *ret)
 {
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_MERGED_COUNT);

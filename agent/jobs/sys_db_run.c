@@ -146,7 +146,8 @@ int job_db_accept(struct job_db *db, const struct run *run, struct str spec, str
     if (r != 0 || known) {
         return r != 0 ? r : same ? 0 : -EEXIST;
     }
-    r = run_add(db, run, spec);
+    r = run_is_of_batch(run) && run->attempt > 1 ? job_db_drop_copy(db, &run->id) : 0;
+    r = r != 0 ? r : run_add(db, run, spec);
     r = r != 0 ? r
                : job_db_count(db, run->job, run->revision, (enum run_state)run->state, 1,
                               run->created_us);

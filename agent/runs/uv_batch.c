@@ -42,6 +42,8 @@ struct runs_batch {
     bool swept;     /* those that there were are told so */
     bool ended;     /* all its runs have */
     bool followed;  /* by what its rule `then` says */
+    uint32_t tried; /* the highest attempt among its runs that are to begin again */
+    uint32_t anew;  /* a missing run below this index is such a one, and is made anew */
     uint64_t pause_ms;
     uint64_t check_ms; /* the next look at runs that the queue does not know */
     bool checking;
@@ -294,7 +296,11 @@ static void on_made(void *arg, const struct answer_error *error, const struct ru
     if (!came(b)) {
         return;
     }
-    if (error != NULL) {
+    if (error != NULL && error->code == ANSWER_UNKNOWN_RUN && a.otherwise == PROGRESS_AGAIN) {
+        /* It ended under an earlier owner. Our copy has no payload any more, but its line has. */
+        progress_set(&b->progress, a.index, PROGRESS_MISSING);
+        b->anew = a.index < b->anew ? b->anew : a.index + 1;
+    } else if (error != NULL) {
         progress_set(&b->progress, a.index, a.otherwise);
         b->pause_ms = loop_now_ms(b->node->loop) + REFUSED_MS;
     } else if (b->swept) {
@@ -314,7 +320,8 @@ static void make(struct runs_batch *b, uint32_t index, const struct line_run *li
         runs_retry(b->node, ulid_plus(b->run.id, (int64_t)index + 1), on_made, a);
     } else {
         INSIST(line != NULL);
-        runs_submit_batched(b->node, &b->run, index, line->doc, line->differs, on_made, a);
+        uint32_t attempt = index < b->anew && b->tried < RUN_ATTEMPT_MAX ? b->tried + 1 : 1;
+        runs_submit_batched(b->node, &b->run, index, attempt, line->doc, line->differs, on_made, a);
     }
 }
 
@@ -425,6 +432,7 @@ static void on_batched(void *arg, int status, const struct job_store_batched *v,
     }
     for (size_t i = 0; i < len; i++) {
         bool failed = (BIT(v[i].state) & RUN_STATES_ENDED) != 0 && v[i].state != RUN_SUCCEEDED;
+        b->tried = failed && v[i].attempt > b->tried ? v[i].attempt : b->tried;
         progress_set(&b->progress, v[i].index,
                      failed && v[i].ended_us < b->run.queued_us ? PROGRESS_AGAIN
                                                                 : (uint8_t)v[i].state);

@@ -61,7 +61,7 @@ void runs_submit_document(struct node *n, struct job *job, struct str profile,
                           const struct runs_submit *s, answer_run_fn *fn, void *arg);
 /* A run of a batch, whose job, image and place in the cluster are known. doc: the run's; differs:
  * from the job's. fn may be called at once. */
-void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index, struct doc *doc,
-                         bool differs, answer_run_fn *fn, void *arg);
+void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index, uint32_t attempt,
+                         struct doc *doc, bool differs, answer_run_fn *fn, void *arg);
 
 #endif

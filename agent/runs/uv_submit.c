@@ -631,8 +631,8 @@ void runs_submit_document(struct node *n, struct job *job, struct str profile,
     }
 }
 
-void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index, struct doc *doc,
-                         bool differs, answer_run_fn *fn, void *arg)
+void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index, uint32_t attempt,
+                         struct doc *doc, bool differs, answer_run_fn *fn, void *arg)
 {
     struct request *r = request_new(n, REQUEST_SUBMIT, fn, arg);
     const struct job *job = doc->job;
@@ -644,6 +644,7 @@ void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index
     job_make_run(job, r->id, now_us, &r->run);
     r->run.batch_len = batch->batch_len;
     r->run.batch_index = index + 1;
+    r->run.attempt = attempt;
     r->run.epoch = batch->epoch;
     r->run.owner = batch->owner;
     r->run.trigger = batch->trigger;

@@ -37,7 +37,8 @@ def test_the_heir_cancels_one_and_hands_all_outputs_of_another_on(cluster):
         {"job": "do", "on": "ended", "payload": "output"}]}))
     c.knows("next")
     rules = {"batch": {"concurrency": 1}}
-    lines = [{"payload": x} for x in ("echo 1", "echo 2; false", f"{PAUSE}; echo 3", "echo 4")]
+    second = "[ $AGENT_ATTEMPT = 1 ] && echo 2 && exit 1; echo 2 again"
+    lines = [{"payload": x} for x in ("echo 1", second, f"{PAUSE}; echo 3", "echo 4")]
     kept, dropped = batch(g, "do", [rules, *lines]), batch(g, "other", [rules, *lines[2:] * 2])
     wait_until("both are in the middle", lambda: len(faults.pausing([b])) == 2)
     c.kill("gamma")
@@ -49,6 +50,12 @@ def test_the_heir_cancels_one_and_hands_all_outputs_of_another_on(cluster):
     assert (done["state"], done["counts"]["succeeded"]) == ("failed", 3), done
     (run,) = ended_runs(a, "next", 1)
     assert run["cause"]["run"] == kept["id"] and faults.output(a, run["id"]) == b"1\n2\n3\n4\n"
+    # Of the run that failed the heir has only a copy.
+    a.cli("retry", kept["id"])
+    wait_until("it has ended again", lambda: (ended_at(a, kept) or {}).get("state") == "succeeded")
+    assert output(b, kept) == b"1\n2 again\n3\n4\n"
+    runs = b.http("GET", f"/v1/runs?batch={kept['id']}").json()["runs"]
+    assert [r["state"] for r in runs] == ["succeeded"] * 4
 
 
 def ended_at(node, b):
