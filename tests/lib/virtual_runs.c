@@ -154,12 +154,16 @@ static void on_began(const struct virtual_host *h, struct ulid run, uint32_t att
                         .life = virtual_node_life(h) };
     struct begun *mine = NULL;
     bool own = virtual_node_is_ready(h) && runs_is_mine(h->node, run);
+    struct run guest;
+    bool is_guest = h->node != NULL && executor_guest(h->node, run, &guest);
 
     /* The offer that this node took, the last one that has not begun. When all have, it is the same
-     * attempt again. */
+     * attempt again. Two owners may have offered it the same number: the guest says whose it is. */
     for (uint32_t i = x->begun_len; i-- > 0 && !own && (mine == NULL || mine->began);) {
         struct begun *b = &x->begun[i];
-        if (b->executor == h->i && b->attempt == attempt && (mine == NULL || !b->began)) {
+        bool refused = is_guest && all.ids[b->owner] != run_owner(&guest);
+        if (b->executor == h->i && b->attempt == attempt && !refused &&
+            (mine == NULL || !b->began)) {
             mine = b;
         }
     }
