@@ -22,10 +22,10 @@
 
 enum {
     ANSWER_MS = 2000,
-    WAIT_MS = 100,       /* for a run that is just being accepted elsewhere */
-    WAITS_MAX = 30,      /* then the client is told so */
-    STRANDED_MS = 10000, /* a claim this old without a run is given to the next who asks */
-    STRANDED_WAITS = 10, /* but not at once: its age is by two clocks */
+    WAIT_MS = 100,            /* for a run that is just being accepted elsewhere */
+    WAITS_MS = 3000,          /* then the client is told so */
+    STRANDED_MS = 10000,      /* a claim this old without a run is given to the next who asks */
+    STRANDED_WAITS_MS = 1000, /* but not at once: its age is by two clocks */
 };
 
 struct claiming {
@@ -41,6 +41,7 @@ struct claiming {
     bool heard[2];
     unsigned waits, rounds;
     uint64_t due_ms;
+    uint64_t waits_since_ms;
     uint64_t asked_ms; /* the arbiters, in this round */
 };
 
@@ -200,13 +201,17 @@ static void on_located(void *arg, const char *name, const struct run *run)
     struct node *n = x->node;
     int64_t age_us = sys_wall_us() - x->said[0].at_us;
 
+    if (x->waits++ == 0) {
+        x->waits_since_ms = loop_now_ms(n->loop);
+    }
+    const uint64_t waited_ms = loop_now_ms(n->loop) - x->waits_since_ms;
     if (run != NULL) {
         claim_end(x, ANSWER_OK, run);
-    } else if (name == NULL && age_us > (int64_t)STRANDED_MS * 1000 && x->waits >= STRANDED_WAITS &&
-               x->rounds < 3) {
+    } else if (name == NULL && age_us > (int64_t)STRANDED_MS * 1000 &&
+               waited_ms >= STRANDED_WAITS_MS && x->rounds < 3) {
         x->claim.instead_of = x->said[0].run;
         ask(x);
-    } else if (x->waits++ < WAITS_MAX) {
+    } else if (waited_ms < WAITS_MS) {
         x->due_ms = loop_now_ms(n->loop) + WAIT_MS;
         loop_timer_start(&n->runs->claims.timer, WAIT_MS, 0);
     } else {

@@ -148,14 +148,18 @@ static void settled(struct settling *x, bool accepted)
 }
 
 /* An owner that knows nothing of it has just refused it, or has lost its disk: then the run is a
- * holder's soon. One that does not answer is gone soon, and its holders go on with what they have.
- */
+ * holder's soon. One that does not answer may have refused it too: it is asked again, until it
+ * answers or a holder has taken the run over. */
 static void on_owner(void *arg, const struct peer_call_end *end)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct str have;
 
-    settled(arg, end->rc != 0 || json_parse(end->text.p, end->text.n, NULL, &doc, NULL) != 0 ||
+    if (end->rc != 0) {
+        settled(arg, false);
+        return;
+    }
+    settled(arg, json_parse(end->text.p, end->text.n, NULL, &doc, NULL) != 0 ||
                      !json_str(json_get(json_root(doc), "have"), &have) ||
                      (!str_eqs(have, "none") && !str_eqs(have, RUNS_ACCEPTING)));
 }
