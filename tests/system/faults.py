@@ -192,15 +192,25 @@ def processes_left(node):
     return out
 
 
+def loop_devices(node):
+    """The files of the node that loop devices hold; " (deleted)" ends the name of a run's disk."""
+    out = []
+    for path in pathlib.Path("/sys/block").glob("loop*/loop/backing_file"):
+        with contextlib.suppress(OSError):
+            out.append(path.read_text().strip())
+    return [name for name in out if name.startswith(f"{node.data}/")]
+
+
 def assert_nothing_left(node):
-    """After a stop, with every run ended: no process, no mount, no cgroup, no spare or foreign
-    directory under runs/, no slot file."""
+    """After a stop, with every run ended: no process, no mount, no loop device, no cgroup, no
+    spare or foreign directory under runs/, no slot file."""
     try:
         wait_until("the node's processes are gone", lambda: not processes_left(node), 10)
     except AssertionError:
         raise AssertionError(f"left: {processes_left(node)}\n{node.log()[-3000:]}") from None
     assert str(node.dir) not in pathlib.Path("/proc/self/mountinfo").read_text()
     assert groups_left(node) == []
+    wait_until("the node's loop devices are free", lambda: not loop_devices(node), 10)
     assert list((node.data / "slots").iterdir()) == []
     for place in ("runs", "layers"):
         names = [d.name for d in (node.data / place).iterdir()]

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """A cluster under load, and a fault every two seconds: five agents, each in a network namespace and
-on a small disk of its own. Afterwards every accepted run is looked at, and what the nodes left.
+on a small disk of its own. Every fourth run has a disk, a volume and a cache, and leaves files.
+Afterwards every accepted run is looked at, and what the nodes left.
 
     soak.py [--minutes N | --seconds N] [--seed N] [--rate RUNS_PER_SECOND] [--logs DIRECTORY]
 
@@ -11,6 +12,7 @@ table; exits 1 when a run was lost, ended in two ways, was executed again withou
 something is left."""
 import argparse
 import collections
+import contextlib
 import ctypes
 import http.client
 import json
@@ -37,6 +39,14 @@ COUNT = 5
 EVERY = 2.0
 LEAST_RUNS, LEAST_FAULTS = 21, 6  # a slow machine takes longer
 DISK = "192m"
+WORK = "read t; sleep $t; echo $AGENT_RUN_ID $AGENT_ATTEMPT"
+# It fails when its disk, its volume or its cache gives back other bytes than it wrote.
+DATA_WORK = f"""set -e; seq 1 200000 > /big; me=$AGENT_RUN_ID.$AGENT_NODE.$AGENT_ATTEMPT
+for d in /volume /cache /out; do echo $me > $d/$me; done; {WORK}
+seq 1 200000 | cmp - /big; for d in /volume /cache; do grep -q $me $d/$me; rm $d/$me; done"""
+DATA = {"disk": {"size": "8MiB", "on": "disk", "files": 100}, "files": "/out",
+        "mounts": [{"volume": "shared", "at": "/volume", "optional": True},
+                   {"cache": "kept", "at": "/cache", "size": "8MiB"}]}
 
 
 def layered_agent(directory):
@@ -89,14 +99,15 @@ class Net(test_netns.Net):
 
 
 class Member(Node):
-    def __init__(self, net, i, layered):
+    def __init__(self, net, i, layered, volume):
         ip = net.ip(i)
         super().__init__(node__name=f"n{i}", http__listen=f"{ip}:7575",
                          gossip__listen=f"{ip}:7946", gossip__profile="local",
                          gossip__join=",".join(f"{net.ip(k)}:7946" for k in range(COUNT)),
                          auth__insecure="yes", node__slots=4, node__memory="1GiB",
                          sandbox__grace="1s", sandbox__prepared="none",
-                         store__min_free_bytes="16MiB")
+                         store__min_free_bytes="16MiB", node__disk="64MiB",
+                         volumes__shared=volume)
         self.net, self.i, self.ip, self.port = net, i, ip, 7575
         self.addr = f"{ip}:7575"
         self.lock = threading.Lock()
@@ -145,12 +156,13 @@ class Load(threading.Thread):
     def one(self, i, seed):
         rng = random.Random(seed)
         body = f"{rng.choice((0.02, 0.1, 0.4, 1.5))}\n".encode()
+        job = "data" if i % 4 == 3 else "work"
         end = time.monotonic() + 90
         try:
             while time.monotonic() < end:
                 node = rng.choice(self.nodes)
                 try:
-                    r = node.http("POST", "/v1/jobs/work/runs", body,
+                    r = node.http("POST", f"/v1/jobs/{job}/runs", body,
                                   {"Idempotency-Key": f"soak-{i}"}, timeout=8)
                 except OSError:
                     r = None
@@ -343,17 +355,31 @@ def leftovers(nodes):
             wait_for(lambda: not faults.processes_left(node), 10)
         except AssertionError:
             out.append(f"n{node.i}: processes {faults.processes_left(node)}")
+        with contextlib.suppress(AssertionError):
+            wait_for(lambda: not faults.loop_devices(node), 10)
         mounts = pathlib.Path("/proc/self/mountinfo").read_text(encoding="utf-8")
         names = [d.name for place in ("runs", "layers") for d in (node.data / place).iterdir()]
         for what, left in (
                 ("mounts", [m for m in mounts.splitlines() if f"{node.dir}/" in m]),
                 ("groups", faults.groups_left(node)),
+                ("loop devices", faults.loop_devices(node)),
+                ("disks", set(os.listdir(node.data / "disks")) - {"data+kept", ".dropped"}),
                 ("slots", list((node.data / "slots").iterdir())),
                 ("directories", [n for n in names if n.startswith("tmp")]),
                 ("guests", os.listdir(node.data / "db/guests"))):
             if left:
                 out.append(f"n{node.i}: {what} {left}")
     return out
+
+
+def put_jobs(nodes):
+    """Without loop devices the job "data" has its disk in memory."""
+    common = {"memory": "16MiB", "retries": {"max": 100, "delay": "0s"}}
+    data = DATA if os.path.exists("/dev/loop-control") else {**DATA, "disk": "8MiB"}
+    faults.put_job(nodes[0], "work", faults.shell(WORK, **common))
+    faults.put_job(nodes[0], "data", faults.shell(DATA_WORK, **common, **data))
+    wait_until("every node knows the jobs", lambda: all(
+        n.http("GET", f"/v1/jobs/{job}").status == 200 for n in nodes for job in ("work", "data")))
 
 
 def soak(seconds, seed, rate, logs=None):
@@ -367,7 +393,8 @@ def soak(seconds, seed, rate, logs=None):
         layered = layered_agent(copy)
         if not layered:
             print("no fsync errors and no clock steps here: fault_layer does not work", flush=True)
-        nodes += [Member(net, i, layered) for i in range(COUNT)]
+        (copy / "volume").mkdir()
+        nodes += [Member(net, i, layered, copy / "volume") for i in range(COUNT)]
         for node in nodes:
             node.start(wait=False)
         for node in nodes:
@@ -377,10 +404,7 @@ def soak(seconds, seed, rate, logs=None):
         tiny_image.write_docker_save(str(image), "lab/busybox:1")
         for node in nodes:
             node.cli("push", image)
-        faults.put_job(nodes[0], "work", faults.shell(
-            "read t; sleep $t; echo $AGENT_RUN_ID $AGENT_ATTEMPT", memory="16MiB",
-            retries={"max": 100, "delay": "0s"}))
-        wait_for(lambda: all(n.http("GET", "/v1/jobs/work").status == 200 for n in nodes), 20)
+        put_jobs(nodes)
         load, bad = Load(nodes, rate, random.Random(seed + 1)), \
             Faults(net, nodes, rng, layered)
         load.start()
@@ -408,6 +432,8 @@ def soak(seconds, seed, rate, logs=None):
         report = {
             "runs": len(load.accepted), "faults": dict(sorted(bad.count.items())),
             "lost": len(lost), "told in two ways": len(torn), "failed for no cause": len(failed),
+            "succeeded with disk, volume and cache": sum(
+                r["job"] == "data" and r["state"] == "succeeded" for r in found.values()),
             "executed again, with cause": len(again),
             "taken over": sum(r["epoch"] > 1 for r in found.values()),
             "ends that did not stand": sum(r["merged"] for r in found.values()),
