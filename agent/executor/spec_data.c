@@ -79,6 +79,14 @@ void spec_data_env(const struct spec_input *in, struct buf *out)
     out->error = out->error != 0 ? out->error : buf_error(&path);
 }
 
+/* ext4 refuses a write when the page cache's largest piece finds no room, not its last block. */
+static bool is_full(uint64_t used, uint64_t size)
+{
+    enum { PIECE = 2 << 20 };
+
+    return used > size / 2 && used + PIECE > size;
+}
+
 void spec_data_explain(const struct run_limits *l, uint64_t in_memory_max, uint64_t shared_bytes,
                        struct job_result *r, char dst[ERR_TEXT_MAX])
 {
@@ -97,7 +105,9 @@ void spec_data_explain(const struct run_limits *l, uint64_t in_memory_max, uint6
                        str_fmt_size(limit, sizeof limit, l->memory_bytes),
                        str_fmt_size(part, sizeof part, files), (in_memory_max >> 30) + 1);
         r->detail = dst;
-    } else if (failed && l->on_disk && r->usage.hits == RUN_HIT_DISK) {
+    } else if (failed && l->on_disk && (r->usage.hits & RUN_HIT_FILES) == 0 &&
+               is_full(seen, l->disk_bytes)) {
+        r->usage.hits |= RUN_HIT_DISK;
         (void)snprintf(dst, ERR_TEXT_MAX, "its disk was full (%s)",
                        str_fmt_size(limit, sizeof limit, l->disk_bytes));
         r->detail = dst;

@@ -301,6 +301,8 @@ def test_what_an_old_node_would_not_keep_to(make_node):
     daily = {"schedules": [{"cron": "@daily"}]}
     answers = [new.http("PUT", "/v1/jobs/j", shell("true", **fields)) for fields in (
         {"rate": "1/s"}, {"callers": ["args"]}, {"output_type": "image/png"},
+        {"disk": "2GiB"}, {"mounts": [{"volume": "v", "at": "/v"}]}, {"files": "/out"},
+        {"devices": {"example.com/card": 1}},
         {"secrets": {"db": {"env": "DB"}}}, {"triggers": {"schedules": [{"cron": "0 0 L * *"}]}},
         {"triggers": daily, "trigger_options": {"schedule/0": {"payload": "x"}}})]
     answers += [new.http("POST", "/v1/jobs/rated/pause"),

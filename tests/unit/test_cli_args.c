@@ -130,9 +130,9 @@ TEST(docker_options_teach)
     static const struct {
         const char *line, *said;
     } cases[] = {
-        { "agent submit -v /data:/data a:1", "'-v': jobs have no volumes" },
-        { "agent submit -v/data:/data a:1", "'-v': jobs have no volumes" },
-        { "agent submit --volume=/data:/data a:1", "'--volume': jobs have no volumes" },
+        { "agent submit -v /data:/data a:1", "'-v': a job's document names" },
+        { "agent submit -v/data:/data a:1", "'-v': a job's document names" },
+        { "agent submit --volume=/data:/data a:1", "'--volume': a job's document names" },
         { "agent submit --rm a:1", "a run's files go when it ends" },
         { "agent submit --name x a:1", "a name belongs to a job" },
         { "agent submit -it a:1 sh", "runs have no terminal" },

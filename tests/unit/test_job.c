@@ -230,7 +230,7 @@ static const struct {
     { "\"cpus\":1025", "cpus", "must be" },
     { "\"pids\":1", "pids", "must be 2 to" },
     { "\"pids\":1.5", "pids", "an integer" },
-    { "\"disk\":\"2GiB\"", "disk", "must be" },
+    { "\"disk\":\"20TiB\"", "disk", "must be" },
     { "\"output_overflow\":\"drop\"", "output_overflow", "'drop'" },
     { "\"isolate\":1", "isolate", "true or false" },
     { "\"nice\":20", "nice", "must be 0 to 19" },
@@ -302,7 +302,7 @@ TEST(unknown_fields_get_a_suggestion)
 TEST(words_of_docker_teach)
 {
     bad(JOB_REGISTERED, "{\"image\":\"a:1\",\"volumes\":[\"/a:/a\"]}", "volumes",
-        "have no volumes");
+        "names a node's volume");
     bad(JOB_REGISTERED, "{\"image\":\"a:1\",\"ports\":[80]}", "ports", "have no ports");
     bad(JOB_REGISTERED, "{\"image\":\"a:1\",\"restart\":\"always\"}", "restart", "\"retries\"");
     bad(JOB_REGISTERED, "{\"image\":\"a:1\",\"cmd\":[\"x\"]}", "cmd", "\"command\"");

@@ -219,7 +219,7 @@ TEST_WITH_FIXTURE(requirements_and_images_choose)
     const struct route_request req = { .memory_bytes = 3000 };
     struct route_verdict v;
     assert_true(runs_core_possible(f->core, &req, &v));
-    assert_int_equal(v.kind, ROUTE_TOO_MUCH_MEMORY); /* here; but not there */
+    assert_int_equal(v.kind, ROUTE_FIT); /* not here, but there */
 }
 
 TEST_WITH_FIXTURE(what_was_cancelled_meanwhile_is_recalled)
