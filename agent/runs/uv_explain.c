@@ -214,7 +214,7 @@ bool runs_job_possible(struct node *n, const struct job *job, char *why)
     room_request_of(run, job, texts, &request);
     bool possible = (runs_core_possible(n->runs->core, &request, &verdict) &&
                      verdict.kind != ROUTE_NO_VOLUME && verdict.kind != ROUTE_NO_DEVICE) ||
-                    !runs_core_settled(n->runs->core, loop_now_ms(n->loop));
+                    runs_await_nodes(n);
     if (!possible) {
         runs_core_why_not(&verdict, &request, why);
     }

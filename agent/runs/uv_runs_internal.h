@@ -197,6 +197,9 @@ void runs_locate(struct node *n, struct ulid id, bool far, runs_locate_fn *fn, v
 /* The same for whoever takes the run for his own. run NULL, but not name: it is just being accepted
  * there, and may still be refused. */
 void runs_locate_accepted(struct node *n, struct ulid id, runs_locate_fn *fn, void *arg);
+
+/* The node is part of a cluster and has only just started: it may not know all nodes yet. */
+bool runs_await_nodes(struct node *n);
 #define RUNS_ACCEPTING "accepting" /* so says its owner to POST /v1/peer/where */
 
 /* -- uv_claim.c -- */

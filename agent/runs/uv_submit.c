@@ -127,6 +127,12 @@ static bool is_32_bit(const struct request *r)
            (p->entrypoint || !j->has_command);
 }
 
+bool runs_await_nodes(struct node *n)
+{
+    return !runs_core_settled(n->runs->core, loop_now_ms(n->loop)) &&
+           (n->settings.gossip.join[0] != '\0' || !list_empty(member_list(n)));
+}
+
 static bool possible(struct request *r)
 {
     struct str texts[ROOM_TEXTS_MAX];
@@ -144,8 +150,7 @@ static bool possible(struct request *r)
     if (runs_core_possible(r->node->runs->core, &req, &verdict)) {
         return true;
     }
-    if (!runs_core_settled(r->node->runs->core, loop_now_ms(r->node->loop)) &&
-        (r->node->settings.gossip.join[0] != '\0' || !list_empty(member_list(r->node)))) {
+    if (runs_await_nodes(r->node)) {
         request_fail(r, ANSWER_STARTING, RETRY_AFTER_S, NULL,
                      "no node that is known now can run this; another one may be starting");
         return false;

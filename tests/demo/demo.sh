@@ -5,12 +5,14 @@
 #
 # A real root file system (busybox and the openssl program with its libraries) becomes an OCI
 # layout, skopeo pushes it, the job encrypts 64 MiB (AES-256-CTR, then HMAC-SHA256 over IV and
-# ciphertext), and the result is checked here by decrypting. At the end nothing may be left: no
-# process, mount, cgroup or file.
+# ciphertext), and the result is checked here by decrypting. A second job encrypts 2 GiB on a disk of
+# its own, in 128 MiB of memory. At the end nothing may be left: no process, mount, loop device,
+# cgroup or file.
 set -euo pipefail
 
 agent=$(realpath "${AGENT:-build/agent}")
 size_mib=${DEMO_MIB:-64}
+large_gib=${DEMO_GIB:-2}
 . "$(dirname "$0")/lib.sh"
 need_root demo
 
@@ -71,6 +73,21 @@ cat tag
 echo "done" >&2
 SCRIPT
     chmod 755 "$root/bin/encrypt"
+    cat >"$root/bin/large" <<'SCRIPT'
+#!/bin/sh
+# Makes a file of $GIB GiB, encrypts it into a second one, and checks that one by decrypting.
+set -e
+cd /tmp
+export OPENSSL_CONF=/dev/null
+crypt() { openssl enc -aes-256-ctr -bufsize 1048576 -K "$ENC_KEY" -iv "$(printf %032x "$1")"; }
+dd if=/dev/zero bs=1M count=$((GIB * 1024)) status=none | crypt 1 >plain
+crypt 2 <plain >secret
+ls -lh plain secret
+openssl sha256 -r <plain >"$AGENT_FILES_DIR/plain.sha256"
+crypt 2 <secret | openssl sha256 -r | cmp - "$AGENT_FILES_DIR/plain.sha256"
+echo "decrypted, and equal"
+SCRIPT
+    chmod 755 "$root/bin/large"
 }
 
 # Puts a file into the layout; prints its descriptor.
@@ -130,6 +147,31 @@ start_node() {
     die "the node does not answer"
 }
 
+# ---------------------------------------------------------------- more data than memory
+
+large_job() {
+    local room
+    room=$(df -B1G --output=avail "$dir" | tail -1)
+    if [ ! -e /dev/loop-control ] || [ "$room" -lt "$((2 * large_gib + 4))" ]; then
+        echo "(left out: it needs /dev/loop-control and $((2 * large_gib + 4)) GiB free in $dir)"
+        return
+    fi
+    cat >"$dir/large.json" <<JSON
+{ "name": "large", "image": "team/encrypt:1", "entrypoint": ["/bin/large"],
+  "memory": "128MiB", "disk": "$((2 * large_gib + 1))GiB", "files": "/out",
+  "env": { "ENC_KEY": "$enc_key", "GIB": "$large_gib" } }
+JSON
+    sed "s/$enc_key/.../" "$dir/large.json"
+    "$agent" apply -f "$dir/large.json"
+    show "agent submit large --wait"
+    "$agent" submit large --wait --progress "$progress" </dev/null
+    run=$("$agent" runs -q -n 1)
+    show "agent inspect $run"
+    "$agent" inspect "$run"
+    show "agent files $run"
+    "$agent" files "$run"
+}
+
 # ---------------------------------------------------------------- the story
 
 step "1. A node"
@@ -186,13 +228,18 @@ show "agent inspect $run"
 "$agent" inspect "$run"
 show "agent logs $run"
 "$agent" logs "$run"
-step "7. The node as a whole"
+
+step "7. More data than memory: twice $large_gib GiB in 128 MiB"
+large_job
+
+step "8. The node as a whole"
 show "agent status"
 "$agent" status
 
-step "8. Nothing stays"
+step "9. Nothing stays"
 cgroups=$(groups_of "$node")
 [ -n "$cgroups" ] || echo "(no cgroup of the node's slots was seen: nothing to look for there)"
 stop_node
+! grep -qs "$dir" /sys/block/loop*/loop/backing_file || die "a loop device stays"
 # shellcheck disable=SC2086 # a list
 nothing_stays $cgroups

@@ -121,7 +121,6 @@ def test_runs_prefer_the_node_whose_cache_saves_time(own_cluster):  # noqa: F811
     script = "test -e /c/made || { sleep 1; touch /c/made; }; echo $AGENT_NODE"
     assert ran(c["alpha"], script, mounts=cache(), require=["node.name=beta"])["said"] == "beta\n"
     faults.put_job(c["alpha"], "j", faults.shell(script, mounts=cache()))
-    wait_until("alpha has heard of the cache",
-               lambda: b"cache.j" in c["alpha"].http("GET", "/v1/nodes/beta").body)
+    c.settled(c["alpha"], "cache.j")
     runs = [finish(c["alpha"], faults.trigger(c["alpha"], "j")) for _ in range(4)]
     assert [(r["said"], r["caches"]) for r in runs] == [("beta\n", "found")] * 4

@@ -96,7 +96,7 @@ def test_devices_that_are_gone_unhealthy_or_kept_for_others_are_out(node_with_im
     node.reload()
     await_log(node, f"device '{KIND}=1' is out: the node {vendor.top}/card1 is missing")
     run = start(node, SHOW, **ONE)
-    await_placement(node, run, f"has no 1 {KIND}")
+    await_placement(node, run, f"has no {KIND}")
     (vendor.top / "unhealthy").unlink()
     assert finish(node, run)["said"] == f"{KIND}=CARD-a /dev/card0\n"
     node.stop()

@@ -142,13 +142,13 @@ def small_disks(node, size):
 @needs_loop
 def test_a_full_data_disk_sends_the_run_to_another_node(own_cluster):  # noqa: F811
     c = own_cluster(["alpha", "beta"], node__disk="1GiB")
-    with small_disks(c["alpha"], "20m") as alpha:
+    with small_disks(c["beta"], "20m") as beta:
         c.whole()
-        c.settled(alpha, "node.name=beta")
-        r = ran(alpha, "echo $AGENT_NODE", disk=disk(64), prefer=["node.name=alpha"])
-        assert (r["state"], r["said"]) == ("succeeded", "beta\n"), r
-        await_metric(alpha, "agent_disk_refused_total", 1)
-        r = ran(alpha, "true", "only", disk=disk(64), require=["node.name=alpha"])
+        c.settled(beta, "node.name=alpha")
+        r = ran(beta, "echo $AGENT_NODE", disk=disk(64), prefer=["node.name=beta"])
+        assert (r["state"], r["said"]) == ("succeeded", "alpha\n"), r
+        await_metric(beta, "agent_disk_refused_total", 1)
+        r = ran(beta, "true", "only", disk=disk(64), require=["node.name=beta"], retries={"max": 0})
         assert r["reason"] == "quota" and "allocate" in r["detail"], r
 
 
@@ -160,6 +160,10 @@ def test_a_disk_is_placed_on_the_node_that_has_the_room(own_cluster):  # noqa: F
     c.whole()
     c.settled(c["alpha"], "node.name=beta")
     assert said(c["alpha"], "echo $AGENT_NODE", disk="2GiB") == "beta\n"
-    faults.put_job(c["alpha"], "huge", faults.shell("true", disk="4GiB"))
-    wait_until("a disk that no node has is refused", lambda: b"no node has 4 GiB of disk" in
-               c["alpha"].http("POST", "/v1/jobs/huge/runs").body, every=0.3)
+
+
+@needs_loop
+def test_a_disk_that_no_node_has_is_refused(node_with_image):
+    node = node_with_image(node__disk="3GiB")
+    r = node.http("POST", "/v1/runs", faults.shell("true", disk="4GiB"))
+    assert r.status == 422 and "no node has 4 GiB of disk" in r.json()["detail"], r.body

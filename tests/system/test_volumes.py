@@ -109,9 +109,9 @@ def test_two_users_in_two_slots_share_a_volume_with_an_owner(node, top):
 
 
 def test_flock_works_between_runs(node):
-    first = start(node, f"exec 9> /v/lock; flock 9; {PAUSE}", "one", mounts=mount("all"))
+    first = start(node, f"exec 9> /v/lock; busybox flock 9; {PAUSE}", "one", mounts=mount("all"))
     wait_until("the first holds the lock", lambda: faults.pausing([node]))
-    try_lock = "exec 9> /v/lock; flock -n 9 && echo free || echo held"
+    try_lock = "exec 9> /v/lock; busybox flock -n 9 && echo free || echo held"
     assert said(node, try_lock, mounts=mount("all")) == "held\n"
     faults.go_on([node])
     node.wait_run(first)
