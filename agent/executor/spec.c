@@ -365,8 +365,9 @@ static void usage_of(const struct sandbox_result *r, const struct telemetry_tota
         u->memory_peak_bytes = r->maxrss_bytes;
         u->peak_source = RUN_PEAK_SAMPLED;
     }
-    u->io_read_bytes = t->io_read_bytes;
-    u->io_write_bytes = t->io_write_bytes;
+    /* cgroup v1 does not count what goes through the page cache; the processes themselves do. */
+    u->io_read_bytes = t->io_read_bytes > r->read_bytes ? t->io_read_bytes : r->read_bytes;
+    u->io_write_bytes = t->io_write_bytes > r->written_bytes ? t->io_write_bytes : r->written_bytes;
     u->io_read_ops = t->io_read_ops;
     u->io_write_ops = t->io_write_ops;
     u->network_rx_bytes = t->net_rx_bytes;

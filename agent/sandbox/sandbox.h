@@ -200,7 +200,8 @@ struct sandbox_result {
     uint64_t maxrss_bytes; /* largest single process */
     uint64_t switches_voluntary;
     uint64_t switches_involuntary;
-    char text[SANDBOX_TEXT_MAX]; /* "" or a sentence */
+    uint64_t read_bytes, written_bytes; /* from and for block devices */
+    char text[SANDBOX_TEXT_MAX];        /* "" or a sentence */
     char
         retry_after[SANDBOX_RETRY_MAX]; /* what the job wrote to /run/agent/retry-after, as it is */
     uint8_t hits;                       /* enum sandbox_hit */

@@ -88,7 +88,8 @@ void sandbox_record_encode(const struct sandbox_result *r, uint8_t dst[SANDBOX_R
     };
     /* These stand where earlier releases write zeroes. */
     const uint64_t later[] = {
-        r->hits, r->caches, r->disk_peak_bytes, r->disk_peak_files, r->files_bytes, r->files_count
+        r->hits,        r->caches,      r->disk_peak_bytes, r->disk_peak_files,
+        r->files_bytes, r->files_count, r->read_bytes,      r->written_bytes,
     };
     memset(dst, 0, SANDBOX_RECORD_SIZE);
     sandbox_put_le(dst, RECORD_MAGIC, 8);
@@ -162,6 +163,8 @@ int sandbox_record_decode(const void *p, size_t n, struct sandbox_result *ret)
     r.disk_peak_files = cur_le64(&c);
     r.files_bytes = cur_le64(&c);
     r.files_count = cur_le64(&c);
+    r.read_bytes = cur_le64(&c);
+    r.written_bytes = cur_le64(&c);
     if (!cur_ok(&c) || !result_ok(&r)) {
         return -EBADMSG;
     }

@@ -599,6 +599,8 @@ static void init_finish(struct init *in)
         r->maxrss_bytes = (uint64_t)u.ru_maxrss * 1024;
         r->switches_voluntary = (uint64_t)u.ru_nvcsw;
         r->switches_involuntary = (uint64_t)u.ru_nivcsw;
+        r->read_bytes = (uint64_t)u.ru_inblock * 512;
+        r->written_bytes = (uint64_t)u.ru_oublock * 512;
     }
     result_status(in, r);
     result_text(in, r);

@@ -472,6 +472,8 @@ def main():
     batches.bench_batches(args, result)
     import compare
     result["compare"] = compare.compare(args.agent, args.quick)
+    import disks
+    result["disks"] = disks.bench_disks(args.agent, args.quick)
     import pages
     pages.bench_pages(args.agent, args.quick, result)
 

@@ -45,6 +45,13 @@ def test_the_advice_helps(shared):
 
 
 @needs_loop
+def test_what_a_run_writes_to_its_disk_and_reads_back_is_measured(shared):
+    used = ran(shared, "dd if=/dev/zero of=/a bs=1M count=100; cat /a > /dev/null", memory="32MiB",
+               disk=disk(128))["resources"]
+    assert 95 * MIB < used["io_write_bytes"] < 130 * MIB and 60 * MIB < used["io_read_bytes"]
+
+
+@needs_loop
 def test_bytes_are_a_hard_limit(shared):
     r = ran(shared, "dd if=/dev/zero of=/a bs=1M count=80", disk=disk(40))
     assert r["state"] == "failed" and "No space left on device" in r["log"]

@@ -1,5 +1,6 @@
 """Directories of the node that jobs mount by name: whose files they are, where they may be mounted,
 and which directories are never a volume."""
+import fcntl
 import json
 import os
 import socket
@@ -108,14 +109,16 @@ def test_two_users_in_two_slots_share_a_volume_with_an_owner(node, top):
     assert (top / "shared/f").stat().st_uid == 5000
 
 
-def test_flock_works_between_runs(node):
-    first = start(node, f"exec 9> /v/lock; busybox flock 9; {PAUSE}", "one", mounts=mount("all"))
-    wait_until("the first holds the lock", lambda: faults.pausing([node]))
-    try_lock = "exec 9> /v/lock; busybox flock -n 9 && echo free || echo held"
-    assert said(node, try_lock, mounts=mount("all")) == "held\n"
+def test_a_lock_in_a_volume_holds_against_the_host(node, top):
+    with open(top / "all/lock", "w", encoding="ascii") as lock:
+        run = start(node, PAUSE, mounts=mount("all"))
+        wait_until("the run is there", lambda: faults.pausing([node]))
+        with open(f"/proc/{faults.pausing([node])[0]}/root/v/lock", "rb") as inside:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            with pytest.raises(BlockingIOError):
+                fcntl.flock(inside, fcntl.LOCK_EX | fcntl.LOCK_NB)
     faults.go_on([node])
-    node.wait_run(first)
-    assert said(node, try_lock, mounts=mount("all")) == "free\n"
+    node.wait_run(run)
 
 
 def test_links_in_a_volume_are_resolved_in_the_sandbox(node):
