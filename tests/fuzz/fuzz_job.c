@@ -39,6 +39,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct err e = { 0 };
 
     set.sandbox.memory = set.sandbox.disk_bytes = 1 << 30;
+    set.sandbox.disk_max = set.caches.max_bytes = UINT64_C(1) << 40;
     set.sandbox.pids = 100;
     set.sandbox.timeout_ms = 60000;
     for (unsigned mode = JOB_REGISTERED; mode <= JOB_ONE_OFF; mode++) {

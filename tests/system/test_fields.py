@@ -10,6 +10,7 @@ import pytest
 import faults
 from conftest import ENDED, TOP, wait_for
 from members import cluster, wait_states
+from test_devices import Vendor
 from test_triggers_cluster import key_file  # noqa: F401 (a fixture)
 
 IMAGE = "lab/busybox:1"
@@ -36,6 +37,10 @@ REGISTERED = {
     "pids": (55, {}),
     "disk": ("44MiB", {}),
     "shm": ("8MiB", {}),
+    "mounts": ([{"volume": "data", "at": "/data", "path": "a", "optional": True},
+                {"cache": "pip", "at": "/pip", "size": "2MiB"}], {}),
+    "devices": ({"example.com/card": 1}, {}),
+    "files": ("/out", {}),
     "output_overflow": ("truncate", {}),
     "isolate": (True, {}),
     "nice": (10, {}),
@@ -143,8 +148,9 @@ def test_openapi_refers_to_names():
 
 
 @pytest.fixture
-def pair(make_node, image_tar, key_file):  # noqa: F811
-    a, b = cluster(make_node, 2, secrets__key_file=key_file, **NODE)
+def pair(make_node, image_tar, key_file, tmp_path):  # noqa: F811
+    a, b = cluster(make_node, 2, secrets__key_file=key_file, **NODE,
+                   devices__dirs=Vendor(tmp_path).file.parent)
     a.cli("push", image_tar, IMAGE)
     a.cli("secret", "set", "fields-secret", stdin=b"0123456789abcdef")
     faults.put_job(a, "plain", PLAIN)

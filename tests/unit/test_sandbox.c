@@ -135,11 +135,48 @@ TEST(spec_round_trip)
     sandbox_spec_release(&out);
 }
 
+static struct sandbox_spec sample_with_data(void)
+{
+    static const struct needs_mount mounts[] = {
+        { .name = "data", .at = "/data", .path = "a/b", .read_only = true, .optional = true },
+        { .name = "pip", .at = "/root/.cache/pip", .cache_bytes = 5 << 20 },
+    };
+    struct sandbox_spec s = sample();
+
+    s.job = "build";
+    s.mounts = mounts;
+    s.mounts_len = ARRAY_LEN(mounts);
+    s.devices = "v.com/gpu=a,v.com/gpu=b";
+    s.files = "/out";
+    s.limits.on_disk = true;
+    return s;
+}
+
+TEST(spec_with_data_round_trip)
+{
+    struct sandbox_spec in = sample_with_data();
+    struct sandbox_spec out;
+    struct buf AUTO_BUF b = BUF_INIT(SANDBOX_SPEC_MAX);
+    assert_int_equal(sandbox_spec_encode(&in, &b, NULL), 0);
+    assert_int_equal(sandbox_spec_decode(b.data, b.len, &out, NULL), 0);
+    same(&in, &out);
+    assert_true(out.limits.on_disk);
+    assert_string_equal(out.job, in.job);
+    assert_string_equal(out.devices, in.devices);
+    assert_string_equal(out.files, in.files);
+    assert_int_equal(out.mounts_len, 2);
+    assert_string_equal(out.mounts[0].path, "a/b");
+    assert_true(out.mounts[0].read_only && out.mounts[0].optional);
+    assert_string_equal(out.mounts[1].at, "/root/.cache/pip");
+    assert_int_equal(out.mounts[1].cache_bytes, 5 << 20);
+    sandbox_spec_release(&out);
+}
+
 /* Every shorter or longer blob, and every changed byte, is refused or gives a spec that passes its
  * own check and encodes to the same bytes. */
 TEST(spec_broken)
 {
-    struct sandbox_spec in = sample();
+    struct sandbox_spec in = sample_with_data();
     struct sandbox_spec out;
     struct buf AUTO_BUF b = BUF_INIT(SANDBOX_SPEC_MAX);
     assert_int_equal(sandbox_spec_encode(&in, &b, NULL), 0);
