@@ -1,5 +1,6 @@
 /* Why runs go where they go: what was decided, and what would be decided now. */
 #include <errno.h>
+#include <stdio.h>
 #include <string.h>
 
 #include "agent/runs/uv_runs_internal.h"
@@ -108,6 +109,22 @@ static bool waits_here(const struct node *n, struct ulid id, struct run *ret)
     return job_core_run(queue_of(n), id, ret) && ret->state == RUN_QUEUED;
 }
 
+/* The answer for a run that waits for something else than a node. */
+static void waits_write(struct buf *out, const char *basis, const char *detail)
+{
+    struct json_w w;
+
+    json_w_init(&w, out, false);
+    json_w_obj(&w);
+    json_kv_cstr(&w, "basis", basis);
+    json_kv_cstr(&w, "detail", detail);
+    json_w_key(&w, "node");
+    json_w_null(&w);
+    json_kv_arr(&w, "candidates");
+    json_w_end(&w);
+    json_w_end(&w);
+}
+
 static void on_placement_run(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct query *q = arg;
@@ -125,15 +142,12 @@ static void on_placement_run(void *arg, int status, const struct run *run, const
     } else if (runs_paused(q->node, run->job) && waits_here(q->node, q->id, &now)) {
         (void)buf_adds(&q->text, "{\"basis\":\"paused\",\"node\":null,\"candidates\":[]}");
     } else if (waits_here(q->node, q->id, &now) && runs_rate_why(q->node, &now, why)) {
-        json_w_init(&w, &q->text, false);
-        json_w_obj(&w);
-        json_kv_cstr(&w, "basis", "rate");
-        json_kv_cstr(&w, "detail", why);
-        json_w_key(&w, "node");
-        json_w_null(&w);
-        json_kv_arr(&w, "candidates");
-        json_w_end(&w);
-        json_w_end(&w);
+        waits_write(&q->text, "rate", why);
+    } else if (waits_here(q->node, q->id, &now) && run_is_put_off(&now) &&
+               now.retry_at_us > sys_wall_us()) {
+        char when[TIME_TEXT_CAP];
+        (void)snprintf(why, sizeof why, "is put off until %s", time_format(now.retry_at_us, when));
+        waits_write(&q->text, "delay", why);
     } else if (spec != NULL && waits_here(q->node, q->id, &now)) {
         what_if(q->node, &now, spec, &q->text); /* what it waits for */
     } else if (text != NULL) {

@@ -259,6 +259,30 @@ void runs_fx_answer(struct node *n, const struct job_effect *fx)
 
 /* ---- cancel and retry: look at the record first ---- */
 
+/* A copy can be read, but only its owner can change the run. */
+static void on_copy_to_change(void *arg, int status, const struct run *run, const struct job *spec,
+                              struct str payload)
+{
+    struct request *r = arg;
+    char id[ULID_TEXT_CAP];
+
+    ulid_format(r->id, id);
+    if (r->node->closing) {
+        request_free(r);
+    } else if (status != 0) {
+        request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL, "there is no run %s", id);
+    } else if (!run_is_ended(run)) {
+        request_fail(r, ANSWER_CONFLICT, 0, NULL, "the run has not ended");
+    } else {
+        const char *owner = member_name(r->node, run_owner(run));
+        request_fail(r, ANSWER_CONFLICT, 0, NULL,
+                     "only the node that owns run %s can retry it, and that node%s%s%s is not "
+                     "there: start it again, or submit the job anew",
+                     id, owner != NULL ? " (" : "", owner != NULL ? owner : "",
+                     owner != NULL ? ")" : "");
+    }
+}
+
 static void on_run_to_change(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct request *r = arg;
@@ -271,7 +295,9 @@ static void on_run_to_change(void *arg, int status, const struct run *run, const
         return;
     }
     ulid_format(r->id, key);
-    if (status == -ENOENT) {
+    if (status == -ENOENT && r->op == REQUEST_RETRY) {
+        base_asked(job_store_get_copy(n->store, r->id, on_copy_to_change, r));
+    } else if (status == -ENOENT) {
         request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL, "there is no run %s", key);
     } else if (r->op == REQUEST_CANCEL) { /* also when its document cannot be read */
         ev.type = JOB_EV_CANCEL;
