@@ -1,4 +1,4 @@
 #include "agent/base/files.h"
 
-const char *const files_output_names[OUTPUT_FILES] = { "stdout", "stderr", "stderr.tail", "index",
-                                                       "exit" };
+const char *const files_output_names[OUTPUT_FILES] = { "stdout", "stderr", "stderr.tail",
+                                                       "index",  "exit",   "files" };

@@ -12,8 +12,13 @@
 #include "common/str.h"
 
 /* What an attempt leaves beside its record, by the names in its directory. */
-enum { OUTPUT_INDEX = 3, OUTPUT_FILES = 5 }; /* those before the index are what a run wrote */
-extern const char *const files_output_names[OUTPUT_FILES]; /* "stdout", …, "exit" */
+enum {
+    OUTPUT_INDEX = 3,   /* those before the index are what a run wrote */
+    OUTPUT_INSIDE = 5,  /* so many may travel inside a message; messages name them by position */
+    OUTPUT_RESULTS = 5, /* the tar file of its results always travels by itself */
+    OUTPUT_FILES = 6,
+};
+extern const char *const files_output_names[OUTPUT_FILES]; /* "stdout", …, "exit", "files" */
 
 struct bytes {
     char *p; /* NULL: not there */
@@ -49,12 +54,15 @@ int files_output_write(int outputs_fd, const char *dir_name,
 int files_output_copy(int outputs_fd, const char *dir_name, const struct str files[OUTPUT_FILES]);
 /* What an attempt on this node wrote, runs/`dir_name`: durable. */
 int files_output_sync(int runs_fd, const char *dir_name);
+/* Makes durable the names that files_output_move() gave. */
+int files_output_settle(int outputs_fd, const char *dir_name);
 /* Moves spool/`name` there as `file`. */
 int files_output_move(int outputs_fd, const char *dir_name, const char *file, int spool_fd,
                       const char *name);
 enum { FILES_GATHER_MAX = 64 * 1024 }; /* bytes of all files together */
 /* Reads the files of runs/`dir_name` that are small enough into files, and says in sent[] which are
- * not left to be sent apart. None when the attempt wrote nothing. */
+ * not left to be sent apart. None when the attempt wrote nothing. Results are the caller's matter:
+ * only the run's record says whether there are any. */
 int files_output_gather(int runs_fd, const char *dir_name, struct bytes files[OUTPUT_FILES],
                         bool sent[OUTPUT_FILES]);
 /* A file of an attempt's directory, for reading: the descriptor and its length, or -Exxx. */

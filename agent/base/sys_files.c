@@ -172,7 +172,7 @@ int files_output_write(int outputs_fd, const char *dir_name, const struct bytes 
 {
     bool any = false;
 
-    for (size_t i = 0; i < OUTPUT_FILES; i++) {
+    for (size_t i = 0; i < OUTPUT_INSIDE; i++) {
         any = any || files[i].p != NULL;
     }
     if (!any) {
@@ -182,7 +182,7 @@ int files_output_write(int outputs_fd, const char *dir_name, const struct bytes 
     if (dir < 0) {
         return dir;
     }
-    for (size_t i = 0; i < OUTPUT_FILES; i++) {
+    for (size_t i = 0; i < OUTPUT_INSIDE; i++) {
         if (files[i].p == NULL) {
             continue;
         }
@@ -192,13 +192,20 @@ int files_output_write(int outputs_fd, const char *dir_name, const struct bytes 
             return rc;
         }
     }
-    for (size_t i = 0; i < OUTPUT_FILES; i++) {
+    for (size_t i = 0; i < OUTPUT_INSIDE; i++) {
         int rc = output_touch(dir, files_output_names[i]);
         if (rc != 0) {
             return rc;
         }
     }
-    int rc = sys_fsync_dir(dir);
+    return files_output_settle(outputs_fd, dir_name);
+}
+
+int files_output_settle(int outputs_fd, const char *dir_name)
+{
+    AUTO_FD int dir = output_dir(outputs_fd, dir_name);
+    int rc = dir < 0 ? dir : sys_fsync_dir(dir);
+
     return rc == 0 ? sys_fsync_dir(outputs_fd) : rc;
 }
 
@@ -206,8 +213,11 @@ int files_output_sync(int runs_fd, const char *dir_name)
 {
     int rc = 0;
 
-    for (size_t i = 0; rc == 0 && i < OUTPUT_INDEX; i++) {
+    for (size_t i = 0; rc == 0 && i < OUTPUT_FILES; i++) {
         uint64_t bytes = 0;
+        if (i >= OUTPUT_INDEX && i != OUTPUT_RESULTS) {
+            continue;
+        }
         AUTO_FD int fd = files_output_open(runs_fd, dir_name, files_output_names[i], &bytes);
         if (fd < 0) {
             rc = fd == -ENOENT && i != 0 ? 0 : fd;
@@ -223,7 +233,7 @@ int files_output_copy(int outputs_fd, const char *dir_name, const struct str fil
     AUTO_FD int dir = output_dir(outputs_fd, dir_name);
     int rc = dir < 0 ? dir : 0;
 
-    for (size_t i = 0; rc == 0 && i < OUTPUT_FILES; i++) {
+    for (size_t i = 0; rc == 0 && i < OUTPUT_INSIDE; i++) {
         rc = files[i].p == NULL ? output_touch(dir, files_output_names[i])
                                 : files_write(dir, files_output_names[i], files[i].p, files[i].n);
     }
@@ -307,7 +317,7 @@ int files_output_gather(int runs_fd, const char *dir_name, struct bytes files[OU
         sent[i] = true;
     }
     /* From the last on: the small ones first. */
-    for (size_t i = OUTPUT_FILES; written != 0 && rc == 0 && i-- > 0;) {
+    for (size_t i = OUTPUT_INSIDE; written != 0 && rc == 0 && i-- > 0;) {
         rc = gather_one(runs_fd, dir_name, i, &left, &files[i], &sent[i]);
     }
     return rc;

@@ -207,7 +207,9 @@ static int put_tree(struct backup *b, int dirfd, const char *name, unsigned dept
  * directories are their launcher's. */
 static int put_output(struct backup *b, int dirfd, const char *run, struct err *e)
 {
-    static const char *const files[] = { "exit", "stdout", "stderr", "stderr.tail", "index" };
+    static const char *const files[] = {
+        "exit", "stdout", "stderr", "stderr.tail", "index", "files"
+    };
     AUTO_FD int dir = sys_open_dir(dirfd, run, false);
     struct stat st;
     int rc = 0;

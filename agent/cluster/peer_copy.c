@@ -11,6 +11,7 @@ static const char magic[4] = { 'A', 'G', 'R', '1' };
 #define ABSENT UINT32_MAX
 
 _Static_assert(PEER_COPY_FULL == 1 && PEER_COPY_GONE == 2 && PEER_COPY_FILES == 4, "wire");
+_Static_assert(OUTPUT_INSIDE == 5, "wire");
 
 /* ---- the message ---- */
 
@@ -36,7 +37,7 @@ void peer_copy_add(struct buf *out, struct ulid id, unsigned flags, struct str r
         add_bytes(out, spec);
         add_bytes(out, payload);
     }
-    for (size_t i = 0; files != NULL && i < OUTPUT_FILES; i++) {
+    for (size_t i = 0; files != NULL && i < OUTPUT_INSIDE; i++) {
         if (files[i].p == NULL) {
             (void)buf_add_le32(out, ABSENT);
         } else {
@@ -58,7 +59,7 @@ static struct str take_bytes(struct cur *c, size_t max)
 
 static void take_files(struct cur *c, struct peer_copy_files *x)
 {
-    for (size_t i = 0; i < OUTPUT_FILES && cur_ok(c); i++) {
+    for (size_t i = 0; i < OUTPUT_INSIDE && cur_ok(c); i++) {
         struct cur before = *c;
         if (cur_le32(c) != ABSENT) {
             *c = before;

@@ -6,7 +6,7 @@
  *
  *   "AGR1"  then entries:  flags u8 | run id 16 | record: u32 n, n bytes of JSON (run_to_record)
  *           FULL:  document: u32 n, n bytes | payload: u32 n, n bytes (small ones; else n = 0)
- *           FILES: of the last attempt, in the order of files_output_names: u32 n, n bytes each;
+ *           FILES: of the last attempt, the first five of files_output_names: u32 n, n bytes each;
  *                  n = 0xffffffff: there is none
  *   answer  JSON: {"v": 1, "others": [{"id", "said", "run"}]}; what is not named is kept, durably
  *

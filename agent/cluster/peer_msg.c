@@ -243,7 +243,7 @@ void peer_report_write(struct buf *out, const struct peer_report *r)
     if (r->samples.p != NULL) {
         json_kv_str(&w, "samples", (struct str){ r->samples.p, r->samples.n });
     }
-    for (size_t i = 0; i < OUTPUT_FILES; i++) {
+    for (size_t i = 0; i < OUTPUT_INSIDE; i++) {
         if (r->files[i].p != NULL) {
             bytes_write(&w, files_output_names[i], r->files[i].p, r->files[i].n);
         }
@@ -288,7 +288,7 @@ int peer_report_parse(struct str text, struct peer_report *ret, struct err *e)
     const struct json *root = json_root(doc);
     r.innocent = flag_of(root, "innocent");
     rc = samples_of(root, &r.samples, e);
-    for (size_t i = 0; rc == 0 && i < OUTPUT_FILES; i++) {
+    for (size_t i = 0; rc == 0 && i < OUTPUT_INSIDE; i++) {
         rc = bytes_of(root, files_output_names[i], FILES_GATHER_MAX, &r.files[i], e);
     }
     if (rc != 0) {

@@ -109,6 +109,14 @@ static void gather_work(struct loop_work *w)
     a->work_rc = files_output_gather(a->node->dirs.runs, dir, a->report.files, a->report.sent);
 }
 
+/* A run can fall to an heir of an earlier release, which takes no results. */
+static bool has_results_to_send(const struct attempt *a)
+{
+    const struct member *p = member_find(a->node, str_of(a->owner));
+
+    return a->run.files_bytes != 0 && (p == NULL || (p->features & GOSSIP_FEATURE_DATA) != 0);
+}
+
 static void gather_done(struct loop_work *w, int status)
 {
     struct attempt *a = CONTAINER_OF(w, struct attempt, work);
@@ -128,6 +136,7 @@ static void gather_done(struct loop_work *w, int status)
         again(a, err_name(a->work_rc));
         return;
     }
+    a->report.sent[OUTPUT_RESULTS] = !has_results_to_send(a);
     a->report.gathered = true;
     report_end(a);
 }

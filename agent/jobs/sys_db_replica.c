@@ -8,7 +8,8 @@
 
 static int64_t bytes_of(const struct run *r)
 {
-    return (int64_t)((r->payload_bytes + r->output_bytes + r->log_bytes) & INT64_MAX);
+    return (int64_t)((r->payload_bytes + r->output_bytes + r->log_bytes + r->files_bytes) &
+                     INT64_MAX);
 }
 
 /* ---- what is here ---- */

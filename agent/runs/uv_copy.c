@@ -117,6 +117,7 @@ static void render(struct runs_copy *c, const struct run *run)
     c->payload_bytes = run->payload_bytes;
     c->output_bytes = run->output_bytes;
     c->log_bytes = run->log_bytes;
+    c->files_bytes = run->files_bytes;
     c->attempt = run->attempt;
 }
 

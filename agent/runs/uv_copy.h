@@ -43,7 +43,7 @@ struct runs_copy {
     struct ulid id;       /* the map's key */
     uint32_t batch_index; /* as in its record: the runs of a batch have the batch's holders */
     struct buf record;
-    uint64_t payload_bytes, output_bytes, log_bytes;
+    uint64_t payload_bytes, output_bytes, log_bytes, files_bytes;
     uint32_t attempt;
     bool ended;
     bool gone;       /* not accepted after all */

@@ -18,6 +18,22 @@ int runs_output_open(const struct node *n, struct ulid id, uint32_t attempt,
     return rc == -ENOENT ? sandbox_output_open(n->dirs.outputs, id, attempt, ret, e) : rc;
 }
 
+int runs_results_open(const struct node *n, struct ulid id, uint32_t attempt, uint64_t bytes)
+{
+    const int dirs[] = { n->dirs.runs, n->dirs.outputs };
+    char dir[SANDBOX_DIR_CAP];
+
+    sandbox_dir_name(id, attempt, dir);
+    for (size_t i = 0; i < ARRAY_LEN(dirs); i++) {
+        uint64_t has = 0;
+        AUTO_FD int fd = files_output_open(dirs[i], dir, files_output_names[OUTPUT_RESULTS], &has);
+        if (fd >= 0 ? has == bytes : fd != -ENOENT) {
+            return fd_take(&fd);
+        }
+    }
+    return -ENOENT;
+}
+
 /* The run that a peer has of ours, whichever attempt is the present one. */
 static struct runs_remote *taken_by(struct node *n, struct str from, struct ulid id)
 {

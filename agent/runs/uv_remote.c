@@ -345,6 +345,9 @@ static void end_work(struct loop_work *w)
     struct end_write *x = CONTAINER_OF(w, struct end_write, work);
 
     x->rc = files_output_write(x->node->dirs.outputs, x->dir, x->report.files);
+    if (x->rc == 0 && x->report.run.files_bytes != 0) {
+        x->rc = files_output_settle(x->node->dirs.outputs, x->dir); /* they came before the end */
+    }
     if (x->report.samples.p != NULL) {
         files_write_samples(x->node->dirs.samples, x->samples, x->report.samples.p,
                             x->report.samples.n);

@@ -88,6 +88,9 @@ void runs_find(struct node *n, const struct run_filter *filter, answer_found_fn 
  * -ENOENT: neither. On a pool thread, too. */
 int runs_output_open(const struct node *n, struct ulid id, uint32_t attempt,
                      struct sandbox_output **ret, struct err *e);
+/* A descriptor of the tar file with an attempt's results, whose record says that it has `bytes`.
+ * -ENOENT: it is not here, or a power cut has left a part of it. On a pool thread, too. */
+int runs_results_open(const struct node *n, struct ulid id, uint32_t attempt, uint64_t bytes);
 /* The document of a run that is in memory: a new reference, or NULL. */
 struct doc *runs_doc(struct node *n, struct ulid id);
 

@@ -114,6 +114,20 @@ static struct runs_copy_at *held_of(struct sender *s, struct ulid id)
 
 /* ---- large files, ahead of the record ---- */
 
+/* Results get the room that the output leaves. A holder of an earlier release takes none. */
+static bool takes_results(const struct runs_copy_at *h)
+{
+    const struct runs_copy *c = h->copy;
+    const uint64_t most = c->node->settings.store.replicate_output_bytes;
+    const uint64_t out = c->output_bytes + c->log_bytes;
+
+    if (!c->ended || c->files_bytes == 0 || c->files_bytes > (out <= most ? most - out : most)) {
+        return false;
+    }
+    const struct member *p = member_by_id(c->node, h->id);
+    return p != NULL && (p->features & GOSSIP_FEATURE_DATA) != 0;
+}
+
 /* The files that do not fit inside: a bit each, as in runs_copy_at. */
 static unsigned ahead_of(const struct runs_copy_at *h)
 {
@@ -128,7 +142,10 @@ static unsigned ahead_of(const struct runs_copy_at *h)
         bits |= 1;
     }
     if (c->ended && out > AHEAD && out <= c->node->settings.store.replicate_output_bytes) {
-        bits |= ((1u << OUTPUT_FILES) - 1) << 1;
+        bits |= ((1u << OUTPUT_INSIDE) - 1) << 1;
+    }
+    if (takes_results(h)) {
+        bits |= 2u << OUTPUT_RESULTS;
     }
     return bits & ~h->files;
 }

@@ -71,7 +71,8 @@ static void sync_done(struct loop_work *work, int status)
  * outlive what it wrote. What a peer handed over was made durable when it came. */
 static bool wrote_here(const struct node *n, const struct run *run)
 {
-    return !n->closing && run_is_ended(run) && (run->output_bytes != 0 || run->log_bytes != 0) &&
+    return !n->closing && run_is_ended(run) &&
+           (run->output_bytes != 0 || run->log_bytes != 0 || run->files_bytes != 0) &&
            base_is_self(n, str_of(run->node));
 }
 
