@@ -56,6 +56,17 @@ static void look_at_secrets(struct query *q, const struct job *job, const struct
     }
 }
 
+static bool keeps_no_files(const struct node *n, const char *name)
+{
+    struct table_row_view row;
+    struct job *job = NULL;
+    bool none = table_get(table_core(n->table), TABLE_JOB, STR(""), str_of(name), &row) &&
+                row_job_parse(row.key, row.value, &job, NULL) == 0 && job->files == NULL;
+
+    job_free(job);
+    return none;
+}
+
 static void look_at_jobs(struct query *q, const struct trigger_set *set)
 {
     for (size_t i = 0; set != NULL && i < set->after_len; i++) {
@@ -63,6 +74,8 @@ static void look_at_jobs(struct query *q, const struct trigger_set *set)
             const char *name = set->after[i].jobs[j];
             if (!has(q->node, TABLE_JOB, str_of(name))) {
                 lack(q, "there is no job '%s' yet that it could come after", name);
+            } else if (set->after[i].files && keeps_no_files(q->node, name)) {
+                lack(q, "job '%s' names no folder as \"files\": it has none to hand on", name);
             }
         }
     }

@@ -669,7 +669,7 @@ static void after_jobs(struct trigger_doc *d, const struct json *m, struct trigg
 
 void trigger_read_after(struct trigger_doc *d, const struct json *v, void *item)
 {
-    static const char *const payloads[] = { "none", "output" };
+    static const char *const payloads[] = { "none", "output", "files" };
     struct trigger_after *a = item;
 
     a->on = TRIGGER_AFTER_SUCCEEDED;
@@ -679,7 +679,9 @@ void trigger_read_after(struct trigger_doc *d, const struct json *v, void *item)
         } else if (str_eqs(m->key, "on")) {
             a->on = (enum trigger_after_on)get_choice(d, m, "on", on_names, ARRAY_LEN(on_names));
         } else if (str_eqs(m->key, "payload")) {
-            a->payload = get_choice(d, m, "payload", payloads, ARRAY_LEN(payloads)) == 1;
+            const size_t choice = get_choice(d, m, "payload", payloads, ARRAY_LEN(payloads));
+            a->files = choice == 2;
+            a->payload = choice == 1 || a->files;
         } else {
             trigger_doc_unknown(d, m);
         }
@@ -688,8 +690,8 @@ void trigger_read_after(struct trigger_doc *d, const struct json *v, void *item)
         trigger_doc_problem(d, "job", "is missing: after which job?");
     }
     if (a->payload && a->jobs_len > 1) {
-        trigger_doc_problem(d, "payload",
-                            "\"output\" is for one job; several have several outputs");
+        trigger_doc_problem(d, "payload", "\"%s\" is for one job; several have several %s",
+                            a->files ? "files" : "output", a->files ? "folders" : "outputs");
     }
 }
 

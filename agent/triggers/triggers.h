@@ -100,6 +100,7 @@ struct trigger_after {
     size_t jobs_len; /* over 1: fan-in, all of them */
     enum trigger_after_on on;
     bool payload; /* the output of the one is the payload of the next */
+    bool files;   /* with that: the tar file of its results is, in place of the output */
 };
 
 /* Every kind of trigger: its number, its member of "triggers" in a document, the struct of one. A

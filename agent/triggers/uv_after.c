@@ -8,7 +8,7 @@
  *   start ── documents are read ── what is owed is read ── goes the same way
  *
  * Before the documents are read nobody knows who comes after a run that ends: it owes "whoever".
- * An output that becomes a payload goes from file to file: it is never in memory as a whole.
+ * An output or results that become a payload go from file to file, never into memory as a whole.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -17,6 +17,7 @@
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
+#include "common/ustar.h"
 
 enum {
     OUTPUT_MAX = 64 * 1024 * 1024, /* bytes of an output that becomes a payload */
@@ -61,7 +62,9 @@ struct following {
     char spool[32];     /* its payload in spool/; "": it has none, or it is handed over */
     uint32_t *attempts; /* it follows a batch: the last of each of its runs; 0: none */
     uint32_t attempts_len;
-    uint64_t bytes; /* of it */
+    bool files;           /* its payload is the other's results, not its output */
+    uint64_t files_bytes; /* of those; 0: it left none */
+    uint64_t bytes;       /* of its payload */
     int rc;
     char detail[ERR_TEXT_MAX];
 };
@@ -422,6 +425,26 @@ static int copy_batch(struct following *f, int fd, struct err *e)
     return rc;
 }
 
+/* A run that left no files hands on a tar file without entries, which every tar can read. */
+static int copy_results(struct following *f, int fd, struct err *e)
+{
+    AUTO_FD int tar = -1;
+
+    if (f->files_bytes != 0 &&
+        (tar = runs_results_open(f->node, f->owed.run, f->owed.attempt, f->files_bytes)) < 0) {
+        return err_set(e, tar, "open its files");
+    }
+    char *piece = mem_zalloc(OUTPUT_PIECE);
+    int rc = piece == NULL ? -ENOMEM : 0;
+    while (rc == 0 && f->bytes < (tar >= 0 ? f->files_bytes : USTAR_END)) {
+        ssize_t n = tar >= 0 ? sys_pread_full(tar, piece, OUTPUT_PIECE, f->bytes) : USTAR_END;
+        rc = n < 0 ? (int)n : n == 0 ? -EIO : sys_write_full(fd, piece, (size_t)n);
+        f->bytes += rc == 0 ? (uint64_t)n : 0;
+    }
+    mem_free(piece);
+    return rc == 0 ? 0 : err_set(e, rc, "copy its files");
+}
+
 static void read_output(struct loop_work *w)
 {
     struct following *f = CONTAINER_OF(w, struct following, work);
@@ -431,6 +454,8 @@ static void read_output(struct loop_work *w)
     f->bytes = 0;
     if (fd < 0) {
         f->rc = err_set(&e, fd, "keep its output");
+    } else if (f->files) {
+        f->rc = copy_results(f, fd, &e);
     } else {
         f->rc = f->attempts != NULL ? copy_batch(f, fd, &e)
                                     : copy_run(f, f->owed.run, f->owed.attempt, fd, &e);
@@ -486,12 +511,60 @@ static void on_batched(void *arg, int status, const struct job_store_batched *v,
     begin_reading(f);
 }
 
+/* attempt: the record of the one that the job follows; NULL: there is none any more. */
+static void begin_results(struct following *f, const struct run *attempt)
+{
+    struct node *n = f->node;
+    const char *why = attempt == NULL ? "its record is gone, and its files with it"
+                      : run_is_batch(attempt)
+                          ? "a batch has no files to hand on; \"payload\": \"output\" works for one"
+                      : attempt->files_bytes > n->settings.http.max_body_bytes
+                          ? "its files are more than a payload may be (http.max_body_bytes)"
+                          : NULL;
+
+    if (why != NULL) {
+        landed(f);
+        give_up(f, why);
+        pump(n);
+        return;
+    }
+    f->files_bytes = attempt->files_bytes;
+    begin_reading(f);
+}
+
+static void on_attempts(void *arg, int status, const struct run *runs, size_t len, bool more)
+{
+    struct following *f = arg;
+    const struct run *attempt = NULL;
+
+    if (f->node->closing) {
+        return; /* freed with the others; the next start finds it in the store */
+    }
+    for (size_t i = 0; status == 0 && i < len; i++) {
+        attempt = runs[i].attempt == f->owed.attempt ? &runs[i] : attempt;
+    }
+    begin_results(f, attempt);
+}
+
 static void on_source(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct following *f = arg;
 
     if (f->node->closing) {
         return; /* freed with the others; the next start finds it in the store */
+    }
+    if (f->files && status == 0 && run->attempt != f->owed.attempt) { /* it was retried since */
+        base_asked(job_store_attempts(f->node->store, run->id, on_attempts, f));
+        return;
+    }
+    if (f->files && status != 0 && status != -ENOENT) {
+        landed(f);
+        try_again(f, err_name(status));
+        return;
+    }
+    if (f->files) {
+        begin_results(f, status == 0 ? run : NULL);
+        return;
     }
     if (status != 0 || !run_is_batch(run)) {
         begin_reading(f);
@@ -537,6 +610,7 @@ static void pump(struct node *n)
         if (now == NULL || now->common.paused) {
             settled(f); /* paused, or gone, while it waited */
         } else {
+            f->files = now->files;
             fly(f, now->payload);
         }
     }
