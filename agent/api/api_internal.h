@@ -66,6 +66,7 @@ struct api_call {
     void (*on_gone)(struct api_call *c); /* the request is over: release state */
     void (*on_stop)(struct api_call *c); /* the server stops: answer now */
     char param[API_PARAM_CAP];           /* the path's parameter, decoded */
+    struct str second;                   /* its second one, as it was sent */
     char request_id[API_REQUEST_ID_CAP];
     bool has_token;
     bool applies; /* the token may apply jobs, or none is asked for */
@@ -81,6 +82,8 @@ void api_send_text(struct api_call *c, int status, const char *type, struct str 
 /* A whole file or the range that was asked for; takes the descriptor over. -1: nothing. what: "the
  * output". */
 void api_send_file(struct api_call *c, int file, uint64_t total, const char *what);
+/* The same for `total` bytes that begin at `at` in the file. */
+void api_send_slice(struct api_call *c, int file, uint64_t at, uint64_t total, const char *what);
 /* The headers that every answer has. api_send_… and api_fail… add them; streams do it themselves.
  */
 void api_headers(struct api_call *c);
@@ -94,6 +97,8 @@ bool api_due_set(struct api_call *c, uint64_t ms, void (*fn)(struct api_call *c)
 void api_due_clear(struct api_call *c);
 /* The path's parameter as a run id; false: answered with 404. */
 bool api_param_run(struct api_call *c, struct ulid *ret);
+/* The path's second parameter, decoded. False: answered with 400. */
+bool api_param_second(struct api_call *c, char *dst, size_t cap);
 /* Unknown query parameters are answered with 400 and false. */
 bool api_query_known(struct api_call *c, const char *const *names);
 /* An optional parameter as text, "" without one. False: answered with 400, "… is not " and what it
@@ -171,7 +176,7 @@ void api_tokens_stop(struct api *a);
 
 typedef void api_op_fn(struct api_call *c);
 /* uv_api_cluster.c */
-api_op_fn api_status, api_node_list;
+api_op_fn api_status, api_node_list, api_cache_list, api_cache_delete;
 /* uv_api_node.c */
 api_op_fn api_dashboard, api_health, api_ready, api_metrics, api_openapi;
 api_op_fn api_node_get, api_node_drain, api_node_leave, api_member_list, api_table_list;
@@ -209,6 +214,8 @@ void api_outputs(struct api_call *c, struct ulid batch, enum sandbox_stream stre
 size_t api_headers_of(const struct http1_head *head, struct http1_header dst[HTTP1_HEADERS_MAX]);
 /* uv_api_output.c */
 api_op_fn api_run_output, api_run_logs;
+/* uv_api_files.c */
+api_op_fn api_run_files;
 
 /* True: answered. A sender of events asks whether it may (CloudEvents' HTTP WebHook, section 4). */
 bool api_handshake(struct api_call *c);

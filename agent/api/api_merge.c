@@ -187,6 +187,25 @@ void api_merge_nodes(struct buf *out, const struct api_part *parts, size_t n)
     json_w_end(&w);
 }
 
+/* ---- caches ---- */
+
+void api_merge_caches(struct buf *out, const struct api_part *parts, size_t n)
+{
+    struct json_w w;
+
+    json_w_init(&w, out, false);
+    json_w_obj(&w);
+    json_kv_arr(&w, "caches");
+    for (size_t i = 0; i < n; i++) {
+        for (const struct json *v = first_of(parts[i].root, "caches"); v != NULL; v = v->next) {
+            json_w_value(&w, v);
+        }
+    }
+    json_w_end(&w);
+    partial_write(&w, parts, n);
+    json_w_end(&w);
+}
+
 /* ---- status ---- */
 
 /* An object whose numbers are those of all rows added up; of other members the first that is not

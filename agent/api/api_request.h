@@ -42,6 +42,12 @@ enum api_op {
     API_RUN_RETRY,
     API_RUN_AGAIN,
     API_RUN_PAYLOAD,
+    API_RUN_FILES,
+    API_RUN_FILE,
+    API_RUN_FILES_TAR,
+    API_CACHE_LIST,
+    API_CACHE_DELETE,
+    API_CACHE_DELETE_ALL,
     API_BATCH_SUBMIT,
     API_BATCH_LIST,
     API_BATCH_GET,
@@ -118,7 +124,8 @@ enum api_found { API_FOUND, API_NO_PATH, API_NO_METHOD, API_BAD_PATH };
 
 struct api_match {
     const struct api_route *route;
-    char param[API_PARAM_CAP]; /* decoded; "" when the route has none. No route has two. */
+    char param[API_PARAM_CAP]; /* the first, decoded; "" when the route has none */
+    struct str second;         /* a slice of the path, not decoded; empty when there is none */
     char allow[API_ALLOW_CAP]; /* for API_NO_METHOD and OPTIONS: "GET, HEAD, OPTIONS" */
 };
 

@@ -39,6 +39,18 @@ const struct api_route api_routes[] = {
       "A new run with the same payload and document" },
     { "GET", "/v1/runs/{id}/payload", API_RUN_PAYLOAD, TOKEN_READ | TOKEN_SUBMIT, API_REACH_RUN,
       "What the run got on stdin" },
+    { "GET", "/v1/runs/{id}/files", API_RUN_FILES, TOKEN_READ, API_REACH_RUN,
+      "List the files that a run left as results" },
+    { "GET", "/v1/runs/{id}/files/{path...}", API_RUN_FILE, TOKEN_READ, API_REACH_RUN,
+      "One file of a run's results" },
+    { "GET", "/v1/runs/{id}/files.tar", API_RUN_FILES_TAR, TOKEN_READ, API_REACH_RUN,
+      "All results of a run, as a tar file" },
+    { "GET", "/v1/caches", API_CACHE_LIST, TOKEN_READ, API_REACH_QUERY,
+      "List the caches of jobs on all nodes" },
+    { "DELETE", "/v1/jobs/{job}/caches", API_CACHE_DELETE_ALL, TOKEN_APPLY, API_REACH_JOB,
+      "Delete all caches of a job on all nodes" },
+    { "DELETE", "/v1/jobs/{job}/caches/{name}", API_CACHE_DELETE, TOKEN_APPLY, API_REACH_JOB,
+      "Delete one cache of a job on all nodes" },
     { "POST", "/v1/jobs/{job}/batches", API_BATCH_SUBMIT, TOKEN_SUBMIT, API_REACH_JOB,
       "Many runs of a job with one request" },
     { "GET", "/v1/batches", API_BATCH_LIST, TOKEN_READ, API_REACH_QUERY,
@@ -137,24 +149,25 @@ static bool segment_next(struct str *rest, struct str *ret)
     return true;
 }
 
-/* Does the path fit the pattern? *ret_param is the encoded text of its parameter. */
-static bool pattern_fits(const char *pattern, struct str path, struct str *ret_param)
+/* Does the path fit the pattern? params gets the encoded texts of its parameters. */
+static bool pattern_fits(const char *pattern, struct str path, struct str params[2])
 {
     struct str want = str_of(pattern);
     struct str have = path;
     struct str w;
     struct str h;
-    *ret_param = (struct str){ NULL, 0 };
+    params[0] = params[1] = (struct str){ NULL, 0 };
     while (segment_next(&want, &w)) {
+        struct str *param = &params[params[0].n != 0 ? 1 : 0];
         if (str_ends(w, "...}")) {
-            *ret_param = have.n > 0 ? str_slice(have, 1, have.n - 1) : have;
-            return ret_param->n > 0;
+            *param = have.n > 0 ? str_slice(have, 1, have.n - 1) : have;
+            return param->n > 0;
         }
         if (!segment_next(&have, &h)) {
             return false;
         }
         if (str_starts(w, "{")) {
-            *ret_param = h;
+            *param = h;
             if (h.n == 0) {
                 return false;
             }
@@ -180,7 +193,7 @@ static void allow_add(struct api_match *m, const char *method)
 static bool param_decode(const struct api_route *r, struct str raw, struct api_match *m)
 {
     size_t n = 0;
-    bool rest = strstr(r->pattern, "...}") != NULL;
+    bool rest = m->second.n == 0 && strstr(r->pattern, "...}") != NULL;
     if (http1_unescape(raw, m->param, sizeof(m->param), &n) != 0) {
         return false;
     }
@@ -198,19 +211,20 @@ enum api_found api_route_find(struct str method, struct str path, struct api_mat
 {
     const char *wanted = str_eqs(method, "HEAD") ? "GET" : NULL;
     enum api_found found = API_NO_PATH;
-    struct str param;
+    struct str params[2];
     memset(ret, 0, sizeof(*ret));
     if (path.n == 0 || path.p[0] != '/') {
         return API_BAD_PATH;
     }
     for (size_t i = 0; i < api_routes_len; i++) {
         const struct api_route *r = &api_routes[i];
-        if (!pattern_fits(r->pattern, path, &param)) {
+        if (!pattern_fits(r->pattern, path, params)) {
             continue;
         }
         if (wanted != NULL ? strcmp(r->method, wanted) == 0 : str_eqs(method, r->method)) {
             ret->route = r;
-            return param.n == 0 || param_decode(r, param, ret) ? API_FOUND : API_BAD_PATH;
+            ret->second = params[1];
+            return params[0].n == 0 || param_decode(r, params[0], ret) ? API_FOUND : API_BAD_PATH;
         }
         found = API_NO_METHOD;
         allow_add(ret, r->method);

@@ -32,6 +32,12 @@ static api_op_fn *const ops[] = {
     [API_RUN_RETRY] = api_run_retry,
     [API_RUN_AGAIN] = api_run_again,
     [API_RUN_PAYLOAD] = api_run_payload,
+    [API_RUN_FILES] = api_run_files,
+    [API_RUN_FILE] = api_run_files,
+    [API_RUN_FILES_TAR] = api_run_files,
+    [API_CACHE_LIST] = api_cache_list,
+    [API_CACHE_DELETE] = api_cache_delete,
+    [API_CACHE_DELETE_ALL] = api_cache_delete,
     [API_BATCH_SUBMIT] = api_batch_submit,
     [API_BATCH_LIST] = api_batch_list,
     [API_BATCH_GET] = api_batch_get,
@@ -114,8 +120,13 @@ void api_send_json(struct api_call *c, int status, struct buf *body)
     buf_release(body);
 }
 
-/* The file itself: known length, ranges, nothing in memory. */
 void api_send_file(struct api_call *c, int file, uint64_t total, const char *what)
+{
+    api_send_slice(c, file, 0, total, what);
+}
+
+/* The file itself: known length, ranges, nothing in memory. */
+void api_send_slice(struct api_call *c, int file, uint64_t at, uint64_t total, const char *what)
 {
     static const char type[] = "application/octet-stream";
     AUTO_FD int fd = file;
@@ -142,7 +153,7 @@ void api_send_file(struct api_call *c, int file, uint64_t total, const char *wha
     if (fd < 0) {
         http_res_send(c->req, status, type, NULL, 0);
     } else {
-        http_res_send_file(c->req, status, type, fd_take(&fd), from, len);
+        http_res_send_file(c->req, status, type, fd_take(&fd), at + from, len);
     }
 }
 
@@ -237,6 +248,17 @@ bool api_param_run(struct api_call *c, struct ulid *ret)
 {
     if (ulid_parse(str_of(c->param), ret) != 0) {
         api_fail(c, 404, "unknown_run", "no run '%.64s'", c->param);
+        return false;
+    }
+    return true;
+}
+
+bool api_param_second(struct api_call *c, char *dst, size_t cap)
+{
+    size_t n = 0;
+    dst[0] = '\0';
+    if (c->second.n != 0 && http1_unescape(c->second, dst, cap, &n) != 0) {
+        api_fail(c, 400, "bad_request", "the path is not valid");
         return false;
     }
     return true;
@@ -418,6 +440,7 @@ static void on_request(void *arg, struct http_req *req)
     enum api_found found = api_route_find(c->head->method, c->head->path, &m);
     if (found == API_FOUND) {
         c->route = m.route;
+        c->second = m.second;
         (void)str_copy(c->param, sizeof(c->param), str_of(m.param));
     }
     if (api_handshake(c) || !api_auth_may(c)) {

@@ -1,6 +1,6 @@
 /*
- * Questions that all nodes answer together: runs, nodes, call-backs, web hooks; and status, which
- * asks nobody.
+ * Questions that all nodes answer together: runs, nodes, caches, call-backs, web hooks; and status,
+ * which asks nobody.
  *
  *   local answer ─> the same question to every member (Agent-Hop) ─> merged when all have answered,
  *                                                    or ASK_MS later with what there is
@@ -13,7 +13,7 @@
 #include "common/loop/http_client.h"
 #include "common/mem.h"
 
-/* Counting may take a member a look at all its runs. */
+/* Counting may take a member a look at all its runs. A change is worth that wait, too. */
 enum { ASK_MS = 900, COUNT_MS = 5000, PART_MAX = 4 * 1024 * 1024 };
 
 struct part {
@@ -109,7 +109,8 @@ static void part_ask(struct part *p)
         str_copy(target, sizeof(target), c->head->target) != 0 || target[0] != '/') {
         return;
     }
-    p->up = http_call_new(peer_streams(c->api->node), &to, "GET", target, PART_MAX, &events);
+    p->up =
+        http_call_new(peer_streams(c->api->node), &to, c->route->method, target, PART_MAX, &events);
     if (p->up == NULL) {
         return;
     }
@@ -121,7 +122,7 @@ static void part_ask(struct part *p)
     peer_identify(c->api->node, p->up);
     bool counts = false;
     (void)api_query_flag(c->head->query, "counts", &counts, NULL);
-    http_call_deadline(p->up, counts ? COUNT_MS : ASK_MS);
+    http_call_deadline(p->up, counts || strcmp(c->route->method, "GET") != 0 ? COUNT_MS : ASK_MS);
     http_call_send(p->up);
     s->left++;
 }
@@ -242,6 +243,61 @@ void api_node_list(struct api_call *c)
         scatter_begin(c, buf_str(&b), 0, nodes_merge);
     }
     buf_release(&b);
+}
+
+/* ---- caches ---- */
+
+/* A member of an earlier release has no caches. One that is down keeps what was to be deleted. */
+static void fill_caches(struct part *p, const struct member *m)
+{
+    const bool has = !m->hidden && (m->features & GOSSIP_FEATURE_DATA) != 0;
+    p->wanted = has && (m->alive || p->scatter->call->route->op != API_CACHE_LIST);
+    if (has) {
+        fill_asking(p, m);
+    }
+}
+
+static void caches_merge(struct buf *out, const struct scatter *s, const struct api_part *parts)
+{
+    api_merge_caches(out, parts, s->n);
+}
+
+static void caches_send(struct api_call *c, struct str job, struct str name, bool forget)
+{
+    AUTO_BUF struct buf own = BUF_INIT(PART_MAX);
+    int rc = node_caches(c->api->node, job, name, forget, &own);
+    if (rc != 0) {
+        api_fail(c, 503, "not_ready", "this node cannot reach its caches now: %s", err_name(rc));
+    } else if (api_is_hop(c)) {
+        api_answer_text(c, NULL, buf_str(&own));
+    } else {
+        scatter_fill(c, buf_str(&own), 0, fill_caches, caches_merge);
+    }
+}
+
+void api_cache_list(struct api_call *c)
+{
+    static const char *const names[] = { "job", NULL };
+    char job[STR_NAME_MAX + 1];
+    if (api_query_known(c, names) && api_query_text(c, "job", "a job's name", job, sizeof(job))) {
+        caches_send(c, str_of(job), STR(""), false);
+    }
+}
+
+void api_cache_delete(struct api_call *c)
+{
+    static const char *const none[] = { NULL };
+    char name[API_PARAM_CAP];
+    if (!api_query_known(c, none) || !api_param_second(c, name, sizeof(name))) {
+        return;
+    }
+    const bool job_ok = str_is_name(str_of(c->param));
+    if (!job_ok || (c->second.n != 0 && !str_is_name(str_of(name)))) {
+        api_fail(c, 400, "bad_name", "no %s can have the name '%.64s'", job_ok ? "cache" : "job",
+                 job_ok ? name : c->param);
+        return;
+    }
+    caches_send(c, str_of(c->param), str_of(name), true);
 }
 
 /* ---- runs ---- */

@@ -68,6 +68,10 @@ const char *node_member_address(const struct member *m, char dst[NODE_ADDRESS_CA
 
 void node_self_json(struct node *n, struct json_w *w);           /* Node */
 void node_status(struct node *n, answer_text_fn *fn, void *arg); /* Status */
+/* Appends {"caches": […]}: this node's of that job and that name, where empty means any. With
+ * `forget`, which needs a job, no later run finds them. -ENOMEM; -Exxx: the launcher is not there.
+ */
+int node_caches(struct node *n, struct str job, struct str name, bool forget, struct buf *out);
 /* Prometheus text. The API appends its own families. */
 void node_metrics(struct node *n, struct buf *out);
 

@@ -121,9 +121,53 @@ void node_self_json(struct node *n, struct json_w *w)
     json_kv_bool(w, "io", executor_hello(n)->cgroup_io);
     json_w_end(w);
     warnings_write(n, w);
+    executor_data_json(n, w);
     json_w_key(w, "hardware");
     hardware_to_json(&n->facts, w);
     json_w_end(w);
+}
+
+/* ---- caches ---- */
+
+static void cache_write(struct json_w *w, const char *node, const struct json *cache)
+{
+    json_w_obj(w);
+    json_kv_cstr(w, "node", node);
+    JSON_EACH (m, cache) {
+        json_w_keystr(w, m->key);
+        json_w_value(w, m);
+    }
+    json_w_end(w);
+}
+
+int node_caches(struct node *n, struct str job, struct str name, bool forget, struct buf *out)
+{
+    AUTO_BUF struct buf all = BUF_INIT(QUERY_TEXT_MAX);
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct json_w w;
+
+    json_w_init(&w, &all, false);
+    json_w_obj(&w);
+    executor_data_json(n, &w);
+    json_w_end(&w);
+    int rc = buf_error(&all);
+    rc = rc == 0 ? json_parse(all.data, all.len, NULL, &doc, NULL) : rc;
+    rc = rc == 0 && forget ? executor_forget_caches(n, job, name) : rc;
+    if (rc < 0) {
+        return rc;
+    }
+    json_w_init(&w, out, false);
+    json_w_obj(&w);
+    json_kv_arr(&w, "caches");
+    for (const struct json *c = json_first(json_root(doc), "caches"); c != NULL; c = c->next) {
+        if ((job.n == 0 || str_eqs(job, json_text(c, "job"))) &&
+            (name.n == 0 || str_eqs(name, json_text(c, "name")))) {
+            cache_write(&w, n->settings.node.name, c);
+        }
+    }
+    json_w_end(&w);
+    json_w_end(&w);
+    return buf_error(out);
 }
 
 /* ---- Status ---- */

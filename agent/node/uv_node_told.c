@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include "agent/node/uv_node_internal.h"
+#include "agent/routing/data.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
@@ -282,12 +283,21 @@ static bool is_capability(struct str name, bool *ret_known)
                                        FACT_LLC,
                                        FACT_MHZ,
                                        FACT_LEVEL,
-                                       FACT_MQTT };
+                                       FACT_MQTT,
+                                       ROUTE_FACT_DISK,
+                                       ROUTE_FACT_DISK_SPEED };
+    static const char *const families[] = { ROUTE_FACT_VOLUME, ROUTE_FACT_VOLUME_JOBS,
+                                            ROUTE_FACT_DEVICE, ROUTE_FACT_CACHE };
     enum hardware_cap cap;
 
     *ret_known = true;
     for (size_t i = 0; i < ARRAY_LEN(own); i++) {
         if (str_eqs(name, own[i])) {
+            return false;
+        }
+    }
+    for (size_t i = 0; i < ARRAY_LEN(families); i++) {
+        if (str_starts(name, families[i])) {
             return false;
         }
     }

@@ -175,7 +175,8 @@ def mismatches(schema, value, root, where="$"):
 
 def test_answers_match_their_schemas(api, job, image):
     root = api("GET", "/openapi.json").json()
-    name = job({**shell("echo x; sleep 0.1"), "env": {"A": "b"}, "labels": {"team": "x"},
+    name = job({**shell("echo x; sleep 0.1; cd /out; mkdir d; echo x > f; ln -s f l"),
+                "files": "/out", "env": {"A": "b"}, "labels": {"team": "x"},
                 "retries": {"max": 1}, "concurrency": 2, "prefer": ["no.such.thing"]})
     run = submit(api, name).json()
     # On a busy machine the wait may be over before the run is: only an end teaches a profile.
@@ -298,7 +299,7 @@ def test_a_document_is_checked(api, image):
     problem(api("GET", path), 404, "unknown_job")
     errors = problem(api("POST", path + "/check", {"image": image, "volumes": []}), 422,
                      "invalid_document")["errors"]
-    assert "no volumes" in errors[0]["detail"]
+    assert '"mounts"' in errors[0]["detail"]
     problem(api("POST", path + "/check", b'{"image": "a:1",}'), 400, "bad_json")
 
 

@@ -98,6 +98,11 @@ ROUTES = [
     ("POST", f"/v1/runs/{RUN}/retry", "submit", 404),
     ("POST", f"/v1/runs/{RUN}/again", "submit", 404),
     ("GET", f"/v1/runs/{RUN}/payload", "", 404),  # one alone is not enough
+    ("GET", f"/v1/runs/{RUN}/files", "read", 404),
+    ("GET", f"/v1/runs/{RUN}/files/a/b", "read", 404),
+    ("GET", f"/v1/runs/{RUN}/files.tar", "read", 404), ("GET", "/v1/caches", "read", 200),
+    ("DELETE", "/v1/jobs/nix/caches", "apply", 200),
+    ("DELETE", "/v1/jobs/nix/caches/pip", "apply", 200),
     ("POST", "/v1/jobs/nix/batches", "submit", 415), ("GET", "/v1/batches", "read", 200),
     ("GET", f"/v1/batches/{RUN}", "read", 404), ("GET", f"/v1/batches/{RUN}/output", "read", 404),
     ("POST", f"/v1/batches/{RUN}/cancel", "submit", 404),

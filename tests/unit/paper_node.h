@@ -291,6 +291,16 @@ int runs_payload_open(const struct node *n, struct ulid id, uint64_t *ret_bytes)
     return -ENOENT;
 }
 
+int runs_results_open(const struct node *n, struct ulid id, uint32_t attempt, uint64_t bytes)
+{
+    return -ENOENT;
+}
+
+int node_caches(struct node *n, struct str job, struct str name, bool forget, struct buf *out)
+{
+    return buf_adds(out, "{\"caches\":[]}");
+}
+
 void runs_pause(struct node *n, struct str job, bool paused, answer_text_fn *fn, void *arg)
 {
 }

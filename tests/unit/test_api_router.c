@@ -14,6 +14,23 @@ static enum api_found find(const char *method, const char *path, struct api_matc
     return api_route_find(str_of(method), str_of(path), m);
 }
 
+TEST(a_second_parameter)
+{
+    struct api_match m;
+
+    assert_int_equal(find("GET", "/v1/runs/01/files/a/b%20c", &m), API_FOUND);
+    assert_int_equal(m.route->op, API_RUN_FILE);
+    assert_string_equal(m.param, "01");
+    assert_true(str_eqs(m.second, "a/b%20c"));
+    assert_int_equal(find("DELETE", "/v1/jobs/build/caches/pip", &m), API_FOUND);
+    assert_string_equal(m.param, "build");
+    assert_true(str_eqs(m.second, "pip"));
+    assert_int_equal(find("GET", "/v1/runs/01/files.tar", &m), API_FOUND);
+    assert_int_equal(m.second.n, 0);
+    assert_int_equal(find("GET", "/v1/runs/0%2F1/files/a", &m), API_BAD_PATH);
+    assert_int_equal(find("DELETE", "/v1/jobs/build/caches/", &m), API_NO_PATH);
+}
+
 TEST(routes)
 {
     static const struct {

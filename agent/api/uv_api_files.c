@@ -1,0 +1,177 @@
+/*
+ * Files as results: their list, one of them, all of them as the tar file in which they are kept.
+ *
+ *   the run's record ─> (an earlier attempt's) ─> open and search (pool) ─> the list, or a slice
+ *
+ * The state is its own object: it outlives the request while the pool has it.
+ */
+#include <errno.h>
+
+#include "agent/api/api_internal.h"
+#include "agent/base/results.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum { PATH_CAP = 4096 };
+
+struct reading {
+    struct api *api;
+    struct api_call *call; /* NULL: the request is gone */
+    struct loop_work work;
+    enum api_op op;
+    struct ulid id;
+    uint32_t attempt; /* 0 until the record is here: the last */
+    char path[PATH_CAP];
+    /* The pool's while work is busy. */
+    int fd;
+    uint64_t at, bytes; /* of what is to be sent */
+    struct buf list;
+    int rc;
+    struct err why;
+};
+
+static void reading_free(struct reading *r)
+{
+    fd_close(r->fd);
+    buf_release(&r->list);
+    r->api->followers--;
+    mem_free(r);
+}
+
+static void reading_gone(struct api_call *c)
+{
+    struct reading *r = c->state;
+    r->call = NULL;
+    if (!r->work.busy) {
+        reading_free(r);
+    }
+}
+
+static int list_write(struct reading *r)
+{
+    struct json_w w;
+    json_w_init(&w, &r->list, false);
+    json_w_obj(&w);
+    json_kv_u64(&w, "attempt", r->attempt);
+    json_kv_arr(&w, "files");
+    int rc = files_results_list(r->fd, &w, &r->why);
+    json_w_end(&w);
+    json_w_end(&w);
+    return rc == 0 && buf_error(&r->list) != 0
+               ? err_say(&r->why, -ENOBUFS, "their list is too long; files.tar has them all")
+               : rc;
+}
+
+static void work_read(struct loop_work *w)
+{
+    struct reading *r = CONTAINER_OF(w, struct reading, work);
+    r->fd = runs_results_open(r->api->node, r->id, r->attempt, r->bytes);
+    if (r->fd < 0) {
+        r->rc = err_set(&r->why, r->fd, "open them");
+    } else if (r->op == API_RUN_FILES) {
+        r->rc = list_write(r);
+    } else if (r->op == API_RUN_FILE) {
+        r->rc = files_results_find(r->fd, str_of(r->path), &r->at, &r->bytes, &r->why);
+    }
+}
+
+static void was_read(struct loop_work *w, int status)
+{
+    struct reading *r = CONTAINER_OF(w, struct reading, work);
+    struct api_call *c = r->call;
+    if (c == NULL) {
+        reading_free(r);
+    } else if (status != 0) {
+        api_fail(c, 503, "draining", "the node is stopping");
+    } else if (r->fd == -ENOENT) {
+        api_fail(c, 410, "gone",
+                 "the run's files are not on this node, which answers for the run now: other nodes "
+                 "get copies up to store.replicate_output_bytes");
+    } else if (r->rc == -ENOENT || r->rc == -EISDIR || r->rc == -ELOOP) {
+        api_fail(c, 404, "unknown_file", "%s", r->why.text);
+    } else if (r->rc != 0) {
+        api_fail(c, 500, "internal", "the run's files could not be read: %s", r->why.text);
+    } else if (r->op == API_RUN_FILES) {
+        struct buf list = r->list;
+        buf_init(&r->list, 0);
+        api_send_json(c, 200, &list);
+    } else {
+        api_send_slice(c, fd_take(&r->fd), r->at, r->bytes, "the file");
+    }
+}
+
+/* attempt: the record of one that is over. */
+static void read_begin(struct reading *r, const struct run *attempt)
+{
+    if (attempt->files_bytes == 0) {
+        api_fail(r->call, 404, "no_files", "%s",
+                 run_is_batch(attempt)
+                     ? "a batch has no files of its own: ask for those of its runs"
+                     : "the run left no files in a folder that its job names as \"files\"");
+        return;
+    }
+    r->attempt = attempt->attempt;
+    r->bytes = attempt->files_bytes;
+    INSIST(loop_work_start(&r->work, &r->api->owner, work_read, was_read) == 0);
+}
+
+static void attempts_came(void *arg, const struct answer_error *error, const struct run *runs,
+                          size_t runs_len, bool more)
+{
+    struct api_call *c = arg;
+    struct reading *r = c->state;
+    if (error != NULL) {
+        api_fail_node(c, error);
+        return;
+    }
+    for (size_t i = 0; i < runs_len; i++) {
+        if (runs[i].attempt == r->attempt) {
+            read_begin(r, &runs[i]);
+            return;
+        }
+    }
+    api_fail(c, 410, "gone", "this node keeps nothing of attempt %lu", (unsigned long)r->attempt);
+}
+
+static void run_came(void *arg, const struct answer_error *error, const struct run *run,
+                     bool replayed)
+{
+    struct api_call *c = arg;
+    struct reading *r = c->state;
+    if (error != NULL) {
+        api_fail_node(c, error);
+    } else if (r->attempt > run->attempt) {
+        api_fail(c, 404, "not_found", "the run has %lu attempts", (unsigned long)run->attempt);
+    } else if (r->attempt != 0 && r->attempt < run->attempt) {
+        runs_attempts(c->api->node, r->id, attempts_came, c);
+    } else if (!run_is_ended(run) && !run_is_batch(run)) {
+        api_fail(c, 409, "not_ended", "the run has not ended yet: its files are kept at its end");
+    } else {
+        read_begin(r, run);
+    }
+}
+
+void api_run_files(struct api_call *c)
+{
+    static const char *const names[] = { "attempt", NULL };
+    if (!api_query_known(c, names)) {
+        return;
+    }
+    struct reading *r = c->api->followers < API_FOLLOWERS_MAX ? mem_zalloc(sizeof(*r)) : NULL;
+    if (r == NULL) {
+        api_fail(c, 503, "queue_full", "too many clients read outputs");
+        return;
+    }
+    r->api = c->api;
+    r->call = c;
+    r->op = c->route->op;
+    r->fd = -1;
+    buf_init(&r->list, API_JSON_MAX - 1);
+    c->api->followers++;
+    c->state = r;
+    c->on_gone = reading_gone;
+    if (api_param_attempt(c, &r->id, &r->attempt) &&
+        api_param_second(c, r->path, sizeof(r->path))) {
+        runs_get(c->api->node, r->id, run_came, c);
+    }
+}

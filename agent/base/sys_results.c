@@ -1,0 +1,146 @@
+#include <errno.h>
+#include <stdio.h>
+
+#include "agent/base/results.h"
+#include "agent/image/tar.h"
+#include "common/ids.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum { PIECE = 64 * 1024, LINKS_MAX = 8, SHOWN_MAX = 150 };
+
+/* Gets an entry and the place of its content. 0 goes on, anything else ends the walk. */
+typedef int entry_fn(void *arg, const struct image_tar_entry *entry, uint64_t at);
+
+static int walk_with(struct image_tar *t, int fd, char *piece, entry_fn *fn, void *arg,
+                     struct err *e)
+{
+    struct str rest = { piece, 0 };
+    uint64_t at = 0;
+    uint64_t content_end = 0;
+
+    for (;;) {
+        if (rest.n == 0) {
+            /* The reader only counts content, so it may get any bytes in its place. */
+            ssize_t n = content_end >= at + PIECE ? PIECE : sys_pread_full(fd, piece, PIECE, at);
+            if (n <= 0) {
+                return n < 0 ? err_set(e, (int)n, "read the results") : image_tar_finish(t, e);
+            }
+            rest = (struct str){ piece, (size_t)n };
+        }
+        struct str data;
+        size_t used = 0;
+        int rc = image_tar_feed(t, rest.p, rest.n, &used, &data, e);
+        if (rc < 0 || rc == IMAGE_TAR_END) {
+            return rc < 0 ? rc : 0;
+        }
+        rest = str_slice(rest, used, rest.n);
+        at += used;
+        if (rc == IMAGE_TAR_ENTRY) {
+            content_end = at + image_tar_entry(t)->stored;
+            if ((rc = fn(arg, image_tar_entry(t), at)) != 0) {
+                return rc;
+            }
+        }
+    }
+}
+
+static int walk(int fd, entry_fn *fn, void *arg, struct err *e)
+{
+    AUTO_IMAGE_TAR struct image_tar *t = NULL;
+    char *piece = mem_alloc(PIECE);
+    int rc = piece == NULL || image_tar_new(&t) != 0 ? err_set(e, -ENOMEM, "read the results")
+                                                     : walk_with(t, fd, piece, fn, arg, e);
+
+    mem_free(piece);
+    return rc;
+}
+
+/* A directory's name ends with a slash in the tar file, and nowhere else. */
+static struct str unslashed(struct str path)
+{
+    return str_ends(path, "/") ? str_slice(path, 0, path.n - 1) : path;
+}
+
+static int list_one(void *arg, const struct image_tar_entry *entry, uint64_t at)
+{
+    struct json_w *w = arg;
+    char text[TIME_TEXT_CAP];
+    const int64_t last_s = INT64_C(253402300799); /* RFC 3339 ends with the year 9999 */
+
+    json_w_obj(w);
+    json_kv_str(w, "path", unslashed(entry->path));
+    json_kv_cstr(w, "type",
+                 entry->type == IMAGE_TAR_DIR       ? "directory"
+                 : entry->type == IMAGE_TAR_SYMLINK ? "link"
+                                                    : "file");
+    json_kv_u64(w, "size", entry->size);
+    (void)snprintf(text, sizeof text, "%04o", (unsigned)entry->mode);
+    json_kv_cstr(w, "mode", text);
+    const int64_t s = entry->mtime_s < 0 ? 0 : entry->mtime_s < last_s ? entry->mtime_s : last_s;
+    json_kv_cstr(w, "modified_at", time_format(s * 1000000, text));
+    if (entry->type == IMAGE_TAR_SYMLINK) {
+        json_kv_str(w, "target", entry->link);
+    }
+    json_w_end(w);
+    return 0;
+}
+
+int files_results_list(int tar_fd, struct json_w *w, struct err *e)
+{
+    return walk(tar_fd, list_one, w, e);
+}
+
+struct search {
+    struct buf path;
+    enum image_tar_type type;
+    uint64_t at, bytes;
+};
+
+/* At a link, the path becomes that of its target. */
+static int find_one(void *arg, const struct image_tar_entry *entry, uint64_t at)
+{
+    struct search *s = arg;
+
+    if (!str_eq(unslashed(entry->path), buf_str(&s->path))) {
+        return 0;
+    }
+    s->type = entry->type;
+    s->at = at;
+    s->bytes = entry->stored;
+    if (entry->type == IMAGE_TAR_SYMLINK) {
+        const struct str to = entry->link;
+        buf_reset(&s->path);
+        (void)buf_addstr(&s->path,
+                         str_slice(entry->path, 0, (size_t)(str_rfind(entry->path, '/') + 1)));
+        (void)buf_addstr(&s->path, str_starts(to, "./") ? str_slice(to, 2, to.n) : to);
+    }
+    return 1;
+}
+
+int files_results_find(int tar_fd, struct str path, uint64_t *ret_at, uint64_t *ret_bytes,
+                       struct err *e)
+{
+    struct search s = { .path = BUF_INIT(4 * IMAGE_TAR_PATH_MAX), .type = IMAGE_TAR_SYMLINK };
+    const struct str shown = str_slice(path, 0, SHOWN_MAX);
+    int rc = 1;
+
+    (void)buf_addstr(&s.path, unslashed(path));
+    for (int i = 0; rc == 1 && s.type == IMAGE_TAR_SYMLINK && i <= LINKS_MAX; i++) {
+        rc = buf_error(&s.path) != 0 ? err_set(e, buf_error(&s.path), "read the results")
+                                     : walk(tar_fd, find_one, &s, e);
+    }
+    buf_release(&s.path);
+    if (rc <= 0) {
+        return rc < 0 ? rc : err_say(e, -ENOENT, "the run left no file '%.*s'", STR_ARG(shown));
+    }
+    if (s.type == IMAGE_TAR_SYMLINK) {
+        return err_say(e, -ELOOP, "'%.*s' leads through too many links", STR_ARG(shown));
+    }
+    if (s.type != IMAGE_TAR_FILE) {
+        return err_say(e, -EISDIR, "'%.*s' is a directory", STR_ARG(shown));
+    }
+    *ret_at = s.at;
+    *ret_bytes = s.bytes;
+    return 0;
+}
