@@ -1,6 +1,8 @@
 /*
  * agent - one binary: the daemon of a node (launcher, agent process, inits) and its client.
  */
+#include <errno.h>
+#include <fcntl.h>
 #include <nss.h>
 #include <openssl/crypto.h>
 #include <string.h>
@@ -8,7 +10,9 @@
 #include "agent/cli/cli.h"
 #include "agent/cli/cli_doctor.h"
 #include "agent/daemon.h"
+#include "agent/hardware/sys_cdi.h"
 #include "agent/sandbox/sandbox.h"
+#include "agent/sandbox/sys_data.h"
 #include "agent/sandbox/sys_nat_try.h"
 #include "agent/secrets.h"
 #include "common/mem.h"
@@ -27,6 +31,24 @@ static int serve(int argc, char **argv)
     code = daemon_serve(&options);
     mem_free(asked.overrides);
     return code;
+}
+
+/* A cli_survey_fn: the client knows nothing of sandboxes. */
+static int survey(const struct settings *s, const char *dir, struct json_w *w, struct err *e)
+{
+    AUTO_BUF struct buf unhealthy = BUF_INIT(64 * 1024);
+    AUTO_FD int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    struct hardware_cdi *files = NULL;
+    struct err why = { 0 };
+
+    if ((fd < 0 ? err_set(&why, -errno, "open %s", dir) : sandbox_disk_try(fd, &why)) < 0) {
+        json_kv_cstr(w, "no_disks", err_text(&why));
+    }
+    (void)sys_read_file(AT_FDCWD, s->devices.unhealthy, unhealthy.max, &unhealthy, NULL);
+    int rc = hardware_cdi_read(s->devices.dirs, &files, e);
+    rc = rc == 0 ? hardware_cdi_write(files, buf_str(&unhealthy), s->devices.left_out, w, e) : rc;
+    hardware_cdi_free(files);
+    return rc;
 }
 
 int main(int argc, char **argv)
@@ -48,5 +70,6 @@ int main(int argc, char **argv)
     if (argc == 3 && strcmp(argv[1], CLI_DOCTOR_NAT_WORD) == 0) {
         return sandbox_nat_try(argv[2]);
     }
-    return cli_is_serve(argc, argv) ? serve(argc, argv) : cli_main(argc, argv, daemon_files_check);
+    return cli_is_serve(argc, argv) ? serve(argc, argv)
+                                    : cli_main(argc, argv, daemon_files_check, survey);
 }

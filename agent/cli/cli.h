@@ -46,8 +46,16 @@ int cli_config_words(const struct settings *s, struct err *e);
  * check`. */
 typedef int cli_files_fn(const struct settings *s, struct err *e);
 
+/* What would `agent serve` find of disks and devices? The daemon's answer, for `agent doctor`: it
+ * writes a node's members "devices" and "device_problems" into the object that is open, and
+ * "no_disks" with the reason when runs can have none.
+ * dir is on the data directory's file system. -Exxx: the devices could not be looked at. */
+struct json_w;
+typedef int cli_survey_fn(const struct settings *s, const char *dir, struct json_w *w,
+                          struct err *e);
+
 /* Runs any other command; returns the exit code. Uses stdin, stdout, stderr and the environment
  * (AGENT_ADDR, AGENT_CA, AGENT_TOKEN, NO_COLOR, TERM, TMPDIR). */
-int cli_main(int argc, char **argv, cli_files_fn *files);
+int cli_main(int argc, char **argv, cli_files_fn *files, cli_survey_fn *survey);
 
 #endif

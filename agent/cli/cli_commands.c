@@ -131,6 +131,19 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                      .args_max = 1,
                      .words = CLI_WORD_RUN,
                      EXAMPLES(output_examples) },
+    [CLI_FILES] = { .name = "files",
+                    .usage = "RUN [PATH | --tar | --to DIR]",
+                    .summary = "list or fetch the files that a run left as results",
+                    .text = "What a job leaves in the folder that its document names as \"files\" "
+                            "is kept with the run when it ends. With PATH that file's bytes are "
+                            "printed. --to replaces no file, follows no link, and writes nothing "
+                            "outside of DIR.",
+                    OPTIONS(files_options),
+                    .groups = LISTING,
+                    .args_min = 1,
+                    .args_max = 2,
+                    .words = CLI_WORD_RUN,
+                    EXAMPLES(files_examples) },
     [CLI_PAYLOAD] = { .name = "payload",
                       .usage = "RUN",
                       .summary = "print what a run got on stdin, raw",
@@ -293,10 +306,26 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                      .list = "ls rm prune",
                      .then = "images -q",
                      EXAMPLES(images_examples) },
+    [CLI_CACHE] = { .name = "cache",
+                    .usage = "[ls [JOB] | rm JOB[/NAME] ...]",
+                    .summary = "list or remove the caches that nodes keep for jobs",
+                    .text =
+                        "Each node has caches of its own. SAVES is the time that they save a "
+                        "run of the job there, once that is measured. 'rm' removes them on "
+                        "every node; runs that use one keep it until they end. A node that "
+                        "cannot be asked keeps its caches: it is named, and the exit code is 1.",
+                    .groups = LISTING,
+                    .args_max = CLI_POS_MAX,
+                    .words = CLI_WORD_LIST,
+                    .list = "ls rm",
+                    .then = "cache ls -q",
+                    EXAMPLES(cache_examples) },
     [CLI_NODES] = { .name = "nodes",
                     .usage = "[NODE]",
                     .summary = "list nodes, or show one",
                     .text =
+                        "DISK is what runs and caches may take of a node's disk; HAS names its "
+                        "volumes and devices. What is out stands below the table, with the reason. "
                         "One node is shown with its processor, memory, caches and capabilities.",
                     .groups = LISTING,
                     .args_max = 1,

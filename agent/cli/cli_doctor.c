@@ -59,6 +59,11 @@ static const struct {
                          "free some, or another node.data_dir" },
     [CLI_CHECK_SYNC] = { "disk sync", "every accepted run waits that long to be durable",
                          "a faster disk for node.data_dir" },
+    [CLI_CHECK_RUN_DISKS] = { "disks for runs",
+                              "jobs that ask for a disk go to other nodes; caches are not kept",
+                              "modprobe loop ext4; node.data_dir on ext4, xfs or btrfs; node.disk above 0" },
+    [CLI_CHECK_DEVICES] = { "devices", "no run gets a device that is out",
+                            "correct the CDI files in devices.dirs, or let the vendor's tool write them anew" },
     [CLI_CHECK_MEMORY] = { "memory", "few or no runs fit beside what is running",
                            "more memory, or less beside the agent" },
     [CLI_CHECK_FILES] = { "open files", "fewer connections at a time",
@@ -103,6 +108,35 @@ void cli_doctor_fix(struct cli_doctor *d, enum cli_check check, const char *fix)
     d->rows[check].fix = fix;
 }
 
+static void device_out(void *arg, struct str text)
+{
+    struct cli_doctor *d = arg;
+    AUTO_BUF struct buf line = BUF_INIT(sizeof(d->devices_out));
+    const size_t len = strlen(d->devices_out);
+
+    cli_text_safe(&line, text);
+    (void)buf_addc(&line, '\n');
+    if (str_copy(d->devices_out + len, sizeof(d->devices_out) - len, buf_str(&line)) != 0) {
+        d->devices_out[len] = '\0';
+    }
+}
+
+void cli_doctor_devices(struct cli_doctor *d, const struct json *node)
+{
+    AUTO_BUF struct buf usable = BUF_INIT(4096);
+
+    cli_data_offered(&usable, node);
+    cli_data_each_out(node, device_out, d);
+    cli_doctor_note(d, CLI_CHECK_DEVICES, d->devices_out[0] != '\0' ? CLI_WARN : CLI_OK, "%s",
+                    usable.len != 0 ? buf_cstr(&usable) : "CDI files describe none that is usable");
+}
+
+/* The lines that stand below a row. */
+static struct str more_of(const struct cli_doctor *d, size_t i)
+{
+    return str_trim(str_of(i == CLI_CHECK_DEVICES ? d->devices_out : ""));
+}
+
 static const char *fix_of(const struct cli_doctor *d, size_t i)
 {
     return d->rows[i].fix != NULL ? d->rows[i].fix : texts[i].fix;
@@ -122,6 +156,14 @@ static void as_json(const struct cli_doctor *d, struct cli_view *v)
         json_kv_str(&w, "name", str_trim(str_of(texts[i].name)));
         json_kv_cstr(&w, "verdict", names[row->verdict]);
         json_kv_cstr(&w, "found", row->found);
+        struct str more = more_of(d, i);
+        if (more.n != 0) {
+            json_kv_arr(&w, "out");
+            for (struct str line; str_split(&more, '\n', &line);) {
+                json_w_str(&w, line);
+            }
+            json_w_end(&w);
+        }
         json_kv_cstr(&w, "lost_without", texts[i].lost);
         json_kv_cstr(&w, "fix", fix_of(d, i));
         json_w_end(&w);
@@ -146,6 +188,12 @@ void cli_doctor_view(const struct cli_doctor *d, struct cli_view *v)
         cli_table_cell(&t, CLI_PLAIN, str_of(texts[i].name));
         cli_table_cell(&t, colours[row->verdict], str_of(verdicts[row->verdict]));
         cli_table_cell(&t, CLI_PLAIN, str_of(row->found));
+        struct str more = more_of(d, i);
+        for (struct str line; more.n != 0 && str_split(&more, '\n', &line);) {
+            cli_table_cell(&t, CLI_PLAIN, STR(""));
+            cli_table_cell(&t, CLI_PLAIN, STR(""));
+            cli_table_cell(&t, CLI_PLAIN, line);
+        }
         if (row->verdict == CLI_WARN || row->verdict == CLI_BAD) {
             cli_table_cell(&t, CLI_PLAIN, STR(""));
             cli_table_cell(&t, CLI_PLAIN, STR(""));

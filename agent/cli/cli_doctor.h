@@ -34,6 +34,8 @@ enum cli_check {
     CLI_CHECK_CLOCK,
     CLI_CHECK_DISK,
     CLI_CHECK_SYNC,
+    CLI_CHECK_RUN_DISKS,
+    CLI_CHECK_DEVICES,
     CLI_CHECK_MEMORY,
     CLI_CHECK_FILES,
     CLI_CHECK_CORE,
@@ -55,6 +57,7 @@ struct cli_finding {
 
 struct cli_doctor {
     struct cli_finding rows[CLI_CHECKS];
+    char devices_out[32 * 1024]; /* a line for each device and CDI file that is out */
 };
 
 /* `agent WORD POOL`, not for people: a process of the doctor's that goes where a job is
@@ -66,6 +69,8 @@ void cli_doctor_note(struct cli_doctor *d, enum cli_check check, enum cli_verdic
                      const char *fmt, ...) __attribute__((format(printf, 4, 5)));
 /* The way out on this machine, in place of the one for all; the text must outlive d. */
 void cli_doctor_fix(struct cli_doctor *d, enum cli_check check, const char *fix);
+/* Fills the row of devices from a node's members "devices" and "device_problems". */
+void cli_doctor_devices(struct cli_doctor *d, const struct json *node);
 /* As a table (with what is lost and how to get it under each row that is not ok) or JSON. */
 void cli_doctor_view(const struct cli_doctor *d, struct cli_view *v);
 /* CLI_EXIT_OK, or CLI_EXIT_FAILED when a row is bad. */

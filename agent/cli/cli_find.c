@@ -19,18 +19,19 @@ static const struct {
     const char *word;
     enum cli_id id;
 } synonyms[] = {
-    { "run", CLI_SUBMIT },    { "dispatch", CLI_SUBMIT },  { "start", CLI_SUBMIT },
-    { "ps", CLI_RUNS },       { "tasks", CLI_RUNS },       { "list", CLI_RUNS },
-    { "ls", CLI_RUNS },       { "log", CLI_LOGS },         { "kill", CLI_CANCEL },
-    { "stop", CLI_CANCEL },   { "peers", CLI_MEMBERS },    { "info", CLI_STATUS },
-    { "show", CLI_INSPECT },  { "describe", CLI_INSPECT }, { "create", CLI_APPLY },
-    { "image", CLI_IMAGES },  { "load", CLI_PUSH },        { "daemon", CLI_SERVE },
-    { "server", CLI_SERVE },  { "result", CLI_OUTPUT },    { "get", CLI_INSPECT },
-    { "login", CLI_TOKEN },   { "auth", CLI_TOKEN },       { "tokens", CLI_TOKEN },
-    { "cert", CLI_CA },       { "certs", CLI_CA },         { "tls", CLI_CA },
-    { "key", CLI_KEYGEN },    { "why", CLI_EXPLAIN },      { "stats", CLI_TOP },
-    { "restart", CLI_RETRY }, { "cordon", CLI_DRAIN },     { "uncordon", CLI_DRAIN },
-    { "rm", CLI_JOBS },       { "delete", CLI_JOBS },
+    { "run", CLI_SUBMIT },      { "dispatch", CLI_SUBMIT },  { "start", CLI_SUBMIT },
+    { "ps", CLI_RUNS },         { "tasks", CLI_RUNS },       { "list", CLI_RUNS },
+    { "ls", CLI_RUNS },         { "log", CLI_LOGS },         { "kill", CLI_CANCEL },
+    { "stop", CLI_CANCEL },     { "peers", CLI_MEMBERS },    { "info", CLI_STATUS },
+    { "show", CLI_INSPECT },    { "describe", CLI_INSPECT }, { "create", CLI_APPLY },
+    { "image", CLI_IMAGES },    { "load", CLI_PUSH },        { "daemon", CLI_SERVE },
+    { "server", CLI_SERVE },    { "result", CLI_OUTPUT },    { "get", CLI_INSPECT },
+    { "login", CLI_TOKEN },     { "auth", CLI_TOKEN },       { "tokens", CLI_TOKEN },
+    { "cert", CLI_CA },         { "certs", CLI_CA },         { "tls", CLI_CA },
+    { "key", CLI_KEYGEN },      { "why", CLI_EXPLAIN },      { "stats", CLI_TOP },
+    { "restart", CLI_RETRY },   { "cordon", CLI_DRAIN },     { "uncordon", CLI_DRAIN },
+    { "rm", CLI_JOBS },         { "delete", CLI_JOBS },      { "caches", CLI_CACHE },
+    { "artifacts", CLI_FILES },
 };
 
 const struct cli_command *cli_command_synonym(struct str name)

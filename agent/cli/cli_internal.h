@@ -27,6 +27,7 @@ enum cli_id {
     CLI_BATCHES,
     CLI_LOGS,
     CLI_OUTPUT,
+    CLI_FILES,
     CLI_PAYLOAD,
     CLI_INSPECT,
     CLI_EXPLAIN,
@@ -41,6 +42,7 @@ enum cli_id {
     CLI_APPLY,
     CLI_PUSH,
     CLI_IMAGES,
+    CLI_CACHE,
     CLI_NODES,
     CLI_MEMBERS,
     CLI_DRAIN,
@@ -274,6 +276,8 @@ void cli_view_counts(struct cli_view *v, const struct json *counts); /* of runs,
 void cli_view_batches(struct cli_view *v, const struct json *list);
 void cli_view_jobs(struct cli_view *v, const struct json *list);
 void cli_view_job(struct cli_view *v, const struct json *job);
+void cli_view_files(struct cli_view *v, const struct json *list);
+void cli_view_caches(struct cli_view *v, const struct json *list);
 void cli_view_nodes(struct cli_view *v, const struct json *list);
 /* The table's rows of images, as far as others hold them only. */
 void cli_view_elsewhere(struct cli_view *v, const struct json *list, const struct json *table);
@@ -300,7 +304,20 @@ void cli_view_images(struct cli_view *v, const struct json *list);
 void cli_view_status(struct cli_view *v, const struct json *status);
 /* Appends "42% page 7 of 19", safe. False: the run's job has said nothing. */
 bool cli_run_progress(struct buf *out, const struct json *run);
+/* The time that a queued run waits for, because it is put off or is to be retried; 0: none. */
+int64_t cli_run_due_us(const struct json *run, int64_t now_us);
 enum cli_colour cli_state_colour(struct str state);
+
+/* ---- disks, volumes and devices in words (cli_view_data.c); the text is not yet safe ---- */
+
+/* "41,200". */
+void cli_data_count(struct buf *out, double n);
+/* Appends what a node can give to runs: "data(ro),shared,2*nvidia.com/gpu". */
+void cli_data_offered(struct buf *out, const struct json *node);
+/* Appends a device as "nvidia.com/gpu=GPU-abc". */
+void cli_data_device(struct buf *out, const struct json *device);
+/* Calls fn with a sentence for each disk, volume, device and CDI file of the node that is out. */
+void cli_data_each_out(const struct json *node, void (*fn)(void *arg, struct str text), void *arg);
 
 /* ---- answers and requests (cli_request.c) ---- */
 

@@ -56,6 +56,7 @@ static const struct cli_option submit_options[] = {
     { "entrypoint", 0, "PROGRAM", false, "image: run this instead of the image's entrypoint" },
     { "workdir", 'C', "DIR", false, "image: working directory" },
     { "user", 'u', "USER[:GROUP]", false, "image: user, by name or number" },
+    { "files", 0, "DIR", false, "image: keep what it leaves in this folder ('agent files')" },
 };
 static const struct cli_example submit_examples[] = {
     { "agent submit encrypt --wait < file > file.enc", "a job as a filter" },
@@ -145,6 +146,22 @@ static const struct cli_example payload_examples[] = {
 };
 static const struct cli_example output_examples[] = {
     { "agent output 7QK2 > file.enc", "the result of a run" },
+};
+
+static const struct cli_option files_options[] = {
+    { "tar", 0, NULL, false, "print all of them as a tar file" },
+    { "to", 0, "DIR", false, "unpack all of them into DIR, which is made when it is missing" },
+    { "attempt", 0, "N", false, "of this attempt (default: the last)" },
+};
+static const struct cli_example files_examples[] = {
+    { "agent files render", "what the job's newest run left" },
+    { "agent files 7QK2 frames/1.png > 1.png", "one file" },
+    { "agent files 7QK2 --to results", "all of them" },
+};
+
+static const struct cli_example cache_examples[] = {
+    { "agent cache ls", "the caches of all nodes" },
+    { "agent cache rm build/pip", "the next runs begin with an empty one" },
 };
 
 static const struct cli_option inspect_options[] = {

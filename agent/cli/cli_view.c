@@ -83,6 +83,12 @@ bool cli_run_progress(struct buf *out, const struct json *run)
     return p != NULL;
 }
 
+int64_t cli_run_due_us(const struct json *run, int64_t now_us)
+{
+    const int64_t us = cli_json_time(run, "retry_at");
+    return us > now_us && str_eqs(cli_json_str(run, "state"), "queued") ? us : 0;
+}
+
 /* The array of a list answer, or of the answer itself. Never NULL: an empty one. */
 static const struct json *members_of(const struct json *list, const char *key)
 {
@@ -182,13 +188,19 @@ static void time_cell(struct cli_view *v, struct cli_table *t, const struct json
     cli_table_cell(t, CLI_PLAIN, buf_str(&b));
 }
 
-/* "exit 3", "signal 9", or the reason. */
-static void result_cell(struct cli_table *t, const struct json *run)
+/* "exit 3", "signal 9", the reason, or "in 10m" for a run that waits for its time. */
+static void result_cell(struct cli_view *v, struct cli_table *t, const struct json *run)
 {
     struct str reason = cli_json_str(run, "reason");
     const struct json *batch = json_get(run, "batch");
     const struct json *counts = json_get(batch, "counts");
-    if (counts != NULL) {
+    const int64_t due_us = cli_run_due_us(run, v->now_us);
+    if (due_us != 0) {
+        AUTO_BUF struct buf b = BUF_INIT(64);
+        (void)buf_adds(&b, "in ");
+        cli_text_age(&b, due_us, v->now_us);
+        text_cell(t, buf_str(&b));
+    } else if (counts != NULL) {
         cli_table_cellf(t, CLI_PLAIN, "%.0f of %.0f", cli_json_num(counts, "succeeded"),
                         cli_json_num(batch, "count"));
     } else if (str_eqs(reason, "exit") && !cli_json_null(run, "exit_code")) {
@@ -241,7 +253,7 @@ static void runs_table(struct cli_view *v, const struct json *runs)
         id_cell(&t, run);
         text_cell(&t, job_or_image(run));
         cli_table_cell(&t, cli_state_colour(state), state);
-        result_cell(&t, run);
+        result_cell(v, &t, run);
         text_cell(&t, cli_json_str(run, "node"));
         time_cell(v, &t, run);
         known_bytes_cell(&t, used, "memory_peak_bytes");
@@ -396,12 +408,29 @@ static void caps_cell(struct cli_table *t, const struct json *node)
     text_cell(t, buf_str(&b));
 }
 
+static void data_cells(struct cli_table *t, const struct json *node)
+{
+    AUTO_BUF struct buf b = BUF_INIT(16 * 1024);
+    const double disk = cli_json_num(json_get(node, "disk"), "bytes");
+    bytes_cell(t, disk > 0 ? disk : -1);
+    cli_data_offered(&b, node);
+    text_cell(t, buf_str(&b));
+}
+
+/* The columns of data are there when a node tells of it: in a status none does. */
 static void nodes_table(struct cli_view *v, const struct json *nodes)
 {
-    static const char *const heads[] = { "NODE",   "5ADDRESS", "STATE", "1CLASS",  "4CAN",
-                                         ">CPUS",  ">MEMORY",  ">RUN",  ">QUEUE",  ">SLOTS",
-                                         ">6LOAD", "2VERSION", ">7UP",  ">3KNOWN", NULL };
+    const char *heads[] = { "NODE",    "5ADDRESS", "STATE",  "1CLASS", "4CAN",   ">CPUS",
+                            ">MEMORY", ">RUN",     ">QUEUE", ">SLOTS", ">6LOAD", "2VERSION",
+                            ">7UP",    ">3KNOWN",  ">8DISK", "9HAS",   NULL };
     struct cli_table t;
+    bool data = false;
+    JSON_EACH (node, nodes) {
+        data = data || json_get(node, "volumes") != NULL;
+    }
+    if (!data) {
+        heads[ARRAY_LEN(heads) - 3] = NULL;
+    }
     cli_table_init(&t, heads);
     JSON_EACH (node, nodes) {
         struct str state = cli_json_str(node, "state");
@@ -426,16 +455,100 @@ static void nodes_table(struct cli_view *v, const struct json *nodes)
         /* How old that is. */
         double age = cli_json_null(node, "age_seconds") ? -1 : cli_json_num(node, "age_seconds");
         age_cell(v, &t, age >= 0 && age < 1e12 ? v->now_us - (int64_t)(age * 1e6) : 0);
+        if (data) {
+            data_cells(&t, node);
+        }
     }
     finish(v, &t);
+}
+
+struct node_line {
+    struct buf *out;
+    struct str node;
+};
+
+static void out_line(void *arg, struct str text)
+{
+    const struct node_line *l = arg;
+    cli_text_safe(l->out, l->node);
+    (void)buf_adds(l->out, ": ");
+    cli_text_safe(l->out, text);
+    (void)buf_addc(l->out, '\n');
 }
 
 void cli_view_nodes(struct cli_view *v, const struct json *list)
 {
     const struct json *nodes = members_of(list, "nodes");
-    if (!no_table(v, list, nodes, "node", "name")) {
-        nodes_table(v, nodes);
+    if (no_table(v, list, nodes, "node", "name")) {
+        return;
     }
+    nodes_table(v, nodes);
+    for (const struct json *n = nodes->child; v->heads && n != NULL; n = n->next) {
+        cli_data_each_out(n, out_line, &(struct node_line){ v->out, cli_json_str(n, "name") });
+    }
+}
+
+void cli_view_files(struct cli_view *v, const struct json *list)
+{
+    static const char *const heads[] = { "2MODE", ">SIZE", "1MODIFIED", "PATH", NULL };
+    const struct json *files = members_of(list, "files");
+    struct cli_table t;
+    if (no_table(v, list, files, "file", "path")) {
+        return;
+    }
+    cli_table_init(&t, heads);
+    JSON_EACH (f, files) {
+        const struct str type = cli_json_str(f, "type");
+        text_cell(&t, cli_json_str(f, "mode"));
+        bytes_cell(&t, str_eqs(type, "file") ? cli_json_num(f, "size") : -1);
+        moment_cell(&t, cli_json_str(f, "modified_at"));
+        cli_table_cellf(&t, CLI_PLAIN, "%s%s%s", json_text(f, "path"),
+                        str_eqs(type, "directory") ? "/"
+                        : str_eqs(type, "link")    ? " -> "
+                                                   : "",
+                        json_text(f, "target"));
+    }
+    finish(v, &t);
+}
+
+void cli_view_caches(struct cli_view *v, const struct json *list)
+{
+    static const char *const heads[] = { "CACHE", "NODE", ">SIZE", ">1SAVES", ">LAST USED", NULL };
+    const struct json *caches = members_of(list, "caches");
+    struct cli_table t;
+    if (v->format == CLI_FORMAT_JSON) {
+        cli_view_json(v, list);
+        return;
+    }
+    cli_table_init(&t, heads);
+    JSON_EACH (c, caches) {
+        AUTO_BUF struct buf b = BUF_INIT(1024);
+        bool in_use = false;
+        (void)buf_addf(&b, "%s%s/%s", v->format == CLI_FORMAT_NAME ? "cache/" : "",
+                       json_text(c, "job"), json_text(c, "name"));
+        if (v->format != CLI_FORMAT_TABLE) {
+            cli_text_safe(v->out, buf_str(&b));
+            (void)buf_addc(v->out, '\n');
+            continue;
+        }
+        text_cell(&t, buf_str(&b));
+        text_cell(&t, cli_json_str(c, "node"));
+        known_bytes_cell(&t, c, "bytes");
+        buf_reset(&b);
+        if (!cli_json_null(c, "saves_seconds")) {
+            cli_text_seconds(&b, cli_json_num(c, "saves_seconds"));
+        }
+        text_cell(&t, buf_str(&b));
+        if (json_bool(json_get(c, "in_use"), &in_use) && in_use) {
+            text_cell(&t, STR("now"));
+        } else {
+            age_cell(v, &t, cli_json_time(c, "used_at"));
+        }
+    }
+    if (v->format == CLI_FORMAT_TABLE) {
+        (void)cli_table_render(&t, v);
+    }
+    cli_table_release(&t);
 }
 
 void cli_view_members(struct cli_view *v, const struct json *list)

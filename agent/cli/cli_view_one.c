@@ -161,6 +161,63 @@ static void run_data(struct cli_view *v, const struct json *run)
     row(v, "data", buf_str(&b));
 }
 
+static bool is_on_disk(const struct json *run)
+{
+    return str_eqs(cli_json_str(json_get(run, "limits"), "disk_on"), "disk");
+}
+
+static void run_disk(struct cli_view *v, const struct json *run)
+{
+    AUTO_BUF struct buf b = BUF_INIT(1024);
+    const struct json *used = json_get(run, "resources");
+    const double files = cli_json_num(used, "disk_peak_files");
+    if (cli_json_num(used, "disk_peak_bytes") <= 0 && files <= 0) {
+        return;
+    }
+    (void)buf_adds(&b, "peak ");
+    cli_text_bytes(&b, cli_json_num(used, "disk_peak_bytes"));
+    (void)buf_adds(&b, " of ");
+    cli_text_bytes(&b, cli_json_num(json_get(run, "limits"), "disk_bytes"));
+    (void)buf_adds(&b, ", ");
+    cli_data_count(&b, files);
+    (void)buf_addf(&b, " file%s, %s", files == 1 ? "" : "s",
+                   is_on_disk(run) ? "on disk" : "in memory");
+    row(v, "disk", buf_str(&b));
+}
+
+/* Its results, and the caches and devices that it was given. */
+static void run_outfit(struct cli_view *v, const struct json *run)
+{
+    AUTO_BUF struct buf b = BUF_INIT(1024);
+    const struct str caches = cli_json_str(run, "caches");
+    const double count = cli_json_num(run, "files_count");
+    if (count > 0) {
+        cli_data_count(&b, count);
+        (void)buf_addf(&b, " %s, ", count == 1 ? "entry" : "entries");
+        cli_text_bytes(&b, cli_json_num(run, "files_bytes"));
+        (void)buf_adds(&b, " as a tar file ('agent files' has them)");
+        row(v, "results", buf_str(&b));
+    }
+    row_if(v, "caches",
+           str_eqs(caches, "found")     ? STR("found from an earlier run")
+           : str_eqs(caches, "made")    ? STR("made new, empty")
+           : str_eqs(caches, "missing") ? STR("missing: the node had no room for one")
+                                        : caches);
+    row_words(v, "devices", json_get(run, "devices"), ", ");
+}
+
+static void run_due(struct cli_view *v, const struct json *run)
+{
+    AUTO_BUF struct buf b = BUF_INIT(256);
+    const int64_t due_us = cli_run_due_us(run, v->now_us);
+    if (due_us != 0) {
+        (void)buf_addf(&b, "%s  (in ", json_text(run, "retry_at"));
+        cli_text_age(&b, due_us, v->now_us);
+        (void)buf_addc(&b, ')');
+        row(v, "waits until", buf_str(&b));
+    }
+}
+
 static void run_limits(struct cli_view *v, const struct json *limits)
 {
     if (limits == NULL || limits->type != JSON_OBJECT) {
@@ -280,8 +337,9 @@ static void run_hits(struct cli_view *v, const struct json *list)
     row_if(v, "limits hit", buf_str(&b));
 }
 
-static void run_resources(struct cli_view *v, const struct json *r)
+static void run_resources(struct cli_view *v, const struct json *run)
 {
+    const struct json *r = json_get(run, "resources");
     if (r == NULL || r->type != JSON_OBJECT) {
         return;
     }
@@ -316,7 +374,9 @@ static void run_resources(struct cli_view *v, const struct json *r)
     if (cli_json_num(r, "oom_kills") > 0) {
         (void)buf_addf(&b, ", %.0f out-of-memory kills", cli_json_num(r, "oom_kills"));
     }
+    (void)buf_adds(&b, is_on_disk(run) ? "; the peak includes the page cache of its disk" : "");
     row(v, "memory", buf_str(&b));
+    run_disk(v, run);
 
     buf_reset(&b);
     (void)buf_adds(&b, "read ");
@@ -437,14 +497,16 @@ void cli_view_run(struct cli_view *v, const struct json *run)
     row_if(v, "token", cli_json_str(json_get(run, "cause"), "token"));
     row_if(v, "trace", cli_json_str(json_get(run, "cause"), "traceparent"));
     row_time(v, "created", run, "created_at");
+    run_due(v, run);
     row_time(v, "started", run, "started_at");
     row_time(v, "ended", run, "ended_at");
     buf_reset(&b);
     add_times(run, &b);
     row_if(v, "times", buf_str(&b));
     run_data(v, run);
+    run_outfit(v, run);
     run_limits(v, json_get(run, "limits"));
-    run_resources(v, json_get(run, "resources"));
+    run_resources(v, run);
     row_words(v, "labels", json_get(run, "labels"), ", ");
     run_attempts(v, json_get(run, "attempts"));
 }
@@ -503,7 +565,8 @@ static void job_member(struct cli_view *v, const struct json *job, const struct 
             cli_text_safe(&safe, kind->key);
             job_each(v, buf_cstr(&safe), kind);
         }
-    } else if (strcmp(name, "callbacks") == 0) {
+    } else if (strcmp(name, "callbacks") == 0 ||
+               (strcmp(name, "mounts") == 0 && item->type == JSON_ARRAY)) {
         job_each(v, name, item);
     } else if (item->type == JSON_OBJECT || item->type == JSON_ARRAY) {
         row_words(v, name, item, ", ");
@@ -560,6 +623,57 @@ static void row_load(struct cli_view *v, const struct json *node)
     row(v, "runs", buf_str(&b));
 }
 
+static void node_disk(struct cli_view *v, const struct json *disk)
+{
+    AUTO_BUF struct buf b = BUF_INIT(1024);
+    if (cli_json_num(disk, "bytes") <= 0) {
+        return;
+    }
+    cli_text_bytes(&b, cli_json_num(disk, "bytes"));
+    (void)buf_adds(&b, ", of which runs hold ");
+    cli_text_bytes(&b, cli_json_num(disk, "reserved_bytes"));
+    (void)buf_adds(&b, " and caches ");
+    cli_text_bytes(&b, cli_json_num(disk, "cache_bytes"));
+    (void)buf_adds(&b, " (at most ");
+    cli_text_bytes(&b, cli_json_num(disk, "cache_limit_bytes"));
+    (void)buf_addc(&b, ')');
+    if (!cli_json_null(disk, "mib_per_second")) {
+        (void)buf_addf(&b, ", %.0f MiB/s", cli_json_num(disk, "mib_per_second"));
+    }
+    row(v, "disk", buf_str(&b));
+}
+
+static void row_out(void *arg, struct str text)
+{
+    row(arg, "out", text);
+}
+
+static void node_data(struct cli_view *v, const struct json *node)
+{
+    AUTO_BUF struct buf b = BUF_INIT(8192);
+    node_disk(v, json_get(node, "disk"));
+    for (const struct json *x = json_first(node, "volumes"); x != NULL; x = x->next) {
+        const char *jobs = json_text(x, "jobs");
+        bool read_only = false;
+        (void)json_bool(json_get(x, "read_only"), &read_only);
+        buf_reset(&b);
+        (void)buf_addf(&b, "%s, %s%s%s", json_text(x, "name"), read_only ? "read-only" : "writable",
+                       jobs[0] != '\0' ? ", for the jobs " : "", jobs);
+        row_if(v, "volume", cli_json_null(x, "out") ? buf_str(&b) : STR(""));
+    }
+    for (const struct json *x = json_first(node, "devices"); x != NULL; x = x->next) {
+        const char *warning = json_text(x, "warning");
+        bool in_use = false;
+        (void)json_bool(json_get(x, "in_use"), &in_use);
+        buf_reset(&b);
+        cli_data_device(&b, x);
+        (void)buf_addf(&b, ", %s%s%s", in_use ? "in use" : "free", warning[0] != '\0' ? "; " : "",
+                       warning);
+        row_if(v, "device", cli_json_null(x, "out") ? buf_str(&b) : STR(""));
+    }
+    cli_data_each_out(node, row_out, v);
+}
+
 void cli_view_node(struct cli_view *v, const struct json *node)
 {
     if (v->format == CLI_FORMAT_JSON) {
@@ -597,6 +711,7 @@ void cli_view_node(struct cli_view *v, const struct json *node)
             row_words(v, "cache", cache, ", ");
         }
     }
+    node_data(v, node);
     row_words(v, "rdt", json_get(node, "rdt"), ", ");
     node_capabilities(v, node);
     row_words(v, "labels", json_get(node, "labels"), ", ");

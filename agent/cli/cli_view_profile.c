@@ -220,6 +220,18 @@ static void why_cell(struct cli_table *t, const struct json *c)
         cli_text_safe(&b, cli_json_str(c, "has"));
         (void)buf_addc(&b, ')');
     }
+    if (cli_json_str(c, "detail").n > 0) {
+        (void)buf_adds(&b, ": ");
+        cli_text_safe(&b, cli_json_str(c, "detail"));
+    }
+    bool warm = false;
+    if (json_bool(json_get(c, "caches_warm"), &warm)) {
+        (void)buf_adds(&b, warm ? ", caches warm" : ", caches cold");
+    }
+    if (cli_json_num(c, "data_seconds") > 0) {
+        (void)buf_adds(&b, ", data costs ");
+        cli_text_seconds(&b, cli_json_num(c, "data_seconds"));
+    }
     if (!cli_json_null(c, "fails_there")) {
         (void)buf_adds(&b, ", fails there");
     }

@@ -321,7 +321,8 @@ static int (*const handlers[CLI_COMMANDS])(struct cli_ctx *) = {
     [CLI_BACKUP] = cli_cmd_backup,     [CLI_RESTORE] = cli_cmd_restore,
     [CLI_PROFILE] = cli_cmd_profile,   [CLI_TOP] = cli_cmd_top,
     [CLI_PAUSE] = cli_cmd_pause,       [CLI_RESUME] = cli_cmd_resume,
-    [CLI_PAYLOAD] = cli_cmd_payload,
+    [CLI_PAYLOAD] = cli_cmd_payload,   [CLI_FILES] = cli_cmd_files,
+    [CLI_CACHE] = cli_cmd_cache,
 };
 
 static int prepare(struct cli_ctx *ctx, struct err *e)
@@ -376,7 +377,7 @@ static int run(struct cli_ctx *ctx, int argc, char **argv)
     return handlers[c - cli_commands](ctx);
 }
 
-int cli_main(int argc, char **argv, cli_files_fn *files)
+int cli_main(int argc, char **argv, cli_files_fn *files, cli_survey_fn *survey)
 {
     struct cli_ctx *ctx = mem_zalloc(sizeof(*ctx));
     if (ctx == NULL) {
@@ -384,6 +385,7 @@ int cli_main(int argc, char **argv, cli_files_fn *files)
     }
     buf_init(&ctx->out, CLI_TABLE_MAX);
     ctx->files = files;
+    ctx->survey = survey;
     int code = run(ctx, argc, argv);
     buf_release(&ctx->out);
     ctx->http = cli_http_free(ctx->http);

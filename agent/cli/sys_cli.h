@@ -32,6 +32,7 @@ struct cli_ctx {
     struct buf out;             /* what goes to stdout at the end */
     struct cli_view view;       /* writes to out */
     cli_files_fn *files;        /* for `agent config check` */
+    cli_survey_fn *survey;      /* for `agent doctor` */
     bool tty_err;
     bool closed; /* stdout takes no more: whatever goes on and on has to end */
 };
@@ -187,6 +188,9 @@ int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap
 /* The chain that a run is in (sys_chain.c): {"runs": [each with its "depth"], "more": false}. */
 int cli_chain(struct cli_ctx *ctx, const struct json *run, struct json_doc **ret, struct err *e);
 
+/* Unpacks the tar file at that target into dir (sys_unpack.c). Returns the exit code. */
+int cli_unpack(struct cli_ctx *ctx, const char *target, const char *dir);
+
 /* ---- commands; each returns the exit code ---- */
 
 int cli_cmd_status(struct cli_ctx *ctx);
@@ -196,6 +200,8 @@ int cli_cmd_runs(struct cli_ctx *ctx);
 int cli_cmd_batches(struct cli_ctx *ctx);
 int cli_cmd_logs(struct cli_ctx *ctx);
 int cli_cmd_output(struct cli_ctx *ctx);
+int cli_cmd_files(struct cli_ctx *ctx);
+int cli_cmd_cache(struct cli_ctx *ctx);
 int cli_cmd_inspect(struct cli_ctx *ctx);
 int cli_cmd_explain(struct cli_ctx *ctx);
 int cli_cmd_profile(struct cli_ctx *ctx);

@@ -82,6 +82,37 @@ static void hardware_rows(struct cli_doctor *d, const struct settings *s, const 
     mem_free(f);
 }
 
+static void data_rows(struct cli_ctx *ctx, struct cli_doctor *d, const struct settings *s,
+                      const char *path)
+{
+    AUTO_BUF struct buf text = BUF_INIT(CLI_ANSWER_MAX);
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct json_w w;
+    struct err e;
+
+    json_w_init(&w, &text, false);
+    json_w_obj(&w);
+    int rc = ctx->survey(s, path, &w, &e);
+    if (rc == 0) {
+        json_w_end(&w);
+        rc = json_parse(text.data, text.len, NULL, &doc, &e);
+    }
+    if (rc != 0) {
+        cli_doctor_note(d, CLI_CHECK_DEVICES, CLI_WARN, "%s", e.text);
+        return;
+    }
+    const char *why = json_text(json_root(doc), "no_disks");
+    if (s->node.disk == 0) {
+        cli_doctor_note(d, CLI_CHECK_RUN_DISKS, CLI_WARN, "node.disk is 0");
+    } else if (geteuid() != 0) {
+        cli_doctor_note(d, CLI_CHECK_RUN_DISKS, CLI_SKIPPED, "only root can try them");
+    } else {
+        cli_doctor_note(d, CLI_CHECK_RUN_DISKS, why[0] == '\0' ? CLI_OK : CLI_WARN, "%s",
+                        why[0] == '\0' ? "loop devices and ext4 are there" : why);
+    }
+    cli_doctor_devices(d, json_root(doc));
+}
+
 /* Settings as they are given; the defaults when they are wrong, so that the rest can be looked at.
  */
 static void load(struct cli_ctx *ctx, struct cli_doctor *d, struct settings *s)
@@ -114,6 +145,7 @@ int cli_cmd_doctor(struct cli_ctx *ctx)
         cli_doctor_network(d, s);
         hardware_rows(d, s, path);
         cli_doctor_machine(d, s, path);
+        data_rows(ctx, d, s, path);
         cli_doctor_view(d, &ctx->view);
         code = cli_print(ctx, cli_doctor_exit(d));
     }

@@ -1,4 +1,4 @@
-/* logs and output: a run's streams, raw, also while it runs. */
+/* logs, output, files, payload: what a run wrote or got, raw; its streams also while it runs. */
 #include <errno.h>
 #include <string.h>
 #include <unistd.h>
@@ -230,4 +230,41 @@ int cli_cmd_payload(struct cli_ctx *ctx)
     }
     (void)buf_addf(&target, "/v1/runs/%s/payload", run);
     return copy_stream(ctx, buf_cstr(&target), true, &bytes);
+}
+
+int cli_cmd_files(struct cli_ctx *ctx)
+{
+    const struct cli_args *a = &ctx->args;
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    const char *to = cli_args_value(a, "to");
+    const bool tar = cli_args_has(a, "tar");
+    const bool one = a->pos_len > 1;
+    char run[64];
+    uint64_t bytes = 0;
+    if (one + tar + (to != NULL) > 1) {
+        return cli_fail(CLI_EXIT_USAGE, "PATH, '--tar' and '--to' exclude each other");
+    }
+    if (tar && cli_is_tty(STDOUT_FILENO)) {
+        return cli_fail(CLI_EXIT_USAGE,
+                        "a tar file is not for a terminal: add '> FILE', or use '--to DIR'");
+    }
+    int code = find_run(ctx, run, sizeof(run));
+    if (code != 0) {
+        return code;
+    }
+    (void)buf_addf(&target, "/v1/runs/%s/files%s", run,
+                   one                 ? "/"
+                   : tar || to != NULL ? ".tar"
+                                       : "");
+    if (one) {
+        const struct str path = str_of(a->pos[1]);
+        cli_escape_url(&target, str_starts(path, "./") ? str_slice(path, 2, path.n) : path, true);
+    }
+    cli_target_option(ctx, &target, "attempt");
+    if (to != NULL) {
+        return cli_unpack(ctx, buf_cstr(&target), to);
+    }
+    /* Without a number "the last attempt" may be another one after a break. */
+    return one || tar ? copy_stream(ctx, buf_cstr(&target), cli_args_has(a, "attempt"), &bytes)
+                      : cli_show(ctx, buf_cstr(&target), cli_view_files);
 }

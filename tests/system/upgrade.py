@@ -383,3 +383,23 @@ def back(c, versions, runs):
         assert {**record, "resources": before["resources"]} == before, (before, record)
     works_both_ways(c, "beta" if not newer else "alpha", "gamma")
     print("a downgrade is", "refused: the store is newer" if newer else "taken: the same store")
+
+
+def test_an_old_holder_gets_no_results(make_node, node_with_image):
+    """It would refuse them, and then never hear of the run's end."""
+    if not PREVIOUS.exists():
+        pytest.skip("no binary of the previous release: make previous (it needs its commit)")
+    new = node_with_image(node__name="new", store__replicas_min=2)
+    faults.put_job(new, "makes", shell("echo said; echo x > /out/x", files="/out",
+                                       require=["node.name=new"]))
+    old = make_node(start=False, node__name="old", gossip__join=new.settings["gossip.listen"])
+    old.binary = str(PREVIOUS)
+    old.start()
+    run = new.wait_run(faults.trigger(new, "makes"))["id"]
+    faults.await_copied_ends(old)
+    assert (old.data / "db" / "outputs" / f"{run}.1" / "stdout").read_bytes() == b"said\n"
+    assert new.cli("files", run, "x").stdout == b"x\n"
+    assert new.http("GET", "/v1/caches").json() == {"caches": [], "partial": []}
+    r = new.http("PUT", "/v1/jobs/takes", shell("true", triggers={
+        "after": [{"job": "makes", "payload": "files"}]}))
+    assert r.status == 409 and r.json()["detail"].endswith("upgrade old"), r.body

@@ -1,0 +1,81 @@
+/* Disks, volumes and devices in words, for the views of nodes and for the doctor. */
+#include "agent/cli/cli_internal.h"
+
+void cli_data_count(struct buf *out, double n)
+{
+    const uint64_t all = n > 0 && n < 1e18 ? (uint64_t)n : 0;
+    uint64_t unit = 1;
+
+    while (all / unit >= 1000) {
+        unit *= 1000;
+    }
+    (void)buf_addf(out, "%u", (unsigned)(all / unit));
+    while ((unit /= 1000) != 0) {
+        (void)buf_addf(out, ",%03u", (unsigned)(all / unit % 1000));
+    }
+}
+
+void cli_data_offered(struct buf *out, const struct json *node)
+{
+    const size_t from = out->len;
+    unsigned usable = 0;
+
+    for (const struct json *v = json_first(node, "volumes"); v != NULL; v = v->next) {
+        bool read_only = false;
+        (void)json_bool(json_get(v, "read_only"), &read_only);
+        if (cli_json_null(v, "out")) {
+            (void)buf_addf(out, "%s%s%s", out->len > from ? "," : "", json_text(v, "name"),
+                           read_only ? "(ro)" : "");
+        }
+    }
+    /* Devices of one kind stand together. */
+    for (const struct json *d = json_first(node, "devices"); d != NULL; d = d->next) {
+        usable += cli_json_null(d, "out") ? 1 : 0;
+        if (usable != 0 && !str_eq(cli_json_str(d, "kind"), cli_json_str(d->next, "kind"))) {
+            (void)buf_addf(out, "%s%u*%s", out->len > from ? "," : "", usable,
+                           json_text(d, "kind"));
+            usable = 0;
+        }
+    }
+}
+
+void cli_data_device(struct buf *out, const struct json *device)
+{
+    struct str name = { NULL, 0 };
+
+    (void)json_str(json_first(device, "names"), &name);
+    (void)buf_addf(out, "%s=", json_text(device, "kind"));
+    (void)buf_addstr(out, name);
+}
+
+void cli_data_each_out(const struct json *node, void (*fn)(void *arg, struct str text), void *arg)
+{
+    AUTO_BUF struct buf b = BUF_INIT(8192);
+    const struct json *disk = json_get(node, "disk");
+
+    if (!cli_json_null(disk, "out")) {
+        (void)buf_addf(&b, "runs get no disks and no caches: %s", json_text(disk, "out"));
+        fn(arg, buf_str(&b));
+    }
+    for (const struct json *v = json_first(node, "volumes"); v != NULL; v = v->next) {
+        if (!cli_json_null(v, "out")) {
+            buf_reset(&b);
+            (void)buf_addf(&b, "volume %s is out: %s", json_text(v, "name"), json_text(v, "out"));
+            fn(arg, buf_str(&b));
+        }
+    }
+    for (const struct json *d = json_first(node, "devices"); d != NULL; d = d->next) {
+        if (!cli_json_null(d, "out")) {
+            buf_reset(&b);
+            (void)buf_adds(&b, "device ");
+            cli_data_device(&b, d);
+            (void)buf_addf(&b, " is out: %s", json_text(d, "out"));
+            fn(arg, buf_str(&b));
+        }
+    }
+    for (const struct json *p = json_first(node, "device_problems"); p != NULL; p = p->next) {
+        buf_reset(&b);
+        (void)buf_addf(&b, "%s has a problem: %s", json_text(p, "file"), json_text(p, "why"));
+        fn(arg, buf_str(&b));
+    }
+}
