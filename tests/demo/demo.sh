@@ -5,8 +5,8 @@
 #
 # A real root file system (busybox and the openssl program with its libraries) becomes an OCI
 # layout, skopeo pushes it, the job encrypts 64 MiB (AES-256-CTR, then HMAC-SHA256 over IV and
-# ciphertext), and the result is checked here by decrypting. A second job encrypts 2 GiB on a disk of
-# its own, in 128 MiB of memory. At the end nothing may be left: no process, mount, loop device,
+# ciphertext), and the result is checked here by decrypting. A second job encrypts 2 GiB on a disk
+# of its own, in 128 MiB of memory. At the end nothing may be left: no process, mount, loop device,
 # cgroup or file.
 set -euo pipefail
 

@@ -129,7 +129,7 @@ def test_libraries_links_and_variables_come_with_a_device(node, vendor):
         hook("update-ldcache", "--folder", "/opt/card")], mounts=[
         {"hostPath": str(library), "containerPath": "/opt/card/libcard.so.550.1",
          "options": ["ro", "bind"]}])
-    script = "echo $CARDS $LD_LIBRARY_PATH; head -c 4 /opt/card/libcard.so; : > /opt/card/libcard.so"
+    script = "cd /opt/card; echo $CARDS $LD_LIBRARY_PATH; head -c 4 libcard.so; : > libcard.so"
 
     def run():
         r = ran(node, script, env={"LD_LIBRARY_PATH": "/own"}, **ONE)

@@ -11,6 +11,8 @@ import urllib.request
 import pytest
 
 from conftest import AGENT, free_port, wait_for
+from data_jobs import directory, finish, needs_loop
+from test_devices import KIND, Vendor
 from test_tls import tls_ready
 
 ROOT = os.path.join(os.path.dirname(__file__), "../..")
@@ -84,6 +86,30 @@ def test_the_calls_of_jobs_md_run(node_with_image, paste, tmp_path):
         assert node.wait_run(run)["state"] == "succeeded"
         assert node.http("GET", f"/v1/runs/{run}/output").body == b"9 -w 800\npicture"
     assert node.run(later)["state"] == "queued" and node.run(later)["scheduled_at"]
+
+
+@needs_loop
+def test_the_data_examples_of_jobs_md_run(make_node, paste, tmp_path):
+    conf, *examples = sorted(blocks("packaging/JOBS.md", "## Data", "## Options of one run"),
+                             key=lambda b: not b.startswith("[volumes]"))
+    (directory(tmp_path / "srv/data") / "a-data-set").touch()
+    directory(tmp_path / "srv/shared", 5000)
+    (tmp_path / "agent.conf").write_text(conf.replace("/srv", f"{tmp_path}/srv") + "\n")
+    vendor = Vendor(tmp_path)
+    vendor.file.write_text(vendor.file.read_text().replace(KIND, "nvidia.com/gpu"))
+    node = make_node(config=tmp_path / "agent.conf", **vendor.settings)
+    image = next(b for b in blocks("README.md", "## The first jobs") if "agent push" in b)
+    assert paste(image, AGENT_ADDR=node.addr).returncode == 0
+    done = [paste(lines, AGENT_ADDR=node.addr) for lines in examples]
+    assert [p for p in done if p.returncode != 0] == []
+    disk, volume, cache, files, devices = (p.stdout.decode() for p in done)
+    assert re.search(r"^disk +peak 200(\.\d)? MiB of 2 GiB", disk, re.M), disk
+    assert "a-data-set" in volume
+    assert re.search(r"^1\n2\n.*\n.*count +seen", cache, re.M), cache
+    assert "answer.txt\n42\n" in files and (tmp_path / "results/answer.txt").read_text() == "42\n"
+    used = wait_for(lambda: node.cli("runs", "-q", "-j", "use").stdout.decode().strip())
+    assert finish(node, used)["said"] == "42\n"
+    assert finish(node, re.search(r"01\w{24}", devices)[0])["said"].startswith("nvidia.com/gpu=")
 
 
 def test_cluster_md_closes_a_cluster(paste, tmp_path):

@@ -39,7 +39,7 @@ DEBIAN_ROOT = os.path.join(HERE, "..", "..", "packaging", "debian-root")
 
 # What the initial file system needs to mount the disk, then what the guests use.
 BOOT_MODULES = ["virtio_blk", "virtio_pci"]
-GUEST_MODULES = ["overlay", "veth", "virtio_net",
+GUEST_MODULES = ["overlay", "loop", "veth", "virtio_net",
                  # network nat
                  "nft_chain_nat", "nft_connlimit", "nft_ct", "nft_limit", "nft_masq",
                  "nft_reject_inet", "cls_bpf", "sch_ingress", "tcp_diag"]
