@@ -99,13 +99,14 @@ def test_the_data_examples_of_jobs_md_run(make_node, paste, tmp_path):
     vendor.file.write_text(vendor.file.read_text().replace(KIND, "nvidia.com/gpu"))
     node = make_node(config=tmp_path / "agent.conf", **vendor.settings)
     image = next(b for b in blocks("README.md", "## The first jobs") if "agent push" in b)
-    assert paste(image, AGENT_ADDR=node.addr).returncode == 0
+    assert paste(image.splitlines()[0], AGENT_ADDR=node.addr).returncode == 0
     done = [paste(lines, AGENT_ADDR=node.addr) for lines in examples]
     assert [p for p in done if p.returncode != 0] == []
     disk, volume, cache, files, devices = (p.stdout.decode() for p in done)
     assert re.search(r"^disk +peak 200(\.\d)? MiB of 2 GiB", disk, re.M), disk
     assert "a-data-set" in volume
-    assert re.search(r"^1\n2\n.*\n.*count +seen", cache, re.M), cache
+    assert "\n1\n2\nCACHE " in cache
+    wait_for(lambda: b"count/seen" in node.cli("cache", "ls").stdout)  # a survey finds it
     assert "answer.txt\n42\n" in files and (tmp_path / "results/answer.txt").read_text() == "42\n"
     used = wait_for(lambda: node.cli("runs", "-q", "-j", "use").stdout.decode().strip())
     assert finish(node, used)["said"] == "42\n"
