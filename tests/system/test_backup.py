@@ -193,3 +193,13 @@ def test_wrong_words(tmp_path):
         assert agent(*args).returncode == 2
     assert agent("backup", tmp_path / "b", f"--node.data_dir={tmp_path}/none").returncode == 1
     assert not list(tmp_path.iterdir())
+
+
+def test_a_runs_results_are_in_it(full, tmp_path):
+    full.cli("submit", IMAGE, "--wait", "--files", "/out", "--", "sh", "-c", "echo kept > /out/a")
+    run = full.cli("runs", "-q", "-n", "1").stdout.decode().strip()
+    assert agent("backup", tmp_path / "backup", *places(full)).returncode == 0
+    full.stop()
+    full.data.rename(tmp_path / "old")
+    assert agent("restore", tmp_path / "backup", *places(full)).returncode == 0
+    assert full.start().cli("files", run, "a").stdout == b"kept\n"
