@@ -79,7 +79,7 @@ static void tell_device_names(const struct stock *s, struct telling *t)
     for (const struct unit *u = s->units; u < s->units + s->units_len; u++) {
         const struct str kind = stock_unit_kind(u);
         const struct json *v = stock_unit_is_usable(u) ? json_first(u->device, "names") : NULL;
-        for (struct str name; json_str(v, &name); v = v->next) {
+        for (struct str name; v != NULL && json_str(v, &name); v = v->next) {
             char n[24];
             if (!str_eqs(name, "all")) {
                 (void)tell(t, number(n, count_named(s, kind, name)), ROUTE_FACT_DEVICE "%.*s/%.*s",

@@ -177,9 +177,10 @@ static uint64_t mark_caches(const struct route_request *req, const struct route_
     return most_us;
 }
 
+/* 0 when the speed is not known. */
 static uint64_t io_us(uint64_t bytes, uint32_t mib_per_s)
 {
-    return (bytes >> 20) * 1000000 / mib_per_s;
+    return mib_per_s != 0 ? (bytes >> 20) * 1000000 / mib_per_s : 0;
 }
 
 /* A disk whose speed nobody knows is taken to be as fast as the fastest. */
