@@ -174,6 +174,10 @@ $(B)/$1/gen/%.o: $(B)/gen/%.c $(B)/$1/.flags
 endef
 $(foreach f,obj san tsan cov clang fuzz,$(eval $(call flavour,$f)))
 
+# No run waits for this code, so it is made small rather than fast.
+$(addprefix $(B)/obj/,agent/cli/%.o agent/hardware/%.o common/conf%.o common/settings%.o): \
+	private CFLAGS_obj += -Os
+
 $(B)/gen/version.c: FORCE
 	@mkdir -p $(@D); new=$$(packaging/gen-version $(VERSION)); \
 		echo "$$new" | cmp -s - $@ || echo "$$new" > $@

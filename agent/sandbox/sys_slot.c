@@ -193,7 +193,7 @@ static int build_send(struct slot *s, const struct run_order *o, struct err *e)
     }
     int fds[SPAWN_FDS_MAX];
     memcpy(fds, s->home.fds, sizeof(fds));
-    fds[SPAWN_FD_SPEC] = s->key != NULL ? s->key->fd : o->spec_fd;
+    fds[SPAWN_FD_SPEC] = s->key != NULL ? s->key->fd : o != NULL ? o->spec_fd : -1;
     fds[SPAWN_FD_SOCK] = sock[1];
     fds[SPAWN_FD_CGROUP] = s->l->cg.version == 2 ? s->dirs.fd[CG_V2] : -1;
     fds[SPAWN_FD_NET] = s->file.nat ? sandbox_nat_netns(s) : -1;
