@@ -97,6 +97,13 @@ static bool changes_groups(const struct slot *s)
     return s->dirs.fd[CG_MEMORY] >= 0;
 }
 
+/* Its spawner has an /etc/resolv.conf that the host has replaced. Nothing is built ahead in it, so
+ * that sandbox_slot_trim() finds it free. */
+static bool is_stale(const struct slot *s)
+{
+    return s->resolv_seen != s->l->resolv_changes;
+}
+
 /* To free a large disk takes seconds. */
 static bool cleans_long(const struct slot *s)
 {
@@ -180,7 +187,7 @@ bool sandbox_pool_refill(struct launcher *l, bool busy)
     uint64_t now = sys_mono_ms();
     struct slot *s = NULL;
     for (uint32_t i = 0; i < l->slots_len && s == NULL; i++) {
-        s = l->slots[i].state == SLOT_FREE ? &l->slots[i] : NULL;
+        s = l->slots[i].state == SLOT_FREE && !is_stale(&l->slots[i]) ? &l->slots[i] : NULL;
     }
     if (s == NULL || l->pressed || l->stopping || !list_empty(&l->waiting) ||
         boxes_of(l, NULL) >= l->settings->sandbox.prepared) {
@@ -210,7 +217,7 @@ void sandbox_pool_trim(struct launcher *l)
     }
     for (uint32_t i = 0; i < l->slots_len; i++) {
         struct slot *s = &l->slots[i];
-        if (boxed(s) && (l->pressed || s->key == NULL ||
+        if (boxed(s) && (l->pressed || s->key == NULL || is_stale(s) ||
                          boxes_of(l, s->key) > sandbox_pool_wanted(&s->key->use, now))) {
             sandbox_slot_drop(s);
         }
