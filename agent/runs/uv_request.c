@@ -273,6 +273,9 @@ static void on_copy_to_change(void *arg, int status, const struct run *run, cons
         request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL, "there is no run %s", id);
     } else if (!run_is_ended(run)) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "the run has not ended");
+    } else if (run_is_of_batch(run)) { /* its batch makes it anew when it hears this */
+        request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL,
+                     "the node that owned run %s is not there: retry its batch", id);
     } else {
         const char *owner = member_name(r->node, run_owner(run));
         request_fail(r, ANSWER_CONFLICT, 0, NULL,

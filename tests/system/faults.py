@@ -98,7 +98,8 @@ def go_on(nodes, count=1):
     """Ends the pause of so many jobs, as soon as they are in it."""
     wait_until(f"{count} jobs pause", lambda: len(pausing(nodes)) >= count)
     for pid in pausing(nodes):
-        os.kill(pid, signal.SIGTERM)
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGTERM)
         await_death(pid)
 
 

@@ -45,8 +45,11 @@ def test_the_heir_cancels_one_and_hands_all_outputs_of_another_on(cluster):
     wait_until("the heir takes the cancel", lambda: a.http(
         "POST", f"/v1/batches/{dropped['id']}/cancel").status == 202, 40, 0.1)
     assert wait_until("it has ended", lambda: ended_at(b, dropped))["counts"]["cancelled"] == 4
-    faults.go_on([b])
-    done = wait_until("it has ended", lambda: ended_at(a, kept), 40)
+
+    def ended_without_pauses():
+        faults.go_on([b], 0)  # an heir may execute the run again, and it pauses again then
+        return ended_at(a, kept)
+    done = wait_until("it has ended", ended_without_pauses, 40)
     assert (done["state"], done["counts"]["succeeded"]) == ("failed", 3), done
     (run,) = ended_runs(a, "next", 1)
     assert run["cause"]["run"] == kept["id"] and faults.output(a, run["id"]) == b"1\n2\n3\n4\n"
