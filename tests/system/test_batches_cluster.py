@@ -24,7 +24,14 @@ def test_the_owner_dies_at_half(cluster):
     g.kill()
     wait_until("another node goes on with it",
                lambda: a.http("GET", f"/v1/batches/{b['id']}").status == 200, 40, 0.2)
-    done = wait_until("it has ended", lambda: ended_at(a, b), 90, 0.2)
+    try:
+        done = wait_until("it has ended", lambda: ended_at(a, b), 90, 0.2)
+    except AssertionError as e:
+        waiting = [r for n in (a, c["beta"])
+                   for r in n.http("GET", f"/v1/runs?limit=1000&batch={b['id']}").json()["runs"]
+                   if r["state"] != "succeeded"]
+        raise AssertionError(f"{e}\n{a.http('GET', '/v1/batches/' + b['id']).body}\n{waiting[:3]}\n"
+                             f"{a.log()[-1500:]}\n{c['beta'].log()[-1500:]}") from None
     assert done["state"] == "succeeded" and done["counts"]["succeeded"] == 400, done
     assert output(a, b) == lines.replace(b"\n", b"")
 

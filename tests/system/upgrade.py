@@ -377,7 +377,9 @@ def back(c, versions, runs):
     c.whole()
     for run, before in told.items():
         record = node.run(run)
-        # The old release does not know of all that a new one counts.
+        # The old release does not know a run's cause, nor all that a new one counts.
+        if "cause" not in record:
+            before.pop("cause", None)
         used = record["resources"] or {}
         assert used.items() <= (before["resources"] or {}).items(), (before, record)
         assert {**record, "resources": before["resources"]} == before, (before, record)
