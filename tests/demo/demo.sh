@@ -240,6 +240,12 @@ step "9. Nothing stays"
 cgroups=$(groups_of "$node")
 [ -n "$cgroups" ] || echo "(no cgroup of the node's slots was seen: nothing to look for there)"
 stop_node
-! grep -qs "$dir" /sys/block/loop*/loop/backing_file || die "a loop device stays"
+# The kernel lets go of a loop device after its last mount, when it has freed the file.
+has_loop_device() { grep -qs "$dir" /sys/block/loop*/loop/backing_file; }
+for _ in $(seq 300); do
+    has_loop_device || break
+    sleep 0.1
+done
+! has_loop_device || die "a loop device stays"
 # shellcheck disable=SC2086 # a list
 nothing_stays $cgroups
