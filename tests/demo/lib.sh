@@ -39,7 +39,7 @@ groups_of() {
             cut -d: -f3 "/proc/$child/cgroup" 2>/dev/null || true
         done
     done | grep -o '^/.*agent-[0-9a-f]*' | sort -u | while read -r path; do
-        find /sys/fs/cgroup -maxdepth 6 -type d -path "*${path#/}" 2>/dev/null
+        find /sys/fs/cgroup -maxdepth 6 -type d -path "*${path#/}" 2>/dev/null || true
     done | sort -u
 }
 
