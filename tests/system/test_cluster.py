@@ -479,12 +479,13 @@ def test_an_image_that_has_run_here_outlives_its_node(own_cluster, image_tar):
 def test_an_image_outlives_the_only_node_that_it_was_pushed_to(own_cluster):
     c = own_cluster()
     a, b, g = c
-    lab_image.push(a, "once:1", [lab_image.base_layer(),
-                                 lab_image.layer(lab_image.entry("file", "f", b"x" * 9999))])
+    digest = lab_image.push(a, "once:1", [
+        lab_image.base_layer(), lab_image.layer(lab_image.entry("file", "f", b"x" * 9999))])
 
     def copied():
         """one other node has a copy"""
-        return [x for x in (b, g) if "has a copy here" in x.log()]
+        # The fixture's image may have been copied, too, before it was pushed to all.
+        return [x for x in (b, g) if f"image {digest} has a copy here" in x.log()]
     assert len(wait_for(copied, 30)) == 1
     time.sleep(2)  # the third one does not follow
     assert len(copied()) == 1

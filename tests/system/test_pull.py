@@ -279,9 +279,10 @@ def test_logins_as_the_file_has_them_now(registry, make_node, tmp_path):
     assert "secret" not in node.log() and "renewed" not in node.log()
 
 
-@pytest.mark.parametrize("said", ["3600", email.utils.formatdate(time.time() + 3600, usegmt=True)])
-def test_a_pull_rate_limit(registry, make_node, said):
+@pytest.mark.parametrize("form", ["seconds", "date"])
+def test_a_pull_rate_limit(registry, make_node, form):
     """A pull does not wait for an hour, but says what the registry says, and until when."""
+    said = "3600" if form == "seconds" else email.utils.formatdate(time.time() + 3600, usegmt=True)
     registry.refusal = (429, {"Retry-After": said}, b'{"errors":[{"code":"TOOMANYREQUESTS",'
                         b'"message":"You have reached your pull rate limit.\\u001b[2J"}]}')
     node = make_node(registry__upstreams=f"hub=http://{registry.addr}")
