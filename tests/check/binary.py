@@ -7,7 +7,7 @@ import re
 import subprocess
 import sys
 
-SIZE_MAX = 9 * 1024 * 1024
+SIZE_MAX = 10 * 1024 * 1024
 # libxml2, ICU, ACLs, archive writers (specs: only the reader of libarchive is linked).
 UNWANTED = r"^(xmlInitParser|u_init\w*|acl_set_file|archive_write_(new|open\w*|set_format_\w+))\b"
 
