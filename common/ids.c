@@ -4,6 +4,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "common/insist.h"
+
 static const uint64_t ulid_tail_mask = (UINT64_C(1) << 48) - 1;
 static const char ulid_digits[] = "0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 
@@ -111,6 +113,36 @@ int ulid_parse(struct str s, struct ulid *ret)
     }
     put_be(ret->b, hi, 8);
     put_be(ret->b + 8, lo, 8);
+    return 0;
+}
+
+/* The bytes of a UUID's five groups. */
+static const size_t uuid_groups[] = { 4, 2, 2, 2, 6 };
+
+void ulid_format_uuid(struct ulid id, char dst[UUID_TEXT_CAP])
+{
+    for (size_t i = 0, at = 0; i < ARRAY_LEN(uuid_groups); at += uuid_groups[i++]) {
+        str_hex(dst + 2 * at + i, id.b + at, uuid_groups[i]);
+        if (i > 0) {
+            dst[2 * at + i - 1] = '-';
+        }
+    }
+}
+
+int ulid_parse_uuid(struct str s, struct ulid *ret)
+{
+    struct ulid id;
+
+    if (s.n != UUID_TEXT_CAP - 1) {
+        return -EINVAL;
+    }
+    for (size_t i = 0, at = 0; i < ARRAY_LEN(uuid_groups); at += uuid_groups[i++]) {
+        const struct str group = { s.p + 2 * at + i, 2 * uuid_groups[i] };
+        if ((i > 0 && group.p[-1] != '-') || str_unhex(group, id.b + at, uuid_groups[i]) != 0) {
+            return -EINVAL;
+        }
+    }
+    *ret = id;
     return 0;
 }
 

@@ -13,7 +13,7 @@
 
 #include "common/str.h"
 
-enum { ULID_TEXT_LEN = 26, ULID_TEXT_CAP = 27, TIME_TEXT_CAP = 32 };
+enum { ULID_TEXT_LEN = 26, ULID_TEXT_CAP = 27, UUID_TEXT_CAP = 37, TIME_TEXT_CAP = 32 };
 
 struct ulid {
     uint8_t b[16];
@@ -37,6 +37,9 @@ struct ulid ulid_first_at(uint64_t ms); /* no id of that millisecond is lower */
 int64_t ulid_behind(struct ulid first, struct ulid id);
 void ulid_format(struct ulid id, char dst[ULID_TEXT_CAP]);
 int ulid_parse(struct str s, struct ulid *ret); /* 26 characters, either case; -EINVAL */
+/* The same 128 bits written as a UUID, as Lambda's clients expect an id. */
+void ulid_format_uuid(struct ulid id, char dst[UUID_TEXT_CAP]);
+int ulid_parse_uuid(struct str s, struct ulid *ret); /* -EINVAL */
 bool ulid_eq(struct ulid a, struct ulid b);
 int ulid_cmp(struct ulid a, struct ulid b);
 uint64_t ulid_ms(struct ulid id);

@@ -144,8 +144,9 @@ struct settings_sandbox {
     uint64_t log_bytes;
     uint64_t shm_bytes;
     uint64_t nofile;
-    uint64_t core_bytes; /* RLIMIT_CORE */
-    uint64_t prepared;   /* sandboxes kept ready; 0: none */
+    uint64_t core_bytes;   /* RLIMIT_CORE */
+    uint64_t prepared;     /* sandboxes kept ready; 0: none */
+    uint64_t idle_workers; /* 0: four for each slot */
 };
 
 struct settings_volumes {

@@ -348,6 +348,10 @@ static const struct conf_key keys[] = {
           "The most sandboxes that wait ready for the next run of a job in use, one per slot.\n"
           "Each takes about 1 MiB beside what node.memory gives to runs; while the machine is short\n"
           "of memory none waits. none: each is built when its run comes." },
+    { AT(sandbox, idle_workers), .key = "idle_workers", .type = CONF_INT, .def = "auto", .min = 1,
+      .max = 4096, .zero = "auto",
+      .help = "The most workers that wait for their job's next payload. They use memory of\n"
+              "node.memory, and end when a run needs it. auto: four for each of node.slots." },
 
     /* --- volumes --- */
     { AT(volumes, lines), .key = "NAME", .type = CONF_NAMED, .def = "", .reloadable = true,

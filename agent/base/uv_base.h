@@ -61,7 +61,9 @@ struct node_part {
                           const struct run *run);             /* unfinished, of an earlier life */
     void (*run_ended)(struct node *n, const struct run *run); /* durably */
     void (*run_let_go)(struct node *n, struct ulid run);      /* it is another node's from now on */
-    void (*forget)(struct node *n, const void *arg);          /* as query_forget() */
+    /* Lowers *at_us to the next time at which a schedule of this job fires. */
+    void (*next_firing)(struct node *n, const char *job, int64_t *at_us);
+    void (*forget)(struct node *n, const void *arg); /* as query_forget() */
     /* Nothing new is asked for, and done(n) comes when all answers have. In reverse order. */
     void (*close)(struct node *n, void (*done)(struct node *n));
     void (*release)(struct node *n); /* the last; in reverse order */
@@ -84,6 +86,8 @@ struct node_dirs {
     int samples;  /* of ended attempts */
     int guests;   /* notes about other nodes' attempts here */
     int outputs;  /* what attempts elsewhere wrote */
+    int answers;  /* what workers here answered and logged, by attempt; their own logs */
+    int workers;  /* notes about the workers that live here */
     int copies;   /* payloads of other nodes' runs */
     int ahead;    /* those whose records are to follow */
     int programs; /* what images' programs need */

@@ -40,6 +40,7 @@ static int dirs_open(struct node *n, struct err *e)
         { "db/samples", &n->dirs.samples, true }, { "db/guests", &n->dirs.guests, true },
         { "db/outputs", &n->dirs.outputs, true }, { "db/copies", &n->dirs.copies, true },
         { "db/ahead", &n->dirs.ahead, true },     { "db/programs", &n->dirs.programs, true },
+        { "db/answers", &n->dirs.answers, true }, { "db/workers", &n->dirs.workers, true },
     };
     char path[SETTINGS_PATH_MAX + 16];
     int rc = 0;
@@ -104,7 +105,8 @@ static void close_store(struct node *n, void (*done)(struct node *n))
 static void release(struct node *n)
 {
     int *const fds[] = { &n->dirs.runs,    &n->dirs.spool,  &n->dirs.samples, &n->dirs.guests,
-                         &n->dirs.outputs, &n->dirs.copies, &n->dirs.ahead,   &n->dirs.programs };
+                         &n->dirs.outputs, &n->dirs.copies, &n->dirs.ahead,   &n->dirs.programs,
+                         &n->dirs.answers, &n->dirs.workers };
 
     n->watches = watch_free_all(n->watches);
     n->feed = feed_free(n->feed);

@@ -91,6 +91,21 @@ void executor_data_json(const struct node *n, struct json_w *w);
  * it knew of, or -Exxx: the launcher cannot be asked. */
 int executor_forget_caches(struct node *n, struct str job, struct str name);
 
+/* ---- workers ---- */
+
+/* Writes an object for each worker of this node into an array that is open. job: empty for all
+ * jobs. ended: the last ones that have ended, too. */
+void executor_workers_json(struct node *n, struct str job, bool ended, struct json_w *w);
+/* Writes one such object. False: this node knows no such worker. ulid_node() of a worker's id is
+ * its node. */
+bool executor_worker_json(struct node *n, struct ulid id, struct json_w *w);
+/* An idle worker ends at once, a busy one after its runs. False: this node knows no such worker. */
+bool executor_worker_stop(struct node *n, struct ulid id);
+/* The worker's own log, as the stream SANDBOX_STDERR. -ENOENT: it has logged nothing. */
+int executor_worker_log(struct node *n, struct ulid id, struct sandbox_output **ret, struct err *e);
+/* What placement is told of them. */
+void executor_workers_tell(struct node *n, struct route_workers *ret);
+
 /* ---- the end of a life, and what it leaves ---- */
 
 /* Asks the launcher what an earlier life left. */

@@ -182,7 +182,8 @@ void learn_profile(struct node *n, const struct job *job, struct str payload, st
     } else if (header.n != 0) {
         run_set_text(run->profile, sizeof run->profile, header);
     }
-    bool is_counted = job->policy.concurrency_per_key != 0 || job->rate_per_key.starts != 0;
+    bool is_counted = job->policy.concurrency_per_key != 0 || job->rate_per_key.starts != 0 ||
+                      job->worker.per_key;
     if (!is_counted &&
         !route_learn_fits(learn_model(n), learn_name(run, true, name), run->revision)) {
         run->profile[0] = '\0'; /* one value too many: it counts in the whole */

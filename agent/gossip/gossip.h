@@ -83,7 +83,8 @@ enum {
     /* Holds the queues of paused jobs, and lets runs wait for longer than 24 hours; to "callers"
      * and to secrets as variables. */
     GOSSIP_FEATURE_CALLS = 1 << 5,
-    GOSSIP_FEATURE_DATA = 1 << 6, /* disks, "mounts", "devices" and "files" of job documents */
+    GOSSIP_FEATURE_DATA = 1 << 6,    /* disks, "mounts", "devices" and "files" of job documents */
+    GOSSIP_FEATURE_WORKERS = 1 << 7, /* "worker" of job documents, and /v1/workers */
 };
 
 /* Sets *ret_len (<= GOSSIP_META_OWN_MAX). */

@@ -173,6 +173,7 @@ struct job *job_free(struct job *j)
         job_list_release(&j->prefer);
         job_list_release(&j->secrets);
         job_list_release(&j->callers);
+        job_list_release(&j->context);
         mem_free(j->workdir);
         mem_free(j->needs);
         mem_free(j->files);
@@ -194,7 +195,7 @@ struct job *job_dup(const struct job *j)
     if (d == NULL) {
         return NULL;
     }
-    d->entrypoint = d->command = d->env = (struct job_list){ 0 };
+    d->entrypoint = d->command = d->env = d->context = (struct job_list){ 0 };
     d->require = d->prefer = d->egress = d->secrets = d->callers = (struct job_list){ 0 };
     d->workdir = j->workdir != NULL ? mem_strdup(j->workdir) : NULL;
     d->user = j->user != NULL ? mem_strdup(j->user) : NULL;
@@ -216,7 +217,8 @@ struct job *job_dup(const struct job *j)
         list_dup(&j->entrypoint, &d->entrypoint) != 0 || list_dup(&j->command, &d->command) != 0 ||
         list_dup(&j->env, &d->env) != 0 || list_dup(&j->require, &d->require) != 0 ||
         list_dup(&j->egress, &d->egress) != 0 || list_dup(&j->prefer, &d->prefer) != 0 ||
-        list_dup(&j->secrets, &d->secrets) != 0 || list_dup(&j->callers, &d->callers) != 0) {
+        list_dup(&j->secrets, &d->secrets) != 0 || list_dup(&j->callers, &d->callers) != 0 ||
+        list_dup(&j->context, &d->context) != 0) {
         return job_free(d);
     }
     return d;
@@ -240,9 +242,9 @@ static void w_list(struct json_w *w, const char *key, const struct job_list *l)
     json_w_end(w);
 }
 
-static void w_env(struct json_w *w, const struct job_list *env)
+void job_w_env(struct json_w *w, const char *key, const struct job_list *env)
 {
-    json_kv_obj(w, "env");
+    json_kv_obj(w, key);
     for (size_t i = 0; i < env->n; i++) {
         size_t n = env_name_len(env->v[i]);
         json_w_keystr(w, (struct str){ env->v[i], n });
@@ -328,7 +330,7 @@ static void w_program(struct json_w *w, const struct job *j)
     if (j->has_command) {
         w_list(w, "command", &j->command);
     }
-    w_env(w, &j->env);
+    job_w_env(w, "env", &j->env);
     if (j->workdir != NULL) {
         json_kv_cstr(w, "workdir", j->workdir);
     }
@@ -351,6 +353,7 @@ static void w_job(struct json_w *w, const struct job *j, bool shown)
     w_program(w, j);
     w_limits(w, &j->limits);
     job_w_data(w, j);
+    job_w_worker(w, j);
     if (j->has_egress) {
         w_list(w, "egress", &j->egress);
     }

@@ -212,6 +212,7 @@ static const struct field job_fields[] = {
     { "user", job_parse_user, M_DEFINES },
     { "stop_signal", job_parse_stop_signal, M_DEFINES },
     { "init", job_parse_init, M_DEFINES },
+    { "worker", job_parse_worker, M_JOB },
     { "network", job_parse_network, M_DEFINES },
     { "egress", job_parse_egress, M_DEFINES },
     { "secrets", job_parse_secrets, M_JOB },
@@ -396,6 +397,7 @@ static int parse_tree(struct job_parse *p, const struct json *root, struct err *
         job_parse_fields(p, root, job_fields, ARRAY_LEN(job_fields));
         job_parse_add_args(p);
         job_parse_check_data(p);
+        job_parse_check_worker(p, root);
         check_whole(p);
     }
     if (p->r != 0) {

@@ -79,7 +79,10 @@ void job_parse_env(struct job_parse *p, const struct json *v)
         char where[64];
         struct str s;
         (void)snprintf(where, sizeof where, "env.%.*s", STR_ARG(str_slice(item->key, 0, 50)));
-        if (!job_parse_env_name(p, where, item->key)) {
+        struct job_list *list = job_parse_env_name(p, where, item->key)
+                                    ? job_parse_env_list(p, where, item->key)
+                                    : NULL;
+        if (list == NULL) {
             continue;
         }
         if (!json_str(item, &s)) {
@@ -87,7 +90,7 @@ void job_parse_env(struct job_parse *p, const struct json *v)
         } else if (s.n + item->key.n + 1 > JOB_ARG_BYTES_MAX) {
             job_parse_bad(p, where, "has %zu bytes; name and value may have %d", s.n,
                           JOB_ARG_BYTES_MAX);
-        } else if (job_env_set(&p->j->env, item->key, s) != 0) {
+        } else if (job_env_set(list, item->key, s) != 0) {
             p->r = -ENOMEM;
             return;
         }

@@ -62,6 +62,21 @@ enum job_init {
     JOB_INIT_JOB, /* the job's own program */
 };
 
+/* How a job's worker is given its payloads. */
+enum job_speaks { JOB_NO_WORKER, JOB_SPEAKS_LAMBDA, JOB_SPEAKS_HTTP };
+enum { JOB_WORKER_PATH_CAP = 256, JOB_WORKER_CONCURRENCY_MAX = 1000 };
+
+/* A program that is started once and takes one payload after another (agent/workers). */
+struct job_worker {
+    enum job_speaks speaks;
+    bool per_key;         /* a worker serves one value of the profile_key */
+    uint32_t max_runs;    /* 0: any number */
+    uint32_t concurrency; /* payloads at a time */
+    uint64_t idle_timeout_ms, init_timeout_ms;
+    uint32_t port; /* this and the path: JOB_SPEAKS_HTTP only */
+    char path[JOB_WORKER_PATH_CAP];
+};
+
 enum { JOB_TYPE_CAP = 128 };
 
 struct job {
@@ -104,6 +119,9 @@ struct job {
     struct job_rate rate;
     struct job_rate rate_per_key;   /* of the runs with the same profile_key */
     char output_type[JOB_TYPE_CAP]; /* of an answer that is a run's output; "": not said */
+    struct job_worker worker;
+    /* "CE_TYPE=value", sorted: a worker is told with the payload what a run finds in `env`. */
+    struct job_list context;
 
     /* Of one run, never written back. */
     bool has_payload;
@@ -175,6 +193,8 @@ bool job_has_secret_env(const struct job *j);
 /* The first field that needs a node with disks, volumes, caches, devices and files as results;
  * NULL: the job has none. */
 const char *job_data_field(const struct job *j);
+
+const char *job_speaks_name(enum job_speaks speaks); /* "lambda" */
 
 /* A run of this job, as run_init() and with image, command, labels, limits and policy filled in.
  * The caller adds trigger, digest, payload size, entry node. */

@@ -40,10 +40,8 @@ static const char *const run_triggers[RUN_TRIGGER_COUNT] = {
 };
 
 static const char *const run_starts[RUN_START_COUNT] = {
-    [RUN_START_NONE] = "none",
-    [RUN_START_COLD] = "cold",
-    [RUN_START_CACHED] = "cached",
-    [RUN_START_WARM] = "warm",
+    [RUN_START_NONE] = "none", [RUN_START_COLD] = "cold",     [RUN_START_CACHED] = "cached",
+    [RUN_START_WARM] = "warm", [RUN_START_WORKER] = "worker",
 };
 
 static const char *const run_peaks[RUN_PEAK_COUNT] = {

@@ -109,6 +109,7 @@ enum run_start {
     RUN_START_COLD,
     RUN_START_CACHED,
     RUN_START_WARM,
+    RUN_START_WORKER,
     RUN_START_COUNT
 };
 enum run_network { RUN_NETWORK_NONE, RUN_NETWORK_HOST, RUN_NETWORK_NAT, RUN_NETWORK_COUNT };
@@ -180,6 +181,13 @@ enum run_caches {
     RUN_CACHES_COUNT
 };
 
+/* The worker that an attempt was handed to. */
+struct run_worker {
+    struct ulid id;  /* zero: none */
+    uint32_t number; /* the attempt was its first, second, … */
+    uint8_t shared;  /* it had others at the same time: what was measured is divided among them */
+};
+
 enum { RUN_KNOWS_CACHE = 1, RUN_KNOWS_BANDWIDTH = 2 };
 struct run_usage {
     uint8_t measured;    /* 0: the JSON says "resources": null */
@@ -198,6 +206,7 @@ struct run_usage {
     uint32_t cache_mean_kib, cache_max_kib; /* of the last level, with RUN_KNOWS_CACHE */
     uint64_t bandwidth_bytes;               /* to and from memory, with RUN_KNOWS_BANDWIDTH */
     uint64_t counts[RUN_COUNTS];
+    struct run_worker worker;
     char devices[RUN_DEVICES_CAP]; /* "kind=name", with commas between; as many as fit */
 };
 

@@ -281,6 +281,23 @@ static void w_data(struct json_w *w, const struct run *r)
     }
 }
 
+static void w_worker(struct json_w *w, const struct run_worker *worker)
+{
+    char id[ULID_TEXT_CAP];
+
+    if (ulid_is_zero(worker->id)) {
+        return;
+    }
+    ulid_format(worker->id, id);
+    json_kv_obj(w, "worker");
+    json_kv_cstr(w, "id", id);
+    json_kv_u64(w, "run", worker->number);
+    if (worker->shared) {
+        json_kv_bool(w, "shared", true);
+    }
+    json_w_end(w);
+}
+
 static void w_members(struct json_w *w, const struct run *r, bool stored)
 {
     char id[ULID_TEXT_CAP];
@@ -307,6 +324,7 @@ static void w_members(struct json_w *w, const struct run *r, bool stored)
     json_kv_bool(w, "log_truncated", r->log_truncated);
     json_kv_bool(w, "cancel_requested", r->cancel_asked);
     w_data(w, r);
+    w_worker(w, &r->usage.worker);
     w_limits(w, &r->limits);
     w_usage(w, &r->usage);
     w_json(w, "labels", r->labels, "{}");
@@ -770,6 +788,19 @@ static void r_data(struct reader *rd, struct run *r)
     }
 }
 
+static void r_worker(struct reader *up, struct run_worker *worker)
+{
+    struct reader rd = { r_get(up, "worker"), up->e, up->r };
+    struct str id;
+
+    if (json_str(r_get(&rd, "id"), &id) && ulid_parse(id, &worker->id) != 0) {
+        r_bad(&rd, "worker");
+    }
+    worker->number = r_u32(&rd, "run");
+    worker->shared = r_bool(&rd, "shared");
+    up->r = rd.r;
+}
+
 static void r_holders(struct reader *rd, struct run *r)
 {
     const struct json *v = r_get(rd, "holders");
@@ -851,6 +882,7 @@ int run_from_json(const struct json *v, struct run *ret, struct err *e)
     r_limits(&rd, &r.limits);
     r_usage(&rd, &r.usage);
     r_data(&rd, &r);
+    r_worker(&rd, &r.usage.worker);
     r_batch(&rd, &r);
     r_progress(&rd, &r.progress);
     r_policy(&rd, &r.policy);

@@ -68,6 +68,17 @@ struct route_stock {
     } kinds[NEEDS_KINDS_MAX];
 };
 
+/* What a node says of the workers of the jobs that it used last. */
+enum { ROUTE_WORKERS_MAX = 32 };
+struct route_workers {
+    size_t len;
+    struct route_worker {
+        uint32_t job;     /* route_kind_hash() of its name */
+        uint32_t init_ms; /* that a new worker takes there; 0: not known */
+        uint32_t wait_ms; /* until a run that came now would have a worker; 0: one is idle */
+    } v[ROUTE_WORKERS_MAX];
+};
+
 struct route_candidate {
     struct str node;
     bool local;

@@ -61,6 +61,9 @@ int runs_features_check(const struct node *n, const struct job *job, struct err 
     if (rc == 0 && job_data_field(job) != NULL) {
         rc = runs_feature_check(n, job_data_field(job), GOSSIP_FEATURE_DATA, e);
     }
+    if (rc == 0 && job->worker.speaks != JOB_NO_WORKER) {
+        rc = runs_feature_check(n, "worker", GOSSIP_FEATURE_WORKERS, e);
+    }
     if (rc == 0 && job_has_secret_env(job)) {
         rc = runs_feature_check(n, "env\" of \"secrets", GOSSIP_FEATURE_CALLS, e);
     }

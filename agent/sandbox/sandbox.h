@@ -55,6 +55,14 @@ enum {
 /* Pinned: in specs and in the launcher's files. */
 enum sandbox_network { SANDBOX_NETWORK_NONE, SANDBOX_NETWORK_HOST, SANDBOX_NETWORK_NAT };
 
+/* A worker's sandbox has a door: a socket by which the agent reaches its loopback. */
+enum sandbox_door {
+    SANDBOX_NO_DOOR,
+    SANDBOX_DOOR_LISTENS, /* a TCP socket that listens at 127.0.0.1:SANDBOX_DOOR_PORT in there */
+    SANDBOX_DOOR_DIALS,   /* sandbox_door_ask() gets TCP sockets of that network from it */
+};
+enum { SANDBOX_DOOR_PORT = 9001 };
+
 /* What a sandbox on SANDBOX_NETWORK_NAT may reach, names already resolved. Closed to every sandbox
  * whatever it says: README.md, "Network". */
 struct sandbox_egress {
@@ -109,6 +117,10 @@ struct sandbox_spec {
     /* The job's first process is process 1 of a pid namespace of its own, and takes care of its
      * orphans; init is not seen there. The kernel keeps signals from it that it does not handle. */
     bool process_one;
+    /* With a door it is a worker's: it gets one of the workers' slots, and its stdout and stderr
+     * are one pipe that the agent reads. init keeps only what is left in there at the end, as
+     * stderr. */
+    enum sandbox_door door;
     struct sandbox_limits limits;
     struct sandbox_egress egress; /* all zero unless limits.network is NAT */
     /* Its data (DATA.md). Volumes and devices are names of the node's inventory. */
@@ -296,6 +308,28 @@ bool sandbox_output_note(struct sandbox_output *o, enum sandbox_note_kind kind,
 
 /* The run's exit record. -ENOENT: it has not ended (or left none). -EBADMSG. */
 int sandbox_output_result(struct sandbox_output *o, struct sandbox_result *ret, struct err *e);
+
+/* ---- outputs that the agent writes itself, of a worker's runs (sys_scribe.c) ---- */
+
+/* A directory like an attempt's, which sandbox_output_open() reads. Blocks: for pool threads, one
+ * at a time. */
+struct sandbox_scribe;
+/* Makes dirfd/<RUNID>.<attempt>, or empties it. log_bytes: as in struct sandbox_limits. */
+int sandbox_scribe_new(int dirfd, struct ulid run, uint32_t attempt, uint64_t log_bytes,
+                       struct sandbox_scribe **ret);
+struct sandbox_scribe *sandbox_scribe_free(struct sandbox_scribe *s); /* NULL is fine */
+/* Appends what was written at wall_us. 0 or -Exxx. */
+int sandbox_scribe_add(struct sandbox_scribe *s, enum sandbox_stream stream, struct str bytes,
+                       int64_t wall_us);
+/* Fills in r's counts of both streams, and writes it as the exit record. */
+int sandbox_scribe_end(struct sandbox_scribe *s, struct sandbox_result *r);
+
+/* ---- a door that dials (sys_door.c) ---- */
+
+/* Asks for one socket. It comes when the door is readable. 0 or -Exxx. */
+int sandbox_door_ask(int door);
+/* An unconnected TCP socket, which does not block; -EAGAIN: none has come; -Exxx. */
+int sandbox_door_take(int door);
 
 /* ---- the inventory: a node's disk, volumes, caches and devices, as JSON (DATA.md) ---- */
 

@@ -54,6 +54,7 @@ enum {
     SANDBOX_N_DNS,        /* behind them, how many sockets that the run's resolver asks */
     SANDBOX_N_RDT,        /* also of ENDED: 1 and the free monitoring groups; 0: no resctrl */
     SANDBOX_N_CACHE,      /* enum sandbox_cache_class that the run is in */
+    SANDBOX_N_DOOR,       /* 1: a worker's door and its log are the last two descriptors */
 };
 
 /* Numbers of HELLO. */
@@ -64,6 +65,7 @@ enum {
     SANDBOX_H_MEMORY,
     SANDBOX_H_CPUS_MILLI,
     SANDBOX_H_UID_BASE,
+    SANDBOX_H_WORKER_SLOTS,
 };
 enum sandbox_hello_flag {
     SANDBOX_HELLO_MEMORY = 1,

@@ -21,6 +21,7 @@
 /* What the launcher found at its start. */
 struct sandbox_hello {
     uint32_t slots;          /* runs at a time */
+    uint32_t worker_slots;   /* workers at a time, beside them */
     uint32_t cgroup_version; /* 2, 1, or 0: none, limits are rlimits only */
     bool cgroup_memory;      /* controllers in use */
     bool cgroup_cpu;
@@ -51,6 +52,8 @@ struct sandbox_started {
     struct telemetry_fds fds;
     /* The callee's, too: where a run on network nat asks, UDP and TCP (uv_sandbox_dns.h); -1. */
     int dns_fd, dns_tcp_fd;
+    /* The callee's, too: a worker's door and the pipe of its log; -1. */
+    int door_fd, log_fd;
 };
 
 struct sandbox_ended {

@@ -334,7 +334,7 @@ enum telemetry_metric {
     TELEMETRY_RUNS_TOTAL,               /* job, state, reason */
     TELEMETRY_RUN_DURATION,             /* job */
     TELEMETRY_RUN_QUEUE,                /* job */
-    TELEMETRY_RUN_START,                /* kind: cold, cached, warm */
+    TELEMETRY_RUN_START,                /* kind: cold, cached, warm, worker */
     TELEMETRY_RUN_PULL,                 /* - */
     TELEMETRY_RUN_CPU_SECONDS_TOTAL,    /* job; value in microseconds */
     TELEMETRY_QUEUE_DEPTH,              /* job */
@@ -359,6 +359,11 @@ enum telemetry_metric {
     TELEMETRY_DEVICES,                  /* kind */
     TELEMETRY_DEVICES_FREE,             /* kind */
     TELEMETRY_DEVICES_UNHEALTHY,        /* kind */
+    TELEMETRY_WORKERS,                  /* job, state */
+    TELEMETRY_WORKER_STARTS_TOTAL,      /* job, result: ready, failed */
+    TELEMETRY_WORKER_INIT,              /* job */
+    TELEMETRY_WORKER_ENDS_TOTAL,        /* reason */
+    TELEMETRY_WORKER_IDLE_CPU_TOTAL,    /* job; value in microseconds */
     TELEMETRY_HTTP_REQUESTS_TOTAL,      /* route, code */
     TELEMETRY_HTTP_DURATION,            /* route */
     TELEMETRY_DROPPED_TOTAL,            /* what: counted drops of any bounded thing */
