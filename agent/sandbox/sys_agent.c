@@ -535,8 +535,8 @@ static void agent_request(struct launcher *l, const struct sandbox_msg *m, int f
                                         : "WATCHDOG=1");
         sandbox_slot_trim(l);
         sandbox_nat_keep(l);
-        if (l->unfinished && l->workers_len == 0) {
-            sandbox_workers_sweep(l);
+        if (l->unfinished && l->errands_len == 0) {
+            sandbox_errands_sweep(l);
         }
         sandbox_launcher_refresh(l, false);
         sandbox_survey_look(l);
@@ -551,16 +551,16 @@ static void agent_request(struct launcher *l, const struct sandbox_msg *m, int f
         on_egress(l, m);
         break;
     case SANDBOX_MSG_UNPACK:
-        sandbox_worker_layer(l, WORKER_UNPACK, &m->digest, fd_take(&fd[0]));
+        sandbox_errand_layer(l, ERRAND_UNPACK, &m->digest, fd_take(&fd[0]));
         break;
     case SANDBOX_MSG_REMOVE_RUN:
-        sandbox_worker_remove_run(l, m->run, m->attempt);
+        sandbox_errand_remove_run(l, m->run, m->attempt);
         break;
     case SANDBOX_MSG_ADOPT:
         sandbox_adopt_begin(l, fd_take(&fd[0]));
         break;
     case SANDBOX_MSG_KEEP_LAYERS:
-        sandbox_worker_keep_layers(l, fd[0]);
+        sandbox_errand_keep_layers(l, fd[0]);
         break;
     case SANDBOX_MSG_FORGET_CACHES:
         sandbox_cache_forget(l->disks, m->text);

@@ -447,7 +447,7 @@ static int launcher_start(struct launcher *l, struct err *e)
     sandbox_survey_await(l);
     rc = sandbox_agent_start(l, e);
     if (rc == 0) {
-        sandbox_workers_sweep(l);
+        sandbox_errands_sweep(l);
     }
     return rc;
 }
@@ -502,8 +502,8 @@ static bool is_ours(const struct launcher *l, pid_t pid)
         const struct slot *s = &l->slots[i];
         ours = pid == s->spawner_pid || (s->init.fd >= 0 && pid == s->file.pid);
     }
-    LIST_EACH (pos, &l->workers) {
-        const struct worker *w = LIST_ITEM(pos, struct worker, link);
+    LIST_EACH (pos, &l->errands) {
+        const struct errand *w = LIST_ITEM(pos, struct errand, link);
         ours = ours || (w->watch.fd >= 0 && pid == w->pid);
     }
     return ours;
@@ -552,8 +552,8 @@ static void on_event(struct launcher *l, struct watch *w, uint32_t events)
     case WATCH_SLOT_OOM:
         sandbox_slot_on_oom(w->owner);
         break;
-    case WATCH_WORKER:
-        sandbox_worker_on_exit(w->owner);
+    case WATCH_ERRAND:
+        sandbox_errand_on_exit(w->owner);
         break;
     case WATCH_NAT:
         sandbox_nat_on_news(l);
@@ -580,7 +580,7 @@ static bool do_chore(struct launcher *l, bool busy)
     if (sandbox_slot_is_going(l)) {
         return false; /* its init has the files of a run open that may be removed next */
     }
-    return sandbox_worker_chore(l) || sandbox_pool_refill(l, false) || sandbox_rundir_refill(l);
+    return sandbox_errand_chore(l) || sandbox_pool_refill(l, false) || sandbox_rundir_refill(l);
 }
 
 /* Returns how long the loop may sleep for them, at most `ms` (-1: no limit). */
@@ -684,7 +684,7 @@ int sandbox_launcher_main(const struct sandbox_launcher_config *config)
     }
     list_init(&l.queue);
     list_init(&l.waiting);
-    list_init(&l.workers);
+    list_init(&l.errands);
     if (launcher_start(&l, &e) < 0) {
         log_error("%s", e.text);
         return 1;

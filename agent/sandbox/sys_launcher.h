@@ -1,7 +1,7 @@
 /*
  * launcher - the launcher process's own structures: one epoll loop over the agent's socket, the
  * slots' sockets, pidfds and timers. Nothing in it waits: mounts happen in spawners, trees are
- * removed and layers unpacked in workers.
+ * removed and layers unpacked in errands.
  */
 #ifndef AGENT_SANDBOX_SYS_LAUNCHER_H
 #define AGENT_SANDBOX_SYS_LAUNCHER_H
@@ -12,7 +12,7 @@
 enum {
     RESOLV_MAX = 8192,
     QUEUE_MAX = 4096,
-    WORKERS_MAX = 4,
+    ERRANDS_MAX = 4,
     JOBS_MAX = 1024,
     SPARES_MAX = 16,
     REMOVALS_MAX = 64
@@ -32,7 +32,7 @@ enum watch_kind {
     WATCH_SLOT_INIT,
     WATCH_SLOT_BOX,
     WATCH_SLOT_OOM,
-    WATCH_WORKER,
+    WATCH_ERRAND,
     WATCH_NAT,
     WATCH_SURVEY,
 };
@@ -374,13 +374,13 @@ void sandbox_adopt_end_told(struct launcher *l, const struct slot *s, struct san
 void sandbox_adopt_end(struct launcher *l, int run_dir, struct ulid run, uint32_t attempt,
                        const struct sandbox_usage *usage, bool adopted);
 
-/* ---- workers (sys_worker.c): what takes long, in processes of their own ---- */
+/* ---- errands (sys_errand.c): what takes long, in processes of their own ---- */
 
-enum worker_kind { WORKER_UNPACK, WORKER_REMOVE_RUN, WORKER_REMOVE_LAYER };
-struct worker {
+enum errand_kind { ERRAND_UNPACK, ERRAND_REMOVE_RUN, ERRAND_REMOVE_LAYER };
+struct errand {
     struct list link;
     struct launcher *l;
-    enum worker_kind kind;
+    enum errand_kind kind;
     struct digest layer;
     struct ulid run;
     uint32_t attempt;
@@ -394,29 +394,29 @@ struct removal {
     struct ulid run;
     uint32_t attempt;
 };
-struct worker_answer {
+struct errand_answer {
     int32_t rc;
     char text[SANDBOX_TEXT_MAX];
     uint64_t bytes, entries;
 };
-void sandbox_worker_remove_run(struct launcher *l, struct ulid run, uint32_t attempt);
+void sandbox_errand_remove_run(struct launcher *l, struct ulid run, uint32_t attempt);
 /* Unpacks a layer out of blob (taken over), or removes one (-1). */
-void sandbox_worker_layer(struct launcher *l, enum worker_kind kind, const struct digest *layer,
+void sandbox_errand_layer(struct launcher *l, enum errand_kind kind, const struct digest *layer,
                           int blob);
 /* Removes one of the runs that wait for that; false: none waits. */
-bool sandbox_worker_chore(struct launcher *l);
+bool sandbox_errand_chore(struct launcher *l);
 /* Removes every layer whose digest is not in list_fd's text. */
-void sandbox_worker_keep_layers(struct launcher *l, int list_fd);
-void sandbox_worker_on_exit(struct worker *w);
-void sandbox_workers_sweep(struct launcher *l); /* left-overs; none may be at work */
+void sandbox_errand_keep_layers(struct launcher *l, int list_fd);
+void sandbox_errand_on_exit(struct errand *w);
+void sandbox_errands_sweep(struct launcher *l); /* left-overs; none may be at work */
 /* Names in layers/ of what is being unpacked begin so. */
 #define SANDBOX_UNPACKING "tmp-"
 /* What is kept of a layer's content, beside it in layers/. */
 enum { SANDBOX_INDEX_NAME_CAP = DIGEST_TEXT_CAP + 8 };
 void sandbox_index_name(const struct digest *layer, char dst[SANDBOX_INDEX_NAME_CAP]);
-/* sys_unpack.c: the whole of an unpack, in the worker process. */
+/* sys_unpack.c: the whole of an unpack, in the errand process. */
 void sandbox_unpack_layer(struct launcher *l, const struct digest *diff_id, int blob,
-                          struct worker_answer *ret);
+                          struct errand_answer *ret);
 
 /* ---- the survey of disks, volumes, caches and devices (sys_survey.c) ---- */
 
@@ -521,8 +521,8 @@ struct launcher {
     bool cannot_spare;   /* the host does not let us lower a score for the OOM killer */
     struct list waiting; /* struct waiting_run, the oldest first */
     uint32_t waiting_len;
-    struct list workers; /* struct worker, the oldest first */
-    size_t workers_len, workers_running;
+    struct list errands; /* struct errand, the oldest first */
+    size_t errands_len, errands_running;
     bool unfinished; /* one of them failed, and may have left something */
     struct removal removals[REMOVALS_MAX];
     size_t removals_len;

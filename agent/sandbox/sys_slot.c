@@ -813,7 +813,7 @@ void sandbox_slot_clean(struct slot *s)
     s->mounts = fd_close(s->mounts);
 }
 
-/* By a signal, too: a worker that was forked meanwhile holds the socket open. */
+/* By a signal, too: an errand that was forked meanwhile holds the socket open. */
 void sandbox_slot_let_go(struct slot *s)
 {
     REQUIRE(s->state == SLOT_ENDED);

@@ -1,7 +1,7 @@
 /*
- * Unpacking one layer, in a worker. Two children do what touches the blob's bytes: one decompresses
- * and hashes, one reads the tar; neither can reach the other's input, a network, a process or a
- * file but its own. The worker only compares, marks, syncs and renames.
+ * Unpacking one layer, in an errand. Two children do what touches the blob's bytes: one
+ * decompresses and hashes, one reads the tar; neither can reach the other's input, a network, a
+ * process or a file but its own. The errand only compares, marks, syncs and renames.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -100,7 +100,7 @@ static int child_confine(const struct unpack *u, const char *root, uint32_t id, 
     }
     struct __user_cap_header_struct h = { .version = _LINUX_CAPABILITY_VERSION_3 };
     struct __user_cap_data_struct d[2] = { { (uint32_t)caps, (uint32_t)caps, 0 }, { 0 } };
-    /* It follows the worker: the change of ids has cleared that. */
+    /* It follows the errand: the change of ids has cleared that. */
     if (syscall(SYS_capset, &h, d) < 0 || prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) < 0 ||
         prctl(PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0) < 0) {
         return err_set(e, -errno, "give rights up");
@@ -400,14 +400,14 @@ void sandbox_index_name(const struct digest *layer, char dst[SANDBOX_INDEX_NAME_
 }
 
 void sandbox_unpack_layer(struct launcher *l, const struct digest *diff_id, int blob,
-                          struct worker_answer *ret)
+                          struct errand_answer *ret)
 {
     struct unpack u = { .l = l, .diff_id = *diff_id, .blob = blob };
     struct child_answer a[2];
     struct err e = { 0 };
     char hex[DIGEST_TEXT_CAP];
     const struct itimerval most = { .it_value = { .tv_sec = UNPACK_SECONDS } };
-    (void)setitimer(ITIMER_REAL, &most, NULL); /* ends this worker, and with it the children */
+    (void)setitimer(ITIMER_REAL, &most, NULL); /* ends this errand, and with it the children */
     if (faccessat(l->layers, digest_hex(diff_id, hex), F_OK, 0) == 0) {
         mend(&u);
         return; /* rc 0 */

@@ -175,7 +175,7 @@ class Node:
                 self.process.kill()
                 self.process.wait(10)
         log = self.log()
-        for left in range(40, -1, -1):  # a worker that is just being ended may still make a file
+        for left in range(40, -1, -1):  # an errand that is just being ended may still make a file
             try:
                 shutil.rmtree(self.dir)
                 break

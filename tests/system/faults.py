@@ -261,7 +261,7 @@ def kill_both(node):
 
 
 def kill_all_but_sandboxes(node):
-    """Launcher, agent, spawners, workers: whatever is no sandbox."""
+    """Launcher, agent, spawners, errands: whatever is no sandbox."""
     boxes = set(sandbox_pids(node))
     rest = [p for p in children(node.process.pid) if p not in boxes]
     os.kill(node.process.pid, signal.SIGSTOP)  # it makes no new ones

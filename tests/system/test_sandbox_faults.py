@@ -1,4 +1,4 @@
-"""What becomes of a launcher and its sandboxes when others fail or lie: the agent process, workers,
+"""What becomes of a launcher and its sandboxes when others fail or lie: the agent process, errands,
 an earlier launcher, the machine's limits."""
 import hashlib
 import os
@@ -40,7 +40,7 @@ def alive(pid):
 
 
 def unpack_without_end(box):
-    """A worker that unpacks a pipe: (the pipe's other end, the worker's two children, the layer's
+    """An errand that unpacks a pipe: (the pipe's other end, the errand's two children, the layer's
     name until it is whole)."""
     digest = hashlib.sha256(b"never whole").digest()
     before = set(children(box.process.pid))
@@ -50,7 +50,7 @@ def unpack_without_end(box):
 
     def inner():
         return [c for w in set(children(box.process.pid)) - before for c in children(w)]
-    until(lambda: len(inner()) == 2, "no worker unpacks")
+    until(lambda: len(inner()) == 2, "no errand unpacks")
     return end, inner(), box.data / "layers" / f"tmp-{digest.hex()}"
 
 
@@ -208,7 +208,7 @@ def test_unpacking_ends_with_its_launcher(fresh):
     os.close(pipe)
 
 
-def test_a_killed_worker_leaves_nothing(fresh):
+def test_a_killed_errand_leaves_nothing(fresh):
     box = fresh()
     pipe, inner, unfinished = unpack_without_end(box)
     os.kill(next(w for w in children(box.process.pid) if inner[0] in children(w)), signal.SIGKILL)
@@ -218,8 +218,8 @@ def test_a_killed_worker_leaves_nothing(fresh):
     os.close(pipe)
 
 
-def test_nobody_waits_for_a_worker(fresh):
-    """Spawners leave with their launcher's socket, though a worker is still busy."""
+def test_nobody_waits_for_a_errand(fresh):
+    """Spawners leave with their launcher's socket, though an errand is still busy."""
     box = fresh(sandbox__prepared="none")
     assert run(box, "true")[0]["exit_code"] == 0
     pipe, _, _ = unpack_without_end(box)

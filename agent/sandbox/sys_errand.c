@@ -1,5 +1,5 @@
 /*
- * Workers: one process for each tree to remove and each layer to unpack, so that the launcher never
+ * Errands: one process for each tree to remove and each layer to unpack, so that the launcher never
  * waits. A few at a time, in the order asked; two requests for one layer are joined.
  */
 #include <dirent.h>
@@ -24,24 +24,24 @@
 
 static const char removing[] = "rm-";
 
-static void worker_tell(struct launcher *l, const struct worker *w, const struct worker_answer *a)
+static void errand_tell(struct launcher *l, const struct errand *w, const struct errand_answer *a)
 {
     struct sandbox_msg m = { .rc = a->rc };
-    if (w->kind == WORKER_REMOVE_RUN) {
+    if (w->kind == ERRAND_REMOVE_RUN) {
         m.type = SANDBOX_MSG_RUN_REMOVED;
         m.run = w->run;
         m.attempt = w->attempt;
     } else {
-        m.type = w->kind == WORKER_UNPACK ? SANDBOX_MSG_UNPACKED : SANDBOX_MSG_LAYER_REMOVED;
+        m.type = w->kind == ERRAND_UNPACK ? SANDBOX_MSG_UNPACKED : SANDBOX_MSG_LAYER_REMOVED;
         m.digest = w->layer;
     }
-    if (w->kind == WORKER_UNPACK) {
+    if (w->kind == ERRAND_UNPACK) {
         m.number[0] = a->bytes;
         m.number[1] = a->entries;
     }
     snprintf(m.text, sizeof(m.text), "%s", a->text);
     AUTO_FD int index = -1;
-    if (w->kind == WORKER_UNPACK && a->rc == 0) {
+    if (w->kind == ERRAND_UNPACK && a->rc == 0) {
         char name[SANDBOX_INDEX_NAME_CAP];
         sandbox_index_name(&w->layer, name);
         index = openat(l->layers, name, O_RDONLY | O_NOFOLLOW | O_CLOEXEC);
@@ -49,34 +49,34 @@ static void worker_tell(struct launcher *l, const struct worker *w, const struct
     sandbox_agent_send(l, &m, &index, index >= 0 ? 1 : 0);
 }
 
-static void worker_free(struct worker *w)
+static void errand_free(struct errand *w)
 {
     sandbox_launcher_unwatch(w->l, &w->watch);
     fd_close(w->blob);
     fd_close(w->report);
     list_remove(&w->link);
-    w->l->workers_len--;
+    w->l->errands_len--;
     mem_free(w);
 }
 
-/* What a worker removes: its name, and the one that it has while it goes. */
+/* What an errand removes: its name, and the one that it has while it goes. */
 enum { MOVED_CAP = sizeof(removing) + SANDBOX_DIR_CAP + DIGEST_TEXT_CAP };
-static int moved_name(const struct worker *w, char name[DIGEST_TEXT_CAP + SANDBOX_DIR_CAP],
+static int moved_name(const struct errand *w, char name[DIGEST_TEXT_CAP + SANDBOX_DIR_CAP],
                       char moved[MOVED_CAP])
 {
-    if (w->kind == WORKER_REMOVE_RUN) {
+    if (w->kind == ERRAND_REMOVE_RUN) {
         sandbox_dir_name(w->run, w->attempt, name);
     } else {
         (void)digest_hex(&w->layer, name);
     }
     snprintf(moved, MOVED_CAP, "%s%s", removing, name);
-    return w->kind == WORKER_REMOVE_RUN ? w->l->runs : w->l->layers;
+    return w->kind == ERRAND_REMOVE_RUN ? w->l->runs : w->l->layers;
 }
 
 /* In the launcher, before it looks at another request: from here on it is gone for everyone, and no
  * run begins in a layer that is being emptied. A removal that is cut off is finished by the next
  * start's sweep. */
-static int move_away(const struct worker *w)
+static int move_away(const struct errand *w)
 {
     char name[DIGEST_TEXT_CAP + SANDBOX_DIR_CAP];
     char moved[MOVED_CAP];
@@ -84,7 +84,7 @@ static int move_away(const struct worker *w)
     return renameat(dir, name, dir, moved) < 0 && errno != ENOENT ? -errno : 0;
 }
 
-/* Spawners and sandboxes read the end of the launcher's sockets: a worker may live long after it.
+/* Spawners and sandboxes read the end of the launcher's sockets: an errand may live long after it.
  */
 static void close_sockets(struct launcher *l)
 {
@@ -96,22 +96,22 @@ static void close_sockets(struct launcher *l)
     }
 }
 
-static void worker_child(struct worker *w, int report)
+static void errand_child(struct errand *w, int report)
 {
-    struct worker_answer a = { .rc = 0 };
+    struct errand_answer a = { .rc = 0 };
     struct err e = { 0 };
     sigset_t none;
     prctl(PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0);
     sigemptyset(&none);
     sigprocmask(SIG_SETMASK, &none, NULL);
     close_sockets(w->l);
-    if (w->kind == WORKER_UNPACK) {
+    if (w->kind == ERRAND_UNPACK) {
         sandbox_unpack_layer(w->l, &w->layer, w->blob, &a);
     } else {
         char name[DIGEST_TEXT_CAP + SANDBOX_DIR_CAP];
         char moved[MOVED_CAP];
         int dir = moved_name(w, name, moved);
-        if (w->kind == WORKER_REMOVE_LAYER) {
+        if (w->kind == ERRAND_REMOVE_LAYER) {
             char index[SANDBOX_INDEX_NAME_CAP];
             sandbox_index_name(&w->layer, index);
             (void)unlinkat(dir, index, 0);
@@ -125,25 +125,25 @@ static void worker_child(struct worker *w, int report)
     _exit(0);
 }
 
-static int worker_start(struct worker *w)
+static int errand_start(struct errand *w)
 {
     int report[2];
-    int rc = w->kind == WORKER_UNPACK ? 0 : move_away(w);
+    int rc = w->kind == ERRAND_UNPACK ? 0 : move_away(w);
     if (rc < 0 || (rc = fd_pipe(report)) < 0) {
         return rc;
     }
     pid_t pid = fork();
     if (pid == 0) {
-        worker_child(w, report[1]);
+        errand_child(w, report[1]);
     }
     fd_close(report[1]);
     w->report = report[0];
     w->pid = pid;
     int pidfd = pid < 0 ? -errno : sys_pidfd_open(pid);
     rc = pidfd < 0 ? pidfd
-                   : sandbox_launcher_watch(w->l, &w->watch, WATCH_WORKER, pidfd, w, EPOLLIN);
+                   : sandbox_launcher_watch(w->l, &w->watch, WATCH_ERRAND, pidfd, w, EPOLLIN);
     if (rc == 0) {
-        w->l->workers_running++;
+        w->l->errands_running++;
     } else if (pid > 0) { /* another will be at the same layer */
         (void)kill(pid, SIGKILL);
         (void)waitpid(pid, NULL, 0);
@@ -152,13 +152,13 @@ static int worker_start(struct worker *w)
 }
 
 /* May it begin? A layer in a live sandbox may not go; nor may a run that lives. */
-static int worker_allowed(struct worker *w)
+static int errand_allowed(struct errand *w)
 {
     struct launcher *l = w->l;
-    if (w->kind == WORKER_REMOVE_RUN) {
+    if (w->kind == ERRAND_REMOVE_RUN) {
         return sandbox_slot_find(l, w->run, w->attempt) != NULL ? -EBUSY : 0;
     }
-    if (w->kind == WORKER_UNPACK) {
+    if (w->kind == ERRAND_UNPACK) {
         return 0;
     }
     for (uint32_t i = 0; i < l->slots_len; i++) {
@@ -173,15 +173,15 @@ static int worker_allowed(struct worker *w)
     return 0;
 }
 
-/* Another worker is at the same layer. */
-static bool worker_must_wait(const struct worker *w)
+/* Another errand is at the same layer. */
+static bool errand_must_wait(const struct errand *w)
 {
-    LIST_EACH (pos, &w->l->workers) {
-        const struct worker *o = LIST_ITEM(pos, struct worker, link);
+    LIST_EACH (pos, &w->l->errands) {
+        const struct errand *o = LIST_ITEM(pos, struct errand, link);
         if (o == w) {
             return false;
         }
-        if (o->kind != WORKER_REMOVE_RUN && w->kind != WORKER_REMOVE_RUN &&
+        if (o->kind != ERRAND_REMOVE_RUN && w->kind != ERRAND_REMOVE_RUN &&
             digest_eq(&o->layer, &w->layer)) {
             return true;
         }
@@ -189,42 +189,42 @@ static bool worker_must_wait(const struct worker *w)
     return false;
 }
 
-static void workers_next(struct launcher *l)
+static void errands_next(struct launcher *l)
 {
-    LIST_EACH_SAFE (pos, &l->workers) {
-        struct worker *w = LIST_ITEM(pos, struct worker, link);
-        if (l->workers_running >= WORKERS_MAX) {
+    LIST_EACH_SAFE (pos, &l->errands) {
+        struct errand *w = LIST_ITEM(pos, struct errand, link);
+        if (l->errands_running >= ERRANDS_MAX) {
             return;
         }
-        if (w->watch.fd >= 0 || worker_must_wait(w)) {
+        if (w->watch.fd >= 0 || errand_must_wait(w)) {
             continue;
         }
-        struct worker_answer a = { .rc = worker_allowed(w) };
+        struct errand_answer a = { .rc = errand_allowed(w) };
         if (a.rc == 0) {
-            a.rc = worker_start(w);
+            a.rc = errand_start(w);
         }
         if (a.rc < 0) {
             struct err e;
             l->unfinished = l->unfinished || a.rc != -EBUSY;
-            err_set(&e, a.rc, a.rc == -EBUSY ? "a live sandbox uses it" : "start a worker");
+            err_set(&e, a.rc, a.rc == -EBUSY ? "a live sandbox uses it" : "start an errand");
             sandbox_text(a.text, e.text);
-            worker_tell(l, w, &a);
-            worker_free(w);
+            errand_tell(l, w, &a);
+            errand_free(w);
         }
     }
 }
 
 /* A run's directory with the few small files that most have goes at once, or is used again: a
- * process for it would cost more. False: it is left to a worker. */
+ * process for it would cost more. False: it is left to an errand. */
 static bool remove_small_run(struct launcher *l, const struct removal *r)
 {
     enum { SMALL = 1 << 20 };
     static const char *const names[] = { "stdout", "stderr", "stderr.tail", "index",
                                          "exit",   "usage",  "sandbox" };
-    struct worker done = {
-        .l = l, .kind = WORKER_REMOVE_RUN, .run = r->run, .attempt = r->attempt
+    struct errand done = {
+        .l = l, .kind = ERRAND_REMOVE_RUN, .run = r->run, .attempt = r->attempt
     };
-    const struct worker_answer a = { .rc = 0 };
+    const struct errand_answer a = { .rc = 0 };
     char name[SANDBOX_DIR_CAP];
     struct stat st;
     if (sandbox_slot_find(l, r->run, r->attempt) != NULL) {
@@ -246,40 +246,40 @@ static bool remove_small_run(struct launcher *l, const struct removal *r)
             return false; /* there is more in it, a payload's layer perhaps */
         }
     }
-    worker_tell(l, &done, &a);
+    errand_tell(l, &done, &a);
     return true;
 }
 
-static void worker_add(struct launcher *l, const struct worker *wanted)
+static void errand_add(struct launcher *l, const struct errand *wanted)
 {
-    struct worker *w = l->workers_len < JOBS_MAX ? mem_zalloc(sizeof(*w)) : NULL;
+    struct errand *w = l->errands_len < JOBS_MAX ? mem_zalloc(sizeof(*w)) : NULL;
     if (w == NULL) {
-        struct worker_answer a = { .rc = -EAGAIN, .text = "too many requests wait" };
-        worker_tell(l, wanted, &a);
+        struct errand_answer a = { .rc = -EAGAIN, .text = "too many requests wait" };
+        errand_tell(l, wanted, &a);
         fd_close(wanted->blob);
         return;
     }
     *w = *wanted;
-    list_push_back(&l->workers, &w->link);
-    l->workers_len++;
-    workers_next(l);
+    list_push_back(&l->errands, &w->link);
+    l->errands_len++;
+    errands_next(l);
 }
 
 static void remove_run(struct launcher *l, const struct removal *r)
 {
     if (!remove_small_run(l, r)) {
-        const struct worker w = { .l = l,
-                                  .kind = WORKER_REMOVE_RUN,
+        const struct errand w = { .l = l,
+                                  .kind = ERRAND_REMOVE_RUN,
                                   .run = r->run,
                                   .attempt = r->attempt,
                                   .blob = -1,
                                   .report = -1,
                                   .watch = { .fd = -1 } };
-        worker_add(l, &w);
+        errand_add(l, &w);
     }
 }
 
-bool sandbox_worker_chore(struct launcher *l)
+bool sandbox_errand_chore(struct launcher *l)
 {
     if (l->removals_len == 0) {
         return false;
@@ -292,7 +292,7 @@ bool sandbox_worker_chore(struct launcher *l)
     return true;
 }
 
-void sandbox_worker_remove_run(struct launcher *l, struct ulid run, uint32_t attempt)
+void sandbox_errand_remove_run(struct launcher *l, struct ulid run, uint32_t attempt)
 {
     const struct removal r = { .run = run, .attempt = attempt };
     if (l->removals_len < REMOVALS_MAX) {
@@ -303,13 +303,13 @@ void sandbox_worker_remove_run(struct launcher *l, struct ulid run, uint32_t att
     }
 }
 
-void sandbox_worker_layer(struct launcher *l, enum worker_kind kind, const struct digest *layer,
+void sandbox_errand_layer(struct launcher *l, enum errand_kind kind, const struct digest *layer,
                           int blob)
 {
-    const struct worker w = {
+    const struct errand w = {
         .l = l, .kind = kind, .layer = *layer, .blob = blob, .report = -1, .watch = { .fd = -1 }
     };
-    worker_add(l, &w);
+    errand_add(l, &w);
 }
 
 /* The directory's name is the digest's hex: its length tells the algorithm. */
@@ -342,7 +342,7 @@ static int keep_list(int fd, struct buf *text, struct map *keep)
     return 0;
 }
 
-void sandbox_worker_keep_layers(struct launcher *l, int list_fd)
+void sandbox_errand_keep_layers(struct launcher *l, int list_fd)
 {
     enum { LAYERS_KNOWN_MAX = 65536 };
     AUTO_BUF struct buf text = BUF_INIT(SANDBOX_KEEP_MAX);
@@ -355,10 +355,10 @@ void sandbox_worker_keep_layers(struct launcher *l, int list_fd)
     DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
     struct dirent *entry;
     /* Half of the places stay for runs' requests; the next list removes the rest. */
-    while (d != NULL && l->workers_len < JOBS_MAX / 2 && (entry = readdir(d)) != NULL) {
+    while (d != NULL && l->errands_len < JOBS_MAX / 2 && (entry = readdir(d)) != NULL) {
         if (layer_of_name(str_of(entry->d_name), &layer) &&
             map_get(&keep, str_of(digest_format(&layer, id))) == NULL) {
-            sandbox_worker_layer(l, WORKER_REMOVE_LAYER, &layer, -1);
+            sandbox_errand_layer(l, ERRAND_REMOVE_LAYER, &layer, -1);
         }
     }
     if (d != NULL) {
@@ -367,22 +367,22 @@ void sandbox_worker_keep_layers(struct launcher *l, int list_fd)
     map_release(&keep);
 }
 
-void sandbox_worker_on_exit(struct worker *w)
+void sandbox_errand_on_exit(struct errand *w)
 {
     struct launcher *l = w->l;
-    struct worker_answer a;
+    struct errand_answer a;
     ssize_t n = sys_read_full(w->report, &a, sizeof(a));
     if (n != (ssize_t)sizeof(a)) {
-        a = (struct worker_answer){ .rc = -EIO, .text = "the worker was killed" };
+        a = (struct errand_answer){ .rc = -EIO, .text = "the errand was killed" };
     }
     a.text[sizeof(a.text) - 1] = '\0';
     a.rc = a.rc > 0 || a.rc < -4095 ? -EIO : a.rc;
     (void)waitpid(w->pid, NULL, 0); /* it has ended: this does not wait */
-    l->workers_running--;
+    l->errands_running--;
     l->unfinished = l->unfinished || a.rc < 0;
-    worker_tell(l, w, &a);
-    worker_free(w);
-    workers_next(l);
+    errand_tell(l, w, &a);
+    errand_free(w);
+    errands_next(l);
 }
 
 /* The sweep may outlive its launcher: the next one must be able to listen. */
@@ -412,9 +412,9 @@ static void move_unfinished(struct launcher *l)
     }
 }
 
-/* What workers left half-done, an earlier launcher's or ours that were killed: none is at work. In
+/* What errands left half-done, an earlier launcher's or ours that were killed: none is at work. In
  * a process of its own, like them. */
-void sandbox_workers_sweep(struct launcher *l)
+void sandbox_errands_sweep(struct launcher *l)
 {
     const int dirs[] = { l->layers, l->runs };
     char own[32];
