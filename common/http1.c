@@ -37,6 +37,7 @@ int http1_new(enum http1_side side, struct http1 **ret)
         return -ENOMEM;
     }
     h->side = side;
+    buf_init(&h->trailers, HTTP1_TRAILERS_KEPT);
     *ret = h;
     return 0;
 }
@@ -46,15 +47,23 @@ struct http1 *http1_free(struct http1 *h)
     if (h != NULL) {
         mem_free(h->buf);
         mem_free(h->headers);
+        buf_release(&h->trailers);
         mem_free(h);
     }
     return NULL;
 }
 
+void http1_set_options(struct http1 *h, const struct http1_options *opt)
+{
+    REQUIRE(h->state == HTTP1_S_HEAD && h->len == 0);
+    h->opt = *opt;
+}
+
 void http1_reset(struct http1 *h)
 {
+    buf_release(&h->trailers);
     struct http1 old = *h;
-    *h = (struct http1){ .side = old.side };
+    *h = (struct http1){ .side = old.side, .opt = old.opt, .trailers = old.trailers };
     if (old.buf_cap <= HEAD_KEEP) {
         h->buf = old.buf;
         h->buf_cap = old.buf_cap;
@@ -87,6 +96,20 @@ bool http1_in_head(const struct http1 *h)
 const struct http1_head *http1_head(const struct http1 *h)
 {
     return &h->head;
+}
+
+struct str http1_trailer(const struct http1 *h, const char *name)
+{
+    struct str rest = buf_str(&h->trailers);
+    struct str line;
+    while (str_split(&rest, '\n', &line)) {
+        ptrdiff_t colon = str_find(line, ':');
+        if (colon > 0 && str_ieqs(str_slice(line, 0, (size_t)colon), name)) {
+            struct str value = str_trim(str_slice(line, (size_t)colon + 1, SIZE_MAX));
+            return value.n != 0 ? value : STR("");
+        }
+    }
+    return (struct str){ NULL, 0 };
 }
 
 int http1_fail(struct http1 *h, int code, int status, struct err *e, const char *fmt, ...)
@@ -288,6 +311,63 @@ static int feed_head(struct http1 *h, const char *p, size_t n, size_t *ret_used,
     return HTTP1_HEAD;
 }
 
+/* Takes bytes of a line that is dropped, up to its LF. */
+static int drop_value(struct http1 *h, const char *p, size_t n, size_t *ret_used, struct err *e)
+{
+    size_t i = 0;
+    for (; i < n && h->dropping; i++) {
+        if (++h->dropped > HTTP1_DROPPED_MAX) {
+            return http1_fail(h, -E2BIG, 431, e, "header %s is longer than %d bytes",
+                              h->opt.drop_header, HTTP1_DROPPED_MAX);
+        }
+        if (h->saw_cr != (p[i] == '\n')) {
+            return http1_fail(h, -EBADMSG, 400, e, "%s in the head",
+                              h->saw_cr ? "CR without LF" : "LF without CR");
+        }
+        h->dropping = !h->saw_cr;
+        h->saw_cr = p[i] == '\r';
+    }
+    *ret_used = i;
+    return HTTP1_MORE;
+}
+
+/* Takes bytes up to the end of a line, or up to where the colon of drop_header would stand. When
+ * the line turns out to be that header, its name leaves the buffer again. */
+static int drop_find(struct http1 *h, const char *p, size_t n, size_t *ret_used, struct err *e)
+{
+    size_t name_n = strlen(h->opt.drop_header);
+    size_t have = h->len - h->line_start;
+    if (!head_first_line(h) && have <= name_n && n > name_n + 1 - have) {
+        n = name_n + 1 - have;
+    }
+    const char *lf = memchr(p, '\n', n);
+    int r = feed_head(h, p, lf != NULL ? (size_t)(lf - p) + 1 : n, ret_used, e);
+    if (r == HTTP1_MORE && !head_first_line(h) && h->len - h->line_start == name_n + 1 &&
+        h->buf[h->len - 1] == ':' &&
+        str_ieqs((struct str){ h->buf + h->line_start, name_n }, h->opt.drop_header)) {
+        h->len = h->line_start;
+        h->scan = h->line_start;
+        h->dropped += name_n + 1;
+        h->dropping = true;
+    }
+    return r;
+}
+
+static int feed_head_dropping(struct http1 *h, const char *p, size_t n, size_t *ret_used,
+                              struct err *e)
+{
+    size_t at = 0;
+    int r = HTTP1_MORE;
+    while (r == HTTP1_MORE && at < n) {
+        size_t used = 0;
+        r = h->dropping ? drop_value(h, p + at, n - at, &used, e)
+                        : drop_find(h, p + at, n - at, &used, e);
+        at += used;
+    }
+    *ret_used = r < 0 ? 0 : at;
+    return r;
+}
+
 /* --- chunks --- */
 
 /* What a chunk's line and end cost beyond 16 bytes and twice its data adds up: a body of one-byte
@@ -365,12 +445,16 @@ static int chunk_end_byte(struct http1 *h, char c, struct err *e)
     return 0;
 }
 
-/* Trailer fields are read and dropped. */
+/* Checks a byte of the trailers, and keeps it when the owner wants them and there is room. */
 static int trailer_byte(struct http1 *h, char c, struct err *e)
 {
-    if (++h->overhead > HTTP1_CHUNK_OVERHEAD_MAX) {
-        return http1_fail(h, -E2BIG, 431, e, "trailers are longer than %d bytes",
-                          HTTP1_CHUNK_OVERHEAD_MAX);
+    size_t max = h->opt.keep_trailers ? HTTP1_DROPPED_MAX : HTTP1_CHUNK_OVERHEAD_MAX;
+    if (++h->overhead > max) {
+        return http1_fail(h, -E2BIG, 431, e, "trailers are longer than %zu bytes", max);
+    }
+    if (h->opt.keep_trailers && h->trailers.len < HTTP1_TRAILERS_KEPT &&
+        buf_addc(&h->trailers, c) != 0) {
+        return http1_fail(h, -ENOMEM, 503, e, "out of memory");
     }
     if (h->saw_cr) {
         if (c != '\n') {
@@ -444,7 +528,8 @@ int http1_feed(struct http1 *h, const char *p, size_t n, size_t *ret_used, struc
         return HTTP1_MORE;
     }
     if (h->state == HTTP1_S_HEAD) {
-        return feed_head(h, p, n, ret_used, e);
+        return h->opt.drop_header != NULL ? feed_head_dropping(h, p, n, ret_used, e)
+                                          : feed_head(h, p, n, ret_used, e);
     }
     if (h->state == HTTP1_S_BODY_CLOSE) {
         *ret_body = (struct str){ p, n };

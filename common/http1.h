@@ -8,7 +8,8 @@
  * >= 0x80 in the target, a missing or second Host on HTTP/1.1, a version other than 1.0 or 1.1 are
  * refused; so are Content-Length with Transfer-Encoding, repeated lengths, any coding but a single
  * final "chunked". Chunks are decoded here: strict CRLF, size <= 16 hex digits, extensions and
- * trailers bounded and dropped. After an error the connection must be closed.
+ * trailers bounded and dropped, unless the owner asks for the trailers. After an error the
+ * connection must be closed.
  */
 #ifndef COMMON_HTTP1_H
 #define COMMON_HTTP1_H
@@ -27,6 +28,8 @@ enum {
     HTTP1_HEADERS_MAX = 100,
     HTTP1_TARGET_MAX = 8 * 1024,
     HTTP1_CHUNK_OVERHEAD_MAX = 4096, /* one chunk's size line with extensions; all trailers */
+    HTTP1_DROPPED_MAX = 1024 * 1024, /* all lines of drop_header; all trailers with keep_trailers */
+    HTTP1_TRAILERS_KEPT = 64 * 1024,
 };
 
 enum { HTTP1_RETRY_AFTER_MAX_S = 366 * 24 * 3600 };
@@ -56,11 +59,23 @@ struct http1_head {
     size_t headers_len;
 };
 
+/* What a parser does beyond its default. */
+struct http1_options {
+    /* The parser drops header lines of this name (any case) as they arrive. They count against
+     * HTTP1_DROPPED_MAX instead of the head's limits, and their values may hold any byte but CR and
+     * LF. It must not name a header that frames a message. Referenced; may be NULL. */
+    const char *drop_header;
+    /* The parser keeps the first HTTP1_TRAILERS_KEPT bytes of the trailers and drops the rest. */
+    bool keep_trailers;
+};
+
 struct http1;
 
 /* Allocates one connection's parser. -ENOMEM. */
 int http1_new(enum http1_side side, struct http1 **ret);
 struct http1 *http1_free(struct http1 *h);
+/* Call it before a message's first byte. The options outlast http1_reset(). */
+void http1_set_options(struct http1 *h, const struct http1_options *opt);
 /* Ready for the next message on the same connection. Bytes of a pipelined one are not held here. */
 void http1_reset(struct http1 *h);
 /* Response side: the request was HEAD: no body follows, whatever the head says. Holds until the
@@ -85,6 +100,9 @@ bool http1_in_head(const struct http1 *h);
 
 /* Valid from HTTP1_HEAD until http1_reset(). */
 const struct http1_head *http1_head(const struct http1 *h);
+/* The first kept trailer of that name (any case), trimmed, or an empty slice with p == NULL. The
+ * value that crosses HTTP1_TRAILERS_KEPT is cut there. Valid from HTTP1_END until http1_reset(). */
+struct str http1_trailer(const struct http1 *h, const char *name);
 /* The first header of that name (any case), or an empty slice with p == NULL. */
 struct str http1_header(const struct http1_head *head, const char *name);
 /* All headers of that name, in turn: start with *i = 0. */

@@ -20,6 +20,7 @@ enum http1_state {
 
 struct http1 {
     enum http1_side side;
+    struct http1_options opt;
     enum http1_state state;
     bool no_body;
     int status;  /* after a failure: what to answer */
@@ -35,6 +36,8 @@ struct http1 {
     bool blank_line;   /* the CR of an empty line before the request was taken */
     bool blank_done;   /* and its LF */
     bool complete;     /* http-parser saw the end of the head */
+    bool dropping;     /* the bytes belong to a line of opt.drop_header */
+    size_t dropped;    /* bytes of such lines so far */
     struct http1_header *headers;
     size_t headers_cap;
     struct http1_head head;
@@ -46,7 +49,8 @@ struct http1 {
     unsigned digits;
     bool in_extension;
     bool saw_cr;
-    bool in_line; /* a trailer line is not empty */
+    bool in_line;        /* a trailer line is not empty */
+    struct buf trailers; /* with opt.keep_trailers: their first bytes, as they came */
 };
 
 /* Marks the connection as failed. Returns code. */

@@ -10,6 +10,20 @@
  * or the connection broke; then on_done fires once, after which the pointer is gone. A handler that
  * has to wait keeps the req and answers later; when the client goes away meanwhile, on_done comes
  * with aborted = true and no further call on the req is allowed.
+ *
+ * No time limit applies to a request that its handler holds without answering. When its client
+ * resets the connection, on_done(aborted) comes at once. A plain close looks like that of a client
+ * that still reads, so on_done(aborted) comes 5 s later, or at once with eof_aborts. The server
+ * reads nothing while bytes wait that nobody has asked for (a body, a pipelined request): it sees a
+ * close behind those only when the handler goes on.
+ *
+ * When another process shuts a listening TCP socket down, the server closes its own descriptor
+ * without a word and sets stats.listener_lost. Open connections go on, and the owner calls
+ * http_server_close() as always.
+ *
+ * A server with connections_max <= HTTP_SERVER_SMALL allocates its read buffer for each read, so
+ * that a process can have many of them: with one held request it takes less than 8 KiB of heap.
+ * Other servers keep a buffer of 64 KiB.
  */
 #ifndef COMMON_LOOP_HTTP_SERVER_H
 #define COMMON_LOOP_HTTP_SERVER_H
@@ -27,6 +41,9 @@ struct http_server;
 struct http_req;
 struct tls_context; /* common/loop/tls.h */
 
+enum { HTTP_SERVER_SMALL = 16 };
+
+/* A timeout of UINT_MAX means no limit. */
 struct http_server_options {
     unsigned connections_max;   /* default 12,000; over it: 503 and close */
     unsigned header_timeout_ms; /* first byte to complete head, default 10,000 */
@@ -43,6 +60,16 @@ struct http_server_options {
      * each new answer holds a sixteenth as much; over it the client that reads slowest is let go.
      */
     uint64_t answers_max;
+    /* The server reads request headers of this name (any case) and drops them as they arrive: up to
+     * 1 MiB of such lines (then 431), which do not count against the 32 KiB of a head and take no
+     * memory. A value may hold any byte but CR and LF. Referenced; may be NULL. */
+    const char *drop_header;
+    /* The server keeps the first 64 KiB of a chunked request's trailers for http_req_trailer(),
+     * drops the rest, and answers 431 beyond 1 MiB. Otherwise it drops them all and allows 4 KiB.
+     */
+    bool keep_trailers;
+    /* A client that closes its side before the answer has begun counts as gone. */
+    bool eof_aborts;
     const char *server_name; /* Server: header, may be NULL */
     /* NULL: plain HTTP, and a TLS hello is closed without a word. Else TLS, and plain HTTP is
      * answered with a 400 that says so. Referenced; may be reloaded at any time. */
@@ -64,6 +91,7 @@ struct http_server_stats {
     uint64_t connections_total, connections_refused, requests_total, bad_requests_total;
     uint64_t bytes_in, bytes_out;
     unsigned connections;
+    bool listener_lost;             /* somebody shut the listening socket down */
     uint64_t responses_by_class[6]; /* [2] = 2xx … */
 };
 
@@ -83,6 +111,9 @@ const struct http_server_stats *http_server_stats(const struct http_server *s);
 
 /* -- the request -- */
 const struct http1_head *http_req_head(const struct http_req *req);
+/* With keep_trailers: the first trailer of that name (any case), trimmed; p == NULL: there is none.
+ * The value that crosses the 64 KiB is cut there. Valid in the body sink's on_end. */
+struct str http_req_trailer(const struct http_req *req, const char *name);
 /* "127.0.0.1:40312". */
 const char *http_req_peer(const struct http_req *req);
 bool http_req_is_tls(const struct http_req *req);

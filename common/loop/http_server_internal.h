@@ -163,9 +163,11 @@ struct http_server {
     struct buf out; /* a response head is put together here */
     void (*on_closed)(void *arg);
     void *closed_arg;
-    char *plain;              /* with TLS: a read, deciphered */
-    struct buf cipher;        /* ... what is to be sent, enciphered */
-    char rbuf[HTTP_READ_BUF]; /* one read at a time: bytes are used or copied in the callback */
+    char *plain;       /* with TLS: a read, deciphered */
+    struct buf cipher; /* ... what is to be sent, enciphered */
+    /* HTTP_READ_BUF bytes for one read at a time: the callback uses or copies them. NULL in a small
+     * server, which allocates a buffer for each read. */
+    char *rbuf;
 };
 
 /* -- uv_http_server.c -- */

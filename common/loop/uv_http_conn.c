@@ -10,6 +10,7 @@
  *                   problem ─────────> linger (FIN sent, input dropped) ──EOF, 2 s──> closed
  */
 #include <errno.h>
+#include <limits.h>
 #include <string.h>
 
 #include "common/loop/http_server_internal.h"
@@ -173,9 +174,12 @@ void http_conn_break(struct http_conn *c)
 static void conn_alloc(uv_handle_t *h, size_t suggested, uv_buf_t *buf)
 {
     struct http_conn *c = h->data;
-    buf->base = c->server->rbuf;
     bool wanted = c->req != NULL && c->req->body == HTTP_BODY_WANTED && !c->req->paused;
-    buf->len = wanted || c->linger ? sizeof(c->server->rbuf) : HTTP_READ_AHEAD;
+    bool small = c->server->rbuf == NULL;
+    /* malloc() would map and unmap a buffer of HTTP_READ_BUF bytes for each read. Without memory
+     * libuv reports UV_ENOBUFS, which breaks the connection. */
+    buf->len = !small && (wanted || c->linger) ? HTTP_READ_BUF : HTTP_READ_AHEAD;
+    buf->base = small ? mem_alloc(buf->len) : c->server->rbuf;
 }
 
 static void conn_read(uv_stream_t *stream, ssize_t n, const uv_buf_t *buf);
@@ -233,15 +237,29 @@ void http_conn_linger(struct http_conn *c)
 
 /* -- the pump -- */
 
+static int parser_get(struct http_conn *c)
+{
+    struct http_server *s = c->server;
+    const struct http1_options opt = { .drop_header = s->opt.drop_header,
+                                       .keep_trailers = s->opt.keep_trailers };
+    if (s->parser_pool_len > 0) {
+        c->parser = s->parser_pool[--s->parser_pool_len];
+        return 0;
+    }
+    int rc = http1_new(HTTP1_REQUEST, &c->parser);
+    if (rc == 0) {
+        http1_set_options(c->parser, &opt);
+    }
+    return rc;
+}
+
 static bool conn_head(struct http_conn *c, const char *p, size_t n, size_t *ret_used)
 {
     struct http_server *s = c->server;
     if (n == 0) {
         return false;
     }
-    if (c->parser == NULL && s->parser_pool_len > 0) {
-        c->parser = s->parser_pool[--s->parser_pool_len];
-    } else if (c->parser == NULL && http1_new(HTTP1_REQUEST, &c->parser) != 0) {
+    if (c->parser == NULL && parser_get(c) != 0) {
         http_conn_break(c);
         return false;
     }
@@ -325,7 +343,7 @@ static bool body_keeps_up(struct http_conn *c, bool begins, size_t n)
     uint64_t now = uv_now(c->server->loop);
     uint64_t past = now - c->body_at_ms;
     c->body_bytes += n;
-    if (!begins && past < opt->body_timeout_ms) {
+    if (!begins && (past < opt->body_timeout_ms || opt->body_timeout_ms == UINT_MAX)) {
         return true;
     }
     bool good = begins || c->body_bytes * 1000 >= past * opt->body_rate;
@@ -389,6 +407,16 @@ static void conn_keep_rest(struct http_conn *c, const char *p, size_t n)
     }
 }
 
+/* The client has closed its side. True: the connection has no more use. */
+static bool conn_forsaken(const struct http_conn *c)
+{
+    const struct http_req *req = c->req;
+    if (req == NULL || (req->body == HTTP_BODY_WANTED && !req->ended)) {
+        return true; /* what is missing can never come */
+    }
+    return c->server->opt.eof_aborts && !req->started;
+}
+
 static void conn_run(struct http_conn *c, const char *p, size_t n)
 {
     size_t used = 0;
@@ -406,9 +434,8 @@ static void conn_run(struct http_conn *c, const char *p, size_t n)
     if (!c->closing && !c->linger) {
         conn_keep_rest(c, p + used, n - used);
     }
-    if (!c->closing && !c->linger && c->peer_eof && c->pending == NULL &&
-        (c->req == NULL || (c->req->body == HTTP_BODY_WANTED && !c->req->ended))) {
-        http_conn_break(c); /* what is missing can never come */
+    if (!c->closing && !c->linger && c->peer_eof && c->pending == NULL && conn_forsaken(c)) {
+        http_conn_break(c);
     }
     if (!c->closing && !c->linger) {
         if (c->req == NULL && c->parser != NULL && !http1_in_head(c->parser)) {
@@ -427,7 +454,7 @@ void http_conn_pump(struct http_conn *c)
     if (c->pending != NULL) {
         conn_run(c, c->pending + c->pending_at, c->pending_len - c->pending_at);
     } else {
-        conn_run(c, c->server->rbuf, 0);
+        conn_run(c, "", 0);
     }
 }
 
@@ -501,9 +528,8 @@ static void conn_read_tls(struct http_conn *c, const char *p, size_t n)
     }
 }
 
-static void conn_read(uv_stream_t *stream, ssize_t n, const uv_buf_t *buf)
+static void conn_take(struct http_conn *c, ssize_t n, const uv_buf_t *buf)
 {
-    struct http_conn *c = stream->data;
     if (n < 0) {
         conn_eof(c, n);
         return;
@@ -523,6 +549,15 @@ static void conn_read(uv_stream_t *stream, ssize_t n, const uv_buf_t *buf)
         conn_read_tls(c, buf->base, (size_t)n);
     } else {
         conn_run(c, buf->base, (size_t)n);
+    }
+}
+
+static void conn_read(uv_stream_t *stream, ssize_t n, const uv_buf_t *buf)
+{
+    struct http_conn *c = stream->data;
+    conn_take(c, n, buf);
+    if (c->server->rbuf == NULL) {
+        mem_free(buf->base);
     }
 }
 

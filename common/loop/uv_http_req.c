@@ -87,6 +87,11 @@ const struct http1_head *http_req_head(const struct http_req *req)
     return req->head;
 }
 
+struct str http_req_trailer(const struct http_req *req, const char *name)
+{
+    return http1_trailer(req->conn->parser, name);
+}
+
 static int peer_name(const struct http_conn *c, struct sockaddr_storage *ret)
 {
     int n = sizeof(*ret);

@@ -1,5 +1,6 @@
 /* Listening, deadlines, pools and the end of an HTTP server. See http_server_internal.h. */
 #include <errno.h>
+#include <limits.h>
 #include <stdio.h>
 #include <string.h>
 #include <time.h>
@@ -7,17 +8,23 @@
 #include "common/loop/http_server_internal.h"
 #include "common/mem.h"
 
+/* A wait without a limit lasts for millions of years, so it needs no queue of its own. */
+static uint64_t limit_ms(unsigned timeout_ms)
+{
+    return timeout_ms == UINT_MAX ? UINT64_MAX / 4 : timeout_ms;
+}
+
 static uint64_t wait_ms(const struct http_server *s, enum http_wait w)
 {
     switch (w) {
     case HTTP_WAIT_HEAD:
-        return s->opt.header_timeout_ms;
+        return limit_ms(s->opt.header_timeout_ms);
     case HTTP_WAIT_IDLE:
-        return s->opt.idle_timeout_ms;
+        return limit_ms(s->opt.idle_timeout_ms);
     case HTTP_WAIT_BODY:
-        return s->opt.body_timeout_ms;
+        return limit_ms(s->opt.body_timeout_ms);
     case HTTP_WAIT_WRITE:
-        return s->opt.write_timeout_ms;
+        return limit_ms(s->opt.write_timeout_ms);
     case HTTP_WAIT_HALF:
         return HTTP_HALF_CLOSED_MS;
     case HTTP_WAIT_LINGER:
@@ -98,7 +105,7 @@ static struct http_conn *slowest_reader(struct http_server *s)
     unsigned seen = 0;
     LIST_EACH (it, &s->waits[HTTP_WAIT_WRITE]) {
         struct http_conn *c = LIST_ITEM(it, struct http_conn, wait_link);
-        uint64_t past = uv_now(s->loop) + s->opt.write_timeout_ms - c->deadline_ms;
+        uint64_t past = uv_now(s->loop) + wait_ms(s, HTTP_WAIT_WRITE) - c->deadline_ms;
         uint64_t rate = (http_conn_taken(c) - c->out_seen + HTTP_READ_BUF) / (past + 1);
         if (rate < least) {
             least = rate;
@@ -193,11 +200,17 @@ static int accept_one(struct http_server *s)
     return 0;
 }
 
+static void server_handle_closed(uv_handle_t *h);
+
 static void connection_came(uv_stream_t *stream, int status)
 {
     struct http_server *s = stream->data;
     if (status == 0 && !s->closing) {
         (void)accept_one(s);
+    } else if (status == UV_EINVAL && !s->closing) {
+        /* The socket listens no more, and libuv would call accept() until its handle is closed. */
+        s->stats.listener_lost = true;
+        uv_close(&s->uv.handle, server_handle_closed);
     }
 }
 
@@ -256,6 +269,7 @@ static void server_free(struct http_server *s)
     buf_release(&s->out);
     buf_release(&s->cipher);
     mem_free(s->plain);
+    mem_free(s->rbuf);
     (void)tls_context_unref(s->opt.tls);
     mem_free(s->spare);
     mem_free(s);
@@ -352,16 +366,21 @@ int http_server_start(uv_loop_t *loop, int fd, const struct http_server_options 
     struct http_server *s = mem_zalloc(sizeof(*s));
     struct http_conn *spare = mem_zalloc(sizeof(*spare));
     char *plain = opt->tls != NULL ? mem_alloc(HTTP_READ_BUF + TLS_RECORD_MAX) : NULL;
-    if (s == NULL || spare == NULL || (opt->tls != NULL && plain == NULL)) {
+    bool small = opt->connections_max != 0 && opt->connections_max <= HTTP_SERVER_SMALL;
+    char *rbuf = small ? NULL : mem_alloc(HTTP_READ_BUF);
+    if (s == NULL || spare == NULL || (opt->tls != NULL && plain == NULL) ||
+        (!small && rbuf == NULL)) {
         loop_close_fd(loop, fd);
         mem_free(s);
         mem_free(spare);
         mem_free(plain);
+        mem_free(rbuf);
         return err_set(e, -ENOMEM, "start HTTP server");
     }
     s->loop = loop;
     s->spare = spare;
     s->plain = plain;
+    s->rbuf = rbuf;
     s->handler = *handler;
     options_fill(s, opt);
     (void)tls_context_ref(s->opt.tls);
@@ -408,7 +427,9 @@ void http_server_close(struct http_server *s, unsigned grace_ms, void (*on_close
     s->closing = true;
     s->on_closed = on_closed;
     s->closed_arg = arg;
-    uv_close(&s->uv.handle, server_handle_closed);
+    if (!s->stats.listener_lost) {
+        uv_close(&s->uv.handle, server_handle_closed);
+    }
     for (int w = 0; w < HTTP_WAITS; w++) {
         LIST_EACH_SAFE (it, &s->waits[w]) {
             struct http_conn *c = LIST_ITEM(it, struct http_conn, wait_link);

@@ -1,7 +1,7 @@
 /*
  * One connection, three ways: the bytes in one piece, one by one, and cut where the first byte
  * says. All three must tell the same story. The first byte also chooses the side and whether a body
- * is expected.
+ * is expected. Every input also goes through a parser that drops a header and keeps trailers.
  */
 #include <stddef.h>
 #include <stdint.h>
@@ -36,8 +36,15 @@ static void say_head(struct buf *out, const struct http1_head *head)
     (void)http1_has_token(head, "connection", "close");
 }
 
+static void say_trailer(struct buf *out, const struct http1 *h, const char *name)
+{
+    struct str value = http1_trailer(h, name);
+    INSIST(value.n <= HTTP1_TRAILERS_KEPT && str_find(value, '\n') < 0);
+    buf_addf(out, "T %d %.*s\n", value.p != NULL, STR_ARG(value));
+}
+
 /* Returns false after a failure. */
-static bool feed_piece(struct http1 *h, const char *p, size_t n, struct buf *out)
+static bool feed_piece(struct http1 *h, const char *drop, const char *p, size_t n, struct buf *out)
 {
     struct err e;
     struct str body;
@@ -58,19 +65,23 @@ static bool feed_piece(struct http1 *h, const char *p, size_t n, struct buf *out
         }
         if (r == HTTP1_HEAD) {
             say_head(out, http1_head(h));
+            INSIST(drop == NULL || http1_header(http1_head(h), drop).p == NULL);
         } else if (r == HTTP1_BODY) {
             INSIST(body.n != 0);
             for (size_t i = 0; i < body.n; i++) {
                 buf_addf(out, "b%02x\n", (unsigned char)body.p[i]);
             }
         } else {
+            say_trailer(out, h, "t");
+            say_trailer(out, h, "x-error");
             buf_adds(out, "E\n");
             http1_reset(h);
         }
     }
 }
 
-static void tell(const char *p, size_t n, unsigned mode, size_t step, struct buf *out)
+static void tell(const struct http1_options *opt, const char *p, size_t n, unsigned mode,
+                 size_t step, struct buf *out)
 {
     struct http1 *h = NULL;
     struct err e;
@@ -78,6 +89,7 @@ static void tell(const char *p, size_t n, unsigned mode, size_t step, struct buf
     if (http1_new((mode & 1) != 0 ? HTTP1_RESPONSE : HTTP1_REQUEST, &h) != 0) {
         abort();
     }
+    http1_set_options(h, opt);
     if ((mode & 2) != 0) {
         http1_expect_no_body(h);
     }
@@ -88,7 +100,7 @@ static void tell(const char *p, size_t n, unsigned mode, size_t step, struct buf
             abort();
         }
         memcpy(copy, p, piece);
-        alive = feed_piece(h, copy, piece, out);
+        alive = feed_piece(h, opt->drop_header, copy, piece, out);
         free(copy);
         p += piece;
         n -= piece;
@@ -103,11 +115,15 @@ static void tell(const char *p, size_t n, unsigned mode, size_t step, struct buf
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct buf out[3] = { BUF_INIT(1 << 24), BUF_INIT(1 << 24), BUF_INIT(1 << 24) };
-    if (size > 1) {
+    static const struct http1_options opts[] = {
+        { .drop_header = NULL },
+        { .drop_header = "X-Drop", .keep_trailers = true },
+    };
+    for (size_t i = 0; size > 1 && i < ARRAY_LEN(opts); i++) {
         const char *p = (const char *)data + 1;
-        tell(p, size - 1, data[0], SIZE_MAX, &out[0]);
-        tell(p, size - 1, data[0], 1, &out[1]);
-        tell(p, size - 1, data[0], 2U + (data[0] >> 2), &out[2]);
+        tell(&opts[i], p, size - 1, data[0], SIZE_MAX, &out[0]);
+        tell(&opts[i], p, size - 1, data[0], 1, &out[1]);
+        tell(&opts[i], p, size - 1, data[0], 2U + (data[0] >> 2), &out[2]);
         INSIST(strcmp(buf_cstr(&out[0]), buf_cstr(&out[1])) == 0);
         INSIST(strcmp(buf_cstr(&out[0]), buf_cstr(&out[2])) == 0);
     }

@@ -19,6 +19,7 @@
 struct feeder {
     enum http1_side side;
     bool no_body;
+    struct http1_options opt;
     struct rng *cuts; /* where to cut the input; NULL: see step */
     size_t step;      /* bytes per call; 0: all */
 };
@@ -40,6 +41,19 @@ static void say_head(struct buf *out, const struct http1_head *head)
     buf_addc(out, '\n');
 }
 
+static void say_end(struct buf *out, const struct http1 *h, const struct buf *body)
+{
+    static const char *const names[] = { "first", "second", "third" };
+    buf_addf(out, "END {%s}", buf_cstr(body));
+    for (size_t i = 0; i < ARRAY_LEN(names); i++) {
+        struct str value = http1_trailer(h, names[i]);
+        if (value.p != NULL) {
+            buf_addf(out, " %s=%zu{%.*s}", names[i], value.n, STR_ARG(str_slice(value, 0, 8)));
+        }
+    }
+    buf_addc(out, '\n');
+}
+
 static size_t next_cut(const struct feeder *f, size_t left)
 {
     size_t n = f->cuts != NULL ? 1 + (size_t)rng_below(f->cuts, 40) : f->step != 0 ? f->step : left;
@@ -57,6 +71,7 @@ static void transcript(const struct feeder *f, const char *p, size_t n, bool the
     bool over = false;
 
     assert_int_equal(http1_new(f->side, &h), 0);
+    http1_set_options(h, &f->opt);
     if (f->no_body) {
         http1_expect_no_body(h);
     }
@@ -91,7 +106,7 @@ static void transcript(const struct feeder *f, const char *p, size_t n, bool the
                 assert_true(slice.p >= copy && slice.p + slice.n <= copy + piece);
                 buf_addstr(&body, slice);
             } else {
-                buf_addf(out, "END {%s}\n", buf_cstr(&body));
+                say_end(out, h, &body);
                 buf_reset(&body);
                 http1_reset(h);
             }
@@ -622,4 +637,72 @@ TEST(escapes)
     assert_int_equal(http1_query(q, "bad", 0, out, sizeof out), -EINVAL);
     assert_int_equal(http1_query(q, "b", 0, out, 3), -ENAMETOOLONG);
     assert_int_equal(http1_query(STR(""), "a", 0, out, sizeof out), -ENOENT);
+}
+
+/* A parser with both options gets `before`, `fill` bytes and `after`, cut in several ways. Its
+ * transcript must end with `want`. */
+static void with_options(struct str before, size_t fill, const char *after, const char *want)
+{
+    static const size_t steps[] = { 0, 1, 7, 5000 };
+    AUTO_BUF struct buf in = BUF_INIT(1 << 22);
+    buf_addstr(&in, before);
+    memset(buf_reserve(&in, fill), 'v', fill);
+    buf_grow(&in, fill);
+    buf_adds(&in, after);
+    for (size_t i = 0; i < ARRAY_LEN(steps); i++) {
+        AUTO_BUF struct buf out = BUF_INIT(1 << 22);
+        struct feeder f = { .side = HTTP1_REQUEST, .opt = { "X-Drop", true }, .step = steps[i] };
+        if (f.step == 1 && fill > 100000) {
+            continue;
+        }
+        transcript(&f, in.data, in.len, false, &out);
+        if (!str_ends(buf_str(&out), want)) {
+            fail_msg("step %zu of\n%.200s\ngot:\n%.400s\nwant:\n%s", f.step, in.data,
+                     buf_cstr(&out), want);
+        }
+    }
+}
+
+TEST(dropped_header)
+{
+    const char *plain = "1.1 keep {Host}={a}\nEND {}\nidle\n";
+    const char *refused = "FAIL EBADMSG 400\n";
+    with_options(STR(GET "x-dROP: \0\1\x7f\xff"), 40000, "\r\n\r\n", plain);
+    with_options(STR("\r\nGET / HTTP/1.1\r\nX-Drop:\r\nHost: a\r\nX-Drop: b\r\n\r\n"), 0, "",
+                 plain);
+    with_options(STR(GET "X-Dro: 1\r\nX-Drops: 2\r\nA:X-Drop:\r\n\r\n"), 0, "",
+                 "{X-Dro}={1} {X-Drops}={2} {A}={X-Drop:}\nEND {}\nidle\n");
+    with_options(STR(POST "X-Drop: a\r\nContent-Length: 8\r\n\r\nX-Drop:b"), 0, "",
+                 "END {X-Drop:b}\nidle\n");
+    with_options(STR(GET "X-Drop:"), 10, "", "in head\n");
+    with_options(STR(GET "X-Drop: a\nB: c\r\n\r\n"), 0, "", refused);
+    with_options(STR(GET "X-Drop: a\rb\r\n\r\n"), 0, "", refused);
+    with_options(STR(GET "X-Drop: a\r\n folded\r\n\r\n"), 0, "", refused);
+    with_options(STR(GET "X-Drop : a\r\n\r\n"), 0, "", "FAIL EPROTO 400\n");
+    /* The limit counts whole lines and begins anew with each request. */
+    with_options(STR(GET "X-Drop: a\r\n\r\n" GET "X-Drop:"), HTTP1_DROPPED_MAX - 9, "\r\n\r\n",
+                 plain);
+    with_options(STR(GET "X-Drop:"), HTTP1_DROPPED_MAX - 8, "\r\n\r\n", "FAIL E2BIG 431\n");
+    with_options(STR(GET "X-Drop:"), HTTP1_DROPPED_MAX - 9, "\r\nX-Drop:\r\n\r\n",
+                 "FAIL E2BIG 431\n");
+    with_options(STR(GET "X-Other:"), HTTP1_HEAD_MAX, "\r\n\r\n", "FAIL E2BIG 431\n");
+}
+
+TEST(kept_trailers)
+{
+#define LAST CHUNKED "1\r\nx\r\n0\r\n"
+    with_options(STR(LAST "FIRST:  a b \r\nno colon\r\nSecond:\r\nfirst: again\r\n\r\n"), 0, "",
+                 "END {x} first=3{a b} second=0{}\nidle\n");
+    with_options(STR(LAST "First: a\r\n\r\n" LAST "\r\n"), 0, "", "END {x}\nidle\n");
+    with_options(STR(LAST "First:"), 60000, "\r\nSecond: b\r\n\r\n",
+                 "END {x} first=60000{vvvvvvvv} second=1{b}\nidle\n");
+    with_options(STR(LAST "First:a\r\nSecond:"), 70000, "\r\nThird: c\r\n\r\n",
+                 "END {x} first=1{a} second=65520{vvvvvvvv}\nidle\n");
+    with_options(STR(LAST "First:"), HTTP1_DROPPED_MAX - 10, "\r\n\r\n",
+                 "END {x} first=65530{vvvvvvvv}\nidle\n");
+    with_options(STR(LAST "First:"), HTTP1_DROPPED_MAX - 9, "\r\n\r\n", "FAIL E2BIG 431\n");
+    with_options(STR(LAST "First: a\n\r\n"), 0, "", "FAIL EBADMSG 400\n");
+    request(LAST "First: a\r\n\r\n",
+            "HEAD POST /x path=/x query= status=0 1.1 keep chunked {Host}={a} "
+            "{Transfer-Encoding}={chunked}\nEND {x}\nidle\n");
 }
