@@ -339,3 +339,12 @@ void settings_example(struct buf *out)
 {
     conf_example(&settings_table, out);
 }
+
+uint64_t settings_idle_workers(const struct settings *s, uint64_t slots)
+{
+    enum { PER_SLOT = 4, AUTO_MAX = 256 };
+
+    return s->sandbox.idle_workers != 0  ? s->sandbox.idle_workers
+           : slots < AUTO_MAX / PER_SLOT ? slots * PER_SLOT
+                                         : AUTO_MAX;
+}

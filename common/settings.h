@@ -239,4 +239,7 @@ bool settings_addr_is_loopback(const char *addr);
 /* Host (without brackets) and port of a checked address. -EINVAL, -ENAMETOOLONG. */
 int settings_addr_split(const char *addr, char *host, size_t host_cap, uint16_t *ret_port);
 
+/* How many workers may wait idle on a node with so many slots. */
+uint64_t settings_idle_workers(const struct settings *s, uint64_t slots);
+
 #endif

@@ -351,7 +351,8 @@ static const struct conf_key keys[] = {
     { AT(sandbox, idle_workers), .key = "idle_workers", .type = CONF_INT, .def = "auto", .min = 1,
       .max = 4096, .zero = "auto",
       .help = "The most workers that wait for their job's next payload. They use memory of\n"
-              "node.memory, and end when a run needs it. auto: four for each of node.slots." },
+              "node.memory, and end when a run needs it. auto: four for each of node.slots, 256\n"
+              "at most." },
 
     /* --- volumes --- */
     { AT(volumes, lines), .key = "NAME", .type = CONF_NAMED, .def = "", .reloadable = true,

@@ -159,6 +159,10 @@ void sandbox_spec_release(struct sandbox_spec *s);
 /* The limits that agent.conf gives to a job that asks for nothing. */
 void sandbox_limits_default(const struct settings_sandbox *s, struct sandbox_limits *ret);
 
+/* meminfo: the text of /proc/meminfo. Is less than a twentieth of the memory available? Then no
+ * prepared sandbox and no idle worker stays. */
+bool sandbox_pool_pressed(struct str meminfo);
+
 /* ---- how it ended ---- */
 
 /* Pinned: on disk. Append only. */

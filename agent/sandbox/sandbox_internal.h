@@ -131,6 +131,8 @@ enum {
     POOL_BAD_MS = 10000 /* no more of a kind that cannot be built */
 };
 
+/* Could its sandbox be built ahead? Not one with an outfit, nor a worker's. */
+bool sandbox_pool_has_kind(const struct sandbox_spec *s);
 /* Layers, user, working directory, network, the sizes of its file systems, whether there is one for
  * secrets, the folder of results and who is process 1 are the same. */
 bool sandbox_pool_same(const struct sandbox_spec *a, const struct sandbox_spec *b);
@@ -149,8 +151,6 @@ void sandbox_pool_end(struct pool_use *u);
 /* How many should be ready: as many as lately ran at once or began in a burst; none after
  * POOL_IDLE_MS without a run. */
 uint32_t sandbox_pool_wanted(struct pool_use *u, uint64_t now_ms);
-/* meminfo: the text of /proc/meminfo. Is less than a twentieth of the memory available? */
-bool sandbox_pool_pressed(struct str meminfo);
 
 /* ---- users of an image ---- */
 

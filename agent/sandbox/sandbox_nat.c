@@ -48,13 +48,20 @@ static void add(uint8_t *dst, const uint8_t *base, size_t len, uint32_t n)
     }
 }
 
-/* The pool in parts that hold all slots: the tag says which one is ours. */
-static void bases(uint32_t tag, uint32_t slots, struct nat_plan *p)
+static unsigned bits_for(uint32_t slots)
 {
     unsigned bits = 1;
     while (((uint64_t)1 << bits) < (uint64_t)slots * PER_SLOT4) {
         bits++;
     }
+    return bits;
+}
+
+/* The pool in parts that hold all slots: the tag says which one is ours. */
+static void bases(uint32_t tag, uint32_t slots, struct nat_plan *p)
+{
+    const unsigned bits = bits_for(slots);
+    p->slots = slots;
     uint64_t parts = (uint64_t)1 << (32 - p->pool4_bits - bits);
     add(p->base4, p->pool4, 4, (uint32_t)((tag % parts) << bits));
     memcpy(p->base6, p->pool6, 16);
@@ -103,12 +110,28 @@ int sandbox_nat_plan(uint32_t tag, struct str machine_id, const char *pool4_text
     return 0;
 }
 
+bool sandbox_nat_plan_workers(struct nat_plan *p, uint32_t tag, uint32_t slots)
+{
+    const unsigned own_bits = bits_for(p->slots);
+    const unsigned bits = bits_for(slots > p->slots ? slots : p->slots);
+    const unsigned pool_bits = 32 - p->pool4_bits;
+    if (bits >= pool_bits) {
+        return false;
+    }
+    /* Its neighbour among the parts of this size, beside the one in which the runs' part lies. */
+    const uint32_t own = (tag % (UINT32_C(1) << (pool_bits - own_bits))) << own_bits;
+    add(p->workers4, p->pool4, 4, ((own >> bits) ^ 1) << bits);
+    return true;
+}
+
 void sandbox_nat_addrs(const struct nat_plan *p, uint32_t slot, struct nat_addrs *ret)
 {
     *ret = (struct nat_addrs){ .link = "" };
     snprintf(ret->link, sizeof(ret->link), "%s%u", p->prefix, slot % SANDBOX_SLOTS_MAX);
-    add(ret->host4, p->base4, 4, slot * PER_SLOT4);
-    add(ret->slot4, p->base4, 4, slot * PER_SLOT4 + 1);
+    const uint8_t *base4 = slot < p->slots ? p->base4 : p->workers4;
+    const uint32_t at = (slot < p->slots ? slot : slot - p->slots) * PER_SLOT4;
+    add(ret->host4, base4, 4, at);
+    add(ret->slot4, base4, 4, at + 1);
     if (p->has6) {
         add(ret->host6, p->base6, 16, slot * PER_SLOT6 + 1);
         add(ret->slot6, p->base6, 16, slot * PER_SLOT6 + 2);

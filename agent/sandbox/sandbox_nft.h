@@ -25,6 +25,8 @@ struct nat_plan {
     uint8_t pool4[4];
     unsigned pool4_bits;
     uint8_t base4[4]; /* of this node's own part of the pool: agents on one machine keep apart */
+    uint32_t slots;   /* that it holds; workers' slots have a second part */
+    uint8_t workers4[4];
     uint8_t pool6[16];
     unsigned pool6_bits;
     uint8_t base6[16];
@@ -42,6 +44,8 @@ struct nat_addrs {
  * of the tag and the machine's id. -EINVAL: not a network, or too small for slots. */
 int sandbox_nat_plan(uint32_t tag, struct str machine_id, const char *pool4_text,
                      const char *pool6_text, uint32_t slots, struct nat_plan *ret, struct err *e);
+/* Gives so many slots behind those a part of the pool. False: it has no room for them. */
+bool sandbox_nat_plan_workers(struct nat_plan *p, uint32_t tag, uint32_t slots);
 void sandbox_nat_addrs(const struct nat_plan *p, uint32_t slot, struct nat_addrs *ret);
 
 /* ---- the rule set ---- */

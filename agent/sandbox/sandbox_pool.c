@@ -11,6 +11,11 @@ static bool text_same(const char *a, const char *b)
     return strcmp(a != NULL ? a : "", b != NULL ? b : "") == 0;
 }
 
+bool sandbox_pool_has_kind(const struct sandbox_spec *s)
+{
+    return !sandbox_spec_has_outfit(s) && s->door == SANDBOX_NO_DOOR;
+}
+
 bool sandbox_pool_same(const struct sandbox_spec *a, const struct sandbox_spec *b)
 {
     const struct sandbox_limits *x = &a->limits;

@@ -25,7 +25,8 @@ enum {
     SPEC_VOLUMES = 8,
     SPEC_PROCESS_ONE = 16,
     SPEC_NEWER_LIMITS = 32,
-    SPEC_DATA = 64
+    SPEC_DATA = 64,
+    SPEC_DOOR = 128 /* times its enum sandbox_door */
 };
 
 static const char *text_of(const char *s)
@@ -260,7 +261,7 @@ int sandbox_spec_encode(const struct sandbox_spec *s, struct buf *out, struct er
                           (s->volumes_len != 0 ? SPEC_VOLUMES : 0u) |
                           (s->process_one ? SPEC_PROCESS_ONE : 0u) |
                           (has_newer(&s->limits) ? SPEC_NEWER_LIMITS : 0u) |
-                          (has_data(s) ? SPEC_DATA : 0u));
+                          (has_data(s) ? SPEC_DATA : 0u) | SPEC_DOOR * (unsigned)s->door);
     add_limits(out, words, &s->limits);
     for (size_t i = 0; i < s->layers_len; i++) {
         buf_add_le32(out, (uint32_t)s->layers[i].algo);
@@ -454,10 +455,12 @@ int sandbox_spec_decode(const void *p, size_t n, struct sandbox_spec *ret, struc
     s.process_one = (flags & SPEC_PROCESS_ONE) != 0;
     get_limits(&c, words, &s.limits);
     s.limits.isolate = (flags & SPEC_ISOLATE) != 0;
-    if (!cur_ok(&c) || flags >= 2 * SPEC_DATA || s.argv_len < 1 || s.argv_len > SANDBOX_ARGS_MAX ||
-        s.env_len > SANDBOX_ENV_MAX || s.layers_len < 1 || s.layers_len > SANDBOX_LAYERS_MAX) {
+    if (!cur_ok(&c) || flags / SPEC_DOOR > SANDBOX_DOOR_DIALS || s.argv_len < 1 ||
+        s.argv_len > SANDBOX_ARGS_MAX || s.env_len > SANDBOX_ENV_MAX || s.layers_len < 1 ||
+        s.layers_len > SANDBOX_LAYERS_MAX) {
         return err_say(e, -EINVAL, "the sandbox's spec is broken");
     }
+    s.door = (enum sandbox_door)(flags / SPEC_DOOR);
     int rc = decode_body(&c, flags, &s);
     if (rc < 0) {
         err_set(e, rc, "decode the sandbox's spec");

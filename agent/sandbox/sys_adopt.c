@@ -164,7 +164,9 @@ static bool adopt_live(struct launcher *l, int dir, const struct sandbox_state *
     if (pidfd < 0) {
         return false;
     }
-    if (state->slot >= l->slots_len || l->slots[state->slot].state != SLOT_EMPTY) {
+    const bool worker = faccessat(dir, SANDBOX_DOOR_FILE, F_OK, AT_SYMLINK_NOFOLLOW) == 0;
+    if (state->slot >= (worker ? l->slots_len : l->run_slots) ||
+        (worker && state->slot < l->run_slots) || l->slots[state->slot].state != SLOT_EMPTY) {
         log_warn("slot %u is no more (node.slots): its run ends", state->slot);
         (void)sys_pidfd_signal(pidfd, SIGKILL);
         fd_close(pidfd);
@@ -186,6 +188,9 @@ static bool adopt_live(struct launcher *l, int dir, const struct sandbox_state *
     s->state = SLOT_ADOPTED;
     if (sandbox_launcher_watch(l, &s->init, WATCH_SLOT_INIT, pidfd, s, EPOLLIN) < 0) {
         log_error("slot %u: cannot watch its sandbox", s->box.slot);
+    }
+    if (worker) {
+        sandbox_door_adopt(s);
     }
     adopt_oom(s);
     return true;

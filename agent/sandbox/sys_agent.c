@@ -141,7 +141,8 @@ static int agent_watch(struct launcher *l, pid_t pid, int sock)
 static void agent_hello(struct launcher *l)
 {
     struct sandbox_msg m = { .type = SANDBOX_MSG_HELLO };
-    m.number[SANDBOX_H_SLOTS] = l->slots_len;
+    m.number[SANDBOX_H_SLOTS] = l->run_slots;
+    m.number[SANDBOX_H_WORKER_SLOTS] = l->slots_len - l->run_slots;
     m.number[SANDBOX_H_CGROUP_VERSION] = (uint64_t)l->cg.version;
     m.number[SANDBOX_H_FLAGS] = (l->cg.can[CG_MEMORY] ? SANDBOX_HELLO_MEMORY : 0u) |
                                 (l->cg.can[CG_CPU] ? SANDBOX_HELLO_CPU : 0u) |
@@ -347,7 +348,7 @@ static int run_start(struct launcher *l, struct waiting_run *m, const struct san
             return payload;
         }
     }
-    const bool fresh = sandbox_slot_layered(&o) || sandbox_spec_has_outfit(spec);
+    const bool fresh = sandbox_slot_layered(&o) || !sandbox_pool_has_kind(spec);
     struct slot *s = sandbox_pool_choose(l, spec, fresh ? NULL : sandbox_pool_key(l, spec));
     if (s == NULL) {
         return err_say(e, -EAGAIN, "no slot is free");

@@ -46,7 +46,7 @@ struct init {
     bool rest;               /* others may still end by themselves, within the grace */
     int status;              /* its wait status */
     uint64_t tell_us;        /* when STARTED is to be told; 0: it was */
-    uint64_t progress_us;    /* the next look at what the job says of it */
+    uint64_t progress_us;    /* the next look at what the job says of it; 0: never */
     uint64_t deadline_us;    /* 0: none */
     uint64_t kill_us;        /* when SIGKILL follows the stop signal; 0: not asked */
     uint64_t all_us;         /* when everybody left gets the stop signal; 0: they had it */
@@ -176,7 +176,7 @@ static int init_build(struct init *in, struct err *e)
     if (rc == 0 && (rc = fd_pipe(job->exec_pipe)) < 0) {
         err_set(e, rc, "make a pipe");
     }
-    return rc;
+    return rc == 0 && job->spec.door != SANDBOX_NO_DOOR ? sandbox_door_open(job, e) : rc;
 }
 
 /* What the job's process gets from us, as it has no right to it any more: the score that the kernel
@@ -293,7 +293,8 @@ static void init_started(struct init *in)
     in->result.started_wall_us = in->job->exec_wall_us;
     in->result.setup_us = at - in->job->start.arrival_us;
     in->tell_us = at + TELL_AFTER_US;
-    in->progress_us = at + PROGRESS_US / 4;
+    /* Nothing wakes the init of an idle worker. */
+    in->progress_us = in->job->spec.door == SANDBOX_NO_DOOR ? at + PROGRESS_US / 4 : 0;
     if (in->job->spec.limits.timeout_ms != 0) {
         in->deadline_us = at + in->job->spec.limits.timeout_ms * 1000;
     }
@@ -412,7 +413,7 @@ static uint64_t earlier(uint64_t a, uint64_t b)
     return a == 0 || (b != 0 && b < a) ? b : a;
 }
 
-/* Milliseconds until something is due. */
+/* Milliseconds until something is due; -1: nothing is. */
 static int init_timers(struct init *in)
 {
     uint64_t now = sys_mono_us();
@@ -430,14 +431,15 @@ static int init_timers(struct init *in)
         init_kill(in, in->why);
         in->kill_us = now + 1000000; /* once more, should a fork have slipped through */
     }
-    if (now >= in->progress_us) {
+    if (in->progress_us != 0 && now >= in->progress_us) {
         sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_PROGRESS);
         in->progress_us = now + PROGRESS_US;
         sandbox_hits_look(&in->result, false);
     }
     uint64_t next =
         earlier(earlier(in->kill_us, in->all_us), earlier(in->deadline_us, in->tell_us));
-    return (int)((earlier(next, in->progress_us) - now + 999) / 1000);
+    next = earlier(next, in->progress_us);
+    return next == 0 ? -1 : (int)((next - now + 999) / 1000);
 }
 
 /* Whoever sees the first output finds the response that the job wrote before it. */
@@ -461,14 +463,20 @@ static void init_pump(struct init *in, short out_events)
 
 static void init_serve(struct init *in)
 {
+    const bool pumps = in->job->spec.door == SANDBOX_NO_DOOR; /* the agent reads a worker's log */
     while (in->child > 0 || in->rest) {
-        struct pollfd p[3] = {
+        struct pollfd p[] = {
             { .fd = in->signals, .events = POLLIN },
-            { .fd = in->pump.out.pipe, .events = POLLIN },
-            { .fd = in->pump.err.pipe, .events = POLLIN },
+            { .fd = pumps ? in->pump.out.pipe : -1, .events = POLLIN },
+            { .fd = pumps ? in->pump.err.pipe : -1, .events = POLLIN },
+            { .fd = in->job->dial_fd, .events = POLLIN },
         };
-        (void)poll(p, 3, init_timers(in));
-        init_pump(in, p[1].revents);
+        (void)poll(p, ARRAY_LEN(p), init_timers(in));
+        if (pumps) {
+            init_pump(in, p[1].revents);
+        } else if ((p[3].revents & POLLIN) != 0) {
+            sandbox_door_serve(in->job->dial_fd);
+        }
         init_take_signals(in);
         init_reap(in);
     }
@@ -661,7 +669,7 @@ void sandbox_init_main(struct sandbox_job *job)
     static struct init in;
     struct err e = { 0 };
     in.job = job;
-    in.mounts = job->uts = -1;
+    in.mounts = job->uts = job->dial_fd = -1;
     fd_close(job->box->sock); /* the spawner's */
     if (init_prepare(&in, &e) < 0) {
         init_fail(&in, 125, e.text);

@@ -251,11 +251,19 @@ static void job_fail(int exit_code, const struct err *e)
 static int job_descriptors(struct sandbox_job *job, struct err *e)
 {
     enum { HIGH = 100 };
-    const int from[JOB_FDS] = {
-        job->null_fd,           job->out_pipe[1], job->err_pipe[1], job->exec_pipe[1],
-        job->fd[SPAWN_FD_SOCK], job->box->userns, job->hostname_fd, job->hosts_fd,
-        job->payload_in,        job->payload_out, job->uts,         job->secrets_fd
-    };
+    const int out = job->spec.door != SANDBOX_NO_DOOR ? job->err_pipe[1] : job->out_pipe[1];
+    const int from[JOB_FDS] = { job->null_fd,
+                                out,
+                                job->err_pipe[1],
+                                job->exec_pipe[1],
+                                job->fd[SPAWN_FD_SOCK],
+                                job->box->userns,
+                                job->hostname_fd,
+                                job->hosts_fd,
+                                job->payload_in,
+                                job->payload_out,
+                                job->uts,
+                                job->secrets_fd };
     int high[JOB_FDS];
     for (size_t i = 0; i < JOB_FDS; i++) {
         high[i] = from[i] < 0 ? -1 : fd_dup(from[i], HIGH);

@@ -284,6 +284,7 @@ static uint64_t open_files_max(void)
 }
 
 enum { OWN_FILES = 512 }; /* the launcher's, beside those of slots */
+enum { OF_A_SLOT = 48 + 2 * TELEMETRY_RDT_DOMAINS, OF_A_FRUGAL_SLOT = 19 };
 
 bool sandbox_launcher_has_files(const struct launcher *l)
 {
@@ -297,7 +298,6 @@ bool sandbox_launcher_has_files(const struct launcher *l)
  * process. */
 static uint32_t slots_that_fit(struct launcher *l, uint32_t wanted)
 {
-    enum { OF_A_SLOT = 48 + 2 * TELEMETRY_RDT_DOMAINS, OF_A_FRUGAL_SLOT = 19 };
     uint64_t max = open_files_max();
     uint64_t room = max > OWN_FILES ? max - OWN_FILES : 0;
     l->frugal = room / OF_A_SLOT < wanted;
@@ -311,6 +311,24 @@ static uint32_t slots_that_fit(struct launcher *l, uint32_t wanted)
     return (uint32_t)n;
 }
 
+/* Each run may be in a worker, and others wait idle beside these. Workers get the descriptors and
+ * ids that runs leave. */
+static uint32_t worker_slots(const struct launcher *l)
+{
+    const uint64_t idle = settings_idle_workers(l->settings, l->run_slots);
+    const uint64_t files = open_files_max();
+    const uint64_t bounds[] = {
+        SANDBOX_SLOTS_MAX,
+        (files > OWN_FILES ? files - OWN_FILES : 0) / (l->frugal ? OF_A_FRUGAL_SLOT : OF_A_SLOT),
+        (UINT32_MAX - l->settings->sandbox.uid_base) / IDS_PER_SLOT - 1,
+    };
+    uint64_t all = 2 * (uint64_t)l->run_slots + idle;
+    for (size_t i = 0; i < ARRAY_LEN(bounds); i++) {
+        all = bounds[i] < all ? bounds[i] : all;
+    }
+    return all > l->run_slots ? (uint32_t)(all - l->run_slots) : 0;
+}
+
 /* Of the storage range: no job has them. The two above are the unpacker's, and that of inits of
  * agents up to 0.2. */
 enum { INIT_ID_TOP = IDS_PER_SLOT - 3 };
@@ -319,11 +337,12 @@ _Static_assert((int)INIT_ID_TOP > (int)SANDBOX_SLOTS_MAX, "an id for each slot's
 static int make_slots(struct launcher *l, struct err *e)
 {
     uint64_t base = l->settings->sandbox.uid_base;
-    l->slots_len = slots_that_fit(l, slots_wanted(l));
-    if (base < 65536 || base + ((uint64_t)l->slots_len + 1) * IDS_PER_SLOT > UINT32_MAX) {
+    l->run_slots = slots_that_fit(l, slots_wanted(l));
+    if (base < 65536 || base + ((uint64_t)l->run_slots + 1) * IDS_PER_SLOT > UINT32_MAX) {
         return err_say(e, -EINVAL, "sandbox.uid_base %llu leaves no room for %u slots of %d ids",
-                       (unsigned long long)base, l->slots_len, IDS_PER_SLOT);
+                       (unsigned long long)base, l->run_slots, IDS_PER_SLOT);
     }
+    l->slots_len = l->run_slots + worker_slots(l);
     l->slots = mem_calloc(l->slots_len, sizeof(*l->slots));
     if (l->slots == NULL) {
         return err_set(e, -ENOMEM, "make %u slots", l->slots_len);
@@ -333,7 +352,7 @@ static int make_slots(struct launcher *l, struct err *e)
         s->l = l;
         s->run_dir = s->mounts = s->sock.fd = s->spawner.fd = s->init.fd = s->oom.fd = -1;
         s->job.fd = s->uts = s->pend_spec = s->pend_payload = s->home.dir = -1;
-        s->pend_secrets = s->secrets = -1;
+        s->pend_secrets = s->secrets = s->door = s->log = -1;
         for (size_t k = 0; k < SPAWN_FDS_MAX; k++) {
             s->home.fds[k] = -1;
         }

@@ -190,6 +190,7 @@ struct slot {
     struct sandbox_state file; /* as in the run's directory */
     int run_dir;
     int mounts;           /* the sandbox's mount namespace; -1 */
+    int door, log;        /* a worker's; -1 */
     unsigned resolv_seen; /* of the launcher's resolv_changes, by its spawner */
     bool stop_asked;
     uint64_t grace_ms;      /* of the run; 0: taken over, and not known */
@@ -213,7 +214,7 @@ int sandbox_slot_make(struct slot *s, struct err *e);
 /* Does its payload become a layer, instead of a copy? NULL: no run, so no. */
 bool sandbox_slot_layered(const struct run_order *o);
 /* Builds a sandbox in a slot that has none, for the run of `order`, or ahead (NULL). A run with an
- * outfit is of no kind: its key is NULL. */
+ * outfit, or a worker, is of no kind: its key is NULL. */
 int sandbox_slot_build(struct slot *s, struct box_key *key, const struct run_order *order,
                        struct err *e);
 /* A FREE slot, or one that sandbox_pool_choose() gave. */
@@ -250,6 +251,12 @@ int sandbox_slot_orders(struct launcher *l, int ms);
 /* init is gone: writes the record of one that was killed because no order reached it. */
 void sandbox_slot_order_record(struct slot *s);
 void sandbox_slot_order_over(struct slot *s);
+
+/* ---- a worker's door (sys_door.c) ---- */
+
+#define SANDBOX_DOOR_FILE "door"         /* in the directory of a worker; empty */
+void sandbox_door_adopt(struct slot *s); /* takes copies of its init's */
+void sandbox_door_shut(struct slot *s);
 
 /* ---- groups of a slot (sys_slot_groups.c) ---- */
 
@@ -348,7 +355,7 @@ int sandbox_rundir_payload_open(struct launcher *l, struct ulid run, uint64_t *r
  * /run/agent/payload, without a mount that would tell a host path. */
 int sandbox_rundir_payload_link(int dir, int payload, struct err *e);
 /* The files that only some runs have: `files` for its results, whose descriptor goes to home->fds,
- * and `devices` with their names, for an agent that comes later. */
+ * `devices` with their names, for an agent that comes later, and a worker's `door`. */
 int sandbox_rundir_add_data(struct spare *home, const struct sandbox_spec *spec, struct err *e);
 void sandbox_rundir_undo(struct launcher *l, struct ulid run, uint32_t attempt);
 int sandbox_rundir_state_write(int dir, const struct sandbox_state *s);
@@ -514,8 +521,9 @@ struct launcher {
     struct resctrl *resctrl; /* sys_resctrl.c; NULL: no memory for it */
     struct slot *slots;
     uint32_t slots_len;
-    bool perf_off; /* this machine counts no cycles */
-    bool frugal;   /* descriptors are short: slots keep none of their groups' files open */
+    uint32_t run_slots; /* the first so many are for runs, the rest for workers */
+    bool perf_off;      /* this machine counts no cycles */
+    bool frugal;        /* descriptors are short: slots keep none of their groups' files open */
     struct box_key keys[BOX_KEYS_MAX];
     bool pressed;        /* memory is short: nothing is built ahead */
     bool cannot_spare;   /* the host does not let us lower a score for the OOM killer */

@@ -218,11 +218,12 @@ static int nat_fill(struct launcher *l, struct nat *n, struct err *e)
     char machine[64] = "";
     const struct settings_sandbox *b = &l->settings->sandbox;
     (void)sys_read_text(l->host_root, "etc/machine-id", machine, sizeof(machine));
-    int rc = sandbox_nat_plan(l->tag, str_of(machine), b->nat_pool4, b->nat_pool6, l->slots_len,
+    int rc = sandbox_nat_plan(l->tag, str_of(machine), b->nat_pool4, b->nat_pool6, l->run_slots,
                               &n->plan, e);
     if (rc < 0) {
         return rc;
     }
+    n->has_workers = sandbox_nat_plan_workers(&n->plan, l->tag, l->slots_len - l->run_slots);
     n->own = open("/proc/self/ns/net", O_RDONLY | O_CLOEXEC);
     n->route = sys_netlink_open(NETLINK_ROUTE);
     n->nft = sys_netlink_open(NETLINK_NETFILTER);
@@ -500,6 +501,10 @@ static struct nat *slot_place(struct slot *s, struct err *e)
         return NULL;
     }
     struct nat *n = nat_get(l, e);
+    if (n != NULL && s->box.slot >= l->run_slots && !n->has_workers) {
+        err_say(e, -EINVAL, "sandbox.nat_pool4 has no addresses left for workers: widen it");
+        return NULL;
+    }
     if (n == NULL || sandbox_nat_table_up(l, n, e) < 0 ||
         (s->nat == NULL && slot_make(n, s, e) < 0)) {
         return NULL;

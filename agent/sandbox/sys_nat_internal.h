@@ -14,6 +14,7 @@ struct nat {
     struct nft_common common;
     bool table;        /* our table is there */
     bool forward6;     /* IPv6 is forwarded */
+    bool has_workers;  /* the pool has addresses for workers' slots */
     int route, nft;    /* netlink, in our own network namespace */
     int own;           /* that namespace */
     int sysfs;         /* an instance of it that shows our namespace's interfaces; -1 */

@@ -112,6 +112,9 @@ static struct log_state log_state(struct sandbox_output *o, enum sandbox_stream 
         st.shape = (struct log_shape){ .head = UINT64_MAX, .ring = 1 };
         return st;
     }
+    if (o->tail == -ENOENT) { /* a scribe makes it when the log outgrows its head */
+        o->tail = open_file(o->dir, "stderr.tail");
+    }
     if (o->tail < 0 || sys_pread_full(o->tail, header, sizeof(header), 0) != LOG_HEADER ||
         sandbox_log_header_decode(header, &st.shape, &st.total) < 0) {
         st.total = file_size(o->err);

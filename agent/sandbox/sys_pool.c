@@ -118,7 +118,9 @@ struct slot *sandbox_pool_choose(struct launcher *l, const struct sandbox_spec *
     bool nat = spec->limits.network == SANDBOX_NETWORK_NAT;
     struct slot *best = NULL;
     int worth = NONE;
-    for (uint32_t i = 0; i < l->slots_len && worth < READY; i++) {
+    const bool worker = spec->door != SANDBOX_NO_DOOR;
+    const uint32_t end = worker ? l->slots_len : l->run_slots;
+    for (uint32_t i = worker ? l->run_slots : 0; i < end && worth < READY; i++) {
         struct slot *s = &l->slots[i];
         bool ours = key != NULL && s->key == key;
         int w = s->state == SLOT_READY       ? (ours ? READY : OTHERS)
@@ -156,7 +158,7 @@ struct slot *sandbox_pool_choose(struct launcher *l, const struct sandbox_spec *
 static uint32_t boxes_of(const struct launcher *l, const struct box_key *k)
 {
     uint32_t n = 0;
-    for (uint32_t i = 0; i < l->slots_len; i++) {
+    for (uint32_t i = 0; i < l->run_slots; i++) {
         n += boxed(&l->slots[i]) && (k == NULL || l->slots[i].key == k) ? 1 : 0;
     }
     return n;
@@ -186,7 +188,7 @@ bool sandbox_pool_refill(struct launcher *l, bool busy)
 {
     uint64_t now = sys_mono_ms();
     struct slot *s = NULL;
-    for (uint32_t i = 0; i < l->slots_len && s == NULL; i++) {
+    for (uint32_t i = 0; i < l->run_slots && s == NULL; i++) {
         s = l->slots[i].state == SLOT_FREE && !is_stale(&l->slots[i]) ? &l->slots[i] : NULL;
     }
     if (s == NULL || l->pressed || l->stopping || !list_empty(&l->waiting) ||

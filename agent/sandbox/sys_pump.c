@@ -54,15 +54,14 @@ static int pump_target(const struct pump_stream *s, uint64_t *ret_offset, uint64
     return s->tail;
 }
 
-static void pump_mark(struct pump *p, struct pump_stream *s)
+static void pump_mark(struct pump *p, struct pump_stream *s, uint64_t now, int64_t wall_us)
 {
-    uint64_t now = sys_mono_us();
     if ((s->marked_us != 0 && now - s->marked_us < INDEX_STEP_US) ||
         p->index_len >= INDEX_ENTRIES_MAX) {
         return;
     }
     uint8_t entry[INDEX_ENTRY];
-    sandbox_index_entry_encode(s->id, sys_wall_us(), s->total, entry);
+    sandbox_index_entry_encode(s->id, wall_us, s->total, entry);
     if (sys_pwrite_full(p->index, entry, sizeof(entry), p->index_len * INDEX_ENTRY) == 0) {
         p->index_len++;
     }
@@ -141,10 +140,27 @@ int sandbox_pump_step(struct pump *p, struct pump_stream *s)
             break;
         }
         if (to >= 0) {
-            pump_mark(p, s);
+            pump_mark(p, s, sys_mono_us(), sys_wall_us());
         }
         pump_count(s, (uint64_t)n, to >= 0);
         moved = 1;
     }
     return moved;
+}
+
+int sandbox_pump_put(struct pump *p, struct pump_stream *s, struct str bytes, int64_t wall_us)
+{
+    while (bytes.n != 0 && s->error == 0) {
+        uint64_t offset = 0;
+        uint64_t max = 0;
+        const int to = pump_target(s, &offset, &max);
+        const size_t n = bytes.n < max ? bytes.n : (size_t)max;
+        s->error = sys_pwrite_full(to, bytes.p, n, offset);
+        if (s->error == 0) {
+            pump_mark(p, s, (uint64_t)wall_us, wall_us);
+        }
+        pump_count(s, n, s->error == 0);
+        bytes = str_slice(bytes, n, SIZE_MAX);
+    }
+    return s->error;
 }

@@ -67,6 +67,10 @@ int sandbox_rundir_add_data(struct spare *home, const struct sandbox_spec *spec,
         AUTO_FD int fd = make_file(home->dir, "devices");
         rc = fd < 0 ? fd : sys_write_full(fd, devices.p, devices.n);
     }
+    if (rc >= 0 && spec->door != SANDBOX_NO_DOOR) {
+        rc = make_file(home->dir, SANDBOX_DOOR_FILE);
+        fd_close(rc);
+    }
     return rc < 0 ? err_set(e, rc, "make a run's file") : 0;
 }
 
@@ -197,7 +201,7 @@ static int spare_reuse(struct spare *s)
 
 static bool has_more(int dir)
 {
-    static const char *const more[] = { "in", "files", "devices" };
+    static const char *const more[] = { "in", "files", "devices", SANDBOX_DOOR_FILE };
     for (size_t i = 0; i < ARRAY_LEN(more); i++) {
         if (faccessat(dir, more[i], F_OK, AT_SYMLINK_NOFOLLOW) == 0) {
             return true;

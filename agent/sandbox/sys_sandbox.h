@@ -92,6 +92,7 @@ enum report_kind {
                             for secrets if it has one */
     REPORT_ENDED = 7,    /* the record is written, and init is alone: record; of what was over at
                             once, also all that STARTED says */
+    REPORT_DOOR = 8,     /* a worker's, before all others; with its door and the pipe of its log */
 };
 struct slot_report {
     uint32_t kind;
@@ -130,6 +131,7 @@ struct sandbox_job {
     int secrets_fd;   /* the directory for secrets; -1: it has none */
     void *secret_env; /* pages with the job's secret variables until its exec; NULL: none */
     int retry_fd;     /* init's: what the job may say of its next attempt */
+    int dial_fd;      /* init's end of a door that dials; -1 */
     /* When the job's process went to its exec: init may wake much later. */
     uint64_t exec_mono_us;
     int64_t exec_wall_us;
@@ -170,6 +172,13 @@ int sandbox_job_main(void *arg);
 int sandbox_job_enter(uint64_t key, int userns, struct err *e);
 /* As that root: who the spec's user is in the image. */
 int sandbox_job_user(const struct sandbox_spec *s, struct sandbox_user *ret, struct err *e);
+
+/* sys_door.c: init keeps a worker's door and log under these numbers, for a later launcher. */
+enum { INIT_FD_DOOR = 200, INIT_FD_LOG = 201 };
+/* In the sandbox's network, once its pipes are there: makes the door and gives it to the launcher.
+ */
+int sandbox_door_open(struct sandbox_job *job, struct err *e);
+void sandbox_door_serve(int dial_fd); /* answers what the agent has asked for */
 
 /* sys_results.c: writes what is in the folder to `out` as a tar file, and says in *r how much that
  * is. -E2BIG: it is too much; `out` is empty after any failure. */
@@ -287,5 +296,7 @@ void sandbox_note_take(int exit_fd, enum sandbox_note_kind kind);
 /* Moves what is there, at most a few MiB. 1: moved something, 0: nothing there, and pipe is -1 at
  * the end. */
 int sandbox_pump_step(struct pump *p, struct pump_stream *s);
+/* The same for bytes in memory, which were written at wall_us. Returns the stream's error. */
+int sandbox_pump_put(struct pump *p, struct pump_stream *s, struct str bytes, int64_t wall_us);
 
 #endif

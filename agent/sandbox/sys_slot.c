@@ -301,6 +301,7 @@ static void slot_forget_run(struct slot *s)
 {
     sandbox_nat_run_over(s);
     sandbox_resctrl_over(s);
+    sandbox_door_shut(s);
     pend_close(s);
     s->uts = fd_close(s->uts);
     s->secrets = fd_close(s->secrets);
@@ -421,7 +422,7 @@ static int slot_claim(struct slot *s, const struct run_order *o, struct err *e)
 
 static int slot_build_for(struct slot *s, const struct run_order *o, struct err *e)
 {
-    const bool of_a_kind = !sandbox_spec_has_outfit(o->spec);
+    const bool of_a_kind = sandbox_pool_has_kind(o->spec);
     struct box_key *key = of_a_kind ? sandbox_pool_key(s->l, o->spec) : NULL;
     return of_a_kind && key == NULL ? err_set(e, -ENOMEM, "build a sandbox")
                                     : sandbox_slot_build(s, key, o, e);
@@ -489,8 +490,9 @@ void sandbox_slot_tell_started(struct slot *s, bool adopted)
         sandbox_groups_open(s);
     }
     for (size_t i = 0; i < TELEMETRY_FILE_COUNT && n < SYS_FDS_MAX && !over; i++) {
-        /* Those two are writable, to reset the peak; samples do not read them. */
-        bool ours = i == TELEMETRY_V1_MEMORY_MAX_USAGE || i == TELEMETRY_V2_MEMORY_PEAK;
+        /* Those two are writable, to reset the peak: the agent does that for a worker's runs. */
+        bool ours =
+            s->door < 0 && (i == TELEMETRY_V1_MEMORY_MAX_USAGE || i == TELEMETRY_V2_MEMORY_PEAK);
         if (s->fds.fd[i] >= 0 && !ours) {
             m.number[SANDBOX_N_FILES] |= UINT64_C(1) << i;
             fds[n++] = s->fds.fd[i];
@@ -503,6 +505,11 @@ void sandbox_slot_tell_started(struct slot *s, bool adopted)
     if (m.number[SANDBOX_N_DNS] == 1 && sandbox_nat_dns_tcp(s) >= 0 && n < SYS_FDS_MAX) {
         m.number[SANDBOX_N_DNS] = 2;
         fds[n++] = sandbox_nat_dns_tcp(s);
+    }
+    if (s->door >= 0 && n + 2 <= SYS_FDS_MAX && !over) {
+        m.number[SANDBOX_N_DOOR] = 1;
+        fds[n++] = s->door;
+        fds[n++] = s->log;
     }
     sandbox_agent_send(s->l, &m, fds, n);
     sandbox_groups_rest(s);
@@ -774,6 +781,9 @@ static bool box_take_report(struct slot *s)
     if (r.kind == REPORT_PREPARED && (s->state == SLOT_PREPARING || s->state == SLOT_SETUP) &&
         fds >= 1 && s->uts < 0) {
         slot_prepared(s, &r, fd);
+    } else if (r.kind == REPORT_DOOR && s->state == SLOT_SETUP && fds == 2 && s->door < 0) {
+        s->door = fd_take(&fd[0]);
+        s->log = fd_take(&fd[1]);
     } else if ((r.kind == REPORT_STARTED || r.kind == REPORT_ENDED) && s->state == SLOT_SETUP &&
                s->cloned) {
         fd_close(s->mounts);

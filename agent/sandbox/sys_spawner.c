@@ -182,13 +182,16 @@ static void spawner_let_go(struct spawner *s)
     sandbox_cache_rest(&s->caches);
 }
 
-/* A sandbox with an outfit was built from its run's own spec, of which no later one shall know. */
+/* A sandbox with an outfit or a door was built from its own spec, of which no later one shall know.
+ */
 static void spawner_built(struct spawner *s, struct sandbox_job *job)
 {
+    if (job->outfit != NULL || job->spec.door != SANDBOX_NO_DOOR) {
+        mem_wipe(s->spec, s->spec_len);
+    }
     if (job->outfit != NULL) {
         s->disk = fd_take(&job->outfit->disk);
         job->outfit = sandbox_outfit_free(job->outfit);
-        mem_wipe(s->spec, s->spec_len);
     }
     sandbox_spec_release(&job->spec);
 }

@@ -151,6 +151,7 @@ static void tell_hello(struct sandbox_client *c, const struct sandbox_msg *m)
     uint64_t flags = m->number[SANDBOX_H_FLAGS];
     const struct sandbox_hello h = {
         .slots = (uint32_t)m->number[SANDBOX_H_SLOTS],
+        .worker_slots = (uint32_t)m->number[SANDBOX_H_WORKER_SLOTS],
         .cgroup_version = (uint32_t)m->number[SANDBOX_H_CGROUP_VERSION],
         .cgroup_memory = (flags & SANDBOX_HELLO_MEMORY) != 0,
         .cgroup_cpu = (flags & SANDBOX_HELLO_CPU) != 0,
@@ -185,6 +186,9 @@ static void tell_started(struct sandbox_client *c, const struct sandbox_msg *m, 
                      : SANDBOX_CACHE_DEFAULT,
         .base = m->base,
     };
+    const bool door = m->number[SANDBOX_N_DOOR] == 1 && n >= 2;
+    s.log_fd = door ? fd_take(&fds[--n]) : -1;
+    s.door_fd = door ? fd_take(&fds[--n]) : -1;
     size_t next = 0;
     for (size_t i = 0; i < TELEMETRY_FILE_COUNT; i++) {
         bool there = (m->number[SANDBOX_N_FILES] & (UINT64_C(1) << i)) != 0 && next < n;
