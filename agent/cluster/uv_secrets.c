@@ -11,6 +11,7 @@
 #include "agent/sandbox/sandbox.h"
 #include "common/base64.h"
 #include "common/log.h"
+#include "common/map.h"
 #include "common/mem.h"
 #include "common/seal.h"
 #include "common/sys/sys.h"
@@ -93,6 +94,21 @@ static size_t sealed_size(struct node *n, const struct job *job)
         }
     }
     return sum;
+}
+
+uint64_t cluster_secrets_stamp(struct node *n, const struct job *job)
+{
+    uint64_t stamp = 0;
+
+    for (size_t i = 0; i < job->secrets.n; i++) {
+        struct table_row_view row;
+        struct str name;
+        (void)job_secret_file(job->secrets.v[i], &name);
+        if (table_get(table_core(n->table), TABLE_SECRET, STR(""), name, &row)) {
+            stamp = map_hash(stamp, i, row.value.p, row.value.n); /* of what is sealed */
+        }
+    }
+    return stamp;
 }
 
 /* People make secrets of files and with echo: the end of the last line is none of a variable. */

@@ -72,42 +72,62 @@ static int own_env_cause(const struct run *r, struct own_env *o)
     return 0;
 }
 
-static void own_env_fill(const struct spec_input *in, struct own_env *o)
+/* What tells one run from the next; a worker hears it with each payload. */
+static int own_env_run(const struct run *r, struct own_env *o)
 {
-    const struct run *r = in->run;
     char id[ULID_TEXT_CAP];
     char when[TIME_TEXT_CAP];
-    char mask[HARDWARE_MASK_ENV_MAX];
+    const int rc = own_env_cause(r, o);
 
     ulid_format(r->id, id);
-    own(o, "TASK_ID=%s", id);
     own(o, "AGENT_RUN_ID=%s", id);
-    own(o, "AGENT_JOB=%s", r->job);
-    own(o, "AGENT_REVISION=%" PRIu32, r->revision);
     own(o, "AGENT_ATTEMPT=%" PRIu32, r->attempt);
     own(o, "AGENT_TRIGGER=%s", run_trigger_name((enum run_trigger)r->trigger));
-    own(o, "AGENT_NODE=%s", r->node);
-    own(o, "AGENT_MEMORY_BYTES=%" PRIu64, r->limits.memory_bytes);
-    own(o, "PAYLOAD_FILE=/run/agent/payload");
-    own(o, "AGENT_RETRY_AFTER_FILE=/run/agent/retry-after");
-    own(o, "AGENT_PROGRESS_FILE=/run/agent/progress");
-    own(o, "AGENT_RESPONSE_FILE=/run/agent/response");
     if (run_is_of_batch(r)) {
         ulid_format(run_batch(r), id);
         own(o, "AGENT_BATCH_ID=%s", id);
         own(o, "AGENT_INDEX=%" PRIu32, r->batch_index - 1);
         own(o, "AGENT_COUNT=%" PRIu32, r->batch_len);
     }
-    if (r->limits.cpus_milli != 0) {
-        own(o, "AGENT_CPUS=%" PRIu64 ".%03" PRIu64, r->limits.cpus_milli / 1000,
-            r->limits.cpus_milli % 1000);
+    if (r->scheduled_us != 0) {
+        own(o, "AGENT_SCHEDULED_AT=%s", time_format(r->scheduled_us, when));
     }
+    return rc;
+}
+
+/* For a run that has its sandbox to itself. */
+static int own_env_alone(const struct spec_input *in, struct own_env *o)
+{
+    const struct run *r = in->run;
+    char id[ULID_TEXT_CAP];
+    char when[TIME_TEXT_CAP];
+
+    ulid_format(r->id, id);
+    own(o, "TASK_ID=%s", id);
+    own(o, "PAYLOAD_FILE=/run/agent/payload");
+    own(o, "AGENT_RETRY_AFTER_FILE=/run/agent/retry-after");
+    own(o, "AGENT_PROGRESS_FILE=/run/agent/progress");
+    own(o, "AGENT_RESPONSE_FILE=/run/agent/response");
     if (r->limits.timeout_ms != 0) {
         int64_t deadline = in->now_us + (int64_t)r->limits.timeout_ms * 1000;
         own(o, "AGENT_DEADLINE=%s", time_format(deadline, when));
     }
-    if (r->scheduled_us != 0) {
-        own(o, "AGENT_SCHEDULED_AT=%s", time_format(r->scheduled_us, when));
+    return own_env_run(r, o);
+}
+
+/* For every sandbox. */
+static void own_env_fill(const struct spec_input *in, struct own_env *o)
+{
+    const struct run *r = in->run;
+    char mask[HARDWARE_MASK_ENV_MAX];
+
+    own(o, "AGENT_JOB=%s", r->job);
+    own(o, "AGENT_REVISION=%" PRIu32, r->revision);
+    own(o, "AGENT_NODE=%s", r->node);
+    own(o, "AGENT_MEMORY_BYTES=%" PRIu64, r->limits.memory_bytes);
+    if (r->limits.cpus_milli != 0) {
+        own(o, "AGENT_CPUS=%" PRIu64 ".%03" PRIu64, r->limits.cpus_milli / 1000,
+            r->limits.cpus_milli % 1000);
     }
     if (in->job->secrets.n != 0) {
         own(o, "AGENT_SECRETS_DIR=/run/agent/secrets");
@@ -122,17 +142,42 @@ static void own_env_fill(const struct spec_input *in, struct own_env *o)
     }
 }
 
+int spec_context(const struct run *run, const struct job *job, struct buf *out)
+{
+    struct own_env *o = mem_alloc(sizeof *o);
+
+    if (o == NULL) {
+        return -ENOMEM;
+    }
+    o->n = 0;
+    const int rc = own_env_run(run, o);
+    for (size_t i = 0; i < o->n; i++) {
+        (void)buf_add(out, o->text[i], strlen(o->text[i]) + 1);
+    }
+    for (size_t i = 0; i < job->context.n; i++) {
+        (void)buf_add(out, job->context.v[i], strlen(job->context.v[i]) + 1);
+    }
+    mem_free(o);
+    return rc != 0 ? rc : buf_error(out);
+}
+
 /* The job's environment with ours behind it: the later one wins. */
-static int env_make(const struct spec_input *in, struct image_strv *ret, struct err *e)
+static int env_make(const struct spec_input *in, const struct image_strv *argv,
+                    struct image_strv *ret, struct err *e)
 {
     AUTO_BUF struct buf data = BUF_INIT(SANDBOX_SPEC_MAX);
     spec_data_env(in, &data);
+    const bool is_worker = in->job->worker.speaks != JOB_NO_WORKER;
+    if (is_worker) {
+        spec_worker_env(in, argv, &data);
+    }
     struct own_env *o = mem_zalloc(sizeof *o);
     /* An entry of `data` has two bytes at least. */
     char **v = mem_calloc(in->job->env.n + data.len / 2 + OWN_ENV_MAX, sizeof *v);
     int rc = -ENOMEM;
 
-    if (o != NULL && v != NULL && buf_error(&data) == 0 && own_env_cause(in->run, o) == 0) {
+    if (o != NULL && v != NULL && buf_error(&data) == 0 &&
+        (is_worker || own_env_alone(in, o) == 0)) {
         struct image_strv all = { .v = v, .n = 0 };
         own_env_fill(in, o);
         for (size_t i = 0; i < in->job->env.n; i++) {
@@ -258,7 +303,7 @@ int spec_make(const struct spec_input *in, struct spec *ret, struct err *e)
     }
     rc = argv_make(in, &s.argv, e);
     if (rc == 0) {
-        rc = env_make(in, &s.env, e);
+        rc = env_make(in, &s.argv, &s.env, e);
     }
     if (rc != 0) {
         spec_release(&s);
@@ -287,6 +332,9 @@ int spec_make(const struct spec_input *in, struct spec *ret, struct err *e)
     };
     limits_make(in, &ret->spec.limits);
     spec_data_make(in, &ret->spec);
+    if (in->job->worker.speaks != JOB_NO_WORKER) {
+        spec_worker_make(in, &ret->spec);
+    }
     rc = egress_make(in, ret, e);
     rc = rc != 0 ? rc : sandbox_spec_check(&ret->spec, e);
     if (rc != 0) {
@@ -439,6 +487,8 @@ void spec_result_of(const struct sandbox_result *r, const struct telemetry_total
         .reason = reason_of(r),
         .exit_code = r->reason == SANDBOX_LOST ? -1 : r->exit_code,
         .signal = r->signal,
+        /* The machine's shutdown, or the agent's restart under a worker. */
+        .innocent = r->reason == SANDBOX_LOST && r->signal == SIGTERM,
         .output_truncated = r->stdout_truncated,
         .log_truncated = r->stderr_truncated,
         .output_bytes = r->stdout_kept,

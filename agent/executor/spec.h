@@ -46,6 +46,26 @@ void spec_release(struct spec *s);
 void spec_result_of(const struct sandbox_result *r, const struct telemetry_totals *t,
                     struct job_result *ret);
 
+/* Appends the variables that a worker is told with the run's payload, each "NAME=value" with its
+ * NUL. -ENOMEM. */
+int spec_context(const struct run *run, const struct job *job, struct buf *out);
+
+/* ---- spec_worker.c: for a job with a worker spec_make() makes the worker's sandbox; in->run has
+ * the worker's id then ---- */
+
+/* Runs with the same key can share a worker. secrets: a number that changes with them. -ENOMEM. */
+int spec_worker_key(const struct run *run, const struct job *job, uint64_t secrets,
+                    struct digest *ret);
+/* Appends its variables, each with its NUL. */
+void spec_worker_env(const struct spec_input *in, const struct image_strv *argv, struct buf *out);
+void spec_worker_make(const struct spec_input *in, struct sandbox_spec *s);
+/* How the runs end that waited for a worker which ended as *r before it was ready. said: the error
+ * that it posted, or "". */
+void spec_worker_failure(const struct sandbox_result *r, const char *said,
+                         const struct job_worker *wishes, struct sandbox_result *ret);
+/* Why a worker's sandbox ended, for people; "": we stopped it. */
+void spec_worker_end_text(const struct sandbox_result *r, char dst[ERR_TEXT_MAX]);
+
 /* ---- spec_data.c ---- */
 
 /* Fills in the spec's mounts, devices and files; they point into what `in` points to. */

@@ -76,6 +76,7 @@ void attempt_free(struct attempt *a)
     struct executor *x = a->node->executor;
 
     INSIST(!a->work.busy);
+    invocation_drop(a->invocation);
     if (x->dns != NULL) {
         sandbox_dns_end(x->dns, a->run.id, a->run.attempt);
     }
@@ -263,17 +264,21 @@ static void launch(struct attempt *a)
         return;
     }
     attempt_move(a, ATTEMPT_LAUNCHING);
+    executor_workers_poke(a->node); /* idle ones may have to make room */
     AUTO_BUF struct buf secrets = BUF_INIT(2 * SANDBOX_SECRETS_FILE_MAX);
     int rc = cluster_secrets_of(a->node, a->doc->job, &secrets, &e);
     if (rc != 0) {
         no_secret(a, rc, &e);
         return;
     }
-    rc = ask_launcher(a, buf_str(&secrets), &e);
+    const bool has_worker = a->doc->job->worker.speaks != JOB_NO_WORKER;
+    rc = has_worker ? 0 : ask_launcher(a, buf_str(&secrets), &e);
     if (secrets.data != NULL) {
         mem_wipe(secrets.data, secrets.cap);
     }
-    if (rc != 0) {
+    if (has_worker) {
+        attempt_join_pool(a);
+    } else if (rc != 0) {
         attempt_refused(a, rc, err_text(&e));
     }
 }
@@ -305,6 +310,15 @@ void attempt_prepare(struct attempt *a)
     }
 }
 
+void attempt_stop(struct attempt *a)
+{
+    if (a->invocation != NULL) {
+        invocation_stop(a->invocation);
+    } else {
+        (void)sandbox_client_stop(a->node->launcher, a->run.id, a->run.attempt);
+    }
+}
+
 /* ---- for the queue of this node ---- */
 
 void executor_begin(struct node *n, const struct run *run, struct doc *doc)
@@ -329,6 +343,8 @@ void executor_stop(struct node *n, struct ulid run, uint32_t attempt)
     if (a != NULL && attempt_is_own(a) && a->stage < ATTEMPT_LAUNCHING) {
         a->stop = true;
         attempt_not_started(a, RUN_REASON_NONE, "");
+    } else if (a != NULL) {
+        attempt_stop(a);
     } else {
         (void)sandbox_client_stop(n->launcher, run, attempt);
     }
@@ -338,7 +354,8 @@ void executor_let_go(struct node *n, struct ulid run)
 {
     struct attempt *a = attempt_find(n, run);
 
-    if (a != NULL && attempt_is_own(a) && a->stage < ATTEMPT_LAUNCHING) {
+    if (a != NULL && attempt_is_own(a) &&
+        (a->stage < ATTEMPT_LAUNCHING || invocation_waits(a->invocation))) {
         attempt_give_room_back(a);
         attempt_free(a);
     }

@@ -1,9 +1,10 @@
-/* Directories of attempts that nobody needs any more; the launcher removes them. */
+/* Directories of attempts that nobody needs any more. The launcher removes its own. */
 #include <errno.h>
 
 #include "agent/executor/uv_executor_internal.h"
 #include "agent/jobs/uv_store.h"
 #include "common/mem.h"
+#include "common/sys/sys.h"
 
 enum { REMOVING_MAX = 32 };  /* asked of the launcher at a time */
 enum { CHECKING_MAX = 128 }; /* asked of the store with one look */
@@ -29,7 +30,7 @@ void executor_removals_look(struct node *n)
     }
 }
 
-void executor_remove(struct node *n, struct ulid run, uint32_t attempt)
+void executor_remove_sandbox(struct node *n, struct ulid run, uint32_t attempt)
 {
     struct executor_removal *r = base_new(sizeof(*r), "a removal");
 
@@ -57,10 +58,80 @@ void executor_on_removed(void *arg, struct ulid run, uint32_t attempt, int rc, c
     }
 }
 
+/* ---- what workers answered: those directories are the agent's own ---- */
+
+struct answers_removal {
+    struct loop_work work;
+    struct node *node;
+    struct buf names; /* SANDBOX_DIR_CAP bytes each */
+};
+
+static void answers_look(struct node *n);
+
+static void answers_work(struct loop_work *w)
+{
+    const struct answers_removal *x = CONTAINER_OF(w, struct answers_removal, work);
+
+    for (size_t at = 0; at < x->names.len; at += SANDBOX_DIR_CAP) {
+        (void)sys_remove_tree(x->node->dirs.answers, x->names.data + at, NULL);
+    }
+}
+
+static void answers_done(struct loop_work *w, int status)
+{
+    struct answers_removal *x = CONTAINER_OF(w, struct answers_removal, work);
+    struct node *n = x->node;
+
+    buf_release(&x->names);
+    n->executor->answers_removal = mem_free(x);
+    answers_look(n);
+    if (!n->closing && !executor_is_removing(n)) {
+        n->executor->owner->removed(n);
+    }
+}
+
+static void answers_look(struct node *n)
+{
+    struct executor *ex = n->executor;
+
+    if (ex->answers_removal != NULL || ex->answers_gone.len == 0 || n->closing) {
+        return;
+    }
+    struct answers_removal *x = ex->answers_removal = base_new(sizeof *x, "a removal");
+    x->node = n;
+    x->names = ex->answers_gone;
+    buf_init(&ex->answers_gone, SIZE_MAX / 2);
+    INSIST(loop_work_start(&x->work, &n->owner, answers_work, answers_done) == 0);
+}
+
+void executor_remove_answer(struct node *n, struct ulid run, uint32_t attempt)
+{
+    char name[SANDBOX_DIR_CAP] = "";
+
+    sandbox_dir_name(run, attempt, name);
+    if (buf_add(&n->executor->answers_gone, name, sizeof name) != 0) {
+        base_out_of_memory("a removal");
+    }
+    answers_look(n);
+}
+
+void executor_remove(struct node *n, struct ulid run, uint32_t attempt)
+{
+    char name[SANDBOX_DIR_CAP];
+
+    sandbox_dir_name(run, attempt, name);
+    if (executor_dir_of(n, name) == n->dirs.answers) {
+        executor_remove_answer(n, run, attempt);
+    } else {
+        executor_remove_sandbox(n, run, attempt);
+    }
+}
+
 void executor_removals_free(struct node *n)
 {
     struct list *removals = &n->executor->removals;
 
+    buf_release(&n->executor->answers_gone);
     while (!list_empty(removals)) {
         struct executor_removal *r = LIST_ITEM(removals->next, struct executor_removal, link);
         list_remove(&r->link);
@@ -77,10 +148,10 @@ void executor_remove_ended(struct node *n, struct ulid run, uint32_t attempt)
 
 bool executor_is_removing(const struct node *n)
 {
-    return !list_empty(&n->executor->removals);
+    return !list_empty(&n->executor->removals) || n->executor->answers_gone.len != 0;
 }
 
-/* ---- directories that the launcher knows and we do not ---- */
+/* ---- directories of runs that nobody knows ---- */
 
 struct orphan {
     struct node *node;
@@ -122,8 +193,11 @@ void executor_orphans_look(struct node *n)
     while (x->walk != NULL && x->checking < CHECKING_MAX) {
         const char *name = files_walk_next(x->walk);
         if (name == NULL) {
-            x->walk = files_walk_free(x->walk);
-        } else if (sandbox_dir_parse(str_of(name), &run, &attempt) == 0) {
+            files_walk_free(x->walk);
+            x->walk = x->walks_answers ? NULL : files_walk_new(n->dirs.answers);
+            x->walks_answers = true;
+        } else if (sandbox_dir_parse(str_of(name), &run, &attempt) == 0 &&
+                   !executor_worker_is_known(n, run)) {
             executor_orphan_check(n, run, attempt);
         }
     }

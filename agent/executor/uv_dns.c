@@ -7,9 +7,9 @@
 
 /* After a restart of the agent the document of a live run is not at hand: its questions are
  * answered all the same, and what was opened stays open, but nothing more is opened. */
-static size_t rules_of(const struct attempt *a, struct egress_rule **ret)
+static size_t rules_of(const struct job *job, struct egress_rule **ret)
 {
-    const struct job_list *list = a->doc != NULL ? &a->doc->job->egress : NULL;
+    const struct job_list *list = job != NULL ? &job->egress : NULL;
     size_t n = 0;
 
     *ret = list != NULL && list->n != 0 ? mem_calloc(list->n, sizeof **ret) : NULL;
@@ -19,21 +19,22 @@ static size_t rules_of(const struct attempt *a, struct egress_rule **ret)
     return n;
 }
 
-void executor_dns_started(struct node *n, const struct attempt *a, const struct sandbox_started *s)
+void executor_dns_started(struct node *n, bool known, const struct job *job,
+                          const struct sandbox_started *s)
 {
     struct egress_rule *rules = NULL;
 
-    if (a == NULL || n->executor->dns == NULL || s->dns_fd < 0) {
+    if (!known || n->executor->dns == NULL || s->dns_fd < 0) {
         (void)fd_close(s->dns_fd);
         (void)fd_close(s->dns_tcp_fd);
         return;
     }
-    size_t len = rules_of(a, &rules);
-    int rc = sandbox_dns_serve(n->executor->dns, a->run.id, a->run.attempt, s->dns_fd, rules, len);
+    size_t len = rules_of(job, &rules);
+    int rc = sandbox_dns_serve(n->executor->dns, s->run, s->attempt, s->dns_fd, rules, len);
     if (rc != 0) {
         log_warn("the DNS questions of a run stay without answer: %s", err_name(rc));
     }
-    sandbox_dns_serve_tcp(n->executor->dns, a->run.id, a->run.attempt, s->dns_tcp_fd);
+    sandbox_dns_serve_tcp(n->executor->dns, s->run, s->attempt, s->dns_tcp_fd);
     mem_free(rules);
 }
 

@@ -68,14 +68,14 @@ void executor_say(struct query *q, enum peer_says says);
 
 /* The record of an attempt that another node owns, as it is here. False: there is none. */
 bool executor_guest(struct node *n, struct ulid run, struct run *ret);
-/* Adds how far the run is and which devices it has, when its attempt is here. */
+/* Adds how far the run is and which devices or worker it has, when its attempt is here. */
 void executor_say_progress(const struct node *n, struct run *run);
 size_t executor_running(const struct node *n);
 /* How long attempts have run here since this process started, all together. */
 uint64_t executor_busy_us(const struct node *n);
 const struct sandbox_hello *executor_hello(const struct node *n);
-/* Sets the gauges of disk, caches and devices. */
-void executor_data_metrics(struct node *n);
+/* Sets the gauges of disk, caches, devices and workers. */
+void executor_gauges(struct node *n);
 /* container_* of what runs. */
 void executor_metrics(struct node *n, struct buf *out);
 /* What was sampled of a run, as a JSON document. attempt 0: the last. */
@@ -90,6 +90,10 @@ void executor_data_json(const struct node *n, struct json_w *w);
 /* No later run finds this cache of the job (name empty: any of them) on this node. Returns how many
  * it knew of, or -Exxx: the launcher cannot be asked. */
 int executor_forget_caches(struct node *n, struct str job, struct str name);
+
+/* The directory that has this one of an attempt here ("<RUNID>.<attempt>"), or would have it: the
+ * launcher's, unless a worker had the attempt. For any thread. */
+int executor_dir_of(const struct node *n, const char *name);
 
 /* ---- workers ---- */
 
@@ -112,7 +116,7 @@ void executor_workers_tell(struct node *n, struct route_workers *ret);
 void executor_adopt(struct node *n);
 /* Attempts of other nodes get grace_ms to end; then they are stopped. */
 void executor_drain(struct node *n, uint64_t grace_ms);
-/* None of theirs runs any more, and their owners know it or had time enough. */
+/* None of theirs runs any more, their owners know it or had time enough, and no worker is left. */
 bool executor_is_drained(struct node *n);
 /* The directory of an ended attempt is not needed any more. */
 void executor_remove(struct node *n, struct ulid run, uint32_t attempt);

@@ -46,6 +46,7 @@ struct attempt {
     enum attempt_stage stage;
     bool stop; /* its owner wants its end */
     struct supply_want *image;
+    struct invocation *invocation; /* of a job with a worker, from LAUNCHING on; NULL */
     /* Why it did not start, for a queue that is told later; NONE: it waits again. */
     enum run_reason reason;
     bool slotless; /* the launcher has no slot for it, though there is room */
@@ -90,6 +91,7 @@ struct executor {
     size_t own_facts; /* of these; the stock's stand behind them */
     struct disk_look disk;
     struct learn *learn;
+    struct executor_workers *workers;
     bool said_hello;
     struct sandbox_hello hello;
     struct sandbox_dns *dns; /* NULL once it is closed */
@@ -102,11 +104,14 @@ struct executor {
     struct loop_timer sample, ping;
     struct list removals; /* directories to remove, a few at a time */
     unsigned removing;
+    struct buf answers_gone;                 /* names in db/answers that are to be removed */
+    struct answers_removal *answers_removal; /* those that a pool thread removes now; NULL */
     struct buf
         unfinished; /* until the launcher is asked: directories of runs that have not ended */
     struct files_walk
-        *walk;         /* once in a life over all directories, for those of nobody; then NULL */
-    unsigned checking; /* of these, at the store */
+        *walk;          /* once in a life over all directories, for those of nobody; then NULL */
+    bool walks_answers; /* the launcher's directories are done */
+    unsigned checking;  /* of these, at the store */
 };
 
 static inline bool attempt_is_own(const struct attempt *a)
@@ -119,6 +124,8 @@ static inline bool attempt_is_own(const struct attempt *a)
 void executor_tell_room(struct node *n);
 /* How much of the time between two moments of the monotonic clock falls into this life. */
 uint64_t executor_share_us(const struct executor *x, uint64_t from_us, uint64_t to_us);
+/* The monotonic time of a moment just gone, or for a run that is taken up long gone. */
+uint64_t executor_mono_of(int64_t wall_us);
 
 /* -- uv_attempt.c -- */
 struct attempt *attempt_find(const struct node *n, struct ulid run);
@@ -134,9 +141,47 @@ void attempt_not_started(struct attempt *a, enum run_reason reason, const char *
 void attempt_refused(struct attempt *a, int rc, const char *why); /* by the launcher, with -Exxx */
 /* Its room is free again. */
 void attempt_give_room_back(struct attempt *a);
+/* Stops what runs of it; its end comes as that of any other. */
+void attempt_stop(struct attempt *a);
 
 /* -- uv_launcher.c -- */
 extern const struct sandbox_client_events executor_launcher_events;
+/* The attempt that the launcher or a worker speaks of. NULL: nobody here has to do with it.
+ * adopted: of an earlier life, which may have ended before it wrote down that this is the next
+ * attempt. */
+struct attempt *attempt_of(struct node *n, struct ulid id, uint32_t attempt, bool adopted);
+/* Runs that were alive before this process hold room, though nobody asked whether there is any. */
+void attempt_hold_room(const struct attempt *a);
+/* Its owner hears that it runs; how it has ended. The attempt may be gone after either. */
+void attempt_started(struct attempt *a, enum run_start how, int64_t at_us);
+void attempt_finish(struct attempt *a, const struct job_result *result);
+
+/* -- workers (uv_workers_internal.h names the files) -- */
+void executor_workers_start(struct node *n);
+int executor_workers_load(struct node *n); /* the notes of an earlier life */
+/* An unfinished run of an earlier life; the launcher has told all. */
+void executor_workers_recovered(struct node *n, const struct run *run);
+void executor_workers_adopted(struct node *n);
+void executor_workers_look(struct node *n); /* once a second */
+/* Something has changed that their rules go by: they are looked at soon. */
+void executor_workers_poke(struct node *n);
+/* The job's workers of lower revisions end. */
+void executor_workers_outdate(struct node *n, const char *job, uint32_t revision);
+void executor_workers_metrics(struct node *n);
+bool executor_has_workers(const struct node *n);
+bool executor_worker_is_known(const struct node *n, struct ulid id); /* it lives, or ended lately */
+void executor_workers_close(struct node *n);
+void executor_workers_release(struct node *n);
+/* What the launcher says. False: that sandbox is no worker's. */
+bool executor_worker_started(struct node *n, struct sandbox_started *s);
+bool executor_worker_ended(struct node *n, const struct sandbox_ended *s);
+bool executor_worker_failed(struct node *n, struct ulid id, int rc, const char *text);
+/* Its image is ready: it waits for a worker instead of a sandbox. */
+void attempt_join_pool(struct attempt *a);
+bool invocation_waits(const struct invocation *v); /* NULL does not */
+void invocation_stop(struct invocation *v);
+/* Its attempt goes. NULL is fine. */
+void invocation_drop(struct invocation *v);
 
 /* -- uv_guest.c -- */
 int guests_load(struct node *n);     /* at the start */
@@ -153,6 +198,7 @@ void guest_let_go(struct attempt *a);
 void executor_data_start(struct node *n);
 void executor_on_inventory(void *arg, struct json_doc *inventory);
 void executor_data_look(struct node *n); /* once a second */
+void executor_data_metrics(struct node *n);
 /* An attempt of an earlier life holds the disk and the devices that it has. */
 void attempt_adopt_data(struct attempt *a);
 /* What its end says of them, and what that teaches. r->detail may point into `detail` then. */
@@ -181,12 +227,16 @@ void executor_samples_keep(struct attempt *a);
 void executor_samples_text(struct attempt *a, struct bytes *ret);
 
 /* -- uv_dns.c -- */
-/* What a run asks of DNS is answered; takes its sockets over. a: NULL when nobody knows the run. */
-void executor_dns_started(struct node *n, const struct attempt *a, const struct sandbox_started *s);
+/* What a known sandbox asks of DNS is answered; takes its sockets over. job may be NULL. */
+void executor_dns_started(struct node *n, bool known, const struct job *job,
+                          const struct sandbox_started *s);
 void executor_dns_egress_set(void *arg, struct ulid run, uint32_t attempt, int rc,
                              const char *text);
 
 /* -- uv_clean.c -- */
+/* The two halves of executor_remove(): the launcher's directory, and the one in db/answers. */
+void executor_remove_sandbox(struct node *n, struct ulid run, uint32_t attempt);
+void executor_remove_answer(struct node *n, struct ulid run, uint32_t attempt);
 void executor_removals_look(struct node *n);
 void executor_on_removed(void *arg, struct ulid run, uint32_t attempt, int rc, const char *text);
 /* An ended attempt has a directory: does anybody know its run? If not, the directory goes. */

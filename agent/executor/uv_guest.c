@@ -418,7 +418,8 @@ static bool is_own(struct node *n, const struct run *run)
     char name[SANDBOX_DIR_CAP];
 
     sandbox_dir_name(run->id, run->attempt, name);
-    return n->executor->owner->has(n, run->id) || faccessat(n->dirs.runs, name, F_OK, 0) == 0;
+    return n->executor->owner->has(n, run->id) ||
+           faccessat(executor_dir_of(n, name), name, F_OK, 0) == 0;
 }
 
 static enum peer_says room_for(struct node *n, const struct peer_offer *o)
@@ -486,7 +487,7 @@ static void act_on_stop(struct attempt *a)
     case ATTEMPT_BACK:
     case ATTEMPT_LAUNCHING:
     case ATTEMPT_RUNNING:
-        (void)sandbox_client_stop(a->node->launcher, a->run.id, a->run.attempt);
+        attempt_stop(a);
         return;
     }
 }
@@ -547,7 +548,7 @@ void guest_started(struct attempt *a, int64_t at_us, enum run_start how)
     struct run *r = &a->run;
 
     if (has_ended(a)) {
-        (void)sandbox_client_stop(a->node->launcher, r->id, r->attempt);
+        attempt_stop(a);
         return;
     }
     a->tries = 0;
@@ -559,7 +560,7 @@ void guest_started(struct attempt *a, int64_t at_us, enum run_start how)
     r->start = (uint8_t)how;
     watch_tell(a->node, r);
     if (a->stop) {
-        (void)sandbox_client_stop(a->node->launcher, r->id, r->attempt);
+        attempt_stop(a);
     }
     report_started(a);
 }
@@ -669,7 +670,8 @@ bool executor_is_drained(struct node *n)
     struct executor *x = n->executor;
     uint64_t now = loop_now_ms(n->loop);
 
-    if (x->guests_live != 0) {
+    executor_workers_poke(n); /* idle ones end now */
+    if (x->guests_live != 0 || executor_has_workers(n)) {
         return false;
     }
     if (x->guests == 0) {

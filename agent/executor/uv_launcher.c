@@ -1,6 +1,5 @@
 /* What the launcher says of sandboxes, layers and directories. */
 #include <errno.h>
-#include <signal.h>
 
 #include "agent/executor/spec.h"
 #include "agent/executor/uv_executor_internal.h"
@@ -14,8 +13,8 @@ static void on_hello(void *arg, const struct sandbox_hello *h)
     if (!n->executor->said_hello) {
         n->executor->said_hello = true;
         executor_tell_room(n);
-        if (guests_load(n) != 0) {
-            n->on_broken(n->arg, "the notes about other nodes' runs could not be read");
+        if (guests_load(n) != 0 || executor_workers_load(n) != 0) {
+            n->on_broken(n->arg, "the notes about workers and other nodes' runs could not be read");
         } else {
             n->executor->owner->hello(n);
         }
@@ -31,27 +30,17 @@ static void show_groups(struct node *n, uint32_t free_and_1)
     }
 }
 
-/* The monotonic time of a moment just gone, or for a run that is taken up long gone. */
-static uint64_t started_mono_us(int64_t wall_us)
+void attempt_hold_room(const struct attempt *a)
 {
-    int64_t ago = sys_wall_us() - wall_us;
-    uint64_t now = sys_mono_us();
-
-    return ago <= 0 ? now : (uint64_t)ago < now ? now - (uint64_t)ago : 0;
-}
-
-/* Runs that were alive before this process hold room, though nobody asked whether there is any. */
-static void hold_room(struct node *n, const struct run *run)
-{
+    const struct run *run = &a->run;
     enum run_cache cache =
         run->limits.cache < RUN_CACHE_COUNT ? (enum run_cache)run->limits.cache : RUN_CACHE_DEFAULT;
 
-    (void)room_hold(n->executor->room, run->id, run->attempt, room_reserve_of(&run->limits), cache);
+    (void)room_hold(a->node->executor->room, run->id, run->attempt, room_reserve_of(&run->limits),
+                    cache);
 }
 
-/* The attempt that the launcher speaks of. NULL: nobody here has to do with it. adopted: of an
- * earlier life, which may have ended before it wrote down that this is the next attempt. */
-static struct attempt *attempt_of(struct node *n, struct ulid id, uint32_t attempt, bool adopted)
+struct attempt *attempt_of(struct node *n, struct ulid id, uint32_t attempt, bool adopted)
 {
     struct attempt *a = attempt_match(n, id, attempt);
     struct run run;
@@ -64,6 +53,16 @@ static struct attempt *attempt_of(struct node *n, struct ulid id, uint32_t attem
     return attempt_new(n, &run, NULL, "", ATTEMPT_BACK);
 }
 
+void attempt_started(struct attempt *a, enum run_start how, int64_t at_us)
+{
+    if (attempt_is_own(a)) {
+        a->run.start = (uint8_t)how;
+        a->node->executor->owner->started(a->node, a->run.id, a->run.attempt, how, at_us);
+    } else {
+        guest_started(a, at_us, how);
+    }
+}
+
 static void on_started(void *arg, struct sandbox_started *s)
 {
     static const enum run_start kinds[] = {
@@ -72,10 +71,13 @@ static void on_started(void *arg, struct sandbox_started *s)
         [SANDBOX_WARM] = RUN_START_WARM,
     };
     struct node *n = arg;
-    struct attempt *a = attempt_of(n, s->run, s->attempt, s->adopted);
 
     show_groups(n, s->rdt_free);
-    executor_dns_started(n, a, s);
+    if (executor_worker_started(n, s)) {
+        return;
+    }
+    struct attempt *a = attempt_of(n, s->run, s->attempt, s->adopted);
+    executor_dns_started(n, a != NULL, a != NULL && a->doc != NULL ? a->doc->job : NULL, s);
     if (a == NULL || a->stage >= ATTEMPT_RUNNING) {
         telemetry_fds_close(&s->fds);
     } else {
@@ -84,17 +86,17 @@ static void on_started(void *arg, struct sandbox_started *s)
             supply_want_started(a->image);
         }
         a->fds = s->fds;
-        a->started_us = started_mono_us(s->started_wall_us);
+        a->started_us = executor_mono_of(s->started_wall_us);
         a->cache = (uint8_t)s->cache;
         telemetry_meter_init(&a->meter, &s->base, s->started_wall_us, s->peak_was_reset);
         executor_used_begin(a, s->adopted);
-        hold_room(n, &a->run);
+        attempt_hold_room(a);
         if (s->adopted) {
             attempt_adopt_data(a);
         }
     }
-    if (a != NULL && !attempt_is_own(a)) {
-        guest_started(a, s->started_wall_us, kinds[s->kind]);
+    if (a != NULL) {
+        attempt_started(a, kinds[s->kind], s->started_wall_us);
     } else {
         n->executor->owner->started(n, s->run, s->attempt, kinds[s->kind], s->started_wall_us);
     }
@@ -121,7 +123,6 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
     telemetry_meter_end(&meter, s->usage.end.has != 0 ? &s->usage.end : NULL, elapsed, &totals);
     executor_used_end(a, &meter, &s->usage.end, totals.oom_kills);
     spec_result_of(r, &totals, ret);
-    ret->innocent = r->reason == SANDBOX_LOST && r->signal == SIGTERM; /* the machine's shutdown */
     ret->usage.cache_class = a->cache;
     (void)attempt_progress_read(a, &ret->progress);
     if (s->adopted && a->stage != ATTEMPT_RUNNING) {
@@ -131,52 +132,63 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
     if (ret->started_us != 0 && elapsed != 0) {
         room_learn(n->executor->room, elapsed);
     }
-    learn_ended(n, &a->run, ret, &totals);
+    learn_ended(n, &a->run, ret, &totals, NULL);
 }
 
 /* Ended in an earlier life, or nobody's, or given up to another owner. */
-static void ended_for_nobody(struct node *n, const struct sandbox_ended *s)
+static void ended_for_nobody(struct node *n, struct ulid id, uint32_t attempt)
 {
-    if (room_give_back(n->executor->room, s->run, s->attempt)) {
+    if (room_give_back(n->executor->room, id, attempt)) {
         n->executor->owner->room(n);
     }
-    executor_orphan_check(n, s->run, s->attempt);
+    executor_orphan_check(n, id, attempt);
+}
+
+void attempt_finish(struct attempt *a, const struct job_result *result)
+{
+    struct node *n = a->node;
+    const struct ulid id = a->run.id;
+    const uint32_t attempt = a->run.attempt;
+    struct run known;
+
+    if (!attempt_is_own(a)) {
+        executor_samples_text(a, &a->report.samples);
+        guest_ended(a, result);
+    } else if (!n->executor->owner->knows(n, id, &known)) {
+        attempt_free(a);
+        ended_for_nobody(n, id, attempt);
+    } else {
+        executor_samples_keep(a);
+        attempt_give_room_back(a);
+        attempt_free(a);
+        n->executor->owner->ended(n, id, attempt, result);
+    }
 }
 
 static void on_ended(void *arg, const struct sandbox_ended *s)
 {
     struct node *n = arg;
-    struct attempt *a = attempt_of(n, s->run, s->attempt, s->adopted);
     char detail[ERR_TEXT_MAX];
     struct job_result result;
-    struct run known;
 
     show_groups(n, s->rdt_free);
-    if (a != NULL && attempt_is_own(a) && !n->executor->owner->knows(n, s->run, &known)) {
-        attempt_free(a);
-        a = NULL;
+    if (executor_worker_ended(n, s)) {
+        return;
     }
+    struct attempt *a = attempt_of(n, s->run, s->attempt, s->adopted);
     if (a == NULL) {
-        ended_for_nobody(n, s);
+        ended_for_nobody(n, s->run, s->attempt);
         return;
     }
     result_of(a, s, &result, detail);
-    if (!attempt_is_own(a)) {
-        executor_samples_text(a, &a->report.samples);
-        guest_ended(a, &result);
-        return;
-    }
-    executor_samples_keep(a);
-    attempt_give_room_back(a);
-    attempt_free(a);
-    n->executor->owner->ended(n, s->run, s->attempt, &result);
+    attempt_finish(a, &result);
 }
 
 static void on_failed(void *arg, struct ulid run, uint32_t attempt, int rc, const char *text)
 {
     struct attempt *a = attempt_match(arg, run, attempt);
 
-    if (a == NULL || a->stage != ATTEMPT_LAUNCHING) {
+    if (executor_worker_failed(arg, run, rc, text) || a == NULL || a->stage != ATTEMPT_LAUNCHING) {
         return;
     }
     if (rc == -ESTALE) {
@@ -206,6 +218,7 @@ static void on_adopted(void *arg)
 {
     struct node *n = arg;
 
+    executor_workers_adopted(n);
     n->executor->owner->adopted(n);
 }
 

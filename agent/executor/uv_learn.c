@@ -191,12 +191,17 @@ void learn_profile(struct node *n, const struct job *job, struct str payload, st
 }
 
 void learn_ended(struct node *n, const struct run *run, const struct job_result *result,
-                 const struct telemetry_totals *totals)
+                 const struct telemetry_totals *totals, const struct learn_lesson *lesson)
 {
     struct route_observation o;
     char name[ROUTE_JOB_CAP];
 
     learn_observation_of(result, totals, &run->limits, &o);
+    if (lesson != NULL) {
+        o.throttled = o.throttled || lesson->untimed;
+        o.memory_need_bytes = lesson->memory_need_bytes;
+        o.memory_limit_bytes = lesson->memory_limit_bytes;
+    }
     if (run->job[0] != '\0' && run->profile[0] != '\0' &&
         route_learn_fits(learn_model(n), learn_name(run, true, name), run->revision)) {
         (void)observe(n, name, run->revision, &o);

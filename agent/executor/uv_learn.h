@@ -29,8 +29,14 @@ bool learn_profile_json(struct node *n, struct str job, struct json_w *w);
 /* -- for executor/ -- */
 int learn_start(struct node *n, struct err *e);
 void learn_release(struct node *n);
-/* An attempt ended here, whoever owns it. */
+/* What a run in a worker teaches otherwise than one by itself. */
+struct learn_lesson {
+    bool untimed;                /* its time is not the job's */
+    uint64_t memory_need_bytes;  /* of the worker; 0: this run does not tell */
+    uint64_t memory_limit_bytes; /* of the worker */
+};
+/* An attempt ended here, whoever owns it. lesson: NULL without a worker. */
 void learn_ended(struct node *n, const struct run *run, const struct job_result *result,
-                 const struct telemetry_totals *totals);
+                 const struct telemetry_totals *totals, const struct learn_lesson *lesson);
 
 #endif

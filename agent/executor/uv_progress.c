@@ -24,7 +24,8 @@ void executor_progress_look(struct node *n)
         struct attempt *a = LIST_ITEM(pos, struct attempt, link);
         struct run_progress now;
         struct run run;
-        if (a->stage != ATTEMPT_RUNNING || a->call != NULL || !attempt_progress_read(a, &now)) {
+        if (a->stage != ATTEMPT_RUNNING || a->invocation != NULL || a->call != NULL ||
+            !attempt_progress_read(a, &now)) {
             continue;
         }
         a->run.progress = now;
@@ -43,6 +44,7 @@ void executor_say_progress(const struct node *n, struct run *run)
 
     if (a != NULL) {
         run->progress = a->run.progress;
+        run->usage.worker = a->run.usage.worker;
         memcpy(run->usage.devices, a->run.usage.devices, sizeof run->usage.devices);
     }
 }

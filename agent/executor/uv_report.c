@@ -106,7 +106,8 @@ static void gather_work(struct loop_work *w)
     char dir[SANDBOX_DIR_CAP];
 
     sandbox_dir_name(a->run.id, a->run.attempt, dir);
-    a->work_rc = files_output_gather(a->node->dirs.runs, dir, a->report.files, a->report.sent);
+    a->work_rc =
+        files_output_gather(executor_dir_of(a->node, dir), dir, a->report.files, a->report.sent);
 }
 
 /* A run can fall to an heir of an earlier release, which takes no results. */
@@ -168,7 +169,7 @@ static void put_file(struct attempt *a, size_t i)
     uint64_t bytes = 0;
 
     sandbox_dir_name(a->run.id, a->run.attempt, dir);
-    int fd = files_output_open(n->dirs.runs, dir, files_output_names[i], &bytes);
+    int fd = files_output_open(executor_dir_of(n, dir), dir, files_output_names[i], &bytes);
     if (fd < 0) {
         again(a, "its files cannot be read");
         return;

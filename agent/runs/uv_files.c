@@ -13,9 +13,13 @@
 int runs_output_open(const struct node *n, struct ulid id, uint32_t attempt,
                      struct sandbox_output **ret, struct err *e)
 {
-    int rc = sandbox_output_open(n->dirs.runs, id, attempt, ret, e);
+    const int dirs[] = { n->dirs.runs, n->dirs.answers, n->dirs.outputs };
+    int rc = -ENOENT;
 
-    return rc == -ENOENT ? sandbox_output_open(n->dirs.outputs, id, attempt, ret, e) : rc;
+    for (size_t i = 0; i < ARRAY_LEN(dirs) && rc == -ENOENT; i++) {
+        rc = sandbox_output_open(dirs[i], id, attempt, ret, e);
+    }
+    return rc;
 }
 
 int runs_results_open(const struct node *n, struct ulid id, uint32_t attempt, uint64_t bytes)

@@ -77,7 +77,7 @@ static void directory_remove(struct node *n, struct ulid run, uint32_t attempt)
     char name[SANDBOX_DIR_CAP];
 
     sandbox_dir_name(run, attempt, name);
-    if (faccessat(n->dirs.runs, name, F_OK, 0) == 0 || errno != ENOENT) {
+    if (faccessat(executor_dir_of(n, name), name, F_OK, 0) == 0 || errno != ENOENT) {
         executor_remove(n, run, attempt);
     }
 }

@@ -159,7 +159,7 @@ static int open_ahead(struct sender *s, const struct runs_copy *c, unsigned bit,
 
     if (bit != 0) {
         sandbox_dir_name(c->id, c->attempt, dir);
-        int fd = files_output_open(n->dirs.runs, dir, files_output_names[bit - 1], ret);
+        int fd = files_output_open(executor_dir_of(n, dir), dir, files_output_names[bit - 1], ret);
         return fd == -ENOENT
                    ? files_output_open(n->dirs.outputs, dir, files_output_names[bit - 1], ret)
                    : fd;
@@ -312,7 +312,7 @@ static void add_end(struct runs_copy_at *h, struct buf *out)
 
     if (inside) {
         sandbox_dir_name(c->id, c->attempt, dir);
-        (void)files_output_gather(n->dirs.runs, dir, files, sent);
+        (void)files_output_gather(executor_dir_of(n, dir), dir, files, sent);
         if (files[0].p == NULL && files[1].p == NULL) {
             (void)files_output_gather(n->dirs.outputs, dir, files, sent);
         }

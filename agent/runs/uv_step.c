@@ -47,7 +47,7 @@ static void sync_work(struct loop_work *work)
     char id[ULID_TEXT_CAP];
 
     sandbox_dir_name(w->id, w->run->attempt, dir);
-    int rc = files_output_sync(w->node->dirs.runs, dir);
+    int rc = files_output_sync(executor_dir_of(w->node, dir), dir);
     if (rc != 0) {
         log_error("the output of run %s may not outlive a power cut: %s", base_id_text(w->id, id),
                   err_name(rc));

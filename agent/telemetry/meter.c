@@ -55,6 +55,29 @@ void telemetry_delta(const struct telemetry_reading *base, const struct telemetr
     *ret = d;
 }
 
+void telemetry_reading_share(const struct telemetry_reading *base, struct telemetry_reading *now,
+                             double part)
+{
+#define SHARE(member) (now->member -= (uint64_t)((double)counted(base->member, now->member) * rest))
+    const double rest = part < 1 ? 1 - part : 0;
+
+    SHARE(cpu_total_us);
+    SHARE(cpu_user_us);
+    SHARE(cpu_system_us);
+    SHARE(faults_minor);
+    SHARE(faults_major);
+    SHARE(io_read_bytes);
+    SHARE(io_write_bytes);
+    SHARE(io_read_ops);
+    SHARE(io_write_ops);
+    SHARE(net_rx_bytes);
+    SHARE(net_tx_bytes);
+    SHARE(net_rx_packets);
+    SHARE(net_tx_packets);
+    SHARE(mbm_bytes);
+#undef SHARE
+}
+
 void telemetry_meter_init(struct telemetry_meter *m, const struct telemetry_reading *base,
                           int64_t start_wall_us, bool peak_was_reset)
 {

@@ -209,6 +209,9 @@ void telemetry_perf_read(const struct telemetry_perf *p, struct telemetry_readin
  * gauges (mem_*, pids, llc_bytes) are taken from now. has holds what both have. */
 void telemetry_delta(const struct telemetry_reading *base, const struct telemetry_reading *now,
                      struct telemetry_reading *ret);
+/* Takes back *now's CPU time, faults and I/O since base to this part (0 to 1) of them. */
+void telemetry_reading_share(const struct telemetry_reading *base, struct telemetry_reading *now,
+                             double part);
 
 /* ---- samples and totals of a run ------------------------------------------------------------ */
 

@@ -45,6 +45,7 @@ const struct node_part triggers_part = {
     .run_recovered = triggers_recovered,
     .run_ended = triggers_ended,
     .run_let_go = triggers_let_go,
+    .next_firing = triggers_next_firing,
     .close = close_all,
     .release = triggers_free,
 };

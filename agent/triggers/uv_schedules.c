@@ -490,6 +490,19 @@ static void changed(struct node *n, const struct trigger_entry *before,
     }
 }
 
+void triggers_next_firing(struct node *n, const char *job, int64_t *at_us)
+{
+    const struct trigger_set *set = triggers_find(n, str_of(job));
+
+    for (size_t i = 0; set != NULL && i < set->schedules_len; i++) {
+        const struct trigger_schedule *s = &set->schedules[i];
+        const int64_t at = trigger_plan_next_us(own(n)->plan, str_of(job), str_of(s->common.name));
+        if (at != 0 && at < *at_us && !s->common.paused) {
+            *at_us = at;
+        }
+    }
+}
+
 /* ---- for the API ---- */
 
 /* The next times, on both clocks. */

@@ -53,6 +53,8 @@ bool triggers_sensors_deaf(const struct node *n);
 /* Has this node or one that it knows a broker? */
 bool triggers_sensors_heard(const struct node *n);
 bool triggers_sensors_reads(struct node *n, const char *name); /* has this node such a reading? */
+void triggers_next_firing(struct node *n, const char *job,
+                          int64_t *at_us); /* of struct node_part */
 /* Writes what of the job's i-th schedule is hardly meant so: it runs far too often, or never. */
 void triggers_schedule_trap(struct node *n, struct str job, size_t i, struct buf *out);
 /* A web hook as it came. */

@@ -4,7 +4,7 @@ import os
 import re
 
 # Folder of agent/ -> the folders whose public headers it may include (its own and common/ always).
-CORES = ["gossip", "table", "hardware", "image", "routing", "jobs"]
+CORES = ["gossip", "table", "hardware", "image", "routing", "jobs", "workers"]
 MAY_SEE = {core: [] for core in CORES}
 MAY_SEE["telemetry"] = ["hardware"]
 MAY_SEE["sandbox"] = ["hardware", "telemetry"]
@@ -25,7 +25,8 @@ PREFIX["base"] = ["base_", "answer_", "doc_", "docs_", "event_", "feed_", "files
                   "watch_"]
 PREFIX["cluster"] = ["cluster_", "facts_", "member_", "peer_", "row_"]
 PREFIX["executor"] = ["executor_", "attempt_", "guest_", "guests_", "learn_", "report_", "room_",
-                      "spec_", "stock_"]
+                      "spec_", "stock_", "invocation_", "invoke_", "journal_", "lambda_", "dial_"]
+PREFIX["workers"] = ["worker_", "workers_"]
 PREFIX["runs"] = ["runs_", "history_", "progress_", "rate_", "rates_", "request_", "share_"]
 PREFIX["triggers"] = ["trigger_", "triggers_", "callback_", "callbacks_"]
 PREFIX["node"] = ["node_", "jobs_part", "status_part"]

@@ -1,0 +1,34 @@
+/*
+ * uv_journal - what a worker answers and logs, on its way into db/answers/<ID>.<attempt>.
+ *
+ * The loop gathers bytes in memory, and a pool thread writes them. A run that ends within
+ * JOURNAL_FLUSH_MS is written in one go, with its exit record.
+ */
+#ifndef AGENT_EXECUTOR_UV_JOURNAL_H
+#define AGENT_EXECUTOR_UV_JOURNAL_H
+
+#include "agent/base/uv_base.h"
+#include "agent/sandbox/sandbox.h"
+
+enum { JOURNAL_FLUSH_MS = 20 };
+
+struct journal;
+/* on_room(arg) comes when a full journal has room again. */
+struct journal *journal_new(struct node *n, struct ulid id, uint32_t attempt,
+                            void (*on_room)(void *arg), void *arg);
+/* Takes a copy, also when it is full. */
+void journal_add(struct journal *j, enum sandbox_stream stream, struct str bytes);
+/* So much waits for the disk that the caller should stop reading. */
+bool journal_is_full(const struct journal *j);
+/* Begins to write what it has gathered; its owner calls this within JOURNAL_FLUSH_MS of an add. */
+void journal_flush(struct journal *j);
+/* Writes the rest and the exit record, calls fn (sooner when the node closes), and frees itself.
+ * The result then has the counts of both streams; it is SANDBOX_LOST when the disk refused the
+ * output.
+ */
+typedef void journal_end_fn(void *arg, const struct sandbox_result *result);
+void journal_end(struct journal *j, const struct sandbox_result *result, journal_end_fn *fn);
+/* Writes the rest and frees itself; no callback comes any more. NULL is fine; returns NULL. */
+struct journal *journal_close(struct journal *j);
+
+#endif

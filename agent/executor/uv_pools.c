@@ -1,0 +1,399 @@
+/* Attempts find the pool of their key, and what the rules of agent/workers ask for is done. */
+#include <errno.h>
+#include <fcntl.h>
+
+#include "agent/executor/spec.h"
+#include "agent/executor/uv_workers_internal.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum {
+    EMPTY_POOLS_MAX = 256, /* are kept for their init time, and for their schedules */
+    SLOT_AGAIN_US = 20 * 1000,
+    REFUSED_AGAIN_US = 250 * 1000,
+};
+
+static struct executor_pool *pool_at(struct list *pos)
+{
+    return LIST_ITEM(pos, struct executor_pool, rules.link);
+}
+
+static struct str key_of(const struct digest *key)
+{
+    return (struct str){ (const char *)key->b, digest_len(key->algo) };
+}
+
+static struct invocation *first_waiting(const struct executor_pool *p)
+{
+    return list_empty(&p->rules.waits)
+               ? NULL
+               : LIST_ITEM(p->rules.waits.next, struct invocation, wait.link);
+}
+
+/* ---- pools ---- */
+
+/* A new pool follows the others of its job: it has their times, and they may be outdated now. */
+static void pool_follow(struct executor_pool *p)
+{
+    LIST_EACH (pos, &workers_of(p->node)->rules.pools) {
+        struct executor_pool *o = pool_at(pos);
+        if (o == p || strcmp(o->run.job, p->run.job) != 0) {
+            continue;
+        }
+        if (p->rules.init_us == 0) {
+            p->rules.init_us = o->rules.init_us;
+            p->rules.run_us = o->rules.run_us;
+        }
+        if (o->run.revision < p->run.revision ||
+            (o->run.revision == p->run.revision &&
+             (o->secrets != p->secrets ||
+              !digest_eq(&o->run.image_digest, &p->run.image_digest)))) {
+            worker_pool_outdate(&o->rules);
+        }
+    }
+}
+
+static struct executor_pool *pool_new(struct node *n, const struct digest *key, struct doc *doc)
+{
+    const struct job_worker *wishes = &doc->job->worker;
+    struct executor_pool *p = base_new(sizeof *p, "a pool of workers");
+
+    worker_pool_init(&p->rules, &workers_of(n)->rules);
+    p->rules.max_runs = wishes->max_runs;
+    p->rules.concurrency = wishes->concurrency;
+    p->rules.idle_timeout_us = wishes->idle_timeout_ms * 1000;
+    p->rules.init_timeout_us = wishes->init_timeout_ms * 1000;
+    p->node = n;
+    p->key = *key;
+    p->doc = doc_ref(doc);
+    p->failure.result = (struct sandbox_result){ .reason = SANDBOX_EXIT,
+                                                 .exit_code = 1,
+                                                 .text = "its workers end soon after their start" };
+    if (map_add(&workers_of(n)->pools, key_of(&p->key), p) != 0) {
+        base_out_of_memory("a pool of workers");
+    }
+    return p;
+}
+
+struct executor_pool *executor_pool_of(struct node *n, const struct run *run, struct doc *doc,
+                                       uint64_t secrets)
+{
+    struct digest key;
+
+    if (spec_worker_key(run, doc->job, secrets, &key) != 0) {
+        base_out_of_memory("the key of a worker");
+    }
+    struct executor_pool *known = map_get(&workers_of(n)->pools, key_of(&key));
+    struct executor_pool *p = known != NULL ? known : pool_new(n, &key, doc);
+    p->run = *run;
+    p->secrets = secrets;
+    p->scheduled = p->scheduled || run->trigger == RUN_TRIGGER_SCHEDULE;
+    p->rules.size =
+        (struct worker_size){ room_reserve_of(&run->limits), room_disk_of(&run->limits) };
+    if (known == NULL) {
+        pool_follow(p);
+    }
+    return p;
+}
+
+static void pool_free(struct executor_pool *p)
+{
+    (void)map_remove(&workers_of(p->node)->pools, key_of(&p->key));
+    worker_pool_release(&p->rules);
+    doc_unref(p->doc);
+    buf_release(&p->failure.output);
+    buf_release(&p->failure.log);
+    mem_free(p);
+}
+
+void executor_pool_fail(struct executor_pool *p)
+{
+    for (struct invocation *v; !worker_pool_serves(&p->rules) && (v = first_waiting(p)) != NULL;) {
+        worker_wait_end(&v->wait);
+        invocation_fail(v, &p->failure);
+    }
+}
+
+void executor_pool_refused(struct executor_pool *p, int rc, const char *why)
+{
+    const bool soon = rc == -EAGAIN || rc == -ENOBUFS || rc == -ESTALE;
+
+    p->rules.paused_until_us = sys_mono_us() + (soon ? SLOT_AGAIN_US : REFUSED_AGAIN_US);
+    for (struct invocation *v;
+         !soon && !worker_pool_serves(&p->rules) && (v = first_waiting(p)) != NULL;) {
+        struct attempt *a = v->attempt;
+        invocation_drop(v);
+        a->slotless = rc == -ESHUTDOWN || rc == -ENODEV;
+        if (rc == -ENOKEY) {
+            attempt_not_started(a, RUN_REASON_SECRET, why);
+        } else {
+            attempt_refused(a, rc, why);
+        }
+    }
+}
+
+void attempt_join_pool(struct attempt *a)
+{
+    struct node *n = a->node;
+
+    if (n->executor->hello.worker_slots == 0) {
+        attempt_not_started(a, RUN_REASON_SANDBOX,
+                            "this node has no slot for workers: raise its limit of open files");
+        return;
+    }
+    struct executor_pool *p =
+        executor_pool_of(n, &a->run, a->doc, cluster_secrets_stamp(n, a->doc->job));
+    supply_want_started(a->image);
+    worker_wait_begin(&invocation_new(a)->wait, &p->rules, sys_mono_us());
+    executor_workers_poke(n);
+}
+
+/* ---- carrying out ---- */
+
+/* Workers get what attempts without a worker leave. */
+static void tell_room(struct node *n)
+{
+    struct workers *rules = &workers_of(n)->rules;
+    const struct sandbox_hello *h = &n->executor->hello;
+    struct worker_size held = { 0, 0 };
+    struct stock_counts stock;
+
+    LIST_EACH (pos, &n->executor->attempts) {
+        const struct attempt *a = LIST_ITEM(pos, struct attempt, link);
+        const bool has_worker = a->invocation != NULL ||
+                                (a->doc != NULL && a->doc->job->worker.speaks != JOB_NO_WORKER);
+        if (a->stage < ATTEMPT_ENDED && !has_worker) {
+            held.memory_bytes += room_reserve_of(&a->run.limits);
+            held.disk_bytes += room_disk_of(&a->run.limits);
+        }
+    }
+    stock_count(room_stock(n->executor->room), &stock);
+    const uint64_t memory = room_size_of(n->executor->room)->memory_bytes;
+    rules->room.memory_bytes = memory > held.memory_bytes ? memory - held.memory_bytes : 0;
+    rules->room.disk_bytes =
+        stock.disk_bytes > held.disk_bytes ? stock.disk_bytes - held.disk_bytes : 0;
+    rules->max = h->worker_slots;
+    rules->idle_max = (uint32_t)settings_idle_workers(&n->settings, h->slots);
+    rules->draining = n->draining;
+}
+
+static void carry_out(const struct worker_effect *fx)
+{
+    struct executor_pool *p = CONTAINER_OF(fx->pool, struct executor_pool, rules);
+
+    switch (fx->type) {
+    case WORKER_FX_HAND:
+        invocation_hand(CONTAINER_OF(fx->wait, struct invocation, wait),
+                        CONTAINER_OF(fx->worker, struct executor_worker, rules));
+        return;
+    case WORKER_FX_START:
+        executor_worker_start(p);
+        return;
+    case WORKER_FX_END:
+        executor_worker_end(CONTAINER_OF(fx->worker, struct executor_worker, rules),
+                            fx->worker->reason);
+        return;
+    case WORKER_FX_FAIL:
+        invocation_fail(CONTAINER_OF(fx->wait, struct invocation, wait), &p->failure);
+        return;
+    }
+}
+
+static uint64_t earlier(uint64_t next, uint64_t due)
+{
+    return due != 0 && due < next ? due : next;
+}
+
+static void timer_set(struct executor_workers *all, uint64_t now)
+{
+    uint64_t next = earlier(workers_deadline_us(&all->rules, now), all->flush_us);
+
+    LIST_EACH (at, &all->live) {
+        const struct executor_worker *w = LIST_ITEM(at, struct executor_worker, link);
+        next = earlier(next, w->probe_us);
+        LIST_EACH (pos, &w->runs) {
+            next = earlier(next, LIST_ITEM(pos, struct invocation, link)->due_us);
+        }
+    }
+    if (next == UINT64_MAX) {
+        loop_timer_stop(&all->timer);
+    } else {
+        loop_timer_start(&all->timer, next > now ? (next - now + 999) / 1000 : 0, 0);
+    }
+}
+
+void executor_workers_settle(struct node *n)
+{
+    struct executor_workers *all = workers_of(n);
+    struct worker_effect fx;
+    uint64_t now;
+
+    loop_defer_cancel(&all->settle);
+    if (n->closing || !n->ready) { /* those of an earlier life are not all known yet */
+        return;
+    }
+    tell_room(n);
+    while (workers_next(&all->rules, now = sys_mono_us(), &fx)) {
+        carry_out(&fx);
+    }
+    timer_set(all, now);
+}
+
+static void on_settle(struct loop_defer *d)
+{
+    executor_workers_settle(CONTAINER_OF(d, struct executor_workers, settle)->node);
+}
+
+void executor_workers_poke(struct node *n)
+{
+    if (!n->closing && !list_empty(&workers_of(n)->rules.pools)) {
+        loop_defer_post(n->loop, &workers_of(n)->settle);
+    }
+}
+
+/* ---- time ---- */
+
+void executor_workers_flush_soon(struct node *n)
+{
+    if (workers_of(n)->flush_us == 0) {
+        workers_of(n)->flush_us = sys_mono_us() + JOURNAL_FLUSH_MS * 1000;
+        executor_workers_poke(n);
+    }
+}
+
+static void worker_tick(struct executor_worker *w, uint64_t now, bool flush)
+{
+    if (flush) {
+        journal_flush(w->journal);
+    }
+    if (w->probe_us != 0 && w->probe_us <= now) {
+        dial_probe(w);
+    }
+    LIST_EACH_SAFE (pos, &w->runs) {
+        struct invocation *v = LIST_ITEM(pos, struct invocation, link);
+        if (v->due_us != 0 && v->due_us <= now) {
+            invocation_due(v);
+        } else if (flush) {
+            journal_flush(v->journal);
+        }
+    }
+}
+
+static void on_timer(struct loop_timer *t)
+{
+    struct executor_workers *all = CONTAINER_OF(t, struct executor_workers, timer);
+    const uint64_t now = sys_mono_us();
+    const bool flush = all->flush_us != 0 && all->flush_us <= now;
+
+    if (all->node->closing) {
+        return;
+    }
+    all->flush_us = flush ? 0 : all->flush_us;
+    LIST_EACH (pos, &all->live) {
+        worker_tick(LIST_ITEM(pos, struct executor_worker, link), now, flush);
+    }
+    executor_workers_settle(all->node);
+}
+
+static void pool_look(struct executor_pool *p)
+{
+    struct node *n = p->node;
+    int64_t at_us = INT64_MAX;
+
+    if (!p->rules.stale && cluster_secrets_stamp(n, p->doc->job) != p->secrets) {
+        worker_pool_outdate(&p->rules);
+    }
+    if (p->scheduled && !p->rules.stale) {
+        BASE_TELL(n, next_firing, n, p->run.job, &at_us);
+        const int64_t now_us = sys_wall_us();
+        p->rules.due_us =
+            at_us == INT64_MAX || at_us <= now_us ? 0 : sys_mono_us() + (uint64_t)(at_us - now_us);
+    }
+}
+
+static bool memory_is_short(void)
+{
+    AUTO_BUF struct buf text = BUF_INIT(16384);
+
+    return sys_read_file(AT_FDCWD, "/proc/meminfo", 16383, &text, NULL) == 0 &&
+           sandbox_pool_pressed(buf_str(&text));
+}
+
+void executor_workers_look(struct node *n)
+{
+    struct executor_workers *all = workers_of(n);
+    size_t empty = 0;
+
+    LIST_EACH_SAFE (pos, &all->rules.pools) {
+        struct executor_pool *p = pool_at(pos);
+        if (worker_pool_is_empty(&p->rules) && (p->rules.stale || ++empty > EMPTY_POOLS_MAX)) {
+            pool_free(p);
+        } else {
+            pool_look(p);
+        }
+    }
+    all->rules.pressed = all->rules.len != 0 && memory_is_short();
+    executor_workers_poke(n);
+}
+
+/* ---- jobs change ---- */
+
+void executor_workers_outdate(struct node *n, const char *job, uint32_t revision)
+{
+    LIST_EACH (pos, &workers_of(n)->rules.pools) {
+        struct executor_pool *p = pool_at(pos);
+        if (strcmp(p->run.job, job) == 0 && p->run.revision < revision) {
+            worker_pool_outdate(&p->rules);
+            executor_workers_poke(n);
+        }
+    }
+}
+
+/* ---- start and end ---- */
+
+void executor_workers_start(struct node *n)
+{
+    struct executor_workers *all = base_new(sizeof *all, "the workers");
+
+    n->executor->workers = all;
+    all->node = n;
+    all->ids.node = n->id32;
+    workers_init(&all->rules);
+    map_init(&all->pools, SIZE_MAX, sys_random_u64(), sys_random_u64());
+    list_init(&all->live);
+    buf_init(&all->recovered, SIZE_MAX / 2);
+    loop_defer_init(&all->settle, on_settle);
+    loop_timer_init(&all->timer, &n->owner, on_timer);
+}
+
+bool executor_has_workers(const struct node *n)
+{
+    return workers_of(n)->rules.len != 0;
+}
+
+void executor_workers_close(struct node *n)
+{
+    struct executor_workers *all = workers_of(n);
+
+    LIST_EACH (pos, &n->executor->attempts) {
+        invocation_drop(LIST_ITEM(pos, struct attempt, link)->invocation);
+    }
+    while (!list_empty(&all->live)) {
+        executor_worker_close(LIST_ITEM(all->live.next, struct executor_worker, link));
+    }
+    loop_defer_cancel(&all->settle);
+    loop_timer_close(&all->timer);
+}
+
+void executor_workers_release(struct node *n)
+{
+    struct executor_workers *all = workers_of(n);
+
+    while (!list_empty(&all->rules.pools)) {
+        pool_free(pool_at(all->rules.pools.next));
+    }
+    map_release(&all->pools);
+    buf_release(&all->recovered);
+    mem_free(all->ended);
+    n->executor->workers = mem_free(all);
+}
