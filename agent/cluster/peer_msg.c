@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "agent/jobs/job_retry.h"
+#include "agent/routing/warm.h"
 #include "common/base64.h"
 #include "common/insist.h"
 #include "common/json.h"
@@ -113,6 +114,11 @@ void peer_answer_write(struct buf *out, const struct peer_answer *a)
         json_kv_u64(&w, "memory_free_bytes", a->memory_free_bytes);
         json_kv_u64(&w, "wait_us", a->wait_us);
     }
+    if (a->workers.len != 0) {
+        char text[ROUTE_WORKERS_TEXT_CAP];
+        route_workers_format(&a->workers, ROUTE_WORKERS_MAX, text);
+        json_kv_cstr(&w, "workers", text);
+    }
     json_w_end(&w);
 }
 
@@ -139,6 +145,7 @@ int peer_answer_parse(struct str text, struct peer_answer *ret, struct err *e)
     (void)u64_of(root, "slots_free", UINT32_MAX, &slots);
     (void)u64_of(root, "memory_free_bytes", INT64_MAX, &a.memory_free_bytes);
     (void)u64_of(root, "wait_us", INT64_MAX, &a.wait_us);
+    route_workers_parse(str_of(json_text(root, "workers")), &a.workers);
     a.slots_free = (unsigned)slots;
     *ret = a;
     return 0;

@@ -22,6 +22,7 @@
 #include "agent/base/files.h"
 #include "agent/jobs/jobs.h"
 #include "agent/jobs/jobs_core.h"
+#include "agent/routing/routing.h"
 #include "common/buf.h"
 #include "common/err.h"
 #include "common/ids.h"
@@ -52,6 +53,7 @@ struct peer_answer {
     unsigned slots_free; /* TAKEN, BUSY: after it */
     uint64_t memory_free_bytes;
     uint64_t wait_us;
+    struct route_workers workers; /* to a probe */
 };
 void peer_answer_write(struct buf *out, const struct peer_answer *a);
 /* -EINVAL. */

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "agent/routing/warm.h"
 #include "agent/sandbox/sandbox.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -88,6 +89,19 @@ static void stock_read(const struct json *root, struct route_stock *s)
     }
 }
 
+/* "work" comes last, and takes the room that the other members have left. */
+static void workers_write(struct json_w *w, const struct route_workers *workers, size_t written)
+{
+    const size_t used = written + strlen(",\"work\":\"\"}");
+    char text[ROUTE_WORKERS_TEXT_CAP];
+
+    route_workers_format(
+        workers, used < ROW_LOAD_BYTES ? (ROW_LOAD_BYTES - used) / ROUTE_WORKER_TEXT_LEN : 0, text);
+    if (text[0] != '\0') {
+        json_kv_cstr(w, "work", text);
+    }
+}
+
 void row_load_write(struct buf *out, const struct row_load *l)
 {
     struct json_w w;
@@ -115,7 +129,30 @@ void row_load_write(struct buf *out, const struct row_load *l)
     if (l->draining) {
         json_kv_bool(&w, "drain", true);
     }
+    workers_write(&w, &l->workers, out->len);
     json_w_end(&w);
+}
+
+void row_load_write_after(struct buf *out, const struct row_load *l, struct str before)
+{
+    struct row_load steady = *l;
+    struct row_load said;
+
+    if (l->workers.len != 0 && before.n != 0 && row_load_parse(before, &said, NULL) == 0) {
+        for (size_t i = 0; i < steady.workers.len; i++) {
+            struct route_worker *now = &steady.workers.v[i];
+            const struct route_worker *then = route_workers_find(&said.workers, now->job);
+            if (then != NULL && then->wait_ms != 0 && now->wait_ms != 0) {
+                now->wait_ms = then->wait_ms;
+            }
+        }
+        row_load_write(out, &steady);
+        if (str_eq(buf_str(out), before)) {
+            return;
+        }
+        buf_reset(out);
+    }
+    row_load_write(out, l);
 }
 
 int row_load_parse(struct str text, struct row_load *ret, struct err *e)
@@ -142,6 +179,7 @@ int row_load_parse(struct str text, struct row_load *ret, struct err *e)
     (void)json_bool(json_get(root, "drain"), &l.draining);
     l.cold = cold_of(root);
     stock_read(root, &l.stock);
+    route_workers_parse(str_of(json_text(root, "work")), &l.workers);
     l.slots_free = (unsigned)v[0];
     l.running = (unsigned)v[1];
     l.active = (unsigned)v[2];

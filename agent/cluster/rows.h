@@ -35,9 +35,15 @@ struct row_load {
     unsigned polluters, sensitive; /* runs there, by their class of cache */
     struct route_cold_line cold;   /* of images that it has to fetch; runs 0: nothing measured */
     struct route_stock stock;
+    struct route_workers workers;
     bool draining;
 };
+enum { ROW_LOAD_BYTES = 512 }; /* the type's value_max, which older nodes hold rows to as well */
+/* Writes into an empty buffer; of the workers the first ones, as many as fit. */
 void row_load_write(struct buf *out, const struct row_load *l);
+/* The same, but it repeats the row `before` when only the waits for busy workers differ from it:
+ * they count down all the time. */
+void row_load_write_after(struct buf *out, const struct row_load *l, struct str before);
 int row_load_parse(struct str text, struct row_load *ret, struct err *e); /* -EINVAL */
 
 /* -- runs: what GET /v1/status says of a member -- */

@@ -123,11 +123,6 @@ void node_close(struct node *n, void (*on_closed)(void *arg), void *arg)
 
 /* ---- questions of other nodes ---- */
 
-static void probed(struct node *n, struct query *q, struct str from, struct str body)
-{
-    executor_probed(n, q);
-}
-
 static const struct {
     void (*fn)(struct node *n, struct query *q, struct str from, struct str body);
     bool early; /* nodes that start all at once need each other's word before they are ready */
@@ -135,7 +130,7 @@ static const struct {
     [NODE_ASK_OFFER] = { executor_offered, false },
     [NODE_ASK_CANCEL] = { executor_cancelled, false },
     [NODE_ASK_CHECK] = { executor_checked, false },
-    [NODE_ASK_PROBE] = { probed, false },
+    [NODE_ASK_PROBE] = { runs_asked_for_load, false },
     [NODE_ASK_STARTED] = { runs_said_started, false },
     [NODE_ASK_END] = { runs_said_ended, false },
     [NODE_ASK_REPLICATE] = { runs_asked_to_keep, true },

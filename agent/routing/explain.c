@@ -128,6 +128,28 @@ static void data_to_json(struct json_w *w, const struct route_request *req,
     }
 }
 
+static void warmth_to_json(struct json_w *w, const struct route_warmth *warmth)
+{
+    static const char *const sources[] = {
+        [ROUTE_WARMTH_NODE] = "node",
+        [ROUTE_WARMTH_CLASS] = "class",
+        [ROUTE_WARMTH_CLUSTER] = "cluster",
+        [ROUTE_WARMTH_GUESS] = "guess",
+    };
+
+    if (warmth->source == ROUTE_WARMTH_NONE) {
+        return;
+    }
+    json_kv_obj(w, "worker");
+    json_kv_bool(w, "idle", warmth->wait_us == 0);
+    seconds(w, "wait_seconds", warmth->wait_us);
+    if (warmth->init_us != 0) {
+        seconds(w, "init_seconds", warmth->init_us);
+    }
+    json_kv_cstr(w, "source", sources[warmth->source]);
+    json_w_end(w);
+}
+
 static void candidate_to_json(struct json_w *w, const struct route_request *req,
                               const struct route_candidate *c, const struct route_verdict *v)
 {
@@ -152,6 +174,7 @@ static void candidate_to_json(struct json_w *w, const struct route_request *req,
         json_kv_str(w, "class", c->class_id);
     }
     data_to_json(w, req, v);
+    warmth_to_json(w, &v->warmth);
     if (route_is_scored(v)) {
         seconds(w, "score", v->score_us);
         if (req->prefer_len != 0) {

@@ -4,6 +4,7 @@
 
 #include "agent/routing/data.h"
 #include "agent/routing/real.h"
+#include "agent/routing/warm.h"
 #include "common/insist.h"
 
 /* Within this share of the best score the local node is preferred: forwarding is not free. */
@@ -119,9 +120,10 @@ static uint64_t cold_cost(const struct route_candidate *c)
 }
 
 static uint64_t learned_score(const struct route_request *req, const struct route_candidate *c,
-                              uint64_t data_us, uint64_t run_us, uint64_t run_min_us)
+                              const struct route_verdict *v, uint64_t run_us, uint64_t run_min_us)
 {
-    uint64_t there = add_sat(add_sat(c->wait_us, c->forward_us), data_us);
+    uint64_t there =
+        add_sat(add_sat(c->wait_us, c->forward_us), add_sat(v->data_us, v->warmth.wait_us));
     uint64_t sum = add_sat(add_sat(there, cold_cost(c)), run_us);
     unsigned neighbours =
         (req->cache_sensitive ? c->polluters : 0) + (req->pollutes ? c->sensitive : 0);
@@ -145,14 +147,31 @@ static uint64_t load_score(const struct route_candidate *c)
     return used * 1000000 / (c->slots != 0 ? c->slots : 1);
 }
 
+/* Does the job have a worker somewhere, though none of its runs is measured yet? Its times are then
+ * draws of the prior, seconds perhaps for a handler of 2 ms, and no reason to start another one. */
+static bool is_warm_but_unknown(const struct route_candidate *c, size_t n,
+                                const struct route_verdict *v)
+{
+    bool warm = false;
+
+    for (size_t i = 0; i < n; i++) {
+        if (c[i].learned.runs > 0) {
+            return false;
+        }
+        warm = warm || v[i].warmth.source == ROUTE_WARMTH_NODE;
+    }
+    return warm;
+}
+
 /* A node of which nothing is known is taken to be as fast as the fastest. */
 static void score_all(const struct route_request *req, const struct route_candidate *c, size_t n,
                       struct route_verdict *v)
 {
     uint64_t run_min = UINT64_MAX;
     uint64_t mean_min = UINT64_MAX;
+    const bool timed = !req->has_worker || !is_warm_but_unknown(c, n, v);
 
-    for (size_t i = 0; i < n; i++) {
+    for (size_t i = 0; timed && i < n; i++) {
         if (route_is_scored(&v[i]) && c[i].run_us != 0) {
             run_min = c[i].run_us < run_min ? c[i].run_us : run_min;
             if (c[i].learned.mean_us != 0 && c[i].learned.mean_us < mean_min) {
@@ -171,10 +190,10 @@ static void score_all(const struct route_request *req, const struct route_candid
             v[i].score_us = v[i].mean_score_us = load_score(&c[i]);
             continue;
         }
-        uint64_t run = c[i].run_us != 0 ? c[i].run_us : run_min;
-        uint64_t mean = c[i].learned.mean_us != 0 ? c[i].learned.mean_us : mean_min;
-        v[i].score_us = learned_score(req, &c[i], v[i].data_us, run, run_min);
-        v[i].mean_score_us = learned_score(req, &c[i], v[i].data_us, mean, mean_min);
+        uint64_t run = timed && c[i].run_us != 0 ? c[i].run_us : run_min;
+        uint64_t mean = timed && c[i].learned.mean_us != 0 ? c[i].learned.mean_us : mean_min;
+        v[i].score_us = learned_score(req, &c[i], &v[i], run, run_min);
+        v[i].mean_score_us = learned_score(req, &c[i], &v[i], mean, mean_min);
     }
 }
 
@@ -254,6 +273,17 @@ static ptrdiff_t worth_waiting(const struct route_request *req, const struct rou
     return req->waited_us < v[chosen].score_us - v[best].score_us ? best : -1;
 }
 
+/* Is the local node as good as the best? It gets no slack against a node that has a worker ready
+ * sooner: a second worker would hold its memory for minutes. */
+static bool is_within_slack(const struct route_verdict *local, const struct route_verdict *best)
+{
+    const bool colder =
+        best->warmth.source == ROUTE_WARMTH_NODE && local->warmth.wait_us > best->warmth.wait_us;
+    const uint64_t slack = colder ? 0 : best->score_us / 100 * LOCAL_SLACK_PERCENT;
+
+    return local->score_us <= add_sat(best->score_us, slack);
+}
+
 /* The learned choice, and on what ground. */
 static void choose_learned(const struct route_request *req, const struct route_candidate *c,
                            size_t n, const struct route_verdict *v, struct route_decision *d)
@@ -270,7 +300,7 @@ static void choose_learned(const struct route_request *req, const struct route_c
     }
     const struct route_verdict *best = &v[d->chosen];
     d->basis = ROUTE_BASIS_WAIT;
-    if (c[d->chosen].run_us != 0) {
+    if (c[d->chosen].run_us != 0 && !(req->has_worker && is_warm_but_unknown(c, n, v))) {
         d->basis =
             best_of(req, c, n, v, true) == d->chosen ? ROUTE_BASIS_LEARNED : ROUTE_BASIS_EXPLORE;
     }
@@ -281,9 +311,7 @@ static void choose_learned(const struct route_request *req, const struct route_c
         if (v[i].preferred < best->preferred) {
             d->basis = ROUTE_BASIS_PREFER;
         } else if (c[i].local && c[i].fails <= c[d->chosen].fails &&
-                   v[i].preferred == best->preferred &&
-                   v[i].score_us <=
-                       add_sat(best->score_us, best->score_us / 100 * LOCAL_SLACK_PERCENT)) {
+                   v[i].preferred == best->preferred && is_within_slack(&v[i], best)) {
             d->chosen = (ptrdiff_t)i;
             d->basis = ROUTE_BASIS_LOCAL;
             return;
@@ -360,6 +388,7 @@ void route_decide(const struct route_request *req, const struct route_candidate 
         d.possible = d.possible || d.equipped || kind == ROUTE_NO_VOLUME || kind == ROUTE_NO_DEVICE;
     }
     route_data_weigh(req, candidates, candidates_len, verdicts);
+    route_warm_weigh(req, candidates, candidates_len, verdicts);
     score_all(req, candidates, candidates_len, verdicts);
     switch (req->policy) {
     case ROUTE_LEARNED:

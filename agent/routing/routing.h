@@ -7,10 +7,11 @@
  * needs, sizes that can never fit, volumes and devices: data.h), then whether the job fails there,
  * then the user's preferences, then room, then the policy:
  *
- *   learned         the least (wait + cold start + data + r) * (r / least r)^0.3, where r is the
- * learned time (learn.h fills run_us): the power keeps a fast node free for those that need it
- * most. Within 2 % of the best the local node runs it. least-loaded    the smallest share of its
- * slots in use or waited for power-of-two    the less loaded of two drawn ones (Mitzenmacher 2001)
+ *   learned         the least (wait + cold start + data + worker + r) * (r / least r)^0.3, where r
+ *                   is the learned time (learn.h fills run_us): the power keeps a fast node free
+ *                   for those that need it most. Within 2 % of the best the local node runs it.
+ *   least-loaded    the smallest share of its slots in use or waited for
+ *   power-of-two    the less loaded of two drawn ones (Mitzenmacher 2001)
  *   random          one drawn
  *
  * A requirement (and a preference) is a string of a job document:
@@ -111,7 +112,8 @@ struct route_candidate {
     bool has_devices;        /* usable ones */
     uint8_t devices_taken;   /* 1 and the index of the run's kind that is in use there; 0: go by the
                                 stock */
-    const struct route_stock *stock; /* NULL: not known; the node says no when it is asked */
+    const struct route_stock *stock;     /* NULL: not known; the node says no when it is asked */
+    const struct route_workers *workers; /* NULL: it names none */
     const struct route_fact *facts;
     size_t facts_len;
 };
@@ -156,6 +158,7 @@ struct route_request {
     const struct needs *needs; /* NULL: no mounts, no devices */
     uint64_t disk_bytes;       /* of its own on disk; 0: none */
     uint64_t io_bytes;         /* that its runs read and write, as learned */
+    bool has_worker;           /* the job's runs are handed to workers (warm.h) */
 };
 
 enum route_verdict_kind {
@@ -178,6 +181,21 @@ enum route_verdict_kind {
 
 enum route_caches { ROUTE_CACHES_NONE, ROUTE_CACHES_COLD, ROUTE_CACHES_WARM };
 
+/* Who says how long a run waits for a worker on a node. */
+enum route_warmth_source {
+    ROUTE_WARMTH_NONE,    /* the job has no worker */
+    ROUTE_WARMTH_NODE,    /* the node itself */
+    ROUTE_WARMTH_CLASS,   /* other nodes of its class, by their init times */
+    ROUTE_WARMTH_CLUSTER, /* nodes of other classes */
+    ROUTE_WARMTH_GUESS,   /* nobody */
+};
+
+struct route_warmth {
+    enum route_warmth_source source;
+    uint64_t wait_us; /* of the score; 0: a worker is idle */
+    uint64_t init_us; /* that a new worker takes; 0: not known */
+};
+
 struct route_verdict {
     enum route_verdict_kind kind;
     size_t require_index; /* with ROUTE_REQUIREMENT */
@@ -188,6 +206,7 @@ struct route_verdict {
     uint64_t tie;           /* drawn, if there is a generator */
     uint64_t data_us;       /* of the score: cold caches, a slower disk, devices kept from others */
     enum route_caches cache;
+    struct route_warmth warmth;
 };
 
 enum route_basis {

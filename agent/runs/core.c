@@ -57,6 +57,10 @@ static void elsewhere_over(struct runs_core *c, const struct job_event *ev, stru
         p->blocked_ms = 0; /* whatever it refused, there is a slot now */
         p->stock_stale =
             p->stock_stale || run.limits.on_disk || ev->result->usage.devices[0] != '\0';
+        if (!ulid_is_zero(ev->result->usage.worker.id) && ev->result->reason == RUN_REASON_EXIT &&
+            ev->result->exit_code == 0) {
+            runs_core_peer_idle(c, p, str_of(run.job));
+        }
         fx->capacity = true;
     }
 }
@@ -114,6 +118,7 @@ static void decide(struct runs_core *c, const struct run *run, const struct rout
         self->slots_free = 0;
     }
     self->queued = load.queued;
+    self->workers = &c->workers;
     self->image_warm = image->warm;
     self->cold_us = route_cold_us(&image->cold, request->image_bytes);
     self->cold_runs = image->cold.runs;
@@ -121,6 +126,9 @@ static void decide(struct runs_core *c, const struct run *run, const struct rout
         self->wait_us = load.wait_us;
     }
     *ret_len = runs_core_candidates(c, image->hash, request->image_bytes);
+    for (size_t i = 1; req.has_worker && i < *ret_len; i++) {
+        c->candidates[i].refused = c->peers[i - 1]->p.lacks_workers;
+    }
     runs_core_learned(c, run, &req, *ret_len);
     if (run != NULL) {
         runs_core_blamed(c, run, *ret_len);
@@ -152,6 +160,10 @@ size_t runs_core_to_probe(struct runs_core *c, const struct run *run,
 
     decide(c, run, &req, &place->image, &d, &len);
     c->rng = before; /* the same draws decide */
+    if (req.has_worker && d.hold > 0 && !c->candidates[d.hold].probed && max != 0) {
+        ret[0] = c->peers[d.hold - 1]->name; /* short runs have ended long before its next row */
+        return 1;
+    }
     if (c->policy != ROUTE_LEARNED || d.chosen <= 0 || c->candidates[d.chosen].probed) {
         return 0;
     }

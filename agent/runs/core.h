@@ -31,9 +31,10 @@ enum {
     RUNS_REFUSED_MIN_MS =
         100,                /* a peer that refused is not asked again for the wait that it named, */
     RUNS_REFUSED_MS = 1000, /* within these, or until newer word of it comes */
-    RUNS_UNREACHED_MS = 3000,  /* the same when it could not be reached */
-    RUNS_PROBE_FRESH_MS = 500, /* a peer's own word of its load counts as of now for so long */
-    RUNS_FORWARD_US = 2000,    /* what sending a run elsewhere costs */
+    RUNS_UNREACHED_MS = 3000,     /* the same when it could not be reached */
+    RUNS_PROBE_FRESH_MS = 500,    /* a peer's own word of its load counts as of now for so long */
+    RUNS_FORWARD_US = 2000,       /* what sending a run elsewhere costs */
+    RUNS_WORKERS_FRESH_MS = 3000, /* a peer's row tells of a change of its workers within this */
 };
 
 struct runs_core;
@@ -60,10 +61,12 @@ struct runs_peer {
     unsigned slots_free; /* LOAD */
     unsigned queued;     /* LOAD: runs that wait there */
     uint64_t memory_free_bytes;
-    unsigned polluters, sensitive; /* LOAD: runs there, by their class of cache */
-    uint64_t wait_us;              /* expected by it until a slot is free */
-    struct route_cold_line cold;   /* LOAD: of its cold starts; runs 0: it did not say */
-    struct route_stock stock;      /* LOAD */
+    unsigned polluters, sensitive;       /* LOAD: runs there, by their class of cache */
+    uint64_t wait_us;                    /* expected by it until a slot is free */
+    struct route_cold_line cold;         /* LOAD: of its cold starts; runs 0: it did not say */
+    struct route_stock stock;            /* LOAD */
+    const struct route_workers *workers; /* LOAD; NULL: it names none */
+    bool lacks_workers; /* LOAD: it is of an earlier release, which would pass over "worker" */
     uint64_t age_ms;
     const uint64_t *images; /* IMAGES: row_image_hash() of what it holds, in any order */
     size_t images_len;
@@ -138,8 +141,8 @@ bool runs_core_possible(struct runs_core *c, const struct route_request *request
                         struct route_verdict *verdict);
 
 /* Whom to ask for their present load before RUNS_EV_PLACE decides: the decision as it would be now
- * falls on a peer that has not been asked lately. Names into ret (at most max, good until the next
- * step); 0: nobody. */
+ * falls on a peer that has not been asked lately, or waits for such a peer's worker. Names into ret
+ * (at most max, good until the next step); 0: nobody. */
 size_t runs_core_to_probe(struct runs_core *c, const struct run *run,
                           const struct runs_event *place, size_t max, const char **ret);
 /* Why nobody can, by this node's verdict: one sentence into dst[ERR_TEXT_MAX]. */
@@ -150,6 +153,8 @@ void runs_core_why_not(const struct route_verdict *v, const struct route_request
 /* The learner stays the caller's and outlives the core; NULL: placement knows no times. */
 void runs_core_set_learn(struct runs_core *c, struct route_learn *learn);
 void runs_core_set_policy(struct runs_core *c, enum route_policy policy);
+/* This node's workers, for the decisions that follow. Copied. */
+void runs_core_set_workers(struct runs_core *c, const struct route_workers *workers);
 /* What would be decided now for a run like this: as RUNS_EV_PLACE, without doing it. The arrays are
  * the core's, until the next step. */
 void runs_core_what_if(struct runs_core *c, const struct run *run, struct route_request *request,

@@ -8,14 +8,19 @@
 #include "common/rng.h"
 
 struct runs_core_peer {
-    struct runs_peer p; /* facts and images point to what this owns */
+    struct runs_peer p; /* facts, images and workers point to what this owns */
     uint64_t seen_ms;   /* when p's load was true */
     /* Its own word of just now, beside p: the table's only comes again when it is another. */
     uint64_t probed_ms; /* when it was said; 0: never */
     unsigned probe_slots_free;
     uint64_t probe_memory_free, probe_wait_us;
-    uint64_t blocked_ms; /* not offered anything before this time */
-    bool stock_stale;    /* a run of ours has given some back since p.stock was said */
+    uint64_t blocked_ms;          /* not offered anything before this time */
+    bool stock_stale;             /* a run of ours has given some back since p.stock was said */
+    struct route_workers workers; /* of its row */
+    /* What its answer to a probe, or the end of a run there, has shown since that row. */
+    struct route_workers fresh_workers;
+    uint64_t fresh_workers_ms; /* when that was; 0: never */
+    uint64_t fresh_whole_ms;   /* when the whole list was said; an end tells of one job only */
     struct route_fact *facts;
     char *facts_text; /* what the facts' strings point into */
     uint64_t *images; /* sorted */
@@ -46,6 +51,7 @@ struct runs_core {
     size_t peers_len, peers_cap;
     struct route_learn *learn; /* not ours; may be NULL */
     enum route_policy policy;
+    struct route_workers workers; /* of this node */
     struct rng rng;               /* draws and ties of placement */
     struct runs_blame blames[32]; /* the oldest makes room */
     /* Of the last decision; room for this node and all peers. */
@@ -72,6 +78,8 @@ void runs_core_peer_probed(struct runs_core *c, const struct runs_peer *p); /* R
 /* Room that was promised to a run there, or that it gave back. */
 void runs_core_peer_take(struct runs_core_peer *p, uint64_t memory_bytes);
 void runs_core_peer_give(struct runs_core_peer *p, uint64_t memory_bytes);
+/* A worker of this job has just answered a run there, so it is idle. */
+void runs_core_peer_idle(const struct runs_core *c, struct runs_core_peer *p, struct str job);
 void runs_core_peers_release(struct runs_core *c);
 
 #endif

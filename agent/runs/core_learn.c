@@ -12,6 +12,11 @@ void runs_core_set_policy(struct runs_core *c, enum route_policy policy)
     c->policy = policy;
 }
 
+void runs_core_set_workers(struct runs_core *c, const struct route_workers *workers)
+{
+    c->workers = *workers;
+}
+
 /* What a run of this job reads and writes, in the mean. */
 static uint64_t io_bytes_of(const struct runs_core *c, const struct run *run)
 {

@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "agent/routing/data.h"
+#include "agent/routing/warm.h"
 #include "agent/runs/core_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -116,6 +117,7 @@ static struct runs_core_peer *peer_add(struct runs_core *c, struct str name, siz
     }
     run_set_text(p->name, sizeof(p->name), name);
     p->p.name = p->name;
+    p->p.workers = &p->workers;
     p->p.state = RUNS_PEER_GONE;
     memmove(&c->peers[at + 1], &c->peers[at],
             (c->peers_len - at) * sizeof(struct runs_core_peer *));
@@ -188,6 +190,20 @@ static void images_take(struct runs_core_peer *to, const struct runs_peer *from)
     to->p.images_len = n;
 }
 
+static void workers_take(struct route_workers *to, const struct runs_peer *from)
+{
+    *to = from->workers != NULL ? *from->workers : (struct route_workers){ .len = 0 };
+}
+
+static const struct route_workers *workers_of(const struct runs_core *c,
+                                              const struct runs_core_peer *p)
+{
+    const bool fresh = p->fresh_workers_ms != 0 && p->fresh_workers_ms >= p->seen_ms &&
+                       c->now_ms - p->fresh_workers_ms <= RUNS_WORKERS_FRESH_MS;
+
+    return fresh ? &p->fresh_workers : &p->workers;
+}
+
 bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p)
 {
     bool found;
@@ -223,6 +239,8 @@ bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p)
                route_stock_grew(&peer->p.stock, &p->stock);
         peer->p.stock = p->stock;
         peer->stock_stale = false;
+        workers_take(&peer->workers, p);
+        peer->p.lacks_workers = p->lacks_workers;
         peer->p.slots_free = p->slots_free;
         peer->p.queued = p->queued;
         peer->p.memory_free_bytes = p->memory_free_bytes;
@@ -248,7 +266,19 @@ void runs_core_peer_probed(struct runs_core *c, const struct runs_peer *p)
         peer->probe_memory_free = p->memory_free_bytes;
         peer->probe_wait_us = p->wait_us;
         peer->probed_ms = c->now_ms;
+        workers_take(&peer->fresh_workers, p);
+        peer->fresh_workers_ms = peer->fresh_whole_ms = c->now_ms;
     }
+}
+
+void runs_core_peer_idle(const struct runs_core *c, struct runs_core_peer *p, struct str job)
+{
+    if (workers_of(c, p) == &p->workers || p->fresh_whole_ms < p->seen_ms) {
+        p->fresh_workers = p->workers;
+        p->fresh_whole_ms = p->seen_ms;
+    }
+    p->fresh_workers_ms = c->now_ms;
+    route_workers_set_idle(&p->fresh_workers, route_kind_hash(job));
 }
 
 void runs_core_peer_take(struct runs_core_peer *p, uint64_t memory_bytes)
@@ -313,6 +343,7 @@ size_t runs_core_candidates(struct runs_core *c, uint64_t image, uint64_t image_
             .cold_runs = p->p.cold.runs,
             .age_us = age_ms(c, probed ? p->probed_ms : p->seen_ms) * 1000,
             .stock = p->stock_stale ? NULL : &p->p.stock,
+            .workers = workers_of(c, p),
             .facts = p->p.facts,
             .facts_len = p->p.facts_len,
         };

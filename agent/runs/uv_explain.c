@@ -48,6 +48,7 @@ static void what_if(struct node *n, const struct run *run, const struct job *job
 
     room_request_of(run, job, texts, &request);
     supply_programs_request(n, run, job, &request);
+    runs_workers_request(n, job, &request);
     /* As if every node had the image: the question is for the times. */
     const struct runs_image anywhere = { .warm = true, .here = true };
     runs_core_what_if(n->runs->core, run, &request, &anywhere, &fx);

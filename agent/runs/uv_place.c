@@ -182,7 +182,8 @@ static void on_probed(void *arg, const struct peer_call_end *end)
                                  .peer = { .name = x->peer,
                                            .slots_free = a.slots_free,
                                            .memory_free_bytes = a.memory_free_bytes,
-                                           .wait_us = a.wait_us } };
+                                           .wait_us = a.wait_us,
+                                           .workers = &a.workers } };
         (void)runs_step(n, &ev);
     }
     struct runs_placing *p = find(n, x->run);
@@ -245,6 +246,7 @@ static void decide(struct runs_placing *p)
 
     room_request_of(&p->run, p->doc->job, texts, &ev.request);
     supply_programs_request(n, &p->run, p->doc->job, &ev.request);
+    runs_workers_request(n, p->doc->job, &ev.request);
     ev.request.image_bytes = supply_bytes(n, image);
     ev.image.hash = row_image_hash(image);
     ev.image.warm = supply_is_warm(n, image);

@@ -44,6 +44,9 @@ static void load_came(struct node *n, const struct table_row_view *row)
         ev.peer.sensitive = l.sensitive;
         ev.peer.cold = l.cold;
         ev.peer.stock = l.stock;
+        ev.peer.workers = &l.workers;
+        ev.peer.lacks_workers =
+            (member_find(n, row->owner)->features & GOSSIP_FEATURE_WORKERS) == 0;
         ev.peer.age_ms = age_of(row);
         (void)runs_step(n, &ev);
     }
@@ -133,11 +136,12 @@ struct str runs_member_fact(const struct node *n, const char *member, const char
 
 void runs_rows_look(struct node *n)
 {
-    AUTO_BUF struct buf out = BUF_INIT(512);
+    AUTO_BUF struct buf out = BUF_INIT(ROW_LOAD_BYTES);
+    struct table_row_view before;
     struct room_load load;
 
     room_load_of(executor_room(n), loop_now_ms(n->loop), &load);
-    const struct row_load l = {
+    struct row_load l = {
         .slots_free = load.slots_free,
         .memory_free_bytes = load.memory_free_bytes,
         .wait_us = load.wait_us,
@@ -151,7 +155,10 @@ void runs_rows_look(struct node *n)
         .draining = load.draining,
     };
     learn_set_largest(n, runs_core_largest(n->runs->core));
-    row_load_write(&out, &l);
+    executor_workers_tell(n, &l.workers);
+    const bool has_row = table_get(table_core(n->table), TABLE_LOAD, str_of(n->settings.node.name),
+                                   STR(""), &before);
+    row_load_write_after(&out, &l, has_row ? before.value : STR(""));
     cluster_write(n, TABLE_LOAD, STR(""), buf_str(&out));
 }
 

@@ -257,4 +257,8 @@ int runs_rows_start(struct node *n);
 void runs_rows_replay(struct node *n, struct str name);
 void runs_rows_look(struct node *n);
 
+/* -- uv_probe.c -- */
+/* Says in the request whether the job has a worker, and if so tells the core of this node's. */
+void runs_workers_request(struct node *n, const struct job *job, struct route_request *request);
+
 #endif

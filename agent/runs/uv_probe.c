@@ -1,0 +1,29 @@
+/* This node's load and workers as they are just now: for a peer's probe, and for placement here. */
+#include "agent/runs/uv_runs_internal.h"
+
+void runs_asked_for_load(struct node *n, struct query *q, struct str from, struct str body)
+{
+    struct room_load load;
+
+    room_load_of(executor_room(n), loop_now_ms(n->loop), &load);
+    struct peer_answer a = { .says = load.draining          ? PEER_SAYS_DRAINING
+                                     : load.slots_free == 0 ? PEER_SAYS_BUSY
+                                                            : PEER_SAYS_TAKEN,
+                             .slots_free = load.slots_free,
+                             .memory_free_bytes = load.memory_free_bytes,
+                             .wait_us = load.wait_us };
+    executor_workers_tell(n, &a.workers);
+    peer_answer_write(&q->text, &a);
+    query_text(q);
+}
+
+void runs_workers_request(struct node *n, const struct job *job, struct route_request *request)
+{
+    struct route_workers own = { .len = 0 };
+
+    request->has_worker = job->worker.speaks != JOB_NO_WORKER;
+    if (request->has_worker) {
+        executor_workers_tell(n, &own);
+        runs_core_set_workers(n->runs->core, &own);
+    }
+}
