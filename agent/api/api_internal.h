@@ -162,6 +162,8 @@ void api_runs_send(struct api_call *c, struct buf *own, size_t limit);
 void api_callbacks_send(struct api_call *c, struct str own, size_t limit);
 void api_deliveries_send(struct api_call *c, struct str own, size_t limit);
 void api_batches_send(struct api_call *c, struct str own, size_t limit);
+/* This node's workers; answers with everybody's, or with those of the query's `node`. */
+void api_workers_send(struct api_call *c, struct str own);
 /* answer_run_fn of a web hook: 202 with the run's id, or 200 and why there is none. */
 void api_answer_hook(void *arg, const struct answer_error *error, const struct run *run,
                      bool replayed);
@@ -216,6 +218,8 @@ size_t api_headers_of(const struct http1_head *head, struct http1_header dst[HTT
 api_op_fn api_run_output, api_run_logs;
 /* uv_api_files.c */
 api_op_fn api_run_files;
+/* uv_api_workers.c */
+api_op_fn api_worker_list, api_worker_get, api_worker_stop, api_worker_logs;
 
 /* True: answered. A sender of events asks whether it may (CloudEvents' HTTP WebHook, section 4). */
 bool api_handshake(struct api_call *c);

@@ -187,17 +187,17 @@ void api_merge_nodes(struct buf *out, const struct api_part *parts, size_t n)
     json_w_end(&w);
 }
 
-/* ---- caches ---- */
+/* ---- caches, workers ---- */
 
-void api_merge_caches(struct buf *out, const struct api_part *parts, size_t n)
+void api_merge_all(struct buf *out, const char *key, const struct api_part *parts, size_t n)
 {
     struct json_w w;
 
     json_w_init(&w, out, false);
     json_w_obj(&w);
-    json_kv_arr(&w, "caches");
+    json_kv_arr(&w, key);
     for (size_t i = 0; i < n; i++) {
-        for (const struct json *v = first_of(parts[i].root, "caches"); v != NULL; v = v->next) {
+        for (const struct json *v = first_of(parts[i].root, key); v != NULL; v = v->next) {
             json_w_value(&w, v);
         }
     }

@@ -32,8 +32,9 @@ void api_merge_newest(struct buf *out, const char *key, const struct api_part *p
                       size_t limit);
 /* GET /v1/nodes: the arrays one after the other, by name. */
 void api_merge_nodes(struct buf *out, const struct api_part *parts, size_t n);
-/* GET /v1/caches, and what deleting some answers: the arrays one after the other. */
-void api_merge_caches(struct buf *out, const struct api_part *parts, size_t n);
+/* GET /v1/workers, /v1/caches, and what deleting caches answers: the arrays `key`, one after the
+ * other. */
+void api_merge_all(struct buf *out, const char *key, const struct api_part *parts, size_t n);
 /* GET /v1/status: nodes, jobs with their counts added up, the last failures, warnings. The first
  * part is this node's; the others are what the shared table has of members. Their time grows with
  * the members and with the jobs that all of them name, not with the product. */

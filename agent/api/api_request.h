@@ -48,6 +48,10 @@ enum api_op {
     API_CACHE_LIST,
     API_CACHE_DELETE,
     API_CACHE_DELETE_ALL,
+    API_WORKER_LIST,
+    API_WORKER_GET,
+    API_WORKER_STOP,
+    API_WORKER_LOGS,
     API_BATCH_SUBMIT,
     API_BATCH_LIST,
     API_BATCH_GET,
@@ -97,12 +101,13 @@ enum api_op {
 
 /* What a route touches: how a token's prefix is held against it. */
 enum api_reach {
-    API_REACH_ANY,   /* nothing of a job's */
-    API_REACH_ALL,   /* everybody's: refused to a token with a prefix */
-    API_REACH_JOB,   /* the parameter is a job's name */
-    API_REACH_RUN,   /* the parameter is a run's id: the run's job counts */
-    API_REACH_IMAGE, /* the parameter is a repository's name */
-    API_REACH_QUERY, /* the job in the query, job= */
+    API_REACH_ANY,    /* nothing of a job's */
+    API_REACH_ALL,    /* everybody's: refused to a token with a prefix */
+    API_REACH_JOB,    /* the parameter is a job's name */
+    API_REACH_RUN,    /* the parameter is a run's id: the run's job counts */
+    API_REACH_WORKER, /* the parameter is a worker's id: its node looks at the worker's job */
+    API_REACH_IMAGE,  /* the parameter is a repository's name */
+    API_REACH_QUERY,  /* the job in the query, job= */
 };
 
 /* A pattern's segments are literal, "{name}" (one segment), or, at the end, "{name...}" (one or

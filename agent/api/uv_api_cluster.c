@@ -1,6 +1,6 @@
 /*
- * Questions that all nodes answer together: runs, nodes, caches, call-backs, web hooks; and status,
- * which asks nobody.
+ * Questions that all nodes answer together: runs, nodes, caches, workers, call-backs, web hooks;
+ * and status, which asks nobody.
  *
  *   local answer ─> the same question to every member (Agent-Hop) ─> merged when all have answered,
  *                                                    or ASK_MS later with what there is
@@ -259,7 +259,7 @@ static void fill_caches(struct part *p, const struct member *m)
 
 static void caches_merge(struct buf *out, const struct scatter *s, const struct api_part *parts)
 {
-    api_merge_caches(out, parts, s->n);
+    api_merge_all(out, "caches", parts, s->n);
 }
 
 static void caches_send(struct api_call *c, struct str job, struct str name, bool forget)
@@ -298,6 +298,36 @@ void api_cache_delete(struct api_call *c)
         return;
     }
     caches_send(c, str_of(c->param), str_of(name), true);
+}
+
+/* ---- workers ---- */
+
+/* A member of an earlier release has no workers, and the query may name one node. */
+static void fill_workers(struct part *p, const struct member *m)
+{
+    char node[RUN_NODE_CAP];
+    const bool named =
+        http1_query(p->scatter->call->head->query, "node", 0, node, sizeof(node)) == 0 &&
+        node[0] != '\0';
+    p->wanted = m->alive && !m->hidden && (m->features & GOSSIP_FEATURE_WORKERS) != 0 &&
+                (!named || strcmp(node, m->name) == 0);
+    if (p->wanted) {
+        fill_asking(p, m);
+    }
+}
+
+static void workers_merge(struct buf *out, const struct scatter *s, const struct api_part *parts)
+{
+    api_merge_all(out, "workers", parts, s->n);
+}
+
+void api_workers_send(struct api_call *c, struct str own)
+{
+    if (api_is_hop(c)) {
+        api_answer_text(c, NULL, own);
+    } else {
+        scatter_fill(c, own, 0, fill_workers, workers_merge);
+    }
 }
 
 /* ---- runs ---- */

@@ -198,6 +198,8 @@ def test_answers_match_their_schemas(api, job, image):
         schema = documented.get("content", {}).get("application/json", {}).get("schema")
         if schema is None or path == "/openapi.json":
             continue
+        if "{worker}" in path:
+            continue  # tests/system/test_workers_api.py has workers
         for key, value in concrete.items():
             path = path.replace(key, value)
         answer = api("GET", path)

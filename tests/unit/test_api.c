@@ -605,6 +605,29 @@ TEST(logs)
     stop(&n);
 }
 
+TEST(workers)
+{
+    struct paper n;
+    start(&n);
+    HAS(get(&n, "/v1/workers?job=encrypt&node=paper&all=1"), WORKER_ID);
+    HAS(get(&n, "/v1/workers?job=other"), "{\"workers\":[],\"partial\":[]}");
+    HAS_NOT(get(&n, "/v1/workers?node=other"), WORKER_ID);
+    STATUS(get(&n, "/v1/workers?all=perhaps"), "400");
+    STATUS(get(&n, "/v1/workers/" WORKER_ID "/logs?follow=1"), "400");
+    HAS(get(&n, "/v1/workers/" RUN_ID), "unknown_worker");
+    HAS(get(&n, "/v1/workers/nix/logs"), "unknown_worker");
+    n.output_missing = true;
+    HAS(get(&n, "/v1/workers/" WORKER_ID "/logs"), "Content-Length: 0");
+    paper_writes(&n, "read in pieces\nof five bytes\n", false);
+    assert_string_equal(body_of(get(&n, "/v1/workers/" WORKER_ID "/logs")), n.text);
+    STATUS(ask(&n, "HEAD", "/v1/workers/" WORKER_ID "/logs", NULL, NULL), "200");
+    n.output_fails = true;
+    HAS_NOT(get(&n, "/v1/workers/" WORKER_ID "/logs"), "0\r\n\r\n");
+    HAS(get(&n, "/v1/workers/" WORKER_ID), "idle");
+    HAS(ask(&n, "DELETE", "/v1/workers/" WORKER_ID, NULL, NULL), "ending");
+    stop(&n);
+}
+
 TEST(follow)
 {
     struct paper n;

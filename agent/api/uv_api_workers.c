@@ -1,0 +1,239 @@
+/*
+ * Workers: listed over the whole cluster; read, stopped and asked for their log at their own node,
+ * which a worker's id names.
+ *
+ *   log: open and read a piece (pool) ─> write ─> read a piece (pool) ─> … ─> end
+ */
+#include <errno.h>
+
+#include "agent/api/api_internal.h"
+#include "common/mem.h"
+
+enum { WORKER_JSON_MAX = 64 * 1024, PIECE = 32 * 1024 };
+
+void api_worker_list(struct api_call *c)
+{
+    static const char *const names[] = { "job", "node", "all", NULL };
+    AUTO_BUF struct buf own = BUF_INIT(API_JSON_MAX);
+    char job[STR_NAME_MAX + 1];
+    char node[RUN_NODE_CAP];
+    bool all = false;
+    struct json_w w;
+    struct err e;
+
+    if (!api_query_known(c, names) || !api_query_text(c, "job", "a job's name", job, sizeof job) ||
+        !api_query_text(c, "node", "a node's name", node, sizeof node)) {
+        return;
+    }
+    if (api_query_flag(c->head->query, "all", &all, &e) != 0) {
+        api_fail(c, 400, "bad_request", "%s", e.text);
+        return;
+    }
+    json_w_init(&w, &own, false);
+    json_w_obj(&w);
+    json_kv_arr(&w, "workers");
+    if (node[0] == '\0' || base_is_self(c->api->node, str_of(node))) {
+        executor_workers_json(c->api->node, str_of(job), all, &w);
+    }
+    json_w_end(&w);
+    json_w_end(&w);
+    if (buf_error(&own) != 0) {
+        api_send_json(c, 200, &own); /* which answers with the error */
+    } else {
+        api_workers_send(c, buf_str(&own));
+    }
+}
+
+/* ---- one ---- */
+
+static bool worker_write(struct api_call *c, struct ulid id, struct buf *out)
+{
+    struct json_w w;
+
+    json_w_init(&w, out, false);
+    return executor_worker_json(c->api->node, id, &w);
+}
+
+/* Does the token's prefix cover the job of this worker? */
+static bool token_sees(const struct api_call *c, struct str worker)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+
+    return c->prefix[0] == '\0' ||
+           (json_parse(worker.p, worker.n, NULL, &doc, NULL) == 0 &&
+            str_starts(str_of(json_text(json_root(doc), "job")), c->prefix));
+}
+
+/* Finds the path's worker on this node. False: the call is answered, or was passed on to the
+ * worker's node. A worker of somebody else's job is answered as one that does not exist. */
+static bool worker_here(struct api_call *c, struct ulid *ret)
+{
+    static const char *const none[] = { NULL };
+    AUTO_BUF struct buf worker = BUF_INIT(WORKER_JSON_MAX);
+
+    if (!api_query_known(c, none)) {
+        return false;
+    }
+    if (ulid_parse(str_of(c->param), ret) == 0) {
+        if (worker_write(c, *ret, &worker) && token_sees(c, buf_str(&worker))) {
+            return true;
+        }
+        const struct member *m = member_by_id(c->api->node, ulid_node(*ret));
+        if (m != NULL && (m->features & GOSSIP_FEATURE_WORKERS) != 0 && !api_is_hop(c)) {
+            api_proxy(c, m->name);
+            return false;
+        }
+    }
+    api_fail(c, 404, "unknown_worker", "no worker '%.64s'", c->param);
+    return false;
+}
+
+void api_worker_get(struct api_call *c)
+{
+    struct buf b = BUF_INIT(WORKER_JSON_MAX);
+    struct ulid id;
+
+    if (worker_here(c, &id)) {
+        (void)worker_write(c, id, &b);
+        api_send_json(c, 200, &b);
+    }
+}
+
+void api_worker_stop(struct api_call *c)
+{
+    struct buf b = BUF_INIT(WORKER_JSON_MAX);
+    struct ulid id;
+
+    if (worker_here(c, &id)) {
+        (void)executor_worker_stop(c->api->node, id);
+        (void)worker_write(c, id, &b); /* a node remembers the workers that ended last */
+        api_send_json(c, 200, &b);
+    }
+}
+
+/* ---- its log ---- */
+
+/* It outlives its request while a pool thread reads. */
+struct reader {
+    struct api *api;
+    struct api_call *call; /* NULL: the request is gone */
+    struct loop_work work;
+    /* These are the pool's while work is busy. */
+    struct sandbox_output *out;
+    bool begun;
+    uint64_t pos;
+    uint64_t end; /* of the log when reading began: a worker may write faster than a client reads */
+    size_t n;
+    int rc;
+    char piece[PIECE];
+};
+
+static void reader_free(struct reader *r)
+{
+    (void)sandbox_output_free(r->out);
+    r->api->followers--;
+    mem_free(r);
+}
+
+static void reader_gone(struct api_call *c)
+{
+    struct reader *r = c->state;
+
+    r->call = NULL;
+    if (!r->work.busy) {
+        reader_free(r);
+    }
+}
+
+static void work_read(struct loop_work *w)
+{
+    struct reader *r = CONTAINER_OF(w, struct reader, work);
+    struct sandbox_output_stat stat = { .total = 0 };
+
+    r->n = 0;
+    if (!r->begun) {
+        r->rc = sandbox_output_stat(r->out, SANDBOX_STDERR, &stat, NULL);
+        r->end = stat.total;
+        r->begun = true;
+    }
+    if (r->rc == 0) {
+        r->rc = sandbox_output_read(r->out, SANDBOX_STDERR, &r->pos, r->piece, PIECE, &r->n, NULL);
+    }
+}
+
+static void was_read(struct loop_work *w, int status);
+
+static void read_more(void *arg, struct http_req *req)
+{
+    struct reader *r = arg;
+
+    if (!r->work.busy) {
+        int rc = loop_work_start(&r->work, &r->api->owner, work_read, was_read);
+        INSIST(rc == 0);
+    }
+}
+
+static void was_read(struct loop_work *w, int status)
+{
+    struct reader *r = CONTAINER_OF(w, struct reader, work);
+    struct api_call *c = r->call;
+
+    if (c == NULL) {
+        reader_free(r);
+        return;
+    }
+    if (status != 0 || r->rc != 0) {
+        c->on_stop = NULL;
+        http_res_abort(c->req);
+        return;
+    }
+    const bool room = r->n == 0 || http_res_write(c->req, r->piece, r->n);
+    if (r->n == 0 || r->pos >= r->end) {
+        c->on_stop = NULL;
+        http_res_end(c->req);
+    } else if (room) {
+        read_more(r, c->req);
+    }
+}
+
+/* The server stops: a log that is not whole must not look whole. */
+static void reader_stop(struct api_call *c)
+{
+    http_res_abort(c->req);
+}
+
+void api_worker_logs(struct api_call *c)
+{
+    static const char type[] = "text/plain; charset=utf-8";
+    struct sandbox_output *out = NULL;
+    struct ulid id;
+
+    if (!worker_here(c, &id)) {
+        return;
+    }
+    int rc = executor_worker_log(c->api->node, id, &out, NULL);
+    if (rc == -ENOENT) {
+        api_send_text(c, 200, type, STR(""));
+        return;
+    }
+    if (rc != 0) {
+        api_fail(c, 500, "internal", "the log could not be read: %s", err_name(rc));
+        return;
+    }
+    struct reader *r = c->api->followers < API_FOLLOWERS_MAX ? mem_zalloc(sizeof *r) : NULL;
+    if (r == NULL) {
+        (void)sandbox_output_free(out);
+        api_fail(c, 503, "queue_full", "too many clients read outputs");
+        return;
+    }
+    r->api = c->api;
+    r->call = c;
+    r->out = out;
+    c->api->followers++;
+    c->state = r;
+    c->on_gone = reader_gone;
+    c->on_stop = reader_stop;
+    api_headers(c);
+    http_res_begin(c->req, 200, type, read_more, r);
+    read_more(r, c->req);
+}

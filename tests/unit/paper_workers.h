@@ -1,0 +1,56 @@
+/*
+ * paper_workers - one worker made of paper, of the job "encrypt"; its log is paper->text.
+ * Definitions, as in paper_node.h, which includes it.
+ */
+#ifndef TESTS_UNIT_PAPER_WORKERS_H
+#define TESTS_UNIT_PAPER_WORKERS_H
+
+#define WORKER_ID "01JDCB000000000000000000W1"
+
+static bool paper_worker_stopped;
+
+const struct member *member_by_id(const struct node *n, uint32_t id)
+{
+    return NULL;
+}
+
+static void paper_worker_write(struct json_w *w)
+{
+    json_w_obj(w);
+    json_kv_cstr(w, "id", WORKER_ID);
+    json_kv_cstr(w, "job", "encrypt");
+    json_kv_cstr(w, "state", paper_worker_stopped ? "ending" : "idle");
+    json_w_end(w);
+}
+
+void executor_workers_json(struct node *n, struct str job, bool ended, struct json_w *w)
+{
+    if (job.n == 0 || str_eqs(job, "encrypt")) {
+        paper_worker_write(w);
+    }
+}
+
+bool executor_worker_json(struct node *n, struct ulid id, struct json_w *w)
+{
+    char text[ULID_TEXT_CAP];
+
+    ulid_format(id, text);
+    if (strcmp(text, WORKER_ID) != 0) {
+        return false;
+    }
+    paper_worker_write(w);
+    return true;
+}
+
+bool executor_worker_stop(struct node *n, struct ulid id)
+{
+    paper_worker_stopped = true;
+    return true;
+}
+
+int executor_worker_log(struct node *n, struct ulid id, struct sandbox_output **ret, struct err *e)
+{
+    return runs_output_open(n, id, 1, ret, e);
+}
+
+#endif
