@@ -110,11 +110,31 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                       OPTIONS(batches_options),
                       .groups = LISTING,
                       EXAMPLES(batches_examples) },
+    [CLI_WORKERS] = { .name = "workers",
+                      .usage = "[JOB] [-a] [--on NODE] | stop WORKER ...",
+                      .summary = "list the workers of all nodes, or end some",
+                      .text =
+                          "A worker is the program of a job with \"worker\" in its document: it "
+                          "is started once and takes one run after another. INIT is the time "
+                          "that it needed before its first run, IDLE the time since its last "
+                          "one. 'stop' ends an idle worker at once and a busy one after its "
+                          "run; the job's next run starts a new one.\n"
+                          "A WORKER is an id, or its beginning or end; 'agent inspect' and "
+                          "'agent logs' take one, too. The job named stop is job/stop here.",
+                      OPTIONS(workers_options),
+                      .groups = LISTING,
+                      .args_max = CLI_POS_MAX,
+                      .words = CLI_WORD_JOB,
+                      .list = "stop",
+                      .then = "workers -q",
+                      EXAMPLES(workers_examples) },
     [CLI_LOGS] = { .name = "logs",
-                   .usage = "[-f] [--stdout | --stderr | --both] [-n N] RUN",
+                   .usage = "[-f] [--stdout | --stderr | --both] [-n N] RUN|WORKER",
                    .summary = "print what a run wrote to stderr, or to both",
-                   .text = "The log is a run's stderr: the first and the last half of "
-                           "sandbox.log_bytes are kept. 'agent output' prints stdout.",
+                   .text =
+                       "The log is a run's stderr: the first and the last half of "
+                       "sandbox.log_bytes are kept. 'agent output' prints stdout.\n"
+                       "A worker's log is what it wrote outside its runs, such as during its start. It is printed whole.",
                    OPTIONS(logs_options),
                    .groups = CLI_HAS_NODE,
                    .args_min = 1,
@@ -154,10 +174,11 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                       .words = CLI_WORD_RUN,
                       EXAMPLES(payload_examples) },
     [CLI_INSPECT] = { .name = "inspect",
-                      .usage = "RUN|JOB",
-                      .summary = "show one run or one job in full",
-                      .text = "A run: state and reason, times, limits, what it used. A job: its "
-                              "document, as the node understands it.",
+                      .usage = "RUN|JOB|WORKER",
+                      .summary = "show one run, job or worker in full",
+                      .text =
+                          "A run: state and reason, times, limits, what it used. A job: its "
+                          "document, as the node understands it. A worker: its state, runs and memory, or why it ended.",
                       .groups = TABLE,
                       .args_min = 1,
                       .args_max = 1,
@@ -172,7 +193,8 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                           "measured there yet), the time that was reckoned with and the learned one with its spread, "
                           "runs on such nodes, health, age of what was known; what was ruled "
                           "out and why. Basis: learned, explore (it may be better there than "
-                          "we know), require, prefer, local (as good as any), wait.",
+                          "we know), require, prefer, local (as good as any), wait.\n"
+                          "For a job with a worker, VERDICT also says whether one is idle there, or how long a run would wait for one (~: the node has not measured that itself).",
                       OPTIONS(explain_options),
                       .groups = TABLE,
                       .args_max = 1,

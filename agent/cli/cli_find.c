@@ -31,7 +31,7 @@ static const struct {
     { "key", CLI_KEYGEN },      { "why", CLI_EXPLAIN },      { "stats", CLI_TOP },
     { "restart", CLI_RETRY },   { "cordon", CLI_DRAIN },     { "uncordon", CLI_DRAIN },
     { "rm", CLI_JOBS },         { "delete", CLI_JOBS },      { "caches", CLI_CACHE },
-    { "artifacts", CLI_FILES },
+    { "artifacts", CLI_FILES }, { "worker", CLI_WORKERS },
 };
 
 const struct cli_command *cli_command_synonym(struct str name)

@@ -21,6 +21,7 @@ static const struct {
     { NULL, CLI_CANCEL },
     { NULL, CLI_RETRY },
     { NULL, CLI_BATCHES },
+    { NULL, CLI_WORKERS },
     { NULL, CLI_FAILED },
     { NULL, CLI_PAUSE },
     { NULL, CLI_RESUME },

@@ -25,6 +25,7 @@ enum cli_id {
     CLI_JOBS,
     CLI_RUNS,
     CLI_BATCHES,
+    CLI_WORKERS,
     CLI_LOGS,
     CLI_OUTPUT,
     CLI_FILES,
@@ -274,6 +275,8 @@ void cli_view_runs(struct cli_view *v, const struct json *list);
 void cli_view_run(struct cli_view *v, const struct json *run);
 void cli_view_counts(struct cli_view *v, const struct json *counts); /* of runs, by state */
 void cli_view_batches(struct cli_view *v, const struct json *list);
+void cli_view_workers(struct cli_view *v, const struct json *list);
+void cli_view_worker(struct cli_view *v, const struct json *worker);
 void cli_view_jobs(struct cli_view *v, const struct json *list);
 void cli_view_job(struct cli_view *v, const struct json *job);
 void cli_view_files(struct cli_view *v, const struct json *list);
@@ -318,6 +321,13 @@ void cli_data_offered(struct buf *out, const struct json *node);
 void cli_data_device(struct buf *out, const struct json *device);
 /* Calls fn with a sentence for each disk, volume, device and CDI file of the node that is out. */
 void cli_data_each_out(const struct json *node, void (*fn)(void *arg, struct str text), void *arg);
+
+/* ---- workers in words (cli_view_workers.c); the text is not yet safe ---- */
+
+/* Appends "idle", or "ended (revision)". */
+void cli_worker_state(struct buf *out, const struct json *worker);
+/* Appends "ID, its 312th run"; nothing when the run had no worker. */
+void cli_worker_of_run(struct buf *out, const struct json *run);
 
 /* ---- answers and requests (cli_request.c) ---- */
 

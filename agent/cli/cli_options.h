@@ -121,6 +121,15 @@ static const struct cli_example failed_examples[] = {
     { "agent failed retry --all -j encrypt", "once the cause is mended" },
 };
 
+static const struct cli_option workers_options[] = {
+    { "all", 'a', NULL, false, "those that have ended lately, too" },
+    { "on", 0, "NODE", false, "only those on this node" },
+};
+static const struct cli_example workers_examples[] = {
+    { "agent workers thumb", "the workers of one job" },
+    { "agent workers -q thumb | xargs agent workers stop", "its next run gets a fresh one" },
+};
+
 static const struct cli_option logs_options[] = {
     { "follow", 'f', NULL, false, "go on until the run ends" },
     { "stdout", 0, NULL, false, "the run's stdout" },

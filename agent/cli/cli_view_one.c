@@ -1,4 +1,4 @@
-/* Views of one run, one job, one node: a name and a value per line. */
+/* Views of one run, one worker, one job, one node: a name and a value per line. */
 #include <string.h>
 
 #include "agent/cli/cli_internal.h"
@@ -494,6 +494,9 @@ void cli_view_run(struct cli_view *v, const struct json *run)
     (void)buf_addstr(&b, cli_json_str(run, "trigger"));
     add_cause(&b, json_get(run, "cause"));
     row(v, "node", buf_str(&b));
+    buf_reset(&b);
+    cli_worker_of_run(&b, run);
+    row_if(v, "worker", buf_str(&b));
     row_if(v, "token", cli_json_str(json_get(run, "cause"), "token"));
     row_if(v, "trace", cli_json_str(json_get(run, "cause"), "traceparent"));
     row_time(v, "created", run, "created_at");
@@ -509,6 +512,56 @@ void cli_view_run(struct cli_view *v, const struct json *run)
     run_resources(v, run);
     row_words(v, "labels", json_get(run, "labels"), ", ");
     run_attempts(v, json_get(run, "attempts"));
+}
+
+static void worker_use(struct cli_view *v, const struct json *worker)
+{
+    AUTO_BUF struct buf b = BUF_INIT(1024);
+    cli_data_count(&b, cli_json_num(worker, "runs"));
+    row(v, "runs", buf_str(&b));
+    row_if(v, "busy with", cli_json_str(worker, "run"));
+    buf_reset(&b);
+    (void)add_time(worker, "init", "init_seconds", &b);
+    (void)add_time(worker, "CPU between runs", "idle_cpu_seconds", &b);
+    row_if(v, "times", buf_str(&b));
+    buf_reset(&b);
+    if (cli_json_num(worker, "memory_bytes") > 0) {
+        cli_text_bytes(&b, cli_json_num(worker, "memory_bytes"));
+        (void)buf_adds(&b, ", ");
+    }
+    (void)buf_adds(&b, "limit ");
+    cli_text_bytes(&b, cli_json_num(worker, "memory_limit_bytes"));
+    row(v, "memory", buf_str(&b));
+}
+
+void cli_view_worker(struct cli_view *v, const struct json *worker)
+{
+    if (v->format == CLI_FORMAT_JSON) {
+        cli_view_json(v, worker);
+        return;
+    }
+    if (v->format != CLI_FORMAT_TABLE) {
+        (void)buf_adds(v->out, v->format == CLI_FORMAT_NAME ? "worker/" : "");
+        cli_text_safe(v->out, cli_json_str(worker, "id"));
+        (void)buf_addc(v->out, '\n');
+        return;
+    }
+    AUTO_BUF struct buf b = BUF_INIT(4096);
+    row(v, "worker", cli_json_str(worker, "id"));
+    (void)buf_addf(&b, "%s (revision %.0f)", json_text(worker, "job"),
+                   cli_json_num(worker, "revision"));
+    row(v, "job", buf_str(&b));
+    row_if(v, "key", cli_json_str(worker, "key"));
+    buf_reset(&b);
+    cli_worker_state(&b, worker);
+    row(v, "state", buf_str(&b));
+    row_if(v, "detail", cli_json_str(worker, "detail"));
+    row(v, "node", cli_json_str(worker, "node"));
+    row(v, "speaks", cli_json_str(worker, "speaks"));
+    row_time(v, "started", worker, "started_at");
+    row_time(v, "idle since", worker, "idle_since");
+    row_time(v, "ended", worker, "ended_at");
+    worker_use(v, worker);
 }
 
 /* Seconds and bytes of a document, which are numbers unless somebody wrote them as a text. */
@@ -550,6 +603,29 @@ static void job_each(struct cli_view *v, const char *name, const struct json *li
     }
 }
 
+/* "lambda, idle_timeout 5m 0s, init_timeout 1m 0s", and whatever else is not the default. */
+static void job_worker(struct cli_view *v, const struct json *worker)
+{
+    AUTO_BUF struct buf b = BUF_INIT(1024);
+    bool per_key = false;
+    (void)buf_addstr(&b, cli_json_str(worker, "speaks"));
+    if (!cli_json_null(worker, "port")) {
+        (void)buf_addf(&b, " (port %.0f, path %s)", cli_json_num(worker, "port"),
+                       json_text(worker, "path"));
+    }
+    (void)add_time(worker, "idle_timeout", "idle_timeout", &b);
+    (void)add_time(worker, "init_timeout", "init_timeout", &b);
+    if (cli_json_num(worker, "max_runs") > 0) {
+        (void)buf_addf(&b, ", max_runs %.0f", cli_json_num(worker, "max_runs"));
+    }
+    if (cli_json_num(worker, "concurrency") > 1) {
+        (void)buf_addf(&b, ", concurrency %.0f", cli_json_num(worker, "concurrency"));
+    }
+    (void)json_bool(json_get(worker, "per_key"), &per_key);
+    (void)buf_adds(&b, per_key ? ", per_key" : "");
+    row(v, "worker", buf_str(&b));
+}
+
 static void job_member(struct cli_view *v, const struct json *job, const struct json *item)
 {
     AUTO_BUF struct buf text = BUF_INIT(256);
@@ -565,6 +641,8 @@ static void job_member(struct cli_view *v, const struct json *job, const struct 
             cli_text_safe(&safe, kind->key);
             job_each(v, buf_cstr(&safe), kind);
         }
+    } else if (strcmp(name, "worker") == 0 && item->type == JSON_OBJECT) {
+        job_worker(v, item);
     } else if (strcmp(name, "callbacks") == 0 ||
                (strcmp(name, "mounts") == 0 && item->type == JSON_ARRAY)) {
         job_each(v, name, item);

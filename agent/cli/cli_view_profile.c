@@ -203,6 +203,25 @@ void cli_view_profile(struct cli_view *v, const struct json *root)
     keys(v, root);
 }
 
+/* Whether a worker is idle there, or how long a run would wait for one; "~": the node has not
+ * measured that itself. */
+static void add_worker(struct buf *b, const struct json *worker)
+{
+    const double wait = cli_json_num(worker, "wait_seconds");
+    const bool own = str_eqs(cli_json_str(worker, "source"), "node");
+
+    if (worker == NULL) {
+        return;
+    }
+    if (wait <= 0) {
+        (void)buf_adds(b, ", worker idle");
+        return;
+    }
+    const bool starts = !own || wait == cli_json_num(worker, "init_seconds");
+    (void)buf_addf(b, ", worker %s in %s", starts ? "starts" : "ready", own ? "" : "~");
+    cli_text_seconds(b, wait);
+}
+
 static void why_cell(struct cli_table *t, const struct json *c)
 {
     AUTO_BUF struct buf b = BUF_INIT(512);
@@ -232,6 +251,7 @@ static void why_cell(struct cli_table *t, const struct json *c)
         (void)buf_adds(&b, ", data costs ");
         cli_text_seconds(&b, cli_json_num(c, "data_seconds"));
     }
+    add_worker(&b, json_get(c, "worker"));
     if (!cli_json_null(c, "fails_there")) {
         (void)buf_adds(&b, ", fails there");
     }
@@ -293,7 +313,8 @@ static void cold_cell(struct cli_table *t, const struct json *candidate)
 /* ": 200 ms; no wait", when runs of the job have shown how long it takes. */
 static void expected(struct buf *b, const struct json *candidate)
 {
-    double wait = cli_json_num(candidate, "wait_seconds");
+    double wait = cli_json_num(candidate, "wait_seconds") +
+                  cli_json_num(json_get(candidate, "worker"), "wait_seconds");
 
     if (cli_json_num(json_get(candidate, "learned"), "runs") < 1) {
         return;

@@ -3,22 +3,11 @@
 
 #include "agent/cli/sys_cli.h"
 
-/* Appends the nodes that an answer says nothing of. */
-static void silent_nodes(struct buf *names, const struct json *root)
-{
-    struct str name;
-
-    for (const struct json *v = json_first(root, "partial"); json_str(v, &name); v = v->next) {
-        (void)buf_adds(names, names->len != 0 ? ", " : "");
-        (void)buf_addstr(names, name);
-    }
-}
-
 static void view(struct cli_view *v, const struct json *root)
 {
     AUTO_BUF struct buf silent = BUF_INIT(8192);
 
-    silent_nodes(&silent, root);
+    cli_silent_nodes(&silent, root);
     if (silent.len != 0) {
         (void)cli_fail(0, "warning: caches of %s may be missing", buf_cstr(&silent));
     }
@@ -54,7 +43,7 @@ static int remove_one(struct cli_ctx *ctx, const char *word)
         cli_text_safe(&ctx->out, buf_str(&line));
         (void)buf_addc(&ctx->out, '\n');
     }
-    silent_nodes(&silent, json_root(doc));
+    cli_silent_nodes(&silent, json_root(doc));
     if (silent.len != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s: %s could not be asked; what is there stays", word,
                         buf_cstr(&silent));

@@ -94,3 +94,13 @@ int cli_show(struct cli_ctx *ctx, const char *target,
     view(&ctx->view, json_root(doc));
     return cli_print(ctx, CLI_EXIT_OK);
 }
+
+void cli_silent_nodes(struct buf *names, const struct json *root)
+{
+    struct str name;
+
+    for (const struct json *v = json_first(root, "partial"); json_str(v, &name); v = v->next) {
+        (void)buf_adds(names, names->len != 0 ? ", " : "");
+        (void)buf_addstr(names, name);
+    }
+}

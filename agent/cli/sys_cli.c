@@ -322,7 +322,7 @@ static int (*const handlers[CLI_COMMANDS])(struct cli_ctx *) = {
     [CLI_PROFILE] = cli_cmd_profile,   [CLI_TOP] = cli_cmd_top,
     [CLI_PAUSE] = cli_cmd_pause,       [CLI_RESUME] = cli_cmd_resume,
     [CLI_PAYLOAD] = cli_cmd_payload,   [CLI_FILES] = cli_cmd_files,
-    [CLI_CACHE] = cli_cmd_cache,
+    [CLI_CACHE] = cli_cmd_cache,       [CLI_WORKERS] = cli_cmd_workers,
 };
 
 static int prepare(struct cli_ctx *ctx, struct err *e)

@@ -180,10 +180,17 @@ int cli_stream(struct cli_ctx *ctx, const struct cli_request *req, cli_sink_fn *
 /* Gets a document and prints what view makes of it. Returns the exit code. */
 int cli_show(struct cli_ctx *ctx, const char *target,
              void (*view)(struct cli_view *v, const struct json *root));
+/* Appends the nodes that an answer names as "partial": it says nothing of them. */
+void cli_silent_nodes(struct buf *names, const struct json *root);
 
 /* The whole run id that was meant by `word`: an id, the beginning or end of one, the name of a job
  * or an image, or "last". cap is at least 64. */
 int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap, struct err *e);
+
+/* One request about the worker that `word` means: its id, or the beginning or end of it
+ * (sys_workers.c). The answer is the worker. */
+int cli_call_worker(struct cli_ctx *ctx, const char *method, const char *word,
+                    struct json_doc **ret_doc, struct err *e);
 
 /* The chain that a run is in (sys_chain.c): {"runs": [each with its "depth"], "more": false}. */
 int cli_chain(struct cli_ctx *ctx, const struct json *run, struct json_doc **ret, struct err *e);
@@ -198,6 +205,7 @@ int cli_cmd_submit(struct cli_ctx *ctx);
 int cli_cmd_jobs(struct cli_ctx *ctx);
 int cli_cmd_runs(struct cli_ctx *ctx);
 int cli_cmd_batches(struct cli_ctx *ctx);
+int cli_cmd_workers(struct cli_ctx *ctx);
 int cli_cmd_logs(struct cli_ctx *ctx);
 int cli_cmd_output(struct cli_ctx *ctx);
 int cli_cmd_files(struct cli_ctx *ctx);

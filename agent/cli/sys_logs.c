@@ -4,6 +4,8 @@
 #include <unistd.h>
 
 #include "agent/cli/sys_cli.h"
+#include "common/ids.h"
+#include "common/insist.h"
 #include "common/sys/sys.h"
 
 enum { TARGET_MAX = 8 * 1024, TRIES_MAX = 20, PAUSE_MS = 250 };
@@ -181,6 +183,35 @@ static int print_logs(struct cli_ctx *ctx, const char *run, const char *stream, 
     return code != 0 ? code : copy_stream(ctx, buf_cstr(&target), whole, bytes);
 }
 
+/* A whole id stands for a run without anybody being asked, but it may be a worker's. */
+static bool is_id_of_no_run(struct cli_ctx *ctx, const char *word)
+{
+    AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
+    struct ulid id;
+    struct err e;
+    int status = 0;
+    if (ulid_parse(str_of(word), &id) == 0) {
+        (void)buf_addf(&target, "/v1/runs/%s", word);
+        (void)cli_call(ctx, "GET", buf_cstr(&target), STR(""), NULL, &status, &e);
+    }
+    return status == 404;
+}
+
+static int print_worker_log(struct cli_ctx *ctx, const struct json *worker)
+{
+    static const char *const of_runs[] = { "follow", "times", "tail", "since", "attempt" };
+    AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < ARRAY_LEN(of_runs); i++) {
+        if (cli_args_has(&ctx->args, of_runs[i])) {
+            return cli_fail(CLI_EXIT_USAGE, "'--%s' is for runs: a worker's log is printed whole",
+                            of_runs[i]);
+        }
+    }
+    cli_target(&target, "/v1/workers/", cli_json_str(worker, "id"), "/logs");
+    return copy_stream(ctx, buf_cstr(&target), false, &bytes);
+}
+
 int cli_cmd_logs(struct cli_ctx *ctx)
 {
     const struct cli_args *a = &ctx->args;
@@ -189,10 +220,18 @@ int cli_cmd_logs(struct cli_ctx *ctx)
     bool out = cli_args_has(a, "stdout");
     bool err = cli_args_has(a, "stderr");
     bool both = cli_args_has(a, "both") || (out && err);
-    int code = find_run(ctx, run, sizeof(run));
-    if (code == 0) {
-        code = print_logs(ctx, run, both ? "both" : out ? "stdout" : "stderr", &bytes);
+    AUTO_JSON struct json_doc *worker = NULL;
+    struct err e;
+    struct err no_worker;
+    int rc = cli_resolve_run(ctx, a->pos[0], run, sizeof(run), &e);
+    if ((rc == -ENOENT || (rc == 0 && is_id_of_no_run(ctx, a->pos[0]))) &&
+        cli_call_worker(ctx, "GET", a->pos[0], &worker, &no_worker) == 0) {
+        return print_worker_log(ctx, json_root(worker));
     }
+    if (rc != 0) {
+        return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
+    }
+    int code = print_logs(ctx, run, both ? "both" : out ? "stdout" : "stderr", &bytes);
     bool nothing = bytes == 0 && !out && !err && !both;
     if (code == 0 && (ctx->tty_err || nothing)) {
         say_more(ctx, run, nothing);

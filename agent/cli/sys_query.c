@@ -629,13 +629,20 @@ int cli_cmd_inspect(struct cli_ctx *ctx)
     }
     char run[64];
     int rc = cli_resolve_run(ctx, ctx->args.pos[0], run, sizeof(run), &e);
-    if (rc == -ENOENT) {
-        return cli_fail(CLI_EXIT_FAILED, "there is no run and no job '%s'", ctx->args.pos[0]);
-    }
+    int status = 0;
     if (rc == 0) {
         AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
         (void)buf_addf(&target, "/v1/runs/%s", run);
-        rc = cli_get(ctx, buf_cstr(&target), &doc, &e);
+        rc = cli_call(ctx, "GET", buf_cstr(&target), STR(""), &doc, &status, &e);
+    }
+    struct err no_worker;
+    if ((rc == -ENOENT || status == 404) &&
+        cli_call_worker(ctx, "GET", ctx->args.pos[0], &doc, &no_worker) == 0) {
+        cli_view_worker(&ctx->view, json_root(doc));
+        return cli_print(ctx, CLI_EXIT_OK);
+    }
+    if (rc == -ENOENT) {
+        return cli_fail(CLI_EXIT_FAILED, "there is no run and no job '%s'", ctx->args.pos[0]);
     }
     if (rc != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);

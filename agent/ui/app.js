@@ -1,11 +1,12 @@
 'use strict';
-/* Polls /v1/status and /v1/runs while the page is visible. Text goes in as text, never as HTML. */
+/* Polls status, workers and runs while the page is visible. Text goes in as text, never as HTML. */
 
 const POLL_MS = 2000;
 const TINT = {
-  succeeded: 'good', alive: 'good',
+  succeeded: 'good', alive: 'good', idle: 'good',
   failed: 'bad', timed_out: 'bad', lost: 'bad',
   running: 'busy', preparing: 'busy', placed: 'busy', queued: 'busy', draining: 'busy',
+  starting: 'busy', busy: 'busy', ending: 'busy',
 };
 
 const $ = (id) => document.getElementById(id);
@@ -198,6 +199,19 @@ function showRuns(page) {
   });
 }
 
+function workerLink(id) {
+  return link('#worker/' + encodeURIComponent(id), id);
+}
+
+/* The section is there only while some job has a worker. */
+function showWorkers(list) {
+  $('all-workers').hidden = list.workers.length === 0;
+  rows('workers', list.workers, (w) => [
+    workerLink(w.id), jobLink(w.job), [w.state, TINT[w.state]], w.node, w.runs,
+    seconds(w.init_seconds), bytes(w.memory_bytes), w.idle_since ? ago(w.idle_since) : '–',
+  ]);
+}
+
 class NeedsToken extends Error {}
 
 async function ask(path) {
@@ -218,11 +232,14 @@ async function get(path) {
 async function refresh() {
   try {
     if (!document.hidden && $('login').hidden) {
-      const [status, runs] = await Promise.all([
-        get('/v1/status'), get('/v1/runs?limit=30' + chosenJob()), showDetail(),
+      const job = chosenJob();
+      const [status, runs, workers] = await Promise.all([
+        get('/v1/status'), get('/v1/runs?limit=30' + job), get('/v1/workers' + job.replace('&', '?')),
+        showDetail(),
       ]);
       showStatus(status);
       showRuns(runs);
+      showWorkers(workers);
       document.body.classList.remove('stale');
     }
   } catch (e) {

@@ -1,5 +1,5 @@
 'use strict';
-/* One run (#run/ID) or one job (#job/NAME) above the lists; uses what app.js defines. */
+/* One run (#run/ID), worker (#worker/ID) or job (#job/NAME) above the lists; uses app.js. */
 
 const TEXT_MAX = 64 * 1024;
 let settled = ''; /* the place whose answers do not change any more */
@@ -46,6 +46,7 @@ function runFacts(run) {
     ['image', run.image],
     ['command', words(run.command)],
     ['node', (run.node || '–') + ', attempt ' + run.attempt + ', by ' + run.trigger],
+    ['worker', run.worker ? workerLink(run.worker.id) : ''],
     ['created', new Date(run.created_at).toLocaleString()],
     ['time', 'queued ' + seconds(run.queue_seconds) + ', set up ' + seconds(run.start_seconds) +
       ', ran ' + seconds(run.run_seconds)],
@@ -57,6 +58,10 @@ function runFacts(run) {
   ]);
 }
 
+function workerWait(worker) {
+  return !worker ? '' : worker.idle ? ', worker idle' : ', worker in ' + seconds(worker.wait_seconds);
+}
+
 function candidates(placement) {
   const list = placement.candidates || [];
   $('placement').hidden = list.length === 0;
@@ -64,7 +69,7 @@ function candidates(placement) {
     const learned = c.learned || {};
     return [
       [c.node + (c.node === placement.node ? ' *' : ''), c.node === placement.node ? 'good' : ''],
-      c.verdict, seconds(c.score), seconds(c.wait_seconds), seconds(c.cold_seconds),
+      c.verdict + workerWait(c.worker), seconds(c.score), seconds(c.wait_seconds), seconds(c.cold_seconds),
       seconds(learned.seconds), learned.class_runs === undefined ? '–' : Math.round(learned.class_runs),
     ];
   });
@@ -82,6 +87,29 @@ async function showRun(id) {
     candidates(placement);
     $('text').textContent = text || 'nothing written';
     return run.ended_at !== null;
+  };
+}
+
+async function showWorker(id) {
+  const path = '/v1/workers/' + encodeURIComponent(id);
+  const [w, log] = await Promise.all([get(path), ask(path + '/logs')]);
+  const text = (await log.text()).slice(-TEXT_MAX);
+  return () => {
+    facts([
+      ['state', element('span', w.state + (w.reason ? ' (' + w.reason + ')' : ''), TINT[w.state])],
+      ['why', w.detail],
+      ['job', jobLink(w.job)],
+      ['key', w.key],
+      ['node', w.node],
+      ['started', new Date(w.started_at).toLocaleString() + ', init ' + seconds(w.init_seconds)],
+      ['runs', String(w.runs)],
+      ['busy with', w.run ? link('#run/' + encodeURIComponent(w.run), w.run) : ''],
+      ['used', 'memory ' + bytes(w.memory_bytes) + ' of ' + bytes(w.memory_limit_bytes) +
+        ', CPU between runs ' + seconds(w.idle_cpu_seconds)],
+    ]);
+    $('placement').hidden = true;
+    $('text').textContent = text || 'nothing written outside its runs';
+    return w.state === 'ended';
   };
 }
 
@@ -106,7 +134,7 @@ async function showJob(name) {
 async function showDetail() {
   const { kind, name } = chosen();
   const place = location.hash;
-  const show = { run: showRun, job: showJob }[kind];
+  const show = { run: showRun, worker: showWorker, job: showJob }[kind];
   $('detail').hidden = !show || !name;
   if (!show || !name || place === settled) {
     return;
