@@ -298,6 +298,17 @@ static void w_worker(struct json_w *w, const struct run_worker *worker)
     json_w_end(w);
 }
 
+/* Release 0.2.0 refuses a record with a start_kind that it does not know, so stores and other nodes
+ * get "worker" as a member of its own. */
+static void w_start(struct json_w *w, enum run_start start, bool stored)
+{
+    if (stored && start == RUN_START_WORKER) {
+        json_kv_bool(w, "start_in_worker", true);
+        start = RUN_START_WARM;
+    }
+    w_text(w, "start_kind", start == RUN_START_NONE ? "" : run_start_name(start));
+}
+
 static void w_members(struct json_w *w, const struct run *r, bool stored)
 {
     char id[ULID_TEXT_CAP];
@@ -315,8 +326,7 @@ static void w_members(struct json_w *w, const struct run *r, bool stored)
     w_outcome(w, r);
     w_progress(w, &r->progress);
     w_times(w, r);
-    w_text(w, "start_kind",
-           r->start == RUN_START_NONE ? "" : run_start_name((enum run_start)r->start));
+    w_start(w, (enum run_start)r->start, stored);
     json_kv_u64(w, "payload_bytes", r->payload_bytes);
     json_kv_u64(w, "output_bytes", r->output_bytes);
     json_kv_u64(w, "log_bytes", r->log_bytes);
@@ -846,6 +856,7 @@ static void r_numbers(struct reader *rd, struct run *r)
     r->reason = r_name(rd, "reason", name_reason, RUN_REASON_COUNT, RUN_REASON_NONE);
     r_trigger(rd, r);
     r->start = r_name(rd, "start_kind", name_start, RUN_START_COUNT, RUN_START_NONE);
+    r->start = r_bool(rd, "start_in_worker") ? RUN_START_WORKER : r->start;
     r->output_truncated = r_bool(rd, "output_truncated");
     r->log_truncated = r_bool(rd, "log_truncated");
     r->cancel_asked = r_bool(rd, "cancel_requested");

@@ -322,6 +322,33 @@ TEST(records_round_trip)
     }
 }
 
+TEST(a_record_names_its_worker)
+{
+    AUTO_BUF struct buf text = BUF_INIT(65536);
+    struct json_w w;
+    struct run a;
+    struct run b;
+
+    run_init(&a, (struct ulid){ { 1 } }, 1000);
+    json_w_init(&w, &text, false);
+    run_to_record(&w, &a);
+    assert_null(strstr(buf_cstr(&text), "worker"));
+    a.start = RUN_START_WORKER;
+    a.usage.worker = (struct run_worker){ .id = { { 2, 3 } }, .number = 312 };
+    for (unsigned stored = 0; stored < 2; stored++) {
+        a.usage.worker.shared = (uint8_t)stored;
+        buf_reset(&text);
+        json_w_init(&w, &text, false);
+        (stored ? run_to_record : run_to_json)(&w, &a);
+        assert_int_equal(read_back(&text, &b, NULL), 0);
+        assert_true(ulid_eq(b.usage.worker.id, a.usage.worker.id));
+        assert_true(b.usage.worker.number == 312 && b.usage.worker.shared == stored);
+        assert_int_equal(b.start, RUN_START_WORKER);
+        /* Earlier releases refuse a record with a start_kind that they do not know. */
+        assert_int_equal(strstr(buf_cstr(&text), "\"start_kind\":\"worker\"") == NULL, stored);
+    }
+}
+
 TEST(what_users_see_hides_the_hash)
 {
     AUTO_BUF struct buf text = BUF_INIT(65536);
@@ -427,6 +454,9 @@ TEST(bad_records_are_refused)
         { "{\"id\":\"01ARZ3NDEKTSV4RRFFQ69G5FAV\",\"state\":\"queued\",\"epoch\":1,\"attempt\":1,"
           "\"resources\":{\"cpu_seconds\":\"1\"}}",
           "cpu_seconds" },
+        { "{\"id\":\"01ARZ3NDEKTSV4RRFFQ69G5FAV\",\"state\":\"queued\",\"epoch\":1,\"attempt\":1,"
+          "\"worker\":{\"id\":\"x\"}}",
+          "worker" },
     };
 
     for (size_t i = 0; i < ARRAY_LEN(bad); i++) {
