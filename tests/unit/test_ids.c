@@ -154,3 +154,31 @@ TEST(times_round_trip)
         assert_true(us == back);
     }
 }
+
+TEST(ulid_as_uuid)
+{
+    static const char *const bad[] = {
+        "",
+        "01563e3a-b5d3-d676-4c61-efb99302bd5",
+        "01563e3a-b5d3-d676-4c61-efb99302bd5b0",
+        "01563e3ab5d3d6764c61efb99302bd5b",
+        "01563e3a-b5d3-d676-4c61_efb99302bd5b",
+        "01563e3ab-5d3-d676-4c61-efb99302bd5b",
+        "01563e3a-b5d3-d676-4c61-efb99302bd5g",
+        "01ARZ3NDEKTSV4RRFFQ69G5FAV",
+    };
+    char text[UUID_TEXT_CAP];
+    struct ulid id;
+    struct ulid read;
+
+    assert_int_equal(ulid_parse(STR("01ARZ3NDEKTSV4RRFFQ69G5FAV"), &id), 0);
+    ulid_format_uuid(id, text);
+    assert_string_equal(text, "01563e3a-b5d3-d676-4c61-efb99302bd5b");
+    assert_int_equal(ulid_parse_uuid(str_of(text), &read), 0);
+    assert_true(ulid_eq(read, id));
+    assert_int_equal(ulid_parse_uuid(STR("01563E3A-B5D3-D676-4C61-EFB99302BD5B"), &read), 0);
+    for (size_t i = 0; i < ARRAY_LEN(bad); i++) {
+        assert_int_equal(ulid_parse_uuid(str_of(bad[i]), &read), -EINVAL);
+    }
+    assert_true(ulid_eq(read, id));
+}
