@@ -242,7 +242,7 @@ static void w_list(struct json_w *w, const char *key, const struct job_list *l)
     json_w_end(w);
 }
 
-void job_w_env(struct json_w *w, const char *key, const struct job_list *env)
+static void w_env(struct json_w *w, const char *key, const struct job_list *env)
 {
     json_kv_obj(w, key);
     for (size_t i = 0; i < env->n; i++) {
@@ -330,7 +330,7 @@ static void w_program(struct json_w *w, const struct job *j)
     if (j->has_command) {
         w_list(w, "command", &j->command);
     }
-    job_w_env(w, "env", &j->env);
+    w_env(w, "env", &j->env);
     if (j->workdir != NULL) {
         json_kv_cstr(w, "workdir", j->workdir);
     }
@@ -345,6 +345,35 @@ static void w_program(struct json_w *w, const struct job *j)
     }
 }
 
+const char *job_speaks_name(enum job_speaks speaks)
+{
+    return speaks == JOB_SPEAKS_LAMBDA ? "lambda" : speaks == JOB_SPEAKS_HTTP ? "http" : "none";
+}
+
+static void w_worker(struct json_w *w, const struct job *j)
+{
+    const struct job_worker *k = &j->worker;
+
+    if (k->speaks == JOB_NO_WORKER) {
+        return;
+    }
+    json_kv_obj(w, "worker");
+    json_kv_cstr(w, "speaks", job_speaks_name(k->speaks));
+    json_kv_u64(w, "max_runs", k->max_runs);
+    job_w_milli(w, "idle_timeout", k->idle_timeout_ms);
+    job_w_milli(w, "init_timeout", k->init_timeout_ms);
+    json_kv_bool(w, "per_key", k->per_key);
+    json_kv_u64(w, "concurrency", k->concurrency);
+    if (k->speaks == JOB_SPEAKS_HTTP) {
+        json_kv_u64(w, "port", k->port);
+        json_kv_cstr(w, "path", k->path);
+    }
+    if (j->context.n != 0) {
+        w_env(w, "context", &j->context);
+    }
+    json_w_end(w);
+}
+
 static void w_job(struct json_w *w, const struct job *j, bool shown)
 {
     if (j->name[0] != '\0') {
@@ -353,7 +382,7 @@ static void w_job(struct json_w *w, const struct job *j, bool shown)
     w_program(w, j);
     w_limits(w, &j->limits);
     job_w_data(w, j);
-    job_w_worker(w, j);
+    w_worker(w, j);
     if (j->has_egress) {
         w_list(w, "egress", &j->egress);
     }

@@ -91,8 +91,6 @@ void job_parse_check_data(struct job_parse *p);
 /* Its worker (job_worker.c). The check comes once all fields are read. */
 job_parse_fn job_parse_worker;
 void job_parse_check_worker(struct job_parse *p, const struct json *root);
-/* Where a variable of the document's "env" goes; NULL: a problem. */
-struct job_list *job_parse_env_list(struct job_parse *p, const char *where, struct str name);
 /* When, where and how often (job_parse_policy.c). */
 job_parse_fn job_parse_retries, job_parse_queue_timeout, job_parse_concurrency;
 job_parse_fn job_parse_concurrency_per_key, job_parse_priority;

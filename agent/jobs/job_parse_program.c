@@ -64,6 +64,19 @@ bool job_parse_env_name(struct job_parse *p, const char *where, struct str name)
     return !taken;
 }
 
+/* Where a variable of the document's "env" goes; NULL: a problem. */
+static struct job_list *env_list(struct job_parse *p, const char *where, struct str name)
+{
+    if (p->mode != JOB_OVERRIDE || p->j->worker.speaks == JOB_NO_WORKER) {
+        return &p->j->env;
+    }
+    if (str_starts(name, "CE_") || str_starts(name, "HOOK_")) {
+        return &p->j->context;
+    }
+    job_parse_bad(p, where, "cannot reach a worker that runs already: put it into the payload");
+    return NULL;
+}
+
 void job_parse_env(struct job_parse *p, const struct json *v)
 {
     if (v->type != JSON_OBJECT) {
@@ -79,9 +92,8 @@ void job_parse_env(struct job_parse *p, const struct json *v)
         char where[64];
         struct str s;
         (void)snprintf(where, sizeof where, "env.%.*s", STR_ARG(str_slice(item->key, 0, 50)));
-        struct job_list *list = job_parse_env_name(p, where, item->key)
-                                    ? job_parse_env_list(p, where, item->key)
-                                    : NULL;
+        struct job_list *list =
+            job_parse_env_name(p, where, item->key) ? env_list(p, where, item->key) : NULL;
         if (list == NULL) {
             continue;
         }

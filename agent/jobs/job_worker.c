@@ -6,12 +6,7 @@
 
 enum { IDLE_MS = 5 * 60 * 1000, INIT_MS = 60 * 1000, DAY_MS = 24 * 3600 * 1000, PORT = 8080 };
 
-static const char *const speaks_words[] = { "lambda", "http", NULL };
-
-const char *job_speaks_name(enum job_speaks speaks)
-{
-    return speaks == JOB_NO_WORKER ? "none" : speaks_words[speaks - 1];
-}
+static const char *const speaks_words[] = { "lambda", "http", NULL }; /* as job_speaks_name() */
 
 static void read_speaks(struct job_parse *p, const char *field, const struct json *v)
 {
@@ -147,18 +142,6 @@ void job_parse_worker(struct job_parse *p, const struct json *v)
     }
 }
 
-struct job_list *job_parse_env_list(struct job_parse *p, const char *where, struct str name)
-{
-    if (p->mode != JOB_OVERRIDE || p->j->worker.speaks == JOB_NO_WORKER) {
-        return &p->j->env;
-    }
-    if (str_starts(name, "CE_") || str_starts(name, "HOOK_")) {
-        return &p->j->context;
-    }
-    job_parse_bad(p, where, "cannot reach a worker that runs already: put it into the payload");
-    return NULL;
-}
-
 static void check_override(struct job_parse *p, const struct json *root)
 {
     static const char *const fixed[] = { "args", "command", "memory", "cpus" };
@@ -196,28 +179,4 @@ void job_parse_check_worker(struct job_parse *p, const struct json *root)
     if (j->worker.per_key && j->profile_key == NULL) {
         job_parse_bad(p, "worker.per_key", "needs a profile_key: what tells the runs apart");
     }
-}
-
-void job_w_worker(struct json_w *w, const struct job *j)
-{
-    const struct job_worker *k = &j->worker;
-
-    if (k->speaks == JOB_NO_WORKER) {
-        return;
-    }
-    json_kv_obj(w, "worker");
-    json_kv_cstr(w, "speaks", job_speaks_name(k->speaks));
-    json_kv_u64(w, "max_runs", k->max_runs);
-    job_w_milli(w, "idle_timeout", k->idle_timeout_ms);
-    job_w_milli(w, "init_timeout", k->init_timeout_ms);
-    json_kv_bool(w, "per_key", k->per_key);
-    json_kv_u64(w, "concurrency", k->concurrency);
-    if (k->speaks == JOB_SPEAKS_HTTP) {
-        json_kv_u64(w, "port", k->port);
-        json_kv_cstr(w, "path", k->path);
-    }
-    if (j->context.n != 0) {
-        job_w_env(w, "context", &j->context);
-    }
-    json_w_end(w);
 }

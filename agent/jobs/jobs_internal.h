@@ -23,7 +23,6 @@ int job_list_add(struct job_list *l, struct str s);
 void job_list_release(struct job_list *l);
 /* Adds or replaces; keeps the list sorted by name. -ENOMEM. */
 int job_env_set(struct job_list *env, struct str name, struct str value);
-void job_w_env(struct json_w *w, const char *key, const struct job_list *env);
 
 /* The text of a document or of options, within their limits. -EBADMSG: not JSON; -E2BIG, -ENOMEM.
  */
@@ -41,7 +40,6 @@ void job_w_secrets(struct json_w *w, const struct job_list *secrets, bool shown)
 /* "disk"; and "mounts", "devices" and "files", as far as the job has them (job_data.c). */
 void job_w_disk(struct json_w *w, const struct run_limits *l);
 void job_w_data(struct json_w *w, const struct job *j);
-void job_w_worker(struct json_w *w, const struct job *j); /* job_worker.c */
 
 /* "SIGTERM", "TERM", "15", "SIGRTMIN+3"; 0: not a signal. */
 int job_signal_parse(struct str s);
