@@ -1,0 +1,204 @@
+"""Images of workers. Each holds busybox, a program of this machine, what ldd names for it, and our
+handlers from tests/system/workers.
+
+    cpp     AWS's C++ client                   python  a programmable worker that speaks by hand
+    node    AWS's Node.js client               loop    the ten lines of Python
+    shell   a loop around curl                 http    a web server on $PORT
+
+AWS's clients come out of its npm package. They are built once, into lambda-clients/ of the build
+directory. Where something cannot be had, Unavailable says why."""
+import fcntl
+import functools
+import hashlib
+import json
+import os
+import pathlib
+import re
+import shutil
+import subprocess
+import tempfile
+
+import lab_image
+from debian_image import Unavailable
+
+TOP = pathlib.Path(__file__).resolve().parents[2]
+HANDLERS = TOP / "tests" / "system" / "workers"
+PYTHON = "/usr/bin/python3"
+PACKAGES = {
+    "aws-lambda-ric@3.3.0": "fb6cd346ec91301e6a02921e60bea1cc8d73cc7ec301191416b95f7d1295e09a",
+    "node-addon-api@6.1.0": "441ddeef9b009b74f79e840f3e4d469e89a29e1304c573b8f48b355c7d088086"}
+CXX = ["g++", "-std=c++17", "-O1", "-DNDEBUG", "-w", "-fPIC"]
+
+
+# ---- the cache ----
+
+def need(program):
+    path = shutil.which(program)
+    if path is None:
+        raise Unavailable(f"{program} is not installed")
+    return pathlib.Path(path).resolve()
+
+
+def cached(build, name, recipe, make):
+    """The directory that make(directory) has filled. Another recipe gives another directory, and
+    whoever makes the same one beside us is waited for."""
+    top = pathlib.Path(build).resolve() / "lambda-clients"
+    top.mkdir(parents=True, exist_ok=True)
+    done = top / f"{name}-{hashlib.sha256(repr(recipe).encode()).hexdigest()[:12]}"
+    with open(top / f"{name}.lock", "w", encoding="utf-8") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not done.exists():
+            with tempfile.TemporaryDirectory(dir=top) as scratch:
+                part = pathlib.Path(scratch) / name
+                part.mkdir()
+                make(part)
+                part.rename(done)
+    return done
+
+
+def run(*command, cwd=None):
+    p = subprocess.run(command, cwd=cwd, capture_output=True, text=True)
+    assert p.returncode == 0, f"{command}: {p.stderr[-4000:]}"
+    return p.stdout
+
+
+def download(into):
+    """npm only fetches the packages: none of their scripts runs."""
+    try:
+        p = subprocess.run([need("npm"), "pack", "--ignore-scripts", "--fetch-retries=0",
+                            *PACKAGES], cwd=into, capture_output=True, text=True, timeout=120)
+    except subprocess.TimeoutExpired:
+        raise Unavailable("npm's registry does not answer") from None
+    if p.returncode != 0:
+        raise Unavailable("npm pack failed: " + " / ".join(p.stderr.splitlines()[:3]))
+    for package, digest in PACKAGES.items():
+        archive = into / (package.replace("@", "-") + ".tgz")
+        assert hashlib.sha256(archive.read_bytes()).hexdigest() == digest, f"{package} differs"
+        unpack(archive, into / package.split("@")[0])
+    unpack(next(into.glob("aws-lambda-ric/deps/aws-lambda-cpp-*.tar.gz")), into / "cpp")
+
+
+def unpack(archive, into):
+    into.mkdir()
+    run("tar", "-xf", archive, "--strip-components=1", "--no-same-owner", "-C", into)
+    archive.unlink()
+
+
+def library(build):
+    """The sources of both clients, and the objects that they share."""
+    def make(into):
+        if subprocess.run([need("g++"), "-E", "-x", "c", "-"], input=b"#include <curl/curl.h>",
+                          capture_output=True).returncode != 0:
+            raise Unavailable("curl's headers are not installed (packaging/deps test)")
+        download(into)
+        template = (into / "cpp/src/version.cpp.in").read_text()
+        (into / "version.cpp").write_text(re.sub("@PROJECT_VERSION[A-Z_]*@", "0", template))
+        run(*CXX, "-Icpp/include", "-c", "version.cpp", "cpp/src/runtime.cpp",
+            "cpp/src/logging.cpp", cwd=into)
+    return cached(build, "library", (PACKAGES, CXX), make)
+
+
+def link(sources, *words):
+    run(*CXX, f"-I{sources}/cpp/include", *words, *sorted(sources.glob("*.o")), "-lcurl")
+
+
+def cpp_handler(build, source=HANDLERS / "handler.cpp"):
+    sources = library(build)
+    return cached(build, "cpp", (sources.name, source.read_text()),
+                  lambda into: link(sources, source, "-o", into / "handler")) / "handler"
+
+
+def node_addon(build):
+    headers = need("node").parents[1] / "include" / "node"
+    if not (headers / "node_api.h").exists():
+        raise Unavailable(f"the headers of Node.js are not in {headers} (Debian: libnode-dev)")
+    sources = library(build)
+    return cached(build, "node", (sources.name, run("node", "--version")), lambda into: link(
+        sources, "-shared", "-DNAPI_CPP_EXCEPTIONS", f"-I{headers}", f"-I{sources}/node-addon-api",
+        sources / "aws-lambda-ric/src/rapid-client.cc", "-o", into / "addon")) / "addon"
+
+
+# ---- layers ----
+
+def libraries(*programs):
+    """{path: path} of what these load."""
+    lines = [line for p in programs for line in run("ldd", p).splitlines()]
+    return {word: word for line in lines for word in line.split() if word.startswith("/")}
+
+
+def layer_of(files):
+    """files: {path in the image: path on this machine}"""
+    names = {str(name).lstrip("/"): pathlib.Path(source) for name, source in files.items()}
+    folders = sorted({str(d) for name in names for d in pathlib.Path(name).parents} - {"."})
+    return lab_image.layer(
+        *(lab_image.entry("dir", d) for d in folders),
+        *(lab_image.entry("file", name, source.read_bytes(), 0o755)
+          for name, source in sorted(names.items())))
+
+
+def task(*names):
+    return layer_of({f"/var/task/{name}": HANDLERS / name for name in names})
+
+
+@functools.cache
+def python_layer():
+    """It holds only the modules that our workers import, compiled where this machine has them so.
+    They do without TLS."""
+    modules = json.loads(run(PYTHON, "-I", "-S", "-c", """
+import sys
+sys.modules["ssl"] = None
+import encodings.idna, encodings.latin_1, http.client, http.server, json, signal, site, threading
+print(json.dumps([(m.__file__, getattr(m, "__cached__", None)) for m in list(sys.modules.values())
+                  if getattr(m, "__file__", None)]))"""))
+    files = {PYTHON: PYTHON, **libraries(PYTHON, *(f for f, _ in modules if f.endswith(".so")))}
+    for source, compiled in modules:
+        if compiled and os.path.exists(compiled):
+            files[source + "c"] = compiled
+        else:
+            files[source] = source
+    return layer_of(files)
+
+
+def node_layer(build):
+    node, addon, client = need("node"), node_addon(build), library(build) / "aws-lambda-ric"
+    # Debian's Node.js keeps some of its built-in modules in files.
+    shared = [f for name in ("cjs-module-lexer", "undici", "acorn", "acorn-walk")
+              for f in pathlib.Path("/usr/share/nodejs", name).rglob("*js") if f.is_file()]
+    return layer_of({"/bin/node": node, **libraries(node, addon), **{f: f for f in shared},
+                     "/var/runtime/bin/index.mjs": client / "bin/index.mjs",
+                     "/var/runtime/dist/index.mjs": client / "dist/index.mjs",
+                     "/var/runtime/dist/rapid-client.node": addon})
+
+
+def program_layer(name, program):
+    return layer_of({name: program, **libraries(program)})
+
+
+# ---- images ----
+
+@functools.cache
+def image(kind, build):
+    """It returns the image's layers and its config."""
+    config = {"Env": ["PATH=/bin:/usr/bin"], "WorkingDir": "/var/task"}
+    if kind == "cpp":
+        layers = [program_layer("/var/task/handler", cpp_handler(build))]
+        config["Cmd"] = ["/var/task/handler"]
+    elif kind == "node":
+        layers = [node_layer(build), task("entry.sh", "handler.js")]
+        config.update(Entrypoint=["/var/task/entry.sh"], Cmd=["handler.handler"])
+    elif kind == "shell":
+        layers = [program_layer("/bin/curl", need("curl")), task("loop.sh")]
+        config["Cmd"] = ["/var/task/loop.sh"]
+    else:
+        script = {"python": "handler.py", "loop": "loop.py", "http": "server.py"}[kind]
+        layers = [python_layer(), task("orders.py", script)]
+        config["Cmd"] = ["python3", script]
+    return [lab_image.base_layer(), *layers], config
+
+
+def push(node, kind, build):
+    """It returns the image's name. Layers travel as they are: to compress them takes longer."""
+    layers, config = image(kind, build)
+    name = f"workers/{kind}:1"
+    lab_image.push(node, name, layers, config, blobs=layers)
+    return name

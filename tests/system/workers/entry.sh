@@ -1,0 +1,4 @@
+#!/bin/sh
+# It starts the Node.js client as AWS's images do: the only argument names the handler.
+[ $# -eq 1 ] || exit 142
+exec /bin/node /var/runtime/bin/index.mjs "$1"
