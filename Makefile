@@ -20,6 +20,7 @@
 #   make check-all                     check and the checks that take long
 #   make bench-triggers [QUICK=1]     schedules, web hooks, messages: what they cost a node
 #   make bench-scale [QUICK=1]        starts, lists and status with a million runs in the history
+#   make bench-workers [QUICK=1]      handlers in workers and as plain runs, beside podman
 #   make bench-cluster                membership, beside memberlist
 #   make bench-isolation              what a job can reach, beside docker, podman, runc, bwrap
 #   make check-interop                mixed clusters with Debian's Go memberlist
@@ -386,6 +387,14 @@ $(B)/bench/start $(B)/bench/submit $(B)/bench/gossip $(B)/bench/cron: $(B)/libag
 .PHONY: bench-scale
 bench-scale: $(B)/agent $(B)/bench/submit
 	$(PYTHON) tests/bench/scale.py --agent $(abspath $(B)/agent) --bin $(abspath $(B)/bench) \
+		$(if $(QUICK),--quick)
+
+# A part of make bench, by itself.
+.PHONY: bench-workers
+bench-workers: $(B)/agent
+	packaging/deps bench
+	@mkdir -p $(B)/bench
+	$(PYTHON) tests/bench/workers.py --agent $(abspath $(B)/agent) --out $(B)/bench/workers.json \
 		$(if $(QUICK),--quick)
 
 # The system tests' probes inside other programs' sandboxes.

@@ -476,6 +476,8 @@ def main():
     result["disks"] = disks.bench_disks(args.agent, args.quick)
     import pages
     pages.bench_pages(args.agent, args.quick, result)
+    import workers
+    result["workers"] = workers.bench_workers(args.agent, args.quick)
 
     print(f"\n{'binary':<34} {small['binary_bytes'] / 2**20:>9.2f} MiB")
     print(f"{'idle, all processes (16 slots)':<34} {small['idle_rss_bytes'] / 2**20:>9.2f} MiB RSS")
