@@ -146,6 +146,11 @@ int ulid_parse_uuid(struct str s, struct ulid *ret)
     return 0;
 }
 
+int ulid_parse_any(struct str s, struct ulid *ret)
+{
+    return s.n == ULID_TEXT_LEN ? ulid_parse(s, ret) : ulid_parse_uuid(s, ret);
+}
+
 bool ulid_eq(struct ulid a, struct ulid b)
 {
     return ulid_cmp(a, b) == 0;

@@ -40,6 +40,8 @@ int ulid_parse(struct str s, struct ulid *ret); /* 26 characters, either case; -
 /* The same 128 bits written as a UUID, as Lambda's clients expect an id. */
 void ulid_format_uuid(struct ulid id, char dst[UUID_TEXT_CAP]);
 int ulid_parse_uuid(struct str s, struct ulid *ret); /* -EINVAL */
+/* Either form, for ids that users give. -EINVAL. */
+int ulid_parse_any(struct str s, struct ulid *ret);
 bool ulid_eq(struct ulid a, struct ulid b);
 int ulid_cmp(struct ulid a, struct ulid b);
 uint64_t ulid_ms(struct ulid id);

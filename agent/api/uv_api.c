@@ -250,7 +250,7 @@ void api_answer_accepted(void *arg, const struct answer_error *error, struct str
 
 bool api_param_run(struct api_call *c, struct ulid *ret)
 {
-    if (ulid_parse(str_of(c->param), ret) != 0) {
+    if (ulid_parse_any(str_of(c->param), ret) != 0) {
         api_fail(c, 404, "unknown_run", "no run '%.64s'", c->param);
         return false;
     }

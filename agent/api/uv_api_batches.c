@@ -114,7 +114,7 @@ void api_batch_get(struct api_call *c)
     const int64_t wait_s = api_prefer_wait(c->head, n->settings.http.wait_max_ms / 1000);
     struct ulid id;
 
-    if (wait_s > 0 && ulid_parse(str_of(c->param), &id) == 0 && runs_is_mine(n, id) &&
+    if (wait_s > 0 && ulid_parse_any(str_of(c->param), &id) == 0 && runs_is_mine(n, id) &&
         (c->watch = watch_run(n, &id, on_changed, c)) != NULL) {
         c->on_stop = wait_over;
         (void)api_due_set(c, (uint64_t)wait_s * 1000, wait_over);

@@ -222,7 +222,7 @@ bool api_proxy_run(struct api_call *c)
     struct str hop = http1_header(c->head, "Agent-Hop");
     struct ulid id;
     if (c->route->reach != API_REACH_RUN || (hop.p != NULL && !str_eqs(hop, "1")) ||
-        ulid_parse(str_of(c->param), &id) != 0 || runs_is_mine(n, id)) {
+        ulid_parse_any(str_of(c->param), &id) != 0 || runs_is_mine(n, id)) {
         return false;
     }
     if (hop.p == NULL && runs_entry_node(n, id, owner)) {

@@ -373,7 +373,7 @@ static void parent_came(void *arg, const struct answer_error *error, const struc
 static void submit_begin(struct submit *s)
 {
     struct ulid parent;
-    if (ulid_parse(http1_header(s->call->head, "Agent-Parent"), &parent) == 0) {
+    if (ulid_parse_any(http1_header(s->call->head, "Agent-Parent"), &parent) == 0) {
         runs_get_anywhere(s->call->api->node, parent, parent_came, s->call);
     } else {
         body_read(s);

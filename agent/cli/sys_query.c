@@ -572,6 +572,12 @@ int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap
     }
     /* A whole name before a part of an id: now and then a run ends with a job's name. */
     int rc = is_run ? -ENOENT : newest_run(ctx, w, dst, cap, e);
+    /* A job's name may look like a UUID, so that form of an id comes second. */
+    if (rc == -ENOENT && !is_job && ulid_parse_uuid(w, &id) == 0) {
+        char text[ULID_TEXT_CAP];
+        ulid_format(id, text);
+        return str_copy(dst, cap, str_of(text));
+    }
     if (rc == -ENOENT && !is_run && !is_job && str_eqs(w, "last")) {
         rc = newest_run(ctx, STR(""), dst, cap, e);
     }

@@ -42,7 +42,9 @@ static bool set_id(struct run_filter *f, struct str start)
     struct ulid first;
     struct ulid last;
 
-    if (!pad_id(start, '0', &first) || !pad_id(start, 'Z', &last)) {
+    if (ulid_parse_uuid(start, &first) == 0) {
+        last = first;
+    } else if (!pad_id(start, '0', &first) || !pad_id(start, 'Z', &last)) {
         return false;
     }
     at_least(f, first);
@@ -61,7 +63,7 @@ static bool set_batch(struct run_filter *f, struct str value)
         f->batched = RUN_FILTER_ALL_BATCHED;
         return true;
     }
-    if (ulid_parse(value, &f->batch) != 0) {
+    if (ulid_parse_any(value, &f->batch) != 0) {
         return false;
     }
     f->batched = RUN_FILTER_ONE_BATCH;
@@ -133,10 +135,10 @@ int run_filter_set(struct run_filter *f, const char *name, struct str value, int
     } else if (str_eqs(key, "trigger")) {
         ok = str_copy(f->trigger, sizeof f->trigger, value) == 0;
     } else if (str_eqs(key, "after")) {
-        ok = ulid_parse(value, &f->after) == 0;
+        ok = ulid_parse_any(value, &f->after) == 0;
         wanted = "a cursor";
     } else if (str_eqs(key, "parent")) {
-        ok = ulid_parse(value, &f->parent) == 0;
+        ok = ulid_parse_any(value, &f->parent) == 0;
         wanted = "a run's id";
     } else if (str_eqs(key, "batch")) {
         ok = set_batch(f, value);
