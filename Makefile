@@ -586,7 +586,8 @@ install: $(B)/agent $(DOCS)
 	install -D -m 644 $(B)/doc/agent.fish \
 		$(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d/agent.fish
 	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent README.md agent.conf.example \
-		packaging/JOBS.md packaging/CLUSTER.md packaging/THREATS.md packaging/NEWS.md
+		packaging/JOBS.md packaging/LAMBDA.md packaging/CLUSTER.md packaging/THREATS.md \
+		packaging/NEWS.md
 	@mkdir -p $(DESTDIR)$(PREFIX)/lib/systemd/system
 	sed 's,@PREFIX@,$(PREFIX),' packaging/agent.service.in \
 		> $(DESTDIR)$(PREFIX)/lib/systemd/system/agent.service

@@ -150,7 +150,11 @@ bool api_peer_name(const struct api_call *c, struct str *ret);
 bool api_is_hop(const struct api_call *c);
 /* The whole request goes to that node, its answer to the client. */
 void api_proxy(struct api_call *c, const char *node);
-/* The same, when the path's run was accepted by another node; when its node is another one. */
+/* The request goes there without its body, which has been read here, and with more headers: name,
+ * value, name, value, NULL. The answer may take weeks. */
+void api_proxy_instead(struct api_call *c, const char *node, const char *const *headers);
+/* The same as api_proxy(), when the path's run was accepted by another node; when its node is
+ * another one. */
 bool api_proxy_run(struct api_call *c);
 bool api_proxy_node(struct api_call *c);
 
@@ -200,6 +204,22 @@ api_op_fn api_events;
 api_op_fn api_callback_list, api_callback_retry;
 /* uv_api_submit.c */
 api_op_fn api_run_submit, api_batch_submit;
+/* The run is durable; the operation answers. hash is that of method, target and body. c->on_gone
+ * releases the submit, and with it the hash. */
+typedef void api_accepted_fn(struct api_call *c, const struct run *run, bool replayed,
+                             const uint8_t hash[32]);
+/* Submits the body to the job c->param for another operation, and answers refusals itself. With a
+ * key (p != NULL, checked by the caller) the run's request_hash is api_request_keyed(). */
+void api_submit_for(struct api_call *c, struct str key, api_accepted_fn *fn);
+/* A request's hash that nobody can make without its idempotency key. -ENOMEM. */
+int api_request_keyed(const uint8_t hash[32], struct str key, uint8_t ret[32]);
+/* uv_api_invoke.c */
+api_op_fn api_invoke;
+/* Turns c->param from a function's name or ARN into the job's name, before a token's prefix is held
+ * against it. c->second becomes the qualifier. */
+void api_invoke_aim(struct api_call *c);
+/* Sends a problem in AWS's form. */
+void api_invoke_fail(struct api_call *c, int status, const char *code, const char *detail);
 /* Reads the filter of a list from the query. False: answered. */
 bool api_runs_filter(struct api_call *c, struct run_filter *f);
 /* uv_api_result.c: answers with the output of a run that was just accepted, once it has ended or in

@@ -31,6 +31,7 @@ enum api_op {
     API_JOB_PUT,
     API_JOB_DELETE,
     API_JOB_SUBMIT,
+    API_INVOKE,
     API_RUN_LIST,
     API_RUN_SUBMIT,
     API_RUN_GET,

@@ -22,6 +22,8 @@ const struct api_route api_routes[] = {
     { "DELETE", "/v1/jobs/{job}", API_JOB_DELETE, TOKEN_APPLY, API_REACH_JOB, "Delete a job" },
     { "POST", "/v1/jobs/{job}/runs", API_JOB_SUBMIT, TOKEN_SUBMIT, API_REACH_JOB,
       "Trigger a run of a job" },
+    { "POST", "/2015-03-31/functions/{function}/invocations", API_INVOKE, TOKEN_SUBMIT,
+      API_REACH_JOB, "Call a job as an AWS SDK calls a Lambda function" },
     { "GET", "/v1/runs", API_RUN_LIST, TOKEN_READ, API_REACH_QUERY, "List runs, the newest first" },
     { "POST", "/v1/runs", API_RUN_SUBMIT, TOKEN_SUBMIT, API_REACH_ALL, "Run an image once" },
     { "GET", "/v1/runs/{id}", API_RUN_GET, TOKEN_READ, API_REACH_RUN, "Read a run's record" },

@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "agent/api/api_internal.h"
+#include "agent/api/api_invoke.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 #include "common/version.h"
@@ -21,6 +22,7 @@ static api_op_fn *const ops[] = {
     [API_JOB_PUT] = api_job_put,
     [API_JOB_DELETE] = api_job_delete,
     [API_JOB_SUBMIT] = api_run_submit,
+    [API_INVOKE] = api_invoke,
     [API_RUN_LIST] = api_run_list,
     [API_RUN_SUBMIT] = api_run_submit,
     [API_RUN_GET] = api_run_get,
@@ -168,6 +170,10 @@ static void send_problem(struct api_call *c, int status, const char *code, const
     struct buf body = BUF_INIT(256 * 1024);
     char path[512] = "";
     size_t n = 0;
+    if (api_invoke_is_path(c->head->path)) {
+        api_invoke_fail(c, status, code, detail);
+        return;
+    }
     for (size_t i = 0; problems != NULL && i < problems->n && i < JOB_PROBLEMS_MAX; i++) {
         fields[n++] = (struct api_field){ problems->items[i].field, problems->items[i].detail };
     }
@@ -446,6 +452,9 @@ static void on_request(void *arg, struct http_req *req)
         c->route = m.route;
         c->second = m.second;
         (void)str_copy(c->param, sizeof(c->param), str_of(m.param));
+        if (c->route->op == API_INVOKE) {
+            api_invoke_aim(c);
+        }
     }
     if (api_handshake(c) || !api_auth_may(c)) {
         return;

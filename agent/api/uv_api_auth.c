@@ -10,6 +10,9 @@
  * Web hooks are sent to names that a node does not know: api_hook() asks for Host only where no
  * signature is demanded, for no page in a browser can sign.
  *
+ * AWS's SDKs fill Authorization with a signature, which nobody can check who keeps only hashes of
+ * tokens. On Lambda's paths the token is therefore the session token that travels beside it.
+ *
  * A refusal says what the token lacks, never what there is: it comes before anything is looked up,
  * and a run of somebody else's job is answered as one that does not exist.
  */
@@ -18,6 +21,7 @@
 #include <string.h>
 
 #include "agent/api/api_internal.h"
+#include "agent/api/api_invoke.h"
 #include "common/digest.h"
 #include "common/log.h"
 #include "common/sys/sys.h"
@@ -99,25 +103,44 @@ bool api_page_may(struct api_call *c)
 
 /* -- tokens -- */
 
+/* The value of the one header that carries the token. False: answered. */
+static bool token_header(struct api_call *c, struct str *ret, bool *ret_is_session)
+{
+    bool aws = api_invoke_is_path(c->head->path);
+    bool session = aws && http1_header(c->head, "X-Amz-Security-Token").p != NULL;
+    const char *name = session ? "X-Amz-Security-Token" : "Authorization";
+    struct str more;
+    size_t i = 0;
+    if (!http1_header_next(c->head, name, &i, ret) ||
+        (aws && !session && str_starts(*ret, "AWS4-"))) {
+        refuse_token(c, false,
+                     aws ? "a token is needed: give it to the SDK as its session token "
+                           "(AWS_SESSION_TOKEN)"
+                         : "a token is needed: 'Authorization: Bearer TOKEN' (the client takes "
+                           "AGENT_TOKEN or --token-file)");
+        return false;
+    }
+    if (http1_header_next(c->head, name, &i, &more)) {
+        refuse_token(c, true,
+                     session ? "there is more than one X-Amz-Security-Token header"
+                             : "there is more than one Authorization header");
+        return false;
+    }
+    *ret_is_session = session;
+    return true;
+}
+
 /* The token of the request, or NULL: answered. */
 static const struct token *token_of(struct api_call *c)
 {
     char text[TOKEN_TEXT_CAP] = "";
     struct str value;
-    struct str more;
-    size_t i = 0;
-    if (!http1_header_next(c->head, "Authorization", &i, &value)) {
-        refuse_token(
-            c, false,
-            "a token is needed: 'Authorization: Bearer TOKEN' (the client takes AGENT_TOKEN "
-            "or --token-file)");
+    bool is_session = false;
+    if (!token_header(c, &value, &is_session)) {
         return NULL;
     }
-    if (http1_header_next(c->head, "Authorization", &i, &more)) {
-        refuse_token(c, true, "there is more than one Authorization header");
-        return NULL;
-    }
-    int rc = token_from_header(value, api_is_registry(c), text);
+    int rc = is_session ? str_copy(text, sizeof(text), value)
+                        : token_from_header(value, api_is_registry(c), text);
     rc = rc == 0 ? token_text_check(str_of(text)) : rc;
     if (rc == 0) {
         rc = token_hash(str_of(text), c->token_hash);
@@ -232,6 +255,11 @@ bool api_auth_may(struct api_call *c)
     unsigned needs = api_is_registry(c) ? api_registry_scopes(c->head->method)
                      : c->route != NULL ? c->route->scopes
                                         : 0;
+    struct api_invoke_wishes wishes;
+    if (c->route != NULL && c->route->op == API_INVOKE &&
+        api_invoke_wishes(c->head, &wishes, NULL) == 0 && wishes.tail) {
+        needs |= TOKEN_READ; /* the answer shows the run's log */
+    }
     return scope_may(c, t, needs) && prefix_may(c, t);
 }
 
@@ -265,7 +293,7 @@ void api_auth_go(struct api_call *c)
 
 static bool is_submit(struct str method, struct str path)
 {
-    return str_eqs(method, "POST") && str_ends(path, "/runs");
+    return str_eqs(method, "POST") && (str_ends(path, "/runs") || api_invoke_is_path(path));
 }
 
 void api_audit(void *arg, const struct http_req *req, int status)

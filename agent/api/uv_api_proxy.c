@@ -20,13 +20,24 @@ struct proxy {
     bool body_left; /* the request's body still comes */
 };
 
-static const char *const request_headers[] = { "Authorization",   "Accept", "Content-Type",
-                                               "Idempotency-Key", "Range",  "If-Match",
-                                               "Prefer" };
-static const char *const answer_headers[] = {
-    "Location",           "ETag",  "Retry-After",      "Accept-Ranges",       "Content-Range",
-    "Preference-Applied", "Allow", "WWW-Authenticate", "Idempotency-Replayed"
+static const char *const request_headers[] = {
+    "Authorization", "Accept", "Content-Type",         "Idempotency-Key", "Range",
+    "If-Match",      "Prefer", "X-Amz-Security-Token", "X-Amz-Log-Type",  "amz-sdk-invocation-id"
 };
+static const char *const answer_headers[] = { "Location",
+                                              "ETag",
+                                              "Retry-After",
+                                              "Accept-Ranges",
+                                              "Content-Range",
+                                              "Preference-Applied",
+                                              "Allow",
+                                              "WWW-Authenticate",
+                                              "Idempotency-Replayed",
+                                              "x-amzn-RequestId",
+                                              "X-Amzn-ErrorType",
+                                              "X-Amz-Function-Error",
+                                              "X-Amz-Executed-Version",
+                                              "X-Amz-Log-Result" };
 
 bool api_is_hop(const struct api_call *c)
 {
@@ -68,7 +79,7 @@ static void on_head(void *arg, struct http_call *up, const struct http1_head *he
 {
     struct proxy *p = arg;
     struct api_call *c = p->call;
-    char value[1024];
+    char value[6144]; /* X-Amz-Log-Result is 4 KiB in base64 */
     char type[256];
     p->status = head->status;
     api_headers(c);
@@ -143,7 +154,8 @@ static void body_end(void *arg, struct http_req *req, int status)
     }
 }
 
-static void send_up(struct proxy *p, const struct http_target *to)
+/* instead: see api_proxy_instead(); NULL: the body goes along. */
+static void send_up(struct proxy *p, const struct http_target *to, const char *const *instead)
 {
     static const struct http_call_events none = {
         .on_head = on_head, .on_data = on_data, .on_drain = body_room, .on_done = on_done
@@ -152,7 +164,8 @@ static void send_up(struct proxy *p, const struct http_target *to)
     struct http_call_events events = none;
     char text[2048];
     char target[HTTP1_TARGET_MAX + 1];
-    bool body = c->head->chunked || (c->head->has_length && c->head->length > 0);
+    bool body =
+        instead == NULL && (c->head->chunked || (c->head->has_length && c->head->length > 0));
     events.arg = p;
     (void)text_of(c->head->method, text, sizeof(text));
     if (str_copy(target, sizeof(target), c->head->target) != 0 || target[0] != '/' ||
@@ -166,6 +179,12 @@ static void send_up(struct proxy *p, const struct http_target *to)
         if (v != NULL) {
             http_call_header(p->up, request_headers[i], v);
         }
+    }
+    for (size_t i = 0; instead != NULL && instead[i] != NULL; i += 2) {
+        http_call_header(p->up, instead[i], instead[i + 1]);
+    }
+    if (instead != NULL) {
+        http_call_patience(p->up, UINT16_MAX); /* the answer comes when a run has ended */
     }
     http_call_header(p->up, "X-Request-Id", c->request_id);
     http_call_header(p->up, "Agent-Hop", api_is_hop(c) ? "2" : "1");
@@ -183,6 +202,11 @@ static void send_up(struct proxy *p, const struct http_target *to)
 
 void api_proxy(struct api_call *c, const char *node)
 {
+    api_proxy_instead(c, node, NULL);
+}
+
+void api_proxy_instead(struct api_call *c, const char *node, const char *const *headers)
+{
     struct http_target to;
     struct proxy *p = NULL;
     if (!peer_target(c->api->node, str_of(node), &to)) {
@@ -199,7 +223,7 @@ void api_proxy(struct api_call *c, const char *node)
     c->state = p;
     c->on_gone = proxy_gone;
     c->on_stop = proxy_stop;
-    send_up(p, &to);
+    send_up(p, &to, headers);
 }
 
 static void located(void *arg, const struct answer_error *error, struct str name)

@@ -30,6 +30,9 @@ struct submit {
     struct ulid id;     /* of the run that is waited for */
     struct ulid parent; /* the run that calls; zero: none */
     char parent_job[RUN_JOB_CAP];
+    struct str key;               /* for idempotency; p == NULL: none */
+    api_accepted_fn *on_accepted; /* of another operation, which answers; NULL: this file does */
+    uint8_t hash[32];
 };
 
 static void submit_gone(struct api_call *c)
@@ -117,6 +120,10 @@ static void submitted(void *arg, const struct answer_error *error, const struct 
     if (replayed) {
         http_res_header(c->req, "Idempotency-Replayed", "true");
     }
+    if (s->on_accepted != NULL) {
+        s->on_accepted(c, run, replayed, s->hash);
+        return;
+    }
     char type[API_TYPE_CAP];
     if (s->wait_s > 0 && !s->is_batch && !c->api->closing && api_accepts_output(c->head, type)) {
         api_result(c, run, (uint64_t)s->wait_s * 1000, type);
@@ -140,6 +147,20 @@ static void submitted(void *arg, const struct answer_error *error, const struct 
     (void)api_due_set(c, (uint64_t)s->wait_s * 1000, wait_over);
 }
 
+int api_request_keyed(const uint8_t hash[32], struct str key, uint8_t ret[32])
+{
+    AUTO_DIGEST_CTX struct digest_ctx *ctx = NULL;
+    struct digest d;
+    int rc = digest_ctx_new(DIGEST_SHA256, &ctx);
+    if (rc == 0) {
+        digest_ctx_update(ctx, hash, 32);
+        digest_ctx_update(ctx, key.p, key.n);
+        digest_ctx_final(ctx, &d);
+        memcpy(ret, d.b, 32);
+    }
+    return rc;
+}
+
 static void submit_go(struct submit *s, struct str document, const char *spool_name, uint64_t bytes,
                       const uint8_t hash[32])
 {
@@ -151,7 +172,7 @@ static void submit_go(struct submit *s, struct str document, const char *spool_n
         .is_caller = !s->one_off && !c->applies,
         .spool_name = str_of(spool_name),
         .payload_bytes = bytes,
-        .idempotency_key = http1_header(c->head, "Idempotency-Key"),
+        .idempotency_key = s->key,
         .callback_url = http1_header(c->head, "X-Callback-Url"),
         .callback_secret = http1_header(c->head, "X-Callback-Secret"),
         .cause = { .run = s->parent,
@@ -163,6 +184,11 @@ static void submit_go(struct submit *s, struct str document, const char *spool_n
     run_trace_read(http1_header(c->head, "traceparent"), http1_header(c->head, "tracestate"),
                    &n.cause.trace);
     memcpy(n.request_hash, hash, sizeof(n.request_hash));
+    memcpy(s->hash, hash, sizeof(s->hash));
+    if (s->on_accepted != NULL && s->key.p != NULL) {
+        /* Without memory the plain hash stays: a repeated call is then refused, not run again. */
+        (void)api_request_keyed(hash, s->key, n.request_hash);
+    }
     if (s->is_batch) {
         runs_submit_batch(c->api->node, &n, s->form, str_of(s->rules), submitted, c);
     } else {
@@ -302,6 +328,7 @@ static struct submit *submit_new(struct api_call *c)
         return NULL;
     }
     s->call = c;
+    s->key = key;
     s->wait_s = api_prefer_wait(c->head, http->wait_max_ms / 1000);
     c->state = s;
     c->on_gone = submit_gone;
@@ -386,6 +413,16 @@ void api_run_submit(struct api_call *c)
     struct submit *s = api_query_known(c, names) ? submit_new(c) : NULL;
     if (s != NULL && spec_read(s)) {
         s->one_off = c->route->op == API_RUN_SUBMIT;
+        submit_begin(s);
+    }
+}
+
+void api_submit_for(struct api_call *c, struct str key, api_accepted_fn *fn)
+{
+    struct submit *s = submit_new(c);
+    if (s != NULL) {
+        s->key = key;
+        s->on_accepted = fn;
         submit_begin(s);
     }
 }

@@ -23,7 +23,8 @@ static bool pointer_ok(struct str s)
 
 static bool header_ok(struct str name)
 {
-    static const char *const secret[] = { "authorization", "cookie", "proxy-authorization" };
+    static const char *const secret[] = { "authorization", "cookie", "proxy-authorization",
+                                          "x-amz-security-token" };
 
     for (size_t i = 0; i < ARRAY_LEN(secret); i++) {
         if (str_ieqs(name, secret[i])) {

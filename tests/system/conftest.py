@@ -198,10 +198,11 @@ class Node:
                 f"{p.stdout[-2000:]!r}\n{p.stderr[-2000:]!r}\n{self.log()[-4000:]}"
         return p
 
-    def http(self, method, path, body=None, headers=None, timeout=120):
+    def http(self, method, path, body=None, headers=None, timeout=120, tls=None):
         """One request on a connection of its own. The answer has .status, .headers, .body and
-        .json()."""
-        c = http.client.HTTPConnection(self.ip, self.port, timeout=timeout)
+        .json(). tls: an ssl.SSLContext, for a node that speaks TLS."""
+        c = http.client.HTTPSConnection(self.ip, self.port, timeout=timeout, context=tls) if tls \
+            else http.client.HTTPConnection(self.ip, self.port, timeout=timeout)
         try:
             if isinstance(body, (dict, list)):
                 body = json.dumps(body)

@@ -116,7 +116,7 @@ def test_openapi_describes_what_answers(api):
             assert answer.status != 405, path
             documented = operation["responses"]
             assert str(answer.status) in documented, (method, path, answer.status)
-            if answer.status >= 400:
+            if answer.status >= 400 and "X-Amzn-ErrorType" not in answer.headers:
                 known = document["components"]["schemas"]["Problem"]["properties"]["code"]["enum"]
                 assert answer.json()["code"] in known
 

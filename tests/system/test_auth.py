@@ -106,6 +106,7 @@ ROUTES = [
     ("GET", "/v1/workers", "read", 200), ("GET", f"/v1/workers/{RUN}", "read", 404),
     ("DELETE", f"/v1/workers/{RUN}", "submit", 404),
     ("GET", f"/v1/workers/{RUN}/logs", "read", 404),
+    ("POST", "/2015-03-31/functions/nix/invocations", "submit", 404),
     ("POST", "/v1/jobs/nix/batches", "submit", 415), ("GET", "/v1/batches", "read", 200),
     ("GET", f"/v1/batches/{RUN}", "read", 404), ("GET", f"/v1/batches/{RUN}/output", "read", 404),
     ("POST", f"/v1/batches/{RUN}/cancel", "submit", 404),
@@ -152,6 +153,8 @@ def test_each_scope_at_each_route(world, method, path, scope, status):
         assert answer.status == 403, (name, answer.body)
         if path.startswith("/v2"):
             assert answer.json()["errors"][0]["code"] == "DENIED"
+        elif path.startswith("/2015-03-31"):
+            assert f"scope {scope}" in answer.json()["message"]
         elif method != "HEAD":
             assert answer.json()["code"] == "forbidden_scope"
             assert f"scope {scope}" in answer.json()["detail"]

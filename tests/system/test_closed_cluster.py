@@ -17,7 +17,7 @@ RUN = "01JDCB0000000000000000000A"
 
 
 class Closed:
-    def __init__(self, path):
+    def __init__(self, path, names=NAMES):
         self.authority = Authority(path)
         key = path / "gossip.key"
         key.write_bytes(run("keygen").stdout)
@@ -27,7 +27,7 @@ class Closed:
         tokens.write_text(line + "\n")
         let_in(path)
         self.nodes = {}
-        for name in NAMES:
+        for name in names:
             node = Node(gossip__profile="local", gossip__key_file=key, auth__tokens_file=tokens,
                         node__slots=2, **self.authority.settings(name))
             if self.nodes:

@@ -177,7 +177,8 @@ TEST(scopes)
 {
     for (size_t i = 0; i < api_routes_len; i++) {
         const struct api_route *r = &api_routes[i];
-        bool v1 = strncmp(r->pattern, "/v1/", 4) == 0 || r->op == API_METRICS;
+        bool v1 =
+            strncmp(r->pattern, "/v1/", 4) == 0 || r->op == API_METRICS || r->op == API_INVOKE;
         if (r->op == API_HOOK || r->op == API_HOOK_GREET || r->op == API_SECRET_LIST) {
             assert_int_equal(r->scopes, r->op == API_SECRET_LIST ? TOKEN_ADMIN : 0);
             continue;

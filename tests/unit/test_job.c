@@ -259,6 +259,7 @@ static const struct {
     { "\"profile_key\":\"header:\"", "profile_key", "header" },
     { "\"profile_key\":\"header:X Y\"", "profile_key", "header" },
     { "\"profile_key\":\"header:Authorization\"", "profile_key", "credentials" },
+    { "\"profile_key\":\"header:X-Amz-Security-Token\"", "profile_key", "credentials" },
     { "\"payload\":\"x\"", "payload", "belongs to a submit" },
     { "\"entrypoint\":[],\"command\":[]", "command", "nothing would run" },
 };

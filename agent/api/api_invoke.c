@@ -1,0 +1,189 @@
+/* Requests and errors of AWS Lambda's Invoke API. */
+#include "agent/api/api_invoke.h"
+
+#include <errno.h>
+
+#include "agent/api/api_request.h"
+#include "common/json.h"
+
+bool api_invoke_is_path(struct str path)
+{
+    return str_starts(path, "/2015-03-31/");
+}
+
+/* -- requests -- */
+
+bool api_invoke_name(struct str name, struct str *ret_job, struct str *ret_qualifier)
+{
+    struct str fields[8] = { 0 }; /* arn:aws:lambda:REGION:ACCOUNT:function:JOB:QUALIFIER */
+    size_t n = 0;
+
+    if (name.n == 0 || str_ends(name, ":")) {
+        return false;
+    }
+    while (name.n != 0 && n < ARRAY_LEN(fields)) {
+        (void)str_split(&name, ':', &fields[n++]);
+    }
+    bool arn = n >= 7 && str_eqs(fields[0], "arn") && str_eqs(fields[2], "lambda");
+    size_t at = arn ? 6 : n > 2 ? 2 : 0;
+    if (name.n != 0 || n > at + 2 || (at > 0 && !str_eqs(fields[at - 1], "function")) ||
+        fields[at].n == 0) {
+        return false;
+    }
+    *ret_job = fields[at];
+    *ret_qualifier = fields[at + 1];
+    return true;
+}
+
+int api_invoke_wishes(const struct http1_head *head, struct api_invoke_wishes *ret, struct err *e)
+{
+    struct str type = http1_header(head, "X-Amz-Invocation-Type");
+    struct str log = http1_header(head, "X-Amz-Log-Type");
+    struct api_invoke_wishes w = { .key = http1_header(head, "Idempotency-Key") };
+
+    if (str_eqs(type, "Event")) {
+        w.type = API_INVOKE_EVENT;
+    } else if (str_eqs(type, "DryRun")) {
+        w.type = API_INVOKE_DRY_RUN;
+    } else if (type.p != NULL && !str_eqs(type, "RequestResponse")) {
+        return err_say(e, -EINVAL, "X-Amz-Invocation-Type is RequestResponse, Event or DryRun");
+    }
+    if (log.p != NULL && !str_eqs(log, "Tail") && !str_eqs(log, "None")) {
+        return err_say(e, -EINVAL, "X-Amz-Log-Type is None or Tail");
+    }
+    w.tail = w.type == API_INVOKE_WAITS && str_eqs(log, "Tail");
+    if (w.key.p == NULL) {
+        w.key = http1_header(head, "amz-sdk-invocation-id");
+    }
+    if (w.key.p != NULL && !api_key_ok(w.key)) {
+        return err_say(e, -EINVAL,
+                       "amz-sdk-invocation-id and Idempotency-Key take 1 to 255 printable "
+                       "characters");
+    }
+    *ret = w;
+    return 0;
+}
+
+int api_invoke_revision(struct str qualifier, struct str query, uint32_t *ret, struct err *e)
+{
+    static const char *const names[] = { "Qualifier", NULL };
+    char text[129];
+    uint64_t revision = 0;
+
+    int rc = api_query_check(query, names, e);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = http1_query(query, "Qualifier", 0, text, sizeof text);
+    if (rc != 0 && rc != -ENOENT) {
+        return err_say(e, -EINVAL, "query parameter 'Qualifier' is not valid");
+    }
+    if (rc == 0 && qualifier.n != 0 && !str_eqs(qualifier, text)) {
+        return err_say(e, -EINVAL, "the function's name and ?Qualifier= name different versions");
+    }
+    qualifier = rc == 0 ? str_of(text) : qualifier;
+    if (qualifier.n != 0 && !str_eqs(qualifier, "$LATEST") &&
+        str_u64_in(qualifier, 1, UINT32_MAX, &revision) != 0) {
+        return err_say(e, -ENOENT, "jobs have no aliases: use $LATEST or the present revision");
+    }
+    *ret = (uint32_t)revision;
+    return 0;
+}
+
+/* -- errors -- */
+
+static struct api_invoke_error error_of(int status, const char *code)
+{
+    static const struct api_invoke_error by_status[] = {
+        { 401, "UnrecognizedClientException" }, { 403, "AccessDeniedException" },
+        { 404, "ResourceNotFoundException" },   { 409, "ResourceConflictException" },
+        { 410, "ResourceNotFoundException" },   { 413, "RequestTooLargeException" },
+        { 429, "TooManyRequestsException" },
+    };
+
+    /* SDKs wait and call again after a 429, which is the cure for both of these. */
+    if (str_among(str_of(code), "queue_full idempotency_in_flight")) {
+        status = 429;
+    }
+    if (str_among(str_of(code), "not_found method_not_allowed")) {
+        return (struct api_invoke_error){ status, "UnknownOperationException" };
+    }
+    for (size_t i = 0; i < ARRAY_LEN(by_status); i++) {
+        if (by_status[i].status == status) {
+            return by_status[i];
+        }
+    }
+    return status >= 500 ? (struct api_invoke_error){ status, "ServiceException" }
+                         : (struct api_invoke_error){ 400, "InvalidParameterValueException" };
+}
+
+struct api_invoke_error api_invoke_error(struct buf *out, int status, const char *code,
+                                         const char *detail)
+{
+    struct api_invoke_error error = error_of(status, code);
+    struct json_w w;
+
+    json_w_init(&w, out, false);
+    json_w_obj(&w);
+    json_kv_cstr(&w, "Type", error.status >= 500 ? "Service" : "User");
+    json_kv_cstr(&w, "message", detail);
+    json_w_end(&w);
+    return error;
+}
+
+/* -- failed runs -- */
+
+bool api_invoke_may_have_error(const struct run *run)
+{
+    /* An error of the type Agent.Retry counts as exit code 75, any other as 1. */
+    return run->start == RUN_START_WORKER && run->reason == RUN_REASON_EXIT &&
+           (run->exit_code == 1 || run->exit_code == 75);
+}
+
+/* Where Lambda has a name for a failure, callers get that name. */
+static const struct {
+    const char *type;
+    const char *message;
+} failures[RUN_REASON_COUNT] = {
+    [RUN_REASON_EXIT] = { "Runtime.ExitError", "the job exited with code" },
+    [RUN_REASON_SIGNAL] = { "Runtime.ExitError", "the job was killed by signal" },
+    [RUN_REASON_OOM] = { "Runtime.OutOfMemory", "the job went over its memory limit" },
+    [RUN_REASON_TIMEOUT] = { "Sandbox.Timedout", "the job went over its timeout" },
+    [RUN_REASON_OUTPUT] = { "Function.ResponseSizeTooLarge", "the job wrote too much output" },
+    [RUN_REASON_CANCELLED] = { "Agent.Cancelled", "the run was cancelled" },
+};
+
+void api_invoke_failure(struct buf *out, const struct run *run, struct str output)
+{
+    const struct json_limits limits = { .big_numbers = true };
+    AUTO_JSON struct json_doc *doc = NULL;
+    AUTO_BUF struct buf message = BUF_INIT(2 * RUN_DETAIL_CAP);
+    const char *type = failures[run->reason].type;
+    struct json_w w;
+
+    /* A worker that died in the middle of its answer leaves the same record, but no JSON. */
+    if (api_invoke_may_have_error(run) && output.n != 0 &&
+        json_parse(output.p, output.n, &limits, &doc, NULL) == 0 &&
+        json_root(doc)->type == JSON_OBJECT) {
+        (void)buf_addstr(out, output);
+        return;
+    }
+    if (type != NULL) {
+        (void)buf_adds(&message, failures[run->reason].message);
+    } else {
+        (void)buf_addf(&message, "the run ended for the reason '%s'",
+                       run_reason_name((enum run_reason)run->reason));
+    }
+    if (run->reason == RUN_REASON_EXIT || run->reason == RUN_REASON_SIGNAL) {
+        (void)buf_addf(&message, " %d",
+                       run->reason == RUN_REASON_EXIT ? run->exit_code : run->signal);
+    }
+    if (run->detail[0] != '\0') {
+        (void)buf_addf(&message, ": %s", run->detail);
+    }
+    json_w_init(&w, out, false);
+    json_w_obj(&w);
+    json_kv_cstr(&w, "errorType", type != NULL ? type : "Agent.RunFailed");
+    json_kv_cstr(&w, "errorMessage", buf_cstr(&message));
+    json_w_end(&w);
+}

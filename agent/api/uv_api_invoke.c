@@ -1,0 +1,414 @@
+/*
+ * AWS Lambda's Invoke API: a submit in other words, so that every AWS SDK can call a job.
+ *
+ *   request ─> revision? ─┬─ DryRun ─> 204
+ *                         └─ api_submit_for() ─┬─ Event ─> 202
+ *                                              └─ the run's end ─> read (pool) ─> 200
+ *
+ * The answer never streams as that of uv_api_result.c does, because its head has to say whether the
+ * run failed. It has no time limit either: an SDK takes every other answer for a reason to call
+ * again.
+ *
+ * A repeated call may come to a node that does not own the first call's run. That node asks the
+ * owner with a request that has no body, and names the run and the hash of the body instead. The
+ * record holds a hash of that hash and the idempotency key, so the owner answers only to somebody
+ * who could have repeated the call itself.
+ */
+#include <errno.h>
+
+#include "agent/api/api_internal.h"
+#include "agent/api/api_invoke.h"
+#include "common/base64.h"
+#include "common/digest.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum {
+    TAIL_BYTES = 4096,
+    ERROR_MAX = 1024 * 1024, /* of a handler's error; the record speaks for a longer one */
+    PIECE = 8192,
+    LOOK_MS = 10000, /* a watch does not tell when another node takes a run over */
+};
+
+struct invoke {
+    struct api *api;
+    struct api_call *call; /* NULL: the request is gone */
+    struct api_invoke_wishes wishes;
+    uint8_t hash[32]; /* of the request, without its key */
+    /* The pool's while work is busy. */
+    struct loop_work work;
+    struct run run;
+    int fd; /* the output of a run that succeeded; -1: it has none */
+    uint64_t bytes;
+    struct buf failure; /* the body for a run that did not */
+    struct buf tail;    /* base64 */
+    int rc;
+};
+
+static void invoke_free(struct invoke *v)
+{
+    (void)fd_close(v->fd);
+    buf_release(&v->failure);
+    buf_release(&v->tail);
+    mem_free(v);
+}
+
+static void invoke_gone(struct api_call *c)
+{
+    struct invoke *v = c->state;
+
+    v->call = NULL;
+    if (!v->work.busy) {
+        invoke_free(v);
+    }
+}
+
+/* ---- on a pool thread ---- */
+
+/* Appends a stream from pos on, until it ends or `to` holds `most` bytes. */
+static int stream_read(struct sandbox_output *out, enum sandbox_stream stream, uint64_t pos,
+                       size_t most, struct buf *to)
+{
+    size_t n = 1;
+
+    while (n != 0 && to->len < most) {
+        void *room = buf_reserve(to, PIECE);
+        int rc =
+            room == NULL ? -ENOMEM : sandbox_output_read(out, stream, &pos, room, PIECE, &n, NULL);
+        if (rc != 0) {
+            return rc;
+        }
+        buf_grow(to, n);
+    }
+    return 0;
+}
+
+static int tail_read(struct invoke *v, struct sandbox_output *out)
+{
+    AUTO_BUF struct buf text = BUF_INIT((size_t)2 * PIECE);
+    struct sandbox_output_stat stat = { 0 };
+
+    int rc = sandbox_output_stat(out, SANDBOX_STDERR, &stat, NULL);
+    uint64_t from = stat.total > TAIL_BYTES ? stat.total - TAIL_BYTES : 0;
+    rc = rc == 0 ? stream_read(out, SANDBOX_STDERR, from, PIECE, &text) : rc;
+    /* The mark for bytes that the log left out can make it longer. */
+    size_t over = text.len > TAIL_BYTES ? text.len - TAIL_BYTES : 0;
+    return rc == 0 ? base64_encode(&v->tail, buf_cstr(&text) + over, text.len - over) : rc;
+}
+
+static int output_take(struct invoke *v, struct sandbox_output *out)
+{
+    struct sandbox_output_stat stat = { 0 };
+
+    int rc = sandbox_output_stat(out, SANDBOX_STDOUT, &stat, NULL);
+    if (rc != 0 || stat.readable == 0) {
+        return rc;
+    }
+    v->bytes = stat.readable;
+    v->fd = fd_dup(sandbox_output_fd(out), 3);
+    return v->fd < 0 ? v->fd : 0;
+}
+
+static void work_read(struct loop_work *w)
+{
+    struct invoke *v = CONTAINER_OF(w, struct invoke, work);
+    AUTO_BUF struct buf error = BUF_INIT(ERROR_MAX + PIECE);
+    struct sandbox_output *out = NULL;
+    bool succeeded = v->run.state == RUN_SUCCEEDED;
+
+    int rc = runs_output_open(v->api->node, v->run.id, v->run.attempt, &out, NULL);
+    if (rc == 0 && succeeded) {
+        rc = output_take(v, out);
+    } else if (rc == 0 && api_invoke_may_have_error(&v->run)) {
+        rc = stream_read(out, SANDBOX_STDOUT, 0, ERROR_MAX, &error);
+    }
+    if (rc == 0 && v->wishes.tail) {
+        rc = tail_read(v, out);
+    }
+    (void)sandbox_output_free(out);
+    if (rc == -ENOENT && (!succeeded || v->run.output_bytes == 0)) {
+        rc = 0; /* the run never started, or wrote nothing */
+    }
+    if (rc == 0 && !succeeded) {
+        api_invoke_failure(&v->failure, &v->run, buf_str(&error));
+        rc = buf_error(&v->failure);
+    }
+    v->rc = rc;
+}
+
+/* ---- answers ---- */
+
+void api_invoke_fail(struct api_call *c, int status, const char *code, const char *detail)
+{
+    AUTO_BUF struct buf body = BUF_INIT(16 * 1024);
+    struct api_invoke_error error = api_invoke_error(&body, status, code, detail);
+
+    http_res_header(c->req, "X-Amzn-ErrorType", error.type);
+    http_res_header(c->req, "x-amzn-RequestId", c->request_id);
+    api_send_text(c, error.status, "application/json", buf_str(&body));
+}
+
+static void run_headers(struct api_call *c, const struct run *run)
+{
+    char id[ULID_TEXT_CAP];
+    char uuid[UUID_TEXT_CAP];
+
+    ulid_format(run->id, id);
+    ulid_format_uuid(run->id, uuid);
+    http_res_header(c->req, "x-amzn-RequestId", uuid);
+    http_res_headerf(c->req, "Location", "/v1/runs/%s", id);
+}
+
+static void was_read(struct loop_work *w, int status)
+{
+    struct invoke *v = CONTAINER_OF(w, struct invoke, work);
+    struct api_call *c = v->call;
+    int rc = status != 0 ? status : v->rc;
+    char id[ULID_TEXT_CAP];
+
+    if (c == NULL) {
+        invoke_free(v);
+        return;
+    }
+    if (rc != 0) {
+        api_fail(c, rc == -ENOENT ? 410 : 500, rc == -ENOENT ? "gone" : "internal",
+                 "run %s has ended, but its output could not be read: %s",
+                 base_id_text(v->run.id, id), err_name(rc));
+        return;
+    }
+    run_headers(c, &v->run);
+    http_res_headerf(c->req, "X-Amz-Executed-Version", "%u", v->run.revision);
+    if (v->wishes.tail) {
+        http_res_header(c->req, "X-Amz-Log-Result", buf_cstr(&v->tail));
+    }
+    if (v->run.state != RUN_SUCCEEDED) {
+        http_res_header(c->req, "X-Amz-Function-Error", "Unhandled");
+    }
+    if (v->fd < 0) {
+        api_send_text(c, 200, "application/json", buf_str(&v->failure));
+    } else {
+        api_headers(c);
+        http_res_send_file(c->req, 200, "application/json", fd_take(&v->fd), 0, v->bytes);
+    }
+}
+
+/* ---- waiting for the end ---- */
+
+static void wait_end(struct invoke *v)
+{
+    struct api_call *c = v->call;
+
+    api_due_clear(c);
+    c->watch = watch_end(c->watch);
+    c->on_stop = NULL;
+    query_forget(c->api->node, c);
+}
+
+/* The run goes on, but this node cannot bring its result. */
+static void give_up(struct invoke *v, const char *why)
+{
+    char id[ULID_TEXT_CAP];
+
+    wait_end(v);
+    api_fail(v->call, 503, "draining", "%s; run %s was accepted and goes on", why,
+             base_id_text(v->run.id, id));
+}
+
+static void on_stop(struct api_call *c)
+{
+    give_up(c->state, "the node is stopping");
+}
+
+static void on_changed(void *arg, const struct run *run)
+{
+    struct api_call *c = arg;
+    struct invoke *v = c->state;
+
+    if (run_is_ended(run)) {
+        wait_end(v);
+        v->run = *run;
+        INSIST(loop_work_start(&v->work, &v->api->owner, work_read, was_read) == 0);
+    }
+}
+
+static void record_came(void *arg, const struct answer_error *error, const struct run *run,
+                        bool replayed)
+{
+    struct api_call *c = arg;
+
+    if (error != NULL) {
+        give_up(c->state, "the run's owner does not answer");
+    } else {
+        on_changed(c, run);
+    }
+}
+
+static void ask_owner(struct invoke *v, const char *owner)
+{
+    struct api_call *c = v->call;
+    char id[ULID_TEXT_CAP];
+    char hash[2 * sizeof v->hash + 1];
+
+    ulid_format(v->run.id, id);
+    str_hex(hash, v->hash, sizeof v->hash);
+    wait_end(v);
+    invoke_free(v);
+    c->on_gone = NULL;
+    api_proxy_instead(c, owner,
+                      (const char *const[]){ "Agent-Run", id, "Agent-Request-Hash", hash, NULL });
+}
+
+static void located(void *arg, const struct answer_error *error, struct str name)
+{
+    struct api_call *c = arg;
+    struct invoke *v = c->state;
+    char owner[RUN_NODE_CAP];
+
+    if (error != NULL || name.n == 0 || str_copy(owner, sizeof owner, name) != 0) {
+        runs_get(c->api->node, v->run.id, record_came, c);
+    } else if (v->wishes.key.p == NULL || api_is_hop(c)) {
+        give_up(v, "another node has taken the run over");
+    } else {
+        ask_owner(v, owner);
+    }
+}
+
+/* Finds out who owns the run now, and whether it has ended before the watch began. */
+static void look(struct api_call *c)
+{
+    struct invoke *v = c->state;
+
+    if (api_due_set(c, LOOK_MS, look)) {
+        runs_where(c->api->node, v->run.id, true, located, c);
+    } else {
+        wait_end(v);
+    }
+}
+
+static void wait_begin(struct api_call *c, const struct run *run, bool replayed,
+                       const uint8_t hash[32])
+{
+    struct invoke *v = mem_zalloc(sizeof *v);
+
+    if (v == NULL) {
+        api_fail(c, 503, "queue_full", "out of memory");
+        return;
+    }
+    v->api = c->api;
+    v->call = c;
+    v->run = *run;
+    v->fd = -1;
+    memcpy(v->hash, hash, sizeof v->hash);
+    buf_init(&v->failure, ERROR_MAX + PIECE);
+    buf_init(&v->tail, (size_t)2 * TAIL_BYTES);
+    INSIST(api_invoke_wishes(c->head, &v->wishes, NULL) == 0); /* api_invoke() has checked them */
+    if (c->on_gone != NULL) {
+        c->on_gone(c); /* the submit is over */
+    }
+    c->state = v;
+    c->on_gone = invoke_gone;
+    c->on_stop = on_stop;
+    c->watch = watch_run(c->api->node, &run->id, on_changed, c);
+    if (c->watch == NULL || c->api->closing) {
+        give_up(v, c->api->closing ? "the node is stopping" : "too many clients wait");
+    } else if (replayed || run_is_ended(run)) {
+        look(c);
+    } else if (!api_due_set(c, LOOK_MS, look)) {
+        wait_end(v);
+    }
+}
+
+/* ---- a repeated call that another node passes on ---- */
+
+static void first_came(void *arg, const struct answer_error *error, const struct run *run,
+                       bool replayed)
+{
+    struct api_call *c = arg;
+    struct api_invoke_wishes wishes;
+    uint8_t hash[32];
+    uint8_t keyed[32];
+
+    if (error == NULL && strcmp(run->job, c->param) == 0 &&
+        api_invoke_wishes(c->head, &wishes, NULL) == 0 && wishes.key.p != NULL &&
+        str_unhex(http1_header(c->head, "Agent-Request-Hash"), hash, sizeof hash) == 0 &&
+        api_request_keyed(hash, wishes.key, keyed) == 0 &&
+        mem_equal_ct(keyed, run->request_hash, sizeof keyed)) {
+        wait_begin(c, run, true, hash);
+    } else {
+        api_fail(c, 404, "unknown_run", "this node has no run of such a call");
+    }
+}
+
+/* ---- the request ---- */
+
+static void event_accepted(struct api_call *c, const struct run *run, bool replayed,
+                           const uint8_t hash[32])
+{
+    run_headers(c, run);
+    api_send_text(c, 202, NULL, STR(""));
+}
+
+static void submit(struct api_call *c)
+{
+    struct api_invoke_wishes wishes = { 0 };
+
+    INSIST(api_invoke_wishes(c->head, &wishes, NULL) == 0);
+    if (wishes.type == API_INVOKE_DRY_RUN) {
+        http_res_header(c->req, "x-amzn-RequestId", c->request_id);
+        api_send_text(c, 204, NULL, STR(""));
+    } else {
+        api_submit_for(c, wishes.key,
+                       wishes.type == API_INVOKE_EVENT ? event_accepted : wait_begin);
+    }
+}
+
+static void job_came(void *arg, const struct answer_error *error, const struct job *job,
+                     bool created, bool changed)
+{
+    struct api_call *c = arg;
+    uint32_t revision = 0;
+
+    INSIST(api_invoke_revision(c->second, c->head->query, &revision, NULL) == 0);
+    if (error != NULL) {
+        api_fail_node(c, error);
+    } else if (revision != 0 && revision != job->revision) {
+        api_fail(c, 404, "unknown_job", "job '%s' has revision %u, and only that can be called",
+                 c->param, job->revision);
+    } else {
+        submit(c);
+    }
+}
+
+void api_invoke_aim(struct api_call *c)
+{
+    struct str job;
+    struct str qualifier;
+
+    if (api_invoke_name(str_of(c->param), &job, &qualifier)) {
+        /* The qualifier lies behind the job's name, so the move does not touch it. */
+        memmove(c->param, job.p, job.n);
+        c->param[job.n] = '\0';
+        c->second = qualifier;
+    }
+}
+
+void api_invoke(struct api_call *c)
+{
+    struct api_invoke_wishes wishes = { 0 };
+    struct ulid first;
+    struct err e;
+    uint32_t revision = 0;
+
+    int rc = api_invoke_wishes(c->head, &wishes, &e);
+    rc = rc == 0 ? api_invoke_revision(c->second, c->head->query, &revision, &e) : rc;
+    if (rc != 0) {
+        api_fail(c, rc == -ENOENT ? 404 : 400, rc == -ENOENT ? "unknown_job" : "bad_request", "%s",
+                 e.text);
+    } else if (api_is_hop(c) && ulid_parse(http1_header(c->head, "Agent-Run"), &first) == 0) {
+        runs_get(c->api->node, first, first_came, c);
+    } else if (revision != 0 || wishes.type == API_INVOKE_DRY_RUN) {
+        node_job_get(c->api->node, str_of(c->param), 0, job_came, c);
+    } else {
+        submit(c);
+    }
+}
