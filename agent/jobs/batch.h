@@ -37,7 +37,8 @@ int batch_one(struct str body, struct batch_rules *ret, struct buf *line, struct
 /* A line of text as one of ours: the run's payload. */
 void batch_text_line(struct str text, struct buf *out);
 
-/* The run that a line makes of the job: its document, and whether that differs from the job's. */
+/* The run that a line makes of the job: its document, and whether that differs from the job's.
+ * -ENOTSUP: the line has an option that cannot reach the job's worker. */
 int batch_run(struct str line, const struct job *job, const struct settings *settings,
               struct job **ret, bool *ret_differs, struct err *e);
 

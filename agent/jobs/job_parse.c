@@ -456,6 +456,7 @@ int job_parse(struct str text, enum job_mode mode, struct str name, const struct
 
     REQUIRE((mode == JOB_OVERRIDE) == (base != NULL));
     problems->n = problems->more = 0;
+    problems->for_worker = false;
     if (text.n > JOB_DOCUMENT_MAX) {
         return err_say(e, -E2BIG, "a job document has at most %d bytes", JOB_DOCUMENT_MAX);
     }

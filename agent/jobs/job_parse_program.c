@@ -73,6 +73,7 @@ static struct job_list *env_list(struct job_parse *p, const char *where, struct 
     if (str_starts(name, "CE_") || str_starts(name, "HOOK_")) {
         return &p->j->context;
     }
+    p->problems->for_worker = true;
     job_parse_bad(p, where, "cannot reach a worker that runs already: put it into the payload");
     return NULL;
 }

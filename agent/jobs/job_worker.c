@@ -149,6 +149,7 @@ static void check_override(struct job_parse *p, const struct json *root)
     for (size_t i = 0; i < ARRAY_LEN(fixed); i++) {
         const struct json *v = json_get(root, fixed[i]);
         if (v != NULL && v->type != JSON_NULL) {
+            p->problems->for_worker = true;
             job_parse_bad(p, fixed[i], "cannot reach a worker that runs already");
         }
     }

@@ -142,8 +142,9 @@ struct job_problem {
     char detail[160];
 };
 struct job_problems {
-    size_t n;    /* in items */
-    size_t more; /* found beyond the room for them */
+    size_t n;        /* in items */
+    size_t more;     /* found beyond the room for them */
+    bool for_worker; /* one is an option that is well formed, and cannot reach the job's worker */
     struct job_problem items[JOB_PROBLEMS_MAX];
 };
 

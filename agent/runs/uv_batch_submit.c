@@ -272,11 +272,12 @@ static void on_taken(struct loop_work *w, int status)
         struct err why = t->why;
         (void)err_say(&t->why, t->status, "%.400s%s", err_text(&why),
                       large || ours ? "" : "; nothing was taken");
-        refuse(t, large                  ? ANSWER_TOO_LARGE
-                  : t->status == -EPERM  ? ANSWER_FORBIDDEN
-                  : t->status == -ENOSPC ? ANSWER_DISK_FULL
-                  : ours                 ? ANSWER_INTERNAL
-                                         : ANSWER_INVALID_OPTIONS);
+        refuse(t, large                   ? ANSWER_TOO_LARGE
+                  : t->status == -EPERM   ? ANSWER_FORBIDDEN
+                  : t->status == -ENOSPC  ? ANSWER_DISK_FULL
+                  : t->status == -ENOTSUP ? ANSWER_INVALID_DOCUMENT
+                  : ours                  ? ANSWER_INTERNAL
+                                          : ANSWER_INVALID_OPTIONS);
         return;
     }
     add_labels(t);

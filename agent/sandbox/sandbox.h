@@ -318,7 +318,8 @@ int sandbox_output_result(struct sandbox_output *o, struct sandbox_result *ret, 
 /* A directory like an attempt's, which sandbox_output_open() reads. Blocks: for pool threads, one
  * at a time. */
 struct sandbox_scribe;
-/* Makes dirfd/<RUNID>.<attempt>, or empties it. log_bytes: as in struct sandbox_limits. */
+/* Makes dirfd/<RUNID>.<attempt>. Of one that a restart has cut off the log goes on, and the output
+ * begins anew. log_bytes: as in struct sandbox_limits. */
 int sandbox_scribe_new(int dirfd, struct ulid run, uint32_t attempt, uint64_t log_bytes,
                        struct sandbox_scribe **ret);
 struct sandbox_scribe *sandbox_scribe_free(struct sandbox_scribe *s); /* NULL is fine */

@@ -35,11 +35,16 @@ int sandbox_output_open(int runs_dirfd, struct ulid run, uint32_t attempt,
     if (dir < 0) {
         return err_set(e, -errno, "open the run's directory '%s'", name);
     }
+    /* A directory that the agent fills gets this file when the others are there. */
+    AUTO_FD int out = open_file(dir, "stdout");
+    if (out == -ENOENT) {
+        return err_set(e, out, "open the output in the run's directory '%s'", name);
+    }
     struct sandbox_output *o = mem_zalloc(sizeof(*o));
     if (o == NULL) {
         return err_set(e, -ENOMEM, "open the run's directory '%s'", name);
     }
-    o->out = open_file(dir, "stdout");
+    o->out = fd_take(&out);
     o->err = open_file(dir, "stderr");
     o->tail = open_file(dir, "stderr.tail");
     o->index = open_file(dir, "index");

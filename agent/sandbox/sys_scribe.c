@@ -12,37 +12,53 @@ struct sandbox_scribe {
     struct pump pump;
 };
 
-static int make_file(int dir, const char *name)
+static int make_file(int dir, const char *name, int flags)
 {
-    const int fd = openat(dir, name, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC, 0600);
+    const int fd = openat(dir, name, O_RDWR | O_CREAT | O_NOFOLLOW | O_CLOEXEC | flags, 0600);
     return fd < 0 ? -errno : fd;
 }
 
-/* An attempt that a restart has cut off may have left one of this name. */
-static int make_directory(int dirfd, const char *name)
+static uint64_t size_of(int fd)
 {
-    if (mkdirat(dirfd, name, 0700) < 0 &&
-        (errno != EEXIST || sys_remove_tree(dirfd, name, NULL) < 0 ||
-         mkdirat(dirfd, name, 0700) < 0)) {
-        return -errno;
+    struct stat st;
+    return fstat(fd, &st) == 0 ? (uint64_t)st.st_size : 0;
+}
+
+/* The log goes on where an earlier life of the agent has left it. */
+static void scribe_resume(struct sandbox_scribe *s)
+{
+    struct pump_stream *log = &s->pump.err;
+    uint8_t header[LOG_HEADER];
+    (void)unlinkat(s->dir, "exit", 0);
+    s->pump.index_len = size_of(s->pump.index) / INDEX_ENTRY;
+    log->total = size_of(log->file);
+    log->tail = openat(s->dir, "stderr.tail", O_RDWR | O_NOFOLLOW | O_CLOEXEC);
+    if (log->tail >= 0 && sys_pread_full(log->tail, header, sizeof(header), 0) == LOG_HEADER) {
+        (void)sandbox_log_header_decode(header, &log->shape, &log->total);
+    } else if (log->total > log->shape.head) { /* sandbox.log_bytes was higher then */
+        log->shape.head = log->total;
     }
-    const int fd = openat(dirfd, name, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
-    return fd < 0 ? -errno : fd;
+    log->kept = log->total;
 }
 
 int sandbox_scribe_new(int dirfd, struct ulid run, uint32_t attempt, uint64_t log_bytes,
                        struct sandbox_scribe **ret)
 {
     char name[SANDBOX_DIR_CAP];
+    sandbox_dir_name(run, attempt, name);
+    const bool fresh = mkdirat(dirfd, name, 0700) == 0;
+    if (!fresh && errno != EEXIST) {
+        return -errno;
+    }
     struct sandbox_scribe *s = mem_zalloc(sizeof(*s));
     if (s == NULL) {
         return -ENOMEM;
     }
-    sandbox_dir_name(run, attempt, name);
-    s->dir = make_directory(dirfd, name);
-    const int out = s->dir < 0 ? s->dir : make_file(s->dir, "stdout");
-    const int err = out < 0 ? out : make_file(s->dir, "stderr");
-    const int index = err < 0 ? err : make_file(s->dir, "index");
+    s->dir = sys_open_dir(dirfd, name, true);
+    const int index = s->dir < 0 ? s->dir : make_file(s->dir, "index", 0);
+    const int err = index < 0 ? index : make_file(s->dir, "stderr", 0);
+    /* The last one: a reader that finds it finds the others. */
+    const int out = err < 0 ? err : make_file(s->dir, "stdout", fresh ? 0 : O_TRUNC);
     s->pump = (struct pump){
         .out = { .file = out, .tail = -1, .id = SANDBOX_STDOUT, .cap = UINT64_MAX },
         .err = { .file = err,
@@ -51,9 +67,12 @@ int sandbox_scribe_new(int dirfd, struct ulid run, uint32_t attempt, uint64_t lo
                  .shape = sandbox_log_shape_of(log_bytes) },
         .index = index,
     };
-    if (index < 0) {
+    if (out < 0) {
         sandbox_scribe_free(s);
-        return index;
+        return out;
+    }
+    if (!fresh) {
+        scribe_resume(s);
     }
     *ret = s;
     return 0;
@@ -78,7 +97,7 @@ int sandbox_scribe_add(struct sandbox_scribe *s, enum sandbox_stream stream, str
     /* Few logs outgrow their head, and a file costs more than a short run. */
     if (stream == SANDBOX_STDERR && to->tail < 0 && to->error == 0 &&
         to->total + bytes.n > to->shape.head) {
-        to->tail = make_file(s->dir, "stderr.tail");
+        to->tail = make_file(s->dir, "stderr.tail", 0);
         to->error = to->tail < 0 ? to->tail : 0;
     }
     return sandbox_pump_put(&s->pump, to, bytes, wall_us);
@@ -92,6 +111,6 @@ int sandbox_scribe_end(struct sandbox_scribe *s, struct sandbox_result *r)
     r->stderr_kept = s->pump.err.kept;
     r->stderr_truncated = s->pump.err.truncated || s->pump.err.error != 0;
     sandbox_record_encode(r, record);
-    AUTO_FD int fd = make_file(s->dir, "exit");
+    AUTO_FD int fd = make_file(s->dir, "exit", 0);
     return fd < 0 ? fd : sys_write_full(fd, record, sizeof(record));
 }

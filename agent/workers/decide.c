@@ -30,11 +30,11 @@ static bool is_idle(const struct worker *w)
 struct census {
     uint32_t starting, ready;
     uint64_t runs_left;  /* before their max_runs */
-    uint64_t longest_us; /* that one of them has been busy */
+    uint64_t moved_us;   /* one of the ready ones last took or finished a run */
     struct worker *open; /* the one that gets the next payload; NULL: none can now */
 };
 
-static struct census census_of(const struct worker_pool *p, uint64_t now_us)
+static struct census census_of(const struct worker_pool *p)
 {
     struct census c = { .runs_left = p->max_runs == 0 ? UINT64_MAX : 0 };
 
@@ -46,7 +46,7 @@ static struct census census_of(const struct worker_pool *p, uint64_t now_us)
         c.starting += w->state == WORKER_STARTING;
         c.ready += w->state == WORKER_READY;
         c.runs_left += p->max_runs != 0 ? p->max_runs - w->runs : 0;
-        c.longest_us = max_of(c.longest_us, w->busy != 0 ? now_us - w->used_us : 0);
+        c.moved_us = max_of(c.moved_us, w->state == WORKER_READY ? w->used_us : 0);
         /* The one that was used last, so that the others grow old and go. */
         if (w->open != 0 && (c.open == NULL || w->used_us > c.open->used_us)) {
             c.open = w;
@@ -57,7 +57,7 @@ static struct census census_of(const struct worker_pool *p, uint64_t now_us)
 
 bool worker_pool_serves(const struct worker_pool *p)
 {
-    const struct census c = census_of(p, 0);
+    const struct census c = census_of(p);
 
     return c.starting + c.ready != 0;
 }
@@ -65,17 +65,17 @@ bool worker_pool_serves(const struct worker_pool *p)
 /* How long the last of so many runs waits for the workers that there are. */
 static uint64_t queue_us(const struct worker_pool *p, const struct census *c, uint64_t runs)
 {
-    return runs * max_of(p->run_us, c->longest_us) /
-           ((uint64_t)(c->starting + c->ready) * p->concurrency);
+    return runs * p->run_us / ((uint64_t)(c->starting + c->ready) * p->concurrency);
 }
 
 uint64_t worker_pool_wait_us(const struct worker_pool *p, uint64_t now_us)
 {
-    const struct census c = census_of(p, now_us);
+    const struct census c = census_of(p);
 
-    return c.open != NULL ? 0
-           : c.ready == 0 ? p->init_us
-                          : min_of(p->init_us, queue_us(p, &c, p->waiting + 1));
+    if (c.open != NULL || c.ready == 0) {
+        return c.open != NULL ? 0 : p->init_us;
+    }
+    return min_of(p->init_us, max_of(queue_us(p, &c, p->waiting + 1), now_us - c.moved_us));
 }
 
 /* Waiting runs that no starting worker will take at once. */
@@ -104,7 +104,10 @@ static uint64_t wanted_at(const struct worker_pool *p, const struct census *c)
     if (p->waiting > c->runs_left || queue_us(p, c, runs) > p->init_us) {
         return 0;
     }
-    return c->starting == 0 ? p->waiting_since_us + p->init_us : UINT64_MAX;
+    /* Nothing has moved for as long as a start takes: each of the runs gets a worker. Or runs have
+     * waited for so long in all: one more worker comes. */
+    return min_of(c->ready != 0 ? c->moved_us + p->init_us : UINT64_MAX,
+                  c->starting == 0 ? p->waiting_since_us + p->init_us : UINT64_MAX);
 }
 
 /* From when a worker should be there for the schedule's next run; UINT64_MAX: none comes. */
@@ -237,13 +240,13 @@ static struct worker_wait *take_first(struct worker_pool *p)
 
 static bool next_for_runs(struct worker_pool *p, uint64_t now_us, struct worker_effect *ret)
 {
-    const struct census c = census_of(p, now_us);
+    const struct census c = census_of(p);
     struct worker *w = c.open;
 
     if (w != NULL) {
         w->open--;
         w->busy++;
-        w->used_us = now_us;
+        w->used_us = p->handed_us = now_us;
         w->keep_until_us = 0;
         if (++w->runs == p->max_runs) {
             worker_retire(w, WORKER_MAX_RUNS);
@@ -277,7 +280,7 @@ static bool next_end(struct worker_pool *p, uint64_t now_us, struct worker_effec
 static bool next_start(struct worker_pool *p, const struct usage *u, uint64_t now_us,
                        struct worker_effect *ret)
 {
-    const struct census c = census_of(p, now_us);
+    const struct census c = census_of(p);
     const struct workers *all = p->all;
 
     if (p->paused_until_us > now_us) {
@@ -326,7 +329,7 @@ uint64_t workers_deadline_us(const struct workers *all, uint64_t now_us)
 
     LIST_EACH (at, &all->pools) {
         const struct worker_pool *p = LIST_ITEM(at, struct worker_pool, link);
-        const struct census c = census_of(p, now_us);
+        const struct census c = census_of(p);
         const uint64_t starts[] = { wanted_at(p, &c), ahead_at(p, &c, now_us),
                                     expected_at(p, now_us) };
         for (size_t i = 0; i < ARRAY_LEN(starts); i++) {

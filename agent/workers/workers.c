@@ -74,7 +74,9 @@ void worker_wait_begin(struct worker_wait *x, struct worker_pool *p, uint64_t no
     x->pool = p;
     list_push_back(&p->waits, &x->link);
     if (p->waiting++ == 0) {
-        p->waiting_since_us = now_us;
+        const uint64_t pause = now_us - p->handed_us;
+        const bool goes_on = pause < p->init_us && p->waiting_since_us <= p->handed_us;
+        p->waiting_since_us = goes_on ? p->waiting_since_us + pause : now_us;
     }
     p->lingers = p->stale;
     list_remove(&p->link);

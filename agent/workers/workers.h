@@ -61,12 +61,15 @@ struct worker_pool {
     struct workers *all;
     struct list workers, waits; /* both the oldest first */
     uint32_t waiting;
-    uint64_t waiting_since_us; /* runs have waited without a break, and no worker became ready */
-    uint64_t paused_until_us;  /* no worker starts before */
-    uint32_t failures;         /* starts that failed in a row */
-    uint32_t early_exits;      /* workers in a row that left by themselves soon after their start */
-    bool spare;                /* a worker takes no more runs, and the next one is to start now */
-    bool stale, lingers;       /* worker_pool_outdate(); a run has come since */
+    /* Runs have waited since then, and no worker became ready. A short break moves it on by the
+     * length of the break. */
+    uint64_t waiting_since_us;
+    uint64_t handed_us;       /* the last payload was */
+    uint64_t paused_until_us; /* no worker starts before */
+    uint32_t failures;        /* starts that failed in a row */
+    uint32_t early_exits;     /* workers in a row that left by themselves soon after their start */
+    bool spare;               /* a worker takes no more runs, and the next one is to start now */
+    bool stale, lingers;      /* worker_pool_outdate(); a run has come since */
     /* The caller sets these after worker_pool_init(). */
     uint32_t max_runs; /* 0: any number */
     uint32_t concurrency;

@@ -1,0 +1,183 @@
+/* What comes with a worker's payload, what its answers mean, and how they are kept. */
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "agent/executor/invoke.h"
+#include "agent/executor/spec.h"
+#include "common/sys/sys.h"
+#include "tests/lib/cases.h"
+
+static struct job *job_of(const char *worker, const char *more)
+{
+    AUTO_BUF struct buf text = BUF_INIT(4096);
+    struct job *job = NULL;
+
+    (void)buf_addf(&text, "{\"name\":\"w\",\"image\":\"i:1\",\"worker\":%s%s}", worker, more);
+    assert_int_equal(job_parse_stored(buf_str(&text), &job, NULL), 0);
+    return job;
+}
+
+TEST(the_runtime_api_has_four_routes)
+{
+    static const struct {
+        const char *method, *path;
+        enum invoke_route route;
+    } cases[] = {
+        { "GET", "/2018-06-01/runtime/invocation/next", INVOKE_NEXT },
+        { "POST", "/2018-06-01/runtime/invocation/x/response", INVOKE_RESPONSE },
+        { "POST", "/2018-06-01/runtime/invocation/x/error", INVOKE_ERROR },
+        { "POST", "/2018-06-01/runtime/init/error", INVOKE_INIT_ERROR },
+        { "POST", "/2018-06-01/runtime/invocation/next", INVOKE_UNKNOWN },
+        { "HEAD", "/2018-06-01/runtime/invocation/next", INVOKE_UNKNOWN },
+        { "GET", "/2018-06-01/runtime/restore/next", INVOKE_UNKNOWN },
+        { "POST", "/2018-06-01/runtime/invocation/x/y/error", INVOKE_UNKNOWN },
+        { "GET", "/v1/runs", INVOKE_UNKNOWN },
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
+        struct str id = STR("x");
+        assert_int_equal(invoke_route_of(str_of(cases[i].method), str_of(cases[i].path), &id),
+                         cases[i].route);
+        assert_true(cases[i].route == INVOKE_UNKNOWN || str_eqs(id, "x"));
+    }
+}
+
+TEST(an_error_becomes_one_line)
+{
+    static const struct {
+        const char *body, *header, *detail;
+        int exit_code;
+    } cases[] = {
+        { "{\"errorType\":\"TypeError\",\"errorMessage\":\"bad\\ninput\"}", "",
+          "TypeError: bad input", 1 },
+        { "{\"errorMessage\":\"no\"}", "Runtime.Oops", "Runtime.Oops: no", 1 },
+        { "{\"errorType\":\"Agent.Retry\"}", "Unhandled", "Agent.Retry", INVOKE_AGAIN },
+        { "it broke\n", "", "it broke", 1 },
+        { "", "", "its worker reported an error", 1 },
+    };
+    char detail[64];
+
+    for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
+        assert_int_equal(
+            invoke_error(str_of(cases[i].body), str_of(cases[i].header), detail, sizeof detail),
+            cases[i].exit_code);
+        assert_string_equal(detail, cases[i].detail);
+    }
+    assert_int_equal(
+        invoke_trailer_error(STR("eyJlcnJvck1lc3NhZ2UiOiJ4In0="), STR("E"), detail, sizeof detail),
+        1);
+    assert_string_equal(detail, "E: x");
+}
+
+TEST(a_callers_text_never_frames_the_request_to_a_worker)
+{
+    struct job *job =
+        job_of("{\"speaks\":\"http\",\"context\":{\"CE_TYPE\":\"a.b\","
+               "\"CE_X\":\"1\\r\\nEvil: 1\",\"HOOK_CONTENT_LENGTH\":\"0\","
+               "\"HOOK_transfer_encoding\":\"chunked\",\"HOOK_X_AGENT_RUN_ID\":\"no\","
+               "\"HOOK_CONTENT_TYPE\":\"text/csv\",\"HOOK_A: b\":\"c\"}}",
+               "");
+    AUTO_BUF struct buf head = BUF_INIT(4096);
+    struct run run;
+
+    job_make_run(job, (struct ulid){ { 0 } }, 1, &run);
+    run.payload_bytes = 5;
+    assert_int_equal(invoke_request_head(&run, job, 1, STR("{"), &head), 0);
+    assert_string_equal(buf_cstr(&head),
+                        "POST / HTTP/1.1\r\nHost: 127.0.0.1:8080\r\nConnection: close\r\n"
+                        "Content-Length: 5\r\nX-Agent-Run-Id: 00000000000000000000000000\r\n"
+                        "X-Agent-Attempt: 1\r\nX-Agent-Trigger: api\r\nCe-Type: a.b\r\n"
+                        "A--B: c\r\nContent-Type: text/csv\r\n\r\n");
+    job_free(job);
+}
+
+static struct digest key_of(const char *worker, const char *more, const char *profile,
+                            uint64_t secrets)
+{
+    struct job *job = job_of(worker, more);
+    struct digest key;
+    struct run run;
+
+    job_make_run(job, (struct ulid){ { 1 } }, 1, &run);
+    run_set_text(run.profile, sizeof run.profile, str_of(profile));
+    assert_int_equal(spec_worker_key(&run, job, secrets, &key), 0);
+    job_free(job);
+    return key;
+}
+
+TEST(what_a_program_could_notice_is_in_its_key)
+{
+    static const char plain[] = "\"lambda\"";
+    static const char per_key[] = "{\"speaks\":\"lambda\",\"per_key\":true}";
+    const struct digest same[] = {
+        key_of(plain, "", "", 0),
+        key_of(plain, ",\"timeout\":5,\"priority\":9,\"labels\":{\"a\":\"b\"}", "acme", 0),
+        key_of("{\"speaks\":\"lambda\",\"context\":{\"CE_ID\":\"1\"}}", "", "", 0),
+    };
+    const struct digest others[] = {
+        same[0],
+        key_of(plain, "", "", 1),
+        key_of(plain, ",\"env\":{\"A\":\"1\"}", "", 0),
+        key_of(plain, ",\"user\":\"7\"", "", 0),
+        key_of(per_key, "", "acme", 0),
+        key_of(per_key, "", "other", 0),
+    };
+
+    assert_true(digest_eq(&same[0], &same[1]) && digest_eq(&same[0], &same[2]));
+    for (size_t i = 0; i < ARRAY_LEN(others); i++) {
+        for (size_t k = 0; k < i; k++) {
+            assert_false(digest_eq(&others[i], &others[k]));
+        }
+    }
+}
+
+static void read_all(struct sandbox_output *o, enum sandbox_stream s, struct buf *out)
+{
+    char piece[SANDBOX_READ_MIN];
+    size_t n = 1;
+
+    for (uint64_t pos = 0; n != 0; (void)buf_add(out, piece, n)) {
+        assert_int_equal(sandbox_output_read(o, s, &pos, piece, sizeof piece, &n, NULL), 0);
+    }
+}
+
+/* A second scribe takes over, as after a restart; a reader has had the directory open all along. */
+TEST(a_scribe_keeps_both_ends_of_a_log_and_one_answer)
+{
+    const struct ulid id = { { 1 } };
+    char path[] = "/tmp/scribe-XXXXXX";
+    AUTO_BUF struct buf log = BUF_INIT(4096);
+    AUTO_BUF struct buf answer = BUF_INIT(4096);
+    struct sandbox_result r = { .reason = SANDBOX_EXIT };
+    struct sandbox_scribe *s = NULL;
+    struct sandbox_output *o = NULL;
+
+    assert_non_null(mkdtemp(path));
+    AUTO_FD int dir = sys_open_dir(AT_FDCWD, path, false);
+    assert_int_equal(mkdirat(dir, "01000000000000000000000000.1", 0700), 0);
+    assert_int_equal(sandbox_output_open(dir, id, 1, &o, NULL), -ENOENT); /* it is being made */
+    for (int life = 0; life < 2; life++) {
+        assert_int_equal(sandbox_scribe_new(dir, id, 1, 1024, &s), 0);
+        assert_int_equal(life == 0 ? sandbox_output_open(dir, id, 1, &o, NULL) : 0, 0);
+        assert_int_equal(sandbox_scribe_add(s, SANDBOX_STDOUT, life ? STR("{}") : STR("{\"a"), 1),
+                         0);
+        for (int i = 0; i < 100; i++) {
+            const struct str line = life == 0 ? STR("the first\n") : STR("the other\n");
+            assert_int_equal(sandbox_scribe_add(s, SANDBOX_STDERR, line, 2), 0);
+        }
+        assert_int_equal(life == 1 ? sandbox_scribe_end(s, &r) : 0, 0);
+        s = sandbox_scribe_free(s);
+    }
+    read_all(o, SANDBOX_STDERR, &log);
+    read_all(o, SANDBOX_STDOUT, &answer);
+    assert_string_equal(buf_cstr(&answer), "{}");
+    assert_true(str_starts(buf_str(&log), "the first\n") && str_ends(buf_str(&log), "the other\n"));
+    assert_non_null(strstr(buf_cstr(&log), "976 bytes left out"));
+    assert_true(r.stdout_kept == 2 && r.stderr_bytes == 2000 && r.stderr_truncated);
+    sandbox_output_free(o);
+    assert_int_equal(sys_remove_tree(AT_FDCWD, path, NULL), 0);
+}
