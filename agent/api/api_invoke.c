@@ -4,6 +4,7 @@
 #include <errno.h>
 
 #include "agent/api/api_request.h"
+#include "common/insist.h"
 #include "common/json.h"
 
 bool api_invoke_is_path(struct str path)
@@ -129,61 +130,4 @@ struct api_invoke_error api_invoke_error(struct buf *out, int status, const char
     json_kv_cstr(&w, "message", detail);
     json_w_end(&w);
     return error;
-}
-
-/* -- failed runs -- */
-
-bool api_invoke_may_have_error(const struct run *run)
-{
-    /* An error of the type Agent.Retry counts as exit code 75, any other as 1. */
-    return run->start == RUN_START_WORKER && run->reason == RUN_REASON_EXIT &&
-           (run->exit_code == 1 || run->exit_code == 75);
-}
-
-/* Where Lambda has a name for a failure, callers get that name. */
-static const struct {
-    const char *type;
-    const char *message;
-} failures[RUN_REASON_COUNT] = {
-    [RUN_REASON_EXIT] = { "Runtime.ExitError", "the job exited with code" },
-    [RUN_REASON_SIGNAL] = { "Runtime.ExitError", "the job was killed by signal" },
-    [RUN_REASON_OOM] = { "Runtime.OutOfMemory", "the job went over its memory limit" },
-    [RUN_REASON_TIMEOUT] = { "Sandbox.Timedout", "the job went over its timeout" },
-    [RUN_REASON_OUTPUT] = { "Function.ResponseSizeTooLarge", "the job wrote too much output" },
-    [RUN_REASON_CANCELLED] = { "Agent.Cancelled", "the run was cancelled" },
-};
-
-void api_invoke_failure(struct buf *out, const struct run *run, struct str output)
-{
-    const struct json_limits limits = { .big_numbers = true };
-    AUTO_JSON struct json_doc *doc = NULL;
-    AUTO_BUF struct buf message = BUF_INIT(2 * RUN_DETAIL_CAP);
-    const char *type = failures[run->reason].type;
-    struct json_w w;
-
-    /* A worker that died in the middle of its answer leaves the same record, but no JSON. */
-    if (api_invoke_may_have_error(run) && output.n != 0 &&
-        json_parse(output.p, output.n, &limits, &doc, NULL) == 0 &&
-        json_root(doc)->type == JSON_OBJECT) {
-        (void)buf_addstr(out, output);
-        return;
-    }
-    if (type != NULL) {
-        (void)buf_adds(&message, failures[run->reason].message);
-    } else {
-        (void)buf_addf(&message, "the run ended for the reason '%s'",
-                       run_reason_name((enum run_reason)run->reason));
-    }
-    if (run->reason == RUN_REASON_EXIT || run->reason == RUN_REASON_SIGNAL) {
-        (void)buf_addf(&message, " %d",
-                       run->reason == RUN_REASON_EXIT ? run->exit_code : run->signal);
-    }
-    if (run->detail[0] != '\0') {
-        (void)buf_addf(&message, ": %s", run->detail);
-    }
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
-    json_kv_cstr(&w, "errorType", type != NULL ? type : "Agent.RunFailed");
-    json_kv_cstr(&w, "errorMessage", buf_cstr(&message));
-    json_w_end(&w);
 }

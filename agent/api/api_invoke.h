@@ -1,6 +1,6 @@
 /*
  * api_invoke - the pure half of AWS Lambda's Invoke API: what a request asks for, and how errors
- * and failed runs look in AWS's form. No I/O; every request is from outside.
+ * look in AWS's form. No I/O; every request is from outside.
  */
 #ifndef AGENT_API_INVOKE_H
 #define AGENT_API_INVOKE_H
@@ -8,7 +8,6 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include "agent/jobs/run.h"
 #include "common/buf.h"
 #include "common/err.h"
 #include "common/http1.h"
@@ -41,11 +40,5 @@ struct api_invoke_error {
 /* Translates a problem's status and code, and appends the answer's body. */
 struct api_invoke_error api_invoke_error(struct buf *out, int status, const char *code,
                                          const char *detail);
-
-/* May the output of this failed run be an error that its handler reported? */
-bool api_invoke_may_have_error(const struct run *run);
-/* Appends the body for a run that did not succeed: `output` when that is its handler's error, else
- * {"errorType", "errorMessage"} from the record. */
-void api_invoke_failure(struct buf *out, const struct run *run, struct str output);
 
 #endif

@@ -63,6 +63,66 @@ static void invoke_gone(struct api_call *c)
     }
 }
 
+/* ---- failed runs ---- */
+
+/* May the output of this failed run be an error that its handler reported? */
+static bool may_have_error(const struct run *run)
+{
+    /* An error of the type Agent.Retry counts as exit code 75, any other as 1. */
+    return run->start == RUN_START_WORKER && run->reason == RUN_REASON_EXIT &&
+           (run->exit_code == 1 || run->exit_code == 75);
+}
+
+/* Where Lambda has a name for a failure, callers get that name. */
+static const struct {
+    const char *type;
+    const char *message;
+} failures[RUN_REASON_COUNT] = {
+    [RUN_REASON_EXIT] = { "Runtime.ExitError", "the job exited with code" },
+    [RUN_REASON_SIGNAL] = { "Runtime.ExitError", "the job was killed by signal" },
+    [RUN_REASON_OOM] = { "Runtime.OutOfMemory", "the job went over its memory limit" },
+    [RUN_REASON_TIMEOUT] = { "Sandbox.Timedout", "the job went over its timeout" },
+    [RUN_REASON_OUTPUT] = { "Function.ResponseSizeTooLarge", "the job wrote too much output" },
+    [RUN_REASON_CANCELLED] = { "Agent.Cancelled", "the run was cancelled" },
+};
+
+/* Appends the body for a run that did not succeed: `output` when that is its handler's error, else
+ * {"errorType", "errorMessage"} from the record. */
+static void failure_write(struct buf *out, const struct run *run, struct str output)
+{
+    const struct json_limits limits = { .big_numbers = true };
+    AUTO_JSON struct json_doc *doc = NULL;
+    AUTO_BUF struct buf message = BUF_INIT(2 * RUN_DETAIL_CAP);
+    const char *type = failures[run->reason].type;
+    struct json_w w;
+
+    /* A worker that died in the middle of its answer leaves the same record, but no JSON. */
+    if (may_have_error(run) && output.n != 0 &&
+        json_parse(output.p, output.n, &limits, &doc, NULL) == 0 &&
+        json_root(doc)->type == JSON_OBJECT) {
+        (void)buf_addstr(out, output);
+        return;
+    }
+    if (type != NULL) {
+        (void)buf_adds(&message, failures[run->reason].message);
+    } else {
+        (void)buf_addf(&message, "the run ended for the reason '%s'",
+                       run_reason_name((enum run_reason)run->reason));
+    }
+    if (run->reason == RUN_REASON_EXIT || run->reason == RUN_REASON_SIGNAL) {
+        (void)buf_addf(&message, " %d",
+                       run->reason == RUN_REASON_EXIT ? run->exit_code : run->signal);
+    }
+    if (run->detail[0] != '\0') {
+        (void)buf_addf(&message, ": %s", run->detail);
+    }
+    json_w_init(&w, out, false);
+    json_w_obj(&w);
+    json_kv_cstr(&w, "errorType", type != NULL ? type : "Agent.RunFailed");
+    json_kv_cstr(&w, "errorMessage", buf_cstr(&message));
+    json_w_end(&w);
+}
+
 /* ---- on a pool thread ---- */
 
 /* Appends a stream from pos on, until it ends or `to` holds `most` bytes. */
@@ -119,7 +179,7 @@ static void work_read(struct loop_work *w)
     int rc = runs_output_open(v->api->node, v->run.id, v->run.attempt, &out, NULL);
     if (rc == 0 && succeeded) {
         rc = output_take(v, out);
-    } else if (rc == 0 && api_invoke_may_have_error(&v->run)) {
+    } else if (rc == 0 && may_have_error(&v->run)) {
         rc = stream_read(out, SANDBOX_STDOUT, 0, ERROR_MAX, &error);
     }
     if (rc == 0 && v->wishes.tail) {
@@ -130,7 +190,7 @@ static void work_read(struct loop_work *w)
         rc = 0; /* the run never started, or wrote nothing */
     }
     if (rc == 0 && !succeeded) {
-        api_invoke_failure(&v->failure, &v->run, buf_str(&error));
+        failure_write(&v->failure, &v->run, buf_str(&error));
         rc = buf_error(&v->failure);
     }
     v->rc = rc;

@@ -71,17 +71,6 @@ TEST(errors)
     assert_int_equal(api_invoke_error(&body, 422, "no_match", "").status, 400);
 }
 
-TEST(every_reason_has_words)
-{
-    for (int reason = 0; reason < RUN_REASON_COUNT; reason++) {
-        AUTO_BUF struct buf body = BUF_INIT(4096);
-        struct run run = { .reason = (uint8_t)reason, .detail = "more" };
-        api_invoke_failure(&body, &run, STR("{}"));
-        HAS(buf_cstr(&body), "{\"errorType\":\"");
-        HAS(buf_cstr(&body), ": more\"}");
-    }
-}
-
 /* Starts the API and a call that waits for its run. Returns the client's socket. */
 static int call_begin(struct paper *n)
 {
@@ -138,6 +127,22 @@ TEST(the_error_of_a_handler_is_the_body)
         HAS(got, "X-Amz-Function-Error: Unhandled\r\n");
         HAS(got, "x-amzn-RequestId: 01000000-0000-0000-0000-000000000000\r\n");
         HAS(got, rows[i][1]);
+        call_end(&n, fd);
+    }
+}
+
+TEST(every_reason_has_words)
+{
+    for (int reason = 0; reason < RUN_REASON_COUNT; reason++) {
+        struct paper n;
+        int fd = call_begin(&n);
+        struct run run = {
+            .id = n.runs[0].id, .state = RUN_FAILED, .reason = (uint8_t)reason, .detail = "more"
+        };
+        tell(&n, &run);
+        char *got = peer_hear(&n.peer, fd, NULL);
+        HAS(got, "{\"errorType\":\"");
+        HAS(got, ": more\"}");
         call_end(&n, fd);
     }
 }
