@@ -12,6 +12,7 @@ from conftest import ENDED, TOP, wait_for
 from members import cluster, wait_states
 from test_devices import Vendor
 from test_triggers_cluster import key_file  # noqa: F401 (a fixture)
+from test_workers_api import ECHO
 
 IMAGE = "lab/busybox:1"
 PLAIN = {"image": IMAGE, "command": ["sh", "-c", "sleep 3; cat"]}
@@ -66,6 +67,9 @@ REGISTERED = {
     "callers": (["args", "env.LEVEL"], {}),
     "callbacks": ([{"url": "https://127.0.0.1:9/", "on": ["failed"]}], {}),
 }
+# A worker needs a program of another kind, so it has a test of its own.
+WORKER = {"speaks": "http", "max_runs": 9, "idle_timeout": 77, "init_timeout": 33, "per_key": True,
+          "concurrency": 2, "port": 8081, "path": "/invoke"}
 SUBMITTED = {"payload": "words", "payload_base64": "d29yZHM="}
 # Options of one run; tests/system/test_run_options.py has more.
 WHEN = {"delay": "3s", "at": "2027-01-01T08:00:00Z"}
@@ -76,9 +80,9 @@ NODE = {"node__slots": 8, "gossip__profile": "local", "callbacks__allow_private"
 
 def known(table):
     """{field: modes} of a table of the parser."""
-    sources = "".join(p.read_text() for p in sorted((TOP / "agent/jobs").glob("job_parse*.c")))
+    sources = "".join(p.read_text() for p in sorted((TOP / "agent/jobs").glob("job_*.c")))
     body = re.search(rf"struct field {table}\[\] = {{\n(.*?)\n}};", sources, re.S)
-    assert body, f"agent/jobs/job_parse*.c has no table {table}"
+    assert body, f"agent/jobs/job_*.c has no table {table}"
     return dict(re.findall(r'{ "(\w+)", \w+, ([^}]*\w) }', body[1]))
 
 
@@ -97,7 +101,8 @@ def test_no_field_is_forgotten_here():
     fields = known("job_fields") | {r["document"]: "M_ALL" for r in limits() if r["document"]}
     submitted = {f for f, modes in fields.items() if modes == "M_ONCE | M_OVER"}
     assert submitted == set(SUBMITTED) | set(WHEN)
-    assert set(fields) - submitted == set(REGISTERED) | {"args"} and fields["args"] == "M_OVER"
+    assert set(fields) - submitted == set(REGISTERED) | {"args", "worker"}
+    assert fields["args"] == "M_OVER" and set(known("worker_fields")) == set(WORKER)
     assert set(known("retries_fields")) == set(REGISTERED["retries"][0])
 
 
@@ -202,3 +207,20 @@ def test_every_field_arrives_and_its_runs_outlive_their_owner(pair):
     assert [r for r in records.values() if r["state"] != "succeeded"] == []
     for field in SUBMITTED:
         assert faults.output(b, runs[field]) == b"words"
+
+
+def test_a_worker_arrives_and_its_runs_outlive_their_owner(make_node, image_tar):
+    a, b = cluster(make_node, 2, **NODE)
+    a.cli("push", image_tar, IMAGE)
+    faults.put_job(a, "all", {**PLAIN, "profile_key": "/who", "worker": WORKER})
+    faults.put_job(a, "echo", {**ECHO, "require": ["node.name=n1"]})
+    wait_for(lambda: document(b, "all") and document(b, "echo"))
+    assert document(b, "all") == document(a, "all") and document(b, "all")["worker"] == WORKER
+    schemas = a.http("GET", "/openapi.json").json()["components"]["schemas"]
+    assert set(schemas["JobWorker"]["properties"]) == set(WORKER)
+
+    run = faults.trigger(a, "echo", b'"slow"')
+    faults.kill_both(a)
+    wait_states(b, {"n0": "dead"})
+    wait_for(lambda: b.http("GET", f"/v1/runs/{run}").json().get("state") in ENDED, 60)
+    assert b.run(run)["start_kind"] == "worker" and faults.output(b, run) == b'"slow"'

@@ -27,6 +27,7 @@ from faults import output, shell, trigger
 from test_auth import bearer, new_token
 from test_replicas import copies, ended
 from test_tls import Authority
+from test_workers_api import ECHO
 from upgrade_data import Stored
 
 PREVIOUS = pathlib.Path(os.environ.get("PREVIOUS", pathlib.Path(AGENT).parent / "previous/agent"))
@@ -302,7 +303,7 @@ def test_what_an_old_node_would_not_keep_to(make_node):
     answers = [new.http("PUT", "/v1/jobs/j", shell("true", **fields)) for fields in (
         {"rate": "1/s"}, {"callers": ["args"]}, {"output_type": "image/png"},
         {"disk": "2GiB"}, {"mounts": [{"volume": "v", "at": "/v"}]}, {"files": "/out"},
-        {"devices": {"example.com/card": 1}},
+        {"devices": {"example.com/card": 1}}, {"worker": "lambda"},
         {"secrets": {"db": {"env": "DB"}}}, {"triggers": {"schedules": [{"cron": "0 0 L * *"}]}},
         {"triggers": daily, "trigger_options": {"schedule/0": {"payload": "x"}}})]
     answers += [new.http("POST", "/v1/jobs/rated/pause"),
@@ -405,3 +406,22 @@ def test_an_old_holder_gets_no_results(make_node, node_with_image):
     r = new.http("PUT", "/v1/jobs/takes", shell("true", triggers={
         "after": [{"job": "makes", "payload": "files"}]}))
     assert r.status == 409 and r.json()["detail"].endswith("upgrade old"), r.body
+
+
+def test_an_old_node_that_joins_later_gets_no_run_of_a_worker(make_node, node_with_image):
+    """It would run the program once for each payload. It does keep copies of such runs."""
+    if not PREVIOUS.exists():
+        pytest.skip("no binary of the previous release: make previous (it needs its commit)")
+    new = node_with_image(node__name="new", store__replicas_min=2)
+    faults.put_job(new, "echo", {**ECHO, "prefer": ["node.name=old"]})
+    old = make_node(start=False, node__name="old", gossip__join=new.settings["gossip.listen"])
+    old.binary = str(PREVIOUS)
+    old.start()
+    wait_for(lambda: {"node": "old", "verdict": "refused"} in [
+        {k: c[k] for k in ("node", "verdict")}
+        for c in new.http("GET", "/v1/jobs/echo/placement").json()["candidates"]])
+    run = new.wait_run(faults.trigger(new, "echo", b"[1]"))
+    assert (run["state"], run["node"], run["start_kind"]) == ("succeeded", "new", "worker"), run
+    faults.await_copied_ends(old)
+    listed = new.http("GET", "/v1/workers").json()
+    assert len(listed["workers"]) == 1 and listed["partial"] == []
