@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "agent/cluster/rows.h"
 #include "agent/runs/uv_runs_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -49,9 +50,12 @@ static void what_if(struct node *n, const struct run *run, const struct job *job
     room_request_of(run, job, texts, &request);
     supply_programs_request(n, run, job, &request);
     runs_workers_request(n, job, &request);
-    /* As if every node had the image: the question is for the times. */
-    const struct runs_image anywhere = { .warm = true, .here = true };
-    runs_core_what_if(n->runs->core, run, &request, &anywhere, &fx);
+    /* As if this node had the image: the question is for the times. A peer is charged a cold start
+     * only when it does not say that it has the image. */
+    const struct runs_image image = { .hash = row_image_hash(&run->image_digest),
+                                      .warm = true,
+                                      .here = true };
+    runs_core_what_if(n->runs->core, run, &request, &image, &fx);
     json_w_init(&w, out, false);
     route_to_json(&w, &request, fx.candidates, fx.candidates_len, fx.verdicts, &fx.decision);
 }
