@@ -211,7 +211,8 @@ def test_every_field_arrives_and_its_runs_outlive_their_owner(pair):
 
 def test_a_worker_arrives_and_its_runs_outlive_their_owner(make_node, image_tar):
     a, b = cluster(make_node, 2, **NODE)
-    a.cli("push", image_tar, IMAGE)
+    for node in a, b:
+        node.cli("push", image_tar, IMAGE)
     faults.put_job(a, "all", {**PLAIN, "profile_key": "/who", "worker": WORKER})
     faults.put_job(a, "echo", {**ECHO, "require": ["node.name=n1"]})
     wait_for(lambda: document(b, "all") and document(b, "echo"))
