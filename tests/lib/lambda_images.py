@@ -148,6 +148,7 @@ def python_layer():
 import sys
 sys.modules["ssl"] = None
 import encodings.idna, encodings.latin_1, http.client, http.server, json, signal, site, threading
+import traceback
 print(json.dumps([(m.__file__, getattr(m, "__cached__", None)) for m in list(sys.modules.values())
                   if getattr(m, "__file__", None)]))"""))
     files = {PYTHON: PYTHON, **libraries(PYTHON, *(f for f, _ in modules if f.endswith(".so")))}

@@ -3,6 +3,7 @@ parts of nodes are killed. WORKER_KILLS=100 is the long form, WORKER_SEED repeat
 import base64
 import os
 import random
+import re
 import shutil
 import threading
 import time
@@ -271,7 +272,7 @@ def test_no_run_is_lost_or_ends_twice_under_kills(cluster, job):
     finally:
         for caller in callers:
             caller.enough.set()
-    again = 0
+    again, incomplete = 0, []
     for caller in callers:
         caller.join(120)
         assert not caller.is_alive() and caller.error is None, caller.error
@@ -279,12 +280,14 @@ def test_no_run_is_lost_or_ends_twice_under_kills(cluster, job):
             ended = Run(caller.node, caller.node.wait_run(run, 120))
             assert ended.answer["n"] == n
             # A client may add complaints of its own, but no other run's line is there.
-            assert [line for line in ended.log.splitlines() if line.startswith("t")] == \
-                numbered(f"t{n}", 3).splitlines(), (ended, ended.log)
+            lines = "".join(re.findall(r"^t\d+ .*\n", ended.log, re.M))
+            if lines != numbered(f"t{n}", 3) or not ended["node"] or "worker" not in ended:
+                incomplete.append(f"{n}: {ended.log!r} {ended}")
             again += ended["attempt"] > 1
     look(callers, ends)
     print(f"{len(ends)} runs, {again} of them executed again")
     assert len(ends) == sum(len(caller.accepted) for caller in callers) > kills
+    assert not incomplete, "\n".join(incomplete)
     for node in cluster:
         assert node.stop() == 0
         faults.assert_nothing_left(node)

@@ -173,6 +173,15 @@ def test_two_jobs_on_one_port_are_apart(job):
     assert [j.call().answer["env"]["WHO"] for j in jobs * 2] == ["a", "b", "a", "b"]
 
 
+def test_a_server_finds_its_port_free_whoever_had_it_before(make_node):
+    """This one does not set SO_REUSEADDR, and its connection outlives it in the kernel."""
+    node = make_node(node__slots=1)
+    for _ in range(4):
+        j = Job(node, "http", env={"NO_REUSE": "1"})
+        assert j.call().answer["count"] == 1
+        j.remove()
+
+
 def test_several_payloads_at_a_time_in_one_server(job):
     j = job("http", worker={"concurrency": 3})
     worker = j.call().worker

@@ -34,7 +34,7 @@ class Failure(Exception):
 
 def parse(payload):
     try:
-        orders = json.loads(payload)
+        orders = json.loads(payload.decode())
     except ValueError:
         return {}
     return orders if isinstance(orders, dict) else {}
@@ -71,7 +71,7 @@ def follow(orders):
 
 def start():
     print("init", flush=True)
-    follow(parse(os.environ.get("INIT", "")))
+    follow(parse(os.environb.get(b"INIT", b"")))
 
 
 def answer(payload, **known):

@@ -8,6 +8,7 @@
                      of one; "after": behind a whole one, and does not say so"""
 import http.server
 import os
+import socket
 
 import orders
 
@@ -56,6 +57,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
 class Server(http.server.ThreadingHTTPServer):
     def server_bind(self):
         """The base class would look up the machine's name."""
+        self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, "NO_REUSE" not in os.environ)
         self.socket.bind(self.server_address)
 
 
