@@ -154,7 +154,8 @@ int invoke_request_head(const struct run *run, const struct job *job, int64_t no
                        time_format(now_us + (int64_t)run->limits.timeout_ms * 1000, text));
     }
     for (struct str rest = buf_str(&variables); next_variable(&rest, &name, &value);) {
-        if (header_name(name, text, sizeof text) && str_is_printable(value)) {
+        if (header_name(name, text, sizeof text) && str_is_printable(value) &&
+            !(has_type && strcmp(text, "Content-Type") == 0)) {
             (void)buf_addf(out, "%s: %.*s\r\n", text, STR_ARG(value));
             has_type = has_type || strcmp(text, "Content-Type") == 0;
         }

@@ -37,7 +37,7 @@ static int own_env_cause(const struct run *r, struct own_env *o)
     } rows[] = {
         { "trigger", "AGENT_TRIGGER_NAME" }, { "run", "AGENT_CAUSE_RUN" },
         { "job", "AGENT_CAUSE_JOB" },        { "state", "AGENT_CAUSE_STATE" },
-        { "topic", "AGENT_TOPIC" },
+        { "topic", "AGENT_TOPIC" },          { "content_type", "CONTENT_TYPE" },
     };
     AUTO_JSON struct json_doc *doc = NULL;
     struct str text;

@@ -124,8 +124,6 @@ static void dial_failed(struct dial *d, const char *what, int rc)
 
 static void answer_end(struct dial *d)
 {
-    /* With a reset no connection stays behind in the worker's network, which has few ports. */
-    const struct linger none = { .l_onoff = 1, .l_linger = 0 };
     const struct http1_head *head = http1_head(d->answer);
     struct invocation *v = d->invocation;
     struct node *n = v->node;
@@ -134,9 +132,6 @@ static void answer_end(struct dial *d)
 
     (void)str_copy(v->result.retry_after, sizeof v->result.retry_after,
                    exit_code == INVOKE_AGAIN ? http1_header(head, "Retry-After") : STR(""));
-    if (!head->keep_alive) {
-        (void)setsockopt(d->fd, SOL_SOCKET, SO_LINGER, &none, sizeof none);
-    }
     dial_free(d);
     invocation_answered(v, SANDBOX_EXIT, exit_code, detail, 0);
     if (!v->stopped) {

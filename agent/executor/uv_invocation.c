@@ -363,7 +363,7 @@ void invocation_end(struct invocation *v)
     leave(v, timed ? v->result.ended_mono_us - v->result.started_mono_us : 0);
     executor_note_update(w);
     v->stage = INVOCATION_WRITING;
-    journal_end(v->journal, &v->result, on_written);
+    journal_end(v->journal, &v->result, v->told, on_written);
 }
 
 void invocation_worker_ended(struct invocation *v, const struct sandbox_ended *s)
@@ -395,7 +395,7 @@ void invocation_fail(struct invocation *v, const struct executor_failure *f)
     v->stage = INVOCATION_WRITING;
     v->memory_limit_bytes = v->attempt->run.limits.memory_bytes;
     telemetry_meter_init(&v->attempt->meter, &v->end, 0, false);
-    journal_end(v->journal, &f->result, on_written);
+    journal_end(v->journal, &f->result, v->told, on_written);
 }
 
 /* ---- ending it by force ---- */

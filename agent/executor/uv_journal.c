@@ -26,6 +26,7 @@ struct journal {
     struct sandbox_scribe *scribe;
     int rc; /* the first failure to keep the output */
     struct sandbox_result result;
+    struct run_worker worker;
 };
 
 struct journal *journal_new(struct node *n, struct ulid id, uint32_t attempt,
@@ -66,7 +67,7 @@ static void write_end(struct journal *j)
         (void)str_copy(r->text, sizeof r->text, str_slice(str_of(e.text), 0, sizeof r->text - 1));
     }
     if (j->scribe != NULL) {
-        (void)sandbox_scribe_end(j->scribe, r);
+        (void)sandbox_scribe_end(j->scribe, r, j->worker.id, j->worker.number);
     }
     j->scribe = sandbox_scribe_free(j->scribe);
 }
@@ -147,11 +148,13 @@ bool journal_is_full(const struct journal *j)
     return j->gathered.len >= FULL_BYTES;
 }
 
-void journal_end(struct journal *j, const struct sandbox_result *result, journal_end_fn *fn)
+void journal_end(struct journal *j, const struct sandbox_result *result, struct run_worker worker,
+                 journal_end_fn *fn)
 {
     REQUIRE(!j->closed);
     j->closed = true;
     j->on_end = fn;
+    j->worker = worker;
     j->result =
         *result; /* a thread that is at work does not look at it: its pieces are not the last */
     journal_flush(j);

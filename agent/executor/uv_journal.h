@@ -8,6 +8,7 @@
 #define AGENT_EXECUTOR_UV_JOURNAL_H
 
 #include "agent/base/uv_base.h"
+#include "agent/jobs/run.h"
 #include "agent/sandbox/sandbox.h"
 
 enum { JOURNAL_FLUSH_MS = 20 };
@@ -27,7 +28,8 @@ void journal_flush(struct journal *j);
  * output.
  */
 typedef void journal_end_fn(void *arg, const struct sandbox_result *result);
-void journal_end(struct journal *j, const struct sandbox_result *result, journal_end_fn *fn);
+void journal_end(struct journal *j, const struct sandbox_result *result, struct run_worker worker,
+                 journal_end_fn *fn);
 /* Writes the rest and frees itself; no callback comes any more. NULL is fine; returns NULL. */
 struct journal *journal_close(struct journal *j);
 

@@ -264,7 +264,7 @@ void executor_workers_flush_soon(struct node *n)
 static void worker_tick(struct executor_worker *w, uint64_t now, bool flush)
 {
     if (flush) {
-        journal_flush(w->journal);
+        executor_worker_flush(w);
     }
     if (w->probe_us != 0 && w->probe_us <= now) {
         dial_probe(w);
@@ -273,8 +273,6 @@ static void worker_tick(struct executor_worker *w, uint64_t now, bool flush)
         struct invocation *v = LIST_ITEM(pos, struct invocation, link);
         if (v->due_us != 0 && v->due_us <= now) {
             invocation_due(v);
-        } else if (flush) {
-            journal_flush(v->journal);
         }
     }
 }

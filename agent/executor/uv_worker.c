@@ -38,6 +38,7 @@ static void log_take(struct executor_worker *w, struct str bytes)
     struct buf *start = &w->starting.log;
 
     journal_add(journal_of(w), SANDBOX_STDERR, bytes);
+    w->log_bytes += bytes.n;
     executor_workers_flush_soon(w->pool->node);
     if (w->facts.init_us == 0) {
         const size_t cut = bytes.n > START_LOG_MAX ? bytes.n - START_LOG_MAX : 0;
@@ -52,13 +53,16 @@ static void log_read(struct executor_worker *w, size_t most)
 {
     char piece[LOG_PIECE];
     ssize_t n = LOG_PIECE;
+    size_t got = 0;
 
-    for (size_t got = 0; w->log_fd >= 0 && got < most && n == LOG_PIECE; got += LOG_PIECE) {
+    while (w->log_fd >= 0 && !w->log_ended && got < most && n == LOG_PIECE) {
         n = sys_read(w->log_fd, piece, sizeof piece);
         if (n > 0) {
             log_take(w, (struct str){ piece, (size_t)n });
+            got += (size_t)n;
         } else if (n != -EAGAIN) {
-            (void)uv_poll_stop(&w->log_poll); /* nobody in there has it open any more */
+            w->log_ended = true; /* nobody in there has it open any more */
+            (void)uv_poll_stop(&w->log_poll);
         }
     }
 }
@@ -68,22 +72,41 @@ void executor_worker_read_log(struct executor_worker *w)
     log_read(w, LOG_PIPE_MAX);
 }
 
+/* Lines wait in the pipe until journals are written: there they outlive this process, and a worker
+ * that logs each of its steps wakes nobody. Only a flood is read as it comes. */
 static void on_log(uv_poll_t *poll, int status, int events)
 {
     struct executor_worker *w = CONTAINER_OF(poll, struct executor_worker, log_poll);
 
-    log_read(w, LOG_PIECE);
-    if (journal_is_full(journal_of(w))) {
+    if (w->log_floods) {
+        log_read(w, LOG_PIECE);
+    }
+    if (!w->log_floods || journal_is_full(journal_of(w))) {
         w->log_paused = true;
         (void)uv_poll_stop(poll);
     }
+    executor_workers_flush_soon(w->pool->node);
 }
 
 void executor_worker_resume_log(struct executor_worker *w)
 {
-    if (w->log_paused && !w->gone) {
+    if (w->log_paused && !w->log_ended && !w->gone) {
         w->log_paused = false;
         (void)uv_poll_start(&w->log_poll, UV_READABLE, on_log);
+    }
+}
+
+void executor_worker_flush(struct executor_worker *w)
+{
+    if (w->log_paused && !journal_is_full(journal_of(w))) {
+        executor_worker_read_log(w);
+        executor_worker_resume_log(w);
+    }
+    w->log_floods = w->log_bytes >= LOG_PIECE / 2;
+    w->log_bytes = 0;
+    journal_flush(w->journal);
+    LIST_EACH (pos, &w->runs) {
+        journal_flush(LIST_ITEM(pos, struct invocation, link)->journal);
     }
 }
 

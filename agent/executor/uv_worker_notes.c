@@ -203,6 +203,8 @@ static void settle_run(struct node *n, struct executor_recovered r, bool was_han
                                       "the agent was restarted, and its answer did not arrive" };
     struct sandbox_output *o = NULL;
     struct job_result result;
+    char name[SANDBOX_DIR_CAP];
+    uint64_t bytes = 0;
     bool ended = false;
 
     if (sandbox_output_open(n->dirs.answers, r.id, r.attempt, &o, NULL) == 0) {
@@ -219,6 +221,9 @@ static void settle_run(struct node *n, struct executor_recovered r, bool was_han
     if (a != NULL && a->stage == ATTEMPT_BACK) {
         spec_result_of(&end, &unmeasured, &result);
         result.usage.measured = 0;
+        sandbox_dir_name(r.id, r.attempt, name);
+        AUTO_FD int fd = files_output_open(n->dirs.answers, name, "exit", &bytes);
+        sandbox_scribe_worker(fd, &result.usage.worker.id, &result.usage.worker.number);
         attempt_finish(a, &result);
     }
 }

@@ -68,7 +68,9 @@ struct executor_worker {
     /* Its log. */
     int log_fd;
     uv_poll_t log_poll;
-    bool log_paused;
+    bool log_paused, log_ended;
+    bool log_floods;                  /* much came before the last flush */
+    size_t log_bytes;                 /* since then */
     struct journal *journal;          /* what belongs to no run */
     struct executor_failure starting; /* until it is ready */
     /* What it uses. */
@@ -185,6 +187,8 @@ void executor_worker_close(struct executor_worker *w);
 /* Takes all that it has logged so far. */
 void executor_worker_read_log(struct executor_worker *w);
 void executor_worker_resume_log(struct executor_worker *w);
+/* Writes what it has logged and what its runs have been answered so far. */
+void executor_worker_flush(struct executor_worker *w);
 /* Reads its counters. CPU time since the last look is idle time when it has no run. */
 int executor_worker_measure(struct executor_worker *w, struct telemetry_reading *ret);
 

@@ -519,6 +519,14 @@ static void on_refused(struct job_core *c, const struct job_event *ev)
 
 /* --- events: running --- */
 
+/* The record that a restart has found may be from before the attempt was placed. */
+static void name_node(struct run *r, const struct job_event *ev)
+{
+    if (r->node[0] == '\0') {
+        run_set_text(r->node, sizeof r->node, str_of(ev->node));
+    }
+}
+
 static void run_started(struct job_core *c, struct job_entry *e, const struct job_event *ev)
 {
     INSIST(e != NULL);
@@ -528,9 +536,11 @@ static void run_started(struct job_core *c, struct job_entry *e, const struct jo
         enter_active(c, e);
     }
     if (r->state != RUN_RUNNING) {
+        const int64_t at_us = ev->started_us != 0 ? ev->started_us : c->now_us;
         r->attempt = ev->attempt;
-        job_run_advance(r, RUN_RUNNING, c->now_us);
-        run_move(r, RUN_RUNNING, ev->started_us != 0 ? ev->started_us : c->now_us);
+        name_node(r, ev);
+        job_run_advance(r, RUN_RUNNING, at_us);
+        run_move(r, RUN_RUNNING, at_us);
         r->start = (uint8_t)ev->start;
         job_core_rate_over(c, e, true);
         job_core_pack(e, r);
@@ -586,6 +596,7 @@ static void on_ended(struct job_core *c, const struct job_event *ev)
     if (is_phase(e, JOB_PH_LIMBO) && ev->attempt >= e->attempt && ev->attempt <= RUN_ATTEMPT_MAX) {
         struct run *r = job_core_unpack(c, e);
         r->attempt = ev->attempt;
+        name_node(r, ev);
         list_remove(&e->link);
         job_core_attempt_over(c, e, r, ev->result);
         return;

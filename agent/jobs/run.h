@@ -304,6 +304,8 @@ struct run_cause {
 /* As the record has it: members that say something, "" without any. A topic or a tracestate that
  * has no room is left out. */
 void run_cause_text(const struct run_cause *c, char dst[RUN_CAUSE_CAP]);
+/* Adds a member to such a text, unless there is no room for it. */
+void run_cause_add(char cause[RUN_CAUSE_CAP], const char *key, struct str value);
 
 /* A queued run of this image, with attempt 1, epoch 1, exit_code -1 and everything else empty. */
 void run_init(struct run *r, struct ulid id, int64_t now_us);

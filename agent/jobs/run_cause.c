@@ -54,3 +54,18 @@ void run_cause_text(const struct run_cause *c, char dst[RUN_CAUSE_CAP])
     const bool none = buf_error(&text) != 0 || buf_str(&text).n <= 2;
     (void)str_copy(dst, RUN_CAUSE_CAP, none ? STR("") : buf_str(&text));
 }
+
+void run_cause_add(char cause[RUN_CAUSE_CAP], const char *key, struct str value)
+{
+    AUTO_BUF struct buf text = BUF_INIT(RUN_CAUSE_CAP - 1);
+    const size_t len = strlen(cause);
+    struct json_w w;
+
+    (void)buf_add(&text, cause, len != 0 ? len - 1 : 0); /* without its closing brace */
+    (void)buf_addf(&text, "%c\"%s\":", len != 0 ? ',' : '{', key);
+    json_w_init(&w, &text, false);
+    json_w_str(&w, value);
+    if (buf_addc(&text, '}') == 0) {
+        (void)str_copy(cause, RUN_CAUSE_CAP, buf_str(&text));
+    }
+}

@@ -106,9 +106,12 @@ static void exec_adopted(struct node *n)
 static void exec_started(struct node *n, struct ulid run, uint32_t attempt, enum run_start how,
                          int64_t at_us)
 {
-    struct job_event ev = {
-        .type = JOB_EV_STARTED, .id = run, .attempt = attempt, .start = how, .started_us = at_us
-    };
+    struct job_event ev = { .type = JOB_EV_STARTED,
+                            .id = run,
+                            .attempt = attempt,
+                            .start = how,
+                            .started_us = at_us,
+                            .node = n->settings.node.name };
 
     runs_step_job(n, &ev);
 }
@@ -116,7 +119,11 @@ static void exec_started(struct node *n, struct ulid run, uint32_t attempt, enum
 static void exec_ended(struct node *n, struct ulid run, uint32_t attempt,
                        const struct job_result *result)
 {
-    struct job_event ev = { .type = JOB_EV_ENDED, .id = run, .attempt = attempt, .result = result };
+    struct job_event ev = { .type = JOB_EV_ENDED,
+                            .id = run,
+                            .attempt = attempt,
+                            .result = result,
+                            .node = n->settings.node.name };
 
     runs_step_job(n, &ev);
 }

@@ -459,12 +459,25 @@ static void waiting_free(struct waiting_submit *h)
     mem_free(h);
 }
 
+/* A worker that is an HTTP server is told the payload's type, when the caller has named one. */
+static void keep_type(struct request *r, const struct runs_submit *s)
+{
+    const struct http1_head head = { .headers = s->headers, .headers_len = s->headers_len };
+    const struct str type = http1_header(&head, "Content-Type");
+
+    if (r->doc->job->worker.speaks == JOB_SPEAKS_HTTP && s->trigger == RUN_TRIGGER_API &&
+        type.n != 0 && type.n < JOB_TYPE_CAP && !str_ieqs(type, "application/octet-stream")) {
+        run_cause_add(r->cause, "content_type", type);
+    }
+}
+
 /* The job is known: its document, with the submit's own wishes on top, is the run's. */
 static void with_job(struct request *r, struct doc *doc, const struct runs_submit *s)
 {
     struct err e = { 0 };
 
     r->doc = doc_ref(doc);
+    keep_type(r, s);
     if (s->is_caller && s->document.n != 0 && job_callers_check(doc->job, s->document, &e) != 0) {
         request_fail(r, ANSWER_FORBIDDEN, 0, NULL, "%s", err_text(&e));
         return;

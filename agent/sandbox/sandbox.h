@@ -326,8 +326,12 @@ struct sandbox_scribe *sandbox_scribe_free(struct sandbox_scribe *s); /* NULL is
 /* Appends what was written at wall_us. 0 or -Exxx. */
 int sandbox_scribe_add(struct sandbox_scribe *s, enum sandbox_stream stream, struct str bytes,
                        int64_t wall_us);
-/* Fills in r's counts of both streams, and writes it as the exit record. */
-int sandbox_scribe_end(struct sandbox_scribe *s, struct sandbox_result *r);
+/* Fills in r's counts of both streams, and writes it as the exit record, with the worker that had
+ * the run and which of its runs that was. */
+int sandbox_scribe_end(struct sandbox_scribe *s, struct sandbox_result *r, struct ulid worker,
+                       uint32_t number);
+/* Reads those two again; zero when there are none. */
+void sandbox_scribe_worker(int exit_fd, struct ulid *ret_worker, uint32_t *ret_number);
 
 /* ---- a door that dials (sys_door.c) ---- */
 

@@ -159,6 +159,9 @@ static int data_check(const struct sandbox_spec *s, struct err *e)
 
 int sandbox_spec_check(const struct sandbox_spec *s, struct err *e)
 {
+    if (s->door != SANDBOX_NO_DOOR && s->limits.network == SANDBOX_NETWORK_HOST) {
+        return err_say(e, -EINVAL, "a worker cannot have the host's network");
+    }
     if (ulid_is_zero(s->run) || s->attempt < 1 || s->attempt > SANDBOX_ATTEMPT_MAX) {
         return err_say(e, -EINVAL, "the sandbox's run or attempt is out of range");
     }

@@ -7,6 +7,10 @@
 #include "agent/sandbox/sys_sandbox.h"
 #include "common/mem.h"
 
+/* In the file `exit`, between the places of its two notes. */
+enum { WORKER_AT = 896, WORKER_SIZE = sizeof(struct ulid) + 4 };
+_Static_assert(WORKER_AT + WORKER_SIZE <= (int)SANDBOX_RESPONSE_AT, "before the response");
+
 struct sandbox_scribe {
     int dir;
     struct pump pump;
@@ -103,14 +107,28 @@ int sandbox_scribe_add(struct sandbox_scribe *s, enum sandbox_stream stream, str
     return sandbox_pump_put(&s->pump, to, bytes, wall_us);
 }
 
-int sandbox_scribe_end(struct sandbox_scribe *s, struct sandbox_result *r)
+int sandbox_scribe_end(struct sandbox_scribe *s, struct sandbox_result *r, struct ulid worker,
+                       uint32_t number)
 {
-    uint8_t record[SANDBOX_RECORD_SIZE];
+    uint8_t record[WORKER_AT + WORKER_SIZE] = { 0 };
     r->stdout_bytes = r->stdout_kept = s->pump.out.kept;
     r->stderr_bytes = s->pump.err.total;
     r->stderr_kept = s->pump.err.kept;
     r->stderr_truncated = s->pump.err.truncated || s->pump.err.error != 0;
     sandbox_record_encode(r, record);
+    memcpy(record + WORKER_AT, worker.b, sizeof(worker.b));
+    sandbox_put_le(record + WORKER_AT + sizeof(worker.b), number, sizeof(number));
     AUTO_FD int fd = make_file(s->dir, "exit", 0);
     return fd < 0 ? fd : sys_write_full(fd, record, sizeof(record));
+}
+
+void sandbox_scribe_worker(int exit_fd, struct ulid *ret_worker, uint32_t *ret_number)
+{
+    uint8_t bytes[WORKER_SIZE];
+    struct cur c;
+    cur_init(&c, bytes,
+             sys_pread_full(exit_fd, bytes, sizeof(bytes), WORKER_AT) == WORKER_SIZE ? WORKER_SIZE
+                                                                                     : 0);
+    cur_copy(&c, ret_worker->b, sizeof(ret_worker->b));
+    *ret_number = cur_le32(&c);
 }

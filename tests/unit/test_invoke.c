@@ -169,7 +169,7 @@ TEST(a_scribe_keeps_both_ends_of_a_log_and_one_answer)
             const struct str line = life == 0 ? STR("the first\n") : STR("the other\n");
             assert_int_equal(sandbox_scribe_add(s, SANDBOX_STDERR, line, 2), 0);
         }
-        assert_int_equal(life == 1 ? sandbox_scribe_end(s, &r) : 0, 0);
+        assert_int_equal(life == 1 ? sandbox_scribe_end(s, &r, id, 1) : 0, 0);
         s = sandbox_scribe_free(s);
     }
     read_all(o, SANDBOX_STDERR, &log);

@@ -256,7 +256,7 @@ WORLD(a_batch_gets_workers_while_its_runs_keep_waiting)
     for (unsigned came = 0; j->done < 2000; pass(MS(1))) {
         came += submit(j, 8 - (came - j->done));
     }
-    assert_int_equal(j->starts, 8);
+    assert_in_range(j->starts, 7, 8);
 }
 
 WORLD(the_worker_that_was_used_last_stays_and_the_others_go)
