@@ -11,9 +11,11 @@ import time
 import pytest
 
 import faults
+import lab_image
+import lambda_images
 from conftest import wait_until
-from worker_jobs import (SLOTS, Job, Run, as_uuid, await_pause, finish, image_on, metric, numbered,
-                         restart, seconds, spec)
+from worker_jobs import (BUILD, SLOTS, Job, Run, as_uuid, await_pause, finish, image_on, metric,
+                         numbered, restart, seconds, spec)
 from worker_jobs import host, job  # noqa: F401 (fixtures)
 
 pytestmark = pytest.mark.timeout(180)
@@ -398,13 +400,20 @@ def test_answers_that_are_late_or_for_another_run_are_refused(job):
 
 def test_the_workers_socket_has_no_other_routes(job):
     j = job()
-    answer = j.call(crowd=20, before=[
+    answer = j.call(before=[
         ["GET", "/v1/jobs", {}, None], ["GET", "/metrics", {}, None],
         ["GET", "restore/next", {}, None], ["POST", "init/error", {}, "{}"],
         ["POST", "invocation/ID/response", {"X-Long": "x" * 100_000}, "wrong"]]).answer
     assert [status for status, _ in answer["calls"][:3]] == [404] * 3
     assert answer["calls"][3] == [403, "InvalidStateTransition"]
     assert answer["calls"][4][0] in (0, 400, 431)  # 0: the connection was closed
+    assert j.call().answer["count"] == 2
+
+
+def test_a_workers_connections_are_bounded(job):
+    j = job()
+    answer = j.call(crowd=20, before=[["GET", "restore/next", {}, None]]).answer
+    assert answer["calls"][0][0] in (0, 503)  # 0: the connection was closed
     assert j.call().answer["count"] == 2
 
 
@@ -695,12 +704,10 @@ def test_revisions_and_secrets_change_under_load(job, host):
 
 def test_another_image_under_the_same_name_is_another_worker(job, host):
     def point(kind):
-        image = image_on(host, kind).replace(":", "/manifests/")
-        r = host.http("GET", f"/v2/{image}")
-        assert host.http("PUT", "/v2/workers/python/manifests/moving", r.body,
-                         {"Content-Type": r.headers["Content-Type"]}).status == 201
+        layers, config = lambda_images.image(kind, BUILD)
+        lab_image.push(host, "workers/moving:1", layers, config, blobs=layers)
     point("python")
-    j = job(image="workers/python:moving")
+    j = job(image="workers/moving:1")
     first = j.call(v=[1, 2])
     point("loop")
     j.apply()
@@ -782,7 +789,7 @@ def test_a_call_cannot_change_a_running_program(job):
         assert r.status == 422 and next(iter(options)).encode() in r.body, (options, r.body)
     r = j.node.http("POST", f"/v1/jobs/{j.name}/batches", b'{"env": {"A": "1"}}\n',
                     {"Content-Type": "application/x-ndjson"})
-    assert r.status == 422 and j.runs() == [], r.body
+    assert (r.status, r.json()["code"], j.runs()) == (400, "invalid_options", [])
     first = j.call()
     assert j.call(query=spec(labels={"a": "b"}, priority=80, timeout="1m")).worker == first.worker
 

@@ -7,7 +7,7 @@ orders.py, and these orders:
     cause            its error has a header of so many bytes that repeats the cause
     stream           it streams these pieces; null among them is a pause; then come `trailers`,
                      or it leaves with `break_off`
-    crowd            it opens so many more connections, and closes them again
+    crowd            it holds so many more connections during the calls of `before`
 
 An answer's `calls` has status and errorType of all such calls since the last answer, and `posted`
 the status that the last answer got."""
@@ -83,10 +83,10 @@ def serve():
         names = {**old, "ID": request, "FENCE": fence}
         old = {"OLD_ID": request, "OLD_FENCE": fence}
         path, headers = f"invocation/{request}/", {FENCE: fence}
-        for s in [socket.create_connection((api.host, api.port))
-                  for _ in range(told.get("crowd", 0))]:
-            s.close()
+        more = [socket.create_connection((api.host, api.port)) for _ in range(told.get("crowd", 0))]
         calls += [call(words, names) for words in told.get("before", [])]
+        for s in more:
+            s.close()
         if told.get("silent"):
             continue
         if "stream" in told:
