@@ -289,6 +289,7 @@ static int write_all(struct backup *b, const struct cli_args *a, struct err *e)
     int rc = put_text(b, BACKUP_FIRST, text, e);
     rc = rc == 0 ? put_tree(b, dir, "db", 0, e) : rc;
     rc = rc == 0 ? put_runs(b, dir, "runs", put_output, e) : rc;
+    rc = rc == 0 ? put_runs(b, dir, "db/answers", put_output, e) : rc;
     rc = rc == 0 ? put_runs(b, dir, "spool", put_payload, e) : rc;
     rc = rc == 0 && cli_args_has(a, "images") ? put_tree(b, dir, "blobs", 0, e) : rc;
     rc = rc == 0 && cli_args_has(a, "keys") ? put_keys(b, e) : rc;

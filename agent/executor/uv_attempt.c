@@ -76,7 +76,9 @@ void attempt_free(struct attempt *a)
     struct executor *x = a->node->executor;
 
     INSIST(!a->work.busy);
-    invocation_drop(a->invocation);
+    if (a->invocation != NULL) {
+        x->hooks->drop(a->invocation);
+    }
     if (x->dns != NULL) {
         sandbox_dns_end(x->dns, a->run.id, a->run.attempt);
     }
@@ -264,7 +266,7 @@ static void launch(struct attempt *a)
         return;
     }
     attempt_move(a, ATTEMPT_LAUNCHING);
-    executor_workers_poke(a->node); /* idle ones may have to make room */
+    a->node->executor->hooks->poke(a->node); /* idle workers may have to make room */
     AUTO_BUF struct buf secrets = BUF_INIT(2 * SANDBOX_SECRETS_FILE_MAX);
     int rc = cluster_secrets_of(a->node, a->doc->job, &secrets, &e);
     if (rc != 0) {
@@ -277,7 +279,7 @@ static void launch(struct attempt *a)
         mem_wipe(secrets.data, secrets.cap);
     }
     if (has_worker) {
-        attempt_join_pool(a);
+        a->node->executor->hooks->join(a);
     } else if (rc != 0) {
         attempt_refused(a, rc, err_text(&e));
     }
@@ -313,7 +315,7 @@ void attempt_prepare(struct attempt *a)
 void attempt_stop(struct attempt *a)
 {
     if (a->invocation != NULL) {
-        invocation_stop(a->invocation);
+        a->node->executor->hooks->stop(a->invocation);
     } else {
         (void)sandbox_client_stop(a->node->launcher, a->run.id, a->run.attempt);
     }
@@ -355,7 +357,8 @@ void executor_let_go(struct node *n, struct ulid run)
     struct attempt *a = attempt_find(n, run);
 
     if (a != NULL && attempt_is_own(a) &&
-        (a->stage < ATTEMPT_LAUNCHING || invocation_waits(a->invocation))) {
+        (a->stage < ATTEMPT_LAUNCHING ||
+         (a->stage == ATTEMPT_LAUNCHING && a->invocation != NULL))) {
         attempt_give_room_back(a);
         attempt_free(a);
     }

@@ -197,7 +197,7 @@ void executor_orphans_look(struct node *n)
             x->walk = x->walks_answers ? NULL : files_walk_new(n->dirs.answers);
             x->walks_answers = true;
         } else if (sandbox_dir_parse(str_of(name), &run, &attempt) == 0 &&
-                   !executor_worker_is_known(n, run)) {
+                   !x->hooks->knows(n, run)) {
             executor_orphan_check(n, run, attempt);
         }
     }

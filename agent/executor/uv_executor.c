@@ -69,12 +69,6 @@ int executor_dir_of(const struct node *n, const char *name)
     return faccessat(n->dirs.answers, name, F_OK, 0) == 0 ? n->dirs.answers : n->dirs.runs;
 }
 
-void executor_gauges(struct node *n)
-{
-    executor_data_metrics(n);
-    executor_workers_metrics(n);
-}
-
 /* The directory of its last attempt here, if there is one. Its record may be behind by an attempt.
  */
 static void name_unfinished(struct node *n, const struct run *run)
@@ -82,7 +76,6 @@ static void name_unfinished(struct node *n, const struct run *run)
     char name[SANDBOX_DIR_CAP] = "";
     char last[SANDBOX_DIR_CAP] = "";
 
-    executor_workers_recovered(n, run);
     for (uint32_t attempt = run->attempt; attempt <= RUN_ATTEMPT_MAX; attempt++) {
         sandbox_dir_name(run->id, attempt, name);
         if (faccessat(n->dirs.runs, name, F_OK, 0) == 0) {
@@ -167,7 +160,6 @@ static void on_ping(struct loop_timer *t)
         (void)sandbox_client_ping(x->node->launcher);
         executor_progress_look(x->node);
         executor_data_look(x->node);
-        executor_workers_look(x->node);
     }
 }
 
@@ -195,7 +187,6 @@ static int start(struct node *n, struct err *e)
                  : rc;
     if (rc == 0) {
         executor_data_start(n);
-        executor_workers_start(n);
         loop_timer_init(&x->sample, &n->owner, executor_sample_all);
         loop_timer_init(&x->ping, &n->owner, on_ping);
         loop_timer_start(&x->ping, PING_MS, PING_MS);
@@ -216,7 +207,6 @@ static void look(struct node *n)
 static void ready(struct node *n)
 {
     guests_adopted(n);
-    executor_workers_poke(n);
     n->executor->walk = files_walk_new(n->dirs.runs);
     executor_orphans_look(n);
     (void)sandbox_client_ready(n->launcher, "accepting runs");
@@ -233,14 +223,8 @@ static void reload(struct node *n)
     }
 }
 
-static void on_job(struct node *n, const struct job_news *news)
-{
-    executor_workers_outdate(n, news->job->name, news->job->revision);
-}
-
 static void job_gone(struct node *n, const char *name)
 {
-    executor_workers_outdate(n, name, UINT32_MAX);
     (void)executor_forget_caches(n, str_of(name), STR(""));
 }
 
@@ -271,7 +255,6 @@ static void close_all(struct node *n, void (*done)(struct node *n))
 {
     struct sandbox_dns *dns = n->executor->dns;
 
-    executor_workers_close(n);
     n->executor->dns = NULL;
     sandbox_dns_close(dns, dns_closed, base_closing_new(n, done));
 }
@@ -283,7 +266,6 @@ static void release(struct node *n)
     while (!list_empty(&x->attempts)) { /* whose work was still under way */
         attempt_free(LIST_ITEM(x->attempts.next, struct attempt, link));
     }
-    executor_workers_release(n);
     executor_removals_free(n);
     files_walk_free(x->walk);
     buf_release(&x->unfinished);
@@ -299,7 +281,6 @@ const struct node_part executor_part = {
     .look = look,
     .reload = reload,
     .member = guests_member,
-    .job = on_job,
     .job_gone = job_gone,
     .run_recovered = name_unfinished,
     .close = close_all,

@@ -74,8 +74,8 @@ size_t executor_running(const struct node *n);
 /* How long attempts have run here since this process started, all together. */
 uint64_t executor_busy_us(const struct node *n);
 const struct sandbox_hello *executor_hello(const struct node *n);
-/* Sets the gauges of disk, caches, devices and workers. */
-void executor_gauges(struct node *n);
+/* Sets the gauges of disk, caches and devices. */
+void executor_data_metrics(struct node *n);
 /* container_* of what runs. */
 void executor_metrics(struct node *n, struct buf *out);
 /* What was sampled of a run, as a JSON document. attempt 0: the last. */
@@ -97,6 +97,8 @@ int executor_dir_of(const struct node *n, const char *name);
 
 /* ---- workers ---- */
 
+extern const struct node_part executor_workers_part; /* right above executor_part */
+
 /* Writes an object for each worker of this node into an array that is open. job: empty for all
  * jobs. ended: the last ones that have ended, too. */
 void executor_workers_json(struct node *n, struct str job, bool ended, struct json_w *w);
@@ -107,6 +109,7 @@ bool executor_worker_json(struct node *n, struct ulid id, struct json_w *w);
 bool executor_worker_stop(struct node *n, struct ulid id);
 /* The worker's own log, as the stream SANDBOX_STDERR. -ENOENT: it has logged nothing. */
 int executor_worker_log(struct node *n, struct ulid id, struct sandbox_output **ret, struct err *e);
+void executor_workers_metrics(struct node *n); /* sets their gauges */
 /* What placement is told of them. */
 void executor_workers_tell(struct node *n, struct route_workers *ret);
 

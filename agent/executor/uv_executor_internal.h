@@ -38,6 +38,8 @@ struct report {
     size_t putting;          /* the number of the file that is being sent */
 };
 
+struct invocation;
+
 struct attempt {
     struct list link; /* executor.attempts */
     struct node *node;
@@ -83,6 +85,24 @@ struct disk_look {
     uint64_t bytes, busy_ms;
 };
 
+/* What the workers of this node hear of attempts and of the launcher. They are a part of their own
+ * (uv_workers_part.c), which stands on this one. */
+struct executor_workers_hooks {
+    int (*load)(struct node *n);     /* the launcher has said hello: their notes can be read */
+    void (*adopted)(struct node *n); /* it has told all that an earlier life left */
+    /* What it says of a sandbox. False: that is no worker's. */
+    bool (*started)(struct node *n, struct sandbox_started *s);
+    bool (*ended)(struct node *n, const struct sandbox_ended *s);
+    bool (*failed)(struct node *n, struct ulid id, int rc, const char *text);
+    /* Its image is ready: it waits for a worker instead of a sandbox, and gets an invocation. */
+    void (*join)(struct attempt *a);
+    void (*stop)(struct invocation *v);
+    void (*drop)(struct invocation *v); /* its attempt goes */
+    void (*poke)(struct node *n);       /* runs need room, or the node drains */
+    bool (*any)(const struct node *n);
+    bool (*knows)(const struct node *n, struct ulid id); /* it lives, or has ended lately */
+};
+
 struct executor {
     struct node *node;
     const struct executor_owner *owner;
@@ -92,6 +112,7 @@ struct executor {
     struct disk_look disk;
     struct learn *learn;
     struct executor_workers *workers;
+    const struct executor_workers_hooks *hooks;
     bool said_hello;
     struct sandbox_hello hello;
     struct sandbox_dns *dns; /* NULL once it is closed */
@@ -156,33 +177,6 @@ void attempt_hold_room(const struct attempt *a);
 void attempt_started(struct attempt *a, enum run_start how, int64_t at_us);
 void attempt_finish(struct attempt *a, const struct job_result *result);
 
-/* -- workers (uv_workers_internal.h names the files) -- */
-void executor_workers_start(struct node *n);
-int executor_workers_load(struct node *n); /* the notes of an earlier life */
-/* An unfinished run of an earlier life; the launcher has told all. */
-void executor_workers_recovered(struct node *n, const struct run *run);
-void executor_workers_adopted(struct node *n);
-void executor_workers_look(struct node *n); /* once a second */
-/* Something has changed that their rules go by: they are looked at soon. */
-void executor_workers_poke(struct node *n);
-/* The job's workers of lower revisions end. */
-void executor_workers_outdate(struct node *n, const char *job, uint32_t revision);
-void executor_workers_metrics(struct node *n);
-bool executor_has_workers(const struct node *n);
-bool executor_worker_is_known(const struct node *n, struct ulid id); /* it lives, or ended lately */
-void executor_workers_close(struct node *n);
-void executor_workers_release(struct node *n);
-/* What the launcher says. False: that sandbox is no worker's. */
-bool executor_worker_started(struct node *n, struct sandbox_started *s);
-bool executor_worker_ended(struct node *n, const struct sandbox_ended *s);
-bool executor_worker_failed(struct node *n, struct ulid id, int rc, const char *text);
-/* Its image is ready: it waits for a worker instead of a sandbox. */
-void attempt_join_pool(struct attempt *a);
-bool invocation_waits(const struct invocation *v); /* NULL does not */
-void invocation_stop(struct invocation *v);
-/* Its attempt goes. NULL is fine. */
-void invocation_drop(struct invocation *v);
-
 /* -- uv_guest.c -- */
 int guests_load(struct node *n);     /* at the start */
 void guests_adopted(struct node *n); /* the launcher has told all */
@@ -198,7 +192,6 @@ void guest_let_go(struct attempt *a);
 void executor_data_start(struct node *n);
 void executor_on_inventory(void *arg, struct json_doc *inventory);
 void executor_data_look(struct node *n); /* once a second */
-void executor_data_metrics(struct node *n);
 /* An attempt of an earlier life holds the disk and the devices that it has. */
 void attempt_adopt_data(struct attempt *a);
 /* What its end says of them, and what that teaches. r->detail may point into `detail` then. */

@@ -670,8 +670,8 @@ bool executor_is_drained(struct node *n)
     struct executor *x = n->executor;
     uint64_t now = loop_now_ms(n->loop);
 
-    executor_workers_poke(n); /* idle ones end now */
-    if (x->guests_live != 0 || executor_has_workers(n)) {
+    x->hooks->poke(n); /* idle workers end now */
+    if (x->guests_live != 0 || x->hooks->any(n)) {
         return false;
     }
     if (x->guests == 0) {

@@ -48,11 +48,6 @@ struct invocation *invocation_of(const struct executor_worker *w)
     return list_empty(&w->runs) ? NULL : LIST_ITEM(w->runs.next, struct invocation, link);
 }
 
-bool invocation_waits(const struct invocation *v)
-{
-    return v != NULL && v->stage == INVOCATION_WAITING;
-}
-
 static bool speaks_lambda(const struct invocation *v)
 {
     return v->worker->facts.speaks == JOB_SPEAKS_LAMBDA;

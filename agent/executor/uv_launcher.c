@@ -13,7 +13,7 @@ static void on_hello(void *arg, const struct sandbox_hello *h)
     if (!n->executor->said_hello) {
         n->executor->said_hello = true;
         executor_tell_room(n);
-        if (guests_load(n) != 0 || executor_workers_load(n) != 0) {
+        if (guests_load(n) != 0 || n->executor->hooks->load(n) != 0) {
             n->on_broken(n->arg, "the notes about workers and other nodes' runs could not be read");
         } else {
             n->executor->owner->hello(n);
@@ -73,7 +73,7 @@ static void on_started(void *arg, struct sandbox_started *s)
     struct node *n = arg;
 
     show_groups(n, s->rdt_free);
-    if (executor_worker_started(n, s)) {
+    if (n->executor->hooks->started(n, s)) {
         return;
     }
     struct attempt *a = attempt_of(n, s->run, s->attempt, s->adopted);
@@ -172,7 +172,7 @@ static void on_ended(void *arg, const struct sandbox_ended *s)
     struct job_result result;
 
     show_groups(n, s->rdt_free);
-    if (executor_worker_ended(n, s)) {
+    if (n->executor->hooks->ended(n, s)) {
         return;
     }
     struct attempt *a = attempt_of(n, s->run, s->attempt, s->adopted);
@@ -186,9 +186,11 @@ static void on_ended(void *arg, const struct sandbox_ended *s)
 
 static void on_failed(void *arg, struct ulid run, uint32_t attempt, int rc, const char *text)
 {
-    struct attempt *a = attempt_match(arg, run, attempt);
+    struct node *n = arg;
+    struct attempt *a = attempt_match(n, run, attempt);
 
-    if (executor_worker_failed(arg, run, rc, text) || a == NULL || a->stage != ATTEMPT_LAUNCHING) {
+    if (n->executor->hooks->failed(n, run, rc, text) || a == NULL ||
+        a->stage != ATTEMPT_LAUNCHING) {
         return;
     }
     if (rc == -ESTALE) {
@@ -218,7 +220,7 @@ static void on_adopted(void *arg)
 {
     struct node *n = arg;
 
-    executor_workers_adopted(n);
+    n->executor->hooks->adopted(n);
     n->executor->owner->adopted(n);
 }
 

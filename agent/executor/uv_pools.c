@@ -1,6 +1,5 @@
 /* Attempts find the pool of their key, and what the rules of agent/workers ask for is done. */
 #include <errno.h>
-#include <fcntl.h>
 
 #include "agent/executor/spec.h"
 #include "agent/executor/uv_workers_internal.h"
@@ -8,15 +7,9 @@
 #include "common/sys/sys.h"
 
 enum {
-    EMPTY_POOLS_MAX = 256, /* are kept for their init time, and for their schedules */
     SLOT_AGAIN_US = 20 * 1000,
     REFUSED_AGAIN_US = 250 * 1000,
 };
-
-static struct executor_pool *pool_at(struct list *pos)
-{
-    return LIST_ITEM(pos, struct executor_pool, rules.link);
-}
 
 static struct str key_of(const struct digest *key)
 {
@@ -96,7 +89,7 @@ struct executor_pool *executor_pool_of(struct node *n, const struct run *run, st
     return p;
 }
 
-static void pool_free(struct executor_pool *p)
+void executor_pool_free(struct executor_pool *p)
 {
     (void)map_remove(&workers_of(p->node)->pools, key_of(&p->key));
     worker_pool_release(&p->rules);
@@ -136,6 +129,9 @@ void attempt_join_pool(struct attempt *a)
 {
     struct node *n = a->node;
 
+    if (n->closing) {
+        return; /* the next start takes its run up */
+    }
     if (n->executor->hello.worker_slots == 0) {
         attempt_not_started(a, RUN_REASON_SANDBOX,
                             "this node has no slot for workers: raise its limit of open files");
@@ -239,11 +235,6 @@ void executor_workers_settle(struct node *n)
     timer_set(all, now);
 }
 
-static void on_settle(struct loop_defer *d)
-{
-    executor_workers_settle(CONTAINER_OF(d, struct executor_workers, settle)->node);
-}
-
 void executor_workers_poke(struct node *n)
 {
     if (!n->closing && !list_empty(&workers_of(n)->rules.pools)) {
@@ -277,7 +268,7 @@ static void worker_tick(struct executor_worker *w, uint64_t now, bool flush)
     }
 }
 
-static void on_timer(struct loop_timer *t)
+void executor_workers_on_timer(struct loop_timer *t)
 {
     struct executor_workers *all = CONTAINER_OF(t, struct executor_workers, timer);
     const uint64_t now = sys_mono_us();
@@ -291,107 +282,4 @@ static void on_timer(struct loop_timer *t)
         worker_tick(LIST_ITEM(pos, struct executor_worker, link), now, flush);
     }
     executor_workers_settle(all->node);
-}
-
-static void pool_look(struct executor_pool *p)
-{
-    struct node *n = p->node;
-    int64_t at_us = INT64_MAX;
-
-    if (!p->rules.stale && cluster_secrets_stamp(n, p->doc->job) != p->secrets) {
-        worker_pool_outdate(&p->rules);
-    }
-    if (p->scheduled && !p->rules.stale) {
-        BASE_TELL(n, next_firing, n, p->run.job, &at_us);
-        const int64_t now_us = sys_wall_us();
-        p->rules.due_us =
-            at_us == INT64_MAX || at_us <= now_us ? 0 : sys_mono_us() + (uint64_t)(at_us - now_us);
-    }
-}
-
-static bool memory_is_short(void)
-{
-    AUTO_BUF struct buf text = BUF_INIT(16384);
-
-    return sys_read_file(AT_FDCWD, "/proc/meminfo", 16383, &text, NULL) == 0 &&
-           sandbox_pool_pressed(buf_str(&text));
-}
-
-void executor_workers_look(struct node *n)
-{
-    struct executor_workers *all = workers_of(n);
-    size_t empty = 0;
-
-    LIST_EACH_SAFE (pos, &all->rules.pools) {
-        struct executor_pool *p = pool_at(pos);
-        if (worker_pool_is_empty(&p->rules) && (p->rules.stale || ++empty > EMPTY_POOLS_MAX)) {
-            pool_free(p);
-        } else {
-            pool_look(p);
-        }
-    }
-    all->rules.pressed = all->rules.len != 0 && memory_is_short();
-    executor_workers_poke(n);
-}
-
-/* ---- jobs change ---- */
-
-void executor_workers_outdate(struct node *n, const char *job, uint32_t revision)
-{
-    LIST_EACH (pos, &workers_of(n)->rules.pools) {
-        struct executor_pool *p = pool_at(pos);
-        if (strcmp(p->run.job, job) == 0 && p->run.revision < revision) {
-            worker_pool_outdate(&p->rules);
-            executor_workers_poke(n);
-        }
-    }
-}
-
-/* ---- start and end ---- */
-
-void executor_workers_start(struct node *n)
-{
-    struct executor_workers *all = base_new(sizeof *all, "the workers");
-
-    n->executor->workers = all;
-    all->node = n;
-    all->ids.node = n->id32;
-    workers_init(&all->rules);
-    map_init(&all->pools, SIZE_MAX, sys_random_u64(), sys_random_u64());
-    list_init(&all->live);
-    buf_init(&all->recovered, SIZE_MAX / 2);
-    loop_defer_init(&all->settle, on_settle);
-    loop_timer_init(&all->timer, &n->owner, on_timer);
-}
-
-bool executor_has_workers(const struct node *n)
-{
-    return workers_of(n)->rules.len != 0;
-}
-
-void executor_workers_close(struct node *n)
-{
-    struct executor_workers *all = workers_of(n);
-
-    LIST_EACH (pos, &n->executor->attempts) {
-        invocation_drop(LIST_ITEM(pos, struct attempt, link)->invocation);
-    }
-    while (!list_empty(&all->live)) {
-        executor_worker_close(LIST_ITEM(all->live.next, struct executor_worker, link));
-    }
-    loop_defer_cancel(&all->settle);
-    loop_timer_close(&all->timer);
-}
-
-void executor_workers_release(struct node *n)
-{
-    struct executor_workers *all = workers_of(n);
-
-    while (!list_empty(&all->rules.pools)) {
-        pool_free(pool_at(all->rules.pools.next));
-    }
-    map_release(&all->pools);
-    buf_release(&all->recovered);
-    mem_free(all->ended);
-    n->executor->workers = mem_free(all);
 }

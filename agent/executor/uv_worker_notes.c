@@ -103,6 +103,15 @@ void executor_note_remove(struct executor_worker *w)
 
 /* ---- the next life ---- */
 
+static void recovered_add(struct node *n, struct ulid id, uint32_t attempt)
+{
+    const struct executor_recovered r = { id, attempt };
+
+    if (attempt != 0 && buf_add(&workers_of(n)->recovered, &r, sizeof r) != 0) {
+        base_out_of_memory("the runs of an earlier life");
+    }
+}
+
 static void load_one(void *arg, const char *name, struct str text)
 {
     struct node *n = arg;
@@ -129,6 +138,7 @@ static void load_one(void *arg, const char *name, struct str text)
     w->note = note_open(w, 0);
     w->facts.init_us = head.init_us;
     w->facts.runs = head.runs;
+    recovered_add(n, head.run, head.attempt);
     sandbox_dir_name(id, 1, dir);
     (void)buf_add(&n->executor->unfinished, dir, sizeof dir);
     doc_unref(doc);
@@ -171,25 +181,23 @@ void executor_note_resume(struct executor_worker *w)
 
 void executor_workers_recovered(struct node *n, const struct run *run)
 {
-    struct executor_recovered r = { run->id, 0 };
+    uint32_t last = 0;
     char name[SANDBOX_DIR_CAP];
 
     if (run->state == RUN_RUNNING && run->start == RUN_START_WORKER &&
         base_is_self(n, str_of(run->node))) {
-        r.attempt = run->attempt;
+        last = run->attempt;
     }
     /* Its record may be behind by an attempt. */
     for (uint32_t attempt = run->attempt; attempt <= RUN_ATTEMPT_MAX; attempt++) {
         sandbox_dir_name(run->id, attempt, name);
         if (faccessat(n->dirs.answers, name, F_OK, 0) == 0) {
-            r.attempt = attempt;
+            last = attempt;
         } else if (attempt > run->attempt) {
             break;
         }
     }
-    if (r.attempt != 0 && buf_add(&workers_of(n)->recovered, &r, sizeof r) != 0) {
-        base_out_of_memory("the runs of an earlier life");
-    }
+    recovered_add(n, run->id, last);
 }
 
 /* Its exit record was written and the store has not heard of it; or nobody has it any more. What it
@@ -205,19 +213,19 @@ static void settle_run(struct node *n, struct executor_recovered r, bool was_han
     struct job_result result;
     char name[SANDBOX_DIR_CAP];
     uint64_t bytes = 0;
-    bool ended = false;
 
     if (sandbox_output_open(n->dirs.answers, r.id, r.attempt, &o, NULL) == 0) {
         struct sandbox_output_stat stat;
         struct sandbox_result kept;
         /* A power cut may have kept the record and not the output. */
-        ended = sandbox_output_result(o, &kept, NULL) == 0 &&
-                sandbox_output_stat(o, SANDBOX_STDOUT, &stat, NULL) == 0 &&
-                stat.readable == kept.stdout_kept;
+        const bool ended = sandbox_output_result(o, &kept, NULL) == 0 &&
+                           sandbox_output_stat(o, SANDBOX_STDOUT, &stat, NULL) == 0 &&
+                           stat.readable == kept.stdout_kept;
         end = ended ? kept : end;
+        was_handed = true;
         sandbox_output_free(o);
     }
-    struct attempt *a = ended || was_handed ? attempt_of(n, r.id, r.attempt, true) : NULL;
+    struct attempt *a = was_handed ? attempt_of(n, r.id, r.attempt, true) : NULL;
     if (a != NULL && a->stage == ATTEMPT_BACK) {
         spec_result_of(&end, &unmeasured, &result);
         result.usage.measured = 0;
@@ -245,7 +253,7 @@ void executor_workers_adopted(struct node *n)
         settle_run(n, r, true);
     }
     buf_release(&all->recovered);
-    /* Another node's run without an end begins anew by itself. */
+    /* Another node's run that no worker has had goes on by itself. */
     LIST_EACH_SAFE (pos, &n->executor->attempts) {
         const struct attempt *a = LIST_ITEM(pos, struct attempt, link);
         if (a->stage == ATTEMPT_BACK && !attempt_is_own(a) &&

@@ -47,8 +47,6 @@ struct executor_worker_facts {
     char detail[RUN_DETAIL_CAP];
 };
 
-struct invocation;
-
 struct executor_worker {
     struct worker rules;
     struct list link; /* executor_workers.live */
@@ -129,7 +127,7 @@ struct invocation {
     struct dial *dial;
 };
 
-/* A run of this node's queue that a worker of an earlier life had. */
+/* A run that a worker of an earlier life had. */
 struct executor_recovered {
     struct ulid id;
     uint32_t attempt;
@@ -144,6 +142,7 @@ struct executor_workers {
     struct buf recovered; /* struct executor_recovered, until the launcher has told all */
     struct loop_defer settle;
     struct loop_timer timer;
+    uint64_t looked_ms;                  /* at secrets, schedules and memory */
     uint64_t flush_us;                   /* when journals are written; 0: none has anything */
     struct executor_worker_facts *ended; /* a ring of WORKERS_ENDED_MAX; NULL: none has */
     size_t ended_len;                    /* of all that have */
@@ -154,12 +153,22 @@ static inline struct executor_workers *workers_of(const struct node *n)
     return n->executor->workers;
 }
 
+static inline struct executor_pool *pool_at(struct list *pos)
+{
+    return LIST_ITEM(pos, struct executor_pool, rules.link);
+}
+
 static inline const struct job_worker *worker_wishes(const struct executor_worker *w)
 {
     return &w->pool->doc->job->worker;
 }
 
 /* -- uv_pools.c -- */
+void attempt_join_pool(struct attempt *a);
+void executor_pool_free(struct executor_pool *p);
+/* Something has changed that the rules go by: they are looked at soon. */
+void executor_workers_poke(struct node *n);
+void executor_workers_on_timer(struct loop_timer *t);
 /* The pool of this run's key, known or new. */
 struct executor_pool *executor_pool_of(struct node *n, const struct run *run, struct doc *doc,
                                        uint64_t secrets);
@@ -173,6 +182,9 @@ void executor_workers_settle(struct node *n);
 void executor_workers_flush_soon(struct node *n);
 
 /* -- uv_worker.c -- */
+bool executor_worker_started(struct node *n, struct sandbox_started *s);
+bool executor_worker_ended(struct node *n, const struct sandbox_ended *s);
+bool executor_worker_failed(struct node *n, struct ulid id, int rc, const char *text);
 struct executor_worker *executor_worker_find(const struct node *n, struct ulid id);
 struct executor_worker *executor_worker_new(struct executor_pool *p, struct ulid id);
 void executor_worker_start(struct executor_pool *p);
@@ -193,6 +205,9 @@ void executor_worker_flush(struct executor_worker *w);
 int executor_worker_measure(struct executor_worker *w, struct telemetry_reading *ret);
 
 /* -- uv_worker_notes.c: what the next life of the agent needs -- */
+int executor_workers_load(struct node *n);
+void executor_workers_recovered(struct node *n, const struct run *run);
+void executor_workers_adopted(struct node *n);
 void executor_note_write(struct executor_worker *w);
 /* Says again whether it is ready and which run it has. */
 void executor_note_update(const struct executor_worker *w);
@@ -201,11 +216,14 @@ void executor_note_remove(struct executor_worker *w);
 void executor_note_resume(struct executor_worker *w);
 
 /* -- uv_worker_show.c -- */
+bool executor_worker_is_known(const struct node *n, struct ulid id);
 /* Keeps what is shown of a worker that has ended. */
 void executor_worker_remember(const struct executor_worker *w);
 
 /* -- uv_invocation.c -- */
 struct invocation *invocation_new(struct attempt *a);
+void invocation_stop(struct invocation *v);
+void invocation_drop(struct invocation *v); /* its attempt goes; NULL is fine */
 /* The first run that the worker has; NULL: none. */
 struct invocation *invocation_of(const struct executor_worker *w);
 void invocation_hand(struct invocation *v, struct executor_worker *w);

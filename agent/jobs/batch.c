@@ -231,7 +231,9 @@ int batch_run(struct str line, const struct job *job, const struct settings *set
     if (rc == 0) {
         *ret_differs = differs(json_root(doc));
         rc = job_parse(line, JOB_OVERRIDE, STR(""), job, settings, ret, problems, e);
-        rc = rc == -EINVAL && problems->for_worker ? -ENOTSUP : rc;
+        if (rc == -EINVAL && problems->for_worker) {
+            rc = e->code = -ENOTSUP;
+        }
     }
     mem_free(problems);
     return rc;

@@ -381,7 +381,8 @@ void node_metrics(struct node *n, struct buf *out)
     telemetry_gauge(n->metrics, TELEMETRY_QUEUE_OLDEST, TELEMETRY_NO_LABELS,
                     waits > 0 ? (uint64_t)waits : 0);
     member_metrics(n);
-    executor_gauges(n);
+    executor_data_metrics(n);
+    executor_workers_metrics(n);
     telemetry_metrics_write(n->metrics, out);
     executor_metrics(n, out);
     process_metrics(n, out);

@@ -69,6 +69,8 @@ static void tell_started(const struct sandbox_client *c, const struct message *m
                                  .kind = SANDBOX_CACHED,
                                  .started_wall_us = m->result.started_wall_us,
                                  .adopted = m->adopted,
+                                 .door_fd = -1,
+                                 .log_fd = -1,
                                  .dns_fd = -1,
                                  .dns_tcp_fd = -1 };
 

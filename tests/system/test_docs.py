@@ -90,7 +90,7 @@ def test_the_calls_of_jobs_md_run(node_with_image, paste, tmp_path):
 
 @needs_loop
 def test_the_data_examples_of_jobs_md_run(make_node, paste, tmp_path):
-    conf, *examples = sorted(blocks("packaging/JOBS.md", "## Data", "## Options of one run"),
+    conf, *examples = sorted(blocks("packaging/JOBS.md", "## Data", "## Workers"),
                              key=lambda b: not b.startswith("[volumes]"))
     (directory(tmp_path / "srv/data") / "a-data-set").touch()
     directory(tmp_path / "srv/shared", 5000)
@@ -111,6 +111,16 @@ def test_the_data_examples_of_jobs_md_run(make_node, paste, tmp_path):
     used = wait_for(lambda: node.cli("runs", "-q", "-j", "use").stdout.decode().strip())
     assert finish(node, used)["said"] == "42\n"
     assert finish(node, re.search(r"01\w{24}", devices)[0])["said"].startswith("nvidia.com/gpu=")
+
+
+def test_the_workers_of_jobs_md_run(node, paste):
+    python, shell = blocks("packaging/JOBS.md", "## Workers", "## Options of one run")
+    with open(os.path.join(ROOT, "tests/system/workers/loop.py"), encoding="utf-8") as f:
+        assert python in f.read()  # test_workers.py runs that file
+    image = next(b for b in blocks("README.md", "## The first jobs") if "agent push" in b)
+    p = paste(image.splitlines()[0] + "\n" + shell, AGENT_ADDR=node.addr)
+    assert p.returncode == 0 and b"HELLOAGAIN" in p.stdout, p
+    assert [w["runs"] for w in node.http("GET", "/v1/workers").json()["workers"]] == [2]
 
 
 def test_cluster_md_closes_a_cluster(paste, tmp_path):

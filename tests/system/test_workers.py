@@ -789,7 +789,7 @@ def test_a_call_cannot_change_a_running_program(job):
         assert r.status == 422 and next(iter(options)).encode() in r.body, (options, r.body)
     r = j.node.http("POST", f"/v1/jobs/{j.name}/batches", b'{"env": {"A": "1"}}\n',
                     {"Content-Type": "application/x-ndjson"})
-    assert (r.status, r.json()["code"], j.runs()) == (400, "invalid_options", [])
+    assert (r.status, r.json()["code"], j.runs()) == (422, "invalid_document", [])
     first = j.call()
     assert j.call(query=spec(labels={"a": "b"}, priority=80, timeout="1m")).worker == first.worker
 
@@ -882,3 +882,21 @@ def test_workers_that_died_with_the_node_are_replaced(make_node):
     assert j.call()["state"] == "succeeded"
     assert node.stop() == 0
     faults.assert_nothing_left(node)
+
+
+def test_a_backup_has_what_workers_answered(make_node, tmp_path):
+    node = make_node()
+    run = Job(node).call(n=7, lines=2)
+    assert node.stop() == 0
+    node.cli("backup", f"--node.data_dir={node.data}", tmp_path / "backup")
+    other = make_node(start=False, node__name=run["node"])
+    other.cli("restore", f"--node.data_dir={other.data}", "--node.user=nobody", tmp_path / "backup")
+    back = Run(other, other.start().run(run["id"]))
+    assert (back.answer["n"], back.log, back.worker) == (7, numbered("line", 2), run.worker)
+
+
+def test_a_handlers_error_reaches_the_caller_of_the_invoke_api(job):
+    j = job("node")
+    r = j.node.http("POST", f"/2015-03-31/functions/{j.name}/invocations", {"throw": "bad input"})
+    assert (r.status, r.headers["X-Amz-Function-Error"]) == (200, "Unhandled"), r.body
+    assert r.json()["errorMessage"] == "bad input" and r.json()["trace"]

@@ -1,0 +1,30 @@
+/* No job of a simulated cluster has a worker. These stand where the sockets of workers would, which
+ * need a real loop. */
+#include <stdlib.h>
+
+#include "agent/executor/uv_workers_internal.h"
+
+int lambda_start(struct executor_worker *w, int door)
+{
+    abort();
+}
+
+void lambda_close(struct executor_worker *w)
+{
+    abort();
+}
+
+void lambda_hand(struct invocation *v)
+{
+    abort();
+}
+
+void lambda_resume(struct invocation *v)
+{
+    abort();
+}
+
+void lambda_let_go(struct invocation *v)
+{
+    abort();
+}
