@@ -147,6 +147,13 @@ static uint64_t load_score(const struct route_candidate *c)
     return used * 1000000 / (c->slots != 0 ? c->slots : 1);
 }
 
+/* A node goes on naming a job whose workers have all ended: its wait is then a whole start. */
+static bool is_warm(const struct route_verdict *v)
+{
+    return v->warmth.source == ROUTE_WARMTH_NODE &&
+           (v->warmth.wait_us == 0 || v->warmth.wait_us < v->warmth.init_us);
+}
+
 /* Does the job have a worker somewhere, though none of its runs is measured yet? Its times are then
  * draws of the prior, seconds perhaps for a handler of 2 ms, and no reason to start another one. */
 static bool is_warm_but_unknown(const struct route_candidate *c, size_t n,
@@ -158,7 +165,7 @@ static bool is_warm_but_unknown(const struct route_candidate *c, size_t n,
         if (c[i].learned.runs > 0) {
             return false;
         }
-        warm = warm || v[i].warmth.source == ROUTE_WARMTH_NODE;
+        warm = warm || is_warm(&v[i]);
     }
     return warm;
 }
@@ -277,8 +284,7 @@ static ptrdiff_t worth_waiting(const struct route_request *req, const struct rou
  * sooner: a second worker would hold its memory for minutes. */
 static bool is_within_slack(const struct route_verdict *local, const struct route_verdict *best)
 {
-    const bool colder =
-        best->warmth.source == ROUTE_WARMTH_NODE && local->warmth.wait_us > best->warmth.wait_us;
+    const bool colder = is_warm(best) && local->warmth.wait_us > best->warmth.wait_us;
     const uint64_t slack = colder ? 0 : best->score_us / 100 * LOCAL_SLACK_PERCENT;
 
     return local->score_us <= add_sat(best->score_us, slack);

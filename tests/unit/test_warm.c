@@ -224,6 +224,8 @@ TEST(a_draw_of_the_prior_starts_no_second_worker)
         s.c[i].learned.runs = 0;
     }
     assert_int_equal(decide(&s), 2); /* but it says where the first one starts */
+    s.workers[1] = says(100, 100);
+    assert_int_equal(decide(&s), 2); /* and the next one, when the first has ended */
     s.workers[1] = says(100, 0);
     assert_int_equal(decide(&s), 1);
     assert_int_equal(s.d.basis, ROUTE_BASIS_WAIT);
