@@ -223,5 +223,11 @@ def test_a_worker_arrives_and_its_runs_outlive_their_owner(make_node, image_tar)
     run = faults.trigger(a, "echo", b'"slow"')
     faults.kill_both(a)
     wait_states(b, {"n0": "dead"})
-    wait_for(lambda: b.http("GET", f"/v1/runs/{run}").json().get("state") in ENDED, 60)
-    assert b.run(run)["start_kind"] == "worker" and faults.output(b, run) == b'"slow"'
+
+    def ended():
+        """the run has ended under its new owner"""
+        now = b.http("GET", f"/v1/runs/{run}").json()
+        return now if now.get("epoch") == 2 and now["state"] in ENDED else None
+    record = wait_for(ended, 60)
+    assert (record["state"], record["start_kind"]) == ("succeeded", "worker"), record
+    assert faults.output(b, run) == b'"slow"'

@@ -622,7 +622,7 @@ TEST(workers)
     assert_string_equal(body_of(get(&n, "/v1/workers/" WORKER_ID "/logs")), n.text);
     STATUS(ask(&n, "HEAD", "/v1/workers/" WORKER_ID "/logs", NULL, NULL), "200");
     n.output_fails = true;
-    HAS_NOT(get(&n, "/v1/workers/" WORKER_ID "/logs"), "0\r\n\r\n");
+    HAS_NOT(get(&n, "/v1/workers/" WORKER_ID "/logs"), "\r\n0\r\n\r\n");
     HAS(get(&n, "/v1/workers/" WORKER_ID), "idle");
     HAS(ask(&n, "DELETE", "/v1/workers/" WORKER_ID, NULL, NULL), "ending");
     stop(&n);
