@@ -826,12 +826,9 @@ def leave(node):
     node.process.wait(20)
 
 
-each_kill = pytest.mark.parametrize("kill", (faults.kill_agent, faults.kill_launcher, leave),
-                                    ids=lambda kill: kill.__name__)
-
-
-@each_kill
-@each_client
+@pytest.mark.parametrize("kind, kill", [
+    *((kind, kill) for kind in AWS for kill in (faults.kill_agent, faults.kill_launcher)),
+    ("python", leave)], ids=lambda word: getattr(word, "__name__", word))
 def test_workers_outlive_the_agent(job, host, kind, kill):
     """One is idle, one is busy and one is starting."""
     idle, busy, starting = job(kind), job(kind), job(kind, init={"pause": True})

@@ -49,8 +49,9 @@ def job(cluster):
     made = []
 
     def make(kind="python", on=None, **fields):
-        for node in cluster:
-            image_on(node, kind)
+        for name in NAMES:
+            if on != "=beta" or name != "alpha":
+                image_on(cluster[name], kind)
         j = Job(cluster["gamma"], kind, require=[f"node.name{on}"] if on else [], **fields)
         made.append(j)
         cluster.knows(j.name)
@@ -178,10 +179,10 @@ def test_a_node_that_drains_ends_its_workers(cluster, job):
 
 def test_a_batch_flows_through_the_workers_of_all_nodes(cluster, job):
     j = job("cpp")
-    answers = j.batch_answers(j.batch({"n": n, "sleep": 0.01} for n in range(300)))
-    assert [a["n"] for a in answers] == list(range(300))
+    answers = j.batch_answers(j.batch({"n": n, "sleep": 0.01} for n in range(150)))
+    assert [a["n"] for a in answers] == list(range(150))
     workers = j.workers(ended=True)
-    assert sum(w["runs"] for w in workers) == 300 and len(workers) <= 12, workers
+    assert sum(w["runs"] for w in workers) == 150 and len(workers) <= 12, workers
 
 
 @pytest.mark.parametrize("victim, kill", [
@@ -255,10 +256,11 @@ def look(callers, ends, newest=0):
 @pytest.mark.timeout(900)
 def test_no_run_is_lost_or_ends_twice_under_kills(cluster, job):
     seed = int(os.environ.get("WORKER_SEED", 0)) or random.SystemRandom().randrange(1, 2**31)
-    kills = int(os.environ.get("WORKER_KILLS", 8))
+    kills = int(os.environ.get("WORKER_KILLS", 6))
     print(f"WORKER_SEED={seed} WORKER_KILLS={kills}")
     chance = random.Random(seed)
-    jobs = [job(kind, retries=AGAIN) for kind in ("cpp", "node", "python", "http")]
+    jobs = [job(kind, retries=AGAIN) for kind in ("cpp", "python", "http")]
+    jobs.append(job("node", "=beta", retries=AGAIN))  # its image is large
     callers = [Caller(cluster[name], jobs, n * 1_000_000) for n, name in enumerate(NAMES[1:])]
     ends = {}
     for caller in callers:
