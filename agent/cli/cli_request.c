@@ -407,6 +407,12 @@ int cli_run_exit(const struct json *run, struct buf *why)
         return 128 + (int)signal;
     }
     if (has_code && str_eqs(reason, "exit")) {
+        /* A program says its errors itself. A worker's are in the record, also when it never ran.
+         */
+        if (cli_json_str(run, "detail").n != 0 &&
+            (!cli_json_null(run, "worker") || cli_json_null(run, "started_at"))) {
+            why_of(run, "failed", why);
+        }
         return (int)code; /* the program's own, 126 and 127 of a shell among them */
     }
     if (str_eqs(reason, "image") && (code == 126 || code == 127)) {

@@ -78,11 +78,15 @@ struct executor_pool *executor_pool_of(struct node *n, const struct run *run, st
     }
     struct executor_pool *known = map_get(&workers_of(n)->pools, key_of(&key));
     struct executor_pool *p = known != NULL ? known : pool_new(n, &key, doc);
+    const struct run_limits before = p->run.limits;
     p->run = *run;
+    if (p->rules.waiting != 0 && before.memory_bytes > run->limits.memory_bytes) {
+        p->run.limits = before; /* a run that still waits may need that much */
+    }
     p->secrets = secrets;
     p->scheduled = p->scheduled || run->trigger == RUN_TRIGGER_SCHEDULE;
     p->rules.size =
-        (struct worker_size){ room_reserve_of(&run->limits), room_disk_of(&run->limits) };
+        (struct worker_size){ room_reserve_of(&p->run.limits), room_disk_of(&p->run.limits) };
     if (known == NULL) {
         pool_follow(p);
     }
@@ -125,6 +129,17 @@ void executor_pool_refused(struct executor_pool *p, int rc, const char *why)
     }
 }
 
+/* A run that is tried again with more memory does not meet the old limit a second time. */
+static void retire_smaller(const struct executor_pool *p, const struct run *run)
+{
+    LIST_EACH (pos, &p->rules.workers) {
+        struct executor_worker *w = LIST_ITEM(pos, struct executor_worker, rules.link);
+        if (run->attempt > 1 && w->limits.memory_bytes <= run->limits.memory_bytes / 2) {
+            worker_retire(&w->rules, WORKER_FULL);
+        }
+    }
+}
+
 void attempt_join_pool(struct attempt *a)
 {
     struct node *n = a->node;
@@ -139,6 +154,7 @@ void attempt_join_pool(struct attempt *a)
     }
     struct executor_pool *p =
         executor_pool_of(n, &a->run, a->doc, cluster_secrets_stamp(n, a->doc->job));
+    retire_smaller(p, &a->run);
     supply_want_started(a->image);
     worker_wait_begin(&invocation_new(a)->wait, &p->rules, sys_mono_us());
     executor_workers_poke(n);

@@ -75,8 +75,14 @@ static uint64_t grow_after(const struct runs_core *c, const struct job_event *ev
         !job_core_run(c->jobs, ev->id, &run) || !run.limits.memory_learned) {
         return 0;
     }
-    uint64_t here = route_size_grow(run.limits.memory_bytes, room_size_of(c->room)->memory_bytes);
-    return here != 0 ? here : route_size_grow(run.limits.memory_bytes, runs_core_largest(c));
+    /* Its worker may have had a higher limit than the run asked for. */
+    const struct run_usage *used = &ev->result->usage;
+    const uint64_t killed =
+        !ulid_is_zero(used->worker.id) && used->memory_peak_bytes > run.limits.memory_bytes
+            ? used->memory_peak_bytes
+            : run.limits.memory_bytes;
+    uint64_t here = route_size_grow(killed, room_size_of(c->room)->memory_bytes);
+    return here != 0 ? here : route_size_grow(killed, runs_core_largest(c));
 }
 
 static void job_event(struct runs_core *c, const struct job_event *ev, struct runs_effects *fx)

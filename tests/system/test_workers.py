@@ -897,3 +897,21 @@ def test_a_handlers_error_reaches_the_caller_of_the_invoke_api(job):
     r = j.node.http("POST", f"/2015-03-31/functions/{j.name}/invocations", {"throw": "bad input"})
     assert (r.status, r.headers["X-Amz-Function-Error"]) == (200, "Unhandled"), r.body
     assert r.json()["errorMessage"] == "bad input" and r.json()["trace"]
+
+
+def test_a_learned_limit_that_is_too_low_grows_for_the_run_that_needs_it(job):
+    """The first worker has the default limit and teaches a lower one, which the second one gets."""
+    j = job(memory=None)
+    first = j.call()
+    j.stop(first.worker)
+    j.await_worker("ended", first.worker)
+    small = j.call()
+    assert small["limits"]["memory_bytes"] < 64 << 20
+    large = j.call(allocate=100)
+    assert large["state"] == "succeeded" and 1 < large["attempt"] <= 5, large
+
+
+def test_the_client_says_why_a_worker_failed_its_run(job):
+    j = job()
+    p = j.node.cli("submit", j.name, "--wait", "-d", '{"silent": true}', check=False)
+    assert p.returncode == 1 and b"failed: no answer" in p.stderr, p
