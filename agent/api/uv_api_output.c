@@ -588,8 +588,10 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
         return;
     }
     if (!f->changed) {
+        struct run here; /* the owner asks for one attempt, whose end only this node may know */
         f->latest = run->attempt;
-        f->run_ended = run_is_ended(run);
+        f->run_ended =
+            run_is_ended(f->guest && executor_guest(c->api->node, f->id, &here) ? &here : run);
     }
     f->attempt = f->attempt_given ? f->attempt : run->attempt;
     c->on_stop = follow_stop;

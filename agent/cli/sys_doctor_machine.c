@@ -183,6 +183,7 @@ static void ids_row(struct cli_doctor *d, const struct settings *s)
     static const char *const files[] = { "/etc/subuid", "/etc/subgid" };
     uint64_t base = s->sandbox.uid_base;
     uint64_t slots = s->node.slots != 0 ? s->node.slots : SLOTS_GUESS;
+    slots += slots + settings_idle_workers(s, slots); /* workers have their own */
     uint64_t len = (slots + 1) * IDS_PER_SLOT;
     for (size_t i = 0; i < ARRAY_LEN(files); i++) {
         AUTO_BUF struct buf text = BUF_INIT(1024 * 1024);

@@ -60,7 +60,6 @@ bool executor_take_over(struct node *n, const struct run *run);
 void executor_offered(struct node *n, struct query *q, struct str from, struct str body);
 void executor_cancelled(struct node *n, struct query *q, struct str from, struct str body);
 void executor_checked(struct node *n, struct query *q, struct str from, struct str body);
-void executor_probed(struct node *n, struct query *q);
 /* Answers a question of another node, with this one's load. */
 void executor_say(struct query *q, enum peer_says says);
 

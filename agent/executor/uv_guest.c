@@ -56,35 +56,17 @@ bool executor_guest(struct node *n, struct ulid run, struct run *ret)
     return true;
 }
 
-static void say_with(struct query *q, enum peer_says says, const struct room_load *load)
-{
-    const struct peer_answer a = { .says = says,
-                                   .slots_free = load->slots_free,
-                                   .memory_free_bytes = load->memory_free_bytes,
-                                   .wait_us = load->wait_us };
-
-    peer_answer_write(&q->text, &a);
-    query_text(q);
-}
-
 void executor_say(struct query *q, enum peer_says says)
 {
     struct room_load load;
 
     room_load_of(q->node->executor->room, loop_now_ms(q->node->loop), &load);
-    say_with(q, says, &load);
-}
-
-void executor_probed(struct node *n, struct query *q)
-{
-    struct room_load load;
-
-    room_load_of(n->executor->room, loop_now_ms(n->loop), &load);
-    say_with(q,
-             load.draining          ? PEER_SAYS_DRAINING
-             : load.slots_free == 0 ? PEER_SAYS_BUSY
-                                    : PEER_SAYS_TAKEN,
-             &load);
+    const struct peer_answer a = { .says = says,
+                                   .slots_free = load.slots_free,
+                                   .memory_free_bytes = load.memory_free_bytes,
+                                   .wait_us = load.wait_us };
+    peer_answer_write(&q->text, &a);
+    query_text(q);
 }
 
 /* ---- notes ---- */

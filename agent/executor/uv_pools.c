@@ -154,6 +154,10 @@ void attempt_join_pool(struct attempt *a)
     }
     struct executor_pool *p =
         executor_pool_of(n, &a->run, a->doc, cluster_secrets_stamp(n, a->doc->job));
+    if (p->failure.result.reason == SANDBOX_OOM &&
+        a->run.limits.memory_bytes > p->failure.memory_bytes) {
+        p->rules.paused_until_us = 0; /* the last start failed for a reason that is gone */
+    }
     retire_smaller(p, &a->run);
     supply_want_started(a->image);
     worker_wait_begin(&invocation_new(a)->wait, &p->rules, sys_mono_us());

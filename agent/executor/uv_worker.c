@@ -387,6 +387,7 @@ static void failure_keep(struct executor_worker *w, const struct sandbox_result 
     buf_release(&f->output);
     buf_release(&f->log);
     *f = w->starting;
+    f->memory_bytes = w->limits.memory_bytes;
     spec_worker_failure(r, w->starting.result.text, worker_wishes(w), &f->result);
     w->starting.output = w->starting.log = BUF_INIT(0);
     telemetry_count(w->pool->node->metrics, TELEMETRY_WORKER_STARTS_TOTAL,

@@ -16,8 +16,9 @@ enum { INVOCATION_ERROR_MAX = 1024 * 1024 }; /* of an error that is read for its
 /* Why the last worker of a pool did not become ready: what its runs are told. */
 struct executor_failure {
     struct sandbox_result result;
-    struct buf output; /* what it posted to init/error */
-    struct buf log;    /* the end of what it wrote */
+    uint64_t memory_bytes; /* its limit */
+    struct buf output;     /* what it posted to init/error */
+    struct buf log;        /* the end of what it wrote */
 };
 
 struct executor_pool {

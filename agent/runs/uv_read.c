@@ -63,6 +63,9 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
     struct run here;
 
     if (status == -ENOENT && executor_guest(q->node, q->id, &here)) {
+        if (run_is_ended(&here)) {
+            run_before_end(&here); /* only its owner can say whether that attempt was the last */
+        }
         answer_run(q, 0, &here);
     } else if (status == -ENOENT && !q->node->closing) {
         base_asked(job_store_get_copy(q->node->store, q->id, on_copy, q));

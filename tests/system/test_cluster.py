@@ -496,6 +496,19 @@ def test_an_image_outlives_the_only_node_that_it_was_pushed_to(own_cluster):
         assert x.cli("submit", "--wait", "once:1", "cat", "/f").stdout == b"x" * 9999
 
 
+def test_an_executor_tells_no_end_that_the_owner_has_not_taken(own_cluster):
+    """An heir may never hear of that end, and execute the run again."""
+    c = own_cluster(store__replicas=1)
+    a, b = c["alpha"], c["beta"]
+    run = running(a, faults.PAUSE, "beta")
+    faults.kill_all_but_sandboxes(a)
+    faults.go_on([b])
+    wait_until("beta cannot hand the end over", lambda: "is not taken by 'alpha'" in b.log())
+    r = b.http("GET", f"/v1/runs/{run}")
+    assert (r.status, r.json()["state"]) == (200, "running"), r.body
+    assert a.start().wait_run(run)["state"] == "succeeded"
+
+
 def test_the_executors_agent_restarts_and_the_run_goes_on(own_cluster):
     c = own_cluster()
     b, g = c["beta"], c["gamma"]

@@ -83,6 +83,29 @@ def test_an_egress_list_of_names(node):
     assert got == [f"{OPEN4} 80 from {NODE4}", "no", f"{OPEN4} 80 from {NODE4}", "no"]
 
 
+def test_a_worker_has_its_jobs_network_and_keeps_it_over_a_restart(lab, image_tar):
+    loop = f"""api=http://$AWS_LAMBDA_RUNTIME_API/2018-06-01/runtime/invocation
+        while :; do
+            wget -qS -O /dev/null $api/next 2> /tmp/head || continue
+            id=$(awk '/Aws-Request-Id/ {{ print $2 }}' /tmp/head)
+            ({dial('four.test')}; {dial('other.test')}) > /tmp/out
+            wget -q -O /dev/null --post-file /tmp/out $api/$id/response
+        done"""
+    job = {"name": "w", "image": IMAGE, "worker": "lambda", "command": ["sh", "-c", loop],
+           "network": "nat", "egress": ["four.test:80"]}
+    reached = [f"{OPEN4} 80 from {NODE4}", "no"]
+    with lab_node(lab, image_tar, node__slots=1) as n:
+        n.cli("apply", "-f", "-", stdin=json.dumps(job).encode())
+        for restart in False, True:
+            if restart:
+                n.kill()
+                n.start()
+            assert n.cli("submit", "w", "--wait").stdout.decode().splitlines() == reached
+            assert n.sh(dial("four.test")) == reached[:1]  # a run beside it
+        workers = json.loads(n.cli("workers", "--all", "-o", "json").stdout)["workers"]
+        assert [w["runs"] for w in workers] == [2], workers
+
+
 def test_nothing_is_open_before_it_is_asked_for(node):
     got = node.sh(f"{dial(OPEN4)}; nslookup four.test >/dev/null; {dial(OPEN4)}",
                   "--egress", "four.test:80")

@@ -5,6 +5,7 @@ import concurrent.futures
 import http.client
 import json
 import os
+import re
 import signal
 import time
 
@@ -14,6 +15,7 @@ import faults
 import lab_image
 import lambda_images
 from conftest import wait_until
+from data_jobs import needs_loop
 from worker_jobs import (BUILD, SLOTS, Job, Run, as_uuid, await_pause, finish, image_on, metric,
                          numbered, restart, seconds, spec)
 from worker_jobs import host, job  # noqa: F401 (fixtures)
@@ -915,3 +917,17 @@ def test_the_client_says_why_a_worker_failed_its_run(job):
     j = job()
     p = j.node.cli("submit", j.name, "--wait", "-d", '{"silent": true}', check=False)
     assert p.returncode == 1 and b"failed: no answer" in p.stderr, p
+
+
+def test_a_start_that_needs_more_memory_than_the_default_gets_it(make_node):
+    node = make_node(sandbox__memory="16MiB")
+    run = Job(node, init={"allocate": 200}, memory=None).call()
+    assert run["state"] == "succeeded" and run["limits"]["memory_bytes"] == 256 << 20, run
+
+
+@needs_loop
+def test_a_worker_keeps_its_disk_and_its_cache(job):
+    j = job(disk={"size": "64MiB", "on": "disk"},
+            mounts=[{"cache": "c", "at": "/c", "size": "8MiB"}])
+    first, second = j.call(leave="a"), j.call(read="/proc/mounts")
+    assert second.worker == first.worker and re.search(r" /c ext4 ", second.output.decode())

@@ -39,4 +39,33 @@ try "kill -9 of the agent process" 'kill -9 "$(agent_process)"'
 # shellcheck disable=SC2154 # set by start_agent
 try "kill -9 of the launcher" 'kill -9 $agent_pid; sleep 1; start_agent'
 try "kill -9 of both" 'kill -9 $agent_pid "$(agent_process)"; sleep 1; start_agent'
+
+# A worker: measured run by run, and reached again by the next launcher.
+cat >/tmp/w.yaml <<'END'
+name: w
+image: lab/busybox:1
+worker: lambda
+command:
+  - sh
+  - -c
+  - |
+    api=http://$AWS_LAMBDA_RUNTIME_API/2018-06-01/runtime/invocation
+    while :; do
+      wget -qS -O /tmp/in $api/next 2> /tmp/head || continue
+      id=$(awk '/Aws-Request-Id/ { print $2 }' /tmp/head)
+      cat /tmp/in >> /tmp/all
+      wget -q -O /dev/null --post-file /tmp/all $api/$id/response
+    done
+END
+check "worker: apply" agent apply -f /tmp/w.yaml
+equal "worker: first run" a "$(agent submit w --wait -d a)"
+run=$(submit w -d b)
+ended "$run" 20
+equal "worker: second run" ab "$(agent output "$run")"
+check "worker: measured" test "$(field memory_peak_bytes <"/tmp/$run")" -gt 0
+kill -9 "$agent_pid"
+sleep 1
+start_agent
+equal "worker: after kill -9" abc "$(agent submit w --wait -d c)"
+stop_agent
 echo DONE
