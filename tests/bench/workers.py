@@ -253,6 +253,7 @@ def measure(agent: Agent, language: Language, rounds: int) -> dict[str, float]:
                 time.sleep(0.05)  # the node prepares its next sandbox
                 note(name, timed(call))
             note("init", agent.workers(new)[0]["init_seconds"] * 1000)
+            os.sync()  # or each durable run waits for what podman and the images have written
             for name, call in list(hot.items()) * 30:
                 time.sleep(0.003)
                 ms = timed(call, None if name == "true" else ANSWER)
@@ -367,8 +368,8 @@ def room(binary: str, language: Language, rounds: int) -> dict[str, float]:
 
 
 def after_idling(agent: Agent, names: list[str], seconds: int) -> dict[str, dict[str, float]]:
-    """One payload before the wait and one after it, for each language. Each follows a `true`, so
-    that the node itself is awake."""
+    """The median before the wait and one payload after it, for each language. Each follows a
+    `true`, so that the node itself is awake."""
     def each() -> list[float]:
         took = []
         for name in names:
@@ -376,7 +377,8 @@ def after_idling(agent: Agent, names: list[str], seconds: int) -> dict[str, dict
             time.sleep(0.003)
             took.append(timed(lambda name=name: agent.call(f"{name}-warm")))
         return took
-    before = [each() for _ in range(3)][-1]
+    os.sync()
+    before = [statistics.median(took) for took in zip(*(each() for _ in range(9)))]
     time.sleep(seconds)
     rows = {n: {"before": a, "after": b} for n, a, b in zip(names, before, each())}
     print(f"{f'after {seconds} s idle, to before (goal: 2)':<42}" + "".join(
