@@ -136,14 +136,15 @@ int room_adopt_data(struct room *r, struct ulid run, uint64_t disk_bytes, struct
     return 0;
 }
 
-int room_equip(struct room *r, struct ulid run, uint64_t disk_bytes, const struct needs *needs)
+int room_equip(struct room *r, struct ulid run, uint64_t disk_bytes, const struct needs *needs,
+               struct str job)
 {
     AUTO_BUF struct buf devices = BUF_INIT(SANDBOX_DEVICES_MAX);
 
     if (room_devices_of(r, run) != NULL || (disk_bytes == 0 && needs == NULL)) {
         return 0;
     }
-    if (stock_choose(r->stock, needs, &devices) != 0) {
+    if (stock_choose(r->stock, needs, job, &devices) != 0) {
         return -EBUSY;
     }
     return buf_error(&devices) != 0 ? -ENOMEM
@@ -155,7 +156,7 @@ int room_hold_for(struct room *r, struct ulid run, uint32_t attempt,
 {
     int rc = room_hold(r, run, attempt, req->memory_bytes, room_cache_of(req));
 
-    if (rc == 0 && (rc = room_equip(r, run, req->disk_bytes, req->needs)) != 0) {
+    if (rc == 0 && (rc = room_equip(r, run, req->disk_bytes, req->needs, req->job)) != 0) {
         (void)room_give_back(r, run, attempt);
     }
     return rc;
@@ -253,7 +254,7 @@ struct route_candidate room_candidate(const struct room *r, const struct route_r
     };
 
     if (req != NULL && req->needs != NULL) {
-        c.devices_taken = (uint8_t)stock_choose(r->stock, req->needs, NULL);
+        c.devices_taken = (uint8_t)stock_choose(r->stock, req->needs, req->job, NULL);
     }
     facts_class_tell(&r->class_of, &c);
     return c;

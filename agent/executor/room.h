@@ -51,7 +51,8 @@ int room_hold(struct room *r, struct ulid run, uint32_t attempt, uint64_t memory
 int room_hold_for(struct room *r, struct ulid run, uint32_t attempt,
                   const struct route_request *req);
 /* Gives a run that holds room its disk and free devices, unless it has them. -EBUSY, -ENOMEM. */
-int room_equip(struct room *r, struct ulid run, uint64_t disk_bytes, const struct needs *needs);
+int room_equip(struct room *r, struct ulid run, uint64_t disk_bytes, const struct needs *needs,
+               struct str job);
 /* A run that holds room has had this disk and these devices since an earlier life. -ENOMEM. */
 int room_adopt_data(struct room *r, struct ulid run, uint64_t disk_bytes, struct str devices);
 const char *room_devices_of(const struct room *r, struct ulid run); /* NULL: none */

@@ -55,7 +55,7 @@ int spec_context(const struct run *run, const struct job *job, struct buf *out);
 
 /* Runs with the same key can share a worker. secrets: a number that changes with them. -ENOMEM. */
 int spec_worker_key(const struct run *run, const struct job *job, uint64_t secrets,
-                    struct digest *ret);
+                    struct str devices, struct digest *ret);
 /* Appends its variables, each with its NUL. */
 void spec_worker_env(const struct spec_input *in, const struct image_strv *argv, struct buf *out);
 void spec_worker_make(const struct spec_input *in, struct sandbox_spec *s);

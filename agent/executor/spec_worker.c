@@ -9,7 +9,7 @@
 enum { GRACE_MAX_MS = 1000 };
 
 int spec_worker_key(const struct run *run, const struct job *job, uint64_t secrets,
-                    struct digest *ret)
+                    struct str devices, struct digest *ret)
 {
     AUTO_BUF struct buf text = BUF_INIT(2 * JOB_TEXT_MAX);
     char image[DIGEST_TEXT_CAP];
@@ -22,9 +22,9 @@ int spec_worker_key(const struct run *run, const struct job *job, uint64_t secre
     words.policy = (struct run_policy){ .priority = 0 };
     words.callbacks = words.triggers = NULL;
     job_to_wire(&words, &text);
-    (void)buf_addf(&text, " %" PRIu32 " %s %" PRIu64 " %s", run->revision,
+    (void)buf_addf(&text, " %" PRIu32 " %s %" PRIu64 " %s %.*s", run->revision,
                    digest_format(&run->image_digest, image), secrets,
-                   job->worker.per_key ? run->profile : "");
+                   job->worker.per_key ? run->profile : "", STR_ARG(devices));
     return buf_error(&text) != 0 ? -ENOMEM : digest_of(DIGEST_SHA256, text.data, text.len, ret);
 }
 

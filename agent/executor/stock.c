@@ -164,14 +164,27 @@ static bool is_of(const struct unit *u, const struct needs_device *d)
     return stock_unit_is_usable(u) && str_eqs(stock_unit_kind(u), d->kind);
 }
 
-static bool choose_any(const struct stock *s, const struct needs_device *d, bool chosen[UNITS_MAX])
+/* The job's own worker has its model loaded there; another job's would have to end. */
+static bool is_better(const struct unit *a, const struct unit *b, struct str job)
+{
+    const int rank_a = a->workers == 0 ? 1 : str_eqs(job, a->worker_job) ? 0 : 2;
+    const int rank_b = b->workers == 0 ? 1 : str_eqs(job, b->worker_job) ? 0 : 2;
+
+    if (rank_a != rank_b) {
+        return rank_a < rank_b;
+    }
+    return rank_a == 0 ? a->used > b->used : a->used < b->used;
+}
+
+static bool choose_any(const struct stock *s, const struct needs_device *d, struct str job,
+                       bool chosen[UNITS_MAX])
 {
     for (uint32_t n = 0; n < d->count; n++) {
         const struct unit *best = NULL;
         for (size_t i = 0; i < s->units_len; i++) {
             const struct unit *u = &s->units[i];
             if (is_of(u, d) && u->holds == 0 && !chosen[i] &&
-                (best == NULL || u->used < best->used)) {
+                (best == NULL || is_better(u, best, job))) {
                 best = u;
             }
         }
@@ -206,12 +219,13 @@ static bool choose_named(const struct stock *s, const struct needs_device *d,
     return true;
 }
 
-size_t stock_choose(const struct stock *s, const struct needs *n, struct buf *ret)
+size_t stock_choose(const struct stock *s, const struct needs *n, struct str job, struct buf *ret)
 {
     bool chosen[UNITS_MAX] = { false };
 
     for (size_t i = 0; n != NULL && i < n->devices_len; i++) {
-        if (!choose_any(s, &n->devices[i], chosen) || !choose_named(s, &n->devices[i], chosen)) {
+        if (!choose_any(s, &n->devices[i], job, chosen) ||
+            !choose_named(s, &n->devices[i], chosen)) {
             return i + 1;
         }
     }
@@ -221,6 +235,21 @@ size_t stock_choose(const struct stock *s, const struct needs *n, struct buf *re
         }
     }
     return 0;
+}
+
+void stock_worker(struct stock *s, struct str devices, struct str job, bool has)
+{
+    struct str id;
+
+    while (str_split(&devices, ',', &id)) {
+        struct unit *u = unit_of(s, id);
+        if (u != NULL && has) {
+            u->workers++;
+            (void)str_copy(u->worker_job, sizeof u->worker_job, job);
+        } else if (u != NULL && u->workers != 0) {
+            u->workers--;
+        }
+    }
 }
 
 void stock_hold(struct stock *s, uint64_t disk_bytes, struct str devices)

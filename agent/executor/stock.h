@@ -30,9 +30,12 @@ const struct route_stock *stock_free_now(const struct stock *s);
 
 /* ---- holding ---- */
 
-/* Chooses free devices for the needs, the longest unused first, and appends their names. Returns 0,
- * or 1 and the index of the kind that cannot be had now. Holds nothing. ret may be NULL. */
-size_t stock_choose(const struct stock *s, const struct needs *n, struct buf *ret);
+/* Chooses free devices for the needs, first those that the job's workers have, then the longest
+ * unused of those without a worker, and appends their names. Returns 0, or 1 and the index of the
+ * kind that cannot be had now. Holds nothing. ret may be NULL. */
+size_t stock_choose(const struct stock *s, const struct needs *n, struct str job, struct buf *ret);
+/* A worker of the job has these devices open from now on, or no longer. They stay free for runs. */
+void stock_worker(struct stock *s, struct str devices, struct str job, bool has);
 /* Holds, without asking whether it is free; and gives the same back. */
 void stock_hold(struct stock *s, uint64_t disk_bytes, struct str devices);
 void stock_give_back(struct stock *s, uint64_t disk_bytes, struct str devices);

@@ -15,8 +15,10 @@ struct unit {
     char id[2 * NEEDS_NAME_CAP];
     const struct json *device; /* in the inventory; NULL: it has gone */
     unsigned holds;
-    uint64_t used;          /* the stock's clock */
-    uint64_t rest_until_ms; /* 0: it does not rest */
+    unsigned workers;                /* that have it open, whether they have a run or not */
+    char worker_job[NEEDS_NAME_CAP]; /* of the last of them */
+    uint64_t used;                   /* the stock's clock */
+    uint64_t rest_until_ms;          /* 0: it does not rest */
     unsigned failed_len;
     char failed[UNIT_FAILS - 1][NEEDS_NAME_CAP]; /* jobs, since the last success */
 };

@@ -227,8 +227,13 @@ static bool may_begin(struct attempt *a)
         return false;
     }
     /* An attempt of an earlier life that had not begun holds none so far. */
-    if (room_equip(n->executor->room, a->run.id, room_disk_of(&a->run.limits),
-                   a->doc->job->needs) != 0) {
+    if (room_equip(n->executor->room, a->run.id, room_disk_of(&a->run.limits), a->doc->job->needs,
+                   str_of(a->run.job)) != 0) {
+        attempt_not_started(a, RUN_REASON_NONE, "");
+        return false;
+    }
+    if (!n->executor->hooks->clear(a)) {
+        a->slotless = true; /* the queue hears of room when that worker has gone */
         attempt_not_started(a, RUN_REASON_NONE, "");
         return false;
     }

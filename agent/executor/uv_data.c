@@ -98,21 +98,32 @@ void executor_data_start(struct node *n)
 
 /* ---- attempts ---- */
 
-void attempt_adopt_data(struct attempt *a)
+void executor_devices_read(const struct node *n, struct ulid id, uint32_t attempt, struct buf *out)
 {
-    AUTO_BUF struct buf devices = BUF_INIT(SANDBOX_DEVICES_MAX);
     char path[SANDBOX_DIR_CAP + 16];
     char dir[SANDBOX_DIR_CAP];
 
-    sandbox_dir_name(a->run.id, a->run.attempt, dir);
+    sandbox_dir_name(id, attempt, dir);
     (void)snprintf(path, sizeof path, "%s/devices", dir);
-    (void)sys_read_file(a->node->dirs.runs, path, SANDBOX_DEVICES_MAX, &devices, NULL);
+    (void)sys_read_file(n->dirs.runs, path, SANDBOX_DEVICES_MAX, out, NULL);
+}
+
+void attempt_hold_data(struct attempt *a, struct str devices)
+{
     if (room_adopt_data(a->node->executor->room, a->run.id, room_disk_of(&a->run.limits),
-                        buf_str(&devices)) == -ENOMEM) {
+                        devices) == -ENOMEM) {
         base_out_of_memory("the devices of a run");
     }
     a->run.usage.devices[0] = '\0';
-    run_add_devices(&a->run.usage, buf_str(&devices));
+    run_add_devices(&a->run.usage, devices);
+}
+
+void attempt_adopt_data(struct attempt *a)
+{
+    AUTO_BUF struct buf devices = BUF_INIT(SANDBOX_DEVICES_MAX);
+
+    executor_devices_read(a->node, a->run.id, a->run.attempt, &devices);
+    attempt_hold_data(a, buf_str(&devices));
 }
 
 void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t elapsed_us,

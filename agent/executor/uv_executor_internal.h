@@ -94,6 +94,8 @@ struct executor_workers_hooks {
     bool (*started)(struct node *n, struct sandbox_started *s);
     bool (*ended)(struct node *n, const struct sandbox_ended *s);
     bool (*failed)(struct node *n, struct ulid id, int rc, const char *text);
+    /* Are the devices that it holds free of workers that are not for it? If not, these end. */
+    bool (*clear)(struct attempt *a);
     /* Its image is ready: it waits for a worker instead of a sandbox, and gets an invocation. */
     void (*join)(struct attempt *a);
     void (*stop)(struct invocation *v);
@@ -194,6 +196,9 @@ void executor_on_inventory(void *arg, struct json_doc *inventory);
 void executor_data_look(struct node *n); /* once a second */
 /* An attempt of an earlier life holds the disk and the devices that it has. */
 void attempt_adopt_data(struct attempt *a);
+/* Its two halves: the devices that a sandbox's directory names, and holding them. */
+void executor_devices_read(const struct node *n, struct ulid id, uint32_t attempt, struct buf *out);
+void attempt_hold_data(struct attempt *a, struct str devices);
 /* What its end says of them, and what that teaches. r->detail may point into `detail` then. */
 void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t elapsed_us,
                       struct job_result *r, char detail[ERR_TEXT_MAX]);

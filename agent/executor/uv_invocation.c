@@ -80,7 +80,7 @@ static void share_advance(struct executor_worker *w, uint64_t now)
 }
 
 /* The kernel counts from here; the memory that the worker holds already is the run's, too. */
-static void meter_begin(struct invocation *v, struct executor_worker *w)
+static void meter_begin(struct invocation *v, struct executor_worker *w, int64_t handed_wall_us)
 {
     struct attempt *a = v->attempt;
     const bool alone = worker_wishes(w)->concurrency == 1;
@@ -93,6 +93,7 @@ static void meter_begin(struct invocation *v, struct executor_worker *w)
     base.mem_file = w->base.mem_file;
     base.mem_kernel = w->base.mem_kernel;
     base.mem_shmem = w->base.mem_shmem;
+    v->result.started_wall_us = handed_wall_us != 0 ? handed_wall_us : sys_wall_us();
     telemetry_meter_init(&a->meter, &base, v->result.started_wall_us, reset);
     executor_used_begin(a, false);
     if (alone) {
@@ -101,13 +102,13 @@ static void meter_begin(struct invocation *v, struct executor_worker *w)
     a->cache = w->cache;
 }
 
+/* handed_wall_us 0: now, when its counters are read. */
 static void join(struct invocation *v, struct executor_worker *w, int64_t handed_wall_us)
 {
     struct attempt *a = v->attempt;
 
-    v->result.started_wall_us = handed_wall_us;
-    meter_begin(v, w);
-    v->result.started_mono_us = a->started_us = executor_mono_of(handed_wall_us);
+    meter_begin(v, w, handed_wall_us);
+    v->result.started_mono_us = a->started_us = executor_mono_of(v->result.started_wall_us);
     v->due_us = a->run.limits.timeout_ms != 0 ? a->started_us + a->run.limits.timeout_ms * 1000 : 0;
     v->stage = INVOCATION_HANDED;
     v->worker = w;
@@ -133,7 +134,7 @@ void invocation_hand(struct invocation *v, struct executor_worker *w)
     w->rules.busy--; /* what is in its pipe was written before this run */
     executor_worker_read_log(w);
     w->rules.busy++;
-    join(v, w, sys_wall_us());
+    join(v, w, 0);
     executor_note_update(w);
     if (speaks_lambda(v)) {
         lambda_hand(v);
@@ -296,6 +297,7 @@ static void on_written(void *arg, const struct sandbox_result *r)
     spec_result_of(r, &totals, &result);
     result.usage.cache_class = a->cache;
     result.usage.worker = v->told;
+    memcpy(result.usage.devices, a->run.usage.devices, sizeof result.usage.devices);
     if (r->started_wall_us != 0) {
         n->executor->busy_us +=
             executor_share_us(n->executor, a->started_us, a->started_us + elapsed);

@@ -19,6 +19,10 @@ struct journal {
     bool closed;         /* nothing is added any more */
     struct buf gathered; /* pieces: stream, time, length, bytes */
     struct loop_work work;
+    bool pulls;      /* the present work is a pull */
+    uv_mutex_t lock; /* for the next two */
+    int pipe;        /* -1: nothing is to be read */
+    size_t pulled;
     /* The pool thread's while the work is busy. */
     struct buf writing;
     bool last; /* the exit record follows these pieces */
@@ -42,12 +46,15 @@ struct journal *journal_new(struct node *n, struct ulid id, uint32_t attempt,
     j->log_bytes = n->settings.sandbox.log_bytes;
     buf_init(&j->gathered, SIZE_MAX / 2);
     buf_init(&j->writing, SIZE_MAX / 2);
+    j->pipe = -1;
+    INSIST(uv_mutex_init(&j->lock) == 0);
     return j;
 }
 
 static void journal_free(struct journal *j)
 {
     sandbox_scribe_free(j->scribe);
+    uv_mutex_destroy(&j->lock);
     buf_release(&j->gathered);
     buf_release(&j->writing);
     mem_free(j);
@@ -72,6 +79,21 @@ static void write_end(struct journal *j)
     j->scribe = sandbox_scribe_free(j->scribe);
 }
 
+static void pull(struct journal *j)
+{
+    char piece[EAGER_BYTES];
+
+    uv_mutex_lock(&j->lock);
+    const ssize_t n = j->pipe >= 0 ? sys_read(j->pipe, piece, sizeof piece) : 0;
+    j->pulled += n > 0 ? (size_t)n : 0;
+    j->pipe = -1;
+    uv_mutex_unlock(&j->lock);
+    if (n > 0 && j->scribe != NULL) {
+        (void)sandbox_scribe_add(j->scribe, SANDBOX_STDERR, (struct str){ piece, (size_t)n },
+                                 sys_wall_us());
+    }
+}
+
 static void write_work(struct loop_work *w)
 {
     struct journal *j = CONTAINER_OF(w, struct journal, work);
@@ -88,7 +110,9 @@ static void write_work(struct loop_work *w)
         const int rc = sandbox_scribe_add(j->scribe, stream, cur_bytes(&c, cur_le32(&c)), wall_us);
         j->rc = j->rc == 0 && stream == SANDBOX_STDOUT ? rc : j->rc;
     }
-    if (j->last) {
+    if (j->pulls) {
+        pull(j);
+    } else if (j->last) {
         write_end(j);
     }
 }
@@ -98,8 +122,9 @@ static void write_work(struct loop_work *w)
 static void write_done(struct loop_work *w, int status)
 {
     struct journal *j = CONTAINER_OF(w, struct journal, work);
-    const bool was_full = journal_is_full(j);
+    const bool has_news = journal_is_full(j) || j->pulls;
 
+    j->pulls = false;
     buf_release(&j->writing);
     const bool all_written = j->on_end != NULL ? j->last : j->gathered.len == 0;
     if (j->closed && (all_written || j->node->closing)) {
@@ -109,7 +134,7 @@ static void write_done(struct loop_work *w, int status)
         journal_free(j);
     } else if (!j->node->closing) {
         journal_flush(j);
-        if (was_full && !j->closed) {
+        if (has_news && !j->closed) {
             j->on_room(j->arg);
         }
     }
@@ -117,13 +142,36 @@ static void write_done(struct loop_work *w, int status)
 
 void journal_flush(struct journal *j)
 {
-    if (j->work.busy || (j->gathered.len == 0 && j->on_end == NULL)) {
+    if (j->work.busy || (j->gathered.len == 0 && j->on_end == NULL && !j->pulls)) {
         return;
     }
     j->writing = j->gathered;
     buf_init(&j->gathered, SIZE_MAX / 2);
     j->last = j->on_end != NULL;
     INSIST(loop_work_start(&j->work, &j->node->owner, write_work, write_done) == 0);
+}
+
+void journal_pull(struct journal *j, int pipe)
+{
+    REQUIRE(!j->work.busy && !j->closed);
+    j->pipe = pipe;
+    j->pulls = true;
+    journal_flush(j);
+}
+
+size_t journal_stop_pulling(struct journal *j)
+{
+    uv_mutex_lock(&j->lock); /* the thread holds it for one read that does not block */
+    const size_t pulled = j->pulled;
+    j->pulled = 0;
+    j->pipe = -1;
+    uv_mutex_unlock(&j->lock);
+    return pulled;
+}
+
+bool journal_is_writing(const struct journal *j)
+{
+    return j->work.busy;
 }
 
 void journal_add(struct journal *j, enum sandbox_stream stream, struct str bytes)
@@ -152,6 +200,7 @@ void journal_end(struct journal *j, const struct sandbox_result *result, struct 
                  journal_end_fn *fn)
 {
     REQUIRE(!j->closed);
+    (void)journal_stop_pulling(j);
     j->closed = true;
     j->on_end = fn;
     j->worker = worker;
@@ -166,6 +215,7 @@ struct journal *journal_close(struct journal *j)
         return NULL;
     }
     REQUIRE(!j->closed);
+    (void)journal_stop_pulling(j);
     j->closed = true;
     if (!j->node->closing) {
         journal_flush(j);

@@ -14,7 +14,7 @@
 enum { JOURNAL_FLUSH_MS = 20 };
 
 struct journal;
-/* on_room(arg) comes when a full journal has room again. */
+/* on_room(arg) comes when a full journal has room again, and when a pull is over. */
 struct journal *journal_new(struct node *n, struct ulid id, uint32_t attempt,
                             void (*on_room)(void *arg), void *arg);
 /* Takes a copy, also when it is full. */
@@ -23,6 +23,13 @@ void journal_add(struct journal *j, enum sandbox_stream stream, struct str bytes
 bool journal_is_full(const struct journal *j);
 /* Begins to write what it has gathered; its owner calls this within JOURNAL_FLUSH_MS of an add. */
 void journal_flush(struct journal *j);
+/* Like a flush; the thread then reads a piece of log from the pipe and writes it at once, so a kill
+ * of this process finds the bytes in the pipe or in the file. Not while it is writing. */
+void journal_pull(struct journal *j, int pipe);
+/* The thread reads nothing more from now on. Returns how much its pulls have read since the last
+ * call. Ending and closing a journal do the same. */
+size_t journal_stop_pulling(struct journal *j);
+bool journal_is_writing(const struct journal *j);
 /* Writes the rest and the exit record, calls fn (sooner when the node closes), and frees itself.
  * The result then has the counts of both streams; it is SANDBOX_LOST when the disk refused the
  * output.

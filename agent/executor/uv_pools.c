@@ -69,11 +69,11 @@ static struct executor_pool *pool_new(struct node *n, const struct digest *key, 
 }
 
 struct executor_pool *executor_pool_of(struct node *n, const struct run *run, struct doc *doc,
-                                       uint64_t secrets)
+                                       uint64_t secrets, struct str devices)
 {
     struct digest key;
 
-    if (spec_worker_key(run, doc->job, secrets, &key) != 0) {
+    if (spec_worker_key(run, doc->job, secrets, devices, &key) != 0) {
         base_out_of_memory("the key of a worker");
     }
     struct executor_pool *known = map_get(&workers_of(n)->pools, key_of(&key));
@@ -87,6 +87,11 @@ struct executor_pool *executor_pool_of(struct node *n, const struct run *run, st
     p->scheduled = p->scheduled || run->trigger == RUN_TRIGGER_SCHEDULE;
     p->rules.size =
         (struct worker_size){ room_reserve_of(&p->run.limits), room_disk_of(&p->run.limits) };
+    if (known == NULL && devices.n != 0) {
+        p->rules.never_ahead = true; /* only a run can hold them */
+        p->devices = base_new(devices.n + 1, "a pool of workers");
+        memcpy(p->devices, devices.p, devices.n);
+    }
     if (known == NULL) {
         pool_follow(p);
     }
@@ -98,6 +103,7 @@ void executor_pool_free(struct executor_pool *p)
     (void)map_remove(&workers_of(p->node)->pools, key_of(&p->key));
     worker_pool_release(&p->rules);
     doc_unref(p->doc);
+    mem_free(p->devices);
     buf_release(&p->failure.output);
     buf_release(&p->failure.log);
     mem_free(p);
@@ -129,6 +135,55 @@ void executor_pool_refused(struct executor_pool *p, int rc, const char *why)
     }
 }
 
+static struct executor_pool *pool_for(const struct attempt *a)
+{
+    struct node *n = a->node;
+
+    return executor_pool_of(n, &a->run, a->doc, cluster_secrets_stamp(n, a->doc->job),
+                            str_of(room_devices_of(n->executor->room, a->run.id)));
+}
+
+static bool share_one(struct str devices, struct str others)
+{
+    struct str one;
+    struct str other;
+
+    while (str_split(&devices, ',', &one)) {
+        for (struct str rest = others; str_split(&rest, ',', &other);) {
+            if (str_eq(one, other)) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+/* Memory can be overdrawn for a second, a device cannot: the run waits until the worker has gone.
+ */
+bool attempt_clear_devices(struct attempt *a)
+{
+    struct node *n = a->node;
+    const struct str devices = str_of(room_devices_of(n->executor->room, a->run.id));
+    bool clear = true;
+
+    if (devices.n == 0 || n->closing) {
+        return true;
+    }
+    const struct executor_pool *own =
+        a->doc->job->worker.speaks != JOB_NO_WORKER ? pool_for(a) : NULL;
+    LIST_EACH (pos, &workers_of(n)->live) {
+        struct executor_worker *w = LIST_ITEM(pos, struct executor_worker, link);
+        if ((w->pool != own || w->rules.reason != WORKER_LIVES) &&
+            share_one(devices, str_of(w->pool->devices))) {
+            worker_retire(&w->rules, WORKER_ROOM);
+            executor_worker_yield_devices(w);
+            clear = false;
+        }
+    }
+    executor_workers_poke(n);
+    return clear;
+}
+
 /* A run that is tried again with more memory does not meet the old limit a second time. */
 static void retire_smaller(const struct executor_pool *p, const struct run *run)
 {
@@ -143,22 +198,29 @@ static void retire_smaller(const struct executor_pool *p, const struct run *run)
 void attempt_join_pool(struct attempt *a)
 {
     struct node *n = a->node;
+    char dir[SANDBOX_DIR_CAP];
 
     if (n->closing) {
         return; /* the next start takes its run up */
+    }
+    sandbox_dir_name(a->run.id, a->run.attempt, dir);
+    if (executor_dir_of(n, dir) == n->dirs.answers) {
+        attempt_refused(a, -EEXIST, "");
+        return;
     }
     if (n->executor->hello.worker_slots == 0) {
         attempt_not_started(a, RUN_REASON_SANDBOX,
                             "this node has no slot for workers: raise its limit of open files");
         return;
     }
-    struct executor_pool *p =
-        executor_pool_of(n, &a->run, a->doc, cluster_secrets_stamp(n, a->doc->job));
+    struct executor_pool *p = pool_for(a);
     if (p->failure.result.reason == SANDBOX_OOM &&
         a->run.limits.memory_bytes > p->failure.memory_bytes) {
         p->rules.paused_until_us = 0; /* the last start failed for a reason that is gone */
     }
     retire_smaller(p, &a->run);
+    a->run.usage.devices[0] = '\0';
+    run_add_devices(&a->run.usage, str_of(p->devices));
     supply_want_started(a->image);
     worker_wait_begin(&invocation_new(a)->wait, &p->rules, sys_mono_us());
     executor_workers_poke(n);

@@ -55,6 +55,7 @@ static void log_read(struct executor_worker *w, size_t most)
     ssize_t n = LOG_PIECE;
     size_t got = 0;
 
+    (void)journal_stop_pulling(invocation_of(w) != NULL ? invocation_of(w)->journal : w->journal);
     while (w->log_fd >= 0 && !w->log_ended && got < most && n == LOG_PIECE) {
         n = sys_read(w->log_fd, piece, sizeof piece);
         if (n > 0) {
@@ -98,12 +99,20 @@ void executor_worker_resume_log(struct executor_worker *w)
 
 void executor_worker_flush(struct executor_worker *w)
 {
-    if (w->log_paused && !journal_is_full(journal_of(w))) {
-        executor_worker_read_log(w);
-        executor_worker_resume_log(w);
+    struct journal *j = journal_of(w);
+
+    if (journal_is_writing(j)) {
+        executor_workers_flush_soon(w->pool->node);
+    } else {
+        w->log_floods = w->log_bytes + journal_stop_pulling(j) >= LOG_PIECE / 2;
+        w->log_bytes = 0;
+        if (w->log_paused && j != w->journal && !w->log_floods) {
+            journal_pull(j, w->log_fd); /* its run may outlive this process */
+        } else if (w->log_paused) {
+            executor_worker_read_log(w);
+            executor_worker_resume_log(w);
+        }
     }
-    w->log_floods = w->log_bytes >= LOG_PIECE / 2;
-    w->log_bytes = 0;
     journal_flush(w->journal);
     LIST_EACH (pos, &w->runs) {
         journal_flush(LIST_ITEM(pos, struct invocation, link)->journal);
@@ -208,6 +217,7 @@ struct executor_worker *executor_worker_new(struct executor_pool *p, struct ulid
         memcpy(w->facts.key, p->run.profile, sizeof w->facts.key);
     }
     w->note = w->log_fd = w->door_fd = -1;
+    stock_worker(room_stock(n->executor->room), str_of(p->devices), str_of(p->run.job), true);
     w->journal = journal_new(n, id, ATTEMPT, on_room, w);
     list_init(&w->runs);
     list_init(&w->dials);
@@ -215,6 +225,15 @@ struct executor_worker *executor_worker_new(struct executor_pool *p, struct ulid
     buf_init(&w->starting.log, START_LOG_MAX);
     telemetry_fds_init(&w->fds);
     return w;
+}
+
+void executor_worker_yield_devices(struct executor_worker *w)
+{
+    if (!w->yields_devices) {
+        w->yields_devices = true;
+        stock_worker(room_stock(w->pool->node->executor->room), str_of(w->pool->devices),
+                     str_of(w->facts.job), false);
+    }
 }
 
 void executor_worker_close(struct executor_worker *w)
@@ -232,6 +251,10 @@ void executor_worker_close(struct executor_worker *w)
     }
     worker_remove(&w->rules, sys_mono_us());
     list_remove(&w->link);
+    executor_worker_yield_devices(w);
+    if (!x->node->closing && (x->node->draining || w->pool->devices != NULL)) {
+        x->owner->room(x->node); /* a drain or a run may have waited for this one */
+    }
     w->image = supply_want_free(w->image);
     w->journal = journal_close(w->journal);
     w->note = fd_close(w->note);
@@ -251,9 +274,6 @@ void executor_worker_gone(struct executor_worker *w, const char *detail)
     run_set_text(w->facts.detail, sizeof w->facts.detail, str_of(detail));
     executor_worker_remember(w);
     executor_workers_poke(n);
-    if (n->draining) {
-        n->executor->owner->room(n); /* the drain may have waited for this one */
-    }
 }
 
 /* ---- starting ---- */
@@ -284,6 +304,7 @@ static int ask_launcher(struct executor_worker *w, struct str secrets, struct er
         .config = supply_config(w->image),
         .settings = &n->settings,
         .mask = &n->facts.masked,
+        .devices = w->pool->devices,
         .inventory = stock_inventory(room_stock(n->executor->room)),
     };
 

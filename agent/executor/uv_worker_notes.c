@@ -116,6 +116,7 @@ static void load_one(void *arg, const char *name, struct str text)
 {
     struct node *n = arg;
     char dir[SANDBOX_DIR_CAP] = "";
+    AUTO_BUF struct buf devices = BUF_INIT(SANDBOX_DEVICES_MAX);
     struct peer_offer o;
     struct head head;
     struct ulid id;
@@ -133,7 +134,9 @@ static void load_one(void *arg, const char *name, struct str text)
     if (doc == NULL) {
         base_out_of_memory("a worker of an earlier life");
     }
-    struct executor_worker *w = executor_worker_new(executor_pool_of(n, &o.run, doc, secrets), id);
+    executor_devices_read(n, id, 1, &devices);
+    struct executor_worker *w =
+        executor_worker_new(executor_pool_of(n, &o.run, doc, secrets, buf_str(&devices)), id);
     w->asked = w->inherited = true;
     w->note = note_open(w, 0);
     w->facts.init_us = head.init_us;
@@ -171,6 +174,7 @@ void executor_note_resume(struct executor_worker *w)
     w->pool->rules.init_us = head.init_us;
     if (goes_on) {
         attempt_hold_room(a);
+        attempt_hold_data(a, str_of(w->pool->devices));
         invocation_resume(invocation_new(a), w, head.handed_us);
     } else if (busy) {
         executor_worker_end(w, WORKER_LOST);

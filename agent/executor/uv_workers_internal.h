@@ -26,6 +26,7 @@ struct executor_pool {
     struct node *node;
     struct digest key; /* spec_worker_key() */
     uint64_t secrets;  /* cluster_secrets_stamp() */
+    char *devices;     /* that its runs hold; NULL: none */
     struct doc *doc;
     struct run run; /* the last one that came: a new worker gets its limits */
     bool scheduled; /* a schedule's run was among them */
@@ -57,9 +58,10 @@ struct executor_worker {
     struct executor_worker_facts facts;
     struct run_limits limits;
     struct supply_want *image;
-    bool inherited;   /* an earlier life of the agent started it */
-    bool asked;       /* the launcher has it */
-    bool started;     /* and has said that its program runs */
+    bool inherited; /* an earlier life of the agent started it */
+    bool asked;     /* the launcher has it */
+    bool started;   /* and has said that its program runs */
+    bool yields_devices;
     bool gone;        /* it has left its pool, and is closing */
     int note;         /* uv_worker_notes.c; -1 */
     uint64_t exec_us; /* of the monotonic clock */
@@ -166,13 +168,14 @@ static inline const struct job_worker *worker_wishes(const struct executor_worke
 
 /* -- uv_pools.c -- */
 void attempt_join_pool(struct attempt *a);
+bool attempt_clear_devices(struct attempt *a);
 void executor_pool_free(struct executor_pool *p);
 /* Something has changed that the rules go by: they are looked at soon. */
 void executor_workers_poke(struct node *n);
 void executor_workers_on_timer(struct loop_timer *t);
 /* The pool of this run's key, known or new. */
 struct executor_pool *executor_pool_of(struct node *n, const struct run *run, struct doc *doc,
-                                       uint64_t secrets);
+                                       uint64_t secrets, struct str devices);
 /* A worker did not become ready: the runs that no other worker will take fail as it did. */
 void executor_pool_fail(struct executor_pool *p);
 /* The launcher has refused a worker with -Exxx. */
@@ -195,6 +198,8 @@ void executor_worker_open(struct executor_worker *w, uint32_t open);
 void executor_worker_end(struct executor_worker *w, enum worker_reason reason);
 /* It has no sandbox (any more); its runs have ended. Frees it soon. */
 void executor_worker_gone(struct executor_worker *w, const char *detail);
+/* It will end: a run that is placed again chooses its devices, and not those of a second worker. */
+void executor_worker_yield_devices(struct executor_worker *w);
 /* Frees it soon and leaves its sandbox and its note to the next life. */
 void executor_worker_close(struct executor_worker *w);
 /* Takes all that it has logged so far. */

@@ -95,6 +95,7 @@ static const struct executor_workers_hooks hooks = {
     .ended = executor_worker_ended,
     .failed = executor_worker_failed,
     .join = attempt_join_pool,
+    .clear = attempt_clear_devices,
     .stop = invocation_stop,
     .drop = invocation_drop,
     .poke = executor_workers_poke,

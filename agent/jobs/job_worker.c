@@ -174,9 +174,6 @@ void job_parse_check_worker(struct job_parse *p, const struct json *root)
     if (j->files != NULL) {
         job_parse_bad(p, "files", "does not go with a worker, whose folder outlives a run");
     }
-    if (j->needs != NULL && j->needs->devices_len != 0) {
-        job_parse_bad(p, "devices", "do not go with a worker: a run holds its devices itself");
-    }
     if (j->worker.per_key && j->profile_key == NULL) {
         job_parse_bad(p, "worker.per_key", "needs a profile_key: what tells the runs apart");
     }

@@ -121,7 +121,7 @@ static uint64_t expected_at(const struct worker_pool *p, uint64_t now_us)
 /* When a worker should start for which no run waits yet. */
 static uint64_t ahead_at(const struct worker_pool *p, const struct census *c, uint64_t now_us)
 {
-    if (p->stale || p->all->draining || p->all->pressed || c->open != NULL ||
+    if (p->stale || p->never_ahead || p->all->draining || p->all->pressed || c->open != NULL ||
         c->starting > p->waiting) {
         return UINT64_MAX;
     }

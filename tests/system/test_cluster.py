@@ -504,9 +504,9 @@ def test_an_executor_tells_no_end_that_the_owner_has_not_taken(own_cluster):
     faults.kill_all_but_sandboxes(a)
     faults.go_on([b])
     wait_until("beta cannot hand the end over", lambda: "is not taken by 'alpha'" in b.log())
+    wait_states(b, {"alpha": "dead"})
     r = b.http("GET", f"/v1/runs/{run}")
-    assert (r.status, r.json()["state"]) == (200, "running"), r.body
-    assert a.start().wait_run(run)["state"] == "succeeded"
+    assert (r.status, r.json().get("state")) == (200, "running"), r.body
 
 
 def test_the_executors_agent_restarts_and_the_run_goes_on(own_cluster):

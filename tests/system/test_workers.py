@@ -16,6 +16,7 @@ import lab_image
 import lambda_images
 from conftest import wait_until
 from data_jobs import needs_loop
+from test_devices import KIND, Vendor
 from worker_jobs import (BUILD, SLOTS, Job, Run, as_uuid, await_pause, finish, image_on, metric,
                          numbered, restart, seconds, spec)
 from worker_jobs import host, job  # noqa: F401 (fixtures)
@@ -775,8 +776,7 @@ def test_documents_that_are_refused(host):
                    {"worker": {"speaks": "http", "port": 65536}},
                    {"worker": {"speaks": "http", "path": "/a b\r\n"}},
                    {"worker": {"speaks": "http", "concurrency": 0}},
-                   {"worker": "lambda", "network": "host"}, {"worker": "lambda", "files": "/out"},
-                   {"worker": "lambda", "devices": {"example.org/gpu": 1}}):
+                   {"worker": "lambda", "network": "host"}, {"worker": "lambda", "files": "/out"}):
         r = host.http("PUT", "/v1/jobs/refused", {"image": image, **fields})
         assert r.status == 422 and b"worker" in r.body, (fields, r.body)
     r = host.http("POST", "/v1/runs", {"image": image, "worker": "lambda"})
@@ -931,3 +931,20 @@ def test_a_worker_keeps_its_disk_and_its_cache(job):
             mounts=[{"cache": "c", "at": "/c", "size": "8MiB"}])
     first, second = j.call(leave="a"), j.call(read="/proc/mounts")
     assert second.worker == first.worker and re.search(r" /c ext4 ", second.output.decode())
+
+
+def test_a_worker_keeps_its_device_until_another_job_needs_it(make_node, tmp_path):
+    node = make_node(**Vendor(tmp_path).settings)
+    a, b, c = (Job(node, devices={KIND: 1}) for _ in range(3))
+    first = [j.call(deaf=True) for j in (a, b)]
+    assert first[0]["devices"] != first[1]["devices"]
+    restart(node, faults.kill_launcher)
+    for j, before in zip((a, b, a, b), first * 2):
+        run = j.call()
+        assert (run.worker, run["devices"]) == (before.worker, before["devices"])
+        assert [run.answer["env"]["AGENT_DEVICES"]] == run["devices"]
+    third = c.call()  # of the two workers the one that was used longest ago yields
+    (gone,) = a.workers(ended=True)
+    assert (third["devices"], gone["reason"]) == (first[0]["devices"], "room")
+    assert seconds(gone["ended_at"]) <= seconds(c.workers()[0]["started_at"]) + 0.001
+    assert b.call().worker == first[1].worker

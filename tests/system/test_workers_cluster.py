@@ -281,8 +281,8 @@ def test_no_run_is_lost_or_ends_twice_under_kills(cluster, job):
         for run, n in caller.accepted.items():
             ended = Run(caller.node, caller.node.wait_run(run, 120))
             assert ended.answer["n"] == n
-            # A client may add complaints, and a second execution the same lines again.
-            lines = "".join(sorted(set(re.findall(r"^t\d+ .*\n", ended.log, re.M))))
+            # A client may add complaints of its own, but no other run's line is there.
+            lines = "".join(re.findall(r"^t\d+ .*\n", ended.log, re.M))
             if lines != numbered(f"t{n}", 3) or not ended["node"] or "worker" not in ended:
                 incomplete.append(f"{n}: {ended.log!r} {ended}")
             again += ended["attempt"] > 1

@@ -104,7 +104,7 @@ static struct digest key_of(const char *worker, const char *more, const char *pr
 
     job_make_run(job, (struct ulid){ { 1 } }, 1, &run);
     run_set_text(run.profile, sizeof run.profile, str_of(profile));
-    assert_int_equal(spec_worker_key(&run, job, secrets, &key), 0);
+    assert_int_equal(spec_worker_key(&run, job, secrets, STR(""), &key), 0);
     job_free(job);
     return key;
 }

@@ -137,7 +137,6 @@ TEST(what_is_wrong_is_named)
         { HTTP("\"path\":\"/a\\r\\nX:1\""), "worker.path", "" },
         { "\"worker\":\"http\",\"network\":\"host\"", "network", "loopback" },
         { "\"worker\":\"http\",\"files\":\"/out\"", "files", "does not go with a worker" },
-        { "\"worker\":\"http\",\"devices\":{\"example.com/card\":1}", "devices", "with a worker" },
     };
     struct job *j = NULL;
 

@@ -78,7 +78,7 @@ static void chooses(const char *want)
 {
     AUTO_BUF struct buf names = BUF_INIT(256);
 
-    assert_int_equal(stock_choose(stock, &needs, &names), want[0] == '\0');
+    assert_int_equal(stock_choose(stock, &needs, STR("j"), &names), want[0] == '\0');
     assert_string_equal(buf_cstr(&names), want);
 }
 
