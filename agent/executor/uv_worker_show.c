@@ -74,12 +74,15 @@ static void w_worker(struct node *n, struct executor_worker *w,
                      const struct executor_worker_facts *f, struct json_w *out)
 {
     const struct invocation *v = w != NULL ? invocation_of(w) : NULL;
-    const bool idle = w != NULL && w->rules.state == WORKER_READY && v == NULL;
+    int64_t idle_since_us = 0;
     struct telemetry_reading unused;
     char id[ULID_TEXT_CAP];
 
     if (w != NULL) {
         (void)executor_worker_measure(w, &unused);
+        if (w->rules.state == WORKER_READY && v == NULL) {
+            idle_since_us = sys_wall_us() - (int64_t)(sys_mono_us() - w->rules.used_us);
+        }
     }
     json_w_obj(out);
     json_kv_cstr(out, "id", base_id_text(f->id, id));
@@ -94,8 +97,7 @@ static void w_worker(struct node *n, struct executor_worker *w,
     json_kv_u64(out, "runs", f->runs);
     w_text(out, "run", v != NULL ? base_id_text(v->id, id) : "");
     json_kv_time(out, "started_at", f->started_us);
-    json_kv_time(out, "idle_since",
-                 idle ? sys_wall_us() - (int64_t)(sys_mono_us() - w->rules.used_us) : 0);
+    json_kv_time(out, "idle_since", idle_since_us);
     json_w_key(out, "init_seconds");
     if (f->init_us != 0) {
         json_w_real(out, (double)f->init_us / 1e6, 6);
