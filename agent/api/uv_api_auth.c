@@ -117,7 +117,7 @@ static bool token_header(struct api_call *c, struct str *ret, bool *ret_is_sessi
                      aws ? "a token is needed: give it to the SDK as its session token "
                            "(AWS_SESSION_TOKEN)"
                          : "a token is needed: 'Authorization: Bearer TOKEN' (the client takes "
-                           "AGENT_TOKEN or --token-file)");
+                           "'agent login', AGENT_TOKEN or --token-file)");
         return false;
     }
     if (http1_header_next(c->head, name, &i, &more)) {

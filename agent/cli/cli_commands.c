@@ -15,15 +15,16 @@ const struct cli_option cli_common_options[] = {
       "speak TLS, and trust the authorities in FILE (AGENT_CA; with https:// only: the system's)" },
     { "token-file", 0, "FILE", false,
       "the token to show to the node is FILE's first line (or AGENT_TOKEN)" },
+    { "context", 0, "CONTEXT", false,
+      "take node, authority and token from what 'agent login' saved (AGENT_CONTEXT)" },
     { "output", 'o', "FORMAT", false,
-      "table (default; a narrow terminal gets its main columns, a pipe all), json, or name" },
+      "table (default; a narrow terminal gets its main columns, a pipe all), json, yaml, or name" },
     { "no-headers", 0, NULL, false, "leave the heading line of a table away" },
     { "quiet", 'q', NULL, false, "print ids or names only" },
     { "help", 'h', NULL, false, "show this text" },
 };
-const unsigned cli_common_groups[] = {
-    CLI_HAS_NODE, CLI_HAS_NODE, CLI_HAS_NODE, CLI_HAS_FORMAT, CLI_HAS_FORMAT, CLI_HAS_QUIET, 0
-};
+const unsigned cli_common_groups[] = { CLI_HAS_NODE,   CLI_HAS_NODE,   CLI_HAS_NODE,  CLI_HAS_NODE,
+                                       CLI_HAS_FORMAT, CLI_HAS_FORMAT, CLI_HAS_QUIET, 0 };
 const size_t cli_common_options_len = ARRAY_LEN(cli_common_options);
 _Static_assert(ARRAY_LEN(cli_common_groups) == ARRAY_LEN(cli_common_options), "one group each");
 
@@ -42,9 +43,12 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                     EXAMPLES(serve_examples) },
     [CLI_STATUS] = { .name = "status",
                      .usage = "[--watch] [-o json]",
-                     .summary = "show nodes, jobs and the last failures",
+                     .summary = "show what needs a look, then nodes and jobs",
                      .text =
-                         "One page on what goes on: the cluster, its nodes, its jobs with their "
+                         "First comes what needs a look: nodes that do not answer, the nodes' "
+                         "warnings, and the jobs of the last ten failures. A failure counts for "
+                         "an hour, and beyond that until its job has a newer run.\n"
+                         "Then come the cluster, its nodes, its jobs with their "
                          "counts, and the runs that failed last. CAN names what a processor can "
                          "do that others may not: aes, sha, avx2, avx512, and rdt where cache and "
                          "memory bandwidth of a run are seen; 'agent nodes NODE' has all of it. "
@@ -527,6 +531,34 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                     .list = "create new ls revoke",
                     .then = "token ls -q",
                     EXAMPLES(token_examples) },
+    [CLI_LOGIN] = { .name = "login",
+                    .usage = "NODE [--tls-ca FILE] [--token-file FILE] [--name NAME]",
+                    .summary = "save a node's address, authority and token for all commands",
+                    .text =
+                        "Asks the node whether it takes the token, saves all three as a context, "
+                        "and makes that the current one. When the node wants a token and none was "
+                        "given, it is read from the terminal unseen, or from stdin. The token "
+                        "stands in a file below ~/.config/agent that only you can read.",
+                    OPTIONS(login_options),
+                    .args_min = 1,
+                    .args_max = 1,
+                    EXAMPLES(login_examples) },
+    [CLI_CONTEXT] = { .name = "context",
+                      .usage = "[ls | use NAME | unset | rm NAME ...]",
+                      .summary = "list, choose or forget what 'agent login' saved",
+                      .text =
+                          "Commands use the first of these, whole: --context; AGENT_ADDR, AGENT_CA "
+                          "and AGENT_TOKEN when any of them is set; AGENT_CONTEXT; the current "
+                          "context; ~/.config/agent/env. A --node with another address gets the "
+                          "current context's token only when --context names it. After 'unset' no "
+                          "context is the current one. 'rm' forgets a token, and 'agent token "
+                          "revoke' ends it.",
+                      .groups = CLI_HAS_FORMAT | CLI_HAS_QUIET,
+                      .args_max = CLI_POS_MAX,
+                      .words = CLI_WORD_LIST,
+                      .list = "ls use unset rm",
+                      .then = "context -q",
+                      EXAMPLES(context_examples) },
     [CLI_CA] = { .name = "ca",
                  .usage = "init | issue NAME [ADDRESS ...] | revoke NAME|SERIAL ... | rotate "
                           "[--finish] | show",

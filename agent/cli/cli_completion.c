@@ -43,7 +43,7 @@ static const struct {
     const char *words;
     const char *ask; /* or the command that lists them */
 } values[] = {
-    { "FORMAT", "table json name", NULL },
+    { "FORMAT", "table json yaml name", NULL },
     { "WHEN", "auto always never", NULL },
     { "MODE", "none nat host", NULL },
     { "STATE,...", "queued placed preparing running succeeded failed timed_out cancelled lost",
@@ -52,6 +52,7 @@ static const struct {
     { "SCOPE,...", "read submit apply push admin", NULL },
     { "TYPE", "capability load image job token secret schedule pause profile", NULL },
     { "JOB", NULL, "jobs -q" },
+    { "CONTEXT", NULL, "context -q" },
 };
 
 static bool is_file(const struct cli_option *o)

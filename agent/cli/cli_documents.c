@@ -1,4 +1,4 @@
-/* Job documents in a file: one, several, with what people add to JSON. */
+/* Documents as text: one or several, JSON with what people add to it, and YAML. */
 #include <errno.h>
 
 #include "agent/cli/cli_internal.h"
@@ -140,32 +140,39 @@ int cli_documents_next(struct str *rest, struct str *ret_doc, struct err *e)
     return 1;
 }
 
-/* Without what only an answer says: which revision this is, and since when. */
-static void write_document(struct buf *out, const struct json *job)
-{
-    struct json_w w;
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
-    JSON_EACH (m, job) {
-        if (!str_among(m->key, "revision created_at updated_at queue_paused")) {
-            json_w_keystr(&w, m->key);
-            json_w_value(&w, m);
-        }
-    }
-    json_w_end(&w);
-}
-
-bool cli_documents_same(const struct json *a, const struct json *b)
-{
-    AUTO_BUF struct buf first = BUF_INIT(4 * 1024 * 1024);
-    AUTO_BUF struct buf second = BUF_INIT(4 * 1024 * 1024);
-    write_document(&first, a);
-    write_document(&second, b);
-    return buf_error(&first) == 0 && buf_error(&second) == 0 &&
-           str_eq(buf_str(&first), buf_str(&second));
-}
-
 int cli_yaml_to_json(struct str text, struct buf *out, struct err *e)
 {
     return json_from_yaml(text, "a job's document is wanted, such as 'name: NAME'", out, e);
+}
+
+static int add_yaml(const struct json *root, struct buf *out)
+{
+    AUTO_BUF struct buf yaml = BUF_INIT(out->max);
+    int rc = json_to_yaml(root, false, &yaml);
+
+    if (rc == 0 && !cli_text_is_safe_document(buf_str(&yaml))) {
+        return json_to_yaml(root, true, out);
+    }
+    return rc == 0 ? buf_addstr(out, buf_str(&yaml)) : rc;
+}
+
+int cli_json_to_yaml(struct str text, size_t *documents, struct buf *out)
+{
+    const struct json_limits limits = { .depth_max = DOCUMENT_DEPTH_MAX,
+                                        .nodes_max = CLI_TABLE_MAX / 2,
+                                        .big_numbers = true,
+                                        .keep_numbers = true };
+    struct str value;
+    int rc;
+
+    while ((rc = cli_documents_next(&text, &value, NULL)) > 0) {
+        AUTO_JSON struct json_doc *doc = NULL;
+        rc = json_parse(value.p, value.n, &limits, &doc, NULL);
+        rc = rc == 0 ? buf_adds(out, (*documents)++ != 0 ? "---\n" : "") : rc;
+        rc = rc == 0 ? add_yaml(json_root(doc), out) : rc;
+        if (rc != 0) {
+            return rc;
+        }
+    }
+    return rc;
 }

@@ -26,7 +26,7 @@ static const struct {
     { "show", CLI_INSPECT },    { "describe", CLI_INSPECT }, { "create", CLI_APPLY },
     { "image", CLI_IMAGES },    { "load", CLI_PUSH },        { "daemon", CLI_SERVE },
     { "server", CLI_SERVE },    { "result", CLI_OUTPUT },    { "get", CLI_INSPECT },
-    { "login", CLI_TOKEN },     { "auth", CLI_TOKEN },       { "tokens", CLI_TOKEN },
+    { "logout", CLI_CONTEXT },  { "auth", CLI_TOKEN },       { "tokens", CLI_TOKEN },
     { "cert", CLI_CA },         { "certs", CLI_CA },         { "tls", CLI_CA },
     { "key", CLI_KEYGEN },      { "why", CLI_EXPLAIN },      { "stats", CLI_TOP },
     { "restart", CLI_RETRY },   { "cordon", CLI_DRAIN },     { "uncordon", CLI_DRAIN },

@@ -56,6 +56,8 @@ enum cli_id {
     CLI_EVENTS,
     CLI_SECRET,
     CLI_TOKEN,
+    CLI_LOGIN,
+    CLI_CONTEXT,
     CLI_CA,
     CLI_KEYGEN,
     CLI_BACKUP,
@@ -181,6 +183,8 @@ int cli_addr_parse(const char *text, char *host, size_t host_cap, uint16_t *ret_
                    enum cli_scheme *ret_scheme, struct err *e);
 /* "127.0.0.1:7575", "[::1]:7575". */
 void cli_addr_format(const char *host, uint16_t port, char *dst, size_t cap);
+/* Do two addresses name one host and port? */
+bool cli_addr_same(const char *a, const char *b);
 /* A name with '/', ':' or '@' is an image, any other a job. */
 bool cli_is_image(struct str name);
 /* The whole reference, with the registry's HOST:PORT if there was one: the node knows whose it is.
@@ -208,6 +212,9 @@ const char *cli_payload_type(struct str body);
 void cli_text_safe(struct buf *out, struct str s);
 /* The same for JSON that was written to out from `from` on: \u009b, which means what it was. */
 void cli_text_json(struct buf *out, size_t from);
+/* Is this JSON or YAML free of such characters, but for those below the blank, which both escape?
+ */
+bool cli_text_is_safe_document(struct str s);
 /* One word as a shell would read it again, in quotes where it needs them. */
 void cli_text_shell(struct buf *out, struct str word);
 /* Columns that the text takes on a terminal (code points; safe text only). */
@@ -261,8 +268,9 @@ struct cli_view {
     int64_t now_us; /* wall clock, for ages */
 };
 
-/* "table", "json", "name". -EINVAL. */
-int cli_format_parse(const char *text, enum cli_format *ret, struct err *e);
+/* "table", "json", "yaml", "name". Views write JSON for "yaml", and *ret_yaml says that it is to be
+ * converted. -EINVAL. */
+int cli_format_parse(const char *text, enum cli_format *ret, bool *ret_yaml, struct err *e);
 /* Readers with a default. */
 struct str cli_json_str(const struct json *o, const char *key); /* "" */
 double cli_json_num(const struct json *o, const char *key);     /* 0 */
@@ -294,6 +302,7 @@ void cli_view_schedule(struct cli_view *v, const struct json *list);
 /* Is one of the listed triggers a schedule? */
 bool cli_has_schedule(const struct json *list);
 void cli_view_secrets(struct cli_view *v, const struct json *list);
+void cli_view_contexts(struct cli_view *v, const struct json *list);
 void cli_view_node(struct cli_view *v, const struct json *node);
 void cli_view_profiles(struct cli_view *v, const struct json *root);
 void cli_view_profile(struct cli_view *v, const struct json *root);
@@ -305,6 +314,8 @@ void cli_view_top_row(struct cli_table *t, const struct json *run, const struct 
 void cli_view_history(struct cli_view *v, const struct json *root);
 void cli_view_images(struct cli_view *v, const struct json *list);
 void cli_view_status(struct cli_view *v, const struct json *status);
+/* The head of the status page: what needs a look, and the command that shows more of it. */
+void cli_view_attention(struct cli_view *v, const struct json *status);
 /* Appends "42% page 7 of 19", safe. False: the run's job has said nothing. */
 bool cli_run_progress(struct buf *out, const struct json *run);
 /* The time that a queued run waits for, because it is put off or is to be retried; 0: none. */
@@ -360,9 +371,18 @@ bool cli_documents_are_json(struct str text);
 /* Appends each document of a YAML text as JSON and a newline. -EINVAL: e says "line 3, column 7:
  * …"; -ENOBUFS, -ENOMEM. */
 int cli_yaml_to_json(struct str text, struct buf *out, struct err *e);
+/* Appends each JSON value of a text as a YAML document that is safe for a terminal. *documents
+ * counts them: "---" stands before all but the first. -EINVAL: the text is no JSON. */
+int cli_json_to_yaml(struct str text, size_t *documents, struct buf *out);
 /* The next JSON value of a text of several: 1 and *ret_doc, 0 at the end, -EINVAL. */
 int cli_documents_next(struct str *rest, struct str *ret_doc, struct err *e);
+
+/* ---- two documents of a job (cli_diff.c) ---- */
+
 /* Are these two answers about a job the same document? */
 bool cli_documents_same(const struct json *a, const struct json *b);
+/* Appends a line for each value that goes ("- limits.cpus: 1") and that comes ("+ limits.cpus: 2").
+ */
+void cli_documents_diff(struct cli_view *v, const struct json *old, const struct json *now);
 
 #endif

@@ -115,6 +115,7 @@ void cli_man(struct buf *out)
         { "AGENT_ADDR", "The node to talk to, host:port; --node wins." },
         { "AGENT_CA", "Speak TLS, and trust the authorities in this file; --tls-ca wins." },
         { "AGENT_TOKEN", "The token to show to the node; --token-file wins." },
+        { "AGENT_CONTEXT", "The context of 'agent login' to use, when none of these three is set." },
         { "NO_COLOR", "When set and not empty, no colours." },
         { "TMPDIR", "Where 'push' keeps what it has to keep (default /tmp)." },
     }, codes[] = {
@@ -144,7 +145,8 @@ void cli_man(struct buf *out)
         ".SH FILES\n.TP\n\\fI/etc/agent/agent.conf\\fR\nSettings, see "
         "\\fBagent.conf\\fR(5).\n.TP\n\\fI~/.config/agent/env\\fR\nAGENT_ADDR=, "
         "AGENT_CA= and AGENT_TOKEN=, a line each: for commands when the environment "
-        "has none of the three. A relative AGENT_CA lies beside it.\n.TP\n\\fI/var/lib/agent\\fR\nThe data directory.\n"
+        "has none of the three and no context is the current one. A relative AGENT_CA lies beside "
+        "it.\n.TP\n\\fI~/.config/agent/contexts\\fR\nWhat \\fBagent login\\fR saved.\n.TP\n\\fI/var/lib/agent\\fR\nThe data directory.\n"
         ".SH SEE ALSO\n\\fBagent.conf\\fR(5); JOBS.md (job documents, triggers, "
         "secrets) and CLUSTER.md in share/doc/agent\n");
 }

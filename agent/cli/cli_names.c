@@ -80,6 +80,17 @@ void cli_addr_format(const char *host, uint16_t port, char *dst, size_t cap)
     buf_release(&b);
 }
 
+bool cli_addr_same(const char *a, const char *b)
+{
+    char hosts[2][256];
+    uint16_t ports[2];
+    enum cli_scheme scheme;
+
+    return cli_addr_parse(a, hosts[0], sizeof hosts[0], &ports[0], &scheme, NULL) == 0 &&
+           cli_addr_parse(b, hosts[1], sizeof hosts[1], &ports[1], &scheme, NULL) == 0 &&
+           ports[0] == ports[1] && str_ieqs(str_of(hosts[0]), hosts[1]);
+}
+
 bool cli_is_image(struct str name)
 {
     return str_find(name, '/') >= 0 || str_find(name, ':') >= 0 || str_find(name, '@') >= 0;

@@ -229,13 +229,13 @@ static const struct cli_example retry_examples[] = {
 
 static const struct cli_option apply_options[] = {
     { "file", 'f', "FILE", true, "the document ('-': stdin)" },
-    { "dry-run", 0, NULL, false, "check all of them and say what would change, no more" },
+    { "dry-run", 0, NULL, false, "check all of them and show each value that would change" },
 };
 static const struct cli_example apply_examples[] = {
     { "agent apply -f encrypt.json", "create or change a job" },
     { "agent apply -f jobs.yaml --dry-run", "would the node take them?" },
     { "cat jobs/*.json | agent apply -f -", "several at once" },
-    { "agent inspect encrypt -o json > encrypt.json", "what is in force, to change and apply" },
+    { "agent inspect encrypt -o yaml > encrypt.yaml", "what is in force, to change and apply" },
 };
 
 static const struct cli_option push_options[] = {
@@ -359,6 +359,21 @@ static const struct cli_example token_examples[] = {
     { "skopeo copy --dest-creds x:$AGENT_TOKEN oci:img docker://HOST:7575/team/img:1",
       "any user name will do" },
     { "echo $AGENT_TOKEN | docker login -u x --password-stdin HOST:7575", "for docker and podman" },
+};
+
+static const struct cli_option login_options[] = {
+    { "tls-ca", 0, "FILE", false, "speak TLS, and trust the authorities in FILE; a copy is kept" },
+    { "token-file", 0, "FILE", false, "the token is FILE's first line" },
+    { "name", 0, "NAME", false, "the context's name (default: the node's host)" },
+};
+static const struct cli_example login_examples[] = {
+    { "agent login 10.0.0.1 --tls-ca ca/ca.pem --name prod", "asks for the token" },
+    { "pass show agent | agent login https://jobs.example.org:443", "a public certificate" },
+};
+static const struct cli_example context_examples[] = {
+    { "agent context", "all of them; a star marks the current one" },
+    { "agent context use prod", "for all commands from now on" },
+    { "agent status --context test", "another one, for one command" },
 };
 
 static const struct cli_option ca_options[] = {

@@ -64,8 +64,7 @@ void cli_text_safe(struct buf *out, struct str s)
     }
 }
 
-/* Does it hold nothing but what takes its place, and what JSON is laid out with? */
-static bool is_safe_json(struct str s)
+bool cli_text_is_safe_document(struct str s)
 {
     const unsigned char *p = (const unsigned char *)s.p;
     uint32_t c = 0;
@@ -80,7 +79,7 @@ static bool is_safe_json(struct str s)
 
 void cli_text_json(struct buf *out, size_t from)
 {
-    if (buf_error(out) != 0 || is_safe_json(str_slice(buf_str(out), from, out->len))) {
+    if (buf_error(out) != 0 || cli_text_is_safe_document(str_slice(buf_str(out), from, out->len))) {
         return;
     }
     AUTO_BUF struct buf copy = BUF_INIT(out->max);

@@ -6,16 +6,17 @@
 #include "common/ids.h"
 #include "common/insist.h"
 
-int cli_format_parse(const char *text, enum cli_format *ret, struct err *e)
+int cli_format_parse(const char *text, enum cli_format *ret, bool *ret_yaml, struct err *e)
 {
+    *ret_yaml = text != NULL && strcmp(text, "yaml") == 0;
     if (text == NULL || strcmp(text, "table") == 0) {
         *ret = CLI_FORMAT_TABLE;
-    } else if (strcmp(text, "json") == 0) {
+    } else if (strcmp(text, "json") == 0 || *ret_yaml) {
         *ret = CLI_FORMAT_JSON;
     } else if (strcmp(text, "name") == 0) {
         *ret = CLI_FORMAT_NAME;
     } else {
-        return err_say(e, -EINVAL, "'-o %s': table, json or name is wanted", text);
+        return err_say(e, -EINVAL, "'-o %s': table, json, yaml or name is wanted", text);
     }
     return 0;
 }
@@ -759,6 +760,29 @@ void cli_view_deliveries(struct cli_view *v, const struct json *list)
     finish(v, &t);
 }
 
+void cli_view_contexts(struct cli_view *v, const struct json *list)
+{
+    static const char *const heads[] = { "CONTEXT", "CURRENT", "NODE", "TOKEN", NULL };
+    const struct json *contexts = members_of(list, "contexts");
+    struct cli_table t;
+
+    if (no_table(v, list, contexts, "context", "name")) {
+        return;
+    }
+    cli_table_init(&t, heads);
+    JSON_EACH (c, contexts) {
+        bool current = false;
+        bool has_token = false;
+        (void)json_bool(json_get(c, "current"), &current);
+        (void)json_bool(json_get(c, "has_token"), &has_token);
+        text_cell(&t, cli_json_str(c, "name"));
+        text_cell(&t, str_of(current ? "*" : ""));
+        text_cell(&t, cli_json_str(c, "node"));
+        text_cell(&t, str_of(has_token ? "saved" : ""));
+    }
+    finish(v, &t);
+}
+
 void cli_view_secrets(struct cli_view *v, const struct json *list)
 {
     static const char *const heads[] = { "SECRET", "SET", "BY", NULL };
@@ -913,14 +937,8 @@ void cli_view_status(struct cli_view *v, const struct json *status)
         cli_view_json(v, status);
         return;
     }
+    cli_view_attention(v, status);
     status_line(v, status);
-    JSON_EACH (warning, members_of(status, "warnings")) {
-        struct str s = { NULL, 0 };
-        (void)buf_addf(v->out, "%swarning%s  ", cli_colour_on(CLI_YELLOW, v->colour),
-                       cli_colour_off(v->colour));
-        cli_text_safe(v->out, json_str(warning, &s) ? s : cli_json_str(warning, "detail"));
-        (void)buf_addc(v->out, '\n');
-    }
     headline(v, "Nodes");
     nodes_table(v, members_of(status, "nodes"));
     const struct json *jobs = members_of(status, "jobs");

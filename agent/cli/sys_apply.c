@@ -203,6 +203,9 @@ static int say_dry(struct apply *a, const struct document *d, const struct json 
             doc == NULL                                   ? " would be created"
             : cli_documents_same(json_root(doc), checked) ? " would stay as it is"
                                                           : " would change");
+        if (doc != NULL && a->ctx->view.format == CLI_FORMAT_TABLE) {
+            cli_documents_diff(&a->ctx->view, json_root(doc), checked);
+        }
     }
     return rc;
 }

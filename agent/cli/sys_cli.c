@@ -60,8 +60,25 @@ int cli_fail(int code, const char *fmt, ...)
     return code;
 }
 
+void cli_convert(struct cli_ctx *ctx)
+{
+    AUTO_BUF struct buf yaml = BUF_INIT(ctx->out.max);
+
+    if (!ctx->yaml || buf_error(&ctx->out) != 0) {
+        return;
+    }
+    int rc = cli_json_to_yaml(buf_str(&ctx->out), &ctx->yaml_documents, &yaml);
+    if (rc == 0) {
+        buf_reset(&ctx->out);
+        (void)buf_addstr(&ctx->out, buf_str(&yaml));
+    } else if (rc != -EINVAL) { /* a sentence stays what it is */
+        ctx->out.error = rc;
+    }
+}
+
 int cli_print(struct cli_ctx *ctx, int code)
 {
+    cli_convert(ctx);
     if (buf_error(&ctx->out) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "what was to be printed does not fit in memory");
     }
@@ -142,35 +159,36 @@ int cli_read_payload(const struct cli_args *a, const char *otherwise, struct buf
                         : buf_adds(out, data != NULL ? data : otherwise);
 }
 
+int cli_use_token(struct cli_ctx *ctx, struct str text, const char *from, struct err *e)
+{
+    text = str_trim(text);
+    int rc = token_text_check(text); /* the text itself is never shown */
+    if (rc == -EILSEQ) {
+        return err_say(e, -EINVAL, "%s: the token is mistyped: its check does not fit", from);
+    }
+    if (rc != 0) {
+        return err_say(e, -EINVAL, "%s: that is no token; one begins with agt_ ('agent token new')",
+                       from);
+    }
+    return str_copy(ctx->token, sizeof(ctx->token), text);
+}
+
 static int set_token(struct cli_ctx *ctx, struct err *e)
 {
     const char *file = cli_args_value(&ctx->args, "token-file");
-    const char *given = file == NULL ? cli_variable("AGENT_TOKEN") : NULL;
-    const char *from = file != NULL ? file : "AGENT_TOKEN";
     AUTO_BUF struct buf text = BUF_INIT(128 * 1024);
-    struct str line = str_of(given);
-    if (file != NULL) {
-        struct str rest;
-        int rc = cli_read_input(file, &text, e);
-        if (rc != 0) {
-            return err_prefix(e, "--token-file");
-        }
-        rest = text_unmarked(buf_str(&text));
-        (void)str_split(&rest, '\n', &line);
-    } else if (given == NULL) {
-        return 0;
+    struct str given = str_of(ctx->access.token);
+    struct str line = { NULL, 0 };
+
+    if (file == NULL) {
+        return given.n != 0 ? cli_use_token(ctx, given, "AGENT_TOKEN", e) : 0;
     }
-    line = str_trim(line);
-    /* The text itself is never shown. */
-    int rc = token_text_check(line);
-    if (rc == -EILSEQ) {
-        rc = err_say(e, -EINVAL, "%s: the token is mistyped: its check does not fit", from);
-    } else if (rc != 0) {
-        rc = err_say(e, -EINVAL, "%s: that is no token; one begins with agt_ ('agent token new')",
-                     from);
-    } else {
-        rc = str_copy(ctx->token, sizeof(ctx->token), line);
+    if (cli_read_input(file, &text, e) != 0) {
+        return err_prefix(e, "--token-file");
     }
+    struct str rest = text_unmarked(buf_str(&text));
+    (void)str_split(&rest, '\n', &line);
+    int rc = cli_use_token(ctx, line, file, e);
     if (text.len > 0) {
         mem_wipe(text.data, text.len);
     }
@@ -204,25 +222,40 @@ static int set_tls(struct cli_ctx *ctx, const char *ca, enum cli_scheme scheme, 
                             cli_args_has(&ctx->args, "tls-ca") ? "--tls-ca " : "AGENT_CA=", ca);
 }
 
-/* The address (AGENT_ADDR, --node), whom to trust (AGENT_CA, --tls-ca) and the token (AGENT_TOKEN,
- * --token-file) into ctx. TLS is spoken when the address begins with https://, or has no scheme and
- * an authority is named. -EINVAL, or what reading a file gave. */
+/* TLS is spoken when the address begins with https://, or has no scheme and an authority is named.
+ */
+int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct err *e)
+{
+    const char *ca = cli_args_value(&ctx->args, "tls-ca");
+    enum cli_scheme scheme = CLI_SCHEME_NONE;
+
+    if (cli_addr_parse(addr, ctx->host, sizeof(ctx->host), &ctx->port, &scheme, e) != 0) {
+        return err_prefix(e, "%s", from);
+    }
+    cli_addr_format(ctx->host, ctx->port, ctx->addr, sizeof(ctx->addr));
+    ctx->ca = ca != NULL ? ca : ctx->access.ca[0] != '\0' ? ctx->access.ca : NULL;
+    /* A node that was saved with TLS is not spoken to without it, unless --node says http://. */
+    if (scheme == CLI_SCHEME_NONE && cli_addr_same(addr, ctx->access.addr) &&
+        str_starts(str_of(ctx->access.addr), "https://")) {
+        scheme = CLI_SCHEME_HTTPS;
+    }
+    int rc = set_tls(ctx, ctx->ca, scheme, e);
+    rc = rc == 0 ? set_token(ctx, e) : rc;
+    return rc == 0 ? cli_http_new(ctx, &ctx->http, e) : rc;
+}
+
 static int set_node(struct cli_ctx *ctx, struct err *e)
 {
     const char *given = cli_args_value(&ctx->args, "node");
-    const char *name = given != NULL ? "--node" : "AGENT_ADDR";
-    const char *addr = given != NULL ? given : cli_variable("AGENT_ADDR");
-    const char *ca = cli_args_value(&ctx->args, "tls-ca");
-    enum cli_scheme scheme = CLI_SCHEME_NONE;
-    int rc = cli_addr_parse(addr != NULL ? addr : "127.0.0.1:7575", ctx->host, sizeof(ctx->host),
-                            &ctx->port, &scheme, e);
+    const char *saved = ctx->access.addr;
+
+    int rc = cli_access_find(&ctx->args, &ctx->access, e);
     if (rc != 0) {
-        return err_prefix(e, "%s", name);
+        return rc;
     }
-    cli_addr_format(ctx->host, ctx->port, ctx->addr, sizeof(ctx->addr));
-    ctx->ca = ca != NULL ? ca : cli_variable("AGENT_CA");
-    rc = set_tls(ctx, ctx->ca, scheme, e);
-    return rc == 0 ? set_token(ctx, e) : rc;
+    return given != NULL
+               ? cli_connect(ctx, given, "--node", e)
+               : cli_connect(ctx, saved[0] != '\0' ? saved : "127.0.0.1:7575", "AGENT_ADDR", e);
 }
 
 static int cmd_completion(struct cli_ctx *ctx)
@@ -323,6 +356,7 @@ static int (*const handlers[CLI_COMMANDS])(struct cli_ctx *) = {
     [CLI_PAUSE] = cli_cmd_pause,       [CLI_RESUME] = cli_cmd_resume,
     [CLI_PAYLOAD] = cli_cmd_payload,   [CLI_FILES] = cli_cmd_files,
     [CLI_CACHE] = cli_cmd_cache,       [CLI_WORKERS] = cli_cmd_workers,
+    [CLI_LOGIN] = cli_cmd_login,       [CLI_CONTEXT] = cli_cmd_context,
 };
 
 static int prepare(struct cli_ctx *ctx, struct err *e)
@@ -338,14 +372,13 @@ static int prepare(struct cli_ctx *ctx, struct err *e)
         .width = size.ws_col,
         .now_us = sys_wall_us(),
     };
-    int rc = cli_format_parse(cli_args_value(a, "output"), &ctx->view.format, e);
+    int rc = cli_format_parse(cli_args_value(a, "output"), &ctx->view.format, &ctx->yaml, e);
     if (rc == 0 && cli_args_has(a, "quiet")) {
         ctx->view.format = CLI_FORMAT_QUIET;
+        ctx->yaml = false;
     }
     if (rc == 0 && (a->command->groups & CLI_HAS_NODE) != 0) {
-        rc = cli_env_read(e);
-        rc = rc == 0 ? set_node(ctx, e) : rc;
-        rc = rc == 0 ? cli_http_new(ctx, &ctx->http, e) : rc;
+        rc = set_node(ctx, e);
     }
     return rc;
 }
@@ -390,6 +423,7 @@ int cli_main(int argc, char **argv, cli_files_fn *files, cli_survey_fn *survey)
     buf_release(&ctx->out);
     ctx->http = cli_http_free(ctx->http);
     mem_wipe(ctx->token, sizeof(ctx->token));
+    mem_wipe(&ctx->access, sizeof(ctx->access));
     (void)tls_context_unref(ctx->tls);
     mem_free(ctx);
     return code;

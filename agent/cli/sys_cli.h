@@ -4,6 +4,7 @@
 #ifndef AGENT_CLI_SYS_CLI_H
 #define AGENT_CLI_SYS_CLI_H
 
+#include <limits.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -18,10 +19,19 @@ enum {
     CLI_ANSWER_MAX = 64 * 1024 * 1024, /* bytes of an answer that is held in memory */
     CLI_TARGET_MAX = 16 * 1024,        /* bytes of a path with its query */
     CLI_ADDR_CAP = 280,
+    CLI_CONTEXT_CAP = STR_NAME_MAX + 2, /* a context's name, and the newline of its file */
+};
+
+/* AGENT_ADDR, AGENT_CA and AGENT_TOKEN, wherever they were found. "": it was not said. */
+struct cli_access {
+    char addr[CLI_ADDR_CAP];
+    char ca[PATH_MAX];
+    char token[1024];
 };
 
 struct cli_ctx {
     struct cli_args args;
+    struct cli_access access; /* options win over it */
     char host[256];
     uint16_t port;
     char addr[CLI_ADDR_CAP];    /* for messages */
@@ -33,6 +43,8 @@ struct cli_ctx {
     struct cli_view view;       /* writes to out */
     cli_files_fn *files;        /* for `agent config check` */
     cli_survey_fn *survey;      /* for `agent doctor` */
+    bool yaml;                  /* the JSON in out is printed as YAML */
+    size_t yaml_documents;      /* so many have been printed */
     bool tty_err;
     bool closed; /* stdout takes no more: whatever goes on and on has to end */
 };
@@ -41,6 +53,8 @@ struct cli_ctx {
 
 /* Prints "agent: TEXT" to stderr. Returns code. */
 int cli_fail(int code, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
+/* With -o yaml, the JSON in ctx->out becomes YAML. cli_print() does it by itself. */
+void cli_convert(struct cli_ctx *ctx);
 /* Writes ctx->out to stdout and empties it. Returns code, or CLI_EXIT_FAILED when it failed. */
 int cli_print(struct cli_ctx *ctx, int code);
 /* read() and write() that wait where somebody else has made the descriptor non-blocking: terminals
@@ -54,6 +68,11 @@ int cli_read_input(const char *file, struct buf *out, struct err *e);
 /* What --payload or --data says; when neither is there, otherwise. */
 int cli_read_payload(const struct cli_args *a, const char *otherwise, struct buf *out,
                      struct err *e);
+/* Prepares the connection to the node at addr; `from` names where that came from, for errors. The
+ * authority and the token are those of the options, or else of ctx->access. */
+int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct err *e);
+/* Makes the text the token that requests show. -EINVAL: it is none. */
+int cli_use_token(struct cli_ctx *ctx, struct str text, const char *from, struct err *e);
 /* "auto", "always", "never" of --progress. -EINVAL. */
 int cli_wants_progress(const struct cli_ctx *ctx, bool *ret, struct err *e);
 
@@ -88,6 +107,8 @@ void cli_progress_clear(struct cli_progress *p);
 bool cli_is_tty(int fd);
 /* Waits between two pictures. True: the user pressed q. */
 bool cli_pause(int ms);
+/* Appends a line of stdin. A terminal shows the prompt, and not what is typed. */
+int cli_read_secret(const char *prompt, struct buf *out, struct err *e);
 /* One on which a line can be drawn again: not TERM=dumb, as in an editor's shell. */
 bool cli_can_redraw(int fd);
 /* "[#####     ]" of 20 columns. */
@@ -152,9 +173,17 @@ int cli_http_call(struct cli_http *h, const struct cli_request *req, struct buf 
 
 /* Set and not empty, or NULL. */
 const char *cli_variable(const char *name);
-/* Without AGENT_ADDR, AGENT_CA and AGENT_TOKEN: sets them as ~/.config/agent/env says, if it is
- * there. */
-int cli_env_read(struct err *e);
+/* Fills a zeroed *ret from a context, the environment or the client's file; the head of sys_env.c
+ * has their order. It may stay empty. */
+int cli_access_find(const struct cli_args *a, struct cli_access *ret, struct err *e);
+int cli_access_from_variables(struct cli_access *ret, struct err *e);
+/* The name of the first of the three variables that is set, or NULL. */
+const char *cli_access_variable(void);
+/* Appends ~/.config/agent, or the directory of a context (may be NULL) in it, and then `below`.
+ * -ENOENT: there is no home; -EINVAL: the context's name is none. */
+int cli_config_path(struct buf *ret, const char *below, const char *context, struct err *e);
+int cli_context_read(const char *name, struct cli_access *ret, struct err *e); /* -ENOENT */
+void cli_context_current(char dst[CLI_CONTEXT_CAP]);                           /* "": none is */
 
 /* ---- one request, one answer (sys_call.c) ---- */
 
@@ -236,6 +265,8 @@ int cli_cmd_schedule(struct cli_ctx *ctx);
 int cli_cmd_hook(struct cli_ctx *ctx);
 int cli_cmd_secret(struct cli_ctx *ctx);
 int cli_cmd_token(struct cli_ctx *ctx);
+int cli_cmd_login(struct cli_ctx *ctx);
+int cli_cmd_context(struct cli_ctx *ctx);
 int cli_cmd_ca(struct cli_ctx *ctx);
 int cli_cmd_keygen(struct cli_ctx *ctx);
 int cli_cmd_backup(struct cli_ctx *ctx);

@@ -1,4 +1,14 @@
-/* ~/.config/agent/env: the three variables of a client, for who talks to one cluster. */
+/*
+ * Where a client finds its node, authority and token: in three variables, or in a file that holds
+ * them. The first of these counts, and nothing is taken from the others, because a token is for the
+ * node that is named beside it:
+ *
+ *   --context NAME     ~/.config/agent/contexts/NAME/env
+ *   the environment    any of the three variables
+ *   AGENT_CONTEXT      as --context
+ *   the current one    whose name is in ~/.config/agent/context
+ *   a file by hand     ~/.config/agent/env
+ */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
@@ -20,41 +30,46 @@ const char *cli_variable(const char *name)
     return value != NULL && value[0] != '\0' ? value : NULL;
 }
 
-static bool find_file(struct buf *dir)
+int cli_config_path(struct buf *ret, const char *below, const char *context, struct err *e)
 {
     const char *config = cli_variable("XDG_CONFIG_HOME");
     const char *home = cli_variable("HOME");
 
     if (config == NULL && home == NULL) {
-        return false;
+        return err_say(e, -ENOENT, "neither HOME nor XDG_CONFIG_HOME says where contexts are kept");
     }
-    return buf_addf(dir, "%s%s/agent", config != NULL ? config : home,
-                    config != NULL ? "" : "/.config") == 0;
+    if (context != NULL && !str_is_name(str_of(context))) {
+        return err_say(e, -EINVAL, "context '%.80s': a name has " STR_NAME_RULE, context);
+    }
+    int rc = buf_addf(ret, "%s%s/agent%s%s%s", config != NULL ? config : home,
+                      config != NULL ? "" : "/.config", context != NULL ? "/contexts/" : "",
+                      context != NULL ? context : "", below);
+    return rc == 0 ? 0 : err_set(e, -ENAMETOOLONG, "the path of ~/.config/agent");
 }
 
-/* Sets the variable; the authority's file may lie beside. */
-static int take(struct str name, struct str text, const char *dir, struct err *e)
+/* Stores one variable. The path of an authority's file may be relative to dir. */
+static int take(struct cli_access *to, struct str name, struct str text, const char *dir,
+                struct err *e)
 {
-    AUTO_BUF struct buf value = BUF_INIT(FILE_MAX);
+    AUTO_BUF struct buf path = BUF_INIT(FILE_MAX);
+    int rc = 0;
 
-    for (size_t i = 0; i < ARRAY_LEN(names); i++) {
-        if (!str_eqs(name, names[i])) {
-            continue;
-        }
-        bool beside = strcmp(names[i], "AGENT_CA") == 0 && text.n != 0 && text.p[0] != '/';
-        int rc = beside ? buf_addf(&value, "%s/", dir) : 0;
-        rc = rc == 0 ? buf_addstr(&value, text) : rc;
-        rc = rc == 0 && setenv(names[i], buf_cstr(&value), 1) != 0 ? -errno : rc;
-        if (value.len != 0) {
-            mem_wipe(value.data, value.len);
-        }
-        return rc == 0 ? 0 : err_set(e, rc, "%s", names[i]);
+    if (str_eqs(name, "AGENT_ADDR")) {
+        rc = str_copy(to->addr, sizeof to->addr, text);
+    } else if (str_eqs(name, "AGENT_TOKEN")) {
+        rc = str_copy(to->token, sizeof to->token, str_trim(text));
+    } else if (str_eqs(name, "AGENT_CA")) {
+        bool beside = dir != NULL && text.n != 0 && text.p[0] != '/';
+        rc = buf_addf(&path, "%s%s%.*s", beside ? dir : "", beside ? "/" : "", STR_ARG(text));
+        rc = rc == 0 ? str_copy(to->ca, sizeof to->ca, buf_str(&path)) : rc;
+    } else {
+        return err_say(e, -EINVAL, "AGENT_ADDR=, AGENT_CA= or AGENT_TOKEN= is wanted");
     }
-    return err_say(e, -EINVAL, "AGENT_ADDR=, AGENT_CA= or AGENT_TOKEN= is wanted");
+    return rc == 0 ? 0 : err_say(e, -EINVAL, "%.*s is too long", STR_ARG(name));
 }
 
 /* A line as a shell would take it: [export] NAME=VALUE ... [# comment] */
-static int take_line(struct str line, const char *dir, struct err *e)
+static int take_line(struct cli_access *to, struct str line, const char *dir, struct err *e)
 {
     int rc = 0;
 
@@ -71,35 +86,93 @@ static int take_line(struct str line, const char *dir, struct err *e)
         if (!str_split(&line, end, &value)) {
             value = STR("");
         }
-        rc = take(name, value, dir, e);
+        rc = take(to, name, value, dir, e);
         line = str_trim(line);
     }
     return rc;
 }
 
-int cli_env_read(struct err *e)
+/* Reads the file of a context, or with NULL the one that is written by hand. */
+static int read_file(const char *context, struct cli_access *ret, struct err *e)
 {
-    AUTO_BUF struct buf dir = BUF_INIT(4096);
-    AUTO_BUF struct buf path = BUF_INIT(4096);
+    AUTO_BUF struct buf dir = BUF_INIT(PATH_MAX);
+    AUTO_BUF struct buf path = BUF_INIT(PATH_MAX);
     AUTO_BUF struct buf text = BUF_INIT(FILE_MAX);
     struct str line;
 
-    for (size_t i = 0; i < ARRAY_LEN(names); i++) {
-        if (cli_variable(names[i]) != NULL) {
-            return 0; /* a token is for the node that is named beside it */
-        }
-    }
-    if (!find_file(&dir) || buf_addf(&path, "%s/env", buf_cstr(&dir)) != 0) {
-        return 0;
-    }
-    int rc = sys_read_file(AT_FDCWD, buf_cstr(&path), FILE_MAX, &text, e);
+    int rc = cli_config_path(&dir, "", context, e);
+    rc = rc == 0 ? cli_config_path(&path, "/env", context, e) : rc;
+    rc = rc == 0 ? sys_read_file(AT_FDCWD, buf_cstr(&path), FILE_MAX, &text, e) : rc;
     struct str rest = text_unmarked(buf_str(&text));
     for (unsigned number = 1; rc == 0 && str_split(&rest, '\n', &line); number++) {
-        rc = take_line(line, buf_cstr(&dir), e);
+        rc = take_line(ret, line, buf_cstr(&dir), e);
         rc = rc == 0 ? 0 : err_prefix(e, "%s: line %u", buf_cstr(&path), number);
     }
     if (text.len != 0) {
         mem_wipe(text.data, text.len);
     }
-    return rc == -ENOENT || rc == -ENOTDIR ? 0 : rc;
+    return rc;
+}
+
+int cli_context_read(const char *name, struct cli_access *ret, struct err *e)
+{
+    int rc = read_file(name, ret, e);
+
+    return rc == -ENOENT ? err_say(e, rc, "there is no context '%s' (see 'agent context')", name)
+                         : rc;
+}
+
+void cli_context_current(char dst[CLI_CONTEXT_CAP])
+{
+    AUTO_BUF struct buf path = BUF_INIT(PATH_MAX);
+
+    if (cli_config_path(&path, "/context", NULL, NULL) != 0 ||
+        sys_read_text(AT_FDCWD, buf_cstr(&path), dst, CLI_CONTEXT_CAP) < 0) {
+        dst[0] = '\0';
+    }
+}
+
+const char *cli_access_variable(void)
+{
+    for (size_t i = 0; i < ARRAY_LEN(names); i++) {
+        if (cli_variable(names[i]) != NULL) {
+            return names[i];
+        }
+    }
+    return NULL;
+}
+
+int cli_access_from_variables(struct cli_access *ret, struct err *e)
+{
+    int rc = 0;
+
+    for (size_t i = 0; rc == 0 && i < ARRAY_LEN(names); i++) {
+        rc = take(ret, str_of(names[i]), str_of(cli_variable(names[i])), NULL, e);
+    }
+    return rc;
+}
+
+int cli_access_find(const struct cli_args *a, struct cli_access *ret, struct err *e)
+{
+    const char *named = cli_args_value(a, "context");
+    const char *node = cli_args_value(a, "node");
+    char current[CLI_CONTEXT_CAP];
+
+    if (named == NULL && cli_access_variable() != NULL) {
+        return cli_access_from_variables(ret, e);
+    }
+    named = named != NULL ? named : cli_variable("AGENT_CONTEXT");
+    if (named != NULL) {
+        return cli_context_read(named, ret, e);
+    }
+    cli_context_current(current);
+    if (current[0] == '\0') {
+        int rc = read_file(NULL, ret, e);
+        return rc == -ENOENT || rc == -ENOTDIR ? 0 : rc;
+    }
+    int rc = cli_context_read(current, ret, e);
+    if (rc == 0 && node != NULL && !cli_addr_same(node, ret->addr)) {
+        mem_wipe(ret, sizeof *ret); /* that node may be of another cluster */
+    }
+    return rc;
 }

@@ -65,8 +65,9 @@ static void show(struct reader *r, struct str text)
 static int flush(struct reader *r, struct err *e)
 {
     struct buf *out = &r->ctx->out;
-    int rc = buf_error(out);
 
+    cli_convert(r->ctx);
+    int rc = buf_error(out);
     rc = rc == 0 ? cli_write(STDOUT_FILENO, out->data, out->len) : rc;
     buf_reset(out);
     r->ctx->closed = rc != 0;

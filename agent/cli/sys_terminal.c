@@ -1,4 +1,5 @@
-/* The progress line. */
+/* The terminal: keys, a hidden line, the progress line. */
+#include <errno.h>
 #include <poll.h>
 #include <signal.h>
 #include <stdlib.h>
@@ -50,6 +51,36 @@ bool cli_pause(int ms)
         (void)raise(SIGINT);
     }
     return key == 'q' || key == 'Q';
+}
+
+/* Ctrl-C ends the line like Enter, so that the terminal shows keys again before the signal. */
+int cli_read_secret(const char *prompt, struct buf *out, struct err *e)
+{
+    enum { CTRL_C = 3 };
+    struct termios before;
+    const bool tty = tcgetattr(STDIN_FILENO, &before) == 0;
+    ssize_t got;
+    char key = '\0';
+
+    if (tty) {
+        struct termios hidden = before;
+        hidden.c_lflag &= ~(tcflag_t)(ECHO | ISIG);
+        hidden.c_cc[VEOL] = CTRL_C;
+        (void)tcsetattr(STDIN_FILENO, TCSANOW, &hidden);
+        (void)cli_write(STDERR_FILENO, prompt, strlen(prompt));
+    }
+    while ((got = cli_read(STDIN_FILENO, &key, 1)) == 1 && key != '\n' && key != CTRL_C &&
+           buf_addc(out, key) == 0) {
+    }
+    if (tty) {
+        (void)tcsetattr(STDIN_FILENO, TCSAFLUSH, &before);
+        (void)cli_write(STDERR_FILENO, "\n", 1);
+    }
+    if (tty && key == CTRL_C) {
+        (void)raise(SIGINT);
+        return err_set(e, -EINTR, "read stdin");
+    }
+    return got >= 0 ? 0 : err_set(e, (int)got, "read stdin");
 }
 
 void cli_progress_init(struct cli_progress *p, bool on)

@@ -1,4 +1,5 @@
-/* What YAML becomes is JSON that parses, a value a line; what is refused names its place. */
+/* What YAML becomes is JSON that parses, a value a line, and that comes back from the YAML which we
+ * print of it. What is refused names its place. */
 #include <errno.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -10,6 +11,27 @@
 #include "common/insist.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+/* Aliases can nest a value deeper than the reader takes it written out. */
+static bool is_deep(struct str json)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    const struct json_limits limits = { .depth_max = 31, .nodes_max = 1 << 24 };
+
+    return json_parse(json.p, json.n, &limits, &doc, NULL) != 0;
+}
+
+static void comes_back(struct str json)
+{
+    AUTO_BUF struct buf yaml = BUF_INIT(1 << 26);
+    AUTO_BUF struct buf again = BUF_INIT(1 << 26);
+    size_t documents = 0;
+
+    INSIST(cli_json_to_yaml(json, &documents, &yaml) == 0);
+    INSIST(cli_text_is_safe_document(buf_str(&yaml)));
+    int rc = cli_yaml_to_json(buf_str(&yaml), &again, NULL);
+    INSIST(rc == 0 ? str_eq(str_trim(buf_str(&again)), json) : rc == -EINVAL && is_deep(json));
+}
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
@@ -29,6 +51,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     while (str_split(&rest, '\n', &line)) {
         AUTO_JSON struct json_doc *doc = NULL;
         INSIST(line.n == 0 || json_parse(line.p, line.n, &limits, &doc, &e) == 0);
+        comes_back(line);
     }
     return 0;
 }

@@ -87,7 +87,7 @@ def test_wrong_command_suggests(word, meant):
     (["logs"], "missing"),
     (["logs", "--follow=1", "x"], "takes no value"),
     (["cancel", "--", "x"], "nothing behind '--'"),
-    (["status", "-o", "yaml"], "table, json or name"),
+    (["status", "-o", "xml"], "table, json, yaml or name"),
     (["status", "--node", "host:99999"], "1 to 65535"),
     (["status", "--node", "ftp://a"], "a port is"),
     (["submit", "job", "--pids", "7"], "is for images"),
@@ -129,7 +129,8 @@ def test_manual_pages_render():
 def test_manual_names_the_environment():
     page = agent(None, "help", "--man").stdout.decode()
     section = page.split(".SH ENVIRONMENT")[1].split(".SH")[0]
-    assert re.findall(r"fB(\w+)", section) == ["AGENT_ADDR", "AGENT_CA", "AGENT_TOKEN", "NO_COLOR",
+    assert re.findall(r"fB(\w+)", section) == ["AGENT_ADDR", "AGENT_CA", "AGENT_TOKEN",
+                                                "AGENT_CONTEXT", "NO_COLOR",
                                                "TMPDIR"]
 
 

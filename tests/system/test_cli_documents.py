@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from conftest import IMAGE
 from test_cli import agent, node, text  # noqa: F401 (a fixture)
 
 
@@ -67,7 +68,8 @@ def test_apply_dry_run(node):
     documents = b'[{"name":"a","image":"x:1"},{"name":"b","image":"x:2"},' \
                 b'{"name":"c","image":"x:1"}]'
     p = agent(node, "apply", "-f", "-", "--dry-run", input=documents)
-    assert text(p) == "job/a would stay as it is\njob/b would change\njob/c would be created\n"
+    assert text(p) == "job/a would stay as it is\njob/b would change\n" \
+        '  - image: "x:1"\n  + image: "x:2"\njob/c would be created\n'
     assert not [r for r in node.requests if r[0] == "PUT"]
     node.checks = False
     p = agent(node, "apply", "-f", "-", "--dry-run", input=documents)
@@ -183,3 +185,33 @@ def test_values_as_other_tools_take_them(make_node):
                                ("cpus", "0.5", "must be a number")):
         p = apply(**{field: value})
         assert p.returncode == 1 and said in p.stderr.decode(), p
+
+
+def test_a_job_goes_out_as_yaml_and_comes_back_as_it_was(node_with_image):
+    yaml = pytest.importorskip("yaml", reason="PyYAML (python3-yaml) is the reader of YAML 1.1")
+    real = node_with_image()
+    document = {"name": "a", "image": IMAGE, "command": ["sh", "-c", "echo a: b\nexit 3\n"],
+                "env": {"ON": "on", "MODE": "0755", "AT": "12:30", "EMPTY": "", "WHO": "Zoë #1"},
+                "retries": {"max": 0}, "triggers": {"schedules": [{"cron": "0 3 29 2 *"}]}}
+    agent(real, "apply", "-f", "-", input=json.dumps(document).encode(), check=True)
+    assert text(agent(real, "status")).count("job      ") == 0
+    assert agent(real, "submit", "a", "--wait").returncode == 3
+    for command in ("inspect", "a"), ("inspect", "last"), ("runs",), ("jobs",), ("version",):
+        assert yaml.safe_load(agent(real, *command, "-o", "yaml").stdout) == \
+            json.loads(agent(real, *command, "-o", "json").stdout), command
+    saved = agent(real, "inspect", "a", "-o", "yaml").stdout
+    assert text(agent(real, "apply", "-f", "-", input=saved)) == "job/a unchanged\n"
+    edited = saved.replace(b"0 3 29", b"0 4 29")
+    assert text(agent(real, "apply", "-f", "-", "--dry-run", input=edited)) == \
+        'job/a would change\n  - triggers.schedules[0].cron: "0 3 29 2 *"\n' \
+        '  + triggers.schedules[0].cron: "0 4 29 2 *"\n'
+    # The status page keeps an old failure while it is its job's last run: the two times agree.
+    status = json.loads(agent(real, "status", "-o", "json").stdout)
+    assert status["jobs"][0]["last_run"] <= status["failures"][0]["created_at"]
+    assert re.search(r"needs? a look\njob +a failed with exit 3 \d+s ago: agent inspect "
+                     + status["failures"][0]["id"], text(agent(real, "status")))
+
+
+def test_events_as_yaml_are_a_document_each(node):
+    event = "time: t\ntype: agent.run.queued\n"
+    assert text(agent(node, "events", "-n", "2", "-o", "yaml")) == f"{event}---\n{event}"

@@ -149,3 +149,41 @@ TEST(keys_of_each_map)
     becomes("a: {a: {a: 1, b: 2}, b: 3}\nb: {a: 4}\n",
             "{\"a\":{\"a\":{\"a\":1,\"b\":2},\"b\":3},\"b\":{\"a\":4}}\n");
 }
+
+static void prints(const char *json, const char *want)
+{
+    AUTO_BUF struct buf b = BUF_INIT(1 << 24);
+    size_t documents = 0;
+    assert_int_equal(cli_json_to_yaml(str_of(json), &documents, &b), 0);
+    assert_string_equal(buf_cstr(&b), want);
+}
+
+TEST(json_is_printed_as_yaml)
+{
+    prints("{\"a\":\"x:1\",\"b\":[1,0.250,null,{\"c\":true}],\"d\":{},\"e\":[]}",
+           "a: x:1\nb:\n- 1\n- 0.250\n- null\n- c: true\nd: {}\ne: []\n");
+    prints("{\"a\":1}\n[2]\n", "a: 1\n---\n- 2\n");
+    prints("[\"two\\nlines\\n\",\"\xc3\xbc\"]", "- |\n  two\n  lines\n- \xc3\xbc\n");
+    prints("[18446744073709551615]", "- 18446744073709551615\n");
+}
+
+TEST(text_that_looks_like_something_else_stands_in_quotes)
+{
+    prints("{\"on\":[\"NO\",\"\",\"010\",\"12:30\",\"2027-01-01\",\".inf\",\"~\",\"a: b\"]}",
+           "\"on\":\n- \"NO\"\n- \"\"\n- \"010\"\n- \"12:30\"\n- \"2027-01-01\"\n- \".inf\"\n"
+           "- \"~\"\n- 'a: b'\n");
+}
+
+TEST(printed_yaml_does_not_move_a_terminal)
+{
+    prints("[\"a\\u001b[31m\",\"a\\r\\nb\"]", "- \"a\\e[31m\"\n- \"a\\r\\nb\"\n");
+    prints("[\"a\\u202eb\"]", "- \"a\\u202Eb\"\n");
+}
+
+TEST(a_sentence_is_no_json_and_output_has_a_cap)
+{
+    AUTO_BUF struct buf b = BUF_INIT(8);
+    size_t documents = 0;
+    assert_int_equal(cli_json_to_yaml(STR("job/a removed\n"), &documents, &b), -EINVAL);
+    assert_int_equal(cli_json_to_yaml(STR("[\"more than eight\"]"), &documents, &b), -ENOBUFS);
+}

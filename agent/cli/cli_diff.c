@@ -1,0 +1,136 @@
+/* What differs between the job's document that is in force and a new one. */
+#include "agent/cli/cli_internal.h"
+
+enum { DOCUMENT_MAX = 4 * 1024 * 1024 };
+
+/* Only an answer says which revision a document is, and since when. */
+static bool is_of_answer(struct str key)
+{
+    return str_among(key, "revision created_at updated_at queue_paused");
+}
+
+static void write_document(struct buf *out, const struct json *job)
+{
+    struct json_w w;
+
+    json_w_init(&w, out, false);
+    json_w_obj(&w);
+    JSON_EACH (m, job) {
+        if (!is_of_answer(m->key)) {
+            json_w_keystr(&w, m->key);
+            json_w_value(&w, m);
+        }
+    }
+    json_w_end(&w);
+}
+
+bool cli_documents_same(const struct json *a, const struct json *b)
+{
+    AUTO_BUF struct buf first = BUF_INIT(DOCUMENT_MAX);
+    AUTO_BUF struct buf second = BUF_INIT(DOCUMENT_MAX);
+
+    write_document(&first, a);
+    write_document(&second, b);
+    return buf_error(&first) == 0 && buf_error(&second) == 0 &&
+           str_eq(buf_str(&first), buf_str(&second));
+}
+
+/* A member that is missing or null writes nothing. */
+static void write_value(struct buf *out, const struct json *value)
+{
+    struct json_w w;
+
+    if (value != NULL && value->type != JSON_NULL) {
+        json_w_init(&w, out, false);
+        json_w_value(&w, value);
+    }
+}
+
+static void say(struct cli_view *v, char sign, struct str path, struct str value)
+{
+    if (value.n != 0) {
+        (void)buf_addf(v->out, "  %s%c ",
+                       cli_colour_on(sign == '-' ? CLI_RED : CLI_GREEN, v->colour), sign);
+        cli_text_safe(v->out, path);
+        (void)buf_adds(v->out, ": ");
+        cli_text_safe(v->out, value);
+        (void)buf_addf(v->out, "%s\n", cli_colour_off(v->colour));
+    }
+}
+
+static void diff_whole(struct cli_view *v, struct str path, const struct json *old,
+                       const struct json *now)
+{
+    AUTO_BUF struct buf goes = BUF_INIT(DOCUMENT_MAX);
+    AUTO_BUF struct buf comes = BUF_INIT(DOCUMENT_MAX);
+
+    write_value(&goes, old);
+    write_value(&comes, now);
+    if (!str_eq(buf_str(&goes), buf_str(&comes))) {
+        say(v, '-', path, buf_str(&goes));
+        say(v, '+', path, buf_str(&comes));
+    }
+}
+
+static bool is_object(const struct json *v)
+{
+    return v != NULL && v->type == JSON_OBJECT;
+}
+
+/* Lists of objects, such as schedules, are compared place by place while their length stays. Other
+ * lists, such as a command, read better whole. */
+static bool are_rows(const struct json *a, const struct json *b)
+{
+    return a != NULL && b != NULL && a->type == JSON_ARRAY && b->type == JSON_ARRAY &&
+           a->count == b->count && is_object(a->child);
+}
+
+static const struct json *member(const struct json *object, struct str key)
+{
+    JSON_EACH (m, object) {
+        if (str_eq(m->key, key)) {
+            return m;
+        }
+    }
+    return NULL;
+}
+
+static struct str path_to(struct buf *ret, struct str path, struct str key)
+{
+    buf_reset(ret);
+    (void)buf_addf(ret, "%.*s%s%.*s", STR_ARG(path), path.n != 0 ? "." : "", STR_ARG(key));
+    return buf_str(ret);
+}
+
+/* The parser has bounded the depth. */
+static void diff(struct cli_view *v, struct str path, const struct json *old,
+                 const struct json *now)
+{
+    AUTO_BUF struct buf below = BUF_INIT(DOCUMENT_MAX);
+
+    if (is_object(old) && is_object(now)) {
+        JSON_EACH (m, old) {
+            if (path.n != 0 || !is_of_answer(m->key)) {
+                diff(v, path_to(&below, path, m->key), m, member(now, m->key));
+            }
+        }
+        JSON_EACH (m, now) {
+            if ((path.n != 0 || !is_of_answer(m->key)) && member(old, m->key) == NULL) {
+                diff_whole(v, path_to(&below, path, m->key), NULL, m);
+            }
+        }
+    } else if (are_rows(old, now)) {
+        for (size_t i = 0; i < old->count; i++) {
+            buf_reset(&below);
+            (void)buf_addf(&below, "%.*s[%zu]", STR_ARG(path), i);
+            diff(v, buf_str(&below), json_at(old, i), json_at(now, i));
+        }
+    } else {
+        diff_whole(v, path, old, now);
+    }
+}
+
+void cli_documents_diff(struct cli_view *v, const struct json *old, const struct json *now)
+{
+    diff(v, STR(""), old, now);
+}

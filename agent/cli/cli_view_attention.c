@@ -1,0 +1,134 @@
+/* The head of `agent status`: which nodes, jobs and warnings need a look. */
+#include "agent/cli/cli_internal.h"
+
+enum { NODES_SHOWN = 5, TEXT_MAX = 1024 * 1024 };
+#define RECENT_US (INT64_C(3600) * 1000000)
+
+struct attention {
+    const struct cli_view *view;
+    struct buf lines;
+    size_t count;
+};
+
+/* Begins the line of one more thing. */
+static struct buf *thing(struct attention *a, enum cli_colour colour, const char *kind)
+{
+    a->count++;
+    (void)buf_addf(&a->lines, "%s%-7s%s  ", cli_colour_on(colour, a->view->colour), kind,
+                   cli_colour_off(a->view->colour));
+    return &a->lines;
+}
+
+/* A node that drains or has left does what its operator asked for. */
+static void add_nodes(struct attention *a, const struct json *status)
+{
+    size_t silent = 0;
+
+    for (const struct json *n = json_first(status, "nodes"); n != NULL; n = n->next) {
+        struct str state = cli_json_str(n, "state");
+        if (!str_among(state, "dead suspect") || ++silent > NODES_SHOWN) {
+            continue;
+        }
+        bool dead = str_eqs(state, "dead");
+        struct buf *line = thing(a, dead ? CLI_RED : CLI_YELLOW, "node");
+        cli_text_safe(line, cli_json_str(n, "name"));
+        (void)buf_adds(line, dead ? " is dead" : " does not answer");
+        (void)buf_adds(line, ": agent members\n");
+    }
+    if (silent > NODES_SHOWN) {
+        (void)buf_addf(thing(a, CLI_RED, "node"), "%zu more %s not answer\n", silent - NODES_SHOWN,
+                       silent == NODES_SHOWN + 1 ? "does" : "do");
+        a->count += silent - NODES_SHOWN - 1;
+    }
+}
+
+static const struct json *find(const struct json *first, const char *key, struct str value)
+{
+    while (first != NULL && !str_eq(cli_json_str(first, key), value)) {
+        first = first->next;
+    }
+    return first;
+}
+
+/* A failure counts for an hour, and beyond that until its job has a newer run. */
+static bool still_counts(const struct json *status, const struct json *run, int64_t now_us)
+{
+    const struct json *job = find(json_first(status, "jobs"), "name", cli_json_str(run, "job"));
+    int64_t last_us = cli_json_time(job, "last_run");
+
+    return now_us - cli_json_time(run, "ended_at") < RECENT_US ||
+           (last_us != 0 && !cli_json_null(job, "revision") &&
+            cli_json_time(run, "created_at") >= last_us);
+}
+
+static void say_end(struct buf *line, const struct json *run)
+{
+    struct str reason = cli_json_str(run, "reason");
+
+    if (str_eqs(reason, "timeout")) {
+        (void)buf_adds(line, " timed out");
+    } else if (str_eqs(reason, "oom")) {
+        (void)buf_adds(line, " ran out of memory");
+    } else if (str_eqs(reason, "exit") && !cli_json_null(run, "exit_code")) {
+        (void)buf_addf(line, " failed with exit %.0f", cli_json_num(run, "exit_code"));
+    } else {
+        (void)buf_adds(line, " failed (");
+        cli_text_safe(line, reason.n != 0 ? reason : cli_json_str(run, "state"));
+        (void)buf_addc(line, ')');
+    }
+}
+
+/* Names each job once, by its newest failure. Whoever started a one-off has seen how it ended. */
+static void add_jobs(struct attention *a, const struct json *status)
+{
+    const struct json *first = json_first(status, "failures");
+
+    for (const struct json *run = first; run != NULL; run = run->next) {
+        struct str job = cli_json_str(run, "job");
+        if (job.n == 0 || find(first, "job", job) != run ||
+            !still_counts(status, run, a->view->now_us)) {
+            continue;
+        }
+        struct buf *line = thing(a, CLI_RED, "job");
+        int64_t ended_us = cli_json_time(run, "ended_at");
+        cli_text_safe(line, job);
+        say_end(line, run);
+        if (ended_us != 0) {
+            (void)buf_addc(line, ' ');
+            cli_text_age(line, a->view->now_us, ended_us);
+            (void)buf_adds(line, " ago");
+        }
+        (void)buf_adds(line, ": agent inspect ");
+        cli_text_safe(line, cli_json_str(run, "id"));
+        (void)buf_addc(line, '\n');
+    }
+}
+
+static void add_warnings(struct attention *a, const struct json *status)
+{
+    struct str s;
+
+    for (const struct json *w = json_first(status, "warnings"); w != NULL; w = w->next) {
+        struct buf *line = thing(a, CLI_YELLOW, "warning");
+        cli_text_safe(line, json_str(w, &s) ? s : cli_json_str(w, "detail"));
+        (void)buf_addc(line, '\n');
+    }
+}
+
+void cli_view_attention(struct cli_view *v, const struct json *status)
+{
+    struct attention a = { .view = v, .lines = BUF_INIT(TEXT_MAX) };
+
+    add_nodes(&a, status);
+    add_jobs(&a, status);
+    add_warnings(&a, status);
+    (void)buf_adds(v->out, cli_colour_on(CLI_BOLD, v->colour));
+    if (a.count == 0) {
+        (void)buf_adds(v->out, "All is well");
+    } else {
+        (void)buf_addf(v->out, "%zu %s a look", a.count,
+                       a.count == 1 ? "thing needs" : "things need");
+    }
+    (void)buf_addf(v->out, "%s\n%s\n", cli_colour_off(v->colour), buf_cstr(&a.lines));
+    buf_release(&a.lines);
+}
