@@ -5,6 +5,7 @@
 #include "agent/base/uv_feed.h"
 #include "agent/cluster/rows.h"
 #include "agent/executor/uv_executor_internal.h"
+#include "agent/routing/savings.h"
 #include "agent/routing/size.h"
 #include "common/insist.h"
 #include "common/log.h"
@@ -342,6 +343,25 @@ static void brands_of(const struct node *n, struct route_brands *ret)
         }
     }
     mem_free(c);
+}
+
+void learn_savings(const struct node *n, struct route_savings *ret)
+{
+    struct row_capability *c = base_new(sizeof *c, "a capability row");
+    struct table_walk walk = { .type = TABLE_CAPABILITY };
+    struct route_fleet fleet = { .len = 0 };
+    struct table_row_view row;
+
+    while (table_next(table_core(n->table), &walk, &row)) {
+        const struct member *m = member_find(n, row.owner);
+        bool lives = m != NULL ? m->alive : str_eqs(row.owner, n->settings.node.name);
+        if (lives && row_capability_parse(row.value, c, NULL) == 0) {
+            route_fleet_add(&fleet, c->class_id, c->size.slots);
+            row_capability_release(c);
+        }
+    }
+    mem_free(c);
+    route_savings_of(learn_model(n), &fleet, ret);
 }
 
 void learn_profiles_json(struct node *n, bool classes, struct json_w *w)

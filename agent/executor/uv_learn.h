@@ -25,6 +25,9 @@ void learn_profile(struct node *n, const struct job *job, struct str payload, st
  * run of it ended yet, anywhere). */
 void learn_profiles_json(struct node *n, bool classes, struct json_w *w);
 bool learn_profile_json(struct node *n, struct str job, struct json_w *w);
+/* What placement has saved on the nodes that live now. */
+struct route_savings;
+void learn_savings(const struct node *n, struct route_savings *ret);
 
 /* -- for executor/ -- */
 int learn_start(struct node *n, struct err *e);

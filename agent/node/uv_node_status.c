@@ -1,10 +1,12 @@
 /* What the node says of itself: Node, Status, metrics. */
 #include <errno.h>
+#include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "agent/node/uv_node_internal.h"
+#include "agent/routing/savings.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -268,6 +270,7 @@ static void on_stats(void *arg, int status, const struct job_store_stats *stats,
 void node_status(struct node *n, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
+    struct route_savings savings;
 
     json_w_init(&q->json, &q->text, false);
     json_w_obj(&q->json);
@@ -276,6 +279,9 @@ void node_status(struct node *n, answer_text_fn *fn, void *arg)
     json_kv_cstr(&q->json, "version", version_number);
     json_kv_cstr(&q->json, "revision", version_revision);
     json_kv_bool(&q->json, "insecure", n->settings.auth.insecure);
+    learn_savings(n, &savings);
+    json_w_key(&q->json, "savings");
+    route_savings_to_json(&savings, &q->json);
     json_w_end(&q->json);
     json_kv_arr(&q->json, "nodes");
     json_w_obj(&q->json);
@@ -362,6 +368,23 @@ static void member_metrics(struct node *n)
     }
 }
 
+static void savings_metrics(const struct node *n, struct buf *out)
+{
+    static const char ratio[] = "agent_routing_saved_ratio";
+    static const char seconds[] = "agent_routing_saved_cpu_seconds";
+    struct route_savings s;
+
+    learn_savings(n, &s);
+    double millionths = route_savings_share(&s) * 1e6;
+    telemetry_prom_family(out, ratio, TELEMETRY_GAUGE,
+                          "Share of the whole cluster's processor time that placement saved.");
+    telemetry_prom_seconds(out, ratio, NULL, 0, (uint64_t)millionths);
+    telemetry_prom_family(out, seconds, TELEMETRY_GAUGE,
+                          "Processor time that placement saved the jobs' newest revisions.");
+    telemetry_prom_seconds(out, seconds, NULL, 0,
+                           (uint64_t)fmin(millionths * s.spread_cpu_s, 1e19));
+}
+
 void node_metrics(struct node *n, struct buf *out)
 {
     struct job_job_counts per_job;
@@ -385,6 +408,7 @@ void node_metrics(struct node *n, struct buf *out)
     executor_workers_metrics(n);
     telemetry_metrics_write(n->metrics, out);
     executor_metrics(n, out);
+    savings_metrics(n, out);
     process_metrics(n, out);
     gauge(out, "machine_cpu_cores", "Logical processors of this machine.", n->facts.cpus_online);
     gauge(out, "machine_memory_bytes", "Memory of this machine.", n->facts.memory_bytes);

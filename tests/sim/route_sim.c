@@ -7,6 +7,7 @@
 
 #include "agent/routing/learn.h"
 #include "agent/routing/real.h"
+#include "agent/routing/savings.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "tests/sim/route_sim_internal.h"
@@ -64,6 +65,7 @@ struct sim {
     double regret, regret_last;
     uint64_t regret_n, regret_last_n;
     double busy_us;
+    double spread_us; /* what the runs would have taken, in the mean over all nodes */
     uint64_t best;
     struct rsim_result *r;
 };
@@ -237,6 +239,9 @@ static void end(struct sim *s, struct node *n, unsigned at)
         s->best += n->class_at == best_class;
     }
     s->busy_us += (double)took;
+    for (unsigned i = 0; i < s->c->nodes; i++) {
+        s->spread_us += (double)true_us(s, r, &s->node[i]) / s->c->nodes;
+    }
     if (n->learn != NULL) {
         struct route_observation o = { .outcome = ROUTE_OUTCOME_OK,
                                        .elapsed_us = took,
@@ -603,6 +608,21 @@ static void node_make(struct sim *s, unsigned i)
     }
 }
 
+static void sum_savings(struct sim *s)
+{
+    struct route_fleet fleet = { .len = 0 };
+    struct route_savings said;
+
+    s->r->saved = 1 - s->busy_us / s->spread_us;
+    if (s->node[0].learn != NULL) {
+        for (unsigned i = 0; i < s->c->nodes; i++) {
+            route_fleet_add(&fleet, str_of(rsim_class_id(s->node[i].class_at)), s->c->slots);
+        }
+        route_savings_of(s->node[0].learn, &fleet, &said);
+        s->r->saved_said = route_savings_share(&said);
+    }
+}
+
 void rsim_run(const struct rsim_config *c, struct rsim_result *ret)
 {
     struct sim *s = mem_zalloc(sizeof *s);
@@ -632,6 +652,7 @@ void rsim_run(const struct rsim_config *c, struct rsim_result *ret)
         step(s);
     }
     sum_up(s);
+    sum_savings(s);
     for (unsigned i = 0; i < c->nodes; i++) {
         INSIST(s->node[i].queue_len == 0 && free_slots(s, &s->node[i]) == c->slots);
         route_learn_free(s->node[i].learn);

@@ -79,6 +79,9 @@ struct rsim_result {
     double regret_by_run[RSIM_REGRET_MAX];
     uint64_t regret_runs[RSIM_REGRET_MAX];
     double share_best; /* measured runs that ran on the class that is best for their job */
+    /* Share of processor time that all runs saved against the same runs spread over all nodes: the
+     * truth, and what node 0 shows at the end (RSIM_LEARNED). */
+    double saved, saved_said;
 };
 
 /* The synthetic world of specs: 16 nodes x 4 slots, 4 classes, 30 job types with affinities. */

@@ -351,3 +351,39 @@ def test_one_run_of_a_key_at_a_time(ready):
     assert {r["state"] for r in (a, a2, b, b2)} == {"succeeded"}
     assert a2["started_at"] >= a["ended_at"] and b2["started_at"] >= b["ended_at"], (a, a2, b, b2)
     assert b["started_at"] < a2["started_at"], (b, a2)
+
+
+def test_status_and_metrics_say_what_placement_saved(make_node, image_tar):
+    """n0 plays a slow processor: its runs have more to count."""
+    slow, fast = cluster(make_node, 2, gossip__profile="local", node__slots=4)
+    slow.stop()
+    slow.settings["node.capabilities_mask"] = "cpu-cpuid.AESNI"
+    slow.start()
+    wait_states(fast, {"n0": "alive", "n1": "alive"})
+    if len({n.http("GET", "/v1/nodes").json()["nodes"][0]["class"] for n in (slow, fast)}) == 1:
+        pytest.skip("this machine's processor has no AES instructions to hide")
+    for node in slow, fast:
+        node.cli("push", image_tar)
+    faults.put_job(fast, "count", shell(
+        "read n; i=0; while [ $i -lt $n ]; do i=$((i+1)); done; sleep 0.2"))
+
+    def savings(node):
+        return node.http("GET", "/v1/status").json()["cluster"]["savings"]
+
+    def run_on(node, other, count, n):
+        other.cli("drain", other.settings["node.name"])
+        wait_for(lambda: node.http("GET", "/v1/jobs/count").status == 200)
+        node.cli("submit", "--each", "count", "--wait", stdin=f"{n}\n".encode() * count)
+        other.cli("drain", other.settings["node.name"], "--resume")
+
+    run_on(slow, fast, 4, 200000)
+    assert savings(fast) is None and b"saved" not in fast.cli("status").stdout
+    run_on(fast, slow, 24, 1)
+    said = wait_until("both count all runs", lambda: (savings(slow) or {}).get("runs") == 28 and
+                      savings(slow) == savings(fast) and savings(fast))
+    # Half of the runs on n0 instead of a seventh would have cost 3.5 times as much, at most.
+    assert said["about"] and said["jobs"] == 1 and 0.05 <= said["share"] < 1 - 1 / 3.5, said
+    assert re.search(r"^saved +about \d+ % of processor time \(.*s\) .* in 28 runs of 1 job$",
+                     fast.cli("status").stdout.decode(), re.M)
+    ratio = re.search(rb"^agent_routing_saved_ratio (.*)$", slow.http("GET", "/metrics").body, re.M)
+    assert float(ratio[1]) == pytest.approx(said["share"], abs=0.001)

@@ -38,6 +38,8 @@ TEST(learned_comes_close_to_the_oracle_and_beats_the_rest)
     assert_true(learned.slowdown_mean < any.slowdown_mean);
     /* A quarter less processor time for the same work. */
     assert_true(learned.cpu_s < least.cpu_s * 0.75);
+    /* The nodes claim most of what they saved, and no more. */
+    assert_true(learned.saved_said > learned.saved * 0.6 && learned.saved_said < learned.saved);
 }
 
 TEST(identical_nodes_lose_little)
@@ -63,6 +65,24 @@ TEST(a_slow_node_is_noticed)
     config.policy = RSIM_JSQ;
     rsim_run(&config, &blind);
     assert_true(r.slowdown_mean * 1.2 < blind.slowdown_mean);
+}
+
+/* Where all classes are equally fast, placement still prefers those whose first runs were quick. */
+TEST(chance_is_not_shown_as_a_saving)
+{
+    struct rsim_result r;
+
+    rsim_config_default(&config, 2, RSIM_LEARNED);
+    config.load = 0.3;
+    config.runs = 4000;
+    config.runs_warm = 100;
+    for (size_t i = 0; i < config.jobs; i++) {
+        memset(config.job[i].weight, 0, sizeof config.job[i].weight);
+        memset(config.job[i].residual, 0, sizeof config.job[i].residual);
+        config.job[i].sigma = 1;
+    }
+    rsim_run(&config, &r);
+    assert_true(r.saved < 0.001 && r.saved_said <= 0);
 }
 
 TEST(the_same_seed_is_the_same_trace)

@@ -1,0 +1,105 @@
+/* The rule behind the saved processor time, with figures that can be checked by hand. */
+#include <math.h>
+
+#include "agent/routing/savings.h"
+#include "tests/lib/cases.h"
+
+#define FAST "00000000000000aa"
+#define SLOW "00000000000000bb"
+
+/* A node of the class has had so many runs, each of that processor time; `to` hears of them. */
+static void ran(struct route_learn *to, const char *class_id, const char *job, uint32_t revision,
+                unsigned runs, uint64_t seconds)
+{
+    const struct route_learn_config cfg = { .node = class_id, .class_id = class_id };
+    const struct route_observation o = { .elapsed_us = 10000000, .cpu_us = seconds * 1000000 };
+    AUTO_BUF struct buf value = BUF_INIT(ROUTE_VALUE_MAX);
+    const struct route_row *row = NULL;
+    struct route_learn *there;
+    char key[ROUTE_KEY_MAX];
+
+    assert_int_equal(route_learn_new(&cfg, &there), 0);
+    for (unsigned i = 0; i < runs; i++) {
+        assert_int_equal(route_learn_observe(there, str_of(job), revision, &o, &row), 0);
+    }
+    route_row_encode(row, &value);
+    size_t len = route_row_key(row, key);
+    assert_int_equal(route_learn_put(to, (struct str){ key, len }, buf_str(&value), NULL), 0);
+    route_learn_free(there);
+}
+
+static struct route_learn *learner(void)
+{
+    const struct route_learn_config cfg = { .node = "here", .class_id = FAST };
+    struct route_learn *l;
+
+    assert_int_equal(route_learn_new(&cfg, &l), 0);
+    return l;
+}
+
+static struct route_savings with_slots(struct route_learn *l, uint64_t fast, uint64_t slow)
+{
+    struct route_fleet fleet = { .len = 0 };
+    struct route_savings s;
+
+    route_fleet_add(&fleet, STR(FAST), fast / 2);
+    route_fleet_add(&fleet, STR(SLOW), slow);
+    route_fleet_add(&fleet, STR(FAST), fast / 2);
+    route_savings_of(l, &fleet, &s);
+    return s;
+}
+
+TEST(the_runs_stand_against_the_same_runs_spread_by_slots)
+{
+    struct route_learn *l = learner();
+
+    ran(l, FAST, "a", 1, 20, 1);
+    ran(l, SLOW, "a", 1, 20, 3);
+    struct route_savings s = with_slots(l, 2, 6);
+    assert_true(s.jobs == 1 && s.runs == 40 && !s.about);
+    assert_true(fabs(s.cpu_s - (20 * 1 + 20 * 3)) < 0.01);
+    assert_true(fabs(s.spread_cpu_s - (10 * 1 + 30 * 3)) < 0.5);
+    assert_true(fabs(route_savings_share(&s) - 0.2) < 0.005);
+    s = with_slots(l, 4, 4); /* as they were spread */
+    assert_true(route_savings_share(&s) <= 0);
+    s = with_slots(l, 4, 0); /* one kind is left */
+    assert_true(s.jobs == 0 && route_savings_share(&s) <= 0);
+    route_learn_free(l);
+}
+
+TEST(few_runs_on_a_class_make_it_about)
+{
+    struct route_learn *l = learner();
+
+    ran(l, FAST, "a", 1, 30, 1);
+    ran(l, SLOW, "a", 1, 2, 3);
+    struct route_savings s = with_slots(l, 4, 4);
+    assert_true(s.about && route_savings_share(&s) > 0.4);
+    route_learn_free(l);
+}
+
+TEST(young_jobs_old_revisions_parts_and_one_offs_do_not_count)
+{
+    static const char *const names[] = { "changed", "changed#large", "team/image:1" };
+    struct route_learn *l = learner();
+
+    for (size_t i = 0; i < 3; i++) {
+        ran(l, FAST, names[i], 1, 30, 1);
+        ran(l, SLOW, names[i], 1, 2, 3);
+    }
+    ran(l, FAST, "changed", 2, 17, 1);
+    ran(l, SLOW, "changed", 2, 2, 3);
+    assert_int_equal(with_slots(l, 4, 4).jobs, 0);
+    route_learn_free(l);
+}
+
+/* It may require what the others lack. */
+TEST(a_job_saves_nothing_against_a_class_on_which_it_never_ran)
+{
+    struct route_learn *l = learner();
+
+    ran(l, FAST, "a", 1, 30, 1);
+    struct route_savings s = with_slots(l, 4, 4);
+    assert_true(s.jobs == 1 && fabs(s.spread_cpu_s - 30) < 0.01);
+    route_learn_free(l);
+}
