@@ -21,7 +21,7 @@
 #include "common/log.h"
 #include "common/mem.h"
 
-enum { LOOK_AGAIN_MS = 30000, TASKS_MAX = 16, TRIES = 3, PATH_CAP = 512, MAGIC = 0x7655821 };
+enum { LOOK_AGAIN_MS = 30000, TASKS_MAX = 16, PATH_CAP = 512, MAGIC = 0x7655821 };
 
 /* What is said once in a life of the file system. */
 enum said {
@@ -642,7 +642,8 @@ static void enter_group(struct slot *s, const pid_t *pids, size_t n)
     if (l->frugal && !sandbox_launcher_has_files(l)) {
         return;
     }
-    for (int i = 0; i < TRIES && r->on; i++) {
+    /* Somebody may have removed every free group: each is tried, and then a new one is made. */
+    for (uint32_t i = 0; i <= r->pool.len && r->on; i++) {
         uint32_t group = take_group(l, s->file.cache);
         if (group == UINT32_MAX) {
             return;

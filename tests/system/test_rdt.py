@@ -300,6 +300,7 @@ def test_a_group_that_somebody_removed(emulate, rdt_node):
     e = emulate()
     node = rdt_node(e)
     used(node, "echo one")
+    wait_for(lambda: len(own(e, "mon_groups")) > 3)  # those that are made ahead
     for x in own(e, "mon_groups"):
         (e.path / "mon_groups" / x).rmdir()
     assert "memory_bandwidth_bytes" in used(node, "echo two")["resources"]
