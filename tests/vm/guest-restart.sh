@@ -63,7 +63,7 @@ run=$(submit w -d b)
 ended "$run" 20
 equal "worker: second run" ab "$(agent output "$run")"
 check "worker: measured" test "$(field memory_peak_bytes <"/tmp/$run")" -gt 0
-kill -9 "$agent_pid"
+kill -9 "${agent_pid:?}"
 sleep 1
 start_agent
 equal "worker: after kill -9" abc "$(agent submit w --wait -d c)"
