@@ -117,7 +117,8 @@ static void say_logged_in(struct cli_ctx *ctx, const char *name, const struct js
         const char *before = " (";
         (void)buf_adds(&ctx->out, " as ");
         cli_text_safe(&ctx->out, cli_json_str(me, "name"));
-        for (const struct json *s = json_first(me, "scopes"); json_str(s, &scope); s = s->next) {
+        for (const struct json *s = json_first(me, "scopes"); s != NULL && json_str(s, &scope);
+             s = s->next) {
             (void)buf_adds(&ctx->out, before);
             cli_text_safe(&ctx->out, scope);
             (void)buf_adds(&ctx->out, s->next == NULL ? ")" : "");

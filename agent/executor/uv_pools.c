@@ -173,8 +173,8 @@ bool attempt_clear_devices(struct attempt *a)
         a->doc->job->worker.speaks != JOB_NO_WORKER ? pool_for(a) : NULL;
     LIST_EACH (pos, &workers_of(n)->live) {
         struct executor_worker *w = LIST_ITEM(pos, struct executor_worker, link);
-        if ((w->pool != own || w->rules.reason != WORKER_LIVES) &&
-            share_one(devices, str_of(w->pool->devices))) {
+        if (share_one(devices, str_of(w->pool->devices)) &&
+            (w->pool != own || w->rules.reason != WORKER_LIVES)) {
             worker_retire(&w->rules, WORKER_ROOM);
             executor_worker_yield_devices(w);
             clear = false;
