@@ -378,6 +378,11 @@ void executor_samples(struct node *node, struct ulid id, uint32_t attempt, answe
     text_pend(n, "{\"samples\":[]}", fn, arg);
 }
 
+bool executor_guest(struct node *n, struct ulid run, struct run *ret)
+{
+    return false; /* it executes no other node's runs */
+}
+
 int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json_w *w,
                  struct err *e)
 {
