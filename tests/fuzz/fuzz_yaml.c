@@ -51,7 +51,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     while (str_split(&rest, '\n', &line)) {
         AUTO_JSON struct json_doc *doc = NULL;
         INSIST(line.n == 0 || json_parse(line.p, line.n, &limits, &doc, &e) == 0);
-        comes_back(line);
+        if (line.n != 0) {
+            comes_back(line);
+        }
     }
     return 0;
 }
