@@ -131,7 +131,8 @@ class Node:
             assert self.process.poll() is None, \
                 f"agent serve ended with {self.process.returncode}:\n{self.log()}"
             if self.namespace:
-                return self.cli("status", check=False).returncode == 0
+                p = self.cli("status", "-o", "json", check=False)  # it answers while it starts
+                return p.returncode == 0 and json.loads(p.stdout)["nodes"][0]["state"] != "starting"
             try:
                 return self.http("GET", "/readyz", timeout=2).status == 200
             except OSError:
