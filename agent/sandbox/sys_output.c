@@ -94,6 +94,14 @@ bool sandbox_output_note(struct sandbox_output *o, enum sandbox_note_kind kind,
     return fd >= 0 && sandbox_note_read(fd, kind, ret);
 }
 
+/* A reader may have come while the directory was being filled: it opens what was missing then. */
+static bool has_streams(struct sandbox_output *o)
+{
+    o->err = o->err == -ENOENT ? open_file(o->dir, "stderr") : o->err;
+    o->index = o->index == -ENOENT ? open_file(o->dir, "index") : o->index;
+    return o->out >= 0 && o->err >= 0;
+}
+
 static uint64_t file_size(int fd)
 {
     struct stat st;
@@ -133,7 +141,7 @@ int sandbox_output_stat(struct sandbox_output *o, enum sandbox_stream s,
 {
     struct sandbox_result r = { .reason = SANDBOX_LOST };
     char mark[LOG_MARK_MAX];
-    if (o->out < 0 || o->err < 0) {
+    if (!has_streams(o)) {
         return err_set(e, o->out < 0 ? o->out : o->err, "open the run's output");
     }
     *ret = (struct sandbox_output_stat){ .ended = sandbox_output_result(o, &r, NULL) == 0 };
@@ -194,7 +202,7 @@ int sandbox_output_read(struct sandbox_output *o, enum sandbox_stream s, uint64_
                         size_t n, size_t *ret_n, struct err *e)
 {
     REQUIRE(n >= SANDBOX_READ_MIN);
-    if (o->out < 0 || o->err < 0) {
+    if (!has_streams(o)) {
         return err_set(e, o->out < 0 ? o->out : o->err, "open the run's output");
     }
     if (s == SANDBOX_STDERR) {

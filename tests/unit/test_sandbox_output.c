@@ -266,3 +266,23 @@ TEST_WITH_OUTPUT(torn_files)
     put(f, "exit", "half a record", 13, 0);
     assert_int_equal(sandbox_output_result(f->out, &r, NULL), -EBADMSG);
 }
+
+/* The launcher makes stdout first. */
+TEST_WITH_OUTPUT(a_reader_that_came_before_the_other_files_reads_once_they_are_there)
+{
+    struct fixture *f = *state;
+    char text[SANDBOX_READ_MIN];
+    uint64_t pos = 0;
+    size_t n = 0;
+
+    f->out = sandbox_output_free(f->out);
+    assert_int_equal(unlinkat(f->dir, "stderr", 0), 0);
+    assert_int_equal(sandbox_output_open(f->runs, run, 1, &f->out, NULL), 0);
+    assert_int_equal(sandbox_output_read(f->out, SANDBOX_STDOUT, &pos, text, sizeof text, &n, NULL),
+                     -ENOENT);
+    put(f, "stderr", "", 0, 0);
+    put(f, "stdout", "answer", 6, 0);
+    assert_int_equal(sandbox_output_read(f->out, SANDBOX_STDOUT, &pos, text, sizeof text, &n, NULL),
+                     0);
+    assert_int_equal(n, 6);
+}
