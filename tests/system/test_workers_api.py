@@ -139,6 +139,7 @@ def test_any_node_answers_for_a_worker(nodes):
                          ("Job", "/v1/jobs/far"), ("Placement", "/v1/jobs/quiet/placement")):
         assert not list(mismatches({"$ref": f"#/components/schemas/{schema}"},
                                    a.http("GET", path).json(), root))
+    call(a, "far")  # a worker lives there again
     metrics = b.http("GET", "/metrics").body.decode()
     for name in ("agent_workers gauge", "agent_worker_starts_total counter",
                  "agent_worker_init_seconds histogram", "agent_worker_ends_total counter",
