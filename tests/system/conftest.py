@@ -8,6 +8,7 @@ directory of their own.
     make_node    make_node(**settings): more nodes, or nodes with settings; section.key is written
                  section__key
     node_with_image  the same, with IMAGE
+    node_modules the folder with the npm packages of tests/package.json
 """
 import http.client
 import itertools
@@ -26,6 +27,7 @@ import pytest
 
 TOP = pathlib.Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(TOP / "tests" / "lib"))
+import npm_packages  # noqa: E402
 import patience  # noqa: E402
 import tiny_image  # noqa: E402
 
@@ -347,6 +349,14 @@ def node_with_image(make_node, image_tar):
 def image(shared_node, image_tar):
     shared_node.cli("push", image_tar)
     return IMAGE
+
+
+@pytest.fixture(scope="session")
+def node_modules():
+    try:
+        return npm_packages.node_modules()
+    except npm_packages.Unavailable as e:
+        pytest.skip(str(e))
 
 
 @pytest.fixture(scope="session", autouse=True)

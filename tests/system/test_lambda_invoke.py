@@ -5,15 +5,12 @@ import hashlib
 import json
 import os
 import pathlib
-import shutil
-import subprocess
-import tempfile
 import urllib.parse
 import uuid
 
 import pytest
 
-from conftest import IMAGE, TOP, Node, wait_until
+from conftest import IMAGE, Node, wait_until
 from netlab import Namespace
 from test_auth import Keys, bearer
 from test_closed_cluster import Closed
@@ -21,7 +18,6 @@ from test_tokens import create
 from test_triggers import put, runs_of
 
 AWS = "/usr/bin/aws"
-SDK_VERSION = "3.1178.0"
 ARN = "arn:aws:lambda:eu-west-1:123456789012:function:"
 SIGNED = {"Authorization": "AWS4-HMAC-SHA256 Credential=any/20260101/us-east-1/lambda/"
                            "aws4_request, SignedHeaders=host, Signature=00"}
@@ -408,33 +404,10 @@ def test_awscli(island, tmp_path, aside):
     assert "(AccessDeniedException)" in denied.result() and "scope submit" in denied.result()
 
 
-@pytest.fixture(scope="module")
-def sdk():
-    """The folder with the JavaScript SDK, which the first run installs below build/."""
-    folder = TOP / "build" / "npm" / f"client-lambda-{SDK_VERSION}"
-    if not shutil.which("node") or not (folder.exists() or shutil.which("npm")):
-        pytest.skip("the JavaScript SDK needs node and npm")
-    if folder.exists():
-        return folder
-    folder.parent.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=folder.parent) as scratch:
-        new = pathlib.Path(scratch) / "new"
-        try:
-            subprocess.run(["npm", "install", "--prefix", new, "--ignore-scripts", "--no-audit",
-                            "--no-fund", "--no-package-lock", "--fetch-retries=0",
-                            "--fetch-timeout=20000", f"@aws-sdk/client-lambda@{SDK_VERSION}"],
-                           check=True, capture_output=True, text=True, timeout=120)
-        except subprocess.SubprocessError as e:
-            pytest.skip(f"npm could not install the JavaScript SDK: {str(e.stderr or e)[:300]}")
-        if not folder.exists():  # another run of the tests may have been faster
-            new.rename(folder)
-    return folder
-
-
-def test_javascript_sdk(sdk, island):
-    p = island.namespace.run("node", pathlib.Path(__file__).with_name("lambda_invoke.mjs"), sdk,
-                             f"http://{island.addr}", island.keys.text["admin"], env=island.env,
-                             check=False)
+def test_javascript_sdk(node_modules, island):
+    p = island.namespace.run("node", pathlib.Path(__file__).with_name("lambda_invoke.mjs"),
+                             node_modules.parent, f"http://{island.addr}",
+                             island.keys.text["admin"], env=island.env, check=False)
     assert p.returncode == 0, p.stderr
     got = json.loads(p.stdout)
     plain = got["plain"]

@@ -11,6 +11,7 @@ import random
 import signal
 import threading
 import time
+import traceback
 
 import pytest
 
@@ -52,13 +53,13 @@ class Worker(threading.Thread):
                 if self.over.is_set():
                     return
                 self.work(i, *self.args)
-        except BaseException as e:
-            self.error = e
+        except BaseException:
+            self.error = traceback.format_exc()
 
-    def close(self):
+    def close(self, node):
         self.over.set()
         self.join(300)
-        assert self.error is None, self.error
+        assert self.error is None, f"{self.error}\n{node.log()[-4000:]}"
 
 
 def submits(i, node, notes, name, chance):
@@ -105,7 +106,7 @@ def works(node, notes, image_tar):
         w.start()
     time.sleep(SECONDS)
     for w in workers:
-        w.close()
+        w.close(node)
     return begin
 
 
