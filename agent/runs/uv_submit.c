@@ -288,17 +288,24 @@ static void choose_profile(struct request *r)
     learn_profile(n, r->doc->job, payload, str_of(r->profile), &r->run);
 }
 
-/* The header that the job's profile_key names, if it is one; kept in r, the request's go away. */
-static void take_header(struct request *r, const struct job *job, const struct runs_submit *s)
+/* Keeps in r what the job needs of the request's headers, which go away: the one that its
+ * profile_key names, and the payload's type for a worker that is an HTTP server. */
+static void take_headers(struct request *r, const struct job *job, const struct runs_submit *s)
 {
+    const struct http1_head head = { .headers = s->headers, .headers_len = s->headers_len };
+    const struct str type = http1_header(&head, "Content-Type");
+    char folded[JOB_PROFILE_KEY_MAX + 1];
     struct str name;
 
-    for (size_t i = 0; job_profile_header(job, &name) && i < s->headers_len; i++) {
-        char folded[JOB_PROFILE_KEY_MAX + 1];
-        if (str_copy(folded, sizeof folded, name) == 0 && str_ieqs(s->headers[i].name, folded)) {
-            job_profile_text(s->headers[i].value, r->profile);
-            return;
+    if (job_profile_header(job, &name) && str_copy(folded, sizeof folded, name) == 0) {
+        const struct str value = http1_header(&head, folded);
+        if (value.p != NULL) {
+            job_profile_text(value, r->profile);
         }
+    }
+    if (job->worker.speaks == JOB_SPEAKS_HTTP && s->trigger == RUN_TRIGGER_API && type.n != 0 &&
+        type.n < JOB_TYPE_CAP && !str_ieqs(type, "application/octet-stream")) {
+        run_cause_add(r->cause, "content_type", type);
     }
 }
 
@@ -427,7 +434,7 @@ struct waiting_submit {
     struct list link;        /* else: in the others of the one that asked the store */
     struct list others;      /* submits of the same job that came while the store was asked */
     struct request *request;
-    struct runs_submit submit; /* what it points to is in here, or is not used any more */
+    struct runs_submit submit; /* its numbers, and only such texts as are kept in here */
     struct doc *doc;           /* the job; NULL: a one-off, or not known yet */
     char job[RUN_JOB_CAP];
     char *document;
@@ -442,10 +449,18 @@ static struct waiting_submit *waiting_new(struct request *r, const struct runs_s
     if (h == NULL || document == NULL) {
         base_out_of_memory("a submit");
     }
-    *h = (struct waiting_submit){ .request = r, .submit = *s, .document = document };
+    h->request = r;
+    h->document = document;
     (void)str_copy(h->job, sizeof h->job, s->job);
-    h->submit.job = str_of(h->job);
-    h->submit.document = (struct str){ document, s->document.n };
+    h->submit = (struct runs_submit){ .job = str_of(h->job),
+                                      .document = { document, s->document.n },
+                                      .is_caller = s->is_caller,
+                                      .payload_bytes = s->payload_bytes,
+                                      .trigger = s->trigger,
+                                      .scheduled_us = s->scheduled_us,
+                                      .batch_len = s->batch_len,
+                                      .batch_concurrency = s->batch_concurrency };
+    memcpy(h->submit.request_hash, s->request_hash, sizeof s->request_hash);
     list_init(&h->link);
     list_init(&h->others);
     return h;
@@ -459,25 +474,12 @@ static void waiting_free(struct waiting_submit *h)
     mem_free(h);
 }
 
-/* A worker that is an HTTP server is told the payload's type, when the caller has named one. */
-static void keep_type(struct request *r, const struct runs_submit *s)
-{
-    const struct http1_head head = { .headers = s->headers, .headers_len = s->headers_len };
-    const struct str type = http1_header(&head, "Content-Type");
-
-    if (r->doc->job->worker.speaks == JOB_SPEAKS_HTTP && s->trigger == RUN_TRIGGER_API &&
-        type.n != 0 && type.n < JOB_TYPE_CAP && !str_ieqs(type, "application/octet-stream")) {
-        run_cause_add(r->cause, "content_type", type);
-    }
-}
-
 /* The job is known: its document, with the submit's own wishes on top, is the run's. */
 static void with_job(struct request *r, struct doc *doc, const struct runs_submit *s)
 {
     struct err e = { 0 };
 
     r->doc = doc_ref(doc);
-    keep_type(r, s);
     if (s->is_caller && s->document.n != 0 && job_callers_check(doc->job, s->document, &e) != 0) {
         request_fail(r, ANSWER_FORBIDDEN, 0, NULL, "%s", err_text(&e));
         return;
@@ -493,7 +495,7 @@ static void go_on_with(struct waiting_submit *h, int status, struct doc *doc)
     struct request *r = h->request;
 
     if (doc != NULL) {
-        take_header(r, doc->job, &h->submit);
+        take_headers(r, doc->job, &h->submit);
         with_job(r, doc, &h->submit);
     } else if (status == -ENOENT) {
         request_fail(r, ANSWER_UNKNOWN_JOB, 0, NULL, "there is no job '%s'", h->job);
@@ -546,6 +548,7 @@ static void ask_job(struct request *r, const struct runs_submit *s)
         base_out_of_memory("a submit");
     }
     h->submit.headers = h->headers;
+    h->submit.headers_len = s->headers_len;
     struct waiting_submit *first = map_get(&r->node->runs->requests.job_asks, h->submit.job);
     if (first != NULL) {
         list_push_back(&first->others, &h->link);
@@ -620,7 +623,7 @@ void runs_submit(struct node *n, const struct runs_submit *s, answer_run_fn *fn,
     }
     struct doc *doc = docs_get(&n->runs->requests.jobs, s->job);
     if (doc != NULL) {
-        take_header(r, doc->job, s);
+        take_headers(r, doc->job, s);
         soon(r, s, doc);
     } else {
         ask_job(r, s);

@@ -16,7 +16,8 @@ import time
 def run(program, timeout):
     env = dict(os.environ)
     env.setdefault("ASAN_OPTIONS",
-                   "detect_leaks=1:strict_string_checks=1:allocator_may_return_null=1")
+                   "detect_leaks=1:strict_string_checks=1:allocator_may_return_null=1:"
+                   "detect_stack_use_after_return=1")
     env.setdefault("TSAN_OPTIONS", "allocator_may_return_null=1:halt_on_error=1")
     env.setdefault("UBSAN_OPTIONS", "print_stacktrace=1")
     start = time.monotonic()

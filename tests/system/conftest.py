@@ -15,6 +15,7 @@ import itertools
 import json
 import os
 import pathlib
+import re
 import shutil
 import signal
 import socket
@@ -188,6 +189,9 @@ class Node:
                 time.sleep(0.05)
         # The agent process's system call filter has let everything through that it needs.
         assert "filter refused" not in log, log[-4000:]
+        # The launcher starts a crashed agent again, so a test may not notice the crash itself.
+        crash = re.search(r"the agent process ended \(signal (4|6|7|8|11)\)", log)
+        assert crash is None, log[max(crash.start() - 4000, 0):crash.end()]
 
     # -- the client and the API
 

@@ -39,6 +39,13 @@ def test_port_path_and_headers(job):
     assert not {"authorization", "cookie"} & set(headers)
 
 
+def test_every_call_tells_its_own_type(job):
+    """The first call waits for the store, the others find the job's document in memory."""
+    j = job("http")
+    for kind in ("text/csv", "image/png", "application/xml"):
+        assert j.call(head={"Content-Type": kind}).answer["headers"]["content-type"] == kind
+
+
 def test_an_events_attributes_are_headers(job):
     j = job("http", triggers={"events": [{"type": "org.example.http"}]})
     event = {"ce-specversion": "1.0", "ce-id": "e1", "ce-source": "/plant",
