@@ -26,6 +26,7 @@
 #   make check-interop                mixed clusters with Debian's Go memberlist
 #   make bench-routing [QUICK=1] [DATA=dir]   placement and sizes in a simulated cluster, against goals
 #   make demo-routing                  a cluster of real agents that differ; who runs what (root)
+#   make demo-dashboard                the same cluster at work, to look at in a browser (root)
 #   make demo-triggers                 all that sets a job off; owners killed, a split, counted (root)
 #   make bench | demo | demo-cluster | install DESTDIR= PREFIX= | deb | format | clean
 #
@@ -459,6 +460,12 @@ demo-routing:
 	$(MAKE) B=$(B) all $(B)/demo/crypt
 	$(PYTHON) tests/demo/routing.py --agent $(abspath $(B)/agent) --crypt $(B)/demo/crypt \
 		--svg $(B)/demo/routing.svg $(DEMO_ARGS)
+
+.PHONY: demo-dashboard
+demo-dashboard:
+	packaging/deps bench
+	$(MAKE) B=$(B) all $(B)/demo/crypt
+	$(PYTHON) tests/demo/dashboard.py --agent $(abspath $(B)/agent) --crypt $(B)/demo/crypt
 
 $(B)/demo/crypt: tests/demo/crypt.c packaging/link
 	@mkdir -p $(@D); echo "  LINK    $@"

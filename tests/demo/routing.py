@@ -317,4 +317,5 @@ def main():
               f"(goal 2), CPU seconds {100 * (1 - l['all'] / o['all']):.0f} % fewer (goal 25)")
 
 
-main()
+if __name__ == "__main__":
+    main()

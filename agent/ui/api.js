@@ -1,0 +1,81 @@
+// Calls to the node, the token, and the tab's one stream.
+
+// What all parts share. app.js fills in `draw` and `update`.
+export const app = {me: null, trouble: '', skew: 0};
+export const now = () => Date.now() + app.skew;
+export const enc = encodeURIComponent;
+export function query(members) {
+	const text = String(new URLSearchParams(Object.entries(members).filter(([, value]) => value)));
+	return text && `?${text}`;
+}
+
+// The token lives in this tab's sessionStorage. A new tab asks the open ones for it.
+const tabs = new BroadcastChannel('agent');
+export const token = () => sessionStorage.getItem('agent.token');
+export function setToken(text, tell) {
+	sessionStorage.setItem('agent.token', text);
+	if (tell) tabs.postMessage(text);
+	app.update();
+}
+tabs.onmessage = ({data}) => {
+	if (data === null) token() && tabs.postMessage(token());
+	else if (!data || !token()) setToken(data);
+};
+tabs.postMessage(null);
+
+export async function call(path, options) {
+	const headers = {...options?.headers};
+	if (token()) headers.Authorization = `Bearer ${token()}`;
+	const answer = await fetch(`/v1/${path}`, {cache: 'no-store', ...options, headers});
+	const skew = Date.parse(answer.headers.get('Date')) - Date.now();
+	app.skew = Math.abs(skew) > 5000 ? skew : 0;
+	if (answer.ok) return answer;
+	const {detail = answer.statusText} = await answer.json().catch(() => ({}));
+	const wait = answer.headers.get('Retry-After');
+	throw Object.assign(Error(detail + (wait ? `. Try again in ${wait} s.` : '')),
+		{status: answer.status});
+}
+
+export async function send(path, body, method = 'POST') {
+	const type = body?.constructor === Object ? 'json' : 'octet-stream';
+	const answer = await call(path, {method, body: type === 'json' ? JSON.stringify(body) : body,
+		headers: {'Content-Type': `application/${type}`}});
+	return answer.json().catch(() => ({}));
+}
+
+// An answer is used again for `age` seconds.
+export const answers = new Map();
+export function get(path, age = 0) {
+	const old = answers.get(path);
+	if (old?.until > Date.now()) return old.promise;
+	const entry = {until: Date.now() + age * 1000};
+	answers.set(path, entry);
+	entry.promise = call(path, {signal: AbortSignal.timeout(15000)}).then(a => a.json());
+	entry.promise.catch(() => entry.until = 0);
+	return entry.promise;
+}
+
+// Gives {} for a part that the token may not see, or that the node does not know.
+export const maybe = (path, age) => get(path, age).catch(e => {
+	if (![400, 403, 404, 502].includes(e.status)) throw e;
+	return {};
+});
+
+// A browser has six connections for all tabs, so a tab keeps one stream, the one of this name.
+// The next update opens a broken stream again.
+let open;
+export function follow(name, read) {
+	if (open?.name === name) return;
+	open?.abort();
+	const mine = open = name && Object.assign(new AbortController(), {name});
+	read?.(mine.signal).catch(() => open === mine && (open = null));
+}
+
+// Tells of the whole lines that came, and of the unfinished one behind them.
+export async function lines(path, options, tell) {
+	const reader = (await call(path, options)).body.pipeThrough(new TextDecoderStream()).getReader();
+	for (let rest = '', part; !(part = await reader.read()).done;) {
+		const whole = (rest + part.value).split('\n');
+		tell(whole, rest = whole.pop().slice(0, 65536));
+	}
+}

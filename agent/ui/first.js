@@ -1,0 +1,23 @@
+// Stands for the overview in a new cluster. Each step ticks itself off.
+import {bytes, copy, count, ENOUGH_RUNS, h, icon, link, maybe, note, sum, title} from './kit.js';
+
+export default async function (status, runs, jobs) {
+	const [first] = (await maybe('images')).images ?? [];
+	const image = first?.tag ? `${first.repository}:${first.tag}` : 'busybox:1';
+	const steps = [
+		['Push an image', first && `${image} is here: ${bytes(first.size_bytes)}.`, 'Any Docker image will do.',
+			'docker save busybox:1 | agent push -'],
+		['Run it', runs && link('runs', `${count(runs, 'run')} so far.`),
+			'Standard input is its payload, standard output its result.', `echo hello | agent submit --wait ${image} sha256sum`],
+		['Make it a job', jobs[0] && `${jobs[0].name} is a job.`,
+			'A job has a name. A schedule, a web hook, an event or a sensor can set it off.',
+			`echo '{ "name": "sum", "image": "${image}", "command": ["sha256sum"] }' | agent apply -f -`]];
+	const due = steps.find(([, done]) => !done);
+	return () => h('.narrow', title(runs ? 'The first run is there' : 'Ready for the first run',
+		`This cluster has ${count(sum(status.nodes, n => n.slots), 'slot')}. Three commands, and this page follows along.`),
+	h('ol.steps', steps.map(step => {
+		const [name, done, words, command] = step;
+		return h('li', icon(done ? 'succeeded' : step === due && 'running'), h('', h('h2', name),
+			note(done || words), !done && h('.command', h('code', command), copy('Copy', command))));
+	})), note(`After some ${ENOUGH_RUNS} runs the cluster knows on which processor a job runs best, and this page shows it.`));
+}

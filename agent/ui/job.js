@@ -1,0 +1,65 @@
+// One job: what was learned of it, its runs, memory, triggers, workers and document.
+import {action, among, app, axis, bytes, capital, clock, copy, count, enc, facts, FAILED, finding, get, h, kindsOf,
+	learn, link, list, mark, maybe, note, number, openRun, payloadDialog, percent, section, send, span, sum,
+	time, title, todo, WAITING} from './kit.js';
+import {nextOf, runBars} from './jobs.js';
+import {queueButton} from './overview.js';
+import {pauseButton, triggersTable} from './triggers.js';
+import {workersTable} from './workers.js';
+import {reason} from './why.js';
+
+async function runNow(name) {
+	let p;
+	payloadDialog(`Run ${name}`, 'Run', payload => send(`jobs/${enc(name)}/runs`, payload).then(openRun), () => {
+		const c = p?.candidates?.find(x => x.node === p.node)?.learned;
+		return p?.basis && h('p.command', h('span', p.node && [h('b', `Goes to ${p.node}`),
+			c?.runs > 0 && `, where it takes about ${span(c.seconds)}`, '. '], reason(p)));
+	});
+	p = await maybe(`jobs/${enc(name)}/placement`);
+	app.draw();
+}
+
+// The pale stretch shows how far the expected time may be off.
+function times({on}) {
+	const top = on.at(-1)?.seconds * 1.4;
+	return h('.times', on.map(c => {
+		const x = c.seconds / top, best = c.best && 'best';
+		return [h('', h('b', c.kind.brand), h('small', c.kind.words)), h('.track', {class: best},
+			mark('pale', Math.min(1, x * c.spread) - x / c.spread, x / c.spread), mark('stem', x),
+			h('i.dot', {css: {left: percent(x), padding: `${4 + 7 * Math.sqrt(c.share)}px`}})),
+		h('', h('b', span(c.seconds)), h('small', c.runs ? `${number(c.share * 100)} % of runs` : 'not tried'))];
+	}));
+}
+
+function memory(job, {memory: m, limits, asked_memory_bytes: asked}) {
+	const held = limits?.memory_reserved_bytes, top = Math.max(job.memory, held);
+	return section('Memory', m?.p99_bytes ? `${asked ? `asks ${bytes(asked)}, ` : ''}needs ${bytes(m.p99_bytes)}` : 'not measured yet', '',
+		m?.p99_bytes && [axis([`${bytes(m.p99_bytes)} used`, `${bytes(held)} held`, `${bytes(job.memory)} ${asked ? 'asked' : 'by default'}`]),
+			h('.meter.box', mark('held', held / top), mark('', m.p99_bytes / top)),
+			held < top && h('small', `So ${bytes(top - held)} of each run stay free for others.`)]);
+}
+
+export default async function (name, q) {
+	const job = await get(`jobs/${enc(name)}`), own = `job=${enc(name)}`;
+	const [{runs}, {counts}, {nodes}, {triggers = []}, {lacks = []}, {workers = []}] = await Promise.all([
+		get(`runs?${own}&limit=80`), get(`runs?${own}&since=7d&limit=1&counts=true`, 4), maybe('nodes', 30),
+		maybe(`triggers?${own}`), maybe(`jobs/${enc(name)}/lacks`, 10), job.worker ? maybe(`workers?${own}`) : {}]);
+	const profile = counts?.succeeded ? await maybe(`profiles/${enc(name)}`, 10) : {};
+	const kinds = kindsOf(nodes).filter(k => k.slots), l = learn(profile, kinds), text = JSON.stringify(job, null, 2);
+	return () => [title(name, [`${job.image}, revision ${job.revision} of `, time(job.updated_at)], [
+		triggers[0] && pauseButton(name, triggers.every(t => t.paused), ' triggers'), queueButton(job),
+		h('a.button', {href: `#/jobs/${enc(name)}${q.document ? '' : '?document=1'}`}, q.document ? 'Hide document' : 'Document'),
+		action('now', 'Run now', {right: 'submit', kind: 'main', key: 'n', run: () => runNow(name)})], link('jobs', 'Jobs')),
+	todo([job.queue_paused && ['paused', 'paused', 'Its queue is paused', `Runs are taken in and wait: ${count(among(counts, WAITING), 'run')}.`],
+		...lacks.map((lack, i) => [i, 'warn', capital(lack)])].filter(Boolean)),
+	q.document && section('Document', '', copy('Copy', text), h('pre.log', {tabindex: 0}, text)),
+	h('section', h('h2.finding', finding(l, kinds)), h('.two.aside', times(l), facts('pairs', {
+		'Runs in 7 days': number(sum(Object.values(counts ?? {}))), Failed: number(among(counts, FAILED)),
+		'Usually takes': span(l.usual), Next: time(nextOf(triggers, name)),
+		Mounts: list((job.mounts ?? []).map(m => m.volume ?? m.cache)),
+		Devices: job.devices && JSON.stringify(job.devices).replace(/["{}[\]]/g, '')}))),
+	runs[0] && section(`Last ${count(runs.length, 'run')}`, 'and the time that they took', link(`runs?${own}&since=7d`, 'All runs'),
+		runBars(runs, 80), axis([clock(runs.at(-1).created_at), runs[79] && clock(runs[0].created_at)])),
+	h('.two', memory(job, profile), section('Triggers', '', '',
+		triggers[0] ? triggersTable(triggers) : note('Only calls set it off.'))), workersTable(workers)];
+}

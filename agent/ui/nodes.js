@@ -1,0 +1,52 @@
+// The nodes by kind of processor, and how busy the day was.
+import {action, bytes, capital, clock, count, curve, enc, get, h, hours, icon, kindsOf, learnAll, link, list,
+	maybe, meter, of, percent, quiet, section, send, short, spoken, sum, table, title, up, without}
+	from './kit.js';
+import {nodesUp, silence} from './overview.js';
+import {legend} from './savings.js';
+import {workersTable} from './workers.js';
+
+function day({buckets, step_seconds: step}) {
+	const busy = b => sum(Object.values(b.busy_seconds)) / step, slots = b => sum(Object.values(b.slots));
+	const points = value => buckets.map((b, i) => [i / (buckets.length - 1), value(b)]);
+	return section('Busy slots', 'in 24 hours, against all slots', '', curve(points(busy), points(slots), 'full', 90),
+		hours(buckets[0].at), spoken('Busy slots', buckets.filter((_, i) => i % 4 === 0)
+			.map(b => [clock(b.at), of(busy(b), slots(b))])));
+}
+
+function row(n, best, members) {
+	const name = link(`runs?node=${enc(n.name)}`, n.name), drains = n.state === 'draining';
+	if (!up(n)) return [n.name, [name, ' ', icon('warn')], '', '', '', '', capital(silence(n, members)), ''];
+	const has = [...(n.volumes ?? []).map(v => [`volume ${v.name}`, v.out]),
+		...(n.devices ?? []).map(d => [`${d.kind}: ${of(d.in_use ?? 0, d.names?.length ?? 0)} in use`, d.out])];
+	return [n.name, [name, ' ', drains && icon('paused')],
+		n.slots > 32 ? meter(n.running / n.slots) : h('.slots', Array.from({length: n.slots}, (_, i) =>
+			h('i', {class: i < best ? 'best' : i >= n.running && 'free'}))), of(n.running, n.slots),
+		meter(n.memory_reserved_bytes / n.memory_bytes), `${bytes(n.memory_reserved_bytes)} of ${bytes(n.memory_bytes)}`,
+		[quiet(drains ? `Takes no new runs; ${n.running} still go on` : list([n.load && `load ${short(n.load[0])}`, n.queued && `${n.queued} waiting`])),
+			has.map(([what, out]) => h('small', {class: out && 'bad'}, list([what, out])))],
+		action(`drain ${n.name}`, drains ? 'Resume' : 'Drain', {right: 'admin', kind: 'plain', busy: drains ? 'Resuming' : 'Draining',
+			ask: !drains && n.running && `Drain ${n.name}, with ${count(n.running, 'run')} in progress?`,
+			run: () => send(`nodes/${enc(n.name)}/drain`, {draining: !drains})})];
+}
+
+export default async function (only) {
+	const [answer, history, profiles, {runs = []}, {members}, {workers = []}] = await Promise.all([
+		get('nodes'), maybe('history', 30), maybe('profiles?classes=true', 10),
+		maybe('runs?state=running&batch=any&limit=500', 4), maybe('members'), maybe('workers', 4)]);
+	const nodes = answer.nodes.filter(n => n.state !== 'left'), live = field => sum(nodes.filter(up), n => n[field]);
+	const kinds = kindsOf(nodes), learned = learnAll(profiles, kinds);
+	const suits = (job, id) => learned.get(job)?.on.some(c => c.best && c.class === id);
+	return () => [title(nodesUp(nodes), `${of(live('running'), live('slots'))} slots are busy. ${
+		bytes(live('memory_reserved_bytes'))} of ${bytes(live('memory_bytes'))} of memory are held for runs.`,
+	'', only && link('nodes', 'All nodes')), without(answer), !only && history.buckets?.[1] && day(history),
+	kinds.map(k => {
+		const mine = k.nodes.filter(n => !only || n.name === only), jobs = [...learned.keys()].filter(job => suits(job, k.id));
+		const rows = table(`kind-${k.id}`, 'Node|~Slots|>Busy|~Memory|>~Held|State|>Actions', mine.map(n => row(n,
+			Math.min(n.running, runs.filter(r => r.node === n.name && suits(r.job, k.id)).length), members)), 'bare nodes');
+		return mine[0] && section(k.brand, k.words, jobs[0] && `best for ${list(jobs.slice(0, 3))}`, !mine[20] ? rows
+			: h('details', h('summary', count(mine.length, 'node'), h('.slots', mine.map(n => h('i.load',
+				{class: !up(n) && 'bad', title: n.name, css: {'--load': percent(n.running / n.slots)}})))), rows));
+	}), h('small.more.wide', legend('best', 'runs best here'), legend('', 'would run as well anywhere'), legend('free', 'free')),
+	workersTable(workers.filter(w => !only || w.node === only))];
+}

@@ -1,0 +1,107 @@
+// One run: what became of it, why, its attempts, its log and what it used. A batch shows its runs.
+import {action, among, axis, bytes, capital, choice, clock, copy, count, curve, enc, facts, FAILED, failed,
+	fate, get, h, icon, jobLink, KINDS, kindsOf, link, list, mark, maybe, meter, nameOf, nodeLink, note, now,
+	of, openRun, outcome, query, save, section, send, short, since, span, spoken, time, title, took}
+	from './kit.js';
+import {pathOf, retry, runsTable} from './runs.js';
+import log from './log.js';
+import why from './why.js';
+
+const quoted = word => /^[\w%+,./:=@-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
+
+function head(run, below, more) {
+	const {cause = {}} = run, n = run.batch?.counts && among(run.batch.counts, 'queued,running');
+	return title(`${nameOf(run)} ${fate(run)}`, [below, ' Set off by ', cause.run ? link(`runs/${cause.run}`, cause.job || 'a run')
+		: cause.token ?? list([KINDS[run.trigger], isNaN(cause.trigger) && cause.trigger]), '.'],
+	[copy('Copy link', location.href), more, !run.ended_at
+		? action('cancel', 'Cancel', {right: 'submit', key: 'c', busy: 'Cancelling',
+			ask: `Cancel ${n ? count(n, 'run') : 'this run'} of ${nameOf(run)}?`, run: () => send(`${pathOf(run)}/cancel`)})
+		: run.state !== 'succeeded' ? retry([run], {kind: 'main', key: 'r'})
+		: !run.batch?.counts && action('again', 'Run again', {right: 'submit', run: () => send(`runs/${run.id}/again`).then(openRun)})],
+	[link('runs', 'Runs'), ' / ', run.job && [jobLink(run.job), ' / '], h('code', run.id)]);
+}
+
+function cause(run, a, good) {
+	const field = {oom: 'memory', timeout: 'timeout'}[a.reason];
+	return h('.cause', h('p', `${capital(a.detail ?? `it ${fate(a)}`)}. `, good && [
+		link(`runs/${good.id}`, `Revision ${good.revision}`), ` needed ${list([span(good.run_seconds),
+			bytes(good.resources?.memory_peak_bytes)])} and last succeeded at `, time(good.ended_at), '.']),
+	field && run.job && note(h('code', `"${field}"`), ' in its ', link(`jobs/${enc(run.job)}?document=1`, 'document'),
+		' sets the limit.', field === 'memory' && ' Without it the cluster gives a job what its runs need.'));
+}
+
+function timeline(attempts, chosen, to) {
+	return h('nav.attempts', {'aria-label': 'Attempts'}, attempts.map((a, i) => {
+		const s = a.started_at && since(a.started_at) - (a.ended_at ? since(a.ended_at) : 0);
+		const pause = i && a.started_at && since(attempts[i - 1].ended_at) - since(a.started_at);
+		return [pause > 0 && h('small.pause', span(pause)), h('a', {href: `#/${to({attempt: a.attempt})}`,
+			css: {'flex-grow': 1 + Math.log1p(Math.max(s, 0))}, 'aria-current': a.attempt === chosen && 'true'},
+		list([`Attempt ${a.attempt}`, a.node]), h('i', failed(a) && icon(a.state)),
+		h('span', {class: failed(a) && a.attempt === chosen ? 'bad' : 'quiet'}, list([outcome(a), span(s)])))];
+	}));
+}
+
+function used(run, a, samples, length) {
+	const last = samples.at(-1), all = a === run && run.resources || last || {}, limit = run.limits.memory_bytes;
+	const rate = value => samples.map((s, i) => [s.t / length,
+		Math.max(0, value(s) - (i && value(samples[i - 1]))) / (s.t - (i && samples[i - 1].t) || 1)]);
+	const peak = a.memory_peak_bytes ?? all.memory_peak_bytes ?? last?.memory_bytes, oom = a.reason === 'oom' && 'bad';
+	const one = (name, words, points, top = [], kind = '') => [h('.pair', h('b', name), h('span', {class: kind || 'quiet'}, words)),
+		samples[1] && curve(points, top, kind)];
+	return section(a.ended_at ? 'Used' : 'Uses', peak == null && 'nothing is measured yet', '', peak != null && h('.used',
+		one('Memory', `${bytes(peak)} of ${bytes(limit)}`, samples.map(s => [s.t / length, s.memory_bytes]), [[0, limit], [1, limit]], oom),
+		one('Processor', span(a.cpu_seconds ?? all.cpu_seconds), rate(s => s.cpu_seconds)),
+		one('Disk', `${bytes(all.io_read_bytes ?? 0)} read, ${bytes(all.io_write_bytes ?? 0)} written`, rate(s => s.io_read_bytes + s.io_write_bytes)),
+		samples[1] && [axis(['0 s', span(length)]), spoken('Memory and processor time so far', samples.slice(-20).map(s =>
+			[`${short(s.t)} s`, bytes(s.memory_bytes), span(s.cpu_seconds)]))]));
+}
+
+async function batch(run) {
+	const [b, {runs}] = await Promise.all([get(pathOf(run)), get(`runs?batch=${run.id}&state=${FAILED}&limit=20`)]);
+	const good = b.counts.succeeded / b.count, verb = b.paused ? 'resume' : 'pause';
+	return () => [head(run, run.ended_at ? ['It ended at ', time(run.ended_at, 8), '.']
+		: `${list([`${b.counts.running} running`, `${b.counts.queued} waiting`, b.paused ? 'paused'
+			: b.remaining_seconds && `about ${span(b.remaining_seconds)} to go`])}.`,
+	!run.ended_at && action('hold', capital(verb), {right: 'submit', busy: 'Telling its node', run: () => send(`${pathOf(run)}/${verb}`)})),
+	h('.meter.tall', mark('', good), mark('bad', among(b.counts, FAILED) / b.count, good)),
+	section('Failures', runs[0] ? `the newest ${of(runs.length, among(b.counts, FAILED))}` : 'none',
+		link(`runs?batch=${run.id}`, `All ${count(b.count, 'run')}`), runsTable(runs))];
+}
+
+export default async function (id, q) {
+	const path = `runs/${enc(id)}`, run = await get(path);
+	if (run.batch?.counts) return batch(run);
+	const attempts = run.attempts ?? [run], last = !q.attempt || +q.attempt === run.attempt;
+	const a = !last && attempts.find(x => x.attempt === +q.attempt) || run, age = a.ended_at ? 30 : 0;
+	const which = `?attempt=${a.attempt}`;
+	const [placement, {samples = []}, {nodes}, {runs: [good] = []}] = await Promise.all([
+		maybe(`${path}/placement${which}`, age), a.started_at ? maybe(`${path}/samples${which}`, age) : {}, maybe('nodes', 30),
+		failed(run) && run.job ? maybe(`runs?job=${enc(run.job)}&state=succeeded&limit=1`, 30) : {}]);
+	const there = placement.candidates?.find(c => c.node === a.node)?.learned, usual = there?.runs > 0 && there.seconds;
+	const to = change => path + query({...q, ...change}), stream = q.stream ?? 'both', live = run.state === 'running';
+	const file = (label, part, end) => save(label, `${path}/${part}`, `${run.job || 'run'}-${run.id.slice(-4)}.${end}`);
+	return () => {
+		const [box, follows] = log(`${path}/logs${which}&stream=${enc(stream)}`, !a.ended_at, failed(a) && capital(outcome(a)));
+		const s = took(run), p = run.progress;
+		return [head(run, run.ended_at ? ['At ', time(run.ended_at, 8), run.node && [' on ', nodeLink(run.node)],
+			s != null && `, after ${span(s)}`, run.attempt > 1 && `, in attempt ${run.attempt}`, '.']
+			: live ? ['On ', nodeLink(run.node), ` for ${span(s)}.`, usual && ` It usually takes ${span(usual)} there.`]
+			: ['Since ', time(run.queued_at, 8), run.retry_at && [', until ', time(run.retry_at, 8)], '.']),
+		failed(a) && cause(run, a, good), attempts[1] && timeline(attempts, a.attempt, to),
+		live && (p || usual) && h('section', meter(p ? p.percent / 100 : s / usual, 'tall'),
+			axis([p ? `${p.percent} % ${p.text}` : '', usual > s && `ends at about ${clock(now() + (usual - s) * 1000, 8)}`])),
+		h('.two.uneven', section('Log', h('span.tabs', ['both', 'stderr', 'stdout'].map(name =>
+			choice(to({stream: name}), name === stream, name))), [follows, file('Save', `logs${which}&stream=${enc(stream)}`, 'log')], box),
+		used(run, a, samples, Math.max(samples.at(-1)?.t ?? 0, !a.ended_at && usual))),
+		why(placement, kindsOf(nodes)),
+		facts('facts', {Image: run.image, Command: run.command?.[0] && h('code', run.command.map(quoted).join(' ')),
+			Payload: run.payload_bytes && file(bytes(run.payload_bytes), 'payload', 'in'),
+			Output: run.output_bytes && file(bytes(run.output_bytes), 'output', 'out'),
+			Files: run.files_count && file(`${run.files_count}, ${bytes(run.files_bytes)}`, 'files.tar', 'tar'),
+			'Accepted by': run.entry_node, Waited: span(run.queue_seconds), 'Started in': span(run.start_seconds),
+			'Time limit': run.limits.timeout_seconds && span(run.limits.timeout_seconds), Network: run.limits.network,
+			Worker: run.worker && link(`workers/${run.worker.id}`, `its run ${run.worker.run}`),
+			Batch: run.batch && link(`runs/${run.batch.id}`, `line ${run.batch.index}`), Devices: run.devices?.join(' '),
+			Caches: run.caches, Labels: list(Object.entries(run.labels).map(pair => pair.join('=')))})];
+	};
+}

@@ -1,0 +1,286 @@
+// What a visitor does with the dashboard. browser.mjs hands each scenario its tools;
+// test_dashboard.py has made the jobs.
+import assert from "node:assert/strict";
+import { readFile } from "node:fs/promises";
+
+const MARKUP = "<img src=x>";
+const selection = (page) => page.evaluate(() => String(getSelection()));
+const select = (part) => part.evaluate((node) => getSelection().selectAllChildren(node));
+const focused = (page) => page.evaluate(() => document.activeElement.getAttribute("href"));
+
+// Presses Tab until the control has the focus, then Enter.
+async function reach(page, control) {
+  await control.waitFor();
+  for (let n = 0; !await control.evaluate((node) => node === document.activeElement); n++) {
+    assert(n < 200, `Tab does not reach ${control}`);
+    await page.keyboard.press("Tab");
+  }
+  await page.keyboard.press("Enter");
+}
+
+export async function updates_keep_focus_and_selection({ ask, open, page, signIn, updates }) {
+  await signIn("/runs?job=echo", "Runs");
+  const rows = page.locator("#runs tbody tr"), before = await rows.count();
+  await rows.last().getByRole("link").focus();
+  const link = await focused(page);
+  for (let i = 0; i < 10; i++) await ask("ran", "echo");
+  await updates(3, "runs?job=echo&since=24h&limit=100");
+  assert.deepEqual([await focused(page), await rows.count()], [link, before]);
+  await page.getByRole("button", { name: "Show 10 new ones" }).click();
+  assert.equal(await rows.count(), before + 10);
+
+  await open("/jobs/echo?document=1", "echo");
+  await select(page.locator("pre"));
+  const text = await selection(page);
+  assert.equal(JSON.parse(text).name, "echo");
+  await ask("ran", "echo");
+  await page.getByText(`Last ${before + 11} runs`).waitFor();
+  assert.equal(await selection(page), text);
+}
+
+export async function a_long_log({ api, ask, page, sees, signIn, until }) {
+  const { id } = await api("POST", "jobs/talks/runs");
+  await signIn(`/runs/${id}`, "talks");
+  const log = page.locator("#log"), lines = log.locator("pre > div");
+  const below = () => log.evaluate((box) => box.scrollHeight - box.scrollTop - box.clientHeight);
+  await sees(/ 5000$/);
+  await ask("go_on");
+  await sees(/ 5100$/);
+  assert(await below() < 24, "it follows");
+  assert.equal(await lines.count(), 5000);
+
+  await log.evaluate((box) => box.scrollTop = 400);
+  await select(lines.first());
+  await ask("go_on");
+  const button = page.getByRole("button", { name: "Go to the end, 214 new lines" });
+  await button.waitFor();
+  assert.equal(await log.evaluate((box) => box.scrollTop), 400);
+  assert.match(await selection(page), /101\s*$/);
+  await button.click();
+  await sees("Following the end");
+
+  // A hidden tab gives its connection back, and misses no line and doubles none when it returns.
+  const hide = (value) => page.evaluate((hidden) => {
+    Object.defineProperty(document, "hidden", { value: hidden, configurable: true });
+    document.dispatchEvent(new Event("visibilitychange"));
+  }, value);
+  await Promise.all([page.waitForEvent("requestfailed", (r) => r.url().includes("/logs")), hide(true)]);
+  await ask("go_on");
+  await until("the run ends", async () => (await api("GET", `runs/${id}`)).ended_at);
+  await hide(false);
+  await sees(/ 5400$/);
+  assert.deepEqual((await lines.allTextContents()).map((line) => +line.split(" ").pop()),
+    Array.from({ length: 5300 }, (_, i) => 101 + i));
+  const [file] = await Promise.all([page.waitForEvent("download"),
+    page.getByRole("button", { name: "Save" }).click()]);
+  assert.equal(file.suggestedFilename(), `talks-${id.slice(-4)}.log`);
+  assert.equal((await readFile(await file.path(), "utf8")).split("\n").length, 5401);
+}
+
+export async function by_keyboard({ api, ask, heading, page, sees, signIn, until }) {
+  const keys = async (...all) => { for (const key of all) await page.keyboard.press(key); };
+  const button = (name, within = page) => within.getByRole("button", { name, exact: true });
+  const failed = await ask("ran", "fails");
+  await signIn("/", "a look");
+  await keys("g", "r");
+  await heading("Runs");
+  await reach(page, page.getByRole("link", { name: /^failed \d/i }));
+  await page.locator('.chips [aria-current][href*="failed"]').waitFor();
+  await reach(page, page.locator(`#runs a[href$="${failed}"]`));
+  await heading("fails ended with exit code 3");
+  assert.equal(await page.title(), "fails ended with exit code 3 - agent");
+  await page.locator("#log").getByText(MARKUP).waitFor();
+  await keys("r");
+  await sees("Attempt 2");
+  assert.equal((await api("GET", `runs/${failed}`)).attempt, 2);
+
+  await keys("/");
+  await page.keyboard.type("wait");
+  await page.locator("dialog").getByText("waits").first().waitFor();
+  await keys("Enter");
+  await heading(/^waits$/);
+  await keys("n");
+  await sees(/^Goes to/);
+  await page.keyboard.type("run, cancel: no keys here");
+  await keys("Control+Enter");
+  await heading("waits is running");
+  const id = page.url().split("/").pop();
+  assert.equal(await api("GET", `runs/${id}/payload`), "run, cancel: no keys here");
+  await keys("c");
+  await sees("Cancel this run of waits?");
+  await keys("Enter");
+  await heading("waits was cancelled");
+  assert.equal((await api("GET", `runs/${id}`)).state, "cancelled");
+
+  await keys("g", "t");
+  await heading("triggers");
+  await reach(page, button("Pause", page.locator("#timed")));
+  await button("Resume").waitFor();
+  assert((await api("GET", "triggers?job=echo")).triggers.find((t) => t.cron).paused);
+
+  await keys("g", "n");
+  await heading("3 nodes are up");
+  await keys("ArrowDown", "ArrowDown");
+  assert.equal(await focused(page), "#/runs?node=beta");
+  const row = page.locator("tr", { hasText: "beta" }).first();
+  for (const [label, state] of [["Drain", "draining"], ["Resume", "alive"]]) {
+    await reach(page, button(label, row));
+    await until(`beta is ${state}`, async () => (await api("GET", "nodes/beta")).state === state);
+  }
+}
+
+export async function addresses({ ask, context, heading, open, page, signIn }) {
+  const id = await ask("ran", "fails");
+  const list = async (on) => {
+    await heading("Runs", on);
+    return [await on.getByLabel("job").inputValue(),
+      await on.locator("#runs td:first-child a").evaluateAll((all) => all.map((a) => a.hash))];
+  };
+  await signIn("/runs", "Runs");
+  await page.getByLabel("job").selectOption("fails");
+  await page.locator('.chips a[href*="job=fails"][href*="failed"]').click();
+  await page.locator('.chips [aria-current][href*="failed"]').waitFor();
+  const first = await list(page), address = page.url();
+  assert.deepEqual([first[0], first[1][0]], ["fails", `#/runs/${id}`]);
+  await page.locator("#runs a").first().click();
+  await heading("fails ended");
+  await page.goBack();
+  assert.deepEqual(await list(page), first);
+  await page.reload();
+  assert.deepEqual(await list(page), first);
+  const second = await context.newPage();
+  await second.goto(address);
+  assert.deepEqual(await list(second), first);
+  assert.equal(await second.evaluate(() => localStorage.length + document.cookie.length), 0);
+
+  await open(`run/${id}`, "fails ended"); // as release 0.2.0 wrote it
+  await open("job/echo", "echo");
+  await page.getByRole("button", { name: "Sign out" }).click();
+  await heading("Sign in", second);
+}
+
+export async function a_reader({ api, ask, audit, open, page, requests, sees, signIn }) {
+  const [failed, waits] = [await ask("ran", "fails"), (await api("POST", "jobs/waits/runs")).id];
+  await open("/", "Sign in");
+  await page.keyboard.type("wrong\n");
+  await sees("The cluster does not know this token.");
+  await audit("sign in");
+  await page.getByLabel("Token").clear();
+  await signIn("/", "a look");
+  for (const [address, text, label, right] of [
+    [`/runs/${waits}`, "waits", "Cancel", "submit"], ["/jobs/echo", "echo", "Run now", "submit"],
+    ["/triggers", "triggers", "Pause", "apply"], ["/nodes", "up", "Drain", "admin"],
+    ["/images", "image", "Remove", "push"], [`/runs/${failed}`, "fails", "Retry", "submit"]]) {
+    await open(address, text);
+    for (const button of await page.locator("main button").all()) {
+      if (await button.isDisabled()) await button.dispatchEvent("click");
+      else assert.match(await button.innerText(), /^(Copy|Save|[\d.]+ \w*B)/);
+    }
+    const action = page.locator(".action", { hasText: label }).first();
+    assert.match(await action.innerText(), RegExp(`needs the right ${right}`));
+  }
+  await page.locator("#log").getByText(MARKUP).waitFor();
+  await page.locator("dd").getByText(`note=${MARKUP}`).waitFor();
+  assert.equal(await page.locator("main img").count(), 0);
+  assert.deepEqual(requests.filter((r) => !r.startsWith("GET ")), []);
+  await api("POST", `runs/${waits}/cancel`);
+}
+
+export async function every_page({ api, ask, audit, expected, open, page, sees, signIn, until }) {
+  const failed = await ask("ran", "fails"), { id } = await api("POST", "jobs/waits/runs");
+  const batch = await ask("ran_batch");
+  await ask("ran", "serves");
+  await api("POST", "jobs/echo/pause");
+  await until("the queue is held", async () => (await api("GET", "jobs/echo")).queue_paused);
+  const held = (await api("POST", "jobs/echo/runs")).id, { workers } = await api("GET", "workers");
+  expected.push(/404.*NOPE/);
+  await signIn("/", "need a look");
+  for (const [address, text, proof] of [
+    ["/", "need a look", "Its queue holds 1 run."], ["/runs", "Runs", "failed in 2 of 6 runs"],
+    [`/runs/${failed}`, "fails ended", MARKUP], [`/runs/${id}`, "waits is running", "42 % thinks"],
+    [`/runs/${held}`, "echo is waiting", "Why it waits"], [`/runs/${batch}`, "2 of 6", "odd #4"],
+    ["/jobs", "jobs", "paused"], ["/jobs/echo?document=1", "echo", "daily at 03:00, Berlin time"],
+    ["/nodes", "3 nodes are up", "volume data"], [`/workers/${workers[0].id}`, "is idle", "1 run"],
+    ["/triggers", "triggers", "not signed"], ["/images", "1 image", "lab/busybox:1"],
+    ["/more", "More", "Images"], ["/runs/NOPE", "There is no run NOPE", "All runs"],
+    ["/runs?state=failed&job=talks", "Runs", "No failed run of talks in the last 24 hours."]]) {
+    await open(address, text);
+    await page.locator("main").getByText(proof).first().waitFor();
+    await audit(address, address === "/" || address === `/runs/${failed}`
+      ? [1440, 390].flatMap((width) => [[width, "light"], [width, "dark"]]) : undefined);
+  }
+  await open("/events?type=run", "Events");
+  await until("an event comes", async () => await ask("ran", "odd") && page.locator("#events").count());
+  await page.getByRole("button", { name: "Hold" }).click();
+  await audit("events");
+  for (const [address, text, key, proof] of [["/jobs/echo", "echo", "n", "Payload"],
+    [`/runs/${id}`, "waits", "c", "Cancel this run"], ["/jobs", "jobs", "/", "alpha"],
+    ["/images", "image", "?", "Single keys"]]) {
+    await open(address, text);
+    await page.keyboard.press(key);
+    await page.locator("dialog").getByText(proof).first().waitFor();
+    await audit(`the dialog of ${key}`);
+    await page.keyboard.press("Escape");
+  }
+  await open("/triggers", "triggers");
+  await page.locator("#others").getByRole("button", { name: "Test" }).click();
+  await page.locator("dialog textarea").fill('{ "n": 1 }');
+  await page.keyboard.press("Control+Enter");
+  await sees("It would not fire");
+  await api("POST", "jobs/echo/resume");
+  await api("POST", `runs/${id}/cancel`);
+}
+
+export async function nodes_come_and_go({ ask, audit, expected, heading, open, page, sees }) {
+  await open("/", "Ready for the first run");
+  await audit("first steps");
+  await ask("push");
+  await sees("lab/busybox:1 is here");
+  await ask("work");
+  await heading("All is well");
+  await sees("0 of 6 failed in the last 24 hours");
+  await page.locator(".flow svg path").first().waitFor();
+  await audit("the flow");
+
+  expected.push(/502|CONNECTION_RE|EMPTY_RESPONSE/);
+  await ask("kill", 2);
+  await sees("2 of 3 nodes are up");
+  await heading("One thing needs a look");
+  await page.reload();
+  await heading("One thing needs a look");
+  assert.match(await page.locator("main").innerText(), /0 of 6 failed[^]*n2 does not answer/);
+  await open("/nodes", "2 of 3 nodes are up");
+  await page.locator("tr", { hasText: /n2.*Does not answer/ }).waitFor();
+
+  await ask("kill", 0);
+  await sees(/does not answer. What you see is from \d\d:\d\d:\d\d/);
+  assert(await page.getByRole("button", { name: "Drain" }).first().isDisabled());
+  await audit("the strip");
+  await ask("start", 0);
+  await page.locator(".strip").waitFor({ state: "detached" });
+}
+
+// The node's real answers are multiplied on their way: 100 nodes of 7 kinds, and 1,000 jobs.
+export async function a_large_cluster({ audit, context, open, page, signIn }) {
+  const many = (n, make) => Array.from({ length: n }, (_, i) => make(i));
+  const kind = (i) => `k${i < 30 ? 0 : i % 7}`;
+  const nodes = ([one]) => many(100, (i) => ({ ...one, name: `n${i}`, class: kind(i) }));
+  const jobs = ([one]) => many(1000, (i) => ({ ...one, name: `job-${i}` }));
+  const profiles = () => many(1000, (i) => ({ job: `job-${i}`, runs: 70, cpu_seconds: i,
+    classes: many(7, (k) => ({ class: `k${k}`, runs: 10, seconds: 1 + k, spread: 1.01 })) }));
+  await context.route(/v1\/(status|nodes|jobs|profiles)(\?|$)/, async (route) => {
+    const response = await route.fetch(), json = await response.json();
+    for (const [key, make] of Object.entries({ nodes, jobs, profiles })) json[key] &&= make(json[key]);
+    await route.fulfill({ response, json });
+  });
+  await signIn("/", /a look|All is well/);
+  assert.match(await page.locator(".flow").innerText(), /7\.0 ×[^]*991 others[^]*2 others/);
+  await open("/nodes", "100 nodes are up");
+  assert.equal(await page.locator("summary i").count(), 40);
+  await audit("many nodes", []);
+  await open("/jobs", "1,000 jobs");
+  assert.equal(await page.locator("#jobs tbody tr").count(), 100);
+  await page.getByRole("link", { name: "Show 100 more" }).click();
+  await page.getByRole("link", { name: "job-199" }).waitFor();
+  await context.unrouteAll({ behavior: "ignoreErrors" });
+}
