@@ -1,5 +1,4 @@
-// The frame: addresses, the loop of updates, signing in. A page is an async function that asks the
-// node and gives a view, which is a function that describes the page.
+// The frame: addresses, the loop of updates, signing in.
 import {$, action, answers, app, capital, choice, clock, follow, get, h, icon, link, note, now, patch, said,
 	setToken, shown, title, token} from './kit.js';
 import {find} from './keys.js';

@@ -1,7 +1,5 @@
 // Pages describe what they show with h(); patch() changes only what differs.
 
-// h('a.big', { href }, children…). Strings always become text. Beside attributes there are `key`,
-// which names a row, `css`, on… handlers, and `own`, which leaves the children to somebody else.
 export function h(name, ...kids) {
 	const [tag, ...classes] = name.split('.');
 	const props = kids[0]?.constructor === Object ? kids.shift() : {};

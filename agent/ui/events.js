@@ -22,6 +22,7 @@ export default (_, q) => () => {
 			type => location.hash = `#/events?type=${type}`),
 		action('hold', held ? 'Go on' : 'Hold', {run: () => held = held ? null : feed})]),
 	h('section', !events[0] && note('Nothing has happened yet.'), table('events', 'Event|Of|Job|>Time', events.map(e =>
-		[e.id, e.type.slice(6).replace(/[._]/g, ' '), e.type.startsWith('agent.run.') ? link(`runs/${e.subject}`, `…${e.subject.slice(-4)}`) : e.subject,
+		[e.id, e.type.slice(6).replace(/[._]/g, ' '),
+			e.type.startsWith('agent.run.') ? link(`runs/${e.subject}`, `…${e.subject.slice(-4)}`) : e.subject,
 			e.job && jobLink(e.job), quiet(time(e.time, 8))])))];
 };

@@ -8,7 +8,8 @@ export default async function (status, runs, jobs) {
 		['Push an image', first && `${image} is here: ${bytes(first.size_bytes)}.`, 'Any Docker image will do.',
 			'docker save busybox:1 | agent push -'],
 		['Run it', runs && link('runs', `${count(runs, 'run')} so far.`),
-			'Standard input is its payload, standard output its result.', `echo hello | agent submit --wait ${image} sha256sum`],
+			'Standard input is its payload, standard output its result.',
+				`echo hello | agent submit --wait ${image} sha256sum`],
 		['Make it a job', jobs[0] && `${jobs[0].name} is a job.`,
 			'A job has a name. A schedule, a web hook, an event or a sensor can set it off.',
 			`echo '{ "name": "sum", "image": "${image}", "command": ["sha256sum"] }' | agent apply -f -`]];

@@ -33,8 +33,10 @@ function times({on}) {
 
 function memory(job, {memory: m, limits, asked_memory_bytes: asked}) {
 	const held = limits?.memory_reserved_bytes, top = Math.max(job.memory, held);
-	return section('Memory', m?.p99_bytes ? `${asked ? `asks ${bytes(asked)}, ` : ''}needs ${bytes(m.p99_bytes)}` : 'not measured yet', '',
-		m?.p99_bytes && [axis([`${bytes(m.p99_bytes)} used`, `${bytes(held)} held`, `${bytes(job.memory)} ${asked ? 'asked' : 'by default'}`]),
+	return section('Memory', m?.p99_bytes ? `${asked ? `asks ${bytes(asked)}, ` : ''}needs ${bytes(m.p99_bytes)}`
+		: 'not measured yet', '',
+		m?.p99_bytes && [axis([`${bytes(m.p99_bytes)} used`, `${bytes(held)} held`,
+			`${bytes(job.memory)} ${asked ? 'asked' : 'by default'}`]),
 			h('.meter.box', mark('held', held / top), mark('', m.p99_bytes / top)),
 			held < top && h('small', `So ${bytes(top - held)} of each run stay free for others.`)]);
 }
@@ -48,9 +50,12 @@ export default async function (name, q) {
 	const kinds = kindsOf(nodes).filter(k => k.slots), l = learn(profile, kinds), text = JSON.stringify(job, null, 2);
 	return () => [title(name, [`${job.image}, revision ${job.revision} of `, time(job.updated_at)], [
 		triggers[0] && pauseButton(name, triggers.every(t => t.paused), ' triggers'), queueButton(job),
-		h('a.button', {href: `#/jobs/${enc(name)}${q.document ? '' : '?document=1'}`}, q.document ? 'Hide document' : 'Document'),
-		action('now', 'Run now', {right: 'submit', kind: 'main', key: 'n', run: () => runNow(name)})], link('jobs', 'Jobs')),
-	todo([job.queue_paused && ['paused', 'paused', 'Its queue is paused', `Runs are taken in and wait: ${count(among(counts, WAITING), 'run')}.`],
+		h('a.button', {href: `#/jobs/${enc(name)}${q.document ? '' : '?document=1'}`},
+			q.document ? 'Hide document' : 'Document'),
+		action('now', 'Run now', {right: 'submit', kind: 'main', key: 'n', run: () => runNow(name)})],
+			link('jobs', 'Jobs')),
+	todo([job.queue_paused && ['paused', 'paused', 'Its queue is paused',
+		`Runs are taken in and wait: ${count(among(counts, WAITING), 'run')}.`],
 		...lacks.map((lack, i) => [i, 'warn', capital(lack)])].filter(Boolean)),
 	q.document && section('Document', '', copy('Copy', text), h('pre.log', {tabindex: 0}, text)),
 	h('section', h('h2.finding', finding(l, kinds)), h('.two.aside', times(l), facts('pairs', {
@@ -58,7 +63,8 @@ export default async function (name, q) {
 		'Usually takes': span(l.usual), Next: time(nextOf(triggers, name)),
 		Mounts: list((job.mounts ?? []).map(m => m.volume ?? m.cache)),
 		Devices: job.devices && JSON.stringify(job.devices).replace(/["{}[\]]/g, '')}))),
-	runs[0] && section(`Last ${count(runs.length, 'run')}`, 'and the time that they took', link(`runs?${own}&since=7d`, 'All runs'),
+	runs[0] && section(`Last ${count(runs.length, 'run')}`, 'and the time that they took',
+		link(`runs?${own}&since=7d`, 'All runs'),
 		runBars(runs, 80), axis([clock(runs.at(-1).created_at), runs[79] && clock(runs[0].created_at)])),
 	h('.two', memory(job, profile), section('Triggers', '', '',
 		triggers[0] ? triggersTable(triggers) : note('Only calls set it off.'))), workersTable(workers)];

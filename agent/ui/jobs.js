@@ -21,16 +21,21 @@ export default async function (_, q) {
 	const learned = learnAll(profiles, kindsOf(status.nodes)), bad = jobs.filter(failing).length;
 	// The page does not wait for its small pictures.
 	Promise.allSettled(jobs.slice(0, limit).map(async ({name}) => latest.set(name,
-		(await get(`runs?job=${enc(name)}&limit=40`, since(counts.get(name)?.last_run) < 600 ? 10 : 300)).runs))).then(app.draw);
+		(await get(`runs?job=${enc(name)}&limit=40`,
+			since(counts.get(name)?.last_run) < 600 ? 10 : 300)).runs))).then(app.draw);
 	return () => [title(count(jobs.length, 'job'), bad ? `The last run of ${count(bad, 'job')} failed.` : ''),
 		h('section', !jobs[0] && note(link('', 'The overview'), ' shows how to make one.'),
-			table('jobs', 'Job|~Last 40 runs|>Failed|>Usually takes|~Best processor|>Gain|>Next', jobs.slice(0, limit).map(j => {
+			table('jobs', 'Job|~Last 40 runs|>Failed|>Usually takes|~Best processor|>Gain|>Next',
+				jobs.slice(0, limit).map(j => {
 				const l = learned.get(j.name), c = counts.get(j.name), n = among(c, FAILED);
-				return [j.name, [icon(failing(j) ? 'failed' : j.queue_paused ? 'paused' : c?.running ? 'running' : c?.succeeded && 'succeeded'),
+				return [j.name, [icon(failing(j) ? 'failed' : j.queue_paused ? 'paused' : c?.running ? 'running'
+					: c?.succeeded && 'succeeded'),
 					jobLink(j.name), quiet(j.queue_paused ? ' paused' : failing(j) ? ' failed' : c?.running && ' running')],
 				runBars(latest.get(j.name) ?? [], 40, 'small'), n && h('span.bad', number(n)), span(l?.usual),
-				l?.gains ? [l.on[0].kind.brand, ' ', h('small', l.on[0].kind.words)] : quiet(l?.young === false ? 'any' : 'still learning'),
+				l?.gains ? [l.on[0].kind.brand, ' ', h('small', l.on[0].kind.words)]
+					: quiet(l?.young === false ? 'any' : 'still learning'),
 				l?.gains && h('span.best', `${short(l.gain)} ×`), quiet(time(nextOf(triggers, j.name)))];
 			}))),
-		jobs[limit] ? more(`jobs?limit=${limit + 100}&after=${enc(q.after ?? '')}`) : page.next && more(`jobs?after=${enc(page.next)}`)];
+		jobs[limit] ? more(`jobs?limit=${limit + 100}&after=${enc(q.after ?? '')}`) : page.next &&
+			more(`jobs?after=${enc(page.next)}`)];
 }

@@ -23,9 +23,11 @@ function row(n, best, members) {
 		n.slots > 32 ? meter(n.running / n.slots) : h('.slots', Array.from({length: n.slots}, (_, i) =>
 			h('i', {class: i < best ? 'best' : i >= n.running && 'free'}))), of(n.running, n.slots),
 		meter(n.memory_reserved_bytes / n.memory_bytes), `${bytes(n.memory_reserved_bytes)} of ${bytes(n.memory_bytes)}`,
-		[quiet(drains ? `Takes no new runs; ${n.running} still go on` : list([n.load && `load ${short(n.load[0])}`, n.queued && `${n.queued} waiting`])),
+		[quiet(drains ? `Drains, ${n.running} still running`
+			: list([n.load && `load ${short(n.load[0])}`, n.queued && `${n.queued} waiting`])),
 			has.map(([what, out]) => h('small', {class: out && 'bad'}, list([what, out])))],
-		action(`drain ${n.name}`, drains ? 'Resume' : 'Drain', {right: 'admin', kind: 'plain', busy: drains ? 'Resuming' : 'Draining',
+		action(`drain ${n.name}`, drains ? 'Resume' : 'Drain',
+			{right: 'admin', kind: 'plain', busy: drains ? 'Resuming' : 'Draining',
 			ask: !drains && n.running && `Drain ${n.name}, with ${count(n.running, 'run')} in progress?`,
 			run: () => send(`nodes/${enc(n.name)}/drain`, {draining: !drains})})];
 }
@@ -41,12 +43,14 @@ export default async function (only) {
 		bytes(live('memory_reserved_bytes'))} of ${bytes(live('memory_bytes'))} of memory are held for runs.`,
 	'', only && link('nodes', 'All nodes')), without(answer), !only && history.buckets?.[1] && day(history),
 	kinds.map(k => {
-		const mine = k.nodes.filter(n => !only || n.name === only), jobs = [...learned.keys()].filter(job => suits(job, k.id));
+		const mine = k.nodes.filter(n => !only || n.name === only),
+			jobs = [...learned.keys()].filter(job => suits(job, k.id));
 		const rows = table(`kind-${k.id}`, 'Node|~Slots|>Busy|~Memory|>~Held|State|>Actions', mine.map(n => row(n,
 			Math.min(n.running, runs.filter(r => r.node === n.name && suits(r.job, k.id)).length), members)), 'bare nodes');
 		return mine[0] && section(k.brand, k.words, jobs[0] && `best for ${list(jobs.slice(0, 3))}`, !mine[20] ? rows
 			: h('details', h('summary', count(mine.length, 'node'), h('.slots', mine.map(n => h('i.load',
 				{class: !up(n) && 'bad', title: n.name, css: {'--load': percent(n.running / n.slots)}})))), rows));
-	}), h('small.more.wide', legend('best', 'runs best here'), legend('', 'would run as well anywhere'), legend('free', 'free')),
+	}), h('small.more.wide', legend('best', 'runs best here'), legend('', 'would run as well anywhere'),
+		legend('free', 'free')),
 	workersTable(workers.filter(w => !only || w.node === only))];
 }

@@ -77,8 +77,7 @@ export function dialog(question, body) {
 export const close = () => $('dialog').close();
 export const choices = (...buttons) => h('.buttons', h('button', {onclick: close}, 'Close'), buttons);
 
-// A button that answers for itself. `run` may give a text to show; `ask` is a question that comes
-// first; `busy` is the label meanwhile; `right` is what the token needs.
+// A button that needs a `right`, may `ask` first, says `busy` meanwhile and shows what `run` gives.
 export const said = new Map();
 export function action(id, label, {right, run, ask, busy, kind, key}) {
 	const scopes = app.me?.scopes ?? [], state = said.get(id) ?? {};

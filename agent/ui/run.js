@@ -11,13 +11,15 @@ const quoted = word => /^[\w%+,./:=@-]+$/.test(word) ? word : `'${word.replaceAl
 
 function head(run, below, more) {
 	const {cause = {}} = run, n = run.batch?.counts && among(run.batch.counts, 'queued,running');
-	return title(`${nameOf(run)} ${fate(run)}`, [below, ' Set off by ', cause.run ? link(`runs/${cause.run}`, cause.job || 'a run')
+	return title(`${nameOf(run)} ${fate(run)}`, [below, ' Set off by ',
+		cause.run ? link(`runs/${cause.run}`, cause.job || 'a run')
 		: cause.token ?? list([KINDS[run.trigger], isNaN(cause.trigger) && cause.trigger]), '.'],
 	[copy('Copy link', location.href), more, !run.ended_at
 		? action('cancel', 'Cancel', {right: 'submit', key: 'c', busy: 'Cancelling',
 			ask: `Cancel ${n ? count(n, 'run') : 'this run'} of ${nameOf(run)}?`, run: () => send(`${pathOf(run)}/cancel`)})
 		: run.state !== 'succeeded' ? retry([run], {kind: 'main', key: 'r'})
-		: !run.batch?.counts && action('again', 'Run again', {right: 'submit', run: () => send(`runs/${run.id}/again`).then(openRun)})],
+		: !run.batch?.counts && action('again', 'Run again',
+			{right: 'submit', run: () => send(`runs/${run.id}/again`).then(openRun)})],
 	[link('runs', 'Runs'), ' / ', run.job && [jobLink(run.job), ' / '], h('code', run.id)]);
 }
 
@@ -46,12 +48,15 @@ function used(run, a, samples, length) {
 	const rate = value => samples.map((s, i) => [s.t / length,
 		Math.max(0, value(s) - (i && value(samples[i - 1]))) / (s.t - (i && samples[i - 1].t) || 1)]);
 	const peak = a.memory_peak_bytes ?? all.memory_peak_bytes ?? last?.memory_bytes, oom = a.reason === 'oom' && 'bad';
-	const one = (name, words, points, top = [], kind = '') => [h('.pair', h('b', name), h('span', {class: kind || 'quiet'}, words)),
+	const one = (name, words, points, top = [], kind = '') =>
+		[h('.pair', h('b', name), h('span', {class: kind || 'quiet'}, words)),
 		samples[1] && curve(points, top, kind)];
 	return section(a.ended_at ? 'Used' : 'Uses', peak == null && 'nothing is measured yet', '', peak != null && h('.used',
-		one('Memory', `${bytes(peak)} of ${bytes(limit)}`, samples.map(s => [s.t / length, s.memory_bytes]), [[0, limit], [1, limit]], oom),
+		one('Memory', `${bytes(peak)} of ${bytes(limit)}`, samples.map(s => [s.t / length, s.memory_bytes]),
+			[[0, limit], [1, limit]], oom),
 		one('Processor', span(a.cpu_seconds ?? all.cpu_seconds), rate(s => s.cpu_seconds)),
-		one('Disk', `${bytes(all.io_read_bytes ?? 0)} read, ${bytes(all.io_write_bytes ?? 0)} written`, rate(s => s.io_read_bytes + s.io_write_bytes)),
+		one('Disk', `${bytes(all.io_read_bytes ?? 0)} read, ${bytes(all.io_write_bytes ?? 0)} written`,
+			rate(s => s.io_read_bytes + s.io_write_bytes)),
 		samples[1] && [axis(['0 s', span(length)]), spoken('Memory and processor time so far', samples.slice(-20).map(s =>
 			[`${short(s.t)} s`, bytes(s.memory_bytes), span(s.cpu_seconds)]))]));
 }
@@ -62,7 +67,8 @@ async function batch(run) {
 	return () => [head(run, run.ended_at ? ['It ended at ', time(run.ended_at, 8), '.']
 		: `${list([`${b.counts.running} running`, `${b.counts.queued} waiting`, b.paused ? 'paused'
 			: b.remaining_seconds && `about ${span(b.remaining_seconds)} to go`])}.`,
-	!run.ended_at && action('hold', capital(verb), {right: 'submit', busy: 'Telling its node', run: () => send(`${pathOf(run)}/${verb}`)})),
+	!run.ended_at && action('hold', capital(verb),
+		{right: 'submit', busy: 'Telling its node', run: () => send(`${pathOf(run)}/${verb}`)})),
 	h('.meter.tall', mark('', good), mark('bad', among(b.counts, FAILED) / b.count, good)),
 	section('Failures', runs[0] ? `the newest ${of(runs.length, among(b.counts, FAILED))}` : 'none',
 		link(`runs?batch=${run.id}`, `All ${count(b.count, 'run')}`), runsTable(runs))];
@@ -75,13 +81,15 @@ export default async function (id, q) {
 	const a = !last && attempts.find(x => x.attempt === +q.attempt) || run, age = a.ended_at ? 30 : 0;
 	const which = `?attempt=${a.attempt}`;
 	const [placement, {samples = []}, {nodes}, {runs: [good] = []}] = await Promise.all([
-		maybe(`${path}/placement${which}`, age), a.started_at ? maybe(`${path}/samples${which}`, age) : {}, maybe('nodes', 30),
+		maybe(`${path}/placement${which}`, age), a.started_at ? maybe(`${path}/samples${which}`, age) : {},
+			maybe('nodes', 30),
 		failed(run) && run.job ? maybe(`runs?job=${enc(run.job)}&state=succeeded&limit=1`, 30) : {}]);
 	const there = placement.candidates?.find(c => c.node === a.node)?.learned, usual = there?.runs > 0 && there.seconds;
 	const to = change => path + query({...q, ...change}), stream = q.stream ?? 'both', live = run.state === 'running';
 	const file = (label, part, end) => save(label, `${path}/${part}`, `${run.job || 'run'}-${run.id.slice(-4)}.${end}`);
 	return () => {
-		const [box, follows] = log(`${path}/logs${which}&stream=${enc(stream)}`, !a.ended_at, failed(a) && capital(outcome(a)));
+		const [box, follows] = log(`${path}/logs${which}&stream=${enc(stream)}`, !a.ended_at,
+			failed(a) && capital(outcome(a)));
 		const s = took(run), p = run.progress;
 		return [head(run, run.ended_at ? ['At ', time(run.ended_at, 8), run.node && [' on ', nodeLink(run.node)],
 			s != null && `, after ${span(s)}`, run.attempt > 1 && `, in attempt ${run.attempt}`, '.']
@@ -89,9 +97,11 @@ export default async function (id, q) {
 			: ['Since ', time(run.queued_at, 8), run.retry_at && [', until ', time(run.retry_at, 8)], '.']),
 		failed(a) && cause(run, a, good), attempts[1] && timeline(attempts, a.attempt, to),
 		live && (p || usual) && h('section', meter(p ? p.percent / 100 : s / usual, 'tall'),
-			axis([p ? `${p.percent} % ${p.text}` : '', usual > s && `ends at about ${clock(now() + (usual - s) * 1000, 8)}`])),
+			axis([p ? `${p.percent} % ${p.text}` : '',
+				usual > s && `ends at about ${clock(now() + (usual - s) * 1000, 8)}`])),
 		h('.two.uneven', section('Log', h('span.tabs', ['both', 'stderr', 'stdout'].map(name =>
-			choice(to({stream: name}), name === stream, name))), [follows, file('Save', `logs${which}&stream=${enc(stream)}`, 'log')], box),
+			choice(to({stream: name}), name === stream, name))),
+				[follows, file('Save', `logs${which}&stream=${enc(stream)}`, 'log')], box),
 		used(run, a, samples, Math.max(samples.at(-1)?.t ?? 0, !a.ended_at && usual))),
 		why(placement, kindsOf(nodes)),
 		facts('facts', {Image: run.image, Command: run.command?.[0] && h('code', run.command.map(quoted).join(' ')),

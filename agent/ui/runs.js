@@ -55,12 +55,15 @@ export default async function (_, q) {
 				[value, text ? `Last ${text}` : 'The chosen time'])))),
 		alike[0] && section('Failures', 'like ones together', '', todo(alike.map(all => {
 			const [last] = all;
-			return [nameOf(last) + fate(last), last.state, [h('b', nameOf(last)), ` ${fate(last)}`, all[1] && `, ${count(all.length, 'run')}`],
-				[all[1] ? ['from ', time(all.at(-1).ended_at), ' to '] : 'at ', time(last.ended_at), last.node && `, last on ${last.node}`],
+			return [nameOf(last) + fate(last), last.state,
+				[h('b', nameOf(last)), ` ${fate(last)}`, all[1] && `, ${count(all.length, 'run')}`],
+				[all[1] ? ['from ', time(all.at(-1).ended_at), ' to '] : 'at ', time(last.ended_at),
+					last.node && `, last on ${last.node}`],
 				...failureButtons(all)];
 		}))),
 		section('Newest first', '', '', without(page), runsTable(page.runs),
 			!page.runs[0] && note(`No ${state ?? ''} run${job ? ` of ${job}` : ''}${node ? ` on ${node}` : ''} in `,
 				TIMES[since] ? `the last ${TIMES[since]}. ` : 'that time. ', link('runs', 'Clear filters')),
-			page.next && (limit < 1000 ? more(to({limit: limit + 100, after})) : more(to({after: page.next}), 'Older ones')))];
+			page.next && (limit < 1000 ? more(to({limit: limit + 100, after}))
+				: more(to({after: page.next}), 'Older ones')))];
 }

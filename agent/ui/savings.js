@@ -17,7 +17,8 @@ function flow(all, kinds) {
 	}
 	const others = kinds.slice(KINDS), right = kinds.slice(0, KINDS);
 	if (others[0]) {
-		right.push({brand: count(others.length, 'other'), slots: sum(others, k => k.slots), busy: sum(others, k => k.busy)});
+		right.push({brand: count(others.length, 'other'), slots: sum(others, k => k.slots),
+			busy: sum(others, k => k.busy)});
 	}
 	const height = Math.max(jobs.length * ROW, right.length * 64);
 	const bands = jobs.flatMap((job, i) => {
@@ -34,10 +35,12 @@ function flow(all, kinds) {
 		return h('path', {class: best && 'best', d: `M0 ${a}C50 ${a} 50 ${b} 100 ${b}v${w}C50 ${b + w} 50 ${a + w} 0 ${a + w}z`});
 	});
 	return h('.flow', h('small.pair', 'Job', h('span.wide', 'Gain')),
-		h('small', h('.wide', legend('best', 'runs best there'), legend('', 'runs as well anywhere, or the best was busy'))),
+		h('small', h('.wide', legend('best', 'runs best there'),
+			legend('', 'runs as well anywhere, or the best was busy'))),
 		h('small', 'Processor'),
 		h('.side', jobs.map(j => h('.pair', {key: j.job}, j.job ? jobLink(j.job) : count(rest.length, 'other'),
-			j.job && h('span.wide', {class: j.gains ? 'best' : 'quiet'}, j.young ? 'learning' : j.gains ? `${short(j.gain)} ×` : 'none')))),
+			j.job && h('span.wide', {class: j.gains ? 'best' : 'quiet'},
+				j.young ? 'learning' : j.gains ? `${short(j.gain)} ×` : 'none')))),
 		picture(height, paths),
 		h('.side', right.map(k => h('', h('b', k.brand), h('small', k.words),
 			h('small.wide.load', meter(k.busy / k.slots), `${of(k.busy, k.slots)} slots`)))),
@@ -54,7 +57,8 @@ async function memory(learned, documents) {
 	return () => jobs[0] && figure('', 1 - sum(jobs, j => j.held * j.runs) / sum(jobs, j => j.asked * j.runs),
 		false, 'less memory held, because each job gets what its runs need.',
 		'All nodes have the same processor. With a second kind this page shows which work runs best where.',
-		h('.asked', h('small', 'Job'), h('small', legend('held', 'held for a run'), legend('free', 'asked, or the default')),
+		h('.asked', h('small', 'Job'), h('small', legend('held', 'held for a run'),
+			legend('free', 'asked, or the default')),
 			h('span'), jobs.map(j => [h('', jobLink(j.job)),
 				h('', {css: {width: `${100 * j.asked / jobs[0].asked}%`}}, meter(j.held / j.asked, 'box')),
 				quiet(`${bytes(j.held)} of ${bytes(j.asked)}`)])));
@@ -64,9 +68,9 @@ export default function ({cluster: {savings: s}}, allKinds, learned, documents) 
 	const kinds = allKinds.filter(k => k.slots);
 	const jobs = [...learned.values()].filter(j => j.usual && !j.job.includes('#')).sort(by(j => -j.cpu));
 	if (!kinds[1]) return memory(jobs, documents);
-	return () => jobs[0] && figure('best', s?.share, s?.about, 'less processor time, because work goes where it runs best.',
+	return () => jobs[0] && figure('best', s?.share, s?.about,
+		'less processor time, because work goes where it runs best.',
 		[s ? `${span(s.spread_cpu_seconds - s.cpu_seconds)} saved in ${count(s.runs, 'run')}, against the same runs spread evenly.`
-			: jobs.every(j => j.young) ? `Still learning: a job counts from ${ENOUGH_RUNS} runs on.`
-			: 'So far the choice of processor has saved less than 5 %.',
+			: `No saving of 5 % is measured yet; a job counts from ${ENOUGH_RUNS} runs on.`,
 		' Nobody declared anything: every run is measured.'], flow(jobs, kinds));
 }

@@ -35,7 +35,8 @@ export default async function (_, q) {
 	const {triggers} = await get('triggers'), limit = +q.limit || 100;
 	const timed = triggers.filter(t => t.kind === 'schedule').sort(by(t => t.next?.[0]?.at ?? 'z'));
 	const others = triggers.filter(t => t.kind !== 'schedule'), paused = triggers.filter(t => t.paused).length;
-	return () => [title(count(triggers.length, 'trigger'), !triggers[0] ? 'A job names its triggers in its document.' : paused && `${paused} paused.`),
+	return () => [title(count(triggers.length, 'trigger'),
+		!triggers[0] ? 'A job names its triggers in its document.' : paused && `${paused} paused.`),
 		timed[0] && section('Next 12 hours', '', '', h('.lanes.wide', hours(now(), 3)),
 			table('timed', 'Job|~Firings|Schedule|>When|>Actions', timed.slice(0, limit).map(t =>
 				[pathOf(t), jobLink(t.job), lane(t), quiet(schedule(t)), when(t), buttons(t)]), 'bare')),

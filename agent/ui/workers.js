@@ -4,16 +4,19 @@ import {action, bytes, call, count, enc, facts, get, h, jobLink, link, list, nod
 
 export const workersTable = all => all[0] && section('Workers', 'programs that stay for the next payload', '',
 	table('workers', 'Worker of|State|Node|>Runs|>~Started in|>Memory', all.slice(0, 100).map(w => [w.id,
-		link(`workers/${w.id}`, w.job), quiet(w.state), w.node, number(w.runs), span(w.init_seconds), bytes(w.memory_bytes)])));
+		link(`workers/${w.id}`, w.job), quiet(w.state), w.node, number(w.runs), span(w.init_seconds),
+			bytes(w.memory_bytes)])));
 
 export default async function (id) {
 	const path = `workers/${enc(id)}`, w = await get(path);
 	const text = await call(`${path}/logs`).then(answer => answer.text(), () => '');
 	return () => [title(`A worker of ${w.job} ${w.ended_at ? 'has' : 'is'} ${w.state}`,
 		list([`It has had ${count(w.runs, 'run')}`, w.detail ?? w.reason]), !w.ended_at && action('end', 'End worker',
-			{right: 'submit', busy: 'Ending', ask: 'End this worker when its run has ended?', run: () => send(path, null, 'DELETE')}),
+			{right: 'submit', busy: 'Ending', ask: 'End this worker when its run has ended?',
+				run: () => send(path, null, 'DELETE')}),
 		[jobLink(w.job), ' / ', h('code', w.id)]),
 	section('Log', 'what it wrote outside its runs', '', h('pre.log', {tabindex: 0}, text.slice(-65536))),
-	facts('facts', {Node: nodeLink(w.node), Started: time(w.started_at, 8), 'Ready after': span(w.init_seconds), Key: w.key,
+	facts('facts', {Node: nodeLink(w.node), Started: time(w.started_at, 8), 'Ready after': span(w.init_seconds),
+		Key: w.key,
 		Memory: bytes(w.memory_bytes), 'Busy with': w.run && link(`runs/${w.run}`, `…${w.run.slice(-4)}`)})];
 }

@@ -11,6 +11,7 @@ import faults
 import members
 from conftest import ENDED, TOP, let_in, wait_until
 from faults import PAUSE, shell
+from test_auth import bearer
 from test_closed_cluster import NAMES, Closed
 
 UI = TOP / "agent" / "ui"
@@ -55,10 +56,10 @@ class ClosedLab(Closed):
     """Three nodes with TLS and tokens."""
 
     def api(self, method, path, body=None):
-        status, text = self.ask("alpha", f"/v1/{path}", method, self.admin,
-                                body and json.dumps(body).encode())
-        assert status < 300, (path, text)
-        return json.loads(text) if text.startswith(b"{") else text.decode()
+        r = self.nodes["alpha"].http(method, f"/v1/{path}", body, bearer(self.admin),
+                                     tls=self.authority.context())
+        assert r.status < 300, (path, r.body)
+        return r.json() if r.body.startswith(b"{") else r.body.decode()
 
     def ended(self, run):
         wait_until("the run ends", lambda: self.api("GET", f"runs/{run['id']}")["state"] in ENDED,

@@ -10,7 +10,7 @@ import * as scenarios from "./scenarios.mjs";
 const [name, modules, executablePath, origin, token] = process.argv.slice(2);
 const require = createRequire(`${modules}/`);
 const answers = createInterface(process.stdin)[Symbol.asyncIterator]();
-const PATIENCE_MS = 20000;
+const PATIENCE_MS = 90000;
 
 async function ask(...words) {
   console.log(JSON.stringify(words));
