@@ -51,7 +51,7 @@ export function get(path, age = 0) {
 	const entry = {until: Date.now() + age * 1000};
 	answers.set(path, entry);
 	entry.promise = call(path, {signal: AbortSignal.timeout(15000)}).then(a => a.json());
-	entry.promise.catch(() => entry.until = 0);
+	entry.promise.catch(e => e.status === 403 || (entry.until = 0));
 	return entry.promise;
 }
 

@@ -30,7 +30,7 @@ SIDE_BY_SIDE = [
     ("clang", "check-clang", None),
     *STATIC,
 ]
-# These go side by side in themselves, or use the machine's cgroups: no other step beside them.
+# These go side by side in themselves, or use the machine's cgroups: one at a time.
 ALONE = [
     ("system", "system", "system.xml"),
     ("upgrade", "upgrade", "upgrade.xml"),
@@ -109,6 +109,11 @@ class Runner:
         return 1 if total[1] or any(code for *_, code in self.rows) else 0
 
 
+def give_way():
+    """This thread, and what it starts, runs only when nobody else wants the processor."""
+    os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+
+
 def main():
     ap = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     ap.add_argument("--make", default="make")
@@ -123,13 +128,17 @@ def main():
     started = time.monotonic()
     runner = Runner(args)
     built = runner.step("build", "check-prepare", None, [f"-j{args.jobs}", "-k", "-Otarget"])
-    # The longest one is spread over the cores by make itself.
-    runner.step("tidy", "check-tidy", None, [f"-j{args.jobs}", "-k", "-Otarget"])
     with concurrent.futures.ThreadPoolExecutor(args.jobs) as pool:
         list(pool.map(lambda s: runner.step(*s), SIDE_BY_SIDE if built else STATIC))
-    if built:
-        for step in ALONE + (LONG if args.long else []):
+    # System tests mostly wait, so clang-tidy gets the processor time that they leave.
+    with concurrent.futures.ThreadPoolExecutor(1, initializer=give_way) as pool:
+        tidy = pool.submit(runner.step, "tidy", "check-tidy", None,
+                           [f"-j{args.jobs}", "-k", "-Otarget"])
+        for step in ALONE if built else []:
             runner.step(*step)
+        tidy.result()
+    for step in LONG if built and args.long else []:
+        runner.step(*step)
     return runner.sum_up(started)
 
 
