@@ -31,7 +31,7 @@
 
 enum { BACKLOG = 4096 };
 
-static char config_path[PATH_MAX]; /* the real one; "": there is no file */
+static char config_path[PATH_MAX]; /* from sys_settings_path(); "": there is no file */
 
 /* ---- the unpacker that the launcher's confined children run ---- */
 
@@ -238,20 +238,15 @@ static int data_dir_reach(const struct settings *s, struct err *e)
 
 /* ---- SIGHUP ---- */
 
-/* The agent process reads the same file, and says what is wrong with it. */
+/* The agent process reads the same files, and says what is wrong with them. */
 static void reload(const void *arg, int root, struct settings *s)
 {
     const struct daemon_options *opt = arg;
-    AUTO_BUF struct buf text = BUF_INIT(CONF_FILE_MAX);
     AUTO_MEM struct settings *next = mem_alloc(sizeof(*next));
-    AUTO_FD int fd = sys_open_beneath(root, config_path, O_RDONLY | O_NONBLOCK, 0, SYS_IN_ROOT);
-    char *bytes = fd < 0 ? NULL : buf_reserve(&text, CONF_FILE_MAX);
-    const ssize_t n = bytes == NULL ? -1 : sys_read_full(fd, bytes, CONF_FILE_MAX);
     size_t taken;
 
-    if (n >= 0 && next != NULL &&
-        settings_parse(config_path, (struct str){ bytes, (size_t)n }, opt->overrides,
-                       opt->overrides_len, next, NULL) == 0) {
+    if (next != NULL &&
+        sys_settings_read(root, config_path, opt->overrides, opt->overrides_len, next, NULL) == 0) {
         (void)settings_reload(s, next, &taken, NULL, NULL);
     }
 }
@@ -310,7 +305,7 @@ static int start(const struct daemon_options *opt, struct settings *s,
         }
         config->listen_fds_len = DAEMON_FDS;
     }
-    if (opt->config != NULL && realpath(opt->config, config_path) != NULL) {
+    if (opt->config != NULL && sys_settings_path(opt->config, config_path) == 0) {
         config->reload = reload;
         config->reload_arg = opt;
     }

@@ -305,8 +305,10 @@ static struct str named_line(const char *lines, struct str name)
     return STR("");
 }
 
+/* own: how many bytes at the end of the lines come from the file that is being read, which may not
+ * repeat a name; NULL for an override. */
 static int assign_named(const struct conf_key *k, const char *where, struct str name,
-                        struct str value, bool replaces, void *obj, struct err *e)
+                        struct str value, uint32_t *own, void *obj, struct err *e)
 {
     char *lines = text_of(k, obj);
     const struct str old = named_line(lines, name);
@@ -315,7 +317,7 @@ static int assign_named(const struct conf_key *k, const char *where, struct str 
     if (!str_is_name(name)) {
         return err_say(e, -EINVAL, "%sa name in [%s] has %s", where, k->section, STR_NAME_RULE);
     }
-    if (old.n != 0 && !replaces) {
+    if (old.n != 0 && own != NULL && (size_t)(old.p - lines) >= len - *own) {
         return err_say(e, -EINVAL, "%s%s.%.*s is there twice", where, k->section, STR_ARG(name));
     }
     if (!str_is_utf8(value) || str_find(value, '\n') >= 0) {
@@ -332,6 +334,9 @@ static int assign_named(const struct conf_key *k, const char *where, struct str 
     }
     if (value.n != 0) {
         (void)snprintf(lines + len, k->size - len, "%.*s=%.*s\n", STR_ARG(name), STR_ARG(value));
+        if (own != NULL) {
+            *own += (uint32_t)(name.n + value.n + 2);
+        }
     }
     return 0;
 }
@@ -344,10 +349,11 @@ static int assign(const struct conf_table *t, const char *where, struct str sect
     if (k == NULL) {
         return unknown_key(t, where, section, key, e);
     }
-    if (k->type == CONF_NAMED) {
-        return assign_named(k, where, key, value, line == UINT32_MAX, obj, e);
-    }
     size_t i = (size_t)(k - t->keys);
+    if (k->type == CONF_NAMED) {
+        uint32_t *own = line == UINT32_MAX ? NULL : &seen->named_bytes[i];
+        return assign_named(k, where, key, value, own, obj, e);
+    }
     if (line != UINT32_MAX && seen->line[i] != 0) {
         return err_say(e, -EINVAL, "%s%s.%s was set in line %u already", where, k->section, k->key,
                        seen->line[i]);

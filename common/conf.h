@@ -79,12 +79,15 @@ struct conf_table {
 /* Which keys were given, by index. */
 struct conf_seen {
     uint32_t line[CONF_KEYS_MAX]; /* 0: not given; UINT32_MAX: by an override */
+    /* CONF_NAMED: how many bytes at the end of its lines come from this file. */
+    uint32_t named_bytes[CONF_KEYS_MAX];
 };
 
 /* obj is set to the table's defaults. A default that does not parse is an INSIST. */
 void conf_defaults(const struct conf_table *t, void *obj);
 /* Takes in one file's text; name is for messages. obj may be partly written on failure. seen may
- * be NULL; else it is zeroed by the caller before the first call. -EINVAL, -E2BIG, -ENOMEM. */
+ * be NULL; else the caller zeroes it before each file. A file may set a key once, and so replaces
+ * what an earlier file has set. -EINVAL, -E2BIG, -ENOMEM. */
 int conf_parse(const struct conf_table *t, const char *name, struct str text, void *obj,
                struct conf_seen *seen, struct err *e);
 /* "--section.key=value" or "section.key=value". The last one wins over earlier ones and the

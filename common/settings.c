@@ -285,15 +285,25 @@ int settings_check(const struct settings *s, struct err *e)
 int settings_parse(const char *name, struct str text, const char *const *overrides,
                    size_t overrides_len, struct settings *ret, struct err *e)
 {
+    const struct settings_file file = { name, text };
+    return settings_parse_files(&file, 1, overrides, overrides_len, ret, e);
+}
+
+int settings_parse_files(const struct settings_file *files, size_t files_len,
+                         const char *const *overrides, size_t overrides_len, struct settings *ret,
+                         struct err *e)
+{
     AUTO_MEM struct settings *s = mem_alloc(sizeof *s);
-    AUTO_MEM struct conf_seen *seen = mem_zalloc(sizeof *seen);
-    if (s == NULL || seen == NULL) {
-        return err_set(e, -ENOMEM, "read %s", name);
+    int r = 0;
+    if (s == NULL) {
+        return err_set(e, -ENOMEM, "read the settings");
     }
     settings_defaults(s);
-    int r = conf_parse(&settings_table, name, text, s, seen, e);
+    for (size_t i = 0; r == 0 && i < files_len; i++) {
+        r = conf_parse(&settings_table, files[i].name, files[i].text, s, NULL, e);
+    }
     for (size_t i = 0; r == 0 && i < overrides_len; i++) {
-        r = conf_override(&settings_table, overrides[i], s, seen, e);
+        r = conf_override(&settings_table, overrides[i], s, NULL, e);
     }
     if (r == 0) {
         r = settings_check(s, e);

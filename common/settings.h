@@ -220,6 +220,17 @@ void settings_defaults(struct settings *s);
  * -ENOMEM. */
 int settings_parse(const char *name, struct str text, const char *const *overrides,
                    size_t overrides_len, struct settings *ret, struct err *e);
+
+struct settings_file {
+    const char *name; /* for messages */
+    struct str text;
+};
+
+/* Does the same with several files. A later file wins over an earlier one, and only the result of
+ * all has to pass settings_check(). */
+int settings_parse_files(const struct settings_file *files, size_t files_len,
+                         const char *const *overrides, size_t overrides_len, struct settings *ret,
+                         struct err *e);
 /* What holds between keys: TLS key with certificate, replicas_min <= replicas, host network needs
  * tokens, no open API or gossip beyond loopback unless auth.insecure, … -EINVAL. */
 int settings_check(const struct settings *s, struct err *e);

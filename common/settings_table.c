@@ -441,7 +441,11 @@ const struct conf_table settings_table = {
         "Every key with its default. Uncomment a line to change it; every key can also be given as\n"
         "--section.key=value. Unknown keys and bad values are errors. Sizes: k, M, G, T and KiB to TiB\n"
         "count in 1024s, kB to TB in 1000s. Behind a value \" # \" begins a comment; quotes round a\n"
-        "value are not part of it.",
+        "value are not part of it.\n"
+        "\n"
+        "When this file is named agent.conf and lies in a directory named agent, as in /etc/agent, the\n"
+        "files conf.d/*.conf beside it are read after it, in byte order of their names. A later file\n"
+        "wins over an earlier one, and the command line wins over all.",
     .sections = sections,
     .sections_len = ARRAY_LEN(sections),
     .keys = keys,

@@ -213,6 +213,19 @@ void cli_man_conf(struct buf *out)
         "Every key can be given on the command line of 'agent serve' as --section.key=value, which "
         "wins over the file. 'agent config example' prints a file with every key; 'agent config "
         "check FILE' reads one.");
+    (void)buf_adds(out, ".SH CONF.D\n");
+    roff_paragraphs(
+        out,
+        "When the file is named agent.conf and lies in a directory named agent, as "
+        "/etc/agent/agent.conf does, the files conf.d/*.conf beside it are read after it, in byte "
+        "order of their names. Beside any other file conf.d is left alone: it may belong to "
+        "another program.\n"
+        "Each file begins with a section. A later file wins over an earlier one, and the command "
+        "line wins over all. A list is replaced as a whole. In [volumes] each name counts by "
+        "itself, and \"name =\" takes a volume away.\n"
+        "Hidden files and other endings, such as .conf~ and .conf.dpkg-old, are ignored. The "
+        "directory may be missing, and may hold 64 such files. SIGHUP reads it again, for which "
+        "node.user has to be able to read the directory and its files.");
     const struct conf_table *t = &settings_table;
     for (size_t s = 0; s < t->sections_len; s++) {
         (void)buf_adds(out, ".SH [");

@@ -1,30 +1,220 @@
 #include "common/sys/sys_settings.h"
 
+#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "common/conf_value.h"
 #include "common/mem.h"
+#include "common/sys/sys_fd.h"
 #include "common/sys/sys_file.h"
+
+#define MAIN_NAME "agent.conf"
+
+enum { FILES_MAX = 1 + SYS_SETTINGS_CONF_D_MAX };
+
+/* The main file, then those of conf.d. */
+struct files {
+    size_t len;
+    char *paths[FILES_MAX];
+    struct buf texts[FILES_MAX];
+};
+
+static void files_release(struct files *f)
+{
+    for (size_t i = 0; i < f->len; i++) {
+        mem_free(f->paths[i]);
+        buf_release(&f->texts[i]);
+    }
+}
+
+#define AUTO_FILES __attribute__((cleanup(files_release)))
+
+static int files_add(struct files *f, const char *path, struct err *e)
+{
+    char *copy = mem_strdup(path);
+    if (copy == NULL) {
+        return err_set(e, -ENOMEM, "read '%s'", path);
+    }
+    buf_init(&f->texts[f->len], CONF_FILE_MAX);
+    f->paths[f->len++] = copy;
+    return 0;
+}
+
+/* --- where the files are --- */
+
+static bool has_conf_d(const char *absolute)
+{
+    return absolute[0] == '/' && str_ends(str_of(absolute), "/agent/" MAIN_NAME);
+}
+
+/* Makes path absolute and keeps its last part, which may be a link. False: it has no conf.d. */
+static bool beside_conf_d(const char *path, char ret[PATH_MAX])
+{
+    char dir[PATH_MAX];
+    char real[PATH_MAX];
+    const char *slash = strrchr(path, '/');
+    const char *name = slash != NULL ? slash + 1 : path;
+
+    if (has_conf_d(path)) {
+        return str_copy(ret, PATH_MAX, str_of(path)) == 0;
+    }
+    return snprintf(dir, sizeof dir, "%.*s.", (int)(name - path), path) < PATH_MAX &&
+           realpath(dir, real) != NULL && snprintf(ret, PATH_MAX, "%s/%s", real, name) < PATH_MAX &&
+           has_conf_d(ret);
+}
+
+int sys_settings_path(const char *path, char ret[PATH_MAX])
+{
+    if (beside_conf_d(path, ret) || realpath(path, ret) != NULL) {
+        return 0;
+    }
+    ret[0] = '\0';
+    return -errno;
+}
+
+/* Returns the descriptor or -Exxx, and does not wait for the writer of a pipe. */
+static int open_in(int root, const char *path, int flags)
+{
+    if (root != AT_FDCWD) {
+        return sys_open_beneath(root, path, O_RDONLY | O_NONBLOCK | flags, 0, SYS_IN_ROOT);
+    }
+    int fd = open(path, O_RDONLY | O_NONBLOCK | O_CLOEXEC | flags);
+    return fd < 0 ? -errno : fd;
+}
+
+static int list_entries(DIR *dir, const char *dir_path, struct files *f, struct err *e)
+{
+    char path[PATH_MAX];
+    int r = 0;
+
+    while (r == 0) {
+        errno = 0;
+        const struct dirent *entry = readdir(dir);
+        if (entry == NULL) {
+            return errno == 0 ? 0 : err_set(e, -errno, "read '%s'", dir_path);
+        }
+        if (entry->d_name[0] == '.' || !str_ends(str_of(entry->d_name), ".conf")) {
+            continue;
+        }
+        if (f->len == FILES_MAX) {
+            return err_say(e, -EINVAL, "'%s' holds more than %d files *.conf: join some of them",
+                           dir_path, SYS_SETTINGS_CONF_D_MAX);
+        }
+        r = snprintf(path, sizeof path, "%s/%s", dir_path, entry->d_name) < PATH_MAX
+                ? files_add(f, path, e)
+                : err_set(e, -ENAMETOOLONG, "open '%s' in '%s'", entry->d_name, dir_path);
+    }
+    return r;
+}
+
+static int path_order(const void *a, const void *b)
+{
+    return strcmp(*(char *const *)a, *(char *const *)b);
+}
+
+/* Adds the paths of the files of conf.d behind that of the main file. */
+static int list_conf_d(int root, const char *path, struct files *f, struct err *e)
+{
+    char absolute[PATH_MAX];
+    char dir_path[PATH_MAX];
+
+    if (root == AT_FDCWD) {
+        (void)sys_settings_path(path, absolute);
+        path = absolute;
+    }
+    if (!has_conf_d(path)) {
+        return 0;
+    }
+    (void)snprintf(dir_path, sizeof dir_path, "%.*sconf.d", (int)(strlen(path) - strlen(MAIN_NAME)),
+                   path);
+    AUTO_FD int fd = open_in(root, dir_path, O_DIRECTORY);
+    if (fd == -ENOENT || fd == -ENOTDIR) {
+        return 0;
+    }
+    DIR *dir = fd >= 0 ? fdopendir(fd) : NULL;
+    if (dir == NULL) {
+        return err_set(e, fd < 0 ? fd : -errno, "open '%s'", dir_path);
+    }
+    (void)fd_take(&fd);
+    int r = list_entries(dir, dir_path, f, e);
+    (void)closedir(dir);
+    qsort(f->paths + 1, f->len - 1, sizeof *f->paths, path_order);
+    return r;
+}
+
+/* --- what they say --- */
+
+static int read_regular(int root, const char *path, struct buf *text, struct err *e)
+{
+    AUTO_FD int fd = open_in(root, path, 0);
+    struct stat st;
+
+    if (fd < 0 || fstat(fd, &st) < 0) {
+        return err_set(e, fd < 0 ? fd : -errno, "open '%s'", path);
+    }
+    if (!S_ISREG(st.st_mode)) {
+        return err_say(e, -EINVAL, "'%s' is not a regular file", path);
+    }
+    for (;;) {
+        char piece[4096];
+        ssize_t got = sys_read(fd, piece, sizeof piece);
+        if (got <= 0) {
+            return got == 0 ? 0 : err_set(e, (int)got, "read '%s'", path);
+        }
+        int r = buf_add(text, piece, (size_t)got);
+        if (r != 0) {
+            return r == -ENOBUFS
+                       ? err_say(e, -EFBIG, "'%s' is larger than %d bytes", path, CONF_FILE_MAX)
+                       : err_set(e, r, "read '%s'", path);
+        }
+    }
+}
+
+static int files_read(int root, const char *path, struct files *f, struct err *e)
+{
+    int r = files_add(f, path, e);
+
+    if (r == 0) {
+        /* The file that a user names may be a pipe, as in "agent config check /dev/stdin". */
+        r = root == AT_FDCWD ? sys_read_file(AT_FDCWD, path, CONF_FILE_MAX, &f->texts[0], e)
+                             : read_regular(root, path, &f->texts[0], e);
+    }
+    if (r == 0) {
+        r = list_conf_d(root, path, f, e);
+    }
+    for (size_t i = 1; r == 0 && i < f->len; i++) {
+        r = read_regular(root, f->paths[i], &f->texts[i], e);
+    }
+    return r;
+}
+
+int sys_settings_read(int root, const char *path, const char *const *overrides,
+                      size_t overrides_len, struct settings *ret, struct err *e)
+{
+    AUTO_FILES struct files f = { .len = 0 };
+    struct settings_file list[FILES_MAX] = { { .name = NULL } };
+    int r = path != NULL ? files_read(root, path, &f, e) : 0;
+
+    for (size_t i = 0; i < f.len; i++) {
+        list[i] = (struct settings_file){ f.paths[i], buf_str(&f.texts[i]) };
+    }
+    return r != 0 ? r : settings_parse_files(list, f.len, overrides, overrides_len, ret, e);
+}
 
 int sys_settings_load(const char *path, const char *const *overrides, size_t overrides_len,
                       struct settings *ret, struct err *e)
 {
-    AUTO_BUF struct buf text = BUF_INIT(CONF_FILE_MAX);
-    if (path != NULL) {
-        int r = sys_read_file(AT_FDCWD, path, CONF_FILE_MAX, &text, e);
-        if (r != 0) {
-            return r;
-        }
-    }
     AUTO_MEM struct settings *s = mem_alloc(sizeof *s);
     if (s == NULL) {
         return err_set(e, -ENOMEM, "read '%s'", path != NULL ? path : "");
     }
-    int r = settings_parse(path != NULL ? path : "(no file)", buf_str(&text), overrides,
-                           overrides_len, s, e);
+    int r = sys_settings_read(AT_FDCWD, path, overrides, overrides_len, s, e);
     if (r != 0) {
         return r;
     }
@@ -44,14 +234,16 @@ int sys_settings_load(const char *path, const char *const *overrides, size_t ove
 
 void sys_settings_doubts(const char *path, void (*fn)(const char *sentence))
 {
-    AUTO_BUF struct buf text = BUF_INIT(CONF_FILE_MAX);
+    AUTO_FILES struct files f = { .len = 0 };
     AUTO_BUF struct buf doubts = BUF_INIT(CONF_FILE_MAX);
     struct str line;
 
-    if (path == NULL || sys_read_file(AT_FDCWD, path, CONF_FILE_MAX, &text, NULL) != 0) {
+    if (path == NULL || files_read(AT_FDCWD, path, &f, NULL) != 0) {
         return;
     }
-    conf_doubts(&settings_table, path, buf_str(&text), &doubts);
+    for (size_t i = 0; i < f.len; i++) {
+        conf_doubts(&settings_table, f.paths[i], buf_str(&f.texts[i]), &doubts);
+    }
     struct str rest = buf_str(&doubts);
     while (str_split(&rest, '\n', &line)) {
         char sentence[512];

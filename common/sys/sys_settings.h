@@ -1,18 +1,33 @@
 /*
- * sys_settings - agent.conf from the file system.
+ * sys_settings - agent.conf from the file system, and the files of conf.d beside it.
+ *
+ * Only a file named agent.conf in a directory named agent has a conf.d: beside any other file that
+ * directory may belong to another program. Its files whose names end in ".conf" and do not begin
+ * with a dot are read after agent.conf, in byte order of their names.
  */
 #ifndef COMMON_SYS_SETTINGS_H
 #define COMMON_SYS_SETTINGS_H
 
+#include <limits.h>
+
 #include "common/settings.h"
 
-/* Reads path (NULL: no file, defaults and overrides only), applies the overrides
+enum { SYS_SETTINGS_CONF_D_MAX = 64 }; /* files that are read from conf.d; more are an error */
+
+/* Reads path (NULL: no file, defaults and overrides only) and its conf.d, applies the overrides
  * ("--section.key=value"), checks, and fills node.name with the host name when it is not set. *ret
  * is untouched on failure. -ENOENT, -EINVAL, … with the sentence in e. */
 int sys_settings_load(const char *path, const char *const *overrides, size_t overrides_len,
                       struct settings *ret, struct err *e);
-/* What settings of the file may be meant otherwise than they are read: calls fn with a sentence for
- * each. */
+/* Does the same, but leaves node.name as it is. root is AT_FDCWD, or the directory that stands for
+ * "/"; then path comes from sys_settings_path(), and no file can make the caller wait. */
+int sys_settings_read(int root, const char *path, const char *const *overrides,
+                      size_t overrides_len, struct settings *ret, struct err *e);
+/* Gives the absolute path that leads to the same file and the same conf.d from any working
+ * directory. ret is "" on failure. 0 or -Exxx. */
+int sys_settings_path(const char *path, char ret[PATH_MAX]);
+/* What settings of the files may be meant otherwise than they are read: calls fn with a sentence
+ * for each. */
 void sys_settings_doubts(const char *path, void (*fn)(const char *sentence));
 
 #endif

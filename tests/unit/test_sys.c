@@ -654,3 +654,98 @@ TEST_IN_PLACE(settings_from_a_file)
     assert_int_equal(sys_settings_load(NULL, args, 1, &s, &e), 0);
     assert_int_equal(s.log.level, LOG_INFO);
 }
+
+/* Makes agent/agent.conf and an empty agent/conf.d in the place; path gets the file's name. */
+static void put_conf_d(const struct place *p, const char *text, char path[100])
+{
+    assert_int_equal(sys_mkdirs(p->fd, "agent/conf.d", 0755, NULL), 0);
+    put(p->fd, "agent/agent.conf", text);
+    (void)snprintf(path, 100, "%s/agent/agent.conf", p->path);
+}
+
+static void refused(const char *path, const char *sentence)
+{
+    static struct settings s;
+    struct err e = { 0 };
+    assert_int_not_equal(sys_settings_load(path, NULL, 0, &s, &e), 0);
+    if (strstr(err_text(&e), sentence) == NULL) {
+        fail_msg("'%s' lacks '%s'", err_text(&e), sentence);
+    }
+}
+
+TEST_IN_PLACE(later_files_of_conf_d_win)
+{
+    static const char *const args[] = { "--node.slots=9" };
+    static const char *const ignored[] = { ".hidden.conf", "a.conf~",  "a.conf.dpkg-old",
+                                           "#a.conf#",     ".#a.conf", "README" };
+    static struct settings s;
+    struct place *p = *state;
+    char path[100];
+    put_conf_d(p, "[node]\nslots = 1\nname = n\n[volumes]\na = /a\nb = /b\nc = /c\n", path);
+    AUTO_FD int dir = sys_open_dir(p->fd, "agent/conf.d", false);
+    put(dir, "9.conf", "[node]\nslots = 3\n");
+    put(dir, "a.conf", "[node]\nslots = 5\n[volumes]\nd = /d\nc = /new\na =\n");
+    put(dir, "10.conf", "[node]\nslots = 2\n[http]\nlisten = 0.0.0.0:1\n");
+    put(dir, "B.conf", "[node]\nslots = 4\n[http]\nlisten = 127.0.0.1:1\n");
+    for (size_t i = 0; i < ARRAY_LEN(ignored); i++) {
+        put(dir, ignored[i], "nonsense");
+    }
+    assert_int_equal(sys_settings_load(path, NULL, 0, &s, NULL), 0);
+    assert_int_equal(s.node.slots, 5);
+    assert_string_equal(s.node.name, "n");
+    assert_string_equal(s.volumes.lines, "b=/b\nd=/d\nc=/new\n");
+    assert_int_equal(sys_settings_load(path, args, 1, &s, NULL), 0);
+    assert_int_equal(s.node.slots, 9);
+    /* Below another root, an absolute link stays inside it. */
+    put(p->fd, "elsewhere", "[node]\nslots = 6\n");
+    assert_int_equal(symlinkat("/elsewhere", dir, "z.conf"), 0);
+    assert_int_equal(sys_settings_read(p->fd, "/agent/agent.conf", NULL, 0, &s, NULL), 0);
+    assert_int_equal(s.node.slots, 6);
+}
+
+TEST_IN_PLACE(mistakes_in_conf_d_name_their_file)
+{
+    static struct settings s;
+    struct place *p = *state;
+    char path[100];
+    char name[100];
+    put_conf_d(p, "[volumes]\na = /a\n[node]\n", path);
+    AUTO_FD int dir = sys_open_dir(p->fd, "agent/conf.d", false);
+    put(dir, "x.conf", "slots = 1\n");
+    refused(path, "conf.d/x.conf:1: 'slots' stands before the first [section]");
+    put(dir, "x.conf", "[node]\nslots = 1\nslots = 2\n");
+    refused(path, "conf.d/x.conf:3: node.slots was set in line 2 already");
+    put(dir, "x.conf", "[volumes]\na = /b\nb = /c\na = /d\n");
+    refused(path, "conf.d/x.conf:4: volumes.a is there twice");
+    assert_int_equal(unlinkat(dir, "x.conf", 0), 0);
+    assert_int_equal(mkfifoat(dir, "x.conf", 0600), 0);
+    refused(path, "conf.d/x.conf' is not a regular file");
+    assert_int_equal(unlinkat(dir, "x.conf", 0), 0);
+    for (int i = 0; i <= SYS_SETTINGS_CONF_D_MAX; i++) {
+        assert_int_equal(sys_settings_load(path, NULL, 0, &s, NULL), 0);
+        (void)snprintf(name, sizeof name, "%d.conf", i);
+        put(dir, name, "");
+    }
+    refused(path, "conf.d' holds more than 64 files");
+    assert_int_equal(sys_remove_tree(p->fd, "agent/conf.d", NULL), 0);
+    assert_int_equal(sys_settings_load(path, NULL, 0, &s, NULL), 0);
+}
+
+TEST_IN_PLACE(conf_d_without_memory)
+{
+    static struct settings s;
+    struct place *p = *state;
+    char path[100];
+    const unsigned before = open_fds();
+    put_conf_d(p, "[node]\nslots = 1\n", path);
+    put(p->fd, "agent/conf.d/a.conf", "[node]\nslots = 2\n");
+    int r = -ENOMEM;
+    for (long n = 0; r == -ENOMEM; n++) {
+        mem_fail_after(n, 1);
+        r = sys_settings_load(path, NULL, 0, &s, NULL);
+        mem_fail_after(-1, 0);
+    }
+    assert_int_equal(r, 0);
+    assert_int_equal(s.node.slots, 2);
+    assert_int_equal(open_fds(), before);
+}
