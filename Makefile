@@ -28,6 +28,8 @@
 #   make demo-routing                  a cluster of real agents that differ; who runs what (root)
 #   make demo-dashboard                the same cluster at work, to look at in a browser (root)
 #   make demo-triggers                 all that sets a job off; owners killed, a split, counted (root)
+#   make release [ARCHES=amd64]        build/release: binaries, packages, SBOMs and checksums for
+#                                      amd64 and arm64; DIRTY=1 accepts uncommitted changes
 #   make bench | demo | demo-cluster | install DESTDIR= PREFIX= | deb | format | clean
 #
 # Variables: B (build directory), CC (gcc or clang), ARCH (amd64 or arm64), WERROR=1, VERSION.
@@ -139,10 +141,11 @@ $(B)/agent: $(B)/agent.debug
 
 # The linker warns of dlopen, getaddrinfo, gethostbyname and getpwuid_r in static programs; main()
 # and sys_* files see to it that none of these loads a second libc. Any other warning is shown, and
-# is an error with WERROR=1.
+# is an error with WERROR=1. The map says what was linked: packaging/gen-sbom reads it.
 $(B)/agent.debug: $(B)/obj/agent/main.o $(B)/libagent.a $(B)/obj/.flags packaging/link
 	@echo "  LINK    $@"
-	@packaging/link $(if $(WERROR),--werror) $(CC_obj) $(LDFLAGS_static) -o $@ $< $(B)/libagent.a $(LIBS)
+	@packaging/link $(if $(WERROR),--werror) $(CC_obj) $(LDFLAGS_static) -Wl,-Map=$(B)/agent.map \
+		-o $@ $< $(B)/libagent.a $(LIBS)
 
 $(B)/libagent.a: $(call objects,obj)
 $(B)/san/libagent.a: $(call objects,san)
@@ -533,7 +536,7 @@ check-example: all
 		{ echo "agent.conf.example is not what the program says: run make example"; exit 1; }
 	@$(B)/agent config check agent.conf.example && echo "ok   example"
 check-package: $(B)/agent
-	@MAKE='$(MAKE)' tests/check/package.sh $(B) $(VERSION)
+	@MAKE='$(MAKE)' LIBS='$(LIBS)' tests/check/package.sh $(B) $(VERSION)
 check-reproducible:
 	@tests/check/reproducible.sh
 check-fresh:
@@ -601,18 +604,27 @@ install: $(B)/agent $(DOCS)
 	@# An edited configuration is never overwritten.
 	test -e $(DESTDIR)$(SYSCONFDIR)/agent/agent.conf || install -D -m 644 packaging/agent.conf \
 		$(DESTDIR)$(SYSCONFDIR)/agent/agent.conf
+	test -e $(DESTDIR)$(SYSCONFDIR)/agent/conf.d || install -d $(DESTDIR)$(SYSCONFDIR)/agent/conf.d
 	@# The part of a node that meets the network runs as this user. Packages make their own.
 	@test -n "$(DESTDIR)" || test "$$(id -u)" -ne 0 || id -u agent >/dev/null 2>&1 || \
 		useradd --system --user-group --no-create-home --home-dir /nonexistent \
 			--shell /usr/sbin/nologin agent
 
 # The binary prints its own manual: the same text as --help and agent.conf.example.
-$(B)/doc/agent.8: $(B)/agent
-	@mkdir -p $(@D); $(B)/agent help --man > $@
-$(B)/doc/agent.conf.5: $(B)/agent
-	@mkdir -p $(@D); $(B)/agent help --man-conf > $@
-$(SHELLS:%=$(B)/doc/agent.%): $(B)/doc/agent.%: $(B)/agent
-	@mkdir -p $(@D); $(B)/agent completion $* > $@
+# A cross build cannot run its own binary, so it asks one that is built for this machine.
+ifdef CROSS
+NATIVE := $(if $(filter %/$(ARCH),$(B)),$(B:%/$(ARCH)=%),$(B)/$(BUILDER))
+$(NATIVE)/agent: FORCE
+	@$(MAKE) --no-print-directory ARCH=$(BUILDER) B=$(NATIVE) CC=$(HOSTCC) all
+else
+NATIVE := $(B)
+endif
+$(B)/doc/agent.8: $(NATIVE)/agent
+	@mkdir -p $(@D); $< help --man > $@
+$(B)/doc/agent.conf.5: $(NATIVE)/agent
+	@mkdir -p $(@D); $< help --man-conf > $@
+$(SHELLS:%=$(B)/doc/agent.%): $(B)/doc/agent.%: $(NATIVE)/agent
+	@mkdir -p $(@D); $< completion $* > $@
 
 # The example is tracked, for readers; check-example sees to it that it is the program's own.
 .PHONY: example
@@ -620,7 +632,20 @@ example: $(B)/agent
 	$(B)/agent config example > agent.conf.example
 
 deb: $(B)/agent
-	@MAKE='$(MAKE)' packaging/make-deb $(B) $(VERSION)
+	@MAKE='$(MAKE)' packaging/make-deb $(B) $(VERSION) $(ARCH)
+
+ARCHES ?= amd64 arm64
+RELEASE ?= $(B)/release
+.PHONY: release release-files
+release:
+	@MAKE='$(MAKE)' DIRTY='$(DIRTY)' packaging/make-release $(B) $(RELEASE) $(ARCHES)
+
+# make-release asks for this once for each architecture: it puts that one's files into STAGE.
+release-files: deb
+	@set -e; deb=$$(echo $(B)/agent_*_$(ARCH).deb); name=$(STAGE)/$$(basename $$deb .deb); \
+		install -m 644 $$deb $$name.deb; install -m 755 $(B)/agent $$name; \
+		$(PYTHON) packaging/gen-sbom --binary $$name --deb $$deb --map $(B)/agent.map \
+			--zoneinfo $(ZONEINFO) $(if $(CROSS),--sysroot $(SYSROOT)) > $$name.spdx.json
 
 format:
 	clang-format-14 -i $(ALL_C) $(ALL_H)

@@ -1,9 +1,9 @@
 #!/bin/bash
 # Builds the Debian package and judges it: content, the same bytes twice, unit, manual pages,
 # completion, lintian; then a whole life in an empty root: install, upgrade with an edited
-# configuration, remove, purge.
+# configuration, remove, purge. It also judges the files of `make release` for this architecture.
 #
-#   tests/check/package.sh build 0.2.0-dev
+#   LIBS='-lz ...' tests/check/package.sh build 0.2.0-dev
 set -u
 
 build=$1
@@ -30,8 +30,28 @@ if [[ $version == *-dev && $deb != *+git20* ]] && git rev-parse HEAD >/dev/null 
     fail "the version of a snapshot does not say when it was made: $deb"
 fi
 cp "$deb" "$dir/first.deb"
-make_deb
-cmp -s "$deb" "$dir/first.deb" || fail "the same tree gave two different packages"
+
+# The release builds the package a second time.
+arch=$(dpkg --print-architecture)
+${MAKE:-make} --no-print-directory -s B="$build" VERSION="$version" ARCHES="$arch" DIRTY=1 \
+    RELEASE="$dir/release" release >"$dir/log" 2>&1 || fail "make release failed: $(cat "$dir/log")"
+name=$dir/release/$(basename "$deb" .deb)
+cmp -s "$name.deb" "$dir/first.deb" || fail "the same tree gave two different packages"
+cmp -s "$name" "$build/agent" || fail "the release does not hold the binary that was built"
+[ "$(cd "$dir/release" && LC_ALL=C sha256sum --strict -c SHA256SUMS | grep -c ': OK$')" = 3 ] ||
+    fail "SHA256SUMS does not verify the binary, the package and the SBOM"
+grep -qF "$(sha256sum <"$name" | cut -c1-64)" "$name.spdx.json" ||
+    fail "the SBOM describes another binary"
+for flag in ${LIBS:?the Makefile passes its libraries} -lc; do
+    library=${flag#-l}
+    library=${library#:lib}
+    # libm.a is a script that names libm-2.36.a.
+    grep -qE "\"sourceInfo\": .* lib${library%.a}(-[0-9.]+)?\.a[ ,]" "$name.spdx.json" ||
+        fail "the SBOM does not name the library of $flag"
+done
+git init -q "$dir/dirty" && : >"$dir/dirty/new.c"
+(cd "$dir/dirty" && DIRTY='' MAKE=false "$OLDPWD/packaging/make-release" build out "$arch" 2>&1) |
+    grep -q 'not committed' || fail "a release does not refuse a tree with uncommitted changes"
 
 dpkg-deb -c "$deb" | awk '{ print $1, $2, $6 }' >"$dir/list"
 while read -r wanted; do
@@ -127,6 +147,7 @@ if [ "$(id -u)" -eq 0 ]; then
 
     in_root -i "$deb"
     grep -q 'man agent.conf' "$root/etc/agent/agent.conf" || fail "no agent.conf was made"
+    [ "$(stat -c %a "$root/etc/agent/conf.d")" = 755 ] || fail "no conf.d of mode 755 was made"
     [ "$(stat -c %a "$root/var/lib/agent" 2>/dev/null)" = 711 ] ||
         fail "no /var/lib/agent of mode 711"
     grep -q '^adduser .*--system.* agent$' "$root/calls" || fail "the user agent was not made"
