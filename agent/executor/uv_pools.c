@@ -88,7 +88,7 @@ struct executor_pool *executor_pool_of(struct node *n, const struct run *run, st
     p->rules.size =
         (struct worker_size){ room_reserve_of(&p->run.limits), room_disk_of(&p->run.limits) };
     if (known == NULL && devices.n != 0) {
-        p->rules.never_ahead = true; /* only a run can hold them */
+        p->rules.has_devices = true;
         p->devices = base_new(devices.n + 1, "a pool of workers");
         memcpy(p->devices, devices.p, devices.n);
     }

@@ -91,7 +91,8 @@ static uint64_t wanted_at(const struct worker_pool *p, const struct census *c)
 {
     const uint64_t runs = uncovered(p, c);
 
-    if (runs == 0) {
+    /* Two workers cannot share a device, however long the first takes to ask or to end. */
+    if (runs == 0 || (p->has_devices && !list_empty(&p->workers))) {
         return UINT64_MAX;
     }
     if (c->starting + c->ready == 0) {
@@ -121,7 +122,7 @@ static uint64_t expected_at(const struct worker_pool *p, uint64_t now_us)
 /* When a worker should start for which no run waits yet. */
 static uint64_t ahead_at(const struct worker_pool *p, const struct census *c, uint64_t now_us)
 {
-    if (p->stale || p->never_ahead || p->all->draining || p->all->pressed || c->open != NULL ||
+    if (p->stale || p->has_devices || p->all->draining || p->all->pressed || c->open != NULL ||
         c->starting > p->waiting) {
         return UINT64_MAX;
     }

@@ -73,7 +73,7 @@ struct worker_pool {
     /* The caller sets these after worker_pool_init(). */
     uint32_t max_runs; /* 0: any number */
     uint32_t concurrency;
-    bool never_ahead; /* a worker starts only for a run that waits */
+    bool has_devices; /* a worker starts only for a run that waits, and when no other is there */
     uint64_t idle_timeout_us, init_timeout_us;
     struct worker_size size; /* of the next worker */
     uint64_t due_us;         /* a schedule fires then; 0: none does */

@@ -395,6 +395,27 @@ WORLD(a_worker_of_an_earlier_life_that_never_asks_again_is_ended)
     assert_int_equal(x.ends[WORKER_LOST], 1);
 }
 
+WORLD(a_device_never_has_two_workers)
+{
+    struct job *j = job_new(0, MS(10), MS(1));
+
+    j->pool.has_devices = true;
+    program_start(j);
+    x.programs[0].ready_us = x.now + S(1); /* it is slow to ask again after a restart */
+    worker_resume(&x.programs[0].w, 7, 0, x.now);
+    submit(j, 1);
+    pass(S(2));
+    assert_int_equal(j->done, 1);
+    assert_int_equal(j->starts, 1);
+
+    worker_retire(&x.programs[0].w, WORKER_FULL);
+    submit(j, 1);
+    assert_int_equal(x.all.len, 1); /* the next one waits until this one has gone */
+    pass(S(1));
+    assert_int_equal(j->done, 2);
+    assert_int_equal(j->starts, 2);
+}
+
 /* ---- at random ---- */
 
 static void disturb(struct rng *rng)
@@ -449,6 +470,7 @@ TEST(every_run_ends_and_every_worker_goes)
             j->pool.max_runs = (uint32_t)rng_below(&rng, 4);
             j->pool.concurrency = 1 + (uint32_t)rng_below(&rng, SEATS);
             j->pool.idle_timeout_us = 1 + MS(rng_below(&rng, 3000));
+            j->pool.has_devices = rng_below(&rng, 4) == 0;
         }
         for (unsigned step = 0; step < 200; step++) {
             const size_t i = (size_t)rng_below(&rng, JOBS);
