@@ -42,6 +42,7 @@ struct follow {
     bool run_ended;
     bool changed;         /* the watch has spoken: what it said is newer than any answer */
     struct http_call *up; /* the peer's answer, while it comes */
+    bool refused;         /* that answer is an error, whose words are no output */
     uint64_t passed;      /* bytes of this attempt that peers' answers brought the client */
     uint64_t skip;        /* of the next answer or the files: those, once more */
     bool waits;           /* the peer has said all: for the attempt's end */
@@ -352,7 +353,8 @@ static void poll_end(struct api_call *c)
 static void peer_head(void *arg, struct http_call *up, const struct http1_head *head)
 {
     struct follow *f = arg;
-    if (head->status == 200) {
+    f->refused = head->status != 200;
+    if (!f->refused) {
         follow_begin(f);
     }
 }
@@ -360,8 +362,8 @@ static void peer_head(void *arg, struct http_call *up, const struct http1_head *
 static void peer_data(void *arg, struct http_call *up, struct str data)
 {
     struct follow *f = arg;
-    if (!http_res_started(f->call->req)) {
-        return; /* the words of a refusal */
+    if (f->refused) {
+        return;
     }
     data = skip_known(f, data);
     f->passed += data.n;

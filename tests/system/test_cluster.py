@@ -2,6 +2,7 @@
 
 Where a run goes is the tests' choice: a requirement of node.name."""
 import concurrent.futures
+import http.server
 import json
 import os
 import re
@@ -539,6 +540,35 @@ def test_a_follower_gets_all_over_a_restart(own_cluster, path, whose):
     assert (code, rest) == (0, b"2\n3\n4\n5\n6\n7\n8\n") or (whose == "both" and code != 0)
     assert g.wait_run(run, 60)["attempt"] == 1
     assert output(g, run) == b"1\n2\n3\n4\n5\n6\n7\n8\n"
+
+
+def test_a_follower_never_gets_the_executors_error_as_output(own_cluster):
+    """An executor answers 404 before it has a run, and after. A stand-in does so when we want."""
+    refused = []
+
+    class Refuser(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            if "/output" in self.path:
+                self.send_error(404)
+                refused.append(self.path)
+
+        def do_POST(self):
+            """The owner's other questions stay without an answer."""
+
+    a, b = own_cluster(NAMES[:2], gossip__profile="wan")  # beta is not found dead meanwhile
+    run = running(a, f"echo one; {PAUSE}; echo two", "beta")
+    with subprocess.Popen(["curl", "-sN", f"http://{a.addr}/v1/runs/{run}/output?follow=1"],
+                          stdout=subprocess.PIPE) as p:
+        try:
+            assert p.stdout.readline() == b"one\n"
+            faults.kill_launcher(b)
+            with http.server.HTTPServer((b.ip, b.port), Refuser) as stand_in:
+                stand_in.timeout = 0.1
+                wait_until("the follower was refused", lambda: stand_in.handle_request() or refused)
+            faults.go_on([b.start()])
+            assert (p.stdout.read(), p.wait(30)) == (b"two\n", 0)
+        finally:
+            p.kill()
 
 
 @pytest.mark.parametrize("ends", ["while it is away", "later"])
