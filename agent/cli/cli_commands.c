@@ -19,7 +19,7 @@ const struct cli_option cli_common_options[] = {
       "take node, authority and token from what 'agent login' saved (AGENT_CONTEXT)" },
     { "output", 'o', "FORMAT", false,
       "table (default; a narrow terminal gets its main columns, a pipe all), json, yaml, or name" },
-    { "no-headers", 0, NULL, false, "leave the heading line of a table away" },
+    { "no-headers", 0, NULL, false, "leave out a table's heading line" },
     { "quiet", 'q', NULL, false, "print ids or names only" },
     { "help", 'h', NULL, false, "show this text" },
 };
@@ -67,10 +67,10 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                          "marked 'image' describe a one-off run of an image; a job says these "
                          "things in its document. The others count for this one run; with a token "
                          "that may only submit, as far as the job's \"callers\" lets them.\n"
-                         "Without --wait the run's id is printed, and a file on stdin is the payload "
-                         "(agent submit JOB < FILE) unless something has read from it already: the "
-                         "list of a loop and a script on stdin stay whole. A pipe is left alone; "
-                         "'-p -' reads it.\n"
+                         "Without --wait the run's id is printed. A file on stdin (agent submit JOB < "
+                         "FILE) or a pipeline (COMMAND | agent submit JOB) is the payload. The list "
+                         "of a loop, a script on stdin and a pipe into sudo are left alone; "
+                         "'-p -' reads stdin in any case.\n"
                          "With --wait whatever is on stdin is the payload, unless it is a terminal, "
                          "and the run's stdout and stderr come out as they are. Ctrl-C cancels the "
                          "run, a second one leaves at once. --payload and --data go before stdin.\n"

@@ -68,6 +68,8 @@ int cli_read_input(const char *file, struct buf *out, struct err *e);
 /* What --payload or --data says; when neither is there, otherwise. */
 int cli_read_payload(const struct cli_args *a, const char *otherwise, struct buf *out,
                      struct err *e);
+/* Has each --header the form "Name: value"? -EINVAL. */
+int cli_check_headers(const struct cli_args *a, struct err *e);
 /* Prepares the connection to the node at addr; `from` names where that came from, for errors. The
  * authority and the token are those of the options, or else of ctx->access. */
 int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct err *e);
@@ -83,7 +85,10 @@ bool cli_stdin_is_payload(void);
 /* A regular file that nobody has read from yet. Somewhere within a file is the list of a loop, or
  * the script that a shell reads. */
 bool cli_stdin_is_fresh_file(void);
-/* A pipe that was made for this command and has something in it. Waits a moment for its writer. */
+/* Is stdin a pipe that only we read, and that brings something? It does in a shell's pipeline, and
+ * when bytes come within a moment. The pipe of ssh or of a CI runner may be silent for ever. */
+bool cli_stdin_is_pipeline(void);
+/* Has a pipe or socket that was made for this command bytes that nobody has read? */
 bool cli_stdin_is_ignored(void);
 
 /* ---- the progress line (sys_terminal.c) ---- */

@@ -83,14 +83,15 @@ static int open_payload(const struct cli_ctx *ctx, bool wait, struct payload *lo
     }
     if (file == NULL) {
         load->in_place = !wait && cli_stdin_is_fresh_file();
-        file = load->in_place || (wait && cli_stdin_is_payload()) ? "-" : NULL;
+        const bool whole = wait ? cli_stdin_is_payload() : cli_stdin_is_pipeline();
+        file = load->in_place || whole ? "-" : NULL;
     }
     if (file == NULL) {
         return 0;
     }
     int rc = cli_open_input(file, &load->fd, e);
     if (rc == -ENOENT && docker_is_ports(str_of(file))) {
-        return err_say(e, rc, "'-p %s': a payload's file is wanted; %s", file,
+        return err_say(e, rc, "'-p %s': -p names the payload's file; %s", file,
                        docker_hint(STR("--publish")));
     }
     return rc != 0 ? rc : measure(load, e);
@@ -229,7 +230,7 @@ static int post(struct cli_ctx *ctx, struct payload *load, const char *target,
         bool detach = unknown && data != NULL && cli_is_image(str_of(data));
         return err_say(e, rc, "%s%s%s%s%s", said.text, bare ? "; no job has that name, either" : "",
                        detach ? "; '-d " : "", detach ? data : "",
-                       detach ? "' sends that text as the payload: leave -d away" : "");
+                       detach ? "' sends that text as the payload: leave out -d" : "");
     }
     if (json_parse(buf_cstr(&answer), answer.len, NULL, ret_doc, e) != 0) {
         (void)err_prefix(e, "the node's answer");
@@ -294,7 +295,7 @@ int cli_cmd_submit(struct cli_ctx *ctx)
     }
     if (!cli_args_has(&ctx->args, "payload") && !cli_args_has(&ctx->args, "data") &&
         cli_stdin_is_ignored()) {
-        (void)cli_fail(0, "warning: the run got no payload: without --wait, what a pipe brings is "
+        (void)cli_fail(0, "warning: the run got no payload: without --wait, this stdin is "
                           "read only with '-p -'");
     }
     if (ctx->view.format == CLI_FORMAT_TABLE) {

@@ -460,13 +460,42 @@ def test_loops_and_scripts_keep_their_stdin(job, tmp_path, shell, script, lines,
     assert [r[3] for r in job.requests if r[0] == "POST"] == payloads
 
 
-def test_a_pipe_that_nobody_reads_is_said(job):
+@pytest.mark.parametrize("shell,script,payload", [
+    ("bash", "echo text | agent submit j", b"text\n"),
+    ("sh", "id=$(echo text | agent submit j); echo $id", b"text\n"),
+    ("sh", "(sleep 0.3; echo late) | agent submit j", b"late\n"),
+    ("bash", "head -c 300000 /dev/zero | agent submit j", bytes(300000)),
+    ("bash", "agent submit j < <(sleep 0.3; echo late); true", b"late\n"),
+    ("bash", "true | agent submit j", b""),
+    ("bash", "echo text | agent submit j -d other", b"other"),
+], ids=["short", "substituted", "slow", "long", "process", "empty", "data"])
+def test_a_pipeline_is_the_payload(job, shell, script, payload):
     env = dict(os.environ, AGENT_ADDR=job.addr)
-    p = subprocess.run(["bash", "-c", f"echo text | '{AGENT}' submit j"], stdin=subprocess.DEVNULL,
-                       capture_output=True, env=env, timeout=60, check=True)
+    env["PATH"] = os.path.dirname(AGENT) + ":" + env["PATH"]
+    p = subprocess.run([shell, "-c", script], stdin=subprocess.DEVNULL, capture_output=True,
+                       env=env, timeout=60, check=True)
+    assert p.stderr == b"" and p.stdout.strip().decode() == job.runs[-1].id
+    assert job.requests[-1][3] == payload
+
+
+def test_a_programs_pipe_is_read_when_it_brings_something(job):
+    for written, closed in (b"text", True), (b"", False):  # ssh leaves a silent one open
+        reader, writer = os.pipe()
+        with open(reader, "rb") as stdin, open(writer, "wb", buffering=0) as other_end:
+            other_end.write(written)
+            if closed:
+                other_end.close()
+            assert agent(job, "submit", "j", stdin=stdin, check=True).stderr == b""
+        assert job.requests[-1][3] == written
+
+
+def test_a_socket_that_nobody_reads_is_said(job):
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        ours.sendall(b"text")
+        p = agent(job, "submit", "j", stdin=theirs, check=True)
     assert p.stderr.startswith(b"agent: warning: the run got no payload") and b"'-p -'" in p.stderr
-    assert job.requests[-1][3] == b"" and p.stdout.strip().decode() == job.runs[-1].id
-    assert agent(job, "submit", "j", input=b"").stderr == b""  # empty, and closed
+    assert job.requests[-1][3] == b""
 
 
 def test_one_off_document(node):
@@ -499,7 +528,7 @@ def test_docker_habits(job):
     assert p.returncode == 1 and b"jobs have no ports" in p.stderr
     job.early = (422, {"detail": "there is no image 'ls:latest'", "code": "unknown_image"})
     p = agent(job, "submit", "-d", "busybox:1", "ls")
-    assert b"'-d busybox:1' sends that text as the payload: leave -d away" in p.stderr
+    assert b"'-d busybox:1' sends that text as the payload: leave out -d" in p.stderr
     p = agent(job, "submit", "-t", "busybox:1", "ls")
     assert p.returncode == 2 and b"a job has no terminal" in p.stderr
 
