@@ -283,6 +283,7 @@ static const struct cli_example schedule_examples[] = {
 static const struct cli_option hook_options[] = {
     { "payload", 'p', "FILE", false, "test: the body ('-': stdin; default: {})" },
     { "data", 'd', "TEXT|@FILE", false, "test: the body itself" },
+    { "header", 'H', "HEADER", true, "test: a further header: 'X-GitHub-Event: push'" },
     { "limit", 0, "N", false, "deliveries: at most this many (100)" },
 };
 static const struct cli_example hook_examples[] = {
@@ -384,7 +385,7 @@ static const struct cli_option ca_options[] = {
     { "client", 0, NULL, false, "issue: for a client, which no node takes for a node" },
     { "finish", 0, NULL, false, "rotate: trust the old authority no more" },
     { "output", 'o', "FORMAT", false, "show: table (default) or json" },
-    { "no-headers", 0, NULL, false, "show: leave the heading line away" },
+    { "no-headers", 0, NULL, false, "show: leave out the heading line" },
 };
 static const struct cli_example ca_examples[] = {
     { "agent ca init", "make ca/ca.pem, ca/ca.key, ca/crl.pem" },

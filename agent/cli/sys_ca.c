@@ -524,7 +524,7 @@ int cli_cmd_ca(struct cli_ctx *ctx)
             continue;
         }
         if (ctx->args.pos_len > verbs[i].args_max) {
-            return cli_fail(CLI_EXIT_USAGE, "'agent ca %s' takes no '%s'", verbs[i].word,
+            return cli_fail(CLI_EXIT_USAGE, "agent ca %s: unexpected argument '%s'", verbs[i].word,
                             ctx->args.pos[verbs[i].args_max]);
         }
         int rc = verbs[i].run(&ca, &e);

@@ -49,6 +49,9 @@ static int test(struct cli_ctx *ctx)
         return cli_fail(CLI_EXIT_USAGE, "which hook of job '%s'? agent hook test JOB/HOOK",
                         ctx->args.pos[1]);
     }
+    if (cli_check_headers(&ctx->args, &e) != 0) {
+        return cli_fail(CLI_EXIT_USAGE, "%s", e.text);
+    }
     cli_target(&target, "/v1/triggers/sign/", job, "/");
     cli_target(&target, "", hook, "");
     int rc = cli_read_payload(&ctx->args, "{}", &body, &e);
@@ -68,6 +71,11 @@ static int test(struct cli_ctx *ctx)
         (void)json_str(one, &line);
         (void)buf_adds(&ctx->out, " -H ");
         quoted(&ctx->out, line);
+    }
+    size_t i = 0;
+    for (const char *own; (own = cli_args_next(&ctx->args, "header", &i)) != NULL;) {
+        (void)buf_adds(&ctx->out, " -H ");
+        quoted(&ctx->out, str_of(own));
     }
     (void)buf_adds(&ctx->out, " --data-raw "); /* with the others '@' names a file */
     quoted(&ctx->out, buf_str(&body));

@@ -299,8 +299,8 @@ int cli_cmd_token(struct cli_ctx *ctx)
     for (size_t i = 0; i < ARRAY_LEN(verbs); i++) {
         if (strcmp(ctx->args.pos[0], verbs[i].word) == 0) {
             return verbs[i].one && ctx->args.pos_len > 1
-                       ? cli_fail(CLI_EXIT_USAGE, "'agent token %s' takes no '%s'", verbs[i].word,
-                                  ctx->args.pos[1])
+                       ? cli_fail(CLI_EXIT_USAGE, "agent token %s: unexpected argument '%s'",
+                                  verbs[i].word, ctx->args.pos[1])
                        : verbs[i].run(ctx);
         }
     }

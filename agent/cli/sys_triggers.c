@@ -19,20 +19,33 @@ static void list_target(struct buf *target, const char *job)
 
 /* ---- test ---- */
 
+int cli_check_headers(const struct cli_args *a, struct err *e)
+{
+    const char *text;
+    size_t i = 0;
+
+    while ((text = cli_args_next(a, "header", &i)) != NULL) {
+        ptrdiff_t colon = str_find(str_of(text), ':');
+        if (colon < 1 || strpbrk(text, "\r\n") != NULL || strcspn(text, " \t") < (size_t)colon) {
+            return err_say(e, -EINVAL, "'%s' is no header: write -H 'X-GitHub-Event: push'", text);
+        }
+    }
+    return 0;
+}
+
 /* The headers of the event to be tested, each behind "Agent-Test-": so none is taken for one of
  * this call. */
 static int test_headers(const struct cli_args *a, struct buf *out, struct err *e)
 {
     const char *text;
     size_t i = 0;
+    const int rc = cli_check_headers(a, e);
 
+    if (rc != 0) {
+        return rc;
+    }
     (void)buf_adds(out, "Accept: application/json\r\n");
     while ((text = cli_args_next(a, "header", &i)) != NULL) {
-        struct str line = str_of(text);
-        ptrdiff_t colon = str_find(line, ':');
-        if (colon < 1 || strpbrk(text, "\r\n") != NULL || strcspn(text, " \t") < (size_t)colon) {
-            return err_say(e, -EINVAL, "'%s' is no header: write -H 'X-GitHub-Event: push'", text);
-        }
         (void)buf_addf(out, "Agent-Test-%s\r\n", text);
     }
     return buf_error(out) == 0 ? 0 : err_say(e, -EINVAL, "the headers are too long");
@@ -185,7 +198,7 @@ static int secret_set(struct cli_ctx *ctx)
     AUTO_BUF struct buf value = BUF_INIT(BODY_MAX);
 
     if (ctx->args.pos_len != 2) {
-        return cli_fail(CLI_EXIT_USAGE, "agent secret set NAME < FILE");
+        return cli_fail(CLI_EXIT_USAGE, "usage: agent secret set NAME < FILE");
     }
     if (isatty(STDIN_FILENO)) {
         return cli_fail(CLI_EXIT_USAGE, "the secret comes from stdin: agent secret set %s < FILE",

@@ -309,7 +309,7 @@ int trigger_event_from_json(const struct json *v, struct trigger_cloudevent *ret
         rc = member(&ev, m, e);
     }
     if (rc == 0 && json_get(v, "data") != NULL && json_get(v, "data_base64") != NULL) {
-        rc = err_say(e, -EINVAL, "data and data_base64 stand beside each other");
+        rc = err_say(e, -EINVAL, "an event cannot have both data and data_base64");
     }
     rc = rc == 0 ? check_whole(&ev, e) : rc;
     if (rc != 0) {

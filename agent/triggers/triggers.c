@@ -262,7 +262,7 @@ static void schedule_expression(struct trigger_doc *d, const struct schedule_tex
     const char *member = t->cron != NULL ? "cron" : "run_every";
 
     if (t->cron != NULL && t->every != NULL) {
-        trigger_doc_problem(d, "run_every", "stands beside cron: only one of them can say when");
+        trigger_doc_problem(d, "run_every", "cannot be used together with cron");
         return;
     }
     if (t->cron != NULL) {
@@ -292,8 +292,7 @@ static void schedule_expression(struct trigger_doc *d, const struct schedule_tex
         return;
     }
     if (zone.n != 0 && x->zone[0] != '\0') {
-        trigger_doc_problem(d, "cron",
-                            "CRON_TZ stands beside time_zone: only one of them can say where");
+        trigger_doc_problem(d, "cron", "CRON_TZ cannot be used together with time_zone");
     } else if (zone.n != 0) {
         (void)str_copy(x->zone, sizeof x->zone, zone);
     }

@@ -587,7 +587,7 @@ static void hook_test(const struct triggers_one *t, const struct triggers_input 
     bool wanted = !ping && holds(h->when, &s);
 
     triggers_verdict(w, t, wanted,
-                     wanted ? "its condition holds (the signature was not asked for)"
+                     wanted ? "its condition holds (the signature was not checked)"
                      : ping ? "a ping sets nothing off"
                             : "its condition does not hold");
     triggers_parts(w, h->when, s.values, wanted ? NULL : &e);

@@ -875,7 +875,7 @@ static void test(const struct triggers_one *t, const struct triggers_input *in, 
     bool holds = trigger_when_holds(def->when, h.values, &missing);
     triggers_verdict(w, t, holds,
                      missing ? "its condition asks for something that is not there"
-                     : holds ? "its condition holds (for, rearm and rate come on top of that)"
+                     : holds ? "its condition holds (for, rearm and every were not checked)"
                              : "its condition does not hold");
     json_kv_bool(w, "rearms",
                  def->rearm != NULL ? trigger_when_holds(def->rearm, h.values, &unused)

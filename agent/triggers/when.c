@@ -307,7 +307,7 @@ static uint16_t operand_read(struct parse *p)
     struct str text = { 0 };
 
     if (p->p == p->end) {
-        return fail(p, "something is missing at the end");
+        return fail(p, "a value is missing at the end");
     }
     if (take_text(p, &text)) {
         return literal(p, (struct json){ .type = JSON_STRING, .u.s = text });

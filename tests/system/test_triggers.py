@@ -550,6 +550,10 @@ def test_hook_test_prints_what_the_sender_would_do(hooked):
     line = hooked.cli("hook", "test", "deploy/slack", "-p", "-", stdin=b"@/etc/passwd").stdout
     got = subprocess.run(["sh", "-c", line.decode()], capture_output=True, check=True).stdout
     assert json.loads(got)["accepted"] is True  # it was these words that were signed
+    assert b" -H 'X-A: it'\\''s' -H 'X-B: 2' " in hooked.cli(
+        "hook", "test", "deploy/github", "-H", "X-A: it's", "-H", "X-B: 2").stdout
+    p = hooked.cli("hook", "test", "deploy/github", "-H", "@file", check=False)
+    assert p.returncode == 2 and b"'@file' is no header" in p.stderr
 
 
 def test_secrets_are_never_shown(hooked):

@@ -520,7 +520,7 @@ TEST(bad_documents_are_named)
         { "{\"schedules\":[{\"cron\":\"@daily\",\"overlap\":\"maybe\"}]}",
           "triggers.schedules[0].overlap", "allow, forbid, replace" },
         { "{\"schedules\":[{\"cron\":\"TZ=UTC @daily\",\"time_zone\":\"UTC\"}]}",
-          "triggers.schedules[0].cron", "only one of them" },
+          "triggers.schedules[0].cron", "cannot be used together" },
         { "{\"schedules\":[{\"cron\":\"@daily\",\"name\":\"a\"},{\"cron\":\"@daily\",\"name\":"
           "\"a\"}]}",
           "triggers.schedules[1].name", "twice" },
