@@ -1,4 +1,5 @@
 """What README.md, JOBS.md and CLUSTER.md tell people to paste does what the text says."""
+import gzip
 import hashlib
 import json
 import os
@@ -13,6 +14,7 @@ import pytest
 from conftest import AGENT, free_port, wait_for
 from data_jobs import directory, finish, needs_loop
 from test_devices import KIND, Vendor
+from test_sensors import broker, pytestmark as needs_broker  # noqa: F401 (a fixture)
 from test_tls import tls_ready
 
 ROOT = os.path.join(os.path.dirname(__file__), "../..")
@@ -57,18 +59,50 @@ def test_the_readme_can_be_pasted(node, paste, tmp_path):
 
 def test_the_documents_of_jobs_md_are_taken(node, tmp_path):
     found = blocks("packaging/JOBS.md")
-    whole, triggers, yaml = found[:3]
-    assert '"triggers": { … }' in whole and yaml.startswith("name: report")
+    whole = next(b for b in found if b.startswith('{ "name": "report"'))
     callbacks = next(b for b in found if b.startswith('"callbacks"'))
+    secrets = next(b for b in found if b.startswith('"secrets"'))
     verify = next(b for b in found if '"kind": "hmac"' in b)
     hook = json.loads("{" + verify + "}") | {"name": "signed", "secret": "s"}
     rest = {"name": "b", "image": "x:1", "triggers": {"hooks": [hook]}} | json.loads(
-        "{" + callbacks + "}")
-    for name, text in (("a.json", whole.replace('"triggers": { … }', triggers)), ("a.yaml", yaml),
-                       ("b.json", json.dumps(rest))):
+        "{" + callbacks + "," + secrets + "}")
+    for name, text in ("a.json", whole), ("b.json", json.dumps(rest)):
         (tmp_path / name).write_text(text, encoding="utf-8")
-        assert b" created" in node.cli("apply", "-f", tmp_path / name).stdout or name == "a.yaml"
-    assert node.http("GET", "/v1/jobs/report").json()["revision"] == 2
+        assert b" created" in node.cli("apply", "-f", tmp_path / name).stdout
+
+
+def with_the_readmes_image(node, paste):
+    image = next(b for b in blocks("README.md", "## The first jobs") if "agent push" in b)
+    assert paste(image.splitlines()[0], AGENT_ADDR=node.addr).returncode == 0
+    return node
+
+
+def test_the_five_examples_of_jobs_md_run(node, paste, tmp_path):
+    with_the_readmes_image(node, paste)
+    done = [paste(lines, AGENT_ADDR=node.addr)
+            for lines in blocks("packaging/JOBS.md", "## Five examples", "## The document")]
+    assert [p for p in done if p.returncode != 0] == []
+    nightly, hook, alarm, chain, _ = (p.stdout.decode() for p in done)
+    assert nightly.count("Europe/Berlin") == 5
+    assert re.search(r"^report for eu of \d{4}-\d\d-\d\d\n\Z", nightly, re.M), nightly
+    assert hook.endswith('GitHub sent a push:\n{"ref": "refs/heads/main"}\n'), hook
+    assert "\nyes: " in alarm
+    assert chain.endswith("\n5050\n"), chain
+    assert gzip.decompress((tmp_path / "numbers.txt.gz").read_bytes()).endswith(b"\n100000\n")
+
+
+@needs_broker
+def test_the_alarm_of_jobs_md_goes_off(make_node, broker, paste):  # noqa: F811 (a fixture)
+    node = with_the_readmes_image(make_node(mqtt__url=f"mqtt://127.0.0.1:{broker.port}"), paste)
+    (lines,) = blocks("packaging/JOBS.md", "### An MQTT alarm", "### One job after another")
+    assert paste(lines, AGENT_ADDR=node.addr).returncode == 0
+
+    def gone_off():
+        """the sensor has started a run"""
+        broker.publish("plant/7/temperature", 85)  # the first ones may come before the node listens
+        return node.cli("runs", "-q", "-j", "alarm").stdout
+    wait_for(gone_off, every=0.2)
+    assert node.cli("output", "-f", "alarm").stdout == b"plant 7 is at 85 degrees\n"
 
 
 def test_the_calls_of_jobs_md_run(node_with_image, paste, tmp_path):
@@ -98,8 +132,7 @@ def test_the_data_examples_of_jobs_md_run(make_node, paste, tmp_path):
     vendor = Vendor(tmp_path)
     vendor.file.write_text(vendor.file.read_text().replace(KIND, "nvidia.com/gpu"))
     node = make_node(config=tmp_path / "agent.conf", **vendor.settings)
-    image = next(b for b in blocks("README.md", "## The first jobs") if "agent push" in b)
-    assert paste(image.splitlines()[0], AGENT_ADDR=node.addr).returncode == 0
+    with_the_readmes_image(node, paste)
     done = [paste(lines, AGENT_ADDR=node.addr) for lines in examples]
     assert [p for p in done if p.returncode != 0] == []
     disk, volume, cache, files, devices = (p.stdout.decode() for p in done)
@@ -117,8 +150,7 @@ def test_the_workers_of_jobs_md_run(node, paste):
     python, shell = blocks("packaging/JOBS.md", "## Workers", "## Options of one run")
     with open(os.path.join(ROOT, "tests/system/workers/loop.py"), encoding="utf-8") as f:
         assert python in f.read()  # test_workers.py runs that file
-    image = next(b for b in blocks("README.md", "## The first jobs") if "agent push" in b)
-    p = paste(image.splitlines()[0] + "\n" + shell, AGENT_ADDR=node.addr)
+    p = paste(shell, AGENT_ADDR=with_the_readmes_image(node, paste).addr)
     assert p.returncode == 0 and b"HELLOAGAIN" in p.stdout, p
     assert [w["runs"] for w in node.http("GET", "/v1/workers").json()["workers"]] == [2]
 
@@ -144,7 +176,8 @@ def test_a_browser_reaches_a_closed_cluster(make_node, paste, tmp_path):
     """By the tunnel of CLUSTER.md, and directly once it trusts the authority."""
     if not shutil.which("socat"):
         pytest.skip("there is no socat")
-    commands, _, _, tunnel = blocks("packaging/CLUSTER.md")[:4]
+    commands = blocks("packaging/CLUSTER.md")[0]
+    (tunnel,) = blocks("packaging/CLUSTER.md", "## The dashboard", "## Tokens")
     token = re.search(r"^agt_\w+$", paste(commands).stdout.decode(), re.M)[0]
     ca, tokens = tmp_path / "ca/ca.pem", tmp_path / "tokens"
     tokens.chmod(0o644)
