@@ -93,12 +93,13 @@ if command -v systemd-analyze >/dev/null; then
 fi
 if command -v lintian >/dev/null; then
     # bad-distribution and the like are for uploads to Debian.
-    lintian --allow-root --tag-display-limit 0 --fail-on error,warning \
+    lintian --allow-root --tag-display-limit 0 --display-info --fail-on error,warning \
         --suppress-tags bogus-mail-host-in-debian-changelog,initial-upload-closes-no-bugs \
         "$deb" >"$dir/lintian" 2>&1 || {
         fail "lintian:"
         cat "$dir/lintian"
     }
+    grep unused-override "$dir/lintian" && fail "lintian-overrides has a line that is not needed"
 fi
 
 # An empty root with a shell; the tools that the scripts call say what they were asked.
