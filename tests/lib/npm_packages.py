@@ -20,7 +20,8 @@ def install(into):
                         "--no-package-lock", "--fetch-retries=1", "--fetch-timeout=20000"],
                        cwd=into, check=True, capture_output=True, text=True, timeout=240)
     except (OSError, subprocess.SubprocessError) as e:
-        raise Unavailable(f"npm install failed: {str(getattr(e, 'stderr', 0) or e)[:300]}") from None
+        why = str(getattr(e, "stderr", None) or e)
+        raise Unavailable(f"npm install failed: {why[:300]}") from None
 
 
 def node_modules():

@@ -111,7 +111,8 @@ class OpenLab:
     """Three nodes without tokens, of two kinds."""
 
     def __init__(self, make_node, image_tar):
-        self.nodes, self.image_tar = members.cluster(make_node, 2, gossip__profile="local"), image_tar
+        self.image_tar = image_tar
+        self.nodes = members.cluster(make_node, 2, gossip__profile="local")
         self.nodes.append(make_node(node__name="n2", node__capabilities_mask="-AESNI,-AES",
                                     gossip__profile="local",
                                     gossip__join=self.nodes[0].settings["gossip.listen"]))
@@ -149,5 +150,6 @@ def test_the_size_budget():
 
 def test_the_linter_finds_nothing(node_modules):
     p = subprocess.run([node_modules / ".bin" / "oxlint", "--deny-warnings", "--config",
-                        SCRIPTS / "oxlint.json", UI, SCRIPTS], capture_output=True, text=True)
+                        SCRIPTS / "oxlint.json", UI, SCRIPTS],
+                       capture_output=True, text=True)
     assert p.returncode == 0, p.stdout + p.stderr
