@@ -134,6 +134,7 @@ struct node {
     struct callbacks *callbacks;
     struct jobs *jobs;
     struct status *status;
+    struct successes *successes;
 };
 
 extern const struct node_part base_part;

@@ -5,10 +5,14 @@
 #include "agent/cluster/rows.h"
 #include "agent/node/node.h"
 
-extern const struct node_part jobs_part;   /* uv_node_jobs.c */
-extern const struct node_part status_part; /* uv_node_status.c, uv_node_told.c */
+extern const struct node_part jobs_part;         /* uv_node_jobs.c */
+extern const struct node_part status_part;       /* uv_node_status.c, uv_node_told.c */
+extern const struct node_part node_success_part; /* uv_node_success.c */
 
 struct status;
+
+/* -- uv_node_success.c -- */
+void node_success_metrics(const struct node *n, struct buf *out);
 
 /* -- uv_node_status.c -- */
 unsigned node_warnings(const struct node *n); /* enum row_warning bits */

@@ -425,6 +425,8 @@ void node_metrics(struct node *n, struct buf *out)
             store.lazy_failed);
     callbacks_metrics(n, out);
     triggers_sensors_metrics(n, out);
+    triggers_schedules_metrics(n, out);
+    node_success_metrics(n, out);
     image_store_stats(n->images, &images);
     gauge(out, "agent_images", "Tags in the image store.", images.images);
     gauge(out, "agent_image_bytes", "Bytes of all blobs.", images.bytes);

@@ -350,7 +350,6 @@ enum telemetry_metric {
     TELEMETRY_PROFILE_SAMPLES,          /* job */
     TELEMETRY_RIGHT_SIZE_BYTES,         /* job, kind: asked, learned */
     TELEMETRY_WEBHOOK_DELIVERIES_TOTAL, /* code */
-    TELEMETRY_SCHEDULE_MISSED_TOTAL,    /* job */
     TELEMETRY_MEMBERS,                  /* state */
     TELEMETRY_RDT_RMIDS_FREE,           /* - */
     TELEMETRY_DISK_RESERVED_BYTES,      /* - */

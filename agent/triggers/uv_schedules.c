@@ -21,6 +21,7 @@ enum {
     LOOK_MAX_MS = 10 * 1000, /* the clock may be set: looked at so often at least */
     TICK_US = 10 * 1000,     /* firings go on for so long before others have a turn */
     NEXT_SHOWN = 5,
+    METRICS_MAX = 1000, /* further schedules have no series */
 };
 
 /* A run that a schedule fired and that has not ended. */
@@ -158,23 +159,32 @@ static void record(struct triggers_schedules *t, const struct trigger_plan_effec
     }
 }
 
-static void last_heard(struct triggers_schedules *t, struct str job, struct str schedule,
-                       struct str value)
+/* Reads a row into planned_us, count and missed. False: it is of a version that we do not know. */
+static bool row_read(struct str value, struct trigger_plan_event *ev)
 {
     AUTO_JSON struct json_doc *doc = NULL;
-    struct trigger_plan_event ev = { .type = TRIGGER_PLAN_LAST, .job = job, .schedule = schedule };
     int64_t count = 0;
     int64_t missed = 0;
 
     if (json_parse(value.p, value.n, NULL, &doc, NULL) != 0 ||
-        !json_int(json_get(json_root(doc), "planned_us"), &ev.planned_us) ||
+        !json_int(json_get(json_root(doc), "planned_us"), &ev->planned_us) ||
         !json_int(json_get(json_root(doc), "count"), &count) ||
         !json_int(json_get(json_root(doc), "missed"), &missed) || count < 0 || missed < 0) {
-        return; /* of a version that we do not know */
+        return false;
     }
-    ev.count = (uint64_t)count;
-    ev.missed = (uint64_t)missed;
-    (void)step(t, &ev);
+    ev->count = (uint64_t)count;
+    ev->missed = (uint64_t)missed;
+    return true;
+}
+
+static void last_heard(struct triggers_schedules *t, struct str job, struct str schedule,
+                       struct str value)
+{
+    struct trigger_plan_event ev = { .type = TRIGGER_PLAN_LAST, .job = job, .schedule = schedule };
+
+    if (row_read(value, &ev)) {
+        (void)step(t, &ev);
+    }
 }
 
 void triggers_schedules_row(void *arg, const struct table_row_view *row,
@@ -562,6 +572,75 @@ static void test(const struct triggers_one *t, const struct triggers_input *in, 
 {
     triggers_verdict(w, t, true, "it fires at its times");
     write_next(t, w);
+}
+
+/* ---- metrics ---- */
+
+/* What the metrics say of one schedule. A time that it does not have is 0. */
+struct figures {
+    struct telemetry_label labels[TELEMETRY_JOB_LABELS + 1];
+    int64_t last_us;
+    int64_t next_us;
+    uint64_t missed;
+};
+
+static void figures_read(struct node *n, struct str job, struct str schedule, struct figures *ret)
+{
+    struct trigger_plan_event last = { .type = TRIGGER_PLAN_LAST };
+    struct table_row_view row;
+    char key[ROW_KEY_CAP];
+
+    telemetry_job_labels(ret->labels, job);
+    ret->labels[TELEMETRY_JOB_LABELS] = (struct telemetry_label){ "schedule", schedule };
+    ret->next_us = trigger_plan_next_us(own(n)->plan, job, schedule);
+    row_key(key, job, schedule);
+    if (table_get(table_core(n->table), TABLE_SCHEDULE, STR(""), str_of(key), &row) &&
+        row_read(row.value, &last)) {
+        ret->last_us = last.planned_us;
+        ret->missed = last.missed;
+    }
+}
+
+static void time_write(struct buf *out, const char *name, const struct figures *f, int64_t at_us)
+{
+    if (at_us > 0) {
+        telemetry_prom_seconds(out, name, f->labels, ARRAY_LEN(f->labels), (uint64_t)at_us);
+    }
+}
+
+void triggers_schedules_metrics(struct node *n, struct buf *out)
+{
+    static const char last[] = "agent_schedule_last_timestamp_seconds";
+    static const char next[] = "agent_schedule_next_timestamp_seconds";
+    static const char missed[] = "agent_schedule_missed_total";
+    const struct trigger_entry *x;
+    size_t len = 0;
+
+    if (n->table == NULL || n->triggers->closed) {
+        return;
+    }
+    AUTO_MEM struct figures *all = base_new(METRICS_MAX * sizeof *all, "the metrics of schedules");
+    for (size_t at = 0; len < METRICS_MAX && (x = map_next(&n->triggers->jobs, &at)) != NULL;) {
+        for (size_t i = 0; i < x->set->schedules_len && len < METRICS_MAX; i++) {
+            figures_read(n, str_of(x->name), str_of(x->set->schedules[i].common.name), &all[len++]);
+        }
+    }
+    telemetry_prom_family(out, "agent_schedules", TELEMETRY_GAUGE, "Schedules of all jobs.");
+    telemetry_prom_u64(out, "agent_schedules", NULL, 0, trigger_plan_len(own(n)->plan));
+    telemetry_prom_family(out, last, TELEMETRY_GAUGE,
+                          "When the schedule was last due, whether it fired or missed.");
+    for (size_t i = 0; i < len; i++) {
+        time_write(out, last, &all[i], all[i].last_us);
+    }
+    telemetry_prom_family(out, next, TELEMETRY_GAUGE, "When the schedule is due next.");
+    for (size_t i = 0; i < len; i++) {
+        time_write(out, next, &all[i], all[i].next_us);
+    }
+    telemetry_prom_family(out, missed, TELEMETRY_COUNTER,
+                          "Times at which the schedule was due and no node started a run.");
+    for (size_t i = 0; i < len; i++) {
+        telemetry_prom_u64(out, missed, all[i].labels, ARRAY_LEN(all[i].labels), all[i].missed);
+    }
 }
 
 /* ---- start and end ---- */

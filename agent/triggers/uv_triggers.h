@@ -46,6 +46,9 @@ const struct trigger_set *triggers_find(const struct node *n, struct str job);
 
 /* ---- for the API ---- */
 
+/* The last and the next firing of each schedule, and how many it has missed. These are figures of
+ * the whole cluster: every node writes the same. */
+void triggers_schedules_metrics(struct node *n, struct buf *out);
 /* Nothing without a broker. */
 void triggers_sensors_metrics(struct node *n, struct buf *out);
 /* Is there a topic filter of this node that it hears nothing of? */
