@@ -396,8 +396,9 @@ void node_metrics(struct node *n, struct buf *out)
     telemetry_gauge_clear(n->metrics, TELEMETRY_RUNS_RUNNING);
     while (job_core_each(runs_queue(n), &pos, &per_job)) {
         const char *job = per_job.job[0] != '\0' ? per_job.job : "(one-off)";
-        telemetry_gauge(n->metrics, TELEMETRY_QUEUE_DEPTH, TELEMETRY_LABELS(job), per_job.queued);
-        telemetry_gauge(n->metrics, TELEMETRY_RUNS_RUNNING, TELEMETRY_LABELS(job), per_job.active);
+        const struct telemetry_labels *labels = TELEMETRY_LABELS(job);
+        telemetry_gauge_add(n->metrics, TELEMETRY_QUEUE_DEPTH, labels, per_job.queued);
+        telemetry_gauge_add(n->metrics, TELEMETRY_RUNS_RUNNING, labels, per_job.active);
     }
     int64_t oldest_us = job_core_oldest_us(runs_queue(n));
     int64_t waits = oldest_us == 0 ? 0 : sys_wall_us() - oldest_us;

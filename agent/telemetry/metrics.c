@@ -403,6 +403,16 @@ void telemetry_gauge(struct telemetry_metrics *m, enum telemetry_metric id,
     }
 }
 
+void telemetry_gauge_add(struct telemetry_metrics *m, enum telemetry_metric id,
+                         const struct telemetry_labels *labels, uint64_t n)
+{
+    struct cell *c = cell_get(m, id, TELEMETRY_GAUGE, labels);
+
+    if (c != NULL) {
+        c->value += n;
+    }
+}
+
 void telemetry_observe_us(struct telemetry_metrics *m, enum telemetry_metric id,
                           const struct telemetry_labels *labels, uint64_t us)
 {

@@ -397,6 +397,9 @@ void telemetry_count(struct telemetry_metrics *m, enum telemetry_metric id,
                      const struct telemetry_labels *labels, uint64_t n);
 void telemetry_gauge(struct telemetry_metrics *m, enum telemetry_metric id,
                      const struct telemetry_labels *labels, uint64_t v);
+/* Adds to a gauge, so that jobs that share the label "other" add up. */
+void telemetry_gauge_add(struct telemetry_metrics *m, enum telemetry_metric id,
+                         const struct telemetry_labels *labels, uint64_t n);
 void telemetry_observe_us(struct telemetry_metrics *m, enum telemetry_metric id,
                           const struct telemetry_labels *labels, uint64_t us);
 /* A counter's or gauge's value, a histogram's count; 0 when there is no such series. */

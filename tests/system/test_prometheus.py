@@ -85,6 +85,15 @@ def test_last_success_outlives_failures_and_restarts(node_with_image):
     assert value(node, SUCCESS, "work") is None
 
 
+def test_jobs_without_a_label_of_their_own_add_up(node_with_image):
+    node = node_with_image()
+    later = urllib.parse.urlencode({"spec": json.dumps({"delay": "1h"})})
+    for i in range(203):
+        put(node, f"j{i}", "true")
+        assert node.http("POST", f"/v1/jobs/j{i}/runs?{later}").status == 202
+    assert value(node, "agent_queue_depth", "other") == 3
+
+
 def test_next_firing(node):
     put(node, "later", "true", {"name": "s", "cron": "@at 2090-01-01T00:00:00Z"})
     assert value(node, NEXT, "later", "s") == seconds("2090-01-01T00:00:00Z")
