@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include "agent/gossip/gossip_layers.h"
+#include "agent/otlp/sys_otlp.h"
 #include "common/cur.h"
 #include "common/digest.h"
 #include "common/insist.h"
@@ -335,15 +336,17 @@ static int own_files_check(const struct settings *s, struct err *e)
         { "callbacks.ca_file", s->callbacks.ca_file },
         { "mqtt.password_file", s->mqtt.password_file },
         { "mqtt.ca_file", s->mqtt.ca_file },
+        { "otlp.headers_file", s->otlp.headers_file },
+        { "otlp.ca_file", s->otlp.ca_file },
     };
     AUTO_TOKEN_TABLE struct token_table *tokens = NULL;
     for (size_t i = 0; i < ARRAY_LEN(files); i++) {
-        int rc = files[i].path[0] != '\0' ? open_as_user(s, files[i].path, e) : 0;
-        if (rc != 0) {
+        if (files[i].path[0] != '\0' && open_as_user(s, files[i].path, e) != 0) {
             return err_prefix(e, "%s", files[i].name);
         }
     }
-    return sys_token_load(s->auth.tokens_file, s->node.user, &tokens, e);
+    int rc = otlp_settings_check(&s->otlp, e);
+    return rc == 0 ? sys_token_load(s->auth.tokens_file, s->node.user, &tokens, e) : rc;
 }
 
 int daemon_files_check(const struct settings *s, struct err *e)

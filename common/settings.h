@@ -186,6 +186,14 @@ struct settings_callbacks {
     uint64_t timeout_ms;
 };
 
+struct settings_otlp {
+    char endpoint[SETTINGS_PATH_MAX]; /* "": nothing is sent */
+    char headers_file[SETTINGS_PATH_MAX];
+    char ca_file[SETTINGS_PATH_MAX]; /* "": the system's */
+    char service_name[SETTINGS_TEXT_MAX];
+    bool logs;
+};
+
 struct settings_log {
     unsigned level;  /* enum log_level */
     unsigned format; /* enum log_format */
@@ -209,6 +217,7 @@ struct settings {
     struct settings_telemetry telemetry;
     struct settings_mqtt mqtt;
     struct settings_callbacks callbacks;
+    struct settings_otlp otlp;
     struct settings_log log;
 };
 

@@ -42,6 +42,7 @@ static const struct conf_section sections[] = {
     { "telemetry", "What is measured while runs run." },
     { "mqtt", "Sensors: the broker whose topics trigger jobs." },
     { "callbacks", "Who is told of a run's end." },
+    { "otlp", "Traces and logs of runs, for an OpenTelemetry collector." },
     { "log", "The agent's own log, on stderr." },
 };
 
@@ -422,6 +423,21 @@ static const struct conf_key keys[] = {
       .help = "Who signed the certificates of https receivers (PEM). Not set: the system's." },
     { AT(callbacks, timeout_ms), .key = "timeout", .type = CONF_DURATION, .def = "20s", .min = 100,
       .max = UINT64_C(300000), .reloadable = true, .help = "A receiver has this long to answer." },
+
+    /* --- otlp --- */
+    { AT(otlp, endpoint), .key = "endpoint", .type = CONF_TEXT, .def = "",
+      .help = "The collector's address for OTLP over HTTP, such as http://localhost:4318. The agent\n"
+              "adds /v1/traces and /v1/logs. Not set: nothing is sent." },
+    { AT(otlp, headers_file), .key = "headers_file", .type = CONF_PATH, .def = "",
+      .help = "A file with headers for the collector, one 'Name: value' in each line. SIGHUP reads\n"
+              "it again." },
+    { AT(otlp, ca_file), .key = "ca_file", .type = CONF_PATH, .def = "",
+      .help = "Who signed the collector's certificate (PEM). Not set: the system's authorities." },
+    { AT(otlp, service_name), .key = "service_name", .type = CONF_TEXT, .def = "agent",
+      .reloadable = true, .help = "The name under which the collector shows this cluster." },
+    { AT(otlp, logs), .key = "logs", .type = CONF_BOOL, .def = "no", .reloadable = true,
+      .help = "Is the end of each attempt's log (stderr) sent, too? It goes as the job wrote it,\n"
+              "with any secret that the job has printed." },
 
     /* --- log --- */
     { AT(log, level), .key = "level", .type = CONF_CHOICE, .def = "info", .choices = levels,

@@ -132,6 +132,7 @@ struct node {
     struct triggers *triggers;
     struct firings *firings;
     struct callbacks *callbacks;
+    struct otlp *otlp;
     struct jobs *jobs;
     struct status *status;
     struct successes *successes;

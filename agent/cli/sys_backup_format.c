@@ -22,6 +22,7 @@ const char *cli_backup_key(const struct settings *s, size_t nth, const char **re
         { "keys/http.tls_crl", s->http.tls_crl },
         { "keys/registry.credentials_file", s->registry.credentials_file },
         { "keys/mqtt.password_file", s->mqtt.password_file },
+        { "keys/otlp.headers_file", s->otlp.headers_file },
     };
     if (nth >= ARRAY_LEN(keys)) {
         return NULL;

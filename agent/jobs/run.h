@@ -287,6 +287,10 @@ struct run_trace {
 void run_trace_read(struct str traceparent, struct str tracestate, struct run_trace *ret);
 /* What the run's present attempt hands on: the trace that set it off, with a span of its own. */
 void run_trace_of(const struct run *r, struct run_trace *ret);
+/* Its two parts: the headers as the caller sent them, and the id of the present attempt's span. */
+void run_trace_given(const struct run *r, struct run_trace *ret);
+enum { RUN_SPAN_BYTES = 8 };
+void run_trace_span(const struct run *r, uint8_t ret[RUN_SPAN_BYTES]);
 
 /* What set a run off, for whoever makes one. All may be empty. */
 struct run_cause {

@@ -34,23 +34,34 @@ void run_trace_read(struct str traceparent, struct str tracestate, struct run_tr
     }
 }
 
-void run_trace_of(const struct run *r, struct run_trace *ret)
+void run_trace_given(const struct run *r, struct run_trace *ret)
 {
     AUTO_JSON struct json_doc *cause = NULL;
     struct str parent = STR("");
     struct str state = STR("");
-    uint8_t span[SPAN_LEN / 2];
 
     if (r->cause[0] != '\0' && json_parse(r->cause, strlen(r->cause), NULL, &cause, NULL) == 0) {
         (void)json_str(json_get(json_root(cause), "traceparent"), &parent);
         (void)json_str(json_get(json_root(cause), "tracestate"), &state);
     }
     run_trace_read(parent, state, ret);
+}
+
+void run_trace_span(const struct run *r, uint8_t ret[RUN_SPAN_BYTES])
+{
+    /* The attempt changes the front: the runs of a batch differ at the end. */
+    memcpy(ret, r->id.b + sizeof r->id.b - RUN_SPAN_BYTES, RUN_SPAN_BYTES);
+    ret[0] ^= (uint8_t)((r->attempt - 1) >> 8);
+    ret[1] ^= (uint8_t)(r->attempt - 1);
+}
+
+void run_trace_of(const struct run *r, struct run_trace *ret)
+{
+    uint8_t span[RUN_SPAN_BYTES];
+
+    run_trace_given(r, ret);
     if (ret->parent[0] != '\0') {
-        /* The attempt changes the front: the runs of a batch differ at the end. */
-        memcpy(span, r->id.b + sizeof r->id.b - sizeof span, sizeof span);
-        span[0] ^= (uint8_t)((r->attempt - 1) >> 8);
-        span[1] ^= (uint8_t)(r->attempt - 1);
+        run_trace_span(r, span);
         str_hex(ret->parent + SPAN_AT, span, sizeof span);
         ret->parent[FLAGS_AT - 1] = '-';
     }

@@ -5,6 +5,7 @@
 
 #include "agent/base/uv_feed.h"
 #include "agent/node/uv_node_internal.h"
+#include "agent/otlp/uv_otlp.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -24,6 +25,7 @@ static const struct node_part *const parts[] = {
     &triggers_part,
     &triggers_last_part,
     &callbacks_part,
+    &otlp_part,
     &jobs_part,
     &status_part,
     &node_success_part,

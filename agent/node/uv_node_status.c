@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "agent/node/uv_node_internal.h"
+#include "agent/otlp/uv_otlp.h"
 #include "agent/routing/savings.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -428,6 +429,7 @@ void node_metrics(struct node *n, struct buf *out)
     triggers_sensors_metrics(n, out);
     triggers_schedules_metrics(n, out);
     node_success_metrics(n, out);
+    otlp_metrics(n, out);
     image_store_stats(n->images, &images);
     gauge(out, "agent_images", "Tags in the image store.", images.images);
     gauge(out, "agent_image_bytes", "Bytes of all blobs.", images.bytes);

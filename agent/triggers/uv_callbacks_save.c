@@ -13,8 +13,6 @@ enum {
     AGAIN_MS = 1000, /* after a write that failed */
 };
 
-static const char system_ca[] = "/etc/ssl/certs/ca-certificates.crt";
-
 int callbacks_authorities(const char *file, struct tls_context **ret, struct err *e)
 {
     AUTO_BUF struct buf text = BUF_INIT(AUTHORITIES_MAX);
@@ -36,7 +34,7 @@ static void trip_work(struct loop_work *w)
         struct callbacks_flight *f = LIST_ITEM(l, struct callbacks_flight, want);
         f->rc = f->rc != 0 ? f->rc : callbacks_db_body(c->db, str_of(f->d->id), &f->body);
     }
-    if (t->want_tls && callbacks_authorities(system_ca, &t->tls, &e) != 0) {
+    if (t->want_tls && callbacks_authorities(CALLBACKS_SYSTEM_CA, &t->tls, &e) != 0) {
         (void)str_copy(t->tls_error, sizeof t->tls_error, str_of(err_text(&e)));
     }
 }

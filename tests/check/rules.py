@@ -9,7 +9,7 @@ MAY_SEE = {core: [] for core in CORES}
 MAY_SEE["telemetry"] = ["hardware"]
 MAY_SEE["sandbox"] = ["hardware", "telemetry"]
 # The parts of a node, from the ground up: each sees those before it.
-PARTS = ["base", "cluster", "supply", "executor", "runs", "triggers", "node"]
+PARTS = ["base", "cluster", "supply", "executor", "runs", "triggers", "otlp", "node"]
 for i, part in enumerate(PARTS):
     MAY_SEE[part] = CORES + ["telemetry", "sandbox"] + PARTS[:i]
 MAY_SEE["api"] = PARTS + ["ui"]  # and what node.h itself includes

@@ -39,6 +39,7 @@ class Receiver:
                 answer = outer.answers.pop(0) if outer.answers else 204
                 if answer == "hang":
                     outer.hang.wait(60)
+                    self.close_connection = True
                     return
                 status, headers, text = answer if isinstance(answer, tuple) else (answer, {}, b"")
                 self.send_response(status)

@@ -159,7 +159,7 @@ def test_named_files_are_looked_at(make_node):
     refused("http.tls_cert", none, f"--http.tls_key={key}")
     for name in ("gossip.key_file", "auth.tokens_file", "secrets.key_file",
                  "registry.credentials_file", "registry.ca_file", "callbacks.ca_file",
-                 "mqtt.password_file", "mqtt.ca_file"):
+                 "mqtt.password_file", "mqtt.ca_file", "otlp.headers_file", "otlp.ca_file"):
         refused(name, none)
     key.chmod(0o600)
     refused("secrets.key_file", key)

@@ -1,0 +1,55 @@
+/* uv_otlp_internal - what uv_gather.c and uv_otlp.c share. */
+#ifndef AGENT_OTLP_UV_OTLP_INTERNAL_H
+#define AGENT_OTLP_UV_OTLP_INTERNAL_H
+
+#include "agent/otlp/otlp.h"
+#include "agent/otlp/uv_otlp.h"
+
+/* One signal on its way to the collector. */
+struct otlp_lane {
+    struct otlp *otlp;
+    enum otlp_signal signal;
+    struct otlp_queue queue;
+    struct http_call *call; /* NULL: no batch is being sent */
+    struct buf answer;
+    uint64_t retry_after_ms;
+    bool troubled; /* the last request failed, and the log has said so */
+    bool given_up; /* a request failed while the node closes */
+};
+
+/* It lives until the node's parts are released, so late answers of the store still find it. */
+struct otlp {
+    struct node *node;
+    struct loop_owner owner; /* holds the node's, so it can go on while the other parts close */
+    struct loop_timer timer;
+    struct otlp_endpoint endpoint;
+    struct otlp_headers headers;
+    struct tls_context *tls;
+    struct http_client *http;
+    struct otlp_lane lanes[OTLP_SIGNALS];
+    struct log_limit warnings;
+    uint64_t close_by_ms; /* 0: the node is not closing */
+    bool closed;
+
+    /* uv_gather.c */
+    struct list retried; /* runs with earlier attempts; the store is reading those of the first */
+    size_t retried_len;
+    struct list logs; /* attempts whose logs are to be read */
+    size_t logs_len;
+    struct list reading; /* those that a pool thread has */
+    struct loop_work work;
+    uint64_t attempts_skipped, logs_skipped;
+};
+
+/* -- uv_gather.c -- */
+void otlp_gather(struct otlp *o, const struct run *run);
+bool otlp_gather_is_idle(const struct otlp *o);
+void otlp_gather_release(struct otlp *o);
+
+/* -- uv_otlp.c -- */
+/* Queues records, which may be none. */
+void otlp_add(struct otlp *o, enum otlp_signal signal, struct str text, uint64_t records);
+/* Sends what is due, and sets the timer. */
+void otlp_pump(struct otlp *o);
+
+#endif
