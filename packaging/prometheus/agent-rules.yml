@@ -72,6 +72,15 @@ groups:
             The sensors of this node start no runs. Check the broker and mqtt.url; the node's log
             says whether the broker refuses the login or a subscription.
 
+      - alert: AgentDropsTraces
+        expr: sum by (job, instance) (increase(agent_otlp_dropped_total[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} drops traces or logs of runs.
+          description: >-
+            The collector refuses them, is too slow, or cannot be reached. The node's log says
+            which; check the collector and otlp.endpoint.
+
   - name: agent-jobs
     interval: 2m
     rules:

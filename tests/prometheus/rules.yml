@@ -25,6 +25,8 @@ tests:
       - {series: 'agent_store_lazy_failed_total{instance="fine"}', values: 0x4}
       - {series: 'agent_mqtt_connected{instance="deaf"}', values: 1 0 0 0 0}
       - {series: 'agent_mqtt_connected{instance="back"}', values: 0 0 0 1 1}
+      - {series: 'agent_otlp_dropped_total{instance="drops"}', values: 0 0 0 8 8}
+      - {series: 'agent_otlp_dropped_total{instance="dropped"}', values: 8x4}
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 20m
@@ -37,6 +39,7 @@ tests:
           - {labels: '{alertname="AgentDiskRefusesRuns",instance="again"}', value: 1}
           - {labels: '{alertname="AgentStoreFails",instance="full"}', value: 1}
           - {labels: '{alertname="AgentBrokerUnreachable",instance="deaf"}', value: 1}
+          - {labels: '{alertname="AgentDropsTraces",instance="drops"}', value: 1}
 
   - name: last successes
     interval: 5m

@@ -15,6 +15,7 @@ import pytest
 
 from conftest import AGENT, IMAGE, free_port, wait_for
 from members import cluster
+from test_callbacks import receiver  # noqa: F401 (a fixture)
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 SHIPPED = ROOT / "packaging/prometheus"
@@ -25,7 +26,7 @@ MISSED = "agent_schedule_missed_total"
 
 needs_prometheus = pytest.mark.skipif(
     not (shutil.which("prometheus") and shutil.which("promtool")),
-    reason="prometheus and promtool are not in PATH (packaging/MONITORING.md, Tests)")
+    reason="prometheus and promtool are not installed (packaging/deps test)")
 
 
 def value(node, name, job, schedule=None):
@@ -149,7 +150,7 @@ def agent(*args):
 
 
 @pytest.fixture
-def closed_node(make_node, image_tar, tmp_path):
+def closed_node(receiver, make_node, image_tar, tmp_path):
     """A node with TLS and tokens, and what a request to it needs. tmp_path gets the two files that
     MONITORING.md has its reader make."""
     ca = tmp_path / "ca"
@@ -159,6 +160,7 @@ def closed_node(make_node, image_tar, tmp_path):
                   tmp_path / "tokens").strip()
     (tmp_path / "tokens").chmod(0o644)
     node = make_node(start=False, node__name="n", auth__tokens_file=tmp_path / "tokens",
+                     otlp__endpoint=receiver().url(""),
                      http__tls_cert=tmp_path / "n.pem", http__tls_key=tmp_path / "n.key",
                      http__tls_client_ca=ca / "ca.pem").start(wait=False)
     how = {"tls": ssl.create_default_context(cafile=ca / "ca.pem"),
