@@ -599,7 +599,7 @@ install: $(B)/agent $(DOCS)
 		packaging/JOBS.md packaging/LAMBDA.md packaging/CLUSTER.md packaging/THREATS.md \
 		packaging/NEWS.md packaging/MONITORING.md
 	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent/prometheus packaging/prometheus/*.yml
-	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent/grafana packaging/grafana/agent.json
+	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent/grafana packaging/grafana/agent.*
 	@mkdir -p $(DESTDIR)$(PREFIX)/lib/systemd/system
 	sed 's,@PREFIX@,$(PREFIX),' packaging/agent.service.in \
 		> $(DESTDIR)$(PREFIX)/lib/systemd/system/agent.service
