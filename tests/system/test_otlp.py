@@ -139,15 +139,17 @@ def test_only_the_end_of_a_long_log_is_sent(node_with_image, receiver):
 
 def test_the_owner_tells_of_an_attempt_elsewhere(make_node, image_tar, receiver):
     collector = receiver()
-    a, b = cluster(make_node, 2, otlp__endpoint=collector.url(""), otlp__logs="yes")
+    a, _ = cluster(make_node, 2, otlp__endpoint=collector.url(""), otlp__logs="yes")
     a.cli("push", image_tar)
     put(a, "far", "echo from afar >&2", require=["node.name=n1"])
-    wait_for(lambda: a.http("GET", "/v1/nodes").body.count(b'"brand"') == 2)
+    there = wait_for(lambda: [n for n in a.http("GET", "/v1/nodes").json()["nodes"]
+                              if n["name"] == "n1" and "class" in n])[0]
     run = call(a, "far")
     has = of_run(collector, "traces", run, 4)[2]["has"]
     assert (has["service.instance.id"], has["agent.node.name"]) == ("n0", "n1")
-    assert json.dumps(has["agent.node.processor"]).encode() in b.http("GET", "/v1/nodes").body
-    assert has["agent.node.class"] and has["agent.cpu.seconds"] > 0
+    assert (has["agent.node.class"], has.get("agent.node.processor", "")) == \
+        (there["class"], there["brand"])
+    assert has["agent.cpu.seconds"] > 0
     assert lines(of_run(collector, "logs", run, 1)) == ["from afar"]
 
 

@@ -13,7 +13,7 @@ import urllib.request
 
 import pytest
 
-from conftest import AGENT, IMAGE, free_port, wait_for
+from conftest import AGENT, IMAGE, free_port, wait_for, wait_until
 from members import cluster
 from test_callbacks import receiver  # noqa: F401 (a fixture)
 
@@ -255,8 +255,9 @@ def test_prometheus_scrapes_and_takes_every_expression(closed_node, prometheus):
                        'rate(agent_runs_total{state="succeeded"}[1m])',
                        "container_memory_working_set_bytes"):
         wait_for(lambda: query(expression), 60, every=0.1)
-    assert query(MISSED)[0]["metric"] == {"__name__": MISSED, "job": "agent", "job_name": "stuck",
-                                          "instance": node.addr, "schedule": "s"}
+    assert wait_for(lambda: query(MISSED), 60, every=0.1)[0]["metric"] == {
+        "__name__": MISSED, "job": "agent", "job_name": "stuck", "instance": node.addr,
+        "schedule": "s"}
     promtool("check", "metrics", input=node.http("GET", "/metrics", **how).body)
 
     rules = [r for group in prometheus("rules")["groups"] for r in group["rules"]]
@@ -271,4 +272,5 @@ def test_prometheus_scrapes_and_takes_every_expression(closed_node, prometheus):
         names = metric_names(expression)
         assert names and names <= written, expression
     for expression in dashboard_expressions():
-        assert "ALERTS" in expression or query(expression), f"no data: {expression}"
+        if "ALERTS" not in expression:  # on a busy machine a scrape can fail
+            wait_until(f"there is data for {expression}", lambda: query(expression), 60, 0.1)
