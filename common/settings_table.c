@@ -426,11 +426,13 @@ static const struct conf_key keys[] = {
 
     /* --- otlp --- */
     { AT(otlp, endpoint), .key = "endpoint", .type = CONF_TEXT, .def = "",
-      .help = "The collector's address for OTLP over HTTP, such as http://localhost:4318. The agent\n"
-              "adds /v1/traces and /v1/logs. Not set: nothing is sent." },
+      .help =
+          "The collector's address for OTLP over HTTP, such as http://localhost:4318. The agent\n"
+          "adds /v1/traces and /v1/logs. Not set: nothing is sent." },
     { AT(otlp, headers_file), .key = "headers_file", .type = CONF_PATH, .def = "",
-      .help = "A file with headers for the collector, one 'Name: value' in each line. SIGHUP reads\n"
-              "it again." },
+      .help =
+          "A file with headers for the collector, one 'Name: value' in each line. SIGHUP reads\n"
+          "it again." },
     { AT(otlp, ca_file), .key = "ca_file", .type = CONF_PATH, .def = "",
       .help = "Who signed the collector's certificate (PEM). Not set: the system's authorities." },
     { AT(otlp, service_name), .key = "service_name", .type = CONF_TEXT, .def = "agent",
