@@ -366,7 +366,8 @@ bool otlp_tail_add(struct otlp_tail *t, struct str bytes, int64_t wall_us)
             t->starts[slot].at = t->len;
             t->starts[slot].wall_us = wall_us;
         }
-        t->text[t->len++] = bytes.p[i];
+        /* Some readers of JSON refuse a NUL: it becomes U+FFFD, as other bytes that are no text. */
+        t->text[t->len++] = (char)(bytes.p[i] != '\0' ? bytes.p[i] : '\xff');
     }
     return t->len < sizeof t->text;
 }
