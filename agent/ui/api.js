@@ -61,8 +61,7 @@ export const maybe = (path, age) => get(path, age).catch(e => {
 	return {};
 });
 
-// A browser has six connections for all tabs, so a tab keeps one stream, the one of this name.
-// The next update opens a broken stream again.
+// Keeps the stream of this name and no other. The next update opens a broken one again.
 let open;
 export function follow(name, read) {
 	if (open?.name === name) return;

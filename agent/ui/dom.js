@@ -21,6 +21,7 @@ const flat = (kids, path) => kids.flatMap((kid, i) => Array.isArray(kid) ? flat(
 
 function update(node, {props, kids}) {
 	const old = node.props ?? {};
+	if (old === props) return;
 	for (const name in {...old, ...props}) {
 		const value = props[name];
 		if (value === old[name] || name === 'key' || name === 'own') continue;

@@ -4,15 +4,16 @@ import {bytes, copy, count, ENOUGH_RUNS, h, icon, link, maybe, note, sum, title}
 export default async function (status, runs, jobs) {
 	const [first] = (await maybe('images')).images ?? [];
 	const image = first?.tag ? `${first.repository}:${first.tag}` : 'busybox:1';
+	const sha = /busybox/.test(image) ? ['busybox', 'sha256sum'] : ['sha256sum'];
 	const steps = [
 		['Push an image', first && `${image} is here: ${bytes(first.size_bytes)}.`, 'Any Docker image will do.',
-			'docker save busybox:1 | agent push -'],
+			'docker pull busybox:1 && docker save busybox:1 | agent push -'],
 		['Run it', runs && link('runs', `${count(runs, 'run')} so far.`),
 			'Standard input is its payload, standard output its result.',
-				`echo hello | agent submit --wait ${image} sha256sum`],
+				`echo hello | agent submit --wait ${image} ${sha.join(' ')}`],
 		['Make it a job', jobs[0] && `${jobs[0].name} is a job.`,
 			'A job has a name. A schedule, a web hook, an event or a sensor can set it off.',
-			`echo '{ "name": "sum", "image": "${image}", "command": ["sha256sum"] }' | agent apply -f -`]];
+			`echo '{ "name": "sum", "image": "${image}", "command": ${JSON.stringify(sha)} }' | agent apply -f -`]];
 	const due = steps.find(([, done]) => !done);
 	return () => h('.narrow', title(runs ? 'The first run is there' : 'Ready for the first run',
 		`This cluster has ${count(sum(status.nodes, n => n.slots), 'slot')}. Three commands, and this page follows along.`),

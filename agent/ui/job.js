@@ -1,4 +1,4 @@
-// One job: what was learned of it, its runs, memory, triggers, workers and document.
+// One job, and what was learned of it.
 import {action, among, app, axis, bytes, capital, clock, copy, count, enc, facts, FAILED, finding, get, h, kindsOf,
 	learn, link, list, mark, maybe, note, number, openRun, payloadDialog, percent, section, send, span, sum,
 	time, title, todo, WAITING} from './kit.js';

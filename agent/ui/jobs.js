@@ -20,9 +20,10 @@ export default async function (_, q) {
 	const jobs = [...page.jobs.filter(failing), ...page.jobs.filter(j => !failing(j))];
 	const learned = learnAll(profiles, kindsOf(status.nodes)), bad = jobs.filter(failing).length;
 	// The page does not wait for its small pictures.
-	Promise.allSettled(jobs.slice(0, limit).map(async ({name}) => latest.set(name,
-		(await get(`runs?job=${enc(name)}&limit=40`,
-			since(counts.get(name)?.last_run) < 600 ? 10 : 300)).runs))).then(app.draw);
+	Promise.allSettled(jobs.slice(0, limit).map(async ({name}) => {
+		const last = await get(`runs?job=${enc(name)}&limit=40`, since(counts.get(name)?.last_run) < 600 ? 10 : 300);
+		latest.set(name, last.bars ??= runBars(last.runs, 40, 'small'));
+	})).then(app.draw);
 	return () => [title(count(jobs.length, 'job'), bad ? `The last run of ${count(bad, 'job')} failed.` : ''),
 		h('section', !jobs[0] && note(link('', 'The overview'), ' shows how to make one.'),
 			table('jobs', 'Job|~Last 40 runs|>Failed|>Usually takes|~Best processor|>Gain|>Next',
@@ -31,7 +32,7 @@ export default async function (_, q) {
 				return [j.name, [icon(failing(j) ? 'failed' : j.queue_paused ? 'paused' : c?.running ? 'running'
 					: c?.succeeded && 'succeeded'),
 					jobLink(j.name), quiet(j.queue_paused ? ' paused' : failing(j) ? ' failed' : c?.running && ' running')],
-				runBars(latest.get(j.name) ?? [], 40, 'small'), n && h('span.bad', number(n)), span(l?.usual),
+				latest.get(j.name), n && h('span.bad', number(n)), span(l?.usual),
 				l?.gains ? [l.on[0].kind.brand, ' ', h('small', l.on[0].kind.words)]
 					: quiet(l?.young === false ? 'any' : 'still learning'),
 				l?.gains && h('span.best', `${short(l.gain)} ×`), quiet(time(nextOf(triggers, j.name)))];

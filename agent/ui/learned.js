@@ -18,7 +18,7 @@ export function kindsOf(nodes = []) {
 			slots: sum(live, n => n.slots), busy: sum(live, n => n.running)};
 	});
 	for (const k of kinds) {
-		const lacks = ['AES', 'SHA'].filter(f => !k.has.includes(f) && kinds.some(o => o.has.includes(f)));
+		const lacks = ['AES', 'SHA'].filter(f => k.slots && !k.has.includes(f) && kinds.some(o => o.has.includes(f)));
 		k.words = list([...k.has, ...lacks.map(f => `no ${f}`)]).replace('AVX2, AVX', 'AVX');
 	}
 	return kinds.sort(by(k => `${9 - k.has.length}${k.brand}${k.id}`));

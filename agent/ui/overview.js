@@ -1,6 +1,6 @@
-// The first page: what needs a look, what placement saves, the day, what runs and what comes next.
-import {action, among, bars, by, capital, clock, count, enc, FAILED, fate, get, groups, h, hours, icon,
-	jobLink, kindsOf, learnAll, link, maybe, meter, nameOf, now, number, of, query, quiet, schedule, section,
+// The first page: what needs a look comes first.
+import {action, among, bars, by, bytes, capital, clock, count, enc, FAILED, fate, get, groups, h, hours, icon,
+	jobLink, kindsOf, learnAll, link, list, note, maybe, meter, nameOf, now, number, of, outcome, query, quiet, schedule, section,
 	send, since, span, sum, table, time, title, todo, took, up, WAITING} from './kit.js';
 import {failureButtons} from './runs.js';
 import firstSteps from './first.js';
@@ -20,7 +20,7 @@ async function failingJobs(status, runs) {
 		return () => [job, last.state, [h('b', job), streak[1]
 			? [' has failed every time since ', time(streak.at(-1).ended_at)]
 			: [` ${fate(last)} at `, time(last.ended_at)]],
-		streak[0] ? capital(last.detail ?? `the last run ${fate(last)}`) : 'It has succeeded since.',
+		streak[0] ? capital(last.detail ?? `last on ${last.node}: ${outcome(last)}`) : 'It has succeeded since.',
 		...failureButtons(streak[0] ? streak : all)];
 	}));
 }
@@ -35,6 +35,9 @@ export const queueButton = (job, kind) => {
 	return action(`queue ${job.name}`, `${capital(verb)} queue`, {right: 'apply', kind, busy: 'Telling all nodes',
 		run: () => send(`jobs/${enc(job.name)}/${verb}`)});
 };
+
+const quota = q => note(`Quota of ${q.prefix}: `, list(Object.entries(q.used).map(([key, n]) => q[key] != null &&
+	`${key.split('_')[0]} ${/_/.test(key) ? `${bytes(n)} of ${bytes(q[key])}` : of(n, q[key])}`)));
 
 function day({buckets, step_seconds: step}) {
 	const end = b => new Date(Date.parse(b.at) + step * 1000);
@@ -94,6 +97,7 @@ export default async function (_, q) {
 			nodes[0] && `${nodesUp(nodes)}. `, `${count(status.runs.running, 'run')} in progress, `,
 			`${number(among(status.runs, WAITING))} waiting. `, history.buckets &&
 				`${of(ended(FAILED), ended(`${FAILED},succeeded,cancelled`))} failed in the last 24 hours.`]),
+		status.cluster.quotas?.map(quota),
 		todo(q.all ? things : things.slice(0, SHOWN)),
 		!q.all && n > SHOWN && h('p.more', link('overview?all=1', `${n - SHOWN} more`)),
 		saved(), history.buckets?.[0] && day(history), h('.two', running(runs, learned), next(triggers))];

@@ -1,4 +1,4 @@
-// What pages are made of: headings, links, tables, actions and dialogs.
+// What pages are made of.
 import {$, h, patch, selected} from './dom.js';
 import {app, call, enc, token} from './api.js';
 import {clock, count, list, number} from './words.js';
@@ -41,7 +41,6 @@ export const todo = things => things.length > 0 && h('ul.todo', things.map(
 		h('li', {key}, icon(state), h('', h('p', what), note(below)), h('.buttons', buttons))));
 
 // A row is [key, cells…]. A head that begins with > is of figures, with ~ not for phones.
-// While a pointer, the focus or a selection is in the table, its rows stay where they are.
 export const shown = new Map();
 export function table(id, heads, rows, kind) {
 	const node = $(`#${id}`), old = shown.get(id);
@@ -52,14 +51,14 @@ export function table(id, heads, rows, kind) {
 		fresh = next.size;
 	}
 	shown.set(id, rows);
-	const columns = heads.split('|');
+	const columns = heads.split('|'), names = heads.replace(/[>~]/g, '').split('|');
 	const classes = columns.map(c => (c.includes('>') ? '.figure' : '') + (c.includes('~') ? '.wide' : ''));
 	const onclick = () => (shown.delete(id), app.draw());
 	return h('.list', fresh && h('button.plain.fresh', {onclick}, `Show ${count(fresh, 'new one')}`),
 		rows.length > 0 && h('table', {id, class: kind},
-			h('thead', h('tr', columns.map((c, i) => h(`th${classes[i]}`, c.replace(/^[>~]+/, ''))))),
+			h('thead', h('tr', names.map((name, i) => h(`th${classes[i]}`, name)))),
 			h('tbody', rows.map(([key, ...cells]) =>
-				h('tr', {key}, cells.map((cell, i) => h(`td${classes[i]}`, cell)))))));
+				h('tr', {key}, cells.map((cell, i) => h(`td${classes[i]}`, {'data-of': names[i]}, cell)))))));
 }
 
 export const select = (name, chosen, options, go) => h('select',

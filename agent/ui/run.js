@@ -1,4 +1,4 @@
-// One run: what became of it, why, its attempts, its log and what it used. A batch shows its runs.
+// One run, or one batch.
 import {action, among, axis, bytes, capital, choice, clock, copy, count, curve, enc, facts, FAILED, failed,
 	fate, get, h, icon, jobLink, KINDS, kindsOf, link, list, mark, maybe, meter, nameOf, nodeLink, note, now,
 	of, openRun, outcome, query, save, section, send, short, since, span, spoken, time, title, took}

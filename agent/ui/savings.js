@@ -1,5 +1,4 @@
-// The one number and its picture: work flows to its processors. Where all processors are alike,
-// memory asked stands against memory held.
+// The one number and its picture: of processors, or of memory where those are alike.
 import {by, bytes, count, enc, ENOUGH_RUNS, h, jobLink, maybe, meter, note, number, of, picture, quiet, short,
 	span, spoken, sum} from './kit.js';
 

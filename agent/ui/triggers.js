@@ -1,4 +1,4 @@
-// What sets jobs off: the next 12 hours of the schedules, and all other triggers.
+// What sets jobs off.
 import {action, by, capital, count, enc, get, h, hours, jobLink, KINDS, link, mark, more, now, openRun,
 	payloadDialog, quiet, schedule, section, send, since, table, time, title} from './kit.js';
 
