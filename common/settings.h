@@ -109,6 +109,7 @@ struct settings_registry {
     char upstreams[SETTINGS_LIST_MAX];
     char credentials_file[SETTINGS_PATH_MAX];
     char ca_file[SETTINGS_PATH_MAX]; /* "": the system's */
+    char shared[SETTINGS_LIST_MAX];  /* patterns of repositories that all tenants may run */
     bool proxy;
     uint64_t pull_timeout_ms;
 };

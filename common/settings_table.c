@@ -241,6 +241,11 @@ static const struct conf_key keys[] = {
       .help =
           "PEM file with the authorities that upstreams' certificates are checked against. Not set:\n"
           "the system's." },
+    { AT(registry, shared), .key = "shared", .type = CONF_LIST, .def = "public/*",
+      .reloadable = true,
+      .help =
+          "Repositories that the jobs of every tenant may run, beside the tenant's own; * stands for any\n"
+          "text, as in public/*,hub/*,busybox. A repository of another tenant is never among them." },
     { AT(registry, proxy), .key = "proxy", .type = CONF_BOOL, .def = "no", .reloadable = true,
       .help =
           "Whether a client that asks /v2 for an image of an upstream gets it pulled, and then served." },

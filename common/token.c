@@ -259,8 +259,12 @@ static bool word_next(struct str *rest, struct str *ret)
 
 static int take_option(struct str word, struct token *t, bool *hashed, struct err *e)
 {
-    if (str_starts(word, "prefix=") && t->prefix[0] == '\0') {
+    if ((str_starts(word, "prefix=") || str_starts(word, "tenant=")) && t->prefix[0] == '\0') {
         struct str prefix = str_slice(word, 7, word.n);
+        t->tenant = str_starts(word, "tenant=");
+        if (t->tenant && prefix.n > TOKEN_TENANT_MAX) {
+            return err_say(e, -EINVAL, "a tenant's prefix has at most %d bytes", TOKEN_TENANT_MAX);
+        }
         if (!token_prefix_ok(prefix)) {
             return err_say(e, -EINVAL, "a prefix has 1 to 128 letters, digits, '.', '_', '/', '-'");
         }
@@ -293,8 +297,8 @@ static int take_option(struct str word, struct token *t, bool *hashed, struct er
     }
     /* The word is not shown: somebody may have put the token itself here. */
     return err_say(e, -EINVAL,
-                   "a word that is not prefix=, expires=, created=, by= or sha256:, or is there "
-                   "twice");
+                   "a word that is not prefix=, tenant=, expires=, created=, by= or sha256:, or "
+                   "is there twice");
 }
 
 int token_line_parse(struct str line, struct token *ret, struct err *e)
@@ -418,7 +422,7 @@ void token_line_write(struct buf *out, const struct token *t)
     (void)buf_addf(out, "%s ", t->name);
     token_scopes_write(out, t->scopes);
     if (t->prefix[0] != '\0') {
-        (void)buf_addf(out, " prefix=%s", t->prefix);
+        (void)buf_addf(out, " %s=%s", t->tenant ? "tenant" : "prefix", t->prefix);
     }
     if (t->expires_us != 0) {
         (void)buf_addf(out, " expires=%s", time_format(t->expires_us, time));

@@ -7,8 +7,10 @@
  *
  * The file (auth.tokens_file), one token per line, '#' begins a comment line:
  *
- *   NAME SCOPE,... [prefix=PREFIX] [expires=2027-01-31T00:00:00Z] [created=TIME] [by=NAME]
- *   sha256:HEX
+ *   NAME SCOPE,... [prefix=PREFIX | tenant=PREFIX] [expires=2027-01-31T00:00:00Z] [created=TIME]
+ *   [by=NAME] sha256:HEX
+ *
+ * A release that knows no tenants cannot read a line with tenant=, and so gives that token nothing.
  *
  * The cluster's own tokens are rows of the shared table: one such line each, by NAME.
  *
@@ -32,6 +34,7 @@ enum {
     TOKEN_TEXT_CAP = TOKEN_TEXT_LEN + 1,
     TOKEN_NAME_CAP = 65,
     TOKEN_PREFIX_CAP = 129,
+    TOKEN_TENANT_MAX = 62, /* bytes of a tenant's prefix */
     TOKEN_ENTRIES_MAX = 4096,
     TOKEN_FILE_MAX = 1024 * 1024,
 };
@@ -55,6 +58,7 @@ struct token {
     int64_t created_us;            /* 0: not known */
     char by[TOKEN_NAME_CAP];       /* whose token made it; "": not known */
     uint8_t hash[TOKEN_HASH_BYTES];
+    bool tenant; /* the prefix is a tenant's (agent/api/api_tenant.h) */
 };
 
 /* -- text -- */

@@ -11,6 +11,7 @@
 
 #include "agent/api/api.h"
 #include "agent/api/api_request.h"
+#include "agent/api/api_tenant.h"
 #include "common/heap.h"
 #include "common/json.h"
 #include "common/list.h"
@@ -20,6 +21,7 @@
 enum {
     API_DEADLINES_MAX = 65536,
     API_EVENT_CLIENTS_MAX = 256,
+    API_TENANT_EVENT_CLIENTS_MAX = 32, /* of those, one tenant's */
     API_FOLLOWERS_MAX = 1024,
     API_REQUEST_ID_CAP = 129,
     API_JSON_MAX = 64 * 1024 * 1024, /* one answer: a page of 1,000 runs is about 2 MiB */
@@ -72,6 +74,7 @@ struct api_call {
     bool applies; /* the token may apply jobs, or none is asked for */
     uint8_t token_hash[TOKEN_HASH_BYTES];
     char prefix[TOKEN_PREFIX_CAP]; /* of the token; "": everything */
+    bool tenant;                   /* the prefix is a tenant's */
 };
 
 /* -- uv_api.c: answers and deadlines -- */
@@ -136,6 +139,26 @@ void api_auth_go(struct api_call *c);
 void api_audit(void *arg, const struct http_req *req, int status);
 /* on_tls_failed of the server: a certificate that was refused belongs in the audit. */
 void api_audit_tls(void *arg, const char *peer, int rc, const char *why);
+
+/* -- uv_api_tenant.c: callers that are tenants; for all others these change nothing -- */
+
+struct api_tenant api_tenant_of(const struct api_call *c);
+/* May the caller know of the job or the secret of this name? */
+bool api_tenant_sees(const struct api_call *c, const char *name);
+/* Turns an empty job into all of the tenant's, as run_filter_has_job() wants it. Returns job. */
+char *api_tenant_jobs(const struct api_call *c, char job[RUN_JOB_CAP]);
+/* The jobs that a list is about: the query's `job`, else all that the caller sees. False: answered.
+ */
+bool api_query_job(struct api_call *c, char dst[RUN_JOB_CAP]);
+/* Every way that applies a document for a caller asks this, with what node_job_check() made of the
+ * text. False: *ret says why not, and points to problems. */
+bool api_tenant_may_apply(const struct api_call *c, const struct job *job,
+                          struct job_problems *problems, struct answer_error *ret);
+/* As api_answer_text(); a tenant gets what `show` leaves of the text. */
+void api_tenant_answer(struct api_call *c, const struct answer_error *error, struct str text,
+                       void (*show)(const struct api_tenant *t, struct str text, struct buf *out));
+/* Appends this node as the caller may see it. */
+void api_self_write(const struct api_call *c, struct buf *out);
 
 /* -- uv_api_peer.c: what nodes ask of each other -- */
 

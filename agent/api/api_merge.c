@@ -401,8 +401,10 @@ void api_merge_status(struct buf *out, const struct api_part *parts, size_t n)
     object_write(&w, "runs", parts, n);
     jobs_write(&w, parts, n);
     (void)newest_write(&w, "failures", parts, n, FAILURES_MAX, &last);
-    object_write(&w, "store", parts, n);
-    object_write(&w, "images", parts, n);
+    if (json_get(json_get(parts[0].root, "cluster"), "tenant") == NULL) {
+        object_write(&w, "store", parts, n);
+        object_write(&w, "images", parts, n);
+    }
     warnings_write(&w, parts, n);
     partial_write(&w, parts, n);
     json_w_end(&w);

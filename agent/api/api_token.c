@@ -2,6 +2,7 @@
 #include "agent/api/api_token.h"
 
 #include <errno.h>
+#include <string.h>
 
 #include "common/ids.h"
 
@@ -71,6 +72,19 @@ static int take_text(const struct json *v, struct token *t, bool *hashed, int64_
                : err_say(e, -EINVAL, "sha256: 64 hex digits are wanted");
 }
 
+/* v NULL: a token with a prefix is a tenant's. */
+static int take_tenant(const struct json *v, struct token *t, struct err *e)
+{
+    t->tenant = t->prefix[0] != '\0';
+    if (v != NULL && !json_bool(v, &t->tenant)) {
+        return err_say(e, -EINVAL, "tenant: true or false is wanted");
+    }
+    if (t->tenant && (t->prefix[0] == '\0' || strlen(t->prefix) > TOKEN_TENANT_MAX)) {
+        return err_say(e, -EINVAL, "prefix: a tenant needs one of 1 to %d bytes", TOKEN_TENANT_MAX);
+    }
+    return 0;
+}
+
 int api_token_parse(struct str text, int64_t now_us, struct token *ret, bool *ret_hashed,
                     struct err *e)
 {
@@ -87,12 +101,16 @@ int api_token_parse(struct str text, int64_t now_us, struct token *ret, bool *re
         return rc;
     }
     JSON_EACH (v, json_root(doc)) {
+        if (str_eqs(v->key, "tenant")) {
+            continue;
+        }
         bool known = str_eqs(v->key, "scopes");
         for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]) && !known; i++) {
             known = str_eqs(v->key, texts[i]);
         }
         if (!known) {
-            return err_say(e, -EINVAL, "name, scopes, prefix, expires and sha256 are known here");
+            return err_say(e, -EINVAL,
+                           "name, scopes, prefix, tenant, expires and sha256 are known here");
         }
         rc = str_eqs(v->key, "scopes") ? take_scopes(v, &t.scopes, e)
                                        : take_text(v, &t, &hashed, now_us, e);
@@ -105,6 +123,10 @@ int api_token_parse(struct str text, int64_t now_us, struct token *ret, bool *re
     }
     if (t.prefix[0] != '\0' && (t.scopes & TOKEN_ADMIN) != 0) {
         return err_say(e, -EINVAL, "prefix: admin reaches everything, it takes no prefix");
+    }
+    rc = take_tenant(json_get(json_root(doc), "tenant"), &t, e);
+    if (rc != 0) {
+        return rc;
     }
     t.created_us = now_us;
     *ret = t;
@@ -135,6 +157,7 @@ void api_token_rights_write(struct json_w *w, const struct token *t)
     }
     json_w_end(w);
     json_kv_cstr(w, "prefix", t->prefix);
+    json_kv_bool(w, "tenant", t->tenant);
     time_or_null(w, "expires_at", t->expires_us);
 }
 

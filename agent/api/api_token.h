@@ -12,7 +12,8 @@
 enum { API_TOKEN_DOCUMENT_MAX = 8192 };
 
 /* {"name": "ci", "scopes": ["read", "submit"], "prefix": "team/", "expires": "90d" or a time,
- *  "sha256": "HEX" of a token that the client made itself}
+ *  "sha256": "HEX" of a token that the client made itself, "tenant": false for a prefix that is no
+ *  tenant's}
  * Without sha256 *ret_hashed is false and the hash is the caller's to fill in. -EINVAL with the
  * sentence, which never shows a secret; -ENOMEM. */
 int api_token_parse(struct str text, int64_t now_us, struct token *ret, bool *ret_hashed,

@@ -198,6 +198,8 @@ static bool prefix_may(struct api_call *c, const struct token *t)
         may = api_registry_covers(t->prefix, c->head->path, c->head->query);
     } else if (c->route == NULL) {
         may = true; /* a path that is none */
+    } else if (t->tenant) {
+        may = api_tenant_may(t->prefix, c->route, str_of(c->param), c->head->query);
     } else if (c->route->reach == API_REACH_ALL) {
         may = false;
     } else if (c->route->reach == API_REACH_JOB) {
@@ -250,11 +252,15 @@ bool api_auth_may(struct api_call *c)
     }
     c->has_token = true;
     c->applies = token_has(t, TOKEN_APPLY);
+    c->tenant = t->tenant;
     http_req_set_user(c->req, t->name);
     (void)str_copy(c->prefix, sizeof(c->prefix), str_of(t->prefix));
     unsigned needs = api_is_registry(c) ? api_registry_scopes(c->head->method)
                      : c->route != NULL ? c->route->scopes
                                         : 0;
+    if (t->tenant && c->route != NULL) {
+        needs = api_tenant_scopes(c->route);
+    }
     struct api_invoke_wishes wishes;
     if (c->route != NULL && c->route->op == API_INVOKE &&
         api_invoke_wishes(c->head, &wishes, NULL) == 0 && wishes.tail) {

@@ -24,7 +24,7 @@ void api_callback_list(struct api_call *c)
     size_t limit = 0;
     struct err e = { 0 };
 
-    if (!api_query_known(c, names) || !api_query_text(c, "job", "a job's name", job, sizeof job)) {
+    if (!api_query_known(c, names) || !api_query_job(c, job)) {
         return;
     }
     int rc = http1_query(c->head->query, "state", 0, state, sizeof state);
@@ -51,6 +51,10 @@ void api_callback_retry(struct api_call *c)
         ulid_parse(str_slice(str_of(c->param), 0, ULID_TEXT_LEN), &run) == 0 &&
         runs_entry_node(c->api->node, run, owner)) {
         api_proxy(c, owner);
+        return;
+    }
+    if (!api_tenant_sees(c, callbacks_job_of(c->api->node, str_of(c->param)))) {
+        api_fail(c, 404, "unknown_callback", "there is no call-back '%.60s' here", c->param);
         return;
     }
     callbacks_retry(c->api->node, str_of(c->param), api_answer_accepted, c);

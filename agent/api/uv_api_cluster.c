@@ -1,6 +1,6 @@
 /*
  * Questions that all nodes answer together: runs, nodes, caches, workers, call-backs, web hooks;
- * and status, which asks nobody.
+ * and status, which asks nobody. A tenant's status asks, too: the table has too few of its counts.
  *
  *   local answer ─> the same question to every member (Agent-Hop) ─> merged when all have answered,
  *                                                    or ASK_MS later with what there is
@@ -210,6 +210,8 @@ static void status_came(void *arg, const struct answer_error *error, struct str 
     struct api_call *c = arg;
     if (error != NULL || is_alone(c)) {
         api_answer_text(c, error, text);
+    } else if (c->tenant) {
+        scatter_begin(c, text, 0, status_merge);
     } else {
         scatter_fill(c, text, 0, fill_from_table, status_merge);
     }
@@ -217,7 +219,11 @@ static void status_came(void *arg, const struct answer_error *error, struct str 
 
 void api_status(struct api_call *c)
 {
-    node_status(c->api->node, status_came, c);
+    if (c->tenant) {
+        node_tenant_status(c->api->node, c->prefix, status_came, c);
+    } else {
+        node_status(c->api->node, status_came, c);
+    }
 }
 
 /* ---- nodes ---- */
@@ -230,13 +236,9 @@ static void nodes_merge(struct buf *out, const struct scatter *s, const struct a
 void api_node_list(struct api_call *c)
 {
     struct buf b = BUF_INIT(API_JSON_MAX);
-    struct json_w w;
-    json_w_init(&w, &b, false);
-    json_w_obj(&w);
-    json_kv_arr(&w, "nodes");
-    node_self_json(c->api->node, &w);
-    json_w_end(&w);
-    json_w_end(&w);
+    (void)buf_adds(&b, "{\"nodes\":[");
+    api_self_write(c, &b);
+    (void)buf_adds(&b, "]}");
     if (buf_error(&b) != 0 || is_alone(c)) {
         api_send_json(c, 200, &b);
     } else {
@@ -278,8 +280,8 @@ static void caches_send(struct api_call *c, struct str job, struct str name, boo
 void api_cache_list(struct api_call *c)
 {
     static const char *const names[] = { "job", NULL };
-    char job[STR_NAME_MAX + 1];
-    if (api_query_known(c, names) && api_query_text(c, "job", "a job's name", job, sizeof(job))) {
+    char job[RUN_JOB_CAP];
+    if (api_query_known(c, names) && api_query_job(c, job)) {
         caches_send(c, str_of(job), STR(""), false);
     }
 }

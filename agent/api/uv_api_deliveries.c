@@ -22,7 +22,7 @@ void api_delivery_list(struct api_call *c)
     size_t limit = 0;
     struct err e = { 0 };
 
-    if (!api_query_known(c, names) || !api_query_text(c, "job", "a job's name", job, sizeof job) ||
+    if (!api_query_known(c, names) || !api_query_job(c, job) ||
         !api_query_text(c, "hook", "a hook's name", hook, sizeof hook)) {
         return;
     }
@@ -47,16 +47,38 @@ static bool elsewhere(struct api_call *c)
     return true;
 }
 
+/* A delivery to somebody else's job is answered as one that does not exist. */
+static void found(void *arg, const struct answer_error *error, struct str text)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct api_call *c = arg;
+
+    if (error == NULL && c->tenant &&
+        (json_parse(text.p, text.n, NULL, &doc, NULL) != 0 ||
+         !api_tenant_sees(c, json_text(json_root(doc), "job")))) {
+        api_fail(c, 404, "unknown_delivery", "there is no such delivery here");
+    } else if (error == NULL && c->route->op == API_DELIVERY_AGAIN) {
+        triggers_redeliver(c->api->node, str_of(c->param), api_answer_hook, c);
+    } else {
+        api_answer_text(c, error, text);
+    }
+}
+
 void api_delivery_get(struct api_call *c)
 {
     if (!elsewhere(c)) {
-        triggers_delivery(c->api->node, str_of(c->param), api_answer_text, c);
+        triggers_delivery(c->api->node, str_of(c->param), found, c);
     }
 }
 
 void api_delivery_again(struct api_call *c)
 {
-    if (!elsewhere(c)) {
+    if (elsewhere(c)) {
+        return;
+    }
+    if (c->tenant) {
+        triggers_delivery(c->api->node, str_of(c->param), found, c);
+    } else {
         triggers_redeliver(c->api->node, str_of(c->param), api_answer_hook, c);
     }
 }

@@ -53,7 +53,7 @@ static bool feed_says(struct feed *f, const char *id, const char *type, struct s
 static bool feed_wants(const struct feed *f, const struct feed_event *ev)
 {
     return str_starts(str_of(ev->type), f->type) &&
-           (f->job[0] == '\0' || strcmp(f->job, ev->job) == 0);
+           run_filter_has_job(str_of(f->job), str_of(ev->job));
 }
 
 /* Something is new, or the client has read. */
@@ -157,7 +157,21 @@ static bool feed_query(struct api_call *c, struct feed *f, struct str *ret_last)
                  TYPE_MAX);
         return false;
     }
+    (void)api_tenant_jobs(f->call, f->job);
     return true;
+}
+
+/* One tenant leaves room for the readers of others. */
+static bool has_room(const struct api_call *c)
+{
+    unsigned own = 0;
+
+    LIST_EACH (l, &c->api->calls) {
+        const struct api_call *other = LIST_ITEM(l, struct api_call, link);
+        own +=
+            other->on_gone == feed_gone && other->tenant && strcmp(other->prefix, c->prefix) == 0;
+    }
+    return c->api->event_clients < API_EVENT_CLIENTS_MAX && own < API_TENANT_EVENT_CLIENTS_MAX;
 }
 
 void api_events(struct api_call *c)
@@ -171,7 +185,7 @@ void api_events(struct api_call *c)
         http_res_send_length(c->req, 200, "text/event-stream", 0);
         return;
     }
-    if (c->api->event_clients >= API_EVENT_CLIENTS_MAX) {
+    if (!has_room(c)) {
         api_fail(c, 503, "queue_full", "too many clients read events");
         return;
     }

@@ -1,5 +1,6 @@
 /* Job documents: list, read, put, delete. */
 #include "agent/api/api_internal.h"
+#include "common/mem.h"
 
 static void job_write(const struct api_call *c, struct json_w *w, const struct job *job)
 {
@@ -40,6 +41,10 @@ static void list_came(void *arg, const struct answer_error *error, const struct 
     json_w_obj(&w);
     json_kv_arr(&w, "jobs");
     for (size_t i = 0; i < jobs_len; i++) {
+        if (!api_tenant_sees(c, jobs[i]->name)) {
+            next = NULL; /* its own stand together, and are over */
+            break;
+        }
         job_write(c, &w, jobs[i]);
     }
     json_w_end(&w);
@@ -57,6 +62,8 @@ void api_job_list(struct api_call *c)
 {
     static const char *const names[] = { "limit", "after", NULL };
     char after[RUN_JOB_CAP];
+    char wanted[RUN_JOB_CAP] = "";
+    char before[RUN_JOB_CAP + 1];
     size_t limit = 0;
     struct err e;
     if (!api_query_known(c, names) ||
@@ -66,7 +73,9 @@ void api_job_list(struct api_call *c)
     if (api_query_limit(c->head->query, &limit, &e) != 0) {
         api_fail(c, 400, "bad_request", "%s", e.text);
     } else {
-        node_job_list(c->api->node, str_of(after), limit, list_came, c);
+        struct str from = run_filter_before_jobs(str_of(api_tenant_jobs(c, wanted)), before);
+        node_job_list(c->api->node, str_cmp(str_of(after), from) > 0 ? str_of(after) : from, limit,
+                      list_came, c);
     }
 }
 
@@ -128,6 +137,58 @@ static void put_came(void *arg, const struct answer_error *error, const struct j
     job_send(c, created ? 201 : 200, job);
 }
 
+/* Is the document sound, and one that this caller may apply? False: answered. */
+static bool document_ok(struct api_call *c, const struct answer_error *error, const struct job *job)
+{
+    struct job_problems problems;
+    struct answer_error refusal;
+    if (error == NULL && api_tenant_may_apply(c, job, &problems, &refusal)) {
+        return true;
+    }
+    api_fail_node(c, error != NULL ? error : &refusal);
+    return false;
+}
+
+/* A tenant's document, while it is being checked. */
+struct put {
+    uint32_t if_match;
+    size_t len;
+    char text[];
+};
+
+static void put_gone(struct api_call *c)
+{
+    mem_free(c->state);
+}
+
+static void put_checked(void *arg, const struct answer_error *error, const struct job *job,
+                        bool created, bool changed)
+{
+    struct api_call *c = arg;
+    const struct put *p = c->state;
+    if (document_ok(c, error, job)) {
+        node_job_put(c->api->node, str_of(c->param), (struct str){ p->text, p->len }, p->if_match,
+                     put_came, c);
+    }
+}
+
+static void put_for_tenant(struct api_call *c, struct str body, uint32_t if_match)
+{
+    struct put *p = mem_alloc(sizeof(*p) + body.n);
+    if (p == NULL) {
+        api_fail(c, 503, "queue_full", "out of memory");
+        return;
+    }
+    p->if_match = if_match;
+    p->len = body.n;
+    if (body.n != 0) {
+        memcpy(p->text, body.p, body.n);
+    }
+    c->state = p;
+    c->on_gone = put_gone;
+    node_job_check(c->api->node, str_of(c->param), body, put_checked, c);
+}
+
 static void put_body(void *arg, struct http_req *req, int status, struct str body)
 {
     struct api_call *c = arg;
@@ -140,7 +201,11 @@ static void put_body(void *arg, struct http_req *req, int status, struct str bod
         api_fail(c, 400, "bad_request", "If-Match takes one revision, such as \"12\"");
         return;
     }
-    node_job_put(c->api->node, str_of(c->param), body, if_match, put_came, c);
+    if (c->tenant) {
+        put_for_tenant(c, body, if_match);
+    } else {
+        node_job_put(c->api->node, str_of(c->param), body, if_match, put_came, c);
+    }
 }
 
 void api_job_put(struct api_call *c)
@@ -153,8 +218,7 @@ static void check_came(void *arg, const struct answer_error *error, const struct
 {
     struct api_call *c = arg;
     struct buf b = BUF_INIT(API_JSON_MAX);
-    if (error != NULL) {
-        api_fail_node(c, error);
+    if (!document_ok(c, error, job)) {
         return;
     }
     struct json_w w;

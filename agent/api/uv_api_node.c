@@ -124,9 +124,7 @@ void api_metrics(struct api_call *c)
 static void self_send(struct api_call *c)
 {
     struct buf b = BUF_INIT(API_JSON_MAX);
-    struct json_w w;
-    json_w_init(&w, &b, false);
-    node_self_json(c->api->node, &w);
+    api_self_write(c, &b);
     api_send_json(c, 200, &b);
 }
 
@@ -253,9 +251,14 @@ void api_node_leave(struct api_call *c)
 
 /* -- images -- */
 
+static void images_came(void *arg, const struct answer_error *error, struct str text)
+{
+    api_tenant_answer(arg, error, text, api_tenant_show_images);
+}
+
 void api_image_list(struct api_call *c)
 {
-    supply_list(c->api->node, api_answer_text, c);
+    supply_list(c->api->node, images_came, c);
 }
 
 void api_image_delete(struct api_call *c)

@@ -6,6 +6,7 @@ void api_profile_list(struct api_call *c)
     struct buf b = BUF_INIT(API_JSON_MAX);
     struct json_w w;
     struct err e;
+    char wanted[RUN_JOB_CAP] = "";
     bool classes = false;
 
     if (api_query_flag(c->head->query, "classes", &classes, &e) != 0) {
@@ -13,7 +14,7 @@ void api_profile_list(struct api_call *c)
         return;
     }
     json_w_init(&w, &b, false);
-    learn_profiles_json(c->api->node, classes, &w);
+    learn_profiles_json(c->api->node, str_of(api_tenant_jobs(c, wanted)), classes, &w);
     api_send_json(c, 200, &b);
 }
 

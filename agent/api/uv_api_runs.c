@@ -79,6 +79,7 @@ bool api_runs_filter(struct api_call *c, struct run_filter *f)
     if (rc != 0) {
         api_fail(c, 400, "bad_request", "%s", e.text);
     }
+    (void)api_tenant_jobs(c, f->job);
     return rc == 0;
 }
 

@@ -33,6 +33,7 @@ struct submit {
     struct str key;               /* for idempotency; p == NULL: none */
     api_accepted_fn *on_accepted; /* of another operation, which answers; NULL: this file does */
     uint8_t hash[32];
+    char tenant_key[API_TENANT_KEY_CAP]; /* a tenant's key, as it is kept; "": none */
 };
 
 static void submit_gone(struct api_call *c)
@@ -172,7 +173,7 @@ static void submit_go(struct submit *s, struct str document, const char *spool_n
         .is_caller = !s->one_off && !c->applies,
         .spool_name = str_of(spool_name),
         .payload_bytes = bytes,
-        .idempotency_key = s->key,
+        .idempotency_key = s->tenant_key[0] != '\0' ? str_of(s->tenant_key) : s->key,
         .callback_url = http1_header(c->head, "X-Callback-Url"),
         .callback_secret = http1_header(c->head, "X-Callback-Secret"),
         .cause = { .run = s->parent,
@@ -183,6 +184,7 @@ static void submit_go(struct submit *s, struct str document, const char *spool_n
     };
     run_trace_read(http1_header(c->head, "traceparent"), http1_header(c->head, "tracestate"),
                    &n.cause.trace);
+    (void)str_copy(n.tenant, sizeof(n.tenant), str_of(c->tenant ? c->prefix : ""));
     memcpy(n.request_hash, hash, sizeof(n.request_hash));
     memcpy(s->hash, hash, sizeof(s->hash));
     if (s->on_accepted != NULL && s->key.p != NULL) {
@@ -397,13 +399,45 @@ static void parent_came(void *arg, const struct answer_error *error, const struc
 }
 
 /* Agent-Parent is a hint: a run that nobody knows, or that is not the token's, is passed over. */
-static void submit_begin(struct submit *s)
+static void parent_find(struct submit *s)
 {
     struct ulid parent;
     if (ulid_parse_any(http1_header(s->call->head, "Agent-Parent"), &parent) == 0) {
         runs_get_anywhere(s->call->api->node, parent, parent_came, s->call);
     } else {
         body_read(s);
+    }
+}
+
+/* The operator may have given a tenant's job more than the tenant could: another secret, a device.
+ * Of such a job's runs the tenant sets only what the document lets callers set. */
+static void tenant_job_came(void *arg, const struct answer_error *error, const struct job *job,
+                            bool created, bool changed)
+{
+    struct api_call *c = arg;
+    struct job_problems problems;
+    struct answer_error refusal;
+    if (error != NULL) {
+        api_fail_node(c, error);
+        return;
+    }
+    c->applies = api_tenant_may_apply(c, job, &problems, &refusal);
+    parent_find(c->state);
+}
+
+static void submit_begin(struct submit *s)
+{
+    struct api_call *c = s->call;
+    struct str secret = http1_header(c->head, "X-Callback-Secret");
+    if (c->tenant && secret.n != 0 && !str_starts(secret, c->prefix)) {
+        api_fail(c, 403, "forbidden", "X-Callback-Secret must begin with '%s'", c->prefix);
+    } else if (c->tenant && s->key.n != 0 &&
+               api_tenant_key(c->prefix, s->key, s->tenant_key) != 0) {
+        api_fail(c, 503, "queue_full", "out of memory");
+    } else if (c->tenant && c->applies && (s->spec != NULL || s->is_batch)) {
+        node_job_get(c->api->node, str_of(c->param), 0, tenant_job_came, c);
+    } else {
+        parent_find(s);
     }
 }
 

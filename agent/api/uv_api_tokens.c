@@ -196,7 +196,10 @@ static void create_written(void *arg, int status)
     token_scopes_write(&scopes, m->token.scopes);
     log_info("audit: '%s' from %s: made the token '%s' (%s%s%s)", http_req_user(c->req),
              http_req_peer(c->req), m->token.name, buf_cstr(&scopes),
-             m->token.prefix[0] != '\0' ? ", prefix " : "", m->token.prefix);
+             m->token.tenant              ? ", tenant "
+             : m->token.prefix[0] != '\0' ? ", prefix "
+                                          : "",
+             m->token.prefix);
     json_w_init(&w, &b, false);
     json_w_obj(&w);
     api_token_write(&w, &m->token, "cluster");
@@ -216,6 +219,28 @@ static int make_secret(struct made *m)
     (void)token_format(secret, m->text);
     mem_wipe(secret, sizeof(secret));
     return m->text[0] != '\0' ? token_hash(str_of(m->text), m->token.hash) : -ENOMEM;
+}
+
+/* False: answered. */
+static bool tenant_fits(struct api_call *c, const struct token *t)
+{
+    struct err e = { .code = 0 };
+    if (runs_feature_check(c->api->node, "tenants", GOSSIP_FEATURE_TENANTS, &e) != 0) {
+        api_fail(c, 409, "conflict", "%s; or make a token that is no tenant's (--no-tenant)",
+                 e.text);
+        return false;
+    }
+    for (size_t i = 0; i < token_table_len(c->api->tokens); i++) {
+        const struct token *other = token_table_at(c->api->tokens, i);
+        if (other->tenant && api_tenant_clash(other->prefix, t->prefix)) {
+            api_fail(
+                c, 409, "conflict",
+                "the prefixes '%s' and '%s' (of the token '%s') overlap: end prefixes with '-'",
+                t->prefix, other->prefix, other->name);
+            return false;
+        }
+    }
+    return true;
 }
 
 static void create_body(void *arg, struct http_req *req, int status, struct str body)
@@ -247,6 +272,9 @@ static void create_body(void *arg, struct http_req *req, int status, struct str 
                  "there is a token '%s' already, or the same one under "
                  "another name",
                  m->token.name);
+        return;
+    }
+    if (m->token.tenant && !tenant_fits(c, &m->token)) {
         return;
     }
     AUTO_BUF struct buf line = BUF_INIT(2048);

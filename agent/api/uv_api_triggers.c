@@ -200,6 +200,11 @@ static void sign_body(void *arg, struct http_req *req, int status, struct str bo
     if (!event_ok(c, status) || !hook_names(c, &job, &hook)) {
         return;
     }
+    const char *secret = triggers_hook_secret(c->api->node, job, hook);
+    if (secret[0] != '\0' && !api_tenant_sees(c, secret)) {
+        api_fail(c, 403, "forbidden", "the hook's secret is not one of this tenant's");
+        return;
+    }
     int rc = triggers_hook_sign(c->api->node, job, hook, body, &lines, &e);
     if (rc != 0) {
         api_fail(c, rc == -ENOENT ? 404 : 422, rc == -ENOENT ? "not_found" : "cannot_sign", "%s",
@@ -271,6 +276,7 @@ static int events_read(struct api_call *c, struct str body, struct trigger_cloud
 static void events_body(void *arg, struct http_req *req, int status, struct str body)
 {
     struct api_call *c = arg;
+    char wanted[RUN_JOB_CAP] = "";
     struct err e = { 0 };
 
     if (!event_ok(c, status)) {
@@ -285,7 +291,8 @@ static void events_body(void *arg, struct http_req *req, int status, struct str 
     if (n < 0) {
         api_fail(c, n == -ENOMEM ? 503 : 400, "bad_event", "%s", err_text(&e));
     } else {
-        triggers_event(c->api->node, events, (size_t)n, api_answer_accepted, c);
+        triggers_event(c->api->node, str_of(api_tenant_jobs(c, wanted)), events, (size_t)n,
+                       api_answer_accepted, c);
     }
     for (int i = 0; i < n; i++) {
         trigger_event_release(&events[i]);
@@ -349,7 +356,7 @@ void api_trigger_list(struct api_call *c)
     static const char *const names[] = { "job", NULL };
     char job[RUN_JOB_CAP];
 
-    if (api_query_known(c, names) && api_query_text(c, "job", "a job's name", job, sizeof job)) {
+    if (api_query_known(c, names) && api_query_job(c, job)) {
         triggers_list(c->api->node, str_of(job), api_answer_text, c);
     }
 }
@@ -462,7 +469,12 @@ void api_secret_delete(struct api_call *c)
     }
 }
 
+static void secrets_came(void *arg, const struct answer_error *error, struct str text)
+{
+    api_tenant_answer(arg, error, text, api_tenant_show_secrets);
+}
+
 void api_secret_list(struct api_call *c)
 {
-    cluster_secret_list(c->api->node, api_answer_text, c);
+    cluster_secret_list(c->api->node, secrets_came, c);
 }

@@ -15,13 +15,13 @@ void api_worker_list(struct api_call *c)
 {
     static const char *const names[] = { "job", "node", "all", NULL };
     AUTO_BUF struct buf own = BUF_INIT(API_JSON_MAX);
-    char job[STR_NAME_MAX + 1];
+    char job[RUN_JOB_CAP];
     char node[RUN_NODE_CAP];
     bool all = false;
     struct json_w w;
     struct err e;
 
-    if (!api_query_known(c, names) || !api_query_text(c, "job", "a job's name", job, sizeof job) ||
+    if (!api_query_known(c, names) || !api_query_job(c, job) ||
         !api_query_text(c, "node", "a node's name", node, sizeof node)) {
         return;
     }

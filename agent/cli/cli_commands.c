@@ -518,8 +518,9 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                         "submit: start, cancel and retry runs. apply: create, change and delete "
                         "jobs. push: push, pull and delete images. admin: everything, also drain, "
                         "prune and tokens. No other scope implies another: 'agent submit --wait' "
-                        "needs read and submit. With a prefix only what belongs to such jobs can "
-                        "be reached, so not the lists of everything, nor one-off runs.\n"
+                        "needs read and submit. A token with a prefix is a tenant's: it sees and "
+                        "uses the jobs, secrets, volumes and images whose names begin so, and no "
+                        "others. It starts no one-off runs.\n"
                         "Commands show the token in AGENT_TOKEN or in the file of --token-file; it "
                         "is never taken from a command line, where others can see it. Clients of "
                         "the registry log in with any user name and the token as the password.",

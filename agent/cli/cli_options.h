@@ -346,7 +346,8 @@ static const struct cli_example table_examples[] = {
 static const struct cli_option token_options[] = {
     { "name", 0, "NAME", false, "whose it is: shown in the audit's lines" },
     { "scope", 0, "SCOPE,...", false, "what it may do: read, submit, apply, push, admin" },
-    { "prefix", 0, "PREFIX", false, "only jobs and repositories whose names begin with PREFIX" },
+    { "prefix", 0, "PREFIX", false, "a tenant's: it has the names that begin with PREFIX" },
+    { "no-tenant", 0, NULL, false, "with --prefix: no lists, and documents may name any secret" },
     { "expires", 0, "TIME", false, "from now, such as 30d, or a time: 2027-01-31T00:00:00Z" },
     { "append", 0, "FILE", false,
       "new: add the token's line to FILE (auth.tokens_file), and print the token alone" },
@@ -355,6 +356,7 @@ static const struct cli_example token_examples[] = {
     { "agent token create --name ci --scope submit,push --expires 90d", "for a build machine" },
     { "agent token new --name root --scope admin --append /etc/agent/tokens",
       "the first one, in auth.tokens_file" },
+    { "agent token create --name shop --scope read,submit,apply,push --prefix shop-", "a tenant" },
     { "agent token revoke ci", "it is good for nothing any more" },
     { "AGENT_TOKEN=agt_... agent status", "show it to a node; --token-file FILE does so too" },
     { "skopeo copy --dest-creds x:$AGENT_TOKEN oci:img docker://HOST:7575/team/img:1",

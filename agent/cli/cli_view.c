@@ -922,12 +922,17 @@ static void status_line(struct cli_view *v, const struct json *status)
     (void)buf_addf(v->out, "%scluster%s  %.0f node%s, version ", cli_colour_on(CLI_BOLD, v->colour),
                    cli_colour_off(v->colour), nodes, nodes == 1 ? "" : "s");
     cli_text_safe(v->out, cli_json_str(cluster, "version"));
-    (void)buf_addf(v->out,
-                   "; %.0f queued, %.0f running, %.0f succeeded, %.0f failed; %.0f image%s, ",
+    (void)buf_addf(v->out, "; %.0f queued, %.0f running, %.0f succeeded, %.0f failed",
                    cli_json_num(runs, "queued"), cli_json_num(runs, "running"),
-                   cli_json_num(runs, "succeeded"), failures_of(runs),
-                   cli_json_num(images, "count"), cli_json_num(images, "count") == 1 ? "" : "s");
-    cli_text_bytes(v->out, cli_json_num(images, "bytes"));
+                   cli_json_num(runs, "succeeded"), failures_of(runs));
+    if (!cli_json_null(cluster, "tenant")) {
+        (void)buf_adds(v->out, " of the tenant ");
+        cli_text_safe(v->out, cli_json_str(cluster, "tenant"));
+    } else {
+        (void)buf_addf(v->out, "; %.0f image%s, ", cli_json_num(images, "count"),
+                       cli_json_num(images, "count") == 1 ? "" : "s");
+        cli_text_bytes(v->out, cli_json_num(images, "bytes"));
+    }
     (void)buf_addc(v->out, '\n');
 }
 

@@ -58,6 +58,10 @@ static int fields_parse(const struct cli_args *a, int64_t now_us, struct token *
     if (prefix != NULL && (t->scopes & TOKEN_ADMIN) != 0) {
         return err_say(e, -EINVAL, "--prefix: admin reaches everything, it takes no prefix");
     }
+    t->tenant = prefix != NULL && !cli_args_has(a, "no-tenant");
+    if (t->tenant && strlen(prefix) > TOKEN_TENANT_MAX) {
+        return err_say(e, -EINVAL, "--prefix: a tenant's has at most %d bytes", TOKEN_TENANT_MAX);
+    }
     (void)str_copy(t->prefix, sizeof(t->prefix), str_of(prefix));
     return expires != NULL ? expiry_parse(expires, now_us, &t->expires_us, e) : 0;
 }
@@ -145,7 +149,7 @@ static int token_new(struct cli_ctx *ctx)
 /* ---- the cluster's tokens ---- */
 
 /* The secret is made here: the node, and whoever may listen, sees its hash. */
-static void document_of(const struct token *t, struct buf *out)
+static void document_of(const struct token *t, bool with_tenant, struct buf *out)
 {
     AUTO_BUF struct buf scopes = BUF_INIT(256);
     char hex[2 * TOKEN_HASH_BYTES + 1];
@@ -158,11 +162,22 @@ static void document_of(const struct token *t, struct buf *out)
     json_kv_cstr(&w, "name", t->name);
     json_kv_str(&w, "scopes", buf_str(&scopes));
     json_kv_cstr(&w, "prefix", t->prefix);
+    if (with_tenant) {
+        json_kv_bool(&w, "tenant", t->tenant);
+    }
     if (t->expires_us != 0) {
         json_kv_cstr(&w, "expires", time_format(t->expires_us, time));
     }
     json_kv_cstr(&w, "sha256", hex);
     json_w_end(&w);
+}
+
+static bool knows_tenants(struct cli_ctx *ctx)
+{
+    AUTO_JSON struct json_doc *me = NULL;
+    int status = 0;
+    int rc = cli_call(ctx, "GET", "/v1/me", STR(""), &me, &status, NULL);
+    return rc == 0 ? json_get(json_root(me), "tenant") != NULL : status != 404;
 }
 
 static int token_create(struct cli_ctx *ctx)
@@ -177,7 +192,9 @@ static int token_create(struct cli_ctx *ctx)
     if (secret_make(&t, text) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "out of memory");
     }
-    document_of(&t, &body);
+    /* A node that knows no tenants refuses the member, where it would make a token that may more.
+     */
+    document_of(&t, t.tenant || (t.prefix[0] != '\0' && knows_tenants(ctx)), &body);
     int rc = cli_call(ctx, "POST", "/v1/tokens", buf_str(&body), NULL, NULL, &e);
     if (rc != 0) {
         mem_wipe(text, sizeof(text));
@@ -213,7 +230,11 @@ static void row_of(struct cli_table *t, const struct json *token, int64_t now_us
     }
     cli_table_cell(t, CLI_PLAIN, buf_str(&cell));
     struct str prefix = cli_json_str(token, "prefix");
-    cli_table_cell(t, CLI_PLAIN, prefix.n > 0 ? prefix : STR("-"));
+    bool tenant = false;
+    (void)json_bool(json_get(token, "tenant"), &tenant);
+    buf_reset(&cell);
+    (void)buf_addf(&cell, "%.*s%s", STR_ARG(prefix), tenant ? " (tenant)" : "");
+    cli_table_cell(t, CLI_PLAIN, prefix.n > 0 ? buf_str(&cell) : STR("-"));
     if (expires == 0) {
         cli_table_cell(t, CLI_PLAIN, STR("never"));
     } else if (expires <= now_us) {

@@ -5,6 +5,7 @@
 #include "agent/base/uv_feed.h"
 #include "agent/cluster/rows.h"
 #include "agent/executor/uv_executor_internal.h"
+#include "agent/jobs/run_filter.h"
 #include "agent/routing/savings.h"
 #include "agent/routing/size.h"
 #include "common/insist.h"
@@ -364,10 +365,11 @@ void learn_savings(const struct node *n, struct route_savings *ret)
     route_savings_of(learn_model(n), &fleet, ret);
 }
 
-void learn_profiles_json(struct node *n, bool classes, struct json_w *w)
+void learn_profiles_json(struct node *n, struct str wanted, bool classes, struct json_w *w)
 {
     struct route_brands brands = { .len = 0 };
-    struct str name = { "", 0 };
+    char before[RUN_JOB_CAP + 1];
+    struct str name = run_filter_before_jobs(wanted, before);
     struct route_totals *t = mem_zalloc(sizeof *t);
     uint32_t revision;
 
@@ -378,7 +380,8 @@ void learn_profiles_json(struct node *n, bool classes, struct json_w *w)
     json_kv_arr(w, "profiles");
     for (size_t i = 0;
          t != NULL && i < LEARN_SHOWN_MAX && route_learn_next(learn_model(n), name, &name); i++) {
-        if (!route_learn_revision(learn_model(n), name, &revision) ||
+        if (!run_filter_has_job(wanted, name) ||
+            !route_learn_revision(learn_model(n), name, &revision) ||
             !route_learn_totals(learn_model(n), name, revision, t)) {
             continue;
         }

@@ -23,7 +23,7 @@ void learn_profile(struct node *n, const struct job *job, struct str payload, st
                    struct run *run);
 /* {"profiles": […], "health": …}, and all that is known of one job (false, and nothing written: no
  * run of it ended yet, anywhere). */
-void learn_profiles_json(struct node *n, bool classes, struct json_w *w);
+void learn_profiles_json(struct node *n, struct str wanted, bool classes, struct json_w *w);
 bool learn_profile_json(struct node *n, struct str job, struct json_w *w);
 /* What placement has saved on the nodes that live now. */
 struct route_savings;

@@ -2,6 +2,7 @@
 #include <errno.h>
 
 #include "agent/executor/uv_workers_internal.h"
+#include "agent/jobs/run_filter.h"
 #include "agent/routing/data.h"
 #include "common/sys/sys.h"
 
@@ -118,13 +119,13 @@ void executor_workers_json(struct node *n, struct str job, bool ended, struct js
     const struct executor_worker_facts *f;
 
     for (size_t i = 0; ended && (f = ended_at(workers_of(n), i)) != NULL; i++) {
-        if (job.n == 0 || str_eqs(job, f->job)) {
+        if (run_filter_has_job(job, str_of(f->job))) {
             w_worker(n, NULL, f, w);
         }
     }
     LIST_EACH (pos, &workers_of(n)->live) {
         struct executor_worker *one = LIST_ITEM(pos, struct executor_worker, link);
-        if (job.n == 0 || str_eqs(job, one->facts.job)) {
+        if (run_filter_has_job(job, str_of(one->facts.job))) {
             w_worker(n, one, &one->facts, w);
         }
     }

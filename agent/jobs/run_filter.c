@@ -156,3 +156,23 @@ int run_filter_set(struct run_filter *f, const char *name, struct str value, int
     }
     return ok ? 0 : err_say(e, -EINVAL, "query parameter '%s' is not %s", name, wanted);
 }
+
+bool run_filter_has_job(struct str wanted, struct str job)
+{
+    if (str_ends(wanted, "*")) {
+        return str_eq(str_slice(wanted, 0, wanted.n - 1), str_slice(job, 0, wanted.n - 1));
+    }
+    return wanted.n == 0 || str_eq(wanted, job);
+}
+
+struct str run_filter_before_jobs(struct str wanted, char dst[RUN_JOB_CAP + 1])
+{
+    wanted.n -= str_ends(wanted, "*") ? 1 : 0;
+    if (wanted.n == 0 || str_copy(dst, RUN_JOB_CAP, wanted) != 0) {
+        return STR("");
+    }
+    dst[wanted.n - 1]--;
+    dst[wanted.n] = '~'; /* it comes after every character of a name */
+    dst[wanted.n + 1] = '\0';
+    return str_of(dst);
+}

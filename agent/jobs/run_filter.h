@@ -18,10 +18,10 @@ enum run_filter_batched {
 
 /* An empty text, a zero id and an empty set ask for nothing. */
 struct run_filter {
-    char job[RUN_JOB_CAP];
-    uint32_t states;    /* BIT(RUN_…) */
-    struct ulid from;   /* the lowest id */
-    struct ulid before; /* ids are below it */
+    char job[RUN_JOB_CAP]; /* as run_filter_has_job() wants it */
+    uint32_t states;       /* BIT(RUN_…) */
+    struct ulid from;      /* the lowest id */
+    struct ulid before;    /* ids are below it */
     enum run_filter_batched batched;
     struct ulid batch;
     struct ulid parent; /* the run that caused them */
@@ -36,6 +36,12 @@ struct run_filter {
     struct ulid after; /* the last id of the page before */
     size_t limit;
 };
+
+/* Is this job among the wanted ones? Those are all (empty), one by its name, or all whose names
+ * begin with PREFIX ("PREFIX*"). */
+bool run_filter_has_job(struct str wanted, struct str job);
+/* The text that a list of jobs by name has to begin after, so that the wanted ones come first. */
+struct str run_filter_before_jobs(struct str wanted, char dst[RUN_JOB_CAP + 1]);
 
 /* What run_filter_set() takes, for a list of names. */
 #define RUN_FILTER_NAMES \

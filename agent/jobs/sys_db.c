@@ -145,8 +145,8 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_JOB_OLD] = "DELETE FROM job WHERE deleted > 0 AND deleted < ? AND NOT EXISTS"
                        " (SELECT 1 FROM job_revision d WHERE d.name = job.name)",
     [JOB_ST_STATS_ALL] = "SELECT state, sum(n) FROM run_count GROUP BY state",
-    [JOB_ST_STATS_JOBS] = "SELECT job, max(last) AS newest FROM run_count GROUP BY job"
-                          " HAVING sum(n) > 0 ORDER BY newest DESC, job LIMIT ?",
+    [JOB_ST_STATS_JOBS] = "SELECT job, max(last) AS newest FROM run_count WHERE job GLOB ?"
+                          " GROUP BY job HAVING sum(n) > 0 ORDER BY newest DESC, job LIMIT ?",
     [JOB_ST_STATS_JOB] = "SELECT state, sum(n) FROM run_count WHERE job = ? GROUP BY state",
     [JOB_ST_JOBS_COUNT] = "SELECT count(*) FROM job WHERE deleted = 0",
     [JOB_ST_COUNT_EMPTY] = "DELETE FROM run_count WHERE n = 0",

@@ -57,10 +57,16 @@ static void insert(const struct search *s, const struct run *run)
 
 /* ---- by the records' indexes ---- */
 
+static bool is_by_prefix(const struct run_filter *f)
+{
+    return str_ends(str_of(f->job), "*");
+}
+
 static bool needs_cards(const struct run_filter *f)
 {
     return f->node[0] != '\0' || f->reason[0] != '\0' || f->trigger[0] != '\0' ||
-           f->labels_len != 0 || !ulid_is_zero(f->parent) || f->batched == RUN_FILTER_BATCHES;
+           f->labels_len != 0 || !ulid_is_zero(f->parent) || f->batched == RUN_FILTER_BATCHES ||
+           is_by_prefix(f);
 }
 
 /* One index scan per state, merged as they are read: SQLite walks no row that does not match. */
@@ -164,7 +170,7 @@ static struct sys_sqlite_use cards_of(const struct search *s, uint32_t owner,
     id_term(&t, "id >= ?", &f->from);
     id_term(&t, "parent = ?", &f->parent);
     id_term(&t, "batch = ?", &f->batch);
-    text_term(&t, "job = ?", f->job);
+    text_term(&t, is_by_prefix(f) ? "job GLOB ?" : "job = ?", f->job);
     text_term(&t, "node = ?", f->node);
     text_term(&t, "reason = ?", f->reason);
     text_term(&t, "? IN (kind, name)", f->trigger);

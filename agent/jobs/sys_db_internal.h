@@ -254,7 +254,7 @@ int job_db_list_jobs(struct job_db *db, struct str after, size_t limit, struct j
 int job_db_delete_job(struct job_db *db, struct str name, uint32_t if_match);
 int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention *keep,
                   struct job_store_gone *gone, size_t limit, size_t *ret_n, bool *ret_more);
-int job_db_stats(struct job_db *db, size_t jobs_max, struct job_store_stats *stats,
-                 struct job_store_job_stats *jobs, size_t *ret_n);
+int job_db_stats(struct job_db *db, struct str wanted, size_t jobs_max,
+                 struct job_store_stats *stats, struct job_store_job_stats *jobs, size_t *ret_n);
 
 #endif

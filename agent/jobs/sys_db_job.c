@@ -378,12 +378,13 @@ static void read_states(struct sys_sqlite_use *u, uint64_t by_state[RUN_STATE_CO
     }
 }
 
-static int stats_jobs(struct job_db *db, size_t jobs_max, struct job_store_job_stats *jobs,
-                      size_t *ret_n)
+static int stats_jobs(struct job_db *db, struct str wanted, size_t jobs_max,
+                      struct job_store_job_stats *jobs, size_t *ret_n)
 {
     size_t n = 0;
 
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_STATS_JOBS);
+    sys_sqlite_bind_text(&u, wanted.n != 0 ? wanted : STR("*"));
     sys_sqlite_bind_i64(&u, (int64_t)jobs_max);
     while (n < jobs_max && sys_sqlite_row(&u)) {
         memset(&jobs[n], 0, sizeof jobs[n]);
@@ -402,8 +403,8 @@ static int stats_jobs(struct job_db *db, size_t jobs_max, struct job_store_job_s
     return r;
 }
 
-int job_db_stats(struct job_db *db, size_t jobs_max, struct job_store_stats *stats,
-                 struct job_store_job_stats *jobs, size_t *ret_n)
+int job_db_stats(struct job_db *db, struct str wanted, size_t jobs_max,
+                 struct job_store_stats *stats, struct job_store_job_stats *jobs, size_t *ret_n)
 {
     int64_t kept = 0;
 
@@ -424,5 +425,5 @@ int job_db_stats(struct job_db *db, size_t jobs_max, struct job_store_stats *sta
         r = sys_sqlite_end(&u);
     }
     stats->file_bytes = job_db_file_bytes(db);
-    return r != 0 ? r : stats_jobs(db, jobs_max, jobs, ret_n);
+    return r != 0 ? r : stats_jobs(db, wanted, jobs_max, jobs, ret_n);
 }

@@ -278,6 +278,9 @@ struct job_store_job_stats {
 typedef void job_store_stats_fn(void *arg, int status, const struct job_store_stats *stats,
                                 const struct job_store_job_stats *jobs, size_t jobs_n);
 int job_store_stats(struct job_store *s, size_t jobs_max, job_store_stats_fn *fn, void *arg);
+/* The same, and `jobs` has only the wanted ones (run_filter_has_job()). */
+int job_store_stats_of(struct job_store *s, struct str wanted, size_t jobs_max,
+                       job_store_stats_fn *fn, void *arg);
 
 struct job_store_counters {
     uint64_t commits;

@@ -527,7 +527,7 @@ int job_store_retain(struct job_store *s, int64_t now_us, job_store_gone_fn *fn,
 
 static int stats_work(struct job_db *db, struct store_request *q)
 {
-    return job_db_stats(db, q->limit, &q->stats, q->job_stats, &q->n);
+    return job_db_stats(db, name_of(q), q->limit, &q->stats, q->job_stats, &q->n);
 }
 
 static void stats_done(struct job_store *s, struct store_request *q)
@@ -539,6 +539,12 @@ static void stats_done(struct job_store *s, struct store_request *q)
 
 int job_store_stats(struct job_store *s, size_t jobs_max, job_store_stats_fn *fn, void *arg)
 {
+    return job_store_stats_of(s, STR(""), jobs_max, fn, arg);
+}
+
+int job_store_stats_of(struct job_store *s, struct str wanted, size_t jobs_max,
+                       job_store_stats_fn *fn, void *arg)
+{
     struct store_request *q = job_store_request_new(stats_work, stats_done, arg);
     size_t limit = jobs_max < STORE_STATS_JOBS_MAX ? jobs_max : STORE_STATS_JOBS_MAX;
 
@@ -546,6 +552,7 @@ int job_store_stats(struct job_store *s, size_t jobs_max, job_store_stats_fn *fn
         return no_memory(q);
     }
     q->limit = limit;
+    set_name(q, wanted);
     q->fn.stats = fn;
     return send_read(s, q);
 }

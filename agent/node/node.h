@@ -68,6 +68,8 @@ const char *node_member_address(const struct member *m, char dst[NODE_ADDRESS_CA
 
 void node_self_json(struct node *n, struct json_w *w);           /* Node */
 void node_status(struct node *n, answer_text_fn *fn, void *arg); /* Status */
+/* A Status that counts only the jobs whose names begin with the prefix. */
+void node_tenant_status(struct node *n, const char *prefix, answer_text_fn *fn, void *arg);
 /* Appends {"caches": […]}: this node's of that job and that name, where empty means any. With
  * `forget`, which needs a job, no later run finds them. -ENOMEM; -Exxx: the launcher is not there.
  */

@@ -163,7 +163,7 @@ int node_caches(struct node *n, struct str job, struct str name, bool forget, st
     json_w_obj(&w);
     json_kv_arr(&w, "caches");
     for (const struct json *c = json_first(json_root(doc), "caches"); c != NULL; c = c->next) {
-        if ((job.n == 0 || str_eqs(job, json_text(c, "job"))) &&
+        if (run_filter_has_job(job, str_of(json_text(c, "job"))) &&
             (name.n == 0 || str_eqs(name, json_text(c, "name")))) {
             cache_write(&w, n->settings.node.name, c);
         }
@@ -175,15 +175,28 @@ int node_caches(struct node *n, struct str job, struct str name, bool forget, st
 
 /* ---- Status ---- */
 
+/* What a Status needs from one step to the next. */
+struct counts {
+    char wanted[RUN_JOB_CAP]; /* a tenant's jobs, as run_filter_has_job() wants it; "": all */
+    size_t n;
+    struct job_store_job_stats v[STATUS_JOBS_MAX];
+};
+
 static void finish(struct query *q)
 {
+    const struct counts *c = q->state;
     struct node *n = q->node;
     struct json_w *w = &q->json;
     struct row_told t = { .images = 0 };
 
-    node_told_set_images(&t, n);
-    row_told_show_images(w, &t);
-    warnings_write(n, w);
+    if (c->wanted[0] == '\0') {
+        node_told_set_images(&t, n);
+        row_told_show_images(w, &t);
+        warnings_write(n, w);
+    } else {
+        json_kv_arr(w, "warnings");
+        json_w_end(w);
+    }
     json_w_end(w);
     query_answer(q);
 }
@@ -212,11 +225,6 @@ static void job_write(struct json_w *w, const char *name, const struct job *job,
     row_job_show(w, str_of(name), job, stats->by_state, stats->last_us);
 }
 
-struct counts {
-    size_t n;
-    struct job_store_job_stats v[];
-};
-
 static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t n, bool more)
 {
     struct query *q = arg;
@@ -227,8 +235,11 @@ static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t
         .limit = STATUS_FAILURES_MAX,
     };
 
+    memcpy(filter.job, c->wanted, sizeof filter.job);
     json_kv_arr(w, "jobs");
-    for (size_t i = 0; status == 0 && i < n; i++) {
+    for (size_t i = 0;
+         status == 0 && i < n && run_filter_has_job(str_of(c->wanted), str_of(jobs[i]->name));
+         i++) {
         struct job_store_job_stats *stats = NULL;
         for (size_t k = 0; k < c->n && stats == NULL; k++) {
             stats = strcmp(c->v[k].job, jobs[i]->name) == 0 ? &c->v[k] : NULL;
@@ -245,34 +256,60 @@ static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t
     base_asked(job_store_find(q->node->store, &filter, NULL, on_failures, q));
 }
 
+/* A tenant is not told what the store holds as a whole. */
+static void tenant_runs_write(struct json_w *w, const struct job_store_job_stats *jobs, size_t n)
+{
+    json_kv_obj(w, "runs");
+    for (unsigned s = 0; s < RUN_STATE_COUNT; s++) {
+        uint64_t sum = 0;
+        for (size_t i = 0; i < n; i++) {
+            sum += jobs[i].by_state[s];
+        }
+        json_kv_u64(w, run_state_name((enum run_state)s), sum);
+    }
+    json_w_end(w);
+}
+
 static void on_stats(void *arg, int status, const struct job_store_stats *stats,
                      const struct job_store_job_stats *jobs, size_t jobs_n)
 {
     struct query *q = arg;
     struct json_w *w = &q->json;
+    struct counts *c = q->state;
     struct row_told t = { .runs = 0 };
+    char before[RUN_JOB_CAP + 1];
     static const struct job_store_stats none;
 
     if (status != 0) {
         stats = &none;
         jobs_n = 0;
     }
-    struct counts *c = base_new(sizeof(*c) + jobs_n * sizeof(c->v[0]), "the counts of jobs");
-    c->n = jobs_n;
-    if (jobs_n != 0) {
-        memcpy(c->v, jobs, jobs_n * sizeof(c->v[0]));
+    for (; c->n < jobs_n && c->n < STATUS_JOBS_MAX; c->n++) {
+        c->v[c->n] = jobs[c->n];
     }
-    q->state = c;
-    node_told_set_store(&t, stats);
-    row_told_show_runs(w, &t);
-    base_asked(job_store_list_jobs(q->node->store, STR(""), STATUS_JOBS_MAX, on_jobs, q));
+    if (c->wanted[0] == '\0') {
+        node_told_set_store(&t, stats);
+        row_told_show_runs(w, &t);
+    } else {
+        tenant_runs_write(w, jobs, jobs_n);
+    }
+    base_asked(job_store_list_jobs(q->node->store,
+                                   run_filter_before_jobs(str_of(c->wanted), before),
+                                   STATUS_JOBS_MAX, on_jobs, q));
 }
 
 void node_status(struct node *n, answer_text_fn *fn, void *arg)
 {
+    node_tenant_status(n, "", fn, arg);
+}
+
+void node_tenant_status(struct node *n, const char *prefix, answer_text_fn *fn, void *arg)
+{
     struct query *q = query_new(n, fn, arg);
+    struct counts *c = base_new(sizeof *c, "the counts of jobs");
     struct route_savings savings;
 
+    q->state = c;
     json_w_init(&q->json, &q->text, false);
     json_w_obj(&q->json);
     json_kv_obj(&q->json, "cluster");
@@ -280,16 +317,23 @@ void node_status(struct node *n, answer_text_fn *fn, void *arg)
     json_kv_cstr(&q->json, "version", version_number);
     json_kv_cstr(&q->json, "revision", version_revision);
     json_kv_bool(&q->json, "insecure", n->settings.auth.insecure);
-    learn_savings(n, &savings);
-    json_w_key(&q->json, "savings");
-    route_savings_to_json(&savings, &q->json);
+    if (prefix[0] == '\0') {
+        learn_savings(n, &savings);
+        json_w_key(&q->json, "savings");
+        route_savings_to_json(&savings, &q->json);
+    } else {
+        (void)snprintf(c->wanted, sizeof c->wanted, "%.62s*", prefix);
+        json_kv_cstr(&q->json, "tenant", prefix);
+    }
     json_w_end(&q->json);
     json_kv_arr(&q->json, "nodes");
     json_w_obj(&q->json);
     brief_write(n, &q->json);
     json_w_end(&q->json);
     json_w_end(&q->json);
-    base_asked(job_store_stats(n->store, STATUS_JOBS_MAX, on_stats, q));
+    base_asked(job_store_stats_of(n->store, str_of(c->wanted),
+                                  prefix[0] == '\0' ? STATUS_JOBS_MAX : JOB_STORE_LIST_MAX,
+                                  on_stats, q));
 }
 
 /* ---- metrics ---- */

@@ -266,6 +266,11 @@ static void on_taken(struct loop_work *w, int status)
         taking_free(t);
         return;
     }
+    if (t->status == 0 && t->rules.then[0] != '\0' &&
+        !str_starts(str_of(t->rules.then), s->tenant)) {
+        t->status = err_say(&t->why, -EPERM, "batch.then: the job '%s' must begin with '%s'",
+                            t->rules.then, s->tenant);
+    }
     if (t->status != 0) {
         bool large = t->status == -EFBIG;
         bool ours = t->status == -ENOMEM || t->status == -EIO;

@@ -45,6 +45,7 @@ struct runs_submit {
     /* Of the request: a job's profile_key may name one. Not all callers have them. */
     const struct http1_header *headers;
     size_t headers_len;
+    char tenant[RUN_JOB_CAP];   /* the job that a batch starts at its end must begin so */
     uint32_t batch_len;         /* its payload is that of a batch of so many runs; 0: it is none */
     uint32_t batch_concurrency; /* of those at a time; 0: as many as the job may have */
     uint8_t request_hash[32]; /* SHA-256 over method, target and body: tells a repeated request from

@@ -66,7 +66,7 @@ void triggers_list(struct node *n, struct str job, answer_text_fn *fn, void *arg
         base_out_of_memory("a list of triggers");
     }
     while ((x = map_next(jobs, &pos)) != NULL) {
-        if (job.n == 0 || str_eqs(job, x->name)) {
+        if (run_filter_has_job(job, str_of(x->name))) {
             sorted[len++] = x;
         }
     }

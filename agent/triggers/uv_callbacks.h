@@ -59,7 +59,8 @@ void callbacks_metrics(struct node *n, struct buf *out);
 void callbacks_list(struct node *n, struct str job, struct str state, size_t limit,
                     answer_text_fn *fn, void *arg);
 bool callbacks_is_here(const struct node *n, struct str id);
-bool callbacks_state_ok(struct str state); /* "waiting", "delivered", … */
+const char *callbacks_job_of(const struct node *n, struct str id); /* "": of none, or not here */
+bool callbacks_state_ok(struct str state);                         /* "waiting", "delivered", … */
 /* Sends it now, whatever became of it, with all its tries before it. Answers with it.
  * ANSWER_CONFLICT: it is being sent. */
 void callbacks_retry(struct node *n, struct str id, answer_text_fn *fn, void *arg);

@@ -253,7 +253,7 @@ void callbacks_list(struct node *n, struct str job, struct str state, size_t lim
         base_out_of_memory("a list of call-backs");
     }
     while ((d = map_next(&c->ids, &pos)) != NULL) {
-        if ((job.n == 0 || str_eqs(job, d->job)) &&
+        if (run_filter_has_job(job, str_of(d->job)) &&
             (state.n == 0 || str_eqs(state, callbacks_delivery_states[d->state]))) {
             found[len++] = d;
         }
@@ -275,6 +275,13 @@ void callbacks_list(struct node *n, struct str job, struct str state, size_t lim
 bool callbacks_is_here(const struct node *n, struct str id)
 {
     return map_get(&n->callbacks->ids, id) != NULL;
+}
+
+const char *callbacks_job_of(const struct node *n, struct str id)
+{
+    const struct callbacks_delivery *d = map_get(&n->callbacks->ids, id);
+
+    return d != NULL ? d->job : "";
 }
 
 bool callbacks_state_ok(struct str state)

@@ -543,6 +543,13 @@ void triggers_redeliver(struct node *n, struct str id, answer_run_fn *fn, void *
     triggers_deliveries_again(own(n)->deliveries, id, again, fn, arg);
 }
 
+const char *triggers_hook_secret(const struct node *n, struct str job, struct str hook)
+{
+    const struct trigger_hook *h = hook_find(n, job, hook);
+
+    return h != NULL ? h->secret : "";
+}
+
 int triggers_hook_sign(struct node *n, struct str job, struct str hook, struct str body,
                        struct buf *ret_headers, struct err *e)
 {
@@ -646,6 +653,7 @@ struct events {
     size_t matched; /* those beyond EVENT_RUNS_MAX, too */
     size_t runs;
     const struct trigger_cloudevent *now; /* while it is matched */
+    struct str wanted;                    /* the jobs that may hear of it, for as long */
     struct json_w w;
     struct buf ignored; /* an array of those whose condition did not hold, in JSON */
     struct json_w ignored_w;
@@ -764,8 +772,8 @@ static void event_meets(struct events *x, const struct trigger_group *g)
     LIST_EACH (l, &g->refs) {
         const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
         const struct trigger_event *t = &r->entry->set->events[r->i];
-        if (t->common.paused || !trigger_event_matches(t, x->now) ||
-            !event_wanted(x, r->entry->name, t)) {
+        if (t->common.paused || !run_filter_has_job(x->wanted, str_of(r->entry->name)) ||
+            !trigger_event_matches(t, x->now) || !event_wanted(x, r->entry->name, t)) {
             continue;
         }
         x->matched++;
@@ -792,8 +800,8 @@ static void event_look(struct events *x)
     }
 }
 
-void triggers_event(struct node *n, const struct trigger_cloudevent *events, size_t events_len,
-                    answer_text_fn *fn, void *arg)
+void triggers_event(struct node *n, struct str wanted, const struct trigger_cloudevent *events,
+                    size_t events_len, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
 
@@ -804,6 +812,7 @@ void triggers_event(struct node *n, const struct trigger_cloudevent *events, siz
     struct events *x = base_new(sizeof *x, "events");
     x->node = n;
     x->query = q;
+    x->wanted = wanted;
     list_init(&x->link);
     list_push_back(n->triggers->own[TRIGGER_EVENTS], &x->link);
     json_w_init(&x->w, &q->text, false);

@@ -35,6 +35,18 @@ static int set_of(const struct job *job, struct trigger_set **ret,
     return trigger_set_parse(triggers_kinds, json_root(doc), str_of(job->name), ret, problems);
 }
 
+int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *e)
+{
+    struct trigger_problems problems = { .n = 0 };
+
+    if (job->triggers == NULL) {
+        *ret = NULL;
+        return 0;
+    }
+    int rc = set_of(job, ret, &problems);
+    return rc == 0 ? 0 : err_set(e, rc, "read the triggers");
+}
+
 /* Adds them to the set of the same document. */
 static int options_of(const struct job *job, struct trigger_set *set,
                       struct trigger_problems *problems)

@@ -29,6 +29,8 @@ void triggers_free(struct node *n);
  * circle? Schedules are then in the form that every release reads. 0, -EINVAL with a problem for
  * each (as far as they fit) and the first in e, -ENOMEM. */
 int triggers_check(struct node *n, struct job *job, struct job_problems *problems, struct err *e);
+/* The triggers of a document, with one reference; NULL: it has none. -EINVAL, -ENOMEM. */
+int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *e);
 /* A job's newest revision is in force; it is gone. */
 void triggers_job(struct node *n, const struct job *job);
 void triggers_drop(struct node *n, struct str name);
@@ -83,6 +85,8 @@ uint64_t triggers_hook_reply_ms(const struct node *n, struct str job, struct str
 void triggers_hook_too_large(struct node *n, const struct triggers_hook_call *call);
 /* Is there such a hook, and is the token its secret? For handshakes that have no signature. */
 bool triggers_hook_token(struct node *n, struct str job, struct str hook, struct str token);
+/* The name of the secret that it is verified with; "": it has none, or does not exist. */
+const char *triggers_hook_secret(const struct node *n, struct str job, struct str hook);
 /* The headers that the sender of this hook would send with the body. -ENOENT: no such hook, or
  * secret. */
 int triggers_hook_sign(struct node *n, struct str job, struct str hook, struct str body,
@@ -96,9 +100,10 @@ void triggers_delivery(struct node *n, struct str id, answer_text_fn *fn, void *
 /* As if it came once more now: through the hook's condition of today, and never the run of then. */
 void triggers_redeliver(struct node *n, struct str id, answer_run_fn *fn, void *arg);
 /* Triggers every job with a trigger that an event matches: {"runs": [{"id", "job", "replayed"} or
- * {"code", "detail"}], "matched": n}, when all of them are durable. */
-void triggers_event(struct node *n, const struct trigger_cloudevent *events, size_t events_len,
-                    answer_text_fn *fn, void *arg);
+ * {"code", "detail"}], "matched": n}, when all of them are durable. Only the wanted jobs hear of
+ * them (run_filter_has_job()). */
+void triggers_event(struct node *n, struct str wanted, const struct trigger_cloudevent *events,
+                    size_t events_len, answer_text_fn *fn, void *arg);
 /* {"triggers": [...]}: of one job, or (job empty) of all: kind, name, next firing, … */
 void triggers_list(struct node *n, struct str job, answer_text_fn *fn, void *arg);
 /* A trigger is "JOB/NAME", or "JOB/KIND/NAME" (kind: schedule, hook, sensor, event, after), or

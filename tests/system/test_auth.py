@@ -61,7 +61,7 @@ def world(nothing_left, tmp_path_factory):
     node.keys = Keys(node.dir / "tokens")
     for scope in SCOPES:
         node.keys.add(scope, scope)
-    node.keys.add("team", "read,submit,apply,push", "--prefix", "team-")
+    node.keys.add("team", "read,submit,apply,push", "--prefix", "team-", "--no-tenant")
     old, line = new_token("old", "admin")
     node.keys.text["old"] = old
     node.keys.lines["old"] = line.replace("sha256:", "expires=2020-01-01T00:00:00Z sha256:")

@@ -61,6 +61,7 @@ struct paper {
     uint16_t peer_port; /* 0: alone */
     bool slow;          /* answers wait for paper_answers() */
     bool elsewhere, foreign;
+    bool older; /* a member is of an earlier release */
 };
 
 struct pending {
@@ -410,7 +411,7 @@ void node_job_lacks(struct node *node, struct str name, answer_text_fn *fn, void
     text_pend(n, "{\"lacks\":[]}", fn, arg);
 }
 
-void learn_profiles_json(struct node *node, bool classes, struct json_w *w)
+void learn_profiles_json(struct node *node, struct str wanted, bool classes, struct json_w *w)
 {
     json_w_obj(w);
     json_w_end(w);
@@ -431,6 +432,32 @@ void node_status(struct node *node, answer_text_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);
     text_pend(n, "{\"cluster\":{}}", fn, arg);
+}
+
+void node_tenant_status(struct node *node, const char *prefix, answer_text_fn *fn, void *arg)
+{
+    node_status(node, fn, arg);
+}
+
+int runs_feature_check(const struct node *n, const char *field, uint16_t feature, struct err *e)
+{
+    return paper_of(n)->older ? err_say(e, -EBUSY, "upgrade for %s", field) : 0;
+}
+
+const char *triggers_hook_secret(const struct node *n, struct str job, struct str hook)
+{
+    return "";
+}
+
+int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *e)
+{
+    *ret = NULL;
+    return 0;
+}
+
+const char *callbacks_job_of(const struct node *n, struct str id)
+{
+    return "";
 }
 
 void supply_list(struct node *node, answer_text_fn *fn, void *arg)
@@ -548,8 +575,8 @@ void triggers_redeliver(struct node *node, struct str id, answer_run_fn *fn, voi
     p->fn.run = fn;
 }
 
-void triggers_event(struct node *node, const struct trigger_cloudevent *events, size_t events_len,
-                    answer_text_fn *fn, void *arg)
+void triggers_event(struct node *node, struct str wanted, const struct trigger_cloudevent *events,
+                    size_t events_len, answer_text_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);
     text_pend(n, "{\"runs\":[],\"matched\":0}", fn, arg);

@@ -1,0 +1,413 @@
+#include "agent/api/api_tenant.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "common/digest.h"
+
+/* ---- routes ---- */
+
+static const enum api_tenant_rule rules[API_OPS] = {
+    /* No token is looked at for these. */
+    [API_DASHBOARD] = API_TENANT_COMMON,
+    [API_HEALTH] = API_TENANT_COMMON,
+    [API_READY] = API_TENANT_COMMON,
+    [API_OPENAPI] = API_TENANT_COMMON,
+    [API_HOOK] = API_TENANT_COMMON,
+    [API_HOOK_GREET] = API_TENANT_COMMON,
+
+    [API_ME] = API_TENANT_COMMON,
+    [API_MEMBER_LIST] = API_TENANT_COMMON,
+
+    [API_JOB_GET] = API_TENANT_NAMED,
+    [API_JOB_PUT] = API_TENANT_NAMED,
+    [API_JOB_DELETE] = API_TENANT_NAMED,
+    [API_JOB_SUBMIT] = API_TENANT_NAMED,
+    [API_JOB_PLACEMENT] = API_TENANT_NAMED,
+    [API_JOB_LACKS] = API_TENANT_NAMED,
+    [API_JOB_PAUSE] = API_TENANT_NAMED,
+    [API_JOB_RESUME] = API_TENANT_NAMED,
+    [API_JOB_CHECK] = API_TENANT_NAMED,
+    [API_INVOKE] = API_TENANT_NAMED,
+    [API_BATCH_SUBMIT] = API_TENANT_NAMED,
+    [API_CACHE_DELETE] = API_TENANT_NAMED,
+    [API_CACHE_DELETE_ALL] = API_TENANT_NAMED,
+    [API_PROFILE_GET] = API_TENANT_NAMED,
+    [API_HOOK_SIGN] = API_TENANT_NAMED,
+    [API_TRIGGER_TEST] = API_TENANT_NAMED,
+    [API_TRIGGER_FIRE] = API_TENANT_NAMED,
+    [API_TRIGGER_PAUSE] = API_TENANT_NAMED,
+    [API_TRIGGER_RESUME] = API_TENANT_NAMED,
+    [API_SECRET_PUT] = API_TENANT_NAMED,
+    [API_SECRET_DELETE] = API_TENANT_NAMED,
+    [API_IMAGE_DELETE] = API_TENANT_NAMED,
+
+    [API_RUN_GET] = API_TENANT_LOOKED_UP,
+    [API_RUN_OUTPUT] = API_TENANT_LOOKED_UP,
+    [API_RUN_LOGS] = API_TENANT_LOOKED_UP,
+    [API_RUN_SAMPLES] = API_TENANT_LOOKED_UP,
+    [API_RUN_PLACEMENT] = API_TENANT_LOOKED_UP,
+    [API_RUN_CANCEL] = API_TENANT_LOOKED_UP,
+    [API_RUN_RETRY] = API_TENANT_LOOKED_UP,
+    [API_RUN_AGAIN] = API_TENANT_LOOKED_UP,
+    [API_RUN_PAYLOAD] = API_TENANT_LOOKED_UP,
+    [API_RUN_FILES] = API_TENANT_LOOKED_UP,
+    [API_RUN_FILE] = API_TENANT_LOOKED_UP,
+    [API_RUN_FILES_TAR] = API_TENANT_LOOKED_UP,
+    [API_BATCH_GET] = API_TENANT_LOOKED_UP,
+    [API_BATCH_OUTPUT] = API_TENANT_LOOKED_UP,
+    [API_BATCH_CANCEL] = API_TENANT_LOOKED_UP,
+    [API_BATCH_RETRY] = API_TENANT_LOOKED_UP,
+    [API_BATCH_PAUSE] = API_TENANT_LOOKED_UP,
+    [API_BATCH_RESUME] = API_TENANT_LOOKED_UP,
+    [API_WORKER_GET] = API_TENANT_LOOKED_UP,
+    [API_WORKER_STOP] = API_TENANT_LOOKED_UP,
+    [API_WORKER_LOGS] = API_TENANT_LOOKED_UP,
+    [API_DELIVERY_GET] = API_TENANT_LOOKED_UP,
+    [API_DELIVERY_AGAIN] = API_TENANT_LOOKED_UP,
+    [API_CALLBACK_RETRY] = API_TENANT_LOOKED_UP,
+
+    [API_STATUS] = API_TENANT_FILTERED,
+    [API_EVENTS] = API_TENANT_FILTERED,
+    [API_EVENT_POST] = API_TENANT_FILTERED,
+    [API_JOB_LIST] = API_TENANT_FILTERED,
+    [API_RUN_LIST] = API_TENANT_FILTERED,
+    [API_BATCH_LIST] = API_TENANT_FILTERED,
+    [API_CACHE_LIST] = API_TENANT_FILTERED,
+    [API_WORKER_LIST] = API_TENANT_FILTERED,
+    [API_PROFILE_LIST] = API_TENANT_FILTERED,
+    [API_NODE_LIST] = API_TENANT_FILTERED,
+    [API_NODE_GET] = API_TENANT_FILTERED,
+    [API_DELIVERY_LIST] = API_TENANT_FILTERED,
+    [API_TRIGGER_LIST] = API_TENANT_FILTERED,
+    [API_CALLBACK_LIST] = API_TENANT_FILTERED,
+    [API_SECRET_LIST] = API_TENANT_FILTERED,
+    [API_IMAGE_LIST] = API_TENANT_FILTERED,
+
+    [API_METRICS] = API_TENANT_REFUSED,
+    [API_HISTORY] = API_TENANT_REFUSED,    /* it is kept by node, not by job */
+    [API_RUN_SUBMIT] = API_TENANT_REFUSED, /* a one-off has no name that could be a tenant's */
+    [API_NODE_DRAIN] = API_TENANT_REFUSED,
+    [API_NODE_LEAVE] = API_TENANT_REFUSED,
+    [API_TABLE_LIST] = API_TENANT_REFUSED,
+    [API_IMAGE_PRUNE] = API_TENANT_REFUSED,
+    [API_TOKEN_LIST] = API_TENANT_REFUSED,
+    [API_TOKEN_CREATE] = API_TENANT_REFUSED,
+    [API_TOKEN_REVOKE] = API_TENANT_REFUSED,
+};
+
+enum api_tenant_rule api_tenant_rule_of(enum api_op op)
+{
+    return rules[op];
+}
+
+unsigned api_tenant_scopes(const struct api_route *r)
+{
+    const bool own = rules[r->op] == API_TENANT_NAMED || rules[r->op] == API_TENANT_FILTERED;
+
+    return own && r->scopes == TOKEN_ADMIN ? TOKEN_APPLY : r->scopes;
+}
+
+static bool names_own(const char *prefix, const struct api_route *r, struct str param)
+{
+    if (r->reach == API_REACH_IMAGE) {
+        /* Behind a registry's HOST:PORT/ could be any name. */
+        return str_starts(param, prefix) && str_find(param, ':') < 0;
+    }
+    /* "JOB/TRIGGER" is the job's: the prefix "a/" does not own the triggers of the job "a". */
+    const ptrdiff_t slash = str_find(param, '/');
+    return str_starts(slash < 0 ? param : str_slice(param, 0, (size_t)slash), prefix);
+}
+
+bool api_tenant_may(const char *prefix, const struct api_route *r, struct str param,
+                    struct str query)
+{
+    char job[API_PARAM_CAP];
+    int rc;
+
+    switch (rules[r->op]) {
+    case API_TENANT_COMMON:
+    case API_TENANT_LOOKED_UP:
+        return true;
+    case API_TENANT_NAMED:
+        return names_own(prefix, r, param);
+    case API_TENANT_FILTERED:
+        rc = http1_query(query, "job", 0, job, sizeof job);
+        return rc == -ENOENT || (rc == 0 && (job[0] == '\0' || str_starts(str_of(job), prefix)));
+    case API_TENANT_UNDECIDED:
+    case API_TENANT_REFUSED:
+        break;
+    }
+    return false;
+}
+
+bool api_tenant_clash(const char *a, const char *b)
+{
+    const bool a_is_shorter = strlen(a) < strlen(b);
+    const struct str shorter = str_of(a_is_shorter ? a : b);
+    const struct str longer = str_of(a_is_shorter ? b : a);
+
+    return shorter.n != 0 && shorter.n < longer.n && str_starts(longer, shorter.p) &&
+           strchr("-._/", shorter.p[shorter.n - 1]) == NULL;
+}
+
+int api_tenant_key(const char *prefix, struct str key, char dst[API_TENANT_KEY_CAP])
+{
+    char hex[2 * 32 + 1];
+    struct digest d;
+    int rc = digest_of(DIGEST_SHA256, key.p, key.n, &d);
+
+    if (rc == 0) {
+        str_hex(hex, d.b, 32);
+        (void)snprintf(dst, API_TENANT_KEY_CAP, "tenant:%.128s:%s", prefix, hex);
+    }
+    return rc;
+}
+
+/* ---- images ---- */
+
+static bool is_any_tenants(const struct token_table *tokens, struct str name)
+{
+    for (size_t i = 0; i < token_table_len(tokens); i++) {
+        const struct token *t = token_table_at(tokens, i);
+        if (t->tenant && token_covers(t, name)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool api_tenant_has_image(const struct api_tenant *t, struct str repository)
+{
+    struct str rest = str_of(t->shared);
+    struct str pattern;
+
+    if (str_starts(repository, t->prefix)) {
+        return true;
+    }
+    while (str_split(&rest, ',', &pattern)) {
+        if (str_matches(repository, pattern)) {
+            return !is_any_tenants(t->tokens, repository);
+        }
+    }
+    return false;
+}
+
+/* ---- documents ---- */
+
+struct checking {
+    const struct api_tenant *tenant;
+    struct job_problems *problems;
+};
+
+/* what: "secret". An empty name names nothing. It says the same of a name whether such a thing
+ * exists or not. */
+static void must_own(const struct checking *c, const char *field, const char *what, struct str name)
+{
+    char detail[sizeof c->problems->items[0].detail];
+
+    if (name.n != 0 && !str_starts(name, c->tenant->prefix)) {
+        (void)snprintf(detail, sizeof detail, "the %.8s '%.*s' must begin with '%.62s'", what,
+                       STR_ARG(str_slice(name, 0, 63)), c->tenant->prefix);
+        job_problem_add(c->problems, field, detail);
+    }
+}
+
+enum { FIELD_CAP = sizeof((struct job_problem *)NULL)->field };
+
+static const char *field_at(char dst[FIELD_CAP], const char *list, size_t i, const char *member)
+{
+    (void)snprintf(dst, FIELD_CAP, "%.40s[%zu].%.16s", list, i, member);
+    return dst;
+}
+
+/* Whoever posts an event names the tenant that may hear it, in its type or its source. */
+static void check_event(const struct checking *c, size_t i, const struct trigger_event *event)
+{
+    const char *source = event->source + (event->source[0] == '/' ? 1 : 0);
+    char detail[sizeof c->problems->items[0].detail];
+    char field[FIELD_CAP];
+
+    if (!str_starts(str_of(event->type), c->tenant->prefix) &&
+        !str_starts(str_of(source), c->tenant->prefix)) {
+        (void)snprintf(detail, sizeof detail, "the type or the source must begin with '%.62s'",
+                       c->tenant->prefix);
+        job_problem_add(c->problems, field_at(field, "triggers.events", i, "type"), detail);
+    }
+}
+
+static void check_triggers(const struct checking *c, const struct trigger_set *set)
+{
+    _Static_assert(TRIGGER_KINDS_LEN == 5, "a new kind of trigger needs its rule for tenants");
+    char field[FIELD_CAP];
+
+    for (size_t i = 0; i < set->hooks_len; i++) {
+        must_own(c, field_at(field, "triggers.hooks", i, "secret"), "secret",
+                 str_of(set->hooks[i].secret));
+    }
+    for (size_t i = 0; i < set->sensors_len; i++) {
+        must_own(c, field_at(field, "triggers.sensors", i, "mqtt"), "topic",
+                 str_of(set->sensors[i].mqtt));
+    }
+    for (size_t i = 0; i < set->events_len; i++) {
+        check_event(c, i, &set->events[i]);
+    }
+    for (size_t i = 0; i < set->after_len; i++) {
+        for (size_t k = 0; k < set->after[i].jobs_len; k++) {
+            must_own(c, field_at(field, "triggers.after", i, "job"), "job",
+                     str_of(set->after[i].jobs[k]));
+        }
+    }
+}
+
+static int check_callbacks(const struct checking *c, const char *text)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    char field[FIELD_CAP];
+    int rc = json_parse(text, strlen(text), NULL, &doc, NULL);
+
+    for (size_t i = 0; rc == 0 && json_at(json_root(doc), i) != NULL; i++) {
+        must_own(c, field_at(field, "callbacks", i, "secret"), "secret",
+                 str_of(json_text(json_at(json_root(doc), i), "secret")));
+    }
+    return rc;
+}
+
+static void check_image(const struct checking *c, struct str image)
+{
+    char detail[sizeof c->problems->items[0].detail];
+
+    image.n = strcspn(image.p, ":@"); /* a parsed document has no registry's port */
+    if (!api_tenant_has_image(c->tenant, image)) {
+        (void)snprintf(detail, sizeof detail,
+                       "the repository must begin with '%.62s', or be one of registry.shared",
+                       c->tenant->prefix);
+        job_problem_add(c->problems, "image", detail);
+    }
+}
+
+static void check_host(const struct checking *c, const struct job *job)
+{
+    char field[FIELD_CAP];
+
+    if (job->limits.network == RUN_NETWORK_HOST) {
+        job_problem_add(c->problems, "network", "a tenant cannot have the host's network");
+    }
+    if (job->needs != NULL && job->needs->devices_len != 0) {
+        job_problem_add(c->problems, "devices", "only the operator can give a job devices");
+    }
+    for (size_t i = 0; job->needs != NULL && i < job->needs->mounts_len; i++) {
+        if (job->needs->mounts[i].cache_bytes == 0) { /* a cache is its job's own */
+            must_own(c, field_at(field, "mounts", i, "volume"), "volume",
+                     str_of(job->needs->mounts[i].name));
+        }
+    }
+}
+
+int api_tenant_check(const struct api_tenant *t, const struct job *job,
+                     const struct trigger_set *triggers, struct job_problems *problems,
+                     struct err *e)
+{
+    const struct checking c = { t, problems };
+    struct str name;
+
+    check_image(&c, str_of(job->image));
+    check_host(&c, job);
+    for (size_t i = 0; i < job->secrets.n; i++) {
+        (void)job_secret_file(job->secrets.v[i], &name);
+        must_own(&c, "secrets", "secret", name);
+    }
+    if (triggers != NULL) {
+        check_triggers(&c, triggers);
+    }
+    int rc = job->callbacks != NULL ? check_callbacks(&c, job->callbacks) : 0;
+    return rc == 0 ? job_problems_say(problems, e) : err_set(e, -ENOMEM, "check the document");
+}
+
+/* ---- answers ---- */
+
+/* NULL: out has the error. */
+static const struct json *answer_read(struct str text, struct json_doc **ret_doc, struct buf *out)
+{
+    const struct json_limits limits = { .nodes_max = 2 * 1024 * 1024, .keep_numbers = true };
+
+    if (json_parse(text.p, text.n, &limits, ret_doc, NULL) != 0) {
+        (void)buf_reserve(out, SIZE_MAX / 2);
+        return NULL;
+    }
+    return json_root(*ret_doc);
+}
+
+/* Writes the elements of the array `key` whose member `by` is a name of the tenant's. */
+static void own_write(const struct api_tenant *t, struct json_w *w, const struct json *o,
+                      const char *key, const char *by)
+{
+    json_kv_arr(w, key);
+    for (const struct json *v = json_first(o, key); v != NULL; v = v->next) {
+        if (str_starts(str_of(json_text(v, by)), t->prefix)) {
+            json_w_value(w, v);
+        }
+    }
+    json_w_end(w);
+}
+
+void api_tenant_show_node(const struct api_tenant *t, struct str node, struct buf *out)
+{
+    static const char common[] =
+        "name id address state version class brand cpus memory_bytes memory_reserved_bytes slots "
+        "running active queued load age_seconds uptime_seconds capabilities labels kernel cgroup "
+        "disk hardware";
+    AUTO_JSON struct json_doc *doc = NULL;
+    const struct json *root = answer_read(node, &doc, out);
+    struct json_w w;
+
+    if (root == NULL) {
+        return;
+    }
+    json_w_init(&w, out, false);
+    json_w_obj(&w);
+    JSON_EACH (m, root) {
+        if (str_among(m->key, common)) {
+            json_w_keystr(&w, m->key);
+            json_w_value(&w, m);
+        }
+    }
+    own_write(t, &w, root, "volumes", "name");
+    own_write(t, &w, root, "caches", "job");
+    json_w_end(&w);
+}
+
+void api_tenant_show_images(const struct api_tenant *t, struct str list, struct buf *out)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    const struct json *root = answer_read(list, &doc, out);
+    uint64_t bytes = 0;
+    struct json_w w;
+
+    json_w_init(&w, out, false);
+    json_w_obj(&w);
+    json_kv_arr(&w, "images");
+    for (const struct json *v = json_first(root, "images"); v != NULL; v = v->next) {
+        if (api_tenant_has_image(t, str_of(json_text(v, "repository")))) {
+            json_w_value(&w, v);
+            bytes += json_count(v, "size_bytes");
+        }
+    }
+    json_w_end(&w);
+    json_kv_u64(&w, "bytes", bytes);
+    json_kv_u64(&w, "limit_bytes", json_count(root, "limit_bytes"));
+    json_w_end(&w);
+}
+
+void api_tenant_show_secrets(const struct api_tenant *t, struct str list, struct buf *out)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    const struct json *root = answer_read(list, &doc, out);
+    struct json_w w;
+
+    json_w_init(&w, out, false);
+    json_w_obj(&w);
+    own_write(t, &w, root, "secrets", "name");
+    json_w_end(&w);
+}

@@ -1,0 +1,84 @@
+/* What operations do for a caller that is a tenant; api_tenant.h has the rules. */
+#include <errno.h>
+#include <stdio.h>
+
+#include "agent/api/api_internal.h"
+
+struct api_tenant api_tenant_of(const struct api_call *c)
+{
+    return (struct api_tenant){ .prefix = c->prefix,
+                                .shared = c->api->node->settings.registry.shared,
+                                .tokens = c->api->tokens };
+}
+
+bool api_tenant_sees(const struct api_call *c, const char *name)
+{
+    return !c->tenant || str_starts(str_of(name), c->prefix);
+}
+
+char *api_tenant_jobs(const struct api_call *c, char job[RUN_JOB_CAP])
+{
+    _Static_assert(TOKEN_TENANT_MAX + 2 <= RUN_JOB_CAP, "the prefix and a star");
+    if (c->tenant && job[0] == '\0') {
+        (void)snprintf(job, RUN_JOB_CAP, "%.*s*", TOKEN_TENANT_MAX, c->prefix);
+    }
+    return job;
+}
+
+bool api_query_job(struct api_call *c, char dst[RUN_JOB_CAP])
+{
+    if (!api_query_text(c, "job", "a job's name", dst, RUN_JOB_CAP)) {
+        return false;
+    }
+    (void)api_tenant_jobs(c, dst);
+    return true;
+}
+
+bool api_tenant_may_apply(const struct api_call *c, const struct job *job,
+                          struct job_problems *problems, struct answer_error *ret)
+{
+    const struct api_tenant t = api_tenant_of(c);
+    struct trigger_set *triggers = NULL;
+    struct err e = { 0 };
+
+    if (!c->tenant) {
+        return true;
+    }
+    problems->n = problems->more = 0;
+    int rc = triggers_parse(job, &triggers, &e);
+    rc = rc == 0 ? api_tenant_check(&t, job, triggers, problems, &e) : rc;
+    (void)trigger_set_unref(triggers);
+    if (rc != 0) {
+        *ret = (struct answer_error){ .code = rc == -EINVAL ? ANSWER_FORBIDDEN : ANSWER_INTERNAL,
+                                      .problems = rc == -EINVAL ? problems : NULL };
+        (void)snprintf(ret->detail, sizeof ret->detail, "%s", err_text(&e));
+    }
+    return rc == 0;
+}
+
+void api_tenant_answer(struct api_call *c, const struct answer_error *error, struct str text,
+                       void (*show)(const struct api_tenant *t, struct str text, struct buf *out))
+{
+    const struct api_tenant t = api_tenant_of(c);
+    struct buf b = BUF_INIT(API_JSON_MAX);
+
+    if (error != NULL || !c->tenant) {
+        api_answer_text(c, error, text);
+        return;
+    }
+    show(&t, text, &b);
+    api_send_json(c, 200, &b);
+}
+
+void api_self_write(const struct api_call *c, struct buf *out)
+{
+    const struct api_tenant t = api_tenant_of(c);
+    AUTO_BUF struct buf whole = BUF_INIT(API_JSON_MAX);
+    struct json_w w;
+
+    json_w_init(&w, c->tenant ? &whole : out, false);
+    node_self_json(c->api->node, &w);
+    if (c->tenant) {
+        api_tenant_show_node(&t, buf_str(&whole), out);
+    }
+}
