@@ -277,9 +277,13 @@ static int check_callbacks(const struct checking *c, const char *text)
 static void check_image(const struct checking *c, struct str image)
 {
     char detail[sizeof c->problems->items[0].detail];
+    const bool by_digest =
+        str_find(image, '@') >= 0 || str_starts(image, "sha256:") || str_starts(image, "sha512:");
 
-    image.n = strcspn(image.p, ":@"); /* a parsed document has no registry's port */
-    if (!api_tenant_has_image(c->tenant, image)) {
+    image.n = strcspn(image.p, ":"); /* a parsed document has no registry's port */
+    if (by_digest) { /* nodes find a digest in whatever repository */
+        job_problem_add(c->problems, "image", "a tenant names an image by its tag, not its digest");
+    } else if (!api_tenant_has_image(c->tenant, image)) {
         (void)snprintf(detail, sizeof detail,
                        "the repository must begin with '%.62s', or be one of registry.shared",
                        c->tenant->prefix);
