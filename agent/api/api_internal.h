@@ -212,6 +212,8 @@ api_op_fn api_node_get, api_node_drain, api_node_leave, api_member_list, api_tab
 api_op_fn api_image_list, api_image_delete, api_image_prune;
 /* uv_api_tokens.c */
 api_op_fn api_token_list, api_token_create, api_token_revoke, api_me;
+/* uv_api_quotas.c */
+api_op_fn api_quota_list, api_quota_put, api_quota_delete;
 /* uv_api_jobs.c */
 api_op_fn api_job_list, api_job_get, api_job_put, api_job_delete;
 /* uv_api_runs.c */

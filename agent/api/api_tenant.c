@@ -84,6 +84,7 @@ static const enum api_tenant_rule rules[API_OPS] = {
     [API_CALLBACK_LIST] = API_TENANT_FILTERED,
     [API_SECRET_LIST] = API_TENANT_FILTERED,
     [API_IMAGE_LIST] = API_TENANT_FILTERED,
+    [API_QUOTA_LIST] = API_TENANT_FILTERED,
 
     [API_METRICS] = API_TENANT_REFUSED,
     [API_HISTORY] = API_TENANT_REFUSED,    /* it is kept by node, not by job */
@@ -92,6 +93,8 @@ static const enum api_tenant_rule rules[API_OPS] = {
     [API_NODE_LEAVE] = API_TENANT_REFUSED,
     [API_TABLE_LIST] = API_TENANT_REFUSED,
     [API_IMAGE_PRUNE] = API_TENANT_REFUSED,
+    [API_QUOTA_PUT] = API_TENANT_REFUSED,
+    [API_QUOTA_DELETE] = API_TENANT_REFUSED,
     [API_TOKEN_LIST] = API_TENANT_REFUSED,
     [API_TOKEN_CREATE] = API_TENANT_REFUSED,
     [API_TOKEN_REVOKE] = API_TENANT_REFUSED,
@@ -281,7 +284,7 @@ static void check_image(const struct checking *c, struct str image)
         str_find(image, '@') >= 0 || str_starts(image, "sha256:") || str_starts(image, "sha512:");
 
     image.n = strcspn(image.p, ":"); /* a parsed document has no registry's port */
-    if (by_digest) { /* nodes find a digest in whatever repository */
+    if (by_digest) {                 /* nodes find a digest in whatever repository */
         job_problem_add(c->problems, "image", "a tenant names an image by its tag, not its digest");
     } else if (!api_tenant_has_image(c->tenant, image)) {
         (void)snprintf(detail, sizeof detail,

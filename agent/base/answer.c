@@ -38,6 +38,8 @@ static const struct {
     [ANSWER_INVALID_OPTIONS] = { "invalid_options", 400 },
     [ANSWER_JOB_QUEUE_FULL] = { "job_queue_full", 429 },
     [ANSWER_TOO_LARGE] = { "too_many_runs", 413 },
+    [ANSWER_UNKNOWN_QUOTA] = { "unknown_quota", 404 },
+    [ANSWER_OVER_QUOTA] = { "over_quota", 422 },
     [ANSWER_INTERNAL] = { "internal", 500 },
 };
 

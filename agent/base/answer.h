@@ -48,6 +48,8 @@ enum answer_code {
     ANSWER_INVALID_OPTIONS,  /* 400: of one run; problems names each */
     ANSWER_JOB_QUEUE_FULL,   /* 429 + Retry-After: this job's share of the queue, others get in */
     ANSWER_TOO_LARGE,        /* 413: a batch of too many runs */
+    ANSWER_UNKNOWN_QUOTA,    /* 404 */
+    ANSWER_OVER_QUOTA,       /* 422: one run needs more than its whole quota */
     ANSWER_INTERNAL,         /* 500 */
 };
 

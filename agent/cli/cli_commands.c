@@ -532,6 +532,21 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                     .list = "create new ls revoke",
                     .then = "token ls -q",
                     EXAMPLES(token_examples) },
+    [CLI_QUOTA] = { .name = "quota",
+                    .usage = "[ls | set PREFIX [OPTIONS] | rm PREFIX]",
+                    .summary = "limit what the jobs with a prefix have together",
+                    .text =
+                        "A quota counts for all jobs whose names begin with PREFIX, in the whole "
+                        "cluster. 'set' replaces the quota: what it does not name has no limit. "
+                        "'set' and 'rm' need a token with the scope admin; 'ls' shows a tenant "
+                        "its own.",
+                    OPTIONS(quota_options),
+                    .groups = LISTING,
+                    .args_max = 2,
+                    .words = CLI_WORD_LIST,
+                    .list = "ls set rm",
+                    .then = "quota ls -q",
+                    EXAMPLES(quota_examples) },
     [CLI_LOGIN] = { .name = "login",
                     .usage = "NODE [--tls-ca FILE] [--token-file FILE] [--name NAME]",
                     .summary = "save a node's address, authority and token for all commands",

@@ -52,6 +52,7 @@ static const struct {
     { "Who may do what", CLI_LOGIN },
     { NULL, CLI_CONTEXT },
     { NULL, CLI_TOKEN },
+    { NULL, CLI_QUOTA },
     { NULL, CLI_CA },
     { NULL, CLI_KEYGEN },
     { "This program", CLI_COMPLETION },

@@ -56,6 +56,7 @@ enum cli_id {
     CLI_EVENTS,
     CLI_SECRET,
     CLI_TOKEN,
+    CLI_QUOTA,
     CLI_LOGIN,
     CLI_CONTEXT,
     CLI_CA,
@@ -321,6 +322,9 @@ bool cli_run_progress(struct buf *out, const struct json *run);
 /* The time that a queued run waits for, because it is put off or is to be retried; 0: none. */
 int64_t cli_run_due_us(const struct json *run, int64_t now_us);
 enum cli_colour cli_state_colour(struct str state);
+
+/* An object with the member "quotas" (cli_view_quotas.c). */
+void cli_view_quotas(struct cli_view *v, const struct json *root);
 
 /* ---- disks, volumes and devices in words (cli_view_data.c); the text is not yet safe ---- */
 

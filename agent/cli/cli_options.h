@@ -343,6 +343,17 @@ static const struct cli_example table_examples[] = {
     { "agent table -t job -o json | jq '.rows[].value'", "the documents themselves" },
 };
 
+static const struct cli_option quota_options[] = {
+    { "runs", 0, "N", false, "runs at work at a time" },
+    { "queued", 0, "N", false, "runs that wait; more are refused" },
+    { "memory", 0, "SIZE", false, "the memory limits of the runs at work, together" },
+    { "disk", 0, "SIZE", false, "the disks of the runs at work, together" },
+};
+static const struct cli_example quota_examples[] = {
+    { "agent quota set shop- --runs 8 --queued 1000 --memory 16GiB", "for the tenant shop-" },
+    { "agent quota ls", "how much of each is used" },
+};
+
 static const struct cli_option token_options[] = {
     { "name", 0, "NAME", false, "whose it is: shown in the audit's lines" },
     { "scope", 0, "SCOPE,...", false, "what it may do: read, submit, apply, push, admin" },

@@ -966,6 +966,10 @@ void cli_view_status(struct cli_view *v, const struct json *status)
     savings_line(v, json_get(json_get(status, "cluster"), "savings"));
     headline(v, "Nodes");
     nodes_table(v, members_of(status, "nodes"));
+    if (json_first(json_get(status, "cluster"), "quotas") != NULL) {
+        headline(v, "Quotas");
+        cli_view_quotas(v, json_get(status, "cluster"));
+    }
     const struct json *jobs = members_of(status, "jobs");
     if (jobs->count > 0) {
         headline(v, "Jobs");

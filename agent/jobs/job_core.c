@@ -50,6 +50,7 @@ void job_core_leave_active(struct job_core *c, struct job_entry *e)
         c->n_elsewhere--;
     }
     e->queue->active--;
+    job_core_quota_leave(e);
     job_core_rate_over(c, e, false);
     job_core_key_leave(c, e);
     list_remove(&e->link);
@@ -460,6 +461,10 @@ static void on_placed(struct job_core *c, const struct job_event *ev)
 /* It was at work before this life of the node. */
 static void enter_active(struct job_core *c, struct job_entry *e)
 {
+    struct run r;
+
+    job_core_read(e, &r);
+    job_core_quota_take(e, &r);
     list_remove(&e->link);
     e->queue->active++;
     job_core_key_take(c, e);
@@ -504,6 +509,7 @@ static void on_no_room(struct job_core *c, const struct job_event *ev)
     if (is_phase(e, JOB_PH_WAITING) && ev->paused) {
         job_core_delay(c, e, JOB_NO_ROOM_MS);
     } else if (is_phase(e, JOB_PH_WAITING)) {
+        job_core_quota_keep(e);
         job_core_missed(c, e, ev->elsewhere);
     }
 }
@@ -742,6 +748,10 @@ static void on_event(struct job_core *c, const struct job_event *ev)
     case JOB_EV_GRANT:
         job_core_rate(c, ev);
         break;
+    case JOB_EV_QUOTA:
+    case JOB_EV_ALLOW:
+        job_core_quota(c, ev);
+        break;
     case JOB_EV_TAKE:
     case JOB_EV_FENCED:
     case JOB_EV_HOLDERS:
@@ -846,6 +856,7 @@ void job_step(struct job_core *c, const struct job_event *ev, struct job_effects
     if (ev->run != NULL) { /* its queue may have begun with it */
         set_paused(c, ev->run->job, ev->paused);
         job_core_rate_set(c, ev->run->job, ev->rates);
+        job_core_quota_set(c, ev->run->job, ev->limited);
     }
     run_recovery(c);
     run_timers(c);

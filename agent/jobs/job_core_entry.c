@@ -227,6 +227,7 @@ static int queue_get(struct job_core *c, const char *name, struct job_queue **re
         run_set_text(q->name, sizeof q->name, str_of(name));
         list_init(&q->link);
         list_init(&q->rest);
+        list_init(&q->limited);
         q->ready.tie = c->next_tie++;
         q->share = UINT32_MAX;
         int r = map_add(&c->names, str_of(q->name), q);
@@ -249,6 +250,7 @@ static void queue_drop(struct job_core *c, struct job_queue *q)
         q->tap = job_core_rate_drop(q->tap);
         job_pq_remove(&c->ready, &q->ready);
         list_remove(&q->rest);
+        list_remove(&q->limited);
         list_remove(&q->link);
         map_remove(&c->names, str_of(q->name));
         mem_free(q);

@@ -5,6 +5,7 @@
  *   job_core_queue.c  whose turn it is; delays and deadlines
  *   job_core_key.c    so many runs of one key at a time
  *   job_core_rate.c   so many starts in a time
+ *   job_core_quota.c  starts that a quota has to allow
  *   job_core_entry.c  memory: entries, packed records, queues
  *   job_core_owner.c  runs that change their owner
  *   job_pq.c          priority queue without allocation
@@ -81,6 +82,10 @@ struct job_queue {
     bool resting;        /* its first run found no room; until the next wake */
     unsigned missed;     /* one-offs that were put aside since then */
     struct job_budget budget;
+    struct list limited;               /* in job_core.limited, when it is under a quota */
+    uint64_t memory_bytes, disk_bytes; /* of the active ones */
+    struct job_amount wanted, allowed; /* as in struct job_limited */
+    uint64_t wanted_turn, allowed_ms;
     char name[RUN_JOB_CAP];
 };
 
@@ -117,6 +122,7 @@ struct job_entry {
     bool held;      /* WAITING: for others of its key, in none of the queue's */
     uint8_t taps;   /* PLACING, LAUNCHING: which grants it uses */
     uint32_t packed_cap;
+    uint32_t memory_mib, disk_mib; /* PLACING to RUNNING: what it adds to its queue's sums */
     uint8_t *packed;
 };
 
@@ -132,8 +138,9 @@ struct job_core {
     struct map keys;    /* struct job_key */
     struct list queues;
     struct list limbo;
-    struct list taps;   /* with news */
-    struct list active; /* PREPARING to RUNNING */
+    struct list limited; /* queues under a quota */
+    struct list taps;    /* with news */
+    struct list active;  /* PREPARING to RUNNING */
     struct list resting;
     struct list away;       /* queues that rest until another node has room */
     struct list aside;      /* one-offs that hold up no other: of WAITING */
@@ -153,6 +160,7 @@ struct job_core {
     uint64_t place_ms;    /* the last PLACE */
     size_t n_storing, n_waiting, n_placing, n_active, n_running, n_elsewhere, n_ending;
     bool recovered;
+    bool quota_news;
     bool draining;
     bool drain_forward;
     bool drained;
@@ -233,6 +241,22 @@ void job_core_rate_over(struct job_core *c, struct job_entry *e, bool started);
 bool job_core_rate_idle(const struct job_tap *t);
 struct job_tap *job_core_rate_drop(struct job_tap *t); /* returns NULL */
 void job_core_rate_release(struct job_core *c);
+
+/* --- quotas (job_core_quota.c) --- */
+
+static inline bool job_core_is_limited(const struct job_queue *q)
+{
+    return !list_empty(&q->limited);
+}
+void job_core_quota_set(struct job_core *c, const char *job, bool limited);
+void job_core_quota(struct job_core *c, const struct job_event *ev); /* QUOTA, ALLOW */
+/* could: the queue has a run that waits, and a place for it. */
+void job_core_quota_look(struct job_core *c, struct job_queue *q, bool could);
+/* True: r is not allowed to start, and its queue wants that from now on. */
+bool job_core_quota_out(struct job_core *c, struct job_queue *q, const struct run *r);
+void job_core_quota_take(struct job_entry *e, const struct run *r); /* it is active */
+void job_core_quota_leave(const struct job_entry *e);               /* not any more */
+void job_core_quota_keep(struct job_entry *e); /* it found no room: its allowance stays */
 
 /* --- turns and times (job_core_queue.c) --- */
 

@@ -20,6 +20,7 @@ int job_core_new(const struct job_core_config *cfg, struct job_core **ret)
     map_init(&c->names, c->cfg.max_live, cfg->k1, cfg->k0);
     map_init(&c->keys, c->cfg.max_live, cfg->k0, cfg->k1);
     list_init(&c->queues);
+    list_init(&c->limited);
     list_init(&c->limbo);
     list_init(&c->active);
     list_init(&c->resting);

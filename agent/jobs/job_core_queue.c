@@ -38,7 +38,7 @@ static bool has_place(const struct job_queue *q)
 
 static bool may_start(const struct job_queue *q)
 {
-    return has_place(q) && !job_core_rate_out(q);
+    return has_place(q) && q->wanted.runs == 0 && !job_core_rate_out(q);
 }
 
 /* For whom it is that room here is kept; NULL: nobody, or nobody who could use it now. */
@@ -63,8 +63,9 @@ bool job_core_keeps_room(const struct job_core *c, struct ulid id)
 
 void job_core_ready(struct job_core *c, struct job_queue *q)
 {
+    job_core_quota_look(c, q, q->wait.root != NULL && has_place(q));
     const struct job_entry *first = kept_for(c);
-    bool could = q->wait.root != NULL && !q->resting && has_place(q);
+    bool could = q->wait.root != NULL && !q->resting && has_place(q) && q->wanted.runs == 0;
 
     job_core_rate_look(c, q, could);
     bool may = could && may_start(q);
@@ -286,6 +287,11 @@ static void place(struct job_core *c, struct job_queue *q)
         job_core_ready(c, q);
         return;
     }
+    if (job_core_quota_out(c, q, r)) {
+        c->runs_n--; /* r was for this look only */
+        job_core_ready(c, q);
+        return;
+    }
     if (!job_core_unfold(e, r)) {
         job_core_missed(c, e, false); /* no memory for its record */
         return;
@@ -295,6 +301,7 @@ static void place(struct job_core *c, struct job_queue *q)
     }
     q->pass += STRIDE / (1U + e->priority);
     job_core_rate_use(c, e);
+    job_core_quota_take(e, r);
     job_core_unwait(c, e);
     e->phase = JOB_PH_PLACING;
     q->active++;

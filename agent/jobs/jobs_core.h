@@ -97,6 +97,8 @@ enum job_event_type {
     JOB_EV_PAUSE,     /* job, paused: what waits goes on waiting, what runs goes on running */
     JOB_EV_RATES,     /* job, rates: it starts so often at most */
     JOB_EV_GRANT,     /* job, key ("": the whole job), starts: so many it may make from now on */
+    JOB_EV_QUOTA,     /* job, limited: each of its starts needs an ALLOW */
+    JOB_EV_ALLOW,     /* job, amount: what it wanted. Zero: the last one is taken back, if unused */
     JOB_EV_TAKE,      /* run: of a dead owner, ours from here on, durably (agent/jobs/replica.h).
                          elsewhere: node may have it, as HELD; here: this one has it; else its
                          attempt is lost */
@@ -107,6 +109,15 @@ enum job_event_type {
 };
 
 enum { JOB_RATED = 1, JOB_RATED_BY_KEY = 2 };
+
+/* What runs take of a quota. */
+struct job_amount {
+    uint64_t runs, memory_bytes, disk_bytes;
+};
+/* Of one run, in whole MiB. A file system in memory counts as its memory, not as a disk. */
+struct job_amount job_amount_of(const struct run *r);
+struct job_amount job_amount_plus(struct job_amount a, struct job_amount b); /* never wraps */
+bool job_amount_fits(struct job_amount a, struct job_amount most);
 
 /* What an attempt came to. */
 struct job_result {
@@ -155,6 +166,8 @@ struct job_event {
     uint32_t share;
     bool paused;    /* the job's queue, also where a run comes in */
     unsigned rates; /* JOB_RATED, ...: the same */
+    bool limited;   /* the same */
+    struct job_amount amount;
     uint32_t starts;
     const char *job;
     const char *key;
@@ -249,6 +262,22 @@ struct job_rate_news {
 /* What has changed: to be asked after each step, until it is false. */
 bool job_core_rate_news(struct job_core *c, struct job_rate_news *ret);
 void job_core_rate_again(struct job_core *c); /* all that wants something is news once more */
+
+/* Of a job under a quota. */
+struct job_limited {
+    const char *job;
+    size_t queued; /* its runs in memory that are not active */
+    struct job_amount active;
+    struct job_amount allowed; /* and not used yet */
+    uint64_t allowed_ms;
+    struct job_amount wanted; /* its next run waits for this; zero: none does */
+    uint64_t wanted_turn;     /* lower for who has waited longer */
+};
+/* Walks them as job_core_each() does. */
+bool job_core_each_limited(const struct job_core *c, const void **pos, struct job_limited *ret);
+/* May one of them have changed since this was last asked? */
+bool job_core_quota_news(struct job_core *c);
+bool job_core_waits_for_quota(const struct job_core *c, const char *job);
 
 /* A copy of a run that is in memory. False: it is not (it may be in the store). */
 bool job_core_run(const struct job_core *c, struct ulid id, struct run *ret);

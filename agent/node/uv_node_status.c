@@ -325,6 +325,8 @@ void node_tenant_status(struct node *n, const char *prefix, answer_text_fn *fn, 
         (void)snprintf(c->wanted, sizeof c->wanted, "%.62s*", prefix);
         json_kv_cstr(&q->json, "tenant", prefix);
     }
+    json_w_key(&q->json, "quotas");
+    runs_quotas_json(n, prefix, &q->json);
     json_w_end(&q->json);
     json_kv_arr(&q->json, "nodes");
     json_w_obj(&q->json);

@@ -146,6 +146,8 @@ static void on_placement_run(void *arg, int status, const struct run *run, const
                                      : "{\"basis\":\"forgotten\",\"node\":null,\"candidates\":[]}");
     } else if (runs_paused(q->node, run->job) && waits_here(q->node, q->id, &now)) {
         (void)buf_adds(&q->text, "{\"basis\":\"paused\",\"node\":null,\"candidates\":[]}");
+    } else if (waits_here(q->node, q->id, &now) && runs_quota_why(q->node, &now, why)) {
+        waits_write(&q->text, "quota", why);
     } else if (waits_here(q->node, q->id, &now) && runs_rate_why(q->node, &now, why)) {
         waits_write(&q->text, "rate", why);
     } else if (waits_here(q->node, q->id, &now) && run_is_put_off(&now) &&

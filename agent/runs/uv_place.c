@@ -67,13 +67,11 @@ static void placing_free(struct runs_placing *p)
     mem_free(p);
 }
 
-/* Nobody takes it now, or ever (REFUSED). */
-static void give_up(struct runs_placing *p, enum job_event_type type, const char *why)
+static void give_up_for(struct runs_placing *p, enum job_event_type type, enum run_reason reason,
+                        const char *why)
 {
     struct node *n = p->node;
-    const struct job_result result = { .reason = RUN_REASON_SANDBOX,
-                                       .exit_code = -1,
-                                       .detail = why };
+    const struct job_result result = { .reason = reason, .exit_code = -1, .detail = why };
     struct job_event ev = { .type = type,
                             .id = p->run.id,
                             .attempt = p->run.attempt,
@@ -83,6 +81,12 @@ static void give_up(struct runs_placing *p, enum job_event_type type, const char
 
     placing_free(p);
     runs_step_job(n, &ev);
+}
+
+/* Nobody takes it now, or ever (REFUSED). */
+static void give_up(struct runs_placing *p, enum job_event_type type, const char *why)
+{
+    give_up_for(p, type, RUN_REASON_SANDBOX, why);
 }
 
 /* ---- what its image's programs need ---- */
@@ -284,8 +288,11 @@ static void place_now(struct loop_defer *d)
 {
     struct runs_placing *p = CONTAINER_OF(d, struct runs_placing, later);
     struct node *n = p->node;
+    char why[RUN_DETAIL_CAP];
 
-    if (!n->closing && runs_batch_paused(n, &p->run)) {
+    if (!n->closing && runs_quota_exceeded(n, &p->run, why)) {
+        give_up_for(p, JOB_EV_REFUSED, RUN_REASON_QUOTA, why);
+    } else if (!n->closing && runs_batch_paused(n, &p->run)) {
         struct job_event ev = {
             .type = JOB_EV_NO_ROOM, .id = p->run.id, .attempt = p->run.attempt, .paused = true
         };

@@ -155,6 +155,17 @@ void runs_refuse(struct node *n, const struct answer_error *error, answer_run_fn
 
 /* ---- may there be another one? ---- */
 
+bool request_may_wait(struct request *r, const char *job)
+{
+    char why[RUN_DETAIL_CAP];
+
+    if (runs_quota_is_full(r->node, job, why)) {
+        request_fail(r, ANSWER_JOB_QUEUE_FULL, RETRY_AFTER_S, NULL, "%s", why);
+        return false;
+    }
+    return true;
+}
+
 enum answer_code runs_admits(struct node *n, uint64_t payload_bytes, struct answer_error *ret)
 {
     struct job_counts counts;
@@ -310,7 +321,7 @@ static void on_run_to_change(void *arg, int status, const struct run *run, const
     } else if (spec == NULL) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL,
                      "the job's document is not in the store any more");
-    } else {
+    } else if (!run_is_ended(run) || request_may_wait(r, run->job)) {
         ev.type = JOB_EV_RETRY;
         ev.run = run;
         runs_step_job(n, &ev);

@@ -54,6 +54,8 @@ void request_fail_reused(struct request *r);
 void request_fail_store(struct request *r, int status); /* what the store, or the queue, said */
 /* The same from the loop, for what is known at once. */
 void request_refuse(struct request *r, const struct answer_error *error);
+/* Does the job's quota let one more run wait? False: answered, and freed. */
+bool request_may_wait(struct request *r, const char *job);
 
 /* A run with this document, which is taken over, in its job's or as a one-off; profile: the part of
  * the job's profile that a header named. The submit's own document and key are not looked at. */

@@ -226,7 +226,8 @@ static int start(struct node *n, struct err *e)
     runs_decisions_init(n);
     runs_retention_init(n);
     runs_batches_init(n);
-    int rc = runs_core_new(&core, &r->core);
+    int rc = runs_quota_start(n);
+    rc = rc == 0 ? runs_core_new(&core, &r->core) : rc;
     if (rc != 0) {
         return err_set(e, rc, "the queue");
     }
@@ -248,6 +249,7 @@ static void look(struct node *n)
     runs_share_look(n);
     runs_batches_look(n);
     runs_rate_look(n);
+    runs_quota_look(n);
     if (n->runs->drained) {
         runs_settle_later(n);
     }
@@ -321,6 +323,7 @@ static void close_timers(struct node *n, void (*done)(struct node *n))
     runs_heirs_close(n);
     runs_batches_close(n);
     runs_rate_close(n);
+    runs_quota_close(n);
     runs_retention_close(n);
     loop_defer_cancel(&r->senders.now);
     loop_defer_cancel(&r->settle);
@@ -341,6 +344,7 @@ static void release(struct node *n)
     runs_claims_free(n);
     runs_share_free(n);
     runs_rate_free(n);
+    runs_quota_free(n);
     runs_remote_free_all(n);
     runs_decisions_free(n);
     runs_retention_free(n);

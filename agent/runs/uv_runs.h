@@ -116,6 +116,15 @@ bool runs_paused(const struct node *n, const char *job);
 void runs_pause_batch(struct node *n, struct ulid id, bool paused, answer_run_fn *fn, void *arg);
 bool runs_batch_paused(const struct node *n, const struct run *run); /* the batch, or a run of it */
 
+/* ---- uv_quota.c ---- */
+
+/* document: as quota_parse() of quota.h wants it. Both answer {} when the change is durable. */
+void runs_quota_put(struct node *n, const char *prefix, struct str document, answer_text_fn *fn,
+                    void *arg);
+void runs_quota_delete(struct node *n, const char *prefix, answer_text_fn *fn, void *arg);
+/* An array of the quotas that jobs with this prefix can be under, each with how much is used. */
+void runs_quotas_json(const struct node *n, const char *prefix, struct json_w *w);
+
 /* ---- uv_history.c ---- */
 
 extern const struct node_part history_part;
@@ -171,6 +180,7 @@ void runs_asked_where(struct node *n, struct query *q, struct str from, struct s
 void runs_asked_for_key(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_for_places(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_for_starts(struct node *n, struct query *q, struct str from, struct str body);
+void runs_asked_for_quota(struct node *n, struct query *q, struct str from, struct str body);
 /* The payload of a run that this member has of ours: a descriptor, which is the caller's, and its
  * length. -ENOENT: it has no such run. */
 int runs_peer_payload(struct node *n, struct str from, struct ulid id, uint64_t *ret_bytes);

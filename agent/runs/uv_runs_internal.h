@@ -90,7 +90,8 @@ struct runs {
         struct list gone;    /* answers are still to come for them */
         struct watch *watch; /* of all runs, while there is a batch */
     } batches;
-    struct runs_rates *rates; /* uv_rate.c */
+    struct runs_rates *rates;   /* uv_rate.c */
+    struct runs_quotas *quotas; /* uv_quota.c */
 };
 
 static inline struct job_core *queue_of(const struct node *n)
@@ -235,6 +236,22 @@ void runs_rate_hear(struct node *n);                     /* what the last step c
 /* Does it wait for that? As a sentence. */
 bool runs_rate_why(const struct node *n, const struct run *run, char dst[RUN_DETAIL_CAP]);
 void runs_rate_say(const struct node *n, struct run *run);
+
+/* -- uv_quota.c, uv_quota_keep.c: what all jobs with a prefix may have together -- */
+int runs_quota_start(struct node *n);
+void runs_quota_close(struct node *n);
+void runs_quota_free(struct node *n);
+void runs_quota_look(struct node *n);
+void runs_quota_hear(struct node *n); /* what the last step changed */
+bool runs_quota_limits(const struct node *n, const char *job);
+/* Memory that nobody asked for is cut to the quota. */
+void runs_quota_size(const struct node *n, struct run *run);
+/* Each with a sentence: does the run need more than its whole quota? Do as many runs wait as the
+ * job's quota lets? Does the run wait for its quota? */
+bool runs_quota_exceeded(const struct node *n, const struct run *run, char dst[RUN_DETAIL_CAP]);
+bool runs_quota_is_full(const struct node *n, const char *job, char dst[RUN_DETAIL_CAP]);
+bool runs_quota_why(const struct node *n, const struct run *run, char dst[RUN_DETAIL_CAP]);
+void runs_quota_say(const struct node *n, struct run *run);
 
 /* -- uv_features.c -- */
 /* -EBUSY: members of an earlier release would pass over a part of this document, and e names them.

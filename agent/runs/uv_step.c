@@ -211,6 +211,7 @@ struct runs_outcome runs_step(struct node *n, struct runs_event *ev)
         runs_room_freed(n);
     }
     runs_rate_hear(n);
+    runs_quota_hear(n);
     tick_at(r);
     return said;
 }
@@ -222,6 +223,7 @@ void runs_step_job(struct node *n, struct job_event *ev)
     if (ev->run != NULL) {
         event.job.paused = runs_paused(n, ev->run->job);
         event.job.rates = runs_rates_of(n, ev->run->job);
+        event.job.limited = runs_quota_limits(n, ev->run->job);
     }
     (void)runs_step(n, &event);
 }

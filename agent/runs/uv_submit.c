@@ -31,6 +31,9 @@ static void enqueue(struct request *r)
     struct job_event ev = { .type = JOB_EV_SUBMIT, .run = &r->run, .token = r->token };
     char key[ULID_TEXT_CAP];
 
+    if (!request_may_wait(r, r->run.job)) {
+        return;
+    }
     ulid_format(r->id, key);
     docs_put(&n->runs->docs, str_of(key), r->doc);
     if (map_add(&n->runs->requests.submits, ulid_key(&r->id), r) != 0) {
@@ -138,7 +141,12 @@ static bool possible(struct request *r)
     struct str texts[ROOM_TEXTS_MAX];
     struct route_request req;
     struct route_verdict verdict;
+    char why[ERR_TEXT_MAX];
 
+    if (runs_quota_exceeded(r->node, &r->run, why)) {
+        request_fail(r, ANSWER_OVER_QUOTA, 0, NULL, "%s", why);
+        return false;
+    }
     if (is_32_bit(r)) {
         request_fail(r, ANSWER_NO_MATCH, 0, NULL,
                      "the program of image '%s' is a 32-bit one, which no sandbox runs",
@@ -155,7 +163,6 @@ static bool possible(struct request *r)
                      "no node that is known now can run this; another one may be starting");
         return false;
     }
-    char why[ERR_TEXT_MAX];
     runs_core_why_not(&verdict, &req, why);
     request_fail(r, ANSWER_NO_MATCH, 0, NULL, "%s", why);
     return false;
@@ -389,6 +396,7 @@ static void with_document(struct request *r, const struct runs_submit *s)
         choose_profile(r);
     }
     learn_size(n, &r->run);
+    runs_quota_size(n, &r->run);
     if (r->callback_url != NULL && !add_callback(r)) {
         return;
     }
@@ -682,6 +690,7 @@ void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index
     }
     choose_profile(r);
     learn_size(n, &r->run);
+    runs_quota_size(n, &r->run);
     if (put_off(r, now_us)) {
         keep_payload(r);
     }

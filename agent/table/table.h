@@ -53,6 +53,9 @@ enum table_type {
     TABLE_SENSOR = 16,    /* cluster-owned: in which state sensors are */
     TABLE_HISTORY = 17,   /* cluster-owned: what each node did, day by day */
     TABLE_FIRED = 18,     /* cluster-owned: the last run of each trigger */
+    TABLE_QUOTA = 19,     /* cluster-owned: what the jobs with a prefix may have together */
+    TABLE_QUOTA_USE =
+        20, /* node-owned: how much of each quota its runs use; changes all the time */
 };
 
 enum {

@@ -27,7 +27,8 @@ PREFIX["cluster"] = ["cluster_", "facts_", "member_", "peer_", "row_"]
 PREFIX["executor"] = ["executor_", "attempt_", "guest_", "guests_", "learn_", "report_", "room_",
                       "spec_", "stock_", "invocation_", "invoke_", "journal_", "lambda_", "dial_"]
 PREFIX["workers"] = ["worker_", "workers_"]
-PREFIX["runs"] = ["runs_", "history_", "progress_", "rate_", "rates_", "request_", "share_"]
+PREFIX["runs"] = ["runs_", "history_", "progress_", "quota_", "rate_", "rates_", "request_",
+                  "share_"]
 PREFIX["triggers"] = ["trigger_", "triggers_", "callback_", "callbacks_"]
 PREFIX["node"] = ["node_", "jobs_part", "status_part"]
 # agent/main.c and the daemon beside it.

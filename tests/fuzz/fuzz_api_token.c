@@ -20,7 +20,7 @@ static void same_again(const struct token *t)
     }
     if (token_line_parse(str_trim(buf_str(&line)), &again, &e) != 0 ||
         strcmp(again.name, t->name) != 0 || strcmp(again.prefix, t->prefix) != 0 ||
-        strcmp(again.by, t->by) != 0 || again.scopes != t->scopes ||
+        strcmp(again.by, t->by) != 0 || again.scopes != t->scopes || again.tenant != t->tenant ||
         again.expires_us != t->expires_us || again.created_us != t->created_us ||
         memcmp(again.hash, t->hash, sizeof(t->hash)) != 0) {
         abort();

@@ -217,6 +217,7 @@ static void ask(struct exchange *x, struct str what)
         [NODE_ASK_CLAIM] = "claim",
         [NODE_ASK_PLACES] = "places",
         [NODE_ASK_RATE] = "rate",
+        [NODE_ASK_QUOTA] = "quota",
     };
 
     list_push_back(&x->to->asked, &x->link);

@@ -455,6 +455,22 @@ int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *
     return 0;
 }
 
+void runs_quotas_json(const struct node *n, const char *prefix, struct json_w *w)
+{
+    json_w_raw(w, STR("[]"));
+}
+
+void runs_quota_put(struct node *n, const char *prefix, struct str document, answer_text_fn *fn,
+                    void *arg)
+{
+    text_pend(paper_of(n), "{}", fn, arg);
+}
+
+void runs_quota_delete(struct node *n, const char *prefix, answer_text_fn *fn, void *arg)
+{
+    text_pend(paper_of(n), "{}", fn, arg);
+}
+
 const char *callbacks_job_of(const struct node *n, struct str id)
 {
     return "";

@@ -1,0 +1,56 @@
+/* Quotas, each with how much of it is used. */
+#include "agent/cli/cli_internal.h"
+#include "common/insist.h"
+
+static void amount(struct buf *out, const struct json *o, const char *key)
+{
+    if (str_ends(str_of(key), "_bytes")) {
+        cli_text_bytes(out, cli_json_num(o, key));
+    } else {
+        cli_data_count(out, cli_json_num(o, key));
+    }
+}
+
+/* "3 of 10", or only what is used where there is no limit. */
+static void limit_cell(struct cli_table *t, const struct json *quota, const char *key)
+{
+    AUTO_BUF struct buf text = BUF_INIT(128);
+    const struct json *used = json_get(quota, "used");
+    const bool limited = !cli_json_null(quota, key);
+    const bool full = limited && cli_json_num(used, key) >= cli_json_num(quota, key);
+
+    amount(&text, used, key);
+    if (limited) {
+        (void)buf_adds(&text, " of ");
+        amount(&text, quota, key);
+    }
+    cli_table_cell(t, full ? CLI_YELLOW : CLI_PLAIN, buf_str(&text));
+}
+
+void cli_view_quotas(struct cli_view *v, const struct json *root)
+{
+    static const char *const heads[] = { "PREFIX", ">RUNS", ">QUEUED", ">MEMORY", ">DISK", NULL };
+    static const char *const keys[] = { "runs", "queued", "memory_bytes", "disk_bytes" };
+    struct cli_table t;
+
+    if (v->format == CLI_FORMAT_JSON) {
+        cli_view_json(v, root);
+        return;
+    }
+    cli_table_init(&t, heads);
+    for (const struct json *q = json_first(root, "quotas"); q != NULL; q = q->next) {
+        if (v->format != CLI_FORMAT_TABLE) {
+            cli_text_safe(v->out, cli_json_str(q, "prefix"));
+            (void)buf_addc(v->out, '\n');
+            continue;
+        }
+        cli_table_cell(&t, CLI_BOLD, cli_json_str(q, "prefix"));
+        for (size_t i = 0; i < ARRAY_LEN(keys); i++) {
+            limit_cell(&t, q, keys[i]);
+        }
+    }
+    if (v->format == CLI_FORMAT_TABLE) {
+        (void)cli_table_render(&t, v);
+    }
+    cli_table_release(&t);
+}

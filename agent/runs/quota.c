@@ -1,0 +1,266 @@
+#include "agent/runs/quota.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "common/mem.h"
+
+/* ---- documents and rows ---- */
+
+static const struct json_limits small = { .depth_max = 4, .nodes_max = 64 };
+
+static int take_limit(const struct json *v, struct quota *q, struct err *e)
+{
+    const bool is_size = str_among(v->key, "memory disk");
+    uint64_t *dst = str_eqs(v->key, "runs")     ? &q->active.runs
+                    : str_eqs(v->key, "queued") ? &q->queued
+                    : str_eqs(v->key, "memory") ? &q->active.memory_bytes
+                    : str_eqs(v->key, "disk")   ? &q->active.disk_bytes
+                                                : NULL;
+    const uint64_t least = dst == &q->active.disk_bytes ? 0 : is_size ? 1 << 20 : 1;
+    uint64_t value = QUOTA_NONE;
+    int64_t number = -1;
+    struct str text;
+
+    if (dst == NULL) {
+        return err_say(e, -EINVAL, "'%.*s' is no limit; runs, queued, memory and disk are",
+                       STR_ARG(str_slice(v->key, 0, 32)));
+    }
+    if (json_int(v, &number)) {
+        value = (uint64_t)number;
+    } else if (is_size && json_str(v, &text) && str_size(text, &value) != 0) {
+        value = QUOTA_NONE;
+    }
+    if (value < least || value > INT64_MAX) {
+        return err_say(e, -EINVAL, "%.*s: %s is wanted", STR_ARG(v->key),
+                       !is_size     ? "a number from 1 on"
+                       : least != 0 ? "a size from 1MiB on, such as \"8GiB\","
+                                    : "a size, such as \"100GiB\",");
+    }
+    *dst = value;
+    return 0;
+}
+
+int quota_parse(struct str text, struct quota *ret, struct err *e)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct quota q = { { QUOTA_NONE, QUOTA_NONE, QUOTA_NONE }, QUOTA_NONE };
+    int rc = json_parse(text.p, text.n, &small, &doc, e);
+
+    if (rc != 0) {
+        return rc == -ENOMEM ? rc : -EINVAL;
+    }
+    if (json_root(doc)->type != JSON_OBJECT || json_root(doc)->count == 0) {
+        return err_say(e, -EINVAL, "a quota needs one of runs, queued, memory and disk at least");
+    }
+    JSON_EACH (v, json_root(doc)) {
+        rc = take_limit(v, &q, e);
+        if (rc != 0) {
+            return rc;
+        }
+    }
+    *ret = q;
+    return 0;
+}
+
+static void limit_write(struct json_w *w, const char *key, uint64_t v)
+{
+    json_w_key(w, key);
+    if (v == QUOTA_NONE) {
+        json_w_null(w);
+    } else {
+        json_w_u64(w, v);
+    }
+}
+
+static void amount_write(struct json_w *w, struct job_amount a)
+{
+    limit_write(w, "runs", a.runs);
+    limit_write(w, "memory_bytes", a.memory_bytes);
+    limit_write(w, "disk_bytes", a.disk_bytes);
+}
+
+static uint64_t limit_read(const struct json *o, const char *key, uint64_t absent)
+{
+    int64_t v = -1;
+
+    return json_int(json_get(o, key), &v) && v >= 0 ? (uint64_t)v : absent;
+}
+
+static struct job_amount amount_read(const struct json *o, uint64_t absent)
+{
+    return (struct job_amount){ limit_read(o, "runs", absent),
+                                limit_read(o, "memory_bytes", absent),
+                                limit_read(o, "disk_bytes", absent) };
+}
+
+void quota_members_write(struct json_w *w, const struct quota *q)
+{
+    amount_write(w, q->active);
+    limit_write(w, "queued", q->queued);
+}
+
+void quota_row_write(struct buf *out, const struct quota *q)
+{
+    struct json_w w;
+
+    json_w_init(&w, out, false);
+    json_w_obj(&w);
+    quota_members_write(&w, q);
+    json_w_end(&w);
+}
+
+int quota_row_parse(struct str text, uint64_t absent, struct quota *ret)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    int rc = json_parse(text.p, text.n, &small, &doc, NULL);
+
+    if (rc == 0) {
+        *ret = (struct quota){ amount_read(json_root(doc), absent),
+                               limit_read(json_root(doc), "queued", absent) };
+    }
+    return rc;
+}
+
+bool quota_lack(const struct quota *q, struct job_amount used, struct job_amount want, char *dst,
+                size_t cap)
+{
+    const struct job_amount then = job_amount_plus(used, want);
+    const bool memory = then.memory_bytes > q->active.memory_bytes;
+    char sizes[3][24];
+
+    if (then.runs > q->active.runs) {
+        (void)snprintf(dst, cap, "%" PRIu64 " of %" PRIu64 " runs are at work", used.runs,
+                       q->active.runs);
+    } else if (memory || then.disk_bytes > q->active.disk_bytes) {
+        (void)snprintf(
+            dst, cap, "it needs %s of %s, and %s of %s are in use",
+            str_fmt_size(sizes[0], sizeof sizes[0], memory ? want.memory_bytes : want.disk_bytes),
+            memory ? "memory" : "disk",
+            str_fmt_size(sizes[1], sizeof sizes[1], memory ? used.memory_bytes : used.disk_bytes),
+            str_fmt_size(sizes[2], sizeof sizes[2],
+                         memory ? q->active.memory_bytes : q->active.disk_bytes));
+    }
+    return !job_amount_fits(then, q->active);
+}
+
+/* ---- claims ---- */
+
+void quota_claim_write(struct buf *out, const char *prefix, const struct quota_claim *c)
+{
+    struct json_w w;
+
+    json_w_init(&w, out, false);
+    json_w_obj(&w);
+    json_kv_cstr(&w, "prefix", prefix);
+    json_kv_u64(&w, "number", c->number);
+    json_kv_obj(&w, "held");
+    amount_write(&w, c->held);
+    json_w_end(&w);
+    json_kv_obj(&w, "want");
+    amount_write(&w, c->want);
+    json_w_end(&w);
+    json_w_end(&w);
+}
+
+int quota_claim_parse(struct str text, char ret_prefix[RUN_JOB_CAP], struct quota_claim *ret)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    int rc = json_parse(text.p, text.n, &small, &doc, NULL);
+
+    if (rc != 0) {
+        return rc == -ENOMEM ? rc : -EINVAL;
+    }
+    const struct json *root = json_root(doc);
+    const struct str prefix = str_of(json_text(root, "prefix"));
+    if (!str_is_name(prefix) || str_copy(ret_prefix, RUN_JOB_CAP, prefix) != 0) {
+        return -EINVAL;
+    }
+    *ret = (struct quota_claim){ .number = json_count(root, "number"),
+                                 .held = amount_read(json_get(root, "held"), 0),
+                                 .want = amount_read(json_get(root, "want"), 0) };
+    return 0;
+}
+
+/* ---- the keeper's book ---- */
+
+struct quota_entry {
+    struct quota_claim claim;
+    uint64_t heard_ms;
+    uint64_t turn; /* of what it wants, the lowest first; 0: it wants nothing */
+};
+
+void quota_book_release(struct quota_book *b)
+{
+    mem_free(b->v);
+    *b = (struct quota_book){ 0 };
+}
+
+static bool is_fresh(const struct quota_entry *x, uint64_t now_ms)
+{
+    return now_ms < x->heard_ms + QUOTA_FRESH_MS;
+}
+
+bool quota_book_knows(const struct quota_book *b, uint32_t node, uint64_t now_ms)
+{
+    for (size_t i = 0; i < b->len; i++) {
+        if (b->v[i].claim.node == node) {
+            return is_fresh(&b->v[i], now_ms);
+        }
+    }
+    return false;
+}
+
+/* Drops what does not count any more. NULL: there is no room for another node. */
+static struct quota_entry *entry_of(struct quota_book *b, uint32_t node, uint64_t now_ms)
+{
+    for (size_t i = b->len; i-- > 0;) {
+        if (!is_fresh(&b->v[i], now_ms)) {
+            b->v[i] = b->v[--b->len];
+        }
+    }
+    for (size_t i = 0; i < b->len; i++) {
+        if (b->v[i].claim.node == node) {
+            return &b->v[i];
+        }
+    }
+    struct quota_entry *v =
+        b->len < QUOTA_CLAIMS_MAX ? mem_realloc(b->v, (b->len + 1) * sizeof *v) : NULL;
+    if (v == NULL) {
+        return NULL;
+    }
+    b->v = v;
+    v[b->len] = (struct quota_entry){ .claim.node = node, .heard_ms = now_ms };
+    return &v[b->len++];
+}
+
+bool quota_book_claim(struct quota_book *b, const struct quota_claim *c, struct job_amount unheard,
+                      struct job_amount most, uint64_t now_ms)
+{
+    struct quota_entry *own = entry_of(b, c->node, now_ms);
+
+    if (own == NULL || c->number <= own->claim.number) {
+        return false; /* a later claim has overtaken it */
+    }
+    own->claim = *c;
+    own->heard_ms = now_ms;
+    if (c->want.runs == 0) {
+        own->turn = 0;
+        return false;
+    }
+    own->turn = own->turn != 0 ? own->turn : ++b->turns;
+    struct job_amount all = unheard;
+    for (const struct quota_entry *x = b->v; x < b->v + b->len; x++) {
+        all = job_amount_plus(all, x->claim.held);
+        if (x->turn != 0 && x->turn <= own->turn) {
+            all = job_amount_plus(all, x->claim.want);
+        }
+    }
+    if (!job_amount_fits(all, most)) {
+        return false;
+    }
+    own->claim.held = job_amount_plus(c->held, c->want);
+    own->turn = 0;
+    return true;
+}

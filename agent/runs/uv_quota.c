@@ -1,0 +1,395 @@
+/*
+ * Quotas as rows of the shared table: set, shown, and held against runs that come in. Each node
+ * tells in a row of its own how much of a quota its runs use. Starts are allowed by the quota's
+ * keeper (uv_quota_keep.c).
+ */
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "agent/runs/uv_quota_internal.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum { QUOTAS_MAX = 1024, LACK_CAP = 128 };
+
+/* Of two that overlap, as when they were set on two nodes at once, the shorter one counts. */
+struct runs_quota *quota_of(const struct node *n, const char *job)
+{
+    const struct map *all = &n->runs->quotas->by_prefix;
+    struct runs_quota *x = NULL;
+
+    for (size_t len = 1; all->len != 0 && x == NULL && job[len - 1] != '\0'; len++) {
+        x = map_get(all, (struct str){ job, len });
+    }
+    return x;
+}
+
+bool runs_quota_limits(const struct node *n, const char *job)
+{
+    return quota_of(n, job) != NULL;
+}
+
+void quota_gather(const struct node *n)
+{
+    struct job_limited job;
+    const void *pos = NULL;
+
+    LIST_EACH (l, &n->runs->quotas->list) {
+        struct runs_quota *x = LIST_ITEM(l, struct runs_quota, link);
+        memset(&x->here, 0, sizeof x->here);
+    }
+    while (job_core_each_limited(queue_of(n), &pos, &job)) {
+        struct runs_quota *x = quota_of(n, job.job);
+        if (x == NULL) {
+            continue;
+        }
+        x->here.used.queued += job.queued;
+        x->here.used.active = job_amount_plus(x->here.used.active, job.active);
+        x->here.held = job_amount_plus(x->here.held, job_amount_plus(job.active, job.allowed));
+        if (job.wanted.runs != 0 &&
+            (x->here.first.job == NULL || job.wanted_turn < x->here.first.wanted_turn)) {
+            x->here.first = job;
+        }
+        if (job.allowed.runs != 0 &&
+            (x->here.unused.job == NULL || job.allowed_ms < x->here.unused.allowed_ms)) {
+            x->here.unused = job;
+        }
+    }
+}
+
+static struct quota used_of(const struct runs_quota *x)
+{
+    return (struct quota){ job_amount_plus(x->here.used.active, x->elsewhere.active),
+                           x->here.used.queued + x->elsewhere.queued };
+}
+
+/* ---- runs ---- */
+
+bool runs_quota_exceeded(const struct node *n, const struct run *run, char dst[RUN_DETAIL_CAP])
+{
+    const struct runs_quota *x = quota_of(n, run->job);
+    const struct job_amount want = job_amount_of(run);
+    char sizes[2][24];
+
+    if (x == NULL || job_amount_fits(want, x->most.active)) {
+        return false;
+    }
+    const bool memory = want.memory_bytes > x->most.active.memory_bytes;
+    (void)snprintf(
+        dst, RUN_DETAIL_CAP, "the run needs %s of %s, and the whole quota of '%s' has %s",
+        str_fmt_size(sizes[0], sizeof sizes[0], memory ? want.memory_bytes : want.disk_bytes),
+        memory ? "memory" : "disk", x->prefix,
+        str_fmt_size(sizes[1], sizeof sizes[1],
+                     memory ? x->most.active.memory_bytes : x->most.active.disk_bytes));
+    return true;
+}
+
+void runs_quota_size(const struct node *n, struct run *run)
+{
+    const struct runs_quota *x = quota_of(n, run->job);
+
+    if (x != NULL && run->limits.memory_learned &&
+        run->limits.memory_bytes > x->most.active.memory_bytes) {
+        run->limits.memory_bytes = x->most.active.memory_bytes;
+        run->limits.memory_reserve_bytes = 0;
+    }
+}
+
+bool runs_quota_is_full(const struct node *n, const char *job, char dst[RUN_DETAIL_CAP])
+{
+    const struct runs_quota *x = quota_of(n, job);
+
+    if (x == NULL || x->most.queued == QUOTA_NONE) {
+        return false;
+    }
+    quota_gather(n);
+    (void)snprintf(dst, RUN_DETAIL_CAP, "the quota of '%s' lets %" PRIu64 " runs wait, and they do",
+                   x->prefix, x->most.queued);
+    return used_of(x).queued >= x->most.queued;
+}
+
+bool runs_quota_why(const struct node *n, const struct run *run, char dst[RUN_DETAIL_CAP])
+{
+    const struct runs_quota *x = quota_of(n, run->job);
+    char lack[LACK_CAP] = "it is not its turn yet";
+
+    if (x == NULL || run->state != RUN_QUEUED || run->retry_at_us > sys_wall_us() ||
+        !job_core_waits_for_quota(queue_of(n), run->job)) {
+        return false;
+    }
+    (void)quota_lack(&x->most, used_of(x).active, job_amount_of(run), lack, sizeof lack);
+    (void)snprintf(dst, RUN_DETAIL_CAP, "waits for the quota of '%s': %s", x->prefix, lack);
+    return true;
+}
+
+void runs_quota_say(const struct node *n, struct run *run)
+{
+    char text[RUN_DETAIL_CAP];
+
+    if (run->detail[0] == '\0' && runs_quota_why(n, run, text)) {
+        run_set_text(run->detail, sizeof run->detail, str_of(text));
+    }
+}
+
+/* ---- rows ---- */
+
+/* Tells the queue which of its jobs with this prefix are under a quota now. */
+static void jobs_tell(struct node *n, struct str prefix)
+{
+    AUTO_BUF struct buf names = BUF_INIT(SIZE_MAX / 2);
+    struct job_job_counts job;
+    const void *pos = NULL;
+
+    while (job_core_each(queue_of(n), &pos, &job)) {
+        if (str_eq(str_slice(str_of(job.job), 0, prefix.n), prefix)) {
+            (void)buf_addstr(&names, (struct str){ job.job, strlen(job.job) + 1 });
+        }
+    }
+    if (buf_error(&names) != 0) {
+        base_out_of_memory("a quota");
+    }
+    for (struct str rest = buf_str(&names), name; str_split(&rest, '\0', &name);) {
+        struct job_event ev = { .type = JOB_EV_QUOTA,
+                                .job = name.p,
+                                .limited = runs_quota_limits(n, name.p) };
+        runs_step_job(n, &ev);
+    }
+}
+
+static void quota_free(struct runs_quota *x)
+{
+    (void)map_remove(&x->node->runs->quotas->by_prefix, str_of(x->prefix));
+    list_remove(&x->link);
+    quota_book_release(&x->book);
+    mem_free(x);
+}
+
+static void quota_take(struct node *n, const struct table_row_view *row)
+{
+    struct runs_quotas *all = n->runs->quotas;
+    struct runs_quota *x = map_get(&all->by_prefix, row->key);
+    struct quota most;
+
+    if (!str_is_name(row->key) || quota_row_parse(row->value, QUOTA_NONE, &most) != 0) {
+        log_warn("a quota's row from '%.*s' makes no sense", STR_ARG(row->writer));
+        return;
+    }
+    if (x == NULL) {
+        struct list *next = all->list.next;
+        x = base_new(sizeof *x, "a quota");
+        x->node = n;
+        (void)str_copy(x->prefix, sizeof x->prefix, row->key);
+        if (map_add(&all->by_prefix, str_of(x->prefix), x) != 0) {
+            base_out_of_memory("a quota");
+        }
+        while (next != &all->list &&
+               strcmp(LIST_ITEM(next, struct runs_quota, link)->prefix, x->prefix) < 0) {
+            next = next->next;
+        }
+        list_push_back(next, &x->link); /* which is before `next` */
+        all->members = 0;
+    }
+    x->most = most;
+}
+
+static void row_came(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+{
+    const struct str prefix = row != NULL ? row->key : old != NULL ? old->key : STR("");
+    struct node *n = arg;
+
+    if (n->closing) {
+        return;
+    }
+    struct runs_quota *x = map_get(&n->runs->quotas->by_prefix, prefix);
+    if (row != NULL) {
+        quota_take(n, row);
+    } else if (x != NULL) {
+        x->call = peer_cancel(x->call);
+        quota_free(x);
+        (void)table_remove(n->table, TABLE_QUOTA_USE, prefix, NULL, NULL, NULL);
+    }
+    jobs_tell(n, prefix);
+}
+
+static void use_tell(struct node *n, struct runs_quota *x)
+{
+    AUTO_BUF struct buf out = BUF_INIT(QUOTA_TEXT_MAX);
+    const bool has_row = table_get(table_core(n->table), TABLE_QUOTA_USE,
+                                   str_of(n->settings.node.name), str_of(x->prefix), NULL);
+
+    if (x->here.used.active.runs == 0 && x->here.used.queued == 0) {
+        if (has_row) {
+            (void)table_remove(n->table, TABLE_QUOTA_USE, str_of(x->prefix), NULL, NULL, NULL);
+        }
+    } else if (!has_row || memcmp(&x->row, &x->here.used, sizeof x->row) != 0) {
+        x->row = x->here.used;
+        quota_row_write(&out, &x->row);
+        cluster_write(n, TABLE_QUOTA_USE, str_of(x->prefix), buf_str(&out));
+    }
+}
+
+void runs_quota_look(struct node *n)
+{
+    struct runs_quotas *all = n->runs->quotas;
+    struct table_walk walk = { .type = TABLE_QUOTA_USE };
+    struct table_row_view row;
+    struct quota use;
+
+    if (list_empty(&all->list)) {
+        return;
+    }
+    quota_gather(n);
+    LIST_EACH (l, &all->list) {
+        struct runs_quota *x = LIST_ITEM(l, struct runs_quota, link);
+        use_tell(n, x);
+        x->elsewhere = (struct quota){ .queued = 0 };
+    }
+    while (table_next(table_core(n->table), &walk, &row)) {
+        const struct member *m = member_find(n, row.owner);
+        struct runs_quota *x = map_get(&all->by_prefix, row.key);
+        if (m != NULL && m->alive && x != NULL && quota_row_parse(row.value, 0, &use) == 0) {
+            x->elsewhere.active = job_amount_plus(x->elsewhere.active, use.active);
+            x->elsewhere.queued += use.queued < RUNS_MAX ? use.queued : RUNS_MAX;
+        }
+    }
+    loop_defer_post(n->loop, &all->soon);
+}
+
+/* ---- for the API ---- */
+
+static bool overlap(const char *a, const char *b)
+{
+    return str_starts(str_of(a), b) || str_starts(str_of(b), a);
+}
+
+void runs_quotas_json(const struct node *n, const char *prefix, struct json_w *w)
+{
+    quota_gather(n);
+    json_w_arr(w);
+    LIST_EACH (l, &n->runs->quotas->list) {
+        const struct runs_quota *x = LIST_ITEM(l, struct runs_quota, link);
+        const struct quota used = used_of(x);
+        if (overlap(x->prefix, prefix)) {
+            json_w_obj(w);
+            json_kv_cstr(w, "prefix", x->prefix);
+            quota_members_write(w, &x->most);
+            json_kv_obj(w, "used");
+            quota_members_write(w, &used);
+            json_w_end(w);
+            json_w_end(w);
+        }
+    }
+    json_w_end(w);
+}
+
+static void on_written(void *arg, int status)
+{
+    struct query *q = arg;
+
+    if (status != 0) {
+        query_refuse(q, status == -ENOSPC ? ANSWER_DISK_FULL : ANSWER_INTERNAL,
+                     "the quota could not be made durable: %s", err_name(status));
+        return;
+    }
+    (void)buf_adds(&q->text, "{}");
+    query_text(q);
+}
+
+/* -EBUSY: e says what stands against a quota with this prefix. */
+static int room_check(const struct node *n, const char *prefix, struct err *e)
+{
+    const struct runs_quotas *all = n->runs->quotas;
+
+    LIST_EACH (l, &all->list) {
+        const struct runs_quota *x = LIST_ITEM(l, struct runs_quota, link);
+        if (overlap(x->prefix, prefix) && strcmp(x->prefix, prefix) != 0) {
+            return err_say(e, -EBUSY, "'%s' has a quota already, and a job can have only one",
+                           x->prefix);
+        }
+    }
+    if (all->by_prefix.len >= QUOTAS_MAX && map_get(&all->by_prefix, str_of(prefix)) == NULL) {
+        return err_say(e, -EBUSY, "there are %d quotas: remove some first", QUOTAS_MAX);
+    }
+    return runs_feature_check(n, "quotas", GOSSIP_FEATURE_TENANTS, e);
+}
+
+void runs_quota_put(struct node *n, const char *prefix, struct str document, answer_text_fn *fn,
+                    void *arg)
+{
+    AUTO_BUF struct buf row = BUF_INIT(QUOTA_TEXT_MAX);
+    struct query *q = query_new(n, fn, arg);
+    struct err e = { 0 };
+    struct quota most;
+    int rc =
+        str_is_name(str_of(prefix)) && strlen(prefix) <= QUOTA_PREFIX_MAX
+            ? quota_parse(document, &most, &e)
+            : err_say(&e, -EINVAL, "a prefix is the beginning of a job's name, at most %d bytes",
+                      QUOTA_PREFIX_MAX);
+
+    rc = rc == 0 ? room_check(n, prefix, &e) : rc;
+    if (rc == 0) {
+        quota_row_write(&row, &most);
+        rc = buf_error(&row);
+    }
+    rc = rc == 0
+             ? table_write(n->table, TABLE_QUOTA, str_of(prefix), buf_str(&row), on_written, q, &e)
+             : rc;
+    if (rc != 0) {
+        query_refuse(q,
+                     rc == -EINVAL  ? ANSWER_INVALID_DOCUMENT
+                     : rc == -EBUSY ? ANSWER_CONFLICT
+                                    : ANSWER_INTERNAL,
+                     "%s", e.code != 0 ? err_text(&e) : err_name(rc));
+    }
+}
+
+void runs_quota_delete(struct node *n, const char *prefix, answer_text_fn *fn, void *arg)
+{
+    struct query *q = query_new(n, fn, arg);
+    int rc = table_remove(n->table, TABLE_QUOTA, str_of(prefix), on_written, q, NULL);
+
+    if (rc != 0) {
+        query_refuse(q, rc == -ECANCELED ? ANSWER_DRAINING : ANSWER_UNKNOWN_QUOTA,
+                     "there is no quota of '%.64s'", prefix);
+    }
+}
+
+/* ---- start and end ---- */
+
+int runs_quota_start(struct node *n)
+{
+    struct runs_quotas *all = base_new(sizeof *all, "the quotas");
+    struct table_walk walk = { .type = TABLE_QUOTA };
+    struct table_row_view row;
+
+    n->runs->quotas = all;
+    all->node = n;
+    list_init(&all->list);
+    /* The table bounds them: nodes that set quotas at the same time may pass QUOTAS_MAX. */
+    map_init(&all->by_prefix, RUNS_MAX, sys_random_u64(), sys_random_u64());
+    loop_defer_init(&all->soon, quota_soon);
+    while (table_next(table_core(n->table), &walk, &row)) {
+        quota_take(n, &row);
+    }
+    return table_watch(n->table, TABLE_QUOTA, row_came, n);
+}
+
+void runs_quota_close(struct node *n)
+{
+    loop_defer_cancel(&n->runs->quotas->soon);
+    LIST_EACH (l, &n->runs->quotas->list) {
+        struct runs_quota *x = LIST_ITEM(l, struct runs_quota, link);
+        x->call = peer_cancel(x->call);
+    }
+}
+
+void runs_quota_free(struct node *n)
+{
+    LIST_EACH_SAFE (l, &n->runs->quotas->list) {
+        quota_free(LIST_ITEM(l, struct runs_quota, link));
+    }
+    map_release(&n->runs->quotas->by_prefix);
+    n->runs->quotas = mem_free(n->runs->quotas);
+}
