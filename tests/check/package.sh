@@ -72,6 +72,7 @@ done <<'LIST'
 -rw-r--r-- root/root ./usr/share/doc/agent/MONITORING.md
 -rw-r--r-- root/root ./usr/share/doc/agent/prometheus/agent-rules.yml
 -rw-r--r-- root/root ./usr/share/doc/agent/grafana/agent.json
+-rw-r--r-- root/root ./usr/share/doc/agent/TENANTS.md
 -rw-r--r-- root/root ./usr/share/doc/agent/copyright
 -rw-r--r-- root/root ./usr/share/doc/agent/changelog.gz
 LIST

@@ -1,10 +1,11 @@
-"""What the tests of tenants and of quotas share: a cluster that asks for tokens, and its callers."""
+"""What the tests of tenants and of quotas share: a closed cluster, and its callers."""
 import json
 
 import tiny_image
 from conftest import ENDED, Node, free_port, let_in, wait_until
 from members import key, key_file
 from test_auth import bearer, new_token
+from test_tls import Authority, tls_ready
 
 EVERYTHING = ["read", "submit", "apply", "push"]
 
@@ -16,7 +17,8 @@ class Caller:
         self.token, self.nodes = token, nodes
 
     def http(self, method, path, body=None, headers=None, at=0):
-        return self.nodes[at].http(method, path, body, {**bearer(self.token), **(headers or {})})
+        node = self.nodes[at]
+        return node.http(method, path, body, {**bearer(self.token), **(headers or {})}, 8, node.tls)
 
     def ok(self, method, path, body=None, headers=None, at=0):
         answer = self.http(method, path, body, headers, at)
@@ -24,7 +26,8 @@ class Caller:
         return answer.json() if answer.body else None
 
     def cli(self, *args, at=0, **more):
-        return self.nodes[at].cli(*args, env={"AGENT_TOKEN": self.token}, **more)
+        node = self.nodes[at]
+        return node.cli(*args, env={"AGENT_TOKEN": self.token, "AGENT_CA": node.ca}, **more)
 
     def everywhere(self, sentence, path, holds=lambda answer: answer.status == 200):
         for at, node in enumerate(self.nodes):
@@ -53,23 +56,29 @@ class Caller:
 
 class Cluster:
     def __init__(self, directory, count, **settings):
-        let_in(directory)
+        self.authority = Authority(directory)
         token, line = new_token("root", "admin")
         seed = f"127.0.0.1:{free_port()}"
         self.directory = directory
         self.settings = {"auth__tokens_file": key_file(directory, "tokens", line),
                          "secrets__key_file": key_file(directory, "secrets.key", key()),
                          "gossip__join": seed, **settings}
-        self.nodes = [Node(node__name=f"n{i}", **self.settings) for i in range(count)]
+        self.nodes = [self.node(f"n{i}") for i in range(count)]
         self.nodes[0].settings["gossip.listen"] = seed
         self.admin = Caller(token, self.nodes)
+
+    def node(self, name):
+        node = Node(**self.settings, **self.authority.settings(name))
+        node.tls, node.ca = self.authority.context(), str(self.authority.dir / "ca.pem")
+        let_in(self.directory)
+        return node
 
     def __enter__(self):
         try:
             for node in self.nodes:
                 node.start(wait=False)
             for node in self.nodes:
-                node.wait_ready()
+                tls_ready(node, node.tls)
             self.admin.everywhere("all see each other", "/v1/status",
                                   lambda a: a.json()["cluster"].get("answered") == len(self.nodes))
         except BaseException:

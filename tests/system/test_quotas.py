@@ -8,6 +8,7 @@ import pytest
 import faults
 from conftest import wait_until
 from tenants import Cluster
+from test_tls import tls_ready
 
 IMAGE = "public/busybox:1"
 
@@ -161,7 +162,7 @@ def test_it_holds_when_keepers_change(world):
     for node in leave:
         node.stop()
     stays.kill()
-    stays.start()
+    tls_ready(stays.start(wait=False), stays.tls)
     for run in second:
         waits(world, run, "1 of 1 runs")
     faults.go_on(world.nodes, 3)

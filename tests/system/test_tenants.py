@@ -9,9 +9,10 @@ import urllib.parse
 import pytest
 
 import faults
-from conftest import AGENT, Node, wait_until
+from conftest import AGENT, wait_until
 from tenants import EVERYTHING, Cluster
 from test_auth import basic
+from test_tls import tls_ready
 
 PREVIOUS = pathlib.Path(AGENT).parent / "previous/agent"
 DESCRIBED = json.loads((pathlib.Path(__file__).parents[2] / "agent/api/openapi.json").read_text())
@@ -210,7 +211,9 @@ def test_pages_and_counts_are_of_its_own(world):
 
 
 def listen(t):
-    s = socket.create_connection((t.nodes[0].ip, t.nodes[0].port), timeout=60)
+    node = t.nodes[0]
+    s = node.tls.wrap_socket(socket.create_connection((node.ip, node.port), timeout=8),
+                             server_hostname=node.ip)
     s.sendall(f"GET /v1/events HTTP/1.1\r\nHost: localhost\r\n"
               f"Authorization: Bearer {t.token}\r\n\r\n".encode())
     return s, s.recv(65536)
@@ -288,7 +291,7 @@ def test_a_submit_names_only_its_own(world):
     told = {"X-Callback-Url": "http://127.0.0.1/", "X-Callback-Secret": "blue-secret"}
     for path in "/v1/jobs/red-fails/runs", "/2015-03-31/functions/red-fails/invocations":
         assert red.http("POST", path, "{}", told).status == 403
-    then = red.http("POST", "/v1/jobs/red-fails/batches", {"count": 1, "then": "blue-job"})
+    then = red.http("POST", "/v1/jobs/red-fails/batches", {"count": 1, "batch": {"then": "blue-job"}})
     assert then.status == 403 and b"batch.then" in then.body
     child = red.submit("red-fails", headers={"Agent-Parent": blue.run})
     assert "blue" not in json.dumps(red.ended(child))
@@ -360,11 +363,11 @@ def test_the_same_requests_work_for_the_owner(world):
 def test_a_node_of_the_previous_release_gives_a_tenant_nothing(world):
     if not PREVIOUS.exists():
         pytest.skip("no binary of the previous release: make previous (it needs its commit)")
-    old = Node(node__name="old", **world.settings)
+    old = world.node("old")
     old.binary = str(PREVIOUS)
     plain = world.tenant("old-", ["read"], "old-plain", tenant=False)
     try:
-        old.start()
+        tls_ready(old.start(wait=False), old.tls)
         plain.nodes = [old]
         plain.everywhere("it has the cluster's tokens", "/v1/nodes")
         wait_until("it is a member", lambda: b'"old"' in world.admin.http("GET", "/v1/members").body)
