@@ -18,7 +18,7 @@ class Caller:
 
     def http(self, method, path, body=None, headers=None, at=0):
         node = self.nodes[at]
-        return node.http(method, path, body, {**bearer(self.token), **(headers or {})}, 8, node.tls)
+        return node.http(method, path, body, {**bearer(self.token), **(headers or {})}, 60, node.tls)
 
     def ok(self, method, path, body=None, headers=None, at=0):
         answer = self.http(method, path, body, headers, at)

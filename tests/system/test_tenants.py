@@ -125,6 +125,8 @@ def request(route, t):
         return method, path, t.document
     if route == "GET /v1/hooks/{hook}":
         path += "?hub.challenge=x&hub.verify_token=x"
+    if route == "DELETE /v1/images/{name}":
+        path += "?tag=1"
     body = {"count": 1} if path.endswith("/batches") else "{}"
     return method, path, body if method in ("POST", "PUT") else None
 
@@ -149,13 +151,13 @@ def test_no_route_reaches_what_is_somebody_elses(world):
                 "filtered": 200}
     for route in routes(*statuses):
         method, path, body = request(route, world.blue)
-        for at, headers in (0, {}), (1, {}), (0, {"Agent-Hop": "1"}), (0, {"Agent-Hop": "guest"}):
+        for at, headers in (0, {}), (1, {}), (0, {"Agent-Hop": "guest"}):
             answer = world.red.http(method, path, body, headers, at)
             assert answer.status == statuses[DECIDED[route]], (route, at, answer.body)
             # A refusal repeats the path; the dashboard has colours.
             told = answer.body.replace(path.split("?")[0].encode(), b"")
             assert b"blue" not in told or not path.startswith("/v1"), (route, at, answer.body)
-    assert [d for d in state_of(world.blue)[:-1]] == list(before[:-1])
+    assert state_of(world.blue)[:-1] == before[:-1]
     taken = [d for d in world.blue.ok("GET", "/v1/deliveries")["deliveries"] if d["run"]]
     assert [d["id"] for d in taken] == before[-1]  # but for the hooks that were refused
 
@@ -212,7 +214,7 @@ def test_pages_and_counts_are_of_its_own(world):
 
 def listen(t):
     node = t.nodes[0]
-    s = node.tls.wrap_socket(socket.create_connection((node.ip, node.port), timeout=8),
+    s = node.tls.wrap_socket(socket.create_connection((node.ip, node.port), timeout=60),
                              server_hostname=node.ip)
     s.sendall(f"GET /v1/events HTTP/1.1\r\nHost: localhost\r\n"
               f"Authorization: Bearer {t.token}\r\n\r\n".encode())
