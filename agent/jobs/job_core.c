@@ -663,6 +663,13 @@ static void on_drain(struct job_core *c, const struct job_event *ev)
         ev->drain_ms > UINT64_MAX - c->now_ms ? UINT64_MAX : c->now_ms + ev->drain_ms;
 }
 
+static void on_resume(struct job_core *c)
+{
+    c->draining = false;
+    c->drain_forward = false;
+    job_core_wake(c);
+}
+
 static void on_job(struct job_core *c, const struct job_event *ev)
 {
     struct job_queue *q = ev->job[0] != '\0' ? job_core_queue(c, str_of(ev->job)) : NULL;
@@ -670,6 +677,8 @@ static void on_job(struct job_core *c, const struct job_event *ev)
     if (q != NULL) {
         if (ev->type == JOB_EV_SHARE) {
             q->share = ev->share;
+        } else if (ev->type == JOB_EV_PAUSE) {
+            q->paused = ev->paused;
         } else {
             q->concurrency = ev->concurrency;
         }
@@ -730,19 +739,15 @@ static void on_event(struct job_core *c, const struct job_event *ev)
         on_drain(c, ev);
         break;
     case JOB_EV_RESUME:
-        c->draining = false;
-        c->drain_forward = false;
-        job_core_wake(c);
+        on_resume(c);
         break;
     case JOB_EV_CAPACITY:
         job_core_wake(c);
         break;
     case JOB_EV_JOB:
     case JOB_EV_SHARE:
-        on_job(c, ev);
-        break;
     case JOB_EV_PAUSE:
-        set_paused(c, ev->job, ev->paused);
+        on_job(c, ev);
         break;
     case JOB_EV_RATES:
     case JOB_EV_GRANT:

@@ -154,7 +154,7 @@ static void jobs_tell(struct node *n, struct str prefix)
         struct job_event ev = { .type = JOB_EV_QUOTA,
                                 .job = name.p,
                                 .limited = runs_quota_limits(n, name.p) };
-        runs_step_job(n, &ev);
+        n->runs->quotas->on_event(n, &ev);
     }
 }
 
@@ -358,7 +358,7 @@ void runs_quota_delete(struct node *n, const char *prefix, answer_text_fn *fn, v
 
 /* ---- start and end ---- */
 
-int runs_quota_start(struct node *n)
+int runs_quota_start(struct node *n, void (*on_event)(struct node *n, struct job_event *ev))
 {
     struct runs_quotas *all = base_new(sizeof *all, "the quotas");
     struct table_walk walk = { .type = TABLE_QUOTA };
@@ -366,6 +366,7 @@ int runs_quota_start(struct node *n)
 
     n->runs->quotas = all;
     all->node = n;
+    all->on_event = on_event;
     list_init(&all->list);
     /* The table bounds them: nodes that set quotas at the same time may pass QUOTAS_MAX. */
     map_init(&all->by_prefix, RUNS_MAX, sys_random_u64(), sys_random_u64());

@@ -35,6 +35,7 @@ struct runs_quotas {
     struct list list;
     struct map by_prefix;
     struct loop_defer soon;
+    void (*on_event)(struct node *n, struct job_event *ev); /* QUOTA, ALLOW: for the queue */
     uint64_t members; /* a sum over those that the keepers were chosen from; 0: choose again */
 };
 

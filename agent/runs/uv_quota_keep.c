@@ -43,7 +43,8 @@ static void keepers_choose(struct node *n)
         return;
     }
     all->members = sum;
-    const bool alone = list_empty(member_list(n)) && !runs_await_nodes(n);
+    /* A node that has just started may not know the others yet. */
+    const uint64_t since_ms = list_empty(member_list(n)) ? n->started_ms : loop_now_ms(n->loop);
     LIST_EACH (l, &all->list) {
         struct runs_quota *x = LIST_ITEM(l, struct runs_quota, link);
         const uint32_t before = x->keeper;
@@ -51,7 +52,7 @@ static void keepers_choose(struct node *n)
         if (x->keeper != before) {
             quota_book_release(&x->book);
             x->call = peer_cancel(x->call);
-            x->calm_ms = alone ? 0 : loop_now_ms(n->loop) + CALM_MS;
+            x->calm_ms = since_ms + CALM_MS;
             x->told_ms = 0;
         }
     }
@@ -116,7 +117,7 @@ static void allow(struct node *n, const char *job, struct job_amount amount)
     struct job_event ev = { .type = JOB_EV_ALLOW, .job = name, .amount = amount };
 
     (void)str_copy(name, sizeof name, str_of(job));
-    runs_step_job(n, &ev);
+    n->runs->quotas->on_event(n, &ev);
     loop_defer_post(n->loop, &n->runs->quotas->soon);
 }
 

@@ -226,7 +226,7 @@ static int start(struct node *n, struct err *e)
     runs_decisions_init(n);
     runs_retention_init(n);
     runs_batches_init(n);
-    int rc = runs_quota_start(n);
+    int rc = runs_quota_start(n, runs_step_job);
     rc = rc == 0 ? runs_core_new(&core, &r->core) : rc;
     if (rc != 0) {
         return err_set(e, rc, "the queue");

@@ -238,7 +238,7 @@ bool runs_rate_why(const struct node *n, const struct run *run, char dst[RUN_DET
 void runs_rate_say(const struct node *n, struct run *run);
 
 /* -- uv_quota.c, uv_quota_keep.c: what all jobs with a prefix may have together -- */
-int runs_quota_start(struct node *n);
+int runs_quota_start(struct node *n, void (*on_event)(struct node *n, struct job_event *ev));
 void runs_quota_close(struct node *n);
 void runs_quota_free(struct node *n);
 void runs_quota_look(struct node *n);

@@ -18,7 +18,8 @@ class Caller:
 
     def http(self, method, path, body=None, headers=None, at=0):
         node = self.nodes[at]
-        return node.http(method, path, body, {**bearer(self.token), **(headers or {})}, 60, node.tls)
+        headers = {**bearer(self.token), **(headers or {})}
+        return node.http(method, path, body, headers, tls=node.tls)
 
     def ok(self, method, path, body=None, headers=None, at=0):
         answer = self.http(method, path, body, headers, at)

@@ -86,7 +86,8 @@ def test_a_run_says_that_it_waits_and_goes_on_when_the_quota_does(world):
     assert b"the run waits for the quota of 'wait-'" in admin.cli("explain", second).stdout
     assert "the quota of 'wait-'" in admin.ok("GET", f"/v1/runs/{third}")["detail"]
     used = {"runs": 1, "queued": 2, "memory_bytes": 64 << 20, "disk_bytes": 0}
-    admin.everywhere("all know what is used", "/v1/quotas", lambda a: shown(a, "wait-")["used"] == used)
+    admin.everywhere("all know what is used", "/v1/quotas",
+                     lambda a: shown(a, "wait-")["used"] == used)
     full = admin.http("POST", "/v1/jobs/wait-a/runs", at=0)
     assert (full.status, full.headers["Retry-After"]) == (429, "1")
     for command in ("quota", "ls"), ("status",):
@@ -137,9 +138,10 @@ def test_disk(world):
 
 
 def test_bad_quotas(world):
-    for prefix, document, word in (("x-", {}, "one of"), ("x-", {"runs": 0}, "runs:"),
-                                   ("x-", {"memory": "much"}, "memory:"), ("x-", {"cpus": 1}, "cpus"),
-                                   ("x" * 63, {"runs": 1}, "prefix"), ("x*", {"runs": 1}, "prefix")):
+    for prefix, document, word in (
+            ("x-", {}, "one of"), ("x-", {"runs": 0}, "runs:"), ("x-", {"cpus": 1}, "cpus"),
+            ("x-", {"memory": "much"}, "memory:"), ("x" * 63, {"runs": 1}, "prefix"),
+            ("x*", {"runs": 1}, "prefix")):
         answer = world.admin.http("PUT", f"/v1/quotas/{prefix}", document)
         assert answer.status == 422 and word in answer.json()["detail"], answer.body
     world.admin.ok("PUT", "/v1/quotas/x-", {"runs": 1})
@@ -150,7 +152,7 @@ def test_bad_quotas(world):
 
 
 def test_it_holds_when_keepers_change(world):
-    """Of these prefixes each node keeps some; two nodes leave, and the last one starts again."""
+    """Two nodes leave, whichever quotas they keep, and the last one starts again."""
     admin, (stays, *leave) = world.admin, world.nodes
     prefixes = [f"keep{i}-" for i in range(3)]
     for prefix in prefixes:

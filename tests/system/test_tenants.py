@@ -20,7 +20,8 @@ ROUTES = [f"{method.upper()} {path}" for path, methods in DESCRIBED["paths"].ite
           for method in methods]
 WORKER = """api=http://$AWS_LAMBDA_RUNTIME_API/2018-06-01/runtime/invocation
 while wget -qS -O /tmp/in $api/next 2> /tmp/head; do
-  wget -q -O /dev/null --post-file /tmp/in $api/$(awk '/Request-Id/ { print $2 }' /tmp/head)/response
+  id=$(awk '/Aws-Request-Id/ { print $2 }' /tmp/head)
+  wget -q -O /dev/null --post-file /tmp/in $api/$id/response
 done"""
 
 # What a tenant gets. A new route needs its line here, and its rule in agent/api/api_tenant.c.
@@ -288,12 +289,25 @@ def test_shared_images_are_run_and_not_changed(world):
         assert world.red.http(method, f"/v2/{path}", headers=basic(world.red.token)).status == 403
 
 
+def test_the_client_works_for_a_tenant(world):
+    red = world.red
+    red.cli("secret", "set", "red-word", stdin=b"hello")
+    document = {"name": "red-cli", "image": red.image, "secrets": {"red-word": {"env": "WORD"}},
+                "command": ["sh", "-c", "echo $WORD"]}
+    red.cli("apply", "-f", "-", stdin=json.dumps(document).encode())
+    assert red.cli("submit", "red-cli", "--wait").stdout == b"hello\n"
+    for command in "jobs", "runs", "images", "secret ls", "trigger ls", "quota", "profile", "nodes":
+        shown = red.cli(*command.split()).stdout
+        assert b"red-" in shown and b"blue" not in shown, command
+
+
 def test_a_submit_names_only_its_own(world):
     red, blue = world.red, world.blue
     told = {"X-Callback-Url": "http://127.0.0.1/", "X-Callback-Secret": "blue-secret"}
     for path in "/v1/jobs/red-fails/runs", "/2015-03-31/functions/red-fails/invocations":
         assert red.http("POST", path, "{}", told).status == 403
-    then = red.http("POST", "/v1/jobs/red-fails/batches", {"count": 1, "batch": {"then": "blue-job"}})
+    batch = {"count": 1, "batch": {"then": "blue-job"}}
+    then = red.http("POST", "/v1/jobs/red-fails/batches", batch)
     assert then.status == 403 and b"batch.then" in then.body
     child = red.submit("red-fails", headers={"Agent-Parent": blue.run})
     assert "blue" not in json.dumps(red.ended(child))
@@ -304,8 +318,9 @@ def test_a_submit_names_only_its_own(world):
 
 
 def test_what_the_operator_gives_a_job_is_not_the_tenants(world):
+    hook = {"name": "h", "verify": "bearer", "secret": "blue-secret"}
     world.admin.apply("red-given", image="red-image:1", command=["true"], secrets=["blue-secret"],
-                      triggers={"hooks": [{"name": "h", "verify": "bearer", "secret": "blue-secret"}]})
+                      triggers={"hooks": [hook]})
     spec = "?" + urllib.parse.urlencode({"spec": json.dumps({"command": ["true"]})})
     assert world.red.ended(world.red.submit("red-given"))["state"] == "succeeded"
     assert world.red.http("POST", f"/v1/jobs/red-given/runs{spec}").status == 403
@@ -350,7 +365,8 @@ def test_tokens(world):
     assert plain.http("PUT", "/v1/secrets/red-secret", "x").status == 403
     plain.ok("POST", "/v1/jobs/red-x/check", {"image": "any:1", "secrets": ["blue-secret"]})
     for name, more in ("made", []), ("made-plain", ["--no-tenant"]):
-        world.admin.cli("token", "create", "--name", name, "--scope", "read", "--prefix", "m-", *more)
+        world.admin.cli("token", "create", "--name", name, "--scope", "read", "--prefix", "m-",
+                        *more)
     listed = {t["name"]: t["tenant"] for t in world.admin.ok("GET", "/v1/tokens")["tokens"]}
     assert (listed["made"], listed["made-plain"], listed["root"]) == (True, False, False)
 
@@ -372,8 +388,10 @@ def test_a_node_of_the_previous_release_gives_a_tenant_nothing(world):
         tls_ready(old.start(wait=False), old.tls)
         plain.nodes = [old]
         plain.everywhere("it has the cluster's tokens", "/v1/nodes")
-        wait_until("it is a member", lambda: b'"old"' in world.admin.http("GET", "/v1/members").body)
-        token = world.admin.http("POST", "/v1/tokens", {"name": "n", "scopes": "read", "prefix": "n-"})
+        wait_until("it is a member",
+                   lambda: b'"old"' in world.admin.http("GET", "/v1/members").body)
+        token = world.admin.http("POST", "/v1/tokens",
+                                 {"name": "n", "scopes": "read", "prefix": "n-"})
         quota = world.admin.http("PUT", "/v1/quotas/n-", {"runs": 1})
         assert [(a.status, b"upgrade old" in a.body) for a in (token, quota)] == [(409, True)] * 2
         plain.token = world.red.token

@@ -61,7 +61,6 @@ struct paper {
     uint16_t peer_port; /* 0: alone */
     bool slow;          /* answers wait for paper_answers() */
     bool elsewhere, foreign;
-    bool older; /* a member is of an earlier release */
 };
 
 struct pending {
@@ -432,48 +431,6 @@ void node_status(struct node *node, answer_text_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);
     text_pend(n, "{\"cluster\":{}}", fn, arg);
-}
-
-void node_tenant_status(struct node *node, const char *prefix, answer_text_fn *fn, void *arg)
-{
-    node_status(node, fn, arg);
-}
-
-int runs_feature_check(const struct node *n, const char *field, uint16_t feature, struct err *e)
-{
-    return paper_of(n)->older ? err_say(e, -EBUSY, "upgrade for %s", field) : 0;
-}
-
-const char *triggers_hook_secret(const struct node *n, struct str job, struct str hook)
-{
-    return "";
-}
-
-int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *e)
-{
-    *ret = NULL;
-    return 0;
-}
-
-void runs_quotas_json(const struct node *n, const char *prefix, struct json_w *w)
-{
-    json_w_raw(w, STR("[]"));
-}
-
-void runs_quota_put(struct node *n, const char *prefix, struct str document, answer_text_fn *fn,
-                    void *arg)
-{
-    text_pend(paper_of(n), "{}", fn, arg);
-}
-
-void runs_quota_delete(struct node *n, const char *prefix, answer_text_fn *fn, void *arg)
-{
-    text_pend(paper_of(n), "{}", fn, arg);
-}
-
-const char *callbacks_job_of(const struct node *n, struct str id)
-{
-    return "";
 }
 
 void supply_list(struct node *node, answer_text_fn *fn, void *arg)
@@ -1016,5 +973,7 @@ bool node_member_status(struct node *node, const struct member *m, struct buf *o
 
 #include "tests/unit/paper_output.h"
 #include "tests/unit/paper_workers.h"
+
+#include "tests/unit/paper_tenants.h"
 
 #endif

@@ -1,0 +1,47 @@
+/* paper_tenants - what the API asks of a paper node (paper_node.h) for tenants and quotas. */
+#ifndef TESTS_UNIT_PAPER_TENANTS_H
+#define TESTS_UNIT_PAPER_TENANTS_H
+
+void node_tenant_status(struct node *node, const char *prefix, answer_text_fn *fn, void *arg)
+{
+    node_status(node, fn, arg);
+}
+
+int runs_feature_check(const struct node *n, const char *field, uint16_t feature, struct err *e)
+{
+    return 0;
+}
+
+const char *triggers_hook_secret(const struct node *n, struct str job, struct str hook)
+{
+    return "";
+}
+
+int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *e)
+{
+    *ret = NULL;
+    return 0;
+}
+
+void runs_quotas_json(const struct node *n, const char *prefix, struct json_w *w)
+{
+    json_w_raw(w, STR("[]"));
+}
+
+void runs_quota_put(struct node *n, const char *prefix, struct str document, answer_text_fn *fn,
+                    void *arg)
+{
+    text_pend(paper_of(n), "{}", fn, arg);
+}
+
+void runs_quota_delete(struct node *n, const char *prefix, answer_text_fn *fn, void *arg)
+{
+    text_pend(paper_of(n), "{}", fn, arg);
+}
+
+const char *callbacks_job_of(const struct node *n, struct str id)
+{
+    return "";
+}
+
+#endif
