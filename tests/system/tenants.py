@@ -22,9 +22,13 @@ class Caller:
         return node.http(method, path, body, headers, tls=node.tls)
 
     def ok(self, method, path, body=None, headers=None, at=0):
-        answer = self.http(method, path, body, headers, at)
-        assert answer.status < 300, (method, path, answer.status, answer.body)
-        return answer.json() if answer.body else None
+        """The answer's document. A list is asked for again until every node has answered."""
+        def whole():
+            answer = self.http(method, path, body, headers, at)
+            assert answer.status < 300, (method, path, answer.status, answer.body)
+            document = answer.json() if answer.body else {}
+            return None if method == "GET" and document.get("partial") else [document]
+        return wait_until(f"all nodes answer {path}", whole)[0]
 
     def cli(self, *args, at=0, **more):
         node = self.nodes[at]

@@ -81,6 +81,8 @@ def test_a_run_says_that_it_waits_and_goes_on_when_the_quota_does(world):
     first = admin.submit("wait-a", at=1)  # it runs before there is a quota, and counts
     at_work(world, 1)
     quota(world, "wait-", "--runs", 1, "--queued", 2)
+    admin.everywhere("all know of that run", "/v1/quotas",
+                     lambda a: shown(a, "wait-")["used"]["runs"] == 1)
     second, third = admin.submit("wait-a", at=2), admin.submit("wait-a", at=2)
     waits(world, second, "1 of 1 runs are at work")
     assert b"the run waits for the quota of 'wait-'" in admin.cli("explain", second).stdout

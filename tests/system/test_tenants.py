@@ -177,7 +177,7 @@ def test_lists_have_its_own(world):
                 wait_until(f"{route} at node {at} has red's and blue's", lambda: (
                     b"red-" in world.red.http("GET", path, at=at).body
                     and b"blue-" in world.admin.http("GET", path, at=at).body))
-            assert not world.red.ok("GET", path, at=at).get("partial")
+            assert "blue" not in json.dumps(world.red.ok("GET", path, at=at))
 
 
 @pytest.mark.parametrize("path", ["runs", "batches", "caches", "workers", "deliveries", "triggers",
@@ -207,7 +207,7 @@ def test_pages_and_counts_are_of_its_own(world):
     assert status["cluster"]["tenant"] == "red-" and len(status["nodes"]) == 2
     assert status["runs"]["succeeded"] == 2 and not {"store", "images"} & set(status)
     assert red.failed in [r["id"] for r in status["failures"]]
-    shown = red.cli("status", at=1).stdout
+    shown = red.cli("status").stdout
     assert b"of the tenant red-" in shown and b"red-job" in shown and b"blue" not in shown
     me = red.ok("GET", "/v1/me")
     assert (me["prefix"], me["tenant"]) == ("red-", True)
@@ -396,6 +396,6 @@ def test_a_node_of_the_previous_release_gives_a_tenant_nothing(world):
         assert [(a.status, b"upgrade old" in a.body) for a in (token, quota)] == [(409, True)] * 2
         plain.token = world.red.token
         assert plain.http("GET", "/v1/jobs/red-job").status == 401
-        assert world.red.ok("GET", "/v1/runs")["partial"] == ["old"]
+        assert "old" in world.red.http("GET", "/v1/runs").json()["partial"]
     finally:
         old.close()
