@@ -154,6 +154,9 @@ bool api_query_job(struct api_call *c, char dst[RUN_JOB_CAP]);
  * text. False: *ret says why not, and points to problems. */
 bool api_tenant_may_apply(const struct api_call *c, const struct job *job,
                           struct job_problems *problems, struct answer_error *ret);
+/* Has the caller room for the job or the secret c->param, of so many bytes? type: TABLE_JOB or
+ * TABLE_SECRET. False: answered. */
+bool api_tenant_has_room(struct api_call *c, unsigned type, size_t bytes);
 /* As api_answer_text(); a tenant gets what `show` leaves of the text. */
 void api_tenant_answer(struct api_call *c, const struct answer_error *error, struct str text,
                        void (*show)(const struct api_tenant *t, struct str text, struct buf *out));

@@ -166,7 +166,7 @@ static void put_checked(void *arg, const struct answer_error *error, const struc
 {
     struct api_call *c = arg;
     const struct put *p = c->state;
-    if (document_ok(c, error, job)) {
+    if (document_ok(c, error, job) && api_tenant_has_room(c, TABLE_JOB, p->len)) {
         node_job_put(c->api->node, str_of(c->param), (struct str){ p->text, p->len }, p->if_match,
                      put_came, c);
     }

@@ -56,6 +56,20 @@ bool api_tenant_may_apply(const struct api_call *c, const struct job *job,
     return rc == 0;
 }
 
+/* A sixteenth of what the shared table takes: no tenant fills it for the others. */
+bool api_tenant_has_room(struct api_call *c, unsigned type, size_t bytes)
+{
+    const unsigned most_mib = type == TABLE_JOB ? 4 : 1;
+
+    if (c->tenant && node_rows_bytes(c->api->node, type, c->prefix, c->param) + bytes >
+                         (uint64_t)most_mib << 20) {
+        api_fail(c, 507, "table_full", "a tenant's %s may have %u MiB together: delete some first",
+                 type == TABLE_JOB ? "job documents" : "secrets", most_mib);
+        return false;
+    }
+    return true;
+}
+
 void api_tenant_answer(struct api_call *c, const struct answer_error *error, struct str text,
                        void (*show)(const struct api_tenant *t, struct str text, struct buf *out))
 {

@@ -452,7 +452,9 @@ static void secret_body(void *arg, struct http_req *req, int status, struct str 
         api_fail(c, 422, "empty", "a secret has 1 to %d bytes", CLUSTER_SECRET_MAX);
         return;
     }
-    cluster_secret_put(c->api->node, str_of(c->param), body, api_answer_text, c);
+    if (api_tenant_has_room(c, TABLE_SECRET, body.n)) {
+        cluster_secret_put(c->api->node, str_of(c->param), body, api_answer_text, c);
+    }
 }
 
 void api_secret_put(struct api_call *c)

@@ -35,6 +35,11 @@ void node_job_list(struct node *n, struct str after, size_t limit, answer_jobs_f
  * the jobs that it comes after, a node for it. */
 void node_job_lacks(struct node *n, struct str name, answer_text_fn *fn, void *arg);
 
+/* Bytes of the shared table's rows of this type (TABLE_JOB, TABLE_SECRET) whose names begin with
+ * the prefix, without the row `except`. */
+uint64_t node_rows_bytes(const struct node *n, unsigned type, const char *prefix,
+                         const char *except);
+
 /* -- other nodes -- */
 
 /* What a peer asks of this node: the bodies and answers are agent/cluster/peer_msg.h's. */

@@ -243,6 +243,21 @@ void node_job_list(struct node *n, struct str after, size_t limit, answer_jobs_f
     base_asked(job_store_list_jobs(n->store, after, limit, on_jobs, q));
 }
 
+uint64_t node_rows_bytes(const struct node *n, unsigned type, const char *prefix,
+                         const char *except)
+{
+    struct table_walk walk = { .type = type };
+    struct table_row_view row;
+    uint64_t bytes = 0;
+
+    while (table_next(table_core(n->table), &walk, &row)) {
+        if (str_starts(row.key, prefix) && !str_eqs(row.key, except)) {
+            bytes += row.key.n + row.value.n;
+        }
+    }
+    return bytes;
+}
+
 /* ---- what other nodes have applied ---- */
 
 static void on_job_written(void *arg, int status)

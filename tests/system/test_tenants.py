@@ -349,6 +349,16 @@ def test_a_tenant_with_a_quota_starves_nobody(world):
         red.ended(run)
 
 
+def test_a_tenant_leaves_room_in_the_shared_table(world):
+    green = world.tenant("green-")
+    document = {"image": "green-image:1", "command": ["x" * 60000] * 4}
+    for path, body, fit in ("secrets", "x" * 65000, 16), ("jobs", document, 17):
+        statuses = [green.http("PUT", f"/v1/{path}/green-{i}", body).status for i in range(fit + 1)]
+        assert max(statuses[:-1]) < 300 and statuses[-1] == 507
+        green.ok("PUT", f"/v1/{path}/green-0", body)  # what it has, it can still change
+    world.blue.ok("PUT", "/v1/secrets/blue-more", "x" * 65000)
+
+
 def test_tokens(world):
     def create(**document):
         return world.admin.http("POST", "/v1/tokens", {"name": "t", "scopes": ["read"], **document})

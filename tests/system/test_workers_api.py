@@ -182,7 +182,7 @@ def test_a_prefix_hides_the_workers_of_other_jobs(make_node, image_tar):
     node = make_node(start=False)
     keys = Keys(node.dir / "tokens")
     admin = keys.add("admin", "admin")
-    team = bearer(keys.add("team", "read,submit", "--prefix", "team-"))
+    team = bearer(keys.add("team", "read,submit", "--prefix", "team-", "--no-tenant"))
     node.settings["auth.tokens_file"] = keys.path
     node.start().cli("push", image_tar, env={"AGENT_TOKEN": admin})
     ids = {}

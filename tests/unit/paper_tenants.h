@@ -7,6 +7,12 @@ void node_tenant_status(struct node *node, const char *prefix, answer_text_fn *f
     node_status(node, fn, arg);
 }
 
+uint64_t node_rows_bytes(const struct node *n, unsigned type, const char *prefix,
+                         const char *except)
+{
+    return 0;
+}
+
 int runs_feature_check(const struct node *n, const char *field, uint16_t feature, struct err *e)
 {
     return 0;
