@@ -87,8 +87,10 @@ static void allow(struct job_core *c, const struct job_event *ev)
         forget(q);
         q->allowed = ev->amount;
         q->allowed_ms = c->now_ms;
+    } else if (ev->amount.runs == 0 && job_core_rate_out(q)) {
+        forget(q); /* it asks again when its rate lets it start */
     } else if (ev->amount.runs == 0 && q->allowed.runs != 0) {
-        want(c, q, job_core_rate_out(q) ? (struct job_amount){ 0 } : q->allowed);
+        want(c, q, q->allowed);
     }
     job_core_ready(c, q);
 }

@@ -75,6 +75,13 @@ def test_runs_of_all_jobs_and_nodes_count_together(world):
     assert most_at_once(records + admin.ok("GET", f"/v1/runs?batch={batch}")["runs"]) <= 2
 
 
+def test_a_job_with_a_rate_and_a_concurrency_gets_through(world):
+    quota(world, "both-", "--runs", 1)
+    world.admin.apply("both-a", image=IMAGE, command=["true"], rate="2/s", concurrency=2)
+    records = [world.admin.ended(r) for r in [world.admin.submit("both-a", at=i) for i in range(3)]]
+    assert {r["state"] for r in records} == {"succeeded"} and most_at_once(records) == 1
+
+
 def test_a_run_says_that_it_waits_and_goes_on_when_the_quota_does(world):
     admin = world.admin
     pausing_job(world, "wait-a")
