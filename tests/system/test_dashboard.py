@@ -107,6 +107,13 @@ def test_a_token_that_may_only_read(node_modules, closed):
     visit(node_modules, "a_reader", f"https://{closed.nodes['alpha'].addr}", closed, token)
 
 
+@needs_browser
+def test_a_tenant(node_modules, closed):
+    token = closed.api("POST", "tokens", {"name": "team", "scopes": ["read"], "prefix": "fail"})
+    closed.api("PUT", "quotas/fail", {"runs": 4, "memory": "1GiB"})
+    visit(node_modules, "a_tenant", f"https://{closed.nodes['alpha'].addr}", closed, token["token"])
+
+
 class OpenLab:
     """Three nodes without tokens, of two kinds."""
 

@@ -186,6 +186,17 @@ export async function a_reader({ api, ask, audit, open, page, requests, sees, si
   await api("POST", `runs/${waits}/cancel`);
 }
 
+export async function a_tenant({ expected, open, page, sees, signIn }) {
+  expected.push(/403.*history/);
+  await signIn("/", "One thing needs a look");
+  await sees("Quota of fail: runs 0 of 4, memory 0 B of 1.0 GiB");
+  for (const [address, text] of [["/", "a look"], ["/runs", "Runs"], ["/jobs", /^1 job$/],
+    ["/jobs/fails", "fails"], ["/nodes", "3 nodes"], ["/triggers", "0 triggers"], ["/images", "0 images"]]) {
+    await open(address, text);
+    assert.doesNotMatch(await page.locator("main").innerText(), /echo|waits|serves|undefined|NaN/);
+  }
+}
+
 export async function every_page({ api, ask, audit, expected, open, page, sees, signIn, until }) {
   const failed = await ask("ran", "fails"), { id } = await api("POST", "jobs/waits/runs");
   const batch = await ask("ran_batch");
