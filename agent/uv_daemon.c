@@ -11,6 +11,7 @@
 #include "agent/daemon.h"
 #include "agent/gossip/uv_gossip.h"
 #include "agent/image/uv_registry.h"
+#include "agent/iron/uv_iron.h"
 #include "agent/node/uv_node.h"
 #include "agent/sandbox/sandbox.h"
 #include "agent/secrets.h"
@@ -50,6 +51,7 @@ struct daemon {
     struct node *node;
     struct image_registry *registry;
     struct api *api;
+    struct iron *iron;
     struct gossip_shell *gossip; /* NULL when gossip.listen is not set */
     bool draining, closing, leaving;
     int status;
@@ -66,6 +68,7 @@ static void node_closed(void *arg)
 {
     struct daemon *d = arg;
 
+    d->iron = iron_free(d->iron);
     loop_handle_close(&d->owner, (uv_handle_t *)&d->term);
     loop_handle_close(&d->owner, (uv_handle_t *)&d->intr);
     loop_handle_close(&d->owner, (uv_handle_t *)&d->quit);
@@ -97,11 +100,18 @@ static void registry_closed(void *arg)
     gossip_shell_close(gossip, gossip_closed, d);
 }
 
-static void api_closed(void *arg)
+static void iron_closed(void *arg)
 {
     struct daemon *d = arg;
 
     image_registry_close(d->registry, registry_closed, d);
+}
+
+static void api_closed(void *arg)
+{
+    struct daemon *d = arg;
+
+    iron_close(d->iron, iron_closed, d);
 }
 
 static void close_all(struct daemon *d, int status, unsigned grace_ms)
@@ -109,6 +119,7 @@ static void close_all(struct daemon *d, int status, unsigned grace_ms)
     if (!d->closing) {
         d->closing = true;
         d->status = d->leaving && status == 0 ? SANDBOX_AGENT_DONE : status;
+        iron_stop(d->iron);
         api_close(d->api, grace_ms, api_closed, d);
     }
 }
@@ -320,6 +331,13 @@ static void to_registry(void *arg, struct http_req *req, bool sees_all)
     image_registry_handle(d->registry, req, sees_all);
 }
 
+static void to_iron(void *arg, struct http_req *req)
+{
+    struct daemon *d = arg;
+
+    iron_handle(d->iron, req);
+}
+
 /* The members, for GET /v1/members. */
 static void members_json(void *arg, struct json_w *w)
 {
@@ -400,6 +418,7 @@ static void http_place(const struct settings *s, struct gossip_meta *m)
     m->features |= s->http.tls_cert[0] != '\0' ? GOSSIP_FEATURE_TLS : 0;
     m->features |= GOSSIP_FEATURE_INIT | GOSSIP_FEATURE_TRIGGERS | GOSSIP_FEATURE_CALLS |
                    GOSSIP_FEATURE_DATA | GOSSIP_FEATURE_WORKERS | GOSSIP_FEATURE_TENANTS |
+                   GOSSIP_FEATURE_IRON |
                    limits_features();
 }
 
@@ -493,13 +512,15 @@ static int start(struct daemon *d, struct err *e)
                                      .registry = to_registry,
                                      .registry_arg = d,
                                      .registry_error = image_registry_error,
+                                     .iron = to_iron,
                                      .members = members_json,
                                      .table = table_rows,
                                      .metrics = more_metrics,
                                      .leave = leave,
                                      .arg = d,
                                      .tokens = tokens };
-    return api_start(&api, &d->api, e);
+    rc = api_start(&api, &d->api, e);
+    return rc == 0 ? iron_start(d->node, d->api, &d->iron, e) : rc;
 }
 
 static int settings_take(struct settings *ret, struct err *e)

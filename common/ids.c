@@ -146,9 +146,52 @@ int ulid_parse_uuid(struct str s, struct ulid *ret)
     return 0;
 }
 
+static const char base62[] = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+
+void ulid_format_short(struct ulid id, char dst[ULID_SHORT_CAP])
+{
+    for (size_t at = ULID_SHORT_LEN; at-- > 0;) {
+        unsigned rest = 0;
+        for (size_t i = 0; i < sizeof id.b; i++) {
+            rest = rest * 256 + id.b[i];
+            id.b[i] = (uint8_t)(rest / 62);
+            rest %= 62;
+        }
+        dst[at] = base62[rest];
+    }
+    dst[ULID_SHORT_LEN] = '\0';
+}
+
+int ulid_parse_short(struct str s, struct ulid *ret)
+{
+    struct ulid id = { { 0 } };
+
+    if (s.n != ULID_SHORT_LEN) {
+        return -EINVAL;
+    }
+    for (size_t at = 0; at < s.n; at++) {
+        ptrdiff_t carry = str_find(str_of(base62), s.p[at]);
+        if (carry < 0) {
+            return -EINVAL;
+        }
+        for (size_t i = sizeof id.b; i-- > 0;) {
+            carry += (ptrdiff_t)id.b[i] * 62;
+            id.b[i] = (uint8_t)(carry % 256);
+            carry /= 256;
+        }
+        if (carry != 0) {
+            return -EINVAL;
+        }
+    }
+    *ret = id;
+    return 0;
+}
+
 int ulid_parse_any(struct str s, struct ulid *ret)
 {
-    return s.n == ULID_TEXT_LEN ? ulid_parse(s, ret) : ulid_parse_uuid(s, ret);
+    return s.n == ULID_TEXT_LEN    ? ulid_parse(s, ret)
+           : s.n == ULID_SHORT_LEN ? ulid_parse_short(s, ret)
+                                   : ulid_parse_uuid(s, ret);
 }
 
 bool ulid_eq(struct ulid a, struct ulid b)

@@ -40,7 +40,11 @@ int ulid_parse(struct str s, struct ulid *ret); /* 26 characters, either case; -
 /* The same 128 bits written as a UUID, as Lambda's clients expect an id. */
 void ulid_format_uuid(struct ulid id, char dst[UUID_TEXT_CAP]);
 int ulid_parse_uuid(struct str s, struct ulid *ret); /* -EINVAL */
-/* Either form, for ids that users give. -EINVAL. */
+/* And as a number in base 62 (0-9A-Za-z) of 24 digits, as IronWorker's clients expect an id. */
+enum { ULID_SHORT_LEN = 24, ULID_SHORT_CAP = 25 };
+void ulid_format_short(struct ulid id, char dst[ULID_SHORT_CAP]);
+int ulid_parse_short(struct str s, struct ulid *ret); /* -EINVAL */
+/* Any of the three forms, for ids that users give. -EINVAL. */
 int ulid_parse_any(struct str s, struct ulid *ret);
 bool ulid_eq(struct ulid a, struct ulid b);
 int ulid_cmp(struct ulid a, struct ulid b);

@@ -114,6 +114,12 @@ struct settings_registry {
     uint64_t pull_timeout_ms;
 };
 
+struct settings_iron {
+    unsigned network; /* enum settings_network */
+    bool task_socket;
+    char stacks[SETTINGS_LIST_MAX];
+};
+
 struct settings_routing {
     unsigned policy; /* enum settings_policy */
     uint64_t probes;
@@ -219,6 +225,7 @@ struct settings {
     struct settings_mqtt mqtt;
     struct settings_callbacks callbacks;
     struct settings_otlp otlp;
+    struct settings_iron iron;
     struct settings_log log;
 };
 

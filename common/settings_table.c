@@ -43,6 +43,7 @@ static const struct conf_section sections[] = {
     { "mqtt", "Sensors: the broker whose topics trigger jobs." },
     { "callbacks", "Who is told of a run's end." },
     { "otlp", "Traces and logs of runs, for an OpenTelemetry collector." },
+    { "iron", "IronWorker's API, under /2." },
     { "log", "The agent's own log, on stderr." },
 };
 
@@ -445,6 +446,15 @@ static const struct conf_key keys[] = {
     { AT(otlp, logs), .key = "logs", .type = CONF_BOOL, .def = "no", .reloadable = true,
       .help = "Is the end of each attempt's log (stderr) sent, too? It goes as the job wrote it,\n"
               "with any secret that the job has printed." },
+    /* --- iron --- */
+    { AT(iron, network), .key = "network", .type = CONF_CHOICE, .def = "nat", .choices = networks,
+      .reloadable = true,
+      .help = "The network of a code that is uploaded through /2 for the first time." },
+    { AT(iron, task_socket), .key = "task_socket", .type = CONF_BOOL, .def = "yes",
+      .reloadable = true,
+      .help =
+          "Whether tasks on this node find /2 on a socket inside their sandbox, where they can read\n"
+          "their project, queue tasks and report progress." },
 
     /* --- log --- */
     { AT(log, level), .key = "level", .type = CONF_CHOICE, .def = "info", .choices = levels,

@@ -26,6 +26,9 @@ struct api_options {
     /* Refuses a request under /v2 in the registry's own format; headers were added before. NULL: as
      * anywhere else. */
     void (*registry_error)(struct http_req *req, int status, const char *code, const char *message);
+    /* Serves IronWorker's paths, with `arg`: owns the request from then on, and asks for its token
+     * itself. Host and Origin are checked. NULL: 404. */
+    void (*iron)(void *arg, struct http_req *req);
     /* Writes an array: the members of the cluster as gossip sees them. NULL: an empty one. */
     void (*members)(void *arg, struct json_w *w);
     /* The document of GET /v1/table: rows of this type ("" all) behind the cursor `after` ("": from
@@ -35,7 +38,7 @@ struct api_options {
     void (*metrics)(void *arg, struct buf *out);
     /* Drains, leaves the cluster, ends the process; later, not inside the call. NULL: cannot. */
     void (*leave)(void *arg);
-    void *arg; /* of all four */
+    void *arg; /* of all five */
     /* NULL: plain HTTP. Referenced. */
     struct tls_context *tls;
     /* Who may ask; taken over in every case. NULL: whoever reaches the socket. */
@@ -48,6 +51,18 @@ int api_start(const struct api_options *opt, struct api **ret, struct err *e);
 void api_set_tokens(struct api *a, struct token_table *tokens);
 /* The node's settings were read again: takes those that hold for connections from now on. */
 void api_reload(struct api *a);
+
+/* ---- for those who translate another API into this one (uv_api_iron.c) ---- */
+
+/* Whose token is this text? Where none is asked for: an administrator's without a name. -EACCES: e
+ * says what is wrong with it. */
+int api_token_find(struct api *a, struct str text, struct token *ret, struct err *e);
+/* A connection to this API, as http_server_connect() gives it. Requests on it may name rights in
+ * place of a token: "Authorization: Inner SCOPES NAME [PREFIX]". Members believe each other that.
+ */
+int api_connect(struct api *a);
+#define API_INNER_SCHEME "Inner "
+
 /* Accepts nothing more, lets what is open end for grace_ms, then closes it. on_closed fires last,
  * from the loop; the api is gone then. Follows, waits and event streams end at once. */
 void api_close(struct api *a, unsigned grace_ms, void (*on_closed)(void *arg), void *arg);

@@ -42,6 +42,7 @@ struct api {
     struct token_table *file_tokens; /* of auth.tokens_file; NULL: none are asked for */
     struct token_table *tokens;      /* those and the cluster's; NULL with the other */
     uint64_t auth_refused_total;
+    struct token inner; /* api_inner_token() */
     struct log_limit refused_limit;
     unsigned event_clients;
     uint64_t event_drops_total; /* readers that were too slow */
@@ -133,6 +134,7 @@ void api_call_go(struct api_call *c);
 bool api_auth_may(struct api_call *c);
 /* Host and Origin alone, where no token is asked for. False: answered. */
 bool api_page_may(struct api_call *c);
+bool api_origin_may(struct api_call *c); /* Origin alone */
 /* What can be checked only by asking the node, then api_call_go(). */
 void api_auth_go(struct api_call *c);
 /* on_answer of the server: a line for every change and, not too many, for refusals. */
@@ -162,6 +164,17 @@ void api_tenant_answer(struct api_call *c, const struct answer_error *error, str
                        void (*show)(const struct api_tenant *t, struct str text, struct buf *out));
 /* Appends this node as the caller may see it. */
 void api_self_write(const struct api_call *c, struct buf *out);
+
+/* -- uv_api_iron.c: what /2 needs of this API -- */
+
+bool api_is_iron(const struct api_call *c); /* by its path */
+void api_iron_fail(struct api_call *c, int status, const char *detail);
+/* Does the request name rights in place of a token? */
+bool api_is_inner(const struct api_call *c);
+/* These rights; valid until the next call. NULL: it may not name any, and is answered. */
+const struct token *api_inner_token(struct api_call *c);
+/* May the caller apply this document, as far as its "iron" goes? False: answered. */
+bool api_iron_may(struct api_call *c, struct str document);
 
 /* -- uv_api_peer.c: what nodes ask of each other -- */
 

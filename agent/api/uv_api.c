@@ -173,6 +173,10 @@ static void send_problem(struct api_call *c, int status, const char *code, const
     struct buf body = BUF_INIT(256 * 1024);
     char path[512] = "";
     size_t n = 0;
+    if (api_is_iron(c)) {
+        api_iron_fail(c, status, detail);
+        return;
+    }
     if (api_invoke_is_path(c->head->path)) {
         api_invoke_fail(c, status, code, detail);
         return;
@@ -448,6 +452,14 @@ static void on_request(void *arg, struct http_req *req)
     }
     if (api_is_peer(c)) {
         api_peer(c);
+        return;
+    }
+    if (api_is_iron(c) && a->opt.iron != NULL) {
+        if (a->tokens != NULL ? api_origin_may(c) : api_page_may(c)) {
+            http_req_set_arg(req, NULL, NULL);
+            call_done(c, false);
+            a->opt.iron(a->opt.arg, req);
+        }
         return;
     }
     enum api_found found = api_route_find(c->head->method, c->head->path, &m);

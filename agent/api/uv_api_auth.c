@@ -96,6 +96,11 @@ static bool origin_may(struct api_call *c)
     return true;
 }
 
+bool api_origin_may(struct api_call *c)
+{
+    return origin_may(c);
+}
+
 bool api_page_may(struct api_call *c)
 {
     return origin_may(c) && host_may(c);
@@ -235,6 +240,9 @@ bool api_auth_may(struct api_call *c)
     if (!origin_may(c)) {
         return false;
     }
+    if (api_is_inner(c) && api_inner_token(c) == NULL) {
+        return false; /* also where no token is asked for: it would be passed on to members */
+    }
     if (peer_may(c)) {
         http_req_set_user(c->req, "peer");
         return true;
@@ -246,11 +254,11 @@ bool api_auth_may(struct api_call *c)
         c->applies = a->tokens == NULL;
         return host_may(c);
     }
-    const struct token *t = token_of(c);
+    const struct token *t = api_is_inner(c) ? &a->inner : token_of(c);
     if (t == NULL) {
         return false;
     }
-    c->has_token = true;
+    c->has_token = !api_is_inner(c);
     c->applies = token_has(t, TOKEN_APPLY);
     c->tenant = t->tenant;
     http_req_set_user(c->req, t->name);
@@ -299,7 +307,8 @@ void api_auth_go(struct api_call *c)
 
 static bool is_submit(struct str method, struct str path)
 {
-    return str_eqs(method, "POST") && (str_ends(path, "/runs") || api_invoke_is_path(path));
+    return str_eqs(method, "POST") &&
+           (str_ends(path, "/runs") || str_ends(path, "/tasks") || api_invoke_is_path(path));
 }
 
 void api_audit(void *arg, const struct http_req *req, int status)
@@ -316,6 +325,9 @@ void api_audit(void *arg, const struct http_req *req, int status)
     bool refused = a->tokens != NULL && (status == 401 || status == 403);
     struct str path = str_slice(head->path, 0, 300);
     unsigned dropped = 0;
+    if (http_req_is_inner(req)) {
+        return; /* the request to /2 has its line */
+    }
     if (refused) {
         if (log_limit_ok(&a->refused_limit, loop_now_ms(a->loop), &dropped)) {
             log_warn("audit: refused '%s' from %s: %.*s %.*s: %d (%u more were not logged)", user,

@@ -194,7 +194,7 @@ static void put_body(void *arg, struct http_req *req, int status, struct str bod
     struct api_call *c = arg;
     uint32_t if_match = 0;
     struct str value = http1_header(c->head, "If-Match");
-    if (!api_body_ok(c, status, JOB_DOCUMENT_MAX)) {
+    if (!api_body_ok(c, status, JOB_DOCUMENT_MAX) || !api_iron_may(c, body)) {
         return;
     }
     if (value.p != NULL && api_if_match(value, &if_match) != 0) {

@@ -231,8 +231,12 @@ static void retry_came(void *arg, const struct answer_error *error, const struct
 void api_run_again(struct api_call *c)
 {
     struct ulid id;
-    if (api_param_run(c, &id)) {
-        runs_again(c->api->node, id, retry_came, c);
+    uint64_t delay_s = 0;
+    struct err e;
+    if (api_query_u64(c->head->query, "delay", 0, RUN_DELAY_MAX_MS / 1000, 0, &delay_s, &e) != 0) {
+        api_fail(c, 400, "bad_request", "%s", e.text);
+    } else if (api_param_run(c, &id)) {
+        runs_again(c->api->node, id, delay_s * 1000, retry_came, c);
     }
 }
 

@@ -547,6 +547,20 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                     .list = "ls set rm",
                     .then = "quota ls -q",
                     EXAMPLES(quota_examples) },
+    [CLI_IRON] = { .name = "iron",
+                   .usage = "env [--project ID] [--json]",
+                   .summary = "point IronWorker's clients at this node",
+                   .text = "Prints the variables with which IronWorker's command lines and "
+                           "libraries find this node, with the token that 'agent' itself uses. "
+                           "Keep the id of a project that you move here: programs have it in "
+                           "their web hooks' addresses. IRON.md says what else to know.",
+                   OPTIONS(iron_options),
+                   .groups = CLI_HAS_NODE,
+                   .args_min = 1,
+                   .args_max = 1,
+                   .words = CLI_WORD_LIST,
+                   .list = "env",
+                   EXAMPLES(iron_examples) },
     [CLI_LOGIN] = { .name = "login",
                     .usage = "NODE [--tls-ca FILE] [--token-file FILE] [--name NAME]",
                     .summary = "save a node's address, authority and token for all commands",

@@ -51,6 +51,7 @@ static const struct {
     { NULL, CLI_RESTORE },
     { "Who may do what", CLI_LOGIN },
     { NULL, CLI_CONTEXT },
+    { NULL, CLI_IRON },
     { NULL, CLI_TOKEN },
     { NULL, CLI_QUOTA },
     { NULL, CLI_CA },

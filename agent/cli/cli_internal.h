@@ -57,6 +57,7 @@ enum cli_id {
     CLI_SECRET,
     CLI_TOKEN,
     CLI_QUOTA,
+    CLI_IRON,
     CLI_LOGIN,
     CLI_CONTEXT,
     CLI_CA,

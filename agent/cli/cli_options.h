@@ -375,6 +375,15 @@ static const struct cli_example token_examples[] = {
     { "echo $AGENT_TOKEN | docker login -u x --password-stdin HOST:7575", "for docker and podman" },
 };
 
+static const struct cli_option iron_options[] = {
+    { "project", 0, "ID", false, "the project's id (default: 000000000000000000000001)" },
+    { "json", 0, NULL, false, "print an iron.json that all clients read" },
+};
+static const struct cli_example iron_examples[] = {
+    { "eval \"$(agent iron env)\"", "for the programs that this shell starts" },
+    { "agent iron env --json > iron.json", "for those that start in this directory" },
+};
+
 static const struct cli_option login_options[] = {
     { "tls-ca", 0, "FILE", false, "speak TLS, and trust the authorities in FILE; a copy is kept" },
     { "token-file", 0, "FILE", false, "the token is FILE's first line" },

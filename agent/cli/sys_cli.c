@@ -357,7 +357,7 @@ static int (*const handlers[CLI_COMMANDS])(struct cli_ctx *) = {
     [CLI_PAYLOAD] = cli_cmd_payload,   [CLI_FILES] = cli_cmd_files,
     [CLI_CACHE] = cli_cmd_cache,       [CLI_WORKERS] = cli_cmd_workers,
     [CLI_LOGIN] = cli_cmd_login,       [CLI_CONTEXT] = cli_cmd_context,
-    [CLI_QUOTA] = cli_cmd_quota,
+    [CLI_QUOTA] = cli_cmd_quota,       [CLI_IRON] = cli_cmd_iron,
 };
 
 static int prepare(struct cli_ctx *ctx, struct err *e)

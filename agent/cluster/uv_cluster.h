@@ -139,6 +139,8 @@ int cluster_secret_get(struct node *n, struct str name, struct buf *out, struct 
 /* What sandbox_client_run() takes for a run of this job; nothing when it has no secrets. The caller
  * wipes *out. Errors as above. */
 int cluster_secrets_of(struct node *n, const struct job *job, struct buf *out, struct err *e);
+/* 32 bytes that nobody can know without the key of the secrets. -ENOMEM. */
+int cluster_secret_derive(const struct node *n, struct str purpose, uint8_t ret[HMAC_BYTES_MAX]);
 /* Another number whenever one of them is set anew; the same in every life of the agent. */
 uint64_t cluster_secrets_stamp(struct node *n, const struct job *job);
 

@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "agent/executor/spec.h"
+#include "agent/jobs/job_iron.h"
 #include "agent/jobs/job_retry.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -102,7 +103,11 @@ static int own_env_alone(const struct spec_input *in, struct own_env *o)
     char id[ULID_TEXT_CAP];
     char when[TIME_TEXT_CAP];
 
-    ulid_format(r->id, id);
+    if (job_is_task(in->job)) {
+        ulid_format_short(r->id, id);
+    } else {
+        ulid_format(r->id, id);
+    }
     own(o, "TASK_ID=%s", id);
     own(o, "PAYLOAD_FILE=/run/agent/payload");
     own(o, "AGENT_RETRY_AFTER_FILE=/run/agent/retry-after");
@@ -170,6 +175,8 @@ static int env_make(const struct spec_input *in, const struct image_strv *argv,
     const bool is_worker = in->job->worker.speaks != JOB_NO_WORKER;
     if (is_worker) {
         spec_worker_env(in, argv, &data);
+    } else if (job_is_task(in->job) && spec_task_env(in, &data) != 0) {
+        return err_set(e, -ENOMEM, "the run's environment");
     }
     struct own_env *o = mem_zalloc(sizeof *o);
     /* An entry of `data` has two bytes at least. */
@@ -327,7 +334,8 @@ int spec_make(const struct spec_input *in, struct spec *ret, struct err *e)
         .layers = ret->layers,
         .layers_len = in->layers_len,
         .payload = in->run->payload_bytes != 0,
-        .secrets = in->job->secrets.n != 0,
+        .secrets = in->job->secrets.n != 0 || job_iron_has_config(in->job),
+        .door = spec_task_has_door(in) ? SANDBOX_DOOR_TASK : SANDBOX_NO_DOOR,
         .process_one = process_one(in, &ret->argv),
     };
     limits_make(in, &ret->spec.limits);

@@ -35,6 +35,7 @@ struct spec_input {
     int64_t now_us;
     const char *devices;              /* that the room holds for it; NULL: none */
     const struct json_doc *inventory; /* which describes them */
+    const char *task_token;           /* for the socket of a task; NULL: it gets none */
 };
 
 /* -EINVAL, -E2BIG (the image or the job asks for what cannot be; e says what), -ENOMEM. */
@@ -65,6 +66,12 @@ void spec_worker_failure(const struct sandbox_result *r, const char *said,
                          const struct job_worker *wishes, struct sandbox_result *ret);
 /* Why a worker's sandbox ended, for people; "": we stopped it. */
 void spec_worker_end_text(const struct sandbox_result *r, char dst[ERR_TEXT_MAX]);
+
+/* ---- spec_task.c: for a job with "iron" ---- */
+
+bool spec_task_has_door(const struct spec_input *in);
+/* Appends its variables, each with its NUL. -ENOMEM. */
+int spec_task_env(const struct spec_input *in, struct buf *out);
 
 /* ---- spec_data.c ---- */
 

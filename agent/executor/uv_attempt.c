@@ -202,6 +202,11 @@ static int ask_launcher(struct attempt *a, struct str secrets, struct err *e)
         .inventory = stock_inventory(room_stock(n->executor->room)),
     };
 
+    char token[TOKEN_TEXT_CAP];
+    if (a->doc->job->iron != NULL && n->settings.iron.task_socket) {
+        executor_task_token(n, a->run.id, a->run.attempt, token);
+        in.task_token = token;
+    }
     a->run.usage.devices[0] = '\0';
     run_add_devices(&a->run.usage, str_of(in.devices));
     in.layers = supply_layers(a->image, &in.layers_len);

@@ -14,6 +14,7 @@
 #include "agent/executor/room.h"
 #include "agent/jobs/jobs_core.h"
 #include "agent/sandbox/uv_sandbox.h"
+#include "common/token.h"
 
 extern const struct node_part executor_part;
 
@@ -93,6 +94,24 @@ int executor_forget_caches(struct node *n, struct str job, struct str name);
 /* The directory that has this one of an attempt here ("<RUNID>.<attempt>"), or would have it: the
  * launcher's, unless a worker had the attempt. For any thread. */
 int executor_dir_of(const struct node *n, const char *name);
+
+/* ---- uv_tasks.c: runs of jobs with "iron" ---- */
+
+/* Who serves the sockets in their sandboxes. */
+struct executor_tasks {
+    /* fd listens, and is taken over. job: NULL for an attempt of an earlier life. */
+    void (*began)(void *arg, const struct run *run, const struct job *job, int fd);
+    void (*ended)(void *arg, struct ulid run);
+    void *arg;
+};
+
+/* Copied. NULL: nobody does. */
+void executor_set_tasks(struct node *n, const struct executor_tasks *tasks);
+/* The token that such an attempt is given; the same in every life of the agent. "": no memory. */
+void executor_task_token(const struct node *n, struct ulid run, uint32_t attempt,
+                         char dst[TOKEN_TEXT_CAP]);
+/* As if the job had written it to its progress file. False: the run does not run here. */
+bool executor_set_progress(struct node *n, struct ulid run, const struct run_progress *progress);
 
 /* ---- workers ---- */
 

@@ -60,6 +60,7 @@ struct attempt {
     uint8_t cache; /* enum run_cache: the class that it really is in */
     struct telemetry_meter meter;
     struct telemetry_series series;
+    struct run_progress said; /* by executor_set_progress() */
 
     /* Of another node. */
     char owner[RUN_NODE_CAP]; /* "": the queue of this one */
@@ -115,6 +116,7 @@ struct executor {
     struct learn *learn;
     struct executor_workers *workers;
     const struct executor_workers_hooks *hooks;
+    struct executor_tasks tasks;
     bool said_hello;
     struct sandbox_hello hello;
     struct sandbox_dns *dns; /* NULL once it is closed */
@@ -207,6 +209,12 @@ void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t
 /* The last that its job has said. True: the attempt's record does not have that yet. */
 bool attempt_progress_read(const struct attempt *a, struct run_progress *ret);
 void executor_progress_look(struct node *n);
+
+/* -- uv_tasks.c -- */
+
+/* Takes the door over, when there is one. a may be NULL. */
+void executor_task_started(struct node *n, const struct attempt *a, struct sandbox_started *s);
+void executor_task_ended(struct node *n, struct ulid run);
 
 /* -- uv_report.c -- */
 void report_started(struct attempt *a);

@@ -77,6 +77,7 @@ static void on_started(void *arg, struct sandbox_started *s)
         return;
     }
     struct attempt *a = attempt_of(n, s->run, s->attempt, s->adopted);
+    executor_task_started(n, a, s);
     executor_dns_started(n, a != NULL, a != NULL && a->doc != NULL ? a->doc->job : NULL, s);
     if (a == NULL || a->stage >= ATTEMPT_RUNNING) {
         telemetry_fds_close(&s->fds);
@@ -172,6 +173,7 @@ static void on_ended(void *arg, const struct sandbox_ended *s)
     struct job_result result;
 
     show_groups(n, s->rdt_free);
+    executor_task_ended(n, s->run);
     if (n->executor->hooks->ended(n, s)) {
         return;
     }

@@ -13,29 +13,57 @@ bool attempt_progress_read(const struct attempt *a, struct run_progress *ret)
     *ret = a->run.progress;
     sandbox_dir_name(a->run.id, a->run.attempt, dir);
     AUTO_FD int fd = files_output_open(a->node->dirs.runs, dir, "exit", &bytes);
-    return fd >= 0 && bytes > SANDBOX_RECORD_SIZE &&
-           sandbox_note_read(fd, SANDBOX_NOTE_PROGRESS, &note) && note.wall_us != ret->at_us &&
-           run_progress_read((struct str){ note.text, note.len }, note.wall_us, ret);
+    if (fd >= 0 && bytes > SANDBOX_RECORD_SIZE &&
+        sandbox_note_read(fd, SANDBOX_NOTE_PROGRESS, &note) && note.wall_us > a->said.at_us) {
+        return note.wall_us != ret->at_us &&
+               run_progress_read((struct str){ note.text, note.len }, note.wall_us, ret);
+    }
+    if (a->said.at_us == 0 || a->said.at_us == ret->at_us) {
+        return false;
+    }
+    *ret = a->said;
+    return true;
+}
+
+static void look_at(struct attempt *a)
+{
+    struct node *n = a->node;
+    struct run_progress now;
+    struct run run;
+
+    if (a->stage != ATTEMPT_RUNNING || a->invocation != NULL || a->call != NULL ||
+        !attempt_progress_read(a, &now)) {
+        return;
+    }
+    a->run.progress = now;
+    if (!attempt_is_own(a)) {
+        report_progress(a);
+    } else if (n->executor->owner->knows(n, a->run.id, &run)) {
+        run.progress = now;
+        feed_progress(n, &run);
+    }
 }
 
 void executor_progress_look(struct node *n)
 {
     LIST_EACH (pos, &n->executor->attempts) {
-        struct attempt *a = LIST_ITEM(pos, struct attempt, link);
-        struct run_progress now;
-        struct run run;
-        if (a->stage != ATTEMPT_RUNNING || a->invocation != NULL || a->call != NULL ||
-            !attempt_progress_read(a, &now)) {
-            continue;
-        }
-        a->run.progress = now;
-        if (!attempt_is_own(a)) {
-            report_progress(a);
-        } else if (n->executor->owner->knows(n, a->run.id, &run)) {
-            run.progress = now;
-            feed_progress(n, &run);
-        }
+        look_at(LIST_ITEM(pos, struct attempt, link));
     }
+}
+
+bool executor_set_progress(struct node *n, struct ulid run, const struct run_progress *progress)
+{
+    enum { TELL_US = 1000000 }; /* what comes faster waits for the next look */
+    struct attempt *a = attempt_find(n, run);
+
+    if (a == NULL || a->stage != ATTEMPT_RUNNING || a->invocation != NULL) {
+        return false;
+    }
+    a->said = *progress;
+    if (progress->at_us - a->run.progress.at_us >= TELL_US) {
+        look_at(a);
+    }
+    return true;
 }
 
 void executor_say_progress(const struct node *n, struct run *run)
@@ -43,7 +71,7 @@ void executor_say_progress(const struct node *n, struct run *run)
     const struct attempt *a = attempt_match(n, run->id, run->attempt);
 
     if (a != NULL) {
-        run->progress = a->run.progress;
+        run->progress = a->said.at_us > a->run.progress.at_us ? a->said : a->run.progress;
         run->usage.worker = a->run.usage.worker;
         memcpy(run->usage.devices, a->run.usage.devices, sizeof run->usage.devices);
     }

@@ -423,9 +423,9 @@ bool executor_worker_started(struct node *n, struct sandbox_started *s)
     struct executor_worker *w = executor_worker_find(n, s->run);
 
     if (w == NULL || w->started) { /* one without a note is stopped as any unknown sandbox */
-        s->door_fd = fd_close(s->door_fd);
         s->log_fd = fd_close(s->log_fd);
         if (w != NULL) {
+            s->door_fd = fd_close(s->door_fd);
             telemetry_fds_close(&s->fds);
             executor_dns_started(n, false, NULL, s);
         }

@@ -86,6 +86,7 @@ enum {
     GOSSIP_FEATURE_DATA = 1 << 6,    /* disks, "mounts", "devices" and "files" of job documents */
     GOSSIP_FEATURE_WORKERS = 1 << 7, /* "worker" of job documents, and /v1/workers */
     GOSSIP_FEATURE_TENANTS = 1 << 8, /* tenants' tokens, and quotas */
+    GOSSIP_FEATURE_IRON = 1 << 9,    /* "iron" of job documents, and the schedules of /2 */
 };
 
 /* Sets *ret_len (<= GOSSIP_META_OWN_MAX). */

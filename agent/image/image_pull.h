@@ -42,6 +42,17 @@ bool image_puller_knows(const struct image_puller *p, const char *repository);
  * -ENOENT: it is no upstream. */
 int image_puller_alias(const struct image_puller *p, struct str host, uint16_t port,
                        char dst[IMAGE_NAME_MAX + 1]);
+/* Logins that the cluster keeps as secrets, for registries that the file has none for. A secret
+ * holds USER:PASSWORD; its name is "registry-HOST", with "_PORT" where that is not the usual one.
+ * False: no secret can have such a name. */
+struct image_url;
+enum { IMAGE_LOGIN_NAME_CAP = STR_NAME_MAX + 1 };
+bool image_login_name(const struct image_url *url, char dst[IMAGE_LOGIN_NAME_CAP]);
+/* Appends the secret with this name. 0 or -Exxx. */
+typedef int image_secret_fn(void *arg, struct str name, struct buf *out);
+void image_puller_set_secrets(struct image_puller *p, image_secret_fn *fn, void *arg);
+/* Would a pull use the login for this registry? */
+bool image_puller_has_login_use(const struct image_puller *p, const struct image_url *url);
 /* Pulls the reference (a digest wins over its tag; the tag then points to it). 0: fn comes once,
  * from the loop; -ENOENT: no upstream for it; -EINVAL, -EAGAIN, -ENOMEM, -ESHUTDOWN. */
 int image_pull_start(struct image_puller *p, const struct image_ref *ref, image_fetch_fn *fn,

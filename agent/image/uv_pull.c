@@ -5,6 +5,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <stdio.h>
 #include <string.h>
 
 #include "agent/image/origin.h"
@@ -34,6 +35,8 @@ struct image_puller {
     struct http_client *client;
     struct image_fetcher *fetcher;
     struct setup setup;
+    image_secret_fn *secret; /* NULL: there are none */
+    void *secret_arg;
     struct list jobs; /* struct pull_job */
     unsigned waiters;
     bool closing;
@@ -149,6 +152,61 @@ int image_puller_alias(const struct image_puller *p, struct str host, uint16_t p
     return r == 0 ? str_copy(dst, IMAGE_NAME_MAX + 1, str_of(alias)) : r;
 }
 
+bool image_login_name(const struct image_url *url, char dst[IMAGE_LOGIN_NAME_CAP])
+{
+    const bool hub = image_host_is_hub(str_of(url->host)); /* it has several names */
+    char name[IMAGE_HOST_MAX + 32];
+
+    if (url->port == (url->https ? 443 : 80)) {
+        (void)snprintf(name, sizeof(name), "registry-%s", hub ? "docker.io" : url->host);
+    } else {
+        (void)snprintf(name, sizeof(name), "registry-%s_%u", url->host, url->port);
+    }
+    return str_is_name(str_of(name)) && str_copy(dst, IMAGE_LOGIN_NAME_CAP, str_of(name)) == 0;
+}
+
+void image_puller_set_secrets(struct image_puller *p, image_secret_fn *fn, void *arg)
+{
+    p->secret = fn;
+    p->secret_arg = arg;
+}
+
+bool image_puller_has_login_use(const struct image_puller *p, const struct image_url *url)
+{
+    char wanted[IMAGE_LOGIN_NAME_CAP];
+    char name[IMAGE_LOGIN_NAME_CAP];
+
+    for (size_t i = 0; i < p->setup.upstreams.n && image_login_name(url, wanted); i++) {
+        const struct image_upstream *u = &p->setup.upstreams.v[i];
+        for (size_t k = 0; k < u->mirrors_len; k++) {
+            if (image_login_name(&u->mirrors[k], name) && strcmp(name, wanted) == 0) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+/* Fills in *ret when there is such a secret. -ENOMEM. */
+static int secret_login(const struct image_puller *p, const struct image_url *url,
+                        struct image_login *ret)
+{
+    AUTO_BUF struct buf text = BUF_INIT(2 * IMAGE_SECRET_MAX);
+    char name[IMAGE_LOGIN_NAME_CAP];
+    struct str user = STR("");
+
+    if (p->secret == NULL || !image_login_name(url, name) ||
+        p->secret(p->secret_arg, str_of(name), &text) != 0 || str_find(buf_str(&text), ':') <= 0) {
+        return 0;
+    }
+    struct str password = str_trim(buf_str(&text));
+    (void)str_split(&password, ':', &user);
+    ret->user = mem_strndup(user.p, user.n);
+    ret->password = mem_strndup(password.n != 0 ? password.p : "", password.n);
+    mem_wipe(text.data, text.cap);
+    return ret->user == NULL || ret->password == NULL ? -ENOMEM : 0;
+}
+
 static void job_free(struct pull_job *job)
 {
     list_remove(&job->link);
@@ -199,10 +257,11 @@ struct place {
 };
 
 /* -ENOENT: the mirror does not have it. */
-static int find_place(const struct setup *s, const struct image_upstream *u, size_t mirror,
+static int find_place(const struct image_puller *p, const struct image_upstream *u, size_t mirror,
                       const char *repository, struct place *place, struct image_source *ret,
                       struct err *e)
 {
+    const struct setup *s = &p->setup;
     const struct image_url *url = &u->mirrors[mirror];
     int r = image_upstream_name(u, mirror, repository, place->name);
     if (r < 0) {
@@ -210,6 +269,10 @@ static int find_place(const struct setup *s, const struct image_upstream *u, siz
                             : err_say(e, -EINVAL, "'%s' has no name at its upstream", repository);
     }
     r = image_logins_find(&s->logins, url, place->name, &place->login, &place->nobody);
+    if (r == 0 && place->login.user == NULL && place->login.identity == NULL) {
+        r = secret_login(p, url, &place->login);
+        place->nobody.code = place->login.user != NULL ? 0 : place->nobody.code;
+    }
     *ret = (struct image_source){
         .target = { .host = url->host, .port = url->port, .tls = url->https ? s->tls : NULL },
         .tls = s->tls,
@@ -235,7 +298,7 @@ static int begin_fetch(struct image_puller *p, struct pull_job *job, struct err 
         tell_logins(&p->setup);
     }
     for (size_t i = 0; r == 0 && i < u->mirrors_len; i++) {
-        r = find_place(&p->setup, u, i, repository, &places[i], &sources[n], e);
+        r = find_place(p, u, i, repository, &places[i], &sources[n], e);
         n += r == 0 ? 1 : 0;
         r = r == -ENOENT ? 0 : r;
     }

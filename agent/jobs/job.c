@@ -182,6 +182,7 @@ struct job *job_free(struct job *j)
         mem_free(j->triggers);
         mem_free(j->trigger_options);
         mem_free(j->callbacks);
+        mem_free(j->iron);
         mem_free(j->payload);
         mem_free(j);
     }
@@ -205,6 +206,7 @@ struct job *job_dup(const struct job *j)
     d->triggers = j->triggers != NULL ? mem_strdup(j->triggers) : NULL;
     d->trigger_options = j->trigger_options != NULL ? mem_strdup(j->trigger_options) : NULL;
     d->callbacks = j->callbacks != NULL ? mem_strdup(j->callbacks) : NULL;
+    d->iron = j->iron != NULL ? mem_strdup(j->iron) : NULL;
     d->has_payload = false;
     d->payload = NULL;
     d->payload_len = 0;
@@ -214,11 +216,11 @@ struct job *job_dup(const struct job *j)
         (d->triggers == NULL) != (j->triggers == NULL) ||
         (d->trigger_options == NULL) != (j->trigger_options == NULL) ||
         (d->callbacks == NULL) != (j->callbacks == NULL) ||
-        list_dup(&j->entrypoint, &d->entrypoint) != 0 || list_dup(&j->command, &d->command) != 0 ||
-        list_dup(&j->env, &d->env) != 0 || list_dup(&j->require, &d->require) != 0 ||
-        list_dup(&j->egress, &d->egress) != 0 || list_dup(&j->prefer, &d->prefer) != 0 ||
-        list_dup(&j->secrets, &d->secrets) != 0 || list_dup(&j->callers, &d->callers) != 0 ||
-        list_dup(&j->context, &d->context) != 0) {
+        (d->iron == NULL) != (j->iron == NULL) || list_dup(&j->entrypoint, &d->entrypoint) != 0 ||
+        list_dup(&j->command, &d->command) != 0 || list_dup(&j->env, &d->env) != 0 ||
+        list_dup(&j->require, &d->require) != 0 || list_dup(&j->egress, &d->egress) != 0 ||
+        list_dup(&j->prefer, &d->prefer) != 0 || list_dup(&j->secrets, &d->secrets) != 0 ||
+        list_dup(&j->callers, &d->callers) != 0 || list_dup(&j->context, &d->context) != 0) {
         return job_free(d);
     }
     return d;
@@ -427,6 +429,10 @@ static void w_job(struct json_w *w, const struct job *j, bool shown)
     if (j->callbacks != NULL) {
         json_w_key(w, "callbacks");
         json_w_raw(w, str_of(j->callbacks));
+    }
+    if (j->iron != NULL) {
+        json_w_key(w, "iron");
+        json_w_raw(w, str_of(j->iron));
     }
 }
 

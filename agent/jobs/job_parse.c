@@ -239,6 +239,7 @@ static const struct field job_fields[] = {
     { "trigger_options", f_trigger_options, M_JOB },
     { "callers", job_parse_callers, M_JOB },
     { "callbacks", f_callbacks, M_DEFINES },
+    { "iron", job_parse_iron, M_JOB },
     { "args", job_parse_args, M_OVER },
     { "delay", job_parse_delay, M_ONCE | M_OVER },
     { "at", job_parse_at, M_ONCE | M_OVER },
@@ -398,6 +399,7 @@ static int parse_tree(struct job_parse *p, const struct json *root, struct err *
         job_parse_add_args(p);
         job_parse_check_data(p);
         job_parse_check_worker(p, root);
+        job_parse_check_iron(p);
         check_whole(p);
     }
     if (p->r != 0) {

@@ -107,4 +107,8 @@ bool job_parse_env_name(struct job_parse *p, const char *where, struct str name)
 /* Once all fields are read. */
 void job_parse_add_args(struct job_parse *p);
 
+/* job_iron.c */
+void job_parse_iron(struct job_parse *p, const struct json *v);
+void job_parse_check_iron(struct job_parse *p);
+
 #endif

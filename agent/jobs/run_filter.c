@@ -42,7 +42,7 @@ static bool set_id(struct run_filter *f, struct str start)
     struct ulid first;
     struct ulid last;
 
-    if (ulid_parse_uuid(start, &first) == 0) {
+    if (ulid_parse_uuid(start, &first) == 0 || ulid_parse_short(start, &first) == 0) {
         last = first;
     } else if (!pad_id(start, '0', &first) || !pad_id(start, 'Z', &last)) {
         return false;

@@ -64,17 +64,20 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
                                        .cause = { .run = run->id,
                                                   .job = str_of(run->job),
                                                   .end = run_is_ended(run) ? run : NULL } };
+        memcpy(&job->delay_ms, q->state, sizeof job->delay_ms);
         runs_submit_document(n, job, str_of(run->profile), &s, q->fn.run, q->arg);
     }
     query_free(q);
 }
 
-void runs_again(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
+void runs_again(struct node *n, struct ulid id, uint64_t delay_ms, answer_run_fn *fn, void *arg)
 {
     struct query *q = query_new(n, NULL, arg);
 
     q->id = id;
     q->fn.run = fn;
+    q->state = base_new(sizeof delay_ms, "a run once more");
+    memcpy(q->state, &delay_ms, sizeof delay_ms);
     base_asked(job_store_get_run(n->store, id, on_run, q));
 }
 

@@ -64,6 +64,9 @@ int runs_features_check(const struct node *n, const struct job *job, struct err 
     if (rc == 0 && job->worker.speaks != JOB_NO_WORKER) {
         rc = runs_feature_check(n, "worker", GOSSIP_FEATURE_WORKERS, e);
     }
+    if (rc == 0 && job->iron != NULL) {
+        rc = runs_feature_check(n, "iron", GOSSIP_FEATURE_IRON, e);
+    }
     if (rc == 0 && job_has_secret_env(job)) {
         rc = runs_feature_check(n, "env\" of \"secrets", GOSSIP_FEATURE_CALLS, e);
     }

@@ -60,8 +60,9 @@ struct ulid runs_new_id(struct node *n, int64_t now_us);
 void runs_cancel(struct node *n, struct ulid id, answer_run_fn *fn, void *arg);
 /* A new attempt of a run that ended without success. */
 void runs_retry(struct node *n, struct ulid id, answer_run_fn *fn, void *arg);
-/* A new run with the payload and the document of this one, in whatever state that is. */
-void runs_again(struct node *n, struct ulid id, answer_run_fn *fn, void *arg);
+/* A new run with the payload and the document of this one, in whatever state that is. It begins
+ * delay_ms later. */
+void runs_again(struct node *n, struct ulid id, uint64_t delay_ms, answer_run_fn *fn, void *arg);
 /* A descriptor of a run's payload, whose record is here. -ENOENT: it is gone, or had none. */
 int runs_payload_open(const struct node *n, struct ulid id, uint64_t *ret_bytes);
 /* May a payload of this size be taken (disk, queue, draining)? Asked before a body is read.

@@ -55,13 +55,20 @@ enum {
 /* Pinned: in specs and in the launcher's files. */
 enum sandbox_network { SANDBOX_NETWORK_NONE, SANDBOX_NETWORK_HOST, SANDBOX_NETWORK_NAT };
 
-/* A worker's sandbox has a door: a socket by which the agent reaches its loopback. */
+/* The sandbox of a worker, and that of a task of /2, has a door: a socket of the agent's on its
+ * loopback. */
 enum sandbox_door {
     SANDBOX_NO_DOOR,
     SANDBOX_DOOR_LISTENS, /* a TCP socket that listens at 127.0.0.1:SANDBOX_DOOR_PORT in there */
     SANDBOX_DOOR_DIALS,   /* sandbox_door_ask() gets TCP sockets of that network from it */
+    SANDBOX_DOOR_TASK,    /* listens at SANDBOX_TASK_PORT; all else is as for any run */
 };
-enum { SANDBOX_DOOR_PORT = 9001 };
+enum { SANDBOX_DOOR_PORT = 9001, SANDBOX_TASK_PORT = 61002 /* above those of clients */ };
+
+static inline bool sandbox_door_is_workers(enum sandbox_door door)
+{
+    return door == SANDBOX_DOOR_LISTENS || door == SANDBOX_DOOR_DIALS;
+}
 
 /* What a sandbox on SANDBOX_NETWORK_NAT may reach, names already resolved. Closed to every sandbox
  * whatever it says: README.md, "Network". */
@@ -117,7 +124,7 @@ struct sandbox_spec {
     /* The job's first process is process 1 of a pid namespace of its own, and takes care of its
      * orphans; init is not seen there. The kernel keeps signals from it that it does not handle. */
     bool process_one;
-    /* With a door it is a worker's: it gets one of the workers' slots, and its stdout and stderr
+    /* With a worker's door it gets one of the workers' slots, and its stdout and stderr
      * are one pipe that the agent reads. init keeps only what is left in there at the end, as
      * stderr. */
     enum sandbox_door door;

@@ -458,7 +458,7 @@ int sandbox_spec_decode(const void *p, size_t n, struct sandbox_spec *ret, struc
     s.process_one = (flags & SPEC_PROCESS_ONE) != 0;
     get_limits(&c, words, &s.limits);
     s.limits.isolate = (flags & SPEC_ISOLATE) != 0;
-    if (!cur_ok(&c) || flags / SPEC_DOOR > SANDBOX_DOOR_DIALS || s.argv_len < 1 ||
+    if (!cur_ok(&c) || flags / SPEC_DOOR > SANDBOX_DOOR_TASK || s.argv_len < 1 ||
         s.argv_len > SANDBOX_ARGS_MAX || s.env_len > SANDBOX_ENV_MAX || s.layers_len < 1 ||
         s.layers_len > SANDBOX_LAYERS_MAX) {
         return err_say(e, -EINVAL, "the sandbox's spec is broken");

@@ -191,6 +191,8 @@ static bool adopt_live(struct launcher *l, int dir, const struct sandbox_state *
     }
     if (worker) {
         sandbox_door_adopt(s);
+    } else {
+        sandbox_door_adopt_task(s);
     }
     adopt_oom(s);
     return true;

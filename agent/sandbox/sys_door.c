@@ -24,12 +24,12 @@ static int tcp_socket(void)
 /* ---- in init ---- */
 
 /* It listens before the program starts: Lambda's clients give up after a second. */
-static int door_listen(void)
+static int door_listen(uint16_t port)
 {
     enum { BACKLOG = 16 };
     const int on = 1;
     const struct sockaddr_in at = { .sin_family = AF_INET,
-                                    .sin_port = htons(SANDBOX_DOOR_PORT),
+                                    .sin_port = htons(port),
                                     .sin_addr = { htonl(INADDR_LOOPBACK) } };
     AUTO_FD int fd = tcp_socket();
     if (fd >= 0 &&
@@ -68,14 +68,17 @@ static int door_pair(int *ret_own)
 int sandbox_door_open(struct sandbox_job *job, struct err *e)
 {
     const struct slot_report report = { .kind = REPORT_DOOR };
-    const int fds[] = { INIT_FD_DOOR, INIT_FD_LOG };
-    AUTO_FD int door =
-        job->spec.door == SANDBOX_DOOR_LISTENS ? door_listen() : door_pair(&job->dial_fd);
+    const bool task = job->spec.door == SANDBOX_DOOR_TASK;
+    /* init pumps a task's log itself: the door fills that place of the messages, too. */
+    const int fds[] = { INIT_FD_DOOR, task ? INIT_FD_DOOR : INIT_FD_LOG };
+    AUTO_FD int door = job->spec.door == SANDBOX_DOOR_DIALS
+                           ? door_pair(&job->dial_fd)
+                           : door_listen(task ? SANDBOX_TASK_PORT : SANDBOX_DOOR_PORT);
     if (door < 0) {
         return err_set(e, door, "make the worker's socket");
     }
     if (dup3(door, INIT_FD_DOOR, O_CLOEXEC) < 0 ||
-        dup3(job->err_pipe[0], INIT_FD_LOG, O_CLOEXEC) < 0) {
+        (!task && dup3(job->err_pipe[0], INIT_FD_LOG, O_CLOEXEC) < 0)) {
         return err_set(e, -errno, "keep the worker's socket");
     }
     const int rc = sys_send_fds(job->fd[SPAWN_FD_SOCK], &report, sizeof(report), fds, 2);
@@ -101,6 +104,18 @@ void sandbox_door_adopt(struct slot *s)
         log_warn("slot %u: its worker cannot be reached (%s), and will be replaced", s->box.slot,
                  err_name(-errno));
         s->door = fd_close(s->door);
+    }
+}
+
+void sandbox_door_adopt_task(struct slot *s)
+{
+    AUTO_FD int door = (int)syscall(SYS_pidfd_getfd, s->init.fd, INIT_FD_DOOR, 0);
+    int listens = 0;
+    socklen_t size = sizeof(listens);
+
+    if (door >= 0 && getsockopt(door, SOL_SOCKET, SO_ACCEPTCONN, &listens, &size) == 0 &&
+        listens != 0 && (s->log = fd_dup(door, 3)) >= 0) {
+        s->door = fd_take(&door);
     }
 }
 

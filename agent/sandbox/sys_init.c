@@ -294,7 +294,7 @@ static void init_started(struct init *in)
     in->result.setup_us = at - in->job->start.arrival_us;
     in->tell_us = at + TELL_AFTER_US;
     /* Nothing wakes the init of an idle worker. */
-    in->progress_us = in->job->spec.door == SANDBOX_NO_DOOR ? at + PROGRESS_US / 4 : 0;
+    in->progress_us = !sandbox_door_is_workers(in->job->spec.door) ? at + PROGRESS_US / 4 : 0;
     if (in->job->spec.limits.timeout_ms != 0) {
         in->deadline_us = at + in->job->spec.limits.timeout_ms * 1000;
     }
@@ -463,7 +463,8 @@ static void init_pump(struct init *in, short out_events)
 
 static void init_serve(struct init *in)
 {
-    const bool pumps = in->job->spec.door == SANDBOX_NO_DOOR; /* the agent reads a worker's log */
+    const bool pumps =
+        !sandbox_door_is_workers(in->job->spec.door); /* the agent reads a worker's log */
     while (in->child > 0 || in->rest) {
         struct pollfd p[] = {
             { .fd = in->signals, .events = POLLIN },

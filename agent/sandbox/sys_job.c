@@ -251,7 +251,7 @@ static void job_fail(int exit_code, const struct err *e)
 static int job_descriptors(struct sandbox_job *job, struct err *e)
 {
     enum { HIGH = 100 };
-    const int out = job->spec.door != SANDBOX_NO_DOOR ? job->err_pipe[1] : job->out_pipe[1];
+    const int out = sandbox_door_is_workers(job->spec.door) ? job->err_pipe[1] : job->out_pipe[1];
     const int from[JOB_FDS] = { job->null_fd,
                                 out,
                                 job->err_pipe[1],

@@ -254,8 +254,9 @@ void sandbox_slot_order_over(struct slot *s);
 
 /* ---- a worker's door (sys_door.c) ---- */
 
-#define SANDBOX_DOOR_FILE "door"         /* in the directory of a worker; empty */
-void sandbox_door_adopt(struct slot *s); /* takes copies of its init's */
+#define SANDBOX_DOOR_FILE "door"              /* in the directory of a worker; empty */
+void sandbox_door_adopt(struct slot *s);      /* takes copies of its init's */
+void sandbox_door_adopt_task(struct slot *s); /* of a run, if it has one */
 void sandbox_door_shut(struct slot *s);
 
 /* ---- groups of a slot (sys_slot_groups.c) ---- */

@@ -118,7 +118,7 @@ struct slot *sandbox_pool_choose(struct launcher *l, const struct sandbox_spec *
     bool nat = spec->limits.network == SANDBOX_NETWORK_NAT;
     struct slot *best = NULL;
     int worth = NONE;
-    const bool worker = spec->door != SANDBOX_NO_DOOR;
+    const bool worker = sandbox_door_is_workers(spec->door);
     const uint32_t end = worker ? l->slots_len : l->run_slots;
     for (uint32_t i = worker ? l->run_slots : 0; i < end && worth < READY; i++) {
         struct slot *s = &l->slots[i];

@@ -67,7 +67,7 @@ int sandbox_rundir_add_data(struct spare *home, const struct sandbox_spec *spec,
         AUTO_FD int fd = make_file(home->dir, "devices");
         rc = fd < 0 ? fd : sys_write_full(fd, devices.p, devices.n);
     }
-    if (rc >= 0 && spec->door != SANDBOX_NO_DOOR) {
+    if (rc >= 0 && sandbox_door_is_workers(spec->door)) {
         rc = make_file(home->dir, SANDBOX_DOOR_FILE);
         fd_close(rc);
     }

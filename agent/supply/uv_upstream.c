@@ -20,11 +20,20 @@ static struct image_puller_options options(const struct node *n)
     };
 }
 
+static int read_secret(void *arg, struct str name, struct buf *out)
+{
+    return cluster_secret_get(arg, name, out, NULL);
+}
+
 int supply_upstream_start(struct node *n, struct err *e)
 {
     const struct image_puller_options opt = options(n);
+    const int rc = image_puller_new(n->loop, n->images, &opt, &n->supply->puller, e);
 
-    return image_puller_new(n->loop, n->images, &opt, &n->supply->puller, e);
+    if (rc == 0) {
+        image_puller_set_secrets(n->supply->puller, read_secret, n);
+    }
+    return rc;
 }
 
 void supply_upstream_reload(struct node *n)

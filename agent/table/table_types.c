@@ -62,6 +62,12 @@ static const struct table_type_info infos[TABLE_TYPES] = {
                           .value_max = 512,
                           .rows_bytes = 256 * KIB,
                           .interval_ms = 300 },
+    /* Nobody writes one while there is a member that does not know the type. */
+    [TABLE_IRON] = { .name = "iron",
+                     .ownership = TABLE_OF_CLUSTER,
+                     .is_private = true,
+                     .value_max = 160 * KIB,
+                     .rows_bytes = 32 * MIB },
     /* rows_bytes: before 0.2 the rows of a type that is not known had 8 MiB together. */
     [TABLE_RUNS] = { .name = "runs",
                      .ownership = TABLE_OF_NODE,

@@ -821,6 +821,19 @@ int trigger_set_parse(const struct trigger_kind *const *kinds, const struct json
     return 0;
 }
 
+struct trigger_set *trigger_set_of(const struct trigger_schedule *schedule)
+{
+    struct trigger_set *s = mem_zalloc(sizeof *s);
+
+    if (s == NULL || (s->schedules = mem_dup(schedule, sizeof *schedule)) == NULL) {
+        return mem_free(s);
+    }
+    s->refs = 1;
+    s->schedules_len = 1;
+    s->schedules_size = sizeof *schedule;
+    return s;
+}
+
 struct trigger_set *trigger_set_ref(struct trigger_set *s)
 {
     INSIST(s->refs != 0);
@@ -834,7 +847,8 @@ struct trigger_set *trigger_set_unref(struct trigger_set *s)
         return NULL;
     }
     for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
-        for (size_t i = 0; s->kinds[k]->forget != NULL && i < s->lists[k].len; i++) {
+        for (size_t i = 0; s->kinds != NULL && s->kinds[k]->forget != NULL && i < s->lists[k].len;
+             i++) {
             s->kinds[k]->forget(trigger_at(s, k, i));
         }
         mem_free(s->lists[k].items);

@@ -162,6 +162,8 @@ struct trigger_problems {
  * form only: whoever has the zoneinfo looks them up (sys_zone.h). */
 int trigger_set_parse(const struct trigger_kind *const *kinds, const struct json *triggers,
                       struct str job, struct trigger_set **ret, struct trigger_problems *problems);
+/* A set of this one schedule, which no document has; its texts outlive it. NULL: no memory. */
+struct trigger_set *trigger_set_of(const struct trigger_schedule *schedule);
 struct trigger_set *trigger_set_ref(struct trigger_set *s);   /* returns s */
 struct trigger_set *trigger_set_unref(struct trigger_set *s); /* NULL is fine; returns NULL */
 

@@ -45,7 +45,9 @@ struct http_client_options {
     /* Asked before each connection, with the address that it goes to; false: not to this one
      * (-EPERM, when there is no other). NULL: any. */
     bool (*may_connect)(void *arg, const struct sockaddr *to);
-    void *arg; /* of may_connect */
+    /* Gives a connected socket, or -Exxx, in place of every look-up and connect. NULL: none. */
+    int (*open)(void *arg);
+    void *arg; /* of both */
 };
 
 /* 0 or -ENOMEM. opt may be NULL; zero members mean the defaults. */

@@ -107,6 +107,9 @@ void http_server_set_times(struct http_server *s, const struct http_server_optio
  * then are closed; on_closed fires last and the server is gone. */
 void http_server_close(struct http_server *s, unsigned grace_ms, void (*on_closed)(void *arg),
                        void *arg);
+/* Opens a connection from this process to the server: a socket that is the caller's, or -Exxx. It
+ * speaks plain HTTP also where the server speaks TLS, and connections_max does not refuse it. */
+int http_server_connect(struct http_server *s);
 const struct http_server_stats *http_server_stats(const struct http_server *s);
 
 /* -- the request -- */
@@ -116,6 +119,7 @@ const struct http1_head *http_req_head(const struct http_req *req);
 struct str http_req_trailer(const struct http_req *req, const char *name);
 /* "127.0.0.1:40312". */
 const char *http_req_peer(const struct http_req *req);
+bool http_req_is_inner(const struct http_req *req); /* it came by http_server_connect() */
 bool http_req_is_tls(const struct http_req *req);
 /* The first DNS name in the peer's certificate, verified against the context's authorities, still
  * good by its present revocation lists and the clock, and a node's (tls_session_node()); "" when

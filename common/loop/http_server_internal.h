@@ -84,6 +84,7 @@ struct http_conn {
     bool greeted;  /* a byte was seen */
     bool linger;   /* answered for the last time */
     bool refused;  /* over connections_max */
+    bool inner;    /* of http_server_connect() */
 };
 
 struct http_req {

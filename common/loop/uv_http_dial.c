@@ -187,10 +187,36 @@ static void resolved(uv_getaddrinfo_t *req, int status, struct addrinfo *found)
     dial_begin(l);
 }
 
+/* The client's owner has the socket. */
+static void open_later(struct http_due *due)
+{
+    struct http_link *l = CONTAINER_OF(due, struct http_link, later);
+    struct http_dial *d = mem_zalloc(sizeof(*d));
+    const int fd = d != NULL ? l->client->opt.open(l->client->opt.arg) : UV_ENOMEM;
+    if (fd < 0) {
+        mem_free(d);
+        l->broken_rc = fd;
+        http_link_kick(l);
+        return;
+    }
+    INSIST(uv_tcp_init(l->client->loop->uv, &d->tcp) == 0 && uv_tcp_open(&d->tcp, fd) == 0);
+    d->owner = l;
+    d->tcp.data = l;
+    l->sockets++;
+    list_push_back(&l->dials, &d->link);
+    dial_answered(&d->connect, 0);
+}
+
 void http_dial_start(struct http_link *l)
 {
     const struct addrinfo hints = { .ai_family = AF_UNSPEC, .ai_socktype = SOCK_STREAM };
     const char *host = l->place->host;
+    if (l->client->opt.open != NULL) {
+        l->state = HTTP_LINK_CONNECT;
+        l->later.fn = open_later;
+        (void)http_client_due(l->client, &l->later, 0); /* without memory the connect times out */
+        return;
+    }
     l->later.fn = dial_later;
     if (uv_ip4_addr(host, 0, &l->addrs[0].four) == 0 ||
         uv_ip6_addr(host, 0, &l->addrs[0].six) == 0) {

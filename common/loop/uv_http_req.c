@@ -119,8 +119,8 @@ void http_conn_peer(struct http_conn *c, char dst[64])
     struct sockaddr_storage sa;
     struct in_addr four;
     char host[INET6_ADDRSTRLEN] = "";
-    if (c->server->is_pipe || peer_name(c, &sa) != 0) {
-        (void)snprintf(dst, 64, "%s", c->server->is_pipe ? "unix" : "unknown");
+    if (c->server->is_pipe || c->inner || peer_name(c, &sa) != 0) {
+        (void)snprintf(dst, 64, "%s", c->server->is_pipe || c->inner ? "unix" : "unknown");
         return;
     }
     unsigned port = ntohs(((const struct sockaddr_in *)&sa)->sin_port);
@@ -142,6 +142,11 @@ const char *http_req_peer(const struct http_req *creq)
         http_conn_peer(req->conn, req->peer);
     }
     return creq->peer;
+}
+
+bool http_req_is_inner(const struct http_req *req)
+{
+    return req->conn->inner;
 }
 
 bool http_req_is_tls(const struct http_req *req)

@@ -200,6 +200,31 @@ static int accept_one(struct http_server *s)
     return 0;
 }
 
+int http_server_connect(struct http_server *s)
+{
+    uv_os_sock_t pair[2];
+    struct http_conn *c = s->closing ? NULL : mem_zalloc(sizeof(*c));
+    if (c == NULL) {
+        return s->closing ? -ECONNREFUSED : -ENOMEM;
+    }
+    int rc = uv_socketpair(SOCK_STREAM, 0, pair, UV_NONBLOCK_PIPE, UV_NONBLOCK_PIPE);
+    if (rc != 0) {
+        mem_free(c);
+        return rc;
+    }
+    c->server = s;
+    c->inner = c->greeted = true;
+    list_init(&c->wait_link);
+    list_init(&c->kick_link);
+    INSIST(uv_tcp_init(s->loop, &c->uv.tcp) == 0 && uv_tcp_open(&c->uv.tcp, pair[0]) == 0);
+    c->uv.handle.data = c;
+    s->stats.connections++;
+    s->stats.connections_total++;
+    http_conn_wait(c, HTTP_WAIT_IDLE);
+    http_conn_start(c);
+    return pair[1];
+}
+
 static void server_handle_closed(uv_handle_t *h);
 
 static void connection_came(uv_stream_t *stream, int status)

@@ -13,6 +13,7 @@ PARTS = ["base", "cluster", "supply", "executor", "runs", "triggers", "otlp", "n
 for i, part in enumerate(PARTS):
     MAY_SEE[part] = CORES + ["telemetry", "sandbox"] + PARTS[:i]
 MAY_SEE["api"] = PARTS + ["ui"]  # and what node.h itself includes
+MAY_SEE["iron"] = CORES + PARTS + ["api"]
 MAY_SEE["cli"] = ["image", "hardware"]  # pure headers only
 MAY_SEE["ui"] = []
 

@@ -271,7 +271,7 @@ void runs_retry(struct node *node, struct ulid id, answer_run_fn *fn, void *arg)
     runs_get(node, id, fn, arg);
 }
 
-void runs_again(struct node *node, struct ulid id, answer_run_fn *fn, void *arg)
+void runs_again(struct node *node, struct ulid id, uint64_t delay_ms, answer_run_fn *fn, void *arg)
 {
     runs_get(node, id, fn, arg);
 }

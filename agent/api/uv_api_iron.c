@@ -1,0 +1,109 @@
+/*
+ * What agent/iron needs of this API. It answers a request to /2 by asking /v1 on a connection
+ * inside the process, so that /v1's checks, proxies and merged lists hold for both.
+ *
+ * What it changes, it changes with the client's own token. For what it looks up, and for tasks,
+ * whose tokens no table knows, it names rights in the Authorization header. That counts on the
+ * inner connection, and from a member that passes such a request on.
+ */
+#include <errno.h>
+
+#include "agent/api/api_internal.h"
+#include "common/sys/sys.h"
+
+bool api_is_iron(const struct api_call *c)
+{
+    const struct str path = c->head->path;
+    /* IronCache and IronMQ have the other two. */
+    return str_starts(path, "/2/") || str_starts(path, "/1/") || str_starts(path, "/3/");
+}
+
+void api_iron_fail(struct api_call *c, int status, const char *detail)
+{
+    struct buf body = BUF_INIT(8192);
+    struct json_w w;
+
+    json_w_init(&w, &body, false);
+    json_w_obj(&w);
+    json_kv_cstr(&w, "msg", detail);
+    json_w_end(&w);
+    api_send_text(c, status, "application/json", buf_str(&body));
+    buf_release(&body);
+}
+
+int api_token_find(struct api *a, struct str text, struct token *ret, struct err *e)
+{
+    uint8_t hash[TOKEN_HASH_BYTES];
+
+    if (a->tokens == NULL) {
+        *ret = (struct token){ .scopes = TOKEN_ALL };
+        return 0;
+    }
+    const int rc = token_text_check(text);
+    const struct token *t =
+        rc == 0 && token_hash(text, hash) == 0 ? token_table_find(a->tokens, hash) : NULL;
+    if (t != NULL && !token_expired(t, sys_wall_us())) {
+        *ret = *t;
+        return 0;
+    }
+    a->auth_refused_total++;
+    return err_say(e, -EACCES, "%s",
+                   text.n == 0     ? "a token is needed: set IRON_TOKEN (see 'agent iron env')"
+                   : rc == -EILSEQ ? "the token is mistyped: its check does not fit"
+                   : rc != 0   ? "what was sent is not a token of an agent (see 'agent iron env')"
+                   : t != NULL ? "the token has expired"
+                               : "the token is not known here (revoked, or of another node)");
+}
+
+int api_connect(struct api *a)
+{
+    return http_server_connect(a->server);
+}
+
+bool api_is_inner(const struct api_call *c)
+{
+    return str_starts(http1_header(c->head, "Authorization"), API_INNER_SCHEME);
+}
+
+const struct token *api_inner_token(struct api_call *c)
+{
+    struct str rest = http1_header(c->head, "Authorization");
+    struct token *t = &c->api->inner;
+    struct str scopes = { 0 };
+    struct str name = { 0 };
+    struct str peer;
+
+    rest = str_slice(rest, strlen(API_INNER_SCHEME), rest.n);
+    (void)str_split(&rest, ' ', &scopes);
+    (void)str_split(&rest, ' ', &name);
+    *t = (struct token){ 0 };
+    if ((!http_req_is_inner(c->req) && !api_peer_name(c, &peer)) ||
+        token_scopes_parse(scopes, &t->scopes, NULL) != 0 ||
+        str_copy(t->name, sizeof t->name, name) != 0 ||
+        str_copy(t->prefix, sizeof t->prefix, rest) != 0) {
+        c->api->auth_refused_total++;
+        api_fail(c, 401, "unauthorized", "what was sent is not a token of an agent");
+        return NULL;
+    }
+    return t;
+}
+
+/* A task may read and start what "iron.prefix" covers: nobody hands it more than they have. */
+bool api_iron_may(struct api_call *c, struct str document)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+
+    const int rc = c->prefix[0] != '\0' ? json_parse(document.p, document.n, NULL, &doc, NULL) : 0;
+    if (rc == -ENOMEM) {
+        api_fail(c, 503, "queue_full", "out of memory");
+        return false;
+    }
+    const struct json *iron = doc != NULL ? json_get(json_root(doc), "iron") : NULL;
+    if (iron != NULL && iron->type == JSON_OBJECT &&
+        !str_starts(str_of(json_text(iron, "prefix")), c->prefix)) {
+        api_fail(c, 403, "forbidden_scope", "iron.prefix: must begin with the token's, '%s'",
+                 c->prefix);
+        return false;
+    }
+    return true;
+}

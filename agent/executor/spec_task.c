@@ -1,0 +1,56 @@
+/* What a task of IronWorker finds in its sandbox, beside what every run does. */
+#include <errno.h>
+#include <stdio.h>
+
+#include "agent/executor/spec.h"
+#include "agent/jobs/job_iron.h"
+
+static bool job_sets(const struct job *job, const char *name)
+{
+    const size_t n = strlen(name);
+
+    for (size_t i = 0; i < job->env.n; i++) {
+        if (strncmp(job->env.v[i], name, n) == 0 && job->env.v[i][n] == '=') {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void suggest(const struct job *job, struct buf *out, const char *name, const char *value)
+{
+    if (!job_sets(job, name)) {
+        (void)buf_addf(out, "%s=%s%c", name, value, '\0');
+    }
+}
+
+/* On the host's network the socket would be everybody's. A job that names a host talks to that. */
+bool spec_task_has_door(const struct spec_input *in)
+{
+    return in->task_token != NULL && in->job->worker.speaks == JOB_NO_WORKER &&
+           in->run->limits.network != RUN_NETWORK_HOST && !job_sets(in->job, "IRON_HOST");
+}
+
+int spec_task_env(const struct spec_input *in, struct buf *out)
+{
+    AUTO_JOB_IRON struct job_iron iron = { 0 };
+    char port[8];
+
+    if (job_iron_read(in->job, &iron) != 0) {
+        return -ENOMEM;
+    }
+    suggest(in->job, out, "TASK_DIR", "/tmp/");
+    if (job_iron_has_config(in->job)) {
+        suggest(in->job, out, "CONFIG_FILE", "/run/agent/secrets/" JOB_IRON_CONFIG_FILE);
+    }
+    if (spec_task_has_door(in)) {
+        (void)snprintf(port, sizeof port, "%d", SANDBOX_TASK_PORT);
+        suggest(in->job, out, "IRON_HOST", "127.0.0.1");
+        suggest(in->job, out, "IRON_PORT", port);
+        suggest(in->job, out, "IRON_SCHEME", "http");
+        suggest(in->job, out, "IRON_PROTOCOL", "http");
+        suggest(in->job, out, "IRON_PROJECT_ID", iron.project);
+        suggest(in->job, out, "IRON_TOKEN", in->task_token);
+    }
+    return 0;
+}

@@ -1,0 +1,150 @@
+/* Projects, the names of codes, their ids, and their commands. */
+#include <errno.h>
+#include <stdio.h>
+
+#include "agent/iron/iron.h"
+#include "common/map.h"
+
+static bool is_alnum(char c)
+{
+    return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9');
+}
+
+static bool is_plain(char c)
+{
+    return is_alnum(c) || c == '.' || c == '_' || c == '-';
+}
+
+bool iron_project_has(const struct iron_project *p, const char *name, const struct job *job)
+{
+    AUTO_JOB_IRON struct job_iron iron = { 0 };
+
+    if (!str_starts(str_of(name), p->prefix) || strlen(name) == strlen(p->prefix)) {
+        return false;
+    }
+    if (job == NULL || job->iron == NULL) {
+        return !p->of_task;
+    }
+    return job_iron_read(job, &iron) == 0 && strcmp(iron.project, p->id) == 0 &&
+           (!p->of_task || strcmp(iron.prefix, p->prefix) == 0);
+}
+
+int iron_job_name(const struct iron_project *p, struct str code, char dst[RUN_JOB_CAP],
+                  struct err *e)
+{
+    enum { STEM_MAX = 54, HASH_BYTES = 4 };
+    char text[TOKEN_PREFIX_CAP + IRON_NAME_CAP];
+    size_t n = strlen(p->prefix);
+    struct digest hash;
+
+    if (code.n == 0 || code.n > JOB_IRON_NAME_MAX) {
+        return err_say(e, -EINVAL, "the name of a code has 1 to %d bytes", JOB_IRON_NAME_MAX);
+    }
+    (void)snprintf(text, sizeof text, "%s%.*s", p->prefix, STR_ARG(code));
+    if (job_name_ok(str_of(text))) {
+        return str_copy(dst, RUN_JOB_CAP, str_of(text));
+    }
+    if (n > STEM_MAX || (n != 0 && !job_name_ok(str_of(p->prefix)))) {
+        return err_say(e, -EINVAL, "no job for this code can begin with the token's prefix '%s'",
+                       p->prefix);
+    }
+    for (size_t i = 0; i < code.n && n < STEM_MAX; i++) {
+        if (n == 0 ? is_alnum(code.p[i]) : is_plain(code.p[i])) {
+            text[n++] = code.p[i];
+        } else if (n != 0 && (i == 0 || is_plain(code.p[i - 1]))) {
+            text[n++] = '-';
+        }
+    }
+    if (n != 0) {
+        text[n++] = '-';
+    }
+    if (digest_of(DIGEST_SHA256, code.p, code.n, &hash) != 0) {
+        return err_set(e, -ENOMEM, "the name of a code");
+    }
+    str_hex(text + n, hash.b, HASH_BYTES);
+    return str_copy(dst, RUN_JOB_CAP, str_of(text));
+}
+
+void iron_code_name(const struct iron_project *p, const char *name, const struct job *job,
+                    char dst[IRON_NAME_CAP])
+{
+    AUTO_JOB_IRON struct job_iron iron = { 0 };
+    char means[RUN_JOB_CAP];
+
+    /* To a token with another prefix the name that was given means another job. */
+    if (job != NULL && job_iron_read(job, &iron) == 0 &&
+        iron_job_name(p, str_of(iron.name), means, NULL) == 0 && strcmp(means, name) == 0) {
+        (void)str_copy(dst, IRON_NAME_CAP, str_of(iron.name));
+    } else {
+        (void)str_copy(dst, IRON_NAME_CAP, str_slice(str_of(name), strlen(p->prefix), SIZE_MAX));
+    }
+}
+
+void iron_code_id(struct str name, int64_t created_us, uint32_t revision, char dst[IRON_ID_CAP])
+{
+    (void)snprintf(
+        dst, IRON_ID_CAP, "%08x%016llx", (uint32_t)map_hash(0, 0, name.p, name.n),
+        (unsigned long long)map_hash((uint64_t)created_us, (uint64_t)revision + 1, name.p, name.n));
+}
+
+/* ---- commands ---- */
+
+/* Splits as a shell does; each word gets a NUL behind it. 1: only a shell can do what it says. */
+static int split(struct str command, struct buf *words, struct err *e)
+{
+    char quote = '\0';
+    bool in_word = false;
+
+    for (size_t i = 0; i < command.n; i++) {
+        const char c = command.p[i];
+        const bool blank = quote == '\0' && (c == ' ' || c == '\t');
+        if (strchr(quote == '\0' ? "|&;<>$`\n" : quote == '"' ? "$`" : "", c) != NULL) {
+            return 1;
+        }
+        if (c == '\\' && i + 1 < command.n &&
+            (quote == '\0' || (quote == '"' && strchr("\"\\$`", command.p[i + 1]) != NULL))) {
+            (void)buf_addc(words, command.p[++i]);
+        } else if (quote == '\0' ? c == '"' || c == '\'' : c == quote) {
+            quote = (char)(quote == '\0' ? c : '\0');
+        } else if (!blank || in_word) {
+            (void)buf_addc(words, (char)(blank ? '\0' : c));
+        }
+        in_word = !blank;
+    }
+    if (in_word) {
+        (void)buf_addc(words, '\0');
+    }
+    if (quote != '\0') {
+        return err_say(e, -EINVAL, "command: the quote %c is not closed", quote);
+    }
+    return buf_error(words) != 0 ? err_set(e, -ENOMEM, "command") : 0;
+}
+
+int iron_command_write(struct json_w *w, struct str command, struct err *e)
+{
+    AUTO_BUF struct buf words = BUF_INIT(command.n + 1);
+    const int rc = split(command, &words, e);
+
+    json_w_arr(w);
+    if (rc == 1) {
+        json_w_cstr(w, "/bin/sh");
+        json_w_cstr(w, "-c");
+        json_w_str(w, command);
+    }
+    for (size_t at = 0; rc == 0 && at < words.len; at += strlen(words.data + at) + 1) {
+        json_w_cstr(w, words.data + at);
+    }
+    json_w_end(w);
+    return rc < 0 ? rc : 0;
+}
+
+void iron_escape(struct buf *out, struct str s)
+{
+    for (size_t i = 0; i < s.n; i++) {
+        if (is_plain(s.p[i])) {
+            (void)buf_addc(out, s.p[i]);
+        } else {
+            (void)buf_addf(out, "%%%02X", (unsigned char)s.p[i]);
+        }
+    }
+}

@@ -1,0 +1,292 @@
+/* One request: what it says, how it is answered, and what it asks of /v1. */
+#include <errno.h>
+#include <stdio.h>
+
+#include "agent/iron/uv_iron_internal.h"
+
+enum { PER_PAGE_MAX = 100 };
+
+static void call_done(void *arg, bool aborted)
+{
+    struct iron_call *c = arg;
+
+    c->up = http_call_cancel(c->up);
+    query_forget(c->node, c);
+    table_forget(c->node->table, c);
+    if (c->on_gone != NULL) {
+        c->on_gone(c);
+    }
+    mem_free(c->state);
+    json_free(c->body);
+    json_free(c->reply);
+    job_free(c->job);
+    buf_release(&c->text);
+    buf_release(&c->out);
+    mem_wipe(c->token_text, sizeof c->token_text);
+    mem_free(c);
+}
+
+struct iron_call *iron_call_new(struct iron *x, struct http_req *req)
+{
+    static const char sorry[] = "{\"msg\":\"out of memory\"}";
+    struct iron_call *c = mem_zalloc(sizeof *c);
+
+    if (c == NULL) {
+        http_res_send(req, 503, "application/json", sorry, sizeof sorry - 1);
+        return NULL;
+    }
+    c->iron = x;
+    c->node = x->node;
+    c->req = req;
+    c->head = http_req_head(req);
+    buf_init(&c->text, IRON_JSON_MAX);
+    buf_init(&c->out, IRON_JSON_MAX);
+    http_req_set_arg(req, c, call_done);
+    return c;
+}
+
+/* ---- answers ---- */
+
+void iron_headers(struct iron_call *c)
+{
+    http_res_header(c->req, "Cache-Control", "no-store");
+    http_res_header(c->req, "X-Content-Type-Options", "nosniff");
+    http_res_header(c->req, "X-Request-Id", http_req_id(c->req));
+}
+
+void iron_begin(struct iron_call *c, const char *list)
+{
+    json_w_init(&c->w, &c->out, false);
+    json_w_obj(&c->w);
+    if (list != NULL) {
+        json_kv_arr(&c->w, list);
+    }
+}
+
+void iron_send(struct iron_call *c)
+{
+    while (c->w.depth != 0) {
+        json_w_end(&c->w);
+    }
+    if (buf_error(&c->out) != 0) {
+        iron_say(c, 507, "the answer did not fit into memory");
+        return;
+    }
+    iron_headers(c);
+    http_res_send(c->req, 200, "application/json", c->out.data, c->out.len);
+}
+
+void iron_say(struct iron_call *c, int status, const char *fmt, ...)
+{
+    AUTO_BUF struct buf body = BUF_INIT(16 * 1024);
+    char text[2048];
+    struct json_w w;
+    va_list ap;
+
+    va_start(ap, fmt);
+    (void)vsnprintf(text, sizeof text, fmt, ap);
+    va_end(ap);
+    json_w_init(&w, &body, false);
+    json_w_obj(&w);
+    json_kv_cstr(&w, "msg", text);
+    json_w_end(&w);
+    if (status == 503) {
+        http_res_header(c->req, "Retry-After", "1");
+    }
+    iron_headers(c);
+    http_res_send(c->req, status, "application/json", body.data, body.len);
+}
+
+bool iron_ok(struct iron_call *c, int rc, const struct err *e)
+{
+    if (rc == -ENOMEM) {
+        iron_say(c, 503, "out of memory");
+    } else if (rc != 0) {
+        iron_say(c, rc == -ENOENT ? 404 : 400, "%s", err_text(e));
+    }
+    return rc == 0;
+}
+
+/* ---- what the request says ---- */
+
+bool iron_body_ok(struct iron_call *c, int status, uint64_t max)
+{
+    if (status == -EFBIG) {
+        iron_say(c, 413, "the body is larger than %llu bytes", (unsigned long long)max);
+    } else if (status != 0) {
+        iron_say(c, 503, "the body could not be read: %s", err_name(status));
+    }
+    return status == 0;
+}
+
+bool iron_body_parse(struct iron_call *c, struct str text)
+{
+    const struct json_limits limits = { .big_numbers = true, .keep_numbers = true };
+    struct err e = { 0 };
+
+    text = str_trim(text).n != 0 ? text : STR("{}");
+    c->body = json_free(c->body);
+    int rc = json_parse(text.p, text.n, &limits, &c->body, &e);
+    if (rc != 0) {
+        (void)err_prefix(&e, "the request is no JSON");
+    } else if (json_root(c->body)->type != JSON_OBJECT) {
+        rc = err_say(&e, -EINVAL, "the request must be a JSON object");
+    }
+    return iron_ok(c, rc, &e);
+}
+
+bool iron_query_parse(struct iron_call *c, const char *names)
+{
+    AUTO_BUF struct buf text = BUF_INIT(64 * 1024);
+    struct str word;
+    struct json_w w;
+
+    json_w_init(&w, &text, false);
+    json_w_obj(&w);
+    for (struct str rest = str_of(names); str_split(&rest, ' ', &word);) {
+        char name[32];
+        char value[IRON_NAME_CAP];
+        (void)str_copy(name, sizeof name, word);
+        const int rc = http1_query(c->head->query, name, 0, value, sizeof value);
+        if (rc == 0) {
+            json_kv_cstr(&w, name, value);
+        } else if (rc == -EINVAL && str_among(word, "queued preparing running complete error "
+                                                    "cancelled timeout killed")) {
+            json_kv_cstr(&w, name, "1"); /* Go's client sends a malformed value with these */
+        } else if (rc != -ENOENT) {
+            iron_say(c, 400, "query parameter '%s' is malformed or too long", name);
+            return false;
+        }
+    }
+    json_w_end(&w);
+    return iron_ok(c, buf_error(&text) != 0 ? -ENOMEM : 0, NULL) &&
+           iron_body_parse(c, buf_str(&text));
+}
+
+bool iron_page(struct iron_call *c, uint64_t usual)
+{
+    uint64_t page = 0;
+    uint64_t size = 0;
+    struct err e = { 0 };
+    int rc = iron_read_count(json_root(c->body), "page", UINT32_MAX, &page, &e);
+
+    rc = rc != 0 ? rc : iron_read_count(json_root(c->body), "per_page", INT64_MAX, &size, &e);
+    c->want = size == 0 ? usual : size < PER_PAGE_MAX ? size : PER_PAGE_MAX;
+    c->skip = page * c->want;
+    return iron_ok(c, rc, &e);
+}
+
+bool iron_page_takes(struct iron_call *c)
+{
+    if (c->skip != 0) {
+        c->skip--;
+        return false;
+    }
+    if (c->want == 0) {
+        return false;
+    }
+    c->want--;
+    return true;
+}
+
+/* ---- questions to /v1 ---- */
+
+void iron_ask_data(void *arg, struct http_call *up, struct str data)
+{
+    struct iron_call *c = arg;
+    (void)buf_addstr(&c->text, data);
+}
+
+void iron_ask_done(void *arg, struct http_call *up, int rc, int status, const char *why)
+{
+    const struct json_limits limits = { .nodes_max = 2 * 1024 * 1024 };
+    struct iron_call *c = arg;
+
+    c->up = NULL;
+    c->status = rc == 0 && buf_error(&c->text) == 0 ? status : 502;
+    c->reply = json_free(c->reply);
+    if (c->text.len != 0) {
+        (void)json_parse(c->text.data, c->text.len, &limits, &c->reply, NULL);
+    }
+    c->then(c);
+}
+
+static void show_rights(const struct iron_call *c, enum iron_rights rights)
+{
+    char parent[ULID_TEXT_CAP];
+
+    if (rights == IRON_AS_LISTER) {
+        http_call_header(c->up, "Authorization", API_INNER_SCHEME "read iron");
+    } else if (rights == IRON_AS_READER || c->project.of_task) {
+        http_call_headerf(c->up, "Authorization", API_INNER_SCHEME "read,submit %s %s",
+                          c->project.of_task ? "task" : "iron", c->project.prefix);
+    } else if (c->token_text[0] != '\0') {
+        http_call_headerf(c->up, "Authorization", "Bearer %s", c->token_text);
+    }
+    if (c->project.of_task) {
+        http_call_header(c->up, "Agent-Parent", base_id_text(c->caller, parent));
+    }
+}
+
+struct http_call *iron_ask_new(struct iron_call *c, enum iron_rights rights, const char *method,
+                               const char *target, iron_step_fn *then,
+                               const struct http_call_events *events)
+{
+    static const struct http_target to = { .host = "localhost", .port = 80 };
+    const struct http_call_events whole = { .on_data = iron_ask_data,
+                                            .on_done = iron_ask_done,
+                                            .arg = c };
+
+    INSIST(c->up == NULL);
+    buf_reset(&c->text);
+    c->then = then;
+    if (c->iron->api != NULL && target[0] == '/') {
+        c->up = http_call_new(c->iron->inner, &to, method, target, UINT64_MAX,
+                              events != NULL ? events : &whole);
+    }
+    if (c->up == NULL) {
+        iron_say(c, 502, "the node is stopping, or out of memory");
+        return NULL;
+    }
+    show_rights(c, rights);
+    return c->up;
+}
+
+void iron_ask(struct iron_call *c, enum iron_rights rights, const char *method, iron_step_fn *then,
+              const char *fmt, ...)
+{
+    char target[IRON_TARGET_MAX];
+    va_list ap;
+
+    va_start(ap, fmt);
+    (void)vsnprintf(target, sizeof target, fmt, ap);
+    va_end(ap);
+    if (iron_ask_new(c, rights, method, target, then, NULL) != NULL) {
+        http_call_send(c->up);
+    }
+}
+
+const struct json *iron_reply(const struct iron_call *c)
+{
+    return c->reply != NULL ? json_root(c->reply) : NULL;
+}
+
+const char *iron_reply_detail(const struct iron_call *c)
+{
+    const char *detail = json_text(iron_reply(c), "detail");
+    return detail[0] != '\0' ? detail : "the node did not answer";
+}
+
+/* Clients try again after 503 and none does after 429. Some do after 500 and 504, when nobody knows
+ * whether a task was taken in. */
+bool iron_agreed(struct iron_call *c)
+{
+    const int status = c->status == 429                       ? 503
+                       : c->status == 422                     ? 400
+                       : c->status == 500 || c->status == 504 ? 502
+                                                              : c->status;
+    if (status >= 300) {
+        iron_say(c, status, "%s", iron_reply_detail(c));
+    }
+    return status < 300;
+}

@@ -1,0 +1,71 @@
+/* Start and end. */
+#include <errno.h>
+
+#include "agent/iron/uv_iron_internal.h"
+
+static int open_inner(void *arg)
+{
+    const struct iron *x = arg;
+    return x->api != NULL ? api_connect(x->api) : -ECONNREFUSED;
+}
+
+static void all_closed(struct loop_owner *o)
+{
+    const struct iron *x = CONTAINER_OF(o, struct iron, owner);
+    x->on_closed(x->closed_arg);
+}
+
+int iron_start(struct node *n, struct api *api, struct iron **ret, struct err *e)
+{
+    struct iron *x = base_new(sizeof *x, "IronWorker's API");
+    /* Each request has one connection at most, so none waits for another one's. An idle one is
+     * closed before the server would close it under a request. */
+    const struct http_client_options inner = {
+        .per_host_max = (unsigned)n->settings.http.max_connections,
+        .idle_max = 16,
+        .idle_timeout_ms = 500,
+        .response_timeout_ms = 10 * 60 * 1000, /* a submit may wait for an image's pull */
+        .open = open_inner,
+        .arg = x,
+    };
+
+    x->node = n;
+    x->api = api;
+    loop_owner_init(&x->owner, n->loop, all_closed);
+    iron_sockets_start(x);
+    *ret = x; /* after a failure the process ends */
+    const int rc = http_client_start(n->loop, &inner, &x->inner, e);
+    return rc == 0 ? iron_plan_start(x, e) : rc;
+}
+
+void iron_handle(struct iron *x, struct http_req *req)
+{
+    iron_serve(x, req, NULL);
+}
+
+void iron_stop(struct iron *x)
+{
+    x->stopped = true;
+    iron_plan_stop(x);
+    iron_sockets_stop(x);
+}
+
+static void inner_closed(void *arg)
+{
+    struct iron *x = arg;
+    loop_owner_close(&x->owner);
+}
+
+void iron_close(struct iron *x, void (*on_closed)(void *arg), void *arg)
+{
+    x->api = NULL;
+    x->on_closed = on_closed;
+    x->closed_arg = arg;
+    http_client_close(x->inner, inner_closed, x);
+}
+
+struct iron *iron_free(struct iron *x)
+{
+    iron_plan_free(x);
+    return mem_free(x);
+}

@@ -1,0 +1,415 @@
+/*
+ * The schedules of all projects, fired by the planner that fires those of documents
+ * (agent/triggers/plan.h): every node plans every schedule, the first live member in its order
+ * fires it, and a firing's idempotency key makes one run of two nodes' attempts.
+ *
+ * To the planner each is a job of its own, named by the id. Its last firing is a second row, so
+ * that a firing never undoes a cancel that was written at another node at the same time.
+ */
+#include <errno.h>
+#include <stdio.h>
+
+#include "agent/iron/uv_iron_internal.h"
+#include "agent/triggers/plan.h"
+
+#define NAME "iron"  /* of the one schedule of such a job, and of its runs' trigger */
+#define LAST "iron:" /* and the id: a key of TABLE_SCHEDULE, where all others have a '/' */
+
+enum {
+    SCHEDULES_MAX = 200000, /* more than the table's budget holds */
+    LOOK_MAX_MS = 10 * 1000,
+    SWEEP_MS = 60 * 1000,
+    STEPS_AT_ONCE = 8,
+    SECOND_US = 1000000,
+};
+
+struct entry {
+    struct iron_schedule s;
+    size_t bytes;
+};
+
+struct firing {
+    struct list link;
+    struct iron *iron;
+    char id[IRON_ID_CAP];
+    int64_t planned_us;
+    unsigned tries;
+};
+
+struct iron_plan {
+    struct iron *iron;
+    struct trigger_plan *plan;
+    struct map entries;
+    struct list firings;
+    struct loop_timer timer, sweep;
+    bool recording; /* this node writes a last firing: the planner knows it */
+};
+
+int64_t iron_plan_now_us(const struct node *n)
+{
+    return sys_wall_us() + table_clock_off_ms(table_core(n->table)) * 1000;
+}
+
+/* ---- rows ---- */
+
+static struct str last_key(char dst[sizeof LAST + IRON_ID_LEN], const char *id)
+{
+    (void)snprintf(dst, sizeof LAST + IRON_ID_LEN, LAST "%.24s", id);
+    return str_of(dst);
+}
+
+/* NULL: there is no such row. */
+static struct json_doc *read_row(const struct iron *x, unsigned type, struct str key)
+{
+    struct table_row_view row;
+    struct json_doc *doc = NULL;
+
+    if (table_get(table_core(x->node->table), type, STR(""), key, &row) &&
+        json_parse(row.value.p, row.value.n, NULL, &doc, NULL) == -ENOMEM) {
+        base_out_of_memory("a schedule");
+    }
+    return doc;
+}
+
+int iron_plan_payload(const struct iron *x, const char *id, struct buf *out)
+{
+    AUTO_JSON struct json_doc *doc = read_row(x, TABLE_IRON, str_of(id));
+    return doc != NULL && buf_adds(out, json_text(json_root(doc), "payload")) != 0 ? -ENOMEM : 0;
+}
+
+void iron_plan_firings(const struct iron *x, const char *id, struct iron_firings *ret)
+{
+    char key[sizeof LAST + IRON_ID_LEN];
+    AUTO_JSON struct json_doc *doc = read_row(x, TABLE_SCHEDULE, last_key(key, id));
+    const struct json *row = doc != NULL ? json_root(doc) : NULL;
+
+    *ret = (struct iron_firings){
+        .count = json_count(row, "count"),
+        .last_us = (int64_t)json_count(row, "fired_us"),
+        .next_us = trigger_plan_next_us(x->plan->plan, str_of(id), STR(NAME)),
+    };
+}
+
+const struct iron_schedule *iron_plan_find(const struct iron *x, struct str id)
+{
+    const struct entry *e = map_get(&x->plan->entries, id);
+    return e != NULL ? &e->s : NULL;
+}
+
+const struct iron_schedule *iron_plan_next(const struct iron *x, size_t *pos, size_t *ret_bytes)
+{
+    const struct entry *e = map_next(&x->plan->entries, pos);
+
+    *ret_bytes = e != NULL ? e->bytes : 0;
+    return e != NULL ? &e->s : NULL;
+}
+
+static void record(struct iron *x, const struct trigger_plan_effect *fx)
+{
+    AUTO_BUF struct buf row = BUF_INIT(256);
+    char key[sizeof LAST + IRON_ID_LEN];
+    struct iron_firings before;
+    struct err e = { 0 };
+    struct json_w w;
+
+    iron_plan_firings(x, fx->job, &before);
+    json_w_init(&w, &row, false);
+    json_w_obj(&w);
+    json_kv_int(&w, "planned_us", fx->planned_us);
+    json_kv_u64(&w, "count", fx->count);
+    json_kv_int(&w, "fired_us",
+                fx->count > before.count ? iron_plan_now_us(x->node) : before.last_us);
+    json_w_end(&w);
+    x->plan->recording = true;
+    if (table_write(x->node->table, TABLE_SCHEDULE, last_key(key, fx->job), buf_str(&row), NULL,
+                    NULL, &e) != 0) {
+        log_warn("the last firing of schedule %s is not kept: %s", fx->job, err_text(&e));
+    }
+    x->plan->recording = false;
+}
+
+/* ---- firing ---- */
+
+static void step(struct iron *x, struct trigger_plan_event *ev);
+
+static void fired(void *arg, const struct answer_error *error, const struct run *run, bool replayed)
+{
+    struct firing *f = arg;
+    struct trigger_plan_event ev = { .type = TRIGGER_PLAN_FIRED,
+                                     .job = str_of(f->id),
+                                     .schedule = STR(NAME),
+                                     .planned_us = f->planned_us,
+                                     .status = error != NULL ? -EAGAIN : 0 };
+
+    if (error != NULL && error->code != ANSWER_IGNORED && f->tries == 0) {
+        log_warn("schedule %s could not be fired: %s; trying again", f->id, error->detail);
+    }
+    list_remove(&f->link);
+    if (!f->iron->stopped) {
+        step(f->iron, &ev);
+    }
+    mem_free(f);
+}
+
+static void fire(struct iron *x, const struct trigger_plan_effect *fx)
+{
+    static const struct answer_error held = { .code = ANSWER_IGNORED };
+    AUTO_BUF struct buf payload = BUF_INIT(IRON_SCHEDULE_PAYLOAD_MAX);
+    AUTO_BUF struct buf spec = BUF_INIT(2048);
+    const struct iron_schedule *s = iron_plan_find(x, str_of(fx->job));
+    struct job *job = s != NULL ? iron_job(x->node, str_of(s->job)) : NULL;
+    struct firing *f = base_new(sizeof *f, "a firing");
+    char key[TRIGGER_FIRING_KEY_CAP];
+    struct digest hash;
+
+    *f = (struct firing){ .iron = x, .planned_us = fx->planned_us, .tries = fx->tries };
+    (void)str_copy(f->id, sizeof f->id, str_of(fx->job));
+    list_push_back(&x->plan->firings, &f->link);
+    if (job == NULL || runs_paused(x->node, job->name)) {
+        runs_refuse(x->node, &held, fired, f);
+        job_free(job);
+        return;
+    }
+    (void)trigger_firing_key(STR("/2"), str_of(f->id), f->planned_us, key);
+    iron_options_spec(&s->options, job, s->id, &spec);
+    if (iron_plan_payload(x, s->id, &payload) != 0 || buf_error(&spec) != 0 ||
+        digest_of(DIGEST_SHA256, key, strlen(key), &hash) != 0) {
+        base_out_of_memory("a firing");
+    }
+    struct runs_submit submit = { .job = str_of(job->name),
+                                  .document = buf_str(&spec),
+                                  .payload = buf_str(&payload),
+                                  .trigger = RUN_TRIGGER_SCHEDULE,
+                                  .cause = { .trigger = STR(NAME) },
+                                  .scheduled_us = f->planned_us,
+                                  .idempotency_key = str_of(key) };
+    memcpy(submit.request_hash, hash.b, sizeof submit.request_hash);
+    runs_submit(x->node, &submit, fired, f);
+    job_free(job);
+}
+
+static void step(struct iron *x, struct trigger_plan_event *ev)
+{
+    AUTO_MEM struct trigger_plan_effects *fx = base_new(sizeof *fx, "the plan of schedules");
+
+    ev->now_us = iron_plan_now_us(x->node);
+    if (trigger_plan_step(x->plan->plan, ev, fx) != 0) {
+        base_out_of_memory("the plan of schedules");
+    }
+    for (size_t i = 0; i < fx->n; i++) {
+        if (fx->v[i].type == TRIGGER_PLAN_FX_FIRE) {
+            fire(x, &fx->v[i]);
+        } else if (fx->v[i].type == TRIGGER_PLAN_FX_RECORD) {
+            record(x, &fx->v[i]);
+        }
+    }
+    const int64_t at_us = trigger_plan_deadline_us(x->plan->plan);
+    const uint64_t ms = at_us <= ev->now_us ? 0 : (uint64_t)(at_us - ev->now_us) / 1000 + 1;
+    if (at_us != INT64_MAX) { /* the clock may be set meanwhile */
+        loop_timer_start(&x->plan->timer, ms < LOOK_MAX_MS ? ms : LOOK_MAX_MS, 0);
+    }
+}
+
+static void on_time(struct loop_timer *t)
+{
+    struct iron *x = CONTAINER_OF(t, struct iron_plan, timer)->iron;
+    uint32_t ids[MEMBERS_MAX];
+    struct trigger_plan_event members = { .type = TRIGGER_PLAN_MEMBERS, .members = ids };
+    struct trigger_plan_event tick = { .type = TRIGGER_PLAN_TICK };
+
+    if (!x->node->ready) {
+        loop_timer_start(t, TRIGGER_PLAN_RETRY_MS, 0);
+        return;
+    }
+    members.members_len = member_ids(x->node, ids, MEMBERS_MAX);
+    step(x, &members);
+    for (unsigned i = 0; i < STEPS_AT_ONCE; i++) {
+        step(x, &tick);
+    }
+}
+
+/* ---- what the table says ---- */
+
+static void hear_last(struct iron *x, const char *id)
+{
+    char key[sizeof LAST + IRON_ID_LEN];
+    AUTO_JSON struct json_doc *doc = read_row(x, TABLE_SCHEDULE, last_key(key, id));
+    struct trigger_plan_event ev = { .type = TRIGGER_PLAN_LAST,
+                                     .job = str_of(id),
+                                     .schedule = STR(NAME) };
+
+    if (doc != NULL) {
+        ev.planned_us = (int64_t)json_count(json_root(doc), "planned_us");
+        ev.count = json_count(json_root(doc), "count");
+        step(x, &ev);
+    }
+}
+
+/* A time that nobody was there for is made up for once. So is the time of a schedule without an
+ * interval: it is tried each minute until it has fired. */
+static void plan(struct iron *x, const struct iron_schedule *s)
+{
+    const struct trigger_zone *zone = trigger_zone_utc();
+    const struct trigger_schedule one = {
+        .common = { .name = NAME, .paused = s->cancelled },
+        .cron = { .kind = TRIGGER_CRON_EVERY,
+                  .every_s = s->every_s != 0 ? (int64_t)s->every_s : IRON_EVERY_MIN_S },
+        .catch_up = TRIGGER_CATCH_UP_ONE,
+        .start_us = s->start_us,
+        .end_us = s->end_us,
+        .times = s->every_s != 0 ? s->times : 1,
+    };
+    struct trigger_plan_event ev = { .type = TRIGGER_PLAN_JOB,
+                                     .job = str_of(s->id),
+                                     .set = trigger_set_of(&one),
+                                     .zones = &zone,
+                                     .anchor_us = s->updated_us / SECOND_US * SECOND_US - 1 };
+
+    if (ev.set == NULL) {
+        base_out_of_memory("a schedule");
+    }
+    step(x, &ev);
+    trigger_set_unref(ev.set);
+    hear_last(x, s->id);
+}
+
+static void schedule_came(void *arg, const struct table_row_view *row,
+                          const struct table_row_view *old)
+{
+    struct iron *x = arg;
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct trigger_plan_event gone = { .type = TRIGGER_PLAN_JOB,
+                                       .job = row != NULL ? row->key : old->key };
+
+    if (x->stopped) {
+        return;
+    }
+    struct entry *e = base_new(sizeof *e, "a schedule");
+    mem_free(map_remove(&x->plan->entries, gone.job));
+    if (row != NULL && json_parse(row->value.p, row->value.n, NULL, &doc, NULL) == 0 &&
+        iron_schedule_parse(row->key, json_root(doc), &e->s) == 0 &&
+        map_add(&x->plan->entries, str_of(e->s.id), e) == 0) {
+        e->bytes = row->key.n + row->value.n;
+        plan(x, &e->s);
+    } else {
+        mem_free(e);
+        step(x, &gone);
+    }
+}
+
+static void last_came(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+{
+    struct iron *x = arg;
+    char id[IRON_ID_CAP];
+
+    if (!x->stopped && !x->plan->recording && row != NULL && str_starts(row->key, LAST) &&
+        str_copy(id, sizeof id, str_slice(row->key, strlen(LAST), SIZE_MAX)) == 0) {
+        hear_last(x, id);
+    }
+}
+
+/* ---- schedules that go ---- */
+
+/* Has it ended longer ago than runs are kept, or did it come after its code's deletion? */
+static bool is_over(const struct iron *x, const struct iron_schedule *s)
+{
+    const int64_t kept_us = (int64_t)x->node->settings.store.retention_ms * 1000;
+    const int64_t before_us = iron_plan_now_us(x->node) - kept_us;
+    struct iron_firings firings;
+    int64_t deleted_ms = 0;
+
+    if (table_deleted(table_core(x->node->table), TABLE_JOB, STR(""), str_of(s->job),
+                      &deleted_ms)) {
+        return true;
+    }
+    if (s->updated_us >= before_us ||
+        trigger_plan_next_us(x->plan->plan, str_of(s->id), STR(NAME)) != 0) {
+        return false;
+    }
+    iron_plan_firings(x, s->id, &firings);
+    return firings.last_us < before_us;
+}
+
+/* Those of this job; with an empty name, those that are over. */
+static void remove_some(struct iron *x, struct str job)
+{
+    AUTO_BUF struct buf ids = BUF_INIT((size_t)SCHEDULES_MAX * IRON_ID_CAP);
+    char key[sizeof LAST + IRON_ID_LEN];
+    const struct entry *e;
+
+    for (size_t pos = 0; (e = map_next(&x->plan->entries, &pos)) != NULL;) {
+        if (job.n != 0 ? str_eqs(job, e->s.job) : is_over(x, &e->s)) {
+            (void)buf_add(&ids, e->s.id, IRON_ID_CAP);
+        }
+    }
+    for (size_t at = 0; at < ids.len; at += IRON_ID_CAP) {
+        const char *id = ids.data + at;
+        (void)table_remove(x->node->table, TABLE_IRON, str_of(id), NULL, NULL, NULL);
+        (void)table_remove(x->node->table, TABLE_SCHEDULE, last_key(key, id), NULL, NULL, NULL);
+    }
+}
+
+static void job_came(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+{
+    struct iron *x = arg;
+
+    if (!x->stopped && row == NULL && old != NULL && old->key.n != 0) {
+        remove_some(x, old->key);
+    }
+}
+
+static void on_sweep(struct loop_timer *t)
+{
+    remove_some(CONTAINER_OF(t, struct iron_plan, sweep)->iron, STR(""));
+}
+
+/* ---- start and end ---- */
+
+int iron_plan_start(struct iron *x, struct err *e)
+{
+    struct iron_plan *p = base_new(sizeof *p, "the plan of schedules");
+    const struct trigger_plan_config config = { .node = x->node->id32,
+                                                .max = SCHEDULES_MAX,
+                                                .members_max = MEMBERS_MAX,
+                                                .k0 = sys_random_u64(),
+                                                .k1 = sys_random_u64() };
+    struct table_walk walk = { .type = TABLE_IRON };
+    struct table_row_view row;
+
+    x->plan = p;
+    p->iron = x;
+    map_init(&p->entries, SCHEDULES_MAX, config.k0, config.k1);
+    list_init(&p->firings);
+    loop_timer_init(&p->timer, &x->owner, on_time);
+    loop_timer_init(&p->sweep, &x->owner, on_sweep);
+    loop_timer_start(&p->sweep, SWEEP_MS, SWEEP_MS);
+    int rc = trigger_plan_new(&config, &p->plan);
+    rc = rc != 0 ? rc : table_watch(x->node->table, TABLE_IRON, schedule_came, x);
+    rc = rc != 0 ? rc : table_watch(x->node->table, TABLE_SCHEDULE, last_came, x);
+    rc = rc != 0 ? rc : table_watch(x->node->table, TABLE_JOB, job_came, x);
+    while (rc == 0 && table_next(table_core(x->node->table), &walk, &row)) {
+        schedule_came(x, &row, NULL);
+    }
+    return rc != 0 ? err_set(e, rc, "plan the schedules of /2") : 0;
+}
+
+void iron_plan_stop(struct iron *x)
+{
+    loop_timer_close(&x->plan->timer);
+    loop_timer_close(&x->plan->sweep);
+}
+
+void iron_plan_free(struct iron *x)
+{
+    struct entry *e;
+
+    LIST_EACH_SAFE (l, &x->plan->firings) {
+        mem_free(LIST_ITEM(l, struct firing, link));
+    }
+    for (size_t pos = 0; (e = map_next(&x->plan->entries, &pos)) != NULL;) {
+        mem_free(e);
+    }
+    map_release(&x->plan->entries);
+    trigger_plan_free(x->plan->plan);
+    x->plan = mem_free(x->plan);
+}
