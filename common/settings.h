@@ -114,9 +114,12 @@ struct settings_registry {
     uint64_t pull_timeout_ms;
 };
 
+enum settings_encrypted { SETTINGS_ENCRYPTED_REQUIRED, SETTINGS_ENCRYPTED_OPTIONAL };
+
 struct settings_iron {
     unsigned network; /* enum settings_network */
     bool task_socket;
+    unsigned encrypted; /* enum settings_encrypted */
     char stacks[SETTINGS_LIST_MAX];
 };
 

@@ -18,6 +18,7 @@
 
 /* The values of the enums in settings.h, and of log.h's. */
 static const char *const networks[] = { "none", "host", "nat", NULL };
+static const char *const demands[] = { "required", "optional", NULL };
 static const char *const profiles[] = { "lan", "wan", "local", NULL };
 static const char *const policies[] = { "learned", "least-loaded", "power-of-two", "random", NULL };
 static const char *const levels[] = { "error", "warn", "info", "debug", NULL };
@@ -455,6 +456,14 @@ static const struct conf_key keys[] = {
       .help =
           "Whether tasks on this node find /2 on a socket inside their sandbox, where they can read\n"
           "their project, queue tasks and report progress." },
+    { AT(iron, stacks), .key = "stacks", .type = CONF_LIST, .def = "", .reloadable = true,
+      .help = "The images of packages that name none, by their stack or else their runtime:\n"
+              "sh=team/base:1,php-5.6=team/php:5 is one." },
+    { AT(iron, encrypted), .key = "encrypted", .type = CONF_CHOICE, .def = "required",
+      .choices = demands, .reloadable = true,
+      .help =
+          "In a project that has the secret iron-decryption-key, a task whose payload does not open\n"
+          "with it fails (required), or gets the payload as it is (optional)." },
 
     /* --- log --- */
     { AT(log, level), .key = "level", .type = CONF_CHOICE, .def = "info", .choices = levels,

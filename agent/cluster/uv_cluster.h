@@ -137,8 +137,10 @@ void cluster_secret_list(struct node *n, answer_text_fn *fn, void *arg);
 /* Appends the secret's bytes; the caller wipes them. -ENOENT, -EBADMSG (another key), -ENOMEM. */
 int cluster_secret_get(struct node *n, struct str name, struct buf *out, struct err *e);
 /* What sandbox_client_run() takes for a run of this job; nothing when it has no secrets. The caller
- * wipes *out. Errors as above. */
-int cluster_secrets_of(struct node *n, const struct job *job, struct buf *out, struct err *e);
+ * wipes *out. more: files beside them, for which the job has left room. Errors as above. */
+struct sandbox_secret;
+int cluster_secrets_of(struct node *n, const struct job *job, const struct sandbox_secret *more,
+                       size_t more_len, struct buf *out, struct err *e);
 /* 32 bytes that nobody can know without the key of the secrets. -ENOMEM. */
 int cluster_secret_derive(const struct node *n, struct str purpose, uint8_t ret[HMAC_BYTES_MAX]);
 /* Another number whenever one of them is set anew; the same in every life of the agent. */

@@ -8,7 +8,6 @@
 #include <unistd.h>
 
 #include "agent/cluster/uv_cluster_internal.h"
-#include "agent/jobs/job_iron.h"
 #include "agent/sandbox/sandbox.h"
 #include "common/base64.h"
 #include "common/log.h"
@@ -123,37 +122,28 @@ static int check_variable(struct str name, struct str *bytes, struct err *e)
                          STR_ARG(name));
 }
 
-/* The `config` of IronWorker's tasks is one more file; the document has left room for it. */
-static int encode(const struct job *job, struct sandbox_secret v[JOB_SECRETS_MAX], struct buf *out,
-                  struct err *e)
-{
-    AUTO_JOB_IRON struct job_iron iron = { 0 };
-    size_t n = job->secrets.n;
-
-    if (job_iron_has_config(job) && n < JOB_SECRETS_MAX) {
-        if (job_iron_read(job, &iron) != 0) {
-            return err_set(e, -ENOMEM, "the task's config");
-        }
-        v[n++] = (struct sandbox_secret){ STR(JOB_IRON_CONFIG_FILE), iron.config };
-    }
-    return sandbox_secrets_encode(v, n, out, e);
-}
-
-int cluster_secrets_of(struct node *n, const struct job *job, struct buf *out, struct err *e)
+int cluster_secrets_of(struct node *n, const struct job *job, const struct sandbox_secret *more,
+                       size_t more_len, struct buf *out, struct err *e)
 {
     AUTO_BUF struct buf plain = BUF_INIT(JOB_SECRETS_MAX * (CLUSTER_SECRET_MAX + SEAL_OVERHEAD));
     struct sandbox_secret v[JOB_SECRETS_MAX];
     char variables[JOB_SECRETS_MAX][sizeof SANDBOX_SECRET_ENV + JOB_NAME_MAX];
     size_t from[JOB_SECRETS_MAX + 1] = { 0 };
     int rc = 0;
+    size_t len = job->secrets.n;
+    size_t more_bytes = 0;
 
-    if (job->secrets.n == 0 && !job_iron_has_config(job)) {
+    for (size_t i = 0; i < more_len && len < JOB_SECRETS_MAX; i++) {
+        v[len++] = more[i];
+        more_bytes += more[i].bytes.n;
+    }
+    if (len == 0) {
         return 0;
     }
     /* As large as it will be from the start: what grows leaves copies behind that nobody wipes. */
     size_t room = sealed_size(n, job);
     if (buf_reserve(&plain, room) == NULL ||
-        buf_reserve(out, SANDBOX_SECRETS_HEAD + room + str_of(job->iron).n) == NULL) {
+        buf_reserve(out, SANDBOX_SECRETS_HEAD + room + more_bytes) == NULL) {
         return err_set(e, -ENOMEM, "the run's secrets");
     }
     for (size_t i = 0; rc == 0 && i < job->secrets.n && i < JOB_SECRETS_MAX; i++) {
@@ -174,7 +164,7 @@ int cluster_secrets_of(struct node *n, const struct job *job, struct buf *out, s
             rc = check_variable(name, &v[i].bytes, e);
         }
     }
-    rc = rc == 0 ? encode(job, v, out, e) : rc;
+    rc = rc == 0 ? sandbox_secrets_encode(v, len, out, e) : rc;
     mem_wipe(plain.data, plain.cap);
     if (rc != 0 && out->data != NULL) {
         mem_wipe(out->data, out->cap);

@@ -109,7 +109,8 @@ static int own_env_alone(const struct spec_input *in, struct own_env *o)
         ulid_format(r->id, id);
     }
     own(o, "TASK_ID=%s", id);
-    own(o, "PAYLOAD_FILE=/run/agent/payload");
+    own(o, "PAYLOAD_FILE=/run/agent/%s",
+        in->decrypted ? "secrets/" JOB_IRON_PAYLOAD_FILE : "payload");
     own(o, "AGENT_RETRY_AFTER_FILE=/run/agent/retry-after");
     own(o, "AGENT_PROGRESS_FILE=/run/agent/progress");
     own(o, "AGENT_RESPONSE_FILE=/run/agent/response");
@@ -333,8 +334,8 @@ int spec_make(const struct spec_input *in, struct spec *ret, struct err *e)
         .stop_signal = stop_signal(in),
         .layers = ret->layers,
         .layers_len = in->layers_len,
-        .payload = in->run->payload_bytes != 0,
-        .secrets = in->job->secrets.n != 0 || job_iron_has_config(in->job),
+        .payload = in->run->payload_bytes != 0 && !in->decrypted,
+        .secrets = in->job->secrets.n != 0 || job_iron_has_config(in->job) || in->decrypted,
         .door = spec_task_has_door(in) ? SANDBOX_DOOR_TASK : SANDBOX_NO_DOOR,
         .process_one = process_one(in, &ret->argv),
     };

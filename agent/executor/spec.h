@@ -36,6 +36,7 @@ struct spec_input {
     const char *devices;              /* that the room holds for it; NULL: none */
     const struct json_doc *inventory; /* which describes them */
     const char *task_token;           /* for the socket of a task; NULL: it gets none */
+    bool decrypted;                   /* a task's payload comes with its secrets */
 };
 
 /* -EINVAL, -E2BIG (the image or the job asks for what cannot be; e says what), -ENOMEM. */
@@ -72,6 +73,10 @@ void spec_worker_end_text(const struct sandbox_result *r, char dst[ERR_TEXT_MAX]
 bool spec_task_has_door(const struct spec_input *in);
 /* Appends its variables, each with its NUL. -ENOMEM. */
 int spec_task_env(const struct spec_input *in, struct buf *out);
+
+/* spec_cipher.c: appends the plain text of an encrypted payload. pem: the private key. -EINVAL:
+ * that is none. -EBADMSG: the payload does not open, for whatever reason. -ENOMEM. */
+int spec_task_decrypt(struct str pem, struct str payload, struct buf *out);
 
 /* ---- spec_data.c ---- */
 

@@ -17,6 +17,16 @@ static bool job_sets(const struct job *job, const char *name)
     return false;
 }
 
+static bool image_sets(const struct image_config *config, const char *name_and_equals)
+{
+    for (size_t i = 0; i < config->env.n; i++) {
+        if (str_starts(str_of(config->env.v[i]), name_and_equals)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static void suggest(const struct job *job, struct buf *out, const char *name, const char *value)
 {
     if (!job_sets(job, name)) {
@@ -34,12 +44,20 @@ bool spec_task_has_door(const struct spec_input *in)
 int spec_task_env(const struct spec_input *in, struct buf *out)
 {
     AUTO_JOB_IRON struct job_iron iron = { 0 };
+    AUTO_JSON struct json_doc *labels = NULL;
+    const struct str text = in->run->labels[0] != '\0' ? str_of(in->run->labels) : STR("{}");
     char port[8];
 
-    if (job_iron_read(in->job, &iron) != 0) {
+    if (job_iron_read(in->job, &iron) != 0 ||
+        json_parse(text.p, text.n, NULL, &labels, NULL) != 0) {
         return -ENOMEM;
     }
-    suggest(in->job, out, "TASK_DIR", "/tmp/");
+    if (!image_sets(in->config, "TASK_DIR=")) { /* that of a package does */
+        suggest(in->job, out, "TASK_DIR", "/tmp/");
+    }
+    if (json_text(json_root(labels), JOB_IRON_SCHEDULE_LABEL)[0] != '\0') {
+        suggest(in->job, out, "SCHEDULE_ID", json_text(json_root(labels), JOB_IRON_SCHEDULE_LABEL));
+    }
     if (job_iron_has_config(in->job)) {
         suggest(in->job, out, "CONFIG_FILE", "/run/agent/secrets/" JOB_IRON_CONFIG_FILE);
     }

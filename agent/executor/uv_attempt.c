@@ -198,6 +198,7 @@ static int ask_launcher(struct attempt *a, struct str secrets, struct err *e)
         .settings = &n->settings,
         .mask = &n->facts.masked,
         .now_us = sys_wall_us(),
+        .decrypted = a->decrypted,
         .devices = room_devices_of(n->executor->room, a->run.id),
         .inventory = stock_inventory(room_stock(n->executor->room)),
     };
@@ -278,7 +279,7 @@ static void launch(struct attempt *a)
     attempt_move(a, ATTEMPT_LAUNCHING);
     a->node->executor->hooks->poke(a->node); /* idle workers may have to make room */
     AUTO_BUF struct buf secrets = BUF_INIT(2 * SANDBOX_SECRETS_FILE_MAX);
-    int rc = cluster_secrets_of(a->node, a->doc->job, &secrets, &e);
+    int rc = attempt_secrets(a, &secrets, &e);
     if (rc != 0) {
         no_secret(a, rc, &e);
         return;

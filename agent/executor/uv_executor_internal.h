@@ -46,7 +46,8 @@ struct attempt {
     struct run run;  /* id: the map's key */
     struct doc *doc; /* NULL: of an earlier life */
     enum attempt_stage stage;
-    bool stop; /* its owner wants its end */
+    bool stop;      /* its owner wants its end */
+    bool decrypted; /* its payload goes to the sandbox with its secrets */
     struct supply_want *image;
     struct invocation *invocation; /* of a job with a worker, from LAUNCHING on; NULL */
     /* Why it did not start, for a queue that is told later; NONE: it waits again. */
@@ -212,6 +213,8 @@ void executor_progress_look(struct node *n);
 
 /* -- uv_tasks.c -- */
 
+/* As cluster_secrets_of(), with a task's config and its decrypted payload. */
+int attempt_secrets(struct attempt *a, struct buf *out, struct err *e);
 /* Takes the door over, when there is one. a may be NULL. */
 void executor_task_started(struct node *n, const struct attempt *a, struct sandbox_started *s);
 void executor_task_ended(struct node *n, struct ulid run);

@@ -1,8 +1,81 @@
-/* The sockets in the sandboxes of IronWorker's tasks: handed to whoever serves /2. */
+/* IronWorker's tasks: the files that they get, and the sockets in their sandboxes, which go to
+ * whoever serves /2. */
+#include <errno.h>
 #include <stdio.h>
 
+#include "agent/executor/spec.h"
 #include "agent/executor/uv_executor_internal.h"
+#include "agent/jobs/job_iron.h"
 #include "common/sys/sys.h"
+
+/* ---- files ---- */
+
+#define KEY_SECRET "iron-decryption-key"
+
+enum { ENCRYPTED_MAX = 1024 * 1024 };
+
+static void wipe(struct buf *b)
+{
+    if (b->data != NULL) {
+        mem_wipe(b->data, b->cap);
+    }
+    buf_release(b);
+}
+
+/* Only this node ever has the plain text, and only in memory. */
+static int decrypt(struct attempt *a, const char *prefix, struct buf *plain, struct err *e)
+{
+    __attribute__((cleanup(wipe))) struct buf key = BUF_INIT(2 * CLUSTER_SECRET_MAX);
+    AUTO_BUF struct buf sealed = BUF_INIT(ENCRYPTED_MAX);
+    struct node *n = a->node;
+    char name[RUN_JOB_CAP + sizeof KEY_SECRET];
+    char id[ULID_TEXT_CAP];
+
+    (void)snprintf(name, sizeof name, "%s" KEY_SECRET, prefix);
+    int rc = cluster_secret_get(n, str_of(name), &key, e);
+    if (rc != 0) {
+        return rc == -ENOENT ? 0 : rc;
+    }
+    if (a->run.payload_bytes != 0 && a->run.payload_bytes <= ENCRYPTED_MAX &&
+        sys_read_file(n->dirs.spool, base_id_text(a->run.id, id), ENCRYPTED_MAX, &sealed, e) != 0) {
+        return -EIO;
+    }
+    rc = spec_task_decrypt(buf_str(&key), buf_str(&sealed), plain);
+    a->decrypted = rc == 0;
+    if (rc == -EBADMSG && n->settings.iron.encrypted == SETTINGS_ENCRYPTED_REQUIRED) {
+        return err_say(e, rc, "the payload could not be decrypted");
+    }
+    if (rc == -EINVAL) {
+        return err_say(e, rc, "secret '%s' is no RSA private key in PEM without a passphrase",
+                       name);
+    }
+    return rc == -ENOMEM ? err_set(e, rc, "decrypt the payload") : 0;
+}
+
+int attempt_secrets(struct attempt *a, struct buf *out, struct err *e)
+{
+    __attribute__((cleanup(wipe))) struct buf plain = BUF_INIT(ENCRYPTED_MAX + 1);
+    AUTO_JOB_IRON struct job_iron iron = { 0 };
+    const struct job *job = a->doc->job;
+    struct sandbox_secret more[2];
+    size_t len = 0;
+    int rc = 0;
+
+    a->decrypted = false;
+    if (job->iron != NULL && job->worker.speaks == JOB_NO_WORKER) {
+        rc = job_iron_read(job, &iron) != 0 ? err_set(e, -ENOMEM, "the task's files")
+                                            : decrypt(a, iron.prefix, &plain, e);
+    }
+    if (job_iron_has_config(job)) {
+        more[len++] = (struct sandbox_secret){ STR(JOB_IRON_CONFIG_FILE), iron.config };
+    }
+    if (a->decrypted) {
+        more[len++] = (struct sandbox_secret){ STR(JOB_IRON_PAYLOAD_FILE), buf_str(&plain) };
+    }
+    return rc != 0 ? rc : cluster_secrets_of(a->node, job, more, len, out, e);
+}
+
+/* ---- sockets ---- */
 
 void executor_set_tasks(struct node *n, const struct executor_tasks *tasks)
 {

@@ -332,7 +332,7 @@ static void on_image(void *arg, int rc, const char *why)
         refused(w, rc, why);
         return;
     }
-    rc = cluster_secrets_of(w->pool->node, w->pool->doc->job, &secrets, &e) != 0
+    rc = cluster_secrets_of(w->pool->node, w->pool->doc->job, NULL, 0, &secrets, &e) != 0
              ? -ENOKEY
              : ask_launcher(w, buf_str(&secrets), &e);
     if (secrets.data != NULL) {

@@ -69,13 +69,31 @@ void iron_write_time(struct json_w *w, const char *key, int64_t us);
 
 /* The name that an upload gives its code. */
 int iron_upload_name(const struct json *data, struct str *ret, struct err *e);
-/* Appends the job's document. old: the job as it is, or NULL; what an upload cannot say stays. */
-int iron_upload_document(const struct iron_project *p, const struct json *data,
+/* Appends the job's document. old: the job as it is, or NULL; what an upload cannot say stays.
+ * image: what runs in place of the upload's own; empty: that. */
+int iron_upload_document(const struct iron_project *p, const struct json *data, struct str image,
                          const struct job *old, const struct settings *settings, struct buf *out,
                          struct err *e);
 /* A code; with `newest`, one revision of that. -ENOMEM. */
 int iron_code_write(struct json_w *w, const struct iron_project *p, const struct job *job,
                     const struct job *newest);
+
+/* ---- iron_image.c: a code that comes as a zip ---- */
+
+enum { IRON_LAYERS = 2 }; /* on top of its base: the files, and the zip itself */
+
+struct iron_blob {
+    struct digest digest;
+    uint64_t size;
+};
+
+/* The image under it: the upload's own, or the one that stacks (iron.stacks) has for it. */
+int iron_package_base(const struct json *data, const char *stacks, struct str *ret, struct err *e);
+/* These append the new image's documents, which are made of the base's. */
+void iron_package_config(const struct json *base, const struct json *data,
+                         const struct iron_blob layers[IRON_LAYERS], struct buf *out);
+void iron_package_manifest(const struct json *base, const struct iron_blob *config,
+                           const struct iron_blob layers[IRON_LAYERS], struct buf *out);
 
 /* ---- iron_task.c ---- */
 
@@ -88,7 +106,6 @@ struct iron_options {
 };
 
 #define IRON_OPTIONS_INIT ((struct iron_options){ .priority = -1 })
-#define IRON_LABEL_SCHEDULE "iron.schedule"
 
 /* Changes those that the object has. */
 int iron_options_read(const struct json *o, struct iron_options *options, struct err *e);

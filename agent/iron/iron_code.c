@@ -100,8 +100,9 @@ static void write_text(struct json_w *w, const char *key, struct str text)
 }
 
 static int write_program(struct json_w *w, const struct iron_project *p, const struct json *data,
-                         struct err *e)
+                         struct str instead, struct err *e)
 {
+    static const char *const said[] = { "image", "runtime", "stack", "file_name" };
     AUTO_BUF struct buf config = BUF_INIT(JOB_IRON_CONFIG_MAX);
     struct str name = STR("");
     struct str image = STR("");
@@ -112,7 +113,7 @@ static int write_program(struct json_w *w, const struct iron_project *p, const s
     rc = rc != 0 ? rc : iron_read_text(data, "command", JOB_ARG_BYTES_MAX, &command, e);
     rc = rc != 0 ? rc : iron_read_blob(data, "config", &config, e);
     rc = rc != 0 ? rc : write_env(w, json_get(data, "env_vars"), e);
-    write_text(w, "image", image);
+    write_text(w, "image", instead.n != 0 ? instead : image);
     if (rc == 0 && str_trim(command).n != 0) {
         json_w_key(w, "command");
         rc = iron_command_write(w, str_trim(command), e);
@@ -123,11 +124,14 @@ static int write_program(struct json_w *w, const struct iron_project *p, const s
     write_text(w, "name", name);
     write_text(w, "command", command);
     write_text(w, "config", buf_str(&config));
+    for (size_t i = 0; instead.n != 0 && i < ARRAY_LEN(said); i++) {
+        write_text(w, said[i], str_of(json_text(data, said[i])));
+    }
     json_w_end(w);
     return rc;
 }
 
-int iron_upload_document(const struct iron_project *p, const struct json *data,
+int iron_upload_document(const struct iron_project *p, const struct json *data, struct str image,
                          const struct job *old, const struct settings *settings, struct buf *out,
                          struct err *e)
 {
@@ -138,7 +142,7 @@ int iron_upload_document(const struct iron_project *p, const struct json *data,
 
     json_w_init(&w, out, false);
     json_w_obj(&w);
-    int rc = write_program(&w, p, data, e);
+    int rc = write_program(&w, p, data, image, e);
     rc = rc != 0 ? rc : write_policy(&w, data, e);
     if (old != NULL) {
         rc = rc != 0 ? rc : keep_members(&w, old, e);
@@ -168,7 +172,12 @@ static void write_count(struct json_w *w, const char *key, uint64_t n)
 static void write_settings(struct json_w *w, const struct job *job, const struct job_iron *iron)
 {
     json_kv_u64(w, "rev", job->revision);
-    json_kv_cstr(w, "image", job->image);
+    write_text(
+        w, "image",
+        str_of(iron->runtime[0] != '\0' || iron->image[0] != '\0' ? iron->image : job->image));
+    write_text(w, "runtime", str_of(iron->runtime));
+    write_text(w, "stack", str_of(iron->stack));
+    write_text(w, "file_name", str_of(iron->file_name));
     write_text(w, "command", str_of(iron->command));
     write_count(w, "max_concurrency", job->policy.concurrency);
     write_count(w, "retries", job->policy.retries_max);

@@ -55,7 +55,7 @@ static void write_labels(struct json_w *w, const struct iron_options *o, const s
         json_kv_cstr(w, JOB_IRON_TASK_LABEL, "yes");
     }
     if (schedule != NULL) {
-        json_kv_cstr(w, IRON_LABEL_SCHEDULE, schedule);
+        json_kv_cstr(w, JOB_IRON_SCHEDULE_LABEL, schedule);
     }
     json_w_end(w);
 }
@@ -184,8 +184,8 @@ int iron_task_write(struct json_w *w, const struct iron_project *p, const struct
     write_msg(w, run);
     json_kv_cstr(w, "label", json_text(labels, "label"));
     json_kv_cstr(w, "cluster", cluster[0] != '\0' ? cluster : "default");
-    if (json_get(labels, IRON_LABEL_SCHEDULE) != NULL) {
-        json_kv_cstr(w, "schedule_id", json_text(labels, IRON_LABEL_SCHEDULE));
+    if (json_get(labels, JOB_IRON_SCHEDULE_LABEL) != NULL) {
+        json_kv_cstr(w, "schedule_id", json_text(labels, JOB_IRON_SCHEDULE_LABEL));
     }
     iron_read_priority(labels, LABEL_PRIORITY, &priority);
     json_kv_int(w, "priority", priority);

@@ -16,6 +16,7 @@ static void call_done(void *arg, bool aborted)
     if (c->on_gone != NULL) {
         c->on_gone(c);
     }
+    iron_image_release(c);
     mem_free(c->state);
     json_free(c->body);
     json_free(c->reply);
@@ -102,7 +103,7 @@ bool iron_ok(struct iron_call *c, int rc, const struct err *e)
     if (rc == -ENOMEM) {
         iron_say(c, 503, "out of memory");
     } else if (rc != 0) {
-        iron_say(c, rc == -ENOENT ? 404 : 400, "%s", err_text(e));
+        iron_say(c, rc == -ENOENT ? 404 : rc == -EAGAIN ? 503 : 400, "%s", err_text(e));
     }
     return rc == 0;
 }
@@ -215,9 +216,12 @@ static void show_rights(const struct iron_call *c, enum iron_rights rights)
 {
     char parent[ULID_TEXT_CAP];
 
-    if (rights == IRON_AS_LISTER) {
+    if (rights == IRON_AS_PUSHER) {
+        http_call_header(c->up, "Authorization", API_INNER_SCHEME "push iron");
+    } else if (rights == IRON_AS_LISTER && (c->project.of_task || c->project.prefix[0] != '\0')) {
         http_call_header(c->up, "Authorization", API_INNER_SCHEME "read iron");
-    } else if (rights == IRON_AS_READER || c->project.of_task) {
+    } else if (c->project.of_task ||
+               (rights == IRON_AS_READER && !token_has(&c->token, TOKEN_READ))) {
         http_call_headerf(c->up, "Authorization", API_INNER_SCHEME "read,submit %s %s",
                           c->project.of_task ? "task" : "iron", c->project.prefix);
     } else if (c->token_text[0] != '\0') {

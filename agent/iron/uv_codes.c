@@ -174,11 +174,6 @@ void iron_code_delete(struct iron_call *c)
     iron_ask(c, IRON_AS_CALLER, "DELETE", deleted, "/v1/jobs/%s", c->job->name);
 }
 
-void iron_code_download(struct iron_call *c)
-{
-    iron_say(c, 404, "this code has no zip: it is the image %s", c->job->image);
-}
-
 /* ---- revisions: the newest first; a node that was away may lack some ---- */
 
 static void next_revision(struct iron_call *c);

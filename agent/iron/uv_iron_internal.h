@@ -29,6 +29,7 @@ struct iron {
     struct list sockets;       /* of tasks */
     struct iron_plan *plan;
     bool stopped;
+    unsigned packages;
     void (*on_closed)(void *arg);
     void *closed_arg;
 };
@@ -59,6 +60,10 @@ struct iron_call {
     struct job *job; /* of a task: NULL when it was deleted */
     struct run run;
     struct iron_schedule schedule;
+    /* An image that it needs, and one that it makes (uv_images.c). */
+    struct iron_wanted *wanted;
+    struct image_resolved *image;
+    struct iron_pushing *pushing;
     /* The last question to /v1, and its answer. */
     struct http_call *up;
     iron_step_fn *then;
@@ -105,8 +110,9 @@ bool iron_page_takes(struct iron_call *c);
 
 enum iron_rights {
     IRON_AS_CALLER, /* its own token */
-    IRON_AS_READER, /* may read below the project's prefix, payloads too */
+    IRON_AS_READER, /* may read below the project's prefix, also when the caller may not */
     IRON_AS_LISTER, /* may read everything: the operation filters */
+    IRON_AS_PUSHER, /* may push images, and mount any layer */
 };
 
 /* A question that is not sent yet. `then` goes on with status, text and reply; status is 502 when
@@ -135,11 +141,16 @@ int iron_find_code(struct iron_call *c, struct str name, struct err *e);
 bool iron_find_code_id(struct iron_call *c);
 iron_step_fn iron_project_get, iron_project_list;
 iron_step_fn iron_code_list, iron_code_get, iron_code_delete, iron_code_revisions;
-iron_step_fn iron_code_pause, iron_code_resume, iron_code_download;
+iron_step_fn iron_code_pause, iron_code_resume;
 
 /* ---- uv_upload.c ---- */
 
 iron_step_fn iron_code_upload;
+
+/* ---- uv_images.c ---- */
+
+iron_step_fn iron_code_download;
+void iron_image_release(struct iron_call *c); /* the request is over */
 
 /* ---- uv_tasks.c ---- */
 

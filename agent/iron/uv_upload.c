@@ -2,26 +2,30 @@
  * An upload: a form or JSON becomes a job's document.
  *
  *   body ─> whose name is it? ─> PUT /v1/jobs/JOB ─> what does it lack? ─> 200
+ *                   └─ with a zip ─> may the caller run its image? ─> build ─> push ─┘ (to the PUT)
  */
 #include <errno.h>
 #include <stdio.h>
 
 #include "agent/iron/iron_form.h"
-#include "agent/iron/uv_iron_internal.h"
+#include "agent/iron/uv_package.h"
 
 struct upload {
     struct iron_form form;
     struct buf data;
-    struct buf *part; /* where the bytes of the present part go; NULL: nowhere */
-    bool has_file;
-    struct err e; /* what is wrong with the form */
+    enum { OTHER, DATA, ZIP } part; /* whose bytes come */
+    struct iron_package *package;   /* NULL: no zip has come */
+    struct err e;                   /* what is wrong with the form */
     char job[RUN_JOB_CAP];
+    char image[RUN_IMAGE_CAP]; /* with a zip: first the base, then the package's */
 };
 
 static void upload_gone(struct iron_call *c)
 {
     struct upload *u = c->state;
+
     buf_release(&u->data);
+    iron_package_drop(u->package);
 }
 
 /* ---- the job ---- */
@@ -63,32 +67,81 @@ static void job_came(void *arg, const struct answer_error *error, const struct j
     }
 }
 
+static bool document_agreed(struct iron_call *c)
+{
+    if (c->status >= 400 && c->job == NULL && str_starts(str_of(iron_reply_detail(c)), "network")) {
+        iron_say(c, 400, "%s; the node's setting iron.network gives codes their network",
+                 iron_reply_detail(c));
+        return false;
+    }
+    return iron_agreed(c);
+}
+
+static void send_document(struct iron_call *c, const char *method, const char *more,
+                          iron_step_fn *then)
+{
+    AUTO_BUF struct buf document = BUF_INIT(JOB_DOCUMENT_MAX);
+    const struct upload *u = c->state;
+    char target[sizeof "/v1/jobs//check" + RUN_JOB_CAP];
+    struct err e = { 0 };
+
+    job_free(c->job);
+    c->job = iron_job(c->node, str_of(u->job));
+    if (!iron_project_has(&c->project, u->job, c->job)) {
+        iron_say(
+            c, 400,
+            "name: another project has a code with this name already; give each project a token with a prefix of its own");
+        return;
+    }
+    (void)snprintf(target, sizeof target, "/v1/jobs/%s%s", u->job, more);
+    const int rc = iron_upload_document(&c->project, json_root(c->body), str_of(u->image), c->job,
+                                        &c->node->settings, &document, &e);
+    if (iron_ok(c, rc, &e) && iron_ask_new(c, IRON_AS_CALLER, method, target, then, NULL) != NULL) {
+        http_call_body(c->up, document.data, document.len);
+        http_call_send(c->up);
+    }
+}
+
 static void applied(struct iron_call *c)
 {
     const struct upload *u = c->state;
 
-    if (c->status >= 400 && c->job == NULL && str_starts(str_of(iron_reply_detail(c)), "network")) {
-        iron_say(c, 400, "%s; the node's setting iron.network gives codes their network",
-                 iron_reply_detail(c));
-    } else if (iron_agreed(c)) {
+    if (document_agreed(c)) {
         node_job_get(c->node, str_of(u->job), 0, job_came, c);
     }
 }
 
 static void apply(struct iron_call *c)
 {
-    AUTO_BUF struct buf document = BUF_INIT(JOB_DOCUMENT_MAX);
-    const struct upload *u = c->state;
-    char target[sizeof "/v1/jobs/" + RUN_JOB_CAP];
-    struct err e = { 0 };
+    send_document(c, "PUT", "", applied);
+}
 
-    (void)snprintf(target, sizeof target, "/v1/jobs/%s", u->job);
-    const int rc = iron_upload_document(&c->project, json_root(c->body), c->job, &c->node->settings,
-                                        &document, &e);
-    if (iron_ok(c, rc, &e) &&
-        iron_ask_new(c, IRON_AS_CALLER, "PUT", target, applied, NULL) != NULL) {
-        http_call_body(c->up, document.data, document.len);
-        http_call_send(c->up);
+/* ---- a zip ---- */
+
+static void built(struct iron_call *c)
+{
+    struct upload *u = c->state;
+    const struct err *e = &u->package->e;
+
+    if (e->code != 0 && e->code != -EINVAL) {
+        iron_say(c, e->code == -ENOSPC || e->code == -EDQUOT ? 507 : 503, "%s", err_text(e));
+    } else if (iron_ok(c, e->code, e)) {
+        iron_image_push(c, u->package, u->job, u->image, apply);
+    }
+}
+
+static void base_came(struct iron_call *c)
+{
+    const struct upload *u = c->state;
+    iron_package_build(u->package, built);
+}
+
+/* The package's image is the caller's own. So /v1 has first judged the document with the base as
+ * its image, and has said what that is called here. */
+static void base_checked(struct iron_call *c)
+{
+    if (document_agreed(c)) {
+        iron_image_get(c, json_text(iron_reply(c), "image"), base_came);
     }
 }
 
@@ -96,6 +149,7 @@ static void data_came(struct iron_call *c, struct str data)
 {
     struct upload *u = c->state;
     struct str name = STR("");
+    struct str base = STR("");
     struct err e = { 0 };
 
     if (!iron_body_parse(c, data) ||
@@ -103,20 +157,30 @@ static void data_came(struct iron_call *c, struct str data)
         !iron_ok(c, iron_job_name(&c->project, name, u->job, &e), &e)) {
         return;
     }
-    c->job = iron_job(c->node, str_of(u->job));
-    if (!iron_project_has(&c->project, u->job, c->job)) {
-        iron_say(c, 400,
-                 "name: another project has a code '%.*s' already; give each project a token with "
-                 "a prefix of its own",
-                 STR_ARG(name));
-    } else if (u->has_file) {
-        iron_say(c, 400, "file: a zip is not taken; put the code into an image and register that");
-    } else {
+    if (u->package == NULL) {
         apply(c);
+    } else if (iron_ok(
+                   c,
+                   iron_package_base(json_root(c->body), c->node->settings.iron.stacks, &base, &e),
+                   &e)) {
+        (void)str_copy(u->image, sizeof u->image, base);
+        send_document(c, "POST", "/check", base_checked);
     }
 }
 
 /* ---- the body ---- */
+
+static void part_begins(struct iron_call *c, struct str name)
+{
+    struct upload *u = c->state;
+
+    u->part = str_eqs(name, "data") ? DATA : str_eqs(name, "file") ? ZIP : OTHER;
+    if (u->part == ZIP && u->package != NULL) {
+        (void)err_say(&u->e, -EINVAL, "the form has two parts 'file'");
+    } else if (u->part == ZIP && (u->package = iron_package_new(c)) == NULL) {
+        (void)err_say(&u->e, -EAGAIN, "%d zips are being uploaded already", IRON_PACKAGES_MAX);
+    }
+}
 
 static void form_data(void *arg, struct http_req *req, struct str in)
 {
@@ -127,11 +191,15 @@ static void form_data(void *arg, struct http_req *req, struct str in)
     while (in.n != 0 && u->e.code == 0) {
         const int event = iron_form_feed(&u->form, &in, &got, &u->e);
         if (event == IRON_FORM_PART) {
-            u->part = str_eqs(got, "data") ? &u->data : NULL;
-            u->has_file = u->has_file || str_eqs(got, "file");
-        } else if (event == IRON_FORM_BYTES && u->part != NULL && buf_addstr(u->part, got) != 0) {
-            (void)err_say(&u->e, -EINVAL, "data: has more than %zu bytes", u->part->max);
+            part_begins(c, got);
+        } else if (event == IRON_FORM_BYTES && u->part == ZIP) {
+            iron_package_add(u->package, got);
+        } else if (event == IRON_FORM_BYTES && u->part == DATA && buf_addstr(&u->data, got) != 0) {
+            (void)err_say(&u->e, -EINVAL, "data: has more than %zu bytes", u->data.max);
         }
+    }
+    if (u->package != NULL) {
+        iron_package_flush(u->package);
     }
 }
 

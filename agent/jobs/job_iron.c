@@ -13,7 +13,9 @@ static const struct {
 } members[] = {
     { "project", JOB_IRON_PROJECT_MAX }, { "prefix", JOB_NAME_MAX },
     { "name", JOB_IRON_NAME_MAX },       { "command", JOB_ARG_BYTES_MAX },
-    { "config", JOB_IRON_CONFIG_MAX },
+    { "config", JOB_IRON_CONFIG_MAX },   { "image", JOB_IMAGE_MAX },
+    { "runtime", JOB_LABEL_TEXT_MAX },   { "stack", JOB_LABEL_TEXT_MAX },
+    { "file_name", JOB_IRON_NAME_MAX },
 };
 
 bool job_iron_project_ok(struct str id)
@@ -82,15 +84,16 @@ void job_parse_iron(struct job_parse *p, const struct json *v)
 
 void job_parse_check_iron(struct job_parse *p)
 {
-    bool taken = p->j->secrets.n == JOB_SECRETS_MAX;
+    bool taken = p->j->secrets.n > JOB_SECRETS_MAX - 2;
     struct str name;
 
     for (size_t i = 0; i < p->j->secrets.n; i++) {
-        taken = taken || str_eqs(job_secret_file(p->j->secrets.v[i], &name), JOB_IRON_CONFIG_FILE);
+        taken = taken || str_among(job_secret_file(p->j->secrets.v[i], &name),
+                                   JOB_IRON_CONFIG_FILE " " JOB_IRON_PAYLOAD_FILE);
     }
-    if (taken && job_iron_has_config(p->j)) {
-        job_parse_bad(p, "iron.config", "is the file '%s' among the job's %d secrets at most",
-                      JOB_IRON_CONFIG_FILE, JOB_SECRETS_MAX);
+    if (taken && p->j->iron != NULL) {
+        job_parse_bad(p, "secrets", "with \"iron\" the files %s and %s are two of the %d",
+                      JOB_IRON_CONFIG_FILE, JOB_IRON_PAYLOAD_FILE, JOB_SECRETS_MAX);
     }
 }
 
@@ -107,6 +110,10 @@ int job_iron_read(const struct job *j, struct job_iron *ret)
                               .prefix = json_text(root, "prefix"),
                               .name = json_text(root, "name"),
                               .command = json_text(root, "command"),
+                              .image = json_text(root, "image"),
+                              .runtime = json_text(root, "runtime"),
+                              .stack = json_text(root, "stack"),
+                              .file_name = json_text(root, "file_name"),
                               .config = str_of(json_text(root, "config")) };
     return 0;
 }

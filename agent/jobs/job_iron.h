@@ -16,8 +16,10 @@ enum {
     JOB_IRON_CONFIG_MAX = 64 * 1024,
 };
 
-#define JOB_IRON_CONFIG_FILE "iron.config" /* beside the run's secrets */
-#define JOB_IRON_TASK_LABEL "iron.task"    /* of a run that /2 queued for a job without "iron" */
+#define JOB_IRON_SCHEDULE_LABEL "iron.schedule"
+#define JOB_IRON_PAYLOAD_FILE "iron.payload" /* a decrypted one; it lies with the next */
+#define JOB_IRON_CONFIG_FILE "iron.config"   /* beside the run's secrets */
+#define JOB_IRON_TASK_LABEL "iron.task"      /* of a run that /2 queued for a job without "iron" */
 
 /* The texts are NUL-terminated, "" when they are not set, and live until job_iron_release(). */
 struct job_iron {
@@ -27,6 +29,8 @@ struct job_iron {
     const char *name;    /* of the code, as it was given */
     const char *command; /* as it was given */
     struct str config;
+    /* Of a code that came as a zip, as they were given: the job's own image has its files. */
+    const char *image, *runtime, *stack, *file_name;
 };
 
 /* A job without "iron" gives empty texts. -ENOMEM. */

@@ -342,7 +342,7 @@ def test_who_gets_no_socket(node_with_image):
 
 
 def test_a_job_that_was_applied_is_a_code(iron):
-    assert v1(iron, "jobs/applied", "PUT", {"image": IMAGE, "command": ["printenv", "TASK_ID"]}) \
+    assert v1(iron, "jobs/applied", "PUT", {"image": IMAGE, "command": ["sh", "-c", "echo $TASK_ID"]}) \
         .status == 201
     task = Iron(iron.node, iron.node.keys.text["submit"]).queue("applied")
     assert iron.wait(task)["code_name"] == "applied" and iron.log(task) == task + "\n"

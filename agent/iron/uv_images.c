@@ -1,0 +1,262 @@
+/* Images for packages: brought to this node, pushed to its registry, and the zip read back. */
+#include <errno.h>
+#include <stdio.h>
+
+#include "agent/iron/uv_package.h"
+#include "common/ustar.h"
+
+/* ---- bringing one here ---- */
+
+/* The store's answers cannot be cancelled, so this outlives a request that goes away. */
+struct iron_wanted {
+    struct iron_call *call; /* NULL: it has gone */
+    iron_step_fn *then;
+    struct image_ref ref;
+    struct run run;           /* only its image */
+    struct supply_want *want; /* holds the image while the request lasts */
+    bool asking;
+};
+
+static void resolve(struct iron_wanted *x);
+
+static void fetched(void *arg, int rc, const char *why)
+{
+    struct iron_wanted *x = arg;
+
+    if (rc != 0) {
+        iron_say(x->call, rc == -EAGAIN ? 503 : 400, "image '%s': %s", x->run.image, why);
+    } else {
+        resolve(x);
+    }
+}
+
+static void resolved(void *arg, int status, struct image_resolved *image, const struct err *e)
+{
+    struct iron_wanted *x = arg;
+    struct iron_call *c = x->call;
+    bool ready = false;
+
+    x->asking = false;
+    if (c == NULL) {
+        image_resolved_free(image);
+        mem_free(x);
+    } else if (x->want == NULL && (status == 0 || status == -ENOENT) &&
+               supply_newer(c->node, &x->ref, image != NULL ? &image->digest : NULL,
+                            &x->run.image_digest)) {
+        image_resolved_free(image);
+        x->ref.digest = x->run.image_digest; /* a member has it */
+        x->want = supply_want_new(c->node, &x->run, "", fetched, x, &ready);
+        if (ready) {
+            resolve(x);
+        }
+    } else if (status != 0) {
+        image_resolved_free(image);
+        iron_say(c, status == -EAGAIN ? 503 : 400,
+                 "image '%s': %s; push it first, or name its registry in registry.upstreams",
+                 x->run.image, err_text(e));
+    } else {
+        c->image = image;
+        x->then(c);
+    }
+}
+
+static void resolve(struct iron_wanted *x)
+{
+    x->asking = supply_resolve(x->call->node, &x->ref, resolved, x) == 0;
+    if (!x->asking) {
+        iron_say(x->call, 503, "the image store is busy");
+    }
+}
+
+void iron_image_get(struct iron_call *c, const char *name, iron_step_fn *then)
+{
+    struct iron_wanted *x = base_new(sizeof *x, "an image");
+    struct err e = { 0 };
+
+    c->wanted = x;
+    x->call = c;
+    x->then = then;
+    (void)str_copy(x->run.image, sizeof x->run.image, str_of(name));
+    if (iron_ok(c, image_ref_parse(str_of(name), &x->ref, &e), &e)) {
+        resolve(x);
+    }
+}
+
+/* ---- pushing: the base's layers are mounted, then come ours, the configuration, the manifest ----
+ */
+
+struct iron_pushing {
+    struct iron_package *package;
+    iron_step_fn *then;
+    struct buf config, manifest;
+    struct iron_blob config_blob;
+    struct image_ref ref;
+    size_t step;
+};
+
+static void push_next(struct iron_call *c);
+
+static void pushed(struct iron_call *c)
+{
+    const struct json *first = json_first(iron_reply(c), "errors");
+
+    if (c->status == 201) {
+        push_next(c);
+    } else {
+        iron_say(c, c->status == 507 ? 507 : 502, "the package's image was not stored (%d): %s",
+                 c->status, json_text(first, "message"));
+    }
+}
+
+static void push_next(struct iron_call *c)
+{
+    struct iron_pushing *x = c->pushing;
+    struct iron_package *p = x->package;
+    const size_t below = p->base->layers_len;
+    const size_t step = x->step++;
+    const size_t own = step - below; /* from `below` on */
+    char target[IRON_TARGET_MAX];
+    char digest[DIGEST_TEXT_CAP];
+
+    if (step < below) {
+        iron_ask(c, IRON_AS_PUSHER, "POST", pushed, "/v2/%s/blobs/uploads/?mount=%s",
+                 x->ref.repository, digest_format(&p->base->layers[step].digest, digest));
+    } else if (own <= IRON_LAYERS) {
+        const struct iron_blob *blob = own < IRON_LAYERS ? &p->layers[own] : &x->config_blob;
+        (void)snprintf(target, sizeof target, "/v2/%s/blobs/uploads/?digest=%s", x->ref.repository,
+                       digest_format(&blob->digest, digest));
+        if (iron_ask_new(c, IRON_AS_PUSHER, "POST", target, pushed, NULL) == NULL) {
+            return;
+        }
+        if (own < IRON_LAYERS) {
+            http_call_body_file(c->up, fd_take(&p->fds[own]), 0, blob->size);
+        } else {
+            http_call_body(c->up, x->config.data, x->config.len);
+        }
+        http_call_send(c->up);
+    } else if (own == IRON_LAYERS + 1) {
+        (void)snprintf(target, sizeof target, "/v2/%s/manifests/%s", x->ref.repository, x->ref.tag);
+        if (iron_ask_new(c, IRON_AS_PUSHER, "PUT", target, pushed, NULL) != NULL) {
+            http_call_header(c->up, "Content-Type", IMAGE_TYPE_OCI_MANIFEST);
+            http_call_body(c->up, x->manifest.data, x->manifest.len);
+            http_call_send(c->up);
+        }
+    } else {
+        x->then(c);
+    }
+}
+
+/* The tag says what the image is: an upload that changes nothing makes no new revision, and one
+ * that is refused later changes no image that a job runs. */
+static int make_documents(struct iron_call *c, const char *job, char dst[RUN_IMAGE_CAP],
+                          struct err *e)
+{
+    struct iron_pushing *x = c->pushing;
+    const struct iron_package *p = x->package;
+    char hex[DIGEST_TEXT_CAP];
+    struct digest digest;
+
+    iron_package_config(json_root(p->base_config), json_root(c->body), p->layers, &x->config);
+    x->config_blob.size = x->config.len;
+    int rc = digest_of(DIGEST_SHA256, x->config.data, x->config.len, &x->config_blob.digest);
+    iron_package_manifest(json_root(p->base_manifest), &x->config_blob, p->layers, &x->manifest);
+    rc = rc != 0 ? rc : digest_of(DIGEST_SHA256, x->manifest.data, x->manifest.len, &digest);
+    if (rc != 0 || buf_error(&x->config) != 0 || buf_error(&x->manifest) != 0) {
+        return -ENOMEM;
+    }
+    (void)snprintf(dst, RUN_IMAGE_CAP, "%.64siron-packages:%.64s-%.16s", c->project.prefix, job,
+                   digest_hex(&digest, hex));
+    return image_ref_parse(str_of(dst), &x->ref, e) != 0
+               ? err_prefix(e, "no repository can begin with the token's prefix")
+               : 0;
+}
+
+void iron_image_push(struct iron_call *c, struct iron_package *p, const char *job,
+                     char dst[RUN_IMAGE_CAP], iron_step_fn *then)
+{
+    struct iron_pushing *x = base_new(sizeof *x, "an image");
+    struct err e = { 0 };
+
+    c->pushing = x;
+    x->package = p;
+    x->then = then;
+    buf_init(&x->config, (size_t)2 * IMAGE_CONFIG_MAX);
+    buf_init(&x->manifest, (size_t)2 * IMAGE_MANIFEST_MAX);
+    if (iron_ok(c, make_documents(c, job, dst, &e), &e)) {
+        push_next(c);
+    }
+}
+
+void iron_image_release(struct iron_call *c)
+{
+    c->image = image_resolved_free(c->image);
+    if (c->pushing != NULL) {
+        buf_release(&c->pushing->config);
+        buf_release(&c->pushing->manifest);
+        c->pushing = mem_free(c->pushing);
+    }
+    if (c->wanted != NULL) {
+        c->wanted->want = supply_want_free(c->wanted->want);
+        c->wanted->call = NULL;
+        c->wanted = c->wanted->asking ? NULL : mem_free(c->wanted);
+    }
+}
+
+/* ---- download: the one entry of the image's last layer ---- */
+
+static void send_zip(struct iron_call *c)
+{
+    enum { SIZE_AT = 124, SIZE_DIGITS = 11 }; /* in a tar file's head; octal */
+    const size_t layers = c->image->layers_len;
+    char head[USTAR_BLOCK] = "";
+    uint64_t layer_bytes = 0;
+    uint64_t bytes = 0;
+    AUTO_FD int fd = layers == 0
+                         ? -1
+                         : image_store_blob_open(
+                               c->node->images, &c->image->layers[layers - 1].digest, &layer_bytes);
+
+    (void)sys_pread_full(fd, head, sizeof head, 0);
+    for (size_t i = 0; i < SIZE_DIGITS; i++) {
+        bytes = bytes * 8 + (uint64_t)(head[SIZE_AT + i] & 7);
+    }
+    if (memcmp(head, IRON_PACKAGE_ZIP, sizeof IRON_PACKAGE_ZIP) != 0 ||
+        USTAR_BLOCK + bytes > layer_bytes) {
+        iron_say(c, 404, "this code has no zip: it is the image %s", c->job->image);
+        return;
+    }
+    iron_headers(c);
+    http_res_headerf(c->req, "Content-Disposition", "filename=%s_%lu.zip",
+                     c->job->name + strlen(c->project.prefix), (unsigned long)c->job->revision);
+    http_res_send_file(c->req, 200, "application/zip", fd_take(&fd), USTAR_BLOCK, bytes);
+}
+
+static void revision_came(void *arg, const struct answer_error *error, const struct job *job,
+                          bool created, bool changed)
+{
+    struct iron_call *c = arg;
+
+    if (error != NULL || !iron_project_has(&c->project, job->name, job)) {
+        iron_say(c, 404, "this code has no such revision");
+    } else if (strstr(job->image, "iron-packages:") == NULL) {
+        iron_say(c, 404, "this code has no zip: it is the image %s", job->image);
+    } else {
+        job_free(c->job);
+        c->job = job_dup(job);
+        if (iron_ok(c, c->job == NULL ? -ENOMEM : 0, NULL)) {
+            iron_image_get(c, job->image, send_zip);
+        }
+    }
+}
+
+void iron_code_download(struct iron_call *c)
+{
+    uint64_t revision = 0;
+    struct err e = { 0 };
+
+    if (iron_query_parse(c, "revision") &&
+        iron_ok(c, iron_read_count(json_root(c->body), "revision", UINT32_MAX, &revision, &e),
+                &e)) {
+        node_job_get(c->node, str_of(c->job->name), (uint32_t)revision, revision_came, c);
+    }
+}

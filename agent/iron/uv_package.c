@@ -1,0 +1,253 @@
+#include "agent/iron/uv_package.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <sys/mman.h>
+#include <unistd.h>
+
+#include "agent/iron/iron_zip.h"
+#include "common/ustar.h"
+
+enum { PIECE = 256 * 1024, PIECE_MAX = 4 * PIECE, FILES_LAYER = 0, ZIP_LAYER = 1 };
+#define UNPACKED_MAX (UINT64_C(2) << 30)
+
+/* ---- on a pool thread ---- */
+
+static int open_layer(struct iron_package *p, size_t i)
+{
+    char name[48];
+
+    (void)snprintf(name, sizeof name, "upload-zip-%016llx", (unsigned long long)sys_random_u64());
+    p->fds[i] = sys_open_beneath(p->spool, name, O_RDWR | O_CREAT | O_EXCL, 0600, SYS_NO_SYMLINKS);
+    (void)unlinkat(p->spool, name, 0);
+    return p->fds[i] < 0 ? p->fds[i] : 0;
+}
+
+/* Looks at the disk once for each PIECE: others write to it, too. */
+static int write_at(const struct iron_package *p, size_t i, struct str bytes, uint64_t at)
+{
+    struct sys_space space;
+
+    if ((at + bytes.n) / PIECE != at / PIECE && sys_space(p->spool, &space) == 0 &&
+        space.free_bytes < p->min_free + bytes.n) {
+        return -ENOSPC;
+    }
+    return bytes.n != 0 ? sys_pwrite_full(p->fds[i], bytes.p, bytes.n, at) : 0;
+}
+
+/* The zip lies where the content of a tar file's first entry does. */
+static void write_piece(struct loop_work *w)
+{
+    struct iron_package *p = CONTAINER_OF(w, struct iron_package, work);
+    int rc = p->fds[ZIP_LAYER] < 0 ? open_layer(p, ZIP_LAYER) : 0;
+
+    rc = rc != 0 ? rc : write_at(p, ZIP_LAYER, buf_str(&p->flush), USTAR_BLOCK + p->zip_bytes);
+    p->zip_bytes += p->flush.len;
+    if (rc != 0) {
+        (void)err_set(&p->e, rc, "keep the zip");
+    } else if (p->zip_bytes > IRON_PACKAGE_BYTES_MAX) {
+        (void)err_say(&p->e, -EINVAL, "file: has more than %d bytes", IRON_PACKAGE_BYTES_MAX);
+    }
+}
+
+struct writing {
+    struct iron_package *package;
+    struct digest_ctx *hash;
+};
+
+static int write_tar(void *arg, struct str bytes)
+{
+    const struct writing *x = arg;
+    struct iron_blob *layer = &x->package->layers[FILES_LAYER];
+
+    digest_ctx_update(x->hash, bytes.p, bytes.n);
+    layer->size += bytes.n;
+    return write_at(x->package, FILES_LAYER, bytes, layer->size - bytes.n);
+}
+
+static int make_layers(struct iron_package *p, const char *zip_layer)
+{
+    AUTO_DIGEST_CTX struct digest_ctx *hash = NULL;
+    const struct str user = str_of(p->base->config.user);
+    int rc = digest_ctx_new(DIGEST_SHA256, &hash);
+    struct writing writing = { p, hash };
+    const struct iron_zip_options options = {
+        .bytes_max = p->bytes_max,
+        .for_all = user.n != 0 && !str_among(user, "0 0:0 root root:root"),
+        .write = write_tar,
+        .arg = &writing,
+    };
+
+    rc = rc != 0 ? rc : open_layer(p, FILES_LAYER);
+    if (rc == 0) {
+        rc =
+            iron_zip_to_tar((struct str){ zip_layer + USTAR_BLOCK, p->zip_bytes }, &options, &p->e);
+        digest_ctx_final(hash, &p->layers[FILES_LAYER].digest);
+        digest_ctx_update(hash, zip_layer, p->layers[ZIP_LAYER].size);
+        digest_ctx_final(hash, &p->layers[ZIP_LAYER].digest);
+    }
+    return rc;
+}
+
+static int unpack(struct iron_package *p)
+{
+    static const char zeroes[USTAR_BLOCK + USTAR_END];
+    const struct ustar_entry entry = {
+        .type = USTAR_FILE, .name = STR(IRON_PACKAGE_ZIP), .mode = 0444, .size = p->zip_bytes
+    };
+    const struct str end = { zeroes, ustar_padding(p->zip_bytes) + USTAR_END };
+    const size_t size = USTAR_BLOCK + p->zip_bytes + end.n;
+    char head[USTAR_BLOCK];
+
+    ustar_block(&entry, head);
+    p->layers[ZIP_LAYER].size = size;
+    int rc = write_at(p, ZIP_LAYER, (struct str){ head, sizeof head }, 0);
+    rc = rc != 0 ? rc : write_at(p, ZIP_LAYER, end, size - end.n);
+    if (rc != 0) {
+        return rc;
+    }
+    void *mapped = mmap(NULL, size, PROT_READ, MAP_PRIVATE, p->fds[ZIP_LAYER], 0);
+    if (mapped == MAP_FAILED) {
+        return -ENOMEM;
+    }
+    rc = make_layers(p, mapped);
+    (void)munmap(mapped, size);
+    return rc;
+}
+
+static int read_document(const struct iron_package *p, const struct digest *d,
+                         struct json_doc **ret)
+{
+    const struct json_limits limits = { .big_numbers = true, .keep_numbers = true };
+    AUTO_BUF struct buf text = BUF_INIT(IMAGE_CONFIG_MAX);
+    uint64_t size = 0;
+    AUTO_FD int fd = image_store_blob_open(p->store, d, &size);
+    char *to = fd >= 0 ? buf_reserve(&text, size) : NULL;
+
+    if (to == NULL || sys_pread_full(fd, to, size, 0) != (ssize_t)size) {
+        return -EIO;
+    }
+    return json_parse(to, size, &limits, ret, NULL);
+}
+
+static void build(struct loop_work *w)
+{
+    struct iron_package *p = CONTAINER_OF(w, struct iron_package, work);
+    struct digest config;
+
+    write_piece(w);
+    int rc = p->e.code != 0 ? p->e.code : unpack(p);
+    rc = rc != 0 ? rc : read_document(p, &p->base->manifest_digest, &p->base_manifest);
+    if (rc == 0) {
+        const struct json *descriptor = json_get(json_root(p->base_manifest), "config");
+        rc = digest_parse(str_of(json_text(descriptor, "digest")), &config, NULL);
+    }
+    rc = rc != 0 ? rc : read_document(p, &config, &p->base_config);
+    if (rc != 0 && p->e.code == 0) {
+        (void)err_set(&p->e, rc, "make an image of the zip");
+    }
+}
+
+/* ---- on the loop ---- */
+
+static void package_free(struct iron_package *p)
+{
+    for (size_t i = 0; i < IRON_LAYERS; i++) {
+        fd_close(p->fds[i]);
+    }
+    buf_release(&p->fill);
+    buf_release(&p->flush);
+    image_resolved_free(p->base);
+    json_free(p->base_manifest);
+    json_free(p->base_config);
+    p->iron->packages--;
+    mem_free(p);
+}
+
+static void start(struct iron_package *p, loop_work_fn *work);
+
+static void worked(struct loop_work *w, int status)
+{
+    struct iron_package *p = CONTAINER_OF(w, struct iron_package, work);
+
+    if (p->call == NULL) {
+        package_free(p);
+    } else if (p->then == NULL) {
+        http_req_resume(p->call->req);
+    } else if (w->work == write_piece && p->e.code == 0) {
+        start(p, build); /* the body ended meanwhile */
+    } else {
+        p->then(p->call);
+    }
+}
+
+static void start(struct iron_package *p, loop_work_fn *work)
+{
+    const struct buf empty = p->flush;
+
+    p->flush = p->fill;
+    p->fill = empty;
+    buf_reset(&p->fill);
+    if (buf_error(&p->flush) != 0) {
+        (void)err_set(&p->e, -ENOMEM, "keep the zip");
+    }
+    if (work == build) {
+        p->base = TAKE(p->call->image);
+    }
+    INSIST(loop_work_start(&p->work, &p->iron->owner, work, worked) == 0);
+}
+
+struct iron_package *iron_package_new(struct iron_call *c)
+{
+    const struct settings *s = &c->node->settings;
+    struct iron_package *p = c->iron->packages < IRON_PACKAGES_MAX ? mem_zalloc(sizeof *p) : NULL;
+
+    if (p != NULL) {
+        *p = (struct iron_package){
+            .iron = c->iron,
+            .call = c,
+            .fill = BUF_INIT(PIECE_MAX),
+            .flush = BUF_INIT(PIECE_MAX),
+            .bytes_max = s->image.layer_bytes < UNPACKED_MAX ? s->image.layer_bytes : UNPACKED_MAX,
+            .min_free = s->store.min_free_bytes,
+            .spool = c->node->dirs.spool,
+            .fds = { -1, -1 },
+            .store = c->node->images,
+        };
+        c->iron->packages++;
+    }
+    return p;
+}
+
+void iron_package_drop(struct iron_package *p)
+{
+    if (p != NULL && p->work.busy) {
+        p->call = NULL;
+    } else if (p != NULL) {
+        package_free(p);
+    }
+}
+
+void iron_package_add(struct iron_package *p, struct str bytes)
+{
+    if (p->work.busy || p->e.code == 0) { /* after an error the rest is dropped */
+        (void)buf_addstr(&p->fill, bytes);
+    }
+}
+
+void iron_package_flush(struct iron_package *p)
+{
+    if (!p->work.busy && p->e.code == 0 && p->fill.len >= PIECE) {
+        http_req_pause(p->call->req);
+        start(p, write_piece);
+    }
+}
+
+void iron_package_build(struct iron_package *p, iron_step_fn *then)
+{
+    p->then = then;
+    if (!p->work.busy) {
+        start(p, build);
+    }
+}
