@@ -21,7 +21,7 @@ TEXTS = "msg name code_name code_rev retry_count status label payload config com
 TASK = set("""id project_id code_id code_name code_rev code_history_id status msg percent priority
     timeout delay cluster retry_count duration created_at updated_at start_time end_time""".split())
 STATUSES = {"queued", "running", "complete", "error", "cancelled", "timeout"}
-# For a task's script: api METHOD-less wget with its own token. $1: the path, $2: a body.
+# For a task's script: `api PATH [BODY]` calls its project, by POST when there is a body.
 CALL = """api() { wget -qO- --header "Authorization: OAuth $IRON_TOKEN" \
 --header "Content-Type: application/json" ${2:+--post-data "$2"} \
 "$IRON_SCHEME://$IRON_HOST:$IRON_PORT/2/projects/$IRON_PROJECT_ID/$1"; }; """

@@ -17,7 +17,8 @@ RUN = "01JDCB0000000000000000000A"
 
 
 class Closed:
-    def __init__(self, path, names=NAMES, **settings):
+    def __init__(self, path, names=NAMES, each=None, **settings):
+        """each: {name: settings of that node alone}."""
         self.authority = Authority(path)
         key = path / "gossip.key"
         key.write_bytes(run("keygen").stdout)
@@ -29,7 +30,8 @@ class Closed:
         self.nodes = {}
         for name in names:
             node = Node(gossip__profile="local", gossip__key_file=key, auth__tokens_file=tokens,
-                        node__slots=2, **self.authority.settings(name), **settings)
+                        node__slots=2, **self.authority.settings(name), **settings,
+                        **(each or {}).get(name, {}))
             if self.nodes:
                 node.settings["gossip.join"] = self.nodes["alpha"].settings["gossip.listen"]
             node.start(wait=False)

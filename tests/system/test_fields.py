@@ -65,6 +65,7 @@ REGISTERED = {
     "trigger_options": ({"schedule/yearly": {"payload": "{}"}}, {
         "triggers": {"schedules": [{"name": "yearly", "cron": "0 0 1 1 *"}]}}),
     "callers": (["args", "env.LEVEL"], {}),
+    "iron": ({"project": "p", "name": "a/b", "config": "one\ntwo"}, {}),
     "callbacks": ([{"url": "https://127.0.0.1:9/", "on": ["failed"]}], {}),
 }
 # A worker needs a program of another kind, so it has a test of its own.

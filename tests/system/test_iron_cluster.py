@@ -9,14 +9,8 @@ import pytest
 import patience
 from conftest import IMAGE, wait_until
 from iron_api import CALL, PROJECT, Iron, zip_of
+from test_auth import bearer
 from test_closed_cluster import NAMES, Closed
-from test_tls import tls_ready
-
-
-def restart(c, name, **settings):
-    node = c.nodes[name]
-    node.settings.update(settings)
-    tls_ready(node.start(wait=False), c.authority.context())
 
 
 def whole(c):
@@ -43,18 +37,14 @@ def clients(c, project=PROJECT, token=None):
 
 
 def ready(irons, code):
-    """Every node knows the code, and can place a task of it in the cluster "far"."""
+    """Every node knows the code and its image, and the node of the cluster "far"."""
     for iron in irons:
+        def v1(path):
+            return iron.node.http("GET", f"/v1/{path}", None, bearer(iron.token), tls=iron.tls)
         iron.knows(code)
         name = iron.ok("GET", f"codes/{code}")["name"]
-        wait_until("its image is known", lambda: iron.http("POST", "codes/" + code) and json.loads(
-            iron.node.http("GET", f"/v1/jobs/{name}/lacks", None,
-                           {"Authorization": f"Bearer {iron.token}"}, tls=iron.tls).body
-        ).get("lacks") == [])
-        wait_until("the far node is known", lambda: any(
-            n["labels"] for n in iron.node.http("GET", "/v1/status", None, {
-                "Authorization": f"Bearer {iron.token}"}, tls=iron.tls).json()["nodes"]
-            if "labels" in n))
+        wait_until("it lacks nothing", lambda: v1(f"jobs/{name}/lacks").json().get("lacks") == [])
+        wait_until("the far node is known", lambda: b'"cluster":"far"' in v1("status").body)
 
 
 def test_npms_client(three, node_modules, tmp_path):
@@ -80,7 +70,7 @@ def test_npms_client(three, node_modules, tmp_path):
 
 def test_a_task_reaches_what_other_nodes_have(three):
     """Its zip is uploaded where the image is not, and read back at a third node."""
-    a, b, g = irons = clients(three, "far")
+    a, b, _ = irons = clients(three, "far")
     ready(irons, a.register("first"))
     first = a.queue("first", "of alpha")
     a.wait(first)
