@@ -32,6 +32,7 @@ int iron_start(struct node *n, struct api *api, struct iron **ret, struct err *e
     x->node = n;
     x->api = api;
     loop_owner_init(&x->owner, n->loop, all_closed);
+    list_init(&x->builds);
     iron_sockets_start(x);
     *ret = x; /* after a failure the process ends */
     const int rc = http_client_start(n->loop, &inner, &x->inner, e);

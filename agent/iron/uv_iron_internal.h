@@ -30,6 +30,7 @@ struct iron {
     struct iron_plan *plan;
     bool stopped;
     unsigned packages;
+    struct list builds; /* packages whose body has ended; the first is being built */
     void (*on_closed)(void *arg);
     void *closed_arg;
 };

@@ -151,8 +151,23 @@ static void build(struct loop_work *w)
 
 /* ---- on the loop ---- */
 
+static void start(struct iron_package *p, loop_work_fn *work);
+
+/* One at a time: the pool's other threads are needed for payloads and outputs. */
+static void build_next(const struct iron *x)
+{
+    if (!list_empty(&x->builds)) {
+        struct iron_package *p = LIST_ITEM(x->builds.next, struct iron_package, link);
+        if (!p->work.busy) {
+            start(p, build);
+        }
+    }
+}
+
 static void package_free(struct iron_package *p)
 {
+    struct iron *x = p->iron;
+
     for (size_t i = 0; i < IRON_LAYERS; i++) {
         fd_close(p->fds[i]);
     }
@@ -161,11 +176,11 @@ static void package_free(struct iron_package *p)
     image_resolved_free(p->base);
     json_free(p->base_manifest);
     json_free(p->base_config);
-    p->iron->packages--;
+    list_remove(&p->link);
     mem_free(p);
+    x->packages--;
+    build_next(x);
 }
-
-static void start(struct iron_package *p, loop_work_fn *work);
 
 static void worked(struct loop_work *w, int status)
 {
@@ -175,9 +190,11 @@ static void worked(struct loop_work *w, int status)
         package_free(p);
     } else if (p->then == NULL) {
         http_req_resume(p->call->req);
-    } else if (w->work == write_piece && p->e.code == 0) {
-        start(p, build); /* the body ended meanwhile */
+    } else if (w->work == write_piece) {
+        build_next(p->iron); /* the body has ended meanwhile */
     } else {
+        list_remove(&p->link);
+        build_next(p->iron);
         p->then(p->call);
     }
 }
@@ -215,6 +232,7 @@ struct iron_package *iron_package_new(struct iron_call *c)
             .fds = { -1, -1 },
             .store = c->node->images,
         };
+        list_init(&p->link);
         c->iron->packages++;
     }
     return p;
@@ -247,7 +265,6 @@ void iron_package_flush(struct iron_package *p)
 void iron_package_build(struct iron_package *p, iron_step_fn *then)
 {
     p->then = then;
-    if (!p->work.busy) {
-        start(p, build);
-    }
+    list_push_back(&p->iron->builds, &p->link);
+    build_next(p->iron);
 }

@@ -16,6 +16,7 @@ enum { IRON_PACKAGE_BYTES_MAX = 256 * 1024 * 1024, IRON_PACKAGES_MAX = 16 /* at 
 
 struct iron_package {
     struct iron *iron;
+    struct list link;       /* iron.builds */
     struct iron_call *call; /* NULL: the request is over */
     iron_step_fn *then;
     struct loop_work work;

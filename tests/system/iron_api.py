@@ -15,8 +15,8 @@ ID = re.compile(r"[0-9A-Za-z]{24}")
 TIMES = """created_at updated_at start_time end_time latest_change start_at next_start last_run_time
     end_at""".split()
 IDS = "id code_id code_history_id latest_history_id schedule_id".split()
-NUMBERS = """rev duration percent priority timeout delay run_times run_every run_count log_size retries
-    retries_delay max_concurrency default_priority""".split()
+NUMBERS = """rev duration percent priority timeout delay run_times run_every run_count log_size
+    retries retries_delay max_concurrency default_priority""".split()
 TEXTS = "msg name code_name code_rev retry_count status label payload config command".split()
 TASK = set("""id project_id code_id code_name code_rev code_history_id status msg percent priority
     timeout delay cluster retry_count duration created_at updated_at start_time end_time""".split())

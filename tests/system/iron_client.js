@@ -95,7 +95,7 @@ async function clusters() {
     await part();
     console.log(part.name);
   }
-  assert.match(await call('codesDelete', code), /Deleted/);
+  assert.equal((await call('codesDelete', code)).msg, 'Deleted');
   console.log('deleted');
 })().catch((error) => {
   console.error(error);

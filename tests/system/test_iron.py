@@ -77,6 +77,7 @@ def test_register_queue_wait_log(iron):
     run = v1(iron, f"runs/{task}").json()
     assert [r["id"] for r in v1(iron, f"runs?id={task}").json()["runs"]] == [run["id"]]
     assert iron.task(run["id"])["id"] == task
+    assert b"north" in iron.node.cli("output", task, env=iron.node.admin).stdout
 
     assert iron.ok("DELETE", f"codes/{code['id']}", "{}",
                    {"Content-Type": "application/x-www-form-urlencoded"}) == {"msg": "Deleted"}
@@ -111,8 +112,8 @@ def test_uploads(iron):
 
     code = iron.register("kept", """printf '[%s]' 'a  b' "c\\"d" e\\ f ''""")
     assert iron.run("kept") == '[a  b][c"d][e f][]'
-    assert v1(iron, "jobs/kept", "PUT", {**v1(iron, "jobs/kept").json(), "memory": 1 << 26}).status \
-        == 200
+    larger = {**v1(iron, "jobs/kept").json(), "memory": 1 << 26}
+    assert v1(iron, "jobs/kept", "PUT", larger).status == 200
     assert iron.register("kept", "true") == iron.register("kept", "true") == code
     assert v1(iron, "jobs/kept").json()["memory"] == 1 << 26
     revisions = iron.ok("GET", f"codes/{code}/revisions?per_page=2")["revisions"]
@@ -131,13 +132,15 @@ def test_tokens_and_errors(iron):
     for scheme in "JWT", "Bearer":
         nobody.ok("GET", "codes?oauth=abc", None, {"Authorization": f"{scheme} {text['read']}"})
     # Rights in place of a token count only inside the node.
-    assert iron.node.http("GET", "/v1/jobs", None, {"Authorization": "Inner admin me"}).status == 401
+    named = iron.node.http("GET", "/v1/jobs", None, {"Authorization": "Inner admin me"})
+    assert named.status == 401
 
     hook = nobody.ok("POST", f"tasks/webhook?code_name=errors&oauth={text['submit']}&priority=2"
                      "&timeout=9&cluster=big", b"a=\xff", {"Content-Type": "text/x"})
     assert hook["msg"] == "Queued up."
     done = iron.wait(hook["id"])
-    assert [done[k] for k in ("payload", "priority", "timeout", "cluster")] == ["a=\ufffd", 2, 9, "big"]
+    assert [done[k] for k in ("payload", "priority", "timeout", "cluster")] == \
+        ["a=\ufffd", 2, 9, "big"]
     assert "agt_" not in iron.node.log()
     reader = Iron(iron.node, text["read"], iron.project)
     assert reader.task(hook["id"])["payload"] == ""
@@ -264,8 +267,8 @@ def test_schedules(iron):
         ["scheduled", "2154-12-31T22:00:00.000Z", NEVER, NEVER]
     assert iron.ok("GET", f"codes/{code}")["rev"] == 1
 
-    assert iron.ok("PUT", f"schedules/{far}", {"start_at": "2020-01-01T00:00:00Z", "payload": "new"}) \
-        == {"msg": "Updated"}
+    now = {"start_at": "2020-01-01T00:00:00Z", "payload": "new"}
+    assert iron.ok("PUT", f"schedules/{far}", now) == {"msg": "Updated"}
     assert fired(far)["payload"] == "new"
     assert iron.ok("POST", f"schedules/{hourly}/cancel") == {"msg": "Cancelled"}
     for bad, words in (({"run_every": 59}, "60"), ({"start_at": "soon"}, "start_at")):
@@ -342,8 +345,8 @@ def test_who_gets_no_socket(node_with_image):
 
 
 def test_a_job_that_was_applied_is_a_code(iron):
-    assert v1(iron, "jobs/applied", "PUT", {"image": IMAGE, "command": ["sh", "-c", "echo $TASK_ID"]}) \
-        .status == 201
+    document = {"image": IMAGE, "command": ["sh", "-c", "echo $TASK_ID"]}
+    assert v1(iron, "jobs/applied", "PUT", document).status == 201
     task = Iron(iron.node, iron.node.keys.text["submit"]).queue("applied")
     assert iron.wait(task)["code_name"] == "applied" and iron.log(task) == task + "\n"
     assert v1(iron, "jobs/applied", "DELETE").status == 204
