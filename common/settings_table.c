@@ -447,6 +447,7 @@ static const struct conf_key keys[] = {
     { AT(otlp, logs), .key = "logs", .type = CONF_BOOL, .def = "no", .reloadable = true,
       .help = "Is the end of each attempt's log (stderr) sent, too? It goes as the job wrote it,\n"
               "with any secret that the job has printed." },
+
     /* --- iron --- */
     { AT(iron, network), .key = "network", .type = CONF_CHOICE, .def = "nat", .choices = networks,
       .reloadable = true,

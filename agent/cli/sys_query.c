@@ -572,8 +572,9 @@ int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap
     }
     /* A whole name before a part of an id: now and then a run ends with a job's name. */
     int rc = is_run ? -ENOENT : newest_run(ctx, w, dst, cap, e);
-    /* A job's name may look like a UUID, so that form of an id comes second. */
-    if (rc == -ENOENT && !is_job && ulid_parse_uuid(w, &id) == 0) {
+    /* A job's name may look like a UUID, or like a task's id, so those forms come second. */
+    if (rc == -ENOENT && !is_job &&
+        (ulid_parse_uuid(w, &id) == 0 || ulid_parse_short(w, &id) == 0)) {
         char text[ULID_TEXT_CAP];
         ulid_format(id, text);
         return str_copy(dst, cap, str_of(text));

@@ -281,15 +281,15 @@ const char *iron_reply_detail(const struct iron_call *c)
     return detail[0] != '\0' ? detail : "the node did not answer";
 }
 
-/* Clients try again after 503, which suits any read, and none does after 429. Some do after 500 and 504, when nobody knows
- * whether a task was taken in. */
+/* Clients try again after 503, which suits any read, and none does after 429. Some do after 500 and
+ * 504, when nobody knows whether a task was taken in. */
 bool iron_agreed(struct iron_call *c)
 {
     const bool reads = str_eqs(c->head->method, "GET");
-    const int status = c->status == 429 || (reads && c->status >= 500)                       ? 503
-                       : c->status == 422                     ? 400
-                       : c->status == 500 || c->status == 504 ? 502
-                                                              : c->status;
+    const int status = c->status == 429 || (reads && c->status >= 500) ? 503
+                       : c->status == 422                              ? 400
+                       : c->status == 500 || c->status == 504          ? 502
+                                                                       : c->status;
     if (status >= 300) {
         iron_say(c, status, "%s", iron_reply_detail(c));
     }
