@@ -191,6 +191,11 @@ def test_states_lists_and_cancel(iron):
         ["queued", 3600, NEVER, NEVER]
     iron.refused(404, "Log not found", "GET", f"tasks/{waiting[0]}/log")
 
+    def counted():
+        return {k: n for k, n in iron.ok("GET", f"codes/{code}/stats").items() if n}
+    wait_until("the store has heard of the start",
+               lambda: counted() == {"queued": 4, "running": 1, "error": 1, "timeout": 1})
+
     def found(query):
         return [t["id"] for t in iron.tasks(f"code_name=states&{query}")][::-1]
     assert found("") == found("per_page=999&cluster=default") == [failed, late, running, *waiting]
@@ -198,15 +203,12 @@ def test_states_lists_and_cancel(iron):
     assert found("error=1&timeout=%01&queued=0") == [failed, late]
     assert found("queued=1&label=l1") == waiting[1::2]
     assert found("killed=1") == found("to_time=1000") == found("from_time=4000000000") == []
-    stats = iron.ok("GET", f"codes/{code}/stats")
-    assert {k: n for k, n in stats.items() if n} == \
-        {"queued": 4, "running": 1, "error": 1, "timeout": 1}
 
     for task, body in ((running, None), (failed, iter([])), (waiting[0], {})):
         assert iron.ok("POST", f"tasks/{task}/cancel", body) == {"msg": "Cancelled"}
     assert [iron.task(running)[k] for k in ("status", "percent", "msg")] == ["cancelled", 7, "hi"]
     assert iron.ok("POST", f"codes/{code}/cancel_all") == {"msg": "Cancelled"}
-    assert found("cancelled=1") == [running, *waiting]
+    wait_until("all are cancelled", lambda: found("cancelled=1") == [running, *waiting])
 
     iron.register("states", "true")
     again = iron.ok("POST", f"tasks/{failed}/retry", {"delay": None})["tasks"][0]["id"]
