@@ -312,6 +312,18 @@ static void check_host(const struct checking *c, const struct job *job)
     }
 }
 
+/* The job's tasks reach what this prefix covers. */
+static int check_iron(const struct checking *c, const char *text)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    int rc = json_parse(text, strlen(text), NULL, &doc, NULL);
+
+    if (rc == 0 && !str_starts(str_of(json_text(json_root(doc), "prefix")), c->tenant->prefix)) {
+        job_problem_add(c->problems, "iron.prefix", "must begin with the tenant's");
+    }
+    return rc;
+}
+
 int api_tenant_check(const struct api_tenant *t, const struct job *job,
                      const struct trigger_set *triggers, struct job_problems *problems,
                      struct err *e)
@@ -329,6 +341,7 @@ int api_tenant_check(const struct api_tenant *t, const struct job *job,
         check_triggers(&c, triggers);
     }
     int rc = job->callbacks != NULL ? check_callbacks(&c, job->callbacks) : 0;
+    rc = rc == 0 && job->iron != NULL ? check_iron(&c, job->iron) : rc;
     return rc == 0 ? job_problems_say(problems, e) : err_set(e, -ENOMEM, "check the document");
 }
 

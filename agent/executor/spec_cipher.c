@@ -23,7 +23,8 @@ static EVP_PKEY *read_key(struct str pem)
     EVP_PKEY *key = in != NULL ? PEM_read_bio_PrivateKey(in, NULL, NULL, no_passphrase) : NULL;
 
     BIO_free(in);
-    if (key != NULL && (EVP_PKEY_get_base_id(key) != EVP_PKEY_RSA || EVP_PKEY_get_size(key) > MODULUS_MAX)) {
+    if (key != NULL &&
+        (EVP_PKEY_get_base_id(key) != EVP_PKEY_RSA || EVP_PKEY_get_size(key) > MODULUS_MAX)) {
         EVP_PKEY_free(key);
         return NULL;
     }

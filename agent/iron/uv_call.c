@@ -218,8 +218,6 @@ static void show_rights(const struct iron_call *c, enum iron_rights rights)
 
     if (rights == IRON_AS_PUSHER) {
         http_call_header(c->up, "Authorization", API_INNER_SCHEME "push iron");
-    } else if (rights == IRON_AS_LISTER && (c->project.of_task || c->project.prefix[0] != '\0')) {
-        http_call_header(c->up, "Authorization", API_INNER_SCHEME "read iron");
     } else if (c->project.of_task ||
                (rights == IRON_AS_READER && !token_has(&c->token, TOKEN_READ))) {
         http_call_headerf(c->up, "Authorization", API_INNER_SCHEME "read,submit %s %s",

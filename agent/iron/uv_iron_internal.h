@@ -112,7 +112,6 @@ bool iron_page_takes(struct iron_call *c);
 enum iron_rights {
     IRON_AS_CALLER, /* its own token */
     IRON_AS_READER, /* may read below the project's prefix, also when the caller may not */
-    IRON_AS_LISTER, /* may read everything: the operation filters */
     IRON_AS_PUSHER, /* may push images, and mount any layer */
 };
 

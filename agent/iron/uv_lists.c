@@ -94,7 +94,7 @@ static void ask_page(struct iron_call *c, const char *after)
     const struct listing *l = c->state;
     const uint64_t enough = c->skip + c->want;
 
-    iron_ask(c, IRON_AS_LISTER, "GET", page_came, "/v1/runs?limit=%u&after=%s%s",
+    iron_ask(c, IRON_AS_READER, "GET", page_came, "/v1/runs?limit=%u&after=%s%s",
              c->done == 0 && enough < RUNS_PER_ASK ? (unsigned)enough : RUNS_PER_ASK, after,
              l->filter);
 }
@@ -139,6 +139,8 @@ static int filter_read(struct iron_call *c, struct listing *l, struct err *e)
     }
     if (job[0] != '\0') {
         (void)buf_addf(&out, "&job=%s", job);
+    } else if (c->project.prefix[0] != '\0') {
+        (void)buf_addf(&out, "&job=%s*", c->project.prefix);
     }
     filter_label(query, "label", &out);
     l->no_cluster = strcmp(json_text(query, "cluster"), "default") == 0;

@@ -170,7 +170,22 @@ static bool make_row(struct iron_call *c, const struct json *o, int64_t now_us, 
     return iron_ok(c, rc, &e);
 }
 
-/* The same for a new one. An id begins with its time, so that ids have the order of their making.
+/* A firing has no token that /v1 could judge, and the operator may have given a tenant's job more
+ * than the tenant could. False: answered. */
+static bool options_ok(struct iron_call *c)
+{
+    AUTO_BUF struct buf spec = BUF_INIT(2048);
+    struct err e = { 0 };
+
+    iron_options_spec(&c->schedule.options, c->job, NULL, &spec);
+    if (c->token.tenant && job_callers_check(c->job, buf_str(&spec), &e) != 0) {
+        iron_say(c, 403, "%s", err_text(&e));
+        return false;
+    }
+    return iron_options_ok(c, &c->schedule.options);
+}
+
+/* make_row() for a new one. An id begins with its time, so that ids have the order of their making.
  */
 static bool make_new(struct iron_call *c, const struct json *o, int64_t now_us, uint64_t number,
                      struct buf *row)
@@ -186,7 +201,7 @@ static bool make_new(struct iron_call *c, const struct json *o, int64_t now_us, 
                    (unsigned long long)(number & mask));
     memcpy(c->schedule.job, c->job->name, sizeof c->schedule.job);
     memcpy(c->schedule.project, c->project.id, sizeof c->schedule.project);
-    return make_row(c, o, now_us, row) && iron_options_ok(c, &c->schedule.options);
+    return make_row(c, o, now_us, row) && options_ok(c);
 }
 
 void iron_schedule_create(struct iron_call *c)
@@ -246,8 +261,7 @@ void iron_schedule_put(struct iron_call *c)
         return;
     }
     memcpy(c->schedule.job, c->job->name, sizeof c->schedule.job);
-    if (make_row(c, o, iron_plan_now_us(c->node), &row) &&
-        iron_options_ok(c, &c->schedule.options) && has_room(c, row.len)) {
+    if (make_row(c, o, iron_plan_now_us(c->node), &row) && options_ok(c) && has_room(c, row.len)) {
         change(c, buf_str(&row), "Updated");
     }
 }

@@ -55,8 +55,8 @@ enum table_type {
     TABLE_FIRED = 18,     /* cluster-owned: the last run of each trigger */
     TABLE_QUOTA = 19,     /* cluster-owned: what the jobs with a prefix may have together */
     TABLE_QUOTA_USE =
-        20, /* node-owned: how much of each quota its runs use; changes all the time */
-    TABLE_IRON = 21,      /* cluster-owned: schedules that were made through /2 */
+        20,          /* node-owned: how much of each quota its runs use; changes all the time */
+    TABLE_IRON = 21, /* cluster-owned: schedules that were made through /2 */
 };
 
 enum {

@@ -24,7 +24,7 @@ def server(nothing_left, image_tar):
     node.keys = Keys(node.dir / "tokens")
     for scope in ("read", "submit", "apply", "admin"):
         node.keys.add(scope, scope)
-    node.keys.add("staging", "read,submit,apply", "--prefix", "lab")
+    node.keys.add("staging", "read,submit,apply", "--prefix", "lab", "--no-tenant")
     node.settings["auth.tokens_file"] = node.keys.path
     node.admin = {"AGENT_TOKEN": node.keys.text["admin"]}
     try:
