@@ -229,6 +229,10 @@ void image_puller_close(struct image_puller *p, void (*on_closed)(void *arg), vo
     (void)answer(p, &(struct answer){ .closed = on_closed, .arg = arg });
 }
 
+void image_puller_set_secrets(struct image_puller *p, image_secret_fn *fn, void *arg)
+{
+}
+
 bool image_puller_knows(const struct image_puller *p, const char *repository)
 {
     return false;

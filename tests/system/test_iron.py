@@ -339,8 +339,8 @@ def test_who_gets_no_socket(node_with_image):
     assert [iron.run(name).split() for name in ("with", "own", "with")] == \
         [["61002", "1"], ["none", "0"], ["61002", "1"]]
     iron.node.stop()
-    iron.node.settings.update({"iron.task_socket": "no", "iron.network": "nat",
-                               "sandbox.allow_nat": "no"})
+    del iron.node.settings["iron.network"]
+    iron.node.settings.update({"iron.task_socket": "no", "sandbox.allow_nat": "no"})
     iron.node.start()
     assert iron.run("with").split() == ["none", "0"]
     iron.refused(400, "iron.network", "POST", "codes", {"image": IMAGE})

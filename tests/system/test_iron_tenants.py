@@ -80,7 +80,7 @@ def test_a_task_reaches_no_other_tenant(world):
             api $path 2>&1 | grep -o ' 404'
         done""", image="red-image:1")
     said = red.run("curious")
-    assert "curious" in said and "blue" not in said and said.count(" 404") == 2
+    assert "curious" in said and "blue" not in said and said.endswith(" 404\n 404\n")
 
 
 def test_a_wider_project_is_not_the_tenants_to_command(world):

@@ -10,6 +10,7 @@ import pytest
 
 import patience
 from conftest import IMAGE, Node, wait_for
+from iron_api import CALL
 from netlab import Lab, NODE4, NODE6
 
 pytestmark = [
@@ -81,6 +82,14 @@ def test_an_egress_list_of_names(node):
     got = node.sh("; ".join(dial(x) for x in ("four.test", "other.test", OPEN4, OTHER4)),
                   "--egress", "four.test:80")
     assert got == [f"{OPEN4} 80 from {NODE4}", "no", f"{OPEN4} 80 from {NODE4}", "no"]
+
+
+def test_a_task_of_ironworker_has_its_network_and_its_socket(node):
+    job = {"name": "task", "image": IMAGE, "network": "nat", "iron": {"project": "p"},
+           "command": ["sh", "-c", f"{CALL}api schedules; echo; {dial('four.test')}"]}
+    node.cli("apply", "-f", "-", stdin=json.dumps(job).encode())
+    assert node.cli("submit", "task", "--wait").stdout.decode().splitlines() == \
+        ['{"schedules":[]}', f"{OPEN4} 80 from {NODE4}"]
 
 
 def test_a_worker_has_its_jobs_network_and_keeps_it_over_a_restart(lab, image_tar):
