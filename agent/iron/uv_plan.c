@@ -278,8 +278,9 @@ static void schedule_came(void *arg, const struct table_row_view *row,
 {
     struct iron *x = arg;
     AUTO_JSON struct json_doc *doc = NULL;
+    const struct table_row_view *which = row != NULL ? row : old;
     struct trigger_plan_event gone = { .type = TRIGGER_PLAN_JOB,
-                                       .job = row != NULL ? row->key : old->key };
+                                       .job = which != NULL ? which->key : STR("") };
 
     if (x->stopped) {
         return;

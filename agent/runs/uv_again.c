@@ -34,6 +34,9 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
         query_free(q);
         return;
     }
+    if (job != NULL) {
+        memcpy(&job->delay_ms, q->state, sizeof job->delay_ms);
+    }
     if (status != 0) {
         e = answer_of_store(status, ANSWER_UNKNOWN_RUN, "run");
     } else if (spec == NULL) {
@@ -64,7 +67,6 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
                                        .cause = { .run = run->id,
                                                   .job = str_of(run->job),
                                                   .end = run_is_ended(run) ? run : NULL } };
-        memcpy(&job->delay_ms, q->state, sizeof job->delay_ms);
         runs_submit_document(n, job, str_of(run->profile), &s, q->fn.run, q->arg);
     }
     query_free(q);
