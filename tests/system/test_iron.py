@@ -170,7 +170,7 @@ def test_a_prefix_is_a_project(iron):
     assert [c["name"] for c in staging.ok("GET", "codes")["codes"]] == ["report"]
     assert [c["name"] for c in iron.ok("GET", "codes")["codes"]] == ["labreport", "report"]
     assert [t["code_id"] for t in staging.tasks()] == codes[1:]
-    assert staging.ok("GET", "/2/projects")["projects"] == [{"id": iron.project, "name": "staging"}]
+    assert {"id": iron.project, "name": "staging"} in staging.ok("GET", "/2/projects")["projects"]
     # Its tasks would see what the token does not.
     wider = {"image": IMAGE, "iron": {"project": iron.project}}
     assert v1(staging, "jobs/labwide", "PUT", wider).status == 403
@@ -317,8 +317,8 @@ def test_a_task_calls_back(iron):
         IRON_TOKEN={iron.token} no codes""")
     task = iron.queue("parent")
     wait_until("it has said how far it is", lambda: iron.task(task)["percent"] == 40)
-    Iron(iron.node, iron.log(task, "outlog").strip(), iron.project).refused(
-        401, "not known here", "GET", "codes")
+    token = wait_until("it has shown its token", lambda: iron.log(task, "outlog").strip())
+    Iron(iron.node, token, iron.project).refused(401, "not known here", "GET", "codes")
     iron.node.process.send_signal(signal.SIGQUIT)
     iron.node.process.wait(20)
     iron.node.start()

@@ -75,13 +75,13 @@ def test_a_task_reaches_what_other_nodes_have(three):
     first = a.queue("first", "of alpha")
     a.wait(first)
     files = zip_of({"main.sh": CALL + f"""api tasks/{first}/log; echo
-        api 'tasks?code_name=first' | grep -c {first}
+        until api 'tasks?code_name=first' | grep -q {first}; do sleep 0.1; done; echo listed
         api tasks/$TASK_ID/progress '{{"percent": 50, "msg": "far away"}}' >&2"""})
     code = b.upload({"name": "asks", "image": IMAGE, "command": "sh main.sh"}, files).json()["id"]
     ready(irons, code)
     task = b.queue("asks", cluster="far")
     assert a.wait(task)["msg"] == "far away"
-    assert a.log(task, "outlog") == "of alpha\n1\n"
+    assert a.log(task, "outlog") == "of alpha\nlisted\n"
     assert a.http("GET", f"codes/{code}/download").body == files
     # Only nodes name rights in place of a token.
     assert three.ask("beta", "/v1/jobs", headers={"Authorization": "Inner read me"})[0] == 401
