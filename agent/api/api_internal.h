@@ -182,6 +182,9 @@ bool api_is_peer(const struct api_call *c);
 void api_peer(struct api_call *c);
 /* The node that asks, as it is authenticated; false: it is none. */
 bool api_peer_name(const struct api_call *c, struct str *ret);
+/* A node's certificate alone makes no member: gossip, with its key, has to know the name. False: it
+ * does not, and the call is answered. */
+bool api_peer_is_member(struct api_call *c);
 
 /* -- uv_api_proxy.c: what another node answers -- */
 

@@ -240,12 +240,12 @@ bool api_auth_may(struct api_call *c)
     if (!origin_may(c)) {
         return false;
     }
-    if (api_is_inner(c) && api_inner_token(c) == NULL) {
+    if (api_is_inner(c) && (api_inner_token(c) == NULL || !api_peer_is_member(c))) {
         return false; /* also where no token is asked for: it would be passed on to members */
     }
     if (peer_may(c)) {
         http_req_set_user(c->req, "peer");
-        return true;
+        return api_peer_is_member(c);
     }
     if (open && (c->route->op == API_HOOK || c->route->op == API_HOOK_GREET)) {
         return true;

@@ -72,13 +72,15 @@ const struct token *api_inner_token(struct api_call *c)
     struct str scopes = { 0 };
     struct str name = { 0 };
     struct str peer;
+    /* A node's certificate does not make an administrator, and no push is passed on. */
+    const unsigned most = TOKEN_READ | TOKEN_SUBMIT | (http_req_is_inner(c->req) ? TOKEN_PUSH : 0U);
 
     rest = str_slice(rest, strlen(API_INNER_SCHEME), rest.n);
     (void)str_split(&rest, ' ', &scopes);
     (void)str_split(&rest, ' ', &name);
     *t = (struct token){ 0 };
     if ((!http_req_is_inner(c->req) && !api_peer_name(c, &peer)) ||
-        token_scopes_parse(scopes, &t->scopes, NULL) != 0 ||
+        token_scopes_parse(scopes, &t->scopes, NULL) != 0 || (t->scopes & ~most) != 0 ||
         str_copy(t->name, sizeof t->name, name) != 0 ||
         str_copy(t->prefix, sizeof t->prefix, rest) != 0) {
         c->api->auth_refused_total++;

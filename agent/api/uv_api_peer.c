@@ -57,6 +57,22 @@ bool api_peer_name(const struct api_call *c, struct str *ret)
     return true;
 }
 
+bool api_peer_is_member(struct api_call *c)
+{
+    struct http_target target;
+    struct str from;
+
+    if (!http_req_is_tls(c->req) || !api_peer_name(c, &from) || base_is_self(c->api->node, from) ||
+        peer_target(c->api->node, from, &target)) {
+        return true;
+    }
+    /* A node that has just come is known in a moment. */
+    c->api->auth_refused_total++;
+    http_res_header(c->req, "Retry-After", "1");
+    api_fail(c, 503, "unknown_peer", "gossip knows no node '%.*s' here", STR_ARG(from));
+    return false;
+}
+
 /* ---- questions ---- */
 
 static void answered(void *arg, const struct answer_error *error, struct str text)
@@ -229,14 +245,7 @@ void api_peer(struct api_call *c)
     if (!http_req_is_tls(c->req) && !api_page_may(c)) {
         return;
     }
-    struct http_target target;
-    if (http_req_is_tls(c->req) && !base_is_self(c->api->node, from) &&
-        !peer_target(c->api->node, from, &target)) {
-        /* Its certificate alone makes no member: gossip, with its key, has to know the name. A node
-         * that has just come is known in a moment. */
-        c->api->auth_refused_total++;
-        http_res_header(c->req, "Retry-After", "1");
-        api_fail(c, 503, "unknown_peer", "gossip knows no node '%.*s' here", STR_ARG(from));
+    if (!api_peer_is_member(c)) {
         return;
     }
     http_req_set_user(c->req, "peer");

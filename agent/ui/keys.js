@@ -4,10 +4,10 @@ import {$, app, choices, close, dialog, enc, facts, h, link, maybe, nameOf, note
 export function find() {
 	let status = {}, latest = {}, older = {}, text = '';
 	async function oninput(e) {
-		text = e?.target.value.trim().toLowerCase() ?? '';
+		text = e?.target.value.trim() ?? '';
 		app.draw();
 		[status, latest, older] = await Promise.all([maybe('status', 30), maybe('runs?limit=200', 30),
-			/^0[0-9a-hjkmnp-tv-z]{3,25}$/.test(text) ? maybe(`runs?batch=any&limit=8&id=${text}`) : {},
+			/^0[\da-z]{3,25}$/i.test(text) ? maybe(`runs?batch=any&limit=8&id=${text}`) : {},
 		]).catch(() => [{}, {}, {}]);
 		app.draw();
 	}
@@ -15,7 +15,7 @@ export function find() {
 		const found = [...(status.jobs ?? []).map(j => ['jobs', j.name, 'job']),
 			...(status.nodes ?? []).map(n => ['nodes', n.name, 'node']),
 			...(older.runs ?? latest.runs ?? []).map(r => ['runs', r.id, nameOf(r)]),
-		].filter(([, name]) => name && name.toLowerCase().includes(text)).slice(0, 8);
+		].filter(([, name]) => name && (older.runs?.[0] && name[25] || name.toLowerCase().includes(text.toLowerCase()))).slice(0, 8);
 		return [h('input', {'aria-labelledby': 'question', oninput,
 			onkeydown: e => e.key === 'Enter' && (e.preventDefault(), $('dialog a')?.click())}),
 		h('.rows', {onclick: close}, found.map(([page, name, what]) =>

@@ -148,6 +148,9 @@ def test_a_node_that_gossip_does_not_know(closed, tmp_path):  # noqa: F811
     context = closed.authority.context()
     context.load_cert_chain(tmp_path / "stranger.pem", tmp_path / "stranger.key")
     assert peer(closed, context) == (503, "unknown_peer")
+    for path, headers in [("/v2/_catalog", {}), ("/v1/jobs", {"Agent-Hop": "guest"}),
+                          ("/v1/jobs", {"Authorization": "Inner read task"})]:
+        assert closed.nodes["alpha"].http("GET", path, None, headers, tls=context).status == 503
     assert peer(closed, closed.authority.context("beta")) == (404, "unknown_run")
 
 

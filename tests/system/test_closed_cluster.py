@@ -89,6 +89,14 @@ def test_a_run_goes_to_another_node(closed):
     assert status == 200 and b"over there" in text
 
 
+@pytest.mark.parametrize("scopes, status", [("read", 200), ("admin", 401), ("read,apply", 401),
+                                            ("read,push", 401)])
+def test_a_member_passes_on_no_more_rights_than_a_task_has(closed, scopes, status):
+    rights = {"Authorization": f"Inner {scopes} task"}
+    assert closed.ask("alpha", "/v1/jobs", cert="beta", headers=rights)[0] == status
+    assert closed.ask("alpha", "/v1/jobs", headers=rights)[0] == 401
+
+
 def test_tokens_are_the_clusters(closed):
     token = closed.cli("alpha", "token", "create", "--name", "ci", "--scope", "read") \
         .stdout.decode().strip()
