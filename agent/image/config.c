@@ -108,9 +108,12 @@ static int take_diff_ids(const struct json *root, struct image_config *c, struct
     if (list == NULL) {
         return 0;
     }
-    if (list->type != JSON_ARRAY || list->count > IMAGE_LAYERS_MAX) {
-        return err_say(e, list->type != JSON_ARRAY ? -EINVAL : -E2BIG,
-                       "rootfs.diff_ids is not an array of at most %d digests", IMAGE_LAYERS_MAX);
+    if (list->type != JSON_ARRAY) {
+        return err_say(e, -EINVAL, "rootfs.diff_ids is not an array");
+    }
+    if (list->count > IMAGE_LAYERS_MAX) {
+        return err_say(e, -E2BIG, "rootfs.diff_ids has %zu layers; an image runs with %d at most",
+                       (size_t)list->count, IMAGE_LAYERS_MAX);
     }
     c->diff_ids = mem_calloc(list->count + 1, sizeof(*c->diff_ids));
     if (c->diff_ids == NULL) {

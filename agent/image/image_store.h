@@ -102,6 +102,11 @@ void image_store_unpin(struct image_store *s, const struct digest *d);
 /* text: JSON {"images":[…],"bytes","limit_bytes"}; empty with a status. Valid during the call. */
 typedef void image_text_fn(void *arg, int status, struct str text, const struct err *e);
 int image_store_list(struct image_store *s, image_text_fn *fn, void *arg);
+/* The tags that were pushed since the last call, for one caller:
+ * {"all":false,"images":[{"repository", "tag","digest","size_bytes","pushed_at"}]}. It lists every
+ * tag, and says "all":true, when that is asked for, when a tag was removed, and when there were too
+ * many pushes to remember. */
+int image_store_tags(struct image_store *s, bool all, image_text_fn *fn, void *arg);
 
 struct image_pruned {
     uint64_t images; /* tags, or manifests without one */
@@ -123,8 +128,9 @@ typedef void image_diff_ids_fn(void *arg, int status, const struct digest *diff_
 int image_store_diff_ids(struct image_store *s, image_diff_ids_fn *fn, void *arg);
 
 struct image_store_stats {
-    uint64_t blobs, bytes; /* on disk, manifests counted */
-    uint64_t images;       /* tags */
+    uint64_t blobs, bytes;      /* on disk, manifests counted */
+    uint64_t images;            /* tags */
+    uint64_t tag_changes_total; /* grows when tags are pushed or removed */
     uint64_t limit_bytes;
     uint64_t uploads_bytes_total, downloads_bytes_total, pruned_bytes_total;
     unsigned uploads; /* sessions open */

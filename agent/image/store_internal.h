@@ -53,7 +53,17 @@ struct image_memo {
     int changes;    /* rows changed so far when it was found */
     uint64_t at_ms; /* 0: a free place */
 };
-enum { IMAGE_MEMO_MAX = 64 };
+enum { IMAGE_MEMO_MAX = 64, IMAGE_PUSHED_MAX = 512 };
+
+/* Tags that were pushed since image_store_tags_json() listed them. */
+struct image_pushed {
+    bool incomplete; /* more has happened than v says */
+    size_t len;
+    struct {
+        int64_t repo;
+        char tag[IMAGE_TAG_MAX + 1];
+    } v[IMAGE_PUSHED_MAX];
+};
 
 struct image_store {
     struct loop_owner owner;
@@ -72,6 +82,7 @@ struct image_store {
     pthread_mutex_t lock; /* of db, and of names appearing and going under blobs/ */
     struct image_db db;
     struct image_memo memo[IMAGE_MEMO_MAX]; /* under lock, too */
+    struct image_pushed pushed;             /* the same */
 
     /* Held for moments only: the loop takes it too. */
     pthread_mutex_t brief;
@@ -203,6 +214,10 @@ void image_store_sweep(struct image_store *s);
 int image_store_list_json(struct image_store *s, struct buf *out, struct err *e);
 int image_store_list_diff_ids(struct image_store *s, struct digest **ret, size_t *ret_n,
                               struct err *e);
+int image_store_tags_json(struct image_store *s, bool all, struct buf *out, struct err *e);
+/* These tags were pushed; `added` of them are new. Lock held. */
+void image_store_note_tags(struct image_store *s, int64_t repo, const char *const *tags, size_t len,
+                           size_t added);
 /* Sets the stats from the database. Lock held. */
 int image_store_count(struct image_store *s, struct err *e);
 

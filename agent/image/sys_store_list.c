@@ -82,6 +82,75 @@ int image_store_list_json(struct image_store *s, struct buf *out, struct err *e)
     return buf_error(out) < 0 ? err_set(e, buf_error(out), "list the images") : 0;
 }
 
+/* ---- tags alone ---- */
+
+#define TAGS_SQL \
+    "SELECT r.name, t.tag, t.digest, m.total + coalesce((SELECT sum(c.total) FROM refs f" \
+    "  JOIN manifests c ON c.digest = f.digest WHERE f.manifest = m.digest AND f.kind = 3), 0)," \
+    " t.pushed FROM tags t JOIN repos r ON r.id = t.repo JOIN manifests m ON m.digest = t.digest"
+
+void image_store_note_tags(struct image_store *s, int64_t repo, const char *const *tags, size_t len,
+                           size_t added)
+{
+    struct image_pushed *p = &s->pushed;
+    for (size_t i = 0; i < len && !p->incomplete; i++) {
+        p->incomplete = p->len == ARRAY_LEN(p->v) ||
+                        str_copy(p->v[p->len].tag, sizeof(p->v[0].tag), str_of(tags[i])) != 0;
+        if (!p->incomplete) {
+            p->v[p->len++].repo = repo;
+        }
+    }
+    pthread_mutex_lock(&s->brief);
+    s->stats.images += added;
+    s->stats.tag_changes_total += len;
+    pthread_mutex_unlock(&s->brief);
+}
+
+static int write_tags(struct image_store *s, struct json_w *w, sqlite3_stmt *q, struct err *e)
+{
+    int r;
+    while ((r = image_db_step(&s->db, q, e)) == 1) {
+        json_w_obj(w);
+        json_kv_cstr(w, "repository", image_db_column_text(q, 0));
+        json_kv_cstr(w, "tag", image_db_column_text(q, 1));
+        json_kv_cstr(w, "digest", image_db_column_text(q, 2));
+        json_kv_int(w, "size_bytes", sqlite3_column_int64(q, 3));
+        json_kv_time(w, "pushed_at", sqlite3_column_int64(q, 4));
+        json_w_end(w);
+    }
+    image_db_reset(&q);
+    return r;
+}
+
+int image_store_tags_json(struct image_store *s, bool all, struct buf *out, struct err *e)
+{
+    static const char every[] = TAGS_SQL " ORDER BY r.name, t.tag";
+    static const char one[] = TAGS_SQL " WHERE t.repo = ?1 AND t.tag = ?2";
+    struct image_pushed *p = &s->pushed;
+    struct json_w w;
+    json_w_init(&w, out, false);
+    json_w_obj(&w);
+    pthread_mutex_lock(&s->lock);
+    all = all || p->incomplete;
+    json_kv_bool(&w, "all", all);
+    json_kv_arr(&w, "images");
+    int r = all ? write_tags(s, &w, image_db_query(&s->db, every), e) : 0;
+    for (size_t i = 0; !all && r == 0 && i < p->len; i++) {
+        sqlite3_stmt *q = image_db_query(&s->db, one);
+        image_db_int(q, 1, p->v[i].repo);
+        image_db_text(q, 2, p->v[i].tag);
+        r = write_tags(s, &w, q, e);
+    }
+    p->len = 0;
+    p->incomplete = r < 0;
+    pthread_mutex_unlock(&s->lock);
+    json_w_end(&w);
+    json_w_end(&w);
+    return r == 0 && buf_error(out) < 0 ? err_set(e, buf_error(out), "list the tags") : r;
+}
+
+/* ---- layers and totals ---- */
+
 static int read_diff_ids(struct image_store *s, struct digest *list, size_t *n, struct err *e)
 {
     sqlite3_stmt AUTO_QUERY *q =
@@ -138,6 +207,10 @@ int image_store_count(struct image_store *s, struct err *e)
     pthread_mutex_lock(&s->brief);
     s->stats.blobs = (uint64_t)blobs;
     s->stats.bytes = (uint64_t)bytes;
+    if (s->stats.images != (uint64_t)images) {
+        s->pushed.incomplete = true;
+        s->stats.tag_changes_total++;
+    }
     s->stats.images = (uint64_t)images;
     pthread_mutex_unlock(&s->brief);
     return 0;

@@ -181,24 +181,26 @@ static int hold(struct image_store *s, int64_t repo, const char *digest, const c
 
 /* The config tells when the image was made and which layers it unpacks to; an artifact's may be
  * anything and tells nothing. */
-static void load_config(struct image_store *s, const struct image_manifest *m,
-                        struct image_config *config)
+static int load_config(struct image_store *s, const struct image_manifest *m,
+                       struct image_config *config)
 {
     AUTO_BUF struct buf text = BUF_INIT(IMAGE_CONFIG_MAX + 1);
     if (m->index || (strcmp(m->config.media_type, IMAGE_TYPE_OCI_CONFIG) != 0 &&
                      strcmp(m->config.media_type, IMAGE_TYPE_DOCKER_CONFIG) != 0)) {
-        return;
+        return 0;
     }
-    if (image_blob_load(s, &m->config.digest, IMAGE_CONFIG_MAX, &text, NULL) == 0) {
-        (void)image_config_parse(buf_str(&text), config, NULL);
-    }
+    int r = image_blob_load(s, &m->config.digest, IMAGE_CONFIG_MAX, &text, NULL);
+    return r < 0 ? r : image_config_parse(buf_str(&text), config, NULL);
 }
 
 int image_manifest_runs(struct image_store *s, const struct image_manifest *m, struct err *e)
 {
     struct image_config config = { .diff_ids_len = 0 };
 
-    load_config(s, m, &config);
+    if (load_config(s, m, &config) == -E2BIG && m->entries_len > IMAGE_LAYERS_MAX) {
+        return err_say(e, -ENOTSUP, "the image has %zu layers; an image runs with %d at most",
+                       m->entries_len, IMAGE_LAYERS_MAX);
+    }
     int r = config.user != NULL ? image_config_runs(&config, e) : 0;
     image_config_release(&config);
     return r;
@@ -223,10 +225,33 @@ struct put {
     const struct image_config *config;
     const char *const *tags;
     size_t tags_len;
+    int64_t repo_id; /* these two are results */
+    size_t tags_added;
 };
 
+/* How many of its tags the repository does not have yet. A request may name one twice. */
+static int count_new_tags(struct image_store *s, struct put *p, struct err *e)
+{
+    for (size_t i = 0; i < p->tags_len; i++) {
+        sqlite3_stmt AUTO_QUERY *q =
+            image_db_query(&s->db, "SELECT 1 FROM tags WHERE repo = ?1 AND tag = ?2");
+        image_db_int(q, 1, p->repo_id);
+        image_db_text(q, 2, p->tags[i]);
+        int r = image_db_step(&s->db, q, e);
+        if (r < 0) {
+            return r;
+        }
+        bool known = r == 1;
+        for (size_t k = 0; k < i && !known; k++) {
+            known = strcmp(p->tags[k], p->tags[i]) == 0;
+        }
+        p->tags_added += known ? 0 : 1;
+    }
+    return 0;
+}
+
 /* Lock held. */
-static int put_rows(struct image_store *s, const struct put *p, struct err *e)
+static int put_rows(struct image_store *s, struct put *p, struct err *e)
 {
     int64_t repo = image_db_repo(&s->db, p->repo, true, e);
     int r = repo < 0 ? (int)repo : check_blobs(s, repo, p->m, e);
@@ -235,6 +260,10 @@ static int put_rows(struct image_store *s, const struct put *p, struct err *e)
     }
     if (r == 0) {
         r = settle_links(s, repo, p->digest, e);
+    }
+    if (r == 0) {
+        p->repo_id = repo;
+        r = count_new_tags(s, p, e);
     }
     return r < 0 ? r : hold(s, repo, p->digest, p->tags, p->tags_len, e);
 }
@@ -250,7 +279,7 @@ int image_manifest_put(struct image_store *s, const char *repo, const struct dig
     if (r < 0) {
         return r;
     }
-    load_config(s, m, &config);
+    (void)load_config(s, m, &config);
     struct put put = {
         .repo = repo,
         .digest = digest_format(d, digest),
@@ -266,7 +295,7 @@ int image_manifest_put(struct image_store *s, const char *repo, const struct dig
         r = image_db_end(&s->db, put_rows(s, &put, e), e);
     }
     if (r == 0) {
-        r = image_store_count(s, e);
+        image_store_note_tags(s, put.repo_id, tags, tags_len, put.tags_added);
     }
     pthread_mutex_unlock(&s->lock);
     image_config_release(&config);

@@ -20,6 +20,7 @@ struct store_op {
     struct err error;
     void *arg;
     struct image_ref ref;
+    bool all; /* tags */
     union {
         image_resolve_fn *resolve;
         image_text_fn *text;
@@ -131,6 +132,21 @@ int image_store_list(struct image_store *s, image_text_fn *fn, void *arg)
 {
     struct store_op *op = op_new(s, list_run, list_done, arg);
     if (op != NULL) {
+        op->fn.text = fn;
+    }
+    return op_start(s, op);
+}
+
+static void tags_run(struct store_op *op)
+{
+    op->status = image_store_tags_json(op->store, op->all, &op->text, &op->error);
+}
+
+int image_store_tags(struct image_store *s, bool all, image_text_fn *fn, void *arg)
+{
+    struct store_op *op = op_new(s, tags_run, list_done, arg);
+    if (op != NULL) {
+        op->all = all;
         op->fn.text = fn;
     }
     return op_start(s, op);

@@ -171,6 +171,21 @@ static const struct image_programs *known(const struct node *n, const struct dig
     return p != NULL ? &p->facts : NULL;
 }
 
+const struct image_programs *supply_programs_known(const struct node *n, const struct digest *d)
+{
+    return known(n, d);
+}
+
+/* Rows that wait for these facts find them by themselves; rows with earlier facts do not. */
+static void put_found(struct node *n, const struct digest *d, const struct image_programs *facts,
+                      bool own)
+{
+    if (known(n, d) != NULL) {
+        supply_told_again(n);
+    }
+    put(n, d, facts, own);
+}
+
 const struct image_programs *supply_programs_get(struct node *n, const struct digest *d)
 {
     const struct image_programs *p = known(n, d);
@@ -243,8 +258,7 @@ static void scan_foreign(struct node *n, struct image_resolved *image)
                                           .platforms = image->platforms,
                                           .platform = (uint8_t)image->platforms.n };
 
-    put(n, &image->digest, &facts, false);
-    supply_told_again(n); /* its rows say it */
+    put_found(n, &image->digest, &facts, false);
     image_resolved_free(image);
     scan_over(n);
 }
@@ -412,8 +426,7 @@ static void read_done(struct loop_work *w, int status)
     if (!n->closing) {
         struct supply_image *img = supply_find(n, &r->digest);
         if (status == 0 && r->rc == 0) {
-            put(n, &r->digest, &r->facts, true);
-            supply_told_again(n); /* its rows say it */
+            put_found(n, &r->digest, &r->facts, true);
         } else {
             scan_failed(n, &r->digest);
         }

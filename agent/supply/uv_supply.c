@@ -81,7 +81,7 @@ static void release(struct node *n)
     supply_kept_free(n);
     supply_programs_free(n);
     supply_spread_free(n);
-    mem_free(n->supply->told);
+    supply_told_free(n);
     n->supply = mem_free(n->supply);
 }
 

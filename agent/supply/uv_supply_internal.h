@@ -73,6 +73,8 @@ int supply_pull_digest(struct node *n, const char *repository, const struct dige
 /* -- uv_programs.c -- */
 int supply_programs_start(struct node *n, struct err *e);
 void supply_programs_free(struct node *n);
+/* As supply_programs_get(), without a look at the rows of other nodes. */
+const struct image_programs *supply_programs_known(const struct node *n, const struct digest *d);
 /* An image was pushed, or is here without having been looked at. */
 void supply_programs_want(struct node *n, const struct digest *d);
 /* The layers of img are there: reads their indexes on a pool thread, then supply_ready(). */
@@ -98,6 +100,7 @@ struct supply_tag {
 };
 /* Jobs keep what their tags mean now. tags: from the key to the struct supply_tag. */
 void supply_kept_look(struct node *n, const struct map *tags);
+void supply_kept_pushed(struct node *n, const struct supply_tag *tag); /* the same for one tag */
 struct supply_spread *supply_spread_new(struct node *n);
 void supply_spread_free(struct node *n);
 void supply_spread_look(struct node *n);
@@ -106,7 +109,8 @@ void supply_spread_member(struct node *n, const struct member_news *news);
 /* -- uv_told.c: this node's rows about its images -- */
 struct supply_told *supply_told_new(void);
 void supply_told_look(struct node *n);
-void supply_told_again(struct node *n); /* what is known of programs has changed */
+void supply_told_again(struct node *n); /* what its rows say of programs has changed */
+void supply_told_free(struct node *n);
 /* What image_store_list() gives, which may be long. */
 int supply_list_parse(struct str list, struct json_doc **ret, struct err *e);
 

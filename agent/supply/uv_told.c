@@ -4,12 +4,28 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { READY_MAX = 4 * 1024, TAG_MAX = 4 * 1024, AGAIN_MS = 30 * 1000 };
+enum {
+    READY_MAX = 4 * 1024,
+    TAG_MAX = 4 * 1024,
+    /* Between two looks at all tags. With more tags they are rarer, and cost the same in all. */
+    AGAIN_MS = 30 * 1000,
+    AGAIN_TAG_MS = 30,
+    ASKED_MAX = 4, /* images whose programs one look asks for */
+};
 
 struct supply_told {
     bool listing;
-    uint64_t stamp; /* of the store, when it was told last */
-    uint64_t again_ms;
+    uint64_t stamp;     /* of the store, when it was told last */
+    uint64_t again_ms;  /* the next look at all tags */
+    struct list unread; /* struct told_tag: their rows say nothing of programs yet */
+    struct map unread_keys;
+};
+
+struct told_tag {
+    struct list link;
+    struct supply_tag tag;
+    uint64_t bytes;
+    int64_t pushed_us;
 };
 
 /* Which images could start at once. */
@@ -80,8 +96,12 @@ static void rows_forget(struct node *n, const struct map *here)
             len++;
         }
     }
+    size_t removed = 0;
     for (size_t i = 0; i < len; i++) {
-        (void)table_remove(n->table, TABLE_IMAGE, str_of(gone[i]), NULL, NULL, NULL);
+        removed += table_remove(n->table, TABLE_IMAGE, str_of(gone[i]), NULL, NULL, NULL) == 0;
+    }
+    if (removed == ARRAY_LEN(gone)) {
+        supply_told_again(n); /* there may be more */
     }
 }
 
@@ -100,16 +120,99 @@ static void tags_look(struct node *n, const struct json *images)
     mem_free(tags);
 }
 
-/* Of an index what this node would unpack, when that is known. */
-static uint64_t size_of(struct node *n, const struct json *image, const struct digest *d)
+/* programs: NULL while they are not known. */
+static void row_write(struct node *n, const struct told_tag *x,
+                      const struct image_programs *programs)
 {
-    const struct supply_image *img = supply_find(n, d);
+    AUTO_BUF struct buf out = BUF_INIT(TAG_MAX);
+    /* Of an index what this node would unpack, when that is known. */
+    const struct supply_image *img = supply_find(n, &x->tag.digest);
+    struct row_tag t = { .digest = x->tag.digest,
+                         .bytes = img != NULL ? img->resolved->size : x->bytes,
+                         .pushed_us = x->pushed_us,
+                         .has_programs = programs != NULL };
+
+    if (programs != NULL) {
+        t.programs = *programs;
+    }
+    row_tag_write(&out, &t);
+    cluster_write(n, TABLE_IMAGE, str_of(x->tag.key), buf_str(&out));
+}
+
+static void unread_drop(struct supply_told *told, struct told_tag *x)
+{
+    if (x != NULL) {
+        (void)map_remove(&told->unread_keys, str_of(x->tag.key));
+        list_remove(&x->link);
+        mem_free(x);
+    }
+}
+
+static void unread_drop_all(struct supply_told *told)
+{
+    LIST_EACH_SAFE (pos, &told->unread) {
+        unread_drop(told, LIST_ITEM(pos, struct told_tag, link));
+    }
+}
+
+/* Without memory the tag waits for the next look at all tags. */
+static void unread_add(struct supply_told *told, const struct told_tag *tag)
+{
+    struct told_tag *x = mem_dup(tag, sizeof *tag);
+
+    if (x == NULL || map_add(&told->unread_keys, str_of(x->tag.key), x) != 0) {
+        mem_free(x);
+        return;
+    }
+    list_init(&x->link);
+    list_push_back(&told->unread, &x->link);
+}
+
+/* Completes the rows whose programs have become known, and asks for those of the next images. */
+static void unread_look(struct node *n)
+{
+    struct supply_told *told = n->supply->told;
+    unsigned asked = 0;
+
+    LIST_EACH_SAFE (pos, &told->unread) {
+        struct told_tag *x = LIST_ITEM(pos, struct told_tag, link);
+        const struct image_programs *programs = asked < ASKED_MAX
+                                                    ? supply_programs_get(n, &x->tag.digest)
+                                                    : supply_programs_known(n, &x->tag.digest);
+        if (programs != NULL) {
+            row_write(n, x, programs);
+            unread_drop(told, x);
+        } else if (asked++ < ASKED_MAX) {
+            supply_programs_want(n, &x->tag.digest);
+        }
+    }
+}
+
+/* One member of the store's list. pushed: jobs that name the tag have not heard of it. */
+static void tag_tell(struct node *n, const struct json *image, bool pushed)
+{
+    struct supply_told *told = n->supply->told;
+    struct told_tag x = { .pushed_us = 0 };
+    struct str text;
     int64_t bytes = 0;
 
-    if (img != NULL) {
-        return img->resolved->size;
+    if (!tag_key(image, x.tag.key) || !json_str(json_get(image, "digest"), &text) ||
+        digest_parse(text, &x.tag.digest, NULL) != 0) {
+        return;
     }
-    return json_int(json_get(image, "size_bytes"), &bytes) && bytes > 0 ? (uint64_t)bytes : 0;
+    x.bytes = json_int(json_get(image, "size_bytes"), &bytes) && bytes > 0 ? (uint64_t)bytes : 0;
+    if (json_str(json_get(image, "pushed_at"), &text)) {
+        (void)time_parse(text, &x.pushed_us);
+    }
+    if (pushed) {
+        supply_kept_pushed(n, &x.tag);
+    }
+    const struct image_programs *programs = supply_programs_get(n, &x.tag.digest);
+    unread_drop(told, map_get(&told->unread_keys, str_of(x.tag.key)));
+    if (programs == NULL) {
+        unread_add(told, &x);
+    }
+    row_write(n, &x, programs);
 }
 
 static void on_images(void *arg, int status, struct str text, const struct err *e)
@@ -127,54 +230,42 @@ static void on_images(void *arg, int status, struct str text, const struct err *
             log_warn("the cluster is not told which images are here: %s",
                      err_text(status != 0 ? e : &bad));
         }
+        n->supply->told->again_ms = loop_now_ms(n->loop) + AGAIN_MS;
         return;
     }
     const struct json *images = json_get(json_root(doc), "images");
     if (images == NULL || images->type != JSON_ARRAY) {
         return;
     }
-    tags_look(n, images);
-    JSON_EACH (i, images) {
-        AUTO_BUF struct buf out = BUF_INIT(TAG_MAX);
-        struct str digest;
-        struct str at;
-        struct row_tag t = { .pushed_us = 0 };
-        char key[TABLE_KEY_MAX + 1];
-        if (!tag_key(i, key) || !json_str(json_get(i, "digest"), &digest) ||
-            digest_parse(digest, &t.digest, NULL) != 0) {
-            continue;
-        }
-        t.bytes = size_of(n, i, &t.digest);
-        if (json_str(json_get(i, "pushed_at"), &at)) {
-            (void)time_parse(at, &t.pushed_us);
-        }
-        const struct image_programs *programs = supply_programs_get(n, &t.digest);
-        t.has_programs = programs != NULL;
-        if (programs != NULL) {
-            t.programs = *programs;
-        } else {
-            supply_programs_want(n, &t.digest);
-            n->supply->told->again_ms = 0; /* until all are looked at */
-        }
-        row_tag_write(&out, &t);
-        cluster_write(n, TABLE_IMAGE, str_of(key), buf_str(&out));
+    bool all = false;
+    (void)json_bool(json_get(json_root(doc), "all"), &all);
+    if (all) {
+        unread_drop_all(n->supply->told);
+        tags_look(n, images);
     }
+    JSON_EACH (i, images) {
+        tag_tell(n, i, !all);
+    }
+    unread_look(n);
 }
 
 static void publish_images(struct node *n)
 {
+    struct supply_told *told = n->supply->told;
     struct image_store_stats st;
     uint64_t now = loop_now_ms(n->loop);
+    bool all = now >= told->again_ms;
 
     image_store_stats(n->images, &st);
-    uint64_t stamp = st.images * 31 + st.blobs * 7 + st.bytes + st.uploads_bytes_total;
-    if (n->supply->told->listing ||
-        (stamp == n->supply->told->stamp && now < n->supply->told->again_ms)) {
+    uint64_t stamp = st.images * 31 + st.blobs * 7 + st.bytes + st.tag_changes_total;
+    if (told->listing || (stamp == told->stamp && !all)) {
         return;
     }
-    n->supply->told->stamp = stamp;
-    n->supply->told->again_ms = now + AGAIN_MS;
-    n->supply->told->listing = image_store_list(n->images, on_images, n) == 0;
+    told->stamp = stamp;
+    if (all) {
+        told->again_ms = now + AGAIN_MS + st.images * AGAIN_TAG_MS;
+    }
+    told->listing = image_store_tags(n->images, all, on_images, n) == 0;
 }
 
 uint64_t supply_stamp(const struct node *n)
@@ -184,7 +275,18 @@ uint64_t supply_stamp(const struct node *n)
 
 struct supply_told *supply_told_new(void)
 {
-    return base_new(sizeof(struct supply_told), "what is told of images");
+    struct supply_told *told = base_new(sizeof *told, "what is told of images");
+
+    list_init(&told->unread);
+    map_init(&told->unread_keys, SIZE_MAX, sys_random_u64(), sys_random_u64());
+    return told;
+}
+
+void supply_told_free(struct node *n)
+{
+    unread_drop_all(n->supply->told);
+    map_release(&n->supply->told->unread_keys);
+    n->supply->told = mem_free(n->supply->told);
 }
 
 void supply_told_again(struct node *n)
@@ -195,6 +297,7 @@ void supply_told_again(struct node *n)
 void supply_told_look(struct node *n)
 {
     publish_ready(n);
+    unread_look(n);
     publish_images(n);
 }
 

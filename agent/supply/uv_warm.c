@@ -7,16 +7,20 @@
 #include "agent/supply/uv_supply_internal.h"
 #include "common/log.h"
 #include "common/mem.h"
+#include "common/sys/sys.h"
 
-enum { WARM_MAX = 10000 };
+enum { WARM_MAX = 10000, TAG_LISTS = 512 };
 
 struct supply_kept {
     struct list jobs; /* struct kept */
     size_t len;
+    struct map by_job;             /* those that are not gone */
+    struct list by_tag[TAG_LISTS]; /* those that name a tag, by its hash */
 };
 
 struct kept {
     struct list link;
+    struct list tag_link;
     struct node *node;
     char *job;
     char *image;
@@ -36,7 +40,11 @@ static void warm_unpin(struct kept *w)
 
 static void warm_free(struct kept *w)
 {
+    if (!w->gone) {
+        (void)map_remove(&w->node->supply->kept->by_job, str_of(w->job));
+    }
     list_remove(&w->link);
+    list_remove(&w->tag_link);
     w->node->supply->kept->len--;
     mem_free(w->job);
     mem_free(w->image);
@@ -83,13 +91,21 @@ static void warm_ask(struct kept *w)
 
 static struct kept *warm_find(struct node *n, const char *job)
 {
-    LIST_EACH (pos, &n->supply->kept->jobs) {
-        struct kept *w = LIST_ITEM(pos, struct kept, link);
-        if (!w->gone && strcmp(w->job, job) == 0) {
-            return w;
-        }
-    }
-    return NULL;
+    return map_get(&n->supply->kept->by_job, str_of(job));
+}
+
+/* "repository:tag". False: the job names its image by digest. */
+static bool tag_of(const struct kept *w, char dst[IMAGE_REF_CAP])
+{
+    struct image_ref ref;
+
+    return image_ref_parse(str_of(w->image), &ref, NULL) == 0 && ref.digest.algo == DIGEST_NONE &&
+           snprintf(dst, IMAGE_REF_CAP, "%s:%s", ref.repository, ref.tag) > 0;
+}
+
+static struct list *tag_list(struct supply_kept *k, const char *key)
+{
+    return &k->by_tag[map_hash(k->by_job.k0, k->by_job.k1, key, strlen(key)) % TAG_LISTS];
 }
 
 static struct kept *warm_add(struct node *n, const char *job)
@@ -100,7 +116,12 @@ static struct kept *warm_add(struct node *n, const char *job)
         mem_free(w);
         return NULL;
     }
+    if (map_add(&n->supply->kept->by_job, str_of(w->job), w) != 0) {
+        mem_free(w->job);
+        return mem_free(w);
+    }
     w->node = n;
+    list_init(&w->tag_link);
     list_push_back(&n->supply->kept->jobs, &w->link);
     n->supply->kept->len++;
     return w;
@@ -110,6 +131,7 @@ static void keep(struct node *n, const struct job *job)
 {
     struct kept *w = warm_find(n, job->name);
     char *image = mem_strdup(job->image);
+    char key[IMAGE_REF_CAP];
 
     if (w == NULL && image != NULL) {
         w = warm_add(n, job->name);
@@ -120,6 +142,10 @@ static void keep(struct node *n, const struct job *job)
     }
     mem_free(w->image);
     w->image = image;
+    list_remove(&w->tag_link);
+    if (tag_of(w, key)) {
+        list_push_back(tag_list(n->supply->kept, key), &w->tag_link);
+    }
     warm_ask(w);
 }
 
@@ -143,6 +169,7 @@ void supply_kept_job_gone(struct node *n, const char *job)
 
     if (w != NULL) {
         warm_unpin(w);
+        (void)map_remove(&n->supply->kept->by_job, str_of(w->job));
         w->gone = true;
         if (!w->asking) {
             warm_free(w);
@@ -177,16 +204,31 @@ void supply_kept_look(struct node *n, const struct map *tags)
 {
     LIST_EACH (pos, &n->supply->kept->jobs) {
         struct kept *w = LIST_ITEM(pos, struct kept, link);
-        struct image_ref ref;
         char key[IMAGE_REF_CAP];
-        if (w->gone || w->asking || image_ref_parse(str_of(w->image), &ref, NULL) != 0 ||
-            ref.digest.algo != DIGEST_NONE) {
+        if (w->gone || w->asking || !tag_of(w, key)) {
             continue;
         }
-        (void)snprintf(key, sizeof key, "%s:%s", ref.repository, ref.tag);
         const struct supply_tag *tag = map_get(tags, str_of(key));
         if (tag == NULL) {
             warm_unpin(w);
+        } else {
+            warm_pin(w, &tag->digest);
+        }
+    }
+}
+
+void supply_kept_pushed(struct node *n, const struct supply_tag *tag)
+{
+    struct list *jobs = tag_list(n->supply->kept, tag->key);
+
+    LIST_EACH (pos, jobs) {
+        struct kept *w = LIST_ITEM(pos, struct kept, tag_link);
+        char key[IMAGE_REF_CAP];
+        if (w->gone || !tag_of(w, key) || strcmp(key, tag->key) != 0) {
+            continue;
+        }
+        if (w->asking) {
+            w->again = true; /* the answer may be from before the push */
         } else {
             warm_pin(w, &tag->digest);
         }
@@ -198,6 +240,10 @@ struct supply_kept *supply_kept_new(void)
     struct supply_kept *k = base_new(sizeof *k, "the images of jobs");
 
     list_init(&k->jobs);
+    map_init(&k->by_job, WARM_MAX, sys_random_u64(), sys_random_u64());
+    for (size_t i = 0; i < TAG_LISTS; i++) {
+        list_init(&k->by_tag[i]);
+    }
     return k;
 }
 
@@ -209,5 +255,6 @@ void supply_kept_free(struct node *n)
     while (!list_empty(&k->jobs)) {
         warm_free(LIST_ITEM(k->jobs.next, struct kept, link));
     }
+    map_release(&k->by_job);
     n->supply->kept = mem_free(k);
 }

@@ -353,7 +353,9 @@ def test_many_layers(box):
     assert runs(box, layers, "ls / | grep -c '^f'", timeout=180) == "126\n"
     more = [layer(entry("file", f"f{i}", str(i))) for i in range(500)]
     name = f"hostile/x{next(NUMBER)}:1"
-    lab_image.push(box, name, more)
-    p = box.cli("submit", name, "--wait", check=False)
-    assert p.returncode == 125 and b"127" in p.stderr, p.stderr
+    with pytest.raises(AssertionError, match="500 layers; an image runs with 127 at most"):
+        lab_image.push(box, name, more)
+    untagged = name[:-2] + "@" + lab_image.push(box, name[:-1], more)
+    p = box.cli("submit", untagged, "--wait", check=False)
+    assert p.returncode == 125 and b"127" in p.stderr and p.stderr.count(b"image '") == 1, p.stderr
     healthy(box)
