@@ -90,11 +90,13 @@ static int take(struct restore *r, const struct backup_entry *entry, struct err 
         }
         left -= n;
     }
-    if (rc == 0 && fd >= 0 && fsync(fd) != 0) {
+    /* Keys may be on another disk. All other files become durable together, in unpack(). */
+    bool key = strncmp(entry->name, "keys/", 5) == 0;
+    if (rc == 0 && key && fd >= 0 && fsync(fd) != 0) {
         rc = err_set(e, -errno, "write '%s'", entry->name);
     }
     r->entries++;
-    r->keys_seen += strncmp(entry->name, "keys/", 5) == 0 ? 1 : 0;
+    r->keys_seen += key ? 1 : 0;
     return rc;
 }
 
@@ -223,8 +225,10 @@ static int unpack(struct restore *r, struct err *e)
     }
     r->dir = rc == 0 ? sys_open_dir(AT_FDCWD, part, false) : -1;
     rc = rc == 0 ? pass(r, e) : rc;
-    if (rc == 0 &&
-        (sys_fsync_dir(r->dir) != 0 || (disk ? move_up(r->dir, data) : rename(part, data)) != 0)) {
+    if (rc == 0 && syncfs(r->dir) != 0) {
+        rc = err_set(e, -errno, "write '%s'", part);
+    }
+    if (rc == 0 && (disk ? move_up(r->dir, data) : rename(part, data)) != 0) {
         rc = err_set(e, -errno, "name it '%s'", data);
     }
     if ((rc != 0 || disk) && r->dir >= 0) {
