@@ -19,7 +19,7 @@
 #   make check-arm64                   the same for arm64, and a cluster of both architectures
 #   make check-all                     check and the checks that take long
 #   make bench-triggers [QUICK=1]     schedules, web hooks, messages: what they cost a node
-#   make bench-scale [QUICK=1]        starts, lists and status with a million runs in the history
+#   make bench-scale [QUICK=1]        costs at a size and at ten times it; a million runs in the history
 #   make bench-workers [QUICK=1]      handlers in workers and as plain runs, beside podman
 #   make bench-cluster                membership, beside memberlist
 #   make bench-isolation              what a job can reach, beside docker, podman, runc, bwrap

@@ -108,6 +108,7 @@ struct json_parser {
     size_t n;
     size_t depth;
     size_t depth_max;
+    size_t nodes_max;
     size_t nodes_left;
     bool big_numbers;
     bool keep_numbers;
@@ -198,7 +199,7 @@ static bool doc_str(struct json_parser *p, const unsigned char *s, size_t n, str
 static struct json *json_add(struct json_parser *p, enum json_type type)
 {
     if (p->nodes_left == 0) {
-        json_refuse(p, -E2BIG, "too many values");
+        json_refuse(p, -E2BIG, "too many values (at most %zu)", p->nodes_max);
         return NULL;
     }
     struct json *node = doc_alloc(p->doc, sizeof *node, alignof(struct json));
@@ -530,7 +531,7 @@ int json_parse(const void *text, size_t n, const struct json_limits *limits,
     p->text = all.p;
     p->n = all.n;
     p->depth_max = depth_max;
-    p->nodes_left = nodes_max;
+    p->nodes_max = p->nodes_left = nodes_max;
     p->big_numbers = limits != NULL && limits->big_numbers;
     p->keep_numbers = limits != NULL && limits->keep_numbers;
     list_init(&p->blocks);

@@ -148,6 +148,19 @@ void api_merge_newest(struct buf *out, const char *key, const struct api_part *p
     json_w_end(&w);
 }
 
+/* ---- cancelling ---- */
+
+void api_merge_cancelled(struct buf *out, const struct api_part *parts, size_t n)
+{
+    struct json_w w;
+
+    json_w_init(&w, out, false);
+    json_w_obj(&w);
+    object_write(&w, "cancelled", parts, n);
+    partial_write(&w, parts, n);
+    json_w_end(&w);
+}
+
 /* ---- nodes ---- */
 
 static void missing_write(struct json_w *w, const struct api_part *p)
@@ -209,7 +222,7 @@ void api_merge_all(struct buf *out, const char *key, const struct api_part *part
 /* ---- status ---- */
 
 /* An object whose numbers are those of all rows added up; of other members the first that is not
- * null, of times the last. */
+ * null, of times the last. Every node has every document: of revisions and jobs, the highest. */
 static void sums_write(struct json_w *w, const struct json *const *rows, size_t n)
 {
     json_w_obj(w);
@@ -218,7 +231,8 @@ static void sums_write(struct json_w *w, const struct json *const *rows, size_t 
         if (str_copy(key, sizeof(key), m->key) != 0) {
             continue;
         }
-        bool number = m->type == JSON_INT && strcmp(key, "revision") != 0;
+        bool number =
+            m->type == JSON_INT && strcmp(key, "revision") != 0 && strcmp(key, "jobs") != 0;
         const struct json *value = m;
         int64_t sum = 0;
         for (size_t i = 0; i < n; i++) {

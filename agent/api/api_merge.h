@@ -30,6 +30,8 @@ void api_merge_runs(struct buf *out, const struct api_part *parts, size_t n, siz
 /* GET /v1/callbacks, /v1/deliveries: likewise, of the array `key`; "more" instead of a cursor. */
 void api_merge_newest(struct buf *out, const char *key, const struct api_part *parts, size_t n,
                       size_t limit);
+/* POST /v1/jobs/{job}/cancel: the numbers of "cancelled", added up. */
+void api_merge_cancelled(struct buf *out, const struct api_part *parts, size_t n);
 /* GET /v1/nodes: the arrays one after the other, by name. */
 void api_merge_nodes(struct buf *out, const struct api_part *parts, size_t n);
 /* GET /v1/workers, /v1/caches, and what deleting caches answers: the arrays `key`, one after the

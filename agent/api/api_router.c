@@ -84,6 +84,8 @@ const struct api_route api_routes[] = {
       "Hold a job's queue: its runs are taken in and wait" },
     { "POST", "/v1/jobs/{job}/resume", API_JOB_RESUME, TOKEN_APPLY, API_REACH_JOB,
       "Let a held queue go on" },
+    { "POST", "/v1/jobs/{job}/cancel", API_JOB_CANCEL, TOKEN_SUBMIT, API_REACH_JOB,
+      "Cancel all runs and batches of a job on all nodes" },
     { "POST", "/v1/jobs/{job}/check", API_JOB_CHECK, TOKEN_APPLY, API_REACH_JOB,
       "Would this document be taken? Nothing is changed" },
     { "GET", "/v1/profiles", API_PROFILE_LIST, TOKEN_READ, API_REACH_ALL,

@@ -58,6 +58,7 @@ static api_op_fn *const ops[] = {
     [API_JOB_LACKS] = api_job_lacks,
     [API_JOB_PAUSE] = api_job_pause,
     [API_JOB_RESUME] = api_job_resume,
+    [API_JOB_CANCEL] = api_job_cancel,
     [API_JOB_CHECK] = api_job_check,
     [API_PROFILE_LIST] = api_profile_list,
     [API_PROFILE_GET] = api_profile_get,
@@ -275,7 +276,8 @@ bool api_param_second(struct api_call *c, char *dst, size_t cap)
     size_t n = 0;
     dst[0] = '\0';
     if (c->second.n != 0 && http1_unescape(c->second, dst, cap, &n) != 0) {
-        api_fail(c, 400, "bad_request", "the path is not valid");
+        api_fail(c, 400, "bad_request",
+                 "the path is not valid: a bad escape, or a name of more than %zu bytes", cap - 1);
         return false;
     }
     return true;
@@ -434,7 +436,10 @@ static void call_dispatch(struct api_call *c, enum api_found found, const struct
             api_fail(c, 405, "method_not_allowed", "allowed here: %s", m->allow);
         }
     } else if (found == API_BAD_PATH) {
-        api_fail(c, 400, "bad_request", "the path is not valid");
+        api_fail(c, 400, "bad_request",
+                 "the path is not valid: a bad escape, a segment that is empty, '.' or '..', "
+                 "or a name of more than %d bytes (a job's has %d at most)",
+                 API_PARAM_CAP - 1, STR_NAME_MAX);
     } else {
         api_fail(c, 404, "not_found", "no such path; GET /openapi.json lists what there is");
     }

@@ -13,8 +13,9 @@
 #include "common/loop/http_client.h"
 #include "common/mem.h"
 
-/* Counting may take a member a look at all its runs. A change is worth that wait, too. */
-enum { ASK_MS = 900, COUNT_MS = 5000, PART_MAX = 4 * 1024 * 1024 };
+/* Counting may take a member a look at all its runs. A change is worth that wait, too.
+ * Cancelling writes every run of a queue. */
+enum { ASK_MS = 900, COUNT_MS = 5000, CANCEL_MS = 60000, PART_MAX = 4 * 1024 * 1024 };
 
 struct part {
     struct scatter *scatter;
@@ -122,7 +123,10 @@ static void part_ask(struct part *p)
     peer_identify(c->api->node, p->up);
     bool counts = false;
     (void)api_query_flag(c->head->query, "counts", &counts, NULL);
-    http_call_deadline(p->up, counts || strcmp(c->route->method, "GET") != 0 ? COUNT_MS : ASK_MS);
+    const bool slow = counts || strcmp(c->route->method, "GET") != 0;
+    http_call_deadline(p->up, c->route->op == API_JOB_CANCEL ? CANCEL_MS
+                              : slow                         ? COUNT_MS
+                                                             : ASK_MS);
     http_call_send(p->up);
     s->left++;
 }
@@ -346,6 +350,40 @@ void api_runs_send(struct api_call *c, struct buf *own, size_t limit)
     } else {
         scatter_begin(c, buf_str(own), limit, runs_merge);
         buf_release(own);
+    }
+}
+
+/* ---- all runs of a job are cancelled ---- */
+
+static void cancelled_merge(struct buf *out, const struct scatter *s, const struct api_part *parts)
+{
+    api_merge_cancelled(out, parts, s->n);
+}
+
+static void cancelled_came(void *arg, const struct answer_error *error, struct str text)
+{
+    struct api_call *c = arg;
+    if (error != NULL || api_is_hop(c)) {
+        api_answer_text(c, error, text);
+    } else {
+        scatter_begin(c, text, 0, cancelled_merge);
+    }
+}
+
+void api_job_cancel(struct api_call *c)
+{
+    static const char *const names[] = { "state", NULL };
+    char state[32];
+    if (!api_query_known(c, names) || !api_query_text(c, "state", "a state", state, sizeof state)) {
+        return;
+    }
+    const bool only_queued = strcmp(state, "queued") == 0;
+    if (!str_is_name(str_of(c->param))) {
+        api_fail(c, 400, "bad_name", "no job can have the name '%.64s'", c->param);
+    } else if (!only_queued && c->head->query.n != 0) {
+        api_fail(c, 400, "bad_request", "query parameter 'state' takes only 'queued'");
+    } else {
+        runs_cancel_job(c->api->node, str_of(c->param), only_queued, cancelled_came, c);
     }
 }
 

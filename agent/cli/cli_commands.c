@@ -233,13 +233,13 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                       .groups = TABLE,
                       EXAMPLES(history_examples) },
     [CLI_CANCEL] = { .name = "cancel",
-                     .usage = "RUN ...",
+                     .usage = "RUN ... | --all -j JOB",
                      .summary = "stop runs",
                      .text =
                          "A waiting run is cancelled at once; a running one gets its stop signal, "
                          "then SIGKILL after its grace time.",
+                     OPTIONS(cancel_options),
                      .groups = LISTING,
-                     .args_min = 1,
                      .args_max = CLI_POS_MAX,
                      .words = CLI_WORD_RUN,
                      EXAMPLES(cancel_examples) },

@@ -268,6 +268,7 @@ struct cli_view {
     bool colour;
     size_t width;   /* of the terminal; 0: no limit */
     int64_t now_us; /* wall clock, for ages */
+    size_t *widths; /* a table in pages: its columns so far, which never shrink; else NULL */
 };
 
 /* "table", "json", "yaml", "name". Views write JSON for "yaml", and *ret_yaml says that it is to be

@@ -108,7 +108,8 @@ static const struct cli_example runs_examples[] = {
     { "agent runs", "the newest 20" },
     { "agent runs -s failed,timed_out,lost -n 0", "all that went wrong" },
     { "agent runs --on b --since 1h --reason oom --count", "how many were out of memory there" },
-    { "agent runs -q -n 0 -s queued -j encrypt | xargs agent cancel", "cancel what waits" },
+    { "agent runs -q -n 0 -s queued --until 1h | xargs agent cancel",
+      "cancel what waits too long" },
 };
 
 static const struct cli_option failed_options[] = {
@@ -220,8 +221,14 @@ static const struct cli_example pause_examples[] = {
 static const struct cli_example resume_examples[] = {
     { "agent resume resize", "what waits begins now" },
 };
+static const struct cli_option cancel_options[] = {
+    { "all", 0, NULL, false, "all runs and batches of a job, on all nodes" },
+    { "job", 'j', "JOB", false, "--all: this job's" },
+    { "state", 's', "STATE", false, "--all: 'queued' lets what has begun go on" },
+};
 static const struct cli_example cancel_examples[] = {
     { "agent cancel 7QK2", "stop signal, then SIGKILL after the job's grace time" },
+    { "agent cancel --all -j encrypt -s queued", "cancel what waits" },
 };
 static const struct cli_example retry_examples[] = {
     { "agent retry 7QK2", "run it again with the same payload" },

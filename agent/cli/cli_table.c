@@ -145,6 +145,10 @@ int cli_table_render(const struct cli_table *t, const struct cli_view *v)
         size_t *w = &columns[i % t->columns].width;
         *w = cell.width > *w ? cell.width : *w;
     }
+    for (size_t c = 0; v->widths != NULL && c < t->columns; c++) {
+        v->widths[c] = columns[c].width > v->widths[c] ? columns[c].width : v->widths[c];
+        columns[c].width = v->widths[c];
+    }
     size_t last = fit(columns, t->columns, v->width);
     for (size_t c = 0; v->heads && c < t->columns; c++) {
         if (!columns[c].out) {

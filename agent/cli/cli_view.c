@@ -975,6 +975,14 @@ void cli_view_status(struct cli_view *v, const struct json *status)
         headline(v, "Jobs");
         status_jobs(v, jobs);
     }
+    const double documents = cli_json_num(json_get(status, "store"), "jobs");
+    double shown = 0;
+    JSON_EACH (job, jobs) {
+        shown += cli_json_num(job, "revision") > 0 ? 1 : 0;
+    }
+    if (shown > 0 && shown < documents) {
+        (void)buf_addf(v->out, "... %.0f of %.0f jobs: 'agent jobs' lists all\n", shown, documents);
+    }
     const struct json *failures = members_of(status, "failures");
     if (failures->count > 0) {
         headline(v, "Last failures");

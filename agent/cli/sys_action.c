@@ -41,8 +41,68 @@ static int each_run(struct cli_ctx *ctx, const char *verb)
     return cli_print(ctx, code);
 }
 
+static void cancelled_print(struct cli_ctx *ctx, const char *job, double runs, double batches)
+{
+    (void)buf_adds(&ctx->out, "job/");
+    cli_text_safe(&ctx->out, str_of(job));
+    (void)buf_addf(&ctx->out, ": %.0f run%s", runs, runs == 1 ? "" : "s");
+    if (batches > 0) {
+        (void)buf_addf(&ctx->out, " and %.0f batch%s", batches, batches == 1 ? "" : "es");
+    }
+    (void)buf_adds(&ctx->out, " cancelled\n");
+}
+
+static int cancel_all(struct cli_ctx *ctx, const char *job)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_BUF struct buf silent = BUF_INIT(4096);
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct err e;
+    int status = 0;
+
+    cli_target(&target, "/v1/jobs/", str_of(job), "/cancel");
+    cli_target_option(ctx, &target, "state");
+    if (cli_call(ctx, "POST", buf_cstr(&target), STR(""), &doc, &status, &e) != 0) {
+        return cli_fail(CLI_EXIT_FAILED, "%s",
+                        status == 404 ? "this node's release cannot cancel all runs of a job"
+                                      : e.text);
+    }
+    const struct json *cancelled = json_get(json_root(doc), "cancelled");
+    const double runs = cli_json_num(cancelled, "runs");
+    const double batches = cli_json_num(cancelled, "batches");
+    /* A deleted job may have had runs; without any, the name may be misspelt. */
+    buf_reset(&target);
+    cli_target(&target, "/v1/jobs/", str_of(job), "");
+    if (runs + batches == 0 &&
+        cli_call(ctx, "GET", buf_cstr(&target), STR(""), NULL, &status, &e) != 0 && status == 404) {
+        return cli_fail(CLI_EXIT_FAILED, "there is no job '%s'", job);
+    }
+    if (ctx->view.format == CLI_FORMAT_JSON) {
+        cli_view_json(&ctx->view, json_root(doc));
+    } else if (ctx->view.format == CLI_FORMAT_TABLE) {
+        cancelled_print(ctx, job, runs, batches);
+    }
+    int code = cli_print(ctx, CLI_EXIT_OK);
+    cli_silent_nodes(&silent, json_root(doc));
+    return silent.len == 0 ? code
+                           : cli_fail(CLI_EXIT_FAILED,
+                                      "runs of %s may go on: no answer came, or the release is an "
+                                      "earlier one; 'agent runs -j %s' shows them",
+                                      buf_cstr(&silent), job);
+}
+
 int cli_cmd_cancel(struct cli_ctx *ctx)
 {
+    const struct cli_args *a = &ctx->args;
+    const char *job = cli_args_value(a, "job");
+    const bool all = cli_args_has(a, "all");
+
+    if (all && job != NULL && job[0] != '\0' && a->pos_len == 0) {
+        return cancel_all(ctx, job);
+    }
+    if (all || job != NULL || cli_args_has(a, "state") || a->pos_len == 0) {
+        return cli_fail(CLI_EXIT_USAGE, "agent cancel takes RUN ..., or --all -j JOB");
+    }
     return each_run(ctx, "cancel");
 }
 

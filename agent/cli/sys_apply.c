@@ -80,12 +80,14 @@ static int add(struct apply *a, const char *file, const struct json *document, s
 static int parse(const struct buf *text, struct str value, struct json_doc **ret, struct err *e)
 {
     struct json_doc *none = NULL;
-    int rc = json_parse(value.p, value.n, NULL, ret, e);
+    /* An array of documents may fill the file; a node has the limit for each of them. */
+    const struct json_limits limits = { .nodes_max = DOCUMENTS_MAX / 16 };
+    int rc = json_parse(value.p, value.n, &limits, ret, e);
     if (rc == -EINVAL) {
         for (char *p = text->data; p < value.p; p++) {
             *p = *p == '\n' ? '\n' : ' ';
         }
-        (void)json_parse(text->data, (size_t)(value.p - text->data) + value.n, NULL, &none, e);
+        (void)json_parse(text->data, (size_t)(value.p - text->data) + value.n, &limits, &none, e);
         none = json_free(none);
     }
     return rc;

@@ -15,7 +15,8 @@ static int list(struct cli_ctx *ctx)
         (void)buf_adds(&target, strchr(buf_cstr(&target), '?') == NULL ? "?" : "&");
         (void)buf_adds(&target, "limit=1000");
     }
-    return cli_show(ctx, buf_cstr(&target), cli_view_callbacks);
+    return cli_show_list(ctx, buf_cstr(&target), cli_view_callbacks,
+                         "--job and --state choose among them");
 }
 
 static int retry(struct cli_ctx *ctx, const char *id)

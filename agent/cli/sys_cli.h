@@ -232,6 +232,26 @@ int cli_chain(struct cli_ctx *ctx, const struct json *run, struct json_doc **ret
 /* Unpacks the tar file at that target into dir (sys_unpack.c). Returns the exit code. */
 int cli_unpack(struct cli_ctx *ctx, const char *target, const char *dir);
 
+/* ---- long lists (sys_pages.c) ---- */
+
+struct cli_pages {
+    const char *target; /* "/v1/runs?job=x" */
+    const char *key;    /* "runs" */
+    uint64_t limit;     /* 0: all */
+    void (*view)(struct cli_view *v, const struct json *list);
+};
+typedef int cli_page_fn(struct cli_ctx *ctx, const struct json *root, void *arg, struct err *e);
+/* Gives fn each page; only the first may be empty. 0: that was all; 1: there is more than the
+ * limit; -Exxx, also fn's. */
+int cli_each_page(struct cli_ctx *ctx, const struct cli_pages *p, cli_page_fn *fn, void *arg,
+                  struct err *e);
+/* Both return the exit code. When they cut a list and the user has named no limit, they say so on
+ * stderr. cli_show_list() is cli_show() for an answer with "more"; advice: how to see the rest. */
+int cli_show_pages(struct cli_ctx *ctx, const struct cli_pages *p);
+int cli_show_list(struct cli_ctx *ctx, const char *target,
+                  void (*view)(struct cli_view *v, const struct json *root), const char *advice);
+void cli_warn_of_partial(const struct json *root);
+
 /* ---- commands; each returns the exit code ---- */
 
 int cli_cmd_status(struct cli_ctx *ctx);

@@ -104,7 +104,8 @@ static int list(struct cli_ctx *ctx, const char *hook)
     if (rest.n != 0) {
         cli_target(&target, "&hook=", rest, "");
     }
-    return cli_show(ctx, buf_cstr(&target), cli_view_deliveries);
+    return cli_show_list(ctx, buf_cstr(&target), cli_view_deliveries,
+                         "--limit shows up to 1000, JOB/HOOK chooses among them");
 }
 
 static int redeliver(struct cli_ctx *ctx, const char *id)

@@ -12,7 +12,8 @@ int cli_cmd_profile(struct cli_ctx *ctx)
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
 
     if (ctx->args.pos_len == 0) {
-        return cli_show(ctx, "/v1/profiles", cli_view_profiles);
+        return cli_show_list(ctx, "/v1/profiles", cli_view_profiles,
+                             "'agent profile JOB' shows any job");
     }
     (void)buf_adds(&target, "/v1/profiles/");
     cli_escape_url(&target, str_of(ctx->args.pos[0]), true);
@@ -82,6 +83,9 @@ static int top_once(struct cli_ctx *ctx, struct err *e)
     }
     rc = cli_table_render(&t, &ctx->view);
     cli_table_release(&t);
+    if (!cli_json_null(json_root(runs), "next")) {
+        (void)buf_adds(&ctx->out, "... and more: 'agent runs -s running -n 0' lists all\n");
+    }
     return rc;
 }
 

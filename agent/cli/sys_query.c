@@ -9,7 +9,7 @@
 #include "common/insist.h"
 #include "common/sys/sys.h"
 
-enum { PAGE = 1000, RUNS_DEFAULT = 20 };
+enum { RUNS_DEFAULT = 20 };
 
 /* The page again and again, in place on a terminal: until the user has seen enough (q, Ctrl-C). A
  * node that does not answer for a while is asked again. */
@@ -62,106 +62,6 @@ int cli_cmd_members(struct cli_ctx *ctx)
 
 /* ---- lists that come in pages ---- */
 
-struct pages {
-    const char *target; /* "/v1/runs?job=x" */
-    const char *key;    /* "runs" */
-    uint64_t limit;     /* 0: all */
-    void (*view)(struct cli_view *v, const struct json *list);
-};
-
-/* Appends the members of one page to a list that is being written. Sets *ret_len. */
-static void copy_members(struct json_w *w, const struct json *root, const char *key,
-                         size_t *ret_len)
-{
-    const struct json *list = json_get(root, key);
-    *ret_len = 0;
-    if (list == NULL || list->type != JSON_ARRAY) {
-        return;
-    }
-    JSON_EACH (item, list) {
-        json_w_value(w, item);
-        (*ret_len)++;
-    }
-}
-
-/* A list that may lack runs says so. */
-static void warn_of_partial(const struct json *root)
-{
-    AUTO_BUF struct buf names = BUF_INIT(1024);
-    struct str name;
-    for (size_t i = 0; json_str(json_at(json_get(root, "partial"), i), &name); i++) {
-        (void)buf_adds(&names, i > 0 ? ", " : "");
-        cli_text_safe(&names, name);
-    }
-    if (names.len != 0) {
-        (void)cli_fail(0, "warning: runs of %s may be missing%s", buf_cstr(&names),
-                       cli_json_null(root, "left_out") ? ""
-                                                       : ": an earlier release cannot filter so");
-    }
-}
-
-/* All pages as one document: {"runs": […]}. */
-static int gather(struct cli_ctx *ctx, const struct pages *p, struct buf *out, struct err *e)
-{
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-    AUTO_BUF struct buf after = BUF_INIT(CLI_TARGET_MAX);
-    struct json_w w;
-    uint64_t have = 0;
-    int rc = 0;
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
-    json_kv_arr(&w, p->key);
-    while (rc == 0) {
-        uint64_t want = p->limit == 0 || p->limit - have > PAGE ? PAGE : p->limit - have;
-        AUTO_JSON struct json_doc *doc = NULL;
-        buf_reset(&target);
-        (void)buf_addf(&target, "%s%climit=%llu", p->target,
-                       strchr(p->target, '?') == NULL ? '?' : '&', (unsigned long long)want);
-        if (after.len > 0) {
-            (void)buf_addf(&target, "&after=%s", buf_cstr(&after));
-        }
-        rc = cli_get(ctx, buf_cstr(&target), &doc, e);
-        if (rc != 0) {
-            return rc;
-        }
-        if (have == 0) {
-            warn_of_partial(json_root(doc));
-        }
-        size_t got = 0;
-        copy_members(&w, json_root(doc), p->key, &got);
-        have += got;
-        struct str next = cli_json_str(json_root(doc), "next");
-        if (next.n == 0 || got == 0 || (p->limit != 0 && have >= p->limit)) {
-            break;
-        }
-        buf_reset(&after);
-        cli_escape_url(&after, next, false);
-    }
-    json_w_end(&w);
-    json_w_end(&w);
-    if (rc == 0 && buf_error(out) != 0) {
-        rc = err_say(e, buf_error(out), "the list is too long");
-    }
-    return rc;
-}
-
-static int show_pages(struct cli_ctx *ctx, const struct pages *p)
-{
-    struct err e;
-    AUTO_BUF struct buf all = BUF_INIT(8ULL * CLI_ANSWER_MAX);
-    AUTO_JSON struct json_doc *doc = NULL;
-    const struct json_limits limits = { .depth_max = 64, .nodes_max = 64 * 1024 * 1024 };
-    int rc = gather(ctx, p, &all, &e);
-    if (rc == 0) {
-        rc = json_parse(buf_cstr(&all), all.len, &limits, &doc, &e);
-    }
-    if (rc != 0) {
-        return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
-    }
-    p->view(&ctx->view, json_root(doc));
-    return cli_print(ctx, CLI_EXIT_OK);
-}
-
 static int limit_of(const struct cli_ctx *ctx, uint64_t standard, uint64_t *ret)
 {
     const char *given = cli_args_value(&ctx->args, "limit");
@@ -175,12 +75,12 @@ static int limit_of(const struct cli_ctx *ctx, uint64_t standard, uint64_t *ret)
 int cli_cmd_table(struct cli_ctx *ctx)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-    struct pages p = { .key = "rows", .view = cli_view_table };
+    struct cli_pages p = { .key = "rows", .view = cli_view_table };
     int rc = limit_of(ctx, 0, &p.limit);
     (void)buf_adds(&target, "/v1/table");
     cli_target_option(ctx, &target, "type");
     p.target = buf_cstr(&target);
-    return rc != 0 ? rc : show_pages(ctx, &p);
+    return rc != 0 ? rc : cli_show_pages(ctx, &p);
 }
 
 /* An option that names a run, as a parameter with its whole id. */
@@ -199,7 +99,7 @@ static int target_run(struct cli_ctx *ctx, struct buf *target, const char *optio
 
 static void view_counts(struct cli_view *v, const struct json *root)
 {
-    warn_of_partial(root);
+    cli_warn_of_partial(root);
     cli_view_counts(v, json_get(root, "counts"));
 }
 
@@ -208,7 +108,7 @@ int cli_cmd_runs(struct cli_ctx *ctx)
     static const char *const filters[] = { "job",   "state", "trigger", "reason",
                                            "since", "until", "id" };
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-    struct pages p = { .key = "runs", .view = cli_view_runs };
+    struct cli_pages p = { .key = "runs", .view = cli_view_runs };
     const char *label;
     struct err e;
     int rc = limit_of(ctx, RUNS_DEFAULT, &p.limit);
@@ -232,7 +132,7 @@ int cli_cmd_runs(struct cli_ctx *ctx)
         return cli_show(ctx, buf_cstr(&target), view_counts);
     }
     p.target = buf_cstr(&target);
-    return show_pages(ctx, &p);
+    return cli_show_pages(ctx, &p);
 }
 
 int cli_cmd_batches(struct cli_ctx *ctx)
@@ -243,16 +143,17 @@ int cli_cmd_batches(struct cli_ctx *ctx)
     cli_target_option(ctx, &target, "job");
     cli_target_option(ctx, &target, "state");
     cli_target_option(ctx, &target, "limit");
-    return cli_show(ctx, buf_cstr(&target), cli_view_batches);
+    return cli_show_list(ctx, buf_cstr(&target), cli_view_batches,
+                         "-n shows up to 1000, -j and -s choose among them");
 }
 
 /* ---- what failed for good ---- */
 
-static void failed_pages(const struct cli_ctx *ctx, struct buf *target, struct pages *p)
+static void failed_pages(const struct cli_ctx *ctx, struct buf *target, struct cli_pages *p)
 {
     (void)buf_adds(target, "/v1/runs?state=failed,timed_out,lost");
     cli_target_option(ctx, target, "job");
-    *p = (struct pages){ .target = buf_cstr(target), .key = "runs", .view = cli_view_runs };
+    *p = (struct cli_pages){ .target = buf_cstr(target), .key = "runs", .view = cli_view_runs };
 }
 
 /* False: it was not queued again; why is on stderr. */
@@ -276,38 +177,42 @@ static bool retry_one(struct cli_ctx *ctx, const char *run)
     return true;
 }
 
+/* arg: a buffer for the ids, each with its NUL. */
+static int keep_ids(struct cli_ctx *ctx, const struct json *root, void *arg, struct err *e)
+{
+    struct buf *ids = arg;
+
+    for (const struct json *run = json_first(root, "runs"); run != NULL; run = run->next) {
+        (void)buf_addstr(ids, cli_json_str(run, "id"));
+        (void)buf_addc(ids, '\0');
+    }
+    return buf_error(ids) == 0 ? 0 : err_say(e, buf_error(ids), "the list is too long");
+}
+
 /* The list is read as a whole first: what is retried may fail again meanwhile. */
 static int retry_all(struct cli_ctx *ctx)
 {
-    AUTO_BUF struct buf all = BUF_INIT(8ULL * CLI_ANSWER_MAX);
+    AUTO_BUF struct buf ids = BUF_INIT(8ULL * CLI_ANSWER_MAX);
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-    AUTO_JSON struct json_doc *doc = NULL;
-    const struct json_limits limits = { .depth_max = 64, .nodes_max = 64 * 1024 * 1024 };
-    struct pages p;
+    struct cli_pages p;
     struct err e;
     int code = CLI_EXIT_OK;
 
     failed_pages(ctx, &target, &p);
-    int rc = gather(ctx, &p, &all, &e);
-    rc = rc == 0 ? json_parse(buf_cstr(&all), all.len, &limits, &doc, &e) : rc;
-    if (rc != 0) {
+    if (cli_each_page(ctx, &p, keep_ids, &ids, &e) < 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
-    const struct json *runs = json_get(json_root(doc), "runs");
-    JSON_EACH (one, runs) {
-        char run[64];
-        if (str_copy(run, sizeof run, cli_json_str(one, "id")) != 0 || !retry_one(ctx, run)) {
-            code = CLI_EXIT_FAILED;
-        }
+    for (size_t at = 0; at < ids.len && !ctx->closed; at += strlen(ids.data + at) + 1) {
+        code = cli_print(ctx, retry_one(ctx, ids.data + at) ? code : CLI_EXIT_FAILED);
     }
-    return cli_print(ctx, code);
+    return code;
 }
 
 int cli_cmd_failed(struct cli_ctx *ctx)
 {
     const struct cli_args *a = &ctx->args;
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-    struct pages p;
+    struct cli_pages p;
     struct err e;
     bool all = cli_args_has(a, "all");
     int code = CLI_EXIT_OK;
@@ -315,7 +220,7 @@ int cli_cmd_failed(struct cli_ctx *ctx)
     if (a->pos_len == 0 || (strcmp(a->pos[0], "ls") == 0 && a->pos_len == 1)) {
         failed_pages(ctx, &target, &p);
         int rc = limit_of(ctx, RUNS_DEFAULT, &p.limit);
-        return rc != 0 ? rc : show_pages(ctx, &p);
+        return rc != 0 ? rc : cli_show_pages(ctx, &p);
     }
     if (strcmp(a->pos[0], "retry") != 0 || all == (a->pos_len > 1)) {
         return cli_fail(CLI_EXIT_USAGE, "agent failed takes ls, retry RUN ..., or retry --all");
@@ -373,9 +278,9 @@ int cli_cmd_jobs(struct cli_ctx *ctx)
                         "shows one job)",
                         word);
     }
-    struct pages p = { .target = "/v1/jobs", .key = "jobs", .view = cli_view_jobs };
+    struct cli_pages p = { .target = "/v1/jobs", .key = "jobs", .view = cli_view_jobs };
     int rc = limit_of(ctx, 0, &p.limit);
-    return rc != 0 ? rc : show_pages(ctx, &p);
+    return rc != 0 ? rc : cli_show_pages(ctx, &p);
 }
 
 /* ---- images ---- */

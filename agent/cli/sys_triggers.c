@@ -139,7 +139,8 @@ int cli_cmd_trigger(struct cli_ctx *ctx)
     if (a->pos_len == 0 || (strcmp(a->pos[0], "ls") == 0 && a->pos_len < 3)) {
         AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
         list_target(&target, a->pos_len == 2 ? a->pos[1] : NULL);
-        return cli_show(ctx, buf_cstr(&target), cli_view_triggers);
+        return cli_show_list(ctx, buf_cstr(&target), cli_view_triggers,
+                             "'agent trigger ls JOB' shows those of one job");
     }
     for (size_t i = 0; i < ARRAY_LEN(verbs); i++) {
         if (strcmp(a->pos[0], verbs[i]) == 0 && a->pos_len > 1) {

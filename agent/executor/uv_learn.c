@@ -378,12 +378,15 @@ void learn_profiles_json(struct node *n, struct str wanted, bool classes, struct
     }
     json_w_obj(w);
     json_kv_arr(w, "profiles");
-    for (size_t i = 0;
-         t != NULL && i < LEARN_SHOWN_MAX && route_learn_next(learn_model(n), name, &name); i++) {
+    size_t shown = 0;
+    while (t != NULL && route_learn_next(learn_model(n), name, &name)) {
         if (!run_filter_has_job(wanted, name) ||
             !route_learn_revision(learn_model(n), name, &revision) ||
             !route_learn_totals(learn_model(n), name, revision, t)) {
             continue;
+        }
+        if (++shown > LEARN_SHOWN_MAX) {
+            break;
         }
         struct route_size_ask ask = ask_next(n, name);
         struct route_size size;
@@ -403,6 +406,7 @@ void learn_profiles_json(struct node *n, struct str wanted, bool classes, struct
     }
     mem_free(t);
     json_w_end(w);
+    json_kv_bool(w, "more", shown > LEARN_SHOWN_MAX);
     json_kv_real(w, "health", route_learn_health_self(learn_model(n)), 3);
     json_w_end(w);
 }

@@ -187,6 +187,21 @@ bool job_core_has_job(const struct job_core *c, const char *job)
     return job_core_queue(c, str_of(job)) != NULL;
 }
 
+size_t job_core_ids(const struct job_core *c, const char *job, struct ulid *dst)
+{
+    const struct job_queue *own = job_core_queue(c, str_of(job));
+    const struct job_queue *batches = job_core_queue(c, STR(JOB_QUEUE_BATCHES));
+    const struct job_entry *e;
+    size_t len = 0;
+
+    for (size_t i = 0; (e = map_next(&c->entries, &i)) != NULL;) {
+        if (e->queue == own || e->queue == batches) {
+            dst[len++] = e->id;
+        }
+    }
+    return len;
+}
+
 static uint64_t budget_key(const struct job_core *c, const struct job_queue *q)
 {
     return map_hash(c->cfg.k0, c->cfg.k1, q->name, strlen(q->name)) | 1;

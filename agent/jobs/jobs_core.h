@@ -249,6 +249,9 @@ struct job_job_counts {
 bool job_core_each(const struct job_core *c, const void **pos, struct job_job_counts *ret);
 
 bool job_core_has_job(const struct job_core *c, const char *job); /* are runs of it in memory? */
+/* The ids of a job's runs in memory, and of all batches, in no order. dst has room for
+ * job_counts.live. Returns how many. */
+size_t job_core_ids(const struct job_core *c, const char *job, struct ulid *dst);
 
 /* Of a job with a rate, or of one key of it. */
 struct job_rate_news {

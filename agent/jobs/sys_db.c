@@ -90,6 +90,7 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_CARD_PUT] = "INSERT INTO card VALUES(?,?,?,nullif(?,x''),?,?,?,?,?,nullif(?,x''),?,?)"
                         " ON CONFLICT DO UPDATE SET state = ?3, node = ?6, reason = ?7",
     [JOB_ST_CARD_DELETE] = "DELETE FROM card WHERE owner = ? AND id = ?",
+    [JOB_ST_CARD_IS_BATCH] = "SELECT 1 FROM card WHERE owner = ? AND id = ? AND batch = id",
     [JOB_ST_CARD_OWNER] = "SELECT owner FROM card WHERE owner > ? ORDER BY owner LIMIT 1",
     [JOB_ST_RUN_BATCHED] =
         "SELECT id, attempt, state, ended FROM run WHERE id > ? AND id <= ? ORDER BY id",
@@ -148,7 +149,6 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_STATS_JOBS] = "SELECT job, max(last) AS newest FROM run_count WHERE job GLOB ?"
                           " GROUP BY job HAVING sum(n) > 0 ORDER BY newest DESC, job LIMIT ?",
     [JOB_ST_STATS_JOB] = "SELECT state, sum(n) FROM run_count WHERE job = ? GROUP BY state",
-    [JOB_ST_JOBS_COUNT] = "SELECT count(*) FROM job WHERE deleted = 0",
     [JOB_ST_COUNT_EMPTY] = "DELETE FROM run_count WHERE n = 0",
     [JOB_ST_COPY_ADD] = "INSERT INTO copy(id, owner, ended, bytes, record, spec, payload)"
                         " VALUES(?,?,?,?,?,?,nullif(?,x''))",
@@ -230,6 +230,7 @@ int job_db_open(const char *dir, bool writer, uint64_t max_pages, struct job_db 
         return r;
     }
     r = writer ? job_db_cards_check(db) : 0;
+    r = r == 0 && writer ? job_db_count_jobs(db) : r;
     if (r == 0 && max_pages != 0) {
         char sql[64];
         (void)snprintf(sql, sizeof sql, "PRAGMA max_page_count=%llu",

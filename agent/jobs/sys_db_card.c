@@ -66,6 +66,16 @@ int job_db_card_delete(struct job_db *db, uint32_t owner, const struct ulid *id)
     return sys_sqlite_run(&u);
 }
 
+int job_db_card_is_batch(struct job_db *db, const struct ulid *id, bool *ret)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_CARD_IS_BATCH);
+
+    sys_sqlite_bind_i64(&u, JOB_DB_OWN);
+    job_db_bind_id(&u, id);
+    *ret = sys_sqlite_row(&u);
+    return sys_sqlite_end(&u);
+}
+
 /* ---- behind a release that keeps none ---- */
 
 int job_db_cards_check(struct job_db *db)

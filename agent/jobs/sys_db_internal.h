@@ -41,6 +41,7 @@ enum job_db_statement {
     JOB_ST_COPY_CARDLESS,
     JOB_ST_CARD_PUT,
     JOB_ST_CARD_DELETE,
+    JOB_ST_CARD_IS_BATCH,
     JOB_ST_CARD_OWNER,
     JOB_ST_RUN_CALLERS,
     JOB_ST_RUN_DELETE,
@@ -67,7 +68,6 @@ enum job_db_statement {
     JOB_ST_STATS_ALL,
     JOB_ST_STATS_JOBS,
     JOB_ST_STATS_JOB,
-    JOB_ST_JOBS_COUNT,
     JOB_ST_COUNT_EMPTY,
     JOB_ST_COPY_ADD,
     JOB_ST_COPY_PUT,
@@ -97,11 +97,16 @@ enum job_db_statement {
 
 enum { JOB_DB_TALLIES = 64 };
 
+/* The record of a batch counts twice: as any record, and with this before the state's name. Release
+ * 0.2.0 passes over such a line. */
+#define JOB_DB_BATCHES "batch:"
+
 /* What a transaction has moved so far of one line of run_count. */
 struct job_db_tally {
     char job[RUN_JOB_CAP];
     uint32_t revision;
     enum run_state state;
+    bool batches; /* the line with JOB_DB_BATCHES before its state */
     int64_t n;
     int64_t newest_us; /* created, of those that came */
 };
@@ -111,6 +116,7 @@ enum job_db_total_name {
     JOB_DB_COPIES,
     JOB_DB_CARDLESS_RUNS,
     JOB_DB_CARDLESS_COPIES,
+    JOB_DB_JOBS, /* documents that are not deleted */
     JOB_DB_TOTALS
 };
 
@@ -149,8 +155,10 @@ static inline void job_db_bind_id(struct sys_sqlite_use *u, const struct ulid *i
 
 /* Adds n runs (or takes -n away) to what is counted of a job's revision in this state. created_us:
  * of a run that comes. */
-int job_db_count(struct job_db *db, const char *job, uint32_t revision, enum run_state state, int n,
-                 int64_t created_us);
+int job_db_count(struct job_db *db, const char *job, uint32_t revision, enum run_state state,
+                 bool is_batch, int n, int64_t created_us);
+/* Sets JOB_DB_JOBS when the file is opened: release 0.2.0 does not keep it. */
+int job_db_count_jobs(struct job_db *db);
 void job_db_add_total(struct job_db *db, enum job_db_total_name which, int64_t bytes);
 int job_db_total(struct job_db *db, enum job_db_total_name which, int64_t *ret);
 /* Writes what was counted: before the COMMIT, and before anything that reads run_count. */
@@ -194,6 +202,7 @@ int job_db_read_runs(struct sys_sqlite_use *u, size_t limit, struct run *runs, s
 
 enum { JOB_DB_OWN = 0 }; /* as the owner on a card: the run is this node's, not a copy */
 int job_db_card_put(struct job_db *db, uint32_t owner, const struct run *run);
+int job_db_card_is_batch(struct job_db *db, const struct ulid *id, bool *ret); /* of an own run */
 int job_db_card_delete(struct job_db *db, uint32_t owner, const struct ulid *id);
 /* When the writer has opened the file: drops all cards if somebody wrote without them. */
 int job_db_cards_check(struct job_db *db);

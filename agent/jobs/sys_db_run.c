@@ -149,8 +149,8 @@ int job_db_accept(struct job_db *db, const struct run *run, struct str spec, str
     r = run_is_of_batch(run) && run->attempt > 1 ? job_db_drop_copy(db, &run->id) : 0;
     r = r != 0 ? r : run_add(db, run, spec);
     r = r != 0 ? r
-               : job_db_count(db, run->job, run->revision, (enum run_state)run->state, 1,
-                              run->created_us);
+               : job_db_count(db, run->job, run->revision, (enum run_state)run->state,
+                              run_is_batch(run), 1, run->created_us);
     if (r == 0) {
         job_db_add_total(db, JOB_DB_KEPT, kept_bytes(run));
     }
@@ -208,10 +208,10 @@ int job_db_put(struct job_db *db, const struct run *run, const struct run *forme
         return -ESTALE;
     }
     if (h.state != run->state) {
-        r = job_db_count(db, h.job, h.revision, h.state, -1, 0);
-        r = r != 0
-                ? r
-                : job_db_count(db, h.job, h.revision, (enum run_state)run->state, 1, h.created_us);
+        r = job_db_count(db, h.job, h.revision, h.state, run_is_batch(run), -1, 0);
+        r = r != 0 ? r
+                   : job_db_count(db, h.job, h.revision, (enum run_state)run->state,
+                                  run_is_batch(run), 1, h.created_us);
     }
     job_db_add_total(db, JOB_DB_KEPT, kept_bytes(run) - h.bytes);
     r = r != 0 || former == NULL ? r : attempt_put(db, former);
@@ -223,9 +223,11 @@ int job_db_delete_run(struct job_db *db, const struct ulid *id)
 {
     static const enum job_db_statement deletes[] = { JOB_ST_ATTEMPTS_DELETE, JOB_ST_RUN_DELETE };
     struct head h;
+    bool is_batch = false;
     int r = head_get(db, id, &h);
 
-    r = r != 0 ? r : job_db_count(db, h.job, h.revision, h.state, -1, 0);
+    r = r != 0 ? r : job_db_card_is_batch(db, id, &is_batch);
+    r = r != 0 ? r : job_db_count(db, h.job, h.revision, h.state, is_batch, -1, 0);
     if (r == 0) {
         job_db_add_total(db, JOB_DB_KEPT, -h.bytes);
     }

@@ -263,9 +263,10 @@ int job_store_retain(struct job_store *s, int64_t now_us, job_store_gone_fn *fn,
 
 struct job_store_stats {
     uint64_t file_bytes; /* database and log */
-    uint64_t runs;
+    uint64_t runs;       /* records, those of batches among them */
     uint64_t jobs;
-    uint64_t by_state[RUN_STATE_COUNT];
+    uint64_t by_state[RUN_STATE_COUNT]; /* runs, without the records of batches */
+    uint64_t batches[RUN_STATE_COUNT];
     uint64_t kept_bytes; /* of ended runs: payload, output, log, and what each leaves besides */
 };
 struct job_store_job_stats {

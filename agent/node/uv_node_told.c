@@ -80,7 +80,7 @@ static void on_failures(void *arg, int status, struct job_store_found *found)
     }
 }
 
-static void tell_failures(struct node *n)
+static void tell_failures(struct node *n, const struct job_store_stats *stats)
 {
     const struct run_filter filter = {
         .states = RUN_STATES_FAILED,
@@ -89,7 +89,7 @@ static void tell_failures(struct node *n)
     uint64_t failures = 0;
 
     for (unsigned s = 0; s < RUN_STATE_COUNT; s++) {
-        failures += (BIT(s) & RUN_STATES_FAILED) != 0 ? n->status->row.by_state[s] : 0;
+        failures += (BIT(s) & RUN_STATES_FAILED) != 0 ? stats->by_state[s] + stats->batches[s] : 0;
     }
     if (failures != n->status->failures) {
         n->status->failures = failures;
@@ -191,7 +191,7 @@ static void on_stats(void *arg, int status, const struct job_store_stats *stats,
     if (buf_error(&out) == 0) {
         cluster_write(n, TABLE_RUNS, STR(""), buf_str(&out));
     }
-    tell_failures(n);
+    tell_failures(n, stats);
 }
 
 void node_told_look(struct node *n)

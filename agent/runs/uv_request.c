@@ -91,6 +91,8 @@ void request_fail_reused(struct request *r)
 
 void request_fail_store(struct request *r, int status)
 {
+    const unsigned long long most = r->node->settings.store.max_queued;
+
     switch (status) {
     case -ENOSPC:
     case -EDQUOT:
@@ -98,11 +100,13 @@ void request_fail_store(struct request *r, int status)
         return;
     case -ENOBUFS:
         request_fail(r, ANSWER_QUEUE_FULL, RETRY_AFTER_S, NULL,
-                     "this node's queue is full (store.max_queued)");
+                     "this node's queue is full (store.max_queued is %llu)", most);
         return;
     case -EUSERS:
         request_fail(r, ANSWER_JOB_QUEUE_FULL, RETRY_AFTER_S, NULL,
-                     "the job has its share of this node's queue (store.max_queued)");
+                     "the job has its share of this node's queue: 7/8 of what other jobs leave of "
+                     "store.max_queued, which is %llu",
+                     most);
         return;
     case -EHOSTUNREACH:
         request_fail(r, ANSWER_TOO_FEW, RETRY_AFTER_S, NULL,
@@ -365,6 +369,7 @@ void runs_requests_init(struct node *n)
     docs_init(&r->requests.jobs, JOBS_MAX, k0, k1);
     list_init(&r->requests.list);
     list_init(&r->requests.image_waits);
+    list_init(&r->requests.cancellings);
 }
 
 void runs_requests_forget(struct node *n, const void *arg)

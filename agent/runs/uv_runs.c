@@ -337,6 +337,7 @@ static void release(struct node *n)
     runs_placing_free(n);
     runs_batches_free(n);
     runs_requests_free(n);
+    runs_cancellings_free(n);
     runs_copies_free(n);
     runs_senders_free(n);
     runs_heirs_free(n);

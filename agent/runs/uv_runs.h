@@ -79,6 +79,13 @@ struct job *runs_job_parse(struct node *n, struct str text, enum job_mode mode, 
  * that GOSSIP_FEATURE_…. */
 int runs_feature_check(const struct node *n, const char *field, uint16_t feature, struct err *e);
 
+/* ---- uv_cancel.c ---- */
+
+/* Cancels the unfinished runs and batches of a job that this node owns, and answers when that is
+ * durable: {"cancelled": {"runs": 12, "batches": 1}}. The job may have been deleted. */
+void runs_cancel_job(struct node *n, struct str job, bool only_queued, answer_text_fn *fn,
+                     void *arg);
+
 /* ---- uv_read.c ---- */
 
 void runs_get(struct node *n, struct ulid id, answer_run_fn *fn, void *arg);

@@ -50,6 +50,7 @@ struct runs {
         struct map job_asks;     /* jobs that the store is asked for, by name */
         struct docs jobs;        /* by name: the newest revision */
         struct list image_waits; /* their image may have been pushed elsewhere just now */
+        struct list cancellings; /* uv_cancel.c */
     } requests;
     struct { /* uv_remote.c: runs of ours that peers have */
         struct list list;
@@ -117,6 +118,9 @@ int runs_pause_start(struct node *n);
 void runs_pause_ended(struct node *n, const struct run *run);
 void runs_pause_say(const struct node *n, struct run *run); /* what a waiting run waits for */
 void runs_pause_drop(struct node *n, const char *job);      /* there is no such job any more */
+
+/* -- uv_cancel.c -- */
+void runs_cancellings_free(struct node *n);
 
 /* -- uv_batch.c -- */
 void runs_batches_init(struct node *n);

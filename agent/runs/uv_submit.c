@@ -213,11 +213,16 @@ static void on_image(void *arg, int status, struct image_resolved *image, const 
     }
     if (!here) {
         bool busy = status == -EAGAIN; /* too many wait for it to be pulled */
+        struct err said = { .code = 0 };
+        (void)err_say(&said, -ENOENT, "%s", err_text(e));
+        if (!str_starts(str_of(said.text), "image '")) {
+            (void)err_prefix(&said, "image '%s'", r->run.image);
+        }
         request_fail(r,
                      busy                ? ANSWER_QUEUE_FULL
                      : status == -ENOMEM ? ANSWER_INTERNAL
                                          : ANSWER_UNKNOWN_IMAGE,
-                     busy ? RETRY_AFTER_S : 0, NULL, "image '%s': %s", r->run.image, err_text(e));
+                     busy ? RETRY_AFTER_S : 0, NULL, "%s", said.text);
         return;
     }
     r->run.image_digest = image->digest;

@@ -32,6 +32,12 @@ static uint16_t fail(struct parse *p, const char *what)
     return NONE;
 }
 
+static uint16_t too_deep(struct parse *p)
+{
+    _Static_assert(TRIGGER_WHEN_DEPTH_MAX == 16, "the sentence");
+    return fail(p, "too deep (at most 16 levels)");
+}
+
 static struct str take_name(struct parse *p);
 
 /* What stands here is a word or sign of another language, perhaps. */
@@ -291,7 +297,7 @@ static uint16_t operand(struct parse *p);
 static uint16_t function(struct parse *p, enum op op)
 {
     if (p->depth == TRIGGER_WHEN_DEPTH_MAX) {
-        return fail(p, "too deep");
+        return too_deep(p);
     }
     p->depth++;
     uint16_t inner = operand(p);
@@ -429,7 +435,7 @@ static uint16_t unary(struct parse *p)
     bool negated;
 
     if (p->depth == TRIGGER_WHEN_DEPTH_MAX) {
-        return fail(p, "too deep");
+        return too_deep(p);
     }
     skip_blanks(p);
     negated = take_word(p, "not") || (p->p < p->end && *p->p == '!' &&

@@ -1,16 +1,23 @@
 #!/usr/bin/env python3
-"""Starts, lists and status of one node: with a short history, a long one, and a full queue besides.
+"""What things cost at a size and at ten times that size; then starts, lists and status of one node
+with a short history, a long one, and a full queue besides.
 
     scale.py --agent build/agent --bin build/bench [--quick]
 
-The history is one real run, copied in the store; each copy has an empty directory.
+The measures of the first table are those of tests/system/growth.py. A history is one real run,
+copied in the store.
 """
 import argparse
 import contextlib
+import importlib
 import json
+import os
+import pathlib
 import sqlite3
 import statistics
 import subprocess
+import sys
+import tempfile
 import time
 import urllib.request
 
@@ -22,6 +29,29 @@ DIGITS = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 CALLS = ["status", "runs?limit=20", "runs?job=true&state=succeeded&limit=20",
          "runs?node=n&limit=20", "runs?reason=oom", "runs?counts=true&limit=1",
          "runs?counts=true&limit=1&since=1h", "history"]
+# The smaller size of each measure: with --quick, and without.
+SIZES = {"retention": (1000, 10_000), "start": (100, 2000), "document": (200, 1000),
+         "tag": (100, 1000), "disk": (20, 1000), "listing": (3000, 10_000),
+         "cancel": (300, 8000), "restore": (100, 1000)}
+
+
+def growth_table(agent: str, quick: bool) -> None:
+    os.environ["AGENT"] = agent
+    tempfile.tempdir = "/var/tmp"
+    sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "system"))
+    growth, tests = importlib.import_module("growth"), importlib.import_module("conftest")
+    print(f"{'':<58}{'n':>10}{'10 n':>10}")
+    for name, sizes in SIZES.items():
+        what, n, columns = getattr(growth, name), sizes[0 if quick else 1], []
+        for size in n, 10 * n:
+            with contextlib.closing(tests.Node()) as node:
+                bench.tiny_image.write_docker_save(str(node.dir / "image.tar"), tests.IMAGE)
+                node.start().cli("push", node.dir / "image.tar")
+                columns.append(what(node, size))
+        print(f"{what.__doc__:<58}{n:>10}{10 * n:>10}")
+        for figure, small in columns[0].items():
+            print(f"    {figure:<54}{small:>10.1f}{columns[1][figure]:>10.1f}", flush=True)
+    print()
 
 
 def get(node: bench.Node, call: str) -> dict:
@@ -70,6 +100,7 @@ def main() -> None:
     p.add_argument("--bin", required=True)
     p.add_argument("--quick", action="store_true")
     args = p.parse_args()
+    growth_table(args.agent, args.quick)
     ended, queued = (20_000, 2_000) if args.quick else (1_000_000, 100_000)
     node = batches.node_with_jobs(args.agent, {"node.name": "n", "store.max_queued": 2 * queued})
     node.cli("submit", "--wait", "true", stdin=subprocess.DEVNULL)

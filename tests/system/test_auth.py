@@ -115,6 +115,7 @@ ROUTES = [
     ("POST", f"/v1/batches/{RUN}/resume", "submit", 404),
     ("GET", "/v1/history", "read", 200), ("GET", "/v1/me", "read", 200),
     ("POST", "/v1/jobs/nix/pause", "apply", 404), ("POST", "/v1/jobs/nix/resume", "apply", 404),
+    ("POST", "/v1/jobs/nix/cancel", "submit", 200),
     ("GET", "/v1/members", "read", 200), ("GET", "/v1/table", "read", 200),
     ("GET", "/v1/nodes", "read", 200), ("GET", "/v1/nodes/nix", "read", 404),
     ("POST", "/v1/nodes/nix/drain", "admin", 404),

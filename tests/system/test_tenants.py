@@ -40,6 +40,7 @@ DECIDED = {route: decision for decision, routes in {
     "named": """GET /v1/jobs/{job}, PUT /v1/jobs/{job}, POST /v1/jobs/{job}/runs,
         POST /2015-03-31/functions/{function}/invocations, POST /v1/jobs/{job}/batches,
         GET /v1/jobs/{job}/placement, GET /v1/jobs/{job}/lacks, POST /v1/jobs/{job}/pause,
+        POST /v1/jobs/{job}/cancel,
         POST /v1/jobs/{job}/resume, POST /v1/jobs/{job}/check, GET /v1/profiles/{job},
         POST /v1/triggers/sign/{hook}, POST /v1/triggers/test/{trigger},
         POST /v1/triggers/fire/{trigger}, POST /v1/triggers/pause/{trigger},

@@ -305,6 +305,12 @@ void runs_pause(struct node *n, struct str job, bool paused, answer_text_fn *fn,
 {
 }
 
+void runs_cancel_job(struct node *n, struct str job, bool only_queued, answer_text_fn *fn,
+                     void *arg)
+{
+    fn(arg, NULL, STR("{\"cancelled\":{\"runs\":0,\"batches\":0}}"));
+}
+
 void runs_pause_batch(struct node *n, struct ulid id, bool paused, answer_run_fn *fn, void *arg)
 {
     runs_get(n, id, fn, arg);

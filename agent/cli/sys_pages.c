@@ -1,0 +1,167 @@
+/* Lists that come in pages: each is printed before the next one is asked for. */
+#include <errno.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "agent/cli/sys_cli.h"
+
+enum { PAGE = 1000 };
+
+/* A list that may lack runs says so. */
+void cli_warn_of_partial(const struct json *root)
+{
+    AUTO_BUF struct buf names = BUF_INIT(1024);
+    struct str name;
+    for (size_t i = 0; json_str(json_at(json_get(root, "partial"), i), &name); i++) {
+        (void)buf_adds(&names, i > 0 ? ", " : "");
+        cli_text_safe(&names, name);
+    }
+    if (names.len != 0) {
+        (void)cli_fail(0, "warning: runs of %s may be missing%s", buf_cstr(&names),
+                       cli_json_null(root, "left_out") ? ""
+                                                       : ": an earlier release cannot filter so");
+    }
+}
+
+int cli_each_page(struct cli_ctx *ctx, const struct cli_pages *p, cli_page_fn *fn, void *arg,
+                  struct err *e)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_BUF struct buf after = BUF_INIT(CLI_TARGET_MAX);
+    bool warned = false;
+
+    for (uint64_t have = 0; p->limit == 0 || have < p->limit;) {
+        uint64_t want = p->limit == 0 || p->limit - have > PAGE ? PAGE : p->limit - have;
+        AUTO_JSON struct json_doc *doc = NULL;
+        buf_reset(&target);
+        (void)buf_addf(&target, "%s%climit=%llu", p->target,
+                       strchr(p->target, '?') == NULL ? '?' : '&', (unsigned long long)want);
+        if (after.len > 0) {
+            (void)buf_addf(&target, "&after=%s", buf_cstr(&after));
+        }
+        int rc = cli_get(ctx, buf_cstr(&target), &doc, e);
+        if (rc != 0) {
+            return rc;
+        }
+        const struct json *root = json_root(doc);
+        if (!warned && json_first(root, "partial") != NULL) {
+            cli_warn_of_partial(root);
+            warned = true;
+        }
+        const struct json *list = json_get(root, p->key);
+        size_t got = list != NULL && list->type == JSON_ARRAY ? list->count : 0;
+        struct str next = cli_json_str(root, "next");
+        rc = got != 0 || have == 0 ? fn(ctx, root, arg, e) : 0;
+        if (rc != 0 || next.n == 0 || got == 0) {
+            return rc;
+        }
+        have += got;
+        buf_reset(&after);
+        cli_escape_url(&after, next, false);
+    }
+    return 1;
+}
+
+struct showing {
+    const struct cli_pages *pages;
+    struct json_w json; /* -o json: the one document that all pages are */
+    bool begun;
+};
+
+static void members_write(struct json_w *w, const struct json *root, const char *key)
+{
+    for (const struct json *item = json_first(root, key); item != NULL; item = item->next) {
+        json_w_value(w, item);
+    }
+}
+
+/* A page as a document of its own. Without the line of its key it continues the page before. */
+static struct str page_as_yaml(struct cli_ctx *ctx, const struct showing *s,
+                               const struct json *root)
+{
+    struct json_w w;
+
+    json_w_init(&w, &ctx->out, false);
+    json_w_obj(&w);
+    json_kv_arr(&w, s->pages->key);
+    members_write(&w, root, s->pages->key);
+    json_w_end(&w);
+    json_w_end(&w);
+    ctx->yaml_documents = 0;
+    cli_convert(ctx);
+    struct str text = buf_str(&ctx->out);
+    size_t skip = s->begun ? (size_t)(str_find(text, '\n') + 1) : 0;
+    return str_slice(text, skip, text.n - skip);
+}
+
+static int page_show(struct cli_ctx *ctx, const struct json *root, void *arg, struct err *e)
+{
+    struct showing *s = arg;
+
+    if (ctx->view.format != CLI_FORMAT_JSON) {
+        s->pages->view(&ctx->view, root);
+        ctx->view.heads = false;
+    } else if (!ctx->yaml) {
+        if (!s->begun) {
+            json_w_init(&s->json, &ctx->out, true);
+            json_w_obj(&s->json);
+            json_kv_arr(&s->json, s->pages->key);
+        }
+        members_write(&s->json, root, s->pages->key);
+        cli_text_json(&ctx->out, 0);
+    }
+    struct str text = ctx->yaml ? page_as_yaml(ctx, s, root) : buf_str(&ctx->out);
+    if (buf_error(&ctx->out) != 0) {
+        return err_say(e, -ENOMEM, "what was to be printed does not fit in memory");
+    }
+    s->begun = true;
+    int rc = cli_write(STDOUT_FILENO, text.p, text.n);
+    buf_reset(&ctx->out);
+    return rc == 0 ? 0 : err_set(e, rc, "write to stdout");
+}
+
+int cli_show_pages(struct cli_ctx *ctx, const struct cli_pages *p)
+{
+    size_t widths[CLI_COLUMNS_MAX] = { 0 };
+    struct showing s = { .pages = p };
+    struct err e;
+
+    ctx->view.widths = widths;
+    int rc = cli_each_page(ctx, p, page_show, &s, &e);
+    ctx->view.widths = NULL;
+    if (rc < 0) {
+        return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
+    }
+    if (ctx->view.format == CLI_FORMAT_JSON && !ctx->yaml) {
+        json_w_end(&s.json);
+        json_w_end(&s.json);
+        (void)buf_addc(&ctx->out, '\n');
+        if (cli_print(ctx, CLI_EXIT_OK) != CLI_EXIT_OK) {
+            return CLI_EXIT_FAILED;
+        }
+    }
+    if (rc == 1 && !cli_args_has(&ctx->args, "limit")) {
+        (void)cli_fail(0, "there are more than these %llu %s: -n 0 lists all",
+                       (unsigned long long)p->limit, p->key);
+    }
+    return CLI_EXIT_OK;
+}
+
+int cli_show_list(struct cli_ctx *ctx, const char *target,
+                  void (*view)(struct cli_view *v, const struct json *root), const char *advice)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct err e;
+    bool more = false;
+
+    if (cli_get(ctx, target, &doc, &e) != 0) {
+        return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
+    }
+    view(&ctx->view, json_root(doc));
+    int code = cli_print(ctx, CLI_EXIT_OK);
+    (void)json_bool(json_get(json_root(doc), "more"), &more);
+    if (more && code == CLI_EXIT_OK && !cli_args_has(&ctx->args, "limit")) {
+        (void)cli_fail(0, "there are more than these: %s", advice);
+    }
+    return code;
+}
