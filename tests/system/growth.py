@@ -152,17 +152,19 @@ def tag(node, n):
         rows = node.http("GET", "/v1/table?type=image&limit=2").json()["rows"]
         return next((r["value"] for r in rows if r["key"] == "lab/busybox:1"), None)
 
-    def one(_):
+    def one(i):
+        """The tag that the table lists first comes along, and shows when both are told."""
         before = row()
         with timed(figures, "ms for the push"):
-            assert node.http("PUT", f"{path}/1", manifest.body, kind).status == 201
+            r = node.http("PUT", f"{path}/{digest}?tag=new{i}&tag=1", manifest.body, kind)
+        assert r.status == 201
         wait_until("its row has the new time", lambda: row() != before, every=0.1)
     wait_until("the image is told of", row)
     digest = lab_image.sha(manifest.body)
     flood(node, [("PUT", f"{path}/{digest}?" + "&".join(f"tag=t{k}" for k in range(i, i + 10)),
                   manifest.body, kind) for i in range(0, n, 10)], 4)
     figures["KiB of memory touched"] = touched_kib(node, one)
-    assert node.http("GET", "/v1/status").json()["images"]["count"] == 1 + n
+    assert node.http("GET", "/v1/status").json()["images"]["count"] == 1 + n + TRIES
     return figures
 
 

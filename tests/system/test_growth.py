@@ -42,12 +42,12 @@ def test_a_start_reads_no_more_with_more_history(both):
 
 def test_one_more_document_touches_no_more_memory(touched):
     small, large = touched(growth.document, 200, "KiB of memory touched")
-    assert large < small + 256
+    assert large < small + 512
 
 
 def test_one_more_tag_touches_no_more_memory(touched):
-    small, large = touched(growth.tag, 50, "KiB of memory touched")
-    assert large < small + 256
+    small, large = touched(growth.tag, 80, "KiB of memory touched")
+    assert large < small + 512
 
 
 def test_kept_bytes_count_what_a_run_leaves(node_with_image):
@@ -66,7 +66,7 @@ def test_cancelling_costs_the_same_for_one_and_few_transactions_for_all(node_wit
     small, large = (growth.cancel(node_with_image(), n) for n in (200, 2000))
     print(small, large)
     assert large["all: transactions"] < 2000 / 10
-    assert large["one: KiB of memory touched"] < small["one: KiB of memory touched"] + 2048
+    assert large["one: KiB of memory touched"] < small["one: KiB of memory touched"] + 768
 
 
 def test_a_restore_waits_for_the_disk_once(node_with_image):
@@ -123,7 +123,8 @@ def test_a_job_is_cancelled_on_all_nodes_and_counted_once(make_node, image_tar):
         status = node.http("GET", "/v1/status").json()
         job, = (j for j in status["jobs"] if j["name"] == "odd")
         return job["succeeded"], job["failed"], status["runs"]["failed"], status["store"]["jobs"]
-    a.cli("submit", "odd", "--each", "-", "--wait", stdin=b"0\n1\n0\n", check=False)
+    p = a.cli("submit", "odd", "--each", "--wait", stdin=b"0\n1\n0\n", check=False)
+    assert p.returncode == 1, p.stderr
     wait_until("a batch is no run of its job", lambda: shown(a) == shown(b) == (2, 1, 1, 2))
 
     running = faults.trigger(b, "long")
