@@ -117,7 +117,7 @@ def test_a_job_is_cancelled_on_all_nodes_and_counted_once(make_node, image_tar):
                and b.http("GET", "/v1/jobs/long").status == 200)
 
     def counts(job):
-        return json.loads(b.cli("runs", "-j", job, "--batch", "any", "--count", "-o", "json").stdout)
+        return b.http("GET", f"/v1/runs?job={job}&batch=any&counts=true").json()["counts"]
 
     def shown(node):
         status = node.http("GET", "/v1/status").json()
