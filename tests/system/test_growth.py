@@ -8,6 +8,7 @@ import pytest
 
 import faults
 import growth
+import lab_image
 from conftest import IMAGE, wait_until
 from members import cluster
 
@@ -146,3 +147,13 @@ def test_a_job_is_cancelled_on_all_nodes_and_counted_once(make_node, image_tar):
                               (["--all", "-j", "long", "-s", "lost"], 1, b"only 'queued'")]:
         p = a.cli("cancel", *words, check=False)
         assert p.returncode == code and says in p.stderr, p.stderr
+
+
+def test_a_job_keeps_the_image_that_its_tag_was_moved_to(node):
+    faults.put_job(node, "j", {"image": "x/y:1"})
+
+    def kept():
+        return {i["digest"] for i in node.http("GET", "/v1/images").json()["images"] if i["kept"]}
+    for text in "ab":
+        digest = lab_image.push(node, "x/y:1", [lab_image.layer(lab_image.entry("file", text))])
+        wait_until("the job keeps this one alone", lambda: kept() == {digest})
