@@ -152,6 +152,11 @@ int image_store_list(struct image_store *s, image_text_fn *fn, void *arg)
     return answer(s, &(struct answer){ .listed = fn, .arg = arg });
 }
 
+int image_store_tags(struct image_store *s, bool all, image_text_fn *fn, void *arg)
+{
+    return image_store_list(s, fn, arg);
+}
+
 int image_store_delete(struct image_store *s, const struct image_ref *ref, image_pruned_fn *fn,
                        void *arg)
 {
