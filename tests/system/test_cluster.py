@@ -555,6 +555,12 @@ def test_a_follower_never_gets_the_executors_error_as_output(own_cluster):
         def do_POST(self):
             """The owner's other questions stay without an answer."""
 
+    def listen():
+        try:
+            return http.server.HTTPServer((b.ip, b.port), Refuser)
+        except OSError:
+            return None
+
     a, b = own_cluster(NAMES[:2], gossip__profile="wan")  # beta is not found dead meanwhile
     run = running(a, f"echo one; {PAUSE}; echo two", "beta")
     with subprocess.Popen(["curl", "-sN", f"http://{a.addr}/v1/runs/{run}/output?follow=1"],
@@ -562,7 +568,7 @@ def test_a_follower_never_gets_the_executors_error_as_output(own_cluster):
         try:
             assert p.stdout.readline() == b"one\n"
             faults.kill_launcher(b)
-            with http.server.HTTPServer((b.ip, b.port), Refuser) as stand_in:
+            with wait_until("the launcher's children have let go of the port", listen) as stand_in:
                 stand_in.timeout = 0.1
                 wait_until("the follower was refused", lambda: stand_in.handle_request() or refused)
             faults.go_on([b.start()])
