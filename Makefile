@@ -21,6 +21,7 @@
 #   make bench-triggers [QUICK=1]     schedules, web hooks, messages: what they cost a node
 #   make bench-scale [QUICK=1]        costs at a size and at ten times it; a million runs in the history
 #   make bench-workers [QUICK=1]      handlers in workers and as plain runs, beside podman
+#   make bench-peers [QUICK=1] [NOMAD=program] [SLURM=dir]   jobs beside Nomad, Slurm and podman
 #   make bench-cluster                membership, beside memberlist
 #   make bench-isolation              what a job can reach, beside docker, podman, runc, bwrap
 #   make check-interop                mixed clusters with Debian's Go memberlist
@@ -399,6 +400,14 @@ bench-workers: $(B)/agent
 	packaging/deps bench
 	@mkdir -p $(B)/bench
 	$(PYTHON) tests/bench/workers.py --agent $(abspath $(B)/agent) --out $(B)/bench/workers.json \
+		$(if $(QUICK),--quick)
+
+# A part of make bench, by itself. NOMAD and SLURM reach it through the environment.
+.PHONY: bench-peers
+bench-peers: $(B)/agent
+	packaging/deps bench
+	@mkdir -p $(B)/bench
+	$(PYTHON) tests/bench/peers.py --agent $(abspath $(B)/agent) --out $(B)/bench/peers.json \
 		$(if $(QUICK),--quick)
 
 # The system tests' probes inside other programs' sandboxes.

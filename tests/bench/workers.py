@@ -188,12 +188,16 @@ def unpacked(language: Language, top: pathlib.Path) -> pathlib.Path:
     return root
 
 
+def podman_run(root: pathlib.Path) -> list[str]:
+    """The words before the command. The options are those of compare.py."""
+    return ["podman", "--root", f"{root}-podman", "--runroot", f"{root}-run", "--runtime", "runc",
+            "--storage-driver", "vfs", "--cgroup-manager", "cgroupfs", "run", "--rm", "-i",
+            "--network", "none", "--log-driver", "none", "--ulimit", "nofile=1024:1024",
+            "--ulimit", "nproc=1024:1024", "--rootfs", f"{root}:O"]
+
+
 def podman(root: pathlib.Path, command: list[str]) -> Callable[[], bytes]:
-    """The options are those of compare.py."""
-    words = ["podman", "--root", f"{root}-podman", "--runroot", f"{root}-run", "--runtime", "runc",
-             "--storage-driver", "vfs", "--cgroup-manager", "cgroupfs", "run", "--rm", "-i",
-             "--network", "none", "--log-driver", "none", "--ulimit", "nofile=1024:1024",
-             "--ulimit", "nproc=1024:1024", "--rootfs", f"{root}:O", *command]
+    words = [*podman_run(root), *command]
     return lambda: subprocess.run(words, input=PAYLOAD, stdout=subprocess.PIPE, check=True).stdout
 
 
