@@ -194,10 +194,19 @@ int tls_session_client(struct tls_context *c, const char *name, uint16_t port,
 
 /* -- bytes -- */
 
+/* SSL_get_error() needs an empty queue of errors. ERR_clear_error() goes through all its sixteen
+ * places even when none is used, which is too much for every record. */
+static void errors_forget(void)
+{
+    if (ERR_peek_error() != 0) {
+        ERR_clear_error();
+    }
+}
+
 /* The handshake, as far as it gets. */
 static int session_step(struct tls_session *s, struct err *e)
 {
-    ERR_clear_error();
+    errors_forget();
     int rc = SSL_do_handshake(s->ssl);
     if (rc == 1) {
         s->ready = true;
@@ -213,14 +222,18 @@ static int session_read(struct tls_session *s, char *plain, size_t cap, size_t *
 {
     size_t n = 0;
     size_t got = 0;
-    int rc = 1;
-    ERR_clear_error();
-    while (rc == 1) {
+    int rc;
+    errors_forget();
+    /* A further read with nothing left would allocate a record's buffer only to learn that. */
+    do {
         INSIST(n < cap); /* a record is never longer than what it came in */
         rc = SSL_read_ex(s->ssl, plain + n, cap - n, &got);
         n += rc == 1 ? got : 0;
-    }
+    } while (rc == 1 && (s->in.n > 0 || SSL_has_pending(s->ssl)));
     *ret_n = n;
+    if (rc == 1) {
+        return 0;
+    }
     int why = SSL_get_error(s->ssl, rc);
     if (why == SSL_ERROR_ZERO_RETURN) {
         s->closed = true;
@@ -274,7 +287,7 @@ int tls_session_write(struct tls_session *s, const void *p, size_t n, struct buf
         return 0;
     }
     s->out = out;
-    ERR_clear_error();
+    errors_forget();
     int rc = SSL_write_ex(s->ssl, p, n, &done);
     s->out = NULL;
     if (buf_error(out) != 0) {

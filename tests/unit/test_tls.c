@@ -4,6 +4,9 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <openssl/crypto.h>
+#include <openssl/err.h>
+
 #include "common/mem.h"
 #include "common/rng.h"
 #include "tests/lib/cases.h"
@@ -25,8 +28,27 @@ struct pipe2 {
 
 static struct certs_pair ca, node_a, node_b;
 
+static unsigned records_allocated; /* OpenSSL's buffers that hold a whole record */
+
+static void *counted_malloc(size_t n, const char *file, int line)
+{
+    records_allocated += n >= (size_t)16 * 1024;
+    return malloc(n);
+}
+
+static void *plain_realloc(void *p, size_t n, const char *file, int line)
+{
+    return realloc(p, n);
+}
+
+static void plain_free(void *p, const char *file, int line)
+{
+    free(p);
+}
+
 static int setup(void **state)
 {
+    assert_int_equal(CRYPTO_set_mem_functions(counted_malloc, plain_realloc, plain_free), 1);
     certs_ca(&ca, "test-ca");
     certs_issue(&node_a, &ca, "node-a", "127.0.0.1", 30);
     certs_issue(&node_b, &ca, "node-b", NULL, 30);
@@ -147,6 +169,53 @@ static int handshake(struct pipe2 *p, struct tls_context *client, struct tls_con
     pipe_open(p, client, server, name);
     settle(p);
     return p->client_rc;
+}
+
+/* An idle connection holds no buffer, so each end takes one to read a message and one to write. */
+TEST(a_request_and_its_answer_take_four_buffers)
+{
+    struct tls_context *client = certs_context(false, NULL, &ca, STR(""));
+    struct tls_context *server = certs_context(true, &node_a, NULL, STR(""));
+    struct pipe2 p;
+    pipe_open(&p, client, server, "node-a");
+    p.piece_max = SIZE_MAX / 2; /* messages come whole */
+    settle(&p);
+    for (int i = 0; i <= 100; i++) {
+        if (i == 1) {
+            records_allocated = 0; /* the first round uses a buffer that the handshake left */
+        }
+        assert_int_equal(tls_session_write(p.client, "ping", 4, &p.to_server, NULL), 0);
+        settle(&p);
+        assert_int_equal(tls_session_write(p.server, "pong", 4, &p.to_client, NULL), 0);
+        settle(&p);
+    }
+    assert_int_equal(p.server_got.len, 404);
+    assert_int_equal(p.client_got.len, 404);
+    assert_int_equal(records_allocated, 4 * 100);
+    pipe_close(&p);
+    (void)tls_context_unref(client);
+    (void)tls_context_unref(server);
+}
+
+/* Others on the thread use OpenSSL too. Half a record is "more to come" whatever they left. */
+TEST(an_error_that_others_left_is_not_the_connections)
+{
+    struct tls_context *client = certs_context(false, NULL, &ca, STR(""));
+    struct tls_context *server = certs_context(true, &node_a, NULL, STR(""));
+    struct pipe2 p;
+    pipe_open(&p, client, server, "node-a");
+    settle(&p);
+    assert_int_equal(tls_session_write(p.client, "ping", 4, &p.to_server, NULL), 0);
+    p.piece_max = 1;
+    while (p.to_server.len > 0) {
+        ERR_raise(ERR_LIB_PEM, ERR_R_INTERNAL_ERROR);
+        feed(&p, true);
+    }
+    assert_int_equal(p.server_rc, 0);
+    assert_int_equal(p.server_got.len, 4);
+    pipe_close(&p);
+    (void)tls_context_unref(client);
+    (void)tls_context_unref(server);
 }
 
 TEST(names)
