@@ -216,26 +216,33 @@ def bench_submit(args, node, result):
 
 
 def bench_tls(args, plain, job, result):
-    """The same over kept-alive TLS connections, in turns with plain ones."""
+    """The same over kept-alive TLS connections, in turns with plain ones. The server's processor
+    time includes the handshakes, the rate and the client's time do not."""
     n = 300 if args.quick else 1000
     node = Node(args.agent, tls=True, **{"node.slots": 16})
     job(node)
     rows = result["tls"] = []
-    print(f"\n{'TLS against plain, kept alive':<34} {'plain/s':>9} {'TLS/s':>9} {'ratio':>11}")
+    print(f"\n{'TLS against plain, kept alive':<34} {'plain/s':>9} {'TLS/s':>9} {'ratio':>11}"
+          "   processor us a request, plain and TLS")
     for name, method, path, inflight, wait, count in [
-            ("GET /healthz, 64", "GET", "/healthz", 64, 0, n * 20),
+            ("GET /healthz, 64", "GET", "/healthz", 64, 0, n * 200),
             ("submit to result, 64", "POST", "/v1/jobs/noop/runs", 64, 30, n),
             ("submit to accepted, 8", "POST", "/v1/jobs/noop/runs", 8, 0, n // 4)]:
-        rates = {}
+        got = {"plain": [], "tls": []}
         for _ in range(5):
             for which, at in ("plain", plain), ("tls", node):
+                pid = agent_pid(at)
+                before = cpu_seconds(pid)
                 r = submit(args, at, method, path, count, inflight, wait)
-                rates.setdefault(which, []).append(r["rate"])
+                got[which].append({**r, "server_cpu_us": (cpu_seconds(pid) - before) * 1e6 / count})
                 if "accepted" in name:
                     time.sleep(2)
-        a, b = statistics.median(rates["plain"]), statistics.median(rates["tls"])
-        rows.append({"name": name, "plain": a, "tls": b, "ratio": b / a})
-        print(f"{name:<34} {a:>9.0f} {b:>9.0f} {b / a:>11.2f}")
+        (a, b), server, client = ([statistics.median(r[key] for r in rs) for rs in got.values()]
+                                  for key in ("rate", "server_cpu_us", "client_cpu_us"))
+        rows.append({"name": name, "plain": a, "tls": b, "ratio": b / a, "server_cpu_us": server,
+                     "client_cpu_us": client})
+        print(f"{name:<34} {a:>9.0f} {b:>9.0f} {b / a:>11.2f}   server {server[0]:.1f} and "
+              f"{server[1]:.1f}, client {client[0]:.1f} and {client[1]:.1f}")
     node.close()
 
 
@@ -478,6 +485,8 @@ def main():
     pages.bench_pages(args.agent, args.quick, result)
     import workers
     result["workers"] = workers.bench_workers(args.agent, args.quick)
+    import peers
+    result["peers"] = peers.bench_peers(args.agent, args.quick)
 
     print(f"\n{'binary':<34} {small['binary_bytes'] / 2**20:>9.2f} MiB")
     print(f"{'idle, all processes (16 slots)':<34} {small['idle_rss_bytes'] / 2**20:>9.2f} MiB RSS")

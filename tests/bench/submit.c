@@ -7,7 +7,8 @@
  * Keeps `inflight` kept-alive connections busy, one request at a time on each, until N answers have
  * come. With --wait a POST asks for the run's end (Prefer: wait), and an answer other than 200 with
  * state "succeeded" is counted as a failure. With --ca it speaks TLS. Prints the median, the 99th
- * percentile and the rate; exits 1 when one request failed.
+ * percentile and the rate; exits 1 when one request failed. The clock starts when all connections
+ * are open and have shaken hands. The JSON also has this program's processor time for a request.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -15,7 +16,10 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 #include <uv.h>
+
+#include <openssl/crypto.h>
 
 #include "common/buf.h"
 #include "common/http1.h"
@@ -51,7 +55,8 @@ struct conn {
 struct bench {
     uv_loop_t loop;
     struct conn *conns;
-    unsigned inflight, wait_s;
+    unsigned inflight, open, wait_s;
+    uint64_t began_us, began_cpu_us;
     uint32_t n, sent, done, failed;
     uint32_t *us;
     char request[REQUEST_MAX];
@@ -68,6 +73,28 @@ static void give_up(const char *what, const char *why)
 {
     (void)fprintf(stderr, "bench-submit: %s: %s\n", what, why);
     exit(1);
+}
+
+static uint64_t cpu_us(void)
+{
+    struct timespec t;
+
+    INSIST(clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &t) == 0);
+    return (uint64_t)t.tv_sec * 1000000 + (uint64_t)t.tv_nsec / 1000;
+}
+
+/* One more connection can take requests. A handshake costs as much as dozens of them, so none is
+ * sent or timed before the last one is over. */
+static void opened(struct bench *b)
+{
+    if (++b->open < b->inflight) {
+        return;
+    }
+    b->began_us = sys_mono_us();
+    b->began_cpu_us = cpu_us();
+    for (unsigned i = 0; i < b->inflight; i++) {
+        send_one(&b->conns[i]);
+    }
 }
 
 static void answered(struct conn *c)
@@ -136,9 +163,7 @@ static void on_read(uv_stream_t *stream, ssize_t nread, const uv_buf_t *in)
     buf_reset(&c->cipher);
     if (!c->started && tls_session_ready(c->tls)) {
         c->started = true;
-        if (c->b->sent < c->b->n) {
-            send_one(c);
-        }
+        opened(c->b);
     }
     if (n > 0) {
         feed(c, c->plain, n);
@@ -193,8 +218,8 @@ static void on_connect(uv_connect_t *req, int status)
         }
         send_bytes(c, c->cipher.data, c->cipher.len);
         buf_reset(&c->cipher);
-    } else if (c->b->sent < c->b->n) {
-        send_one(c);
+    } else {
+        opened(c->b);
     }
 }
 
@@ -268,6 +293,8 @@ int main(int argc, char **argv)
         uv_ip4_addr(host, port, &addr) != 0) {
         give_up("usage", "bench-submit HOST:PORT METHOD PATH [--n N] [--inflight N] [--wait S]");
     }
+    /* As in the product: the host's openssl.cnf may choose a slower key exchange. */
+    (void)OPENSSL_init_crypto(OPENSSL_INIT_NO_LOAD_CONFIG, NULL);
     options(&b, argc, argv, &label);
     b.host = host;
     b.port = port;
@@ -283,18 +310,18 @@ int main(int argc, char **argv)
     b.us = mem_calloc(b.n, sizeof(*b.us));
     b.conns = mem_calloc(b.inflight, sizeof(*b.conns));
     INSIST(b.us != NULL && b.conns != NULL && uv_loop_init(&b.loop) == 0);
-    uint64_t t = sys_mono_us();
     for (unsigned i = 0; i < b.inflight; i++) {
         conn_start(&b, &b.conns[i], (const struct sockaddr *)&addr);
     }
     (void)uv_run(&b.loop, UV_RUN_DEFAULT);
-    double wall = (double)(sys_mono_us() - t) / 1e6;
+    double wall = (double)(sys_mono_us() - b.began_us) / 1e6;
+    double cpu = (double)(cpu_us() - b.began_cpu_us);
     qsort(b.us, b.done, sizeof(b.us[0]), by_value);
     if (label != NULL) {
         printf("{\"label\":\"%s\",\"inflight\":%u,\"n\":%u,\"failed\":%u,\"p50_us\":%u,"
-               "\"p99_us\":%u,\"rate\":%.0f}\n",
+               "\"p99_us\":%u,\"rate\":%.0f,\"client_cpu_us\":%.2f}\n",
                label, b.inflight, b.done, b.failed, b.us[b.done / 2],
-               b.us[(size_t)b.done * 99 / 100], b.done / wall);
+               b.us[(size_t)b.done * 99 / 100], b.done / wall, cpu / b.done);
     } else {
         printf("%u requests, %u at a time: p50 %u us, p99 %u us, %.0f/s, %u failed\n", b.done,
                b.inflight, b.us[b.done / 2], b.us[(size_t)b.done * 99 / 100], b.done / wall,
