@@ -19,6 +19,7 @@ import pathlib
 import re
 import shlex
 import shutil
+import signal
 import socket
 import statistics
 import subprocess
@@ -301,7 +302,7 @@ SchedulerType=sched/builtin
 SchedulerParameters=batch_sched_delay=0
 SlurmdParameters=config_overrides
 MessageTimeout=60
-MinJobAge=0
+MinJobAge=3600
 NodeName=localhost NodeAddr=127.0.0.1 CPUs={AT_ONCE * 4}
 PartitionName=all Nodes=localhost Default=YES
 """
@@ -437,6 +438,7 @@ def main() -> None:
     args = p.parse_args()
     if os.geteuid() != 0:
         sys.exit("peers.py needs root: it starts sandboxes and makes namespaces")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the folders are removed
     if args.inside:
         print(json.dumps(inside(args)))
         return
