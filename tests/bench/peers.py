@@ -427,6 +427,12 @@ def bench_peers(binary: str, quick: bool, only: list[str] | None = None) -> list
     return rows
 
 
+def leave(number: int, frame: object) -> None:
+    """Unwinds, so that the folders are removed. A second signal must not cut that short."""
+    signal.signal(number, signal.SIG_IGN)
+    sys.exit(128 + number)
+
+
 def main() -> None:
     p = argparse.ArgumentParser()
     p.add_argument("--agent", required=True)
@@ -438,7 +444,7 @@ def main() -> None:
     args = p.parse_args()
     if os.geteuid() != 0:
         sys.exit("peers.py needs root: it starts sandboxes and makes namespaces")
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the folders are removed
+    signal.signal(signal.SIGTERM, leave)
     if args.inside:
         print(json.dumps(inside(args)))
         return
