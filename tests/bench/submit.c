@@ -286,7 +286,7 @@ int main(int argc, char **argv)
     struct sockaddr_in addr;
     char host[64];
     char prefer[40] = "";
-    uint16_t port;
+    uint16_t port = 0;
     const char *label = NULL;
 
     if (argc < 4 || settings_addr_split(argv[1], host, sizeof(host), &port) != 0 ||
