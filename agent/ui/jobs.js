@@ -14,7 +14,7 @@ export const nextOf = (triggers, job) =>
 export default async function (_, q) {
 	const [page, status, profiles, {triggers = []}, {runs}] = await Promise.all([
 		get(`jobs?limit=1000${q.after ? `&after=${enc(q.after)}` : ''}`, 10), get('status'),
-		maybe('profiles?classes=true', 10), maybe('triggers', 10), get(`runs?state=${FAILED}&limit=200`, 4)]);
+		maybe('profiles?classes=true', 10), maybe('triggers', 10), get(`runs?state=${FAILED}&since=7d&limit=200`, 4)]);
 	const limit = +q.limit || 100, counts = new Map(status.jobs.map(j => [j.name, j]));
 	const failing = j => runs.some(r => r.job === j.name && r.ended_at >= counts.get(j.name)?.last_run);
 	const jobs = [...page.jobs.filter(failing), ...page.jobs.filter(j => !failing(j))];

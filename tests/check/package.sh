@@ -40,6 +40,7 @@ cmp -s "$name.deb" "$dir/first.deb" || fail "the same tree gave two different pa
 cmp -s "$name" "$build/agent" || fail "the release does not hold the binary that was built"
 [ "$(cd "$dir/release" && LC_ALL=C sha256sum --strict -c SHA256SUMS | grep -c ': OK$')" = 3 ] ||
     fail "SHA256SUMS does not verify the binary, the package and the SBOM"
+grep -q "==== libyaml-dev" "$dir/release/NOTICES" || fail "the release lacks the notices"
 grep -qF "$(sha256sum <"$name" | cut -c1-64)" "$name.spdx.json" ||
     fail "the SBOM describes another binary"
 for flag in ${LIBS:?the Makefile passes its libraries} -lc; do
