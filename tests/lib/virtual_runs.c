@@ -153,9 +153,10 @@ static void on_began(const struct virtual_host *h, struct ulid run, uint32_t att
                         .executor = h->i,
                         .life = virtual_node_life(h) };
     struct begun *mine = NULL;
-    bool own = virtual_node_is_ready(h) && runs_is_mine(h->node, run);
     struct run guest;
     bool is_guest = h->node != NULL && executor_guest(h->node, run, &guest);
+    /* An heir may still be the executor of what another heir had offered it. */
+    bool own = !is_guest && virtual_node_is_ready(h) && runs_is_mine(h->node, run);
 
     /* The offer that this node took, the last one that has not begun. When all have, it is the same
      * attempt again. Two owners may have offered it the same number: the guest says whose it is. */
