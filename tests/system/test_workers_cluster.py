@@ -97,6 +97,7 @@ def test_large_payloads_and_answers_go_through(job):
 def test_every_node_knows_every_worker(cluster, job):
     j = job(on="=beta")
     worker = j.call().worker
+    assert j.worker_log(worker) == "init\n"
     for node in cluster:
         for query, found in (("", [worker]), ("&node=beta", [worker]), ("&node=alpha", [])):
             listed = node.http("GET", f"/v1/workers?job={j.name}{query}").json()["workers"]

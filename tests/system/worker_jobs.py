@@ -191,9 +191,12 @@ class Job:
         return self.await_worker("ended", worker)["reason"]
 
     def worker_log(self, worker):
-        r = self.node.http("GET", f"/v1/workers/{worker}/logs")
-        assert r.status == 200, r.body
-        return r.body.decode()
+        """Waits for the line that every handler begins with: no run's end waits for this log."""
+        def log():
+            r = self.node.http("GET", f"/v1/workers/{worker}/logs")
+            assert r.status == 200, r.body
+            return b"init\n" in r.body and r.body.decode()
+        return wait_until("the worker's first line is written", log)
 
     def stop(self, worker):
         r = self.node.http("DELETE", f"/v1/workers/{worker}")
