@@ -1,7 +1,7 @@
 // The first page: what needs a look comes first.
 import {action, among, bars, by, bytes, capital, clock, count, enc, FAILED, fate, get, groups, h, hours, icon,
-	jobLink, kindsOf, learnAll, link, list, note, maybe, meter, nameOf, now, number, of, outcome, query, quiet, schedule, section,
-	send, since, span, sum, table, time, title, todo, took, up, WAITING} from './kit.js';
+	jobLink, kindsOf, learnAll, link, list, maybe, meter, nameOf, note, now, number, of, outcome, query, quiet,
+	schedule, section, send, since, span, sum, table, time, title, todo, took, up, WAITING} from './kit.js';
 import {failureButtons} from './runs.js';
 import firstSteps from './first.js';
 import savings from './savings.js';
