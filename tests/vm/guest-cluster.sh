@@ -50,5 +50,9 @@ for node in m1 m2; do
 done
 
 between "the job that AES makes faster ends up with AES" 9 10 "$(ran_on m2 10 crypt)"
+# The only other job has taught that AES is faster, so it is chance when this one first tries m1.
+# With measurements from there it must go against that lesson.
+equal "the other one is measured without" "3 m1 succeeded" \
+    "$(where_and_how 3 --require node.name=m1 plain)"
 between "the other one without" 8 10 "$(ran_on m1 10 plain)"
 let_second_go
