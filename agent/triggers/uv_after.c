@@ -40,6 +40,7 @@ struct triggers_after {
     uint64_t files;               /* payloads made so far */
     const struct job_owed *ended; /* while an end is told: what it owes */
     size_t ended_len;
+    uint64_t rows_written, rows_durable; /* of fan-ins */
     struct loop_timer timer;
     struct log_limit limit;
     bool named;    /* what comes after ends of before the documents were read */
@@ -57,6 +58,7 @@ struct following {
     struct loop_work work;
     struct node *node;
     struct job_owed owed;
+    uint64_t rows; /* it waits until so many rows are durable */
     unsigned tries;
     unsigned lacks;     /* those that ended for want of the image, or of a node */
     char spool[32];     /* its payload in spool/; "": it has none, or it is handed over */
@@ -606,6 +608,9 @@ static void pump(struct node *n)
 
     while (a->flying_len < FLYING_MAX && !list_empty(&a->waiting) && !n->closing) {
         struct following *f = LIST_ITEM(a->waiting.next, struct following, link);
+        if (f->rows > a->rows_durable) {
+            return;
+        }
         const struct trigger_after *now = after_of(n, &f->owed);
         if (now == NULL || now->common.paused) {
             settled(f); /* paused, or gone, while it waited */
@@ -614,6 +619,25 @@ static void pump(struct node *n)
             fly(f, now->payload);
         }
     }
+}
+
+/* A disk that refuses the row holds no job back. */
+static void on_row_durable(void *arg, int status)
+{
+    struct node *n = arg;
+
+    if (!n->closing) {
+        own(n)->rows_durable++;
+        pump(n);
+    }
+}
+
+int triggers_after_write(struct node *n, struct str key, struct str value, struct err *e)
+{
+    int rc = table_write(n->table, TABLE_SCHEDULE, key, value, on_row_durable, n, e);
+
+    own(n)->rows_written += rc == 0 ? 1 : 0;
+    return rc;
 }
 
 static void take_up(struct node *n);
@@ -658,6 +682,7 @@ static void follow(struct node *n, const struct job_owed *o)
     a->len++;
     f->node = n;
     f->owed = *o;
+    f->rows = a->rows_written;
     list_init(&f->link);
     list_push_back(&a->waiting, &f->link);
 }
@@ -675,7 +700,7 @@ static void came(struct node *n, const struct job_owed *o, bool earlier)
     }
     if (strcmp(o->together, o->key) == 0) {
         if (a->jobs_len > 1) {
-            triggers_fan_started(n, x, o->place);
+            triggers_fan_started(n, x, o);
         }
     } else if (a->jobs_len > 1) {
         if (!triggers_fan_came(n, x, o, earlier, &alone)) {

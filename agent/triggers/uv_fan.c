@@ -94,8 +94,7 @@ static void row_put(struct node *n, const struct trigger_entry *x, size_t place,
     struct err err = { 0 };
 
     n->triggers->recording = true;
-    if (table_write(n->table, TABLE_SCHEDULE, row_key(key, x, place, k), str_of(value), NULL, NULL,
-                    &err) != 0) {
+    if (triggers_after_write(n, row_key(key, x, place, k), str_of(value), &err) != 0) {
         log_warn("what job '%s' waits for is not kept: %s", x->name, err_text(&err));
     }
     n->triggers->recording = false;
@@ -176,9 +175,28 @@ static bool all_came(struct node *n, const struct trigger_entry *x, size_t place
     return true;
 }
 
-void triggers_fan_started(struct node *n, const struct trigger_entry *x, size_t place)
+void triggers_fan_started(struct node *n, const struct trigger_entry *x, const struct job_owed *o)
 {
-    (void)all_came(n, x, place, NULL);
+    AUTO_BUF struct buf over = BUF_INIT(OVER_CAP);
+    const struct trigger_after *a = &x->set->after[o->place];
+    char text[END_CAP];
+    struct ends e;
+
+    if (all_came(n, x, o->place, NULL)) {
+        return;
+    }
+    ends_read(n, x, o->place, &e);
+    if (over_at(&e, o->run) != NULL || strcmp(e.over, end_text(o->run, text)) > 0) {
+        return; /* this round is over, or a later one */
+    }
+    /* The cut took the round's last rows. Those that it left must not count for the next round. */
+    (void)buf_adds(&over, text);
+    for (size_t k = 0; k < a->jobs_len; k++) {
+        if ((e.count.seen >> k & 1) != 0 && e.ours[k] && strcmp(a->jobs[k], o->prior) != 0) {
+            (void)buf_adds(&over, end_text(e.v[k].run, text));
+        }
+    }
+    row_put(n, x, o->place, OVER, buf_cstr(&over));
 }
 
 bool triggers_fan_came(struct node *n, const struct trigger_entry *x, const struct job_owed *o,

@@ -186,6 +186,9 @@ void triggers_zones_look(struct node *n);
 table_watch_fn triggers_schedules_row, triggers_after_row;
 /* The run whose record was just written has ended. */
 void triggers_after_ended(struct node *n);
+/* Writes a fan-in's row. Jobs that are owed from now on start when it is durable: the store forgets
+ * what it has started, and rows from before would count that round's ends for the next one. */
+int triggers_after_write(struct node *n, struct str key, struct str value, struct err *e);
 
 /* -- uv_fan.c: jobs that come after several -- */
 
@@ -194,7 +197,7 @@ void triggers_after_ended(struct node *n);
 bool triggers_fan_came(struct node *n, const struct trigger_entry *x, const struct job_owed *o,
                        bool earlier, struct job_owed *ret);
 /* An earlier life was about to start it. */
-void triggers_fan_started(struct node *n, const struct trigger_entry *x, size_t place);
+void triggers_fan_started(struct node *n, const struct trigger_entry *x, const struct job_owed *o);
 /* Another node has written "JOB/after:PLACE:…". True: as above. */
 bool triggers_fan_row(struct node *n, struct str key, struct job_owed *ret);
 /* Nobody waits for them any more. */
