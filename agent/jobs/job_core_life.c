@@ -108,8 +108,9 @@ bool job_core_each(const struct job_core *c, const void **pos, struct job_job_co
         q = queue_at(l);
     }
     *pos = l;
-    *ret = (struct job_job_counts){ q->name, q->waiting, q->active, q->concurrency,
-                                    q->wait.root != NULL && !q->resting && !q->paused };
+    *ret = (struct job_job_counts){ q->name,   q->waiting,
+                                    q->active, q->concurrency,
+                                    q->share,  q->wait.root != NULL && !q->resting && !q->paused };
     return true;
 }
 

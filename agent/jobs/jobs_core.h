@@ -242,7 +242,8 @@ struct job_job_counts {
     size_t queued;
     size_t active;
     uint32_t concurrency;
-    bool wants; /* a run of it could start if it had a place */
+    uint32_t share; /* of those places, as JOB_EV_SHARE told it; UINT32_MAX: it has not */
+    bool wants;     /* a run of it could start if it had a place */
 };
 /* Walks the jobs that have runs in memory, in order of first appearance: *pos starts at NULL. False
  * at the end. No step meanwhile. */

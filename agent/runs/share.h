@@ -4,9 +4,8 @@
  *
  * Each node tells the others, in a row of the shared table, how many runs of such jobs it has
  * started and whether more of them wait. The places that are not taken are dealt out evenly among
- * those who want them; what is left over goes round by time. So a node fills its own share without
- * asking anybody. All of it rests on rows that are up to half a second old; what holds until they
- * have come is in uv_share.c.
+ * those who want them; what is left over goes round by time. A node fills the places that it holds
+ * without asking anybody; uv_share.c has how it comes to hold them.
  *
  * Pure.
  */

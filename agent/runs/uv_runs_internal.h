@@ -83,7 +83,7 @@ struct runs {
     struct runs_decisions *decisions; /* uv_explain.c */
     struct runs_retention *retention; /* uv_retain.c */
     struct {                          /* uv_share.c */
-        struct list asking, promises;
+        struct list asking, contacts;
         bool told; /* the row says something */
     } shares;
     struct { /* uv_batch.c */
@@ -225,7 +225,7 @@ void runs_share_free(struct node *n);
 void runs_share_look(struct node *n);
 /* Such a job has its first run here, which is not durable yet: it gets a place when none of the
  * others can have it. */
-void runs_share_first(struct node *n, const char *job, uint32_t limit);
+void runs_share_first(struct node *n, const char *job);
 
 /* -- uv_rate.c: a job starts so often at most -- */
 void runs_rate_init(struct node *n);

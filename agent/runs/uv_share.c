@@ -2,11 +2,12 @@
  * What this node tells of the places that jobs with a `concurrency` take here, and what the others'
  * rows leave to it (share.h).
  *
- * Rows are up to half a second old. So the first run of a job at a node gets no place before those
- * that may have some were asked: whom rows name, and the job's first member in rendezvous order,
- * which knows who else has asked just now. Each says how many places it keeps, and takes no more
- * until its rows have come (SETTLE_MS); the rest is the asking node's. That goes on while the run's
- * record is written.
+ * Rows can be seconds old, so they only say how many places are due to a node. A node gives places
+ * up at once, but takes more only after it has asked everybody who may hold some: the members whose
+ * rows name the job, those it lately talked to about it, and the job's first member in rendezvous
+ * order, which names the others that have asked lately. Each answers how many places it keeps, and
+ * takes no more before it has asked in its turn. A job's first run at a node asks while its record
+ * is written.
  */
 #include "agent/cluster/rows.h"
 #include "agent/runs/share.h"
@@ -20,17 +21,16 @@
 enum { TURN_US = 10000000, HANDOVER_US = 1000000 };
 
 enum {
-    SETTLE_MS = 1000, /* until all know what a node tells in its row */
+    SETTLE_MS = 1000,   /* answers count for more than rows, which may be older */
+    REMEMBER_MS = 5000, /* until a member's row names the job, also on a busy cluster */
     ANSWER_MS = 250,
-    PROMISES_MAX = 4096,
+    CONTACTS_MAX = 4096,
 };
 
-/* This node takes no more than so many places until then: another one was told so, and counts on
- * it. */
-struct promise {
-    struct list link; /* in the order of their ends */
+/* A member that lately had runs of a job. Of this node itself: it has just had its answers. */
+struct contact {
+    struct list link;
     uint32_t job, node;
-    uint32_t places;
     uint64_t until_ms;
 };
 
@@ -39,18 +39,22 @@ struct asking {
     struct list link;
     struct node *node;
     uint32_t job, limit;
+    uint32_t most; /* this node takes no more, whatever the answers are */
+    bool waits;    /* a run waits for a place; else the node has none to spare */
     uint64_t kept; /* by those that have answered */
     size_t pending;
     size_t asked_len;
     struct asked {
         struct asking *all;
         uint32_t member;
+        bool lately; /* it had runs a moment ago, of which its row may not tell yet */
     } asked[SHARE_RIVALS_MAX];
 };
 
 struct limited {
     char name[RUN_JOB_CAP];
     uint32_t limit;
+    uint32_t held; /* places that this node may fill */
     struct share_use own;
     struct share all;
 };
@@ -66,6 +70,7 @@ static size_t jobs_here(const struct node *n, struct limited *v)
         if (job.concurrency != 0 && job.job[0] != '\0') {
             struct limited *l = &v[len++];
             *l = (struct limited){ .limit = job.concurrency,
+                                   .held = job.share,
                                    .own = { .job = cluster_id_of(str_of(job.job)),
                                             .active = (uint32_t)job.active,
                                             .wants = job.wants } };
@@ -127,7 +132,34 @@ static uint32_t share_now(const struct node *n, struct limited *l)
     return share < before ? share : before;
 }
 
-/* ---- the first moment ---- */
+static uint32_t least(uint32_t a, uint32_t b)
+{
+    return a < b ? a : b;
+}
+
+static void hold(struct node *n, struct limited *l, uint32_t places)
+{
+    struct job_event ev = { .type = JOB_EV_SHARE, .job = l->name, .share = places };
+
+    l->held = places;
+    runs_step_job(n, &ev);
+}
+
+/* Finds one job among those with runs here, with what the rows say of it. */
+static bool job_here(const struct node *n, uint32_t job, struct limited *ret)
+{
+    struct limited v[SHARE_JOBS_MAX];
+    size_t len = jobs_here(n, v);
+
+    for (size_t i = 0; i < len; i++) {
+        if (v[i].own.job == job) {
+            *ret = v[i];
+            hear(n, ret, 1);
+            return true;
+        }
+    }
+    return false;
+}
 
 static struct asking *asking_of(const struct node *n, uint32_t job)
 {
@@ -140,33 +172,32 @@ static struct asking *asking_of(const struct node *n, uint32_t job)
     return NULL;
 }
 
-/* What this node may use now. After it has asked, the answers say it until rows have come, and then
- * those. It keeps its promises to others than `member`. */
-static uint32_t share_here(const struct node *n, struct limited *l, uint32_t member)
-{
-    uint64_t now = loop_now_ms(n->loop);
-    uint32_t share = UINT32_MAX;
-    bool has_asked = false;
+/* ---- whom this node has talked to ---- */
 
-    LIST_EACH (pos, &n->runs->shares.promises) {
-        const struct promise *p = LIST_ITEM(pos, struct promise, link);
-        if (p->job == l->own.job && p->node != member && p->until_ms > now) {
-            has_asked = has_asked || p->node == n->id32;
-            share = p->places < share ? p->places : share;
-        }
-    }
-    uint32_t by_rows = has_asked ? share : share_now(n, l);
-    return by_rows < share ? by_rows : share;
+static bool is_current(const struct node *n, const struct contact *c, uint32_t job)
+{
+    return c->job == job && c->until_ms > loop_now_ms(n->loop);
 }
 
-static void promise(struct node *n, uint32_t job, uint32_t member, uint32_t places)
+static bool has_just_asked(const struct node *n, uint32_t job)
 {
-    struct list *all = &n->runs->shares.promises;
+    LIST_EACH (l, &n->runs->shares.contacts) {
+        const struct contact *c = LIST_ITEM(l, struct contact, link);
+        if (is_current(n, c, job) && c->node == n->id32) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void remember(struct node *n, uint32_t job, uint32_t member, uint64_t ms)
+{
+    struct list *all = &n->runs->shares.contacts;
     uint64_t now = loop_now_ms(n->loop);
     size_t len = 0;
 
     LIST_EACH_SAFE (l, all) {
-        struct promise *old = LIST_ITEM(l, struct promise, link);
+        struct contact *old = LIST_ITEM(l, struct contact, link);
         if (old->until_ms <= now || (old->job == job && old->node == member)) {
             list_remove(l);
             mem_free(old);
@@ -174,86 +205,90 @@ static void promise(struct node *n, uint32_t job, uint32_t member, uint32_t plac
             len++;
         }
     }
-    struct promise *p = len < PROMISES_MAX ? mem_alloc(sizeof *p) : NULL;
-    if (p != NULL) { /* else rows alone say it, half a second later */
-        *p = (struct promise){
-            .job = job, .node = member, .places = places, .until_ms = now + SETTLE_MS
-        };
-        list_push_back(all, &p->link);
+    struct contact *c = len < CONTACTS_MAX ? mem_alloc(sizeof *c) : NULL;
+    if (c != NULL) { /* else only its row names the member */
+        *c = (struct contact){ .job = job, .node = member, .until_ms = now + ms };
+        list_push_back(all, &c->link);
     }
 }
 
-static void set_share(struct node *n, const struct limited *l, uint32_t share)
-{
-    struct job_event ev = { .type = JOB_EV_SHARE, .job = l->name, .share = share };
+/* ---- another node asks ---- */
 
-    runs_step_job(n, &ev);
-}
-
-/* Another node wants its first place: how many this one keeps. */
-static uint32_t keep_places(struct node *n, struct limited *l, uint32_t member)
+/* Gives up what is not due to this node beside `member`, and returns the places that it keeps. If
+ * runs wait there and none here, half of the empty places go, too. */
+static uint32_t keep_places(struct node *n, struct limited *l, uint32_t member, bool waits)
 {
     const struct share_use newcomer = { .job = l->own.job, .wants = true };
+    const uint32_t active = l->own.active;
+    struct asking *a = asking_of(n, l->own.job);
 
-    if (asking_of(n, l->own.job) != NULL) {
-        return l->limit; /* it came first, or both wait for rows */
-    }
-    uint32_t before = share_here(n, l, member);
     share_add(&l->all, &newcomer, member);
-    uint32_t share = share_now(n, l);
-    share = share < before ? share : before;
-    set_share(n, l, share);
-    return share > l->own.active ? share : l->own.active;
+    const uint32_t due = share_now(n, l);
+    uint32_t kept = least(l->held, due);
+    if (a == NULL && waits && !l->own.wants && kept > active) {
+        kept = active + (kept - active) / 2;
+    }
+    if (a != NULL) {
+        a->most = least(a->most, due);
+    }
+    const uint32_t most = a != NULL && a->most > kept ? a->most : kept;
+    hold(n, l, kept);
+    return most > active ? most : active;
 }
 
-/* {"<job>":[0,1]} asks; the answer is {"<node>":[places that it keeps, 1], …}: this node, and who
- * else has asked just now. */
+/* {"<job>":[0, whether a run waits]} asks; the answer is {"<node>":[places that it keeps, 1], …}:
+ * this node if it has runs of the job, and the others that lately had some. */
 void runs_asked_for_places(struct node *n, struct query *q, struct str from, struct str body)
 {
     struct share_use uses[SHARE_JOBS_MAX];
-    struct limited v[SHARE_JOBS_MAX];
-    uint32_t member = cluster_id_of(from);
-    uint32_t kept = UINT32_MAX;
-    size_t len = jobs_here(n, v);
+    struct limited here;
+    const uint32_t member = cluster_id_of(from);
+    size_t told = 0;
 
     if (share_uses_parse(body, uses) != 1) {
         query_refuse(q, ANSWER_BAD_JSON, "one job is wanted");
         return;
     }
-    const uint32_t job = uses[0].job;
-    size_t told = 0;
-    hear(n, v, len);
-    for (size_t i = 0; i < len; i++) {
-        if (v[i].own.job == job) {
-            kept = keep_places(n, &v[i], member);
-            uses[told++] = (struct share_use){ n->id32, kept, true };
+    const struct share_use asked = uses[0];
+    struct asking *own = asking_of(n, asked.job);
+    if (job_here(n, asked.job, &here)) {
+        uses[told++] =
+            (struct share_use){ n->id32, keep_places(n, &here, member, asked.wants), true };
+    } else if (own != NULL) {
+        own->most = 0; /* its runs are over, and this answer says that it keeps nothing */
+    }
+    struct list *all = &n->runs->shares.contacts;
+    for (struct list *l = all->prev; l != all && told < SHARE_JOBS_MAX; l = l->prev) {
+        const struct contact *c = LIST_ITEM(l, struct contact, link); /* the newest first */
+        if (is_current(n, c, asked.job) && c->node != member && c->node != n->id32) {
+            uses[told++] = (struct share_use){ c->node, 0, true };
         }
     }
-    LIST_EACH (l, &n->runs->shares.promises) {
-        const struct promise *p = LIST_ITEM(l, struct promise, link);
-        if (p->job == job && p->node != member && p->node != n->id32 && told < SHARE_JOBS_MAX &&
-            p->until_ms > loop_now_ms(n->loop)) {
-            uses[told++] = (struct share_use){ p->node, 0, true };
-        }
-    }
-    promise(n, job, member, kept);
+    remember(n, asked.job, member, REMEMBER_MS);
     share_uses_write(&q->text, uses, told);
     query_text(q);
 }
 
-static void ask(struct asking *a, uint32_t member);
+/* ---- this node asks ---- */
+
+static void ask(struct asking *a, uint32_t member, bool lately);
 
 static void asked_enough(struct asking *a)
 {
     struct node *n = a->node;
+    struct limited here;
+    const uint32_t job = a->job;
+    const uint32_t places = least(a->most, a->kept < a->limit ? a->limit - (uint32_t)a->kept : 0);
 
-    promise(n, a->job, n->id32, a->kept < a->limit ? a->limit - (uint32_t)a->kept : 0);
     list_remove(&a->link);
     mem_free(a);
-    runs_share_look(n);
+    if (job_here(n, job, &here) && places > here.held) {
+        remember(n, job, n->id32, SETTLE_MS);
+        hold(n, &here, places);
+    }
 }
 
-/* Who does not answer is of an older release, or away: its row has to do. */
+/* A member that does not answer is of an older release, or away: its row has to do. */
 static void keep_by_row(struct asking *a, uint32_t member)
 {
     struct share_use uses[SHARE_JOBS_MAX];
@@ -275,11 +310,14 @@ static void on_answer(void *arg, const struct peer_call_end *end)
     for (size_t i = 0; i < len; i++) {
         if (uses[i].job == one->member) {
             a->kept += uses[i].active;
+            remember(a->node, a->job, one->member, REMEMBER_MS);
         } else {
-            ask(a, uses[i].job);
+            ask(a, uses[i].job, true);
         }
     }
-    if (end->rc != 0) {
+    if (end->rc != 0 && one->lately) {
+        a->most = 0; /* it may hold all places */
+    } else if (end->rc != 0) {
         keep_by_row(a, one->member);
     }
     if (--a->pending == 0) {
@@ -287,9 +325,9 @@ static void on_answer(void *arg, const struct peer_call_end *end)
     }
 }
 
-static void ask(struct asking *a, uint32_t member)
+static void ask(struct asking *a, uint32_t member, bool lately)
 {
-    const struct share_use use = { .job = a->job, .wants = true };
+    const struct share_use use = { .job = a->job, .wants = a->waits };
     const struct member *m = member_by_id(a->node, member);
     AUTO_BUF struct buf body = BUF_INIT(SHARE_BYTES);
 
@@ -300,7 +338,7 @@ static void ask(struct asking *a, uint32_t member)
         return;
     }
     struct asked *one = &a->asked[a->asked_len++];
-    *one = (struct asked){ a, member };
+    *one = (struct asked){ a, member, lately };
     a->pending++;
     share_uses_write(&body, &use, 1);
     (void)peer_post(a->node, m->name, "/v1/peer/places", &body, ANSWER_MS, on_answer, one);
@@ -315,41 +353,56 @@ static void ask_those_with_runs(struct asking *a)
         size_t len = m->alive ? row_read(a->node, m, uses) : 0;
         for (size_t i = 0; i < len; i++) {
             if (uses[i].job == a->job) {
-                ask(a, m->id);
+                ask(a, m->id, false);
             }
-        }
-    }
-    LIST_EACH (l, &a->node->runs->shares.promises) {
-        const struct promise *p = LIST_ITEM(l, struct promise, link);
-        if (p->job == a->job && p->until_ms > loop_now_ms(a->node->loop)) {
-            ask(a, p->node);
         }
     }
 }
 
-void runs_share_first(struct node *n, const char *job, uint32_t limit)
+/* Asks for up to `most` places in all. */
+static void ask_all(struct node *n, const struct limited *l, uint32_t most, bool waits)
 {
     struct asking *a = base_new(sizeof *a, "a job's places");
     uint32_t ids[MEMBER_IDS_MAX];
     uint32_t first = n->id32;
 
-    *a = (struct asking){ .node = n, .job = cluster_id_of(str_of(job)), .limit = limit };
+    *a = (struct asking){
+        .node = n, .job = l->own.job, .limit = l->limit, .most = most, .waits = waits
+    };
     list_push_back(&n->runs->shares.asking, &a->link);
-    (void)rendezvous_pick(rendezvous_key(str_of(job)), ids, member_ids(n, ids, MEMBER_IDS_MAX),
+    LIST_EACH (pos, &n->runs->shares.contacts) {
+        const struct contact *c = LIST_ITEM(pos, struct contact, link);
+        if (is_current(n, c, a->job)) {
+            ask(a, c->node, true);
+        }
+    }
+    (void)rendezvous_pick(rendezvous_key(str_of(l->name)), ids, member_ids(n, ids, MEMBER_IDS_MAX),
                           &first, 1);
-    ask(a, first);
+    ask(a, first, false);
     ask_those_with_runs(a);
     if (a->pending == 0) {
         asked_enough(a);
-    } else {
-        runs_share_look(n); /* it has no place yet */
+    }
+}
+
+void runs_share_first(struct node *n, const char *job)
+{
+    struct limited here;
+
+    if (!job_here(n, cluster_id_of(str_of(job)), &here)) {
+        return;
+    }
+    hold(n, &here, 0);
+    /* The answers for an earlier run may still be under way, and then count for this one. */
+    if (asking_of(n, here.own.job) == NULL) {
+        ask_all(n, &here, here.limit, true);
     }
 }
 
 void runs_share_init(struct node *n)
 {
     list_init(&n->runs->shares.asking);
-    list_init(&n->runs->shares.promises);
+    list_init(&n->runs->shares.contacts);
 }
 
 void runs_share_free(struct node *n)
@@ -357,12 +410,25 @@ void runs_share_free(struct node *n)
     LIST_EACH_SAFE (l, &n->runs->shares.asking) {
         mem_free(LIST_ITEM(l, struct asking, link));
     }
-    LIST_EACH_SAFE (l, &n->runs->shares.promises) {
-        mem_free(LIST_ITEM(l, struct promise, link));
+    LIST_EACH_SAFE (l, &n->runs->shares.contacts) {
+        mem_free(LIST_ITEM(l, struct contact, link));
     }
 }
 
 /* ---- all the time ---- */
+
+/* Gives up the places that are not due any more, or asks for those that are. */
+static void adjust(struct node *n, struct limited *l)
+{
+    const uint32_t due = share_now(n, l);
+    const bool full = l->own.active != 0 && l->own.active >= l->held;
+
+    if (due < l->held && (l->held == UINT32_MAX || !has_just_asked(n, l->own.job))) {
+        hold(n, l, due);
+    } else if (due > l->held && (l->own.wants || full) && asking_of(n, l->own.job) == NULL) {
+        ask_all(n, l, due, l->own.wants);
+    }
+}
 
 void runs_share_look(struct node *n)
 {
@@ -376,6 +442,6 @@ void runs_share_look(struct node *n)
     n->runs->shares.told = len != 0;
     hear(n, v, len);
     for (size_t i = 0; i < len; i++) {
-        set_share(n, &v[i], asking_of(n, v[i].own.job) != NULL ? 0 : share_here(n, &v[i], 0));
+        adjust(n, &v[i]);
     }
 }

@@ -45,7 +45,7 @@ static void enqueue(struct request *r)
     bool first = limit != 0 && job[0] != '\0' && !job_core_has_job(queue_of(n), job);
     runs_step_job(n, &ev); /* r may be gone */
     if (first) {
-        runs_share_first(n, job, limit);
+        runs_share_first(n, job);
     }
 }
 

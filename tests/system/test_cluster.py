@@ -299,6 +299,21 @@ def test_concurrency_holds_from_the_first_moment(cluster):
             assert one["ended_at"] <= after["started_at"], (one, after)
 
 
+def test_concurrency_holds_when_rows_are_seconds_late(image_tar):
+    """The table may send so little that a node's row of places takes seconds to arrive."""
+    slow = Cluster(table__bytes_per_s=2000)
+    try:
+        slow.ready(image_tar, NAMES)
+        faults.put_job(slow["alpha"], "alone", {**shell("sleep 1.2"), "concurrency": 1})
+        slow.knows("alone")
+        runs = [(node, faults.trigger(node, "alone")) for node in slow]
+        records = sorted((n.wait_run(r) for n, r in runs), key=lambda r: r["started_at"])
+        for one, after in zip(records, records[1:]):
+            assert one["ended_at"] <= after["started_at"], (one, after)
+    finally:
+        slow.close()
+
+
 def test_a_peer_is_asked_before_it_is_chosen(cluster):
     """Whoever gets a run has said just before how busy it is; explain shows it."""
     def chosen_was_asked():
