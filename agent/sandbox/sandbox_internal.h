@@ -78,6 +78,7 @@ struct sandbox_plan {
 
 /* What the launcher knows beside the spec. */
 struct plan_facts {
+    uint32_t proc_needless; /* a bit for each of sandbox_masked_proc that needs no mask here */
     const unsigned
         *layers; /* names of the attached layers ("l/<n>"), as spec->layers: lowest first */
     const char *payload_dir; /* relative path of the payload's own top layer, or NULL */

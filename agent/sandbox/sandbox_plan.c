@@ -41,6 +41,8 @@ const char *const sandbox_masked_sys[] = {
 
 const char *const sandbox_readonly_proc[] = { "bus", "fs", "irq", "sys", "sysrq-trigger", NULL };
 
+_Static_assert(ARRAY_LEN(sandbox_masked_proc) <= 32, "a bit of proc_needless for each");
+
 static const char *keep(struct sandbox_plan *p, const char *fmt, ...)
     __attribute__((format(printf, 2, 3)));
 
@@ -248,7 +250,9 @@ static void plan_overlay(struct sandbox_plan *p, const struct sandbox_spec *s,
         keep(p, ":l/%u", f->layers[i - 1]);
     }
     p->text_len -= p->error == 0 ? 1 : 0;
-    keep(p, ",upperdir=u/d,workdir=u/w,volatile,index=off,xino=off,metacopy=off");
+    /* "volatile" spares a disk the syncs; a tmpfs has none, and would only get three more files. */
+    keep(p, ",upperdir=u/d,workdir=u/w,%sindex=off,xino=off,metacopy=off",
+         s->limits.on_disk ? "volatile," : "");
     if (p->text_len - start > PLAN_OPTIONS_MAX) {
         p->error = -E2BIG;
     }
@@ -275,7 +279,9 @@ static void plan_kernel(struct sandbox_plan *p, const struct sandbox_spec *s,
     }
     add(p, PLAN_PROC, "r/proc", "");
     for (size_t i = 0; sandbox_masked_proc[i] != NULL; i++) {
-        add(p, PLAN_MASK, keep(p, "r/proc/%s", sandbox_masked_proc[i]), "");
+        if ((f->proc_needless & BIT(i)) == 0) {
+            add(p, PLAN_MASK, keep(p, "r/proc/%s", sandbox_masked_proc[i]), "");
+        }
     }
     for (size_t i = 0; sandbox_readonly_proc[i] != NULL; i++) {
         add(p, PLAN_READONLY, keep(p, "r/proc/%s", sandbox_readonly_proc[i]), "");

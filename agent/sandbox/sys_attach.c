@@ -32,8 +32,8 @@ static void find_user(const struct sandbox_job *job, struct attach *a)
     const pid_t pid = fd_pipe(said) < 0 ? -1 : fork();
 
     if (pid == 0) {
-        if (sandbox_init_confine(job->box, NULL) == 0 &&
-            sandbox_job_enter(sandbox_filter_key(job->box->filter), job->box->userns, NULL) == 0 &&
+        if (sandbox_init_confine(job->box->init_id, NULL) == 0 &&
+            sandbox_job_enter(job->box->userns, NULL) == 0 &&
             sandbox_job_user(&job->spec, &u, NULL) == 0) {
             const uint32_t found[2] = { u.uid, u.gid };
             (void)sys_write_full(said[1], found, sizeof(found));

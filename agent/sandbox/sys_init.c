@@ -7,22 +7,20 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <grp.h>
-#include <linux/keyctl.h>
 #include <poll.h>
 #include <sched.h>
 #include <stdio.h>
 #include <string.h>
-#include <sys/mount.h>
 #include <sys/prctl.h>
 #include <sys/resource.h>
 #include <sys/signalfd.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
-#include <sys/syscall.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 #include "agent/sandbox/sys_data.h"
+#include "agent/sandbox/sys_gate.h"
 #include "common/insist.h"
 
 enum { PIPE_BYTES = 1 << 20, OOM_GRACE_US = 50000, JOB_STACK = 128 * 1024 };
@@ -142,15 +140,15 @@ static int open_pipe(int fds[2], struct err *e)
 static int init_build(struct init *in, struct err *e)
 {
     struct sandbox_job *job = in->job;
-    if (unshare(CLONE_NEWCGROUP) < 0) {
+    if (gate_unshare(CLONE_NEWCGROUP) < 0) {
         return err_set(e, -errno, "make a cgroup namespace");
     }
     if (job->spec.limits.network == SANDBOX_NETWORK_HOST &&
-        (job->box->host_netns < 0 || setns(job->box->host_netns, CLONE_NEWNET) < 0)) {
+        (job->box->host_netns < 0 || gate_setns(job->box->host_netns, CLONE_NEWNET) < 0)) {
         return err_say(e, -EPERM, "this node does not allow the host's network to jobs");
     }
     if (job->spec.limits.network == SANDBOX_NETWORK_NAT &&
-        (job->fd[SPAWN_FD_NET] < 0 || setns(job->fd[SPAWN_FD_NET], CLONE_NEWNET) < 0)) {
+        (job->fd[SPAWN_FD_NET] < 0 || gate_setns(job->fd[SPAWN_FD_NET], CLONE_NEWNET) < 0)) {
         return err_set(e, -errno, "enter the run's network namespace");
     }
     job->empty_fd = job->spec.process_one ? sandbox_mount_empty() : -1;
@@ -186,21 +184,15 @@ static void init_bequeath(const struct init *in)
     char score[16];
     snprintf(score, sizeof(score), "%d", in->job->box->job_oom_score);
     (void)sys_write_text(AT_FDCWD, "/proc/self/oom_score_adj", score);
-    (void)syscall(SYS_keyctl, KEYCTL_JOIN_SESSION_KEYRING, NULL, 0, 0, 0);
+    (void)gate_new_keyring();
 }
 
 /* From root to an id that no job has, without a capability, outside of the job's user namespace:
  * nobody in there has a right over us. That id made the namespace, so it may do everything to what
- * is inside. The filter is the job's; root may load it without no_new_privs, which the job's
- * process would inherit. */
-int sandbox_init_confine(const struct slot_box *box, struct err *e)
+ * is inside. */
+int sandbox_init_confine(uint32_t id, struct err *e)
 {
-    int rc = sandbox_filter_load(box->filter);
-    if (rc < 0) {
-        return err_set(e, rc, "load the seccomp filter");
-    }
-    if (setgroups(0, NULL) < 0 || setresgid(box->init_id, box->init_id, box->init_id) < 0 ||
-        setresuid(box->init_id, box->init_id, box->init_id) < 0 ||
+    if (setgroups(0, NULL) < 0 || setresgid(id, id, id) < 0 || setresuid(id, id, id) < 0 ||
         prctl(PR_SET_DUMPABLE, 0, 0, 0, 0) < 0) {
         return err_set(e, -errno, "become init's user");
     }
@@ -221,7 +213,7 @@ static int init_take_turns(struct init *in, struct err *e)
     (void)close(job->turn[1]); /* the numbers are in its memory, too: they stay */
     (void)close(job->empty_fd);
     (void)!read(job->turn[0], &c, 1); /* nothing: it failed, and says so in the exec pipe */
-    int rc = sandbox_init_confine(job->box, e);
+    int rc = sandbox_init_confine(job->box->init_id, e);
     if (rc == 0) {
         (void)send(job->turn[0], &c, 1, MSG_NOSIGNAL);
     }
@@ -238,13 +230,15 @@ static int init_clone(struct init *in, struct err *e)
     if (one && socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, job->turn) < 0) {
         return err_set(e, -errno, "make a socket pair");
     }
-    int rc = one ? 0 : sandbox_init_confine(job->box, e);
+    if (one && gate_unshare(CLONE_NEWPID) < 0) {
+        return err_set(e, -errno, "make the job's pid namespace");
+    }
+    int rc = one ? 0 : sandbox_init_confine(job->box->init_id, e);
     if (rc < 0) {
         return rc;
     }
-    in->filter_key = has_results(in) ? sandbox_filter_key(job->box->filter) : 0;
-    in->child = clone(sandbox_job_main, stack + sizeof(stack),
-                      CLONE_VM | SIGCHLD | (one ? CLONE_NEWPID : 0), job);
+    in->filter_key = has_results(in) ? gate_key() : 0;
+    in->child = clone(sandbox_job_main, stack + sizeof(stack), CLONE_VM | SIGCHLD, job);
     if (in->child < 0) {
         return err_set(e, -errno, "clone the job's process");
     }
@@ -566,7 +560,9 @@ static void result_files(struct init *in, struct sandbox_result *r)
         (void)kill(-1, SIGKILL); /* a fork may have slipped through */
     }
     in->alone = true;
-    int rc = sandbox_job_enter(in->filter_key, job->box->userns, &e);
+    gate_set_key(in->filter_key);
+    in->filter_key = 0;
+    int rc = sandbox_job_enter(job->box->userns, &e);
     (void)prctl(PR_SET_DUMPABLE, 0, 0, 0, 0);
     if (rc == 0) {
         rc = sandbox_results_pack(job->spec.files, job->fd[SPAWN_FD_FILES],

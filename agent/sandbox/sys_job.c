@@ -19,6 +19,7 @@
 #include <unistd.h>
 
 #include "agent/sandbox/sys_data.h"
+#include "agent/sandbox/sys_gate.h"
 #include "common/mem.h"
 
 static const char default_path[] = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -250,7 +251,6 @@ static void job_fail(int exit_code, const struct err *e)
 /* Everything to its number, through numbers that are nobody's; the rest is closed. */
 static int job_descriptors(struct sandbox_job *job, struct err *e)
 {
-    enum { HIGH = 100 };
     const int out = sandbox_door_is_workers(job->spec.door) ? job->err_pipe[1] : job->out_pipe[1];
     const int from[JOB_FDS] = { job->null_fd,
                                 out,
@@ -266,7 +266,7 @@ static int job_descriptors(struct sandbox_job *job, struct err *e)
                                 job->secrets_fd };
     int high[JOB_FDS];
     for (size_t i = 0; i < JOB_FDS; i++) {
-        high[i] = from[i] < 0 ? -1 : fd_dup(from[i], HIGH);
+        high[i] = from[i] < 0 ? -1 : fd_dup(from[i], JOB_FDS);
     }
     for (int i = 0; i < JOB_FDS; i++) {
         if (high[i] >= 0 && dup3(high[i], i, i < JOB_FD_EXEC ? 0 : O_CLOEXEC) < 0) {
@@ -280,9 +280,10 @@ static int job_descriptors(struct sandbox_job *job, struct err *e)
                                                          : 0;
 }
 
-int sandbox_job_enter(uint64_t key, int userns, struct err *e)
+int sandbox_job_enter(int userns, struct err *e)
 {
-    int rc = sandbox_filter_enter(key, userns);
+    int rc = gate_setns(userns, CLONE_NEWUSER) < 0 ? -errno : 0;
+    gate_set_key(0);
     (void)close(userns);
     if (rc < 0) {
         return err_set(e, rc, "enter the user namespace");
@@ -385,7 +386,8 @@ static int job_take_spec(struct sandbox_job *job, int fd, struct err *e)
         size_t len = sandbox_plan_hosts(run.hostname, hosts);
         char name[72];
         int name_len = snprintf(name, sizeof(name), "%.63s\n", run.hostname);
-        if (ftruncate(JOB_FD_HOSTNAME, 0) < 0 || ftruncate(JOB_FD_HOSTS, 0) < 0) {
+        if (strlen(run.hostname) < strlen(job->spec.hostname) && /* else all is overwritten */
+            (ftruncate(JOB_FD_HOSTNAME, 0) < 0 || ftruncate(JOB_FD_HOSTS, 0) < 0)) {
             rc = -errno;
         }
         rc = rc == 0 ? sys_pwrite_full(JOB_FD_HOSTNAME, name, (size_t)name_len, 0) : rc;
@@ -479,7 +481,7 @@ static void job_be_one(const struct sandbox_job *job)
     char c = 0;
     (void)close(job->turn[0]); /* init's: it has its own */
     int rc = sandbox_mount_proc(job->empty_fd, &e);
-    rc = rc == 0 ? sandbox_init_confine(job->box, &e) : rc;
+    rc = rc == 0 ? sandbox_init_confine(job->box->init_id, &e) : rc;
     if (rc == 0 && (write(job->turn[1], &c, 1) != 1 || read(job->turn[1], &c, 1) != 1)) {
         rc = err_say(&e, -EPIPE, "init did not give up its rights");
     }
@@ -501,9 +503,8 @@ int sandbox_job_main(void *arg)
     }
     int rc = job_descriptors(job, &e);
     if (rc == 0) { /* before job_descriptors() an error would reach nobody */
-        rc = sandbox_job_enter(sandbox_filter_key(job->box->filter), JOB_FD_USERNS, &e);
+        rc = sandbox_job_enter(JOB_FD_USERNS, &e);
     }
-    sandbox_filter_forget(job->box->filter);
     if (rc == 0) {
         rc = job_confine(job, &u, &e);
     }

@@ -376,7 +376,7 @@ static int make_slots(struct launcher *l, struct err *e)
             .limit_nproc = !l->cg.can[CG_PIDS],
             .job_oom_score = 500,
             .strict = l->settings->sandbox.strict,
-            .filter = l->settings->sandbox.strict ? &l->filter : &l->job_filter,
+            .filter = &l->job_filter,
             .resolv_conf = l->resolv_conf,
         };
     }
@@ -443,8 +443,9 @@ static int launcher_start(struct launcher *l, struct err *e)
     rc = rc == 0 ? start_loop(l, e) : rc; /* from here on no signal ends us */
     /* It starts while the rest is made here, and is not spoken to before that is done. */
     rc = rc == 0 ? sandbox_agent_fork(l, e) : rc;
-    rc = rc == 0 ? sandbox_filter_build(sys_random_u64(), true, &l->filter, e) : rc;
-    rc = rc == 0 ? sandbox_filter_build(sys_random_u64(), false, &l->job_filter, e) : rc;
+    rc = rc == 0 ? sandbox_filter_build(FILTER_STRICT, &l->filter, e) : rc;
+    const unsigned of_jobs = FILTER_GATED | (l->settings->sandbox.strict ? FILTER_STRICT : 0);
+    rc = rc == 0 ? sandbox_filter_build(of_jobs, &l->job_filter, e) : rc;
     rc = rc == 0 ? enter_empty_root(l, e) : rc;
     rc = rc == 0 ? make_slots(l, e) : rc;
     if (rc == 0) {
@@ -599,7 +600,8 @@ static bool do_chore(struct launcher *l, bool busy)
     if (sandbox_slot_is_going(l)) {
         return false; /* its init has the files of a run open that may be removed next */
     }
-    return sandbox_errand_chore(l) || sandbox_pool_refill(l, false) || sandbox_rundir_refill(l);
+    return sandbox_errand_chore(l) || sandbox_pool_refill(l, false) || sandbox_slot_chore_base(l) ||
+           sandbox_rundir_refill(l);
 }
 
 /* Returns how long the loop may sleep for them, at most `ms` (-1: no limit). */

@@ -151,7 +151,8 @@ struct spare {
 struct box_key {
     struct sandbox_spec spec; /* points into blob; no arguments or environment but one word */
     struct buf blob;
-    int fd; /* the same, for spawners; -1: the place is free */
+    int fd;                       /* the same, for spawners; -1: the place is free */
+    struct sandbox_limits limits; /* of its last run: the next one's, as a rule */
     struct pool_use use;
     uint64_t bad_until_ms; /* a sandbox of this kind could not be built */
 };
@@ -222,6 +223,8 @@ int sandbox_slot_start(struct slot *s, const struct run_order *order, struct err
 bool sandbox_slot_soon_free(const struct launcher *l); /* will one be without a run's end? */
 /* Lets one ended init go, or cleans one DIRTY slot; false: there is none. */
 bool sandbox_slot_chore(struct launcher *l);
+/* Takes the reading that the next run of one free slot counts from; false: no slot lacks it. */
+bool sandbox_slot_chore_base(struct launcher *l);
 bool sandbox_slot_is_going(const struct launcher *l); /* is a slot ENDED, its init not yet gone? */
 /* ENDED: init may go. */
 void sandbox_slot_let_go(struct slot *s);
@@ -276,6 +279,9 @@ void sandbox_groups_count(struct slot *s);
  * they stay open between. */
 void sandbox_groups_open(struct slot *s);
 void sandbox_groups_rest(struct slot *s);
+/* The slot has become free. Its spawner may have left the last run's page cache behind, with the
+ * v1 group that it counted in: the slot then opens the new group. */
+void sandbox_groups_follow(struct slot *s);
 
 /* ---- secrets of runs (sys_secrets.c) ---- */
 
@@ -511,8 +517,10 @@ struct launcher {
     char boot_id[37];
     uint32_t tag; /* in the names of our control groups, interfaces and rules */
     struct cgroups cg;
-    struct sock_fprog filter;     /* of strict jobs, and of what unpacks layers */
-    struct sock_fprog job_filter; /* of other jobs */
+    struct sock_fprog filter;     /* of what unpacks layers, or surveys devices */
+    struct sock_fprog job_filter; /* of slots */
+    uint32_t proc_needless;       /* see struct plan_facts */
+    uint64_t proc_due_ms;         /* when /proc is looked at again: a kernel module may add to it */
     char resolv_conf[RESOLV_MAX]; /* the host's */
     unsigned resolv_changes;      /* how often that was another one */
     struct spare spares[SPARES_MAX];

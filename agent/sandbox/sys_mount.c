@@ -13,6 +13,7 @@
 #include <sys/sysmacros.h>
 #include <unistd.h>
 
+#include "agent/sandbox/sys_gate.h"
 #include "agent/sandbox/sys_mount_attr.h"
 #include "agent/sandbox/sys_sandbox.h"
 #include "common/insist.h"
@@ -20,7 +21,7 @@
 static int mount_at(const char *type, const char *path, unsigned long flags, const char *options,
                     struct err *e)
 {
-    if (mount(type, path, type, flags, options) < 0) {
+    if (gate_mount(type, path, type, flags, options) < 0) {
         return err_set(e, -errno, "mount %s at '%s'", type, path);
     }
     return 0;
@@ -29,7 +30,7 @@ static int mount_at(const char *type, const char *path, unsigned long flags, con
 /* The mount at `from` on top of `to`, with the flags that it has. */
 static int mount_bind(const char *from, const char *to)
 {
-    return mount(from, to, NULL, MS_BIND, NULL) < 0 ? -errno : 0;
+    return gate_mount(from, to, NULL, MS_BIND, NULL) < 0 ? -errno : 0;
 }
 
 /* A file that only the host's root may open is closed to everybody inside as it is: no id of a
@@ -175,11 +176,11 @@ int sandbox_mount_prepare_slot(const struct slot_box *box, const struct sandbox_
 {
     static const char *const not_ours[] = { "proc", "exe" };
     static const char *const dirs[] = { "l", "u", "r", "b", "dev", "sys", "m" };
-    if (unshare(CLONE_NEWNS | (sandbox_plan_has_groups(base) ? CLONE_NEWCGROUP : 0)) < 0) {
+    if (gate_unshare(CLONE_NEWNS | (sandbox_plan_has_groups(base) ? CLONE_NEWCGROUP : 0)) < 0) {
         return err_set(e, -errno, "make a mount namespace");
     }
     for (size_t i = 0; i < ARRAY_LEN(not_ours); i++) {
-        (void)umount2(not_ours[i], MNT_DETACH | UMOUNT_NOFOLLOW);
+        (void)gate_umount2(not_ours[i], MNT_DETACH | UMOUNT_NOFOLLOW);
     }
     /* A root of the slot's own: the launcher's is shared with it otherwise. */
     int rc = mount_at("tmpfs", "slot", MS_NOSUID | MS_NODEV, "size=64k,nr_inodes=512,mode=755", e);
@@ -190,12 +191,12 @@ int sandbox_mount_prepare_slot(const struct slot_box *box, const struct sandbox_
     for (size_t i = 0; i < ARRAY_LEN(moved); i++) {
         char to[32];
         snprintf(to, sizeof(to), "slot/%s", moved[i]);
-        if (mkdir(to, 0755) < 0 || mount(moved[i], to, NULL, MS_MOVE, NULL) < 0) {
+        if (mkdir(to, 0755) < 0 || gate_mount(moved[i], to, NULL, MS_MOVE, NULL) < 0) {
             return err_set(e, -errno, "move '%s'", moved[i]);
         }
     }
-    if (chdir("slot") < 0 || mount(".", "/", NULL, MS_MOVE, NULL) < 0 || chroot(".") < 0 ||
-        chdir("/") < 0) {
+    if (chdir("slot") < 0 || gate_mount(".", "/", NULL, MS_MOVE, NULL) < 0 ||
+        gate_chroot(".") < 0 || chdir("/") < 0) {
         return err_set(e, -errno, "enter the slot's root");
     }
     for (size_t i = 0; i < ARRAY_LEN(dirs); i++) {
@@ -203,7 +204,7 @@ int sandbox_mount_prepare_slot(const struct slot_box *box, const struct sandbox_
             return err_set(e, -errno, "make '%s'", dirs[i]);
         }
     }
-    if (setns(box->netns, CLONE_NEWNET) < 0) {
+    if (gate_setns(box->netns, CLONE_NEWNET) < 0) {
         return err_set(e, -errno, "enter the slot's network namespace");
     }
     rc = prepare_dev(box, e);
@@ -229,7 +230,7 @@ int sandbox_mount_detach_layer(unsigned n)
 {
     char path[32];
     snprintf(path, sizeof(path), "l/%u", n);
-    return umount2(path, MNT_DETACH | UMOUNT_NOFOLLOW) < 0 ? -errno : 0;
+    return gate_umount2(path, MNT_DETACH | UMOUNT_NOFOLLOW) < 0 ? -errno : 0;
 }
 
 /* ---- the plan's steps ---- */
@@ -252,7 +253,7 @@ static int step_secrets(const struct slot_box *box, const struct plan_step *s, s
                      (unsigned long long)s->size, (unsigned long long)s->inodes, s->mode,
                      box->root_id, box->root_id);
     snprintf(options + n, sizeof(options) - (size_t)n, ",noswap");
-    if (mount("tmpfs", s->path, "tmpfs", flags, options) == 0) {
+    if (gate_mount("tmpfs", s->path, "tmpfs", flags, options) == 0) {
         return 0;
     }
     options[n] = '\0';
@@ -292,7 +293,7 @@ static void step_cgroup(const struct plan_step *s)
 {
     const unsigned long flags = MS_NOSUID | MS_NODEV | MS_NOEXEC | MS_RDONLY;
     const bool v2 = s->text[0] == '\0';
-    (void)mount("cgroup", s->path, v2 ? "cgroup2" : "cgroup", flags, v2 ? NULL : s->text);
+    (void)gate_mount("cgroup", s->path, v2 ? "cgroup2" : "cgroup", flags, v2 ? NULL : s->text);
 }
 
 void sandbox_mount_group_again(const char *controllers)
@@ -300,8 +301,8 @@ void sandbox_mount_group_again(const char *controllers)
     char path[PLAN_GROUP_CAP + sizeof(PLAN_GROUPS)];
     snprintf(path, sizeof(path), PLAN_GROUPS "/%s", controllers);
     const struct plan_step step = { .op = PLAN_CGROUP, .path = path, .text = controllers };
-    if (controllers[0] != '\0' && unshare(CLONE_NEWCGROUP) == 0) {
-        (void)umount2(path, MNT_DETACH | UMOUNT_NOFOLLOW);
+    if (controllers[0] != '\0' && gate_unshare(CLONE_NEWCGROUP) == 0) {
+        (void)gate_umount2(path, MNT_DETACH | UMOUNT_NOFOLLOW);
         step_cgroup(&step);
     }
 }
@@ -310,6 +311,23 @@ int sandbox_mount_empty(void)
 {
     int fd = open("m", O_PATH | O_DIRECTORY | O_CLOEXEC);
     return fd < 0 ? -errno : fd;
+}
+
+uint32_t sandbox_mount_proc_needless(void)
+{
+    uint32_t needless = 0;
+    struct stat st;
+    AUTO_FD int proc = open("/proc", O_PATH | O_DIRECTORY | O_CLOEXEC);
+    /* A /proc that is mounted with subset=pid says nothing of what a sandbox's has. */
+    const bool whole = proc >= 0 && faccessat(proc, "meminfo", F_OK, 0) == 0;
+    for (size_t i = 0; whole && sandbox_masked_proc[i] != NULL; i++) {
+        if (fstatat(proc, sandbox_masked_proc[i], &st, AT_SYMLINK_NOFOLLOW) < 0
+                ? errno == ENOENT
+                : mask_needless(&st)) {
+            needless |= BIT(i);
+        }
+    }
+    return needless;
 }
 
 int sandbox_mount_proc(int empty, struct err *e)
@@ -339,7 +357,8 @@ static int step_seal(const struct plan_step *s, struct err *e)
  * climb out of a mere chroot, and would find the slot's directories there. */
 static int step_root(const struct plan_step *s, struct err *e)
 {
-    if (chdir(s->path) < 0 || mount(".", "/", NULL, MS_MOVE, NULL) < 0 || chroot(".") < 0) {
+    if (chdir(s->path) < 0 || gate_mount(".", "/", NULL, MS_MOVE, NULL) < 0 ||
+        gate_chroot(".") < 0) {
         return err_set(e, -errno, "enter the sandbox's root");
     }
     return 0;
@@ -351,7 +370,7 @@ static int step_apply(const struct slot_box *box, const struct plan_step *s, str
     case PLAN_TMPFS:
         return step_tmpfs(box, s, e);
     case PLAN_DISK:
-        return move_mount(s->fd, "", AT_FDCWD, s->path, MOVE_MOUNT_F_EMPTY_PATH) < 0
+        return gate_move_mount(s->fd, "", AT_FDCWD, s->path, MOVE_MOUNT_F_EMPTY_PATH) < 0
                    ? err_set(e, -errno, "attach the run's disk")
                    : 0;
     case PLAN_SECRETS:
@@ -365,7 +384,7 @@ static int step_apply(const struct slot_box *box, const struct plan_step *s, str
     case PLAN_OVERLAY:
         return mount_at("overlay", s->path, MS_NODEV | (s->nosuid ? MS_NOSUID : 0), s->text, e);
     case PLAN_MOVE:
-        return mount(s->text, s->path, NULL, MS_MOVE, NULL) < 0
+        return gate_mount(s->text, s->path, NULL, MS_MOVE, NULL) < 0
                    ? err_set(e, -errno, "move '%s' to '%s'", s->text, s->path)
                    : 0;
     case PLAN_PROC:
@@ -380,8 +399,9 @@ static int step_apply(const struct slot_box *box, const struct plan_step *s, str
     case PLAN_READONLY:
         return mount_readonly(s->path, e);
     case PLAN_HOSTNAME:
-        return sethostname(s->text, strlen(s->text)) < 0 ? err_set(e, -errno, "set the host name")
-                                                         : 0;
+        return gate_sethostname(s->text, strlen(s->text)) < 0
+                   ? err_set(e, -errno, "set the host name")
+                   : 0;
     case PLAN_ROOT:
         return step_root(s, e);
     default:

@@ -38,14 +38,14 @@ bool sandbox_note_read(int exit_fd, enum sandbox_note_kind kind, struct sandbox_
     return text.n != 0;
 }
 
-/* The job may have put anything in the file's place: only a regular file is read. */
+/* The job may have put anything in the file's place: only a regular file is read. init's working
+ * directory is the sandbox's root. */
 static size_t job_file_read(enum sandbox_note_kind kind, uint8_t *dst)
 {
     const size_t max = kinds[kind].max;
     struct stat st;
-    AUTO_FD int root = sys_open_dir(AT_FDCWD, "/", true);
-    AUTO_FD int fd = sys_open_beneath(root, kinds[kind].path, O_RDONLY | O_NONBLOCK | O_NOCTTY, 0,
-                                      SYS_IN_ROOT | SYS_NO_SYMLINKS | SYS_NO_XDEV);
+    AUTO_FD int fd = sys_open_beneath(AT_FDCWD, kinds[kind].path, O_RDONLY | O_NONBLOCK | O_NOCTTY,
+                                      0, SYS_IN_ROOT | SYS_NO_SYMLINKS | SYS_NO_XDEV);
 
     if (fd < 0 || fstat(fd, &st) < 0 || !S_ISREG(st.st_mode) || st.st_size == 0) {
         return 0;

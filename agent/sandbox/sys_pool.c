@@ -72,7 +72,7 @@ struct box_key *sandbox_pool_key(struct launcher *l, const struct sandbox_spec *
     if (oldest->fd >= 0) {
         key_release(l, oldest);
     }
-    *oldest = (struct box_key){ .fd = -1 };
+    *oldest = (struct box_key){ .fd = -1, .limits = spec->limits };
     if (key_fill(oldest, spec) < 0) {
         key_release(l, oldest);
         return NULL;

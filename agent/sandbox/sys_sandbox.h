@@ -67,6 +67,7 @@ struct spawn_request {
     uint32_t has;           /* BUILD: a bit for each enum spawn_fd that comes along */
     uint32_t freeing;       /* BUILD: the disk of a run that has ended is still being freed */
     uint64_t disks_bytes;   /* BUILD: of all live runs, this one's too */
+    uint32_t proc_needless; /* BUILD: see struct plan_facts */
     char dir[SANDBOX_DIR_CAP];
     char hostname[64];   /* BUILD: "": the spec's */
     struct digest layer; /* SPAWN_FORGET */
@@ -161,15 +162,15 @@ int sandbox_spawner_exec(const struct slot_box *box, int exe_tree, struct err *e
 
 /* sys_init.c: set-up process, then pid 1; never returns. */
 void sandbox_init_main(struct sandbox_job *job) __attribute__((noreturn));
-/* The caller becomes init's user, under the job's filter, without a capability. */
-int sandbox_init_confine(const struct slot_box *box, struct err *e);
+/* The caller becomes this user, without a capability. */
+int sandbox_init_confine(uint32_t id, struct err *e);
 
 /* sys_job.c: the job's first process (of a struct sandbox_job), from clone() to exec; never
  * returns. It shares init's memory until exec, so only one of both may run: init waits at exec_pipe
  * meanwhile. */
 int sandbox_job_main(void *arg);
-/* Under the filter: the caller becomes root of the job's user namespace. */
-int sandbox_job_enter(uint64_t key, int userns, struct err *e);
+/* The caller becomes root of the job's user namespace, and forgets the gate's key. */
+int sandbox_job_enter(int userns, struct err *e);
 /* As that root: who the spec's user is in the image. */
 int sandbox_job_user(const struct sandbox_spec *s, struct sandbox_user *ret, struct err *e);
 
@@ -202,6 +203,9 @@ int sandbox_mount_apply(const struct slot_box *box, const struct sandbox_plan *p
 /* In the sandbox's root, as the host's root: the /proc of the caller's pid namespace covers the one
  * that is there, and is masked as that. `empty`: the empty directory of sandbox_mount_empty(). */
 int sandbox_mount_proc(int empty, struct err *e);
+/* In the launcher's root: a bit for each of sandbox_masked_proc that this kernel does not have, or
+ * closes to a job by itself. */
+uint32_t sandbox_mount_proc_needless(void);
 /* Before the plan is applied: a descriptor, or -Exxx. */
 int sandbox_mount_empty(void);
 /* The spawner's own namespace: drops what the launcher needs, makes the templates dev (with its
@@ -234,16 +238,21 @@ int sandbox_caps_bound(uint64_t keep, struct err *e);
 int sandbox_caps_drop_all(struct err *e); /* ambient, inheritable, permitted, effective */
 int sandbox_caps_keep_only(uint64_t caps, struct err *e); /* permitted and effective */
 
-/* sys_seccomp.c: built once by the launcher. Who knows `key` may enter a namespace. strict: without
- * the calls that root in a job has, and debuggers. */
-int sandbox_filter_build(uint64_t key, bool strict, struct sock_fprog *ret, struct err *e);
-/* Needs no_new_privs, or root's rights. 0 or -Exxx. */
+/* sys_seccomp.c: built once by the launcher. */
+enum filter_kind {
+    FILTER_STRICT = 1, /* without the calls that root in a job has, and debuggers */
+    FILTER_GATED = 2,  /* a slot's: who knows its key may build sandboxes (sys_gate.h) */
+};
+int sandbox_filter_build(unsigned kind, struct sock_fprog *ret, struct err *e);
+/* Of one without gates. Needs no_new_privs, or root's rights. 0 or -Exxx. */
 int sandbox_filter_load(const struct sock_fprog *filter);
-/* Its key; and that goes from the filter's copy in this memory. */
-uint64_t sandbox_filter_key(const struct sock_fprog *filter);
-void sandbox_filter_forget(const struct sock_fprog *filter);
-/* Under the filter: enters a user namespace. 0 or -Exxx. */
-int sandbox_filter_enter(uint64_t key, int userns);
+/* Of one with gates: draws the key, which only gate_key() keeps. */
+int sandbox_filter_load_gated(const struct sock_fprog *filter);
+
+/* sys_ipc.c: a slot's runs share an IPC namespace for as long as each leaves it empty. */
+/* Moves the caller into a new one, unless its own is empty; no process of a run may live. *queues
+ * is the directory of its message queues. -1, also at first: a sandbox needs a new namespace. */
+void sandbox_ipc_renew(int *queues);
 
 /* sys_userns.c: pooled namespaces, made in a short-lived child. */
 struct userns_ids {

@@ -7,8 +7,7 @@
  * the process: its calls would pass the argument checks.
  *
  * Built once: compares by halves over ranges of numbers with one answer, a fifth of the
- * instructions that libseccomp makes of them. The kernel translates the program anew for each
- * sandbox, which costs by their number.
+ * instructions that libseccomp makes of them. A slot's filter ends in two gates (sys_gate.h).
  */
 #include <errno.h>
 #include <linux/audit.h>
@@ -24,6 +23,7 @@
 #include <unistd.h>
 
 #include "agent/sandbox/sys_calls.h"
+#include "agent/sandbox/sys_gate.h"
 #include "agent/sandbox/sys_sandbox.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -405,6 +405,12 @@ static const char *const usual[] = {
     "ptrace",
 };
 
+/* What builds a sandbox, beside clone3: a slot's filter lets these through with the key. */
+static const char *const gated[] = {
+    "chroot",     "fsconfig",  "fsmount",     "fsopen", "keyctl",  "mount",   "mount_setattr",
+    "move_mount", "open_tree", "sethostname", "setns",  "umount2", "unshare",
+};
+
 #define LOAD(field) \
     BPF_STMT(BPF_LD | BPF_W | BPF_ABS, (uint32_t)offsetof(struct seccomp_data, field))
 /* The upper half of a 64-bit one: both architectures are little-endian. */
@@ -427,11 +433,10 @@ enum {
 };
 
 /* In front of the ranges: foreign
- * architectures and x32 numbers kill; clone3 is unknown, so that C libraries fall back to clone,
- * whose flags are not in memory; the six calls that are judged by their arguments. All compares
- * are on the low 32 bits, which is all that the kernel looks at: the upper half must not decide
- * (CVE-2019-10063). What is not named here falls through to the program. Numbers at the right: a
- * block's lines. */
+ * architectures and x32 numbers kill; then come the six calls that are judged by their arguments.
+ * All compares are on the low 32 bits, which is all that the kernel looks at: the upper half must
+ * not decide (CVE-2019-10063). What is not named here falls through to the program. Numbers at the
+ * right: a block's lines. */
 static const struct sock_filter prologue[] = {
     LOAD(arch),
     JEQ(OUR_ARCH, 1, 0),
@@ -439,8 +444,6 @@ static const struct sock_filter prologue[] = {
     LOAD(nr),
     BPF_JUMP(BPF_JMP | BPF_JGE | BPF_K, 0x40000000, 0, 1),
     RET(SECCOMP_RET_KILL_PROCESS),
-    JEQ(SYS_clone3, 0, 1),
-    RET(SECCOMP_RET_ERRNO | ENOSYS), /* 1 */
     JEQ(SYS_ioctl, 0, 6),
     LOAD(args[1]),
     JEQ(0x5412 /* TIOCSTI */, 3, 0),
@@ -503,6 +506,9 @@ static const struct sock_filter prologue[] = {
 /* What becomes of each call that the prologue leaves, by its number; of those behind the last that
  * the library knows, nobody knows any. */
 enum { CALLS_MAX = 1024, RANGES_MAX = 256 };
+/* No answers, but the gate that gives one. clone3 is unknown to a job, so that C libraries fall
+ * back to clone, whose flags are not in memory. */
+enum { TO_GATE_EPERM = 1, TO_GATE_ENOSYS = 2 };
 struct range {
     uint32_t from;
     uint32_t action;
@@ -520,7 +526,7 @@ static void name_calls(const char *const *names, size_t n, uint32_t action,
 }
 
 /* -E2BIG: more than RANGES_MAX. */
-static int find_ranges(bool strict, struct range ret[RANGES_MAX], size_t *ret_len)
+static int find_ranges(unsigned kind, struct range ret[RANGES_MAX], size_t *ret_len)
 {
     uint32_t actions[CALLS_MAX];
     size_t n = 0;
@@ -529,7 +535,13 @@ static int find_ranges(bool strict, struct range ret[RANGES_MAX], size_t *ret_le
     }
     name_calls(allowed, ARRAY_LEN(allowed), SECCOMP_RET_ALLOW, actions);
     name_calls(refused, ARRAY_LEN(refused), SECCOMP_RET_ERRNO | EPERM, actions);
-    name_calls(usual, strict ? 0 : ARRAY_LEN(usual), SECCOMP_RET_ALLOW, actions);
+    if ((kind & FILTER_GATED) != 0) {
+        name_calls(gated, ARRAY_LEN(gated), TO_GATE_EPERM, actions);
+        actions[SYS_clone3] = TO_GATE_ENOSYS;
+    }
+    if ((kind & FILTER_STRICT) == 0) {
+        name_calls(usual, ARRAY_LEN(usual), SECCOMP_RET_ALLOW, actions);
+    }
     for (uint32_t i = 0; i < CALLS_MAX; i++) {
         if (i > 0 && actions[i] == actions[i - 1]) {
             continue;
@@ -558,40 +570,58 @@ static size_t put_ranges(const struct range *r, size_t n, struct sock_filter *ou
     return 1 + lower + put_ranges(r + half, n - half, out + 1 + lower);
 }
 
-/* Between both: the job's first process enters its user namespace under the filter, which lets
- * whoever knows the key do that. The kernel does not look at a third argument of setns. */
-enum { KEY_LOW = 2, KEY_HIGH = 4, GATE = 7 };
-static void put_gate(uint64_t key, struct sock_filter out[GATE])
+/* Lets a call through whose sixth argument is the key. Both halves are compared at once, so that
+ * the time that it takes tells nothing of one. */
+enum { KEY_LOW = 1, KEY_HIGH = 4, GATE = 9, GATES = 2 };
+static void put_gate(uint32_t refusal, struct sock_filter out[GATE])
 {
     const struct sock_filter gate[GATE] = {
-        JEQ(SYS_setns, 0, 6),
-        LOAD(args[2]),
-        JEQ((uint32_t)key, 0, 3),
-        LOAD_UPPER(args[2]),
-        JEQ((uint32_t)(key >> 32), 0, 1),
+        LOAD(args[5]),
+        [KEY_LOW] = BPF_STMT(BPF_ALU | BPF_XOR | BPF_K, 0),
+        BPF_STMT(BPF_MISC | BPF_TAX, 0),
+        LOAD_UPPER(args[5]),
+        [KEY_HIGH] = BPF_STMT(BPF_ALU | BPF_XOR | BPF_K, 0),
+        BPF_STMT(BPF_ALU | BPF_OR | BPF_X, 0),
+        JEQ(0, 0, 1),
         RET(SECCOMP_RET_ALLOW),
-        RET(SECCOMP_RET_ERRNO | EPERM), /* 6 */
+        RET(SECCOMP_RET_ERRNO | refusal),
     };
     memcpy(out, gate, sizeof(gate));
 }
 
-int sandbox_filter_build(uint64_t key, bool strict, struct sock_fprog *ret, struct err *e)
+/* Appends both gates to `len` instructions, whose ranges then jump to them. Returns the new length.
+ */
+static size_t put_gates(struct sock_filter *code, size_t len)
+{
+    for (size_t i = 0; i < len; i++) {
+        if (code[i].code == (BPF_RET | BPF_K) &&
+            (code[i].k == TO_GATE_EPERM || code[i].k == TO_GATE_ENOSYS)) {
+            const size_t gate = len + (code[i].k == TO_GATE_EPERM ? 0 : GATE);
+            code[i] = (struct sock_filter)BPF_STMT(BPF_JMP | BPF_JA, (uint32_t)(gate - i - 1));
+        }
+    }
+    put_gate(EPERM, code + len);
+    put_gate(ENOSYS, code + len + GATE);
+    return len + (size_t)GATES * GATE;
+}
+
+int sandbox_filter_build(unsigned kind, struct sock_fprog *ret, struct err *e)
 {
     _Static_assert(RANGES_MAX / 2 * 2 - 1 <= UINT8_MAX, "a jump over half of the ranges");
-    const size_t before = ARRAY_LEN(prologue) + GATE;
     struct range ranges[RANGES_MAX];
     size_t n = 0;
-    int rc = find_ranges(strict, ranges, &n);
+    int rc = find_ranges(kind, ranges, &n);
     if (rc < 0) {
         return err_set(e, rc, "build the seccomp filter");
     }
-    struct sock_filter *code = mem_calloc(before + 2 * n - 1, sizeof(*code));
+    size_t len = ARRAY_LEN(prologue);
+    struct sock_filter *code = mem_calloc(len + 2 * n - 1 + (size_t)GATES * GATE, sizeof(*code));
     if (code == NULL) {
         return err_set(e, -ENOMEM, "build the seccomp filter");
     }
     memcpy(code, prologue, sizeof(prologue));
-    put_gate(key, code + ARRAY_LEN(prologue));
-    size_t len = before + put_ranges(ranges, n, code + before);
+    len += put_ranges(ranges, n, code + len);
+    len = (kind & FILTER_GATED) != 0 ? put_gates(code, len) : len;
     *ret = (struct sock_fprog){ .len = (unsigned short)len, .filter = code };
     return 0;
 }
@@ -601,19 +631,20 @@ int sandbox_filter_load(const struct sock_fprog *filter)
     return syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, 0, filter) < 0 ? -errno : 0;
 }
 
-uint64_t sandbox_filter_key(const struct sock_fprog *filter)
+static void put_key(const struct sock_fprog *filter, uint64_t key)
 {
-    const struct sock_filter *gate = filter->filter + ARRAY_LEN(prologue);
-    return (uint64_t)gate[KEY_HIGH].k << 32 | gate[KEY_LOW].k;
+    for (size_t i = 1; i <= GATES; i++) {
+        struct sock_filter *gate = filter->filter + filter->len - i * GATE;
+        gate[KEY_LOW].k = (uint32_t)key;
+        gate[KEY_HIGH].k = (uint32_t)(key >> 32);
+    }
 }
 
-void sandbox_filter_forget(const struct sock_fprog *filter)
+int sandbox_filter_load_gated(const struct sock_fprog *filter)
 {
-    struct sock_filter *gate = filter->filter + ARRAY_LEN(prologue);
-    gate[KEY_HIGH].k = gate[KEY_LOW].k = 0;
-}
-
-int sandbox_filter_enter(uint64_t key, int userns)
-{
-    return syscall(SYS_setns, userns, CLONE_NEWUSER, key) < 0 ? -errno : 0;
+    gate_set_key(sys_random_u64());
+    put_key(filter, gate_key());
+    int rc = sandbox_filter_load(filter);
+    put_key(filter, 0);
+    return rc;
 }

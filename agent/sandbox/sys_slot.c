@@ -66,9 +66,7 @@ static void slot_set_free(struct slot *s)
     }
     s->outfitted = false;
     s->free_since_ms = sys_mono_ms();
-    if (s->l->cg.version != 2) {
-        sandbox_groups_base(s); /* now, when nobody waits for it */
-    }
+    sandbox_groups_follow(s);
     sandbox_agent_slot_free(s->l);
     s->l->chores = true;
 }
@@ -132,7 +130,7 @@ bool sandbox_slot_layered(const struct run_order *o)
            (o->payload_bytes > COPY_MAX || o->payload_bytes > o->spec->limits.disk_bytes / 2);
 }
 
-/* The sandbox's directory, with its note; for a run, under the run's name. */
+/* The sandbox's directory; for a run, under the run's name and with its note. */
 static int build_directory(struct slot *s, const struct sandbox_spec *spec,
                            const struct run_order *o, struct err *e)
 {
@@ -149,7 +147,7 @@ static int build_directory(struct slot *s, const struct sandbox_spec *spec,
         rc = sandbox_rundir_payload_link(s->home.dir, o->payload, e);
     }
     rc = rc == 0 ? sandbox_rundir_add_data(&s->home, spec, e) : rc;
-    if (rc == 0 && (rc = sandbox_rundir_state_write(s->home.dir, &s->file)) < 0) {
+    if (rc == 0 && o != NULL && (rc = sandbox_rundir_state_write(s->home.dir, &s->file)) < 0) {
         err_set(e, rc, "write the run's state");
     }
     return rc;
@@ -177,10 +175,22 @@ static void build_outfit(struct slot *s, const struct sandbox_limits *limits,
     fds[SPAWN_FD_HOST_ROOT] = l->host_root;
 }
 
+static uint32_t proc_needless(struct launcher *l)
+{
+    enum { LOOK_MS = 1000 };
+    const uint64_t now = sys_mono_ms();
+    if (now >= l->proc_due_ms) {
+        l->proc_needless = sandbox_mount_proc_needless();
+        l->proc_due_ms = now + LOOK_MS;
+    }
+    return l->proc_needless;
+}
+
 static int build_send(struct slot *s, const struct run_order *o, struct err *e)
 {
     int sock[2];
     struct spawn_request r = { .kind = SPAWN_BUILD,
+                               .proc_needless = proc_needless(s->l),
                                .ahead = o == NULL || o->spec->secrets || s->held ? 1 : 0,
                                .payload_layer = sandbox_slot_layered(o) ? 1 : 0 };
     int rc = sys_seqpacket_pair(sock);
@@ -234,11 +244,12 @@ int sandbox_slot_build(struct slot *s, struct box_key *key, const struct run_ord
     s->held = o != NULL && (sandbox_resctrl_on(s->l) || o->spec->limits.isolate);
     slot_state_file(s, spec);
     int rc = sandbox_nat_place(s, spec->limits.network, e);
-    rc = rc == 0 ? sandbox_groups_limit(s, &spec->limits, e) : rc;
+    rc = rc == 0 ? sandbox_groups_limit(s, o != NULL ? &spec->limits : &key->limits, e) : rc;
     if (rc == 0) {
-        if (!s->based) {
+        if (o != NULL && !s->based) {
             sandbox_groups_base(s);
         }
+        s->based = o != NULL; /* a sandbox that is built ahead counts from when it is ready */
         rc = build_directory(s, spec, o, e);
         named = rc == 0 && o != NULL;
     }
@@ -408,14 +419,21 @@ static int slot_give(struct slot *s, const struct run_order *o, enum slot_state 
     return 0;
 }
 
+/* Takes the reading that the run of a sandbox built ahead counts from, and writes its note. */
+static int slot_note_base(struct slot *s)
+{
+    sandbox_groups_base(s);
+    int rc = sandbox_rundir_state_write(s->home.dir, &s->file);
+    s->based = rc == 0;
+    return rc;
+}
+
 /* A sandbox built ahead becomes this run's. */
 static int slot_claim(struct slot *s, const struct run_order *o, struct err *e)
 {
-    bool fresh_base = !s->based;
     int rc = sandbox_groups_limit(s, &o->spec->limits, e);
-    if (rc == 0 && fresh_base) {
-        sandbox_groups_base(s);
-        (void)sandbox_rundir_state_write(s->home.dir, &s->file);
+    if (rc == 0 && !s->based && (rc = slot_note_base(s)) < 0) {
+        err_set(e, rc, "write the run's state");
     }
     return rc == 0 ? sandbox_rundir_name(s, o->spec->run, o->spec->attempt, e) : rc;
 }
@@ -465,6 +483,7 @@ int sandbox_slot_start(struct slot *s, const struct run_order *o, struct err *e)
     s->grace_ms = o->spec->limits.grace_ms;
     s->state = SLOT_SETUP;
     if (s->key != NULL) {
+        s->key->limits = o->spec->limits;
         sandbox_pool_begin(&s->key->use, sys_mono_ms());
     }
     return 0;
@@ -530,12 +549,6 @@ static void slot_tell_failed(struct slot *s, int rc, const char *text)
     sandbox_agent_send(s->l, &m, NULL, 0);
 }
 
-/* The directory of the sandbox, be it a run's already or not. */
-static int slot_dir(const struct slot *s)
-{
-    return s->run_dir >= 0 ? s->run_dir : s->home.dir;
-}
-
 static void slot_cloned(struct slot *s, const struct slot_report *r, int pidfd)
 {
     s->cloned = true;
@@ -547,8 +560,8 @@ static void slot_cloned(struct slot *s, const struct slot_report *r, int pidfd)
         s->file.kind = r->attached > 0 ? SLOT_KIND_COLD : SLOT_KIND_CACHED;
     }
     (void)sys_proc_start_time((pid_t)r->pid, &s->file.start_ticks);
-    if (s->state != SLOT_DROPPING) {
-        (void)sandbox_rundir_state_write(slot_dir(s), &s->file);
+    if (s->state == SLOT_SETUP) {
+        (void)sandbox_rundir_state_write(s->run_dir, &s->file);
     }
     if (sandbox_launcher_watch(s->l, &s->init, WATCH_SLOT_INIT, pidfd, s, EPOLLIN) < 0) {
         log_error("slot %u: cannot watch its sandbox", s->box.slot);
@@ -711,8 +724,7 @@ static void slot_prepared(struct slot *s, const struct slot_report *r, int fds[2
     s->job_gid = r->gid < IDS_PER_SLOT ? r->gid : IDS_PER_SLOT - 1;
     if (s->state == SLOT_PREPARING) {
         s->state = SLOT_READY;
-        sandbox_groups_base(s); /* building it is not the run's to pay for */
-        (void)sandbox_rundir_state_write(s->home.dir, &s->file);
+        (void)slot_note_base(s); /* building it is not the run's to pay for */
     } else if (s->pend_spec >= 0) {
         slot_start_pending(s);
     }
@@ -854,6 +866,17 @@ bool sandbox_slot_chore(struct launcher *l)
     for (uint32_t i = 0; i < l->slots_len; i++) {
         if (l->slots[i].state == SLOT_DIRTY) {
             sandbox_slot_clean(&l->slots[i]);
+            return true;
+        }
+    }
+    return false;
+}
+
+bool sandbox_slot_chore_base(struct launcher *l)
+{
+    for (uint32_t i = 0; i < l->slots_len && l->cg.version != 2; i++) {
+        if (l->slots[i].state == SLOT_FREE && !l->slots[i].based) {
+            sandbox_groups_base(&l->slots[i]);
             return true;
         }
     }

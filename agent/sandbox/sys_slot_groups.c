@@ -39,10 +39,13 @@ int sandbox_groups_limit(struct slot *s, const struct sandbox_limits *limits, st
     return rc;
 }
 
-/* The spawner left the last run's page cache behind, with the group that it counted in. */
-static void follow_renewed(struct slot *s)
+void sandbox_groups_follow(struct slot *s)
 {
     struct telemetry_dirs dirs;
+    s->based = false;
+    if (s->l->cg.version == 2 || !sandbox_cgroup_renewed(&s->l->cg, s->box.slot, &s->dirs)) {
+        return;
+    }
     sandbox_cgroup_close(&s->dirs);
     sandbox_cgroup_open_existing(&s->l->cg, s->box.slot, &s->dirs);
     sandbox_cgroup_telemetry(&s->dirs, &dirs);
@@ -84,9 +87,6 @@ uint8_t sandbox_groups_hits(const struct sandbox_state *base, const struct cgrou
 
 void sandbox_groups_base(struct slot *s)
 {
-    if (s->state == SLOT_FREE && sandbox_cgroup_renewed(&s->l->cg, s->box.slot, &s->dirs)) {
-        follow_renewed(s);
-    }
     s->based = true;
     s->file.pids_known = pids_refused(&s->dirs, &s->file.pids_refused);
     s->file.base = (struct telemetry_reading){ 0 };

@@ -3,7 +3,7 @@
  * namespace that holds the slot's templates and id-mapped layers. For each run it clones a set-up
  * process into new namespaces, as the launcher's child (CLONE_PARENT), so that no cgroup.procs is
  * written on the path of a run. While a run lives it holds that run's disk and caches; nothing else
- * of a run is left in it.
+ * of a run is left in it. It lives under the jobs' seccomp filter (sys_gate.h).
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -20,6 +20,7 @@
 #include <unistd.h>
 
 #include "agent/sandbox/sys_data.h"
+#include "agent/sandbox/sys_gate.h"
 #include "agent/sandbox/sys_mount_attr.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -33,6 +34,7 @@ struct spawner {
     uint64_t clock;
     int disk; /* of the run that lives, or has just ended; -1 */
     struct cache_holds caches;
+    int queues;                       /* of its IPC namespace; -1: it has none to share */
     char memory_view[PLAN_GROUP_CAP]; /* v1: the controllers of the hierarchy with memory, as runs
                                          see it */
     size_t spec_len;
@@ -123,6 +125,7 @@ static int spawner_plan(struct spawner *s, struct sandbox_job *job, uint32_t *at
         .layers = layers,
         .payload_dir = job->request.payload_layer != 0 ? payload : NULL,
         .strict = s->box->strict,
+        .proc_needless = job->request.proc_needless,
         .groups_v2 = job->fd[SPAWN_FD_CGROUP] >= 0,
         .disk = job->outfit != NULL ? job->outfit->disk : -1,
     };
@@ -148,19 +151,19 @@ static int spawner_decode(struct spawner *s, struct sandbox_job *job, struct err
 }
 
 /* As a sibling: the launcher waits for it. */
-static pid_t spawner_clone(struct sandbox_job *job, int *ret_pidfd)
+static pid_t spawner_clone(const struct spawner *s, struct sandbox_job *job, int *ret_pidfd)
 {
     struct clone_args a = {
-        .flags = (uint64_t)(CLONE_NEWNS | CLONE_NEWPID | CLONE_NEWIPC | CLONE_NEWUTS |
-                            CLONE_PARENT | CLONE_PIDFD),
+        .flags = (uint64_t)(CLONE_NEWNS | CLONE_NEWPID | CLONE_NEWUTS | CLONE_PARENT | CLONE_PIDFD |
+                            (s->queues >= 0 ? 0 : CLONE_NEWIPC)),
         .pidfd = (uint64_t)(uintptr_t)ret_pidfd,
     };
     if (job->fd[SPAWN_FD_CGROUP] >= 0) {
         a.flags |= CLONE_INTO_CGROUP;
         a.cgroup = (unsigned)job->fd[SPAWN_FD_CGROUP];
     }
-    long pid = syscall(SYS_clone3, &a, sizeof(a));
-    return pid < 0 ? (pid_t)-errno : (pid_t)pid;
+    const pid_t pid = gate_clone3(&a, sizeof(a));
+    return pid < 0 ? -errno : pid;
 }
 
 /* The sandbox gets neither a way to the host nor the caches of earlier runs. */
@@ -173,13 +176,15 @@ static void clone_forget(struct spawner *s, struct sandbox_job *job)
         fd_close(s->caches.v[i].mount);
         fd_close(s->caches.v[i].file);
     }
+    fd_close(s->queues);
 }
 
-/* What the last run held of the node's disk goes. */
+/* What the last run held of the node's disk goes, and what it left in the IPC namespace. */
 static void spawner_let_go(struct spawner *s)
 {
     s->disk = sandbox_disk_end(s->disk);
     sandbox_cache_rest(&s->caches);
+    sandbox_ipc_renew(&s->queues);
 }
 
 /* A sandbox with an outfit or a door was built from its own spec, of which no later one shall know.
@@ -210,7 +215,7 @@ static void spawner_build(struct spawner *s, struct sandbox_job *job)
         rc = spawner_plan(s, job, &r.attached, &e);
     }
     if (rc == 0) {
-        pid_t pid = spawner_clone(job, &pidfd);
+        pid_t pid = spawner_clone(s, job, &pidfd);
         if (pid == 0) {
             clone_forget(s, job);
             sandbox_init_main(job);
@@ -447,9 +452,9 @@ static void spawner_main(const struct slot_box *box)
     sigfillset(&all);
     sigprocmask(SIG_SETMASK, &all, NULL);
     s->box = box;
-    s->disk = -1;
+    s->disk = s->queues = -1;
     job->box = box;
-    (void)syscall(SYS_keyctl, 1 /* KEYCTL_JOIN_SESSION_KEYRING */, NULL, 0, 0, 0);
+    (void)gate_new_keyring();
     /* init must outlive the memory limit, to say what happened. Refused without CAP_SYS_RESOURCE:
      * then the launcher writes the record. */
     (void)sys_write_text(AT_FDCWD, "/proc/self/oom_score_adj", "-1000");
@@ -460,6 +465,10 @@ static void spawner_main(const struct slot_box *box)
         rc = spawner_prepare(box, &job->plan, &e);
         (void)str_copy(s->memory_view, sizeof(s->memory_view),
                        str_of(sandbox_plan_memory_group(&job->plan)));
+    }
+    /* Root may load it without no_new_privs, which the job's process would inherit. */
+    if (rc == 0 && (rc = sandbox_filter_load_gated(box->filter)) < 0) {
+        err_set(&e, rc, "load the seccomp filter");
     }
     spawner_report(s, REPORT_READY, rc < 0 ? &e : NULL);
     if (rc < 0) {

@@ -92,16 +92,16 @@ static void survey_disk(const struct launcher *l, int dir, struct json_w *w)
 static int survey_devices(const struct launcher *l, struct json_w *w, struct err *e)
 {
     const struct settings_devices *s = &l->survey.settings->devices;
-    const struct slot_box nobody = {
-        .filter = &l->filter,
-        .init_id = (uint32_t)l->settings->sandbox.uid_base + IDS_PER_SLOT - 1,
-    };
+    const uint32_t nobody = (uint32_t)l->settings->sandbox.uid_base + IDS_PER_SLOT - 1;
     struct buf AUTO_BUF unhealthy = BUF_INIT(UNHEALTHY_MAX);
     struct hardware_cdi *files = NULL;
 
     (void)sys_read_file(AT_FDCWD, s->unhealthy, UNHEALTHY_MAX, &unhealthy, NULL);
     int rc = hardware_cdi_read(s->dirs, &files, e);
-    rc = rc == 0 ? sandbox_init_confine(&nobody, e) : rc;
+    if (rc == 0 && (rc = sandbox_filter_load(&l->filter)) < 0) {
+        err_set(e, rc, "load the seccomp filter");
+    }
+    rc = rc == 0 ? sandbox_init_confine(nobody, e) : rc;
     rc = rc == 0 ? hardware_cdi_write(files, buf_str(&unhealthy), s->left_out, w, e) : rc;
     hardware_cdi_free(files);
     return rc;

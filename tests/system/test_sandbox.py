@@ -567,6 +567,40 @@ def test_ipc(box):
         assert out == b"found 0 0 0\nabstract 0\n", out
 
 
+def test_a_slot_keeps_its_ipc_namespace_only_while_runs_leave_it_empty(fresh):
+    box = fresh(node__slots=1)
+    for kind in range(4):  # shared memory, a semaphore, a queue of System V, a queue of POSIX
+        for _ in range(2):
+            assert run(box, "probe_abuse", "leave", str(kind))[1] == b"made\n", kind
+    first = sh(box, "readlink /proc/self/ns/ipc")[1].decode().strip()
+    assert first != os.readlink("/proc/self/ns/ipc")
+    assert first == os.readlink(f"/proc/{spawner_of(box)}/ns/ipc")
+    assert first == sh(box, "readlink /proc/self/ns/ipc")[1].decode().strip()
+
+
+def spawner_of(box):
+    """The launcher has one slot. Its spawner is the child "init" in the host's pid namespace."""
+    def is_spawner(pid):
+        try:
+            return pathlib.Path(f"/proc/{pid}/cmdline").read_bytes() == b"init\0" and \
+                os.readlink(f"/proc/{pid}/ns/pid") == os.readlink("/proc/self/ns/pid")
+        except OSError:
+            return False
+    children = pathlib.Path(f"/proc/{box.process.pid}/task/{box.process.pid}/children")
+    pid, = filter(is_spawner, children.read_text().split())
+    return pid
+
+
+def test_a_run_inherits_its_filter_from_the_spawner(fresh):
+    """The kernel compiles no filter for a run."""
+    def filters(status):
+        return int(status.split("Seccomp_filters:")[1].split()[0])
+    box = fresh(node__slots=1)
+    inside = filters(sh(box, "cat /proc/self/status")[1].decode())
+    assert inside == filters(pathlib.Path(f"/proc/{spawner_of(box)}/status").read_text())
+    assert inside == filters(pathlib.Path(f"/proc/{box.process.pid}/status").read_text()) + 1
+
+
 def test_odd_names(box):
     """R13"""
     _, out, _ = run(box, "probe_abuse", "names")
@@ -723,6 +757,14 @@ def test_broken_specs(box):
 
 # ---- kill -9 (R29)
 
+def lives(pid):
+    """A zombie does not: the machine's process 1 may take seconds to reap an orphan."""
+    try:
+        return pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(") ", 1)[1][0] != "Z"
+    except OSError:
+        return False
+
+
 def marker(box):
     """A run that writes a line every 50 ms and ends by itself after 3 s."""
     r = box.run(box.image, ["sh", "-c", "for i in $(seq 1 60); do echo $i; sleep 0.05; done; "
@@ -761,7 +803,7 @@ def test_kill_the_launcher(fresh, both):
         os.kill(agent, signal.SIGKILL)
     box.kill()
     end = patience.clock() + 5
-    while pathlib.Path(f"/proc/{agent}").exists():
+    while lives(agent):
         assert patience.clock() < end, "the agent process outlived its launcher"
         time.sleep(0.01)
     assert len(box.survivors()) >= 2  # init and the job go on, spawners do not

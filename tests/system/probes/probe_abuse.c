@@ -8,6 +8,7 @@
 #include <stdlib.h>
 #include <sys/ipc.h>
 #include <sys/mman.h>
+#include <sys/msg.h>
 #include <sys/prctl.h>
 #include <sys/sem.h>
 #include <sys/shm.h>
@@ -245,6 +246,18 @@ static int ipc(void)
     return 0;
 }
 
+/* Leaves one object of the nth kind, and says whether an earlier run had left it. */
+static int leave(long kind)
+{
+    const int flags = IPC_CREAT | IPC_EXCL | 0666;
+    const int rc = kind == 0   ? shmget(0x4321, 4096, flags)
+                   : kind == 1 ? semget(0x4321, 1, flags)
+                   : kind == 2 ? msgget(0x4321, flags)
+                               : mq_open("/one", O_RDWR | O_CREAT | O_EXCL, 0600, NULL);
+    printf("%s\n", rc >= 0 ? "made" : strerror(errno));
+    return 0;
+}
+
 /* Fills the kernel's queues that are counted by user, and keeps them full. */
 static int queues(void) __attribute__((noreturn));
 static int queues(void)
@@ -383,6 +396,8 @@ int main(int argc, char **argv)
         return suspends();
     } else if (strcmp(what, "ipc") == 0) {
         return ipc();
+    } else if (strcmp(what, "leave") == 0) {
+        return leave(n);
     } else if (strcmp(what, "queues") == 0) {
         queues();
     } else if (strcmp(what, "signals") == 0) {
