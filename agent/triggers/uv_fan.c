@@ -189,10 +189,17 @@ void triggers_fan_started(struct node *n, const struct trigger_entry *x, const s
     if (over_at(&e, o->run) != NULL || strcmp(e.over, end_text(o->run, text)) > 0) {
         return; /* this round is over, or a later one */
     }
-    /* The cut took the round's last rows. Those that it left must not count for the next round. */
+    /* The cut took the round's last rows. What it left must not count for the next round: neither
+     * this round's ends, nor the last round's, which those were to replace. */
     (void)buf_adds(&over, text);
     for (size_t k = 0; k < a->jobs_len; k++) {
-        if ((e.count.seen >> k & 1) != 0 && e.ours[k] && strcmp(a->jobs[k], o->prior) != 0) {
+        const bool counts = (e.count.seen >> k & 1) != 0;
+        if (counts && !e.ours[k]) {
+            continue; /* it may be of the next round */
+        }
+        if (strcmp(a->jobs[k], o->prior) == 0) {
+            row_put(n, x, o->place, k, end_text(o->run, text));
+        } else if (counts || over_at(&e, e.v[k].run) != NULL) {
             (void)buf_adds(&over, end_text(e.v[k].run, text));
         }
     }

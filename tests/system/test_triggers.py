@@ -315,6 +315,32 @@ def test_a_fan_in_counts_over_restarts(busy):
     assert runs_of(busy, "gone") == []
 
 
+@pytest.mark.parametrize("order", [("left", "right"), ("right", "left")])
+def test_a_fan_in_whose_rows_a_kill_took_counts_no_earlier_end_again(busy, order):
+    """The store has the start of the second round, and the table only the first round's rows."""
+    def run(name):
+        return busy.http("POST", f"/v1/jobs/{name}/runs", b"", {"Prefer": "wait=20"}).json()["id"]
+    for name in ("left", "right", "other"):
+        put(busy, name, "true")
+    put(busy, "both", "true", triggers={"after": [{"jobs": ["left", "right"]}]})
+    for name in order:
+        run(name)
+    ended_runs(busy, "both", 1)
+    end = run("other")  # stands for the second round's last end
+    busy.stop()
+    number = int("".join(f"{'0123456789ABCDEFGHJKMNPQRSTVWXYZ'.index(c):05b}" for c in end), 2)
+    with sqlite3.connect(busy.data / "db" / "agent.db") as db:
+        db.execute("INSERT INTO owed VALUES(NULL,?1,?1,'both',0,'right',?2,1,1)",
+                   (f"after:both:0:{end}", number.to_bytes(16, "big")))
+    busy.start()
+    ended_runs(busy, "both", 2)
+    first = run(order[0])
+    run("other")  # is stored after whatever that end has set off
+    assert owed(busy) == [f"after:both:0:{first}"] and len(runs_of(busy, "both")) == 2
+    run(order[1])
+    ended_runs(busy, "both", 3)
+
+
 def test_what_ends_while_a_node_stops_is_followed_later(busy):
     put(busy, "first", f"{PAUSE}; true")
     after = {"after": [{"job": "first"}]}
