@@ -199,13 +199,20 @@ static bool await_work(struct store_lane *l)
     return !list_empty(&l->in);
 }
 
-/* When the last transaction was a large one the next waits a moment: with more requests in it there
- * are fewer commits, and pages that several of them write are written once. The mutex is held. */
+/* Waits a moment when the last transaction was a large one, and for as long as all requests have
+ * patience. With more requests in a transaction there are fewer commits, and pages that several of
+ * them write are written once. The mutex is held. */
 static void gather(struct store_lane *l)
 {
-    uint64_t until = sys_mono_us() + STORE_GATHER_US;
+    const uint64_t least = l->crowded ? sys_mono_us() + STORE_GATHER_US : 0;
 
-    for (uint64_t now = 0; l->crowded && !l->closing && (now = sys_mono_us()) < until;) {
+    while (!l->closing && (l->crowded || l->patience_us != 0)) {
+        const uint64_t patient = l->done_us + l->patience_us;
+        const uint64_t until = patient > least ? patient : least;
+        const uint64_t now = sys_mono_us();
+        if (now >= until) {
+            return;
+        }
         (void)uv_cond_timedwait(&l->cond, &l->mutex, (until - now) * 1000);
     }
 }
@@ -221,6 +228,7 @@ static void take_batch(struct store_lane *l, struct list *batch)
         n++;
     }
     l->crowded = l->writes && n >= STORE_CROWD;
+    l->patience_us = 0; /* of those that are left */
 }
 
 static void lane_main(void *arg)
@@ -245,6 +253,7 @@ static void lane_main(void *arg)
             read_batch(l, &batch);
         }
         uv_mutex_lock(&l->mutex);
+        l->done_us = sys_mono_us();
         LIST_EACH_SAFE (i, &batch) {
             list_remove(i);
             list_push_back(&l->out, i);
@@ -295,9 +304,14 @@ static int take_request(struct job_store *s, const struct store_request *q)
 static void hand_over(struct store_lane *l, struct list *requests)
 {
     uv_mutex_lock(&l->mutex);
-    bool wake = list_empty(&l->in);
+    bool wake = false;
     while (!list_empty(requests)) {
         struct list *i = requests->next;
+        const uint32_t patience_us = LIST_ITEM(i, struct store_request, link)->patience_us;
+        if (list_empty(&l->in) || patience_us < l->patience_us) {
+            l->patience_us = patience_us;
+            wake = true;
+        }
         list_remove(i);
         list_push_back(&l->in, i);
     }

@@ -24,10 +24,12 @@ enum {
     STORE_LAZY_MS = 50, /* a lazy write waits no longer */
     STORE_CROWD = 4,    /* requests of a transaction, from which on the next one gathers */
     STORE_GATHER_US = 2000,
-    STORE_BATCH_MAX = 1024, /* requests of one transaction */
-    STORE_SPACE_MS = 1000,  /* between looks at the free space */
-    STORE_PIECE = 256,      /* runs per call of load_unfinished's each() */
-    STORE_RETAIN_MAX = 128, /* runs: some milliseconds */
+    STORE_PATIENCE_US = 10000, /* an end waits no longer for others, */
+    STORE_PATIENCE_PART = 16,  /* nor for more than this part of its run's age */
+    STORE_BATCH_MAX = 1024,    /* requests of one transaction */
+    STORE_SPACE_MS = 1000,     /* between looks at the free space */
+    STORE_PIECE = 256,         /* runs per call of load_unfinished's each() */
+    STORE_RETAIN_MAX = 128,    /* runs: some milliseconds */
     STORE_ATTEMPTS_MAX = 1000,
     STORE_STATS_JOBS_MAX = 1000,
 };
@@ -42,7 +44,8 @@ struct store_request {
     struct list link;
     store_work_fn *work;
     store_done_fn *done;
-    bool takes_work; /* refused while the disk is too full */
+    bool takes_work;      /* refused while the disk is too full */
+    uint32_t patience_us; /* its transaction may begin so long after the last one ended */
     int status;
     void *arg;
     union {
@@ -111,7 +114,9 @@ struct store_lane {
     struct list in;
     struct list out;
     bool closing;
-    bool crowded; /* the last transaction had many requests */
+    uint32_t patience_us; /* the least of those in `in` */
+    uint64_t done_us;     /* when the last transaction ended */
+    bool crowded;         /* the last transaction had many requests */
     bool ended;
     struct job_store_counters counters;
 };

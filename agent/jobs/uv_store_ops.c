@@ -141,6 +141,17 @@ static int end_work(struct job_db *db, struct store_request *q)
     return r != 0 ? r : job_db_owe(db, q->owed, q->owed_n);
 }
 
+/* Nobody notices a delay that is small beside what the run has taken already, and its slot is free
+ * for the next one meanwhile. */
+static uint32_t patience_of(const struct run *run)
+{
+    const int64_t part = run->ended_us > run->created_us && run->created_us > 0
+                             ? (run->ended_us - run->created_us) / STORE_PATIENCE_PART
+                             : 0;
+
+    return part < STORE_PATIENCE_US ? (uint32_t)part : STORE_PATIENCE_US;
+}
+
 int job_store_end_run(struct job_store *s, const struct run *run, const struct job_owed *v,
                       size_t n, job_store_done_fn *fn, void *arg)
 {
@@ -152,6 +163,7 @@ int job_store_end_run(struct job_store *s, const struct run *run, const struct j
     }
     q->runs[0] = *run;
     q->fn.done = fn;
+    q->patience_us = patience_of(run);
     return send_write(s, q);
 }
 
