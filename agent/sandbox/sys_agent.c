@@ -354,7 +354,9 @@ static int run_start(struct launcher *l, struct waiting_run *m, const struct san
         return err_say(e, -EAGAIN, "no slot is free");
     }
     *ret = s;
-    return sandbox_slot_start(s, &o, e);
+    int rc = sandbox_slot_start(s, &o, e);
+    sandbox_slot_drop_mounts(s);
+    return rc;
 }
 
 static int run_request(struct launcher *l, struct waiting_run *m, struct err *e)

@@ -170,7 +170,8 @@ struct slot {
     struct telemetry_perf perf;    /* of the spawner, so of every sandbox that it makes */
     struct sandbox_limits applied; /* v1: what the groups are set to */
     bool limited;
-    bool based; /* file.base was read since the last run */
+    bool based;       /* file.base was read since the last run */
+    bool left_little; /* its last run ended with at most SLOT_LITTLE_BYTES of memory in use */
     /* The sandbox, in PREPARING, READY, DROPPING and from SETUP to ENDED: */
     struct watch job;    /* the sandbox's own socket */
     struct spare home;   /* PREPARING, READY, DROPPING: the directory that a run will have */
@@ -229,6 +230,10 @@ bool sandbox_slot_is_going(const struct launcher *l); /* is a slot ENDED, its in
 /* ENDED: init may go. */
 void sandbox_slot_let_go(struct slot *s);
 void sandbox_slot_clean(struct slot *s); /* DIRTY -> CLEANING */
+/* DIRTY -> FREE, for a run that waits, if the last one left little; else false. The last one's
+ * mounts stay until sandbox_slot_drop_mounts(), so that they go while the new sandbox is built. */
+bool sandbox_slot_skip_cleaning(struct slot *s);
+void sandbox_slot_drop_mounts(struct slot *s);
 /* Ends the spawners of slots that nobody has used for a minute. */
 void sandbox_slot_trim(struct launcher *l);
 /* PREPARING or READY: the sandbox goes. */

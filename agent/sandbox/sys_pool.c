@@ -144,7 +144,7 @@ struct slot *sandbox_pool_choose(struct launcher *l, const struct sandbox_spec *
         pool_hurry(l);
     }
     struct err e = { 0 };
-    if (worth == DIRTY) {
+    if (worth == DIRTY && !sandbox_slot_skip_cleaning(best)) {
         sandbox_slot_clean(best);
         best = changes_groups(best) ? NULL : best;
     }

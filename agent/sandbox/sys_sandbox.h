@@ -17,6 +17,9 @@
 #include "common/sys/sys.h"
 
 enum { IDS_PER_SLOT = 65536, SLOT_LAYERS_MAX = 160 };
+enum {
+    SLOT_LITTLE_BYTES = 2 * 1024 * 1024
+}; /* of memory: the next run may find that much in use */
 
 /* Everything about a slot that its spawner needs; filled by the launcher before the fork. */
 struct slot_box {
@@ -38,10 +41,14 @@ struct slot_box {
     const char *resolv_conf;
 };
 
-/* Launcher to spawner; SPAWN_BUILD with those descriptors that it has, in the order of enum
- * spawn_fd, SPAWN_CLEAN with the dead sandbox's mount namespace (the last reference, whose end
- * takes time), SPAWN_FORGET with none. */
-enum spawn_kind { SPAWN_BUILD = 1, SPAWN_CLEAN = 2, SPAWN_FORGET = 3 };
+/* Launcher to spawner. */
+enum spawn_kind {
+    SPAWN_BUILD = 1,  /* with those descriptors that it has, in the order of enum spawn_fd */
+    SPAWN_CLEAN = 2,  /* removes all that the last run left, and answers */
+    SPAWN_FORGET = 3, /* a layer */
+    SPAWN_HOLD = 4,   /* with a dead sandbox's mount namespace; CLEAN or DROP follows */
+    SPAWN_DROP = 5,   /* closes that namespace, and says nothing */
+};
 enum spawn_fd {
     SPAWN_FD_SPEC, /* what the sandbox is built from: no arguments, no environment */
     SPAWN_FD_SOCK, /* the sandbox's own: its run comes over it, its reports go */

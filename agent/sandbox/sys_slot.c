@@ -739,6 +739,8 @@ static void slot_tell_end(struct slot *s, const struct slot_report *report)
     sandbox_groups_open(s);
     sandbox_groups_read(s, &usage.end);
     sandbox_groups_rest(s);
+    s->left_little =
+        (usage.end.has & TELEMETRY_HAS_MEMORY) != 0 && usage.end.mem_bytes <= SLOT_LITTLE_BYTES;
     if (report != NULL && sandbox_record_decode(report->record, SANDBOX_RECORD_SIZE, &r) == 0) {
         sandbox_adopt_end_told(s->l, s, &r, &usage);
     } else {
@@ -823,16 +825,43 @@ void sandbox_slot_on_box(struct slot *s)
 
 /* ---- its end ---- */
 
-/* What may take its time is the spawner's to do. The namespace's last reference travels. */
+/* Whoever closes a mount namespace last waits for the kernel, twice for all processors and then
+ * until the run's files are freed. So the spawner gets it, and is told to go on only when the
+ * launcher has closed its own descriptor. */
+static void slot_pass_mounts(struct slot *s, enum spawn_kind then)
+{
+    struct spawn_request r = { .kind = SPAWN_HOLD };
+    int rc = s->mounts >= 0 ? sys_send_fds(s->sock.fd, &r, sizeof(r), &s->mounts, 1) : 0;
+    s->mounts = fd_close(s->mounts);
+    r.kind = then;
+    if (rc < 0 || sys_send_fds(s->sock.fd, &r, sizeof(r), NULL, 0) < 0) {
+        (void)sys_pidfd_signal(s->spawner.fd, SIGKILL);
+    }
+}
+
 void sandbox_slot_clean(struct slot *s)
 {
     REQUIRE(s->state == SLOT_DIRTY);
-    const struct spawn_request r = { .kind = SPAWN_CLEAN };
     s->state = SLOT_CLEANING;
-    if (sys_send_fds(s->sock.fd, &r, sizeof(r), &s->mounts, s->mounts < 0 ? 0 : 1) < 0) {
-        (void)sys_pidfd_signal(s->spawner.fd, SIGKILL);
+    slot_pass_mounts(s, SPAWN_CLEAN);
+}
+
+bool sandbox_slot_skip_cleaning(struct slot *s)
+{
+    REQUIRE(s->state == SLOT_DIRTY);
+    if (s->outfitted || !s->left_little) {
+        return false;
     }
-    s->mounts = fd_close(s->mounts);
+    s->state = SLOT_FREE;
+    s->free_since_ms = sys_mono_ms();
+    return true;
+}
+
+void sandbox_slot_drop_mounts(struct slot *s)
+{
+    if (s->mounts >= 0) {
+        slot_pass_mounts(s, SPAWN_DROP);
+    }
 }
 
 /* By a signal, too: an errand that was forked meanwhile holds the socket open. */

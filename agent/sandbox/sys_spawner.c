@@ -32,7 +32,8 @@ struct spawner {
         uint64_t used;    /* for the eviction of the longest unused */
     } layer[SLOT_LAYERS_MAX];
     uint64_t clock;
-    int disk; /* of the run that lives, or has just ended; -1 */
+    int disk;   /* of the run that lives, or has just ended; -1 */
+    int mounts; /* of a sandbox that has ended, from SPAWN_HOLD on; -1 */
     struct cache_holds caches;
     int queues;                       /* of its IPC namespace; -1: it has none to share */
     char memory_view[PLAN_GROUP_CAP]; /* v1: the controllers of the hierarchy with memory, as runs
@@ -246,12 +247,11 @@ static void spawner_renew(struct spawner *s)
  * it left in the page cache, where it would count against the next run. The pages themselves stay:
  * they are the image's, as a rule, and the next run would read them from the disk again. Changing
  * groups takes milliseconds: a little is left there. */
-static void spawner_clean(struct spawner *s, struct sandbox_job *job)
+static void spawner_clean(struct spawner *s)
 {
-    enum { LITTLE = 2 * 1024 * 1024 };
     char text[32];
     uint64_t used = UINT64_MAX;
-    job->fd[0] = fd_close(job->fd[0]);
+    s->mounts = fd_close(s->mounts);
     spawner_let_go(s);
     ssize_t n = s->box->memory_dir < 0 ? -1
                                        : sys_read_text(s->box->memory_dir, "memory.usage_in_bytes",
@@ -259,7 +259,7 @@ static void spawner_clean(struct spawner *s, struct sandbox_job *job)
     if (n > 0) {
         (void)str_u64((struct str){ text, (size_t)n }, &used);
     }
-    if (s->box->memory_dir >= 0 && used > LITTLE) {
+    if (s->box->memory_dir >= 0 && used > SLOT_LITTLE_BYTES) {
         spawner_renew(s);
     }
     spawner_report(s, REPORT_CLEANED, NULL);
@@ -304,8 +304,12 @@ static void spawner_serve(struct spawner *s, struct sandbox_job *job)
             spawner_build(s, job);
         } else if (job->request.kind == SPAWN_FORGET) {
             spawner_forget(s, &job->request.layer);
+        } else if (job->request.kind == SPAWN_HOLD) {
+            s->mounts = fd_take(&job->fd[0]);
+        } else if (job->request.kind == SPAWN_DROP) {
+            s->mounts = fd_close(s->mounts);
         } else {
-            spawner_clean(s, job);
+            spawner_clean(s);
         }
         for (size_t i = 0; i < SPAWN_FDS_MAX; i++) {
             job->fd[i] = fd_close(job->fd[i]);
@@ -452,7 +456,7 @@ static void spawner_main(const struct slot_box *box)
     sigfillset(&all);
     sigprocmask(SIG_SETMASK, &all, NULL);
     s->box = box;
-    s->disk = s->queues = -1;
+    s->disk = s->mounts = s->queues = -1;
     job->box = box;
     (void)gate_new_keyring();
     /* init must outlive the memory limit, to say what happened. Refused without CAP_SYS_RESOURCE:
