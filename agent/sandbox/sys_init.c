@@ -221,6 +221,14 @@ static int init_take_turns(struct init *in, struct err *e)
     return rc;
 }
 
+/* A sandbox that is built ahead looks for the job's notes once now. At the end of its run, when
+ * somebody waits, the overlay then knows both names, and this code is mapped. */
+static void init_rehearse(const struct init *in)
+{
+    sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_PROGRESS);
+    sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_RESPONSE);
+}
+
 /* The job's process, in our memory until its exec. */
 static int init_clone(struct init *in, struct err *e)
 {
@@ -236,6 +244,9 @@ static int init_clone(struct init *in, struct err *e)
     int rc = one ? 0 : sandbox_init_confine(job->box->init_id, e);
     if (rc < 0) {
         return rc;
+    }
+    if (!one && job->request.ahead != 0) {
+        init_rehearse(in);
     }
     in->filter_key = has_results(in) ? gate_key() : 0;
     in->child = clone(sandbox_job_main, stack + sizeof(stack), CLONE_VM | SIGCHLD, job);
