@@ -86,7 +86,7 @@ static bool host_may(struct api_call *c)
 }
 
 /* ... nor by a request across origins. */
-static bool origin_may(struct api_call *c)
+bool api_origin_may(struct api_call *c)
 {
     struct str origin = http1_header(c->head, "Origin");
     if (origin.p != NULL && !api_origin_ok(origin, http1_header(c->head, "Host"))) {
@@ -96,14 +96,9 @@ static bool origin_may(struct api_call *c)
     return true;
 }
 
-bool api_origin_may(struct api_call *c)
-{
-    return origin_may(c);
-}
-
 bool api_page_may(struct api_call *c)
 {
-    return origin_may(c) && host_may(c);
+    return api_origin_may(c) && host_may(c);
 }
 
 /* -- tokens -- */
@@ -237,7 +232,7 @@ bool api_auth_may(struct api_call *c)
 {
     struct api *a = c->api;
     bool open = c->route != NULL && c->route->scopes == 0;
-    if (!origin_may(c)) {
+    if (!api_origin_may(c)) {
         return false;
     }
     if (api_is_inner(c) && (api_inner_token(c) == NULL || !api_peer_is_member(c))) {

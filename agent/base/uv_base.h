@@ -202,6 +202,10 @@ void query_answer(struct query *q);
 void query_text(struct query *q); /* or soon, from the loop */
 void query_refuse(struct query *q, enum answer_code code, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
+/* A write that the query waited for has failed with -Exxx. */
+void query_not_durable(struct query *q, int status);
+/* The callback of such a write, with the query as arg: answers "{}", or as above. */
+void query_written(void *arg, int status);
 /* The caller behind arg is gone: none of its callbacks is called any more. */
 void query_forget(struct node *n, const void *arg);
 

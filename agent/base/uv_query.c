@@ -1,4 +1,5 @@
 /* Questions of the API and of peers, from the call to the answer. */
+#include <errno.h>
 #include <stdarg.h>
 #include <stdio.h>
 
@@ -71,4 +72,22 @@ void query_forget(struct node *n, const void *arg)
         q->forgotten = q->forgotten || q->arg == arg;
     }
     BASE_TELL(n, forget, n, arg);
+}
+
+void query_not_durable(struct query *q, int status)
+{
+    query_refuse(q, status == -ENOSPC ? ANSWER_DISK_FULL : ANSWER_INTERNAL,
+                 "it could not be made durable: %s", err_name(status));
+}
+
+void query_written(void *arg, int status)
+{
+    struct query *q = arg;
+
+    if (status != 0) {
+        query_not_durable(q, status);
+        return;
+    }
+    (void)buf_adds(&q->text, "{}");
+    query_text(q);
 }

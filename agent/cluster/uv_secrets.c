@@ -193,8 +193,7 @@ static void on_secret(void *arg, int status)
 
     mem_free(x);
     if (status != 0) {
-        query_refuse(q, status == -ENOSPC ? ANSWER_DISK_FULL : ANSWER_INTERNAL,
-                     "it could not be made durable: %s", err_name(status));
+        query_not_durable(q, status);
         return;
     }
     (void)buf_adds(&q->text, ours_only ? "{\"warning\":\"only this node can open it: "

@@ -143,8 +143,7 @@ static void on_written(void *arg, int status)
     struct json_w w;
 
     if (status != 0) {
-        query_refuse(q, status == -ENOSPC ? ANSWER_DISK_FULL : ANSWER_INTERNAL,
-                     "it could not be made durable: %s", err_name(status));
+        query_not_durable(q, status);
         return;
     }
     (void)str_copy(job, sizeof job, buf_str(&q->text));

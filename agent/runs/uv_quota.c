@@ -284,19 +284,6 @@ void runs_quotas_json(const struct node *n, const char *prefix, struct json_w *w
     json_w_end(w);
 }
 
-static void on_written(void *arg, int status)
-{
-    struct query *q = arg;
-
-    if (status != 0) {
-        query_refuse(q, status == -ENOSPC ? ANSWER_DISK_FULL : ANSWER_INTERNAL,
-                     "the quota could not be made durable: %s", err_name(status));
-        return;
-    }
-    (void)buf_adds(&q->text, "{}");
-    query_text(q);
-}
-
 /* -EBUSY: e says what stands against a quota with this prefix. */
 static int room_check(const struct node *n, const char *prefix, struct err *e)
 {
@@ -333,9 +320,9 @@ void runs_quota_put(struct node *n, const char *prefix, struct str document, ans
         quota_row_write(&row, &most);
         rc = buf_error(&row);
     }
-    rc = rc == 0
-             ? table_write(n->table, TABLE_QUOTA, str_of(prefix), buf_str(&row), on_written, q, &e)
-             : rc;
+    rc = rc == 0 ? table_write(n->table, TABLE_QUOTA, str_of(prefix), buf_str(&row), query_written,
+                               q, &e)
+                 : rc;
     if (rc != 0) {
         query_refuse(q,
                      rc == -EINVAL  ? ANSWER_INVALID_DOCUMENT
@@ -348,7 +335,7 @@ void runs_quota_put(struct node *n, const char *prefix, struct str document, ans
 void runs_quota_delete(struct node *n, const char *prefix, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
-    int rc = table_remove(n->table, TABLE_QUOTA, str_of(prefix), on_written, q, NULL);
+    int rc = table_remove(n->table, TABLE_QUOTA, str_of(prefix), query_written, q, NULL);
 
     if (rc != 0) {
         query_refuse(q, rc == -ECANCELED ? ANSWER_DRAINING : ANSWER_UNKNOWN_QUOTA,

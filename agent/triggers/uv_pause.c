@@ -86,19 +86,6 @@ void triggers_pause_drop(struct node *n, struct str job)
 
 /* ---- for the API ---- */
 
-static void on_written(void *arg, int status)
-{
-    struct query *q = arg;
-
-    if (status != 0) {
-        query_refuse(q, status == -ENOSPC ? ANSWER_DISK_FULL : ANSWER_INTERNAL,
-                     "it could not be made durable: %s", err_name(status));
-        return;
-    }
-    (void)buf_adds(&q->text, "{}");
-    query_text(q);
-}
-
 void triggers_pause(struct node *n, struct str trigger, bool paused, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
@@ -120,7 +107,7 @@ void triggers_pause(struct node *n, struct str trigger, bool paused, answer_text
     json_kv_bool(&w, "paused", paused);
     json_kv_int(&w, "since_us", sys_wall_us());
     json_w_end(&w);
-    int rc = table_write(n->table, TABLE_PAUSE, str_of(key), buf_str(&value), on_written, q, &e);
+    int rc = table_write(n->table, TABLE_PAUSE, str_of(key), buf_str(&value), query_written, q, &e);
     if (rc != 0) {
         query_refuse(q, rc == -EDQUOT || rc == -E2BIG ? ANSWER_QUEUE_FULL : ANSWER_INTERNAL, "%s",
                      err_text(&e));

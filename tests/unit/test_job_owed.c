@@ -57,6 +57,25 @@ static int end_run(struct fixture *f, struct run *r, const struct job_owed *v, s
     return f->status;
 }
 
+TEST(an_end_that_waits_for_others_is_written_without_them_too)
+{
+    struct fixture *f = make();
+    struct run r[2] = { new_run(f, "first", T0), new_run(f, "first", T0) };
+    const struct job_owed v[] = { one("x", "x"), one("y", "y") };
+
+    for (size_t i = 0; i < ARRAY_LEN(r); i++) {
+        assert_int_equal(accept_run(f, &r[i], ""), 0);
+        finish(&r[i], RUN_SUCCEEDED, T0 + 3600 * INT64_C(1000000)); /* it has all the patience */
+    }
+    assert_int_equal(end_run(f, &r[0], &v[0], 1), 0);
+    assert_int_equal(job_store_end_run(f->s, &r[1], &v[1], 1, on_done, f), 0);
+    close_store(f); /* nor does closing lose it */
+    open_store(f, (struct job_store_config){ 0 });
+    f->answers = 0;
+    assert_owed(f, "x y");
+    unmake(f);
+}
+
 TEST(an_end_and_what_it_owes_are_one)
 {
     struct fixture *f = make();
