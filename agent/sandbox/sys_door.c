@@ -45,9 +45,9 @@ static int door_listen(uint16_t port)
  * next one. The sandbox's own /proc/sys is read-only by now. */
 static void forbid_time_wait(void)
 {
-    AUTO_FD int fs = gate_fsopen("proc", FSOPEN_CLOEXEC);
-    if (fs >= 0 && gate_fsconfig(fs, FSCONFIG_CMD_CREATE, NULL, NULL, 0) == 0) {
-        AUTO_FD int proc = gate_fsmount(fs, FSMOUNT_CLOEXEC, 0);
+    AUTO_FD int fs = sandbox_gate_fsopen("proc", FSOPEN_CLOEXEC);
+    if (fs >= 0 && sandbox_gate_fsconfig(fs, FSCONFIG_CMD_CREATE, NULL, NULL, 0) == 0) {
+        AUTO_FD int proc = sandbox_gate_fsmount(fs, FSMOUNT_CLOEXEC, 0);
         (void)sys_write_text(proc, "sys/net/ipv4/tcp_max_tw_buckets", "0");
     }
 }

@@ -140,15 +140,16 @@ static int open_pipe(int fds[2], struct err *e)
 static int init_build(struct init *in, struct err *e)
 {
     struct sandbox_job *job = in->job;
-    if (gate_unshare(CLONE_NEWCGROUP) < 0) {
+    if (sandbox_gate_unshare(CLONE_NEWCGROUP) < 0) {
         return err_set(e, -errno, "make a cgroup namespace");
     }
     if (job->spec.limits.network == SANDBOX_NETWORK_HOST &&
-        (job->box->host_netns < 0 || gate_setns(job->box->host_netns, CLONE_NEWNET) < 0)) {
+        (job->box->host_netns < 0 || sandbox_gate_setns(job->box->host_netns, CLONE_NEWNET) < 0)) {
         return err_say(e, -EPERM, "this node does not allow the host's network to jobs");
     }
     if (job->spec.limits.network == SANDBOX_NETWORK_NAT &&
-        (job->fd[SPAWN_FD_NET] < 0 || gate_setns(job->fd[SPAWN_FD_NET], CLONE_NEWNET) < 0)) {
+        (job->fd[SPAWN_FD_NET] < 0 ||
+         sandbox_gate_setns(job->fd[SPAWN_FD_NET], CLONE_NEWNET) < 0)) {
         return err_set(e, -errno, "enter the run's network namespace");
     }
     job->empty_fd = job->spec.process_one ? sandbox_mount_empty() : -1;
@@ -184,7 +185,7 @@ static void init_bequeath(const struct init *in)
     char score[16];
     snprintf(score, sizeof(score), "%d", in->job->box->job_oom_score);
     (void)sys_write_text(AT_FDCWD, "/proc/self/oom_score_adj", score);
-    (void)gate_new_keyring();
+    (void)sandbox_gate_new_keyring();
 }
 
 /* From root to an id that no job has, without a capability, outside of the job's user namespace:
@@ -238,7 +239,7 @@ static int init_clone(struct init *in, struct err *e)
     if (one && socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, job->turn) < 0) {
         return err_set(e, -errno, "make a socket pair");
     }
-    if (one && gate_unshare(CLONE_NEWPID) < 0) {
+    if (one && sandbox_gate_unshare(CLONE_NEWPID) < 0) {
         return err_set(e, -errno, "make the job's pid namespace");
     }
     int rc = one ? 0 : sandbox_init_confine(job->box->init_id, e);
@@ -248,7 +249,7 @@ static int init_clone(struct init *in, struct err *e)
     if (!one && job->request.ahead != 0) {
         init_rehearse(in);
     }
-    in->filter_key = has_results(in) ? gate_key() : 0;
+    in->filter_key = has_results(in) ? sandbox_gate_key() : 0;
     in->child = clone(sandbox_job_main, stack + sizeof(stack), CLONE_VM | SIGCHLD, job);
     if (in->child < 0) {
         return err_set(e, -errno, "clone the job's process");
@@ -571,7 +572,7 @@ static void result_files(struct init *in, struct sandbox_result *r)
         (void)kill(-1, SIGKILL); /* a fork may have slipped through */
     }
     in->alone = true;
-    gate_set_key(in->filter_key);
+    sandbox_gate_set_key(in->filter_key);
     in->filter_key = 0;
     int rc = sandbox_job_enter(job->box->userns, &e);
     (void)prctl(PR_SET_DUMPABLE, 0, 0, 0, 0);

@@ -21,10 +21,10 @@
  * -1: the kernel has none, or refuses. */
 static int open_queues(void)
 {
-    AUTO_FD int fs = gate_fsopen("mqueue", FSOPEN_CLOEXEC);
-    AUTO_FD int root = fs < 0 || gate_fsconfig(fs, FSCONFIG_CMD_CREATE, NULL, NULL, 0) < 0
+    AUTO_FD int fs = sandbox_gate_fsopen("mqueue", FSOPEN_CLOEXEC);
+    AUTO_FD int root = fs < 0 || sandbox_gate_fsconfig(fs, FSCONFIG_CMD_CREATE, NULL, NULL, 0) < 0
                            ? -1
-                           : gate_fsmount(fs, FSMOUNT_CLOEXEC, 0);
+                           : sandbox_gate_fsmount(fs, FSMOUNT_CLOEXEC, 0);
 
     return root < 0 ? -1 : openat(root, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 }
@@ -64,6 +64,6 @@ void sandbox_ipc_renew(int *queues)
 {
     if (*queues < 0 || !has_no_queue(*queues) || !has_no_system_v()) {
         fd_close(*queues);
-        *queues = gate_unshare(CLONE_NEWIPC) == 0 ? open_queues() : -1;
+        *queues = sandbox_gate_unshare(CLONE_NEWIPC) == 0 ? open_queues() : -1;
     }
 }

@@ -282,8 +282,8 @@ static int job_descriptors(struct sandbox_job *job, struct err *e)
 
 int sandbox_job_enter(int userns, struct err *e)
 {
-    int rc = gate_setns(userns, CLONE_NEWUSER) < 0 ? -errno : 0;
-    gate_set_key(0);
+    int rc = sandbox_gate_setns(userns, CLONE_NEWUSER) < 0 ? -errno : 0;
+    sandbox_gate_set_key(0);
     (void)close(userns);
     if (rc < 0) {
         return err_set(e, rc, "enter the user namespace");

@@ -227,7 +227,7 @@ static int host_open(struct outfit_part *p, struct err *e)
     if (below < 0) {
         return err_set(e, below, "open '%.120s' in the volume '%s'", p->below, p->name);
     }
-    p->fd = gate_open_tree(below, "", OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | AT_EMPTY_PATH);
+    p->fd = sandbox_gate_open_tree(below, "", OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | AT_EMPTY_PATH);
     return p->fd < 0 ? err_set(e, -errno, "clone the mount of '%s'", p->name) : 0;
 }
 
@@ -243,8 +243,8 @@ static int host_main(void *arg)
     struct outfit *o = v->job->outfit;
     int rc = 0;
 
-    if (gate_setns(v->job->fd[SPAWN_FD_HOST_MOUNTS], CLONE_NEWNS) < 0 ||
-        fchdir(v->job->fd[SPAWN_FD_HOST_ROOT]) < 0 || gate_chroot(".") < 0) {
+    if (sandbox_gate_setns(v->job->fd[SPAWN_FD_HOST_MOUNTS], CLONE_NEWNS) < 0 ||
+        fchdir(v->job->fd[SPAWN_FD_HOST_ROOT]) < 0 || sandbox_gate_chroot(".") < 0) {
         rc = err_set(v->e, -errno, "enter the host's mounts");
     }
     for (size_t i = 0; rc == 0 && i < o->len; i++) {

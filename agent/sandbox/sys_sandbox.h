@@ -253,7 +253,7 @@ enum filter_kind {
 int sandbox_filter_build(unsigned kind, struct sock_fprog *ret, struct err *e);
 /* Of one without gates. Needs no_new_privs, or root's rights. 0 or -Exxx. */
 int sandbox_filter_load(const struct sock_fprog *filter);
-/* Of one with gates: draws the key, which only gate_key() keeps. */
+/* Of one with gates: draws the key, which only sandbox_gate_key() keeps. */
 int sandbox_filter_load_gated(const struct sock_fprog *filter);
 
 /* sys_ipc.c: a slot's runs share an IPC namespace for as long as each leaves it empty. */

@@ -642,8 +642,8 @@ static void put_key(const struct sock_fprog *filter, uint64_t key)
 
 int sandbox_filter_load_gated(const struct sock_fprog *filter)
 {
-    gate_set_key(sys_random_u64());
-    put_key(filter, gate_key());
+    sandbox_gate_set_key(sys_random_u64());
+    put_key(filter, sandbox_gate_key());
     int rc = sandbox_filter_load(filter);
     put_key(filter, 0);
     return rc;

@@ -163,7 +163,7 @@ static pid_t spawner_clone(const struct spawner *s, struct sandbox_job *job, int
         a.flags |= CLONE_INTO_CGROUP;
         a.cgroup = (unsigned)job->fd[SPAWN_FD_CGROUP];
     }
-    const pid_t pid = gate_clone3(&a, sizeof(a));
+    const pid_t pid = sandbox_gate_clone3(&a, sizeof(a));
     return pid < 0 ? -errno : pid;
 }
 
@@ -458,7 +458,7 @@ static void spawner_main(const struct slot_box *box)
     s->box = box;
     s->disk = s->mounts = s->queues = -1;
     job->box = box;
-    (void)gate_new_keyring();
+    (void)sandbox_gate_new_keyring();
     /* init must outlive the memory limit, to say what happened. Refused without CAP_SYS_RESOURCE:
      * then the launcher writes the record. */
     (void)sys_write_text(AT_FDCWD, "/proc/self/oom_score_adj", "-1000");

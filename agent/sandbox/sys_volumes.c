@@ -30,8 +30,9 @@ static bool is_storage(const struct volume_host *host, uint32_t id)
 static bool maps_ids(int dir, const struct volume_host *host)
 {
     struct mount_attr a = { .attr_set = MOUNT_ATTR_IDMAP, .userns_fd = (unsigned)host->userns };
-    AUTO_FD int tree = gate_open_tree(dir, "", OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | AT_EMPTY_PATH);
-    return tree >= 0 && gate_mount_setattr(tree, "", AT_EMPTY_PATH, &a, sizeof(a)) == 0;
+    AUTO_FD int tree =
+        sandbox_gate_open_tree(dir, "", OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | AT_EMPTY_PATH);
+    return tree >= 0 && sandbox_gate_mount_setattr(tree, "", AT_EMPTY_PATH, &a, sizeof(a)) == 0;
 }
 
 /* Takes fd over. */

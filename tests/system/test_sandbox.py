@@ -567,40 +567,6 @@ def test_ipc(box):
         assert out == b"found 0 0 0\nabstract 0\n", out
 
 
-def test_a_slot_keeps_its_ipc_namespace_only_while_runs_leave_it_empty(fresh):
-    box = fresh(node__slots=1)
-    for kind in range(4):  # shared memory, a semaphore, a queue of System V, a queue of POSIX
-        for _ in range(2):
-            assert run(box, "probe_abuse", "leave", str(kind))[1] == b"made\n", kind
-    first = sh(box, "readlink /proc/self/ns/ipc")[1].decode().strip()
-    assert first != os.readlink("/proc/self/ns/ipc")
-    assert first == os.readlink(f"/proc/{spawner_of(box)}/ns/ipc")
-    assert first == sh(box, "readlink /proc/self/ns/ipc")[1].decode().strip()
-
-
-def spawner_of(box):
-    """The launcher has one slot. Its spawner is the child "init" in the host's pid namespace."""
-    def is_spawner(pid):
-        try:
-            return pathlib.Path(f"/proc/{pid}/cmdline").read_bytes() == b"init\0" and \
-                os.readlink(f"/proc/{pid}/ns/pid") == os.readlink("/proc/self/ns/pid")
-        except OSError:
-            return False
-    children = pathlib.Path(f"/proc/{box.process.pid}/task/{box.process.pid}/children")
-    pid, = filter(is_spawner, children.read_text().split())
-    return pid
-
-
-def test_a_run_inherits_its_filter_from_the_spawner(fresh):
-    """The kernel compiles no filter for a run."""
-    def filters(status):
-        return int(status.split("Seccomp_filters:")[1].split()[0])
-    box = fresh(node__slots=1)
-    inside = filters(sh(box, "cat /proc/self/status")[1].decode())
-    assert inside == filters(pathlib.Path(f"/proc/{spawner_of(box)}/status").read_text())
-    assert inside == filters(pathlib.Path(f"/proc/{box.process.pid}/status").read_text()) + 1
-
-
 def test_odd_names(box):
     """R13"""
     _, out, _ = run(box, "probe_abuse", "names")

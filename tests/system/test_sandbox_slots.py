@@ -1,0 +1,61 @@
+"""What the runs of one slot share, so that a start need not make it, and what they do not."""
+import contextlib
+import os
+import pathlib
+
+import pytest
+
+from conftest import wait_until
+from test_sandbox import fresh, run, sh  # noqa: F401 (a fixture)
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the launcher needs root")
+
+
+def test_a_slot_keeps_its_ipc_namespace_only_while_runs_leave_it_empty(fresh):
+    box = fresh(node__slots=1)
+    for kind in range(4):  # shared memory, a semaphore, a queue of System V, a queue of POSIX
+        for _ in range(2):
+            assert run(box, "probe_abuse", "leave", str(kind))[1] == b"made\n", kind
+    first = sh(box, "readlink /proc/self/ns/ipc")[1].decode().strip()
+    assert first != os.readlink("/proc/self/ns/ipc")
+    assert first == os.readlink(f"/proc/{spawner_of(box)}/ns/ipc")
+    assert first == sh(box, "readlink /proc/self/ns/ipc")[1].decode().strip()
+
+
+def spawner_of(box):
+    """The launcher has one slot. Its spawner is the child "init" in the host's pid namespace."""
+    def is_spawner(pid):
+        try:
+            return pathlib.Path(f"/proc/{pid}/cmdline").read_bytes() == b"init\0" and \
+                os.readlink(f"/proc/{pid}/ns/pid") == os.readlink("/proc/self/ns/pid")
+        except OSError:
+            return False
+    children = pathlib.Path(f"/proc/{box.process.pid}/task/{box.process.pid}/children")
+    pid, = filter(is_spawner, children.read_text().split())
+    return pid
+
+
+def test_a_run_inherits_its_filter_from_the_spawner(fresh):
+    """The kernel compiles no filter for a run."""
+    def filters(status):
+        return int(status.split("Seccomp_filters:")[1].split()[0])
+    box = fresh(node__slots=1)
+    inside = filters(sh(box, "cat /proc/self/status")[1].decode())
+    assert inside == filters(pathlib.Path(f"/proc/{spawner_of(box)}/status").read_text())
+    assert inside == filters(pathlib.Path(f"/proc/{box.process.pid}/status").read_text()) + 1
+
+
+def test_runs_that_follow_at_once_leave_no_mounts_and_no_files(fresh):
+    """Each is ordered when the last one ends, and may get the slot before that is cleaned."""
+    def held(pid):
+        links = []
+        for fd in pathlib.Path(f"/proc/{pid}/fd").iterdir():
+            with contextlib.suppress(OSError):
+                links.append(os.readlink(fd))
+        return {link for link in links if link.startswith("mnt:")} - {host}
+    host = os.readlink("/proc/self/ns/mnt")
+    box = fresh(node__slots=1, sandbox__prepared="none")
+    for _ in range(30):
+        assert sh(box, "ls /tmp /dev/shm; touch /tmp/x /dev/shm/x")[1] == b"/dev/shm:\n\n/tmp:\n"
+    wait_until("no sandbox's mounts are held",
+               lambda: not held(box.process.pid) and not held(spawner_of(box)))
