@@ -6,7 +6,8 @@
   pure_symbols.txt: no clock, descriptor, entropy, thread, environment, no malloc beside mem;
 * a pure object has no writable data;
 * no large group of objects calls each other in a circle (knots.py);
-* no object calls what common/banned.h cannot forbid because its name is an ordinary word.
+* no object calls what common/banned.h cannot forbid because its name is an ordinary word;
+* code that a spawner may run builds sandboxes only through agent/sandbox/sys_gate.h.
 """
 import argparse
 import fnmatch
@@ -22,6 +23,12 @@ import rules
 BANNED = {"rand", "random", "system", "alarm", "sleep", "mallopt", "putenv"}
 # How the allocator behaves is said in one place.
 BUT = {("common/sys/sys_proc.c", "mallopt")}
+# A spawner's seccomp filter refuses these, unless they are made through the gate.
+GATED = {"chroot", "fsconfig", "fsmount", "fsopen", "mount", "mount_setattr", "move_mount",
+         "open_tree", "sethostname", "setns", "umount", "umount2", "unshare"}
+NEVER_IN_A_SPAWNER = {f"agent/sandbox/sys_{name}.c" for name in (
+    "agent", "idmap", "launcher", "nat", "nat_try", "secrets", "slot", "slot_make", "survey",
+    "unpack")}
 
 
 def nm(path):
@@ -108,6 +115,9 @@ def main():
                 problems.append(f"{source}: exports {name}, not {' or '.join(ok)}…")
             if kind in "Uw" and name in BANNED and (source, name) not in BUT:
                 problems.append(f"{source}: calls {name}")
+            if kind in "Uw" and name in GATED and source.startswith("agent/sandbox/") \
+                    and source not in NEVER_IN_A_SPAWNER:
+                problems.append(f"{source}: calls {name}, not sandbox_gate_{name}")
         if rules.layer(source) != "pure":
             continue
         patterns = names_for(allowed, source)
