@@ -3,6 +3,7 @@ does; this file makes the clusters, and does for a scenario what is not done in 
 import json
 import shutil
 import subprocess
+import sys
 import tempfile
 
 import pytest
@@ -38,7 +39,8 @@ JOBS = {
 def visit(node_modules, scenario, origin, lab, token=""):
     """Runs a scenario, and answers each of its lines with the method of `lab` that it names."""
     with tempfile.TemporaryFile("w+") as errors, subprocess.Popen(
-            ["node", SCRIPTS / "browser.mjs", scenario, node_modules, CHROMIUM, origin, token],
+            [sys.executable, TOP / "tests/lib/steady_network.py", "node",
+             SCRIPTS / "browser.mjs", scenario, node_modules, CHROMIUM, origin, token],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors, text=True) as browser:
         try:
             for line in browser.stdout:
