@@ -17,9 +17,8 @@
 #include "common/sys/sys.h"
 
 enum { IDS_PER_SLOT = 65536, SLOT_LAYERS_MAX = 160 };
-enum {
-    SLOT_LITTLE_BYTES = 2 * 1024 * 1024
-}; /* of memory: the next run may find that much in use */
+/* A run may find so much of its slot's memory still in use. */
+enum { SLOT_LITTLE_BYTES = 2 * 1024 * 1024 };
 
 /* Everything about a slot that its spawner needs; filled by the launcher before the fork. */
 struct slot_box {
@@ -256,9 +255,9 @@ int sandbox_filter_load(const struct sock_fprog *filter);
 /* Of one with gates: draws the key, which only sandbox_gate_key() keeps. */
 int sandbox_filter_load_gated(const struct sock_fprog *filter);
 
-/* sys_ipc.c: a slot's runs share an IPC namespace for as long as each leaves it empty. */
-/* Moves the caller into a new one, unless its own is empty; no process of a run may live. *queues
- * is the directory of its message queues. -1, also at first: a sandbox needs a new namespace. */
+/* sys_ipc.c: moves the caller into a new IPC namespace, unless its own is empty; no process of a
+ * run may live. *queues is the directory of its message queues. -1, also at first: a sandbox needs
+ * a new namespace. */
 void sandbox_ipc_renew(int *queues);
 
 /* sys_userns.c: pooled namespaces, made in a short-lived child. */

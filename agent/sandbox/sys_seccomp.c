@@ -506,8 +506,8 @@ static const struct sock_filter prologue[] = {
 /* What becomes of each call that the prologue leaves, by its number; of those behind the last that
  * the library knows, nobody knows any. */
 enum { CALLS_MAX = 1024, RANGES_MAX = 256 };
-/* No answers, but the gate that gives one. clone3 is unknown to a job, so that C libraries fall
- * back to clone, whose flags are not in memory. */
+/* These stand for an answer until put_gates() makes jumps of them. clone3 is unknown to a job, so
+ * that C libraries fall back to clone, whose flags are not in memory. */
 enum { TO_GATE_EPERM = 1, TO_GATE_ENOSYS = 2 };
 struct range {
     uint32_t from;
