@@ -65,6 +65,9 @@ def copy_history(node: bench.Node, many: int) -> None:
     with contextlib.closing(sqlite3.connect(data / "db/agent.db")) as db, db:
         _, *row, record, spec = db.execute("SELECT * FROM run LIMIT 1").fetchone()
         old = json.loads(record)["id"]
+        # A start looks at the runs that ended last, for their call-backs. The copies ended earlier.
+        columns = [name for _, name, *_ in db.execute("PRAGMA table_info(run)")]
+        row[columns.index("ended") - 1] -= 3600 * 1_000_000
         for i in range(many):
             number = (first_ms + i * WEEK_MS // many) << 80 | many
             text = "".join(DIGITS[number >> shift & 31] for shift in range(125, -1, -5))
