@@ -17,6 +17,7 @@
 
 #include "agent/sandbox/sys_data.h"
 #include "agent/sandbox/sys_gate.h"
+#include "agent/sandbox/sys_mount_attr.h"
 
 /* From <linux/fs.h> and ext4's own header, which do not go together with <sys/mount.h>. */
 #define IOCTL_GET_FLAGS _IOR('f', 1, long)
@@ -92,11 +93,8 @@ static int unnamed_file(int dir, struct err *e)
 /* A small file system for device nodes: a container's /dev gets no new ones. */
 static int nodes_open(struct err *e)
 {
-    AUTO_FD int fs = sandbox_gate_fsopen("tmpfs", FSOPEN_CLOEXEC);
-    int fd = fs < 0 || sandbox_gate_fsconfig(fs, FSCONFIG_CMD_CREATE, NULL, NULL, 0) < 0
-                 ? -1
-                 : sandbox_gate_fsmount(fs, FSMOUNT_CLOEXEC, MOUNT_ATTR_NOSUID | MOUNT_ATTR_NOEXEC);
-    return fd < 0 ? err_set(e, -errno, "mount a tmpfs for loop devices") : fd;
+    int fd = sandbox_mount_detached("tmpfs", MOUNT_ATTR_NOSUID | MOUNT_ATTR_NOEXEC);
+    return fd < 0 ? err_set(e, fd, "mount a tmpfs for loop devices") : fd;
 }
 
 static int node_open(int nodes, mode_t type, dev_t device)

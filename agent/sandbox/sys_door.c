@@ -12,8 +12,8 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-#include "agent/sandbox/sys_gate.h"
 #include "agent/sandbox/sys_launcher.h"
+#include "agent/sandbox/sys_mount_attr.h"
 #include "common/log.h"
 
 static int tcp_socket(void)
@@ -45,9 +45,8 @@ static int door_listen(uint16_t port)
  * next one. The sandbox's own /proc/sys is read-only by now. */
 static void forbid_time_wait(void)
 {
-    AUTO_FD int fs = sandbox_gate_fsopen("proc", FSOPEN_CLOEXEC);
-    if (fs >= 0 && sandbox_gate_fsconfig(fs, FSCONFIG_CMD_CREATE, NULL, NULL, 0) == 0) {
-        AUTO_FD int proc = sandbox_gate_fsmount(fs, FSMOUNT_CLOEXEC, 0);
+    AUTO_FD int proc = sandbox_mount_detached("proc", 0);
+    if (proc >= 0) {
         (void)sys_write_text(proc, "sys/net/ipv4/tcp_max_tw_buckets", "0");
     }
 }

@@ -8,23 +8,20 @@
 #include <sched.h>
 #include <stddef.h>
 #include <string.h>
-#include <sys/mount.h>
 #include <sys/msg.h>
 #include <sys/sem.h>
 #include <sys/shm.h>
 #include <unistd.h>
 
 #include "agent/sandbox/sys_gate.h"
+#include "agent/sandbox/sys_mount_attr.h"
 #include "agent/sandbox/sys_sandbox.h"
 
 /* Opens the directory of the caller's POSIX message queues, on a mount that is attached nowhere.
  * -1: the kernel has none, or refuses. */
 static int open_queues(void)
 {
-    AUTO_FD int fs = sandbox_gate_fsopen("mqueue", FSOPEN_CLOEXEC);
-    AUTO_FD int root = fs < 0 || sandbox_gate_fsconfig(fs, FSCONFIG_CMD_CREATE, NULL, NULL, 0) < 0
-                           ? -1
-                           : sandbox_gate_fsmount(fs, FSMOUNT_CLOEXEC, 0);
+    AUTO_FD int root = sandbox_mount_detached("mqueue", 0);
 
     return root < 0 ? -1 : openat(root, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 }

@@ -114,3 +114,12 @@ int sandbox_mount_forbid_exec(int fd, const char *spare)
     }
     return errno == ENOSYS ? forbid_by_remount(fd, spare) : -errno;
 }
+
+int sandbox_mount_detached(const char *type, unsigned flags)
+{
+    AUTO_FD int fs = sandbox_gate_fsopen(type, FSOPEN_CLOEXEC);
+    int fd = fs < 0 || sandbox_gate_fsconfig(fs, FSCONFIG_CMD_CREATE, NULL, NULL, 0) < 0
+                 ? -1
+                 : sandbox_gate_fsmount(fs, FSMOUNT_CLOEXEC, flags);
+    return fd < 0 ? -errno : fd;
+}

@@ -21,4 +21,7 @@ int sandbox_mount_place(int tree, uint64_t flags, int userns, int place);
  * meanwhile: the caller may get a mount namespace of its own for that. 0 or -Exxx. */
 int sandbox_mount_forbid_exec(int fd, const char *spare);
 
+/* A new file system without options, attached nowhere: its root's descriptor, or -Exxx. */
+int sandbox_mount_detached(const char *type, unsigned flags);
+
 #endif

@@ -250,10 +250,10 @@ enum filter_kind {
     FILTER_GATED = 2,  /* a slot's: who knows its key may build sandboxes (sys_gate.h) */
 };
 int sandbox_filter_build(unsigned kind, struct sock_fprog *ret, struct err *e);
-/* Of one without gates. Needs no_new_privs, or root's rights. 0 or -Exxx. */
-int sandbox_filter_load(const struct sock_fprog *filter);
+/* Of one without gates. Needs no_new_privs, or root's rights. */
+int sandbox_filter_load(const struct sock_fprog *filter, struct err *e);
 /* Of one with gates: draws the key, which only sandbox_gate_key() keeps. */
-int sandbox_filter_load_gated(const struct sock_fprog *filter);
+int sandbox_filter_load_gated(const struct sock_fprog *filter, struct err *e);
 
 /* sys_ipc.c: moves the caller into a new IPC namespace, unless its own is empty; no process of a
  * run may live. *queues is the directory of its message queues. -1, also at first: a sandbox needs

@@ -626,9 +626,11 @@ int sandbox_filter_build(unsigned kind, struct sock_fprog *ret, struct err *e)
     return 0;
 }
 
-int sandbox_filter_load(const struct sock_fprog *filter)
+int sandbox_filter_load(const struct sock_fprog *filter, struct err *e)
 {
-    return syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, 0, filter) < 0 ? -errno : 0;
+    return syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, 0, filter) < 0
+               ? err_set(e, -errno, "load the seccomp filter")
+               : 0;
 }
 
 static void put_key(const struct sock_fprog *filter, uint64_t key)
@@ -640,11 +642,11 @@ static void put_key(const struct sock_fprog *filter, uint64_t key)
     }
 }
 
-int sandbox_filter_load_gated(const struct sock_fprog *filter)
+int sandbox_filter_load_gated(const struct sock_fprog *filter, struct err *e)
 {
     sandbox_gate_set_key(sys_random_u64());
     put_key(filter, sandbox_gate_key());
-    int rc = sandbox_filter_load(filter);
+    int rc = sandbox_filter_load(filter, e);
     put_key(filter, 0);
     return rc;
 }

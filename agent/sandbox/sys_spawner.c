@@ -471,9 +471,7 @@ static void spawner_main(const struct slot_box *box)
                        str_of(sandbox_plan_memory_group(&job->plan)));
     }
     /* Root may load it without no_new_privs, which the job's process would inherit. */
-    if (rc == 0 && (rc = sandbox_filter_load_gated(box->filter)) < 0) {
-        err_set(&e, rc, "load the seccomp filter");
-    }
+    rc = rc == 0 ? sandbox_filter_load_gated(box->filter, &e) : rc;
     spawner_report(s, REPORT_READY, rc < 0 ? &e : NULL);
     if (rc < 0) {
         _exit(1);

@@ -98,9 +98,7 @@ static int survey_devices(const struct launcher *l, struct json_w *w, struct err
 
     (void)sys_read_file(AT_FDCWD, s->unhealthy, UNHEALTHY_MAX, &unhealthy, NULL);
     int rc = hardware_cdi_read(s->dirs, &files, e);
-    if (rc == 0 && (rc = sandbox_filter_load(&l->filter)) < 0) {
-        err_set(e, rc, "load the seccomp filter");
-    }
+    rc = rc == 0 ? sandbox_filter_load(&l->filter, e) : rc;
     rc = rc == 0 ? sandbox_init_confine(nobody, e) : rc;
     rc = rc == 0 ? hardware_cdi_write(files, buf_str(&unhealthy), s->left_out, w, e) : rc;
     hardware_cdi_free(files);

@@ -126,10 +126,7 @@ static void child_descriptors(int *fds[], size_t n)
 static int child_settle(const struct unpack *u, int rc, struct err *e)
 {
     child_limits(u);
-    if (rc == 0 && (rc = sandbox_filter_load(&u->l->filter)) < 0) {
-        err_set(e, rc, "load the seccomp filter");
-    }
-    return rc;
+    return rc == 0 ? sandbox_filter_load(&u->l->filter, e) : rc;
 }
 
 static void child_decompress(struct unpack *u)

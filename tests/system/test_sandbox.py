@@ -723,8 +723,8 @@ def test_broken_specs(box):
 
 # ---- kill -9 (R29)
 
-def lives(pid):
-    """A zombie does not: the machine's process 1 may take seconds to reap an orphan."""
+def alive(pid):
+    """A zombie is not: the machine's process 1 may take seconds to reap an orphan."""
     try:
         return pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(") ", 1)[1][0] != "Z"
     except OSError:
@@ -769,7 +769,7 @@ def test_kill_the_launcher(fresh, both):
         os.kill(agent, signal.SIGKILL)
     box.kill()
     end = patience.clock() + 5
-    while lives(agent):
+    while alive(agent):
         assert patience.clock() < end, "the agent process outlived its launcher"
         time.sleep(0.01)
     assert len(box.survivors()) >= 2  # init and the job go on, spawners do not

@@ -12,7 +12,7 @@ import pytest
 
 import patience
 import sandbox_client as sc
-from test_sandbox import DRIVER, fresh, prepared_inits, run  # noqa: F401 (fresh is a fixture)
+from test_sandbox import DRIVER, alive, fresh, prepared_inits, run  # noqa: F401 (a fixture)
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the launcher needs root")
 
@@ -30,13 +30,6 @@ def children(pid):
                 pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
     except OSError:
         return []
-
-
-def alive(pid):
-    try:
-        return pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0] != "Z"
-    except OSError:
-        return False
 
 
 def unpack_without_end(box):

@@ -5,7 +5,7 @@ import pathlib
 
 import pytest
 
-from conftest import wait_until
+from conftest import children, wait_until
 from test_sandbox import fresh, run, sh  # noqa: F401 (a fixture)
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the launcher needs root")
@@ -30,8 +30,7 @@ def spawner_of(box):
                 os.readlink(f"/proc/{pid}/ns/pid") == os.readlink("/proc/self/ns/pid")
         except OSError:
             return False
-    children = pathlib.Path(f"/proc/{box.process.pid}/task/{box.process.pid}/children")
-    pid, = filter(is_spawner, children.read_text().split())
+    pid, = filter(is_spawner, children(box.process.pid))
     return pid
 
 
