@@ -105,6 +105,7 @@ int sandbox_nat_plan(uint32_t tag, struct str machine_id, const char *pool4_text
     }
     bases(tag, slots, &p);
     snprintf(p.table, sizeof(p.table), "agent_%08" PRIx32, tag);
+    snprintf(p.anchor, sizeof(p.anchor), "anchor_%08" PRIx32, tag);
     snprintf(p.prefix, sizeof(p.prefix), "ag%06" PRIx32 "-", tag & 0xffffff);
     *ret = p;
     return 0;

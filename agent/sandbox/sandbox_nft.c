@@ -49,6 +49,14 @@
  * Both ends of a connection are told the MTU of the way between them, because the kernel's ICMP
  * does not come through everywhere. The mark says that these rules were there when a packet passed:
  * an interface of ours takes no other (sys_nat_gate.c).
+ *
+ * Where other programs can remove that table, a second one stays (sys_nat_table.c says why):
+ *
+ *     table inet anchor_12345678 { flags owner
+ *         chain translate { type nat hook postrouting priority srcnat; }
+ *         chain unjudged { type filter hook prerouting priority mangle;
+ *             iifname "ag345678-*" ct direction original ct original zone 0 drop }
+ *     }
  */
 #include <endian.h>
 #include <linux/netfilter.h>
@@ -77,6 +85,7 @@ enum {
     TCP_RST = 4,
     TCP_MAXSEG = 2, /* the option's kind; its value is 2 bytes behind 2 others */
     PRIORITY_RAW = -300,
+    PRIORITY_MANGLE = -150, /* the packet's connection is known by then */
     PRIORITY_SRCNAT = 100,
     PRIORITY_PASSED = 250, /* behind everybody who reads a mark */
     TABLE_OWNER = 2,       /* Linux 5.12: nobody else changes or removes the table */
@@ -120,6 +129,16 @@ void sandbox_nft_commit(struct netlink *n, const struct nat_plan *p)
     netlink_text(n, NFTA_TABLE_NAME, p->table);
     netlink_end(n);
     batch(n, NFNL_MSG_BATCH_END);
+}
+
+static void table(struct netlink *n, const struct nat_plan *p, uint32_t flags)
+{
+    sandbox_nft_message(n, NFT_MSG_NEWTABLE, NLM_F_CREATE);
+    netlink_text(n, NFTA_TABLE_NAME, p->table);
+    if (flags != 0) {
+        netlink_be32(n, NFTA_TABLE_FLAGS, flags);
+    }
+    netlink_end(n);
 }
 
 static void chain(struct netlink *n, const struct nat_plan *p, uint16_t type, const char *name)
@@ -704,12 +723,7 @@ void sandbox_nft_table(struct netlink *n, const struct nat_plan *p, const struct
                                 .prefix = (uint8_t)p->pool6_bits };
     memcpy(pool4.addr, p->pool4, 4);
     memcpy(pool6.addr, p->pool6, 16);
-    sandbox_nft_message(n, NFT_MSG_NEWTABLE, NLM_F_CREATE);
-    netlink_text(n, NFTA_TABLE_NAME, p->table);
-    if (c->owned) {
-        netlink_be32(n, NFTA_TABLE_FLAGS, TABLE_OWNER | TABLE_PERSIST);
-    }
-    netlink_end(n);
+    table(n, p, c->owned ? TABLE_OWNER | TABLE_PERSIST : 0);
     for (unsigned set = SET_CLOSED4; set <= SET_TRACKED; set++) {
         make_set(n, p, set);
     }
@@ -727,6 +741,27 @@ void sandbox_nft_table(struct netlink *n, const struct nat_plan *p, const struct
     table_out(n, p, c);
     table_links(n, p);
     table_hooks(n, p, c);
+}
+
+void sandbox_nft_anchor(struct netlink *n, const struct nat_plan *p)
+{
+    static const uint8_t original = IP_CT_DIR_ORIGINAL;
+    static const uint16_t no_zone = 0;
+    struct nat_plan anchor = *p;
+    memcpy(anchor.table, p->anchor, sizeof(anchor.table));
+    sandbox_nft_begin(n);
+    table(n, &anchor, TABLE_OWNER);
+    base_chain(n, &anchor, "translate", "nat", NF_INET_POST_ROUTING, PRIORITY_SRCNAT);
+    base_chain(n, &anchor, "unjudged", "filter", NF_INET_PRE_ROUTING, PRIORITY_MANGLE);
+    rule(n, &anchor, "unjudged");
+    x_link(n, p, NFT_META_IIFNAME, NFT_CMP_EQ);
+    x_ct(n, NFT_CT_DIRECTION, -1);
+    x_cmp(n, NFT_CMP_EQ, &original, sizeof(original));
+    x_ct(n, NFT_CT_ZONE, IP_CT_DIR_ORIGINAL);
+    x_cmp(n, NFT_CMP_EQ, &no_zone, sizeof(no_zone));
+    x_verdict(n, NF_DROP, NULL);
+    done(n);
+    sandbox_nft_commit(n, &anchor);
 }
 
 /* ---- a slot ---- */
@@ -818,12 +853,7 @@ static void slot_egress(struct netlink *n, const struct nat_plan *p, const struc
 void sandbox_nft_seen(struct netlink *n, const struct nat_plan *p, const uint8_t addr[4],
                       bool owned)
 {
-    sandbox_nft_message(n, NFT_MSG_NEWTABLE, NLM_F_CREATE);
-    netlink_text(n, NFTA_TABLE_NAME, p->table);
-    if (owned) {
-        netlink_be32(n, NFTA_TABLE_FLAGS, TABLE_OWNER);
-    }
-    netlink_end(n);
+    table(n, p, owned ? TABLE_OWNER : 0);
     base_chain(n, p, "seen", "filter", NF_INET_POST_ROUTING, PRIORITY_PASSED);
     rule(n, p, "seen");
     x_addr(n, true, NFT_CMP_EQ, addr, 4, 32);
@@ -942,9 +972,7 @@ void sandbox_nft_forward(struct netlink *n, const struct nat_plan *p, const stru
 void sandbox_nft_drop(struct netlink *n, const struct nat_plan *p)
 {
     batch(n, NFNL_MSG_BATCH_BEGIN);
-    sandbox_nft_message(n, NFT_MSG_NEWTABLE, NLM_F_CREATE); /* so that what follows finds it */
-    netlink_text(n, NFTA_TABLE_NAME, p->table);
-    netlink_end(n);
+    table(n, p, 0); /* so that what follows finds it */
     sandbox_nft_message(n, NFT_MSG_DELTABLE, NLM_F_ACK);
     netlink_text(n, NFTA_TABLE_NAME, p->table);
     netlink_end(n);

@@ -21,6 +21,7 @@ enum { NFT_BATCH_MAX = 2 << 20 }; /* bytes of what is sent at once */
  * launcher finds them again. */
 struct nat_plan {
     char table[16];  /* "agent_<tag>" */
+    char anchor[16]; /* "anchor_<tag>" */
     char prefix[10]; /* of our interfaces: "ag<6 of tag>-" */
     uint8_t pool4[4];
     unsigned pool4_bits;
@@ -93,6 +94,9 @@ void sandbox_nft_commit(struct netlink *n, const struct nat_plan *p);
 
 /* Appends the whole table but the slots' chains: made, or emptied and filled again. */
 void sandbox_nft_table(struct netlink *n, const struct nat_plan *p, const struct nft_common *c);
+/* Appends, as a batch of its own, the anchor: a table that lives as long as the sending socket, and
+ * that no other program can remove. Refused before Linux 5.12. */
+void sandbox_nft_anchor(struct netlink *n, const struct nat_plan *p);
 /* Appends the rules of one run in a slot; make: the slot's chains are not there yet. zone (1 to
  * 65535): the run's own, so that nothing of an earlier run's connections is its. */
 void sandbox_nft_slot(struct netlink *n, const struct nat_plan *p, uint32_t slot, bool make,

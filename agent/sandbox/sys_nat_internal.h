@@ -13,6 +13,7 @@ struct nat {
     struct nat_plan plan;
     struct nft_common common;
     bool table;        /* our table is there */
+    bool anchored;     /* so is the anchor (sys_nat_table.c) */
     bool forward6;     /* IPv6 is forwarded */
     bool has_workers;  /* the pool has addresses for workers' slots */
     int route, nft;    /* netlink, in our own network namespace */

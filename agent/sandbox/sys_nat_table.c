@@ -7,6 +7,11 @@
  * (Linux 6.9), ours is left alone while a launcher is there. Elsewhere the launcher hears of its
  * end and makes it again with the rules of all live runs; until then nothing that the node itself
  * answers reaches a job (sys_nat_gate.c).
+ *
+ * The kernel stops translating addresses when the last nat chain goes. The node would then take a
+ * peer's next packet for its own and answer with a reset. So a second table, the anchor, keeps an
+ * empty nat chain, and drops what jobs send while no rule judges it. It goes with the launcher's
+ * socket, and so it can have an owner from Linux 5.12 on.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -233,6 +238,23 @@ void sandbox_nat_table_keep(struct launcher *l, struct nat *n)
     }
 }
 
+static void table_anchor(struct nat *n)
+{
+    struct netlink m;
+    if (n->common.owned || n->anchored) {
+        return;
+    }
+    sandbox_nat_message(n, &m);
+    sandbox_nft_anchor(&m, &n->plan);
+    const int rc = sandbox_nat_call(n, &m, n->nft, NULL);
+    n->anchored = rc == 0;
+    if (rc < 0) {
+        log_info("open connections of jobs can break when another program removes our nf_tables "
+                 "rules (needs Linux 5.12): %s",
+                 err_name(rc));
+    }
+}
+
 /* A table of nobody's is watched. */
 static void table_watch(struct launcher *l, struct nat *n)
 {
@@ -379,6 +401,7 @@ int sandbox_nat_table_up(struct launcher *l, struct nat *n, struct err *e)
     table_limit(n);
     n->table = true;
     table_watch(l, n);
+    table_anchor(n);
     rc = switch_on ? nat_forward_on(n, e) : 0;
     n->forward6 = n->plan.has6 && sysctl_on(ip6_forward);
     return rc;

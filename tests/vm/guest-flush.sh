@@ -1,7 +1,7 @@
 #!/bin/sh
 # vm: cpu=max memory=1024 smp=2 timeout=300
-# A kernel that lets anybody remove our network rules: a live job keeps its network, and never
-# reaches the node's own ports.
+# A kernel that lets anybody remove our network rules: a live job keeps its network and its open
+# connections, and never reaches the node's own ports.
 . /root/lib.sh
 
 world=198.51.100.1
@@ -24,10 +24,11 @@ nsenter -t "$pid" -n nc -ll -p 80 -e echo world &
 nc -ll -p 80 -e echo node &
 
 agent serve --sandbox.nat_forwarding=yes >/tmp/agent.log 2>&1 &
+launcher=$!
 check "agent serve" within 30 agent status
 check "push" agent push /root/busybox.tar
 check "doctor" sh -c 'agent doctor | grep -q "network (firewall) *ok"'
-ask="for i in \$(seq 40); do nc -w 2 $world 80 </dev/null; nc -w 2 $node 80 </dev/null; done"
+ask="for i in \$(seq 40); do nc -w 40 $world 80 </dev/null; nc -w 40 $node 80 </dev/null; done"
 agent submit lab/busybox:1 --wait --network nat -- sh -c "$ask; true" >/tmp/said 2>/dev/null &
 job=$!
 check "the rules are there" within 30 sh -c 'nft list tables | grep -q agent_'
@@ -39,4 +40,19 @@ wait $job
 equal "the world" 40 "$(grep -c world /tmp/said)"
 equal "the node" 0 "$(grep -c node /tmp/said)"
 check "made again" grep -q "it is there again" /tmp/agent.log
+
+# The world sends a line while the launcher stands still, and one when the rules are back.
+mkfifo /tmp/lines
+nsenter -t "$pid" -n nc -l -p 81 -e cat /tmp/lines &
+exec 3<>/tmp/lines
+run=$(submit lab/busybox:1 --network nat -- nc $world 81)
+echo before >&3
+within 40 sh -c "agent output $run | grep -q before" || fail "a connection" "$(agent logs "$run")"
+kill -STOP "$launcher"
+nft flush ruleset
+echo meanwhile >&3
+sleep 1
+kill -CONT "$launcher"
+echo after >&3
+check "an open connection goes on" within 40 sh -c "agent output $run | grep -q after"
 echo DONE
