@@ -2,8 +2,9 @@
 """Runs every check and test, as much side by side as the machine allows, and sums up.
 
 Each step is a make target, so that any of them can be run by hand. A step that fails does not stop
-the others; its output is shown at once. The closing line is `N passed, N failed, N skipped`,
-counted in test cases where a runner reports them (build/results), else one per step.
+the others; its output is shown at once, and what failed is named again at the end. The closing line
+is `N passed, N failed, N skipped`, counted in test cases where a runner reports them
+(build/results), else one per step.
 
 The system tests share a machine with their neighbours and with whatever else it does. Up to three
 of them that fail are tried again, alone; the table counts those that needed it ("again"), and the
@@ -13,6 +14,7 @@ import argparse
 import concurrent.futures
 import json
 import os
+import re
 import subprocess
 import sys
 import time
@@ -61,10 +63,17 @@ def counts_from(path):
     return total
 
 
+def failures_in(text: str) -> list[str]:
+    """The first lines that name a failure; where none does, the last lines."""
+    lines = text.splitlines()
+    return [x for x in lines if re.search(r"\bFAIL(ED)?\b", x)][:10] or lines[-10:]
+
+
 class Runner:
     def __init__(self, args):
         self.args = args
         self.rows = []
+        self.failures = []
 
     def run(self, target, results, make_args=(), **env):
         """Exit code, what it printed, and [passed, failed, skipped]."""
@@ -92,6 +101,8 @@ class Runner:
             text += "\n--- the second try\n" + more
         secs = time.monotonic() - start
         self.rows.append((name, secs, counts, again, code))
+        if code != 0:
+            self.failures += [f"{name}: {x.strip()[:300]}" for x in failures_in(text)]
         verdict = "ok  " if code == 0 else "FAIL"
         shown = text if code != 0 or results else text.splitlines()[-1] if text else ""
         print(f"--- {verdict} {name} ({secs:.1f} s)\n{shown}", flush=True)
@@ -99,6 +110,8 @@ class Runner:
 
     def sum_up(self, started):
         total = [sum(counts[i] for _, _, counts, *_ in self.rows) for i in range(3)]
+        if self.failures:
+            print("\n--- what failed", *self.failures, sep="\n")
         print("\nstep        seconds  passed  failed  skipped  again")
         for name, secs, counts, again, _ in self.rows:
             print(f"{name:<12} {secs:6.1f} {counts[0]:7} {counts[1]:7} {counts[2]:8} {again:6}")
