@@ -183,7 +183,8 @@ enum sandbox_reason {
     SANDBOX_SETUP = 7,   /* never started: exit_code 125 (set-up), 126 (not executable), 127 (not
                             found); text says why */
     SANDBOX_LOST = 8, /* no record: init was killed, or the machine went down; or its output could
-                         not be kept (a full disk), and text says so */
+                         not be kept (a full disk), and text says so. With signal SIGTERM the job
+                         is not to blame, and is tried again at no charge. */
 };
 
 /* Limits that a run reached without being ended for it: its program heard of an error, and made of
@@ -240,6 +241,8 @@ enum { SANDBOX_RECORD_SIZE = 512 };
 void sandbox_record_encode(const struct sandbox_result *r, uint8_t dst[SANDBOX_RECORD_SIZE]);
 /* -EBADMSG: torn, of another version, or not a record. */
 int sandbox_record_decode(const void *p, size_t n, struct sandbox_result *ret);
+/* The result of a run whose launcher died before it let the job begin. */
+struct sandbox_result sandbox_result_not_begun(int64_t wall_us);
 
 /* What the kernel counted, as the launcher read it before the slot was used again. Give base and
  * end to telemetry_meter_init() and telemetry_meter_end(). has == 0: nothing was read. */

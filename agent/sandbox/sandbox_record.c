@@ -1,5 +1,6 @@
 /* The exit record: one sector, little-endian, a checksum over all that is before it. */
 #include <errno.h>
+#include <signal.h>
 #include <string.h>
 
 #include "agent/sandbox/sandbox_internal.h"
@@ -170,4 +171,13 @@ int sandbox_record_decode(const void *p, size_t n, struct sandbox_result *ret)
     }
     *ret = r;
     return 0;
+}
+
+struct sandbox_result sandbox_result_not_begun(int64_t wall_us)
+{
+    return (struct sandbox_result){ .reason = SANDBOX_LOST,
+                                    .exit_code = 128 + SIGTERM,
+                                    .signal = SIGTERM,
+                                    .ended_wall_us = wall_us,
+                                    .text = "the node went down before the job began" };
 }

@@ -112,6 +112,12 @@ void sandbox_adopt_end(struct launcher *l, int run_dir, struct ulid run, uint32_
     struct sandbox_usage kept = *usage;
     (void)sandbox_rundir_state_read(run_dir, &state);
     int rc = sandbox_rundir_record_read(run_dir, &r);
+    /* No job begins before its note has a pid. A note of an earlier boot may be out of date. */
+    if (rc < 0 && adopted && state.pid == 0 && strcmp(state.boot_id, l->boot_id) == 0) {
+        r = sandbox_result_not_begun(sys_wall_us());
+        (void)sandbox_rundir_record_write(run_dir, &r);
+        rc = 0;
+    }
     /* What was written at the end stands; an end that nobody saw is read now. When it is of an
      * earlier boot there was no launcher any more, as at a planned reboot. */
     bool unseen = sandbox_rundir_usage_read(run_dir, &kept) < 0;

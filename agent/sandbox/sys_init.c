@@ -285,8 +285,11 @@ static void init_await_exec(struct init *in)
     if (n != (ssize_t)sizeof(report)) {
         init_fail(in, 125, "the set-up was cut off");
     }
-    if (report.exit_code == 0) {
-        _exit(0); /* there was no run, or nobody knows whether there was: no record */
+    if (report.exit_code == 0) { /* the directory may have become a run's by now */
+        uint8_t record[SANDBOX_RECORD_SIZE];
+        in->result = sandbox_result_not_begun(sys_wall_us());
+        write_record(in, record);
+        _exit(0);
     }
     report.text[sizeof(report.text) - 1] = '\0';
     init_fail(in, report.exit_code, report.text);

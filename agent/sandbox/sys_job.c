@@ -369,8 +369,8 @@ static void job_await_run(struct sandbox_job *job, const struct sandbox_user *u,
         job_be_batch(false);
     }
     if (got != (ssize_t)sizeof(job->start) || fds[START_FD_SPEC] < 0) {
-        err_set(e, -ECANCELED, "wait for the run");
-        job_fail(0, e);
+        err_set(e, got < 0 ? (int)got : -ECANCELED, "wait for the run");
+        job_fail(got == 0 || got == -ECONNRESET ? 0 : 125, e);
     }
 }
 

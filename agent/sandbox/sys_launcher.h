@@ -178,7 +178,7 @@ struct slot {
     struct box_key *key; /* NULL: of no kind that is known */
     int uts;             /* READY: its UTS namespace; -1 */
     struct start_request start;
-    int pend_spec, pend_payload, pend_secrets; /* a run that waits for PREPARED; -1 */
+    int pend_spec, pend_payload, pend_secrets; /* a run that waits for CLONED or PREPARED; -1 */
     int secrets;                               /* READY: its directory for secrets; -1 */
     uint32_t job_uid, job_gid;                 /* READY: its job's, as the sandbox counts */
     char pend_hostname[64];
@@ -198,7 +198,9 @@ struct slot {
     uint64_t grace_ms;      /* of the run; 0: taken over, and not known */
     enum init_order owed;   /* did not fit into init's queue; 0: none */
     uint64_t owed_until_ms; /* then init is killed; the monotonic clock. 0: it was */
-    bool held;         /* its run's words are sent when both its processes can be put into groups */
+    /* Its run's words wait for PREPARED: it is built ahead, gets secrets, or both its processes
+     * must be there to be put into groups. */
+    bool tells_prepared;
     uint32_t rdt_life; /* with file.rdt_group: of which life of the file system that is */
 };
 

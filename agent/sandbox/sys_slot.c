@@ -119,7 +119,6 @@ static void slot_unbox(struct slot *s)
     s->key = NULL;
     s->cloned = false;
     s->based = false;
-    s->held = false;
     s->file.layers_len = 0;
 }
 
@@ -154,7 +153,6 @@ static void slot_forget_run(struct slot *s)
     s->run = (struct ulid){ { 0 } };
     s->attempt = 0;
     s->stop_asked = false;
-    s->held = false;
     s->file.layers_len = 0;
     sandbox_slot_order_over(s);
     if (s->key != NULL) {
@@ -232,7 +230,8 @@ static int slot_send_start(struct slot *s, const char *hostname, int spec_fd, in
     return rc;
 }
 
-/* The run's words go to its sandbox: now, or when it is ready and can be named. */
+/* The run's words go to its sandbox: now, or when its note has a pid and it can be named. So a
+ * later launcher finds every job that began. */
 static int slot_give(struct slot *s, const struct run_order *o, enum slot_state from)
 {
     int payload = sandbox_slot_layered(o) ? -1 : o->payload;
@@ -240,7 +239,7 @@ static int slot_give(struct slot *s, const struct run_order *o, enum slot_state 
                                        .has_payload = o->payload >= 0 ? 1 : 0,
                                        .isolated = o->spec->limits.isolate ? 1 : 0,
                                        .payload_bytes = payload >= 0 ? o->payload_bytes : 0 };
-    if (from == SLOT_READY || (from != SLOT_PREPARING && !o->spec->secrets && !s->held)) {
+    if (from == SLOT_READY) {
         return slot_send_start(s, o->spec->hostname, o->spec_fd, payload, o->secrets);
     }
     s->pend_spec = fd_dup(o->spec_fd, 3);
@@ -251,6 +250,16 @@ static int slot_give(struct slot *s, const struct run_order *o, enum slot_state 
     s->pend_secrets = fd_take(o->secrets);
     (void)str_copy(s->pend_hostname, sizeof(s->pend_hostname), str_of(o->spec->hostname));
     return 0;
+}
+
+/* A secret that cannot be handed over ends the sandbox: it would wait for its run for ever. */
+static void slot_start_pending(struct slot *s)
+{
+    int rc = slot_send_start(s, s->pend_hostname, s->pend_spec, s->pend_payload, &s->pend_secrets);
+    if (rc < 0 && s->init.fd >= 0) {
+        (void)sys_pidfd_signal(s->init.fd, SIGKILL);
+    }
+    pend_close(s); /* when it failed: init's end tells */
 }
 
 /* Takes the reading that the run of a sandbox built ahead counts from, and writes its note. */
@@ -404,6 +413,9 @@ static void slot_cloned(struct slot *s, const struct slot_report *r, int pidfd)
         sandbox_launcher_watch(s->l, &s->job, WATCH_SLOT_BOX, s->job.fd, s, EPOLLIN) < 0) {
         log_error("slot %u: cannot watch its sandbox", s->box.slot);
     }
+    if (s->pend_spec >= 0 && !s->tells_prepared) {
+        slot_start_pending(s);
+    }
     if (s->state == SLOT_DROPPING) {
         (void)sys_pidfd_signal(s->init.fd, SIGKILL);
     } else if (s->stop_asked) {
@@ -537,16 +549,6 @@ static void slot_started(struct slot *s, const struct slot_report *r)
         (void)sandbox_rundir_state_write(s->run_dir, &s->file);
         slot_spare_init(s);
     }
-}
-
-/* A secret that cannot be handed over ends the sandbox: it would wait for its run for ever. */
-static void slot_start_pending(struct slot *s)
-{
-    int rc = slot_send_start(s, s->pend_hostname, s->pend_spec, s->pend_payload, &s->pend_secrets);
-    if (rc < 0 && s->init.fd >= 0) {
-        (void)sys_pidfd_signal(s->init.fd, SIGKILL);
-    }
-    pend_close(s); /* when it failed: init's end tells */
 }
 
 /* fds: the UTS namespace, the directory for secrets or -1; taken. */

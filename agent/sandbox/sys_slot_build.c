@@ -37,18 +37,19 @@ static int build_directory(struct slot *s, const struct sandbox_spec *spec,
     if (rc < 0) {
         return rc;
     }
-    if (o != NULL && (rc = sandbox_rundir_name(s, o->spec->run, o->spec->attempt, e)) < 0) {
+    if (o != NULL && (rc = sandbox_rundir_state_write(s->home.dir, &s->file)) < 0) {
+        err_set(e, rc, "write the run's state");
+    } else if (o != NULL) {
+        rc = sandbox_rundir_name(s, o->spec->run, o->spec->attempt, e);
+    }
+    if (rc < 0) {
         sandbox_rundir_spare_drop(l, &s->home);
         return rc;
     }
     if (sandbox_slot_layered(o)) {
         rc = sandbox_rundir_payload_link(s->home.dir, o->payload, e);
     }
-    rc = rc == 0 ? sandbox_rundir_add_data(&s->home, spec, e) : rc;
-    if (rc == 0 && o != NULL && (rc = sandbox_rundir_state_write(s->home.dir, &s->file)) < 0) {
-        err_set(e, rc, "write the run's state");
-    }
-    return rc;
+    return rc == 0 ? sandbox_rundir_add_data(&s->home, spec, e) : rc;
 }
 
 /* The spawner gathers the outfit: it may wait, and the launcher may not. */
@@ -89,7 +90,7 @@ static int build_send(struct slot *s, const struct run_order *o, struct err *e)
     int sock[2];
     struct spawn_request r = { .kind = SPAWN_BUILD,
                                .proc_needless = proc_needless(s->l),
-                               .ahead = o == NULL || o->spec->secrets || s->held ? 1 : 0,
+                               .ahead = s->tells_prepared ? 1 : 0,
                                .payload_layer = sandbox_slot_layered(o) ? 1 : 0 };
     int rc = sys_seqpacket_pair(sock);
     if (rc < 0) {
@@ -134,7 +135,8 @@ int sandbox_slot_build(struct slot *s, struct box_key *key, const struct run_ord
     bool named = false;
     const struct sandbox_spec *spec = o != NULL ? o->spec : &key->spec;
     s->key = key;
-    s->held = o != NULL && (sandbox_resctrl_on(s->l) || o->spec->limits.isolate);
+    s->tells_prepared =
+        o == NULL || o->spec->secrets || o->spec->limits.isolate || sandbox_resctrl_on(s->l);
     slot_state_file(s, spec);
     int rc = sandbox_nat_place(s, spec->limits.network, e);
     rc = rc == 0 ? sandbox_groups_limit(s, o != NULL ? &spec->limits : &key->limits, e) : rc;

@@ -261,10 +261,11 @@ def kill_both(node):
 
 
 def kill_all_but_sandboxes(node):
-    """Launcher, agent, spawners, errands: whatever is no sandbox."""
-    boxes = set(sandbox_pids(node))
-    rest = [p for p in children(node.process.pid) if p not in boxes]
+    """Launcher, agent, spawners, errands: whatever is no sandbox, nor one that is being built."""
+    def is_init(pid):
+        return proc_status(pid).get("NSpid", "0").split()[-1] == "1"
     os.kill(node.process.pid, signal.SIGSTOP)  # it makes no new ones
+    rest = [p for p in children(node.process.pid) if not is_init(p)]
     for pid in rest:
         try:
             os.kill(pid, signal.SIGKILL)

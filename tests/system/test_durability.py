@@ -38,6 +38,11 @@ def wait_state(node, run, *states):
     wait_until("the run is in the state", lambda: node.run(run)["state"] in states, 20)
 
 
+def attempts_begun(record):
+    return record["attempt"] - sum(a["detail"] == "the node went down before the job began"
+                                   for a in record.get("attempts") or [])
+
+
 def assert_whole(node, run, record):
     assert (record["state"], record["reason"], record["exit_code"]) == ("failed", "exit", 7), record
     assert record["attempt"] == 1, record
@@ -64,11 +69,28 @@ def test_what_runs_and_what_waits_outlives_a_kill(busy, kill):
         assert_whole(busy, run, busy.wait_run(run))
     for i, run in enumerate(waiting):
         record = busy.wait_run(run)
-        assert record["state"] == "succeeded" and record["attempt"] == 1, record
+        assert record["state"] == "succeeded" and attempts_begun(record) == 1, record
         assert faults.output(busy, run) == f"payload {i}".encode()
-    assert faults.run_dirs(busy) == {run: [1] for run in running + waiting}
+    assert faults.run_dirs(busy) == {run: list(range(1, busy.run(run)["attempt"] + 1))
+                                     for run in running + waiting}
     assert busy.stop() == 0
     faults.assert_nothing_left(busy)
+
+
+@pytest.mark.parametrize("prepared", ["none", 64])
+def test_a_kill_among_starts_loses_no_run(node_with_image, prepared):
+    """Some set-up is under way at most of these kills. Each job runs once, without retries."""
+    node = node_with_image(node__slots=4, sandbox__prepared=prepared)
+    faults.put_job(node, "short", shell("echo begun; sleep 0.02", retries={"max": 0}))
+    for kill in range(15):
+        runs = [trigger(node, "short") for _ in range(12)]
+        time.sleep(kill * 0.003)
+        restart(node, faults.kill_launcher)
+        for run in runs:
+            record = node.wait_run(run)
+            assert record["state"] == "succeeded", record
+            outputs = (node.data / "runs").glob(f"{run}.*/stdout")
+            assert b"".join(p.read_bytes() for p in outputs) == b"begun\n"
 
 
 def test_a_run_whose_document_cannot_be_read_holds_up_no_other(busy):
@@ -265,7 +287,7 @@ class Checker:
                 continue
             assert record["reason"] == "exit" and record["exit_code"] == code, record
             assert record["state"] == ("failed" if code else "succeeded"), record
-            assert record["attempt"] == 1 or "retries" in document, record
+            assert attempts_begun(record) == 1 or "retries" in document, record
             out = faults.output(self.node, run)
             assert out == (payload if expected is None else expected), (record, len(out))
             assert record["output_bytes"] == len(out)
@@ -344,8 +366,6 @@ def test_at_random(busy):
                 lost_may_be += 1
                 continue
             restart(busy, kill)
-            if kill is not faults.kill_agent:
-                lost_may_be += 4  # whose set-up was under way: nobody knows whether they began
             checker.look([i for c in clients for i in list(c.accepted)][-40:])
     finally:
         for c in clients:

@@ -2,11 +2,12 @@
 import contextlib
 import os
 import pathlib
+import signal
 
 import pytest
 
-from conftest import children, wait_until
-from test_sandbox import fresh, run, sh  # noqa: F401 (a fixture)
+from conftest import children, proc_status, wait_until
+from test_sandbox import alive, fresh, run, sh  # noqa: F401 (a fixture)
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the launcher needs root")
 
@@ -44,17 +45,47 @@ def test_a_run_inherits_its_filter_from_the_spawner(fresh):
     assert inside == filters(pathlib.Path(f"/proc/{box.process.pid}/status").read_text()) + 1
 
 
+def holds_mounts(pid):
+    """Has it a sandbox's mount namespace open?"""
+    links = []
+    for fd in pathlib.Path(f"/proc/{pid}/fd").iterdir():
+        with contextlib.suppress(OSError):
+            links.append(os.readlink(fd))
+    return any(x.startswith("mnt:") and x != os.readlink("/proc/self/ns/mnt") for x in links)
+
+
+def is_cleaned(box):
+    spawner = spawner_of(box)
+    return not holds_mounts(box.process.pid) and not holds_mounts(spawner) and \
+        proc_status(spawner)["State"].split()[0] == "S"
+
+
 def test_runs_that_follow_at_once_leave_no_mounts_and_no_files(fresh):
     """Each is ordered when the last one ends, and may get the slot before that is cleaned."""
-    def held(pid):
-        links = []
-        for fd in pathlib.Path(f"/proc/{pid}/fd").iterdir():
-            with contextlib.suppress(OSError):
-                links.append(os.readlink(fd))
-        return {link for link in links if link.startswith("mnt:")} - {host}
-    host = os.readlink("/proc/self/ns/mnt")
     box = fresh(node__slots=1, sandbox__prepared="none")
     for _ in range(30):
         assert sh(box, "ls /tmp /dev/shm; touch /tmp/x /dev/shm/x")[1] == b"/dev/shm:\n\n/tmp:\n"
-    wait_until("no sandbox's mounts are held",
-               lambda: not held(box.process.pid) and not held(spawner_of(box)))
+    wait_until("no sandbox's mounts are held", lambda: is_cleaned(box))
+
+
+@pytest.mark.parametrize("then", [signal.SIGCONT, signal.SIGKILL])
+def test_no_job_begins_that_a_killed_launcher_had_not_noted(fresh, then):
+    """The spawner builds the run's sandbox after the launcher's death, or never."""
+    box = fresh(node__slots=1, sandbox__prepared="none")
+    sh(box, "true")
+    wait_until("the slot is free", lambda: is_cleaned(box))
+    spawner = int(spawner_of(box))
+    os.kill(spawner, signal.SIGSTOP)
+    try:
+        r = box.run(box.image, ["echo", "begun"])
+        wait_until("the run has its directory", box.run_dir(r).exists)
+        box.kill()
+    finally:
+        os.kill(spawner, then)
+    wait_until("all of the slot is gone", lambda: not alive(spawner) and not box.survivors())
+    box.start()
+    box.adopt()
+    end = box.wait_ended(r)
+    assert (end["reason"], end["signal"]) == ("lost", signal.SIGTERM), end["text"]
+    assert end["text"] == "the node went down before the job began"
+    assert box.output(r) == b""
