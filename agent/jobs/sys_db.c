@@ -76,6 +76,8 @@ static const char beside[] =
     "CREATE INDEX IF NOT EXISTS card_of_batch ON card(owner, id) WHERE batch = id;";
 
 static const char *const statements[JOB_ST_COUNT_] = {
+    [JOB_ST_READ_BEGIN] = "BEGIN",
+    [JOB_ST_READ_END] = "COMMIT",
     [JOB_ST_RUN_ADD] = "INSERT INTO run(id, job, revision, state, epoch, attempt, created, ended,"
                        " bytes, record, spec) VALUES(?,?,?,?,?,?,?,?,?,?,nullif(?,''))",
     [JOB_ST_RUN_HEAD] = "SELECT job, revision, state, epoch, attempt, ended, bytes, created"
@@ -192,6 +194,21 @@ int job_db_begin_write(struct job_db *db)
 {
     job_db_unsettle(db);
     return sys_sqlite_exec(&db->sql, "BEGIN IMMEDIATE");
+}
+
+int job_db_begin_read(struct job_db *db)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_READ_BEGIN);
+
+    return sys_sqlite_run(&u);
+}
+
+void job_db_end_read(struct job_db *db)
+{
+    if (job_db_in_transaction(db)) {
+        struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_READ_END);
+        (void)sys_sqlite_run(&u);
+    }
 }
 
 bool job_db_in_transaction(const struct job_db *db)

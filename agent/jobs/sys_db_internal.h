@@ -31,6 +31,8 @@
 #include "common/sys/sys_sqlite.h"
 
 enum job_db_statement {
+    JOB_ST_READ_BEGIN,
+    JOB_ST_READ_END,
     JOB_ST_RUN_ADD,
     JOB_ST_RUN_HEAD,
     JOB_ST_RUN_PUT,
@@ -142,6 +144,9 @@ int job_db_open(const char *dir, bool writer, uint64_t max_pages, struct job_db 
 struct job_db *job_db_close(struct job_db *db); /* NULL is fine; returns NULL */
 /* A transaction that writes; nothing is counted yet. */
 int job_db_begin_write(struct job_db *db);
+/* The statements between these two see one state of the database, whatever is written meanwhile. */
+int job_db_begin_read(struct job_db *db);
+void job_db_end_read(struct job_db *db);
 /* Is a transaction open? SQLite ends one by itself after some failures. */
 bool job_db_in_transaction(const struct job_db *db);
 uint64_t job_db_file_bytes(struct job_db *db);

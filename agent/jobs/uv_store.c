@@ -182,11 +182,14 @@ static void write_batch(struct store_lane *l, struct list *batch)
     }
 }
 
+/* Each request in a transaction: a run that moves between two tables is found in exactly one. */
 static void read_batch(struct store_lane *l, struct list *batch)
 {
     LIST_EACH (i, batch) {
         struct store_request *q = LIST_ITEM(i, struct store_request, link);
-        q->status = q->work(l->db, q);
+        const int r = job_db_begin_read(l->db);
+        q->status = r != 0 ? r : q->work(l->db, q);
+        job_db_end_read(l->db);
     }
 }
 

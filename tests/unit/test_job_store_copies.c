@@ -1,5 +1,8 @@
 /* Copies of other nodes' runs in the store: what becomes of them when records cross. */
 #include <errno.h>
+#include <sqlite3.h>
+#include <string.h>
+#include <uv.h>
 
 #include "agent/jobs/replica.h"
 #include "tests/lib/cases.h"
@@ -49,6 +52,56 @@ TEST(an_end_is_not_taken_over)
     assert_int_equal(adopt(f, before), -ESTALE);
     assert_int_equal(get(f, r.id), -ENOENT);
     unmake(f);
+}
+
+static uv_sem_t reader_is_between, reader_may_go_on;
+static size_t batched_len;
+
+/* Holds the store's reader back when it has read a batch's own runs, and turns to the copies. */
+static int on_statement(unsigned kind, void *arg, void *statement, void *sql)
+{
+    if (strstr(sql, "FROM copy WHERE id > ? AND id <= ?") != NULL) {
+        uv_sem_post(&reader_is_between);
+        uv_sem_wait(&reader_may_go_on);
+    }
+    return 0;
+}
+
+static int on_connection(sqlite3 *c, char **error, const struct sqlite3_api_routines *api)
+{
+    return sqlite3_trace_v2(c, SQLITE_TRACE_STMT, on_statement, NULL);
+}
+
+static void on_batched(void *arg, int status, const struct job_store_batched *v, size_t len)
+{
+    batched_len = len;
+    on_done(arg, status);
+}
+
+/* A batch that missed the run would make it a second time. */
+TEST(a_run_that_is_taken_over_during_a_read_is_found_once)
+{
+    assert_int_equal(uv_sem_init(&reader_is_between, 0), 0);
+    assert_int_equal(uv_sem_init(&reader_may_go_on, 0), 0);
+    assert_int_equal(sqlite3_auto_extension((void (*)(void))on_connection), SQLITE_OK);
+    struct fixture *f = make();
+    struct run r = new_run(f, "j", T0);
+
+    sqlite3_reset_auto_extension();
+    r.owner = 9;
+    r.batch_len = r.batch_index = 1;
+    assert_int_equal(replicate(f, &r, "x").said, JOB_REPLICA_KEPT);
+    assert_int_equal(job_store_batched(f->s, run_batch(&r), 1, on_batched, f), 0);
+    uv_sem_wait(&reader_is_between);
+    const int adopted = adopt(f, r);
+    uv_sem_post(&reader_may_go_on);
+    await(f, 1);
+    assert_int_equal(adopted, 0);
+    assert_int_equal(f->status, 0);
+    assert_int_equal(batched_len, 1);
+    unmake(f);
+    uv_sem_destroy(&reader_is_between);
+    uv_sem_destroy(&reader_may_go_on);
 }
 
 /* Two owners in a split: one ended the run and lost its disk, the other told it its own record. */
