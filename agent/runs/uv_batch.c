@@ -50,14 +50,15 @@ struct runs_batch {
     struct progress progress;
     struct doc *doc; /* of its runs, unless their lines say more */
     bool differs;    /* doc does, from the job's */
-    /* What the pool reads. */
+    uint32_t first;  /* index of the first in v */
+    uint32_t len;    /* 0 while work is busy */
+    /* The pool's while work is busy. */
     struct loop_work work;
     struct settings settings;
     struct sys_lines lines;
     struct batch_rules rules;
     uint32_t wanted; /* the first line that is to be read */
-    uint32_t first;  /* index of the first in v */
-    uint32_t len;
+    uint32_t read_len;
     struct line_run v[PIECE];
     struct job *read[PIECE];
     int status;
@@ -218,15 +219,15 @@ static void lines_read(struct loop_work *w)
         int rc = sys_lines_next(&b->lines, &line);
         b->status = rc == 1 ? 0 : rc == 0 ? -ENODATA : rc;
     }
-    while (b->status == 0 && b->len < (one ? 1 : PIECE)) {
+    while (b->status == 0 && b->read_len < (one ? 1 : PIECE)) {
         int rc = sys_lines_next(&b->lines, &line);
         if (rc != 1) {
-            b->status = b->len == 0 ? rc == 0 ? -ENODATA : rc : 0;
+            b->status = b->read_len == 0 ? rc == 0 ? -ENODATA : rc : 0;
             break;
         }
-        b->status = batch_run(line, b->doc->job, &b->settings, &b->read[b->len],
-                              &b->v[b->len].differs, &b->why);
-        b->len += b->status == 0 ? 1 : 0;
+        b->status = batch_run(line, b->doc->job, &b->settings, &b->read[b->read_len],
+                              &b->v[b->read_len].differs, &b->why);
+        b->read_len += b->status == 0 ? 1 : 0;
     }
 }
 
@@ -235,6 +236,7 @@ static void on_lines(struct loop_work *w, int status)
     struct runs_batch *b = CONTAINER_OF(w, struct runs_batch, work);
     char detail[ERR_TEXT_MAX];
 
+    b->len = b->read_len;
     for (uint32_t i = 0; i < b->len; i++) {
         b->v[i].doc = doc_new(b->read[i]);
         b->v[i].differs = b->v[i].differs || b->differs;
@@ -267,6 +269,7 @@ static const struct line_run *line_of(struct runs_batch *b, uint32_t index)
     if (!b->work.busy) {
         lines_forget(b);
         b->wanted = index;
+        b->read_len = 0;
         b->out++;
         INSIST(loop_work_start(&b->work, &b->node->owner, lines_read, on_lines) == 0);
     }

@@ -36,6 +36,16 @@ def node(node_with_image):
     return node
 
 
+def test_long_lines_are_not_used_while_they_are_read(node):
+    """The node looks at its batches while a thread reads 16 MB of lines for each."""
+    put(node, "count", "wc -c")
+    lines = [{"payload": "\t" * 120_000}] * 64
+    batches = [batch(node, "count", lines) for _ in range(6)]
+    for b in batches:
+        assert ended(node, b)["state"] == "succeeded"
+        assert output(node, b) == b"120000\n" * 64
+
+
 def test_lines(node):
     """Each line is a run: outputs come in order, lists show one line."""
     b = batch(node, "upper", [{"payload": "a"}, {"payload": "b", "env": {"Q": "9"}}, {}])
