@@ -188,6 +188,11 @@ int job_store_replicate(struct job_store *s, struct job_replica *v, size_t n, jo
 typedef void job_store_copy_fn(void *arg, int status, const struct run *run, const struct job *spec,
                                struct str payload);
 int job_store_get_copy(struct job_store *s, struct ulid id, job_store_copy_fn *fn, void *arg);
+/* The record of a run of this node's, or else of its copy. It is one read: two would miss a run
+ * that is taken over between them. own: status and run are not about a copy. -ENOENT: there is
+ * neither. */
+typedef void job_store_known_fn(void *arg, int status, const struct run *run, bool own);
+int job_store_get_known(struct job_store *s, struct ulid id, job_store_known_fn *fn, void *arg);
 /* Copies of unfinished runs of one owner (0: of any), from the first id after `after`. */
 int job_store_copies(struct job_store *s, uint32_t owner, struct ulid after, size_t limit,
                      job_store_runs_fn *fn, void *arg);

@@ -71,6 +71,33 @@ int job_store_get_copy(struct job_store *s, struct ulid id, job_store_copy_fn *f
     return 0;
 }
 
+static int known_work(struct job_db *db, struct store_request *q)
+{
+    const int r = job_db_get(db, &q->id, &q->runs[0], NULL);
+
+    q->own = r != -ENOENT;
+    return q->own ? r : job_db_read_one(db, JOB_ST_COPY_GET, &q->id, &q->runs[0]);
+}
+
+static void known_done(struct job_store *s, struct store_request *q)
+{
+    q->fn.known(q->arg, q->status, q->status == 0 ? &q->runs[0] : NULL, q->own);
+}
+
+int job_store_get_known(struct job_store *s, struct ulid id, job_store_known_fn *fn, void *arg)
+{
+    struct store_request *q = job_store_request_new(known_work, known_done, arg);
+
+    if (q == NULL || (q->runs = mem_calloc(1, sizeof q->runs[0])) == NULL) {
+        mem_free(q);
+        return -ENOMEM;
+    }
+    q->id = id;
+    q->fn.known = fn;
+    job_store_send(s, &s->lanes[STORE_READER], q);
+    return 0;
+}
+
 static int copies_work(struct job_db *db, struct store_request *q)
 {
     return job_db_copies(db, q->owner, &q->id, q->limit, q->runs, &q->n, &q->more);

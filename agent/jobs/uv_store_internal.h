@@ -59,6 +59,7 @@ struct store_request {
         job_store_gone_fn *gone;
         job_store_stats_fn *stats;
         job_store_copy_fn *copy;
+        job_store_known_fn *known;
         job_store_claim_fn *claim;
         job_store_owed_fn *owed;
         job_store_batched_fn *batched;
@@ -95,6 +96,7 @@ struct store_request {
     bool created;
     bool changed;
     bool replayed;
+    bool own; /* the run is no copy */
     struct job_store_gone *gone;
     struct job_store_batched *batched;
     struct job_store_job_stats *job_stats;

@@ -66,36 +66,20 @@ static void take_out(struct ahead *a)
 
 /* ---- nobody has spoken of it for a while ---- */
 
-/* known: the payload in db/copies is its copy's. */
-static void looked_up(struct ahead *a, bool known)
+/* Where the store knows the run, the payload in db/copies is its copy's. */
+static void looked_up(void *arg, int status, const struct run *run, bool own)
 {
+    struct ahead *a = arg;
     struct node *n = a->node;
     char id[ULID_TEXT_CAP];
 
     if (!n->closing && find(n, a->id) == NULL) { /* else it has come again */
         files_remove(n->dirs.ahead, base_id_text(a->id, id));
-        if (!known) {
+        if (status == -ENOENT) {
             files_remove(n->dirs.copies, id);
         }
     }
     mem_free(a);
-}
-
-static void on_copy(void *arg, int status, const struct run *run, const struct job *spec,
-                    struct str payload)
-{
-    looked_up(arg, status != -ENOENT);
-}
-
-static void on_run(void *arg, int status, const struct run *run, const struct job *spec)
-{
-    struct ahead *a = arg;
-
-    if (status == -ENOENT && !a->node->closing) {
-        base_asked(job_store_get_copy(a->node->store, a->id, on_copy, a));
-    } else {
-        looked_up(a, true);
-    }
 }
 
 static bool is_due(const struct node *n, const struct ahead *a)
@@ -110,7 +94,7 @@ void runs_ahead_look(struct node *n)
         struct ahead *a = LIST_ITEM(pos, struct ahead, link);
         if (is_due(n, a)) {
             take_out(a);
-            base_asked(job_store_get_record(n->store, a->id, on_run, a));
+            base_asked(job_store_get_known(n->store, a->id, looked_up, a));
         }
     }
 }

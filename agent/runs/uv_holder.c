@@ -190,8 +190,9 @@ static void check_answered(struct checking *x)
     }
 }
 
-static void check_said(struct check_one *one, int status, const struct run *run)
+static void check_said(void *arg, int status, const struct run *run, bool own)
 {
+    struct check_one *one = arg;
     struct checking *x = one->all;
 
     /* A failure to read is no "nobody knows it", nor is a record that is just on its way to the
@@ -205,24 +206,6 @@ static void check_said(struct check_one *one, int status, const struct run *run)
     }
     mem_free(one);
     check_answered(x);
-}
-
-static void check_copy(void *arg, int status, const struct run *run, const struct job *spec,
-                       struct str payload)
-{
-    check_said(arg, status, run);
-}
-
-static void check_run(void *arg, int status, const struct run *run, const struct job *spec)
-{
-    struct check_one *one = arg;
-    struct node *n = one->all->node;
-
-    if (status == -ENOENT && !n->closing) {
-        base_asked(job_store_get_copy(n->store, one->all->v[one->at].id, check_copy, one));
-    } else {
-        check_said(one, status, run);
-    }
 }
 
 void runs_asked_what_became(struct node *n, struct query *q, struct str from, struct str body)
@@ -253,7 +236,7 @@ void runs_asked_what_became(struct node *n, struct query *q, struct str from, st
         }
         *one = (struct check_one){ .all = x, .at = i };
         x->pending++;
-        base_asked(job_store_get_record(n->store, x->v[i].id, check_run, one));
+        base_asked(job_store_get_known(n->store, x->v[i].id, check_said, one));
     }
     check_answered(x);
 }
@@ -406,24 +389,14 @@ static void where_say(struct where *x, const char *have, const struct run *run)
     mem_free(x);
 }
 
-static void where_copy(void *arg, int status, const struct run *run, const struct job *spec,
-                       struct str payload)
-{
-    where_say(arg, status == 0 ? "copy" : "none", status == 0 ? run : NULL);
-}
-
-static void where_run(void *arg, int status, const struct run *run, const struct job *spec)
+static void where_run(void *arg, int status, const struct run *run, bool own)
 {
     struct where *x = arg;
 
     if (runs_copy_is_accepting(x->node, x->id)) {
         where_say(x, RUNS_ACCEPTING, NULL);
-    } else if (status == 0) {
-        where_say(x, "run", run);
-    } else if (x->node->closing) {
-        where_say(x, "none", NULL);
     } else {
-        base_asked(job_store_get_copy(x->node->store, x->id, where_copy, x));
+        where_say(x, status != 0 ? "none" : own ? "run" : "copy", run);
     }
 }
 
@@ -440,5 +413,5 @@ void runs_asked_where(struct node *n, struct query *q, struct str from, struct s
         return;
     }
     *x = (struct where){ .node = n, .query = q, .id = about.id };
-    base_asked(job_store_get_record(n->store, x->id, where_run, x));
+    base_asked(job_store_get_known(n->store, x->id, where_run, x));
 }

@@ -94,14 +94,13 @@ static void ask_all(struct locating *x)
     }
 }
 
-static void on_copy(void *arg, int status, const struct run *run, const struct job *spec,
-                    struct str payload)
+static void on_known(void *arg, int status, const struct run *run, bool own)
 {
     struct locating *x = arg;
     struct node *n = x->node;
 
     if (status == 0) {
-        const struct member *p = member_by_id(n, run_owner(run));
+        const struct member *p = own ? NULL : member_by_id(n, run_owner(run));
         say(x, p != NULL ? p->name : "", run);
     } else if (status == -ENOENT && x->far && !n->closing) {
         ask_all(x);
@@ -110,23 +109,12 @@ static void on_copy(void *arg, int status, const struct run *run, const struct j
     }
 }
 
-static void on_run(void *arg, int status, const struct run *run, const struct job *spec)
-{
-    struct locating *x = arg;
-
-    if (status == -ENOENT && !x->node->closing) {
-        base_asked(job_store_get_copy(x->node->store, x->id, on_copy, x));
-    } else {
-        say(x, status == 0 ? "" : NULL, status == 0 ? run : NULL);
-    }
-}
-
 void runs_locate(struct node *n, struct ulid id, bool far, runs_locate_fn *fn, void *arg)
 {
     struct locating *x = base_new(sizeof(*x), "a question about a run");
 
     *x = (struct locating){ .node = n, .id = id, .far = far, .fn = fn, .arg = arg };
-    base_asked(job_store_get_record(n->store, id, on_run, x));
+    base_asked(job_store_get_known(n->store, id, on_known, x));
 }
 
 /* ---- for whoever has the same idempotency key ---- */

@@ -51,28 +51,22 @@ static void answer_run(struct query *q, int status, const struct run *run)
     query_free(q);
 }
 
-/* A run of another node, of which we have a copy. */
-static void on_copy(void *arg, int status, const struct run *run, const struct job *spec,
-                    struct str payload)
-{
-    answer_run(arg, status, run);
-}
-
-static void on_run(void *arg, int status, const struct run *run, const struct job *spec)
+/* A guest knows more of its attempt than a copy does, until the copy has the run's end: an owner
+ * that dies after it has stored that never tells the guest. */
+static void on_run(void *arg, int status, const struct run *run, bool own)
 {
     struct query *q = arg;
     struct run here;
 
-    if (status == -ENOENT && executor_guest(q->node, q->id, &here)) {
-        if (run_is_ended(&here)) {
-            run_before_end(&here); /* only its owner can say whether that attempt was the last */
-        }
-        answer_run(q, 0, &here);
-    } else if (status == -ENOENT && !q->node->closing) {
-        base_asked(job_store_get_copy(q->node->store, q->id, on_copy, q));
-    } else {
+    if (own || q->node->closing || !executor_guest(q->node, q->id, &here) ||
+        (status == 0 && run_is_ended(run) && run->epoch >= here.epoch)) {
         answer_run(q, status, run);
+        return;
     }
+    if (run_is_ended(&here)) {
+        run_before_end(&here); /* only its owner can say whether that attempt was the last */
+    }
+    answer_run(q, 0, &here);
 }
 
 void runs_get(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
@@ -81,7 +75,7 @@ void runs_get(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
 
     q->id = id;
     q->fn.run = fn;
-    base_asked(job_store_get_record(n->store, id, on_run, q));
+    base_asked(job_store_get_known(n->store, id, on_run, q));
 }
 
 static void on_runs(void *arg, int status, const struct run *runs, size_t n, bool more)

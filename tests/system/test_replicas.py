@@ -819,3 +819,20 @@ def test_how_soon_a_dead_owners_runs_go_on(cluster):
           f"elsewhere after {running:.2f} s, {len(waiting)} accepted ones have a new owner after "
           f"{owned:.2f} s")
     assert running <= 2 and owned <= 2, (running, owned)
+
+
+def test_an_executor_that_was_not_answered_shows_the_end_of_its_copy(cluster):
+    """The owner stored the end and told the holders, but died before the executor had its answer.
+    The executor's note of the attempt, put back after the end, stands for that."""
+    a, _, g = c = cluster(store__replicas=3)
+    run = running(g, f"{PAUSE}; echo done", "alpha")
+    note = a.data / "db/guests" / f"{run}.1"
+    text = note.read_bytes()
+    faults.go_on([a])
+    wait_until("alpha has the end, and has let the attempt go",
+               lambda: copies(a)[run]["state"] == "succeeded" and not note.exists())
+    c.kill("gamma")
+    a.kill()
+    note.write_bytes(text)
+    a.start()
+    assert a.run(run)["state"] == "succeeded"
