@@ -33,17 +33,18 @@ struct runs_batch {
     struct node *node;
     struct run run;
     struct loop_defer go;
-    unsigned out;   /* answers that are still to come */
-    bool let_go;    /* it is freed with the last of them */
-    bool placed;    /* the queue knows that it is at work */
-    bool asked;     /* for what it needs to begin */
-    bool ready;     /* it has all of that */
-    bool cancelled; /* its runs have to end */
-    bool swept;     /* those that there were are told so */
-    bool ended;     /* all its runs have */
-    bool followed;  /* by what its rule `then` says */
-    uint32_t tried; /* the highest attempt among its runs that are to begin again */
-    uint32_t anew;  /* a missing run below this index is such a one, and is made anew */
+    unsigned out;    /* answers that are still to come */
+    unsigned making; /* of them, for runs that it has asked for */
+    bool let_go;     /* it is freed with the last of them */
+    bool placed;     /* the queue knows that it is at work */
+    bool asked;      /* for what it needs to begin */
+    bool ready;      /* it has all of that */
+    bool cancelled;  /* its runs have to end */
+    bool swept;      /* those that there were are told so */
+    bool ended;      /* all its runs have */
+    bool followed;   /* by what its rule `then` says */
+    uint32_t tried;  /* the highest attempt among its runs that are to begin again */
+    uint32_t anew;   /* a missing run below this index is such a one, and is made anew */
     uint64_t pause_ms;
     uint64_t check_ms; /* the next look at runs that the queue does not know */
     bool checking;
@@ -296,6 +297,7 @@ static void on_made(void *arg, const struct answer_error *error, const struct ru
     struct runs_batch *b = a.batch;
 
     mem_free(arg);
+    b->making--;
     if (!came(b)) {
         return;
     }
@@ -319,6 +321,7 @@ static void make(struct runs_batch *b, uint32_t index, const struct line_run *li
     *a = (struct asked){ .batch = b, .index = index, .otherwise = b->progress.states[index] };
     progress_set(&b->progress, index, RUN_QUEUED);
     b->out++;
+    b->making++;
     if (a->otherwise == PROGRESS_AGAIN) {
         runs_retry(b->node, ulid_plus(b->run.id, (int64_t)index + 1), on_made, a);
     } else {
@@ -377,13 +380,14 @@ static void on_changed(void *arg, const struct run *run)
 
 /* ---- runs that ended while nobody looked ---- */
 
-/* Between two looks into the store, or at another node that had taken them over first. */
+/* Between two looks into the store, or at another node that had taken them over first. A run that
+ * is being made again is not in the queue yet, and the store has its former end. */
 static bool is_lost(const struct runs_batch *b, uint32_t index)
 {
     uint8_t state = b->progress.states[index];
     struct run now;
 
-    return state < RUN_STATE_COUNT && (BIT(state) & RUN_STATES_LIVE) != 0 &&
+    return b->making == 0 && state < RUN_STATE_COUNT && (BIT(state) & RUN_STATES_LIVE) != 0 &&
            !job_core_run(queue_of(b->node), ulid_plus(b->run.id, (int64_t)index + 1), &now);
 }
 
