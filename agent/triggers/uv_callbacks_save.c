@@ -72,7 +72,6 @@ static void trip_over(struct loop_work *w, int status)
     struct callbacks_trip *t = CONTAINER_OF(w, struct callbacks_trip, work);
     struct callbacks *c = CONTAINER_OF(t, struct callbacks, trip);
 
-    t->busy = false;
     if (status != 0) {
         t->rc = status;
     }
@@ -93,6 +92,7 @@ static void trip_over(struct loop_work *w, int status)
         f->rc = status != 0 ? status : f->rc;
         callbacks_flight_go(f);
     }
+    t->busy = false; /* only now: a flight that fails at once asks for the next trip */
     callbacks_save(c);
     callbacks_pump(c);
 }

@@ -317,7 +317,6 @@ static void trip_over(struct loop_work *w, int status)
     struct deliveries *x = CONTAINER_OF(w, struct deliveries, work);
     unsigned hidden = 0;
 
-    x->busy = false;
     x->rc = status != 0 ? status : x->rc;
     if (x->rc != 0 && log_limit_ok(&x->limit, loop_now_ms(x->node->loop), &hidden)) {
         log_warn("web hooks that came are not kept: %s",
@@ -329,6 +328,7 @@ static void trip_over(struct loop_work *w, int status)
         a->rc = status != 0 ? status : a->rc;
         ask_over(x, a);
     }
+    x->busy = false; /* only now: an answer may bring new work, and the thread walks these lists */
     trip(x);
 }
 
