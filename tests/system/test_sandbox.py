@@ -15,7 +15,7 @@ import pytest
 import patience
 import sandbox_client as sc
 from sandbox_client import Launcher, busybox_layer
-from conftest import AGENT
+from conftest import AGENT, children
 
 BUILD = pathlib.Path(AGENT).resolve().parent
 DRIVER = BUILD / "sandbox_driver"
@@ -67,13 +67,6 @@ def sh(box, script, **spec):
 def prepared_inits(box):
     """The first processes of sandboxes that wait for a run: children of the launcher whose own
     child has not been given a program yet."""
-    def children(pid):
-        try:
-            return [int(x) for x in
-                    pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
-        except OSError:
-            return []
-
     def waits(pid):
         try:
             kids = children(pid)

@@ -12,6 +12,7 @@ import pytest
 
 import patience
 import sandbox_client as sc
+from conftest import children
 from test_sandbox import DRIVER, alive, fresh, prepared_inits, run  # noqa: F401 (a fixture)
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the launcher needs root")
@@ -22,14 +23,6 @@ def until(condition, what, seconds=20):
     while not condition():
         assert patience.clock() < end, what
         time.sleep(0.01)
-
-
-def children(pid):
-    try:
-        return [int(x) for x in
-                pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
-    except OSError:
-        return []
 
 
 def unpack_without_end(box):

@@ -15,7 +15,7 @@ import time
 import pytest
 
 from conftest import AGENT, proc_status, wait_for, wait_until
-from faults import PAUSE, go_on, output, trigger
+from faults import PAUSE, go_on, output, pausing, trigger
 
 IMAGE = "lab/busybox:1"
 
@@ -386,10 +386,13 @@ def test_followers_that_are_paused_while_they_wait(node_with_image):
         put(node, job, f"{PAUSE}; true")
     for n in range(3):
         put(node, f"then-{n}", "true", triggers={"after": [{"job": "first"}]})
-    for job in ("first", "block", "block"):
-        trigger(node, job)
+    trigger(node, "first")
+    wait_for(lambda: pausing([node]))  # it has left the queue
+    for _ in range(2):
+        trigger(node, "block")
     go_on([node])
     wait_for(lambda: "waits to be started" in node.log())
+    wait_for(lambda: any(runs_of(node, f"then-{n}") for n in range(3)))  # at once, or at a retry
     for n in range(3):
         node.cli("trigger", "pause", f"then-{n}")
     wait_for(lambda: owed(node) == [])
