@@ -11,6 +11,18 @@ static void done(struct job_store *s, struct store_request *q)
     q->fn.done(q->arg, q->status);
 }
 
+/* A request with room for n runs. NULL: no memory. */
+static struct store_request *request_with_runs(store_work_fn *work, store_done_fn *on_done,
+                                               void *arg, size_t n)
+{
+    struct store_request *q = job_store_request_new(work, on_done, arg);
+
+    if (q != NULL && (q->runs = mem_calloc(n, sizeof q->runs[0])) == NULL) {
+        return mem_free(q);
+    }
+    return q;
+}
+
 /* --- records on their way in --- */
 
 static int replicate_work(struct job_db *db, struct store_request *q)
@@ -59,10 +71,9 @@ static void copy_done(struct job_store *s, struct store_request *q)
 
 int job_store_get_copy(struct job_store *s, struct ulid id, job_store_copy_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(copy_work, copy_done, arg);
+    struct store_request *q = request_with_runs(copy_work, copy_done, arg, 1);
 
-    if (q == NULL || (q->runs = mem_calloc(1, sizeof q->runs[0])) == NULL) {
-        mem_free(q);
+    if (q == NULL) {
         return -ENOMEM;
     }
     q->id = id;
@@ -86,10 +97,9 @@ static void known_done(struct job_store *s, struct store_request *q)
 
 int job_store_get_known(struct job_store *s, struct ulid id, job_store_known_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(known_work, known_done, arg);
+    struct store_request *q = request_with_runs(known_work, known_done, arg, 1);
 
-    if (q == NULL || (q->runs = mem_calloc(1, sizeof q->runs[0])) == NULL) {
-        mem_free(q);
+    if (q == NULL) {
         return -ENOMEM;
     }
     q->id = id;
@@ -111,11 +121,10 @@ static void copies_done(struct job_store *s, struct store_request *q)
 int job_store_copies(struct job_store *s, uint32_t owner, struct ulid after, size_t limit,
                      job_store_runs_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(copies_work, copies_done, arg);
-
     REQUIRE(limit >= 1 && limit <= JOB_STORE_LIST_MAX);
-    if (q == NULL || (q->runs = mem_calloc(limit, sizeof q->runs[0])) == NULL) {
-        mem_free(q);
+    struct store_request *q = request_with_runs(copies_work, copies_done, arg, limit);
+
+    if (q == NULL) {
         return -ENOMEM;
     }
     q->owner = owner;
@@ -135,10 +144,9 @@ static int adopt_work(struct job_db *db, struct store_request *q)
 
 int job_store_adopt(struct job_store *s, const struct run *run, job_store_done_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(adopt_work, done, arg);
+    struct store_request *q = request_with_runs(adopt_work, done, arg, 1);
 
-    if (q == NULL || (q->runs = mem_calloc(1, sizeof q->runs[0])) == NULL) {
-        mem_free(q);
+    if (q == NULL) {
         return -ENOMEM;
     }
     q->runs[0] = *run;

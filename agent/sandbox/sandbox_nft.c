@@ -332,6 +332,15 @@ static void x_ct(struct netlink *n, uint32_t key, int direction)
     expr_end(n);
 }
 
+/* The packet goes in this direction of a connection that began in this zone. */
+static void x_zone(struct netlink *n, uint8_t direction, uint16_t zone)
+{
+    x_ct(n, NFT_CT_DIRECTION, -1);
+    x_cmp(n, NFT_CMP_EQ, &direction, sizeof(direction));
+    x_ct(n, NFT_CT_ZONE, IP_CT_DIR_ORIGINAL);
+    x_cmp(n, NFT_CMP_EQ, &zone, sizeof(zone));
+}
+
 /* Is the register's value in the set; of a map: what it says of it is the verdict. */
 static void x_lookup(struct netlink *n, unsigned set)
 {
@@ -745,8 +754,6 @@ void sandbox_nft_table(struct netlink *n, const struct nat_plan *p, const struct
 
 void sandbox_nft_anchor(struct netlink *n, const struct nat_plan *p)
 {
-    static const uint8_t original = IP_CT_DIR_ORIGINAL;
-    static const uint16_t no_zone = 0;
     struct nat_plan anchor = *p;
     memcpy(anchor.table, p->anchor, sizeof(anchor.table));
     sandbox_nft_begin(n);
@@ -755,10 +762,7 @@ void sandbox_nft_anchor(struct netlink *n, const struct nat_plan *p)
     base_chain(n, &anchor, "unjudged", "filter", NF_INET_PRE_ROUTING, PRIORITY_MANGLE);
     rule(n, &anchor, "unjudged");
     x_link(n, p, NFT_META_IIFNAME, NFT_CMP_EQ);
-    x_ct(n, NFT_CT_DIRECTION, -1);
-    x_cmp(n, NFT_CMP_EQ, &original, sizeof(original));
-    x_ct(n, NFT_CT_ZONE, IP_CT_DIR_ORIGINAL);
-    x_cmp(n, NFT_CMP_EQ, &no_zone, sizeof(no_zone));
+    x_zone(n, IP_CT_DIR_ORIGINAL, 0);
     x_verdict(n, NF_DROP, NULL);
     done(n);
     sandbox_nft_commit(n, &anchor);
@@ -826,12 +830,8 @@ static void slot_zone(struct netlink *n, const struct nat_plan *p, const struct 
 static void slot_inbound(struct netlink *n, const struct nat_plan *p, const struct slot_names *s,
                          uint16_t zone)
 {
-    static const uint8_t reply = IP_CT_DIR_REPLY;
     rule(n, p, s->inbound);
-    x_ct(n, NFT_CT_DIRECTION, -1);
-    x_cmp(n, NFT_CMP_EQ, &reply, sizeof(reply));
-    x_ct(n, NFT_CT_ZONE, IP_CT_DIR_ORIGINAL);
-    x_cmp(n, NFT_CMP_EQ, &zone, sizeof(zone));
+    x_zone(n, IP_CT_DIR_REPLY, zone);
     x_verdict(n, NF_ACCEPT, NULL);
     done(n);
     rule(n, p, s->inbound);
