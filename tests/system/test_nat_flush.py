@@ -121,6 +121,26 @@ def test_without_rules_the_node_gives_no_answer(lab, fresh):  # noqa: F811
     assert "node yes" not in box.output(run).decode()
 
 
+def test_without_rules_and_anchor_the_node_gives_no_answer(lab, fresh):  # noqa: F811
+    """The anchor goes with its launcher. Then only the job's interface keeps the node closed."""
+    box = fresh()
+    unprotected(lab, box)
+    run = box.run(box.image, ["sh", "-c", WATCHING], network=NAT)
+    box.wait_started(run)
+    wait_output(box, run, "world yes node no")
+    box.kill()
+    lab.node.run("nft", "flush", "ruleset")
+    assert lab.node.run("nft", "list", "tables").stdout == ""
+    wait_output(box, run, "world no node no")
+    time.sleep(2)
+    assert "node yes" not in box.output(run).decode()
+    box.start()
+    box.adopt()
+    box.wait("adopted")
+    box.send(sc.encode(sc.STOP, run, 1))
+    box.wait_ended(run)
+
+
 # Takes one connection and sends a line for each SIGUSR1. After the second it waits for the end.
 SLOW_SERVER = """
 import signal, socket, sys
