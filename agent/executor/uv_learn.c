@@ -217,10 +217,10 @@ void learn_ended(struct node *n, const struct run *run, const struct job_result 
 
 /* ---- sizes ---- */
 
-/* limits NULL: nobody asks for anything. Other runs of a one-off's image were other commands: what
- * they needed makes room, but is no reason to kill this one. */
-static struct route_size_ask ask_of(const struct node *n, const struct run_limits *limits,
-                                    bool one_off)
+/* limits NULL: nobody asks for anything. What earlier runs needed lowers the reservation, but never
+ * the limit below sandbox.memory: the next payload may be larger, and a JVM sizes its heap by the
+ * limit. */
+static struct route_size_ask ask_of(const struct node *n, const struct run_limits *limits)
 {
     struct route_size_ask ask = { .first_bytes = n->settings.sandbox.memory,
                                   .node_max_bytes = room_size_of(n->executor->room)->memory_bytes,
@@ -229,7 +229,7 @@ static struct route_size_ask ask_of(const struct node *n, const struct run_limit
     if (limits != NULL && (limits->memory_said || limits->memory_bytes != ask.first_bytes)) {
         ask.fixed_bytes = limits->memory_bytes;
     }
-    ask.least_bytes = one_off ? ask.first_bytes : 0;
+    ask.least_bytes = ask.first_bytes;
     return ask;
 }
 
@@ -246,8 +246,7 @@ static struct route_size_ask ask_next(const struct node *n, struct str name)
     if (table_get(table_core(n->table), TABLE_JOB, STR(""), name, &row)) {
         (void)row_job_parse(row.key, row.value, &known, NULL);
     }
-    struct route_size_ask ask =
-        ask_of(n, known != NULL ? &known->limits : NULL, !job_name_ok(name));
+    struct route_size_ask ask = ask_of(n, known != NULL ? &known->limits : NULL);
 
     job_free(known);
     return ask;
@@ -275,7 +274,7 @@ static uint8_t cache_of(const struct route_totals *known)
 
 void learn_size(struct node *n, struct run *run)
 {
-    struct route_size_ask ask = ask_of(n, &run->limits, run->job[0] == '\0');
+    struct route_size_ask ask = ask_of(n, &run->limits);
     char name[ROUTE_JOB_CAP];
     struct route_totals *known;
     struct route_size size;

@@ -30,7 +30,7 @@ enum route_size_basis {
 struct route_size_ask {
     uint64_t fixed_bytes;    /* the job document's own limit; 0: none */
     uint64_t first_bytes;    /* for a job of which nothing is known; 0: 512 MiB */
-    uint64_t least_bytes;    /* whatever was learned: of a one-off, other commands; 0: none */
+    uint64_t least_bytes;    /* a learned limit is never lower; 0: no bound */
     uint64_t node_max_bytes; /* the largest that a run can have; 0: no bound */
     uint64_t largest_bytes;  /* the same on the largest node, for a job that needs more; 0: none */
     uint64_t killed_bytes; /* the limit under which the attempt before was killed; 0: it was not */

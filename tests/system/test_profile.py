@@ -46,7 +46,8 @@ def test_profile_and_limits_follow_the_runs(ready):
     assert p["runs"] == 12 and p["revision"] == 1
     assert len(p["classes"]) == 1 and 0 < p["classes"][0]["seconds"] < 5
     assert p["limits"]["basis"] == "learned"
-    assert 16 * MIB <= p["limits"]["memory_bytes"] < 512 * MIB
+    assert 16 * MIB <= p["limits"]["memory_learned_bytes"] < 512 * MIB
+    assert p["limits"]["memory_bytes"] == 512 * MIB
     assert p["memory"]["p99_bytes"] > 0 and p["asked_memory_bytes"] == 0
     # The next run gets just this.
     run = node.run(trigger(node, "quick"))
@@ -204,7 +205,7 @@ def test_what_is_never_used_is_not_held(ready):
 def test_killed_for_memory_grows_and_goes_on(ready):
     """The job learns that it is small, then needs 60 MiB: killed, and tried again with twice as
     much, without a retry of the user's, until it fits."""
-    node = ready()
+    node = ready(sandbox__memory="16MiB")
     faults.put_job(node, "grows", shell('head -c "$(cat)" /dev/zero | tail -c 1 | wc -c'))
     for _ in range(8):
         assert node.wait_run(trigger(node, "grows", b"1000"))["state"] == "succeeded"
@@ -219,6 +220,17 @@ def test_killed_for_memory_grows_and_goes_on(ready):
     p = profile(node, "grows")
     assert p["memory"]["oom_kills"] == run["attempt"] - 1
     assert p["limits"]["memory_bytes"] > before
+
+
+def test_small_runs_do_not_lower_the_limit_of_a_large_one(ready):
+    node = ready()
+    faults.put_job(node, "holds", dict(shell('dd if=/dev/zero of=/dev/null bs="$(cat)" count=1'),
+                                       retries={"max": 0}))
+    for _ in range(10):
+        assert node.wait_run(trigger(node, "holds", b"1M"))["state"] == "succeeded"
+    run = node.wait_run(trigger(node, "holds", b"150M"))
+    assert (run["state"], run["attempt"]) == ("succeeded", 1), run
+    assert run["limits"]["memory_bytes"] == 512 * MIB
 
 
 def test_a_one_off_is_not_killed_for_what_others_needed(ready):

@@ -901,16 +901,15 @@ def test_a_handlers_error_reaches_the_caller_of_the_invoke_api(job):
     assert r.json()["errorMessage"] == "bad input" and r.json()["trace"]
 
 
-def test_a_learned_limit_that_is_too_low_grows_for_the_run_that_needs_it(job):
-    """The first worker has the default limit and teaches a lower one, which the second one gets."""
+def test_a_small_worker_does_not_lower_the_limit_of_the_next(job):
     j = job(memory=None)
     first = j.call()
     j.stop(first.worker)
     j.await_worker("ended", first.worker)
     small = j.call()
-    assert small["limits"]["memory_bytes"] < 64 << 20
+    assert small["limits"]["memory_bytes"] == 512 << 20
     large = j.call(allocate=100)
-    assert large["state"] == "succeeded" and 1 < large["attempt"] <= 5, large
+    assert (large["state"], large["attempt"]) == ("succeeded", 1), large
 
 
 def test_the_client_says_why_a_worker_failed_its_run(job):
