@@ -244,6 +244,7 @@ struct route_candidate room_candidate(const struct room *r, const struct route_r
         .memory_bytes = memory,
         .memory_free_bytes = memory > r->memory_used ? memory - r->memory_used : 0,
         .cpu_milli = r->size.cpu_milli,
+        .cpu_held_milli = r->slots_used * 1000,
         .slots = r->size.slots,
         .slots_free = r->size.slots > r->slots_used ? r->size.slots - r->slots_used : 0,
         .polluters = r->cache_used[RUN_CACHE_POLLUTER],

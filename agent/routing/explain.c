@@ -202,6 +202,7 @@ static void candidate_to_json(struct json_w *w, const struct route_request *req,
     json_kv_u64(w, "queued", c->queued);
     json_kv_u64(w, "slots_free", c->slots_free);
     json_kv_u64(w, "memory_free_bytes", c->memory_free_bytes);
+    json_kv_real(w, "crowding", route_crowding(req, c), 3);
     json_kv_u64(w, "polluters", c->polluters);
     json_kv_u64(w, "cache_sensitive", c->sensitive);
     json_w_end(w);

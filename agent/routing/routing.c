@@ -71,6 +71,32 @@ bool route_is_scored(const struct route_verdict *v)
     return v->kind == ROUTE_FIT || v->kind == ROUTE_BUSY;
 }
 
+uint32_t route_cores_of(const struct route_request *req)
+{
+    return req->cores_milli != 0 ? req->cores_milli : 1000;
+}
+
+/* Linux shares the processors among the runs that want them. A run that mostly waits is delayed
+ * only in the part of its time in which it computes. */
+double route_crowding(const struct route_request *req, const struct route_candidate *c)
+{
+    const double own = route_cores_of(req);
+    const double demand = own + c->cpu_held_milli;
+
+    if (c->cpu_milli == 0 || demand <= c->cpu_milli) {
+        return 1;
+    }
+    return 1 + fmin(own / 1000, 1) * (demand / c->cpu_milli - 1);
+}
+
+static bool has_room(const struct route_request *req, const struct route_candidate *c)
+{
+    const bool crowded = c->cpu_room_milli != 0 && c->cpu_held_milli != 0 &&
+                         (uint64_t)c->cpu_held_milli + route_cores_of(req) > c->cpu_room_milli;
+
+    return c->slots_free != 0 && req->memory_bytes <= c->memory_free_bytes && !crowded;
+}
+
 /* Can the node ever take it (ROUTE_FIT, ROUTE_BUSY), and if not, why? */
 static struct route_verdict judge(const struct route_request *req, const struct route_candidate *c)
 {
@@ -98,7 +124,7 @@ static struct route_verdict judge(const struct route_request *req, const struct 
         v.kind = ROUTE_TOO_MANY_CPUS;
     } else if (c->refused) {
         v.kind = ROUTE_REFUSED;
-    } else if (c->slots_free == 0 || req->memory_bytes > c->memory_free_bytes) {
+    } else if (!has_room(req, c)) {
         v.kind = ROUTE_BUSY;
     }
     if (route_is_scored(&v) && (req->needs != NULL || req->disk_bytes != 0)) {
@@ -124,7 +150,8 @@ static uint64_t learned_score(const struct route_request *req, const struct rout
 {
     uint64_t there =
         add_sat(add_sat(c->wait_us, c->forward_us), add_sat(v->data_us, v->warmth.wait_us));
-    uint64_t sum = add_sat(add_sat(there, cold_cost(c)), run_us);
+    uint64_t crowded_us = (uint64_t)fmin((double)run_us * route_crowding(req, c), score_max);
+    uint64_t sum = add_sat(add_sat(there, cold_cost(c)), crowded_us);
     unsigned neighbours =
         (req->cache_sensitive ? c->polluters : 0) + (req->pollutes ? c->sensitive : 0);
 

@@ -7,9 +7,9 @@
  * needs, sizes that can never fit, volumes and devices: data.h), then whether the job fails there,
  * then the user's preferences, then room, then the policy:
  *
- *   learned         the least (wait + cold start + data + worker + r) * (r / least r)^0.3, where r
- *                   is the learned time (learn.h fills run_us): the power keeps a fast node free
- *                   for those that need it most. Within 2 % of the best the local node runs it.
+ *   learned         the least (wait + cold start + data + worker + r * crowding) * (r / least
+ * r)^0.3, where r is the learned time on an idle node (learn.h fills run_us): the power keeps a
+ * fast node free for those that need it most. Within 2 % of the best the local node runs it.
  *   least-loaded    the smallest share of its slots in use or waited for
  *   power-of-two    the less loaded of two drawn ones (Mitzenmacher 2001)
  *   random          one drawn
@@ -87,7 +87,10 @@ struct route_candidate {
     bool image_warm;       /* every layer is unpacked there */
     uint64_t memory_bytes; /* what the node can give to runs in all */
     uint64_t memory_free_bytes;
-    uint32_t cpu_milli; /* 1000 = one processor */
+    uint32_t cpu_milli;      /* 1000 = one processor */
+    uint32_t cpu_held_milli; /* the sum of cores_milli over the runs there */
+    uint32_t cpu_room_milli; /* the node is busy for a run that would take the sum above this,
+                                unless the node holds nothing; 0: only slots bound the sum */
     unsigned slots;
     unsigned slots_free;
     unsigned queued; /* runs that wait there */
@@ -140,6 +143,7 @@ struct route_request {
     uint64_t memory_bytes;       /* that room is held for */
     uint64_t memory_limit_bytes; /* that the run may use at most; 0: the same */
     uint32_t cpu_milli;          /* 0: no quota asked */
+    uint32_t cores_milli; /* processors that the run keeps busy; 0: not known, counts as one */
     const struct str *require;
     size_t require_len;
     const struct str *prefer; /* as require; a node that holds more of them goes first */
@@ -236,6 +240,11 @@ struct route_decision {
 int route_require_check(struct str require, struct err *e);
 /* Does it hold for these facts? A malformed one never holds. */
 bool route_require_holds(struct str require, const struct route_fact *facts, size_t facts_len);
+
+/* The processors that a run holds, in thousandths. */
+uint32_t route_cores_of(const struct route_request *req);
+/* How many times as long the run takes on the candidate as it would there alone; at least 1. */
+double route_crowding(const struct route_request *req, const struct route_candidate *c);
 
 /* Is it ROUTE_FIT or ROUTE_BUSY? */
 bool route_is_scored(const struct route_verdict *v);

@@ -347,6 +347,8 @@ size_t runs_core_candidates(struct runs_core *c, uint64_t image, uint64_t image_
             .facts = p->p.facts,
             .facts_len = p->p.facts_len,
         };
+        struct route_candidate *to = &c->candidates[i + 1];
+        to->cpu_held_milli = to->slots > to->slots_free ? (to->slots - to->slots_free) * 1000 : 0;
     }
     return c->peers_len + 1;
 }

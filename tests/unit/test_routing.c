@@ -431,3 +431,49 @@ TEST(shortlist_holds_the_best_that_nobody_asked)
     route_decide(&req, c, 6, v, &d);
     assert_int_equal(d.chosen, 4);
 }
+
+/* Eight busy runs come to node a, and b, c and d are idle and alike. */
+TEST(a_crowded_node_loses_to_an_idle_one)
+{
+    struct route_candidate c[] = { node("a", true, 0), node("b", false, 0), node("c", false, 0),
+                                   node("d", false, 0) };
+    struct route_request req = { .cores_milli = 1000 };
+    struct route_verdict v[4];
+    struct route_decision d;
+
+    for (size_t i = 0; i < 4; i++) {
+        c[i].run_us = 1000000;
+    }
+    for (int i = 0; i < 8; i++) {
+        route_decide(&req, c, 4, v, &d);
+        c[d.chosen].cpu_held_milli += 1000;
+    }
+    for (size_t i = 0; i < 4; i++) {
+        assert_int_equal(c[i].cpu_held_milli, 2000);
+    }
+    /* A run that mostly waits is hardly delayed, and stays where it came in. */
+    c[1].cpu_held_milli = 0;
+    c[0].cpu_held_milli = 4000;
+    req.cores_milli = 10;
+    route_decide(&req, c, 4, v, &d);
+    assert_int_equal(d.chosen, 0);
+}
+
+TEST(processors_are_room)
+{
+    struct route_candidate c = node("a", true, 0);
+    struct route_request req = { .cores_milli = 9000 };
+    struct route_verdict v;
+    struct route_decision d;
+
+    c.cpu_room_milli = 8000;
+    route_decide(&req, &c, 1, &v, &d);
+    assert_int_equal(v.kind, ROUTE_FIT); /* an idle node takes any run */
+    c.cpu_held_milli = 7500;
+    req.cores_milli = 0;
+    route_decide(&req, &c, 1, &v, &d);
+    assert_int_equal(v.kind, ROUTE_BUSY);
+    req.cores_milli = 500;
+    route_decide(&req, &c, 1, &v, &d);
+    assert_int_equal(v.kind, ROUTE_FIT);
+}
