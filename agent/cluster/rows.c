@@ -117,9 +117,6 @@ void row_load_write(struct buf *out, const struct row_load *l)
     if (l->polluters != 0) {
         json_kv_u64(&w, "pol", l->polluters);
     }
-    if (l->sensitive != 0) {
-        json_kv_u64(&w, "sens", l->sensitive);
-    }
     if (l->cold.runs != 0) {
         json_kv_u64(&w, "cold", two_digits(l->cold.base_us));
         json_kv_u64(&w, "mib", two_digits(l->cold.mib_us));
@@ -159,7 +156,7 @@ int row_load_parse(struct str text, struct row_load *ret, struct err *e)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct row_load l = { .draining = false };
-    uint64_t v[6] = { 0 };
+    uint64_t v[5] = { 0 };
     int rc = object_of(text, &doc, e);
 
     if (rc != 0) {
@@ -175,7 +172,6 @@ int row_load_parse(struct str text, struct row_load *ret, struct err *e)
     (void)u64_of(root, "act", UINT32_MAX, &v[2]);
     (void)u64_of(root, "q", UINT32_MAX, &v[3]);
     (void)u64_of(root, "pol", SANDBOX_SLOTS_MAX, &v[4]);
-    (void)u64_of(root, "sens", SANDBOX_SLOTS_MAX, &v[5]);
     (void)json_bool(json_get(root, "drain"), &l.draining);
     l.cold = cold_of(root);
     stock_read(root, &l.stock);
@@ -185,7 +181,6 @@ int row_load_parse(struct str text, struct row_load *ret, struct err *e)
     l.active = (unsigned)v[2];
     l.queued = (unsigned)v[3];
     l.polluters = (unsigned)v[4];
-    l.sensitive = (unsigned)v[5];
     *ret = l;
     return 0;
 }

@@ -32,8 +32,8 @@ struct row_load {
     uint64_t memory_free_bytes;
     uint64_t wait_us;
     unsigned running, active, queued;
-    unsigned polluters, sensitive; /* runs there, by their class of cache */
-    struct route_cold_line cold;   /* of images that it has to fetch; runs 0: nothing measured */
+    unsigned polluters;          /* runs there with high memory bandwidth */
+    struct route_cold_line cold; /* of images that it has to fetch; runs 0: nothing measured */
     struct route_stock stock;
     struct route_workers workers;
     bool draining;

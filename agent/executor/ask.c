@@ -13,7 +13,6 @@ void room_request_of(const struct run *run, const struct job *job, struct str te
                                    .cpu_milli = (uint32_t)run->limits.cpus_milli,
                                    .require = texts,
                                    .prefer = texts + JOB_REQUIRE_MAX + 1,
-                                   .cache_sensitive = run->limits.cache == RUN_CACHE_SENSITIVE,
                                    .pollutes = run->limits.cache == RUN_CACHE_POLLUTER,
                                    .profile_key = str_of(run->profile),
                                    .job = str_of(run->job),

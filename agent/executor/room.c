@@ -218,9 +218,7 @@ enum room_answer room_ask(struct room *r, struct ulid run, uint32_t attempt,
 
 enum run_cache room_cache_of(const struct route_request *req)
 {
-    return req->cache_sensitive ? RUN_CACHE_SENSITIVE
-           : req->pollutes      ? RUN_CACHE_POLLUTER
-                                : RUN_CACHE_DEFAULT;
+    return req->pollutes ? RUN_CACHE_POLLUTER : RUN_CACHE_DEFAULT;
 }
 
 void room_set_queue(struct room *r, const struct room_queue *q)
@@ -248,7 +246,6 @@ struct route_candidate room_candidate(const struct room *r, const struct route_r
         .slots = r->size.slots,
         .slots_free = r->size.slots > r->slots_used ? r->size.slots - r->slots_used : 0,
         .polluters = r->cache_used[RUN_CACHE_POLLUTER],
-        .sensitive = r->cache_used[RUN_CACHE_SENSITIVE],
         .stock = stock_free_now(r->stock),
         .facts = r->facts,
         .facts_len = r->facts_len,
@@ -270,7 +267,6 @@ void room_load_of(const struct room *r, uint64_t now_ms, struct room_load *ret)
         .memory_free_bytes = self.memory_free_bytes,
         .queued = (unsigned)r->queue.waiting,
         .polluters = self.polluters,
-        .sensitive = self.sensitive,
         .draining = self.draining,
     };
     if (ret->slots_free == 0 && r->size.slots != 0) {

@@ -86,7 +86,7 @@ struct room_load {
     uint64_t memory_free_bytes;
     uint64_t wait_us; /* expected until a slot is free; 0: one is */
     unsigned queued;
-    unsigned polluters, sensitive; /* attempts here, by their class of cache */
+    unsigned polluters; /* attempts here with high memory bandwidth */
     bool draining;
 };
 void room_load_of(const struct room *r, uint64_t now_ms, struct room_load *ret);

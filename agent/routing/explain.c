@@ -204,7 +204,6 @@ static void candidate_to_json(struct json_w *w, const struct route_request *req,
     json_kv_u64(w, "memory_free_bytes", c->memory_free_bytes);
     json_kv_real(w, "crowding", route_crowding(req, c), 3);
     json_kv_u64(w, "polluters", c->polluters);
-    json_kv_u64(w, "cache_sensitive", c->sensitive);
     json_w_end(w);
 }
 
@@ -248,8 +247,8 @@ void route_to_json(struct json_w *w, const struct route_request *req,
     if (req->profile_key.n != 0) {
         json_kv_str(w, "profile_key", req->profile_key);
     }
-    if (req->cache_sensitive || req->pollutes) {
-        json_kv_cstr(w, "cache_class", req->cache_sensitive ? "sensitive" : "polluter");
+    if (req->pollutes) {
+        json_kv_cstr(w, "cache_class", "polluter");
     }
     if (req->image_bytes != 0) {
         json_kv_u64(w, "image_bytes", req->image_bytes);

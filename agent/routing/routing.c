@@ -13,8 +13,6 @@ enum { LOCAL_SLACK_PERCENT = 2 };
 /* How much a node that is slow for this job is shunned beyond the time itself: (r / r_min)^0.3. It
  * keeps the fast nodes' room for the jobs that gain most by them. */
 static const double reserve_power = 0.3;
-/* What a polluter beside a cache-sensitive run costs, as a factor of the score. */
-static const double neighbour_cost = 0.15;
 /* Runs of a job that share the cost of one cold start. */
 static const double cold_shared_by = 16;
 /* Scores are compared as whole microseconds; this is far more than any wait. */
@@ -152,15 +150,12 @@ static uint64_t learned_score(const struct route_request *req, const struct rout
         add_sat(add_sat(c->wait_us, c->forward_us), add_sat(v->data_us, v->warmth.wait_us));
     uint64_t crowded_us = (uint64_t)fmin((double)run_us * route_crowding(req, c), score_max);
     uint64_t sum = add_sat(add_sat(there, cold_cost(c)), crowded_us);
-    unsigned neighbours =
-        (req->cache_sensitive ? c->polluters : 0) + (req->pollutes ? c->sensitive : 0);
 
-    if (run_us == run_min_us && neighbours == 0) {
+    if (run_us == run_min_us) {
         return sum; /* exact, and nothing to compute while nothing is learned */
     }
     double ratio = run_min_us != 0 ? (double)run_us / (double)run_min_us : 1;
     double score = (double)sum * route_exp(reserve_power * route_ln(ratio));
-    score *= 1 + neighbour_cost * (neighbours < 2 ? neighbours : 2);
     return score < score_max ? (uint64_t)llround(score) : (uint64_t)score_max;
 }
 

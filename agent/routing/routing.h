@@ -103,7 +103,6 @@ struct route_candidate {
     struct route_features features;
     struct route_learned learned;
     unsigned polluters;      /* runs there that take much cache and bandwidth */
-    unsigned sensitive;      /* runs there that suffer without cache */
     uint64_t wait_us;        /* expected until a slot is free; 0 of a busy node: it does not say */
     uint64_t forward_us;     /* what sending the run there costs */
     uint64_t cold_us;        /* expected for pull and unpack when not warm */
@@ -155,8 +154,7 @@ struct route_request {
     struct route_platform platforms[ROUTE_PLATFORMS_MAX];
     size_t platforms_len; /* 0: it is no index, or does not say what it is for */
     uint8_t absent; /* enum route_feature_bit: instructions that the image does not have anywhere */
-    bool cache_sensitive;   /* the job suffers beside a polluter */
-    bool pollutes;          /* the job is one */
+    bool pollutes;  /* the job has high memory bandwidth */
     struct str profile_key; /* for the record: which part of the job's profile counts; empty: all */
     struct str job;         /* whose volumes and caches; empty: a one-off */
     const struct needs *needs; /* NULL: no mounts, no devices */

@@ -61,7 +61,7 @@ struct runs_peer {
     unsigned slots_free; /* LOAD */
     unsigned queued;     /* LOAD: runs that wait there */
     uint64_t memory_free_bytes;
-    unsigned polluters, sensitive;       /* LOAD: runs there, by their class of cache */
+    unsigned polluters;                  /* LOAD: runs there with high memory bandwidth */
     uint64_t wait_us;                    /* expected by it until a slot is free */
     struct route_cold_line cold;         /* LOAD: of its cold starts; runs 0: it did not say */
     struct route_stock stock;            /* LOAD */

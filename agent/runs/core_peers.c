@@ -247,7 +247,6 @@ bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p)
         peer->p.wait_us = p->wait_us;
         peer->p.cold = p->cold;
         peer->p.polluters = p->polluters;
-        peer->p.sensitive = p->sensitive;
         peer->seen_ms = c->now_ms > p->age_ms ? c->now_ms - p->age_ms : 0;
         peer->blocked_ms = 0;
         if (peer->seen_ms >= peer->probed_ms) {
@@ -338,7 +337,6 @@ size_t runs_core_candidates(struct runs_core *c, uint64_t image, uint64_t image_
             .wait_us = probed ? p->probe_wait_us : p->p.wait_us,
             .forward_us = RUNS_FORWARD_US,
             .polluters = p->p.polluters,
-            .sensitive = p->p.sensitive,
             .cold_us = route_cold_us(p->p.cold.runs != 0 ? &p->p.cold : &guess, image_bytes),
             .cold_runs = p->p.cold.runs,
             .age_us = age_ms(c, probed ? p->probed_ms : p->seen_ms) * 1000,

@@ -41,7 +41,6 @@ static void load_came(struct node *n, const struct table_row_view *row)
         ev.peer.memory_free_bytes = l.memory_free_bytes;
         ev.peer.wait_us = l.wait_us;
         ev.peer.polluters = l.polluters;
-        ev.peer.sensitive = l.sensitive;
         ev.peer.cold = l.cold;
         ev.peer.stock = l.stock;
         ev.peer.workers = &l.workers;
@@ -146,7 +145,6 @@ void runs_rows_look(struct node *n)
         .memory_free_bytes = load.memory_free_bytes,
         .wait_us = load.wait_us,
         .polluters = load.polluters,
-        .sensitive = load.sensitive,
         .cold = supply_cold(n, ROUTE_COLD_AWAY),
         .running = (unsigned)executor_running(n),
         .active = room_slots_used(executor_room(n)),

@@ -355,22 +355,18 @@ TEST(hard_filters_say_why)
     assert_false(d.possible);
 }
 
-TEST(a_polluter_stays_away_from_the_sensitive)
+/* A polluter is confined where it runs, so placement need not keep it apart from other runs. */
+TEST(polluters_do_not_change_a_score)
 {
     struct route_candidate c[] = { node("a", false, 0), node("b", false, 0) };
-    struct route_request req = { .cache_sensitive = true };
+    const struct route_request req = { .pollutes = true };
     struct route_verdict v[2];
     struct route_decision d;
 
     c[0].run_us = c[1].run_us = 10000;
-    c[0].polluters = 1;
+    c[0].polluters = 3;
     route_decide(&req, c, 2, v, &d);
-    assert_int_equal(d.chosen, 1);
-    req = (struct route_request){ .pollutes = true };
-    c[0].polluters = 0;
-    c[1].sensitive = 3;
-    route_decide(&req, c, 2, v, &d);
-    assert_int_equal(d.chosen, 0);
+    assert_int_equal(v[0].score_us, v[1].score_us);
 }
 
 TEST(policies_do_what_they_are_called)

@@ -360,8 +360,7 @@ TEST_WITH_FIXTURE(peers_are_in_the_order_of_their_names)
     }
 }
 
-/* Who pollutes is counted and told; a run that suffers from it goes where none is. */
-TEST_WITH_FIXTURE(polluters_and_the_sensitive_keep_apart)
+TEST_WITH_FIXTURE(polluters_are_counted_in_the_load)
 {
     struct runs_case *f = *state;
     const struct ulid id = { .b = { 9 } };
@@ -371,30 +370,6 @@ TEST_WITH_FIXTURE(polluters_and_the_sensitive_keep_apart)
     assert_int_equal(room_ask(f->room, id, 1, &dirty, f->now_ms), ROOM_TAKEN);
     room_load_of(f->room, f->now_ms, &load);
     assert_int_equal(load.polluters, 1);
-    assert_int_equal(load.sensitive, 0);
-    for (char n = '2'; n <= '4'; n++) {
-        const char name[] = { 'n', n, '\0' };
-        peer_full(f, name, 4, 1000000, "big", 77);
-        runs_case_step(f, (struct runs_event){ .type = RUNS_EV_PEER,
-                                               .peer = { .name = name,
-                                                         .has = RUNS_PEER_HAS_LOAD,
-                                                         .slots_free = 4,
-                                                         .memory_free_bytes = 4000,
-                                                         .wait_us = 1000000,
-                                                         .polluters = n == '3' ? 0 : 1,
-                                                         .sensitive = n == '4' ? 0 : 2 } });
-    }
-    struct ulid run = runs_case_submit(f, 100);
-    struct runs_event ev = { .type = RUNS_EV_PLACE,
-                             .job = { .id = run, .attempt = 1 },
-                             .request = { .memory_bytes = 100, .cache_sensitive = true },
-                             .image = { .hash = 77, .warm = true, .here = true } };
-    runs_case_step(f, ev);
-    assert_string_equal(f->fx.offer, "n3");
-    offered(f, run, "n3", RUNS_OFFER_REFUSED, 0);
-    ev.request = (struct route_request){ .memory_bytes = 100, .pollutes = true };
-    runs_case_step(f, ev);
-    assert_string_equal(f->fx.offer, "n4");
     assert_true(room_give_back(f->room, id, 1));
     room_load_of(f->room, f->now_ms, &load);
     assert_int_equal(load.polluters, 0);
