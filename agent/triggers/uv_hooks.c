@@ -173,11 +173,10 @@ static bool holds(const struct trigger_when *when, const struct sight *s)
 }
 
 /* What a sender may know of a condition that does not hold: which part, but no value; and what is
- * wrong with its own payload. */
-static void refusal(const struct trigger_when *when, const struct sight *s,
-                    const struct err *payload, char dst[ERR_TEXT_MAX])
+ * wrong with its own payload. blame: from trigger_when_decide(). */
+static void refusal(struct str blame, const struct err *payload, char dst[ERR_TEXT_MAX])
 {
-    struct str part = str_slice(trigger_when_blame(when, s->values), 0, PART_SHOWN_MAX);
+    struct str part = str_slice(blame, 0, PART_SHOWN_MAX);
     bool of_payload =
         !str_starts(part, "headers") && !str_starts(part, "query") && !str_starts(part, "event");
 
@@ -412,9 +411,10 @@ static enum answer_code hook_judge(const struct trigger_hook *h, const struct js
         return why != NULL ? ANSWER_IGNORED : ANSWER_OK;
     }
     s = sight_of_hook(payload, in);
-    bool wanted = holds(h->when, &s);
+    struct str blame;
+    bool wanted = trigger_when_decide(h->when, s.values, &blame);
     if (!wanted) {
-        refusal(h->when, &s, problem, detail);
+        refusal(blame, problem, detail);
         refusal_seen(h->when, &s, problem, seen);
     }
     sight_release(&s);
@@ -715,10 +715,11 @@ static bool event_wanted(struct events *x, const char *job, const struct trigger
         return true;
     }
     struct sight s = sight_of_event(x->now, &e);
-    bool wanted = holds(t->when, &s);
+    struct str blame;
+    bool wanted = trigger_when_decide(t->when, s.values, &blame);
     if (!wanted && x->ignored_len < EVENT_IGNORED_MAX) {
         x->ignored_len++;
-        refusal(t->when, &s, &e, detail);
+        refusal(blame, &e, detail);
         json_w_obj(&x->ignored_w);
         json_kv_cstr(&x->ignored_w, "job", job);
         json_kv_cstr(&x->ignored_w, "name", t->name);

@@ -65,9 +65,11 @@ bool trigger_when_part(const struct trigger_when *w, const struct json *const *v
  * or nothing, and *ret is the first part. */
 bool trigger_when_judges(const struct trigger_when *w, const struct json *const *values,
                          struct trigger_when_part *ret);
-/* Of a condition that does not hold: what the first part that is to blame looks at, as in
- * "payload.ref". No value, and nothing that it is compared with: senders may read this. Empty: it
- * looks at nothing. */
-struct str trigger_when_blame(const struct trigger_when *w, const struct json *const *values);
+/* Evaluates the condition like trigger_when_holds(), and finds in the same pass the first
+ * comparison that is responsible for the result. *ret_blame is what that comparison looks at, as in
+ * "payload.ref", or empty when it looks at nothing. It has no value, and nothing that the value is
+ * compared with: senders may read it. */
+bool trigger_when_decide(const struct trigger_when *w, const struct json *const *values,
+                         struct str *ret_blame);
 
 #endif

@@ -199,21 +199,35 @@ static bool compare(const struct trigger_when_eval *ev, enum op op, const struct
     return false;
 }
 
+/* `or` and `and`. The left side is responsible for the result unless the right side changes it. */
+static bool join(struct trigger_when_eval *ev, const struct trigger_when_node *n)
+{
+    const bool left = trigger_when_node(ev, n->a);
+    const uint16_t left_decider = ev->decider;
+
+    if (left == (n->op == OP_OR)) {
+        return left;
+    }
+    const bool right = trigger_when_node(ev, n->b);
+    if (right == left) {
+        ev->decider = left_decider;
+    }
+    return right;
+}
+
 bool trigger_when_node(struct trigger_when_eval *ev, uint16_t i)
 {
     const struct trigger_when_node *n = &ev->w->nodes[i];
     struct json made_a;
     struct json made_b;
 
-    if (n->op == OP_OR) {
-        return trigger_when_node(ev, n->a) || trigger_when_node(ev, n->b);
-    }
-    if (n->op == OP_AND) {
-        return trigger_when_node(ev, n->a) && trigger_when_node(ev, n->b);
+    if (n->op == OP_OR || n->op == OP_AND) {
+        return join(ev, n);
     }
     if (n->op == OP_NOT) {
         return !trigger_when_node(ev, n->a);
     }
+    ev->decider = i;
     const struct json *a = trigger_when_operand(ev, n->a, &made_a);
     if (a == NULL) {
         return false;

@@ -120,23 +120,15 @@ bool trigger_when_judges(const struct trigger_when *w, const struct json *const 
     return false;
 }
 
-struct str trigger_when_blame(const struct trigger_when *w, const struct json *const *values)
+bool trigger_when_decide(const struct trigger_when *w, const struct json *const *values,
+                         struct str *ret_blame)
 {
     struct trigger_when_eval ev = { .w = w, .values = values };
-    bool wanted = true;
-    uint16_t i = w->root;
+    const bool holds = trigger_when_node(&ev, w->root);
+    const struct trigger_when_node *n = &w->nodes[ev.decider];
 
-    while (!is_comparison((enum op)w->nodes[i].op)) {
-        const struct trigger_when_node *n = &w->nodes[i];
-        if (n->op == OP_NOT) {
-            wanted = !wanted;
-            i = n->a;
-        } else {
-            i = trigger_when_node(&ev, n->a) != wanted ? n->a : n->b;
-        }
-    }
-    const struct trigger_when_node *n = &w->nodes[i];
-    return is_looked_up((enum op)w->nodes[n->a].op)                   ? w->nodes[n->a].text
-           : n->b != NONE && is_looked_up((enum op)w->nodes[n->b].op) ? w->nodes[n->b].text
-                                                                      : (struct str){ 0 };
+    *ret_blame = is_looked_up((enum op)w->nodes[n->a].op)                   ? w->nodes[n->a].text
+                 : n->b != NONE && is_looked_up((enum op)w->nodes[n->b].op) ? w->nodes[n->b].text
+                                                                            : (struct str){ 0 };
+    return holds;
 }

@@ -58,7 +58,8 @@ struct trigger_when {
 struct trigger_when_eval {
     const struct trigger_when *w;
     const struct json *const *values;
-    bool missing; /* an operand was not there */
+    bool missing;     /* an operand was not there */
+    uint16_t decider; /* the first comparison that is responsible for the last result */
 };
 
 /* The operand's value; *made is where a computed one is put. NULL: it is not there. */

@@ -26,7 +26,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     bool first = trigger_when_holds(w, there, &missing);
     INSIST(trigger_when_holds(w, there, NULL) == first);
     (void)trigger_when_holds(w, nothing, &missing);
-    INSIST(trigger_when_blame(w, there).n <= size && trigger_when_blame(w, nothing).n <= size);
+    struct str blame;
+    INSIST(trigger_when_decide(w, there, &blame) == first && blame.n <= size);
+    (void)trigger_when_decide(w, nothing, &blame);
+    INSIST(blame.n <= size);
     size_t next = 0;
     size_t parts = 0;
     struct trigger_when_part part;

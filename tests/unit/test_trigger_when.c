@@ -1,4 +1,5 @@
 #include <errno.h>
+#include <string.h>
 
 #include "agent/triggers/sensor.h"
 #include "agent/triggers/triggers.h"
@@ -167,6 +168,7 @@ static void parts(const char *text, struct buf *out)
     AUTO_JSON struct json_doc *doc = NULL;
     struct trigger_when *w = NULL;
     struct trigger_when_part part;
+    struct str blame;
     struct err e = { 0 };
     size_t next = 0;
 
@@ -177,7 +179,8 @@ static void parts(const char *text, struct buf *out)
     while (trigger_when_part(w, values, &next, &part)) {
         (void)buf_addf(out, "%d %.*s: %s\n", part.holds, STR_ARG(part.text), part.found);
     }
-    (void)buf_addstr(out, trigger_when_blame(w, values));
+    assert_false(trigger_when_decide(w, values, &blame));
+    (void)buf_addstr(out, blame);
     trigger_when_free(w);
 }
 
@@ -208,6 +211,50 @@ TEST(each_part_tells_what_it_met)
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
         parts(rows[i][0], &out);
         assert_string_equal(buf_cstr(&out), rows[i][1]);
+    }
+}
+
+/* Replaces the C library's function, to count the searches that `contains` makes. */
+static size_t searches;
+void *memmem(const void *haystack, size_t haystack_len, const void *needle, size_t needle_len)
+{
+    searches++;
+    for (size_t at = 0; at + needle_len <= haystack_len; at++) {
+        if (memcmp((const char *)haystack + at, needle, needle_len) == 0) {
+            return (void *)((uintptr_t)haystack + at);
+        }
+    }
+    return NULL;
+}
+
+TEST(finding_the_blamed_part_makes_each_comparison_once)
+{
+    enum { PARTS = 24 };
+    static const char *const joined[] = { " or payload.ref contains 'xy'",
+                                          " and not (/ref contains 'x')" };
+    static const char *const first[] = { "payload.price contains 'xy'", "/ref contains 'main'" };
+    static const char *const last[] = { " or /ref contains 'xy'", " and /count contains 'x'" };
+    static const char *const blamed[] = { "payload.price", "/count" };
+    AUTO_JSON struct json_doc *doc = NULL;
+
+    assert_int_equal(json_parse(document, strlen(document), &limits, &doc, NULL), 0);
+    const struct json *values[] = { json_root(doc), NULL, NULL, NULL };
+    for (size_t i = 0; i < ARRAY_LEN(joined); i++) {
+        AUTO_BUF struct buf text = BUF_INIT(TRIGGER_WHEN_TEXT_MAX + 1);
+        struct trigger_when *w = NULL;
+        struct str blame;
+
+        (void)buf_adds(&text, first[i]);
+        for (size_t part = 2; part < PARTS; part++) {
+            (void)buf_adds(&text, joined[i]);
+        }
+        (void)buf_adds(&text, last[i]);
+        assert_int_equal(trigger_when_new(buf_str(&text), names, &w, NULL), 0);
+        searches = 0;
+        assert_false(trigger_when_decide(w, values, &blame));
+        assert_int_equal(searches, PARTS);
+        assert_true(str_eqs(blame, blamed[i]));
+        trigger_when_free(w);
     }
 }
 
