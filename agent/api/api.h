@@ -55,8 +55,9 @@ void api_reload(struct api *a);
 /* ---- for those who translate another API into this one (uv_api_iron.c) ---- */
 
 /* Whose token is this text? Where none is asked for: an administrator's without a name. -EACCES: e
- * says what is wrong with it. */
-int api_token_find(struct api *a, struct str text, struct token *ret, struct err *e);
+ * says what is wrong with it. The request ends when the token is revoked or expires. */
+int api_token_find(struct api *a, struct http_req *req, struct str text, struct token *ret,
+                   struct err *e);
 /* A connection to this API, as http_server_connect() gives it. Requests on it may name rights in
  * place of a token: "Authorization: Inner SCOPES NAME [PREFIX]". Members believe each other that.
  */

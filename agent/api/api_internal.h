@@ -41,6 +41,8 @@ struct api {
     struct loop_timer timer;
     struct token_table *file_tokens; /* of auth.tokens_file; NULL: none are asked for */
     struct token_table *tokens;      /* those and the cluster's; NULL with the other */
+    struct loop_timer expiry_timer;
+    int64_t expiry_us; /* when the next of those tokens expires, UNIX time; 0: none does */
     uint64_t auth_refused_total;
     struct token inner; /* api_inner_token() */
     struct log_limit refused_limit;
@@ -71,9 +73,7 @@ struct api_call {
     char param[API_PARAM_CAP];           /* the path's parameter, decoded */
     struct str second;                   /* its second one, as it was sent */
     char request_id[API_REQUEST_ID_CAP];
-    bool has_token;
-    bool applies; /* the token may apply jobs, or none is asked for */
-    uint8_t token_hash[TOKEN_HASH_BYTES];
+    bool applies;                  /* the token may apply jobs, or none is asked for */
     char prefix[TOKEN_PREFIX_CAP]; /* of the token; "": everything */
     bool tenant;                   /* the prefix is a tenant's */
 };

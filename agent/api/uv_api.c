@@ -510,7 +510,9 @@ static void server_gone(void *arg)
 {
     struct api *a = arg;
     INSIST(list_empty(&a->calls));
+    a->server = NULL;
     loop_timer_close(&a->timer);
+    loop_timer_close(&a->expiry_timer);
     loop_owner_close(&a->owner);
     loop_drop(&a->owner);
 }

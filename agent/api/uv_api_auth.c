@@ -134,6 +134,7 @@ static bool token_header(struct api_call *c, struct str *ret, bool *ret_is_sessi
 static const struct token *token_of(struct api_call *c)
 {
     char text[TOKEN_TEXT_CAP] = "";
+    uint8_t hash[TOKEN_HASH_BYTES];
     struct str value;
     bool is_session = false;
     if (!token_header(c, &value, &is_session)) {
@@ -143,7 +144,7 @@ static const struct token *token_of(struct api_call *c)
                         : token_from_header(value, api_is_registry(c), text);
     rc = rc == 0 ? token_text_check(str_of(text)) : rc;
     if (rc == 0) {
-        rc = token_hash(str_of(text), c->token_hash);
+        rc = token_hash(str_of(text), hash);
     }
     mem_wipe(text, sizeof(text));
     if (rc == -ENOMEM) {
@@ -156,12 +157,14 @@ static const struct token *token_of(struct api_call *c)
                                    : "what was sent is not a token of an agent");
         return NULL;
     }
-    const struct token *t = token_table_find(c->api->tokens, c->token_hash);
+    const struct token *t = token_table_find(c->api->tokens, hash);
     if (t == NULL) {
         refuse_token(c, true, "the token is not known here (revoked, or of another node)");
     } else if (token_expired(t, sys_wall_us())) {
         refuse_token(c, true, "the token has expired");
         t = NULL;
+    } else {
+        http_req_set_credential(c->req, hash);
     }
     return t;
 }
@@ -253,7 +256,6 @@ bool api_auth_may(struct api_call *c)
     if (t == NULL) {
         return false;
     }
-    c->has_token = !api_is_inner(c);
     c->applies = token_has(t, TOKEN_APPLY);
     c->tenant = t->tenant;
     http_req_set_user(c->req, t->name);

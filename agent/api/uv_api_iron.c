@@ -31,7 +31,8 @@ void api_iron_fail(struct api_call *c, int status, const char *detail)
     buf_release(&body);
 }
 
-int api_token_find(struct api *a, struct str text, struct token *ret, struct err *e)
+int api_token_find(struct api *a, struct http_req *req, struct str text, struct token *ret,
+                   struct err *e)
 {
     uint8_t hash[TOKEN_HASH_BYTES];
 
@@ -44,6 +45,7 @@ int api_token_find(struct api *a, struct str text, struct token *ret, struct err
         rc == 0 && token_hash(text, hash) == 0 ? token_table_find(a->tokens, hash) : NULL;
     if (t != NULL && !token_expired(t, sys_wall_us())) {
         *ret = *t;
+        http_req_set_credential(req, hash);
         return 0;
     }
     a->auth_refused_total++;

@@ -67,17 +67,83 @@ static int tokens_gather(struct api *a, struct token_table **ret)
     return 0;
 }
 
-/* Streams end with their token. */
-static void cut_orphans(struct api *a)
+/* -- open requests end with their token -- */
+
+_Static_assert((int)HTTP_CREDENTIAL_BYTES == (int)TOKEN_HASH_BYTES,
+               "a credential is a token's hash");
+
+static void request_check(void *arg, struct http_req *req)
 {
-    LIST_EACH_SAFE (it, &a->calls) {
-        struct api_call *c = LIST_ITEM(it, struct api_call, link);
-        if (c->has_token && a->tokens != NULL && http_res_started(c->req) &&
-            token_table_find(a->tokens, c->token_hash) == NULL) {
-            http_res_abort(c->req);
+    struct api *a = arg;
+    const struct token *t = token_table_find(a->tokens, http_req_credential(req));
+    const struct http1_head *head = http_req_head(req);
+    const struct str path = str_slice(head->path, 0, 300);
+    unsigned dropped = 0;
+    if (t != NULL && !token_expired(t, sys_wall_us())) {
+        return;
+    }
+    const char *why = t == NULL ? "the token was revoked" : "the token has expired";
+    a->auth_refused_total++;
+    if (log_limit_ok(&a->refused_limit, loop_now_ms(a->loop), &dropped)) {
+        log_warn("audit: ended a request of '%s' from %s: %.*s %.*s: %s (%u more were not logged)",
+                 http_req_user(req), http_req_peer(req), STR_ARG(head->method), STR_ARG(path), why,
+                 dropped);
+    }
+    http_req_revoke(req, why);
+}
+
+/* Tokens expire by the wall clock, which may be set meanwhile: the timer never sleeps for long. */
+static void expiry_wait(struct api *a)
+{
+    enum { SLEEP_MAX_MS = 10000 };
+    const int64_t left_ms = (a->expiry_us - sys_wall_us()) / 1000 + 1;
+    if (a->expiry_us == 0) {
+        loop_timer_stop(&a->expiry_timer);
+        return;
+    }
+    loop_timer_start(&a->expiry_timer,
+                     left_ms < 1              ? 1
+                     : left_ms < SLEEP_MAX_MS ? (uint64_t)left_ms
+                                              : SLEEP_MAX_MS,
+                     0);
+}
+
+static void expiry_find(struct api *a)
+{
+    const int64_t now_us = sys_wall_us();
+    a->expiry_us = 0;
+    for (size_t i = 0; a->tokens != NULL && i < token_table_len(a->tokens); i++) {
+        const int64_t at_us = token_table_at(a->tokens, i)->expires_us;
+        if (at_us > now_us && (a->expiry_us == 0 || at_us < a->expiry_us)) {
+            a->expiry_us = at_us;
         }
     }
+    expiry_wait(a);
 }
+
+/* Finds the next expiry first, so that no token can expire unnoticed between the two steps. */
+static void requests_check(struct api *a)
+{
+    if (a->server == NULL) {
+        return; /* it has closed */
+    }
+    expiry_find(a);
+    if (a->tokens != NULL) {
+        http_server_each_credential(a->server, request_check, a);
+    }
+}
+
+static void expiry_fired(struct loop_timer *t)
+{
+    struct api *a = CONTAINER_OF(t, struct api, expiry_timer);
+    if (sys_wall_us() >= a->expiry_us) {
+        requests_check(a);
+    } else {
+        expiry_wait(a);
+    }
+}
+
+/* -- the table follows the file and the cluster -- */
 
 static void tokens_renew(struct api *a)
 {
@@ -88,7 +154,7 @@ static void tokens_renew(struct api *a)
     }
     a->tokens = token_table_free(a->tokens);
     a->tokens = next;
-    cut_orphans(a);
+    requests_check(a);
 }
 
 static void rows_changed(void *arg)
@@ -109,9 +175,11 @@ void api_set_tokens(struct api *a, struct token_table *tokens)
 int api_tokens_start(struct api *a, struct token_table *tokens, struct err *e)
 {
     a->file_tokens = tokens;
+    loop_timer_init(&a->expiry_timer, &a->owner, expiry_fired);
     if (tokens != NULL && tokens_gather(a, &a->tokens) != 0) {
         return err_set(e, -ENOMEM, "gather the tokens");
     }
+    expiry_find(a);
     cluster_token_watch(a->node, rows_changed, a);
     return 0;
 }
@@ -320,6 +388,9 @@ void api_token_revoke(struct api_call *c)
     if (!takes_part(c)) {
         return;
     }
+    if (str_eqs(name, http_req_user(c->req))) {
+        http_req_set_credential(c->req, NULL); /* a token that revokes itself gets its answer */
+    }
     if (token_table_named(c->api->file_tokens, name) != NULL) {
         api_fail(c, 409, "file_token",
                  "'%.64s' stands in auth.tokens_file of this node: take its line away there",
@@ -334,7 +405,8 @@ void api_token_revoke(struct api_call *c)
 void api_me(struct api_call *c)
 {
     static const struct token anyone = { .scopes = TOKEN_ADMIN };
-    const struct token *t = c->has_token ? token_table_find(c->api->tokens, c->token_hash) : NULL;
+    const uint8_t *hash = http_req_credential(c->req);
+    const struct token *t = hash != NULL ? token_table_find(c->api->tokens, hash) : NULL;
     struct buf b = BUF_INIT(API_JSON_MAX);
     struct json_w w;
     json_w_init(&w, &b, false);

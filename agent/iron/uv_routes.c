@@ -177,8 +177,9 @@ static bool find_token(struct iron_call *c, const struct iron_caller *caller)
     struct err e = { 0 };
 
     token_text(c->head, text, sizeof text);
-    const int rc = caller != NULL ? task_token(c, str_of(text), caller, &e)
-                                  : api_token_find(c->iron->api, str_of(text), &c->token, &e);
+    const int rc = caller != NULL
+                       ? task_token(c, str_of(text), caller, &e)
+                       : api_token_find(c->iron->api, c->req, str_of(text), &c->token, &e);
     if (rc == 0 && caller == NULL && c->token.name[0] != '\0') {
         (void)str_copy(c->token_text, sizeof c->token_text, str_of(text));
         memcpy(c->project.prefix, c->token.prefix, sizeof c->project.prefix);

@@ -111,6 +111,10 @@ void http_server_close(struct http_server *s, unsigned grace_ms, void (*on_close
  * speaks plain HTTP also where the server speaks TLS, and connections_max does not refuse it. */
 int http_server_connect(struct http_server *s);
 const struct http_server_stats *http_server_stats(const struct http_server *s);
+/* Calls fn for each request that has a credential and whose answer is not complete. fn may call
+ * http_req_revoke(), and nothing else that changes a request. */
+void http_server_each_credential(struct http_server *s, void (*fn)(void *arg, struct http_req *req),
+                                 void *arg);
 
 /* -- the request -- */
 const struct http1_head *http_req_head(const struct http_req *req);
@@ -133,6 +137,15 @@ const char *http_req_id(const struct http_req *req);
 enum { HTTP_USER_CAP = 65 };
 void http_req_set_user(struct http_req *req, const char *user);
 const char *http_req_user(const struct http_req *req);
+/* Identifies what the client was admitted with, such as the hash of a token. It stays with the
+ * request when another handler takes over. NULL: there is none (any more). */
+enum { HTTP_CREDENTIAL_BYTES = 32 };
+void http_req_set_credential(struct http_req *req, const uint8_t *credential);
+const uint8_t *http_req_credential(const struct http_req *req);
+/* The request's credential no longer counts. Its handler gets no more of the body, and
+ * on_done(aborted) comes soon. The client gets a 401 with `detail`, which must be static text; an
+ * answer that has begun is broken off instead. */
+void http_req_revoke(struct http_req *req, const char *detail);
 void http_req_set_arg(struct http_req *req, void *arg, void (*on_done)(void *arg, bool aborted));
 
 /* Reads the body piece by piece. `max` bytes: a longer body (declared or not) ends with -EFBIG (413

@@ -96,6 +96,9 @@ struct http_req {
     char id[17];
     char peer[64];
     char user[HTTP_USER_CAP];
+    bool has_credential;
+    uint8_t credential[HTTP_CREDENTIAL_BYTES];
+    const char *revoked; /* the detail of http_req_revoke(); NULL: it was not called */
     /* body */
     enum http_body_mode body;
     struct http_body_sink sink;

@@ -317,6 +317,10 @@ static bool conn_step(struct http_conn *c, const char *p, size_t n, size_t *ret_
     if (req == NULL) {
         return conn_head(c, p, n, ret_used);
     }
+    if (req->revoked != NULL) {
+        http_res_problem(c, 401, req->revoked);
+        return false;
+    }
     if (http_res_done(req)) {
         return conn_after(c, p, n, ret_used);
     }

@@ -74,6 +74,26 @@ const char *http_req_user(const struct http_req *req)
     return req->user;
 }
 
+void http_req_set_credential(struct http_req *req, const uint8_t *credential)
+{
+    req->has_credential = credential != NULL;
+    if (credential != NULL) {
+        memcpy(req->credential, credential, sizeof(req->credential));
+    }
+}
+
+const uint8_t *http_req_credential(const struct http_req *req)
+{
+    return req->has_credential ? req->credential : NULL;
+}
+
+void http_req_revoke(struct http_req *req, const char *detail)
+{
+    req->has_credential = false;
+    req->revoked = detail;
+    http_conn_kick(req->conn);
+}
+
 void http_req_set_arg(struct http_req *req, void *arg, void (*on_done)(void *arg, bool aborted))
 {
     req->arg = arg;

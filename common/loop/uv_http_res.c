@@ -173,7 +173,7 @@ void http_res_problem(struct http_conn *c, int status, const char *detail)
     } codes[] = {
         { 408, "request_timeout" },  { 413, "body_too_large" },  { 414, "uri_too_long" },
         { 431, "header_too_large" }, { 501, "not_implemented" }, { 503, "overloaded" },
-        { 505, "http_version" },
+        { 505, "http_version" },     { 401, "unauthorized" },
     };
     struct http_server *s = c->server;
     struct buf body = BUF_INIT(4096);
@@ -200,7 +200,9 @@ void http_res_problem(struct http_conn *c, int status, const char *detail)
     json_w_end(&w);
     head_start(s, status, "application/problem+json");
     (void)buf_addf(&s->out, "Content-Length: %zu\r\nConnection: close\r\n%s\r\n", body.len,
-                   status == 503 ? "Retry-After: 1\r\n" : "");
+                   status == 503   ? "Retry-After: 1\r\n"
+                   : status == 401 ? "WWW-Authenticate: Bearer error=\"invalid_token\"\r\n"
+                                   : "");
     if (buf_error(&body) == 0 && buf_error(&s->out) == 0) {
         uv_buf_t iov[2] = { loop_buf(s->out.data, s->out.len), loop_buf(body.data, body.len) };
         http_conn_write(c, iov, 2);

@@ -445,6 +445,20 @@ static void grace_over(uv_timer_t *t)
     }
 }
 
+void http_server_each_credential(struct http_server *s, void (*fn)(void *arg, struct http_req *req),
+                                 void *arg)
+{
+    for (int w = 0; w < HTTP_WAITS; w++) {
+        LIST_EACH (it, &s->waits[w]) {
+            const struct http_conn *c = LIST_ITEM(it, struct http_conn, wait_link);
+            struct http_req *req = c->closing ? NULL : c->req;
+            if (req != NULL && req->has_credential && (!req->ended || req->file != NULL)) {
+                fn(arg, req);
+            }
+        }
+    }
+}
+
 void http_server_close(struct http_server *s, unsigned grace_ms, void (*on_closed)(void *arg),
                        void *arg)
 {
