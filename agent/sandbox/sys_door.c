@@ -7,13 +7,11 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <netinet/in.h>
-#include <sys/mount.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
 #include "agent/sandbox/sys_launcher.h"
-#include "agent/sandbox/sys_mount_attr.h"
 #include "common/log.h"
 
 static int tcp_socket(void)
@@ -41,16 +39,6 @@ static int door_listen(uint16_t port)
     return fd_take(&fd);
 }
 
-/* The network is the slot's, and no closed connection of this server may keep the port from the
- * next one. The sandbox's own /proc/sys is read-only by now. */
-static void forbid_time_wait(void)
-{
-    AUTO_FD int proc = sandbox_mount_detached("proc", 0);
-    if (proc >= 0) {
-        (void)sys_write_text(proc, "sys/net/ipv4/tcp_max_tw_buckets", "0");
-    }
-}
-
 static int door_pair(int *ret_own)
 {
     int pair[2];
@@ -61,7 +49,6 @@ static int door_pair(int *ret_own)
     (void)fd_set_nonblock(pair[0], 1);
     (void)fd_set_nonblock(pair[1], 1);
     *ret_own = pair[0];
-    forbid_time_wait();
     return pair[1];
 }
 

@@ -4,11 +4,9 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <linux/if_addr.h>
-#include <linux/inet_diag.h>
 #include <linux/netfilter/nf_tables.h>
 #include <linux/netfilter/nfnetlink.h>
 #include <linux/rtnetlink.h>
-#include <linux/sock_diag.h>
 #include <linux/veth.h>
 #include <net/if.h>
 #include <sched.h>
@@ -283,11 +281,9 @@ static void slot_nat_free(struct slot *s)
     struct slot_nat *sn = s->nat;
     fd_close(sn->netns);
     fd_close(sn->route);
-    fd_close(sn->diag);
     fd_close(sn->dns);
     fd_close(sn->dns_tcp);
-    fd_close(sn->in_use[0]);
-    fd_close(sn->in_use[1]);
+    sandbox_tcp_close(&sn->tcp);
     for (size_t i = 0; i < NET_FILES; i++) {
         fd_close(sn->files[i]);
     }
@@ -300,8 +296,8 @@ static struct slot_nat *slot_nat_new(void)
 {
     struct slot_nat *sn = mem_zalloc(sizeof(*sn));
     if (sn != NULL) {
-        sn->netns = sn->route = sn->diag = sn->dns = sn->dns_tcp = sn->in_use[0] = sn->in_use[1] =
-            -1;
+        sn->netns = sn->route = sn->dns = sn->dns_tcp = -1;
+        sn->tcp = SLOT_TCP_NONE;
         for (size_t i = 0; i < NET_FILES; i++) {
             sn->files[i] = -1;
         }
@@ -334,11 +330,9 @@ static int slot_sockets(struct nat *n, struct slot_nat *sn)
     int rc = setns(sn->netns, CLONE_NEWNET) < 0 ? -errno : 0;
     if (rc == 0) {
         sn->route = sys_netlink_open(NETLINK_ROUTE);
-        sn->diag = sys_netlink_open(NETLINK_SOCK_DIAG);
         sn->dns = dns_open(SOCK_DGRAM);
         sn->dns_tcp = dns_open(SOCK_STREAM);
-        sn->in_use[0] = open("/proc/self/net/sockstat", O_RDONLY | O_CLOEXEC);
-        sn->in_use[1] = open("/proc/self/net/sockstat6", O_RDONLY | O_CLOEXEC);
+        sandbox_tcp_open(&sn->tcp);
         rc = sn->route < 0 ? sn->route : 0;
         int back = setns(n->own, CLONE_NEWNET);
         INSIST(back == 0); /* in the wrong namespace nothing that follows would be right */
@@ -376,87 +370,6 @@ static int slot_make(struct nat *n, struct slot *s, struct err *e)
     slot_files(n, sn, a.link);
     sandbox_nat_forward(n->nft, &n->plan, true);
     return 0;
-}
-
-/* ---- what the last run left ---- */
-
-struct left {
-    unsigned count;
-    struct buf kill; /* one request after the other */
-    struct netlink m;
-};
-
-/* Listeners are ours: no job's outlives its process. */
-static void take_socket(void *arg, const struct nlmsghdr *h)
-{
-    struct left *left = arg;
-    struct inet_diag_msg d;
-    enum { LISTEN = 10 };
-    if (h->nlmsg_len < NLMSG_LENGTH(sizeof(d))) {
-        return;
-    }
-    memcpy(&d, (const char *)h + NLMSG_HDRLEN, sizeof(d));
-    if (d.idiag_state == LISTEN) {
-        return;
-    }
-    const struct inet_diag_req_v2 r = { .sdiag_family = d.idiag_family,
-                                        .sdiag_protocol = IPPROTO_TCP,
-                                        .idiag_states = UINT32_MAX,
-                                        .id = d.id };
-    left->count++;
-    netlink_begin(&left->m, SOCK_DESTROY, NLM_F_ACK, &r, sizeof(r));
-    netlink_end(&left->m);
-}
-
-/* TCP sockets that outlived their process are ended, before another run is there: they would go on
- * sending. 0: none is left. */
-static int kill_sockets(struct nat *n, struct slot_nat *sn)
-{
-    static const uint8_t families[] = { AF_INET, AF_INET6 };
-    struct left left = { .kill = BUF_INIT(NFT_BATCH_MAX) };
-    int rc = sn->diag < 0 ? -EBADF : 0;
-    netlink_init(&left.m, &left.kill, 0);
-    for (size_t i = 0; i < ARRAY_LEN(families) && rc == 0; i++) {
-        const struct inet_diag_req_v2 r = { .sdiag_family = families[i],
-                                            .sdiag_protocol = IPPROTO_TCP,
-                                            .idiag_states = UINT32_MAX };
-        struct netlink m;
-        sandbox_nat_message(n, &m);
-        netlink_begin(&m, SOCK_DIAG_BY_FAMILY, NLM_F_DUMP, &r, sizeof(r));
-        netlink_end(&m);
-        rc = sys_netlink_dump(sn->diag, &n->out, take_socket, &left);
-    }
-    if (rc == 0 && left.count > 0) {
-        rc = sys_netlink_call(sn->diag, &left.kill, NULL);
-        rc = rc == -ENOENT ? 0 : rc; /* it ended by itself meanwhile */
-    }
-    buf_release(&left.kill);
-    return rc;
-}
-
-/* "TCP: inuse 1 …" (our own that listens), "TCP6: inuse 0": a look that costs nothing, where asking
- * for the sockets walks the whole machine's. True also when nobody can tell. */
-static bool sockets_left(const struct slot_nat *sn)
-{
-    const char *none4 = sn->dns_tcp >= 0 ? "TCP: inuse 1 " : "TCP: inuse 0 ";
-    for (size_t i = 0; i < ARRAY_LEN(sn->in_use); i++) {
-        char text[512];
-        ssize_t n =
-            sn->in_use[i] < 0 ? -EBADF : sys_pread_full(sn->in_use[i], text, sizeof(text), 0);
-        if (n < 0 && i == 1) {
-            continue; /* no IPv6 here */
-        }
-        struct str rest = { text, n > 0 ? (size_t)n : 0 };
-        struct str line;
-        bool clean = false;
-        while (str_split(&rest, '\n', &line)) {
-            clean = clean || str_starts(line, none4) || str_eqs(line, "TCP6: inuse 0");
-        }
-        if (!clean) {
-            return true;
-        }
-    }
-    return false;
 }
 
 /* What the run may reach, for a table that has to be made again. */
@@ -527,7 +440,7 @@ int sandbox_nat_run(struct slot *s, const struct sandbox_spec *spec, struct err 
         return e->code;
     }
     struct slot_nat *sn = s->nat;
-    int rc = sockets_left(sn) ? kill_sockets(n, sn) : 0;
+    int rc = sandbox_tcp_end_leftovers(&sn->tcp, sn->dns_tcp >= 0);
     if (rc < 0) {
         sandbox_nat_slot_drop(s);
         return err_set(e, -EAGAIN, "end the sockets of the slot's last run");

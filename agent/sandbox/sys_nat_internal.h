@@ -28,12 +28,11 @@ struct nat {
 enum { NET_FILES = TELEMETRY_NET_TX_PACKETS - TELEMETRY_NET_RX_BYTES + 1 };
 
 struct slot_nat {
-    int netns;     /* -1: of an adopted run, unknown */
-    int route;     /* netlink in it */
-    int diag;      /* sock_diag in it */
-    int in_use[2]; /* its /proc/net/sockstat and sockstat6 */
-    bool rules;    /* the slot's chains are there */
-    bool live;     /* a run is in it */
+    int netns; /* -1: of an adopted run, unknown */
+    int route; /* netlink in it */
+    struct slot_tcp tcp;
+    bool rules; /* the slot's chains are there */
+    bool live;  /* a run is in it */
     uint16_t zone;
     uint32_t added; /* destinations, since the run began */
     int dns;        /* where its resolver asks */

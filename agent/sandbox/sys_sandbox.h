@@ -260,6 +260,19 @@ int sandbox_filter_load_gated(const struct sock_fprog *filter, struct err *e);
  * a new namespace. */
 void sandbox_ipc_renew(int *queues);
 
+/* sys_tcp.c: the TCP sockets of one of a slot's network namespaces. A descriptor that could not be
+ * opened is negative. */
+struct slot_tcp {
+    int diag;        /* sock_diag in the namespace */
+    int sockstat[2]; /* its /proc/net/sockstat and sockstat6 */
+};
+#define SLOT_TCP_NONE ((struct slot_tcp){ -1, { -1, -1 } })
+void sandbox_tcp_open(struct slot_tcp *t); /* for the caller's network namespace */
+void sandbox_tcp_close(struct slot_tcp *t);
+/* Ends all connections; no process of a run may live. has_listener: one IPv4 listener of our own is
+ * there, and stays. 0: none is left. */
+int sandbox_tcp_end_leftovers(const struct slot_tcp *t, bool has_listener);
+
 /* sys_userns.c: pooled namespaces, made in a short-lived child. */
 struct userns_ids {
     uint32_t inside;  /* 65,536 ids from here on … */

@@ -23,6 +23,7 @@
 #include "agent/sandbox/sys_gate.h"
 #include "agent/sandbox/sys_mount_attr.h"
 #include "common/insist.h"
+#include "common/log.h"
 #include "common/mem.h"
 
 struct spawner {
@@ -35,7 +36,10 @@ struct spawner {
     int disk;   /* of the run that lives, or has just ended; -1 */
     int mounts; /* of a sandbox that has ended, from SPAWN_HOLD on; -1 */
     struct cache_holds caches;
-    int queues;                       /* of its IPC namespace; -1: it has none to share */
+    int queues;          /* of its IPC namespace; -1: it has none to share */
+    struct slot_tcp tcp; /* of the slot's namespace for runs without a network */
+    bool tcp_empty; /* no sandbox has been in that namespace since its connections were ended */
+    bool had_door;  /* the agent may still be reading what the last sandbox sent it */
     char memory_view[PLAN_GROUP_CAP]; /* v1: the controllers of the hierarchy with memory, as runs
                                          see it */
     size_t spec_len;
@@ -178,6 +182,18 @@ static void clone_forget(struct spawner *s, struct sandbox_job *job)
         fd_close(s->caches.v[i].file);
     }
     fd_close(s->queues);
+    sandbox_tcp_close(&s->tcp);
+}
+
+static void spawner_free_ports(struct spawner *s)
+{
+    const int rc = s->tcp_empty ? 0 : sandbox_tcp_end_leftovers(&s->tcp, false);
+    if (rc < 0) {
+        log_warn(
+            "slot %u: cannot end the connections that its last run left (%s): their ports stay in use",
+            s->box->slot, err_name(rc));
+    }
+    s->tcp_empty = true;
 }
 
 /* What the last run held of the node's disk goes, and what it left in the IPC namespace. */
@@ -209,6 +225,7 @@ static void spawner_build(struct spawner *s, struct sandbox_job *job)
     AUTO_FD int pidfd = -1;
     int rc = spawner_decode(s, job, &e);
     spawner_let_go(s);
+    spawner_free_ports(s);
     if (rc == 0 && sandbox_spec_has_outfit(&job->spec)) {
         rc = sandbox_outfit_gather(job, &s->caches, &e);
     }
@@ -221,6 +238,8 @@ static void spawner_build(struct spawner *s, struct sandbox_job *job)
             clone_forget(s, job);
             sandbox_init_main(job);
         }
+        s->tcp_empty = false;
+        s->had_door = job->spec.door != SANDBOX_NO_DOOR;
         r.pid = pid;
         rc = pid < 0 ? err_set(&e, (int)pid, "clone the sandbox's first process") : 0;
     }
@@ -253,6 +272,9 @@ static void spawner_clean(struct spawner *s)
     uint64_t used = UINT64_MAX;
     s->mounts = fd_close(s->mounts);
     spawner_let_go(s);
+    if (!s->had_door) {
+        spawner_free_ports(s);
+    }
     ssize_t n = s->box->memory_dir < 0 ? -1
                                        : sys_read_text(s->box->memory_dir, "memory.usage_in_bytes",
                                                        text, sizeof(text));
@@ -470,6 +492,7 @@ static void spawner_main(const struct slot_box *box)
         (void)str_copy(s->memory_view, sizeof(s->memory_view),
                        str_of(sandbox_plan_memory_group(&job->plan)));
     }
+    sandbox_tcp_open(&s->tcp); /* the filter refuses sock_diag */
     /* Root may load it without no_new_privs, which the job's process would inherit. */
     rc = rc == 0 ? sandbox_filter_load_gated(box->filter, &e) : rc;
     spawner_report(s, REPORT_READY, rc < 0 ? &e : NULL);

@@ -35,6 +35,8 @@ static void net_sysctls(void)
 {
     (void)sys_write_text(AT_FDCWD, "/proc/sys/net/ipv4/ping_group_range", "0 65535");
     (void)sys_write_text(AT_FDCWD, "/proc/sys/net/ipv4/ip_unprivileged_port_start", "0");
+    /* A connection in TIME_WAIT would keep its port from the slot's next runs for a minute. */
+    (void)sys_write_text(AT_FDCWD, "/proc/sys/net/ipv4/tcp_max_tw_buckets", "0");
 }
 
 /* The kernel counts what is inside (queued signals, message queues, inotify, locked memory) against
