@@ -99,7 +99,16 @@ void sandbox_volume_survey(const char *lines, const struct volume_host *host, st
  * is entered. Directories that are missing are made, with the owner of the one that they are in.
  * The descriptor or -Exxx. */
 int sandbox_walk_dir(int root, const char *path, bool make);
-/* The same for the directory above the last part, which *ret_name points to. */
+/* A job's rights in a volume: those of root in this user namespace, which count only for the files
+ * that it maps; or, with userns -1, those of uid and gid without any capability. */
+struct walk_rights {
+    int userns;
+    uint32_t uid, gid;
+};
+/* The same with these rights in place of the caller's, which are root's. -EACCES: they do not
+ * suffice. */
+int sandbox_walk_dir_as(const struct walk_rights *rights, int root, const char *path, bool make);
+/* sandbox_walk_dir() for the directory above the last part, which *ret_name points to. */
 int sandbox_walk_above(int root, const char *path, const char **ret_name);
 /* Gives the directory to this owner when nothing is in it. True: it did. */
 bool sandbox_walk_give_empty(int dir, uint32_t uid, uint32_t gid);

@@ -207,8 +207,34 @@ static int gather_devices(struct sandbox_job *job, struct err *e)
 
 /* ---- what only the host's mount namespace has ---- */
 
+/* Whether the directory, or the one above it, belongs to a user of jobs. */
+static bool is_of_jobs(int dir, uint32_t first_id)
+{
+    struct stat st;
+    return (fstat(dir, &st) == 0 && st.st_uid - first_id < IDS_PER_SLOT) ||
+           (fstatat(dir, "..", &st, 0) == 0 && st.st_uid - first_id < IDS_PER_SLOT);
+}
+
+/* Opens a mount's `path`. The document's author chose it, so the walk has only the rights that the
+ * job has in the volume: its owner's, or else those of the job's root, since a document may name
+ * any user. */
+static int open_below(const struct sandbox_job *job, struct outfit_part *p, int top)
+{
+    const bool all = p->ids == MOUNT_IDS_ALL;
+    const struct walk_rights rights = { .userns = p->ids == MOUNT_IDS_ONE ? -1
+                                                  : all ? job->fd[SPAWN_FD_STORAGE_USERNS]
+                                                        : job->box->userns,
+                                        .uid = p->uid,
+                                        .gid = p->gid };
+    const int below = sandbox_walk_dir_as(&rights, top, p->below, !p->read_only);
+
+    p->gives_top = p->gives_top && below >= 0 &&
+                   is_of_jobs(below, all ? job->box->storage_id : job->box->root_id);
+    return below;
+}
+
 /* The inventory has a volume's real path: a link in it now was put there since. */
-static int host_open(struct outfit_part *p, struct err *e)
+static int host_open(const struct sandbox_job *job, struct outfit_part *p, struct err *e)
 {
     const bool data = p->kind == PART_DATA;
     struct stat st;
@@ -222,8 +248,7 @@ static int host_open(struct outfit_part *p, struct err *e)
     if (p->kind == PART_NODE) {
         return 0;
     }
-    AUTO_FD int below =
-        p->below[0] != '\0' ? sandbox_walk_dir(top, p->below, !p->read_only) : fd_take(&top);
+    AUTO_FD int below = p->below[0] != '\0' ? open_below(job, p, top) : fd_take(&top);
     if (below < 0) {
         return err_set(e, below, "open '%.120s' in the volume '%s'", p->below, p->name);
     }
@@ -249,7 +274,7 @@ static int host_main(void *arg)
     }
     for (size_t i = 0; rc == 0 && i < o->len; i++) {
         if (o->parts[i].source != NULL && o->parts[i].kind != PART_LINK) {
-            rc = host_open(&o->parts[i], v->e);
+            rc = host_open(v->job, &o->parts[i], v->e);
         }
     }
     v->rc = rc;

@@ -64,6 +64,7 @@ enum spawn_fd {
     SPAWN_FD_DISKS,
     SPAWN_FD_HOST_MOUNTS,
     SPAWN_FD_HOST_ROOT,
+    SPAWN_FD_STORAGE_USERNS, /* maps the ids that volumes without an owner have on disk */
     SPAWN_FDS_MAX
 };
 struct spawn_request {

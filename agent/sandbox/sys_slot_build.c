@@ -72,6 +72,7 @@ static void build_outfit(struct slot *s, const struct sandbox_limits *limits,
     fds[SPAWN_FD_DISKS] = l->disks;
     fds[SPAWN_FD_HOST_MOUNTS] = l->host_mnt;
     fds[SPAWN_FD_HOST_ROOT] = l->host_root;
+    fds[SPAWN_FD_STORAGE_USERNS] = l->storage_userns;
 }
 
 static uint32_t proc_needless(struct launcher *l)

@@ -1,12 +1,18 @@
-/* Paths in trees that a job or an image has made, walked by a process that still is root. */
+/* Paths in trees that a job or an image has made, walked for it by a process that still is root. */
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <sched.h>
+#include <signal.h>
 #include <string.h>
+#include <sys/prctl.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
 #include "agent/sandbox/sys_data.h"
+#include "agent/sandbox/sys_gate.h"
 
 static int open_dir(int root, const char *path)
 {
@@ -51,6 +57,61 @@ int sandbox_walk_dir(int root, const char *path, bool make)
         begin = end + 1;
     }
     return fd_take(&dir);
+}
+
+/* Uses raw system calls: the C library's wrappers would act on the threads of the process whose
+ * memory the caller shares. */
+static int take_rights(const struct walk_rights *rights)
+{
+    const bool as_root = rights->userns >= 0;
+    const long uid = as_root ? 0 : rights->uid;
+    const long gid = as_root ? 0 : rights->gid;
+
+    if (syscall(SYS_setgroups, 0, NULL) < 0 ||
+        (as_root && sandbox_gate_setns(rights->userns, CLONE_NEWUSER) < 0)) {
+        return -errno;
+    }
+    /* These two report no error, but return the id that held before. */
+    (void)syscall(SYS_setfsgid, gid);
+    (void)syscall(SYS_setfsuid, uid);
+    if (syscall(SYS_setfsgid, gid) != gid || syscall(SYS_setfsuid, uid) != uid) {
+        return -EPERM;
+    }
+    return sandbox_caps_keep_only(as_root ? sandbox_caps_of_job(false) : 0, NULL);
+}
+
+struct walk {
+    const struct walk_rights *rights;
+    int root;
+    const char *path;
+    bool make;
+    int result; /* the descriptor or -Exxx */
+};
+
+static int walk_main(void *arg)
+{
+    struct walk *w = arg;
+    const int rc = take_rights(w->rights);
+
+    w->result = rc < 0 ? rc : sandbox_walk_dir(w->root, w->path, w->make);
+    return 0;
+}
+
+/* Nobody can leave a user namespace, so a child walks, with our memory and descriptors. */
+int sandbox_walk_dir_as(const struct walk_rights *rights, int root, const char *path, bool make)
+{
+    static char stack[64 * 1024] __attribute__((aligned(64)));
+    struct walk w = { .rights = rights, .root = root, .path = path, .make = make, .result = -EIO };
+    const pid_t pid =
+        clone(walk_main, stack + sizeof(stack), CLONE_VM | CLONE_VFORK | CLONE_FILES | SIGCHLD, &w);
+
+    if (pid < 0) {
+        return -errno;
+    }
+    (void)waitpid(pid, NULL, 0);
+    /* The child's change of ids has set this flag of the shared memory to fs.suid_dumpable. */
+    (void)prctl(PR_SET_DUMPABLE, 0, 0, 0, 0);
+    return w.result;
 }
 
 int sandbox_walk_above(int root, const char *path, const char **ret_name)

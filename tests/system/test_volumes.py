@@ -133,6 +133,45 @@ def test_a_part_of_a_volume(node):
         assert r["state"] == "failed" and f"open '{path}' in the volume 'data'" in r["detail"], r
 
 
+@pytest.mark.parametrize("volume, read_only", [("shared", False), ("shared", True), ("all", False)])
+def test_a_path_leads_nowhere_that_the_job_cannot_go(node, top, volume, read_only):
+    said(node, "true", mounts=mount(volume))  # the node has looked at the volume while it was empty
+    name = f"closed-{read_only}"
+    closed = directory(top / volume / name, mode=0o770)
+    (directory(closed / "inner") / "file").write_text("of root\n")
+    (top / volume / f"to-{name}").symlink_to(f"{name}/inner")
+    r = ran(node, f"cat /v/{name}/inner/file", mounts=mount(volume))
+    assert "Permission denied" in r["log"], r
+    for path in (f"{name}/inner", f"to-{name}", f"{name}/new"):
+        r = ran(node, "cat /v/file", mounts=mount(volume, path=path, read_only=read_only))
+        assert r["state"] == "failed" and r["said"] == "", r
+        assert f"open '{path}' in the volume '{volume}': Permission denied" in r["detail"], r
+    assert os.listdir(closed) == ["inner"]
+
+
+@pytest.mark.parametrize("volume", ["shared", "all"])
+def test_a_path_changes_nothing_that_the_job_cannot_change(node, top, volume):
+    said(node, "true", mounts=mount(volume))
+    empty = directory(directory(top / volume / "roots") / "empty")
+    r = ran(node, "true", mounts=mount(volume, path="roots/new"))
+    assert r["state"] == "failed" and "Permission denied" in r["detail"], r
+    r = ran(node, "touch /v/f", mounts=mount(volume, path="roots/empty"))
+    assert "Permission denied" in r["log"], r
+    assert os.listdir(empty.parent) == ["empty"] and empty.stat().st_uid == 0
+
+
+def test_a_path_is_made_for_the_job(node, top):
+    script = "touch /v/f; stat -c %u /v"
+    fields = {"user": "1000:1000", "pids": 4}
+    assert said(node, script, mounts=mount("shared", path="made/deep"), **fields) == "1000\n"
+    assert (top / "shared/made").stat().st_uid == (top / "shared/made/deep").stat().st_uid == 5000
+    said(node, "mkdir -m 700 /v/home; chown 1000:1000 /v/home", mounts=mount("all"))
+    for path in ("home/made/deep", "fresh/deep"):
+        assert said(node, script, mounts=mount("all", path=path), **fields) == "1000\n"
+    assert (top / "all/home/made").stat().st_uid == STORAGE + 1000
+    assert said(node, "exec ls /v", mounts=mount("all", path="fresh"), pids=2) == "deep\n"
+
+
 def test_mounts_of_the_host_below_a_volume_stay_out(node, top):
     below = directory(top / "data/mounted")
     subprocess.run(["mount", "-t", "tmpfs", "below", below], check=True)
@@ -240,3 +279,4 @@ def test_an_old_kernel_has_volumes_too(make_node, image_tar, tmp_path, version):
     r = ran(n, "cat /v/file; echo new > /w/file; cat /w/file; touch /v/file",
             mounts=mount("data") + mount("all", "/w"))
     assert r["said"] == "here\nnew\n" and "Read-only file system" in r["log"], r
+    assert said(n, "touch /w/file; ls /w", mounts=mount("all", "/w", path="a/b")) == "file\n"
