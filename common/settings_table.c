@@ -63,7 +63,9 @@ static const struct conf_key keys[] = {
       .help = "The unprivileged account that the network-facing process runs as." },
     { AT(node, slots), .key = "slots", .type = CONF_INT, .def = "auto", .min = 1, .max = 4096,
       .zero = "auto",
-      .help = "Runs at a time. auto: four per CPU, and at least 8. Memory limits them as well." },
+      .help =
+          "Runs at a time. auto: four per CPU, and at least 8, of runs that keep a CPU busy or whose\n"
+          "job is new; up to eight times as many of jobs that mostly wait. Memory limits them as well." },
     { AT(node, memory), .key = "memory", .type = CONF_SIZE, .def = "auto", .min = MIB(16),
       .max = TIB(64), .zero = "auto", .reloadable = true,
       .help =
@@ -358,9 +360,10 @@ static const struct conf_key keys[] = {
           "of memory none waits. none: each is built when its run comes." },
     { AT(sandbox, idle_workers), .key = "idle_workers", .type = CONF_INT, .def = "auto", .min = 1,
       .max = 4096, .zero = "auto",
-      .help = "The most workers that wait for their job's next payload. They use memory of\n"
-              "node.memory, and end when a run needs it. auto: four for each of node.slots, 256\n"
-              "at most." },
+      .help =
+          "The most workers that wait for their job's next payload. They use memory of\n"
+          "node.memory, and end when a run needs it. auto: four for each of node.slots (16 per\n"
+          "CPU if that is auto), 256 at most." },
 
     /* --- volumes --- */
     { AT(volumes, lines), .key = "NAME", .type = CONF_NAMED, .def = "", .reloadable = true,

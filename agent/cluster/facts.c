@@ -66,6 +66,15 @@ void facts_class_tell(const struct facts_class *from, struct route_candidate *to
     to->has_devices = from->has_devices;
 }
 
+unsigned facts_slots(const struct facts_size *size, unsigned used, uint32_t cpu_held_milli)
+{
+    const uint32_t room = size->cpu_room_milli;
+    const uint64_t fit =
+        (uint64_t)used + (room > cpu_held_milli ? room - cpu_held_milli : 0) / 1000;
+
+    return room != 0 && fit < size->slots ? (unsigned)fit : size->slots;
+}
+
 /* ---- this node's own ---- */
 
 static void add(struct facts *f, struct str name, struct str value)

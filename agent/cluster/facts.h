@@ -23,9 +23,22 @@ enum { FACTS_MAX = 320 }; /* of one node */
 
 /* What a machine gives to runs. */
 struct facts_size {
-    unsigned slots;
+    unsigned slots; /* the most runs at a time */
     uint64_t memory_bytes;
-    uint32_t cpu_milli; /* 1000: one processor */
+    uint32_t cpu_milli;      /* 1000: one processor */
+    uint32_t cpu_room_milli; /* processors that all runs together may hold; 0: only slots count */
+};
+/* The slots that people and members of release 0.3.0 are told of: the `used` ones, whose runs hold
+ * cpu_held_milli, and one for each further run that fits if it keeps a processor busy. */
+unsigned facts_slots(const struct facts_size *size, unsigned used, uint32_t cpu_held_milli);
+
+/* How much of a node's processors is held, as its load row and its answers tell it. */
+struct facts_cpu {
+    bool told; /* false: a member of release 0.3.0, where each used slot counts as a processor */
+    uint32_t held_milli;
+    /* Of the free slots, those for which no whole processor is left: only runs that mostly wait can
+     * use them. Members of release 0.3.0 are not told of these slots. */
+    unsigned light_slots;
 };
 
 /* This node's own. */

@@ -110,7 +110,11 @@ void peer_answer_write(struct buf *out, const struct peer_answer *a)
     json_w_obj(&w);
     json_kv_cstr(&w, "answer", peer_says_name(a->says));
     if (a->says <= PEER_SAYS_DRAINING) {
-        json_kv_u64(&w, "slots_free", a->slots_free);
+        json_kv_u64(&w, "slots_free", a->slots_free - a->cpu.light_slots);
+        if (a->cpu.told) {
+            json_kv_u64(&w, "cpu_held_milli", a->cpu.held_milli);
+            json_kv_u64(&w, "light_slots", a->cpu.light_slots);
+        }
         json_kv_u64(&w, "memory_free_bytes", a->memory_free_bytes);
         json_kv_u64(&w, "wait_us", a->wait_us);
     }
@@ -128,6 +132,8 @@ int peer_answer_parse(struct str text, struct peer_answer *ret, struct err *e)
     struct peer_answer a = { .says = PEER_SAYS_COUNT };
     struct str word;
     uint64_t slots = 0;
+    uint64_t held = 0;
+    uint64_t light = 0;
     int rc = open_object(text, &doc, e);
 
     if (rc != 0) {
@@ -146,7 +152,13 @@ int peer_answer_parse(struct str text, struct peer_answer *ret, struct err *e)
     (void)u64_of(root, "memory_free_bytes", INT64_MAX, &a.memory_free_bytes);
     (void)u64_of(root, "wait_us", INT64_MAX, &a.wait_us);
     route_workers_parse(str_of(json_text(root, "workers")), &a.workers);
-    a.slots_free = (unsigned)slots;
+    a.cpu.told = u64_of(root, "cpu_held_milli", UINT32_MAX, &held) &&
+                 u64_of(root, "light_slots", UINT32_MAX - slots, &light);
+    if (a.cpu.told) {
+        a.cpu.held_milli = (uint32_t)held;
+        a.cpu.light_slots = (unsigned)light;
+    }
+    a.slots_free = (unsigned)slots + a.cpu.light_slots;
     *ret = a;
     return 0;
 }

@@ -20,6 +20,7 @@
 #include <stdint.h>
 
 #include "agent/base/files.h"
+#include "agent/cluster/facts.h"
 #include "agent/jobs/jobs.h"
 #include "agent/jobs/jobs_core.h"
 #include "agent/routing/routing.h"
@@ -51,6 +52,7 @@ const char *peer_says_name(enum peer_says s); /* "taken" */
 struct peer_answer {
     enum peer_says says;
     unsigned slots_free; /* TAKEN, BUSY: after it */
+    struct facts_cpu cpu;
     uint64_t memory_free_bytes;
     uint64_t wait_us;
     struct route_workers workers; /* to a probe */

@@ -89,6 +89,26 @@ static void stock_read(const struct json *root, struct route_stock *s)
     }
 }
 
+static void cpu_write(struct json_w *w, const struct facts_cpu *cpu)
+{
+    if (cpu->told) {
+        json_kv_u64(w, "cpu", cpu->held_milli);
+    }
+    if (cpu->light_slots != 0) {
+        json_kv_u64(w, "light", cpu->light_slots);
+    }
+}
+
+static struct facts_cpu cpu_of(const struct json *root)
+{
+    uint64_t held = 0;
+    uint64_t light = 0;
+    const bool told = u64_of(root, "cpu", UINT32_MAX, &held);
+
+    (void)u64_of(root, "light", SANDBOX_SLOTS_MAX, &light);
+    return (struct facts_cpu){ told, (uint32_t)held, (unsigned)light };
+}
+
 /* "work" comes last, and takes the room that the other members have left. */
 static void workers_write(struct json_w *w, const struct route_workers *workers, size_t written)
 {
@@ -108,7 +128,8 @@ void row_load_write(struct buf *out, const struct row_load *l)
 
     json_w_init(&w, out, false);
     json_w_obj(&w);
-    json_kv_u64(&w, "free", l->slots_free);
+    json_kv_u64(&w, "free", l->slots_free - l->cpu.light_slots);
+    cpu_write(&w, &l->cpu);
     json_kv_u64(&w, "mem", l->memory_free_bytes);
     json_kv_u64(&w, "wait", l->wait_us);
     json_kv_u64(&w, "run", l->running);
@@ -176,7 +197,8 @@ int row_load_parse(struct str text, struct row_load *ret, struct err *e)
     l.cold = cold_of(root);
     stock_read(root, &l.stock);
     route_workers_parse(str_of(json_text(root, "work")), &l.workers);
-    l.slots_free = (unsigned)v[0];
+    l.cpu = cpu_of(root);
+    l.slots_free = (unsigned)v[0] + l.cpu.light_slots;
     l.running = (unsigned)v[1];
     l.active = (unsigned)v[2];
     l.queued = (unsigned)v[3];
@@ -477,7 +499,11 @@ void row_capability_write(struct buf *out, const struct row_capability *c)
     json_kv_str(&w, "version", c->version);
     json_kv_str(&w, "class", c->class_id);
     json_kv_str(&w, "brand", c->brand);
-    json_kv_u64(&w, "slots", c->size.slots);
+    json_kv_u64(&w, "slots", facts_slots(&c->size, 0, 0));
+    if (c->size.cpu_room_milli != 0) {
+        json_kv_u64(&w, "slots_max", c->size.slots);
+        json_kv_u64(&w, "cpu_room_milli", c->size.cpu_room_milli);
+    }
     json_kv_u64(&w, "memory_bytes", c->size.memory_bytes);
     json_kv_u64(&w, "cpu_milli", c->size.cpu_milli);
     json_kv_obj(&w, "facts");
@@ -494,6 +520,7 @@ int row_capability_parse(struct str text, struct row_capability *ret, struct err
     struct json_doc *doc = NULL;
     uint64_t slots = 0;
     uint64_t cpus = 0;
+    uint64_t cpu_room = 0;
     int rc = object_of(text, &doc, e);
 
     if (rc != 0) {
@@ -510,6 +537,10 @@ int row_capability_parse(struct str text, struct row_capability *ret, struct err
         ret->doc = json_free(doc);
         return err_say(e, -EINVAL, "the capability row has no slots, memory, processors or facts");
     }
+    if (u64_of(root, "cpu_room_milli", UINT32_MAX, &cpu_room)) {
+        (void)u64_of(root, "slots_max", SANDBOX_SLOTS_MAX, &slots);
+    }
+    ret->size.cpu_room_milli = (uint32_t)cpu_room;
     ret->size.slots = (unsigned)slots;
     ret->size.cpu_milli = (uint32_t)cpus;
     (void)json_str(json_get(root, "version"), &ret->version);

@@ -29,6 +29,7 @@
 
 struct row_load {
     unsigned slots_free;
+    struct facts_cpu cpu;
     uint64_t memory_free_bytes;
     uint64_t wait_us;
     unsigned running, active, queued;

@@ -11,6 +11,7 @@ void room_request_of(const struct run *run, const struct job *job, struct str te
     *ret = (struct route_request){ .memory_bytes = room_reserve_of(&run->limits),
                                    .memory_limit_bytes = run->limits.memory_bytes,
                                    .cpu_milli = (uint32_t)run->limits.cpus_milli,
+                                   .cores_milli = run->limits.cores_milli,
                                    .require = texts,
                                    .prefer = texts + JOB_REQUIRE_MAX + 1,
                                    .pollutes = run->limits.cache == RUN_CACHE_POLLUTER,

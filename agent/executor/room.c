@@ -12,6 +12,7 @@ struct hold {
     struct ulid run; /* the map's key */
     uint32_t attempt;
     uint64_t memory_bytes;
+    uint32_t cores_milli;
     enum run_cache cache;
     uint64_t disk_bytes;
     char *devices; /* NULL: none */
@@ -23,6 +24,7 @@ struct room {
     struct map holds; /* struct hold */
     unsigned slots_used;
     uint64_t memory_used;
+    uint64_t cpu_held_milli;
     unsigned cache_used[RUN_CACHE_COUNT]; /* of slots_used, by their class of cache */
     struct room_queue queue;
     struct stock *stock;
@@ -84,22 +86,29 @@ uint64_t room_disk_of(const struct run_limits *l)
     return l->on_disk ? l->disk_bytes : 0;
 }
 
+uint32_t room_cores_of(const struct run_limits *l)
+{
+    return route_cores_of(&(struct route_request){ .cores_milli = l->cores_milli });
+}
+
 struct stock *room_stock(const struct room *r)
 {
     return r->stock;
 }
 
 int room_hold(struct room *r, struct ulid run, uint32_t attempt, uint64_t memory_bytes,
-              enum run_cache cache)
+              uint32_t cores_milli, enum run_cache cache)
 {
     struct hold *h = mem_zalloc(sizeof *h);
 
     if (h == NULL) {
         return -ENOMEM;
     }
-    *h = (struct hold){
-        .run = run, .attempt = attempt, .memory_bytes = memory_bytes, .cache = cache
-    };
+    *h = (struct hold){ .run = run,
+                        .attempt = attempt,
+                        .memory_bytes = memory_bytes,
+                        .cores_milli = cores_milli,
+                        .cache = cache };
     int rc = map_add(&r->holds, ulid_key(&h->run), h);
     if (rc != 0) {
         mem_free(h);
@@ -107,6 +116,7 @@ int room_hold(struct room *r, struct ulid run, uint32_t attempt, uint64_t memory
     }
     r->slots_used++;
     r->memory_used += memory_bytes;
+    r->cpu_held_milli += cores_milli;
     r->cache_used[cache]++;
     return 0;
 }
@@ -154,7 +164,7 @@ int room_equip(struct room *r, struct ulid run, uint64_t disk_bytes, const struc
 int room_hold_for(struct room *r, struct ulid run, uint32_t attempt,
                   const struct route_request *req)
 {
-    int rc = room_hold(r, run, attempt, req->memory_bytes, room_cache_of(req));
+    int rc = room_hold(r, run, attempt, req->memory_bytes, route_cores_of(req), room_cache_of(req));
 
     if (rc == 0 && (rc = room_equip(r, run, req->disk_bytes, req->needs, req->job)) != 0) {
         (void)room_give_back(r, run, attempt);
@@ -180,6 +190,7 @@ bool room_give_back(struct room *r, struct ulid run, uint32_t attempt)
     INSIST(r->slots_used > 0 && r->memory_used >= h->memory_bytes);
     r->slots_used--;
     r->memory_used -= h->memory_bytes;
+    r->cpu_held_milli -= h->cores_milli;
     r->cache_used[h->cache]--;
     hold_unequip(r, h);
     mem_free(h);
@@ -242,7 +253,8 @@ struct route_candidate room_candidate(const struct room *r, const struct route_r
         .memory_bytes = memory,
         .memory_free_bytes = memory > r->memory_used ? memory - r->memory_used : 0,
         .cpu_milli = r->size.cpu_milli,
-        .cpu_held_milli = r->slots_used * 1000,
+        .cpu_held_milli = room_cpu_held(r),
+        .cpu_room_milli = r->size.cpu_room_milli,
         .slots = r->size.slots,
         .slots_free = r->size.slots > r->slots_used ? r->size.slots - r->slots_used : 0,
         .polluters = r->cache_used[RUN_CACHE_POLLUTER],
@@ -261,22 +273,39 @@ struct route_candidate room_candidate(const struct room *r, const struct route_r
 void room_load_of(const struct room *r, uint64_t now_ms, struct room_load *ret)
 {
     const struct route_candidate self = room_candidate(r, NULL);
+    const unsigned slots = room_slots(r);
+    const bool wanted = is_wanted(r, now_ms);
+    const unsigned slots_free = wanted ? 0 : self.slots_free;
+    const unsigned with_cpu = wanted || slots < r->slots_used ? 0 : slots - r->slots_used;
 
     *ret = (struct room_load){
-        .slots_free = is_wanted(r, now_ms) ? 0 : self.slots_free,
+        .slots_free = slots_free,
+        .cpu = { .told = true,
+                 .held_milli = self.cpu_held_milli,
+                 .light_slots = slots_free - with_cpu },
         .memory_free_bytes = self.memory_free_bytes,
         .queued = (unsigned)r->queue.waiting,
         .polluters = self.polluters,
         .draining = self.draining,
     };
-    if (ret->slots_free == 0 && r->size.slots != 0) {
-        ret->wait_us = r->run_us * (r->queue.waiting + 1) / r->size.slots;
+    if (with_cpu == 0 && slots != 0) {
+        ret->wait_us = r->run_us * (r->queue.waiting + 1) / slots;
     }
 }
 
 const struct facts_size *room_size_of(const struct room *r)
 {
     return &r->size;
+}
+
+unsigned room_slots(const struct room *r)
+{
+    return facts_slots(&r->size, r->slots_used, room_cpu_held(r));
+}
+
+uint32_t room_cpu_held(const struct room *r)
+{
+    return r->cpu_held_milli < UINT32_MAX ? (uint32_t)r->cpu_held_milli : UINT32_MAX;
 }
 
 unsigned room_slots_used(const struct room *r)

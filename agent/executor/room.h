@@ -41,12 +41,13 @@ int room_document_check(const struct job *job, struct job_problems *problems, st
 
 /* The memory that is held for a run with these limits. */
 uint64_t room_reserve_of(const struct run_limits *l);
-uint64_t room_disk_of(const struct run_limits *l); /* and the disk */
+uint64_t room_disk_of(const struct run_limits *l);  /* and the disk */
+uint32_t room_cores_of(const struct run_limits *l); /* and the processors, in thousandths */
 enum run_cache room_cache_of(const struct route_request *req);
 /* Holds room without asking whether there is any. -EEXIST: an attempt of this run holds some
  * already; -ENOMEM. */
 int room_hold(struct room *r, struct ulid run, uint32_t attempt, uint64_t memory_bytes,
-              enum run_cache cache);
+              uint32_t cores_milli, enum run_cache cache);
 /* The same with the disk and the devices of a request. -EBUSY: its devices are not free. */
 int room_hold_for(struct room *r, struct ulid run, uint32_t attempt,
                   const struct route_request *req);
@@ -83,8 +84,9 @@ struct route_candidate room_candidate(const struct room *r, const struct route_r
 /* What others are told. */
 struct room_load {
     unsigned slots_free; /* 0 as well when runs that wait here want them */
+    struct facts_cpu cpu;
     uint64_t memory_free_bytes;
-    uint64_t wait_us; /* expected until a slot is free; 0: one is */
+    uint64_t wait_us; /* expected until a slot and a processor are free; 0: they are */
     unsigned queued;
     unsigned polluters; /* attempts here with high memory bandwidth */
     bool draining;
@@ -92,7 +94,9 @@ struct room_load {
 void room_load_of(const struct room *r, uint64_t now_ms, struct room_load *ret);
 
 const struct facts_size *room_size_of(const struct room *r);
+unsigned room_slots(const struct room *r); /* facts_slots() of now */
 unsigned room_slots_used(const struct room *r);
+uint32_t room_cpu_held(const struct room *r); /* thousandths of a processor */
 uint64_t room_memory_used(const struct room *r);
 
 #endif

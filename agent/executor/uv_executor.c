@@ -133,10 +133,11 @@ void executor_tell_room(struct node *n)
 {
     const struct sandbox_hello *h = &n->executor->hello;
     const struct facts_size size = {
-        .slots = h->slots,
+        .slots = h->slots + h->extra_slots,
         .memory_bytes =
             n->settings.node.memory != 0 ? n->settings.node.memory : h->memory_bytes / 10 * 9,
         .cpu_milli = h->cpus_milli,
+        .cpu_room_milli = n->settings.node.slots == 0 ? h->slots * 1000 : 0,
     };
 
     if (n->settings.sandbox.memory > size.memory_bytes) {

@@ -63,6 +63,7 @@ void executor_say(struct query *q, enum peer_says says)
     room_load_of(q->node->executor->room, loop_now_ms(q->node->loop), &load);
     const struct peer_answer a = { .says = says,
                                    .slots_free = load.slots_free,
+                                   .cpu = load.cpu,
                                    .memory_free_bytes = load.memory_free_bytes,
                                    .wait_us = load.wait_us };
     peer_answer_write(&q->text, &a);
@@ -569,7 +570,7 @@ static void load_one(void *arg, const char *name, struct str text)
     if (attempt_find(n, o.run.id) == NULL && n->executor->guests < GUESTS_MAX) {
         room_request_of(&o.run, o.job, texts, &req);
         (void)room_hold(n->executor->room, o.run.id, o.run.attempt, req.memory_bytes,
-                        room_cache_of(&req));
+                        route_cores_of(&req), room_cache_of(&req));
         (void)guest_new(n, &o, from, ATTEMPT_BACK);
     }
     peer_offer_release(&o);

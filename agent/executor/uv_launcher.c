@@ -37,7 +37,7 @@ void attempt_hold_room(const struct attempt *a)
         run->limits.cache < RUN_CACHE_COUNT ? (enum run_cache)run->limits.cache : RUN_CACHE_DEFAULT;
 
     (void)room_hold(a->node->executor->room, run->id, run->attempt, room_reserve_of(&run->limits),
-                    cache);
+                    room_cores_of(&run->limits), cache);
 }
 
 struct attempt *attempt_of(struct node *n, struct ulid id, uint32_t attempt, bool adopted)

@@ -250,7 +250,7 @@ static void tell_room(struct node *n)
     rules->room.memory_bytes = memory > held.memory_bytes ? memory - held.memory_bytes : 0;
     rules->room.disk_bytes =
         stock.disk_bytes > held.disk_bytes ? stock.disk_bytes - held.disk_bytes : 0;
-    rules->max = h->worker_slots;
+    rules->max = h->worker_slots + h->extra_slots;
     rules->idle_max = (uint32_t)settings_idle_workers(&n->settings, h->slots);
     rules->draining = n->draining;
 }

@@ -119,6 +119,9 @@ enum run_peak { RUN_PEAK_NONE, RUN_PEAK_KERNEL, RUN_PEAK_SAMPLED, RUN_PEAK_COUNT
 /* The limits in force for this run: common/limits.h has them. */
 struct run_limits {
     LIMITS_MEMBERS;
+    /* The processors that the run keeps busy, which room is held for; 0: not known, counts as one.
+     * The sandbox does not enforce this. */
+    uint32_t cores_milli;
     uint8_t memory_said; /* by the document's words, although it is sandbox.memory; not kept */
 };
 
@@ -228,6 +231,7 @@ struct run {
     uint32_t batch_len;   /* of a batch, and of its runs: how many they are; 0: a run by itself */
     uint32_t batch_index; /* of its runs, from 1; 0: the batch itself */
     uint32_t revision;    /* of the job; 0: a one-off */
+    uint32_t variant;     /* a hash of what the run executes, for its job's profile; not shown */
     uint32_t epoch;       /* from 1 */
     uint32_t attempt;     /* from 1 */
     uint32_t retries;     /* attempts that the policy has granted so far */
@@ -251,6 +255,7 @@ struct run {
         scheduled_us;    /* the planned time of a schedule's firing, or of a run that was put off */
     int64_t retry_at_us; /* queued: not before this moment; 0: at once */
     uint64_t payload_bytes;
+    uint64_t size; /* of the input, as the call stated it; 0: payload_bytes counts */
     uint64_t output_bytes;
     uint64_t log_bytes;
     uint64_t files_bytes; /* of the tar file with its results; 0: it has none */

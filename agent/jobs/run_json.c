@@ -80,6 +80,9 @@ static void w_limits(struct json_w *w, const struct run_limits *l)
     for (const struct limits_row *r = limits_table; r->size != 0; r++) {
         job_w_limit(w, r->record, r, l);
     }
+    if (l->cores_milli != 0) {
+        job_w_milli(w, "cpus_reserved", l->cores_milli);
+    }
     json_w_end(w);
 }
 
@@ -328,6 +331,9 @@ static void w_members(struct json_w *w, const struct run *r, bool stored)
     w_times(w, r);
     w_start(w, (enum run_start)r->start, stored);
     json_kv_u64(w, "payload_bytes", r->payload_bytes);
+    if (r->size != 0) {
+        json_kv_u64(w, "size", r->size);
+    }
     json_kv_u64(w, "output_bytes", r->output_bytes);
     json_kv_u64(w, "log_bytes", r->log_bytes);
     json_kv_bool(w, "output_truncated", r->output_truncated);
@@ -385,6 +391,9 @@ void run_to_record(struct json_w *w, const struct run *r)
     str_hex(hash, r->request_hash, sizeof r->request_hash);
     json_kv_cstr(w, "request_hash", hash);
     json_kv_u64(w, "owner", r->owner);
+    if (r->variant != 0) {
+        json_kv_u64(w, "variant", r->variant);
+    }
     json_kv_arr(w, "holders");
     for (size_t i = 0; i < r->holders_len; i++) {
         json_w_int(w, r->holders[i]);
@@ -628,6 +637,11 @@ static void r_limits(struct reader *up, struct run_limits *l)
     for (const struct limits_row *r = limits_table; r->size != 0; r++) {
         limits_set(l, r, r_limit(&rd, r));
     }
+    const uint64_t cores = r_scaled(&rd, "cpus_reserved", 1e3);
+    if (cores > UINT32_MAX) {
+        r_bad(&rd, "cpus_reserved");
+    }
+    l->cores_milli = (uint32_t)cores;
     up->r = rd.r;
 }
 
@@ -848,6 +862,7 @@ static void r_times(struct reader *rd, struct run *r)
 static void r_numbers(struct reader *rd, struct run *r)
 {
     r->revision = r_u32(rd, "revision");
+    r->variant = r_u32(rd, "variant");
     r->merged = r_u32(rd, "merged");
     r->epoch = r_u32(rd, "epoch");
     r->attempt = (uint32_t)r_u64(rd, "attempt", RUN_ATTEMPT_MAX);
@@ -864,6 +879,7 @@ static void r_numbers(struct reader *rd, struct run *r)
         r_get(rd, "exit_code") != NULL ? (int16_t)r_u64(rd, "exit_code", 255) : (int16_t)-1;
     r->signal = (int16_t)r_u64(rd, "signal", 64);
     r->payload_bytes = r_u64(rd, "payload_bytes", INT64_MAX);
+    r->size = r_u64(rd, "size", INT64_MAX);
     r->output_bytes = r_u64(rd, "output_bytes", INT64_MAX);
     r->log_bytes = r_u64(rd, "log_bytes", INT64_MAX);
     if (r->state == RUN_STATE_COUNT) {

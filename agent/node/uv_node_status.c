@@ -71,7 +71,9 @@ static void brief_write(struct node *n, struct json_w *w)
     json_kv_u64(w, "cpus", n->facts.cpus_usable);
     json_kv_u64(w, "memory_bytes", room->memory_bytes);
     json_kv_u64(w, "memory_reserved_bytes", room_memory_used(executor_room(n)));
-    json_kv_u64(w, "slots", room->slots);
+    json_kv_real(w, "cpus_reserved", room_cpu_held(executor_room(n)) / 1000.0, 3);
+    json_kv_u64(w, "slots", room_slots(executor_room(n)));
+    json_kv_u64(w, "slots_max", room->slots);
     json_kv_u64(w, "running", executor_running(n));
     json_kv_u64(w, "active", room_slots_used(executor_room(n)));
     json_kv_u64(w, "queued", counts.queued);
@@ -460,8 +462,9 @@ void node_metrics(struct node *n, struct buf *out)
     process_metrics(n, out);
     gauge(out, "machine_cpu_cores", "Logical processors of this machine.", n->facts.cpus_online);
     gauge(out, "machine_memory_bytes", "Memory of this machine.", n->facts.memory_bytes);
-    gauge(out, "agent_slots", "Runs that this node takes at a time.",
-          room_size_of(executor_room(n))->slots);
+    gauge(out, "agent_slots",
+          "Slots in use, and those that are free for runs that keep a processor busy.",
+          room_slots(executor_room(n)));
     gauge(out, "agent_slots_used", "Slots in use.", room_slots_used(executor_room(n)));
     gauge(out, "agent_memory_reserved_bytes", "Memory promised to live runs.",
           room_memory_used(executor_room(n)));

@@ -349,6 +349,9 @@ static void load_write(struct json_w *w, const struct member_rows *m)
     if (memory != 0) {
         json_kv_u64(w, "memory_reserved_bytes", memory > unused ? memory - unused : 0);
     }
+    if (m->load.cpu.told) {
+        json_kv_real(w, "cpus_reserved", m->load.cpu.held_milli / 1000.0, 3);
+    }
     json_kv_u64(w, "running", m->load.running);
     json_kv_u64(w, "active", m->load.active);
     json_kv_u64(w, "queued", m->load.queued);
@@ -383,7 +386,11 @@ static void show(struct node *n, struct json_w *w, const struct member *p,
         json_kv_str(w, "brand", m->is->brand);
         json_kv_u64(w, "cpus", cpus_of(m->is));
         json_kv_u64(w, "memory_bytes", m->is->size.memory_bytes);
-        json_kv_u64(w, "slots", m->is->size.slots);
+        const bool loaded = m->has_load && p->alive;
+        json_kv_u64(w, "slots",
+                    facts_slots(&m->is->size, loaded ? m->load.active : 0,
+                                loaded ? m->load.cpu.held_milli : 0));
+        json_kv_u64(w, "slots_max", m->is->size.slots);
     }
     if (m->has_load && p->alive) {
         load_write(w, m);

@@ -163,6 +163,13 @@ static uint64_t learned_score(const struct route_request *req, const struct rout
  * node's, or is just being placed. */
 static uint64_t load_score(const struct route_candidate *c)
 {
+    if (c->cpu_room_milli != 0) { /* processors run out before slots do */
+        const bool full =
+            c->slots_free == 0 || c->cpu_held_milli + UINT64_C(1000) > c->cpu_room_milli;
+        const uint64_t held =
+            full ? c->cpu_room_milli + (uint64_t)c->queued * 1000 : c->cpu_held_milli;
+        return held * 1000000 / c->cpu_room_milli;
+    }
     uint64_t used = (c->slots > c->slots_free ? c->slots - c->slots_free : 0) +
                     (c->slots_free == 0 ? (uint64_t)c->queued : 0);
 

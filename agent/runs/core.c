@@ -53,7 +53,7 @@ static void elsewhere_over(struct runs_core *c, const struct job_event *ev, stru
     struct run run;
 
     if (p != NULL && job_core_run(c->jobs, ev->id, &run) && run.attempt == ev->attempt) {
-        runs_core_peer_give(p, room_reserve_of(&run.limits));
+        runs_core_peer_give(p, room_reserve_of(&run.limits), room_cores_of(&run.limits));
         p->blocked_ms = 0; /* whatever it refused, there is a slot now */
         p->stock_stale =
             p->stock_stale || run.limits.on_disk || ev->result->usage.devices[0] != '\0';
@@ -107,6 +107,12 @@ static void job_event(struct runs_core *c, const struct job_event *ev, struct ru
     job_step(c->jobs, &grown, &fx->jobs);
 }
 
+static bool lacks_cpu(const struct route_candidate *node, uint32_t cores_milli)
+{
+    return node->cpu_room_milli != 0 && node->cpu_held_milli != 0 &&
+           (uint64_t)node->cpu_held_milli + cores_milli > node->cpu_room_milli;
+}
+
 /* run: whose placement it is; NULL: none in particular. */
 static void decide(struct runs_core *c, const struct run *run, const struct route_request *request,
                    const struct runs_image *image, struct route_decision *ret, size_t *ret_len)
@@ -128,12 +134,18 @@ static void decide(struct runs_core *c, const struct run *run, const struct rout
     self->image_warm = image->warm;
     self->cold_us = route_cold_us(&image->cold, request->image_bytes);
     self->cold_runs = image->cold.runs;
-    if (self->slots_free == 0) {
+    if (self->slots_free == 0 || lacks_cpu(self, route_cores_of(&req))) {
         self->wait_us = load.wait_us;
     }
     *ret_len = runs_core_candidates(c, image->hash, request->image_bytes);
-    for (size_t i = 1; req.has_worker && i < *ret_len; i++) {
-        c->candidates[i].refused = c->peers[i - 1]->p.lacks_workers;
+    for (size_t i = 1; i < *ret_len; i++) {
+        struct route_candidate *peer = &c->candidates[i];
+        peer->refused = req.has_worker && c->peers[i - 1]->p.lacks_workers;
+        /* A peer tells the wait for a whole processor, which a lighter run may not need. */
+        if (peer->slots_free != 0 && lacks_cpu(peer, 1000) &&
+            !lacks_cpu(peer, route_cores_of(&req))) {
+            peer->wait_us = 0;
+        }
     }
     runs_core_learned(c, run, &req, *ret_len);
     if (run != NULL) {
@@ -304,7 +316,7 @@ static void place(struct runs_core *c, const struct runs_event *ev, struct runs_
     }
     if (fx->decision.chosen > 0) {
         struct runs_core_peer *p = c->peers[fx->decision.chosen - 1];
-        runs_core_peer_take(p, ev->request.memory_bytes);
+        runs_core_peer_take(p, ev->request.memory_bytes, route_cores_of(&ev->request));
         fx->offer = p->name;
         return;
     }
@@ -343,7 +355,7 @@ static void offered(struct runs_core *c, const struct runs_event *ev, struct run
         job_step(c->jobs, &answer, &fx->jobs);
         fx->recall = !still_placed(c, &answer);
         if (fx->recall && p != NULL) {
-            runs_core_peer_give(p, ev->request.memory_bytes);
+            runs_core_peer_give(p, ev->request.memory_bytes, route_cores_of(&ev->request));
         }
         return;
     }
@@ -352,7 +364,7 @@ static void offered(struct runs_core *c, const struct runs_event *ev, struct run
     }
     /* What it had free just now may be free again before its next word, which only comes when that
      * is something else: so the figures stay, and it is left alone for a while. */
-    runs_core_peer_give(p, ev->request.memory_bytes);
+    runs_core_peer_give(p, ev->request.memory_bytes, route_cores_of(&ev->request));
     if (ev->offered == RUNS_OFFER_REFUSED) {
         uint64_t wait_ms = ev->peer.wait_us / 1000;
         wait_ms = wait_ms < RUNS_REFUSED_MIN_MS ? RUNS_REFUSED_MIN_MS : wait_ms;

@@ -58,8 +58,9 @@ struct runs_peer {
     struct facts_size size; /* FACTS */
     const struct route_fact *facts;
     size_t facts_len;
-    unsigned slots_free; /* LOAD */
-    unsigned queued;     /* LOAD: runs that wait there */
+    unsigned slots_free;  /* LOAD */
+    struct facts_cpu cpu; /* LOAD */
+    unsigned queued;      /* LOAD: runs that wait there */
     uint64_t memory_free_bytes;
     unsigned polluters;                  /* LOAD: runs there with high memory bandwidth */
     uint64_t wait_us;                    /* expected by it until a slot is free */

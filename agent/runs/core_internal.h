@@ -13,6 +13,7 @@ struct runs_core_peer {
     /* Its own word of just now, beside p: the table's only comes again when it is another. */
     uint64_t probed_ms; /* when it was said; 0: never */
     unsigned probe_slots_free;
+    struct facts_cpu probe_cpu;
     uint64_t probe_memory_free, probe_wait_us;
     uint64_t blocked_ms;          /* not offered anything before this time */
     bool stock_stale;             /* a run of ours has given some back since p.stock was said */
@@ -76,8 +77,8 @@ struct runs_core_peer *runs_core_peer_find(const struct runs_core *c, struct str
 bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p);
 void runs_core_peer_probed(struct runs_core *c, const struct runs_peer *p); /* RUNS_EV_PROBED */
 /* Room that was promised to a run there, or that it gave back. */
-void runs_core_peer_take(struct runs_core_peer *p, uint64_t memory_bytes);
-void runs_core_peer_give(struct runs_core_peer *p, uint64_t memory_bytes);
+void runs_core_peer_take(struct runs_core_peer *p, uint64_t memory_bytes, uint32_t cores_milli);
+void runs_core_peer_give(struct runs_core_peer *p, uint64_t memory_bytes, uint32_t cores_milli);
 /* A worker of this job has just answered a run there, so it is idle. */
 void runs_core_peer_idle(const struct runs_core *c, struct runs_core_peer *p, struct str job);
 void runs_core_peers_release(struct runs_core *c);

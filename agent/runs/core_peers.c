@@ -235,6 +235,7 @@ bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p)
     }
     if ((p->has & RUNS_PEER_HAS_LOAD) != 0) {
         more = more || p->slots_free > peer->p.slots_free ||
+               p->cpu.held_milli < peer->p.cpu.held_milli ||
                p->memory_free_bytes > peer->p.memory_free_bytes ||
                route_stock_grew(&peer->p.stock, &p->stock);
         peer->p.stock = p->stock;
@@ -242,6 +243,7 @@ bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p)
         workers_take(&peer->workers, p);
         peer->p.lacks_workers = p->lacks_workers;
         peer->p.slots_free = p->slots_free;
+        peer->p.cpu = p->cpu;
         peer->p.queued = p->queued;
         peer->p.memory_free_bytes = p->memory_free_bytes;
         peer->p.wait_us = p->wait_us;
@@ -262,6 +264,7 @@ void runs_core_peer_probed(struct runs_core *c, const struct runs_peer *p)
 
     if (peer != NULL) {
         peer->probe_slots_free = p->slots_free;
+        peer->probe_cpu = p->cpu;
         peer->probe_memory_free = p->memory_free_bytes;
         peer->probe_wait_us = p->wait_us;
         peer->probed_ms = c->now_ms;
@@ -280,8 +283,16 @@ void runs_core_peer_idle(const struct runs_core *c, struct runs_core_peer *p, st
     route_workers_set_idle(&p->fresh_workers, route_kind_hash(job));
 }
 
-void runs_core_peer_take(struct runs_core_peer *p, uint64_t memory_bytes)
+static void cpu_take(struct facts_cpu *cpu, uint32_t cores_milli)
 {
+    cpu->held_milli =
+        cpu->held_milli < UINT32_MAX - cores_milli ? cpu->held_milli + cores_milli : UINT32_MAX;
+}
+
+void runs_core_peer_take(struct runs_core_peer *p, uint64_t memory_bytes, uint32_t cores_milli)
+{
+    cpu_take(&p->probe_cpu, cores_milli);
+    cpu_take(&p->p.cpu, cores_milli);
     p->probe_slots_free -= p->probe_slots_free > 0 ? 1 : 0;
     p->probe_memory_free -=
         p->probe_memory_free > memory_bytes ? memory_bytes : p->probe_memory_free;
@@ -290,8 +301,9 @@ void runs_core_peer_take(struct runs_core_peer *p, uint64_t memory_bytes)
         p->p.memory_free_bytes > memory_bytes ? memory_bytes : p->p.memory_free_bytes;
 }
 
-void runs_core_peer_give(struct runs_core_peer *p, uint64_t memory_bytes)
+void runs_core_peer_give(struct runs_core_peer *p, uint64_t memory_bytes, uint32_t cores_milli)
 {
+    p->p.cpu.held_milli -= p->p.cpu.held_milli > cores_milli ? cores_milli : p->p.cpu.held_milli;
     p->probed_ms = 0; /* what it said is not so any more */
     if (p->p.slots_free < p->p.size.slots) {
         p->p.slots_free++;
@@ -313,6 +325,15 @@ static uint64_t age_ms(const struct runs_core *c, uint64_t since_ms)
     return c->now_ms > since_ms ? c->now_ms - since_ms : 0;
 }
 
+static uint32_t cpu_held(const struct runs_core_peer *p, const struct facts_cpu *cpu,
+                         unsigned slots_free)
+{
+    if (cpu->told) {
+        return cpu->held_milli;
+    }
+    return p->p.size.slots > slots_free ? (p->p.size.slots - slots_free) * 1000 : 0;
+}
+
 size_t runs_core_candidates(struct runs_core *c, uint64_t image, uint64_t image_bytes)
 {
     const struct route_cold_line guess = route_cold_guess(ROUTE_COLD_AWAY);
@@ -329,6 +350,9 @@ size_t runs_core_candidates(struct runs_core *c, uint64_t image, uint64_t image_
             .memory_bytes = p->p.size.memory_bytes,
             .memory_free_bytes = probed ? p->probe_memory_free : p->p.memory_free_bytes,
             .cpu_milli = p->p.size.cpu_milli,
+            .cpu_held_milli = probed ? cpu_held(p, &p->probe_cpu, p->probe_slots_free)
+                                     : cpu_held(p, &p->p.cpu, p->p.slots_free),
+            .cpu_room_milli = p->p.size.cpu_room_milli,
             .slots = p->p.size.slots,
             .slots_free = blocked  ? 0
                           : probed ? p->probe_slots_free
@@ -345,8 +369,6 @@ size_t runs_core_candidates(struct runs_core *c, uint64_t image, uint64_t image_
             .facts = p->p.facts,
             .facts_len = p->p.facts_len,
         };
-        struct route_candidate *to = &c->candidates[i + 1];
-        to->cpu_held_milli = to->slots > to->slots_free ? (to->slots - to->slots_free) * 1000 : 0;
     }
     return c->peers_len + 1;
 }

@@ -127,7 +127,7 @@ static void count(struct node *n)
 {
     struct history *h = n->history;
     const uint64_t busy_ms = executor_busy_us(n) / 1000;
-    struct history_quarter now = { .v[HISTORY_SLOTS] = executor_hello(n)->slots };
+    struct history_quarter now = { .v[HISTORY_SLOTS] = room_slots(executor_room(n)) };
     struct job_counts counts;
 
     job_core_counts(queue_of(n), &counts);

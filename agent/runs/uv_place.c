@@ -185,6 +185,7 @@ static void on_probed(void *arg, const struct peer_call_end *end)
         struct runs_event ev = { .type = RUNS_EV_PROBED,
                                  .peer = { .name = x->peer,
                                            .slots_free = a.slots_free,
+                                           .cpu = a.cpu,
                                            .memory_free_bytes = a.memory_free_bytes,
                                            .wait_us = a.wait_us,
                                            .workers = &a.workers } };

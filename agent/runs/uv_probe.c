@@ -10,6 +10,7 @@ void runs_asked_for_load(struct node *n, struct query *q, struct str from, struc
                                      : load.slots_free == 0 ? PEER_SAYS_BUSY
                                                             : PEER_SAYS_TAKEN,
                              .slots_free = load.slots_free,
+                             .cpu = load.cpu,
                              .memory_free_bytes = load.memory_free_bytes,
                              .wait_us = load.wait_us };
     executor_workers_tell(n, &a.workers);

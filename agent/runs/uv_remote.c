@@ -40,6 +40,7 @@ static struct runs_remote *remote_new(struct node *n, const struct run *run, con
         .attempt = run->attempt,
         .heard_ms = loop_now_ms(n->loop),
         .memory_bytes = room_reserve_of(&run->limits),
+        .cores_milli = run->limits.cores_milli,
     };
     (void)str_copy(r->peer, sizeof(r->peer), str_of(peer));
     list_push_back(&n->runs->remotes.list, &r->link);
@@ -180,7 +181,8 @@ static void remote_taken(struct runs_remote *r)
     struct runs_event ev = { .type = RUNS_EV_OFFERED,
                              .job = { .id = r->id, .attempt = r->attempt },
                              .peer = { .name = r->peer },
-                             .request = { .memory_bytes = r->memory_bytes },
+                             .request = { .memory_bytes = r->memory_bytes,
+                                          .cores_milli = r->cores_milli },
                              .offered = RUNS_OFFER_ACCEPTED };
 
     r->offer = peer_cancel(r->offer);
@@ -200,7 +202,8 @@ static void refused(struct runs_remote *r, const struct peer_answer *a)
     struct runs_event ev = { .type = RUNS_EV_OFFERED,
                              .job = { .id = r->id, .attempt = r->attempt },
                              .peer = { .name = r->peer },
-                             .request = { .memory_bytes = r->memory_bytes },
+                             .request = { .memory_bytes = r->memory_bytes,
+                                          .cores_milli = r->cores_milli },
                              .offered = a != NULL ? RUNS_OFFER_REFUSED : RUNS_OFFER_UNREACHED };
 
     if (a != NULL) {
@@ -222,6 +225,7 @@ static void unanswered(struct runs_remote *r, const char *why)
     struct runs_event slow = { .type = RUNS_EV_OFFERED,
                                .job = { .id = r->id, .attempt = r->attempt },
                                .peer = { .name = peer },
+                               .request = { .cores_milli = r->cores_milli },
                                .offered = RUNS_OFFER_UNREACHED };
 
     (void)str_copy(peer, sizeof(peer), str_of(r->peer));

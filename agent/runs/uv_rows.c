@@ -37,6 +37,7 @@ static void load_came(struct node *n, const struct table_row_view *row)
     if (peer_of(n, row->owner, &ev) && row_load_parse(row->value, &l, NULL) == 0) {
         ev.peer.has = RUNS_PEER_HAS_LOAD;
         ev.peer.slots_free = l.slots_free;
+        ev.peer.cpu = l.cpu;
         ev.peer.queued = l.queued;
         ev.peer.memory_free_bytes = l.memory_free_bytes;
         ev.peer.wait_us = l.wait_us;
@@ -142,6 +143,7 @@ void runs_rows_look(struct node *n)
     room_load_of(executor_room(n), loop_now_ms(n->loop), &load);
     struct row_load l = {
         .slots_free = load.slots_free,
+        .cpu = load.cpu,
         .memory_free_bytes = load.memory_free_bytes,
         .wait_us = load.wait_us,
         .polluters = load.polluters,

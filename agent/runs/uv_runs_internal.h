@@ -175,6 +175,7 @@ struct runs_remote {
     struct peer_call *offer;      /* OFFERED */
     struct runs_placing *placing; /* OFFERED */
     uint64_t memory_bytes;
+    uint32_t cores_milli;
     struct run_progress progress; /* as the peer has told it last */
 };
 void runs_remote_offer(struct node *n, struct runs_placing *p, const struct run *run,

@@ -66,6 +66,7 @@ enum {
     SANDBOX_H_CPUS_MILLI,
     SANDBOX_H_UID_BASE,
     SANDBOX_H_WORKER_SLOTS,
+    SANDBOX_H_EXTRA_SLOTS,
 };
 enum sandbox_hello_flag {
     SANDBOX_HELLO_MEMORY = 1,

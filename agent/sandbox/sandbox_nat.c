@@ -125,12 +125,48 @@ bool sandbox_nat_plan_workers(struct nat_plan *p, uint32_t tag, uint32_t slots)
     return true;
 }
 
+/* The third part is no smaller than the block that holds the two other parts. */
+static unsigned extra_bits(uint32_t runs, uint32_t workers, uint32_t extra)
+{
+    const unsigned block = bits_for(workers > runs ? workers : runs) + 1;
+    return bits_for(extra) > block ? bits_for(extra) : block;
+}
+
+uint32_t sandbox_nat_extra_fit(const char *pool4_text, uint32_t runs, uint32_t workers,
+                               uint32_t wanted)
+{
+    struct egress_net pool;
+    if (pool_parse(pool4_text, EGRESS_IP4, "sandbox.nat_pool4", &pool, NULL) < 0) {
+        return wanted;
+    }
+    const unsigned pool_bits = 32U - pool.prefix;
+    if (extra_bits(runs, workers, 0) >= pool_bits) {
+        return 0;
+    }
+    const uint64_t fit = (UINT64_C(1) << (pool_bits - 1)) / PER_SLOT4;
+    return wanted < fit ? wanted : (uint32_t)fit;
+}
+
+void sandbox_nat_plan_extra(struct nat_plan *p, uint32_t tag, uint32_t workers, uint32_t extra)
+{
+    const unsigned own_bits = bits_for(p->slots);
+    const unsigned bits = extra_bits(p->slots, workers, extra);
+    const unsigned pool_bits = 32 - p->pool4_bits;
+    if (extra == 0 || bits >= pool_bits) {
+        return;
+    }
+    const uint32_t own = (tag % (UINT32_C(1) << (pool_bits - own_bits))) << own_bits;
+    add(p->extra4, p->pool4, 4, ((own >> bits) ^ 1) << bits);
+    p->extra_at = p->slots + workers;
+}
+
 void sandbox_nat_addrs(const struct nat_plan *p, uint32_t slot, struct nat_addrs *ret)
 {
     *ret = (struct nat_addrs){ .link = "" };
     snprintf(ret->link, sizeof(ret->link), "%s%u", p->prefix, slot % SANDBOX_SLOTS_MAX);
-    const uint8_t *base4 = slot < p->slots ? p->base4 : p->workers4;
-    const uint32_t at = (slot < p->slots ? slot : slot - p->slots) * PER_SLOT4;
+    const bool extra = p->extra_at != 0 && slot >= p->extra_at;
+    const uint8_t *base4 = extra ? p->extra4 : slot < p->slots ? p->base4 : p->workers4;
+    const uint32_t at = (slot - (extra ? p->extra_at : slot < p->slots ? 0 : p->slots)) * PER_SLOT4;
     add(ret->host4, base4, 4, at);
     add(ret->slot4, base4, 4, at + 1);
     if (p->has6) {

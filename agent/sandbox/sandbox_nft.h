@@ -28,6 +28,9 @@ struct nat_plan {
     uint8_t base4[4]; /* of this node's own part of the pool: agents on one machine keep apart */
     uint32_t slots;   /* that it holds; workers' slots have a second part */
     uint8_t workers4[4];
+    uint32_t
+        extra_at; /* the first of the extra slots, which have a third part; 0: there are none */
+    uint8_t extra4[4];
     uint8_t pool6[16];
     unsigned pool6_bits;
     uint8_t base6[16];
@@ -47,6 +50,12 @@ int sandbox_nat_plan(uint32_t tag, struct str machine_id, const char *pool4_text
                      const char *pool6_text, uint32_t slots, struct nat_plan *ret, struct err *e);
 /* Gives so many slots behind those a part of the pool. False: it has no room for them. */
 bool sandbox_nat_plan_workers(struct nat_plan *p, uint32_t tag, uint32_t slots);
+/* For how many of `wanted` extra slots the pool has a third part, beside those of the runs' and the
+ * workers' slots. A pool that cannot be read bounds nothing: it gives no run an address. */
+uint32_t sandbox_nat_extra_fit(const char *pool4_text, uint32_t runs, uint32_t workers,
+                               uint32_t wanted);
+/* Gives that part to so many extra slots. Does nothing if the pool has no room for them. */
+void sandbox_nat_plan_extra(struct nat_plan *p, uint32_t tag, uint32_t workers, uint32_t extra);
 void sandbox_nat_addrs(const struct nat_plan *p, uint32_t slot, struct nat_addrs *ret);
 
 /* ---- the rule set ---- */

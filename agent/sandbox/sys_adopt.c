@@ -171,8 +171,11 @@ static bool adopt_live(struct launcher *l, int dir, const struct sandbox_state *
         return false;
     }
     const bool worker = faccessat(dir, SANDBOX_DOOR_FILE, F_OK, AT_SYMLINK_NOFOLLOW) == 0;
-    if (state->slot >= (worker ? l->slots_len : l->run_slots) ||
-        (worker && state->slot < l->run_slots) || l->slots[state->slot].state != SLOT_EMPTY) {
+    if (state->slot < l->slots_max) {
+        sandbox_launcher_add_slots(l, state->slot + 1);
+    }
+    if (state->slot >= l->slots_len || worker != sandbox_launcher_is_worker_slot(l, state->slot) ||
+        l->slots[state->slot].state != SLOT_EMPTY) {
         log_warn("slot %u is no more (node.slots): its run ends", state->slot);
         (void)sys_pidfd_signal(pidfd, SIGKILL);
         fd_close(pidfd);
@@ -249,10 +252,9 @@ static void adopt_one(struct launcher *l, const char *name)
  * is left in the groups of the dead. */
 static void sweep_groups(struct launcher *l)
 {
-    for (uint32_t i = 0; i < l->slots_len; i++) {
-        struct slot *s = &l->slots[i];
+    for (uint32_t i = 0; i < l->slots_max; i++) {
         struct cgroup_dirs groups;
-        if (s->state == SLOT_ADOPTED) {
+        if (i < l->slots_len && l->slots[i].state == SLOT_ADOPTED) {
             continue;
         }
         sandbox_cgroup_open_existing(&l->cg, i, &groups);
@@ -262,7 +264,7 @@ static void sweep_groups(struct launcher *l)
         }
         sandbox_cgroup_close(&groups);
     }
-    sandbox_cgroup_sweep(&l->cg, l->slots_len);
+    sandbox_cgroup_sweep(&l->cg, l->slots_max);
 }
 
 void sandbox_adopt_at_start(struct launcher *l)

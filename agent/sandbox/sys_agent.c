@@ -142,16 +142,15 @@ static void agent_hello(struct launcher *l)
 {
     struct sandbox_msg m = { .type = SANDBOX_MSG_HELLO };
     m.number[SANDBOX_H_SLOTS] = l->run_slots;
-    m.number[SANDBOX_H_WORKER_SLOTS] = l->slots_len - l->run_slots;
+    m.number[SANDBOX_H_WORKER_SLOTS] = l->extra_at - l->run_slots;
+    m.number[SANDBOX_H_EXTRA_SLOTS] = (l->slots_max - l->extra_at) / 2;
     m.number[SANDBOX_H_CGROUP_VERSION] = (uint64_t)l->cg.version;
     m.number[SANDBOX_H_FLAGS] = (l->cg.can[CG_MEMORY] ? SANDBOX_HELLO_MEMORY : 0u) |
                                 (l->cg.can[CG_CPU] ? SANDBOX_HELLO_CPU : 0u) |
                                 (l->cg.can[CG_PIDS] ? SANDBOX_HELLO_PIDS : 0u) |
                                 (l->cg.can[CG_BLKIO] ? SANDBOX_HELLO_IO : 0u) |
                                 (sandbox_idmap_shared(l) ? SANDBOX_HELLO_SHARED_IDS : 0u);
-    long pages = sysconf(_SC_PHYS_PAGES);
-    uint64_t memory = pages > 0 ? (uint64_t)pages * (uint64_t)sysconf(_SC_PAGESIZE) : 0;
-    m.number[SANDBOX_H_MEMORY] = memory < l->cg.memory_limit ? memory : l->cg.memory_limit;
+    m.number[SANDBOX_H_MEMORY] = sandbox_launcher_memory(l);
     m.number[SANDBOX_H_CPUS_MILLI] = sandbox_cgroup_cpus(&l->cg);
     m.number[SANDBOX_H_UID_BASE] = l->settings->sandbox.uid_base;
     sandbox_agent_send(l, &m, NULL, 0);
@@ -415,7 +414,7 @@ static void run_refused(struct launcher *l, const struct waiting_run *m, int rc,
 
 static bool run_wait(struct launcher *l, struct waiting_run *m)
 {
-    bool can = l->agent_sock.fd >= 0 && l->waiting_len < l->slots_len && sandbox_slot_soon_free(l);
+    bool can = l->agent_sock.fd >= 0 && l->waiting_len < l->slots_max && sandbox_slot_soon_free(l);
     struct waiting_run *w = can ? mem_zalloc(sizeof(*w)) : NULL;
     if (w == NULL) {
         return false;

@@ -48,7 +48,7 @@ static int try_owner(const struct launcher *l, uint32_t id, struct err *e)
 
 /* Every job gets the storage ids. What must be out of its reach, its init and the maker of its
  * namespaces, gets one of the slot's own range, which nobody has then. */
-static void share_ids(struct slot_box *b)
+void sandbox_idmap_share(struct slot_box *b)
 {
     b->init_id = b->root_id + IDS_PER_SLOT - 1;
     b->root_id = b->storage_id;
@@ -72,7 +72,7 @@ int sandbox_idmap_find(struct launcher *l, struct err *e)
         return err_prefix(e, "no run can start");
     }
     for (uint32_t i = 0; i < l->slots_len; i++) {
-        share_ids(&l->slots[i].box);
+        sandbox_idmap_share(&l->slots[i].box);
     }
     log_warn(
         "all jobs run under the same user ids, parted by their namespaces alone: layers "

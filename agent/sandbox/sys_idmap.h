@@ -15,5 +15,6 @@
  * settles the ids of all slots. Fails where no run could start. */
 int sandbox_idmap_find(struct launcher *l, struct err *e);
 bool sandbox_idmap_shared(const struct launcher *l); /* do all slots have the same ids? */
+void sandbox_idmap_share(struct slot_box *box);      /* gives a slot those ids */
 
 #endif

@@ -21,6 +21,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "agent/sandbox/sandbox_nft.h"
 #include "agent/sandbox/sys_idmap.h"
 #include "agent/sandbox/sys_launcher.h"
 #include "agent/sandbox/sys_nat.h"
@@ -311,22 +312,58 @@ static uint32_t slots_that_fit(struct launcher *l, uint32_t wanted)
     return (uint32_t)n;
 }
 
-/* Each run may be in a worker, and others wait idle beside these. Workers get the descriptors and
- * ids that runs leave. */
-static uint32_t worker_slots(const struct launcher *l)
+/* As many of `all` slots as descriptors and ids reach for. */
+static uint64_t slots_within_bounds(const struct launcher *l, uint64_t all)
 {
-    const uint64_t idle = settings_idle_workers(l->settings, l->run_slots);
     const uint64_t files = open_files_max();
     const uint64_t bounds[] = {
         SANDBOX_SLOTS_MAX,
         (files > OWN_FILES ? files - OWN_FILES : 0) / (l->frugal ? OF_A_FRUGAL_SLOT : OF_A_SLOT),
         (UINT32_MAX - l->settings->sandbox.uid_base) / IDS_PER_SLOT - 1,
     };
-    uint64_t all = 2 * (uint64_t)l->run_slots + idle;
     for (size_t i = 0; i < ARRAY_LEN(bounds); i++) {
         all = bounds[i] < all ? bounds[i] : all;
     }
+    return all;
+}
+
+/* Each run may be in a worker, and others wait idle beside these. Workers get the descriptors and
+ * ids that runs leave. */
+static uint32_t worker_slots(const struct launcher *l)
+{
+    const uint64_t idle = settings_idle_workers(l->settings, l->run_slots);
+    const uint64_t all = slots_within_bounds(l, 2 * (uint64_t)l->run_slots + idle);
     return all > l->run_slots ? (uint32_t)(all - l->run_slots) : 0;
+}
+
+uint64_t sandbox_launcher_memory(const struct launcher *l)
+{
+    long pages = sysconf(_SC_PHYS_PAGES);
+    uint64_t memory = pages > 0 ? (uint64_t)pages * (uint64_t)sysconf(_SC_PAGESIZE) : 0;
+    return memory < l->cg.memory_limit ? memory : l->cg.memory_limit;
+}
+
+/* With node.slots = auto, runs that mostly wait get up to eight times the slots of busy runs, and
+ * their workers as many more. These slots come last, so that the numbers, ids and addresses of the
+ * other slots do not depend on them: live sandboxes keep all three across an upgrade. */
+static uint32_t extra_slots(const struct launcher *l)
+{
+    enum { TIMES = 8, SLOT_BYTES = 16 << 20 };
+    const struct settings *s = l->settings;
+    const uint64_t by_memory = sandbox_launcher_memory(l) / SLOT_BYTES;
+    const uint64_t wanted = (uint64_t)l->run_slots * TIMES;
+    const uint64_t runs = wanted < by_memory ? wanted : by_memory;
+
+    if (s->node.slots != 0 || runs <= l->run_slots) {
+        return 0;
+    }
+    const uint64_t all = slots_within_bounds(l, l->extra_at + 2 * (runs - l->run_slots));
+    uint32_t extra = all > l->extra_at ? (uint32_t)(all - l->extra_at) : 0;
+    if (s->sandbox.allow_nat) {
+        extra = sandbox_nat_extra_fit(s->sandbox.nat_pool4, l->run_slots,
+                                      l->extra_at - l->run_slots, extra);
+    }
+    return extra - extra % 2;
 }
 
 /* Of the storage range: no job has them. The two above are the unpacker's, and that of inits of
@@ -334,20 +371,12 @@ static uint32_t worker_slots(const struct launcher *l)
 enum { INIT_ID_TOP = IDS_PER_SLOT - 3 };
 _Static_assert((int)INIT_ID_TOP > (int)SANDBOX_SLOTS_MAX, "an id for each slot's init");
 
-static int make_slots(struct launcher *l, struct err *e)
+void sandbox_launcher_add_slots(struct launcher *l, uint32_t len)
 {
-    uint64_t base = l->settings->sandbox.uid_base;
-    l->run_slots = slots_that_fit(l, slots_wanted(l));
-    if (base < 65536 || base + ((uint64_t)l->run_slots + 1) * IDS_PER_SLOT > UINT32_MAX) {
-        return err_say(e, -EINVAL, "sandbox.uid_base %llu leaves no room for %u slots of %d ids",
-                       (unsigned long long)base, l->run_slots, IDS_PER_SLOT);
-    }
-    l->slots_len = l->run_slots + worker_slots(l);
-    l->slots = mem_calloc(l->slots_len, sizeof(*l->slots));
-    if (l->slots == NULL) {
-        return err_set(e, -ENOMEM, "make %u slots", l->slots_len);
-    }
-    for (uint32_t i = 0; i < l->slots_len; i++) {
+    const uint64_t base = l->settings->sandbox.uid_base;
+
+    REQUIRE(len <= l->slots_max);
+    for (uint32_t i = l->slots_len; i < len; i++) {
         struct slot *s = &l->slots[i];
         s->l = l;
         s->run_dir = s->mounts = s->sock.fd = s->spawner.fd = s->init.fd = s->oom.fd = -1;
@@ -379,7 +408,33 @@ static int make_slots(struct launcher *l, struct err *e)
             .filter = &l->job_filter,
             .resolv_conf = l->resolv_conf,
         };
+        if (i > 0 && sandbox_idmap_shared(l)) {
+            sandbox_idmap_share(&s->box);
+        }
+        l->slots_len = i + 1;
     }
+}
+
+bool sandbox_launcher_is_worker_slot(const struct launcher *l, uint32_t slot)
+{
+    return slot < l->extra_at ? slot >= l->run_slots : (slot - l->extra_at) % 2 == 1;
+}
+
+static int make_slots(struct launcher *l, struct err *e)
+{
+    uint64_t base = l->settings->sandbox.uid_base;
+    l->run_slots = slots_that_fit(l, slots_wanted(l));
+    if (base < 65536 || base + ((uint64_t)l->run_slots + 1) * IDS_PER_SLOT > UINT32_MAX) {
+        return err_say(e, -EINVAL, "sandbox.uid_base %llu leaves no room for %u slots of %d ids",
+                       (unsigned long long)base, l->run_slots, IDS_PER_SLOT);
+    }
+    l->extra_at = l->run_slots + worker_slots(l);
+    l->slots_max = l->extra_at + extra_slots(l);
+    l->slots = mem_calloc(l->slots_max, sizeof(*l->slots));
+    if (l->slots == NULL) {
+        return err_set(e, -ENOMEM, "make %u slots", l->slots_max);
+    }
+    sandbox_launcher_add_slots(l, l->extra_at);
     return 0;
 }
 
@@ -685,7 +740,7 @@ static void launcher_end(struct launcher *l)
     sandbox_nat_end(l);
     sandbox_resctrl_end(l);
     sandbox_rundir_drop_spares(l);
-    sandbox_cgroup_sweep(&l->cg, l->slots_len);
+    sandbox_cgroup_sweep(&l->cg, l->slots_max);
     sandbox_cgroup_end(&l->cg);
 }
 

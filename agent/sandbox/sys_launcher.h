@@ -536,10 +536,12 @@ struct launcher {
     struct nat *nat;         /* sys_nat.c; NULL: not needed so far */
     struct resctrl *resctrl; /* sys_resctrl.c; NULL: no memory for it */
     struct slot *slots;
-    uint32_t slots_len;
-    uint32_t run_slots; /* the first so many are for runs, the rest for workers */
-    bool perf_off;      /* this machine counts no cycles */
-    bool frugal;        /* descriptors are short: slots keep none of their groups' files open */
+    uint32_t slots_len; /* grows from extra_at to slots_max, as extra slots are needed */
+    uint32_t slots_max;
+    uint32_t run_slots; /* the first so many are for runs, the next ones for workers */
+    uint32_t extra_at; /* from here on come the extra slots: one for a run, one for a worker, … */
+    bool perf_off;     /* this machine counts no cycles */
+    bool frugal;       /* descriptors are short: slots keep none of their groups' files open */
     struct box_key keys[BOX_KEYS_MAX];
     bool pressed;        /* memory is short: nothing is built ahead */
     bool cannot_spare;   /* the host does not let us lower a score for the OOM killer */
@@ -573,6 +575,11 @@ void sandbox_recent_each(struct launcher *l, void (*fn)(struct launcher *l, cons
 int sandbox_launcher_watch(struct launcher *l, struct watch *w, enum watch_kind kind, int fd,
                            void *owner, uint32_t events);
 void sandbox_launcher_unwatch(struct launcher *l, struct watch *w); /* closes */
+/* Lets slots_len grow to `len`, which is slots_max at most. The new slots are EMPTY. */
+void sandbox_launcher_add_slots(struct launcher *l, uint32_t len);
+bool sandbox_launcher_is_worker_slot(const struct launcher *l, uint32_t slot);
+uint64_t sandbox_launcher_memory(
+    const struct launcher *l); /* the machine's, or our group's limit */
 /* Are there descriptors left for more than slots need? */
 bool sandbox_launcher_has_files(const struct launcher *l);
 /* Asks the configuration's refresh(), and tells the agent process of anything new. */

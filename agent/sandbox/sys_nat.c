@@ -221,7 +221,9 @@ static int nat_fill(struct launcher *l, struct nat *n, struct err *e)
     if (rc < 0) {
         return rc;
     }
-    n->has_workers = sandbox_nat_plan_workers(&n->plan, l->tag, l->slots_len - l->run_slots);
+    n->has_workers = sandbox_nat_plan_workers(&n->plan, l->tag, l->extra_at - l->run_slots);
+    sandbox_nat_plan_extra(&n->plan, l->tag, l->extra_at - l->run_slots,
+                           l->slots_max - l->extra_at);
     n->own = open("/proc/self/ns/net", O_RDONLY | O_CLOEXEC);
     n->route = sys_netlink_open(NETLINK_ROUTE);
     n->nft = sys_netlink_open(NETLINK_NETFILTER);
@@ -414,7 +416,7 @@ static struct nat *slot_place(struct slot *s, struct err *e)
         return NULL;
     }
     struct nat *n = nat_get(l, e);
-    if (n != NULL && s->box.slot >= l->run_slots && !n->has_workers) {
+    if (n != NULL && sandbox_launcher_is_worker_slot(l, s->box.slot) && !n->has_workers) {
         err_say(e, -EINVAL, "sandbox.nat_pool4 has no addresses left for workers: widen it");
         return NULL;
     }

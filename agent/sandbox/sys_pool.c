@@ -110,6 +110,18 @@ static bool cleans_long(const struct slot *s)
     return changes_groups(s) || s->outfitted;
 }
 
+/* Extra slots are for more sandboxes at a time, not for those that come while slots are cleaned. */
+static bool may_add_slot(const struct launcher *l, bool worker)
+{
+    uint32_t live = 0;
+    for (uint32_t i = 0; i < l->slots_len && l->slots_len < l->slots_max; i++) {
+        const enum slot_state state = l->slots[i].state;
+        const bool lives = state == SLOT_SETUP || state == SLOT_RUNNING || state == SLOT_ADOPTED;
+        live += lives && sandbox_launcher_is_worker_slot(l, i) == worker ? 1 : 0;
+    }
+    return live >= (worker ? l->extra_at - l->run_slots : l->run_slots);
+}
+
 struct slot *sandbox_pool_choose(struct launcher *l, const struct sandbox_spec *spec,
                                  const struct box_key *key)
 {
@@ -119,8 +131,13 @@ struct slot *sandbox_pool_choose(struct launcher *l, const struct sandbox_spec *
     struct slot *best = NULL;
     int worth = NONE;
     const bool worker = sandbox_door_is_workers(spec->door);
-    const uint32_t end = worker ? l->slots_len : l->run_slots;
-    for (uint32_t i = worker ? l->run_slots : 0; i < end && worth < READY; i++) {
+    const uint32_t end = may_add_slot(l, worker) ? l->slots_max : l->slots_len;
+    /* An extra slot is added only when no other slot is free or about to be. */
+    for (uint32_t i = 0; i < end && worth < READY && (i < l->slots_len || worth <= OTHERS); i++) {
+        if (sandbox_launcher_is_worker_slot(l, i) != worker) {
+            continue;
+        }
+        sandbox_launcher_add_slots(l, i + 1);
         struct slot *s = &l->slots[i];
         bool ours = key != NULL && s->key == key;
         int w = s->state == SLOT_READY       ? (ours ? READY : OTHERS)
@@ -158,7 +175,7 @@ struct slot *sandbox_pool_choose(struct launcher *l, const struct sandbox_spec *
 static uint32_t boxes_of(const struct launcher *l, const struct box_key *k)
 {
     uint32_t n = 0;
-    for (uint32_t i = 0; i < l->run_slots; i++) {
+    for (uint32_t i = 0; i < l->slots_len; i++) {
         n += boxed(&l->slots[i]) && (k == NULL || l->slots[i].key == k) ? 1 : 0;
     }
     return n;
@@ -188,8 +205,11 @@ bool sandbox_pool_refill(struct launcher *l, bool busy)
 {
     uint64_t now = sys_mono_ms();
     struct slot *s = NULL;
-    for (uint32_t i = 0; i < l->run_slots && s == NULL; i++) {
-        s = l->slots[i].state == SLOT_FREE && !is_stale(&l->slots[i]) ? &l->slots[i] : NULL;
+    for (uint32_t i = 0; i < l->slots_len && s == NULL; i++) {
+        s = l->slots[i].state == SLOT_FREE && !is_stale(&l->slots[i]) &&
+                    !sandbox_launcher_is_worker_slot(l, i)
+                ? &l->slots[i]
+                : NULL;
     }
     if (s == NULL || l->pressed || l->stopping || !list_empty(&l->waiting) ||
         boxes_of(l, NULL) >= l->settings->sandbox.prepared) {

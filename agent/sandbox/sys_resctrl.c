@@ -274,7 +274,7 @@ static int begin(struct launcher *l, struct resctrl *r)
     r->parted = sandbox_rdt_classes(&r->info, bandwidth, r->classes) &&
                 (r->root.has[RDT_L3] || r->root.has[RDT_L3CODE]);
     r->measures = r->info.mon && find_domains(l, r);
-    uint32_t len = r->measures ? sandbox_rdt_pool_len(r->info.rmids, l->slots_len) : 0;
+    uint32_t len = r->measures ? sandbox_rdt_pool_len(r->info.rmids, l->extra_at) : 0;
     const uint32_t counted = len > 0 ? counted_groups(l, r) : 0;
     len = len < counted ? len : counted;
     r->groups = mem_free(r->groups);

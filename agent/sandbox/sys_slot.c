@@ -353,7 +353,7 @@ void sandbox_slot_tell_started(struct slot *s, bool adopted)
     }
     for (size_t i = 0; i < TELEMETRY_FILE_COUNT && n < SYS_FDS_MAX && !over; i++) {
         /* Those two are writable, to reset the peak: the agent does that for a worker's runs. */
-        bool ours = (s->door < 0 || s->box.slot < s->l->run_slots) &&
+        bool ours = (s->door < 0 || !sandbox_launcher_is_worker_slot(s->l, s->box.slot)) &&
                     (i == TELEMETRY_V1_MEMORY_MAX_USAGE || i == TELEMETRY_V2_MEMORY_PEAK);
         if (s->fds.fd[i] >= 0 && !ours) {
             m.number[SANDBOX_N_FILES] |= UINT64_C(1) << i;

@@ -152,6 +152,7 @@ static void tell_hello(struct sandbox_client *c, const struct sandbox_msg *m)
     const struct sandbox_hello h = {
         .slots = (uint32_t)m->number[SANDBOX_H_SLOTS],
         .worker_slots = (uint32_t)m->number[SANDBOX_H_WORKER_SLOTS],
+        .extra_slots = (uint32_t)m->number[SANDBOX_H_EXTRA_SLOTS],
         .cgroup_version = (uint32_t)m->number[SANDBOX_H_CGROUP_VERSION],
         .cgroup_memory = (flags & SANDBOX_HELLO_MEMORY) != 0,
         .cgroup_cpu = (flags & SANDBOX_HELLO_CPU) != 0,

@@ -20,8 +20,9 @@
 
 /* What the launcher found at its start. */
 struct sandbox_hello {
-    uint32_t slots;          /* runs at a time */
-    uint32_t worker_slots;   /* workers at a time, beside them */
+    uint32_t slots;        /* runs at a time */
+    uint32_t worker_slots; /* workers at a time, beside them */
+    uint32_t extra_slots;  /* node.slots = auto: so many more of each, for runs that mostly wait */
     uint32_t cgroup_version; /* 2, 1, or 0: none, limits are rlimits only */
     bool cgroup_memory;      /* controllers in use */
     bool cgroup_cpu;

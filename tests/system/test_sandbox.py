@@ -602,7 +602,7 @@ def test_host_network_where_it_is_allowed(fresh, tmp_path):
 # ---- slots
 
 def test_all_slots(box):
-    n = box.hello["numbers"][0]
+    n = box.hello["numbers"][0] + box.hello["numbers"][7]  # with the extra ones
     runs = [box.run(box.image, ["sleep", "60"]) for _ in range(n)]
     slots = {box.wait_started(r)["slot"] for r in runs}
     assert len(slots) == n

@@ -89,3 +89,18 @@ def test_no_job_begins_that_a_killed_launcher_had_not_noted(fresh, then):
     assert (end["reason"], end["signal"]) == ("lost", signal.SIGTERM), end["text"]
     assert end["text"] == "the node went down before the job began"
     assert box.output(r) == b""
+
+
+def test_extra_slots_take_more_runs_than_processors_and_are_adopted(fresh):
+    box = fresh()
+    slots, workers, extra = (box.hello["numbers"][i] for i in (0, 6, 7))
+    assert extra >= 3 and fresh(node__slots=slots).hello["numbers"][7] == 0
+    runs, used = [], set()
+    for _ in range(slots + 3):
+        runs.append(box.run(box.image, ["sleep", "600"]))
+        used.add(box.wait_started(runs[-1])["slot"])
+    assert used == {*range(slots), *range(slots + workers, slots + workers + 6, 2)}
+    box.kill()
+    box.start()
+    box.adopt()
+    assert {box.wait_started(r)["slot"] for r in runs} == used

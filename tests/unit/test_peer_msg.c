@@ -149,7 +149,9 @@ TEST(a_report_comes_through)
 TEST(answers_and_questions_come_through)
 {
     AUTO_BUF struct buf text = BUF_INIT(PEER_MSG_MAX);
-    const struct peer_answer a = { PEER_SAYS_BUSY, 3, 1000, 50, { .len = 0 } };
+    const struct peer_answer a = {
+        .says = PEER_SAYS_BUSY, .slots_free = 3, .memory_free_bytes = 1000, .wait_us = 50
+    };
     const struct peer_about v[2] = { { { .b = { 1 } }, 1, 2, true },
                                      { { .b = { 2 } }, 3, 4, false } };
     struct peer_answer got;

@@ -163,6 +163,8 @@ static void some_texts(struct rng *g, struct run *r)
 static void some_holders(struct rng *g, struct run *r)
 {
     r->owner = (uint32_t)some(g, 1000);
+    r->variant = (uint32_t)some(g, UINT32_MAX);
+    r->size = some(g, INT64_MAX);
     r->holders_len = (uint8_t)some(g, RUN_HOLDERS_MAX);
     for (size_t i = 0; i < r->holders_len; i++) {
         r->holders[i] = (uint32_t)rng_u64(g);
@@ -177,6 +179,7 @@ static struct run_limits some_limits(struct rng *g)
         bool one_of_two = r->kind == LIMITS_WORD || r->kind == LIMITS_SWITCH;
         limits_set(&l, r, one_of_two ? rng_below(g, 2) : some(g, r->max));
     }
+    l.cores_milli = (uint32_t)some(g, UINT32_MAX);
     return l;
 }
 

@@ -1,0 +1,216 @@
+/* Processors as room: what a node holds of them, tells of them, and believes of its peers'. */
+#include <string.h>
+
+#include "agent/cluster/peer_msg.h"
+#include "agent/cluster/rows.h"
+#include "agent/runs/core.h"
+#include "agent/sandbox/sandbox_nft.h"
+#include "tests/lib/cases.h"
+#include "tests/lib/runs_case.h"
+
+static const struct facts_size two_cpus = {
+    .slots = 64, .memory_bytes = 1000, .cpu_milli = 2000, .cpu_room_milli = 8000
+};
+
+static int setup(void **state)
+{
+    struct runs_case *f = runs_case_new(1, 0);
+
+    room_set(f->room, &two_cpus, NULL, 0);
+    *state = f;
+    return 0;
+}
+
+static int teardown(void **state)
+{
+    runs_case_free(*state);
+    return 0;
+}
+
+#define TEST_WITH_FIXTURE(name) TEST_BETWEEN(name, setup, teardown)
+
+static struct ulid guest(unsigned i)
+{
+    return (struct ulid){ .b = { 9, [15] = (uint8_t)i } };
+}
+
+/* How many runs of so many cores the room takes. */
+static unsigned fill(struct room *room, unsigned first, uint32_t cores_milli)
+{
+    const struct route_request req = { .memory_bytes = 1, .cores_milli = cores_milli };
+    unsigned n = 0;
+
+    while (room_ask(room, guest(first + n), 1, &req, 0) == ROOM_TAKEN) {
+        n++;
+    }
+    return n;
+}
+
+TEST_WITH_FIXTURE(a_node_takes_as_many_runs_as_their_cores_allow)
+{
+    struct runs_case *f = *state;
+    static const struct {
+        uint32_t cores_milli;
+        unsigned runs, slots;
+    } cases[] = { { 0, 8, 8 },     { 1000, 8, 8 }, { 3000, 2, 4 },
+                  { 250, 32, 32 }, { 10, 64, 64 }, { 64000, 1, 1 } };
+
+    for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
+        assert_int_equal(fill(f->room, 0, cases[i].cores_milli), cases[i].runs);
+        assert_int_equal(room_slots(f->room), cases[i].slots);
+        for (unsigned k = 0; k < cases[i].runs; k++) {
+            assert_true(room_give_back(f->room, guest(k), 1));
+        }
+        assert_int_equal(room_cpu_held(f->room), 0);
+        assert_int_equal(room_slots(f->room), 8);
+    }
+    room_set(f->room, &(struct facts_size){ .slots = 20, .memory_bytes = 1000, .cpu_milli = 2000 },
+             NULL, 0);
+    assert_int_equal(fill(f->room, 0, 2000), 20); /* node.slots is the only bound */
+}
+
+TEST_WITH_FIXTURE(the_previous_release_is_told_only_of_slots_with_a_processor)
+{
+    struct runs_case *f = *state;
+    AUTO_BUF struct buf out = BUF_INIT(ROW_LOAD_BYTES);
+    static struct row_capability is;
+    struct room_load load;
+    struct row_load row;
+    struct peer_answer answer;
+
+    assert_int_equal(room_hold(f->room, guest(1), 1, 1, 5500, RUN_CACHE_DEFAULT), 0);
+    room_load_of(f->room, 0, &load);
+    row_load_write(&out, &(struct row_load){ .slots_free = load.slots_free, .cpu = load.cpu });
+    assert_non_null(strstr(buf_cstr(&out), "\"free\":2,"));
+    assert_int_equal(row_load_parse(buf_str(&out), &row, NULL), 0);
+    assert_true(row.slots_free == 63 && row.cpu.told && row.cpu.held_milli == 5500);
+
+    buf_reset(&out);
+    peer_answer_write(&out,
+                      &(struct peer_answer){ .slots_free = load.slots_free, .cpu = load.cpu });
+    assert_non_null(strstr(buf_cstr(&out), "\"slots_free\":2,"));
+    assert_int_equal(peer_answer_parse(buf_str(&out), &answer, NULL), 0);
+    assert_true(answer.slots_free == 63 && answer.cpu.told && answer.cpu.held_milli == 5500);
+
+    buf_reset(&out);
+    is.size = two_cpus;
+    row_capability_write(&out, &is);
+    assert_non_null(strstr(buf_cstr(&out), "\"slots\":8,"));
+    assert_int_equal(row_capability_parse(buf_str(&out), &is, NULL), 0);
+    assert_true(is.size.slots == 64 && is.size.cpu_room_milli == 8000);
+    row_capability_release(&is);
+
+    assert_int_equal(row_load_parse(STR("{\"free\":3,\"mem\":1,\"wait\":0}"), &row, NULL), 0);
+    assert_true(row.slots_free == 3 && !row.cpu.told);
+}
+
+static void peer(struct runs_case *f, const char *name, struct facts_size size, unsigned slots_free,
+                 struct facts_cpu cpu)
+{
+    runs_case_step(f,
+                   (struct runs_event){ .type = RUNS_EV_PEER,
+                                        .peer = { .name = name,
+                                                  .has = RUNS_PEER_HAS_LOAD | RUNS_PEER_HAS_FACTS,
+                                                  .size = size,
+                                                  .slots_free = slots_free,
+                                                  .cpu = cpu,
+                                                  .memory_free_bytes = 1000 } });
+}
+
+static struct ulid place(struct runs_case *f, uint32_t cores_milli)
+{
+    struct run run;
+
+    run_init(&run, guest(0), 1700000000000000);
+    run.limits.memory_bytes = 1;
+    run.limits.cores_milli = cores_milli;
+    const struct ulid id = runs_case_submit_run(f, &run);
+    runs_case_step(
+        f, (struct runs_event){ .type = RUNS_EV_PLACE,
+                                .job = { .id = id, .attempt = 1 },
+                                .request = { .memory_bytes = 1, .cores_milli = cores_milli },
+                                .image = { .warm = true, .here = true } });
+    return id;
+}
+
+TEST_WITH_FIXTURE(the_owner_counts_the_cores_that_it_sends_to_a_peer)
+{
+    struct runs_case *f = *state;
+    const struct job_result done = { .reason = RUN_REASON_EXIT };
+
+    assert_int_equal(fill(f->room, 0, 0), 8);
+    peer(f, "n2", two_cpus, 60, (struct facts_cpu){ .told = true, .held_milli = 4000 });
+    const struct ulid id = place(f, 3000);
+    assert_string_equal(f->fx.offer, "n2");
+    runs_case_step(f, (struct runs_event){ .type = RUNS_EV_OFFERED,
+                                           .job = { .id = id, .attempt = 1 },
+                                           .peer = { .name = "n2" },
+                                           .offered = RUNS_OFFER_ACCEPTED });
+    (void)place(f, 3000);
+    assert_int_equal(f->fx.candidates[1].cpu_held_milli, 7000);
+    assert_null(f->fx.offer);
+    runs_case_job(f, (struct job_event){ .type = JOB_EV_ENDED,
+                                         .id = id,
+                                         .attempt = 1,
+                                         .node = "n2",
+                                         .elsewhere = true,
+                                         .result = &done });
+    struct runs_peer known;
+    assert_true(runs_core_peer(f->core, STR("n2"), &known));
+    assert_int_equal(known.cpu.held_milli, 4000);
+}
+
+TEST_WITH_FIXTURE(a_member_of_the_previous_release_holds_a_processor_for_each_slot)
+{
+    struct runs_case *f = *state;
+
+    assert_int_equal(fill(f->room, 0, 0), 8);
+    peer(f, "n2", (struct facts_size){ .slots = 8, .memory_bytes = 1000, .cpu_milli = 2000 }, 5,
+         (struct facts_cpu){ .told = false });
+    (void)place(f, 10);
+    assert_int_equal(f->fx.candidates[1].cpu_held_milli, 3000);
+    (void)place(f, 10);
+    assert_int_equal(f->fx.candidates[1].cpu_held_milli, 4000);
+}
+
+TEST_WITH_FIXTURE(least_loaded_compares_processors_with_slots)
+{
+    struct runs_case *f = *state;
+
+    runs_core_set_policy(f->core, ROUTE_LEAST_LOADED);
+    assert_int_equal(room_hold(f->room, guest(1), 1, 1, 6000, RUN_CACHE_DEFAULT), 0);
+    peer(f, "n2", (struct facts_size){ .slots = 8, .memory_bytes = 1000, .cpu_milli = 2000 }, 4,
+         (struct facts_cpu){ .told = false });
+    (void)place(f, 0);
+    assert_string_equal(f->fx.offer, "n2");
+}
+
+TEST(extra_slots_have_addresses_of_their_own_and_move_no_others)
+{
+    static const char *const pools[] = { "10.9.0.0/16", "10.9.0.0/24", "10.9.0.0/25",
+                                         "10.9.0.0/28" };
+    static const uint32_t fit[] = { 112, 0, 0, 0 };
+    enum { RUNS = 8, WORKERS = 40 };
+
+    assert_int_equal(sandbox_nat_extra_fit("10.9.0.0/23", RUNS, WORKERS, 500), 128);
+    for (uint32_t tag = 0; tag < 2000; tag += 7) {
+        const size_t k = tag % ARRAY_LEN(pools);
+        const uint32_t extra = sandbox_nat_extra_fit(pools[k], RUNS, WORKERS, 112);
+        static bool seen[65536];
+        struct nat_plan plan;
+        assert_int_equal(extra, fit[k]);
+        assert_int_equal(sandbox_nat_plan(tag, STR("m"), pools[k], "none", RUNS, &plan, NULL), 0);
+        const bool workers = sandbox_nat_plan_workers(&plan, tag, WORKERS);
+        const struct nat_plan before = plan;
+        sandbox_nat_plan_extra(&plan, tag, WORKERS, extra);
+        memset(seen, 0, sizeof seen);
+        for (uint32_t slot = 0; slot < RUNS + (workers ? WORKERS + extra : 0); slot++) {
+            struct nat_addrs a, b;
+            sandbox_nat_addrs(&plan, slot, &a);
+            sandbox_nat_addrs(&before, slot, &b);
+            assert_true(slot >= RUNS + WORKERS || memcmp(a.slot4, b.slot4, 4) == 0);
+            assert_true(a.slot4[0] == 10 && a.slot4[1] == 9 && !seen[a.slot4[2] << 8 | a.slot4[3]]);
+            seen[a.slot4[2] << 8 | a.slot4[3]] = true;
+        }
+    }
+}
