@@ -362,14 +362,15 @@ system: $(B)/agent $(DRIVERS) $(PROBES)
 		$(PYTEST_ARGS) --junitxml=$(B)/results/system.xml tests/system
 
 # The release whose nodes may be in the same cluster. Without its commit the tests say so and skip.
-.PHONY: previous previous-if-known upgrade
-previous:
-	@packaging/make-previous $(B)
+.PHONY: previous oldest previous-if-known upgrade
+previous oldest:
+	@packaging/make-previous $(B) $@
 
 previous-if-known:
 	@packaging/make-previous $(B) || [ $$? -eq 3 ]
 
 upgrade: $(B)/agent previous-if-known
+	@packaging/make-previous $(B) oldest || [ $$? -eq 3 ]
 	@mkdir -p $(B)/results
 	@AGENT=$(abspath $(B)/agent) PREVIOUS=$(abspath $(B)/previous/agent) $(PYTHON) -m pytest -q \
 		$(PYTEST_ARGS) --junitxml=$(B)/results/upgrade.xml tests/system/upgrade.py

@@ -416,9 +416,7 @@ static void http_place(const struct settings *s, struct gossip_meta *m)
         memcpy(m->http_ip, a.ip, a.len);
     }
     m->features |= s->http.tls_cert[0] != '\0' ? GOSSIP_FEATURE_TLS : 0;
-    m->features |= GOSSIP_FEATURE_INIT | GOSSIP_FEATURE_TRIGGERS | GOSSIP_FEATURE_CALLS |
-                   GOSSIP_FEATURE_DATA | GOSSIP_FEATURE_WORKERS | GOSSIP_FEATURE_TENANTS |
-                   GOSSIP_FEATURE_IRON | limits_features();
+    m->features |= GOSSIP_FEATURES_0_3;
 }
 
 static void on_member(void *arg, enum gossip_change change, const struct gossip_view *m)

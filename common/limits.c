@@ -46,13 +46,3 @@ void limits_set(void *limits, const struct limits_row *row, uint64_t value)
         *at = value < UINT8_MAX ? (uint8_t)value : UINT8_MAX;
     }
 }
-
-uint16_t limits_features(void)
-{
-    unsigned all = 0;
-
-    for (const struct limits_row *r = limits_table; r->size != 0; r++) {
-        all |= r->feature;
-    }
-    return (uint16_t)all;
-}

@@ -43,7 +43,7 @@
     /* 0: the node's. */ \
     OPTION(uint64_t, shm_bytes, "shm", 0, "SIZE", "image: size of /dev/shm", \
            .record = "shm_bytes", .kind = LIMITS_BYTES, .min = 1 << 16, .max = INT64_MAX, \
-           .optional = true, .feature = 1 << 1) \
+           .optional = true) \
     /* Of one attempt; 0: no limit. */ \
     OPTION(uint64_t, timeout_ms, "timeout", 't', "TIME", "most time for an attempt, such as 10m", \
            .record = "timeout_seconds", .kind = LIMITS_TIME, .min = 1, \
@@ -65,7 +65,7 @@
            "image: nobody else on the sibling threads of its cores", .record = "isolate", \
            .kind = LIMITS_SWITCH, .optional = true) \
     OPTION(uint8_t, nice, "nice", 0, "N", "image: 0 to 19: how willingly it gives way to others", \
-           .record = "nice", .max = 19, .optional = true, .feature = 1 << 3) \
+           .record = "nice", .max = 19, .optional = true) \
     /* The other members of a document's "disk": where it is, and how many files it holds (0: by \
      * its size). */ \
     OTHER(uint8_t, on_disk, .record = "disk_on", .kind = LIMITS_WORD, \
@@ -93,7 +93,6 @@ struct limits_row {
     const char *record;   /* the member of "limits" in a run's record */
     enum limits_kind kind;
     bool optional;     /* is written only when it is not 0, as earlier releases do not know it */
-    uint16_t feature;  /* the GOSSIP_FEATURE_ of members that keep to it; 0: all do */
     uint64_t min, max; /* of what a document may say, where the node's settings do not say less */
     const char *words[4];
     uint8_t at, size; /* of the member */
@@ -108,7 +107,5 @@ const struct limits_row *limits_find(struct str field);
  * the greatest that it has. */
 uint64_t limits_get(const void *limits, const struct limits_row *row);
 void limits_set(void *limits, const struct limits_row *row, uint64_t value);
-/* What a member says that keeps to all of them: the features of the rows. */
-uint16_t limits_features(void);
 
 #endif

@@ -253,12 +253,11 @@ void api_node_list(struct api_call *c)
 
 /* ---- caches ---- */
 
-/* A member of an earlier release has no caches. One that is down keeps what was to be deleted. */
+/* A member that is down keeps what was to be deleted. */
 static void fill_caches(struct part *p, const struct member *m)
 {
-    const bool has = !m->hidden && (m->features & GOSSIP_FEATURE_DATA) != 0;
-    p->wanted = has && (m->alive || p->scatter->call->route->op != API_CACHE_LIST);
-    if (has) {
+    p->wanted = !m->hidden && (m->alive || p->scatter->call->route->op != API_CACHE_LIST);
+    if (!m->hidden) {
         fill_asking(p, m);
     }
 }
@@ -308,15 +307,14 @@ void api_cache_delete(struct api_call *c)
 
 /* ---- workers ---- */
 
-/* A member of an earlier release has no workers, and the query may name one node. */
+/* The query may name one node. */
 static void fill_workers(struct part *p, const struct member *m)
 {
     char node[RUN_NODE_CAP];
     const bool named =
         http1_query(p->scatter->call->head->query, "node", 0, node, sizeof(node)) == 0 &&
         node[0] != '\0';
-    p->wanted = m->alive && !m->hidden && (m->features & GOSSIP_FEATURE_WORKERS) != 0 &&
-                (!named || strcmp(node, m->name) == 0);
+    p->wanted = m->alive && !m->hidden && (!named || strcmp(node, m->name) == 0);
     if (p->wanted) {
         fill_asking(p, m);
     }

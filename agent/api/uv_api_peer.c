@@ -62,7 +62,15 @@ bool api_peer_is_member(struct api_call *c)
     struct http_target target;
     struct str from;
 
-    if (!http_req_is_tls(c->req) || !api_peer_name(c, &from) || base_is_self(c->api->node, from) ||
+    if (!api_peer_name(c, &from)) {
+        return true;
+    }
+    const struct member *m = member_find(c->api->node, from);
+    if (m != NULL && m->outdated) {
+        api_fail(c, 403, "forbidden", MEMBER_OUTDATED_FORMAT, m->name);
+        return false;
+    }
+    if (!http_req_is_tls(c->req) || base_is_self(c->api->node, from) ||
         peer_target(c->api->node, from, &target)) {
         return true;
     }

@@ -292,12 +292,6 @@ static int make_secret(struct made *m)
 /* False: answered. */
 static bool tenant_fits(struct api_call *c, const struct token *t)
 {
-    struct err e = { .code = 0 };
-    if (runs_feature_check(c->api->node, "tenants", GOSSIP_FEATURE_TENANTS, &e) != 0) {
-        api_fail(c, 409, "conflict", "%s; or make a token that is no tenant's (--no-tenant)",
-                 e.text);
-        return false;
-    }
     for (size_t i = 0; i < token_table_len(c->api->tokens); i++) {
         const struct token *other = token_table_at(c->api->tokens, i);
         if (other->tenant && api_tenant_clash(other->prefix, t->prefix)) {

@@ -79,7 +79,7 @@ static bool worker_here(struct api_call *c, struct ulid *ret)
             return true;
         }
         const struct member *m = member_by_id(c->api->node, ulid_node(*ret));
-        if (m != NULL && (m->features & GOSSIP_FEATURE_WORKERS) != 0 && !api_is_hop(c)) {
+        if (m != NULL && !api_is_hop(c)) {
             api_proxy(c, m->name);
             return false;
         }

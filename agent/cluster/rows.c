@@ -275,8 +275,8 @@ void row_warnings_write(struct json_w *w, unsigned bits)
           "all jobs run under the same user ids: this kernel or file system maps none" },
         { ROW_WARN_BROKER,
           "the MQTT broker lets no messages through: 'agent trigger ls' and the log say why" },
-        { ROW_WARN_RATES,
-          "a node of an earlier release starts runs without looking at their job's rate: upgrade it" },
+        { ROW_WARN_OUTDATED,
+          "a node of a release before 0.3.0 is refused: upgrade it (the log has its name)" },
     };
 
     for (size_t i = 0; i < ARRAY_LEN(warnings); i++) {

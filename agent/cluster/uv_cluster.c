@@ -237,8 +237,9 @@ static void read_view(const struct node *n, struct member *m, const struct gossi
     m->boot = meta.boot;
     m->tls = (meta.features & GOSSIP_FEATURE_TLS) != 0;
     m->features = meta.features;
+    m->outdated = (meta.features & GOSSIP_FEATURES_0_3) != GOSSIP_FEATURES_0_3;
     /* Who speaks TLS says nothing in the clear: such a member takes no run and keeps no copy. */
-    m->hidden = n->tls != NULL && !m->tls;
+    m->hidden = m->outdated || (n->tls != NULL && !m->tls);
 }
 
 void cluster_on_member(struct node *n, enum gossip_change change, const struct gossip_view *v)
@@ -253,8 +254,11 @@ void cluster_on_member(struct node *n, enum gossip_change change, const struct g
                     change == GOSSIP_REAPED ? TABLE_MEMBER_REAPED
                     : m.alive               ? TABLE_MEMBER_UP
                                             : TABLE_MEMBER_DOWN,
-                    v->ours);
+                    v->ours && !m.outdated);
     struct member *known = find(n, v->name);
+    if (m.outdated && m.alive && (known == NULL || !known->alive || !known->outdated)) {
+        log_warn(MEMBER_OUTDATED_FORMAT, m.name);
+    }
     if (change != GOSSIP_REAPED) {
         m.draining = known != NULL && known->alive && known->draining; /* as its row says */
         member_set(n, &m);
@@ -278,6 +282,17 @@ void cluster_set_gossip(struct node *n, const struct gossip *core)
 bool cluster_has_twin(const struct node *n)
 {
     return n->cluster->gossip != NULL && gossip_has_twin(n->cluster->gossip);
+}
+
+bool cluster_has_outdated(const struct node *n)
+{
+    LIST_EACH (pos, &n->cluster->members) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (m->alive && m->outdated) {
+            return true;
+        }
+    }
+    return false;
 }
 
 /* ---- the table ---- */

@@ -36,6 +36,7 @@ struct member {
     bool alive;
     bool draining;
     bool hidden;         /* no agent of ours, or refused: nothing is asked of it */
+    bool outdated;       /* hidden, because its release is older than the previous one */
     uint64_t refused_ms; /* hidden until then, as a certificate was refused; 0: not */
     uint64_t gone_ms;    /* since when it is not alive */
 };
@@ -64,6 +65,11 @@ void cluster_on_message(struct node *n, struct str from, struct str bytes);
 void cluster_set_gossip(struct node *n, const struct gossip *core);
 /* Has another node this one's name? */
 bool cluster_has_twin(const struct node *n);
+/* Is a live member refused because its release is too old? */
+bool cluster_has_outdated(const struct node *n);
+/* Why such a member is refused; takes the member's name. */
+#define MEMBER_OUTDATED_FORMAT \
+    "node '%s' is refused: it runs a release before 0.3.0; upgrade that node"
 
 /* A row of this node's own in the shared table. What cannot be written is logged. */
 void cluster_write(struct node *n, unsigned type, struct str key, struct str value);

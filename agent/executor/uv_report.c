@@ -110,14 +110,6 @@ static void gather_work(struct loop_work *w)
         files_output_gather(executor_dir_of(a->node, dir), dir, a->report.files, a->report.sent);
 }
 
-/* A run can fall to an heir of an earlier release, which takes no results. */
-static bool has_results_to_send(const struct attempt *a)
-{
-    const struct member *p = member_find(a->node, str_of(a->owner));
-
-    return a->run.files_bytes != 0 && (p == NULL || (p->features & GOSSIP_FEATURE_DATA) != 0);
-}
-
 static void gather_done(struct loop_work *w, int status)
 {
     struct attempt *a = CONTAINER_OF(w, struct attempt, work);
@@ -137,7 +129,7 @@ static void gather_done(struct loop_work *w, int status)
         again(a, err_name(a->work_rc));
         return;
     }
-    a->report.sent[OUTPUT_RESULTS] = !has_results_to_send(a);
+    a->report.sent[OUTPUT_RESULTS] = a->run.files_bytes == 0;
     a->report.gathered = true;
     report_end(a);
 }

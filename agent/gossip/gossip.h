@@ -74,19 +74,10 @@ struct gossip_meta {
 };
 
 enum {
-    GOSSIP_FEATURE_TLS = 1 << 0,  /* the HTTP port speaks TLS */
-    GOSSIP_FEATURE_SHM = 1 << 1,  /* keeps to "shm" in job documents */
-    GOSSIP_FEATURE_INIT = 1 << 2, /* and to "init" */
-    GOSSIP_FEATURE_NICE = 1 << 3, /* and to "nice" */
-    /* And to "trigger_options", and all that is new inside of triggers in release 0.3.0. */
-    GOSSIP_FEATURE_TRIGGERS = 1 << 4,
-    /* Holds the queues of paused jobs, and lets runs wait for longer than 24 hours; to "callers"
-     * and to secrets as variables. */
-    GOSSIP_FEATURE_CALLS = 1 << 5,
-    GOSSIP_FEATURE_DATA = 1 << 6,    /* disks, "mounts", "devices" and "files" of job documents */
-    GOSSIP_FEATURE_WORKERS = 1 << 7, /* "worker" of job documents, and /v1/workers */
-    GOSSIP_FEATURE_TENANTS = 1 << 8, /* tenants' tokens, and quotas */
-    GOSSIP_FEATURE_IRON = 1 << 9,    /* "iron" of job documents, and the schedules of /2 */
+    GOSSIP_FEATURE_TLS = 1 << 0, /* the HTTP port speaks TLS */
+    /* Release 0.3.0 announces all of bits 1 to 9, and looks for each in its members. A node
+     * without them is older, and is refused. */
+    GOSSIP_FEATURES_0_3 = 0x3fe,
 };
 
 /* Sets *ret_len (<= GOSSIP_META_OWN_MAX). */

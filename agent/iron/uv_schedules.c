@@ -101,12 +101,7 @@ static bool has_room(struct iron_call *c, size_t more)
 {
     const struct iron_schedule *s;
     size_t bytes = 0;
-    struct err e = { 0 };
 
-    if (runs_feature_check(c->node, "schedules of /2", GOSSIP_FEATURE_IRON, &e) != 0) {
-        iron_say(c, 409, "%s", err_text(&e));
-        return false;
-    }
     for (size_t pos = 0; (s = iron_plan_next(c->iron, &pos, &bytes)) != NULL;) {
         if (str_starts(str_of(s->job), c->project.prefix) && strcmp(s->id, c->id) != 0) {
             more += bytes;

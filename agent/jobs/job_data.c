@@ -448,14 +448,3 @@ void job_w_data(struct json_w *w, const struct job *j)
         json_kv_cstr(w, "files", j->files);
     }
 }
-
-const char *job_data_field(const struct job *j)
-{
-    if (j->limits.on_disk || j->limits.disk_files != 0) {
-        return "disk";
-    }
-    if (j->needs != NULL) {
-        return j->needs->mounts_len != 0 ? "mounts" : "devices";
-    }
-    return j->files != NULL ? "files" : NULL;
-}

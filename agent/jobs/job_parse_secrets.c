@@ -28,16 +28,6 @@ struct str job_secret_env(const char *entry)
                                         : (struct str){ 0 };
 }
 
-bool job_has_secret_env(const struct job *j)
-{
-    bool found = false;
-
-    for (size_t i = 0; i < j->secrets.n; i++) {
-        found = found || job_secret_env(j->secrets.v[i]).n != 0;
-    }
-    return found;
-}
-
 static bool file_taken(const struct job_list *l, struct str file)
 {
     for (size_t i = 0; i < l->n; i++) {

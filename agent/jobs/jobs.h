@@ -190,11 +190,6 @@ bool job_name_ok(struct str name);
 struct str job_secret_file(const char *entry, struct str *ret_name);
 /* The variable that it is; empty: it is a file. */
 struct str job_secret_env(const char *entry);
-bool job_has_secret_env(const struct job *j);
-
-/* The first field that needs a node with disks, volumes, caches, devices and files as results;
- * NULL: the job has none. */
-const char *job_data_field(const struct job *j);
 
 const char *job_speaks_name(enum job_speaks speaks); /* "lambda" */
 

@@ -102,7 +102,7 @@ unsigned node_warnings(const struct node *n)
     bits |= cluster_has_twin(n) ? ROW_WARN_NAME : 0;
     bits |= executor_hello(n)->shared_ids ? ROW_WARN_SHARED_IDS : 0;
     bits |= triggers_sensors_deaf(n) ? ROW_WARN_BROKER : 0;
-    bits |= runs_rate_is_broken(n) ? ROW_WARN_RATES : 0;
+    bits |= cluster_has_outdated(n) ? ROW_WARN_OUTDATED : 0;
     return bits | (job_store_is_full(n->store) ? ROW_WARN_FULL : 0);
 }
 

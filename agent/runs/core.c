@@ -140,7 +140,6 @@ static void decide(struct runs_core *c, const struct run *run, const struct rout
     *ret_len = runs_core_candidates(c, image->hash, request->image_bytes);
     for (size_t i = 1; i < *ret_len; i++) {
         struct route_candidate *peer = &c->candidates[i];
-        peer->refused = req.has_worker && c->peers[i - 1]->p.lacks_workers;
         /* A peer tells the wait for a whole processor, which a lighter run may not need. */
         if (peer->slots_free != 0 && lacks_cpu(peer, 1000) &&
             !lacks_cpu(peer, route_cores_of(&req))) {

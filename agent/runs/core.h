@@ -67,7 +67,6 @@ struct runs_peer {
     struct route_cold_line cold;         /* LOAD: of its cold starts; runs 0: it did not say */
     struct route_stock stock;            /* LOAD */
     const struct route_workers *workers; /* LOAD; NULL: it names none */
-    bool lacks_workers; /* LOAD: it is of an earlier release, which would pass over "worker" */
     uint64_t age_ms;
     const uint64_t *images; /* IMAGES: row_image_hash() of what it holds, in any order */
     size_t images_len;

@@ -241,7 +241,6 @@ bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p)
         peer->p.stock = p->stock;
         peer->stock_stale = false;
         workers_take(&peer->workers, p);
-        peer->p.lacks_workers = p->lacks_workers;
         peer->p.slots_free = p->slots_free;
         peer->p.cpu = p->cpu;
         peer->p.queued = p->queued;

@@ -27,7 +27,6 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
     struct answer_error e = { 0 };
     struct job *job = status == 0 && spec != NULL ? job_dup(spec) : NULL;
     char name[64] = "";
-    struct err why;
 
     if (q->forgotten || n->closing) {
         job_free(job);
@@ -43,10 +42,6 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
         e.code = ANSWER_CONFLICT;
         (void)snprintf(e.detail, sizeof e.detail,
                        "the job's document is not in the store any more");
-    } else if (run_is_batch(run) &&
-               runs_feature_check(n, "batches", GOSSIP_FEATURE_CALLS, &why) != 0) {
-        e.code = ANSWER_CONFLICT;
-        (void)snprintf(e.detail, sizeof e.detail, "%s", err_text(&why));
     } else if (job == NULL) {
         base_out_of_memory("a job document");
     } else if (run->payload_bytes != 0 &&

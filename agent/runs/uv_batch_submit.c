@@ -348,14 +348,13 @@ static void copy_texts(struct taking *t, const struct runs_submit *s)
     }
 }
 
-/* Older members would run the batch itself, with all lines as its payload. */
 static int check(struct taking *t, struct str rules)
 {
     AUTO_JSON struct json_doc *doc = NULL;
-    int rc = runs_feature_check(t->query->node, "batches", GOSSIP_FEATURE_CALLS, &t->why);
+    int rc = 0;
 
     t->has_rules = rules.n != 0;
-    if (rc == 0 && t->has_rules) {
+    if (t->has_rules) {
         rc = json_parse(rules.p, rules.n, NULL, &doc, &t->why);
         rc = rc == 0 ? batch_rules_read(json_root(doc), &t->rules, &t->why) : rc;
     }

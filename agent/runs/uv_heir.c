@@ -259,10 +259,10 @@ static const struct member *member_of(const struct node *n, uint32_t id)
     return name != NULL ? member_find(n, str_of(name)) : NULL;
 }
 
-/* It lives; perhaps only its certificate is refused for now. */
+/* It lives; perhaps only its certificate is refused for now, or its release. */
 static bool is_alive(const struct member *p)
 {
-    return p != NULL && p->alive && (!p->hidden || p->refused_ms != 0);
+    return p != NULL && p->alive && (!p->hidden || p->refused_ms != 0 || p->outdated);
 }
 
 bool runs_heir_is_late(struct node *n, uint32_t owner, struct ulid id)

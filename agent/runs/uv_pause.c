@@ -169,10 +169,6 @@ void runs_pause(struct node *n, struct str job, bool paused, answer_text_fn *fn,
         query_refuse(q, ANSWER_UNKNOWN_JOB, "there is no job '%.*s'", STR_ARG(job));
         return;
     }
-    if (paused && runs_feature_check(n, "pause", GOSSIP_FEATURE_CALLS, &e) != 0) {
-        query_refuse(q, ANSWER_CONFLICT, "%s", err_text(&e));
-        return;
-    }
     json_w_init(&w, &value, false);
     json_w_obj(&w);
     json_kv_bool(&w, "paused", paused);

@@ -299,7 +299,7 @@ static int room_check(const struct node *n, const char *prefix, struct err *e)
     if (all->by_prefix.len >= QUOTAS_MAX && map_get(&all->by_prefix, str_of(prefix)) == NULL) {
         return err_say(e, -EBUSY, "there are %d quotas: remove some first", QUOTAS_MAX);
     }
-    return runs_feature_check(n, "quotas", GOSSIP_FEATURE_TENANTS, e);
+    return 0;
 }
 
 void runs_quota_put(struct node *n, const char *prefix, struct str document, answer_text_fn *fn,

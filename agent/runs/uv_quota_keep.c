@@ -33,8 +33,7 @@ static void keepers_choose(struct node *n)
     ids[len++] = n->id32;
     LIST_EACH (l, member_list(n)) {
         const struct member *m = LIST_ITEM(l, struct member, link);
-        if (m->alive && !m->hidden && (m->features & GOSSIP_FEATURE_TENANTS) != 0 &&
-            len < MEMBER_IDS_MAX) {
+        if (m->alive && !m->hidden && len < MEMBER_IDS_MAX) {
             ids[len++] = m->id;
             sum += m->id;
         }

@@ -504,7 +504,6 @@ void runs_rate_look(struct node *n)
 
     rates_awake(n);
     rates_members(n);
-    rates_check(n);
     sweep_taps(n);
     sweep_jobs(n);
     if (r->full && r->taps.len < TAPS_MAX) {

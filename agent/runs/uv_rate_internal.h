@@ -76,8 +76,6 @@ struct runs_rates {
     uint64_t awake_ms; /* this process ran */
     uint64_t new_ms;   /* since then it knows what it knows: it started, others came, or it hung */
     bool full;         /* a tap had no place */
-    bool broken;       /* runs_rate_is_broken() */
-    uint64_t check_ms; /* the next look at that */
     size_t sweep, sweep_jobs;
 };
 
@@ -99,7 +97,6 @@ void rates_give(struct node *n, struct rate_tap *t, uint32_t starts);
 /* -- uv_rate_keep.c -- */
 void rates_members(struct node *n); /* have they changed? */
 void rates_awake(struct node *n);
-void rates_check(struct node *n); /* for runs_rate_is_broken() */
 void rates_ask(struct node *n, struct rate_tap *t);
 /* Tells the keepers what is new. When to look again. */
 uint64_t rates_tell(struct node *n, struct rate_tap *t);

@@ -19,25 +19,9 @@ enum {
     TELL_MS = 20,     /* several starts go in one message */
     YOUNG_MS = 15000, /* after a start: members come to be known */
     HUNG_MS = 1500,   /* who did nothing for so long may have been given up by others */
-    CHECK_MS = 5000,
 };
 
 /* ---- who ---- */
-
-/* Live members that know of rates. */
-static size_t candidates(const struct node *n, uint32_t *ids)
-{
-    size_t all = member_ids(n, ids, MEMBER_IDS_MAX);
-    size_t len = 0;
-
-    for (size_t i = 0; i < all; i++) {
-        const struct member *m = ids[i] != n->id32 ? member_by_id(n, ids[i]) : NULL;
-        if (ids[i] == n->id32 || (m != NULL && (m->features & GOSSIP_FEATURE_CALLS) != 0)) {
-            ids[len++] = ids[i];
-        }
-    }
-    return len;
-}
 
 static void keepers_set(struct node *n, struct rate_tap *t, const uint32_t *ids, size_t len,
                         bool again)
@@ -67,7 +51,7 @@ void rates_members(struct node *n)
 {
     struct runs_rates *r = n->runs->rates;
     uint32_t ids[MEMBER_IDS_MAX];
-    size_t len = candidates(n, ids);
+    size_t len = member_ids(n, ids, MEMBER_IDS_MAX);
     struct rate_tap *t;
     uint64_t sum = len;
 
@@ -105,53 +89,8 @@ static void keepers_find(struct node *n, struct rate_tap *t)
     uint32_t ids[MEMBER_IDS_MAX];
 
     if (t->keepers_len == 0) { /* changes come from rates_members() */
-        keepers_set(n, t, ids, candidates(n, ids), false);
+        keepers_set(n, t, ids, member_ids(n, ids, MEMBER_IDS_MAX), false);
     }
-}
-
-/* ---- members that keep to no rate ---- */
-
-static bool is_one_old(const struct node *n)
-{
-    LIST_EACH (l, member_list(n)) {
-        const struct member *m = LIST_ITEM(l, struct member, link);
-        if (m->alive && !m->hidden && (m->features & GOSSIP_FEATURE_CALLS) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
-static bool has_rated_job(const struct node *n)
-{
-    struct table_walk walk = { .type = TABLE_JOB };
-    struct table_row_view row;
-    bool found = false;
-
-    while (!found && table_next(table_core(n->table), &walk, &row)) {
-        struct job *job = NULL;
-        found = row_job_parse(row.key, row.value, &job, NULL) == 0 &&
-                (job->rate.starts != 0 || job->rate_per_key.starts != 0);
-        job_free(job);
-    }
-    return found;
-}
-
-/* `apply` refuses a rate while such a member is known, but one may join later. */
-void rates_check(struct node *n)
-{
-    struct runs_rates *r = n->runs->rates;
-    uint64_t now = rates_now_ms(n);
-
-    if (now >= r->check_ms) {
-        r->check_ms = now + CHECK_MS;
-        r->broken = is_one_old(n) && has_rated_job(n);
-    }
-}
-
-bool runs_rate_is_broken(const struct node *n)
-{
-    return n->runs->rates->broken;
 }
 
 /* ---- granting ---- */

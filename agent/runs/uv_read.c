@@ -170,10 +170,9 @@ static int name_image(const struct node *n, struct job *job, const struct job *b
 }
 
 /* What the parts have to say. */
-static int check(struct node *n, struct job *job, bool whole, struct job_problems *problems,
-                 struct err *e)
+static int check(struct node *n, struct job *job, struct job_problems *problems, struct err *e)
 {
-    int rc = whole ? runs_features_check(n, job, e) : 0;
+    int rc = 0;
 
     for (const struct node_part *const *p = n->parts; rc == 0 && *p != NULL; p++) {
         rc = (*p)->check != NULL ? (*p)->check(n, job, problems, e) : 0;
@@ -191,7 +190,7 @@ struct job *runs_job_parse(struct node *n, struct str text, enum job_mode mode, 
 
     if (rc == 0 && ((rc = name_image(n, job, base, problems, &e)) != 0 ||
                     (rc = room_document_check(job, problems, &e)) != 0 ||
-                    (rc = check(n, job, base == NULL, problems, &e)) != 0)) {
+                    (rc = check(n, job, problems, &e)) != 0)) {
         job = job_free(job);
     }
     if (rc != 0) {

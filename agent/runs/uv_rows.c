@@ -45,8 +45,6 @@ static void load_came(struct node *n, const struct table_row_view *row)
         ev.peer.cold = l.cold;
         ev.peer.stock = l.stock;
         ev.peer.workers = &l.workers;
-        ev.peer.lacks_workers =
-            (member_find(n, row->owner)->features & GOSSIP_FEATURE_WORKERS) == 0;
         ev.peer.age_ms = age_of(row);
         (void)runs_step(n, &ev);
     }

@@ -143,10 +143,6 @@ int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json
 
 /* ---- uv_rate_keep.c ---- */
 
-/* Is there a job with a rate, and a member that does not know what that is? As of the last seconds.
- */
-bool runs_rate_is_broken(const struct node *n);
-
 /* ---- uv_explain.c ---- */
 
 /* Why a run went where it went, or what it waits for, as a JSON document. attempt 0: the last. */

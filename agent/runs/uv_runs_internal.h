@@ -258,11 +258,6 @@ bool runs_quota_is_full(const struct node *n, const char *job, char dst[RUN_DETA
 bool runs_quota_why(const struct node *n, const struct run *run, char dst[RUN_DETAIL_CAP]);
 void runs_quota_say(const struct node *n, struct run *run);
 
-/* -- uv_features.c -- */
-/* -EBUSY: members of an earlier release would pass over a part of this document, and e names them.
- */
-int runs_features_check(const struct node *n, const struct job *job, struct err *e);
-
 /* -- uv_explain.c -- */
 void runs_decisions_init(struct node *n);
 void runs_decisions_free(struct node *n);

@@ -114,18 +114,14 @@ static struct runs_copy_at *held_of(struct sender *s, struct ulid id)
 
 /* ---- large files, ahead of the record ---- */
 
-/* Results get the room that the output leaves. A holder of an earlier release takes none. */
+/* Results get the room that the output leaves. */
 static bool takes_results(const struct runs_copy_at *h)
 {
     const struct runs_copy *c = h->copy;
     const uint64_t most = c->node->settings.store.replicate_output_bytes;
     const uint64_t out = c->output_bytes + c->log_bytes;
 
-    if (!c->ended || c->files_bytes == 0 || c->files_bytes > (out <= most ? most - out : most)) {
-        return false;
-    }
-    const struct member *p = member_by_id(c->node, h->id);
-    return p != NULL && (p->features & GOSSIP_FEATURE_DATA) != 0;
+    return c->ended && c->files_bytes != 0 && c->files_bytes <= (out <= most ? most - out : most);
 }
 
 /* The files that do not fit inside: a bit each, as in runs_copy_at. */

@@ -329,23 +329,14 @@ struct ulid runs_new_id(struct node *n, int64_t now_us)
 /* It waits in the queue until the time that was asked for. False: refused. */
 static bool put_off(struct request *r, int64_t now_us)
 {
-    enum { EARLIER_MAX_MS = 24 * 3600 * 1000 }; /* release 0.2.0 lets none wait for longer */
     const struct job *job = r->doc->job;
     int64_t at_us = job->at_us != 0 ? job->at_us : now_us + (int64_t)job->delay_ms * 1000;
-    struct err e = { 0 };
 
     if (at_us <= now_us) {
         return true;
     }
     if (at_us - now_us > (int64_t)RUN_DELAY_MAX_MS * 1000) {
         request_fail(r, ANSWER_INVALID_OPTIONS, 0, NULL, "at: 90 days from now are the most");
-        return false;
-    }
-    if (at_us - now_us > (int64_t)EARLIER_MAX_MS * 1000 &&
-        runs_feature_check(r->node, job->at_us != 0 ? "at" : "delay", GOSSIP_FEATURE_CALLS, &e) !=
-            0) {
-        request_fail(r, ANSWER_CONFLICT, 0, NULL, "%s (up to 24 hours it may be now)",
-                     err_text(&e));
         return false;
     }
     r->run.retry_at_us = r->run.scheduled_us = at_us;

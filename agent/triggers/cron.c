@@ -340,16 +340,6 @@ static int fields_read(struct str text, uint64_t hash, struct trigger_cron *ret,
     return rc;
 }
 
-bool trigger_cron_newer(const struct trigger_cron *c)
-{
-    bool newer = c->before_end != 0 || c->workdays != 0;
-
-    for (size_t i = 0; i < ARRAY_LEN(c->nth); i++) {
-        newer = newer || c->nth[i] != 0;
-    }
-    return newer;
-}
-
 static int every_read(struct str text, struct trigger_cron *ret, struct err *e)
 {
     uint64_t ms;

@@ -63,9 +63,6 @@ struct trigger_cron {
 int trigger_cron_parse(struct str text, uint64_t hash, struct trigger_cron *ret,
                        struct str *ret_zone, struct err *e);
 
-/* Does it name days that release 0.2.0 cannot read? */
-bool trigger_cron_newer(const struct trigger_cron *c);
-
 /* The first instant after `after_s` at which it fires. anchor_s: @every counts from here (the
  * moment at which the schedule was made; the same on every node). False: there is none. */
 bool trigger_cron_next(const struct trigger_cron *c, const struct trigger_zone *z, int64_t anchor_s,

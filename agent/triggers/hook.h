@@ -51,7 +51,6 @@ enum trigger_hook_kind {
     TRIGGER_HOOK_STANDARD,
     TRIGGER_HOOK_HMAC,
     TRIGGER_HOOK_BEARER,
-    /* Release 0.2.0 knows none of these: trigger_doc_newer(). */
     TRIGGER_HOOK_BASIC,
     TRIGGER_HOOK_SHOPIFY,
     TRIGGER_HOOK_GRAPH,

@@ -70,9 +70,6 @@ struct trigger_kind {
 void trigger_doc_problem(struct trigger_doc *d, const char *member, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
 void trigger_doc_unknown(struct trigger_doc *d, const struct json *m);
-/* This value of the member is new: release 0.2.0 would switch the job's triggers off. Such a
- * document is refused while there is a member that does not know it. */
-void trigger_doc_newer(struct trigger_doc *d, const char *member, const char *what);
 /* Each reads the member m; what is wrong with it becomes a problem. */
 void trigger_doc_name(struct trigger_doc *d, const struct json *m, const char *member,
                       char dst[TRIGGER_NAME_MAX + 1]);

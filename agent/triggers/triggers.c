@@ -127,14 +127,6 @@ void trigger_doc_unknown(struct trigger_doc *d, const struct json *m)
     trigger_doc_stranger(d, m, is != NULL ? is : best);
 }
 
-void trigger_doc_newer(struct trigger_doc *d, const char *member, const char *what)
-{
-    if (d->set->newer[0] == '\0') {
-        (void)snprintf(d->set->newer, sizeof d->set->newer, "%.80s.%.24s: %.40s", d->where, member,
-                       what);
-    }
-}
-
 /* ---- members that several kinds have ---- */
 
 void trigger_doc_name(struct trigger_doc *d, const struct json *m, const char *member,
@@ -297,9 +289,6 @@ static void schedule_expression(struct trigger_doc *d, const struct schedule_tex
         (void)str_copy(x->zone, sizeof x->zone, zone);
     }
     (void)str_copy(x->text, sizeof x->text, text);
-    if (trigger_cron_newer(&s->cron)) {
-        trigger_doc_newer(d, "cron", x->text);
-    }
 }
 
 void trigger_read_schedule(struct trigger_doc *d, const struct json *v, void *item)
@@ -418,9 +407,6 @@ void trigger_read_hook(struct trigger_doc *d, const struct json *v, void *item)
         } else if (str_eqs(m->key, "verify")) {
             verified = true;
             sound = took(d, "verify", trigger_hook_rule_parse(m, &h->rule, &e), &e);
-            if (sound && h->rule.kind >= TRIGGER_HOOK_BASIC) {
-                trigger_doc_newer(d, "verify", trigger_hook_kind_name(h->rule.kind));
-            }
         } else if (str_eqs(m->key, "secret")) {
             trigger_doc_name(d, m, "secret", h->secret);
         } else if (str_eqs(m->key, "when")) {
@@ -555,7 +541,6 @@ void trigger_read_sensor(struct trigger_doc *d, const struct json *v, void *item
     struct trigger_sensor_def *s = item;
     struct err e = { 0 };
     struct str when = { 0 };
-    struct str rearm = { 0 };
     uint64_t qos = 1;
 
     JSON_EACH (m, v) {
@@ -573,7 +558,6 @@ void trigger_read_sensor(struct trigger_doc *d, const struct json *v, void *item
             (void)json_str(m, &when);
         } else if (str_eqs(m->key, "rearm")) {
             trigger_doc_when(d, m, "rearm", names, &s->rearm);
-            (void)json_str(m, &rearm);
         } else if (str_eqs(m->key, "for")) {
             trigger_doc_duration(d, m, "for", 0, 7 * DAY_MS, &s->rule.for_ms);
         } else if (str_eqs(m->key, "debounce")) {
@@ -590,10 +574,6 @@ void trigger_read_sensor(struct trigger_doc *d, const struct json *v, void *item
     if (s->mqtt[0] != '\0' && s->rearm == NULL && str_eqs(str_trim(when), "true")) {
         /* It never holds no longer: it is for each message, not for the first one ever. */
         (void)took(d, "when", trigger_when_new(when, names, &s->rearm, &e), &e);
-        rearm = when;
-    }
-    if (str_eqs(str_trim(rearm), "true")) {
-        trigger_doc_newer(d, "when", "each message"); /* 0.2.0: the first one, or every other */
     }
     s->rule.has_rearm = s->rearm != NULL;
     if ((s->mqtt[0] != '\0') == (s->node[0] != '\0')) {

@@ -133,7 +133,6 @@ struct trigger_set {
     char *schedule_texts;
     struct trigger_options *options; /* of all that have some */
     size_t options_len;
-    char newer[160]; /* what release 0.2.0 does not know in them, for the 409; "": nothing */
     union {
         struct trigger_list lists[TRIGGER_KINDS_LEN]; /* by the kind's number */
         /* The same by name: hooks, hooks_len, and so on. */

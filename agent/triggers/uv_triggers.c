@@ -111,14 +111,6 @@ int triggers_check(struct node *n, struct job *job, struct job_problems *problem
     } else {
         rc = err_set(e, rc, "triggers");
     }
-    if (rc == 0 && set != NULL && set->newer[0] != '\0') {
-        rc = runs_feature_check(n, set->newer, GOSSIP_FEATURE_TRIGGERS, e);
-    }
-    for (size_t i = 0; rc == 0 && set != NULL && i < set->after_len; i++) {
-        if (set->after[i].files) {
-            rc = runs_feature_check(n, "triggers.after.payload: files", GOSSIP_FEATURE_DATA, e);
-        }
-    }
     trigger_set_unref(set);
     mem_free(found);
     return rc;

@@ -389,7 +389,7 @@ def test_the_same_requests_work_for_the_owner(world):
         assert answer.status < 300 or answer.status == 409, (route, answer.body)
 
 
-def test_a_node_of_the_previous_release_gives_a_tenant_nothing(world):
+def test_a_node_of_the_previous_release_keeps_tenants_apart(world):
     if not PREVIOUS.exists():
         pytest.skip("no binary of the previous release: make previous (it needs its commit)")
     old = world.node("old")
@@ -401,12 +401,8 @@ def test_a_node_of_the_previous_release_gives_a_tenant_nothing(world):
         plain.everywhere("it has the cluster's tokens", "/v1/nodes")
         wait_until("it is a member",
                    lambda: b'"old"' in world.admin.http("GET", "/v1/members").body)
-        token = world.admin.http("POST", "/v1/tokens",
-                                 {"name": "n", "scopes": "read", "prefix": "n-"})
-        quota = world.admin.http("PUT", "/v1/quotas/n-", {"runs": 1})
-        assert [(a.status, b"upgrade old" in a.body) for a in (token, quota)] == [(409, True)] * 2
         plain.token = world.red.token
-        assert plain.http("GET", "/v1/jobs/red-job").status == 401
-        assert "old" in world.red.http("GET", "/v1/runs").json()["partial"]
+        plain.everywhere("it has the tenant's job", "/v1/jobs/red-job")
+        assert plain.http("GET", "/v1/jobs/blue-job").status in (403, 404)
     finally:
         old.close()

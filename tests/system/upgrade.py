@@ -22,15 +22,16 @@ import pytest
 from conftest import AGENT, PREFIX, Node, wait_for
 
 import faults
+import lab_image
 import members
 from faults import output, shell, trigger
 from test_auth import bearer, new_token
 from test_replicas import copies, ended
 from test_tls import Authority
-from test_workers_api import ECHO
-from upgrade_data import Stored
+from upgrade_data import MARKED, Stored, marks, run_marked
 
 PREVIOUS = pathlib.Path(os.environ.get("PREVIOUS", pathlib.Path(AGENT).parent / "previous/agent"))
+OLDEST = PREVIOUS.parent.parent / "oldest/agent"
 NAMES = ("alpha", "beta", "gamma")
 NUMBER = itertools.count()
 # One line every tenth of a second: what was begun again or lost a line shows it.
@@ -289,30 +290,6 @@ def take_over(c, dead, heirs):
 
 
 @pytest.mark.timeout(600)
-def test_what_an_old_node_would_not_keep_to(make_node):
-    """It is refused while that node is a member; of what was there before it, status warns."""
-    if not PREVIOUS.exists():
-        pytest.skip("no binary of the previous release: make previous (it needs its commit)")
-    new = make_node(node__name="new")
-    faults.put_job(new, "rated", shell("true", rate="1/s"))
-    old = make_node(start=False, node__name="old", gossip__join=new.settings["gossip.listen"])
-    old.binary = str(PREVIOUS)
-    old.start()
-    wait_for(lambda: "their job's rate" in str(new.http("GET", "/v1/status").json()["warnings"]))
-    daily = {"schedules": [{"cron": "@daily"}]}
-    answers = [new.http("PUT", "/v1/jobs/j", shell("true", **fields)) for fields in (
-        {"rate": "1/s"}, {"callers": ["args"]}, {"output_type": "image/png"},
-        {"disk": "2GiB"}, {"mounts": [{"volume": "v", "at": "/v"}]}, {"files": "/out"},
-        {"devices": {"example.com/card": 1}}, {"worker": "lambda"},
-        {"secrets": {"db": {"env": "DB"}}}, {"triggers": {"schedules": [{"cron": "0 0 L * *"}]}},
-        {"triggers": daily, "trigger_options": {"schedule/0": {"payload": "x"}}})]
-    answers += [new.http("POST", "/v1/jobs/rated/pause"),
-                new.http("POST", "/v1/jobs/rated/batches", {"count": 2})]
-    for r in answers:
-        assert r.status == 409 and r.json()["detail"].endswith("upgrade old"), r.body
-    faults.put_job(new, "j", shell("true", triggers=daily))
-
-
 def test_a_rolling_upgrade_under_load(old_cluster, image_tar):
     c = old_cluster
     stored = Stored(c, image_tar)
@@ -321,7 +298,7 @@ def test_a_rolling_upgrade_under_load(old_cluster, image_tar):
     faults.put_job(c["alpha"], "work", shell("cat; sleep 0.1", retries={"max": 5, "delay": "0s"}))
     wait_for(lambda: all(n.http("GET", "/v1/jobs/work").status == 200 for n in c), 10)
     seconds = 15
-    runs = long_runs(c, seconds)  # first: the old release lets a full queue keep such runs back
+    runs = long_runs(c, seconds)
     load = Load(c, "up")
     load.start()
     try:
@@ -378,9 +355,6 @@ def back(c, versions, runs):
     c.whole()
     for run, before in told.items():
         record = node.run(run)
-        # The old release does not know a run's cause, nor all that a new one counts.
-        if "cause" not in record:
-            before.pop("cause", None)
         used = record["resources"] or {}
         assert used.items() <= (before["resources"] or {}).items(), (before, record)
         assert {**record, "resources": before["resources"]} == before, (before, record)
@@ -388,40 +362,74 @@ def back(c, versions, runs):
     print("a downgrade is", "refused: the store is newer" if newer else "taken: the same store")
 
 
-def test_an_old_holder_gets_no_results(make_node, node_with_image):
-    """It would refuse them, and then never hear of the run's end."""
-    if not PREVIOUS.exists():
-        pytest.skip("no binary of the previous release: make previous (it needs its commit)")
-    new = node_with_image(node__name="new", store__replicas_min=2)
-    faults.put_job(new, "makes", shell("echo said; echo x > /out/x", files="/out",
-                                       require=["node.name=new"]))
-    old = make_node(start=False, node__name="old", gossip__join=new.settings["gossip.listen"])
-    old.binary = str(PREVIOUS)
-    old.start()
-    run = new.wait_run(faults.trigger(new, "makes"))["id"]
-    faults.await_copied_ends(old)
-    assert (old.data / "db" / "outputs" / f"{run}.1" / "stdout").read_bytes() == b"said\n"
-    assert new.cli("files", run, "x").stdout == b"x\n"
-    assert new.http("GET", "/v1/caches").json() == {"caches": [], "partial": []}
-    r = new.http("PUT", "/v1/jobs/takes", shell("true", triggers={
-        "after": [{"job": "makes", "payload": "files"}]}))
-    assert r.status == 409 and r.json()["detail"].endswith("upgrade old"), r.body
+def node_of(binary, make_node, **settings):
+    if not binary.exists():
+        pytest.skip(f"no {binary}: make {binary.parent.name} (it needs its commit)")
+    node = make_node(start=False, **settings)
+    node.binary = str(binary)
+    node.start()
+    return node
 
 
-def test_an_old_node_that_joins_later_gets_no_run_of_a_worker(make_node, node_with_image):
-    """It would run the program once for each payload. It does keep copies of such runs."""
-    if not PREVIOUS.exists():
-        pytest.skip("no binary of the previous release: make previous (it needs its commit)")
-    new = node_with_image(node__name="new", store__replicas_min=2)
-    faults.put_job(new, "echo", {**ECHO, "prefer": ["node.name=old"]})
-    old = make_node(start=False, node__name="old", gossip__join=new.settings["gossip.listen"])
-    old.binary = str(PREVIOUS)
+def test_the_previous_release_takes_all_fields_that_it_knows(make_node, node_with_image):
+    new = node_with_image(node__name="new")
+    old = node_of(PREVIOUS, make_node, node__name="old", gossip__join=new.settings["gossip.listen"])
+    for node in (new, old):
+        members.wait_states(node, {"new": "alive", "old": "alive"})
+        faults.put_job(node, "j", shell("true", rate="1/s", shm="1MiB", nice=3, init=False,
+                                        files="/out",
+                                        triggers={"schedules": [{"cron": "0 0 L * *"}]}))
+        assert node.http("PUT", "/v1/quotas/j-", {"runs": 1}).status in (200, 201)
+        assert node.http("GET", "/v1/status").json()["warnings"] == []
+
+
+def test_what_the_oldest_release_stored_opens(make_node, image_tar, tmp_path):
+    node = node_of(OLDEST, make_node, node__name="alone",
+                   secrets__key_file=members.key_file(tmp_path, "secrets.key", members.key()))
+    node.cli("push", image_tar)
+    node.cli("secret", "set", "word", stdin=b"sealed")
+    faults.put_job(node, "j", shell("cat - $AGENT_SECRETS_DIR/word", secrets={"word": "word"},
+                                    profile_key="/who", concurrency_per_key=1))
+    before = node.wait_run(trigger(node, "j", b"ended "))
+    document = node.http("GET", "/v1/jobs/j").json()
+    lab_image.push(node, "lab/marked:1", [lab_image.base_layer(), MARKED])
+    run_marked(node)
+    assert marks(node) == 1
+    waiting = node.http("POST", "/v1/runs", shell(faults.PAUSE + "; echo went on")).json()["id"]
+    wait_for(lambda: faults.pausing([node]))
+    leave(node)
+    node.binary = AGENT
+    node.start()
+    assert node.http("GET", "/v1/jobs/j").json() == document
+    record = node.run(before["id"])
+    assert all(record[k] == before[k] for k in ("state", "exit_code", "ended_at", "image_digest"))
+    assert output(node, before["id"]) == b"ended sealed"
+    faults.go_on([node])
+    assert node.wait_run(waiting)["attempt"] == 1 and output(node, waiting) == b"went on\n"
+    assert output(node, node.wait_run(trigger(node, "j", b"new "))["id"]) == b"new sealed"
+    run_marked(node)
+    assert marks(node) == 0
+
+
+def test_a_running_node_of_the_oldest_release_is_refused(make_node, node_with_image, image_tar):
+    new = node_with_image(node__name="new")
+    faults.put_job(new, "ours", shell("true"))
+    old = node_of(OLDEST, make_node, node__name="old", gossip__join=new.settings["gossip.listen"])
+    sentence = "node 'old' is refused: it runs a release before 0.3.0; upgrade that node"
+    wait_for(lambda: "before 0.3.0 is refused" in str(new.http("GET", "/v1/status").json()))
+    assert new.log().count(sentence) == 1
+    r = new.http("POST", "/v1/peer/where", {}, {"Agent-Node": "old"})
+    assert (r.status, r.json()["detail"]) == (403, sentence)
+    old.cli("push", image_tar)
+    faults.put_job(old, "theirs", shell("true"))
+    for node, job in ((old, "theirs"), (new, "ours")):  # each works alone
+        assert node.wait_run(trigger(node, job))["node"] == node.settings["node.name"]
+    assert not copies(new) and not copies(old)
+    assert new.http("GET", "/v1/jobs/theirs").status == 404
+    leave(old)
+    old.binary = AGENT
     old.start()
-    wait_for(lambda: {"node": "old", "verdict": "refused"} in [
-        {k: c[k] for k in ("node", "verdict")}
-        for c in new.http("GET", "/v1/jobs/echo/placement").json()["candidates"]])
-    run = new.wait_run(faults.trigger(new, "echo", b"[1]"))
-    assert (run["state"], run["node"], run["start_kind"]) == ("succeeded", "new", "worker"), run
-    faults.await_copied_ends(old)
-    listed = new.http("GET", "/v1/workers").json()
-    assert len(listed["workers"]) == 1 and listed["partial"] == []
+    wait_for(lambda: new.http("GET", "/v1/status").json()["warnings"] == [])
+    wait_for(lambda: new.http("POST", "/v1/runs", shell("true", require=["node.name=old"])).status
+             == 202)
+    assert new.wait_run(pinned(new, "old", "true"))["state"] == "succeeded"

@@ -37,6 +37,22 @@ def known(c, job):
     wait_for(there, 20)
 
 
+def run_marked(node):
+    r = node.http("POST", "/v1/runs", {
+        "image": "lab/marked:1", "command": ["busybox-marked", "echo", "started"],
+        "require": [f"node.name={node.settings['node.name']}"]})
+    assert r.status == 202, r.body
+    record = node.wait_run(r.json()["id"])
+    assert record["state"] == "succeeded", record
+    assert faults.output(node, record["id"]) == b"started\n"
+
+
+def marks(node):
+    """Whether the kernel has to give what the program is marked with, on the node's disk."""
+    layer = lab_image.sha(MARKED).partition(":")[2]
+    return os.getxattr(f"{node.data}/layers/{layer}/bin/busybox-marked", "security.capability")[0]
+
+
 class Stored:
     def __init__(self, c, image_tar):
         self.c, self.old = c, c["alpha"]
@@ -57,8 +73,7 @@ class Stored:
         }
         for name, document in jobs.items():
             faults.put_job(self.old, name, document)
-            if name != "keyed":  # which 0.2.0 knows on one node only
-                known(c, name)
+            known(c, name)
         self.old.cli("trigger", "pause", "paused")
         self.paused_at = stamp(time.time() + 2)
         self.receiver = Receiver()
@@ -68,8 +83,8 @@ class Stored:
         self.documents = {name: self.document(self.old, name) for name in jobs}
         self.held = [trigger(self.old, "held", b"%d\n" % i) for i in (1, 2, 3)]
         lab_image.push(self.old, "lab/marked:1", [lab_image.base_layer(), MARKED])
-        self.run_marked()
-        assert self.marks() == [1] * 3
+        for node in c:
+            run_marked(node)
 
     def receive(self):
         """One call-back is refused for now: the next version brings it."""
@@ -89,22 +104,6 @@ class Stored:
             """every node has the profile"""
             return all(self.profile(n) == 5 for n in self.c)
         wait_for(learned, 20)
-
-    def run_marked(self):
-        for node in self.c:
-            r = node.http("POST", "/v1/runs", {
-                "image": "lab/marked:1", "command": ["busybox-marked", "echo", "started"],
-                "require": [f"node.name={node.settings['node.name']}"]})
-            assert r.status == 202, r.body
-            record = node.wait_run(r.json()["id"])
-            assert record["state"] == "succeeded", record
-            assert faults.output(node, record["id"]) == b"started\n"
-
-    def marks(self):
-        """Whether the kernel has to give what the program is marked with, on each node's disk."""
-        layer = lab_image.sha(MARKED).partition(":")[2]
-        return [os.getxattr(f"{n.data}/layers/{layer}/bin/busybox-marked", "security.capability")[0]
-                for n in self.c]
 
     @staticmethod
     def images_of(node):
@@ -134,7 +133,7 @@ class Stored:
             asked = {name: node.http("GET", "/v1/jobs", token=text).status
                      for name, text in self.tokens.items()}
             assert asked == {"stays": 200, "goes": 401}
-        self.run_marked()
+            run_marked(node)
 
         def fires():
             """the schedule fires"""
@@ -159,7 +158,7 @@ class Stored:
             record = self.old.wait_run(run)
             assert (record["state"], record["attempt"]) == ("succeeded", 1), record
             assert faults.output(self.old, run) == b"%d\n" % i
-        assert self.marks() == [0] * 3
+        assert [marks(n) for n in self.c] == [0] * 3
         came = self.receiver.wait(2)
         assert all(json.loads(body)["data"]["id"] == self.called for _, _, body in came), came
         assert self.old.run(self.called)["state"] in ENDED

@@ -13,11 +13,6 @@ uint64_t node_rows_bytes(const struct node *n, unsigned type, const char *prefix
     return 0;
 }
 
-int runs_feature_check(const struct node *n, const char *field, uint16_t feature, struct err *e)
-{
-    return 0;
-}
-
 const char *triggers_hook_secret(const struct node *n, struct str job, struct str hook)
 {
     return "";

@@ -9,6 +9,11 @@
 
 static bool paper_worker_stopped;
 
+const struct member *member_find(const struct node *n, struct str name)
+{
+    return NULL;
+}
+
 const struct member *member_by_id(const struct node *n, uint32_t id)
 {
     return NULL;

@@ -460,7 +460,6 @@ TEST(secrets_as_variables)
     struct job *j = good(JOB_REGISTERED, "{\"name\":\"enc\",\"image\":\"a\","
                                          "\"secrets\":{\"db\":{\"env\":\"DB_PASSWORD\"}}}");
 
-    assert_true(job_has_secret_env(j));
     assert_true(str_eqs(job_secret_env(j->secrets.v[0]), "DB_PASSWORD"));
     job_to_text(j, &stored);
     assert_non_null(strstr(stored.data, "{\"db\":\"agent.env.DB_PASSWORD\"}"));

@@ -160,49 +160,22 @@ TEST(who_is_slow_comes_last)
 /* A field that an older node passes over is no field: the document waits for its upgrade. */
 TEST(old_members_are_named)
 {
-    struct member p = { .name = "old", .state = GOSSIP_DEAD, .features = GOSSIP_FEATURE_TLS };
-    struct job job = { .limits = { .shm_bytes = 0 } };
+    enum { FEATURE_NEW = 1 << 15 };
+    struct member p = { .name = "old", .state = GOSSIP_DEAD, .features = GOSSIP_FEATURES_0_3 };
     struct err e = { 0 };
     struct some s;
 
     some_new(&s);
     member_set(s.n, &p);
-    assert_int_equal(runs_features_check(s.n, &job, &e), 0);
-    job.limits.nice = 10;
-    assert_int_equal(runs_features_check(s.n, &job, &e), -EBUSY);
-    assert_non_null(strstr(err_text(&e), "\"nice\""));
-    job.limits.nice = 0;
-    job.limits.shm_bytes = 1 << 20;
-    assert_int_equal(runs_features_check(s.n, &job, &e), -EBUSY);
+    assert_int_equal(runs_feature_check(s.n, "field", FEATURE_NEW, &e), -EBUSY);
     assert_string_equal(err_text(&e),
-                        "nodes of an earlier release do not know \"shm\": upgrade old");
-    p.features |= GOSSIP_FEATURE_SHM;
+                        "nodes of an earlier release do not know \"field\": upgrade old");
+    p.features |= FEATURE_NEW;
     member_set(s.n, &p);
-    assert_int_equal(runs_features_check(s.n, &job, &e), 0);
-    job.init = JOB_INIT_AGENT;
-    assert_int_equal(runs_features_check(s.n, &job, &e), 0);
-    job.init = JOB_INIT_JOB;
-    assert_int_equal(runs_features_check(s.n, &job, &e), -EBUSY);
-    assert_non_null(strstr(err_text(&e), "\"init\""));
-    p.features |= GOSSIP_FEATURE_INIT;
-    member_set(s.n, &p);
-    assert_int_equal(runs_features_check(s.n, &job, &e), 0);
-    char options[] = "{\"schedule/0\":{}}";
-    job.trigger_options = options;
-    assert_int_equal(runs_features_check(s.n, &job, &e), -EBUSY);
-    assert_non_null(strstr(err_text(&e), "\"trigger_options\""));
-    p.features |= GOSSIP_FEATURE_TRIGGERS;
-    member_set(s.n, &p);
-    assert_int_equal(runs_features_check(s.n, &job, &e), 0);
-    job.rate = (struct job_rate){ 10, 60000 };
-    assert_int_equal(runs_features_check(s.n, &job, &e), -EBUSY);
-    assert_non_null(strstr(err_text(&e), "\"rate\": upgrade old"));
-    p.features |= GOSSIP_FEATURE_CALLS;
-    member_set(s.n, &p);
-    assert_int_equal(runs_features_check(s.n, &job, &e), 0);
-    p.features = 0;
+    assert_int_equal(runs_feature_check(s.n, "field", FEATURE_NEW, &e), 0);
+    p.features = GOSSIP_FEATURES_0_3;
     p.state = GOSSIP_LEFT;
     member_set(s.n, &p);
-    assert_int_equal(runs_features_check(s.n, &job, &e), 0);
+    assert_int_equal(runs_feature_check(s.n, "field", FEATURE_NEW, &e), 0);
     some_free(&s);
 }

@@ -122,9 +122,6 @@ TEST(days_by_the_end_and_the_weeks_of_a_month)
     /* Either of two restricted fields, as ever. */
     fires("0 0 L * MON#1", utc, "2027-01-01T00:00:00Z",
           LIST("2027-01-04T00:00:00Z", "2027-01-31T00:00:00Z", "2027-02-01T00:00:00Z"));
-    assert_false(trigger_cron_newer(&(struct trigger_cron){ 0 }));
-    struct trigger_cron c = cron("0 0 * * FRI#2");
-    assert_true(trigger_cron_newer(&c));
 }
 
 TEST(lines_of_elsewhere)

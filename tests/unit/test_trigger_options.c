@@ -147,13 +147,11 @@ TEST(no_memory_at_any_point)
     }
 }
 
-/* Release 0.2.0 takes such a sensor, and lets it go off at the first message only, or at every
- * other. */
-TEST(a_sensor_for_each_message_is_new)
+TEST(a_sensor_for_each_message_rearms)
 {
     static const struct {
         const char *sensor;
-        bool newer;
+        bool rearms;
     } rows[] = {
         { "\"mqtt\":\"t\",\"when\":\" true\"", true },
         { "\"mqtt\":\"t\",\"when\":\"value > 1\",\"rearm\":\"true\"", true },
@@ -165,8 +163,7 @@ TEST(a_sensor_for_each_message_is_new)
         char text[128];
         (void)snprintf(text, sizeof text, "{\"sensors\":[{%s}]}", rows[i].sensor);
         struct trigger_set *set = set_of(text);
-        assert_int_equal(set->newer[0] != '\0', rows[i].newer);
-        assert_int_equal(set->sensors[0].rule.has_rearm, rows[i].newer);
+        assert_int_equal(set->sensors[0].rule.has_rearm, rows[i].rearms);
         trigger_set_unref(set);
     }
 }

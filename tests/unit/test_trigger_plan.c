@@ -560,22 +560,6 @@ TEST(bad_documents_are_named)
     }
 }
 
-/* A value that the last release cannot read: its nodes would switch the triggers off. */
-TEST(what_is_newer_is_named)
-{
-    struct trigger_set *set = set_of("{\"schedules\":[{\"cron\":\"0 0 28 * *\"}]}");
-
-    assert_string_equal(set->newer, "");
-    trigger_set_unref(set);
-    set = set_of("{\"schedules\":[{\"cron\":\"@daily\"},{\"cron\":\"0 0 L * *\"}]}");
-    assert_string_equal(set->newer, "triggers.schedules[1].cron: 0 0 L * *");
-    trigger_set_unref(set);
-    set = set_of("{\"hooks\":[{\"verify\":\"github\",\"secret\":\"s\"},"
-                 "{\"verify\":{\"kind\":\"basic\"},\"secret\":\"s\"}]}");
-    assert_string_equal(set->newer, "triggers.hooks[1].verify: basic");
-    trigger_set_unref(set);
-}
-
 /* The names that are offered are members. */
 TEST(near_names_are_known)
 {

@@ -411,17 +411,6 @@ TEST_BETWEEN(rows_and_probes_tell_the_core, setup, teardown)
     assert_false(goes_to_n2(f));
 }
 
-TEST_BETWEEN(a_node_of_an_earlier_release_gets_no_such_run, setup, teardown)
-{
-    struct runs_case *f = *state;
-    const struct route_workers idle = says(500, 0);
-    struct runs_event row = row_of_n2(&idle);
-
-    row.peer.lacks_workers = true;
-    runs_case_step(f, row);
-    assert_false(goes_to_n2(f));
-}
-
 TEST_BETWEEN(the_end_of_a_run_tells_of_an_idle_worker_before_the_row_does, setup, teardown)
 {
     struct runs_case *f = *state;
