@@ -364,7 +364,7 @@ _Static_assert((int)RUN_NETWORK_HOST == (int)SANDBOX_NETWORK_HOST &&
                    (int)RUN_NETWORK_NAT == (int)SANDBOX_NETWORK_NAT,
                "the same networks");
 
-_Static_assert((int)RUN_CACHE_SENSITIVE == (int)SANDBOX_CACHE_SENSITIVE &&
+_Static_assert((int)RUN_CACHE_SENSITIVE == (int)SANDBOX_CACHE_RETIRED &&
                    (int)RUN_CACHE_POLLUTER == (int)SANDBOX_CACHE_POLLUTER &&
                    (int)RUN_CACHE_COUNT == (int)SANDBOX_CACHE_CLASSES,
                "the same classes in the same order");

@@ -113,6 +113,7 @@ enum run_start {
     RUN_START_COUNT
 };
 enum run_network { RUN_NETWORK_NONE, RUN_NETWORK_HOST, RUN_NETWORK_NAT, RUN_NETWORK_COUNT };
+/* Only runs that release 0.3.0 accepted are RUN_CACHE_SENSITIVE; they are treated as default. */
 enum run_cache { RUN_CACHE_DEFAULT, RUN_CACHE_SENSITIVE, RUN_CACHE_POLLUTER, RUN_CACHE_COUNT };
 enum run_peak { RUN_PEAK_NONE, RUN_PEAK_KERNEL, RUN_PEAK_SAMPLED, RUN_PEAK_COUNT };
 

@@ -82,7 +82,7 @@ struct sandbox_egress {
  * Pinned: in specs and in the launcher's files. */
 enum sandbox_cache_class {
     SANDBOX_CACHE_DEFAULT,
-    SANDBOX_CACHE_SENSITIVE,
+    SANDBOX_CACHE_RETIRED, /* "sensitive" of release 0.3.0; such a run is in the default class */
     SANDBOX_CACHE_POLLUTER,
     SANDBOX_CACHE_CLASSES
 };

@@ -9,9 +9,9 @@
 enum {
     POLLUTER_WAYS = 2,
     POLLUTER_PERCENT = 50,
-    SENSITIVE_WAYS_MIN = 3, /* fewer are no place for a run that wants cache */
+    OTHER_WAYS_MIN = 3, /* with fewer left to the other runs, confining polluters gains nothing */
     PERCENT_ALL = 100,
-    CLOSIDS_MIN = 3 /* the root's and ours */
+    CONTROL_GROUPS = 2 /* the root's and ours: each takes a class of service and a monitoring id */
 };
 
 const char *sandbox_cache_class_name(enum sandbox_cache_class c)
@@ -120,20 +120,6 @@ static uint64_t low_run(uint64_t v, unsigned n)
     return 0;
 }
 
-/* The longest run of ones in v, of equal ones the highest. */
-static uint64_t long_run(uint64_t v)
-{
-    uint64_t best = 0;
-    uint64_t run = 0;
-
-    for (unsigned at = 0; at < 64; at++) {
-        uint64_t bit = UINT64_C(1) << at;
-        run = (v & bit) != 0 ? run | bit : 0;
-        best = run != 0 && bits_of(run) >= bits_of(best) ? run : best;
-    }
-    return best;
-}
-
 static uint32_t percent_of(const struct hardware_rdt *r)
 {
     uint32_t gran = r->mb_gran > 0 ? r->mb_gran : 1;
@@ -143,32 +129,30 @@ static uint32_t percent_of(const struct hardware_rdt *r)
     return v < PERCENT_ALL ? v : 0;
 }
 
-bool sandbox_rdt_classes(const struct hardware_rdt *r, enum rdt_bandwidth bandwidth,
-                         struct rdt_class ret[SANDBOX_CACHE_CLASSES])
+bool sandbox_rdt_polluter_class(const struct hardware_rdt *r, enum rdt_bandwidth bandwidth,
+                                struct rdt_class *ret)
 {
     uint64_t own = r->l3.cbm_mask & ~r->l3.shareable_bits;
     unsigned least = r->l3.min_cbm_bits > 0 ? r->l3.min_cbm_bits : 1;
     uint32_t closids = r->l3.closids;
 
-    memset(ret, 0, SANDBOX_CACHE_CLASSES * sizeof(*ret));
+    *ret = (struct rdt_class){ .mask = 0 };
     closids = r->mb && r->mb_closids < closids ? r->mb_closids : closids;
     closids = r->l2.present && r->l2.closids < closids ? r->l2.closids : closids;
-    if (!r->l3.present || closids < CLOSIDS_MIN) {
+    if (!r->l3.present || closids < CONTROL_GROUPS) {
         return false;
     }
     uint64_t low = low_run(own, least > POLLUTER_WAYS ? least : POLLUTER_WAYS);
-    uint64_t top = long_run(own & ~low);
-    if (low == 0 || bits_of(top) < least || bits_of(top) < SENSITIVE_WAYS_MIN) {
+    if (low == 0 || bits_of(own & ~low) < OTHER_WAYS_MIN) {
         return false;
     }
-    ret[SANDBOX_CACHE_SENSITIVE].mask = top;
-    ret[SANDBOX_CACHE_POLLUTER].mask = low;
-    ret[SANDBOX_CACHE_POLLUTER].percent = r->mb && bandwidth == RDT_PERCENT ? percent_of(r) : 0;
+    ret->mask = low;
+    ret->percent = r->mb && bandwidth == RDT_PERCENT ? percent_of(r) : 0;
     return true;
 }
 
-void sandbox_rdt_schemata_write(const struct rdt_schemata *root, const struct rdt_class *c,
-                                struct buf *out)
+static void schemata_write(const struct rdt_schemata *root, const struct rdt_class *c, bool lift,
+                           struct buf *out)
 {
     static const char *const names[RDT_RESOURCES] = { "L3", "L3CODE", "L3DATA", "MB" };
 
@@ -178,15 +162,29 @@ void sandbox_rdt_schemata_write(const struct rdt_schemata *root, const struct rd
             (void)buf_addf(out, "%s%s%u=", i == 0 ? names[r] : "", i == 0 ? ":" : ";",
                            root->id[r][i]);
             if (r == RDT_MB) {
-                (void)buf_addf(out, "%u", c->percent);
+                (void)buf_addf(out, "%llu",
+                               (unsigned long long)(lift ? root->value[r][i] : c->percent));
             } else {
-                (void)buf_addf(out, "%llx", (unsigned long long)c->mask);
+                (void)buf_addf(out, "%llx",
+                               (unsigned long long)(lift ? root->value[r][i] : c->mask));
             }
         }
         if (wanted) {
             (void)buf_addc(out, '\n');
         }
     }
+}
+
+void sandbox_rdt_schemata_write(const struct rdt_schemata *root, const struct rdt_class *c,
+                                struct buf *out)
+{
+    schemata_write(root, c, false, out);
+}
+
+void sandbox_rdt_schemata_lift(const struct rdt_schemata *root, const struct rdt_class *c,
+                               struct buf *out)
+{
+    schemata_write(root, c, true, out);
 }
 
 /* ---- refusals ---- */
@@ -293,14 +291,14 @@ uint32_t sandbox_rdt_pool_len(uint32_t rmids, uint32_t slots)
 {
     uint32_t ours = rmids - rmids / 4;
 
-    ours = ours > SANDBOX_CACHE_CLASSES ? ours - SANDBOX_CACHE_CLASSES : 0;
+    ours = ours > CONTROL_GROUPS ? ours - CONTROL_GROUPS : 0;
     ours = ours < slots ? ours : slots;
     return ours < RDT_GROUPS_MAX ? ours : RDT_GROUPS_MAX;
 }
 
 uint32_t sandbox_rdt_counted(struct str available, uint32_t ours)
 {
-    enum { OF_A_GROUP = 2, OF_CLASSES = (SANDBOX_CACHE_CLASSES - 1) * OF_A_GROUP };
+    enum { OF_A_GROUP = 2, OF_CLASSES = (CONTROL_GROUPS - 1) * OF_A_GROUP };
     uint64_t least = UINT32_MAX;
     struct str entry;
 

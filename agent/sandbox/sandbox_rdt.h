@@ -7,11 +7,10 @@
  * partitions gain 1.7 % and hurt 30 % of workloads, clusters gain 24 %: KPart, HPCA'18), but
  *
  *   default    the root group, which is everybody's and left as it is
- *   sensitive  the top ways, without the polluters' and without those that devices share
- *   polluter   the lowest two ways that devices do not share (default overlaps them), and half of
- *              the memory bandwidth where that can be said in percent
- *
- * and one class of service of the budget of four is left to others.
+ *   polluter   for runs with high memory bandwidth. While another run is beside such a run, the
+ *              class is confined to the lowest two ways that devices do not share (default overlaps
+ *              them), and to half of the memory bandwidth where that can be said in percent.
+ *              Otherwise it has what the root group has.
  */
 #ifndef AGENT_SANDBOX_SANDBOX_RDT_H
 #define AGENT_SANDBOX_SANDBOX_RDT_H
@@ -65,15 +64,18 @@ struct rdt_class {
     uint32_t percent; /* memory bandwidth; 0: all */
 };
 
-/* The classes for this machine. False: there is nothing to part (no L3 allocation, too few ways or
- * classes of service); ret is all zero then. */
-bool sandbox_rdt_classes(const struct hardware_rdt *r, enum rdt_bandwidth bandwidth,
-                         struct rdt_class ret[SANDBOX_CACHE_CLASSES]);
+/* What confined polluters get on this machine. False: there is nothing to part (no L3 allocation,
+ * too few ways or classes of service); *ret is zero then. */
+bool sandbox_rdt_polluter_class(const struct hardware_rdt *r, enum rdt_bandwidth bandwidth,
+                                struct rdt_class *ret);
 /* Appends what is to be written to a class's schemata in one write: a line per resource, with every
  * domain that the root group has, each with its newline. out's sticky error says when it is short.
  */
 void sandbox_rdt_schemata_write(const struct rdt_schemata *root, const struct rdt_class *c,
                                 struct buf *out);
+/* The same with the root group's own values, for each resource that *c limits: lifts the limits. */
+void sandbox_rdt_schemata_lift(const struct rdt_schemata *root, const struct rdt_class *c,
+                               struct buf *out);
 
 /* ---- refusals ---- */
 
@@ -127,8 +129,8 @@ struct rdt_step {
  * RDT_GROUPS_MAX; a quarter of the ids stays for others. */
 uint32_t sandbox_rdt_pool_len(uint32_t rmids, uint32_t slots);
 /* How many groups can count bandwidth where each takes two of a domain's few counters. available:
- * info/L3_MON/available_mbm_cntrs ("0=28;1=30"); ours: groups that have theirs already. Our classes
- * take some, too. */
+ * info/L3_MON/available_mbm_cntrs ("0=28;1=30"); ours: groups that have theirs already. Our class
+ * takes some, too. */
 uint32_t sandbox_rdt_counted(struct str available, uint32_t ours);
 /* A group in this class: of the free ones that which has rested longest (its cache lines are
  * gone), else a new one, else one of another class. */
@@ -143,7 +145,7 @@ bool sandbox_rdt_found(struct rdt_pool *p, uint32_t group, enum sandbox_cache_cl
                        bool used, uint64_t now_ms);
 uint32_t sandbox_rdt_free(const struct rdt_pool *p); /* groups that a run could have now */
 
-/* "PREFIX.N" of a monitoring group, "PREFIX.sensitive" of a class. */
+/* "PREFIX.N" of a monitoring group, "PREFIX.polluter" of a class. */
 void sandbox_rdt_group_name(const char *prefix, uint32_t group, char dst[RDT_NAME_CAP]);
 void sandbox_rdt_class_name(const char *prefix, enum sandbox_cache_class class,
                             char dst[RDT_NAME_CAP]); /* not of the default */

@@ -201,6 +201,7 @@ struct slot {
     /* Its run's words wait for PREPARED: it is built ahead, gets secrets, or both its processes
      * must be there to be put into groups. */
     bool tells_prepared;
+    bool rdt_live;     /* it has a run or a worker: set by sandbox_resctrl_enter() and _adopt() */
     uint32_t rdt_life; /* with file.rdt_group: of which life of the file system that is */
 };
 
@@ -319,7 +320,8 @@ void sandbox_resctrl_sweep(struct launcher *l);
 /* Are runs put into groups? Looks again now and then when it was not there. */
 bool sandbox_resctrl_on(struct launcher *l);
 /* A sandbox's processes wait for their run: they go into its class (file.cache, which becomes
- * default when that cannot be) and a monitoring group; file.base counts from here. */
+ * default when that cannot be) and a monitoring group; file.base counts from here. Polluters are
+ * confined or released here, by the sweep, and when a run is over. */
 void sandbox_resctrl_enter(struct slot *s);
 void sandbox_resctrl_adopt(struct slot *s); /* by file.rdt_group */
 /* An ended run's files, as far as its group is still there. */

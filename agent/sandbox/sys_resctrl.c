@@ -32,8 +32,12 @@ enum said {
     SAID_CLASS = 16,
     SAID_REMOVE = 32,
     SAID_FILES = 64,
-    SAID_FULL = 128
+    SAID_FULL = 128,
+    SAID_CONFINE = 256
 };
+
+/* What the polluters' schemata say. */
+enum confinement { CONFINEMENT_UNKNOWN, CONFINEMENT_ON, CONFINEMENT_OFF };
 
 struct resctrl {
     char path[SETTINGS_PATH_MAX]; /* from the host's root, without the leading '/' */
@@ -45,10 +49,11 @@ struct resctrl {
     struct hardware_rdt info;
     struct rdt_schemata root;
     bool parted;
-    struct rdt_class classes[SANDBOX_CACHE_CLASSES];
-    bool there[SANDBOX_CACHE_CLASSES]; /* its group is: ours to remove at the end */
-    bool made[SANDBOX_CACHE_CLASSES];  /* and has its ways */
-    uint64_t class_retry_ms[SANDBOX_CACHE_CLASSES];
+    struct rdt_class polluter; /* what the polluters' class gets while it is confined */
+    bool there;                /* that class's group is there: ours to remove at the end */
+    bool made;                 /* and the kernel has accepted those limits */
+    enum confinement confinement;
+    uint64_t class_retry_ms;
     bool measures;
     uint32_t domain[TELEMETRY_RDT_DOMAINS];
     uint32_t domains; /* of the last level cache; not listed when there are more than places */
@@ -246,9 +251,8 @@ static void describe(const struct resctrl *r)
 {
     char classes[128] = "no classes of service";
     if (r->parted) {
-        (void)snprintf(classes, sizeof(classes), "cache ways: sensitive %llx, polluter %llx",
-                       (unsigned long long)r->classes[SANDBOX_CACHE_SENSITIVE].mask,
-                       (unsigned long long)r->classes[SANDBOX_CACHE_POLLUTER].mask);
+        (void)snprintf(classes, sizeof(classes), "cache ways of confined polluters: %llx",
+                       (unsigned long long)r->polluter.mask);
     }
     log_info("resctrl at '/%s': %u monitoring groups for runs, %s", r->path, r->pool.len, classes);
 }
@@ -271,7 +275,7 @@ static int begin(struct launcher *l, struct resctrl *r)
     char linear[8] = "1";
     (void)sys_read_text(l->host_root, at(r, path, "info/MB/delay_linear"), linear, sizeof(linear));
     const enum rdt_bandwidth bandwidth = sandbox_rdt_bandwidth(&r->root, linear[0] != '0');
-    r->parted = sandbox_rdt_classes(&r->info, bandwidth, r->classes) &&
+    r->parted = sandbox_rdt_polluter_class(&r->info, bandwidth, &r->polluter) &&
                 (r->root.has[RDT_L3] || r->root.has[RDT_L3CODE]);
     r->measures = r->info.mon && find_domains(l, r);
     uint32_t len = r->measures ? sandbox_rdt_pool_len(r->info.rmids, l->extra_at) : 0;
@@ -280,9 +284,9 @@ static int begin(struct launcher *l, struct resctrl *r)
     r->groups = mem_free(r->groups);
     r->groups = len > 0 ? mem_calloc(len, sizeof(*r->groups)) : NULL;
     r->pool = (struct rdt_pool){ .groups = r->groups, .len = r->groups != NULL ? len : 0 };
-    memset(r->made, 0, sizeof(r->made));
-    memset(r->there, 0, sizeof(r->there));
-    memset(r->class_retry_ms, 0, sizeof(r->class_retry_ms));
+    r->made = r->there = false;
+    r->confinement = CONFINEMENT_UNKNOWN;
+    r->class_retry_ms = 0;
     r->said = 0;
     r->life++;
     r->on = true;
@@ -373,18 +377,12 @@ static void sweep_classes(struct launcher *l)
     DIR *d = list(l, at(r, path, "%s", "."));
     struct dirent *entry;
     uint32_t group;
+    sandbox_rdt_class_name(r->prefix, SANDBOX_CACHE_POLLUTER, known);
     while (d != NULL && (entry = readdir(d)) != NULL) {
-        bool ours = sandbox_rdt_name_ours(r->prefix, entry->d_name, &group);
-        bool keep = false;
-        for (unsigned c = SANDBOX_CACHE_SENSITIVE; ours && c < SANDBOX_CACHE_CLASSES; c++) {
-            sandbox_rdt_class_name(r->prefix, (enum sandbox_cache_class)c, known);
-            if (r->parted && strcmp(known, entry->d_name) == 0) {
-                keep = r->there[c] = true;
-                sweep_groups_of(l, (enum sandbox_cache_class)c,
-                                class_dir(r, (enum sandbox_cache_class)c, dir));
-            }
-        }
-        if (ours && !keep) {
+        if (r->parted && strcmp(known, entry->d_name) == 0) {
+            r->there = true;
+            sweep_groups_of(l, SANDBOX_CACHE_POLLUTER, class_dir(r, SANDBOX_CACHE_POLLUTER, dir));
+        } else if (sandbox_rdt_name_ours(r->prefix, entry->d_name, &group)) {
             remove_at(l, at(r, path, "%s", entry->d_name));
         }
     }
@@ -395,6 +393,7 @@ static void sweep_classes(struct launcher *l)
 
 static bool make_group(struct launcher *l, const struct rdt_step *step,
                        enum sandbox_cache_class class);
+static void confine_as_needed(struct launcher *l);
 
 void sandbox_resctrl_sweep(struct launcher *l)
 {
@@ -404,6 +403,7 @@ void sandbox_resctrl_sweep(struct launcher *l)
     }
     sweep_groups_of(l, SANDBOX_CACHE_DEFAULT, "");
     sweep_classes(l);
+    confine_as_needed(l);
     /* Half of them now, when nobody waits; the classes take of the rest. */
     for (uint32_t i = 0; r->on && i < (r->pool.len + 1) / 2; i++) {
         const struct rdt_step step = { .act = RDT_MAKE, .group = i };
@@ -419,8 +419,7 @@ void sandbox_resctrl_sweep(struct launcher *l)
 
 /* ---- classes and groups ---- */
 
-static bool class_failed(struct launcher *l, enum sandbox_cache_class class, int rc,
-                         const char *doing)
+static bool class_failed(struct launcher *l, int rc, const char *doing)
 {
     struct resctrl *r = l->resctrl;
     char line[SANDBOX_TEXT_MAX];
@@ -430,41 +429,99 @@ static bool class_failed(struct launcher *l, enum sandbox_cache_class class, int
     }
     if (say(r, SAID_CLASS)) {
         log_warn("resctrl: %s of class '%s': %s %s; such runs are in the default class", doing,
-                 sandbox_cache_class_name(class), err_name(rc), line);
+                 sandbox_cache_class_name(SANDBOX_CACHE_POLLUTER), err_name(rc), line);
     }
-    r->class_retry_ms[class] = sys_mono_ms() + RDT_CLASS_RETRY_MS;
+    r->class_retry_ms = sys_mono_ms() + RDT_CLASS_RETRY_MS;
     return false;
 }
 
-/* The class with its ways: once, or again when somebody removed it. */
-static bool make_class(struct launcher *l, enum sandbox_cache_class class)
+/* Limits the polluters' class, or gives it what the root group has now. */
+static int set_confinement(struct launcher *l, enum confinement to)
 {
     struct resctrl *r = l->resctrl;
     struct buf AUTO_BUF text = BUF_INIT(RDT_TEXT_MAX);
+    char dir[RDT_NAME_CAP + 1];
+    char path[PATH_CAP];
+    struct rdt_schemata root;
+    if (to == CONFINEMENT_ON) {
+        sandbox_rdt_schemata_write(&r->root, &r->polluter, &text);
+    } else {
+        const bool fresh =
+            sys_read_file(l->host_root, at(r, path, "schemata"), RDT_TEXT_MAX, &text, NULL) >= 0 &&
+            sandbox_rdt_schemata_parse(buf_str(&text), &root) == 0;
+        buf_reset(&text);
+        sandbox_rdt_schemata_lift(fresh ? &root : &r->root, &r->polluter, &text);
+    }
+    at(r, path, "%sschemata", class_dir(r, SANDBOX_CACHE_POLLUTER, dir));
+    const int rc = buf_error(&text) < 0 ? buf_error(&text)
+                                        : sys_write_text(l->host_root, path, buf_cstr(&text));
+    r->confinement = rc < 0 ? CONFINEMENT_UNKNOWN : to;
+    return rc;
+}
+
+/* Polluters are confined while each of them has another run beside it. They share one class, so a
+ * single write does that, and no process has to be moved. A worker is nobody's neighbour: the
+ * launcher does not know whether a worker is idle. */
+static void confine_as_needed(struct launcher *l)
+{
+    struct resctrl *r = l->resctrl;
+    char line[SANDBOX_TEXT_MAX];
+    uint32_t runs = 0;
+    bool polluting_run = false;
+    bool polluting_worker = false;
+    if (r == NULL || !r->on || !r->there) {
+        return;
+    }
+    for (uint32_t i = 0; i < l->slots_len; i++) {
+        const struct slot *s = &l->slots[i];
+        const bool pollutes = s->rdt_live && s->file.cache == SANDBOX_CACHE_POLLUTER;
+        if (!sandbox_launcher_is_worker_slot(l, i)) {
+            runs += s->rdt_live ? 1 : 0;
+            polluting_run = polluting_run || pollutes;
+        } else {
+            polluting_worker = polluting_worker || pollutes;
+        }
+    }
+    const enum confinement to = runs > (polluting_run ? 1U : 0U) ? CONFINEMENT_ON : CONFINEMENT_OFF;
+    if ((!polluting_run && !polluting_worker) || to == r->confinement) {
+        return;
+    }
+    const int rc = set_confinement(l, to);
+    if (rc < 0 && answer_of(l, rc, line) == RDT_GONE) {
+        gone(r, rc);
+    } else if (rc < 0 && say(r, SAID_CONFINE)) {
+        log_warn("resctrl: %s polluters: %s %s; this is tried again when a run starts or ends",
+                 to == CONFINEMENT_ON ? "confine" : "release", err_name(rc), line);
+    }
+}
+
+/* The polluters' class: made once, or again when somebody removed it. Its limits are tried at once,
+ * so that no run is in a class that could not be confined. */
+static bool make_class(struct launcher *l)
+{
+    struct resctrl *r = l->resctrl;
     char name[RDT_NAME_CAP];
     char path[PATH_CAP];
-    if (!r->parted || sys_mono_ms() < r->class_retry_ms[class]) {
+    if (!r->parted || sys_mono_ms() < r->class_retry_ms) {
         return false;
     }
-    if (r->made[class]) {
+    if (r->made) {
         return true;
     }
-    sandbox_rdt_class_name(r->prefix, class, name);
+    sandbox_rdt_class_name(r->prefix, SANDBOX_CACHE_POLLUTER, name);
     if (mkdirat(l->host_root, at(r, path, "%s", name), 0755) < 0 && errno != EEXIST) {
-        return class_failed(l, class, -errno, "make the group");
+        return class_failed(l, -errno, "make the group");
     }
-    sandbox_rdt_schemata_write(&r->root, &r->classes[class], &text);
-    int rc = buf_error(&text);
-    rc = rc == 0 ? sys_write_text(l->host_root, at(r, path, "%s/schemata", name), buf_cstr(&text))
-                 : rc;
+    const int rc = set_confinement(l, CONFINEMENT_ON);
     if (rc < 0) {
-        (void)class_failed(l, class, rc, "set the schemata");
+        (void)class_failed(l, rc, "set the schemata");
         if (r->on) {
             remove_at(l, at(r, path, "%s", name));
         }
+        r->there = false;
         return false;
     }
-    r->made[class] = r->there[class] = true;
+    r->made = r->there = true;
     return true;
 }
 
@@ -515,7 +572,8 @@ static bool make_group(struct launcher *l, const struct rdt_step *step,
         rc = -errno;
     }
     if (rc < 0) {
-        r->made[class] = r->made[class] && rc != -ENOENT; /* removed by somebody */
+        /* ENOENT: somebody removed the class. */
+        r->made = r->made && (class == SANDBOX_CACHE_DEFAULT || rc != -ENOENT);
         group_failed(l, rc);
     }
     if (r->on) {
@@ -609,25 +667,21 @@ static void move_failed(struct launcher *l, int rc)
     }
 }
 
-/* Into the class: the tasks file of its group. */
+/* Into the polluters' class: the tasks file of its group. */
 static bool enter_class(struct slot *s, const pid_t *pids, size_t n)
 {
     struct launcher *l = s->l;
     struct resctrl *r = l->resctrl;
     char path[PATH_CAP];
     char dir[RDT_NAME_CAP + 1];
-    enum sandbox_cache_class class = s->file.cache;
-    if (class == SANDBOX_CACHE_DEFAULT) {
-        return true;
-    }
-    for (int i = 0; i < 2 && r->on && make_class(l, class); i++) {
-        at(r, path, "%stasks", class_dir(r, class, dir));
+    for (int i = 0; i < 2 && r->on && make_class(l); i++) {
+        at(r, path, "%stasks", class_dir(r, SANDBOX_CACHE_POLLUTER, dir));
         int rc = move_tasks(l, path, pids, n);
         if (rc == 0) {
             return true;
         }
         if (rc == -ENOENT) {
-            r->made[class] = false; /* removed by somebody: made once more */
+            r->made = false; /* removed by somebody: made once more */
         }
         move_failed(l, rc);
     }
@@ -684,14 +738,16 @@ void sandbox_resctrl_enter(struct slot *s)
     struct launcher *l = s->l;
     struct resctrl *r = l->resctrl;
     pid_t pids[TASKS_MAX];
+    s->rdt_live = true;
     if (r == NULL || !r->on || !s->cloned || s->file.rdt_group != 0) {
         s->file.cache = SANDBOX_CACHE_DEFAULT;
         return;
     }
     size_t n = sandbox_cgroup_list(&l->cg, &s->dirs, s->spawner_pid, pids, TASKS_MAX);
-    if (!enter_class(s, pids, n)) {
+    if (s->file.cache != SANDBOX_CACHE_POLLUTER || !enter_class(s, pids, n)) {
         s->file.cache = SANDBOX_CACHE_DEFAULT;
     }
+    confine_as_needed(l);
     if (n > 0 && r->on && r->measures) {
         enter_group(s, pids, n);
     }
@@ -708,6 +764,11 @@ void sandbox_resctrl_open(struct launcher *l, const struct sandbox_state *state,
 void sandbox_resctrl_adopt(struct slot *s)
 {
     struct resctrl *r = s->l->resctrl;
+    s->rdt_live = true;
+    if (s->file.cache == SANDBOX_CACHE_RETIRED) { /* the sweep removes that class with its groups */
+        s->file.cache = SANDBOX_CACHE_DEFAULT;
+        s->file.rdt_group = 0;
+    }
     if (s->file.rdt_group == 0) {
         return;
     }
@@ -729,6 +790,8 @@ void sandbox_resctrl_over(struct slot *s)
     close_files(&s->fds);
     s->file.rdt_group = 0;
     s->file.cache = SANDBOX_CACHE_DEFAULT;
+    s->rdt_live = false;
+    confine_as_needed(s->l);
 }
 
 uint32_t sandbox_resctrl_free(struct launcher *l)
@@ -758,11 +821,9 @@ void sandbox_resctrl_end(struct launcher *l)
     for (uint32_t i = 0; i < l->slots_len; i++) {
         lives[l->slots[i].file.cache] |= l->slots[i].run_dir >= 0;
     }
-    for (unsigned c = SANDBOX_CACHE_SENSITIVE; r->on && c < SANDBOX_CACHE_CLASSES; c++) {
-        if (r->there[c] && !lives[c]) {
-            sandbox_rdt_class_name(r->prefix, (enum sandbox_cache_class)c, name);
-            remove_at(l, at(r, path, "%s", name));
-        }
+    if (r->on && r->there && !lives[SANDBOX_CACHE_POLLUTER]) {
+        sandbox_rdt_class_name(r->prefix, SANDBOX_CACHE_POLLUTER, name);
+        remove_at(l, at(r, path, "%s", name));
     }
     mem_free(r->groups);
     l->resctrl = mem_free(r);

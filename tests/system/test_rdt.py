@@ -2,6 +2,7 @@
 import json
 import os
 import pathlib
+import signal
 import sys
 import time
 
@@ -144,7 +145,7 @@ def test_leftovers_go_and_others_stay(emulate, rdt_node):
     node.start()
     used(node, "echo again")
     there, mon = own(e), own(e, "mon_groups")
-    assert f"{prefix}.old" not in there
+    assert f"{prefix}.old" not in there and f"{prefix}.sensitive" not in there
     assert "agent-ffffffff.0" in there and (e.path / "COS1").is_dir()
     assert (e.path / "COS1" / "mon_groups" / f"{prefix}.0").is_dir()
     assert f"{prefix}.1023" not in mon and f"{prefix}.x" not in mon
@@ -175,7 +176,7 @@ def test_a_run_that_outlives_the_launcher_stays_measured(emulate, rdt_node):
 def test_few_ids(emulate, rdt_node):
     """More runs than groups: they run; those without a group have no cache figures, and the log
     says so once."""
-    e = emulate(rmids=6)  # one group for runs
+    e = emulate(rmids=4)  # one group for runs
     node = rdt_node(e, node__slots=4)
     faults.put_job(node, "job", shell("sleep 1.5"))
     ids = [trigger(node, "job") for _ in range(4)]
@@ -276,7 +277,7 @@ def test_few_counters_of_bandwidth(emulate, rdt_node):
         ids = [trigger(node, "job") for _ in range(10)]
         runs = [node.wait_run(i) for i in ids]
         assert sum("memory_bandwidth_bytes" in r["resources"] for r in runs) >= 5
-        assert len(own(e, "mon_groups")) == 5  # 16, less two of the root's and four of classes
+        assert len(own(e, "mon_groups")) == 6  # 16, less two of the root's and two of the class
         node.kill()
         node.start()
 
@@ -311,8 +312,9 @@ def class_of(node, job="job"):
 
 
 def streaming(node):
-    """A job that moves much memory for its processor time, until its class is known."""
-    faults.put_job(node, "job", shell(": streams; sleep 0.4; true"))
+    """A job that moves much memory for its processor time, until its class is known. A payload
+    says for how many seconds."""
+    faults.put_job(node, "job", shell(": streams; read -r s; sleep ${s:-0.4}; true"))
     for i in range(40):
         assert node.wait_run(trigger(node, "job"))["state"] == "succeeded"
         if i >= 8 and class_of(node) == "polluter":
@@ -325,7 +327,7 @@ STREAMS = {"loads": [{"match": "streams", "working_set": 4 * MIB, "stream": 50_0
            "counters": {"llc_occupancy": str(2 * MIB)}}
 
 
-def test_a_polluter_gets_the_small_class(emulate, rdt_node):
+def test_a_polluter_gets_its_class(emulate, rdt_node):
     e = emulate()
     e.rules(**STREAMS)
     node = rdt_node(e)
@@ -335,7 +337,9 @@ def test_a_polluter_gets_the_small_class(emulate, rdt_node):
     assert run["resources"]["cache_class"] == "polluter"
     assert "memory_bandwidth_bytes" in run["resources"]
     written = e.journal(op="schemata")
-    assert [w["text"] for w in written] == ["L3:0=3;1=3\nMB:0=50;1=50\n"]
+    # The limits are tried when the class is made, and lifted before the lone run begins.
+    assert [w["text"] for w in written] == ["L3:0=3;1=3\nMB:0=50;1=50\n",
+                                            "L3:0=7ff;1=7ff\nMB:0=100;1=100\n"]
     assert written[0]["group"].endswith(".polluter")
     # First the class, then a group in it; both processes, both before exec.
     moves = e.journal(op="task")[-4:]
@@ -352,23 +356,79 @@ def test_a_polluter_gets_the_small_class(emulate, rdt_node):
     assert own(e) == [] and own(e, "mon_groups") == []
 
 
-def test_a_job_that_gains_by_cache_gets_the_large_class(emulate, rdt_node):
+def test_a_polluter_is_confined_only_beside_another_run(emulate, rdt_node):
+    e = emulate()
+    e.rules(**STREAMS)
+    node = rdt_node(e, node__slots=4)
+    streaming(node)
+    faults.put_job(node, "other", shell("sleep 600"))
+
+    def begin(job):
+        run = trigger(node, job, b"600")
+        wait_until("the run is running", lambda: node.run(run)["state"] == "running")
+        assert (node.run(run)["limits"]["cache_class"] == "polluter") == (job == "job")
+        return run
+
+    def end(run):
+        node.http("POST", f"/v1/runs/{run}/cancel")
+        node.wait_run(run)
+
+    def limits():
+        (group,) = own(e)
+        assert len(e.read(f"{group}/tasks").split()) >= 2, "the polluter is in its class"
+        return sorted(e.read(f"{group}/schemata").split())
+
+    def await_limits(wanted):
+        wait_until(f"the polluters' class has {wanted}", lambda: limits() == wanted)
+    free, confined = sorted(e.read("schemata").split()), ["L3:0=3;1=3", "MB:0=50;1=50"]
+    polluter = begin("job")
+    assert limits() == free
+    first, second = begin("other"), begin("other")
+    assert limits() == confined
+    end(first)
+    assert limits() == confined
+    end(second)
+    await_limits(free)
+    # The polluter comes second.
+    end(polluter)
+    first, polluter = begin("other"), begin("job")
+    assert limits() == confined
+    end(first)
+    await_limits(free)
+    # Another polluter is a neighbour, too.
+    neighbour = begin("job")
+    assert limits() == confined
+    # A neighbour outlives the agent, and then ends.
+    node.kill()
+    node.start()
+    assert limits() == confined
+    end(neighbour)
+    await_limits(free)
+    # A neighbour ends while there is no agent.
+    faults.put_job(node, "pausing", shell(f"{PAUSE}; true"))
+    neighbour = begin("pausing")
+    wait_until("the neighbour pauses", lambda: faults.pausing([node]))
+    (pid,) = faults.pausing([node])
+    assert limits() == confined
+    node.kill()
+    os.kill(pid, signal.SIGKILL)
+    node.start()
+    node.wait_run(neighbour)
+    await_limits(free)
+    end(polluter)
+
+
+def test_a_job_that_gains_by_cache_keeps_all_of_it(emulate, rdt_node):
     """Runs that held eight times the cache took half the time."""
     e = emulate()
     e.rules(loads=[{"match": "slow 0.9", "working_set": MIB},
                    {"match": "slow 0.4", "working_set": 8 * MIB}])
     node = rdt_node(e)
     faults.put_job(node, "job", shell('x=$(cat); exec sh -c ": slow $x; sleep $x; true"'))
-    for i in range(30):
+    for i in range(14):
         run = node.wait_run(trigger(node, "job", b"0.9" if i % 2 else b"0.4"))
-        assert run["state"] == "succeeded"
-        if i >= 8 and class_of(node) == "sensitive":
-            break
-    p = node.http("GET", "/v1/profiles/job").json()["cache"]
-    assert p["class"] == "sensitive" and p["elasticity"] > 0.1, p
-    run = node.wait_run(trigger(node, "job", b"0.4"))
-    assert run["resources"]["cache_class"] == "sensitive"
-    assert e.journal(op="schemata")[-1]["text"] == "L3:0=1fc;1=1fc\n"
+        assert (run["state"], run["resources"]["cache_class"]) == ("succeeded", "default")
+    assert own(e) == [] and not e.journal(op="schemata")
 
 
 def test_code_and_data_apart(emulate, rdt_node):
@@ -379,7 +439,8 @@ def test_code_and_data_apart(emulate, rdt_node):
     streaming(node)
     run = node.wait_run(trigger(node, "job"))
     assert run["resources"]["cache_class"] == "polluter"
-    assert [w["text"] for w in e.journal(op="schemata")] == ["L3CODE:0=3;1=3\nL3DATA:0=3;1=3\n"]
+    assert [w["text"] for w in e.journal(op="schemata")] == [
+        "L3CODE:0=3;1=3\nL3DATA:0=3;1=3\n", "L3CODE:0=7ff;1=7ff\nL3DATA:0=7ff;1=7ff\n"]
 
 
 @pytest.mark.parametrize("options,fault,says", [

@@ -80,6 +80,19 @@ TEST(schemata_text_is_as_the_kernel_takes_it)
     assert_string_equal(buf_cstr(&out), "L3CODE:3=3\nL3DATA:3=3\n");
 }
 
+TEST(limits_are_lifted_to_what_the_root_group_has)
+{
+    static struct rdt_schemata root;
+    AUTO_BUF struct buf out = BUF_INIT(256);
+
+    (void)sandbox_rdt_schemata_parse(STR("L3:0=7ff;2=0ff\nMB:0=100;2= 80\n"), &root);
+    sandbox_rdt_schemata_lift(&root, &(const struct rdt_class){ .mask = 3, .percent = 50 }, &out);
+    assert_string_equal(buf_cstr(&out), "L3:0=7ff;2=ff\nMB:0=100;2=80\n");
+    buf_reset(&out);
+    sandbox_rdt_schemata_lift(&root, &(const struct rdt_class){ .mask = 3 }, &out);
+    assert_string_equal(buf_cstr(&out), "L3:0=7ff;2=ff\n");
+}
+
 /* ---- classes ---- */
 
 static struct hardware_rdt machine(uint64_t mask, uint64_t shareable, uint32_t closids)
@@ -100,47 +113,44 @@ static struct hardware_rdt machine(uint64_t mask, uint64_t shareable, uint32_t c
 TEST(classes_of_real_machines)
 {
     static const struct {
-        uint64_t mask, shareable, sensitive, polluter;
+        uint64_t mask, shareable, polluter;
     } of[] = {
-        { 0x7ff, 0x600, 0x1fc, 0x3 },       /* Skylake-SP: 11 ways */
-        { 0xfffff, 0xc0000, 0x3fffc, 0x3 }, /* 20 ways */
-        { 0xfffff, 0xc0001, 0x3fff8, 0x6 }, /* devices share the lowest, too */
-        { 0xfff, 0, 0xffc, 0x3 },
+        { 0x7ff, 0x600, 0x3 },     /* Skylake-SP: 11 ways */
+        { 0xfffff, 0xc0000, 0x3 }, /* 20 ways */
+        { 0xfffff, 0xc0001, 0x6 }, /* devices share the lowest, too */
+        { 0xfff, 0, 0x3 },
     };
-    struct rdt_class c[SANDBOX_CACHE_CLASSES];
+    struct rdt_class c;
     for (size_t i = 0; i < ARRAY_LEN(of); i++) {
         struct hardware_rdt m = machine(of[i].mask, of[i].shareable, 16);
-        assert_true(sandbox_rdt_classes(&m, RDT_PERCENT, c));
-        assert_int_equal(c[SANDBOX_CACHE_SENSITIVE].mask, of[i].sensitive);
-        assert_int_equal(c[SANDBOX_CACHE_POLLUTER].mask, of[i].polluter);
-        assert_int_equal(c[SANDBOX_CACHE_DEFAULT].mask, 0);
-        assert_int_equal(c[SANDBOX_CACHE_POLLUTER].percent, 50);
-        assert_int_equal(c[SANDBOX_CACHE_SENSITIVE].percent, 0);
-        assert_true(sandbox_rdt_classes(&m, RDT_MIBPS, c));
-        assert_int_equal(c[SANDBOX_CACHE_POLLUTER].percent, 0);
+        assert_true(sandbox_rdt_polluter_class(&m, RDT_PERCENT, &c));
+        assert_int_equal(c.mask, of[i].polluter);
+        assert_int_equal(c.percent, 50);
+        assert_true(sandbox_rdt_polluter_class(&m, RDT_MIBPS, &c));
+        assert_int_equal(c.percent, 0);
     }
 }
 
 TEST(no_classes_where_there_is_no_room)
 {
-    struct rdt_class c[SANDBOX_CACHE_CLASSES];
+    struct rdt_class c;
     struct hardware_rdt few_ways = machine(0xf, 0, 16);
-    struct hardware_rdt few_ids = machine(0x7ff, 0, 2);
+    struct hardware_rdt few_ids = machine(0x7ff, 0, 1);
     struct hardware_rdt few_mb = machine(0x7ff, 0, 16);
     struct hardware_rdt wide = machine(0x7ff, 0, 16);
     struct hardware_rdt none = { .mounted = true };
-    assert_false(sandbox_rdt_classes(&few_ways, RDT_PERCENT, c));
-    assert_false(sandbox_rdt_classes(&few_ids, RDT_PERCENT, c));
-    few_mb.mb_closids = 2;
-    assert_false(sandbox_rdt_classes(&few_mb, RDT_PERCENT, c));
-    assert_false(sandbox_rdt_classes(&none, RDT_PERCENT, c));
-    assert_int_equal(c[SANDBOX_CACHE_SENSITIVE].mask, 0);
+    assert_false(sandbox_rdt_polluter_class(&few_ways, RDT_PERCENT, &c));
+    assert_false(sandbox_rdt_polluter_class(&few_ids, RDT_PERCENT, &c));
+    few_mb.mb_closids = 1;
+    assert_false(sandbox_rdt_polluter_class(&few_mb, RDT_PERCENT, &c));
+    assert_false(sandbox_rdt_polluter_class(&none, RDT_PERCENT, &c));
+    assert_int_equal(c.mask, 0);
     wide.l3.min_cbm_bits = 4;
-    assert_true(sandbox_rdt_classes(&wide, RDT_PERCENT, c));
-    assert_int_equal(c[SANDBOX_CACHE_POLLUTER].mask, 0xf);
+    assert_true(sandbox_rdt_polluter_class(&wide, RDT_PERCENT, &c));
+    assert_int_equal(c.mask, 0xf);
     wide.mb_gran = 40;
-    assert_true(sandbox_rdt_classes(&wide, RDT_PERCENT, c));
-    assert_int_equal(c[SANDBOX_CACHE_POLLUTER].percent, 80); /* rounded up, as the kernel does */
+    assert_true(sandbox_rdt_polluter_class(&wide, RDT_PERCENT, &c));
+    assert_int_equal(c.percent, 80); /* rounded up, as the kernel does */
 }
 
 /* Whatever a machine says, its masks are what its kernel would take. */
@@ -150,25 +160,22 @@ TEST(masks_of_any_machine_are_valid)
     unsigned parted = 0;
     rng_init(&rng, test_seed("masks"));
     for (int i = 0; i < 20000; i++) {
-        struct rdt_class c[SANDBOX_CACHE_CLASSES];
+        struct rdt_class c;
         struct hardware_rdt m =
             machine(rng_u64(&rng) >> (rng_u64(&rng) % 64), rng_u64(&rng) & rng_u64(&rng),
                     (uint32_t)(rng_u64(&rng) % 20));
         m.l3.min_cbm_bits = (uint32_t)(rng_u64(&rng) % 6);
         m.mb_gran = (uint32_t)(rng_u64(&rng) % 120);
-        if (!sandbox_rdt_classes(&m, RDT_PERCENT, c)) {
+        if (!sandbox_rdt_polluter_class(&m, RDT_PERCENT, &c)) {
             continue;
         }
         parted++;
-        for (size_t k = SANDBOX_CACHE_SENSITIVE; k < SANDBOX_CACHE_CLASSES; k++) {
-            uint64_t v = c[k].mask;
-            uint64_t low = v & (~v + 1);
-            assert_true(v != 0 && (v & ~m.l3.cbm_mask) == 0 && (v & m.l3.shareable_bits) == 0);
-            assert_true(((v / low) & (v / low + 1)) == 0);
-            assert_true((uint32_t)__builtin_popcountll(v) >= m.l3.min_cbm_bits);
-            assert_true(c[k].percent < 100);
-        }
-        assert_true((c[SANDBOX_CACHE_SENSITIVE].mask & c[SANDBOX_CACHE_POLLUTER].mask) == 0);
+        uint64_t v = c.mask;
+        uint64_t low = v & (~v + 1);
+        assert_true(v != 0 && (v & ~m.l3.cbm_mask) == 0 && (v & m.l3.shareable_bits) == 0);
+        assert_true(((v / low) & (v / low + 1)) == 0);
+        assert_true((uint32_t)__builtin_popcountll(v) >= m.l3.min_cbm_bits);
+        assert_true(c.percent < 100);
     }
     assert_true(parted > 1000);
 }
@@ -318,17 +325,17 @@ TEST(no_group_has_two_runs)
 TEST(the_pool_leaves_ids_to_others)
 {
     assert_int_equal(sandbox_rdt_pool_len(160, 32), 32);
-    assert_int_equal(sandbox_rdt_pool_len(160, 4096), 117);
-    assert_int_equal(sandbox_rdt_pool_len(4, 8), 0);
+    assert_int_equal(sandbox_rdt_pool_len(160, 4096), 118);
+    assert_int_equal(sandbox_rdt_pool_len(2, 8), 0);
     assert_int_equal(sandbox_rdt_pool_len(0, 8), 0);
     assert_int_equal(sandbox_rdt_pool_len(UINT32_MAX, UINT32_MAX), RDT_GROUPS_MAX);
 }
 
 TEST(counters_of_bandwidth_limit_the_groups)
 {
-    assert_int_equal(sandbox_rdt_counted(STR("0=30;1=30\n"), 0), 13);
-    assert_int_equal(sandbox_rdt_counted(STR("0=30;1=20\n"), 0), 8);
-    assert_int_equal(sandbox_rdt_counted(STR("0=4;1=30\n"), 13), 13); /* ours from before */
+    assert_int_equal(sandbox_rdt_counted(STR("0=30;1=30\n"), 0), 14);
+    assert_int_equal(sandbox_rdt_counted(STR("0=30;1=20\n"), 0), 9);
+    assert_int_equal(sandbox_rdt_counted(STR("0=2;1=30\n"), 13), 13); /* ours from before */
     assert_int_equal(sandbox_rdt_counted(STR("0=0"), 0), 0);
     assert_int_equal(sandbox_rdt_counted(STR(""), 2), 2);
     assert_int_equal(sandbox_rdt_counted(STR("0=many"), 2), 2);

@@ -52,7 +52,7 @@ static struct sandbox_spec sample(void)
         .payload = true,
         .process_one = true,
         .limits = { .memory_bytes = 1u << 28,
-                    .cache = SANDBOX_CACHE_SENSITIVE,
+                    .cache = SANDBOX_CACHE_RETIRED,
                     .cpus_milli = 1500,
                     .cpu_weight = 250,
                     .pids = 64,
