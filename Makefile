@@ -607,7 +607,8 @@ install: $(B)/agent $(DOCS)
 		$(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d/agent.fish
 	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent README.md agent.conf.example \
 		packaging/JOBS.md packaging/LAMBDA.md packaging/CLUSTER.md packaging/THREATS.md \
-		packaging/NEWS.md packaging/MONITORING.md packaging/TENANTS.md packaging/IRON.md
+		packaging/NEWS.md packaging/MONITORING.md packaging/TENANTS.md packaging/IRON.md \
+		packaging/MEMORY.md
 	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent/prometheus packaging/prometheus/*.yml
 	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent/grafana packaging/grafana/agent.*
 	@mkdir -p $(DESTDIR)$(PREFIX)/lib/systemd/system

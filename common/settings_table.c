@@ -69,7 +69,7 @@ static const struct conf_key keys[] = {
     { AT(node, memory), .key = "memory", .type = CONF_SIZE, .def = "auto", .min = MIB(16),
       .max = TIB(64), .zero = "auto", .reloadable = true,
       .help =
-          "Memory that all runs together may reserve. auto: nine tenths of what the machine (or our\n"
+          "Memory that all runs together may use. auto: nine tenths of what the machine (or our\n"
           "cgroup) has. A job's default limit is never more." },
     { AT(node, disk), .key = "disk", .type = CONF_SIZE, .def = "auto", .max = TIB(1024),
       .most = "auto", .reloadable = true,
@@ -312,10 +312,11 @@ static const struct conf_key keys[] = {
       .max = 4096000, .zero = "none", .reloadable = true,
       .help = "CPUs that a job may use if it does not say: 0.5 is half of one's time." },
     { AT(sandbox, memory), .key = "memory", .type = CONF_SIZE, .def = "512MiB", .min = MIB(4),
-      .max = TIB(64), .reloadable = true, .help = "Memory limit of jobs that do not say." },
+      .max = TIB(64), .reloadable = true,
+      .help = "Memory limit that a job starts with if it does not say. It grows from there." },
     { AT(sandbox, memory_max), .key = "memory_max", .type = CONF_SIZE, .def = "auto", .min = MIB(4),
       .max = TIB(64), .zero = "auto", .reloadable = true,
-      .help = "The highest memory limit that a job may ask for. auto: node.memory." },
+      .help = "The highest memory limit that a job may ask for, or grow to. auto: node.memory." },
     { AT(sandbox, pids), .key = "pids", .type = CONF_INT, .def = "2048", .min = 4, .max = 1000000,
       .reloadable = true, .help = "Processes and threads of a job that does not say." },
     { AT(sandbox, timeout_ms), .key = "timeout", .type = CONF_DURATION, .def = "1h", .min = 100,

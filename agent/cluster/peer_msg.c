@@ -347,6 +347,11 @@ void peer_report_result(const struct peer_report *r, struct job_result *ret)
         .progress = run->progress,
         .detail = run->detail,
     };
+    if (run->limits.memory_learned) {
+        const uint64_t reserved = run->limits.memory_reserve_bytes;
+        ret->memory_bytes = run->limits.memory_bytes;
+        ret->memory_reserve_bytes = reserved != 0 ? reserved : ret->memory_bytes;
+    }
     if (run->retry_at_us > run->ended_us) {
         uint64_t ms = (uint64_t)(run->retry_at_us - run->ended_us) / 1000;
         ret->retry_after_ms = ms < JOB_RETRY_AFTER_MAX_MS ? ms : JOB_RETRY_AFTER_MAX_MS;

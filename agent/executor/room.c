@@ -179,6 +179,16 @@ const char *room_devices_of(const struct room *r, struct ulid run)
     return h != NULL ? h->devices : NULL;
 }
 
+void room_set_memory(struct room *r, struct ulid run, uint32_t attempt, uint64_t memory_bytes)
+{
+    struct hold *h = map_get(&r->holds, ulid_key(&run));
+
+    if (h != NULL && h->attempt == attempt) {
+        r->memory_used = r->memory_used - h->memory_bytes + memory_bytes;
+        h->memory_bytes = memory_bytes;
+    }
+}
+
 bool room_give_back(struct room *r, struct ulid run, uint32_t attempt)
 {
     struct hold *h = map_get(&r->holds, ulid_key(&run));

@@ -57,6 +57,8 @@ int room_equip(struct room *r, struct ulid run, uint64_t disk_bytes, const struc
 /* A run that holds room has had this disk and these devices since an earlier life. -ENOMEM. */
 int room_adopt_data(struct room *r, struct ulid run, uint64_t disk_bytes, struct str devices);
 const char *room_devices_of(const struct room *r, struct ulid run); /* NULL: none */
+/* An attempt that holds room holds so much memory from now on, whether that is free or not. */
+void room_set_memory(struct room *r, struct ulid run, uint32_t attempt, uint64_t memory_bytes);
 /* False: this attempt held none. */
 bool room_give_back(struct room *r, struct ulid run, uint32_t attempt);
 

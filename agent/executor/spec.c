@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "agent/executor/room.h"
 #include "agent/executor/spec.h"
 #include "agent/jobs/job_iron.h"
 #include "agent/jobs/job_retry.h"
@@ -246,6 +247,10 @@ static void limits_make(const struct spec_input *in, struct sandbox_limits *l)
     for (const struct limits_row *r = limits_table; r->size != 0; r++) {
         limits_set(l, r, limits_get(&in->run->limits, r));
     }
+    if (l->memory_learned && in->memory_ceiling_bytes != 0) {
+        l->memory_bytes = in->memory_ceiling_bytes;
+    }
+    l->memory_reserve_bytes = room_reserve_of(&in->run->limits);
     if (l->shm_bytes == 0) {
         l->shm_bytes = in->settings->sandbox.shm_bytes;
     }
@@ -394,7 +399,7 @@ static void usage_of(const struct sandbox_result *r, const struct telemetry_tota
         [TELEMETRY_PEAK_SAMPLED] = RUN_PEAK_SAMPLED,
     };
 
-    u->hits = r->hits;
+    u->hits = r->hits & (uint8_t)~SANDBOX_HIT_ROOM; /* the detail says that */
     u->caches = r->caches;
     u->counts[RUN_DISK_PEAK_BYTES] = r->disk_peak_bytes;
     u->counts[RUN_DISK_PEAK_FILES] = r->disk_peak_files;

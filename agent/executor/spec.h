@@ -33,6 +33,7 @@ struct spec_input {
     const struct settings *settings;
     const struct hardware_caps *mask;
     int64_t now_us;
+    uint64_t memory_ceiling_bytes;    /* how far a learned limit may grow */
     const char *devices;              /* that the room holds for it; NULL: none */
     const struct json_doc *inventory; /* which describes them */
     const char *task_token;           /* for the socket of a task; NULL: it gets none */

@@ -95,14 +95,15 @@ void spec_data_explain(const struct run_limits *l, uint64_t in_memory_max, uint6
     const uint64_t files = seen != 0 ? seen : shared_bytes;
     const bool failed =
         r->reason == RUN_REASON_SIGNAL || (r->reason == RUN_REASON_EXIT && r->exit_code != 0);
+    const uint64_t memory = r->memory_bytes != 0 ? r->memory_bytes : l->memory_bytes;
     char limit[24];
     char part[24];
 
-    if (r->reason == RUN_REASON_OOM && !l->on_disk && files >= l->memory_bytes / 4) {
+    if (r->reason == RUN_REASON_OOM && !l->on_disk && files >= memory / 4) {
         (void)snprintf(dst, ERR_TEXT_MAX,
                        "used more memory than its limit (%s), %s of it files that it wrote: "
                        "\"disk\": \"%" PRIu64 "GiB\" puts them on disk",
-                       str_fmt_size(limit, sizeof limit, l->memory_bytes),
+                       str_fmt_size(limit, sizeof limit, memory),
                        str_fmt_size(part, sizeof part, files), (in_memory_max >> 30) + 1);
         r->detail = dst;
     } else if (failed && l->on_disk && (r->usage.hits & RUN_HIT_FILES) == 0 &&

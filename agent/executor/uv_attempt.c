@@ -68,6 +68,7 @@ struct attempt *attempt_new(struct node *n, const struct run *run, struct doc *d
     }
     x->guests += attempt_is_own(a) ? 0 : 1;
     x->guests_live += attempt_is_own(a) ? 0 : 1;
+    executor_memory_follow(n);
     return a;
 }
 
@@ -198,6 +199,7 @@ static int ask_launcher(struct attempt *a, struct str secrets, struct err *e)
         .settings = &n->settings,
         .mask = &n->facts.masked,
         .now_us = sys_wall_us(),
+        .memory_ceiling_bytes = executor_memory_ceiling(n, a->run.job, &a->run.limits),
         .decrypted = a->decrypted,
         .devices = room_devices_of(n->executor->room, a->run.id),
         .inventory = stock_inventory(room_stock(n->executor->room)),

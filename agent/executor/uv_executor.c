@@ -149,6 +149,7 @@ void executor_tell_room(struct node *n)
     stock_facts(room_stock(n->executor->room), &n->executor->facts);
     room_set(n->executor->room, &size, n->executor->facts.v, n->executor->facts.len);
     tell_cluster(n, &size);
+    executor_memory_tell(n);
 }
 
 /* ---- start and end ---- */
@@ -190,6 +191,7 @@ static int start(struct node *n, struct err *e)
         executor_data_start(n);
         loop_timer_init(&x->sample, &n->owner, executor_sample_all);
         loop_timer_init(&x->ping, &n->owner, on_ping);
+        loop_timer_init(&x->memory.timer, &n->owner, executor_memory_on_timer);
         loop_timer_start(&x->ping, PING_MS, PING_MS);
         loop_timer_start(&x->sample, n->settings.telemetry.interval_ms,
                          n->settings.telemetry.interval_ms);
@@ -242,6 +244,7 @@ static void client_closed(void *arg)
     }
     loop_timer_close(&ex->sample);
     loop_timer_close(&ex->ping);
+    loop_timer_close(&ex->memory.timer);
     base_closed(x);
 }
 

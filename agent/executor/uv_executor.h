@@ -38,6 +38,8 @@ struct executor_owner {
     bool (*knows)(struct node *n, struct ulid run, struct run *ret);
     /* The run is the queue's, or is being taken over: so is its payload. */
     bool (*has)(struct node *n, struct ulid run);
+    /* The whole quota that a job is under; UINT64_MAX where there is no limit. */
+    struct job_amount (*quota)(const struct node *n, const char *job);
 };
 void executor_set_owner(struct node *n, const struct executor_owner *owner);
 
@@ -45,6 +47,15 @@ void executor_set_owner(struct node *n, const struct executor_owner *owner);
 
 /* This machine as a place for runs. */
 struct room *executor_room(const struct node *n);
+/* The most that a run of this job may grow to on any node: sandbox.memory_max and its quota. */
+uint64_t executor_memory_max(const struct node *n, const char *job);
+/* The attempts here, whoever owns them, that take more of a quota than their owners count for them,
+ * and how much more. *pos is NULL at first. */
+bool executor_each_grown(const struct node *n, const void **pos, const char **ret_job,
+                         struct job_amount *ret);
+/* Of the attempts of jobs with this prefix, kills the one that has grown furthest above its limit;
+ * none while the last one is still ending. */
+void executor_kill_grown(struct node *n, const char *prefix);
 /* An attempt begins here; room is held for it. */
 void executor_begin(struct node *n, const struct run *run, struct doc *doc);
 /* Stop signal, grace, kill; the end comes as ended() or returned(). */

@@ -4,6 +4,7 @@
 
 #include "agent/cluster/peer_msg.h"
 #include "agent/cluster/uv_cluster.h"
+#include "agent/executor/memory.h"
 #include "agent/executor/uv_executor.h"
 #include "agent/executor/uv_learn.h"
 #include "agent/sandbox/uv_sandbox_dns.h"
@@ -61,6 +62,8 @@ struct attempt {
     uint8_t cache; /* enum run_cache: the class that it really is in */
     struct telemetry_meter meter;
     struct telemetry_series series;
+    struct executor_memory memory;
+    bool over_quota;          /* executor_kill_grown() has killed it */
     struct run_progress said; /* by executor_set_progress() */
 
     /* Of another node. */
@@ -103,6 +106,9 @@ struct executor_workers_hooks {
     void (*stop)(struct invocation *v);
     void (*drop)(struct invocation *v); /* its attempt goes */
     void (*poke)(struct node *n);       /* runs need room, or the node drains */
+    /* Reads the memory of workers, for their attempts too. Returns what the idle workers have. */
+    uint64_t (*memory)(struct node *n);
+    int (*kill)(struct invocation *v); /* its worker, for memory; 0 or -Exxx */
     bool (*any)(const struct node *n);
     bool (*knows)(const struct node *n, struct ulid id); /* it lives, or has ended lately */
 };
@@ -128,6 +134,12 @@ struct executor {
     uint64_t began_us;                       /* monotonic: the start of this process */
     uint64_t busy_us;                        /* of attempts that have ended since */
     struct loop_timer sample, ping;
+    struct {
+        struct loop_timer timer;
+        bool following; /* the timer runs */
+        unsigned looks;
+        uint64_t idle_bytes; /* of idle workers, as the launcher was told */
+    } memory;
     struct list removals; /* directories to remove, a few at a time */
     unsigned removing;
     struct buf answers_gone;                 /* names in db/answers that are to be removed */
@@ -205,6 +217,22 @@ void attempt_hold_data(struct attempt *a, struct str devices);
 /* What its end says of them, and what that teaches. r->detail may point into `detail` then. */
 void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t elapsed_us,
                       struct job_result *r, char detail[ERR_TEXT_MAX]);
+
+/* -- uv_memory.c -- */
+/* The limit that the kernel enforces for a sandbox of this job. */
+uint64_t executor_memory_ceiling(const struct node *n, const char *job, const struct run_limits *l);
+void executor_memory_tell(struct node *n);   /* the launcher hears what there is for runs */
+void executor_memory_follow(struct node *n); /* there is an attempt: the timer runs */
+void executor_memory_on_timer(struct loop_timer *t);
+/* One look at a sandbox. Its use is only worked out while it may be above reserved_bytes. */
+void executor_memory_read(const struct node *n, const struct telemetry_fds *fds,
+                          uint64_t reserved_bytes, struct executor_memory *m);
+/* Its reservation, or its use when that is more. */
+uint64_t attempt_memory_held(const struct attempt *a);
+/* Of a job without "memory": *r gets the limit that the attempt ended with, and r->detail may point
+ * into `detail`. hits: enum sandbox_hit. Returns the most that it used; 0 for other jobs. */
+uint64_t attempt_end_memory(struct attempt *a, const struct telemetry_reading *last, uint8_t hits,
+                            struct job_result *r, char detail[ERR_TEXT_MAX]);
 
 /* -- uv_progress.c -- */
 /* The last that its job has said. True: the attempt's record does not have that yet. */

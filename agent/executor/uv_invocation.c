@@ -287,6 +287,7 @@ static void on_written(void *arg, const struct sandbox_result *r)
     const uint64_t elapsed = r->ended_mono_us - r->started_mono_us;
     struct telemetry_totals totals;
     struct job_result result;
+    char detail[ERR_TEXT_MAX];
 
     if (a == NULL || n->closing) {
         invocation_free(v);
@@ -295,6 +296,7 @@ static void on_written(void *arg, const struct sandbox_result *r)
     telemetry_meter_end(&a->meter, v->end.has != 0 ? &v->end : NULL, elapsed, &totals);
     executor_used_end(a, &a->meter, &v->end, totals.oom_kills);
     spec_result_of(r, &totals, &result);
+    (void)attempt_end_memory(a, &v->end, r->hits, &result, detail);
     result.usage.cache_class = a->cache;
     result.usage.worker = v->told;
     memcpy(result.usage.devices, a->run.usage.devices, sizeof result.usage.devices);
@@ -307,7 +309,9 @@ static void on_written(void *arg, const struct sandbox_result *r)
     const struct learn_lesson lesson = {
         .untimed = (v->told.number == 1 && !v->is_only) || v->resumed,
         .memory_need_bytes = v->memory_lesson_bytes,
-        .memory_limit_bytes = v->memory_limit_bytes,
+        .memory_limit_bytes = result.reason == RUN_REASON_OOM && result.memory_reserve_bytes != 0
+                                  ? result.memory_reserve_bytes
+                                  : v->memory_limit_bytes,
     };
     learn_ended(n, &a->run, &result, &totals, &lesson);
     invocation_free(v);
@@ -338,7 +342,8 @@ static void memory_look(struct invocation *v, struct executor_worker *w)
         w->peak_told_bytes = w->peak_bytes;
         v->memory_lesson_bytes = w->peak_bytes * 100 / FULL_PERCENT;
     }
-    if (resting > w->limits.memory_bytes / 100 * FULL_PERCENT) {
+    executor_worker_uses(w, resting);
+    if (resting > executor_memory_ceiling(v->node, w->facts.job, &w->limits) / 100 * FULL_PERCENT) {
         worker_retire(&w->rules, WORKER_FULL);
     }
 }

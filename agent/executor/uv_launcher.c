@@ -129,11 +129,17 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
     if (s->adopted && a->stage != ATTEMPT_RUNNING) {
         attempt_adopt_data(a);
     }
+    const uint64_t used = attempt_end_memory(a, &s->usage.end, r->hits, ret, detail);
     attempt_end_data(a, s, elapsed, ret, detail);
     if (ret->started_us != 0 && elapsed != 0) {
         room_learn(n->executor->room, elapsed);
     }
-    learn_ended(n, &a->run, ret, &totals, NULL);
+    /* The kernel's peak has page cache in it, which no limit bounds for a run that may grow. */
+    const struct learn_lesson lesson = { .memory_need_bytes = used,
+                                         .memory_limit_bytes = ret->reason == RUN_REASON_OOM
+                                                                   ? ret->memory_reserve_bytes
+                                                                   : ret->memory_bytes };
+    learn_ended(n, &a->run, ret, &totals, used != 0 ? &lesson : NULL);
 }
 
 /* Ended in an earlier life, or nobody's, or given up to another owner. */

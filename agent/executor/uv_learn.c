@@ -283,6 +283,7 @@ void learn_size(struct node *n, struct run *run)
 
     run->limits.cpu_weight = weight_asked(cpus != n->settings.sandbox.cpus_milli ? cpus : 0);
     run->limits.cache = RUN_CACHE_DEFAULT;
+    run->limits.memory_learned = ask.fixed_bytes == 0; /* it may grow under every policy */
     if (n->settings.routing.policy != SETTINGS_POLICY_LEARNED) {
         return;
     }
@@ -307,7 +308,6 @@ void learn_size(struct node *n, struct run *run)
         return;
     }
     run->limits.memory_bytes = size.limit_bytes;
-    run->limits.memory_learned = 1;
     telemetry_gauge(n->metrics, TELEMETRY_RIGHT_SIZE_BYTES,
                     TELEMETRY_LABELS(run->job[0] != '\0' ? run->job : "(one-off)", "learned"),
                     size.limit_bytes);

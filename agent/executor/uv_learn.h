@@ -32,13 +32,13 @@ void learn_savings(const struct node *n, struct route_savings *ret);
 /* -- for executor/ -- */
 int learn_start(struct node *n, struct err *e);
 void learn_release(struct node *n);
-/* What a run in a worker teaches otherwise than one by itself. */
+/* What a run teaches otherwise than its totals say: in a worker, or with memory that may grow. */
 struct learn_lesson {
     bool untimed;                /* its time is not the job's */
     uint64_t memory_need_bytes;  /* of the worker; 0: this run does not tell */
     uint64_t memory_limit_bytes; /* of the worker */
 };
-/* An attempt ended here, whoever owns it. lesson: NULL without a worker. */
+/* An attempt ended here, whoever owns it. lesson may be NULL. */
 void learn_ended(struct node *n, const struct run *run, const struct job_result *result,
                  const struct telemetry_totals *totals, const struct learn_lesson *lesson);
 

@@ -80,7 +80,8 @@ struct executor_pool *executor_pool_of(struct node *n, const struct run *run, st
     struct executor_pool *p = known != NULL ? known : pool_new(n, &key, doc);
     const struct run_limits before = p->run.limits;
     p->run = *run;
-    if (p->rules.waiting != 0 && before.memory_bytes > run->limits.memory_bytes) {
+    if (p->rules.waiting != 0 && (before.memory_bytes > run->limits.memory_bytes ||
+                                  room_reserve_of(&before) > room_reserve_of(&run->limits))) {
         p->run.limits = before; /* a run that still waits may need that much */
     }
     p->secrets = secrets;
@@ -184,12 +185,13 @@ bool attempt_clear_devices(struct attempt *a)
     return clear;
 }
 
-/* A run that is tried again with more memory does not meet the old limit a second time. */
+/* A run that is tried again with more memory does not meet the old reservation a second time. */
 static void retire_smaller(const struct executor_pool *p, const struct run *run)
 {
     LIST_EACH (pos, &p->rules.workers) {
         struct executor_worker *w = LIST_ITEM(pos, struct executor_worker, rules.link);
-        if (run->attempt > 1 && w->limits.memory_bytes <= run->limits.memory_bytes / 2) {
+        if (run->attempt > 1 && run->limits.memory_learned &&
+            room_reserve_of(&w->limits) <= room_reserve_of(&run->limits) / 2) {
             worker_retire(&w->rules, WORKER_FULL);
         }
     }
@@ -215,7 +217,7 @@ void attempt_join_pool(struct attempt *a)
     }
     struct executor_pool *p = pool_for(a);
     if (p->failure.result.reason == SANDBOX_OOM &&
-        a->run.limits.memory_bytes > p->failure.memory_bytes) {
+        room_reserve_of(&a->run.limits) > p->failure.memory_bytes) {
         p->rules.paused_until_us = 0; /* the last start failed for a reason that is gone */
     }
     retire_smaller(p, &a->run);
@@ -241,7 +243,7 @@ static void tell_room(struct node *n)
         const bool has_worker = a->invocation != NULL ||
                                 (a->doc != NULL && a->doc->job->worker.speaks != JOB_NO_WORKER);
         if (a->stage < ATTEMPT_ENDED && !has_worker) {
-            held.memory_bytes += room_reserve_of(&a->run.limits);
+            held.memory_bytes += attempt_memory_held(a);
             held.disk_bytes += room_disk_of(&a->run.limits);
         }
     }

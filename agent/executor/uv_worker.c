@@ -181,6 +181,44 @@ int executor_worker_measure(struct executor_worker *w, struct telemetry_reading 
     return 0;
 }
 
+void executor_worker_uses(struct executor_worker *w, uint64_t used_bytes)
+{
+    const uint64_t reserved = room_reserve_of(&w->limits);
+    const uint64_t ceiling = executor_memory_ceiling(w->pool->node, w->facts.job, &w->limits);
+    uint64_t *limit = &w->facts.memory_limit_bytes;
+
+    w->rules.size.memory_bytes = used_bytes > reserved ? used_bytes : reserved;
+    *limit = executor_memory_grown(*limit, used_bytes, ceiling);
+}
+
+uint64_t executor_workers_memory(struct node *n)
+{
+    uint64_t idle = 0;
+
+    LIST_EACH (at, &workers_of(n)->live) {
+        struct executor_worker *w = LIST_ITEM(at, struct executor_worker, link);
+        if (w->started) {
+            executor_memory_read(n, &w->fds, room_reserve_of(&w->limits), &w->memory);
+            executor_worker_uses(w, w->memory.used_bytes);
+        }
+        idle += w->facts.init_us != 0 && w->rules.busy == 0 ? w->rules.size.memory_bytes : 0;
+        LIST_EACH (pos, &w->runs) {
+            struct attempt *a = LIST_ITEM(pos, struct invocation, link)->attempt;
+            if (a != NULL && w->rules.busy != 0) {
+                a->memory.used_bytes = w->memory.used_bytes / w->rules.busy;
+            }
+        }
+    }
+    return idle;
+}
+
+int executor_worker_kill_for_memory(struct invocation *v)
+{
+    return v->worker != NULL
+               ? sandbox_client_kill_for_memory(v->node->launcher, v->worker->facts.id, ATTEMPT)
+               : -ESRCH;
+}
+
 /* ---- making and freeing ---- */
 
 static void on_closed(struct loop_owner *o)
@@ -305,6 +343,7 @@ static int ask_launcher(struct executor_worker *w, struct str secrets, struct er
         .config = supply_config(w->image),
         .settings = &n->settings,
         .mask = &n->facts.masked,
+        .memory_ceiling_bytes = executor_memory_ceiling(n, run.job, &w->limits),
         .devices = w->pool->devices,
         .inventory = stock_inventory(room_stock(n->executor->room)),
     };
@@ -409,7 +448,7 @@ static void failure_keep(struct executor_worker *w, const struct sandbox_result 
     buf_release(&f->output);
     buf_release(&f->log);
     *f = w->starting;
-    f->memory_bytes = w->limits.memory_bytes;
+    f->memory_bytes = room_reserve_of(&w->limits);
     spec_worker_failure(r, w->starting.result.text, worker_wishes(w), &f->result);
     w->starting.output = w->starting.log = BUF_INIT(0);
     telemetry_count(w->pool->node->metrics, TELEMETRY_WORKER_STARTS_TOTAL,

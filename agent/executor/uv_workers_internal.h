@@ -16,7 +16,7 @@ enum { INVOCATION_ERROR_MAX = 1024 * 1024 }; /* of an error that is read for its
 /* Why the last worker of a pool did not become ready: what its runs are told. */
 struct executor_failure {
     struct sandbox_result result;
-    uint64_t memory_bytes; /* its limit */
+    uint64_t memory_bytes; /* its reservation */
     struct buf output;     /* what it posted to init/error */
     struct buf log;        /* the end of what it wrote */
 };
@@ -80,6 +80,7 @@ struct executor_worker {
     uint8_t cache;                 /* enum run_cache */
     uint64_t cpu_us;               /* the counter when it last had no run and was looked at */
     uint64_t peak_bytes, peak_told_bytes;
+    struct executor_memory memory;
     /* Advances by the time that passes, divided by the runs that the worker has then. */
     uint64_t share_us, shared_at_us;
     /* Its door: uv_lambda.c, or uv_dial.c. */
@@ -192,6 +193,10 @@ bool executor_worker_failed(struct node *n, struct ulid id, int rc, const char *
 struct executor_worker *executor_worker_find(const struct node *n, struct ulid id);
 struct executor_worker *executor_worker_new(struct executor_pool *p, struct ulid id);
 void executor_worker_start(struct executor_pool *p);
+/* It has this much memory now: its size for the rules follows. */
+void executor_worker_uses(struct executor_worker *w, uint64_t used_bytes);
+uint64_t executor_workers_memory(struct node *n); /* the hook `memory` */
+int executor_worker_kill_for_memory(struct invocation *v);
 /* It would take so many payloads now. */
 void executor_worker_open(struct executor_worker *w, uint32_t open);
 /* The rules have decided on its end, or the caller does with this reason. */

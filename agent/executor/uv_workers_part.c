@@ -99,6 +99,8 @@ static const struct executor_workers_hooks hooks = {
     .stop = invocation_stop,
     .drop = invocation_drop,
     .poke = executor_workers_poke,
+    .memory = executor_workers_memory,
+    .kill = executor_worker_kill_for_memory,
     .any = any,
     .knows = executor_worker_is_known,
 };

@@ -133,7 +133,9 @@ static void queue_again(struct job_core *c, struct job_entry *e, struct run *r, 
     run_move(r, RUN_QUEUED, c->now_us);
     r->attempt++;
     if (former->reason == RUN_REASON_OOM && grow_bytes != 0) {
-        r->limits.memory_bytes = grow_bytes;
+        const bool within = grow_bytes < r->limits.memory_bytes;
+        r->limits.memory_reserve_bytes = within ? grow_bytes : 0;
+        r->limits.memory_bytes = within ? r->limits.memory_bytes : grow_bytes;
     }
     uint64_t delay = 0;
     if (!is_free) {

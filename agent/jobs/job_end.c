@@ -32,6 +32,11 @@ void job_run_end(struct run *r, enum run_reason why, const struct job_result *re
     r->output_truncated = res->output_truncated;
     r->log_truncated = res->log_truncated;
     r->usage = res->usage;
+    if (r->limits.memory_learned && res->memory_bytes != 0) {
+        r->limits.memory_bytes = res->memory_bytes;
+        r->limits.memory_reserve_bytes =
+            res->memory_reserve_bytes < res->memory_bytes ? res->memory_reserve_bytes : 0;
+    }
     r->start = ulid_is_zero(res->usage.worker.id) ? r->start : RUN_START_WORKER;
     r->progress = res->progress;
     run_set_text(r->detail, sizeof r->detail, str_of(res->detail));

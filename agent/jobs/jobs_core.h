@@ -129,8 +129,11 @@ struct job_result {
     /* NODE_LOST, and not by what it did: tried again without using up a retry. QUOTA: of the node's
      * disk, before it began: tried again as when a node is lost. */
     bool innocent;
-    /* OOM: tried again at once with this limit, which uses up no retry; 0: an end like any other */
+    /* OOM: tried again at once with this reservation, and a limit of at least as much, which uses
+     * up no retry; 0: an end like any other */
     uint64_t grow_bytes;
+    /* Of a run whose memory may grow: the limit and the reservation that it ended with; else 0. */
+    uint64_t memory_bytes, memory_reserve_bytes;
     uint64_t retry_after_ms; /* the job asked for this long until its next attempt; 0: it did not */
     uint64_t output_bytes;
     uint64_t log_bytes;
@@ -174,6 +177,7 @@ struct job_event {
     const char *node;
     const struct run *run;           /* SUBMIT, RETRY, RECOVER, TAKE, HOLDERS */
     const struct job_result *result; /* REFUSED, ENDED */
+    uint64_t memory_max_bytes; /* ENDED: the most that a retry after a kill may get; 0: no bound */
 };
 
 enum job_effect_type {

@@ -75,14 +75,21 @@ static uint64_t grow_after(const struct runs_core *c, const struct job_event *ev
         !job_core_run(c->jobs, ev->id, &run) || !run.limits.memory_learned) {
         return 0;
     }
-    /* Its worker may have had a higher limit than the run asked for. */
-    const struct run_usage *used = &ev->result->usage;
-    const uint64_t killed =
-        !ulid_is_zero(used->worker.id) && used->memory_peak_bytes > run.limits.memory_bytes
-            ? used->memory_peak_bytes
+    /* An executor of release 0.3.0 does not tell what the run used: it had reached its limit, or
+     * the higher limit of its worker. */
+    const struct job_result *r = ev->result;
+    const uint64_t limit =
+        !ulid_is_zero(r->usage.worker.id) && r->usage.memory_peak_bytes > run.limits.memory_bytes
+            ? r->usage.memory_peak_bytes
             : run.limits.memory_bytes;
-    uint64_t here = route_size_grow(killed, room_size_of(c->room)->memory_bytes);
-    return here != 0 ? here : route_size_grow(killed, runs_core_largest(c));
+    const uint64_t killed =
+        r->memory_reserve_bytes > room_reserve_of(&run.limits) ? r->memory_reserve_bytes : limit;
+    const uint64_t here = route_size_grow(killed, room_size_of(c->room)->memory_bytes);
+    const uint64_t more = here != 0 ? here : route_size_grow(killed, runs_core_largest(c));
+    if (ev->memory_max_bytes != 0 && more > ev->memory_max_bytes) {
+        return killed < ev->memory_max_bytes ? ev->memory_max_bytes : 0;
+    }
+    return more;
 }
 
 static void job_event(struct runs_core *c, const struct job_event *ev, struct runs_effects *fx)

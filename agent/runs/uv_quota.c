@@ -12,7 +12,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { QUOTAS_MAX = 1024, LACK_CAP = 128 };
+enum { QUOTAS_MAX = 1024, LACK_CAP = 128, STALE_ROWS_MS = 3000 };
 
 /* Of two that overlap, as when they were set on two nodes at once, the shorter one counts. */
 struct runs_quota *quota_of(const struct node *n, const char *job)
@@ -31,6 +31,30 @@ bool runs_quota_limits(const struct node *n, const char *job)
     return quota_of(n, job) != NULL;
 }
 
+struct job_amount runs_quota_most(const struct node *n, const char *job)
+{
+    const struct runs_quota *x = quota_of(n, job);
+
+    return x != NULL ? x->most.active : (struct job_amount){ QUOTA_NONE, QUOTA_NONE, QUOTA_NONE };
+}
+
+/* A run's owner counts the limit that the run began with; the node where it runs counts the rest.
+ */
+static void gather_grown(const struct node *n)
+{
+    struct job_amount more;
+    const void *pos = NULL;
+    const char *job;
+
+    while (!list_empty(&n->runs->quotas->list) && executor_each_grown(n, &pos, &job, &more)) {
+        struct runs_quota *x = quota_of(n, job);
+        if (x != NULL) {
+            x->here.used.active = job_amount_plus(x->here.used.active, more);
+            x->here.held = job_amount_plus(x->here.held, more);
+        }
+    }
+}
+
 void quota_gather(const struct node *n)
 {
     struct job_limited job;
@@ -40,6 +64,7 @@ void quota_gather(const struct node *n)
         struct runs_quota *x = LIST_ITEM(l, struct runs_quota, link);
         memset(&x->here, 0, sizeof x->here);
     }
+    gather_grown(n);
     while (job_core_each_limited(queue_of(n), &pos, &job)) {
         struct runs_quota *x = quota_of(n, job.job);
         if (x == NULL) {
@@ -219,7 +244,8 @@ static void use_tell(struct node *n, struct runs_quota *x)
     const bool has_row = table_get(table_core(n->table), TABLE_QUOTA_USE,
                                    str_of(n->settings.node.name), str_of(x->prefix), NULL);
 
-    if (x->here.used.active.runs == 0 && x->here.used.queued == 0) {
+    if (job_amount_fits(x->here.used.active, (struct job_amount){ 0 }) &&
+        x->here.used.queued == 0) {
         if (has_row) {
             (void)table_remove(n->table, TABLE_QUOTA_USE, str_of(x->prefix), NULL, NULL, NULL);
         }
@@ -227,6 +253,23 @@ static void use_tell(struct node *n, struct runs_quota *x)
         x->row = x->here.used;
         quota_row_write(&out, &x->row);
         cluster_write(n, TABLE_QUOTA_USE, str_of(x->prefix), buf_str(&out));
+    }
+}
+
+/* Runs that grow can take more than the quota has. The rows of other nodes may still count runs
+ * that have ended, so they are believed only after a while. */
+static void enforce_memory(struct node *n, struct runs_quota *x)
+{
+    const uint64_t most = x->most.active.memory_bytes;
+    const uint64_t now = loop_now_ms(n->loop);
+
+    if (used_of(x).active.memory_bytes <= most) {
+        x->over_ms = 0;
+        return;
+    }
+    x->over_ms = x->over_ms != 0 ? x->over_ms : now;
+    if (x->here.used.active.memory_bytes > most || now - x->over_ms >= STALE_ROWS_MS) {
+        executor_kill_grown(n, x->prefix);
     }
 }
 
@@ -253,6 +296,9 @@ void runs_quota_look(struct node *n)
             x->elsewhere.active = job_amount_plus(x->elsewhere.active, use.active);
             x->elsewhere.queued += use.queued < RUNS_MAX ? use.queued : RUNS_MAX;
         }
+    }
+    LIST_EACH (l, &all->list) {
+        enforce_memory(n, LIST_ITEM(l, struct runs_quota, link));
     }
     loop_defer_post(n->loop, &all->soon);
 }

@@ -19,6 +19,7 @@ struct runs_quota {
         struct job_limited first;  /* who has wanted an allowance for the longest time */
         struct job_limited unused; /* who has the oldest allowance */
     } here;
+    uint64_t over_ms; /* since then runs have used more memory than the quota has; 0: they do not */
 
     uint32_t keeper;
     struct quota_claim told; /* as the keeper has it */

@@ -157,6 +157,7 @@ static const struct executor_owner as_owner = {
     .removed = runs_retention_go_on,
     .knows = exec_knows,
     .has = exec_has,
+    .quota = runs_quota_most,
 };
 
 /* ---- draining ---- */

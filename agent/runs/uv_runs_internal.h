@@ -246,6 +246,7 @@ void runs_rate_say(const struct node *n, struct run *run);
 int runs_quota_start(struct node *n, void (*on_event)(struct node *n, struct job_event *ev));
 void runs_quota_close(struct node *n);
 void runs_quota_free(struct node *n);
+struct job_amount runs_quota_most(const struct node *n, const char *job); /* or QUOTA_NONE */
 void runs_quota_look(struct node *n);
 void runs_quota_hear(struct node *n); /* what the last step changed */
 bool runs_quota_limits(const struct node *n, const char *job);

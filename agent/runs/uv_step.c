@@ -225,6 +225,12 @@ void runs_step_job(struct node *n, struct job_event *ev)
         event.job.rates = runs_rates_of(n, ev->run->job);
         event.job.limited = runs_quota_limits(n, ev->run->job);
     }
+    if (ev->type == JOB_EV_ENDED && ev->result->reason == RUN_REASON_OOM) {
+        struct run run;
+        if (job_core_run(queue_of(n), ev->id, &run)) {
+            event.job.memory_max_bytes = executor_memory_max(n, run.job);
+        }
+    }
     (void)runs_step(n, &event);
 }
 

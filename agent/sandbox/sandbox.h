@@ -88,7 +88,9 @@ enum sandbox_cache_class {
 };
 const char *sandbox_cache_class_name(enum sandbox_cache_class c); /* "default", … */
 
-/* What the job asks for (common/limits.h), and what the node's settings say beside it. */
+/* What the job asks for (common/limits.h), and what the node's settings say beside it. With
+ * memory_learned, memory_bytes is the most that the sandbox may grow to, and it may be killed for
+ * the node's sake while it uses more than memory_reserve_bytes. */
 struct sandbox_limits {
     LIMITS_MEMBERS;
     uint64_t disk_inodes;
@@ -194,6 +196,8 @@ enum sandbox_hit {
     SANDBOX_HIT_DISK = 2,  /* its file system was full */
     SANDBOX_HIT_FILES = 4, /* and had no inode left, that or /dev/shm */
     SANDBOX_HIT_SHM = 8,   /* /dev/shm was full */
+    /* With SANDBOX_OOM: killed below its own limit, because its node or its quota had no room. */
+    SANDBOX_HIT_ROOM = 16,
 };
 
 /* How a run found its caches; of several, the highest. Pinned: on disk. */

@@ -226,6 +226,7 @@ struct sandbox_state {
      * again), and whether anybody looked: an agent of release 0.2.0 did not. */
     uint32_t pids_refused;
     bool pids_known;
+    uint32_t reserved_mib; /* of a run whose memory may grow; 0: its limit is fixed */
     struct telemetry_reading base;
     uint32_t layers_len;
     struct digest layers[SANDBOX_LAYERS_MAX];

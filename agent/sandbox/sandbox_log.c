@@ -133,6 +133,7 @@ size_t sandbox_state_encode(const struct sandbox_state *s, uint8_t dst[STATE_MAX
     put_words(dst, &at, head, ARRAY_LEN(head));
     memset(dst + at, 0, 40);
     memcpy(dst + at, s->boot_id, sizeof(s->boot_id) - 1);
+    sandbox_put_le(dst + at + 36, s->reserved_mib, 4); /* release 0.3.0 writes 0, and skips it */
     at += 40;
     sandbox_reading_to_words(&s->base, words);
     put_words(dst, &at, words, SANDBOX_READING_WORDS);
@@ -173,7 +174,7 @@ int sandbox_state_decode(const void *p, size_t n, struct sandbox_state *ret)
     s.rdt_group = (uint32_t)(flags >> 32);
     uint64_t layers = cur_le64(&c);
     cur_copy(&c, s.boot_id, 36);
-    cur_skip(&c, 4);
+    s.reserved_mib = cur_le32(&c);
     get_reading(&c, &s.base);
     if (magic != STATE_MAGIC || s.cache >= SANDBOX_CACHE_CLASSES || layers > SANDBOX_LAYERS_MAX ||
         s.pid < 0 || s.pid > INT32_MAX) {

@@ -24,16 +24,18 @@ enum sandbox_msg_type {
     SANDBOX_MSG_UNPACK = 6,     /* digest; fd: blob */
     SANDBOX_MSG_REMOVE_RUN = 7, /* run, attempt */
     SANDBOX_MSG_ADOPT = 9,      /* fd (if any): names of directories, SANDBOX_DIR_CAP bytes each */
-    SANDBOX_MSG_KEEP_LAYERS = 10,   /* fd: digests, one a line */
-    SANDBOX_MSG_EGRESS = 11,        /* run, attempt, record: see sandbox_msg_nets_put() */
-    SANDBOX_MSG_FORGET_CACHES = 12, /* text: "JOB" or "JOB/NAME" */
-    SANDBOX_MSG_HELLO = 32,         /* number: SANDBOX_H_… */
-    SANDBOX_MSG_STARTED = 33,       /* run, attempt, number, base; fds: telemetry */
-    SANDBOX_MSG_ENDED = 34,         /* run, attempt, value: adopted, record, number, base, end */
-    SANDBOX_MSG_FAILED = 35,        /* run, attempt, rc, text */
-    SANDBOX_MSG_UNPACKED = 36,      /* digest, rc, text, number: bytes, entries; fd: index */
-    SANDBOX_MSG_RUN_REMOVED = 37,   /* run, attempt, rc, text */
-    SANDBOX_MSG_LAYER_REMOVED = 38, /* digest, rc, text */
+    SANDBOX_MSG_KEEP_LAYERS = 10,     /* fd: digests, one a line */
+    SANDBOX_MSG_EGRESS = 11,          /* run, attempt, record: see sandbox_msg_nets_put() */
+    SANDBOX_MSG_FORGET_CACHES = 12,   /* text: "JOB" or "JOB/NAME" */
+    SANDBOX_MSG_MEMORY = 13,          /* number: SANDBOX_M_… */
+    SANDBOX_MSG_KILL_FOR_MEMORY = 14, /* run, attempt */
+    SANDBOX_MSG_HELLO = 32,           /* number: SANDBOX_H_… */
+    SANDBOX_MSG_STARTED = 33,         /* run, attempt, number, base; fds: telemetry */
+    SANDBOX_MSG_ENDED = 34,           /* run, attempt, value: adopted, record, number, base, end */
+    SANDBOX_MSG_FAILED = 35,          /* run, attempt, rc, text */
+    SANDBOX_MSG_UNPACKED = 36,        /* digest, rc, text, number: bytes, entries; fd: index */
+    SANDBOX_MSG_RUN_REMOVED = 37,     /* run, attempt, rc, text */
+    SANDBOX_MSG_LAYER_REMOVED = 38,   /* digest, rc, text */
     SANDBOX_MSG_ADOPTED = 39,
     SANDBOX_MSG_EGRESS_SET = 40, /* run, attempt, rc, text */
     SANDBOX_MSG_INVENTORY = 41,  /* fd: a sealed memory file */
@@ -56,6 +58,9 @@ enum {
     SANDBOX_N_CACHE,      /* enum sandbox_cache_class that the run is in */
     SANDBOX_N_DOOR,       /* 1: a worker's door and its log are the last two descriptors */
 };
+
+/* Numbers of MEMORY: see sandbox_client_memory(). */
+enum { SANDBOX_M_ROOM, SANDBOX_M_IDLE };
 
 /* Numbers of HELLO. */
 enum {

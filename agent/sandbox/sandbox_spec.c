@@ -26,7 +26,8 @@ enum {
     SPEC_PROCESS_ONE = 16,
     SPEC_NEWER_LIMITS = 32,
     SPEC_DATA = 64,
-    SPEC_DOOR = 128 /* times its enum sandbox_door */
+    SPEC_DOOR = 128, /* times its enum sandbox_door */
+    SPEC_GROWS = 512 /* memory_learned: the reservation is the spec's last word */
 };
 
 static const char *text_of(const char *s)
@@ -264,6 +265,7 @@ int sandbox_spec_encode(const struct sandbox_spec *s, struct buf *out, struct er
                           (s->volumes_len != 0 ? SPEC_VOLUMES : 0u) |
                           (s->process_one ? SPEC_PROCESS_ONE : 0u) |
                           (has_newer(&s->limits) ? SPEC_NEWER_LIMITS : 0u) |
+                          (s->limits.memory_learned ? SPEC_GROWS : 0u) |
                           (has_data(s) ? SPEC_DATA : 0u) | SPEC_DOOR * (unsigned)s->door);
     add_limits(out, words, &s->limits);
     for (size_t i = 0; i < s->layers_len; i++) {
@@ -291,6 +293,9 @@ int sandbox_spec_encode(const struct sandbox_spec *s, struct buf *out, struct er
     }
     if (has_data(s)) {
         add_data(out, s);
+    }
+    if (s->limits.memory_learned) {
+        buf_add_le64(out, s->limits.memory_reserve_bytes);
     }
     if (buf_error(out) == -ENOMEM) {
         return err_set(e, -ENOMEM, "encode the sandbox's spec");
@@ -435,7 +440,12 @@ static int decode_body(struct cur *c, uint32_t flags, struct sandbox_spec *s)
         get_limits(c, newer_limits(), &s->limits);
         c->failed = c->failed || !has_newer(&s->limits);
     }
-    return rc == 0 && (flags & SPEC_DATA) != 0 ? get_data(c, s) : rc;
+    rc = rc == 0 && (flags & SPEC_DATA) != 0 ? get_data(c, s) : rc;
+    if ((flags & SPEC_GROWS) != 0) {
+        s->limits.memory_learned = 1;
+        s->limits.memory_reserve_bytes = cur_le64(c);
+    }
+    return rc;
 }
 
 int sandbox_spec_decode(const void *p, size_t n, struct sandbox_spec *ret, struct err *e)
@@ -458,12 +468,11 @@ int sandbox_spec_decode(const void *p, size_t n, struct sandbox_spec *ret, struc
     s.process_one = (flags & SPEC_PROCESS_ONE) != 0;
     get_limits(&c, words, &s.limits);
     s.limits.isolate = (flags & SPEC_ISOLATE) != 0;
-    if (!cur_ok(&c) || flags / SPEC_DOOR > SANDBOX_DOOR_TASK || s.argv_len < 1 ||
-        s.argv_len > SANDBOX_ARGS_MAX || s.env_len > SANDBOX_ENV_MAX || s.layers_len < 1 ||
-        s.layers_len > SANDBOX_LAYERS_MAX) {
+    if (!cur_ok(&c) || flags >= 2 * SPEC_GROWS || s.argv_len < 1 || s.argv_len > SANDBOX_ARGS_MAX ||
+        s.env_len > SANDBOX_ENV_MAX || s.layers_len < 1 || s.layers_len > SANDBOX_LAYERS_MAX) {
         return err_say(e, -EINVAL, "the sandbox's spec is broken");
     }
-    s.door = (enum sandbox_door)(flags / SPEC_DOOR);
+    s.door = (enum sandbox_door)(flags % SPEC_GROWS / SPEC_DOOR);
     int rc = decode_body(&c, flags, &s);
     if (rc < 0) {
         err_set(e, rc, "decode the sandbox's spec");

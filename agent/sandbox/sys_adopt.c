@@ -39,7 +39,8 @@ static bool complete(struct sandbox_result *r, int rc, const struct sandbox_usag
                      const struct sandbox_state *state, bool shutdown)
 {
     uint64_t base = usage->base.oom_kills;
-    bool oom = (usage->end.has & TELEMETRY_HAS_OOM) != 0 && usage->end.oom_kills > base;
+    bool oom = ((usage->end.has & TELEMETRY_HAS_OOM) != 0 && usage->end.oom_kills > base) ||
+               (usage->hits & SANDBOX_HIT_ROOM) != 0;
     bool changed = false;
     if (rc < 0) {
         *r = (struct sandbox_result){ .reason = SANDBOX_LOST,

@@ -490,6 +490,14 @@ static void on_stop(struct launcher *l, const struct sandbox_msg *m)
     }
 }
 
+static void on_kill_for_memory(struct launcher *l, const struct sandbox_msg *m)
+{
+    struct slot *s = sandbox_slot_find(l, m->run, m->attempt);
+    if (s != NULL && s->init.fd >= 0) {
+        sandbox_memory_kill(s);
+    }
+}
+
 /* The answer to one of the run's own questions: addresses of a name of its list. */
 static void on_egress(struct launcher *l, const struct sandbox_msg *m)
 {
@@ -548,6 +556,12 @@ static void agent_request(struct launcher *l, const struct sandbox_msg *m, int f
         break;
     case SANDBOX_MSG_STOP:
         on_stop(l, m);
+        break;
+    case SANDBOX_MSG_MEMORY:
+        sandbox_memory_set(l, m->number[SANDBOX_M_ROOM], m->number[SANDBOX_M_IDLE]);
+        break;
+    case SANDBOX_MSG_KILL_FOR_MEMORY:
+        on_kill_for_memory(l, m);
         break;
     case SANDBOX_MSG_EGRESS:
         on_egress(l, m);

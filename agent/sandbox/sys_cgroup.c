@@ -543,6 +543,7 @@ static int write_u64(int dir, const char *name, uint64_t v)
 
 static int limit_v1(const struct cgroup_dirs *d, const struct sandbox_limits *l, struct err *e)
 {
+    enum { GROWN_SOCKETS_MAX = 128 << 20 }; /* the limit of a run that may grow is the node's */
     int rc = 0;
     if (d->fd[CG_MEMORY] >= 0) {
         /* memory.memsw, where there is one, may never be below memory.limit. */
@@ -551,7 +552,9 @@ static int limit_v1(const struct cgroup_dirs *d, const struct sandbox_limits *l,
         (void)write_u64(d->fd[CG_MEMORY], "memory.memsw.limit_in_bytes", l->memory_bytes);
         /* What TCP and UDP sockets hold is not in it, and would be all that the machine has for
          * them. A soft limit: a segment for each socket goes beyond it. */
-        (void)write_u64(d->fd[CG_MEMORY], "memory.kmem.tcp.limit_in_bytes", l->memory_bytes / 4);
+        (void)write_u64(
+            d->fd[CG_MEMORY], "memory.kmem.tcp.limit_in_bytes",
+            lesser(l->memory_bytes / 4, l->memory_learned ? GROWN_SOCKETS_MAX : UINT64_MAX));
     }
     if (rc < 0) {
         return err_set(e, rc, "limit memory to %" PRIu64 " bytes", l->memory_bytes);
@@ -612,6 +615,15 @@ int sandbox_cgroup_limit(const struct cgroups *c, const struct cgroup_dirs *d,
                          const struct sandbox_limits *l, struct err *e)
 {
     return c->version == 2 ? limit_v2(c, d->fd[CG_V2], l, e) : limit_v1(d, l, e);
+}
+
+void sandbox_cgroup_limit_all(const struct cgroups *c, uint64_t memory_bytes)
+{
+    if (c->version == 2 && c->can[CG_MEMORY]) {
+        (void)write_u64(c->parent[CG_V2], "memory.max", memory_bytes);
+    } else if (c->parent[CG_MEMORY] >= 0) {
+        (void)write_u64(c->parent[CG_MEMORY], "memory.limit_in_bytes", memory_bytes);
+    }
 }
 
 int sandbox_cgroup_remove(const struct cgroups *c, uint32_t slot)

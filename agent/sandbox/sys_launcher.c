@@ -516,6 +516,7 @@ static int launcher_start(struct launcher *l, struct err *e)
         return rc;
     }
     log_cgroups(l);
+    sandbox_memory_start(l);
     sandbox_adopt_at_start(l);
     sandbox_resctrl_sweep(l);
     sandbox_nat_start(l);
@@ -627,6 +628,9 @@ static void on_event(struct launcher *l, struct watch *w, uint32_t events)
     case WATCH_SLOT_OOM:
         sandbox_slot_on_oom(w->owner);
         break;
+    case WATCH_COMMON_OOM:
+        (void)sandbox_memory_common_oom(l);
+        break;
     case WATCH_ERRAND:
         sandbox_errand_on_exit(w->owner);
         break;
@@ -689,7 +693,7 @@ static void launcher_serve(struct launcher *l)
     while (!l->stopping || l->agent > 0) {
         struct epoll_event events[32];
         int timeout = sandbox_slot_orders(l, do_chores(l, sandbox_survey_due(l, next_timeout(l))));
-        int n = epoll_wait(l->epoll, events, ARRAY_LEN(events), timeout);
+        int n = epoll_wait(l->epoll, events, ARRAY_LEN(events), sandbox_memory_due(l, timeout));
         for (int i = 0; i < n; i++) {
             struct watch *w = events[i].data.ptr;
             if (w->fd >= 0) { /* else an earlier event of this round closed it */
@@ -753,7 +757,7 @@ int sandbox_launcher_main(const struct sandbox_launcher_config *config)
     l.settings = config->settings;
     l.exe = l.exe_tree = l.host_mnt = l.host_root = l.host_net = l.host_uts = l.layers = l.runs =
         l.spool = l.storage_userns = -1;
-    l.agent_sock.fd = l.agent_pid.fd = l.signals.fd = -1;
+    l.agent_sock.fd = l.agent_pid.fd = l.signals.fd = l.memory.oom.fd = -1;
     l.disks = l.survey.watch.fd = l.survey.making = l.survey.inventory = -1;
     for (size_t i = 0; i < BOX_KEYS_MAX; i++) {
         l.keys[i].fd = -1;

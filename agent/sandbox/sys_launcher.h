@@ -32,6 +32,7 @@ enum watch_kind {
     WATCH_SLOT_INIT,
     WATCH_SLOT_BOX,
     WATCH_SLOT_OOM,
+    WATCH_COMMON_OOM,
     WATCH_ERRAND,
     WATCH_NAT,
     WATCH_SURVEY,
@@ -85,6 +86,8 @@ int sandbox_cgroup_join(const struct cgroup_dirs *d, struct err *e);
 bool sandbox_cgroup_renewed(const struct cgroups *c, uint32_t slot, const struct cgroup_dirs *d);
 int sandbox_cgroup_limit(const struct cgroups *c, const struct cgroup_dirs *d,
                          const struct sandbox_limits *l, struct err *e);
+/* The memory of all slots together. */
+void sandbox_cgroup_limit_all(const struct cgroups *c, uint64_t memory_bytes);
 enum { CGROUP_WEIGHT = 100 }; /* the usual share of the processors */
 /* 1 to 10000. A preference: where it can not be set, nobody has another. */
 void sandbox_cgroup_weight(const struct cgroups *c, const struct cgroup_dirs *d, uint64_t weight);
@@ -195,6 +198,7 @@ struct slot {
     int door, log;        /* a worker's; -1 */
     unsigned resolv_seen; /* of the launcher's resolv_changes, by its spawner */
     bool stop_asked;
+    bool out_of_room;       /* sandbox_memory_kill() has killed it */
     uint64_t grace_ms;      /* of the run; 0: taken over, and not known */
     enum init_order owed;   /* did not fit into init's queue; 0: none */
     uint64_t owed_until_ms; /* then init is killed; the monotonic clock. 0: it was */
@@ -290,6 +294,27 @@ void sandbox_groups_rest(struct slot *s);
 /* The slot has become free. Its spawner may have left the last run's page cache behind, with the
  * v1 group that it counted in: the slot then opens the new group. */
 void sandbox_groups_follow(struct slot *s);
+
+/* ---- the memory of all runs together (sys_memory.c) ---- */
+
+struct launcher_memory {
+    uint64_t total_bytes; /* the machine's, or the limit of our own group */
+    uint64_t room_bytes;  /* what all sandboxes may use; 0: the agent has not said it yet */
+    uint64_t fill_bytes_per_ms;
+    uint64_t due_ms;       /* the next look, by the monotonic clock; 0: no run may grow */
+    struct watch oom;      /* v1: a limit above the slots' groups was reached */
+    uint64_t oom_until_ms; /* the kernel's kill for that is looked for so long; 0: none is */
+};
+void sandbox_memory_start(struct launcher *l);
+/* See sandbox_client_memory(). */
+void sandbox_memory_set(struct launcher *l, uint64_t room_bytes, uint64_t idle_bytes);
+void sandbox_memory_begin(struct slot *s, const struct sandbox_limits *limits); /* of its run */
+void sandbox_memory_kill(struct slot *s);                                       /* it has an init */
+/* v1: was a limit above the slots' groups reached just now? Then a slot's own event says nothing of
+ * its run, and the run in which the kernel has killed a process is found and ended here. */
+bool sandbox_memory_common_oom(struct launcher *l);
+/* Looks when it is time. Returns how long the loop may sleep, at most `ms` (-1: no limit). */
+int sandbox_memory_due(struct launcher *l, int ms);
 
 /* ---- secrets of runs (sys_secrets.c) ---- */
 
@@ -526,6 +551,7 @@ struct launcher {
     char boot_id[37];
     uint32_t tag; /* in the names of our control groups, interfaces and rules */
     struct cgroups cg;
+    struct launcher_memory memory;
     struct sock_fprog filter;     /* of what unpacks layers, or surveys devices */
     struct sock_fprog job_filter; /* of slots */
     uint32_t proc_needless;       /* see struct plan_facts */

@@ -153,6 +153,7 @@ static void slot_forget_run(struct slot *s)
     s->run = (struct ulid){ { 0 } };
     s->attempt = 0;
     s->stop_asked = false;
+    s->out_of_room = false;
     s->file.layers_len = 0;
     sandbox_slot_order_over(s);
     if (s->key != NULL) {
@@ -307,6 +308,7 @@ int sandbox_slot_start(struct slot *s, const struct run_order *o, struct err *e)
     }
     sandbox_nat_base(s);
     s->file.cache = o->spec->limits.cache;
+    sandbox_memory_begin(s, &o->spec->limits);
     s->file.kind = from == SLOT_READY ? SLOT_KIND_WARM : SLOT_KIND_CACHED;
     rc = slot_give(s, o, from);
     if (rc < 0) { /* it died this very moment: another slot */
@@ -519,6 +521,9 @@ void sandbox_slot_on_oom(struct slot *s)
     if (read(s->oom.fd, &count, sizeof(count)) < 0) {
         return; /* the event was of a group that is gone */
     }
+    if (sandbox_memory_common_oom(s->l)) {
+        return;
+    }
     if (s->state == SLOT_RUNNING || s->state == SLOT_SETUP || s->state == SLOT_ADOPTED) {
         (void)sandbox_slot_order(s, INIT_OOM);
     }
@@ -572,6 +577,7 @@ static void slot_tell_end(struct slot *s, const struct slot_report *report)
 {
     struct sandbox_result r;
     struct sandbox_usage usage = { .base = s->file.base, .peak_was_reset = s->file.peak_was_reset };
+    usage.hits = s->out_of_room ? SANDBOX_HIT_ROOM : 0;
     sandbox_groups_open(s);
     sandbox_groups_read(s, &usage.end);
     sandbox_groups_rest(s);

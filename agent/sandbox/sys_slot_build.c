@@ -14,6 +14,7 @@ static void slot_state_file(struct slot *s, const struct sandbox_spec *spec)
     s->file.setup_us = 0;
     s->file.nat = spec->limits.network == SANDBOX_NETWORK_NAT;
     s->file.rdt_group = 0;
+    s->file.reserved_mib = 0;
     s->file.cache = SANDBOX_CACHE_DEFAULT;
     memcpy(s->file.boot_id, s->l->boot_id, sizeof(s->file.boot_id));
     s->file.layers_len = (uint32_t)spec->layers_len;

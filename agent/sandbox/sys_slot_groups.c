@@ -5,8 +5,8 @@
 
 static bool limits_same(const struct sandbox_limits *a, const struct sandbox_limits *b)
 {
-    return a->memory_bytes == b->memory_bytes && a->cpus_milli == b->cpus_milli &&
-           a->pids == b->pids && a->cpu_weight == b->cpu_weight;
+    return a->memory_bytes == b->memory_bytes && a->memory_learned == b->memory_learned &&
+           a->cpus_milli == b->cpus_milli && a->pids == b->pids && a->cpu_weight == b->cpu_weight;
 }
 
 static int fresh_leaf(struct slot *s, struct err *e)

@@ -268,6 +268,8 @@ static void client_tell(struct sandbox_client *c, const struct sandbox_msg *m, i
     case SANDBOX_MSG_INVENTORY:
         tell_inventory(c, n == 1 ? fds[0] : -1);
         break;
+    case SANDBOX_MSG_MEMORY:
+    case SANDBOX_MSG_KILL_FOR_MEMORY:
     case SANDBOX_MSG_FORGET_CACHES:
     case SANDBOX_MSG_EGRESS:
     case SANDBOX_MSG_READY:
@@ -454,6 +456,20 @@ static int client_ask_run(struct sandbox_client *c, enum sandbox_msg_type type, 
 int sandbox_client_stop(struct sandbox_client *c, struct ulid run, uint32_t attempt)
 {
     return client_ask_run(c, SANDBOX_MSG_STOP, run, attempt);
+}
+
+int sandbox_client_memory(struct sandbox_client *c, uint64_t room_bytes, uint64_t idle_bytes)
+{
+    const struct sandbox_msg m = {
+        .type = SANDBOX_MSG_MEMORY,
+        .number = { [SANDBOX_M_ROOM] = room_bytes, [SANDBOX_M_IDLE] = idle_bytes },
+    };
+    return client_send(c, &m, -1);
+}
+
+int sandbox_client_kill_for_memory(struct sandbox_client *c, struct ulid run, uint32_t attempt)
+{
+    return client_ask_run(c, SANDBOX_MSG_KILL_FOR_MEMORY, run, attempt);
 }
 
 int sandbox_client_egress(struct sandbox_client *c, struct ulid run, uint32_t attempt,

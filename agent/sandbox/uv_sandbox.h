@@ -109,6 +109,11 @@ int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec
 /* The job's stop signal, after its grace SIGKILL; the end comes as ended, reason STOPPED. Nothing
  * happens when it is over already. */
 int sandbox_client_stop(struct sandbox_client *c, struct ulid run, uint32_t attempt);
+/* What all sandboxes together may use. idle_bytes: what idle workers have, which the caller ends
+ * when runs need it; no run is killed for that memory meanwhile. */
+int sandbox_client_memory(struct sandbox_client *c, uint64_t room_bytes, uint64_t idle_bytes);
+/* SIGKILL at once; the end comes as ended, reason OOM with SANDBOX_HIT_ROOM. */
+int sandbox_client_kill_for_memory(struct sandbox_client *c, struct ulid run, uint32_t attempt);
 /* Single addresses (n of 1 to SANDBOX_MSG_NETS) that a live run may reach too: one egress_set. */
 int sandbox_client_egress(struct sandbox_client *c, struct ulid run, uint32_t attempt,
                           const struct egress_net *nets, size_t n);

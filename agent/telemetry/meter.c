@@ -55,6 +55,13 @@ void telemetry_delta(const struct telemetry_reading *base, const struct telemetr
     *ret = d;
 }
 
+uint64_t telemetry_memory_used(const struct telemetry_reading *r)
+{
+    const uint64_t cache = r->mem_file > r->mem_shmem ? r->mem_file - r->mem_shmem : 0;
+
+    return r->mem_bytes > cache ? r->mem_bytes - cache : 0;
+}
+
 void telemetry_reading_share(const struct telemetry_reading *base, struct telemetry_reading *now,
                              double part)
 {

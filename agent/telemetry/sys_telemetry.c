@@ -129,6 +129,17 @@ static uint32_t read_file(int fd, enum telemetry_file file, struct telemetry_rea
     return 0;
 }
 
+void telemetry_read_memory(const struct telemetry_fds *fds, bool parts, struct telemetry_reading *r)
+{
+    const enum telemetry_file v1 = parts ? TELEMETRY_V1_MEMORY_STAT : TELEMETRY_V1_MEMORY_USAGE;
+    const enum telemetry_file v2 = parts ? TELEMETRY_V2_MEMORY_STAT : TELEMETRY_V2_MEMORY_CURRENT;
+    const enum telemetry_file file = fds->fd[v1] >= 0 ? v1 : v2;
+
+    if (fds->fd[file] >= 0) {
+        (void)read_file(fds->fd[file], file, r);
+    }
+}
+
 int telemetry_read(const struct telemetry_fds *fds, enum telemetry_depth depth,
                    struct telemetry_reading *ret)
 {

@@ -179,6 +179,11 @@ enum telemetry_depth {
  * read. */
 int telemetry_read(const struct telemetry_fds *fds, enum telemetry_depth depth,
                    struct telemetry_reading *ret);
+/* Only the memory, into r: its sum, or with `parts` what it is made of. */
+void telemetry_read_memory(const struct telemetry_fds *fds, bool parts,
+                           struct telemetry_reading *r);
+/* The memory that the kernel cannot take back: all but page cache. A tmpfs counts. */
+uint64_t telemetry_memory_used(const struct telemetry_reading *r);
 /* Puts the kernel's peak back to the present usage: v1 always, v2 since Linux 6.12, and there the
  * reset counts only for this very descriptor. 0, -EOPNOTSUPP (older kernel, or no such file). */
 int telemetry_peak_reset(const struct telemetry_fds *fds);

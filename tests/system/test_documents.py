@@ -5,8 +5,10 @@ import struct
 
 import pytest
 
+import faults
 import lab_image
 import tiny_image
+from conftest import wait_until
 from lab_image import entry, layer
 
 
@@ -21,17 +23,23 @@ def output(node, run):
     return node.http("GET", f"/v1/runs/{run['id']}/output").body.decode()
 
 
-def test_no_retries_means_once(shared_node, image):
-    """Also after a kill for memory: a document that says nothing then gets more at once."""
-    fill = ["sh", "-c", "dd if=/dev/zero of=/tmp/x bs=1M count=700"]
-    ends = {}
-    for name, retries in (("once", {"max": 0}), ("learns", None)):
-        shared_node.http("PUT", f"/v1/jobs/{name}",
-                         {"image": image, "command": fill, "retries": retries})
-        r = shared_node.http("POST", f"/v1/jobs/{name}/runs", b"")
-        ends[name] = shared_node.wait_run(r.json()["id"])
-    assert (ends["once"]["reason"], ends["once"]["attempt"]) == ("oom", 1), ends["once"]
-    assert (ends["learns"]["reason"], ends["learns"]["attempt"]) == ("exit", 2), ends["learns"]
+def test_no_retries_means_once(node_with_image):
+    """Also after a kill for memory: a document that says nothing then gets more."""
+    node = node_with_image(node__memory="256MiB", sandbox__memory="16MiB")
+    holds = f"dd if=/dev/zero bs=150M count=1 | {{ head -c 1 >/dev/null; {faults.PAUSE}; }}"
+    faults.put_job(node, "neighbour", faults.shell(holds, memory="200MiB"))
+    faults.trigger(node, "neighbour")
+    wait_until("the neighbour has its memory", lambda: faults.pausing([node]))
+    fill = "dd if=/dev/zero bs=150M count=1 | sleep $((AGENT_ATTEMPT == 1 ? 60 : 0))"
+    faults.put_job(node, "once", faults.shell(fill, retries={"max": 0}))
+    once = node.wait_run(faults.trigger(node, "once"))
+    assert (once["reason"], once["attempt"]) == ("oom", 1), once
+    faults.put_job(node, "learns", faults.shell(fill))
+    run = faults.trigger(node, "learns")
+    wait_until("the run is tried again", lambda: node.run(run)["attempt"] == 2)
+    faults.go_on([node])
+    learns = node.wait_run(run)
+    assert (learns["reason"], learns["attempt"]) == ("exit", 2), learns
 
 
 def test_an_empty_string_clears_the_entrypoint(shared_node, image):

@@ -202,37 +202,6 @@ def test_what_is_never_used_is_not_held(ready):
         node.wait_run(r)
 
 
-def test_killed_for_memory_grows_and_goes_on(ready):
-    """The job learns that it is small, then needs 60 MiB: killed, and tried again with twice as
-    much, without a retry of the user's, until it fits."""
-    node = ready(sandbox__memory="16MiB")
-    faults.put_job(node, "grows", shell('head -c "$(cat)" /dev/zero | tail -c 1 | wc -c'))
-    for _ in range(8):
-        assert node.wait_run(trigger(node, "grows", b"1000"))["state"] == "succeeded"
-    before = profile(node, "grows")["limits"]["memory_bytes"]
-    assert before < 60 * MIB
-    # tail keeps what it may have to print: as much as it reads.
-    faults.put_job(node, "grows", shell('x=$(head -c "$(cat)" /dev/zero | tr "\\0" x); echo ${#x}'))
-    run = node.wait_run(trigger(node, "grows", str(60 * MIB).encode()))
-    assert run["state"] == "succeeded", run
-    assert run["attempt"] > 1  # and the document allows no retry
-    assert run["limits"]["memory_bytes"] >= 2 * before
-    p = profile(node, "grows")
-    assert p["memory"]["oom_kills"] == run["attempt"] - 1
-    assert p["limits"]["memory_bytes"] > before
-
-
-def test_small_runs_do_not_lower_the_limit_of_a_large_one(ready):
-    node = ready()
-    faults.put_job(node, "holds", dict(shell('dd if=/dev/zero of=/dev/null bs="$(cat)" count=1'),
-                                       retries={"max": 0}))
-    for _ in range(10):
-        assert node.wait_run(trigger(node, "holds", b"1M"))["state"] == "succeeded"
-    run = node.wait_run(trigger(node, "holds", b"150M"))
-    assert (run["state"], run["attempt"]) == ("succeeded", 1), run
-    assert run["limits"]["memory_bytes"] == 512 * MIB
-
-
 def test_a_one_off_is_not_killed_for_what_others_needed(ready):
     """Another run of the image was another command: it is not held to that one's memory."""
     node = ready()

@@ -135,6 +135,21 @@ TEST(spec_round_trip)
     sandbox_spec_release(&out);
 }
 
+TEST(spec_with_memory_that_grows_round_trip)
+{
+    struct sandbox_spec in = sample();
+    struct sandbox_spec out;
+    struct buf AUTO_BUF b = BUF_INIT(SANDBOX_SPEC_MAX);
+    in.limits.memory_learned = 1;
+    in.limits.memory_reserve_bytes = 5 << 20;
+    assert_int_equal(sandbox_spec_encode(&in, &b, NULL), 0);
+    assert_int_equal(sandbox_spec_decode(b.data, b.len - 8, &out, NULL), -EINVAL);
+    assert_int_equal(sandbox_spec_decode(b.data, b.len, &out, NULL), 0);
+    assert_true(out.limits.memory_learned && out.door == SANDBOX_NO_DOOR);
+    assert_int_equal(out.limits.memory_reserve_bytes, 5 << 20);
+    sandbox_spec_release(&out);
+}
+
 static struct sandbox_spec sample_with_data(void)
 {
     static const struct needs_mount mounts[] = {
@@ -403,6 +418,7 @@ TEST(states)
                                  .start_ticks = 99,
                                  .peak_was_reset = true,
                                  .rdt_group = 1024,
+                                 .reserved_mib = 70000,
                                  .cache = SANDBOX_CACHE_POLLUTER,
                                  .pids_known = true,
                                  .pids_refused = STATE_REFUSED_MAX,
@@ -415,6 +431,7 @@ TEST(states)
     assert_int_equal(out.pid, 4711);
     assert_true(out.peak_was_reset && !out.nat);
     assert_int_equal(out.rdt_group, 1024);
+    assert_int_equal(out.reserved_mib, 70000);
     assert_true(out.pids_known && out.pids_refused == STATE_REFUSED_MAX);
     assert_int_equal(out.cache, SANDBOX_CACHE_POLLUTER);
     assert_int_equal(out.base.mbm_bytes, 77);

@@ -1,0 +1,235 @@
+/*
+ * What attempts hold of the node's room and of their quota follows what they use. The launcher
+ * enforces the node's memory by itself (../sandbox/sys_memory.c), also while this process is away.
+ */
+#include <stdio.h>
+
+#include "agent/executor/spec.h"
+#include "agent/executor/uv_executor_internal.h"
+
+enum {
+    FOLLOW_MS = 100,
+    WHOLE_EVERY =
+        10, /* so many looks apart, a group's parts are read although its sum is the same */
+    LOG_END_BYTES = 16384,
+    MIB = 1 << 20,
+};
+
+static uint64_t lesser(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+uint64_t executor_memory_max(const struct node *n, const char *job)
+{
+    const uint64_t setting = n->settings.sandbox.memory_max;
+
+    return lesser(setting != 0 ? setting : UINT64_MAX,
+                  n->executor->owner->quota(n, job).memory_bytes);
+}
+
+uint64_t executor_memory_ceiling(const struct node *n, const char *job, const struct run_limits *l)
+{
+    if (!l->memory_learned) {
+        return l->memory_bytes;
+    }
+    const uint64_t most =
+        lesser(executor_memory_max(n, job), room_size_of(n->executor->room)->memory_bytes);
+    return most > l->memory_bytes ? most : l->memory_bytes;
+}
+
+/* ---- while attempts run ---- */
+
+void executor_memory_read(const struct node *n, const struct telemetry_fds *fds,
+                          uint64_t reserved_bytes, struct executor_memory *m)
+{
+    struct telemetry_reading r = { .has = 0 };
+
+    telemetry_read_memory(fds, false, &r);
+    if (r.mem_bytes <= reserved_bytes) {
+        m->used_bytes = lesser(m->used_bytes, r.mem_bytes);
+    } else if (r.mem_bytes / MIB != m->charged_bytes / MIB ||
+               n->executor->memory.looks % WHOLE_EVERY == 0) {
+        telemetry_read_memory(fds, true, &r);
+        executor_memory_add(m, &r);
+    }
+}
+
+uint64_t attempt_memory_held(const struct attempt *a)
+{
+    const uint64_t reserved = room_reserve_of(&a->run.limits);
+
+    return a->memory.used_bytes > reserved ? a->memory.used_bytes / MIB * MIB + MIB : reserved;
+}
+
+void executor_memory_tell(struct node *n)
+{
+    const struct executor *x = n->executor;
+
+    if (x->said_hello && !n->closing) {
+        (void)sandbox_client_memory(n->launcher, room_size_of(x->room)->memory_bytes,
+                                    x->memory.idle_bytes);
+    }
+}
+
+void executor_memory_on_timer(struct loop_timer *t)
+{
+    struct executor *x = CONTAINER_OF(t, struct executor, memory.timer);
+    struct node *n = x->node;
+    const uint64_t before = room_memory_used(x->room);
+
+    if (n->closing) {
+        return;
+    }
+    x->memory.looks++;
+    const uint64_t idle = x->hooks->memory(n);
+    LIST_EACH (pos, &x->attempts) {
+        struct attempt *a = LIST_ITEM(pos, struct attempt, link);
+        if (a->stage == ATTEMPT_RUNNING && a->invocation == NULL) {
+            executor_memory_read(n, &a->fds, room_reserve_of(&a->run.limits), &a->memory);
+        }
+        if (a->stage == ATTEMPT_RUNNING) {
+            room_set_memory(x->room, a->run.id, a->run.attempt, attempt_memory_held(a));
+        }
+    }
+    if (idle != x->memory.idle_bytes) {
+        x->memory.idle_bytes = idle;
+        executor_memory_tell(n);
+    }
+    if (room_memory_used(x->room) > before) {
+        x->hooks->poke(n); /* idle workers may have to make room */
+    } else if (room_memory_used(x->room) < before) {
+        x->owner->room(n);
+    }
+    if (list_empty(&x->attempts)) {
+        x->memory.following = false;
+        loop_timer_stop(t);
+    }
+}
+
+void executor_memory_follow(struct node *n)
+{
+    if (!n->executor->memory.following && !n->closing) {
+        n->executor->memory.following = true;
+        loop_timer_start(&n->executor->memory.timer, FOLLOW_MS, FOLLOW_MS);
+    }
+}
+
+/* ---- quotas ---- */
+
+static uint64_t above_limit(const struct attempt *a)
+{
+    const uint64_t held = a->stage == ATTEMPT_RUNNING ? attempt_memory_held(a) : 0;
+
+    return a->run.limits.memory_learned ? held - lesser(held, a->run.limits.memory_bytes) : 0;
+}
+
+bool executor_each_grown(const struct node *n, const void **pos, const char **ret_job,
+                         struct job_amount *ret)
+{
+    const struct list *all = &n->executor->attempts;
+
+    for (struct list *l = *pos == NULL ? all->next : ((const struct list *)*pos)->next; l != all;
+         l = l->next) {
+        const struct attempt *a = LIST_ITEM(l, struct attempt, link);
+        const struct job_amount more = { .memory_bytes = above_limit(a) };
+        if (more.memory_bytes != 0) {
+            *pos = l;
+            *ret_job = a->run.job;
+            *ret = more;
+            return true;
+        }
+    }
+    return false;
+}
+
+void executor_kill_grown(struct node *n, const char *prefix)
+{
+    struct attempt *victim = NULL;
+    uint64_t furthest = 0;
+
+    LIST_EACH (pos, &n->executor->attempts) {
+        struct attempt *a = LIST_ITEM(pos, struct attempt, link);
+        if (!str_starts(str_of(a->run.job), prefix) || a->stage != ATTEMPT_RUNNING) {
+            continue;
+        }
+        if (a->over_quota) {
+            return; /* its memory is about to be free */
+        }
+        if (above_limit(a) > furthest) {
+            furthest = above_limit(a);
+            victim = a;
+        }
+    }
+    if (victim != NULL && victim->invocation != NULL) {
+        victim->over_quota = n->executor->hooks->kill(victim->invocation) == 0;
+    } else if (victim != NULL) {
+        victim->over_quota =
+            sandbox_client_kill_for_memory(n->launcher, victim->run.id, victim->run.attempt) == 0;
+    }
+}
+
+/* ---- an attempt's end ---- */
+
+static bool heap_was_full(const struct attempt *a, const struct job_result *r)
+{
+    char text[LOG_END_BYTES];
+    struct sandbox_output *o;
+    uint64_t pos = r->log_bytes - lesser(r->log_bytes, sizeof text);
+    size_t len = 0;
+    size_t got = 1;
+
+    if (a->invocation != NULL || r->log_bytes == 0 ||
+        sandbox_output_open(a->node->dirs.runs, a->run.id, a->run.attempt, &o, NULL) != 0) {
+        return false;
+    }
+    while (got != 0 && sizeof text - len >= SANDBOX_READ_MIN &&
+           sandbox_output_read(o, SANDBOX_STDERR, &pos, text + len, sizeof text - len, &got,
+                               NULL) == 0) {
+        len += got;
+    }
+    sandbox_output_free(o);
+    return executor_memory_heap_was_full((struct str){ text, len });
+}
+
+static void explain(const struct attempt *a, const struct executor_memory_end *end,
+                    struct job_result *r, char detail[ERR_TEXT_MAX])
+{
+    const bool failed =
+        r->reason == RUN_REASON_SIGNAL || (r->reason == RUN_REASON_EXIT && r->exit_code != 0);
+    char size[24];
+
+    if (r->reason == RUN_REASON_OOM && end->out_of_room) {
+        (void)snprintf(detail, ERR_TEXT_MAX,
+                       "its %s ran out of memory, and this run was furthest above its %s (%s)",
+                       a->over_quota ? "quota" : "node", a->over_quota ? "limit" : "reservation",
+                       str_fmt_size(size, sizeof size,
+                                    a->over_quota ? a->run.limits.memory_bytes
+                                                  : room_reserve_of(&a->run.limits)));
+        r->detail = detail;
+    } else if (failed && str_of(r->detail).n == 0 && heap_was_full(a, r)) {
+        (void)snprintf(detail, ERR_TEXT_MAX,
+                       "its heap was full. The job has no \"memory\", so its runtime saw a limit "
+                       "of %s: set \"memory\" to more, or raise the heap's share of it (-Xmx, "
+                       "--max-old-space-size)",
+                       str_fmt_size(size, sizeof size, end->ceiling_bytes));
+        r->detail = detail;
+    }
+}
+
+uint64_t attempt_end_memory(struct attempt *a, const struct telemetry_reading *last, uint8_t hits,
+                            struct job_result *r, char detail[ERR_TEXT_MAX])
+{
+    if (!a->run.limits.memory_learned) {
+        return 0;
+    }
+    executor_memory_add(&a->memory, last);
+    const struct executor_memory_end end = {
+        .peak_bytes = executor_memory_peak(&a->memory, r->usage.memory_peak_bytes),
+        .ceiling_bytes = executor_memory_ceiling(a->node, a->run.job, &a->run.limits),
+        .out_of_room = (hits & SANDBOX_HIT_ROOM) != 0,
+    };
+    executor_memory_result(&a->run.limits, &end, r);
+    explain(a, &end, r, detail);
+    return end.peak_bytes;
+}
