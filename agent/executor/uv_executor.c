@@ -190,6 +190,7 @@ static int start(struct node *n, struct err *e)
     if (rc == 0) {
         executor_data_start(n);
         loop_timer_init(&x->sample, &n->owner, executor_sample_all);
+        loop_timer_init(&x->delays, &n->owner, executor_delay_all);
         loop_timer_init(&x->ping, &n->owner, on_ping);
         loop_timer_init(&x->memory.timer, &n->owner, executor_memory_on_timer);
         loop_timer_start(&x->ping, PING_MS, PING_MS);
@@ -243,6 +244,7 @@ static void client_closed(void *arg)
         }
     }
     loop_timer_close(&ex->sample);
+    loop_timer_close(&ex->delays);
     loop_timer_close(&ex->ping);
     loop_timer_close(&ex->memory.timer);
     base_closed(x);

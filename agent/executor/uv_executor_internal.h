@@ -61,6 +61,7 @@ struct attempt {
     struct telemetry_fds fds;
     uint8_t cache; /* enum run_cache: the class that it really is in */
     struct telemetry_meter meter;
+    struct telemetry_delay delay;
     struct telemetry_series series;
     struct executor_memory memory;
     bool over_quota;          /* executor_kill_grown() has killed it */
@@ -140,7 +141,9 @@ struct executor {
         unsigned looks;
         uint64_t idle_bytes; /* of idle workers, as the launcher was told */
     } memory;
-    struct list removals; /* directories to remove, a few at a time */
+    struct loop_timer delays; /* the next reading that a struct telemetry_delay wants, */
+    uint64_t delays_due_us;   /* ... on the monotonic clock */
+    struct list removals;     /* directories to remove, a few at a time */
     unsigned removing;
     struct buf answers_gone;                 /* names in db/answers that are to be removed */
     struct answers_removal *answers_removal; /* those that a pool thread removes now; NULL */
@@ -254,6 +257,11 @@ void report_end(struct attempt *a); /* the next step of telling the owner the en
 
 /* -- uv_samples.c -- */
 void executor_sample_all(struct loop_timer *t);
+/* uv_delay.c: how long attempts are delayed. It begins once the attempt's meter has. */
+void executor_delay_begin(struct attempt *a);
+void executor_delay_all(struct loop_timer *t);
+void executor_delay_end(const struct attempt *a, const struct telemetry_reading *end,
+                        struct telemetry_totals *totals);
 /* For the metrics: what a run uses counts from now on; what it had used when it ended. */
 void executor_used_begin(struct attempt *a, bool adopted);
 void executor_used_end(const struct attempt *a, const struct telemetry_meter *m,

@@ -294,6 +294,7 @@ static void on_written(void *arg, const struct sandbox_result *r)
         return;
     }
     telemetry_meter_end(&a->meter, v->end.has != 0 ? &v->end : NULL, elapsed, &totals);
+    executor_delay_end(a, &v->end, &totals);
     executor_used_end(a, &a->meter, &v->end, totals.oom_kills);
     spec_result_of(r, &totals, &result);
     (void)attempt_end_memory(a, &v->end, r->hits, &result, detail);

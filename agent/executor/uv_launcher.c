@@ -120,8 +120,10 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
             n->executor, a->started_us, elapsed != 0 ? a->started_us + elapsed : sys_mono_us());
     } else {
         telemetry_meter_init(&meter, &s->usage.base, r->started_wall_us, s->usage.peak_was_reset);
+        telemetry_delay_init(&a->delay, &s->usage.base, n->executor->hello.cpus_milli);
     }
     telemetry_meter_end(&meter, s->usage.end.has != 0 ? &s->usage.end : NULL, elapsed, &totals);
+    executor_delay_end(a, &s->usage.end, &totals);
     executor_used_end(a, &meter, &s->usage.end, totals.oom_kills);
     spec_result_of(r, &totals, ret);
     ret->usage.cache_class = a->cache;

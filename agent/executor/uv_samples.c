@@ -22,6 +22,7 @@ void executor_used_begin(struct attempt *a, bool adopted)
         telemetry_meter_add(&a->meter, &now, sys_mono_us() - a->started_us, NULL);
     }
     telemetry_use(a->node->metrics, job_label(a), &a->meter.last, &a->meter.last, 0);
+    executor_delay_begin(a);
 }
 
 void executor_used_end(const struct attempt *a, const struct telemetry_meter *m,

@@ -170,6 +170,7 @@ enum run_count {
     RUN_CACHE_MISSES,
     RUN_DISK_PEAK_BYTES, /* of its own file system, in memory or on disk; without mounts */
     RUN_DISK_PEAK_FILES,
+    RUN_DELAYED_US, /* of its time: what it would not have needed alone and without `cpus` */
     RUN_COUNTS
 };
 

@@ -103,6 +103,7 @@ static const char *const count_names[RUN_COUNTS] = {
     [RUN_CACHE_MISSES] = "cache_misses",
     [RUN_DISK_PEAK_BYTES] = "disk_peak_bytes",
     [RUN_DISK_PEAK_FILES] = "disk_peak_files",
+    [RUN_DELAYED_US] = "delayed_us",
 };
 
 /* Members of "limits_hit", by their bits. */

@@ -221,6 +221,23 @@ static int open_v1(struct cgroups *c, enum cgroup_kind kind, struct str mountinf
     return rc;
 }
 
+/* v1 has no cpu.pressure. Where v2 is mounted beside it, slots get a group there as well. */
+static void open_unified(struct cgroups *c, struct str mountinfo, struct str self,
+                         const char *group)
+{
+    char mount[512];
+    char path[1024];
+    struct str own;
+    if (!find_mount(mountinfo, CG_V2, mount, sizeof(mount)) || !find_own(self, CG_V2, &own)) {
+        return;
+    }
+    snprintf(path, sizeof(path), "%s%.*s", mount, STR_ARG(own));
+    AUTO_FD int dir = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (dir >= 0 && faccessat(dir, "cpu.pressure", R_OK, 0) == 0) {
+        (void)make_and_open(dir, group, &c->parent[CG_V2]);
+    }
+}
+
 static void move_processes(int from, int to)
 {
     struct buf AUTO_BUF text = BUF_INIT(1 << 16);
@@ -388,6 +405,9 @@ int sandbox_cgroup_find(struct cgroups *c, const struct settings *s, uint32_t ta
             c->version = 1;
         }
     }
+    if (c->version == 1) {
+        open_unified(c, buf_str(&mountinfo), buf_str(&self), group);
+    }
     if (c->version == 0 && open_v2(c, s, buf_str(&mountinfo), buf_str(&self), group) == 0) {
         c->version = 2;
     }
@@ -450,7 +470,7 @@ int sandbox_cgroup_open(const struct cgroups *c, uint32_t slot, struct cgroup_di
     }
     for (size_t i = 0; i < CG_COUNT; i++) {
         int rc = c->parent[i] < 0 ? 0 : make_and_open(c->parent[i], name, &ret->fd[i]);
-        if (rc < 0) {
+        if (rc < 0 && (i != CG_V2 || c->version == 2)) { /* beside v1 it only measures */
             sandbox_cgroup_close(ret);
             return err_set(e, rc, "make cgroup '%s' (%s)", name, i == CG_V2 ? "v2" : names[i]);
         }
@@ -467,6 +487,9 @@ int sandbox_cgroup_join(const struct cgroup_dirs *d, struct err *e)
         if (rc < 0) {
             return err_set(e, rc, "enter the %s cgroup", names[i]);
         }
+    }
+    if (d->fd[CG_V2] >= 0 && d->fd[CG_CPUACCT] >= 0) {
+        (void)sys_write_text(d->fd[CG_V2], "cgroup.procs", "0"); /* open_unified() */
     }
     /* Entering a cpuset opens all its processors, where the agent may have been given fewer. */
     if (known && d->fd[CG_CPUSET] >= 0) {

@@ -33,7 +33,7 @@ static bool has_run(const struct slot *s)
 
 static int memory_group(const int fds[CG_COUNT])
 {
-    return fds[CG_V2] >= 0 ? fds[CG_V2] : fds[CG_MEMORY];
+    return fds[CG_MEMORY] >= 0 ? fds[CG_MEMORY] : fds[CG_V2];
 }
 
 static void read_into(int group, enum telemetry_file file, struct telemetry_reading *r)

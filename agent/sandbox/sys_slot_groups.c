@@ -59,7 +59,7 @@ void sandbox_groups_follow(struct slot *s)
  * run, and their counts with them. */
 static bool pids_refused(const struct cgroup_dirs *d, uint32_t *ret)
 {
-    int dir = d->fd[CG_V2] >= 0 ? d->fd[CG_V2] : d->fd[CG_PIDS];
+    int dir = d->fd[CG_PIDS] >= 0 ? d->fd[CG_PIDS] : d->fd[CG_V2];
     char text[128];
     uint64_t n;
 

@@ -328,13 +328,13 @@ static uint32_t v1_io(struct str text, const struct telemetry_disks *disks, uint
 }
 
 /* "some avg10=0.36 avg60=0.45 avg300=0.25 total=4150530" */
-static uint32_t pressure(struct str text, uint64_t *dst, uint32_t part)
+static uint32_t pressure(struct str text, const char *which, uint64_t *dst, uint32_t part)
 {
     struct str line;
     struct str word;
 
     while (str_split(&text, '\n', &line)) {
-        if (!str_starts(line, "some ")) {
+        if (!str_starts(line, which)) {
             continue;
         }
         while (str_split(&line, ' ', &word)) {
@@ -345,6 +345,18 @@ static uint32_t pressure(struct str text, uint64_t *dst, uint32_t part)
         }
     }
     return 0;
+}
+
+static uint32_t cpu_pressure(struct str text, struct telemetry_reading *r)
+{
+    uint64_t full = 0;
+    const uint32_t some = pressure(text, "some ", &r->psi_cpu_us, TELEMETRY_HAS_PSI_CPU);
+
+    if (some == 0 || pressure(text, "full ", &full, TELEMETRY_HAS_PSI_CPU_FULL) == 0) {
+        return some;
+    }
+    r->psi_cpu_full_us = (uint32_t)full;
+    return some | TELEMETRY_HAS_PSI_CPU_FULL;
 }
 
 /* ---- the door ------------------------------------------------------------------------------- */
@@ -410,11 +422,11 @@ static uint32_t parse_file(enum telemetry_file file, struct str text,
     case TELEMETRY_PIDS_CURRENT:
         return number(text, &r->pids, TELEMETRY_HAS_PIDS);
     case TELEMETRY_CPU_PRESSURE:
-        return pressure(text, &r->psi_cpu_us, TELEMETRY_HAS_PSI_CPU);
+        return cpu_pressure(text, r);
     case TELEMETRY_MEMORY_PRESSURE:
-        return pressure(text, &r->psi_memory_us, TELEMETRY_HAS_PSI_MEMORY);
+        return pressure(text, "some ", &r->psi_memory_us, TELEMETRY_HAS_PSI_MEMORY);
     case TELEMETRY_IO_PRESSURE:
-        return pressure(text, &r->psi_io_us, TELEMETRY_HAS_PSI_IO);
+        return pressure(text, "some ", &r->psi_io_us, TELEMETRY_HAS_PSI_IO);
     case TELEMETRY_NET_RX_BYTES:
         return number(text, &r->net_rx_bytes, TELEMETRY_HAS_NET);
     case TELEMETRY_NET_TX_BYTES:

@@ -103,6 +103,15 @@ static bool in_sample(enum telemetry_file f)
            f != TELEMETRY_NET_TX_PACKETS;
 }
 
+static bool is_wanted(enum telemetry_file f, enum telemetry_depth depth)
+{
+    if (depth == TELEMETRY_CPU) {
+        return f == TELEMETRY_V2_CPU_STAT || f == TELEMETRY_V1_CPUACCT_USAGE ||
+               f == TELEMETRY_CPU_PRESSURE;
+    }
+    return f != TELEMETRY_PROCS && (depth == TELEMETRY_ALL || in_sample(f));
+}
+
 /* One file into r. Returns the parts of a reading that now lack a cache domain. */
 static uint32_t read_file(int fd, enum telemetry_file file, struct telemetry_reading *r)
 {
@@ -148,8 +157,7 @@ int telemetry_read(const struct telemetry_fds *fds, enum telemetry_depth depth,
 
     for (unsigned i = 0; i < TELEMETRY_FILE_COUNT; i++) {
         enum telemetry_file file = (enum telemetry_file)i;
-        if (fds->fd[i] >= 0 && file != TELEMETRY_PROCS &&
-            (depth == TELEMETRY_ALL || in_sample(file))) {
+        if (fds->fd[i] >= 0 && is_wanted(file, depth)) {
             cut |= read_file(fds->fd[i], file, &r);
         }
     }

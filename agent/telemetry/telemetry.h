@@ -51,7 +51,8 @@ enum telemetry_file {
     TELEMETRY_V1_IO_SERVICE_BYTES,
     TELEMETRY_V1_IO_SERVICED,
     TELEMETRY_PIDS_CURRENT, /* the same in both */
-    TELEMETRY_CPU_PRESSURE, /* v2 groups only */
+    TELEMETRY_CPU_PRESSURE, /* v2 groups only; beside v1 a slot has a v2 group without controllers
+                             */
     TELEMETRY_MEMORY_PRESSURE,
     TELEMETRY_IO_PRESSURE,
     /* Of an interface, as the run sees it: what it received, what it sent. */
@@ -104,9 +105,11 @@ enum telemetry_part {
     TELEMETRY_HAS_PSI_IO = 1 << 11,
     TELEMETRY_HAS_FAULTS = 1 << 12,
     TELEMETRY_HAS_NET = 1 << 13,
-    TELEMETRY_HAS_LLC = 1 << 14, /* cache occupancy, of every domain that was opened */
-    TELEMETRY_HAS_MBM = 1 << 15, /* memory bandwidth, the same */
-    TELEMETRY_HAS_PERF = 1 << 16 /* the processor's counters */
+    TELEMETRY_HAS_LLC = 1 << 14,          /* cache occupancy, of every domain that was opened */
+    TELEMETRY_HAS_MBM = 1 << 15,          /* memory bandwidth, the same */
+    TELEMETRY_HAS_PERF = 1 << 16,         /* the processor's counters */
+    TELEMETRY_HAS_PSI_CPU_FULL = 1 << 17, /* since Linux 5.13 */
+    TELEMETRY_HAS_DELAY = 1 << 18         /* of totals only */
 };
 
 /* The kernel's counters as they stand, since the group was made. */
@@ -126,6 +129,7 @@ struct telemetry_reading {
     uint64_t io_read_bytes, io_write_bytes, io_read_ops, io_write_ops;
     uint64_t pids;
     uint64_t psi_cpu_us, psi_memory_us, psi_io_us; /* "some" total */
+    uint32_t psi_cpu_full_us; /* wraps around: the launcher's files have half a word for it */
     uint64_t net_rx_bytes, net_tx_bytes, net_rx_packets, net_tx_packets;
     uint64_t llc_bytes; /* a gauge; sums over the domains */
     uint64_t mbm_bytes;
@@ -171,6 +175,7 @@ void telemetry_fds_close(struct telemetry_fds *fds);
 void telemetry_disks_below(int root);
 
 enum telemetry_depth {
+    TELEMETRY_CPU,   /* what telemetry_delay_add() needs */
     TELEMETRY_CHEAP, /* what a sample holds */
     TELEMETRY_ALL    /* also peak, OOM, pressure */
 };
@@ -243,6 +248,9 @@ enum telemetry_peak_source {
 struct telemetry_totals {
     uint32_t has; /* enum telemetry_part bits */
     uint64_t elapsed_us;
+    /* With TELEMETRY_HAS_DELAY: the part of elapsed_us that the run would not have needed alone on
+     * this node and without a quota. */
+    uint64_t delayed_us;
     uint64_t cpu_user_us, cpu_system_us, cpu_total_us;
     uint64_t throttled_us, nr_throttled;
     uint64_t mem_peak_bytes;       /* upper bound of the need: page cache counts */
@@ -293,6 +301,34 @@ void telemetry_meter_add(struct telemetry_meter *m, const struct telemetry_readi
  * totals so far: the meter is not changed. */
 void telemetry_meter_end(const struct telemetry_meter *m, const struct telemetry_reading *now,
                          uint64_t at_us, struct telemetry_totals *ret);
+
+/* ---- how long a run was delayed (delay.c) --------------------------------------------------- */
+
+/* Embedded by its owner; nothing to release. */
+struct telemetry_delay {
+    uint32_t cpus_milli; /* of the node */
+    uint32_t has;        /* enum telemetry_part bits that every reading had */
+    uint64_t due_us;     /* since the run's start: the next reading is wanted then */
+    uint64_t at_us;      /* of the last reading, whose counters follow */
+    uint64_t cpu_us, some_us;
+    uint32_t full_us;
+    /* Sums over the intervals in which the run was delayed and did not sleep. */
+    struct {
+        uint64_t elapsed_us, cpu_us, full_us, own_us;
+    } busy;
+    uint64_t other_us; /* the delay in all other intervals */
+    double crowded_us; /* the time so far, each interval multiplied by the node's crowding */
+};
+/* base: the reading before the run. */
+void telemetry_delay_init(struct telemetry_delay *d, const struct telemetry_reading *base,
+                          uint32_t cpus_milli);
+/* A reading at about d->due_us. held_milli: the processors that the node's runs hold, this run's
+ * among them; it counts only where the kernel has no cpu.pressure. */
+void telemetry_delay_add(struct telemetry_delay *d, const struct telemetry_reading *now,
+                         uint64_t at_us, uint32_t held_milli);
+/* Adds the delay to the totals that telemetry_meter_end() made of the same last reading. */
+void telemetry_delay_end(const struct telemetry_delay *d, const struct telemetry_reading *now,
+                         uint32_t held_milli, struct telemetry_totals *t);
 
 /* ---- series --------------------------------------------------------------------------------- */
 

@@ -1,0 +1,64 @@
+/* Reads running attempts for how long others delay them: often while that happens, else rarely. */
+#include "agent/executor/uv_executor_internal.h"
+#include "common/sys/sys.h"
+
+/* The pause after a round is so many times as long as the round: with many delayed attempts the
+ * readings become rarer, and take a fiftieth of the loop's time at most. */
+enum { PAUSE_TIMES = 50, PAUSE_MIN_US = 10000, PAUSE_MAX_US = 1000000 };
+
+static void read_at(struct executor *x, uint64_t due_us, uint64_t now_us)
+{
+    if (!x->node->closing && (!loop_timer_active(&x->delays) || due_us < x->delays_due_us)) {
+        x->delays_due_us = due_us;
+        loop_timer_start(&x->delays, (due_us > now_us ? due_us - now_us : 0) / 1000 + 1, 0);
+    }
+}
+
+void executor_delay_begin(struct attempt *a)
+{
+    struct executor *x = a->node->executor;
+    const uint64_t now = sys_mono_us();
+
+    telemetry_delay_init(&a->delay, &a->meter.base, x->hello.cpus_milli);
+    read_at(x, now + a->delay.due_us, now);
+}
+
+void executor_delay_all(struct loop_timer *t)
+{
+    struct executor *x = CONTAINER_OF(t, struct executor, delays);
+    uint64_t next = UINT64_MAX;
+    uint64_t readings = 0;
+    uint64_t fastest = UINT64_MAX; /* a slower reading only shows that this process had to wait */
+    uint64_t now = sys_mono_us();
+
+    LIST_EACH (pos, &x->attempts) {
+        struct attempt *a = LIST_ITEM(pos, struct attempt, link);
+        struct telemetry_reading reading;
+        if (a->stage != ATTEMPT_RUNNING) {
+            continue;
+        }
+        if (now + PAUSE_MIN_US / 2 >= a->started_us + a->delay.due_us) {
+            const uint64_t before = now;
+            if (telemetry_read(&a->fds, TELEMETRY_CPU, &reading) != 0) {
+                continue;
+            }
+            now = sys_mono_us();
+            telemetry_delay_add(&a->delay, &reading, now - a->started_us, room_cpu_held(x->room));
+            fastest = now - before < fastest ? now - before : fastest;
+            readings++;
+        }
+        const uint64_t due = a->started_us + a->delay.due_us;
+        next = due < next ? due : next;
+    }
+    if (next != UINT64_MAX) {
+        uint64_t pause = readings != 0 ? readings * fastest * PAUSE_TIMES : 0;
+        pause = pause < PAUSE_MIN_US ? PAUSE_MIN_US : pause > PAUSE_MAX_US ? PAUSE_MAX_US : pause;
+        read_at(x, next > now + pause ? next : now + pause, now);
+    }
+}
+
+void executor_delay_end(const struct attempt *a, const struct telemetry_reading *end,
+                        struct telemetry_totals *totals)
+{
+    telemetry_delay_end(&a->delay, end, room_cpu_held(a->node->executor->room), totals);
+}

@@ -1,0 +1,147 @@
+/*
+ * delay - how long a run waited for a processor because of other runs or its quota.
+ *
+ * The "full" line of cpu.pressure counts the time in which a group wanted a processor and had none.
+ * But between two readings the kernel averages that time over the processors that the group used.
+ * A thread that moved once shows half of its wait, and short-lived children show less still. So a
+ * delayed run is read often, which keeps the number of processors in an interval small. Where the
+ * wait on a few processors explains all of an interval, the run did not sleep in it, and its time
+ * alone follows from its processor time. In all other intervals the line counts as it is.
+ *
+ * A run that sleeps for a few milliseconds at a time on a crowded node can pass for one that does
+ * not sleep. Without cpu.pressure the delay is an estimate from the node's load and throttled time.
+ */
+#include "agent/telemetry/telemetry.h"
+
+enum {
+    OFTEN_US = 25000,    /* between two readings of a run that is being delayed */
+    RARELY_US = 1000000, /* at most, of any other run */
+    SPREAD_MAX = 4,      /* processors that a thread and its children use within OFTEN_US */
+    PRESSURE = TELEMETRY_HAS_CPU | TELEMETRY_HAS_PSI_CPU,
+};
+
+static uint64_t lesser(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+static uint64_t since(uint64_t before, uint64_t now)
+{
+    return now > before ? now - before : 0;
+}
+
+static double within(double v, double least, double most)
+{
+    return v < least ? least : v > most ? most : v;
+}
+
+static double cpus_of(const struct telemetry_delay *d)
+{
+    return d->cpus_milli > 1000 ? d->cpus_milli / 1000.0 : 1;
+}
+
+static void remember(struct telemetry_delay *d, const struct telemetry_reading *r, uint64_t at_us)
+{
+    d->at_us = at_us;
+    d->cpu_us = r->cpu_total_us;
+    d->some_us = r->psi_cpu_us;
+    d->full_us = r->psi_cpu_full_us;
+}
+
+void telemetry_delay_init(struct telemetry_delay *d, const struct telemetry_reading *base,
+                          uint32_t cpus_milli)
+{
+    *d = (struct telemetry_delay){ .cpus_milli = cpus_milli, .has = base->has, .due_us = OFTEN_US };
+    remember(d, base, 0);
+}
+
+/* Returns whether the run was delayed noticeably since the last reading. */
+static bool add_interval(struct telemetry_delay *d, const struct telemetry_reading *now,
+                         uint64_t elapsed, bool edge)
+{
+    const uint64_t cpu = since(d->cpu_us, now->cpu_total_us);
+    const uint64_t some = lesser(since(d->some_us, now->psi_cpu_us), elapsed);
+    const bool has_full = (d->has & TELEMETRY_HAS_PSI_CPU_FULL) != 0;
+    uint64_t full = has_full ? lesser((uint32_t)(now->psi_cpu_full_us - d->full_us), some) : some;
+    const uint64_t own = some - full; /* a thread waited for another one of the same run */
+    /* The kernel weighs processors by whole ticks, hence the quarter. */
+    const double spread = within(cpus_of(d), 2, SPREAD_MAX) + 0.25;
+
+    /* The first and the last interval also hold the sandbox's set-up and end, which are not in
+     * the elapsed time. Their wait must not pass for threads that ran side by side. */
+    if (edge) {
+        full = lesser(full, since(cpu, elapsed));
+    }
+    const bool delayed = full > elapsed / 50;
+    if (delayed && (double)full * spread + (double)cpu >= (double)elapsed) {
+        d->busy.elapsed_us += elapsed;
+        d->busy.cpu_us += cpu;
+        d->busy.full_us += full;
+        d->busy.own_us += own;
+    } else {
+        d->other_us += full;
+    }
+    return some > elapsed / 50 && (delayed || edge);
+}
+
+static void add(struct telemetry_delay *d, const struct telemetry_reading *now, uint64_t at_us,
+                uint32_t held_milli, bool last)
+{
+    const uint64_t elapsed = since(d->at_us, at_us);
+    const double crowding = held_milli / 1000.0 / cpus_of(d);
+
+    d->has &= now->has;
+    d->crowded_us += (double)elapsed * (crowding > 1 ? crowding : 1);
+    const bool often =
+        (d->has & PRESSURE) == PRESSURE && add_interval(d, now, elapsed, last || d->at_us == 0);
+    remember(d, now, d->at_us + elapsed);
+    d->due_us =
+        d->at_us + (often || at_us / 4 < OFTEN_US ? OFTEN_US : lesser(at_us / 4, RARELY_US));
+}
+
+void telemetry_delay_add(struct telemetry_delay *d, const struct telemetry_reading *now,
+                         uint64_t at_us, uint32_t held_milli)
+{
+    add(d, now, at_us, held_milli, false);
+}
+
+static double by_pressure(const struct telemetry_delay *d)
+{
+    /* More processor time than time without a wait: threads ran side by side. */
+    const double running = (double)lesser(d->busy.cpu_us, d->busy.elapsed_us - d->busy.full_us);
+    /* Alone, threads that had to share a processor would have had one each. */
+    const double shared = running > 0 ? within((double)d->busy.own_us / running, 0, 1) : 0;
+    const double elapsed = (double)d->busy.elapsed_us;
+    const double least = (double)d->busy.cpu_us / cpus_of(d);
+    const double alone = running / (1 + shared);
+
+    return (double)d->other_us + elapsed - within(alone > least ? alone : least, 0, elapsed);
+}
+
+static double by_load(const struct telemetry_delay *d, const struct telemetry_totals *t)
+{
+    const double elapsed = (double)t->elapsed_us;
+    const double cpu = (double)t->cpu_total_us;
+    /* Both are sums over the run's threads. */
+    const double waited = cpu * (d->crowded_us / (double)d->at_us - 1) + (double)t->throttled_us;
+    const double threads = within((cpu + waited) / elapsed, 1, cpus_of(d));
+
+    return within(waited / threads, 0, elapsed - within(cpu / threads, 0, elapsed));
+}
+
+void telemetry_delay_end(const struct telemetry_delay *d, const struct telemetry_reading *now,
+                         uint32_t held_milli, struct telemetry_totals *t)
+{
+    struct telemetry_delay end = *d;
+
+    add(&end, now, t->elapsed_us, held_milli, true);
+    if ((end.has & TELEMETRY_HAS_CPU) == 0 || t->elapsed_us == 0) {
+        return;
+    }
+    const double delay = (end.has & PRESSURE) == PRESSURE ? by_pressure(&end) : by_load(&end, t);
+    const double elapsed = (double)t->elapsed_us;
+    /* No run is faster than on all processors, and each takes some time. */
+    const double least = within((double)t->cpu_total_us / cpus_of(d), 1, elapsed);
+    t->delayed_us = (uint64_t)within(delay, 0, elapsed - least);
+    t->has |= TELEMETRY_HAS_DELAY;
+}
