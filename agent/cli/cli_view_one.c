@@ -337,6 +337,27 @@ static void run_hits(struct cli_view *v, const struct json *list)
     row_if(v, "limits hit", buf_str(&b));
 }
 
+/* "read 6 GiB in 5120 operations"; the operations only where they were counted. */
+static void add_io(struct buf *b, const char *what, double bytes, double operations)
+{
+    (void)buf_adds(b, what);
+    cli_text_bytes(b, bytes);
+    if (operations > 0) {
+        (void)buf_addf(b, " in %.0f operation%s", operations, operations > 1 ? "s" : "");
+    }
+}
+
+static void run_io(struct cli_view *v, const struct json *r)
+{
+    AUTO_BUF struct buf b = BUF_INIT(1024);
+    if (cli_json_null(r, "io_read_bytes")) {
+        return;
+    }
+    add_io(&b, "read ", cli_json_num(r, "io_read_bytes"), cli_json_num(r, "io_read_ops"));
+    add_io(&b, ", written ", cli_json_num(r, "io_write_bytes"), cli_json_num(r, "io_write_ops"));
+    row(v, "block I/O", buf_str(&b));
+}
+
 static void run_resources(struct cli_view *v, const struct json *run)
 {
     const struct json *r = json_get(run, "resources");
@@ -345,11 +366,14 @@ static void run_resources(struct cli_view *v, const struct json *run)
     }
     AUTO_BUF struct buf b = BUF_INIT(1024);
     cli_text_seconds(&b, cli_json_num(r, "cpu_seconds"));
-    (void)buf_adds(&b, " (user ");
-    cli_text_seconds(&b, cli_json_num(r, "cpu_user_seconds"));
-    (void)buf_adds(&b, ", system ");
-    cli_text_seconds(&b, cli_json_num(r, "cpu_system_seconds"));
-    (void)buf_adds(&b, ")");
+    /* Records of release 0.3.0 have 0 for what was not measured. */
+    if (cli_json_num(r, "cpu_user_seconds") + cli_json_num(r, "cpu_system_seconds") > 0) {
+        (void)buf_adds(&b, " (user ");
+        cli_text_seconds(&b, cli_json_num(r, "cpu_user_seconds"));
+        (void)buf_adds(&b, ", system ");
+        cli_text_seconds(&b, cli_json_num(r, "cpu_system_seconds"));
+        (void)buf_adds(&b, ")");
+    }
     if (cli_json_num(r, "cpu_throttled_seconds") > 0) {
         (void)buf_adds(&b, ", throttled ");
         cli_text_seconds(&b, cli_json_num(r, "cpu_throttled_seconds"));
@@ -362,14 +386,16 @@ static void run_resources(struct cli_view *v, const struct json *run)
     cli_text_bytes(
         &b, cli_json_null(r, "memory_peak_bytes") ? -1 : cli_json_num(r, "memory_peak_bytes"));
     struct str source = cli_json_str(r, "memory_peak_source");
-    if (source.n > 0) {
+    if (source.n > 0 && !cli_json_null(r, "memory_peak_bytes")) {
         (void)buf_adds(&b, " (");
         (void)buf_addstr(&b, source);
         (void)buf_addc(&b, ')');
     }
-    if (!cli_json_null(r, "memory_mean_bytes")) {
+    const double samples = cli_json_num(r, "samples");
+    if (samples > 0 && !cli_json_null(r, "memory_mean_bytes")) {
         (void)buf_adds(&b, ", mean ");
         cli_text_bytes(&b, cli_json_num(r, "memory_mean_bytes"));
+        (void)buf_addf(&b, " of %.0f sample%s", samples, samples > 1 ? "s" : "");
     }
     if (cli_json_num(r, "oom_kills") > 0) {
         (void)buf_addf(&b, ", %.0f out-of-memory kills", cli_json_num(r, "oom_kills"));
@@ -377,15 +403,7 @@ static void run_resources(struct cli_view *v, const struct json *run)
     (void)buf_adds(&b, is_on_disk(run) ? "; the peak includes the page cache of its disk" : "");
     row(v, "memory", buf_str(&b));
     run_disk(v, run);
-
-    buf_reset(&b);
-    (void)buf_adds(&b, "read ");
-    cli_text_bytes(&b, cli_json_num(r, "io_read_bytes"));
-    (void)buf_addf(&b, " in %.0f, written ", cli_json_num(r, "io_read_ops"));
-    cli_text_bytes(&b, cli_json_num(r, "io_write_bytes"));
-    (void)buf_addf(&b, " in %.0f, from %.0f samples", cli_json_num(r, "io_write_ops"),
-                   cli_json_num(r, "samples"));
-    row(v, "block I/O", buf_str(&b));
+    run_io(v, r);
     run_network(v, r);
     run_cache(v, r);
     run_counts(v, r);

@@ -149,7 +149,10 @@ static void limits(struct cli_view *v, const struct json *root)
     const struct json *io = json_get(root, "io");
     add_bytes(v->out, "I/O     read ", io, "read_bytes");
     add_bytes(v->out, ", written ", io, "write_bytes");
-    (void)buf_addf(v->out, " in %.0f operations\n", cli_json_num(io, "operations"));
+    if (cli_json_num(io, "operations") >= 1) {
+        (void)buf_addf(v->out, " in %.0f operations", cli_json_num(io, "operations"));
+    }
+    (void)buf_addc(v->out, '\n');
     const struct json *cache = json_get(root, "cache");
     if (cache != NULL && cache->type == JSON_OBJECT) {
         add_bytes(v->out, "cache   mean ", cache, "mean_bytes");

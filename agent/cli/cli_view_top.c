@@ -52,7 +52,11 @@ void cli_view_top_row(struct cli_table *t, const struct json *run, const struct 
     cli_table_cell(t, CLI_BOLD, cli_json_str(run, "id"));
     cli_table_cell(t, CLI_PLAIN, job.n > 0 ? job : cli_json_str(run, "image"));
     cli_table_cell(t, CLI_PLAIN, cli_json_str(run, "node"));
-    cli_table_cellf(t, CLI_PLAIN, "%.0f %%", 100 * rate(before, last, "cpu_seconds"));
+    if (last == NULL || cli_json_null(last, "cpu_seconds")) {
+        cli_table_cell(t, CLI_PLAIN, STR("-"));
+    } else {
+        cli_table_cellf(t, CLI_PLAIN, "%.0f %%", 100 * rate(before, last, "cpu_seconds"));
+    }
     bytes_cell(t, last, "memory_bytes", cli_json_num(last, "memory_bytes"), "");
     for (size_t i = 0; i < ARRAY_LEN(flows); i++) {
         bytes_cell(t, last, flows[i], rate(before, last, flows[i]), "/s");

@@ -431,7 +431,7 @@ static void failure_write(struct json_w *w, const struct run *r, bool sizes)
     if (sizes) {
         json_kv_u64(w, "output_bytes", r->output_bytes);
     }
-    if (sizes && r->usage.measured) {
+    if (sizes && r->usage.measured && (r->usage.lacks & RUN_LACKS_MEMORY_PEAK) == 0) {
         json_kv_obj(w, "resources");
         json_kv_u64(w, "memory_peak_bytes", r->usage.memory_peak_bytes);
         json_w_end(w);

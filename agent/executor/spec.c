@@ -390,6 +390,41 @@ static uint32_t kib_of(uint64_t bytes)
     return bytes >> 10 < UINT32_MAX ? (uint32_t)(bytes >> 10) : UINT32_MAX;
 }
 
+/* The group's count of operations belongs to `bytes` only if the group saw about all of them. */
+static bool has_ops(const struct telemetry_totals *t, uint64_t group_bytes, uint64_t bytes)
+{
+    return (t->has & TELEMETRY_HAS_IO) != 0 && group_bytes >= bytes - bytes / 10;
+}
+
+/* Which of u's figures nobody measured. */
+static uint16_t lacks_of(const struct sandbox_result *r, const struct telemetry_totals *t,
+                         const struct run_usage *u)
+{
+    const bool waited = r->maxrss_bytes != 0; /* r has the processes' own counts */
+    const struct {
+        enum run_lacks bit;
+        bool measured;
+    } figures[] = {
+        { RUN_LACKS_CPU_SPLIT,
+          telemetry_cpu_split_known(u->cpu_total_us, u->cpu_user_us, u->cpu_system_us) },
+        { RUN_LACKS_THROTTLED, (t->has & TELEMETRY_HAS_THROTTLE) != 0 },
+        { RUN_LACKS_MEMORY_PEAK, u->memory_peak_bytes != 0 },
+        /* Without a sample only what was left at the end is known. */
+        { RUN_LACKS_MEMORY_MEAN, u->samples != 0 && u->memory_mean_bytes != 0 },
+        { RUN_LACKS_OOM_KILLS, (t->has & TELEMETRY_HAS_OOM) != 0 },
+        { RUN_LACKS_IO_BYTES, (t->has & TELEMETRY_HAS_IO) != 0 || waited },
+        { RUN_LACKS_READ_OPS, has_ops(t, t->io_read_bytes, u->io_read_bytes) },
+        { RUN_LACKS_WRITE_OPS, has_ops(t, t->io_write_bytes, u->io_write_bytes) },
+        { RUN_LACKS_NETWORK, (t->has & TELEMETRY_HAS_NET) != 0 },
+    };
+    unsigned lacks = 0;
+
+    for (size_t i = 0; i < ARRAY_LEN(figures); i++) {
+        lacks |= figures[i].measured ? 0U : figures[i].bit;
+    }
+    return (uint16_t)lacks;
+}
+
 static void usage_of(const struct sandbox_result *r, const struct telemetry_totals *t,
                      struct run_usage *u)
 {
@@ -405,12 +440,15 @@ static void usage_of(const struct sandbox_result *r, const struct telemetry_tota
     u->counts[RUN_DISK_PEAK_FILES] = r->disk_peak_files;
     if ((t->has & TELEMETRY_HAS_CPU) == 0) {
         /* No cgroup to ask: what waiting for the processes told. */
-        u->measured = r->started_wall_us != 0;
+        u->measured = r->started_wall_us != 0 && r->maxrss_bytes != 0;
         u->cpu_user_us = r->cpu_user_us;
         u->cpu_system_us = r->cpu_system_us;
         u->cpu_total_us = r->cpu_user_us + r->cpu_system_us;
         u->memory_peak_bytes = r->maxrss_bytes;
         u->peak_source = RUN_PEAK_SAMPLED;
+        u->io_read_bytes = r->read_bytes;
+        u->io_write_bytes = r->written_bytes;
+        u->lacks = lacks_of(r, &(const struct telemetry_totals){ .has = 0 }, u);
         return;
     }
     u->measured = 1;
@@ -437,6 +475,7 @@ static void usage_of(const struct sandbox_result *r, const struct telemetry_tota
     u->network_rx_packets = t->net_rx_packets;
     u->network_tx_packets = t->net_tx_packets;
     u->oom_kills = t->oom_kills;
+    u->lacks = lacks_of(r, t, u);
     u->knows = (uint8_t)(((t->has & TELEMETRY_HAS_LLC) != 0 ? RUN_KNOWS_CACHE : 0) |
                          ((t->has & TELEMETRY_HAS_MBM) != 0 ? RUN_KNOWS_BANDWIDTH : 0));
     u->cache_mean_kib = kib_of(t->llc_mean_bytes);

@@ -89,22 +89,38 @@ static void sample_write(struct json_w *w, const struct telemetry_sample *s)
     json_w_obj(w);
     json_kv_real(w, "t", (double)s->at_us / 1e6, 3);
     json_kv_time(w, "time", s->wall_us);
-    json_kv_real(w, "cpu_seconds", (double)s->cpu_total_us / 1e6, 6);
-    json_kv_real(w, "cpu_user_seconds", (double)s->cpu_user_us / 1e6, 6);
-    json_kv_real(w, "cpu_system_seconds", (double)s->cpu_system_us / 1e6, 6);
-    json_kv_real(w, "cpu_throttled_seconds", (double)s->throttled_us / 1e6, 6);
-    json_kv_u64(w, "memory_bytes", s->mem_bytes);
-    json_kv_u64(w, "memory_anon_bytes", s->mem_anon);
-    json_kv_u64(w, "memory_file_bytes", s->mem_file);
-    json_kv_u64(w, "memory_kernel_bytes", s->mem_kernel);
-    json_kv_u64(w, "memory_shmem_bytes", s->mem_shmem);
-    json_kv_u64(w, "io_read_bytes", s->io_read_bytes);
-    json_kv_u64(w, "io_write_bytes", s->io_write_bytes);
-    json_kv_u64(w, "io_read_ops", s->io_read_ops);
-    json_kv_u64(w, "io_write_ops", s->io_write_ops);
-    json_kv_u64(w, "network_rx_bytes", s->net_rx_bytes);
-    json_kv_u64(w, "network_tx_bytes", s->net_tx_bytes);
-    json_kv_u64(w, "pids", s->pids);
+    if ((s->has & TELEMETRY_HAS_CPU) != 0) {
+        json_kv_real(w, "cpu_seconds", (double)s->cpu_total_us / 1e6, 6);
+    }
+    if (telemetry_cpu_split_known(s->cpu_total_us, s->cpu_user_us, s->cpu_system_us)) {
+        json_kv_real(w, "cpu_user_seconds", (double)s->cpu_user_us / 1e6, 6);
+        json_kv_real(w, "cpu_system_seconds", (double)s->cpu_system_us / 1e6, 6);
+    }
+    if ((s->has & TELEMETRY_HAS_THROTTLE) != 0) {
+        json_kv_real(w, "cpu_throttled_seconds", (double)s->throttled_us / 1e6, 6);
+    }
+    if ((s->has & TELEMETRY_HAS_MEMORY) != 0) {
+        json_kv_u64(w, "memory_bytes", s->mem_bytes);
+    }
+    if ((s->has & TELEMETRY_HAS_MEMORY_STAT) != 0) {
+        json_kv_u64(w, "memory_anon_bytes", s->mem_anon);
+        json_kv_u64(w, "memory_file_bytes", s->mem_file);
+        json_kv_u64(w, "memory_kernel_bytes", s->mem_kernel);
+        json_kv_u64(w, "memory_shmem_bytes", s->mem_shmem);
+    }
+    if ((s->has & TELEMETRY_HAS_IO) != 0) {
+        json_kv_u64(w, "io_read_bytes", s->io_read_bytes);
+        json_kv_u64(w, "io_write_bytes", s->io_write_bytes);
+        json_kv_u64(w, "io_read_ops", s->io_read_ops);
+        json_kv_u64(w, "io_write_ops", s->io_write_ops);
+    }
+    if ((s->has & TELEMETRY_HAS_NET) != 0) {
+        json_kv_u64(w, "network_rx_bytes", s->net_rx_bytes);
+        json_kv_u64(w, "network_tx_bytes", s->net_tx_bytes);
+    }
+    if ((s->has & TELEMETRY_HAS_PIDS) != 0) {
+        json_kv_u64(w, "pids", s->pids);
+    }
     if ((s->rdt & TELEMETRY_HAS_LLC) != 0) {
         json_kv_u64(w, "cache_bytes", s->llc_bytes);
     }

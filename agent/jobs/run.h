@@ -194,6 +194,19 @@ struct run_worker {
 };
 
 enum { RUN_KNOWS_CACHE = 1, RUN_KNOWS_BANDWIDTH = 2 };
+/* Figures that were not measured. The JSON leaves them out, whatever their members hold. */
+enum run_lacks {
+    RUN_LACKS_CPU_SPLIT = 1, /* user and system time */
+    RUN_LACKS_THROTTLED = 2,
+    RUN_LACKS_MEMORY_PEAK = 4,
+    RUN_LACKS_MEMORY_MEAN = 8,
+    RUN_LACKS_OOM_KILLS = 16,
+    RUN_LACKS_IO_BYTES = 32,
+    RUN_LACKS_READ_OPS = 64,
+    RUN_LACKS_WRITE_OPS = 128,
+    RUN_LACKS_NETWORK = 256,
+    RUN_LACKS_ALL = 511
+};
 struct run_usage {
     uint8_t measured;    /* 0: the JSON says "resources": null */
     uint8_t peak_source; /* enum run_peak */
@@ -201,12 +214,13 @@ struct run_usage {
     uint8_t cache_class; /* enum run_cache: of service, that it ran in */
     uint8_t hits;        /* enum run_hit */
     uint8_t caches;      /* enum run_caches */
+    uint16_t lacks;      /* enum run_lacks */
     uint32_t samples;
     uint64_t cpu_user_us, cpu_system_us, cpu_total_us, cpu_throttled_us;
     uint64_t memory_peak_bytes, memory_mean_bytes;
     uint64_t io_read_bytes, io_write_bytes, io_read_ops, io_write_ops;
     uint64_t oom_kills;
-    /* Of its own network; 0 on the machine's, which nobody can tell apart. */
+    /* Of network nat; on the machine's own network nobody can tell a run's traffic apart. */
     uint64_t network_rx_bytes, network_tx_bytes, network_rx_packets, network_tx_packets;
     uint32_t cache_mean_kib, cache_max_kib; /* of the last level, with RUN_KNOWS_CACHE */
     uint64_t bandwidth_bytes;               /* to and from memory, with RUN_KNOWS_BANDWIDTH */

@@ -124,6 +124,41 @@ static void w_hits(struct json_w *w, uint8_t hits)
     json_w_end(w);
 }
 
+static void w_measured(struct json_w *w, const struct run_usage *u, enum run_lacks which,
+                       const char *key, uint64_t v)
+{
+    if ((u->lacks & which) == 0) {
+        json_kv_u64(w, key, v);
+    }
+}
+
+static void w_cpu_and_memory(struct json_w *w, const struct run_usage *u)
+{
+    if ((u->lacks & RUN_LACKS_CPU_SPLIT) == 0) {
+        w_us(w, "cpu_user_seconds", u->cpu_user_us);
+        w_us(w, "cpu_system_seconds", u->cpu_system_us);
+    }
+    w_us(w, "cpu_seconds", u->cpu_total_us);
+    if ((u->lacks & RUN_LACKS_THROTTLED) == 0) {
+        w_us(w, "cpu_throttled_seconds", u->cpu_throttled_us);
+    }
+    w_measured(w, u, RUN_LACKS_MEMORY_PEAK, "memory_peak_bytes", u->memory_peak_bytes);
+    json_kv_cstr(w, "memory_peak_source", run_peak_name((enum run_peak)u->peak_source));
+    w_measured(w, u, RUN_LACKS_MEMORY_MEAN, "memory_mean_bytes", u->memory_mean_bytes);
+}
+
+static void w_io(struct json_w *w, const struct run_usage *u)
+{
+    w_measured(w, u, RUN_LACKS_IO_BYTES, "io_read_bytes", u->io_read_bytes);
+    w_measured(w, u, RUN_LACKS_IO_BYTES, "io_write_bytes", u->io_write_bytes);
+    w_measured(w, u, RUN_LACKS_READ_OPS, "io_read_ops", u->io_read_ops);
+    w_measured(w, u, RUN_LACKS_WRITE_OPS, "io_write_ops", u->io_write_ops);
+    w_measured(w, u, RUN_LACKS_NETWORK, "network_rx_bytes", u->network_rx_bytes);
+    w_measured(w, u, RUN_LACKS_NETWORK, "network_tx_bytes", u->network_tx_bytes);
+    w_measured(w, u, RUN_LACKS_NETWORK, "network_rx_packets", u->network_rx_packets);
+    w_measured(w, u, RUN_LACKS_NETWORK, "network_tx_packets", u->network_tx_packets);
+}
+
 static void w_usage(struct json_w *w, const struct run_usage *u)
 {
     json_w_key(w, "resources");
@@ -132,21 +167,8 @@ static void w_usage(struct json_w *w, const struct run_usage *u)
         return;
     }
     json_w_obj(w);
-    w_us(w, "cpu_user_seconds", u->cpu_user_us);
-    w_us(w, "cpu_system_seconds", u->cpu_system_us);
-    w_us(w, "cpu_seconds", u->cpu_total_us);
-    w_us(w, "cpu_throttled_seconds", u->cpu_throttled_us);
-    json_kv_u64(w, "memory_peak_bytes", u->memory_peak_bytes);
-    json_kv_cstr(w, "memory_peak_source", run_peak_name((enum run_peak)u->peak_source));
-    json_kv_u64(w, "memory_mean_bytes", u->memory_mean_bytes);
-    json_kv_u64(w, "io_read_bytes", u->io_read_bytes);
-    json_kv_u64(w, "io_write_bytes", u->io_write_bytes);
-    json_kv_u64(w, "io_read_ops", u->io_read_ops);
-    json_kv_u64(w, "io_write_ops", u->io_write_ops);
-    json_kv_u64(w, "network_rx_bytes", u->network_rx_bytes);
-    json_kv_u64(w, "network_tx_bytes", u->network_tx_bytes);
-    json_kv_u64(w, "network_rx_packets", u->network_rx_packets);
-    json_kv_u64(w, "network_tx_packets", u->network_tx_packets);
+    w_cpu_and_memory(w, u);
+    w_io(w, u);
     if ((u->knows & RUN_KNOWS_CACHE) != 0) {
         json_kv_u64(w, "cache_mean_bytes", (uint64_t)u->cache_mean_kib << 10);
         json_kv_u64(w, "cache_max_bytes", (uint64_t)u->cache_max_kib << 10);
@@ -163,7 +185,7 @@ static void w_usage(struct json_w *w, const struct run_usage *u)
         }
     }
     w_hits(w, u->hits);
-    json_kv_u64(w, "oom_kills", u->oom_kills);
+    w_measured(w, u, RUN_LACKS_OOM_KILLS, "oom_kills", u->oom_kills);
     json_kv_u64(w, "samples", u->samples);
     json_w_end(w);
 }
@@ -377,7 +399,8 @@ void run_attempt_json(struct json_w *w, const struct run *r)
     json_kv_time(w, "ended_at", r->ended_us);
     if (r->usage.measured) {
         w_us(w, "cpu_seconds", r->usage.cpu_total_us);
-        json_kv_u64(w, "memory_peak_bytes", r->usage.memory_peak_bytes);
+        w_measured(w, &r->usage, RUN_LACKS_MEMORY_PEAK, "memory_peak_bytes",
+                   r->usage.memory_peak_bytes);
     }
     json_w_end(w);
 }
@@ -666,6 +689,30 @@ static uint8_t r_hits(struct reader *rd)
     return hits;
 }
 
+static uint16_t r_lacks(struct reader *rd)
+{
+    static const struct {
+        enum run_lacks bit;
+        const char *key;
+    } figures[] = {
+        { RUN_LACKS_CPU_SPLIT, "cpu_user_seconds" },
+        { RUN_LACKS_THROTTLED, "cpu_throttled_seconds" },
+        { RUN_LACKS_MEMORY_PEAK, "memory_peak_bytes" },
+        { RUN_LACKS_MEMORY_MEAN, "memory_mean_bytes" },
+        { RUN_LACKS_OOM_KILLS, "oom_kills" },
+        { RUN_LACKS_IO_BYTES, "io_read_bytes" },
+        { RUN_LACKS_READ_OPS, "io_read_ops" },
+        { RUN_LACKS_WRITE_OPS, "io_write_ops" },
+        { RUN_LACKS_NETWORK, "network_rx_bytes" },
+    };
+    unsigned lacks = 0;
+
+    for (size_t i = 0; i < ARRAY_LEN(figures); i++) {
+        lacks |= r_get(rd, figures[i].key) == NULL ? figures[i].bit : 0U;
+    }
+    return (uint16_t)lacks;
+}
+
 static void r_usage(struct reader *up, struct run_usage *u)
 {
     static const uint64_t cache_max = (uint64_t)UINT32_MAX << 10;
@@ -676,6 +723,7 @@ static void r_usage(struct reader *up, struct run_usage *u)
         return;
     }
     u->measured = 1;
+    u->lacks = r_lacks(&rd);
     u->cpu_user_us = r_scaled(&rd, "cpu_user_seconds", 1e6);
     u->cpu_system_us = r_scaled(&rd, "cpu_system_seconds", 1e6);
     u->cpu_total_us = r_scaled(&rd, "cpu_seconds", 1e6);

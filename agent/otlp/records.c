@@ -171,14 +171,20 @@ static void end_attributes(struct json_w *w, const struct run *r)
 static void usage_attributes(struct json_w *w, const struct run_usage *u)
 {
     attribute_seconds(w, "agent.cpu.seconds", u->cpu_total_us);
-    attribute_seconds(w, "agent.cpu.user_seconds", u->cpu_user_us);
-    attribute_seconds(w, "agent.cpu.system_seconds", u->cpu_system_us);
-    attribute_seconds(w, "agent.cpu.throttled_seconds", u->cpu_throttled_us);
+    if ((u->lacks & RUN_LACKS_CPU_SPLIT) == 0) {
+        attribute_seconds(w, "agent.cpu.user_seconds", u->cpu_user_us);
+        attribute_seconds(w, "agent.cpu.system_seconds", u->cpu_system_us);
+    }
+    if ((u->lacks & RUN_LACKS_THROTTLED) == 0) {
+        attribute_seconds(w, "agent.cpu.throttled_seconds", u->cpu_throttled_us);
+    }
     attribute_known(w, "agent.cpu.cycles", u->counts[RUN_CYCLES]);
     attribute_known(w, "agent.cpu.instructions", u->counts[RUN_INSTRUCTIONS]);
     attribute_known(w, "agent.memory.peak_bytes", u->memory_peak_bytes);
-    attribute_count(w, "agent.io.read_bytes", u->io_read_bytes);
-    attribute_count(w, "agent.io.write_bytes", u->io_write_bytes);
+    if ((u->lacks & RUN_LACKS_IO_BYTES) == 0) {
+        attribute_count(w, "agent.io.read_bytes", u->io_read_bytes);
+        attribute_count(w, "agent.io.write_bytes", u->io_write_bytes);
+    }
     attribute_known(w, "agent.network.rx_bytes", u->network_rx_bytes);
     attribute_known(w, "agent.network.tx_bytes", u->network_tx_bytes);
     if ((u->knows & RUN_KNOWS_CACHE) != 0) {

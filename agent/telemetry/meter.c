@@ -85,6 +85,15 @@ void telemetry_reading_share(const struct telemetry_reading *base, struct teleme
 #undef SHARE
 }
 
+bool telemetry_cpu_split_known(uint64_t total_us, uint64_t user_us, uint64_t system_us)
+{
+    enum { TICK_US = 10000 };
+    const uint64_t sum = sat_add(user_us, system_us);
+    const uint64_t off = sum > total_us ? sum - total_us : total_us - sum;
+
+    return total_us >= TICK_US && sum != 0 && (total_us >= 10 * TICK_US || off <= total_us / 5);
+}
+
 void telemetry_meter_init(struct telemetry_meter *m, const struct telemetry_reading *base,
                           int64_t start_wall_us, bool peak_was_reset)
 {
@@ -125,6 +134,9 @@ static void sample_fill(const struct telemetry_meter *m, const struct telemetry_
 
     telemetry_delta(&m->base, now, &d);
     *s = m->last; /* what could not be read this time stays */
+    /* A counter needs its base; a gauge does not. */
+    s->has |= d.has |
+              (now->has & (TELEMETRY_HAS_MEMORY | TELEMETRY_HAS_MEMORY_STAT | TELEMETRY_HAS_PIDS));
     s->at_us = max_u64(at_us, m->last.at_us);
     s->wall_us = m->start_wall_us;
     if (s->at_us < (uint64_t)(INT64_MAX / 2) && m->start_wall_us < INT64_MAX / 2) {

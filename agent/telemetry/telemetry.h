@@ -223,6 +223,10 @@ void telemetry_delta(const struct telemetry_reading *base, const struct telemetr
 void telemetry_reading_share(const struct telemetry_reading *base, struct telemetry_reading *now,
                              double part);
 
+/* Whether user and system time say anything about this total. The kernel divides the total by what
+ * its timer ticks met, up to 10 ms apart, and cgroup v1 also rounds both down to 10 ms. */
+bool telemetry_cpu_split_known(uint64_t total_us, uint64_t user_us, uint64_t system_us);
+
 /* ---- samples and totals of a run ------------------------------------------------------------ */
 
 struct telemetry_sample {
@@ -237,6 +241,7 @@ struct telemetry_sample {
     uint64_t llc_bytes; /* last level cache held */
     uint64_t mbm_bytes; /* moved to and from memory */
     uint32_t rdt;       /* TELEMETRY_HAS_LLC, TELEMETRY_HAS_MBM: which of the two are known */
+    uint32_t has;       /* enum telemetry_part: which of the other figures are known */
 };
 
 enum telemetry_peak_source {

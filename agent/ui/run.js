@@ -50,12 +50,12 @@ function used(run, a, samples, length) {
 	const peak = a.memory_peak_bytes ?? all.memory_peak_bytes ?? last?.memory_bytes, oom = a.reason === 'oom' && 'bad';
 	const one = (name, words, points, top = [], kind = '') =>
 		[h('.pair', h('b', name), h('span', {class: kind || 'quiet'}, words)),
-		samples[1] && curve(points, top, kind)];
+		samples[1] && points.every(p => p[1] >= 0) && curve(points, top, kind)];
 	return section(a.ended_at ? 'Used' : 'Uses', peak == null && 'nothing is measured yet', '', peak != null && h('.used',
 		one('Memory', `${bytes(peak)} of ${bytes(limit)}`, samples.map(s => [s.t / length, s.memory_bytes]),
 			[[0, limit], [1, limit]], oom),
 		one('Processor', span(a.cpu_seconds ?? all.cpu_seconds), rate(s => s.cpu_seconds)),
-		one('Disk', `${bytes(all.io_read_bytes ?? 0)} read, ${bytes(all.io_write_bytes ?? 0)} written`,
+		all.io_read_bytes != null && one('Disk', `${bytes(all.io_read_bytes)} read, ${bytes(all.io_write_bytes)} written`,
 			rate(s => s.io_read_bytes + s.io_write_bytes)),
 		samples[1] && [axis(['0 s', span(length)]), spoken('Memory and processor time so far', samples.slice(-20).map(s =>
 			[`${short(s.t)} s`, bytes(s.memory_bytes), span(s.cpu_seconds)]))]));

@@ -98,7 +98,8 @@ def closed(nothing_left, tmp_path_factory, image_tar):
 @needs_browser
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("scenario", ["updates_keep_focus_and_selection", "a_long_log",
-                                      "by_keyboard", "addresses", "a_large_cluster", "every_page"])
+                                      "by_keyboard", "addresses", "a_large_cluster", "every_page",
+                                      "figures_that_were_not_measured"])
 def test_with_a_token(node_modules, closed, scenario):
     visit(node_modules, scenario, f"https://{closed.nodes['alpha'].addr}", closed, closed.admin)
 

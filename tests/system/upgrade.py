@@ -355,8 +355,10 @@ def back(c, versions, runs):
     c.whole()
     for run, before in told.items():
         record = node.run(run)
-        used = record["resources"] or {}
-        assert used.items() <= (before["resources"] or {}).items(), (before, record)
+        # The old release shows 0 for a figure that was not measured, which a new one leaves out.
+        measured = before["resources"] or {}
+        used = {k: v for k, v in (record["resources"] or {}).items() if k in measured or v != 0}
+        assert used.items() <= measured.items(), (before, record)
         assert {**record, "resources": before["resources"]} == before, (before, record)
     works_both_ways(c, "beta" if not newer else "alpha", "gamma")
     print("a downgrade is", "refused: the store is newer" if newer else "taken: the same store")

@@ -455,8 +455,8 @@ TEST(top)
            "01X  copy  n0  50 %  0 B  1 KiB/s  0 B/s  -  -  2.0 s\n");
     top_is("{\"samples\":[{\"t\":2,\"io_read_bytes\":2048},{\"t\":2,\"io_read_bytes\":9},"
            "{\"t\":3,\"io_read_bytes\":8}]}",
-           "01X  copy  n0  0 %  -  0 B/s  -  -  -  3.0 s\n");
-    top_is("{\"samples\":[]}", "01X  copy  n0  0 %  -  -  -  -  -  0.0 s\n");
-    top_is("{\"samples\":7}", "01X  copy  n0  0 %  -  -  -  -  -  0.0 s\n");
-    top_is(NULL, "01X  copy  n0  0 %  -  -  -  -  -  0.0 s\n");
+           "01X  copy  n0  -  -  0 B/s  -  -  -  3.0 s\n");
+    top_is("{\"samples\":[]}", "01X  copy  n0  -  -  -  -  -  -  0.0 s\n");
+    top_is("{\"samples\":7}", "01X  copy  n0  -  -  -  -  -  -  0.0 s\n");
+    top_is(NULL, "01X  copy  n0  -  -  -  -  -  -  0.0 s\n");
 }

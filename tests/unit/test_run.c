@@ -206,6 +206,7 @@ static void some_usage(struct rng *g, struct run_usage *u)
                              .network_rx_packets = some(g, 1000),
                              .network_tx_packets = some(g, INT64_MAX),
                              .knows = (uint8_t)rng_below(g, 4),
+                             .lacks = (uint16_t)rng_below(g, RUN_LACKS_ALL + 1),
                              .cache_class = (uint8_t)rng_below(g, RUN_CACHE_COUNT),
                              .cache_mean_kib = (uint32_t)some(g, UINT32_MAX),
                              .cache_max_kib = (uint32_t)some(g, UINT32_MAX),
@@ -308,6 +309,7 @@ TEST(records_round_trip)
             assert_int_equal(limits_get(&a.limits, l), limits_get(&b.limits, l));
         }
         assert_int_equal(a.usage.cpu_total_us, b.usage.cpu_total_us);
+        assert_int_equal(a.usage.lacks, b.usage.lacks);
         assert_memory_equal(a.usage.counts, b.usage.counts, sizeof(a.usage.counts));
         if ((a.usage.knows & RUN_KNOWS_CACHE) != 0) {
             assert_int_equal(a.usage.cache_max_kib, b.usage.cache_max_kib);

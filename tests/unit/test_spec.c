@@ -281,6 +281,46 @@ TEST(results_read_as_the_end_of_an_attempt)
     }
 }
 
+static unsigned lacks_of(struct sandbox_result r, struct telemetry_totals t)
+{
+    struct job_result out;
+
+    r.started_wall_us = 1;
+    spec_result_of(&r, &t, &out);
+    return out.usage.measured ? out.usage.lacks : UINT16_MAX;
+}
+
+TEST(figures_that_nobody_measured_are_marked)
+{
+    const struct sandbox_result waited = { .maxrss_bytes = 4096, .read_bytes = 1000 };
+    const struct sandbox_result lost = { .reason = SANDBOX_LOST };
+    const struct telemetry_totals all = { .has = UINT32_MAX,
+                                          .samples = 1,
+                                          .cpu_total_us = 50000,
+                                          .cpu_user_us = 40000,
+                                          .mem_peak_bytes = 9,
+                                          .mem_mean_bytes = 5,
+                                          .io_read_bytes = 950 };
+    struct telemetry_totals t = all;
+
+    assert_int_equal(lacks_of(waited, all), 0); /* a measured 0 stays */
+    t.io_read_bytes = 100;                      /* cgroup v1 saw a part of it */
+    assert_int_equal(lacks_of(waited, t), RUN_LACKS_READ_OPS);
+    t = all;
+    t.samples = 0;
+    t.cpu_total_us = 1600; /* one tick met it */
+    t.cpu_user_us = 10000;
+    assert_int_equal(lacks_of(waited, t), RUN_LACKS_CPU_SPLIT | RUN_LACKS_MEMORY_MEAN);
+    t.cpu_user_us = 1600; /* cgroup v2, when no tick met it */
+    assert_int_equal(lacks_of(waited, t), RUN_LACKS_CPU_SPLIT | RUN_LACKS_MEMORY_MEAN);
+    t = (struct telemetry_totals){ .has = TELEMETRY_HAS_CPU, .cpu_total_us = 900000 };
+    assert_int_equal(lacks_of(lost, t), RUN_LACKS_ALL);
+    t.has = 0; /* no cgroups */
+    assert_int_equal(lacks_of(waited, t),
+                     RUN_LACKS_ALL & ~(RUN_LACKS_MEMORY_PEAK | RUN_LACKS_IO_BYTES));
+    assert_int_equal(lacks_of(lost, t), UINT16_MAX);
+}
+
 TEST(codes_have_names_and_statuses)
 {
     for (int c = ANSWER_OK; c <= ANSWER_INTERNAL; c++) {

@@ -77,6 +77,22 @@ export async function a_long_log({ api, ask, page, sees, signIn, until }) {
   assert.equal((await readFile(await file.path(), "utf8")).split("\n").length, 5401);
 }
 
+// A node without a block I/O controller: the page says nothing of the disk, instead of 0 B.
+export async function figures_that_were_not_measured({ api, context, page, sees, signIn, until }) {
+  const { id } = await api("POST", "jobs/echo/runs");
+  await until("the run ends", async () => (await api("GET", `runs/${id}`)).ended_at);
+  await context.route(new RegExp(`v1/runs/${id}(/samples)?(\\?|$)`), async (route) => {
+    const response = await route.fetch(), json = await response.json();
+    for (const key of ["io_read_bytes", "io_write_bytes"]) delete json.resources?.[key];
+    json.samples &&= [1, 2, 3].map((t) => ({ t: t / 1000, memory_bytes: 4096 * t }));
+    await route.fulfill({ response, json });
+  });
+  await signIn(`/runs/${id}`, "echo");
+  await sees("Processor");
+  assert.doesNotMatch(await page.locator(".used").innerHTML(), /Disk|NaN/);
+  await context.unrouteAll({ behavior: "ignoreErrors" });
+}
+
 export async function by_keyboard({ api, ask, heading, page, sees, signIn, until }) {
   const keys = async (...all) => { for (const key of all) await page.keyboard.press(key); };
   const button = (name, within = page) => within.getByRole("button", { name, exact: true });
