@@ -6,7 +6,7 @@
 #include "common/insist.h"
 #include "common/json.h"
 
-/* {"<id>":[active, wants], …} */
+/* {"<id>":[active, wants], …}, and last "more":true when jobs are left out. */
 void share_uses_write(struct buf *out, const struct share_use *v, size_t n)
 {
     struct json_w w;
@@ -21,7 +21,15 @@ void share_uses_write(struct buf *out, const struct share_use *v, size_t n)
         json_w_int(&w, v[i].wants);
         json_w_end(&w);
     }
+    if (n > SHARE_JOBS_MAX) {
+        json_kv_bool(&w, "more", true);
+    }
     json_w_end(&w);
+}
+
+bool share_uses_truncated(struct str text)
+{
+    return str_ends(text, "\"more\":true}");
 }
 
 size_t share_uses_parse(struct str text, struct share_use *v)

@@ -22,7 +22,7 @@
 #define ROW_SHARES "places"
 
 enum {
-    SHARE_JOBS_MAX = 32, /* jobs in one row; of more the others hear nothing */
+    SHARE_JOBS_MAX = 32, /* jobs in one row; a row with more says that it is truncated */
     SHARE_BYTES = 800,   /* of one row */
     SHARE_RIVALS_MAX = 64,
 };
@@ -33,9 +33,12 @@ struct share_use {
     bool wants; /* more would start if they had a place */
 };
 
+/* Writes the first SHARE_JOBS_MAX, and a mark when there are more. */
 void share_uses_write(struct buf *out, const struct share_use *v, size_t n);
 /* At most SHARE_JOBS_MAX into v; what makes no sense is passed over. The number. */
 size_t share_uses_parse(struct str text, struct share_use *v);
+/* Has the row that mark? Then its node may hold places of any job, and has to be asked. */
+bool share_uses_truncated(struct str text);
 
 /* Of one job. */
 struct share {

@@ -7,7 +7,7 @@
  * rows name the job, those it lately talked to about it, and the job's first member in rendezvous
  * order, which names the others that have asked lately. Each answers how many places it keeps, and
  * takes no more before it has asked in its turn. A job's first run at a node asks while its record
- * is written.
+ * is written. A member with more jobs than its row can name is asked about every job.
  */
 #include "agent/cluster/rows.h"
 #include "agent/runs/share.h"
@@ -59,26 +59,41 @@ struct limited {
     struct share all;
 };
 
-/* The jobs with a limit that have runs here. */
-static size_t jobs_here(const struct node *n, struct limited *v)
+static bool is_limited(const struct job_job_counts *job)
+{
+    return job->concurrency != 0 && job->job[0] != '\0';
+}
+
+static void limited_init(const struct node *n, const struct job_job_counts *job, struct limited *l)
+{
+    *l = (struct limited){ .limit = job->concurrency,
+                           .held = job->share,
+                           .own = { .job = cluster_id_of(str_of(job->job)),
+                                    .active = (uint32_t)job->active,
+                                    .wants = job->wants } };
+    (void)str_copy(l->name, sizeof(l->name), str_of(job->job));
+    l->all.v[l->all.len++] = (struct share_rival){ n->id32, l->own.active };
+}
+
+/* All jobs with a limit that have runs here, for the caller to free; NULL when there is none. */
+static struct limited *jobs_here(const struct node *n, size_t *ret_len)
 {
     const void *pos = NULL;
     struct job_job_counts job;
     size_t len = 0;
 
-    while (len < SHARE_JOBS_MAX && job_core_each(queue_of(n), &pos, &job)) {
-        if (job.concurrency != 0 && job.job[0] != '\0') {
-            struct limited *l = &v[len++];
-            *l = (struct limited){ .limit = job.concurrency,
-                                   .held = job.share,
-                                   .own = { .job = cluster_id_of(str_of(job.job)),
-                                            .active = (uint32_t)job.active,
-                                            .wants = job.wants } };
-            (void)str_copy(l->name, sizeof(l->name), str_of(job.job));
-            l->all.v[l->all.len++] = (struct share_rival){ n->id32, l->own.active };
+    while (job_core_each(queue_of(n), &pos, &job)) {
+        len += is_limited(&job) ? 1 : 0;
+    }
+    struct limited *v = len != 0 ? base_new(len * sizeof *v, "the jobs with a limit") : NULL;
+    pos = NULL;
+    for (size_t i = 0; i < len && job_core_each(queue_of(n), &pos, &job);) {
+        if (is_limited(&job)) {
+            limited_init(n, &job, &v[i++]);
         }
     }
-    return len;
+    *ret_len = len;
+    return v;
 }
 
 static void tell(struct node *n, const struct limited *v, size_t len)
@@ -86,7 +101,7 @@ static void tell(struct node *n, const struct limited *v, size_t len)
     struct share_use own[SHARE_JOBS_MAX];
     AUTO_BUF struct buf out = BUF_INIT(SHARE_BYTES);
 
-    for (size_t i = 0; i < len; i++) {
+    for (size_t i = 0; i < len && i < SHARE_JOBS_MAX; i++) {
         own[i] = v[i].own;
     }
     share_uses_write(&out, own, len);
@@ -103,6 +118,26 @@ static size_t row_read(const struct node *n, const struct member *m, struct shar
     return table_get(table_core(n->table), TABLE_RUNS, str_of(m->name), STR(ROW_SHARES), &row)
                ? share_uses_parse(row.value, v)
                : 0;
+}
+
+/* May a live member hold places of jobs that its row does not name? */
+static bool has_unnamed_jobs(const struct node *n, const struct member *m)
+{
+    struct table_row_view row;
+
+    return m != NULL && m->alive && !m->hidden &&
+           table_get(table_core(n->table), TABLE_RUNS, str_of(m->name), STR(ROW_SHARES), &row) &&
+           share_uses_truncated(row.value);
+}
+
+static bool are_rows_complete(const struct node *n)
+{
+    LIST_EACH (pos, member_list(n)) {
+        if (has_unnamed_jobs(n, LIST_ITEM(pos, struct member, link))) {
+            return false;
+        }
+    }
+    return true;
 }
 
 /* What the members' rows say of the jobs that have runs here. */
@@ -148,12 +183,12 @@ static void hold(struct node *n, struct limited *l, uint32_t places)
 /* Finds one job among those with runs here, with what the rows say of it. */
 static bool job_here(const struct node *n, uint32_t job, struct limited *ret)
 {
-    struct limited v[SHARE_JOBS_MAX];
-    size_t len = jobs_here(n, v);
+    const void *pos = NULL;
+    struct job_job_counts counts;
 
-    for (size_t i = 0; i < len; i++) {
-        if (v[i].own.job == job) {
-            *ret = v[i];
+    while (job_core_each(queue_of(n), &pos, &counts)) {
+        if (is_limited(&counts) && cluster_id_of(str_of(counts.job)) == job) {
+            limited_init(n, &counts, ret);
             hear(n, ret, 1);
             return true;
         }
@@ -315,7 +350,8 @@ static void on_answer(void *arg, const struct peer_call_end *end)
             ask(a, uses[i].job, true);
         }
     }
-    if (end->rc != 0 && one->lately) {
+    if (end->rc != 0 &&
+        (one->lately || has_unnamed_jobs(a->node, member_by_id(a->node, one->member)))) {
         a->most = 0; /* it may hold all places */
     } else if (end->rc != 0) {
         keep_by_row(a, one->member);
@@ -355,6 +391,9 @@ static void ask_those_with_runs(struct asking *a)
             if (uses[i].job == a->job) {
                 ask(a, m->id, false);
             }
+        }
+        if (has_unnamed_jobs(a->node, m)) {
+            ask(a, m->id, false);
         }
     }
 }
@@ -420,6 +459,10 @@ void runs_share_free(struct node *n)
 /* Gives up the places that are not due any more, or asks for those that are. */
 static void adjust(struct node *n, struct limited *l)
 {
+    /* A queue that began without asking, as after a restart, goes by the rows if they tell all. */
+    if (l->held == UINT32_MAX && !are_rows_complete(n)) {
+        hold(n, l, 0);
+    }
     const uint32_t due = share_now(n, l);
     const bool full = l->own.active != 0 && l->own.active >= l->held;
 
@@ -432,8 +475,8 @@ static void adjust(struct node *n, struct limited *l)
 
 void runs_share_look(struct node *n)
 {
-    struct limited v[SHARE_JOBS_MAX];
-    size_t len = jobs_here(n, v);
+    size_t len = 0;
+    AUTO_MEM struct limited *v = jobs_here(n, &len);
 
     if (len == 0 && !n->runs->shares.told) {
         return;

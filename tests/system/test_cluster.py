@@ -10,6 +10,7 @@ import signal
 import subprocess
 import threading
 import time
+import urllib.parse
 
 import pytest
 
@@ -297,6 +298,31 @@ def test_concurrency_holds_from_the_first_moment(cluster):
         records = sorted((n.wait_run(r) for n, r in runs), key=lambda r: r["started_at"])
         for one, after in zip(records, records[1:]):
             assert one["ended_at"] <= after["started_at"], (one, after)
+
+
+def test_concurrency_holds_for_more_jobs_than_a_row_names(own_cluster):
+    """A node's row names 32 jobs. The first run outlasts what the nodes remember of questions."""
+    c = own_cluster()
+    for i in range(40):
+        faults.put_job(c["alpha"], f"waits-{i}", shell("true", concurrency=1))
+    faults.put_job(c["alpha"], "single",
+                   shell(f'[ "$(cat)" != first ] || {PAUSE}; sleep 0.2', concurrency=1))
+    c.knows("single")
+    later = urllib.parse.quote('{"delay":"1h"}')
+    for node in c:
+        for i in range(40):
+            r = node.http("POST", f"/v1/jobs/waits-{i}/runs?spec={later}", b"")
+            assert r.status == 202 and r.json()["state"] == "queued", r.body
+    runs = [(c["alpha"], faults.trigger(c["alpha"], "single", b"first"))]
+    await_state(*runs[0], ("running",))
+    time.sleep(5.5)
+    runs += [(node, faults.trigger(node, "single")) for node in list(c) * 2]
+    time.sleep(1)
+    faults.go_on(c)
+    records = sorted((n.wait_run(r) for n, r in runs), key=lambda r: r["started_at"])
+    assert [r["state"] for r in records] == ["succeeded"] * 7
+    for one, after in zip(records, records[1:]):
+        assert one["ended_at"] <= after["started_at"], (one, after)
 
 
 def test_concurrency_holds_when_rows_are_seconds_late(image_tar):

@@ -32,6 +32,12 @@ TEST(what_is_told_is_read)
         assert_int_equal(in[i].active, out[i].active);
         assert_int_equal(in[i].wants, out[i].wants);
     }
+    assert_false(share_uses_truncated(buf_str(&text)));
+    buf_reset(&text);
+    share_uses_write(&text, in, SHARE_JOBS_MAX + 1);
+    assert_int_equal(buf_error(&text), 0);
+    assert_true(share_uses_truncated(buf_str(&text)));
+    assert_int_equal(share_uses_parse(buf_str(&text), out), SHARE_JOBS_MAX);
     for (size_t i = 0; i < ARRAY_LEN(odd); i++) {
         assert_int_equal(share_uses_parse(str_of(odd[i]), out), 0);
     }
