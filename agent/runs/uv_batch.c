@@ -342,6 +342,13 @@ static void sweep(struct runs_batch *b)
     }
 }
 
+/* A refused line comes again under its id, so its payload must be removed before the new one is
+ * written. */
+static bool is_paused(const struct runs_batch *b)
+{
+    return loop_now_ms(b->node->loop) < b->pause_ms || b->node->runs->batches.forgetting != 0;
+}
+
 static void feed(struct runs_batch *b)
 {
     struct progress *p = &b->progress;
@@ -351,8 +358,7 @@ static void feed(struct runs_batch *b)
     if (!b->swept && (b->cancelled || (enough && p->rules.stop_now))) {
         sweep(b);
     }
-    for (uint32_t room = progress_room(p); room > 0 && loop_now_ms(b->node->loop) >= b->pause_ms;
-         room--) {
+    for (uint32_t room = progress_room(p); room > 0 && !is_paused(b); room--) {
         uint32_t i = progress_next(p);
         const struct line_run *line = NULL;
         if (i == p->len || (p->states[i] == PROGRESS_MISSING && (line = line_of(b, i)) == NULL)) {

@@ -182,6 +182,7 @@ static void write_holders(const struct runs_copy *c, struct run *run)
 struct forgetting {
     struct node *node;
     struct ulid id;
+    bool of_batch;
 };
 
 /* The payload goes when no record of the run is left: a record without one could never end. */
@@ -191,6 +192,7 @@ static void forgotten(void *arg, int status)
     char id[ULID_TEXT_CAP];
 
     mem_free(arg);
+    f.node->runs->batches.forgetting -= f.of_batch ? 1 : 0;
     if (status != 0) {
         log_error("a run that was not accepted is still in the store: %s", err_name(status));
     } else {
@@ -203,7 +205,8 @@ static void forget(struct runs_copy *c)
     struct node *n = c->node;
     struct forgetting *f = base_new(sizeof(*f), "a run that was not accepted");
 
-    *f = (struct forgetting){ .node = n, .id = c->id };
+    *f = (struct forgetting){ .node = n, .id = c->id, .of_batch = c->batch_index != 0 };
+    n->runs->batches.forgetting += f->of_batch ? 1 : 0;
     if (c->status == 0) {
         base_asked(job_store_forget(n->store, c->id, forgotten, f));
     } else {
@@ -274,8 +277,15 @@ static void accept_settle(struct runs_copy *c)
 
 void runs_copy_accept(struct node *n, const struct run *run, uint64_t seq)
 {
-    struct runs_copy *c = runs_copy_new(n, run, false);
+    struct runs_copy *c = runs_copy_find(n, run->id);
 
+    /* A refused line of a batch comes again under its id, perhaps before a slow holder has heard of
+     * the refusal. The new record replaces that news. */
+    if (c != NULL) {
+        INSIST(c->run == NULL);
+        runs_copy_free(c);
+    }
+    c = runs_copy_new(n, run, false);
     c->run = mem_dup(run, sizeof(*run));
     if (c->run == NULL) {
         base_out_of_memory("a run's copies");

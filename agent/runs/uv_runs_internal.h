@@ -90,6 +90,7 @@ struct runs {
         struct list list;
         struct list gone;    /* answers are still to come for them */
         struct watch *watch; /* of all runs, while there is a batch */
+        size_t forgetting;   /* refused lines whose record and payload are still being removed */
     } batches;
     struct runs_rates *rates;   /* uv_rate.c */
     struct runs_quotas *quotas; /* uv_quota.c */

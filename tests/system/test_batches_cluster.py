@@ -1,7 +1,12 @@
 """Batches over several nodes: when their owner dies, another one goes on with them."""
+import os
+import signal
+import time
+
 import faults
 from conftest import wait_until
 from faults import PAUSE, shell
+from members import wait_states
 from test_batches import batch, output
 from test_cluster import own_cluster as cluster  # noqa: F401 (a fixture)
 from test_triggers import ended_runs
@@ -71,3 +76,27 @@ def test_the_heir_cancels_one_and_hands_all_outputs_of_another_on(cluster):
 def ended_at(node, b):
     r = node.http("GET", f"/v1/batches/{b['id']}")
     return r.json() if r.status == 200 and r.json()["ended_at"] else None
+
+
+def test_a_refused_line_comes_again_while_its_holder_hangs(node_with_image, make_node):
+    """Too few copies refuse the line. It comes again under its id, and has its payload."""
+    owner = node_with_image(node__name="owner", store__replicas_min=2, gossip__profile="wan")
+    holder = make_node(node__name="holder", gossip__profile="wan",
+                       gossip__join=owner.settings["gossip.listen"])
+    wait_states(owner, {"holder": "alive"})
+    faults.put_job(owner, "cat", shell(f'read line; [ $line != 0 ] || {PAUSE}; echo $line',
+                                       require=["node.name=owner"]))
+    agent = owner.agent_pid()
+    b = batch(owner, "cat",
+              [{"batch": {"concurrency": 1}}] + [{"payload": f"{i}\n"} for i in range(4)])
+    wait_until("the first line pauses", lambda: faults.pausing([owner]))
+    os.kill(holder.agent_pid(), signal.SIGSTOP)
+    try:
+        faults.go_on([owner])
+        time.sleep(4.5)  # a holder has 3 s to answer
+    finally:
+        os.kill(holder.agent_pid(), signal.SIGCONT)
+    assert "no memory" not in owner.log() and owner.agent_pid() == agent
+    done = wait_until("the batch has ended", lambda: ended_at(owner, b), 60, 0.1)
+    assert done["counts"]["succeeded"] == 4, done
+    assert output(owner, b) == b"0\n1\n2\n3\n"

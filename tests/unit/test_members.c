@@ -179,3 +179,41 @@ TEST(old_members_are_named)
     assert_int_equal(runs_feature_check(s.n, "field", FEATURE_NEW, &e), 0);
     some_free(&s);
 }
+
+static unsigned refusals;
+
+static void count_refusal(struct node *n, struct job_event *ev)
+{
+    refusals += ev->type == JOB_EV_STORED && ev->status == -ENOSPC;
+}
+
+/* A line of a batch that a full disk refused comes again under its id, while its holder has not
+ * heard of the refusal yet. */
+TEST(a_refused_run_comes_again_before_its_holder_answers)
+{
+    const struct member slow = { .name = "slow", .state = GOSSIP_ALIVE, .alive = true };
+    struct run run = { .id = { { 1 } }, .batch_len = 2, .batch_index = 1, .holders_len = 1 };
+    struct some s = { .n = NULL };
+
+    some_new(&s);
+    s.n->dirs.spool = -1;
+    s.runs.copies.on_event = count_refusal;
+    list_init(&s.runs.copies.list);
+    map_init(&s.runs.copies.by_run, 16, 1, 2);
+    loop_defer_init(&s.runs.senders.now, NULL); /* the loop does not run: nothing is sent */
+    member_set(s.n, &slow);
+    run.holders[0] = member_find(s.n, STR("slow"))->id;
+    for (unsigned i = 1; i <= 3; i++) {
+        runs_copy_accept(s.n, &run, i);
+        assert_true(runs_copy_is_accepting(s.n, run.id));
+        assert_int_equal(s.runs.copies.owed, 0);
+        runs_copy_accepted(s.n, run.id, -ENOSPC);
+        assert_int_equal(refusals, i);
+        assert_true(runs_copy_find(s.n, run.id)->gone);
+        assert_int_equal(s.runs.copies.owed, 1);
+        assert_int_equal(s.runs.batches.forgetting, 0);
+    }
+    loop_defer_cancel(&s.runs.senders.now);
+    runs_copies_free(s.n);
+    some_free(&s);
+}
