@@ -416,7 +416,7 @@ static void http_place(const struct settings *s, struct gossip_meta *m)
         memcpy(m->http_ip, a.ip, a.len);
     }
     m->features |= s->http.tls_cert[0] != '\0' ? GOSSIP_FEATURE_TLS : 0;
-    m->features |= GOSSIP_FEATURES_0_3;
+    m->features |= GOSSIP_FEATURES_0_3 | GOSSIP_FEATURE_TAGS;
 }
 
 static void on_member(void *arg, enum gossip_change change, const struct gossip_view *m)
@@ -494,6 +494,7 @@ static int start(struct daemon *d, struct err *e)
     if (rc != 0) {
         return rc;
     }
+    image_registry_hook(d->registry, &supply_tag_hooks, d->node);
     proxy(d);
     rc = gossip_start(d, e);
     if (rc != 0) {

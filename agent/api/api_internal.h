@@ -159,6 +159,8 @@ bool api_tenant_may_apply(const struct api_call *c, const struct job *job,
 /* Has the caller room for the job or the secret c->param, of so many bytes? type: TABLE_JOB or
  * TABLE_SECRET. False: answered. */
 bool api_tenant_has_room(struct api_call *c, unsigned type, size_t bytes);
+/* The same for a request to the registry that pushes tags. False: answered. */
+bool api_tenant_may_tag(struct api_call *c);
 /* As api_answer_text(); a tenant gets what `show` leaves of the text. */
 void api_tenant_answer(struct api_call *c, const struct answer_error *error, struct str text,
                        void (*show)(const struct api_tenant *t, struct str text, struct buf *out));

@@ -480,6 +480,9 @@ static void on_request(void *arg, struct http_req *req)
         return;
     }
     if (api_is_registry(c) && a->opt.registry != NULL) {
+        if (!api_tenant_may_tag(c)) {
+            return;
+        }
         /* The registry sets its own arg: the call is not needed any more. */
         bool sees_all = c->prefix[0] == '\0';
         http_req_set_arg(req, NULL, NULL);

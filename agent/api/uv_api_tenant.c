@@ -70,6 +70,29 @@ bool api_tenant_has_room(struct api_call *c, unsigned type, size_t bytes)
     return true;
 }
 
+bool api_tenant_may_tag(struct api_call *c)
+{
+    const uint32_t most = table_type_info(TABLE_TAG)->rows_bytes / 16;
+    struct image_route route;
+    char key[IMAGE_REF_CAP];
+    char text[128];
+
+    if (!c->tenant || !str_eqs(c->head->method, "PUT") ||
+        image_route_parse(c->head->path, &route, NULL) != 0 || route.kind != IMAGE_ROUTE_MANIFEST ||
+        (route.ref.tag[0] == '\0' && c->head->query.n == 0)) {
+        return true;
+    }
+    (void)snprintf(key, sizeof key, "%s:%s", route.ref.repository, route.ref.tag);
+    if (node_rows_bytes(c->api->node, TABLE_TAG, c->prefix, key) <= most) {
+        return true;
+    }
+    (void)snprintf(text, sizeof text,
+                   "a tenant's tags may have %u KiB together: remove some first (agent images rm)",
+                   most >> 10);
+    c->api->opt.registry_error(c->req, 507, "DENIED", text);
+    return false;
+}
+
 void api_tenant_answer(struct api_call *c, const struct answer_error *error, struct str text,
                        void (*show)(const struct api_tenant *t, struct str text, struct buf *out))
 {

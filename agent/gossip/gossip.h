@@ -78,6 +78,7 @@ enum {
     /* Release 0.3.0 announces all of bits 1 to 9, and looks for each in its members. A node
      * without them is older, and is refused. */
     GOSSIP_FEATURES_0_3 = 0x3fe,
+    GOSSIP_FEATURE_TAGS = 1 << 10, /* writes its pushes and deletions of tags as TABLE_TAG rows */
 };
 
 /* Sets *ret_len (<= GOSSIP_META_OWN_MAX). */

@@ -69,7 +69,8 @@ struct image_resolved {
     struct image_config config;
     struct image_resolved_layer *layers; /* the lowest first; may be none */
     size_t layers_len;
-    uint64_t size; /* bytes of config and layers */
+    uint64_t size;     /* bytes of config and layers */
+    int64_t tagged_us; /* when the tag that was asked for was pushed; 0: asked for by digest */
 };
 struct image_resolved *image_resolved_free(struct image_resolved *r); /* returns NULL */
 
@@ -107,6 +108,18 @@ int image_store_list(struct image_store *s, image_text_fn *fn, void *arg);
  * tag, and says "all":true, when that is asked for, when a tag was removed, and when there were too
  * many pushes to remember. */
 int image_store_tags(struct image_store *s, bool all, image_text_fn *fn, void *arg);
+
+/* What a tag has named since a time. ref has the tag, and no digest when the tag was deleted. */
+struct image_tag_change {
+    struct image_ref ref;
+    int64_t since_us;
+};
+typedef void image_done_fn(void *arg, int status, const struct err *e);
+/* Brings tags here up to date. A tag that was pushed here later stays. Otherwise it names the new
+ * digest if its repository holds that, and goes if not. No image is removed, and one that loses a
+ * tag counts as used. changes must stay until fn comes. */
+int image_store_retag(struct image_store *s, const struct image_tag_change *changes, size_t len,
+                      image_done_fn *fn, void *arg);
 
 struct image_pruned {
     uint64_t images; /* tags, or manifests without one */

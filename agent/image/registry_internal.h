@@ -19,9 +19,11 @@ struct image_registry {
     struct map sessions; /* id → struct image_upload */
     struct list uploads; /* struct image_upload, all of them */
     unsigned uploads_len;
-    unsigned opening;            /* sessions on their way into the map */
-    struct image_puller *puller; /* NULL: nothing is pulled for those who ask */
-    struct list pulling;         /* operations that wait for it */
+    unsigned opening;                    /* sessions on their way into the map */
+    struct image_puller *puller;         /* NULL: nothing is pulled for those who ask */
+    struct list pulling;                 /* operations that wait for it */
+    const struct image_tag_hooks *hooks; /* NULL: none */
+    void *hooks_arg;
     bool closing;
     void (*on_closed)(void *arg);
     void *on_closed_arg;

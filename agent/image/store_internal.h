@@ -162,6 +162,7 @@ int image_store_room(struct image_store *s, uint64_t there, uint64_t n, struct e
 /* ---- sys_store_manifests.c ---- */
 
 struct image_manifest_info {
+    int64_t tagged_us; /* when its tag was pushed; 0: found by digest */
     struct digest digest;
     uint64_t size;
     char media_type[IMAGE_MEDIA_TYPE_MAX + 1];
@@ -208,6 +209,11 @@ int image_store_delete_now(struct image_store *s, const struct image_ref *ref,
                            struct image_pruned *ret, struct err *e);
 /* Removes files that no row knows and that are older than the grace time. */
 void image_store_sweep(struct image_store *s);
+
+/* ---- sys_store_retag.c ----------------------------------------------------- */
+
+int image_store_retag_now(struct image_store *s, const struct image_tag_change *changes, size_t len,
+                          struct err *e);
 
 /* ---- sys_store_list.c ------------------------------------------------------ */
 

@@ -16,11 +16,10 @@
 static int find(struct image_store *s, const struct image_ref *ref, int64_t *ret_repo,
                 struct image_manifest_info *ret, bool *ret_no_repo, struct err *e)
 {
-    static const char by_tag[] =
-        "SELECT m.digest, m.size, m.media_type FROM tags t JOIN manifests m USING(digest)"
-        " WHERE t.repo = ?1 AND t.tag = ?2";
+    static const char by_tag[] = "SELECT m.digest, m.size, m.media_type, t.pushed FROM tags t"
+                                 " JOIN manifests m USING(digest) WHERE t.repo = ?1 AND t.tag = ?2";
     static const char by_digest[] =
-        "SELECT m.digest, m.size, m.media_type FROM holds h JOIN manifests m USING(digest)"
+        "SELECT m.digest, m.size, m.media_type, 0 FROM holds h JOIN manifests m USING(digest)"
         " WHERE h.repo = ?1 AND h.digest = ?2";
     char text[DIGEST_TEXT_CAP];
     bool has_digest = ref->digest.algo != DIGEST_NONE;
@@ -39,6 +38,7 @@ static int find(struct image_store *s, const struct image_ref *ref, int64_t *ret
                                ref->repository);
     }
     ret->size = (uint64_t)sqlite3_column_int64(q, 1);
+    ret->tagged_us = sqlite3_column_int64(q, 3);
     r = digest_parse(str_of(image_db_column_text(q, 0)), &ret->digest, e);
     if (r < 0) {
         return -EIO;

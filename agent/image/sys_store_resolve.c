@@ -35,6 +35,7 @@ static int find_digest(struct image_store *s, const struct digest *d,
         return r < 0 ? r : err_say(e, -ENOENT, "no image %s here", text);
     }
     ret->digest = *d;
+    ret->tagged_us = 0;
     ret->size = (uint64_t)sqlite3_column_int64(q, 0);
     return str_copy(ret->media_type, sizeof(ret->media_type), str_of(image_db_column_text(q, 1)));
 }
@@ -225,6 +226,7 @@ int image_store_resolve_now(struct image_store *s, const struct image_ref *ref,
         return err_set(e, -ENOMEM, "resolve an image");
     }
     image->digest = at.digest;
+    image->tagged_us = at.tagged_us;
     r = find_manifest(s, &at, &m, image, e);
     if (r == 0) {
         image->manifest_digest = at.digest;

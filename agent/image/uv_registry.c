@@ -234,6 +234,12 @@ void image_registry_proxy(struct image_registry *r, struct image_puller *puller)
     r->puller = puller;
 }
 
+void image_registry_hook(struct image_registry *r, const struct image_tag_hooks *hooks, void *arg)
+{
+    r->hooks = hooks;
+    r->hooks_arg = arg;
+}
+
 static void pulls_end(struct image_registry *r)
 {
     while (!list_empty(&r->pulling)) {
@@ -397,6 +403,40 @@ static void manifest_delete_run(struct image_reg_op *op)
         image_manifest_delete(op->registry->store, &op->route.ref, &op->no_repo, &op->error);
 }
 
+static void manifest_delete_answer(struct image_reg_op *op)
+{
+    const struct image_registry *r = op->registry;
+    if (r->hooks != NULL && (op->status == 0 || op->status == -ENOENT) &&
+        r->hooks->deleted(r->hooks_arg, &op->route.ref) != 0) {
+        op->status = 0;
+    }
+    accepted_answer(op);
+}
+
+/* The i-th tag of a push, with the digest once that is known. */
+static struct image_ref pushed_tag(const struct image_reg_op *op, size_t i)
+{
+    struct image_ref ref = op->route.ref;
+    memcpy(ref.tag, op->tags[i], sizeof(ref.tag));
+    ref.digest = op->info.digest;
+    return ref;
+}
+
+/* False: answered. */
+static bool tags_have_room(struct image_reg_op *op)
+{
+    const struct image_registry *r = op->registry;
+    for (size_t i = 0; r->hooks != NULL && i < op->tags_len; i++) {
+        const struct image_ref ref = pushed_tag(op, i);
+        int rc = r->hooks->check(r->hooks_arg, &ref, op->tags_len, &op->error);
+        if (rc != 0) {
+            image_reg_answer_failure(op->req, rc, err_text(&op->error));
+            return false;
+        }
+    }
+    return true;
+}
+
 /* The digest is the client's when it names one (in its algorithm), otherwise SHA-256. */
 static int check_digest(struct image_reg_op *op)
 {
@@ -448,7 +488,12 @@ static void manifest_put_run(struct image_reg_op *op)
 
 static void manifest_put_answer(struct image_reg_op *op)
 {
+    const struct image_registry *r = op->registry;
     char text[DIGEST_TEXT_CAP];
+    for (size_t i = 0; r->hooks != NULL && op->status == 0 && i < op->tags_len; i++) {
+        const struct image_ref ref = pushed_tag(op, i);
+        r->hooks->pushed(r->hooks_arg, &ref);
+    }
     if (op->req != NULL && op->status == -EBADMSG) {
         image_registry_error(op->req, 400, "DIGEST_INVALID", err_text(&op->error));
         return;
@@ -545,7 +590,7 @@ static void put_manifest_request(struct image_registry *r, struct http_req *req,
         image_reg_op_free(op);
         return;
     }
-    if (!take_tags(op)) {
+    if (!take_tags(op) || !tags_have_room(op)) {
         image_reg_op_free(op);
         return;
     }
@@ -719,7 +764,7 @@ static void manifest_request(struct image_registry *r, struct http_req *req,
     if (get) {
         start(r, req, route, manifest_run, manifest_answer);
     } else if (delete) {
-        start(r, req, route, manifest_delete_run, accepted_answer);
+        start(r, req, route, manifest_delete_run, manifest_delete_answer);
     } else if (str_eqs(http_req_head(req)->method, "PUT")) {
         put_manifest_request(r, req, route);
     } else {

@@ -22,6 +22,16 @@ int image_registry_new(struct loop *l, struct image_store *store, struct image_r
 /* From now on a manifest that is asked for and not here is pulled first, when it has an upstream;
  * then it is served. NULL: no more. The puller must outlive the registry. */
 void image_registry_proxy(struct image_registry *r, struct image_puller *puller);
+/* Whoever keeps tags for more than this store. All are called on the loop. */
+struct image_tag_hooks {
+    /* Before a push: is there room for ref's tag, and for `count` like it? -EDQUOT and e if not. */
+    int (*check)(void *arg, const struct image_ref *ref, size_t count, struct err *e);
+    void (*pushed)(void *arg, const struct image_ref *ref); /* ref has tag and digest */
+    /* A tag, or a digest's tags, are to go. Returns how many it knew. */
+    size_t (*deleted)(void *arg, const struct image_ref *ref);
+};
+/* hooks must outlive the registry. */
+void image_registry_hook(struct image_registry *r, const struct image_tag_hooks *hooks, void *arg);
 /* Answers a request whose path is /v2 or begins with /v2/. Who may ask was decided before. Takes
  * the request over: it is answered in every case. sees_all: the client may have any blob that is
  * here; else it sends what the repositories that it names do not have. */

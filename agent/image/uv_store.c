@@ -21,11 +21,14 @@ struct store_op {
     void *arg;
     struct image_ref ref;
     bool all; /* tags */
+    const struct image_tag_change *changes;
+    size_t changes_len;
     union {
         image_resolve_fn *resolve;
         image_text_fn *text;
         image_pruned_fn *pruned;
         image_diff_ids_fn *diff_ids;
+        image_done_fn *done;
     } fn;
     /* results */
     struct image_resolved *image;
@@ -167,6 +170,30 @@ int image_store_diff_ids(struct image_store *s, image_diff_ids_fn *fn, void *arg
     struct store_op *op = op_new(s, diff_ids_run, diff_ids_done, arg);
     if (op != NULL) {
         op->fn.diff_ids = fn;
+    }
+    return op_start(s, op);
+}
+
+/* ---- retag ---- */
+
+static void retag_run(struct store_op *op)
+{
+    op->status = image_store_retag_now(op->store, op->changes, op->changes_len, &op->error);
+}
+
+static void retag_done(struct store_op *op)
+{
+    op->fn.done(op->arg, op->status, &op->error);
+}
+
+int image_store_retag(struct image_store *s, const struct image_tag_change *changes, size_t len,
+                      image_done_fn *fn, void *arg)
+{
+    struct store_op *op = op_new(s, retag_run, retag_done, arg);
+    if (op != NULL) {
+        op->changes = changes;
+        op->changes_len = len;
+        op->fn.done = fn;
     }
     return op_start(s, op);
 }

@@ -40,10 +40,8 @@ static void resolved(void *arg, int status, struct image_resolved *image, const 
     if (c == NULL) {
         image_resolved_free(image);
         mem_free(x);
-    } else if (x->want == NULL && (status == 0 || status == -ENOENT) &&
-               supply_newer(c->node, &x->ref, image != NULL ? &image->digest : NULL,
-                            &x->run.image_digest)) {
-        image_resolved_free(image);
+    } else if (x->want == NULL && status == -ENOENT &&
+               supply_in_cluster(c->node, &x->ref, &x->run.image_digest)) {
         x->ref.digest = x->run.image_digest; /* a member has it */
         x->want = supply_want_new(c->node, &x->run, "", fetched, x, &ready);
         if (ready) {

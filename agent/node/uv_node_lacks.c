@@ -149,8 +149,8 @@ static void look_at_image(struct query *q, const struct job *job)
     x->query = q;
     (void)snprintf(x->image, sizeof x->image, "%s", job->image);
     if (image_ref_parse(str_of(job->image), &ref, NULL) != 0 ||
-        supply_has_upstream(n, ref.repository) || supply_newer(n, &ref, NULL, &theirs) ||
-        image_store_resolve(n->images, &ref, on_image, x) != 0) {
+        supply_has_upstream(n, ref.repository) || supply_in_cluster(n, &ref, &theirs) ||
+        supply_lookup(n, &ref, on_image, x) != 0) {
         mem_free(x);
         answer(q);
     }

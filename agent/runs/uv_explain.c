@@ -35,7 +35,7 @@ static void image_find(struct node *n, struct run *run)
     }
     if (ref.digest.algo != DIGEST_NONE) {
         run->image_digest = ref.digest;
-    } else if (image_store_known(n->images, &ref, &run->image_digest) != 0) {
+    } else if (!supply_known(n, &ref, &run->image_digest)) {
         (void)supply_tag(n, ref.repository, ref.tag, &run->image_digest);
     }
 }

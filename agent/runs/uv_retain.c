@@ -137,11 +137,6 @@ struct image_uses {
     struct digest known[USES_KNOWN]; /* the last ones */
 };
 
-static void on_used(void *arg, int status, struct image_resolved *image, const struct err *e)
-{
-    image_resolved_free(image);
-}
-
 static bool is_known(const struct image_uses *u, const struct digest *d)
 {
     for (size_t i = 0; i < u->len && i < USES_KNOWN; i++) {
@@ -161,7 +156,7 @@ static void on_waiting(void *arg, int status, const struct run *runs, size_t len
         if (runs[i].state == RUN_QUEUED && ref.digest.algo != DIGEST_NONE &&
             !is_known(u, &ref.digest)) {
             u->known[u->len++ % USES_KNOWN] = ref.digest;
-            (void)image_store_resolve(u->node->images, &ref, on_used, NULL);
+            supply_keep_for(u->node, &runs[i]);
         }
     }
 }

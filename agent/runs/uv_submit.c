@@ -195,11 +195,10 @@ static void on_image(void *arg, int status, struct image_resolved *image, const 
     struct digest newest;
     bool here = image != NULL; /* perhaps only for other nodes to run */
 
-    /* What the cluster has may be newer, or the only one. */
-    if ((here || status == -ENOENT) && !r->node->closing &&
+    /* Other nodes may have what this one lacks. */
+    if (status == -ENOENT && !r->node->closing &&
         image_ref_parse(str_of(r->run.image), &ref, NULL) == 0 &&
-        supply_newer(r->node, &ref, here ? &image->digest : NULL, &newest)) {
-        image_resolved_free(image);
+        supply_in_cluster(r->node, &ref, &newest)) {
         r->run.image_digest = newest;
         placeable(r);
         return;
@@ -245,7 +244,7 @@ void runs_images_again(struct node *n)
         struct image_ref ref;
         list_remove(&r->image_wait);
         int rc = image_ref_parse(str_of(r->run.image), &ref, NULL);
-        rc = rc == 0 ? image_store_resolve(n->images, &ref, on_image, r) : rc;
+        rc = rc == 0 ? supply_lookup(n, &ref, on_image, r) : rc;
         if (rc != 0) {
             request_fail_store(r, rc);
         }
@@ -400,7 +399,7 @@ static void with_document(struct request *r, const struct runs_submit *s)
         request_fail(r, ANSWER_UNKNOWN_IMAGE, 0, NULL, "%s", err_text(&e));
         return;
     }
-    if (image_store_known(n->images, &ref, &r->run.image_digest) == 0) {
+    if (supply_known(n, &ref, &r->run.image_digest)) {
         placeable(r);
         return;
     }

@@ -4,6 +4,7 @@
 
 #include "agent/supply/uv_supply_internal.h"
 #include "common/log.h"
+#include "common/mem.h"
 
 enum { LIST_MORE = 64 * 1024 * 1024 }; /* beside the list: what is known of programs */
 
@@ -90,6 +91,43 @@ static void on_pruned(void *arg, int status, const struct image_pruned *pruned, 
     answer(q, status, e, buf_str(&q->text));
 }
 
+struct deleting {
+    struct query *query;
+    struct image_ref ref;
+    struct image_pruned pruned;
+};
+
+/* Also when the disk is full: the deletion holds, and the table tries again to write it. */
+static void on_tags_deleted(void *arg, int status)
+{
+    struct deleting *x = arg;
+
+    on_pruned(x->query, 0, &x->pruned, NULL);
+    mem_free(x);
+}
+
+/* The cluster's tags go after the store's, or the store would drop the tag and keep the image. */
+static void on_deleted(void *arg, int status, const struct image_pruned *pruned,
+                       const struct err *e)
+{
+    struct deleting *x = arg;
+    bool waits = false;
+    size_t tags = 0;
+
+    if (status == 0 || status == -ENOENT) {
+        tags = supply_tags_delete(x->query->node, &x->ref, on_tags_deleted, x, &waits);
+    }
+    if (status != 0 && tags == 0) {
+        on_pruned(x->query, status, pruned, e);
+        mem_free(x);
+        return;
+    }
+    x->pruned = status == 0 ? *pruned : (struct image_pruned){ .images = tags };
+    if (!waits) {
+        on_tags_deleted(x, 0);
+    }
+}
+
 /* An image that nothing is running and nobody waits for gives its pin back, so that it can go. */
 static void unpin_idle(struct node *n)
 {
@@ -127,7 +165,9 @@ void supply_delete(struct node *n, struct str repository, struct str reference, 
     }
     unpin_idle(n);
     supply_kept_deleted(n, &ref);
-    if (image_store_delete(n->images, &ref, on_pruned, q) != 0) {
+    struct deleting *x = base_new(sizeof *x, "a deletion");
+    *x = (struct deleting){ .query = q, .ref = ref };
+    if (image_store_delete(n->images, &ref, on_deleted, x) != 0) {
         base_out_of_memory("a deletion");
     }
 }

@@ -1,6 +1,5 @@
 /*
- * Images that are not here: which digest a tag is in the cluster, and fetching by digest from the
- * members that have it.
+ * Images that are not here: which members have them, and fetching them by digest.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -71,8 +70,8 @@ static void source_add(const struct node *n, struct sources *s, const struct mem
     }
 }
 
-/* Who offered the run first, then whoever says that it has the image. When nobody does, the owner
- * may have heard of a row that is still on its way here: then any member is asked. */
+/* Who offered the run first, then whoever says that it has the image. When nobody does, a row may
+ * still be on its way here, or the image has lost its tag: then any member is asked. */
 static void sources_find(const struct node *n, const char *first, const struct digest *d,
                          struct sources *s)
 {
@@ -87,12 +86,16 @@ static void sources_find(const struct node *n, const char *first, const struct d
             source_add(n, s, p);
         }
     }
-    if (owner != NULL && s->n == 0) {
+    if (s->n != 0) {
+        return;
+    }
+    if (owner != NULL) {
         source_add(n, s, owner);
-        LIST_EACH (pos, member_list(n)) {
-            if (pos != &owner->link) {
-                source_add(n, s, LIST_ITEM(pos, struct member, link));
-            }
+    }
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *p = LIST_ITEM(pos, struct member, link);
+        if (p != owner) {
+            source_add(n, s, p);
         }
     }
 }
@@ -116,52 +119,90 @@ int supply_pull_digest(struct node *n, const char *repository, const struct dige
     return image_fetch_start(n->supply->fetcher, &req, fn, arg, NULL, e);
 }
 
-/* ---- tags ---- */
+/* ---- references ---- */
 
-/* What this node itself has told the cluster of a tag. */
-static bool own_tag(const struct node *n, const struct image_ref *ref, struct digest *ret)
+static bool somebody_holds(const struct node *n, const char *key, const struct digest *d)
 {
-    struct table_row_view row;
-    struct row_tag t;
-    char key[2 * TABLE_KEY_MAX];
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *p = LIST_ITEM(pos, struct member, link);
+        if (p->alive && !p->hidden && supply_tag_held(n, p->name, str_of(key), d)) {
+            return true;
+        }
+    }
+    return false;
+}
 
-    (void)snprintf(key, sizeof(key), "%s:%s", ref->repository, ref->tag);
-    if (!table_get(table_core(n->table), TABLE_IMAGE, str_of(n->settings.node.name), str_of(key),
-                   &row) ||
-        row_tag_parse(row.value, &t, NULL) != 0) {
+bool supply_in_cluster(struct node *n, const struct image_ref *ref, struct digest *ret)
+{
+    char key[TABLE_KEY_MAX + 1];
+    struct digest d = ref->digest;
+    bool found = false;
+
+    if (d.algo == DIGEST_NONE) {
+        if (!supply_tag_key(ref, key) || !supply_tag(n, ref->repository, ref->tag, &d)) {
+            return false;
+        }
+        found = somebody_holds(n, key, &d);
+    }
+    if (!found && !somebody_has(n, &d)) {
         return false;
     }
-    *ret = t.digest;
+    *ret = d;
     return true;
 }
 
-/* Has it run here, as another member's tag? Of what was deleted here just now, this node's own row
- * may still speak. */
-static bool guest_image(struct node *n, const struct image_ref *ref, const struct digest *d)
+void supply_fetched(struct node *n, const struct image_ref *ref)
 {
-    struct digest told;
+    char key[TABLE_KEY_MAX + 1];
 
-    return supply_find(n, d) != NULL && !(own_tag(n, ref, &told) && digest_eq(&told, d));
+    if (!n->closing && ref->tag[0] != '\0' && supply_tag_key(ref, key)) {
+        supply_retag(n, str_of(key));
+        supply_retags_look(n);
+    }
 }
 
-bool supply_newer(struct node *n, const struct image_ref *ref, const struct digest *here,
-                  struct digest *ret)
-{
-    struct digest newest;
-    struct digest told;
+/* ---- for runs that wait ---- */
 
-    if (ref->digest.algo != DIGEST_NONE) {
-        *ret = ref->digest;
-        return here == NULL && somebody_has(n, &ref->digest);
+struct keeping {
+    struct node *node;
+    struct image_ref ref;
+};
+
+static void on_kept(void *arg, int rc, const struct image_fetched *got, const char *why)
+{
+    struct keeping *k = arg;
+
+    if (rc != 0 && !k->node->closing) {
+        log_info("the image of a waiting run has no copy here: %s", why);
     }
-    if (!supply_tag(n, ref->repository, ref->tag, &newest) ||
-        (here == NULL && !somebody_has(n, &newest) && !guest_image(n, ref, &newest))) {
-        return false;
+    mem_free(k);
+}
+
+static void on_used(void *arg, int status, struct image_resolved *image, const struct err *e)
+{
+    struct keeping *k = arg;
+    struct node *n = k->node;
+    struct digest named;
+
+    image_resolved_free(image);
+    /* While its tag names the image, the nodes that hold it keep it. */
+    if (status != -ENOENT || n->closing ||
+        (supply_tag(n, k->ref.repository, k->ref.tag, &named) &&
+         digest_eq(&named, &k->ref.digest)) ||
+        supply_pull_digest(n, k->ref.repository, &k->ref.digest, "", on_kept, k, NULL) != 0) {
+        mem_free(k);
     }
-    if (here != NULL &&
-        (digest_eq(&newest, here) || !own_tag(n, ref, &told) || !digest_eq(&told, here))) {
-        return false; /* the same, or pushed here just now: nobody has a newer one */
+}
+
+void supply_keep_for(struct node *n, const struct run *run)
+{
+    const struct image_ref by_digest = { .digest = run->image_digest };
+    struct keeping *k = base_new(sizeof *k, "the image of a waiting run");
+    int rc = image_ref_parse(str_of(run->image), &k->ref, NULL);
+
+    k->node = n;
+    k->ref.digest = run->image_digest;
+    if (rc != 0 || image_store_resolve(n->images, &by_digest, on_used, k) != 0) {
+        mem_free(k);
     }
-    *ret = newest;
-    return true;
 }

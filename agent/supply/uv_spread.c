@@ -2,10 +2,11 @@
  * Images of which the cluster has too few copies: a run is on the disks of several nodes, and so is
  * the image without which it could not begin.
  *
- *   a member's tag ── are we one of the next in rendezvous order? ── fetch by digest ── unpack
+ *   a member's tag ── too few hold it, and we are next in rendezvous order? ── fetch ── tag ──
+ * unpack
  *
- * Each node looks at one member's tags a second and fetches one image at a time. The tag itself
- * stays its node's: with it the copy loses its purpose, and goes as any image without a tag does.
+ * Each node looks at one member's tags a second and fetches one image at a time. A copy has the
+ * tag, so other nodes copy from it in their turn when the node that was pushed to is gone.
  */
 #include <errno.h>
 #include <string.h>
@@ -28,7 +29,6 @@ struct looked {
     struct list link;
     uint32_t id;
     size_t rows; /* in this round */
-    bool done;   /* the first round is over */
 };
 
 struct supply_spread {
@@ -37,10 +37,10 @@ struct supply_spread {
     uint64_t looked_ms;
     char owner[RUN_NODE_CAP]; /* whose tags were looked at last */
     bool busy;
-    struct digest digest; /* while busy */
+    struct image_ref ref; /* while busy: tag and digest */
     size_t tried_len;
     struct {
-        struct digest digest;
+        uint64_t hash; /* of tag and digest */
         uint64_t until_ms;
     } tried[TRIED_MAX]; /* the last ones, in a ring */
 };
@@ -89,10 +89,10 @@ void supply_spread_member(struct node *n, const struct member_news *news)
     }
 }
 
-static bool tried_lately(const struct supply_spread *s, const struct digest *d)
+static bool tried_lately(const struct supply_spread *s, uint64_t hash)
 {
     for (size_t i = 0; i < TRIED_MAX; i++) {
-        if (s->tried[i].until_ms > s->looked_ms && digest_eq(&s->tried[i].digest, d)) {
+        if (s->tried[i].until_ms > s->looked_ms && s->tried[i].hash == hash) {
             return true;
         }
     }
@@ -121,7 +121,7 @@ static void on_resolved(void *arg, int status, struct image_resolved *image, con
 
 static void unpack(struct supply_spread *s)
 {
-    const struct image_ref ref = { .digest = s->digest };
+    const struct image_ref ref = { .digest = s->ref.digest };
 
     s->busy = image_store_resolve(s->node->images, &ref, on_resolved, s) == 0;
 }
@@ -135,28 +135,42 @@ static void on_fetched(void *arg, int rc, const struct image_fetched *got, const
     if (s->node->closing) {
         return;
     }
-    (void)digest_format(&s->digest, text);
+    (void)digest_format(&s->ref.digest, text);
     if (rc != 0) {
         log_info("image %s has no copy here: %s", text, why);
         return;
     }
     log_info("image %s has a copy here: %llu bytes came", text, (unsigned long long)got->bytes);
+    supply_fetched(s->node, &s->ref);
     unpack(s);
 }
 
-/* Is this node to have a copy of what that member has? */
-static bool is_ours(const struct node *n, const struct member *owner, const struct digest *d)
+/* Do too few live members hold the tag's image, and is this node among the next to get it? */
+static bool is_ours(const struct node *n, struct str key, const struct digest *d)
 {
-    uint32_t live[MEMBER_IDS_MAX];
-    uint32_t holders[RUN_HOLDERS_MAX];
-    size_t want = n->settings.store.replicas - (owner->alive ? 1 : 0);
+    uint32_t others[MEMBER_IDS_MAX] = { n->id32 };
+    uint32_t next[RUN_HOLDERS_MAX];
+    size_t missing = n->settings.store.replicas;
+    size_t len = 1;
     struct ulid id;
 
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (!m->alive || m->hidden) {
+            continue;
+        }
+        if (supply_tag_held(n, m->name, key, d)) {
+            if (--missing == 0) {
+                return false;
+            }
+        } else if (!m->draining && len < MEMBER_IDS_MAX) {
+            others[len++] = m->id;
+        }
+    }
     memcpy(id.b, d->b, sizeof(id.b));
-    size_t len = job_replica_holders(id, owner->id, live, member_ids(n, live, MEMBER_IDS_MAX),
-                                     holders, want < RUN_HOLDERS_MAX ? want : RUN_HOLDERS_MAX);
+    len = job_replica_holders(id, 0, others, len, next, missing);
     for (size_t i = 0; i < len; i++) {
-        if (holders[i] == n->id32) {
+        if (next[i] == n->id32) {
             return true;
         }
     }
@@ -181,41 +195,30 @@ static bool fits(struct node *n, uint64_t bytes)
 }
 
 /* Starts what this tag asks for. False: nothing. */
-static bool look_at_tag(struct supply_spread *s, const struct member *owner, bool done,
-                        struct str key, const struct row_tag *t)
+static bool look_at_tag(struct supply_spread *s, const struct member *owner, struct str key,
+                        const struct row_tag *t)
 {
     struct node *n = s->node;
-    const struct supply_image *img = supply_find(n, &t->digest);
-    ptrdiff_t colon = str_rfind(key, ':');
-    struct image_ref ref = { .tag = "" };
-    struct digest newest;
+    const uint64_t hash = map_hash(row_image_hash(&t->digest), 0, key.p, key.n);
+    struct tag_state latest;
 
-    if (colon < 0 || (img != NULL && img->state != SUPPLY_COLD) || tried_lately(s, &t->digest) ||
-        !is_ours(n, owner, &t->digest) || !fits(n, t->bytes)) {
-        return false;
-    }
-    bool here = supply_has(n, &t->digest);
-    if ((here && done) ||
-        str_copy(ref.repository, sizeof(ref.repository), str_slice(key, 0, (size_t)colon)) != 0 ||
-        str_copy(ref.tag, sizeof(ref.tag), str_slice(key, (size_t)colon + 1, key.n)) != 0 ||
-        !supply_tag(n, ref.repository, ref.tag, &newest) || !digest_eq(&newest, &t->digest)) {
+    if (tried_lately(s, hash) || supply_tag_held(n, n->settings.node.name, key, &t->digest) ||
+        !is_ours(n, key, &t->digest) || !supply_tag_latest(n, key, &latest) ||
+        !digest_eq(&latest.digest, &t->digest) || !fits(n, t->bytes) ||
+        !supply_tag_ref(key, &s->ref)) {
         return false;
     }
     size_t at = s->tried_len++ % TRIED_MAX;
-    s->tried[at].digest = s->digest = t->digest;
+    s->tried[at].hash = hash;
     s->tried[at].until_ms = s->looked_ms + AGAIN_MS;
-    if (here) {
-        unpack(s);
-    } else {
-        s->busy = supply_pull_digest(n, ref.repository, &t->digest, owner->name, on_fetched, s,
-                                     NULL) == 0;
-    }
+    s->ref.digest = t->digest;
+    /* Also when the image is here under another name: then only its manifest is fetched. */
+    s->busy =
+        supply_pull_digest(n, s->ref.repository, &t->digest, owner->name, on_fetched, s, NULL) == 0;
     return true;
 }
 
-/* Goes on behind the tag that was the last to be asked for. What is here has its turn once, until
- * the member changes: signatures and images for other processors never run here, and would be all
- * that is looked at; each look counts as a use, so that the store could not let them go. */
+/* Goes on behind the tag that was the last to be asked for. */
 static void look_at_member(struct supply_spread *s, const struct member *owner)
 {
     struct looked *l = looked_at(s, owner->id);
@@ -228,9 +231,8 @@ static void look_at_member(struct supply_spread *s, const struct member *owner)
 
     while (t != NULL && !found && table_next(table_core(n->table), &walk, &row)) {
         found = ++rows > l->rows && row.key.n != 0 && row_tag_parse(row.value, t, NULL) == 0 &&
-                look_at_tag(s, owner, l->done, row.key, t);
+                look_at_tag(s, owner, row.key, t);
     }
-    l->done = l->done || (!found && l->rows != 0);
     l->rows = found ? rows : 0;
     mem_free(t);
 }

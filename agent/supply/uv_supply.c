@@ -26,11 +26,13 @@ static int start(struct node *n, struct err *e)
     s->kept = supply_kept_new();
     s->spread = supply_spread_new(n);
     s->told = supply_told_new();
+    s->retags = supply_retags_new();
     /* Of an index what suits this node best: by what its jobs see, so with the mask. */
     image_platform_host(&opt.platform);
     image_platform_level(&opt.platform, n->facts.microarch_level);
     int rc = image_store_open(n->loop, &opt, &n->images, e);
     rc = rc == 0 ? supply_programs_start(n, e) : rc;
+    rc = rc == 0 ? supply_tags_start(n) : rc;
     rc = rc == 0 ? supply_upstream_start(n, e) : rc;
     return rc == 0 ? supply_pull_start(n, e) : rc;
 }
@@ -38,6 +40,7 @@ static int start(struct node *n, struct err *e)
 static void look(struct node *n)
 {
     supply_programs_look(n);
+    supply_retags_look(n);
     supply_told_look(n);
     supply_spread_look(n);
 }
@@ -82,6 +85,7 @@ static void release(struct node *n)
     supply_programs_free(n);
     supply_spread_free(n);
     supply_told_free(n);
+    supply_retags_free(n);
     n->supply = mem_free(n->supply);
 }
 

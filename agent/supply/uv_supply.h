@@ -12,6 +12,7 @@
 #include "agent/image/image.h"
 #include "agent/image/image_store.h"
 #include "agent/image/programs.h"
+#include "agent/image/uv_registry.h"
 #include "agent/routing/cold.h"
 #include "agent/routing/routing.h"
 
@@ -54,14 +55,19 @@ struct route_cold_line supply_cold(const struct node *n, enum route_cold_kind ki
 /* What an image is called here that is named with a registry, HOST:PORT/…: an upstream's by that
  * registry's alias, the cluster's own without it. -EINVAL: nobody's. */
 int supply_name(const struct node *n, struct str said, char dst[RUN_IMAGE_CAP], struct err *e);
-/* image_store_resolve(), after pulling what is not here and has an upstream. */
+/* image_store_resolve(), but a tag means what the cluster's tag names. */
+int supply_lookup(struct node *n, const struct image_ref *ref, image_resolve_fn *fn, void *arg);
+/* supply_lookup(), after pulling what is not here and has an upstream. */
 int supply_resolve(struct node *n, const struct image_ref *ref, image_resolve_fn *fn, void *arg);
-/* What the cluster says that a tag is; false: nobody has it. */
+/* image_store_known(); false also when the cluster's tag names something else. */
+bool supply_known(struct node *n, const struct image_ref *ref, struct digest *ret);
+/* After -ENOENT from the calls above: does ref mean an image that a live member
+ * has? *ret is set when it does. */
+bool supply_in_cluster(struct node *n, const struct image_ref *ref, struct digest *ret);
+/* The digest that the cluster's tag names; false: there is no such tag. */
 bool supply_tag(const struct node *n, const char *repository, const char *tag, struct digest *ret);
-/* here: what the reference is in this node's store, or NULL. True: in the cluster it is something
- * else, *ret. */
-bool supply_newer(struct node *n, const struct image_ref *ref, const struct digest *here,
-                  struct digest *ret);
+/* For the registry, with the node as their arg: pushes and deletions become the cluster's. */
+extern const struct image_tag_hooks supply_tag_hooks;
 /* Can it be had from an upstream registry? */
 bool supply_has_upstream(const struct node *n, const char *repository);
 struct image_puller *supply_puller(struct node *n); /* what pulls from upstreams; lives as long */
@@ -94,6 +100,10 @@ bool supply_programs_fit(struct node *n, const struct run *run, const struct job
 
 /* At the start, of each job: beyond some thousands they are as any others. */
 void supply_keep_first(struct node *n, const struct job *job);
+
+/* Counts the image of a waiting run as used, and fetches it when it is not here: no other node
+ * knows that the run needs it. */
+void supply_keep_for(struct node *n, const struct run *run);
 
 /* Another number when the images here are others than before, as far as the cluster is told. */
 uint64_t supply_stamp(const struct node *n);

@@ -7,6 +7,7 @@
 #include "agent/image/image_fetch.h"
 #include "agent/image/image_pull.h"
 #include "agent/sandbox/uv_sandbox.h"
+#include "agent/supply/tag_state.h"
 #include "agent/supply/uv_supply.h"
 #include "common/map.h"
 
@@ -50,6 +51,7 @@ struct supply {
     struct supply_kept *kept;         /* uv_warm.c */
     struct supply_programs *programs; /* uv_programs.c */
     struct supply_spread *spread;     /* uv_spread.c */
+    struct supply_retags *retags;     /* uv_retag.c */
     struct supply_told *told;         /* uv_told.c */
 };
 
@@ -69,6 +71,9 @@ int supply_pull_start(struct node *n, struct err *e);
  * nobody). fn comes when 0 is returned. -ENOENT: no member has it; as image_fetch_start(). */
 int supply_pull_digest(struct node *n, const char *repository, const struct digest *d,
                        const char *first, image_fetch_fn *fn, void *arg, struct err *e);
+
+/* An image was fetched for this reference: it gets the tag, if the tag still names it. */
+void supply_fetched(struct node *n, const struct image_ref *ref);
 
 /* -- uv_programs.c -- */
 int supply_programs_start(struct node *n, struct err *e);
@@ -105,6 +110,31 @@ struct supply_spread *supply_spread_new(struct node *n);
 void supply_spread_free(struct node *n);
 void supply_spread_look(struct node *n);
 void supply_spread_member(struct node *n, const struct member_news *news);
+
+/* -- uv_tags.c: the cluster's tags. A key is "repository:tag" -- */
+int supply_tags_start(struct node *n);
+/* False: too long for a row, and for a run's record. */
+bool supply_tag_key(const struct image_ref *ref, char dst[TABLE_KEY_MAX + 1]);
+bool supply_tag_ref(struct str key, struct image_ref *ret);
+/* The latest that is known of a tag. False: nothing. */
+bool supply_tag_latest(const struct node *n, struct str key, struct tag_state *ret);
+/* Does that node's own row say that it has the image under this tag? */
+bool supply_tag_held(const struct node *n, const char *member, struct str key,
+                     const struct digest *d);
+/* The store has this tag: the cluster's row or the store's tag follows, whichever is older. */
+void supply_tag_stored(struct node *n, const struct supply_tag *tag, int64_t pushed_us);
+/* After a look at all tags of the store. here: from their keys to their struct supply_tag. */
+void supply_tags_look(struct node *n, const struct map *here);
+/* Deletes a tag, a digest's tags, or with neither all of the repository. Returns how many. If
+ * *ret_waits is set, done comes when that is durable. done and ret_waits may be NULL. */
+size_t supply_tags_delete(struct node *n, const struct image_ref *ref, table_done_fn *done,
+                          void *arg, bool *ret_waits);
+
+/* -- uv_retag.c: the store's tags follow the cluster's -- */
+struct supply_retags *supply_retags_new(void);
+void supply_retags_free(struct node *n);
+void supply_retag(struct node *n, struct str key); /* soon */
+void supply_retags_look(struct node *n);
 
 /* -- uv_told.c: this node's rows about its images -- */
 struct supply_told *supply_told_new(void);

@@ -1,4 +1,5 @@
-/* What this node tells the cluster of its images: which could start at once, and each tag. */
+/* What this node tells the cluster of its images: which could start at once, and each tag that
+ * it holds an image for. */
 #include "agent/supply/uv_supply_internal.h"
 #include "common/log.h"
 #include "common/mem.h"
@@ -115,6 +116,7 @@ static void tags_look(struct node *n, const struct json *images)
     if (tags_find(images, &here, &tags) == 0) {
         rows_forget(n, &here);
         supply_kept_look(n, &here);
+        supply_tags_look(n, &here);
     }
     map_release(&here);
     mem_free(tags);
@@ -204,6 +206,7 @@ static void tag_tell(struct node *n, const struct json *image, bool pushed)
     if (json_str(json_get(image, "pushed_at"), &text)) {
         (void)time_parse(text, &x.pushed_us);
     }
+    supply_tag_stored(n, &x.tag, x.pushed_us);
     if (pushed) {
         supply_kept_pushed(n, &x.tag);
     }
@@ -263,7 +266,8 @@ static void publish_images(struct node *n)
     }
     told->stamp = stamp;
     if (all) {
-        told->again_ms = now + AGAIN_MS + st.images * AGAIN_TAG_MS;
+        const uint64_t rows = table_count(table_core(n->table), TABLE_TAG);
+        told->again_ms = now + AGAIN_MS + (st.images > rows ? st.images : rows) * AGAIN_TAG_MS;
     }
     told->listing = image_store_tags(n->images, all, on_images, n) == 0;
 }
@@ -299,27 +303,4 @@ void supply_told_look(struct node *n)
     publish_ready(n);
     unread_look(n);
     publish_images(n);
-}
-
-/* ---- what others say ---- */
-
-/* The newest of what members say that this tag is. */
-bool supply_tag(const struct node *n, const char *repository, const char *tag, struct digest *ret)
-{
-    struct table_walk walk = { .type = TABLE_IMAGE };
-    struct table_row_view row;
-    char key[2 * TABLE_KEY_MAX];
-    struct row_tag best = { .pushed_us = -1 };
-    struct row_tag t;
-
-    (void)snprintf(key, sizeof(key), "%s:%s", repository, tag);
-    while (table_next(table_core(n->table), &walk, &row)) {
-        if (str_eqs(row.key, key) && row_tag_parse(row.value, &t, NULL) == 0 &&
-            (t.pushed_us > best.pushed_us ||
-             (t.pushed_us == best.pushed_us && memcmp(t.digest.b, best.digest.b, 32) > 0))) {
-            best = t;
-        }
-    }
-    *ret = best.digest;
-    return best.pushed_us >= 0;
 }

@@ -134,6 +134,8 @@ struct resolving {
     struct image_ref ref;
     image_resolve_fn *fn;
     void *arg;
+    bool may_pull;
+    bool by_digest; /* the second look: for what the cluster's tag names */
 };
 
 static void resolving_end(struct resolving *x, int status, struct image_resolved *image,
@@ -175,38 +177,100 @@ static void on_pulled(void *arg, int rc, const struct image_fetched *got, const 
     }
 }
 
+/* Has the cluster moved or deleted the tag since `here` got it? here may be NULL. If the tag names
+ * another image, e says which. */
+static bool is_superseded(const struct node *n, const struct image_ref *ref,
+                          const struct image_resolved *here, struct err *e)
+{
+    char key[TABLE_KEY_MAX + 1];
+    char text[DIGEST_TEXT_CAP];
+    struct tag_state latest;
+
+    if (ref->digest.algo != DIGEST_NONE || !supply_tag_key(ref, key) ||
+        !supply_tag_latest(n, str_of(key), &latest) ||
+        (here != NULL &&
+         (digest_eq(&here->digest, &latest.digest) || here->tagged_us > latest.since_us))) {
+        return false;
+    }
+    if (latest.digest.algo == DIGEST_NONE) {
+        (void)err_say(e, -ENOENT, "it is not here: its tag was removed; push it (agent push)");
+    } else {
+        (void)err_say(e, -ENOENT,
+                      "its tag names %s, which no reachable node holds: start a node that does, or "
+                      "push it again",
+                      digest_format(&latest.digest, text));
+    }
+    return true;
+}
+
 static void on_looked(void *arg, int status, struct image_resolved *image, const struct err *e)
 {
     struct resolving *x = arg;
     struct node *n = x->node;
     struct err why = { 0 };
-
     struct digest theirs;
 
+    if (!n->closing && !x->by_digest && (image != NULL || status == -ENOENT) &&
+        is_superseded(n, &x->ref, image, &why)) {
+        struct image_ref named = x->ref;
+        image = image_resolved_free(image);
+        x->by_digest = supply_tag(n, named.repository, named.tag, &named.digest) &&
+                       supply_has(n, &named.digest) &&
+                       image_store_resolve(n->images, &named, on_looked, x) == 0;
+        if (x->by_digest) {
+            return;
+        }
+        status = -ENOENT;
+        e = &why;
+    }
     /* Another member's copy is nearer: whoever runs it fetches it from there. */
-    if (status != -ENOENT || n->closing ||
+    if (status != -ENOENT || n->closing || !x->may_pull ||
         !image_puller_knows(n->supply->puller, x->ref.repository) ||
-        supply_newer(n, &x->ref, NULL, &theirs)) {
+        supply_in_cluster(n, &x->ref, &theirs)) {
         resolving_end(x, status, image, e);
         return;
     }
+    why = (struct err){ 0 };
     int rc = image_pull_start(n->supply->puller, &x->ref, on_pulled, x, NULL, &why);
     if (rc != 0) {
         resolve_failed(x, rc, err_text(&why));
     }
 }
 
-int supply_resolve(struct node *n, const struct image_ref *ref, image_resolve_fn *fn, void *arg)
+static int resolve(struct node *n, const struct image_ref *ref, bool may_pull, image_resolve_fn *fn,
+                   void *arg)
 {
     struct resolving *x = mem_zalloc(sizeof *x);
 
     if (x == NULL) {
         return -ENOMEM;
     }
-    *x = (struct resolving){ .node = n, .ref = *ref, .fn = fn, .arg = arg };
+    *x = (struct resolving){ .node = n, .ref = *ref, .fn = fn, .arg = arg, .may_pull = may_pull };
     int rc = image_store_resolve(n->images, ref, on_looked, x);
     if (rc != 0) {
         mem_free(x);
     }
     return rc;
+}
+
+int supply_lookup(struct node *n, const struct image_ref *ref, image_resolve_fn *fn, void *arg)
+{
+    return resolve(n, ref, false, fn, arg);
+}
+
+int supply_resolve(struct node *n, const struct image_ref *ref, image_resolve_fn *fn, void *arg)
+{
+    return resolve(n, ref, true, fn, arg);
+}
+
+bool supply_known(struct node *n, const struct image_ref *ref, struct digest *ret)
+{
+    struct image_resolved here = { .tagged_us = 0 };
+
+    if (image_store_known(n->images, ref, &here.digest) != 0 ||
+        is_superseded(n, ref, &here, NULL)) {
+        return false;
+    }
+    *ret = here.digest;
+    return true;
 }

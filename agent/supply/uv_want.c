@@ -298,6 +298,10 @@ static void on_fetched(void *arg, int rc, const struct image_fetched *got, const
         say(w, rc == -EAGAIN ? -EIO : rc, why);
         return;
     }
+    struct image_ref ref;
+    if (image_ref_parse(str_of(w->name), &ref, NULL) == 0) {
+        supply_fetched(w->node, &ref);
+    }
     w->fetched = true;
     resolve(w);
 }

@@ -24,6 +24,7 @@ struct kept {
     struct node *node;
     char *job;
     char *image;
+    bool pulls;           /* from an upstream; else the image is only kept if it is here */
     bool asking;          /* an answer is on its way, and holds it */
     bool again;           /* the image changed meanwhile */
     bool gone;            /* the job was deleted meanwhile */
@@ -85,7 +86,7 @@ static void warm_ask(struct kept *w)
 
     w->again = w->asking;
     if (!w->asking && image_ref_parse(str_of(w->image), &ref, NULL) == 0) {
-        w->asking = supply_resolve(w->node, &ref, on_warm, w) == 0;
+        w->asking = (w->pulls ? supply_resolve : supply_lookup)(w->node, &ref, on_warm, w) == 0;
     }
 }
 
@@ -127,7 +128,7 @@ static struct kept *warm_add(struct node *n, const char *job)
     return w;
 }
 
-static void keep(struct node *n, const struct job *job)
+static void keep(struct node *n, const struct job *job, bool pulls)
 {
     struct kept *w = warm_find(n, job->name);
     char *image = mem_strdup(job->image);
@@ -142,6 +143,7 @@ static void keep(struct node *n, const struct job *job)
     }
     mem_free(w->image);
     w->image = image;
+    w->pulls = w->pulls || pulls;
     list_remove(&w->tag_link);
     if (tag_of(w, key)) {
         list_push_back(tag_list(n->supply->kept, key), &w->tag_link);
@@ -152,15 +154,13 @@ static void keep(struct node *n, const struct job *job)
 void supply_keep_first(struct node *n, const struct job *job)
 {
     if (n->supply->kept->len < WARM_MAX) {
-        keep(n, job);
+        keep(n, job, true);
     }
 }
 
 void supply_kept_job(struct node *n, const struct job_news *news)
 {
-    if (news->here || warm_find(n, news->job->name) != NULL) {
-        keep(n, news->job);
-    }
+    keep(n, news->job, news->here);
 }
 
 void supply_kept_job_gone(struct node *n, const char *job)

@@ -421,6 +421,11 @@ size_t table_count(const struct table *t, unsigned type)
     return type < TABLE_TYPES ? t->types[type].n - t->types[type].deleted : 0;
 }
 
+uint64_t table_bytes(const struct table *t, unsigned type)
+{
+    return type < TABLE_TYPES ? t->types[type].bytes : 0;
+}
+
 void table_counters(const struct table *t, struct table_counters *ret)
 {
     *ret = t->counters;

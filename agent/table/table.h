@@ -57,6 +57,7 @@ enum table_type {
     TABLE_QUOTA_USE =
         20,          /* node-owned: how much of each quota its runs use; changes all the time */
     TABLE_IRON = 21, /* cluster-owned: schedules that were made through /2 */
+    TABLE_TAG = 22,  /* cluster-owned: the digest that a tag names, or when the tag was deleted */
 };
 
 enum {
@@ -150,6 +151,8 @@ struct table_walk {
 };
 bool table_next(const struct table *t, struct table_walk *w, struct table_row_view *ret);
 size_t table_count(const struct table *t, unsigned type);
+/* What the rows of a cluster-owned type use of its rows_bytes. */
+uint64_t table_bytes(const struct table *t, unsigned type);
 
 /* --- effects --- */
 

@@ -16,7 +16,12 @@ static const struct table_type_info infos[TABLE_TYPES] = {
     [TABLE_IMAGE] = { .name = "image",
                       .ownership = TABLE_OF_NODE,
                       .value_max = 4 * KIB,
-                      .rows_bytes = 256 * KIB },
+                      .rows_bytes = 1 * MIB }, /* 0.3 writes 256 KiB, and takes 8 MiB */
+    /* rows_bytes: 0.3, which does not know the type, keeps and passes on 8 MiB of it. */
+    [TABLE_TAG] = { .name = "tag",
+                    .ownership = TABLE_OF_CLUSTER,
+                    .value_max = 512,
+                    .rows_bytes = 6 * MIB },
     [TABLE_JOB] = { .name = "job",
                     .ownership = TABLE_OF_CLUSTER,
                     .value_max = 272 * KIB, /* a document and its head */

@@ -6,6 +6,7 @@
 #include "agent/cluster/peer_copy.h"
 #include "agent/cluster/peer_msg.h"
 #include "agent/cluster/rows.h"
+#include "agent/supply/tag_state.h"
 #include "common/insist.h"
 #include "common/mem.h"
 
@@ -82,6 +83,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
                load.cold.mib_us <= ROUTE_COLD_MIB_MAX_US);
     }
     (void)row_tag_parse(s, &tag, NULL);
+    (void)supply_tag_state_parse(s, &(struct tag_state){ .since_us = 0 });
     if (row_capability_parse(s, &capability, NULL) == 0) {
         row_capability_release(&capability);
     }

@@ -157,6 +157,12 @@ int image_store_tags(struct image_store *s, bool all, image_text_fn *fn, void *a
     return image_store_list(s, fn, arg);
 }
 
+int image_store_retag(struct image_store *s, const struct image_tag_change *changes, size_t len,
+                      image_done_fn *fn, void *arg)
+{
+    return -ESHUTDOWN; /* it has no tags, so the table has none either */
+}
+
 int image_store_delete(struct image_store *s, const struct image_ref *ref, image_pruned_fn *fn,
                        void *arg)
 {

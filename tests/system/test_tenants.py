@@ -12,6 +12,7 @@ import faults
 from conftest import AGENT, wait_until
 from tenants import EVERYTHING, Cluster
 from test_auth import basic
+from test_tags import fill_with_tags
 from test_tls import tls_ready
 
 PREVIOUS = pathlib.Path(AGENT).parent / "previous/agent"
@@ -274,6 +275,20 @@ def test_a_document_names_only_its_own(world, field, members):
         assert [e["field"] for e in answer.json()["errors"]] == [field]
     assert world.admin.http("GET", "/v1/jobs/red-new").status == 404
     world.admin.ok("POST", "/v1/jobs/red-new/check", document)  # nothing else is wrong with it
+
+
+def test_a_tenants_tags_leave_room_for_the_others(world):
+    lime = world.tenant("lime-")
+    lime.push(world.directory, "lime-image:1")
+
+    def http(method, path, body=None, headers=None):
+        return lime.http(method, path, body, {**basic(lime.token), **(headers or {})})
+    r, count = fill_with_tags(http, "lime-image", http("GET", "/v2/lime-image/manifests/1"))
+    assert r.status == 507 and b"tags may have 384 KiB together" in r.body and count > 1500
+    world.admin.push(world.directory, "public/more:1")
+    lime.ok("DELETE", "/v1/images/lime-image")
+    lime.push(world.directory, "lime-image:2")
+    world.admin.ok("DELETE", "/v1/images/public/more")
 
 
 def test_shared_images_are_run_and_not_changed(world):

@@ -24,6 +24,7 @@ from conftest import AGENT, PREFIX, Node, wait_for
 import faults
 import lab_image
 import members
+import test_tags as tags
 from faults import output, shell, trigger
 from test_auth import bearer, new_token
 from test_replicas import copies, ended
@@ -383,6 +384,36 @@ def test_the_previous_release_takes_all_fields_that_it_knows(make_node, node_wit
                                         triggers={"schedules": [{"cron": "0 0 L * *"}]}))
         assert node.http("PUT", "/v1/quotas/j-", {"runs": 1}).status in (200, 201)
         assert node.http("GET", "/v1/status").json()["warnings"] == []
+
+
+def test_tags_in_a_mixed_cluster_and_after_the_upgrade(make_node):
+    new = make_node(node__name="new", gossip__profile="local")
+    new.stop()
+    old = node_of(PREVIOUS, make_node, node__name="old", gossip__profile="local")
+    stored = tags.push(old, "stored", "team/stored:1")
+    leave(old)
+    old.settings["gossip.join"] = new.settings["gossip.listen"]
+    both = [new.start(), old.start()]
+    for i, pusher in enumerate(both * 2):
+        tags.push(pusher, f"v{i}")
+        for node in both:
+            wait_for(lambda: tags.runs(node, **tags.here(node)) == f"v{i}")
+    wait_for(lambda: tags.served(new) == tags.served(old))
+    old.cli("images", "rm", tags.TAG)  # the copy at the new node does not keep the tag alive
+    wait_for(lambda: all(tags.runs(node)[0] == 422 for node in both))
+    tags.push(new, "last")
+    wait_for(lambda: tags.runs(old) == "last")
+    new.cli("images", "rm", tags.TAG)
+    wait_for(lambda: all(tags.runs(node)[0] == 422 for node in both))
+    new.stop()
+    late = tags.push(old, "late", "team/late:1")  # no other node hears of this one
+    leave(old)
+    old.binary = AGENT
+    old.start()
+    wait_for(lambda: tags.row(old, "team/late:1"))
+    assert tags.row(old, "team/stored:1")["digest"] == stored
+    assert tags.row(old, "team/late:1")["digest"] == late
+    assert tags.runs(old, image="team/stored:1") == "stored" and tags.runs(old)[0] == 422
 
 
 def test_what_the_oldest_release_stored_opens(make_node, image_tar, tmp_path):

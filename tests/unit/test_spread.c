@@ -12,11 +12,11 @@
 
 enum { TAGS = 200, SECONDS = 2 * TAGS };
 
-/* One member has so many tags. All are here, and can not run here, but for the last: it is missing.
- */
+/* One member has so many tags. This node holds all but the last. */
 static struct {
     unsigned unpacked, fetched;
 } asked;
+static bool third_holds; /* a third node holds them all */
 static struct list members;
 static uint64_t disk_free; /* of 1000 bytes */
 
@@ -48,32 +48,40 @@ bool table_next(const struct table *t, struct table_walk *w, struct table_row_vi
     return true;
 }
 
-bool supply_tag(const struct node *n, const char *repository, const char *tag, struct digest *ret)
+static uint64_t number_of(struct str key)
 {
     uint64_t i = 0;
 
-    assert_string_equal(repository, "app");
-    assert_int_equal(str_u64(str_of(tag), &i), 0);
-    *ret = digest_of_tag(i);
+    assert_int_equal(str_u64(str_slice(key, 4, key.n), &i), 0);
+    return i;
+}
+
+bool supply_tag_latest(const struct node *n, struct str key, struct tag_state *ret)
+{
+    *ret = (struct tag_state){ digest_of_tag(number_of(key)), 1 };
     return true;
+}
+
+bool supply_tag_held(const struct node *n, const char *member, struct str key,
+                     const struct digest *d)
+{
+    return strcmp(member, n->settings.node.name) != 0 || number_of(key) != TAGS - 1;
+}
+
+bool supply_tag_ref(struct str key, struct image_ref *ret)
+{
+    *ret = (struct image_ref){ .repository = "app" };
+    return true;
+}
+
+void supply_fetched(struct node *n, const struct image_ref *ref)
+{
+    fail();
 }
 
 const struct list *member_list(const struct node *n)
 {
     return &members;
-}
-
-size_t member_ids(const struct node *n, uint32_t *ids, size_t cap)
-{
-    assert_true(cap >= 2);
-    ids[0] = n->id32;
-    ids[1] = n->id32 + 1;
-    return 2;
-}
-
-bool supply_has(struct node *n, const struct digest *d)
-{
-    return d->b[0] != TAGS - 1;
 }
 
 int image_store_resolve(struct image_store *s, const struct image_ref *ref, image_resolve_fn *fn,
@@ -135,6 +143,7 @@ static void look(uint64_t free_bytes)
     struct node *n = mem_zalloc(sizeof *n);
     struct supply supply = { .images_len = 0 };
     struct member other = { .name = "other", .id = 8, .alive = true };
+    struct member third = { .name = "third", .id = 9, .alive = true };
     struct loop loop;
     uv_loop_t uv;
 
@@ -149,6 +158,9 @@ static void look(uint64_t free_bytes)
     n->supply = &supply;
     list_init(&members);
     list_push_back(&members, &other.link);
+    if (third_holds) {
+        list_push_back(&members, &third.link);
+    }
     supply.spread = supply_spread_new(n);
     for (unsigned i = 0; i < SECONDS; i++) {
         uv.time += 1000;
@@ -164,7 +176,7 @@ static void look(uint64_t free_bytes)
 TEST(each_tag_has_its_turn)
 {
     look(500);
-    assert_int_equal(asked.unpacked, TAGS - 1); /* once: it counts as a use */
+    assert_int_equal(asked.unpacked, 0); /* it would count as a use */
     assert_true(asked.fetched > 1);
 }
 
@@ -172,4 +184,12 @@ TEST(copies_leave_the_disk_to_runs)
 {
     look(100);
     assert_int_equal(asked.unpacked + asked.fetched, 0);
+}
+
+TEST(no_more_copies_than_replicas)
+{
+    third_holds = true;
+    look(500);
+    third_holds = false;
+    assert_int_equal(asked.fetched, 0);
 }

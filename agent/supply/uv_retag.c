@@ -1,0 +1,103 @@
+/*
+ * The store's tags follow the cluster's. So the registry serves no older push, and a copy of an
+ * image has its tag, which keeps it from being pruned.
+ */
+#include "agent/supply/uv_supply_internal.h"
+#include "common/log.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum { BATCH = 256 };
+
+struct waiting {
+    struct list link;
+    char key[TABLE_KEY_MAX + 1];
+};
+
+struct supply_retags {
+    struct list waiting; /* each key once, so no more than the table has rows */
+    struct map by_key;
+    struct image_tag_change *batch; /* the store is at work on these; NULL: it is not */
+};
+
+static void waiting_free(struct supply_retags *r, struct waiting *w)
+{
+    (void)map_remove(&r->by_key, str_of(w->key));
+    list_remove(&w->link);
+    mem_free(w);
+}
+
+/* What failed is found again by the next look at all tags. */
+static void on_retagged(void *arg, int status, const struct err *e)
+{
+    struct node *n = arg;
+
+    n->supply->retags->batch = mem_free(n->supply->retags->batch);
+    if (status != 0 && !n->closing && base_may_warn(n)) {
+        log_warn("tags of this node's registry are out of date: %s", err_text(e));
+    }
+    supply_retags_look(n);
+}
+
+void supply_retags_look(struct node *n)
+{
+    struct supply_retags *r = n->supply->retags;
+    size_t len = 0;
+
+    if (r->batch != NULL || list_empty(&r->waiting) || n->closing) {
+        return;
+    }
+    const size_t cap = r->by_key.len < BATCH ? r->by_key.len : BATCH;
+    r->batch = base_new(cap * sizeof *r->batch, "changes of tags");
+    LIST_EACH_SAFE (pos, &r->waiting) {
+        struct waiting *w = LIST_ITEM(pos, struct waiting, link);
+        struct tag_state latest;
+        if (len == cap) {
+            break;
+        }
+        if (supply_tag_latest(n, str_of(w->key), &latest) &&
+            supply_tag_ref(str_of(w->key), &r->batch[len].ref)) {
+            r->batch[len].ref.digest = latest.digest;
+            r->batch[len++].since_us = latest.since_us;
+        }
+        waiting_free(r, w);
+    }
+    if (len == 0 || image_store_retag(n->images, r->batch, len, on_retagged, n) != 0) {
+        r->batch = mem_free(r->batch);
+    }
+}
+
+void supply_retag(struct node *n, struct str key)
+{
+    struct supply_retags *r = n->supply->retags;
+
+    if (map_get(&r->by_key, key) != NULL) {
+        return;
+    }
+    struct waiting *w = base_new(sizeof *w, "a change of a tag");
+    if (str_copy(w->key, sizeof w->key, key) != 0 || map_add(&r->by_key, str_of(w->key), w) != 0) {
+        mem_free(w); /* the next look at all tags finds it */
+        return;
+    }
+    list_push_back(&r->waiting, &w->link);
+}
+
+struct supply_retags *supply_retags_new(void)
+{
+    struct supply_retags *r = base_new(sizeof *r, "changes of tags");
+
+    list_init(&r->waiting);
+    map_init(&r->by_key, SIZE_MAX, sys_random_u64(), sys_random_u64());
+    return r;
+}
+
+void supply_retags_free(struct node *n)
+{
+    struct supply_retags *r = n->supply->retags;
+
+    LIST_EACH_SAFE (pos, &r->waiting) {
+        waiting_free(r, LIST_ITEM(pos, struct waiting, link));
+    }
+    map_release(&r->by_key);
+    n->supply->retags = mem_free(r);
+}

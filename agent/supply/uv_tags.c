@@ -1,0 +1,360 @@
+/*
+ * The cluster's tags: one TABLE_TAG row for each, with a digest or a deletion (tag_state.h).
+ *
+ * A push or a deletion writes the row. So does a node whose store has a later tag than the row:
+ * one that was pulled from an upstream, stored by release 0.3.0, or pushed just before a crash.
+ * Such a write can replace a later row that its node had not heard of yet; every node that sees
+ * this happen writes the later row again.
+ *
+ * Members of release 0.3.0 write no such rows. Their pushes and deletions are read from their own
+ * TABLE_IMAGE rows, and they read ours (uv_told.c).
+ */
+#include <errno.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "agent/supply/uv_supply_internal.h"
+#include "common/log.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+/* Keys, each ended by a NUL: the table takes no write during a walk. */
+#define KEYS_INIT BUF_INIT(256 * 1024 * 1024)
+
+static void keys_add(struct buf *keys, struct str key)
+{
+    if (buf_addstr(keys, key) != 0 || buf_addc(keys, '\0') != 0) {
+        base_out_of_memory("the names of tags");
+    }
+}
+
+bool supply_tag_key(const struct image_ref *ref, char dst[TABLE_KEY_MAX + 1])
+{
+    return snprintf(dst, TABLE_KEY_MAX + 1, "%s:%s", ref->repository, ref->tag) <= TABLE_KEY_MAX;
+}
+
+bool supply_tag_ref(struct str key, struct image_ref *ret)
+{
+    const ptrdiff_t colon = str_rfind(key, ':');
+
+    *ret = (struct image_ref){ .tag = "" };
+    return colon > 0 &&
+           str_copy(ret->repository, sizeof ret->repository, str_slice(key, 0, (size_t)colon)) ==
+               0 &&
+           str_copy(ret->tag, sizeof ret->tag, str_slice(key, (size_t)colon + 1, key.n)) == 0;
+}
+
+/* ---- reading ---- */
+
+static bool row_read(const struct node *n, struct str key, struct tag_state *ret)
+{
+    struct table_row_view row;
+
+    return table_get(table_core(n->table), TABLE_TAG, STR(""), key, &row) &&
+           supply_tag_state_parse(row.value, ret);
+}
+
+static bool held_parse(struct str value, struct tag_state *ret)
+{
+    struct row_tag t;
+
+    if (row_tag_parse(value, &t, NULL) != 0 || t.pushed_us < 0 || t.pushed_us > INT64_MAX / 2) {
+        return false;
+    }
+    *ret = (struct tag_state){ t.digest, t.pushed_us };
+    return true;
+}
+
+static bool held_read(const struct node *n, const char *member, struct str key,
+                      struct tag_state *ret)
+{
+    struct table_row_view row;
+
+    return table_get(table_core(n->table), TABLE_IMAGE, str_of(member), key, &row) &&
+           held_parse(row.value, ret);
+}
+
+bool supply_tag_held(const struct node *n, const char *member, struct str key,
+                     const struct digest *d)
+{
+    struct tag_state held;
+
+    return held_read(n, member, key, &held) && digest_eq(&held.digest, d);
+}
+
+static bool writes_no_rows(const struct member *m)
+{
+    return m != NULL && (m->features & GOSSIP_FEATURE_TAGS) == 0;
+}
+
+bool supply_tag_latest(const struct node *n, struct str key, struct tag_state *ret)
+{
+    bool found = row_read(n, key, ret);
+
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        struct tag_state held;
+        if (writes_no_rows(m) && held_read(n, m->name, key, &held) &&
+            (!found || supply_tag_state_later(&held, ret))) {
+            *ret = held;
+            found = true;
+        }
+    }
+    return found;
+}
+
+bool supply_tag(const struct node *n, const char *repository, const char *tag, struct digest *ret)
+{
+    char key[2 * (TABLE_KEY_MAX + 1)];
+    struct tag_state latest;
+
+    (void)snprintf(key, sizeof key, "%s:%s", repository, tag);
+    if (!supply_tag_latest(n, str_of(key), &latest) || latest.digest.algo == DIGEST_NONE) {
+        return false;
+    }
+    *ret = latest.digest;
+    return true;
+}
+
+/* ---- writing ---- */
+
+/* True: written, and done comes. */
+static bool row_write(struct node *n, struct str key, const struct tag_state *s,
+                      table_done_fn *done, void *arg)
+{
+    AUTO_BUF struct buf value = BUF_INIT(SUPPLY_TAG_STATE_MAX);
+    struct err e = { 0 };
+
+    if (n->closing) {
+        return false;
+    }
+    supply_tag_state_write(&value, s);
+    if (buf_error(&value) != 0) {
+        base_out_of_memory("a tag");
+    }
+    int rc = table_write(n->table, TABLE_TAG, key, buf_str(&value), done, arg, &e);
+    if (rc != 0 && base_may_warn(n)) {
+        log_warn("the cluster is not told of a tag: %s", err_text(&e));
+    }
+    return rc == 0;
+}
+
+/* The time of a change that is made now: later than all that is known, whatever the clocks say. */
+static int64_t next_us(const struct node *n, struct str key)
+{
+    const int64_t now_us = sys_wall_us();
+    struct tag_state latest;
+
+    return supply_tag_latest(n, key, &latest) && latest.since_us >= now_us ? latest.since_us + 1
+                                                                           : now_us;
+}
+
+static int push_check(void *arg, const struct image_ref *ref, size_t count, struct err *e)
+{
+    const struct node *n = arg;
+    const uint32_t most = table_type_info(TABLE_TAG)->rows_bytes;
+    char key[TABLE_KEY_MAX + 1];
+    struct tag_state row;
+
+    if (n->closing || !supply_tag_key(ref, key) ||
+        (row_read(n, str_of(key), &row) && row.digest.algo != DIGEST_NONE) ||
+        table_bytes(table_core(n->table), TABLE_TAG) +
+                count * (strlen(key) + SUPPLY_TAG_STATE_MAX) <=
+            most) {
+        return 0;
+    }
+    return err_say(
+        e, -EDQUOT,
+        "the cluster's tags may have %u MiB together: remove some first (agent images rm)",
+        most >> 20);
+}
+
+static void pushed(void *arg, const struct image_ref *ref)
+{
+    struct node *n = arg;
+    char key[TABLE_KEY_MAX + 1];
+
+    if (!n->closing && supply_tag_key(ref, key)) {
+        const struct tag_state now = { ref->digest, next_us(n, str_of(key)) };
+        (void)row_write(n, str_of(key), &now, NULL, NULL);
+    }
+}
+
+/* The keys of the repository, from the cluster's rows and from the members' own. */
+static void repository_keys(const struct node *n, const char *repository, struct buf *keys)
+{
+    static const unsigned types[] = { TABLE_TAG, TABLE_IMAGE };
+    char prefix[IMAGE_NAME_MAX + 2];
+    struct table_row_view row;
+
+    (void)snprintf(prefix, sizeof prefix, "%s:", repository);
+    for (size_t i = 0; i < ARRAY_LEN(types); i++) {
+        struct table_walk walk = { .type = types[i] };
+        while (table_next(table_core(n->table), &walk, &row)) {
+            if (str_starts(row.key, prefix)) {
+                keys_add(keys, row.key);
+            }
+        }
+    }
+}
+
+size_t supply_tags_delete(struct node *n, const struct image_ref *ref, table_done_fn *done,
+                          void *arg, bool *ret_waits)
+{
+    const bool by_digest = ref->digest.algo != DIGEST_NONE;
+    AUTO_BUF struct buf keys = KEYS_INIT;
+    char one[TABLE_KEY_MAX + 1];
+    struct str last = { NULL, 0 };
+    struct tag_state gone = { .since_us = 0 };
+    size_t count = 0;
+
+    if (!n->closing && (by_digest || ref->tag[0] == '\0')) {
+        repository_keys(n, ref->repository, &keys);
+    } else if (!n->closing && supply_tag_key(ref, one)) {
+        keys_add(&keys, str_of(one));
+    }
+    for (size_t at = 0; at < keys.len;) {
+        const struct str key = str_of(buf_str(&keys).p + at);
+        struct tag_state latest;
+        at += key.n + 1;
+        if (str_eq(key, last) || !supply_tag_latest(n, key, &latest) ||
+            latest.digest.algo == DIGEST_NONE ||
+            (by_digest && !digest_eq(&latest.digest, &ref->digest))) {
+            continue;
+        }
+        /* Rows become durable in order, so only the last write gets the callback. */
+        if (count++ != 0) {
+            (void)row_write(n, last, &gone, NULL, NULL);
+        }
+        last = key;
+        gone.since_us = next_us(n, key);
+    }
+    const bool waits = count != 0 && row_write(n, last, &gone, done, arg);
+    if (ret_waits != NULL) {
+        *ret_waits = waits;
+    }
+    return count;
+}
+
+static size_t deleted(void *arg, const struct image_ref *ref)
+{
+    return supply_tags_delete(arg, ref, NULL, NULL, NULL);
+}
+
+const struct image_tag_hooks supply_tag_hooks = { push_check, pushed, deleted };
+
+/* ---- the store and the table ---- */
+
+void supply_tag_stored(struct node *n, const struct supply_tag *tag, int64_t pushed_us)
+{
+    const struct tag_state here = { tag->digest, pushed_us };
+    const struct str key = str_of(tag->key);
+    struct tag_state known;
+
+    if (supply_tag_latest(n, key, &known) && !digest_eq(&known.digest, &here.digest) &&
+        supply_tag_state_later(&known, &here)) {
+        supply_retag(n, key);
+    } else if (!row_read(n, key, &known) || supply_tag_state_later(&here, &known)) {
+        (void)row_write(n, key, &here, NULL, NULL);
+    }
+}
+
+/* A deletion is forgotten after table.tombstone, and so is a tag whose image every node has given
+ * up. The row's writer sees to that, or every node once the writer is gone. A node that still has
+ * such a tag writes the row anew. */
+static bool has_expired(const struct node *n, const struct table_row_view *row,
+                        const struct tag_state *s)
+{
+    if (sys_wall_us() / 1000 - row->written_ms < (int64_t)n->settings.table.tombstone_ms ||
+        (!base_is_self(n, row->writer) && member_find(n, row->writer) != NULL)) {
+        return false;
+    }
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        struct tag_state held;
+        /* A deletion also stays while it overrules a member's tag. */
+        if (held_read(n, m->name, row->key, &held) &&
+            (s->digest.algo == DIGEST_NONE || digest_eq(&held.digest, &s->digest))) {
+            return false;
+        }
+    }
+    return true;
+}
+
+void supply_tags_look(struct node *n, const struct map *here)
+{
+    struct table_walk walk = { .type = TABLE_TAG };
+    AUTO_BUF struct buf expired = KEYS_INIT;
+    struct table_row_view row;
+    struct tag_state s;
+
+    while (table_next(table_core(n->table), &walk, &row)) {
+        if (map_get(here, row.key) != NULL || !supply_tag_state_parse(row.value, &s)) {
+            continue;
+        }
+        if (s.digest.algo != DIGEST_NONE && supply_has(n, &s.digest)) {
+            supply_retag(n, row.key); /* a copy that has no tag yet */
+        } else if (has_expired(n, &row, &s)) {
+            keys_add(&expired, row.key);
+        }
+    }
+    for (size_t at = 0; at < expired.len;) {
+        const struct str key = str_of(buf_str(&expired).p + at);
+        (void)table_remove(n->table, TABLE_TAG, key, NULL, NULL, NULL);
+        at += key.n + 1;
+    }
+}
+
+/* ---- what other nodes write ---- */
+
+static void row_came(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+{
+    struct node *n = arg;
+    struct tag_state now;
+    struct tag_state before;
+
+    if (n->closing || row == NULL || !supply_tag_state_parse(row->value, &now)) {
+        return;
+    }
+    if (old != NULL && supply_tag_state_parse(old->value, &before) &&
+        supply_tag_state_later(&before, &now)) {
+        (void)row_write(n, row->key, &before, NULL, NULL);
+    } else {
+        supply_retag(n, row->key);
+    }
+}
+
+/* A member of release 0.3.0 has pushed or deleted a tag. Its rows also go when it restarts or is
+ * forgotten, but then they leave no tombstones. */
+static void held_came(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+{
+    const struct table_row_view *any = row != NULL ? row : old;
+    struct node *n = arg;
+    struct tag_state held;
+    struct tag_state known;
+    int64_t ms = 0;
+
+    if (n->closing || any == NULL || any->key.n == 0 ||
+        !writes_no_rows(member_find(n, any->owner)) || !held_parse(any->value, &held)) {
+        return;
+    }
+    const bool has_row = row_read(n, any->key, &known);
+    if (row != NULL) {
+        if (has_row && supply_tag_state_later(&held, &known)) {
+            (void)row_write(n, any->key, &held, NULL, NULL);
+        } else {
+            supply_retag(n, any->key);
+        }
+    } else if (has_row && !supply_tag_state_later(&known, &held) &&
+               table_deleted(table_core(n->table), TABLE_IMAGE, any->owner, any->key, &ms)) {
+        const struct tag_state gone = { .since_us = held.since_us + 1 };
+        (void)row_write(n, any->key, &gone, NULL, NULL);
+    }
+}
+
+int supply_tags_start(struct node *n)
+{
+    int rc = table_watch(n->table, TABLE_TAG, row_came, n);
+
+    return rc == 0 ? table_watch(n->table, TABLE_IMAGE, held_came, n) : rc;
+}
