@@ -94,7 +94,7 @@ static void sources_find(const struct node *n, const char *first, const struct d
     }
     LIST_EACH (pos, member_list(n)) {
         const struct member *p = LIST_ITEM(pos, struct member, link);
-        if (p != owner) {
+        if (strcmp(p->name, first) != 0) {
             source_add(n, s, p);
         }
     }
