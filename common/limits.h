@@ -70,7 +70,11 @@
      * its size). */ \
     OTHER(uint8_t, on_disk, .record = "disk_on", .kind = LIMITS_WORD, \
           .words = { "memory", "disk" }, .max = 1, .optional = true) \
-    OTHER(uint64_t, disk_files, .record = "disk_files", .max = 1000000000, .optional = true)
+    OTHER(uint64_t, disk_files, .record = "disk_files", .max = 1000000000, .optional = true) \
+    /* A run of its job was killed for its files in memory: it gets a disk if its node has one \
+     * free. on_disk then says whether it got one. */ \
+    OTHER(uint8_t, disk_learned, .record = "disk_basis", .kind = LIMITS_WORD, \
+          .words = { "asked", "learned" }, .max = 1, .optional = true)
 
 /* The members, for the beginning of a struct. */
 #define LIMITS_MEMBER(type, member, ...) type member;

@@ -344,6 +344,8 @@ void peer_report_result(const struct peer_report *r, struct job_result *ret)
         .started_us = run->started_us,
         .ended_us = run->ended_us,
         .usage = run->usage,
+        .disk_learned = run->limits.disk_learned != 0,
+        .had_disk = run->limits.on_disk != 0,
         .progress = run->progress,
         .detail = run->detail,
     };

@@ -85,6 +85,8 @@ int spec_task_decrypt(struct str pem, struct str payload, struct buf *out);
 void spec_data_make(const struct spec_input *in, struct sandbox_spec *s);
 /* Appends the variables that its devices and files add, each with its NUL. */
 void spec_data_env(const struct spec_input *in, struct buf *out);
+/* Are these the limits of a document that says nothing of its disk? */
+bool spec_disk_is_unsaid(const struct run_limits *l, const struct settings *s);
 /* Where files were why it failed, r->detail says so, in dst. in_memory_max: sandbox.disk_bytes;
  * shared_bytes: of its memory that no process of it held any more. */
 void spec_data_explain(const struct run_limits *l, uint64_t in_memory_max, uint64_t shared_bytes,

@@ -25,6 +25,12 @@ void spec_data_make(const struct spec_input *in, struct sandbox_spec *s)
     }
 }
 
+bool spec_disk_is_unsaid(const struct run_limits *l, const struct settings *s)
+{
+    return !l->on_disk && !l->disk_said && l->disk_files == 0 &&
+           l->disk_bytes == s->sandbox.disk_bytes;
+}
+
 /* The last entry of the list that sets the library path, or `before`. */
 static const char *library_path_in(char *const *env, size_t n, const char *before)
 {
@@ -105,6 +111,7 @@ void spec_data_explain(const struct run_limits *l, uint64_t in_memory_max, uint6
                        "\"disk\": \"%" PRIu64 "GiB\" puts them on disk",
                        str_fmt_size(limit, sizeof limit, memory),
                        str_fmt_size(part, sizeof part, files), (in_memory_max >> 30) + 1);
+        r->files_killed = true;
         r->detail = dst;
     } else if (failed && l->on_disk && (r->usage.hits & RUN_HIT_FILES) == 0 &&
                is_full(seen, l->disk_bytes)) {

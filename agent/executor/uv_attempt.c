@@ -234,6 +234,7 @@ static bool may_begin(struct attempt *a)
         attempt_not_started(a, attempt_is_own(a) ? RUN_REASON_NONE : RUN_REASON_CANCELLED, "");
         return false;
     }
+    attempt_choose_disk(a);
     /* An attempt of an earlier life that had not begun holds none so far. */
     if (room_equip(n->executor->room, a->run.id, room_disk_of(&a->run.limits), a->doc->job->needs,
                    str_of(a->run.job)) != 0) {

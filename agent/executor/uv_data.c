@@ -108,6 +108,34 @@ void executor_devices_read(const struct node *n, struct ulid id, uint32_t attemp
     (void)sys_read_file(n->dirs.runs, path, SANDBOX_DEVICES_MAX, out, NULL);
 }
 
+/* A quota counts only the disks that documents ask for, so under a quota for disks there is no
+ * other. */
+static bool may_have_disk(const struct attempt *a, uint64_t free_bytes)
+{
+    const struct node *n = a->node;
+
+    return spec_disk_is_unsaid(a->doc != NULL ? &a->doc->job->limits : &a->run.limits,
+                               &n->settings) &&
+           a->run.limits.disk_bytes <= free_bytes &&
+           n->executor->owner->quota(n, a->run.job).disk_bytes == UINT64_MAX;
+}
+
+void attempt_choose_disk(struct attempt *a)
+{
+    struct room *room = a->node->executor->room;
+    struct run_limits *l = &a->run.limits;
+    AUTO_BUF struct buf devices = BUF_INIT(SANDBOX_DEVICES_MAX);
+
+    if (!l->disk_learned || l->on_disk ||
+        !may_have_disk(a, stock_free_now(stock_of(a->node))->disk_bytes)) {
+        return;
+    }
+    /* room_equip() passes over an attempt that has its devices already. */
+    (void)buf_addstr(&devices, str_of(room_devices_of(room, a->run.id)));
+    l->on_disk = buf_error(&devices) == 0 &&
+                 room_adopt_data(room, a->run.id, l->disk_bytes, buf_str(&devices)) == 0;
+}
+
 void attempt_hold_data(struct attempt *a, struct str devices)
 {
     if (room_adopt_data(a->node->executor->room, a->run.id, room_disk_of(&a->run.limits),
@@ -138,6 +166,11 @@ void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t
     bool changed = false;
 
     spec_data_explain(&a->run.limits, n->settings.sandbox.disk_bytes, shared, r, detail);
+    struct stock_counts stock;
+    stock_count(stock_of(n), &stock);
+    r->disk_learned =
+        a->run.limits.disk_learned || (r->files_killed && may_have_disk(a, stock.disk_bytes));
+    r->had_disk = a->run.limits.on_disk;
     memcpy(r->usage.devices, a->run.usage.devices, sizeof r->usage.devices);
     if (devices.n != 0 && (good || failed) &&
         stock_learn_devices(stock_of(n), devices, a->run.job, failed, loop_now_ms(n->loop),

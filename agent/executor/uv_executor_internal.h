@@ -212,6 +212,8 @@ void guest_let_go(struct attempt *a);
 void executor_data_start(struct node *n);
 void executor_on_inventory(void *arg, struct json_doc *inventory);
 void executor_data_look(struct node *n); /* once a second */
+/* Before it is equipped: an attempt with disk_learned gets a disk, if one is free. */
+void attempt_choose_disk(struct attempt *a);
 /* An attempt of an earlier life holds the disk and the devices that it has. */
 void attempt_adopt_data(struct attempt *a);
 /* Its two halves: the devices that a sandbox's directory names, and holding them. */

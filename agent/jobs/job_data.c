@@ -64,7 +64,8 @@ static void disk_members(struct job_parse *p, const struct json *v, const struct
     }
 }
 
-/* A stored document says where its disk is, unless that is memory. */
+/* A stored document says where its disk is, unless that is memory. It says that too where
+ * nothing else tells it from a document that is silent about its disk. */
 void job_parse_disk(struct job_parse *p, const struct json *v)
 {
     struct run_limits *l = &p->j->limits;
@@ -85,18 +86,19 @@ void job_parse_disk(struct job_parse *p, const struct json *v)
     l->on_disk =
         on == ON_DISK || (on == ON_NOT_SAID && !p->stored && l->disk_bytes > p->most.disk_bytes);
     p->disk_in_memory = on == ON_MEMORY;
+    l->disk_said = on == ON_MEMORY && (p->stored || l->disk_bytes == p->most.disk_bytes);
 }
 
 void job_w_disk(struct json_w *w, const struct run_limits *l)
 {
-    if (!l->on_disk && l->disk_files == 0) {
+    if (!l->on_disk && !l->disk_said && l->disk_files == 0) {
         json_kv_u64(w, "disk", l->disk_bytes);
         return;
     }
     json_kv_obj(w, "disk");
     json_kv_u64(w, "size", l->disk_bytes);
-    if (l->on_disk) {
-        json_kv_cstr(w, "on", "disk");
+    if (l->on_disk || l->disk_said) {
+        json_kv_cstr(w, "on", l->on_disk ? "disk" : "memory");
     }
     if (l->disk_files != 0) {
         json_kv_u64(w, "files", l->disk_files);

@@ -37,6 +37,10 @@ void job_run_end(struct run *r, enum run_reason why, const struct job_result *re
         r->limits.memory_reserve_bytes =
             res->memory_reserve_bytes < res->memory_bytes ? res->memory_reserve_bytes : 0;
     }
+    if (res->disk_learned) {
+        r->limits.disk_learned = 1;
+        r->limits.on_disk = res->had_disk;
+    }
     r->start = ulid_is_zero(res->usage.worker.id) ? r->start : RUN_START_WORKER;
     r->progress = res->progress;
     run_set_text(r->detail, sizeof r->detail, str_of(res->detail));

@@ -134,6 +134,9 @@ struct job_result {
     uint64_t grow_bytes;
     /* Of a run whose memory may grow: the limit and the reservation that it ended with; else 0. */
     uint64_t memory_bytes, memory_reserve_bytes;
+    bool files_killed;       /* OOM, and much of its memory was files in its tmpfs */
+    bool disk_learned;       /* its next attempts get a disk where one is free */
+    bool had_disk;           /* with disk_learned: this one got it */
     uint64_t retry_after_ms; /* the job asked for this long until its next attempt; 0: it did not */
     uint64_t output_bytes;
     uint64_t log_bytes;

@@ -131,6 +131,8 @@ void run_move(struct run *r, enum run_state to, int64_t now_us)
     r->state = (uint8_t)to;
     if (to == RUN_QUEUED) {
         run_forget_attempt(r);
+        r->limits.on_disk =
+            r->limits.on_disk && !r->limits.disk_learned; /* its next node decides */
         r->queued_us = now_us;
     } else if (to == RUN_PLACED) {
         r->placed_us = now_us;

@@ -124,6 +124,7 @@ struct run_limits {
      * The sandbox does not enforce this. */
     uint32_t cores_milli;
     uint8_t memory_said; /* by the document's words, although it is sandbox.memory; not kept */
+    uint8_t disk_said;   /* the same of "on": "memory" for a disk of sandbox.disk_bytes */
 };
 
 /* What an exit code means, by the narrowest range that it is in. */

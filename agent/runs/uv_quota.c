@@ -113,12 +113,12 @@ bool runs_quota_exceeded(const struct node *n, const struct run *run, char dst[R
 
 void runs_quota_size(const struct node *n, struct run *run)
 {
-    const struct runs_quota *x = quota_of(n, run->job);
+    const uint64_t most = executor_memory_max(n, run->job);
+    struct run_limits *l = &run->limits;
 
-    if (x != NULL && run->limits.memory_learned &&
-        run->limits.memory_bytes > x->most.active.memory_bytes) {
-        run->limits.memory_bytes = x->most.active.memory_bytes;
-        run->limits.memory_reserve_bytes = 0;
+    if (l->memory_learned && l->memory_bytes > most) {
+        l->memory_bytes = most;
+        l->memory_reserve_bytes = l->memory_reserve_bytes < most ? l->memory_reserve_bytes : 0;
     }
 }
 

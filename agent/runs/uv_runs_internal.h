@@ -251,7 +251,7 @@ struct job_amount runs_quota_most(const struct node *n, const char *job); /* or 
 void runs_quota_look(struct node *n);
 void runs_quota_hear(struct node *n); /* what the last step changed */
 bool runs_quota_limits(const struct node *n, const char *job);
-/* Memory that nobody asked for is cut to the quota. */
+/* Memory that nobody asked for is cut to the quota and to sandbox.memory_max. */
 void runs_quota_size(const struct node *n, struct run *run);
 /* Each with a sentence: does the run need more than its whole quota? Do as many runs wait as the
  * job's quota lets? Does the run wait for its quota? */

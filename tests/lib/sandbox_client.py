@@ -96,7 +96,7 @@ def spec_blob(run, attempt, layers, argv, env=(), workdir="", user="", hostname=
     for s in [workdir, user, hostname, *argv, *env]:
         s = s.encode() if isinstance(s, str) else s
         out += struct.pack("<I", len(s) + 1) + s + b"\0"
-    return out + egress_blob(egress) + (struct.pack("<3Q", nice, 0, 0) if nice else b"")
+    return out + egress_blob(egress) + (struct.pack("<4Q", nice, 0, 0, 0) if nice else b"")
 
 
 def secrets_blob(files):

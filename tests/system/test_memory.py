@@ -89,9 +89,11 @@ def test_a_limit_that_was_asked_for_stays(shared):
 
 @pytest.mark.parametrize("settings, most", [({}, 400), ({"sandbox__memory_max": "100MiB"}, 100)])
 def test_a_run_that_had_all_that_it_may_have_fails_once(small, settings, most):
-    record = ran(small(**settings), takes(500))
-    assert (record["reason"], record["attempt"]) == ("oom", 1), record
-    assert record["limits"]["memory_bytes"] == most * MIB
+    node = small(**settings)
+    for _ in range(2):  # what is learned from the first kill does not raise the ceiling
+        record = ran(node, takes(500))
+        assert (record["reason"], record["attempt"]) == ("oom", 1), record
+        assert record["limits"]["memory_bytes"] == most * MIB
 
 
 @needs_loop
@@ -190,6 +192,35 @@ def test_a_kill_by_the_kernel_above_all_runs_ends_one_run(small):
     assert ran(node, f"{takes(300)}; sleep 60", **ONCE)["reason"] == "oom"
     go_on([node])
     assert end_of(node.wait_run(bystander)) == ("succeeded", 1)
+
+
+# ---- files ----
+
+FILES = "head -c 150m /dev/zero >/a"
+
+
+def disk_of(record):
+    return record["limits"].get("disk_on", "memory")
+
+
+@needs_loop
+@pytest.mark.parametrize("where", ["n0", "n1"])
+def test_after_a_kill_for_files_runs_get_a_disk(make_node, image_tar, where):
+    nodes = cluster(make_node, 2, gossip__profile="local", sandbox__memory="32MiB",
+                    sandbox__memory_max="100MiB")
+    nodes[0].cli("push", image_tar)
+    first = ran(nodes[0], FILES, require=[f"node.name={where}"])
+    assert (*end_of(first), disk_of(first)) == ("succeeded", 2, "disk"), first
+
+
+@pytest.mark.parametrize("settings, fields", [
+    ({"node__disk": "0"}, {}), ({}, {"disk": "500MiB"}),
+    ({"sandbox__disk_bytes": "64MiB"}, {"disk": {"on": "memory"}, "memory": "64MiB"})])
+def test_files_stay_in_memory_without_a_disk_or_by_the_document(small, settings, fields):
+    node = small(sandbox__memory_max="100MiB", **settings)
+    for _ in range(2):
+        record = ran(node, f"head -c 40m /dev/zero >/a; {takes(80)}", **fields)
+        assert (record["reason"], record["attempt"], disk_of(record)) == ("oom", 1, "memory")
 
 
 # ---- quotas ----
