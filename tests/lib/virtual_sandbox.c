@@ -398,6 +398,17 @@ int sandbox_client_forget_caches(struct sandbox_client *c, struct str which)
     return 0;
 }
 
+/* Virtual runs use no memory, so none grows or is killed for it. */
+int sandbox_client_memory(struct sandbox_client *c, uint64_t room_bytes, uint64_t idle_bytes)
+{
+    return 0;
+}
+
+int sandbox_client_kill_for_memory(struct sandbox_client *c, struct ulid run, uint32_t attempt)
+{
+    return 0;
+}
+
 int sandbox_client_ready(struct sandbox_client *c, const char *status)
 {
     return 0;
