@@ -51,6 +51,7 @@ static const struct cli_option submit_options[] = {
     { "label", 'l', "KEY=VALUE", true, "a label" },
     { "require", 0, "WHAT", true, "a capability or label=value that the node must have" },
     { "priority", 0, "N", false, "0 to 100, higher runs first" },
+    { "size", 0, "SIZE", false, "of its input, where the payload only names that: 3GiB" },
     { "delay", 0, "TIME", false, "begin so much later: 10m; up to 90 days" },
     { "at", 0, "TIME", false, "begin at this time: 2027-01-01T08:00Z" },
     { "entrypoint", 0, "PROGRAM", false, "image: run this instead of the image's entrypoint" },

@@ -277,7 +277,8 @@ int cli_submit_run_options(const struct cli_args *a, struct buf *out, struct err
         rc = write_member(&w, a, run_limits[i], limits_find(str_of(run_limits[i]))->kind, e);
     }
     if (rc != 0 || (rc = write_member(&w, a, "priority", LIMITS_COUNT, e)) != 0 ||
-        (rc = write_when(&w, a, e)) != 0) {
+        (rc = write_when(&w, a, e)) != 0 ||
+        (rc = write_member(&w, a, "size", LIMITS_BYTES, e)) != 0) {
         return rc;
     }
     write_words(&w, a, "args");
@@ -315,7 +316,8 @@ int cli_submit_document(const struct cli_args *a, struct buf *out, struct err *e
     write_lists(&w, a);
     if ((rc = write_pairs(&w, a, "env", "env", e)) != 0 ||
         (rc = write_pairs(&w, a, "label", "labels", e)) != 0 ||
-        (rc = write_retries(&w, a, e)) != 0 || (rc = write_when(&w, a, e)) != 0) {
+        (rc = write_retries(&w, a, e)) != 0 || (rc = write_when(&w, a, e)) != 0 ||
+        (rc = write_member(&w, a, "size", LIMITS_BYTES, e)) != 0) {
         return rc;
     }
     json_w_end(&w);

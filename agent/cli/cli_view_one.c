@@ -150,6 +150,10 @@ static void run_data(struct cli_view *v, const struct json *run)
     AUTO_BUF struct buf b = BUF_INIT(1024);
     (void)buf_adds(&b, "payload ");
     cli_text_bytes(&b, cli_json_num(run, "payload_bytes"));
+    if (json_get(run, "size") != NULL) {
+        (void)buf_adds(&b, " for an input of ");
+        cli_text_bytes(&b, cli_json_num(run, "size"));
+    }
     (void)buf_adds(&b, ", output ");
     cli_text_bytes(&b, cli_json_num(run, "output_bytes"));
     bool cut = false;

@@ -211,7 +211,7 @@ void batch_text_line(struct str text, struct buf *out)
 static bool differs(const struct json *line)
 {
     JSON_EACH (m, line) {
-        if (!str_among(m->key, "payload payload_base64 delay at")) {
+        if (!str_among(m->key, "payload payload_base64 delay at size")) {
             return true;
         }
     }

@@ -532,6 +532,7 @@ void job_make_run(const struct job *j, struct ulid id, int64_t now_us, struct ru
     ret->revision = j->revision;
     ret->limits = j->limits;
     ret->policy = j->policy;
+    ret->size = j->size;
     memcpy(ret->job, j->name, sizeof ret->job);
     memcpy(ret->image, j->image, sizeof ret->image);
     memcpy(ret->labels, j->labels, sizeof ret->labels);

@@ -18,7 +18,7 @@ static const struct {
     { "args", false, false },    { "command", false, false },  { "env", true, false },
     { "labels", true, true },    { "memory", false, false },   { "cpus", false, false },
     { "timeout", false, false }, { "priority", false, false }, { "require", false, false },
-    { "delay", false, true },    { "at", false, true },
+    { "delay", false, true },    { "at", false, true },        { "size", false, false },
 };
 
 /* Its row, or ARRAY_LEN(options). member: what stands behind the point. */

@@ -243,6 +243,7 @@ static const struct field job_fields[] = {
     { "args", job_parse_args, M_OVER },
     { "delay", job_parse_delay, M_ONCE | M_OVER },
     { "at", job_parse_at, M_ONCE | M_OVER },
+    { "size", job_parse_input_size, M_ONCE | M_OVER },
     { "payload", job_parse_payload, M_ONCE | M_OVER },
     { "payload_base64", job_parse_payload_base64, M_ONCE | M_OVER },
 };

@@ -98,7 +98,7 @@ job_parse_fn job_parse_require, job_parse_prefer, job_parse_labels;
 /* What comes with it (job_parse_secrets.c, job_parse_payload.c). */
 job_parse_fn job_parse_secrets, job_parse_payload, job_parse_payload_base64;
 /* Of one run (job_parse_options.c). */
-job_parse_fn job_parse_args, job_parse_delay, job_parse_at;
+job_parse_fn job_parse_args, job_parse_delay, job_parse_at, job_parse_input_size;
 job_parse_fn job_parse_callers;                      /* job_callers.c */
 job_parse_fn job_parse_rate, job_parse_rate_per_key; /* job_rate.c */
 job_parse_fn job_parse_output_type;                  /* job_parse_payload.c */

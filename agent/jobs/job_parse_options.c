@@ -1,4 +1,4 @@
-/* What a call says of its one run: words behind the job's command, and when it may begin. */
+/* What a call says of its one run: words behind the command, its size, and when it may begin. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -25,6 +25,17 @@ void job_parse_add_args(struct job_parse *p)
     }
     p->j->has_command = p->j->has_command || p->args.n != 0;
     job_list_release(&p->args);
+}
+
+void job_parse_input_size(struct job_parse *p, const struct json *v)
+{
+    int64_t bytes;
+
+    if (json_int(v, &bytes) && bytes < 0) {
+        job_parse_bad(p, "size", "must not be negative");
+        return;
+    }
+    job_parse_size(p, "size", v, 0, INT64_MAX, &p->j->size);
 }
 
 /* A time with its offset. People leave the seconds away: 2027-01-01T08:00Z. */

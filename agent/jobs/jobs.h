@@ -128,6 +128,7 @@ struct job {
     bool has_payload;
     char *payload;
     size_t payload_len;
+    uint64_t size;     /* of its input, where the payload only names that; 0: not stated */
     uint64_t delay_ms; /* it begins so much later, or */
     int64_t at_us;     /* not before this time; both 0: at once */
 };

@@ -35,6 +35,7 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
     }
     if (job != NULL) {
         memcpy(&job->delay_ms, q->state, sizeof job->delay_ms);
+        job->size = run->size;
     }
     if (status != 0) {
         e = answer_of_store(status, ANSWER_UNKNOWN_RUN, "run");

@@ -73,7 +73,7 @@ WORKER = {"speaks": "http", "max_runs": 9, "idle_timeout": 77, "init_timeout": 3
           "concurrency": 2, "port": 8081, "path": "/invoke"}
 SUBMITTED = {"payload": "words", "payload_base64": "d29yZHM="}
 # Options of one run; tests/system/test_run_options.py has more.
-WHEN = {"delay": "3s", "at": "2027-01-01T08:00:00Z"}
+WHEN = {"delay": "3s", "at": "2027-01-01T08:00:00Z", "size": "3GiB"}
 PAYLOAD = b'{"who": "a"}'
 NODE = {"node__slots": 8, "gossip__profile": "local", "callbacks__allow_private": "yes",
         "sandbox__allow_nat": "yes"}

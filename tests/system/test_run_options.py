@@ -216,3 +216,24 @@ def test_triggers_have_options_for_their_runs(node):
                           "schedule/often.env.TASK_ID")):
         r = put(node, "says", **document, trigger_options=wrong, status=(422,))
         assert r["errors"][0]["field"] == f"trigger_options.{field}", r
+
+
+def test_a_call_states_the_size_of_its_input(node_with_image):
+    node = node_with_image()
+    faults.put_job(node, "fetch", faults.shell("cat"))
+    stated = node.wait_run(node.submit("fetch", "--size", "3GiB", "-d", "s3://a/b"))
+    assert (stated["size"], stated["payload_bytes"]) == (3 << 30, 8)
+    assert "for an input of 3 GiB" in node.cli("inspect", stated["id"]).stdout.decode()
+    assert node.http("POST", f"/v1/runs/{stated['id']}/again", b"").json()["size"] == 3 << 30
+    one_off = node.submit("lab/busybox:1", "--size", "1kB", "--", "true")
+    assert node.wait_run(one_off)["size"] == 1000
+    assert "size" not in node.wait_run(start(node, "fetch", {}))
+    for bad in -1, "much", 1.5, [], "99999999TiB":
+        r = ask(node, "fetch", {"size": bad})
+        assert r.status in (400, 422) and b"size" in r.body, (bad, r.body)
+    assert node.http("PUT", "/v1/jobs/sized", faults.shell("cat", size=5)).status in (400, 422)
+    r = node.http("POST", "/v1/jobs/fetch/batches", b'{"size": 7}\n{}\n{"size": "1MiB"}\n',
+                  {"Content-Type": "application/x-ndjson"})
+    batch = node.wait_run(r.json()["id"])
+    runs = node.http("GET", f"/v1/runs?batch={batch['id']}").json()["runs"]
+    assert {r["batch"]["index"]: r.get("size") for r in runs} == {0: 7, 1: None, 2: 1 << 20}
