@@ -30,7 +30,7 @@ static const struct {
     { "started", NODE_ASK_STARTED },     { "end", NODE_ASK_END },       { "probe", NODE_ASK_PROBE },
     { "replicate", NODE_ASK_REPLICATE }, { "copies", NODE_ASK_COPIES }, { "where", NODE_ASK_WHERE },
     { "claim", NODE_ASK_CLAIM },         { "places", NODE_ASK_PLACES }, { "rate", NODE_ASK_RATE },
-    { "quota", NODE_ASK_QUOTA },
+    { "quota", NODE_ASK_QUOTA },         { "room", NODE_ASK_ROOM },
 };
 
 bool api_is_peer(const struct api_call *c)

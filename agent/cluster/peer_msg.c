@@ -360,6 +360,85 @@ void peer_report_result(const struct peer_report *r, struct job_result *ret)
     }
 }
 
+/* ---- room ---- */
+
+void peer_room_write(struct buf *out, const struct peer_room *r)
+{
+    char id[ULID_TEXT_CAP];
+    struct json_w w;
+
+    ulid_format(r->id, id);
+    json_w_init(&w, out, false);
+    json_w_obj(&w);
+    json_kv_cstr(&w, "id", id);
+    json_kv_int(&w, "since_us", r->since_us);
+    json_kv_u64(&w, "lease_ms", r->lease_ms);
+    json_kv_u64(&w, "memory_bytes", r->memory_bytes);
+    json_kv_u64(&w, "disk_bytes", r->disk_bytes);
+    json_kv_u64(&w, "cores_milli", r->cores_milli);
+    json_kv_arr(&w, "devices");
+    for (size_t i = 0; i < r->devices_len; i++) {
+        json_w_obj(&w);
+        json_kv_cstr(&w, "kind", r->devices[i].kind);
+        json_kv_u64(&w, "count", r->devices[i].count);
+        json_kv_cstr(&w, "names", r->devices[i].names);
+        json_w_end(&w);
+    }
+    json_w_end(&w);
+    json_w_end(&w);
+}
+
+static bool device_of(const struct json *v, struct needs_device *ret)
+{
+    struct str kind;
+    struct str names;
+    uint64_t count;
+
+    if (!json_str(json_get(v, "kind"), &kind) || !needs_is_kind(kind) ||
+        !json_str(json_get(v, "names"), &names) || !u64_of(v, "count", NEEDS_DEVICES_MAX, &count)) {
+        return false;
+    }
+    ret->count = (uint32_t)count;
+    return str_copy(ret->kind, sizeof ret->kind, kind) == 0 &&
+           str_copy(ret->names, sizeof ret->names, names) == 0;
+}
+
+int peer_room_parse(struct str text, struct peer_room *ret, struct err *e)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct peer_room r = { .devices_len = 0 };
+    struct str id;
+    uint64_t cores;
+    int rc = open_object(text, &doc, e);
+
+    if (rc != 0) {
+        return rc;
+    }
+    const struct json *root = json_root(doc);
+    if (!json_str(json_get(root, "id"), &id) || ulid_parse(id, &r.id) != 0 ||
+        !json_int(json_get(root, "since_us"), &r.since_us) ||
+        !u64_of(root, "lease_ms", PEER_ROOM_LEASE_MAX_MS, &r.lease_ms) ||
+        !u64_of(root, "memory_bytes", INT64_MAX, &r.memory_bytes) ||
+        !u64_of(root, "disk_bytes", INT64_MAX, &r.disk_bytes) ||
+        !u64_of(root, "cores_milli", UINT32_MAX, &cores)) {
+        return err_say(
+            e, -EINVAL,
+            "a claim needs id, since_us, lease_ms (%d at most), memory_bytes, disk_bytes and cores_milli",
+            PEER_ROOM_LEASE_MAX_MS);
+    }
+    r.cores_milli = (uint32_t)cores;
+    for (const struct json *v = json_first(root, "devices"); v != NULL; v = v->next) {
+        if (r.devices_len == NEEDS_KINDS_MAX || !device_of(v, &r.devices[r.devices_len])) {
+            return err_say(e, -EINVAL,
+                           "devices[%zu] of the claim is no kind of device, or one too many",
+                           r.devices_len);
+        }
+        r.devices_len++;
+    }
+    *ret = r;
+    return 0;
+}
+
 /* ---- about ---- */
 
 void peer_about_write(struct buf *out, const struct peer_about *v, size_t n)

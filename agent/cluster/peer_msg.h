@@ -7,6 +7,7 @@
  *   offer    owner to executor: run, document, payload when it is small; answered by an answer
  *   started  executor to owner: run as it is
  *   end      executor to owner: run as it ended, its samples, its files when they are small
+ *   room     owner to executor: a run claims room; answered "taken" when the room is free now
  *   about    owner to executor: which attempt (cancel, check)
  *
  * (epoch, attempt) and the sender's name fence: who is answered PEER_SAYS_STALE or _UNKNOWN lets
@@ -92,6 +93,22 @@ int peer_report_parse(struct str text, struct peer_report *ret, struct err *e);
 void peer_report_release(struct peer_report *r);
 /* The end of an attempt as the queue wants it. detail points into *r. */
 void peer_report_result(const struct peer_report *r, struct job_result *ret);
+
+/* ---- room ---- */
+
+/* What a run that has waited long claims of a node (agent/executor/room_claims.h). */
+enum { PEER_ROOM_LEASE_MAX_MS = 10000 };
+struct peer_room {
+    struct ulid id;
+    int64_t since_us;  /* wall clock: when the claim became due. The oldest is served first */
+    uint64_t lease_ms; /* the claim lapses unless it is said again within this time; 0: it ends */
+    uint64_t memory_bytes, disk_bytes;
+    uint32_t cores_milli;
+    size_t devices_len;
+    struct needs_device devices[NEEDS_KINDS_MAX];
+};
+void peer_room_write(struct buf *out, const struct peer_room *r);
+int peer_room_parse(struct str text, struct peer_room *ret, struct err *e); /* -EINVAL, -ENOMEM */
 
 /* ---- about ---- */
 

@@ -28,6 +28,7 @@ struct room {
     unsigned cache_used[RUN_CACHE_COUNT]; /* of slots_used, by their class of cache */
     struct room_queue queue;
     struct stock *stock;
+    struct room_claims claims;
     uint64_t run_us; /* how long attempts take: a moving mean; 0: none has ended */
     struct facts_class class_of;
     struct route_fact facts[FACTS_MAX];
@@ -58,6 +59,7 @@ struct room *room_free(struct room *r)
     }
     if (r != NULL) {
         map_release(&r->holds);
+        room_claims_release(&r->claims);
         stock_free(r->stock);
     }
     return mem_free(r);
@@ -96,6 +98,14 @@ struct stock *room_stock(const struct room *r)
     return r->stock;
 }
 
+static void note_large_claims(struct room *r)
+{
+    if (r->claims.len != 0) {
+        const struct route_candidate self = room_candidate(r, NULL);
+        room_claims_note_large(&r->claims, r->stock, &self);
+    }
+}
+
 int room_hold(struct room *r, struct ulid run, uint32_t attempt, uint64_t memory_bytes,
               uint32_t cores_milli, enum run_cache cache)
 {
@@ -114,6 +124,8 @@ int room_hold(struct room *r, struct ulid run, uint32_t attempt, uint64_t memory
         mem_free(h);
         return rc;
     }
+    (void)room_claims_drop(&r->claims, run);
+    note_large_claims(r);
     r->slots_used++;
     r->memory_used += memory_bytes;
     r->cpu_held_milli += cores_milli;
@@ -204,6 +216,7 @@ bool room_give_back(struct room *r, struct ulid run, uint32_t attempt)
     r->cache_used[h->cache]--;
     hold_unequip(r, h);
     mem_free(h);
+    note_large_claims(r);
     return true;
 }
 
@@ -218,7 +231,7 @@ enum room_answer room_ask(struct room *r, struct ulid run, uint32_t attempt,
                           const struct route_request *req, uint64_t now_ms)
 {
     const struct hold *h = map_get(&r->holds, ulid_key(&run));
-    const struct route_candidate self = room_candidate(r, req);
+    const struct route_candidate self = room_candidate_for(r, &run, req);
     struct route_verdict verdict;
     struct route_decision decision;
 
@@ -232,9 +245,9 @@ enum room_answer room_ask(struct room *r, struct ulid run, uint32_t attempt,
     if (!decision.possible) {
         return ROOM_IMPOSSIBLE;
     }
-    return decision.chosen == 0 && !is_wanted(r, now_ms) && room_hold_for(r, run, attempt, req) == 0
-               ? ROOM_TAKEN
-               : ROOM_BUSY;
+    const bool its_turn = !is_wanted(r, now_ms) || room_claims_counts(&r->claims, run);
+    return decision.chosen == 0 && its_turn && room_hold_for(r, run, attempt, req) == 0 ? ROOM_TAKEN
+                                                                                        : ROOM_BUSY;
 }
 
 enum run_cache room_cache_of(const struct route_request *req)
@@ -280,13 +293,42 @@ struct route_candidate room_candidate(const struct room *r, const struct route_r
     return c;
 }
 
-void room_load_of(const struct room *r, uint64_t now_ms, struct room_load *ret)
+struct route_candidate room_candidate_for(const struct room *r, const struct ulid *run,
+                                          const struct route_request *req)
+{
+    struct route_candidate c = room_candidate(r, req);
+
+    room_claims_deduct(&r->claims, r->stock, run, req, &c);
+    return c;
+}
+
+struct room_claims *room_claims(struct room *r)
+{
+    return &r->claims;
+}
+
+int room_claim(struct room *r, const struct peer_room *claim, bool own, uint64_t now_ms)
+{
+    return map_get(&r->holds, ulid_key(&claim->id)) == NULL
+               ? room_claims_set(&r->claims, claim, own, now_ms)
+               : 0;
+}
+
+bool room_claim_ready(const struct room *r, struct ulid run)
 {
     const struct route_candidate self = room_candidate(r, NULL);
-    const unsigned slots = room_slots(r);
+
+    return !self.draining && room_claims_ready(&r->claims, r->stock, run, &self);
+}
+
+void room_load_of(const struct room *r, uint64_t now_ms, struct room_load *ret)
+{
+    const struct route_candidate self = room_candidate_for(r, NULL, NULL);
+    const unsigned used = self.slots - self.slots_free;
+    const unsigned slots = facts_slots(&r->size, used, self.cpu_held_milli);
     const bool wanted = is_wanted(r, now_ms);
     const unsigned slots_free = wanted ? 0 : self.slots_free;
-    const unsigned with_cpu = wanted || slots < r->slots_used ? 0 : slots - r->slots_used;
+    const unsigned with_cpu = wanted ? 0 : slots - used;
 
     *ret = (struct room_load){
         .slots_free = slots_free,

@@ -15,6 +15,7 @@
 #include <stdint.h>
 
 #include "agent/cluster/facts.h"
+#include "agent/executor/room_claims.h"
 #include "agent/executor/stock.h"
 #include "agent/jobs/jobs.h"
 #include "common/ids.h"
@@ -63,7 +64,7 @@ void room_set_memory(struct room *r, struct ulid run, uint32_t attempt, uint64_t
 bool room_give_back(struct room *r, struct ulid run, uint32_t attempt);
 
 /* Another node asks for room for its run, which is held when the answer is ROOM_TAKEN. Runs that
- * wait here go first. */
+ * wait here go first, unless the run has a claim. */
 enum room_answer { ROOM_TAKEN, ROOM_BUSY, ROOM_DRAINING, ROOM_IMPOSSIBLE };
 enum room_answer room_ask(struct room *r, struct ulid run, uint32_t attempt,
                           const struct route_request *req, uint64_t now_ms);
@@ -82,6 +83,17 @@ void room_learn(struct room *r, uint64_t run_us);
 /* This machine as placement sees it for a request (NULL: none in particular). Pointers are the
  * room's, until it changes. */
 struct route_candidate room_candidate(const struct room *r, const struct route_request *req);
+
+/* The same, without what is claimed for other runs before this one (NULL: a run without a claim).
+ */
+struct route_candidate room_candidate_for(const struct room *r, const struct ulid *run,
+                                          const struct route_request *req);
+
+/* Who has waited long for room here. A claim ends by itself when its run is given room. */
+struct room_claims *room_claims(struct room *r);
+/* room_claims_set(), but a renewal that arrives after its run is passed over. */
+int room_claim(struct room *r, const struct peer_room *claim, bool own, uint64_t now_ms);
+bool room_claim_ready(const struct room *r, struct ulid run); /* is the run's claimed room free? */
 
 /* What others are told. */
 struct room_load {

@@ -154,6 +154,7 @@ static void queue_again(struct job_core *c, struct job_entry *e, struct run *r, 
     fx->former = former;
     changed(c, e, r);
     e->passed = 0;
+    e->missed_ms = 0;
     e->stop_sent = false;
     e->overtime = false;
     job_core_wait(c, e, r);
@@ -443,6 +444,7 @@ static void on_placed(struct job_core *c, const struct job_event *ev)
     }
     job_core_hit(c, ev->elsewhere);
     e->passed = 0;
+    e->missed_ms = 0;
     run_set_text(r->node, sizeof r->node, str_of(ev->node));
     run_move(r, RUN_PLACED, c->now_us);
     run_move(r, RUN_PREPARING, c->now_us);

@@ -322,7 +322,7 @@ void job_core_forget(struct job_core *c, struct job_entry *e)
     struct job_queue *q = e->queue;
 
     INSIST(!e->wait.in);
-    c->kept = c->kept == e ? NULL : c->kept;
+    c->first = c->first == e ? NULL : c->first;
     job_pq_remove(&c->timers, &e->timer);
     list_remove(&e->link);
     map_remove(&c->entries, ulid_key(&e->id));

@@ -106,13 +106,14 @@ struct job_entry {
     struct list link;           /* in job_core.limbo, .active or .aside */
     uint64_t queue_deadline_ms; /* UINT64_MAX: none */
     uint64_t not_before_ms;
+    uint64_t missed_ms;  /* when this attempt first found no room; 0: it has not */
     uint64_t key;        /* of those that count together (job_core_key.c); 0: none */
     uint64_t end_seq;    /* ENDING, STORING: the STORE that counts */
     uint64_t answer_seq; /* 0, or the STORE that the tokens wait for */
     uint64_t tokens[JOB_ASKERS_MAX];
     uint32_t attempt;
-    uint16_t passed;
-    uint8_t phase; /* enum job_phase */
+    uint16_t passed; /* times that it found no room here; from JOB_PASSED_MAX on it goes round */
+    uint8_t phase;   /* enum job_phase */
     uint8_t priority;
     uint8_t askers;     /* in tokens */
     bool cancel_stored; /* the wish to cancel is durable */
@@ -142,9 +143,9 @@ struct job_core {
     struct list taps;    /* with news */
     struct list active;  /* PREPARING to RUNNING */
     struct list resting;
-    struct list away;       /* queues that rest until another node has room */
-    struct list aside;      /* one-offs that hold up no other: of WAITING */
-    struct job_entry *kept; /* room here is kept for it (job_core_keeps_room()), or NULL */
+    struct list away;        /* queues that rest until another node has room */
+    struct list aside;       /* one-offs that hold up no other: of WAITING */
+    struct job_entry *first; /* job_core_put_first(), or NULL */
     struct job_pq ready;
     struct job_pq timers;
     struct {

@@ -41,30 +41,48 @@ static bool may_start(const struct job_queue *q)
     return has_place(q) && q->wanted.runs == 0 && !job_core_rate_out(q);
 }
 
-/* For whom it is that room here is kept; NULL: nobody, or nobody who could use it now. */
-static const struct job_entry *kept_for(const struct job_core *c)
+uint64_t job_core_missed_ms(const struct job_core *c, struct ulid id, uint64_t now_ms)
 {
-    const struct job_entry *e = c->kept;
+    const struct job_entry *e = job_core_find(c, &id);
 
-    return e != NULL && e->passed >= JOB_PASSED_MAX &&
-                   (e->phase == JOB_PH_PLACING ||
-                    (e->phase == JOB_PH_WAITING && may_start(e->queue)))
-               ? e
-               : NULL;
+    return e != NULL && e->missed_ms != 0 && now_ms > e->missed_ms ? now_ms - e->missed_ms : 0;
 }
 
-bool job_core_keeps_room(const struct job_core *c, struct ulid id)
+enum job_waits job_core_waits(const struct job_core *c, struct ulid id)
 {
-    const struct job_entry *e = kept_for(c);
+    const struct job_entry *e = job_core_find(c, &id);
 
-    /* Whoever goes before it in its own job still does. */
-    return e != NULL && !ulid_eq(e->id, id) && (!e->wait.in || e->queue->wait.root == &e->wait);
+    if (e == NULL || e->missed_ms == 0) {
+        return JOB_WAITS_NOT;
+    }
+    if (e->phase == JOB_PH_PLACING) {
+        return JOB_WAITS_ROOM;
+    }
+    /* One-offs have nothing to do with each other: their order holds none of them back. */
+    const struct job_queue *q = e->queue;
+    if (e->phase != JOB_PH_WAITING || e->held || !has_place(q) ||
+        (q->name[0] != '\0' && q->wait.root != &e->wait)) {
+        return JOB_WAITS_NOT;
+    }
+    return may_start(q) && (!c->draining || c->drain_forward) ? JOB_WAITS_ROOM : JOB_WAITS_GRANT;
+}
+
+void job_core_put_first(struct job_core *c, struct ulid id)
+{
+    c->first = ulid_is_zero(id) ? NULL : job_core_find(c, &id);
+}
+
+static bool goes_first(const struct job_core *c, const struct job_queue *q)
+{
+    const struct job_entry *next = CONTAINER_OF(q->wait.root, struct job_entry, wait);
+
+    return next->passed == JOB_PASSED_MAX ||
+           (c->first != NULL && c->first->queue == q && c->first->wait.in);
 }
 
 void job_core_ready(struct job_core *c, struct job_queue *q)
 {
     job_core_quota_look(c, q, q->wait.root != NULL && has_place(q));
-    const struct job_entry *first = kept_for(c);
     bool could = q->wait.root != NULL && !q->resting && has_place(q) && q->wanted.runs == 0;
 
     job_core_rate_look(c, q, could);
@@ -80,7 +98,7 @@ void job_core_ready(struct job_core *c, struct job_queue *q)
     if (q->pass < c->vtime) {
         q->pass = c->vtime;
     }
-    q->ready.key = first != NULL && first->queue == q && first->wait.in ? 0 : q->pass;
+    q->ready.key = goes_first(c, q) ? 0 : q->pass;
     job_pq_add(&c->ready, &q->ready);
 }
 
@@ -185,7 +203,7 @@ static void missed_elsewhere(struct job_core *c, struct job_entry *e)
 {
     struct job_queue *q = e->queue;
 
-    c->kept = c->kept == e ? NULL : c->kept;
+    e->passed = e->passed == JOB_PASSED_MAX ? JOB_PASSED_MAX + 1 : e->passed;
     rest(c, e);
     if (list_empty(&q->rest)) {
         list_push_back(q->name[0] == '\0' ? &c->resting : &c->away, &q->rest);
@@ -196,6 +214,7 @@ void job_core_missed(struct job_core *c, struct job_entry *e, bool elsewhere)
 {
     struct job_queue *q = e->queue;
 
+    e->missed_ms = e->missed_ms != 0 ? e->missed_ms : c->now_ms;
     if (elsewhere) {
         missed_elsewhere(c, e);
     } else {
@@ -206,8 +225,7 @@ void job_core_missed(struct job_core *c, struct job_entry *e, bool elsewhere)
             e->passed++;
             q->resting = true;
         } else {
-            /* It waited long enough: what becomes free here now is kept for it. */
-            c->kept = kept_for(c) == NULL ? e : c->kept;
+            e->passed = (uint16_t)(JOB_PASSED_MAX + (e->passed + 1) % JOB_PASSED_MAX);
             rest(c, e);
         }
         list_remove(&q->rest);
@@ -236,10 +254,8 @@ static void wake_away(struct job_core *c, int n)
     for (struct list *l = c->aside.next; l != &c->aside && n > 0;) {
         struct job_entry *e = LIST_ITEM(l, struct job_entry, link);
         l = l->next;
-        if (e != c->kept) { /* that one waits for room here */
-            put(c, e, false);
-            n--;
-        }
+        put(c, e, false);
+        n--;
     }
 }
 
@@ -260,8 +276,12 @@ void job_core_hit(struct job_core *c, bool elsewhere)
 void job_core_wake(struct job_core *c)
 {
     c->misses = 0;
-    if (c->kept != NULL && c->kept->phase == JOB_PH_WAITING && !c->kept->wait.in) {
-        put(c, c->kept, false);
+    if (c->first != NULL && c->first->phase == JOB_PH_WAITING && !c->first->held) {
+        if (!c->first->wait.in) {
+            put(c, c->first, false);
+        }
+        job_pq_remove(&c->ready, &c->first->queue->ready); /* it gets a new key */
+        wake_queue(c, c->first->queue);
     }
     LIST_EACH_SAFE (l, &c->resting) {
         wake_queue(c, LIST_ITEM(l, struct job_queue, rest));

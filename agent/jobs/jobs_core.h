@@ -27,9 +27,9 @@
  *
  * Order. Jobs take turns: each has a share of 1 + priority (of its first waiting run) of all
  * starts; one-offs are one job together. Inside a job: the higher priority first, then the older
- * run. A run without room does not hold up other jobs, until it was passed over JOB_PASSED_MAX
- * times: what becomes free here is then kept for it (job_core_keeps_room()), unless it waits for
- * another node's room. CAPACITY is what makes the queue try again.
+ * run. A run without room does not hold up other jobs. After every JOB_PASSED_MAX times that it
+ * found no room here it goes first once, and so does the run that job_core_put_first() names.
+ * CAPACITY is what makes the queue try again.
  *
  * Elsewhere. A run may be PLACED on another node: that node launches it, so there is no LAUNCH
  * here; its STARTED and ENDED come as they do for a run of this node's. It is not stopped by a
@@ -56,7 +56,7 @@ enum {
     JOB_PLACING_MAX = 16,   /* PLACE without an answer, at a time; after NO_ROOM one, then more */
     JOB_PLACE_SLOW_MS = 10, /* a PLACE that takes longer lets another go beside it */
     JOB_MISSES_MAX = 8,     /* NO_ROOM answers in a row after which the queue rests */
-    JOB_PASSED_MAX = 64,    /* a run passed over so often lets no other have room here */
+    JOB_PASSED_MAX = 64,    /* a run that found no room here so often goes first once */
     JOB_EFFECTS_MAX = 64,   /* of one step */
     JOB_NO_ROOM_MS = 1000,  /* the queue's rest when no CAPACITY comes */
     JOB_STORE_RETRY_MS = 1000, /* an end that could not be stored is tried again after this */
@@ -293,8 +293,16 @@ bool job_core_waits_for_quota(const struct job_core *c, const char *job);
 /* A copy of a run that is in memory. False: it is not (it may be in the store). */
 bool job_core_run(const struct job_core *c, struct ulid id, struct run *ret);
 bool job_core_draining(const struct job_core *c);
-/* Is what is free here kept for another run than this one? It may still go to another node. */
-bool job_core_keeps_room(const struct job_core *c, struct ulid id);
+/* For how long this attempt has been finding no room; 0: it has not been asked for yet. */
+uint64_t job_core_missed_ms(const struct job_core *c, struct ulid id, uint64_t now_ms);
+enum job_waits {
+    JOB_WAITS_NOT,   /* not for room: it has a place, is over, paused, behind another run, … */
+    JOB_WAITS_ROOM,  /* it is being placed, or is the next of its job */
+    JOB_WAITS_GRANT, /* the same, but it needs a grant of its rate or quota again; or we drain */
+};
+enum job_waits job_core_waits(const struct job_core *c, struct ulid id);
+/* There is room for this run: from the next CAPACITY on it is asked for first. Zero: no run. */
+void job_core_put_first(struct job_core *c, struct ulid id);
 /* Did some run find no room, and waits for it? */
 bool job_core_wants_room(const struct job_core *c);
 

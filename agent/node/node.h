@@ -57,6 +57,7 @@ enum node_ask {
     NODE_ASK_PLACES,    /* how many runs of this job do you keep a place for? */
     NODE_ASK_RATE,      /* how many runs of this job may start? */
     NODE_ASK_QUOTA,     /* does its quota let this run start? */
+    NODE_ASK_ROOM,      /* keep what becomes free for this run */
 };
 /* from: who asks, as it was authenticated. Any answer_error is said before anything was taken. */
 void node_peer_asks(struct node *n, enum node_ask ask, struct str from, struct str body,

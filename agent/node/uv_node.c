@@ -141,6 +141,7 @@ static const struct {
     [NODE_ASK_PLACES] = { runs_asked_for_places, true },
     [NODE_ASK_RATE] = { runs_asked_for_starts, true },
     [NODE_ASK_QUOTA] = { runs_asked_for_quota, false },
+    [NODE_ASK_ROOM] = { runs_asked_for_room, false },
 };
 
 void node_peer_asks(struct node *n, enum node_ask ask, struct str from, struct str body,

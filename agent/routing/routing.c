@@ -87,7 +87,7 @@ double route_crowding(const struct route_request *req, const struct route_candid
     return 1 + fmin(own / 1000, 1) * (demand / c->cpu_milli - 1);
 }
 
-static bool has_room(const struct route_request *req, const struct route_candidate *c)
+bool route_has_room(const struct route_request *req, const struct route_candidate *c)
 {
     const bool crowded = c->cpu_room_milli != 0 && c->cpu_held_milli != 0 &&
                          (uint64_t)c->cpu_held_milli + route_cores_of(req) > c->cpu_room_milli;
@@ -122,7 +122,7 @@ static struct route_verdict judge(const struct route_request *req, const struct 
         v.kind = ROUTE_TOO_MANY_CPUS;
     } else if (c->refused) {
         v.kind = ROUTE_REFUSED;
-    } else if (!has_room(req, c)) {
+    } else if (!route_has_room(req, c)) {
         v.kind = ROUTE_BUSY;
     }
     if (route_is_scored(&v) && (req->needs != NULL || req->disk_bytes != 0)) {

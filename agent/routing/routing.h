@@ -244,6 +244,9 @@ uint32_t route_cores_of(const struct route_request *req);
 /* How many times as long the run takes on the candidate as it would there alone; at least 1. */
 double route_crowding(const struct route_request *req, const struct route_candidate *c);
 
+/* Are a slot, the run's memory and its processors free there? */
+bool route_has_room(const struct route_request *req, const struct route_candidate *c);
+
 /* Is it ROUTE_FIT or ROUTE_BUSY? */
 bool route_is_scored(const struct route_verdict *v);
 

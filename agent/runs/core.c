@@ -42,6 +42,7 @@ struct runs_core *runs_core_free(struct runs_core *c)
         return NULL;
     }
     runs_core_peers_release(c);
+    runs_core_claims_release(c);
     job_core_free(c->jobs);
     return mem_free(c);
 }
@@ -133,10 +134,7 @@ static void decide(struct runs_core *c, const struct run *run, const struct rout
     if (run != NULL && run->queued_us != 0 && c->now_us > run_waits_since(run)) {
         req.waited_us = (uint64_t)(c->now_us - run_waits_since(run));
     }
-    *self = room_candidate(c->room, request);
-    if (run != NULL && job_core_keeps_room(c->jobs, run->id)) {
-        self->slots_free = 0;
-    }
+    *self = room_candidate_for(c->room, run != NULL ? &run->id : NULL, request);
     self->queued = load.queued;
     self->workers = &c->workers;
     self->image_warm = image->warm;
@@ -153,6 +151,9 @@ static void decide(struct runs_core *c, const struct run *run, const struct rout
             !lacks_cpu(peer, route_cores_of(&req))) {
             peer->wait_us = 0;
         }
+    }
+    if (run != NULL) {
+        runs_core_claim_show(c, run->id, *ret_len);
     }
     runs_core_learned(c, run, &req, *ret_len);
     if (run != NULL) {
@@ -345,6 +346,9 @@ static void place(struct runs_core *c, const struct runs_event *ev, struct runs_
         answer.result = &refusal;
     }
     job_step(c->jobs, &answer, &fx->jobs);
+    if (answer.type == JOB_EV_NO_ROOM && known) {
+        runs_core_claim_missed(c, &run, &ev->request, fx);
+    }
     if (answer.type == JOB_EV_PLACED && !still_placed(c, &answer)) {
         fx->capacity = room_give_back(c->room, answer.id, answer.attempt);
     }
@@ -366,6 +370,7 @@ static void offered(struct runs_core *c, const struct runs_event *ev, struct run
         }
         return;
     }
+    runs_core_claim_answered(c, ev->job.id, ev->peer.name, false);
     if (p == NULL) {
         return;
     }
@@ -405,6 +410,13 @@ static void handle(struct runs_core *c, const struct runs_event *ev, struct runs
     case RUNS_EV_OFFERED:
         offered(c, ev, fx);
         return;
+    case RUNS_EV_CLAIM:
+        fx->capacity = ev->claim->lease_ms == 0;
+        fx->claim_lost = room_claim(c->room, ev->claim, false, c->now_ms) != 0;
+        return;
+    case RUNS_EV_CLAIMED:
+        runs_core_claim_answered(c, ev->job.id, ev->peer.name, ev->ready);
+        return;
     }
     INSIST(false); /* the types above are all there are */
 }
@@ -433,17 +445,23 @@ void runs_core_step(struct runs_core *c, const struct runs_event *ev, struct run
     fx->candidates_len = 0;
     fx->offer = NULL;
     fx->recall = false;
+    fx->claim_lost = false;
     if (ev->job.now_ms > c->now_ms) {
         c->now_ms = ev->job.now_ms;
     }
     c->now_us = ev->job.now_us;
+    const bool freed = runs_core_claims_look(c);
     handle(c, ev, fx);
+    fx->capacity = runs_core_claims_look(c) || freed || fx->capacity;
     tell_room(c);
 }
 
 uint64_t runs_core_deadline_ms(const struct runs_core *c)
 {
-    return job_deadline_ms(c->jobs);
+    const uint64_t queue = job_deadline_ms(c->jobs);
+    const uint64_t claims = runs_core_claims_deadline_ms(c);
+
+    return queue < claims ? queue : claims;
 }
 
 struct job_core *runs_core_jobs(struct runs_core *c)

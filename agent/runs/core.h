@@ -12,6 +12,8 @@
  *   nobody        NO_ROOM: the run waits here. Room that becomes free here, or at a peer, wakes the
  *                 queue (`capacity`)
  *
+ * A run that has found no room for RUNS_CLAIM_MS claims it on one node (core_room.c).
+ *
  * Everything else passes through to the queue.
  */
 #ifndef AGENT_RUNS_CORE_H
@@ -35,6 +37,12 @@ enum {
     RUNS_PROBE_FRESH_MS = 500,    /* a peer's own word of its load counts as of now for so long */
     RUNS_FORWARD_US = 2000,       /* what sending a run elsewhere costs */
     RUNS_WORKERS_FRESH_MS = 3000, /* a peer's row tells of a change of its workers within this */
+    RUNS_CLAIM_MS = 10000,        /* of priority 0; a tenth of it with the highest priority */
+    RUNS_CLAIM_RENEW_MS = 500,
+    RUNS_CLAIM_LEASE_MS = 3000,
+    RUNS_CLAIM_MOVE_MS =
+        60000,            /* a claim that is not served goes to another node, each time later */
+    RUNS_CLAIMS_MAX = 64, /* of this node's runs; the others wait until they are the oldest */
 };
 
 struct runs_core;
@@ -86,6 +94,8 @@ enum runs_event_type {
     RUNS_EV_PEER,    /* peer */
     RUNS_EV_PROBED,  /* peer.name and its load: its own word, of just now */
     RUNS_EV_OFFERED, /* job.id, job.attempt, request, peer.name, offered: answers an offer */
+    RUNS_EV_CLAIM,   /* claim: a peer's run claims room here */
+    RUNS_EV_CLAIMED, /* job.id, peer.name, ready: a peer's answer to a claim of ours */
 };
 
 /* An image, and what this node has of it. */
@@ -104,6 +114,8 @@ struct runs_event {
     unsigned tries; /* PLACE: how many offers of it were refused just now */
     struct runs_peer peer;
     enum runs_offer_end offered;
+    const struct peer_room *claim;
+    bool ready; /* the claimed room is free */
 };
 
 struct runs_effects {
@@ -117,6 +129,7 @@ struct runs_effects {
     struct route_decision decision;
     const char *offer; /* ask this peer, or NULL */
     bool recall;       /* after OFFERED: it was accepted in vain, tell the peer to let it go */
+    bool claim_lost;   /* there were too many claims */
 };
 
 int runs_core_new(const struct runs_core_config *cfg, struct runs_core **ret); /* -ENOMEM */
@@ -147,6 +160,9 @@ size_t runs_core_to_probe(struct runs_core *c, const struct run *run,
                           const struct runs_event *place, size_t max, const char **ret);
 /* Why nobody can, by this node's verdict: one sentence into dst[ERR_TEXT_MAX]. */
 void runs_core_why_not(const struct route_verdict *v, const struct route_request *req, char *dst);
+
+/* After a step: the next claim that a peer is to be told, made, renewed or ended. False: none. */
+bool runs_core_claim_next(struct runs_core *c, char peer[RUN_NODE_CAP], struct peer_room *ret);
 
 /* -- learning (core_learn.c) -- */
 

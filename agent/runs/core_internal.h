@@ -40,6 +40,8 @@ struct runs_blame {
     uint64_t until_ms;              /* nothing is known after this */
 };
 
+struct runs_room_claim; /* core_room.c */
+
 struct runs_core {
     struct job_core *jobs;
     struct room *room; /* not ours */
@@ -52,9 +54,17 @@ struct runs_core {
     size_t peers_len, peers_cap;
     struct route_learn *learn; /* not ours; may be NULL */
     enum route_policy policy;
-    struct route_workers workers; /* of this node */
-    struct rng rng;               /* draws and ties of placement */
-    struct runs_blame blames[32]; /* the oldest makes room */
+    struct route_workers workers;                    /* of this node */
+    struct rng rng;                                  /* draws and ties of placement */
+    struct runs_blame blames[32];                    /* the oldest makes room */
+    struct runs_room_claim *claims[RUNS_CLAIMS_MAX]; /* of our runs */
+    size_t claims_len;
+    struct ulid claim_first; /* the run that the queue was told to ask for first */
+    struct {
+        struct ulid run;
+        char peer[RUN_NODE_CAP];
+    } ended[RUNS_CLAIMS_MAX]; /* claims whose peers are still to be told so; any more only lapse */
+    size_t ended_len;
     /* Of the last decision; room for this node and all peers. */
     struct route_candidate *candidates;
     struct route_verdict *verdicts;
@@ -71,6 +81,16 @@ void runs_core_learned(struct runs_core *c, const struct run *run, struct route_
  * placement is to shun for it. */
 void runs_core_blame(struct runs_core *c, const struct run *run, const struct job_result *r);
 void runs_core_blamed(struct runs_core *c, const struct run *run, size_t len);
+/* core_room.c. The run has found no room among candidates[0 … len - 1]. */
+void runs_core_claim_missed(struct runs_core *c, const struct run *run,
+                            const struct route_request *req, struct runs_effects *fx);
+/* Shows the run the room that a peer keeps ready for it, which that peer tells nobody else of. */
+void runs_core_claim_show(struct runs_core *c, struct ulid run, size_t len);
+void runs_core_claim_answered(struct runs_core *c, struct ulid run, const char *peer, bool ready);
+/* Ends and renews claims. True: the queue should try again. */
+bool runs_core_claims_look(struct runs_core *c);
+uint64_t runs_core_claims_deadline_ms(const struct runs_core *c);
+void runs_core_claims_release(struct runs_core *c);
 int runs_core_peers_init(struct runs_core *c); /* -ENOMEM */
 struct runs_core_peer *runs_core_peer_find(const struct runs_core *c, struct str name);
 /* RUNS_EV_PEER. True: there is more room now than before. */

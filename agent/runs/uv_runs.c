@@ -214,6 +214,7 @@ static int start(struct node *n, struct err *e)
     list_init(&r->copies.list);
     r->copies.on_event = runs_step_job;
     r->copies.on_refused = runs_heir_refused;
+    r->tell_claims = runs_room_tell;
     loop_defer_init(&r->settle, runs_settle);
     loop_timer_init(&r->tick, &n->owner, runs_on_tick);
     runs_place_init(n);

@@ -177,6 +177,7 @@ void runs_get_anywhere(struct node *n, struct ulid id, answer_run_fn *fn, void *
 
 void runs_said_started(struct node *n, struct query *q, struct str from, struct str body);
 void runs_said_ended(struct node *n, struct query *q, struct str from, struct str body);
+void runs_asked_for_room(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_for_load(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_to_keep(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_what_became(struct node *n, struct query *q, struct str from, struct str body);

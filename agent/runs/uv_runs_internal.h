@@ -37,6 +37,7 @@ struct runs {
     bool drained;
     void (*on_drained)(void *arg);
     void *drained_arg;
+    void (*tell_claims)(struct node *n); /* after each step; uv_room.c steps the core itself */
 
     struct list placing;      /* uv_place.c: runs that wait for what placement has to know */
     uint64_t placings;        /* so many were there */
@@ -113,6 +114,9 @@ void runs_settle_later(struct node *n);
 void runs_room_freed(struct node *n);
 void runs_on_tick(struct loop_timer *t);
 void runs_settle(struct loop_defer *d);
+
+/* -- uv_room.c -- */
+void runs_room_tell(struct node *n);
 
 /* -- uv_pause.c -- */
 int runs_pause_start(struct node *n);

@@ -210,6 +210,10 @@ struct runs_outcome runs_step(struct node *n, struct runs_event *ev)
     if (fx.capacity) {
         runs_room_freed(n);
     }
+    if (fx.claim_lost) {
+        telemetry_count(n->metrics, TELEMETRY_DROPPED_TOTAL, TELEMETRY_LABELS("room_claims"), 1);
+    }
+    r->tell_claims(n);
     runs_rate_hear(n);
     runs_quota_hear(n);
     tick_at(r);

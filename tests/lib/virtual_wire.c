@@ -218,6 +218,7 @@ static void ask(struct exchange *x, struct str what)
         [NODE_ASK_PLACES] = "places",
         [NODE_ASK_RATE] = "rate",
         [NODE_ASK_QUOTA] = "quota",
+        [NODE_ASK_ROOM] = "room",
     };
 
     list_push_back(&x->to->asked, &x->link);

@@ -519,7 +519,7 @@ TEST_WITH_FIXTURE(who_breaks_a_job_gets_no_more_of_it)
     assert_int_equal(f->fx.decision.chosen, 0);
 }
 
-/* Room here is kept for a run that was passed over often; others still go where there is some. */
+/* Room here is kept for a run that has waited long; others still go where there is some. */
 TEST_WITH_FIXTURE(kept_room_holds_up_nobody_who_goes_elsewhere)
 {
     struct runs_case *f = *state;
@@ -531,15 +531,22 @@ TEST_WITH_FIXTURE(kept_room_holds_up_nobody_who_goes_elsewhere)
     runs_case_place(f, first, 600, "own");
     struct ulid big = runs_case_submit(f, 600);
     for (int i = 0; i <= JOB_PASSED_MAX; i++) {
+        f->now_ms += 1000;
         runs_case_job(f, (struct job_event){ .type = JOB_EV_CAPACITY });
         runs_case_place(f, big, 600, "own");
         assert_null(f->fx.offer);
     }
+    /* One more small run gets past it, and shows that it is large. */
+    struct ulid last = runs_case_submit(f, 100);
+    runs_case_place(f, last, 100, "own");
+    runs_case_end(f, last, JOB_EV_ENDED, 0);
     struct ulid small = runs_case_submit(f, 100);
     assert_non_null(runs_case_effect(f, JOB_FX_PLACE));
     runs_case_place(f, small, 100, NULL);
     assert_string_equal(f->fx.offer, "n2");
     offered(f, small, "n2", RUNS_OFFER_ACCEPTED, 1);
+    assert_true(ulid_eq(runs_case_effect(f, JOB_FX_PLACE)->id, big)); /* a peer had room */
+    runs_case_place(f, big, 600, "own");
     struct ulid local = runs_case_submit(f, 100);
     assert_non_null(runs_case_effect(f, JOB_FX_PLACE));
     runs_case_place(f, local, 100, "own");
