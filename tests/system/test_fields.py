@@ -119,7 +119,8 @@ def test_openapi_has_every_limit():
             assert said["minimum"] == int(row.get("min", 0)), row
             assert said.get("maximum", int(row["max"])) == int(row["max"]), row
     record = schemas["Run"]["properties"]["limits"]
-    assert {r["record"]: r["words"] for r in limits()} == {
+    # Only placement reads cpus_reserved, so it is no row: those reach the sandbox.
+    assert {r["record"]: r["words"] for r in limits()} | {"cpus_reserved": set()} == {
         name: set(said.get("enum", ())) for name, said in record["properties"].items()}
     assert not set(record["required"]) & {r["record"] for r in limits() if "optional" in r}
 
