@@ -947,3 +947,11 @@ def test_a_worker_keeps_its_device_until_another_job_needs_it(make_node, tmp_pat
     assert (third["devices"], gone["reason"]) == (first[0]["devices"], "room")
     assert seconds(gone["ended_at"]) <= seconds(c.workers()[0]["started_at"]) + 0.001
     assert b.call().worker == first[1].worker
+
+
+def test_a_run_in_a_worker_has_a_delay_of_its_own(job):
+    j = job(cpus=0.2)
+    j.call()
+    held, free = j.call(spin=0.2), j.call(sleep=0.5)
+    assert held["resources"]["delayed_us"] / 1e6 > held["run_seconds"] / 2, held
+    assert free["run_seconds"] - free["resources"].get("delayed_us", 0) / 1e6 > 0.4, free
