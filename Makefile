@@ -427,11 +427,11 @@ bench-triggers: $(B)/agent $(B)/bench/submit $(B)/bench/cron
 		--out $(B)/bench/triggers.json $(if $(QUICK),--quick)
 	$(B)/bench/cron $(if $(QUICK),20000)
 
-# DATA: a directory with the Azure Functions 2019 sample; without it its quantiles are drawn from.
-DATA ?= $(firstword $(wildcard ../shared/data/azure2019/100))
+# DATA: a directory with public traces of jobs' memory (tests/sim/README.md).
+DATA ?= $(wildcard ../shared/data)
 ROUTING_OBJ := $(patsubst %.c,$(B)/obj/%.o,$(wildcard tests/sim/route_sim*.c tests/sim/bench_*.c))
 bench-routing: $(B)/bench/routing
-	$< $(if $(QUICK),--quick) $(if $(DATA),--data $(DATA)) --svg $(B)/bench/routing.svg
+	$< $(if $(QUICK),--quick) $(if $(DATA),--data $(DATA))
 
 $(B)/bench/routing: $(ROUTING_OBJ) $(B)/libagent.a packaging/link
 	@mkdir -p $(@D); echo "  LINK    $@"
@@ -608,7 +608,7 @@ install: $(B)/agent $(DOCS)
 	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent README.md agent.conf.example \
 		packaging/JOBS.md packaging/LAMBDA.md packaging/CLUSTER.md packaging/THREATS.md \
 		packaging/NEWS.md packaging/MONITORING.md packaging/TENANTS.md packaging/IRON.md \
-		packaging/MEMORY.md
+		packaging/MEMORY.md packaging/LEARNING.md
 	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent/prometheus packaging/prometheus/*.yml
 	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent/grafana packaging/grafana/agent.*
 	@mkdir -p $(DESTDIR)$(PREFIX)/lib/systemd/system

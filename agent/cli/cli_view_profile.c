@@ -93,6 +93,26 @@ static void features_cell(struct cli_table *t, const struct json *class_)
     cli_table_cell(t, CLI_PLAIN, b.len > 0 ? buf_str(&b) : STR("-"));
 }
 
+/* Below the classes: on which of them the job fails. */
+static void failures(struct cli_view *v, const struct json *root)
+{
+    JSON_EACH (c, list_of(root, "classes")) {
+        const double illegal = cli_json_num(c, "illegal_instructions");
+        const double failed = cli_json_num(c, "failures");
+        if (illegal == 0 && failed < 0.5) {
+            continue;
+        }
+        (void)buf_adds(v->out, "failed  on ");
+        cli_text_safe(v->out, cli_json_str(c, "class"));
+        (void)buf_addf(v->out, ": %.0f of the recent attempts", failed);
+        if (illegal != 0) {
+            (void)buf_addf(v->out, "; %.0f illegal instruction%s", illegal,
+                           illegal == 1 ? "" : "s");
+        }
+        (void)buf_addc(v->out, '\n');
+    }
+}
+
 static void classes(struct cli_view *v, const struct json *root)
 {
     static const char *const heads[] = { "NODE CLASS", ">RUNS",   ">EXPECTED", ">2SPREAD",
@@ -104,7 +124,11 @@ static void classes(struct cli_view *v, const struct json *root)
         cli_table_cell(&t, CLI_PLAIN, cli_json_str(c, "class"));
         cli_table_cellf(&t, CLI_PLAIN, "%.0f", cli_json_num(c, "runs"));
         seconds_cell(&t, c, "seconds");
-        cli_table_cellf(&t, CLI_PLAIN, "x %.2f", cli_json_num(c, "spread"));
+        if (cli_json_null(c, "spread")) {
+            cli_table_cell(&t, CLI_PLAIN, STR("-"));
+        } else {
+            cli_table_cellf(&t, CLI_PLAIN, "x %.2f", cli_json_num(c, "spread"));
+        }
         seconds_cell(&t, c, "cpu_seconds");
         cli_table_cellf(&t, CLI_PLAIN, "%zu", list_of(c, "nodes")->count);
         features_cell(&t, c);
@@ -143,6 +167,12 @@ static void limits(struct cli_view *v, const struct json *root)
     if (asked > 0) {
         add_bytes(v->out, "; learned ", l, "memory_learned_bytes");
         add_bytes(v->out, ", counted as ", l, "memory_reserved_bytes");
+    } else {
+        add_bytes(v->out, "; reserves ", l, "memory_reserved_bytes");
+    }
+    bool by_size = false;
+    if (json_bool(json_get(l, "memory_follows_size"), &by_size) && by_size) {
+        add_bytes(v->out, " at a size of ", root, "usual_size_bytes");
     }
     (void)buf_addf(v->out, "\ncpu     p95 of %.2f processors, weight %.0f\n",
                    cli_json_num(json_get(root, "cpu"), "cores_p95"), cli_json_num(l, "cpu_weight"));
@@ -160,9 +190,6 @@ static void limits(struct cli_view *v, const struct json *root)
         add_bytes(v->out, ", memory traffic ", cache, "bandwidth_bytes");
         (void)buf_adds(v->out, "\n        class ");
         cli_text_safe(v->out, cli_json_str(cache, "class"));
-        (void)buf_addf(v->out, ": twice the cache is %+.1f %% of time (give or take %.1f)",
-                       -100 * cli_json_num(cache, "elasticity"),
-                       100 * cli_json_num(cache, "elasticity_error"));
         add_bytes(v->out, ", ", cache, "bandwidth_per_cpu_second");
         (void)buf_addf(v->out, " per processor second, %.0f runs\n", cli_json_num(cache, "runs"));
     }
@@ -203,6 +230,7 @@ void cli_view_profile(struct cli_view *v, const struct json *root)
                    cli_json_num(root, "runs") == 1 ? "" : "s", cli_json_num(root, "noise"));
     classes(v, root);
     limits(v, root);
+    failures(v, root);
     keys(v, root);
 }
 
@@ -255,8 +283,16 @@ static void why_cell(struct cli_table *t, const struct json *c)
         cli_text_seconds(&b, cli_json_num(c, "data_seconds"));
     }
     add_worker(&b, json_get(c, "worker"));
-    if (!cli_json_null(c, "fails_there")) {
+    if (!cli_json_null(c, "illegal_instruction_there")) {
+        (void)buf_adds(&b, ", illegal instruction there");
+    } else if (!cli_json_null(c, "fails_there")) {
         (void)buf_adds(&b, ", fails there");
+    }
+    if (cli_json_num(c, "crowding") > 1) {
+        (void)buf_addf(&b, ", crowded x %.1f", cli_json_num(c, "crowding"));
+    }
+    if (!cli_json_null(c, "trial")) {
+        (void)buf_adds(&b, ", due for a trial");
     }
     cli_table_cell(t, str_eqs(verdict, "fit") ? CLI_PLAIN : CLI_DIM, buf_str(&b));
 }

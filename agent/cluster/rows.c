@@ -277,6 +277,8 @@ void row_warnings_write(struct json_w *w, unsigned bits)
           "the MQTT broker lets no messages through: 'agent trigger ls' and the log say why" },
         { ROW_WARN_OUTDATED,
           "a node of a release before 0.3.0 is refused: upgrade it (the log has its name)" },
+        { ROW_WARN_BROKEN,
+          "several jobs fail on this node and succeed on others: 'agent runs --state failed' lists them" },
     };
 
     for (size_t i = 0; i < ARRAY_LEN(warnings); i++) {

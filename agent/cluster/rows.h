@@ -68,6 +68,7 @@ enum row_warning {
     ROW_WARN_SHARED_IDS = 32,
     ROW_WARN_BROKER = 64,
     ROW_WARN_OUTDATED = 128,
+    ROW_WARN_BROKEN = 256,
 };
 /* The sentences of the bits that are set, into an array that is open. */
 void row_warnings_write(struct json_w *w, unsigned bits);

@@ -3,6 +3,8 @@
 #include <stdio.h>
 
 #include "agent/routing/size.h"
+#include "common/cur.h"
+#include "common/map.h"
 
 _Static_assert(RUN_JOB_CAP + 1 + RUN_PROFILE_CAP <= ROUTE_JOB_CAP, "a part's name fits");
 
@@ -18,40 +20,104 @@ struct str learn_name(const struct run *run, bool part, char dst[ROUTE_JOB_CAP])
     return str_of(dst);
 }
 
-void learn_observation_of(const struct job_result *r, const struct telemetry_totals *t,
-                          const struct run_limits *limits, struct route_observation *ret)
+uint32_t learn_variant(const struct run *run)
 {
-    struct route_observation o = { .outcome = ROUTE_OUTCOME_CUT,
-                                   .elapsed_us = t->elapsed_us,
-                                   .cpu_us = r->usage.cpu_total_us,
-                                   .memory_limit_bytes = limits->memory_bytes,
-                                   .read_bytes = r->usage.io_read_bytes,
-                                   .write_bytes = r->usage.io_write_bytes,
-                                   .io_ops = r->usage.io_read_ops + r->usage.io_write_ops };
+    /* An owner of release 0.3.0 says no variant. The high bit keeps variants apart from the
+     * revisions under which that release keeps its rows. */
+    const uint32_t program = run->variant != 0 ? run->variant : run->revision;
 
-    if (r->reason == RUN_REASON_EXIT) {
-        o.outcome = r->exit_code == 0 ? ROUTE_OUTCOME_OK : ROUTE_OUTCOME_FAILED;
-    } else if (r->reason == RUN_REASON_OOM) {
-        o.outcome = ROUTE_OUTCOME_OOM;
-    } else if (r->reason == RUN_REASON_SIGNAL) {
-        o.outcome = ROUTE_OUTCOME_FAILED;
+    return (uint32_t)map_hash(program, 0, run->image_digest.b, sizeof(uint64_t)) | 1U << 31;
+}
+
+uint64_t learn_size_bytes(const struct run *run)
+{
+    return run->size != 0 ? run->size : run->payload_bytes;
+}
+
+bool learn_has_part(const struct route_learn *l, const struct run *run)
+{
+    char name[ROUTE_JOB_CAP];
+
+    return run->job[0] != '\0' && run->profile[0] != '\0' &&
+           route_learn_fits(l, learn_name(run, true, name), run->revision);
+}
+
+static enum route_outcome outcome_of(const struct run *run, const struct job_result *r)
+{
+    /* The one-offs of an image are different programs: one's instructions say nothing of another.
+     */
+    if (job_result_is_illegal(r)) {
+        return run->job[0] != '\0' ? ROUTE_OUTCOME_ILLEGAL : ROUTE_OUTCOME_FAILED;
     }
+    if (r->reason == RUN_REASON_EXIT) {
+        return r->exit_code == 0 ? ROUTE_OUTCOME_OK : ROUTE_OUTCOME_FAILED;
+    }
+    if (r->reason == RUN_REASON_SIGNAL || r->reason == RUN_REASON_IMAGE ||
+        r->reason == RUN_REASON_SANDBOX || (r->reason == RUN_REASON_QUOTA && r->innocent)) {
+        return ROUTE_OUTCOME_FAILED;
+    }
+    return r->reason == RUN_REASON_TIMEOUT ? ROUTE_OUTCOME_TIMEOUT
+           : r->reason == RUN_REASON_OOM   ? ROUTE_OUTCOME_OOM
+                                           : ROUTE_OUTCOME_CUT;
+}
+
+/* What the attempt would have taken with the node to itself, within its own `cpus`. */
+static uint64_t alone_us(const struct run *run, const struct job_result *r, uint64_t elapsed_us)
+{
+    const uint64_t delayed_us = r->usage.counts[RUN_DELAYED_US];
+    const uint64_t cpus_milli = run->limits.cpus_milli;
+    const uint64_t quota_us = cpus_milli != 0 ? r->usage.cpu_total_us * 1000 / cpus_milli : 0;
+    uint64_t us = elapsed_us > delayed_us ? elapsed_us - delayed_us : 1;
+
+    us = us > quota_us ? us : quota_us;
+    return us < elapsed_us ? us : elapsed_us;
+}
+
+static uint64_t image_id(const struct digest *d)
+{
+    struct cur c;
+
+    cur_init(&c, d->b, sizeof d->b);
+    return cur_be64(&c);
+}
+
+void learn_observation_of(const struct run *run, const struct job_result *r,
+                          const struct telemetry_totals *t, struct route_observation *ret)
+{
+    const bool began = r->started_us != 0 && r->ended_us > r->started_us;
+    const uint64_t elapsed_us = t != NULL ? t->elapsed_us
+                                : began   ? (uint64_t)(r->ended_us - r->started_us)
+                                          : 0;
+    struct route_observation o = {
+        .outcome = outcome_of(run, r),
+        /* Filling a cache is not the machine's doing, nor are a new worker's imports. */
+        .untimed = r->usage.caches > RUN_CACHES_FOUND || (t == NULL && r->usage.worker.number == 1),
+        .revision = run->revision,
+        .image = image_id(&run->image_digest),
+        .created_us = run->created_us > 0 ? run->created_us : 0,
+        .ended_us = r->ended_us,
+        .size_bytes = learn_size_bytes(run),
+        .elapsed_us = alone_us(run, r, elapsed_us),
+        .cpu_us = r->usage.cpu_total_us,
+        .memory_limit_bytes = run->limits.memory_bytes,
+        .read_bytes = r->usage.io_read_bytes,
+        .write_bytes = r->usage.io_write_bytes,
+        .io_ops = r->usage.io_read_ops + r->usage.io_write_ops,
+    };
+
     /* Both or neither: the mean and the bandwidth are divided by the same count of runs. */
-    o.has_cache = (t->has & TELEMETRY_HAS_LLC) != 0 && (t->has & TELEMETRY_HAS_MBM) != 0;
+    o.has_cache =
+        t != NULL && (t->has & TELEMETRY_HAS_LLC) != 0 && (t->has & TELEMETRY_HAS_MBM) != 0;
     if (o.has_cache) {
         o.cache_mean_bytes = t->llc_mean_bytes;
         o.cache_max_bytes = t->llc_max_bytes;
         o.bandwidth_bytes = t->mbm_bytes;
     }
-    /* Held back for more than a twentieth of its time: that was the quota, not the machine. */
-    o.throttled = t->throttled_us > t->elapsed_us / 20;
-    /* Nor is the time of a run that filled a cache the machine's. */
-    o.throttled = o.throttled || r->usage.caches > RUN_CACHES_FOUND;
-    if (t->mem_peak_bytes != 0) {
-        o.memory_need_bytes = route_memory_need(t->mem_peak_bytes, t->mem_fixed_peak_bytes,
-                                                t->samples, limits->memory_bytes);
-    } else {
-        o.memory_need_bytes = r->usage.memory_peak_bytes;
+    if (t != NULL) {
+        o.memory_need_bytes = t->mem_peak_bytes != 0
+                                  ? route_memory_need(t->mem_peak_bytes, t->mem_fixed_peak_bytes,
+                                                      t->samples, run->limits.memory_bytes)
+                                  : r->usage.memory_peak_bytes;
     }
     *ret = o;
 }

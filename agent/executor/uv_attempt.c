@@ -168,6 +168,7 @@ static void tell_queue(struct loop_defer *d)
 void attempt_not_started(struct attempt *a, enum run_reason reason, const char *why)
 {
     a->image = supply_want_free(a->image);
+    learn_not_started(a->node, &a->run, reason);
     if (!attempt_is_own(a)) {
         guest_not_started(a, reason, why);
         return;

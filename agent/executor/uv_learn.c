@@ -1,19 +1,18 @@
 /* What runs teach this node, and what it says of it. */
 #include <errno.h>
 #include <stdio.h>
+#include <stdlib.h>
 
 #include "agent/base/uv_feed.h"
 #include "agent/cluster/rows.h"
 #include "agent/executor/uv_executor_internal.h"
-#include "agent/jobs/run_filter.h"
-#include "agent/routing/savings.h"
 #include "agent/routing/size.h"
 #include "common/insist.h"
 #include "common/log.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { PROFILE_DECIMALS = 4 };
+enum { HEALTH_STEP_MILLI = 30 }; /* a smaller change of health is not worth a row */
 
 static const char health_key[] = "health";
 
@@ -22,15 +21,11 @@ _Static_assert((int)ROUTE_LEARNED == (int)SETTINGS_POLICY_LEARNED &&
                    (int)ROUTE_POWER_OF_TWO == (int)SETTINGS_POLICY_POWER_OF_TWO &&
                    (int)ROUTE_RANDOM == (int)SETTINGS_POLICY_RANDOM,
                "the same policies in the same order");
-_Static_assert((int)ROUTE_CACHE_SENSITIVE == (int)RUN_CACHE_SENSITIVE &&
-                   (int)ROUTE_CACHE_POLLUTER == (int)RUN_CACHE_POLLUTER,
-               "the same classes in the same order");
-
 struct learn {
     struct route_learn *model;
     int health_told;     /* thousandths of ln(time) */
     bool said;           /* that a row was odd */
-    uint64_t most_bytes; /* learn_set_largest() */
+    uint64_t most_bytes; /* learn_set_cluster() */
 };
 
 struct route_learn *learn_model(const struct node *n)
@@ -38,12 +33,34 @@ struct route_learn *learn_model(const struct node *n)
     return n->executor->learn->model;
 }
 
-void learn_set_largest(struct node *n, uint64_t memory_bytes)
+void learn_set_cluster(struct node *n, size_t nodes, uint64_t largest_bytes)
 {
-    n->executor->learn->most_bytes = memory_bytes;
+    n->executor->learn->most_bytes = largest_bytes;
+    route_learn_set_nodes(learn_model(n), nodes);
 }
 
 /* ---- rows ---- */
+
+static void write_row(struct node *n, struct str key, struct str value)
+{
+    struct err e = { .code = 0 };
+
+    if (table_write_node(n->table, TABLE_PROFILE, key, value, &e) != 0) {
+        telemetry_count(n->metrics, TELEMETRY_DROPPED_TOTAL, TELEMETRY_LABELS("profile"), 1);
+    }
+}
+
+static void publish_health(struct node *n)
+{
+    const int milli = (int)(route_learn_health_self(learn_model(n)) * 1000);
+    char health[16];
+
+    if (abs(milli - n->executor->learn->health_told) >= HEALTH_STEP_MILLI) {
+        n->executor->learn->health_told = milli;
+        (void)snprintf(health, sizeof health, "%d", milli);
+        write_row(n, str_of(health_key), str_of(health));
+    }
+}
 
 static void odd_row(struct node *n, struct str origin, const char *why)
 {
@@ -55,7 +72,7 @@ static void odd_row(struct node *n, struct str origin, const char *why)
 
 static void row_take(struct node *n, const struct table_row_view *row)
 {
-    struct route_row keyed = { .revision = 0 };
+    struct route_row keyed = { .variant = 0 };
     struct err e = { .code = 0 };
     int64_t milli;
 
@@ -81,6 +98,7 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
     }
     if (row != NULL) {
         row_take(n, row);
+        publish_health(n); /* it fades with the runs of other nodes */
     } else if (old != NULL && str_eqs(old->key, health_key)) {
         /* Our own made room for profiles: it is said again. */
         n->executor->learn->health_told =
@@ -116,6 +134,7 @@ int learn_start(struct node *n, struct err *e)
     while (table_next(table_core(n->table), &walk, &row)) {
         row_take(n, &row);
     }
+    n->executor->learn->health_told = (int)(route_learn_health_self(learn_model(n)) * 1000);
     return table_watch(n->table, TABLE_PROFILE, row_came, n);
 }
 
@@ -127,47 +146,51 @@ void learn_release(struct node *n)
     n->executor->learn = mem_free(n->executor->learn);
 }
 
-static void write_row(struct node *n, struct str key, struct str value)
-{
-    struct err e = { .code = 0 };
-
-    if (table_write_node(n->table, TABLE_PROFILE, key, value, &e) != 0) {
-        telemetry_count(n->metrics, TELEMETRY_DROPPED_TOTAL, TELEMETRY_LABELS("profile"), 1);
-    }
-}
-
 static void publish(struct node *n, const struct route_row *row)
 {
     AUTO_BUF struct buf value = BUF_INIT(ROUTE_VALUE_MAX);
     char key[ROUTE_KEY_MAX];
-    char health[16];
     size_t len = route_row_key(row, key);
 
     route_row_encode(row, &value);
-    if (buf_error(&value) != 0) {
-        return; /* no memory: the next run says it again */
-    }
-    write_row(n, (struct str){ key, len }, buf_str(&value));
-    int milli = (int)(route_learn_health_self(learn_model(n)) * 1000);
-    if (milli != n->executor->learn->health_told) {
-        n->executor->learn->health_told = milli;
-        (void)snprintf(health, sizeof health, "%d", milli);
-        write_row(n, str_of(health_key), str_of(health));
+    if (buf_error(&value) == 0) { /* else the next run says it again */
+        write_row(n, (struct str){ key, len }, buf_str(&value));
     }
 }
 
 /* False: it was dropped, and is counted as such. */
-static bool observe(struct node *n, const char *name, uint32_t revision,
+static bool observe(struct node *n, struct str name, uint32_t variant,
                     const struct route_observation *o)
 {
     const struct route_row *row;
+    char key[ROUTE_KEY_MAX];
 
-    if (route_learn_observe(learn_model(n), str_of(name), revision, o, &row) != 0) {
+    if (route_learn_observe(learn_model(n), name, variant, o, &row) != 0) {
         telemetry_count(n->metrics, TELEMETRY_DROPPED_TOTAL, TELEMETRY_LABELS("profile"), 1);
         return false;
     }
+    const bool is_new = row->runs == 1;
     publish(n, row);
+    for (size_t len; is_new && (len = route_learn_surplus(learn_model(n), name, key)) != 0;) {
+        route_learn_remove(learn_model(n), (struct str){ key, len });
+        (void)table_remove(n->table, TABLE_PROFILE, (struct str){ key, len }, NULL, NULL, NULL);
+    }
     return true;
+}
+
+static void observe_run(struct node *n, const struct run *run, struct route_observation *o)
+{
+    char name[ROUTE_JOB_CAP];
+
+    o->ended_us = o->ended_us > 0 ? o->ended_us : sys_wall_us();
+    if (learn_has_part(learn_model(n), run)) {
+        (void)observe(n, learn_name(run, true, name), learn_variant(run), o);
+        o->mixed = true;
+    }
+    if (observe(n, learn_name(run, false, name), learn_variant(run), o)) {
+        feed_profile(n, name, run->revision);
+    }
+    publish_health(n);
 }
 
 void learn_profile(struct node *n, const struct job *job, struct str payload, struct str header,
@@ -195,60 +218,43 @@ void learn_profile(struct node *n, const struct job *job, struct str payload, st
 void learn_ended(struct node *n, const struct run *run, const struct job_result *result,
                  const struct telemetry_totals *totals, const struct learn_lesson *lesson)
 {
+    const struct attempt *a = attempt_find(n, run->id);
+    const struct job *job = a != NULL && a->doc != NULL ? a->doc->job : NULL;
     struct route_observation o;
-    char name[ROUTE_JOB_CAP];
 
-    learn_observation_of(result, totals, &run->limits, &o);
+    learn_observation_of(run, result, totals, &o);
+    o.pinned = job == NULL || job->require.n != 0 || job->prefer.n != 0;
     if (lesson != NULL) {
-        o.throttled = o.throttled || lesson->untimed;
+        o.untimed = o.untimed || lesson->untimed;
         o.memory_need_bytes = lesson->memory_need_bytes;
         o.memory_limit_bytes = lesson->memory_limit_bytes;
     }
-    if (run->job[0] != '\0' && run->profile[0] != '\0' &&
-        route_learn_fits(learn_model(n), learn_name(run, true, name), run->revision)) {
-        (void)observe(n, name, run->revision, &o);
-        o.mixed = true;
-    }
-    (void)learn_name(run, false, name);
-    if (observe(n, name, run->revision, &o)) {
-        feed_profile(n, name, run->revision);
+    observe_run(n, run, &o);
+}
+
+void learn_not_started(struct node *n, const struct run *run, enum run_reason reason)
+{
+    const struct job_result result = { .reason = reason, .exit_code = -1, .innocent = true };
+    struct route_observation o;
+
+    learn_observation_of(run, &result, NULL, &o);
+    if (o.outcome == ROUTE_OUTCOME_FAILED && !n->closing) {
+        observe_run(n, run, &o);
     }
 }
 
 /* ---- sizes ---- */
 
-/* limits NULL: nobody asks for anything. What earlier runs needed lowers the reservation, but never
- * the limit below sandbox.memory: the next payload may be larger, and a JVM sizes its heap by the
- * limit. */
-static struct route_size_ask ask_of(const struct node *n, const struct run_limits *limits)
+struct route_size_ask learn_ask(const struct node *n, const struct run_limits *limits, bool one_off)
 {
     struct route_size_ask ask = { .first_bytes = n->settings.sandbox.memory,
+                                  .one_off = one_off,
                                   .node_max_bytes = room_size_of(n->executor->room)->memory_bytes,
                                   .largest_bytes = n->executor->learn->most_bytes };
 
     if (limits != NULL && (limits->memory_said || limits->memory_bytes != ask.first_bytes)) {
         ask.fixed_bytes = limits->memory_bytes;
     }
-    ask.least_bytes = ask.first_bytes;
-    return ask;
-}
-
-/* The same for the next run of a profile's name: a job's (and perhaps "#" and a key), an image's.
- */
-static struct route_size_ask ask_next(const struct node *n, struct str name)
-{
-    struct table_row_view row;
-    struct job *known = NULL;
-    ptrdiff_t key = str_find(name, '#');
-
-    name = str_slice(name, 0, key < 0 ? name.n : (size_t)key);
-    /* Out of the table: n->jobs has only documents that were used lately. */
-    if (table_get(table_core(n->table), TABLE_JOB, STR(""), name, &row)) {
-        (void)row_job_parse(row.key, row.value, &known, NULL);
-    }
-    struct route_size_ask ask = ask_of(n, known != NULL ? &known->limits : NULL);
-
-    job_free(known);
     return ask;
 }
 
@@ -269,12 +275,12 @@ static uint8_t cache_of(const struct route_totals *known)
     struct route_cache_use use;
 
     route_cache_decide(known, &use);
-    return (uint8_t)use.class;
+    return use.class == ROUTE_CACHE_POLLUTER ? RUN_CACHE_POLLUTER : RUN_CACHE_DEFAULT;
 }
 
 void learn_size(struct node *n, struct run *run)
 {
-    struct route_size_ask ask = ask_of(n, &run->limits);
+    struct route_size_ask ask = learn_ask(n, &run->limits, run->job[0] == '\0');
     char name[ROUTE_JOB_CAP];
     struct route_totals *known;
     struct route_size size;
@@ -292,12 +298,17 @@ void learn_size(struct node *n, struct run *run)
         return; /* the default will do */
     }
     bool any =
-        route_learn_totals(learn_model(n), learn_name(run, true, name), run->revision, known);
+        route_learn_totals(learn_model(n), learn_name(run, true, name), learn_variant(run), known);
     if (any) {
         run->limits.cache = cache_of(known);
     }
-    /* Other jobs' needs say little of this one's: never less than the default for a first run. */
+    ask.size_bytes = learn_size_bytes(run);
     route_size_decide(any ? known : NULL, &ask, &size);
+    /* What earlier one-offs of an image did says nothing of this command. */
+    run->limits.cores_milli = ask.one_off ? 0 : size.cores_milli;
+    if (cpus != 0 && (run->limits.cores_milli == 0 || run->limits.cores_milli > cpus)) {
+        run->limits.cores_milli = (uint32_t)cpus;
+    }
     if (run->limits.cpu_weight == 0) {
         run->limits.cpu_weight = size.cpu_weight;
     }
@@ -312,109 +323,4 @@ void learn_size(struct node *n, struct run *run)
                     TELEMETRY_LABELS(run->job[0] != '\0' ? run->job : "(one-off)", "learned"),
                     size.limit_bytes);
     mem_free(known);
-}
-
-/* ---- showing ---- */
-
-static void brand_add(struct route_brands *b, struct str class_id, struct str brand)
-{
-    for (size_t i = 0; i < b->len; i++) {
-        if (str_eqs(class_id, b->v[i].class_id)) {
-            return;
-        }
-    }
-    if (brand.n != 0 && b->len < ARRAY_LEN(b->v)) {
-        run_set_text(b->v[b->len].class_id, sizeof b->v[0].class_id, class_id);
-        run_set_text(b->v[b->len++].brand, sizeof b->v[0].brand, brand);
-    }
-}
-
-/* As the members that are known now name their processors. */
-static void brands_of(const struct node *n, struct route_brands *ret)
-{
-    struct row_capability *c = base_new(sizeof *c, "a capability row");
-    struct table_walk walk = { .type = TABLE_CAPABILITY };
-    struct table_row_view row;
-
-    while (table_next(table_core(n->table), &walk, &row)) {
-        if (row_capability_parse(row.value, c, NULL) == 0) {
-            brand_add(ret, c->class_id, c->brand);
-            row_capability_release(c);
-        }
-    }
-    mem_free(c);
-}
-
-void learn_savings(const struct node *n, struct route_savings *ret)
-{
-    struct row_capability *c = base_new(sizeof *c, "a capability row");
-    struct table_walk walk = { .type = TABLE_CAPABILITY };
-    struct route_fleet fleet = { .len = 0 };
-    struct table_row_view row;
-
-    while (table_next(table_core(n->table), &walk, &row)) {
-        const struct member *m = member_find(n, row.owner);
-        bool lives = m != NULL ? m->alive : str_eqs(row.owner, n->settings.node.name);
-        if (lives && row_capability_parse(row.value, c, NULL) == 0) {
-            route_fleet_add(&fleet, c->class_id, facts_slots(&c->size, 0, 0));
-            row_capability_release(c);
-        }
-    }
-    mem_free(c);
-    route_savings_of(learn_model(n), &fleet, ret);
-}
-
-void learn_profiles_json(struct node *n, struct str wanted, bool classes, struct json_w *w)
-{
-    struct route_brands brands = { .len = 0 };
-    char before[RUN_JOB_CAP + 1];
-    struct str name = run_filter_before_jobs(wanted, before);
-    struct route_totals *t = mem_zalloc(sizeof *t);
-    uint32_t revision;
-
-    if (classes) {
-        brands_of(n, &brands);
-    }
-    json_w_obj(w);
-    json_kv_arr(w, "profiles");
-    size_t shown = 0;
-    while (t != NULL && route_learn_next(learn_model(n), name, &name)) {
-        if (!run_filter_has_job(wanted, name) ||
-            !route_learn_revision(learn_model(n), name, &revision) ||
-            !route_learn_totals(learn_model(n), name, revision, t)) {
-            continue;
-        }
-        if (++shown > LEARN_SHOWN_MAX) {
-            break;
-        }
-        struct route_size_ask ask = ask_next(n, name);
-        struct route_size size;
-        route_size_decide(t, &ask, &size);
-        json_w_obj(w);
-        json_kv_str(w, "job", name);
-        json_kv_u64(w, "revision", revision);
-        json_kv_u64(w, "runs", t->runs);
-        json_kv_real(w, "cpu_seconds", t->weight > 0 ? t->cpu_s / t->weight : 0, PROFILE_DECIMALS);
-        json_kv_u64(w, "memory_p99_bytes", size.p99_bytes);
-        json_kv_u64(w, "memory_limit_bytes", size.limit_bytes);
-        json_kv_u64(w, "oom_kills", t->oom);
-        if (classes) {
-            route_learn_classes_to_json(learn_model(n), name, revision, &brands, w);
-        }
-        json_w_end(w);
-    }
-    mem_free(t);
-    json_w_end(w);
-    json_kv_bool(w, "more", shown > LEARN_SHOWN_MAX);
-    json_kv_real(w, "health", route_learn_health_self(learn_model(n)), 3);
-    json_w_end(w);
-}
-
-bool learn_profile_json(struct node *n, struct str job, struct json_w *w)
-{
-    struct route_size_ask ask = ask_next(n, job);
-    struct route_brands brands = { .len = 0 };
-
-    brands_of(n, &brands);
-    return route_learn_to_json(learn_model(n), job, &ask, &brands, w);
 }

@@ -530,6 +530,7 @@ void job_make_run(const struct job *j, struct ulid id, int64_t now_us, struct ru
 {
     run_init(ret, id, now_us);
     ret->revision = j->revision;
+    ret->variant = j->variant;
     ret->limits = j->limits;
     ret->policy = j->policy;
     ret->size = j->size;

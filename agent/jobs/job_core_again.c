@@ -1,6 +1,23 @@
 /* Is an attempt that has ended tried again? */
 #include "agent/jobs/job_core_internal.h"
 
+enum { SIGNAL_ILLEGAL = 4, SHELL_SIGNAL_BASE = 128, CLASSES_TRIED_MAX = 4 };
+
+bool job_result_is_illegal(const struct job_result *r)
+{
+    return (r->reason == RUN_REASON_SIGNAL && r->signal == SIGNAL_ILLEGAL) ||
+           (r->reason == RUN_REASON_EXIT && r->exit_code == SHELL_SIGNAL_BASE + SIGNAL_ILLEGAL);
+}
+
+void job_core_set_other_class(struct job_core *c, struct ulid id, bool other_class)
+{
+    struct job_entry *e = map_get(&c->entries, ulid_key(&id));
+
+    if (e != NULL) {
+        e->other_class = other_class;
+    }
+}
+
 static enum job_again may_again(const struct job_core *c, const struct job_entry *e,
                                 const struct run *r, const struct job_result *res)
 {
@@ -8,6 +25,11 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
 
     if (r->attempt >= RUN_ATTEMPT_MAX) {
         return JOB_AGAIN_NO;
+    }
+    if (e->other_class && r->reason == res->reason && job_result_is_illegal(res) &&
+        r->policy.retries_asked_max != 0 && r->attempt <= CLASSES_TRIED_MAX &&
+        job_exit_means(&r->policy, r->exit_code) != RUN_EXIT_FAILS) {
+        return JOB_AGAIN_FREE; /* the node was our choice */
     }
     switch ((enum run_reason)r->reason) {
     case RUN_REASON_EXIT:

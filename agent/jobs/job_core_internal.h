@@ -119,9 +119,10 @@ struct job_entry {
     bool cancel_stored; /* the wish to cancel is durable */
     bool stop_sent;     /* by a drain, or for overtime */
     bool overtime;
-    bool elsewhere; /* PREPARING to RUNNING: on another node */
-    bool held;      /* WAITING: for others of its key, in none of the queue's */
-    uint8_t taps;   /* PLACING, LAUNCHING: which grants it uses */
+    bool elsewhere;   /* PREPARING to RUNNING: on another node */
+    bool other_class; /* job_core_set_other_class() */
+    bool held;        /* WAITING: for others of its key, in none of the queue's */
+    uint8_t taps;     /* PLACING, LAUNCHING: which grants it uses */
     uint32_t packed_cap;
     uint32_t memory_mib, disk_mib; /* PLACING to RUNNING: what it adds to its queue's sums */
     uint8_t *packed;

@@ -6,6 +6,7 @@
 #include "agent/jobs/jobs_internal.h"
 #include "common/docker.h"
 #include "common/document.h"
+#include "common/map.h"
 #include "common/mem.h"
 
 enum { JOB_RETRIES_ASKED = 3 }; /* for exit code 75, when the document does not speak of retries */
@@ -411,6 +412,19 @@ static int parse_tree(struct job_parse *p, const struct json *root, struct err *
 }
 
 /* j is the parser's from here on: *ret_job or freed. */
+static uint32_t variant_of(const struct job *j)
+{
+    const struct job_list *const lists[] = { &j->entrypoint, &j->command, &j->env };
+    uint64_t hash = j->limits.cpus_milli;
+
+    for (size_t i = 0; i < ARRAY_LEN(lists); i++) {
+        for (size_t k = 0; k < lists[i]->n; k++) {
+            hash = map_hash(hash, i, lists[i]->v[k], strlen(lists[i]->v[k]));
+        }
+    }
+    return (uint32_t)hash | 1;
+}
+
 static int parse_into(struct job *j, struct job_parse *p, const struct json *root,
                       struct job **ret_job, struct err *e)
 {
@@ -432,6 +446,9 @@ static int parse_into(struct job *j, struct job_parse *p, const struct json *roo
     if (r != 0) {
         job_free(j);
         return r;
+    }
+    if (p->mode == JOB_REGISTERED) {
+        j->variant = variant_of(j);
     }
     *ret_job = j;
     return 0;

@@ -85,6 +85,9 @@ struct job {
     int64_t created_us;
     int64_t updated_us;
 
+    /* A hash of the registered document's command, environment and `cpus`, which a run's options
+     * leave as it is; 0 in a one-off. With the image's digest it tells a job's variants apart. */
+    uint32_t variant;
     char name[RUN_JOB_CAP]; /* "" in a one-off */
     char image[RUN_IMAGE_CAP];
     bool has_entrypoint; /* false: the image's */

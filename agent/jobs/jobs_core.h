@@ -148,6 +148,9 @@ struct job_result {
     const char *detail; /* "" or NULL: none */
 };
 
+/* Did it die of SIGILL, or does a shell say so of its child? */
+bool job_result_is_illegal(const struct job_result *r);
+
 /* Takes the state along its table to one from which `to` is a legal move. */
 void job_run_advance(struct run *r, enum run_state to, int64_t now_us);
 /* The attempt is over: what the record says of it. */
@@ -305,5 +308,9 @@ enum job_waits job_core_waits(const struct job_core *c, struct ulid id);
 void job_core_put_first(struct job_core *c, struct ulid id);
 /* Did some run find no room, and waits for it? */
 bool job_core_wants_room(const struct job_core *c);
+
+/* Could a node of another class take the attempt that is being placed? If so, an attempt that dies
+ * of SIGILL is tried again at once, which uses up no retry. */
+void job_core_set_other_class(struct job_core *c, struct ulid id, bool other_class);
 
 #endif

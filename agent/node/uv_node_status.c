@@ -103,6 +103,7 @@ unsigned node_warnings(const struct node *n)
     bits |= executor_hello(n)->shared_ids ? ROW_WARN_SHARED_IDS : 0;
     bits |= triggers_sensors_deaf(n) ? ROW_WARN_BROKER : 0;
     bits |= cluster_has_outdated(n) ? ROW_WARN_OUTDATED : 0;
+    bits |= learn_is_broken(n) ? ROW_WARN_BROKEN : 0;
     return bits | (job_store_is_full(n->store) ? ROW_WARN_FULL : 0);
 }
 
@@ -428,8 +429,9 @@ static void savings_metrics(const struct node *n, struct buf *out)
     telemetry_prom_family(out, ratio, TELEMETRY_GAUGE,
                           "Share of the whole cluster's processor time that placement saved.");
     telemetry_prom_seconds(out, ratio, NULL, 0, (uint64_t)millionths);
-    telemetry_prom_family(out, seconds, TELEMETRY_GAUGE,
-                          "Processor time that placement saved the jobs' newest revisions.");
+    telemetry_prom_family(
+        out, seconds, TELEMETRY_GAUGE,
+        "Processor time that placement saved the runs that had a choice of nodes.");
     telemetry_prom_seconds(out, seconds, NULL, 0,
                            (uint64_t)fmin(millionths * s.spread_cpu_s, 1e19));
 }

@@ -184,6 +184,12 @@ static void candidate_to_json(struct json_w *w, const struct route_request *req,
     if (c->fails != ROUTE_FAILS_NONE) {
         json_kv_bool(w, "fails_there", true);
     }
+    if (c->illegal_there) {
+        json_kv_bool(w, "illegal_instruction_there", true);
+    }
+    if (v->trial) {
+        json_kv_bool(w, "trial", true);
+    }
     json_kv_bool(w, "image_warm", c->image_warm);
     seconds(w, "wait_seconds", c->wait_us);
     seconds(w, "cold_seconds", c->image_warm ? 0 : c->cold_us);

@@ -1,20 +1,13 @@
 #include "agent/routing/learn.h"
 
 #include <errno.h>
-#include <math.h>
 #include <string.h>
 
 #include "agent/routing/learn_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
 
-enum { ROWS_DEFAULT = 65536 };
-
-static const double health_rate = 0.02;
-static const double health_dead = 0.05;
-static const double health_runs = 8; /* a job with fewer says nothing of a node */
-static const double clip_runs = 3;   /* as many runs of a class before its residuals are clipped */
-static const double clip_sigmas = 4;
+enum { ROWS_DEFAULT = 65536, TRIAL_CHANGES = 256 };
 
 int route_learn_new(const struct route_learn_config *cfg, struct route_learn **ret)
 {
@@ -32,8 +25,7 @@ int route_learn_new(const struct route_learn_config *cfg, struct route_learn **r
     list_init(&l->others);
     map_init(&l->by_name, l->rows_max, cfg->k0, cfg->k1);
     map_init(&l->health, ROUTE_HEALTH_MAX, cfg->k0, cfg->k1);
-    route_prior_cold(&l->prior);
-    l->prior_made = 1;
+    l->nodes = 1;
     *ret = l;
     return 0;
 }
@@ -66,7 +58,7 @@ struct route_learn *route_learn_free(struct route_learn *l)
     return mem_free(l);
 }
 
-/* ---- the tree: jobs, revisions, rows ---- */
+/* ---- the tree: jobs, variants, rows ---- */
 
 /* Room for one more pointer, and a hole at `at`. */
 static int array_insert(void *array_ptr, size_t *len, size_t *cap, size_t at, void *value)
@@ -125,23 +117,26 @@ static struct route_known *job_make(struct route_learn *l, struct str name)
     return j;
 }
 
-static struct route_profile *profile_make(struct route_known *j, uint32_t revision)
+static struct route_profile *profile_find(const struct route_known *j, uint32_t variant)
 {
-    size_t at = 0;
+    for (size_t i = j != NULL ? j->len : 0; i-- > 0;) {
+        if (j->profiles[i]->variant == variant) {
+            return j->profiles[i];
+        }
+    }
+    return NULL;
+}
 
-    while (at < j->len && j->profiles[at]->revision < revision) {
-        at++;
-    }
-    if (at < j->len && j->profiles[at]->revision == revision) {
-        return j->profiles[at];
-    }
-    struct route_profile *p = mem_zalloc(sizeof *p);
-    if (p == NULL) {
-        return NULL;
+static struct route_profile *profile_make(struct route_known *j, uint32_t variant)
+{
+    struct route_profile *p = profile_find(j, variant);
+
+    if (p != NULL || (p = mem_zalloc(sizeof *p)) == NULL) {
+        return p;
     }
     p->job = j;
-    p->revision = revision;
-    if (array_insert(&j->profiles, &j->len, &j->cap, at, p) != 0) {
+    p->variant = variant;
+    if (array_insert(&j->profiles, &j->len, &j->cap, 0, p) != 0) {
         return mem_free(p);
     }
     return p;
@@ -207,7 +202,7 @@ static int entry_make(struct route_learn *l, const struct route_row *keyed,
     list_init(&e->link);
     j = job_make(l, str_of(keyed->job));
     if (j != NULL) {
-        p = profile_make(j, keyed->revision);
+        p = profile_make(j, keyed->variant);
     }
     if (p != NULL) {
         size_t at = 0;
@@ -249,12 +244,31 @@ static bool is_part(const char *name, struct str job)
     return strncmp(name, job.p, job.n) == 0 && name[job.n] == part_mark;
 }
 
+int route_learn_entry(struct route_learn *l, const struct route_row *keyed,
+                      struct route_entry **ret)
+{
+    char key[ROUTE_KEY_MAX];
+    const size_t len = route_row_key(keyed, key);
+    struct route_entry *e = map_get(&l->rows, (struct str){ key, len });
+
+    if (e == NULL) {
+        return entry_make(l, keyed, ret);
+    }
+    *ret = e;
+    return 0;
+}
+
+static bool has_revision(const struct route_known *j, uint32_t revision)
+{
+    return j != NULL && j->profiles[j->len - 1]->revision == revision;
+}
+
 bool route_learn_fits(const struct route_learn *l, struct str name, uint32_t revision)
 {
     ptrdiff_t mark = str_find(name, part_mark);
     unsigned parts = 0;
 
-    if (mark < 0 || route_learn_find(l, name, revision) != NULL) {
+    if (mark < 0 || has_revision(map_get(&l->by_name, name), revision)) {
         return true;
     }
     struct str job = str_slice(name, 0, (size_t)mark);
@@ -262,39 +276,78 @@ bool route_learn_fits(const struct route_learn *l, struct str name, uint32_t rev
         if (!is_part(l->jobs[at]->name, job)) {
             break;
         }
-        parts += route_learn_find(l, str_of(l->jobs[at]->name), revision) != NULL;
+        parts += has_revision(l->jobs[at], revision);
     }
     return parts < ROUTE_KEYS_MAX;
 }
 
-static void changed(struct route_learn *l, struct route_profile *p)
+static bool is_older(const struct route_profile *a, const struct route_profile *b)
+{
+    if (a->created_us != b->created_us) {
+        return a->created_us < b->created_us;
+    }
+    return a->revision != b->revision ? a->revision < b->revision : a->variant < b->variant;
+}
+
+/* Sums up the rows of p again, and keeps its job's profiles in order. */
+static void profile_changed(struct route_learn *l, struct route_profile *p)
 {
     struct route_known *j = p->job;
 
-    p->said_fresh = false;
-    /* Later revisions may inherit from this one. */
-    for (size_t i = 0; i < j->len; i++) {
-        if (j->profiles[i]->revision >= p->revision) {
-            j->profiles[i]->fresh = false;
+    p->tick = 0;
+    p->failed = false;
+    for (size_t i = 0; i < p->len; i++) {
+        const struct route_row *r = &p->rows[i]->row;
+        p->tick += r->runs; /* each at most 2^48 */
+        p->failed = p->failed || r->fails > 0 || r->illegal != 0;
+        if (i == 0 || r->created_us > p->created_us) {
+            p->created_us = r->created_us;
+            p->revision = r->revision;
+            p->image = r->image;
         }
     }
-    /* So may its parts. */
-    for (size_t at = job_place(l, str_of(j->name)) + 1; at < l->jobs_len; at++) {
-        if (!is_part(l->jobs[at]->name, str_of(j->name))) {
-            break;
+    for (size_t i = 1; i < j->len; i++) {
+        struct route_profile *moved = j->profiles[i];
+        size_t at = i;
+        for (; at > 0 && is_older(moved, j->profiles[at - 1]); at--) {
+            j->profiles[at] = j->profiles[at - 1];
         }
-        for (size_t i = 0; i < l->jobs[at]->len; i++) {
-            l->jobs[at]->profiles[i]->fresh = false;
-        }
+        j->profiles[at] = moved;
     }
-    if (l->changes < ROUTE_PRIOR_EVERY) {
-        l->changes++;
+    j->fresh = false;
+    /* Its parts lean on it. */
+    for (size_t at = job_place(l, str_of(j->name)) + 1;
+         at < l->jobs_len && is_part(l->jobs[at]->name, str_of(j->name)); at++) {
+        l->jobs[at]->fresh = false;
+    }
+}
+
+void route_learn_changed(struct route_learn *l, struct route_entry *e)
+{
+    struct route_known *j = e->profile->job;
+
+    if (strcmp(e->row.origin, l->node) != 0) {
+        list_remove(&e->link);
+        list_push_back(&l->others, &e->link);
+    }
+    if (j->trial_left != 0) {
+        j->trial_left = strcmp(j->trial_class, e->row.class_id) == 0 ? 0 : j->trial_left - 1;
+    }
+    profile_changed(l, e->profile);
+}
+
+void route_learn_trying(struct route_learn *l, struct str job, struct str class_id)
+{
+    struct route_known *j = map_get(&l->by_name, job);
+
+    if (j != NULL && str_copy(j->trial_class, sizeof j->trial_class, class_id) == 0) {
+        j->trial_left = TRIAL_CHANGES;
     }
 }
 
 int route_learn_put(struct route_learn *l, struct str key, struct str value, struct err *e)
 {
-    struct route_row row = { .revision = 0 };
+    struct route_row row = { .variant = 0 };
     struct route_entry *entry;
 
     if (route_row_key_parse(key, &row) != 0) {
@@ -305,21 +358,25 @@ int route_learn_put(struct route_learn *l, struct str key, struct str value, str
     if (rc != 0) {
         return rc;
     }
-    entry = map_get(&l->rows, key);
-    if (entry == NULL) {
-        rc = entry_make(l, &row, &entry);
-        if (rc != 0) {
-            return err_set(e, rc, "a profile row");
-        }
-    } else if (strcmp(row.origin, l->node) == 0 && row.runs <= entry->row.runs) {
-        return 0; /* what we said ourselves, come back */
+    const bool known = map_get(&l->rows, key) != NULL;
+    if ((rc = route_learn_entry(l, &row, &entry)) != 0) {
+        return err_set(e, rc, "a profile row");
+    }
+    const uint64_t runs = entry->row.runs;
+    const bool is_behind =
+        strcmp(row.origin, l->node) == 0
+            ? known && row.runs <= runs
+            : entry->ahead && row.runs < runs && row.ended_us < entry->row.ended_us;
+    entry->published_us = row.ended_us;
+    if (is_behind) {
+        return 0;
+    }
+    if (known && row.runs > runs && strchr(row.job, part_mark) == NULL) {
+        route_health_pass(l, row.runs - runs);
     }
     entry->row = row;
-    if (strcmp(row.origin, l->node) != 0) {
-        list_remove(&entry->link);
-        list_push_back(&l->others, &entry->link);
-    }
-    changed(l, entry->profile);
+    entry->ahead = false;
+    route_learn_changed(l, entry);
     return 0;
 }
 
@@ -339,7 +396,7 @@ void route_learn_remove(struct route_learn *l, struct str key)
     p->len--;
     list_remove(&e->link);
     mem_free(e);
-    changed(l, p);
+    profile_changed(l, p);
     if (p->len == 0) {
         profile_drop(l, p);
     }
@@ -350,49 +407,72 @@ size_t route_learn_rows(const struct route_learn *l)
     return l->rows.len;
 }
 
-struct route_profile *route_learn_find(const struct route_learn *l, struct str job,
-                                       uint32_t revision)
+size_t route_learn_surplus(const struct route_learn *l, struct str job, char key[ROUTE_KEY_MAX])
 {
     const struct route_known *j = map_get(&l->by_name, job);
-
-    for (size_t i = 0; j != NULL && i < j->len; i++) {
-        if (j->profiles[i]->revision == revision) {
-            return j->profiles[i];
-        }
-    }
-    return NULL;
-}
-
-struct route_profile *route_learn_parent(const struct route_learn *l, struct str job,
-                                         uint32_t revision)
-{
-    const struct route_known *j = map_get(&l->by_name, job);
+    const struct route_row *oldest = NULL;
+    size_t count = 0;
 
     for (size_t i = j != NULL ? j->len : 0; i-- > 0;) {
-        if (j->profiles[i]->revision >= revision) {
-            continue;
-        }
         for (size_t k = 0; k < j->profiles[i]->len; k++) {
-            if (j->profiles[i]->rows[k]->row.n > 0) {
-                return j->profiles[i];
+            const struct route_row *r = &j->profiles[i]->rows[k]->row;
+            if (strcmp(r->origin, l->node) == 0) {
+                oldest = r;
+                count++;
             }
         }
     }
-    /* A part's: the whole job's, of the same revision or an older one. */
-    ptrdiff_t mark = str_find(job, part_mark);
-    return mark <= 0 ? NULL
-                     : route_learn_parent(l, str_slice(job, 0, (size_t)mark),
-                                          revision < UINT32_MAX ? revision + 1 : revision);
+    return oldest != NULL && count > ROUTE_VARIANTS_MAX ? route_row_key(oldest, key) : 0;
 }
 
-bool route_learn_revision(const struct route_learn *l, struct str job, uint32_t *ret)
+struct route_profile *route_learn_find(const struct route_learn *l, struct str job,
+                                       uint32_t variant)
+{
+    return profile_find(map_get(&l->by_name, job), variant);
+}
+
+void route_learn_relatives(const struct route_learn *l, struct str job, uint32_t variant,
+                           struct route_relatives *ret)
+{
+    const struct route_known *j = map_get(&l->by_name, job);
+    const ptrdiff_t mark = str_find(job, part_mark);
+    uint64_t newer = 0;
+
+    ret->v[0].profile = profile_find(j, variant);
+    ret->v[0].factor = 1;
+    ret->len = 1;
+    for (size_t i = j != NULL ? j->len : 0; i-- > 0 && ret->len < ROUTE_RELATIVES_MAX - 1;) {
+        if (j->profiles[i]->variant != variant) {
+            ret->v[ret->len].profile = j->profiles[i];
+            ret->v[ret->len++].factor = route_decay(newer);
+        }
+        newer += j->profiles[i]->tick;
+    }
+    const struct route_known *whole =
+        mark > 0 ? map_get(&l->by_name, str_slice(job, 0, (size_t)mark)) : NULL;
+    if (whole != NULL) {
+        const struct route_profile *same = profile_find(whole, variant);
+        ret->v[ret->len].profile = same != NULL ? same : whole->profiles[whole->len - 1];
+        ret->v[ret->len++].factor = 1;
+    }
+}
+
+bool route_learn_newest(const struct route_learn *l, struct str job, struct route_newest *ret)
 {
     const struct route_known *j = map_get(&l->by_name, job);
 
-    if (j == NULL || j->len == 0) {
+    if (j == NULL) {
         return false;
     }
-    *ret = j->profiles[j->len - 1]->revision;
+    const struct route_profile *newest = j->profiles[j->len - 1];
+    *ret = (struct route_newest){ .variant = newest->variant, .revision = newest->revision };
+    for (size_t i = 0; i < j->len; i++) {
+        const struct route_profile *p = j->profiles[i];
+        for (size_t k = 0; p->revision == newest->revision && k < p->len; k++) {
+            ret->runs += p->rows[k]->row.runs;
+            ret->oom += p->rows[k]->row.oom;
+        }
+    }
     return true;
 }
 
@@ -408,113 +488,4 @@ bool route_learn_next(const struct route_learn *l, struct str after, struct str 
     }
     *ret = str_of(l->jobs[at]->name);
     return true;
-}
-
-/* ---- what this node measured ---- */
-
-static void health_learn(struct route_learn *l, double residual)
-{
-    double r = residual < -1 ? -1 : residual > 1 ? 1 : residual;
-
-    l->health_measured = true;
-    l->health_self = (1 - health_rate) * l->health_self + health_rate * r;
-}
-
-/* The key fields of this node's row of a job; -EINVAL: no such name. */
-static int own_keyed(const struct route_learn *l, struct str job, uint32_t revision,
-                     struct route_row *ret)
-{
-    *ret = (struct route_row){ .revision = revision, .features = l->features };
-    memcpy(ret->class_id, l->class_id, sizeof ret->class_id);
-    memcpy(ret->origin, l->node, sizeof ret->origin);
-    return job.n == 0 || str_copy(ret->job, sizeof ret->job, job) != 0 ? -EINVAL : 0;
-}
-
-const struct route_row *route_learn_own(const struct route_learn *l, struct str job,
-                                        uint32_t revision)
-{
-    struct route_row keyed;
-    char key[ROUTE_KEY_MAX];
-
-    if (own_keyed(l, job, revision, &keyed) != 0) {
-        return NULL;
-    }
-    size_t n = route_row_key(&keyed, key);
-    const struct route_entry *e = map_get(&l->rows, (struct str){ key, n });
-    return e != NULL ? &e->row : NULL;
-}
-
-int route_learn_observe(struct route_learn *l, struct str job, uint32_t revision,
-                        const struct route_observation *o, const struct route_row **ret)
-{
-    struct route_row keyed;
-    char key[ROUTE_KEY_MAX];
-    double expected = 0;
-    double slack = 0;
-
-    if (own_keyed(l, job, revision, &keyed) != 0) {
-        return -EINVAL;
-    }
-    size_t key_len = route_row_key(&keyed, key);
-    struct route_entry *e = map_get(&l->rows, (struct str){ key, key_len });
-    if (e == NULL) {
-        int rc = entry_make(l, &keyed, &e);
-        if (rc != 0) {
-            return rc;
-        }
-    }
-    const struct route_posterior *p = route_learn_model(l, job, revision);
-    double health = fabs(l->health_self) < health_dead ? 0 : l->health_self;
-    if (p != NULL && route_observed_time(o)) {
-        struct route_weights mean;
-        route_posterior_weights(p, NULL, &mean);
-        expected = route_posterior_at(p, &mean, l->class_id, &l->features);
-        if (route_posterior_runs(p, l->class_id) >= clip_runs) {
-            slack = clip_sigmas * sqrt(p->noise_var);
-        }
-        if (p->n >= health_runs && !o->mixed) {
-            health_learn(l, route_observed_y(o->elapsed_us) - expected);
-        }
-    }
-    route_row_add(&e->row, o, route_profile_tick(e->profile) + 1, expected, slack, health);
-    e->row.features = l->features;
-    changed(l, e->profile);
-    *ret = &e->row;
-    return 0;
-}
-
-void route_learn_health_put(struct route_learn *l, struct str node, double health)
-{
-    double h = isfinite(health) && fabs(health) <= 5 ? health : 0;
-
-    if (str_eqs(node, l->node)) {
-        l->health_self = l->health_measured ? l->health_self : h;
-        return;
-    }
-    struct route_health *e = map_get(&l->health, node);
-    if (e == NULL) {
-        e = mem_zalloc(sizeof *e);
-        if (e == NULL || str_copy(e->node, sizeof e->node, node) != 0 ||
-            map_add(&l->health, str_of(e->node), e) != 0) {
-            mem_free(e); /* unknown health is none */
-            return;
-        }
-    }
-    e->h = h;
-}
-
-double route_learn_health(const struct route_learn *l, struct str node)
-{
-    double h = l->health_self;
-
-    if (!str_eqs(node, l->node)) {
-        const struct route_health *e = map_get(&l->health, node);
-        h = e != NULL ? e->h : 0;
-    }
-    return fabs(h) < health_dead ? 0 : h;
-}
-
-double route_learn_health_self(const struct route_learn *l)
-{
-    return l->health_self;
 }

@@ -1,111 +1,10 @@
+#include "agent/routing/learn_json.h"
+
 #include <math.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "agent/routing/learn_internal.h"
-#include "agent/routing/size.h"
-#include "common/mem.h"
-
-enum { INHERITED_WEIGHT = ROUTE_INHERITED_RUNS };
-
-static void totals_add(struct route_totals *t, const struct route_row *r, uint64_t tick)
-{
-    uint64_t since = tick > r->tick ? tick - r->tick : 0;
-    double f = route_decay(since);
-    double fh = route_decay_hist(since);
-
-    t->runs += r->runs;
-    t->oom += r->oom;
-    t->n += f * r->n;
-    t->weight += f * (double)r->weight;
-    t->cpu_s += f * (double)r->cpu_s;
-    t->read_bytes += f * (double)r->read_bytes;
-    t->write_bytes += f * (double)r->write_bytes;
-    t->io_ops += f * (double)r->io_ops;
-    t->cache_weight += f * (double)r->cache_weight;
-    t->cache_mean += f * (double)r->cache_mean;
-    t->cache_max += f * (double)r->cache_max;
-    t->bandwidth += f * (double)r->bandwidth;
-    if (r->cache_n > 0) {
-        double xx = r->cache_xx - r->cache_x * r->cache_x / r->cache_n;
-        t->line_n += f * r->cache_n;
-        t->line_xx += f * (xx > 0 ? xx : 0);
-        t->line_xy += f * (r->cache_xy - r->cache_x * r->cache_y / r->cache_n);
-    }
-    route_dense_add(&t->memory, &r->memory, fh);
-    route_dense_add(&t->cores, &r->cores, fh);
-}
-
-static void dense_cap(struct route_dense *d, double most)
-{
-    if (d->total <= most) {
-        return;
-    }
-    double f = most / d->total;
-    for (size_t i = 0; i < ROUTE_MEMORY_BUCKETS; i++) {
-        d->w[i] *= f;
-    }
-    d->total *= f;
-}
-
-static void profile_totals(const struct route_profile *p, struct route_totals *t)
-{
-    uint64_t tick = route_profile_tick(p);
-    double margin = 0;
-    double margin_w = 0;
-
-    memset(t, 0, sizeof *t);
-    for (size_t i = 0; i < p->len; i++) {
-        const struct route_row *r = &p->rows[i]->row;
-        double w = 1e-9 + route_decay(tick > r->tick ? tick - r->tick : 0) * (double)r->weight;
-        totals_add(t, r, tick);
-        if (r->margin > 0) {
-            margin += w * (double)r->margin;
-            margin_w += w;
-        }
-    }
-    t->margin = margin_w > 0 ? margin / margin_w : ROUTE_MARGIN_FIRST;
-}
-
-bool route_learn_totals(struct route_learn *l, struct str job, uint32_t revision,
-                        struct route_totals *ret)
-{
-    const struct route_profile *p = route_learn_find(l, job, revision);
-    const struct route_profile *parent = route_learn_parent(l, job, revision);
-    struct route_totals *old = NULL;
-
-    if (p != NULL) {
-        profile_totals(p, ret);
-        if (ret->memory.total >= INHERITED_WEIGHT || parent == NULL) {
-            return true;
-        }
-    }
-    if (parent == NULL) {
-        return false;
-    }
-    if (p == NULL) {
-        profile_totals(parent, ret);
-        ret->runs = ret->oom = 0;
-        dense_cap(&ret->memory, INHERITED_WEIGHT);
-        dense_cap(&ret->cores, INHERITED_WEIGHT);
-        return true;
-    }
-    /* The first runs of a new revision: what the old one needed counts for a few. */
-    old = mem_zalloc(sizeof *old);
-    if (old != NULL) {
-        profile_totals(parent, old);
-        dense_cap(&old->memory, INHERITED_WEIGHT);
-        dense_cap(&old->cores, INHERITED_WEIGHT);
-        for (size_t i = 0; i < ROUTE_MEMORY_BUCKETS; i++) {
-            ret->memory.w[i] += old->memory.w[i];
-            ret->cores.w[i] += old->cores.w[i];
-        }
-        ret->memory.total += old->memory.total;
-        ret->cores.total += old->cores.total;
-        ret->margin = old->margin > ret->margin ? old->margin : ret->margin;
-        mem_free(old);
-    }
-    return true;
-}
 
 static double per(double sum, double weight)
 {
@@ -131,50 +30,67 @@ static void features_to_json(struct json_w *w, const struct route_features *f)
     json_w_end(w);
 }
 
-static void class_to_json(struct json_w *w, const struct route_posterior *m,
-                          const struct route_class_sum *s, const struct route_profile *p,
-                          const struct route_brands *brands)
+static void nodes_to_json(struct json_w *w, const struct route_profile *p, const char *class_id)
 {
-    struct route_weights mean;
-
-    json_w_obj(w);
-    json_kv_cstr(w, "class", s->class_id);
-    for (size_t i = 0; brands != NULL && i < brands->len; i++) {
-        if (strcmp(brands->v[i].class_id, s->class_id) == 0) {
-            json_kv_cstr(w, "brand", brands->v[i].brand);
-        }
-    }
-    features_to_json(w, &s->features);
-    json_kv_real(w, "runs", s->n, 1);
-    /* What was seen, and what is expected from it and from what other classes showed. */
-    json_kv_real(w, "seen_seconds", route_exp(per(s->sum, s->n)), 6);
-    if (m != NULL) {
-        route_posterior_weights(m, NULL, &mean);
-        json_kv_real(w, "seconds",
-                     route_exp(route_posterior_at(m, &mean, s->class_id, &s->features)), 6);
-        json_kv_real(w, "spread", route_exp(route_posterior_spread(m, s->class_id, &s->features)),
-                     3);
-    }
     double cpu = 0;
     double weight = 0;
-    uint64_t tick = route_profile_tick(p);
+    double fails = 0;
+    uint64_t illegal = 0;
+
     json_kv_arr(w, "nodes");
     for (size_t i = 0; i < p->len; i++) {
         const struct route_row *r = &p->rows[i]->row;
-        if (strcmp(r->class_id, s->class_id) != 0) {
+        if (strcmp(r->class_id, class_id) != 0) {
             continue;
         }
-        double f = route_decay(tick > r->tick ? tick - r->tick : 0);
+        double f = route_row_decay(r, p->tick);
         cpu += f * (double)r->cpu_s;
         weight += f * (double)r->weight;
+        fails += f * (double)r->fails;
+        illegal += r->illegal;
         json_w_obj(w);
         json_kv_cstr(w, "node", r->origin);
         json_kv_u64(w, "runs", r->runs);
-        json_kv_real(w, "seen_seconds", r->n > 0 ? route_exp(r->sum / r->n) : 0, 6);
+        json_kv_real(w, "seen_seconds", r->time.n > 0 ? route_exp(r->time.y / r->time.n) : 0, 6);
+        json_kv_u64(w, "failures_in_a_row", r->streak);
         json_w_end(w);
     }
     json_w_end(w);
-    json_kv_real(w, "cpu_seconds", per(cpu, weight), 6);
+    if (weight > 0) {
+        json_kv_real(w, "cpu_seconds", per(cpu, weight), 6);
+    }
+    json_kv_real(w, "failures", fails, 1);
+    json_kv_u64(w, "illegal_instructions", illegal);
+}
+
+/* p: the variant that the cell is of. */
+static void class_to_json(struct json_w *w, const struct route_posterior *m,
+                          const struct route_cell *c, const struct route_profile *p,
+                          const struct route_brands *brands)
+{
+    const struct route_model_class *seen = m != NULL ? route_posterior_class(m, c->class_id) : NULL;
+
+    json_w_obj(w);
+    json_kv_cstr(w, "class", c->class_id);
+    for (size_t i = 0; brands != NULL && i < brands->len; i++) {
+        if (strcmp(brands->v[i].class_id, c->class_id) == 0) {
+            json_kv_cstr(w, "brand", brands->v[i].brand);
+        }
+    }
+    features_to_json(w, &c->features);
+    json_kv_real(w, "runs", seen != NULL ? seen->runs : c->sums.n, 1);
+    /* What was seen, at whatever sizes; and what is expected at the job's usual size. */
+    if (c->sums.n > 0) {
+        json_kv_real(w, "seen_seconds", route_exp(c->sums.y / c->sums.n), 6);
+    }
+    if (m != NULL && c->sums.n > 0) {
+        struct route_point at = { .unseen = 0 };
+        route_point_add(&at, m, c->class_id, &c->features, m->mean_x, 1);
+        const struct route_estimate y = route_posterior_at(m, &at);
+        json_kv_real(w, "seconds", route_exp(y.mean), 6);
+        json_kv_real(w, "spread", route_exp(y.sd), 3);
+    }
+    nodes_to_json(w, p, c->class_id);
     json_w_end(w);
 }
 
@@ -185,6 +101,9 @@ static void usage_to_json(struct json_w *w, const struct route_totals *t,
 
     json_kv_obj(w, "cpu");
     json_kv_real(w, "seconds", per(t->cpu_s, t->weight), 6);
+    if (size->cores_milli != 0) {
+        json_kv_real(w, "cores", (double)size->cores_milli / 1000, 3);
+    }
     json_kv_real(w, "cores_p95", (double)size->cores_p95_milli / 1000, 3);
     json_w_end(w);
     json_kv_obj(w, "memory");
@@ -196,7 +115,9 @@ static void usage_to_json(struct json_w *w, const struct route_totals *t,
     json_kv_obj(w, "io");
     json_kv_real(w, "read_bytes", per(t->read_bytes, t->weight), 0);
     json_kv_real(w, "write_bytes", per(t->write_bytes, t->weight), 0);
-    json_kv_real(w, "operations", per(t->io_ops, t->weight), 1);
+    if (t->io_ops > 0 || t->read_bytes + t->write_bytes <= 0) { /* else they were not counted */
+        json_kv_real(w, "operations", per(t->io_ops, t->weight), 1);
+    }
     json_w_end(w);
     json_w_key(w, "cache");
     if (t->cache_weight <= 0) {
@@ -210,63 +131,102 @@ static void usage_to_json(struct json_w *w, const struct route_totals *t,
     route_cache_decide(t, &use);
     json_kv_real(w, "bandwidth_per_cpu_second", use.per_cpu_s, 0);
     json_kv_real(w, "runs", use.runs, 1);
-    json_kv_real(w, "elasticity", use.elasticity, 3);
-    json_kv_real(w, "elasticity_error", use.error, 3);
+    json_w_key(w, "elasticity"); /* no run tells it: larger payloads hold more cache, too */
+    json_w_null(w);
+    json_w_key(w, "elasticity_error");
+    json_w_null(w);
     json_kv_cstr(w, "class", route_cache_name(use.class));
     json_w_end(w);
+}
+
+bool route_learn_summary(struct route_learn *l, struct str job, const struct route_size_ask *ask,
+                         struct route_summary *ret)
+{
+    struct route_size_ask usual = *ask;
+
+    if (!route_learn_newest(l, job, &ret->newest) ||
+        !route_learn_totals(l, job, ret->newest.variant, &ret->totals)) {
+        return false;
+    }
+    const struct route_posterior *m = route_learn_model(l, job, ret->newest.variant);
+    ret->size_bytes = usual.size_bytes = m != NULL ? route_size_of_x(m->mean_x) : 0;
+    ret->totals.oom = ret->newest.oom;
+    route_size_decide(&ret->totals, &usual, &ret->size);
+    return true;
+}
+
+void route_summary_to_json(const struct route_summary *s, int decimals, struct json_w *w)
+{
+    json_kv_u64(w, "revision", s->newest.revision);
+    json_kv_u64(w, "runs", s->newest.runs);
+    json_kv_real(w, "cpu_seconds", per(s->totals.cpu_s, s->totals.weight), decimals);
+    json_kv_u64(w, "memory_p99_bytes", s->size.p99_bytes);
+    json_kv_u64(w, "memory_limit_bytes", s->size.limit_bytes);
+    json_kv_u64(w, "oom_kills", s->newest.oom);
 }
 
 /* What is known of each value of the job's profile_key. */
 static void parts_to_json(struct route_learn *l, struct str job, const struct route_size_ask *ask,
                           struct json_w *w)
 {
-    struct route_totals *t = mem_zalloc(sizeof *t);
+    struct route_summary part;
     struct str name = job;
-    uint32_t revision;
     bool open = false;
 
-    while (t != NULL && route_learn_next(l, name, &name) && name.n > job.n + 1 &&
+    while (route_learn_next(l, name, &name) && name.n > job.n + 1 &&
            str_eq(str_slice(name, 0, job.n), job) && name.p[job.n] == '#') {
-        struct route_size size;
-        if (!route_learn_revision(l, name, &revision) ||
-            !route_learn_totals(l, name, revision, t)) {
+        if (!route_learn_summary(l, name, ask, &part)) {
             continue;
         }
         if (!open) {
             json_kv_arr(w, "keys");
             open = true;
         }
-        route_size_decide(t, ask, &size);
         json_w_obj(w);
         json_kv_str(w, "key", str_slice(name, job.n + 1, name.n));
-        json_kv_u64(w, "revision", revision);
-        json_kv_u64(w, "runs", t->runs);
-        json_kv_real(w, "cpu_seconds", per(t->cpu_s, t->weight), 6);
-        json_kv_u64(w, "memory_p99_bytes", size.p99_bytes);
-        json_kv_u64(w, "memory_limit_bytes", size.limit_bytes);
-        json_kv_u64(w, "oom_kills", t->oom);
+        route_summary_to_json(&part, 6, w);
         json_w_end(w);
     }
     if (open) {
         json_w_end(w);
     }
-    mem_free(t);
 }
 
-void route_learn_classes_to_json(struct route_learn *l, struct str job, uint32_t revision,
+static int class_order(const void *a, const void *b)
+{
+    return strcmp(((const struct route_cell *)a)->class_id,
+                  ((const struct route_cell *)b)->class_id);
+}
+
+/* Each class by the newest variant that ran there. */
+void route_learn_classes_to_json(struct route_learn *l, struct str job, uint32_t variant,
                                  const struct route_brands *brands, struct json_w *w)
 {
-    const struct route_profile *p = route_learn_find(l, job, revision);
-    const struct route_posterior *m = route_learn_model(l, job, revision);
-    struct route_class_sum sums[ROUTE_SUMS_MAX];
+    const struct route_posterior *m = route_learn_model(l, job, variant);
+    struct route_cell cells[ROUTE_CELLS_MAX];
+    struct route_relatives all;
     size_t len = 0;
 
-    json_kv_arr(w, "classes");
-    if (p != NULL) {
-        route_profile_sums(p, 0, sums, &len);
-        for (size_t i = 0; i < len; i++) {
-            class_to_json(w, m, &sums[i], p, brands);
+    route_learn_relatives(l, job, variant, &all);
+    for (size_t i = 0; i < all.len; i++) {
+        const struct route_profile *p = all.v[i].profile;
+        const size_t known = len;
+        if (p == NULL || !str_eqs(job, p->job->name)) {
+            continue;
         }
+        const size_t end =
+            len + route_profile_cells(p, ROUTE_TIME, &cells[len], ROUTE_CELLS_MAX - len);
+        for (size_t k = known; k < end; k++) {
+            if (bsearch(&cells[k], cells, known, sizeof cells[0], class_order) == NULL) {
+                cells[len] = cells[k];
+                cells[len++].level = (unsigned)i;
+            }
+        }
+        qsort(cells, len, sizeof cells[0], class_order);
+    }
+    json_kv_arr(w, "classes");
+    for (size_t i = 0; i < len; i++) {
+        class_to_json(w, m, &cells[i], all.v[cells[i].level].profile, brands);
     }
     json_w_end(w);
 }
@@ -274,34 +234,24 @@ void route_learn_classes_to_json(struct route_learn *l, struct str job, uint32_t
 bool route_learn_to_json(struct route_learn *l, struct str job, const struct route_size_ask *ask,
                          const struct route_brands *brands, struct json_w *w)
 {
-    struct route_size size;
-    uint32_t revision;
+    struct route_summary s;
 
-    if (!route_learn_revision(l, job, &revision)) {
+    if (!route_learn_summary(l, job, ask, &s)) {
         return false;
     }
-    /* What is shown is of the rows alone, not of when, how often or in which order they came. */
-    route_prior_refresh(l, 1);
-    const struct route_profile *p = route_learn_find(l, job, revision);
-    const struct route_posterior *m = route_learn_model(l, job, revision);
-    struct route_totals *t = mem_zalloc(sizeof *t);
-    if (t == NULL || p == NULL || !route_learn_totals(l, job, revision, t)) {
-        mem_free(t);
-        return false;
-    }
-    route_size_decide(t, ask, &size); /* as the next run has it */
+    const struct route_posterior *m = route_learn_model(l, job, s.newest.variant);
     json_w_obj(w);
     json_kv_str(w, "job", job);
-    json_kv_u64(w, "revision", revision);
-    json_kv_u64(w, "runs", t->runs);
+    json_kv_u64(w, "revision", s.newest.revision);
+    json_kv_u64(w, "runs", s.newest.runs);
     json_kv_real(w, "noise", m != NULL ? route_exp(sqrt(m->noise_var)) : 0, 3);
-    route_learn_classes_to_json(l, job, revision, brands, w);
-    usage_to_json(w, t, &size);
+    json_kv_u64(w, "usual_size_bytes", s.size_bytes);
+    route_learn_classes_to_json(l, job, s.newest.variant, brands, w);
+    usage_to_json(w, &s.totals, &s.size);
     json_w_key(w, "limits");
-    route_size_to_json(w, &size);
+    route_size_to_json(w, &s.size);
     json_kv_u64(w, "asked_memory_bytes", ask->fixed_bytes);
     parts_to_json(l, job, ask, w);
     json_w_end(w);
-    mem_free(t);
     return true;
 }

@@ -1,240 +1,186 @@
+/* The rows of a job become its model, and the model becomes predictions. */
 #include <math.h>
 #include <string.h>
 
 #include "agent/routing/learn_internal.h"
-#include "common/insist.h"
-#include "common/mem.h"
 
-/* A class that three or more origins know: one whose mean is this far (in ln) from their median is
- * taken as that far. Health has been taken off before, so honest nodes of a class agree. */
+/* A class that three or more origins know: one whose mean is this far (in ln) from their median,
+ * beyond what its sizes can explain, is taken as that far. Health has been taken off before, so
+ * honest nodes of a class agree. */
 static const double origin_slack = 1.0;
+static const double slope_max = 2;
 enum { ORIGINS_MIN = 3, ORIGINS_MAX = 256 };
 
-uint64_t route_profile_tick(const struct route_profile *p)
+static const struct route_sums *sums_of(const struct route_row *r, enum route_response response)
 {
-    uint64_t tick = 0;
-
-    for (size_t i = 0; i < p->len; i++) {
-        tick += p->rows[i]->row.runs; /* each at most 2^48 */
-    }
-    return tick;
+    return response == ROUTE_TIME ? &r->time : &r->cpu;
 }
 
-static uint64_t ticks_since(const struct route_row *r, uint64_t tick)
+/* The sums of the origin with the middle mean (the lower of two); NULL with too few origins. */
+static const struct route_sums *median_of(struct route_entry *const *rows, size_t n,
+                                          enum route_response response)
 {
-    return tick > r->tick ? tick - r->tick : 0;
-}
-
-/* The middle one of the origins' means (the lower of two). */
-static double median_mean(struct route_entry *const *rows, size_t n)
-{
-    double v[ORIGINS_MAX];
+    const struct route_sums *v[ORIGINS_MAX];
     size_t k = 0;
 
     for (size_t i = 0; i < n && k < ORIGINS_MAX; i++) {
-        if (rows[i]->row.n <= 0) {
+        const struct route_sums *s = sums_of(&rows[i]->row, response);
+        if (s->n <= 0) {
             continue;
         }
-        double mean = rows[i]->row.sum / rows[i]->row.n;
         size_t at = k++;
-        for (; at > 0 && v[at - 1] > mean; at--) {
+        for (; at > 0 && v[at - 1]->y * s->n > s->y * v[at - 1]->n; at--) {
             v[at] = v[at - 1];
         }
-        v[at] = mean;
+        v[at] = s;
     }
-    return k >= ORIGINS_MIN ? v[(k - 1) / 2] : NAN;
+    return k >= ORIGINS_MIN ? v[(k - 1) / 2] : NULL;
 }
 
-/* The rows of one class as one sum. */
-static struct route_class_sum class_sum(struct route_entry *const *rows, size_t n, uint64_t tick)
+static void pull_in(struct route_sums *s, const struct route_sums *median)
 {
-    struct route_class_sum s = { .features = rows[0]->row.features };
-    double median = median_mean(rows, n);
+    const double slack = origin_slack + slope_max * fabs(s->x / s->n - median->x / median->n);
+    const double distance = s->y / s->n - median->y / median->n;
+    const double shift = fmax(-slack, fmin(slack, distance)) - distance;
 
-    memcpy(s.class_id, rows[0]->row.class_id, sizeof s.class_id);
+    s->yy += 2 * shift * s->y + s->n * shift * shift;
+    s->xy += shift * s->x;
+    s->y += shift * s->n;
+}
+
+/* The rows of one class as one cell. */
+static struct route_cell cell_of(struct route_entry *const *rows, size_t n, uint64_t tick,
+                                 enum route_response response)
+{
+    const struct route_sums *median = median_of(rows, n, response);
+    struct route_cell c = { .class_id = rows[0]->row.class_id,
+                            .features = rows[0]->row.features,
+                            .sized = true };
+
     for (size_t i = 0; i < n; i++) {
         const struct route_row *r = &rows[i]->row;
-        if (r->n <= 0) {
+        const double f = route_row_decay(r, tick);
+        struct route_sums s = *sums_of(r, response);
+        c.tries += f * ((double)r->fails + s.n);
+        if (s.n <= 0) {
             continue;
         }
-        double f = route_decay(ticks_since(r, tick));
-        double mean = r->sum / r->n;
-        double within = r->square - r->sum * mean;
-        if (mean > median + origin_slack) { /* never with a median that is not a number */
-            mean = median + origin_slack;
-        } else if (mean < median - origin_slack) {
-            mean = median - origin_slack;
+        if (median != NULL) {
+            pull_in(&s, median);
         }
-        s.n += f * r->n;
-        s.sum += f * r->n * mean;
-        s.square += f * (r->n * mean * mean + (within > 0 ? within : 0));
+        c.sized = c.sized && r->sized;
+        route_sums_add(&c.sums, &s, f);
     }
-    return s;
+    if (!c.sized) {
+        c.sums.x = c.sums.xx = c.sums.xy = 0;
+    }
+    return c;
 }
 
-static void sums_add(struct route_class_sum *sums, size_t *len, const struct route_class_sum *s)
+size_t route_profile_cells(const struct route_profile *p, enum route_response response,
+                           struct route_cell *ret, size_t max)
 {
-    size_t at = 0;
-
-    while (at < *len && strcmp(sums[at].class_id, s->class_id) < 0) {
-        at++;
-    }
-    if (at < *len && strcmp(sums[at].class_id, s->class_id) == 0) {
-        sums[at].n += s->n;
-        sums[at].sum += s->sum;
-        sums[at].square += s->square;
-        return;
-    }
-    if (*len == ROUTE_SUMS_MAX) {
-        return;
-    }
-    memmove(&sums[at + 1], &sums[at], (*len - at) * sizeof *sums);
-    sums[at] = *s;
-    ++*len;
-}
-
-void route_profile_sums(const struct route_profile *p, double runs_max,
-                        struct route_class_sum *sums, size_t *len)
-{
-    uint64_t tick = route_profile_tick(p);
-
-    for (size_t i = 0; i < p->len;) {
-        size_t n = 1;
-        while (i + n < p->len &&
-               strcmp(p->rows[i]->row.class_id, p->rows[i + n]->row.class_id) == 0) {
-            n++;
-        }
-        struct route_class_sum s = class_sum(&p->rows[i], n, tick);
-        if (runs_max > 0 && s.n > runs_max) {
-            double f = runs_max / s.n;
-            s.n *= f;
-            s.sum *= f;
-            s.square *= f;
-        }
-        if (s.n > 0) {
-            sums_add(sums, len, &s);
-        }
-        i += n;
-    }
-}
-
-/* What the newest revision of a job says about jobs in general. */
-static void said_refresh(struct route_profile *p)
-{
-    struct route_class_sum sums[ROUTE_SUMS_MAX];
-    struct route_posterior own;
-    struct route_prior cold;
     size_t len = 0;
 
-    if (p->said_fresh) {
-        return;
+    for (size_t from = 0, to = 0; from < p->len && len < max; from = to) {
+        while (to < p->len && strcmp(p->rows[from]->row.class_id, p->rows[to]->row.class_id) == 0) {
+            to++;
+        }
+        ret[len] = cell_of(&p->rows[from], to - from, p->tick, response);
+        len += ret[len].tries > 0;
     }
-    route_prior_cold(&cold);
-    route_profile_sums(p, 0, sums, &len);
-    p->said = (struct route_prior_sum){ .jobs = 0 };
-    p->said_any = false;
-    if (route_posterior_make(&cold, sums, len, &own) == 0 && own.n >= ROUTE_PRIOR_RUNS) {
-        route_prior_add(&p->said, &own);
-        p->said_any = true;
-    }
-    p->said_fresh = true;
+    return len;
 }
 
-void route_prior_refresh(struct route_learn *l, unsigned changes_min)
+static bool fit(const struct route_learn *l, struct str job, uint32_t variant, unsigned absent,
+                enum route_response response, struct route_posterior *ret)
 {
-    struct route_prior_sum all = { .jobs = 0 };
+    struct route_cell cells[ROUTE_CELLS_MAX];
+    struct route_relatives all;
+    size_t len = 0;
 
-    if (l->changes < changes_min) {
-        return;
-    }
-    l->changes = 0;
-    for (size_t i = 0; i < l->jobs_len; i++) {
-        struct route_profile *p = l->jobs[i]->profiles[l->jobs[i]->len - 1];
-        said_refresh(p);
-        if (!p->said_any) {
+    route_learn_relatives(l, job, variant, &all);
+    for (size_t i = 0; i < all.len; i++) {
+        if (all.v[i].profile == NULL) {
             continue;
         }
-        all.jobs += p->said.jobs;
-        all.residual_n += p->said.residual_n;
-        all.residual_square += p->said.residual_square;
-        for (size_t k = 0; k < ROUTE_BASE_DIM; k++) {
-            all.mean[k] += p->said.mean[k];
-            all.square[k] += p->said.square[k];
+        const size_t end = len + route_profile_cells(all.v[i].profile, response, &cells[len],
+                                                     ROUTE_CELLS_MAX - len);
+        for (; len < end; len++) {
+            struct route_sums aged = { .n = 0 };
+            route_sums_add(&aged, &cells[len].sums, all.v[i].factor);
+            cells[len].sums = aged;
+            cells[len].tries *= all.v[i].factor;
+            cells[len].level = (unsigned)i;
         }
     }
-    route_prior_warm(&all, &l->prior);
-    l->prior_made++;
-}
-
-static bool profile_model(struct route_learn *l, struct str job, uint32_t revision, unsigned absent,
-                          struct route_profile *p, struct route_posterior *ret)
-{
-    struct route_class_sum sums[ROUTE_SUMS_MAX];
-    struct route_prior prior = l->prior;
-    size_t len = 0;
-    const struct route_profile *parent = route_learn_parent(l, job, revision);
-
-    route_prior_without(&prior, absent);
-    if (p != NULL) {
-        route_profile_sums(p, 0, sums, &len);
-    }
-    if (parent != NULL) {
-        bool older = str_eqs(job, parent->job->name);
-        route_profile_sums(parent, older ? ROUTE_INHERITED_RUNS : ROUTE_INHERITED_MIXED, sums,
-                           &len);
-    }
-    return route_posterior_make(&prior, sums, len, ret) == 0;
+    return route_posterior_make(cells, len, absent, ret) == 0;
 }
 
 static const struct route_posterior *model_without(struct route_learn *l, struct str job,
-                                                   uint32_t revision, unsigned absent)
+                                                   uint32_t variant, unsigned absent)
 {
-    struct route_profile *p = route_learn_find(l, job, revision);
+    struct route_known *j = map_get(&l->by_name, job);
 
-    route_prior_refresh(l, ROUTE_PRIOR_EVERY);
-    if (p == NULL) {
-        /* A revision that has not run yet: made for this one question. */
-        return profile_model(l, job, revision, absent, NULL, &l->stranger) ? &l->stranger : NULL;
+    if (j == NULL) {
+        return fit(l, job, variant, absent, ROUTE_TIME, &l->stranger) ? &l->stranger : NULL;
     }
-    if (!p->fresh || p->model_prior != l->prior_made || p->absent != absent) {
-        struct route_posterior made;
-        if (!profile_model(l, job, revision, absent, p, &made)) {
-            return NULL;
-        }
-        p->model = made;
-        p->fresh = true;
-        p->model_prior = l->prior_made;
-        p->absent = (uint8_t)absent;
+    if (!j->fresh || j->model_variant != variant || j->absent != absent) {
+        j->fresh = fit(l, job, variant, absent, ROUTE_TIME, &j->model);
+        j->model_variant = variant;
+        j->absent = (uint8_t)absent;
     }
-    return &p->model;
+    return j->fresh ? &j->model : NULL;
 }
 
 const struct route_posterior *route_learn_model(struct route_learn *l, struct str job,
-                                                uint32_t revision)
+                                                uint32_t variant)
 {
-    const struct route_profile *p = route_learn_find(l, job, revision);
+    const struct route_known *j = map_get(&l->by_name, job);
 
-    return model_without(l, job, revision, p != NULL ? p->absent : 0);
+    return model_without(l, job, variant, j != NULL ? j->absent : 0);
+}
+
+bool route_learn_cpu_model(const struct route_learn *l, struct str job, uint32_t variant,
+                           struct route_posterior *ret)
+{
+    return fit(l, job, variant, 0, ROUTE_CPU, ret);
 }
 
 /* Classes of one call: few, so each is worked out once. */
 enum { MEMO_MAX = 32 };
 struct memo {
     struct str class_id;
-    double mean, draw, spread, runs;
+    struct route_estimate y;
+    double drawn; /* distance from the mean */
+    const struct route_model_class *seen;
+};
+struct prediction {
+    const struct route_posterior *model;
+    double x;
+    struct route_point draw;
+    size_t len;
+    struct memo v[MEMO_MAX];
 };
 
-static struct memo class_predict(const struct route_posterior *p, const struct route_weights *mean,
-                                 const struct route_weights *draw, const struct route_candidate *c)
+static const struct memo *class_predict(struct prediction *p, const struct route_candidate *c)
 {
-    char id[ROUTE_CLASS_CAP];
+    struct route_point at = { .unseen = 0 };
+    char id[ROUTE_CLASS_CAP] = "";
 
+    for (size_t k = 0; k < p->len; k++) {
+        if (str_eq(p->v[k].class_id, c->class_id)) {
+            return &p->v[k];
+        }
+    }
+    struct memo *m = &p->v[p->len < MEMO_MAX ? p->len++ : MEMO_MAX - 1];
     (void)str_copy(id, sizeof id, c->class_id);
-    return (struct memo){ .class_id = c->class_id,
-                          .mean = route_posterior_at(p, mean, id, &c->features),
-                          .draw = route_posterior_at(p, draw, id, &c->features),
-                          .spread = route_posterior_spread(p, id, &c->features),
-                          .runs = route_posterior_runs(p, id) };
+    route_point_add(&at, p->model, id, &c->features, p->x, 1);
+    *m = (struct memo){ .class_id = c->class_id,
+                        .y = route_posterior_at(p->model, &at),
+                        .drawn = route_point_dot(&p->draw, &at),
+                        .seen = route_posterior_class(p->model, id) };
+    return m;
 }
 
 /* Whole microseconds from ln(seconds), at least 1. */
@@ -245,43 +191,44 @@ static uint64_t to_us(double y)
     return us >= 1e15 ? 1000000000000000U : us < 1 ? 1 : (uint64_t)llround(us);
 }
 
-void route_learn_predict(struct route_learn *l, struct str job, uint32_t revision, unsigned absent,
-                         struct rng *rng, struct route_candidate *candidates, size_t candidates_len)
+void route_learn_predict(struct route_learn *l, const struct route_query *q,
+                         struct route_candidate *candidates, size_t candidates_len)
 {
-    const struct route_posterior *p = model_without(l, job, revision, absent);
-    struct route_weights mean;
-    struct route_weights draw;
-    struct memo memo[MEMO_MAX];
-    size_t memo_len = 0;
+    const struct route_known *j = map_get(&l->by_name, q->job);
+    struct prediction p = { .model = model_without(l, q->job, q->variant, q->absent),
+                            .x = route_size_x(q->size_bytes) };
+    struct memo fastest = { .y = { .mean = INFINITY } };
 
-    if (p == NULL) {
+    if (p.model == NULL) {
         return;
     }
-    route_posterior_weights(p, NULL, &mean);
-    draw = mean;
-    if (rng != NULL) {
-        route_posterior_weights(p, rng, &draw);
+    if (q->rng != NULL) {
+        route_posterior_draw(p.model, q->rng, &p.draw);
     }
     for (size_t i = 0; i < candidates_len; i++) {
-        struct route_candidate *c = &candidates[i];
-        size_t k = 0;
+        if (candidates[i].class_id.n != 0) {
+            const struct memo *m = class_predict(&p, &candidates[i]);
+            fastest = m->y.mean < fastest.y.mean ? *m : fastest;
+        }
+    }
+    for (struct route_candidate *c = candidates; c < candidates + candidates_len; c++) {
         if (c->class_id.n == 0) {
             continue;
         }
-        while (k < memo_len && !str_eq(memo[k].class_id, c->class_id)) {
-            k++;
-        }
-        if (k == memo_len) {
-            k = memo_len < MEMO_MAX ? memo_len++ : MEMO_MAX - 1;
-            memo[k] = class_predict(p, &mean, &draw, c);
-        }
-        double h = route_learn_health(l, c->node);
-        c->run_us = to_us(memo[k].draw + h);
-        c->learned = (struct route_learned){ .mean_us = to_us(memo[k].mean + h),
-                                             .spread = memo[k].spread,
-                                             .noise = sqrt(p->noise_var),
-                                             .runs = p->n,
-                                             .class_runs = memo[k].runs,
-                                             .health = h };
+        const struct memo *m = class_predict(&p, c);
+        const double h = route_learn_health(l, c->node);
+        /* Only how the classes compare is drawn: a drawn level would teach nothing. */
+        c->run_us = to_us(m->y.mean + h + m->drawn - fastest.drawn);
+        c->learned = (struct route_learned){
+            .mean_us = to_us(m->y.mean + h),
+            .spread = m->y.sd,
+            .noise = sqrt(p.model->noise_var),
+            .runs = p.model->n,
+            .class_runs = m->seen != NULL ? m->seen->runs : 0,
+            .class_tries = m->seen != NULL ? m->seen->tries : 0,
+            .health = h,
+            .may_try = q->rng != NULL && j != NULL && j->trial_left == 0 &&
+                       (m->seen != NULL || p.model->classes < ROUTE_MODEL_CLASSES),
+        };
     }
 }

@@ -4,143 +4,230 @@
 #include <math.h>
 #include <string.h>
 
-#include "common/insist.h"
+enum { LEVEL = 0, SIZE = 7, VARIANT = 8 };
 
-static const double noise_first = 0.09; /* sigma = 0.3 */
-static const double noise_runs = 5;     /* how many runs that guess is worth */
-static const double thompson = 0.75;
+/* The prior of each weight. The level's holds only while the job has no run: one second. */
+static const struct {
+    double mean, sd;
+    unsigned bit;
+} priors[ROUTE_BASE_DIM] = {
+    [LEVEL] = { 0, 1.5, 0 },
+    { -0.2, 0.35, ROUTE_HAS_AES },
+    { -0.15, 0.25, ROUTE_HAS_SHA },
+    { -0.1, 0.2, ROUTE_HAS_AVX512 },
+    { -0.15, 0.2, ROUTE_HAS_AVX2 },
+    { -0.1, 0.15, 0 }, /* cache */
+    { -0.8, 0.2, 0 },  /* frequency */
+    [SIZE] = { 0.5, 0.5, 0 },
+    [VARIANT] = { 0, 0.25, 0 },
+};
+static const double free_sd = 100;
 static const double absent_sd = 0.05;
-
-void route_prior_cold(struct route_prior *ret)
-{
-    static const double mean[] = { 0, -0.2, -0.15, -0.1, -0.15, -0.1, -0.8 };
-    static const double sd[] = { 1.5, 0.7, 0.5, 0.4, 0.4, 0.3, 0.4 };
-
-    for (size_t i = 0; i < ROUTE_BASE_DIM; i++) {
-        ret->mean[i] = mean[i];
-        ret->var[i] = sd[i] * sd[i];
-    }
-    ret->residual_var = 0.1 * 0.1;
-}
-
-void route_prior_without(struct route_prior *p, unsigned absent)
-{
-    static const unsigned bits[ROUTE_BASE_DIM] = {
-        0, ROUTE_HAS_AES, ROUTE_HAS_SHA, ROUTE_HAS_AVX512, ROUTE_HAS_AVX2, 0, 0
-    };
-
-    for (size_t i = 0; i < ROUTE_BASE_DIM; i++) {
-        if ((absent & bits[i]) != 0) {
-            p->mean[i] = 0;
-            p->var[i] = absent_sd * absent_sd;
-        }
-    }
-}
+static const double class_sd = 0.2;   /* of what the features do not explain */
+static const double variant_sd = 0.1; /* between what a class is worth to two variants */
+static const double noise_sd = 0.3;   /* of one run, before any */
+static const double noise_runs = 5;   /* how many runs that guess is worth */
+static const double thompson = 0.75;
 
 static double between(double x, double low, double high)
 {
     return x < low ? low : x > high ? high : x;
 }
 
-void route_features_vector(const struct route_features *f, double x[ROUTE_BASE_DIM])
-{
-    x[0] = 1;
-    x[1] = (f->bits & ROUTE_HAS_AES) != 0;
-    x[2] = (f->bits & ROUTE_HAS_SHA) != 0;
-    x[3] = (f->bits & ROUTE_HAS_AVX512) != 0;
-    x[4] = (f->bits & ROUTE_HAS_AVX2) != 0;
-    /* What is not known is taken as average. */
-    x[5] = f->llc_mib > 0 ? between(route_ln((double)f->llc_mib / 16) / route_ln(2), -6, 6) : 0;
-    x[6] = f->ghz > 0 ? between(route_ln((double)f->ghz / 3), -1.5, 1.5) : 0;
-}
-
 static size_t class_find(const struct route_posterior *p, const char *class_id)
 {
     size_t i = 0;
 
-    while (i < p->classes && strcmp(p->class_id[i], class_id) != 0) {
+    while (i < p->classes && strcmp(p->class[i].id, class_id) != 0) {
         i++;
     }
     return i;
 }
 
-/* The classes that get a residual: all of them, or those with the most runs. */
-static void classes_pick(const struct route_class_sum *sums, size_t sums_len,
-                         struct route_posterior *p)
+const struct route_model_class *route_posterior_class(const struct route_posterior *p,
+                                                      const char *class_id)
 {
-    for (size_t i = 0; i < sums_len; i++) {
-        size_t at = p->classes;
-        if (sums[i].n <= 0) {
-            continue;
-        }
+    const size_t i = class_find(p, class_id);
+
+    return i < p->classes ? &p->class[i] : NULL;
+}
+
+void route_point_add(struct route_point *to, const struct route_posterior *p, const char *class_id,
+                     const struct route_features *f, double x, double factor)
+{
+    const size_t class = class_find(p, class_id);
+
+    to->v[LEVEL] += factor;
+    to->v[VARIANT] += factor;
+    for (size_t i = 0; i < ROUTE_BASE_DIM; i++) {
+        to->v[i] += (f->bits & priors[i].bit) != 0 ? factor : 0;
+    }
+    /* What is not known is taken as average. */
+    if (f->llc_mib > 0) {
+        to->v[5] += factor * between(route_ln((double)f->llc_mib / 16) / route_ln(2), -6, 6);
+    }
+    if (f->ghz > 0) {
+        to->v[6] += factor * between(route_ln((double)f->ghz / 3), -1.5, 1.5);
+    }
+    /* Until a run with a size has ended, nothing says what a size means for this job. */
+    to->v[SIZE] += p->mean_x >= 0 ? factor * (x - p->mean_x) : 0;
+    if (class < p->classes) {
+        to->v[ROUTE_BASE_DIM + class] += factor;
+    } else {
+        to->unseen += factor;
+    }
+}
+
+double route_point_dot(const struct route_point *a, const struct route_point *b)
+{
+    double sum = a->unseen * b->unseen;
+
+    for (size_t i = 0; i < ROUTE_DIM_MAX; i++) {
+        sum += a->v[i] * b->v[i];
+    }
+    return sum;
+}
+
+/* ---- the fit ---- */
+
+static void count_classes(const struct route_cell *cells, size_t len, struct route_posterior *p)
+{
+    double sized = 0;
+    double x = 0;
+
+    for (const struct route_cell *c = cells; c < cells + len; c++) {
+        const size_t at = class_find(p, c->class_id);
+        p->n += c->sums.n;
+        sized += c->sized ? c->sums.n : 0;
+        x += c->sums.x;
         if (at == ROUTE_MODEL_CLASSES) {
-            at = 0;
-            for (size_t k = 1; k < p->classes; k++) {
-                at = p->class_n[k] < p->class_n[at] ? k : at;
-            }
-            if (p->class_n[at] >= sums[i].n) {
-                continue;
-            }
-        } else {
-            p->classes++;
-        }
-        memcpy(p->class_id[at], sums[i].class_id, ROUTE_CLASS_CAP);
-        p->class_n[at] = sums[i].n;
-    }
-}
-
-static double noise_of(const struct route_class_sum *sums, size_t sums_len)
-{
-    double rss = 0;
-    double free = 0;
-
-    for (size_t i = 0; i < sums_len; i++) {
-        if (sums[i].n > 1) {
-            double within = sums[i].square - sums[i].sum * sums[i].sum / sums[i].n;
-            rss += within > 0 ? within : 0;
-            free += sums[i].n - 1;
-        }
-    }
-    return between((noise_runs * noise_first + rss) / (noise_runs + free), 1e-4, 25);
-}
-
-int route_posterior_make(const struct route_prior *prior, const struct route_class_sum *sums,
-                         size_t sums_len, struct route_posterior *ret)
-{
-    struct route_posterior p = { .residual_var = prior->residual_var };
-
-    classes_pick(sums, sums_len, &p);
-    p.dim = ROUTE_BASE_DIM + p.classes;
-    p.noise_var = noise_of(sums, sums_len);
-    for (size_t i = 0; i < p.dim; i++) {
-        double precision = 1 / (i < ROUTE_BASE_DIM ? prior->var[i] : prior->residual_var);
-        p.l[ROUTE_PACKED(i) + i] = precision;
-        p.m[i] = i < ROUTE_BASE_DIM ? precision * prior->mean[i] : 0;
-    }
-    for (size_t k = 0; k < sums_len; k++) {
-        double x[ROUTE_BASE_DIM];
-        double n = sums[k].n / p.noise_var;
-        double s = sums[k].sum / p.noise_var;
-        if (n <= 0) {
             continue;
         }
-        p.n += sums[k].n;
-        route_features_vector(&sums[k].features, x);
-        for (size_t i = 0; i < ROUTE_BASE_DIM; i++) {
-            for (size_t j = 0; j <= i; j++) {
-                p.l[ROUTE_PACKED(i) + j] += n * x[i] * x[j];
-            }
-            p.m[i] += s * x[i];
+        if (at == p->classes) {
+            (void)str_copy(p->class[p->classes++].id, ROUTE_CLASS_CAP, str_of(c->class_id));
         }
-        size_t c = class_find(&p, sums[k].class_id);
-        if (c < p.classes) {
-            size_t row = ROUTE_BASE_DIM + c;
-            for (size_t j = 0; j < ROUTE_BASE_DIM; j++) {
-                p.l[ROUTE_PACKED(row) + j] += n * x[j];
-            }
-            p.l[ROUTE_PACKED(row) + row] += n;
-            p.m[row] += s;
+        p->class[at].runs += c->sums.n;
+        p->class[at].own_runs += c->level == 0 ? c->sums.n : 0;
+        p->class[at].tries += c->level == 0 ? c->tries : fmin(c->tries, 1);
+    }
+    p->mean_x = sized > 0 ? x / sized : -1;
+    p->dim = ROUTE_BASE_DIM + p->classes;
+}
+
+/* The runs about the means of their own cells. They tell the noise and the slope over sizes,
+ * whatever the levels and the classes are. */
+static void fit_within(const struct route_cell *cells, size_t len, struct route_posterior *p)
+{
+    double xx = 0;
+    double xy = 0;
+    double yy = 0;
+    double freedom = 0;
+
+    for (const struct route_cell *c = cells; c < cells + len; c++) {
+        const struct route_sums *s = &c->sums;
+        if (s->n > 0 && (c->sized || c->level == 0)) {
+            xx += fmax(0, s->xx - s->x * s->x / s->n);
+            xy += s->xy - s->x * s->y / s->n;
+            yy += fmax(0, s->yy - s->y * s->y / s->n);
+            freedom += fmax(0, s->n - 1);
         }
+    }
+    xy = between(xy, -sqrt(xx * yy), sqrt(xx * yy));
+    const double pull = noise_sd * noise_sd / (priors[SIZE].sd * priors[SIZE].sd);
+    const double slope = (xy + pull * priors[SIZE].mean) / (xx + pull);
+    const double left = fmax(0, yy - 2 * slope * xy + slope * slope * xx);
+    p->noise_var =
+        between((noise_runs * noise_sd * noise_sd + left) / (noise_runs + freedom), 1e-4, 25);
+    p->l[ROUTE_PACKED(SIZE) + SIZE] += xx / p->noise_var;
+    p->m[SIZE] += xy / p->noise_var;
+}
+
+/* Adds one measurement y = w . v with this precision to the normal equations. */
+static void fit_point(struct route_posterior *p, const double *v, double y, double precision)
+{
+    for (size_t i = 0; i < p->dim; i++) {
+        const double a = precision * v[i];
+        for (size_t k = 0; a != 0 && k <= i; k++) {
+            p->l[ROUTE_PACKED(i) + k] += a * v[k];
+        }
+        p->m[i] += a * y;
+    }
+}
+
+/* The means of one variant's cells. */
+static void fit_level(const struct route_cell *cells, size_t len, struct route_posterior *p)
+{
+    const bool other = cells[0].level != 0;
+    struct route_point sum = { .unseen = 0 };
+    double precisions = 0;
+    double y = 0;
+
+    for (const struct route_cell *c = cells; c < cells + len; c++) {
+        const struct route_sums *s = &c->sums;
+        struct route_point at = { .unseen = 0 };
+        if (s->n <= 0) {
+            continue;
+        }
+        const double precision = 1 / (p->noise_var / s->n + (other ? variant_sd * variant_sd : 0));
+        route_point_add(&at, p, c->class_id, &c->features, c->sized ? s->x / s->n : p->mean_x, 1);
+        at.v[VARIANT] = other ? 0 : 1;
+        fit_point(p, at.v, s->y / s->n, precision);
+        for (size_t i = 0; i < p->dim; i++) {
+            sum.v[i] += precision * at.v[i];
+        }
+        precisions += precision;
+        y += precision * s->y / s->n;
+    }
+    if (other) {
+        /* The Schur complement: this integrates the variant's offset out. */
+        fit_point(p, sum.v, y, -1 / (precisions + 1 / (priors[VARIANT].sd * priors[VARIANT].sd)));
+    }
+}
+
+/* How far the runs of the variant that is asked for lie from those of the others. Most edits change
+ * little, but some make a job a hundred times as slow, and no class is to be blamed for that. */
+static double variant_distance(const struct route_cell *cells, size_t len)
+{
+    struct route_sums own = { .n = 0 };
+    struct route_sums others = { .n = 0 };
+
+    for (const struct route_cell *c = cells; c < cells + len; c++) {
+        route_sums_add(c->level == 0 ? &own : &others, &c->sums, 1);
+    }
+    return own.n > 0 && others.n > 0 ? fabs(own.y / own.n - others.y / others.n) : 0;
+}
+
+static void fit_priors(unsigned absent, double distance, struct route_posterior *p)
+{
+    for (size_t i = 0; i < p->dim; i++) {
+        double mean = i < ROUTE_BASE_DIM ? priors[i].mean : 0;
+        double sd = i < ROUTE_BASE_DIM ? priors[i].sd : class_sd;
+        if (i < ROUTE_BASE_DIM && (absent & priors[i].bit) != 0) {
+            mean = 0;
+            sd = absent_sd;
+        } else if (i == LEVEL && p->n > 0) {
+            sd = free_sd;
+        } else if (i == VARIANT) {
+            sd = fmax(sd, distance);
+        }
+        p->l[ROUTE_PACKED(i) + i] += 1 / (sd * sd);
+        p->m[i] += mean / (sd * sd);
+    }
+}
+
+int route_posterior_make(const struct route_cell *cells, size_t cells_len, unsigned absent,
+                         struct route_posterior *ret)
+{
+    struct route_posterior p = { .dim = 0 };
+
+    count_classes(cells, cells_len, &p);
+    fit_priors(absent, variant_distance(cells, cells_len), &p);
+    fit_within(cells, cells_len, &p);
+    for (size_t from = 0, to = 0; from < cells_len; from = to) {
+        while (to < cells_len && cells[to].level == cells[from].level) {
+            to++;
+        }
+        fit_level(&cells[from], to - from, &p);
     }
     if (route_cholesky(p.l, p.dim) != 0) {
         return -EDOM;
@@ -151,111 +238,27 @@ int route_posterior_make(const struct route_prior *prior, const struct route_cla
     return 0;
 }
 
-void route_posterior_weights(const struct route_posterior *p, struct rng *draw,
-                             struct route_weights *ret)
-{
-    struct route_weights w = { .unseen = 0 };
+/* ---- questions ---- */
 
-    if (draw != NULL) {
-        for (size_t i = 0; i < p->dim; i++) {
-            w.w[i] = route_normal(draw);
-        }
-        route_solve_upper(p->l, p->dim, w.w);
-        w.unseen = thompson * sqrt(p->residual_var) * route_normal(draw);
-    }
+struct route_estimate route_posterior_at(const struct route_posterior *p,
+                                         const struct route_point *at)
+{
+    struct route_point solved = *at;
+    double mean = 0;
+
     for (size_t i = 0; i < p->dim; i++) {
-        w.w[i] = p->m[i] + thompson * w.w[i];
+        mean += p->m[i] * at->v[i];
     }
-    *ret = w;
+    route_solve_lower(p->l, p->dim, solved.v);
+    solved.unseen *= class_sd;
+    return (struct route_estimate){ mean, sqrt(route_point_dot(&solved, &solved)) };
 }
 
-double route_posterior_at(const struct route_posterior *p, const struct route_weights *w,
-                          const char *class_id, const struct route_features *f)
+void route_posterior_draw(const struct route_posterior *p, struct rng *rng, struct route_point *ret)
 {
-    double x[ROUTE_BASE_DIM];
-    size_t c = class_find(p, class_id);
-    double y = c < p->classes ? w->w[ROUTE_BASE_DIM + c] : w->unseen;
-
-    route_features_vector(f, x);
-    for (size_t i = 0; i < ROUTE_BASE_DIM; i++) {
-        y += w->w[i] * x[i];
-    }
-    return y;
-}
-
-double route_posterior_spread(const struct route_posterior *p, const char *class_id,
-                              const struct route_features *f)
-{
-    double v[ROUTE_DIM_MAX] = { 0 };
-    size_t c = class_find(p, class_id);
-    double sum = c < p->classes ? 0 : p->residual_var;
-
-    route_features_vector(f, v);
-    if (c < p->classes) {
-        v[ROUTE_BASE_DIM + c] = 1;
-    }
-    route_solve_lower(p->l, p->dim, v);
+    *ret = (struct route_point){ .unseen = thompson * class_sd * route_normal(rng) };
     for (size_t i = 0; i < p->dim; i++) {
-        sum += v[i] * v[i];
+        ret->v[i] = thompson * route_normal(rng);
     }
-    return sqrt(sum);
-}
-
-double route_posterior_runs(const struct route_posterior *p, const char *class_id)
-{
-    size_t c = class_find(p, class_id);
-
-    return c < p->classes ? p->class_n[c] : 0;
-}
-
-/* Variance of one weight: the squared length of L^-1 e_i. */
-static double variance_of(const struct route_posterior *p, size_t i)
-{
-    double v[ROUTE_DIM_MAX] = { 0 };
-    double sum = 0;
-
-    v[i] = 1;
-    route_solve_lower(p->l, p->dim, v);
-    for (size_t k = 0; k < p->dim; k++) {
-        sum += v[k] * v[k];
-    }
-    return sum;
-}
-
-void route_prior_add(struct route_prior_sum *s, const struct route_posterior *p)
-{
-    struct route_prior cold;
-
-    route_prior_cold(&cold);
-    s->jobs += 1;
-    for (size_t i = 0; i < ROUTE_BASE_DIM; i++) {
-        double d = p->m[i] - cold.mean[i];
-        s->mean[i] += p->m[i];
-        s->square[i] += d * d + variance_of(p, i);
-    }
-    for (size_t i = ROUTE_BASE_DIM; i < p->dim; i++) {
-        s->residual_n += 1;
-        s->residual_square += p->m[i] * p->m[i] + variance_of(p, i);
-    }
-}
-
-void route_prior_warm(const struct route_prior_sum *s, struct route_prior *ret)
-{
-    static const double as_jobs = 2;
-    static const double floor_feature = 0.10 * 0.10;
-    static const double floor_residual = 0.08 * 0.08;
-    struct route_prior cold;
-
-    route_prior_cold(&cold);
-    double n = as_jobs + s->jobs;
-    for (size_t i = 0; i < ROUTE_BASE_DIM; i++) {
-        double mean = (as_jobs * cold.mean[i] + s->mean[i]) / n;
-        double d = mean - cold.mean[i];
-        /* E (m - mean)^2 = E (m - cold)^2 - (mean - cold)^2, over all n. */
-        double var = (as_jobs * cold.var[i] + s->square[i]) / n - d * d;
-        ret->mean[i] = mean;
-        ret->var[i] = var > floor_feature ? var : floor_feature;
-    }
-    double residual = (8 * cold.residual_var + s->residual_square) / (8 + s->residual_n);
-    ret->residual_var = residual > floor_residual ? residual : floor_residual;
+    route_solve_upper(p->l, p->dim, ret->v);
 }

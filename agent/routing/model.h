@@ -1,11 +1,18 @@
 /*
- * model - how long a job takes on a node class: a Bayesian linear regression in ln(seconds).
+ * model - what a job costs on a node class, for a payload's size: a Bayesian linear regression.
  *
- * Pure. ln r = w . x with x = [1, aes, sha, avx512, avx2, log2(LLC MiB / 16), ln(GHz / 3),
- * one-hot class]: what the features do not explain, a class's own residual does. The posterior is
- * N(m, A^-1) with A = L Lt, from one Cholesky factorisation of at most 24 x 24. A draw for Thompson
- * sampling is m + 0.75 L^-t z (Agrawal and Goyal 2013, with a smaller step, since a wrong choice is
- * paid by somebody's run).
+ * Pure. y = w . v, where y is ln(seconds) or ln(processor seconds) and
+ *
+ *   v = [1, aes, sha, avx512, avx2, log2(LLC MiB / 16), ln(GHz / 3), size, variant, one-hot class]
+ *
+ * The first weight is the job's level, and has no prior. What the features do not explain, a
+ * class's own residual does. Each variant has an offset of its own, so the runs of other variants
+ * tell how classes and sizes compare, and hardly how long the job takes now. Only the offset of the
+ * variant that is asked for is a weight; the others are integrated out. Other jobs have no say.
+ *
+ * The posterior is N(m, A^-1) with A = L Lt, from one Cholesky factorisation of at most 25 x 25. A
+ * draw for Thompson sampling is m + 0.75 L^-t z (Agrawal and Goyal 2013, with a smaller step, since
+ * a wrong choice is paid by somebody's run).
  */
 #ifndef AGENT_ROUTING_MODEL_H
 #define AGENT_ROUTING_MODEL_H
@@ -16,74 +23,65 @@
 #include "agent/routing/real.h"
 
 enum {
-    ROUTE_BASE_DIM = 7,
-    ROUTE_MODEL_CLASSES = 17,
+    ROUTE_BASE_DIM = 9,
+    ROUTE_MODEL_CLASSES = 16,
     ROUTE_DIM_MAX = ROUTE_BASE_DIM + ROUTE_MODEL_CLASSES,
 };
 
-/* Before any run of the job. */
-struct route_prior {
-    double mean[ROUTE_BASE_DIM];
-    double var[ROUTE_BASE_DIM];
-    double residual_var; /* of a class */
-};
-
-/* What was seen of the job on one class. */
-struct route_class_sum {
-    char class_id[ROUTE_CLASS_CAP];
+/* What was seen of one variant on one class. */
+struct route_cell {
+    const char *class_id;
     struct route_features features;
-    double n, sum, square; /* as in struct route_row */
+    unsigned level; /* 0: the variant that is asked for; the cells of one level stand together */
+    bool sized;     /* false: the sums of x are missing */
+    double tries;   /* attempts, also those without a time */
+    struct route_sums sums;
 };
 
 struct route_posterior {
     size_t dim;
     size_t classes;
-    char class_id[ROUTE_MODEL_CLASSES][ROUTE_CLASS_CAP];
-    double class_n[ROUTE_MODEL_CLASSES];
-    double n;            /* of all classes */
-    double noise_var;    /* sigma^2 of one run */
-    double residual_var; /* of a class that was not seen */
+    struct route_model_class {
+        char id[ROUTE_CLASS_CAP];
+        double runs;     /* of all variants */
+        double own_runs; /* of the variant that is asked for */
+        double tries;    /* its attempts, and one for each other variant that ran there */
+    } class[ROUTE_MODEL_CLASSES];
+    double n;         /* runs on all classes, of all variants */
+    double mean_x;    /* of their sizes; -1: none had a size */
+    double noise_var; /* sigma^2 of one run */
     double m[ROUTE_DIM_MAX];
     double l[ROUTE_PACKED(ROUTE_DIM_MAX)];
 };
 
-/* The prior of a cluster that knows nothing. */
-void route_prior_cold(struct route_prior *ret);
-/* For a job whose code has none of these instructions (enum route_feature_bit): what they are worth
- * to it is 0, give or take 0.05; measurements can still say otherwise. */
-void route_prior_without(struct route_prior *p, unsigned absent);
-void route_features_vector(const struct route_features *f, double x[ROUTE_BASE_DIM]);
+/* absent: enum route_feature_bit of instructions that the job's code has nowhere; they are taken to
+ * be worth 0 +- 0.05 until measurements say otherwise. Of more than 16 classes the first in `cells`
+ * get a residual. -EDOM when the numbers do not make a distribution. */
+int route_posterior_make(const struct route_cell *cells, size_t cells_len, unsigned absent,
+                         struct route_posterior *ret);
+/* NULL when the job has no runs there. */
+const struct route_model_class *route_posterior_class(const struct route_posterior *p,
+                                                      const char *class_id);
 
-/* sums: ascending by class; of more than 17 classes those with the most runs get a residual of
- * their own. -EDOM when the numbers do not make a distribution (not with rows that decode). */
-int route_posterior_make(const struct route_prior *prior, const struct route_class_sum *sums,
-                         size_t sums_len, struct route_posterior *ret);
-
-/* A weight vector: the mean (draw NULL), or one Thompson draw. */
-struct route_weights {
-    double w[ROUTE_DIM_MAX];
-    double unseen; /* residual of any class without runs */
+/* A linear combination of the weights: a class with a size, or a difference of such. */
+struct route_point {
+    double v[ROUTE_DIM_MAX];
+    double unseen; /* how much of it lies on classes without runs */
 };
-void route_posterior_weights(const struct route_posterior *p, struct rng *draw,
-                             struct route_weights *ret);
-/* ln(seconds) on a class by these weights. */
-double route_posterior_at(const struct route_posterior *p, const struct route_weights *w,
-                          const char *class_id, const struct route_features *f);
-/* Standard deviation of the expected ln(seconds) there (not of a single run). */
-double route_posterior_spread(const struct route_posterior *p, const char *class_id,
-                              const struct route_features *f);
-/* Runs that count there; 0 when none. */
-double route_posterior_runs(const struct route_posterior *p, const char *class_id);
+/* Adds `factor` times the point of a class and of x = route_size_x(). *to begins zeroed. */
+void route_point_add(struct route_point *to, const struct route_posterior *p, const char *class_id,
+                     const struct route_features *f, double x, double factor);
 
-/* Empirical Bayes: a prior from the jobs that are known. One step of EM over posteriors made with
- * the cold prior, which itself counts as two jobs; floors 0.10 and 0.08 (residual). */
-struct route_prior_sum {
-    double jobs;
-    double mean[ROUTE_BASE_DIM];   /* sum of means */
-    double square[ROUTE_BASE_DIM]; /* sum of (mean - cold mean)^2 + variance */
-    double residual_n, residual_square;
+/* What is expected at a point, and the standard deviation of that (not of a single run). */
+struct route_estimate {
+    double mean, sd;
 };
-void route_prior_add(struct route_prior_sum *s, const struct route_posterior *p);
-void route_prior_warm(const struct route_prior_sum *s, struct route_prior *ret);
+struct route_estimate route_posterior_at(const struct route_posterior *p,
+                                         const struct route_point *at);
+
+/* One Thompson draw of the weights, as their distance from the mean. */
+void route_posterior_draw(const struct route_posterior *p, struct rng *rng,
+                          struct route_point *ret);
+double route_point_dot(const struct route_point *a, const struct route_point *b);
 
 #endif

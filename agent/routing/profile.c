@@ -1,19 +1,14 @@
 #include "agent/routing/profile.h"
 
+#include <math.h>
+
 #include "agent/routing/real.h"
 
-/* An OOM kill widens the margin by this; every 500 runs without one narrow it. */
-static const float margin_min = 0.10F;
-static const float margin_max = 0.50F;
-static const float margin_up = 0.05F;
-static const float margin_down = 0.01F;
-enum { MARGIN_WINDOW = 500 };
-
 /* What one attempt may add at most, so that a counter gone wild stays a bounded lie. */
-static const double cache_mib_min = 1.0 / 64;
-static const double cache_mib_max = 1 << 20;
 static const double cpu_s_max = 1e8;
 static const double bytes_max = 1e15;
+static const double outlier_sds = 4;
+static const double mib = 1024 * 1024;
 
 static double held(double x, double low, double high)
 {
@@ -28,9 +23,58 @@ double route_observed_y(uint64_t elapsed_us)
     return route_ln(held((double)elapsed_us, 1, 1e13) / 1e6);
 }
 
+double route_size_x(uint64_t bytes)
+{
+    return route_ln(1 + held((double)bytes, 0, bytes_max) / 4096);
+}
+
+uint64_t route_size_of_x(double x)
+{
+    return (uint64_t)held((route_exp(x) - 1) * 4096 + 0.5, 0, bytes_max);
+}
+
+uint64_t route_observed_need(const struct route_observation *o)
+{
+    if (o->outcome != ROUTE_OUTCOME_OOM) {
+        return o->memory_need_bytes;
+    }
+    const uint64_t had = o->memory_need_bytes != 0 ? o->memory_need_bytes : o->memory_limit_bytes;
+    return (uint64_t)held(1.05 * (double)had, 0, bytes_max);
+}
+
 bool route_observed_time(const struct route_observation *o)
 {
-    return o->outcome == ROUTE_OUTCOME_OK && !o->throttled && o->elapsed_us > 0;
+    return o->outcome == ROUTE_OUTCOME_OK && !o->untimed && o->elapsed_us > 0;
+}
+
+void route_sums_add(struct route_sums *to, const struct route_sums *s, double factor)
+{
+    to->n += factor * s->n;
+    to->x += factor * s->x;
+    to->xx += factor * s->xx;
+    to->y += factor * s->y;
+    to->xy += factor * s->xy;
+    to->yy += factor * s->yy;
+}
+
+static void sums_scale(struct route_sums *s, double factor)
+{
+    struct route_sums scaled = { .n = 0 };
+
+    route_sums_add(&scaled, s, factor);
+    *s = scaled;
+}
+
+static void sums_point(struct route_sums *s, double x, double y, double weight)
+{
+    const struct route_sums point = { 1, x, x * x, y, x * y, y * y };
+
+    route_sums_add(s, &point, weight);
+}
+
+double route_row_decay(const struct route_row *r, uint64_t tick)
+{
+    return tick > r->tick ? route_decay(tick - r->tick) : 1;
 }
 
 void route_row_age(struct route_row *r, uint64_t tick)
@@ -40,9 +84,8 @@ void route_row_age(struct route_row *r, uint64_t tick)
     }
     double f = route_decay(tick - r->tick);
     float ff = (float)f;
-    r->n *= f;
-    r->sum *= f;
-    r->square *= f;
+    sums_scale(&r->time, f);
+    sums_scale(&r->cpu, f);
     r->weight *= ff;
     r->cpu_s *= ff;
     r->read_bytes *= ff;
@@ -52,46 +95,43 @@ void route_row_age(struct route_row *r, uint64_t tick)
     r->cache_mean *= ff;
     r->cache_max *= ff;
     r->bandwidth *= ff;
-    r->cache_n *= f;
-    r->cache_x *= f;
-    r->cache_y *= f;
-    r->cache_xx *= f;
-    r->cache_xy *= f;
+    r->tries *= ff;
+    r->fails *= ff;
     double fh = route_decay_hist(tick - r->tick);
     route_hist_scale(&r->memory, fh);
+    sums_scale(&r->memory_line, fh);
+    route_hist_scale(&r->memory_ratio, fh);
     route_hist_scale(&r->cores, fh);
     r->tick = tick;
 }
 
-static void margin_tune(struct route_row *r, bool killed, uint64_t tick)
+void route_memory_point(struct route_sums *line, uint64_t size_bytes, uint64_t need_bytes)
 {
-    if (r->margin <= 0) {
-        r->margin = (float)ROUTE_MARGIN_FIRST;
-        r->margin_tick = tick;
-    }
-    if (killed) {
-        r->margin += margin_up;
-        r->margin_tick = tick;
-    } else if (tick - r->margin_tick >= MARGIN_WINDOW) {
-        r->margin -= margin_down;
-        r->margin_tick = tick;
-    }
-    r->margin = (float)held((double)r->margin, (double)margin_min, (double)margin_max);
+    const double need = held((double)need_bytes, mib, bytes_max) / mib;
+
+    /* With this weight the line's errors count as shares of the need. */
+    sums_point(line, held((double)size_bytes, 0, bytes_max) / mib, need, 1 / (need * need));
 }
 
-/* One point of the line "time over cache held". */
-static void add_cache_point(struct route_row *r, const struct route_observation *o, double y)
+static void add_memory(struct route_row *r, uint64_t size_bytes, uint64_t need_bytes,
+                       uint64_t predicted_bytes)
 {
-    if (!o->has_cache) {
+    const double size = held((double)size_bytes, 0, bytes_max);
+    const double need = held((double)need_bytes, mib, bytes_max);
+
+    if (need_bytes == 0) {
         return;
     }
-    double mib = held((double)o->cache_mean_bytes / 1048576, cache_mib_min, cache_mib_max);
-    double x = route_ln(mib) / route_ln(2);
-    r->cache_n += 1;
-    r->cache_x += x;
-    r->cache_y += y;
-    r->cache_xx += x * x;
-    r->cache_xy += x * y;
+    route_hist_add(&r->memory, route_memory_bucket(need_bytes), 1);
+    route_memory_point(&r->memory_line, size_bytes, need_bytes);
+    if (predicted_bytes != 0) {
+        double ratio = held(need / (double)predicted_bytes * ROUTE_RATIO_ONE, 0, bytes_max);
+        route_hist_add(&r->memory_ratio, route_memory_bucket((uint64_t)ratio), 1);
+    }
+    if ((uint64_t)size >= r->largest_size_bytes) {
+        r->largest_size_bytes = (uint64_t)size;
+        r->largest_need_bytes = (uint64_t)need;
+    }
 }
 
 static void add_usage(struct route_row *r, const struct route_observation *o)
@@ -111,9 +151,55 @@ static void add_usage(struct route_row *r, const struct route_observation *o)
         double milli = held((double)o->cpu_us * 1000 / (double)o->elapsed_us, 0, 1e6);
         route_hist_add(&r->cores, route_cores_bucket((uint64_t)milli), 1);
     }
-    if (o->memory_need_bytes > 0) {
-        route_hist_add(&r->memory, route_memory_bucket(o->memory_need_bytes), 1);
+}
+
+/* The mean of a normal distribution's part above `least`, within a fifth of sd. */
+static double mean_above(double least, const struct route_expected *e)
+{
+    const double z = (least - e->y) / e->sd;
+
+    return least + e->sd * (sqrt(z * z + 2.5) - z) / 2;
+}
+
+static void add_time(struct route_row *r, const struct route_observation *o,
+                     const struct route_expected *e)
+{
+    const bool cut_off = o->outcome == ROUTE_OUTCOME_TIMEOUT;
+    const double x = route_size_x(o->size_bytes);
+    double y = route_observed_y(o->elapsed_us) - e->health;
+
+    if (cut_off && e->sd > 0) {
+        y = mean_above(y, e);
     }
+    /* A run that hangs until its timeout of an hour does not make its class a thousand times as
+     * slow. */
+    if (e->sd > 0 && (e->settled || cut_off)) {
+        y = held(y, e->y - outlier_sds * e->sd, e->y + outlier_sds * e->sd);
+    }
+    sums_point(&r->time, x, held(y, -30, 30), 1);
+    if (cut_off || o->cpu_us == 0) {
+        return;
+    }
+    sums_point(&r->cpu, x, route_observed_y(o->cpu_us), 1);
+    if (!o->pinned) {
+        r->free_runs++;
+        r->free_cpu_s += held((double)o->cpu_us / 1e6, 0, cpu_s_max);
+    }
+}
+
+static void add_try(struct route_row *r, const struct route_observation *o, uint64_t tick)
+{
+    r->tries += 1;
+    if (o->outcome == ROUTE_OUTCOME_OK) {
+        r->streak = 0;
+        return;
+    }
+    r->fails += 1;
+    r->illegal += o->outcome == ROUTE_OUTCOME_ILLEGAL && r->illegal < UINT32_MAX;
+    r->failed_us = r->ended_us;
+    r->failed_tick = tick;
+    r->streak_us = r->streak == 0 ? r->ended_us : r->streak_us;
+    r->streak += r->streak < UINT32_MAX;
 }
 
 /* Rows that went took their runs out of the job's clock: this one goes on from where it stands now,
@@ -123,43 +209,42 @@ static void clock_follow(struct route_row *r, uint64_t tick)
     if (r->tick >= tick && tick > 0) {
         r->tick = tick - 1;
     }
-    if (r->margin_tick > tick) {
-        r->margin_tick = tick;
+    if (r->failed_tick > tick) {
+        r->failed_tick = tick;
     }
 }
 
 void route_row_add(struct route_row *r, const struct route_observation *o, uint64_t tick,
-                   double expected, double slack, double health)
+                   const struct route_expected *expected)
 {
     clock_follow(r, tick);
     route_row_age(r, tick);
+    r->sized = true;
     r->runs++;
-    margin_tune(r, o->outcome == ROUTE_OUTCOME_OOM, tick);
-    switch (o->outcome) {
-    case ROUTE_OUTCOME_OK:
-    case ROUTE_OUTCOME_FAILED:
-        add_usage(r, o);
-        break;
-    case ROUTE_OUTCOME_OOM:
-        r->oom++;
-        if (o->memory_limit_bytes > 0) {
-            /* It needs more than this; how much more the next try tells. */
-            route_hist_add(&r->memory,
-                           route_memory_bucket(o->memory_limit_bytes + o->memory_limit_bytes / 20),
-                           1);
-        }
-        break;
-    case ROUTE_OUTCOME_CUT:
-        break;
+    r->files_killed = r->files_killed || o->files_killed;
+    r->ended_us = o->ended_us > r->ended_us ? o->ended_us : r->ended_us;
+    if (o->created_us >= r->created_us) {
+        r->created_us = o->created_us;
+        r->revision = o->revision;
+        r->image = o->image;
     }
-    if (route_observed_time(o)) {
-        double y = route_observed_y(o->elapsed_us) - health;
-        if (slack > 0) {
-            y = held(y, expected - slack, expected + slack);
-        }
-        r->n += 1;
-        r->sum += y;
-        r->square += y * y;
-        add_cache_point(r, o, y);
+    if (o->outcome == ROUTE_OUTCOME_CUT) {
+        return;
+    }
+    if (o->outcome == ROUTE_OUTCOME_OOM) {
+        r->oom++;
+        add_memory(r, o->size_bytes, route_observed_need(o), expected->memory_bytes);
+        return;
+    }
+    add_try(r, o, tick);
+    if (o->elapsed_us == 0) {
+        return;
+    }
+    if (o->outcome != ROUTE_OUTCOME_TIMEOUT) {
+        add_usage(r, o);
+        add_memory(r, o->size_bytes, o->memory_need_bytes, expected->memory_bytes);
+    }
+    if (route_observed_time(o) || (o->outcome == ROUTE_OUTCOME_TIMEOUT && !o->untimed)) {
+        add_time(r, o, expected);
     }
 }

@@ -1,7 +1,6 @@
 #include <string.h>
 
 #include "agent/routing/profile.h"
-#include "agent/routing/real.h"
 #include "common/insist.h"
 
 static const uint64_t memory_first = 1024 * 1024;
@@ -112,6 +111,16 @@ void route_hist_scale(struct route_hist *h, double factor)
     h->n = kept;
 }
 
+double route_hist_total(const struct route_hist *h)
+{
+    double sum = 0;
+
+    for (uint32_t i = 0; i < h->n; i++) {
+        sum += (double)h->b[i].weight;
+    }
+    return sum;
+}
+
 void route_dense_add(struct route_dense *d, const struct route_hist *h, double factor)
 {
     for (uint32_t i = 0; i < h->n; i++) {
@@ -136,21 +145,41 @@ uint16_t route_dense_quantile(const struct route_dense *d, double q)
     return 0;
 }
 
-/* 1/32 at most: one origin's ticks never wipe out what the others know. */
-static double decay(uint64_t ticks, uint64_t half_life)
+uint64_t route_cores_mean(const struct route_dense *d)
 {
+    uint64_t below = 0;
+    uint64_t top = cores_first;
+    double sum = 0;
+
+    for (size_t i = 0; i < ROUTE_CORES_BUCKETS; i++, below = top, top = cores_next(top)) {
+        /* A run with one busy thread holds one processor, not its bucket's middle. */
+        sum += d->w[i] * (below < 1000 && top >= 1000 ? 1000 : (double)(below + top) / 2);
+    }
+    return d->total > 0 ? (uint64_t)(sum / d->total + 0.5) : 0;
+}
+
+/* per_tick to the power of ticks, by squaring. 1/32 at least: one origin's ticks never wipe out
+ * what the others know. */
+static double decay(uint64_t ticks, uint64_t half_life, double per_tick)
+{
+    double factor = 1;
+
     if (ticks >= 5 * half_life) {
         return 1.0 / 32;
     }
-    return route_exp(-0.69314718055994530942 * (double)ticks / (double)half_life);
+    for (; ticks != 0; ticks /= 2) {
+        factor *= ticks % 2 != 0 ? per_tick : 1;
+        per_tick *= per_tick;
+    }
+    return factor;
 }
 
 double route_decay(uint64_t ticks)
 {
-    return decay(ticks, 346);
+    return decay(ticks, 346, 0.997998689746542);
 }
 
 double route_decay_hist(uint64_t ticks)
 {
-    return decay(ticks, 200);
+    return decay(ticks, 200, 0.9965402628278678);
 }

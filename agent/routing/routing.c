@@ -10,9 +10,10 @@
 /* Within this share of the best score the local node is preferred: forwarding is not free. */
 enum { LOCAL_SLACK_PERCENT = 2 };
 
-/* How much a node that is slow for this job is shunned beyond the time itself: (r / r_min)^0.3. It
- * keeps the fast nodes' room for the jobs that gain most by them. */
-static const double reserve_power = 0.3;
+/* The share of a job's time that trials may cost, and the least that one is taken to cost. */
+static const double trial_budget = 0.05;
+static const double trial_loss_min = 0.1;
+static const double trial_health_min = 0.2;
 /* Runs of a job that share the cost of one cold start. */
 static const double cold_shared_by = 16;
 /* Scores are compared as whole microseconds; this is far more than any wait. */
@@ -143,6 +144,15 @@ static uint64_t cold_cost(const struct route_candidate *c)
     return c->image_warm ? 0 : (uint64_t)((double)c->cold_us / (1 + runs / cold_shared_by));
 }
 
+/* How much a node that is slow for this job is shunned beyond the time itself: ratio^(5/16). It
+ * keeps the fast nodes' room for the jobs that gain most by them. */
+static double shunned(double ratio)
+{
+    const double fourth_root = sqrt(sqrt(ratio));
+
+    return fourth_root * sqrt(sqrt(fourth_root));
+}
+
 static uint64_t learned_score(const struct route_request *req, const struct route_candidate *c,
                               const struct route_verdict *v, uint64_t run_us, uint64_t run_min_us)
 {
@@ -155,7 +165,7 @@ static uint64_t learned_score(const struct route_request *req, const struct rout
         return sum; /* exact, and nothing to compute while nothing is learned */
     }
     double ratio = run_min_us != 0 ? (double)run_us / (double)run_min_us : 1;
-    double score = (double)sum * route_exp(reserve_power * route_ln(ratio));
+    double score = (double)sum * shunned(ratio);
     return score < score_max ? (uint64_t)llround(score) : (uint64_t)score_max;
 }
 
@@ -199,6 +209,27 @@ static bool is_warm_but_unknown(const struct route_candidate *c, size_t n,
     return warm;
 }
 
+/* A class gets a run when the expected loss is small beside the job's time so far, and ever more
+ * rarely: draws alone never try a class that the first runs or the prior have written off. A node
+ * that would be the fastest but for its health gets a run now and then, within the same budget. */
+static bool is_trial(const struct route_request *req, const struct route_candidate *c,
+                     const struct route_verdict *v, uint64_t mean_min_us)
+{
+    const struct route_learned *l = &c->learned;
+    const double tries = l->class_tries + 1;
+
+    if (!l->may_try || v->kind != ROUTE_FIT || l->mean_us <= mean_min_us || mean_min_us == 0) {
+        return false;
+    }
+    const double ratio = (double)l->mean_us / (double)mean_min_us;
+    const double loss = fmax(ratio - 1, trial_loss_min);
+    if (loss * tries * tries * tries < trial_budget * l->runs) {
+        return true;
+    }
+    return l->health > trial_health_min && route_ln(ratio) < l->health - trial_loss_min &&
+           req->rng != NULL && rng_unit(req->rng) * loss < trial_budget;
+}
+
 /* A node of which nothing is known is taken to be as fast as the fastest. */
 static void score_all(const struct route_request *req, const struct route_candidate *c, size_t n,
                       struct route_verdict *v)
@@ -228,7 +259,9 @@ static void score_all(const struct route_request *req, const struct route_candid
         }
         uint64_t run = timed && c[i].run_us != 0 ? c[i].run_us : run_min;
         uint64_t mean = timed && c[i].learned.mean_us != 0 ? c[i].learned.mean_us : mean_min;
-        v[i].score_us = learned_score(req, &c[i], &v[i], run, run_min);
+        v[i].trial = is_trial(req, &c[i], &v[i], mean_min);
+        v[i].score_us = v[i].trial ? learned_score(req, &c[i], &v[i], run_min / 2, run_min / 2)
+                                   : learned_score(req, &c[i], &v[i], run, run_min);
         v[i].mean_score_us = learned_score(req, &c[i], &v[i], mean, mean_min);
     }
 }

@@ -7,9 +7,10 @@
  * needs, sizes that can never fit, volumes and devices: data.h), then whether the job fails there,
  * then the user's preferences, then room, then the policy:
  *
- *   learned         the least (wait + cold start + data + worker + r * crowding) * (r / least
- * r)^0.3, where r is the learned time on an idle node (learn.h fills run_us): the power keeps a
- * fast node free for those that need it most. Within 2 % of the best the local node runs it.
+ *   learned         the least (wait + cold start + data + worker + r c) (r / least r)^0.31
+ *                   r is the learned time on an idle node (learn.h fills run_us), c the crowding.
+ *                   The power keeps a fast node free for those that need it most. Within 2 % of
+ *                   the best the local node runs it.
  *   least-loaded    the smallest share of its slots in use or waited for
  *   power-of-two    the less loaded of two drawn ones (Mitzenmacher 2001)
  *   random          one drawn
@@ -44,12 +45,14 @@ struct route_fact {
 
 /* What learn.h says of one candidate, for the record; run_us is what decides. */
 struct route_learned {
-    uint64_t mean_us;  /* expected time, without the draw; 0: nothing was asked */
-    double spread;     /* standard deviation of ln(mean_us): how sure that is */
-    double noise;      /* standard deviation of ln(one run's time) */
-    double runs;       /* runs of the job that count, decayed */
-    double class_runs; /* of them on this class */
-    double health;     /* ln(how much slower than its class the node is) */
+    uint64_t mean_us;   /* expected time, without the draw; 0: nothing was asked */
+    double spread;      /* standard deviation of ln(mean_us): how sure that is */
+    double noise;       /* standard deviation of ln(one run's time) */
+    double runs;        /* runs of the job that count, decayed */
+    double class_runs;  /* of them on this class */
+    double class_tries; /* attempts there that make another trial less worth while */
+    bool may_try;       /* no trial of the job is under way */
+    double health;      /* ln(how much slower than its class the node is) */
 };
 
 /* Does the job fail there? */
@@ -95,6 +98,7 @@ struct route_candidate {
     unsigned slots_free;
     unsigned queued; /* runs that wait there */
     enum route_fails fails;
+    bool illegal_there;  /* the job has died of SIGILL on its class */
     bool refused;        /* it has refused this run, or did not answer: not chosen again */
     bool probed;         /* wait_us and slots_free are its own word of just now */
     struct str arch;     /* "x86_64", "arm64"; empty: not known, never filtered */
@@ -205,6 +209,7 @@ struct route_verdict {
     uint64_t score_us;      /* what the policy compares; the smaller the better */
     uint64_t mean_score_us; /* the same from what is expected, without the draw */
     unsigned preferred;     /* preferences that hold */
+    bool trial;             /* its class is due for a try, so it scores as if it were the fastest */
     uint64_t tie;           /* drawn, if there is a generator */
     uint64_t data_us;       /* of the score: cold caches, a slower disk, devices kept from others */
     enum route_caches cache;

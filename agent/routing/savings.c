@@ -7,7 +7,7 @@
 #include "common/insist.h"
 
 static const double ratio_max = 16; /* no class counts as more than so much slower */
-static const double errors = 1.5; /* standard errors that are taken off what a slower class costs */
+static const double errors = 2; /* standard errors that are taken off what a slower class costs */
 static const double uncertain_max = 0.1; /* of spread_cpu_s; beyond it the figure is "about" */
 static const double shown_min = 0.05;
 
@@ -34,71 +34,78 @@ void route_fleet_add(struct route_fleet *f, struct str class_id, uint64_t slots)
     }
 }
 
-/* The runs of one job on one class, or on all. */
-struct usage {
+/* One job: its model of processor time, and its runs on each class of the fleet. */
+struct job {
+    struct route_posterior model;
+    struct {
+        const struct route_row *row; /* one of the class; NULL: the job never succeeded there */
+        uint64_t runs;               /* that had a choice */
+        double cpu_s;
+    } class[ROUTE_SAVINGS_CLASSES];
     uint64_t runs;
-    double weight, cpu_s;    /* decayed to the job's newest run */
-    double evidence;         /* so many runs stand behind the mean, however old they are */
-    double squares, freedom; /* of ln(seconds) about each node's own mean */
+    double cpu_s;
+    double slots; /* of the classes on which it ran */
 };
 
-static void usage_add(struct usage *u, const struct route_row *r, double decay)
+static void count_runs(const struct route_known *known, const struct route_fleet *f, struct job *j)
 {
-    u->runs += r->runs;
-    u->weight += decay * (double)r->weight;
-    u->cpu_s += decay * (double)r->cpu_s;
-    u->evidence += (double)r->weight;
-    if (r->n > 1) {
-        u->squares += fmax(0, r->square - r->sum * r->sum / r->n);
-        u->freedom += r->n - 1;
-    }
-}
-
-/* What a run costs on a class. Placement avoids a class whose first runs were slow by chance, and
- * that would look like a saving: so a slower class counts by what it costs at least. */
-static double cost_on(const struct usage *class, const struct usage *all)
-{
-    const double job_mean = all->cpu_s / all->weight;
-    const double mean = class->cpu_s / class->weight;
-    const double variance = all->freedom > 0 ? all->squares / all->freedom : 1;
-    const double error = sqrt((route_exp(variance) - 1) / class->evidence);
-
-    if (mean <= job_mean) {
-        return mean;
-    }
-    return fmax(job_mean, fmin(mean * route_exp(-errors * error), job_mean * ratio_max));
-}
-
-static void add_job(const struct route_profile *p, const struct route_fleet *f,
-                    struct route_savings *sum, double *uncertain_s)
-{
-    const uint64_t tick = route_profile_tick(p);
-    struct usage by_class[ROUTE_SAVINGS_CLASSES] = { { 0 } };
-    struct usage all = { 0 };
-    double slots = 0;
-
-    for (size_t i = 0; i < p->len; i++) {
-        const struct route_row *r = &p->rows[i]->row;
-        size_t k = fleet_find(f, str_of(r->class_id));
-        if (k < f->len && r->weight > 0) {
-            double decay = route_decay(tick > r->tick ? tick - r->tick : 0);
-            slots += by_class[k].weight > 0 ? 0 : (double)f->v[k].slots;
-            usage_add(&by_class[k], r, decay);
-            usage_add(&all, r, decay);
+    for (size_t v = 0; v < known->len; v++) {
+        for (size_t i = 0; i < known->profiles[v]->len; i++) {
+            const struct route_row *r = &known->profiles[v]->rows[i]->row;
+            const size_t k = fleet_find(f, str_of(r->class_id));
+            if (k < f->len && r->cpu.n > 0) {
+                j->slots += j->class[k].row == NULL ? (double)f->v[k].slots : 0;
+                j->class[k].row = r;
+                j->class[k].runs += r->free_runs;
+                j->class[k].cpu_s += r->free_cpu_s;
+                j->runs += r->free_runs;
+                j->cpu_s += r->free_cpu_s;
+            }
         }
     }
-    if (all.runs < ROUTE_SAVINGS_RUNS || all.cpu_s <= 0) {
+}
+
+/* How many times as much a run costs on class `to` as on class `from`, at equal size. Placement
+ * avoids a class whose first runs were slow by chance, and that would look like a saving: so a
+ * slower class counts by what it costs at least. */
+static double cost_ratio(const struct job *j, size_t from, size_t to)
+{
+    const struct route_row *a = j->class[from].row;
+    const struct route_row *b = j->class[to].row;
+    struct route_point difference = { .unseen = 0 };
+
+    route_point_add(&difference, &j->model, b->class_id, &b->features, 0, 1);
+    route_point_add(&difference, &j->model, a->class_id, &a->features, 0, -1);
+    const struct route_estimate d = route_posterior_at(&j->model, &difference);
+    return route_exp(d.mean > 0 ? fmax(0, d.mean - errors * d.sd) : d.mean);
+}
+
+static void add_job(const struct route_learn *l, const struct route_known *known,
+                    const struct route_fleet *f, struct route_savings *sum, double *uncertain_s)
+{
+    const uint32_t newest = known->profiles[known->len - 1]->variant;
+    struct job j = { .runs = 0 };
+
+    count_runs(known, f, &j);
+    if (j.runs < ROUTE_SAVINGS_RUNS ||
+        !route_learn_cpu_model(l, str_of(known->name), newest, &j.model)) {
         return;
     }
     sum->jobs++;
-    sum->runs += all.runs;
-    sum->cpu_s += (double)all.runs * all.cpu_s / all.weight;
-    for (size_t k = 0; k < f->len; k++) {
-        if (by_class[k].weight > 0) {
-            double runs = (double)all.runs * (double)f->v[k].slots / slots;
-            double seconds = runs * cost_on(&by_class[k], &all);
+    sum->runs += j.runs;
+    sum->cpu_s += j.cpu_s;
+    const double mean_s = j.cpu_s / (double)j.runs;
+    for (size_t from = 0; from < f->len; from++) {
+        for (size_t to = 0; j.class[from].runs != 0 && to < f->len; to++) {
+            if (j.class[to].row == NULL) {
+                continue;
+            }
+            const double most =
+                ratio_max * fmax(j.class[from].cpu_s, (double)j.class[from].runs * mean_s);
+            const double seconds = fmin(most, j.class[from].cpu_s * cost_ratio(&j, from, to)) *
+                                   (double)f->v[to].slots / j.slots;
             sum->spread_cpu_s += seconds;
-            *uncertain_s += by_class[k].runs < ROUTE_SAVINGS_RUNS ? seconds : 0;
+            *uncertain_s += j.class[to].runs < ROUTE_SAVINGS_RUNS ? seconds : 0;
         }
     }
 }
@@ -112,8 +119,8 @@ void route_savings_of(const struct route_learn *l, const struct route_fleet *f,
     for (size_t i = 0; f->len > 1 && i < l->jobs_len; i++) {
         const struct route_known *job = l->jobs[i];
         /* A part's runs are in its job's, too; the one-offs of an image are different programs. */
-        if (job->len != 0 && str_is_name(str_of(job->name))) {
-            add_job(job->profiles[job->len - 1], f, ret, &uncertain_s);
+        if (str_is_name(str_of(job->name))) {
+            add_job(l, job, f, ret, &uncertain_s);
         }
     }
     ret->about = uncertain_s > uncertain_max * ret->spread_cpu_s;

@@ -2,21 +2,21 @@
 
 #include <math.h>
 
-#include "agent/routing/learn_internal.h"
-#include "agent/routing/real.h"
 #include "common/insist.h"
-#include "common/mem.h"
 
 enum {
     SAMPLES_ENOUGH = 8,
-    RESERVE_RUNS_MIN = 20, /* runs before less than a fixed limit is reserved */
+    RESERVE_RUNS_MIN = 20, /* before less than a fixed limit, or a one-off's, is reserved */
 };
+
+static const double margin = 0.15;
+static const double mib = 1024 * 1024;
+/* Runs from which on there is a line over sizes, and from which on it may be believed. */
+static const double line_runs_min = 3.5;
+static const double line_runs_trusted = 7.5;
 
 /* Of the cache: size.h. */
 static const double cache_runs_min = 8;
-static const double line_noise = 0.3;
-static const double sensitive_min = 0.10;
-static const double polluter_max = 0.03;
 static const double polluter_bytes = 1e9;
 
 static uint64_t at_most(uint64_t v, uint64_t max)
@@ -40,19 +40,74 @@ uint64_t route_size_grow(uint64_t killed_bytes, uint64_t node_max_bytes)
     return at_most(twice, node_max_bytes);
 }
 
-static void memory_learned(const struct route_totals *known, struct route_size *s)
+/* Bytes at this size by weighted least squares, with neither a negative slope nor a negative
+ * need at size 0. */
+static uint64_t line_at(const struct route_sums *s, uint64_t size_bytes)
+{
+    if (!(s->n > 0)) {
+        return 0;
+    }
+    const double xx = s->xx - s->x * s->x / s->n;
+    double slope = xx > 1e-9 * s->xx ? fmax(0, (s->xy - s->x * s->y / s->n) / xx) : 0;
+
+    slope = s->x > 0 ? fmin(slope, s->y / s->x) : 0;
+    const double need = (s->y - slope * s->x) / s->n + slope * (double)size_bytes / mib;
+    return grown_by((uint64_t)mib, fmax(1, need));
+}
+
+uint64_t route_size_line(const struct route_totals *known, uint64_t size_bytes, uint64_t need_bytes)
+{
+    struct route_sums line = known->memory_line;
+
+    route_memory_point(&line, size_bytes, need_bytes);
+    return known->memory.total + 1 >= line_runs_min ? line_at(&line, size_bytes) : 0;
+}
+
+/* Of the logarithm, in buckets squared. */
+static double variance_of(const struct route_dense *d)
+{
+    double sum = 0;
+    double squares = 0;
+
+    for (size_t i = 0; i < ROUTE_MEMORY_BUCKETS; i++) {
+        sum += d->w[i] * (double)i;
+        squares += d->w[i] * (double)(i * i);
+    }
+    return squares / d->total - (sum / d->total) * (sum / d->total);
+}
+
+static uint64_t quantile_bytes(const struct route_dense *d, double q)
+{
+    return route_memory_bucket_top(route_dense_quantile(d, q));
+}
+
+static void memory_learned(const struct route_totals *known, const struct route_size_ask *ask,
+                           uint64_t first_bytes, struct route_size *s)
 {
     const struct route_dense *d = &known->memory;
+    const struct route_dense *ratio = &known->memory_ratio;
 
     if (d->total <= 0) {
         return;
     }
     s->runs = d->total;
-    s->p50_bytes = route_memory_bucket_top(route_dense_quantile(d, 0.50));
-    s->p95_bytes = route_memory_bucket_top(route_dense_quantile(d, 0.95));
-    s->p99_bytes = route_memory_bucket_top(route_dense_quantile(d, 0.99));
-    s->learned_bytes =
-        grown_by(s->p99_bytes, (1 + known->margin) * (1 + 1 / (d->total > 1 ? d->total : 1)));
+    s->p50_bytes = quantile_bytes(d, 0.50);
+    s->p95_bytes = quantile_bytes(d, 0.95);
+    s->p99_bytes = quantile_bytes(d, 0.99);
+    s->by_size = d->total >= line_runs_trusted && ratio->total >= line_runs_min &&
+                 known->memory_line.n > 0 && variance_of(ratio) < variance_of(d) / 2 - 0.25;
+    uint64_t need = s->p99_bytes;
+    if (s->by_size) {
+        need = grown_by(line_at(&known->memory_line, ask->size_bytes),
+                        (double)quantile_bytes(ratio, 0.99) / ROUTE_RATIO_ONE);
+    } else if (d->total < line_runs_trusted && known->largest_size_bytes != 0) {
+        /* Larger than any before: in proportion, but not without bounds. */
+        const double most = fmax(4 * (double)need, (double)first_bytes);
+        const double scaled = (double)known->largest_need_bytes * (double)ask->size_bytes /
+                              (double)known->largest_size_bytes;
+        need = grown_by(1, fmax((double)need, fmin(scaled, most)));
+    }
+    s->learned_bytes = grown_by(need, (1 + margin) * (1 + 1 / fmax(1, d->total)));
     if (s->learned_bytes < ROUTE_MEMORY_FLOOR) {
         s->learned_bytes = ROUTE_MEMORY_FLOOR;
     }
@@ -65,6 +120,7 @@ static void cpu_learned(const struct route_totals *known, struct route_size *s)
     }
     uint64_t milli = route_cores_bucket_top(route_dense_quantile(&known->cores, 0.95));
     uint64_t weight = milli / 10; /* 100 per processor */
+    s->cores_milli = (uint32_t)route_cores_mean(&known->cores);
     s->cores_p95_milli = (uint32_t)at_most(milli, UINT32_MAX);
     s->cpu_weight = (uint32_t)at_most(weight, ROUTE_CPU_WEIGHT_MAX);
     if (s->cpu_weight < ROUTE_CPU_WEIGHT_MIN) {
@@ -75,44 +131,31 @@ static void cpu_learned(const struct route_totals *known, struct route_size *s)
 void route_size_decide(const struct route_totals *known, const struct route_size_ask *ask,
                        struct route_size *ret)
 {
-    struct route_size s = { .basis = ROUTE_SIZE_FIRST };
+    const uint64_t first = ask->first_bytes != 0 ? ask->first_bytes : ROUTE_MEMORY_FIRST;
+    struct route_size s = { .basis = ROUTE_SIZE_FIRST, .limit_bytes = first, .margin = margin };
     uint64_t max = ask->node_max_bytes;
 
     if (known != NULL) {
-        s.margin = known->margin;
-        memory_learned(known, &s);
+        memory_learned(known, ask, first, &s);
         cpu_learned(known, &s);
+        s.needs_disk = known->files_killed;
     }
-    if (max != 0 && s.p99_bytes > max && ask->largest_bytes > max) {
+    /* Caution alone is no reason to insist on a larger node. */
+    const uint64_t bare = grown_by(s.learned_bytes, 1 / ((1 + margin) * (1 + 1 / fmax(1, s.runs))));
+    if (max != 0 && (s.by_size ? bare : s.p99_bytes) > max && ask->largest_bytes > max) {
         max = ask->largest_bytes;
     }
-    if (ask->killed_bytes != 0) {
-        s.basis = ROUTE_SIZE_GROWN;
-        s.limit_bytes = route_size_grow(ask->killed_bytes, max);
-        if (s.limit_bytes < s.learned_bytes) {
-            s.limit_bytes = s.learned_bytes;
-        }
-    } else if (ask->fixed_bytes != 0) {
+    if (ask->fixed_bytes != 0) {
         s.basis = ROUTE_SIZE_FIXED;
         s.limit_bytes = ask->fixed_bytes;
-    } else if (s.learned_bytes != 0) {
-        s.basis = ROUTE_SIZE_LEARNED;
-        s.limit_bytes = s.learned_bytes;
     } else {
-        s.limit_bytes = ask->first_bytes != 0 ? ask->first_bytes : ROUTE_MEMORY_FIRST;
+        s.basis = s.learned_bytes != 0 ? ROUTE_SIZE_LEARNED : ROUTE_SIZE_FIRST;
+        s.limit_bytes = at_most(s.learned_bytes > first ? s.learned_bytes : first, max);
     }
-    bool raised = s.basis != ROUTE_SIZE_FIXED && s.limit_bytes < ask->least_bytes;
-    if (raised) {
-        s.limit_bytes = ask->least_bytes;
-    }
-    if (s.basis != ROUTE_SIZE_FIXED) {
-        s.limit_bytes = at_most(s.limit_bytes, max);
-    }
-    s.reserve_bytes = s.limit_bytes;
-    if ((s.basis == ROUTE_SIZE_FIXED || raised) && s.runs >= RESERVE_RUNS_MIN &&
-        s.learned_bytes < s.limit_bytes) {
-        s.reserve_bytes = s.learned_bytes;
-    }
+    const bool trusted = (ask->fixed_bytes == 0 && !ask->one_off) ||
+                         (known != NULL && known->own_memory_runs >= RESERVE_RUNS_MIN);
+    s.reserve_bytes =
+        trusted && s.learned_bytes != 0 ? at_most(s.learned_bytes, s.limit_bytes) : s.limit_bytes;
     *ret = s;
 }
 
@@ -137,7 +180,6 @@ static const char *route_size_basis_name(enum route_size_basis basis)
         [ROUTE_SIZE_FIRST] = "first",
         [ROUTE_SIZE_LEARNED] = "learned",
         [ROUTE_SIZE_FIXED] = "fixed",
-        [ROUTE_SIZE_GROWN] = "grown",
     };
 
     REQUIRE((size_t)basis < ARRAY_LEN(names));
@@ -146,7 +188,7 @@ static const char *route_size_basis_name(enum route_size_basis basis)
 
 const char *route_cache_name(enum route_cache class)
 {
-    static const char *const names[] = { "default", "sensitive", "polluter" };
+    static const char *const names[] = { "default", "polluter" };
 
     REQUIRE((size_t) class < ARRAY_LEN(names));
     return names[class];
@@ -155,20 +197,12 @@ const char *route_cache_name(enum route_cache class)
 void route_cache_decide(const struct route_totals *t, struct route_cache_use *ret)
 {
     struct route_cache_use u = { .class = ROUTE_CACHE_DEFAULT, .runs = t->cache_weight };
-    double precision = t->line_xx + 1; /* 0.3^2 of a run's time over 0.3^2 of the prior */
 
-    u.elasticity = -t->line_xy / precision;
-    u.error = line_noise / sqrt(precision);
     if (t->cache_weight > 0 && t->weight > 0 && t->cpu_s > 0) {
         u.per_cpu_s = (t->bandwidth / t->cache_weight) / (t->cpu_s / t->weight);
     }
-    if (t->cache_weight >= cache_runs_min) {
-        if (u.elasticity > sensitive_min && u.elasticity > 2 * u.error) {
-            u.class = ROUTE_CACHE_SENSITIVE;
-        } else if ((u.elasticity < polluter_max || u.elasticity < u.error) &&
-                   u.per_cpu_s > polluter_bytes) {
-            u.class = ROUTE_CACHE_POLLUTER;
-        }
+    if (t->cache_weight >= cache_runs_min && u.per_cpu_s > polluter_bytes) {
+        u.class = ROUTE_CACHE_POLLUTER;
     }
     *ret = u;
 }
@@ -180,6 +214,7 @@ void route_size_to_json(struct json_w *w, const struct route_size *s)
     json_kv_u64(w, "memory_bytes", s->limit_bytes);
     json_kv_u64(w, "memory_reserved_bytes", s->reserve_bytes);
     json_kv_u64(w, "memory_learned_bytes", s->learned_bytes);
+    json_kv_bool(w, "memory_follows_size", s->by_size);
     json_kv_real(w, "memory_margin", s->margin, 3);
     json_kv_real(w, "runs", s->runs, 1);
     json_kv_u64(w, "cpu_weight", s->cpu_weight);

@@ -55,6 +55,7 @@ static void elsewhere_over(struct runs_core *c, const struct job_event *ev, stru
 
     if (p != NULL && job_core_run(c->jobs, ev->id, &run) && run.attempt == ev->attempt) {
         runs_core_peer_give(p, room_reserve_of(&run.limits), room_cores_of(&run.limits));
+        runs_core_heard(c, &run, p, ev->result);
         p->blocked_ms = 0; /* whatever it refused, there is a slot now */
         p->stock_stale =
             p->stock_stale || run.limits.on_disk || ev->result->usage.devices[0] != '\0';
@@ -99,12 +100,7 @@ static void job_event(struct runs_core *c, const struct job_event *ev, struct ru
     struct job_event grown = *ev;
     struct job_result result;
     uint64_t grow = grow_after(c, ev);
-    struct run run;
 
-    if (ev->type == JOB_EV_ENDED && job_core_run(c->jobs, ev->id, &run) &&
-        run.attempt == ev->attempt) {
-        runs_core_blame(c, &run, ev->result);
-    }
     if (ev->type == JOB_EV_ENDED && ev->elsewhere) {
         elsewhere_over(c, ev, fx);
     }
@@ -156,9 +152,6 @@ static void decide(struct runs_core *c, const struct run *run, const struct rout
         runs_core_claim_show(c, run->id, *ret_len);
     }
     runs_core_learned(c, run, &req, *ret_len);
-    if (run != NULL) {
-        runs_core_blamed(c, run, *ret_len);
-    }
     route_decide(&req, c->candidates, *ret_len, c->verdicts, ret);
 }
 
@@ -321,6 +314,9 @@ static void place(struct runs_core *c, const struct runs_event *ev, struct runs_
     fx->verdicts = c->verdicts;
     if (fx->decision.chosen > 0 && ev->tries >= RUNS_TRIES_MAX) {
         fx->decision.chosen = -1; /* all say that they have room, and have none */
+    }
+    if (known && fx->decision.chosen >= 0) {
+        runs_core_chosen(c, &run, (size_t)fx->decision.chosen, fx->candidates_len);
     }
     if (fx->decision.chosen > 0) {
         struct runs_core_peer *p = c->peers[fx->decision.chosen - 1];

@@ -29,17 +29,6 @@ struct runs_core_peer {
     struct facts_class class_of; /* of the facts */
 };
 
-/* A job that failed on a node: how often in a row, and how it did elsewhere since the first time.
- */
-struct runs_blame {
-    char job[ROUTE_JOB_CAP];
-    char node[RUN_NODE_CAP];
-    unsigned in_a_row;
-    uint32_t elsewhere, elsewhere_failed;
-    uint32_t before, before_failed; /* of these: until the last failure there */
-    uint64_t until_ms;              /* nothing is known after this */
-};
-
 struct runs_room_claim; /* core_room.c */
 
 struct runs_core {
@@ -56,7 +45,6 @@ struct runs_core {
     enum route_policy policy;
     struct route_workers workers;                    /* of this node */
     struct rng rng;                                  /* draws and ties of placement */
-    struct runs_blame blames[32];                    /* the oldest makes room */
     struct runs_room_claim *claims[RUNS_CLAIMS_MAX]; /* of our runs */
     size_t claims_len;
     struct ulid claim_first; /* the run that the queue was told to ask for first */
@@ -77,10 +65,6 @@ size_t runs_core_candidates(struct runs_core *c, uint64_t image, uint64_t image_
  * no job in particular. */
 void runs_core_learned(struct runs_core *c, const struct run *run, struct route_request *req,
                        size_t len);
-/* core_blame.c: an attempt of run has ended so on run->node; and whom of candidates[0 … len - 1]
- * placement is to shun for it. */
-void runs_core_blame(struct runs_core *c, const struct run *run, const struct job_result *r);
-void runs_core_blamed(struct runs_core *c, const struct run *run, size_t len);
 /* core_room.c. The run has found no room among candidates[0 … len - 1]. */
 void runs_core_claim_missed(struct runs_core *c, const struct run *run,
                             const struct route_request *req, struct runs_effects *fx);
@@ -91,6 +75,11 @@ void runs_core_claim_answered(struct runs_core *c, struct ulid run, const char *
 bool runs_core_claims_look(struct runs_core *c);
 uint64_t runs_core_claims_deadline_ms(const struct runs_core *c);
 void runs_core_claims_release(struct runs_core *c);
+/* The last decision, over `len` candidates, is carried out: the run goes to candidates[chosen]. */
+void runs_core_chosen(struct runs_core *c, const struct run *run, size_t chosen, size_t len);
+/* An attempt has ended on a peer: placement counts it before the peer's row comes. */
+void runs_core_heard(struct runs_core *c, const struct run *run, const struct runs_core_peer *peer,
+                     const struct job_result *result);
 int runs_core_peers_init(struct runs_core *c); /* -ENOMEM */
 struct runs_core_peer *runs_core_peer_find(const struct runs_core *c, struct str name);
 /* RUNS_EV_PEER. True: there is more room now than before. */

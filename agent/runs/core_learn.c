@@ -1,5 +1,6 @@
-/* What the core knows of classes of nodes and of learned times. */
+/* What the core knows of classes of nodes and of learned times and failures. */
 #include "agent/executor/learn.h"
+#include "agent/routing/failures.h"
 #include "agent/runs/core_internal.h"
 
 void runs_core_set_learn(struct runs_core *c, struct route_learn *learn)
@@ -18,14 +19,12 @@ void runs_core_set_workers(struct runs_core *c, const struct route_workers *work
 }
 
 /* What a run of this job reads and writes, in the mean. */
-static uint64_t io_bytes_of(const struct runs_core *c, const struct run *run)
+static uint64_t io_bytes_of(const struct runs_core *c, const struct route_query *q)
 {
     static const double most = 1e15;
-    char name[ROUTE_JOB_CAP];
     struct route_totals t;
 
-    if (!route_learn_totals(c->learn, learn_name(run, true, name), run->revision, &t) ||
-        !(t.weight > 0)) {
+    if (!route_learn_totals(c->learn, q->job, q->variant, &t) || !(t.weight > 0)) {
         return 0;
     }
     const double bytes = (t.read_bytes + t.write_bytes) / t.weight;
@@ -43,9 +42,59 @@ void runs_core_learned(struct runs_core *c, const struct run *run, struct route_
     for (size_t i = 1; i < len; i++) {
         facts_class_tell(&c->peers[i - 1]->class_of, &c->candidates[i]);
     }
-    if (run != NULL && c->learn != NULL && c->policy == ROUTE_LEARNED) {
-        route_learn_predict(c->learn, learn_name(run, true, name), run->revision, req->absent,
-                            &c->rng, c->candidates, len);
-        req->io_bytes = req->disk_bytes != 0 || req->needs != NULL ? io_bytes_of(c, run) : 0;
+    if (run == NULL || c->learn == NULL) {
+        return;
     }
+    const struct route_failures_query failures = { .job = learn_name(run, false, name),
+                                                   .variant = learn_variant(run),
+                                                   .is_retry = run->attempt > 1,
+                                                   .now_us = c->now_us };
+    route_failures_mark(c->learn, &failures, c->candidates, len);
+    if (c->policy == ROUTE_LEARNED) {
+        const struct route_query q = { .job = learn_name(run, true, name),
+                                       .variant = failures.variant,
+                                       .size_bytes = learn_size_bytes(run),
+                                       .absent = req->absent,
+                                       .rng = &c->rng };
+        route_learn_predict(c->learn, &q, c->candidates, len);
+        req->io_bytes = req->disk_bytes != 0 || req->needs != NULL ? io_bytes_of(c, &q) : 0;
+    }
+}
+
+void runs_core_chosen(struct runs_core *c, const struct run *run, size_t chosen, size_t len)
+{
+    const struct route_candidate *there = &c->candidates[chosen];
+    char name[ROUTE_JOB_CAP];
+    bool other_class = false;
+
+    for (size_t i = 0; i < len; i++) {
+        other_class =
+            other_class || (route_is_scored(&c->verdicts[i]) && !c->candidates[i].illegal_there &&
+                            !str_eq(c->candidates[i].class_id, there->class_id));
+    }
+    job_core_set_other_class(c->jobs, run->id, other_class && run->job[0] != '\0');
+    if (c->learn != NULL && c->verdicts[chosen].trial) {
+        route_learn_trying(c->learn, learn_name(run, true, name), there->class_id);
+    }
+}
+
+void runs_core_heard(struct runs_core *c, const struct run *run, const struct runs_core_peer *peer,
+                     const struct job_result *result)
+{
+    struct route_candidate at = { .node = str_of(peer->name) };
+    struct route_observation o;
+    char name[ROUTE_JOB_CAP];
+
+    learn_observation_of(run, result, NULL, &o);
+    /* A member of release 0.3.0 publishes the end under another key, where it would count again. */
+    if (c->learn == NULL || o.outcome == ROUTE_OUTCOME_CUT || !peer->p.cpu.told) {
+        return;
+    }
+    facts_class_tell(&peer->class_of, &at);
+    o.ended_us = o.ended_us != 0 ? o.ended_us : c->now_us;
+    if (learn_has_part(c->learn, run)) {
+        route_learn_heard(c->learn, learn_name(run, true, name), learn_variant(run), &at, &o);
+        o.mixed = true;
+    }
+    route_learn_heard(c->learn, learn_name(run, false, name), learn_variant(run), &at, &o);
 }

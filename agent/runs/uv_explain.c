@@ -197,8 +197,8 @@ static void what_if_job(struct query *q, const struct job *job)
     struct run *run = base_new(sizeof *run, "an explanation");
 
     job_make_run(job, id, sys_wall_us(), run);
-    learn_size(n, run);
     image_find(n, run);
+    learn_size(n, run);
     what_if(n, run, job, &q->text);
     mem_free(run);
 }

@@ -152,7 +152,7 @@ void runs_rows_look(struct node *n)
         .stock = *stock_free_now(room_stock(executor_room(n))),
         .draining = load.draining,
     };
-    learn_set_largest(n, runs_core_largest(n->runs->core));
+    learn_set_cluster(n, runs_core_peers_len(n->runs->core) + 1, runs_core_largest(n->runs->core));
     executor_workers_tell(n, &l.workers);
     const bool has_row = table_get(table_core(n->table), TABLE_LOAD, str_of(n->settings.node.name),
                                    STR(""), &before);

@@ -87,7 +87,7 @@ static void exec_hello(struct node *n)
     struct runs_event ev = { .type = RUNS_EV_ROOM };
 
     (void)runs_step(n, &ev);
-    learn_set_largest(n, runs_core_largest(n->runs->core));
+    learn_set_cluster(n, runs_core_peers_len(n->runs->core) + 1, runs_core_largest(n->runs->core));
     base_asked(job_store_load_unfinished(n->store, on_loaded_some, on_loaded, n));
 }
 

@@ -188,6 +188,14 @@ static void placeable(struct request *r)
     }
 }
 
+/* What the run gets depends on its variant, and so on the image's digest. */
+static void image_found(struct request *r)
+{
+    learn_size(r->node, &r->run);
+    runs_quota_size(r->node, &r->run);
+    placeable(r);
+}
+
 static void on_image(void *arg, int status, struct image_resolved *image, const struct err *e)
 {
     struct request *r = arg;
@@ -200,7 +208,7 @@ static void on_image(void *arg, int status, struct image_resolved *image, const 
         image_ref_parse(str_of(r->run.image), &ref, NULL) == 0 &&
         supply_in_cluster(r->node, &ref, &newest)) {
         r->run.image_digest = newest;
-        placeable(r);
+        image_found(r);
         return;
     }
     /* It may have been pushed to another node just now. */
@@ -226,7 +234,7 @@ static void on_image(void *arg, int status, struct image_resolved *image, const 
     }
     r->run.image_digest = image->digest;
     image_resolved_free(image);
-    placeable(r);
+    image_found(r);
 }
 
 void runs_images_again(struct node *n)
@@ -390,8 +398,6 @@ static void with_document(struct request *r, const struct runs_submit *s)
     if (s->batch_len == 0) {
         choose_profile(r);
     }
-    learn_size(n, &r->run);
-    runs_quota_size(n, &r->run);
     if (r->callback_url != NULL && !add_callback(r)) {
         return;
     }
@@ -400,7 +406,7 @@ static void with_document(struct request *r, const struct runs_submit *s)
         return;
     }
     if (supply_known(n, &ref, &r->run.image_digest)) {
-        placeable(r);
+        image_found(r);
         return;
     }
     int rc = supply_resolve(n, &ref, on_image, r);

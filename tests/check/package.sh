@@ -71,6 +71,7 @@ done <<'LIST'
 -rw-r--r-- root/root ./usr/share/doc/agent/JOBS.md
 -rw-r--r-- root/root ./usr/share/doc/agent/LAMBDA.md
 -rw-r--r-- root/root ./usr/share/doc/agent/CLUSTER.md
+-rw-r--r-- root/root ./usr/share/doc/agent/LEARNING.md
 -rw-r--r-- root/root ./usr/share/doc/agent/MEMORY.md
 -rw-r--r-- root/root ./usr/share/doc/agent/MONITORING.md
 -rw-r--r-- root/root ./usr/share/doc/agent/prometheus/agent-rules.yml

@@ -6,8 +6,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "agent/routing/learn.h"
-#include "agent/routing/size.h"
+#include "agent/routing/failures.h"
+#include "agent/routing/learn_json.h"
+#include "agent/routing/savings.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t n);
 
@@ -20,17 +21,17 @@ static void check(bool fine)
 
 static void read_again(struct str value)
 {
-    struct route_row row = { .revision = 0 };
-    struct route_row again = { .revision = 0 };
+    struct route_row row = { .variant = 0 };
+    struct route_row again = { .variant = 0 };
     struct buf b = BUF_INIT(ROUTE_VALUE_MAX);
 
     if (route_row_decode(value, &row, NULL) != 0) {
         return;
     }
     route_row_encode(&row, &b);
-    /* A row of version 1 is written as one of today's. */
+    /* A row of an older version is written as one of today's. */
     bool same = b.len == value.n && memcmp(b.data, value.p, b.len) == 0;
-    check(buf_error(&b) == 0 && (same || value.p[0] == 1));
+    check(buf_error(&b) == 0 && (same || value.p[0] < 3));
     check(route_row_decode(buf_str(&b), &again, NULL) == 0);
     buf_release(&b);
 }
@@ -68,9 +69,17 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t n)
         check(route_learn_to_json(l, name, &ask, NULL, &w));
         check(buf_error(&out) == 0);
         buf_release(&out);
-        route_learn_predict(l, name, 1, 0, NULL, &c, 1);
+        route_learn_predict(l, &(struct route_query){ name, 1, n, 0, NULL }, &c, 1);
         check(c.run_us > 0 && isfinite(c.learned.spread) && c.learned.spread >= 0);
+        route_failures_mark(l, &(struct route_failures_query){ name, 1, true, 1 }, &c, 1);
     }
+    struct route_fleet fleet = { .len = 0 };
+    struct route_savings saved;
+    route_fleet_add(&fleet, STR("c"), 1);
+    route_fleet_add(&fleet, STR("d"), 1);
+    route_savings_of(l, &fleet, &saved);
+    check(route_savings_share(&saved) <= 1);
+    (void)route_failures_broken(l, 1);
     route_learn_free(l);
     return 0;
 }

@@ -1,13 +1,15 @@
-/* bench_trace - job types from the Azure Functions 2019 sample, or drawn from its quantiles. */
+/* bench_trace - public traces of real jobs' memory, replayed through the product's sizing. */
 #ifndef TESTS_SIM_BENCH_TRACE_H
 #define TESTS_SIM_BENCH_TRACE_H
 
-#include "tests/sim/route_sim.h"
+#include "tests/sim/route_sim_memory.h"
 
-/* Times and popularities of up to RSIM_JOBS_MAX functions into c (what each gains by which feature
- * stays as it is there, repeated), and their memory. dir NULL or without the files: synthetic.
- * Returns the number of functions; *ret_real says whether the sample was read. */
-size_t bench_trace(const char *dir, uint64_t seed, struct rsim_config *c,
-                   struct rsim_memory_job *memory, bool *ret_real);
+/* Both return false when the file is not in `dir`. */
+
+/* wfinstances/runs.csv: job, input_bytes, seconds, cpu_percent and memory_bytes of each run. */
+bool bench_trace_workflows(const char *dir, struct rsim_memory *m);
+/* azure2019/100/memory.csv has percentiles of 100 functions' memory: `each` runs are drawn for each
+ * function. */
+bool bench_trace_azure(const char *dir, unsigned each, struct rsim_memory *m);
 
 #endif

@@ -1,84 +1,63 @@
-/* Right-sizing against a trace: every limit and every margin is the product's own. */
-#include <string.h>
+#include "tests/sim/route_sim_memory.h"
 
-#include "agent/routing/learn.h"
-#include "agent/routing/real.h"
+#include <math.h>
+#include <stdio.h>
+
 #include "agent/routing/size.h"
 #include "common/insist.h"
-#include "tests/sim/route_sim.h"
 
 static const double mib = 1024.0 * 1024.0;
 
-/* Inverse of the distribution, piece-wise log-linear. */
-static uint64_t draw_bytes(const struct rsim_memory_job *j, struct rng *r)
+void rsim_memory_init(struct rsim_memory *m)
 {
-    double u = rng_unit(r);
-    size_t i = 1;
+    const struct route_learn_config cfg = { .node = "n", .class_id = "c" };
 
-    while (i + 1 < j->points && u > j->at[i]) {
-        i++;
-    }
-    double part = (u - j->at[i - 1]) / (j->at[i] - j->at[i - 1]);
-    double low = route_ln(j->mib[i - 1]);
-    double high = route_ln(j->mib[i]);
-    return (uint64_t)(route_exp(low + part * (high - low)) * mib);
+    *m = (struct rsim_memory){ .runs = 0 };
+    INSIST(route_learn_new(&cfg, &m->learn) == 0);
 }
 
-static void one_run(struct route_learn *l, struct str name, uint64_t need,
-                    struct rsim_memory_result *ret)
+void rsim_memory_release(struct rsim_memory *m)
 {
-    struct route_size_ask ask = { .node_max_bytes = 64ULL << 30 };
-    struct route_totals t;
-    struct route_size s;
+    m->learn = route_learn_free(m->learn);
+}
+
+void rsim_memory_run(struct rsim_memory *m, const char *job, double size_bytes, double seconds,
+                     double need_bytes)
+{
+    const struct route_size_ask ask = { .size_bytes = (uint64_t)size_bytes };
+    const struct route_observation o = { .size_bytes = ask.size_bytes,
+                                         .elapsed_us = (uint64_t)(seconds * 1e6),
+                                         .memory_need_bytes = (uint64_t)need_bytes };
     const struct route_row *row;
+    struct route_totals known;
+    struct route_size size;
 
-    for (;;) {
-        bool known = route_learn_totals(l, name, 1, &t);
-        route_size_decide(known ? &t : NULL, &ask, &s);
-        struct route_observation o = { .outcome = ROUTE_OUTCOME_OK,
-                                       .elapsed_us = 100000,
-                                       .cpu_us = 100000,
-                                       .memory_need_bytes = need,
-                                       .memory_limit_bytes = s.limit_bytes };
-        if (need > s.limit_bytes) {
-            o.outcome = ROUTE_OUTCOME_OOM;
-        }
-        INSIST(route_learn_observe(l, name, 1, &o, &row) == 0);
-        if (o.outcome == ROUTE_OUTCOME_OK) {
-            ret->limit_bytes += (double)s.limit_bytes;
-            ret->need_bytes += (double)need;
-            ret->slack += 1 - (double)need / (double)s.limit_bytes;
-            return;
-        }
-        ret->kills++;
-        ask.killed_bytes = s.limit_bytes;
-        INSIST(s.limit_bytes < ask.node_max_bytes);
+    route_size_decide(route_learn_totals(m->learn, str_of(job), 1, &known) ? &known : NULL, &ask,
+                      &size);
+    INSIST(route_learn_observe(m->learn, str_of(job), 1, &o, &row) == 0);
+    m->runs++;
+    m->above += o.memory_need_bytes > size.reserve_bytes;
+    m->needed += need_bytes * seconds;
+    m->held += fmax(need_bytes, (double)size.reserve_bytes) * seconds;
+}
+
+void rsim_memory_draw(struct rsim_memory *m, unsigned jobs, unsigned each, double base_mib,
+                      double per_byte)
+{
+    struct rng rng;
+    char name[16];
+
+    rng_init(&rng, 1);
+    for (unsigned i = 0; i < jobs * each; i++) {
+        const double size = 20 * mib * route_exp(1.17 * route_normal(&rng));
+        const double need =
+            (base_mib * mib + per_byte * size) * route_exp(0.05 * route_normal(&rng));
+        (void)snprintf(name, sizeof name, "job%u", i / each);
+        rsim_memory_run(m, name, size, 0.1 + size / 2e7, need);
     }
 }
 
-void rsim_memory(const struct rsim_memory_job *jobs, size_t jobs_len, uint64_t runs, uint64_t seed,
-                 struct rsim_memory_result *ret)
+double rsim_memory_slack(const struct rsim_memory *m)
 {
-    struct route_learn_config cfg = { .node = "n", .class_id = "c", .k0 = seed };
-    struct route_learn *l = NULL;
-    struct rng r;
-    double all = 0;
-
-    memset(ret, 0, sizeof *ret);
-    rng_init(&r, seed);
-    INSIST(route_learn_new(&cfg, &l) == 0);
-    for (size_t i = 0; i < jobs_len; i++) {
-        all += jobs[i].popularity;
-    }
-    for (uint64_t k = 0; k < runs; k++) {
-        double at = rng_unit(&r) * all;
-        size_t i = 0;
-        while (i + 1 < jobs_len && at >= jobs[i].popularity) {
-            at -= jobs[i++].popularity;
-        }
-        one_run(l, str_of(jobs[i].name), draw_bytes(&jobs[i], &r), ret);
-        ret->runs++;
-    }
-    ret->slack /= (double)runs;
-    route_learn_free(l);
+    return 1 - m->needed / m->held;
 }

@@ -289,11 +289,11 @@ TEST(the_learned_time_decides)
     c[1].run_us = c[1].learned.mean_us = 40000;
     c[2].run_us = c[2].learned.mean_us = 20000;
     route_decide(&req, c, 3, v, &d);
-    /* 41 ms * 2^0.3 = 50.5 ms against 50 ms: the fast one, though it has a queue. */
+    /* 41 ms * 2^0.31 = 50.9 ms against 50 ms: the fast one, though it has a queue. */
     assert_int_equal(d.chosen, 2);
     assert_int_equal(d.basis, ROUTE_BASIS_LEARNED);
     assert_int_equal(v[2].score_us, 50000);
-    assert_true(v[1].score_us > 50400 && v[1].score_us < 50600);
+    assert_true(v[1].score_us > 50800 && v[1].score_us < 51000);
     /* A draw that differs from what is expected is an exploration. */
     c[1].run_us = 10000;
     route_decide(&req, c, 3, v, &d);

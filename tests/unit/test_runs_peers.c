@@ -3,11 +3,13 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "agent/executor/learn.h"
 #include "agent/runs/core.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/rng.h"
 #include "tests/lib/cases.h"
+#include "tests/lib/learners.h"
 #include "tests/lib/runs_case.h"
 
 static int setup(void **state)
@@ -375,23 +377,20 @@ TEST_WITH_FIXTURE(polluters_are_counted_in_the_load)
     assert_int_equal(load.polluters, 0);
 }
 
+static uint32_t variant_of_j(void)
+{
+    return learn_variant(&(struct run){ .revision = 0 });
+}
+
 /* Thirty runs of "j" on a node, told by its row. */
 static void teach(struct route_learn *l, const char *node, const char *class_id, uint64_t us)
 {
-    const struct route_learn_config cfg = { .node = node, .class_id = class_id };
-    const struct route_observation o = { .elapsed_us = us, .cpu_us = us };
-    const struct route_row *row = NULL;
-    struct route_learn *there = NULL;
-    AUTO_BUF struct buf value = BUF_INIT(ROUTE_VALUE_MAX);
-    char key[ROUTE_KEY_MAX];
+    struct route_learn *there = learners_new(node, class_id, 0);
+    const struct route_observation o = learners_took(us);
 
-    assert_int_equal(route_learn_new(&cfg, &there), 0);
     for (int i = 0; i < 30; i++) {
-        assert_int_equal(route_learn_observe(there, STR("j"), 1, &o, &row), 0);
+        learners_pass_on(l, learners_observe(there, "j", variant_of_j(), &o));
     }
-    size_t n = route_row_key(row, key);
-    route_row_encode(row, &value);
-    assert_int_equal(route_learn_put(l, (struct str){ key, n }, buf_str(&value), NULL), 0);
     route_learn_free(there);
 }
 
@@ -424,7 +423,6 @@ TEST_WITH_FIXTURE(who_does_not_say_for_how_long_is_not_waited_for)
     }
     run_init(&run, id, 1700000000000000);
     run_set_text(run.job, sizeof run.job, STR("j"));
-    run.revision = 1;
     run.limits.memory_bytes = 2000; /* more than there is here */
     runs_case_job(f,
                   (struct job_event){ .type = JOB_EV_SUBMIT, .id = id, .run = &run, .token = 1 });
@@ -439,84 +437,6 @@ TEST_WITH_FIXTURE(who_does_not_say_for_how_long_is_not_waited_for)
     assert_string_equal(f->fx.offer, "n3");
     runs_core_set_learn(f->core, NULL);
     route_learn_free(l);
-}
-
-/* A run of job "j", tried twice. */
-static struct ulid submit_j(struct runs_case *f)
-{
-    struct run run;
-
-    run_init(&run, (struct ulid){ .b = { 0 } }, 1700000000000000);
-    run_set_text(run.job, sizeof run.job, STR("j"));
-    run.limits.memory_bytes = 100;
-    run.policy.retries_max = 1;
-    return runs_case_submit_run(f, &run);
-}
-
-TEST_WITH_FIXTURE(what_failed_here_is_tried_again_elsewhere)
-{
-    struct runs_case *f = *state;
-
-    peer(f, "n2", 4);
-    struct ulid id = submit_j(f);
-    runs_case_place(f, id, 100, NULL);
-    assert_int_equal(f->fx.decision.chosen, 0);
-    runs_case_end(f, id, JOB_EV_ENDED, 1);
-    /* A new run comes here all the same: once says little. */
-    struct ulid other = submit_j(f);
-    runs_case_place(f, other, 100, NULL);
-    assert_int_equal(f->fx.decision.chosen, 0);
-    runs_case_end(f, other, JOB_EV_ENDED, 1);
-    runs_case_step(f, (struct runs_event){ .type = RUNS_EV_PLACE,
-                                           .job = { .id = id, .attempt = 2 },
-                                           .request = { .memory_bytes = 100 },
-                                           .image = { .hash = 77, .warm = true, .here = true } });
-    assert_non_null(f->fx.offer);
-    assert_true(f->fx.candidates[0].fails == ROUTE_FAILS_SOME);
-}
-
-static void end_there(struct runs_case *f, struct ulid id, const char *there)
-{
-    const struct job_result done = { .reason = RUN_REASON_EXIT };
-
-    runs_case_job(f, (struct job_event){ .type = JOB_EV_ENDED,
-                                         .id = id,
-                                         .attempt = 1,
-                                         .node = there,
-                                         .elsewhere = true,
-                                         .result = &done });
-}
-
-/* It has room again at once: without a memory for that it would get them all. */
-TEST_WITH_FIXTURE(who_breaks_a_job_gets_no_more_of_it)
-{
-    struct runs_case *f = *state;
-    struct ulid id;
-
-    peer(f, "n2", 4);
-    for (unsigned i = 0; i < 8; i++) {
-        id = submit_j(f);
-        runs_case_place(f, id, 100, "own");
-        runs_case_end(f, id, JOB_EV_ENDED, 1);
-        id = submit_j(f);
-        runs_case_place(f, id, 100, "big");
-        offered(f, id, "n2", RUNS_OFFER_ACCEPTED, 4);
-        end_there(f, id, "n2");
-    }
-    id = submit_j(f);
-    runs_case_place(f, id, 100, NULL);
-    assert_non_null(f->fx.offer);
-    /* The other one is waited for, though there is room here; but not for ever. */
-    offered(f, id, "n2", RUNS_OFFER_REFUSED, 0);
-    runs_case_place(f, id, 100, NULL);
-    assert_null(f->fx.offer);
-    assert_int_equal(f->fx.decision.hold, 1);
-    assert_null(runs_case_effect(f, JOB_FX_LAUNCH));
-    peer(f, "n2", 0);
-    f->now_ms += 600000;
-    runs_case_job(f, (struct job_event){ .type = JOB_EV_CAPACITY });
-    runs_case_place(f, id, 100, NULL);
-    assert_int_equal(f->fx.decision.chosen, 0);
 }
 
 /* Room here is kept for a run that has waited long; others still go where there is some. */

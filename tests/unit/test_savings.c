@@ -58,8 +58,9 @@ TEST(the_runs_stand_against_the_same_runs_spread_by_slots)
     struct route_savings s = with_slots(l, 2, 6);
     assert_true(s.jobs == 1 && s.runs == 40 && !s.about);
     assert_true(fabs(s.cpu_s - (20 * 1 + 20 * 3)) < 0.01);
-    assert_true(fabs(s.spread_cpu_s - (10 * 1 + 30 * 3)) < 0.5);
-    assert_true(fabs(route_savings_share(&s) - 0.2) < 0.005);
+    /* 10 runs of 1 s and 30 of 3 s, less the doubt about the slow class. */
+    assert_true(s.spread_cpu_s > 94 && s.spread_cpu_s < 100);
+    assert_true(route_savings_share(&s) > 0.15 && route_savings_share(&s) < 0.2);
     s = with_slots(l, 4, 4); /* as they were spread */
     assert_true(route_savings_share(&s) <= 0);
     s = with_slots(l, 4, 0); /* one kind is left */
@@ -74,22 +75,24 @@ TEST(few_runs_on_a_class_make_it_about)
     ran(l, FAST, "a", 1, 30, 1);
     ran(l, SLOW, "a", 1, 2, 3);
     struct route_savings s = with_slots(l, 4, 4);
-    assert_true(s.about && route_savings_share(&s) > 0.4);
+    assert_true(s.about && route_savings_share(&s) > 0.25);
     route_learn_free(l);
 }
 
-TEST(young_jobs_old_revisions_parts_and_one_offs_do_not_count)
+TEST(young_jobs_parts_and_one_offs_do_not_count)
 {
-    static const char *const names[] = { "changed", "changed#large", "team/image:1" };
+    static const char *const names[] = { "young#large", "team/image:1" };
     struct route_learn *l = learner();
 
-    for (size_t i = 0; i < 3; i++) {
+    for (size_t i = 0; i < 2; i++) {
         ran(l, FAST, names[i], 1, 30, 1);
         ran(l, SLOW, names[i], 1, 2, 3);
     }
-    ran(l, FAST, "changed", 2, 17, 1);
-    ran(l, SLOW, "changed", 2, 2, 3);
+    ran(l, FAST, "young", 1, 17, 1);
+    ran(l, SLOW, "young", 1, 2, 3);
     assert_int_equal(with_slots(l, 4, 4).jobs, 0);
+    ran(l, FAST, "young", 2, 1, 1); /* an edit does not begin the count again */
+    assert_int_equal(with_slots(l, 4, 4).runs, 20);
     route_learn_free(l);
 }
 

@@ -300,7 +300,9 @@ static struct tally play(uint64_t seed, uint64_t plain_us, uint64_t aes_us)
         assert_int_equal(route_learn_new(&cfg, &learn[i]), 0);
     }
     for (unsigned run = 0; run < RUNS; run++) {
-        route_learn_predict(learn[0], STR("j"), 1, 0, &rng, s.c, NODES);
+        route_learn_predict(learn[0],
+                            &(struct route_query){ .job = STR("j"), .variant = 1, .rng = &rng },
+                            s.c, NODES);
         const size_t at = (size_t)decide(&s);
         t.late_on_c += at == 2 && run >= RUNS / 2;
         if (s.workers[at].len == 0) {

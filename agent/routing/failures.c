@@ -1,0 +1,231 @@
+#include "agent/routing/failures.h"
+
+#include <math.h>
+#include <string.h>
+
+#include "agent/routing/learn_internal.h"
+
+enum {
+    STREAK_MIN = 3,      /* failures in a row that make a node suspect without any other evidence */
+    STREAK_COUNTED = 64, /* longer streaks say no more */
+    EVERYWHERE_NODES = 3, /* a job without a success that failed on so many nodes blames none */
+    RUNS_PER_FAILURE = 6, /* runs elsewhere, for each failure, before a node is tried again */
+    SCATTERED_MAX = 8,    /* of failures between successes no more count for that */
+    BROKEN_JOBS = 3,
+};
+#define SECOND_US INT64_C(1000000)
+static const int64_t pause_min_us = 10 * SECOND_US;
+static const int64_t pause_max_us = 600 * SECOND_US;
+static const int64_t broken_us = 86400 * SECOND_US;
+static const double improbable = 0.02;
+static const double impossible = 1e-4;
+
+struct tally {
+    double tries, fails;
+    unsigned nodes_failed; /* with a failure as their last attempt */
+};
+
+static void tally_add(struct tally *t, const struct route_row *r, uint64_t tick, int sign)
+{
+    const double f = sign * route_row_decay(r, tick);
+
+    t->tries = fmax(0, t->tries + f * (double)r->tries);
+    t->fails = fmin(t->tries, fmax(0, t->fails + f * (double)r->fails));
+    t->nodes_failed += sign > 0 && r->streak != 0;
+}
+
+static bool has_success(const struct tally *t)
+{
+    return t->tries - t->fails > 0.01;
+}
+
+/* What the rows of one variant say of all nodes. */
+struct evidence {
+    const struct route_profile *profile;
+    struct tally all;
+    struct tally sound; /* without the nodes that keep failing: they are no excuse for each other */
+};
+
+static struct evidence evidence_of(const struct route_profile *p)
+{
+    struct evidence e = { .profile = p };
+
+    for (size_t i = 0; i < p->len; i++) {
+        const struct route_row *r = &p->rows[i]->row;
+        tally_add(&e.all, r, p->tick, 1);
+        if (r->streak < STREAK_MIN) {
+            tally_add(&e.sound, r, p->tick, 1);
+        }
+    }
+    return e;
+}
+
+/* How probable the row's streak is for a job that fails as it did elsewhere (beta-binomial), when
+ * each of the row's attempts could have begun one. */
+static double streak_chance(const struct route_row *r, const struct tally *elsewhere)
+{
+    double chance = 1 + fmax(0, (double)r->tries - r->streak);
+
+    for (uint32_t i = 0; i < r->streak && i < STREAK_COUNTED; i++) {
+        chance *= (elsewhere->fails + 1 + i) / (elsewhere->tries + 2 + i);
+    }
+    return chance;
+}
+
+static double log_likelihood(const struct tally *t)
+{
+    const double good = t->tries - t->fails;
+
+    return (t->fails > 0 ? t->fails * route_ln(t->fails / t->tries) : 0) +
+           (good > 0 ? good * route_ln(good / t->tries) : 0);
+}
+
+/* How probable a share of failures as high as this is when the place makes no difference: the
+ * likelihood ratio, times ten since the question is asked again after each run. */
+static double share_chance(const struct tally *here, const struct tally *elsewhere)
+{
+    const struct tally both = { here->tries + elsewhere->tries, here->fails + elsewhere->fails, 0 };
+
+    if (here->fails * elsewhere->tries <= elsewhere->fails * here->tries) {
+        return 1;
+    }
+    return 10 * route_exp(log_likelihood(&both) - log_likelihood(here) - log_likelihood(elsewhere));
+}
+
+/* What the failures of one node say, however long ago they were. */
+static enum route_fails judge_node(const struct evidence *e, const struct route_row *r)
+{
+    struct tally elsewhere = e->sound;
+    struct tally here = { .tries = 0 };
+
+    if (r->fails <= 0 || (!has_success(&e->all) && e->all.nodes_failed >= EVERYWHERE_NODES)) {
+        return ROUTE_FAILS_NONE;
+    }
+    if (r->streak < STREAK_MIN) {
+        tally_add(&elsewhere, r, e->profile->tick, -1);
+    }
+    const double chance = streak_chance(r, &elsewhere);
+    if (r->streak >= STREAK_MIN && (elsewhere.fails < 0.5 || chance < impossible)) {
+        return ROUTE_FAILS_ALL;
+    }
+    tally_add(&here, r, e->profile->tick, 1);
+    return chance < improbable || share_chance(&here, &elsewhere) < improbable ? ROUTE_FAILS_SOME
+                                                                               : ROUTE_FAILS_NONE;
+}
+
+/* Nodes get repaired. After a pause that doubles with each further failure nobody waits for other
+ * nodes any more, and when the job has also run elsewhere for a while the node is tried again.
+ * r: the row with the latest of the failures. */
+static enum route_fails lapsed(enum route_fails fails, const struct evidence *e,
+                               const struct route_row *r, double failures, int64_t now_us)
+{
+    const int64_t failing_us = r->failed_us - r->streak_us;
+    const int64_t pause_us = failing_us < pause_min_us   ? pause_min_us
+                             : failing_us > pause_max_us ? pause_max_us
+                                                         : failing_us;
+    const double runs_since = (double)e->profile->tick - (double)r->failed_tick;
+
+    if (fails == ROUTE_FAILS_NONE || now_us - r->failed_us < pause_us) {
+        return fails;
+    }
+    return runs_since < RUNS_PER_FAILURE * fmax(r->streak, fmin(failures, SCATTERED_MAX))
+               ? ROUTE_FAILS_SOME
+               : ROUTE_FAILS_NONE;
+}
+
+/* Of the class whose rows are rows[from] to rows[to - 1]. */
+static enum route_fails judge_class(const struct evidence *e, size_t from, size_t to,
+                                    int64_t now_us, bool *ret_illegal)
+{
+    const struct route_profile *p = e->profile;
+    const struct route_row *latest = &p->rows[from]->row;
+    struct tally elsewhere = e->all;
+    struct tally here = { .tries = 0 };
+    bool illegal = false;
+
+    for (size_t i = from; i < to; i++) {
+        const struct route_row *r = &p->rows[i]->row;
+        tally_add(&here, r, p->tick, 1);
+        tally_add(&elsewhere, r, p->tick, -1);
+        illegal = illegal || r->illegal != 0;
+        latest = r->failed_us > latest->failed_us ? r : latest;
+    }
+    *ret_illegal = illegal;
+    if (illegal) {
+        /* Beside successes it may have been a trap for bad input, which any class would raise. */
+        return has_success(&here) ? lapsed(ROUTE_FAILS_SOME, e, latest, here.fails, now_us)
+                                  : ROUTE_FAILS_ALL;
+    }
+    return here.nodes_failed > 1 && share_chance(&here, &elsewhere) < improbable
+               ? lapsed(ROUTE_FAILS_SOME, e, latest, here.fails, now_us)
+               : ROUTE_FAILS_NONE;
+}
+
+static void mark(struct route_candidate *c, enum route_fails fails)
+{
+    c->fails = fails > c->fails ? fails : c->fails;
+}
+
+static void mark_node(const struct evidence *e, const struct route_row *r,
+                      const struct route_failures_query *q, struct route_candidate *candidates,
+                      size_t len)
+{
+    enum route_fails fails = lapsed(judge_node(e, r), e, r, (double)r->fails, q->now_us);
+
+    if (fails == ROUTE_FAILS_NONE && q->is_retry && r->streak != 0) {
+        fails = ROUTE_FAILS_SOME;
+    }
+    for (size_t i = 0; fails != ROUTE_FAILS_NONE && i < len; i++) {
+        if (str_eqs(candidates[i].node, r->origin)) {
+            mark(&candidates[i], fails);
+        }
+    }
+}
+
+void route_failures_mark(const struct route_learn *l, const struct route_failures_query *q,
+                         struct route_candidate *candidates, size_t candidates_len)
+{
+    const struct route_profile *p = route_learn_find(l, q->job, q->variant);
+
+    for (size_t i = 0; i < candidates_len; i++) {
+        candidates[i].fails = ROUTE_FAILS_NONE;
+        candidates[i].illegal_there = false;
+    }
+    if (p == NULL || !p->failed) {
+        return;
+    }
+    const struct evidence e = evidence_of(p);
+    for (size_t from = 0, to = 0; from < p->len; from = to) {
+        const char *class_id = p->rows[from]->row.class_id;
+        for (; to < p->len && strcmp(p->rows[to]->row.class_id, class_id) == 0; to++) {
+            mark_node(&e, &p->rows[to]->row, q, candidates, candidates_len);
+        }
+        bool illegal;
+        const enum route_fails fails = judge_class(&e, from, to, q->now_us, &illegal);
+        for (size_t i = 0; (illegal || fails != ROUTE_FAILS_NONE) && i < candidates_len; i++) {
+            if (str_eqs(candidates[i].class_id, class_id)) {
+                mark(&candidates[i], fails);
+                candidates[i].illegal_there = illegal;
+            }
+        }
+    }
+}
+
+bool route_failures_broken(const struct route_learn *l, int64_t now_us)
+{
+    unsigned jobs = 0;
+
+    for (size_t i = 0; i < l->jobs_len && jobs < BROKEN_JOBS; i++) {
+        const struct route_known *j = l->jobs[i];
+        const struct route_profile *p = j->profiles[j->len - 1];
+        const struct route_row *r =
+            p->failed ? route_learn_own(l, str_of(j->name), p->variant) : NULL;
+        if (r == NULL || r->streak == 0 || r->illegal != 0 || now_us - r->failed_us > broken_us ||
+            strchr(j->name, '#') != NULL) {
+            continue;
+        }
+        const struct evidence e = evidence_of(p);
+        jobs += has_success(&e.sound) && judge_node(&e, r) != ROUTE_FAILS_NONE;
+    }
+    return jobs == BROKEN_JOBS;
+}

@@ -1,0 +1,87 @@
+/*
+ * How much slower than its class a node is: a Kalman filter over a value that drifts back to 0.
+ *
+ * The drift goes by the runs of the whole cluster. So the health of a node that is avoided fades
+ * until the node is tried again, and by then it is so uncertain that one or two runs settle it.
+ */
+#include <math.h>
+
+#include "agent/routing/learn_internal.h"
+#include "common/mem.h"
+
+static const double prior_sd = 0.25;
+static const double fade_per_round = 0.02; /* a round is as many runs as there are nodes */
+static const double run_sd_min = 0.15;
+static const double outlier_sds = 3;
+static const double recovered_sds = 2.5;
+static const double dead_zone = 0.05;
+static const double health_max = 5;
+
+void route_learn_set_nodes(struct route_learn *l, size_t nodes)
+{
+    l->nodes = nodes > 0 ? nodes : 1;
+}
+
+void route_health_pass(struct route_learn *l, uint64_t runs)
+{
+    const double kept = route_exp(-fade_per_round * (double)runs / (double)l->nodes);
+
+    l->health_self *= kept;
+    l->health_known *= kept * kept;
+}
+
+void route_health_measure(struct route_learn *l, double residual, double sd)
+{
+    const double run_sd = fmax(sd, run_sd_min);
+    const double surprise = fabs(residual - l->health_self);
+
+    /* Nodes recover at once: the noisy neighbour goes, or the fan is mended. */
+    if (surprise > recovered_sds * run_sd && surprise > 2 * fabs(residual)) {
+        l->health_self = l->health_known = 0;
+    }
+    const double doubt = prior_sd * prior_sd * (1 - l->health_known);
+    const double total = doubt + run_sd * run_sd;
+    const double most = outlier_sds * sqrt(total);
+    const double gain = doubt / total;
+
+    l->health_self += gain * fmax(-most, fmin(most, residual - l->health_self));
+    l->health_self = fmax(-health_max, fmin(health_max, l->health_self));
+    l->health_known += gain * (1 - l->health_known);
+    l->health_measured = true;
+}
+
+void route_learn_health_put(struct route_learn *l, struct str node, double health)
+{
+    double h = isfinite(health) && fabs(health) <= health_max ? health : 0;
+
+    if (str_eqs(node, l->node)) {
+        l->health_self = l->health_measured ? l->health_self : h;
+        return;
+    }
+    struct route_health *e = map_get(&l->health, node);
+    if (e == NULL) {
+        e = mem_zalloc(sizeof *e);
+        if (e == NULL || str_copy(e->node, sizeof e->node, node) != 0 ||
+            map_add(&l->health, str_of(e->node), e) != 0) {
+            mem_free(e); /* unknown health is none */
+            return;
+        }
+    }
+    e->h = h;
+}
+
+double route_learn_health(const struct route_learn *l, struct str node)
+{
+    double h = l->health_self;
+
+    if (!str_eqs(node, l->node)) {
+        const struct route_health *e = map_get(&l->health, node);
+        h = e != NULL ? e->h : 0;
+    }
+    return fabs(h) < dead_zone ? 0 : h;
+}
+
+double route_learn_health_self(const struct route_learn *l)
+{
+    return l->health_self;
+}

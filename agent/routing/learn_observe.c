@@ -1,0 +1,122 @@
+/* The end of an attempt goes into a row: this node's own, or its copy of a peer's. */
+#include <errno.h>
+#include <math.h>
+
+#include "agent/routing/learn_internal.h"
+#include "agent/routing/size.h"
+
+static const double health_runs = 8;  /* a job with fewer says nothing of a node */
+static const double settled_runs = 3; /* of the variant on a class */
+
+static struct route_candidate self_of(const struct route_learn *l)
+{
+    return (struct route_candidate){ .node = str_of(l->node),
+                                     .class_id = str_of(l->class_id),
+                                     .features = l->features };
+}
+
+/* The key fields of a node's row of a job; -EINVAL: no such name. */
+static int key_fields(struct str job, uint32_t variant, const struct route_candidate *at,
+                      struct route_row *ret)
+{
+    *ret = (struct route_row){ .variant = variant };
+    return job.n == 0 || str_copy(ret->job, sizeof ret->job, job) != 0 ||
+                   str_copy(ret->class_id, sizeof ret->class_id, at->class_id) != 0 ||
+                   str_copy(ret->origin, sizeof ret->origin, at->node) != 0
+               ? -EINVAL
+               : 0;
+}
+
+const struct route_row *route_learn_own(const struct route_learn *l, struct str job,
+                                        uint32_t variant)
+{
+    const struct route_candidate self = self_of(l);
+    struct route_row keyed;
+    char key[ROUTE_KEY_MAX];
+
+    if (key_fields(job, variant, &self, &keyed) != 0) {
+        return NULL;
+    }
+    size_t n = route_row_key(&keyed, key);
+    const struct route_entry *e = map_get(&l->rows, (struct str){ key, n });
+    return e != NULL ? &e->row : NULL;
+}
+
+/* ret_runs: that the expectation rests on. */
+static struct route_expected expect(struct route_learn *l, const struct route_row *r,
+                                    const struct route_observation *o, double *ret_runs)
+{
+    const struct route_posterior *p = route_learn_model(l, str_of(r->job), r->variant);
+    struct route_expected e = { .health = route_learn_health(l, str_of(r->origin)) };
+    struct route_totals known;
+
+    *ret_runs = p != NULL ? p->n : 0;
+    if (p != NULL && p->n > 0) {
+        const struct route_model_class *class = route_posterior_class(p, r->class_id);
+        struct route_point at = { .unseen = 0 };
+        route_point_add(&at, p, r->class_id, &r->features, route_size_x(o->size_bytes), 1);
+        const struct route_estimate y = route_posterior_at(p, &at);
+        e.y = y.mean;
+        e.sd = sqrt(y.sd * y.sd + p->noise_var);
+        e.settled = class != NULL && class->own_runs >= settled_runs - 0.5;
+    }
+    const uint64_t need_bytes = route_observed_need(o);
+    if (need_bytes != 0 && route_learn_totals(l, str_of(r->job), r->variant, &known)) {
+        e.memory_bytes = route_size_line(&known, o->size_bytes, need_bytes);
+    }
+    return e;
+}
+
+static int add_end(struct route_learn *l, struct str job, uint32_t variant,
+                   const struct route_candidate *at, const struct route_observation *o,
+                   struct route_entry **ret)
+{
+    const bool here = str_eqs(at->node, l->node);
+    struct route_row keyed;
+    struct route_entry *e;
+    double runs;
+
+    int rc = key_fields(job, variant, at, &keyed);
+    if (rc != 0 || (rc = route_learn_entry(l, &keyed, &e)) != 0) {
+        return rc;
+    }
+    *ret = e;
+    if (!here && e->row.runs != 0 && o->ended_us <= e->published_us) {
+        return 0;
+    }
+    e->row.features = at->features;
+    const struct route_expected expected = expect(l, &e->row, o, &runs);
+    if (!o->mixed) {
+        route_health_pass(l, 1);
+    }
+    if (here && !o->mixed && route_observed_time(o) && expected.settled && runs >= health_runs) {
+        route_health_measure(l, route_observed_y(o->elapsed_us) - expected.y, expected.sd);
+    }
+    route_row_add(&e->row, o, e->profile->tick + 1, &expected);
+    e->ahead = true;
+    route_learn_changed(l, e);
+    return 0;
+}
+
+int route_learn_observe(struct route_learn *l, struct str job, uint32_t variant,
+                        const struct route_observation *o, const struct route_row **ret)
+{
+    const struct route_candidate self = self_of(l);
+    struct route_entry *e = NULL;
+
+    const int rc = add_end(l, job, variant, &self, o, &e);
+    if (rc == 0) {
+        *ret = &e->row;
+    }
+    return rc;
+}
+
+void route_learn_heard(struct route_learn *l, struct str job, uint32_t variant,
+                       const struct route_candidate *at, const struct route_observation *o)
+{
+    struct route_entry *e;
+
+    if (at->class_id.n != 0 && !str_eqs(at->node, l->node)) {
+        (void)add_end(l, job, variant, at, o, &e);
+    }
+}

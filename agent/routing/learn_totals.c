@@ -1,0 +1,92 @@
+/* What the runs of a variant used, summed over all nodes. */
+#include <math.h>
+#include <string.h>
+
+#include "agent/routing/learn_internal.h"
+
+/* Other variants fill the needs of a young one up to so many runs. */
+static const double filled_runs = 20;
+
+static double hist_decay(const struct route_row *r, uint64_t tick)
+{
+    return tick > r->tick ? route_decay_hist(tick - r->tick) : 1;
+}
+
+static void add_usage(struct route_totals *t, const struct route_profile *p)
+{
+    for (size_t i = 0; i < p->len; i++) {
+        const struct route_row *r = &p->rows[i]->row;
+        const double f = route_row_decay(r, p->tick);
+        t->runs += r->runs;
+        t->oom += r->oom;
+        t->weight += f * (double)r->weight;
+        t->cpu_s += f * (double)r->cpu_s;
+        t->read_bytes += f * (double)r->read_bytes;
+        t->write_bytes += f * (double)r->write_bytes;
+        t->io_ops += f * (double)r->io_ops;
+        t->cache_weight += f * (double)r->cache_weight;
+        t->cache_mean += f * (double)r->cache_mean;
+        t->cache_max += f * (double)r->cache_max;
+        t->bandwidth += f * (double)r->bandwidth;
+    }
+}
+
+/* The runs of p whose needs are known, decayed. */
+static double needs_known(const struct route_profile *p)
+{
+    double sum = 0;
+
+    for (size_t i = 0; i < p->len; i++) {
+        const struct route_row *r = &p->rows[i]->row;
+        sum += hist_decay(r, p->tick) *
+               fmax(route_hist_total(&r->memory), route_hist_total(&r->cores));
+    }
+    return sum;
+}
+
+static void add_needs(struct route_totals *t, const struct route_profile *p, double share)
+{
+    for (size_t i = 0; i < p->len; i++) {
+        const struct route_row *r = &p->rows[i]->row;
+        const double f = share * hist_decay(r, p->tick);
+        route_dense_add(&t->memory, &r->memory, f);
+        route_dense_add(&t->memory_ratio, &r->memory_ratio, f);
+        route_dense_add(&t->cores, &r->cores, f);
+        route_sums_add(&t->memory_line, &r->memory_line, f);
+        if (r->largest_size_bytes > t->largest_size_bytes) {
+            t->largest_size_bytes = r->largest_size_bytes;
+            t->largest_need_bytes = r->largest_need_bytes;
+        }
+    }
+}
+
+bool route_learn_totals(const struct route_learn *l, struct str job, uint32_t variant,
+                        struct route_totals *ret)
+{
+    struct route_relatives all;
+    double missing = filled_runs;
+
+    route_learn_relatives(l, job, variant, &all);
+    const struct route_profile *own = all.v[0].profile;
+    if (own == NULL && all.len == 1) {
+        return false;
+    }
+    memset(ret, 0, sizeof *ret);
+    add_usage(ret, own != NULL ? own : all.v[1].profile);
+    if (own == NULL) {
+        ret->runs = ret->oom = 0;
+    }
+    for (size_t i = 0; i < all.len; i++) {
+        const struct route_profile *p = all.v[i].profile;
+        for (size_t k = 0; p != NULL && k < p->len; k++) {
+            ret->files_killed = ret->files_killed || p->rows[k]->row.files_killed;
+        }
+        const double known = p != NULL && missing > 0 ? needs_known(p) : 0;
+        if (known > 0) {
+            add_needs(ret, p, p == own ? 1 : fmin(1, missing / known));
+            missing -= known;
+        }
+        ret->own_memory_runs = p == own ? ret->memory.total : ret->own_memory_runs;
+    }
+    return true;
+}
