@@ -1,5 +1,6 @@
 """Room on a node: what a run is measured to need of processors, how many runs a node takes, and
 large runs among small ones."""
+import collections
 import os
 import signal
 
@@ -12,8 +13,8 @@ from test_cluster import Cluster
 SPIN = "awk 'BEGIN { for (i = 0; i < %d; i++) s += i }'"
 
 
-def together(node, job, count):
-    runs = [trigger(node, job) for _ in range(count)]
+def together(node, job, count, payload=b""):
+    runs = [trigger(node, job, payload) for _ in range(count)]
     ended = [node.wait_run(r) for r in runs]
     assert {r["state"] for r in ended} == {"succeeded"}
     return ended
@@ -40,6 +41,35 @@ def test_time_less_delay_is_what_a_run_computed_and_slept(node_with_image, scrip
     assert sum(0.6 < x < 1.5 for x in ratios) >= 6, ratios
 
 
+# Payloads of one size: the seconds that a job sleeps. The long sleep is faults.PAUSE.
+NOT_AT_ALL, BRIEFLY, UNTIL_TOLD = b"0.000", b"0.500", PAUSE.split()[1].encode()
+
+
+def own_status(node):
+    return node.http("GET", "/v1/nodes").json()["nodes"][0]
+
+
+def test_runs_that_only_wait_go_many_at_a_time(node_with_image):
+    node = node_with_image()
+    idle = own_status(node)
+    count = min(idle["slots"] + 32, idle["slots_max"])
+    assert count > idle["slots"]
+    for job in "known", "new":
+        put_job(node, job, shell("read s; sleep $s; true", memory="16MiB"))
+    together(node, "known", 8, BRIEFLY)
+    runs = [trigger(node, "known", UNTIL_TOLD) for _ in range(count)]
+    go_on([node], count)
+    assert {node.wait_run(r)["state"] for r in runs} == {"succeeded"}
+    # A job of which nothing is known counts as busy.
+    for _ in range(idle["slots"] + 3):
+        trigger(node, "new", UNTIL_TOLD)
+    wait_until("its slots are in use", lambda: len(pausing([node])) == idle["slots"])
+    wait_until("three wait", lambda: own_status(node)["queued"] == 3)
+    assert own_status(node)["cpus_reserved"] == idle["slots"]
+    go_on([node], idle["slots"])
+    go_on([node], 3)
+
+
 @pytest.fixture
 def nodes(image_tar):
     """Makes a cluster with default slots: {name: settings}."""
@@ -52,6 +82,22 @@ def nodes(image_tar):
         return c
     yield make
     c.close()
+
+
+def test_a_burst_of_busy_runs_spreads_over_idle_nodes(nodes):
+    """The entry node alone has slots for all of them."""
+    c = nodes(a={}, b={}, c={}, d={})
+    put_job(c["a"], "spin", shell(f"read s; {SPIN % 600000}; sleep $s; true", memory="16MiB"))
+    c.knows("spin")
+    for name in "bcd":
+        c.settled(c["a"], f"node.name={name}")
+    for _ in range(3):
+        together(c["a"], "spin", 1, NOT_AT_ALL)
+    count = min(own_status(c["a"])["slots"], 4 * len(os.sched_getaffinity(0)))
+    runs = [trigger(c["a"], "spin", UNTIL_TOLD) for _ in range(count)]
+    go_on(list(c), count)
+    where = collections.Counter(c["a"].wait_run(r)["node"] for r in runs)
+    assert len(where) >= 3 and max(where.values()) <= count // 2 + 1, where
 
 
 @pytest.mark.parametrize("entry", "ab")
