@@ -92,6 +92,7 @@ void learn_observation_of(const struct run *run, const struct job_result *r,
         .outcome = outcome_of(run, r),
         /* Filling a cache is not the machine's doing, nor are a new worker's imports. */
         .untimed = r->usage.caches > RUN_CACHES_FOUND || (t == NULL && r->usage.worker.number == 1),
+        .files_killed = r->files_killed,
         .revision = run->revision,
         .image = image_id(&run->image_digest),
         .created_us = run->created_us > 0 ? run->created_us : 0,

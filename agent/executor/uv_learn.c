@@ -5,6 +5,7 @@
 
 #include "agent/base/uv_feed.h"
 #include "agent/cluster/rows.h"
+#include "agent/executor/spec.h"
 #include "agent/executor/uv_executor_internal.h"
 #include "agent/routing/size.h"
 #include "common/insist.h"
@@ -312,6 +313,8 @@ void learn_size(struct node *n, struct run *run)
     if (run->limits.cpu_weight == 0) {
         run->limits.cpu_weight = size.cpu_weight;
     }
+    run->limits.disk_learned =
+        size.needs_disk && !ask.one_off && spec_disk_is_unsaid(&run->limits, &n->settings);
     run->limits.memory_reserve_bytes =
         size.reserve_bytes < size.limit_bytes ? size.reserve_bytes : 0;
     if (ask.fixed_bytes != 0) {

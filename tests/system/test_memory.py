@@ -211,6 +211,16 @@ def test_after_a_kill_for_files_runs_get_a_disk(make_node, image_tar, where):
     nodes[0].cli("push", image_tar)
     first = ran(nodes[0], FILES, require=[f"node.name={where}"])
     assert (*end_of(first), disk_of(first)) == ("succeeded", 2, "disk"), first
+    node = nodes[int(where[1])]
+    second = node.wait_run(trigger(node, "j"))
+    assert (*end_of(second), disk_of(second)) == ("succeeded", 1, "disk"), second
+
+
+@needs_loop
+def test_a_job_with_memory_gets_the_disk_for_its_next_run(shared):
+    first, second = (ran(shared, FILES, "scratch", memory="64MiB") for _ in range(2))
+    assert (first["reason"], first["attempt"]) == ("oom", 1)
+    assert (*end_of(second), disk_of(second)) == ("succeeded", 1, "disk"), second
 
 
 @pytest.mark.parametrize("settings, fields", [
