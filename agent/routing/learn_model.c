@@ -151,8 +151,10 @@ bool route_learn_cpu_model(const struct route_learn *l, struct str job, uint32_t
 enum { MEMO_MAX = 32 };
 struct memo {
     struct str class_id;
+    char last; /* of class_id: it tells most hashes apart at once */
     struct route_estimate y;
-    double drawn; /* distance from the mean */
+    double seconds;
+    double drawn; /* the draw over the mean, as a factor */
     const struct route_model_class *seen;
 };
 struct prediction {
@@ -165,30 +167,33 @@ struct prediction {
 
 static const struct memo *class_predict(struct prediction *p, const struct route_candidate *c)
 {
-    struct route_point at = { .unseen = 0 };
-    char id[ROUTE_CLASS_CAP] = "";
+    const char last = c->class_id.p[c->class_id.n - 1];
 
     for (size_t k = 0; k < p->len; k++) {
-        if (str_eq(p->v[k].class_id, c->class_id)) {
+        if (p->v[k].last == last && str_eq(p->v[k].class_id, c->class_id)) {
             return &p->v[k];
         }
     }
+    struct route_point at = { .unseen = 0 };
+    char id[ROUTE_CLASS_CAP] = "";
     struct memo *m = &p->v[p->len < MEMO_MAX ? p->len++ : MEMO_MAX - 1];
     (void)str_copy(id, sizeof id, c->class_id);
     route_point_add(&at, p->model, id, &c->features, p->x, 1);
     *m = (struct memo){ .class_id = c->class_id,
                         .y = route_posterior_at(p->model, &at),
-                        .drawn = route_point_dot(&p->draw, &at),
+                        .last = last,
+                        .drawn = route_exp(route_point_dot(&p->draw, &at)),
                         .seen = route_posterior_class(p->model, id) };
+    m->seconds = route_exp(m->y.mean);
     return m;
 }
 
-/* Whole microseconds from ln(seconds), at least 1. */
-static uint64_t to_us(double y)
+/* Whole microseconds, at least 1. */
+static uint64_t to_us(double seconds)
 {
-    double us = route_exp(y) * 1e6;
+    const double us = seconds * 1e6;
 
-    return us >= 1e15 ? 1000000000000000U : us < 1 ? 1 : (uint64_t)llround(us);
+    return us >= 1e15 ? 1000000000000000U : us >= 1 ? (uint64_t)llround(us) : 1;
 }
 
 void route_learn_predict(struct route_learn *l, const struct route_query *q,
@@ -197,7 +202,7 @@ void route_learn_predict(struct route_learn *l, const struct route_query *q,
     const struct route_known *j = map_get(&l->by_name, q->job);
     struct prediction p = { .model = model_without(l, q->job, q->variant, q->absent),
                             .x = route_size_x(q->size_bytes) };
-    struct memo fastest = { .y = { .mean = INFINITY } };
+    struct memo fastest = { .y = { .mean = INFINITY }, .drawn = 1 };
 
     if (p.model == NULL) {
         return;
@@ -217,10 +222,11 @@ void route_learn_predict(struct route_learn *l, const struct route_query *q,
         }
         const struct memo *m = class_predict(&p, c);
         const double h = route_learn_health(l, c->node);
+        const double seconds = h != 0 ? m->seconds * route_exp(h) : m->seconds;
         /* Only how the classes compare is drawn: a drawn level would teach nothing. */
-        c->run_us = to_us(m->y.mean + h + m->drawn - fastest.drawn);
+        c->run_us = to_us(seconds * (m->drawn / fastest.drawn));
         c->learned = (struct route_learned){
-            .mean_us = to_us(m->y.mean + h),
+            .mean_us = to_us(seconds),
             .spread = m->y.sd,
             .noise = sqrt(p.model->noise_var),
             .runs = p.model->n,

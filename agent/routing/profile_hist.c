@@ -1,3 +1,4 @@
+#include <math.h>
 #include <string.h>
 
 #include "agent/routing/profile.h"
@@ -155,7 +156,7 @@ uint64_t route_cores_mean(const struct route_dense *d)
         /* A run with one busy thread holds one processor, not its bucket's middle. */
         sum += d->w[i] * (below < 1000 && top >= 1000 ? 1000 : (double)(below + top) / 2);
     }
-    return d->total > 0 ? (uint64_t)(sum / d->total + 0.5) : 0;
+    return d->total > 0 ? (uint64_t)llround(sum / d->total) : 0;
 }
 
 /* per_tick to the power of ticks, by squaring. 1/32 at least: one origin's ticks never wipe out
