@@ -482,7 +482,7 @@ demo-dashboard:
 
 $(B)/demo/crypt: tests/demo/crypt.c packaging/link
 	@mkdir -p $(@D); echo "  LINK    $@"
-	@packaging/link gcc -O2 -static -o $@ $< -lcrypto
+	@packaging/link gcc -O2 -static -o $@ $< -lcrypto -lzstd
 
 # Three real nodes, a real mosquitto, a real curl.
 .PHONY: demo-triggers

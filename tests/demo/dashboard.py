@@ -8,10 +8,8 @@ two jobs that fail. Nothing is left behind.
 """
 import argparse
 import os
-import pathlib
 import random
 import signal
-import tempfile
 import time
 
 import routing
@@ -24,7 +22,7 @@ SERVES = 'mkdir -p /tmp/cgi-bin; printf "%s" "$CGI" > /tmp/cgi-bin/echo; ' \
 CGI = "#!/bin/sh\nprintf 'Content-Type: text/plain\\r\\n\\r\\n'; cat"
 MORE = {
     "report": (PAGES, {"triggers": {"schedules": [{"cron": "*/2 * * * *"}]}}),
-    "backup": ("crypt gcm 256", {"triggers": {
+    "backup": ("tar -c /bin | crypt gcm > /dev/null", {"triggers": {
         "schedules": [{"cron": "0 3 * * *", "time_zone": "Europe/Berlin"}],
         "hooks": [{"name": "upload", "verify": "none"}], "after": [{"job": "report"}]}}),
     "invoices": (GROWS, {"memory": "48MiB", "retries": {"max": 1, "delay": "2s"}}),
@@ -41,16 +39,18 @@ def post(port, path, body=b"", method="POST"):
 def work(cluster, gap):
     port = cluster.nodes[0][1]
     for name, (script, fields) in MORE.items():
-        post(port, f"/v1/jobs/{name}", {"image": "demo/routing:1",
+        post(port, f"/v1/jobs/{name}", {"image": routing.IMAGE,
                                         "command": ["/bin/sh", "-c", script], **fields}, "PUT")
     for name in ("report", "invoices", "invoices", "echo"):
         post(port, f"/v1/jobs/{name}/runs")
     post(port, "/v1/jobs/thumbnails/batches", {"count": 30})
     print(f"The dashboard is at http://127.0.0.1:{port}/ until Ctrl-C. After two minutes the "
           "cluster knows where its jobs run best.", flush=True)
+    files = routing.debian_files()
     while True:
         time.sleep(random.expovariate(1 / gap))
-        post(random.choice(cluster.nodes)[1], f"/v1/jobs/{random.choice(list(routing.JOBS))}/runs")
+        post(random.choice(cluster.nodes)[1], f"/v1/jobs/{random.choice(list(routing.JOBS))}/runs",
+             routing.draw_file(random, files).read_bytes())
 
 
 def main():
@@ -62,16 +62,14 @@ def main():
     if os.geteuid() != 0:
         raise SystemExit("demo: needs root, as 'agent serve' does: sudo make demo-dashboard")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    with tempfile.TemporaryDirectory(prefix="agent-demo-image-") as d:
-        image = pathlib.Path(d) / "image.tar"
-        routing.image_with_crypt(image, a.crypt)
-        cluster = routing.Cluster(os.path.realpath(a.agent), "learned", image)
-        try:
-            work(cluster, a.gap)
-        except KeyboardInterrupt:
-            pass
-        finally:
-            cluster.close()
+    # This demo has no end, and six nodes keep their payloads on one disk.
+    cluster = routing.Cluster(os.path.realpath(a.agent), a.crypt, {"store.retention_bytes": "1GiB"})
+    try:
+        work(cluster, a.gap)
+    except KeyboardInterrupt:
+        pass
+    finally:
+        cluster.close()
 
 
 main()

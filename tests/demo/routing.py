@@ -3,17 +3,20 @@
 
     sudo make demo-routing      or   tests/demo/routing.py --agent build/agent [--runs N] [--svg F]
 
-Six nodes on loopback. Each runs its jobs with a mask of processor features (OPENSSL_ia32cap,
-GLIBC_TUNABLES), so that they really differ: a third has no AES, another one no SHA extensions. A
-mixed stream of jobs (AES-GCM, SHA-256, compression, a matrix product, sleep with I/O) arrives at
-random nodes, once for each policy, with the same arrivals. Nobody says what a job needs; the
-learned policy finds out. Nothing is left behind.
+Six nodes on loopback, with default settings. Each runs its jobs with a mask of processor features
+(OPENSSL_ia32cap, GLIBC_TUNABLES), so that they really differ: two have no AES, one has no SHA
+extensions. Files of this machine arrive at random nodes to be encrypted, hashed and compressed,
+while the jobs are edited and their image is replaced. Each policy has a cluster of its own, and all
+get the same stream at the same time, so that other load on the machine disturbs them alike. Nobody
+says what a job needs; the learned policy finds out. Nothing is left behind.
 """
 import argparse
 import collections
+import contextlib
 import hashlib
 import http.client
 import json
+import math
 import os
 import pathlib
 import random
@@ -30,15 +33,22 @@ import tiny_image  # noqa: E402
 NO_AES = "-AESNI,-CLMUL"
 NODES = [("full-1", ""), ("full-2", ""), ("full-3", ""), ("nosha-1", "-SHA"),
          ("noaes-1", NO_AES), ("noaes-2", NO_AES)]
+IMAGE = "demo/routing:1"
 JOBS = {
-    "aes-gcm": "crypt gcm {0}",
-    "sha-256": "crypt sha {0} > /dev/null",
-    "compress": "head -c {0}m /dev/zero | gzip -6 > /dev/null",
-    "matrix": "awk 'BEGIN {{ n = {0}; for (i = 0; i < n; i++) for (j = 0; j < n; j++) "
-              "{{ s = 0; for (k = 0; k < n; k++) s += i * k - j; t += s }} print t }}' > /dev/null",
-    "sleep-io": "dd if=/dev/zero of=/tmp/f bs=64k count={0} 2> /dev/null; sleep 0.1",
+    "aes-gcm": "crypt gcm",
+    "sha-256": "crypt sha",
+    "compress": "crypt zstd",
+    "threads": "crypt zstd-threads",
+    "waits": "md5sum && sleep 1",
+    "rare": "set -o pipefail; crypt zstd | crypt gcm",
 }
-SIZES = {"aes-gcm": 128, "sha-256": 64, "compress": 6, "matrix": 60, "sleep-io": 64}
+RARE_SHARE = 5  # the other jobs run five times as often as "rare"
+EDITS = ["label", "variable", "image"] * 2
+FIRST_RUNS = 10
+# Every Debian 12 that can build the agent has these packages.
+PACKAGES = ["bash", "binutils-common", "coreutils", "cpp-12", "dpkg", "gcc-12", "git", "libc6",
+            "libc6-dev", "libssl-dev", "libssl3", "perl-base", "util-linux"]
+SMALLEST, LARGEST = 64 << 10, 32 << 20
 POLICIES = ["random", "least-loaded", "power-of-two", "learned"]
 ENDED = {"succeeded", "failed", "timed_out", "cancelled", "lost"}
 
@@ -63,8 +73,24 @@ def call(port, method, path, body=None, timeout=30):
         c.close()
 
 
-def image_with_crypt(path, program):
-    """busybox and the crypt program, as `docker save` writes it."""
+def debian_files():
+    """The programs, libraries and documents of PACKAGES that are large enough, as (size, path)."""
+    listed = subprocess.run(["dpkg-query", "-L", *PACKAGES], stdout=subprocess.PIPE, text=True)
+    if listed.returncode != 0:
+        raise SystemExit("demo: its payloads are files of Debian 12: run packaging/deps bench")
+    paths = {pathlib.Path(line) for line in listed.stdout.splitlines() if line.startswith("/")}
+    files = sorted((p.stat().st_size, p) for p in paths if p.is_file() and not p.is_symlink())
+    return [(size, p) for size, p in files if size >= SMALLEST]
+
+
+def draw_file(rng, files):
+    """The file nearest to a size that is drawn evenly on a logarithmic scale."""
+    wanted = rng.uniform(math.log(SMALLEST), math.log(LARGEST))
+    return min(files, key=lambda file: abs(math.log(file[0]) - wanted))[1]
+
+
+def image_with_crypt(path, program, version):
+    """busybox and the crypt program, as `docker save` writes it. Each version has its own layer."""
     applets = subprocess.run(["/bin/busybox", "--list"], capture_output=True, text=True,
                              check=True).stdout.split()
 
@@ -77,6 +103,7 @@ def image_with_crypt(path, program):
             if applet != "busybox":
                 tiny_image.add(tar, "bin/" + applet, link="busybox")
         tiny_image.add(tar, "etc/passwd", b"root:x:0:0::/:/bin/sh\n")
+        tiny_image.add(tar, "etc/version", f"{version}\n".encode())
 
     layer = tiny_image.tar_of(fill)
     config = json.dumps({
@@ -85,7 +112,7 @@ def image_with_crypt(path, program):
         "rootfs": {"type": "layers", "diff_ids": ["sha256:" + hashlib.sha256(layer).hexdigest()]},
     }).encode()
     name = hashlib.sha256(config).hexdigest() + ".json"
-    manifest = json.dumps([{"Config": name, "RepoTags": ["demo/routing:1"],
+    manifest = json.dumps([{"Config": name, "RepoTags": [IMAGE],
                             "Layers": ["layer.tar"]}]).encode()
 
     def outer(tar):
@@ -97,8 +124,11 @@ def image_with_crypt(path, program):
 
 
 class Cluster:
-    def __init__(self, agent, policy, image):
-        self.agent, self.policy = agent, policy
+    """The nodes of NODES with the jobs of JOBS. `more` has further settings for every node."""
+
+    def __init__(self, agent, crypt, more):
+        self.agent, self.crypt = agent, crypt
+        self.edits = collections.Counter()
         self.dir = pathlib.Path(tempfile.mkdtemp(prefix="agent-demo-routing-"))
         self.dir.chmod(0o711)
         self.nodes, join = [], None
@@ -106,9 +136,9 @@ class Cluster:
             port, gossip = free_port(), free_port()
             log = open(self.dir / f"{name}.log", "wb")
             settings = {"node.name": name, "node.data_dir": self.dir / name, "node.user": "nobody",
-                        "node.slots": 2, "node.capabilities_mask": mask,
+                        "node.capabilities_mask": mask,
                         "http.listen": f"127.0.0.1:{port}", "gossip.listen": f"127.0.0.1:{gossip}",
-                        "gossip.profile": "local", "routing.policy": policy, "log.level": "warn"}
+                        **more}
             if join:
                 settings["gossip.join"] = join
             join = join or f"127.0.0.1:{gossip}"
@@ -118,19 +148,52 @@ class Cluster:
             self.nodes.append((name, port, process))
         try:
             self.wait("every node to know every other", self.whole)
-            port = self.nodes[0][1]
-            for _, each, _ in self.nodes:
-                subprocess.run([agent, "push", image], check=True, capture_output=True,
-                               env={**os.environ, "AGENT_ADDR": f"127.0.0.1:{each}"})
-            for job, script in JOBS.items():
-                status, body = call(port, "PUT", f"/v1/jobs/{job}", {
-                    "image": "demo/routing:1", "timeout": "2m",
-                    "command": ["/bin/sh", "-c", script.format(SIZES[job])]})
-                assert status in (200, 201), body
+            self.push()
+            self.apply()
             self.wait("the jobs to be known everywhere", self.jobs_known)
         except BaseException:
             self.close()
             raise
+
+    def command(self, *words):
+        env = {**os.environ, "AGENT_ADDR": f"127.0.0.1:{self.nodes[0][1]}"}
+        return subprocess.run([self.agent, *words], check=True, stdout=subprocess.PIPE, text=True,
+                              env=env).stdout
+
+    def push(self):
+        """Pushes to one node, as a user does; the others fetch the image."""
+        image_with_crypt(self.dir / "image.tar", self.crypt, self.edits["image"])
+        self.command("push", self.dir / "image.tar")
+
+    def apply(self):
+        for job, script in JOBS.items():
+            status, body = call(self.nodes[0][1], "PUT", f"/v1/jobs/{job}", {
+                "image": IMAGE, "command": ["/bin/sh", "-c", script],
+                "labels": {"release": str(self.edits["label"])},
+                "env": {"RELEASE": str(self.edits["variable"])}})
+            assert status in (200, 201), body
+
+    def edit(self, what):
+        """Changes a label, a variable or the image of all jobs."""
+        self.edits[what] += 1
+        if what == "image":
+            self.push()
+        else:
+            self.apply()
+
+    def own_cpu_seconds(self):
+        """Processor time of the agents' own processes so far, without that of the runs."""
+        agents = {process.pid for _, _, process in self.nodes}
+        ticks = 0
+        for stat in pathlib.Path("/proc").glob("[0-9]*/stat"):
+            try:
+                fields = stat.read_text().rpartition(")")[2].split()
+                if agents & {int(stat.parent.name), int(fields[1])} and \
+                        (stat.parent / "exe").samefile(self.agent):
+                    ticks += int(fields[11]) + int(fields[12])
+            except (OSError, IndexError):
+                pass  # the process has ended
+        return ticks / os.sysconf("SC_CLK_TCK")
 
     def wait(self, what, ready, seconds=60):
         end = time.monotonic() + seconds
@@ -167,6 +230,13 @@ class Cluster:
                 return out
             after = "&after=" + body["next"]
 
+    def ended(self, ids):
+        """Waits for these runs, and returns their records."""
+        self.wait("the runs to end",
+                  lambda: {r["id"] for r in self.runs() if r["state"] in ENDED} >= set(ids), 300)
+        runs = {r["id"]: r for r in self.runs()}
+        return [runs[each] for each in ids]
+
     def close(self):
         for _, _, process in self.nodes:
             process.terminate()
@@ -179,142 +249,161 @@ class Cluster:
         shutil.rmtree(self.dir, ignore_errors=True)
 
 
-def share_line(runs, seconds):
+def share_line(runs):
     """Where the last runs of each job went, by what the node has."""
     parts = []
     for job in JOBS:
         recent = [r for r in runs if r["job"] == job and r.get("node")][:16]
         where = collections.Counter(r["node"].split("-")[0] for r in recent)
-        n = max(len(recent), 1)
-        parts.append(f"{job} " + "/".join(f"{100 * where[c] // n:3d}"
-                                          for c in ("full", "nosha", "noaes")))
-    return f"  {seconds:4.0f} s  " + "   ".join(parts)
+        parts.append("/".join(str(where[c]) for c in ("full", "nosha", "noaes")))
+    return "".join(f"{part:>10}" for part in parts)
 
 
-def stream(cluster, runs_per_job, gap, seed):
-    """Poisson arrivals at random nodes; the same for every policy."""
-    rng = random.Random(seed)
-    order = [job for job in JOBS for _ in range(runs_per_job)]
+def arrivals(runs_per_job, gap, seed):
+    """Poisson arrivals at random nodes, as (seconds, job, index of the node, file)."""
+    rng, files = random.Random(seed), debian_files()
+    order = [job for job in JOBS
+             for _ in range(runs_per_job // RARE_SHARE if job == "rare" else runs_per_job)]
     rng.shuffle(order)
-    begin = time.monotonic()
-    due, shown = begin, begin
+    out, due = [], 0
     for job in order:
         due += rng.expovariate(1 / gap)
-        time.sleep(max(0, due - time.monotonic()))
-        status, body = call(rng.choice(cluster.nodes)[1], "POST", f"/v1/jobs/{job}/runs", b"")
-        assert status == 202, body
-        if time.monotonic() - shown > 5:
-            shown = time.monotonic()
-            print(share_line(cluster.runs(), shown - begin), flush=True)
-    end = time.monotonic() + 300
-    while True:
-        runs = cluster.runs()
-        if len(runs) == len(order) and all(r["state"] in ENDED for r in runs):
-            print(share_line(runs, time.monotonic() - begin), flush=True)
-            return runs
-        if time.monotonic() > end:
-            raise SystemExit("demo: runs did not end")
-        time.sleep(0.3)
-
-
-def seconds_of(run):
-    return run["queue_seconds"] + run["start_seconds"] + run["run_seconds"]
-
-
-def measure(runs, learned_after):
-    """Of each job's runs after its first `learned_after`, in the order of their acceptance."""
-    out = {}
-    for job in JOBS:
-        own = sorted((r for r in runs if r["job"] == job), key=lambda r: r["id"])[learned_after:]
-        bad = [r for r in own if r["state"] != "succeeded"]
-        assert not bad, f"{len(bad)} runs of {job} failed: {bad[0]}"
-        out[job] = own
+        out.append((due, job, rng.randrange(len(NODES)), draw_file(rng, files)))
     return out
 
 
-def table(results):
-    """Mean and p99 slowdown against each job's median time under its best policy; CPU seconds."""
-    def median(own):
-        return sorted(r["run_seconds"] for r in own)[len(own) // 2]
-    best = {job: min(median(m[job]) for m in results.values()) for job in JOBS}
-    rows = {}
-    print(f"\n{'policy':14} {'mean':>9} {'p99':>9}   CPU seconds per run")
-    print(f"{'':14} {'slowdown':>9} {'slowdown':>9}   " + " ".join(f"{j:>9}" for j in JOBS) +
-          f" {'all':>9}")
-    for policy, m in results.items():
-        slow = sorted(seconds_of(r) / best[job] for job in JOBS for r in m[job])
-        cpu = {job: sum(r["resources"]["cpu_seconds"] for r in m[job]) / len(m[job])
-               for job in JOBS}
-        rows[policy] = {"mean": sum(slow) / len(slow), "p99": slow[int(len(slow) * 0.99)],
-                        "cpu": cpu, "all": sum(cpu.values()),
-                        "aes": sum(r["run_seconds"] for r in m["aes-gcm"]) / len(m["aes-gcm"])}
-        print(f"{policy:14} {rows[policy]['mean']:9.2f} {rows[policy]['p99']:9.2f}   " +
-              " ".join(f"{cpu[j]:9.3f}" for j in JOBS) + f" {rows[policy]['all']:9.3f}")
-    return rows
+def stream(clusters, plan):
+    """Submits the runs to every cluster, with EDITS evenly between them. Returns each policy's
+    records in the order of the plan."""
+    edits = {len(plan) * (i + 1) // (len(EDITS) + 1): what for i, what in enumerate(EDITS)}
+    begin = shown = time.monotonic()
+    ids = {policy: [] for policy in clusters}
+    turn = collections.deque(clusters.items())
+    print("\nEach job's last 16 runs on nodes that have all / no SHA / no AES\n" + " " * 20 +
+          "".join(f"{job:>10}" for job in JOBS), flush=True)
+    for i, (due, job, node, file) in enumerate(plan):
+        time.sleep(max(0, begin + due - time.monotonic()))
+        if i in edits:
+            for cluster in clusters.values():
+                cluster.edit(edits[i])
+            print(f"{'':8}all jobs get a new {edits[i]}", flush=True)
+        payload = file.read_bytes()
+        turn.rotate()  # no policy is always the first
+        for policy, cluster in turn:
+            status, body = call(cluster.nodes[node][1], "POST", f"/v1/jobs/{job}/runs", payload)
+            assert status == 202, body
+            ids[policy].append(body["id"])
+        if time.monotonic() - shown > 10:
+            shown = time.monotonic()
+            for policy, cluster in clusters.items():
+                line = share_line(cluster.runs())
+                print(f"{shown - begin:4.0f} s  {policy:12}{line}", flush=True)
+    return {policy: cluster.ended(ids[policy]) for policy, cluster in clusters.items()}
 
 
-def plot(rows, path):
-    top = max(r["all"] for r in rows.values()) * 1.1
-    colours = ["#1764ab", "#4a98c9", "#94c4df", "#c6dbef", "#dddddd"]
-    out = ["<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 620 300' font-size='12' "
-           "font-family='sans-serif'><rect width='620' height='300' fill='#fff'/>"
-           "<text x='20' y='22' font-size='14'>Processor time of one run of each job, by how nodes "
-           "are chosen</text>"]
-    for i, (policy, r) in enumerate(rows.items()):
-        y = 50 + i * 45
-        x = 120.0
-        out.append(f"<text x='110' y='{y + 20}' text-anchor='end'>{policy}</text>")
-        for job, colour in zip(JOBS, colours):
-            w = r["cpu"][job] / top * 440
-            out.append(f"<rect x='{x:.1f}' y='{y}' width='{w:.1f}' height='30' fill='{colour}'/>")
-            x += w
-        out.append(f"<text x='{x + 6:.1f}' y='{y + 20}'>{r['all']:.2f} s</text>")
+def verify(cluster, plan, runs):
+    """Every run has succeeded, and the hashes are those of the files."""
+    for (_, job, node, file), run in zip(plan, runs):
+        if run["state"] != "succeeded":
+            raise SystemExit(f"demo: a run of {job} on {file} did not succeed: {run}")
+        algorithm = {"sha-256": "sha256", "waits": "md5"}.get(job)
+        if algorithm:
+            _, output = call(cluster.nodes[node][1], "GET", f"/v1/runs/{run['id']}/output")
+            expected = hashlib.new(algorithm, file.read_bytes()).hexdigest()
+            if not output.startswith(expected.encode()):
+                raise SystemExit(f"demo: run {run['id']} has a wrong hash of {file}: {output}")
+
+
+def cpu_seconds(runs, skip):
+    """Each job's processor time, without its first `skip` runs."""
+    return {job: sum([r["resources"]["cpu_seconds"] for r in runs if r["job"] == job][skip:])
+            for job in JOBS}
+
+
+def spread(policy, runs):
+    print(f"\n{policy:14}" + "".join(f"{name:>9}" for name, _ in NODES))
+    for job in JOBS:
+        where = collections.Counter(r["node"] for r in runs if r["job"] == job)
+        print(f"{job:14}" + "".join(f"{where[name]:9}" for name, _ in NODES))
+
+
+def table(title, rows):
+    print(f"\nProcessor seconds, {title}\n{'':14}" + "".join(f"{j:>9}" for j in [*JOBS, "all"]))
+    lines = {policy: [*cpu.values(), sum(cpu.values())] for policy, cpu in rows.items()}
+    for policy, line in lines.items():
+        print(f"{policy:14}" + "".join(f"{seconds:9.2f}" for seconds in line))
+    if "learned" in lines and "least-loaded" in lines:
+        print(f"{'difference':14}" + "".join(
+            f"{100 * (new / old - 1):+7.0f} %" if old else f"{'-':>9}"
+            for new, old in zip(lines["learned"], lines["least-loaded"])))
+
+
+def plot(tables, path):
+    top = max(sum(cpu.values()) for rows in tables.values() for cpu in rows.values())
+    colours = ["#1764ab", "#4a98c9", "#94c4df", "#c6dbef", "#dddddd", "#999999"]
+    out, y = [], 0
+    for title, rows in tables.items():
+        out.append(f"<text x='20' y='{y + 22}' font-size='14'>Processor time, {title}</text>")
+        y += 34
+        for policy, cpu in rows.items():
+            x = 120.0
+            out.append(f"<text x='110' y='{y + 17}' text-anchor='end'>{policy}</text>")
+            for job, colour in zip(JOBS, colours):
+                w = cpu[job] / top * 440
+                out.append(f"<rect x='{x:.1f}' y='{y}' width='{w:.1f}' height='24' "
+                           f"fill='{colour}'/>")
+                x += w
+            out.append(f"<text x='{x + 6:.1f}' y='{y + 17}'>{sum(cpu.values()):.1f} s</text>")
+            y += 32
     for i, (job, colour) in enumerate(zip(JOBS, colours)):
-        out.append(f"<rect x='{120 + i * 95}' y='250' width='12' height='12' fill='{colour}'/>"
-                   f"<text x='{136 + i * 95}' y='261'>{job}</text>")
-    out.append("</svg>")
-    pathlib.Path(path).write_text("\n".join(out) + "\n")
+        out.append(f"<rect x='{120 + i * 80}' y='{y + 8}' width='12' height='12' fill='{colour}'/>"
+                   f"<text x='{136 + i * 80}' y='{y + 19}'>{job}</text>")
+    head = (f"<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 620 {y + 32}' font-size='12' "
+            f"font-family='sans-serif'><rect width='620' height='{y + 32}' fill='#fff'/>")
+    pathlib.Path(path).write_text("\n".join([head, *out, "</svg>"]) + "\n")
 
 
 def main():
     p = argparse.ArgumentParser()
     p.add_argument("--agent", default="build/agent")
     p.add_argument("--crypt", default="build/demo/crypt")
-    p.add_argument("--runs", type=int, default=80, help="of each job, for each policy")
-    p.add_argument("--learn", type=int, default=40, help="of them, before measuring begins")
-    p.add_argument("--gap", type=float, default=0.25, help="mean seconds between arrivals")
+    p.add_argument("--runs", type=int, default=60, help="of each job but the rare one")
+    p.add_argument("--gap", type=float, default=0.4, help="mean seconds between arrivals")
     p.add_argument("--seed", type=int, default=1)
-    p.add_argument("--policy", action="append", choices=POLICIES)
+    p.add_argument("--policy", action="append", choices=POLICIES,
+                   help="may be repeated; default: least-loaded and learned")
     p.add_argument("--svg")
     a = p.parse_args()
+    if a.runs <= FIRST_RUNS or a.gap <= 0:
+        p.error(f"--runs must be above {FIRST_RUNS}, and --gap above 0")
     if os.geteuid() != 0:
         raise SystemExit("demo: needs root, as 'agent serve' does: sudo make demo-routing")
-    agent = os.path.realpath(a.agent)
-    results = {}
-    with tempfile.TemporaryDirectory(prefix="agent-demo-image-") as d:
-        image = pathlib.Path(d) / "image.tar"
-        image_with_crypt(image, a.crypt)
-        for policy in a.policy or POLICIES:
-            print(f"\n{policy}: share of each job's last 16 runs on nodes that have all / no SHA / "
-                  "no AES, percent", flush=True)
-            cluster = Cluster(agent, policy, image)
-            try:
-                results[policy] = measure(stream(cluster, a.runs, a.gap, a.seed), a.learn)
-                if policy == "learned":
-                    address = f"127.0.0.1:{cluster.nodes[1][1]}"
-                    print(subprocess.run([agent, "profile", "aes-gcm"], capture_output=True,
-                                         env={**os.environ, "AGENT_ADDR": address},
-                                         text=True, check=True).stdout)
-            finally:
-                cluster.close()
-    rows = table(results)
+    plan = arrivals(a.runs, a.gap, a.seed)
+    sizes = sorted(file.stat().st_size for _, _, _, file in plan)
+    print(f"seed {a.seed}: {len(plan)} runs on files of {sizes[0] >> 10} KiB to "
+          f"{sizes[-1] / 2**20:.0f} MiB, {sum(sizes) >> 20} MiB in all")
+    with contextlib.ExitStack() as stack:
+        clusters = {policy: stack.enter_context(contextlib.closing(
+                        Cluster(os.path.realpath(a.agent), a.crypt, {"routing.policy": policy})))
+                    for policy in dict.fromkeys(a.policy or ["least-loaded", "learned"])}
+        results = stream(clusters, plan)
+        own = {policy: cluster.own_cpu_seconds() for policy, cluster in clusters.items()}
+        for policy, cluster in clusters.items():
+            verify(cluster, plan, results[policy])
+            spread(policy, results[policy])
+        if "learned" in clusters:
+            for words in (["profile", "aes-gcm"], ["status"]):
+                print(f"\n$ agent {' '.join(words)}\n{clusters['learned'].command(*words)}", end="")
+    tables = {title: {policy: cpu_seconds(runs, skip) for policy, runs in results.items()}
+              for title, skip in [("all runs", 0),
+                                  (f"after each job's first {FIRST_RUNS} runs", FIRST_RUNS)]}
+    for title, rows in tables.items():
+        table(title, rows)
+    print("\nBeside that, the agents themselves took " +
+          ", ".join(f"{seconds:.1f} s under {policy}" for policy, seconds in own.items()) + ".")
     if a.svg:
-        plot(rows, a.svg)
+        plot(tables, a.svg)
         print(f"plot: {a.svg}")
-    if "learned" in rows and "least-loaded" in rows:
-        l, o = rows["learned"], rows["least-loaded"]
-        print(f"\nlearned against least-loaded: AES-GCM {o['aes'] / l['aes']:.2f} x as fast "
-              f"(goal 2), CPU seconds {100 * (1 - l['all'] / o['all']):.0f} % fewer (goal 25)")
 
 
 if __name__ == "__main__":
