@@ -32,6 +32,8 @@ enum settings_policy {
     SETTINGS_POLICY_RANDOM,
 };
 
+#define SETTINGS_PRICE_MAX_MILLI UINT64_C(1000000000000)
+
 struct settings_node {
     char name[SETTINGS_TEXT_MAX]; /* "": the host name; sys_settings_load fills it in */
     char data_dir[SETTINGS_PATH_MAX];
@@ -39,6 +41,7 @@ struct settings_node {
     uint64_t slots;                            /* runs at a time; 0: auto */
     uint64_t memory;                           /* bytes for runs; 0: auto */
     uint64_t disk;                             /* bytes for runs' disks; UINT64_MAX: auto */
+    uint64_t price_milli;                      /* of an hour, in thousandths; 0: not said */
     char labels[SETTINGS_LIST_MAX];            /* key=value,… */
     char capabilities_mask[SETTINGS_LIST_MAX]; /* capabilities that this node hides */
 };

@@ -76,6 +76,10 @@ static const struct conf_key keys[] = {
       .help =
           "Disk that all runs and caches together may reserve. auto: nine tenths of what is free\n"
           "beyond store.min_free_bytes. 0: no run has a disk or a cache here." },
+    { AT(node, price_milli), .key = "price", .type = CONF_MILLI, .def = "none",
+      .max = SETTINGS_PRICE_MAX_MILLI, .zero = "none", .reloadable = true,
+      .help = "What an hour of this node costs, in money or in watts: the same unit on all nodes.\n"
+              "'agent advise' compares node classes by it. Placement does not use it." },
     { AT(node, labels), .key = "labels", .type = CONF_LIST, .def = "",
       .help = "key=value pairs that jobs can ask for." },
     { AT(node, capabilities_mask), .key = "capabilities_mask", .type = CONF_LIST, .def = "",

@@ -240,6 +240,7 @@ api_op_fn api_job_list, api_job_get, api_job_put, api_job_delete;
 /* uv_api_runs.c */
 api_op_fn api_job_pause, api_job_resume, api_job_cancel, api_run_again, api_run_payload;
 api_op_fn api_job_check, api_job_lacks, api_job_placement, api_profile_list, api_profile_get;
+api_op_fn api_advice;
 api_op_fn api_run_list, api_run_get, api_run_samples, api_run_placement;
 api_op_fn api_run_cancel, api_run_retry, api_history;
 /* The path's run and the query's attempt (0: none is named). False: answered. */

@@ -69,6 +69,7 @@ enum api_op {
     API_JOB_CHECK,
     API_PROFILE_LIST,
     API_PROFILE_GET,
+    API_ADVICE,
     API_NODE_LIST,
     API_NODE_GET,
     API_NODE_DRAIN,

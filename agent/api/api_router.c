@@ -92,6 +92,8 @@ const struct api_route api_routes[] = {
       "What is known of all jobs" },
     { "GET", "/v1/profiles/{job...}", API_PROFILE_GET, TOKEN_READ, API_REACH_JOB,
       "What runs of a job need, by node class" },
+    { "GET", "/v1/advice", API_ADVICE, TOKEN_READ, API_REACH_ALL,
+      "What the jobs cost on each node class, and what to change" },
     { "GET", "/v1/nodes", API_NODE_LIST, TOKEN_READ, API_REACH_ANY, "List nodes" },
     { "GET", "/v1/nodes/{node}", API_NODE_GET, TOKEN_READ, API_REACH_ANY, "Read a node's facts" },
     { "POST", "/v1/nodes/{node}/drain", API_NODE_DRAIN, TOKEN_ADMIN, API_REACH_ALL,

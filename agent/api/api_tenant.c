@@ -88,6 +88,7 @@ static const enum api_tenant_rule rules[API_OPS] = {
     [API_QUOTA_LIST] = API_TENANT_FILTERED,
 
     [API_METRICS] = API_TENANT_REFUSED,
+    [API_ADVICE] = API_TENANT_REFUSED,
     [API_HISTORY] = API_TENANT_REFUSED,    /* it is kept by node, not by job */
     [API_RUN_SUBMIT] = API_TENANT_REFUSED, /* a one-off has no name that could be a tenant's */
     [API_NODE_DRAIN] = API_TENANT_REFUSED,

@@ -62,6 +62,7 @@ static api_op_fn *const ops[] = {
     [API_JOB_CHECK] = api_job_check,
     [API_PROFILE_LIST] = api_profile_list,
     [API_PROFILE_GET] = api_profile_get,
+    [API_ADVICE] = api_advice,
     [API_NODE_LIST] = api_node_list,
     [API_NODE_GET] = api_node_get,
     [API_NODE_DRAIN] = api_node_drain,

@@ -32,6 +32,20 @@ void api_profile_get(struct api_call *c)
     api_send_json(c, 200, &b);
 }
 
+void api_advice(struct api_call *c)
+{
+    struct buf b = BUF_INIT(API_JSON_MAX);
+    struct json_w w;
+
+    json_w_init(&w, &b, false);
+    if (learn_advice_json(c->api->node, &w) != 0) {
+        buf_release(&b);
+        api_fail(c, 503, "queue_full", "out of memory");
+        return;
+    }
+    api_send_json(c, 200, &b);
+}
+
 void api_job_placement(struct api_call *c)
 {
     runs_job_placement(c->api->node, str_of(c->param), api_answer_text, c);

@@ -214,6 +214,16 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                       .args_max = 1,
                       .words = CLI_WORD_JOB,
                       EXAMPLES(profile_examples) },
+    [CLI_ADVISE] = { .name = "advise",
+                     .usage = "",
+                     .summary = "show what the jobs cost on each node class",
+                     .text = "From this cluster's own runs: processor time at equal size, its cost "
+                             "by the setting node.price, which class to add or retire, and which "
+                             "jobs ask for far more than they use. Ranges are 95 % intervals. What "
+                             "the runs do not show clearly is left out.",
+                     .groups = TABLE,
+                     .words = CLI_NO_WORDS,
+                     EXAMPLES(advise_examples) },
     [CLI_TOP] = { .name = "top",
                   .usage = "",
                   .summary = "watch nodes and running runs",

@@ -39,6 +39,7 @@ static const struct {
     { NULL, CLI_HISTORY },
     { NULL, CLI_PROFILE },
     { NULL, CLI_EXPLAIN },
+    { NULL, CLI_ADVISE },
     { "Nodes", CLI_SERVE },
     { NULL, CLI_DOCTOR },
     { NULL, CLI_CONFIG },

@@ -33,6 +33,7 @@ enum cli_id {
     CLI_INSPECT,
     CLI_EXPLAIN,
     CLI_PROFILE,
+    CLI_ADVISE,
     CLI_TOP,
     CLI_HISTORY,
     CLI_CANCEL,
@@ -309,6 +310,7 @@ void cli_view_contexts(struct cli_view *v, const struct json *list);
 void cli_view_node(struct cli_view *v, const struct json *node);
 void cli_view_profiles(struct cli_view *v, const struct json *root);
 void cli_view_profile(struct cli_view *v, const struct json *root);
+void cli_view_advice(struct cli_view *v, const struct json *root);
 void cli_view_explain(struct cli_view *v, const struct json *root);
 /* A line of `agent top` in a table of cli_top_heads. samples: the answer about the run's samples;
  * NULL: there is none. Rates are of the last two. */

@@ -202,6 +202,10 @@ static const struct cli_example history_examples[] = {
     { "agent history --step 1h", "the last day, hour by hour" },
     { "agent history --since 30d --step 1d", "the last month" },
 };
+static const struct cli_example advise_examples[] = {
+    { "agent advise", "costs by node class, and what to change" },
+    { "agent advise -o json", "the same with all figures" },
+};
 static const struct cli_option top_options[] = {
     { "once", '1', NULL, false, "print once and end (the default without a terminal)" },
 };

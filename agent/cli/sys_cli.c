@@ -352,12 +352,13 @@ static int (*const handlers[CLI_COMMANDS])(struct cli_ctx *) = {
     [CLI_EVENTS] = cli_cmd_events,     [CLI_CA] = cli_cmd_ca,
     [CLI_KEYGEN] = cli_cmd_keygen,     [CLI_EXPLAIN] = cli_cmd_explain,
     [CLI_BACKUP] = cli_cmd_backup,     [CLI_RESTORE] = cli_cmd_restore,
-    [CLI_PROFILE] = cli_cmd_profile,   [CLI_TOP] = cli_cmd_top,
-    [CLI_PAUSE] = cli_cmd_pause,       [CLI_RESUME] = cli_cmd_resume,
-    [CLI_PAYLOAD] = cli_cmd_payload,   [CLI_FILES] = cli_cmd_files,
-    [CLI_CACHE] = cli_cmd_cache,       [CLI_WORKERS] = cli_cmd_workers,
-    [CLI_LOGIN] = cli_cmd_login,       [CLI_CONTEXT] = cli_cmd_context,
-    [CLI_QUOTA] = cli_cmd_quota,       [CLI_IRON] = cli_cmd_iron,
+    [CLI_ADVISE] = cli_cmd_advise,     [CLI_PROFILE] = cli_cmd_profile,
+    [CLI_TOP] = cli_cmd_top,           [CLI_PAUSE] = cli_cmd_pause,
+    [CLI_RESUME] = cli_cmd_resume,     [CLI_PAYLOAD] = cli_cmd_payload,
+    [CLI_FILES] = cli_cmd_files,       [CLI_CACHE] = cli_cmd_cache,
+    [CLI_WORKERS] = cli_cmd_workers,   [CLI_LOGIN] = cli_cmd_login,
+    [CLI_CONTEXT] = cli_cmd_context,   [CLI_QUOTA] = cli_cmd_quota,
+    [CLI_IRON] = cli_cmd_iron,
 };
 
 static int prepare(struct cli_ctx *ctx, struct err *e)

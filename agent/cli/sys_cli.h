@@ -268,6 +268,7 @@ int cli_cmd_inspect(struct cli_ctx *ctx);
 int cli_cmd_explain(struct cli_ctx *ctx);
 int cli_cmd_profile(struct cli_ctx *ctx);
 int cli_cmd_history(struct cli_ctx *ctx);
+int cli_cmd_advise(struct cli_ctx *ctx);
 int cli_cmd_top(struct cli_ctx *ctx);
 int cli_cmd_cancel(struct cli_ctx *ctx);
 int cli_cmd_retry(struct cli_ctx *ctx);

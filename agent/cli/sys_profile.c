@@ -20,6 +20,11 @@ int cli_cmd_profile(struct cli_ctx *ctx)
     return cli_show(ctx, buf_cstr(&target), cli_view_profile);
 }
 
+int cli_cmd_advise(struct cli_ctx *ctx)
+{
+    return cli_show(ctx, "/v1/advice", cli_view_advice);
+}
+
 int cli_cmd_explain(struct cli_ctx *ctx)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);

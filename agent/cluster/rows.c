@@ -508,6 +508,9 @@ void row_capability_write(struct buf *out, const struct row_capability *c)
     }
     json_kv_u64(&w, "memory_bytes", c->size.memory_bytes);
     json_kv_u64(&w, "cpu_milli", c->size.cpu_milli);
+    if (c->price_milli != 0) {
+        json_kv_u64(&w, "price_milli", c->price_milli);
+    }
     json_kv_obj(&w, "facts");
     for (size_t i = 0; i < c->facts_len; i++) {
         json_w_keystr(&w, c->facts[i].name);
@@ -548,6 +551,7 @@ int row_capability_parse(struct str text, struct row_capability *ret, struct err
     (void)json_str(json_get(root, "version"), &ret->version);
     (void)json_str(json_get(root, "class"), &ret->class_id);
     (void)json_str(json_get(root, "brand"), &ret->brand);
+    (void)u64_of(root, "price_milli", SETTINGS_PRICE_MAX_MILLI, &ret->price_milli);
     JSON_EACH (f, facts) {
         struct str value;
         if (ret->facts_len < FACTS_MAX && json_str(f, &value)) {

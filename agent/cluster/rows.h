@@ -112,7 +112,8 @@ struct row_capability {
     struct facts_size size;
     struct str version;
     struct str class_id;
-    struct str brand; /* the processor's name; release 0.2.0 says none */
+    struct str brand;     /* the processor's name; release 0.2.0 says none */
+    uint64_t price_milli; /* node.price; 0: not said */
     struct route_fact facts[FACTS_MAX];
     size_t facts_len;
     struct json_doc *doc; /* what the texts point into, when it was parsed */

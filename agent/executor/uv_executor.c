@@ -118,6 +118,7 @@ static void tell_cluster(struct node *n, const struct facts_size *size)
     c->version = str_of(version_number);
     c->class_id = str_of(n->class_id);
     c->brand = str_of(n->facts.brand);
+    c->price_milli = n->settings.node.price_milli;
     c->facts_len = f->len;
     memcpy(c->facts, f->v, f->len * sizeof(c->facts[0]));
     row_capability_write(&out, c);

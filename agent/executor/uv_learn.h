@@ -26,6 +26,8 @@ void learn_profile(struct node *n, const struct job *job, struct str payload, st
  * run of it ended yet, anywhere). */
 void learn_profiles_json(struct node *n, struct str wanted, bool classes, struct json_w *w);
 bool learn_profile_json(struct node *n, struct str job, struct json_w *w);
+/* The answer of GET /v1/advice, for the nodes that live now. -ENOMEM. */
+int learn_advice_json(struct node *n, struct json_w *w);
 /* What placement has saved on the nodes that live now. */
 struct route_savings;
 void learn_savings(const struct node *n, struct route_savings *ret);

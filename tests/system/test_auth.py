@@ -138,6 +138,7 @@ ROUTES = [
     ("PUT", "/v1/quotas/nix", "admin", 422), ("DELETE", "/v1/quotas/nix", "admin", 404),
     ("POST", "/v1/jobs/nix/check", "apply", 400),
     ("GET", "/v1/jobs/nix/placement", "read", 404), ("GET", "/v1/profiles", "read", 200),
+    ("GET", "/v1/advice", "read", 200),
     ("GET", "/v1/profiles/nix", "read", 404), ("GET", "/v1/jobs/nix/lacks", "read", 404),
     ("GET", "/v2/", "read push", 200), ("GET", "/v2/_catalog", "read push", 200),
     ("GET", "/v2/no/such/manifests/1", "read push", 404),

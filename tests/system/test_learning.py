@@ -48,10 +48,11 @@ class Cluster:
 
 @pytest.fixture
 def make_cluster(make_node, image_tar):
-    def make(count):
+    def make(count, prices=None):
         seed = f"127.0.0.1:{free_port()}"
         first, others = {"gossip__listen": seed}, {"node__capabilities_mask": "cpu-cpuid.AESNI"}
-        c = Cluster([make_node(node__name=f"n{i}", gossip__join=seed, **(others if i else first))
+        c = Cluster([make_node(node__name=f"n{i}", gossip__join=seed, **(others if i else first),
+                               **({"node__price": prices[i]} if prices else {}))
                      for i in range(count)])
         for node in c.nodes:
             wait_states(node, {f"n{i}": "alive" for i in range(count)})
@@ -126,6 +127,29 @@ def test_large_payloads_on_one_of_two_equal_nodes_are_no_saving(make_cluster):
     wait_until("n0 knows all runs", lambda: c.get(0, "/v1/profiles/sum")["runs"] == 100, 60)
     assert c.get(0, "/v1/status")["cluster"]["savings"] is None
     assert b"saved" not in c[0].cli("status").stdout
+    advice = c[0].cli("advise").stdout
+    assert b"set node.price" in advice and b"COST" not in advice, advice
+
+
+def test_advice_follows_the_prices(make_cluster):
+    c = make_cluster(2, prices=("0.25", "25"))
+    c.job("spin", f"n=20000; {SPIN}", memory="1GiB")
+    for i in range(24):
+        spec = urllib.parse.quote(json.dumps({"require": [f"node.name=n{i % 2}"]}))
+        c[0].wait_run(c[0].http("POST", f"/v1/jobs/spin/runs?spec={spec}", b"").json()["id"])
+    wait_until("n0 has the memory of n1's runs", lambda: c.get(0, "/v1/advice")["oversized"], 60)
+    said = c.get(0, "/v1/advice")
+    assert [(x["job"], x["field"]) for x in said["oversized"]] == [("spin", "memory")]
+
+    def changes():
+        return {x["action"]: x for x in c.get(0, "/v1/advice")["changes"]}
+    assert set(changes()) == {"add", "keep"} and changes()["keep"]["needed_by"] == "warm1"
+    assert c[0].http("DELETE", "/v1/jobs/warm1").status in (200, 204)
+    assert changes()["retire"]["class"] == c.get(0, "/v1/nodes/n1")["class"]
+    text = c[0].cli("advise").stdout
+    assert b"COST/1000 RUNS" in text and b"Retire or replace nodes like n1" in text, text
+    assert b"spin asks for 1024 MiB" in text, text
+    assert json.loads(c[0].cli("advise", "-o", "json").stdout)["jobs"] == 1
 
 
 def test_a_crowded_node_does_not_make_a_job_look_light(make_cluster):

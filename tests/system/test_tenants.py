@@ -36,7 +36,7 @@ DECIDED = {route: decision for decision, routes in {
     "refused": """GET /metrics, GET /v1/history, POST /v1/runs, POST /v1/nodes/{node}/drain,
         POST /v1/nodes/{node}/leave, GET /v1/table, POST /v1/images/prune, GET /v1/tokens,
         POST /v1/tokens, DELETE /v1/tokens/{name}, PUT /v1/quotas/{prefix},
-        DELETE /v1/quotas/{prefix}""",
+        DELETE /v1/quotas/{prefix}, GET /v1/advice""",
     # 403 for a name that is not its own.
     "named": """GET /v1/jobs/{job}, PUT /v1/jobs/{job}, POST /v1/jobs/{job}/runs,
         POST /2015-03-31/functions/{function}/invocations, POST /v1/jobs/{job}/batches,

@@ -422,6 +422,13 @@ void learn_profiles_json(struct node *node, struct str wanted, bool classes, str
     json_w_end(w);
 }
 
+int learn_advice_json(struct node *node, struct json_w *w)
+{
+    json_w_obj(w);
+    json_w_end(w);
+    return 0;
+}
+
 bool learn_profile_json(struct node *node, struct str job, struct json_w *w)
 {
     if (str_eqs(job, "nobody")) {

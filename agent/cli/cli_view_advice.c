@@ -1,0 +1,90 @@
+/* The view of `agent advise`: what the jobs cost on each node class, and what to change. */
+#include "agent/cli/cli_internal.h"
+
+static const struct json *list_of(const struct json *root, const char *key)
+{
+    static const struct json none = { .type = JSON_ARRAY };
+    const struct json *list = json_get(root, key);
+
+    return list != NULL && list->type == JSON_ARRAY ? list : &none;
+}
+
+static void ratio_cell(struct cli_table *t, const struct json *ratio, bool is_reference)
+{
+    if (ratio == NULL) {
+        cli_table_cell(t, CLI_PLAIN, STR("-"));
+    } else if (is_reference) {
+        cli_table_cell(t, CLI_PLAIN, STR("x 1"));
+    } else {
+        cli_table_cellf(t, CLI_PLAIN, "x %.2f (%.2f to %.2f)", cli_json_num(ratio, "value"),
+                        cli_json_num(ratio, "low"), cli_json_num(ratio, "high"));
+    }
+}
+
+static void class_row(struct cli_table *t, const struct json *c, bool is_reference, bool priced)
+{
+    AUTO_BUF struct buf seconds = BUF_INIT(64);
+
+    cli_table_cell(t, CLI_PLAIN, cli_json_str(c, "class"));
+    cli_table_cell(t, CLI_BOLD, cli_json_str(c, "node"));
+    cli_table_cellf(t, CLI_PLAIN, "%.0f", cli_json_num(c, "nodes"));
+    if (cli_json_null(c, "cpu_seconds")) {
+        (void)buf_addc(&seconds, '-');
+    } else {
+        cli_text_seconds(&seconds, cli_json_num(c, "cpu_seconds"));
+    }
+    cli_table_cell(t, CLI_PLAIN, buf_str(&seconds));
+    ratio_cell(t, json_get(c, "cpu_ratio"), is_reference);
+    if (!priced) {
+        return;
+    }
+    const double cost = cli_json_num(c, "cost_per_1000_runs");
+    if (cli_json_null(c, "cost_per_1000_runs")) {
+        cli_table_cell(t, CLI_PLAIN, STR("-"));
+    } else {
+        cli_table_cellf(t, CLI_PLAIN, cost < 100 ? "%.3g" : "%.0f", cost);
+    }
+    ratio_cell(t, json_get(c, "cost_ratio"), is_reference);
+}
+
+/* One paragraph, with a line for each sentence or each object's "text". */
+static void sentences(struct cli_view *v, const struct json *list)
+{
+    if (list->count != 0) {
+        (void)buf_addc(v->out, '\n');
+    }
+    JSON_EACH (item, list) {
+        struct str text;
+        cli_text_safe(v->out, json_str(item, &text) ? text : cli_json_str(item, "text"));
+        (void)buf_addc(v->out, '\n');
+    }
+}
+
+void cli_view_advice(struct cli_view *v, const struct json *root)
+{
+    const char *heads[] = { "1NODE CLASS",     "LIKE",       ">2NODES", ">CPU/RUN", "CPU RATIO",
+                            ">COST/1000 RUNS", "COST RATIO", NULL };
+    enum { FIRST_COST_COLUMN = 5 };
+    struct cli_table t;
+    bool priced = false;
+
+    if (v->format == CLI_FORMAT_JSON) {
+        cli_view_json(v, root);
+        return;
+    }
+    JSON_EACH (c, list_of(root, "classes")) {
+        priced = priced || !cli_json_null(c, "processor_price");
+    }
+    if (!priced) {
+        heads[FIRST_COST_COLUMN] = NULL;
+    }
+    cli_table_init(&t, heads);
+    JSON_EACH (c, list_of(root, "classes")) {
+        class_row(&t, c, str_eq(cli_json_str(c, "class"), cli_json_str(root, "reference")), priced);
+    }
+    (void)cli_table_render(&t, v);
+    cli_table_release(&t);
+    sentences(v, list_of(root, "changes"));
+    sentences(v, list_of(root, "oversized"));
+    sentences(v, list_of(root, "notes"));
+}

@@ -1,0 +1,304 @@
+/* Gathers, job by job, the sums that the advice rests on. */
+#include <errno.h>
+#include <math.h>
+#include <string.h>
+
+#include "agent/routing/advise_internal.h"
+#include "agent/routing/learn_internal.h"
+#include "agent/routing/size.h"
+#include "common/mem.h"
+
+/* Weights decay, so N recent runs weigh a little less than N. */
+static const double decayed = 0.9;
+/* A job is oversized when it asks for so many times what it uses, and for so much more. */
+static const double oversized_factor = 3;
+static const double oversized_bytes = 128 * 1024 * 1024;
+static const double oversized_processors = 0.5;
+
+/* ---- classes ---- */
+
+static size_t class_find(const struct route_advice *a, struct str id)
+{
+    size_t k = 0;
+
+    while (k < a->classes && !str_eqs(id, a->class[k].id)) {
+        k++;
+    }
+    return k;
+}
+
+/* NULL when there is no room for a new class. */
+static struct route_advice_class *class_of(struct route_advice *a,
+                                           const struct route_advice_node *n)
+{
+    struct route_advice_class fresh = { .first = n };
+    size_t k = class_find(a, n->class_id);
+
+    if (k < a->classes) {
+        return &a->class[k];
+    }
+    if (k == ROUTE_ADVICE_CLASSES || str_copy(fresh.id, sizeof fresh.id, n->class_id) != 0) {
+        return NULL;
+    }
+    for (a->classes++; k > 0 && strcmp(a->class[k - 1].id, fresh.id) > 0; k--) {
+        a->class[k] = a->class[k - 1];
+    }
+    a->class[k] = fresh;
+    return &a->class[k];
+}
+
+int route_advice_new(const struct route_learn *l, const struct route_advice_node *nodes,
+                     size_t nodes_len, struct route_advice **ret)
+{
+    struct route_advice *a = mem_zalloc(sizeof *a);
+
+    if (a == NULL) {
+        return -ENOMEM;
+    }
+    a->learn = l;
+    a->nodes = nodes;
+    a->nodes_len = nodes_len;
+    for (size_t i = 0; i < nodes_len; i++) {
+        const struct route_advice_node *n = &nodes[i];
+        struct route_advice_class *c = class_of(a, n);
+        if (c == NULL) {
+            a->nodes_left_out++;
+            continue;
+        }
+        c->first = str_cmp(n->name, c->first->name) < 0 ? n : c->first;
+        c->nodes++;
+        c->processors += n->cpu_milli / 1000.0;
+        if (n->price_milli != 0 && n->cpu_milli != 0) {
+            c->priced_nodes++;
+            c->priced_processors += n->cpu_milli / 1000.0;
+            c->price += (double)n->price_milli / 1000;
+        }
+    }
+    *ret = a;
+    return 0;
+}
+
+struct route_advice *route_advice_free(struct route_advice *a)
+{
+    return mem_free(a);
+}
+
+/* ---- processor time ---- */
+
+/* Processor seconds of a run of the usual size on the row's class. */
+static double expected_s(const struct route_posterior *m, const struct route_row *r)
+{
+    struct route_point at = { .unseen = 0 };
+
+    route_point_add(&at, m, r->class_id, &r->features, m->mean_x, 1);
+    return route_exp(route_posterior_at(m, &at).mean);
+}
+
+static double ratio_sd(const struct route_posterior *m, const struct route_row *a,
+                       const struct route_row *b)
+{
+    struct route_point difference = { .unseen = 0 };
+
+    route_point_add(&difference, m, a->class_id, &a->features, 0, 1);
+    route_point_add(&difference, m, b->class_id, &b->features, 0, -1);
+    return route_posterior_at(m, &difference).sd;
+}
+
+/* The runs of one job. */
+struct work {
+    const struct route_row *row[ROUTE_ADVICE_CLASSES]; /* one of the class; NULL: too few runs */
+    double class_cpu_s[ROUTE_ADVICE_CLASSES];
+    uint64_t runs;
+    double cpu_s;
+    double expected_s; /* of the same runs on the same classes, had all been of the usual size */
+};
+
+static void work_of(const struct route_advice *a, const struct route_known *known,
+                    const struct route_posterior *m, struct work *ret)
+{
+    for (size_t v = 0; v < known->len; v++) {
+        for (size_t i = 0; i < known->profiles[v]->len; i++) {
+            const struct route_row *r = &known->profiles[v]->rows[i]->row;
+            if (r->cpu.n <= 0 || r->weight <= 0) {
+                continue;
+            }
+            const struct route_model_class *seen = route_posterior_class(m, r->class_id);
+            const size_t k = class_find(a, str_of(r->class_id));
+            const double cpu_s = (double)r->runs * (double)(r->cpu_s / r->weight);
+            ret->runs += r->runs;
+            ret->cpu_s += cpu_s;
+            ret->expected_s += (double)r->runs * expected_s(m, r);
+            if (k < a->classes && seen != NULL && seen->runs >= decayed * ROUTE_ADVICE_CLASS_RUNS) {
+                ret->row[k] = r;
+                ret->class_cpu_s[k] += cpu_s;
+            }
+        }
+    }
+}
+
+static void add_work(struct route_advice *a, const struct route_known *known)
+{
+    const uint32_t newest = known->profiles[known->len - 1]->variant;
+    struct work work = { .runs = 0 };
+    struct route_posterior m;
+
+    if (!route_learn_cpu_model(a->learn, str_of(known->name), newest, &m)) {
+        return;
+    }
+    work_of(a, known, &m, &work);
+    if (work.runs < ROUTE_ADVICE_RUNS || !(work.cpu_s > 0 && work.expected_s > 0)) {
+        return;
+    }
+    a->jobs++;
+    a->runs += work.runs;
+    a->cpu_s += work.cpu_s;
+    for (size_t k = 0; k < a->classes; k++) {
+        if (work.row[k] == NULL) {
+            continue;
+        }
+        const double here_s =
+            work.cpu_s * (double)work.runs * expected_s(&m, work.row[k]) / work.expected_s;
+        a->class[k].cpu_s += work.class_cpu_s[k];
+        for (size_t other = 0; other < a->classes; other++) {
+            struct route_advice_pair *p = &a->pair[k][other];
+            if (work.row[other] != NULL) {
+                p->runs += (double)work.runs;
+                p->cpu_s += work.cpu_s;
+                p->on_a_s += here_s;
+                p->error_s += here_s * ratio_sd(&m, work.row[k], work.row[other]);
+            }
+        }
+    }
+}
+
+/* ---- which classes a job can use ---- */
+
+enum record { UNTRIED, WORKS, FAILS };
+
+/* By the newest variant that was tried on the class. */
+static enum record record_on(const struct route_known *known, const char *class_id)
+{
+    for (size_t v = known != NULL ? known->len : 0; v-- > 0;) {
+        const struct route_profile *p = known->profiles[v];
+        double tries = 0;
+        double fails = 0;
+        for (size_t i = 0; i < p->len; i++) {
+            const struct route_row *r = &p->rows[i]->row;
+            if (strcmp(r->class_id, class_id) == 0) {
+                tries += route_row_decay(r, p->tick) * (double)r->tries;
+                fails += route_row_decay(r, p->tick) * (double)r->fails;
+            }
+        }
+        if (tries > 0) {
+            return fails > tries / 2 ? FAILS : WORKS;
+        }
+    }
+    return UNTRIED;
+}
+
+static bool node_suits(const struct route_advice_node *n, const struct route_advice_job *job,
+                       uint64_t memory_bytes)
+{
+    bool suits = n->memory_bytes >= memory_bytes && n->cpu_milli >= job->cpus_milli;
+
+    for (size_t i = 0; suits && i < job->require_len; i++) {
+        suits = route_require_holds(job->require[i], n->facts, n->facts_len);
+    }
+    return suits;
+}
+
+static void add_stranded(struct route_advice *a, const struct route_advice_job *job,
+                         const struct route_known *known, uint64_t memory_bytes)
+{
+    enum record record[ROUTE_ADVICE_CLASSES] = { UNTRIED };
+    bool usable[ROUTE_ADVICE_CLASSES] = { false };
+    bool works = false;
+
+    for (size_t k = 0; k < a->classes; k++) {
+        record[k] = record_on(known, a->class[k].id);
+        works = works || record[k] == WORKS;
+        for (size_t i = 0; record[k] != FAILS && !usable[k] && i < a->nodes_len; i++) {
+            usable[k] = str_eqs(a->nodes[i].class_id, a->class[k].id) &&
+                        node_suits(&a->nodes[i], job, memory_bytes);
+        }
+    }
+    for (size_t k = 0; job->needs_more && works && k < a->classes; k++) {
+        usable[k] = usable[k] && record[k] == WORKS;
+    }
+    for (size_t k = 0; k < a->classes; k++) {
+        for (size_t other = 0; usable[k] && other < a->classes; other++) {
+            struct route_advice_pair *p = &a->pair[k][other];
+            if (!usable[other] &&
+                (p->stranded++ == 0 || str_cmp(job->name, str_of(p->first_stranded)) < 0)) {
+                (void)str_copy(p->first_stranded, sizeof p->first_stranded, job->name);
+            }
+        }
+    }
+}
+
+/* ---- oversized jobs ---- */
+
+static void add_oversized(struct route_advice *a, struct str job, struct route_oversized o)
+{
+    const double least = o.memory ? oversized_bytes : oversized_processors;
+    size_t at = a->oversized_len;
+
+    if (o.runs < decayed * ROUTE_ADVICE_RUNS || o.asked < oversized_factor * o.used ||
+        o.asked - o.used < least || str_copy(o.job, sizeof o.job, job) != 0) {
+        return;
+    }
+    if (at == ROUTE_ADVICE_OVERSIZED) {
+        a->oversized_left_out++;
+    } else {
+        a->oversized_len++;
+    }
+    for (; at > 0 && o.asked * a->oversized[at - 1].used > a->oversized[at - 1].asked * o.used;
+         at--) {
+        if (at < ROUTE_ADVICE_OVERSIZED) {
+            a->oversized[at] = a->oversized[at - 1];
+        }
+    }
+    if (at < ROUTE_ADVICE_OVERSIZED) {
+        a->oversized[at] = o;
+    }
+}
+
+/* Returns the memory that the job's runs need; 0 when that is not known. */
+static uint64_t add_sizes(struct route_advice *a, const struct route_advice_job *job,
+                          const struct route_profile *newest)
+{
+    const struct route_size_ask ask = { .fixed_bytes = job->memory_bytes };
+    struct route_totals t;
+    struct route_size size;
+
+    if (!route_learn_totals(a->learn, job->name, newest->variant, &t)) {
+        return 0;
+    }
+    route_size_decide(&t, &ask, &size);
+    /* A document that was edited since the latest run may be of another program. */
+    if (newest->revision != job->revision || t.runs < ROUTE_ADVICE_RUNS) {
+        return size.p99_bytes;
+    }
+    add_oversized(a, job->name,
+                  (struct route_oversized){ .memory = true,
+                                            .asked = (double)job->memory_bytes,
+                                            .used = (double)size.p99_bytes,
+                                            .runs = t.own_memory_runs });
+    add_oversized(a, job->name,
+                  (struct route_oversized){ .asked = (double)job->cpus_milli / 1000,
+                                            .used = size.cores_p95_milli / 1000.0,
+                                            .runs = t.cores.total });
+    return size.p99_bytes;
+}
+
+void route_advice_add(struct route_advice *a, const struct route_advice_job *job)
+{
+    const struct route_known *known = map_get(&a->learn->by_name, job->name);
+    uint64_t need_bytes = 0;
+
+    if (known != NULL) {
+        add_work(a, known);
+        need_bytes = add_sizes(a, job, known->profiles[known->len - 1]);
+    }
+    add_stranded(a, job, known, job->memory_bytes != 0 ? job->memory_bytes : need_bytes);
+}

@@ -1,0 +1,47 @@
+/* advise_internal - the sums that advise.c gathers and advise_json.c draws conclusions from. */
+#ifndef AGENT_ROUTING_ADVISE_INTERNAL_H
+#define AGENT_ROUTING_ADVISE_INTERNAL_H
+
+#include "agent/routing/advise.h"
+
+struct route_advice_class {
+    char id[ROUTE_CLASS_CAP];
+    const struct route_advice_node *first; /* by name */
+    uint64_t nodes, priced_nodes;
+    double processors, priced_processors;
+    double price; /* of an hour of all priced nodes */
+    double cpu_s; /* that the jobs took here */
+};
+
+/* Class A beside class B. The sums are over the jobs that have enough runs on both. */
+struct route_advice_pair {
+    double runs, cpu_s; /* of these jobs, wherever they ran */
+    double on_a_s;      /* their processor time if all runs were on A */
+    double error_s;     /* each job's part of on_a_s, times the standard deviation of ln(A / B) */
+    uint64_t stranded;  /* jobs that can use A and cannot use B */
+    char first_stranded[ROUTE_JOB_CAP];
+};
+
+struct route_oversized {
+    char job[ROUTE_JOB_CAP];
+    bool memory;        /* false: processors */
+    double asked, used; /* bytes or processors */
+    double runs;
+};
+
+struct route_advice {
+    const struct route_learn *learn;
+    const struct route_advice_node *nodes;
+    size_t nodes_len;
+    uint64_t nodes_left_out;
+    size_t classes;
+    struct route_advice_class class[ROUTE_ADVICE_CLASSES]; /* ascending by id */
+    struct route_advice_pair pair[ROUTE_ADVICE_CLASSES][ROUTE_ADVICE_CLASSES];
+    uint64_t jobs, runs; /* that count */
+    double cpu_s;
+    struct route_oversized oversized[ROUTE_ADVICE_OVERSIZED]; /* the largest factor first */
+    size_t oversized_len;
+    uint64_t oversized_left_out;
+};
+
+#endif

@@ -1,0 +1,281 @@
+/* Draws the conclusions from the sums of advise.c, and writes them with their sentences. */
+#include <math.h>
+
+#include "agent/routing/advise_internal.h"
+
+static const double errors = 2;         /* standard deviations to each side: 95 % */
+static const double coverage_min = 0.5; /* of the jobs' processor time, behind a comparison */
+static const double dearer_min = 1.1;   /* the low end of a cost ratio that is worth a change */
+enum { TEXT_MAX = 2048 };
+
+struct ratio {
+    double value, low, high;
+};
+
+static double coverage(const struct route_advice *a, size_t k, size_t other)
+{
+    return a->cpu_s > 0 ? a->pair[k][other].cpu_s / a->cpu_s : 0;
+}
+
+/* Of an hour of one processor; 0: not said. */
+static double price_of(const struct route_advice_class *c)
+{
+    return c->priced_nodes != 0 ? c->price / c->priced_processors : 0;
+}
+
+/* Processor time on class k over that on the other, times `factor`. The jobs' errors are added in
+ * full, because they do not cancel: all jobs share the model's priors, and placement avoids a class
+ * whose first runs were slow by chance. */
+static bool cpu_ratio(const struct route_advice *a, size_t k, size_t other, double factor,
+                      struct ratio *ret)
+{
+    const struct route_advice_pair *here = &a->pair[k][other];
+    const struct route_advice_pair *there = &a->pair[other][k];
+
+    if (coverage(a, k, other) < coverage_min || !(here->on_a_s > 0 && there->on_a_s > 0)) {
+        return false;
+    }
+    const double sd = fmax(here->error_s / here->on_a_s, there->error_s / there->on_a_s);
+    const double value = factor * here->on_a_s / there->on_a_s;
+    *ret = (struct ratio){ value, value / route_exp(errors * sd), value * route_exp(errors * sd) };
+    return true;
+}
+
+static bool cost_ratio(const struct route_advice *a, size_t k, size_t other, struct ratio *ret)
+{
+    const double here = price_of(&a->class[k]);
+    const double there = price_of(&a->class[other]);
+
+    return here > 0 && there > 0 && cpu_ratio(a, k, other, here / there, ret);
+}
+
+/* How many times as much the jobs cost on class k as on the other; 0 unless it is clearly more. */
+static double dearer(const struct route_advice *a, size_t k, size_t other)
+{
+    struct ratio r;
+
+    return cost_ratio(a, k, other, &r) && r.low >= dearer_min ? r.value : 0;
+}
+
+static void ratio_to_json(struct json_w *w, const char *key, const struct ratio *r)
+{
+    json_kv_obj(w, key);
+    json_kv_real(w, "value", r->value, 3);
+    json_kv_real(w, "low", r->low, 3);
+    json_kv_real(w, "high", r->high, 3);
+    json_w_end(w);
+}
+
+/* ---- classes ---- */
+
+/* The class that can be compared with the most others, then the busiest; a->classes: none. */
+static size_t reference_of(const struct route_advice *a)
+{
+    size_t best = a->classes;
+    size_t most = 0;
+
+    for (size_t k = 0; k < a->classes; k++) {
+        size_t others = 0;
+        for (size_t other = 0; other < a->classes; other++) {
+            others += coverage(a, k, other) >= coverage_min;
+        }
+        if (others > most ||
+            (others == most && most != 0 && a->class[k].cpu_s > a->class[best].cpu_s)) {
+            best = k;
+            most = others;
+        }
+    }
+    return best;
+}
+
+/* False when the class has no figures. */
+static bool class_to_json(const struct route_advice *a, size_t k, size_t reference,
+                          struct json_w *w)
+{
+    const struct route_advice_class *c = &a->class[k];
+    struct ratio r;
+    const bool known = reference < a->classes && cpu_ratio(a, k, reference, 1, &r);
+
+    json_w_obj(w);
+    json_kv_cstr(w, "class", c->id);
+    json_kv_str(w, "brand", c->first->brand);
+    json_kv_str(w, "node", c->first->name);
+    json_kv_u64(w, "nodes", c->nodes);
+    json_kv_real(w, "processors", c->processors, 3);
+    if (price_of(c) > 0) {
+        json_kv_real(w, "processor_price", price_of(c), 6);
+    }
+    if (known) {
+        const struct route_advice_pair *all = &a->pair[reference][reference];
+        const double run_s = r.value * all->on_a_s / all->runs;
+        json_kv_real(w, "coverage", coverage(a, k, reference), 3);
+        json_kv_real(w, "cpu_seconds", run_s, 6);
+        ratio_to_json(w, "cpu_ratio", &r);
+        if (price_of(c) > 0) {
+            json_kv_real(w, "cost_per_1000_runs", 1000 * run_s / 3600 * price_of(c), 9);
+        }
+        if (cost_ratio(a, k, reference, &r)) {
+            ratio_to_json(w, "cost_ratio", &r);
+        }
+    }
+    json_w_end(w);
+    return known;
+}
+
+/* ---- changes ---- */
+
+enum action { ADD, RETIRE, KEEP };
+
+static void change_to_json(const struct route_advice *a, enum action action, size_t k, size_t other,
+                           struct json_w *w)
+{
+    static const struct {
+        const char *name, *words;
+    } actions[] = { [ADD] = { "add", "To grow, add" },
+                    [RETIRE] = { "retire", "Retire or replace" },
+                    [KEEP] = { "keep", "Keep" } };
+    const struct route_advice_pair *p = &a->pair[k][other];
+    AUTO_BUF struct buf text = BUF_INIT(TEXT_MAX);
+    struct ratio r = { .value = 0 };
+
+    (void)cost_ratio(a, k, other, &r);
+    (void)buf_addf(&text,
+                   "%s nodes like %.*s: the jobs cost %.2f times as much there (%.2f to %.2f) as "
+                   "on nodes like %.*s",
+                   actions[action].words, STR_ARG(a->class[k].first->name), r.value, r.low, r.high,
+                   STR_ARG(a->class[other].first->name));
+    json_w_obj(w);
+    json_kv_cstr(w, "action", actions[action].name);
+    json_kv_cstr(w, "class", a->class[k].id);
+    json_kv_cstr(w, "against", a->class[other].id);
+    ratio_to_json(w, "cost_ratio", &r);
+    if (action == KEEP) {
+        json_kv_cstr(w, "needed_by", p->first_stranded);
+        (void)buf_addf(&text, ", but the job %s", p->first_stranded);
+        if (p->stranded > 1) {
+            (void)buf_addf(&text, " and %llu more", (unsigned long long)p->stranded - 1);
+        }
+        (void)buf_adds(&text, " cannot move to those");
+    }
+    (void)buf_addc(&text, '.');
+    json_kv_str(w, "text", buf_str(&text));
+    json_w_end(w);
+}
+
+/* Writes the change for class k, if there is any. */
+static void conclude(const struct route_advice *a, size_t k, struct json_w *w)
+{
+    struct {
+        size_t other;
+        double factor;
+    } best[] = { [ADD] = { 0, 0 }, [RETIRE] = { 0, 0 }, [KEEP] = { 0, 0 } };
+
+    for (size_t other = 0; other < a->classes; other++) {
+        const double more = dearer(a, k, other);
+        const double factor = more > 0 ? more : dearer(a, other, k);
+        const enum action action = more <= 0                         ? ADD
+                                   : a->pair[k][other].stranded != 0 ? KEEP
+                                                                     : RETIRE;
+        if (factor > best[action].factor) {
+            best[action].other = other;
+            best[action].factor = factor;
+        }
+    }
+    const enum action action = best[RETIRE].factor > 0 ? RETIRE
+                               : best[KEEP].factor > 0 ? KEEP
+                                                       : ADD;
+    if (best[action].factor > 0) {
+        change_to_json(a, action, k, best[action].other, w);
+    }
+}
+
+/* ---- oversized jobs, and notes ---- */
+
+static void oversized_to_json(const struct route_oversized *o, struct json_w *w)
+{
+    const double mib = 1024 * 1024;
+    /* The next run exceeds the largest of n with a chance of 1 in n + 1. */
+    const double exceeded = fmax(o->memory ? 0.01 : 0.05, 1 / (o->runs + 1));
+    AUTO_BUF struct buf text = BUF_INIT(TEXT_MAX);
+
+    if (o->memory) {
+        (void)buf_addf(&text, "%s asks for %.0f MiB of memory and uses up to %.0f MiB", o->job,
+                       o->asked / mib, ceil(o->used / mib));
+    } else {
+        (void)buf_addf(&text, "%s asks for %g cpus and keeps up to %.2f busy", o->job, o->asked,
+                       o->used);
+    }
+    (void)buf_addf(&text, " (by %.0f recent runs; 1 run in %.0f may use more).", o->runs,
+                   1 / exceeded);
+    json_w_obj(w);
+    json_kv_cstr(w, "job", o->job);
+    json_kv_cstr(w, "field", o->memory ? "memory" : "cpus");
+    json_kv_real(w, "asked", o->asked, o->memory ? 0 : 3);
+    json_kv_real(w, "used", o->used, o->memory ? 0 : 3);
+    json_kv_real(w, "exceeded", exceeded, 3);
+    json_kv_u64(w, "runs", (uint64_t)llround(o->runs));
+    json_kv_str(w, "text", buf_str(&text));
+    json_w_end(w);
+}
+
+static void note_count(struct json_w *w, const char *what, uint64_t count, const char *then)
+{
+    AUTO_BUF struct buf text = BUF_INIT(TEXT_MAX);
+
+    if (count != 0) {
+        (void)buf_addf(&text, "%s: %llu.%s", what, (unsigned long long)count, then);
+        json_w_str(w, buf_str(&text));
+    }
+}
+
+static void notes_to_json(const struct route_advice *a, uint64_t unknown, struct json_w *w)
+{
+    uint64_t unpriced = 0;
+
+    for (size_t k = 0; k < a->classes; k++) {
+        unpriced += a->class[k].nodes - a->class[k].priced_nodes;
+    }
+    json_kv_arr(w, "notes");
+    if (a->jobs == 0) {
+        json_w_str(w, STR("No job has enough runs yet to compare node classes."));
+    } else {
+        note_count(w, "Classes on which the jobs ran too seldom to tell", unknown, "");
+    }
+    note_count(w, "Nodes without a price", unpriced,
+               " To compare costs, set node.price on each to its money or watts for an hour.");
+    note_count(w, "Nodes left out because there are too many classes", a->nodes_left_out, "");
+    note_count(w, "Oversized jobs left out because the list is full", a->oversized_left_out, "");
+    json_w_end(w);
+}
+
+void route_advice_to_json(const struct route_advice *a, struct json_w *w)
+{
+    const size_t reference = reference_of(a);
+    uint64_t unknown = 0;
+
+    json_w_obj(w);
+    json_kv_u64(w, "jobs", a->jobs);
+    json_kv_u64(w, "runs", a->runs);
+    if (reference < a->classes) {
+        json_kv_cstr(w, "reference", a->class[reference].id);
+    }
+    json_kv_arr(w, "classes");
+    for (size_t k = 0; k < a->classes; k++) {
+        unknown += !class_to_json(a, k, reference, w);
+    }
+    json_w_end(w);
+    json_kv_u64(w, "nodes_left_out", a->nodes_left_out);
+    json_kv_arr(w, "changes");
+    for (size_t k = 0; k < a->classes; k++) {
+        conclude(a, k, w);
+    }
+    json_w_end(w);
+    json_kv_arr(w, "oversized");
+    for (size_t i = 0; i < a->oversized_len; i++) {
+        oversized_to_json(&a->oversized[i], w);
+    }
+    json_w_end(w);
+    json_kv_u64(w, "oversized_left_out", a->oversized_left_out);
+    notes_to_json(a, unknown, w);
+    json_w_end(w);
+}

@@ -1,0 +1,239 @@
+/* What is advised from noisy runs of mixed sizes, and when nothing may be said. */
+#include <math.h>
+#include <stdio.h>
+
+#include "agent/routing/advise.h"
+#include "tests/lib/cases.h"
+#include "tests/lib/learners.h"
+
+#define A "00000000000000aa"
+#define B "00000000000000bb"
+#define MIB(n) ((uint64_t)(n) << 20)
+
+static const struct route_fact zone[] = { { { "zone", 4 }, { "b", 1 } } };
+
+/* Node a of class A and node b of class B, which alone is in a zone. */
+struct lab {
+    struct route_learn *learn[2];
+    struct route_advice_node nodes[2];
+    struct rng rng;
+    struct json_doc *doc;
+};
+
+static struct lab lab_of(uint64_t price_a, uint64_t price_b, uint64_t seed)
+{
+    struct lab lab = {
+        .learn = { learners_new("a", A, ROUTE_HAS_AES), learners_new("b", B, 0) },
+        .nodes = { { STR("a"), STR(A), STR(""), 4000, MIB(8192), price_a * 1000, NULL, 0 },
+                   { STR("b"), STR(B), STR(""), 4000, MIB(16384), price_b * 1000, zone, 1 } },
+    };
+
+    rng_init(&lab.rng, seed);
+    return lab;
+}
+
+static void lab_release(struct lab *lab)
+{
+    route_learn_free(lab->learn[0]);
+    route_learn_free(lab->learn[1]);
+    json_free(lab->doc);
+}
+
+static void ended(struct lab *lab, size_t at, const char *job, const struct route_observation *o)
+{
+    learners_pass_on(lab->learn[1 - at], learners_observe(lab->learn[at], job, 1, o));
+}
+
+/* Runs that take so many seconds for each MiB, with sizes around `mib`. */
+static void ran(struct lab *lab, size_t at, const char *job, unsigned runs, double seconds,
+                double mib)
+{
+    for (unsigned i = 0; i < runs; i++) {
+        const double size = mib * exp(route_normal(&lab->rng));
+        struct route_observation o =
+            learners_took((uint64_t)(1e6 * seconds * size * exp(0.2 * route_normal(&lab->rng))));
+        o.size_bytes = (uint64_t)(size * (double)MIB(1));
+        ended(lab, at, job, &o);
+    }
+}
+
+static const struct json *advise(struct lab *lab, const struct route_advice_job *jobs, size_t len)
+{
+    AUTO_BUF struct buf text = BUF_INIT(1 << 20);
+    struct route_advice *a = NULL;
+    struct json_w w;
+
+    assert_int_equal(route_advice_new(lab->learn[0], lab->nodes, 2, &a), 0);
+    for (size_t i = 0; i < len; i++) {
+        route_advice_add(a, &jobs[i]);
+    }
+    json_w_init(&w, &text, false);
+    route_advice_to_json(a, &w);
+    route_advice_free(a);
+    lab->doc = json_free(lab->doc);
+    assert_int_equal(json_parse(buf_cstr(&text), text.len, NULL, &lab->doc, NULL), 0);
+    return json_root(lab->doc);
+}
+
+static const struct json *item(const struct json *root, const char *list, size_t at)
+{
+    JSON_EACH (v, json_get(root, list)) {
+        if (at-- == 0) {
+            return v;
+        }
+    }
+    return NULL;
+}
+
+static double number(const struct json *o, const char *key)
+{
+    double v = 0;
+
+    assert_true(json_real(json_get(o, key), &v));
+    return v;
+}
+
+static bool says(const struct json *o, const char *key, const char *text)
+{
+    struct str s;
+
+    return json_str(json_get(o, key), &s) && str_eqs(s, text);
+}
+
+#define JOB(text) .name = STR(text), .revision = 1
+
+TEST(cost_is_processor_time_times_the_price_of_a_processor)
+{
+    const struct route_advice_job job = { JOB("j") };
+    struct lab lab = lab_of(4, 4, 1);
+
+    ran(&lab, 0, "j", 60, 1, 4);
+    ran(&lab, 1, "j", 30, 2, 1);
+    const struct json *root = advise(&lab, &job, 1);
+    const struct json *retire = item(root, "changes", 1);
+    const struct json *ratio = json_get(retire, "cost_ratio");
+    assert_true(says(item(root, "changes", 0), "action", "add"));
+    assert_true(says(retire, "action", "retire") && says(retire, "class", B));
+    assert_true(number(ratio, "low") > 1.5 && number(ratio, "low") < 2);
+    assert_true(number(ratio, "high") > 2 && number(ratio, "high") < 2.6);
+    const struct json *a = item(root, "classes", 0);
+    assert_true(fabs(number(a, "cost_per_1000_runs") - number(a, "cpu_seconds") / 3.6) < 1e-3);
+
+    lab.nodes[1].cpu_milli *= 2; /* half as fast at half the price */
+    assert_null(item(advise(&lab, &job, 1), "changes", 0));
+    lab.nodes[1].cpu_milli *= 2;
+    assert_true(says(item(advise(&lab, &job, 1), "changes", 0), "action", "retire"));
+
+    lab.nodes[1].price_milli = 0;
+    root = advise(&lab, &job, 1);
+    assert_null(item(root, "changes", 0));
+    assert_non_null(json_get(item(root, "classes", 1), "cpu_ratio"));
+    assert_null(json_get(item(root, "classes", 1), "cost_per_1000_runs"));
+    assert_non_null(item(root, "notes", 0));
+    lab_release(&lab);
+}
+
+TEST(equal_nodes_at_equal_prices_get_no_advice_whatever_sizes_they_ran)
+{
+    const struct route_advice_job job = { JOB("j") };
+
+    for (unsigned seed = 0; seed < 100; seed++) {
+        struct lab lab = lab_of(4, 4, seed);
+        ran(&lab, 0, "j", 40, 1, 1);
+        ran(&lab, 1, "j", 5 + seed % 20, 1, seed % 2 ? 50 : 1);
+        assert_null(item(advise(&lab, &job, 1), "changes", 0));
+        lab_release(&lab);
+    }
+}
+
+TEST(a_class_on_which_the_jobs_hardly_ran_gets_no_figure)
+{
+    const struct route_advice_job jobs[] = { { JOB("large") }, { JOB("small") } };
+    struct lab lab = lab_of(1, 100, 1);
+
+    ran(&lab, 0, "large", 100, 10, 1);
+    ran(&lab, 1, "large", 2, 50, 1);
+    ran(&lab, 0, "small", 30, 0.1, 1);
+    ran(&lab, 1, "small", 30, 0.5, 1);
+    const struct json *root = advise(&lab, jobs, 2);
+    assert_null(item(root, "changes", 0));
+    assert_non_null(json_get(item(root, "classes", 0), "cpu_seconds"));
+    assert_null(json_get(item(root, "classes", 1), "cpu_seconds"));
+    assert_non_null(item(root, "notes", 0));
+    lab_release(&lab);
+}
+
+TEST(a_class_that_a_job_needs_is_not_retired)
+{
+    const struct str in_zone = STR("zone=b");
+    const struct route_advice_job bound[] = {
+        { JOB("requires"), .require = &in_zone, .require_len = 1 },
+        { JOB("large"), .memory_bytes = MIB(10000) },
+        { JOB("mounts"), .needs_more = true },
+        { JOB("fails") },
+    };
+    const struct route_observation illegal = { .outcome = ROUTE_OUTCOME_ILLEGAL };
+    struct route_advice_job jobs[] = { { JOB("j") }, { JOB("broken") } };
+    struct lab lab = lab_of(1, 4, 1);
+
+    ran(&lab, 0, "j", 30, 1, 1);
+    ran(&lab, 1, "j", 30, 1, 1);
+    ran(&lab, 1, "mounts", 1, 1, 1);
+    ran(&lab, 1, "fails", 1, 1, 1);
+    ended(&lab, 0, "fails", &illegal);
+    ended(&lab, 0, "broken", &illegal);
+    ended(&lab, 1, "broken", &illegal);
+    assert_true(says(item(advise(&lab, jobs, 2), "changes", 1), "action", "retire"));
+    for (size_t i = 0; i < sizeof bound / sizeof bound[0]; i++) {
+        jobs[1] = bound[i];
+        const struct json *change = item(advise(&lab, jobs, 2), "changes", 1);
+        assert_true(says(change, "action", "keep") && says(change, "needed_by", bound[i].name.p));
+    }
+    lab_release(&lab);
+}
+
+TEST(a_job_is_oversized_only_by_enough_runs_of_its_document)
+{
+    struct route_advice_job job = { JOB("j"), .memory_bytes = MIB(2048), .cpus_milli = 4000 };
+    struct route_observation large = learners_took(1000000);
+    struct lab lab = lab_of(0, 0, 1);
+
+    ran(&lab, 0, "j", ROUTE_ADVICE_RUNS - 1, 1, 1);
+    assert_null(item(advise(&lab, &job, 1), "oversized", 0));
+    ran(&lab, 0, "j", 1, 1, 1);
+    const struct json *root = advise(&lab, &job, 1);
+    assert_true(says(item(root, "oversized", 0), "field", "memory"));
+    assert_true(fabs(number(item(root, "oversized", 0), "used") / (double)MIB(41) - 1) < 0.05);
+    assert_true(says(item(root, "oversized", 1), "field", "cpus"));
+    job.revision++;
+    assert_null(item(advise(&lab, &job, 1), "oversized", 0));
+    job.revision--;
+    job.cpus_milli = 2000;
+    large.memory_need_bytes = MIB(1024);
+    ended(&lab, 0, "j", &large);
+    assert_null(item(advise(&lab, &job, 1), "oversized", 0));
+    lab_release(&lab);
+}
+
+TEST(a_full_list_keeps_the_worst_jobs_and_counts_the_rest)
+{
+    enum { JOBS = ROUTE_ADVICE_OVERSIZED + 7 };
+    struct route_advice_job jobs[JOBS];
+    struct lab lab = lab_of(1, 1, 1);
+    char names[JOBS][16];
+
+    for (unsigned i = 0; i < JOBS; i++) {
+        (void)snprintf(names[i], sizeof names[i], "j%u", i);
+        jobs[i] = (struct route_advice_job){ .name = str_of(names[i]),
+                                             .revision = 1,
+                                             .memory_bytes = MIB(1000 + i * 5 % JOBS) };
+        ran(&lab, 0, names[i], ROUTE_ADVICE_RUNS, 1, 1);
+    }
+    const struct json *root = advise(&lab, jobs, JOBS);
+    assert_int_equal((int)number(root, "oversized_left_out"), 7);
+    for (unsigned i = 0; i < ROUTE_ADVICE_OVERSIZED; i++) {
+        assert_int_equal((uint64_t)number(item(root, "oversized", i), "asked"),
+                         MIB(1000 + JOBS - 1 - i));
+    }
+    lab_release(&lab);
+}
