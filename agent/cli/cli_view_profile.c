@@ -113,6 +113,23 @@ static void failures(struct cli_view *v, const struct json *root)
     }
 }
 
+static void slower_image(struct cli_view *v, const struct json *slower)
+{
+    const struct json *ratio = json_get(slower, "ratio");
+
+    if (ratio == NULL) {
+        return;
+    }
+    (void)buf_adds(v->out, "slower  image ");
+    cli_text_safe(v->out, cli_json_str(slower, "image"));
+    (void)buf_addf(v->out, " takes %.2f times as long (%.2f to %.2f)\n        as image ",
+                   cli_json_num(ratio, "value"), cli_json_num(ratio, "low"),
+                   cli_json_num(ratio, "high"));
+    cli_text_safe(v->out, cli_json_str(slower, "previous_image"));
+    (void)buf_addf(v->out, " at equal size, by %.0f and %.0f runs\n", cli_json_num(slower, "runs"),
+                   cli_json_num(slower, "previous_runs"));
+}
+
 static void classes(struct cli_view *v, const struct json *root)
 {
     static const char *const heads[] = { "NODE CLASS", ">RUNS",   ">EXPECTED", ">2SPREAD",
@@ -231,6 +248,7 @@ void cli_view_profile(struct cli_view *v, const struct json *root)
     classes(v, root);
     limits(v, root);
     failures(v, root);
+    slower_image(v, json_get(root, "slower_image"));
     keys(v, root);
 }
 

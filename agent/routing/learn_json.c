@@ -1,10 +1,13 @@
 #include "agent/routing/learn_json.h"
 
+#include <inttypes.h>
 #include <math.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "agent/routing/learn_internal.h"
+#include "agent/routing/slower.h"
 
 static double per(double sum, double weight)
 {
@@ -231,6 +234,34 @@ void route_learn_classes_to_json(struct route_learn *l, struct str job, uint32_t
     json_w_end(w);
 }
 
+static void image_to_json(struct json_w *w, const char *key, uint64_t image)
+{
+    char text[sizeof "0123456789abcdef"];
+
+    (void)snprintf(text, sizeof text, "%016" PRIx64, image);
+    json_kv_cstr(w, key, text);
+}
+
+static void slower_to_json(struct route_learn *l, struct str job, struct json_w *w)
+{
+    struct route_slower s;
+
+    if (!route_slower_image(l, job, &s)) {
+        return;
+    }
+    json_kv_obj(w, "slower_image");
+    image_to_json(w, "image", s.image);
+    image_to_json(w, "previous_image", s.previous_image);
+    json_kv_real(w, "runs", s.runs, 1);
+    json_kv_real(w, "previous_runs", s.previous_runs, 1);
+    json_kv_obj(w, "ratio");
+    json_kv_real(w, "value", s.ratio, 3);
+    json_kv_real(w, "low", s.low, 3);
+    json_kv_real(w, "high", s.high, 3);
+    json_w_end(w);
+    json_w_end(w);
+}
+
 bool route_learn_to_json(struct route_learn *l, struct str job, const struct route_size_ask *ask,
                          const struct route_brands *brands, struct json_w *w)
 {
@@ -247,6 +278,7 @@ bool route_learn_to_json(struct route_learn *l, struct str job, const struct rou
     json_kv_real(w, "noise", m != NULL ? route_exp(sqrt(m->noise_var)) : 0, 3);
     json_kv_u64(w, "usual_size_bytes", s.size_bytes);
     route_learn_classes_to_json(l, job, s.newest.variant, brands, w);
+    slower_to_json(l, job, w);
     usage_to_json(w, &s.totals, &s.size);
     json_w_key(w, "limits");
     route_size_to_json(w, &s.size);

@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import faults
+import tiny_image
 from conftest import IMAGE, free_port, wait_until
 from faults import shell, trigger
 from members import wait_states
@@ -150,6 +151,18 @@ def test_advice_follows_the_prices(make_cluster):
     assert b"COST/1000 RUNS" in text and b"Retire or replace nodes like n1" in text, text
     assert b"spin asks for 1024 MiB" in text, text
     assert json.loads(c[0].cli("advise", "-o", "json").stdout)["jobs"] == 1
+
+
+def test_a_slower_image_is_named(make_cluster, tmp_path):
+    c = make_cluster(1)
+    tiny_image.write_docker_save(str(tmp_path / "slow.tar"), "lab/slow:1",
+                                 config={"Env": ["PATH=/bin", "PAUSE=1"]})
+    c[0].cli("push", tmp_path / "slow.tar")
+    for image in (IMAGE, "lab/slow:1"):
+        c.job("j", "sleep ${PAUSE:-0.05}", image=image)
+        assert where(c.burst(0, "j", 8)) == "0" * 8
+        assert ("slower_image" in c.get(0, "/v1/profiles/j")) == (image != IMAGE)
+    assert b"times as long" in c[0].cli("profile", "j").stdout
 
 
 def test_a_crowded_node_does_not_make_a_job_look_light(make_cluster):
