@@ -1,6 +1,6 @@
 // One job, and what was learned of it.
 import {action, among, app, axis, bytes, capital, clock, copy, count, enc, facts, FAILED, finding, get, h, kindsOf,
-	learn, link, list, mark, maybe, note, number, openRun, payloadDialog, percent, section, send, span, sum,
+	learn, link, list, mark, maybe, note, number, openRun, payloadDialog, percent, range, section, send, span, sum,
 	time, title, todo, WAITING} from './kit.js';
 import {nextOf, runBars} from './jobs.js';
 import {queueButton} from './overview.js';
@@ -48,6 +48,7 @@ export default async function (name, q) {
 		maybe(`triggers?${own}`), maybe(`jobs/${enc(name)}/lacks`, 10), job.worker ? maybe(`workers?${own}`) : {}]);
 	const profile = counts?.succeeded ? await maybe(`profiles/${enc(name)}`, 10) : {};
 	const kinds = kindsOf(nodes).filter(k => k.slots), l = learn(profile, kinds), text = JSON.stringify(job, null, 2);
+	const slower = profile.slower_image;
 	return () => [title(name, [`${job.image}, revision ${job.revision} of `, time(job.updated_at)], [
 		triggers[0] && pauseButton(name, triggers.every(t => t.paused), ' triggers'), queueButton(job),
 		h('a.button', {href: `#/jobs/${enc(name)}${q.document ? '' : '?document=1'}`},
@@ -56,6 +57,8 @@ export default async function (name, q) {
 			link('jobs', 'Jobs')),
 	todo([job.queue_paused && ['paused', 'paused', 'Its queue is paused',
 		`Runs are taken in and wait: ${count(among(counts, WAITING), 'run')}.`],
+		slower && ['slower', 'warn', 'Its newest image is slower',
+			`At equal size a run takes ${range(slower.ratio)} times as long as with the image before.`],
 		...lacks.map((lack, i) => [i, 'warn', capital(lack)])].filter(Boolean)),
 	q.document && section('Document', '', copy('Copy', text), h('pre.log', {tabindex: 0}, text)),
 	h('section', h('h2.finding', finding(l, kinds)), h('.two.aside', times(l), facts('pairs', {

@@ -1,6 +1,6 @@
 // The nodes by kind of processor, and how busy the day was.
 import {action, bytes, capital, clock, count, curve, enc, get, h, hours, icon, kindsOf, learnAll, link, list,
-	maybe, meter, of, percent, quiet, section, send, short, spoken, sum, table, title, up, without}
+	maybe, meter, note, of, percent, quiet, range, section, send, short, span, spoken, sum, table, title, up, without}
 	from './kit.js';
 import {nodesUp, silence} from './overview.js';
 import {legend} from './savings.js';
@@ -32,10 +32,20 @@ function row(n, best, members) {
 			run: () => send(`nodes/${enc(n.name)}/drain`, {draining: !drains})})];
 }
 
+function costs({classes, reference, changes, oversized, notes}) {
+	const ratio = (c, r) => c.class === reference ? r && 'reference' : range(r);
+	return section('What the jobs cost', 'at equal size, with 95 % ranges', '',
+		table('costs', 'Nodes like|>~Processor time of a run|>Time ratio|>~Cost of 1,000 runs|>Cost ratio',
+			classes.filter(c => c.cpu_ratio).map(c => [c.class, c.node, span(c.cpu_seconds), ratio(c, c.cpu_ratio),
+				c.cost_per_1000_runs?.toPrecision(3), ratio(c, c.cost_ratio)])),
+		[...changes, ...oversized].map(x => h('p', x.text)), notes.map(text => note(text)));
+}
+
 export default async function (only) {
-	const [answer, history, profiles, {runs = []}, {members}, {workers = []}] = await Promise.all([
+	const [answer, history, profiles, {runs = []}, {members}, {workers = []}, advice] = await Promise.all([
 		get('nodes'), maybe('history', 30), maybe('profiles?classes=true', 10),
-		maybe('runs?state=running&batch=any&limit=500', 4), maybe('members'), maybe('workers', 4)]);
+		maybe('runs?state=running&batch=any&limit=500', 4), maybe('members'), maybe('workers', 4),
+		only ? {} : maybe('advice', 30)]);
 	const nodes = answer.nodes.filter(n => n.state !== 'left'), live = field => sum(nodes.filter(up), n => n[field]);
 	const kinds = kindsOf(nodes), learned = learnAll(profiles, kinds);
 	const suits = (job, id) => learned.get(job)?.on.some(c => c.best && c.class === id);
@@ -51,6 +61,6 @@ export default async function (only) {
 			: h('details', h('summary', count(mine.length, 'node'), h('.slots', mine.map(n => h('i.load',
 				{class: !up(n) && 'bad', title: n.name, css: {'--load': percent(n.running / n.slots)}})))), rows));
 	}), h('small.more.wide', legend('best', 'runs best here'), legend('', 'would run as well anywhere'),
-		legend('free', 'free')),
+		legend('free', 'free')), advice.classes && costs(advice),
 	workersTable(workers.filter(w => !only || w.node === only))];
 }

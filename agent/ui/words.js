@@ -19,6 +19,7 @@ export const count = (n, word) => `${number(n)} ${word}${Math.round(n) === 1 ? '
 export const short = n => n < 9.95 ? n.toFixed(1) : number(n);
 export const list = words => words.filter(Boolean).join(', ');
 export const capital = text => text[0].toUpperCase() + text.slice(1);
+export const range = r => r && `${r.value.toFixed(2)} (${r.low.toFixed(2)} to ${r.high.toFixed(2)})`;
 
 export function bytes(n) {
 	if (n == null) return '';
