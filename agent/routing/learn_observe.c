@@ -90,7 +90,7 @@ static int add_end(struct route_learn *l, struct str job, uint32_t variant,
         route_health_pass(l, 1);
     }
     if (here && !o->mixed && route_observed_time(o) && expected.settled && runs >= health_runs) {
-        route_health_measure(l, route_observed_y(o->elapsed_us) - expected.y, expected.sd);
+        route_health_measure(l, route_observed_excess(o, &expected) + expected.health, expected.sd);
     }
     route_row_add(&e->row, o, e->profile->tick + 1, &expected);
     e->ahead = true;

@@ -42,11 +42,6 @@ uint64_t route_observed_need(const struct route_observation *o)
     return (uint64_t)held(1.05 * (double)had, 0, bytes_max);
 }
 
-bool route_observed_time(const struct route_observation *o)
-{
-    return o->outcome == ROUTE_OUTCOME_OK && !o->untimed && o->elapsed_us > 0;
-}
-
 void route_sums_add(struct route_sums *to, const struct route_sums *s, double factor)
 {
     to->n += factor * s->n;
@@ -161,22 +156,32 @@ static double mean_above(double least, const struct route_expected *e)
     return least + e->sd * (sqrt(z * z + 2.5) - z) / 2;
 }
 
+bool route_observed_time(const struct route_observation *o)
+{
+    return (o->outcome == ROUTE_OUTCOME_OK || o->outcome == ROUTE_OUTCOME_TIMEOUT) && !o->untimed &&
+           o->elapsed_us > 0;
+}
+
+double route_observed_excess(const struct route_observation *o, const struct route_expected *e)
+{
+    const double y = route_observed_y(o->elapsed_us) - e->health;
+
+    return (o->outcome == ROUTE_OUTCOME_TIMEOUT && e->sd > 0 ? mean_above(y, e) : y) - e->y;
+}
+
 static void add_time(struct route_row *r, const struct route_observation *o,
                      const struct route_expected *e)
 {
     const bool cut_off = o->outcome == ROUTE_OUTCOME_TIMEOUT;
     const double x = route_size_x(o->size_bytes);
-    double y = route_observed_y(o->elapsed_us) - e->health;
+    double excess = route_observed_excess(o, e);
 
-    if (cut_off && e->sd > 0) {
-        y = mean_above(y, e);
-    }
     /* A run that hangs until its timeout of an hour does not make its class a thousand times as
      * slow. */
     if (e->sd > 0 && (e->settled || cut_off)) {
-        y = held(y, e->y - outlier_sds * e->sd, e->y + outlier_sds * e->sd);
+        excess = held(excess, -outlier_sds * e->sd, outlier_sds * e->sd);
     }
-    sums_point(&r->time, x, held(y, -30, 30), 1);
+    sums_point(&r->time, x, held(e->y + excess, -30, 30), 1);
     if (cut_off || o->cpu_us == 0) {
         return;
     }
@@ -244,7 +249,7 @@ void route_row_add(struct route_row *r, const struct route_observation *o, uint6
         add_usage(r, o);
         add_memory(r, o->size_bytes, o->memory_need_bytes, expected->memory_bytes);
     }
-    if (route_observed_time(o) || (o->outcome == ROUTE_OUTCOME_TIMEOUT && !o->untimed)) {
+    if (route_observed_time(o)) {
         add_time(r, o, expected);
     }
 }

@@ -193,8 +193,10 @@ uint64_t route_size_of_x(double x); /* the inverse */
 /* The memory that the attempt needed; of one that was killed a little more than it had. 0: not
  * known. */
 uint64_t route_observed_need(const struct route_observation *o);
-/* Is the time of such an attempt known exactly? */
+/* Is the time of such an attempt learned? */
 bool route_observed_time(const struct route_observation *o);
+/* How much longer than expected on its node it took, in ln(seconds); of a timeout, would have. */
+double route_observed_excess(const struct route_observation *o, const struct route_expected *e);
 
 /* ---- bytes ---- */
 

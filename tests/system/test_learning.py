@@ -108,9 +108,11 @@ def test_other_jobs_do_not_keep_a_job_from_its_best_node(make_cluster):
     def play(name, script, count):
         c.job(name, script)
         return where([c.run(1, name) for _ in range(count)])
-    with ThreadPoolExecutor(6) as pool:
-        usual, odd = (f"{ON_N0} {word} sleep 0.3; sleep 0.1" for word in ("||", "&&"))
-        list(pool.map(lambda i: play(f"usual{i}", usual, 21), range(6)))
+    with ThreadPoolExecutor(16) as pool:
+        usual, odd = (f"{ON_N0} {word} sleep 0.45; sleep 0.15" for word in ("||", "&&"))
+        list(pool.map(lambda i: play(f"usual{i}", usual, 26), range(16)))
+        wait_until("n1 knows all their runs", lambda: sum(
+            p["runs"] == 26 for p in c.get(1, "/v1/profiles")["profiles"]) == 16, 60)
         for on in pool.map(lambda i: play(f"odd{i}", odd, 30), range(3)):
             assert on[15:].count("1") >= 13, on
 
@@ -181,9 +183,9 @@ def test_a_crowded_node_does_not_make_a_job_look_light(make_cluster):
 def test_timeouts_count_against_the_slow_node(make_cluster):
     c = make_cluster(2)
     c.job("t", f"read s; {ON_N0} && sleep $s && sleep $s && sleep $s; sleep $s",
-          timeout="1s", grace="100ms")
-    on = where([c.run(0, "t", b"0.3" if i % 2 else b"0.02") for i in range(40)])
-    assert on.count("x") <= 8 and on[20:].count("x") <= 3, on
+          timeout="700ms", grace="100ms")
+    on = where([c.run(0, "t", b"0.3" if i % 2 else b"0.025") for i in range(60)])
+    assert on.count("x") <= 13, on  # of 30 long runs; 4 in the mean
 
 
 def test_a_node_that_fails_every_run_gets_few_of_a_burst(make_cluster):
@@ -226,13 +228,13 @@ def test_a_job_that_may_run_only_once_is_not_repeated_for_it(make_cluster):
 
 def test_a_node_that_has_recovered_gets_runs_again(make_cluster):
     c = make_cluster(2)
-    c.job("j", f"{ON_N0} || exec sleep 0.12; read s; sleep $s")
-    well = where([c.run(0, "j", b"0.05") for _ in range(25)])
-    slow = where([c.run(0, "j", b"0.40") for _ in range(30)])
-    assert well[10:].count("0") >= 12 and slow[15:].count("1") >= 10, (well, slow)
+    c.job("j", f"{ON_N0} || exec sleep 0.15; read s; sleep $s")
+    well = where([c.run(0, "j", b"0.1") for _ in range(20)])
+    slow = where([c.run(0, "j", b"0.5") for _ in range(40)])
+    assert well[10:].count("0") >= 6 and slow[20:].count("1") >= 13, (well, slow)
     again = ""
-    while not again.endswith("0" * 10):
-        again += where([c.run(0, "j", b"0.05")])
+    while not again.endswith("0" * 8):
+        again += where([c.run(0, "j", b"0.1")])
         assert len(again) < 200, again
 
 

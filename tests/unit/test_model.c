@@ -1,6 +1,7 @@
 /* The model with untidy jobs: sizes, edits, timeouts, and ends that the owner hears of first. */
 #include <math.h>
 
+#include "agent/routing/failures.h"
 #include "agent/routing/learn_json.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/learners.h"
@@ -114,6 +115,47 @@ TEST(a_timeout_is_a_time_of_at_least_so_much)
     }
     assert_true(ratio(&p, 1, 0) > 1.5);
     pair_free(&p);
+}
+
+/* Short and long runs take turns, and nothing tells them apart. Node b is four times as slow, so
+ * that the long ones exceed their timeout there. Returns how many of 30 did. */
+static unsigned timeouts_of(uint64_t seed)
+{
+    struct pair p = pair_new();
+    struct route_verdict v[2];
+    struct route_decision d;
+    struct rng rng;
+    unsigned timeouts = 0;
+    int64_t now_us = 0;
+
+    rng_init(&rng, seed);
+    p.c[1].local = true;
+    for (int i = 0; i < 60; i++) {
+        route_learn_predict(p.b, &(struct route_query){ STR("j"), 1, 0, 0, &rng }, p.c, 2);
+        route_failures_mark(p.b, &(struct route_failures_query){ STR("j"), 1, false, now_us }, p.c,
+                            2);
+        route_decide(&(struct route_request){ .rng = &rng }, p.c, 2, v, &d);
+        const uint64_t us = (i % 2 != 0 ? 600000U : 50000U) * (d.chosen == 1 ? 4 : 1);
+        struct route_observation o = learners_took(us < SECOND ? us : SECOND);
+        o.outcome = us < SECOND ? ROUTE_OUTCOME_OK : ROUTE_OUTCOME_TIMEOUT;
+        o.ended_us = now_us += (int64_t)o.elapsed_us;
+        timeouts += o.outcome == ROUTE_OUTCOME_TIMEOUT;
+        learners_pass_on(p.b, learners_observe(d.chosen == 1 ? p.b : p.a, "j", 1, &o));
+    }
+    pair_free(&p);
+    return timeouts;
+}
+
+TEST(long_runs_leave_the_node_on_which_they_time_out)
+{
+    unsigned all = 0;
+
+    for (uint64_t seed = 0; seed < 200; seed++) {
+        const unsigned timeouts = timeouts_of(seed);
+        assert_in_range(timeouts, 0, 13);
+        all += timeouts;
+    }
+    assert_in_range(all, 1, 200 * 5);
 }
 
 TEST(one_run_that_hangs_does_not_write_its_class_off)
