@@ -70,6 +70,14 @@ bool route_is_scored(const struct route_verdict *v)
     return v->kind == ROUTE_FIT || v->kind == ROUTE_BUSY;
 }
 
+/* A peer writes the payload to its disk, and checks its digest: about 250 MB/s. */
+uint64_t route_forward_us(uint64_t payload_bytes)
+{
+    enum { OFFER_US = 2000, BYTES_PER_US = 250 };
+
+    return OFFER_US + payload_bytes / BYTES_PER_US;
+}
+
 uint32_t route_cores_of(const struct route_request *req)
 {
     return req->cores_milli != 0 ? req->cores_milli : 1000;

@@ -244,6 +244,8 @@ int route_require_check(struct str require, struct err *e);
 /* Does it hold for these facts? A malformed one never holds. */
 bool route_require_holds(struct str require, const struct route_fact *facts, size_t facts_len);
 
+/* What sending a run to another node costs, with its payload. */
+uint64_t route_forward_us(uint64_t payload_bytes);
 /* The processors that a run holds, in thousandths. */
 uint32_t route_cores_of(const struct route_request *req);
 /* How many times as long the run takes on the candidate as it would there alone; at least 1. */

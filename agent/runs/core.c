@@ -142,6 +142,7 @@ static void decide(struct runs_core *c, const struct run *run, const struct rout
     *ret_len = runs_core_candidates(c, image->hash, request->image_bytes);
     for (size_t i = 1; i < *ret_len; i++) {
         struct route_candidate *peer = &c->candidates[i];
+        peer->forward_us = route_forward_us(run != NULL ? run->payload_bytes : 0);
         /* A peer tells the wait for a whole processor, which a lighter run may not need. */
         if (peer->slots_free != 0 && lacks_cpu(peer, 1000) &&
             !lacks_cpu(peer, route_cores_of(&req))) {

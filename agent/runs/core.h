@@ -35,7 +35,6 @@ enum {
     RUNS_REFUSED_MS = 1000, /* within these, or until newer word of it comes */
     RUNS_UNREACHED_MS = 3000,     /* the same when it could not be reached */
     RUNS_PROBE_FRESH_MS = 500,    /* a peer's own word of its load counts as of now for so long */
-    RUNS_FORWARD_US = 2000,       /* what sending a run elsewhere costs */
     RUNS_WORKERS_FRESH_MS = 3000, /* a peer's row tells of a change of its workers within this */
     RUNS_CLAIM_MS = 10000,        /* of priority 0; a tenth of it with the highest priority */
     RUNS_CLAIM_RENEW_MS = 500,

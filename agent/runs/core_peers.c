@@ -358,7 +358,6 @@ size_t runs_core_candidates(struct runs_core *c, uint64_t image, uint64_t image_
                                    : p->p.slots_free,
             .queued = p->p.queued,
             .wait_us = probed ? p->probe_wait_us : p->p.wait_us,
-            .forward_us = RUNS_FORWARD_US,
             .polluters = p->p.polluters,
             .cold_us = route_cold_us(p->p.cold.runs != 0 ? &p->p.cold : &guess, image_bytes),
             .cold_runs = p->p.cold.runs,

@@ -13,7 +13,6 @@ enum {
     SLOTS = 32 * RSIM_PROCESSORS, /* these two are node.slots = auto */
     CPU_ROOM_MILLI = 4 * RSIM_PROCESSORS * 1000,
     LIVE_MAX = RSIM_NODES * SLOTS,
-    FORWARD_US = 2000,
     MISSES_MAX = 4, /* waiting runs that are tried in vain before the rest wait too */
 };
 static const double publish_seconds = 10; /* between two values of one row */
@@ -178,7 +177,7 @@ static ptrdiff_t place(struct rsim *s, const struct run *r)
     for (unsigned i = 0; i < RSIM_NODES; i++) {
         c[i] = candidate_of(s, i);
         c[i].local = i == r->entry;
-        c[i].forward_us = c[i].local ? 0 : FORWARD_US;
+        c[i].forward_us = c[i].local ? 0 : route_forward_us(q.size_bytes);
     }
     for (const struct run *other = w->live; other < w->live + w->live_len; other++) {
         c[other->node].slots_free--;

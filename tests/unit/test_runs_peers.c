@@ -394,6 +394,45 @@ static void teach(struct route_learn *l, const char *node, const char *class_id,
     route_learn_free(there);
 }
 
+/* The peer saves 20 ms. That is worth sending a kilobyte there, but not 30 MB. */
+TEST_WITH_FIXTURE(a_payload_moves_only_when_that_pays)
+{
+    struct runs_case *f = *state;
+    struct route_learn *l = learners_new("n1", "own", 0);
+    const struct route_fact own = { STR("node.class"), STR("own") };
+    const struct route_fact fast = { STR("node.class"), STR("fast") };
+    const uint64_t image = 77;
+
+    room_set(f->room, &(struct facts_size){ .slots = 2, .memory_bytes = 1000 }, &own, 1);
+    teach(l, "n3", "own", 30000);
+    teach(l, "n2", "fast", 10000);
+    runs_core_set_learn(f->core, l);
+    runs_case_step(f,
+                   (struct runs_event){ .type = RUNS_EV_PEER,
+                                        .peer = { .name = "n2",
+                                                  .has = RUNS_PEER_HAS_LOAD | RUNS_PEER_HAS_FACTS |
+                                                         RUNS_PEER_HAS_IMAGES,
+                                                  .size = { .slots = 4, .memory_bytes = 4000 },
+                                                  .slots_free = 4,
+                                                  .memory_free_bytes = 4000,
+                                                  .facts = &fast,
+                                                  .facts_len = 1,
+                                                  .images = &image,
+                                                  .images_len = 1 } });
+    for (uint64_t bytes = 1000; bytes <= 30000000; bytes *= 30000) {
+        struct run run;
+        run_init(&run, (struct ulid){ .b = { 0 } }, 1700000000000000);
+        run_set_text(run.job, sizeof run.job, STR("j"));
+        run.limits.memory_bytes = 100;
+        run.payload_bytes = bytes;
+        run.size = 1; /* the call says that the work is the same */
+        runs_case_place(f, runs_case_submit_run(f, &run), 100, NULL);
+        assert_int_equal(f->fx.decision.chosen, bytes == 1000 ? 1 : 0);
+    }
+    runs_core_set_learn(f->core, NULL);
+    route_learn_free(l);
+}
+
 /* One that did not answer, or has no memory left, has said nothing of when it will take a run. */
 TEST_WITH_FIXTURE(who_does_not_say_for_how_long_is_not_waited_for)
 {

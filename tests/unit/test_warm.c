@@ -137,7 +137,7 @@ static void scene_init(struct scene *s, uint64_t run_us)
             .class_id = str_of(i == 2 ? "aes" : "plain"),
             .features = { .bits = i == 2 ? ROUTE_HAS_AES : 0, .llc_mib = 16, .ghz = 3 },
             .local = i == 0,
-            .forward_us = i == 0 ? 0 : RUNS_FORWARD_US,
+            .forward_us = i == 0 ? 0 : route_forward_us(0),
             .image_warm = true,
             .slots = 4,
             .slots_free = 4,
