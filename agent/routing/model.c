@@ -27,7 +27,7 @@ static const double class_sd = 0.2;   /* of what the features do not explain */
 static const double variant_sd = 0.1; /* between what a class is worth to two variants */
 static const double noise_sd = 0.3;   /* of one run, before any */
 static const double noise_runs = 5;   /* how many runs that guess is worth */
-static const double thompson = 0.75;
+static const double thompson = 0.8;
 
 static double between(double x, double low, double high)
 {

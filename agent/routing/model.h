@@ -11,7 +11,7 @@
  * variant that is asked for is a weight; the others are integrated out. Other jobs have no say.
  *
  * The posterior is N(m, A^-1) with A = L Lt, from one Cholesky factorisation of at most 25 x 25. A
- * draw for Thompson sampling is m + 0.75 L^-t z (Agrawal and Goyal 2013, with a smaller step, since
+ * draw for Thompson sampling is m + 0.8 L^-t z (Agrawal and Goyal 2013, with a smaller step, since
  * a wrong choice is paid by somebody's run).
  */
 #ifndef AGENT_ROUTING_MODEL_H

@@ -611,7 +611,7 @@ TEST(same_seed_same_draws)
     assert_int_equal(c[1].run_us, first[1]);
     /* A known trace, so that another compiler or C library shows itself. */
     assert_int_equal(first[0], 123458);
-    assert_int_equal(first[1], 111259);
+    assert_int_equal(first[1], 109027);
     route_learn_free(l);
 }
 
