@@ -103,8 +103,9 @@ static void memory_learned(const struct route_totals *known, const struct route_
     } else if (d->total < line_runs_trusted && known->largest_size_bytes != 0) {
         /* Larger than any before: in proportion, but not without bounds. */
         const double most = fmax(4 * (double)need, (double)first_bytes);
-        const double scaled = (double)known->largest_need_bytes * (double)ask->size_bytes /
-                              (double)known->largest_size_bytes;
+        const double scaled =
+            (double)known->largest_need_bytes *
+            route_exp(route_size_x(ask->size_bytes) - route_size_x(known->largest_size_bytes));
         need = grown_by(1, fmax((double)need, fmin(scaled, most)));
     }
     s->learned_bytes = grown_by(need, (1 + margin) * (1 + 1 / fmax(1, d->total)));

@@ -126,6 +126,21 @@ TEST(the_reservation_follows_the_size_where_that_helps)
     route_learn_free(constant);
 }
 
+TEST(in_the_first_runs_a_larger_payload_reserves_in_proportion)
+{
+    struct route_learn *tiny = learners_new("a", "c", 0);
+    struct route_learn *large = learners_new("a", "c", 0);
+    struct route_observation o = learners_took(100000);
+
+    o.size_bytes = 2;
+    learners_observe(tiny, "j", 1, &o);
+    assert_in_range(size_of(tiny, 0, 20).reserve_bytes, 80ULL * MIB, 100ULL * MIB); /* as for 2 */
+    sized_run(large, 1, 10, 40);
+    assert_in_range(size_of(large, 0, 30 * MIB).reserve_bytes, 270ULL * MIB, 290ULL * MIB);
+    route_learn_free(tiny);
+    route_learn_free(large);
+}
+
 /* A fixed limit is held in full until the new program has shown what it needs. */
 TEST(a_new_variant_begins_with_what_the_others_needed)
 {
