@@ -148,21 +148,20 @@ def tag(node, n):
     path, kind = "/v2/lab/busybox/manifests", {"Content-Type": manifest.headers["Content-Type"]}
     figures = {}
 
-    def row():
-        rows = node.http("GET", "/v1/table?type=image&limit=2").json()["rows"]
-        return next((r["value"] for r in rows if r["key"] == "lab/busybox:1"), None)
+    def told():
+        """Tags that this node has told of. A list of these rows would itself touch them all."""
+        counts = node.http("GET", "/v1/table?type=token&limit=1").json()["counts"]
+        return min(counts["tag"], counts["image"] - 1)  # one row names the images that are ready
 
     def one(i):
-        """The tag that the table lists first comes along, and shows when both are told."""
-        before = row()
         with timed(figures, "ms for the push"):
             r = node.http("PUT", f"{path}/{digest}?tag=new{i}&tag=1", manifest.body, kind)
         assert r.status == 201
-        wait_until("its row has the new time", lambda: row() != before, every=0.1)
-    wait_until("the image is told of", row)
+        wait_until("its rows are written", lambda: told() == n + 2 + i, every=0.1)
     digest = lab_image.sha(manifest.body)
     flood(node, [("PUT", f"{path}/{digest}?" + "&".join(f"tag=t{k}" for k in range(i, i + 10)),
                   manifest.body, kind) for i in range(0, n, 10)], 4)
+    wait_until("all are told of", lambda: told() == n + 1)
     figures["KiB of memory touched"] = touched_kib(node, one)
     assert node.http("GET", "/v1/status").json()["images"]["count"] == 1 + n + TRIES
     return figures

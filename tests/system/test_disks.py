@@ -38,8 +38,8 @@ def test_a_run_that_is_killed_for_its_files_is_told_what_helps(shared):
 
 @needs_loop
 def test_the_advice_helps(shared):
-    out = said(shared, "dd if=/dev/zero of=/a bs=1M count=200; df -k / | tail -1", memory="32MiB",
-               disk="2GiB")
+    out = said(shared, "dd if=/dev/zero of=/a bs=1M count=200; sync /a; df -k / | tail -1",
+               memory="32MiB", disk="2GiB")
     size_kib, used_kib = map(int, out.split()[1:3])
     assert 2048 * 1024 <= size_kib < 2100 * 1024 and 200 * 1024 <= used_kib < 201 * 1024
 
