@@ -68,20 +68,24 @@ bool route_learn_totals(const struct route_learn *l, struct str job, uint32_t va
 
     route_learn_relatives(l, job, variant, &all);
     const struct route_profile *own = all.v[0].profile;
-    if (own == NULL && all.len == 1) {
+    const struct route_profile *newest = own != NULL || all.len == 1 ? own : all.v[1].profile;
+    if (newest == NULL) {
         return false;
     }
     memset(ret, 0, sizeof *ret);
-    add_usage(ret, own != NULL ? own : all.v[1].profile);
+    add_usage(ret, newest);
     if (own == NULL) {
         ret->runs = ret->oom = 0;
     }
     for (size_t i = 0; i < all.len; i++) {
         const struct route_profile *p = all.v[i].profile;
-        for (size_t k = 0; p != NULL && k < p->len; k++) {
+        if (p == NULL) {
+            continue;
+        }
+        for (size_t k = 0; k < p->len; k++) {
             ret->files_killed = ret->files_killed || p->rows[k]->row.files_killed;
         }
-        const double known = p != NULL && missing > 0 ? needs_known(p) : 0;
+        const double known = missing > 0 ? needs_known(p) : 0;
         if (known > 0) {
             add_needs(ret, p, p == own ? 1 : fmin(1, missing / known));
             missing -= known;
