@@ -41,7 +41,8 @@ def test_without_a_payload_and_of_a_one_off(node_with_image):
     assert output(node, node.wait_run(r.json()["id"])) == b"x\n"
     r = node.http("GET", f"/v1/runs/{old['id']}/payload")
     assert r.status == 200 and r.body == b""
-    assert node.http("POST", f"/v1/runs/{old['id'][:-1]}X/again", b"").status == 404
+    unknown = old["id"][:-1] + ("Y" if old["id"].endswith("X") else "X")
+    assert node.http("POST", f"/v1/runs/{unknown}/again", b"").status == 404
 
 
 def test_the_payload_outlives_its_first_run(node_with_image):
