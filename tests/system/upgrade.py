@@ -360,7 +360,8 @@ def back(c, versions, runs):
         measured = before["resources"] or {}
         used = {k: v for k, v in (record["resources"] or {}).items() if k in measured or v != 0}
         assert used.items() <= measured.items(), (before, record)
-        before["limits"].pop("cpus_reserved", None)  # the old release does not know it
+        for either in before, record:  # the old release does not know this field
+            either["limits"].pop("cpus_reserved", None)
         assert {**record, "resources": before["resources"]} == before, (before, record)
     works_both_ways(c, "beta" if not newer else "alpha", "gamma")
     print("a downgrade is", "refused: the store is newer" if newer else "taken: the same store")
