@@ -96,12 +96,16 @@ double route_crowding(const struct route_request *req, const struct route_candid
     return 1 + fmin(own / 1000, 1) * (demand / c->cpu_milli - 1);
 }
 
+bool route_lacks_cpu(const struct route_candidate *c, uint32_t cores_milli)
+{
+    return c->cpu_room_milli != 0 && c->cpu_held_milli != 0 &&
+           (uint64_t)c->cpu_held_milli + cores_milli > c->cpu_room_milli;
+}
+
 bool route_has_room(const struct route_request *req, const struct route_candidate *c)
 {
-    const bool crowded = c->cpu_room_milli != 0 && c->cpu_held_milli != 0 &&
-                         (uint64_t)c->cpu_held_milli + route_cores_of(req) > c->cpu_room_milli;
-
-    return c->slots_free != 0 && req->memory_bytes <= c->memory_free_bytes && !crowded;
+    return c->slots_free != 0 && req->memory_bytes <= c->memory_free_bytes &&
+           !route_lacks_cpu(c, route_cores_of(req));
 }
 
 /* Can the node ever take it (ROUTE_FIT, ROUTE_BUSY), and if not, why? */

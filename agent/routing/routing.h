@@ -248,6 +248,8 @@ bool route_require_holds(struct str require, const struct route_fact *facts, siz
 uint64_t route_forward_us(uint64_t payload_bytes);
 /* The processors that a run holds, in thousandths. */
 uint32_t route_cores_of(const struct route_request *req);
+/* Do the runs on the candidate hold too many processors for one more that holds so many? */
+bool route_lacks_cpu(const struct route_candidate *c, uint32_t cores_milli);
 /* How many times as long the run takes on the candidate as it would there alone; at least 1. */
 double route_crowding(const struct route_request *req, const struct route_candidate *c);
 

@@ -112,12 +112,6 @@ static void job_event(struct runs_core *c, const struct job_event *ev, struct ru
     job_step(c->jobs, &grown, &fx->jobs);
 }
 
-static bool lacks_cpu(const struct route_candidate *node, uint32_t cores_milli)
-{
-    return node->cpu_room_milli != 0 && node->cpu_held_milli != 0 &&
-           (uint64_t)node->cpu_held_milli + cores_milli > node->cpu_room_milli;
-}
-
 /* run: whose placement it is; NULL: none in particular. */
 static void decide(struct runs_core *c, const struct run *run, const struct route_request *request,
                    const struct runs_image *image, struct route_decision *ret, size_t *ret_len)
@@ -136,7 +130,7 @@ static void decide(struct runs_core *c, const struct run *run, const struct rout
     self->image_warm = image->warm;
     self->cold_us = route_cold_us(&image->cold, request->image_bytes);
     self->cold_runs = image->cold.runs;
-    if (self->slots_free == 0 || lacks_cpu(self, route_cores_of(&req))) {
+    if (self->slots_free == 0 || route_lacks_cpu(self, route_cores_of(&req))) {
         self->wait_us = load.wait_us;
     }
     *ret_len = runs_core_candidates(c, image->hash, request->image_bytes);
@@ -144,8 +138,8 @@ static void decide(struct runs_core *c, const struct run *run, const struct rout
         struct route_candidate *peer = &c->candidates[i];
         peer->forward_us = route_forward_us(run != NULL ? run->payload_bytes : 0);
         /* A peer tells the wait for a whole processor, which a lighter run may not need. */
-        if (peer->slots_free != 0 && lacks_cpu(peer, 1000) &&
-            !lacks_cpu(peer, route_cores_of(&req))) {
+        if (peer->slots_free != 0 && route_lacks_cpu(peer, 1000) &&
+            !route_lacks_cpu(peer, route_cores_of(&req))) {
             peer->wait_us = 0;
         }
     }
