@@ -94,16 +94,6 @@ static double expected_s(const struct route_posterior *m, const struct route_row
     return route_exp(route_posterior_at(m, &at).mean);
 }
 
-static double ratio_sd(const struct route_posterior *m, const struct route_row *a,
-                       const struct route_row *b)
-{
-    struct route_point difference = { .unseen = 0 };
-
-    route_point_add(&difference, m, a->class_id, &a->features, 0, 1);
-    route_point_add(&difference, m, b->class_id, &b->features, 0, -1);
-    return route_posterior_at(m, &difference).sd;
-}
-
 /* The runs of one job. */
 struct work {
     const struct route_row *row[ROUTE_ADVICE_CLASSES]; /* one of the class; NULL: too few runs */
@@ -165,7 +155,7 @@ static void add_work(struct route_advice *a, const struct route_known *known)
                 p->runs += (double)work.runs;
                 p->cpu_s += work.cpu_s;
                 p->on_a_s += here_s;
-                p->error_s += here_s * ratio_sd(&m, work.row[k], work.row[other]);
+                p->error_s += here_s * route_posterior_between(&m, work.row[other], work.row[k]).sd;
             }
         }
     }

@@ -78,6 +78,10 @@ struct route_estimate {
 };
 struct route_estimate route_posterior_at(const struct route_posterior *p,
                                          const struct route_point *at);
+/* The same of y on the class of row `to` less y on that of row `from`, at equal size. */
+struct route_estimate route_posterior_between(const struct route_posterior *p,
+                                              const struct route_row *from,
+                                              const struct route_row *to);
 
 /* One Thompson draw of the weights, as their distance from the mean. */
 void route_posterior_draw(const struct route_posterior *p, struct rng *rng,

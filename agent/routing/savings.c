@@ -70,13 +70,9 @@ static void count_runs(const struct route_known *known, const struct route_fleet
  * slower class counts by what it costs at least. */
 static double cost_ratio(const struct job *j, size_t from, size_t to)
 {
-    const struct route_row *a = j->class[from].row;
-    const struct route_row *b = j->class[to].row;
-    struct route_point difference = { .unseen = 0 };
+    const struct route_estimate d =
+        route_posterior_between(&j->model, j->class[from].row, j->class[to].row);
 
-    route_point_add(&difference, &j->model, b->class_id, &b->features, 0, 1);
-    route_point_add(&difference, &j->model, a->class_id, &a->features, 0, -1);
-    const struct route_estimate d = route_posterior_at(&j->model, &difference);
     return route_exp(d.mean > 0 ? fmax(0, d.mean - errors * d.sd) : d.mean);
 }
 
