@@ -1,0 +1,81 @@
+# Installation, packages and releases. The Makefile includes this file.
+#
+#   make install [DESTDIR=] [PREFIX=]
+#   make deb                           build/agent_VERSION_ARCH.deb
+#   make release [ARCHES=amd64]        build/release: binaries, packages, SBOMs and checksums for
+#                                      amd64 and arm64; DIRTY=1 accepts uncommitted changes
+#   make previous                      the release before: build/previous/agent (packaging/previous)
+
+PREFIX ?= /usr/local
+
+SYSCONFDIR ?= /etc
+SHELLS := bash zsh fish
+DOCS := $(B)/doc/agent.8 $(B)/doc/agent.conf.5 $(SHELLS:%=$(B)/doc/agent.%)
+
+.PHONY: install deb
+install: $(B)/agent $(DOCS)
+	install -D -m 755 $(B)/agent $(DESTDIR)$(PREFIX)/bin/agent
+	install -D -m 644 $(B)/doc/agent.8 $(DESTDIR)$(PREFIX)/share/man/man8/agent.8
+	install -D -m 644 $(B)/doc/agent.conf.5 $(DESTDIR)$(PREFIX)/share/man/man5/agent.conf.5
+	install -D -m 644 $(B)/doc/agent.bash \
+		$(DESTDIR)$(PREFIX)/share/bash-completion/completions/agent
+	install -D -m 644 $(B)/doc/agent.zsh $(DESTDIR)$(PREFIX)/share/zsh/vendor-completions/_agent
+	install -D -m 644 $(B)/doc/agent.fish \
+		$(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d/agent.fish
+	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent README.md agent.conf.example \
+		packaging/JOBS.md packaging/LAMBDA.md packaging/CLUSTER.md packaging/THREATS.md \
+		packaging/NEWS.md packaging/MONITORING.md packaging/TENANTS.md packaging/IRON.md \
+		packaging/MEMORY.md packaging/LEARNING.md
+	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent/prometheus packaging/prometheus/*.yml
+	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent/grafana packaging/grafana/agent.*
+	@mkdir -p $(DESTDIR)$(PREFIX)/lib/systemd/system
+	sed 's,@PREFIX@,$(PREFIX),' packaging/agent.service.in \
+		> $(DESTDIR)$(PREFIX)/lib/systemd/system/agent.service
+	@# An edited configuration is never overwritten.
+	test -e $(DESTDIR)$(SYSCONFDIR)/agent/agent.conf || install -D -m 644 packaging/agent.conf \
+		$(DESTDIR)$(SYSCONFDIR)/agent/agent.conf
+	test -e $(DESTDIR)$(SYSCONFDIR)/agent/conf.d || install -d $(DESTDIR)$(SYSCONFDIR)/agent/conf.d
+	@# The part of a node that meets the network runs as this user. Packages make their own.
+	@test -n "$(DESTDIR)" || test "$$(id -u)" -ne 0 || id -u agent >/dev/null 2>&1 || \
+		useradd --system --user-group --no-create-home --home-dir /nonexistent \
+			--shell /usr/sbin/nologin agent
+
+# The binary prints its own manual: the same text as --help and agent.conf.example.
+# A cross build cannot run its own binary, so it asks one that is built for this machine.
+ifdef CROSS
+NATIVE := $(if $(filter %/$(ARCH),$(B)),$(B:%/$(ARCH)=%),$(B)/$(BUILDER))
+$(NATIVE)/agent: FORCE
+	@$(MAKE) --no-print-directory ARCH=$(BUILDER) B=$(NATIVE) CC=$(HOSTCC) all
+else
+NATIVE := $(B)
+endif
+$(B)/doc/agent.8: $(NATIVE)/agent
+	@mkdir -p $(@D); $< help --man > $@
+$(B)/doc/agent.conf.5: $(NATIVE)/agent
+	@mkdir -p $(@D); $< help --man-conf > $@
+$(SHELLS:%=$(B)/doc/agent.%): $(B)/doc/agent.%: $(NATIVE)/agent
+	@mkdir -p $(@D); $< completion $* > $@
+
+deb: $(B)/agent
+	@MAKE='$(MAKE)' packaging/make-deb $(B) $(VERSION) $(ARCH)
+
+ARCHES ?= amd64 arm64
+RELEASE ?= $(B)/release
+.PHONY: release release-files
+release:
+	@MAKE='$(MAKE)' DIRTY='$(DIRTY)' packaging/make-release $(B) $(RELEASE) $(ARCHES)
+
+# make-release asks for this once for each architecture: it puts that one's files into STAGE.
+release-files: deb
+	@set -e; deb=$$(echo $(B)/agent_*_$(ARCH).deb); name=$(STAGE)/$$(basename $$deb .deb); \
+		install -m 644 $$deb $$name.deb; install -m 755 $(B)/agent $$name; \
+		$(PYTHON) packaging/gen-sbom --binary $$name --deb $$deb --map $(B)/agent.map \
+			--zoneinfo $(ZONEINFO) $(if $(CROSS),--sysroot $(SYSROOT)) > $$name.spdx.json
+
+# The release whose nodes may be in the same cluster. Without its commit the tests say so and skip.
+.PHONY: previous oldest previous-if-known
+previous oldest:
+	@packaging/make-previous $(B) $@
+
+previous-if-known:
+	@packaging/make-previous $(B) || [ $$? -eq 3 ]

@@ -1,0 +1,138 @@
+# Benchmarks and demos. The Makefile includes this file.
+#
+#   make bench [QUICK=1] | demo | demo-cluster
+#   make bench-triggers [QUICK=1]     schedules, web hooks, messages: what they cost a node
+#   make bench-scale [QUICK=1]        costs at a size and at ten times it; a million runs in the history
+#   make bench-workers [QUICK=1]      handlers in workers and as plain runs, beside podman
+#   make bench-peers [QUICK=1] [NOMAD=program] [SLURM=dir]   jobs beside Nomad, Slurm and podman
+#   make bench-cluster                membership, beside memberlist
+#   make bench-isolation              what a job can reach, beside docker, podman, runc, bwrap
+#   make check-interop                mixed clusters with Debian's Go memberlist
+#   make bench-routing [QUICK=1] [DATA=dir]   placement and sizes in a simulated cluster, against goals
+#   make demo-routing                  a cluster of real agents that differ; who runs what (root)
+#   make demo-dashboard                the same cluster at work, to look at in a browser (root)
+#   make demo-triggers                 all that sets a job off; owners killed, a split, counted (root)
+
+.PHONY: bench bench-routing demo demo-cluster
+
+# QUICK=1: fewer rounds and smaller files, to see that it works.
+BENCH := $(B)/bench/start $(B)/bench/submit $(B)/bench/noop
+bench: $(B)/agent $(BENCH)
+	packaging/deps bench
+	$(PYTHON) tests/bench/bench.py --agent $(abspath $(B)/agent) --bin $(abspath $(B)/bench) \
+		--out $(B)/bench/bench.json $(if $(QUICK),--quick)
+
+$(B)/bench/start: $(B)/obj/tests/bench/start.o $(B)/obj/tests/bench/naive.o
+$(B)/bench/submit: $(B)/obj/tests/bench/submit.o
+$(B)/bench/gossip: $(B)/obj/tests/bench/gossip.o
+$(B)/bench/cron: $(B)/obj/tests/bench/cron.o
+$(B)/bench/start $(B)/bench/submit $(B)/bench/gossip $(B)/bench/cron: $(B)/libagent.a packaging/link
+	@mkdir -p $(@D); echo "  LINK    $@"
+	@packaging/link $(CC_obj) $(LDFLAGS_static) -o $@ $(filter %.o,$^) $(B)/libagent.a $(LIBS)
+
+.PHONY: bench-scale
+bench-scale: $(B)/agent $(B)/bench/submit
+	$(PYTHON) tests/bench/scale.py --agent $(abspath $(B)/agent) --bin $(abspath $(B)/bench) \
+		$(if $(QUICK),--quick)
+
+# A part of make bench, by itself.
+.PHONY: bench-workers
+bench-workers: $(B)/agent
+	packaging/deps bench
+	@mkdir -p $(B)/bench
+	$(PYTHON) tests/bench/workers.py --agent $(abspath $(B)/agent) --out $(B)/bench/workers.json \
+		$(if $(QUICK),--quick)
+
+# A part of make bench, by itself. NOMAD and SLURM reach it through the environment.
+.PHONY: bench-peers
+bench-peers: $(B)/agent
+	packaging/deps bench
+	@mkdir -p $(B)/bench
+	$(PYTHON) tests/bench/peers.py --agent $(abspath $(B)/agent) --out $(B)/bench/peers.json \
+		$(if $(QUICK),--quick)
+
+# The system tests' probes inside other programs' sandboxes.
+.PHONY: bench-isolation
+bench-isolation: $(B)/agent $(PROBES)
+	packaging/deps bench
+	@mkdir -p $(B)/bench
+	$(PYTHON) tests/bench/isolation.py --agent $(abspath $(B)/agent) --probes $(abspath $(B)/probes) \
+		--out $(abspath $(B)/bench)/isolation.json
+
+# A real node beside a real mosquitto; then the next time of expressions.
+.PHONY: bench-triggers
+bench-triggers: $(B)/agent $(B)/bench/submit $(B)/bench/cron
+	packaging/deps test
+	$(PYTHON) tests/bench/triggers.py --agent $(abspath $(B)/agent) --bin $(abspath $(B)/bench) \
+		--out $(B)/bench/triggers.json $(if $(QUICK),--quick)
+	$(B)/bench/cron $(if $(QUICK),20000)
+
+# DATA: a directory with public traces of jobs' memory (tests/sim/README.md).
+DATA ?= $(wildcard ../shared/data)
+ROUTING_OBJ := $(patsubst %.c,$(B)/obj/%.o,$(wildcard tests/sim/route_sim*.c tests/sim/bench_*.c))
+bench-routing: $(B)/bench/routing
+	$< $(if $(QUICK),--quick) $(if $(DATA),--data $(DATA))
+
+$(B)/bench/routing: $(ROUTING_OBJ) $(B)/libagent.a packaging/link
+	@mkdir -p $(@D); echo "  LINK    $@"
+	@packaging/link $(CC_obj) $(LDFLAGS_static) -o $@ $(filter %.o,$^) $(B)/libagent.a $(LIBS)
+
+$(B)/bench/noop: tests/bench/noop.S
+	@mkdir -p $(@D); echo "  LINK    $@"
+	@gcc -static -nostdlib -Wl,--build-id=none -o $@ $<
+
+# Membership beside memberlist, which takes part where Debian's Go library can be had.
+.PHONY: bench-cluster check-interop
+bench-cluster: $(B)/bench/gossip
+	packaging/deps interop && $(MAKE) --no-print-directory B=$(B) $(B)/bench/memberlist || true
+	$(PYTHON) tests/bench/cluster.py --bin $(B)/bench --out $(B)/bench/cluster.json \
+		$(if $(QUICK),--quick)
+
+# Offline: the library is in Debian's GOPATH.
+$(B)/bench/memberlist: tests/bench/memberlist/main.go
+	@mkdir -p $(@D) $(B)/go/src/memberlist_peer; echo "  GO      $@"
+	@cp $< $(B)/go/src/memberlist_peer/
+	@GO111MODULE=off GOCACHE=$(abspath $(B))/go/cache GOPATH=$(abspath $(B))/go:/usr/share/gocode \
+		go build -o $@ memberlist_peer
+
+check-interop: $(B)/agent
+	packaging/deps interop
+	$(MAKE) --no-print-directory B=$(B) $(B)/bench/memberlist
+	AGENT=$(abspath $(B)/agent) MEMBERLIST=$(abspath $(B)/bench/memberlist) \
+		$(PYTHON) -m pytest -q $(PYTEST_ARGS) tests/wire/memberlist_mixed.py
+
+demo:
+	packaging/deps demo
+	$(MAKE) B=$(B) all
+	AGENT=$(abspath $(B)/agent) tests/demo/demo.sh
+
+# Real agents on loopback whose processors differ by mask: how jobs find the right ones.
+.PHONY: demo-routing
+demo-routing:
+	packaging/deps bench
+	$(MAKE) B=$(B) all $(B)/demo/crypt
+	$(PYTHON) tests/demo/routing.py --agent $(abspath $(B)/agent) --crypt $(B)/demo/crypt \
+		--svg $(B)/demo/routing.svg $(DEMO_ARGS)
+
+.PHONY: demo-dashboard
+demo-dashboard:
+	packaging/deps bench
+	$(MAKE) B=$(B) all $(B)/demo/crypt
+	$(PYTHON) tests/demo/dashboard.py --agent $(abspath $(B)/agent) --crypt $(B)/demo/crypt
+
+$(B)/demo/crypt: tests/demo/crypt.c packaging/link
+	@mkdir -p $(@D); echo "  LINK    $@"
+	@packaging/link gcc -O2 -static -o $@ $< -lcrypto -lzstd
+
+# Three real nodes, a real mosquitto, a real curl.
+.PHONY: demo-triggers
+demo-triggers:
+	packaging/deps demo-triggers
+	$(MAKE) B=$(B) all
+	AGENT=$(abspath $(B)/agent) $(PYTHON) tests/demo/triggers.py
+
+# Five real nodes as a closed cluster.
+demo-cluster:
+	packaging/deps demo
+	$(MAKE) B=$(B) all
+	AGENT=$(abspath $(B)/agent) tests/demo/cluster.sh

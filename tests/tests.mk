@@ -1,0 +1,311 @@
+# Tests and checks. The Makefile includes this file.
+#
+#   make unit [T=test_json]            unit tests under ASan and UBSan
+#   make unit-tsan                     the same under ThreadSanitizer
+#   make coverage [FILE=common/str.c]  lines that the unit tests run
+#   make fuzz-smoke                    every fuzz target, FUZZ_RUNS executions each
+#   make fuzz [TARGET=http1] [SECONDS=60]   every fuzz target, or one, for a time
+#   make sim [SIM_ARGS='--seed 7']     thousands of nodes on a virtual clock
+#   make soak SEEDS=100                the simulators' scenarios with as many seeds
+#   make soak MINUTES=30 [SEED=n]      five nodes under load, a fault every two seconds; the table at the end
+#   make system [K=expression]         pytest against build/agent
+#   make upgrade                       a rolling upgrade from the release before, under load (root)
+#   make static                        structural checks, format, linters
+#   make check                         installs what the tests need, then all of the above (root)
+#   make check-vm [GUEST=base]         the virtual machine lab (tests/vm)
+#   make check-arm64                   the same for arm64, and a cluster of both architectures
+#   make check-all                     check and the checks that take long
+#   make format                        clang-format on every C file
+
+# ---------------------------------------------------------------- flavours
+
+SANITIZE := -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer
+
+# Beside the product: gcc with sanitizers or coverage; clang for its warnings; libFuzzer.
+# banned.h comes first in two of them only: it includes much, and would hide a missing #include.
+FIRST := -include common/banned.h
+# Whose headers have members of banned names: these include banned.h themselves, behind them.
+BANNED_LATER := agent/triggers/uv_mqtt.c agent/cli/sys_dependencies.c
+CC_san := gcc
+CFLAGS_san := $(filter-out -Wnull-dereference,$(BASE)) -fPIE -O1 $(SANITIZE)
+FIRST_san := $(FIRST)
+CC_tsan := gcc
+CFLAGS_tsan := $(filter-out -Wnull-dereference,$(BASE)) -fPIE -O1 -fsanitize=thread
+CC_cov := gcc
+CFLAGS_cov := $(filter-out -Wnull-dereference,$(BASE)) -fPIE -O0 --coverage
+CC_clang := $(CLANG)
+FIRST_clang := $(FIRST)
+CFLAGS_clang := $(BASE) $(HARDEN) -O2
+CC_fuzz := $(CLANG)
+CFLAGS_fuzz := $(BASE) -fPIE -O1 $(SANITIZE) -fsanitize=fuzzer-no-link -Wno-unused-command-line-argument
+LIBS_mixed := -Wl,-Bstatic $(filter-out -lm,$(LIBS)) -Wl,-Bdynamic -lm -lpthread -ldl
+
+$(foreach f,san tsan cov clang fuzz,$(eval $(call flavour,$f)))
+
+# ---------------------------------------------------------------- sources
+
+# Virtual machines for the node's own code: they take the place of members of libagent.a, so only
+# the programs that play on them link them.
+VIRTUAL_SRC := $(wildcard tests/lib/virtual_*.c)
+# What several tests link: helpers, and the simulated cluster of the routing tests.
+TESTLIB_SRC := $(filter-out $(VIRTUAL_SRC),$(wildcard tests/lib/*.c tests/sim/route_sim*.c))
+UNIT_SRC := $(wildcard tests/unit/test_*.c)
+FUZZ_SRC := $(wildcard tests/fuzz/fuzz_*.c)
+ALL_C := $(SRC) $(wildcard agent/main.c) $(TESTLIB_SRC) $(VIRTUAL_SRC) $(UNIT_SRC) $(FUZZ_SRC) \
+	$(wildcard tests/sim/*.c tests/wire/*.c tests/bench/*.c tests/system/*.c tests/vm/*.c)
+ALL_H := $(HDR) $(wildcard tests/*/*.h)
+
+$(foreach f,san tsan cov clang fuzz,$(eval $(B)/$f/libagent.a: $(call objects,$f)))
+$(foreach f,san tsan cov,$(eval $(B)/$f/libtest.a: $(TESTLIB_SRC:%.c=$(B)/$f/%.o)))
+
+# ---------------------------------------------------------------- unit tests
+
+UNIT := $(patsubst tests/unit/%.c,$(B)/san/unit/%,$(UNIT_SRC))
+UNIT_WANTED := $(if $(T),$(filter %/$(T),$(UNIT)),$(UNIT))
+
+.PHONY: unit
+unit: $(UNIT_WANTED)
+	@$(if $(T),$(if $(UNIT_WANTED),:,echo "no unit test '$(T)'"; exit 1),:)
+	@$(PYTHON) tests/lib/run_unit.py --results $(B)/results/unit.json --jobs $(JOBS) $^
+
+$(B)/san/unit/%: $(B)/san/tests/unit/%.o $(B)/san/libtest.a $(B)/san/libagent.a
+	@mkdir -p $(@D); echo "  LINK    $@"
+	@$(CC_san) $(SANITIZE) -o $@ $(filter %.o,$^) $(filter %.a,$^) -lcmocka $(LIBS_mixed)
+
+# The same programs under ThreadSanitizer: for what runs beside the loop.
+UNIT_TSAN := $(UNIT_WANTED:$(B)/san/%=$(B)/tsan/%)
+.PHONY: unit-tsan
+unit-tsan: $(UNIT_TSAN)
+	@$(PYTHON) tests/lib/run_unit.py --results $(B)/results/tsan.json --jobs $(JOBS) $^
+
+$(B)/tsan/unit/%: $(B)/tsan/tests/unit/%.o $(B)/tsan/libtest.a $(B)/tsan/libagent.a
+	@mkdir -p $(@D); echo "  LINK    $@"
+	@$(CC_tsan) -fsanitize=thread -o $@ $(filter %.o,$^) $(filter %.a,$^) -lcmocka $(LIBS_mixed)
+
+$(foreach f,san tsan cov,$(eval $(B)/$f/unit/test_node_sim $(B)/$f/unit/test_rate_sim: \
+	$(VIRTUAL_SRC:%.c=$(B)/$f/%.o)))
+
+# Lines that the unit tests run: make coverage [FILE=common/str.c]
+UNIT_COV := $(UNIT:$(B)/san/%=$(B)/cov/%)
+.PHONY: coverage
+coverage: $(UNIT_COV)
+	@find $(B)/cov -name '*.gcda' -delete
+	@$(PYTHON) tests/lib/run_unit.py --jobs $(JOBS) $^
+	@$(PYTHON) tests/lib/coverage.py $(B)/cov $(if $(FILE),--uncovered $(FILE))
+
+$(B)/cov/unit/%: $(B)/cov/tests/unit/%.o $(B)/cov/libtest.a $(B)/cov/libagent.a
+	@mkdir -p $(@D); echo "  LINK    $@"
+	@$(CC_cov) --coverage -o $@ $(filter %.o,$^) $(filter %.a,$^) -lcmocka $(LIBS_mixed)
+
+# ---------------------------------------------------------------- simulation
+
+# Each tests/sim/sim_*.c is a program. The worlds that they play in are tests/lib/*_world*.c, for
+# cores, and tests/lib/virtual_*.c, for whole nodes.
+SIM := $(patsubst tests/sim/%.c,$(B)/sim/%,$(wildcard tests/sim/sim_*.c))
+SIM_WORLDS := $(patsubst %.c,$(B)/obj/%.o,$(wildcard tests/lib/*_world*.c))
+$(B)/sim/sim_node $(B)/sim/sim_replica $(B)/sim/sim_storm: $(VIRTUAL_SRC:%.c=$(B)/obj/%.o)
+$(B)/sim/sim_node.clang $(B)/sim/sim_replica.clang $(B)/sim/sim_storm.clang: \
+	$(VIRTUAL_SRC:%.c=$(B)/clang/%.o)
+.PHONY: sim soak check-sim
+sim: $(SIM)
+	@for s in $^; do $$s $(SIM_ARGS) || exit 1; done
+
+# As many seeds as asked; each prints only what fails. With MINUTES: real nodes and real faults.
+SEEDS ?= 20
+ifneq ($(MINUTES),)
+soak: $(B)/agent $(B)/fault_layer
+	AGENT=$(abspath $(B)/agent) $(PYTHON) tests/system/soak.py --minutes $(MINUTES) \
+		$(if $(SEED),--seed $(SEED))
+else
+soak: $(B)/sim/sim_gossip $(B)/sim/sim_node $(B)/sim/sim_replica $(B)/sim/sim_storm
+	@for seed in $$(seq 1 $(SEEDS)); do \
+		$(B)/sim/sim_gossip --quick --plain --seed $$seed > $(B)/sim/soak.log && \
+		$(B)/sim/sim_node --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
+		$(B)/sim/sim_storm --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
+		$(B)/sim/sim_replica --worlds 1 --seed $$seed > $(B)/sim/soak.log || \
+		{ cat $(B)/sim/soak.log; exit 1; }; \
+	done; echo "ok   soak: $(SEEDS) seeds"
+endif
+
+# All of them side by side, the longest first. Then, smaller: what both compilers make of it goes the
+# same way, step for step.
+check-sim: $(SIM) $(SIM:=.clang)
+	@printf '%s\n' table node $(filter-out table node,$(patsubst $(B)/sim/sim_%,%,$(SIM))) | \
+		xargs -P $(JOBS) -I@ sh -c '$(B)/sim/sim_@ > $(B)/sim/@.log || { cat $(B)/sim/@.log; exit 1; }'
+	@cat $(patsubst $(B)/sim/sim_%,$(B)/sim/%.log,$(SIM))
+	@for seed in 1 2; do \
+		$(B)/sim/sim_gossip --quick --plain --seed $$seed > $(B)/sim/gcc.log && \
+		$(B)/sim/sim_gossip.clang --quick --plain --seed $$seed | diff $(B)/sim/gcc.log - || exit 1; \
+	done
+	@$(B)/sim/sim_table --nodes 60 > $(B)/sim/gcc.log && \
+		$(B)/sim/sim_table.clang --nodes 60 | diff $(B)/sim/gcc.log -
+	@$(B)/sim/sim_replica --worlds 3 > $(B)/sim/gcc.log && \
+		$(B)/sim/sim_replica.clang --worlds 3 | diff $(B)/sim/gcc.log -
+	@$(B)/sim/sim_node --worlds 3 > $(B)/sim/gcc.log && \
+		$(B)/sim/sim_node.clang --worlds 3 | diff $(B)/sim/gcc.log -
+	@$(B)/sim/sim_node --worlds 1 --seed 213 # two heirs give two attempts one number
+	@$(B)/sim/sim_storm --worlds 1 --seed 1111 # an owner refuses a run, then does not answer
+	@$(B)/sim/sim_storm --worlds 1 --seed 2821 # the wait for another client's run has an end in time
+	@echo "ok   sim: gcc and clang agree"
+
+$(B)/sim/%.clang: $(B)/clang/tests/sim/%.o \
+		$(patsubst %.c,$(B)/clang/%.o,$(wildcard tests/lib/*_world*.c)) $(B)/clang/libagent.a
+	@mkdir -p $(@D); echo "  LINK    $@"
+	@packaging/link $(CLANG) $(LDFLAGS_static) -o $@ $(filter %.o,$^) $(B)/clang/libagent.a $(LIBS)
+
+$(B)/sim/%: $(B)/obj/tests/sim/%.o $(SIM_WORLDS) $(B)/libagent.a packaging/link
+	@mkdir -p $(@D); echo "  LINK    $@"
+	@packaging/link $(CC_obj) $(LDFLAGS_static) -o $@ $(filter %.o,$^) $(B)/libagent.a $(LIBS)
+
+# ---------------------------------------------------------------- fuzzing
+
+FUZZ := $(patsubst tests/fuzz/%.c,$(B)/fuzz/%,$(FUZZ_SRC))
+FUZZ_RUNS ?= 20000
+SECONDS ?= 60
+
+.PHONY: fuzz-smoke fuzz-long fuzz fuzz-build
+fuzz-build: $(FUZZ)
+fuzz-smoke: $(FUZZ)
+	@$(PYTHON) tests/lib/run_fuzz.py --results $(B)/results/fuzz.json --jobs $(JOBS) \
+		--runs $(FUZZ_RUNS) --corpus tests/fuzz/corpus $^
+
+# Every target for a minute.
+fuzz-long: $(FUZZ)
+	@$(PYTHON) tests/lib/run_fuzz.py --results $(B)/results/fuzz-long.json --jobs $(JOBS) \
+		--seconds 60 --corpus tests/fuzz/corpus $^
+
+# The target that TARGET names, or else every target, for SECONDS each.
+fuzz: $(if $(TARGET),$(filter %/fuzz_$(TARGET),$(FUZZ)),$(FUZZ))
+	@$(if $^,:,echo "no fuzz target '$(TARGET)'; there are: $(FUZZ:$(B)/fuzz/fuzz_%=%)"; exit 2)
+	@$(PYTHON) tests/lib/run_fuzz.py --seconds $(SECONDS) --jobs $(JOBS) --corpus tests/fuzz/corpus \
+		--new $(B)/fuzz/corpus $^
+
+$(B)/fuzz/fuzz_%: $(B)/fuzz/tests/fuzz/fuzz_%.o $(B)/fuzz/libagent.a
+	@mkdir -p $(@D); echo "  LINK    $@"
+	@$(CC_fuzz) $(SANITIZE) -fsanitize=fuzzer -o $@ $^ $(LIBS_mixed)
+
+# ---------------------------------------------------------------- system tests
+
+# A launcher with a stand-in for the agent, an agent that turned hostile, and the programs that tests
+# run inside sandboxes.
+DRIVERS := $(B)/sandbox_driver $(B)/agent_driver $(B)/fault_layer
+PROBES := $(patsubst tests/system/probes/%.c,$(B)/probes/%,$(wildcard tests/system/probes/*.c))
+
+$(DRIVERS): $(B)/%: $(B)/obj/tests/system/%.o $(B)/libagent.a packaging/link
+	@echo "  LINK    $@"
+	@packaging/link $(if $(WERROR),--werror) $(CC_obj) $(LDFLAGS_static) -o $@ $< $(B)/libagent.a $(LIBS)
+
+$(B)/probes/%: tests/system/probes/%.c tests/system/probes/probe.h
+	@mkdir -p $(@D); echo "  PROBE   $@"
+	@$(CC) -std=gnu11 -D_GNU_SOURCE -O1 -Wall -Wextra $(CALLBACKS) -static -o $@ $<
+
+# Most of a test is waiting: WORKERS processes, each with whole files of tests, where pytest-xdist is there.
+WORKERS ?= 3
+XDIST = $(if $(shell $(PYTHON) -c 'import xdist' 2>/dev/null && echo yes),-n $(WORKERS) --dist loadfile)
+.PHONY: system
+system: $(B)/agent $(DRIVERS) $(PROBES)
+	@mkdir -p $(B)/results
+	AGENT=$(abspath $(B)/agent) $(PYTHON) -m pytest -q -o cache_dir=$(abspath $(B)/results/pytest) \
+		$(if $(FAILED),--last-failed --last-failed-no-failures none,$(if $(K),-k '$(K)',$(XDIST))) \
+		$(PYTEST_ARGS) --junitxml=$(B)/results/system.xml tests/system
+
+.PHONY: upgrade
+upgrade: $(B)/agent previous-if-known
+	@packaging/make-previous $(B) oldest || [ $$? -eq 3 ]
+	@mkdir -p $(B)/results
+	@AGENT=$(abspath $(B)/agent) PREVIOUS=$(abspath $(B)/previous/agent) $(PYTHON) -m pytest -q \
+		$(PYTEST_ARGS) --junitxml=$(B)/results/upgrade.xml tests/system/upgrade.py
+
+# ---------------------------------------------------------------- checks
+
+CHECK := $(PYTHON) tests/check
+CLANG_OBJ := $(patsubst %.c,$(B)/clang/%.o,$(SRC) $(wildcard agent/main.c))
+TIDY := $(patsubst %.c,$(B)/tidy/%.ok,$(SRC) $(wildcard agent/main.c))
+CPPCHECK := cppcheck --quiet --error-exitcode=1 --std=c11 --inline-suppr -j $(JOBS) \
+	--enable=warning,performance,portability --suppressions-list=tests/check/cppcheck.txt \
+	--template='{file}:{line}: {severity}: {message} [{id}]' -I. -D_GNU_SOURCE -D__linux__ -D__x86_64__ \
+	--library=tests/check/cppcheck.cfg
+SCRIPTS = $(shell git ls-files -co --exclude-standard 2>/dev/null | while read -r f; do \
+	test -f "$$f" && head -c 32 "$$f" | head -n 1 | grep -aq '^\#!/bin/\(ba\)\?sh' && echo "$$f"; done)
+STATIC := layers headers symbols style format clang tidy cppcheck shell binary example traps selftest
+
+.PHONY: static check-prepare $(STATIC:%=check-%) check-package check-reproducible check-fresh
+static: $(STATIC:%=check-%)
+
+# Everything that the checks run or look at; then they can run side by side.
+check-prepare: all $(if $(wildcard agent/main.c),$(B)/agent.clang) $(UNIT) $(FUZZ) previous-if-known
+
+check-layers:
+	@$(CHECK)/layers.py
+check-headers:
+	@$(CHECK)/headers.py --compiler gcc --compiler $(CLANG) --jobs $(JOBS)
+check-symbols: $(call objects,obj) $(patsubst %.c,$(B)/obj/%.o,$(wildcard agent/main.c))
+	@$(CHECK)/symbols.py --objects $(B)/obj
+check-style:
+	@$(CHECK)/style.py
+check-format:
+	@bad=; for f in $(ALL_C) $(ALL_H); do \
+		clang-format-14 $$f | cmp -s - $$f || { echo "$$f: layout; run make format"; bad=1; }; \
+	done; test -z "$$bad" && echo "ok   format"
+check-clang: $(if $(wildcard agent/main.c),$(B)/agent.clang)
+	@$< version > /dev/null && echo "ok   clang: builds, links and starts"
+check-tidy: $(TIDY)
+	@echo "ok   tidy: $(words $^) files"
+check-cppcheck:
+	@mkdir -p $(B)/cppcheck
+	@$(CPPCHECK) --cppcheck-build-dir=$(B)/cppcheck agent common && echo "ok   cppcheck"
+check-shell:
+	@shellcheck -x -e SC1091,SC2016 $(SCRIPTS) && echo "ok   shellcheck: $(words $(SCRIPTS)) scripts"
+check-binary: all
+	@$(if $(wildcard agent/main.c),$(CHECK)/binary.py --debug $(B)/agent.debug $(B)/agent,echo "no agent/main.c")
+check-traps: all
+	@tests/check/traps.sh $(B)/agent
+check-example: all
+	@$(B)/agent config example | diff -u agent.conf.example - || \
+		{ echo "agent.conf.example is not what the program says: run make example"; exit 1; }
+	@$(B)/agent config check agent.conf.example && echo "ok   example"
+check-package: $(B)/agent
+	@MAKE='$(MAKE)' LIBS='$(LIBS)' tests/check/package.sh $(B) $(VERSION)
+check-reproducible:
+	@tests/check/reproducible.sh
+check-fresh:
+	@tests/check/fresh.sh
+check-selftest:
+	@$(CHECK)/selftest.py
+
+$(B)/agent.clang: $(CLANG_OBJ) $(B)/clang/gen/version.o $(B)/clang/gen/ui.o \
+	$(B)/clang/gen/zoneinfo.o
+	@echo "  LINK    $@"
+	@packaging/link --werror $(CC_clang) $(LDFLAGS_static) -o $@ $^ $(LIBS)
+
+# One file at a time, again only when the file or a header of it changed.
+$(B)/tidy/%.ok: %.c $(B)/clang/%.o .clang-tidy tests/check/model.h
+	@mkdir -p $(@D); echo "  TIDY    $<"
+	@clang-tidy-14 --quiet $< -- $(LANGUAGE) -I. \
+		$(if $(filter common/err.c,$<),,-include tests/check/model.h) 2>$@.log || { cat $@.log; exit 1; }
+	@touch $@
+
+.PHONY: check check-all check-vm
+check:
+	packaging/deps test
+	packaging/deps vm || echo "the virtual machine lab will be skipped"
+	@$(CHECK)/all.py --make '$(MAKE)' --build $(B) --jobs $(JOBS)
+
+check-all:
+	packaging/deps all
+	@$(CHECK)/all.py --make '$(MAKE)' --build $(B) --jobs $(JOBS) --long
+
+check-vm: $(B)/agent $(PROBES)
+	@$(PYTHON) tests/vm/lab.py --agent $(B)/agent --build $(B)/vm --jobs $(JOBS) \
+		--results $(B)/results/vm.json $(if $(GUEST),--only '$(GUEST)')
+
+.PHONY: check-arm64
+check-arm64: $(B)/agent
+	packaging/deps arm64
+	@$(MAKE) --no-print-directory ARCH=arm64 B=$(B)/arm64 all
+	@$(PYTHON) tests/vm/lab.py --agent $(B)/agent --arm64 $(B)/arm64 --build $(B)/vm --only arm64 \
+		--jobs $(JOBS) --results $(B)/results/arm64.json
+
+.PHONY: format
+format:
+	clang-format-14 -i $(ALL_C) $(ALL_H)
