@@ -1,7 +1,7 @@
 /*
  * api - the HTTP interface of a node: /v1, health, metrics, the dashboard, and the door to /v2.
  *
- * It owns the HTTP server on one listening socket, finds the route (api_routes), checks who asks
+ * It owns the HTTP server on one listening socket, finds the route (api_routes.h), checks who asks
  * (Host, Origin, tokens and their scopes), translates between HTTP and node.h, and streams:
  * payloads into spool/, outputs and logs out of runs/. It keeps no state that outlives a request.
  */

@@ -10,7 +10,7 @@
 #define AGENT_API_INTERNAL_H
 
 #include "agent/api/api.h"
-#include "agent/api/api_request.h"
+#include "agent/api/api_routes.h"
 #include "agent/api/api_tenant.h"
 #include "common/heap.h"
 #include "common/json.h"
@@ -204,17 +204,13 @@ bool api_proxy_node(struct api_call *c);
 
 /* -- uv_api_cluster.c: what all nodes answer together -- */
 
-/* This node's page of runs; answers with everybody's. Releases own. */
-void api_runs_send(struct api_call *c, struct buf *own, size_t limit);
-/* The same for its call-backs, and for what came to its web hooks. */
-void api_callbacks_send(struct api_call *c, struct str own, size_t limit);
-void api_deliveries_send(struct api_call *c, struct str own, size_t limit);
-void api_batches_send(struct api_call *c, struct str own, size_t limit);
-/* This node's workers; answers with everybody's, or with those of the query's `node`. */
-void api_workers_send(struct api_call *c, struct str own);
-/* answer_run_fn of a web hook: 202 with the run's id, or 200 and why there is none. */
-void api_answer_hook(void *arg, const struct answer_error *error, const struct run *run,
-                     bool replayed);
+/* Sends the request to all members too, and answers with their documents and this node's (`own`),
+ * merged as the route's row says. Releases own. A member that was asked so answers with own. */
+void api_send_all(struct api_call *c, struct buf *own);
+/* answer_text_fn that does the same with the text. */
+void api_answer_all(void *arg, const struct answer_error *error, struct str text);
+/* answer_text_fn for a status: takes the members' documents from the shared table. */
+void api_answer_from_table(void *arg, const struct answer_error *error, struct str text);
 
 /* -- uv_api_tokens.c: the cluster's tokens -- */
 
@@ -222,35 +218,15 @@ void api_answer_hook(void *arg, const struct answer_error *error, const struct r
 int api_tokens_start(struct api *a, struct token_table *tokens, struct err *e);
 void api_tokens_stop(struct api *a);
 
-/* -- operations, by enum api_op -- */
+/* -- the handlers of routes, and what they share -- */
 
-typedef void api_op_fn(struct api_call *c);
-/* uv_api_cluster.c */
-api_op_fn api_status, api_node_list, api_cache_list, api_cache_delete;
-/* uv_api_node.c */
-api_op_fn api_dashboard, api_health, api_ready, api_metrics, api_openapi;
-api_op_fn api_node_get, api_node_drain, api_node_leave, api_member_list, api_table_list;
-api_op_fn api_image_list, api_image_delete, api_image_prune;
-/* uv_api_tokens.c */
-api_op_fn api_token_list, api_token_create, api_token_revoke, api_me;
-/* uv_api_quotas.c */
-api_op_fn api_quota_list, api_quota_put, api_quota_delete;
-/* uv_api_jobs.c */
-api_op_fn api_job_list, api_job_get, api_job_put, api_job_delete;
+#define API_DECLARE(method, path, handler, ...) void handler(struct api_call *c);
+API_ROUTES(API_DECLARE)
+
 /* uv_api_runs.c */
-api_op_fn api_job_pause, api_job_resume, api_job_cancel, api_run_again, api_run_payload;
-api_op_fn api_job_check, api_job_lacks, api_job_placement, api_profile_list, api_profile_get;
-api_op_fn api_advice;
-api_op_fn api_run_list, api_run_get, api_run_samples, api_run_placement;
-api_op_fn api_run_cancel, api_run_retry, api_history;
 /* The path's run and the query's attempt (0: none is named). False: answered. */
 bool api_param_attempt(struct api_call *c, struct ulid *ret_run, uint32_t *ret_attempt);
-/* uv_api_events.c */
-api_op_fn api_events;
-/* uv_api_callbacks.c */
-api_op_fn api_callback_list, api_callback_retry;
 /* uv_api_submit.c */
-api_op_fn api_run_submit, api_batch_submit;
 /* The run is durable; the operation answers. hash is that of method, target and body. c->on_gone
  * releases the submit, and with it the hash. */
 typedef void api_accepted_fn(struct api_call *c, const struct run *run, bool replayed,
@@ -261,7 +237,6 @@ void api_submit_for(struct api_call *c, struct str key, api_accepted_fn *fn);
 /* A request's hash that nobody can make without its idempotency key. -ENOMEM. */
 int api_request_keyed(const uint8_t hash[32], struct str key, uint8_t ret[32]);
 /* uv_api_invoke.c */
-api_op_fn api_invoke;
 /* Turns c->param from a function's name or ARN into the job's name, before a token's prefix is held
  * against it. c->second becomes the qualifier. */
 void api_invoke_aim(struct api_call *c);
@@ -274,28 +249,17 @@ bool api_runs_filter(struct api_call *c, struct run_filter *f);
  */
 void api_result(struct api_call *c, const struct run *run, uint64_t wait_ms, const char *type);
 /* uv_api_batches.c */
-api_op_fn api_batch_list, api_batch_get, api_batch_cancel, api_batch_retry, api_batch_pause;
 void api_batch_send(struct api_call *c, int status, const struct run *batch);
 /* uv_api_batch_output.c */
-api_op_fn api_batch_output;
 void api_outputs(struct api_call *c, struct ulid batch, enum sandbox_stream stream, bool follow);
 /* The request's headers for the node; they point into head. */
 size_t api_headers_of(const struct http1_head *head, struct http1_header dst[HTTP1_HEADERS_MAX]);
-/* uv_api_output.c */
-api_op_fn api_run_output, api_run_logs;
-/* uv_api_files.c */
-api_op_fn api_run_files;
-/* uv_api_workers.c */
-api_op_fn api_worker_list, api_worker_get, api_worker_stop, api_worker_logs;
 
 /* True: answered. A sender of events asks whether it may (CloudEvents' HTTP WebHook, section 4). */
 bool api_handshake(struct api_call *c);
-/* uv_api_deliveries.c */
-api_op_fn api_delivery_list, api_delivery_get, api_delivery_again;
-/* uv_api_triggers.c */
-api_op_fn api_hook, api_hook_greet, api_hook_sign, api_event_post, api_trigger_list;
-api_op_fn api_trigger_test, api_trigger_fire, api_trigger_pause, api_trigger_resume;
-api_op_fn api_secret_list, api_secret_put, api_secret_delete;
+/* answer_run_fn of a web hook: 202 with the run's id, or 200 and why there is none. */
+void api_answer_hook(void *arg, const struct answer_error *error, const struct run *run,
+                     bool replayed);
 
 /* -- uv_api_spool.c: a payload on its way into spool/ -- */
 

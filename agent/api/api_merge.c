@@ -100,68 +100,44 @@ static void left_out_write(struct json_w *w, const struct api_part *parts, size_
     }
 }
 
-void api_merge_runs(struct buf *out, const struct api_part *parts, size_t n, size_t limit)
+static void runs_write(struct json_w *w, const char *key, const struct api_part *parts, size_t n,
+                       size_t limit)
 {
-    struct json_w w;
     struct str last;
-    bool more = false;
+    bool more = newest_write(w, key, parts, n, limit, &last);
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
-    more = newest_write(&w, "runs", parts, n, limit, &last);
     for (size_t i = 0; i < n; i++) {
         more = more || text_of(parts[i].root, "next").p != NULL;
     }
-    json_w_key(&w, "next");
+    json_w_key(w, "next");
     if (more && last.p != NULL) {
-        json_w_str(&w, last);
+        json_w_str(w, last);
     } else {
-        json_w_null(&w);
+        json_w_null(w);
     }
     if (n != 0 && json_get(parts[0].root, "counts") != NULL) {
-        object_write(&w, "counts", parts, n);
+        object_write(w, "counts", parts, n);
     }
-    left_out_write(&w, parts, n);
-    partial_write(&w, parts, n);
-    json_w_end(&w);
+    left_out_write(w, parts, n);
 }
 
 /* ---- call-backs, web hooks ---- */
 
-void api_merge_newest(struct buf *out, const char *key, const struct api_part *parts, size_t n,
-                      size_t limit)
+static void page_write(struct json_w *w, const char *key, const struct api_part *parts, size_t n,
+                       size_t limit)
 {
-    struct json_w w;
     struct str last;
-    bool more = false;
+    bool more = newest_write(w, key, parts, n, limit, &last);
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
-    more = newest_write(&w, key, parts, n, limit, &last);
     for (size_t i = 0; i < n; i++) {
         bool theirs = false;
         (void)json_bool(json_get(parts[i].root, "more"), &theirs);
         more = more || theirs;
     }
-    json_kv_bool(&w, "more", more);
-    partial_write(&w, parts, n);
-    json_w_end(&w);
+    json_kv_bool(w, "more", more);
 }
 
-/* ---- cancelling ---- */
-
-void api_merge_cancelled(struct buf *out, const struct api_part *parts, size_t n)
-{
-    struct json_w w;
-
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
-    object_write(&w, "cancelled", parts, n);
-    partial_write(&w, parts, n);
-    json_w_end(&w);
-}
-
-/* ---- nodes ---- */
+/* ---- nodes, caches, workers ---- */
 
 static void missing_write(struct json_w *w, const struct api_part *p)
 {
@@ -174,12 +150,13 @@ static void missing_write(struct json_w *w, const struct api_part *p)
     json_w_end(w);
 }
 
-static void nodes_write(struct json_w *w, const struct api_part *parts, size_t n)
+static void all_write(struct json_w *w, const char *key, const struct api_part *parts, size_t n,
+                      bool with_missing)
 {
-    json_kv_arr(w, "nodes");
+    json_kv_arr(w, key);
     for (size_t i = 0; i < n; i++) {
-        const struct json *v = first_of(parts[i].root, "nodes");
-        if (v == NULL) {
+        const struct json *v = first_of(parts[i].root, key);
+        if (v == NULL && with_missing) {
             missing_write(w, &parts[i]);
         }
         for (; v != NULL; v = v->next) {
@@ -187,36 +164,6 @@ static void nodes_write(struct json_w *w, const struct api_part *parts, size_t n
         }
     }
     json_w_end(w);
-}
-
-void api_merge_nodes(struct buf *out, const struct api_part *parts, size_t n)
-{
-    struct json_w w;
-
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
-    nodes_write(&w, parts, n);
-    partial_write(&w, parts, n);
-    json_w_end(&w);
-}
-
-/* ---- caches, workers ---- */
-
-void api_merge_all(struct buf *out, const char *key, const struct api_part *parts, size_t n)
-{
-    struct json_w w;
-
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
-    json_kv_arr(&w, key);
-    for (size_t i = 0; i < n; i++) {
-        for (const struct json *v = first_of(parts[i].root, key); v != NULL; v = v->next) {
-            json_w_value(&w, v);
-        }
-    }
-    json_w_end(&w);
-    partial_write(&w, parts, n);
-    json_w_end(&w);
 }
 
 /* ---- status ---- */
@@ -403,23 +350,49 @@ static void cluster_write(struct json_w *w, const struct api_part *parts, size_t
     json_w_end(w);
 }
 
-void api_merge_status(struct buf *out, const struct api_part *parts, size_t n)
+static void status_write(struct json_w *w, const struct api_part *parts, size_t n)
+{
+    struct str last;
+
+    cluster_write(w, parts, n);
+    all_write(w, "nodes", parts, n, true);
+    object_write(w, "runs", parts, n);
+    jobs_write(w, parts, n);
+    (void)newest_write(w, "failures", parts, n, FAILURES_MAX, &last);
+    if (json_get(json_get(parts[0].root, "cluster"), "tenant") == NULL) {
+        object_write(w, "store", parts, n);
+        object_write(w, "images", parts, n);
+    }
+    warnings_write(w, parts, n);
+}
+
+void api_merge(struct buf *out, enum api_merge how, const char *key, const struct api_part *parts,
+               size_t n, size_t limit)
 {
     struct json_w w;
-    struct str last;
 
     json_w_init(&w, out, false);
     json_w_obj(&w);
-    cluster_write(&w, parts, n);
-    nodes_write(&w, parts, n);
-    object_write(&w, "runs", parts, n);
-    jobs_write(&w, parts, n);
-    (void)newest_write(&w, "failures", parts, n, FAILURES_MAX, &last);
-    if (json_get(json_get(parts[0].root, "cluster"), "tenant") == NULL) {
-        object_write(&w, "store", parts, n);
-        object_write(&w, "images", parts, n);
+    switch (how) {
+    case API_MERGE_ALL:
+    case API_MERGE_NODES:
+        all_write(&w, key, parts, n, how == API_MERGE_NODES);
+        break;
+    case API_MERGE_NEWEST:
+        page_write(&w, key, parts, n, limit);
+        break;
+    case API_MERGE_RUNS:
+        runs_write(&w, key, parts, n, limit);
+        break;
+    case API_MERGE_SUMS:
+        object_write(&w, key, parts, n);
+        break;
+    case API_MERGE_STATUS:
+        status_write(&w, parts, n);
+        break;
+    case API_MERGE_NONE:
+        break;
     }
-    warnings_write(&w, parts, n);
     partial_write(&w, parts, n);
     json_w_end(&w);
 }

@@ -24,22 +24,21 @@ struct api_part {
     bool older;  /* its release does not know the question: named in "left_out", too */
 };
 
-/* GET /v1/runs: the newest `limit` runs of all lists, each of which is sorted so. "next" is the
- * cursor when there are more; "counts" are added up. */
-void api_merge_runs(struct buf *out, const struct api_part *parts, size_t n, size_t limit);
-/* GET /v1/callbacks, /v1/deliveries: likewise, of the array `key`; "more" instead of a cursor. */
-void api_merge_newest(struct buf *out, const char *key, const struct api_part *parts, size_t n,
-                      size_t limit);
-/* POST /v1/jobs/{job}/cancel: the numbers of "cancelled", added up. */
-void api_merge_cancelled(struct buf *out, const struct api_part *parts, size_t n);
-/* GET /v1/nodes: the arrays one after the other, by name. */
-void api_merge_nodes(struct buf *out, const struct api_part *parts, size_t n);
-/* GET /v1/workers, /v1/caches, and what deleting caches answers: the arrays `key`, one after the
- * other. */
-void api_merge_all(struct buf *out, const char *key, const struct api_part *parts, size_t n);
-/* GET /v1/status: nodes, jobs with their counts added up, the last failures, warnings. The first
- * part is this node's; the others are what the shared table has of members. Their time grows with
- * the members and with the jobs that all of them name, not with the product. */
-void api_merge_status(struct buf *out, const struct api_part *parts, size_t n);
+/* How the documents are merged. `key` names a member that each of them has. */
+enum api_merge {
+    API_MERGE_NONE,   /* one node answers */
+    API_MERGE_ALL,    /* the arrays `key`, one after the other */
+    API_MERGE_NODES,  /* the same; a node that did not answer gets an entry with its state */
+    API_MERGE_NEWEST, /* the `limit` greatest ids of the arrays `key`, each sorted so; "more" */
+    API_MERGE_RUNS, /* the same with a cursor, "next", in place of "more"; "counts" are added up */
+    API_MERGE_SUMS, /* the numbers in the objects `key`, added up */
+    /* Nodes, jobs with their counts added up, the last failures, warnings. The time grows with the
+     * members and with the jobs that all of them name, not with the product. */
+    API_MERGE_STATUS,
+};
+
+/* Appends the merged document. The first part is this node's. */
+void api_merge(struct buf *out, enum api_merge how, const char *key, const struct api_part *parts,
+               size_t n, size_t limit);
 
 #endif

@@ -1,5 +1,5 @@
 /*
- * api_request - the pure half of the API: the table of routes, and what requests say in paths,
+ * api_request - the pure half of the API: finding a route, and what requests say in paths,
  * queries and headers. No I/O; every input is from outside.
  */
 #ifndef AGENT_API_REQUEST_H
@@ -9,101 +9,13 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "agent/api/api_merge.h"
 #include "common/buf.h"
 #include "common/http1.h"
 #include "common/ids.h"
 #include "common/token.h"
 
 /* -- routes -- */
-
-enum api_op {
-    API_DASHBOARD,
-    API_HEALTH,
-    API_READY,
-    API_METRICS,
-    API_OPENAPI,
-    API_STATUS,
-    API_HISTORY,
-    API_ME,
-    API_EVENTS,
-    API_JOB_LIST,
-    API_JOB_GET,
-    API_JOB_PUT,
-    API_JOB_DELETE,
-    API_JOB_SUBMIT,
-    API_INVOKE,
-    API_RUN_LIST,
-    API_RUN_SUBMIT,
-    API_RUN_GET,
-    API_RUN_OUTPUT,
-    API_RUN_LOGS,
-    API_RUN_SAMPLES,
-    API_RUN_PLACEMENT,
-    API_RUN_CANCEL,
-    API_RUN_RETRY,
-    API_RUN_AGAIN,
-    API_RUN_PAYLOAD,
-    API_RUN_FILES,
-    API_RUN_FILE,
-    API_RUN_FILES_TAR,
-    API_CACHE_LIST,
-    API_CACHE_DELETE,
-    API_CACHE_DELETE_ALL,
-    API_WORKER_LIST,
-    API_WORKER_GET,
-    API_WORKER_STOP,
-    API_WORKER_LOGS,
-    API_BATCH_SUBMIT,
-    API_BATCH_LIST,
-    API_BATCH_GET,
-    API_BATCH_OUTPUT,
-    API_BATCH_CANCEL,
-    API_BATCH_RETRY,
-    API_BATCH_PAUSE,
-    API_BATCH_RESUME,
-    API_JOB_PLACEMENT,
-    API_JOB_LACKS,
-    API_JOB_PAUSE,
-    API_JOB_RESUME,
-    API_JOB_CANCEL,
-    API_JOB_CHECK,
-    API_PROFILE_LIST,
-    API_PROFILE_GET,
-    API_ADVICE,
-    API_NODE_LIST,
-    API_NODE_GET,
-    API_NODE_DRAIN,
-    API_NODE_LEAVE,
-    API_MEMBER_LIST,
-    API_TABLE_LIST,
-    API_HOOK,
-    API_HOOK_GREET,
-    API_HOOK_SIGN,
-    API_DELIVERY_LIST,
-    API_DELIVERY_GET,
-    API_DELIVERY_AGAIN,
-    API_EVENT_POST,
-    API_TRIGGER_LIST,
-    API_TRIGGER_TEST,
-    API_TRIGGER_FIRE,
-    API_TRIGGER_PAUSE,
-    API_TRIGGER_RESUME,
-    API_CALLBACK_LIST,
-    API_CALLBACK_RETRY,
-    API_SECRET_LIST,
-    API_SECRET_PUT,
-    API_SECRET_DELETE,
-    API_IMAGE_LIST,
-    API_IMAGE_DELETE,
-    API_IMAGE_PRUNE,
-    API_QUOTA_LIST,
-    API_QUOTA_PUT,
-    API_QUOTA_DELETE,
-    API_TOKEN_LIST,
-    API_TOKEN_CREATE,
-    API_TOKEN_REVOKE,
-    API_OPS
-};
 
 /* What a route touches: how a token's prefix is held against it. */
 enum api_reach {
@@ -116,15 +28,26 @@ enum api_reach {
     API_REACH_QUERY,  /* the job in the query, job= */
 };
 
-/* A pattern's segments are literal, "{name}" (one segment), or, at the end, "{name...}" (one or
- * more segments). openapi.json has exactly these routes; a unit test compares both ways. */
+/* How an operation treats a tenant's token. */
+enum api_tenant_rule {
+    API_TENANT_REFUSED,   /* it is for the operator of the cluster */
+    API_TENANT_COMMON,    /* the answer holds nothing of any job */
+    API_TENANT_NAMED,     /* the path's parameter must begin with a name of the tenant's */
+    API_TENANT_LOOKED_UP, /* the path has an id: what is somebody else's does not exist */
+    API_TENANT_FILTERED,  /* the operation keeps to the tenant's own */
+};
+
+/* A row of api_routes.h, which describes the members. */
 struct api_route {
     const char *method;
     const char *pattern;
-    enum api_op op;
-    unsigned scopes; /* enum token_scope: these are needed. 0: open to everybody */
+    unsigned scopes; /* enum token_scope */
     enum api_reach reach;
-    const char *summary;
+    enum api_tenant_rule tenant;
+    enum api_merge merge;
+    const char *merge_key;
+    unsigned wait_ms; /* how long other nodes may take to answer; 0: the default */
+    bool is_hook;     /* the handler checks the signature or the Host header itself */
 };
 extern const struct api_route api_routes[];
 extern const size_t api_routes_len;

@@ -12,16 +12,6 @@
 #include "agent/triggers/triggers.h"
 #include "common/json.h"
 
-/* How an operation treats a tenant's token. */
-enum api_tenant_rule {
-    API_TENANT_UNDECIDED, /* refused, and a test fails until somebody decides */
-    API_TENANT_REFUSED,   /* it is for the operator of the cluster */
-    API_TENANT_COMMON,    /* the answer holds nothing of any job */
-    API_TENANT_NAMED,     /* the path's parameter must begin with a name of the tenant's */
-    API_TENANT_LOOKED_UP, /* the path has an id: what is somebody else's does not exist */
-    API_TENANT_FILTERED,  /* the operation keeps to the tenant's own */
-};
-enum api_tenant_rule api_tenant_rule_of(enum api_op op);
 /* The scopes that a tenant needs for the route. Where others need admin, it needs apply. */
 unsigned api_tenant_scopes(const struct api_route *r);
 /* May the tenant call this route? param: the path's first parameter, decoded. */

@@ -9,95 +9,6 @@
 #include "common/sys/sys.h"
 #include "common/version.h"
 
-static api_op_fn *const ops[] = {
-    [API_DASHBOARD] = api_dashboard,
-    [API_HEALTH] = api_health,
-    [API_READY] = api_ready,
-    [API_METRICS] = api_metrics,
-    [API_OPENAPI] = api_openapi,
-    [API_STATUS] = api_status,
-    [API_EVENTS] = api_events,
-    [API_JOB_LIST] = api_job_list,
-    [API_JOB_GET] = api_job_get,
-    [API_JOB_PUT] = api_job_put,
-    [API_JOB_DELETE] = api_job_delete,
-    [API_JOB_SUBMIT] = api_run_submit,
-    [API_INVOKE] = api_invoke,
-    [API_RUN_LIST] = api_run_list,
-    [API_RUN_SUBMIT] = api_run_submit,
-    [API_RUN_GET] = api_run_get,
-    [API_RUN_OUTPUT] = api_run_output,
-    [API_RUN_LOGS] = api_run_logs,
-    [API_RUN_SAMPLES] = api_run_samples,
-    [API_RUN_PLACEMENT] = api_run_placement,
-    [API_RUN_CANCEL] = api_run_cancel,
-    [API_RUN_RETRY] = api_run_retry,
-    [API_RUN_AGAIN] = api_run_again,
-    [API_RUN_PAYLOAD] = api_run_payload,
-    [API_RUN_FILES] = api_run_files,
-    [API_RUN_FILE] = api_run_files,
-    [API_RUN_FILES_TAR] = api_run_files,
-    [API_CACHE_LIST] = api_cache_list,
-    [API_CACHE_DELETE] = api_cache_delete,
-    [API_CACHE_DELETE_ALL] = api_cache_delete,
-    [API_WORKER_LIST] = api_worker_list,
-    [API_WORKER_GET] = api_worker_get,
-    [API_WORKER_STOP] = api_worker_stop,
-    [API_WORKER_LOGS] = api_worker_logs,
-    [API_BATCH_SUBMIT] = api_batch_submit,
-    [API_BATCH_LIST] = api_batch_list,
-    [API_BATCH_GET] = api_batch_get,
-    [API_BATCH_OUTPUT] = api_batch_output,
-    [API_BATCH_CANCEL] = api_batch_cancel,
-    [API_BATCH_RETRY] = api_batch_retry,
-    [API_BATCH_PAUSE] = api_batch_pause,
-    [API_BATCH_RESUME] = api_batch_pause,
-    [API_HISTORY] = api_history,
-    [API_ME] = api_me,
-    [API_JOB_PLACEMENT] = api_job_placement,
-    [API_JOB_LACKS] = api_job_lacks,
-    [API_JOB_PAUSE] = api_job_pause,
-    [API_JOB_RESUME] = api_job_resume,
-    [API_JOB_CANCEL] = api_job_cancel,
-    [API_JOB_CHECK] = api_job_check,
-    [API_PROFILE_LIST] = api_profile_list,
-    [API_PROFILE_GET] = api_profile_get,
-    [API_ADVICE] = api_advice,
-    [API_NODE_LIST] = api_node_list,
-    [API_NODE_GET] = api_node_get,
-    [API_NODE_DRAIN] = api_node_drain,
-    [API_NODE_LEAVE] = api_node_leave,
-    [API_MEMBER_LIST] = api_member_list,
-    [API_TABLE_LIST] = api_table_list,
-    [API_HOOK] = api_hook,
-    [API_HOOK_GREET] = api_hook_greet,
-    [API_HOOK_SIGN] = api_hook_sign,
-    [API_DELIVERY_LIST] = api_delivery_list,
-    [API_DELIVERY_GET] = api_delivery_get,
-    [API_DELIVERY_AGAIN] = api_delivery_again,
-    [API_EVENT_POST] = api_event_post,
-    [API_TRIGGER_LIST] = api_trigger_list,
-    [API_TRIGGER_TEST] = api_trigger_test,
-    [API_TRIGGER_FIRE] = api_trigger_fire,
-    [API_TRIGGER_PAUSE] = api_trigger_pause,
-    [API_TRIGGER_RESUME] = api_trigger_resume,
-    [API_CALLBACK_LIST] = api_callback_list,
-    [API_CALLBACK_RETRY] = api_callback_retry,
-    [API_SECRET_LIST] = api_secret_list,
-    [API_SECRET_PUT] = api_secret_put,
-    [API_SECRET_DELETE] = api_secret_delete,
-    [API_IMAGE_LIST] = api_image_list,
-    [API_IMAGE_DELETE] = api_image_delete,
-    [API_IMAGE_PRUNE] = api_image_prune,
-    [API_QUOTA_LIST] = api_quota_list,
-    [API_QUOTA_PUT] = api_quota_put,
-    [API_QUOTA_DELETE] = api_quota_delete,
-    [API_TOKEN_LIST] = api_token_list,
-    [API_TOKEN_CREATE] = api_token_create,
-    [API_TOKEN_REVOKE] = api_token_revoke,
-};
-_Static_assert(ARRAY_LEN(ops) == API_OPS, "every operation has its function");
-
 /* -- answers -- */
 
 void api_headers(struct api_call *c)
@@ -419,7 +330,10 @@ bool api_is_registry(const struct api_call *c)
 
 void api_call_go(struct api_call *c)
 {
-    ops[c->route->op](c);
+#define HANDLER(method, path, handler, ...) handler,
+    static void (*const handlers[])(struct api_call * c) = { API_ROUTES(HANDLER) };
+
+    handlers[c->route - api_routes](c);
 }
 
 static void call_dispatch(struct api_call *c, enum api_found found, const struct api_match *m)
@@ -473,7 +387,7 @@ static void on_request(void *arg, struct http_req *req)
         c->route = m.route;
         c->second = m.second;
         (void)str_copy(c->param, sizeof(c->param), str_of(m.param));
-        if (c->route->op == API_INVOKE) {
+        if (api_invoke_is_path(c->head->path)) {
             api_invoke_aim(c);
         }
     }

@@ -245,7 +245,7 @@ bool api_auth_may(struct api_call *c)
         http_req_set_user(c->req, "peer");
         return api_peer_is_member(c);
     }
-    if (open && (c->route->op == API_HOOK || c->route->op == API_HOOK_GREET)) {
+    if (open && c->route->is_hook) {
         return true;
     }
     if (a->tokens == NULL || open) {
@@ -267,7 +267,7 @@ bool api_auth_may(struct api_call *c)
         needs = api_tenant_scopes(c->route);
     }
     struct api_invoke_wishes wishes;
-    if (c->route != NULL && c->route->op == API_INVOKE &&
+    if (c->route != NULL && api_invoke_is_path(c->head->path) &&
         api_invoke_wishes(c->head, &wishes, NULL) == 0 && wishes.tail) {
         needs |= TOKEN_READ; /* the answer shows the run's log */
     }

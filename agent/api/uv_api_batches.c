@@ -123,13 +123,23 @@ void api_batch_get(struct api_call *c)
     }
 }
 
-void api_batch_pause(struct api_call *c)
+static void pause_set(struct api_call *c, bool paused)
 {
     struct ulid id;
 
     if (api_param_run(c, &id)) {
-        runs_pause_batch(c->api->node, id, c->route->op == API_BATCH_PAUSE, batch_came, c);
+        runs_pause_batch(c->api->node, id, paused, batch_came, c);
     }
+}
+
+void api_batch_pause(struct api_call *c)
+{
+    pause_set(c, true);
+}
+
+void api_batch_resume(struct api_call *c)
+{
+    pause_set(c, false);
 }
 
 void api_batch_cancel(struct api_call *c)
@@ -159,7 +169,6 @@ static void list_came(void *arg, const struct answer_error *error,
     struct api_call *c = arg;
     AUTO_BUF struct buf b = BUF_INIT(API_JSON_MAX);
     struct json_w w;
-    size_t limit = 0;
 
     if (error != NULL) {
         api_fail_node(c, error);
@@ -174,8 +183,7 @@ static void list_came(void *arg, const struct answer_error *error,
     json_w_end(&w);
     json_kv_bool(&w, "more", found->more);
     json_w_end(&w);
-    (void)api_query_limit(c->head->query, &limit, NULL); /* it was right before */
-    api_batches_send(c, buf_str(&b), limit);
+    api_send_all(c, &b);
 }
 
 void api_batch_list(struct api_call *c)

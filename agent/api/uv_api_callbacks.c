@@ -3,19 +3,6 @@
 
 #include "agent/api/api_internal.h"
 
-static void list_came(void *arg, const struct answer_error *error, struct str text)
-{
-    struct api_call *c = arg;
-    struct err e = { 0 };
-    size_t limit = 0;
-
-    if (error != NULL || api_query_limit(c->head->query, &limit, &e) != 0) {
-        api_answer_text(c, error, text);
-    } else {
-        api_callbacks_send(c, text, limit);
-    }
-}
-
 void api_callback_list(struct api_call *c)
 {
     static const char *const names[] = { "job", "state", "limit", NULL };
@@ -37,7 +24,7 @@ void api_callback_list(struct api_call *c)
         api_fail(c, 400, "bad_request", "%s", err_text(&e));
         return;
     }
-    callbacks_list(c->api->node, str_of(job), str_of(state), limit, list_came, c);
+    callbacks_list(c->api->node, str_of(job), str_of(state), limit, api_answer_all, c);
 }
 
 void api_callback_retry(struct api_call *c)

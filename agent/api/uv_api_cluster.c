@@ -1,6 +1,5 @@
 /*
- * Questions that all nodes answer together: runs, nodes, caches, workers, call-backs, web hooks;
- * and status, which asks nobody. A tenant's status asks, too: the table has too few of its counts.
+ * The fan-out for routes that all nodes answer together: those with MERGE() in api_routes.h.
  *
  *   local answer ─> the same question to every member (Agent-Hop) ─> merged when all have answered,
  *                                                    or ASK_MS later with what there is
@@ -13,9 +12,8 @@
 #include "common/loop/http_client.h"
 #include "common/mem.h"
 
-/* Counting may take a member a look at all its runs. A change is worth that wait, too.
- * Cancelling writes every run of a queue. */
-enum { ASK_MS = 900, COUNT_MS = 5000, CANCEL_MS = 60000, PART_MAX = 4 * 1024 * 1024 };
+/* Counting may take a member a look at all its runs. A change is worth that wait, too. */
+enum { ASK_MS = 900, COUNT_MS = 5000, PART_MAX = 4 * 1024 * 1024 };
 
 struct part {
     struct scatter *scatter;
@@ -33,8 +31,6 @@ struct part {
 struct scatter {
     struct api_call *call;
     size_t n, left;
-    size_t limit; /* of runs */
-    void (*merge)(struct buf *out, const struct scatter *s, const struct api_part *parts);
     struct part parts[];
 };
 
@@ -69,7 +65,9 @@ static void scatter_send(struct scatter *s)
     if (parts == NULL || docs == NULL) {
         api_fail(c, 503, "queue_full", "out of memory");
     } else {
-        s->merge(&out, s, parts);
+        size_t limit = 0;
+        (void)api_query_limit(c->head->query, &limit, NULL); /* the handler has checked it */
+        api_merge(&out, c->route->merge, c->route->merge_key, parts, s->n, limit);
         api_send_json(c, 200, &out);
     }
     for (size_t i = 0; docs != NULL && i < s->n; i++) {
@@ -124,18 +122,27 @@ static void part_ask(struct part *p)
     bool counts = false;
     (void)api_query_flag(c->head->query, "counts", &counts, NULL);
     const bool slow = counts || strcmp(c->route->method, "GET") != 0;
-    http_call_deadline(p->up, c->route->op == API_JOB_CANCEL ? CANCEL_MS
-                              : slow                         ? COUNT_MS
-                                                             : ASK_MS);
+    http_call_deadline(p->up, c->route->wait_ms != 0 ? c->route->wait_ms
+                              : slow                 ? COUNT_MS
+                                                     : ASK_MS);
     http_call_send(p->up);
     s->left++;
 }
 
-/* Asks the member itself. */
+/* Asks the member itself. API_MERGE_ALL is for what each node keeps for itself: the query's `node`
+ * selects one member, and a change misses a member that is down, which keeps its part unchanged. */
 static void fill_asking(struct part *p, const struct member *m)
 {
+    const struct api_call *c = p->scatter->call;
+    char node[RUN_NODE_CAP];
+
+    if (c->route->merge == API_MERGE_ALL) {
+        const bool other = http1_query(c->head->query, "node", 0, node, sizeof(node)) == 0 &&
+                           node[0] != '\0' && strcmp(node, m->name) != 0;
+        p->wanted = !m->hidden && !other && (m->alive || strcmp(c->route->method, "GET") != 0);
+    }
     p->state = m->alive ? "unreachable" : gossip_state_name(m->state);
-    if (m->alive && !m->hidden) {
+    if (p->wanted && m->alive && !m->hidden) {
         part_ask(p);
     }
 }
@@ -159,10 +166,8 @@ static struct part *part_add(struct scatter *s, const char *node)
     return p;
 }
 
-static void scatter_fill(struct api_call *c, struct str own, size_t limit,
-                         void (*fill)(struct part *p, const struct member *m),
-                         void (*merge)(struct buf *out, const struct scatter *s,
-                                       const struct api_part *parts))
+static void scatter_fill(struct api_call *c, struct str own,
+                         void (*fill)(struct part *p, const struct member *m))
 {
     const struct node *n = c->api->node;
     size_t members = member_count(n);
@@ -172,8 +177,6 @@ static void scatter_fill(struct api_call *c, struct str own, size_t limit,
         return;
     }
     s->call = c;
-    s->limit = limit;
-    s->merge = merge;
     c->state = s;
     c->on_gone = scatter_gone;
     struct part *self = part_add(s, n->settings.node.name);
@@ -190,241 +193,41 @@ static void scatter_fill(struct api_call *c, struct str own, size_t limit,
     }
 }
 
-static void scatter_begin(struct api_call *c, struct str own, size_t limit,
-                          void (*merge)(struct buf *out, const struct scatter *s,
-                                        const struct api_part *parts))
-{
-    scatter_fill(c, own, limit, fill_asking, merge);
-}
-
+/* True: the answer is this node's own document. API_MERGE_ALL and API_MERGE_SUMS have "partial" in
+ * a cluster of one node, too. */
 static bool is_alone(const struct api_call *c)
 {
-    return api_is_hop(c) || list_empty(member_list(c->api->node));
+    const enum api_merge how = c->route->merge;
+
+    REQUIRE(how != API_MERGE_NONE);
+    return api_is_hop(c) ||
+           (how != API_MERGE_ALL && how != API_MERGE_SUMS && list_empty(member_list(c->api->node)));
 }
 
-/* ---- status ---- */
-
-static void status_merge(struct buf *out, const struct scatter *s, const struct api_part *parts)
-{
-    api_merge_status(out, parts, s->n);
-}
-
-static void status_came(void *arg, const struct answer_error *error, struct str text)
-{
-    struct api_call *c = arg;
-    if (error != NULL || is_alone(c)) {
-        api_answer_text(c, error, text);
-    } else if (c->tenant) {
-        scatter_begin(c, text, 0, status_merge);
-    } else {
-        scatter_fill(c, text, 0, fill_from_table, status_merge);
-    }
-}
-
-void api_status(struct api_call *c)
-{
-    if (c->tenant) {
-        node_tenant_status(c->api->node, c->prefix, status_came, c);
-    } else {
-        node_status(c->api->node, status_came, c);
-    }
-}
-
-/* ---- nodes ---- */
-
-static void nodes_merge(struct buf *out, const struct scatter *s, const struct api_part *parts)
-{
-    api_merge_nodes(out, parts, s->n);
-}
-
-void api_node_list(struct api_call *c)
-{
-    struct buf b = BUF_INIT(API_JSON_MAX);
-    (void)buf_adds(&b, "{\"nodes\":[");
-    api_self_write(c, &b);
-    (void)buf_adds(&b, "]}");
-    if (buf_error(&b) != 0 || is_alone(c)) {
-        api_send_json(c, 200, &b);
-    } else {
-        scatter_begin(c, buf_str(&b), 0, nodes_merge);
-    }
-    buf_release(&b);
-}
-
-/* ---- caches ---- */
-
-/* A member that is down keeps what was to be deleted. */
-static void fill_caches(struct part *p, const struct member *m)
-{
-    p->wanted = !m->hidden && (m->alive || p->scatter->call->route->op != API_CACHE_LIST);
-    if (!m->hidden) {
-        fill_asking(p, m);
-    }
-}
-
-static void caches_merge(struct buf *out, const struct scatter *s, const struct api_part *parts)
-{
-    api_merge_all(out, "caches", parts, s->n);
-}
-
-static void caches_send(struct api_call *c, struct str job, struct str name, bool forget)
-{
-    AUTO_BUF struct buf own = BUF_INIT(PART_MAX);
-    int rc = node_caches(c->api->node, job, name, forget, &own);
-    if (rc != 0) {
-        api_fail(c, 503, "not_ready", "this node cannot reach its caches now: %s", err_name(rc));
-    } else if (api_is_hop(c)) {
-        api_answer_text(c, NULL, buf_str(&own));
-    } else {
-        scatter_fill(c, buf_str(&own), 0, fill_caches, caches_merge);
-    }
-}
-
-void api_cache_list(struct api_call *c)
-{
-    static const char *const names[] = { "job", NULL };
-    char job[RUN_JOB_CAP];
-    if (api_query_known(c, names) && api_query_job(c, job)) {
-        caches_send(c, str_of(job), STR(""), false);
-    }
-}
-
-void api_cache_delete(struct api_call *c)
-{
-    static const char *const none[] = { NULL };
-    char name[API_PARAM_CAP];
-    if (!api_query_known(c, none) || !api_param_second(c, name, sizeof(name))) {
-        return;
-    }
-    const bool job_ok = str_is_name(str_of(c->param));
-    if (!job_ok || (c->second.n != 0 && !str_is_name(str_of(name)))) {
-        api_fail(c, 400, "bad_name", "no %s can have the name '%.64s'", job_ok ? "cache" : "job",
-                 job_ok ? name : c->param);
-        return;
-    }
-    caches_send(c, str_of(c->param), str_of(name), true);
-}
-
-/* ---- workers ---- */
-
-/* The query may name one node. */
-static void fill_workers(struct part *p, const struct member *m)
-{
-    char node[RUN_NODE_CAP];
-    const bool named =
-        http1_query(p->scatter->call->head->query, "node", 0, node, sizeof(node)) == 0 &&
-        node[0] != '\0';
-    p->wanted = m->alive && !m->hidden && (!named || strcmp(node, m->name) == 0);
-    if (p->wanted) {
-        fill_asking(p, m);
-    }
-}
-
-static void workers_merge(struct buf *out, const struct scatter *s, const struct api_part *parts)
-{
-    api_merge_all(out, "workers", parts, s->n);
-}
-
-void api_workers_send(struct api_call *c, struct str own)
-{
-    if (api_is_hop(c)) {
-        api_answer_text(c, NULL, own);
-    } else {
-        scatter_fill(c, own, 0, fill_workers, workers_merge);
-    }
-}
-
-/* ---- runs ---- */
-
-static void runs_merge(struct buf *out, const struct scatter *s, const struct api_part *parts)
-{
-    api_merge_runs(out, parts, s->n, s->limit);
-}
-
-void api_runs_send(struct api_call *c, struct buf *own, size_t limit)
+void api_send_all(struct api_call *c, struct buf *own)
 {
     if (buf_error(own) != 0 || is_alone(c)) {
         api_send_json(c, 200, own);
     } else {
-        scatter_begin(c, buf_str(own), limit, runs_merge);
+        scatter_fill(c, buf_str(own), fill_asking);
         buf_release(own);
     }
 }
 
-/* ---- all runs of a job are cancelled ---- */
-
-static void cancelled_merge(struct buf *out, const struct scatter *s, const struct api_part *parts)
+void api_answer_all(void *arg, const struct answer_error *error, struct str text)
 {
-    api_merge_cancelled(out, parts, s->n);
-}
-
-static void cancelled_came(void *arg, const struct answer_error *error, struct str text)
-{
-    struct api_call *c = arg;
-    if (error != NULL || api_is_hop(c)) {
-        api_answer_text(c, error, text);
+    if (error != NULL || is_alone(arg)) {
+        api_answer_text(arg, error, text);
     } else {
-        scatter_begin(c, text, 0, cancelled_merge);
+        scatter_fill(arg, text, fill_asking);
     }
 }
 
-void api_job_cancel(struct api_call *c)
+void api_answer_from_table(void *arg, const struct answer_error *error, struct str text)
 {
-    static const char *const names[] = { "state", NULL };
-    char state[32];
-    if (!api_query_known(c, names) || !api_query_text(c, "state", "a state", state, sizeof state)) {
-        return;
-    }
-    const bool only_queued = strcmp(state, "queued") == 0;
-    if (!str_is_name(str_of(c->param))) {
-        api_fail(c, 400, "bad_name", "no job can have the name '%.64s'", c->param);
-    } else if (!only_queued && c->head->query.n != 0) {
-        api_fail(c, 400, "bad_request", "query parameter 'state' takes only 'queued'");
+    if (error != NULL || is_alone(arg)) {
+        api_answer_text(arg, error, text);
     } else {
-        runs_cancel_job(c->api->node, str_of(c->param), only_queued, cancelled_came, c);
-    }
-}
-
-/* ---- call-backs, web hooks, batches ---- */
-
-static void callbacks_merge(struct buf *out, const struct scatter *s, const struct api_part *parts)
-{
-    api_merge_newest(out, "callbacks", parts, s->n, s->limit);
-}
-
-static void deliveries_merge(struct buf *out, const struct scatter *s, const struct api_part *parts)
-{
-    api_merge_newest(out, "deliveries", parts, s->n, s->limit);
-}
-
-static void batches_merge(struct buf *out, const struct scatter *s, const struct api_part *parts)
-{
-    api_merge_newest(out, "batches", parts, s->n, s->limit);
-}
-
-void api_batches_send(struct api_call *c, struct str own, size_t limit)
-{
-    if (is_alone(c)) {
-        api_answer_text(c, NULL, own);
-    } else {
-        scatter_begin(c, own, limit, batches_merge);
-    }
-}
-
-void api_callbacks_send(struct api_call *c, struct str own, size_t limit)
-{
-    if (is_alone(c)) {
-        api_answer_text(c, NULL, own);
-    } else {
-        scatter_begin(c, own, limit, callbacks_merge);
-    }
-}
-
-void api_deliveries_send(struct api_call *c, struct str own, size_t limit)
-{
-    if (is_alone(c)) {
-        api_answer_text(c, NULL, own);
-    } else {
-        scatter_begin(c, own, limit, deliveries_merge);
+        scatter_fill(arg, text, fill_from_table);
     }
 }

@@ -2,18 +2,6 @@
  * that has it, which its id names. */
 #include "agent/api/api_internal.h"
 
-static void list_came(void *arg, const struct answer_error *error, struct str text)
-{
-    struct api_call *c = arg;
-    size_t limit = 0;
-
-    if (error != NULL || api_query_limit(c->head->query, &limit, NULL) != 0) {
-        api_answer_text(c, error, text);
-    } else {
-        api_deliveries_send(c, text, limit);
-    }
-}
-
 void api_delivery_list(struct api_call *c)
 {
     static const char *const names[] = { "job", "hook", "limit", NULL };
@@ -30,7 +18,7 @@ void api_delivery_list(struct api_call *c)
         api_fail(c, 400, "bad_request", "%s", err_text(&e));
         return;
     }
-    triggers_deliveries(c->api->node, str_of(job), str_of(hook), limit, list_came, c);
+    triggers_deliveries(c->api->node, str_of(job), str_of(hook), limit, api_answer_all, c);
 }
 
 /* Is it another node's? Then that answers. */
@@ -57,7 +45,7 @@ static void found(void *arg, const struct answer_error *error, struct str text)
         (json_parse(text.p, text.n, NULL, &doc, NULL) != 0 ||
          !api_tenant_sees(c, json_text(json_root(doc), "job")))) {
         api_fail(c, 404, "unknown_delivery", "there is no such delivery here");
-    } else if (error == NULL && c->route->op == API_DELIVERY_AGAIN) {
+    } else if (error == NULL && str_eqs(c->head->method, "POST")) {
         triggers_redeliver(c->api->node, str_of(c->param), api_answer_hook, c);
     } else {
         api_answer_text(c, error, text);

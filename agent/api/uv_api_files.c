@@ -13,12 +13,13 @@
 #include "common/sys/sys.h"
 
 enum { PATH_CAP = 4096 };
+enum wanted { WANTED_LIST, WANTED_FILE, WANTED_TAR };
 
 struct reading {
     struct api *api;
     struct api_call *call; /* NULL: the request is gone */
     struct loop_work work;
-    enum api_op op;
+    enum wanted wanted;
     struct ulid id;
     uint32_t attempt; /* 0 until the record is here: the last */
     char path[PATH_CAP];
@@ -68,9 +69,9 @@ static void work_read(struct loop_work *w)
     r->fd = runs_results_open(r->api->node, r->id, r->attempt, r->bytes);
     if (r->fd < 0) {
         r->rc = err_set(&r->why, r->fd, "open them");
-    } else if (r->op == API_RUN_FILES) {
+    } else if (r->wanted == WANTED_LIST) {
         r->rc = list_write(r);
-    } else if (r->op == API_RUN_FILE) {
+    } else if (r->wanted == WANTED_FILE) {
         r->rc = files_results_find(r->fd, str_of(r->path), &r->at, &r->bytes, &r->why);
     }
 }
@@ -91,7 +92,7 @@ static void was_read(struct loop_work *w, int status)
         api_fail(c, 404, "unknown_file", "%s", r->why.text);
     } else if (r->rc != 0) {
         api_fail(c, 500, "internal", "the run's files could not be read: %s", r->why.text);
-    } else if (r->op == API_RUN_FILES) {
+    } else if (r->wanted == WANTED_LIST) {
         struct buf list = r->list;
         buf_init(&r->list, 0);
         api_send_json(c, 200, &list);
@@ -151,7 +152,7 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
     }
 }
 
-void api_run_files(struct api_call *c)
+static void files_get(struct api_call *c, enum wanted wanted)
 {
     static const char *const names[] = { "attempt", NULL };
     if (!api_query_known(c, names)) {
@@ -164,7 +165,7 @@ void api_run_files(struct api_call *c)
     }
     r->api = c->api;
     r->call = c;
-    r->op = c->route->op;
+    r->wanted = wanted;
     r->fd = -1;
     buf_init(&r->list, API_JSON_MAX - 1);
     c->api->followers++;
@@ -174,4 +175,19 @@ void api_run_files(struct api_call *c)
         api_param_second(c, r->path, sizeof(r->path))) {
         runs_get(c->api->node, r->id, run_came, c);
     }
+}
+
+void api_run_files(struct api_call *c)
+{
+    files_get(c, WANTED_LIST);
+}
+
+void api_run_file(struct api_call *c)
+{
+    files_get(c, WANTED_FILE);
+}
+
+void api_run_files_tar(struct api_call *c)
+{
+    files_get(c, WANTED_TAR);
 }

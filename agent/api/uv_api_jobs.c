@@ -258,3 +258,20 @@ void api_job_delete(struct api_call *c)
 {
     node_job_delete(c->api->node, str_of(c->param), delete_came, c);
 }
+
+void api_job_cancel(struct api_call *c)
+{
+    static const char *const names[] = { "state", NULL };
+    char state[32];
+    if (!api_query_known(c, names) || !api_query_text(c, "state", "a state", state, sizeof state)) {
+        return;
+    }
+    const bool only_queued = strcmp(state, "queued") == 0;
+    if (!str_is_name(str_of(c->param))) {
+        api_fail(c, 400, "bad_name", "no job can have the name '%.64s'", c->param);
+    } else if (!only_queued && c->head->query.n != 0) {
+        api_fail(c, 400, "bad_request", "query parameter 'state' takes only 'queued'");
+    } else {
+        runs_cancel_job(c->api->node, str_of(c->param), only_queued, api_answer_all, c);
+    }
+}

@@ -121,6 +121,25 @@ void api_metrics(struct api_call *c)
 
 /* -- nodes -- */
 
+/* A tenant's status asks the members: the shared table has too few of its counts. */
+void api_status(struct api_call *c)
+{
+    if (c->tenant) {
+        node_tenant_status(c->api->node, c->prefix, api_answer_all, c);
+    } else {
+        node_status(c->api->node, api_answer_from_table, c);
+    }
+}
+
+void api_node_list(struct api_call *c)
+{
+    struct buf b = BUF_INIT(API_JSON_MAX);
+    (void)buf_adds(&b, "{\"nodes\":[");
+    api_self_write(c, &b);
+    (void)buf_adds(&b, "]}");
+    api_send_all(c, &b);
+}
+
 static void self_send(struct api_call *c)
 {
     struct buf b = BUF_INIT(API_JSON_MAX);

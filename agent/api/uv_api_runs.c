@@ -14,14 +14,12 @@ static void list_came(void *arg, const struct answer_error *error,
     struct buf b = BUF_INIT(API_JSON_MAX);
     struct json_w w;
     char cursor[ULID_TEXT_CAP];
-    size_t limit = 0;
     bool counts = false;
     if (error != NULL) {
         api_fail_node(c, error);
         return;
     }
-    (void)api_query_limit(c->head->query, &limit, NULL); /* both were right before */
-    (void)api_query_flag(c->head->query, "counts", &counts, NULL);
+    (void)api_query_flag(c->head->query, "counts", &counts, NULL); /* checked before */
     json_w_init(&w, &b, false);
     json_w_obj(&w);
     json_kv_arr(&w, "runs");
@@ -48,7 +46,7 @@ static void list_came(void *arg, const struct answer_error *error,
         json_w_end(&w);
     }
     json_w_end(&w);
-    api_runs_send(c, &b, limit);
+    api_send_all(c, &b);
 }
 
 /* Only labels come several times: a token's prefix is held against the first `job`. */

@@ -441,14 +441,24 @@ static void submit_begin(struct submit *s)
     }
 }
 
-void api_run_submit(struct api_call *c)
+static void run_submit(struct api_call *c, bool one_off)
 {
     static const char *const names[] = { "spec", NULL };
     struct submit *s = api_query_known(c, names) ? submit_new(c) : NULL;
     if (s != NULL && spec_read(s)) {
-        s->one_off = c->route->op == API_RUN_SUBMIT;
+        s->one_off = one_off;
         submit_begin(s);
     }
+}
+
+void api_run_submit(struct api_call *c)
+{
+    run_submit(c, true);
+}
+
+void api_job_submit(struct api_call *c)
+{
+    run_submit(c, false);
 }
 
 void api_submit_for(struct api_call *c, struct str key, api_accepted_fn *fn)

@@ -37,11 +37,7 @@ void api_worker_list(struct api_call *c)
     }
     json_w_end(&w);
     json_w_end(&w);
-    if (buf_error(&own) != 0) {
-        api_send_json(c, 200, &own); /* which answers with the error */
-    } else {
-        api_workers_send(c, buf_str(&own));
-    }
+    api_send_all(c, &own);
 }
 
 /* ---- one ---- */

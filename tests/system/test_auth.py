@@ -1,5 +1,6 @@
 """Tokens: who may do what, with a real node, its client, and a client of the registry."""
 import base64
+import collections
 import json
 import re
 import shutil
@@ -11,6 +12,7 @@ import pytest
 
 import patience
 from conftest import AGENT, wait_for
+from routes import ROWS
 
 SCOPES = ("read", "submit", "apply", "push", "admin")
 JOB = {"image": "lab/busybox:1", "command": ["sh", "-c", "echo out; sleep 600"]}
@@ -84,62 +86,27 @@ def world(nothing_left, tmp_path_factory):
     node.close()
 
 
-# Each route: the scope that it needs, and what it says to one who may (nothing that is asked for
-# exists, so that nothing changes).
-ROUTES = [
-    ("GET", "/v1/status", "read", 200), ("GET", "/v1/jobs", "read", 200),
-    ("GET", "/v1/jobs/nix", "read", 404), ("PUT", "/v1/jobs/nix", "apply", 400),
-    ("DELETE", "/v1/jobs/nix", "apply", 404), ("POST", "/v1/jobs/nix/runs", "submit", 404),
-    ("GET", "/v1/runs", "read", 200), ("POST", "/v1/runs", "submit", 400),
-    ("GET", f"/v1/runs/{RUN}", "read", 404), ("GET", f"/v1/runs/{RUN}/output", "read", 404),
-    ("GET", f"/v1/runs/{RUN}/logs", "read", 404), ("GET", f"/v1/runs/{RUN}/samples", "read", 404),
-    ("GET", f"/v1/runs/{RUN}/placement", "read", 404),
-    ("POST", f"/v1/runs/{RUN}/cancel", "submit", 404),
-    ("POST", f"/v1/runs/{RUN}/retry", "submit", 404),
-    ("POST", f"/v1/runs/{RUN}/again", "submit", 404),
-    ("GET", f"/v1/runs/{RUN}/payload", "", 404),  # one alone is not enough
-    ("GET", f"/v1/runs/{RUN}/files", "read", 404),
-    ("GET", f"/v1/runs/{RUN}/files/a/b", "read", 404),
-    ("GET", f"/v1/runs/{RUN}/files.tar", "read", 404), ("GET", "/v1/caches", "read", 200),
-    ("DELETE", "/v1/jobs/nix/caches", "apply", 200),
-    ("DELETE", "/v1/jobs/nix/caches/pip", "apply", 200),
-    ("GET", "/v1/workers", "read", 200), ("GET", f"/v1/workers/{RUN}", "read", 404),
-    ("DELETE", f"/v1/workers/{RUN}", "submit", 404),
-    ("GET", f"/v1/workers/{RUN}/logs", "read", 404),
-    ("POST", "/2015-03-31/functions/nix/invocations", "submit", 404),
-    ("POST", "/v1/jobs/nix/batches", "submit", 415), ("GET", "/v1/batches", "read", 200),
-    ("GET", f"/v1/batches/{RUN}", "read", 404), ("GET", f"/v1/batches/{RUN}/output", "read", 404),
-    ("POST", f"/v1/batches/{RUN}/cancel", "submit", 404),
-    ("POST", f"/v1/batches/{RUN}/retry", "submit", 404),
-    ("POST", f"/v1/batches/{RUN}/pause", "submit", 404),
-    ("POST", f"/v1/batches/{RUN}/resume", "submit", 404),
-    ("GET", "/v1/history", "read", 200), ("GET", "/v1/me", "read", 200),
-    ("POST", "/v1/jobs/nix/pause", "apply", 404), ("POST", "/v1/jobs/nix/resume", "apply", 404),
-    ("POST", "/v1/jobs/nix/cancel", "submit", 200),
-    ("GET", "/v1/members", "read", 200), ("GET", "/v1/table", "read", 200),
-    ("GET", "/v1/nodes", "read", 200), ("GET", "/v1/nodes/nix", "read", 404),
-    ("POST", "/v1/nodes/nix/drain", "admin", 404),
-    ("POST", "/v1/nodes/nix/leave", "admin", 404),
-    ("GET", "/v1/images", "read", 200),
-    ("POST", "/v1/images/prune", "admin", 200), ("DELETE", "/v1/images/no/such", "push", 422),
-    ("HEAD", "/v1/events", "read", 200), ("GET", "/metrics", "read", 200),
-    ("POST", "/v1/events", "submit", 400), ("GET", "/v1/triggers", "read", 200),
-    ("GET", "/v1/callbacks", "read", 200), ("POST", "/v1/callbacks/nix/retry", "submit", 404),
-    ("GET", "/v1/deliveries", "read", 200), ("GET", "/v1/deliveries/nix", "read", 404),
-    ("POST", "/v1/deliveries/nix/redeliver", "submit", 404),
-    ("POST", "/v1/triggers/sign/nix/hook", "admin", 404), ("GET", "/v1/secrets", "admin", 200),
-    ("POST", "/v1/triggers/test/nix/hook", "submit", 404),
-    ("POST", "/v1/triggers/fire/nix/hook", "submit", 404),
-    ("POST", "/v1/triggers/pause/nix", "apply", 404),
-    ("POST", "/v1/triggers/resume/nix", "apply", 404),
-    ("PUT", "/v1/secrets/nix", "admin", 422), ("DELETE", "/v1/secrets/nix", "admin", 404),
-    ("GET", "/v1/tokens", "admin", 200), ("POST", "/v1/tokens", "admin", 422),
-    ("DELETE", "/v1/tokens/nix", "admin", 404), ("GET", "/v1/quotas", "read", 200),
-    ("PUT", "/v1/quotas/nix", "admin", 422), ("DELETE", "/v1/quotas/nix", "admin", 404),
-    ("POST", "/v1/jobs/nix/check", "apply", 400),
-    ("GET", "/v1/jobs/nix/placement", "read", 404), ("GET", "/v1/profiles", "read", 200),
-    ("GET", "/v1/advice", "read", 200),
-    ("GET", "/v1/profiles/nix", "read", 404), ("GET", "/v1/jobs/nix/lacks", "read", 404),
+# What a route says to a caller who may use it. Nothing that is asked for exists, so that nothing
+# changes: that is 404 for a path with a parameter and 200 for any other, but for these.
+UNUSUAL = {
+    "PUT /v1/jobs/{job}": 400, "POST /v1/jobs/{job}/check": 400, "POST /v1/runs": 400,
+    "POST /v1/events": 400, "POST /v1/jobs/{job}/batches": 415, "POST /v1/jobs/{job}/cancel": 200,
+    "DELETE /v1/jobs/{job}/caches": 200, "DELETE /v1/jobs/{job}/caches/{name}": 200,
+    "DELETE /v1/images/{name}": 422, "PUT /v1/secrets/{secret}": 422, "POST /v1/tokens": 422,
+    "PUT /v1/quotas/{prefix}": 422,
+}
+PARAMETERS = collections.defaultdict(lambda: "nix", id=RUN, worker=RUN, path="a/b", hook="nix/hook")
+
+
+def case_of(row):
+    """(method, path, the scopes of which one is enough, status)"""
+    route = f"{row.method} {row.path}"
+    return ("HEAD" if route == "GET /v1/events" else row.method,  # the stream never ends
+            row.path.format_map(PARAMETERS), row.scopes[0] if len(row.scopes) == 1 else "",
+            UNUSUAL.get(route, 404 if "{" in row.path else 200))
+
+
+ROUTES = [case_of(row) for row in ROWS if row.scopes] + [
     ("GET", "/v2/", "read push", 200), ("GET", "/v2/_catalog", "read push", 200),
     ("GET", "/v2/no/such/manifests/1", "read push", 404),
     ("DELETE", "/v2/no/such/manifests/1", "push", 404),

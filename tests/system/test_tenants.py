@@ -10,6 +10,7 @@ import pytest
 
 import faults
 from conftest import AGENT, wait_until
+from routes import ROWS
 from tenants import EVERYTHING, Cluster
 from test_auth import basic
 from test_tags import fill_with_tags
@@ -25,45 +26,11 @@ while wget -qS -O /tmp/in $api/next 2> /tmp/head; do
   wget -q -O /dev/null --post-file /tmp/in $api/$id/response
 done"""
 
-# What a tenant gets. A new route needs its line here, and its rule in agent/api/api_tenant.c.
-DECIDED = {route: decision for decision, routes in {
-    # The same for everybody, and nothing of any job.
-    "common": """GET /, GET /ui/{file}, GET /healthz, GET /readyz, GET /openapi.json, GET /v1/me,
-        GET /v1/members""",
-    # The token counts for nothing: without the hook's signature it is 401.
-    "signed": "POST /v1/hooks/{hook}, GET /v1/hooks/{hook}",
-    # 403, whatever it names.
-    "refused": """GET /metrics, GET /v1/history, POST /v1/runs, POST /v1/nodes/{node}/drain,
-        POST /v1/nodes/{node}/leave, GET /v1/table, POST /v1/images/prune, GET /v1/tokens,
-        POST /v1/tokens, DELETE /v1/tokens/{name}, PUT /v1/quotas/{prefix},
-        DELETE /v1/quotas/{prefix}, GET /v1/advice""",
-    # 403 for a name that is not its own.
-    "named": """GET /v1/jobs/{job}, PUT /v1/jobs/{job}, POST /v1/jobs/{job}/runs,
-        POST /2015-03-31/functions/{function}/invocations, POST /v1/jobs/{job}/batches,
-        GET /v1/jobs/{job}/placement, GET /v1/jobs/{job}/lacks, POST /v1/jobs/{job}/pause,
-        POST /v1/jobs/{job}/cancel,
-        POST /v1/jobs/{job}/resume, POST /v1/jobs/{job}/check, GET /v1/profiles/{job},
-        POST /v1/triggers/sign/{hook}, POST /v1/triggers/test/{trigger},
-        POST /v1/triggers/fire/{trigger}, POST /v1/triggers/pause/{trigger},
-        POST /v1/triggers/resume/{trigger}, PUT /v1/secrets/{secret}, DELETE /v1/secrets/{secret},
-        DELETE /v1/jobs/{job}/caches, DELETE /v1/jobs/{job}/caches/{name}, DELETE /v1/jobs/{job},
-        DELETE /v1/images/{name}""",
-    # 404 for an id that is not its own.
-    "looked up": """GET /v1/runs/{id}, GET /v1/runs/{id}/output, GET /v1/runs/{id}/logs,
-        GET /v1/runs/{id}/samples, GET /v1/runs/{id}/placement, POST /v1/runs/{id}/cancel,
-        POST /v1/runs/{id}/retry, POST /v1/runs/{id}/again, GET /v1/runs/{id}/payload,
-        GET /v1/runs/{id}/files, GET /v1/runs/{id}/files/{path}, GET /v1/runs/{id}/files.tar,
-        GET /v1/workers/{worker}, GET /v1/workers/{worker}/logs, DELETE /v1/workers/{worker},
-        GET /v1/batches/{id}, GET /v1/batches/{id}/output, POST /v1/batches/{id}/cancel,
-        POST /v1/batches/{id}/retry, POST /v1/batches/{id}/pause, POST /v1/batches/{id}/resume,
-        GET /v1/deliveries/{delivery}, POST /v1/deliveries/{delivery}/redeliver,
-        POST /v1/callbacks/{callback}/retry""",
-    # Its own, and nothing else.
-    "filtered": """GET /v1/status, GET /v1/jobs, GET /v1/runs, GET /v1/caches, GET /v1/workers,
-        GET /v1/batches, GET /v1/profiles, GET /v1/nodes, GET /v1/nodes/{node}, GET /v1/deliveries,
-        GET /v1/triggers, GET /v1/callbacks, GET /v1/secrets, GET /v1/images, GET /v1/quotas""",
-    "tested by itself": "GET /v1/events, POST /v1/events",
-}.items() for route in re.split(r",\s+", routes)}
+# What a tenant gets, by the rule in each route's row. At a web hook the token counts for nothing:
+# without the signature the answer is 401.
+DECIDED = {f"{row.method} {row.path}": {"/v1/hooks/{hook}": "signed",
+                                        "/v1/events": "tested by itself"}.get(row.path, row.tenant)
+           for row in ROWS}
 
 
 def routes(*decisions):
@@ -150,7 +117,7 @@ def test_every_route_has_a_decision():
 
 def test_no_route_reaches_what_is_somebody_elses(world):
     before = state_of(world.blue)
-    statuses = {"common": 200, "signed": 401, "refused": 403, "named": 403, "looked up": 404,
+    statuses = {"common": 200, "signed": 401, "refused": 403, "named": 403, "looked_up": 404,
                 "filtered": 200}
     for route in routes(*statuses):
         method, path, body = request(route, world.blue)
@@ -399,7 +366,7 @@ def test_tokens(world):
 
 def test_the_same_requests_work_for_the_owner(world):
     """So the refusals above were for the token, not for a wrong path. It deletes, so it is late."""
-    for route in sorted(routes("named", "looked up"), key=lambda r: r.startswith("DELETE")):
+    for route in sorted(routes("named", "looked_up"), key=lambda r: r.startswith("DELETE")):
         answer = world.blue.http(*request(route, world.blue), at=0 if "images" in route else 1)
         assert answer.status < 300 or answer.status == 409, (route, answer.body)
 

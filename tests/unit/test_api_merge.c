@@ -71,7 +71,7 @@ TEST(runs_are_one_sorted_list)
     add(&w, "b", "{\"runs\":[{\"id\":\"8\",\"x\":[1,{\"y\":2}]},{\"id\":\"4\"}],\"next\":\"4\"}");
     add(&w, "c", NULL);
     add(&w, "d", "{\"runs\":[],\"next\":null}");
-    api_merge_runs(&w.out, w.parts, w.n, 4);
+    api_merge(&w.out, API_MERGE_RUNS, "runs", w.parts, w.n, 4);
     const struct json *r = merged(&w);
     static const char *const want[] = { "9", "8", "5", "4" };
     const struct json *runs = json_get(r, "runs");
@@ -92,7 +92,7 @@ TEST(the_last_page_has_no_cursor)
 
     add(&w, "a", "{\"runs\":[{\"id\":\"9\"}],\"next\":null}");
     add(&w, "b", "{\"runs\":[{\"id\":\"8\"}],\"next\":null}");
-    api_merge_runs(&w.out, w.parts, w.n, 2);
+    api_merge(&w.out, API_MERGE_RUNS, "runs", w.parts, w.n, 2);
     assert_int_equal(json_get(merged(&w), "next")->type, JSON_NULL);
     end(&w);
 }
@@ -113,7 +113,7 @@ TEST(counts_add_up_and_the_rest_is_said_once)
         "\"last_run\":\"2026-02-02\"},{\"name\":\"k\",\"failed\":1}],"
         "\"failures\":[{\"id\":\"7\"}],\"store\":{\"bytes\":5},\"warnings\":[\"cold\"]}");
     add(&w, "c", NULL);
-    api_merge_status(&w.out, w.parts, w.n);
+    api_merge(&w.out, API_MERGE_STATUS, "", w.parts, w.n, 0);
     const struct json *r = merged(&w);
     assert_int_equal(number(json_get(json_get(r, "cluster"), "nodes")), 3);
     assert_int_equal(number(json_get(json_get(r, "cluster"), "answered")), 2);
@@ -150,15 +150,15 @@ TEST(nonsense_is_passed_over)
         struct world w = { .out = BUF_INIT(1 << 20) };
         add(&w, "a", "{\"jobs\":[{\"name\":\"j\",\"failed\":9223372036854775807}],\"runs\":{}}");
         add(&w, "b", texts[i]);
-        api_merge_status(&w.out, w.parts, w.n);
+        api_merge(&w.out, API_MERGE_STATUS, "", w.parts, w.n, 0);
         (void)merged(&w);
         w.merged = json_free(w.merged);
         buf_reset(&w.out);
-        api_merge_runs(&w.out, w.parts, w.n, 10);
+        api_merge(&w.out, API_MERGE_RUNS, "runs", w.parts, w.n, 10);
         (void)merged(&w);
         w.merged = json_free(w.merged);
         buf_reset(&w.out);
-        api_merge_nodes(&w.out, w.parts, w.n);
+        api_merge(&w.out, API_MERGE_NODES, "nodes", w.parts, w.n, 0);
         (void)merged(&w);
         end(&w);
     }

@@ -19,7 +19,7 @@ TEST(a_second_parameter)
     struct api_match m;
 
     assert_int_equal(find("GET", "/v1/runs/01/files/a/b%20c", &m), API_FOUND);
-    assert_int_equal(m.route->op, API_RUN_FILE);
+    assert_string_equal(m.route->pattern, "/v1/runs/{id}/files/{path...}");
     assert_string_equal(m.param, "01");
     assert_true(str_eqs(m.second, "a/b%20c"));
     assert_int_equal(find("DELETE", "/v1/jobs/build/caches/pip", &m), API_FOUND);
@@ -34,28 +34,29 @@ TEST(a_second_parameter)
 TEST(routes)
 {
     static const struct {
-        const char *method, *path;
-        int op;
+        const char *method, *path, *pattern;
         const char *param;
     } good[] = {
-        { "GET", "/", API_DASHBOARD, "" },
-        { "HEAD", "/healthz", API_HEALTH, "" },
-        { "GET", "/v1/jobs", API_JOB_LIST, "" },
-        { "GET", "/v1/jobs/encrypt", API_JOB_GET, "encrypt" },
-        { "PUT", "/v1/jobs/a%2Db", API_JOB_PUT, "a-b" },
-        { "POST", "/v1/jobs/encrypt/runs", API_JOB_SUBMIT, "encrypt" },
-        { "POST", "/v1/runs", API_RUN_SUBMIT, "" },
-        { "GET", "/v1/runs/01/logs", API_RUN_LOGS, "01" },
-        { "POST", "/v1/runs/01/cancel", API_RUN_CANCEL, "01" },
-        { "DELETE", "/v1/images/team/a/b", API_IMAGE_DELETE, "team/a/b" },
-        { "DELETE", "/v1/images/team%2Fa", API_IMAGE_DELETE, "team/a" },
-        { "POST", "/v1/images/prune", API_IMAGE_PRUNE, "" },
-        { "GET", "/ui/app.js", API_DASHBOARD, "app.js" },
+        { "GET", "/", "/", "" },
+        { "HEAD", "/healthz", "/healthz", "" },
+        { "GET", "/v1/jobs", "/v1/jobs", "" },
+        { "GET", "/v1/jobs/encrypt", "/v1/jobs/{job}", "encrypt" },
+        { "PUT", "/v1/jobs/a%2Db", "/v1/jobs/{job}", "a-b" },
+        { "POST", "/v1/jobs/encrypt/runs", "/v1/jobs/{job}/runs", "encrypt" },
+        { "POST", "/v1/runs", "/v1/runs", "" },
+        { "GET", "/v1/runs/01/logs", "/v1/runs/{id}/logs", "01" },
+        { "POST", "/v1/runs/01/cancel", "/v1/runs/{id}/cancel", "01" },
+        { "DELETE", "/v1/images/team/a/b", "/v1/images/{name...}", "team/a/b" },
+        { "DELETE", "/v1/images/team%2Fa", "/v1/images/{name...}", "team/a" },
+        { "POST", "/v1/images/prune", "/v1/images/prune", "" },
+        { "GET", "/ui/app.js", "/ui/{file}", "app.js" },
     };
     struct api_match m;
     for (size_t i = 0; i < ARRAY_LEN(good); i++) {
         assert_int_equal(find(good[i].method, good[i].path, &m), API_FOUND);
-        assert_int_equal(m.route->op, good[i].op);
+        assert_string_equal(m.route->pattern, good[i].pattern);
+        assert_string_equal(m.route->method,
+                            strcmp(good[i].method, "HEAD") == 0 ? "GET" : good[i].method);
         assert_string_equal(m.param, good[i].param);
     }
     static const char *const absent[] = { "/v1",      "/v1/",      "/v1/jobs/", "/v1/runs//logs",
@@ -155,8 +156,7 @@ static void security_is(const struct json *op, const struct api_route *r)
     assert_non_null(security);
     if (r->scopes == 0) {
         assert_int_equal(security->count, 0);
-        bool hook = r->op == API_HOOK || r->op == API_HOOK_GREET; /* by its signature */
-        assert_true((unauthorized != NULL) == hook);
+        assert_true((unauthorized != NULL) == r->is_hook); /* by its signature */
         return;
     }
     assert_int_equal(security->count, 1);
@@ -177,15 +177,17 @@ TEST(scopes)
 {
     for (size_t i = 0; i < api_routes_len; i++) {
         const struct api_route *r = &api_routes[i];
-        bool v1 =
-            strncmp(r->pattern, "/v1/", 4) == 0 || r->op == API_METRICS || r->op == API_INVOKE;
-        if (r->op == API_HOOK || r->op == API_HOOK_GREET || r->op == API_SECRET_LIST) {
-            assert_int_equal(r->scopes, r->op == API_SECRET_LIST ? TOKEN_ADMIN : 0);
+        bool v1 = strncmp(r->pattern, "/v1/", 4) == 0 || strcmp(r->pattern, "/metrics") == 0 ||
+                  strcmp(r->pattern, "/2015-03-31/functions/{function}/invocations") == 0;
+        assert_int_equal(r->is_hook, strcmp(r->pattern, "/v1/hooks/{hook...}") == 0);
+        if (r->is_hook || strcmp(r->pattern, "/v1/secrets") == 0) {
+            assert_int_equal(r->scopes, strcmp(r->pattern, "/v1/secrets") == 0 ? TOKEN_ADMIN : 0);
             continue;
         }
         assert_int_equal(v1, r->scopes != 0);
-        assert_int_equal(v1 && (strcmp(r->method, "GET") != 0 || r->op == API_TOKEN_LIST),
-                         r->scopes != 0 && (r->scopes & TOKEN_READ) == 0);
+        assert_int_equal(
+            v1 && (strcmp(r->method, "GET") != 0 || strcmp(r->pattern, "/v1/tokens") == 0),
+            r->scopes != 0 && (r->scopes & TOKEN_READ) == 0);
     }
     assert_int_equal(api_registry_scopes(STR("GET")), TOKEN_READ | TOKEN_PUSH);
     assert_int_equal(api_registry_scopes(STR("HEAD")), TOKEN_READ | TOKEN_PUSH);
@@ -224,7 +226,6 @@ TEST(openapi)
 {
     struct err e = { 0 };
     struct json_doc *doc = NULL;
-    struct str summary;
     const struct ui_file *f = openapi();
     assert_non_null(f);
     assert_string_equal(f->type, "application/json");
@@ -242,14 +243,11 @@ TEST(openapi)
                 const struct api_route *r = &api_routes[i];
                 route = r;
                 found = path_is(path->key, r->pattern) && str_ieqs(op->key, r->method);
-                if (found) {
-                    assert_true(json_str(json_get(op, "summary"), &summary));
-                    assert_true(str_eqs(summary, r->summary));
-                }
             }
             if (!found) {
                 fail_msg("no route for %.*s %.*s", STR_ARG(op->key), STR_ARG(path->key));
             }
+            assert_non_null(json_get(op, "summary"));
             assert_non_null(json_get(op, "operationId"));
             security_is(op, route);
             assert_non_null(json_get(json_get(op, "responses"), "default"));

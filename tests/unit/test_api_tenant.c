@@ -6,14 +6,11 @@
 
 #define HEX "000000000000000000000000000000000000000000000000000000000000000"
 
-TEST(every_route_has_a_rule)
+TEST(rules_fit_the_reach)
 {
     for (size_t i = 0; i < api_routes_len; i++) {
         const struct api_route *r = &api_routes[i];
-        const enum api_tenant_rule rule = api_tenant_rule_of(r->op);
-        if (rule == API_TENANT_UNDECIDED) {
-            fail_msg("%s %s has no rule in api_tenant.c", r->method, r->pattern);
-        }
+        const enum api_tenant_rule rule = r->tenant;
         /* Runs are looked up by the route's reach, whatever the rule says. */
         assert_true(r->reach != API_REACH_RUN || rule == API_TENANT_LOOKED_UP);
         assert_true(r->reach != API_REACH_JOB || rule == API_TENANT_NAMED);
