@@ -90,7 +90,7 @@ static bool read_up_to(struct outputs *o, enum sandbox_stream s, size_t max, str
     size_t n = bytes_of(&o->run, s) != 0 ? 1 : 0;
 
     if (o->rc == 0 && n != 0 && o->out == NULL) {
-        o->rc = runs_output_open(o->api->node, o->run.id, o->run.attempt, &o->out, NULL);
+        o->rc = runs_output_open(&o->api->node->dirs, o->run.id, o->run.attempt, &o->out, NULL);
     }
     while (o->rc == 0 && n != 0 && to->len <= max) {
         void *room = buf_reserve(to, PIECE);

@@ -66,7 +66,7 @@ static int list_write(struct reading *r)
 static void work_read(struct loop_work *w)
 {
     struct reading *r = CONTAINER_OF(w, struct reading, work);
-    r->fd = runs_results_open(r->api->node, r->id, r->attempt, r->bytes);
+    r->fd = runs_results_open(&r->api->node->dirs, r->id, r->attempt, r->bytes);
     if (r->fd < 0) {
         r->rc = err_set(&r->why, r->fd, "open them");
     } else if (r->wanted == WANTED_LIST) {

@@ -176,7 +176,7 @@ static void work_read(struct loop_work *w)
     struct sandbox_output *out = NULL;
     bool succeeded = v->run.state == RUN_SUCCEEDED;
 
-    int rc = runs_output_open(v->api->node, v->run.id, v->run.attempt, &out, NULL);
+    int rc = runs_output_open(&v->api->node->dirs, v->run.id, v->run.attempt, &out, NULL);
     if (rc == 0 && succeeded) {
         rc = output_take(v, out);
     } else if (rc == 0 && may_have_error(&v->run)) {

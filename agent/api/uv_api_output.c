@@ -168,7 +168,7 @@ static int tail_find(struct follow *f)
 
 static int source_open(struct follow *f)
 {
-    int rc = runs_output_open(f->api->node, f->id, f->attempt, &f->out, NULL);
+    int rc = runs_output_open(&f->api->node->dirs, f->id, f->attempt, &f->out, NULL);
     if (rc != 0) {
         return rc;
     }

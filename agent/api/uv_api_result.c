@@ -63,8 +63,9 @@ static void work_read(struct loop_work *w)
     struct result *r = CONTAINER_OF(w, struct result, work);
 
     r->n = 0;
-    r->rc =
-        r->out != NULL ? 0 : runs_output_open(r->api->node, r->run.id, r->attempt, &r->out, NULL);
+    r->rc = r->out != NULL
+                ? 0
+                : runs_output_open(&r->api->node->dirs, r->run.id, r->attempt, &r->out, NULL);
     while (r->rc == 0 && r->held.len <= HELD_MAX) {
         size_t n = 0;
         void *room = buf_reserve(&r->held, PIECE);

@@ -35,7 +35,7 @@ static int tail_read(const struct node *n, const struct otlp_source *source, str
     char piece[16 * 1024];
     size_t len = 0;
     int64_t wall_us = 0;
-    int rc = runs_output_open(n, source->run, source->attempt, &output, NULL);
+    int rc = runs_output_open(&n->dirs, source->run, source->attempt, &output, NULL);
 
     rc = rc == 0 ? sandbox_output_stat(output, SANDBOX_STDERR, &stat, NULL) : rc;
     /* The mark for what the log itself has left out needs room, too. */

@@ -10,10 +10,10 @@
 #include "common/insist.h"
 #include "common/sys/sys.h"
 
-int runs_output_open(const struct node *n, struct ulid id, uint32_t attempt,
+int runs_output_open(const struct node_dirs *from, struct ulid id, uint32_t attempt,
                      struct sandbox_output **ret, struct err *e)
 {
-    const int dirs[] = { n->dirs.runs, n->dirs.answers, n->dirs.outputs };
+    const int dirs[] = { from->runs, from->answers, from->outputs };
     int rc = -ENOENT;
 
     for (size_t i = 0; i < ARRAY_LEN(dirs) && rc == -ENOENT; i++) {
@@ -22,9 +22,10 @@ int runs_output_open(const struct node *n, struct ulid id, uint32_t attempt,
     return rc;
 }
 
-int runs_results_open(const struct node *n, struct ulid id, uint32_t attempt, uint64_t bytes)
+int runs_results_open(const struct node_dirs *from, struct ulid id, uint32_t attempt,
+                      uint64_t bytes)
 {
-    const int dirs[] = { n->dirs.runs, n->dirs.outputs };
+    const int dirs[] = { from->runs, from->outputs };
     char dir[SANDBOX_DIR_CAP];
 
     sandbox_dir_name(id, attempt, dir);

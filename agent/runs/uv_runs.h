@@ -95,11 +95,12 @@ void runs_attempts(struct node *n, struct ulid id, answer_runs_fn *fn, void *arg
 void runs_find(struct node *n, const struct run_filter *filter, answer_found_fn *fn, void *arg);
 /* An attempt's output: of one that ran here, or that a peer ran for us and has handed over.
  * -ENOENT: neither. On a pool thread, too. */
-int runs_output_open(const struct node *n, struct ulid id, uint32_t attempt,
+int runs_output_open(const struct node_dirs *from, struct ulid id, uint32_t attempt,
                      struct sandbox_output **ret, struct err *e);
 /* A descriptor of the tar file with an attempt's results, whose record says that it has `bytes`.
  * -ENOENT: it is not here, or a power cut has left a part of it. On a pool thread, too. */
-int runs_results_open(const struct node *n, struct ulid id, uint32_t attempt, uint64_t bytes);
+int runs_results_open(const struct node_dirs *from, struct ulid id, uint32_t attempt,
+                      uint64_t bytes);
 /* The document of a run that is in memory: a new reference, or NULL. */
 struct doc *runs_doc(struct node *n, struct ulid id);
 

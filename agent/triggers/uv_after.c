@@ -406,7 +406,7 @@ static int copy_output(struct following *f, struct sandbox_output *o, int fd, st
 static int copy_run(struct following *f, struct ulid run, uint32_t attempt, int fd, struct err *e)
 {
     struct sandbox_output *o = NULL;
-    int rc = runs_output_open(f->node, run, attempt, &o, e);
+    int rc = runs_output_open(&f->node->dirs, run, attempt, &o, e);
 
     rc = rc == 0 ? copy_output(f, o, fd, e) : rc;
     sandbox_output_free(o);
@@ -432,8 +432,8 @@ static int copy_results(struct following *f, int fd, struct err *e)
 {
     AUTO_FD int tar = -1;
 
-    if (f->files_bytes != 0 &&
-        (tar = runs_results_open(f->node, f->owed.run, f->owed.attempt, f->files_bytes)) < 0) {
+    if (f->files_bytes != 0 && (tar = runs_results_open(&f->node->dirs, f->owed.run,
+                                                        f->owed.attempt, f->files_bytes)) < 0) {
         return err_set(e, tar, "open its files");
     }
     char *piece = mem_zalloc(OUTPUT_PIECE);

@@ -323,7 +323,7 @@ static void look_at_output(const struct question *q, const struct run *run)
     if (run->output_bytes == 0 || run_owner(run) != all.ids[q->host->i] || q->x->times > 1) {
         return;
     }
-    int rc = runs_output_open(q->host->node, run->id, run->attempt, &o, NULL);
+    int rc = runs_output_open(&q->host->node->dirs, run->id, run->attempt, &o, NULL);
     rc = rc == 0 ? sandbox_output_stat(o, SANDBOX_STDOUT, &st, NULL) : rc;
     virtual_check(rc == 0 && st.total == run->output_bytes,
                   "run %s wrote %llu bytes, %s has %llu (%s)", name_of(q->x),

@@ -291,7 +291,8 @@ int runs_payload_open(const struct node *n, struct ulid id, uint64_t *ret_bytes)
     return -ENOENT;
 }
 
-int runs_results_open(const struct node *n, struct ulid id, uint32_t attempt, uint64_t bytes)
+int runs_results_open(const struct node_dirs *from, struct ulid id, uint32_t attempt,
+                      uint64_t bytes)
 {
     return -ENOENT;
 }

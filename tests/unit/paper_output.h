@@ -22,7 +22,7 @@ __attribute__((unused)) static void paper_writes(struct paper *n, const char *te
     (void)pthread_mutex_unlock(&paper_lock);
 }
 
-int runs_output_open(const struct node *node, struct ulid id, uint32_t attempt,
+int runs_output_open(const struct node_dirs *from, struct ulid id, uint32_t attempt,
                      struct sandbox_output **ret, struct err *e)
 {
     (void)pthread_mutex_lock(&paper_lock);
