@@ -63,6 +63,7 @@ void runs_remote_free_all(struct node *n)
     while (!list_empty(&n->runs->remotes.list)) {
         remote_free(LIST_ITEM(n->runs->remotes.list.next, struct runs_remote, link));
     }
+    map_release(&n->runs->remotes.by_run);
 }
 
 static struct runs_remote *match(struct node *n, struct str peer, struct ulid id, uint32_t epoch,
