@@ -8,7 +8,9 @@
 #   make sim [SIM_ARGS='--seed 7']     thousands of nodes on a virtual clock
 #   make soak SEEDS=100                the simulators' scenarios with as many seeds
 #   make soak MINUTES=30 [SEED=n]      five nodes under load, a fault every two seconds; the table at the end
-#   make system [K=expression]         pytest against build/agent
+#   make system [K=expression] [FILES=paths]   pytest against build/agent
+#   make system SAN=address|thread     the same with a sanitized agent process
+#   make system-address system-thread  the part of that which make check runs
 #   make upgrade                       a rolling upgrade from the release before, under load (root)
 #   make static                        structural checks, format, linters
 #   make check                         installs what the tests need, then all of the above (root)
@@ -202,12 +204,43 @@ $(B)/probes/%: tests/system/probes/%.c tests/system/probes/probe.h
 # Most of a test is waiting: WORKERS processes, each with whole files of tests, where pytest-xdist is there.
 WORKERS ?= 3
 XDIST = $(if $(shell $(PYTHON) -c 'import xdist' 2>/dev/null && echo yes),-n $(WORKERS) --dist loadfile)
+FLAVOUR_address := san
+FLAVOUR_thread := tsan
+$(if $(SAN),$(if $(FLAVOUR_$(SAN)),,$(error SAN=$(SAN) is unknown: use SAN=address or SAN=thread)))
+TESTED := $(B)/$(if $(SAN),$(FLAVOUR_$(SAN))/bin/)agent
+FILES := tests/system
 .PHONY: system
-system: $(B)/agent $(DRIVERS) $(PROBES)
+system: $(TESTED) $(DRIVERS) $(PROBES)
 	@mkdir -p $(B)/results
-	AGENT=$(abspath $(B)/agent) $(PYTHON) -m pytest -q -o cache_dir=$(abspath $(B)/results/pytest) \
+	AGENT=$(abspath $<) SAN=$(SAN) $(PYTHON) -m pytest -q \
+		-o cache_dir=$(abspath $(B)/results/pytest$(SAN:%=-%)) \
 		$(if $(FAILED),--last-failed --last-failed-no-failures none,$(if $(K),-k '$(K)',$(XDIST))) \
-		$(PYTEST_ARGS) --junitxml=$(B)/results/system.xml tests/system
+		$(PYTEST_ARGS) --junitxml=$(B)/results/system$(SAN:%=-%).xml $(FILES)
+
+# What make check runs under each sanitizer. make check-all runs all system tests under both.
+SANITIZED := $(patsubst %,tests/system/test_%.py,hangups api batches triggers hooks events chains \
+	workers_http workers_api)
+.PHONY: system-address system-thread
+system-address system-thread: system-%:
+	@$(MAKE) --no-print-directory system SAN=$* FILES='$(SANITIZED)' WORKERS=4
+
+# A sanitized agent is two programs: see tests/system/sanitized_launcher.c. The sanitizers' own
+# libraries are static because the shared UBSan ignores log_path.
+RUNTIME_san := $(SANITIZE) -static-libasan -static-libubsan
+RUNTIME_tsan := -fsanitize=thread -static-libtsan
+$(B)/san/bin/agent $(B)/tsan/bin/agent: $(B)/%/bin/agent: tests/system/sanitized_launcher.c \
+		$(B)/%/agent-process $(B)/obj/agent/main.o $(B)/libagent.a packaging/link
+	@mkdir -p $(@D); echo "  LINK    $@"
+	@packaging/link $(CC_obj) $(filter-out -MMD -MP,$(CFLAGS_obj)) $(LDFLAGS_static) -s -o $@ \
+		-DAGENT_PROCESS='"$(abspath $(B)/$*/agent-process)"' -Wl,--wrap=sandbox_agent_fork \
+		$(filter %.c %.o %.a,$^) $(LIBS)
+
+$(B)/san/agent-process $(B)/tsan/agent-process: $(B)/%/agent-process: $(B)/%/agent/main.o \
+		$(B)/%/tests/system/sanitized_process.o $(B)/%/libagent.a
+	@echo "  LINK    $@"
+	@$(CC_$*) $(RUNTIME_$*) -Wl,--wrap=sandbox_agent_confine,--wrap=syscall -o $@ $^ \
+		$(LIBS_mixed)
+	@chmod 755 $@
 
 .PHONY: upgrade
 upgrade: $(B)/agent previous-if-known
@@ -233,7 +266,8 @@ STATIC := layers headers symbols style format clang tidy cppcheck shell binary e
 static: $(STATIC:%=check-%)
 
 # Everything that the checks run or look at; then they can run side by side.
-check-prepare: all $(if $(wildcard agent/main.c),$(B)/agent.clang) $(UNIT) $(FUZZ) previous-if-known
+check-prepare: all $(if $(wildcard agent/main.c),$(B)/agent.clang) $(UNIT) $(FUZZ) previous-if-known \
+	$(B)/san/bin/agent $(B)/tsan/bin/agent
 
 check-layers:
 	@$(CHECK)/layers.py

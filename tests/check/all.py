@@ -35,6 +35,8 @@ SIDE_BY_SIDE = [
 # These go side by side in themselves, or use the machine's cgroups: one at a time.
 ALONE = [
     ("system", "system", "system.xml"),
+    ("address", "system-address", "system-address.xml"),
+    ("thread", "system-thread", "system-thread.xml"),
     ("upgrade", "upgrade", "upgrade.xml"),
     ("package", "check-package", None),
 ]

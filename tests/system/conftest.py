@@ -26,6 +26,8 @@ import time
 
 import pytest
 
+import sanitizers
+
 TOP = pathlib.Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(TOP / "tests" / "lib"))
 import npm_packages  # noqa: E402
@@ -33,6 +35,8 @@ import patience  # noqa: E402
 import tiny_image  # noqa: E402
 
 AGENT = os.environ.get("AGENT", str(TOP / "build" / "agent"))
+SAN = os.environ.get("SAN")  # "address" or "thread": the agent process of AGENT has this sanitizer
+BUILD = pathlib.Path(AGENT).resolve().parents[2 if SAN else 0]  # has the drivers and probes
 IMAGE = "lab/busybox:1"
 PREFIX = f"agent-test-{os.getpid()}-"  # of this session: another one may run beside it
 # A shell that starts the tests in the background ignores these, and children would inherit that.
@@ -192,6 +196,9 @@ class Node:
         # The launcher starts a crashed agent again, so a test may not notice the crash itself.
         crash = re.search(r"the agent process ended \(signal (4|6|7|8|11)\)", log)
         assert crash is None, log[max(crash.start() - 4000, 0):crash.end()]
+        # A sanitizer writes here when it cannot write to the file that sanitizers.py names.
+        report = re.search(r"\w+Sanitizer: |: runtime error: ", log)
+        assert report is None, log[max(report.start() - 200, 0):][:20000]
 
     # -- the client and the API
 
@@ -282,6 +289,8 @@ def pytest_configure(config):
     share whenever one begins, whoever still reads there."""
     if config.option.basetemp is None:  # pytest-xdist's workers have one inside this one
         config.option.basetemp = config.own_temp = tempfile.mkdtemp(prefix="agent-pytest-")
+    if SAN:
+        config.pluginmanager.register(sanitizers.Reports())
 
 
 def pytest_unconfigure(config):
@@ -295,6 +304,8 @@ def tmp_path(tmp_path):
 
 
 def pytest_runtest_setup(item):
+    if SAN and (mark := item.get_closest_marker("not_sanitized")):
+        pytest.skip(f"not with a sanitizer: {mark.args[0]}")
     if "SECOND_TRY" in os.environ and item.get_closest_marker("once"):
         pytest.fail("it failed once, which is once too often: the first try tells how")
 

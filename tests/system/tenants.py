@@ -1,4 +1,5 @@
 """What the tests of tenants and of quotas share: a closed cluster, and its callers."""
+import contextlib
 import json
 
 import tiny_image
@@ -92,8 +93,9 @@ class Cluster:
         return self
 
     def __exit__(self, *why):
-        for node in self.nodes:
-            node.close()
+        with contextlib.ExitStack() as closing:  # all of them, also when one has crashed
+            for node in reversed(self.nodes):
+                closing.callback(node.close)
 
     def tenant(self, prefix, scopes=EVERYTHING, name=None, **more):
         document = {"name": name or prefix + "token", "scopes": scopes, "prefix": prefix, **more}

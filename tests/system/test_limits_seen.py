@@ -3,14 +3,13 @@ has at /sys/fs/cgroup as hosts have it, on v2 and on v1."""
 import ctypes
 import mmap
 import os
-import pathlib
 
 import pytest
 
 from sandbox_client import Launcher, busybox_layer
-from conftest import AGENT, wait_for
+from conftest import BUILD, wait_for
 
-DRIVER = pathlib.Path(AGENT).resolve().parent / "sandbox_driver"
+DRIVER = BUILD / "sandbox_driver"
 MIB = 1024 * 1024
 CPUS_MILLI = 4  # of a launcher's hello: SANDBOX_H_CPUS_MILLI
 

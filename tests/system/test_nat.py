@@ -1,7 +1,6 @@
 """Network nat: a launcher in a network namespace of the test's own, with one link to a world where
 servers are. What is allowed reaches, what is not does not, and nothing is left behind."""
 import os
-import pathlib
 import re
 import shutil
 import signal
@@ -13,11 +12,10 @@ import pytest
 
 import patience
 import sandbox_client as sc
-from conftest import AGENT
+from conftest import BUILD
 from netlab import Lab, NODE4, NODE6, WORLD4
 from sandbox_client import Launcher, busybox_layer
 
-BUILD = pathlib.Path(AGENT).resolve().parent
 DRIVER, PROBES = BUILD / "sandbox_driver", BUILD / "probes"
 NAT = 2
 

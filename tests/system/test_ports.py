@@ -4,10 +4,10 @@ import pathlib
 import pytest
 
 import lab_image
-from conftest import AGENT, Node
+from conftest import BUILD, Node
 from data_jobs import said
 
-PROBE = pathlib.Path(AGENT).parent / "probes" / "probe_port"
+PROBE = BUILD / "probes" / "probe_port"
 
 
 @pytest.fixture(scope="module")

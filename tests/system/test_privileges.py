@@ -8,10 +8,10 @@ import subprocess
 import pytest
 
 import faults
-from conftest import AGENT, proc_status, wait_for
+from conftest import BUILD, proc_status, wait_for
 from faults import shell, trigger
 
-DRIVER = pathlib.Path(AGENT).resolve().parent / "agent_driver"
+DRIVER = BUILD / "agent_driver"
 
 
 @pytest.fixture

@@ -15,9 +15,8 @@ import pytest
 import patience
 import sandbox_client as sc
 from sandbox_client import Launcher, busybox_layer
-from conftest import AGENT, children
+from conftest import BUILD, children
 
-BUILD = pathlib.Path(AGENT).resolve().parent
 DRIVER = BUILD / "sandbox_driver"
 PROBES = BUILD / "probes"
 

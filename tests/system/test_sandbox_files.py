@@ -8,10 +8,10 @@ import time
 import pytest
 
 import sandbox_client as sc
-from conftest import AGENT
+from conftest import BUILD
 from sandbox_client import Launcher, busybox_layer
 
-DRIVER = pathlib.Path(AGENT).resolve().parent / "sandbox_driver"
+DRIVER = BUILD / "sandbox_driver"
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("prlimit"),
                                 reason="the launcher needs root, the test prlimit")

@@ -1,14 +1,13 @@
 """What names mean in a job: its user's, and those of machines."""
 import os
-import pathlib
 
 import pytest
 
 import sandbox_client as sc
-from conftest import AGENT, wait_for
+from conftest import BUILD, wait_for
 from sandbox_client import Launcher, busybox_layer
 
-DRIVER = pathlib.Path(AGENT).resolve().parent / "sandbox_driver"
+DRIVER = BUILD / "sandbox_driver"
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the launcher needs root")
 

@@ -9,14 +9,14 @@ import urllib.parse
 import pytest
 
 import faults
-from conftest import AGENT, wait_until
+from conftest import BUILD, wait_until
 from routes import ROWS
 from tenants import EVERYTHING, Cluster
 from test_auth import basic
 from test_tags import fill_with_tags
 from test_tls import tls_ready
 
-PREVIOUS = pathlib.Path(AGENT).parent / "previous/agent"
+PREVIOUS = BUILD / "previous/agent"
 DESCRIBED = json.loads((pathlib.Path(__file__).parents[2] / "agent/api/openapi.json").read_text())
 ROUTES = [f"{method.upper()} {path}" for path, methods in DESCRIBED["paths"].items()
           for method in methods]

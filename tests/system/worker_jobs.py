@@ -3,7 +3,6 @@ import contextlib
 import itertools
 import json
 import os
-import pathlib
 import signal
 import urllib.parse
 import uuid
@@ -13,9 +12,8 @@ import pytest
 
 import faults
 import lambda_images
-from conftest import AGENT, ENDED, Node, wait_until
+from conftest import BUILD, ENDED, Node, wait_until
 
-BUILD = pathlib.Path(AGENT).parent
 SLOTS = 4
 JSON = {"Content-Type": "application/json"}
 _numbers = itertools.count(1)
