@@ -26,7 +26,7 @@
 
 #include "common/err.h"
 #include "common/http1.h"
-#include "common/loop/loop.h"
+#include "common/loop/scope.h"
 
 struct http_client;
 struct http_call;
@@ -76,6 +76,7 @@ struct http_call_events {
      * and stage. status: the answer's, 0 when none came. */
     void (*on_done)(void *arg, struct http_call *call, int rc, int status, const char *why);
     void *arg;
+    struct scope *scope; /* its end cancels the call; NULL: none */
 };
 
 /* A call that is not sent yet: add headers and a body, then http_call_send(). method and target

@@ -124,6 +124,7 @@ struct http_call {
     struct loop_defer end;    /* on_done is due */
     struct http_due due;      /* http_call_deadline() */
     struct http_call_events ev;
+    struct scope_hook hook; /* in ev.scope */
     char *host;
     char *tls_name;
     uint16_t port;

@@ -41,6 +41,7 @@ static struct http_call *call_free(struct http_call *call)
 {
     struct http_client *c = call->client;
     list_remove(&call->all_link);
+    scope_hook_remove(&call->hook);
     if (!list_empty(&call->wait_link)) {
         list_remove(&call->wait_link);
         c->stats.waiting--;
@@ -95,6 +96,11 @@ static void head_begin(struct http_call *call, const char *method, const char *t
     }
 }
 
+static void call_scope_ended(void *call)
+{
+    (void)http_call_cancel(call);
+}
+
 struct http_call *http_call_new(struct http_client *c, const struct http_target *to,
                                 const char *method, const char *target, uint64_t body_max,
                                 const struct http_call_events *ev)
@@ -132,6 +138,9 @@ struct http_call *http_call_new(struct http_client *c, const struct http_target 
     head_begin(call, method, target);
     list_push_back(&c->calls, &call->all_link);
     loop_hold(&c->owner);
+    if (ev->scope != NULL) {
+        scope_hook_add(ev->scope, &call->hook, call_scope_ended, call);
+    }
     return call;
 }
 
@@ -199,6 +208,7 @@ void http_call_done(struct http_call *call)
     call->client->stats.calls_total++;
     call->client->stats.failed_total += call->rc != 0 ? 1 : 0;
     call->ending = true;
+    scope_hook_remove(&call->hook); /* on_done may end the scope */
     http_client_due_clear(call->client, &call->due);
     if (ev.on_done != NULL) {
         ev.on_done(ev.arg, call, call->rc, call->status, call->why);

@@ -64,6 +64,7 @@ struct http_call {
     struct list link;
     struct http_client *client;
     struct http_call_events events;
+    struct scope_hook hook;
     struct virtual_event due;
     struct exchange *x;
 };
@@ -102,6 +103,7 @@ static void hang_up(struct exchange *x)
 
 static void call_free(struct http_call *call)
 {
+    scope_hook_remove(&call->hook);
     virtual_cancel(&call->due);
     list_remove(&call->link);
     call->x->call = NULL;
@@ -112,13 +114,14 @@ static void call_over(struct http_call *call, int rc, int status)
 {
     const struct http_call_events ev = call->events;
 
+    scope_hook_remove(&call->hook);
     if (ev.on_data != NULL && rc == 0 && call->x->answer.len != 0) {
         ev.on_data(ev.arg, call, buf_str(&call->x->answer));
     }
     call->x->call = NULL;
     list_remove(&call->link);
     virtual_cancel(&call->due);
-    if (ev.on_done != NULL) {
+    if (ev.on_done != NULL && (ev.scope == NULL || !scope_ended(ev.scope))) {
         ev.on_done(ev.arg, call, rc, status, rc != 0 ? err_name(rc) : NULL);
     }
     mem_free(call);
@@ -371,6 +374,11 @@ static struct virtual_host *host_at(const char *address)
     return at < virtual_hosts_len ? &virtual_hosts[at] : NULL;
 }
 
+static void call_scope_ended(void *call)
+{
+    (void)http_call_cancel(call);
+}
+
 struct http_call *http_call_new(struct http_client *c, const struct http_target *to,
                                 const char *method, const char *target, uint64_t body_max,
                                 const struct http_call_events *ev)
@@ -390,6 +398,9 @@ struct http_call *http_call_new(struct http_client *c, const struct http_target 
     list_init(&x->link);
     buf_init(&x->body, BODY_MAX);
     buf_init(&x->answer, body_max);
+    if (ev->scope != NULL) {
+        scope_hook_add(ev->scope, &call->hook, call_scope_ended, call);
+    }
     return call;
 }
 
