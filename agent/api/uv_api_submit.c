@@ -167,7 +167,7 @@ static void submit_go(struct submit *s, struct str document, const char *spool_n
 {
     struct api_call *c = s->call;
     struct http1_header headers[HTTP1_HEADERS_MAX];
-    struct runs_submit n = {
+    struct runs_submit_args n = {
         .job = str_of(s->one_off ? "" : c->param),
         .document = document,
         .is_caller = !s->one_off && !c->applies,

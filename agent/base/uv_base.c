@@ -20,6 +20,29 @@ void *base_new(size_t size, const char *what)
     return p;
 }
 
+static void *or_die(void *p)
+{
+    if (p == NULL) {
+        base_out_of_memory("an operation");
+    }
+    return p;
+}
+
+void *base_open(struct scope *parent, size_t size, scope_fn *release)
+{
+    return or_die(scope_open(parent, size, release));
+}
+
+void *base_alloc(struct scope *s, size_t size, scope_fn *release)
+{
+    return or_die(scope_alloc(s, size, release));
+}
+
+struct scope *base_scope(struct scope *parent)
+{
+    return or_die(scope_new(parent));
+}
+
 bool base_is_self(const struct node *n, struct str name)
 {
     return str_eqs(name, n->settings.node.name);

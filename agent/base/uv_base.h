@@ -20,7 +20,7 @@
 #include "common/ids.h"
 #include "common/json.h"
 #include "common/log.h"
-#include "common/loop/loop.h"
+#include "common/loop/scope.h"
 #include "common/settings.h"
 
 struct member;
@@ -96,6 +96,9 @@ struct node_dirs {
 struct node {
     struct loop *loop;
     struct loop_owner owner; /* of whatever the parts hold open */
+    /* Of all their operations. It is stopped before the first part's close(), and its memory is
+     * freed between the last close() and the first release(). */
+    struct scope scope;
     struct settings settings;
     struct tls_context *tls; /* for calls to other nodes; NULL: plain HTTP */
     void (*on_ready)(void *arg);
@@ -151,6 +154,10 @@ static inline void base_asked(int rc)
 }
 /* mem_zalloc(), or the process ends. */
 void *base_new(size_t size, const char *what);
+/* scope_open(), scope_alloc() and scope_new(), or the process ends. */
+void *base_open(struct scope *parent, size_t size, scope_fn *release);
+void *base_alloc(struct scope *s, size_t size, scope_fn *release);
+struct scope *base_scope(struct scope *parent);
 bool base_is_self(const struct node *n, struct str name);
 static inline const char *base_id_text(struct ulid id, char dst[ULID_TEXT_CAP])
 {
@@ -171,14 +178,16 @@ bool base_may_warn(struct node *n);
 
 enum { QUERY_TEXT_MAX = 8 * 1024 * 1024 };
 
+/* An operation: scope_of(q) is its scope, for whatever is needed to answer it. */
 struct query {
     struct list link;
+    struct scope_hook unlink;
     struct node *node;
     void *arg; /* of the caller */
     bool forgotten;
     struct ulid id;   /* what it is about, for whoever answers */
     uint32_t attempt; /* of that run; 0: its last */
-    struct loop_defer later;
+    struct scope_defer later;
     struct answer_error error;     /* the answer, unless its code is ANSWER_OK */
     struct job_problems *problems; /* what it points to; NULL: nothing */
     union {
@@ -196,7 +205,7 @@ struct query {
 /* Ends with its answer, in one of the ways below. fn NULL: q->fn is set by the caller, who calls it
  * unless q->forgotten, and frees the question. */
 struct query *query_new(struct node *n, answer_text_fn *fn, void *arg);
-void query_free(struct query *q);
+void query_free(struct query *q); /* ends its scope */
 /* With q->error or q->text: now, in a callback of the loop's; */
 void query_answer(struct query *q);
 void query_text(struct query *q); /* or soon, from the loop */

@@ -6,31 +6,39 @@
 #include "agent/base/uv_base.h"
 #include "common/mem.h"
 
-static void answer_later(struct loop_defer *d)
+static void query_release(void *p)
 {
-    query_answer(CONTAINER_OF(d, struct query, later));
+    struct query *q = p;
+
+    buf_release(&q->text);
+    mem_free(q->problems);
+    mem_free(q->state);
+}
+
+static void query_unlink(void *arg)
+{
+    struct query *q = arg;
+
+    q->forgotten = true;
+    list_remove(&q->link);
 }
 
 struct query *query_new(struct node *n, answer_text_fn *fn, void *arg)
 {
-    struct query *q = base_new(sizeof *q, "a question");
+    struct query *q = base_open(&n->scope, sizeof *q, query_release);
 
     q->node = n;
     q->arg = arg;
     q->fn.text = fn;
     buf_init(&q->text, QUERY_TEXT_MAX);
-    loop_defer_init(&q->later, answer_later);
     list_push_back(&n->queries, &q->link);
+    scope_hook_add(scope_of(q), &q->unlink, query_unlink, q);
     return q;
 }
 
 void query_free(struct query *q)
 {
-    list_remove(&q->link);
-    buf_release(&q->text);
-    mem_free(q->problems);
-    mem_free(q->state);
-    mem_free(q);
+    (void)scope_end(scope_of(q));
 }
 
 void query_answer(struct query *q)
@@ -48,9 +56,14 @@ void query_answer(struct query *q)
     query_free(q);
 }
 
+static void answer_later(void *q)
+{
+    query_answer(q);
+}
+
 void query_text(struct query *q)
 {
-    loop_defer_post(q->node->loop, &q->later);
+    scope_defer_post(scope_of(q), &q->later, answer_later, q);
 }
 
 void query_refuse(struct query *q, enum answer_code code, const char *fmt, ...)

@@ -337,7 +337,6 @@ static int start(struct node *n, struct err *e)
 
     n->cluster = base_new(sizeof *n->cluster, "the members");
     list_init(&n->cluster->members);
-    list_init(&n->cluster->calls);
     map_init(&n->cluster->names, MEMBERS_MAX, sys_random_u64(), sys_random_u64());
     (void)snprintf(dir, sizeof dir, "%s/db", n->settings.node.data_dir);
     int rc = table_start(&opt, &n->table, e);
@@ -393,7 +392,6 @@ static void release(struct node *n)
 {
     struct cluster *c = n->cluster;
 
-    peer_calls_release(n);
     while (!list_empty(&c->members)) {
         struct member *m = LIST_ITEM(c->members.next, struct member, link);
         list_remove(&m->link);

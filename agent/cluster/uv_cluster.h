@@ -83,8 +83,8 @@ void peer_identify(const struct node *n, struct http_call *call);
 /* The client for calls that may take long. */
 struct http_client *peer_streams(struct node *n);
 
-/* A POST to a member. fn comes once, from the loop, never inside the call, unless it is cancelled
- * or the node closes. */
+/* A POST to a member. fn (may be NULL) comes once, from the loop, never inside the call, unless the
+ * scope ends first. */
 struct peer_call;
 /* rc 0: text is the answer, status 200. Else -Exxx, or -EREMOTEIO with the status of a refusal.
  * never: the member has not got it, for sure. */
@@ -96,9 +96,10 @@ struct peer_call_end {
     const char *why;
 };
 typedef void peer_call_fn(void *arg, const struct peer_call_end *end);
-struct peer_call *peer_post(struct node *n, const char *peer, const char *target,
-                            const struct buf *body, uint64_t deadline_ms, peer_call_fn *fn,
-                            void *arg);
+/* The handle is for peer_cancel(), until fn comes or the scope ends. */
+struct peer_call *peer_post(struct node *n, struct scope *scope, const char *peer,
+                            const char *target, const struct buf *body, uint64_t deadline_ms,
+                            peer_call_fn *fn, void *arg);
 struct peer_call *peer_cancel(struct peer_call *c); /* NULL is fine; returns NULL */
 
 /* PUT of a file, from a descriptor that is taken over. NULL: no address is known. */
@@ -106,13 +107,14 @@ struct http_call *peer_put_file(struct node *n, const char *peer, const char *ta
                                 uint64_t bytes, const struct http_call_events *events);
 
 /* A body on its way from a member into a file. rc 0: all of it is in the file, durable. fn comes
- * once, from the loop, unless it is cancelled; then the file goes. */
+ * once, from the loop, unless it is cancelled or the scope ends; then the file goes. */
 struct peer_fetch;
 typedef void peer_fetch_fn(void *arg, int rc, const char *why);
 /* GET target of that member into the file name (new, mode 0444) of dirfd; bytes: its exact length.
  */
-struct peer_fetch *peer_fetch_start(struct node *n, const char *peer, const char *target, int dirfd,
-                                    const char *name, uint64_t bytes, peer_fetch_fn *fn, void *arg);
+struct peer_fetch *peer_fetch_start(struct node *n, struct scope *scope, const char *peer,
+                                    const char *target, int dirfd, const char *name, uint64_t bytes,
+                                    peer_fetch_fn *fn, void *arg);
 struct peer_fetch *peer_fetch_cancel(struct peer_fetch *f); /* NULL is fine; returns NULL */
 
 /* ---- uv_tokens.c: the cluster's tokens ---- */

@@ -12,7 +12,6 @@ struct cluster {
     const struct gossip *gossip; /* NULL: none */
     struct http_client *http;    /* short questions */
     struct http_client *streams; /* whatever may take long */
-    struct list calls;           /* struct peer_call */
     void (*on_tokens)(void *arg);
     void *tokens_arg;
     uint8_t secrets_key[SEAL_KEY_BYTES];
@@ -22,7 +21,6 @@ struct cluster {
 void member_refused(struct node *n, struct str name, const char *why);
 
 int peer_calls_start(struct node *n, struct err *e);
-void peer_calls_release(struct node *n);
 int cluster_tokens_start(struct node *n);
 int cluster_secrets_start(struct node *n, struct err *e);
 

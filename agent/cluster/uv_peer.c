@@ -43,31 +43,25 @@ struct http_client *peer_streams(struct node *n)
 /* ---- questions ---- */
 
 struct peer_call {
-    struct list link;
     struct node *node;
     char peer[RUN_NODE_CAP];
-    struct http_call *http; /* NULL: it failed before it began */
-    struct loop_defer defer;
+    struct scope_defer unreachable;
     struct buf answer;
     peer_call_fn *fn;
     void *arg;
 };
 
-static void call_free(struct peer_call *c)
+static void call_release(void *p)
 {
-    loop_defer_cancel(&c->defer);
-    list_remove(&c->link);
-    buf_release(&c->answer);
-    mem_free(c);
+    buf_release(&((struct peer_call *)p)->answer);
 }
 
 static void call_over(struct peer_call *c, const struct peer_call_end *end)
 {
-    if (c->node->closing) {
-        return; /* nobody is told, so whoever keeps it still points at it: peer_calls_release() */
+    (void)scope_end(scope_of(c));
+    if (c->fn != NULL) {
+        c->fn(c->arg, end);
     }
-    c->fn(c->arg, end);
-    call_free(c);
 }
 
 static void call_data(void *arg, struct http_call *call, struct str data)
@@ -90,7 +84,6 @@ static void call_done(void *arg, struct http_call *call, int rc, int status, con
     char refusal[256];
     struct peer_call_end end = { .rc = rc, .status = status, .text = buf_str(&c->answer) };
 
-    c->http = NULL;
     end.why = why != NULL ? why : "";
     if (rc == 0 && status != 200) {
         end.rc = -EREMOTEIO;
@@ -101,27 +94,27 @@ static void call_done(void *arg, struct http_call *call, int rc, int status, con
     } else if (rc != 0) {
         end.never = never_came(rc);
     }
-    if (rc == -EACCES && !c->node->closing) {
+    if (rc == -EACCES) {
         member_refused(c->node, str_of(c->peer), end.why);
     }
     call_over(c, &end);
 }
 
-static void call_unreachable(struct loop_defer *d)
+static void call_unreachable(void *c)
 {
-    struct peer_call *c = CONTAINER_OF(d, struct peer_call, defer);
     struct peer_call_end end = { .rc = -ENOTCONN, .never = true, .why = "no address is known" };
 
     call_over(c, &end);
 }
 
-struct peer_call *peer_post(struct node *n, const char *peer, const char *target,
-                            const struct buf *body, uint64_t deadline_ms, peer_call_fn *fn,
-                            void *arg)
+struct peer_call *peer_post(struct node *n, struct scope *scope, const char *peer,
+                            const char *target, const struct buf *body, uint64_t deadline_ms,
+                            peer_call_fn *fn, void *arg)
 {
-    static const struct http_call_events none = { .on_done = call_done };
-    struct http_call_events events = none;
-    struct peer_call *c = base_new(sizeof(*c), "a message to a member");
+    struct peer_call *c = base_open(scope, sizeof(*c), call_release);
+    const struct http_call_events events = {
+        .on_data = call_data, .on_done = call_done, .arg = c, .scope = scope_of(c)
+    };
     struct http_target to;
 
     if (buf_error(body) != 0) {
@@ -130,125 +123,109 @@ struct peer_call *peer_post(struct node *n, const char *peer, const char *target
     *c = (struct peer_call){ .node = n, .fn = fn, .arg = arg };
     (void)str_copy(c->peer, sizeof(c->peer), str_of(peer));
     buf_init(&c->answer, ANSWER_MAX);
-    loop_defer_init(&c->defer, call_unreachable);
-    list_push_back(&n->cluster->calls, &c->link);
-    if (!peer_target(n, str_of(peer), &to)) {
-        loop_defer_post(n->loop, &c->defer);
+    if (scope_ended(scope) || !peer_target(n, str_of(peer), &to)) {
+        scope_defer_post(scope_of(c), &c->unreachable, call_unreachable, c);
         return c;
     }
-    events.on_data = call_data;
-    events.arg = c;
-    c->http = http_call_new(n->cluster->http, &to, "POST", target, ANSWER_MAX, &events);
-    if (c->http == NULL) {
+    struct http_call *http =
+        http_call_new(n->cluster->http, &to, "POST", target, ANSWER_MAX, &events);
+    if (http == NULL) {
         base_out_of_memory("a message to a peer");
     }
-    peer_identify(n, c->http);
-    http_call_header(c->http, "Content-Type", "application/json");
-    http_call_body(c->http, body->data, body->len);
-    http_call_deadline(c->http, deadline_ms);
-    http_call_send(c->http);
+    peer_identify(n, http);
+    http_call_header(http, "Content-Type", "application/json");
+    http_call_body(http, body->data, body->len);
+    http_call_deadline(http, deadline_ms);
+    http_call_send(http);
     return c;
 }
 
 struct peer_call *peer_cancel(struct peer_call *c)
 {
-    if (c != NULL) {
-        c->http = http_call_cancel(c->http);
-        call_free(c);
-    }
+    (void)scope_end(c != NULL ? scope_of(c) : NULL);
     return NULL;
 }
 
 /* ---- a body into a file ---- */
 
-/* While the node closes nobody is told, so whoever keeps it still points at it and cancels it. */
+struct write_job {
+    int fd;
+    struct buf bytes;
+    bool last; /* the file is synced after these bytes */
+    int rc;
+};
+
 struct peer_fetch {
-    struct node *node;
-    struct http_call *http;
-    struct loop_work work;
-    struct loop_defer defer;
+    struct http_call *http; /* NULL once all bytes came */
+    struct write_job *job;
+    struct scope_defer failed;
+    struct scope_hook remove;
     int dirfd; /* where its file is */
     char name[64];
-    int fd;
-    int rc;     /* the pool's while work is busy, as last is */
-    int broken; /* what the call ended with while work was busy; 0: it did not, or well */
-    bool done;  /* all bytes came */
-    bool last;  /* the work under way is the last */
+    int rc; /* of a failure at the start */
     bool paused;
-    bool cancelled; /* freed when the work is done */
     uint64_t left;
-    struct buf fill, flush;
-    char why[256];
+    struct buf fill;
     peer_fetch_fn *fn;
     void *arg;
 };
 
-static void fetch_free(struct peer_fetch *f)
+static void fetch_release(void *p)
 {
-    loop_defer_cancel(&f->defer);
-    buf_release(&f->fill);
-    buf_release(&f->flush);
-    fd_close(f->fd);
-    mem_free(f);
+    buf_release(&((struct peer_fetch *)p)->fill);
 }
 
-static void fetch_work(struct loop_work *w)
+static void write_release(void *p)
 {
-    struct peer_fetch *f = CONTAINER_OF(w, struct peer_fetch, work);
+    struct write_job *job = p;
 
-    f->rc = sys_write_full(f->fd, f->flush.data, f->flush.len);
-    if (f->rc == 0 && f->last && fdatasync(f->fd) != 0) {
-        f->rc = -errno;
+    buf_release(&job->bytes);
+    fd_close(job->fd);
+}
+
+static void write_work(void *p)
+{
+    struct write_job *job = p;
+
+    job->rc = sys_write_full(job->fd, job->bytes.data, job->bytes.len);
+    if (job->rc == 0 && job->last && fdatasync(job->fd) != 0) {
+        job->rc = -errno;
     }
 }
 
-static void fetch_flushed(struct loop_work *w, int status);
+static void fetch_over(struct peer_fetch *f, int rc, const char *why)
+{
+    scope_hook_remove(&f->remove); /* the file is the caller's */
+    (void)scope_end(scope_of(f));
+    f->fn(f->arg, rc, why);
+}
+
+static void fetch_flushed(void *arg);
 
 static void fetch_flush(struct peer_fetch *f)
 {
-    struct buf spare = f->flush;
+    struct buf spare = f->job->bytes;
 
-    f->flush = f->fill;
+    f->job->bytes = f->fill;
+    f->job->last = f->http == NULL;
     f->fill = spare;
     buf_reset(&f->fill);
-    f->last = f->done;
-    INSIST(loop_work_start(&f->work, &f->node->owner, fetch_work, fetch_flushed) == 0);
+    SCOPE_WORK(&f->job, write_work, fetch_flushed, f);
 }
 
-static void fetch_over(struct peer_fetch *f, int rc)
+static void fetch_flushed(void *arg)
 {
-    peer_fetch_fn *fn = f->fn;
-    void *arg = f->arg;
+    struct peer_fetch *f = arg;
     char why[256];
 
-    (void)str_copy(why, sizeof(why), str_of(f->why));
-    f->http = http_call_cancel(f->http);
-    fetch_free(f);
-    fn(arg, rc, why);
-}
-
-static void fetch_flushed(struct loop_work *w, int status)
-{
-    struct peer_fetch *f = CONTAINER_OF(w, struct peer_fetch, work);
-
-    if (f->cancelled) {
-        fetch_free(f);
-        return;
-    }
-    if (f->node->closing) {
-        return;
-    }
-    int rc = status != 0 ? status : f->rc;
-    if (f->broken != 0) {
-        fetch_over(f, f->broken);
-    } else if (rc != 0) {
-        (void)snprintf(f->why, sizeof(f->why), "writing the payload: %s", err_name(rc));
-        fetch_over(f, rc);
-    } else if (f->last) {
-        fetch_over(f, 0);
-    } else if (f->done || f->fill.len >= FETCH_PIECE) {
+    if (f->job->rc != 0) {
+        (void)snprintf(why, sizeof(why), "writing the payload: %s", err_name(f->job->rc));
+        fetch_over(f, f->job->rc, why);
+    } else if (f->job->last) {
+        fetch_over(f, 0, "");
+    } else if (f->http == NULL || f->fill.len >= FETCH_PIECE) {
         fetch_flush(f);
-    } else if (f->http != NULL && f->paused) {
+    } else if (f->paused) {
         f->paused = false;
         http_call_resume(f->http);
     }
@@ -266,7 +243,7 @@ static void fetch_data(void *arg, struct http_call *call, struct str data)
     if (f->fill.len < FETCH_PIECE) {
         return;
     }
-    if (f->work.busy) {
+    if (f->job == NULL) {
         f->paused = true;
         http_call_pause(call);
     } else {
@@ -277,57 +254,54 @@ static void fetch_data(void *arg, struct http_call *call, struct str data)
 static void fetch_done(void *arg, struct http_call *call, int rc, int status, const char *why)
 {
     struct peer_fetch *f = arg;
+    char text[256];
 
     f->http = NULL;
-    if (f->node->closing) {
-        return;
-    }
-    if (rc == 0 && status == 200 && f->left == 0) {
-        f->done = true;
-        if (!f->work.busy) {
-            fetch_flush(f);
-        }
-        return;
-    }
-    (void)snprintf(f->why, sizeof(f->why), "%s (status %d)", why != NULL ? why : "not whole",
-                   status);
-    if (f->work.busy) {
-        f->broken = rc != 0 ? rc : -EPROTO; /* seen when the work is done */
-    } else {
-        fetch_over(f, rc != 0 ? rc : -EPROTO);
+    if (rc != 0 || status != 200 || f->left != 0) {
+        (void)snprintf(text, sizeof(text), "%s (status %d)", why != NULL ? why : "not whole",
+                       status);
+        fetch_over(f, rc != 0 ? rc : -EPROTO, text);
+    } else if (f->job != NULL) {
+        fetch_flush(f);
     }
 }
 
-static void fetch_failed(struct loop_defer *d)
+static void fetch_failed(void *arg)
 {
-    struct peer_fetch *f = CONTAINER_OF(d, struct peer_fetch, defer);
+    struct peer_fetch *f = arg;
 
-    if (!f->node->closing) {
-        fetch_over(f, f->rc);
-    }
+    fetch_over(f, f->rc, err_name(f->rc));
 }
 
-struct peer_fetch *peer_fetch_start(struct node *n, const char *peer, const char *target, int dirfd,
-                                    const char *name, uint64_t bytes, peer_fetch_fn *fn, void *arg)
+static void fetch_remove(void *arg)
 {
-    struct peer_fetch *f = base_new(sizeof(*f), "a payload");
+    const struct peer_fetch *f = arg;
+
+    files_remove(f->dirfd, f->name);
+}
+
+struct peer_fetch *peer_fetch_start(struct node *n, struct scope *scope, const char *peer,
+                                    const char *target, int dirfd, const char *name, uint64_t bytes,
+                                    peer_fetch_fn *fn, void *arg)
+{
+    struct peer_fetch *f = base_open(scope, sizeof(*f), fetch_release);
+    const struct http_call_events events = {
+        .on_data = fetch_data, .on_done = fetch_done, .arg = f, .scope = scope_of(f)
+    };
     struct http_target to;
 
-    *f = (struct peer_fetch){ .node = n, .left = bytes, .dirfd = dirfd, .fn = fn, .arg = arg };
+    *f = (struct peer_fetch){ .left = bytes, .dirfd = dirfd, .fn = fn, .arg = arg };
     REQUIRE(str_copy(f->name, sizeof(f->name), str_of(name)) == 0);
+    f->job = base_alloc(scope_of(f), sizeof(*f->job), write_release);
     buf_init(&f->fill, 64 * 1024 * 1024);
-    buf_init(&f->flush, 64 * 1024 * 1024);
-    loop_defer_init(&f->defer, fetch_failed);
-    f->fd = files_new(dirfd, name);
-    f->rc = f->fd < 0 ? f->fd : peer_target(n, str_of(peer), &to) ? 0 : -ENOTCONN;
-    if (f->rc != 0) {
-        (void)snprintf(f->why, sizeof(f->why), "%s", err_name(f->rc));
-        loop_defer_post(n->loop, &f->defer);
+    buf_init(&f->job->bytes, 64 * 1024 * 1024);
+    f->job->fd = files_new(dirfd, name);
+    scope_hook_add(scope_of(f), &f->remove, fetch_remove, f);
+    if (f->job->fd < 0 || scope_ended(scope) || !peer_target(n, str_of(peer), &to)) {
+        f->rc = f->job->fd < 0 ? f->job->fd : -ENOTCONN;
+        scope_defer_post(scope_of(f), &f->failed, fetch_failed, f);
         return f;
     }
-    const struct http_call_events events = { .on_data = fetch_data,
-                                             .on_done = fetch_done,
-                                             .arg = f };
     f->http = http_call_new(n->cluster->streams, &to, "GET", target, bytes, &events);
     if (f->http == NULL) {
         base_out_of_memory("a payload");
@@ -339,16 +313,7 @@ struct peer_fetch *peer_fetch_start(struct node *n, const char *peer, const char
 
 struct peer_fetch *peer_fetch_cancel(struct peer_fetch *f)
 {
-    if (f == NULL) {
-        return NULL;
-    }
-    f->http = http_call_cancel(f->http);
-    files_remove(f->dirfd, f->name);
-    if (f->work.busy) {
-        f->cancelled = true;
-    } else {
-        fetch_free(f);
-    }
+    (void)scope_end(f != NULL ? scope_of(f) : NULL);
     return NULL;
 }
 
@@ -384,13 +349,4 @@ int peer_calls_start(struct node *n, struct err *e)
     int rc = http_client_start(n->loop, NULL, &n->cluster->http, e);
 
     return rc == 0 ? http_client_start(n->loop, &streams, &n->cluster->streams, e) : rc;
-}
-
-void peer_calls_release(struct node *n)
-{
-    struct list *calls = &n->cluster->calls;
-
-    while (!list_empty(calls)) { /* those that nobody keeps */
-        (void)peer_cancel(LIST_ITEM(calls->next, struct peer_call, link));
-    }
 }

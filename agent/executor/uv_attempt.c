@@ -45,23 +45,31 @@ struct attempt *attempt_match(const struct node *n, struct ulid run, uint32_t at
     return a != NULL && a->run.attempt == attempt && a->stage != ATTEMPT_OVER ? a : NULL;
 }
 
-static void tell_queue(struct loop_defer *d);
+static void attempt_release(void *p)
+{
+    struct attempt *a = p;
+
+    doc_unref(a->doc);
+    telemetry_series_release(&a->series);
+    mem_free(a->report.samples.p);
+    for (size_t i = 0; i < OUTPUT_FILES; i++) {
+        mem_free(a->report.files[i].p);
+    }
+}
 
 struct attempt *attempt_new(struct node *n, const struct run *run, struct doc *doc,
                             const char *owner, enum attempt_stage stage)
 {
     struct executor *x = n->executor;
-    struct attempt *a = base_new(sizeof *a, "an attempt");
+    struct attempt *a = base_open(&n->scope, sizeof *a, attempt_release);
 
     a->node = n;
     a->run = *run;
     a->doc = doc;
     a->stage = stage;
     (void)str_copy(a->owner, sizeof a->owner, str_of(owner));
-    loop_defer_init(&a->later, tell_queue);
     telemetry_fds_init(&a->fds);
     telemetry_series_init(&a->series, 0);
-    buf_init(&a->note, 2 * PEER_MSG_MAX);
     list_push_back(&x->attempts, &a->link);
     if (map_add(&x->by_run, ulid_key(&a->run.id), a) != 0) {
         base_out_of_memory("an attempt");
@@ -72,37 +80,25 @@ struct attempt *attempt_new(struct node *n, const struct run *run, struct doc *d
     return a;
 }
 
+/* No hook of its scope: while the node closes, the launcher's last events have to find it. */
 void attempt_free(struct attempt *a)
 {
     struct executor *x = a->node->executor;
 
-    INSIST(!a->work.busy);
     if (a->invocation != NULL) {
         x->hooks->drop(a->invocation);
     }
     if (x->dns != NULL) {
         sandbox_dns_end(x->dns, a->run.id, a->run.attempt);
     }
-    loop_defer_cancel(&a->later);
     a->image = supply_want_free(a->image);
-    a->call = peer_cancel(a->call);
-    a->fetch = peer_fetch_cancel(a->fetch);
-    a->put = http_call_cancel(a->put);
     if (attempt_find(a->node, a->run.id) == a) {
         (void)map_remove(&x->by_run, ulid_key(&a->run.id));
     }
     list_remove(&a->link);
     x->guests -= attempt_is_own(a) ? 0 : 1;
-    doc_unref(a->doc);
     telemetry_fds_close(&a->fds);
-    telemetry_series_release(&a->series);
-    mem_free(a->report.samples.p);
-    for (size_t i = 0; i < OUTPUT_FILES; i++) {
-        mem_free(a->report.files[i].p);
-    }
-    buf_release(&a->note);
-    mem_free(a->payload);
-    mem_free(a);
+    (void)scope_end(scope_of(a));
 }
 
 void attempt_give_room_back(struct attempt *a)
@@ -127,7 +123,7 @@ static void tell_new_owner(struct attempt *a)
     if (a->stage == ATTEMPT_RUNNING) {
         owner->started(n, a->run.id, a->run.attempt, (enum run_start)a->run.start,
                        a->run.started_us);
-    } else if (!a->work.busy) { /* else it comes here again */
+    } else if (!a->working) { /* else it comes here again */
         peer_report_result(&end, &result);
         executor_samples_keep(a);
         attempt_free(a);
@@ -135,9 +131,9 @@ static void tell_new_owner(struct attempt *a)
     }
 }
 
-static void tell_queue(struct loop_defer *d)
+static void tell_queue(void *arg)
 {
-    struct attempt *a = CONTAINER_OF(d, struct attempt, later);
+    struct attempt *a = arg;
     struct node *n = a->node;
 
     if (a->stage >= ATTEMPT_RUNNING) {
@@ -165,6 +161,11 @@ static void tell_queue(struct loop_defer *d)
     }
 }
 
+void attempt_tell_queue(struct attempt *a)
+{
+    scope_defer_post(scope_of(a), &a->later, tell_queue, a);
+}
+
 void attempt_not_started(struct attempt *a, enum run_reason reason, const char *why)
 {
     a->image = supply_want_free(a->image);
@@ -175,7 +176,7 @@ void attempt_not_started(struct attempt *a, enum run_reason reason, const char *
     }
     a->reason = reason;
     (void)snprintf(a->why, sizeof a->why, "%s", why);
-    loop_defer_post(a->node->loop, &a->later);
+    attempt_tell_queue(a);
 }
 
 /* ---- launching ---- */

@@ -60,48 +60,47 @@ void executor_on_removed(void *arg, struct ulid run, uint32_t attempt, int rc, c
 
 /* ---- what workers answered: those directories are the agent's own ---- */
 
-struct answers_removal {
-    struct loop_work work;
-    struct node *node;
+struct answers_job {
+    int dir;
     struct buf names; /* SANDBOX_DIR_CAP bytes each */
 };
 
-static void answers_look(struct node *n);
-
-static void answers_work(struct loop_work *w)
+static void answers_release(void *p)
 {
-    const struct answers_removal *x = CONTAINER_OF(w, struct answers_removal, work);
-
-    for (size_t at = 0; at < x->names.len; at += SANDBOX_DIR_CAP) {
-        (void)sys_remove_tree(x->node->dirs.answers, x->names.data + at, NULL);
-    }
+    buf_release(&((struct answers_job *)p)->names);
 }
 
-static void answers_done(struct loop_work *w, int status)
+static void answers_work(void *p)
 {
-    struct answers_removal *x = CONTAINER_OF(w, struct answers_removal, work);
-    struct node *n = x->node;
+    struct answers_job *job = p;
 
-    buf_release(&x->names);
-    n->executor->answers_removal = mem_free(x);
+    for (size_t at = 0; at < job->names.len; at += SANDBOX_DIR_CAP) {
+        (void)sys_remove_tree(job->dir, job->names.data + at, NULL);
+    }
+    buf_release(&job->names);
+}
+
+static void answers_look(struct node *n);
+
+static void answers_done(void *arg)
+{
+    struct node *n = arg;
+
     answers_look(n);
-    if (!n->closing && !executor_is_removing(n)) {
+    if (!executor_is_removing(n)) {
         n->executor->owner->removed(n);
     }
 }
 
 static void answers_look(struct node *n)
 {
-    struct executor *ex = n->executor;
+    struct executor *x = n->executor;
 
-    if (ex->answers_removal != NULL || ex->answers_gone.len == 0 || n->closing) {
-        return;
+    if (x->answers_job != NULL && x->answers_gone.len != 0) {
+        x->answers_job->names = x->answers_gone;
+        buf_init(&x->answers_gone, SIZE_MAX / 2);
+        SCOPE_WORK(&x->answers_job, answers_work, answers_done, n);
     }
-    struct answers_removal *x = ex->answers_removal = base_new(sizeof *x, "a removal");
-    x->node = n;
-    x->names = ex->answers_gone;
-    buf_init(&ex->answers_gone, SIZE_MAX / 2);
-    INSIST(loop_work_start(&x->work, &n->owner, answers_work, answers_done) == 0);
 }
 
 void executor_remove_answer(struct node *n, struct ulid run, uint32_t attempt)
@@ -120,11 +119,21 @@ void executor_remove(struct node *n, struct ulid run, uint32_t attempt)
     char name[SANDBOX_DIR_CAP];
 
     sandbox_dir_name(run, attempt, name);
-    if (executor_dir_of(n, name) == n->dirs.answers) {
+    if (executor_dir_of(&n->dirs, name) == n->dirs.answers) {
         executor_remove_answer(n, run, attempt);
     } else {
         executor_remove_sandbox(n, run, attempt);
     }
+}
+
+void executor_removals_init(struct node *n)
+{
+    struct executor *x = n->executor;
+
+    list_init(&x->removals);
+    buf_init(&x->answers_gone, SIZE_MAX / 2);
+    x->answers_job = base_alloc(&n->scope, sizeof *x->answers_job, answers_release);
+    x->answers_job->dir = n->dirs.answers;
 }
 
 void executor_removals_free(struct node *n)
@@ -163,25 +172,24 @@ static void on_looked_up(void *arg, int status, const struct run *run, const str
 {
     struct orphan o = *(struct orphan *)arg;
 
-    mem_free(arg);
+    (void)scope_end(scope_of(arg));
     o.node->executor->checking--;
     /* Its owner at another node may still have to hear of it. */
     const struct attempt *a = attempt_find(o.node, o.run);
     bool is_here = a != NULL && a->run.attempt == o.attempt;
     /* Forgotten by retention (or never durable) before its directory was removed. */
-    if (status == -ENOENT && !o.node->closing && !is_here &&
-        !o.node->executor->owner->has(o.node, o.run)) {
+    if (status == -ENOENT && !is_here && !o.node->executor->owner->has(o.node, o.run)) {
         executor_remove(o.node, o.run, o.attempt);
     }
 }
 
 void executor_orphan_check(struct node *n, struct ulid id, uint32_t attempt)
 {
-    struct orphan *o = base_new(sizeof(*o), "a look at a directory");
+    struct orphan *o = base_open(&n->scope, sizeof(*o), NULL);
 
     *o = (struct orphan){ .node = n, .run = id, .attempt = attempt };
     n->executor->checking++;
-    base_asked(job_store_get_record(n->store, id, on_looked_up, o));
+    base_asked(job_store_get_record(n->store, scope_of(o), id, on_looked_up, o));
 }
 
 void executor_orphans_look(struct node *n)

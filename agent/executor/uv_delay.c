@@ -6,11 +6,14 @@
  * readings become rarer, and take a fiftieth of the loop's time at most. */
 enum { PAUSE_TIMES = 50, PAUSE_MIN_US = 10000, PAUSE_MAX_US = 1000000 };
 
+static void read_all(void *arg);
+
 static void read_at(struct executor *x, uint64_t due_us, uint64_t now_us)
 {
-    if (!x->node->closing && (!loop_timer_active(&x->delays) || due_us < x->delays_due_us)) {
+    if (!scope_timer_active(&x->delays) || due_us < x->delays_due_us) {
         x->delays_due_us = due_us;
-        loop_timer_start(&x->delays, (due_us > now_us ? due_us - now_us : 0) / 1000 + 1, 0);
+        scope_timer_start(&x->node->scope, &x->delays,
+                          (due_us > now_us ? due_us - now_us : 0) / 1000 + 1, 0, read_all, x);
     }
 }
 
@@ -23,9 +26,9 @@ void executor_delay_begin(struct attempt *a)
     read_at(x, now + a->delay.due_us, now);
 }
 
-void executor_delay_all(struct loop_timer *t)
+static void read_all(void *arg)
 {
-    struct executor *x = CONTAINER_OF(t, struct executor, delays);
+    struct executor *x = arg;
     uint64_t next = UINT64_MAX;
     uint64_t readings = 0;
     uint64_t fastest = UINT64_MAX; /* a slower reading only shows that this process had to wait */

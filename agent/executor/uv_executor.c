@@ -64,9 +64,9 @@ uint64_t executor_busy_us(const struct node *n)
     return sum;
 }
 
-int executor_dir_of(const struct node *n, const char *name)
+int executor_dir_of(const struct node_dirs *dirs, const char *name)
 {
-    return faccessat(n->dirs.answers, name, F_OK, 0) == 0 ? n->dirs.answers : n->dirs.runs;
+    return faccessat(dirs->answers, name, F_OK, 0) == 0 ? dirs->answers : dirs->runs;
 }
 
 /* The directory of its last attempt here, if there is one. Its record may be behind by an attempt.
@@ -155,15 +155,21 @@ void executor_tell_room(struct node *n)
 
 /* ---- start and end ---- */
 
-static void on_ping(struct loop_timer *t)
+static void on_ping(void *arg)
 {
-    struct executor *x = CONTAINER_OF(t, struct executor, ping);
+    struct node *n = arg;
 
-    if (!x->node->closing) { /* the launcher's client is the first to go */
-        (void)sandbox_client_ping(x->node->launcher);
-        executor_progress_look(x->node);
-        executor_data_look(x->node);
-    }
+    (void)sandbox_client_ping(n->launcher);
+    executor_progress_look(n);
+    executor_data_look(n);
+}
+
+static void sample_from_now(struct node *n)
+{
+    const uint64_t every = n->settings.telemetry.interval_ms;
+
+    scope_timer_start(&n->scope, &n->executor->sample, every, every, executor_sample_all,
+                      n->executor);
 }
 
 static int start(struct node *n, struct err *e)
@@ -174,9 +180,8 @@ static int start(struct node *n, struct err *e)
     x->node = n;
     x->began_us = sys_mono_us();
     list_init(&x->attempts);
-    list_init(&x->removals);
+    executor_removals_init(n);
     buf_init(&x->unfinished, SANDBOX_KEEP_MAX);
-    buf_init(&x->answers_gone, SIZE_MAX / 2);
     map_init(&x->by_run, SIZE_MAX, sys_random_u64(), sys_random_u64());
     facts_make(&n->settings, &n->facts, n->class_id, &x->facts);
     x->own_facts = x->facts.len;
@@ -190,13 +195,8 @@ static int start(struct node *n, struct err *e)
                  : rc;
     if (rc == 0) {
         executor_data_start(n);
-        loop_timer_init(&x->sample, &n->owner, executor_sample_all);
-        loop_timer_init(&x->delays, &n->owner, executor_delay_all);
-        loop_timer_init(&x->ping, &n->owner, on_ping);
-        loop_timer_init(&x->memory.timer, &n->owner, executor_memory_on_timer);
-        loop_timer_start(&x->ping, PING_MS, PING_MS);
-        loop_timer_start(&x->sample, n->settings.telemetry.interval_ms,
-                         n->settings.telemetry.interval_ms);
+        scope_timer_start(&n->scope, &x->ping, PING_MS, PING_MS, on_ping, n);
+        sample_from_now(n);
     }
     return rc;
 }
@@ -219,9 +219,7 @@ static void ready(struct node *n)
 
 static void reload(struct node *n)
 {
-    uint64_t every = n->settings.telemetry.interval_ms;
-
-    loop_timer_start(&n->executor->sample, every, every);
+    sample_from_now(n);
     if (n->executor->said_hello) {
         executor_tell_room(n); /* node.memory */
         n->executor->owner->room(n);
@@ -238,16 +236,9 @@ static void client_closed(void *arg)
     struct base_closing *x = arg;
     struct executor *ex = x->node->executor;
 
-    LIST_EACH_SAFE (pos, &ex->attempts) {
-        struct attempt *a = LIST_ITEM(pos, struct attempt, link);
-        if (!a->work.busy) {
-            attempt_free(a);
-        }
+    while (!list_empty(&ex->attempts)) {
+        attempt_free(LIST_ITEM(ex->attempts.next, struct attempt, link));
     }
-    loop_timer_close(&ex->sample);
-    loop_timer_close(&ex->delays);
-    loop_timer_close(&ex->ping);
-    loop_timer_close(&ex->memory.timer);
     base_closed(x);
 }
 
@@ -270,9 +261,6 @@ static void release(struct node *n)
 {
     struct executor *x = n->executor;
 
-    while (!list_empty(&x->attempts)) { /* whose work was still under way */
-        attempt_free(LIST_ITEM(x->attempts.next, struct attempt, link));
-    }
     executor_removals_free(n);
     files_walk_free(x->walk);
     buf_release(&x->unfinished);

@@ -104,7 +104,7 @@ int executor_forget_caches(struct node *n, struct str job, struct str name);
 
 /* The directory that has this one of an attempt here ("<RUNID>.<attempt>"), or would have it: the
  * launcher's, unless a worker had the attempt. For any thread. */
-int executor_dir_of(const struct node *n, const char *name);
+int executor_dir_of(const struct node_dirs *dirs, const char *name);
 
 /* ---- uv_tasks.c: runs of jobs with "iron" ---- */
 

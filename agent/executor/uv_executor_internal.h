@@ -55,7 +55,7 @@ struct attempt {
     enum run_reason reason;
     bool slotless; /* the launcher has no slot for it, though there is room */
     char why[ERR_TEXT_MAX];
-    struct loop_defer later;
+    struct scope_defer later;
     /* While it runs. */
     uint64_t started_us; /* monotonic: samples are dated from here */
     struct telemetry_fds fds;
@@ -75,11 +75,9 @@ struct attempt {
     uint64_t due_ms;   /* the next try at whatever waits; 0: nothing does */
     uint64_t ended_ms; /* when it ended here */
     struct report report;
-    struct loop_work work; /* the note, or gathering */
-    int work_rc;
-    struct buf note;
-    char *payload; /* of the offer, until it is written */
-    size_t payload_len;
+    bool working;                 /* one of these two jobs is with a pool thread: */
+    struct note_job *noting;      /* uv_guest.c */
+    struct gather_job *gathering; /* uv_report.c */
     struct peer_fetch *fetch;
     struct peer_call *call; /* `started` or `end` */
     struct http_call *put;
@@ -134,19 +132,18 @@ struct executor {
     uint64_t guests_stop_ms, guests_wait_ms; /* a drain: stop them then; wait for reports so long */
     uint64_t began_us;                       /* monotonic: the start of this process */
     uint64_t busy_us;                        /* of attempts that have ended since */
-    struct loop_timer sample, ping;
+    struct scope_timer sample, ping;
     struct {
-        struct loop_timer timer;
-        bool following; /* the timer runs */
+        struct scope_timer timer;
         unsigned looks;
         uint64_t idle_bytes; /* of idle workers, as the launcher was told */
     } memory;
-    struct loop_timer delays; /* the next reading that a struct telemetry_delay wants, */
-    uint64_t delays_due_us;   /* ... on the monotonic clock */
-    struct list removals;     /* directories to remove, a few at a time */
+    struct scope_timer delays; /* the next reading that a struct telemetry_delay wants, */
+    uint64_t delays_due_us;    /* ... on the monotonic clock */
+    struct list removals;      /* directories to remove, a few at a time */
     unsigned removing;
-    struct buf answers_gone;                 /* names in db/answers that are to be removed */
-    struct answers_removal *answers_removal; /* those that a pool thread removes now; NULL */
+    struct buf answers_gone;         /* names in db/answers that are to be removed */
+    struct answers_job *answers_job; /* NULL while a pool thread removes some */
     struct buf
         unfinished; /* until the launcher is asked: directories of runs that have not ended */
     struct files_walk
@@ -175,6 +172,8 @@ struct attempt *attempt_new(struct node *n, const struct run *run, struct doc *d
                             const char *owner, enum attempt_stage stage);
 void attempt_free(struct attempt *a);
 void attempt_move(struct attempt *a, enum attempt_stage to);
+/* The queue of this node hears soon what has become of the attempt. */
+void attempt_tell_queue(struct attempt *a);
 /* The image, then the launcher. */
 void attempt_prepare(struct attempt *a);
 /* It will not run, or not now (RUN_REASON_NONE). */
@@ -228,7 +227,6 @@ void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t
 uint64_t executor_memory_ceiling(const struct node *n, const char *job, const struct run_limits *l);
 void executor_memory_tell(struct node *n);   /* the launcher hears what there is for runs */
 void executor_memory_follow(struct node *n); /* there is an attempt: the timer runs */
-void executor_memory_on_timer(struct loop_timer *t);
 /* One look at a sandbox. Its use is only worked out while it may be above reserved_bytes. */
 void executor_memory_read(const struct node *n, const struct telemetry_fds *fds,
                           uint64_t reserved_bytes, struct executor_memory *m);
@@ -258,10 +256,9 @@ void report_progress(struct attempt *a);
 void report_end(struct attempt *a); /* the next step of telling the owner the end */
 
 /* -- uv_samples.c -- */
-void executor_sample_all(struct loop_timer *t);
+void executor_sample_all(void *arg);
 /* uv_delay.c: how long attempts are delayed. It begins once the attempt's meter has. */
 void executor_delay_begin(struct attempt *a);
-void executor_delay_all(struct loop_timer *t);
 void executor_delay_end(const struct attempt *a, const struct telemetry_reading *end,
                         struct telemetry_totals *totals);
 /* For the metrics: what a run uses counts from now on; what it had used when it ended. */
@@ -284,6 +281,7 @@ void executor_dns_egress_set(void *arg, struct ulid run, uint32_t attempt, int r
 /* The two halves of executor_remove(): the launcher's directory, and the one in db/answers. */
 void executor_remove_sandbox(struct node *n, struct ulid run, uint32_t attempt);
 void executor_remove_answer(struct node *n, struct ulid run, uint32_t attempt);
+void executor_removals_init(struct node *n);
 void executor_removals_look(struct node *n);
 void executor_on_removed(void *arg, struct ulid run, uint32_t attempt, int rc, const char *text);
 /* An ended attempt has a directory: does anybody know its run? If not, the directory goes. */

@@ -154,7 +154,7 @@ bool executor_take_over(struct node *n, const struct run *run)
     a->run.epoch = run->epoch;
     a->due_ms = 0;
     if (a->stage != ATTEMPT_LAUNCHING) {
-        loop_defer_post(n->loop, &a->later); /* it runs, or has ended */
+        attempt_tell_queue(a); /* it runs, or has ended */
     }
     return true;
 }
@@ -173,7 +173,7 @@ void guest_over(struct attempt *a)
     }
     a->stage = ATTEMPT_OVER;
     a->due_ms = 0;
-    if (a->work.busy) {
+    if (a->working) {
         return; /* its end comes back here */
     }
     note_remove(a);
@@ -297,49 +297,62 @@ static void go_on(struct attempt *a)
     (void)snprintf(temporary, sizeof temporary, "fetch-%s", id);
     (void)snprintf(target, sizeof target, "/v1/peer/payload/%s", id);
     attempt_move(a, ATTEMPT_FETCHING);
-    a->fetch = peer_fetch_start(n, a->owner, target, n->dirs.spool, temporary, a->run.payload_bytes,
-                                on_payload, a);
+    a->fetch = peer_fetch_start(n, scope_of(a), a->owner, target, n->dirs.spool, temporary,
+                                a->run.payload_bytes, on_payload, a);
 }
 
 /* ---- offers ---- */
 
-static void note_work(struct loop_work *w)
-{
-    struct attempt *a = CONTAINER_OF(w, struct attempt, work);
+/* Writes an offer's note, and the payload that came with it. */
+struct note_job {
+    struct node_dirs dirs;
     char id[ULID_TEXT_CAP];
     char name[SANDBOX_DIR_CAP];
+    struct buf note;
+    struct bytes payload;
+    int rc;
+};
 
-    sandbox_dir_name(a->run.id, a->run.attempt, name);
-    a->work_rc = files_write(a->node->dirs.guests, name, a->note.data, a->note.len);
-    if (a->work_rc == 0 && a->payload != NULL && a->payload_len != 0) {
-        a->work_rc = files_write(a->node->dirs.spool, base_id_text(a->run.id, id), a->payload,
-                                 a->payload_len);
+static void note_release(void *p)
+{
+    struct note_job *job = p;
+
+    buf_release(&job->note);
+    mem_free(job->payload.p);
+}
+
+static void note_work(void *p)
+{
+    struct note_job *job = p;
+
+    job->rc = files_write(job->dirs.guests, job->name, job->note.data, job->note.len);
+    if (job->rc == 0 && job->payload.p != NULL && job->payload.n != 0) {
+        job->rc = files_write(job->dirs.spool, job->id, job->payload.p, job->payload.n);
     }
 }
 
-static void note_done(struct loop_work *w, int status)
+/* If the node closes first, the note goes with the next start. */
+static void note_done(void *arg)
 {
-    struct attempt *a = CONTAINER_OF(w, struct attempt, work);
+    struct attempt *a = arg;
     struct query *q = TAKE(a->asks);
-    int rc = status != 0 ? status : a->work_rc;
+    const int rc = a->noting->rc;
 
-    a->payload = mem_free(a->payload);
-    buf_release(&a->note);
-    if (a->node->closing || rc != 0 || a->unwanted || a->stage == ATTEMPT_OVER) {
+    a->working = false;
+    a->noting = scope_free(a->noting);
+    if (rc != 0 || a->unwanted || a->stage == ATTEMPT_OVER) {
         if (rc != 0) {
             log_warn("a run of '%s' is not taken: %s", a->owner, err_name(rc));
         }
         executor_say(q, PEER_SAYS_BUSY);
-        if (!a->node->closing) { /* else the note goes with the next start */
-            guest_over(a);
-        }
+        guest_over(a);
         return;
     }
     executor_say(q, PEER_SAYS_TAKEN);
     go_on(a);
 }
 
-/* The offer, whose parts are taken over. */
+/* The offer, whose document is taken over. */
 static struct attempt *guest_new(struct node *n, struct peer_offer *o, const char *owner,
                                  enum attempt_stage stage)
 {
@@ -349,8 +362,6 @@ static struct attempt *guest_new(struct node *n, struct peer_offer *o, const cha
         base_out_of_memory("a run of another node");
     }
     struct attempt *a = attempt_new(n, &o->run, doc, owner, stage);
-    a->payload = TAKE(o->payload);
-    a->payload_len = o->payload_len;
     run_set_text(a->run.node, sizeof a->run.node, str_of(n->settings.node.name));
     return a;
 }
@@ -359,9 +370,16 @@ static void take(struct node *n, struct query *q, struct peer_offer *o, const ch
 {
     struct attempt *a = guest_new(n, o, owner, ATTEMPT_NOTING);
 
-    note_write(a, &a->note);
+    a->noting = base_alloc(scope_of(a), sizeof *a->noting, note_release);
+    a->noting->dirs = n->dirs;
+    a->noting->payload = (struct bytes){ TAKE(o->payload), o->payload_len };
+    ulid_format(a->run.id, a->noting->id);
+    sandbox_dir_name(a->run.id, a->run.attempt, a->noting->name);
+    buf_init(&a->noting->note, 2 * PEER_MSG_MAX);
+    note_write(a, &a->noting->note);
     a->asks = q;
-    INSIST(loop_work_start(&a->work, &n->owner, note_work, note_done) == 0);
+    a->working = true;
+    SCOPE_WORK(&a->noting, note_work, note_done, a);
 }
 
 /* What this node does not do for anybody. */
@@ -402,7 +420,7 @@ static bool is_own(struct node *n, const struct run *run)
 
     sandbox_dir_name(run->id, run->attempt, name);
     return n->executor->owner->has(n, run->id) ||
-           faccessat(executor_dir_of(n, name), name, F_OK, 0) == 0;
+           faccessat(executor_dir_of(&n->dirs, name), name, F_OK, 0) == 0;
 }
 
 static enum peer_says room_for(struct node *n, const struct peer_offer *o)

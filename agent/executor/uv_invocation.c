@@ -21,9 +21,14 @@ enum {
     LESSON_EVERY = 200, /* runs of a worker, of which one tells what memory it needs */
 };
 
+static void invocation_release(void *p)
+{
+    buf_release(&((struct invocation *)p)->error);
+}
+
 struct invocation *invocation_new(struct attempt *a)
 {
-    struct invocation *v = base_new(sizeof *v, "a run in a worker");
+    struct invocation *v = base_open(&a->node->scope, sizeof *v, invocation_release);
 
     v->node = a->node;
     v->attempt = a;
@@ -39,8 +44,7 @@ static void invocation_free(struct invocation *v)
     if (v->attempt != NULL) {
         v->attempt->invocation = NULL;
     }
-    buf_release(&v->error);
-    mem_free(v);
+    (void)scope_end(scope_of(v));
 }
 
 struct invocation *invocation_of(const struct executor_worker *w)
@@ -289,7 +293,7 @@ static void on_written(void *arg, const struct sandbox_result *r)
     struct job_result result;
     char detail[ERR_TEXT_MAX];
 
-    if (a == NULL || n->closing) {
+    if (a == NULL) {
         invocation_free(v);
         return;
     }

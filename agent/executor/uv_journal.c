@@ -9,61 +9,77 @@
 
 enum { EAGER_BYTES = 64 * 1024, FULL_BYTES = 1024 * 1024 };
 
-struct journal {
-    struct node *node;
+/* The one thing that loop and thread share, under a lock: the loop can take the pipe back. */
+struct pull {
+    uv_mutex_t lock;
+    int pipe; /* -1: nothing is to be read */
+    size_t pulled;
+};
+
+struct write_job {
+    int dir;
     struct ulid id;
     uint32_t attempt;
-    void (*on_room)(void *arg);
-    journal_end_fn *on_end;
-    void *arg;
-    bool closed;         /* nothing is added any more */
-    struct buf gathered; /* pieces: stream, time, length, bytes */
-    struct loop_work work;
-    bool pulls;      /* the present work is a pull */
-    uv_mutex_t lock; /* for the next two */
-    int pipe;        /* -1: nothing is to be read */
-    size_t pulled;
-    /* The pool thread's while the work is busy. */
-    struct buf writing;
-    bool last; /* the exit record follows these pieces */
     uint64_t log_bytes;
+    struct buf pieces;
+    struct pull *pull; /* NULL: this round is no pull */
+    bool last;         /* the exit record follows these pieces */
     struct sandbox_scribe *scribe;
     int rc; /* the first failure to keep the output */
     struct sandbox_result result;
     struct run_worker worker;
 };
 
+struct journal {
+    void (*on_room)(void *arg);
+    journal_end_fn *on_end;
+    void *arg;
+    bool closed;         /* nothing is added any more */
+    struct buf gathered; /* pieces: stream, time, length, bytes */
+    struct pull pull;
+    struct write_job *job;
+    struct sandbox_result result;
+    struct run_worker worker;
+};
+
+static void journal_release(void *p)
+{
+    struct journal *j = p;
+
+    uv_mutex_destroy(&j->pull.lock);
+    buf_release(&j->gathered);
+}
+
+static void job_release(void *p)
+{
+    struct write_job *job = p;
+
+    sandbox_scribe_free(job->scribe);
+    buf_release(&job->pieces);
+}
+
 struct journal *journal_new(struct node *n, struct ulid id, uint32_t attempt,
                             void (*on_room)(void *arg), void *arg)
 {
-    struct journal *j = base_new(sizeof *j, "a worker's output");
+    struct journal *j = base_open(&n->scope, sizeof *j, journal_release);
 
-    j->node = n;
-    j->id = id;
-    j->attempt = attempt;
     j->on_room = on_room;
     j->arg = arg;
-    j->log_bytes = n->settings.sandbox.log_bytes;
     buf_init(&j->gathered, SIZE_MAX / 2);
-    buf_init(&j->writing, SIZE_MAX / 2);
-    j->pipe = -1;
-    INSIST(uv_mutex_init(&j->lock) == 0);
+    j->pull.pipe = -1;
+    INSIST(uv_mutex_init(&j->pull.lock) == 0);
+    j->job = base_alloc(scope_of(j), sizeof *j->job, job_release);
+    *j->job = (struct write_job){ .dir = n->dirs.answers,
+                                  .id = id,
+                                  .attempt = attempt,
+                                  .log_bytes = n->settings.sandbox.log_bytes };
     return j;
-}
-
-static void journal_free(struct journal *j)
-{
-    sandbox_scribe_free(j->scribe);
-    uv_mutex_destroy(&j->lock);
-    buf_release(&j->gathered);
-    buf_release(&j->writing);
-    mem_free(j);
 }
 
 /* ---- on a pool thread ---- */
 
 /* Success is said of a whole output only, as init does. */
-static void write_end(struct journal *j)
+static void write_end(struct write_job *j)
 {
     struct sandbox_result *r = &j->result;
     struct err e = { .code = 0 };
@@ -79,39 +95,38 @@ static void write_end(struct journal *j)
     j->scribe = sandbox_scribe_free(j->scribe);
 }
 
-static void pull(struct journal *j)
+static void pull(struct pull *from, struct sandbox_scribe *scribe)
 {
     char piece[EAGER_BYTES];
 
-    uv_mutex_lock(&j->lock);
-    const ssize_t n = j->pipe >= 0 ? sys_read(j->pipe, piece, sizeof piece) : 0;
-    j->pulled += n > 0 ? (size_t)n : 0;
-    j->pipe = -1;
-    uv_mutex_unlock(&j->lock);
-    if (n > 0 && j->scribe != NULL) {
-        (void)sandbox_scribe_add(j->scribe, SANDBOX_STDERR, (struct str){ piece, (size_t)n },
+    uv_mutex_lock(&from->lock);
+    const ssize_t n = from->pipe >= 0 ? sys_read(from->pipe, piece, sizeof piece) : 0;
+    from->pulled += n > 0 ? (size_t)n : 0;
+    from->pipe = -1;
+    uv_mutex_unlock(&from->lock);
+    if (n > 0 && scribe != NULL) {
+        (void)sandbox_scribe_add(scribe, SANDBOX_STDERR, (struct str){ piece, (size_t)n },
                                  sys_wall_us());
     }
 }
 
-static void write_work(struct loop_work *w)
+static void write_work(void *p)
 {
-    struct journal *j = CONTAINER_OF(w, struct journal, work);
+    struct write_job *j = p;
     struct cur c;
 
     if (j->scribe == NULL && j->rc == 0) {
-        j->rc =
-            sandbox_scribe_new(j->node->dirs.answers, j->id, j->attempt, j->log_bytes, &j->scribe);
+        j->rc = sandbox_scribe_new(j->dir, j->id, j->attempt, j->log_bytes, &j->scribe);
     }
-    cur_init(&c, j->writing.data, j->writing.len);
+    cur_init(&c, j->pieces.data, j->pieces.len);
     while (j->scribe != NULL && cur_left(&c) != 0) {
         const enum sandbox_stream stream = (enum sandbox_stream)cur_u8(&c);
         const int64_t wall_us = (int64_t)cur_le64(&c);
         const int rc = sandbox_scribe_add(j->scribe, stream, cur_bytes(&c, cur_le32(&c)), wall_us);
         j->rc = j->rc == 0 && stream == SANDBOX_STDOUT ? rc : j->rc;
     }
-    if (j->pulls) {
-        pull(j);
+    if (j->pull != NULL) {
+        pull(j->pull, j->scribe);
     } else if (j->last) {
         write_end(j);
     }
@@ -119,59 +134,60 @@ static void write_work(struct loop_work *w)
 
 /* ---- on the loop ---- */
 
-static void write_done(struct loop_work *w, int status)
+static void write_done(void *arg)
 {
-    struct journal *j = CONTAINER_OF(w, struct journal, work);
-    const bool has_news = journal_is_full(j) || j->pulls;
+    struct journal *j = arg;
+    const bool has_news = journal_is_full(j) || j->job->pull != NULL;
 
-    j->pulls = false;
-    buf_release(&j->writing);
-    const bool all_written = j->on_end != NULL ? j->last : j->gathered.len == 0;
-    if (j->closed && (all_written || j->node->closing)) {
+    j->job->pull = NULL;
+    buf_release(&j->job->pieces);
+    if (j->closed && (j->on_end != NULL ? j->job->last : j->gathered.len == 0)) {
+        (void)scope_end(scope_of(j));
         if (j->on_end != NULL) {
-            j->on_end(j->arg, &j->result);
+            j->on_end(j->arg, &j->job->result);
         }
-        journal_free(j);
-    } else if (!j->node->closing) {
-        journal_flush(j);
-        if (has_news && !j->closed) {
-            j->on_room(j->arg);
-        }
+        return;
+    }
+    journal_flush(j);
+    if (has_news && !j->closed) {
+        j->on_room(j->arg);
     }
 }
 
 void journal_flush(struct journal *j)
 {
-    if (j->work.busy || (j->gathered.len == 0 && j->on_end == NULL && !j->pulls)) {
+    if (j->job == NULL || (j->gathered.len == 0 && j->on_end == NULL && j->job->pull == NULL)) {
         return;
     }
-    j->writing = j->gathered;
+    j->job->pieces = j->gathered;
     buf_init(&j->gathered, SIZE_MAX / 2);
-    j->last = j->on_end != NULL;
-    INSIST(loop_work_start(&j->work, &j->node->owner, write_work, write_done) == 0);
+    j->job->last = j->on_end != NULL;
+    j->job->result = j->result;
+    j->job->worker = j->worker;
+    SCOPE_WORK(&j->job, write_work, write_done, j);
 }
 
 void journal_pull(struct journal *j, int pipe)
 {
-    REQUIRE(!j->work.busy && !j->closed);
-    j->pipe = pipe;
-    j->pulls = true;
+    REQUIRE(j->job != NULL && !j->closed);
+    j->pull.pipe = pipe;
+    j->job->pull = &j->pull;
     journal_flush(j);
 }
 
 size_t journal_stop_pulling(struct journal *j)
 {
-    uv_mutex_lock(&j->lock); /* the thread holds it for one read that does not block */
-    const size_t pulled = j->pulled;
-    j->pulled = 0;
-    j->pipe = -1;
-    uv_mutex_unlock(&j->lock);
+    uv_mutex_lock(&j->pull.lock); /* the thread holds it for one read that does not block */
+    const size_t pulled = j->pull.pulled;
+    j->pull.pulled = 0;
+    j->pull.pipe = -1;
+    uv_mutex_unlock(&j->pull.lock);
     return pulled;
 }
 
 bool journal_is_writing(const struct journal *j)
 {
-    return j->work.busy;
+    return j->job == NULL;
 }
 
 void journal_add(struct journal *j, enum sandbox_stream stream, struct str bytes)
@@ -204,8 +220,7 @@ void journal_end(struct journal *j, const struct sandbox_result *result, struct 
     j->closed = true;
     j->on_end = fn;
     j->worker = worker;
-    j->result =
-        *result; /* a thread that is at work does not look at it: its pieces are not the last */
+    j->result = *result;
     journal_flush(j);
 }
 
@@ -217,11 +232,9 @@ struct journal *journal_close(struct journal *j)
     REQUIRE(!j->closed);
     (void)journal_stop_pulling(j);
     j->closed = true;
-    if (!j->node->closing) {
-        journal_flush(j);
-    }
-    if (!j->work.busy) {
-        journal_free(j);
+    journal_flush(j);
+    if (j->job != NULL) {
+        (void)scope_end(scope_of(j));
     }
     return NULL;
 }

@@ -30,7 +30,7 @@ void journal_pull(struct journal *j, int pipe);
  * call. Ending and closing a journal do the same. */
 size_t journal_stop_pulling(struct journal *j);
 bool journal_is_writing(const struct journal *j);
-/* Writes the rest and the exit record, calls fn (sooner when the node closes), and frees itself.
+/* Writes the rest and the exit record, calls fn (unless the node closes), and frees itself.
  * The result then has the counts of both streams; it is SANDBOX_LOST when the disk refused the
  * output.
  */

@@ -72,15 +72,12 @@ void executor_memory_tell(struct node *n)
     }
 }
 
-void executor_memory_on_timer(struct loop_timer *t)
+static void on_timer(void *arg)
 {
-    struct executor *x = CONTAINER_OF(t, struct executor, memory.timer);
+    struct executor *x = arg;
     struct node *n = x->node;
     const uint64_t before = room_memory_used(x->room);
 
-    if (n->closing) {
-        return;
-    }
     x->memory.looks++;
     const uint64_t idle = x->hooks->memory(n);
     LIST_EACH (pos, &x->attempts) {
@@ -102,16 +99,15 @@ void executor_memory_on_timer(struct loop_timer *t)
         x->owner->room(n);
     }
     if (list_empty(&x->attempts)) {
-        x->memory.following = false;
-        loop_timer_stop(t);
+        scope_timer_stop(&x->memory.timer);
     }
 }
 
 void executor_memory_follow(struct node *n)
 {
-    if (!n->executor->memory.following && !n->closing) {
-        n->executor->memory.following = true;
-        loop_timer_start(&n->executor->memory.timer, FOLLOW_MS, FOLLOW_MS);
+    if (!scope_timer_active(&n->executor->memory.timer)) {
+        scope_timer_start(&n->scope, &n->executor->memory.timer, FOLLOW_MS, FOLLOW_MS, on_timer,
+                          n->executor);
     }
 }
 

@@ -206,7 +206,7 @@ void attempt_join_pool(struct attempt *a)
         return; /* the next start takes its run up */
     }
     sandbox_dir_name(a->run.id, a->run.attempt, dir);
-    if (executor_dir_of(n, dir) == n->dirs.answers) {
+    if (executor_dir_of(&n->dirs, dir) == n->dirs.answers) {
         attempt_refused(a, -EEXIST, "");
         return;
     }
@@ -296,9 +296,11 @@ static void timer_set(struct executor_workers *all, uint64_t now)
         }
     }
     if (next == UINT64_MAX) {
-        loop_timer_stop(&all->timer);
+        scope_timer_stop(&all->timer);
     } else {
-        loop_timer_start(&all->timer, next > now ? (next - now + 999) / 1000 : 0, 0);
+        scope_timer_start(&all->node->scope, &all->timer,
+                          next > now ? (next - now + 999) / 1000 : 0, 0, executor_workers_on_timer,
+                          all);
     }
 }
 
@@ -308,7 +310,7 @@ void executor_workers_settle(struct node *n)
     struct worker_effect fx;
     uint64_t now;
 
-    loop_defer_cancel(&all->settle);
+    scope_defer_cancel(&all->settle);
     if (n->closing || !n->ready) { /* those of an earlier life are not all known yet */
         return;
     }
@@ -319,10 +321,15 @@ void executor_workers_settle(struct node *n)
     timer_set(all, now);
 }
 
+static void on_settle(void *n)
+{
+    executor_workers_settle(n);
+}
+
 void executor_workers_poke(struct node *n)
 {
-    if (!n->closing && !list_empty(&workers_of(n)->rules.pools)) {
-        loop_defer_post(n->loop, &workers_of(n)->settle);
+    if (!list_empty(&workers_of(n)->rules.pools)) {
+        scope_defer_post(&n->scope, &workers_of(n)->settle, on_settle, n);
     }
 }
 
@@ -352,15 +359,12 @@ static void worker_tick(struct executor_worker *w, uint64_t now, bool flush)
     }
 }
 
-void executor_workers_on_timer(struct loop_timer *t)
+void executor_workers_on_timer(void *arg)
 {
-    struct executor_workers *all = CONTAINER_OF(t, struct executor_workers, timer);
+    struct executor_workers *all = arg;
     const uint64_t now = sys_mono_us();
     const bool flush = all->flush_us != 0 && all->flush_us <= now;
 
-    if (all->node->closing) {
-        return;
-    }
     all->flush_us = flush ? 0 : all->flush_us;
     LIST_EACH (pos, &all->live) {
         worker_tick(LIST_ITEM(pos, struct executor_worker, link), now, flush);

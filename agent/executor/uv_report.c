@@ -69,7 +69,8 @@ static void tell_running(struct attempt *a, peer_call_fn *fn)
 
     if (a->call == NULL && !a->unwanted) {
         peer_report_write(&body, &r);
-        a->call = peer_post(a->node, a->owner, "/v1/peer/started", &body, STARTED_MS, fn, a);
+        a->call =
+            peer_post(a->node, scope_of(a), a->owner, "/v1/peer/started", &body, STARTED_MS, fn, a);
     }
 }
 
@@ -100,33 +101,52 @@ void report_progress(struct attempt *a)
 
 /* ---- files ---- */
 
-static void gather_work(struct loop_work *w)
-{
-    struct attempt *a = CONTAINER_OF(w, struct attempt, work);
+struct gather_job {
+    struct node_dirs dirs;
     char dir[SANDBOX_DIR_CAP];
+    struct bytes files[OUTPUT_FILES];
+    bool sent[OUTPUT_FILES];
+    int rc;
+};
 
-    sandbox_dir_name(a->run.id, a->run.attempt, dir);
-    a->work_rc =
-        files_output_gather(executor_dir_of(a->node, dir), dir, a->report.files, a->report.sent);
+static void gather_release(void *p)
+{
+    for (size_t i = 0; i < OUTPUT_FILES; i++) {
+        mem_free(((struct gather_job *)p)->files[i].p);
+    }
 }
 
-static void gather_done(struct loop_work *w, int status)
+static void gather_work(void *p)
 {
-    struct attempt *a = CONTAINER_OF(w, struct attempt, work);
+    struct gather_job *job = p;
 
-    if (a->node->closing) {
-        return;
+    job->rc =
+        files_output_gather(executor_dir_of(&job->dirs, job->dir), job->dir, job->files, job->sent);
+}
+
+static void gather_done(void *arg)
+{
+    struct attempt *a = arg;
+    const int rc = a->gathering->rc;
+
+    for (size_t i = 0; i < OUTPUT_FILES; i++) {
+        mem_free(a->report.files[i].p);
+        a->report.files[i] =
+            (struct bytes){ TAKE(a->gathering->files[i].p), a->gathering->files[i].n };
+        a->report.sent[i] = a->gathering->sent[i];
     }
+    a->gathering = scope_free(a->gathering);
+    a->working = false;
     if (attempt_is_own(a)) {
-        loop_defer_post(a->node->loop, &a->later); /* taken over meanwhile */
+        attempt_tell_queue(a); /* taken over meanwhile */
         return;
     }
     if (a->stage == ATTEMPT_OVER) {
         guest_over(a);
         return;
     }
-    if (status != 0 || a->work_rc != 0) {
-        again(a, err_name(a->work_rc));
+    if (rc != 0) {
+        again(a, err_name(rc));
         return;
     }
     a->report.sent[OUTPUT_RESULTS] = a->run.files_bytes == 0;
@@ -139,9 +159,6 @@ static void on_put(void *arg, struct http_call *call, int rc, int status, const 
     struct attempt *a = arg;
 
     a->put = NULL;
-    if (a->node->closing) {
-        return;
-    }
     if (rc == 0 && (status == 200 || status == 409)) {
         a->report.sent[a->report.putting] =
             true; /* 409: the owner does not want it; the end says why */
@@ -153,7 +170,7 @@ static void on_put(void *arg, struct http_call *call, int rc, int status, const 
 
 static void put_file(struct attempt *a, size_t i)
 {
-    const struct http_call_events events = { .on_done = on_put, .arg = a };
+    const struct http_call_events events = { .on_done = on_put, .arg = a, .scope = scope_of(a) };
     struct node *n = a->node;
     char dir[SANDBOX_DIR_CAP];
     char id[ULID_TEXT_CAP];
@@ -161,7 +178,7 @@ static void put_file(struct attempt *a, size_t i)
     uint64_t bytes = 0;
 
     sandbox_dir_name(a->run.id, a->run.attempt, dir);
-    int fd = files_output_open(executor_dir_of(n, dir), dir, files_output_names[i], &bytes);
+    int fd = files_output_open(executor_dir_of(&n->dirs, dir), dir, files_output_names[i], &bytes);
     if (fd < 0) {
         again(a, "its files cannot be read");
         return;
@@ -194,12 +211,16 @@ void report_end(struct attempt *a)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
 
-    if (a->put != NULL || a->work.busy) {
+    if (a->put != NULL || a->working) {
         return;
     }
     a->call = peer_cancel(a->call); /* that it runs is no news any more */
     if (!a->report.gathered) {
-        INSIST(loop_work_start(&a->work, &a->node->owner, gather_work, gather_done) == 0);
+        a->gathering = base_alloc(scope_of(a), sizeof *a->gathering, gather_release);
+        a->gathering->dirs = a->node->dirs;
+        sandbox_dir_name(a->run.id, a->run.attempt, a->gathering->dir);
+        a->working = true;
+        SCOPE_WORK(&a->gathering, gather_work, gather_done, a);
         return;
     }
     for (size_t i = 0; i < OUTPUT_FILES; i++) {
@@ -213,5 +234,5 @@ void report_end(struct attempt *a)
                              .samples = a->report.samples };
     memcpy(r.files, a->report.files, sizeof(r.files));
     peer_report_write(&body, &r);
-    a->call = peer_post(a->node, a->owner, "/v1/peer/end", &body, END_MS, on_end, a);
+    a->call = peer_post(a->node, scope_of(a), a->owner, "/v1/peer/end", &body, END_MS, on_end, a);
 }

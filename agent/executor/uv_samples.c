@@ -36,9 +36,9 @@ void executor_used_end(const struct attempt *a, const struct telemetry_meter *m,
     telemetry_use(a->node->metrics, job_label(a), &m->last, &last.last, oom_kills);
 }
 
-void executor_sample_all(struct loop_timer *t)
+void executor_sample_all(void *arg)
 {
-    struct executor *x = CONTAINER_OF(t, struct executor, sample);
+    struct executor *x = arg;
 
     LIST_EACH (pos, &x->attempts) {
         struct attempt *a = LIST_ITEM(pos, struct attempt, link);
@@ -185,7 +185,7 @@ void executor_samples(struct node *n, struct ulid run, uint32_t attempt, answer_
 
     q->id = run;
     q->attempt = attempt;
-    base_asked(job_store_get_record(n->store, run, on_record, q));
+    base_asked(job_store_get_record(n->store, scope_of(q), run, on_record, q));
 }
 
 void executor_samples_name(struct ulid id, uint32_t attempt, char dst[SAMPLES_NAME_CAP])
@@ -198,25 +198,21 @@ void executor_samples_name(struct ulid id, uint32_t attempt, char dst[SAMPLES_NA
 
 /* Written on a pool thread: the loop does not wait for a disk that is busy. */
 struct samples_file {
-    struct loop_work work;
     int dir; /* the node's */
     struct buf text;
     char name[SAMPLES_NAME_CAP];
 };
 
-static void samples_work(struct loop_work *w)
+static void samples_work(void *p)
 {
-    struct samples_file *f = CONTAINER_OF(w, struct samples_file, work);
+    const struct samples_file *f = p;
 
     files_write_samples(f->dir, f->name, f->text.data, f->text.len);
 }
 
-static void samples_done(struct loop_work *w, int status)
+static void samples_release(void *p)
 {
-    struct samples_file *f = CONTAINER_OF(w, struct samples_file, work);
-
-    buf_release(&f->text);
-    mem_free(f);
+    buf_release(&((struct samples_file *)p)->text);
 }
 
 void executor_samples_text(struct attempt *a, struct bytes *ret)
@@ -239,15 +235,17 @@ void executor_samples_keep(struct attempt *a)
     struct node *n = a->node;
     struct samples_file *f = NULL;
 
-    if ((a->series.n == 0 && a->series.pending == 0) || (f = mem_zalloc(sizeof(*f))) == NULL) {
+    if ((a->series.n == 0 && a->series.pending == 0) ||
+        (f = scope_open(&n->scope, sizeof(*f), samples_release)) == NULL) {
         return;
     }
     f->dir = n->dirs.samples;
     buf_init(&f->text, QUERY_TEXT_MAX);
     samples_write(n, &f->text, &a->series);
     executor_samples_name(a->run.id, a->run.attempt, f->name);
-    if (buf_error(&f->text) != 0 ||
-        loop_work_start(&f->work, &n->owner, samples_work, samples_done) != 0) {
-        samples_done(&f->work, -ENOMEM);
+    if (buf_error(&f->text) == 0) {
+        scope_work_last(f, samples_work);
+    } else {
+        (void)scope_end(scope_of(f));
     }
 }

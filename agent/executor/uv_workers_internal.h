@@ -144,8 +144,8 @@ struct executor_workers {
     struct list live;
     struct ulid_gen ids;
     struct buf recovered; /* struct executor_recovered, until the launcher has told all */
-    struct loop_defer settle;
-    struct loop_timer timer;
+    struct scope_defer settle;
+    struct scope_timer timer;
     uint64_t looked_ms;                  /* at secrets, schedules and memory */
     uint64_t flush_us;                   /* when journals are written; 0: none has anything */
     struct executor_worker_facts *ended; /* a ring of WORKERS_ENDED_MAX; NULL: none has */
@@ -173,7 +173,7 @@ bool attempt_clear_devices(struct attempt *a);
 void executor_pool_free(struct executor_pool *p);
 /* Something has changed that the rules go by: they are looked at soon. */
 void executor_workers_poke(struct node *n);
-void executor_workers_on_timer(struct loop_timer *t);
+void executor_workers_on_timer(void *arg);
 /* The pool of this run's key, known or new. */
 struct executor_pool *executor_pool_of(struct node *n, const struct run *run, struct doc *doc,
                                        uint64_t secrets, struct str devices);

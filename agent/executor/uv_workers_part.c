@@ -105,11 +105,6 @@ static const struct executor_workers_hooks hooks = {
     .knows = executor_worker_is_known,
 };
 
-static void on_settle(struct loop_defer *d)
-{
-    executor_workers_settle(CONTAINER_OF(d, struct executor_workers, settle)->node);
-}
-
 static int start(struct node *n, struct err *e)
 {
     struct executor_workers *all = base_new(sizeof *all, "the workers");
@@ -123,8 +118,6 @@ static int start(struct node *n, struct err *e)
     map_init(&all->pools, SIZE_MAX, keyed->k0, keyed->k1);
     list_init(&all->live);
     buf_init(&all->recovered, SIZE_MAX / 2);
-    loop_defer_init(&all->settle, on_settle);
-    loop_timer_init(&all->timer, &n->owner, executor_workers_on_timer);
     return 0;
 }
 
@@ -139,8 +132,6 @@ static void close_all(struct node *n, void (*done)(struct node *n))
     while (!list_empty(&all->live)) {
         executor_worker_close(LIST_ITEM(all->live.next, struct executor_worker, link));
     }
-    loop_defer_cancel(&all->settle);
-    loop_timer_close(&all->timer);
     done(n);
 }
 

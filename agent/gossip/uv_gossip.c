@@ -128,36 +128,44 @@ static void log_note(const struct gossip_effect *fx)
 
 static void save_start(struct gossip_shell *s);
 
-static void save_work(struct loop_work *w)
+struct gossip_save {
+    char file[PATH_MAX];
+    size_t len;
+    char text[];
+};
+
+static void save_work(void *p)
 {
-    struct gossip_shell *s = CONTAINER_OF(w, struct gossip_shell, save);
+    const struct gossip_save *job = p;
     struct err e = { .code = 0 };
 
-    if (sys_write_file_atomic(AT_FDCWD, s->file, buf_cstr(&s->save_now), s->save_now.len, 0600,
-                              &e) != 0) {
+    if (sys_write_file_atomic(AT_FDCWD, job->file, job->text, job->len, 0600, &e) != 0) {
         log_warn("gossip: members are not kept: %s", err_text(&e));
     }
 }
 
-static void save_done(struct loop_work *w, int status)
+static void save_done(void *arg)
 {
-    struct gossip_shell *s = CONTAINER_OF(w, struct gossip_shell, save);
-    if (!s->closing) {
-        save_start(s);
-    }
+    struct gossip_shell *s = arg;
+
+    s->saving = false;
+    s->save = scope_free(s->save);
+    save_start(s);
 }
 
 static void save_start(struct gossip_shell *s)
 {
-    if (!s->save_wanted || s->save.busy) {
+    if (!s->save_wanted || s->saving) {
         return;
     }
     s->save_wanted = false;
-    struct buf t = s->save_now;
-    s->save_now = s->save_next;
-    s->save_next = t;
-    if (loop_work_start(&s->save, &s->owner, save_work, save_done) != 0) {
-        s->save_wanted = false;
+    s->save = scope_alloc(&s->scope, sizeof *s->save + s->save_next.len, NULL);
+    if (s->save != NULL) {
+        (void)str_copy(s->save->file, sizeof s->save->file, str_of(s->file));
+        s->save->len = s->save_next.len;
+        memcpy(s->save->text, buf_cstr(&s->save_next), s->save_next.len);
+        s->saving = true;
+        SCOPE_WORK(&s->save, save_work, save_done, s);
     }
 }
 
@@ -340,7 +348,6 @@ static void shell_free(struct gossip_shell *s)
     gossip_layers_release(&s->layers);
     buf_release(&s->packet);
     buf_release(&s->save_next);
-    buf_release(&s->save_now);
     mem_free(s);
 }
 
@@ -395,7 +402,6 @@ static int shell_new(const struct gossip_options *opt, struct gossip_shell **ret
     }
     buf_init(&s->packet, GOSSIP_DGRAM_CAP);
     buf_init(&s->save_next, SAVE_MAX);
-    buf_init(&s->save_now, SAVE_MAX);
     s->drop_log = (struct log_limit){ .period_ms = LOG_PERIOD_MS, .burst = 3 };
     int rc = gossip_keys_take(s->settings.key_file, opt->keys, &keys, e);
     sys_random(nonce, sizeof(nonce));
@@ -444,6 +450,7 @@ int gossip_shell_start(const struct gossip_options *opt, struct gossip_shell **r
         return rc;
     }
     loop_owner_init(&s->owner, s->loop, shell_closed);
+    scope_init(&s->scope, &s->owner);
     loop_timer_init(&s->tick, &s->owner, on_tick);
     loop_timer_init(&s->join_timer, &s->owner, gossip_join_fire);
     loop_defer_init(&s->tell, tell_all);
@@ -452,6 +459,7 @@ int gossip_shell_start(const struct gossip_options *opt, struct gossip_shell **r
         s->closing = true;
         loop_timer_close(&s->tick);
         loop_timer_close(&s->join_timer);
+        (void)scope_end(&s->scope);
         loop_owner_close(&s->owner);
         return rc;
     }
@@ -486,6 +494,7 @@ void gossip_shell_close(struct gossip_shell *s, void (*on_closed)(void *arg), vo
     gossip_stream_close_all(s);
     loop_handle_close(&s->owner, (uv_handle_t *)&s->udp);
     loop_handle_close(&s->owner, (uv_handle_t *)&s->listener);
+    (void)scope_end(&s->scope);
     loop_owner_close(&s->owner);
 }
 

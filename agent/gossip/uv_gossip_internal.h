@@ -6,6 +6,7 @@
 #include "agent/gossip/uv_gossip.h"
 #include "common/list.h"
 #include "common/log.h"
+#include "common/loop/scope.h"
 
 enum {
     GOSSIP_DGRAM_CAP = 65536,               /* libuv's share of the buffer for each datagram */
@@ -75,9 +76,10 @@ struct gossip_shell {
     unsigned in_len, out_len;
     size_t in_bytes; /* held by streams of others */
 
-    struct loop_work save;
+    struct scope scope;
+    struct gossip_save *save; /* the last one; NULL while a pool thread writes it */
+    bool saving;
     struct buf save_next; /* to be written */
-    struct buf save_now;  /* being written */
     bool save_wanted;
 
     struct buf packet; /* wrapped */

@@ -176,13 +176,13 @@ static void fire(struct iron *x, const struct trigger_plan_effect *fx)
         digest_of(DIGEST_SHA256, key, strlen(key), &hash) != 0) {
         base_out_of_memory("a firing");
     }
-    struct runs_submit submit = { .job = str_of(job->name),
-                                  .document = buf_str(&spec),
-                                  .payload = buf_str(&payload),
-                                  .trigger = RUN_TRIGGER_SCHEDULE,
-                                  .cause = { .trigger = STR(NAME) },
-                                  .scheduled_us = f->planned_us,
-                                  .idempotency_key = str_of(key) };
+    struct runs_submit_args submit = { .job = str_of(job->name),
+                                       .document = buf_str(&spec),
+                                       .payload = buf_str(&payload),
+                                       .trigger = RUN_TRIGGER_SCHEDULE,
+                                       .cause = { .trigger = STR(NAME) },
+                                       .scheduled_us = f->planned_us,
+                                       .idempotency_key = str_of(key) };
     memcpy(submit.request_hash, hash.b, sizeof submit.request_hash);
     runs_submit(x->node, &submit, fired, f);
     job_free(job);

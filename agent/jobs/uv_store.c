@@ -35,6 +35,9 @@ static void free_request(struct store_request *q)
     mem_free(q->owed);
     mem_free(q->job_stats);
     buf_release(&q->text);
+    if (q->scope != NULL) {
+        scope_drop(q->scope);
+    }
     mem_free(q);
 }
 
@@ -270,13 +273,15 @@ static void lane_main(void *arg)
 
 /* --- on the loop: requests --- */
 
-struct store_request *job_store_request_new(store_work_fn *work, store_done_fn *done, void *arg)
+struct store_request *job_store_request_new(struct scope *scope, store_work_fn *work,
+                                            store_done_fn *done, void *arg)
 {
     struct store_request *q = mem_zalloc(sizeof *q);
 
     if (q != NULL) {
         list_init(&q->link);
         buf_init(&q->text, JOB_TEXT_MAX);
+        q->scope = scope;
         q->work = work;
         q->done = done;
         q->arg = arg;
@@ -301,6 +306,15 @@ static int take_request(struct job_store *s, const struct store_request *q)
         return buf_error(&q->text);
     }
     return s->pending >= s->max_pending ? -ENOBUFS : 0;
+}
+
+/* Undone by answer() and free_request(). */
+static void count_pending(struct job_store *s, const struct store_request *q)
+{
+    s->pending++;
+    if (q->scope != NULL) {
+        scope_hold(q->scope);
+    }
 }
 
 /* These, in their order, to the thread. */
@@ -329,7 +343,7 @@ void job_store_send(struct job_store *s, struct store_lane *l, struct store_requ
     int err = take_request(s, q);
     struct list alone;
 
-    s->pending++;
+    count_pending(s, q);
     if (err != 0) {
         fail_soon(s, q, err);
         return;
@@ -372,7 +386,7 @@ void job_store_send_lazily(struct job_store *s, struct store_request *q)
         job_store_send(s, &s->lanes[STORE_WRITER], q); /* no memory to let it wait */
         return;
     }
-    s->pending++;
+    count_pending(s, q);
     if (err != 0) {
         fail_soon(s, q, err);
         return;
@@ -427,7 +441,9 @@ static void answer(struct job_store *s, struct store_request *q)
     if (q->status == 0) {
         s->counters.requests++;
     }
-    q->done(s, q);
+    if (q->scope == NULL || !scope_ended(q->scope)) {
+        q->done(s, q);
+    }
     free_request(q);
 }
 

@@ -8,6 +8,10 @@
  * in the order of the requests of each thread. What a callback is given is valid during the
  * callback. A status of 0 for a durable write means: it survives kill -9 and a power cut.
  *
+ * A request belongs to the scope that it is given. When the scope ends the request is still carried
+ * out, and keeps the scope's memory until then, but its callback is not called. With scope NULL the
+ * callback always comes.
+ *
  * Reads see every write that was answered before they were asked for.
  *
  * Failures of every request: -ENOSPC (disk full, or less than min_free_bytes: only what takes new
@@ -27,7 +31,7 @@
 #include "agent/jobs/run_filter.h"
 #include "common/err.h"
 #include "common/ids.h"
-#include "common/loop/loop.h"
+#include "common/loop/scope.h"
 
 enum {
     JOB_STORE_LIST_MAX = 1000,
@@ -78,24 +82,27 @@ typedef void job_store_accept_fn(void *arg, int status, bool replayed, const str
  * registered job) and its idempotency key (empty: none), in one transaction. A key that is known:
  * with the same run->request_hash 0, replayed and the run of then; with another one -EEXIST; in
  * both cases nothing is written. -EALREADY: the id is taken. */
-int job_store_accept_run(struct job_store *s, const struct run *run, const struct job *spec,
-                         struct str key, job_store_accept_fn *fn, void *arg);
+int job_store_accept_run(struct job_store *s, struct scope *scope, const struct run *run,
+                         const struct job *spec, struct str key, job_store_accept_fn *fn,
+                         void *arg);
 /* Writes a run that was accepted. With fn: durable before fn is called. fn NULL: written after
  * 50 ms at the latest, unless another put of the same run comes first and takes its place; in any
  * case in the order of the calls, as far as one run is concerned; a failure is counted only.
  * former: the record of the attempt that ended as this one was queued again (kept for
  * job_store_attempts), or NULL. -ENOENT: no such run. -ESTALE: the store has a newer (epoch,
  * attempt). */
-int job_store_put_run(struct job_store *s, const struct run *run, const struct run *former,
-                      job_store_done_fn *fn, void *arg);
+int job_store_put_run(struct job_store *s, struct scope *scope, const struct run *run,
+                      const struct run *former, job_store_done_fn *fn, void *arg);
 
 /* run and spec are NULL with an error. spec: the document in force (the run's own, or the job's at
  * that revision); NULL when the job was deleted with its revisions. -EBADMSG: it is not one that
  * this version can read. */
 typedef void job_store_run_fn(void *arg, int status, const struct run *run, const struct job *spec);
-int job_store_get_run(struct job_store *s, struct ulid id, job_store_run_fn *fn, void *arg);
+int job_store_get_run(struct job_store *s, struct scope *scope, struct ulid id,
+                      job_store_run_fn *fn, void *arg);
 /* The same without the document, whether or not that can be read: spec is NULL. */
-int job_store_get_record(struct job_store *s, struct ulid id, job_store_run_fn *fn, void *arg);
+int job_store_get_record(struct job_store *s, struct scope *scope, struct ulid id,
+                         job_store_run_fn *fn, void *arg);
 
 /* What a run's end still owes: the start of a job that comes after it, alone or with other ends. */
 struct job_owed {
@@ -112,12 +119,12 @@ struct job_owed {
 /* As job_store_put_run() of a run that has come to its end, with fn, and what that owes, in one
  * transaction. What a key owes goes in the transaction that accepts a run of RUN_TRIGGER_AFTER with
  * that key, and with it the older ends that were waited for together. */
-int job_store_end_run(struct job_store *s, const struct run *run, const struct job_owed *v,
-                      size_t n, job_store_done_fn *fn, void *arg);
+int job_store_end_run(struct job_store *s, struct scope *scope, const struct run *run,
+                      const struct job_owed *v, size_t n, job_store_done_fn *fn, void *arg);
 /* All that is owed, the oldest first: after every write that was asked for before, and before all
  * that are asked for later. */
 typedef void job_store_owed_fn(void *arg, int status, const struct job_owed *v, size_t n);
-int job_store_owed(struct job_store *s, job_store_owed_fn *fn, void *arg);
+int job_store_owed(struct job_store *s, struct scope *scope, job_store_owed_fn *fn, void *arg);
 /* Name is not owed any more, and v is, in one transaction. A failure is counted only. */
 enum job_owed_name {
     JOB_OWED_KEY,      /* this one */
@@ -144,7 +151,7 @@ struct job_store_found {
 typedef void job_store_found_fn(void *arg, int status, struct job_store_found *found);
 /* One page, of 1 to JOB_STORE_LIST_MAX runs. With members (may be NULL) it has ended runs of owners
  * that are gone, too, where this node is their first live holder. */
-int job_store_find(struct job_store *s, const struct run_filter *f,
+int job_store_find(struct job_store *s, struct scope *scope, const struct run_filter *f,
                    const struct job_store_members *members, job_store_found_fn *fn, void *arg);
 
 /* more: these are not all. */
@@ -158,49 +165,54 @@ struct job_store_batched {
 };
 typedef void job_store_batched_fn(void *arg, int status, const struct job_store_batched *v,
                                   size_t n);
-int job_store_batched(struct job_store *s, struct ulid batch, uint32_t len,
+int job_store_batched(struct job_store *s, struct scope *scope, struct ulid batch, uint32_t len,
                       job_store_batched_fn *fn, void *arg);
 /* The records of a run's earlier attempts, the first first. */
-int job_store_attempts(struct job_store *s, struct ulid id, job_store_runs_fn *fn, void *arg);
+int job_store_attempts(struct job_store *s, struct scope *scope, struct ulid id,
+                       job_store_runs_fn *fn, void *arg);
 /* Runs that ended after this moment (in µs since 1970), or at it and have a greater id, and whose
  * document speaks of call-backs, in the order of their ends, at most JOB_STORE_LIST_MAX; more: ask
  * again from the last one's end and id. */
-int job_store_callers_after(struct job_store *s, int64_t after_us, struct ulid after,
-                            job_store_runs_fn *fn, void *arg);
+int job_store_callers_after(struct job_store *s, struct scope *scope, int64_t after_us,
+                            struct ulid after, job_store_runs_fn *fn, void *arg);
 /* When attempts of a job's runs started, since that moment: 100,000 at most, in no order. */
 struct job_start {
     int64_t at_us;
     char profile[RUN_PROFILE_CAP]; /* of its run */
 };
 typedef void job_store_starts_fn(void *arg, int status, const struct job_start *v, size_t n);
-int job_store_starts(struct job_store *s, struct str job, int64_t since_us, job_store_starts_fn *fn,
-                     void *arg);
+int job_store_starts(struct job_store *s, struct scope *scope, struct str job, int64_t since_us,
+                     job_store_starts_fn *fn, void *arg);
 /* Every run that has not ended, the oldest first, in pieces: each() per piece, then done(). */
-int job_store_load_unfinished(struct job_store *s, job_store_runs_fn *each, job_store_done_fn *done,
-                              void *arg);
+int job_store_load_unfinished(struct job_store *s, struct scope *scope, job_store_runs_fn *each,
+                              job_store_done_fn *done, void *arg);
 
 /* -- copies of other nodes' runs (agent/jobs/replica.h has the rules) -- */
 
 /* All of v in one request; v stays the caller's and valid until fn. */
-int job_store_replicate(struct job_store *s, struct job_replica *v, size_t n, job_store_done_fn *fn,
-                        void *arg);
+int job_store_replicate(struct job_store *s, struct scope *scope, struct job_replica *v, size_t n,
+                        job_store_done_fn *fn, void *arg);
 /* run, spec and payload are valid during the callback. -ENOENT: no copy of it. */
 typedef void job_store_copy_fn(void *arg, int status, const struct run *run, const struct job *spec,
                                struct str payload);
-int job_store_get_copy(struct job_store *s, struct ulid id, job_store_copy_fn *fn, void *arg);
+int job_store_get_copy(struct job_store *s, struct scope *scope, struct ulid id,
+                       job_store_copy_fn *fn, void *arg);
 /* The record of a run of this node's, or else of its copy. It is one read: two would miss a run
  * that is taken over between them. own: status and run are not about a copy. -ENOENT: there is
  * neither. */
 typedef void job_store_known_fn(void *arg, int status, const struct run *run, bool own);
-int job_store_get_known(struct job_store *s, struct ulid id, job_store_known_fn *fn, void *arg);
+int job_store_get_known(struct job_store *s, struct scope *scope, struct ulid id,
+                        job_store_known_fn *fn, void *arg);
 /* Copies of unfinished runs of one owner (0: of any), from the first id after `after`. */
-int job_store_copies(struct job_store *s, uint32_t owner, struct ulid after, size_t limit,
-                     job_store_runs_fn *fn, void *arg);
+int job_store_copies(struct job_store *s, struct scope *scope, uint32_t owner, struct ulid after,
+                     size_t limit, job_store_runs_fn *fn, void *arg);
 /* The copy becomes a run of this node's, with this record. -ENOENT; -ESTALE: the copy has ended, or
  * is not of an earlier epoch any more. */
-int job_store_adopt(struct job_store *s, const struct run *run, job_store_done_fn *fn, void *arg);
+int job_store_adopt(struct job_store *s, struct scope *scope, const struct run *run,
+                    job_store_done_fn *fn, void *arg);
 /* A run that was written and is not accepted after all. */
-int job_store_forget(struct job_store *s, struct ulid id, job_store_done_fn *fn, void *arg);
+int job_store_forget(struct job_store *s, struct scope *scope, struct ulid id,
+                     job_store_done_fn *fn, void *arg);
 
 /* -- claims of keys for the whole cluster -- */
 
@@ -224,8 +236,8 @@ struct job_claim {
     int64_t known_us;
 };
 typedef void job_store_claim_fn(void *arg, int status, const struct job_claim *claim);
-int job_store_claim(struct job_store *s, struct str key, const struct job_claim *claim,
-                    job_store_claim_fn *fn, void *arg);
+int job_store_claim(struct job_store *s, struct scope *scope, struct str key,
+                    const struct job_claim *claim, job_store_claim_fn *fn, void *arg);
 
 /* -- jobs -- */
 
@@ -235,23 +247,24 @@ typedef void job_store_job_fn(void *arg, int status, const struct job *job, bool
                               bool changed);
 /* if_match: 0, or the revision that must be current, else -EAGAIN. An equal
  * document keeps its revision. Revisions of one name only ever grow, across deletion too. */
-int job_store_put_job(struct job_store *s, const struct job *job, uint32_t if_match, int64_t now_us,
-                      job_store_job_fn *fn, void *arg);
+int job_store_put_job(struct job_store *s, struct scope *scope, const struct job *job,
+                      uint32_t if_match, int64_t now_us, job_store_job_fn *fn, void *arg);
 /* The same for a document that another node has applied: it keeps its revision and times, and is
  * the newest here, whatever was. */
-int job_store_take_job(struct job_store *s, const struct job *job, job_store_job_fn *fn, void *arg);
+int job_store_take_job(struct job_store *s, struct scope *scope, const struct job *job,
+                       job_store_job_fn *fn, void *arg);
 /* revision 0: the newest. -ENOENT. A deleted job's revisions stay readable by number as long as a
  * run refers to them. */
-int job_store_get_job(struct job_store *s, struct str name, uint32_t revision, job_store_job_fn *fn,
-                      void *arg);
+int job_store_get_job(struct job_store *s, struct scope *scope, struct str name, uint32_t revision,
+                      job_store_job_fn *fn, void *arg);
 /* By name, from the first after `after`; without those whose documents cannot be read. */
 typedef void job_store_jobs_fn(void *arg, int status, const struct job *const *jobs, size_t n,
                                bool more);
-int job_store_list_jobs(struct job_store *s, struct str after, size_t limit, job_store_jobs_fn *fn,
-                        void *arg);
+int job_store_list_jobs(struct job_store *s, struct scope *scope, struct str after, size_t limit,
+                        job_store_jobs_fn *fn, void *arg);
 /* Its runs go on. -ENOENT; -EAGAIN: not this revision (if_match 0: any). */
-int job_store_delete_job(struct job_store *s, struct str name, uint32_t if_match,
-                         job_store_done_fn *fn, void *arg);
+int job_store_delete_job(struct job_store *s, struct scope *scope, struct str name,
+                         uint32_t if_match, job_store_done_fn *fn, void *arg);
 
 /* -- housekeeping -- */
 
@@ -264,7 +277,8 @@ struct job_store_gone {
 };
 typedef void job_store_gone_fn(void *arg, int status, const struct job_store_gone *gone, size_t n,
                                bool more);
-int job_store_retain(struct job_store *s, int64_t now_us, job_store_gone_fn *fn, void *arg);
+int job_store_retain(struct job_store *s, struct scope *scope, int64_t now_us,
+                     job_store_gone_fn *fn, void *arg);
 
 struct job_store_stats {
     uint64_t file_bytes; /* database and log */
@@ -283,9 +297,10 @@ struct job_store_job_stats {
  * cheap, but for counting the registered jobs. */
 typedef void job_store_stats_fn(void *arg, int status, const struct job_store_stats *stats,
                                 const struct job_store_job_stats *jobs, size_t jobs_n);
-int job_store_stats(struct job_store *s, size_t jobs_max, job_store_stats_fn *fn, void *arg);
+int job_store_stats(struct job_store *s, struct scope *scope, size_t jobs_max,
+                    job_store_stats_fn *fn, void *arg);
 /* The same, and `jobs` has only the wanted ones (run_filter_has_job()). */
-int job_store_stats_of(struct job_store *s, struct str wanted, size_t jobs_max,
+int job_store_stats_of(struct job_store *s, struct scope *scope, struct str wanted, size_t jobs_max,
                        job_store_stats_fn *fn, void *arg);
 
 struct job_store_counters {

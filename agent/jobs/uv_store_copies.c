@@ -12,10 +12,10 @@ static void done(struct job_store *s, struct store_request *q)
 }
 
 /* A request with room for n runs. NULL: no memory. */
-static struct store_request *request_with_runs(store_work_fn *work, store_done_fn *on_done,
-                                               void *arg, size_t n)
+static struct store_request *request_with_runs(struct scope *scope, store_work_fn *work,
+                                               store_done_fn *on_done, void *arg, size_t n)
 {
-    struct store_request *q = job_store_request_new(work, on_done, arg);
+    struct store_request *q = job_store_request_new(scope, work, on_done, arg);
 
     if (q != NULL && (q->runs = mem_calloc(n, sizeof q->runs[0])) == NULL) {
         return mem_free(q);
@@ -35,10 +35,10 @@ static int replicate_work(struct job_db *db, struct store_request *q)
     return r;
 }
 
-int job_store_replicate(struct job_store *s, struct job_replica *v, size_t n, job_store_done_fn *fn,
-                        void *arg)
+int job_store_replicate(struct job_store *s, struct scope *scope, struct job_replica *v, size_t n,
+                        job_store_done_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(replicate_work, done, arg);
+    struct store_request *q = job_store_request_new(scope, replicate_work, done, arg);
 
     if (q == NULL) {
         return -ENOMEM;
@@ -69,9 +69,10 @@ static void copy_done(struct job_store *s, struct store_request *q)
     q->fn.copy(q->arg, q->status, ok ? &q->runs[0] : NULL, ok ? q->job : NULL, buf_str(&q->text));
 }
 
-int job_store_get_copy(struct job_store *s, struct ulid id, job_store_copy_fn *fn, void *arg)
+int job_store_get_copy(struct job_store *s, struct scope *scope, struct ulid id,
+                       job_store_copy_fn *fn, void *arg)
 {
-    struct store_request *q = request_with_runs(copy_work, copy_done, arg, 1);
+    struct store_request *q = request_with_runs(scope, copy_work, copy_done, arg, 1);
 
     if (q == NULL) {
         return -ENOMEM;
@@ -95,9 +96,10 @@ static void known_done(struct job_store *s, struct store_request *q)
     q->fn.known(q->arg, q->status, q->status == 0 ? &q->runs[0] : NULL, q->own);
 }
 
-int job_store_get_known(struct job_store *s, struct ulid id, job_store_known_fn *fn, void *arg)
+int job_store_get_known(struct job_store *s, struct scope *scope, struct ulid id,
+                        job_store_known_fn *fn, void *arg)
 {
-    struct store_request *q = request_with_runs(known_work, known_done, arg, 1);
+    struct store_request *q = request_with_runs(scope, known_work, known_done, arg, 1);
 
     if (q == NULL) {
         return -ENOMEM;
@@ -118,11 +120,11 @@ static void copies_done(struct job_store *s, struct store_request *q)
     q->fn.runs(q->arg, q->status, q->runs, q->status == 0 ? q->n : 0, q->status == 0 && q->more);
 }
 
-int job_store_copies(struct job_store *s, uint32_t owner, struct ulid after, size_t limit,
-                     job_store_runs_fn *fn, void *arg)
+int job_store_copies(struct job_store *s, struct scope *scope, uint32_t owner, struct ulid after,
+                     size_t limit, job_store_runs_fn *fn, void *arg)
 {
     REQUIRE(limit >= 1 && limit <= JOB_STORE_LIST_MAX);
-    struct store_request *q = request_with_runs(copies_work, copies_done, arg, limit);
+    struct store_request *q = request_with_runs(scope, copies_work, copies_done, arg, limit);
 
     if (q == NULL) {
         return -ENOMEM;
@@ -142,9 +144,10 @@ static int adopt_work(struct job_db *db, struct store_request *q)
     return job_db_adopt(db, &q->runs[0]);
 }
 
-int job_store_adopt(struct job_store *s, const struct run *run, job_store_done_fn *fn, void *arg)
+int job_store_adopt(struct job_store *s, struct scope *scope, const struct run *run,
+                    job_store_done_fn *fn, void *arg)
 {
-    struct store_request *q = request_with_runs(adopt_work, done, arg, 1);
+    struct store_request *q = request_with_runs(scope, adopt_work, done, arg, 1);
 
     if (q == NULL) {
         return -ENOMEM;
@@ -163,9 +166,10 @@ static int forget_work(struct job_db *db, struct store_request *q)
     return r == -ENOENT ? 0 : r;
 }
 
-int job_store_forget(struct job_store *s, struct ulid id, job_store_done_fn *fn, void *arg)
+int job_store_forget(struct job_store *s, struct scope *scope, struct ulid id,
+                     job_store_done_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(forget_work, done, arg);
+    struct store_request *q = job_store_request_new(scope, forget_work, done, arg);
 
     if (q == NULL) {
         return -ENOMEM;
@@ -189,10 +193,10 @@ static void claim_done(struct job_store *s, struct store_request *q)
     q->fn.claim(q->arg, q->status, q->status == 0 ? &q->claim : NULL);
 }
 
-int job_store_claim(struct job_store *s, struct str key, const struct job_claim *claim,
-                    job_store_claim_fn *fn, void *arg)
+int job_store_claim(struct job_store *s, struct scope *scope, struct str key,
+                    const struct job_claim *claim, job_store_claim_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(claim_work, claim_done, arg);
+    struct store_request *q = job_store_request_new(scope, claim_work, claim_done, arg);
 
     REQUIRE(key.n > 0 && key.n <= JOB_STORE_KEY_MAX);
     if (q == NULL) {

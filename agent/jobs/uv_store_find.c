@@ -27,7 +27,7 @@ static void find_done(struct job_store *s, struct store_request *q)
     q->fn.found(q->arg, q->status, q->status == 0 ? &q->search->found : &none);
 }
 
-int job_store_find(struct job_store *s, const struct run_filter *f,
+int job_store_find(struct job_store *s, struct scope *scope, const struct run_filter *f,
                    const struct job_store_members *members, job_store_found_fn *fn, void *arg)
 {
     REQUIRE(f->limit >= 1 && f->limit <= JOB_STORE_LIST_MAX);
@@ -35,7 +35,7 @@ int job_store_find(struct job_store *s, const struct run_filter *f,
     struct store_search *x = mem_zalloc(sizeof *x + others * sizeof x->others[0]);
     struct run *runs = x != NULL ? mem_calloc(f->limit, sizeof *runs) : NULL;
     struct store_request *q =
-        runs != NULL ? job_store_request_new(find_work, find_done, arg) : NULL;
+        runs != NULL ? job_store_request_new(scope, find_work, find_done, arg) : NULL;
 
     if (q == NULL) {
         mem_free(x);

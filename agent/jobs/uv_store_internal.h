@@ -42,6 +42,7 @@ typedef void store_done_fn(struct job_store *s, struct store_request *q);
 
 struct store_request {
     struct list link;
+    struct scope *scope; /* NULL: none */
     store_work_fn *work;
     store_done_fn *done;
     bool takes_work;      /* refused while the disk is too full */
@@ -148,7 +149,8 @@ struct job_store {
 };
 
 /* NULL: no memory. */
-struct store_request *job_store_request_new(store_work_fn *work, store_done_fn *done, void *arg);
+struct store_request *job_store_request_new(struct scope *scope, store_work_fn *work,
+                                            store_done_fn *done, void *arg);
 /* The request is the store's from here on. */
 void job_store_send(struct job_store *s, struct store_lane *l, struct store_request *q);
 /* A put (runs[0] is what is put): to the writer after STORE_LAZY_MS, unless a later put of the same

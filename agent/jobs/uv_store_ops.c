@@ -66,10 +66,10 @@ static void accept_done(struct job_store *s, struct store_request *q)
     q->fn.accept(q->arg, q->status, known && q->status == 0, known ? &q->runs[1] : NULL);
 }
 
-int job_store_accept_run(struct job_store *s, const struct run *run, const struct job *spec,
-                         struct str key, job_store_accept_fn *fn, void *arg)
+int job_store_accept_run(struct job_store *s, struct scope *scope, const struct run *run,
+                         const struct job *spec, struct str key, job_store_accept_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(accept_work, accept_done, arg);
+    struct store_request *q = job_store_request_new(scope, accept_work, accept_done, arg);
 
     if (q == NULL || with_runs(q, 2) != 0) {
         return no_memory(q);
@@ -100,14 +100,14 @@ static void simple_done(struct job_store *s, struct store_request *q)
     }
 }
 
-int job_store_put_run(struct job_store *s, const struct run *run, const struct run *former,
-                      job_store_done_fn *fn, void *arg)
+int job_store_put_run(struct job_store *s, struct scope *scope, const struct run *run,
+                      const struct run *former, job_store_done_fn *fn, void *arg)
 {
     bool lazily = fn == NULL;
     if (job_store_lazy_replace(s, run, lazily && former == NULL)) {
         return 0;
     }
-    struct store_request *q = job_store_request_new(put_work, simple_done, arg);
+    struct store_request *q = job_store_request_new(scope, put_work, simple_done, arg);
     if (q == NULL || with_runs(q, former != NULL ? 2 : 1) != 0) {
         return no_memory(q);
     }
@@ -152,12 +152,12 @@ static uint32_t patience_of(const struct run *run)
     return part < STORE_PATIENCE_US ? (uint32_t)part : STORE_PATIENCE_US;
 }
 
-int job_store_end_run(struct job_store *s, const struct run *run, const struct job_owed *v,
-                      size_t n, job_store_done_fn *fn, void *arg)
+int job_store_end_run(struct job_store *s, struct scope *scope, const struct run *run,
+                      const struct job_owed *v, size_t n, job_store_done_fn *fn, void *arg)
 {
     REQUIRE(run_is_ended(run) && fn != NULL);
     (void)job_store_lazy_replace(s, run, false);
-    struct store_request *q = job_store_request_new(end_work, simple_done, arg);
+    struct store_request *q = job_store_request_new(scope, end_work, simple_done, arg);
     if (q == NULL || with_owed(q, v, n) != 0 || with_runs(q, 1) != 0) {
         return no_memory(q);
     }
@@ -177,9 +177,9 @@ static void owed_done(struct job_store *s, struct store_request *q)
     q->fn.owed(q->arg, q->status, q->owed, q->status == 0 ? q->n : 0);
 }
 
-int job_store_owed(struct job_store *s, job_store_owed_fn *fn, void *arg)
+int job_store_owed(struct job_store *s, struct scope *scope, job_store_owed_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(owed_work, owed_done, arg);
+    struct store_request *q = job_store_request_new(scope, owed_work, owed_done, arg);
 
     if (q == NULL || (q->owed = mem_calloc(JOB_OWED_MAX, sizeof q->owed[0])) == NULL) {
         return no_memory(q);
@@ -199,7 +199,7 @@ static int owe_work(struct job_db *db, struct store_request *q)
 int job_store_owe(struct job_store *s, enum job_owed_name which, struct str name,
                   const struct job_owed *v, size_t n)
 {
-    struct store_request *q = job_store_request_new(owe_work, simple_done, NULL);
+    struct store_request *q = job_store_request_new(NULL, owe_work, simple_done, NULL);
 
     if (q == NULL || with_owed(q, v, n) != 0) {
         return no_memory(q);
@@ -227,10 +227,10 @@ static int record_work(struct job_db *db, struct store_request *q)
     return job_db_get(db, &q->id, &q->runs[0], NULL);
 }
 
-static int get_run(struct job_store *s, struct ulid id, store_work_fn *work, job_store_run_fn *fn,
-                   void *arg)
+static int get_run(struct job_store *s, struct scope *scope, struct ulid id, store_work_fn *work,
+                   job_store_run_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(work, get_done, arg);
+    struct store_request *q = job_store_request_new(scope, work, get_done, arg);
 
     if (q == NULL || with_runs(q, 1) != 0) {
         return no_memory(q);
@@ -240,14 +240,16 @@ static int get_run(struct job_store *s, struct ulid id, store_work_fn *work, job
     return send_read(s, q);
 }
 
-int job_store_get_run(struct job_store *s, struct ulid id, job_store_run_fn *fn, void *arg)
+int job_store_get_run(struct job_store *s, struct scope *scope, struct ulid id,
+                      job_store_run_fn *fn, void *arg)
 {
-    return get_run(s, id, get_work, fn, arg);
+    return get_run(s, scope, id, get_work, fn, arg);
 }
 
-int job_store_get_record(struct job_store *s, struct ulid id, job_store_run_fn *fn, void *arg)
+int job_store_get_record(struct job_store *s, struct scope *scope, struct ulid id,
+                         job_store_run_fn *fn, void *arg)
 {
-    return get_run(s, id, record_work, fn, arg);
+    return get_run(s, scope, id, record_work, fn, arg);
 }
 
 static void runs_done(struct job_store *s, struct store_request *q)
@@ -265,10 +267,10 @@ static void batched_done(struct job_store *s, struct store_request *q)
     q->fn.batched(q->arg, q->status, q->batched, q->status == 0 ? q->n : 0);
 }
 
-int job_store_batched(struct job_store *s, struct ulid batch, uint32_t len,
+int job_store_batched(struct job_store *s, struct scope *scope, struct ulid batch, uint32_t len,
                       job_store_batched_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(batched_work, batched_done, arg);
+    struct store_request *q = job_store_request_new(scope, batched_work, batched_done, arg);
 
     if (q == NULL || (q->batched = mem_calloc(len, sizeof q->batched[0])) == NULL) {
         return no_memory(q);
@@ -284,9 +286,10 @@ static int attempts_work(struct job_db *db, struct store_request *q)
     return job_db_attempts(db, &q->id, q->limit, q->runs, &q->n);
 }
 
-int job_store_attempts(struct job_store *s, struct ulid id, job_store_runs_fn *fn, void *arg)
+int job_store_attempts(struct job_store *s, struct scope *scope, struct ulid id,
+                       job_store_runs_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(attempts_work, runs_done, arg);
+    struct store_request *q = job_store_request_new(scope, attempts_work, runs_done, arg);
 
     if (q == NULL || with_runs(q, STORE_ATTEMPTS_MAX) != 0) {
         return no_memory(q);
@@ -301,10 +304,10 @@ static int callers_work(struct job_db *db, struct store_request *q)
     return job_db_callers_after(db, q->now_us, &q->id, q->limit, q->runs, &q->n, &q->more);
 }
 
-int job_store_callers_after(struct job_store *s, int64_t after_us, struct ulid after,
-                            job_store_runs_fn *fn, void *arg)
+int job_store_callers_after(struct job_store *s, struct scope *scope, int64_t after_us,
+                            struct ulid after, job_store_runs_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(callers_work, runs_done, arg);
+    struct store_request *q = job_store_request_new(scope, callers_work, runs_done, arg);
 
     if (q == NULL || with_runs(q, JOB_STORE_LIST_MAX) != 0) {
         return no_memory(q);
@@ -326,10 +329,10 @@ static void starts_done(struct job_store *s, struct store_request *q)
     q->fn.starts(q->arg, q->status, q->starts.v, q->status == 0 ? q->starts.n : 0);
 }
 
-int job_store_starts(struct job_store *s, struct str job, int64_t since_us, job_store_starts_fn *fn,
-                     void *arg)
+int job_store_starts(struct job_store *s, struct scope *scope, struct str job, int64_t since_us,
+                     job_store_starts_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(starts_work, starts_done, arg);
+    struct store_request *q = job_store_request_new(scope, starts_work, starts_done, arg);
 
     if (q == NULL) {
         return -ENOMEM;
@@ -347,8 +350,8 @@ static int live_work(struct job_db *db, struct store_request *q)
     return job_db_live(db, &q->id, q->limit, q->runs, &q->n, &q->more);
 }
 
-static int load_from(struct job_store *s, struct ulid after, job_store_runs_fn *each,
-                     job_store_done_fn *done, void *arg);
+static int load_from(struct job_store *s, struct scope *scope, struct ulid after,
+                     job_store_runs_fn *each, job_store_done_fn *done, void *arg);
 
 static void live_done(struct job_store *s, struct store_request *q)
 {
@@ -358,7 +361,7 @@ static void live_done(struct job_store *s, struct store_request *q)
         q->each(q->arg, 0, q->runs, q->n, q->more);
     }
     if (r == 0 && q->more) {
-        r = load_from(s, q->runs[q->n - 1].id, q->each, q->fn.done, q->arg);
+        r = load_from(s, q->scope, q->runs[q->n - 1].id, q->each, q->fn.done, q->arg);
         if (r == 0) {
             return;
         }
@@ -366,10 +369,10 @@ static void live_done(struct job_store *s, struct store_request *q)
     q->fn.done(q->arg, r);
 }
 
-static int load_from(struct job_store *s, struct ulid after, job_store_runs_fn *each,
-                     job_store_done_fn *done, void *arg)
+static int load_from(struct job_store *s, struct scope *scope, struct ulid after,
+                     job_store_runs_fn *each, job_store_done_fn *done, void *arg)
 {
-    struct store_request *q = job_store_request_new(live_work, live_done, arg);
+    struct store_request *q = job_store_request_new(scope, live_work, live_done, arg);
 
     if (q == NULL || with_runs(q, STORE_PIECE) != 0) {
         return no_memory(q);
@@ -380,10 +383,10 @@ static int load_from(struct job_store *s, struct ulid after, job_store_runs_fn *
     return send_read(s, q);
 }
 
-int job_store_load_unfinished(struct job_store *s, job_store_runs_fn *each, job_store_done_fn *done,
-                              void *arg)
+int job_store_load_unfinished(struct job_store *s, struct scope *scope, job_store_runs_fn *each,
+                              job_store_done_fn *done, void *arg)
 {
-    return load_from(s, (struct ulid){ { 0 } }, each, done, arg);
+    return load_from(s, scope, (struct ulid){ { 0 } }, each, done, arg);
 }
 
 /* --- jobs --- */
@@ -401,10 +404,10 @@ static void job_done(struct job_store *s, struct store_request *q)
     q->fn.job(q->arg, q->status, ok ? q->job : NULL, ok && q->created, ok && q->changed);
 }
 
-int job_store_put_job(struct job_store *s, const struct job *job, uint32_t if_match, int64_t now_us,
-                      job_store_job_fn *fn, void *arg)
+int job_store_put_job(struct job_store *s, struct scope *scope, const struct job *job,
+                      uint32_t if_match, int64_t now_us, job_store_job_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(put_job_work, job_done, arg);
+    struct store_request *q = job_store_request_new(scope, put_job_work, job_done, arg);
 
     if (q == NULL) {
         return -ENOMEM;
@@ -425,9 +428,10 @@ static int take_job_work(struct job_db *db, struct store_request *q)
                            &q->job);
 }
 
-int job_store_take_job(struct job_store *s, const struct job *job, job_store_job_fn *fn, void *arg)
+int job_store_take_job(struct job_store *s, struct scope *scope, const struct job *job,
+                       job_store_job_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(take_job_work, job_done, arg);
+    struct store_request *q = job_store_request_new(scope, take_job_work, job_done, arg);
 
     if (q == NULL) {
         return -ENOMEM;
@@ -445,10 +449,10 @@ static int get_job_work(struct job_db *db, struct store_request *q)
     return job_db_get_job(db, name_of(q), q->revision, &q->job);
 }
 
-int job_store_get_job(struct job_store *s, struct str name, uint32_t revision, job_store_job_fn *fn,
-                      void *arg)
+int job_store_get_job(struct job_store *s, struct scope *scope, struct str name, uint32_t revision,
+                      job_store_job_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(get_job_work, job_done, arg);
+    struct store_request *q = job_store_request_new(scope, get_job_work, job_done, arg);
 
     if (q == NULL) {
         return -ENOMEM;
@@ -473,10 +477,10 @@ static void jobs_done(struct job_store *s, struct store_request *q)
                ok && q->more);
 }
 
-int job_store_list_jobs(struct job_store *s, struct str after, size_t limit, job_store_jobs_fn *fn,
-                        void *arg)
+int job_store_list_jobs(struct job_store *s, struct scope *scope, struct str after, size_t limit,
+                        job_store_jobs_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(list_jobs_work, jobs_done, arg);
+    struct store_request *q = job_store_request_new(scope, list_jobs_work, jobs_done, arg);
 
     REQUIRE(limit >= 1 && limit <= JOB_STORE_LIST_MAX);
     if (q == NULL || (q->jobs = mem_calloc(limit, sizeof q->jobs[0])) == NULL) {
@@ -493,10 +497,10 @@ static int delete_job_work(struct job_db *db, struct store_request *q)
     return job_db_delete_job(db, name_of(q), q->revision);
 }
 
-int job_store_delete_job(struct job_store *s, struct str name, uint32_t if_match,
-                         job_store_done_fn *fn, void *arg)
+int job_store_delete_job(struct job_store *s, struct scope *scope, struct str name,
+                         uint32_t if_match, job_store_done_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(delete_job_work, simple_done, arg);
+    struct store_request *q = job_store_request_new(scope, delete_job_work, simple_done, arg);
 
     if (q == NULL) {
         return -ENOMEM;
@@ -523,9 +527,10 @@ static void retain_done(struct job_store *s, struct store_request *q)
     q->fn.gone(q->arg, q->status, q->gone, ok ? q->n : 0, ok && q->more);
 }
 
-int job_store_retain(struct job_store *s, int64_t now_us, job_store_gone_fn *fn, void *arg)
+int job_store_retain(struct job_store *s, struct scope *scope, int64_t now_us,
+                     job_store_gone_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(retain_work, retain_done, arg);
+    struct store_request *q = job_store_request_new(scope, retain_work, retain_done, arg);
 
     if (q == NULL || (q->gone = mem_calloc(STORE_RETAIN_MAX, sizeof q->gone[0])) == NULL) {
         return no_memory(q);
@@ -549,15 +554,16 @@ static void stats_done(struct job_store *s, struct store_request *q)
     q->fn.stats(q->arg, q->status, ok ? &q->stats : NULL, q->job_stats, ok ? q->n : 0);
 }
 
-int job_store_stats(struct job_store *s, size_t jobs_max, job_store_stats_fn *fn, void *arg)
+int job_store_stats(struct job_store *s, struct scope *scope, size_t jobs_max,
+                    job_store_stats_fn *fn, void *arg)
 {
-    return job_store_stats_of(s, STR(""), jobs_max, fn, arg);
+    return job_store_stats_of(s, scope, STR(""), jobs_max, fn, arg);
 }
 
-int job_store_stats_of(struct job_store *s, struct str wanted, size_t jobs_max,
+int job_store_stats_of(struct job_store *s, struct scope *scope, struct str wanted, size_t jobs_max,
                        job_store_stats_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(stats_work, stats_done, arg);
+    struct store_request *q = job_store_request_new(scope, stats_work, stats_done, arg);
     size_t limit = jobs_max < STORE_STATS_JOBS_MAX ? jobs_max : STORE_STATS_JOBS_MAX;
 
     if (q == NULL || (q->job_stats = mem_calloc(limit + 1, sizeof q->job_stats[0])) == NULL) {

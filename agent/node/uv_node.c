@@ -22,7 +22,7 @@ static const struct node_part *const parts[] = {
 
 struct whole {
     struct node node;
-    struct loop_timer look;
+    struct scope_timer look;
     size_t closing; /* the parts that are still to be closed */
     void (*on_closed)(void *arg);
     void *closed_arg;
@@ -30,11 +30,11 @@ struct whole {
 
 /* ---- start ---- */
 
-static void on_look(struct loop_timer *t)
+static void on_look(void *arg)
 {
-    struct node *n = &CONTAINER_OF(t, struct whole, look)->node;
+    struct node *n = arg;
 
-    if (n->ready && !n->closing) {
+    if (n->ready) {
         BASE_TELL(n, look, n);
     }
 }
@@ -60,12 +60,12 @@ int node_start(const struct node_options *opt, struct node **ret, struct err *e)
     n->warnings = (struct log_limit){ .period_ms = 60000, .burst = 5 };
     list_init(&n->queries);
     loop_owner_init(&n->owner, opt->loop, owner_closed);
-    loop_timer_init(&w->look, &n->owner, on_look);
+    scope_init(&n->scope, &n->owner);
     for (size_t i = 0; rc == 0 && parts[i] != NULL; i++) {
         rc = parts[i]->start != NULL ? parts[i]->start(n, e) : 0;
     }
     if (rc == 0) { /* else the process ends: what was opened goes with it */
-        loop_timer_start(&w->look, LOOK_MS, LOOK_MS);
+        scope_timer_start(&n->scope, &w->look, LOOK_MS, LOOK_MS, on_look, n);
         *ret = n;
     }
     return rc;
@@ -106,7 +106,7 @@ static void close_next(struct node *n)
             return;
         }
     }
-    loop_timer_close(&w->look);
+    (void)scope_end(&n->scope);
     loop_owner_close(&n->owner);
 }
 
@@ -119,6 +119,7 @@ void node_close(struct node *n, void (*on_closed)(void *arg), void *arg)
     w->on_closed = on_closed;
     w->closed_arg = arg;
     w->closing = ARRAY_LEN(parts) - 1;
+    scope_stop(&n->scope);
     close_next(n);
 }
 

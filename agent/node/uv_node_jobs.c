@@ -74,18 +74,22 @@ struct confirming {
 
 static void on_row(void *arg, int status)
 {
-    struct confirming *x = arg;
+    const struct confirming *x = arg;
 
     on_job(x->query, status, x->job, x->created, true);
-    job_free(x->job);
-    mem_free(x);
+}
+
+static void confirming_release(void *p)
+{
+    job_free(((struct confirming *)p)->job);
 }
 
 static struct confirming *confirming_new(struct query *q, const struct job *job, bool created)
 {
-    struct confirming *x = mem_zalloc(sizeof *x);
+    struct confirming *x = base_alloc(scope_of(q), sizeof *x, confirming_release);
 
-    if (x == NULL || (x->job = job_dup(job)) == NULL) {
+    x->job = job_dup(job);
+    if (x->job == NULL) {
         base_out_of_memory("a job document");
     }
     x->query = q;
@@ -118,7 +122,7 @@ static void on_job_put(void *arg, int status, const struct job *job, bool create
     struct query *q = arg;
     struct node *n = q->node;
 
-    if (status == 0 && !n->closing) {
+    if (status == 0) {
         in_force(n, job, true, changed);
         if (changed) {
             tell(n, job, on_row, confirming_new(q, job, created));
@@ -129,15 +133,14 @@ static void on_job_put(void *arg, int status, const struct job *job, bool create
 }
 
 /* What became of a document's text: the job, or q->error. From the loop, as all answers come. */
-static void answer_parsed(struct loop_defer *d)
+static void answer_parsed(void *arg)
 {
-    struct query *q = CONTAINER_OF(d, struct query, later);
-    struct job *job = TAKE(q->state);
+    const struct confirming *x = arg;
+    struct query *q = x->query;
 
     if (!q->forgotten) {
-        q->fn.job(q->arg, job == NULL ? &q->error : NULL, job, false, false);
+        q->fn.job(q->arg, x->job == NULL ? &q->error : NULL, x->job, false, false);
     }
-    job_free(job);
     query_free(q);
 }
 
@@ -154,9 +157,9 @@ static struct job *parse(struct query *q, struct str name, struct str document, 
     if (job != NULL && !answer) {
         return job;
     }
-    q->state = job;
-    loop_defer_init(&q->later, answer_parsed);
-    loop_defer_post(q->node->loop, &q->later);
+    struct confirming *x = base_alloc(scope_of(q), sizeof *x, confirming_release);
+    *x = (struct confirming){ .query = q, .job = job };
+    scope_defer_post(scope_of(q), &q->later, answer_parsed, x);
     return NULL;
 }
 
@@ -167,7 +170,8 @@ void node_job_put(struct node *n, struct str name, struct str document, uint32_t
     struct job *job = parse(q, name, document, fn, false);
 
     if (job != NULL) {
-        base_asked(job_store_put_job(n->store, job, if_match, sys_wall_us(), on_job_put, q));
+        base_asked(
+            job_store_put_job(n->store, scope_of(q), job, if_match, sys_wall_us(), on_job_put, q));
         job_free(job);
     }
 }
@@ -183,7 +187,7 @@ void node_job_get(struct node *n, struct str name, uint32_t revision, answer_job
     struct query *q = query_new(n, NULL, arg);
 
     q->fn.job = fn;
-    base_asked(job_store_get_job(n->store, name, revision, on_job, q));
+    base_asked(job_store_get_job(n->store, scope_of(q), name, revision, on_job, q));
 }
 
 static void on_deleted(void *arg, int status)
@@ -191,7 +195,7 @@ static void on_deleted(void *arg, int status)
     struct confirming *x = arg;
     struct node *n = x->query->node;
 
-    if (status == 0 && !n->closing) {
+    if (status == 0) {
         deleted(n, x->job->name, x->job->revision);
         tell_deleted(n, x->job->name, on_row, x);
         return;
@@ -204,12 +208,13 @@ static void on_job_to_delete(void *arg, int status, const struct job *job, bool 
 {
     struct query *q = arg;
 
-    if (status != 0 || q->node->closing) {
-        on_job(arg, status != 0 ? status : -ECANCELED, NULL, created, changed);
+    if (status != 0) {
+        on_job(arg, status, NULL, created, changed);
         return;
     }
     struct confirming *x = confirming_new(q, job, false);
-    base_asked(job_store_delete_job(q->node->store, str_of(x->job->name), 0, on_deleted, x));
+    base_asked(
+        job_store_delete_job(q->node->store, scope_of(q), str_of(x->job->name), 0, on_deleted, x));
 }
 
 void node_job_delete(struct node *n, struct str name, answer_job_fn *fn, void *arg)
@@ -217,7 +222,7 @@ void node_job_delete(struct node *n, struct str name, answer_job_fn *fn, void *a
     struct query *q = query_new(n, NULL, arg);
 
     q->fn.job = fn;
-    base_asked(job_store_get_job(n->store, name, 0, on_job_to_delete, q));
+    base_asked(job_store_get_job(n->store, scope_of(q), name, 0, on_job_to_delete, q));
 }
 
 static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t n, bool more)
@@ -240,7 +245,7 @@ void node_job_list(struct node *n, struct str after, size_t limit, answer_jobs_f
     struct query *q = query_new(n, NULL, arg);
 
     q->fn.jobs = fn;
-    base_asked(job_store_list_jobs(n->store, after, limit, on_jobs, q));
+    base_asked(job_store_list_jobs(n->store, scope_of(q), after, limit, on_jobs, q));
 }
 
 uint64_t node_rows_bytes(const struct node *n, unsigned type, const char *prefix,
@@ -275,7 +280,7 @@ static void on_taken(void *arg, int status, const struct job *job, bool created,
         log_error("a job of another node could not be stored: %s", err_name(status));
         return;
     }
-    if (!changed || n->closing) {
+    if (!changed) {
         return;
     }
     in_force(n, job, false, true);
@@ -290,10 +295,10 @@ static void on_forgotten(void *arg, int status)
 {
     struct forgetting *f = arg;
 
-    if (status == 0 && !f->node->closing) {
+    if (status == 0) {
         deleted(f->node, f->name, 0);
     }
-    mem_free(f);
+    (void)scope_end(scope_of(f));
 }
 
 static void job_take(struct node *n, const struct table_row_view *row)
@@ -305,17 +310,17 @@ static void job_take(struct node *n, const struct table_row_view *row)
         log_warn("a job's row from '%.*s' makes no sense: %s", STR_ARG(row->writer), err_text(&e));
         return;
     }
-    base_asked(job_store_take_job(n->store, job, on_taken, n));
+    base_asked(job_store_take_job(n->store, &n->scope, job, on_taken, n));
     job_free(job);
 }
 
 static void job_drop(struct node *n, struct str name)
 {
-    struct forgetting *f = base_new(sizeof(*f), "a deletion");
+    struct forgetting *f = base_open(&n->scope, sizeof(*f), NULL);
 
     f->node = n;
     (void)str_copy(f->name, sizeof(f->name), name);
-    base_asked(job_store_delete_job(n->store, name, 0, on_forgotten, f));
+    base_asked(job_store_delete_job(n->store, scope_of(f), name, 0, on_forgotten, f));
 }
 
 /* Rows that this node wrote come from others too: when its disk is a new one. */
@@ -370,9 +375,6 @@ static void on_own_jobs(void *arg, int status, const struct job *const *jobs, si
     struct table_row_view row;
     struct node *n = arg;
 
-    if (n->closing) {
-        return;
-    }
     if (status != 0) {
         if (base_may_warn(n)) {
             log_error("this node's jobs could not be read for the cluster: %s; trying again",
@@ -389,8 +391,8 @@ static void on_own_jobs(void *arg, int status, const struct job *const *jobs, si
         }
     }
     if (more && len != 0) {
-        base_asked(job_store_list_jobs(n->store, str_of(jobs[len - 1]->name), PUBLISH_JOBS,
-                                       on_own_jobs, n));
+        base_asked(job_store_list_jobs(n->store, &n->scope, str_of(jobs[len - 1]->name),
+                                       PUBLISH_JOBS, on_own_jobs, n));
         return;
     }
     while (table_next(table_core(n->table), &walk, &row)) {
@@ -407,7 +409,7 @@ static void jobs_compare(struct node *n)
     table_sizes(table_core(n->table), &sizes);
     if (sizes.settled) {
         n->jobs->apart = false;
-        base_asked(job_store_list_jobs(n->store, STR(""), PUBLISH_JOBS, on_own_jobs, n));
+        base_asked(job_store_list_jobs(n->store, &n->scope, STR(""), PUBLISH_JOBS, on_own_jobs, n));
     }
 }
 

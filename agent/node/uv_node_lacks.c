@@ -161,8 +161,8 @@ static void on_job(void *arg, const struct answer_error *error, const struct job
 {
     struct query *q = arg;
 
-    if (error != NULL || q->node->closing) {
-        q->error = error != NULL ? *error : (struct answer_error){ .code = ANSWER_INTERNAL };
+    if (error != NULL) {
+        q->error = *error;
         q->error.problems = NULL;
         query_text(q);
         return;

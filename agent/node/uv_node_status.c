@@ -256,7 +256,7 @@ static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t
         job_write(w, c->v[k].job, NULL, &c->v[k]);
     }
     json_w_end(w);
-    base_asked(job_store_find(q->node->store, &filter, NULL, on_failures, q));
+    base_asked(job_store_find(q->node->store, scope_of(q), &filter, NULL, on_failures, q));
 }
 
 /* A tenant is not told what the store holds as a whole. */
@@ -296,7 +296,7 @@ static void on_stats(void *arg, int status, const struct job_store_stats *stats,
     } else {
         tenant_runs_write(w, jobs, jobs_n);
     }
-    base_asked(job_store_list_jobs(q->node->store,
+    base_asked(job_store_list_jobs(q->node->store, scope_of(q),
                                    run_filter_before_jobs(str_of(c->wanted), before),
                                    STATUS_JOBS_MAX, on_jobs, q));
 }
@@ -336,7 +336,7 @@ void node_tenant_status(struct node *n, const char *prefix, answer_text_fn *fn, 
     brief_write(n, &q->json);
     json_w_end(&q->json);
     json_w_end(&q->json);
-    base_asked(job_store_stats_of(n->store, str_of(c->wanted),
+    base_asked(job_store_stats_of(n->store, scope_of(q), str_of(c->wanted),
                                   prefix[0] == '\0' ? STATUS_JOBS_MAX : JOB_STORE_LIST_MAX,
                                   on_stats, q));
 }

@@ -86,7 +86,7 @@ static void on_found(void *arg, int status, struct job_store_found *found)
     for (size_t i = 0; status == 0 && i < found->n; i++) {
         on_run_ended(n, &found->runs[i]);
     }
-    if (--n->successes->searches == 0 && n->successes->after[0] != '\0' && !n->closing) {
+    if (--n->successes->searches == 0 && n->successes->after[0] != '\0') {
         page_read(n);
     }
 }
@@ -99,16 +99,13 @@ static void on_page(void *arg, int status, const struct job *const *jobs, size_t
                                  .batched = RUN_FILTER_ALL_BATCHED,
                                  .limit = RUNS_READ };
 
-    if (n->closing) {
-        return;
-    }
     if (status != 0) {
         log_warn("the metrics lack successes from before this start: %s", err_name(status));
         return;
     }
     for (size_t i = 0; i < len && job_add(n, jobs[i]->name); i++) {
         (void)str_copy(filter.job, sizeof filter.job, str_of(jobs[i]->name));
-        base_asked(job_store_find(n->store, &filter, NULL, on_found, n));
+        base_asked(job_store_find(n->store, &n->scope, &filter, NULL, on_found, n));
         all->searches++;
     }
     (void)str_copy(all->after, sizeof all->after, str_of(more ? filter.job : ""));
@@ -116,8 +113,8 @@ static void on_page(void *arg, int status, const struct job *const *jobs, size_t
 
 static void page_read(struct node *n)
 {
-    base_asked(
-        job_store_list_jobs(n->store, str_of(n->successes->after), JOBS_PER_PAGE, on_page, n));
+    base_asked(job_store_list_jobs(n->store, &n->scope, str_of(n->successes->after), JOBS_PER_PAGE,
+                                   on_page, n));
 }
 
 /* ---- the part ---- */

@@ -71,7 +71,7 @@ static void on_failures(void *arg, int status, struct job_store_found *found)
     struct node *n = arg;
     AUTO_BUF struct buf out = BUF_INIT(ROW_FAILURES_BYTES + 1);
 
-    if (status != 0 || n->closing) {
+    if (status != 0) {
         return;
     }
     row_failures_write(&out, found->runs, found->n);
@@ -93,7 +93,7 @@ static void tell_failures(struct node *n, const struct job_store_stats *stats)
     }
     if (failures != n->status->failures) {
         n->status->failures = failures;
-        base_asked(job_store_find(n->store, &filter, NULL, on_failures, n));
+        base_asked(job_store_find(n->store, &n->scope, &filter, NULL, on_failures, n));
     }
 }
 
@@ -179,7 +179,7 @@ static void on_stats(void *arg, int status, const struct job_store_stats *stats,
     struct row_told *t = &n->status->row;
 
     n->status->asking = false;
-    if (status != 0 || n->closing) {
+    if (status != 0) {
         return;
     }
     *t = (struct row_told){ .started_us = n->status->started_us, .warnings = node_warnings(n) };
@@ -211,7 +211,7 @@ void node_told_look(struct node *n)
     n->status->images_stamp = supply_stamp(n);
     n->status->next_ms = now + TELL_MS;
     n->status->asking = true;
-    base_asked(job_store_stats(n->store, JOBS_MAX, on_stats, n));
+    base_asked(job_store_stats(n->store, &n->scope, JOBS_MAX, on_stats, n));
 }
 
 /* ---- a member's part of a Status ---- */

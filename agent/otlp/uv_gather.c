@@ -27,7 +27,13 @@ struct log_job {
     uint64_t records;
 };
 
-static int tail_read(const struct node *n, const struct otlp_source *source, struct otlp_tail *t)
+struct logs_job {
+    struct node_dirs dirs;
+    struct list logs;
+};
+
+static int tail_read(const struct node_dirs *dirs, const struct otlp_source *source,
+                     struct otlp_tail *t)
 {
     struct sandbox_output *output = NULL;
     struct sandbox_output_stat stat = { .total = 0 };
@@ -35,7 +41,7 @@ static int tail_read(const struct node *n, const struct otlp_source *source, str
     char piece[16 * 1024];
     size_t len = 0;
     int64_t wall_us = 0;
-    int rc = runs_output_open(&n->dirs, source->run, source->attempt, &output, NULL);
+    int rc = runs_output_open(dirs, source->run, source->attempt, &output, NULL);
 
     rc = rc == 0 ? sandbox_output_stat(output, SANDBOX_STDERR, &stat, NULL) : rc;
     /* The mark for what the log itself has left out needs room, too. */
@@ -50,56 +56,64 @@ static int tail_read(const struct node *n, const struct otlp_source *source, str
     return rc;
 }
 
-static void logs_work(struct loop_work *work)
+static void logs_work(void *p)
 {
-    struct otlp *o = CONTAINER_OF(work, struct otlp, work);
+    struct logs_job *job = p;
 
-    LIST_EACH (pos, &o->reading) {
+    LIST_EACH (pos, &job->logs) {
         struct log_job *j = LIST_ITEM(pos, struct log_job, link);
         AUTO_MEM struct otlp_tail *t = mem_zalloc(sizeof *t);
-        j->rc = t != NULL ? tail_read(o->node, &j->source, t) : -ENOMEM;
+        j->rc = t != NULL ? tail_read(&job->dirs, &j->source, t) : -ENOMEM;
         j->rc = j->rc == 0 ? otlp_log_records(&j->source, t, &j->text, &j->records) : j->rc;
     }
 }
 
-static void log_job_free(struct otlp *o, struct log_job *j)
+static void logs_free(struct list *logs)
 {
-    o->logs_len--;
-    list_remove(&j->link);
-    buf_release(&j->text);
-    mem_free(j);
+    LIST_EACH_SAFE (pos, logs) {
+        struct log_job *j = LIST_ITEM(pos, struct log_job, link);
+        buf_release(&j->text);
+        mem_free(j);
+    }
+    list_init(logs);
+}
+
+static void logs_release(void *p)
+{
+    logs_free(&((struct logs_job *)p)->logs);
 }
 
 static void logs_next(struct otlp *o);
 
-static void logs_done(struct loop_work *work, int status)
+static void logs_done(void *arg)
 {
-    struct otlp *o = CONTAINER_OF(work, struct otlp, work);
+    struct otlp *o = arg;
 
-    LIST_EACH_SAFE (pos, &o->reading) {
+    LIST_EACH (pos, &o->reading->logs) {
         struct log_job *j = LIST_ITEM(pos, struct log_job, link);
         if (j->rc == 0) {
             otlp_add(o, OTLP_LOGS, buf_str(&j->text), j->records);
         } else {
             o->logs_skipped++;
         }
-        log_job_free(o, j);
+        o->logs_len--;
     }
+    logs_free(&o->reading->logs);
     logs_next(o);
     otlp_pump(o);
 }
 
 static void logs_next(struct otlp *o)
 {
-    if (o->closed || o->work.busy || list_empty(&o->logs)) {
+    if (o->closed || o->reading == NULL || list_empty(&o->logs)) {
         return;
     }
     for (size_t i = 0; i < LOGS_AT_ONCE && !list_empty(&o->logs); i++) {
         struct list *first = o->logs.next;
         list_remove(first);
-        list_push_back(&o->reading, first);
+        list_push_back(&o->reading->logs, first);
     }
-    INSIST(loop_work_start(&o->work, &o->owner, logs_work, logs_done) == 0);
+    SCOPE_WORK(&o->reading, logs_work, logs_done, o);
 }
 
 static void log_want(struct otlp *o, const struct run *attempt)
@@ -222,7 +236,8 @@ static void retried_next(struct otlp *o)
 {
     while (!list_empty(&o->retried)) {
         const struct ulid id = LIST_ITEM(o->retried.next, struct retried, link)->run.id;
-        if (!o->node->closing && job_store_attempts(o->node->store, id, on_attempts, o) == 0) {
+        if (!o->node->closing &&
+            job_store_attempts(o->node->store, NULL, id, on_attempts, o) == 0) {
             return;
         }
         AUTO_MEM struct retried *r = retried_take(o);
@@ -251,10 +266,17 @@ bool otlp_gather_is_idle(const struct otlp *o)
     return o->retried_len == 0 && o->logs_len == 0;
 }
 
+void otlp_gather_init(struct otlp *o)
+{
+    list_init(&o->retried);
+    list_init(&o->logs);
+    o->reading = base_alloc(&o->scope, sizeof *o->reading, logs_release);
+    o->reading->dirs = o->node->dirs;
+    list_init(&o->reading->logs);
+}
+
 void otlp_gather_release(struct otlp *o)
 {
-    INSIST(list_empty(&o->retried) && list_empty(&o->reading)); /* store and pool have answered */
-    LIST_EACH_SAFE (pos, &o->logs) {
-        log_job_free(o, LIST_ITEM(pos, struct log_job, link));
-    }
+    INSIST(list_empty(&o->retried)); /* the store has answered */
+    logs_free(&o->logs);
 }

@@ -133,6 +133,7 @@ static void http_closed(void *arg)
 static void finish(struct otlp *o)
 {
     o->closed = true;
+    (void)scope_end(&o->scope);
     for (size_t i = 0; i < OTLP_SIGNALS; i++) {
         o->lanes[i].call = http_call_cancel(o->lanes[i].call);
         if (o->lanes[i].queue.records != 0) {
@@ -249,9 +250,6 @@ static int start(struct node *n, struct err *e)
     n->otlp = o;
     o->node = n;
     o->warnings = (struct log_limit){ .period_ms = 60000, .burst = 4 };
-    list_init(&o->retried);
-    list_init(&o->logs);
-    list_init(&o->reading);
     for (size_t i = 0; i < OTLP_SIGNALS; i++) {
         o->lanes[i] = (struct otlp_lane){ .otlp = o, .signal = (enum otlp_signal)i };
         otlp_queue_init(&o->lanes[i].queue);
@@ -259,6 +257,8 @@ static int start(struct node *n, struct err *e)
     }
     loop_hold(&n->owner);
     loop_owner_init(&o->owner, n->loop, owner_closed);
+    scope_init(&o->scope, &o->owner);
+    otlp_gather_init(o);
     loop_timer_init(&o->timer, &o->owner, on_timer);
     int rc = otlp_endpoint_parse(str_of(s->endpoint), &o->endpoint, e);
     rc = rc == 0 ? otlp_headers_load(s, &o->headers, e) : rc;

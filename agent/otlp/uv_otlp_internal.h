@@ -21,6 +21,7 @@ struct otlp_lane {
 struct otlp {
     struct node *node;
     struct loop_owner owner; /* holds the node's, so it can go on while the other parts close */
+    struct scope scope;      /* a root: it ends with the last batch */
     struct loop_timer timer;
     struct otlp_endpoint endpoint;
     struct otlp_headers headers;
@@ -36,12 +37,12 @@ struct otlp {
     size_t retried_len;
     struct list logs; /* attempts whose logs are to be read */
     size_t logs_len;
-    struct list reading; /* those that a pool thread has */
-    struct loop_work work;
+    struct logs_job *reading; /* a few of them at a time */
     uint64_t attempts_skipped, logs_skipped;
 };
 
 /* -- uv_gather.c -- */
+void otlp_gather_init(struct otlp *o);
 void otlp_gather(struct otlp *o, const struct run *run);
 bool otlp_gather_is_idle(const struct otlp *o);
 void otlp_gather_release(struct otlp *o);

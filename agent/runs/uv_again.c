@@ -28,7 +28,7 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
     struct job *job = status == 0 && spec != NULL ? job_dup(spec) : NULL;
     char name[64] = "";
 
-    if (q->forgotten || n->closing) {
+    if (q->forgotten) {
         job_free(job);
         query_free(q);
         return;
@@ -55,14 +55,14 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
         job_free(job);
         runs_refuse(n, &e, q->fn.run, q->arg);
     } else {
-        const struct runs_submit s = { .spool_name = str_of(name),
-                                       .payload_bytes = run->payload_bytes,
-                                       .trigger = RUN_TRIGGER_API,
-                                       .batch_len = run_is_batch(run) ? run->batch_len : 0,
-                                       .batch_concurrency = run->policy.concurrency,
-                                       .cause = { .run = run->id,
-                                                  .job = str_of(run->job),
-                                                  .end = run_is_ended(run) ? run : NULL } };
+        const struct runs_submit_args s = { .spool_name = str_of(name),
+                                            .payload_bytes = run->payload_bytes,
+                                            .trigger = RUN_TRIGGER_API,
+                                            .batch_len = run_is_batch(run) ? run->batch_len : 0,
+                                            .batch_concurrency = run->policy.concurrency,
+                                            .cause = { .run = run->id,
+                                                       .job = str_of(run->job),
+                                                       .end = run_is_ended(run) ? run : NULL } };
         runs_submit_document(n, job, str_of(run->profile), &s, q->fn.run, q->arg);
     }
     query_free(q);
@@ -76,7 +76,7 @@ void runs_again(struct node *n, struct ulid id, uint64_t delay_ms, answer_run_fn
     q->fn.run = fn;
     q->state = base_new(sizeof delay_ms, "a run once more");
     memcpy(q->state, &delay_ms, sizeof delay_ms);
-    base_asked(job_store_get_run(n->store, id, on_run, q));
+    base_asked(job_store_get_run(n->store, scope_of(q), id, on_run, q));
 }
 
 int runs_payload_open(const struct node *n, struct ulid id, uint64_t *ret_bytes)

@@ -16,7 +16,6 @@
 
 #include "agent/base/files.h"
 #include "agent/runs/uv_copy.h"
-#include "common/mem.h"
 
 enum {
     WAIT_MS = 60 * 1000,
@@ -47,7 +46,7 @@ static struct ahead *now_of(struct node *n, struct ulid id)
     struct ahead *a = find(n, id);
 
     if (a == NULL) {
-        a = base_new(sizeof(*a), "a payload ahead of its record");
+        a = base_open(&n->scope, sizeof(*a), NULL);
         *a = (struct ahead){ .node = n, .id = id };
         list_init(&a->link);
         n->runs->ahead.len++;
@@ -73,13 +72,13 @@ static void looked_up(void *arg, int status, const struct run *run, bool own)
     struct node *n = a->node;
     char id[ULID_TEXT_CAP];
 
-    if (!n->closing && find(n, a->id) == NULL) { /* else it has come again */
+    if (find(n, a->id) == NULL) { /* else it has come again */
         files_remove(n->dirs.ahead, base_id_text(a->id, id));
         if (status == -ENOENT) {
             files_remove(n->dirs.copies, id);
         }
     }
-    mem_free(a);
+    (void)scope_end(scope_of(a));
 }
 
 static bool is_due(const struct node *n, const struct ahead *a)
@@ -94,7 +93,7 @@ void runs_ahead_look(struct node *n)
         struct ahead *a = LIST_ITEM(pos, struct ahead, link);
         if (is_due(n, a)) {
             take_out(a);
-            base_asked(job_store_get_known(n->store, a->id, looked_up, a));
+            base_asked(job_store_get_known(n->store, scope_of(a), a->id, looked_up, a));
         }
     }
 }
@@ -115,19 +114,19 @@ void runs_ahead_storing(struct node *n, struct ulid id)
     now_of(n, id)->storing++;
 }
 
-bool runs_ahead_link(const struct node *n, struct ulid id, uint64_t bytes)
+bool runs_ahead_link(const struct node_dirs *dirs, struct ulid id, uint64_t bytes)
 {
     char name[ULID_TEXT_CAP];
     struct stat st;
 
     (void)base_id_text(id, name);
-    if ((linkat(n->dirs.ahead, name, n->dirs.copies, name, 0) != 0 && errno != EEXIST &&
+    if ((linkat(dirs->ahead, name, dirs->copies, name, 0) != 0 && errno != EEXIST &&
          errno != ENOENT) || /* it is there of an earlier message, or not at all */
-        fstatat(n->dirs.copies, name, &st, AT_SYMLINK_NOFOLLOW) != 0) {
+        fstatat(dirs->copies, name, &st, AT_SYMLINK_NOFOLLOW) != 0) {
         return false;
     }
     if ((uint64_t)st.st_size != bytes) {
-        files_remove(n->dirs.copies, name); /* cut short by a power cut: it is wanted again */
+        files_remove(dirs->copies, name); /* cut short by a power cut: it is wanted again */
         return false;
     }
     return true;
@@ -143,7 +142,7 @@ void runs_ahead_stored(struct node *n, struct ulid id, bool good)
     }
     files_remove(n->dirs.ahead, base_id_text(id, name));
     take_out(a);
-    mem_free(a);
+    (void)scope_end(scope_of(a));
 }
 
 /* ---- start and end ---- */
@@ -161,13 +160,4 @@ void runs_ahead_init(struct node *n)
 {
     list_init(&n->runs->ahead.list);
     files_names(n->dirs.ahead, left_over, n);
-}
-
-void runs_ahead_free(struct node *n)
-{
-    while (!list_empty(&n->runs->ahead.list)) {
-        struct ahead *a = LIST_ITEM(n->runs->ahead.list.next, struct ahead, link);
-        take_out(a);
-        mem_free(a);
-    }
 }

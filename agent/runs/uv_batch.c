@@ -28,14 +28,30 @@ struct line_run {
     bool differs; /* from the job's document */
 };
 
+/* The pool job that reads the batch's file: first its rules, then a piece of its lines at a time.
+ */
+struct reading {
+    int spool;
+    struct ulid id;
+    struct doc *doc; /* a reference of its own to the job's document, which nobody changes */
+    struct settings settings;
+    struct sys_lines lines;
+    struct batch_rules rules;
+    uint32_t wanted; /* the first line that is to be read */
+    uint32_t len;
+    struct job *jobs[PIECE];
+    bool differs[PIECE];
+    int status;
+    struct err why;
+};
+
 struct runs_batch {
     struct list link;
+    struct scope_hook unlink;
     struct node *node;
     struct run run;
-    struct loop_defer go;
-    unsigned out;    /* answers that are still to come */
-    unsigned making; /* of them, for runs that it has asked for */
-    bool let_go;     /* it is freed with the last of them */
+    struct scope_defer go;
+    unsigned making; /* runs that it has asked for, without an answer yet */
     bool placed;     /* the queue knows that it is at work */
     bool asked;      /* for what it needs to begin */
     bool ready;      /* it has all of that */
@@ -52,18 +68,10 @@ struct runs_batch {
     struct doc *doc; /* of its runs, unless their lines say more */
     bool differs;    /* doc does, from the job's */
     uint32_t first;  /* index of the first in v */
-    uint32_t len;    /* 0 while work is busy */
-    /* The pool's while work is busy. */
-    struct loop_work work;
-    struct settings settings;
-    struct sys_lines lines;
-    struct batch_rules rules;
-    uint32_t wanted; /* the first line that is to be read */
-    uint32_t read_len;
+    uint32_t len;
     struct line_run v[PIECE];
-    struct job *read[PIECE];
-    int status;
-    struct err why;
+    struct batch_rules rules;
+    struct reading *reading;
 };
 
 static struct runs_batch *find(const struct node *n, struct ulid id)
@@ -85,48 +93,45 @@ static void lines_forget(struct runs_batch *b)
     b->len = 0;
 }
 
-static void batch_free(struct runs_batch *b)
+static void reading_release(void *p)
 {
-    lines_forget(b);
-    loop_defer_cancel(&b->go);
-    list_remove(&b->link);
-    doc_unref(b->doc);
-    sys_lines_close(&b->lines);
-    progress_release(&b->progress);
-    mem_free(b);
+    struct reading *r = p;
+
+    for (uint32_t i = 0; i < r->len; i++) {
+        job_free(r->jobs[i]);
+    }
+    doc_unref(r->doc);
+    sys_lines_close(&r->lines);
 }
 
-/* Nothing is asked of it any more. */
-static void batch_end(struct runs_batch *b)
+static void batch_release(void *p)
 {
+    struct runs_batch *b = p;
+
+    lines_forget(b);
+    doc_unref(b->doc);
+    progress_release(&b->progress);
+}
+
+static void batch_unlink(void *arg)
+{
+    struct runs_batch *b = arg;
     struct node *n = b->node;
 
     list_remove(&b->link);
-    list_push_back(&n->runs->batches.gone, &b->link);
-    loop_defer_cancel(&b->go);
-    b->let_go = true;
-    if (b->out == 0) {
-        batch_free(b);
+    if (b->ended && !b->followed) {
+        runs_requests_forget(n, b); /* the submit of its rule `then` */
     }
     if (list_empty(&n->runs->batches.list)) {
         n->runs->batches.watch = watch_end(n->runs->batches.watch);
     }
 }
 
-/* An answer has come. False: nobody wants it any more. */
-static bool came(struct runs_batch *b)
-{
-    b->out--;
-    if (b->let_go && b->out == 0) {
-        batch_free(b);
-        return false;
-    }
-    return !b->let_go && !b->node->closing;
-}
+static void go(void *arg);
 
 static void soon(struct runs_batch *b)
 {
-    loop_defer_post(b->node->loop, &b->go);
+    scope_defer_post(scope_of(b), &b->go, go, b);
 }
 
 /* ---- the end ---- */
@@ -147,7 +152,7 @@ static void report(struct runs_batch *b, enum run_reason why, const char *detail
         progress_tell(&b->progress, &told);
         result.usage = told.usage;
     }
-    batch_end(b);
+    (void)scope_end(scope_of(b));
     runs_step_job(n, &ev);
 }
 
@@ -169,9 +174,6 @@ static void on_then(void *arg, const struct answer_error *error, const struct ru
 {
     struct runs_batch *b = arg;
 
-    if (!came(b)) {
-        return;
-    }
     bool again = error != NULL && error->retry_after_s != 0;
     if (error != NULL && !again) {
         log_warn("job '%s' is not started after a batch of '%s': %s", b->rules.then, b->run.job,
@@ -195,63 +197,60 @@ static void over(struct runs_batch *b)
         return;
     }
     (void)snprintf(key, sizeof key, "then:%s:%u", base_id_text(b->run.id, id), b->run.epoch);
-    struct runs_submit s = {
+    struct runs_submit_args s = {
         .job = str_of(b->rules.then),
         .trigger = RUN_TRIGGER_AFTER,
         .cause = { .trigger = str_of(b->run.job), .run = b->run.id, .job = str_of(b->run.job) },
         .idempotency_key = str_of(key)
     };
     run_trace_of(&b->run, &s.cause.trace);
-    b->out++;
     runs_submit(b->node, &s, on_then, b);
 }
 
 /* ---- its lines ---- */
 
-static void lines_read(struct loop_work *w)
+static void lines_read(void *p)
 {
-    struct runs_batch *b = CONTAINER_OF(w, struct runs_batch, work);
+    struct reading *r = p;
     struct str line;
-    bool one = b->rules.count != 0;
-    size_t before = (one ? 0 : b->wanted) + 1; /* the rules, and the lines of earlier runs */
+    bool one = r->rules.count != 0;
+    size_t before = (one ? 0 : r->wanted) + 1; /* the rules, and the lines of earlier runs */
 
-    b->status = b->lines.line > before ? sys_lines_rewind(&b->lines) : 0;
-    while (b->status == 0 && b->lines.line < before) {
-        int rc = sys_lines_next(&b->lines, &line);
-        b->status = rc == 1 ? 0 : rc == 0 ? -ENODATA : rc;
+    r->status = r->lines.line > before ? sys_lines_rewind(&r->lines) : 0;
+    while (r->status == 0 && r->lines.line < before) {
+        int rc = sys_lines_next(&r->lines, &line);
+        r->status = rc == 1 ? 0 : rc == 0 ? -ENODATA : rc;
     }
-    while (b->status == 0 && b->read_len < (one ? 1 : PIECE)) {
-        int rc = sys_lines_next(&b->lines, &line);
+    while (r->status == 0 && r->len < (one ? 1 : PIECE)) {
+        int rc = sys_lines_next(&r->lines, &line);
         if (rc != 1) {
-            b->status = b->read_len == 0 ? rc == 0 ? -ENODATA : rc : 0;
+            r->status = r->len == 0 ? rc == 0 ? -ENODATA : rc : 0;
             break;
         }
-        b->status = batch_run(line, b->doc->job, &b->settings, &b->read[b->read_len],
-                              &b->v[b->read_len].differs, &b->why);
-        b->read_len += b->status == 0 ? 1 : 0;
+        r->status = batch_run(line, r->doc->job, &r->settings, &r->jobs[r->len],
+                              &r->differs[r->len], &r->why);
+        r->len += r->status == 0 ? 1 : 0;
     }
 }
 
-static void on_lines(struct loop_work *w, int status)
+static void on_lines(void *arg)
 {
-    struct runs_batch *b = CONTAINER_OF(w, struct runs_batch, work);
+    struct runs_batch *b = arg;
+    struct reading *r = b->reading;
     char detail[ERR_TEXT_MAX];
 
-    b->len = b->read_len;
-    for (uint32_t i = 0; i < b->len; i++) {
-        b->v[i].doc = doc_new(b->read[i]);
-        b->v[i].differs = b->v[i].differs || b->differs;
-        if (b->v[i].doc == NULL) {
+    for (b->len = 0; b->len < r->len; b->len++) {
+        b->v[b->len] =
+            (struct line_run){ doc_new(r->jobs[b->len]), r->differs[b->len] || b->differs };
+        if (b->v[b->len].doc == NULL) {
             base_out_of_memory("the lines of a batch");
         }
     }
-    if (!came(b)) {
-        return;
-    }
-    b->first = b->rules.count != 0 ? 0 : b->wanted;
+    r->len = 0;
+    b->first = b->rules.count != 0 ? 0 : r->wanted;
     if (b->len == 0) {
-        (void)snprintf(detail, sizeof detail, "line %u cannot be read: %.300s", b->wanted + 1,
-                       b->status == -ENODATA ? "it is missing" : err_text(&b->why));
+        (void)snprintf(detail, sizeof detail, "line %u cannot be read: %.300s", r->wanted + 1,
+                       r->status == -ENODATA ? "it is missing" : err_text(&r->why));
         report(b, RUN_REASON_SANDBOX, detail);
         return;
     }
@@ -267,12 +266,10 @@ static const struct line_run *line_of(struct runs_batch *b, uint32_t index)
     if (index >= b->first && index - b->first < b->len) {
         return &b->v[index - b->first];
     }
-    if (!b->work.busy) {
+    if (b->reading != NULL) {
         lines_forget(b);
-        b->wanted = index;
-        b->read_len = 0;
-        b->out++;
-        INSIST(loop_work_start(&b->work, &b->node->owner, lines_read, on_lines) == 0);
+        b->reading->wanted = index;
+        SCOPE_WORK(&b->reading, lines_read, on_lines, b);
     }
     return NULL;
 }
@@ -280,6 +277,7 @@ static const struct line_run *line_of(struct runs_batch *b, uint32_t index)
 /* ---- its runs ---- */
 
 struct asked {
+    struct scope_hook forget;
     struct runs_batch *batch;
     uint32_t index;
     uint8_t otherwise; /* its state when this is refused */
@@ -296,11 +294,9 @@ static void on_made(void *arg, const struct answer_error *error, const struct ru
     struct asked a = *(struct asked *)arg;
     struct runs_batch *b = a.batch;
 
-    mem_free(arg);
+    scope_hook_remove(&((struct asked *)arg)->forget);
+    (void)scope_free(arg);
     b->making--;
-    if (!came(b)) {
-        return;
-    }
     if (error != NULL && error->code == ANSWER_UNKNOWN_RUN && a.otherwise == PROGRESS_AGAIN) {
         /* It ended under an earlier owner. Our copy has no payload any more, but its line has. */
         progress_set(&b->progress, a.index, PROGRESS_MISSING);
@@ -314,14 +310,19 @@ static void on_made(void *arg, const struct answer_error *error, const struct ru
     soon(b);
 }
 
+static void asked_forget(void *arg)
+{
+    runs_requests_forget(((struct asked *)arg)->batch->node, arg);
+}
+
 static void make(struct runs_batch *b, uint32_t index, const struct line_run *line)
 {
-    struct asked *a = base_new(sizeof *a, "a run of a batch");
+    struct asked *a = base_alloc(scope_of(b), sizeof *a, NULL);
 
     *a = (struct asked){ .batch = b, .index = index, .otherwise = b->progress.states[index] };
     progress_set(&b->progress, index, RUN_QUEUED);
-    b->out++;
     b->making++;
+    scope_hook_add(scope_of(b), &a->forget, asked_forget, a);
     if (a->otherwise == PROGRESS_AGAIN) {
         runs_retry(b->node, ulid_plus(b->run.id, (int64_t)index + 1), on_made, a);
     } else {
@@ -401,9 +402,6 @@ static void on_checked(void *arg, int status, const struct job_store_batched *v,
 {
     struct runs_batch *b = arg;
 
-    if (!came(b)) {
-        return;
-    }
     b->checking = false;
     for (size_t i = 0; status == 0 && i < len; i++) {
         if ((BIT(v[i].state) & RUN_STATES_ENDED) != 0 && is_lost(b, v[i].index)) {
@@ -425,8 +423,8 @@ static void check(struct runs_batch *b)
         b->checking = is_lost(b, i);
     }
     if (b->checking) {
-        b->out++;
-        base_asked(job_store_batched(b->node->store, b->run.id, b->run.batch_len, on_checked, b));
+        base_asked(job_store_batched(b->node->store, scope_of(b), b->run.id, b->run.batch_len,
+                                     on_checked, b));
     }
 }
 
@@ -436,9 +434,6 @@ static void on_batched(void *arg, int status, const struct job_store_batched *v,
 {
     struct runs_batch *b = arg;
 
-    if (!came(b)) {
-        return;
-    }
     if (status != 0 || progress_init(&b->progress, b->run.batch_len, &b->rules) != 0) {
         b->asked = false; /* again with the next look */
         return;
@@ -454,37 +449,34 @@ static void on_batched(void *arg, int status, const struct job_store_batched *v,
     soon(b);
 }
 
-static void rules_read(struct loop_work *w)
+static void rules_read(void *p)
 {
-    struct runs_batch *b = CONTAINER_OF(w, struct runs_batch, work);
+    struct reading *r = p;
     char id[ULID_TEXT_CAP];
     struct str line;
-    int fd = openat(b->node->dirs.spool, base_id_text(b->run.id, id), O_RDONLY | O_CLOEXEC);
+    int fd = openat(r->spool, base_id_text(r->id, id), O_RDONLY | O_CLOEXEC);
 
     if (fd < 0) {
-        b->status = err_set(&b->why, -errno, "its lines");
+        r->status = err_set(&r->why, -errno, "its lines");
         return;
     }
-    sys_lines_close(&b->lines);
-    sys_lines_open(&b->lines, fd, BATCH_LINE_MAX);
-    int rc = sys_lines_next(&b->lines, &line);
-    rc = rc == 1 ? batch_rules_are(line, &b->rules, &b->why) : rc;
-    b->status = rc == 1 ? 0 : rc == 0 ? err_say(&b->why, -EBADMSG, "it has no rules") : rc;
+    sys_lines_open(&r->lines, fd, BATCH_LINE_MAX);
+    int rc = sys_lines_next(&r->lines, &line);
+    rc = rc == 1 ? batch_rules_are(line, &r->rules, &r->why) : rc;
+    r->status = rc == 1 ? 0 : rc == 0 ? err_say(&r->why, -EBADMSG, "it has no rules") : rc;
 }
 
-static void on_rules(struct loop_work *w, int status)
+static void on_rules(void *arg)
 {
-    struct runs_batch *b = CONTAINER_OF(w, struct runs_batch, work);
+    struct runs_batch *b = arg;
 
-    if (!came(b)) {
+    if (b->reading->status != 0) {
+        report(b, RUN_REASON_SANDBOX, err_text(&b->reading->why));
         return;
     }
-    if (b->status != 0) {
-        report(b, RUN_REASON_SANDBOX, err_text(&b->why));
-        return;
-    }
-    b->out++;
-    base_asked(job_store_batched(b->node->store, b->run.id, b->run.batch_len, on_batched, b));
+    b->rules = b->reading->rules;
+    base_asked(
+        job_store_batched(b->node->store, scope_of(b), b->run.id, b->run.batch_len, on_batched, b));
 }
 
 static void on_job(void *arg, int status, const struct job *job, bool created, bool changed)
@@ -493,25 +485,25 @@ static void on_job(void *arg, int status, const struct job *job, bool created, b
     AUTO_BUF struct buf jobs = BUF_INIT(JOB_TEXT_MAX);
     struct runs_batch *b = arg;
 
-    if (!came(b)) {
-        return;
-    }
     job_to_text(b->doc->job, &own);
     if (status == 0) {
         job_to_text(job, &jobs);
     }
     b->differs = !str_eq(buf_str(&own), buf_str(&jobs));
-    b->out++;
-    INSIST(loop_work_start(&b->work, &b->node->owner, rules_read, on_rules) == 0);
+    (void)scope_free(b->reading); /* of an earlier try */
+    b->reading = base_alloc(scope_of(b), sizeof *b->reading, reading_release);
+    b->reading->spool = b->node->dirs.spool;
+    b->reading->id = b->run.id;
+    b->reading->doc = doc_ref(b->doc);
+    b->reading->settings = b->node->settings;
+    b->reading->lines.fd = -1;
+    SCOPE_WORK(&b->reading, rules_read, on_rules, b);
 }
 
 static void on_document(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct runs_batch *b = arg;
 
-    if (!came(b)) {
-        return;
-    }
     if (status != 0 || spec == NULL) {
         report(b, RUN_REASON_SANDBOX, "the job's document is not in the store any more");
         return;
@@ -522,8 +514,8 @@ static void on_document(void *arg, int status, const struct run *run, const stru
     if (b->doc == NULL) {
         base_out_of_memory("a job document");
     }
-    b->out++;
-    base_asked(job_store_get_job(b->node->store, str_of(run->job), run->revision, on_job, b));
+    base_asked(
+        job_store_get_job(b->node->store, scope_of(b), str_of(run->job), run->revision, on_job, b));
 }
 
 /* It takes no place anywhere: for the queue it is at work on another node. */
@@ -544,34 +536,31 @@ static bool place(struct runs_batch *b)
     return b->placed;
 }
 
-static void go(struct loop_defer *d)
+static void go(void *arg)
 {
-    struct runs_batch *b = CONTAINER_OF(d, struct runs_batch, go);
+    struct runs_batch *b = arg;
 
-    if (b->node->closing || !b->node->ready) {
+    if (!b->node->ready) {
         return;
     }
     if (!b->placed && !place(b)) {
-        batch_end(b); /* it was cancelled */
+        (void)scope_end(scope_of(b)); /* it was cancelled */
     } else if (b->ready) {
         feed(b);
     } else if (!b->asked) {
         b->asked = true;
-        b->out++;
-        base_asked(job_store_get_run(b->node->store, b->run.id, on_document, b));
+        base_asked(job_store_get_run(b->node->store, scope_of(b), b->run.id, on_document, b));
     }
 }
 
 static struct runs_batch *batch_new(struct node *n, const struct run *run)
 {
-    struct runs_batch *b = base_new(sizeof *b, "a batch");
+    struct runs_batch *b = base_open(&n->scope, sizeof *b, batch_release);
 
     b->node = n;
     b->run = *run;
-    b->settings = n->settings;
-    b->lines.fd = -1;
     b->cancelled = run->cancel_asked != 0;
-    loop_defer_init(&b->go, go);
+    scope_hook_add(scope_of(b), &b->unlink, batch_unlink, b);
     list_push_back(&n->runs->batches.list, &b->link);
     if (n->runs->batches.watch == NULL) {
         n->runs->batches.watch = watch_run(n, NULL, on_changed, n);
@@ -621,7 +610,7 @@ void runs_batch_let_go(struct node *n, struct ulid id)
     struct runs_batch *b = find(n, id);
 
     if (b != NULL) {
-        batch_end(b);
+        (void)scope_end(scope_of(b));
     }
 }
 
@@ -641,7 +630,6 @@ void runs_batch_say(const struct node *n, struct run *run)
 void runs_batches_init(struct node *n)
 {
     list_init(&n->runs->batches.list);
-    list_init(&n->runs->batches.gone);
 }
 
 void runs_batches_look(struct node *n)
@@ -649,24 +637,5 @@ void runs_batches_look(struct node *n)
     LIST_EACH (l, &n->runs->batches.list) {
         check(LIST_ITEM(l, struct runs_batch, link));
         soon(LIST_ITEM(l, struct runs_batch, link));
-    }
-}
-
-void runs_batches_close(struct node *n)
-{
-    n->runs->batches.watch = watch_end(n->runs->batches.watch);
-    LIST_EACH (l, &n->runs->batches.list) {
-        loop_defer_cancel(&LIST_ITEM(l, struct runs_batch, link)->go);
-    }
-}
-
-void runs_batches_free(struct node *n)
-{
-    struct list *lists[] = { &n->runs->batches.list, &n->runs->batches.gone };
-
-    for (size_t i = 0; i < ARRAY_LEN(lists); i++) {
-        while (!list_empty(lists[i])) {
-            batch_free(LIST_ITEM(lists[i]->next, struct runs_batch, link));
-        }
     }
 }

@@ -18,29 +18,17 @@
 
 enum { BUFFERED = 256 * 1024 };
 
-enum text {
-    TEXT_JOB,
-    TEXT_DOCUMENT,
-    TEXT_KEY,
-    TEXT_URL,
-    TEXT_SECRET,
-    TEXT_CAUSE_JOB,
-    TEXT_TOKEN,
-    TEXTS
-};
-
+/* The pool job: it reads the body, and writes the file that is kept. */
 struct taking {
-    struct loop_work work;
-    struct query *query;
-    struct runs_submit submit;
-    char *texts[TEXTS]; /* that it points to */
-    char body[64];      /* in spool/ */
-    char kept[64];      /* the same in the form that is kept */
+    int spool;
+    char body[64]; /* in spool/ */
+    char kept[64]; /* the same in the form that is kept */
     enum runs_batch_form form;
+    bool is_caller;
     bool has_rules; /* beside the body */
     struct batch_rules rules;
     struct settings settings;
-    struct doc *job;
+    struct job *job;
     struct job *base; /* the job with the options for all runs */
     struct buf out;
     int fd; /* kept */
@@ -50,42 +38,45 @@ struct taking {
     struct err why;
 };
 
-static void taking_free(struct taking *t)
-{
-    struct node *n = t->query->node;
+/* In the scope of its query. */
+struct batch_submit {
+    struct query *query;
+    struct runs_submit_args *submit;
+    struct taking *taking;
+};
 
-    for (size_t i = 0; i < TEXTS; i++) {
-        mem_free(t->texts[i]);
-    }
-    files_remove(n->dirs.spool, t->body);
+static void taking_release(void *p)
+{
+    struct taking *t = p;
+
+    files_remove(t->spool, t->body);
     if (t->kept[0] != '\0') {
-        files_remove(n->dirs.spool, t->kept);
+        files_remove(t->spool, t->kept);
     }
-    doc_unref(t->job);
+    job_free(t->job);
     job_free(t->base);
     buf_release(&t->out);
-    query_free(t->query);
-    mem_free(t);
 }
 
 static void on_submitted(void *arg, const struct answer_error *error, const struct run *run,
                          bool replayed)
 {
-    struct taking *t = arg;
-    struct query *q = t->query;
+    struct batch_submit *b = arg;
+    struct query *q = b->query;
 
+    b->taking = scope_free(b->taking);
     if (!q->forgotten) {
         q->fn.run(q->arg, error, run, replayed);
     }
-    taking_free(t);
+    query_free(q);
 }
 
-static void refuse(struct taking *t, enum answer_code code)
+static void refuse(struct batch_submit *b, enum answer_code code)
 {
     struct answer_error e = { .code = code };
 
-    (void)snprintf(e.detail, sizeof e.detail, "%s", err_text(&t->why));
-    on_submitted(t, &e, NULL, false);
+    (void)snprintf(e.detail, sizeof e.detail, "%s", err_text(&b->taking->why));
+    on_submitted(b, &e, NULL, false);
 }
 
 /* ---- on a pool thread ---- */
@@ -123,8 +114,8 @@ static int add_run(struct taking *t, struct str line)
         batch_text_line(line, &t->out);
         return flush(t, BUFFERED);
     }
-    if (t->submit.is_caller) {
-        rc = job_callers_check(t->job->job, line, &t->why);
+    if (t->is_caller) {
+        rc = job_callers_check(t->job, line, &t->why);
     }
     rc = rc != 0 ? rc : batch_run(line, t->base, &t->settings, &job, &differs, &t->why);
     job_free(job);
@@ -186,7 +177,7 @@ static int take_one(struct taking *t)
     AUTO_BUF struct buf body = BUF_INIT(BATCH_LINE_MAX);
     AUTO_BUF struct buf line = BUF_INIT(2 * BATCH_LINE_MAX);
     struct batch_rules rules;
-    int rc = sys_read_file(t->query->node->dirs.spool, t->body, BATCH_LINE_MAX, &body, &t->why);
+    int rc = sys_read_file(t->spool, t->body, BATCH_LINE_MAX, &body, &t->why);
 
     rc = rc == 0 ? batch_one(buf_str(&body), &rules, &line, &t->why) : rc;
     if (rc != 0) {
@@ -199,14 +190,13 @@ static int take_one(struct taking *t)
     return rc;
 }
 
-static void take_work(struct loop_work *w)
+static void take_work(void *p)
 {
-    struct taking *t = CONTAINER_OF(w, struct taking, work);
-    int spool = t->query->node->dirs.spool;
+    struct taking *t = p;
     struct sys_lines in = { .fd = -1 };
-    AUTO_FD int body = openat(spool, t->body, O_RDONLY | O_CLOEXEC);
+    AUTO_FD int body = openat(t->spool, t->body, O_RDONLY | O_CLOEXEC);
 
-    t->fd = files_new(spool, t->kept);
+    t->fd = files_new(t->spool, t->kept);
     if (body < 0 || t->fd < 0) {
         t->status = err_set(&t->why, body < 0 ? -errno : t->fd, "keep a batch");
         t->fd = fd_close(t->fd);
@@ -229,17 +219,12 @@ static void take_work(struct loop_work *w)
 /* ---- on the loop ---- */
 
 /* What is said of all runs, with the labels of the rules. */
-static void add_labels(struct taking *t)
+static void add_labels(const struct taking *t, struct str said, struct buf *text)
 {
     AUTO_JSON struct json_doc *doc = NULL;
-    AUTO_BUF struct buf text = BUF_INIT(JOB_TEXT_MAX);
-    struct str said = str_of(t->texts[TEXT_DOCUMENT]);
     struct json_w w;
 
-    if (t->rules.labels[0] == '\0') {
-        return;
-    }
-    json_w_init(&w, &text, false);
+    json_w_init(&w, text, false);
     json_w_obj(&w);
     json_w_key(&w, "labels");
     json_w_raw(&w, str_of(t->rules.labels));
@@ -250,22 +235,15 @@ static void add_labels(struct taking *t)
         }
     }
     json_w_end(&w);
-    mem_free(t->texts[TEXT_DOCUMENT]);
-    t->texts[TEXT_DOCUMENT] = mem_strdup(buf_cstr(&text));
-    if (t->texts[TEXT_DOCUMENT] == NULL) {
-        base_out_of_memory("a batch");
-    }
 }
 
-static void on_taken(struct loop_work *w, int status)
+static void on_taken(void *arg)
 {
-    struct taking *t = CONTAINER_OF(w, struct taking, work);
-    struct runs_submit *s = &t->submit;
+    AUTO_BUF struct buf document = BUF_INIT(JOB_TEXT_MAX);
+    struct batch_submit *b = arg;
+    struct taking *t = b->taking;
+    struct runs_submit_args *s = b->submit;
 
-    if (status != 0 || t->query->node->closing) {
-        taking_free(t);
-        return;
-    }
     if (t->status == 0 && t->rules.then[0] != '\0' &&
         !str_starts(str_of(t->rules.then), s->tenant)) {
         t->status = err_say(&t->why, -EPERM, "batch.then: the job '%s' must begin with '%s'",
@@ -277,7 +255,7 @@ static void on_taken(struct loop_work *w, int status)
         struct err why = t->why;
         (void)err_say(&t->why, t->status, "%.400s%s", err_text(&why),
                       large || ours ? "" : "; nothing was taken");
-        refuse(t, large                   ? ANSWER_TOO_LARGE
+        refuse(b, large                   ? ANSWER_TOO_LARGE
                   : t->status == -EPERM   ? ANSWER_FORBIDDEN
                   : t->status == -ENOSPC  ? ANSWER_DISK_FULL
                   : t->status == -ENOTSUP ? ANSWER_INVALID_DOCUMENT
@@ -285,67 +263,43 @@ static void on_taken(struct loop_work *w, int status)
                                           : ANSWER_INVALID_OPTIONS);
         return;
     }
-    add_labels(t);
-    s->job = str_of(t->texts[TEXT_JOB]);
-    s->document = str_of(t->texts[TEXT_DOCUMENT]);
-    s->idempotency_key = str_of(t->texts[TEXT_KEY]);
-    s->callback_url = str_of(t->texts[TEXT_URL]);
-    s->callback_secret = str_of(t->texts[TEXT_SECRET]);
-    s->cause.job = str_of(t->texts[TEXT_CAUSE_JOB]);
-    s->cause.token = str_of(t->texts[TEXT_TOKEN]);
+    if (t->rules.labels[0] != '\0') {
+        add_labels(t, s->document, &document);
+        s->document = buf_str(&document);
+    }
     s->spool_name = str_of(t->kept);
     s->payload_bytes = t->bytes;
     s->batch_len = t->runs;
     s->batch_concurrency = t->rules.concurrency;
-    runs_submit(t->query->node, s, on_submitted, t);
+    runs_submit(b->query->node, s, on_submitted, b);
     t->kept[0] = '\0'; /* it was taken over */
 }
 
 static void on_job(void *arg, int status, const struct job *job, bool created, bool changed)
 {
-    struct taking *t = arg;
-    struct query *q = t->query;
+    struct batch_submit *b = arg;
+    struct taking *t = b->taking;
     struct answer_error e = { 0 };
     struct job_problems *problems = base_new(sizeof *problems, "a batch");
-    struct str options = str_of(t->texts[TEXT_DOCUMENT]);
-    struct job *copy = status == 0 ? job_dup(job) : NULL;
+    struct str options = b->submit->document;
 
     if (status != 0) {
         e = answer_of_store(status, ANSWER_UNKNOWN_JOB, "job");
-    } else if ((t->job = copy != NULL ? doc_new(copy) : NULL) == NULL) {
+    } else if ((t->job = job_dup(job)) == NULL) {
         base_out_of_memory("a batch");
-    } else if (t->submit.is_caller && options.n != 0 &&
-               job_callers_check(t->job->job, options, &t->why) != 0) {
+    } else if (t->is_caller && options.n != 0 && job_callers_check(t->job, options, &t->why) != 0) {
         e.code = ANSWER_FORBIDDEN;
         (void)snprintf(e.detail, sizeof e.detail, "%s", err_text(&t->why));
     } else {
-        t->base = runs_job_parse(q->node, options.n != 0 ? options : STR("{}"), JOB_OVERRIDE,
-                                 STR(""), t->job->job, problems, &e);
+        t->base = runs_job_parse(b->query->node, options.n != 0 ? options : STR("{}"), JOB_OVERRIDE,
+                                 STR(""), t->job, problems, &e);
     }
-    if (e.code != ANSWER_OK || q->node->closing) {
-        on_submitted(t, &e, NULL, false);
+    if (e.code != ANSWER_OK) {
+        on_submitted(b, &e, NULL, false);
     } else {
-        INSIST(loop_work_start(&t->work, &q->node->owner, take_work, on_taken) == 0);
+        SCOPE_WORK(&b->taking, take_work, on_taken, b);
     }
     mem_free(problems);
-}
-
-static void copy_texts(struct taking *t, const struct runs_submit *s)
-{
-    const struct str from[TEXTS] = { [TEXT_JOB] = s->job,
-                                     [TEXT_DOCUMENT] = str_trim(s->document),
-                                     [TEXT_KEY] = s->idempotency_key,
-                                     [TEXT_URL] = s->callback_url,
-                                     [TEXT_SECRET] = s->callback_secret,
-                                     [TEXT_CAUSE_JOB] = s->cause.job,
-                                     [TEXT_TOKEN] = s->cause.token };
-
-    for (size_t i = 0; i < TEXTS; i++) {
-        t->texts[i] = mem_strndup(from[i].n != 0 ? from[i].p : "", from[i].n);
-        if (t->texts[i] == NULL) {
-            base_out_of_memory("a batch");
-        }
-    }
 }
 
 static int check(struct taking *t, struct str rules)
@@ -361,31 +315,34 @@ static int check(struct taking *t, struct str rules)
     return rc;
 }
 
-void runs_submit_batch(struct node *n, const struct runs_submit *s, enum runs_batch_form form,
+void runs_submit_batch(struct node *n, const struct runs_submit_args *s, enum runs_batch_form form,
                        struct str rules, answer_run_fn *fn, void *arg)
 {
-    struct taking *t = base_new(sizeof *t, "a batch");
+    struct query *q = query_new(n, NULL, arg);
+    struct batch_submit *b = base_alloc(scope_of(q), sizeof *b, NULL);
+    struct taking *t = base_alloc(scope_of(q), sizeof *t, taking_release);
     struct answer_error e = { 0 };
 
-    t->query = query_new(n, NULL, arg);
-    t->query->fn.run = fn;
+    q->fn.run = fn;
+    *b = (struct batch_submit){ q, runs_submit_keep(scope_of(q), s), t };
+    b->submit->document = str_trim(b->submit->document);
+    b->submit->headers_len = 0; /* they describe the batch's body, not its runs */
+    t->spool = n->dirs.spool;
     t->form = form;
+    t->is_caller = s->is_caller;
     t->fd = -1;
     t->settings = n->settings;
-    t->submit = *s;
-    t->submit.headers_len = 0;
     buf_init(&t->out, BUFFERED + 4 * BATCH_LINE_MAX);
     REQUIRE(str_copy(t->body, sizeof t->body, s->spool_name) == 0);
     (void)snprintf(t->kept, sizeof t->kept, "batch-%.50s", t->body);
-    copy_texts(t, s);
     int rc = check(t, rules);
     if (rc != 0) {
         e.code = rc == -EBUSY ? ANSWER_CONFLICT : ANSWER_INVALID_OPTIONS;
         (void)snprintf(e.detail, sizeof e.detail, "%s", err_text(&t->why));
-        runs_refuse(n, &e, on_submitted, t);
+        runs_refuse(n, &e, on_submitted, b);
     } else if (runs_admits(n, s->payload_bytes, &e) != ANSWER_OK) {
-        runs_refuse(n, &e, on_submitted, t);
+        runs_refuse(n, &e, on_submitted, b);
     } else {
-        base_asked(job_store_get_job(n->store, s->job, 0, on_job, t));
+        base_asked(job_store_get_job(n->store, scope_of(q), s->job, 0, on_job, b));
     }
 }

@@ -6,7 +6,6 @@
 #include <stdlib.h>
 
 #include "agent/runs/uv_request.h"
-#include "common/mem.h"
 
 enum { PIECE = 512, LOOKS_MAX = 8 * PIECE };
 
@@ -15,9 +14,8 @@ enum { PIECE = 512, LOOKS_MAX = 8 * PIECE };
 enum round { ROUND_BATCHES, ROUND_WAITING, ROUND_AT_WORK, ROUND_OVER };
 
 struct cancelling {
-    struct list link;
     struct query *query;
-    struct loop_defer go;
+    struct scope_defer go;
     char job[RUN_JOB_CAP];
     bool only_queued;
     enum round round;
@@ -28,13 +26,6 @@ struct cancelling {
     uint64_t runs, batches;
     struct ulid ids[];
 };
-
-static void cancelling_free(struct cancelling *x)
-{
-    loop_defer_cancel(&x->go);
-    list_remove(&x->link);
-    mem_free(x);
-}
 
 static void finish(struct cancelling *x)
 {
@@ -52,9 +43,10 @@ static void finish(struct cancelling *x)
         log_info("job '%s': %llu runs and %llu batches are cancelled", x->job,
                  (unsigned long long)x->runs, (unsigned long long)x->batches);
     }
-    cancelling_free(x);
     query_answer(q);
 }
+
+static void go(void *arg);
 
 /* A conflict is a run that has ended meanwhile, or that somebody else is cancelling. */
 static void on_cancelled(void *arg, const struct answer_error *error, const struct run *run,
@@ -68,7 +60,7 @@ static void on_cancelled(void *arg, const struct answer_error *error, const stru
         x->query->error = *error;
     }
     if (--x->out == 0) {
-        loop_defer_post(x->query->node->loop, &x->go);
+        scope_defer_post(scope_of(x), &x->go, go, x);
     }
 }
 
@@ -100,12 +92,11 @@ static void cancel_one(struct cancelling *x, struct ulid id)
     runs_step_job(n, &ev);
 }
 
-static void go(struct loop_defer *d)
+static void go(void *arg)
 {
-    struct cancelling *x = CONTAINER_OF(d, struct cancelling, go);
-    struct node *n = x->query->node;
+    struct cancelling *x = arg;
 
-    if (n->closing || x->out != 0) {
+    if (x->out != 0) {
         return;
     }
     if (x->at == x->len) {
@@ -127,7 +118,7 @@ static void go(struct loop_defer *d)
         }
     }
     if (x->out == 0) {
-        loop_defer_post(n->loop, &x->go);
+        scope_defer_post(scope_of(x), &x->go, go, x);
     }
 }
 
@@ -153,7 +144,8 @@ void runs_cancel_job(struct node *n, struct str job, bool only_queued, answer_te
         return;
     }
     job_core_counts(queue_of(n), &counts);
-    struct cancelling *x = mem_zalloc(sizeof *x + counts.live * sizeof x->ids[0]);
+    struct cancelling *x =
+        scope_alloc(scope_of(q), sizeof *x + counts.live * sizeof x->ids[0], NULL);
     if (x == NULL) {
         query_refuse(q, ANSWER_QUEUE_FULL, "out of memory");
         return;
@@ -163,16 +155,5 @@ void runs_cancel_job(struct node *n, struct str job, bool only_queued, answer_te
     run_set_text(x->job, sizeof x->job, job);
     x->len = job_core_ids(queue_of(n), x->job, x->ids);
     qsort(x->ids, x->len, sizeof x->ids[0], by_age);
-    list_push_back(&n->runs->requests.cancellings, &x->link);
-    loop_defer_init(&x->go, go);
-    loop_defer_post(n->loop, &x->go);
-}
-
-void runs_cancellings_free(struct node *n)
-{
-    LIST_EACH_SAFE (pos, &n->runs->requests.cancellings) {
-        struct cancelling *x = LIST_ITEM(pos, struct cancelling, link);
-        query_free(x->query);
-        cancelling_free(x);
-    }
+    scope_defer_post(scope_of(x), &x->go, go, x);
 }

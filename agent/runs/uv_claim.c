@@ -29,7 +29,6 @@ enum {
 };
 
 struct claiming {
-    struct list link;
     struct node *node;
     char key[JOB_STORE_KEY_MAX + 1];
     struct job_claim claim;
@@ -40,7 +39,7 @@ struct claiming {
     struct job_claim said[2];
     bool heard[2];
     unsigned waits, rounds;
-    uint64_t due_ms;
+    struct scope_timer again;
     uint64_t waits_since_ms;
     uint64_t asked_ms; /* the arbiters, in this round */
 };
@@ -140,14 +139,10 @@ void runs_asked_for_key(struct node *n, struct query *q, struct str from, struct
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
         return;
     }
-    base_asked(job_store_claim(n->store, str_of(key), &c, on_asked, q));
+    base_asked(job_store_claim(n->store, scope_of(q), str_of(key), &c, on_asked, q));
 }
 
 /* ---- telling without waiting ---- */
-
-static void told(void *arg, const struct peer_call_end *end)
-{
-}
 
 static void told_self(void *arg, int status, const struct job_claim *claim)
 {
@@ -159,10 +154,10 @@ static void tell(struct node *n, uint32_t arbiter, const char *key, const struct
     const char *name = member_name(n, arbiter);
 
     if (arbiter == n->id32) {
-        base_asked(job_store_claim(n->store, str_of(key), c, told_self, n));
+        base_asked(job_store_claim(n->store, &n->scope, str_of(key), c, told_self, n));
     } else if (name != NULL) {
         claim_write(&body, key, c, false);
-        (void)peer_post(n, name, "/v1/peer/claim", &body, ANSWER_MS, told, n);
+        peer_post(n, &n->scope, name, "/v1/peer/claim", &body, ANSWER_MS, NULL, NULL);
     }
 }
 
@@ -185,14 +180,12 @@ void runs_claim_drop(struct node *n, struct str key, struct ulid run)
 /* ---- asking ---- */
 
 static void ask(struct claiming *x);
+static void somebodys(void *arg);
 
 static void claim_end(struct claiming *x, enum answer_code code, const struct run *run)
 {
-    list_remove(&x->link);
-    if (!x->node->closing) {
-        x->fn(x->arg, code, run);
-    }
-    mem_free(x);
+    (void)scope_end(scope_of(x));
+    x->fn(x->arg, code, run);
 }
 
 static void on_located(void *arg, const char *name, const struct run *run)
@@ -212,20 +205,21 @@ static void on_located(void *arg, const char *name, const struct run *run)
         x->claim.instead_of = x->said[0].run;
         ask(x);
     } else if (waited_ms < WAITS_MS) {
-        x->due_ms = loop_now_ms(n->loop) + WAIT_MS;
-        loop_timer_start(&n->runs->claims.timer, WAIT_MS, 0);
+        scope_timer_start(scope_of(x), &x->again, WAIT_MS, 0, somebodys, x);
     } else {
         claim_end(x, ANSWER_KEY_IN_FLIGHT, NULL);
     }
 }
 
 /* It is the run of said[0]. */
-static void somebodys(struct claiming *x)
+static void somebodys(void *arg)
 {
+    struct claiming *x = arg;
+
     if (memcmp(x->said[0].hash, x->claim.hash, sizeof(x->claim.hash)) != 0) {
         claim_end(x, ANSWER_KEY_REUSED, NULL);
     } else {
-        runs_locate_accepted(x->node, x->said[0].run, on_located, x);
+        runs_locate_accepted(x->node, scope_of(x), x->said[0].run, on_located, x);
     }
 }
 
@@ -279,8 +273,7 @@ static void heard(struct one *one, bool good, const struct job_claim *c)
     if (good) {
         x->said[one->at] = *c;
     }
-    mem_free(one);
-    if (--x->pending == 0 && !x->node->closing) {
+    if (--x->pending == 0) {
         decide(x);
     }
 }
@@ -312,16 +305,16 @@ static void ask_one(struct claiming *x, size_t at)
     AUTO_BUF struct buf body = BUF_INIT(4096);
     const char *name = member_name(n, x->arbiters[at]);
     struct job_claim c = x->claim;
-    struct one *one = base_new(sizeof(*one), "a claim");
+    struct one *one = base_alloc(scope_of(x), sizeof(*one), NULL);
 
     *one = (struct one){ .all = x, .at = at };
     c.how = at == 0 ? JOB_CLAIM_ASK : JOB_CLAIM_LOOK;
     if (x->arbiters[at] == n->id32) {
-        base_asked(job_store_claim(n->store, str_of(x->key), &c, on_self, one));
+        base_asked(job_store_claim(n->store, scope_of(x), str_of(x->key), &c, on_self, one));
     } else {
         claim_write(&body, x->key, &c, false);
-        (void)peer_post(n, name != NULL ? name : "", "/v1/peer/claim", &body, ANSWER_MS, on_peer,
-                        one);
+        peer_post(n, scope_of(x), name != NULL ? name : "", "/v1/peer/claim", &body, ANSWER_MS,
+                  on_peer, one);
     }
 }
 
@@ -346,60 +339,21 @@ static void ask(struct claiming *x)
     }
 }
 
-bool runs_claim(struct node *n, struct str key, struct ulid run, const uint8_t hash[32],
-                runs_claim_fn *fn, void *arg)
+bool runs_claim(struct node *n, struct scope *scope, struct str key, struct ulid run,
+                const uint8_t hash[32], runs_claim_fn *fn, void *arg)
 {
     uint32_t live[2];
 
     if (member_ids(n, live, ARRAY_LEN(live)) < 2 && list_empty(member_list(n))) {
         return false;
     }
-    struct claiming *x = base_new(sizeof(*x), "a claim");
+    struct claiming *x = base_open(scope, sizeof(*x), NULL);
     x->node = n;
     x->fn = fn;
     x->arg = arg;
     x->claim = (struct job_claim){ .how = JOB_CLAIM_ASK, .run = run, .at_us = sys_wall_us() };
     memcpy(x->claim.hash, hash, sizeof(x->claim.hash));
     REQUIRE(str_copy(x->key, sizeof(x->key), key) == 0);
-    list_push_back(&n->runs->claims.list, &x->link);
     ask(x);
     return true;
-}
-
-static void claims_due(struct loop_timer *t)
-{
-    struct node *n = CONTAINER_OF(t, struct runs, claims.timer)->node;
-    uint64_t now = loop_now_ms(n->loop);
-    bool more = false;
-
-    LIST_EACH_SAFE (pos, &n->runs->claims.list) {
-        struct claiming *x = LIST_ITEM(pos, struct claiming, link);
-        if (x->due_ms == 0 || n->closing) {
-            continue;
-        }
-        if (x->due_ms <= now) {
-            x->due_ms = 0;
-            somebodys(x);
-        } else {
-            more = true;
-        }
-    }
-    if (more) {
-        loop_timer_start(&n->runs->claims.timer, WAIT_MS, 0);
-    }
-}
-
-void runs_claims_init(struct node *n)
-{
-    list_init(&n->runs->claims.list);
-    loop_timer_init(&n->runs->claims.timer, &n->owner, claims_due);
-}
-
-void runs_claims_free(struct node *n)
-{
-    while (!list_empty(&n->runs->claims.list)) {
-        struct claiming *x = LIST_ITEM(n->runs->claims.list.next, struct claiming, link);
-        list_remove(&x->link);
-        mem_free(x);
-    }
 }

@@ -191,7 +191,7 @@ static void forgotten(void *arg, int status)
     struct forgetting f = *(struct forgetting *)arg;
     char id[ULID_TEXT_CAP];
 
-    mem_free(arg);
+    (void)scope_end(scope_of(arg));
     f.node->runs->batches.forgetting -= f.of_batch ? 1 : 0;
     if (status != 0) {
         log_error("a run that was not accepted is still in the store: %s", err_name(status));
@@ -203,12 +203,12 @@ static void forgotten(void *arg, int status)
 static void forget(struct runs_copy *c)
 {
     struct node *n = c->node;
-    struct forgetting *f = base_new(sizeof(*f), "a run that was not accepted");
+    struct forgetting *f = base_open(&n->scope, sizeof(*f), NULL);
 
     *f = (struct forgetting){ .node = n, .id = c->id, .of_batch = c->batch_index != 0 };
     n->runs->batches.forgetting += f->of_batch ? 1 : 0;
     if (c->status == 0) {
-        base_asked(job_store_forget(n->store, c->id, forgotten, f));
+        base_asked(job_store_forget(n->store, scope_of(f), c->id, forgotten, f));
     } else {
         forgotten(f, 0); /* it never got there */
     }

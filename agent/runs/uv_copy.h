@@ -99,7 +99,6 @@ void runs_send_unmark(struct runs_copy_at *h);
 
 /* -- uv_ahead.c -- */
 void runs_ahead_init(struct node *n);
-void runs_ahead_free(struct node *n);
 void runs_ahead_look(struct node *n);
 /* spool/`spool_name` is the payload of a run whose record is to follow. 0 or -Exxx. */
 int runs_ahead_put(struct node *n, struct ulid id, const char *spool_name);
@@ -107,7 +106,7 @@ int runs_ahead_put(struct node *n, struct ulid id, const char *spool_name);
 void runs_ahead_storing(struct node *n, struct ulid id);
 void runs_ahead_stored(struct node *n, struct ulid id, bool good);
 /* Meanwhile, on a pool thread: the payload goes to db/copies. False: it is not here as a whole. */
-bool runs_ahead_link(const struct node *n, struct ulid id, uint64_t bytes);
+bool runs_ahead_link(const struct node_dirs *dirs, struct ulid id, uint64_t bytes);
 
 /* -- uv_holder.c -- */
 /* An owner is asked what became of runs that we have unfinished copies of. */
@@ -119,7 +118,6 @@ void runs_holder_ask_heirs(struct node *n, const struct run *runs, const uint32_
 
 /* -- uv_heir.c -- */
 void runs_heirs_init(struct node *n);
-void runs_heirs_close(struct node *n);
 void runs_heirs_free(struct node *n);
 void runs_heir_look(struct node *n);
 void runs_heir_gone(struct node *n, uint32_t owner); /* gossip says so */

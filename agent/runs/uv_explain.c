@@ -183,8 +183,9 @@ void runs_placement(struct node *n, struct ulid id, uint32_t attempt, answer_tex
 
     q->id = id;
     q->attempt = attempt;
-    base_asked(waits_here(n, id, &now) ? job_store_get_run(n->store, id, on_placement_run, q)
-                                       : job_store_get_record(n->store, id, on_placement_run, q));
+    base_asked(waits_here(n, id, &now)
+                   ? job_store_get_run(n->store, scope_of(q), id, on_placement_run, q)
+                   : job_store_get_record(n->store, scope_of(q), id, on_placement_run, q));
 }
 
 /* ---- of a job ---- */
@@ -219,7 +220,7 @@ void runs_job_placement(struct node *n, struct str name, answer_text_fn *fn, voi
 {
     struct query *q = query_new(n, fn, arg);
 
-    base_asked(job_store_get_job(n->store, name, 0, on_job, q));
+    base_asked(job_store_get_job(n->store, scope_of(q), name, 0, on_job, q));
 }
 
 bool runs_job_possible(struct node *n, const struct job *job, char *why)

@@ -31,15 +31,21 @@ enum {
     GIVE_UP_MS = 86400000, /* an owner that is away for longer is not waited for */
 };
 
+/* Puts the payload of a run that is taken over into spool/. */
+struct payload_job {
+    struct node_dirs dirs;
+    char id[ULID_TEXT_CAP];
+    int rc;
+    size_t len; /* 0: the payload is a file in db/copies */
+    char bytes[];
+};
+
 struct heir {
     struct list link;
     struct node *node;
-    struct loop_work work;
     struct run run; /* as it will be */
     struct doc *doc;
-    char *payload;
-    size_t payload_len;
-    int rc;
+    struct payload_job *payload;
 };
 
 /* What this node has to do with another one as an owner of runs. */
@@ -61,10 +67,15 @@ struct runs_heirs {
     struct list owners;             /* struct runs_owner, the newest last */
     struct map owners_by_id;
     uint64_t return_ms; /* until then an earlier life's runs wait for their holders' word */
-    struct loop_timer back;
+    struct scope_timer back;
 };
 
 static void scan_next(struct node *n);
+
+static void heir_release(void *p)
+{
+    doc_unref(((struct heir *)p)->doc);
+}
 
 static void heir_over(struct heir *x)
 {
@@ -72,10 +83,8 @@ static void heir_over(struct heir *x)
 
     list_remove(&x->link);
     n->runs->heirs->len--;
-    doc_unref(x->doc);
-    mem_free(x->payload);
-    mem_free(x);
-    if (n->runs->heirs->len == 0 && !n->closing) {
+    (void)scope_end(scope_of(x));
+    if (n->runs->heirs->len == 0) {
         scan_next(n);
     }
 }
@@ -91,8 +100,8 @@ static void on_adopted(void *arg, int status)
     };
     char id[ULID_TEXT_CAP];
 
-    if (status != 0 || n->closing) {
-        if (status != 0 && status != -ESTALE && status != -ENOENT) {
+    if (status != 0) {
+        if (status != -ESTALE && status != -ENOENT) {
             log_error("run %s could not be taken over: %s", base_id_text(x->run.id, id),
                       err_name(status));
         }
@@ -122,36 +131,31 @@ static void on_adopted(void *arg, int status)
     heir_over(x);
 }
 
-static void payload_work(struct loop_work *w)
+static void payload_work(void *p)
 {
-    struct heir *x = CONTAINER_OF(w, struct heir, work);
-    struct node *n = x->node;
-    char id[ULID_TEXT_CAP];
+    struct payload_job *x = p;
 
-    (void)base_id_text(x->run.id, id);
-    if (x->payload_len != 0) {
-        x->rc = files_keep(n->dirs.spool, NULL, x->payload, x->payload_len, id);
+    if (x->len != 0) {
+        x->rc = files_keep(x->dirs.spool, NULL, x->bytes, x->len, x->id);
         return;
     }
-    x->rc = linkat(n->dirs.copies, id, n->dirs.spool, id, 0) == 0 || errno == EEXIST ? 0 : -errno;
-    x->rc = x->rc == 0 ? sys_fsync_dir(n->dirs.spool) : x->rc;
+    x->rc =
+        linkat(x->dirs.copies, x->id, x->dirs.spool, x->id, 0) == 0 || errno == EEXIST ? 0 : -errno;
+    x->rc = x->rc == 0 ? sys_fsync_dir(x->dirs.spool) : x->rc;
 }
 
 static void adopt(struct heir *x)
 {
-    base_asked(job_store_adopt(x->node->store, &x->run, on_adopted, x));
+    base_asked(job_store_adopt(x->node->store, scope_of(x), &x->run, on_adopted, x));
 }
 
-static void payload_done(struct loop_work *w, int status)
+static void payload_done(void *arg)
 {
-    struct heir *x = CONTAINER_OF(w, struct heir, work);
-    char id[ULID_TEXT_CAP];
+    struct heir *x = arg;
 
-    if (status != 0 || x->rc != 0 || x->node->closing) {
-        if (!x->node->closing) {
-            log_error("run %s is not taken over: its payload: %s", base_id_text(x->run.id, id),
-                      err_name(x->rc));
-        }
+    if (x->payload->rc != 0) {
+        log_error("run %s is not taken over: its payload: %s", x->payload->id,
+                  err_name(x->payload->rc));
         heir_over(x);
         return;
     }
@@ -166,15 +170,13 @@ static void on_copy(void *arg, int status, const struct run *run, const struct j
     uint32_t live[MEMBER_IDS_MAX];
     uint32_t holders[RUN_HOLDERS_MAX];
 
-    if (status != 0 || n->closing || run_is_ended(run)) {
+    if (status != 0 || run_is_ended(run)) {
         heir_over(x);
         return;
     }
     x->run = *run;
     struct job *copy = spec != NULL ? job_dup(spec) : NULL;
     x->doc = copy != NULL ? doc_new(copy) : NULL;
-    x->payload = payload.n != 0 ? mem_dup(payload.p, payload.n) : NULL;
-    x->payload_len = payload.n;
     size_t len = member_ids(n, live, MEMBER_IDS_MAX);
     size_t want = (size_t)n->settings.store.replicas - 1;
     len = job_replica_holders(run_batch(run), n->id32, live, len, holders, want);
@@ -184,9 +186,14 @@ static void on_copy(void *arg, int status, const struct run *run, const struct j
     job_replica_take_over(&x->run, n->id32, holders, len);
     if (run->payload_bytes == 0) {
         adopt(x);
-    } else {
-        INSIST(loop_work_start(&x->work, &n->owner, payload_work, payload_done) == 0);
+        return;
     }
+    x->payload = base_alloc(scope_of(x), sizeof(*x->payload) + payload.n, NULL);
+    x->payload->dirs = n->dirs;
+    x->payload->len = payload.n;
+    memcpy(x->payload->bytes, payload.n != 0 ? payload.p : "", payload.n);
+    ulid_format(run->id, x->payload->id);
+    SCOPE_WORK(&x->payload, payload_work, payload_done, x);
 }
 
 bool runs_heir_takes(const struct node *n, struct ulid id)
@@ -204,12 +211,12 @@ void runs_heir_take_id(struct node *n, struct ulid id)
     if (runs_heir_takes(n, id)) {
         return;
     }
-    struct heir *x = base_new(sizeof(*x), "a run that is taken over");
+    struct heir *x = base_open(&n->scope, sizeof(*x), heir_release);
     x->node = n;
     x->run.id = id;
     list_push_back(&n->runs->heirs->list, &x->link);
     n->runs->heirs->len++;
-    base_asked(job_store_get_copy(n->store, id, on_copy, x));
+    base_asked(job_store_get_copy(n->store, scope_of(x), id, on_copy, x));
 }
 
 /* ---- whose runs? ---- */
@@ -317,7 +324,7 @@ static void on_some(void *arg, int status, const struct run *runs, size_t len, b
 
     n->runs->heirs->scanning = false;
     n->runs->heirs->more = status == 0 && more;
-    if (status != 0 || n->closing) {
+    if (status != 0) {
         return;
     }
     for (size_t i = 0; i < len; i++) {
@@ -342,7 +349,7 @@ static void scan(struct node *n, uint32_t owner, struct ulid after)
     n->runs->heirs->scanning = true;
     n->runs->heirs->owner = owner;
     n->runs->heirs->more = false;
-    base_asked(job_store_copies(n->store, owner, after, HEIRS_MAX, on_some, n));
+    base_asked(job_store_copies(n->store, &n->scope, owner, after, HEIRS_MAX, on_some, n));
 }
 
 static void scan_next(struct node *n)
@@ -359,7 +366,7 @@ static bool is_scanning(const struct node *n)
 
 void runs_heir_gone(struct node *n, uint32_t owner)
 {
-    if (n->ready && !n->closing && !is_scanning(n)) {
+    if (n->ready && !is_scanning(n)) {
         scan(n, owner, (struct ulid){ { 0 } });
     }
 }
@@ -461,6 +468,11 @@ struct yielding {
     struct job_replica v;
 };
 
+static void yielding_release(void *p)
+{
+    buf_release(&((struct yielding *)p)->record);
+}
+
 static void on_yielded(void *arg, int status)
 {
     struct yielding *y = arg;
@@ -469,17 +481,16 @@ static void on_yielded(void *arg, int status)
     if (status == 0 && y->v.doubled) {
         telemetry_count(n->metrics, TELEMETRY_RUNS_MERGED_TOTAL, TELEMETRY_NO_LABELS, 1);
     }
-    if (!n->closing && status == 0 && !y->v.gone &&
+    if (status == 0 && !y->v.gone &&
         (y->v.said == JOB_REPLICA_DEMOTED || y->v.said == JOB_REPLICA_KEPT)) {
         runs_heir_fenced(n, &y->v);
     }
-    buf_release(&y->record);
-    mem_free(y);
+    (void)scope_end(scope_of(y));
 }
 
 void runs_heir_refused(struct node *n, const struct run *stands)
 {
-    struct yielding *y = base_new(sizeof(*y), "a record");
+    struct yielding *y = base_open(&n->scope, sizeof(*y), yielding_release);
     struct json_w w;
 
     y->node = n;
@@ -488,28 +499,26 @@ void runs_heir_refused(struct node *n, const struct run *stands)
     json_w_init(&w, &y->record, false);
     run_to_record(&w, stands);
     y->v.record = buf_str(&y->record);
-    base_asked(job_store_replicate(n->store, &y->v, 1, on_yielded, y));
+    base_asked(job_store_replicate(n->store, scope_of(y), &y->v, 1, on_yielded, y));
 }
 
 void runs_heir_forget(struct node *n, struct ulid id)
 {
-    struct yielding *y = base_new(sizeof(*y), "a record");
+    struct yielding *y = base_open(&n->scope, sizeof(*y), yielding_release);
     char name[ULID_TEXT_CAP];
 
     y->node = n;
     y->v.run.id = id;
     y->v.gone = true;
     files_remove(n->dirs.copies, base_id_text(id, name));
-    base_asked(job_store_replicate(n->store, &y->v, 1, on_yielded, y));
+    base_asked(job_store_replicate(n->store, scope_of(y), &y->v, 1, on_yielded, y));
 }
 
 /* ---- after a start ---- */
 
-static void on_back(struct loop_timer *t)
+static void on_back(void *n)
 {
-    struct runs_heirs *h = CONTAINER_OF(t, struct runs_heirs, back);
-
-    runs_heir_return(h->node);
+    runs_heir_return(n);
 }
 
 void runs_heir_return(struct node *n)
@@ -520,8 +529,8 @@ void runs_heir_return(struct node *n)
     h->return_ms = h->return_ms == 0 ? now + RETURN_MS : h->return_ms;
     if (runs_copy_is_settled(n) || now >= h->return_ms) {
         executor_adopt(n);
-    } else if (!n->closing) {
-        loop_timer_start(&h->back, RETURN_LOOK_MS, 0);
+    } else {
+        scope_timer_start(&n->scope, &h->back, RETURN_LOOK_MS, 0, on_back, n);
     }
 }
 
@@ -536,25 +545,12 @@ void runs_heirs_init(struct node *n)
     list_init(&h->list);
     list_init(&h->owners);
     map_init(&h->owners_by_id, MEMBER_IDS_MAX, sys_random_u64(), sys_random_u64());
-    loop_timer_init(&h->back, &n->owner, on_back);
-}
-
-void runs_heirs_close(struct node *n)
-{
-    loop_timer_close(&n->runs->heirs->back);
 }
 
 void runs_heirs_free(struct node *n)
 {
     struct runs_heirs *h = n->runs->heirs;
 
-    while (!list_empty(&h->list)) {
-        struct heir *x = LIST_ITEM(h->list.next, struct heir, link);
-        list_remove(&x->link);
-        doc_unref(x->doc);
-        mem_free(x->payload);
-        mem_free(x);
-    }
     while (!list_empty(&h->owners)) {
         struct runs_owner *o = LIST_ITEM(h->owners.next, struct runs_owner, link);
         list_remove(&o->link);

@@ -22,20 +22,25 @@ enum { ASK_ANSWER_MS = 30000 };
 
 /* ---- records ---- */
 
-struct holding {
-    struct loop_work work;
-    struct node *node;
-    struct query *query;
+/* The records of one message; a pool thread writes their files. */
+struct copies_job {
+    struct node_dirs dirs;
     char *body; /* what the records point into */
     struct peer_copies copies;
     int rc;
 };
 
-static void holding_free(struct holding *x)
+struct holding {
+    struct query *query;
+    struct copies_job *job;
+};
+
+static void copies_release(void *p)
 {
-    peer_copies_release(&x->copies);
-    mem_free(x->body);
-    mem_free(x);
+    struct copies_job *job = p;
+
+    peer_copies_release(&job->copies);
+    mem_free(job->body);
 }
 
 /* Somebody asked a former owner to cancel the run, and was told that it would: that holds for the
@@ -60,7 +65,7 @@ static bool is_ahead(const struct job_replica *v)
 static void on_stored(void *arg, int status)
 {
     struct holding *x = arg;
-    struct node *n = x->node;
+    struct node *n = x->query->node;
     char id[ULID_TEXT_CAP];
 
     if (status == -ENOSPC || status == -EDQUOT) {
@@ -69,17 +74,17 @@ static void on_stored(void *arg, int status)
         query_refuse(x->query, ANSWER_STARTING, "the copies could not be stored: %s",
                      err_name(status));
     } else {
-        peer_copy_answer_write(&x->query->text, x->copies.v, x->copies.n);
+        peer_copy_answer_write(&x->query->text, x->job->copies.v, x->job->copies.n);
         query_text(x->query);
     }
-    for (size_t i = 0; !n->closing && i < x->copies.n; i++) {
-        const struct job_replica *v = &x->copies.v[i];
+    for (size_t i = 0; i < x->job->copies.n; i++) {
+        const struct job_replica *v = &x->job->copies.v[i];
         if (is_ahead(v)) {
             runs_ahead_stored(n, v->run.id, status == 0 && v->said != JOB_REPLICA_WANTED);
         }
     }
-    for (size_t i = 0; status == 0 && !n->closing && i < x->copies.n; i++) {
-        const struct job_replica *v = &x->copies.v[i];
+    for (size_t i = 0; status == 0 && i < x->job->copies.n; i++) {
+        const struct job_replica *v = &x->job->copies.v[i];
         if (v->doubled) {
             telemetry_count(n->metrics, TELEMETRY_RUNS_MERGED_TOTAL, TELEMETRY_NO_LABELS, 1);
         }
@@ -95,13 +100,11 @@ static void on_stored(void *arg, int status)
             files_remove(n->dirs.copies, base_id_text(v->run.id, id)); /* its payload */
         }
     }
-    holding_free(x);
 }
 
-static void files_work(struct loop_work *w)
+static void files_work(void *p)
 {
-    struct holding *x = CONTAINER_OF(w, struct holding, work);
-    struct node *n = x->node;
+    struct copies_job *x = p;
     char dir[SANDBOX_DIR_CAP];
     bool payloads = false;
 
@@ -110,60 +113,63 @@ static void files_work(struct loop_work *w)
         const struct peer_copy_files *f = &x->copies.files[i];
         if (f->has) {
             sandbox_dir_name(v->run.id, v->run.attempt, dir);
-            x->rc = files_output_copy(n->dirs.outputs, dir, f->v);
+            x->rc = files_output_copy(x->dirs.outputs, dir, f->v);
         }
         if (is_ahead(v)) {
             payloads = true;
             /* When it did not come ahead of its record both are wanted again. */
-            v->full = runs_ahead_link(n, v->run.id, v->run.payload_bytes);
+            v->full = runs_ahead_link(&x->dirs, v->run.id, v->run.payload_bytes);
         }
     }
     if (x->rc == 0 && payloads) {
-        x->rc = sys_fsync_dir(n->dirs.copies);
+        x->rc = sys_fsync_dir(x->dirs.copies);
     }
 }
 
-static void files_done(struct loop_work *w, int status)
+static void store_copies(void *arg)
 {
-    struct holding *x = CONTAINER_OF(w, struct holding, work);
-    int rc = status != 0 ? status : x->rc;
+    struct holding *x = arg;
+    const struct peer_copies *copies = &x->job->copies;
 
-    if (rc != 0 || x->node->closing) {
-        on_stored(x, rc != 0 ? rc : -ECANCELED);
+    if (x->job->rc != 0) {
+        on_stored(x, x->job->rc);
         return;
     }
-    base_asked(job_store_replicate(x->node->store, x->copies.v, x->copies.n, on_stored, x));
+    base_asked(job_store_replicate(x->query->node->store, scope_of(x), copies->v, copies->n,
+                                   on_stored, x));
 }
 
 void runs_asked_to_keep(struct node *n, struct query *q, struct str from, struct str body)
 {
-    struct holding *x = mem_zalloc(sizeof(*x));
+    struct holding *x = base_alloc(scope_of(q), sizeof(*x), NULL);
+    struct copies_job *job = base_alloc(scope_of(q), sizeof(*job), copies_release);
     struct err e = { .code = 0 };
     bool files = false;
 
-    if (x == NULL || (x->body = mem_dup(body.n != 0 ? body.p : "", body.n + 1)) == NULL) {
+    *x = (struct holding){ .query = q, .job = job };
+    job->dirs = n->dirs;
+    job->body = mem_dup(body.n != 0 ? body.p : "", body.n + 1);
+    if (job->body == NULL) {
         base_out_of_memory("copies");
     }
-    x->node = n;
-    x->query = q;
-    int rc = peer_copy_parse((struct str){ x->body, body.n }, PEER_COPY_BATCH_MAX, &x->copies, &e);
-    if (rc != 0 || x->copies.n == 0) {
+    int rc =
+        peer_copy_parse((struct str){ job->body, body.n }, PEER_COPY_BATCH_MAX, &job->copies, &e);
+    if (rc != 0 || job->copies.n == 0) {
         query_refuse(q, ANSWER_BAD_JSON, "%s", rc != 0 ? err_text(&e) : "no records");
-        holding_free(x);
         return;
     }
-    for (size_t i = 0; i < x->copies.n; i++) {
-        struct job_replica *v = &x->copies.v[i];
+    for (size_t i = 0; i < job->copies.n; i++) {
+        struct job_replica *v = &job->copies.v[i];
         v->own = run_owner(&v->run) == n->id32;
-        files = files || x->copies.files[i].has || is_ahead(v);
+        files = files || job->copies.files[i].has || is_ahead(v);
         if (is_ahead(v)) {
             runs_ahead_storing(n, v->run.id);
         }
     }
     if (files) {
-        INSIST(loop_work_start(&x->work, &n->owner, files_work, files_done) == 0);
+        SCOPE_WORK(&x->job, files_work, store_copies, x);
     } else {
-        base_asked(job_store_replicate(n->store, x->copies.v, x->copies.n, on_stored, x));
+        store_copies(x);
     }
 }
 
@@ -186,7 +192,6 @@ static void check_answered(struct checking *x)
     if (--x->pending == 0) {
         peer_about_write(&x->query->text, x->v, x->n);
         query_text(x->query);
-        mem_free(x);
     }
 }
 
@@ -201,21 +206,19 @@ static void check_said(void *arg, int status, const struct run *run, bool own)
     bool older = status == 0 && run->epoch < x->v[one->at].epoch;
     bool known = status != -ENOENT || runs_copy_find(x->node, x->v[one->at].id) != NULL;
     x->v[one->at].known = known && !older;
-    if (status == 0 && !older && !x->node->closing) {
+    if (status == 0 && !older) {
         runs_copy_tell(x->node, run, x->holder);
     }
-    mem_free(one);
     check_answered(x);
 }
 
 void runs_asked_what_became(struct node *n, struct query *q, struct str from, struct str body)
 {
-    struct checking *x = base_new(sizeof(*x), "a holder's question");
+    struct checking *x = base_alloc(scope_of(q), sizeof(*x), NULL);
     struct err e = { .code = 0 };
 
     if (peer_about_parse(body, x->v, PEER_MSG_CHECK_MAX, &x->n, &e) != 0) {
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
-        mem_free(x);
         return;
     }
     x->node = n;
@@ -230,13 +233,10 @@ void runs_asked_what_became(struct node *n, struct query *q, struct str from, st
             runs_copy_tell(n, &now, x->holder);
             continue;
         }
-        struct check_one *one = mem_alloc(sizeof(*one));
-        if (one == NULL) {
-            base_out_of_memory("a holder's question");
-        }
+        struct check_one *one = base_alloc(scope_of(q), sizeof(*one), NULL);
         *one = (struct check_one){ .all = x, .at = i };
         x->pending++;
-        base_asked(job_store_get_known(n->store, x->v[i].id, check_said, one));
+        base_asked(job_store_get_known(n->store, scope_of(q), x->v[i].id, check_said, one));
     }
     check_answered(x);
 }
@@ -265,7 +265,7 @@ static void on_checked(void *arg, const struct peer_call_end *end)
     struct peer_about *v = mem_calloc(PEER_MSG_CHECK_MAX, sizeof(*v));
     size_t len = 0;
 
-    mem_free(arg);
+    (void)scope_end(scope_of(arg));
     if (v != NULL && end->rc == 0 &&
         peer_about_parse(end->text, v, PEER_MSG_CHECK_MAX, &len, NULL) == 0) {
         for (size_t i = 0; i < len; i++) {
@@ -308,13 +308,14 @@ static void ask_about(struct asked *a, const struct run *runs, size_t len, const
         }
     }
     peer_about_write(&body, v, n);
-    (void)peer_post(a->node, a->owner, "/v1/peer/copies", &body, ASK_ANSWER_MS, on_checked, a);
+    peer_post(a->node, scope_of(a), a->owner, "/v1/peer/copies", &body, ASK_ANSWER_MS, on_checked,
+              a);
     mem_free(v);
 }
 
 static struct asked *asked_new(struct node *n, const char *name)
 {
-    struct asked *a = base_new(sizeof(*a), "a question about copies");
+    struct asked *a = base_open(&n->scope, sizeof(*a), NULL);
 
     a->node = n;
     (void)str_copy(a->owner, sizeof(a->owner), str_of(name));
@@ -325,11 +326,11 @@ static void on_copies(void *arg, int status, const struct run *runs, size_t len,
 {
     struct asked *a = arg;
 
-    if (status != 0 || len == 0 || a->node->closing) {
-        if (status == 0 && !a->node->closing) {
+    if (status != 0 || len == 0) {
+        if (status == 0) {
             told_all(a->node, a); /* there is nothing to be told */
         }
-        mem_free(a);
+        (void)scope_end(scope_of(a));
         return;
     }
     a->last = runs[len - 1].id;
@@ -339,8 +340,10 @@ static void on_copies(void *arg, int status, const struct run *runs, size_t len,
 
 static void ask_some(struct node *n, const char *owner, struct ulid after)
 {
-    base_asked(job_store_copies(n->store, cluster_id_of(str_of(owner)), after, PEER_MSG_CHECK_MAX,
-                                on_copies, asked_new(n, owner)));
+    struct asked *a = asked_new(n, owner);
+
+    base_asked(job_store_copies(n->store, scope_of(a), cluster_id_of(str_of(owner)), after,
+                                PEER_MSG_CHECK_MAX, on_copies, a));
 }
 
 void runs_holder_check(struct node *n, const struct member *owner)
@@ -386,7 +389,6 @@ static void where_say(struct where *x, const char *have, const struct run *run)
     }
     json_w_end(&w);
     query_text(x->query);
-    mem_free(x);
 }
 
 static void where_run(void *arg, int status, const struct run *run, bool own)
@@ -402,16 +404,15 @@ static void where_run(void *arg, int status, const struct run *run, bool own)
 
 void runs_asked_where(struct node *n, struct query *q, struct str from, struct str body)
 {
-    struct where *x = base_new(sizeof(*x), "a question");
+    struct where *x = base_alloc(scope_of(q), sizeof(*x), NULL);
     struct peer_about about;
     struct err e = { .code = 0 };
     size_t len = 0;
 
     if (peer_about_parse(body, &about, 1, &len, &e) != 0 || len != 1) {
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
-        mem_free(x);
         return;
     }
     *x = (struct where){ .node = n, .query = q, .id = about.id };
-    base_asked(job_store_get_known(n->store, x->id, where_run, x));
+    base_asked(job_store_get_known(n->store, scope_of(q), x->id, where_run, x));
 }

@@ -4,7 +4,6 @@
 #include <errno.h>
 
 #include "agent/runs/uv_copy.h"
-#include "common/mem.h"
 
 enum { ASKED_MAX = 64, WHERE_MS = 2000 };
 
@@ -28,10 +27,8 @@ struct asked {
 
 static void say(struct locating *x, const char *name, const struct run *run)
 {
-    if (!x->node->closing) {
-        x->fn(x->arg, name, run);
-    }
-    mem_free(x);
+    (void)scope_end(scope_of(x));
+    x->fn(x->arg, name, run);
 }
 
 static void on_where(void *arg, const struct peer_call_end *end)
@@ -42,7 +39,6 @@ static void on_where(void *arg, const struct peer_call_end *end)
     struct run run;
     struct str have;
 
-    mem_free(arg);
     if (end->rc == 0 && json_parse(end->text.p, end->text.n, NULL, &doc, NULL) == 0 &&
         json_str(json_get(json_root(doc), "have"), &have) && !str_eqs(have, "none") &&
         run_from_json(json_get(json_root(doc), "run"), &run, NULL) == 0) {
@@ -61,13 +57,14 @@ static void on_where(void *arg, const struct peer_call_end *end)
     }
 }
 
-static void ask_one(struct node *n, const char *name, struct ulid id, peer_call_fn *fn, void *arg)
+static void ask_one(struct node *n, struct scope *scope, const char *name, struct ulid id,
+                    peer_call_fn *fn, void *arg)
 {
     const struct peer_about about = { .id = id };
     AUTO_BUF struct buf body = BUF_INIT(4096);
 
     peer_about_write(&body, &about, 1);
-    (void)peer_post(n, name, "/v1/peer/where", &body, WHERE_MS, fn, arg);
+    peer_post(n, scope, name, "/v1/peer/where", &body, WHERE_MS, fn, arg);
 }
 
 static void ask_all(struct locating *x)
@@ -80,14 +77,11 @@ static void ask_all(struct locating *x)
         if (!p->alive || p->hidden || x->pending > ASKED_MAX) {
             continue;
         }
-        struct asked *a = mem_zalloc(sizeof(*a));
-        if (a == NULL) {
-            base_out_of_memory("a question about a run");
-        }
+        struct asked *a = base_alloc(scope_of(x), sizeof(*a), NULL);
         a->all = x;
         (void)str_copy(a->name, sizeof(a->name), str_of(p->name));
         x->pending++;
-        ask_one(n, p->name, x->id, on_where, a);
+        ask_one(n, scope_of(x), p->name, x->id, on_where, a);
     }
     if (--x->pending == 0) {
         say(x, NULL, NULL);
@@ -102,19 +96,20 @@ static void on_known(void *arg, int status, const struct run *run, bool own)
     if (status == 0) {
         const struct member *p = own ? NULL : member_by_id(n, run_owner(run));
         say(x, p != NULL ? p->name : "", run);
-    } else if (status == -ENOENT && x->far && !n->closing) {
+    } else if (status == -ENOENT && x->far) {
         ask_all(x);
     } else {
         say(x, NULL, NULL);
     }
 }
 
-void runs_locate(struct node *n, struct ulid id, bool far, runs_locate_fn *fn, void *arg)
+void runs_locate(struct node *n, struct scope *scope, struct ulid id, bool far, runs_locate_fn *fn,
+                 void *arg)
 {
-    struct locating *x = base_new(sizeof(*x), "a question about a run");
+    struct locating *x = base_open(scope, sizeof(*x), NULL);
 
     *x = (struct locating){ .node = n, .id = id, .far = far, .fn = fn, .arg = arg };
-    base_asked(job_store_get_known(n->store, id, on_known, x));
+    base_asked(job_store_get_known(n->store, scope_of(x), id, on_known, x));
 }
 
 /* ---- for whoever has the same idempotency key ---- */
@@ -129,10 +124,8 @@ struct settling {
 
 static void settled(struct settling *x, bool accepted)
 {
-    if (!x->node->closing) {
-        x->fn(x->arg, x->name, accepted ? &x->run : NULL);
-    }
-    mem_free(x);
+    (void)scope_end(scope_of(x));
+    x->fn(x->arg, x->name, accepted ? &x->run : NULL);
 }
 
 /* An owner that knows nothing of it has just refused it, or has lost its disk: then the run is a
@@ -160,8 +153,8 @@ static void on_located(void *arg, const char *name, const struct run *run)
     struct node *n = x->node;
 
     if (run == NULL) {
+        (void)scope_end(scope_of(x));
         x->fn(x->arg, NULL, NULL);
-        mem_free(x);
         return;
     }
     (void)str_copy(x->name, sizeof(x->name), str_of(name));
@@ -169,7 +162,7 @@ static void on_located(void *arg, const char *name, const struct run *run)
     const struct member *owner = member_by_id(n, run_owner(run));
     bool may_go = run->state == RUN_QUEUED && run->placed_us == 0 && run->epoch == 1;
     if (may_go && owner != NULL) {
-        ask_one(n, owner->name, run->id, on_owner, x);
+        ask_one(n, scope_of(x), owner->name, run->id, on_owner, x);
     } else if (may_go && run_owner(run) == n->id32) {
         /* With a name only others have it: this node has just refused it. */
         settled(x, name[0] == '\0' && !runs_copy_is_accepting(n, run->id));
@@ -178,12 +171,13 @@ static void on_located(void *arg, const char *name, const struct run *run)
     }
 }
 
-void runs_locate_accepted(struct node *n, struct ulid id, runs_locate_fn *fn, void *arg)
+void runs_locate_accepted(struct node *n, struct scope *scope, struct ulid id, runs_locate_fn *fn,
+                          void *arg)
 {
-    struct settling *x = base_new(sizeof(*x), "a question about a run");
+    struct settling *x = base_open(scope, sizeof(*x), NULL);
 
     *x = (struct settling){ .node = n, .fn = fn, .arg = arg };
-    runs_locate(n, id, true, on_located, x);
+    runs_locate(n, scope_of(x), id, true, on_located, x);
 }
 
 /* ---- for the API ---- */
@@ -198,7 +192,9 @@ static void located(void *arg, const char *name, const struct run *run)
 
 void runs_where(struct node *n, struct ulid id, bool far, answer_text_fn *fn, void *arg)
 {
-    runs_locate(n, id, far, located, query_new(n, fn, arg));
+    struct query *q = query_new(n, fn, arg);
+
+    runs_locate(n, scope_of(q), id, far, located, q);
 }
 
 static void located_record(void *arg, const char *name, const struct run *run)
@@ -217,5 +213,5 @@ void runs_get_anywhere(struct node *n, struct ulid id, answer_run_fn *fn, void *
     struct query *q = query_new(n, NULL, arg);
 
     q->fn.run = fn;
-    runs_locate(n, id, true, located_record, q);
+    runs_locate(n, scope_of(q), id, true, located_record, q);
 }

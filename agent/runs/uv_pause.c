@@ -82,7 +82,7 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
     struct node *n = arg;
     char job[RUN_JOB_CAP];
 
-    if (n->closing || !str_ends(key, QUEUE) ||
+    if (!str_ends(key, QUEUE) ||
         str_copy(job, sizeof job, str_slice(key, 0, key.n - (sizeof(QUEUE) - 1))) != 0) {
         return;
     }
@@ -189,9 +189,9 @@ static void on_batch_written(void *arg, int status)
 {
     struct query *q = arg;
 
-    if (!q->forgotten && !q->node->closing && (status == 0 || status == -ENOENT)) {
+    if (!q->forgotten && (status == 0 || status == -ENOENT)) {
         runs_get(q->node, q->id, q->fn.run, q->arg);
-    } else if (!q->forgotten && !q->node->closing) {
+    } else if (!q->forgotten) {
         const struct answer_error e = answer_of_store(status, ANSWER_INTERNAL, "batch");
         runs_refuse(q->node, &e, q->fn.run, q->arg);
     }
@@ -206,7 +206,7 @@ static void on_idle_batch(void *arg, const struct answer_error *error, const str
                                               .detail = "no batch with this id is at work" };
     struct query *q = arg;
 
-    if (!q->forgotten && !q->node->closing) {
+    if (!q->forgotten) {
         runs_refuse(q->node, error != NULL ? error : &idle, q->fn.run, q->arg);
     }
     query_free(q);

@@ -26,16 +26,17 @@ enum {
 
 struct runs_placing {
     struct list link; /* runs.placing */
+    struct scope_hook unlink;
     struct node *node;
     struct run run; /* as the effect gave it */
     struct doc *doc;
     uint64_t number; /* told apart from another one in the same memory */
     unsigned tries;  /* offers so far */
-    struct loop_defer later;
+    struct scope_defer later;
     struct supply_wait programs; /* its fn is set while it waits */
     uint64_t programs_until_ms;  /* it is placed without then; 0: it has not waited */
     unsigned probe_rounds, probes_out;
-    uint64_t probes_until_ms; /* it is placed without the answers then; 0: it does not wait */
+    struct scope_timer probes_late; /* runs while it waits for answers */
 };
 
 static struct runs_placing *find(const struct node *n, struct ulid id)
@@ -56,15 +57,19 @@ struct doc *runs_placing_doc(struct node *n, struct ulid id)
     return p != NULL ? p->doc : NULL;
 }
 
-static void placing_free(struct runs_placing *p)
+static void placing_release(void *p)
 {
-    loop_defer_cancel(&p->later);
+    doc_unref(((struct runs_placing *)p)->doc);
+}
+
+static void placing_unlink(void *arg)
+{
+    struct runs_placing *p = arg;
+
     if (p->programs.fn != NULL) {
         list_remove(&p->programs.link);
     }
     list_remove(&p->link);
-    doc_unref(p->doc);
-    mem_free(p);
 }
 
 static void give_up_for(struct runs_placing *p, enum job_event_type type, enum run_reason reason,
@@ -79,7 +84,7 @@ static void give_up_for(struct runs_placing *p, enum job_event_type type, enum r
                                                                     waits for */
                             .result = &result };
 
-    placing_free(p);
+    (void)scope_end(scope_of(p));
     runs_step_job(n, &ev);
 }
 
@@ -141,6 +146,7 @@ static bool programs_pending(struct runs_placing *p)
 
 /* ---- how busy peers are ---- */
 
+/* It outlives the placement that asked: a late answer counts for the next runs. */
 struct probe {
     struct node *node;
     struct ulid run;
@@ -149,30 +155,14 @@ struct probe {
     char peer[RUN_NODE_CAP];
 };
 
-static void probes_over(struct runs_placing *p)
-{
-    p->probes_until_ms = 0;
-    p->probes_out = 0;
-    loop_defer_post(p->node->loop, &p->later);
-}
+static void place_now(void *arg);
 
-static void on_late(struct loop_timer *t)
+static void probes_over(void *arg)
 {
-    struct runs *r = CONTAINER_OF(t, struct runs, probes);
-    uint64_t now = loop_now_ms(r->node->loop);
-    uint64_t next = UINT64_MAX;
+    struct runs_placing *p = arg;
 
-    LIST_EACH (pos, &r->placing) {
-        struct runs_placing *p = LIST_ITEM(pos, struct runs_placing, link);
-        if (p->probes_until_ms != 0 && now >= p->probes_until_ms) {
-            probes_over(p);
-        } else if (p->probes_until_ms != 0 && p->probes_until_ms < next) {
-            next = p->probes_until_ms;
-        }
-    }
-    if (next != UINT64_MAX && !r->node->closing) {
-        loop_timer_start(t, next - now, 0);
-    }
+    scope_timer_stop(&p->probes_late);
+    scope_defer_post(scope_of(p), &p->later, place_now, p);
 }
 
 static void on_probed(void *arg, const struct peer_call_end *end)
@@ -193,16 +183,16 @@ static void on_probed(void *arg, const struct peer_call_end *end)
     }
     struct runs_placing *p = find(n, x->run);
     if (p != NULL && p->number == x->number && p->probe_rounds == x->round &&
-        p->probes_until_ms != 0 && --p->probes_out == 0) {
+        scope_timer_active(&p->probes_late) && --p->probes_out == 0) {
         probes_over(p);
     }
-    mem_free(x);
+    (void)scope_end(scope_of(x));
 }
 
 static void probe(struct runs_placing *p, const char *peer)
 {
     AUTO_BUF struct buf body = BUF_INIT(16);
-    struct probe *x = base_new(sizeof *x, "a question to a peer");
+    struct probe *x = base_open(&p->node->scope, sizeof *x, NULL);
 
     *x = (struct probe){
         .node = p->node, .run = p->run.id, .number = p->number, .round = p->probe_rounds
@@ -210,7 +200,7 @@ static void probe(struct runs_placing *p, const char *peer)
     (void)str_copy(x->peer, sizeof x->peer, str_of(peer));
     (void)buf_adds(&body, "{}");
     p->probes_out++;
-    (void)peer_post(p->node, peer, "/v1/peer/probe", &body, PROBE_ANSWER_MS, on_probed, x);
+    peer_post(p->node, scope_of(x), peer, "/v1/peer/probe", &body, PROBE_ANSWER_MS, on_probed, x);
 }
 
 /* True: peers are asked, and p is placed when they have answered or time is up. */
@@ -228,12 +218,9 @@ static bool probes_pending(struct runs_placing *p, const struct runs_event *ev)
     }
     p->probe_rounds++;
     p->probes_out = 0;
-    p->probes_until_ms = loop_now_ms(p->node->loop) + PROBE_WAIT_MS;
+    scope_timer_start(scope_of(p), &p->probes_late, PROBE_WAIT_MS, 0, probes_over, p);
     for (size_t i = 0; i < len; i++) {
         probe(p, peers[i]);
-    }
-    if (!loop_timer_active(&r->probes)) {
-        loop_timer_start(&r->probes, PROBE_WAIT_MS, 0);
     }
     return true;
 }
@@ -264,7 +251,7 @@ static void decide(struct runs_placing *p)
     if (said.offer[0] != '\0') {
         runs_remote_offer(n, p, &p->run, p->doc->job, said.offer);
     } else {
-        placing_free(p); /* it was launched, waits, or has ended */
+        (void)scope_end(scope_of(p)); /* it was launched, waits, or has ended */
     }
 }
 
@@ -285,21 +272,21 @@ static void place(struct runs_placing *p)
     }
 }
 
-static void place_now(struct loop_defer *d)
+static void place_now(void *arg)
 {
-    struct runs_placing *p = CONTAINER_OF(d, struct runs_placing, later);
+    struct runs_placing *p = arg;
     struct node *n = p->node;
     char why[RUN_DETAIL_CAP];
 
-    if (!n->closing && runs_quota_exceeded(n, &p->run, why)) {
+    if (runs_quota_exceeded(n, &p->run, why)) {
         give_up_for(p, JOB_EV_REFUSED, RUN_REASON_QUOTA, why);
-    } else if (!n->closing && runs_batch_paused(n, &p->run)) {
+    } else if (runs_batch_paused(n, &p->run)) {
         struct job_event ev = {
             .type = JOB_EV_NO_ROOM, .id = p->run.id, .attempt = p->run.attempt, .paused = true
         };
-        placing_free(p);
+        (void)scope_end(scope_of(p));
         runs_step_job(n, &ev);
-    } else if (!n->closing) {
+    } else {
         place(p);
     }
 }
@@ -307,45 +294,34 @@ static void place_now(struct loop_defer *d)
 void runs_place_again(struct runs_placing *p)
 {
     p->tries++;
-    loop_defer_post(p->node->loop, &p->later);
+    scope_defer_post(scope_of(p), &p->later, place_now, p);
 }
 
 void runs_placed(struct runs_placing *p)
 {
-    placing_free(p);
+    (void)scope_end(scope_of(p));
 }
 
 /* ---- the document ---- */
 
-struct asked {
-    struct node *node;
-    struct ulid run;
-    uint64_t number;
-};
-
 static void on_document(void *arg, int status, const struct run *run, const struct job *spec)
 {
-    struct asked a = *(struct asked *)arg;
-    struct runs_placing *p = a.node->closing ? NULL : find(a.node, a.run);
+    struct runs_placing *p = arg;
     char id[ULID_TEXT_CAP];
 
-    mem_free(arg);
-    if (p == NULL || p->number != a.number) {
-        return;
-    }
     if (status == 0 && spec != NULL) {
         struct job *copy = job_dup(spec);
         p->doc = copy != NULL ? doc_new(copy) : NULL;
         if (p->doc == NULL) {
             base_out_of_memory("a job document");
         }
-        place_now(&p->later);
+        place_now(p);
     } else if (status == 0 || status == -ENOENT) {
         give_up(p, JOB_EV_REFUSED, "the job's document is not in the store any more");
     } else {
         /* A newer version may have written it. */
         if (base_may_warn(p->node)) {
-            log_warn("run %s waits, its document cannot be read: %s", base_id_text(a.run, id),
+            log_warn("run %s waits, its document cannot be read: %s", base_id_text(p->run.id, id),
                      err_name(status));
         }
         give_up(p, JOB_EV_NO_ROOM, "");
@@ -358,21 +334,19 @@ void runs_place(struct node *n, const struct run *run)
         runs_batch_place(n, run);
         return;
     }
-    struct runs_placing *p = base_new(sizeof *p, "a run that is being placed");
+    struct runs_placing *p = base_open(&n->scope, sizeof *p, placing_release);
 
     p->node = n;
     p->run = *run;
     p->number = ++n->runs->placings;
-    loop_defer_init(&p->later, place_now);
+    scope_hook_add(scope_of(p), &p->unlink, placing_unlink, p);
     list_push_back(&n->runs->placing, &p->link);
     p->doc = runs_doc(n, run->id);
     if (p->doc != NULL) {
-        loop_defer_post(n->loop, &p->later);
+        scope_defer_post(scope_of(p), &p->later, place_now, p);
         return;
     }
-    struct asked *a = base_new(sizeof *a, "a question about a run");
-    *a = (struct asked){ n, run->id, p->number };
-    base_asked(job_store_get_run(n->store, run->id, on_document, a));
+    base_asked(job_store_get_run(n->store, scope_of(p), run->id, on_document, p));
 }
 
 /* ---- start and end ---- */
@@ -380,7 +354,6 @@ void runs_place(struct node *n, const struct run *run)
 void runs_place_init(struct node *n)
 {
     list_init(&n->runs->placing);
-    loop_timer_init(&n->runs->probes, &n->owner, on_late);
 }
 
 void runs_place_let_go(struct node *n, struct ulid id)
@@ -388,13 +361,6 @@ void runs_place_let_go(struct node *n, struct ulid id)
     struct runs_placing *p = find(n, id);
 
     if (p != NULL) {
-        placing_free(p);
-    }
-}
-
-void runs_placing_free(struct node *n)
-{
-    while (!list_empty(&n->runs->placing)) {
-        placing_free(LIST_ITEM(n->runs->placing.next, struct runs_placing, link));
+        (void)scope_end(scope_of(p));
     }
 }

@@ -300,7 +300,7 @@ void runs_quota_look(struct node *n)
     LIST_EACH (l, &all->list) {
         enforce_memory(n, LIST_ITEM(l, struct runs_quota, link));
     }
-    loop_defer_post(n->loop, &all->soon);
+    scope_defer_post(&n->scope, &all->soon, quota_soon, all);
 }
 
 /* ---- for the API ---- */
@@ -403,20 +403,10 @@ int runs_quota_start(struct node *n, void (*on_event)(struct node *n, struct job
     list_init(&all->list);
     /* The table bounds them: nodes that set quotas at the same time may pass QUOTAS_MAX. */
     map_init(&all->by_prefix, RUNS_MAX, sys_random_u64(), sys_random_u64());
-    loop_defer_init(&all->soon, quota_soon);
     while (table_next(table_core(n->table), &walk, &row)) {
         quota_take(n, &row);
     }
     return table_watch(n->table, TABLE_QUOTA, row_came, n);
-}
-
-void runs_quota_close(struct node *n)
-{
-    loop_defer_cancel(&n->runs->quotas->soon);
-    LIST_EACH (l, &n->runs->quotas->list) {
-        struct runs_quota *x = LIST_ITEM(l, struct runs_quota, link);
-        x->call = peer_cancel(x->call);
-    }
 }
 
 void runs_quota_free(struct node *n)

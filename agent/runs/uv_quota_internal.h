@@ -35,7 +35,7 @@ struct runs_quotas {
     struct node *node;
     struct list list;
     struct map by_prefix;
-    struct loop_defer soon;
+    struct scope_defer soon;
     void (*on_event)(struct node *n, struct job_event *ev); /* QUOTA, ALLOW: for the queue */
     uint64_t members; /* a sum over those that the keepers were chosen from; 0: choose again */
 };
@@ -46,6 +46,6 @@ struct runs_quota *quota_of(const struct node *n, const char *job); /* NULL: it 
 void quota_gather(const struct node *n);
 
 /* -- uv_quota_keep.c -- */
-void quota_soon(struct loop_defer *d);
+void quota_soon(void *arg);
 
 #endif

@@ -105,7 +105,8 @@ void runs_asked_for_quota(struct node *n, struct query *q, struct str from, stru
     const bool allowed = x != NULL && x->keeper == n->id32 && keep(x, &claim);
     (void)buf_addf(&q->text, "{\"allowed\":%s}", allowed ? "true" : "false");
     query_text(q);
-    loop_defer_post(n->loop, &n->runs->quotas->soon); /* it may have given something back */
+    scope_defer_post(&n->scope, &n->runs->quotas->soon, quota_soon,
+                     n->runs->quotas); /* it may have given something back */
 }
 
 /* ---- every node that has such runs ---- */
@@ -117,7 +118,7 @@ static void allow(struct node *n, const char *job, struct job_amount amount)
 
     (void)str_copy(name, sizeof name, str_of(job));
     n->runs->quotas->on_event(n, &ev);
-    loop_defer_post(n->loop, &n->runs->quotas->soon);
+    scope_defer_post(&n->scope, &n->runs->quotas->soon, quota_soon, n->runs->quotas);
 }
 
 static void allowed(struct runs_quota *x)
@@ -140,7 +141,8 @@ static void on_answer(void *arg, const struct peer_call_end *end)
         json_bool(json_get(json_root(doc), "allowed"), &yes) && yes) {
         allowed(x);
     } else if (end->rc == 0) {
-        loop_defer_post(x->node->loop, &x->node->runs->quotas->soon);
+        scope_defer_post(&x->node->scope, &x->node->runs->quotas->soon, quota_soon,
+                         x->node->runs->quotas);
     }
 }
 
@@ -182,7 +184,8 @@ static bool claim(struct runs_quota *x, uint64_t now)
     }
     if (x->keeper != n->id32 && keeper != NULL) {
         quota_claim_write(&body, x->prefix, &x->told);
-        x->call = peer_post(n, keeper->name, "/v1/peer/quota", &body, ANSWER_MS, on_answer, x);
+        x->call =
+            peer_post(n, &n->scope, keeper->name, "/v1/peer/quota", &body, ANSWER_MS, on_answer, x);
     }
     return false;
 }
@@ -204,12 +207,12 @@ static bool go_on(struct runs_quota *x, uint64_t now)
     return x->call == NULL && is_due(x, now) && claim(x, now);
 }
 
-void quota_soon(struct loop_defer *d)
+void quota_soon(void *arg)
 {
-    struct runs_quotas *all = CONTAINER_OF(d, struct runs_quotas, soon);
+    struct runs_quotas *all = arg;
     struct node *n = all->node;
 
-    if (n->closing || !n->ready) {
+    if (!n->ready) {
         return;
     }
     keepers_choose(n);
@@ -224,6 +227,6 @@ void quota_soon(struct loop_defer *d)
 void runs_quota_hear(struct node *n)
 {
     if (job_core_quota_news(queue_of(n))) {
-        loop_defer_post(n->loop, &n->runs->quotas->soon);
+        scope_defer_post(&n->scope, &n->runs->quotas->soon, quota_soon, n->runs->quotas);
     }
 }

@@ -184,11 +184,14 @@ static void changed(struct node *n, struct rate_tap *t)
     rates_soon(n, t);
 }
 
+static void on_soon(void *arg);
+static void on_timer(void *arg);
+
 void rates_soon(struct node *n, struct rate_tap *t)
 {
     list_remove(&t->link);
     list_push_back(&n->runs->rates->now, &t->link);
-    loop_defer_post(n->loop, &n->runs->rates->soon);
+    scope_defer_post(&n->scope, &n->runs->rates->soon, on_soon, n->runs->rates);
 }
 
 /* ---- starts before this life, or before there was a rate ---- */
@@ -220,9 +223,6 @@ static void on_starts(void *arg, int status, const struct job_start *v, size_t l
     struct node *n = j->node;
     struct rate_tap *t;
 
-    if (n->closing) {
-        return;
-    }
     if (status != 0) {
         if (base_may_warn(n)) {
             log_warn("job '%s' waits: when its runs started could not be read: %s", j->name,
@@ -259,7 +259,7 @@ bool rates_know(struct rated *j)
         longest = j->rate[i].period_ms > longest ? j->rate[i].period_ms : longest;
     }
     j->starts = RATED_READING;
-    base_asked(job_store_starts(n->store, str_of(j->name),
+    base_asked(job_store_starts(n->store, &n->scope, str_of(j->name),
                                 sys_wall_us() - (int64_t)(longest * 1000), on_starts, j));
     return false;
 }
@@ -337,13 +337,13 @@ static void timer_at(struct runs_rates *r, uint64_t due_ms)
 
     if (r->timer_ms == 0 || due_ms < r->timer_ms) {
         r->timer_ms = due_ms > now + TIMER_MS ? due_ms : now + TIMER_MS;
-        loop_timer_start(&r->timer, r->timer_ms - now, 0);
+        scope_timer_start(&r->node->scope, &r->timer, r->timer_ms - now, 0, on_timer, r);
     }
 }
 
-static void on_soon(struct loop_defer *d)
+static void on_soon(void *arg)
 {
-    struct runs_rates *r = CONTAINER_OF(d, struct runs_rates, soon);
+    struct runs_rates *r = arg;
     struct list todo;
 
     list_init(&todo);
@@ -352,7 +352,7 @@ static void on_soon(struct loop_defer *d)
         list_remove(l);
         list_push_back(&todo, l);
     }
-    while (!list_empty(&todo) && !r->node->closing) {
+    while (!list_empty(&todo)) {
         struct rate_tap *t = LIST_ITEM(todo.next, struct rate_tap, link);
         list_remove(&t->link);
         t->due_ms = go_on(r->node, t);
@@ -363,9 +363,9 @@ static void on_soon(struct loop_defer *d)
     }
 }
 
-static void on_timer(struct loop_timer *timer)
+static void on_timer(void *arg)
 {
-    struct runs_rates *r = CONTAINER_OF(timer, struct runs_rates, timer);
+    struct runs_rates *r = arg;
     uint64_t now = rates_now_ms(r->node);
     uint64_t next = UINT64_MAX;
 
@@ -525,14 +525,6 @@ void runs_rate_init(struct node *n)
     map_init(&r->taps, TAPS_MAX, sys_random_u64(), sys_random_u64());
     list_init(&r->now);
     list_init(&r->later);
-    loop_defer_init(&r->soon, on_soon);
-    loop_timer_init(&r->timer, &n->owner, on_timer);
-}
-
-void runs_rate_close(struct node *n)
-{
-    loop_timer_close(&n->runs->rates->timer);
-    loop_defer_cancel(&n->runs->rates->soon);
 }
 
 void runs_rate_free(struct node *n)
@@ -542,7 +534,7 @@ void runs_rate_free(struct node *n)
 
     for (size_t i = 0; (v = map_next(&r->taps, &i)) != NULL;) {
         struct rate_tap *t = v;
-        t->keepers[0].call = t->keepers[1].call = NULL; /* the cluster's part has ended them */
+        t->keepers[0].call = t->keepers[1].call = NULL; /* they have ended with the node's scope */
         tap_free(t);
     }
     for (size_t i = 0; (v = map_next(&r->jobs, &i)) != NULL;) {

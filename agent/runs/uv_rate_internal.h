@@ -66,8 +66,8 @@ struct runs_rates {
     struct map jobs; /* struct rated */
     struct map taps;
     struct list now, later;
-    struct loop_defer soon;
-    struct loop_timer timer;
+    struct scope_defer soon;
+    struct scope_timer timer;
     uint64_t timer_ms; /* when it fires; 0: it does not */
     uint64_t boot;
     uint64_t members; /* who could be a keeper, as one number */

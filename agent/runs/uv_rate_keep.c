@@ -224,8 +224,8 @@ static void call(struct node *n, struct rate_tap *t, struct rate_told *k, uint32
     rate_ask_write(&body, &ask, rates_now_ms(n));
     k->sent = t->version;
     k->wanted = want;
-    k->call = peer_post(n, peer != NULL ? peer : "", "/v1/peer/rate", &body, RATES_ANSWER_MS,
-                        on_answer, k);
+    k->call = peer_post(n, &n->scope, peer != NULL ? peer : "", "/v1/peer/rate", &body,
+                        RATES_ANSWER_MS, on_answer, k);
 }
 
 void rates_ask(struct node *n, struct rate_tap *t)

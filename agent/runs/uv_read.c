@@ -58,7 +58,7 @@ static void on_run(void *arg, int status, const struct run *run, bool own)
     struct query *q = arg;
     struct run here;
 
-    if (own || q->node->closing || !executor_guest(q->node, q->id, &here) ||
+    if (own || !executor_guest(q->node, q->id, &here) ||
         (status == 0 && run_is_ended(run) && run->epoch >= here.epoch)) {
         answer_run(q, status, run);
         return;
@@ -75,7 +75,7 @@ void runs_get(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
 
     q->id = id;
     q->fn.run = fn;
-    base_asked(job_store_get_known(n->store, id, on_run, q));
+    base_asked(job_store_get_known(n->store, scope_of(q), id, on_run, q));
 }
 
 static void on_runs(void *arg, int status, const struct run *runs, size_t n, bool more)
@@ -97,14 +97,14 @@ void runs_attempts(struct node *n, struct ulid id, answer_runs_fn *fn, void *arg
     struct query *q = query_new(n, NULL, arg);
 
     q->fn.runs = fn;
-    base_asked(job_store_attempts(n->store, id, on_runs, q));
+    base_asked(job_store_attempts(n->store, scope_of(q), id, on_runs, q));
 }
 
 static void on_found(void *arg, int status, struct job_store_found *found)
 {
     struct query *q = arg;
 
-    for (size_t i = 0; i < found->n && !q->node->closing; i++) {
+    for (size_t i = 0; i < found->n; i++) {
         if (!run_is_ended(&found->runs[i])) {
             say_more(q->node, &found->runs[i]);
         }
@@ -131,7 +131,7 @@ void runs_find(struct node *n, const struct run_filter *filter, answer_found_fn 
         }
     }
     q->fn.found = fn;
-    base_asked(job_store_find(n->store, filter, &members, on_found, q));
+    base_asked(job_store_find(n->store, scope_of(q), filter, &members, on_found, q));
 }
 
 /* ---- where they are ---- */

@@ -29,9 +29,17 @@ struct runs_remote *runs_remote_find(const struct node *n, struct ulid id)
     return map_get(&n->runs->remotes.by_run, ulid_key(&id));
 }
 
+static void remote_unlink(void *arg)
+{
+    struct runs_remote *r = arg;
+
+    (void)map_remove(&r->node->runs->remotes.by_run, ulid_key(&r->id));
+    list_remove(&r->link);
+}
+
 static struct runs_remote *remote_new(struct node *n, const struct run *run, const char *peer)
 {
-    struct runs_remote *r = base_new(sizeof(*r), "a run on a peer");
+    struct runs_remote *r = base_open(&n->scope, sizeof(*r), NULL);
 
     *r = (struct runs_remote){
         .node = n,
@@ -44,6 +52,7 @@ static struct runs_remote *remote_new(struct node *n, const struct run *run, con
     };
     (void)str_copy(r->peer, sizeof(r->peer), str_of(peer));
     list_push_back(&n->runs->remotes.list, &r->link);
+    scope_hook_add(scope_of(r), &r->unlink, remote_unlink, r);
     if (map_add(&n->runs->remotes.by_run, ulid_key(&r->id), r) != 0) {
         base_out_of_memory("a run on a peer");
     }
@@ -52,18 +61,7 @@ static struct runs_remote *remote_new(struct node *n, const struct run *run, con
 
 static void remote_free(struct runs_remote *r)
 {
-    r->offer = peer_cancel(r->offer);
-    (void)map_remove(&r->node->runs->remotes.by_run, ulid_key(&r->id));
-    list_remove(&r->link);
-    mem_free(r);
-}
-
-void runs_remote_free_all(struct node *n)
-{
-    while (!list_empty(&n->runs->remotes.list)) {
-        remote_free(LIST_ITEM(n->runs->remotes.list.next, struct runs_remote, link));
-    }
-    map_release(&n->runs->remotes.by_run);
+    (void)scope_end(scope_of(r));
 }
 
 static struct runs_remote *match(struct node *n, struct str peer, struct ulid id, uint32_t epoch,
@@ -100,7 +98,7 @@ static void on_cancelled(void *arg, const struct peer_call_end *end)
     struct recall c = *(struct recall *)arg;
     struct peer_answer a;
 
-    mem_free(arg);
+    (void)scope_end(scope_of(arg));
     if (end->rc != 0 || peer_answer_parse(end->text, &a, NULL) != 0 ||
         a.says != PEER_SAYS_UNKNOWN) {
         return; /* its end comes, or it is told again */
@@ -116,13 +114,13 @@ static void recall(struct node *n, const char *peer, struct ulid id, uint32_t ep
                    uint32_t attempt)
 {
     AUTO_BUF struct buf body = BUF_INIT(4096);
-    struct recall *c = base_new(sizeof(*c), "a recall");
+    struct recall *c = base_open(&n->scope, sizeof(*c), NULL);
 
     c->node = n;
     c->about = (struct peer_about){ .id = id, .epoch = epoch, .attempt = attempt };
     (void)str_copy(c->peer, sizeof(c->peer), str_of(peer));
     peer_about_write(&body, &c->about, 1);
-    (void)peer_post(n, peer, "/v1/peer/cancel", &body, CANCEL_MS, on_cancelled, c);
+    peer_post(n, scope_of(c), peer, "/v1/peer/cancel", &body, CANCEL_MS, on_cancelled, c);
 }
 
 bool runs_remote_stop(struct node *n, struct ulid id, uint32_t attempt)
@@ -281,7 +279,7 @@ void runs_remote_offer(struct node *n, struct runs_placing *p, const struct run 
     struct runs_remote *r = remote_new(n, run, peer);
     r->placing = p;
     r->state = REMOTE_OFFERED;
-    r->offer = peer_post(n, peer, "/v1/peer/offer", &body, OFFER_MS, on_offer, r);
+    r->offer = peer_post(n, scope_of(r), peer, "/v1/peer/offer", &body, OFFER_MS, on_offer, r);
 }
 
 /* ---- what executors report ---- */
@@ -334,28 +332,35 @@ void runs_said_started(struct node *n, struct query *q, struct str from, struct 
 }
 
 /* What came with an end goes to disk on a pool thread; then the queue hears of it. */
-struct end_write {
-    struct loop_work work;
-    struct node *node;
-    struct query *query;
+struct end_job {
+    struct node_dirs dirs;
     struct peer_report report;
-    char peer[RUN_NODE_CAP];
     char dir[SANDBOX_DIR_CAP];
     char samples[SAMPLES_NAME_CAP];
     int rc;
 };
 
-static void end_work(struct loop_work *w)
-{
-    struct end_write *x = CONTAINER_OF(w, struct end_write, work);
+struct end_write {
+    struct query *query;
+    char peer[RUN_NODE_CAP];
+    struct end_job *job;
+};
 
-    x->rc = files_output_write(x->node->dirs.outputs, x->dir, x->report.files);
+static void end_release(void *p)
+{
+    peer_report_release(&((struct end_job *)p)->report);
+}
+
+static void end_work(void *p)
+{
+    struct end_job *x = p;
+
+    x->rc = files_output_write(x->dirs.outputs, x->dir, x->report.files);
     if (x->rc == 0 && x->report.run.files_bytes != 0) {
-        x->rc = files_output_settle(x->node->dirs.outputs, x->dir); /* they came before the end */
+        x->rc = files_output_settle(x->dirs.outputs, x->dir); /* they came before the end */
     }
     if (x->report.samples.p != NULL) {
-        files_write_samples(x->node->dirs.samples, x->samples, x->report.samples.p,
-                            x->report.samples.n);
+        files_write_samples(x->dirs.samples, x->samples, x->report.samples.p, x->report.samples.n);
     }
 }
 
@@ -383,7 +388,7 @@ static void answer_when_durable(struct node *n, struct query *q, struct ulid id)
         list_push_back(&n->runs->remotes.end_waits, &q->link);
     } else {
         /* Queued again: that was written before this. */
-        base_asked(job_store_put_run(n->store, &now, NULL, on_barrier, q));
+        base_asked(job_store_put_run(n->store, scope_of(q), &now, NULL, on_barrier, q));
     }
 }
 
@@ -409,27 +414,26 @@ void runs_remote_ended(struct node *n, const struct run *run)
     end_waits_answer(n, run->id, true);
 }
 
-static void end_done(struct loop_work *w, int status)
+static void end_done(void *arg)
 {
-    struct end_write *x = CONTAINER_OF(w, struct end_write, work);
-    struct node *n = x->node;
-    const struct run *run = &x->report.run;
+    const struct end_write *x = arg;
+    struct node *n = x->query->node;
+    const struct run *run = &x->job->report.run;
+    const int rc = x->job->rc;
     struct runs_remote *r = match(n, str_of(x->peer), run->id, run->epoch, run->attempt);
     struct job_result result;
 
     if (r != NULL) {
         r->ending = false;
     }
-    if (n->closing) {
-        query_refuse(x->query, ANSWER_STARTING, "this node is stopping");
-    } else if (status != 0 || x->rc != 0) {
-        query_refuse(x->query, x->rc == -ENOSPC ? ANSWER_DISK_FULL : ANSWER_INTERNAL,
-                     "the run's files could not be stored: %s", err_name(x->rc));
+    if (rc != 0) {
+        query_refuse(x->query, rc == -ENOSPC ? ANSWER_DISK_FULL : ANSWER_INTERNAL,
+                     "the run's files could not be stored: %s", err_name(rc));
     } else if (r == NULL) {
         executor_say(x->query, PEER_SAYS_STALE);
     } else {
         struct ulid id = run->id;
-        peer_report_result(&x->report, &result);
+        peer_report_result(&x->job->report, &result);
         if (result.reason == RUN_REASON_CANCELLED && !r->stop) {
             /* An earlier owner had heard nothing of its offer, took the attempt for lost and called
              * it off. Nobody has asked for the end of the run. */
@@ -439,21 +443,20 @@ static void end_done(struct loop_work *w, int status)
         remote_over(r, &result);
         answer_when_durable(n, x->query, id);
     }
-    peer_report_release(&x->report);
-    mem_free(x);
 }
 
 void runs_said_ended(struct node *n, struct query *q, struct str from, struct str body)
 {
-    struct end_write *x = base_new(sizeof(*x), "an end");
+    struct peer_report report;
     struct err e = { .code = 0 };
 
-    if (peer_report_parse(body, &x->report, &e) != 0) {
+    if (peer_report_parse(body, &report, &e) != 0) {
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
-        mem_free(x);
         return;
     }
-    const struct run *run = &x->report.run;
+    struct end_job *job = base_alloc(scope_of(q), sizeof(*job), end_release);
+    job->report = report;
+    const struct run *run = &job->report.run;
     struct runs_remote *r = run_is_ended(run) ? heard_of(n, from, run) : NULL;
     if (r == NULL || r->ending) {
         struct run now;
@@ -465,17 +468,16 @@ void runs_said_ended(struct node *n, struct query *q, struct str from, struct st
         } else {
             executor_say(q, PEER_SAYS_STALE);
         }
-        peer_report_release(&x->report);
-        mem_free(x);
         return;
     }
     r->ending = true;
-    x->node = n;
-    x->query = q;
+    struct end_write *x = base_alloc(scope_of(q), sizeof(*x), NULL);
+    *x = (struct end_write){ .query = q, .job = job };
     memcpy(x->peer, r->peer, sizeof(x->peer));
-    sandbox_dir_name(run->id, run->attempt, x->dir);
-    executor_samples_name(run->id, run->attempt, x->samples);
-    INSIST(loop_work_start(&x->work, &n->owner, end_work, end_done) == 0);
+    job->dirs = n->dirs;
+    sandbox_dir_name(run->id, run->attempt, job->dir);
+    executor_samples_name(run->id, run->attempt, job->samples);
+    SCOPE_WORK(&x->job, end_work, end_done, x);
 }
 
 /* ---- after a restart, and when peers go ---- */
@@ -548,7 +550,7 @@ static void on_checked(void *arg, const struct peer_call_end *end)
     struct peer_about *v = mem_calloc(PEER_MSG_CHECK_MAX, sizeof(*v));
     size_t len = 0;
 
-    mem_free(arg);
+    (void)scope_end(scope_of(arg));
     if (v == NULL || end->rc != 0 ||
         peer_about_parse(end->text, v, PEER_MSG_CHECK_MAX, &len, NULL) != 0) {
         len = 0; /* it is asked again */
@@ -571,11 +573,10 @@ static void check(struct node *n, const char *peer)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
     struct peer_about *v = mem_calloc(PEER_MSG_CHECK_MAX, sizeof(*v));
-    struct check *c = mem_zalloc(sizeof(*c));
     uint64_t now = loop_now_ms(n->loop);
     size_t len = 0;
 
-    if (v == NULL || c == NULL) {
+    if (v == NULL) {
         base_out_of_memory("a look at a peer");
     }
     LIST_EACH (pos, &n->runs->remotes.list) {
@@ -586,13 +587,12 @@ static void check(struct node *n, const char *peer)
             r->heard_ms = now; /* one question at a time */
         }
     }
-    if (len == 0) {
-        mem_free(c);
-    } else {
+    if (len != 0) {
+        struct check *c = base_open(&n->scope, sizeof(*c), NULL);
         c->node = n;
         (void)str_copy(c->peer, sizeof(c->peer), str_of(peer));
         peer_about_write(&body, v, len);
-        (void)peer_post(n, peer, "/v1/peer/check", &body, CHECK_ANSWER_MS, on_checked, c);
+        peer_post(n, scope_of(c), peer, "/v1/peer/check", &body, CHECK_ANSWER_MS, on_checked, c);
     }
     mem_free(v);
 }

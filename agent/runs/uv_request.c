@@ -18,9 +18,51 @@ struct request *request_find(const struct node *n, uint64_t token)
     return map_get(&n->runs->requests.by_token, token_key(&token));
 }
 
+static void payload_remove(struct request *r)
+{
+    if (r->spool_name[0] != '\0') {
+        files_remove(r->node->dirs.spool, r->spool_name);
+        r->spool_name[0] = '\0';
+    }
+}
+
+static void request_release(void *p)
+{
+    struct request *r = p;
+
+    payload_remove(r);
+    doc_unref(r->doc);
+    mem_free(r->inline_payload);
+    mem_free(r->callback_url);
+    mem_free(r->known);
+}
+
+static void request_unlink(void *arg)
+{
+    struct request *r = arg;
+
+    r->fn = NULL;
+    (void)map_remove(&r->node->runs->requests.by_token, token_key(&r->token));
+    (void)map_remove(&r->node->runs->requests.submits, ulid_key(&r->id));
+    list_remove(&r->link);
+    list_remove(&r->image_wait);
+    if (r->programs.fn != NULL) {
+        list_remove(&r->programs.link);
+    }
+}
+
+static void request_end(struct request *r)
+{
+    if (r->claimed) {
+        runs_claim_drop(r->node, str_of(r->key), r->id);
+    }
+    payload_remove(r); /* now: a refused line of a batch comes again under the same id */
+    (void)scope_end(scope_of(r));
+}
+
 struct request *request_new(struct node *n, enum request_op op, answer_run_fn *fn, void *arg)
 {
-    struct request *r = base_new(sizeof *r, "a request");
+    struct request *r = base_open(&n->scope, sizeof *r, request_release);
 
     *r = (struct request){
         .node = n, .op = op, .token = ++n->runs->requests.next_token, .fn = fn, .arg = arg
@@ -30,31 +72,8 @@ struct request *request_new(struct node *n, enum request_op op, answer_run_fn *f
     }
     list_init(&r->image_wait);
     list_push_back(&n->runs->requests.list, &r->link);
+    scope_hook_add(scope_of(r), &r->unlink, request_unlink, r);
     return r;
-}
-
-static void request_free(struct request *r)
-{
-    struct node *n = r->node;
-
-    (void)map_remove(&n->runs->requests.by_token, token_key(&r->token));
-    (void)map_remove(&n->runs->requests.submits, ulid_key(&r->id));
-    if (r->claimed && !n->closing) {
-        runs_claim_drop(n, str_of(r->key), r->id);
-    }
-    list_remove(&r->link);
-    list_remove(&r->image_wait);
-    if (r->programs.fn != NULL) {
-        list_remove(&r->programs.link);
-    }
-    if (r->spool_name[0] != '\0') {
-        files_remove(n->dirs.spool, r->spool_name);
-    }
-    doc_unref(r->doc);
-    mem_free(r->inline_payload);
-    mem_free(r->callback_url);
-    mem_free(r->known);
-    mem_free(r);
 }
 
 void request_fail(struct request *r, enum answer_code code, unsigned retry_after_s,
@@ -71,7 +90,7 @@ void request_fail(struct request *r, enum answer_code code, unsigned retry_after
     if (r->fn != NULL) {
         r->fn(r->arg, &error, NULL, false);
     }
-    request_free(r);
+    request_end(r);
 }
 
 void request_succeed(struct request *r, const struct run *run)
@@ -79,7 +98,7 @@ void request_succeed(struct request *r, const struct run *run)
     if (r->fn != NULL) {
         r->fn(r->arg, NULL, run, r->replayed);
     }
-    request_free(r);
+    request_end(r);
 }
 
 void request_fail_reused(struct request *r)
@@ -129,27 +148,24 @@ void request_fail_store(struct request *r, int status)
 
 /* Refusals are answered from the loop as everything else is. */
 struct refusal {
-    struct loop_defer defer;
     struct request *request;
     struct answer_error error;
 };
 
-static void refuse_now(struct loop_defer *d)
+static void refuse_now(void *arg)
 {
-    struct refusal *x = CONTAINER_OF(d, struct refusal, defer);
+    const struct refusal *x = arg;
 
     request_fail(x->request, x->error.code, x->error.retry_after_s, NULL, "%s", x->error.detail);
-    mem_free(x);
 }
 
 void request_refuse(struct request *r, const struct answer_error *error)
 {
-    struct refusal *x = base_new(sizeof *x, "a refusal");
+    struct refusal *x = base_alloc(scope_of(r), sizeof *x, NULL);
 
     x->request = r;
     x->error = *error;
-    loop_defer_init(&x->defer, refuse_now);
-    loop_defer_post(r->node->loop, &x->defer);
+    scope_defer_post(scope_of(r), &r->later, refuse_now, x);
 }
 
 void runs_refuse(struct node *n, const struct answer_error *error, answer_run_fn *fn, void *arg)
@@ -282,9 +298,7 @@ static void on_copy_to_change(void *arg, int status, const struct run *run, cons
     char id[ULID_TEXT_CAP];
 
     ulid_format(r->id, id);
-    if (r->node->closing) {
-        request_free(r);
-    } else if (status != 0) {
+    if (status != 0) {
         request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL, "there is no run %s", id);
     } else if (!run_is_ended(run)) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "the run has not ended");
@@ -308,13 +322,9 @@ static void on_run_to_change(void *arg, int status, const struct run *run, const
     struct job_event ev = { .id = r->id, .token = r->token };
     char key[ULID_TEXT_CAP];
 
-    if (n->closing) {
-        request_free(r);
-        return;
-    }
     ulid_format(r->id, key);
     if (status == -ENOENT && r->op == REQUEST_RETRY) {
-        base_asked(job_store_get_copy(n->store, r->id, on_copy_to_change, r));
+        base_asked(job_store_get_copy(n->store, scope_of(r), r->id, on_copy_to_change, r));
     } else if (status == -ENOENT) {
         request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL, "there is no run %s", key);
     } else if (r->op == REQUEST_CANCEL) { /* also when its document cannot be read */
@@ -337,7 +347,7 @@ void runs_cancel(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
     struct request *r = request_new(n, REQUEST_CANCEL, fn, arg);
 
     r->id = id;
-    base_asked(job_store_get_run(n->store, id, on_run_to_change, r));
+    base_asked(job_store_get_run(n->store, scope_of(r), id, on_run_to_change, r));
 }
 
 void runs_retry(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
@@ -350,7 +360,7 @@ void runs_retry(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
         request_refuse(r, &error);
         return;
     }
-    base_asked(job_store_get_run(n->store, id, on_run_to_change, r));
+    base_asked(job_store_get_run(n->store, scope_of(r), id, on_run_to_change, r));
 }
 
 /* ---- start and end ---- */
@@ -369,7 +379,6 @@ void runs_requests_init(struct node *n)
     docs_init(&r->requests.jobs, JOBS_MAX, k0, k1);
     list_init(&r->requests.list);
     list_init(&r->requests.image_waits);
-    list_init(&r->requests.cancellings);
 }
 
 void runs_requests_forget(struct node *n, const void *arg)
@@ -384,9 +393,6 @@ void runs_requests_free(struct node *n)
 {
     struct runs *r = n->runs;
 
-    while (!list_empty(&r->requests.list)) {
-        request_free(LIST_ITEM(r->requests.list.next, struct request, link));
-    }
     map_release(&r->requests.by_token);
     map_release(&r->requests.submits);
     map_release(&r->requests.job_asks);

@@ -9,11 +9,13 @@
 
 enum { RETRY_AFTER_S = 1, RETRY_AFTER_DRAIN_S = 10 };
 
-/* A call of the API that waits for the core's answer. */
+/* A call of the API that waits for the core's answer. Its scope is a child of the node's, so it
+ * goes on when its caller has gone. */
 enum request_op { REQUEST_SUBMIT, REQUEST_CANCEL, REQUEST_RETRY };
 
 struct request {
     struct list link;
+    struct scope_hook unlink;
     struct node *node;
     enum request_op op;
     uint64_t token;    /* the map's key */
@@ -38,8 +40,8 @@ struct request {
     char cause[RUN_CAUSE_CAP];     /* of the run */
     char *callback_url;            /* beside the document's; NULL: none */
     char callback_secret[RUN_JOB_CAP];
-    struct loop_work work;
-    int work_status;
+    struct payload_job *keeping;
+    struct scope_defer later;
     struct run *known;
 };
 
@@ -60,7 +62,7 @@ bool request_may_wait(struct request *r, const char *job);
 /* A run with this document, which is taken over, in its job's or as a one-off; profile: the part of
  * the job's profile that a header named. The submit's own document and key are not looked at. */
 void runs_submit_document(struct node *n, struct job *job, struct str profile,
-                          const struct runs_submit *s, answer_run_fn *fn, void *arg);
+                          const struct runs_submit_args *s, answer_run_fn *fn, void *arg);
 /* A run of a batch, whose job, image and place in the cluster are known. doc: the run's; differs:
  * from the job's. fn may be called at once. */
 void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index, uint32_t attempt,

@@ -6,7 +6,6 @@
 
 #include "agent/base/files.h"
 #include "agent/runs/uv_runs_internal.h"
-#include "common/mem.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -20,7 +19,7 @@ enum {
 
 struct runs_retention {
     struct node *node;
-    struct loop_timer timer;
+    struct scope_timer timer;
     bool asking;        /* the store */
     bool more;          /* it has more to forget */
     uint64_t commits;   /* the store's, after the last look */
@@ -32,15 +31,14 @@ struct runs_retention {
 
 /* What peers handed over of forgotten runs; it may be large. */
 struct outputs_gone {
-    struct loop_work work;
     int dir; /* the node's */
     size_t n;
     struct job_store_gone v[];
 };
 
-static void outputs_work(struct loop_work *w)
+static void outputs_work(void *p)
 {
-    struct outputs_gone *x = CONTAINER_OF(w, struct outputs_gone, work);
+    const struct outputs_gone *x = p;
     char name[SANDBOX_DIR_CAP];
 
     for (size_t i = 0; i < x->n; i++) {
@@ -51,14 +49,10 @@ static void outputs_work(struct loop_work *w)
     }
 }
 
-static void outputs_done(struct loop_work *w, int status)
-{
-    mem_free(CONTAINER_OF(w, struct outputs_gone, work));
-}
-
 static void outputs_remove(struct node *n, const struct job_store_gone *gone, size_t len)
 {
-    struct outputs_gone *x = len != 0 ? mem_zalloc(sizeof(*x) + len * sizeof(x->v[0])) : NULL;
+    struct outputs_gone *x =
+        len != 0 ? scope_open(&n->scope, sizeof(*x) + len * sizeof(x->v[0]), NULL) : NULL;
 
     if (x == NULL) {
         return; /* nothing, or they stay: nobody finds them */
@@ -66,9 +60,7 @@ static void outputs_remove(struct node *n, const struct job_store_gone *gone, si
     x->dir = n->dirs.outputs;
     x->n = len;
     memcpy(x->v, gone, len * sizeof(x->v[0]));
-    if (loop_work_start(&x->work, &n->owner, outputs_work, outputs_done) != 0) {
-        mem_free(x);
-    }
+    scope_work_last(x, outputs_work);
 }
 
 /* The launcher would start a process for one that is not there: most runs that never started. */
@@ -77,7 +69,7 @@ static void directory_remove(struct node *n, struct ulid run, uint32_t attempt)
     char name[SANDBOX_DIR_CAP];
 
     sandbox_dir_name(run, attempt, name);
-    if (faccessat(executor_dir_of(n, name), name, F_OK, 0) == 0 || errno != ENOENT) {
+    if (faccessat(executor_dir_of(&n->dirs, name), name, F_OK, 0) == 0 || errno != ENOENT) {
         executor_remove(n, run, attempt);
     }
 }
@@ -90,7 +82,7 @@ static void on_gone(void *arg, int status, const struct job_store_gone *gone, si
     struct job_store_counters counters;
 
     n->runs->retention->asking = false;
-    if (n->closing || status != 0) {
+    if (status != 0) {
         return;
     }
     for (size_t i = 0; i < len; i++) {
@@ -114,15 +106,14 @@ static void retain_ask(struct node *n)
 {
     n->runs->retention->asking = true;
     n->runs->retention->more = false;
-    base_asked(job_store_retain(n->store, sys_wall_us(), on_gone, n));
+    base_asked(job_store_retain(n->store, &n->scope, sys_wall_us(), on_gone, n));
 }
 
 /* What was forgotten before is removed first: the list does not grow, and other work has its turn.
  */
 void runs_retention_go_on(struct node *n)
 {
-    if (n->runs->retention->more && !n->runs->retention->asking && !n->closing &&
-        !executor_is_removing(n)) {
+    if (n->runs->retention->more && !n->runs->retention->asking && !executor_is_removing(n)) {
         retain_ask(n);
     }
 }
@@ -151,7 +142,7 @@ static void on_waiting(void *arg, int status, const struct run *runs, size_t len
 {
     struct image_uses *u = arg;
 
-    for (size_t i = 0; i < len && !u->node->closing; i++) {
+    for (size_t i = 0; i < len; i++) {
         const struct image_ref ref = { .digest = runs[i].image_digest };
         if (runs[i].state == RUN_QUEUED && ref.digest.algo != DIGEST_NONE &&
             !is_known(u, &ref.digest)) {
@@ -163,7 +154,7 @@ static void on_waiting(void *arg, int status, const struct run *runs, size_t len
 
 static void on_all_waiting(void *arg, int status)
 {
-    mem_free(arg);
+    (void)scope_end(scope_of(arg));
 }
 
 static void images_use(struct node *n)
@@ -175,24 +166,24 @@ static void images_use(struct node *n)
     job_core_counts(queue_of(n), &counts);
     if (counts.queued == 0 ||
         (n->runs->retention->uses_ms != 0 && now - n->runs->retention->uses_ms < USES_MS) ||
-        (u = mem_zalloc(sizeof(*u))) == NULL) {
+        (u = scope_open(&n->scope, sizeof(*u), NULL)) == NULL) {
         return;
     }
     n->runs->retention->uses_ms = now;
     u->node = n;
-    base_asked(job_store_load_unfinished(n->store, on_waiting, on_all_waiting, u));
+    base_asked(job_store_load_unfinished(n->store, scope_of(u), on_waiting, on_all_waiting, u));
 }
 
 /* Once a second: does anything go? When the store has written nothing for a minute, once a minute:
  * only age can tell. */
-static void on_timer(struct loop_timer *t)
+static void on_timer(void *arg)
 {
-    struct runs_retention *x = CONTAINER_OF(t, struct runs_retention, timer);
+    struct runs_retention *x = arg;
     struct node *n = x->node;
     uint64_t now = loop_now_ms(n->loop);
     struct job_store_counters counters;
 
-    if (!n->ready || n->closing) {
+    if (!n->ready) {
         return;
     }
     job_store_counters(n->store, &counters);
@@ -213,24 +204,11 @@ static void on_timer(struct loop_timer *t)
     }
 }
 
-/* ---- start and end ---- */
-
 void runs_retention_init(struct node *n)
 {
-    struct runs_retention *x = base_new(sizeof *x, "what is to be forgotten");
+    struct runs_retention *x = base_alloc(&n->scope, sizeof *x, NULL);
 
     n->runs->retention = x;
     x->node = n;
-    loop_timer_init(&x->timer, &n->owner, on_timer);
-    loop_timer_start(&x->timer, FIRST_MS, EVERY_MS);
-}
-
-void runs_retention_close(struct node *n)
-{
-    loop_timer_close(&n->runs->retention->timer);
-}
-
-void runs_retention_free(struct node *n)
-{
-    n->runs->retention = mem_free(n->runs->retention);
+    scope_timer_start(&n->scope, &x->timer, FIRST_MS, EVERY_MS, on_timer, x);
 }

@@ -1,6 +1,5 @@
 /* Claims of room between nodes (core_room.c): ours are sent and renewed, a peer's are answered. */
 #include "agent/runs/uv_runs_internal.h"
-#include "common/mem.h"
 
 struct asked {
     struct node *node;
@@ -19,7 +18,7 @@ static void on_answer(void *arg, const struct peer_call_end *end)
     ev.ready =
         end->rc == 0 && peer_answer_parse(end->text, &a, NULL) == 0 && a.says == PEER_SAYS_TAKEN;
     (void)runs_step(x->node, &ev);
-    mem_free(x);
+    (void)scope_end(scope_of(x));
 }
 
 void runs_room_tell(struct node *n)
@@ -29,11 +28,12 @@ void runs_room_tell(struct node *n)
 
     while (runs_core_claim_next(n->runs->core, next.peer, &claim)) {
         AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
-        struct asked *x = base_new(sizeof *x, "a claim of room");
+        struct asked *x = base_open(&n->scope, sizeof *x, NULL);
         next.run = claim.id;
         *x = next;
         peer_room_write(&body, &claim);
-        (void)peer_post(n, x->peer, "/v1/peer/room", &body, RUNS_CLAIM_LEASE_MS, on_answer, x);
+        peer_post(n, scope_of(x), x->peer, "/v1/peer/room", &body, RUNS_CLAIM_LEASE_MS, on_answer,
+                  x);
     }
 }
 

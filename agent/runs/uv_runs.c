@@ -44,7 +44,7 @@ static bool forget_unconfirmed(struct node *n, const struct run *run)
         return false;
     }
     log_warn("run %s was not accepted to the end when this node was stopped: it is forgotten", id);
-    base_asked(job_store_forget(n->store, run->id, on_unconfirmed, n));
+    base_asked(job_store_forget(n->store, &n->scope, run->id, on_unconfirmed, n));
     return true;
 }
 
@@ -52,7 +52,7 @@ static void on_loaded_some(void *arg, int status, const struct run *runs, size_t
 {
     struct node *n = arg;
 
-    for (size_t i = 0; status == 0 && i < len && !n->closing; i++) {
+    for (size_t i = 0; status == 0 && i < len; i++) {
         struct job_event ev = { .type = JOB_EV_RECOVER, .id = runs[i].id, .run = &runs[i] };
         if (forget_unconfirmed(n, &runs[i])) {
             continue;
@@ -72,10 +72,10 @@ static void on_loaded(void *arg, int status)
 {
     struct node *n = arg;
 
-    if (status != 0 && !n->closing) {
+    if (status != 0) {
         log_error("the unfinished runs could not be read: %s", err_name(status));
         n->on_broken(n->arg, "the store could not be read");
-    } else if (!n->closing) {
+    } else {
         runs_heir_return(n);
     }
 }
@@ -88,7 +88,7 @@ static void exec_hello(struct node *n)
 
     (void)runs_step(n, &ev);
     learn_set_cluster(n, runs_core_peers_len(n->runs->core) + 1, runs_core_largest(n->runs->core));
-    base_asked(job_store_load_unfinished(n->store, on_loaded_some, on_loaded, n));
+    base_asked(job_store_load_unfinished(n->store, &n->scope, on_loaded_some, on_loaded, n));
 }
 
 static void exec_adopted(struct node *n)
@@ -215,14 +215,11 @@ static int start(struct node *n, struct err *e)
     r->copies.on_event = runs_step_job;
     r->copies.on_refused = runs_heir_refused;
     r->tell_claims = runs_room_tell;
-    loop_defer_init(&r->settle, runs_settle);
-    loop_timer_init(&r->tick, &n->owner, runs_on_tick);
     runs_place_init(n);
     runs_requests_init(n);
     runs_senders_init(n);
     runs_heirs_init(n);
     runs_ahead_init(n);
-    runs_claims_init(n);
     runs_share_init(n);
     runs_rate_init(n);
     runs_decisions_init(n);
@@ -314,43 +311,19 @@ static void forget(struct node *n, const void *arg)
     runs_remote_forget(n, arg);
 }
 
-static void close_timers(struct node *n, void (*done)(struct node *n))
-{
-    struct runs *r = n->runs;
-
-    loop_timer_close(&r->tick);
-    loop_timer_close(&r->probes);
-    loop_timer_close(&r->senders.late);
-    loop_timer_close(&r->claims.timer);
-    runs_heirs_close(n);
-    runs_batches_close(n);
-    runs_rate_close(n);
-    runs_quota_close(n);
-    runs_retention_close(n);
-    loop_defer_cancel(&r->senders.now);
-    loop_defer_cancel(&r->settle);
-    done(n);
-}
-
 static void release(struct node *n)
 {
     struct runs *r = n->runs;
 
-    runs_placing_free(n);
-    runs_batches_free(n);
     runs_requests_free(n);
-    runs_cancellings_free(n);
     runs_copies_free(n);
     runs_senders_free(n);
     runs_heirs_free(n);
-    runs_ahead_free(n);
-    runs_claims_free(n);
     runs_share_free(n);
     runs_rate_free(n);
     runs_quota_free(n);
-    runs_remote_free_all(n);
     runs_decisions_free(n);
-    runs_retention_free(n);
+    map_release(&r->remotes.by_run);
     docs_release(&r->docs);
     runs_core_free(r->core);
     n->runs = mem_free(r);
@@ -365,6 +338,5 @@ const struct node_part runs_part = {
     .job_gone = on_job_gone,
     .run_ended = runs_pause_ended,
     .forget = forget,
-    .close = close_timers,
     .release = release,
 };

@@ -17,7 +17,8 @@ extern const struct node_part runs_part;
 /* What the part above adds to runs: what an end sets off, and who is told of it. */
 struct runs_above {
     /* Writes the record of a run that has ended, as job_store_end_run(), with all that it owes. */
-    void (*store_end)(struct node *n, const struct run *run, job_store_done_fn *fn, void *arg);
+    void (*store_end)(struct node *n, struct scope *scope, const struct run *run,
+                      job_store_done_fn *fn, void *arg);
     /* Adds a receiver to a document. url and secret ("": unsigned) are from outside. 0, -EINVAL
      * with a problem and the sentence in e, -ENOMEM. */
     int (*add_callback)(struct node *n, struct job *job, const char *url, const char *secret,
@@ -27,7 +28,9 @@ void runs_set_above(struct node *n, const struct runs_above *above);
 
 /* ---- uv_submit.c ---- */
 
-struct runs_submit {
+/* Its texts are borrowed from the caller. runs_submit_keep() makes a copy that outlives the call.
+ */
+struct runs_submit_args {
     struct str job;      /* a registered job's name, or empty: a one-off */
     struct str document; /* one-off: its JSON text. Registered: options of the run, may be empty */
     bool is_caller;      /* of these options only what the job lets callers set */
@@ -52,7 +55,11 @@ struct runs_submit {
                                another one with the same key */
 };
 /* Answers when the run is durable. What *submit points at is copied before this returns. */
-void runs_submit(struct node *n, const struct runs_submit *submit, answer_run_fn *fn, void *arg);
+void runs_submit(struct node *n, const struct runs_submit_args *submit, answer_run_fn *fn,
+                 void *arg);
+/* A copy of *submit, and of all that it points at, in memory of the scope. */
+struct runs_submit_args *runs_submit_keep(struct scope *scope,
+                                          const struct runs_submit_args *submit);
 /* Answers with an error, from the loop as everything is. */
 void runs_refuse(struct node *n, const struct answer_error *error, answer_run_fn *fn, void *arg);
 struct ulid runs_new_id(struct node *n, int64_t now_us);
@@ -113,8 +120,8 @@ enum runs_batch_form {
 };
 /* submit: the body is a file in spool/, which is taken over; rules: a JSON object that goes before
  * the body's, or empty. Answers with the batch when it is durable as a whole. */
-void runs_submit_batch(struct node *n, const struct runs_submit *submit, enum runs_batch_form form,
-                       struct str rules, answer_run_fn *fn, void *arg);
+void runs_submit_batch(struct node *n, const struct runs_submit_args *submit,
+                       enum runs_batch_form form, struct str rules, answer_run_fn *fn, void *arg);
 
 /* ---- uv_pause.c ---- */
 

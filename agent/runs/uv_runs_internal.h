@@ -30,8 +30,8 @@ struct runs {
     const struct runs_above *above;
     struct ulid_gen ids;
     struct docs docs; /* by run */
-    struct loop_timer tick;
-    struct loop_defer settle;
+    struct scope_timer tick;
+    struct scope_defer settle;
     bool stepping;       /* inside runs_step() */
     bool capacity_freed; /* to be told in the next round */
     bool drained;
@@ -42,16 +42,14 @@ struct runs {
     struct list placing;      /* uv_place.c: runs that wait for what placement has to know */
     uint64_t placings;        /* so many were there */
     struct digest slow_image; /* no run waits any more for what its programs need */
-    struct loop_timer probes;
-    struct {              /* uv_submit.c */
-        struct list list; /* struct runs_request */
+    struct {                  /* uv_submit.c */
+        struct list list;     /* struct runs_request */
         struct map by_token;
         uint64_t next_token;
         struct map submits;      /* those that wait for the queue to store them, by run id */
         struct map job_asks;     /* jobs that the store is asked for, by name */
         struct docs jobs;        /* by name: the newest revision */
         struct list image_waits; /* their image may have been pushed elsewhere just now */
-        struct list cancellings; /* uv_cancel.c */
     } requests;
     struct { /* uv_remote.c: runs of ours that peers have */
         struct list list;
@@ -73,14 +71,10 @@ struct runs {
     } ahead;
     struct { /* uv_send.c */
         struct list list;
-        struct loop_defer now;
-        struct loop_timer late;
+        struct scope_defer now;
+        struct scope_timer late;
     } senders;
-    struct runs_heirs *heirs; /* uv_heir.c */
-    struct {                  /* uv_claim.c */
-        struct list list;
-        struct loop_timer timer;
-    } claims;
+    struct runs_heirs *heirs;         /* uv_heir.c */
     struct runs_decisions *decisions; /* uv_explain.c */
     struct runs_retention *retention; /* uv_retain.c */
     struct {                          /* uv_share.c */
@@ -89,7 +83,6 @@ struct runs {
     } shares;
     struct { /* uv_batch.c */
         struct list list;
-        struct list gone;    /* answers are still to come for them */
         struct watch *watch; /* of all runs, while there is a batch */
         size_t forgetting;   /* refused lines whose record and payload are still being removed */
     } batches;
@@ -112,8 +105,6 @@ struct runs_outcome runs_step(struct node *n, struct runs_event *ev); /* sets th
 void runs_step_job(struct node *n, struct job_event *ev);
 void runs_settle_later(struct node *n);
 void runs_room_freed(struct node *n);
-void runs_on_tick(struct loop_timer *t);
-void runs_settle(struct loop_defer *d);
 
 /* -- uv_room.c -- */
 void runs_room_tell(struct node *n);
@@ -124,14 +115,9 @@ void runs_pause_ended(struct node *n, const struct run *run);
 void runs_pause_say(const struct node *n, struct run *run); /* what a waiting run waits for */
 void runs_pause_drop(struct node *n, const char *job);      /* there is no such job any more */
 
-/* -- uv_cancel.c -- */
-void runs_cancellings_free(struct node *n);
-
 /* -- uv_batch.c -- */
 void runs_batches_init(struct node *n);
 void runs_batches_look(struct node *n);
-void runs_batches_close(struct node *n);
-void runs_batches_free(struct node *n);
 void runs_batch_place(struct node *n, const struct run *run);   /* JOB_FX_PLACE */
 void runs_batch_recover(struct node *n, const struct run *run); /* of an earlier life or owner */
 bool runs_batch_stop(struct node *n, struct ulid id);           /* False: there is no such batch */
@@ -146,7 +132,6 @@ struct doc *runs_placing_doc(struct node *n, struct ulid id);
 void runs_place_init(struct node *n);
 /* It is somebody else's. */
 void runs_place_let_go(struct node *n, struct ulid id);
-void runs_placing_free(struct node *n);
 /* An offer came to nothing: the run is placed again. */
 struct runs_placing;
 void runs_place_again(struct runs_placing *p);
@@ -167,6 +152,7 @@ enum runs_remote_state { REMOTE_OFFERED, REMOTE_TAKEN };
 
 struct runs_remote {
     struct list link;
+    struct scope_hook unlink;
     struct node *node;
     struct ulid id; /* the map's key */
     uint32_t epoch, attempt;
@@ -193,7 +179,6 @@ void runs_remote_recover(struct node *n, const struct run *run);
 void runs_remote_ended(struct node *n, const struct run *run); /* JOB_FX_ENDED */
 void runs_remote_peer_gone(struct node *n, const char *peer);
 void runs_remote_look(struct node *n);
-void runs_remote_free_all(struct node *n);
 void runs_remote_forget(struct node *n, const void *arg);
 /* The attempt is at run->node, under its new epoch: it is asked at once. */
 void runs_remote_adopt(struct node *n, const struct run *run);
@@ -204,10 +189,12 @@ void runs_remote_drop(struct node *n, struct ulid id);
 /* name: who to ask for the run; "": this node; NULL: nobody. run: its record, as far as known. */
 typedef void runs_locate_fn(void *arg, const char *name, const struct run *run);
 /* far: when nothing of it is here all members are asked. */
-void runs_locate(struct node *n, struct ulid id, bool far, runs_locate_fn *fn, void *arg);
+void runs_locate(struct node *n, struct scope *scope, struct ulid id, bool far, runs_locate_fn *fn,
+                 void *arg);
 /* The same for whoever takes the run for his own. run NULL, but not name: it is just being accepted
  * there, and may still be refused. */
-void runs_locate_accepted(struct node *n, struct ulid id, runs_locate_fn *fn, void *arg);
+void runs_locate_accepted(struct node *n, struct scope *scope, struct ulid id, runs_locate_fn *fn,
+                          void *arg);
 
 /* The node is part of a cluster and has only just started: it may not know all nodes yet. */
 bool runs_await_nodes(struct node *n);
@@ -219,11 +206,9 @@ bool runs_await_nodes(struct node *n);
  * yet. ANSWER_STARTING: nobody could be asked. */
 typedef void runs_claim_fn(void *arg, enum answer_code code, const struct run *run);
 /* False: this node is alone, and fn does not come: its own store knows all keys. */
-bool runs_claim(struct node *n, struct str key, struct ulid run, const uint8_t hash[32],
-                runs_claim_fn *fn, void *arg);
-void runs_claims_init(struct node *n);
+bool runs_claim(struct node *n, struct scope *scope, struct str key, struct ulid run,
+                const uint8_t hash[32], runs_claim_fn *fn, void *arg);
 void runs_claim_drop(struct node *n, struct str key, struct ulid run);
-void runs_claims_free(struct node *n);
 
 /* -- uv_share.c: a job's `concurrency` is the cluster's -- */
 void runs_share_init(struct node *n);
@@ -235,7 +220,6 @@ void runs_share_first(struct node *n, const char *job);
 
 /* -- uv_rate.c: a job starts so often at most -- */
 void runs_rate_init(struct node *n);
-void runs_rate_close(struct node *n);
 void runs_rate_free(struct node *n);
 void runs_rate_look(struct node *n);
 void runs_rate_member(struct node *n, const struct member_news *news);
@@ -249,7 +233,6 @@ void runs_rate_say(const struct node *n, struct run *run);
 
 /* -- uv_quota.c, uv_quota_keep.c: what all jobs with a prefix may have together -- */
 int runs_quota_start(struct node *n, void (*on_event)(struct node *n, struct job_event *ev));
-void runs_quota_close(struct node *n);
 void runs_quota_free(struct node *n);
 struct job_amount runs_quota_most(const struct node *n, const char *job); /* or QUOTA_NONE */
 void runs_quota_look(struct node *n);
@@ -271,8 +254,6 @@ void runs_decision_keep(struct node *n, const struct runs_event *ev, const struc
 
 /* -- uv_retain.c: ended runs beyond retention, and their files -- */
 void runs_retention_init(struct node *n);
-void runs_retention_close(struct node *n);
-void runs_retention_free(struct node *n);
 void runs_retention_go_on(struct node *n);
 
 /* -- uv_rows.c: what peers say of themselves, and this node of its load -- */

@@ -54,11 +54,13 @@ static struct sender *sender_of(struct node *n, uint32_t id)
     return s;
 }
 
+static void send_soon(void *arg);
+
 void runs_send_took(struct node *n, uint32_t holder, uint64_t since_ms)
 {
     uint64_t now = loop_now_ms(n->loop);
 
-    if (!n->closing && now - since_ms > RUNS_SLOW_MS) {
+    if (now - since_ms > RUNS_SLOW_MS) {
         struct sender *s = sender_of(n, holder);
         s->took_ms = now - since_ms;
         s->slow_ms = now + SLOW_FOR_MS;
@@ -92,9 +94,9 @@ void runs_send_mark(struct runs_copy_at *h, bool soon)
         list_push_back(&sender_of(n, h->id)->queue, &h->link);
     }
     if (soon) {
-        loop_defer_post(n->loop, &n->runs->senders.now);
-    } else if (!loop_timer_active(&n->runs->senders.late)) {
-        loop_timer_start(&n->runs->senders.late, LATE_MS, 0);
+        send_soon(n);
+    } else if (!scope_timer_active(&n->runs->senders.late)) {
+        scope_timer_start(&n->scope, &n->runs->senders.late, LATE_MS, 0, send_soon, n);
     }
 }
 
@@ -155,7 +157,8 @@ static int open_ahead(struct sender *s, const struct runs_copy *c, unsigned bit,
 
     if (bit != 0) {
         sandbox_dir_name(c->id, c->attempt, dir);
-        int fd = files_output_open(executor_dir_of(n, dir), dir, files_output_names[bit - 1], ret);
+        int fd = files_output_open(executor_dir_of(&n->dirs, dir), dir, files_output_names[bit - 1],
+                                   ret);
         return fd == -ENOENT
                    ? files_output_open(n->dirs.outputs, dir, files_output_names[bit - 1], ret)
                    : fd;
@@ -175,9 +178,6 @@ static void on_put(void *arg, struct http_call *call, int rc, int status, const 
     struct node *n = s->node;
 
     s->put = NULL;
-    if (n->closing) {
-        return;
-    }
     struct runs_copy_at *h = held_of(s, s->putting);
     bool done = rc == 0 && status == 200;
     if (!done) {
@@ -194,7 +194,7 @@ static void on_put(void *arg, struct http_call *call, int rc, int status, const 
             runs_copy_failed(h);
         }
     }
-    loop_defer_post(n->loop, &n->runs->senders.now);
+    send_soon(n);
 }
 
 static void put(struct sender *s, struct runs_copy_at *h, unsigned bits)
@@ -218,7 +218,7 @@ static void put(struct sender *s, struct runs_copy_at *h, unsigned bits)
     (void)snprintf(target, sizeof(target), "/v1/peer/copy/%s?attempt=%u&file=%s",
                    base_id_text(h->copy->id, id), h->copy->attempt,
                    bit == 0 ? "payload" : files_output_names[bit - 1]);
-    const struct http_call_events events = { .on_done = on_put, .arg = s };
+    const struct http_call_events events = { .on_done = on_put, .arg = s, .scope = &n->scope };
     s->putting = h->copy->id;
     s->put_bit = bit;
     h->sending = true;
@@ -236,10 +236,10 @@ static void on_document(void *arg, int status, const struct run *run, const stru
 {
     struct asking a = *(struct asking *)arg;
     struct node *n = a.node;
-    struct runs_copy *c = n->closing ? NULL : runs_copy_find(n, a.id);
+    struct runs_copy *c = runs_copy_find(n, a.id);
     char key[ULID_TEXT_CAP];
 
-    mem_free(arg);
+    (void)scope_end(scope_of(arg));
     if (c == NULL) {
         return;
     }
@@ -263,11 +263,11 @@ static void on_document(void *arg, int status, const struct run *run, const stru
 
 static void ask_document(struct runs_copy *c)
 {
-    struct asking *a = base_new(sizeof(*a), "a document");
+    struct asking *a = base_open(&c->node->scope, sizeof(*a), NULL);
 
     *a = (struct asking){ .node = c->node, .id = c->id };
     c->asking = true;
-    base_asked(job_store_get_run(c->node->store, c->id, on_document, a));
+    base_asked(job_store_get_run(c->node->store, scope_of(a), c->id, on_document, a));
 }
 
 /* Record, document, payload. False: the document is being read. */
@@ -308,7 +308,7 @@ static void add_end(struct runs_copy_at *h, struct buf *out)
 
     if (inside) {
         sandbox_dir_name(c->id, c->attempt, dir);
-        (void)files_output_gather(executor_dir_of(n, dir), dir, files, sent);
+        (void)files_output_gather(executor_dir_of(&n->dirs, dir), dir, files, sent);
         if (files[0].p == NULL && files[1].p == NULL) {
             (void)files_output_gather(n->dirs.outputs, dir, files, sent);
         }
@@ -398,7 +398,7 @@ static void on_replied(void *arg, const struct peer_call_end *end)
         log_debug("a holder did not take %zu records: %s", s->batch_len,
                   end->rc != 0 ? end->why : err_text(&e));
     }
-    for (size_t i = 0; i < s->batch_len && !n->closing; i++) {
+    for (size_t i = 0; i < s->batch_len; i++) {
         struct runs_copy_at *h = held_of(s, s->batch[i]);
         const struct peer_copy_answer *a = NULL;
         for (size_t k = 0; k < len && a == NULL; k++) {
@@ -416,9 +416,7 @@ static void on_replied(void *arg, const struct peer_call_end *end)
     }
     s->batch_len = 0;
     mem_free(v);
-    if (!n->closing) {
-        go(s);
-    }
+    go(s);
 }
 
 static void go(struct sender *s)
@@ -432,8 +430,9 @@ static void go(struct sender *s)
         return;
     }
     if (now < s->not_before_ms) {
-        if (!loop_timer_active(&n->runs->senders.late)) {
-            loop_timer_start(&n->runs->senders.late, s->not_before_ms - now, 0);
+        if (!scope_timer_active(&n->runs->senders.late)) {
+            scope_timer_start(&n->scope, &n->runs->senders.late, s->not_before_ms - now, 0,
+                              send_soon, n);
         }
         return;
     }
@@ -462,49 +461,42 @@ static void go(struct sender *s)
     }
     if (s->batch_len != 0) {
         s->asked_ms = now;
-        s->call =
-            peer_post(n, p->name, "/v1/peer/replicate", &body, RUNS_COPY_ANSWER_MS, on_replied, s);
+        s->call = peer_post(n, &n->scope, p->name, "/v1/peer/replicate", &body, RUNS_COPY_ANSWER_MS,
+                            on_replied, s);
     }
 }
 
-static void send_all(struct loop_defer *d)
+static void send_all(void *arg)
 {
-    struct runs *r = CONTAINER_OF(d, struct runs, senders.now);
+    struct node *n = arg;
 
-    LIST_EACH (pos, &r->senders.list) {
-        if (!r->node->closing) {
-            go(LIST_ITEM(pos, struct sender, link));
-        }
+    LIST_EACH (pos, &n->runs->senders.list) {
+        go(LIST_ITEM(pos, struct sender, link));
     }
 }
 
-static void send_late(struct loop_timer *t)
+static void send_soon(void *arg)
 {
-    struct runs *r = CONTAINER_OF(t, struct runs, senders.late);
+    struct node *n = arg;
 
-    if (!r->node->closing) {
-        loop_defer_post(r->node->loop, &r->senders.now);
-    }
+    scope_defer_post(&n->scope, &n->runs->senders.now, send_all, n);
 }
 
 void runs_senders_init(struct node *n)
 {
     list_init(&n->runs->senders.list);
-    loop_defer_init(&n->runs->senders.now, send_all);
-    loop_timer_init(&n->runs->senders.late, &n->owner, send_late);
 }
 
 void runs_send_kick(struct node *n, uint32_t holder)
 {
     sender_of(n, holder)->not_before_ms = 0;
-    loop_defer_post(n->loop, &n->runs->senders.now);
+    send_soon(n);
 }
 
 void runs_senders_free(struct node *n)
 {
     while (!list_empty(&n->runs->senders.list)) {
         struct sender *s = LIST_ITEM(n->runs->senders.list.next, struct sender, link);
-        s->put = http_call_cancel(s->put);
         list_remove(&s->link);
         mem_free(s);
     }

@@ -316,7 +316,7 @@ static void asked_enough(struct asking *a)
     const uint32_t places = least(a->most, a->kept < a->limit ? a->limit - (uint32_t)a->kept : 0);
 
     list_remove(&a->link);
-    mem_free(a);
+    (void)scope_end(scope_of(a));
     if (job_here(n, job, &here) && places > here.held) {
         remember(n, job, n->id32, SETTLE_MS);
         hold(n, &here, places);
@@ -377,7 +377,7 @@ static void ask(struct asking *a, uint32_t member, bool lately)
     *one = (struct asked){ a, member, lately };
     a->pending++;
     share_uses_write(&body, &use, 1);
-    (void)peer_post(a->node, m->name, "/v1/peer/places", &body, ANSWER_MS, on_answer, one);
+    peer_post(a->node, scope_of(a), m->name, "/v1/peer/places", &body, ANSWER_MS, on_answer, one);
 }
 
 static void ask_those_with_runs(struct asking *a)
@@ -401,7 +401,7 @@ static void ask_those_with_runs(struct asking *a)
 /* Asks for up to `most` places in all. */
 static void ask_all(struct node *n, const struct limited *l, uint32_t most, bool waits)
 {
-    struct asking *a = base_new(sizeof *a, "a job's places");
+    struct asking *a = base_open(&n->scope, sizeof *a, NULL);
     uint32_t ids[MEMBER_IDS_MAX];
     uint32_t first = n->id32;
 
@@ -446,9 +446,6 @@ void runs_share_init(struct node *n)
 
 void runs_share_free(struct node *n)
 {
-    LIST_EACH_SAFE (l, &n->runs->shares.asking) {
-        mem_free(LIST_ITEM(l, struct asking, link));
-    }
     LIST_EACH_SAFE (l, &n->runs->shares.contacts) {
         mem_free(LIST_ITEM(l, struct contact, link));
     }

@@ -15,63 +15,62 @@
 
 /* ---- records ---- */
 
+struct sync_job {
+    struct node_dirs dirs;
+    struct ulid id;
+    uint32_t attempt;
+};
+
 /* A durable write that the core waits for. */
 struct writing {
     struct node *node;
     struct ulid id;
     uint64_t seq;
-    struct loop_work sync; /* an end whose output is here: first that, then the record */
+    struct sync_job *sync; /* an end whose output is here: first that, then the record */
     struct run *run;       /* an end, or a retry that somebody asked for: holders hear of it then */
 };
 
 static void on_written(void *arg, int status)
 {
     struct writing *w = arg;
-    struct node *n = w->node;
     struct job_event ev = { .type = JOB_EV_STORED, .id = w->id, .seq = w->seq, .status = status };
 
     if (status != 0) {
         log_error("a run's record could not be written: %s", err_name(status));
-    } else if (w->run != NULL && !n->closing) {
-        runs_copy_stored(n, w->run);
+    } else if (w->run != NULL) {
+        runs_copy_stored(w->node, w->run);
     }
-    mem_free(w->run);
-    mem_free(w);
-    runs_step_job(n, &ev);
+    (void)scope_end(scope_of(w));
+    runs_step_job(w->node, &ev);
 }
 
-static void sync_work(struct loop_work *work)
+static void sync_work(void *p)
 {
-    struct writing *w = CONTAINER_OF(work, struct writing, sync);
+    const struct sync_job *job = p;
     char dir[SANDBOX_DIR_CAP];
     char id[ULID_TEXT_CAP];
 
-    sandbox_dir_name(w->id, w->run->attempt, dir);
-    int rc = files_output_sync(executor_dir_of(w->node, dir), dir);
+    sandbox_dir_name(job->id, job->attempt, dir);
+    int rc = files_output_sync(executor_dir_of(&job->dirs, dir), dir);
     if (rc != 0) {
-        log_error("the output of run %s may not outlive a power cut: %s", base_id_text(w->id, id),
+        log_error("the output of run %s may not outlive a power cut: %s", base_id_text(job->id, id),
                   err_name(rc));
     }
 }
 
-static void sync_done(struct loop_work *work, int status)
+/* If the node closes first, the attempt's exit record tells the end at the next start. */
+static void store_end(void *arg)
 {
-    struct writing *w = CONTAINER_OF(work, struct writing, sync);
+    struct writing *w = arg;
 
-    (void)status; /* never cancelled */
-    if (w->node->closing) {
-        mem_free(w->run); /* its exit record tells it at the next start */
-        mem_free(w);
-        return;
-    }
-    w->node->runs->above->store_end(w->node, w->run, on_written, w);
+    w->node->runs->above->store_end(w->node, scope_of(w), w->run, on_written, w);
 }
 
 /* Has it come to an end, with output of this node's? An end that says what a run wrote must not
  * outlive what it wrote. What a peer handed over was made durable when it came. */
 static bool wrote_here(const struct node *n, const struct run *run)
 {
-    return !n->closing && run_is_ended(run) &&
+    return run_is_ended(run) &&
            (run->output_bytes != 0 || run->log_bytes != 0 || run->files_bytes != 0) &&
            base_is_self(n, str_of(run->node));
 }
@@ -90,20 +89,23 @@ static void store(struct node *n, const struct job_effect *fx)
         runs_copy_stored(n, fx->run);
     }
     if (fx->seq == 0) {
-        base_asked(job_store_put_run(n->store, fx->run, fx->former, NULL, NULL));
+        base_asked(job_store_put_run(n->store, NULL, fx->run, fx->former, NULL, NULL));
         return;
     }
-    struct writing *w = base_new(sizeof *w, "a run's record");
+    struct writing *w = base_open(&n->scope, sizeof *w, NULL);
     *w = (struct writing){ .node = n, .id = fx->run->id, .seq = fx->seq };
-    if (is_final && (w->run = mem_dup(fx->run, sizeof *fx->run)) == NULL) {
-        base_out_of_memory("a run's record");
+    if (is_final) {
+        w->run = base_alloc(scope_of(w), sizeof *w->run, NULL);
+        *w->run = *fx->run;
     }
     if (wrote_here(n, fx->run)) {
-        INSIST(loop_work_start(&w->sync, &n->owner, sync_work, sync_done) == 0);
+        w->sync = base_alloc(scope_of(w), sizeof *w->sync, NULL);
+        *w->sync = (struct sync_job){ n->dirs, w->id, fx->run->attempt };
+        SCOPE_WORK(&w->sync, sync_work, store_end, w);
     } else if (run_is_ended(fx->run)) {
-        n->runs->above->store_end(n, fx->run, on_written, w);
+        store_end(w);
     } else {
-        base_asked(job_store_put_run(n->store, fx->run, fx->former, on_written, w));
+        base_asked(job_store_put_run(n->store, scope_of(w), fx->run, fx->former, on_written, w));
     }
 }
 
@@ -168,16 +170,24 @@ static void carry_out(struct node *n, const struct job_effect *fx)
 
 /* ---- stepping ---- */
 
+static void on_tick(void *n)
+{
+    struct job_event ev = { .type = JOB_EV_TICK };
+
+    runs_step_job(n, &ev);
+}
+
 static void tick_at(struct runs *r)
 {
     uint64_t deadline = runs_core_deadline_ms(r->core);
     uint64_t now = loop_now_ms(r->node->loop);
 
-    if (r->node->closing || deadline == UINT64_MAX) {
-        loop_timer_stop(&r->tick);
+    if (deadline == UINT64_MAX) {
+        scope_timer_stop(&r->tick);
         return;
     }
-    loop_timer_start(&r->tick, deadline > now ? deadline - now : 0, 0);
+    scope_timer_start(&r->node->scope, &r->tick, deadline > now ? deadline - now : 0, 0, on_tick,
+                      r->node);
 }
 
 struct runs_outcome runs_step(struct node *n, struct runs_event *ev)
@@ -238,37 +248,28 @@ void runs_step_job(struct node *n, struct job_event *ev)
     (void)runs_step(n, &event);
 }
 
-void runs_on_tick(struct loop_timer *t)
+static void settle(void *arg)
 {
-    struct job_event ev = { .type = JOB_EV_TICK };
+    struct node *n = arg;
+    struct runs *r = n->runs;
+    struct job_event capacity = { .type = JOB_EV_CAPACITY };
 
-    runs_step_job(CONTAINER_OF(t, struct runs, tick)->node, &ev);
+    if (r->capacity_freed) {
+        r->capacity_freed = false;
+        runs_step_job(n, &capacity);
+    }
+    if (r->drained && r->on_drained != NULL && executor_is_drained(n)) {
+        TAKE(r->on_drained)(r->drained_arg);
+    }
 }
 
 void runs_settle_later(struct node *n)
 {
-    loop_defer_post(n->loop, &n->runs->settle);
+    scope_defer_post(&n->scope, &n->runs->settle, settle, n);
 }
 
 void runs_room_freed(struct node *n)
 {
     n->runs->capacity_freed = true;
     runs_settle_later(n);
-}
-
-void runs_settle(struct loop_defer *d)
-{
-    struct runs *r = CONTAINER_OF(d, struct runs, settle);
-    struct node *n = r->node;
-    struct job_event capacity = { .type = JOB_EV_CAPACITY };
-
-    if (r->capacity_freed && !n->closing) {
-        r->capacity_freed = false;
-        runs_step_job(n, &capacity);
-    }
-    if (r->drained && r->on_drained != NULL && !n->closing && executor_is_drained(n)) {
-        void (*fn)(void *arg) = r->on_drained;
-        r->on_drained = NULL;
-        fn(r->drained_arg);
-    }
 }

@@ -49,30 +49,43 @@ static void enqueue(struct request *r)
     }
 }
 
-static void payload_work(struct loop_work *w)
-{
-    struct request *r = CONTAINER_OF(w, struct request, work);
-    char id[ULID_TEXT_CAP];
+struct payload_job {
+    int spool;
+    char from[64]; /* the file in spool/; "": the bytes below */
+    char *bytes;
+    size_t len;
+    char id[ULID_TEXT_CAP]; /* the file's lasting name; "" once the request answers for the file */
+    int rc;
+};
 
-    ulid_format(r->id, id);
-    r->work_status = files_keep(r->node->dirs.spool, r->spool_name, r->inline_payload,
-                                r->inline_payload_len, id);
+static void payload_release(void *p)
+{
+    struct payload_job *job = p;
+
+    if (job->rc == 0 && job->id[0] != '\0') {
+        files_remove(job->spool, job->id);
+    }
+    mem_free(job->bytes);
 }
 
-static void payload_done(struct loop_work *w, int status)
+static void payload_work(void *p)
 {
-    struct request *r = CONTAINER_OF(w, struct request, work);
+    struct payload_job *job = p;
 
-    if (status == 0 && r->work_status == 0) {
-        /* From here on the file has the run's name. */
-        ulid_format(r->id, r->spool_name);
-        enqueue(r);
+    job->rc = files_keep(job->spool, job->from, job->bytes, job->len, job->id);
+}
+
+static void payload_done(void *arg)
+{
+    struct request *r = arg;
+
+    if (r->keeping->rc != 0) {
+        request_fail_store(r, r->keeping->rc);
         return;
     }
-    if (status == 0) {
-        r->spool_name[0] = '\0';
-    }
-    request_fail_store(r, status != 0 ? status : r->work_status);
+    r->keeping->id[0] = '\0';
+    ulid_format(r->id, r->spool_name);
+    enqueue(r);
 }
 
 static void keep_payload(struct request *r)
@@ -81,10 +94,14 @@ static void keep_payload(struct request *r)
         enqueue(r);
         return;
     }
-    int rc = loop_work_start(&r->work, &r->node->owner, payload_work, payload_done);
-    if (rc != 0) {
-        request_fail_store(r, rc);
-    }
+    r->keeping = base_alloc(scope_of(r), sizeof *r->keeping, payload_release);
+    *r->keeping = (struct payload_job){ .spool = r->node->dirs.spool,
+                                        .bytes = TAKE(r->inline_payload),
+                                        .len = r->inline_payload_len };
+    memcpy(r->keeping->from, r->spool_name, sizeof r->keeping->from);
+    r->spool_name[0] = '\0';
+    ulid_format(r->id, r->keeping->id);
+    SCOPE_WORK(&r->keeping, payload_work, payload_done, r);
 }
 
 static void on_claimed(void *arg, enum answer_code code, const struct run *run)
@@ -114,8 +131,8 @@ static void on_claimed(void *arg, enum answer_code code, const struct run *run)
 /* The run could be: is its key still free? */
 static void claim(struct request *r)
 {
-    if (r->key[0] == '\0' ||
-        !runs_claim(r->node, str_of(r->key), r->id, r->run.request_hash, on_claimed, r)) {
+    if (r->key[0] == '\0' || !runs_claim(r->node, scope_of(r), str_of(r->key), r->id,
+                                         r->run.request_hash, on_claimed, r)) {
         keep_payload(r);
     }
 }
@@ -203,9 +220,12 @@ static void on_image(void *arg, int status, struct image_resolved *image, const 
     struct digest newest;
     bool here = image != NULL; /* perhaps only for other nodes to run */
 
+    if (scope_ended(scope_of(r))) { /* the image store answers also while the node closes */
+        image_resolved_free(image);
+        return;
+    }
     /* Other nodes may have what this one lacks. */
-    if (status == -ENOENT && !r->node->closing &&
-        image_ref_parse(str_of(r->run.image), &ref, NULL) == 0 &&
+    if (status == -ENOENT && image_ref_parse(str_of(r->run.image), &ref, NULL) == 0 &&
         supply_in_cluster(r->node, &ref, &newest)) {
         r->run.image_digest = newest;
         image_found(r);
@@ -307,9 +327,9 @@ static void choose_profile(struct request *r)
     learn_profile(n, r->doc->job, payload, str_of(r->profile), &r->run);
 }
 
-/* Keeps in r what the job needs of the request's headers, which go away: the one that its
+/* Keeps in r what the job needs of the request's headers: the one that its
  * profile_key names, and the payload's type for a worker that is an HTTP server. */
-static void take_headers(struct request *r, const struct job *job, const struct runs_submit *s)
+static void take_headers(struct request *r, const struct job *job, const struct runs_submit_args *s)
 {
     const struct http1_head head = { .headers = s->headers, .headers_len = s->headers_len };
     const struct str type = http1_header(&head, "Content-Type");
@@ -351,7 +371,7 @@ static bool put_off(struct request *r, int64_t now_us)
 }
 
 /* What a job's document says of retries, times and places is for the runs of the batch. */
-static void as_batch(struct run *run, const struct runs_submit *s)
+static void as_batch(struct run *run, const struct runs_submit_args *s)
 {
     run->batch_len = s->batch_len;
     run->policy = (struct run_policy){ .concurrency = s->batch_concurrency,
@@ -360,7 +380,7 @@ static void as_batch(struct run *run, const struct runs_submit *s)
 }
 
 /* The document is known: from here on the run has its limits, its image, its policy. */
-static void with_document(struct request *r, const struct runs_submit *s)
+static void with_document(struct request *r, const struct runs_submit_args *s)
 {
     struct node *n = r->node;
     struct image_ref ref;
@@ -437,63 +457,40 @@ static bool parse_document(struct request *r, struct str text, enum job_mode mod
     return job != NULL;
 }
 
-/* What of a submit outlives its call, until its job is at hand. */
+/* A submit until its job is at hand. */
 struct waiting_submit {
-    struct loop_defer defer; /* the job is in memory, or there is none: it goes on soon */
-    struct list link;        /* else: in the others of the one that asked the store */
-    struct list others;      /* submits of the same job that came while the store was asked */
+    struct list link;   /* in the others of the submit that asked the store */
+    struct list others; /* submits of the same job that came while the store was asked */
     struct request *request;
-    struct runs_submit submit; /* its numbers, and only such texts as are kept in here */
-    struct doc *doc;           /* the job; NULL: a one-off, or not known yet */
-    char job[RUN_JOB_CAP];
-    char *document;
-    struct http1_header *headers; /* with their texts; NULL: none */
+    const struct runs_submit_args *submit;
 };
 
-static struct waiting_submit *waiting_new(struct request *r, const struct runs_submit *s)
+static struct waiting_submit *waiting_new(struct request *r, const struct runs_submit_args *s)
 {
-    struct waiting_submit *h = mem_zalloc(sizeof *h);
-    char *document = mem_strndup(s->document.n != 0 ? s->document.p : "", s->document.n);
+    struct waiting_submit *h = base_alloc(scope_of(r), sizeof *h, NULL);
+    struct runs_submit_args rest = *s;
 
-    if (h == NULL || document == NULL) {
-        base_out_of_memory("a submit");
-    }
+    rest.payload = STR(""); /* the request has its own copy of these */
+    rest.cause = (struct run_cause){ .end = NULL };
     h->request = r;
-    h->document = document;
-    (void)str_copy(h->job, sizeof h->job, s->job);
-    h->submit = (struct runs_submit){ .job = str_of(h->job),
-                                      .document = { document, s->document.n },
-                                      .is_caller = s->is_caller,
-                                      .payload_bytes = s->payload_bytes,
-                                      .trigger = s->trigger,
-                                      .scheduled_us = s->scheduled_us,
-                                      .batch_len = s->batch_len,
-                                      .batch_concurrency = s->batch_concurrency };
-    memcpy(h->submit.request_hash, s->request_hash, sizeof s->request_hash);
+    h->submit = runs_submit_keep(scope_of(r), &rest);
     list_init(&h->link);
     list_init(&h->others);
     return h;
 }
 
-static void waiting_free(struct waiting_submit *h)
-{
-    doc_unref(h->doc);
-    mem_free(h->document);
-    mem_free(h->headers);
-    mem_free(h);
-}
-
 /* The job is known: its document, with the submit's own wishes on top, is the run's. */
-static void with_job(struct request *r, struct doc *doc, const struct runs_submit *s)
+static void with_job(struct request *r, const struct runs_submit_args *s)
 {
+    const struct job *job = r->doc->job;
     struct err e = { 0 };
 
-    r->doc = doc_ref(doc);
-    if (s->is_caller && s->document.n != 0 && job_callers_check(doc->job, s->document, &e) != 0) {
+    take_headers(r, job, s);
+    if (s->is_caller && s->document.n != 0 && job_callers_check(job, s->document, &e) != 0) {
         request_fail(r, ANSWER_FORBIDDEN, 0, NULL, "%s", err_text(&e));
         return;
     }
-    if (str_trim(s->document).n == 0 || parse_document(r, s->document, JOB_OVERRIDE, doc->job)) {
+    if (str_trim(s->document).n == 0 || parse_document(r, s->document, JOB_OVERRIDE, job)) {
         with_document(r, s);
     }
 }
@@ -504,10 +501,10 @@ static void go_on_with(struct waiting_submit *h, int status, struct doc *doc)
     struct request *r = h->request;
 
     if (doc != NULL) {
-        take_headers(r, doc->job, &h->submit);
-        with_job(r, doc, &h->submit);
+        r->doc = doc_ref(doc);
+        with_job(r, h->submit);
     } else if (status == -ENOENT) {
-        request_fail(r, ANSWER_UNKNOWN_JOB, 0, NULL, "there is no job '%s'", h->job);
+        request_fail(r, ANSWER_UNKNOWN_JOB, 0, NULL, "there is no job '%s'", h->submit->job.p);
     } else {
         request_fail_store(r, status);
     }
@@ -521,19 +518,16 @@ static void on_job(void *arg, int status, const struct job *job, bool created, b
     struct doc *doc = copy != NULL ? doc_new(copy) : NULL;
 
     status = status == 0 && doc == NULL ? -ENOMEM : status;
-    if (map_get(&n->runs->requests.job_asks, str_of(h->job)) == h) {
-        (void)map_remove(&n->runs->requests.job_asks, str_of(h->job));
+    if (map_get(&n->runs->requests.job_asks, h->submit->job) == h) {
+        (void)map_remove(&n->runs->requests.job_asks, h->submit->job);
         if (doc != NULL) {
-            docs_put(&n->runs->requests.jobs, str_of(h->job), doc);
+            docs_put(&n->runs->requests.jobs, h->submit->job, doc);
         }
     }
     go_on_with(h, status, doc);
-    LIST_EACH_SAFE (l, &h->others) {
-        struct waiting_submit *other = LIST_ITEM(l, struct waiting_submit, link);
-        go_on_with(other, status, doc);
-        waiting_free(other);
+    LIST_EACH (l, &h->others) {
+        go_on_with(LIST_ITEM(l, struct waiting_submit, link), status, doc);
     }
-    waiting_free(h);
     doc_unref(doc);
 }
 
@@ -547,50 +541,39 @@ void runs_job_changed(struct node *n, struct str name)
 
 /* The job's document is not in memory: ask the store, once for all who want it, and keep a copy of
  * what each has asked for. */
-static void ask_job(struct request *r, const struct runs_submit *s)
+static void ask_job(struct request *r, const struct runs_submit_args *s)
 {
     struct waiting_submit *h = waiting_new(r, s);
+    struct waiting_submit *first = map_get(&r->node->runs->requests.job_asks, s->job);
 
-    /* The document may ask for one of them; which, is not known yet. */
-    h->headers = http1_headers_dup(s->headers, s->headers_len);
-    if (h->headers == NULL) {
-        base_out_of_memory("a submit");
-    }
-    h->submit.headers = h->headers;
-    h->submit.headers_len = s->headers_len;
-    struct waiting_submit *first = map_get(&r->node->runs->requests.job_asks, h->submit.job);
     if (first != NULL) {
         list_push_back(&first->others, &h->link);
         return;
     }
     /* Without memory for the note the next one asks, too. */
-    (void)map_add(&r->node->runs->requests.job_asks, str_of(h->job), h);
-    base_asked(job_store_get_job(r->node->store, h->submit.job, 0, on_job, h));
+    (void)map_add(&r->node->runs->requests.job_asks, h->submit->job, h);
+    base_asked(job_store_get_job(r->node->store, scope_of(r), s->job, 0, on_job, h));
 }
 
-static void go_on(struct loop_defer *d)
+static void go_on(void *arg)
 {
-    struct waiting_submit *h = CONTAINER_OF(d, struct waiting_submit, defer);
+    const struct waiting_submit *h = arg;
 
-    if (h->doc != NULL) {
-        with_job(h->request, h->doc, &h->submit);
-    } else if (parse_document(h->request, h->submit.document, JOB_ONE_OFF, NULL)) {
-        with_document(h->request, &h->submit);
+    if (h->request->doc != NULL) {
+        with_job(h->request, h->submit);
+    } else if (parse_document(h->request, h->submit->document, JOB_ONE_OFF, NULL)) {
+        with_document(h->request, h->submit);
     }
-    waiting_free(h);
 }
 
 /* Takes doc over; NULL: a one-off. It goes on in the next round of the loop. */
-static void soon(struct request *r, const struct runs_submit *s, struct doc *doc)
+static void soon(struct request *r, const struct runs_submit_args *s, struct doc *doc)
 {
-    struct waiting_submit *h = waiting_new(r, s);
-
-    h->doc = doc;
-    loop_defer_init(&h->defer, go_on);
-    loop_defer_post(r->node->loop, &h->defer);
+    r->doc = doc;
+    scope_defer_post(scope_of(r), &r->later, go_on, waiting_new(r, s));
 }
 
-void runs_submit(struct node *n, const struct runs_submit *s, answer_run_fn *fn, void *arg)
+void runs_submit(struct node *n, const struct runs_submit_args *s, answer_run_fn *fn, void *arg)
 {
     struct request *r = request_new(n, REQUEST_SUBMIT, fn, arg);
     struct answer_error error;
@@ -632,7 +615,6 @@ void runs_submit(struct node *n, const struct runs_submit *s, answer_run_fn *fn,
     }
     struct doc *doc = docs_get(&n->runs->requests.jobs, s->job);
     if (doc != NULL) {
-        take_headers(r, doc->job, s);
         soon(r, s, doc);
     } else {
         ask_job(r, s);
@@ -640,7 +622,7 @@ void runs_submit(struct node *n, const struct runs_submit *s, answer_run_fn *fn,
 }
 
 void runs_submit_document(struct node *n, struct job *job, struct str profile,
-                          const struct runs_submit *s, answer_run_fn *fn, void *arg)
+                          const struct runs_submit_args *s, answer_run_fn *fn, void *arg)
 {
     struct request *r = request_new(n, REQUEST_SUBMIT, fn, arg);
     struct doc *doc = doc_new(job);
@@ -710,7 +692,7 @@ static void on_accepted(void *arg, int status, bool replayed, const struct run *
     struct accepting a = *(struct accepting *)arg;
     struct request *r = request_find(a.node, a.token);
 
-    mem_free(arg);
+    (void)scope_end(scope_of(arg));
     if (r != NULL && replayed && known != NULL) {
         r->known = mem_dup(known, sizeof *known);
         r->replayed = r->known != NULL;
@@ -726,7 +708,7 @@ static void on_accepted(void *arg, int status, bool replayed, const struct run *
 void runs_fx_accept(struct node *n, const struct job_effect *fx)
 {
     struct request *r = map_remove(&n->runs->requests.submits, ulid_key(&fx->run->id));
-    struct accepting *a = base_new(sizeof *a, "an acceptance");
+    struct accepting *a = base_open(&n->scope, sizeof *a, NULL);
 
     INSIST(r != NULL);
     /* The payload stays as long as the record may be in the store, whatever becomes of the request:
@@ -734,6 +716,7 @@ void runs_fx_accept(struct node *n, const struct job_effect *fx)
     r->spool_name[0] = '\0';
     *a = (struct accepting){ .node = n, .token = r->token, .seq = fx->seq, .id = fx->run->id };
     runs_copy_accept(n, fx->run, fx->seq);
-    base_asked(job_store_accept_run(n->store, fx->run, r->has_spec ? r->doc->job : NULL,
-                                    str_of(r->key), on_accepted, a));
+    base_asked(job_store_accept_run(n->store, scope_of(a), fx->run,
+                                    r->has_spec ? r->doc->job : NULL, str_of(r->key), on_accepted,
+                                    a));
 }

@@ -17,12 +17,22 @@ static int64_t wall_ms(void)
 
 static void begin_batch(struct table_shell *s);
 
-static void batch_work(struct loop_work *w)
-{
-    struct table_shell *s = CONTAINER_OF(w, struct table_shell, work);
+/* One transaction. The records are the first of `kept`, which nobody changes meanwhile. */
+struct table_batch {
+    struct table_db *db;
+    uint64_t seq;
+    struct table_db_life life;
+    bool has_life;
+    int status;
+    size_t len;
+    const struct table_record *records[];
+};
 
-    s->batch_status =
-        table_db_apply(s->db, s->batch, s->batch_len, s->batch_has_life ? &s->batch_life : NULL);
+static void batch_work(void *p)
+{
+    struct table_batch *b = p;
+
+    b->status = table_db_apply(b->db, b->records, b->len, b->has_life ? &b->life : NULL);
 }
 
 static void answer_up_to(struct table_shell *s, uint64_t seq, int status)
@@ -57,12 +67,13 @@ static void answers_run(struct loop_defer *d)
 
 static void close_if_over(struct table_shell *s)
 {
-    if (!s->closing || s->work.busy || !list_empty(&s->kept)) {
+    if (!s->closing || s->writing || !list_empty(&s->kept)) {
         return;
     }
     loop_timer_close(&s->tick);
     loop_timer_close(&s->retry);
     loop_timer_close(&s->life);
+    (void)scope_end(&s->scope);
     loop_owner_close(&s->owner);
 }
 
@@ -96,7 +107,7 @@ static void keep_last_words(struct table_shell *s)
     map_release(&said[1]);
 }
 
-static void batch_failed(struct table_shell *s)
+static void batch_failed(struct table_shell *s, uint64_t seq, int status)
 {
     unsigned more = 0;
 
@@ -104,7 +115,7 @@ static void batch_failed(struct table_shell *s)
     if (log_limit_ok(&s->fail_limit, loop_now_ms(s->loop), &more)) {
         log_error("the shared table is not kept on disk for now: %s", table_db_error(s->db));
     }
-    answer_up_to(s, s->batch_seq, s->batch_status);
+    answer_up_to(s, seq, status);
     if (s->closing) {
         /* What could not be written is lost with this process; the others have most of it. */
         LIST_EACH_SAFE (i, &s->kept) {
@@ -112,32 +123,33 @@ static void batch_failed(struct table_shell *s)
             mem_free(LIST_ITEM(i, struct table_kept, link));
             s->records_lost++;
         }
-        answer_up_to(s, UINT64_MAX, s->batch_status);
+        answer_up_to(s, UINT64_MAX, status);
         return;
     }
     keep_last_words(s);
     loop_timer_start(&s->retry, TABLE_RETRY_MS, 0);
 }
 
-static void batch_done(struct loop_work *w, int status)
+static void batch_done(void *arg)
 {
-    struct table_shell *s = CONTAINER_OF(w, struct table_shell, work);
+    struct table_shell *s = arg;
+    const struct table_batch b = *s->batch;
 
-    (void)status; /* never cancelled */
-    s->batch = mem_free(s->batch);
-    if (s->batch_status != 0) {
-        batch_failed(s);
+    s->writing = false;
+    s->batch = scope_free(s->batch);
+    if (b.status != 0) {
+        batch_failed(s, b.seq, b.status);
         close_if_over(s);
         return;
     }
     s->commits++;
-    for (size_t i = 0; i < s->batch_len; i++) {
+    for (size_t i = 0; i < b.len; i++) {
         struct list *first = s->kept.next;
         list_remove(first);
         mem_free(LIST_ITEM(first, struct table_kept, link));
         s->kept_len--;
     }
-    s->durable_seq = s->batch_seq;
+    s->durable_seq = b.seq;
     answer_up_to(s, s->durable_seq, 0);
     struct table_event ev = { .type = TABLE_EV_PERSISTED, .persist_seq = s->durable_seq };
     step(s, &ev);
@@ -154,34 +166,33 @@ static bool life_now(struct table_shell *s)
 
     table_sizes(s->core, &sizes);
     bool alone = s->was_alone && !s->had_peer;
-    s->batch_life = (struct table_db_life){ .alive_ms = wall_ms(), .alone = alone };
+    s->batch->life = (struct table_db_life){ .alive_ms = wall_ms(), .alone = alone };
     return sizes.settled || alone;
 }
 
 static void begin_batch(struct table_shell *s)
 {
-    if (s->db == NULL || s->work.busy || loop_timer_active(&s->retry) ||
+    if (s->db == NULL || s->writing || loop_timer_active(&s->retry) ||
         (list_empty(&s->kept) && !s->life_due)) {
         return;
     }
-    s->batch = mem_calloc(s->kept_len + 1, sizeof *s->batch);
+    s->batch =
+        scope_alloc(&s->scope, sizeof *s->batch + s->kept_len * sizeof s->batch->records[0], NULL);
     if (s->batch == NULL) {
         loop_timer_start(&s->retry, TABLE_RETRY_MS, 0);
         return;
     }
-    s->batch_len = 0;
-    s->batch_seq = s->durable_seq;
+    s->batch->db = s->db;
+    s->batch->seq = s->durable_seq;
     LIST_EACH (i, &s->kept) {
         const struct table_kept *k = LIST_ITEM(i, struct table_kept, link);
-        s->batch[s->batch_len++] = &k->r;
-        s->batch_seq = k->seq;
+        s->batch->records[s->batch->len++] = &k->r;
+        s->batch->seq = k->seq;
     }
-    s->batch_has_life = s->life_due && life_now(s);
+    s->batch->has_life = s->life_due && life_now(s);
     s->life_due = false;
-    if (loop_work_start(&s->work, &s->owner, batch_work, batch_done) != 0) {
-        s->batch = mem_free(s->batch);
-        loop_timer_start(&s->retry, TABLE_RETRY_MS, 0);
-    }
+    s->writing = true;
+    SCOPE_WORK(&s->batch, batch_work, batch_done, s);
 }
 
 static void on_retry(struct loop_timer *t)
@@ -625,6 +636,7 @@ int table_start(const struct table_options *opt, struct table_shell **ret, struc
         return rc;
     }
     loop_owner_init(&s->owner, s->loop, shell_closed);
+    scope_init(&s->scope, &s->owner);
     loop_timer_init(&s->tick, &s->owner, on_tick);
     loop_timer_init(&s->retry, &s->owner, on_retry);
     loop_timer_init(&s->life, &s->owner, on_life);

@@ -13,6 +13,7 @@
 #include "agent/table/uv_table.h"
 #include "common/list.h"
 #include "common/log.h"
+#include "common/loop/scope.h"
 
 enum {
     TABLE_WATCHES_MAX = 32,
@@ -58,7 +59,7 @@ struct table_shell {
     struct loop *loop;
     struct loop_owner owner;
     struct loop_timer tick, retry, life;
-    struct loop_work work;
+    struct scope scope;
     struct loop_defer answer; /* waiters whose time has come */
     struct table *core;
     struct table_db *db; /* NULL: nothing is kept */
@@ -78,13 +79,8 @@ struct table_shell {
     uint64_t persist_seq, durable_seq;
     struct list waiters, answers;
 
-    /* the pool thread's while work is busy */
-    const struct table_record **batch;
-    size_t batch_len;
-    uint64_t batch_seq;
-    struct table_db_life batch_life;
-    bool batch_has_life;
-    int batch_status;
+    bool writing; /* a pool thread has the batch: */
+    struct table_batch *batch;
 
     bool life_due;
     struct log_limit fail_limit;

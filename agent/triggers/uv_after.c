@@ -209,21 +209,25 @@ static void end_of(const struct run *run, struct job_owed *ret)
  * the documents say by now. */
 static void on_end(void *arg, int status)
 {
-    struct ending x = *(struct ending *)arg;
-    struct triggers_after *a = own(x.node);
+    const struct ending *x = arg;
+    struct triggers_after *a = own(x->node);
 
-    mem_free(arg);
-    a->ended = x.v;
-    a->ended_len = x.len;
-    x.fn(x.arg, status);
+    a->ended = x->v;
+    a->ended_len = x->len;
+    x->fn(x->arg, status);
     a->ended = NULL;
     a->ended_len = 0;
-    mem_free(x.v);
 }
 
-void triggers_after_store(struct node *n, const struct run *run, job_store_done_fn *fn, void *arg)
+static void ending_release(void *p)
 {
-    struct ending *x = base_new(sizeof *x, "what comes after a run");
+    mem_free(((struct ending *)p)->v);
+}
+
+void triggers_after_store(struct node *n, struct scope *scope, const struct run *run,
+                          job_store_done_fn *fn, void *arg)
+{
+    struct ending *x = base_alloc(scope, sizeof *x, ending_release);
     struct job_owed whoever;
 
     end_of(run, &whoever);
@@ -232,8 +236,8 @@ void triggers_after_store(struct node *n, const struct run *run, job_store_done_
     bool unknown = !n->triggers->loaded && counts;
     *x = (struct ending){ .node = n, .fn = fn, .arg = arg };
     x->len = unknown || !counts ? 0 : owed_after(n, &whoever, &x->v);
-    base_asked(job_store_end_run(n->store, run, unknown ? &whoever : x->v, unknown ? 1 : x->len,
-                                 on_end, x));
+    base_asked(job_store_end_run(n->store, scope, run, unknown ? &whoever : x->v,
+                                 unknown ? 1 : x->len, on_end, x));
 }
 
 /* ---- starting what is owed ---- */
@@ -343,16 +347,16 @@ static const struct trigger_after *after_of(const struct node *n, const struct j
 static void submit(struct following *f, const struct run *prior)
 {
     const struct trigger_after *a = after_of(f->node, &f->owed);
-    struct runs_submit s = { .job = str_of(f->owed.job),
-                             .trigger = RUN_TRIGGER_AFTER,
-                             .cause = { .trigger =
-                                            str_of(a != NULL ? a->common.name : f->owed.prior),
-                                        .run = f->owed.run,
-                                        .job = str_of(f->owed.prior),
-                                        .end = prior },
-                             .spool_name = str_of(f->spool),
-                             .payload_bytes = f->bytes,
-                             .idempotency_key = str_of(f->owed.key) };
+    struct runs_submit_args s = { .job = str_of(f->owed.job),
+                                  .trigger = RUN_TRIGGER_AFTER,
+                                  .cause = { .trigger =
+                                                 str_of(a != NULL ? a->common.name : f->owed.prior),
+                                             .run = f->owed.run,
+                                             .job = str_of(f->owed.prior),
+                                             .end = prior },
+                                  .spool_name = str_of(f->spool),
+                                  .payload_bytes = f->bytes,
+                                  .idempotency_key = str_of(f->owed.key) };
 
     if (prior != NULL) {
         run_trace_of(prior, &s.cause.trace);
@@ -379,7 +383,7 @@ static void on_prior(void *arg, int status, const struct run *run, const struct 
 /* How the run ended that it follows: the new one is told. */
 static void ask_prior(struct following *f)
 {
-    base_asked(job_store_get_record(f->node->store, f->owed.run, on_prior, f));
+    base_asked(job_store_get_record(f->node->store, NULL, f->owed.run, on_prior, f));
 }
 
 /* The whole output into the file. */
@@ -556,7 +560,7 @@ static void on_source(void *arg, int status, const struct run *run, const struct
         return; /* freed with the others; the next start finds it in the store */
     }
     if (f->files && status == 0 && run->attempt != f->owed.attempt) { /* it was retried since */
-        base_asked(job_store_attempts(f->node->store, run->id, on_attempts, f));
+        base_asked(job_store_attempts(f->node->store, NULL, run->id, on_attempts, f));
         return;
     }
     if (f->files && status != 0 && status != -ENOENT) {
@@ -578,7 +582,7 @@ static void on_source(void *arg, int status, const struct run *run, const struct
     if (f->attempts == NULL) {
         base_out_of_memory("a run after a batch");
     }
-    base_asked(job_store_batched(f->node->store, run->id, run->batch_len, on_batched, f));
+    base_asked(job_store_batched(f->node->store, NULL, run->id, run->batch_len, on_batched, f));
 }
 
 static void fly(struct following *f, bool wants_output)
@@ -598,7 +602,7 @@ static void fly(struct following *f, bool wants_output)
         ask_prior(f);
         return;
     }
-    base_asked(job_store_get_record(n->store, f->owed.run, on_source, f));
+    base_asked(job_store_get_record(n->store, NULL, f->owed.run, on_source, f));
 }
 
 /* Starts what waits, as far as there is room. */
@@ -865,7 +869,7 @@ static void on_owed(void *arg, int status, const struct job_owed *v, size_t len)
 
 static void take_up(struct node *n)
 {
-    base_asked(job_store_owed(n->store, on_owed, n));
+    base_asked(job_store_owed(n->store, NULL, on_owed, n));
 }
 
 static int start(struct node *n, void *arg, struct err *e)

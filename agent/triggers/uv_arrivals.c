@@ -32,7 +32,7 @@ struct str triggers_known_by(char dst[JOB_STORE_KEY_MAX + 1], const char *kind, 
 struct arrival {
     struct list link;
     struct query *query; /* who is answered */
-    struct runs_submit submit;
+    struct runs_submit_args submit;
     struct buf known; /* by which it is known; empty: by nothing */
     bool automatic;   /* sent again by a program: a failed run is its run, too */
     unsigned runs;
@@ -136,13 +136,13 @@ void triggers_arrive(struct node *n, const struct triggers_arrival *in, answer_r
             (void)buf_add(&a->known, hash, sizeof hash);
         }
     }
-    a->submit = (struct runs_submit){ .job = str_of(a->delivery->job),
-                                      .document = { a->document, in->document.n },
-                                      .payload = in->delivery->row.body,
-                                      .headers = a->headers,
-                                      .headers_len = in->headers_len,
-                                      .trigger = RUN_TRIGGER_HOOK,
-                                      .cause = { .trigger = str_of(a->delivery->hook) } };
+    a->submit = (struct runs_submit_args){ .job = str_of(a->delivery->job),
+                                           .document = { a->document, in->document.n },
+                                           .payload = in->delivery->row.body,
+                                           .headers = a->headers,
+                                           .headers_len = in->headers_len,
+                                           .trigger = RUN_TRIGGER_HOOK,
+                                           .cause = { .trigger = str_of(a->delivery->hook) } };
     const struct trigger_hook_request req = { .headers = in->headers,
                                               .headers_len = in->headers_len };
     run_trace_read(trigger_hook_header(&req, "traceparent"),

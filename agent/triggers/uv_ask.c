@@ -118,12 +118,12 @@ void triggers_fire(struct node *n, struct str trigger, struct str payload, answe
         return;
     }
     enum run_trigger run = (enum run_trigger)t.kind->run;
-    struct runs_submit s = { .job = str_of(t.job->name),
-                             .payload = payload.n != 0 ? payload : trigger_payload(t.common),
-                             .document = trigger_run_options(t.common),
-                             .trigger = run,
-                             .cause = { .trigger = str_of(t.common->name) },
-                             .scheduled_us = run == RUN_TRIGGER_SCHEDULE ? sys_wall_us() : 0 };
+    struct runs_submit_args s = { .job = str_of(t.job->name),
+                                  .payload = payload.n != 0 ? payload : trigger_payload(t.common),
+                                  .document = trigger_run_options(t.common),
+                                  .trigger = run,
+                                  .cause = { .trigger = str_of(t.common->name) },
+                                  .scheduled_us = run == RUN_TRIGGER_SCHEDULE ? sys_wall_us() : 0 };
     triggers_hash(payload, s.request_hash);
     runs_submit(n, &s, fn, arg);
 }

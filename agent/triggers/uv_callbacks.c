@@ -141,7 +141,7 @@ static void read_document(struct callbacks *c, struct ulid id)
     x->id = id;
     list_init(&x->link);
     list_push_back(&c->readings, &x->link);
-    base_asked(job_store_get_run(c->node->store, id, on_document, x));
+    base_asked(job_store_get_run(c->node->store, NULL, id, on_document, x));
 }
 
 void callbacks_ended(struct node *n, const struct run *run)
@@ -188,8 +188,8 @@ static void on_earlier(void *arg, int status, const struct run *runs, size_t len
         }
     }
     if (more && len != 0) {
-        base_asked(job_store_callers_after(c->node->store, runs[len - 1].ended_us, runs[len - 1].id,
-                                           on_earlier, c));
+        base_asked(job_store_callers_after(c->node->store, NULL, runs[len - 1].ended_us,
+                                           runs[len - 1].id, on_earlier, c));
         return;
     }
     c->earlier = false;
@@ -207,12 +207,12 @@ static void on_again(struct loop_timer *t)
         struct triggers_reading *x = LIST_ITEM(l, struct triggers_reading, link);
         if (x->again) {
             x->again = false;
-            base_asked(job_store_get_run(c->node->store, x->id, on_document, x));
+            base_asked(job_store_get_run(c->node->store, NULL, x->id, on_document, x));
         }
     }
     if (c->earlier_again) {
         c->earlier_again = false;
-        base_asked(job_store_callers_after(c->node->store, c->seen_us, (struct ulid){ { 0 } },
+        base_asked(job_store_callers_after(c->node->store, NULL, c->seen_us, (struct ulid){ { 0 } },
                                            on_earlier, c));
     }
 }

@@ -752,13 +752,13 @@ static void event_submit(struct events *x, struct str job, const struct trigger_
     if (buf_error(&document) != 0) {
         base_out_of_memory("an event");
     }
-    struct runs_submit s = { .job = job,
-                             .document = buf_str(&document),
-                             .payload = buf_str(&ev->data),
-                             .trigger = RUN_TRIGGER_EVENT,
-                             .cause = { .trigger = str_of(t->name) },
-                             .idempotency_key =
-                                 triggers_known_by(key, "event", job, t->name, buf_str(&name)) };
+    struct runs_submit_args s = { .job = job,
+                                  .document = buf_str(&document),
+                                  .payload = buf_str(&ev->data),
+                                  .trigger = RUN_TRIGGER_EVENT,
+                                  .cause = { .trigger = str_of(t->name) },
+                                  .idempotency_key = triggers_known_by(key, "event", job, t->name,
+                                                                       buf_str(&name)) };
     run_trace_read(str_of(trigger_event_get(ev, "traceparent")),
                    str_of(trigger_event_get(ev, "tracestate")), &s.cause.trace);
     triggers_hash(s.payload, s.request_hash);

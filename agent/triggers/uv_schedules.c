@@ -334,7 +334,7 @@ static void fire(struct triggers_schedules *t, const struct trigger_plan_effect 
     }
     const struct trigger *now = trigger_find(triggers_find(t->node, str_of(f->job)),
                                              TRIGGER_SCHEDULES, str_of(f->schedule));
-    struct runs_submit s = {
+    struct runs_submit_args s = {
         .job = str_of(f->job),
         .payload = now != NULL ? trigger_payload(now) : (struct str){ 0 },
         .document = now != NULL ? trigger_run_options(now) : (struct str){ 0 },

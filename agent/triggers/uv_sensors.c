@@ -134,10 +134,11 @@ static void on_submitted(void *arg, const struct answer_error *error, const stru
 
 static void going_submit(struct going *g)
 {
-    struct runs_submit submit = { .job = str_of(g->job),
-                                  .payload = g->payload,
-                                  .trigger = RUN_TRIGGER_SENSOR,
-                                  .cause = { .trigger = str_of(g->sensor), .topic = g->topic } };
+    struct runs_submit_args submit = { .job = str_of(g->job),
+                                       .payload = g->payload,
+                                       .trigger = RUN_TRIGGER_SENSOR,
+                                       .cause = { .trigger = str_of(g->sensor),
+                                                  .topic = g->topic } };
 
     submit.cause.wildcards_len = trigger_topic_wildcards(
         g->filter, g->topic, submit.cause.wildcards, ARRAY_LEN(submit.cause.wildcards));

@@ -258,8 +258,8 @@ static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t
         triggers_job(n, jobs[i]);
     }
     if (more && jobs_len != 0) {
-        base_asked(
-            job_store_list_jobs(n->store, str_of(jobs[jobs_len - 1]->name), LOAD_PAGE, on_jobs, n));
+        base_asked(job_store_list_jobs(n->store, NULL, str_of(jobs[jobs_len - 1]->name), LOAD_PAGE,
+                                       on_jobs, n));
         return;
     }
     t->loaded = true;
@@ -275,7 +275,7 @@ static void read_jobs(struct loop_timer *timer)
     struct node *n = CONTAINER_OF(timer, struct triggers, timer)->node;
 
     if (!n->closing) {
-        base_asked(job_store_list_jobs(n->store, STR(""), LOAD_PAGE, on_jobs, n));
+        base_asked(job_store_list_jobs(n->store, NULL, STR(""), LOAD_PAGE, on_jobs, n));
     }
 }
 

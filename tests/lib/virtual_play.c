@@ -170,7 +170,7 @@ static void client_submits(struct virtual_event *ev)
     if (c->key != 0) {
         (void)snprintf(key, sizeof key, "key-%u", c->key);
     }
-    const struct runs_submit s = {
+    const struct runs_submit_args s = {
         .document = c->fails ? STR("{\"image\":\"" VIRTUAL_IMAGE "\",\"command\":[\"/job\"]}")
                              : STR("{\"image\":\"" VIRTUAL_IMAGE "\",\"command\":[\"/job\"],"
                                    "\"retries\":{\"max\":100,\"delay\":\"0s\"}}"),

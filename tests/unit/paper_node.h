@@ -238,7 +238,7 @@ void node_job_list(struct node *node, struct str after, size_t limit, answer_job
     pend(n, KIND_JOBS, arg)->fn.jobs = fn;
 }
 
-void runs_submit(struct node *node, const struct runs_submit *s, answer_run_fn *fn, void *arg)
+void runs_submit(struct node *node, const struct runs_submit_args *s, answer_run_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);
     keep(n->name, sizeof(n->name), s->job);
@@ -327,8 +327,8 @@ bool runs_paused(const struct node *n, const char *job)
     return false;
 }
 
-void runs_submit_batch(struct node *node, const struct runs_submit *s, enum runs_batch_form form,
-                       struct str rules, answer_run_fn *fn, void *arg)
+void runs_submit_batch(struct node *node, const struct runs_submit_args *s,
+                       enum runs_batch_form form, struct str rules, answer_run_fn *fn, void *arg)
 {
     runs_submit(node, s, fn, arg);
 }

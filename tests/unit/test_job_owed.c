@@ -28,7 +28,7 @@ static void assert_owed(struct fixture *f, const char *want)
     char text[256] = "";
     size_t len = 0;
 
-    assert_int_equal(job_store_owed(f->s, on_owed, &o), 0);
+    assert_int_equal(job_store_owed(f->s, NULL, on_owed, &o), 0);
     await(f, 1);
     assert_int_equal(f->status, 0);
     for (size_t i = 0; i < o.n; i++) {
@@ -52,7 +52,7 @@ static struct job_owed one(const char *key, const char *together)
 
 static int end_run(struct fixture *f, struct run *r, const struct job_owed *v, size_t n)
 {
-    assert_int_equal(job_store_end_run(f->s, r, v, n, on_done, f), 0);
+    assert_int_equal(job_store_end_run(f->s, NULL, r, v, n, on_done, f), 0);
     await(f, 1);
     return f->status;
 }
@@ -68,7 +68,7 @@ TEST(an_end_that_waits_for_others_is_written_without_them_too)
         finish(&r[i], RUN_SUCCEEDED, T0 + 3600 * INT64_C(1000000)); /* it has all the patience */
     }
     assert_int_equal(end_run(f, &r[0], &v[0], 1), 0);
-    assert_int_equal(job_store_end_run(f->s, &r[1], &v[1], 1, on_done, f), 0);
+    assert_int_equal(job_store_end_run(f->s, NULL, &r[1], &v[1], 1, on_done, f), 0);
     close_store(f); /* nor does closing lose it */
     open_store(f, (struct job_store_config){ 0 });
     f->answers = 0;
@@ -94,7 +94,7 @@ TEST(an_end_and_what_it_owes_are_one)
     close_store(f);
     open_store(f, (struct job_store_config){ 0 });
     assert_owed(f, "x y");
-    assert_int_equal(job_store_owed(f->s, on_owed, &o), 0);
+    assert_int_equal(job_store_owed(f->s, NULL, on_owed, &o), 0);
     await(f, 1);
     assert_string_equal(o.last.together, "y");
     assert_string_equal(o.last.job, "next");

@@ -26,7 +26,7 @@ static struct starts since(struct fixture *f, const char *job, int64_t after_us)
 {
     struct starts s = { .f = f };
 
-    assert_int_equal(job_store_starts(f->s, str_of(job), T0 + after_us, on_starts, &s), 0);
+    assert_int_equal(job_store_starts(f->s, NULL, str_of(job), T0 + after_us, on_starts, &s), 0);
     await(f, 1);
     assert_int_equal(f->status, 0);
     return s;

@@ -24,7 +24,7 @@ static struct job_replica replicate(struct fixture *f, const struct run *run, co
     run_to_record(&w, run);
     v.record = buf_str(&text);
     v.payload = str_of(payload != NULL ? payload : "");
-    assert_int_equal(job_store_replicate(f->s, &v, 1, on_done, f), 0);
+    assert_int_equal(job_store_replicate(f->s, NULL, &v, 1, on_done, f), 0);
     await(f, 1);
     assert_int_equal(f->status, 0);
     return v;
@@ -33,7 +33,7 @@ static struct job_replica replicate(struct fixture *f, const struct run *run, co
 static int adopt(struct fixture *f, struct run run)
 {
     job_replica_take_over(&run, SELF, NULL, 0);
-    assert_int_equal(job_store_adopt(f->s, &run, on_done, f), 0);
+    assert_int_equal(job_store_adopt(f->s, NULL, &run, on_done, f), 0);
     await(f, 1);
     return f->status;
 }
@@ -91,7 +91,7 @@ TEST(a_run_that_is_taken_over_during_a_read_is_found_once)
     r.owner = 9;
     r.batch_len = r.batch_index = 1;
     assert_int_equal(replicate(f, &r, "x").said, JOB_REPLICA_KEPT);
-    assert_int_equal(job_store_batched(f->s, run_batch(&r), 1, on_batched, f), 0);
+    assert_int_equal(job_store_batched(f->s, NULL, run_batch(&r), 1, on_batched, f), 0);
     uv_sem_wait(&reader_is_between);
     const int adopted = adopt(f, r);
     uv_sem_post(&reader_may_go_on);
@@ -142,7 +142,7 @@ TEST(who_gave_a_run_up_gets_its_payload)
     r.epoch = 2;
     assert_int_equal(replicate(f, &r, NULL).said, JOB_REPLICA_DEMOTED);
     assert_int_equal(replicate(f, &r, "payload").said, JOB_REPLICA_KEPT);
-    assert_int_equal(job_store_get_copy(f->s, r.id, on_copy, f), 0);
+    assert_int_equal(job_store_get_copy(f->s, NULL, r.id, on_copy, f), 0);
     await(f, 1);
     assert_int_equal(f->status, 0);
     assert_string_equal(f->names[0], "payload");
@@ -166,7 +166,7 @@ TEST(an_end_that_did_not_stand_goes_with_its_run)
     assert_int_equal(replicate(f, &other, NULL).said, JOB_REPLICA_REFUSED);
     assert_int_equal(get(f, r.id), 0);
     assert_int_equal(f->run.merged, 1);
-    assert_int_equal(job_store_retain(f->s, T0 + 5000000, on_gone, f), 0);
+    assert_int_equal(job_store_retain(f->s, NULL, T0 + 5000000, on_gone, f), 0);
     await(f, 1);
     assert_int_equal(f->n, 1);
     /* Were it there again, nothing would be known of it. */

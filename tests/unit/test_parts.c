@@ -65,6 +65,7 @@ static struct world *world_new(void)
     w->node.cluster = &w->cluster;
     w->cluster.streams = w->calls.client;
     loop_owner_init(&w->node.owner, &w->calls.loop, owner_closed);
+    scope_init(&w->node.scope, &w->node.owner);
     map_init(&w->cluster.names, 1, 1, 2);
     strcpy(w->there.host, "127.0.0.1");
     w->there.port = ntohs(w->calls.peer.addr.sin_port);
@@ -74,13 +75,14 @@ static struct world *world_new(void)
 
 static void world_free(struct world *w)
 {
+    (void)scope_end(&w->node.scope);
     loop_owner_close(&w->node.owner);
     while (!w->closed) {
         peer_turn(&w->calls.peer, 0);
     }
     map_release(&w->cluster.names);
     calls_stop(&w->calls);
-    assert_int_equal(unlinkat(w->dirfd, "file", 0), 0);
+    assert_int_equal(unlinkat(w->dirfd, "file", 0) == 0, w->came);
     assert_int_equal(rmdir(w->dir), 0);
     (void)close(w->dirfd);
     (void)close(w->pipe[0]);
@@ -94,8 +96,8 @@ static void fetch(struct world *w, size_t n)
     static const char bytes[BYTES] = { 0 };
     int fd = -1;
     assert_int_equal(loop_work_start(&w->holds, &w->node.owner, hold_work, hold_done), 0);
-    assert_non_null(
-        peer_fetch_start(&w->node, "there", "/x", w->dirfd, "file", BYTES, on_fetched, w));
+    assert_non_null(peer_fetch_start(&w->node, &w->node.scope, "there", "/x", w->dirfd, "file",
+                                     BYTES, on_fetched, w));
     while (fd < 0) {
         peer_turn(&w->calls.peer, 1);
         fd = accept4(w->calls.listener, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
@@ -185,9 +187,9 @@ static void on_text(void *arg, const struct answer_error *error, struct str text
 TEST(an_answer_that_does_not_fit)
 {
     static const char piece[64 * 1024];
-    struct node *n = calloc(1, sizeof(*n));
+    struct world *w = world_new();
+    struct node *n = &w->node;
     enum answer_code code = ANSWER_OK;
-    assert_non_null(n);
     list_init(&n->queries);
     struct query *q = query_new(n, on_text, &code);
     while (buf_add(&q->text, piece, sizeof(piece)) == 0) {
@@ -195,7 +197,7 @@ TEST(an_answer_that_does_not_fit)
     query_answer(q);
     assert_int_equal(code, ANSWER_INTERNAL);
     assert_true(list_empty(&n->queries));
-    free(n);
+    world_free(w);
 }
 
 static int one_thread(void **state)

@@ -59,7 +59,7 @@ static void on_submitted(void *arg, const struct answer_error *error, const stru
 
 static void submit(struct virtual_host *h)
 {
-    const struct runs_submit s = { .job = STR("sync"), .trigger = RUN_TRIGGER_API };
+    const struct runs_submit_args s = { .job = STR("sync"), .trigger = RUN_TRIGGER_API };
     struct virtual_host *was = virtual_be(h);
 
     runs_submit(h->node, &s, on_submitted, NULL);

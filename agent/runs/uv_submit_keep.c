@@ -1,0 +1,64 @@
+/* A submit's arguments, copied for a submit that has to wait. */
+#include <string.h>
+
+#include "agent/runs/uv_runs.h"
+
+/* With a NUL behind it. */
+static struct str text_keep(char **at, struct str s)
+{
+    char *p = *at;
+
+    if (s.n != 0) {
+        memcpy(p, s.p, s.n);
+    }
+    *at += s.n + 1;
+    return (struct str){ p, s.n };
+}
+
+struct runs_submit_args *runs_submit_keep(struct scope *scope,
+                                          const struct runs_submit_args *submit)
+{
+    struct runs_submit_args *s = base_alloc(scope, sizeof *s, NULL);
+    struct str *const texts[] = { &s->job,
+                                  &s->document,
+                                  &s->spool_name,
+                                  &s->payload,
+                                  &s->idempotency_key,
+                                  &s->callback_url,
+                                  &s->callback_secret,
+                                  &s->cause.trigger,
+                                  &s->cause.topic,
+                                  &s->cause.job,
+                                  &s->cause.token };
+    size_t bytes = 0;
+
+    *s = *submit;
+    for (size_t i = 0; i < ARRAY_LEN(texts); i++) {
+        bytes += texts[i]->n + 1;
+    }
+    for (size_t i = 0; i < s->cause.wildcards_len; i++) {
+        bytes += s->cause.wildcards[i].n + 1;
+    }
+    for (size_t i = 0; i < s->headers_len; i++) {
+        bytes += s->headers[i].name.n + s->headers[i].value.n + 2;
+    }
+    struct http1_header *headers =
+        base_alloc(scope, s->headers_len * sizeof *headers + bytes, NULL);
+    char *at = (char *)(headers + s->headers_len);
+    for (size_t i = 0; i < ARRAY_LEN(texts); i++) {
+        *texts[i] = text_keep(&at, *texts[i]);
+    }
+    for (size_t i = 0; i < s->cause.wildcards_len; i++) {
+        s->cause.wildcards[i] = text_keep(&at, s->cause.wildcards[i]);
+    }
+    for (size_t i = 0; i < s->headers_len; i++) {
+        headers[i].name = text_keep(&at, s->headers[i].name);
+        headers[i].value = text_keep(&at, s->headers[i].value);
+    }
+    s->headers = headers;
+    if (s->cause.end != NULL) {
+        s->cause.end = memcpy(base_alloc(scope, sizeof *s->cause.end, NULL), s->cause.end,
+                              sizeof *s->cause.end);
+    }
+    return s;
+}
