@@ -211,7 +211,7 @@ TESTED := $(B)/$(if $(SAN),$(FLAVOUR_$(SAN))/bin/)agent
 FILES := tests/system
 .PHONY: system
 system: $(TESTED) $(DRIVERS) $(PROBES)
-	@mkdir -p $(B)/results
+	@mkdir -p $(B)/results; $(if $(FAILED),,rm -f $(B)/results/pytest$(SAN:%=-%)/v/cache/lastfailed)
 	AGENT=$(abspath $<) SAN=$(SAN) $(PYTHON) -m pytest -q \
 		-o cache_dir=$(abspath $(B)/results/pytest$(SAN:%=-%)) \
 		$(if $(FAILED),--last-failed --last-failed-no-failures none,$(if $(K),-k '$(K)',$(XDIST))) \

@@ -6,9 +6,8 @@ the others; its output is shown at once, and what failed is named again at the e
 is `N passed, N failed, N skipped`, counted in test cases where a runner reports them
 (build/results), else one per step.
 
-The system tests share a machine with their neighbours and with whatever else it does. Up to three
-of them that fail are tried again, alone; the table counts those that needed it ("again"), and the
-first failure is shown above it. Tests marked `once` have no second try.
+System tests that are marked `speed` get a second try, alone (second_try.py); the table counts those
+that needed it ("again"), and the first failure is shown above it.
 """
 import argparse
 import concurrent.futures
@@ -19,6 +18,8 @@ import subprocess
 import sys
 import time
 import xml.etree.ElementTree
+
+import second_try
 
 # (name, make target, results file or None)
 STATIC = [(n, "check-" + n, None) for n in (
@@ -77,7 +78,7 @@ class Runner:
         self.rows = []
         self.failures = []
 
-    def run(self, target, results, make_args=(), **env):
+    def run(self, target, results, make_args=()):
         """Exit code, what it printed, and [passed, failed, skipped]."""
         path = os.path.join(self.args.build, "results", results) if results else None
         if path and os.path.exists(path):
@@ -85,7 +86,7 @@ class Runner:
         p = subprocess.run([*self.args.make.split(), "--no-print-directory", "WERROR=1",
                             f"B={self.args.build}", *make_args, target],
                            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                           stderr=subprocess.STDOUT, env={**os.environ, **env})
+                           stderr=subprocess.STDOUT)
         counts = (counts_from(path) if path else None) or \
             ([1, 0, 0] if p.returncode == 0 else [0, 1, 0])
         if p.returncode != 0 and counts[1] == 0:
@@ -96,8 +97,9 @@ class Runner:
         start = time.monotonic()
         code, text, counts = self.run(target, results, make_args)
         again = 0
-        if target == "system" and code != 0 and 1 <= counts[1] <= 3:
-            code, more, second = self.run(target, results, ["FAILED=1"], SECOND_TRY="1")
+        if code != 0 and target.startswith("system") and \
+                second_try.allowed(os.path.join(self.args.build, "results", results)):
+            code, more, second = self.run(target, results, [*make_args, "FAILED=1"])
             again = second[0]
             counts = [counts[0] + second[0], second[1], counts[2] + second[2]]
             text += "\n--- the second try\n" + more

@@ -7,6 +7,8 @@ import subprocess
 import sys
 import tempfile
 
+import second_try
+
 HERE = os.path.dirname(os.path.abspath(__file__))
 COMMON = os.path.join(HERE, "..", "..", "common", "banned.h")
 
@@ -245,6 +247,27 @@ def judge_runner(name, runner, script, wanted):
     return []
 
 
+SPEED = '<properties><property name="speed" value="True"/></properties>'
+# (what is shown, the test cases of a results file, whether they get a second try)
+SECOND_TRIES = [
+    ("a marked test", [SPEED + "<failure>too slow</failure>", ""], True),
+    ("a test that is not marked", ["<failure>lost</failure>", SPEED], False),
+    ("both kinds", [SPEED + "<failure>too slow</failure>", "<failure>lost</failure>"], False),
+    ("four marked tests", [SPEED + "<failure>too slow</failure>"] * 4, False),
+    ("a crash that a fixture found", [SPEED + "<error>signal 11</error>"], False),
+    ("a report", [SPEED + "<failure>a sanitizer reported: a race</failure>"], False),
+    ("no failed test", [SPEED], False),
+]
+
+
+def judge_second_try(name, cases, wanted):
+    with tempfile.TemporaryDirectory() as root:
+        cases = "".join(f"<testcase>{case}</testcase>" for case in cases)
+        write(root, {"x.xml": f"<testsuite>{cases}</testsuite>"})
+        got = second_try.allowed(os.path.join(root, "x.xml"))
+    return [] if got == wanted else [f"second try, {name}: {got}, not {wanted}"]
+
+
 def main():
     problems = []
     checks = sorted({check for _, check, _, _ in BAD})
@@ -256,9 +279,11 @@ def main():
         problems += judge_binary(*sample)
     for sample in RUNNERS:
         problems += judge_runner(*sample)
+    for sample in SECOND_TRIES:
+        problems += judge_second_try(*sample)
     for p in problems:
         print(p)
-    count = len(checks) + len(BAD) + len(BINARY) + len(RUNNERS)
+    count = len(checks) + len(BAD) + len(BINARY) + len(RUNNERS) + len(SECOND_TRIES)
     print(f"{'FAIL' if problems else 'ok  '} selftest: {count - len(problems)} of {count} samples")
     return 1 if problems else 0
 

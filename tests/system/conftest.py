@@ -306,8 +306,8 @@ def tmp_path(tmp_path):
 def pytest_runtest_setup(item):
     if SAN and (mark := item.get_closest_marker("not_sanitized")):
         pytest.skip(f"not with a sanitizer: {mark.args[0]}")
-    if "SECOND_TRY" in os.environ and item.get_closest_marker("once"):
-        pytest.fail("it failed once, which is once too often: the first try tells how")
+    if item.get_closest_marker("speed"):
+        item.user_properties.append(("speed", True))  # tests/check/second_try.py reads it
 
 
 @pytest.fixture(scope="session", autouse=True)

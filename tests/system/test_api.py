@@ -13,7 +13,7 @@ import uuid
 
 import pytest
 
-from conftest import ENDED, proc_status, wait_for
+from conftest import ENDED, SAN, proc_status, wait_for
 
 
 def problem(answer, status, code):
@@ -698,4 +698,4 @@ def test_large_payload_and_output_stay_out_of_memory(node_with_image, record_pro
     assert got.digest() == want.digest()
     print(f"RSS {before} KiB, at most {max(peak)} KiB")
     record_property("rss_kib_peak", max(peak))
-    assert max(peak) - before < 32 * 1024
+    assert SAN or max(peak) - before < 32 * 1024

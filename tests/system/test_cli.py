@@ -12,7 +12,7 @@ import time
 import pytest
 
 import patience
-from conftest import free_port
+from conftest import free_port, wait_for
 from fake_node import FakeNode
 
 AGENT = os.environ.get("AGENT", os.path.join(os.path.dirname(__file__), "../../build/agent"))
@@ -538,10 +538,10 @@ def test_early_refusal_ends_the_upload(job, tmp_path):
     with open(f, "wb") as out:
         out.truncate(400 << 20)
     job.early = (413, {"detail": "the payload is too large", "code": "body_too_large"})
-    start = time.time()
+    start = patience.clock()
     p = agent(job, "submit", "j", "-p", str(f))
     assert p.returncode == 1 and p.stderr == b"agent: the payload is too large (413)\n"
-    assert time.time() - start < 10
+    assert patience.clock() - start < 10
 
 
 # ---- submit --wait ----
@@ -690,12 +690,14 @@ def test_wait_over_a_restart_after_silence(job):
     p = patience.Process([AGENT, "submit", "j", "--wait"], stdout=subprocess.PIPE,
                          stderr=subprocess.PIPE, stdin=subprocess.DEVNULL,
                          env=dict(os.environ, AGENT_ADDR=job.addr))
-    time.sleep(1)
-    # Whoever waits in silence asks the kernel whether the other machine is there.
-    timers = subprocess.run(["ss", "-tnoH", "state", "established", "dport", "=", f":{job.port}"],
-                            capture_output=True, check=True).stdout.decode()
-    assert re.search(r"keepalive,\d+(\.\d+)?sec", timers) and "min" not in timers, timers
-    time.sleep(30.5)
+
+    def probes():
+        """the waiting client has the kernel check, within seconds, that the node is there"""
+        timers = subprocess.check_output(
+            ["ss", "-tnoH", "state", "established", "dport", "=", f":{job.port}"], text=True)
+        return re.search(r"keepalive,\d+(\.\d+)?sec", timers) and "min" not in timers
+    wait_for(probes, 10, 0.1)
+    time.sleep(31.5)
     job.close()
     time.sleep(1.5)
     job.open()

@@ -361,6 +361,7 @@ def status(node):
     return node.http("GET", "/v1/status").json()
 
 
+@pytest.mark.speed
 def test_status_is_the_same_everywhere(cluster):
     faults.put_job(cluster["beta"], "counted", shell("exit 3", require=["node.name=gamma"]))
     failed = faults.trigger(cluster["beta"], "counted")
@@ -407,6 +408,7 @@ def test_status_is_the_same_everywhere(cluster):
     assert cluster["gamma"].http("GET", "/readyz").status == 200
 
 
+@pytest.mark.speed
 def test_status_waits_for_nobody(own_cluster):
     """A member that hangs, or has just died, is shown as it was; nobody waits for it."""
     c = own_cluster()

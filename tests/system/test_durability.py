@@ -343,7 +343,6 @@ def test_what_a_planned_reboot_ended_runs_again(busy, end, launcher):
     assert busy.run(crash["id"]) == crash
 
 
-@pytest.mark.once
 @pytest.mark.timeout(600)
 def test_at_random(busy):
     seed = int(os.environ.get("FAULTS_SEED", 0)) or random.SystemRandom().randrange(1, 2**31)

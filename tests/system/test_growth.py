@@ -9,7 +9,7 @@ import pytest
 import faults
 import growth
 import lab_image
-from conftest import IMAGE, wait_until
+from conftest import IMAGE, SAN, wait_until
 from members import cluster
 
 
@@ -25,6 +25,8 @@ def both(node_with_image):
 
 @pytest.fixture
 def touched(both):
+    if SAN:
+        pytest.skip("a sanitizer touches memory of its own")
     huge = pathlib.Path("/sys/kernel/mm/transparent_hugepage/enabled")
     if not pathlib.Path("/proc/self/clear_refs").exists() or \
             (huge.exists() and "[always]" in huge.read_text()):
@@ -67,7 +69,7 @@ def test_cancelling_costs_the_same_for_one_and_few_transactions_for_all(node_wit
     small, large = (growth.cancel(node_with_image(), n) for n in (200, 2000))
     print(small, large)
     assert large["all: transactions"] < 2000 / 10
-    assert large["one: KiB of memory touched"] < small["one: KiB of memory touched"] + 768
+    assert SAN or large["one: KiB of memory touched"] < small["one: KiB of memory touched"] + 768
 
 
 def test_a_restore_waits_for_the_disk_once(node_with_image):

@@ -10,7 +10,7 @@ import time
 import pytest
 
 import patience
-from conftest import proc_status, wait_for
+from conftest import SAN, proc_status, wait_for
 
 HOST = b"Host: 127.0.0.1\r\n"
 
@@ -300,7 +300,7 @@ def test_ten_thousand_idle_connections(make_node, record_property):
     record_property("rss_kib_before", before)
     record_property("rss_kib_after", after)
     assert held > wanted
-    assert after - before < 12 * 1024
+    assert SAN or after - before < 12 * 1024
     assert took < 2
 
 
@@ -347,7 +347,7 @@ def test_client_that_never_reads(make_node):
     assert node.http("GET", "/healthz").status == 200
     after = rss_kib(pid)
     print(f"RSS {before} KiB -> {after} KiB with 20 clients that read nothing")
-    assert after - before < 8 * 1024
+    assert SAN or after - before < 8 * 1024
     for s in stuck:
         s.close()
 

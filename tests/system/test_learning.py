@@ -78,6 +78,7 @@ def where(runs):
     return "".join(r["node"][1] if r["state"] == "succeeded" else "x" for r in runs)
 
 
+@pytest.mark.speed
 def test_a_job_that_uses_up_its_cpus_learns_where_it_is_fast(make_cluster):
     c = make_cluster(2)
     c.job("bound", f"n=160000; {ON_N0} || n=20000; {SPIN}", cpus=0.1)
@@ -85,6 +86,7 @@ def test_a_job_that_uses_up_its_cpus_learns_where_it_is_fast(make_cluster):
     assert on[12:].count("1") >= 10, on
 
 
+@pytest.mark.speed
 def test_edits_keep_what_was_learned(make_cluster):
     """A label keeps the variant. A variable makes a new one, which leans on the earlier ones."""
     c = make_cluster(2)
@@ -102,6 +104,7 @@ def test_edits_keep_what_was_learned(make_cluster):
     assert 0 < sum(r["key"].endswith("/n1/env") and not r.get("deleted") for r in rows) <= 12
 
 
+@pytest.mark.speed
 def test_other_jobs_do_not_keep_a_job_from_its_best_node(make_cluster):
     c = make_cluster(2)
 
@@ -117,6 +120,7 @@ def test_other_jobs_do_not_keep_a_job_from_its_best_node(make_cluster):
             assert on[15:].count("1") >= 13, on
 
 
+@pytest.mark.speed
 def test_large_payloads_on_one_of_two_equal_nodes_are_no_saving(make_cluster):
     c = make_cluster(2)
     c.job("sum", "sha256sum")
@@ -155,6 +159,7 @@ def test_advice_follows_the_prices(make_cluster):
     assert json.loads(c[0].cli("advise", "-o", "json").stdout)["jobs"] == 1
 
 
+@pytest.mark.speed
 def test_a_slower_image_is_named(make_cluster, tmp_path):
     c = make_cluster(1)
     tiny_image.write_docker_save(str(tmp_path / "slow.tar"), "lab/slow:1",
@@ -167,6 +172,7 @@ def test_a_slower_image_is_named(make_cluster, tmp_path):
     assert b"times as long" in c[0].cli("profile", "j").stdout
 
 
+@pytest.mark.speed
 def test_a_crowded_node_does_not_make_a_job_look_light(make_cluster):
     cpus = os.sched_getaffinity(0)
     os.sched_setaffinity(0, {min(cpus)})
@@ -180,6 +186,7 @@ def test_a_crowded_node_does_not_make_a_job_look_light(make_cluster):
     assert limits["cpu_weight"] >= 80 and limits["cpus_reserved"] >= 0.6, limits
 
 
+@pytest.mark.speed
 def test_timeouts_count_against_the_slow_node(make_cluster):
     c = make_cluster(2)
     c.job("t", f"read s; {ON_N0} && sleep $s && sleep $s && sleep $s; sleep $s",
@@ -188,6 +195,7 @@ def test_timeouts_count_against_the_slow_node(make_cluster):
     assert on.count("x") <= 13, on  # of 30 long runs; 4 in the mean
 
 
+@pytest.mark.speed
 def test_a_node_that_fails_every_run_gets_few_of_a_burst(make_cluster):
     c = make_cluster(3)
     for name in ("one", "two", "three"):
@@ -226,6 +234,7 @@ def test_a_job_that_may_run_only_once_is_not_repeated_for_it(make_cluster):
     assert [c.run(0, "everywhere")["attempt"] for _ in range(2)] == [2, 1]
 
 
+@pytest.mark.speed
 def test_a_node_that_has_recovered_gets_runs_again(make_cluster):
     c = make_cluster(2)
     c.job("j", f"{ON_N0} || exec sleep 0.15; read s; sleep $s")

@@ -11,7 +11,7 @@ import time
 import pytest
 
 import faults
-from conftest import AGENT, ENDED, proc_status, wait_for
+from conftest import AGENT, ENDED, SAN, proc_status, wait_for
 from faults import shell, trigger
 
 MIB = 1024 * 1024
@@ -329,4 +329,4 @@ def test_big_things_pass_through_without_memory(make_node, image_tar, tmp_path, 
     assert client.returncode == 0
     subprocess.run(["cmp", payload, tmp_path / "out"], check=True)
     print(f"{size >> 20} MiB: the agent process grew by {(most - before) >> 10} KiB")
-    assert most - before <= 32 * MIB, (before, most)
+    assert SAN or most - before <= 32 * MIB, (before, most)

@@ -4,18 +4,20 @@ ever, the rest is told when to come again, and neighbours notice little.
 Latencies are compared with the same node's own while it is calm; the machine may be busy."""
 import bisect
 import collections
+import contextlib
 import http.client
 import http.server
 import json
 import statistics
 import threading
 import time
+import types
 
 import pytest
 
 import faults
 import patience
-from conftest import ENDED, wait_for
+from conftest import ENDED, SAN, Node, wait_for
 from faults import shell, trigger
 from test_limits import MIB, rss
 
@@ -78,8 +80,15 @@ def turns(node, runs, others=()):
             for r in records]
 
 
-def test_ten_times_the_capacity(node_with_image):
-    node = node_with_image(node__slots=2, store__max_queued=40)
+@pytest.fixture(scope="module")
+def overloaded(nothing_left, image_tar):
+    """What was measured while a node got ten times as many runs as it can do."""
+    with contextlib.closing(Node(node__slots=2, store__max_queued=40)) as node:
+        node.start().cli("push", image_tar)
+        return overload(node)
+
+
+def overload(node):
     faults.put_job(node, "work", shell("sleep 0.1"))
     node.wait_run(trigger(node, "work"))
     calm = load(node, "work", 1, 8, 4)[0]
@@ -100,12 +109,21 @@ def test_ten_times_the_capacity(node_with_image):
     print(f"answers {dict(answers)}; accepted in {quiet * 1e3:.1f} ms when calm, "
           f"{loud * 1e3:.1f} ms at ten times the capacity; waited for {waited} others at most; "
           f"the agent process grew by {(most - before) / MIB:.1f} MiB")
+    return types.SimpleNamespace(answers=answers, quiet=quiet, loud=loud, waited=waited,
+                                 grown=most - before)
+
+
+def test_ten_times_the_capacity(overloaded):
+    answers = overloaded.answers
     assert set(answers) <= {202, 429, 503} and answers[202] >= 60
     assert answers[503] + answers[429] > 40, answers
-    # Flat: accepted as fast as ever, and the wait does not grow beyond what the queue holds.
-    assert loud <= max(5 * quiet, 0.02), (quiet, loud)
-    assert waited <= 50
-    assert most - before <= 16 * MIB, (before, most)
+    assert overloaded.waited <= 50  # no longer than what the queue holds
+    assert SAN or overloaded.grown <= 16 * MIB
+
+
+@pytest.mark.speed
+def test_an_overloaded_node_accepts_as_fast_as_ever(overloaded):
+    assert overloaded.loud <= max(5 * overloaded.quiet, 0.02)
 
 
 def one_by_one(node, job, n):
@@ -182,7 +200,7 @@ def test_neighbours_of_an_abuser(node_with_image, abuse):
     assert {node.wait_run(r)["state"] for r in bad} <= {"cancelled", "failed"}
     print(f"{abuse}: an answer {calm * 1e3:.2f}, then {loud * 1e3:.2f} ms; a run to its end "
           f"{calm_run * 1e3:.0f}, then {loud_run * 1e3:.0f} ms")
-    assert node.agent_pid() == agent and rss(node) - before <= 16 * MIB
+    assert node.agent_pid() == agent and (SAN or rss(node) - before <= 16 * MIB)
     assert loud <= max(5 * calm, 0.05), (calm, loud)
     assert loud_run <= max(5 * calm_run, 0.6), (calm_run, loud_run)
 

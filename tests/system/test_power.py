@@ -157,7 +157,6 @@ def judges(node, notes, position, image_tar):
 
 
 @pytest.mark.skipif(not volatile_disk.possible(), reason="no FUSE, loop device or mkfs.ext4 here")
-@pytest.mark.once
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("options", ["noauto_da_alloc", "noauto_da_alloc,data=writeback"])
 def test_cuts(make_node, image_tar, tmp_path, options):

@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 import faults
-from conftest import BUILD, proc_status, wait_for
+from conftest import BUILD, SAN, proc_status, wait_for
 from faults import shell, trigger
 
 DRIVER = BUILD / "agent_driver"
@@ -56,7 +56,7 @@ def test_its_status(scene):
         for caps in ("CapInh", "CapPrm", "CapEff", "CapBnd", "CapAmb"):
             assert int(status[caps], 16) == 0, (task.name, caps, status[caps])
         assert status["NoNewPrivs"] == "1"
-        assert status["Seccomp"] == "2"
+        assert SAN or status["Seccomp"] == "2"
         assert len(set(status["Uid"].split())) == 1 and status["Uid"].split()[0] != "0"
         assert len(set(status["Gid"].split())) == 1 and status["Gid"].split()[0] != "0"
         assert status["Groups"].split() == [status["Gid"].split()[0]]

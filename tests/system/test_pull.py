@@ -15,6 +15,7 @@ import time
 
 import pytest
 
+import patience
 import lab_image
 from conftest import free_port, let_in, wait_for, wait_until
 from lab_image import entry, layer
@@ -286,9 +287,9 @@ def test_a_pull_rate_limit(registry, make_node, form):
     registry.refusal = (429, {"Retry-After": said}, b'{"errors":[{"code":"TOOMANYREQUESTS",'
                         b'"message":"You have reached your pull rate limit.\\u001b[2J"}]}')
     node = make_node(registry__upstreams=f"hub=http://{registry.addr}")
-    begun = time.monotonic()
+    begun = patience.clock()
     text = pull(node, 1)
-    assert time.monotonic() - begun < 10 and len(registry.asked) < 4, registry.asked
+    assert patience.clock() - begun < 10 and len(registry.asked) < 4, registry.asked
     assert "answered 429: You have reached your pull rate limit. [2J; try again after 20" in text
     assert "registry.credentials_file is not set" in text
     registry.refusal = None

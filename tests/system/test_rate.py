@@ -9,6 +9,7 @@ from datetime import datetime
 
 import pytest
 
+import patience
 from conftest import wait_until
 from test_cluster import own_cluster  # noqa: F401 (a fixture)
 from test_triggers import put
@@ -82,11 +83,11 @@ def test_each_key_has_its_own(node_with_image):
     keys = [f"k{i}" for i in range(20)]  # more than are learned apart
     ids = {k: [submit(node, "sync", json.dumps({"who": k}).encode()) for _ in range(3)]
            for k in keys}
-    began = time.time()
+    began = patience.clock()
     for k in keys:
         for i in ids[k][:2]:
             assert node.wait_run(i)["state"] == "succeeded"
-    assert time.time() - began < 10  # nobody waits for another
+    assert patience.clock() - began < 10  # nobody waits for another
     assert node.wait_run(ids["k19"][2])["state"] == "succeeded"
     for k in keys:
         runs = [node.wait_run(i) for i in ids[k]]
@@ -102,8 +103,8 @@ def test_what_has_no_room_uses_nothing_up(node_with_image):
     ids = [submit(node, "sync") for _ in range(3)]
     for i in ids[:2]:
         assert node.wait_run(i)["state"] == "succeeded"
-    time.sleep(0.5)
-    waits = node.http("GET", f"/v1/runs/{ids[2]}").json()
+    wait_until("the third waits for its rate", lambda: "59m" in (node.run(ids[2])["detail"] or ""))
+    waits = node.run(ids[2])
     assert waits["state"] == "queued" and waits["detail"].startswith("waits for its rate, 59m")
     # Another revision has another rate; what started before counts.
     put(node, "sync", "true", rate="3/h")

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 import pytest
 
-from conftest import Node, wait_for
+from conftest import SAN, Node, wait_for
 
 OCI = "application/vnd.oci.image.manifest.v1+json"
 INDEX = "application/vnd.oci.image.index.v1+json"
@@ -426,7 +426,7 @@ def test_memory_stays_flat(reg):
     assert reg.http("PUT", f"{where}?digest={d}").status == 201
     r = reg.http("GET", f"/v2/flat/blobs/{d}", timeout=120)
     assert hashlib.sha256(r.body).hexdigest() == d[7:]
-    assert rss() - before < 32 * 1024
+    assert SAN or rss() - before < 32 * 1024
 
 
 def test_streams_keep_to_the_limit(make_node):

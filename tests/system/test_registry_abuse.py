@@ -8,7 +8,7 @@ import socket
 import pytest
 
 import lab_image
-from conftest import Node, wait_for, wait_until
+from conftest import SAN, Node, wait_for, wait_until
 
 SHA = "sha256:" + "0" * 64
 ALGO = lab_image.sha
@@ -120,7 +120,7 @@ def test_ten_thousand_half_open_uploads(reg):
             else:
                 assert status == 429 and headers[b"retry-after"]
     assert statuses[202] <= 256 and statuses[429] >= 9_700, statuses
-    assert rss(reg) - before < 16 << 20 and descriptors(reg) - fds < 400
+    assert (SAN or rss(reg) - before < 16 << 20) and descriptors(reg) - fds < 400
     # One that ends makes room at once; what is pushed in one request needs none for long.
     assert reg.http("DELETE", opened.pop()).status == 204
     lab_image.upload(reg, "half/other", b"still served")
@@ -156,7 +156,7 @@ def test_slow_patches(reg):
         for s in sockets:
             s.send(b"x")
         assert reg.http("GET", "/healthz").status == 200
-    assert rss(reg) - before < 16 << 20
+    assert SAN or rss(reg) - before < 16 << 20
     assert reg.http("PATCH", where[0], body=b"y").status == 409  # one request at a time
     for s in sockets:
         s.close()

@@ -82,10 +82,10 @@ def test_the_command_line_has_them(node):
 def test_a_delayed_run_begins_at_its_time_also_over_a_restart(node):
     put(node, "quick", "date +%s.%N", queue_timeout="1s")
     soon = start(node, "quick", {"delay": 2})
+    assert node.run(soon)["state"] == "queued"
     later = start(node, "quick", {"at": from_now(9)})
     past = start(node, "quick", {"at": "2020-01-01T00:00:00Z"})
     assert node.wait_run(past)["state"] == "succeeded"
-    assert node.run(soon)["state"] == "queued"
     run = node.wait_run(soon)
     assert run["state"] == "succeeded" and seconds_between(run["scheduled_at"],
                                                            run["started_at"]) >= 0

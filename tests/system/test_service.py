@@ -4,7 +4,7 @@ import os
 import signal
 import socket
 
-from conftest import IMAGE, proc_status, wait_for
+from conftest import IMAGE, wait_for
 
 
 def notify_socket(path):
@@ -86,16 +86,6 @@ def test_the_agent_process_leaves_no_core(node):
     """Nothing reads its memory: not even its own user, and no handler of core dumps."""
     pid = wait_for(node.agent_pid)
     wait_for(lambda: os.stat(f"/proc/{pid}/environ").st_uid == 0)
-
-
-def test_the_network_facing_process_is_unprivileged(node):
-    status = proc_status(wait_for(node.agent_pid))
-    assert int(status["CapEff"], 16) == 0 and int(status["CapPrm"], 16) == 0
-    assert int(status["CapBnd"], 16) == 0 and int(status["CapAmb"], 16) == 0
-    assert status["NoNewPrivs"] == "1"
-    assert status["Seccomp"] == "2"
-    assert set(status["Uid"].split()) != {"0"}
-    assert "0" not in status["Groups"].split()
 
 
 def test_sighup_reloads_and_says_so(node):

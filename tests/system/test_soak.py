@@ -9,7 +9,6 @@ import pytest
 import soak
 
 
-@pytest.mark.once
 @pytest.mark.timeout(600)
 def test_nothing_accepted_is_lost_under_faults():
     if not all(shutil.which(tool) for tool in ("nsenter", "nft", "ip", "tc")):

@@ -14,7 +14,7 @@ import time
 
 import pytest
 
-from conftest import AGENT, proc_status, wait_for, wait_until
+from conftest import AGENT, SAN, proc_status, wait_for, wait_until
 from faults import PAUSE, go_on, output, pausing, trigger
 
 IMAGE = "lab/busybox:1"
@@ -224,9 +224,9 @@ def test_a_circle_of_two_that_came_at_once_does_not_run_for_ever(busy):
     assert {j["name"] for j in busy.http("GET", "/v1/jobs").json()["jobs"]} == {"hen", "egg"}
     trigger(busy, "hen")
     ended_runs(busy, "hen", 1)
+    wait_until("the circle is noticed", lambda: "in a circle" in busy.log())
     time.sleep(1)
     assert len(runs_of(busy, "hen") + runs_of(busy, "egg")) == 1
-    assert "in a circle" in busy.log()
 
 
 def cut_off(node):
@@ -464,7 +464,7 @@ def test_large_outputs_are_handed_on_without_memory(busy):
     for n in range(jobs):
         run, = ended_runs(busy, f"then-{n}", 1, 60)
         assert output(busy, run["id"]) == b"%d\n" % size
-    assert peak() - before < 4 * size
+    assert SAN or peak() - before < 4 * size
     runs = {r["id"] for n in range(jobs) for r in runs_of(busy, f"then-{n}")}
     assert {p.name for p in (busy.data / "spool").iterdir()} <= runs
 

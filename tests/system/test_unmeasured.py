@@ -2,6 +2,8 @@
 and its trace."""
 import re
 
+import pytest
+
 from conftest import wait_until
 from data_jobs import MIB, finish, needs_loop, ran, start
 from test_otlp import call, of_run, put, receiver  # noqa: F401
@@ -16,6 +18,7 @@ def shortest(runs):
     return run
 
 
+@pytest.mark.speed
 def test_a_short_run(node_with_image):
     node = node_with_image(telemetry__interval="60s")
     run = shortest(ran(node, "true") for _ in range(5))
@@ -61,6 +64,7 @@ def test_bytes_are_never_moved_in_no_operations(node_with_image):
     assert not re.search(r" in 0\b", node.cli("profile", "j").stdout.decode())
 
 
+@pytest.mark.speed
 def test_the_trace_of_a_short_run(node_with_image, receiver):  # noqa: F811
     collector = receiver()
     node = node_with_image(otlp__endpoint=collector.url(""))

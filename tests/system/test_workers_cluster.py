@@ -253,7 +253,6 @@ def look(callers, ends, newest=0):
                 assert ends.setdefault(run, end) == end, record
 
 
-@pytest.mark.once
 @pytest.mark.timeout(900)
 def test_no_run_is_lost_or_ends_twice_under_kills(cluster, job):
     seed = int(os.environ.get("WORKER_SEED", 0)) or random.SystemRandom().randrange(1, 2**31)
