@@ -235,14 +235,15 @@ static int turn(struct batch *b, bool *open)
         *open = open_outputs(b, &e) == 0;
     }
     p[1].fd = *open ? cli_http_fd(b->h) : -1;
-    (void)poll(p, 2, *open && !b->progress->on ? STATE_MS * 4 : STATE_MS / 2);
+    const bool pending = *open && cli_http_pending(b->h);
+    (void)poll(p, 2, pending ? 0 : *open && !b->progress->on ? STATE_MS * 4 : STATE_MS / 2);
     if (p[0].revents != 0) {
         struct signalfd_siginfo info;
         b->interrupted =
             sys_read(b->signals, &info, sizeof info) > 0 ? (int)info.ssi_signo : SIGINT;
         return -EINTR;
     }
-    if (p[1].revents == 0) {
+    if (p[1].revents == 0 && !pending) {
         return 0;
     }
     int rc = cli_http_pump(b->h, sink, b, &e);
@@ -252,7 +253,7 @@ static int turn(struct batch *b, bool *open)
     if (rc != 0) {
         *open = false;
         /* A quiet stream was contact, too; after a refusal the node has a moment for itself. */
-        if (cli_http_answered(b->h) && cli_http_status(b->h) == 200) {
+        if (cli_http_status(b->h) == 200) {
             b->contact_ms = sys_mono_ms();
         } else {
             sys_sleep_ms(AGAIN_MS);

@@ -18,6 +18,7 @@
 enum {
     CLI_ANSWER_MAX = 64 * 1024 * 1024, /* bytes of an answer that is held in memory */
     CLI_TARGET_MAX = 16 * 1024,        /* bytes of a path with its query */
+    CLI_CONNECT_MS = 5000,             /* for a connection, and again for its TLS handshake */
     CLI_ADDR_CAP = 280,
     CLI_CONTEXT_CAP = STR_NAME_MAX + 2, /* a context's name, and the newline of its file */
 };
@@ -119,7 +120,10 @@ bool cli_can_redraw(int fd);
 /* "[#####     ]" of 20 columns. */
 void cli_progress_bar(struct buf *out, uint64_t done, uint64_t total);
 
-/* ---- HTTP (sys_http.c) ---- */
+/* ---- HTTP (uv_http.c, sys_dial.c) ---- */
+
+/* Connects to ctx->host, waiting. The error says how to start or name a node. */
+int cli_dial(const struct cli_ctx *ctx, int *ret_fd, struct err *e);
 
 struct cli_http; /* a connection to the node; connects when it is needed */
 
@@ -149,21 +153,21 @@ static inline void cli_http_cleanup(struct cli_http **h)
 }
 #define AUTO_HTTP __attribute__((cleanup(cli_http_cleanup)))
 
-/* Sends the request and reads the head of its answer: 0, then http1_head() of cli_http_head(). A
+/* Sends the request and reads the head of its answer: 0, then see cli_http_status(). A
  * connection that was kept alive and has gone meanwhile is made again for requests without a
  * source. -ECONNREFUSED and the like: nobody answers; -ECONNRESET, -EPIPE: lost on the way. */
 int cli_http_request(struct cli_http *h, const struct cli_request *req, struct err *e);
 /* As cli_http_request(), but does not wait for the answer: pump until the head is there. */
 int cli_http_begin(struct cli_http *h, const struct cli_request *req, struct err *e);
-const struct http1_head *cli_http_head(const struct cli_http *h);
+/* The answer's status, also when the connection broke since; 0 until its head has come. */
 int cli_http_status(const struct cli_http *h);
-/* Has the head of an answer come to the last request? Also when the connection broke since. */
-bool cli_http_answered(const struct cli_http *h);
+struct str cli_http_location(const struct cli_http *h); /* the answer's header; may be empty */
 /* Whatever waits on this connection ends with -EINTR once there is something to read from fd. */
 void cli_http_stop_on(struct cli_http *h, int fd);
-/* For poll(2). */
+/* For poll(2). When cli_http_pending() says so, pump without waiting for it. */
 int cli_http_fd(const struct cli_http *h);
-/* Gives the sink what has come in, reading once, without waiting: 1 the answer is over, 0 there may
+bool cli_http_pending(const struct cli_http *h);
+/* Gives the sink what has come in, without waiting: 1 the answer is over, 0 there may
  * be more, -Exxx. */
 int cli_http_pump(struct cli_http *h, cli_sink_fn *sink, void *arg, struct err *e);
 /* The whole rest of the answer, waiting. */

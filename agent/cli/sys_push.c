@@ -71,7 +71,7 @@ static int open_upload(struct push *p, const struct digest *d, struct buf *locat
         return cli_problem(status, buf_str(&answer), NULL, e);
     }
     *ret_mounted = status == 201;
-    struct str where = http1_header(cli_http_head(p->ctx->http), "Location");
+    struct str where = cli_http_location(p->ctx->http);
     /* Absolute, or relative to this node. */
     if (str_starts(where, "http://")) {
         struct str rest = str_slice(where, 7, where.n);

@@ -187,7 +187,7 @@ static void follow_ended(struct follow *f, int rc)
     if (rc == 1 && f->after_end) {
         return; /* refused although the run is over: it never wrote anything */
     }
-    if (rc < 0 && cli_http_answered(f->h)) {
+    if (rc < 0 && cli_http_status(f->h) != 0) {
         f->w->contact_ms = sys_mono_ms(); /* it was there until now, however silent the run */
     }
     look(f->w);
@@ -272,6 +272,7 @@ static void turn(struct wait *w)
 {
     struct pollfd p[3] = { { .fd = w->signals, .events = POLLIN } };
     uint64_t now = sys_mono_ms();
+    bool pending[2];
     for (size_t i = 0; i < 2; i++) {
         struct follow *f = &w->streams[i];
         if (f->state == FOLLOW_IDLE && now >= f->retry_ms) {
@@ -279,8 +280,9 @@ static void turn(struct wait *w)
         }
         p[i + 1] = (struct pollfd){ .fd = f->state == FOLLOW_OPEN ? cli_http_fd(f->h) : -1,
                                     .events = POLLIN };
+        pending[i] = f->state == FOLLOW_OPEN && cli_http_pending(f->h);
     }
-    if (poll(p, 3, sleep_ms(w, sys_mono_ms())) < 0) {
+    if (poll(p, 3, pending[0] || pending[1] ? 0 : sleep_ms(w, sys_mono_ms())) < 0) {
         return;
     }
     if (p[0].revents != 0) {
@@ -288,7 +290,7 @@ static void turn(struct wait *w)
     }
     for (size_t i = 0; i < 2 && w->broken == 0; i++) {
         struct err e;
-        if (p[i + 1].revents != 0) {
+        if (p[i + 1].revents != 0 || pending[i]) {
             int rc = cli_http_pump(w->streams[i].h, write_stream, &w->streams[i], &e);
             if (rc != 0) {
                 follow_ended(&w->streams[i], rc);

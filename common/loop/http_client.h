@@ -45,7 +45,8 @@ struct http_client_options {
     /* Asked before each connection, with the address that it goes to; false: not to this one
      * (-EPERM, when there is no other). NULL: any. */
     bool (*may_connect)(void *arg, const struct sockaddr *to);
-    /* Gives a connected socket, or -Exxx, in place of every look-up and connect. NULL: none. */
+    /* Gives a connected socket, or -Exxx, in place of every look-up and connect; its keep-alive
+     * settings are kept. NULL: none. */
     int (*open)(void *arg);
     void *arg; /* of both */
 };
@@ -89,6 +90,8 @@ struct http_call *http_call_new(struct http_client *c, const struct http_target 
 void http_call_header(struct http_call *call, const char *name, const char *value);
 void http_call_headerf(struct http_call *call, const char *name, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
+/* Whole header lines, each with its CRLF, that the caller has checked. Copied. */
+void http_call_header_lines(struct http_call *call, struct str lines);
 /* At most one of these; without any there is no body. */
 void http_call_body(struct http_call *call, const void *p, size_t n); /* copied */
 /* n bytes of fd from offset; fd is taken over in every case; read in the thread pool. */
@@ -105,6 +108,9 @@ void http_call_send(struct http_call *call);
 /* Copies. False: more than 256 KiB wait; write no more until on_drain. */
 bool http_call_write(struct http_call *call, const void *p, size_t n);
 void http_call_write_end(struct http_call *call);
+/* Has the request's head been written to a connection? Has all that was written left, too? */
+bool http_call_started(const struct http_call *call);
+bool http_call_flushed(const struct http_call *call);
 void http_call_pause(struct http_call *call);
 void http_call_resume(struct http_call *call);
 /* Ends it; no event comes any more and the pointer is gone. NULL is fine; returns NULL. */

@@ -159,6 +159,12 @@ void http_call_headerf(struct http_call *call, const char *name, const char *fmt
     va_end(ap);
 }
 
+void http_call_header_lines(struct http_call *call, struct str lines)
+{
+    REQUIRE(!call->sent);
+    (void)buf_addstr(&call->head, lines);
+}
+
 static void body_is(struct http_call *call, enum http_call_body body)
 {
     REQUIRE(!call->sent && call->body == HTTP_CALL_NONE);
@@ -517,6 +523,17 @@ void http_call_write_end(struct http_call *call)
     if (call->started) {
         http_link_kick(call->link);
     }
+}
+
+bool http_call_started(const struct http_call *call)
+{
+    return call->started;
+}
+
+bool http_call_flushed(const struct http_call *call)
+{
+    return call->started && call->link != NULL && http_link_queued(call->link) == 0 &&
+           call->link->write_rc == 0;
 }
 
 void http_call_pause(struct http_call *call)

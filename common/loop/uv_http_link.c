@@ -297,7 +297,9 @@ void http_link_dialed(struct http_link *l)
     char name[300];
     struct err e = { .code = 0 };
     (void)uv_tcp_nodelay(l->tcp, 1);
-    (void)uv_tcp_keepalive(l->tcp, 1, 60);
+    if (l->client->opt.open == NULL) {
+        (void)uv_tcp_keepalive(l->tcp, 1, 60);
+    }
     l->client->stats.connections_total++;
     l->state = HTTP_LINK_HANDSHAKE;
     if (l->place->tls == NULL) {

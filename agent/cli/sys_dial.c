@@ -1,0 +1,77 @@
+/*
+ * A socket to the node. The HTTP client would look the name up on a pool thread, and a command must
+ * stay one thread: it forks, and it blocks signals to read them from a descriptor.
+ */
+#include <errno.h>
+#include <netdb.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <poll.h>
+#include <stdio.h>
+#include <sys/socket.h>
+
+#include "agent/cli/sys_cli.h"
+#include "common/insist.h"
+#include "common/sys/sys.h"
+
+static int connect_one(const struct addrinfo *a, int *ret_fd)
+{
+    AUTO_FD int fd = socket(a->ai_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+    if (fd < 0) {
+        return -errno;
+    }
+    if (connect(fd, a->ai_addr, a->ai_addrlen) != 0) {
+        if (errno != EINPROGRESS) {
+            return -errno;
+        }
+        int rc = poll(&(struct pollfd){ .fd = fd, .events = POLLOUT }, 1, CLI_CONNECT_MS);
+        if (rc <= 0) {
+            return rc == 0 ? -ETIMEDOUT : -errno;
+        }
+        int status = 0;
+        socklen_t n = sizeof(status);
+        if (getsockopt(fd, SOL_SOCKET, SO_ERROR, &status, &n) != 0) {
+            return -errno;
+        }
+        if (status != 0) {
+            return -status;
+        }
+    }
+    int on = 1;
+    /* A machine that is gone says nothing, and a run may be silent for hours. */
+    static const struct {
+        int name, value;
+    } keep[] = { { TCP_KEEPIDLE, 20 }, { TCP_KEEPINTVL, 5 }, { TCP_KEEPCNT, 4 } };
+    (void)setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof(on));
+    for (size_t i = 0; i < ARRAY_LEN(keep); i++) {
+        (void)setsockopt(fd, IPPROTO_TCP, keep[i].name, &keep[i].value, sizeof(keep[i].value));
+    }
+    *ret_fd = fd_take(&fd);
+    return 0;
+}
+
+static int nobody(const struct cli_ctx *ctx, int code, const char *why, struct err *e)
+{
+    return err_say(e, code,
+                   "no node answers at %s: %s (start one with 'agent serve', or name another with "
+                   "--node or AGENT_ADDR)",
+                   ctx->addr, why);
+}
+
+int cli_dial(const struct cli_ctx *ctx, int *ret_fd, struct err *e)
+{
+    char port[8];
+    (void)snprintf(port, sizeof(port), "%u", (unsigned)ctx->port);
+    const struct addrinfo hints = { .ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICSERV };
+    struct addrinfo *list = NULL;
+    int rc = getaddrinfo(ctx->host, port, &hints, &list);
+    if (rc != 0) {
+        return nobody(ctx, -EHOSTUNREACH, gai_strerror(rc), e);
+    }
+    rc = -EHOSTUNREACH;
+    for (const struct addrinfo *a = list; a != NULL && rc != 0; a = a->ai_next) {
+        rc = connect_one(a, ret_fd);
+    }
+    freeaddrinfo(list);
+    return rc == 0 ? 0 : nobody(ctx, rc, strerrordesc_np(-rc), e);
+}

@@ -1,0 +1,383 @@
+/*
+ * Blocking requests to a node: common/loop/http_client on a private loop, which runs only inside
+ * these functions. The client has no time-outs here, since they would also count the time that the
+ * command spends on its input and output; wait_until() has them.
+ *
+ * An early answer (413, 422, …) ends the sending: a node that has refused a payload need not
+ * swallow it.
+ */
+#include <errno.h>
+#include <poll.h>
+#include <signal.h>
+
+#include "agent/cli/sys_cli.h"
+#include "common/loop/http_client.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum {
+    STALL_MS = 60 * 1000,   /* for the node to take a chunk of the request */
+    ANSWER_MS = 300 * 1000, /* for the head of an answer */
+    CHUNK_MAX = 128 * 1024,
+    PUMP_MAX = 64 * 1024, /* for a slow sink, until the caller can look for signals */
+};
+
+struct cli_http {
+    const struct cli_ctx *ctx;
+    uv_loop_t uv;
+    struct loop loop;
+    struct http_client *client;
+    int dialed;  /* a socket that the client has not taken yet, or -1 */
+    int stop_fd; /* -1: nothing ends a wait */
+    /* Of the latest request: */
+    struct http_call *call; /* NULL once it has ended */
+    bool reused;            /* it went over a kept connection */
+    int status;             /* 0 until the head has come */
+    int rc;                 /* how the call ended */
+    bool paused;
+    size_t pumped; /* bytes, since cli_http_pump() was called */
+    struct err why;
+    struct buf location;
+    cli_sink_fn *sink; /* NULL: the call pauses behind its head */
+    void *sink_arg;
+    sighandler_t sigpipe; /* the command's own handling, for the sink */
+    char chunk[CHUNK_MAX];
+};
+
+/* libuv writes to sockets with write(), and SIGPIPE must still end a command whose reader left. */
+static void sigpipe_restore(sighandler_t *before)
+{
+    (void)signal(SIGPIPE, *before);
+}
+#define IGNORE_SIGPIPE \
+    __attribute__((cleanup(sigpipe_restore), unused)) sighandler_t before = signal(SIGPIPE, SIG_IGN)
+
+static int take_socket(void *arg)
+{
+    struct cli_http *h = arg;
+    return h->dialed >= 0 ? fd_take(&h->dialed) : -ECONNRESET;
+}
+
+int cli_http_new(const struct cli_ctx *ctx, struct cli_http **ret, struct err *e)
+{
+    struct cli_http *h = mem_zalloc(sizeof(*h));
+    int rc = h != NULL ? uv_loop_init(&h->uv) : -ENOMEM;
+    if (rc != 0) {
+        mem_free(h);
+        return err_set(e, rc, "open a connection");
+    }
+    const struct http_client_options options = { .connect_timeout_ms = CLI_CONNECT_MS,
+                                                 .response_timeout_ms = UINT_MAX,
+                                                 .body_timeout_ms = UINT_MAX,
+                                                 .user_agent = "agent",
+                                                 .open = take_socket,
+                                                 .arg = h };
+    h->ctx = ctx;
+    h->dialed = h->stop_fd = -1;
+    buf_init(&h->location, CLI_TARGET_MAX);
+    (void)loop_init(&h->loop, &h->uv);
+    rc = http_client_start(&h->loop, &options, &h->client, e);
+    *ret = rc == 0 ? h : cli_http_free(h);
+    return rc;
+}
+
+struct cli_http *cli_http_free(struct cli_http *h)
+{
+    if (h != NULL) {
+        IGNORE_SIGPIPE;
+        if (h->client != NULL) {
+            h->call = http_call_cancel(h->call);
+            http_client_close(h->client, NULL, NULL);
+            (void)uv_run(&h->uv, UV_RUN_DEFAULT);
+        }
+        loop_close(&h->loop);
+        (void)uv_run(&h->uv, UV_RUN_DEFAULT);
+        (void)uv_loop_close(&h->uv);
+        fd_close(h->dialed);
+        buf_release(&h->location);
+        mem_free(h);
+    }
+    return NULL;
+}
+
+static int lost(const struct cli_http *h, int code, struct err *e)
+{
+    return err_set(e, code, "the connection to the node at %s broke", h->ctx->addr);
+}
+
+static void on_head(void *arg, struct http_call *call, const struct http1_head *head)
+{
+    struct cli_http *h = arg;
+    h->status = head->status;
+    (void)buf_addstr(&h->location, http1_header(head, "Location"));
+    h->paused = h->sink == NULL;
+    if (h->paused) {
+        http_call_pause(call);
+    }
+}
+
+static void on_data(void *arg, struct http_call *call, struct str data)
+{
+    struct cli_http *h = arg;
+    (void)signal(SIGPIPE, h->sigpipe);
+    h->rc = h->sink(h->sink_arg, data, &h->why);
+    (void)signal(SIGPIPE, SIG_IGN);
+    h->pumped += data.n;
+    if (h->rc != 0) {
+        h->call = http_call_cancel(call);
+    } else if (h->pumped >= PUMP_MAX) {
+        h->paused = true;
+        http_call_pause(call);
+    }
+}
+
+static void on_done(void *arg, struct http_call *call, int rc, int status, const char *why)
+{
+    struct cli_http *h = arg;
+    const char *addr = h->ctx->addr;
+    const char *colon = strstr(why, ": "); /* the cause follows host and stage */
+    const char *cause = colon != NULL ? colon + 2 : why;
+
+    h->call = NULL;
+    if (rc == 0) {
+        h->rc = 0;
+    } else if (strstr(why, "request is too large") != NULL) {
+        h->rc = err_say(&h->why, rc, "the request is too long");
+    } else if (h->ctx->tls != NULL && !h->reused && !http_call_started(call)) {
+        h->rc = err_say(&h->why, rc, "TLS with the node at %s: %s%s", addr,
+                        rc == -ETIMEDOUT    ? "it does not answer"
+                        : rc == -ECONNRESET ? "the connection was cut"
+                                            : cause,
+                        rc == -ECONNRESET || rc == -EPROTO ? " (does it speak TLS?)" : "");
+    } else if (strstr(why, "closed the connection") != NULL) {
+        h->rc = lost(h, -EPIPE, &h->why);
+    } else if (rc == -EPROTO) {
+        h->rc = err_say(&h->why, rc, "the answer of the node at %s: %s", addr, cause);
+    } else {
+        h->rc = lost(h, rc, &h->why);
+    }
+}
+
+/* Does all that needs no waiting. Afterwards the loop's descriptor shows when there is more. */
+static void run_loop(struct cli_http *h)
+{
+    while (uv_run(&h->uv, UV_RUN_NOWAIT) != 0 && uv_backend_timeout(&h->uv) == 0) {
+    }
+}
+
+/* Sleeps until the loop has work: 0, -ETIMEDOUT, or -EINTR when stop_fd can be read. */
+static int sleep_for_loop(struct cli_http *h, int timeout_ms)
+{
+    struct pollfd p[2] = { { .fd = cli_http_fd(h), .events = POLLIN },
+                           { .fd = h->stop_fd, .events = POLLIN } };
+    const int timer_ms = uv_backend_timeout(&h->uv);
+    const bool timer_first = timer_ms >= 0 && (timeout_ms < 0 || timer_ms < timeout_ms);
+    const int n = poll(p, 2, timer_first ? timer_ms : timeout_ms);
+    if (n < 0) {
+        return errno == EINTR ? 0 : -errno;
+    }
+    return p[0].revents != 0 ? 0 : n > 0 ? -EINTR : timer_first ? 0 : -ETIMEDOUT;
+}
+
+static int outcome(const struct cli_http *h, struct err *e)
+{
+    if (h->rc != 0 && e != NULL) {
+        *e = h->why;
+    }
+    return h->rc;
+}
+
+enum goal { SENT, ANSWERED };
+
+/* Waits until what was written has left, or for the answer's head. An answer ends either wait. */
+static int wait_until(struct cli_http *h, enum goal goal, struct err *e)
+{
+    int rc = 0;
+    while (rc == 0) {
+        run_loop(h);
+        if (cli_http_pending(h) || (goal == SENT && http_call_flushed(h->call))) {
+            return outcome(h, e);
+        }
+        rc = sleep_for_loop(h, goal == SENT ? STALL_MS : ANSWER_MS);
+    }
+    if (rc != -ETIMEDOUT) {
+        return lost(h, rc, e);
+    }
+    return goal == SENT ? err_say(e, rc, "the node at %s takes nothing for %d s", h->ctx->addr,
+                                  STALL_MS / 1000)
+                        : err_say(e, rc, "the node at %s does not answer", h->ctx->addr);
+}
+
+/* Writes the body chunk by chunk, each when the one before has left. UINT64_MAX: to its end. */
+static int stream_body(struct cli_http *h, const struct cli_request *req, uint64_t left,
+                       struct err *e)
+{
+    while (left != 0) {
+        const int rc = wait_until(h, SENT, e);
+        if (rc != 0 || cli_http_pending(h)) {
+            return rc;
+        }
+        const size_t want = left < CHUNK_MAX ? (size_t)left : CHUNK_MAX;
+        const char *p = req->source != NULL ? h->chunk : req->body.p + (req->body.n - left);
+        const ssize_t got =
+            req->source != NULL ? req->source(req->source_arg, h->chunk, want, e) : (ssize_t)want;
+        if (got < 0) {
+            return (int)got;
+        }
+        if (got == 0 && left != UINT64_MAX) {
+            return err_say(e, -EIO, "the payload became shorter meanwhile");
+        }
+        (void)http_call_write(h->call, p, (size_t)got);
+        left = got == 0 ? 0 : left == UINT64_MAX ? left : left - (uint64_t)got;
+    }
+    http_call_write_end(h->call);
+    return 0;
+}
+
+static int send_request(struct cli_http *h, const struct cli_request *req, struct err *e)
+{
+    const bool streamed = req->source != NULL || req->body.n > CHUNK_MAX;
+    const uint64_t length = req->source == NULL ? req->body.n
+                            : req->has_length   ? req->length
+                                                : UINT64_MAX;
+    if (h->ctx->token[0] != '\0') {
+        http_call_headerf(h->call, "Authorization", "Bearer %s", h->ctx->token);
+    }
+    if (req->type != NULL) {
+        http_call_header(h->call, "Content-Type", req->type);
+    }
+    http_call_header_lines(h->call, str_of(req->headers));
+    if (streamed) {
+        http_call_body_stream(h->call, length);
+    } else if (strcmp(req->method, "GET") != 0 && strcmp(req->method, "HEAD") != 0) {
+        http_call_body(h->call, req->body.p, req->body.n);
+    }
+    http_call_send(h->call);
+    const int rc = streamed ? stream_body(h, req, length, e) : 0;
+    return rc == 0 ? wait_until(h, SENT, e) : rc;
+}
+
+int cli_http_begin(struct cli_http *h, const struct cli_request *req, struct err *e)
+{
+    const struct http_target to = { h->ctx->host, h->ctx->port, h->ctx->tls, NULL };
+    const struct http_call_events events = {
+        .on_head = on_head, .on_data = on_data, .on_done = on_done, .arg = h
+    };
+    IGNORE_SIGPIPE;
+
+    h->call = http_call_cancel(h->call); /* the last answer may not have been read to its end */
+    h->dialed = fd_close(h->dialed);
+    h->status = h->rc = 0;
+    h->sink = NULL;
+    h->paused = false;
+    buf_reset(&h->location);
+    run_loop(h); /* notices a kept connection that the node has closed */
+    h->reused = http_client_stats(h->client)->idle != 0;
+    /* Both may come from an archive or from an earlier answer. */
+    if (!str_is_printable(str_of(req->target)) || strchr(req->target, ' ') != NULL ||
+        !str_is_printable(str_of(req->type))) {
+        return err_say(e, -EINVAL, "the request's path or type has a character that HTTP forbids");
+    }
+    int rc = h->reused ? 0 : cli_dial(h->ctx, &h->dialed, e);
+    if (rc == 0) {
+        h->call = http_call_new(h->client, &to, req->method, req->target, UINT64_MAX, &events);
+        rc = h->call != NULL ? send_request(h, req, e) : err_set(e, -ENOMEM, "send a request");
+    }
+    if (rc != 0) {
+        h->call = http_call_cancel(h->call);
+    }
+    return rc;
+}
+
+int cli_http_request(struct cli_http *h, const struct cli_request *req, struct err *e)
+{
+    IGNORE_SIGPIPE;
+    for (;;) {
+        int rc = cli_http_begin(h, req, e);
+        rc = rc == 0 ? wait_until(h, ANSWERED, e) : rc;
+        if (rc != 0) {
+            h->call = http_call_cancel(h->call);
+        }
+        /* Closed between two requests: nothing of this one was looked at. */
+        if (!h->reused || req->source != NULL || (rc != -EPIPE && rc != -ECONNRESET)) {
+            return rc;
+        }
+    }
+}
+
+struct str cli_http_location(const struct cli_http *h)
+{
+    return buf_str(&h->location);
+}
+
+int cli_http_status(const struct cli_http *h)
+{
+    return h->status;
+}
+
+void cli_http_stop_on(struct cli_http *h, int fd)
+{
+    h->stop_fd = fd;
+}
+
+int cli_http_fd(const struct cli_http *h)
+{
+    return uv_backend_fd(&h->uv);
+}
+
+bool cli_http_pending(const struct cli_http *h)
+{
+    return h->call == NULL || h->paused;
+}
+
+int cli_http_pump(struct cli_http *h, cli_sink_fn *sink, void *arg, struct err *e)
+{
+    IGNORE_SIGPIPE;
+    h->sigpipe = before;
+    h->sink = sink;
+    h->sink_arg = arg;
+    h->paused = false;
+    h->pumped = 0;
+    if (h->call != NULL) {
+        http_call_resume(h->call);
+        run_loop(h);
+    }
+    return h->call != NULL ? 0 : h->rc != 0 ? outcome(h, e) : 1;
+}
+
+int cli_http_drain(struct cli_http *h, cli_sink_fn *sink, void *arg, struct err *e)
+{
+    for (;;) {
+        int rc = cli_http_pump(h, sink, arg, e);
+        if (rc != 0) {
+            return rc < 0 ? rc : 0;
+        }
+        rc = h->paused ? 0 : sleep_for_loop(h, -1);
+        if (rc < 0) {
+            return lost(h, rc, e);
+        }
+    }
+}
+
+static int add_to_buf(void *arg, struct str data, struct err *e)
+{
+    struct buf *b = arg;
+    int rc = buf_addstr(b, data);
+    return rc == 0 ? 0 : err_say(e, rc, "the node's answer is too long");
+}
+
+int cli_http_body(struct cli_http *h, struct buf *out, struct err *e)
+{
+    return cli_http_drain(h, add_to_buf, out, e);
+}
+
+int cli_http_call(struct cli_http *h, const struct cli_request *req, struct buf *answer,
+                  int *ret_status, struct err *e)
+{
+    int rc = cli_http_request(h, req, e);
+    rc = rc == 0 ? cli_http_body(h, answer, e) : rc;
+    if (rc == 0) {
+        *ret_status = cli_http_status(h);
+    }
+    return rc;
+}
