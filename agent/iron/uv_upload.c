@@ -7,11 +7,13 @@
 #include <errno.h>
 #include <stdio.h>
 
-#include "agent/iron/iron_form.h"
 #include "agent/iron/uv_package.h"
+#include "common/multipart.h"
+
+enum { PARTS_MAX = 16 }; /* of a form */
 
 struct upload {
-    struct iron_form form;
+    struct multipart form;
     struct buf data;
     enum { OTHER, DATA, ZIP } part; /* whose bytes come */
     struct iron_package *package;   /* NULL: no zip has come */
@@ -189,12 +191,12 @@ static void form_data(void *arg, struct http_req *req, struct str in)
     struct str got = STR("");
 
     while (in.n != 0 && u->e.code == 0) {
-        const int event = iron_form_feed(&u->form, &in, &got, &u->e);
-        if (event == IRON_FORM_PART) {
+        const int event = multipart_feed(&u->form, &in, &got, &u->e);
+        if (event == MULTIPART_PART) {
             part_begins(c, got);
-        } else if (event == IRON_FORM_BYTES && u->part == ZIP) {
+        } else if (event == MULTIPART_BYTES && u->part == ZIP) {
             iron_package_add(u->package, got);
-        } else if (event == IRON_FORM_BYTES && u->part == DATA && buf_addstr(&u->data, got) != 0) {
+        } else if (event == MULTIPART_BYTES && u->part == DATA && buf_addstr(&u->data, got) != 0) {
             (void)err_say(&u->e, -EINVAL, "data: has more than %zu bytes", u->data.max);
         }
     }
@@ -208,7 +210,7 @@ static void form_end(void *arg, struct http_req *req, int status)
     struct iron_call *c = arg;
     struct upload *u = c->state;
 
-    if (u->e.code == 0 && !iron_form_is_whole(&u->form)) {
+    if (u->e.code == 0 && !multipart_is_whole(&u->form)) {
         (void)err_say(&u->e, -EINVAL, "the form ends before its last boundary");
     } else if (u->e.code == 0 && u->data.len == 0) {
         (void)err_say(&u->e, -EINVAL, "the form has no part 'data'");
@@ -239,7 +241,7 @@ void iron_code_upload(struct iron_call *c)
     buf_init(&u->data, JOB_DOCUMENT_MAX);
     c->state = u;
     c->on_gone = upload_gone;
-    const int rc = iron_form_init(&u->form, http1_header(c->head, "Content-Type"), &e);
+    const int rc = multipart_init(&u->form, http1_header(c->head, "Content-Type"), PARTS_MAX, &e);
     if (rc == -ENOTSUP) {
         http_req_read_all(c->req, JOB_DOCUMENT_MAX, json_came, c);
     } else if (iron_ok(c, rc, &e)) {

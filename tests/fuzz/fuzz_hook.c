@@ -10,7 +10,7 @@
 
 #include "agent/triggers/form.h"
 #include "agent/triggers/hook.h"
-#include "agent/triggers/multipart.h"
+#include "agent/triggers/payload.h"
 #include "common/buf.h"
 #include "common/insist.h"
 
@@ -102,12 +102,12 @@ static void said(const struct trigger_hook_rule *r, struct str secret,
                  const struct trigger_hook_request *req)
 {
     AUTO_JSON struct json_doc *doc = NULL;
-    AUTO_BUF struct buf form = BUF_INIT(3 * req->body.n + 1);
+    AUTO_JSON struct json_doc *typed = NULL;
     AUTO_BUF struct buf answer = BUF_INIT(512);
 
-    int rc = trigger_multipart_to_form(
-        req->body, trigger_multipart_boundary(trigger_hook_header(req, "Content-Type")), &form);
-    INSIST(rc == 0 || rc == -EBADMSG);
+    int rc =
+        trigger_payload_parse(req->body, trigger_hook_header(req, "Content-Type"), &typed, NULL);
+    INSIST((rc == 0) == (typed != NULL));
     (void)trigger_form_parse(req->body, NULL, &doc);
     const struct json *payload = doc != NULL ? json_root(doc) : NULL;
     struct trigger_hook_known k = trigger_hook_known(r, req, payload);

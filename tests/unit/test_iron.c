@@ -2,7 +2,7 @@
 #include <errno.h>
 
 #include "agent/iron/iron.h"
-#include "agent/iron/iron_form.h"
+#include "common/multipart.h"
 #include "tests/lib/cases.h"
 
 TEST(the_id_of_a_task_is_that_of_its_run)
@@ -91,16 +91,16 @@ TEST(a_schedule_starts_at_a_whole_second_that_is_not_over)
     }
 }
 
-static void feed(struct iron_form *f, struct str in, struct buf *story)
+static void feed(struct multipart *f, struct str in, struct buf *story)
 {
     struct str got = STR("");
 
     while (in.n != 0) {
-        const int event = iron_form_feed(f, &in, &got, NULL);
+        const int event = multipart_feed(f, &in, &got, NULL);
         assert_true(event >= 0);
-        if (event == IRON_FORM_PART) {
+        if (event == MULTIPART_PART) {
             (void)buf_addf(story, "<%.*s>", STR_ARG(got));
-        } else if (event == IRON_FORM_BYTES) {
+        } else if (event == MULTIPART_BYTES) {
             (void)buf_addstr(story, got);
         }
     }
@@ -115,12 +115,13 @@ TEST(a_form_that_is_cut_anywhere)
 
     for (size_t cut = 0; cut < body.n; cut++) {
         AUTO_BUF struct buf story = BUF_INIT(256);
-        struct iron_form f;
-        assert_int_equal(iron_form_init(&f, STR("multipart/form-data; boundary=b$; a=b"), NULL), 0);
+        struct multipart f;
+        assert_int_equal(multipart_init(&f, STR("multipart/form-data; boundary=b$; a=b"), 2, NULL),
+                         0);
         feed(&f, str_slice(body, 0, cut), &story);
-        assert_false(iron_form_is_whole(&f));
+        assert_false(multipart_is_whole(&f));
         feed(&f, str_slice(body, cut, body.n), &story);
-        assert_true(iron_form_is_whole(&f));
+        assert_true(multipart_is_whole(&f));
         assert_string_equal(buf_cstr(&story), "<data>{}<file>\r\r\n--b");
     }
 }

@@ -50,6 +50,8 @@ TEST(payloads_of_all_kinds)
         { STR("--x y" SAYS "name=\"a\"\r\n\r\n\r\n--x y--"), PARTS, "\"\"" },
         { STR("--x y" SAYS "name=\"a\"\r\n\r\nb"), PARTS,
           "the payload is no form with the boundary" },
+        { STR("--x y" SAYS "name=\"a\"\r\n\r\n--x y--"), PARTS, "\"\"" },
+        { STR("--x y" SAYS "name=a\n\n\n\n--x\r\r\n--x y--"), PARTS, "\"\\n\\n--x\\r\"" },
         { STR("a=1"), PARTS, "the payload is no form with the boundary" },
         { STR("a=1"), "text/plain", "the payload is not JSON: line 1, column 1: " },
         { STR("{\n  \"a\": 1,\n}"), "", "the payload is not JSON: line 3, column 1: " },

@@ -2,14 +2,14 @@
  *   PREAMBLE ─ mark ─> MARKED ─ CR LF ─> HEAD ─ empty line ─> CONTENT ─ mark ─> MARKED
  *                        └─ '-' ─> DASH ─ '-' ─> OVER
  */
-#include "agent/iron/iron_form.h"
+#include "common/multipart.h"
 
 #include <errno.h>
 #include <stdio.h>
 
 enum { PREAMBLE, MARKED, DASH, HEAD, CONTENT, OVER };
 
-/* The value of a header's parameter: ; key=value or ; key="value". */
+/* The value of a header's parameter: ; key=value or ; key="value". p is NULL without one. */
 static struct str parameter(struct str rest, const char *name)
 {
     for (ptrdiff_t at = str_find(rest, ';'); at >= 0; at = str_find(rest, ';')) {
@@ -30,10 +30,10 @@ static struct str parameter(struct str rest, const char *name)
         }
         rest = str_slice(rest, value.n, rest.n);
     }
-    return STR("");
+    return (struct str){ 0 };
 }
 
-int iron_form_init(struct iron_form *f, struct str content_type, struct err *e)
+int multipart_init(struct multipart *f, struct str content_type, unsigned parts_max, struct err *e)
 {
     const struct str boundary = parameter(content_type, "boundary");
     struct str type = STR("");
@@ -42,13 +42,14 @@ int iron_form_init(struct iron_form *f, struct str content_type, struct err *e)
     if (!str_ieqs(str_trim(type), "multipart/form-data")) {
         return err_say(e, -ENOTSUP, "the body is no multipart/form-data");
     }
-    if (boundary.n == 0 || boundary.n > IRON_FORM_BOUNDARY_MAX || !str_is_printable(boundary)) {
+    if (boundary.n == 0 || boundary.n > MULTIPART_BOUNDARY_MAX || !str_is_printable(boundary)) {
         return err_say(e, -EINVAL, "Content-Type needs a boundary of 1 to %d characters",
-                       IRON_FORM_BOUNDARY_MAX);
+                       MULTIPART_BOUNDARY_MAX);
     }
     memset(f, 0, sizeof *f);
     f->mark_len = (size_t)snprintf(f->mark, sizeof f->mark, "\r\n--%.*s", STR_ARG(boundary));
-    f->matched = 2; /* the first mark needs no line before it */
+    f->parts_max = parts_max;
+    f->from = f->matched = 2; /* the first mark needs no line before it */
     return 0;
 }
 
@@ -59,18 +60,24 @@ static char take(struct str *in)
     return c;
 }
 
-/* Bytes that are no part of a mark; none when it is a mark so far. Only a mark's first byte is CR,
- * so no other mark can begin inside what was held back. */
-static struct str read_content(struct iron_form *f, struct str *in)
+/* Bytes that are no part of a mark; none when it is a mark so far. A mark has CR and LF only at its
+ * front, so no other mark can begin inside what was held back. */
+static struct str read_content(struct multipart *f, struct str *in)
 {
-    if (f->matched == 0 && in->p[0] != '\r') {
-        const ptrdiff_t cr = str_find(*in, '\r');
-        const struct str bytes = str_slice(*in, 0, cr < 0 ? in->n : (size_t)cr);
-        *in = str_slice(*in, bytes.n, in->n);
-        return bytes;
+    if (f->matched == 0) {
+        size_t n = 0;
+        while (n < in->n && in->p[n] != '\r' && in->p[n] != '\n') {
+            n++;
+        }
+        const struct str bytes = str_slice(*in, 0, n);
+        if (n != 0) {
+            *in = str_slice(*in, n, in->n);
+            return bytes;
+        }
+        f->from = f->matched = in->p[0] == '\n' ? 1 : 0;
     }
     if (in->p[0] != f->mark[f->matched]) {
-        const struct str held = { f->mark, f->matched };
+        const struct str held = { f->mark + f->from, f->matched - f->from };
         f->matched = 0;
         return held;
     }
@@ -78,13 +85,14 @@ static struct str read_content(struct iron_form *f, struct str *in)
     if (++f->matched == f->mark_len) {
         f->matched = f->head_len = f->line_len = 0;
         f->name[0] = '\0';
+        f->is_file = false;
         f->state = MARKED;
     }
     return STR("");
 }
 
 /* A line of the head is whole. */
-static int read_line(struct iron_form *f, struct err *e)
+static int read_line(struct multipart *f, struct err *e)
 {
     const struct str line = str_trim((struct str){ f->line, f->line_len });
     const ptrdiff_t colon = str_find(line, ':');
@@ -92,54 +100,56 @@ static int read_line(struct iron_form *f, struct err *e)
     f->line_len = 0;
     if (f->state == MARKED) {
         f->state = HEAD;
-        if (++f->parts > IRON_FORM_PARTS_MAX) {
-            return err_say(e, -EBADMSG, "the form has more than %d parts", IRON_FORM_PARTS_MAX);
+        if (++f->parts > f->parts_max) {
+            return err_say(e, -EBADMSG, "the form has more than %u parts", f->parts_max);
         }
-        return line.n == 0 ? IRON_FORM_MORE
+        return line.n == 0 ? MULTIPART_MORE
                            : err_say(e, -EBADMSG, "the form has text behind a boundary");
     }
     if (line.n == 0) {
         f->state = CONTENT;
-        return IRON_FORM_PART;
+        f->from = f->matched = 2; /* a part without content: the mark follows at once */
+        return MULTIPART_PART;
     }
     if (colon > 0 && str_ieqs(str_slice(line, 0, (size_t)colon), "Content-Disposition")) {
         (void)str_copy(f->name, sizeof f->name, parameter(line, "name"));
+        f->is_file = parameter(line, "filename").p != NULL;
     }
-    return IRON_FORM_MORE;
+    return MULTIPART_MORE;
 }
 
-static int read_head(struct iron_form *f, char c, struct err *e)
+static int read_head(struct multipart *f, char c, struct err *e)
 {
     if (f->state == DASH) {
         f->state = c == '-' ? OVER : DASH;
-        return c == '-' ? IRON_FORM_END
+        return c == '-' ? MULTIPART_END
                         : err_say(e, -EBADMSG, "the form has text behind a boundary");
     }
     if (f->state == MARKED && f->head_len == 0 && c == '-') {
         f->state = DASH;
-        return IRON_FORM_MORE;
+        return MULTIPART_MORE;
     }
-    if (++f->head_len > IRON_FORM_HEAD_MAX) {
+    if (++f->head_len > MULTIPART_HEAD_MAX) {
         return err_say(e, -EBADMSG, "the head of a part of the form has more than %d bytes",
-                       IRON_FORM_HEAD_MAX);
+                       MULTIPART_HEAD_MAX);
     }
     if (c == '\n') {
         return read_line(f, e);
     }
     f->line[f->line_len++] = c;
-    return IRON_FORM_MORE;
+    return MULTIPART_MORE;
 }
 
-int iron_form_feed(struct iron_form *f, struct str *in, struct str *ret, struct err *e)
+int multipart_feed(struct multipart *f, struct str *in, struct str *ret, struct err *e)
 {
-    int event = IRON_FORM_MORE;
+    int event = MULTIPART_MORE;
 
-    while (event == IRON_FORM_MORE && in->n != 0) {
+    while (event == MULTIPART_MORE && in->n != 0) {
         if (f->state == OVER) {
             in->n = 0;
         } else if (f->state == PREAMBLE || f->state == CONTENT) {
             *ret = read_content(f, in);
-            event = ret->n != 0 && f->state == CONTENT ? IRON_FORM_BYTES : IRON_FORM_MORE;
+            event = ret->n != 0 && f->state == CONTENT ? MULTIPART_BYTES : MULTIPART_MORE;
         } else {
             event = read_head(f, take(in), e);
             *ret = str_of(f->name);
@@ -148,7 +158,7 @@ int iron_form_feed(struct iron_form *f, struct str *in, struct str *ret, struct 
     return event;
 }
 
-bool iron_form_is_whole(const struct iron_form *f)
+bool multipart_is_whole(const struct multipart *f)
 {
     return f->state == OVER;
 }

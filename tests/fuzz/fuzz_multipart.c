@@ -1,34 +1,34 @@
-/* The multipart reader of /2. The input's first line is the Content-Type, the rest is the body. It
+/* The multipart reader. The input's first line is the Content-Type, the rest is the body. It
  * tells the same story in one piece and in pieces of any size, and no content holds the mark. */
 #include <stdint.h>
 #include <stdlib.h>
 
-#include "agent/iron/iron_form.h"
 #include "common/buf.h"
+#include "common/multipart.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 static void tell(struct str type, struct str body, size_t piece, struct buf *story)
 {
-    static struct iron_form form;
+    static struct multipart form;
     struct err e = { 0 };
     struct str got = STR("");
     size_t content = 0;
-    int event = iron_form_init(&form, type, &e);
+    int event = multipart_init(&form, type, 16, &e);
 
     for (size_t at = 0; at < body.n && event >= 0; at += piece) {
         for (struct str in = str_slice(body, at, piece); in.n != 0 && event >= 0;) {
-            event = iron_form_feed(&form, &in, &got, &e);
-            if (event == IRON_FORM_BYTES) {
+            event = multipart_feed(&form, &in, &got, &e);
+            if (event == MULTIPART_BYTES) {
                 (void)buf_addstr(story, got);
                 continue;
             }
-            if (event != IRON_FORM_MORE &&
+            if (event != MULTIPART_MORE &&
                 memmem(buf_cstr(story) + content, story->len - content, form.mark, form.mark_len)) {
                 abort();
             }
-            if (event != IRON_FORM_MORE) {
-                (void)buf_addf(story, "<%d %s>", event, event == IRON_FORM_PART ? got.p : "");
+            if (event != MULTIPART_MORE) {
+                (void)buf_addf(story, "<%d %s>", event, event == MULTIPART_PART ? got.p : "");
                 content = story->len;
             }
         }
