@@ -60,8 +60,8 @@ CFLAGS_obj := $(BASE) $(HARDEN) -O2 -ffunction-sections -fdata-sections \
 # Debian 12's linker can do it for x86 only.
 RELR := $(if $(filter x86_64%,$(MACHINE)),$(comma)-z$(comma)pack-relative-relocs)
 LDFLAGS_static := -static-pie -Wl,-z,relro,-z,now,-z,noexecstack$(RELR) -Wl,--gc-sections
-# pkg-config --static is wrong for libuv and yajl, and libarchive's reader needs only zstd and zlib.
-LIBS := -l:libuv_a.a -l:libhttp_parser.a -lyajl_s -lseccomp -larchive -lzstd -lz -lsqlite3 -linih \
+# pkg-config --static is wrong for libuv and yajl.
+LIBS := -l:libuv_a.a -l:libhttp_parser.a -lyajl_s -lseccomp -lzstd -lz -lsqlite3 -linih \
 	-lyaml -lpaho-mqtt3as -lssl -lcrypto -lm
 
 # ---------------------------------------------------------------- sources

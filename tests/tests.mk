@@ -184,7 +184,7 @@ fuzz: $(if $(TARGET),$(filter %/fuzz_$(TARGET),$(FUZZ)),$(FUZZ))
 
 $(B)/fuzz/fuzz_%: $(B)/fuzz/tests/fuzz/fuzz_%.o $(B)/fuzz/libagent.a
 	@mkdir -p $(@D); echo "  LINK    $@"
-	@$(CC_fuzz) $(SANITIZE) -fsanitize=fuzzer -o $@ $^ $(LIBS_mixed)
+	@$(CC_fuzz) $(SANITIZE) -fsanitize=fuzzer -o $@ $^ $(if $(filter tar,$*),-l:libarchive.a) $(LIBS_mixed)
 
 # ---------------------------------------------------------------- system tests
 

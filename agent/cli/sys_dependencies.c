@@ -1,7 +1,6 @@
 /* What is linked into this binary, as each library says itself: a static binary is not mended by
  * the system's updates, so that its owner has to be able to ask. */
 #include <MQTTAsync.h>
-#include <archive.h>
 #include <gnu/libc-version.h>
 #include <http_parser.h>
 #include <openssl/crypto.h>
@@ -41,12 +40,10 @@ void cli_dependencies(void (*fn)(void *arg, const char *name, const char *versio
                    json % 100);
     (void)snprintf(text[2], sizeof(text[2]), "%u.%u.%u", sc != NULL ? sc->major : 0,
                    sc != NULL ? sc->minor : 0, sc != NULL ? sc->micro : 0);
-    const char *archive = archive_version_string(); /* "libarchive 3.6.2" */
-    const char *space = strchr(archive, ' ');
     fn(arg, "glibc", gnu_get_libc_version());
     fn(arg, "http-parser", text[0]);
     fn(arg, "inih", version_inih); /* it has no function for it: asked when this was built */
-    fn(arg, "libarchive", space != NULL ? space + 1 : archive);
+    fn(arg, "libarchive", "none"); /* not linked; programs may still look the name up */
     fn(arg, "libseccomp", text[2]);
     fn(arg, "libuv", loop_uv_version());
     fn(arg, "libyaml", yaml_get_version_string());

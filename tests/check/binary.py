@@ -8,8 +8,8 @@ import subprocess
 import sys
 
 SIZE_MAX = 10 * 1024 * 1024
-# libxml2, ICU, ACLs, archive writers (specs: only the reader of libarchive is linked).
-UNWANTED = r"^(xmlInitParser|u_init\w*|acl_set_file|archive_write_(new|open\w*|set_format_\w+))\b"
+# libxml2, ICU, ACLs, libarchive.
+UNWANTED = r"^(xmlInitParser|u_init\w*|acl_set_file|archive_(read|write|version)_\w+)\b"
 
 
 def readelf(option, path):

@@ -20,7 +20,7 @@ PURE_SYSTEM = {
     "fcntl.h", "sched.h", "signal.h", "sys/mount.h", "sys/stat.h", "sys/syscall.h", "net/if.h",
     "arpa/inet.h", "netinet/in.h", "syslog.h", "sys/wait.h", "sys/resource.h",
     # Libraries that compute; which of their functions, pure_symbols.txt says.
-    "http_parser.h", "ini.h", "archive.h", "archive_entry.h", "zlib.h", "zstd.h", "seccomp.h",
+    "http_parser.h", "ini.h", "zlib.h", "zstd.h", "seccomp.h",
     "yaml.h",
 }
 PURE_SYSTEM_DIRS = ("linux/", "openssl/", "yajl/")
