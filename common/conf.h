@@ -99,9 +99,8 @@ bool conf_is_override(const char *arg);
 
 /* NULL when unknown. */
 const struct conf_key *conf_find(const struct conf_table *t, struct str section, struct str key);
-/* One value as text, as one would write it ("(secret)" for a secret one). Of CONF_NAMED: whole
- * lines. */
-void conf_print(const struct conf_key *k, const void *obj, struct buf *out);
+/* A number of this key, with its unit. */
+void conf_print_number(const struct conf_key *k, uint64_t v, struct buf *out);
 /* What the key takes, for people: "a size in bytes (…), 1MiB to 1TiB". */
 void conf_allowed(const struct conf_key *k, struct buf *out);
 bool conf_equal(const struct conf_key *k, const void *a, const void *b);

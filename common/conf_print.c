@@ -31,7 +31,7 @@ static void put_milli(struct buf *out, uint64_t v)
     }
 }
 
-static void put_number(const struct conf_key *k, uint64_t v, struct buf *out)
+void conf_print_number(const struct conf_key *k, uint64_t v, struct buf *out)
 {
     if (k->type == CONF_SIZE) {
         put_size(out, v);
@@ -86,62 +86,11 @@ void conf_allowed(const struct conf_key *k, struct buf *out)
         return;
     }
     buf_adds(out, ", ");
-    put_number(k, k->min, out);
+    conf_print_number(k, k->min, out);
     buf_adds(out, " to ");
-    put_number(k, k->max, out);
+    conf_print_number(k, k->max, out);
     if (k->zero != NULL || k->most != NULL) {
         buf_addf(out, ", or '%s'", k->zero != NULL ? k->zero : k->most);
-    }
-}
-
-/* In quotes when it would be read as something else without them, behind "key = ". */
-static void put_text(struct buf *out, struct str text)
-{
-    bool doubt;
-    bool plain = str_eq(conf_value(text, true, &doubt), text) && !str_starts(text, ";") &&
-                 !str_starts(text, "#");
-    const char *quote = plain ? "" : str_find(text, '"') >= 0 ? "'" : "\"";
-    buf_addf(out, "%s%.*s%s", quote, STR_ARG(text), quote);
-}
-
-static void put_named(struct buf *out, struct str lines)
-{
-    struct str line;
-    struct str name;
-    while (str_split(&lines, '\n', &line) && str_split(&line, '=', &name)) {
-        buf_addf(out, "%.*s = ", STR_ARG(name));
-        put_text(out, line);
-        buf_addc(out, '\n');
-    }
-}
-
-void conf_print(const struct conf_key *k, const void *obj, struct buf *out)
-{
-    const char *at = (const char *)obj + k->offset;
-    if (is_text(k) && k->secret && at[0] != '\0') {
-        buf_adds(out, "(secret)");
-    } else if (k->type == CONF_NAMED) {
-        put_named(out, str_of(at));
-    } else if (is_text(k)) {
-        put_text(out, str_of(at));
-    } else if (k->type == CONF_BOOL) {
-        bool b;
-        memcpy(&b, at, sizeof b);
-        buf_adds(out, b ? "yes" : "no");
-    } else if (k->type == CONF_CHOICE) {
-        unsigned i;
-        memcpy(&i, at, sizeof i);
-        buf_adds(out, k->choices[i]);
-    } else {
-        uint64_t v;
-        memcpy(&v, at, sizeof v);
-        if (v == 0 && k->zero != NULL) {
-            buf_adds(out, k->zero);
-        } else if (v == UINT64_MAX && k->most != NULL) {
-            buf_adds(out, k->most);
-        } else {
-            put_number(k, v, out);
-        }
     }
 }
 

@@ -282,13 +282,6 @@ int settings_check(const struct settings *s, struct err *e)
     return r == 0 ? check_limits(s, e) : r;
 }
 
-int settings_parse(const char *name, struct str text, const char *const *overrides,
-                   size_t overrides_len, struct settings *ret, struct err *e)
-{
-    const struct settings_file file = { name, text };
-    return settings_parse_files(&file, 1, overrides, overrides_len, ret, e);
-}
-
 int settings_parse_files(const struct settings_file *files, size_t files_len,
                          const char *const *overrides, size_t overrides_len, struct settings *ret,
                          struct err *e)

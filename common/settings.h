@@ -238,19 +238,15 @@ struct settings {
 extern const struct conf_table settings_table;
 
 void settings_defaults(struct settings *s);
-/* Defaults, then the file's text (name is for messages; an empty text is fine), then the overrides
- * ("--section.key=value"), then settings_check(). *ret is untouched on failure. -EINVAL,
- * -ENOMEM. */
-int settings_parse(const char *name, struct str text, const char *const *overrides,
-                   size_t overrides_len, struct settings *ret, struct err *e);
 
 struct settings_file {
     const char *name; /* for messages */
     struct str text;
 };
 
-/* Does the same with several files. A later file wins over an earlier one, and only the result of
- * all has to pass settings_check(). */
+/* Defaults, then the files, then the overrides ("--section.key=value"), then settings_check().
+ * *ret is untouched on failure. -EINVAL, -ENOMEM.  A later file wins over an earlier one, and only
+ * the result of all has to pass settings_check(). */
 int settings_parse_files(const struct settings_file *files, size_t files_len,
                          const char *const *overrides, size_t overrides_len, struct settings *ret,
                          struct err *e);

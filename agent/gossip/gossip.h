@@ -265,8 +265,6 @@ bool gossip_find(const struct gossip *g, struct str name, struct gossip_view *re
 uint32_t gossip_count(const struct gossip *g, enum gossip_state s);
 /* Health of this node, 0 (good) to awareness_max - 1: how much its own probes fail. */
 uint32_t gossip_health(const struct gossip *g);
-/* Equal on two nodes whose live members and their incarnations are equal. */
-uint64_t gossip_view_hash(const struct gossip *g);
 /* Broadcasts that wait to be sent on. */
 size_t gossip_queued(const struct gossip *g);
 /* The protocol's overhead may change with the keys. */

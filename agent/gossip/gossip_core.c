@@ -702,11 +702,6 @@ uint32_t gossip_health(const struct gossip *g)
     return g->health;
 }
 
-uint64_t gossip_view_hash(const struct gossip *g)
-{
-    return g->view_hash;
-}
-
 void gossip_set_overhead(struct gossip *g, uint32_t bytes)
 {
     g->overhead = bytes;

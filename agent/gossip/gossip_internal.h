@@ -192,7 +192,7 @@ struct gossip {
     uint32_t order_at;
     uint32_t counts[4]; /* by state */
     uint32_t foreign;   /* live ones that are not ours */
-    uint64_t view_hash;
+    uint64_t view_hash; /* equal on nodes whose live members and incarnations are equal */
 
     struct gossip_cast *casts;
     uint32_t casts_len, casts_cap, casts_free, casts_used;

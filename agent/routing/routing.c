@@ -281,8 +281,7 @@ static void score_all(const struct route_request *req, const struct route_candid
 static bool eligible(const struct route_request *req, const struct route_candidate *c,
                      const struct route_verdict *v)
 {
-    return (v->kind == ROUTE_FIT || (v->kind == ROUTE_BUSY && req->may_queue)) &&
-           (!req->probed_only || c->probed || c->local);
+    return v->kind == ROUTE_FIT && (!req->probed_only || c->probed || c->local);
 }
 
 /* Is a to be taken before b? A total order: failures, preferences, score, local, draw, name. */
@@ -332,7 +331,7 @@ static ptrdiff_t worth_waiting(const struct route_request *req, const struct rou
     ptrdiff_t best = -1;
     bool broken = c[chosen].fails == ROUTE_FAILS_ALL;
 
-    if (req->may_queue || (c[chosen].run_us == 0 && !broken)) {
+    if (c[chosen].run_us == 0 && !broken) {
         return -1;
     }
     for (size_t i = 0; i < n; i++) {

@@ -138,7 +138,6 @@ enum route_policy { ROUTE_LEARNED, ROUTE_LEAST_LOADED, ROUTE_POWER_OF_TWO, ROUTE
 struct route_request {
     enum route_policy policy;
     struct rng *rng; /* breaks ties and draws; NULL: ties go by name, draws by a fixed seed */
-    bool may_queue;  /* a busy node may be chosen: the run waits there */
     /* This run has waited so long already. It goes on waiting for a busy node only while that node
      * promises more than the wait has cost; UINT64_MAX: it takes what there is. */
     uint64_t waited_us;
@@ -231,7 +230,7 @@ enum route_basis {
 };
 
 struct route_decision {
-    ptrdiff_t chosen; /* index of a candidate with ROUTE_FIT (may_queue: or ROUTE_BUSY), or -1 */
+    ptrdiff_t chosen; /* index of a candidate with ROUTE_FIT, or -1 */
     ptrdiff_t hold;   /* with ROUTE_BASIS_HOLD: the node that is worth waiting for; else -1 */
     bool possible;    /* some candidate could ever take it: waiting makes sense */
     bool equipped;    /* and one of them has its volumes and devices today */
@@ -272,7 +271,7 @@ void route_decide(const struct route_request *req, const struct route_candidate 
                   struct route_decision *ret);
 
 /* The candidates to probe: the best `max` by the same order that are not probed yet, those with
- * room (may_queue: and busy ones), into ret (max indexes); how many. The local one needs no probe
+ * room, into ret (max indexes); how many. The local one needs no probe
  * and is left out.
  *
  * Probing goes: decide; if the chosen one is neither probed nor local, probe the shortlist, put

@@ -404,24 +404,6 @@ static int zone_new(struct str name, size_t changes, struct trigger_zone **ret, 
     return 0;
 }
 
-int trigger_zone_rule(struct str name, struct str rule, struct trigger_zone **ret, struct err *e)
-{
-    struct trigger_zone *z;
-    struct rule r;
-    int rc = rule_parse(rule, &r, e);
-
-    if (rc == 0) {
-        rc = zone_new(name, 0, &z, e);
-    }
-    if (rc != 0) {
-        return rc;
-    }
-    z->rule = r;
-    z->first_s = r.std_s;
-    *ret = z;
-    return 0;
-}
-
 static int broken(struct str name, const char *what, struct err *e)
 {
     return err_say(e, -EBADMSG, "time zone '%.*s': %s", STR_ARG(name), what);
@@ -454,7 +436,7 @@ int trigger_zone_parse(struct str name, const void *tzif, size_t n, struct trigg
         }
         size = 8;
     }
-    struct trigger_zone *z;
+    struct trigger_zone *z = NULL;
     int rc = zone_new(name, h.timecnt, &z, e);
     if (rc != 0) {
         return rc;
@@ -490,11 +472,6 @@ const struct trigger_zone *trigger_zone_utc(void)
     static const struct trigger_zone utc = { .name = "UTC" };
 
     return &utc;
-}
-
-const char *trigger_zone_name(const struct trigger_zone *z)
-{
-    return z->name;
 }
 
 bool trigger_zone_name_ok(struct str name)

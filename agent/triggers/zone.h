@@ -48,12 +48,9 @@ bool trigger_zone_name_ok(struct str name);
  */
 int trigger_zone_parse(struct str name, const void *tzif, size_t n, struct trigger_zone **ret,
                        struct err *e);
-/* A POSIX TZ rule alone: "CET-1CEST,M3.5.0,M10.5.0/3". Same errors. */
-int trigger_zone_rule(struct str name, struct str rule, struct trigger_zone **ret, struct err *e);
 struct trigger_zone *trigger_zone_free(struct trigger_zone *z); /* NULL is fine; returns NULL */
 /* "UTC", made into the program. */
 const struct trigger_zone *trigger_zone_utc(void);
-const char *trigger_zone_name(const struct trigger_zone *z);
 
 /* What holds around one instant. */
 struct trigger_offset {

@@ -9,6 +9,7 @@
 #include "common/conf_value.h"
 #include "common/insist.h"
 #include "common/settings.h"
+#include "tests/lib/conf_text.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

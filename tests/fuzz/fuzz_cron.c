@@ -6,6 +6,7 @@
 #include "agent/triggers/cron.h"
 #include "agent/triggers/plain.h"
 #include "common/insist.h"
+#include "tests/lib/zone_rule.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
@@ -65,7 +66,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (!str_split(&rest, '\n', &rule)) {
         return 0;
     }
-    if (trigger_zone_rule(STR("fuzz"), rule, &made, NULL) == 0) {
+    if (zone_of_rule(rule, &made, NULL) == 0) {
         z = made;
         clocks(z, 1795651200);
     }

@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "agent/gossip/gossip_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
 
@@ -491,10 +492,10 @@ bool cluster_whole(const struct cluster *c)
             return false;
         }
         /* Equal hashes, equal lists. */
-        if (!first && gossip_view_hash(n->core) != hash) {
+        if (!first && n->core->view_hash != hash) {
             return false;
         }
-        hash = gossip_view_hash(n->core);
+        hash = n->core->view_hash;
         first = false;
     }
     return true;

@@ -8,6 +8,7 @@
 #include "common/insist.h"
 #include "common/mem.h"
 #include "tests/lib/cases.h"
+#include "tests/lib/conf_text.h"
 
 struct object {
     char name[32];

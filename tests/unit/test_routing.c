@@ -319,15 +319,11 @@ TEST(a_much_better_busy_node_is_waited_for)
     req.waited_us = 300000;
     route_decide(&req, c, 2, v, &d);
     assert_int_equal(d.chosen, 1);
-    /* nor for a small gain, nor where a run may queue. */
+    /* nor for a small gain. */
     req.waited_us = 0;
     c[1].run_us = 15000;
     route_decide(&req, c, 2, v, &d);
     assert_int_equal(d.chosen, 1);
-    c[1].run_us = 100000;
-    req.may_queue = true;
-    route_decide(&req, c, 2, v, &d);
-    assert_int_equal(d.chosen, 0);
 }
 
 TEST(hard_filters_say_why)
@@ -405,7 +401,7 @@ TEST(policies_do_what_they_are_called)
 TEST(shortlist_holds_the_best_that_nobody_asked)
 {
     struct route_candidate c[6];
-    struct route_request req = { .may_queue = true };
+    struct route_request req = { 0 };
     struct route_verdict v[6];
     struct route_decision d;
     size_t list[3];

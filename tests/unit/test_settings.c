@@ -8,13 +8,15 @@
 #include "common/settings.h"
 #include "common/sys/sys_file.h"
 #include "tests/lib/cases.h"
+#include "tests/lib/conf_text.h"
 
 #include <fcntl.h>
 
 static int parse(const char *text, const char *const *args, size_t n, struct settings *s,
                  struct err *e)
 {
-    return settings_parse("agent.conf", str_of(text), args, n, s, e);
+    const struct settings_file file = { "agent.conf", str_of(text) };
+    return settings_parse_files(&file, 1, args, n, s, e);
 }
 
 static void good(const char *text, struct settings *s)

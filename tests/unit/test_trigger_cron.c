@@ -9,6 +9,7 @@
 #include "common/rng.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/seed.h"
+#include "tests/lib/zone_rule.h"
 
 #define BERLIN "CET-1CEST,M3.5.0,M10.5.0/3"
 
@@ -17,7 +18,7 @@ static struct trigger_zone *zone(const char *rule)
     struct trigger_zone *z = NULL;
     struct err e = { 0 };
 
-    if (trigger_zone_rule(STR("test"), str_of(rule), &z, &e) != 0) {
+    if (zone_of_rule(str_of(rule), &z, &e) != 0) {
         fail_msg("%s: %s", rule, err_text(&e));
     }
     return z;
