@@ -59,7 +59,7 @@ def test_counters_never_fall(node_with_image):
 def test_processes_are_no_threads(node_with_image):
     node = node_with_image(telemetry__interval="200ms")
     run = start(node, put(node, "many", "sleep 30 & sleep 30 & sleep 30 & wait"))
-    wait_for(lambda: (series(node, "container_processes", "many") or 0) >= 5)
+    wait_for(lambda: (series(node, "container_threads", "many") or 0) >= 5)
     assert series(node, "container_processes", "many") == 5  # with process 1
     assert series(node, "container_threads", "many") >= 5
     usage, working = (series(node, f"container_memory_{x}_bytes", "many")
