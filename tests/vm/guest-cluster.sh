@@ -1,5 +1,5 @@
 #!/bin/sh
-# vm: cpu=Nehalem,-popcnt/Westmere memory=512 timeout=150
+# vm: cpu=Nehalem,-popcnt/Westmere memory=512 timeout=150 part=slow
 # Two machines that really differ, as one cluster. The first is x86-64-v1 and has no AES, the second
 # is v2 and has: what each can do is CPUID's word, an image that needs more than the first has is
 # never sent there, and a job that is faster with AES ends up where that is.

@@ -1,5 +1,5 @@
 #!/bin/sh
-# vm: cpu=max memory=1024 smp=2 disk=1024
+# vm: cpu=max memory=1024 smp=2 disk=1024 part=slow
 # Disks, volumes, caches, devices and results on 6.1 with cgroup v2.
 . /root/lib.sh
 

@@ -1,5 +1,5 @@
 #!/bin/sh
-# vm: cpu=max memory=1024 smp=2 timeout=300
+# vm: cpu=max memory=1024 smp=2 timeout=300 part=slow
 # A kernel that lets anybody remove our network rules: a live job keeps its network and its open
 # connections, and never reaches the node's own ports.
 . /root/lib.sh

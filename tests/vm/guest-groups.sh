@@ -1,5 +1,5 @@
 #!/bin/sh
-# vm: cpu=max memory=768 smp=2 timeout=500
+# vm: cpu=max memory=768 smp=2 timeout=500 part=slow
 # Where jobs have their control groups on version 2: the limits of the agent's own group hold for
 # them, the service can be started again while they live, and they see their own.
 . /root/lib.sh

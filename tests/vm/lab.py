@@ -45,7 +45,7 @@ GUEST_MODULES = ["overlay", "loop", "veth", "virtio_net",
                  "nft_reject_inet", "cls_bpf", "sch_ingress", "tcp_diag"]
 TOOLS = ["/usr/sbin/nft", "/usr/bin/ip"]  # where they are installed, with their libraries
 DEFAULTS = {"arch": "amd64", "cpu": "max", "memory": "512", "smp": "1", "timeout": "150",
-            "disk": "512"}
+            "disk": "512", "part": "quick"}
 # One thread plays all processors of a guest: with one for each, QEMU 7.2 may go on with code that
 # the kernel has patched meanwhile, and the guest hangs.
 QEMU = {"amd64": ["qemu-system-x86_64", "-accel", "tcg,thread=single"],
@@ -339,7 +339,8 @@ def wanted(args):
     """(guest script, its machine's options) of all that are to run."""
     scripts = sorted(glob.glob(os.path.join(HERE, "guest-*.sh")))
     return [(s, o) for s in scripts for o in machines(s)
-            if args.only in os.path.basename(s) and (args.arm64 or "arm64" not in o["arch"])]
+            if args.only in os.path.basename(s) and (args.arm64 or "arm64" not in o["arch"])
+            and args.part in (None, o["part"])]
 
 
 def lab(args):
@@ -368,6 +369,7 @@ def main():
     ap.add_argument("--arm64", help="make ARCH=arm64's build directory: guests of it run, too")
     ap.add_argument("--results")
     ap.add_argument("--only", default="", help="scripts whose name holds this")
+    ap.add_argument("--part", choices=("quick", "slow"), help="only the machines of this part")
     ap.add_argument("--jobs", type=int, default=1)
     ap.add_argument("--verbose", action="store_true", help="show every console")
     args = ap.parse_args()
