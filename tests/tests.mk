@@ -13,9 +13,11 @@
 #   make system-address system-thread  the part of that which make check runs
 #   make upgrade                       a rolling upgrade from the release before, under load (root)
 #   make static                        structural checks, format, linters
+#   make quick [SINCE=main]            what a change touched, in about two minutes (root)
 #   make check                         installs what the tests need, then all of the above (root)
-#   make check-vm [GUEST=base]         the virtual machine lab (tests/vm)
+#   make check-vm [GUEST=base] [PART=quick|slow]   the virtual machine lab (tests/vm)
 #   make check-arm64                   the same for arm64, and a cluster of both architectures
+#   make check-clients                 the system tests that need clients from npm
 #   make check-all                     check and the checks that take long
 #   make format                        clang-format on every C file
 
@@ -63,7 +65,7 @@ $(foreach f,san tsan cov,$(eval $(B)/$f/libtest.a: $(TESTLIB_SRC:%.c=$(B)/$f/%.o
 # ---------------------------------------------------------------- unit tests
 
 UNIT := $(patsubst tests/unit/%.c,$(B)/san/unit/%,$(UNIT_SRC))
-UNIT_WANTED := $(if $(T),$(filter %/$(T),$(UNIT)),$(UNIT))
+UNIT_WANTED := $(if $(T),$(filter $(addprefix %/,$(T)),$(UNIT)),$(UNIT))
 
 .PHONY: unit
 unit: $(UNIT_WANTED)
@@ -253,34 +255,53 @@ upgrade: $(B)/agent previous-if-known
 
 CHECK := $(PYTHON) tests/check
 CLANG_OBJ := $(patsubst %.c,$(B)/clang/%.o,$(SRC) $(wildcard agent/main.c))
-TIDY := $(patsubst %.c,$(B)/tidy/%.ok,$(SRC) $(wildcard agent/main.c))
+# ONLY="paths" narrows format, tidy, lint and shell to these files, and headers to those among them.
+only = $(if $(ONLY),$(filter $(ONLY),$1),$1)
+# clang-tidy reads the product, and the tests that are not in unlinted.txt. DEPTH=short gives its
+# analyzer about a sixth of the usual steps for each function, which takes a quarter of the time.
+TIDY_DIR := $(B)/tidy$(DEPTH:%=-%)
+TIDY_FLAGS_short := -Xclang -analyzer-config -Xclang max-nodes=40000
+TIDY_TESTS := $(filter-out $(shell grep '\.c$$' tests/check/unlinted.txt), \
+	$(wildcard tests/*/*.c tests/*/*/*.c))
+TIDY := $(patsubst %.c,$(TIDY_DIR)/%.ok,$(call only,$(SRC) $(wildcard agent/main.c) $(TIDY_TESTS)))
 CPPCHECK := cppcheck --quiet --error-exitcode=1 --std=c11 --inline-suppr -j $(JOBS) \
 	--enable=warning,performance,portability --suppressions-list=tests/check/cppcheck.txt \
 	--template='{file}:{line}: {severity}: {message} [{id}]' -I. -D_GNU_SOURCE -D__linux__ -D__x86_64__ \
 	--library=tests/check/cppcheck.cfg
 SCRIPTS = $(shell git ls-files -co --exclude-standard 2>/dev/null | while read -r f; do \
 	test -f "$$f" && head -c 32 "$$f" | head -n 1 | grep -aq '^\#!/bin/\(ba\)\?sh' && echo "$$f"; done)
-STATIC := layers headers symbols style format clang tidy cppcheck shell binary example traps selftest
+STATIC := layers headers symbols style borrowed format clang tidy cppcheck shell lint binary example \
+	traps selftest
 
-.PHONY: static check-prepare $(STATIC:%=check-%) check-package check-reproducible check-fresh
+.PHONY: static $(STATIC:%=check-%) check-package check-reproducible check-fresh
 static: $(STATIC:%=check-%)
 
-# Everything that the checks run or look at; then they can run side by side.
-check-prepare: all $(if $(wildcard agent/main.c),$(B)/agent.clang) $(UNIT) $(FUZZ) previous-if-known \
-	$(B)/san/bin/agent $(B)/tsan/bin/agent
+# What make check builds, in three steps: what the system tests need, what is compiled beside them,
+# and the test programs, whose linking would keep the disk busy.
+.PHONY: build-system build-flavours build-tests
+build-system: all $(DRIVERS) $(PROBES)
+build-flavours: $(B)/san/bin/agent $(B)/tsan/bin/agent $(B)/agent.clang $(B)/clang/libagent.a \
+	$(B)/san/libtest.a $(patsubst %.c,$(B)/san/%.o,$(UNIT_SRC) $(VIRTUAL_SRC)) \
+	$(B)/fuzz/libagent.a $(FUZZ_SRC:%.c=$(B)/fuzz/%.o) previous-if-known
+build-tests: $(UNIT) $(FUZZ)
 
+check-borrowed:
+	@$(CHECK)/borrowed.py
+check-lint:
+	@$(CHECK)/lint.py --results $(B)/results/lint.json $(ONLY)
 check-layers:
 	@$(CHECK)/layers.py
 check-headers:
-	@$(CHECK)/headers.py --compiler gcc --compiler $(CLANG) --jobs $(JOBS)
+	@$(CHECK)/headers.py --compiler gcc --compiler $(CLANG) --jobs $(JOBS) \
+		$(filter $(HDR),$(ONLY))
 check-symbols: $(call objects,obj) $(patsubst %.c,$(B)/obj/%.o,$(wildcard agent/main.c))
 	@$(CHECK)/symbols.py --objects $(B)/obj
 check-style:
 	@$(CHECK)/style.py
 check-format:
-	@bad=; for f in $(ALL_C) $(ALL_H); do \
-		clang-format-14 $$f | cmp -s - $$f || { echo "$$f: layout; run make format"; bad=1; }; \
-	done; test -z "$$bad" && echo "ok   format"
+	@echo $(call only,$(ALL_C) $(ALL_H)) | xargs -r clang-format-14 --dry-run -Werror --ferror-limit=1 || \
+		{ echo "FAIL format: run make format"; exit 1; }
+	@echo "ok   format: $(words $(call only,$(ALL_C) $(ALL_H))) files"
 check-clang: $(if $(wildcard agent/main.c),$(B)/agent.clang)
 	@$< version > /dev/null && echo "ok   clang: builds, links and starts"
 check-tidy: $(TIDY)
@@ -289,7 +310,8 @@ check-cppcheck:
 	@mkdir -p $(B)/cppcheck
 	@$(CPPCHECK) --cppcheck-build-dir=$(B)/cppcheck agent common && echo "ok   cppcheck"
 check-shell:
-	@shellcheck -x -e SC1091,SC2016 $(SCRIPTS) && echo "ok   shellcheck: $(words $(SCRIPTS)) scripts"
+	@scripts='$(call only,$(SCRIPTS))'; echo $$scripts | xargs -r shellcheck -x -e SC1091,SC2016 && \
+		echo "ok   shellcheck: $$(echo $$scripts | wc -w) scripts"
 check-binary: all
 	@$(if $(wildcard agent/main.c),$(CHECK)/binary.py --debug $(B)/agent.debug $(B)/agent,echo "no agent/main.c")
 check-traps: all
@@ -313,11 +335,25 @@ $(B)/agent.clang: $(CLANG_OBJ) $(B)/clang/gen/version.o $(B)/clang/gen/ui.o \
 	@packaging/link --werror $(CC_clang) $(LDFLAGS_static) -o $@ $^ $(LIBS)
 
 # One file at a time, again only when the file or a header of it changed.
-$(B)/tidy/%.ok: %.c $(B)/clang/%.o .clang-tidy tests/check/model.h
+$(TIDY_DIR)/%.ok: %.c .clang-tidy tests/check/model.h tests/check/model_cmocka.h
 	@mkdir -p $(@D); echo "  TIDY    $<"
-	@clang-tidy-14 --quiet $< -- $(LANGUAGE) -I. \
+	@$(CLANG) $(LANGUAGE) -I. -MM -MP -MT $@ -MF $(@:.ok=.d) $<
+	@clang-tidy-14 --quiet $< -- $(LANGUAGE) -I. $(TIDY_FLAGS_$(DEPTH)) $(TIDY_FLAGS) \
 		$(if $(filter common/err.c,$<),,-include tests/check/model.h) 2>$@.log || { cat $@.log; exit 1; }
 	@touch $@
+$(TIDY_DIR)/tests/unit/%.ok $(TIDY_DIR)/tests/lib/%.ok: TIDY_FLAGS := -include tests/check/model_cmocka.h
+$(TIDY_DIR)/tests/system/sanitized_launcher.ok: TIDY_FLAGS := -DAGENT_PROCESS='"agent-process"'
+
+# The tests of test_hook_clients.py and test_generated_clients.py, with their packages from npm.
+.PHONY: check-clients
+check-clients:
+	@clients=$$($(PYTHON) tests/lib/npm_packages.py tests/system/clients/package.json) && \
+		HOOK_CLIENTS=$$clients $(MAKE) --no-print-directory system \
+		FILES='tests/system/test_hook_clients.py tests/system/test_generated_clients.py'
+
+.PHONY: quick
+quick:
+	@$(CHECK)/all.py --make '$(MAKE)' --build $(B) --jobs $(JOBS) --quick $(SINCE:%=--since %)
 
 .PHONY: check check-all check-vm
 check:
@@ -331,7 +367,7 @@ check-all:
 
 check-vm: $(B)/agent $(PROBES)
 	@$(PYTHON) tests/vm/lab.py --agent $(B)/agent --build $(B)/vm --jobs $(JOBS) \
-		--results $(B)/results/vm.json $(if $(GUEST),--only '$(GUEST)')
+		--results $(B)/results/vm.json $(if $(GUEST),--only '$(GUEST)') $(PART:%=--part %)
 
 .PHONY: check-arm64
 check-arm64: $(B)/agent

@@ -19,35 +19,46 @@ import sys
 import time
 import xml.etree.ElementTree
 
+import changes
 import second_try
 
-# (name, make target, results file or None)
-STATIC = [(n, "check-" + n, None) for n in (
-    "cppcheck", "headers", "symbols", "selftest", "style", "layers", "format", "shell", "binary",
-    "example", "traps")]
-SIDE_BY_SIDE = [
-    ("unit", "unit", "unit.json"),
-    ("fuzz", "fuzz-smoke", "fuzz.json"),
+# (name, make target, results file or None, arguments of make)
+# These only need processor time, however slowly it comes: the longest first.
+BACKGROUND = [
     ("sim", "check-sim", None),
-    ("vm", "check-vm", "vm.json"),
-    ("clang", "check-clang", None),
-    *STATIC,
+    ("tidy", "check-tidy", None, ["DEPTH=short", "-j2", "-k", "-Otarget"]),
+    ("lint", "check-lint", "lint.json"),
+    *((n, "check-" + n, None) for n in (
+        "cppcheck", "headers", "symbols", "selftest", "style", "layers", "borrowed", "format",
+        "shell", "binary")),
 ]
 # These go side by side in themselves, or use the machine's cgroups: one at a time.
+SYSTEM = ("system", "system", "system.xml")
 ALONE = [
-    ("system", "system", "system.xml"),
     ("address", "system-address", "system-address.xml"),
     ("thread", "system-thread", "system-thread.xml"),
     ("upgrade", "upgrade", "upgrade.xml"),
     ("package", "check-package", None),
 ]
+SIDE_BY_SIDE = [
+    ("vm", "check-vm", "vm.json", ["PART=quick"]),
+    ("unit", "unit", "unit.json"),
+    ("fuzz", "fuzz-smoke", "fuzz.json"),
+    *((n, "check-" + n, None) for n in ("clang", "example", "traps")),
+]
 LONG = [
+    ("vm-slow", "check-vm", "vm.json", ["PART=slow"]),
+    ("clients", "check-clients", "system.xml"),
+    ("address-all", "system", "system-address.xml", ["SAN=address"]),
+    ("thread-all", "system", "system-thread.xml", ["SAN=thread"]),
+    ("tidy-deep", "check-tidy", None, ["-j2", "-k", "-Otarget"]),
     ("arm64", "check-arm64", "arm64.json"),
     ("tsan", "unit-tsan", "tsan.json"),
     ("fuzz-long", "fuzz-long", "fuzz-long.json"),
     ("reproducible", "check-reproducible", None),
     ("fresh", "check-fresh", None),
 ]
+QUICK_SECONDS = 80  # make quick begins no system test later than this after its build
 
 
 def counts_from(path):
@@ -99,6 +110,7 @@ class Runner:
         again = 0
         if code != 0 and target.startswith("system") and \
                 second_try.allowed(os.path.join(self.args.build, "results", results)):
+            os.environ.pop("BEGIN_UNTIL", None)
             code, more, second = self.run(target, results, [*make_args, "FAILED=1"])
             again = second[0]
             counts = [counts[0] + second[0], second[1], counts[2] + second[2]]
@@ -131,12 +143,66 @@ def give_way():
     os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
 
 
+def check(runner, args):
+    """System tests mostly wait, so the other builds and the static checks get the processor time
+    that they leave."""
+    parallel = [f"-j{args.jobs}", "-k", "-Otarget"]
+    if not runner.step("build", "build-system", None, parallel):
+        return
+    with concurrent.futures.ThreadPoolExecutor(args.jobs, initializer=give_way) as idle:
+        def flavours():
+            built = runner.step("flavours", "build-flavours", None, parallel)
+            return built, [idle.submit(runner.step, *step) for step in BACKGROUND]
+        building = idle.submit(flavours)
+        runner.step(*SYSTEM)
+        built, background = building.result()
+        for step in ALONE if built else []:
+            runner.step(*step)
+        built = built and runner.step("programs", "build-tests", None, parallel)
+        with concurrent.futures.ThreadPoolExecutor(args.jobs) as pool:
+            list(pool.map(lambda s: runner.step(*s), SIDE_BY_SIDE if built else []))
+        for step in background:
+            step.result()
+    for step in LONG if built and args.long else []:
+        runner.step(*step)
+
+
+def quick(runner, args):
+    """The static checks of the changed files, and the tests of their folders."""
+    changed = changes.changed_files(args.since)
+    files = [f for f in changed if os.path.isfile(f)]
+    unit = [os.path.basename(f)[:-2] for f in changes.tests_of(changed, "tests/unit", ".c")]
+    system = changes.tests_of(changed, "tests/system", ".py")
+    print("changed:", *changed, "\nunit tests:", *unit, "\nsystem tests:", *system, flush=True)
+    parallel = [f"-j{args.jobs}", "-k", "-Otarget"]
+    if not runner.step("build", "build-system", None, parallel):
+        return
+    os.environ["BEGIN_UNTIL"] = str(time.time() + QUICK_SECONDS)
+    steps = [("unit", "unit", "unit.json", [*parallel, "T=" + " ".join(unit)])] if unit else []
+    for name, touched in (
+            ("tidy", r"\.c$"), ("format", r"\.[ch]$"), ("headers", r"^(agent|common)/.*\.h$"),
+            ("lint", r"\.(py|[cm]?js)$|/[^./]+$"), ("shell", r"\.sh$|/[^./]+$"),
+            ("selftest", r"^tests/check/"), ("style", r"."),
+            *((n, r"^(agent|common)/.*\.[ch]$") for n in (
+                "layers", "borrowed", "symbols", "example"))):
+        if any(re.search(touched, f) for f in files):
+            steps.append((name, "check-" + name, "lint.json" if name == "lint" else None,
+                          ["-k", "ONLY=" + " ".join(files)]))
+    with concurrent.futures.ThreadPoolExecutor(args.jobs) as pool:
+        done = pool.map(lambda s: runner.step(*s), steps)
+        if system:
+            runner.step(*SYSTEM, ["FILES=" + " ".join(system)])
+        list(done)
+
+
 def main():
     ap = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     ap.add_argument("--make", default="make")
     ap.add_argument("--build", default="build")
     ap.add_argument("--jobs", type=int, default=2)
     ap.add_argument("--long", action="store_true")
+    ap.add_argument("--quick", action="store_true", help="only what a change touched")
+    ap.add_argument("--since", help="with --quick: the commit to compare with")
     args = ap.parse_args()
     # Our own make calls are not part of the jobs of the one that started us.
     for name in ("MAKEFLAGS", "MFLAGS", "MAKELEVEL"):
@@ -144,18 +210,7 @@ def main():
     os.makedirs(os.path.join(args.build, "results"), exist_ok=True)
     started = time.monotonic()
     runner = Runner(args)
-    built = runner.step("build", "check-prepare", None, [f"-j{args.jobs}", "-k", "-Otarget"])
-    with concurrent.futures.ThreadPoolExecutor(args.jobs) as pool:
-        list(pool.map(lambda s: runner.step(*s), SIDE_BY_SIDE if built else STATIC))
-    # System tests mostly wait, so clang-tidy gets the processor time that they leave.
-    with concurrent.futures.ThreadPoolExecutor(1, initializer=give_way) as pool:
-        tidy = pool.submit(runner.step, "tidy", "check-tidy", None,
-                           [f"-j{args.jobs}", "-k", "-Otarget"])
-        for step in ALONE if built else []:
-            runner.step(*step)
-        tidy.result()
-    for step in LONG if built and args.long else []:
-        runner.step(*step)
+    (quick if args.quick else check)(runner, args)
     return runner.sum_up(started)
 
 

@@ -2,6 +2,7 @@
 root of the tree."""
 import os
 import re
+import subprocess
 
 # Folder of agent/ -> the folders whose public headers it may include (its own and common/ always).
 CORES = ["gossip", "table", "hardware", "image", "routing", "jobs", "workers"]
@@ -53,6 +54,18 @@ def sources(root):
             out += [os.path.relpath(os.path.join(dirpath, f), root)
                     for f in sorted(files) if f.endswith((".c", ".h"))]
     return out
+
+
+def tracked(root):
+    """Files that git knows or would add, or outside a checkout all but those in build/."""
+    p = subprocess.run(["git", "-C", root, "ls-files", "-co", "--exclude-standard"],
+                       capture_output=True, text=True)
+    if p.returncode == 0:
+        names = sorted(set(p.stdout.splitlines()))
+        return [f for f in names if os.path.exists(os.path.join(root, f))]
+    names = (os.path.relpath(os.path.join(d, f), root)
+             for d, _, files in os.walk(root) for f in files)
+    return sorted(f for f in names if not f.startswith("build/"))
 
 
 def layer(path):

@@ -1,12 +1,14 @@
 #!/usr/bin/env python3
 """Shows that every check fails on a sample that breaks its rule and passes on one that does not,
 and that the test runners see every way in which a test program can fail."""
+import glob
 import os
 import struct
 import subprocess
 import sys
 import tempfile
 
+import changes
 import second_try
 
 HERE = os.path.dirname(os.path.abspath(__file__))
@@ -27,6 +29,11 @@ def long_function(lines):
 
 
 GOOD = {
+    "agent/jobs/calls.c": "struct job_args {\n    int n;\n};\nstruct job_calls {\n"
+                          "    void (*fn)(const struct job_args *a);\n};\n",
+    "agent/jobs/kept.c": "struct job_wait {\n    struct job_args *a;\n};\nint job_keep(void);\n",
+    "tests/vm/lab.py": "import os\n",  # in unlinted.txt
+    "tests/vm/README.md": "vm\n",
     "common/README.md": "common\n",
     "common/mem.h": header("COMMON_MEM", "#include <stddef.h>\nvoid *mem_get(size_t n);"),
     "common/mem.c": '#include "common/mem.h"\n#include <stdlib.h>\n'
@@ -108,6 +115,17 @@ BAD = [
     ("unfinished work", "style", {"agent/jobs/x.c": "/* TO" "DO: more */\n"}, "unfinished work"),
     ("a tab", "style", {"agent/jobs/x.c": "int\tjob_x;\n"}, "a tab"),
     ("a wide line", "style", {"agent/jobs/x.py": "# " + "w" * 100 + "\n"}, "columns"),
+    ("a struct keeps borrowed arguments", "borrowed",
+     {"agent/jobs/x.c": "struct wait {\n    struct job_args submit;\n};\nint job_keep(void);\n"},
+     "x.c:2: struct wait keeps a struct job_args"),
+    ("a struct points to borrowed arguments", "borrowed",
+     {"agent/jobs/x.c": "struct wait {\n    void (*fn)(int);\n    union {\n"
+                        "        const struct job_args *submit;\n    };\n};\n"},
+     "x.c:4: struct wait keeps"),
+    ("an unused import", "lint", {"tests/x.py": "import os\n"}, "F401"),
+    ("a script without a suffix", "lint", {"tests/x": "#!/usr/bin/python3\nimport os\n"}, "F401"),
+    ("a wrong type", "lint", {"packaging/x.py": 'n: int = "1"\n'}, "FAIL mypy"),
+    ("an unknown variable", "lint", {"agent/ui/x.js": "document.title = nix?.a;\n"}, "no-undef"),
     ("a banned call", "banned",
      {"agent/jobs/x.c": "#include <string.h>\nvoid job_x(char *a);\nvoid job_x(char *a)\n{\n"
                         '    strcpy(a, "x");\n}\n'}, "strcpy"),
@@ -268,8 +286,17 @@ def judge_second_try(name, cases, wanted):
     return [] if got == wanted else [f"second try, {name}: {got}, not {wanted}"]
 
 
+def judge_quick():
+    """Every folder of the product has its row in changes.py, and every pattern there a test."""
+    folders = [d.rstrip("/") for d in glob.glob("agent/*/") + glob.glob("common/*/")]
+    wrong = [d for d in folders if d not in changes.TESTS] + \
+        [p for row in changes.TESTS.values() for p in row.split()
+         if not glob.glob(f"tests/unit/test_{p}.c") + glob.glob(f"tests/system/test_{p}.py")]
+    return [f"changes.py: no tests are found for {', '.join(wrong)}"] if wrong else []
+
+
 def main():
-    problems = []
+    problems = judge_quick()
     checks = sorted({check for _, check, _, _ in BAD})
     for check in checks:
         problems += judge_sample("good sample", check, {}, None)
@@ -283,7 +310,7 @@ def main():
         problems += judge_second_try(*sample)
     for p in problems:
         print(p)
-    count = len(checks) + len(BAD) + len(BINARY) + len(RUNNERS) + len(SECOND_TRIES)
+    count = len(checks) + len(BAD) + len(BINARY) + len(RUNNERS) + len(SECOND_TRIES) + 1
     print(f"{'FAIL' if problems else 'ok  '} selftest: {count - len(problems)} of {count} samples")
     return 1 if problems else 0
 

@@ -4,7 +4,6 @@ unfinished work, no tabs, no line over 100 columns."""
 import argparse
 import os
 import re
-import subprocess
 import sys
 
 import rules
@@ -16,17 +15,6 @@ TEXT = (".c", ".h", ".py", ".sh", ".md", ".html", ".css", ".js", ".conf", ".exam
 # Prose and pages; and C, where clang-format decides.
 WIDE_OK = (".md", ".html", ".css", ".js", ".c", ".h", ".example")
 UNFINISHED = re.compile(r"\b(TODO|FIXME|XXX|not implemented|unimplemented)\b")
-
-
-def tracked(root):
-    """Files that git knows or would add, or all of them outside a checkout."""
-    p = subprocess.run(["git", "-C", root, "ls-files", "-co", "--exclude-standard"],
-                       capture_output=True, text=True)
-    if p.returncode == 0:
-        names = sorted(set(p.stdout.splitlines()))
-        return [f for f in names if os.path.exists(os.path.join(root, f))]
-    return sorted(os.path.relpath(os.path.join(d, f), root)
-                  for d, _, files in os.walk(root) for f in files)
 
 
 def functions(text):
@@ -69,7 +57,7 @@ def main():
     ap = argparse.ArgumentParser(description=__doc__)
     ap.add_argument("--root", default=".")
     args = ap.parse_args()
-    files = [f for f in tracked(args.root) if f.endswith(TEXT) and "/corpus/" not in f
+    files = [f for f in rules.tracked(args.root) if f.endswith(TEXT) and "/corpus/" not in f
              and not f.startswith("tests/check/selftest")]
     problems = [p for f in files for p in problems_of(args.root, f)]
     folders = {os.path.dirname(f) for f in files if f.split("/")[0] in ("agent", "common", "tests",

@@ -1,10 +1,13 @@
-"""Installs the packages of tests/package.json below the build directory. None of their scripts
-runs."""
+"""Installs the packages of a package.json below the build directory. None of their scripts runs.
+
+    npm_packages.py PACKAGE_JSON      prints the folder that has their node_modules
+"""
 import fcntl
 import hashlib
 import pathlib
 import shutil
 import subprocess
+import sys
 import tempfile
 
 from debian_image import Unavailable
@@ -13,8 +16,8 @@ TOP = pathlib.Path(__file__).resolve().parents[2]
 LIST = TOP / "tests" / "package.json"
 
 
-def install(into):
-    shutil.copy(LIST, into)
+def install(packages, into):
+    shutil.copy(packages, into)
     try:
         subprocess.run(["npm", "install", "--ignore-scripts", "--no-audit", "--no-fund",
                         "--no-package-lock", "--fetch-retries=1", "--fetch-timeout=20000"],
@@ -24,20 +27,24 @@ def install(into):
         raise Unavailable(f"npm install failed: {why[:300]}") from None
 
 
-def node_modules():
+def node_modules(packages=LIST):
     """The folder with the packages. Another list gives another folder, and a caller waits for
     whoever installs the same one beside it."""
     if not shutil.which("node"):
         raise Unavailable("node is not installed (packaging/deps test)")
     top = TOP / "build" / "npm"
     top.mkdir(parents=True, exist_ok=True)
-    done = top / hashlib.sha256(LIST.read_bytes()).hexdigest()[:12]
+    done = top / hashlib.sha256(packages.read_bytes()).hexdigest()[:12]
     with open(top / "lock", "w", encoding="utf-8") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not done.exists():
             with tempfile.TemporaryDirectory(dir=top) as scratch:
                 part = pathlib.Path(scratch) / "new"
                 part.mkdir()
-                install(part)
+                install(packages, part)
                 part.rename(done)
     return done / "node_modules"
+
+
+if __name__ == "__main__":
+    print(node_modules(pathlib.Path(sys.argv[1])).parent)

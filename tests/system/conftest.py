@@ -304,6 +304,8 @@ def tmp_path(tmp_path):
 
 
 def pytest_runtest_setup(item):
+    if time.time() > float(os.environ.get("BEGIN_UNTIL", "inf")):
+        pytest.skip("make quick has no time left for it")
     if SAN and (mark := item.get_closest_marker("not_sanitized")):
         pytest.skip(f"not with a sanitizer: {mark.args[0]}")
     if item.get_closest_marker("speed"):

@@ -1,5 +1,5 @@
 """Clients that others generate of openapi.json: do they compile, and do they work with a node? The
-generators are those of the folder that HOOK_CLIENTS names (README.md says which packages)."""
+generators are those of the folder that HOOK_CLIENTS names (make check-clients)."""
 import json
 import os
 import pathlib
@@ -87,7 +87,7 @@ main().catch(e => { console.error(e); process.exit(1); });
 
 pytestmark = pytest.mark.skipif(
     shutil.which("node") is None or not all((CLIENTS / p).exists() for p in PACKAGES),
-    reason=f"HOOK_CLIENTS names no folder with node_modules of {', '.join(PACKAGES)}")
+    reason=f"make check-clients runs it, with {', '.join(PACKAGES)}")
 
 
 @pytest.fixture

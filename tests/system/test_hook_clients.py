@@ -1,6 +1,6 @@
 """The libraries that senders and receivers of web hooks and events use, against the node:
 standardwebhooks, @octokit/webhooks, stripe and cloudevents, out of the folder that HOOK_CLIENTS
-names (README.md)."""
+names (make check-clients)."""
 import json
 import os
 import pathlib
@@ -42,7 +42,7 @@ console.log(JSON.stringify(await made[what]()));
 pytestmark = pytest.mark.skipif(
     shutil.which("node") is None
     or not all((CLIENTS / "node_modules" / p).exists() for p in PACKAGES),
-    reason=f"HOOK_CLIENTS names no folder with node_modules of {', '.join(PACKAGES)}")
+    reason=f"make check-clients runs it, with {', '.join(PACKAGES)}")
 
 
 def library(what, secret, body, given=""):

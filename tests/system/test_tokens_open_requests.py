@@ -49,7 +49,8 @@ def revoke(node, name):
     ("PUT", "/v2/child/manifests/1", b"{}", "/v2/_catalog"),
     ("POST", f"/2/projects/{PROJECT}/codes", b'{"name": "child", "image": "a/b:1"}', "/v1/jobs"),
 ], ids=["token", "job", "registry", "iron"])
-def test_a_held_request_of_a_revoked_token_does_nothing(world, method, path, body, made):
+def test_a_held_request_of_a_revoked_token_does_nothing(
+        world, method, path, body, made):  # noqa: F811
     token = create(world, "gone", "admin").json()["token"]
     with connect(world) as held:
         begin(held, token, method, path, body)
@@ -62,7 +63,7 @@ def test_a_held_request_of_a_revoked_token_does_nothing(world, method, path, bod
     assert f"{method} {path}: the token was revoked" in world.log()
 
 
-def test_other_tokens_requests_go_on(world):
+def test_other_tokens_requests_go_on(world):  # noqa: F811
     tokens = [create(world, name, "apply").json()["token"] for name in ("stays", "goes")]
     with connect(world) as held:
         # The connection has served the other token before.
@@ -73,7 +74,7 @@ def test_other_tokens_requests_go_on(world):
         assert finish(held, DOCUMENT).status == 201
 
 
-def test_a_token_that_revokes_itself_gets_its_answer(world):
+def test_a_token_that_revokes_itself_gets_its_answer(world):  # noqa: F811
     token = create(world, "self", "admin").json()["token"]
     with connect(world) as held:
         begin(held, token, "PUT", "/v1/jobs/late", DOCUMENT)
@@ -81,7 +82,7 @@ def test_a_token_that_revokes_itself_gets_its_answer(world):
         assert finish(held, DOCUMENT).status == 401
 
 
-def test_requests_end_when_their_token_expires(world):
+def test_requests_end_when_their_token_expires(world):  # noqa: F811
     """Two tokens, so that the second expiry is awaited after the first."""
     opened = []
     for name, expires in (("brief", "3s"), ("longer", "4s")):
