@@ -358,7 +358,7 @@ static void job_done(struct loop_work *w, int status)
     void *job = b->data;
 
     b->handed_over = false;
-    if (!s->ended && status == 0) { /* only a simulated kill cancels a job */
+    if (!s->ended) {
         memcpy(b->home, &job, sizeof job);
         if (b->done != NULL) {
             b->done(b->arg); /* may free b, or hand it over again */

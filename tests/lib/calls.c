@@ -208,7 +208,7 @@ static void shot_done(void *arg, struct http_call *call, int rc, int status, con
 
 struct http_call_events shot_events(struct shot *s)
 {
-    return (struct http_call_events){ shot_head, shot_data, shot_drain, shot_done, s };
+    return (struct http_call_events){ shot_head, shot_data, shot_drain, shot_done, s, NULL };
 }
 
 struct http_call *shot_aim_at(struct shot *s, struct calls *w, const char *host, const char *method,

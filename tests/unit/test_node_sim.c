@@ -1,16 +1,8 @@
 /* Small clusters of nodes on virtual machines, under the sanitizers (tests/lib/virtual_play.h). */
 
-#include <sanitizer/lsan_interface.h>
-
 #include "tests/lib/cases.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_play.h"
-
-/* A node that ends leaves it to its process to free what its last questions were about. */
-int __lsan_is_turned_off(void)
-{
-    return 1;
-}
 
 TEST(runs_outlive_the_machines_that_have_them)
 {

@@ -107,7 +107,7 @@ static void fetch(struct world *w, size_t n)
     peer_say_n(&w->calls.peer, fd, bytes, n);
     (void)close(fd);
     peer_turn(&w->calls.peer, 50);
-    assert_false(w->came);
+    assert_int_equal(w->came, n < BYTES); /* only success waits for the disk */
     assert_int_equal(write(w->pipe[1], "", 1), 1);
     while (!w->came) {
         peer_turn(&w->calls.peer, 1);
