@@ -1,6 +1,5 @@
 /* A job with a rate on whole nodes (tests/lib/virtual_cluster.h): clients submit its runs anywhere
  * while nodes are killed, and every start is seen by the launchers. */
-#include <sanitizer/lsan_interface.h>
 #include <string.h>
 
 #include "agent/node/node.h"
@@ -11,12 +10,6 @@
 #include "tests/lib/virtual_cluster.h"
 
 enum { NODES = 4, STARTS_MAX = 4096, SECOND_US = 1000000, RATE = 10, PERIOD_S = 5 };
-
-/* A node that ends leaves it to its process to free what its last questions were about. */
-int __lsan_is_turned_off(void)
-{
-    return 1;
-}
 
 static struct {
     uint64_t at_us[STARTS_MAX];
