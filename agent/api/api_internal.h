@@ -1,10 +1,12 @@
 /*
  * api_internal - what the uv_ files of agent/api share.
  *
- * A struct api_call is one request on its way. It is the `arg` of every callback of node.h: when
- * the client goes away the call forgets the node's answers (query_forget), its watch and its
- * deadline, lets on_gone release what the operation holds, and is freed. Work in the thread pool
- * never points at a call.
+ * A struct api_call is one request. It lives in a scope (common/loop/scope.h) that ends when the
+ * request is over, and it is the `arg` of every call-back of node.h.
+ *
+ * A handler that waits keeps its data in c->state, from api_state_new(). A request has one state at
+ * a time: a submit's, for example, and then that of the answer. Pool jobs and calls to other nodes
+ * belong to the state's scope; the deadline, the watch and the node's answers end with it too.
  */
 #ifndef AGENT_API_INTERNAL_H
 #define AGENT_API_INTERNAL_H
@@ -12,14 +14,12 @@
 #include "agent/api/api.h"
 #include "agent/api/api_routes.h"
 #include "agent/api/api_tenant.h"
-#include "common/heap.h"
 #include "common/json.h"
 #include "common/list.h"
 #include "common/log.h"
-#include "common/loop/loop.h"
+#include "common/loop/scope.h"
 
 enum {
-    API_DEADLINES_MAX = 65536,
     API_EVENT_CLIENTS_MAX = 256,
     API_TENANT_EVENT_CLIENTS_MAX = 32, /* of those, one tenant's */
     API_FOLLOWERS_MAX = 1024,
@@ -31,17 +31,16 @@ enum {
 
 struct api {
     struct loop_owner owner;
+    struct scope scope; /* the parent of all requests */
     struct loop *loop;
     struct node *node;
     struct http_server *server;
     struct api_options opt;
     struct api_hosts hosts;
     struct list calls;
-    struct heap deadlines;
-    struct loop_timer timer;
     struct token_table *file_tokens; /* of auth.tokens_file; NULL: none are asked for */
     struct token_table *tokens;      /* those and the cluster's; NULL with the other */
-    struct loop_timer expiry_timer;
+    struct scope_timer expiry_timer;
     int64_t expiry_us; /* when the next of those tokens expires, UNIX time; 0: none does */
     uint64_t auth_refused_total;
     struct token inner; /* api_inner_token() */
@@ -55,7 +54,7 @@ struct api {
     char server_name[64];
     void (*on_closed)(void *arg);
     void *closed_arg;
-    bool closing;
+    bool closing; /* open requests may finish, but none may begin to wait */
 };
 
 struct api_call {
@@ -64,11 +63,11 @@ struct api_call {
     const struct http1_head *head;
     const struct api_route *route; /* NULL: the path is none, or the registry's */
     struct list link;
-    struct heap_node due;
+    struct scope_timer due;
     void (*on_due)(struct api_call *c);
     struct watch *watch;
-    void *state;                         /* the operation's own */
-    void (*on_gone)(struct api_call *c); /* the request is over: release state */
+    struct scope *scope;                 /* of the state; NULL: there is none */
+    void *state;                         /* NULL also while api_state_work() has handed it over */
     void (*on_stop)(struct api_call *c); /* the server stops: answer now */
     char param[API_PARAM_CAP];           /* the path's parameter, decoded */
     struct str second;                   /* its second one, as it was sent */
@@ -76,9 +75,32 @@ struct api_call {
     bool applies;                  /* the token may apply jobs, or none is asked for */
     char prefix[TOKEN_PREFIX_CAP]; /* of the token; "": everything */
     bool tenant;                   /* the prefix is a tenant's */
+    bool is_reader;                /* it counts among the followers */
 };
 
-/* -- uv_api.c: answers and deadlines -- */
+/* -- uv_api_state.c: what a request holds while it waits -- */
+
+/* Ends the present state and begins a new one: zeroed memory in a new c->scope, with release as for
+ * scope_alloc(). NULL: answered with 503. */
+void *api_state_new(struct api_call *c, size_t size, scope_fn *release);
+/* The same for a request that reads outputs, of which there are API_FOLLOWERS_MAX at most. */
+void *api_reader_new(struct api_call *c, size_t size, scope_fn *release);
+/* More memory of c->scope, such as a pool job. NULL: answered with 503. */
+void *api_state_alloc(struct api_call *c, size_t size, scope_fn *release);
+/* For a state that is a pool job as a whole: work(state) on a thread, then done(c). */
+void api_state_work(struct api_call *c, scope_fn *work, scope_fn *done);
+/* Nothing that the request has asked for calls back any more. The state's memory stays valid until
+ * the code returns to the loop. */
+void api_state_end(struct api_call *c);
+/* Ends only the deadline, the watch and on_stop. */
+void api_wait_end(struct api_call *c);
+/* Calls fn once, after ms; a second call replaces the first. */
+void api_due_set(struct api_call *c, uint64_t ms, void (*fn)(struct api_call *c));
+void api_due_clear(struct api_call *c);
+/* on_stop of a stream: an answer that is not whole must not look whole. */
+void api_abort(struct api_call *c);
+
+/* -- uv_api.c: answers -- */
 
 /* Sends and releases body; a body that found no memory becomes a 500. */
 void api_send_json(struct api_call *c, int status, struct buf *body);
@@ -95,10 +117,6 @@ void api_headers_cached(struct api_call *c, const char *cache_control);
 void api_fail(struct api_call *c, int status, const char *code, const char *fmt, ...)
     __attribute__((format(printf, 4, 5)));
 void api_fail_node(struct api_call *c, const struct answer_error *error);
-/* Calls fn once, after ms; a second call replaces the first. When there are too many the call is
- * answered with 503 and false comes back. */
-bool api_due_set(struct api_call *c, uint64_t ms, void (*fn)(struct api_call *c));
-void api_due_clear(struct api_call *c);
 /* The path's parameter as a run id; false: answered with 404. */
 bool api_param_run(struct api_call *c, struct ulid *ret);
 /* The path's second parameter, decoded. False: answered with 400. */
@@ -227,8 +245,8 @@ API_ROUTES(API_DECLARE)
 /* The path's run and the query's attempt (0: none is named). False: answered. */
 bool api_param_attempt(struct api_call *c, struct ulid *ret_run, uint32_t *ret_attempt);
 /* uv_api_submit.c */
-/* The run is durable; the operation answers. hash is that of method, target and body. c->on_gone
- * releases the submit, and with it the hash. */
+/* The run is durable; the operation answers. hash is that of method, target and body. It
+ * belongs to the submit's state. */
 typedef void api_accepted_fn(struct api_call *c, const struct run *run, bool replayed,
                              const uint8_t hash[32]);
 /* Submits the body to the job c->param for another operation, and answers refusals itself. With a
@@ -267,24 +285,15 @@ struct digest_ctx;
 /* Method and target: the first part of what tells a repeated request from another one. */
 void api_request_hash(struct digest_ctx *hash, const struct http1_head *head);
 
-struct api_spool;
-struct api_spool_events {
-    void (*on_room)(void *arg); /* after a write that answered false */
-    /* Once: 0 after api_spool_end (durable), -Exxx at any time. */
-    void (*on_done)(void *arg, int rc);
+struct api_payload {
+    const char *name; /* of the file in spool/; "": the body was empty */
+    uint64_t bytes;
+    uint8_t hash[32]; /* of method, target and body */
 };
-/* Hashes method, target and body as they come; the file is made with the first bytes. NULL: no
- * memory. */
-struct api_spool *api_spool_new(struct api *a, const struct http1_head *head,
-                                const struct api_spool_events *events, void *arg);
-/* Copies. False: write no more until on_room (or on_done, when it failed). */
-bool api_spool_write(struct api_spool *s, struct str data);
-void api_spool_end(struct api_spool *s);
-uint64_t api_spool_bytes(const struct api_spool *s);
-/* After on_done(0): the file's name in spool/, "" when the body was empty. It is the caller's from
- * then on. */
-const char *api_spool_take(struct api_spool *s, uint8_t ret_hash[32]);
-/* No more events; removes the file unless it was taken. NULL is fine. */
-void api_spool_drop(struct api_spool *s);
+/* rc 0: the file is durable, and the callee takes it over. Else p is NULL. */
+typedef void api_spooled_fn(struct api_call *c, int rc, const struct api_payload *p);
+/* Reads the body into a file, in c->scope: when that ends first, the file is removed. A body that
+ * cannot be read or is over max bytes is answered here. */
+void api_spool(struct api_call *c, uint64_t max, api_spooled_fn *fn);
 
 #endif

@@ -241,79 +241,32 @@ void api_read_json(struct api_call *c,
     http_req_read_all(c->req, JOB_DOCUMENT_MAX, on_body, c);
 }
 
-/* -- deadlines -- */
-
-static void timer_set(struct api *a)
-{
-    const struct heap_node *first = heap_min(&a->deadlines);
-    if (first == NULL) {
-        loop_timer_stop(&a->timer);
-        return;
-    }
-    uint64_t now = loop_now_ms(a->loop);
-    loop_timer_start(&a->timer, first->key > now ? first->key - now : 0, 0);
-}
-
-static void timer_fired(struct loop_timer *t)
-{
-    struct api *a = CONTAINER_OF(t, struct api, timer);
-    uint64_t now = loop_now_ms(a->loop);
-    struct heap_node *first;
-    while ((first = heap_min(&a->deadlines)) != NULL && first->key <= now) {
-        struct api_call *c = CONTAINER_OF(first, struct api_call, due);
-        heap_remove(&a->deadlines, first);
-        c->on_due(c);
-    }
-    timer_set(a);
-}
-
-bool api_due_set(struct api_call *c, uint64_t ms, void (*fn)(struct api_call *c))
-{
-    struct api *a = c->api;
-    heap_remove(&a->deadlines, &c->due);
-    c->on_due = fn;
-    if (heap_push(&a->deadlines, &c->due, loop_now_ms(a->loop) + (ms > 0 ? ms : 1)) != 0) {
-        if (http_res_started(c->req)) {
-            http_res_abort(c->req);
-        } else {
-            api_fail(c, 503, "queue_full", "too many requests are waiting");
-        }
-        return false;
-    }
-    timer_set(a);
-    return true;
-}
-
-void api_due_clear(struct api_call *c)
-{
-    heap_remove(&c->api->deadlines, &c->due);
-}
-
 /* -- requests -- */
 
 static void call_done(void *arg, bool aborted)
 {
     struct api_call *c = arg;
     list_remove(&c->link);
-    api_due_clear(c);
-    c->watch = watch_end(c->watch);
-    query_forget(c->api->node, c);
-    if (c->on_gone != NULL) {
-        c->on_gone(c);
-    }
-    mem_free(c);
+    api_state_end(c);
+    (void)scope_end(scope_of(c));
+}
+
+/* A reader counts until its pool job has returned and its memory is freed. */
+static void call_release(void *arg)
+{
+    struct api_call *c = arg;
+    c->api->followers -= c->is_reader ? 1 : 0;
 }
 
 static struct api_call *call_new(struct api *a, struct http_req *req)
 {
-    struct api_call *c = mem_zalloc(sizeof(*c));
+    struct api_call *c = scope_open(&a->scope, sizeof(*c), call_release);
     if (c == NULL) {
         return NULL;
     }
     c->api = a;
     c->req = req;
     c->head = http_req_head(req);
-    heap_node_init(&c->due);
     struct str id = http1_header(c->head, "X-Request-Id");
     (void)str_copy(c->request_id, sizeof(c->request_id),
                    api_request_id_ok(id) ? id : str_of(http_req_id(req)));
@@ -415,7 +368,6 @@ static void api_gone(struct loop_owner *o)
     struct api *a = CONTAINER_OF(o, struct api, owner);
     void (*on_closed)(void *arg) = a->on_closed;
     void *arg = a->closed_arg;
-    heap_release(&a->deadlines);
     (void)token_table_free(a->tokens);
     (void)token_table_free(a->file_tokens);
     mem_free(a);
@@ -429,10 +381,8 @@ static void server_gone(void *arg)
     struct api *a = arg;
     INSIST(list_empty(&a->calls));
     a->server = NULL;
-    loop_timer_close(&a->timer);
-    loop_timer_close(&a->expiry_timer);
+    (void)scope_end(&a->scope);
     loop_owner_close(&a->owner);
-    loop_drop(&a->owner);
 }
 
 static struct http_server_options times(const struct settings_http *http)
@@ -460,14 +410,12 @@ int api_start(const struct api_options *opt, struct api **ret, struct err *e)
     a->node = opt->node;
     a->loop = opt->node->loop;
     list_init(&a->calls);
-    heap_init(&a->deadlines, API_DEADLINES_MAX);
     api_hosts_init(&a->hosts, http->listen, http->advertise);
     sys_random(&salt, sizeof(salt));
     (void)snprintf(a->spool_salt, sizeof(a->spool_salt), "%016llx", (unsigned long long)salt);
     (void)snprintf(a->server_name, sizeof(a->server_name), "agent/%s", version_number);
     loop_owner_init(&a->owner, a->loop, api_gone);
-    loop_timer_init(&a->timer, &a->owner, timer_fired);
-    loop_hold(&a->owner); /* the server */
+    scope_init(&a->scope, &a->owner);
     struct http_server_options options = times(http);
     options.connections_max = (unsigned)http->max_connections;
     options.server_name = a->server_name;

@@ -12,7 +12,6 @@
 
 #include "agent/api/api_internal.h"
 #include "common/base64.h"
-#include "common/mem.h"
 
 enum {
     PIECE = 64 * 1024,
@@ -29,22 +28,13 @@ struct wish {
     bool logs; /* lines have them, too */
 };
 
-struct outputs {
-    struct api *api;
-    struct api_call *call; /* NULL: the request is gone */
-    struct loop_work work;
-    struct ulid batch;
+/* The pool job. */
+struct reading {
+    struct node_dirs dirs;
     struct wish wish;
     bool lines;
-    uint8_t *marks; /* enum mark, by index */
-    uint32_t len, done;
-    uint32_t from;  /* no run before it has to be asked for */
-    uint32_t index; /* of the run that is asked for, or read */
-    bool over;      /* the batch has ended */
-    bool idle;      /* it waits for an end */
-    bool blocked;   /* the client has enough for now */
     struct run run;
-    /* The pool's while work is busy. */
+    uint32_t index; /* of the run that is asked for, or read */
     struct sandbox_output *out;
     uint64_t pos;
     struct buf text; /* to be written */
@@ -52,29 +42,25 @@ struct outputs {
     int rc;
 };
 
-static void outputs_free(struct outputs *o)
+struct outputs {
+    struct api_call *call;
+    struct reading *job;
+    struct ulid batch;
+    struct wish wish;
+    uint8_t *marks; /* enum mark, by index */
+    uint32_t len, done;
+    uint32_t from; /* no run before it has to be asked for */
+    bool over;     /* the batch has ended */
+    bool idle;     /* it waits for an end */
+    bool blocked;  /* the client has enough for now */
+};
+
+static void reading_release(void *job)
 {
+    struct reading *o = job;
+
     (void)sandbox_output_free(o->out);
     buf_release(&o->text);
-    mem_free(o->marks);
-    o->api->followers--;
-    mem_free(o);
-}
-
-static void outputs_gone(struct api_call *c)
-{
-    struct outputs *o = c->state;
-
-    o->call = NULL;
-    if (!o->work.busy) {
-        outputs_free(o);
-    }
-}
-
-/* The server stops: what is not whole must not look whole. */
-static void outputs_stop(struct api_call *c)
-{
-    http_res_abort(c->req);
 }
 
 /* ---- on a pool thread ---- */
@@ -85,12 +71,12 @@ static uint64_t bytes_of(const struct run *r, enum sandbox_stream s)
 }
 
 /* Appends from o->pos on, until `to` has more than max bytes. True: the stream may have more. */
-static bool read_up_to(struct outputs *o, enum sandbox_stream s, size_t max, struct buf *to)
+static bool read_up_to(struct reading *o, enum sandbox_stream s, size_t max, struct buf *to)
 {
     size_t n = bytes_of(&o->run, s) != 0 ? 1 : 0;
 
     if (o->rc == 0 && n != 0 && o->out == NULL) {
-        o->rc = runs_output_open(&o->api->node->dirs, o->run.id, o->run.attempt, &o->out, NULL);
+        o->rc = runs_output_open(&o->dirs, o->run.id, o->run.attempt, &o->out, NULL);
     }
     while (o->rc == 0 && n != 0 && to->len <= max) {
         void *room = buf_reserve(to, PIECE);
@@ -103,7 +89,7 @@ static bool read_up_to(struct outputs *o, enum sandbox_stream s, size_t max, str
     return n != 0;
 }
 
-static void stream_write(struct outputs *o, enum sandbox_stream s, struct json_w *w)
+static void stream_write(struct reading *o, enum sandbox_stream s, struct json_w *w)
 {
     AUTO_BUF struct buf text = BUF_INIT(2 * LINE_STREAM_MAX);
     AUTO_BUF struct buf coded = BUF_INIT(2 * LINE_STREAM_MAX);
@@ -129,7 +115,7 @@ static void stream_write(struct outputs *o, enum sandbox_stream s, struct json_w
     }
 }
 
-static void line_write(struct outputs *o)
+static void line_write(struct reading *o)
 {
     const struct run *r = &o->run;
     char id[ULID_TEXT_CAP];
@@ -157,9 +143,9 @@ static void line_write(struct outputs *o)
     (void)buf_addc(&o->text, '\n');
 }
 
-static void work_read(struct loop_work *w)
+static void work_read(void *job)
 {
-    struct outputs *o = CONTAINER_OF(w, struct outputs, work);
+    struct reading *o = job;
 
     buf_reset(&o->text);
     if (o->lines) {
@@ -178,15 +164,14 @@ static void work_read(struct loop_work *w)
 static void next(struct outputs *o);
 static void ask_batch(struct api_call *c);
 
-static void was_read(struct loop_work *w, int status)
+static void was_read(void *arg)
 {
-    struct outputs *o = CONTAINER_OF(w, struct outputs, work);
+    struct outputs *o = arg;
 
-    if (o->call == NULL) {
-        outputs_free(o);
-    } else if (status != 0 || o->rc != 0 || buf_error(&o->text) != 0) {
+    if (o->job->rc != 0 || buf_error(&o->job->text) != 0) {
         http_res_abort(o->call->req);
-    } else if (o->text.len == 0 || http_res_write(o->call->req, o->text.data, o->text.len)) {
+    } else if (o->job->text.len == 0 ||
+               http_res_write(o->call->req, o->job->text.data, o->job->text.len)) {
         next(o);
     } else {
         o->blocked = true;
@@ -195,7 +180,7 @@ static void was_read(struct loop_work *w, int status)
 
 static void read_more(struct outputs *o)
 {
-    INSIST(loop_work_start(&o->work, &o->api->owner, work_read, was_read) == 0);
+    SCOPE_WORK(&o->job, work_read, was_read, o);
 }
 
 static void outputs_drained(void *arg, struct http_req *req)
@@ -220,11 +205,11 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
         return;
     }
     if (ended || o->over || !o->wish.follow) {
-        o->marks[o->index] = MARK_DONE;
+        o->marks[o->job->index] = MARK_DONE;
         o->done++;
     }
     if (ended) {
-        o->run = *run;
+        o->job->run = *run;
         read_more(o);
     } else {
         next(o);
@@ -239,18 +224,18 @@ static void next(struct outputs *o)
                                 (o->marks[o->from] == MARK_WAITS && o->wish.as_ended))) {
         o->from++;
     }
-    if (o->more) {
+    if (o->job->more) {
         read_more(o);
     } else if (o->done == o->len) {
         c->on_stop = NULL;
         http_res_end(c->req);
     } else if (o->from < o->len && o->marks[o->from] == MARK_ASK) {
-        o->index = o->from;
-        o->marks[o->index] = MARK_WAITS;
-        runs_get(c->api->node, ulid_plus(o->batch, (int64_t)o->index + 1), run_came, c);
+        o->job->index = o->from;
+        o->marks[o->job->index] = MARK_WAITS;
+        runs_get(c->api->node, ulid_plus(o->batch, (int64_t)o->job->index + 1), run_came, c);
     } else {
         o->idle = true;
-        (void)api_due_set(c, LOOK_MS, ask_batch);
+        api_due_set(c, LOOK_MS, ask_batch);
     }
 }
 
@@ -295,17 +280,16 @@ static bool begin(struct outputs *o, const struct answer_error *error, const str
         api_fail(c, 404, "not_found", "this is a run by itself: /v1/runs/%s/output", c->param);
         return false;
     }
-    o->marks = mem_zalloc(batch->batch_len);
+    o->marks = api_state_alloc(c, batch->batch_len, NULL);
     if (o->marks == NULL) {
-        api_fail(c, 503, "queue_full", "out of memory");
         return false;
     }
     o->len = batch->batch_len;
     c->watch = o->wish.follow ? watch_run(c->api->node, NULL, on_changed, c) : NULL;
-    c->on_stop = outputs_stop;
+    c->on_stop = api_abort;
     api_headers(c);
     http_res_header(c->req, "X-Accel-Buffering", "no");
-    http_res_begin(c->req, 200, o->lines ? "application/x-ndjson" : "application/octet-stream",
+    http_res_begin(c->req, 200, o->job->lines ? "application/x-ndjson" : "application/octet-stream",
                    outputs_drained, o);
     return true;
 }
@@ -339,21 +323,18 @@ static void ask_batch(struct api_call *c)
 
 static void outputs_start(struct api_call *c, struct ulid batch, struct wish wish)
 {
-    struct outputs *o = c->api->followers < API_FOLLOWERS_MAX ? mem_zalloc(sizeof(*o)) : NULL;
+    struct outputs *o = api_reader_new(c, sizeof(*o), NULL);
+    struct reading *job = o != NULL ? api_state_alloc(c, sizeof(*job), reading_release) : NULL;
 
-    if (o == NULL) {
-        api_fail(c, 503, "queue_full", "too many clients read outputs");
+    if (job == NULL) {
         return;
     }
-    o->api = c->api;
-    o->call = c;
-    o->batch = batch;
-    o->wish = wish;
-    o->lines = str_among(http1_header(c->head, "Accept"), "application/x-ndjson application/jsonl");
-    buf_init(&o->text, 16 * LINE_STREAM_MAX);
-    c->api->followers++;
-    c->state = o;
-    c->on_gone = outputs_gone;
+    *o = (struct outputs){ .call = c, .job = job, .batch = batch, .wish = wish };
+    job->dirs = c->api->node->dirs;
+    job->wish = wish;
+    job->lines =
+        str_among(http1_header(c->head, "Accept"), "application/x-ndjson application/jsonl");
+    buf_init(&job->text, 16 * LINE_STREAM_MAX);
     ask_batch(c);
 }
 

@@ -93,9 +93,7 @@ static void wait_over(struct api_call *c)
 {
     struct ulid id;
 
-    api_due_clear(c);
-    c->watch = watch_end(c->watch);
-    c->on_stop = NULL;
+    api_wait_end(c);
     if (api_param_run(c, &id)) {
         runs_get(c->api->node, id, batch_came, c);
     }
@@ -117,7 +115,7 @@ void api_batch_get(struct api_call *c)
     if (wait_s > 0 && ulid_parse_any(str_of(c->param), &id) == 0 && runs_is_mine(n, id) &&
         (c->watch = watch_run(n, &id, on_changed, c)) != NULL) {
         c->on_stop = wait_over;
-        (void)api_due_set(c, (uint64_t)wait_s * 1000, wait_over);
+        api_due_set(c, (uint64_t)wait_s * 1000, wait_over);
     } else {
         wait_over(c);
     }

@@ -17,7 +17,6 @@ enum { ASK_MS = 900, COUNT_MS = 5000, PART_MAX = 4 * 1024 * 1024 };
 
 struct part {
     struct scatter *scatter;
-    struct http_call *up;
     struct buf text;
     char node[RUN_NODE_CAP];
     char address[96];
@@ -34,14 +33,12 @@ struct scatter {
     struct part parts[];
 };
 
-static void scatter_gone(struct api_call *c)
+static void scatter_release(void *arg)
 {
-    struct scatter *s = c->state;
+    struct scatter *s = arg;
     for (size_t i = 0; i < s->n; i++) {
-        s->parts[i].up = http_call_cancel(s->parts[i].up);
         buf_release(&s->parts[i].text);
     }
-    mem_free(s);
 }
 
 static void scatter_send(struct scatter *s)
@@ -51,7 +48,6 @@ static void scatter_send(struct scatter *s)
     struct json_doc **docs = mem_calloc(s->n, sizeof(struct json_doc *));
     const struct json_limits limits = { .nodes_max = 2 * 1024 * 1024 };
     struct buf out = BUF_INIT(API_JSON_MAX);
-    c->on_stop = NULL;
     for (size_t i = 0; parts != NULL && docs != NULL && i < s->n; i++) {
         const struct part *p = &s->parts[i];
         parts[i] = (struct api_part){ .node = p->node, .state = p->state, .address = p->address };
@@ -88,7 +84,6 @@ static void part_done(void *arg, struct http_call *up, int rc, int status, const
 {
     struct part *p = arg;
     struct scatter *s = p->scatter;
-    p->up = NULL;
     p->whole = rc == 0 && status == 200 && buf_error(&p->text) == 0;
     p->older = rc == 0 && status == 400;
     if (--s->left == 0) {
@@ -100,7 +95,9 @@ static void part_ask(struct part *p)
 {
     struct scatter *s = p->scatter;
     struct api_call *c = s->call;
-    const struct http_call_events events = { .on_data = part_data, .on_done = part_done, .arg = p };
+    const struct http_call_events events = {
+        .on_data = part_data, .on_done = part_done, .arg = p, .scope = c->scope
+    };
     char target[HTTP1_TARGET_MAX + 1];
     struct http_target to;
     char token[1024];
@@ -108,24 +105,22 @@ static void part_ask(struct part *p)
         str_copy(target, sizeof(target), c->head->target) != 0 || target[0] != '/') {
         return;
     }
-    p->up =
+    struct http_call *up =
         http_call_new(peer_streams(c->api->node), &to, c->route->method, target, PART_MAX, &events);
-    if (p->up == NULL) {
+    if (up == NULL) {
         return;
     }
     struct str auth = http1_header(c->head, "Authorization");
     if (auth.p != NULL && str_copy(token, sizeof(token), auth) == 0) {
-        http_call_header(p->up, "Authorization", token);
+        http_call_header(up, "Authorization", token);
     }
-    http_call_header(p->up, "Agent-Hop", "1");
-    peer_identify(c->api->node, p->up);
+    http_call_header(up, "Agent-Hop", "1");
+    peer_identify(c->api->node, up);
     bool counts = false;
     (void)api_query_flag(c->head->query, "counts", &counts, NULL);
     const bool slow = counts || strcmp(c->route->method, "GET") != 0;
-    http_call_deadline(p->up, c->route->wait_ms != 0 ? c->route->wait_ms
-                              : slow                 ? COUNT_MS
-                                                     : ASK_MS);
-    http_call_send(p->up);
+    http_call_deadline(up, c->route->wait_ms != 0 ? c->route->wait_ms : slow ? COUNT_MS : ASK_MS);
+    http_call_send(up);
     s->left++;
 }
 
@@ -171,14 +166,12 @@ static void scatter_fill(struct api_call *c, struct str own,
 {
     const struct node *n = c->api->node;
     size_t members = member_count(n);
-    struct scatter *s = mem_zalloc(sizeof(*s) + (members + 1) * sizeof(s->parts[0]));
+    struct scatter *s =
+        api_state_new(c, sizeof(*s) + (members + 1) * sizeof(s->parts[0]), scatter_release);
     if (s == NULL) {
-        api_fail(c, 503, "queue_full", "out of memory");
         return;
     }
     s->call = c;
-    c->state = s;
-    c->on_gone = scatter_gone;
     struct part *self = part_add(s, n->settings.node.name);
     self->whole = buf_addstr(&self->text, own) == 0;
     LIST_EACH (pos, member_list(n)) {

@@ -14,13 +14,13 @@
 #include "agent/api/api_internal.h"
 #include "agent/triggers/cloudevent.h"
 #include "common/ids.h"
-#include "common/mem.h"
 
 enum { TYPE_MAX = 128, LAST_ID_MAX = 128, MESSAGE_MAX = 128 * 1024 };
 
 struct feed {
     struct api_call *call;
     struct feed_reader *reader;
+    struct scope_hook end;
     uint64_t pos;
     bool full; /* until the client has read */
     char type[TYPE_MAX + 1];
@@ -30,7 +30,7 @@ struct feed {
 static void feed_beat(struct api_call *c)
 {
     if (http_res_write(c->req, ": still here\n\n", 14)) {
-        (void)api_due_set(c, API_HEARTBEAT_MS, feed_beat);
+        api_due_set(c, API_HEARTBEAT_MS, feed_beat);
     } else {
         c->api->event_drops_total++;
         http_res_abort(c->req);
@@ -98,13 +98,12 @@ static void feed_drained(void *arg, struct http_req *req)
     }
 }
 
-static void feed_gone(struct api_call *c)
+static void feed_ended(void *arg)
 {
-    struct feed *f = c->state;
+    struct feed *f = arg;
 
     f->reader = feed_close(f->reader);
-    c->api->event_clients--;
-    mem_free(f);
+    f->call->api->event_clients--;
 }
 
 static void feed_stop(struct api_call *c)
@@ -169,7 +168,7 @@ static bool has_room(const struct api_call *c)
     LIST_EACH (l, &c->api->calls) {
         const struct api_call *other = LIST_ITEM(l, struct api_call, link);
         own +=
-            other->on_gone == feed_gone && other->tenant && strcmp(other->prefix, c->prefix) == 0;
+            other->on_stop == feed_stop && other->tenant && strcmp(other->prefix, c->prefix) == 0;
     }
     return c->api->event_clients < API_EVENT_CLIENTS_MAX && own < API_TENANT_EVENT_CLIENTS_MAX;
 }
@@ -189,32 +188,28 @@ void api_events(struct api_call *c)
         api_fail(c, 503, "queue_full", "too many clients read events");
         return;
     }
-    f = mem_zalloc(sizeof *f);
+    f = api_state_new(c, sizeof *f, NULL);
     if (f == NULL) {
-        api_fail(c, 503, "queue_full", "out of memory");
         return;
     }
     f->call = c;
     if (!feed_query(c, f, &last)) {
-        mem_free(f);
         return;
     }
     f->reader = feed_open(c->api->node, feed_new, f);
     if (f->reader == NULL) {
-        mem_free(f);
         api_fail(c, 503, "queue_full", "out of memory");
         return;
     }
     f->pos = feed_begin(c->api->node, last, &whole);
-    c->state = f;
     c->api->event_clients++;
-    c->on_gone = feed_gone;
+    scope_hook_add(c->scope, &f->end, feed_ended, f);
     c->on_stop = feed_stop;
     api_headers(c);
     http_res_header(c->req, "X-Accel-Buffering", "no");
     http_res_begin(c->req, 200, "text/event-stream", feed_drained, f);
     (void)http_res_write(c->req, "retry: 2000\n\n", 13);
-    (void)api_due_set(c, API_HEARTBEAT_MS, feed_beat);
+    api_due_set(c, API_HEARTBEAT_MS, feed_beat);
     if (!whole) {
         feed_gap(f, last);
     }

@@ -2,28 +2,23 @@
  * Files as results: their list, one of them, all of them as the tar file in which they are kept.
  *
  *   the run's record ─> (an earlier attempt's) ─> open and search (pool) ─> the list, or a slice
- *
- * The state is its own object: it outlives the request while the pool has it.
  */
 #include <errno.h>
 
 #include "agent/api/api_internal.h"
 #include "agent/base/results.h"
-#include "common/mem.h"
 #include "common/sys/sys.h"
 
 enum { PATH_CAP = 4096 };
 enum wanted { WANTED_LIST, WANTED_FILE, WANTED_TAR };
 
+/* The state, and the pool job. */
 struct reading {
-    struct api *api;
-    struct api_call *call; /* NULL: the request is gone */
-    struct loop_work work;
+    struct node_dirs dirs;
     enum wanted wanted;
     struct ulid id;
     uint32_t attempt; /* 0 until the record is here: the last */
     char path[PATH_CAP];
-    /* The pool's while work is busy. */
     int fd;
     uint64_t at, bytes; /* of what is to be sent */
     struct buf list;
@@ -31,21 +26,11 @@ struct reading {
     struct err why;
 };
 
-static void reading_free(struct reading *r)
+static void reading_release(void *arg)
 {
+    struct reading *r = arg;
     fd_close(r->fd);
     buf_release(&r->list);
-    r->api->followers--;
-    mem_free(r);
-}
-
-static void reading_gone(struct api_call *c)
-{
-    struct reading *r = c->state;
-    r->call = NULL;
-    if (!r->work.busy) {
-        reading_free(r);
-    }
 }
 
 static int list_write(struct reading *r)
@@ -63,10 +48,10 @@ static int list_write(struct reading *r)
                : rc;
 }
 
-static void work_read(struct loop_work *w)
+static void work_read(void *job)
 {
-    struct reading *r = CONTAINER_OF(w, struct reading, work);
-    r->fd = runs_results_open(&r->api->node->dirs, r->id, r->attempt, r->bytes);
+    struct reading *r = job;
+    r->fd = runs_results_open(&r->dirs, r->id, r->attempt, r->bytes);
     if (r->fd < 0) {
         r->rc = err_set(&r->why, r->fd, "open them");
     } else if (r->wanted == WANTED_LIST) {
@@ -76,15 +61,11 @@ static void work_read(struct loop_work *w)
     }
 }
 
-static void was_read(struct loop_work *w, int status)
+static void was_read(void *arg)
 {
-    struct reading *r = CONTAINER_OF(w, struct reading, work);
-    struct api_call *c = r->call;
-    if (c == NULL) {
-        reading_free(r);
-    } else if (status != 0) {
-        api_fail(c, 503, "draining", "the node is stopping");
-    } else if (r->fd == -ENOENT) {
+    struct api_call *c = arg;
+    struct reading *r = c->state;
+    if (r->fd == -ENOENT) {
         api_fail(c, 410, "gone",
                  "the run's files are not on this node, which answers for the run now: other nodes "
                  "get copies up to store.replicate_output_bytes");
@@ -93,19 +74,18 @@ static void was_read(struct loop_work *w, int status)
     } else if (r->rc != 0) {
         api_fail(c, 500, "internal", "the run's files could not be read: %s", r->why.text);
     } else if (r->wanted == WANTED_LIST) {
-        struct buf list = r->list;
-        buf_init(&r->list, 0);
-        api_send_json(c, 200, &list);
+        api_send_json(c, 200, &r->list);
     } else {
         api_send_slice(c, fd_take(&r->fd), r->at, r->bytes, "the file");
     }
 }
 
 /* attempt: the record of one that is over. */
-static void read_begin(struct reading *r, const struct run *attempt)
+static void read_begin(struct api_call *c, const struct run *attempt)
 {
+    struct reading *r = c->state;
     if (attempt->files_bytes == 0) {
-        api_fail(r->call, 404, "no_files", "%s",
+        api_fail(c, 404, "no_files", "%s",
                  run_is_batch(attempt)
                      ? "a batch has no files of its own: ask for those of its runs"
                      : "the run left no files in a folder that its job names as \"files\"");
@@ -113,7 +93,7 @@ static void read_begin(struct reading *r, const struct run *attempt)
     }
     r->attempt = attempt->attempt;
     r->bytes = attempt->files_bytes;
-    INSIST(loop_work_start(&r->work, &r->api->owner, work_read, was_read) == 0);
+    api_state_work(c, work_read, was_read);
 }
 
 static void attempts_came(void *arg, const struct answer_error *error, const struct run *runs,
@@ -127,7 +107,7 @@ static void attempts_came(void *arg, const struct answer_error *error, const str
     }
     for (size_t i = 0; i < runs_len; i++) {
         if (runs[i].attempt == r->attempt) {
-            read_begin(r, &runs[i]);
+            read_begin(c, &runs[i]);
             return;
         }
     }
@@ -148,7 +128,7 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
     } else if (!run_is_ended(run) && !run_is_batch(run)) {
         api_fail(c, 409, "not_ended", "the run has not ended yet: its files are kept at its end");
     } else {
-        read_begin(r, run);
+        read_begin(c, run);
     }
 }
 
@@ -158,19 +138,14 @@ static void files_get(struct api_call *c, enum wanted wanted)
     if (!api_query_known(c, names)) {
         return;
     }
-    struct reading *r = c->api->followers < API_FOLLOWERS_MAX ? mem_zalloc(sizeof(*r)) : NULL;
+    struct reading *r = api_reader_new(c, sizeof(*r), reading_release);
     if (r == NULL) {
-        api_fail(c, 503, "queue_full", "too many clients read outputs");
         return;
     }
-    r->api = c->api;
-    r->call = c;
+    r->dirs = c->api->node->dirs;
     r->wanted = wanted;
     r->fd = -1;
     buf_init(&r->list, API_JSON_MAX - 1);
-    c->api->followers++;
-    c->state = r;
-    c->on_gone = reading_gone;
     if (api_param_attempt(c, &r->id, &r->attempt) &&
         api_param_second(c, r->path, sizeof(r->path))) {
         runs_get(c->api->node, r->id, run_came, c);

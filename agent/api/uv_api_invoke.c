@@ -30,14 +30,18 @@ enum {
     LOOK_MS = 10000, /* a watch does not tell when another node takes a run over */
 };
 
+/* The state while the run's end is waited for. */
 struct invoke {
-    struct api *api;
-    struct api_call *call; /* NULL: the request is gone */
+    struct ulid id;
     struct api_invoke_wishes wishes;
     uint8_t hash[32]; /* of the request, without its key */
-    /* The pool's while work is busy. */
-    struct loop_work work;
+};
+
+/* The state after the run's end, and the pool job. */
+struct outcome {
+    struct node_dirs dirs;
     struct run run;
+    bool wants_tail;
     int fd; /* the output of a run that succeeded; -1: it has none */
     uint64_t bytes;
     struct buf failure; /* the body for a run that did not */
@@ -45,22 +49,13 @@ struct invoke {
     int rc;
 };
 
-static void invoke_free(struct invoke *v)
+static void outcome_release(void *arg)
 {
+    struct outcome *v = arg;
+
     (void)fd_close(v->fd);
     buf_release(&v->failure);
     buf_release(&v->tail);
-    mem_free(v);
-}
-
-static void invoke_gone(struct api_call *c)
-{
-    struct invoke *v = c->state;
-
-    v->call = NULL;
-    if (!v->work.busy) {
-        invoke_free(v);
-    }
 }
 
 /* ---- failed runs ---- */
@@ -143,7 +138,7 @@ static int stream_read(struct sandbox_output *out, enum sandbox_stream stream, u
     return 0;
 }
 
-static int tail_read(struct invoke *v, struct sandbox_output *out)
+static int tail_read(struct outcome *v, struct sandbox_output *out)
 {
     AUTO_BUF struct buf text = BUF_INIT((size_t)2 * PIECE);
     struct sandbox_output_stat stat = { 0 };
@@ -156,7 +151,7 @@ static int tail_read(struct invoke *v, struct sandbox_output *out)
     return rc == 0 ? base64_encode(&v->tail, buf_cstr(&text) + over, text.len - over) : rc;
 }
 
-static int output_take(struct invoke *v, struct sandbox_output *out)
+static int output_take(struct outcome *v, struct sandbox_output *out)
 {
     struct sandbox_output_stat stat = { 0 };
 
@@ -169,20 +164,20 @@ static int output_take(struct invoke *v, struct sandbox_output *out)
     return v->fd < 0 ? v->fd : 0;
 }
 
-static void work_read(struct loop_work *w)
+static void work_read(void *job)
 {
-    struct invoke *v = CONTAINER_OF(w, struct invoke, work);
+    struct outcome *v = job;
     AUTO_BUF struct buf error = BUF_INIT(ERROR_MAX + PIECE);
     struct sandbox_output *out = NULL;
     bool succeeded = v->run.state == RUN_SUCCEEDED;
 
-    int rc = runs_output_open(&v->api->node->dirs, v->run.id, v->run.attempt, &out, NULL);
+    int rc = runs_output_open(&v->dirs, v->run.id, v->run.attempt, &out, NULL);
     if (rc == 0 && succeeded) {
         rc = output_take(v, out);
     } else if (rc == 0 && may_have_error(&v->run)) {
         rc = stream_read(out, SANDBOX_STDOUT, 0, ERROR_MAX, &error);
     }
-    if (rc == 0 && v->wishes.tail) {
+    if (rc == 0 && v->wants_tail) {
         rc = tail_read(v, out);
     }
     (void)sandbox_output_free(out);
@@ -219,17 +214,13 @@ static void run_headers(struct api_call *c, const struct run *run)
     http_res_headerf(c->req, "Location", "/v1/runs/%s", id);
 }
 
-static void was_read(struct loop_work *w, int status)
+static void was_read(void *arg)
 {
-    struct invoke *v = CONTAINER_OF(w, struct invoke, work);
-    struct api_call *c = v->call;
-    int rc = status != 0 ? status : v->rc;
+    struct api_call *c = arg;
+    struct outcome *v = c->state;
+    const int rc = v->rc;
     char id[ULID_TEXT_CAP];
 
-    if (c == NULL) {
-        invoke_free(v);
-        return;
-    }
     if (rc != 0) {
         api_fail(c, rc == -ENOENT ? 410 : 500, rc == -ENOENT ? "gone" : "internal",
                  "run %s has ended, but its output could not be read: %s",
@@ -238,7 +229,7 @@ static void was_read(struct loop_work *w, int status)
     }
     run_headers(c, &v->run);
     http_res_headerf(c->req, "X-Amz-Executed-Version", "%u", v->run.revision);
-    if (v->wishes.tail) {
+    if (v->wants_tail) {
         http_res_header(c->req, "X-Amz-Log-Result", buf_cstr(&v->tail));
     }
     if (v->run.state != RUN_SUCCEEDED) {
@@ -254,40 +245,36 @@ static void was_read(struct loop_work *w, int status)
 
 /* ---- waiting for the end ---- */
 
-static void wait_end(struct invoke *v)
-{
-    struct api_call *c = v->call;
-
-    api_due_clear(c);
-    c->watch = watch_end(c->watch);
-    c->on_stop = NULL;
-    query_forget(c->api->node, c);
-}
-
 /* The run goes on, but this node cannot bring its result. */
-static void give_up(struct invoke *v, const char *why)
+static void give_up(struct api_call *c, const char *why)
 {
+    const struct invoke *v = c->state;
     char id[ULID_TEXT_CAP];
 
-    wait_end(v);
-    api_fail(v->call, 503, "draining", "%s; run %s was accepted and goes on", why,
-             base_id_text(v->run.id, id));
+    api_state_end(c);
+    api_fail(c, 503, "draining", "%s; run %s was accepted and goes on", why,
+             base_id_text(v->id, id));
 }
 
 static void on_stop(struct api_call *c)
 {
-    give_up(c->state, "the node is stopping");
+    give_up(c, "the node is stopping");
 }
 
 static void on_changed(void *arg, const struct run *run)
 {
     struct api_call *c = arg;
-    struct invoke *v = c->state;
+    const struct invoke *v = c->state;
+    struct outcome *o = run_is_ended(run) ? api_state_new(c, sizeof *o, outcome_release) : NULL;
 
-    if (run_is_ended(run)) {
-        wait_end(v);
-        v->run = *run;
-        INSIST(loop_work_start(&v->work, &v->api->owner, work_read, was_read) == 0);
+    if (o != NULL) {
+        o->dirs = c->api->node->dirs;
+        o->run = *run;
+        o->wants_tail = v->wishes.tail;
+        o->fd = -1;
+        buf_init(&o->failure, ERROR_MAX + PIECE);
+        buf_init(&o->tail, (size_t)2 * TAIL_BYTES);
+        api_state_work(c, work_read, was_read);
     }
 }
 
@@ -297,23 +284,21 @@ static void record_came(void *arg, const struct answer_error *error, const struc
     struct api_call *c = arg;
 
     if (error != NULL) {
-        give_up(c->state, "the run's owner does not answer");
+        give_up(c, "the run's owner does not answer");
     } else {
         on_changed(c, run);
     }
 }
 
-static void ask_owner(struct invoke *v, const char *owner)
+static void ask_owner(struct api_call *c, const char *owner)
 {
-    struct api_call *c = v->call;
+    const struct invoke *v = c->state;
     char id[ULID_TEXT_CAP];
     char hash[2 * sizeof v->hash + 1];
 
-    ulid_format(v->run.id, id);
+    ulid_format(v->id, id);
     str_hex(hash, v->hash, sizeof v->hash);
-    wait_end(v);
-    invoke_free(v);
-    c->on_gone = NULL;
+    api_state_end(c);
     api_proxy_instead(c, owner,
                       (const char *const[]){ "Agent-Run", id, "Agent-Request-Hash", hash, NULL });
 }
@@ -325,11 +310,11 @@ static void located(void *arg, const struct answer_error *error, struct str name
     char owner[RUN_NODE_CAP];
 
     if (error != NULL || name.n == 0 || str_copy(owner, sizeof owner, name) != 0) {
-        runs_get(c->api->node, v->run.id, record_came, c);
+        runs_get(c->api->node, v->id, record_came, c);
     } else if (v->wishes.key.p == NULL || api_is_hop(c)) {
-        give_up(v, "another node has taken the run over");
+        give_up(c, "another node has taken the run over");
     } else {
-        ask_owner(v, owner);
+        ask_owner(c, owner);
     }
 }
 
@@ -338,43 +323,29 @@ static void look(struct api_call *c)
 {
     struct invoke *v = c->state;
 
-    if (api_due_set(c, LOOK_MS, look)) {
-        runs_where(c->api->node, v->run.id, true, located, c);
-    } else {
-        wait_end(v);
-    }
+    api_due_set(c, LOOK_MS, look);
+    runs_where(c->api->node, v->id, true, located, c);
 }
 
 static void wait_begin(struct api_call *c, const struct run *run, bool replayed,
                        const uint8_t hash[32])
 {
-    struct invoke *v = mem_zalloc(sizeof *v);
+    struct invoke *v = api_state_new(c, sizeof *v, NULL);
 
     if (v == NULL) {
-        api_fail(c, 503, "queue_full", "out of memory");
         return;
     }
-    v->api = c->api;
-    v->call = c;
-    v->run = *run;
-    v->fd = -1;
+    v->id = run->id;
     memcpy(v->hash, hash, sizeof v->hash);
-    buf_init(&v->failure, ERROR_MAX + PIECE);
-    buf_init(&v->tail, (size_t)2 * TAIL_BYTES);
     INSIST(api_invoke_wishes(c->head, &v->wishes, NULL) == 0); /* api_invoke() has checked them */
-    if (c->on_gone != NULL) {
-        c->on_gone(c); /* the submit is over */
-    }
-    c->state = v;
-    c->on_gone = invoke_gone;
     c->on_stop = on_stop;
     c->watch = watch_run(c->api->node, &run->id, on_changed, c);
     if (c->watch == NULL || c->api->closing) {
-        give_up(v, c->api->closing ? "the node is stopping" : "too many clients wait");
+        give_up(c, c->api->closing ? "the node is stopping" : "too many clients wait");
     } else if (replayed || run_is_ended(run)) {
         look(c);
-    } else if (!api_due_set(c, LOOK_MS, look)) {
-        wait_end(v);
+    } else {
+        api_due_set(c, LOOK_MS, look);
     }
 }
 

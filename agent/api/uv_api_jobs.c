@@ -1,6 +1,5 @@
 /* Job documents: list, read, put, delete. */
 #include "agent/api/api_internal.h"
-#include "common/mem.h"
 
 static void job_write(const struct api_call *c, struct json_w *w, const struct job *job)
 {
@@ -156,11 +155,6 @@ struct put {
     char text[];
 };
 
-static void put_gone(struct api_call *c)
-{
-    mem_free(c->state);
-}
-
 static void put_checked(void *arg, const struct answer_error *error, const struct job *job,
                         bool created, bool changed)
 {
@@ -174,9 +168,8 @@ static void put_checked(void *arg, const struct answer_error *error, const struc
 
 static void put_for_tenant(struct api_call *c, struct str body, uint32_t if_match)
 {
-    struct put *p = mem_alloc(sizeof(*p) + body.n);
+    struct put *p = api_state_new(c, sizeof(*p) + body.n, NULL);
     if (p == NULL) {
-        api_fail(c, 503, "queue_full", "out of memory");
         return;
     }
     p->if_match = if_match;
@@ -184,8 +177,6 @@ static void put_for_tenant(struct api_call *c, struct str body, uint32_t if_matc
     if (body.n != 0) {
         memcpy(p->text, body.p, body.n);
     }
-    c->state = p;
-    c->on_gone = put_gone;
     node_job_check(c->api->node, str_of(c->param), body, put_checked, c);
 }
 

@@ -9,15 +9,11 @@
  * An attempt that a peer has is asked of that peer, and comes through; when it is over its files
  * are here. When the peer's answer breaks off (its agent was started anew, say) a follower waits
  * for the peer or the files and gets the rest; where that cannot be told apart, his answer breaks.
- *
- * File reads happen on pool threads. The state is its own object: it outlives the request while a
- * read is under way.
  */
 #include <errno.h>
 
 #include "agent/api/api_internal.h"
 #include "common/loop/http_client.h"
-#include "common/mem.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -26,18 +22,41 @@ enum {
     TAIL_MAX = 1000000,
 };
 
-struct follow {
-    struct api *api;
-    struct api_call *call; /* NULL: the request is gone */
-    struct loop_work work;
+/* What is to be read. */
+struct selection {
     struct ulid id;
-    uint32_t attempt; /* being read */
-    uint32_t latest;  /* of the run */
+    uint32_t attempt;
+    enum sandbox_stream stream;
+    bool both;
+    bool times; /* each line begins with its time */
+    int64_t since_us;
+    uint64_t tail; /* lines; UINT64_MAX: all */
+};
+
+/* The pool job. */
+struct source {
+    struct node_dirs dirs;
+    struct selection sel;
+    struct sandbox_output *out;
+    struct sandbox_output_stat stat;
+    uint64_t pos;
+    struct sandbox_merge merge;
+    uint64_t skip_lines;
+    uint64_t left; /* bytes that a reader who does not follow gets at most */
+    size_t n;
+    int64_t piece_us; /* when it was written */
+    int rc;
+    char piece[PIECE];
+};
+
+struct follow {
+    struct api_call *call;
+    struct source *source;
+    struct selection sel;
+    uint32_t latest; /* of the run */
     bool attempt_given;
     bool follow;
-    bool raw; /* /output: bytes and ranges; else text */
-    bool both;
-    bool times;   /* each line begins with its time */
+    bool raw;     /* /output: bytes and ranges; else text */
     bool in_line; /* the last one that was sent has no end yet */
     bool run_ended;
     bool changed;         /* the watch has spoken: what it said is newer than any answer */
@@ -48,39 +67,14 @@ struct follow {
     bool waits;           /* the peer has said all: for the attempt's end */
     bool opens;           /* waits for the attempt to have files */
     bool reads;           /* waits for more to read */
+    bool blocked;         /* waits for the client to read */
     bool guest;           /* the run's owner asks, for a run that is here as a guest */
-    enum sandbox_stream stream;
-    int64_t since_us;
-    uint64_t tail; /* lines; UINT64_MAX: all */
-    /* The pool's while work is busy. */
-    struct sandbox_output *out;
-    struct sandbox_output_stat stat;
-    uint64_t pos;
-    struct sandbox_merge merge;
-    uint64_t skip_lines;
-    uint64_t left; /* bytes that a reader who does not follow gets at most */
-    char *piece;
-    size_t n;
-    int64_t piece_us; /* when it was written */
-    int rc;
 };
 
-static void follow_free(struct follow *f)
+static void source_release(void *job)
 {
-    (void)sandbox_output_free(f->out);
-    mem_free(f->piece);
-    f->api->followers--;
-    mem_free(f);
-}
-
-static void follow_gone(struct api_call *c)
-{
-    struct follow *f = c->state;
-    f->call = NULL;
-    f->up = http_call_cancel(f->up);
-    if (!f->work.busy) {
-        follow_free(f);
-    }
+    struct source *s = job;
+    (void)sandbox_output_free(s->out);
 }
 
 /* The server stops: what is not whole must not look whole. */
@@ -91,36 +85,34 @@ static void follow_stop(struct api_call *c)
         return;
     }
     /* What is under way, in the pool or at a peer, may not answer as well. */
-    api_due_clear(c);
-    c->watch = watch_end(c->watch);
-    c->on_gone = NULL;
-    follow_gone(c);
+    api_state_end(c);
     api_fail(c, 503, "draining", "the node is stopping");
 }
 
 /* -- on a pool thread -- */
 
 /* The next piece of what was asked for, at most n bytes; 0: nothing more for now. */
-static int source_read(struct follow *f, uint64_t *pos, struct sandbox_merge *m, size_t *ret_n)
+static int source_read(struct source *f, uint64_t *pos, struct sandbox_merge *m, size_t *ret_n)
 {
     enum sandbox_stream stream;
     int rc = 0;
-    if (!f->both && f->times) {
-        m->pos[f->stream] = *pos;
-        rc = sandbox_output_timed(f->out, f->stream, m, f->piece, PIECE, ret_n, &f->piece_us, NULL);
-        *pos = m->pos[f->stream];
+    if (!f->sel.both && f->sel.times) {
+        m->pos[f->sel.stream] = *pos;
+        rc = sandbox_output_timed(f->out, f->sel.stream, m, f->piece, PIECE, ret_n, &f->piece_us,
+                                  NULL);
+        *pos = m->pos[f->sel.stream];
         return rc;
     }
-    if (!f->both) {
-        return sandbox_output_read(f->out, f->stream, pos, f->piece, PIECE, ret_n, NULL);
+    if (!f->sel.both) {
+        return sandbox_output_read(f->out, f->sel.stream, pos, f->piece, PIECE, ret_n, NULL);
     }
     do {
         rc = sandbox_output_merge(f->out, m, f->piece, PIECE, ret_n, &stream, &f->piece_us, NULL);
-    } while (rc == 0 && *ret_n > 0 && f->piece_us < f->since_us);
+    } while (rc == 0 && *ret_n > 0 && f->piece_us < f->sel.since_us);
     return rc;
 }
 
-static int lines_count(struct follow *f, uint64_t pos, uint64_t *ret)
+static int lines_count(struct source *f, uint64_t pos, uint64_t *ret)
 {
     struct sandbox_merge m = { 0 };
     uint64_t lines = 0;
@@ -143,32 +135,32 @@ static int lines_count(struct follow *f, uint64_t pos, uint64_t *ret)
     return 0;
 }
 
-/* Where the last f->tail lines begin: looks at the end first, then at four times as much, … */
-static int tail_find(struct follow *f)
+/* Where the last f->sel.tail lines begin: looks at the end first, then at four times as much, … */
+static int tail_find(struct source *f)
 {
     uint64_t floor = f->pos;
     uint64_t back = PIECE;
     uint64_t lines = 0;
     for (;;) {
-        uint64_t from = !f->both && f->stat.total > back ? f->stat.total - back : 0;
-        bool whole = f->both || from <= floor;
+        uint64_t from = !f->sel.both && f->stat.total > back ? f->stat.total - back : 0;
+        bool whole = f->sel.both || from <= floor;
         from = from > floor ? from : floor;
         int rc = lines_count(f, from, &lines);
         if (rc != 0) {
             return rc;
         }
-        if (whole || lines > f->tail) {
+        if (whole || lines > f->sel.tail) {
             f->pos = from;
-            f->skip_lines = lines > f->tail ? lines - f->tail : 0;
+            f->skip_lines = lines > f->sel.tail ? lines - f->sel.tail : 0;
             return 0;
         }
         back *= 4;
     }
 }
 
-static int source_open(struct follow *f)
+static int source_open(struct source *f)
 {
-    int rc = runs_output_open(&f->api->node->dirs, f->id, f->attempt, &f->out, NULL);
+    int rc = runs_output_open(&f->dirs, f->sel.id, f->sel.attempt, &f->out, NULL);
     if (rc != 0) {
         return rc;
     }
@@ -176,28 +168,28 @@ static int source_open(struct follow *f)
     f->pos = 0;
     f->skip_lines = 0;
     f->merge = (struct sandbox_merge){ 0 };
-    rc = sandbox_output_stat(f->out, f->stream, &f->stat, NULL);
-    if (rc == 0 && f->both) {
+    rc = sandbox_output_stat(f->out, f->sel.stream, &f->stat, NULL);
+    if (rc == 0 && f->sel.both) {
         rc = sandbox_output_stat(f->out, SANDBOX_STDOUT, &other, NULL);
     }
     f->left = f->stat.readable + other.readable;
-    if (rc == 0 && f->since_us != 0 && !f->both) {
-        rc = sandbox_output_seek(f->out, f->stream, f->since_us, &f->pos, NULL);
+    if (rc == 0 && f->sel.since_us != 0 && !f->sel.both) {
+        rc = sandbox_output_seek(f->out, f->sel.stream, f->sel.since_us, &f->pos, NULL);
     }
-    if (rc == 0 && f->tail != UINT64_MAX) {
+    if (rc == 0 && f->sel.tail != UINT64_MAX) {
         rc = tail_find(f);
     }
     return rc;
 }
 
-static void work_open(struct loop_work *w)
+static void work_open(void *job)
 {
-    struct follow *f = CONTAINER_OF(w, struct follow, work);
+    struct source *f = job;
     f->rc = source_open(f);
 }
 
 /* Drops what is before the lines that were asked for. */
-static void lines_skip(struct follow *f)
+static void lines_skip(struct source *f)
 {
     size_t at = 0;
     while (f->skip_lines > 0 && at < f->n) {
@@ -209,11 +201,11 @@ static void lines_skip(struct follow *f)
     f->n -= at;
 }
 
-static void work_read(struct loop_work *w)
+static void work_read(void *job)
 {
-    struct follow *f = CONTAINER_OF(w, struct follow, work);
+    struct source *f = job;
     /* The state first: what is ended before an empty read stays empty. */
-    f->rc = sandbox_output_stat(f->out, f->stream, &f->stat, NULL);
+    f->rc = sandbox_output_stat(f->out, f->sel.stream, &f->stat, NULL);
     for (;;) {
         f->n = 0;
         if (f->rc == 0) {
@@ -231,39 +223,44 @@ static void work_read(struct loop_work *w)
 
 /* -- on the loop -- */
 
-static void opened(struct loop_work *w, int status);
-static void was_read(struct loop_work *w, int status);
+static void opened(void *arg);
+static void was_read(void *arg);
 
-static void follow_work(struct follow *f, loop_work_fn *work, loop_work_done_fn *done)
+static void open_now(struct follow *f)
 {
-    int rc = loop_work_start(&f->work, &f->api->owner, work, done);
-    INSIST(rc == 0);
+    f->source->sel = f->sel;
+    SCOPE_WORK(&f->source, work_open, opened, f);
+}
+
+static void read_now(struct follow *f)
+{
+    SCOPE_WORK(&f->source, work_read, was_read, f);
 }
 
 static void poll_open(struct api_call *c)
 {
     struct follow *f = c->state;
     f->opens = false;
-    follow_work(f, work_open, opened);
+    open_now(f);
 }
 
 static void open_later(struct follow *f)
 {
     f->opens = true;
-    (void)api_due_set(f->call, WAIT_MS, poll_open);
+    api_due_set(f->call, WAIT_MS, poll_open);
 }
 
 static void poll_read(struct api_call *c)
 {
     struct follow *f = c->state;
     f->reads = false;
-    follow_work(f, work_read, was_read);
+    read_now(f);
 }
 
 static void read_later(struct follow *f, uint64_t ms)
 {
     f->reads = true;
-    (void)api_due_set(f->call, ms, poll_read);
+    api_due_set(f->call, ms, poll_read);
 }
 
 static const char *follow_type(const struct follow *f)
@@ -276,8 +273,9 @@ static void follow_drained(void *arg, struct http_req *req)
     struct follow *f = arg;
     if (f->up != NULL) {
         http_call_resume(f->up);
-    } else if (!f->work.busy && !f->waits) {
-        follow_work(f, work_read, was_read);
+    } else if (f->blocked) {
+        f->blocked = false;
+        read_now(f);
     }
 }
 
@@ -321,14 +319,14 @@ static struct str skip_known(struct follow *f, struct str data)
 static void follow_next(struct follow *f)
 {
     bool ended = f->run_ended;
-    if (f->follow && !f->attempt_given && f->latest > f->attempt) {
-        f->out = sandbox_output_free(f->out);
-        f->attempt++;
+    if (f->follow && !f->attempt_given && f->latest > f->sel.attempt) {
+        f->source->out = sandbox_output_free(f->source->out);
+        f->sel.attempt++;
         f->passed = 0;
         f->skip = 0;
-        f->since_us = 0;
-        f->tail = UINT64_MAX;
-        follow_work(f, work_open, opened);
+        f->sel.since_us = 0;
+        f->sel.tail = UINT64_MAX;
+        open_now(f);
     } else if (!f->follow || f->attempt_given || ended) {
         follow_end(f);
     } else {
@@ -342,11 +340,11 @@ static void follow_next(struct follow *f)
 static void poll_end(struct api_call *c)
 {
     struct follow *f = c->state;
-    if (f->run_ended || f->latest > f->attempt) {
+    if (f->run_ended || f->latest > f->sel.attempt) {
         f->waits = false;
         follow_next(f);
     } else {
-        (void)api_due_set(c, WAIT_MS, poll_end);
+        api_due_set(c, WAIT_MS, poll_end);
     }
 }
 
@@ -375,7 +373,7 @@ static void peer_data(void *arg, struct http_call *up, struct str data)
 /* Does the same stream come again when it is asked for again? */
 static bool resumes(const struct follow *f)
 {
-    return f->passed == 0 || (!f->both && f->since_us == 0 && f->tail == UINT64_MAX);
+    return f->passed == 0 || (!f->sel.both && f->sel.since_us == 0 && f->sel.tail == UINT64_MAX);
 }
 
 static void peer_done(void *arg, struct http_call *up, int rc, int status, const char *why)
@@ -408,33 +406,35 @@ static bool peer_ask(struct follow *f)
     static const char *const streams[] = {
         [SANDBOX_STDOUT] = "stdout", [SANDBOX_STDERR] = "stderr"
     };
-    const struct http_call_events events = {
-        .on_head = peer_head, .on_data = peer_data, .on_done = peer_done, .arg = f
-    };
+    const struct http_call_events events = { .on_head = peer_head,
+                                             .on_data = peer_data,
+                                             .on_done = peer_done,
+                                             .arg = f,
+                                             .scope = scope_of(f) };
     struct api_call *c = f->call;
     char peer[RUN_NODE_CAP];
     char id[ULID_TEXT_CAP];
     char since[TIME_TEXT_CAP];
     struct http_target to;
     AUTO_BUF struct buf target = BUF_INIT(1024);
-    if (f->guest || !runs_is_elsewhere(c->api->node, f->id, f->attempt, peer) ||
+    if (f->guest || !runs_is_elsewhere(c->api->node, f->sel.id, f->sel.attempt, peer) ||
         !peer_target(c->api->node, str_of(peer), &to)) {
         return false;
     }
-    ulid_format(f->id, id);
+    ulid_format(f->sel.id, id);
     (void)buf_addf(&target, "/v1/runs/%s/%s?attempt=%u", id, f->raw ? "output" : "logs",
-                   f->attempt);
+                   f->sel.attempt);
     if (f->follow) {
         (void)buf_adds(&target, "&follow=1");
     }
     if (!f->raw) {
-        (void)buf_addf(&target, "&stream=%s", f->both ? "both" : streams[f->stream]);
-        (void)buf_adds(&target, f->times ? "&times=1" : "");
-        if (f->since_us != 0) {
-            (void)buf_addf(&target, "&since=%s", time_format(f->since_us, since));
+        (void)buf_addf(&target, "&stream=%s", f->sel.both ? "both" : streams[f->sel.stream]);
+        (void)buf_adds(&target, f->sel.times ? "&times=1" : "");
+        if (f->sel.since_us != 0) {
+            (void)buf_addf(&target, "&since=%s", time_format(f->sel.since_us, since));
         }
-        if (f->tail != UINT64_MAX) {
-            (void)buf_addf(&target, "&tail=%llu", (unsigned long long)f->tail);
+        if (f->sel.tail != UINT64_MAX) {
+            (void)buf_addf(&target, "&tail=%llu", (unsigned long long)f->sel.tail);
         }
     }
     f->up = http_call_new(peer_streams(c->api->node), &to, "GET", buf_cstr(&target), UINT64_MAX,
@@ -450,29 +450,25 @@ static bool peer_ask(struct follow *f)
 
 static void file_send(struct follow *f)
 {
-    int file = sandbox_output_fd(f->out);
+    int file = sandbox_output_fd(f->source->out);
     int fd = file >= 0 ? fd_dup(file, 3) : -1;
     f->call->on_stop = NULL;
     if (file >= 0 && fd < 0) {
         follow_fail(f, fd);
     } else {
-        api_send_file(f->call, fd, f->stat.readable, "the output");
+        api_send_file(f->call, fd, f->source->stat.readable, "the output");
     }
 }
 
-static void opened(struct loop_work *w, int status)
+static void opened(void *arg)
 {
-    struct follow *f = CONTAINER_OF(w, struct follow, work);
-    int rc = status != 0 ? status : f->rc;
-    if (f->call == NULL) {
-        follow_free(f);
-        return;
-    }
+    struct follow *f = arg;
+    const int rc = f->source->rc;
     bool more = f->follow && !f->run_ended && !f->attempt_given;
     if (rc == -ENOENT && !str_eqs(f->call->head->method, "HEAD") && peer_ask(f)) {
         return;
     }
-    if (rc == -ENOENT && f->follow && f->latest > f->attempt && !f->guest) {
+    if (rc == -ENOENT && f->follow && f->latest > f->sel.attempt && !f->guest) {
         follow_begin(f);
         follow_next(f); /* it never came so far as to write anything, but a later one may */
     } else if (rc == -ENOENT && f->follow && !f->run_ended) {
@@ -484,14 +480,14 @@ static void opened(struct loop_work *w, int status)
         follow_end(f); /* it never came so far as to write anything */
     } else if (rc != 0) {
         follow_fail(f, rc);
-    } else if (f->raw && f->stat.ended && !more && !http_res_started(f->call->req)) {
+    } else if (f->raw && f->source->stat.ended && !more && !http_res_started(f->call->req)) {
         file_send(f);
     } else {
         follow_begin(f);
         if (str_eqs(f->call->head->method, "HEAD")) {
             follow_end(f);
         } else {
-            follow_work(f, work_read, was_read);
+            read_now(f);
         }
     }
 }
@@ -499,7 +495,7 @@ static void opened(struct loop_work *w, int status)
 static struct str with_times(struct follow *f, struct str data, struct buf *out)
 {
     char when[TIME_TEXT_CAP];
-    (void)time_format(f->piece_us, when);
+    (void)time_format(f->source->piece_us, when);
     while (data.n > 0) {
         ptrdiff_t end = str_find(data, '\n');
         size_t n = end < 0 ? data.n : (size_t)end + 1;
@@ -513,43 +509,41 @@ static struct str with_times(struct follow *f, struct str data, struct buf *out)
     return buf_str(out);
 }
 
-static void was_read(struct loop_work *w, int status)
+static void was_read(void *arg)
 {
     AUTO_BUF struct buf timed = BUF_INIT((size_t)PIECE * (TIME_TEXT_CAP + 1));
-    struct follow *f = CONTAINER_OF(w, struct follow, work);
-    int rc = status != 0 ? status : f->rc;
-    if (f->call == NULL) {
-        follow_free(f);
-        return;
-    }
+    struct follow *f = arg;
+    const int rc = f->source->rc;
     if (rc != 0) {
         follow_fail(f, rc);
         return;
     }
-    if (f->n == 0) {
-        if (f->stat.ended || f->run_ended || !f->follow) {
+    if (f->source->n == 0) {
+        if (f->source->stat.ended || f->run_ended || !f->follow) {
             follow_next(f);
         } else {
             read_later(f, API_POLL_MS);
         }
         return;
     }
-    struct str data = { f->piece, f->n };
-    if (!f->follow && !f->stat.ended) {
+    struct str data = { f->source->piece, f->source->n };
+    if (!f->follow && !f->source->stat.ended) {
         /* A run that writes faster than we read must not keep us for ever. */
-        data.n = f->left < data.n ? (size_t)f->left : data.n;
-        f->left -= data.n;
+        data.n = f->source->left < data.n ? (size_t)f->source->left : data.n;
+        f->source->left -= data.n;
     }
-    data = skip_known(f, f->times ? with_times(f, data, &timed) : data);
+    data = skip_known(f, f->sel.times ? with_times(f, data, &timed) : data);
     if (buf_error(&timed) != 0) {
         follow_fail(f, buf_error(&timed));
         return;
     }
     bool room = data.n == 0 || http_res_write(f->call->req, data.p, data.n);
-    if (!f->follow && !f->stat.ended && f->left == 0) {
+    if (!f->follow && !f->source->stat.ended && f->source->left == 0) {
         follow_end(f);
     } else if (room) {
-        follow_work(f, work_read, was_read);
+        read_now(f);
+    } else {
+        f->blocked = true;
     }
 }
 
@@ -561,9 +555,9 @@ static void run_changed(void *arg, const struct run *run)
     f->latest = run->attempt;
     f->run_ended = run_is_ended(run);
     if (f->waits || f->opens) {
-        (void)api_due_set(c, 0, f->waits ? poll_end : poll_open);
-    } else if (f->reads && (f->run_ended || f->latest > f->attempt)) {
-        (void)api_due_set(c, 0, poll_read);
+        api_due_set(c, 0, f->waits ? poll_end : poll_open);
+    } else if (f->reads && (f->run_ended || f->latest > f->sel.attempt)) {
+        api_due_set(c, 0, poll_read);
     }
 }
 
@@ -577,15 +571,10 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
         return;
     }
     if (run_is_batch(run)) {
-        enum sandbox_stream stream = f->stream;
-        bool following = f->follow;
-        c->watch = watch_end(c->watch);
-        c->on_gone = NULL;
-        follow_gone(c);
-        api_outputs(c, run->id, stream, following);
+        api_outputs(c, run->id, f->sel.stream, f->follow);
         return;
     }
-    if (f->attempt_given && f->attempt > run->attempt) {
+    if (f->attempt_given && f->sel.attempt > run->attempt) {
         api_fail(c, 404, "not_found", "the run has %lu attempts", (unsigned long)run->attempt);
         return;
     }
@@ -593,11 +582,11 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
         struct run here; /* the owner asks for one attempt, whose end only this node may know */
         f->latest = run->attempt;
         f->run_ended =
-            run_is_ended(f->guest && executor_guest(c->api->node, f->id, &here) ? &here : run);
+            run_is_ended(f->guest && executor_guest(c->api->node, f->sel.id, &here) ? &here : run);
     }
-    f->attempt = f->attempt_given ? f->attempt : run->attempt;
+    f->sel.attempt = f->attempt_given ? f->sel.attempt : run->attempt;
     c->on_stop = follow_stop;
-    follow_work(f, work_open, opened);
+    open_now(f);
 }
 
 /* The run as it is, and from now on. The watch comes first: a short run may end while its record is
@@ -606,35 +595,25 @@ static void follow_start(struct follow *f)
 {
     struct api_call *c = f->call;
     if (f->follow) {
-        c->watch = watch_run(c->api->node, &f->id, run_changed, c);
+        c->watch = watch_run(c->api->node, &f->sel.id, run_changed, c);
         if (c->watch == NULL) {
             api_fail(c, 503, "queue_full", "too many watches");
             return;
         }
     }
-    runs_get(c->api->node, f->id, run_came, c);
+    runs_get(c->api->node, f->sel.id, run_came, c);
 }
 
 static struct follow *follow_new(struct api_call *c)
 {
-    struct follow *f = NULL;
-    if (c->api->followers < API_FOLLOWERS_MAX) {
-        f = mem_zalloc(sizeof(*f));
-    }
-    char *piece = f != NULL ? mem_alloc(PIECE) : NULL;
-    if (piece == NULL) {
-        mem_free(f);
-        api_fail(c, 503, "queue_full", "too many clients read outputs");
+    struct follow *f = api_reader_new(c, sizeof(*f), NULL);
+    if (f == NULL || (f->source = api_state_alloc(c, sizeof(*f->source), source_release)) == NULL) {
         return NULL;
     }
-    f->piece = piece;
-    f->api = c->api;
+    f->source->dirs = c->api->node->dirs;
     f->call = c;
     f->guest = str_eqs(http1_header(c->head, "Agent-Hop"), "guest");
-    f->tail = UINT64_MAX;
-    c->api->followers++;
-    c->state = f;
-    c->on_gone = follow_gone;
+    f->sel.tail = UINT64_MAX;
     return f;
 }
 
@@ -646,10 +625,10 @@ static bool follow_query(struct api_call *c, struct follow *f)
         api_fail(c, 400, "bad_request", "%s", e.text);
         return false;
     }
-    if (!api_param_attempt(c, &f->id, &f->attempt)) {
+    if (!api_param_attempt(c, &f->sel.id, &f->sel.attempt)) {
         return false;
     }
-    f->attempt_given = f->attempt > 0;
+    f->attempt_given = f->sel.attempt > 0;
     return true;
 }
 
@@ -661,7 +640,7 @@ void api_run_output(struct api_call *c)
         return;
     }
     f->raw = true;
-    f->stream = SANDBOX_STDOUT;
+    f->sel.stream = SANDBOX_STDOUT;
     follow_start(f);
 }
 
@@ -676,16 +655,16 @@ void api_run_logs(struct api_call *c)
         return;
     }
     int rc = http1_query(c->head->query, "stream", 0, stream, sizeof(stream));
-    f->both = strcmp(stream, "both") == 0;
-    f->stream = strcmp(stream, "stdout") == 0 ? SANDBOX_STDOUT : SANDBOX_STDERR;
-    if ((rc != 0 && rc != -ENOENT) ||
-        (!f->both && f->stream == SANDBOX_STDERR && rc == 0 && strcmp(stream, "stderr") != 0)) {
+    f->sel.both = strcmp(stream, "both") == 0;
+    f->sel.stream = strcmp(stream, "stdout") == 0 ? SANDBOX_STDOUT : SANDBOX_STDERR;
+    if ((rc != 0 && rc != -ENOENT) || (!f->sel.both && f->sel.stream == SANDBOX_STDERR && rc == 0 &&
+                                       strcmp(stream, "stderr") != 0)) {
         api_fail(c, 400, "bad_request", "query parameter 'stream' is stdout, stderr or both");
         return;
     }
-    if (api_query_since(c->head->query, sys_wall_us(), &f->since_us, &e) != 0 ||
-        api_query_flag(c->head->query, "times", &f->times, &e) != 0 ||
-        api_query_u64(c->head->query, "tail", 0, TAIL_MAX, UINT64_MAX, &f->tail, &e) != 0) {
+    if (api_query_since(c->head->query, sys_wall_us(), &f->sel.since_us, &e) != 0 ||
+        api_query_flag(c->head->query, "times", &f->sel.times, &e) != 0 ||
+        api_query_u64(c->head->query, "tail", 0, TAIL_MAX, UINT64_MAX, &f->sel.tail, &e) != 0) {
         api_fail(c, 400, "bad_request", "%s", e.text);
         return;
     }

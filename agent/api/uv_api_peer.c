@@ -18,7 +18,6 @@
 #include "agent/api/api_internal.h"
 #include "agent/cluster/peer_msg.h"
 #include "common/loop/http_client.h"
-#include "common/mem.h"
 
 enum { PEER_BODY_MAX = PEER_MSG_MAX };
 
@@ -126,8 +125,6 @@ static void payload_send(struct api_call *c, struct str from)
 /* ---- outputs ---- */
 
 struct put {
-    struct api_call *call;
-    struct api_spool *spool;
     struct ulid id;
     uint32_t attempt;
     bool copy; /* ahead of a record */
@@ -135,26 +132,11 @@ struct put {
     char file[32];
 };
 
-static void put_gone(struct api_call *c)
+static void put_done(struct api_call *c, int rc, const struct api_payload *file)
 {
-    struct put *p = c->state;
-    api_spool_drop(p->spool);
-    mem_free(p);
-}
-
-static void put_room(void *arg)
-{
-    struct put *p = arg;
-    http_req_resume(p->call->req);
-}
-
-static void put_done(void *arg, int rc)
-{
-    struct put *p = arg;
-    struct api_call *c = p->call;
-    uint8_t hash[32];
+    const struct put *p = c->state;
     if (rc == 0) {
-        const char *name = api_spool_take(p->spool, hash);
+        const char *name = file->name;
         rc = name[0] == '\0' ? 0
              : p->copy ? runs_peer_copy_put(c->api->node, p->id, p->attempt, str_of(p->file), name)
                        : runs_peer_put(c->api->node, str_of(p->from), p->id, p->attempt,
@@ -171,36 +153,15 @@ static void put_done(void *arg, int rc)
     }
 }
 
-static void put_data(void *arg, struct http_req *req, struct str data)
-{
-    struct put *p = arg;
-    if (!api_spool_write(p->spool, data)) {
-        http_req_pause(req);
-    }
-}
-
-static void put_end(void *arg, struct http_req *req, int status)
-{
-    struct put *p = arg;
-    if (api_body_ok(p->call, status, p->call->head->length)) {
-        api_spool_end(p->spool);
-    }
-}
-
 static void file_take(struct api_call *c, struct str from, bool copy)
 {
-    static const struct api_spool_events events = { .on_room = put_room, .on_done = put_done };
     struct answer_error error;
-    struct put *p = mem_zalloc(sizeof(*p));
+    struct put *p = api_state_new(c, sizeof(*p), NULL);
     struct err e;
     uint64_t attempt = 0;
     if (p == NULL) {
-        api_fail(c, 503, "queue_full", "out of memory");
         return;
     }
-    p->call = c;
-    c->state = p;
-    c->on_gone = put_gone;
     (void)str_copy(p->from, sizeof(p->from), from);
     if (!api_param_run(c, &p->id)) {
         return;
@@ -221,13 +182,7 @@ static void file_take(struct api_call *c, struct str from, bool copy)
         api_fail_node(c, &error);
         return;
     }
-    p->spool = api_spool_new(c->api, c->head, &events, p);
-    if (p->spool == NULL) {
-        api_fail(c, 503, "queue_full", "out of memory");
-        return;
-    }
-    const struct http_body_sink sink = { put_data, put_end, p };
-    http_req_read(c->req, c->head->length, &sink);
+    api_spool(c, c->head->length, put_done);
 }
 
 /* ---- the door ---- */

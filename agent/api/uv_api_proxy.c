@@ -10,10 +10,9 @@
 
 #include "agent/api/api_internal.h"
 #include "common/loop/http_client.h"
-#include "common/mem.h"
 
 struct proxy {
-    struct api_call *call; /* NULL: the client is gone */
+    struct api_call *call;
     struct http_call *up;
     char node[RUN_NODE_CAP];
     int status;
@@ -42,13 +41,6 @@ static const char *const answer_headers[] = { "Location",
 bool api_is_hop(const struct api_call *c)
 {
     return http1_header(c->head, "Agent-Hop").p != NULL;
-}
-
-static void proxy_gone(struct api_call *c)
-{
-    struct proxy *p = c->state;
-    p->up = http_call_cancel(p->up);
-    mem_free(p);
 }
 
 static void proxy_stop(struct api_call *c)
@@ -167,6 +159,7 @@ static void send_up(struct proxy *p, const struct http_target *to, const char *c
     bool body =
         instead == NULL && (c->head->chunked || (c->head->has_length && c->head->length > 0));
     events.arg = p;
+    events.scope = c->scope;
     (void)text_of(c->head->method, text, sizeof(text));
     if (str_copy(target, sizeof(target), c->head->target) != 0 || target[0] != '/' ||
         (p->up = http_call_new(peer_streams(c->api->node), to, text, target, UINT64_MAX,
@@ -208,20 +201,16 @@ void api_proxy(struct api_call *c, const char *node)
 void api_proxy_instead(struct api_call *c, const char *node, const char *const *headers)
 {
     struct http_target to;
-    struct proxy *p = NULL;
     if (!peer_target(c->api->node, str_of(node), &to)) {
         api_fail(c, 502, "node_unreachable", "node '%s' is not reachable now", node);
         return;
     }
-    p = mem_zalloc(sizeof(*p));
+    struct proxy *p = api_state_new(c, sizeof(*p), NULL);
     if (p == NULL) {
-        api_fail(c, 503, "queue_full", "out of memory");
         return;
     }
     p->call = c;
     (void)str_copy(p->node, sizeof(p->node), str_of(node));
-    c->state = p;
-    c->on_gone = proxy_gone;
     c->on_stop = proxy_stop;
     send_up(p, &to, headers);
 }

@@ -11,26 +11,17 @@
 #include <errno.h>
 
 #include "agent/api/api_internal.h"
-#include "common/mem.h"
 
 enum { PIECE = 32 * 1024, HELD_MAX = 64 * 1024 };
 
-struct result {
-    struct api *api;
-    struct api_call *call; /* NULL: the request is gone */
-    struct loop_work work;
-    struct run run; /* as it is now */
-    uint64_t wait_ms;
-    uint64_t until_ms;
-    char type[API_TYPE_CAP]; /* "": as it looks */
-    bool of_hook;
-    bool begun; /* its type is known */
-    bool streams;
-    bool answered;
-    /* The pool's while work is busy. */
-    struct sandbox_output *out;
+/* The pool job. */
+struct reading {
+    struct node_dirs dirs;
+    struct ulid id;
     uint32_t attempt; /* that out is of */
     bool whole;       /* its run had ended before it was read */
+    bool wants_note;
+    struct sandbox_output *out;
     uint64_t pos;
     struct buf held;
     struct api_response said; /* by the job */
@@ -38,34 +29,34 @@ struct result {
     int rc;
 };
 
-static void result_free(struct result *r)
+struct result {
+    struct api_call *call;
+    struct reading *job;
+    struct run run; /* as it is now */
+    uint64_t wait_ms;
+    uint64_t until_ms;
+    char type[API_TYPE_CAP]; /* "": as it looks */
+    bool of_hook;
+    bool begun; /* its type is known */
+    bool streams;
+};
+
+static void reading_release(void *job)
 {
+    struct reading *r = job;
+
     (void)sandbox_output_free(r->out);
     buf_release(&r->held);
-    r->api->followers--;
-    mem_free(r);
-}
-
-static void result_gone(struct api_call *c)
-{
-    struct result *r = c->state;
-
-    r->call = NULL;
-    if (!r->work.busy) {
-        result_free(r);
-    }
 }
 
 /* ---- on a pool thread ---- */
 
-static void work_read(struct loop_work *w)
+static void work_read(void *job)
 {
-    struct result *r = CONTAINER_OF(w, struct result, work);
+    struct reading *r = job;
 
     r->n = 0;
-    r->rc = r->out != NULL
-                ? 0
-                : runs_output_open(&r->api->node->dirs, r->run.id, r->attempt, &r->out, NULL);
+    r->rc = r->out != NULL ? 0 : runs_output_open(&r->dirs, r->id, r->attempt, &r->out, NULL);
     while (r->rc == 0 && r->held.len <= HELD_MAX) {
         size_t n = 0;
         void *room = buf_reserve(&r->held, PIECE);
@@ -78,7 +69,7 @@ static void work_read(struct loop_work *w)
         buf_grow(&r->held, n);
         r->n += n;
     }
-    if (r->rc == 0 && !r->streams) {
+    if (r->rc == 0 && r->wants_note) {
         struct sandbox_note note;
         bool has = sandbox_output_note(r->out, SANDBOX_NOTE_RESPONSE, &note);
         api_response_read(has ? (struct str){ note.text, note.len } : STR(""), &r->said);
@@ -104,14 +95,14 @@ static void headers(struct result *r, const char *state)
     if (!r->of_hook) {
         http_res_headerf(req, "Preference-Applied", "wait=%u", (unsigned)(r->wait_ms / 1000));
     }
-    if (r->said.location[0] != '\0') {
-        http_res_header(req, "Location", r->said.location);
+    if (r->job->said.location[0] != '\0') {
+        http_res_header(req, "Location", r->job->said.location);
     } else {
         http_res_headerf(req, "Location", "/v1/runs/%s", id);
     }
     /* A job's page is no page of this node: its scripts reach neither the API nor a token. */
     http_res_header(req, "Content-Security-Policy", "sandbox allow-scripts allow-forms");
-    api_headers_cached(r->call, r->said.cache[0] != '\0' ? r->said.cache : "no-store");
+    api_headers_cached(r->call, r->job->said.cache[0] != '\0' ? r->job->said.cache : "no-store");
 }
 
 /* Senders of web hooks name no type, and some look at that of the answer. */
@@ -119,25 +110,17 @@ static const char *type_of(const struct result *r)
 {
     AUTO_JSON struct json_doc *doc = NULL;
 
-    if (r->said.type[0] != '\0') {
-        return r->said.type;
+    if (r->job->said.type[0] != '\0') {
+        return r->job->said.type;
     }
     if (r->type[0] != '\0') {
         return r->type;
     }
-    if (json_parse(r->held.data, r->held.len, NULL, &doc, NULL) == 0) {
+    if (json_parse(r->job->held.data, r->job->held.len, NULL, &doc, NULL) == 0) {
         return "application/json";
     }
-    return str_is_utf8(buf_str(&r->held)) ? "text/plain; charset=utf-8"
-                                          : "application/octet-stream";
-}
-
-static void finish(struct result *r)
-{
-    api_due_clear(r->call);
-    r->call->watch = watch_end(r->call->watch);
-    r->call->on_stop = NULL;
-    r->answered = true;
+    return str_is_utf8(buf_str(&r->job->held)) ? "text/plain; charset=utf-8"
+                                               : "application/octet-stream";
 }
 
 static void send_whole(struct result *r)
@@ -145,15 +128,15 @@ static void send_whole(struct result *r)
     int status = r->run.state == RUN_SUCCEEDED ? 200 : r->run.state == RUN_TIMED_OUT ? 504 : 500;
 
     /* A job that failed may say which error it was, but not that all is well. */
-    if (r->said.status >= (status == 200 ? 200 : 400)) {
-        status = r->said.status;
+    if (r->job->said.status >= (status == 200 ? 200 : 400)) {
+        status = r->job->said.status;
     } else {
-        r->said.cache[0] = status == 200 ? r->said.cache[0] : '\0';
+        r->job->said.cache[0] = status == 200 ? r->job->said.cache[0] : '\0';
     }
 
-    finish(r);
+    api_state_end(r->call);
     headers(r, run_state_name((enum run_state)r->run.state));
-    http_res_send(r->call->req, status, type_of(r), r->held.data, r->held.len);
+    http_res_send(r->call->req, status, type_of(r), r->job->held.data, r->job->held.len);
 }
 
 /* It goes on, and is asked for by its id. */
@@ -161,7 +144,7 @@ static void send_record(struct result *r)
 {
     char id[ULID_TEXT_CAP];
 
-    finish(r);
+    api_state_end(r->call);
     if (r->of_hook) { /* Slack takes nothing but 200 */
         api_send_text(r->call, 200, "application/json", STR("{\"accepted\":true}"));
         return;
@@ -174,10 +157,10 @@ static void send_record(struct result *r)
 
 static void drained(void *arg, struct http_req *req)
 {
-    struct result *r = arg;
+    struct api_call *c = arg;
 
-    if (r->call != NULL && !r->work.busy) {
-        (void)api_due_set(r->call, 0, look);
+    if (c->state != NULL) {
+        api_due_set(c, 0, look);
     }
 }
 
@@ -186,54 +169,48 @@ static void begin_stream(struct result *r)
     r->streams = true;
     headers(r, "running");
     http_res_header(r->call->req, "X-Accel-Buffering", "no");
-    http_res_begin(r->call->req, r->said.status != 0 ? r->said.status : 200, type_of(r), drained,
-                   r);
+    http_res_begin(r->call->req, r->job->said.status != 0 ? r->job->said.status : 200, type_of(r),
+                   drained, r->call);
 }
 
-static void was_read(struct loop_work *w, int status)
+static void was_read(void *arg)
 {
-    struct result *r = CONTAINER_OF(w, struct result, work);
-    int rc = status != 0 ? status : r->rc;
+    struct result *r = arg;
+    struct reading *job = r->job;
+    int rc = job->rc;
     bool room = true;
 
-    if (r->call == NULL) {
-        result_free(r);
-        return;
-    }
-    if (r->answered) {
-        return; /* the server stopped meanwhile */
-    }
-    if (r->attempt != r->run.attempt) { /* it failed, and is tried again */
-        r->out = sandbox_output_free(r->out);
-        r->attempt = r->run.attempt;
-        r->pos = 0;
-        memset(&r->said, 0, sizeof r->said);
-        buf_reset(&r->held);
+    if (job->attempt != r->run.attempt) { /* it failed, and is tried again */
+        job->out = sandbox_output_free(job->out);
+        job->attempt = r->run.attempt;
+        job->pos = 0;
+        memset(&job->said, 0, sizeof job->said);
+        buf_reset(&job->held);
         rc = r->streams ? -ECANCELED : 0;
-    } else if (rc == 0 && r->whole && r->n == 0 && !r->streams) {
+    } else if (rc == 0 && job->whole && job->n == 0 && !r->streams) {
         send_whole(r);
         return;
     }
-    if (!r->streams && rc == 0 && r->held.len > HELD_MAX) {
+    if (!r->streams && rc == 0 && job->held.len > HELD_MAX) {
         begin_stream(r);
     }
-    if (r->streams && rc == 0 && r->held.len != 0) {
-        room = http_res_write(r->call->req, r->held.data, r->held.len);
-        buf_reset(&r->held);
+    if (r->streams && rc == 0 && job->held.len != 0) {
+        room = http_res_write(r->call->req, job->held.data, job->held.len);
+        buf_reset(&job->held);
     }
-    bool over = r->streams && r->whole && r->n == 0;
+    bool over = r->streams && job->whole && job->n == 0;
     if (rc != 0 && !r->streams) {
-        finish(r);
+        api_state_end(r->call);
         api_fail(r->call, 500, "internal", "the output could not be read: %s", err_name(rc));
     } else if (rc != 0 || (over && r->run.state != RUN_SUCCEEDED)) {
         http_res_abort(r->call->req);
     } else if (over) {
-        finish(r);
+        api_state_end(r->call);
         http_res_end(r->call->req);
-    } else if (!r->streams && loop_now_ms(r->api->node->loop) >= r->until_ms) {
+    } else if (!r->streams && loop_now_ms(r->call->api->loop) >= r->until_ms) {
         send_record(r);
     } else if (room) { /* else drained() goes on */
-        (void)api_due_set(r->call, r->n != 0 || run_is_ended(&r->run) ? 0 : API_POLL_MS, look);
+        api_due_set(r->call, job->n != 0 || run_is_ended(&r->run) ? 0 : API_POLL_MS, look);
     }
 }
 
@@ -241,9 +218,10 @@ static void look(struct api_call *c)
 {
     struct result *r = c->state;
 
-    if (r->begun && !r->work.busy) {
-        r->whole = run_is_ended(&r->run) && r->attempt == r->run.attempt;
-        INSIST(loop_work_start(&r->work, &r->api->owner, work_read, was_read) == 0);
+    if (r->begun && r->job != NULL) {
+        r->job->whole = run_is_ended(&r->run) && r->job->attempt == r->run.attempt;
+        r->job->wants_note = !r->streams;
+        SCOPE_WORK(&r->job, work_read, was_read, r);
     }
 }
 
@@ -254,7 +232,7 @@ static void on_changed(void *arg, const struct run *run)
 
     r->run = *run;
     if (run_is_ended(run)) {
-        (void)api_due_set(c, 0, look);
+        api_due_set(c, 0, look);
     }
 }
 
@@ -300,28 +278,23 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
 
 void api_result(struct api_call *c, const struct run *run, uint64_t wait_ms, const char *type)
 {
-    struct result *r = c->api->followers < API_FOLLOWERS_MAX ? mem_zalloc(sizeof *r) : NULL;
+    struct result *r = api_reader_new(c, sizeof *r, NULL);
+    struct reading *job = r != NULL ? api_state_alloc(c, sizeof *job, reading_release) : NULL;
 
-    if (c->on_gone != NULL) {
-        c->on_gone(c); /* whose state it was has no more to say */
-        c->on_gone = NULL;
-    }
-    if (r == NULL) {
-        api_fail(c, 503, "queue_full", "too many clients read outputs");
+    if (job == NULL) {
         return;
     }
-    *r = (struct result){ .api = c->api,
-                          .call = c,
+    *job = (struct reading){ .dirs = c->api->node->dirs,
+                             .id = run->id,
+                             .attempt = run->attempt,
+                             .held = BUF_INIT(HELD_MAX + 2 * PIECE) };
+    *r = (struct result){ .call = c,
+                          .job = job,
                           .run = *run,
-                          .attempt = run->attempt,
                           .wait_ms = wait_ms,
-                          .until_ms = loop_now_ms(c->api->node->loop) + wait_ms,
+                          .until_ms = loop_now_ms(c->api->loop) + wait_ms,
                           .of_hook = type == NULL };
     (void)str_copy(r->type, sizeof r->type, str_of(type));
-    buf_init(&r->held, HELD_MAX + 2 * PIECE);
-    c->api->followers++;
-    c->state = r;
-    c->on_gone = result_gone;
     c->on_stop = on_stop;
     c->watch = watch_run(c->api->node, &r->run.id, on_changed, c);
     runs_get(c->api->node, r->run.id, run_came, c);

@@ -2,7 +2,6 @@
 #include <errno.h>
 
 #include "agent/api/api_internal.h"
-#include "common/mem.h"
 #include "common/sys/sys.h"
 
 /* -- list -- */
@@ -123,11 +122,6 @@ void api_history(struct api_call *c)
 
 enum { ATTEMPTS_SHOWN = 32 };
 
-static void run_gone(struct api_call *c)
-{
-    mem_free(c->state);
-}
-
 static void attempts_came(void *arg, const struct answer_error *error, const struct run *runs,
                           size_t runs_len, bool more)
 {
@@ -154,13 +148,12 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
                      bool replayed)
 {
     struct api_call *c = arg;
-    c->state = error == NULL && run->attempt > 1 ? mem_dup(run, sizeof *run) : NULL;
-    if (c->state == NULL) {
+    if (error != NULL || run->attempt <= 1) {
         api_answer_run(c, error, run, replayed);
-        return;
+    } else if (api_state_new(c, sizeof *run, NULL) != NULL) {
+        memcpy(c->state, run, sizeof *run);
+        runs_attempts(c->api->node, run->id, attempts_came, c);
     }
-    c->on_gone = run_gone;
-    runs_attempts(c->api->node, run->id, attempts_came, c);
 }
 
 void api_run_get(struct api_call *c)

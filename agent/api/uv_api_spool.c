@@ -2,9 +2,9 @@
  * A payload on its way into spool/: two buffers, one filled by the loop while the pool writes and
  * hashes the other. At most 2 * 512 KiB bytes per upload are in memory.
  *
- *   write ──full──> (pool: open?, write, hash) ──> on_room
- *   end   ────────> (pool: rest, fdatasync, close) ──> on_done ──> take ─┐
- *   drop  ──────────────────────────────────> (pool: unlink unless taken) ──> freed
+ *   a full buffer ─> (pool: open?, write, hash) ─> the body is read on
+ *   the body's end ─> (pool: the rest, fdatasync) ─> fn, which takes the file over
+ *   the scope ends before that ─> (pool: unlink)
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -28,35 +28,35 @@ struct piece {
     size_t cap;
 };
 
-struct api_spool {
-    struct api *api;
-    struct loop_owner owner;
-    struct loop_work work;
-    const struct api_spool_events *events;
-    void *arg;
+/* The pool job. */
+struct file {
     int dirfd;
     uint64_t min_free; /* bytes on its disk */
     char name[64];
-    struct piece fill; /* the loop's */
-    uint64_t bytes;
-    bool ended;   /* no more bytes come */
-    bool over;    /* on_done was called */
-    bool taken;   /* the file is somebody else's */
-    bool waits;   /* a write answered false */
-    bool starved; /* no memory for a buffer */
-    bool dropped;
-    /* The pool's while work is busy. */
     struct piece flush;
     struct digest_ctx *hash;
     struct digest digest;
-    bool last; /* flush is the end of it */
+    bool last;  /* flush is the end of it */
+    bool taken; /* the file is somebody else's */
     int fd;
     int rc;
 };
 
+struct spool {
+    struct api_call *call;
+    api_spooled_fn *fn;
+    struct file *file;
+    struct piece fill;
+    uint64_t bytes, max;
+    bool ended;   /* no more bytes come */
+    bool failed;  /* fn has been told; the rest of the body is dropped */
+    bool paused;  /* the body is not read until the pool job returns */
+    bool starved; /* no memory for a buffer */
+};
+
 /* -- on a pool thread -- */
 
-static int spool_open(struct api_spool *s)
+static int spool_open(struct file *s)
 {
     int fd =
         sys_open_beneath(s->dirfd, s->name, O_WRONLY | O_CREAT | O_EXCL, 0400, SYS_NO_SYMLINKS);
@@ -70,13 +70,13 @@ static int spool_open(struct api_spool *s)
 
 /* From the second piece on: how long the payload is may not have been said, and others write, too.
  */
-static int spool_room(const struct api_spool *s)
+static int spool_room(const struct file *s)
 {
     struct sys_space space;
     return sys_space(s->dirfd, &space) == 0 && space.free_bytes < s->min_free ? -ENOSPC : 0;
 }
 
-static int spool_flush(struct api_spool *s)
+static int spool_flush(struct file *s)
 {
     int rc = 0;
     if (s->flush.len > 0) {
@@ -93,89 +93,86 @@ static int spool_flush(struct api_spool *s)
     return rc;
 }
 
-static void work_flush(struct loop_work *w)
+static void work_flush(void *job)
 {
-    struct api_spool *s = CONTAINER_OF(w, struct api_spool, work);
+    struct file *s = job;
     s->rc = spool_flush(s);
 }
 
-static void work_remove(struct loop_work *w)
+static void work_remove(void *job)
 {
-    struct api_spool *s = CONTAINER_OF(w, struct api_spool, work);
+    const struct file *s = job;
     (void)unlinkat(s->dirfd, s->name, 0);
-    s->fd = fd_close(s->fd); /* the last link: this is what takes time */
+    (void)fd_close(s->fd); /* the last link: this is what takes time */
 }
 
 /* -- on the loop -- */
 
-static bool spool_full(const struct api_spool *s)
+static void file_release(void *job)
 {
-    return s->fill.len >= (s->api->spools > SPOOL_MANY ? SPOOL_SMALL : SPOOL_PIECE);
-}
-
-static void spool_gone(struct loop_owner *o)
-{
-    struct api_spool *s = CONTAINER_OF(o, struct api_spool, owner);
-    struct api *a = s->api;
-    a->spools--;
-    (void)fd_close(s->fd);
-    mem_free(s->fill.data);
-    mem_free(s->flush.data);
-    (void)digest_ctx_free(s->hash);
-    mem_free(s);
-    loop_drop(&a->owner);
-}
-
-static void removed(struct loop_work *w, int status)
-{
-    struct api_spool *s = CONTAINER_OF(w, struct api_spool, work);
-    (void)status; /* nobody cancels it */
-    loop_owner_close(&s->owner);
-}
-
-static void spool_remove(struct api_spool *s)
-{
-    if (s->fd < 0 || s->taken) {
-        loop_owner_close(&s->owner);
+    struct file *f = job;
+    f->flush.data = mem_free(f->flush.data);
+    f->hash = digest_ctx_free(f->hash);
+    if (f->fd < 0 || f->taken) {
+        (void)fd_close(f->fd);
         return;
     }
-    int rc = loop_work_start(&s->work, &s->owner, work_remove, removed);
-    INSIST(rc == 0);
+    struct file *removal = scope_alloc(scope_of(f), sizeof(*f), NULL);
+    if (removal == NULL) {
+        work_remove(f);
+        return;
+    }
+    *removal = *f;
+    scope_work_last(removal, work_remove);
 }
 
-static void flushed(struct loop_work *w, int status);
-
-static void spool_start(struct api_spool *s)
+static void spool_release(void *arg)
 {
-    struct piece p = s->flush;
-    s->flush = s->fill;
+    struct spool *s = arg;
+    s->call->api->spools--;
+    mem_free(s->fill.data);
+}
+
+static bool spool_full(const struct spool *s)
+{
+    return s->fill.len >= (s->call->api->spools > SPOOL_MANY ? SPOOL_SMALL : SPOOL_PIECE);
+}
+
+static void flushed(void *arg);
+
+static void spool_start(struct spool *s)
+{
+    struct piece p = s->file->flush;
+    s->file->flush = s->fill;
     s->fill = p;
     s->fill.len = 0;
-    s->last = s->ended;
-    int rc = loop_work_start(&s->work, &s->owner, work_flush, flushed);
-    INSIST(rc == 0);
+    s->file->last = s->ended;
+    SCOPE_WORK(&s->file, work_flush, flushed, s);
 }
 
-static void flushed(struct loop_work *w, int status)
+static void flushed(void *arg)
 {
-    struct api_spool *s = CONTAINER_OF(w, struct api_spool, work);
-    int rc = status != 0 ? status : s->rc;
-    rc = rc == 0 && s->starved ? -ENOMEM : rc;
-    if (s->dropped) {
-        spool_remove(s);
-    } else if (rc != 0 || s->last) {
-        s->over = true;
-        s->events->on_done(s->arg, rc);
+    struct spool *s = arg;
+    struct file *f = s->file;
+    if (f->rc != 0 || s->starved) {
+        s->failed = true;
+        s->fn(s->call, f->rc != 0 ? f->rc : -ENOMEM, NULL);
+    } else if (f->last) {
+        struct api_payload p = { .name = f->fd >= 0 ? f->name : "", .bytes = s->bytes };
+        memcpy(p.hash, f->digest.b, sizeof(p.hash));
+        f->taken = true;
+        (void)scope_end(scope_of(s)); /* the request may wait for long, and needs no buffers */
+        s->fn(s->call, 0, &p);
     } else {
-        if (s->api->spools > SPOOL_MANY) {
-            s->flush = (struct piece){ mem_free(s->flush.data), 0, 0 };
+        if (s->call->api->spools > SPOOL_MANY) {
+            f->flush = (struct piece){ mem_free(f->flush.data), 0, 0 };
         }
         if (s->ended || spool_full(s)) {
             spool_start(s);
         }
-        if (s->waits && !s->ended) {
-            s->waits = false;
-            s->events->on_room(s->arg);
+        if (s->paused && !s->ended) {
+            s->paused = false;
+            http_req_resume(s->call->req);
         }
     }
 }
@@ -186,29 +183,6 @@ void api_request_hash(struct digest_ctx *hash, const struct http1_head *head)
     digest_ctx_update(hash, "\n", 1);
     digest_ctx_update(hash, head->target.p, head->target.n);
     digest_ctx_update(hash, "\n", 1);
-}
-
-struct api_spool *api_spool_new(struct api *a, const struct http1_head *head,
-                                const struct api_spool_events *events, void *arg)
-{
-    struct api_spool *s = mem_zalloc(sizeof(*s));
-    if (s == NULL || digest_ctx_new(DIGEST_SHA256, &s->hash) != 0) {
-        mem_free(s);
-        return NULL;
-    }
-    s->api = a;
-    a->spools++;
-    s->events = events;
-    s->arg = arg;
-    s->fd = -1;
-    s->dirfd = a->node->dirs.spool;
-    s->min_free = a->node->settings.store.min_free_bytes;
-    (void)snprintf(s->name, sizeof(s->name), "upload-%s-%llu", a->spool_salt,
-                   (unsigned long long)a->spool_next++);
-    api_request_hash(s->hash, head);
-    loop_hold(&a->owner);
-    loop_owner_init(&s->owner, a->loop, spool_gone);
-    return s;
 }
 
 static bool piece_add(struct piece *p, struct str data)
@@ -231,55 +205,58 @@ static bool piece_add(struct piece *p, struct str data)
     return true;
 }
 
-bool api_spool_write(struct api_spool *s, struct str data)
+static void body_data(void *arg, struct http_req *req, struct str data)
 {
-    if (s->over || s->starved) {
-        return false;
+    struct spool *s = arg;
+    if (s->failed || s->starved) {
+        http_req_pause(req);
+        return;
     }
     s->bytes += data.n;
     s->starved = !piece_add(&s->fill, data);
     if (!s->starved && !spool_full(s)) {
-        return true;
-    }
-    if (!s->work.busy) {
-        spool_start(s);
-        return !s->starved;
-    }
-    s->waits = true;
-    return false;
-}
-
-void api_spool_end(struct api_spool *s)
-{
-    s->ended = true;
-    if (!s->work.busy && !s->over) {
-        spool_start(s);
-    }
-}
-
-uint64_t api_spool_bytes(const struct api_spool *s)
-{
-    return s->bytes;
-}
-
-const char *api_spool_take(struct api_spool *s, uint8_t ret_hash[32])
-{
-    REQUIRE(s->over && s->ended);
-    memcpy(ret_hash, s->digest.b, 32);
-    if (s->fd < 0) {
-        return "";
-    }
-    s->taken = true;
-    return s->name;
-}
-
-void api_spool_drop(struct api_spool *s)
-{
-    if (s == NULL) {
         return;
     }
-    s->dropped = true;
-    if (!s->work.busy) {
-        spool_remove(s);
+    if (s->file != NULL) {
+        spool_start(s);
+    } else {
+        s->paused = true;
+        http_req_pause(req);
     }
+}
+
+static void body_end(void *arg, struct http_req *req, int status)
+{
+    struct spool *s = arg;
+    s->ended = true;
+    if (s->failed || !api_body_ok(s->call, status, s->max)) {
+        (void)scope_end(scope_of(s));
+    } else if (s->file != NULL) {
+        spool_start(s);
+    }
+}
+
+void api_spool(struct api_call *c, uint64_t max, api_spooled_fn *fn)
+{
+    struct api *a = c->api;
+    struct spool *s = scope_open(c->scope, sizeof(*s), spool_release);
+    struct file *f = NULL;
+    if (s != NULL) {
+        a->spools++;
+        f = scope_alloc(scope_of(s), sizeof(*f), file_release);
+        *s = (struct spool){ .call = c, .fn = fn, .file = f, .max = max };
+    }
+    if (f != NULL) {
+        *f = (struct file){ .dirfd = a->node->dirs.spool,
+                            .min_free = a->node->settings.store.min_free_bytes,
+                            .fd = -1 };
+    }
+    if (f == NULL || digest_ctx_new(DIGEST_SHA256, &f->hash) != 0) {
+        api_fail(c, 503, "queue_full", "out of memory");
+        return;
+    }
+    (void)snprintf(f->name, sizeof(f->name), "upload-%s-%llu", a->spool_salt,
+                   (unsigned long long)a->spool_next++);
+    api_request_hash(f->hash, c->head);
+    http_req_read(c->req, max, &(struct http_body_sink){ body_data, body_end, s });
 }

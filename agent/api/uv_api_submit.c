@@ -11,7 +11,6 @@
 
 #include "agent/api/api_internal.h"
 #include "common/digest.h"
-#include "common/mem.h"
 
 enum {
     SUBMIT_ASK_FIRST = 256 * 1024, /* bodies from here on are read only for a job that exists */
@@ -20,7 +19,6 @@ enum {
 
 struct submit {
     struct api_call *call;
-    struct api_spool *spool;
     int64_t wait_s; /* -1: no preference */
     bool one_off;
     char *spec; /* what the query says of the run; the body is its payload then. NULL: nothing */
@@ -36,15 +34,6 @@ struct submit {
     char tenant_key[API_TENANT_KEY_CAP]; /* a tenant's key, as it is kept; "": none */
 };
 
-static void submit_gone(struct api_call *c)
-{
-    struct submit *s = c->state;
-    api_spool_drop(s->spool);
-    mem_free(s->spec);
-    mem_free(s->rules);
-    mem_free(s);
-}
-
 /* -- the answer -- */
 
 static void answer(struct submit *s, const struct run *run)
@@ -52,9 +41,7 @@ static void answer(struct submit *s, const struct run *run)
     struct api_call *c = s->call;
     char id[ULID_TEXT_CAP];
     bool applied = s->wait_s >= 0;
-    api_due_clear(c);
-    c->watch = watch_end(c->watch);
-    c->on_stop = NULL;
+    api_wait_end(c);
     ulid_format(run->id, id);
     http_res_headerf(c->req, "Location", "/v1/%s/%s", s->is_batch ? "batches" : "runs", id);
     if (applied) {
@@ -95,9 +82,7 @@ static void wait_checked(void *arg, const struct answer_error *error, const stru
 static void wait_over(struct api_call *c)
 {
     struct submit *s = c->state;
-    c->watch = watch_end(c->watch);
-    c->on_stop = NULL;
-    api_due_clear(c);
+    api_wait_end(c);
     runs_get(c->api->node, s->id, wait_read, c);
 }
 
@@ -145,7 +130,7 @@ static void submitted(void *arg, const struct answer_error *error, const struct 
     if (replayed) {
         runs_get(c->api->node, s->id, wait_checked, c);
     }
-    (void)api_due_set(c, (uint64_t)s->wait_s * 1000, wait_over);
+    api_due_set(c, (uint64_t)s->wait_s * 1000, wait_over);
 }
 
 int api_request_keyed(const uint8_t hash[32], struct str key, uint8_t ret[32])
@@ -200,17 +185,9 @@ static void submit_go(struct submit *s, struct str document, const char *spool_n
 
 /* -- with a payload -- */
 
-static void spool_room(void *arg)
+static void spooled(struct api_call *c, int rc, const struct api_payload *p)
 {
-    struct submit *s = arg;
-    http_req_resume(s->call->req);
-}
-
-static void spool_done(void *arg, int rc)
-{
-    struct submit *s = arg;
-    struct api_call *c = s->call;
-    uint8_t hash[32];
+    struct submit *s = c->state;
     if (rc == -ENOSPC || rc == -EDQUOT) {
         api_fail(c, 507, "disk_full", "there is no room for the payload");
         return;
@@ -219,45 +196,12 @@ static void spool_done(void *arg, int rc)
         api_fail(c, 500, "internal", "the payload could not be stored: %s", err_name(rc));
         return;
     }
-    uint64_t bytes = api_spool_bytes(s->spool);
-    const char *name = api_spool_take(s->spool, hash);
-    submit_go(s, str_of(s->spec), name, bytes, hash);
-    api_spool_drop(s->spool);
-    s->spool = NULL;
+    submit_go(s, str_of(s->spec), p->name, p->bytes, p->hash);
 }
 
-static void payload_data(void *arg, struct http_req *req, struct str data)
+static void payload_read(struct api_call *c)
 {
-    struct submit *s = arg;
-    if (!api_spool_write(s->spool, data)) {
-        http_req_pause(req);
-    }
-}
-
-static void payload_end(void *arg, struct http_req *req, int status)
-{
-    struct submit *s = arg;
-    struct api_call *c = s->call;
-    if (status == 0) {
-        api_spool_end(s->spool);
-        return;
-    }
-    api_spool_drop(s->spool); /* it has nothing more to say */
-    s->spool = NULL;
-    (void)api_body_ok(c, status, c->api->node->settings.http.max_body_bytes);
-}
-
-static void payload_read(struct submit *s)
-{
-    static const struct api_spool_events events = { .on_room = spool_room, .on_done = spool_done };
-    struct api_call *c = s->call;
-    const struct http_body_sink sink = { payload_data, payload_end, s };
-    s->spool = api_spool_new(c->api, c->head, &events, s);
-    if (s->spool == NULL) {
-        api_fail(c, 503, "queue_full", "out of memory");
-        return;
-    }
-    http_req_read(c->req, c->api->node->settings.http.max_body_bytes, &sink);
+    api_spool(c, c->api->node->settings.http.max_body_bytes, spooled);
 }
 
 /* -- without one, and one-off documents -- */
@@ -294,7 +238,7 @@ static void job_known(void *arg, const struct answer_error *error, const struct 
     if (error != NULL) {
         api_fail_node(c, error);
     } else {
-        payload_read(c->state);
+        payload_read(c);
     }
 }
 
@@ -324,16 +268,13 @@ static struct submit *submit_new(struct api_call *c)
         api_fail_node(c, &error);
         return NULL;
     }
-    struct submit *s = mem_zalloc(sizeof(*s));
+    struct submit *s = api_state_new(c, sizeof(*s), NULL);
     if (s == NULL) {
-        api_fail(c, 503, "queue_full", "out of memory");
         return NULL;
     }
     s->call = c;
     s->key = key;
     s->wait_s = api_prefer_wait(c->head, http->wait_max_ms / 1000);
-    c->state = s;
-    c->on_gone = submit_gone;
     return s;
 }
 
@@ -354,9 +295,9 @@ static bool query_read(struct api_call *c, const char *name, char **ret)
         api_fail(c, 400, "bad_request", "query parameter '%s' is not valid", name);
         return false;
     }
-    *ret = mem_strdup(text);
-    if (*ret == NULL) {
-        api_fail(c, 503, "queue_full", "out of memory");
+    *ret = api_state_alloc(c, strlen(text) + 1, NULL);
+    if (*ret != NULL) {
+        memcpy(*ret, text, strlen(text));
     }
     return *ret != NULL;
 }
@@ -382,7 +323,7 @@ static void body_read(struct submit *s)
         /* Nobody sends a gigabyte to hear that the name was misspelt. */
         node_job_get(c->api->node, str_of(c->param), 0, job_known, c);
     } else {
-        payload_read(s);
+        payload_read(c);
     }
 }
 

@@ -92,20 +92,22 @@ static void request_check(void *arg, struct http_req *req)
     http_req_revoke(req, why);
 }
 
+static void expiry_fired(void *arg);
+
 /* Tokens expire by the wall clock, which may be set meanwhile: the timer never sleeps for long. */
 static void expiry_wait(struct api *a)
 {
     enum { SLEEP_MAX_MS = 10000 };
     const int64_t left_ms = (a->expiry_us - sys_wall_us()) / 1000 + 1;
     if (a->expiry_us == 0) {
-        loop_timer_stop(&a->expiry_timer);
+        scope_timer_stop(&a->expiry_timer);
         return;
     }
-    loop_timer_start(&a->expiry_timer,
-                     left_ms < 1              ? 1
-                     : left_ms < SLEEP_MAX_MS ? (uint64_t)left_ms
-                                              : SLEEP_MAX_MS,
-                     0);
+    scope_timer_start(&a->scope, &a->expiry_timer,
+                      left_ms < 1              ? 1
+                      : left_ms < SLEEP_MAX_MS ? (uint64_t)left_ms
+                                               : SLEEP_MAX_MS,
+                      0, expiry_fired, a);
 }
 
 static void expiry_find(struct api *a)
@@ -133,9 +135,9 @@ static void requests_check(struct api *a)
     }
 }
 
-static void expiry_fired(struct loop_timer *t)
+static void expiry_fired(void *arg)
 {
-    struct api *a = CONTAINER_OF(t, struct api, expiry_timer);
+    struct api *a = arg;
     if (sys_wall_us() >= a->expiry_us) {
         requests_check(a);
     } else {
@@ -159,10 +161,7 @@ static void tokens_renew(struct api *a)
 
 static void rows_changed(void *arg)
 {
-    struct api *a = arg;
-    if (!a->closing) {
-        tokens_renew(a);
-    }
+    tokens_renew(arg);
 }
 
 void api_set_tokens(struct api *a, struct token_table *tokens)
@@ -175,7 +174,6 @@ void api_set_tokens(struct api *a, struct token_table *tokens)
 int api_tokens_start(struct api *a, struct token_table *tokens, struct err *e)
 {
     a->file_tokens = tokens;
-    loop_timer_init(&a->expiry_timer, &a->owner, expiry_fired);
     if (tokens != NULL && tokens_gather(a, &a->tokens) != 0) {
         return err_set(e, -ENOMEM, "gather the tokens");
     }
@@ -233,12 +231,9 @@ struct made {
     char text[TOKEN_TEXT_CAP]; /* "": the client has it */
 };
 
-static void made_gone(struct api_call *c)
+static void made_wipe(void *made)
 {
-    if (c->state != NULL) {
-        mem_wipe(c->state, sizeof(struct made));
-        c->state = mem_free(c->state);
-    }
+    mem_wipe(made, sizeof(struct made));
 }
 
 static bool write_ok(struct api_call *c, int status)
@@ -313,10 +308,11 @@ static void create_body(void *arg, struct http_req *req, int status, struct str 
     if (!api_body_ok(c, status, API_TOKEN_DOCUMENT_MAX)) {
         return;
     }
-    struct made *m = mem_zalloc(sizeof(*m));
-    c->state = m;
-    c->on_gone = made_gone;
-    int rc = m != NULL ? api_token_parse(body, sys_wall_us(), &m->token, &hashed, &e) : -ENOMEM;
+    struct made *m = api_state_new(c, sizeof(*m), made_wipe);
+    if (m == NULL) {
+        return;
+    }
+    int rc = api_token_parse(body, sys_wall_us(), &m->token, &hashed, &e);
     if (rc == -EINVAL) {
         api_fail(c, 422, "invalid_token", "%s", e.text);
         return;

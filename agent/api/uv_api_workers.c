@@ -7,7 +7,6 @@
 #include <errno.h>
 
 #include "agent/api/api_internal.h"
-#include "common/mem.h"
 
 enum { WORKER_JSON_MAX = 64 * 1024, PIECE = 32 * 1024 };
 
@@ -109,12 +108,8 @@ void api_worker_stop(struct api_call *c)
 
 /* ---- its log ---- */
 
-/* It outlives its request while a pool thread reads. */
+/* The state, and the pool job. */
 struct reader {
-    struct api *api;
-    struct api_call *call; /* NULL: the request is gone */
-    struct loop_work work;
-    /* These are the pool's while work is busy. */
     struct sandbox_output *out;
     bool begun;
     uint64_t pos;
@@ -124,26 +119,16 @@ struct reader {
     char piece[PIECE];
 };
 
-static void reader_free(struct reader *r)
+static void reader_release(void *arg)
 {
+    struct reader *r = arg;
+
     (void)sandbox_output_free(r->out);
-    r->api->followers--;
-    mem_free(r);
 }
 
-static void reader_gone(struct api_call *c)
+static void work_read(void *job)
 {
-    struct reader *r = c->state;
-
-    r->call = NULL;
-    if (!r->work.busy) {
-        reader_free(r);
-    }
-}
-
-static void work_read(struct loop_work *w)
-{
-    struct reader *r = CONTAINER_OF(w, struct reader, work);
+    struct reader *r = job;
     struct sandbox_output_stat stat = { .total = 0 };
 
     r->n = 0;
@@ -157,28 +142,23 @@ static void work_read(struct loop_work *w)
     }
 }
 
-static void was_read(struct loop_work *w, int status);
+static void was_read(void *arg);
 
 static void read_more(void *arg, struct http_req *req)
 {
-    struct reader *r = arg;
+    struct api_call *c = arg;
 
-    if (!r->work.busy) {
-        int rc = loop_work_start(&r->work, &r->api->owner, work_read, was_read);
-        INSIST(rc == 0);
+    if (c->state != NULL) {
+        api_state_work(c, work_read, was_read);
     }
 }
 
-static void was_read(struct loop_work *w, int status)
+static void was_read(void *arg)
 {
-    struct reader *r = CONTAINER_OF(w, struct reader, work);
-    struct api_call *c = r->call;
+    struct api_call *c = arg;
+    const struct reader *r = c->state;
 
-    if (c == NULL) {
-        reader_free(r);
-        return;
-    }
-    if (status != 0 || r->rc != 0) {
+    if (r->rc != 0) {
         c->on_stop = NULL;
         http_res_abort(c->req);
         return;
@@ -188,26 +168,20 @@ static void was_read(struct loop_work *w, int status)
         c->on_stop = NULL;
         http_res_end(c->req);
     } else if (room) {
-        read_more(r, c->req);
+        read_more(c, c->req);
     }
-}
-
-/* The server stops: a log that is not whole must not look whole. */
-static void reader_stop(struct api_call *c)
-{
-    http_res_abort(c->req);
 }
 
 void api_worker_logs(struct api_call *c)
 {
     static const char type[] = "text/plain; charset=utf-8";
-    struct sandbox_output *out = NULL;
     struct ulid id;
+    struct reader *r = worker_here(c, &id) ? api_reader_new(c, sizeof *r, reader_release) : NULL;
 
-    if (!worker_here(c, &id)) {
+    if (r == NULL) {
         return;
     }
-    int rc = executor_worker_log(c->api->node, id, &out, NULL);
+    int rc = executor_worker_log(c->api->node, id, &r->out, NULL);
     if (rc == -ENOENT) {
         api_send_text(c, 200, type, STR(""));
         return;
@@ -216,20 +190,8 @@ void api_worker_logs(struct api_call *c)
         api_fail(c, 500, "internal", "the log could not be read: %s", err_name(rc));
         return;
     }
-    struct reader *r = c->api->followers < API_FOLLOWERS_MAX ? mem_zalloc(sizeof *r) : NULL;
-    if (r == NULL) {
-        (void)sandbox_output_free(out);
-        api_fail(c, 503, "queue_full", "too many clients read outputs");
-        return;
-    }
-    r->api = c->api;
-    r->call = c;
-    r->out = out;
-    c->api->followers++;
-    c->state = r;
-    c->on_gone = reader_gone;
-    c->on_stop = reader_stop;
+    c->on_stop = api_abort;
     api_headers(c);
-    http_res_begin(c->req, 200, type, read_more, r);
-    read_more(r, c->req);
+    http_res_begin(c->req, 200, type, read_more, c);
+    read_more(c, c->req);
 }
