@@ -10,27 +10,29 @@ static void call_done(void *arg, bool aborted)
 {
     struct iron_call *c = arg;
 
-    c->up = http_call_cancel(c->up);
     query_forget(c->node, c);
     table_forget(c->node->table, c);
-    if (c->on_gone != NULL) {
-        c->on_gone(c);
-    }
-    iron_image_release(c);
-    mem_free(c->state);
+    (void)scope_end(scope_of(c));
+    scope_drop(scope_of(c));
+}
+
+static void call_release(void *arg)
+{
+    struct iron_call *c = arg;
+
+    image_resolved_free(c->image);
     json_free(c->body);
     json_free(c->reply);
     job_free(c->job);
     buf_release(&c->text);
     buf_release(&c->out);
     mem_wipe(c->token_text, sizeof c->token_text);
-    mem_free(c);
 }
 
 struct iron_call *iron_call_new(struct iron *x, struct http_req *req)
 {
     static const char sorry[] = "{\"msg\":\"out of memory\"}";
-    struct iron_call *c = mem_zalloc(sizeof *c);
+    struct iron_call *c = scope_open(&x->scope, sizeof *c, call_release);
 
     if (c == NULL) {
         http_res_send(req, 503, "application/json", sorry, sizeof sorry - 1);
@@ -42,6 +44,7 @@ struct iron_call *iron_call_new(struct iron *x, struct http_req *req)
     c->head = http_req_head(req);
     buf_init(&c->text, IRON_JSON_MAX);
     buf_init(&c->out, IRON_JSON_MAX);
+    scope_hold(scope_of(c)); /* a task's socket may close after iron_close() */
     http_req_set_arg(req, c, call_done);
     return c;
 }
@@ -235,16 +238,15 @@ struct http_call *iron_ask_new(struct iron_call *c, enum iron_rights rights, con
                                const struct http_call_events *events)
 {
     static const struct http_target to = { .host = "localhost", .port = 80 };
-    const struct http_call_events whole = { .on_data = iron_ask_data,
-                                            .on_done = iron_ask_done,
-                                            .arg = c };
+    struct http_call_events ev = { .on_data = iron_ask_data, .on_done = iron_ask_done, .arg = c };
 
     INSIST(c->up == NULL);
     buf_reset(&c->text);
     c->then = then;
+    ev = events != NULL ? *events : ev;
+    ev.scope = scope_of(c);
     if (c->iron->api != NULL && target[0] == '/') {
-        c->up = http_call_new(c->iron->inner, &to, method, target, UINT64_MAX,
-                              events != NULL ? events : &whole);
+        c->up = http_call_new(c->iron->inner, &to, method, target, UINT64_MAX, &ev);
     }
     if (c->up == NULL) {
         iron_say(c, 502, "the node is stopping, or out of memory");

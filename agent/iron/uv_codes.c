@@ -72,7 +72,7 @@ static size_t job_names(struct iron_call *c)
 {
     const struct table *table = table_core(c->node->table);
     const size_t cap = table_count(table, TABLE_JOB);
-    struct str *names = base_new((cap + 1) * sizeof *names, "a list of codes");
+    struct str *names = base_alloc(scope_of(c), (cap + 1) * sizeof *names, NULL);
     struct table_walk walk = { .type = TABLE_JOB };
     struct table_row_view row;
     size_t n = 0;

@@ -7,14 +7,13 @@
 
 /* ---- bringing one here ---- */
 
-/* The store's answers cannot be cancelled, so this outlives a request that goes away. */
 struct iron_wanted {
-    struct iron_call *call; /* NULL: it has gone */
+    struct iron_call *call;
     iron_step_fn *then;
     struct image_ref ref;
     struct run run;           /* only its image */
     struct supply_want *want; /* holds the image while the request lasts */
-    bool asking;
+    struct scope_hook end;
 };
 
 static void resolve(struct iron_wanted *x);
@@ -36,10 +35,9 @@ static void resolved(void *arg, int status, struct image_resolved *image, const 
     struct iron_call *c = x->call;
     bool ready = false;
 
-    x->asking = false;
-    if (c == NULL) {
+    scope_drop(scope_of(x));
+    if (scope_ended(scope_of(x))) {
         image_resolved_free(image);
-        mem_free(x);
     } else if (x->want == NULL && status == -ENOENT &&
                supply_in_cluster(c->node, &x->ref, &x->run.image_digest)) {
         x->ref.digest = x->run.image_digest; /* a member has it */
@@ -60,18 +58,26 @@ static void resolved(void *arg, int status, struct image_resolved *image, const 
 
 static void resolve(struct iron_wanted *x)
 {
-    x->asking = supply_resolve(x->call->node, &x->ref, resolved, x) == 0;
-    if (!x->asking) {
+    if (supply_resolve(x->call->node, &x->ref, resolved, x) == 0) {
+        scope_hold(scope_of(x)); /* the store's answer cannot be cancelled */
+    } else {
         iron_say(x->call, 503, "the image store is busy");
     }
 }
 
+static void wanted_ended(void *arg)
+{
+    struct iron_wanted *x = arg;
+
+    x->want = supply_want_free(x->want);
+}
+
 void iron_image_get(struct iron_call *c, const char *name, iron_step_fn *then)
 {
-    struct iron_wanted *x = base_new(sizeof *x, "an image");
+    struct iron_wanted *x = base_alloc(scope_of(c), sizeof *x, NULL);
     struct err e = { 0 };
 
-    c->wanted = x;
+    scope_hook_add(scope_of(c), &x->end, wanted_ended, x);
     x->call = c;
     x->then = then;
     (void)str_copy(x->run.image, sizeof x->run.image, str_of(name));
@@ -84,7 +90,7 @@ void iron_image_get(struct iron_call *c, const char *name, iron_step_fn *then)
  */
 
 struct iron_pushing {
-    struct iron_package *package;
+    struct iron_package_job *package;
     iron_step_fn *then;
     struct buf config, manifest;
     struct iron_blob config_blob;
@@ -109,8 +115,8 @@ static void pushed(struct iron_call *c)
 static void push_next(struct iron_call *c)
 {
     struct iron_pushing *x = c->pushing;
-    struct iron_package *p = x->package;
-    const size_t below = p->base->layers_len;
+    struct iron_package_job *p = x->package;
+    const size_t below = c->image->layers_len;
     const size_t step = x->step++;
     const size_t own = step - below; /* from `below` on */
     char target[IRON_TARGET_MAX];
@@ -118,7 +124,7 @@ static void push_next(struct iron_call *c)
 
     if (step < below) {
         iron_ask(c, IRON_AS_PUSHER, "POST", pushed, "/v2/%s/blobs/uploads/?mount=%s",
-                 x->ref.repository, digest_format(&p->base->layers[step].digest, digest));
+                 x->ref.repository, digest_format(&c->image->layers[step].digest, digest));
     } else if (own <= IRON_LAYERS) {
         const struct iron_blob *blob = own < IRON_LAYERS ? &p->layers[own] : &x->config_blob;
         (void)snprintf(target, sizeof target, "/v2/%s/blobs/uploads/?digest=%s", x->ref.repository,
@@ -150,7 +156,7 @@ static int make_documents(struct iron_call *c, const char *job, char dst[RUN_IMA
                           struct err *e)
 {
     struct iron_pushing *x = c->pushing;
-    const struct iron_package *p = x->package;
+    const struct iron_package_job *p = x->package;
     char hex[DIGEST_TEXT_CAP];
     struct digest digest;
 
@@ -169,34 +175,27 @@ static int make_documents(struct iron_call *c, const char *job, char dst[RUN_IMA
                : 0;
 }
 
+static void pushing_release(void *arg)
+{
+    struct iron_pushing *x = arg;
+
+    buf_release(&x->config);
+    buf_release(&x->manifest);
+}
+
 void iron_image_push(struct iron_call *c, struct iron_package *p, const char *job,
                      char dst[RUN_IMAGE_CAP], iron_step_fn *then)
 {
-    struct iron_pushing *x = base_new(sizeof *x, "an image");
+    struct iron_pushing *x = base_alloc(scope_of(c), sizeof *x, pushing_release);
     struct err e = { 0 };
 
     c->pushing = x;
-    x->package = p;
+    x->package = p->job;
     x->then = then;
     buf_init(&x->config, (size_t)2 * IMAGE_CONFIG_MAX);
     buf_init(&x->manifest, (size_t)2 * IMAGE_MANIFEST_MAX);
     if (iron_ok(c, make_documents(c, job, dst, &e), &e)) {
         push_next(c);
-    }
-}
-
-void iron_image_release(struct iron_call *c)
-{
-    c->image = image_resolved_free(c->image);
-    if (c->pushing != NULL) {
-        buf_release(&c->pushing->config);
-        buf_release(&c->pushing->manifest);
-        c->pushing = mem_free(c->pushing);
-    }
-    if (c->wanted != NULL) {
-        c->wanted->want = supply_want_free(c->wanted->want);
-        c->wanted->call = NULL;
-        c->wanted = c->wanted->asking ? NULL : mem_free(c->wanted);
     }
 }
 

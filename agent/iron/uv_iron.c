@@ -32,7 +32,7 @@ int iron_start(struct node *n, struct api *api, struct iron **ret, struct err *e
     x->node = n;
     x->api = api;
     loop_owner_init(&x->owner, n->loop, all_closed);
-    list_init(&x->builds);
+    scope_init(&x->scope, &x->owner);
     iron_sockets_start(x);
     *ret = x; /* after a failure the process ends */
     const int rc = http_client_start(n->loop, &inner, &x->inner, e);
@@ -54,6 +54,7 @@ void iron_stop(struct iron *x)
 static void inner_closed(void *arg)
 {
     struct iron *x = arg;
+    (void)scope_end(&x->scope);
     loop_owner_close(&x->owner);
 }
 

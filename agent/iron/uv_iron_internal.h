@@ -1,9 +1,9 @@
 /*
  * uv_iron_internal - what the uv_ files of agent/iron share.
  *
- * A struct iron_call is one request on its way, and the `arg` of all that it waits for. When the
- * client goes away, the node and the table forget it, its question to /v1 is cancelled, and it is
- * freed with all that it points to.
+ * A struct iron_call is one request, and the `arg` of all that it waits for. It lives in a scope
+ * (common/loop/scope.h) that ends when the request is over. Its memory, its pool jobs and its
+ * requests to /v1 belong to that scope.
  */
 #ifndef AGENT_IRON_UV_IRON_INTERNAL_H
 #define AGENT_IRON_UV_IRON_INTERNAL_H
@@ -25,12 +25,14 @@ struct iron {
     struct node *node;
     struct api *api; /* NULL from iron_close() on */
     struct loop_owner owner;
+    struct scope scope;        /* the parent of all requests */
     struct http_client *inner; /* to /v1 */
     struct list sockets;       /* of tasks */
     struct iron_plan *plan;
     bool stopped;
     unsigned packages;
-    struct list builds; /* packages whose body has ended; the first is being built */
+    /* One at a time: the pool's other threads are needed for payloads and outputs. */
+    struct scope_queue builds;
     void (*on_closed)(void *arg);
     void *closed_arg;
 };
@@ -62,7 +64,6 @@ struct iron_call {
     struct run run;
     struct iron_schedule schedule;
     /* An image that it needs, and one that it makes (uv_images.c). */
-    struct iron_wanted *wanted;
     struct image_resolved *image;
     struct iron_pushing *pushing;
     /* The last question to /v1, and its answer. */
@@ -76,8 +77,7 @@ struct iron_call {
     struct json_w w;
     uint64_t skip, want; /* of a list: items before its page; items that the page still takes */
     size_t done;         /* steps of an operation that has several */
-    void *state;         /* the operation's own; mem_free() ends it, after on_gone */
-    iron_step_fn *on_gone;
+    void *state;         /* the operation's own, in the request's scope */
 };
 
 /* ---- uv_routes.c: who asks for what ---- */
@@ -150,7 +150,6 @@ iron_step_fn iron_code_upload;
 /* ---- uv_images.c ---- */
 
 iron_step_fn iron_code_download;
-void iron_image_release(struct iron_call *c); /* the request is over */
 
 /* ---- uv_tasks.c ---- */
 

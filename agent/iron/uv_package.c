@@ -14,7 +14,7 @@ enum { PIECE = 256 * 1024, PIECE_MAX = 4 * PIECE, FILES_LAYER = 0, ZIP_LAYER = 1
 
 /* ---- on a pool thread ---- */
 
-static int open_layer(struct iron_package *p, size_t i)
+static int open_layer(struct iron_package_job *p, size_t i)
 {
     char name[48];
 
@@ -25,7 +25,7 @@ static int open_layer(struct iron_package *p, size_t i)
 }
 
 /* Looks at the disk once for each PIECE: others write to it, too. */
-static int write_at(const struct iron_package *p, size_t i, struct str bytes, uint64_t at)
+static int write_at(const struct iron_package_job *p, size_t i, struct str bytes, uint64_t at)
 {
     struct sys_space space;
 
@@ -37,9 +37,9 @@ static int write_at(const struct iron_package *p, size_t i, struct str bytes, ui
 }
 
 /* The zip lies where the content of a tar file's first entry does. */
-static void write_piece(struct loop_work *w)
+static void write_piece(void *job)
 {
-    struct iron_package *p = CONTAINER_OF(w, struct iron_package, work);
+    struct iron_package_job *p = job;
     int rc = p->fds[ZIP_LAYER] < 0 ? open_layer(p, ZIP_LAYER) : 0;
 
     rc = rc != 0 ? rc : write_at(p, ZIP_LAYER, buf_str(&p->flush), USTAR_BLOCK + p->zip_bytes);
@@ -52,7 +52,7 @@ static void write_piece(struct loop_work *w)
 }
 
 struct writing {
-    struct iron_package *package;
+    struct iron_package_job *package;
     struct digest_ctx *hash;
 };
 
@@ -66,15 +66,14 @@ static int write_tar(void *arg, struct str bytes)
     return write_at(x->package, FILES_LAYER, bytes, layer->size - bytes.n);
 }
 
-static int make_layers(struct iron_package *p, const char *zip_layer)
+static int make_layers(struct iron_package_job *p, const char *zip_layer)
 {
     AUTO_DIGEST_CTX struct digest_ctx *hash = NULL;
-    const struct str user = str_of(p->base->config.user);
     int rc = digest_ctx_new(DIGEST_SHA256, &hash);
     struct writing writing = { p, hash };
     const struct iron_zip_options options = {
         .bytes_max = p->bytes_max,
-        .for_all = user.n != 0 && !str_among(user, "0 0:0 root root:root"),
+        .for_all = p->for_all,
         .write = write_tar,
         .arg = &writing,
     };
@@ -90,7 +89,7 @@ static int make_layers(struct iron_package *p, const char *zip_layer)
     return rc;
 }
 
-static int unpack(struct iron_package *p)
+static int unpack(struct iron_package_job *p)
 {
     static const char zeroes[USTAR_BLOCK + USTAR_END];
     const struct ustar_entry entry = {
@@ -116,155 +115,162 @@ static int unpack(struct iron_package *p)
     return rc;
 }
 
-static int read_document(const struct iron_package *p, const struct digest *d,
-                         struct json_doc **ret)
+static int read_document(struct iron_package_job *p, struct json_doc **ret)
 {
     const struct json_limits limits = { .big_numbers = true, .keep_numbers = true };
     AUTO_BUF struct buf text = BUF_INIT(IMAGE_CONFIG_MAX);
-    uint64_t size = 0;
-    AUTO_FD int fd = image_store_blob_open(p->store, d, &size);
-    char *to = fd >= 0 ? buf_reserve(&text, size) : NULL;
+    AUTO_FD int fd = fd_take(&p->blob);
+    char *to = fd >= 0 ? buf_reserve(&text, p->blob_bytes) : NULL;
 
-    if (to == NULL || sys_pread_full(fd, to, size, 0) != (ssize_t)size) {
+    if (to == NULL || sys_pread_full(fd, to, p->blob_bytes, 0) != (ssize_t)p->blob_bytes) {
         return -EIO;
     }
-    return json_parse(to, size, &limits, ret, NULL);
+    return json_parse(to, p->blob_bytes, &limits, ret, NULL);
 }
 
-static void build(struct loop_work *w)
+static void note_error(struct iron_package_job *p, int rc)
 {
-    struct iron_package *p = CONTAINER_OF(w, struct iron_package, work);
-    struct digest config;
-
-    write_piece(w);
-    int rc = p->e.code != 0 ? p->e.code : unpack(p);
-    rc = rc != 0 ? rc : read_document(p, &p->base->manifest_digest, &p->base_manifest);
-    if (rc == 0) {
-        const struct json *descriptor = json_get(json_root(p->base_manifest), "config");
-        rc = digest_parse(str_of(json_text(descriptor, "digest")), &config, NULL);
-    }
-    rc = rc != 0 ? rc : read_document(p, &config, &p->base_config);
     if (rc != 0 && p->e.code == 0) {
         (void)err_set(&p->e, rc, "make an image of the zip");
     }
 }
 
-/* ---- on the loop ---- */
-
-static void start(struct iron_package *p, loop_work_fn *work);
-
-/* One at a time: the pool's other threads are needed for payloads and outputs. */
-static void build_next(const struct iron *x)
+static void write_last_piece(void *job)
 {
-    if (!list_empty(&x->builds)) {
-        struct iron_package *p = LIST_ITEM(x->builds.next, struct iron_package, link);
-        if (!p->work.busy) {
-            start(p, build);
-        }
-    }
+    struct iron_package_job *p = job;
+
+    write_piece(p);
+    note_error(p, read_document(p, &p->base_manifest));
 }
 
-static void package_free(struct iron_package *p)
+static void build(void *job)
 {
-    struct iron *x = p->iron;
+    struct iron_package_job *p = job;
+    const int rc = unpack(p);
+
+    note_error(p, rc != 0 ? rc : read_document(p, &p->base_config));
+}
+
+/* ---- on the loop ---- */
+
+static void job_release(void *job)
+{
+    struct iron_package_job *p = job;
 
     for (size_t i = 0; i < IRON_LAYERS; i++) {
         fd_close(p->fds[i]);
     }
-    buf_release(&p->fill);
+    fd_close(p->blob);
     buf_release(&p->flush);
-    image_resolved_free(p->base);
     json_free(p->base_manifest);
     json_free(p->base_config);
-    list_remove(&p->link);
-    mem_free(p);
-    x->packages--;
-    build_next(x);
 }
 
-static void worked(struct loop_work *w, int status)
+static void package_release(void *arg)
 {
-    struct iron_package *p = CONTAINER_OF(w, struct iron_package, work);
+    struct iron_package *p = arg;
 
-    if (p->call == NULL) {
-        package_free(p);
-    } else if (p->then == NULL) {
-        http_req_resume(p->call->req);
-    } else if (w->work == write_piece) {
-        build_next(p->iron); /* the body has ended meanwhile */
-    } else {
-        list_remove(&p->link);
-        build_next(p->iron);
-        p->then(p->call);
-    }
+    buf_release(&p->fill);
+    p->call->iron->packages--;
 }
 
-static void start(struct iron_package *p, loop_work_fn *work)
+static void write_start(struct iron_package *p, scope_fn *work, scope_fn *done)
 {
-    const struct buf empty = p->flush;
+    const struct buf empty = p->job->flush;
 
-    p->flush = p->fill;
+    p->job->flush = p->fill;
     p->fill = empty;
     buf_reset(&p->fill);
-    if (buf_error(&p->flush) != 0) {
-        (void)err_set(&p->e, -ENOMEM, "keep the zip");
+    if (buf_error(&p->job->flush) != 0) {
+        (void)err_set(&p->job->e, -ENOMEM, "keep the zip");
     }
-    if (work == build) {
-        p->base = TAKE(p->call->image);
+    SCOPE_WORK(&p->job, work, done, p);
+}
+
+static void blob_open(struct iron_package *p, const struct digest *d)
+{
+    p->job->blob = image_store_blob_open(p->call->node->images, d, &p->job->blob_bytes);
+}
+
+static void built(void *arg)
+{
+    struct iron_package *p = arg;
+
+    p->then(p->call);
+}
+
+static void last_written(void *arg)
+{
+    struct iron_package *p = arg;
+    struct digest config = { 0 };
+
+    if (p->job->e.code == 0) {
+        const struct json *descriptor = json_get(json_root(p->job->base_manifest), "config");
+        note_error(p->job, digest_parse(str_of(json_text(descriptor, "digest")), &config, NULL));
     }
-    INSIST(loop_work_start(&p->work, &p->iron->owner, work, worked) == 0);
+    if (p->job->e.code != 0) {
+        built(p);
+        return;
+    }
+    blob_open(p, &config);
+    SCOPE_WORK_IN(&p->call->iron->builds, &p->job, build, built, p);
+}
+
+static void written(void *arg)
+{
+    struct iron_package *p = arg;
+
+    if (p->then == NULL) {
+        http_req_resume(p->call->req);
+        return;
+    }
+    const struct str user = str_of(p->call->image->config.user);
+    p->job->for_all = user.n != 0 && !str_among(user, "0 0:0 root root:root");
+    blob_open(p, &p->call->image->manifest_digest);
+    write_start(p, write_last_piece, last_written);
 }
 
 struct iron_package *iron_package_new(struct iron_call *c)
 {
     const struct settings *s = &c->node->settings;
-    struct iron_package *p = c->iron->packages < IRON_PACKAGES_MAX ? mem_zalloc(sizeof *p) : NULL;
 
-    if (p != NULL) {
-        *p = (struct iron_package){
-            .iron = c->iron,
-            .call = c,
-            .fill = BUF_INIT(PIECE_MAX),
-            .flush = BUF_INIT(PIECE_MAX),
-            .bytes_max = s->image.layer_bytes < UNPACKED_MAX ? s->image.layer_bytes : UNPACKED_MAX,
-            .min_free = s->store.min_free_bytes,
-            .spool = c->node->dirs.spool,
-            .fds = { -1, -1 },
-            .store = c->node->images,
-        };
-        list_init(&p->link);
-        c->iron->packages++;
+    if (c->iron->packages >= IRON_PACKAGES_MAX) {
+        return NULL;
     }
+    struct iron_package *p = base_alloc(scope_of(c), sizeof *p, package_release);
+    *p = (struct iron_package){ .call = c, .fill = BUF_INIT(PIECE_MAX) };
+    p->job = base_alloc(scope_of(c), sizeof *p->job, job_release);
+    *p->job = (struct iron_package_job){
+        .flush = BUF_INIT(PIECE_MAX),
+        .bytes_max = s->image.layer_bytes < UNPACKED_MAX ? s->image.layer_bytes : UNPACKED_MAX,
+        .min_free = s->store.min_free_bytes,
+        .spool = c->node->dirs.spool,
+        .fds = { -1, -1 },
+        .blob = -1,
+    };
+    c->iron->packages++;
     return p;
-}
-
-void iron_package_drop(struct iron_package *p)
-{
-    if (p != NULL && p->work.busy) {
-        p->call = NULL;
-    } else if (p != NULL) {
-        package_free(p);
-    }
 }
 
 void iron_package_add(struct iron_package *p, struct str bytes)
 {
-    if (p->work.busy || p->e.code == 0) { /* after an error the rest is dropped */
+    if (p->job == NULL || p->job->e.code == 0) { /* after an error the rest is dropped */
         (void)buf_addstr(&p->fill, bytes);
     }
 }
 
 void iron_package_flush(struct iron_package *p)
 {
-    if (!p->work.busy && p->e.code == 0 && p->fill.len >= PIECE) {
+    if (p->job != NULL && p->job->e.code == 0 && p->fill.len >= PIECE) {
         http_req_pause(p->call->req);
-        start(p, write_piece);
+        write_start(p, write_piece, written);
     }
 }
 
 void iron_package_build(struct iron_package *p, iron_step_fn *then)
 {
     p->then = then;
-    list_push_back(&p->iron->builds, &p->link);
-    build_next(p->iron);
+    if (p->job != NULL) {
+        written(p);
+    }
 }

@@ -29,7 +29,7 @@ struct entry {
 };
 
 struct firing {
-    struct list link;
+    struct scope_hook end;
     struct iron *iron;
     char id[IRON_ID_CAP];
     int64_t planned_us;
@@ -37,11 +37,10 @@ struct firing {
 };
 
 struct iron_plan {
-    struct iron *iron;
     struct trigger_plan *plan;
     struct map entries;
-    struct list firings;
-    struct loop_timer timer, sweep;
+    struct scope scope; /* of the timers and the firings; iron_stop() ends it */
+    struct scope_timer timer, sweep;
     bool recording; /* this node writes a last firing: the planner knows it */
 };
 
@@ -131,6 +130,12 @@ static void record(struct iron *x, const struct trigger_plan_effect *fx)
 /* ---- firing ---- */
 
 static void step(struct iron *x, struct trigger_plan_event *ev);
+static void on_time(void *arg);
+
+static void tick_after(struct iron *x, uint64_t ms)
+{
+    scope_timer_start(&x->plan->scope, &x->plan->timer, ms, 0, on_time, x);
+}
 
 static void fired(void *arg, const struct answer_error *error, const struct run *run, bool replayed)
 {
@@ -144,11 +149,16 @@ static void fired(void *arg, const struct answer_error *error, const struct run 
     if (error != NULL && error->code != ANSWER_IGNORED && f->tries == 0) {
         log_warn("schedule %s could not be fired: %s; trying again", f->id, error->detail);
     }
-    list_remove(&f->link);
-    if (!f->iron->stopped) {
-        step(f->iron, &ev);
-    }
-    mem_free(f);
+    scope_hook_remove(&f->end);
+    (void)scope_end(scope_of(f));
+    step(f->iron, &ev);
+}
+
+static void firing_ended(void *arg)
+{
+    struct firing *f = arg;
+
+    query_forget(f->iron->node, f);
 }
 
 static void fire(struct iron *x, const struct trigger_plan_effect *fx)
@@ -158,13 +168,13 @@ static void fire(struct iron *x, const struct trigger_plan_effect *fx)
     AUTO_BUF struct buf spec = BUF_INIT(2048);
     const struct iron_schedule *s = iron_plan_find(x, str_of(fx->job));
     struct job *job = s != NULL ? iron_job(x->node, str_of(s->job)) : NULL;
-    struct firing *f = base_new(sizeof *f, "a firing");
+    struct firing *f = base_open(&x->plan->scope, sizeof *f, NULL);
     char key[TRIGGER_FIRING_KEY_CAP];
     struct digest hash;
 
     *f = (struct firing){ .iron = x, .planned_us = fx->planned_us, .tries = fx->tries };
     (void)str_copy(f->id, sizeof f->id, str_of(fx->job));
-    list_push_back(&x->plan->firings, &f->link);
+    scope_hook_add(scope_of(f), &f->end, firing_ended, f);
     if (job == NULL || runs_paused(x->node, job->name)) {
         runs_refuse(x->node, &held, fired, f);
         job_free(job);
@@ -206,19 +216,19 @@ static void step(struct iron *x, struct trigger_plan_event *ev)
     const int64_t at_us = trigger_plan_deadline_us(x->plan->plan);
     const uint64_t ms = at_us <= ev->now_us ? 0 : (uint64_t)(at_us - ev->now_us) / 1000 + 1;
     if (at_us != INT64_MAX) { /* the clock may be set meanwhile */
-        loop_timer_start(&x->plan->timer, ms < LOOK_MAX_MS ? ms : LOOK_MAX_MS, 0);
+        tick_after(x, ms < LOOK_MAX_MS ? ms : LOOK_MAX_MS);
     }
 }
 
-static void on_time(struct loop_timer *t)
+static void on_time(void *arg)
 {
-    struct iron *x = CONTAINER_OF(t, struct iron_plan, timer)->iron;
+    struct iron *x = arg;
     uint32_t ids[MEMBERS_MAX];
     struct trigger_plan_event members = { .type = TRIGGER_PLAN_MEMBERS, .members = ids };
     struct trigger_plan_event tick = { .type = TRIGGER_PLAN_TICK };
 
     if (!x->node->ready) {
-        loop_timer_start(t, TRIGGER_PLAN_RETRY_MS, 0);
+        tick_after(x, TRIGGER_PLAN_RETRY_MS);
         return;
     }
     members.members_len = member_ids(x->node, ids, MEMBERS_MAX);
@@ -359,9 +369,9 @@ static void job_came(void *arg, const struct table_row_view *row, const struct t
     }
 }
 
-static void on_sweep(struct loop_timer *t)
+static void on_sweep(void *arg)
 {
-    remove_some(CONTAINER_OF(t, struct iron_plan, sweep)->iron, STR(""));
+    remove_some(arg, STR(""));
 }
 
 /* ---- start and end ---- */
@@ -378,12 +388,9 @@ int iron_plan_start(struct iron *x, struct err *e)
     struct table_row_view row;
 
     x->plan = p;
-    p->iron = x;
     map_init(&p->entries, SCHEDULES_MAX, config.k0, config.k1);
-    list_init(&p->firings);
-    loop_timer_init(&p->timer, &x->owner, on_time);
-    loop_timer_init(&p->sweep, &x->owner, on_sweep);
-    loop_timer_start(&p->sweep, SWEEP_MS, SWEEP_MS);
+    scope_init(&p->scope, &x->owner);
+    scope_timer_start(&p->scope, &p->sweep, SWEEP_MS, SWEEP_MS, on_sweep, x);
     int rc = trigger_plan_new(&config, &p->plan);
     rc = rc != 0 ? rc : table_watch(x->node->table, TABLE_IRON, schedule_came, x);
     rc = rc != 0 ? rc : table_watch(x->node->table, TABLE_SCHEDULE, last_came, x);
@@ -396,17 +403,13 @@ int iron_plan_start(struct iron *x, struct err *e)
 
 void iron_plan_stop(struct iron *x)
 {
-    loop_timer_close(&x->plan->timer);
-    loop_timer_close(&x->plan->sweep);
+    (void)scope_end(&x->plan->scope);
 }
 
 void iron_plan_free(struct iron *x)
 {
     struct entry *e;
 
-    LIST_EACH_SAFE (l, &x->plan->firings) {
-        mem_free(LIST_ITEM(l, struct firing, link));
-    }
     for (size_t pos = 0; (e = map_next(&x->plan->entries, &pos)) != NULL;) {
         mem_free(e);
     }

@@ -77,8 +77,7 @@ void iron_schedule_list(struct iron_call *c)
     if (!iron_query_parse(c, "page per_page") || !iron_page(c, SCHEDULES_PER_PAGE)) {
         return;
     }
-    struct item *all = base_new((cap + 1) * sizeof *all, "a list of schedules");
-    c->state = all;
+    struct item *all = base_alloc(scope_of(c), (cap + 1) * sizeof *all, NULL);
     for (size_t pos = 0; n < cap && (s = iron_plan_next(c->iron, &pos, &bytes)) != NULL;) {
         if (str_starts(str_of(s->job), c->project.prefix)) {
             all[n++].schedule = s;

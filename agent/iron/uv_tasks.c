@@ -43,7 +43,7 @@ void iron_find_task(struct iron_call *c, iron_step_fn *then)
     } else if (then == iron_task_progress && ulid_eq(c->run.id, c->caller)) {
         then(c); /* it runs here, whether or not its owner can be asked */
     } else {
-        c->state = base_new(sizeof then, "a request");
+        c->state = base_alloc(scope_of(c), sizeof then, NULL);
         memcpy(c->state, &then, sizeof then);
         iron_ask(c, IRON_AS_READER, "GET", run_came, "%s", run_target(c, "", target));
     }

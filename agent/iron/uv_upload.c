@@ -22,12 +22,11 @@ struct upload {
     char image[RUN_IMAGE_CAP]; /* with a zip: first the base, then the package's */
 };
 
-static void upload_gone(struct iron_call *c)
+static void upload_release(void *arg)
 {
-    struct upload *u = c->state;
+    struct upload *u = arg;
 
     buf_release(&u->data);
-    iron_package_drop(u->package);
 }
 
 /* ---- the job ---- */
@@ -123,7 +122,7 @@ static void apply(struct iron_call *c)
 static void built(struct iron_call *c)
 {
     struct upload *u = c->state;
-    const struct err *e = &u->package->e;
+    const struct err *e = &u->package->job->e;
 
     if (e->code != 0 && e->code != -EINVAL) {
         iron_say(c, e->code == -ENOSPC || e->code == -EDQUOT ? 507 : 503, "%s", err_text(e));
@@ -231,7 +230,7 @@ static void json_came(void *arg, struct http_req *req, int status, struct str bo
 void iron_code_upload(struct iron_call *c)
 {
     const struct http_body_sink sink = { form_data, form_end, c };
-    struct upload *u = mem_zalloc(sizeof *u);
+    struct upload *u = scope_alloc(scope_of(c), sizeof *u, upload_release);
     struct err e = { 0 };
 
     if (u == NULL) {
@@ -240,7 +239,6 @@ void iron_code_upload(struct iron_call *c)
     }
     buf_init(&u->data, JOB_DOCUMENT_MAX);
     c->state = u;
-    c->on_gone = upload_gone;
     const int rc = multipart_init(&u->form, http1_header(c->head, "Content-Type"), PARTS_MAX, &e);
     if (rc == -ENOTSUP) {
         http_req_read_all(c->req, JOB_DOCUMENT_MAX, json_came, c);
