@@ -157,3 +157,57 @@ TEST(logs_at_the_end)
     release(&n);
     uv_sem_destroy(&gate);
 }
+
+/* Clients reset their connections while the pool jobs of their requests wait for a thread. The API
+ * stays until the jobs have run; ASan sees a leak or a late call-back, rmdir() a payload. */
+TEST(gone_while_the_pool_has_their_jobs)
+{
+    enum { THREADS = 4, PAYLOAD = 270000 };
+    static const char *const requests[] = {
+        "GET /v1/runs/01000000000000000000000000/output HTTP/1.1\r\n",
+        "GET /v1/runs/01000000000000000000000000/logs?follow=1&tail=1 HTTP/1.1\r\n",
+        "GET /v1/runs/01000000000000000000000000/files HTTP/1.1\r\n",
+        "GET /v1/workers/" WORKER_ID "/logs HTTP/1.1\r\n",
+        "POST /2015-03-31/functions/encrypt/invocations HTTP/1.1\r\n",
+        "POST /v1/jobs/encrypt/runs HTTP/1.1\r\nPrefer: wait=9\r\nAccept: text/plain\r\n",
+        "POST /v1/jobs/encrypt/runs HTTP/1.1\r\nContent-Length: 540000\r\n",
+    };
+    static const char payload[PAYLOAD];
+    const struct linger reset = { .l_onoff = 1 };
+
+    for (size_t r = 0; r < ARRAY_LEN(requests); r++) {
+        struct paper n;
+        uv_sem_t gate;
+        uv_work_t held[THREADS];
+        start(&n);
+        n.runs[0].state = RUN_SUCCEEDED;
+        n.runs[0].files_bytes = 1024;
+        paper_writes(&n, "one\ntwo\n", true);
+        assert_int_equal(uv_sem_init(&gate, 0), 0);
+        for (int i = 0; i < THREADS; i++) {
+            held[i].data = &gate;
+            assert_int_equal(uv_queue_work(&n.peer.loop, &held[i], gate_wait, NULL), 0);
+        }
+        int fd = peer_dial(&n.peer);
+        peer_say(&n.peer, fd, requests[r]);
+        peer_say(&n.peer, fd, "Host: localhost\r\n\r\n");
+        if (strstr(requests[r], "Content-Length") != NULL) {
+            peer_say_n(&n.peer, fd, payload, PAYLOAD);
+        }
+        for (int i = 0; i < 5000 && n.peer.loop.active_reqs.count == THREADS; i++) {
+            peer_turn(&n.peer, 1);
+        }
+        assert_int_equal(n.peer.loop.active_reqs.count, THREADS + 1);
+        assert_int_equal(setsockopt(fd, SOL_SOCKET, SO_LINGER, &reset, sizeof(reset)), 0);
+        (void)close(fd);
+        peer_turn(&n.peer, 10);
+        api_close(n.api, 0, on_closed, &n);
+        peer_turn(&n.peer, 10);
+        assert_false(n.closed);
+        for (int i = 0; i < THREADS; i++) {
+            uv_sem_post(&gate);
+        }
+        release(&n);
+        uv_sem_destroy(&gate);
+    }
+}
