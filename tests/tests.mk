@@ -282,7 +282,7 @@ static: $(STATIC:%=check-%)
 build-system: all $(DRIVERS) $(PROBES)
 build-flavours: $(B)/san/bin/agent $(B)/tsan/bin/agent $(B)/agent.clang $(B)/clang/libagent.a \
 	$(B)/san/libtest.a $(patsubst %.c,$(B)/san/%.o,$(UNIT_SRC) $(VIRTUAL_SRC)) \
-	$(B)/fuzz/libagent.a $(FUZZ_SRC:%.c=$(B)/fuzz/%.o) previous-if-known
+	$(B)/fuzz/libagent.a $(FUZZ_SRC:%.c=$(B)/fuzz/%.o)
 build-tests: $(UNIT) $(FUZZ)
 
 check-borrowed:

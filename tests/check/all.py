@@ -79,8 +79,8 @@ def counts_from(path):
 
 def failures_in(text: str) -> list[str]:
     """The first lines that name a failure; where none does, the last lines."""
-    lines = text.splitlines()
-    return [x for x in lines if re.search(r"\bFAIL(ED)?\b", x)][:10] or lines[-10:]
+    lines, failure = text.splitlines(), r"\bFAIL(ED)?\b|^ERROR |:\d+: (error|warning): "
+    return [x for x in lines if re.search(failure, x)][:10] or lines[-10:]
 
 
 class Runner:
@@ -94,15 +94,18 @@ class Runner:
         path = os.path.join(self.args.build, "results", results) if results else None
         if path and os.path.exists(path):
             os.remove(path)
-        p = subprocess.run([*self.args.make.split(), "--no-print-directory", "WERROR=1",
+        # Other flags would make the build of whoever runs make quick begin anew.
+        werror = [] if self.args.quick else ["WERROR=1"]
+        p = subprocess.run([*self.args.make.split(), "--no-print-directory", *werror,
                             f"B={self.args.build}", *make_args, target],
                            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
                            stderr=subprocess.STDOUT)
-        counts = (counts_from(path) if path else None) or \
-            ([1, 0, 0] if p.returncode == 0 else [0, 1, 0])
-        if p.returncode != 0 and counts[1] == 0:
+        text = p.stdout.decode(errors="replace").rstrip()
+        code = p.returncode or int(not werror and bool(re.search(r": warning: .*\[-W", text)))
+        counts = (counts_from(path) if path else None) or ([1, 0, 0] if code == 0 else [0, 1, 0])
+        if code != 0 and counts[1] == 0:
             counts[1] = 1
-        return p.returncode, p.stdout.decode(errors="replace").rstrip(), counts
+        return code, text, counts
 
     def step(self, name, target, results, make_args=()):
         start = time.monotonic()
@@ -147,7 +150,7 @@ def check(runner, args):
     """System tests mostly wait, so the other builds and the static checks get the processor time
     that they leave."""
     parallel = [f"-j{args.jobs}", "-k", "-Otarget"]
-    if not runner.step("build", "build-system", None, parallel):
+    if not runner.step("build", "build-system", None, [*parallel, "previous-if-known"]):
         return
     with concurrent.futures.ThreadPoolExecutor(args.jobs, initializer=give_way) as idle:
         def flavours():

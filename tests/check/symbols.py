@@ -31,11 +31,15 @@ NEVER_IN_A_SPAWNER = {f"agent/sandbox/sys_{name}.c" for name in (
     "unpack")}
 
 
-def nm(path):
-    """[(type, name)] of an object; addresses dropped."""
-    out = subprocess.run(["nm", "-P", path], capture_output=True, text=True, check=True).stdout
-    return [(fields[1], fields[0]) for fields in (line.split() for line in out.splitlines())
-            if len(fields) >= 2]
+def nm(paths):
+    """{path: [(type, name)]} of the objects. One call for all: nm is slow to start."""
+    tables = {path: [] for path in paths}
+    out = subprocess.run(["nm", "-PA", *paths], capture_output=True, text=True, check=True).stdout
+    for line in out.splitlines():
+        path, _, symbol = line.partition(": ")
+        name, kind = symbol.split()[:2]
+        tables[path].append((kind, name))
+    return tables
 
 
 def writable(path):
@@ -104,7 +108,8 @@ def main():
                 objects[source] = path
             else:
                 problems.append(f"{source}: has no object in {args.objects}")
-    symbols = {source: nm(path) for source, path in objects.items()}
+    tables = nm(list(objects.values())) if objects else {}
+    symbols = {source: tables[path] for source, path in objects.items()}
     pure_defined = {name for source, table in symbols.items() if rules.layer(source) == "pure"
                     for kind, name in table if kind in "TDRBVWC"}
     pure_defined |= {"version_number", "version_revision", "ui_files", "ui_files_len"}
