@@ -568,6 +568,13 @@ const struct json *json_get(const struct json *obj, const char *key)
     return NULL;
 }
 
+const struct json *json_given(const struct json *obj, const char *key)
+{
+    const struct json *v = json_get(obj, key);
+
+    return v != NULL && v->type != JSON_NULL ? v : NULL;
+}
+
 const struct json *json_at(const struct json *array, size_t i)
 {
     if (array == NULL || array->type != JSON_ARRAY || i >= array->count) {
@@ -616,10 +623,30 @@ bool json_real(const struct json *v, double *ret)
     return true;
 }
 
-const char *json_text(const struct json *obj, const char *key)
+bool json_uint(const struct json *v, uint64_t max, uint64_t *ret)
+{
+    if (v == NULL || v->type != JSON_INT || v->u.i < 0 || (uint64_t)v->u.i > max) {
+        return false;
+    }
+    *ret = (uint64_t)v->u.i;
+    return true;
+}
+
+struct str json_slice(const struct json *obj, const char *key)
 {
     struct str s;
-    return json_str(json_get(obj, key), &s) ? s.p : "";
+    return json_str(json_get(obj, key), &s) ? s : STR("");
+}
+
+bool json_flag(const struct json *obj, const char *key)
+{
+    bool b = false;
+    return json_bool(json_get(obj, key), &b) && b;
+}
+
+const char *json_text(const struct json *obj, const char *key)
+{
+    return json_slice(obj, key).p;
 }
 
 uint64_t json_count(const struct json *obj, const char *key)

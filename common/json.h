@@ -63,16 +63,23 @@ static inline void json_cleanup(struct json_doc **doc)
 
 /* The member `key` of an object, or NULL (also when obj is NULL or no object). */
 const struct json *json_get(const struct json *obj, const char *key);
+/* The same, but NULL also for a member that is null. */
+const struct json *json_given(const struct json *obj, const char *key);
 const struct json *json_at(const struct json *array, size_t i);
 /* Typed reads; false when v is NULL or of another type. */
 bool json_str(const struct json *v, struct str *ret);
 bool json_int(const struct json *v, int64_t *ret);
 bool json_bool(const struct json *v, bool *ret);
 bool json_real(const struct json *v, double *ret); /* takes integers too */
+/* False also for an integer that is not from 0 to max. */
+bool json_uint(const struct json *v, uint64_t max, uint64_t *ret);
 /* Members of documents that we wrote ourselves, with what stands for one that is missing or of
- * another type: a string or "", a number from 0 on or 0, the first element of an array or NULL. */
+ * another type: a string or "", a number from 0 on or 0, true or false, the first element of an
+ * array or NULL. */
 const char *json_text(const struct json *obj, const char *key);
+struct str json_slice(const struct json *obj, const char *key); /* the text with its length */
 uint64_t json_count(const struct json *obj, const char *key);
+bool json_flag(const struct json *obj, const char *key);
 const struct json *json_first(const struct json *obj, const char *key);
 const char *json_type_name(enum json_type t); /* "a string", "an object", … */
 
@@ -89,6 +96,7 @@ struct json_w {
 };
 
 void json_w_init(struct json_w *w, struct buf *out, bool pretty);
+void json_w_begin(struct json_w *w, struct buf *out); /* compact; opens an object */
 void json_w_obj(struct json_w *w);
 void json_w_arr(struct json_w *w);
 void json_w_end(struct json_w *w); /* closes the innermost object or array */
@@ -114,5 +122,11 @@ void json_kv_u64(struct json_w *w, const char *key, uint64_t v);
 void json_kv_bool(struct json_w *w, const char *key, bool v);
 void json_kv_real(struct json_w *w, const char *key, double v, int decimals);
 void json_kv_time(struct json_w *w, const char *key, int64_t unix_us);
+void json_kv_null(struct json_w *w, const char *key);
+void json_kv_cstr_or_null(struct json_w *w, const char *key, const char *s); /* null for "" */
+void json_kv_raw(struct json_w *w, const char *key, struct str text);
+void json_kv_value(struct json_w *w, const char *key, const struct json *v);
+struct ulid;
+void json_kv_ulid(struct json_w *w, const char *key, struct ulid id);
 
 #endif

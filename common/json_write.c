@@ -72,6 +72,12 @@ void json_w_obj(struct json_w *w)
     w_open(w, '{', W_OBJECT);
 }
 
+void json_w_begin(struct json_w *w, struct buf *out)
+{
+    json_w_init(w, out, false);
+    json_w_obj(w);
+}
+
 void json_w_arr(struct json_w *w)
 {
     w_open(w, '[', 0);
@@ -171,11 +177,35 @@ static void w_string(struct buf *out, struct str s)
     buf_addc(out, '"');
 }
 
+/* Nearly every key: the comma, the key and the colon in one step. */
+static void w_plain_key(struct buf *out, struct str key, bool comma)
+{
+    const size_t n = (comma ? 1 : 0) + key.n + 3;
+    char *p = buf_reserve(out, n);
+
+    if (p == NULL) {
+        return;
+    }
+    if (comma) {
+        *p++ = ',';
+    }
+    p[0] = '"';
+    memcpy(p + 1, key.p, key.n);
+    p[key.n + 1] = '"';
+    p[key.n + 2] = ':';
+    buf_grow(out, n);
+}
+
 void json_w_keystr(struct json_w *w, struct str key)
 {
     INSIST(w->depth > 0);
     uint8_t *state = &w->state[w->depth - 1];
     INSIST((*state & (W_OBJECT | W_KEYED)) == W_OBJECT);
+    if (!w->pretty && key.n != 0 && plain_span(key) == key.n) {
+        w_plain_key(w->out, key, (*state & W_MEMBERS) != 0);
+        *state |= W_MEMBERS | W_KEYED;
+        return;
+    }
     w_separate(w, state);
     *state |= W_KEYED;
     w_string(w->out, key);
@@ -427,4 +457,39 @@ void json_kv_time(struct json_w *w, const char *key, int64_t unix_us)
 {
     json_w_key(w, key);
     json_w_time(w, unix_us);
+}
+
+void json_kv_null(struct json_w *w, const char *key)
+{
+    json_w_key(w, key);
+    json_w_null(w);
+}
+
+void json_kv_cstr_or_null(struct json_w *w, const char *key, const char *s)
+{
+    if (s[0] != '\0') {
+        json_kv_cstr(w, key, s);
+    } else {
+        json_kv_null(w, key);
+    }
+}
+
+void json_kv_raw(struct json_w *w, const char *key, struct str text)
+{
+    json_w_key(w, key);
+    json_w_raw(w, text);
+}
+
+void json_kv_value(struct json_w *w, const char *key, const struct json *v)
+{
+    json_w_key(w, key);
+    json_w_value(w, v);
+}
+
+void json_kv_ulid(struct json_w *w, const char *key, struct ulid id)
+{
+    char text[ULID_TEXT_CAP];
+
+    ulid_format(id, text);
+    json_kv_cstr(w, key, text);
 }

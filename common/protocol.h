@@ -1,0 +1,19 @@
+/*
+ * protocol - the level that a node announces: which fields, rows and messages it understands.
+ *
+ * Each release has one level, and understands everything of the levels below it. The first commit
+ * after a release adds the next level here. The numbers are sent to other nodes and never change.
+ */
+#ifndef COMMON_PROTOCOL_H
+#define COMMON_PROTOCOL_H
+
+enum protocol_level {
+    PROTOCOL_0_2 = 0, /* and all releases before it */
+    PROTOCOL_0_3 = 1,
+    PROTOCOL_0_4 = 2,
+
+    PROTOCOL_OLDEST = PROTOCOL_0_3, /* a member below this level is refused */
+    PROTOCOL_CURRENT = PROTOCOL_0_4,
+};
+
+#endif
