@@ -2,6 +2,7 @@
 #include <string.h>
 
 #include "agent/cli/cli_internal.h"
+#include "agent/jobs/job_fields.h"
 #include "common/ids.h"
 #include "common/insist.h"
 
@@ -506,8 +507,11 @@ void cli_view_run(struct cli_view *v, const struct json *run)
     buf_reset(&b);
     (void)cli_run_progress(&b, run);
     row_if(v, "progress", buf_str(&b));
-    row_if(v, "image", cli_json_str(run, "image"));
-    row_if(v, "digest", cli_json_str(run, "image_digest"));
+    FIELDS_EACH (f, run_fields) {
+        if (f->label != NULL) {
+            row_if(v, f->label, cli_json_str(run, f->name.p));
+        }
+    }
     row_command(v, "command", json_get(run, "command"));
     buf_reset(&b);
     (void)buf_addstr(&b, cli_json_str(run, "node"));

@@ -1,26 +1,12 @@
 #include <errno.h>
 
 #include "agent/jobs/job_core_internal.h"
+#include "agent/jobs/job_fields.h"
 #include "common/mem.h"
 
 /* A record in memory: a bit for each 8 bytes of the numbers, those that are not 0 (of a run that
- * waits most are), then each text with its NUL. In this order, so that what is cut in need comes
- * last. */
-static const struct {
-    size_t offset;
-    size_t cap;
-} packed_texts[] = {
-    { offsetof(struct run, job), RUN_JOB_CAP },
-    { offsetof(struct run, image), RUN_IMAGE_CAP },
-    { offsetof(struct run, node), RUN_NODE_CAP },
-    { offsetof(struct run, entry_node), RUN_NODE_CAP },
-    { offsetof(struct run, command), RUN_COMMAND_CAP },
-    { offsetof(struct run, labels), RUN_LABELS_CAP },
-    { offsetof(struct run, profile), RUN_PROFILE_CAP },
-    { offsetof(struct run, cause), RUN_CAUSE_CAP },
-    { offsetof(struct run, detail), RUN_DETAIL_CAP },
-};
-
+ * waits most are), then each text with its NUL. The texts are the rows of run_fields from
+ * PACKED_HEAD on. */
 enum {
     PACKED_WORD = 8,
     PACKED_HEAD = offsetof(struct run, job),
@@ -34,9 +20,21 @@ enum {
 _Static_assert(PACKED_HEAD % PACKED_WORD == 0, "whole words");
 _Static_assert(sizeof(struct job_entry) <= 256, "a queued run stays small");
 
-static const char *text_of(const struct run *r, size_t i)
+static bool is_packed_text(const struct fields_row *f)
 {
-    return (const char *)r + packed_texts[i].offset;
+    return f->at >= PACKED_HEAD;
+}
+
+size_t job_core_unpacked_bytes(void)
+{
+    size_t n = sizeof(struct run) - PACKED_HEAD;
+
+    FIELDS_EACH (f, run_fields) {
+        const bool is_text =
+            f->type == FIELDS_TEXT || f->type == FIELDS_JSON_OBJECT || f->type == FIELDS_JSON_ARRAY;
+        n -= is_packed_text(f) && is_text ? f->size : 0;
+    }
+    return n;
 }
 
 static bool word_is_zero(const uint8_t *word)
@@ -51,8 +49,8 @@ static size_t texts_size(const struct run *r)
 {
     size_t n = 0;
 
-    for (size_t i = 0; i < ARRAY_LEN(packed_texts); i++) {
-        n += strlen(text_of(r, i)) + 1;
+    FIELDS_EACH (f, run_fields) {
+        n += is_packed_text(f) ? strlen((const char *)r + f->at) + 1 : 0;
     }
     return n;
 }
@@ -90,10 +88,12 @@ void job_core_read(const struct job_entry *e, struct run *ret)
             p += PACKED_WORD;
         }
     }
-    for (size_t i = 0; i < ARRAY_LEN(packed_texts); i++) {
-        size_t n = strlen((const char *)p) + 1;
-        memcpy((char *)ret + packed_texts[i].offset, p, n);
-        p += n;
+    FIELDS_EACH (f, run_fields) {
+        if (is_packed_text(f)) {
+            size_t n = strlen((const char *)p) + 1;
+            memcpy((char *)ret + f->at, p, n);
+            p += n;
+        }
     }
 }
 
@@ -129,10 +129,13 @@ void job_core_pack(struct job_entry *e, const struct run *r)
             p += PACKED_WORD;
         }
     }
-    for (size_t i = 0; i < ARRAY_LEN(packed_texts); i++) {
-        const char *text = text_of(r, i);
+    FIELDS_EACH (f, run_fields) {
+        if (!is_packed_text(f)) {
+            continue;
+        }
+        const char *text = (const char *)r + f->at;
         size_t n = strlen(text);
-        if (i + 1 == ARRAY_LEN(packed_texts)) {
+        if (text == r->detail) {
             /* There is room for all else that may grow. */
             INSIST(n >= detail_cut);
             n -= detail_cut;

@@ -183,6 +183,8 @@ struct run *job_core_unpack(struct job_core *c, const struct job_entry *e);
 void job_core_read(const struct job_entry *e, struct run *ret);
 /* Keeps r as the entry's record. Without memory the detail is cut to what fits. */
 void job_core_pack(struct job_entry *e, const struct run *r);
+/* The bytes of struct run that packing would lose: texts that have no row in run_fields. */
+size_t job_core_unpacked_bytes(void);
 /* r is the entry's record, and it waits: what it does not need is given back. */
 void job_core_fold(struct job_entry *e, const struct run *r);
 /* Room for all that an attempt may add, but for the detail. False: no memory. */

@@ -8,6 +8,7 @@ int job_core_new(const struct job_core_config *cfg, struct job_core **ret)
 {
     struct job_core *c = mem_zalloc(sizeof *c);
 
+    INSIST(job_core_unpacked_bytes() == 0);
     if (c == NULL) {
         return -ENOMEM;
     }

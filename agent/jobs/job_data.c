@@ -428,25 +428,22 @@ void job_parse_check_data(struct job_parse *p)
     }
 }
 
-void job_w_data(struct json_w *w, const struct job *j)
+void job_w_needs(struct json_w *w, const struct fields_row *f, const void *s)
 {
-    const struct needs *n = j->needs;
+    const struct needs *n = ((const struct job *)s)->needs;
 
-    if (n != NULL && n->mounts_len != 0) {
+    if (n->mounts_len != 0) {
         json_kv_arr(w, "mounts");
         for (size_t i = 0; i < n->mounts_len; i++) {
             w_mount(w, &n->mounts[i]);
         }
         json_w_end(w);
     }
-    if (n != NULL && n->devices_len != 0) {
+    if (n->devices_len != 0) {
         json_kv_obj(w, "devices");
         for (size_t i = 0; i < n->devices_len; i++) {
             w_device(w, &n->devices[i]);
         }
         json_w_end(w);
-    }
-    if (j->files != NULL) {
-        json_kv_cstr(w, "files", j->files);
     }
 }

@@ -1,4 +1,4 @@
-/* A job document as a whole: its fields, and who reads them. */
+/* Reads a job document as a whole, by the table of job_fields.c. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -13,7 +13,7 @@ enum { JOB_RETRIES_ASKED = 3 }; /* for exit code 75, when the document does not 
 
 /* --- what it is called --- */
 
-static void f_name(struct job_parse *p, const struct json *v)
+void job_parse_name(struct job_parse *p, const struct json *v)
 {
     struct str s;
 
@@ -100,7 +100,7 @@ static void add_job_labels(struct job_parse *p, const struct json *v, struct lab
     }
 }
 
-static void f_labels(struct job_parse *p, const struct json *v)
+void job_parse_labels(struct job_parse *p, const struct json *v)
 {
     AUTO_BUF struct buf b = BUF_INIT(sizeof p->j->labels - 1);
     AUTO_JSON struct json_doc *of_job = NULL;
@@ -146,7 +146,7 @@ static void f_labels(struct job_parse *p, const struct json *v)
     }
 }
 
-static void f_profile_key(struct job_parse *p, const struct json *v)
+void job_parse_profile(struct job_parse *p, const struct json *v)
 {
     struct job_problem bad;
     int r = job_parse_profile_key(v, p->j, &bad);
@@ -185,85 +185,67 @@ static void get_raw(struct job_parse *p, const char *field, const struct json *v
     }
 }
 
-static void f_triggers(struct job_parse *p, const struct json *v)
+void job_parse_triggers(struct job_parse *p, const struct json *v)
 {
     get_raw(p, "triggers", v, JSON_OBJECT, document_write_triggers, &p->j->triggers);
 }
 
-static void f_trigger_options(struct job_parse *p, const struct json *v)
+void job_parse_trigger_options(struct job_parse *p, const struct json *v)
 {
     get_raw(p, "trigger_options", v, JSON_OBJECT, json_w_value, &p->j->trigger_options);
 }
 
-static void f_callbacks(struct job_parse *p, const struct json *v)
+void job_parse_callbacks(struct job_parse *p, const struct json *v)
 {
     get_raw(p, "callbacks", v, JSON_ARRAY, json_w_value, &p->j->callbacks);
 }
 
 /* --- the document --- */
 
-/* The limits that common/limits.h has stand behind these. */
-static const struct field job_fields[] = {
-    { "name", f_name, M_ALL },
-    { "image", job_parse_image, M_DEFINES },
-    { "entrypoint", job_parse_entrypoint, M_DEFINES },
-    { "command", job_parse_command, M_ALL },
-    { "env", job_parse_env, M_ALL },
-    { "workdir", job_parse_workdir, M_DEFINES },
-    { "user", job_parse_user, M_DEFINES },
-    { "stop_signal", job_parse_stop_signal, M_DEFINES },
-    { "init", job_parse_init, M_DEFINES },
-    { "worker", job_parse_worker, M_JOB },
-    { "network", job_parse_network, M_DEFINES },
-    { "egress", job_parse_egress, M_DEFINES },
-    { "secrets", job_parse_secrets, M_JOB },
-    { "queue_timeout", job_parse_queue_timeout, M_DEFINES },
-    { "memory", job_parse_memory, M_ALL },
-    { "disk", job_parse_disk, M_DEFINES },
-    { "mounts", job_parse_mounts, M_DEFINES },
-    { "devices", job_parse_devices, M_DEFINES },
-    { "files", job_parse_files, M_DEFINES },
-    { "cpus", job_parse_limit, M_ALL },
-    { "timeout", job_parse_limit, M_ALL },
-    { "retries", job_parse_retries, M_DEFINES },
-    { "concurrency", job_parse_concurrency, M_JOB },
-    { "concurrency_per_key", job_parse_concurrency_per_key, M_JOB },
-    { "rate", job_parse_rate, M_JOB },
-    { "rate_per_key", job_parse_rate_per_key, M_JOB },
-    { "output_type", job_parse_output_type, M_JOB },
-    { "priority", job_parse_priority, M_ALL },
-    { "prefer", job_parse_prefer, M_DEFINES },
-    { "require", job_parse_require, M_ALL },
-    { "labels", f_labels, M_ALL },
-    { "profile_key", f_profile_key, M_JOB },
-    { "triggers", f_triggers, M_JOB },
-    { "trigger_options", f_trigger_options, M_JOB },
-    { "callers", job_parse_callers, M_JOB },
-    { "callbacks", f_callbacks, M_DEFINES },
-    { "iron", job_parse_iron, M_JOB },
-    { "args", job_parse_args, M_OVER },
-    { "delay", job_parse_delay, M_ONCE | M_OVER },
-    { "at", job_parse_at, M_ONCE | M_OVER },
-    { "size", job_parse_input_size, M_ONCE | M_OVER },
-    { "payload", job_parse_payload, M_ONCE | M_OVER },
-    { "payload_base64", job_parse_payload_base64, M_ONCE | M_OVER },
-};
+/* For the limits of common/limits.h that have no row of their own. */
+static const struct job_field limit_field = { .modes = M_DEFINES, .read = job_parse_limit };
 
-static const struct field limit_field = { "a limit", job_parse_limit, M_DEFINES };
-
-static const struct field *find_field(const struct job_parse *p, struct str name,
-                                      const struct field *fields, size_t n)
+static const struct job_field *find_field(const struct job_parse *p, struct str name,
+                                          const struct job_field *table)
 {
-    for (size_t i = 0; i < n; i++) {
-        if (str_eqs(name, fields[i].name)) {
-            return &fields[i];
+    JOB_FIELDS_EACH (f, table) {
+        if (f->modes != 0 && str_eq(name, f->row.name)) {
+            return f;
         }
     }
     return p->within[0] == '\0' && limits_find(name) != NULL ? &limit_field : NULL;
 }
 
-static void unknown_field(struct job_parse *p, struct str name, const struct field *fields,
-                          size_t n)
+/* Reads a field that has no reader of its own. */
+static void read_by_type(struct job_parse *p, const struct job_field *f, const struct json *v)
+{
+    const struct fields_row *row = &f->row;
+    void *at = (char *)p->j + row->at;
+    struct str text;
+
+    if (row->type == FIELDS_TEXT) {
+        if (job_parse_text(p, row->name.p, v, row->size - 1, &text)) {
+            (void)str_copy(at, row->size, text);
+        }
+        return;
+    }
+    if (row->type == FIELDS_BOOL) {
+        job_parse_bool(p, row->name.p, v, at);
+        return;
+    }
+    uint64_t value = fields_get(row, p->j);
+    if (row->type == FIELDS_UINT) {
+        job_parse_count(p, row->name.p, v, row->min, row->max, &value);
+    } else if (f->is_duration) {
+        job_parse_duration(p, row->name.p, v, row->min, row->max, &value);
+    } else {
+        INSIST(row->type == FIELDS_MILLI);
+        job_parse_milli(p, row->name.p, v, row->min, row->max, &value);
+    }
+    fields_set(row, p->j, value);
+}
+
+static void unknown_field(struct job_parse *p, struct str name, const struct job_field *table)
 {
     const char *best = NULL;
     char shown[64];
@@ -274,9 +256,8 @@ static void unknown_field(struct job_parse *p, struct str name, const struct fie
         job_parse_bad(p, shown, "%s", hint);
         return;
     }
-    for (size_t i = 0; i < n; i++) {
-        best =
-            (fields[i].modes & BIT(p->mode)) != 0 ? str_nearer(name, best, fields[i].name) : best;
+    JOB_FIELDS_EACH (f, table) {
+        best = (f->modes & BIT(p->mode)) != 0 ? str_nearer(name, best, f->row.name.p) : best;
     }
     for (const struct limits_row *r = limits_table; r->size != 0 && p->within[0] == '\0'; r++) {
         best = r->document != NULL ? str_nearer(name, best, r->document) : best;
@@ -296,15 +277,14 @@ static bool is_told(struct str member)
            str_eqs(member, "updated_at") || str_eqs(member, "queue_paused");
 }
 
-void job_parse_fields(struct job_parse *p, const struct json *o, const struct field *fields,
-                      size_t n)
+void job_parse_fields(struct job_parse *p, const struct json *o, const struct job_field *table)
 {
     JSON_EACH (v, o) {
-        const struct field *f = find_field(p, v->key, fields, n);
+        const struct job_field *f = find_field(p, v->key, table);
         if (f == NULL && (p->stored || (p->mode == JOB_REGISTERED && is_told(v->key)))) {
             continue; /* of a newer agent, or of an answer that is put back */
         } else if (f == NULL) {
-            unknown_field(p, v->key, fields, n);
+            unknown_field(p, v->key, table);
         } else if ((f->modes & BIT(p->mode)) == 0) {
             char name[64];
             run_set_text(name, sizeof name, v->key);
@@ -313,8 +293,12 @@ void job_parse_fields(struct job_parse *p, const struct json *o, const struct fi
                               ? "cannot be changed for one run of a registered job"
                           : p->mode == JOB_ONE_OFF ? "means nothing for a one-off"
                                                    : "belongs to a submit, not to the job");
-        } else if (v->type != JSON_NULL && p->r == 0) {
-            f->read(p, v); /* null is as if it were not there */
+        } else if (v->type == JSON_NULL || p->r != 0) {
+            continue; /* null is as if it were not there */
+        } else if (f->read != NULL) {
+            f->read(p, v);
+        } else {
+            read_by_type(p, f, v);
         }
     }
 }
@@ -397,7 +381,7 @@ static int parse_tree(struct job_parse *p, const struct json *root, struct err *
     if (root->type != JSON_OBJECT) {
         job_parse_bad(p, "", "a job document is an object, not %s", json_type_name(root->type));
     } else {
-        job_parse_fields(p, root, job_fields, ARRAY_LEN(job_fields));
+        job_parse_fields(p, root, job_fields);
         job_parse_add_args(p);
         job_parse_check_data(p);
         job_parse_check_worker(p, root);

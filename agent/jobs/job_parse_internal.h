@@ -1,6 +1,7 @@
 /*
- * job_parse_internal - what the files that read a job document share: job_parse.c knows the fields
- * and calls their readers, job_parse_values.c reads one value; the others are readers, by subject.
+ * job_parse_internal - what the files that read a job document share: job_fields.c has the table of
+ * the fields, job_parse.c calls their readers, job_parse_values.c reads one value; the others are
+ * readers, by subject.
  */
 #ifndef AGENT_JOBS_JOB_PARSE_INTERNAL_H
 #define AGENT_JOBS_JOB_PARSE_INTERNAL_H
@@ -9,6 +10,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "agent/jobs/job_fields.h"
 #include "agent/jobs/jobs.h"
 #include "common/json.h"
 
@@ -47,8 +49,6 @@ void job_parse_copy(struct job_parse *p, struct str s, char **ret);
 void job_parse_bool(struct job_parse *p, const char *field, const struct json *v, bool *ret);
 void job_parse_count(struct job_parse *p, const char *field, const struct json *v, uint64_t min,
                      uint64_t max, uint64_t *ret);
-void job_parse_u32(struct job_parse *p, const char *field, const struct json *v, uint32_t max,
-                   uint32_t *ret);
 /* A number in thousandths. */
 void job_parse_milli(struct job_parse *p, const char *field, const struct json *v, uint64_t min,
                      uint64_t max, uint64_t *ret);
@@ -68,17 +68,35 @@ bool job_parse_list(struct job_parse *p, const char *field, const struct json *v
 typedef void job_parse_fn(struct job_parse *p, const struct json *v);
 
 enum { M_JOB = BIT(JOB_REGISTERED), M_ONCE = BIT(JOB_ONE_OFF), M_OVER = BIT(JOB_OVERRIDE) };
-enum { M_ALL = M_JOB | M_ONCE | M_OVER, M_DEFINES = M_JOB | M_ONCE };
+enum { M_ALL = M_JOB | M_ONCE | M_OVER, M_DEFINES = M_JOB | M_ONCE, M_RUN = M_ONCE | M_OVER };
 
-struct field {
-    const char *name;
+#define JOB_DAY_MS (24 * 3600 * UINT64_C(1000))
+
+/* What job_free() and job_dup() do with a member. */
+enum job_owns { JOB_OWNS_NOTHING, JOB_OWNS_STRING, JOB_OWNS_LIST, JOB_OWNS_NEEDS };
+
+struct job_field {
+    struct fields_row row; /* the name, the member of struct job, and how it is written */
+    unsigned modes;        /* the documents that may have it; 0: the row only writes */
+    /* NULL: it is read by row.type (TEXT, UINT, MILLI or BOOL), from row.min to row.max. */
     job_parse_fn *read;
-    unsigned modes; /* the documents that may have it */
+    bool is_duration;                /* of MILLI: a text such as "90s" is read, too */
+    const struct job_field *members; /* it is an object with these fields */
+    enum job_owns owns;
+    struct fields_place in_run; /* the member of struct run that gets a copy */
+    enum protocol_level since;  /* a document that sets it needs members of this level */
 };
-/* Reads the members of o, each by its row. */
-void job_parse_fields(struct job_parse *p, const struct json *o, const struct field *fields,
-                      size_t n);
+/* A table ends with a row without a name. */
+extern const struct job_field job_fields[], job_retries_fields[], job_worker_fields[];
+#define JOB_FIELDS_EACH(f, table) \
+    for (const struct job_field *f = (table); f->row.name.p != NULL; f++) /* NOLINT */
 
+/* Reads the members of o, each by its row. */
+void job_parse_fields(struct job_parse *p, const struct json *o, const struct job_field *table);
+
+/* Its names, and what starts it (job_parse.c). */
+job_parse_fn job_parse_name, job_parse_labels, job_parse_profile;
+job_parse_fn job_parse_triggers, job_parse_trigger_options, job_parse_callbacks;
 /* What runs (job_parse_program.c). */
 job_parse_fn job_parse_image, job_parse_entrypoint, job_parse_command, job_parse_env;
 job_parse_fn job_parse_workdir, job_parse_user, job_parse_stop_signal, job_parse_init;
@@ -92,9 +110,7 @@ void job_parse_check_data(struct job_parse *p);
 job_parse_fn job_parse_worker;
 void job_parse_check_worker(struct job_parse *p, const struct json *root);
 /* When, where and how often (job_parse_policy.c). */
-job_parse_fn job_parse_retries, job_parse_queue_timeout, job_parse_concurrency;
-job_parse_fn job_parse_concurrency_per_key, job_parse_priority;
-job_parse_fn job_parse_require, job_parse_prefer, job_parse_labels;
+job_parse_fn job_parse_retries, job_parse_require, job_parse_prefer;
 /* What comes with it (job_parse_secrets.c, job_parse_payload.c). */
 job_parse_fn job_parse_secrets, job_parse_payload, job_parse_payload_base64;
 /* Of one run (job_parse_options.c). */

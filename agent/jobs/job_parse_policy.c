@@ -1,55 +1,21 @@
-/* When and where the queue lets a job's runs go, how many at a time, and how often it tries. */
+/* Where the queue lets a job's runs go, and how often it tries. */
 #include <stdio.h>
 
 #include "agent/jobs/job_parse_internal.h"
 #include "agent/jobs/job_retry.h"
 #include "agent/jobs/jobs_internal.h"
 
-enum { JOB_RETRIES_MAX = 100, JOB_CONCURRENCY_MAX = 100000, JOB_PRIORITY_MAX = 100 };
-
-#define HOUR_MS (3600 * UINT64_C(1000))
+enum { JOB_RETRIES_MAX = 100 };
 
 /* --- retries --- */
 
 static void retries_max(struct job_parse *p, const struct json *v)
 {
-    job_parse_u32(p, "max", v, JOB_RETRIES_MAX, &p->j->policy.retries_max);
-    p->j->policy.retries_asked_max = p->j->policy.retries_max;
+    uint64_t max = p->j->policy.retries_max;
+
+    job_parse_count(p, "max", v, 0, JOB_RETRIES_MAX, &max);
+    p->j->policy.retries_asked_max = p->j->policy.retries_max = (uint32_t)max;
     p->j->retries_given = true;
-}
-
-static void retries_delay(struct job_parse *p, const struct json *v)
-{
-    job_parse_duration(p, "delay", v, 0, 24 * HOUR_MS, &p->j->policy.retry_delay_ms);
-}
-
-static void retries_max_delay(struct job_parse *p, const struct json *v)
-{
-    job_parse_duration(p, "max_delay", v, 0, 7 * 24 * HOUR_MS, &p->j->policy.retry_max_delay_ms);
-}
-
-static void milli(struct job_parse *p, const char *field, const struct json *v, uint64_t min,
-                  uint64_t max, uint32_t *ret)
-{
-    uint64_t n = *ret;
-
-    job_parse_milli(p, field, v, min, max, &n);
-    *ret = (uint32_t)n;
-}
-
-static void retries_backoff(struct job_parse *p, const struct json *v)
-{
-    milli(p, "backoff", v, 1000, 10000, &p->j->policy.retry_backoff_milli);
-}
-
-static void retries_jitter(struct job_parse *p, const struct json *v)
-{
-    milli(p, "jitter", v, 0, 1000, &p->j->policy.retry_jitter_milli);
-}
-
-static void retries_budget(struct job_parse *p, const struct json *v)
-{
-    milli(p, "budget", v, 0, 100000, &p->j->policy.retry_budget_milli);
 }
 
 static void retries_exit_codes(struct job_parse *p, const struct json *v)
@@ -61,14 +27,24 @@ static void retries_exit_codes(struct job_parse *p, const struct json *v)
     }
 }
 
-static const struct field retries_fields[] = {
-    { "max", retries_max, M_ALL },
-    { "delay", retries_delay, M_ALL },
-    { "backoff", retries_backoff, M_ALL },
-    { "jitter", retries_jitter, M_ALL },
-    { "max_delay", retries_max_delay, M_ALL },
-    { "budget", retries_budget, M_ALL },
-    { "exit_codes", retries_exit_codes, M_ALL },
+static void w_exit_codes(struct json_w *w, const struct fields_row *f, const void *s)
+{
+    json_w_keystr(w, f->name);
+    job_exit_rules_to_json(&((const struct job *)s)->policy, w);
+}
+
+#define POLICY(member, ...) FIELD(job, policy.member, __VA_ARGS__), .modes = M_ALL
+
+const struct job_field job_retries_fields[] = {
+    { POLICY(retries_max, "max", UINT, FIELDS_IF(job, retries_given, 1)), .read = retries_max },
+    { POLICY(retry_delay_ms, "delay", MILLI, .max = JOB_DAY_MS), .is_duration = true },
+    { POLICY(retry_backoff_milli, "backoff", MILLI, .min = 1000, .max = 10000) },
+    { POLICY(retry_jitter_milli, "jitter", MILLI, .max = 1000) },
+    { POLICY(retry_max_delay_ms, "max_delay", MILLI, .max = 7 * JOB_DAY_MS), .is_duration = true },
+    { POLICY(retry_budget_milli, "budget", MILLI, .max = 100000, .flags = FIELDS_OMIT) },
+    { POLICY(exit_rules_len, "exit_codes", CUSTOM, .flags = FIELDS_OMIT, .write = w_exit_codes),
+      .read = retries_exit_codes },
+    { .modes = 0 },
 };
 
 void job_parse_retries(struct job_parse *p, const struct json *v)
@@ -79,32 +55,11 @@ void job_parse_retries(struct job_parse *p, const struct json *v)
         return;
     }
     p->within = "retries.";
-    job_parse_fields(p, v, retries_fields, ARRAY_LEN(retries_fields));
+    job_parse_fields(p, v, job_retries_fields);
     p->within = "";
 }
 
-/* --- the queue --- */
-
-void job_parse_queue_timeout(struct job_parse *p, const struct json *v)
-{
-    job_parse_duration(p, "queue_timeout", v, 0, 30 * 24 * HOUR_MS, &p->j->policy.queue_timeout_ms);
-}
-
-void job_parse_concurrency(struct job_parse *p, const struct json *v)
-{
-    job_parse_u32(p, "concurrency", v, JOB_CONCURRENCY_MAX, &p->j->policy.concurrency);
-}
-
-void job_parse_concurrency_per_key(struct job_parse *p, const struct json *v)
-{
-    job_parse_u32(p, "concurrency_per_key", v, JOB_CONCURRENCY_MAX,
-                  &p->j->policy.concurrency_per_key);
-}
-
-void job_parse_priority(struct job_parse *p, const struct json *v)
-{
-    job_parse_u32(p, "priority", v, JOB_PRIORITY_MAX, &p->j->policy.priority);
-}
+/* --- where it may run --- */
 
 /* "zone in (a, b)" is the one form with spaces. */
 static bool requirement_ok(const char *text)

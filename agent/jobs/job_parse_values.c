@@ -78,15 +78,6 @@ void job_parse_count(struct job_parse *p, const char *field, const struct json *
     }
 }
 
-void job_parse_u32(struct job_parse *p, const char *field, const struct json *v, uint32_t max,
-                   uint32_t *ret)
-{
-    uint64_t n = *ret;
-
-    job_parse_count(p, field, v, 0, max, &n);
-    *ret = (uint32_t)n;
-}
-
 void job_parse_milli(struct job_parse *p, const char *field, const struct json *v, uint64_t min,
                      uint64_t max, uint64_t *ret)
 {

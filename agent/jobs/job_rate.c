@@ -5,8 +5,6 @@
 #include "agent/jobs/job_parse_internal.h"
 #include "agent/jobs/jobs_internal.h"
 
-#define DAY_MS (24 * 3600 * UINT64_C(1000))
-
 enum { SECOND_MS = 1000 };
 
 static bool is_letter(char c)
@@ -47,7 +45,7 @@ int job_rate_parse(struct str s, struct job_rate *ret, struct err *e)
     if (rc != 0 || starts > JOB_RATE_STARTS_MAX) {
         return err_say(e, -EINVAL, "at most %d starts", JOB_RATE_STARTS_MAX);
     }
-    if (period_ms < SECOND_MS || period_ms > DAY_MS) {
+    if (period_ms < SECOND_MS || period_ms > JOB_DAY_MS) {
         return err_say(e, -EINVAL, "the time behind '/' is 1 s to 1 day");
     }
     *ret = (struct job_rate){ (uint32_t)starts, period_ms };

@@ -4,7 +4,7 @@
 #include "agent/jobs/job_parse_internal.h"
 #include "agent/jobs/jobs_internal.h"
 
-enum { IDLE_MS = 5 * 60 * 1000, INIT_MS = 60 * 1000, DAY_MS = 24 * 3600 * 1000, PORT = 8080 };
+enum { IDLE_MS = 5 * 60 * 1000, INIT_MS = 60 * 1000, PORT = 8080 };
 
 static const char *const speaks_words[] = { "lambda", "http", NULL }; /* as job_speaks_name() */
 
@@ -21,46 +21,6 @@ static void read_speaks(struct job_parse *p, const char *field, const struct jso
 static void f_speaks(struct job_parse *p, const struct json *v)
 {
     read_speaks(p, "speaks", v);
-}
-
-static void f_max_runs(struct job_parse *p, const struct json *v)
-{
-    job_parse_u32(p, "max_runs", v, INT32_MAX, &p->j->worker.max_runs);
-}
-
-static void f_idle_timeout(struct job_parse *p, const struct json *v)
-{
-    job_parse_duration(p, "idle_timeout", v, 1, UINT64_C(30) * DAY_MS,
-                       &p->j->worker.idle_timeout_ms);
-}
-
-static void f_init_timeout(struct job_parse *p, const struct json *v)
-{
-    job_parse_duration(p, "init_timeout", v, 1, DAY_MS, &p->j->worker.init_timeout_ms);
-}
-
-static void f_per_key(struct job_parse *p, const struct json *v)
-{
-    job_parse_bool(p, "per_key", v, &p->j->worker.per_key);
-}
-
-static void read_positive(struct job_parse *p, const char *field, const struct json *v,
-                          uint32_t max, uint32_t *ret)
-{
-    uint64_t n = *ret;
-
-    job_parse_count(p, field, v, 1, max, &n);
-    *ret = (uint32_t)n;
-}
-
-static void f_concurrency(struct job_parse *p, const struct json *v)
-{
-    read_positive(p, "concurrency", v, JOB_WORKER_CONCURRENCY_MAX, &p->j->worker.concurrency);
-}
-
-static void f_port(struct job_parse *p, const struct json *v)
-{
-    read_positive(p, "port", v, UINT16_MAX, &p->j->worker.port);
 }
 
 static void f_path(struct job_parse *p, const struct json *v)
@@ -81,15 +41,28 @@ static void f_path(struct job_parse *p, const struct json *v)
     }
 }
 
-static const struct field worker_fields[] = {
-    { "speaks", f_speaks, M_JOB },
-    { "max_runs", f_max_runs, M_JOB },
-    { "idle_timeout", f_idle_timeout, M_JOB },
-    { "init_timeout", f_init_timeout, M_JOB },
-    { "per_key", f_per_key, M_JOB },
-    { "concurrency", f_concurrency, M_JOB },
-    { "port", f_port, M_JOB },
-    { "path", f_path, M_JOB },
+static bool speaks_http(const void *s)
+{
+    return ((const struct job *)s)->worker.speaks == JOB_SPEAKS_HTTP;
+}
+
+#define WORKER(member, ...) FIELD(job, worker.member, __VA_ARGS__), .modes = M_JOB
+#define HTTP_ONLY .flags = FIELDS_OMIT, .has = speaks_http
+
+const struct job_field job_worker_fields[] = {
+    { WORKER(speaks, "speaks", ENUM, .names = job_speaks_name), .read = f_speaks },
+    { WORKER(max_runs, "max_runs", UINT, .max = INT32_MAX) },
+    { WORKER(idle_timeout_ms, "idle_timeout", MILLI, .min = 1, .max = 30 * JOB_DAY_MS),
+      .is_duration = true },
+    { WORKER(init_timeout_ms, "init_timeout", MILLI, .min = 1, .max = JOB_DAY_MS),
+      .is_duration = true },
+    { WORKER(per_key, "per_key", BOOL) },
+    { WORKER(concurrency, "concurrency", UINT, .min = 1, .max = JOB_WORKER_CONCURRENCY_MAX) },
+    { WORKER(port, "port", UINT, .min = 1, .max = UINT16_MAX, HTTP_ONLY) },
+    { WORKER(path, "path", TEXT, HTTP_ONLY), .read = f_path },
+    { FIELD(job, context, "context", CUSTOM, .flags = FIELDS_OMIT, .write = job_w_env),
+      .owns = JOB_OWNS_LIST },
+    { .modes = 0 },
 };
 
 /* Only the stored document of one run has a context. */
@@ -112,7 +85,7 @@ static void read_members(struct job_parse *p, const struct json *v)
     const struct job_worker *w = &p->j->worker;
 
     p->within = "worker.";
-    job_parse_fields(p, v, worker_fields, ARRAY_LEN(worker_fields));
+    job_parse_fields(p, v, job_worker_fields);
     read_context(p, json_get(v, "context"));
     if (json_get(v, "speaks") == NULL || json_get(v, "speaks")->type == JSON_NULL) {
         job_parse_bad(p, "speaks", "is missing: say \"lambda\" or \"http\"");

@@ -9,11 +9,10 @@
 
 #include "agent/jobs/jobs.h"
 #include "agent/jobs/run.h"
+#include "common/fields.h"
 #include "common/json.h"
 #include "common/str.h"
 
-/* A number of thousandths: an integer when it is whole. */
-void job_w_milli(struct json_w *w, const char *key, uint64_t milli);
 /* A limit as documents and records have it: nothing when it is optional and 0. */
 void job_w_limit(struct json_w *w, const char *key, const struct limits_row *row,
                  const struct run_limits *l);
@@ -37,9 +36,12 @@ int job_parse_profile_key(const struct json *v, struct job *j, struct job_proble
 /* shown: as people write them, which earlier releases do not read. */
 void job_w_secrets(struct json_w *w, const struct job_list *secrets, bool shown);
 
-/* "disk"; and "mounts", "devices" and "files", as far as the job has them (job_data.c). */
+/* "disk" (job_data.c). */
 void job_w_disk(struct json_w *w, const struct run_limits *l);
-void job_w_data(struct json_w *w, const struct job *j);
+/* Writers for rows of struct job: a list of "NAME=value"; "stop_signal"; "mounts" and "devices". */
+void job_w_env(struct json_w *w, const struct fields_row *f, const void *s);
+void job_w_signal(struct json_w *w, const struct fields_row *f, const void *s);
+void job_w_needs(struct json_w *w, const struct fields_row *f, const void *s);
 
 /* "SIGTERM", "TERM", "15", "SIGRTMIN+3"; 0: not a signal. */
 int job_signal_parse(struct str s);

@@ -288,7 +288,8 @@ struct run {
     struct run_policy policy;
     struct run_usage usage;
     struct run_progress progress; /* the queue has it from the attempt's end on */
-    /* Text last: the queue keeps only the used part of it in memory. */
+    /* Text last: the queue keeps only the used part of it in memory. Each text needs a row in
+     * run_json.c, and a size that is a multiple of 8. */
     char job[RUN_JOB_CAP]; /* "": a one-off */
     char image[RUN_IMAGE_CAP];
     char node[RUN_NODE_CAP];       /* the executor */

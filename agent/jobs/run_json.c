@@ -1,969 +1,506 @@
+/* The table of a run's record. The writer, the reader and the queue's packing come from it. */
 #include <errno.h>
-#include <math.h>
 
+#include "agent/jobs/job_fields.h"
 #include "agent/jobs/job_retry.h"
 #include "agent/jobs/jobs_internal.h"
 #include "agent/jobs/run.h"
-#include "common/mem.h"
 
-/* --- writing --- */
+/* --- limits: common/limits.h has their table --- */
 
-static void w_text(struct json_w *w, const char *key, const char *text)
+/* The row of a limit whose value is in a uint64_t by itself. */
+static struct fields_row limit_row(const char *key, const struct limits_row *limit)
 {
-    json_w_key(w, key);
-    if (text[0] == '\0') {
-        json_w_null(w);
-    } else {
-        json_w_cstr(w, text);
-    }
-}
+    static const enum fields_type types[] = {
+        [LIMITS_COUNT] = FIELDS_UINT, [LIMITS_BYTES] = FIELDS_UINT, [LIMITS_MILLI] = FIELDS_MILLI,
+        [LIMITS_TIME] = FIELDS_MILLI, [LIMITS_WORD] = FIELDS_ENUM,  [LIMITS_SWITCH] = FIELDS_BOOL,
+    };
 
-static void w_json(struct json_w *w, const char *key, const char *text, const char *otherwise)
-{
-    json_w_key(w, key);
-    json_w_raw(w, str_of(text[0] != '\0' ? text : otherwise));
-}
-
-static void w_us(struct json_w *w, const char *key, uint64_t us)
-{
-    json_kv_real(w, key, (double)us / 1e6, 6);
-}
-
-static void w_duration(struct json_w *w, const char *key, bool has, uint64_t us)
-{
-    if (has) {
-        w_us(w, key, us);
-    } else {
-        json_w_key(w, key);
-        json_w_null(w);
-    }
-}
-
-void job_w_milli(struct json_w *w, const char *key, uint64_t milli)
-{
-    if (milli % 1000 == 0) {
-        json_kv_u64(w, key, milli / 1000);
-    } else {
-        json_kv_real(w, key, (double)milli / 1e3, 3);
-    }
+    /* Other nodes' settings may allow more to documents than ours. */
+    return (struct fields_row){ .name = str_of(key),
+                                .size = sizeof(uint64_t),
+                                .type = types[limit->kind],
+                                .max = limit->document != NULL ? 0 : limit->max,
+                                .words = limit->words };
 }
 
 void job_w_limit(struct json_w *w, const char *key, const struct limits_row *row,
                  const struct run_limits *l)
 {
-    uint64_t value = limits_get(l, row);
+    const uint64_t value = limits_get(l, row);
 
-    if (value == 0 && row->optional) {
-        return;
-    }
-    switch (row->kind) {
-    case LIMITS_COUNT:
-    case LIMITS_BYTES:
-        json_kv_u64(w, key, value);
-        break;
-    case LIMITS_MILLI:
-    case LIMITS_TIME:
-        job_w_milli(w, key, value);
-        break;
-    case LIMITS_WORD:
-        json_kv_cstr(w, key, row->words[value]);
-        break;
-    case LIMITS_SWITCH:
-        json_kv_bool(w, key, value != 0);
-        break;
+    if (value != 0 || !row->optional) {
+        const struct fields_row f = limit_row(key, row);
+        fields_write_row(w, &f, &value, FIELDS_EXTERNAL);
     }
 }
 
-static void w_limits(struct json_w *w, const struct run_limits *l)
+static const struct fields_row cores_row =
+    FIELD(run, limits.cores_milli, "cpus_reserved", MILLI, .flags = FIELDS_OMIT);
+
+static void w_limits(struct json_w *w, const struct fields_row *f, const void *s)
 {
-    json_kv_obj(w, "limits");
-    for (const struct limits_row *r = limits_table; r->size != 0; r++) {
-        job_w_limit(w, r->record, r, l);
+    json_kv_obj(w, f->name.p);
+    for (const struct limits_row *row = limits_table; row->size != 0; row++) {
+        job_w_limit(w, row->record, row, &((const struct run *)s)->limits);
     }
-    if (l->cores_milli != 0) {
-        job_w_milli(w, "cpus_reserved", l->cores_milli);
-    }
+    fields_write_row(w, &cores_row, s, FIELDS_EXTERNAL);
     json_w_end(w);
 }
 
-/* Members of "resources" that are there when they are not 0. */
-static const char *const count_names[RUN_COUNTS] = {
-    [RUN_MEMORY_ANONYMOUS] = "memory_anonymous_bytes",
-    [RUN_MEMORY_FILE] = "memory_file_bytes",
-    [RUN_MEMORY_KERNEL] = "memory_kernel_bytes",
-    [RUN_FAULTS] = "page_faults",
-    [RUN_FAULTS_MAJOR] = "page_faults_major",
-    [RUN_SWITCHES] = "context_switches",
-    [RUN_SWITCHES_FORCED] = "context_switches_forced",
-    [RUN_WAITED_CPU_US] = "cpu_pressure_us",
-    [RUN_WAITED_MEMORY_US] = "memory_pressure_us",
-    [RUN_WAITED_IO_US] = "io_pressure_us",
-    [RUN_CYCLES] = "cycles",
-    [RUN_INSTRUCTIONS] = "instructions",
-    [RUN_CACHE_MISSES] = "cache_misses",
-    [RUN_DISK_PEAK_BYTES] = "disk_peak_bytes",
-    [RUN_DISK_PEAK_FILES] = "disk_peak_files",
-    [RUN_DELAYED_US] = "delayed_us",
-};
+static int r_limits(struct fields_reader *r, const struct json *v, void *s)
+{
+    int rc = fields_read_row(r, &cores_row, json_get(v, cores_row.name.p), s);
+
+    for (const struct limits_row *row = limits_table; rc == 0 && row->size != 0; row++) {
+        const struct fields_row f = limit_row(row->record, row);
+        uint64_t value = 0;
+        rc = fields_read_row(r, &f, json_get(v, row->record), &value);
+        limits_set(&((struct run *)s)->limits, row, value);
+    }
+    return rc;
+}
+
+/* --- resources --- */
 
 /* Members of "limits_hit", by their bits. */
-static const char *const hit_names[] = { "pids", "disk", "files", "shm" };
+static const char *const hit_names[] = { "pids", "disk", "files", "shm", NULL };
 _Static_assert(RUN_HIT_PIDS == BIT(0) && RUN_HIT_SHM == BIT(3), "the names' order");
 
-static void w_hits(struct json_w *w, uint8_t hits)
+static bool has_cache_class(const void *s)
 {
-    if (hits == 0) {
-        return;
+    const struct run_usage *u = s;
+
+    return u->knows != 0 || u->cache_class != RUN_CACHE_DEFAULT;
+}
+
+#define USAGE(...) FIELD(run_usage, __VA_ARGS__)
+#define MEASURED(member, key, type, what) \
+    USAGE(member, key, type, FIELDS_UNLESS(run_usage, lacks, RUN_LACKS_##what))
+#define KNOWN(what) FIELDS_IF(run_usage, knows, RUN_KNOWS_##what)
+#define COUNT(index, key) USAGE(counts[index], key, UINT, .flags = FIELDS_OMIT)
+
+static const struct fields_row usage_fields[] = {
+    MEASURED(cpu_user_us, "cpu_user_seconds", SECONDS, CPU_SPLIT),
+    MEASURED(cpu_system_us, "cpu_system_seconds", SECONDS, CPU_SPLIT),
+    USAGE(cpu_total_us, "cpu_seconds", SECONDS),
+    MEASURED(cpu_throttled_us, "cpu_throttled_seconds", SECONDS, THROTTLED),
+    MEASURED(memory_peak_bytes, "memory_peak_bytes", UINT, MEMORY_PEAK),
+    USAGE(peak_source, "memory_peak_source", ENUM, FIELDS_NAMES(run_peak_name, RUN_PEAK_COUNT)),
+    MEASURED(memory_mean_bytes, "memory_mean_bytes", UINT, MEMORY_MEAN),
+    MEASURED(io_read_bytes, "io_read_bytes", UINT, IO_BYTES),
+    MEASURED(io_write_bytes, "io_write_bytes", UINT, IO_BYTES),
+    MEASURED(io_read_ops, "io_read_ops", UINT, READ_OPS),
+    MEASURED(io_write_ops, "io_write_ops", UINT, WRITE_OPS),
+    MEASURED(network_rx_bytes, "network_rx_bytes", UINT, NETWORK),
+    MEASURED(network_tx_bytes, "network_tx_bytes", UINT, NETWORK),
+    MEASURED(network_rx_packets, "network_rx_packets", UINT, NETWORK),
+    MEASURED(network_tx_packets, "network_tx_packets", UINT, NETWORK),
+    USAGE(cache_mean_kib, "cache_mean_bytes", UINT, .unit = 1024, KNOWN(CACHE)),
+    USAGE(cache_max_kib, "cache_max_bytes", UINT, .unit = 1024, KNOWN(CACHE)),
+    USAGE(bandwidth_bytes, "memory_bandwidth_bytes", UINT, KNOWN(BANDWIDTH)),
+    USAGE(cache_class, "cache_class", ENUM, FIELDS_NAMES(run_cache_name, RUN_CACHE_COUNT),
+          .flags = FIELDS_OMIT, .has = has_cache_class),
+    COUNT(RUN_MEMORY_ANONYMOUS, "memory_anonymous_bytes"),
+    COUNT(RUN_MEMORY_FILE, "memory_file_bytes"),
+    COUNT(RUN_MEMORY_KERNEL, "memory_kernel_bytes"),
+    COUNT(RUN_FAULTS, "page_faults"),
+    COUNT(RUN_FAULTS_MAJOR, "page_faults_major"),
+    COUNT(RUN_SWITCHES, "context_switches"),
+    COUNT(RUN_SWITCHES_FORCED, "context_switches_forced"),
+    COUNT(RUN_WAITED_CPU_US, "cpu_pressure_us"),
+    COUNT(RUN_WAITED_MEMORY_US, "memory_pressure_us"),
+    COUNT(RUN_WAITED_IO_US, "io_pressure_us"),
+    COUNT(RUN_CYCLES, "cycles"),
+    COUNT(RUN_INSTRUCTIONS, "instructions"),
+    COUNT(RUN_CACHE_MISSES, "cache_misses"),
+    COUNT(RUN_DISK_PEAK_BYTES, "disk_peak_bytes"),
+    COUNT(RUN_DISK_PEAK_FILES, "disk_peak_files"),
+    COUNT(RUN_DELAYED_US, "delayed_us"),
+    USAGE(hits, "limits_hit", BITS, .words = hit_names, .flags = FIELDS_OMIT | FIELDS_LENIENT),
+    MEASURED(oom_kills, "oom_kills", UINT, OOM_KILLS),
+    USAGE(samples, "samples", UINT),
+    FIELDS_END,
+};
+
+/* --- the smaller objects --- */
+
+#define RUN(...) FIELD(run, __VA_ARGS__)
+
+static bool is_of_batch(const void *s)
+{
+    return run_is_of_batch(s);
+}
+
+static bool is_batch(const void *s)
+{
+    return run_is_batch(s);
+}
+
+static void w_batch_place(struct json_w *w, const struct fields_row *f, const void *s)
+{
+    const struct run *run = s;
+
+    json_kv_ulid(w, "id", run_batch(run));
+    json_kv_u64(w, f->name.p, run->batch_index - 1);
+}
+
+static int r_batch_index(struct fields_reader *r, const struct json *v, void *s)
+{
+    if (v->type != JSON_INT || v->u.i < 0 || v->u.i >= RUN_BATCH_MAX) {
+        return -EINVAL;
     }
-    json_kv_arr(w, "limits_hit");
-    for (size_t i = 0; i < ARRAY_LEN(hit_names); i++) {
-        if ((hits & BIT(i)) != 0) {
-            json_w_cstr(w, hit_names[i]);
-        }
+    ((struct run *)s)->batch_index = (uint32_t)v->u.i + 1;
+    return 0;
+}
+
+static struct fields_row state_count_row(unsigned state)
+{
+    struct fields_row f = RUN(usage.counts[0], "", UINT, .max = RUN_BATCH_MAX);
+
+    f.name = str_of(run_state_name((enum run_state)state));
+    f.at += state * f.size;
+    return f;
+}
+
+static void w_batch_counts(struct json_w *w, const struct fields_row *f, const void *s)
+{
+    json_kv_obj(w, f->name.p);
+    for (unsigned state = 0; state < RUN_STATE_COUNT; state++) {
+        const struct fields_row count = state_count_row(state);
+        fields_write_row(w, &count, s, FIELDS_EXTERNAL);
     }
     json_w_end(w);
 }
 
-static void w_measured(struct json_w *w, const struct run_usage *u, enum run_lacks which,
-                       const char *key, uint64_t v)
+static int r_batch_counts(struct fields_reader *r, const struct json *v, void *s)
 {
-    if ((u->lacks & which) == 0) {
-        json_kv_u64(w, key, v);
+    int rc = 0;
+
+    for (unsigned state = 0; rc == 0 && state < RUN_STATE_COUNT; state++) {
+        const struct fields_row count = state_count_row(state);
+        rc = fields_read_row(r, &count, json_get(v, count.name.p), s);
     }
+    return rc;
 }
 
-static void w_cpu_and_memory(struct json_w *w, const struct run_usage *u)
+static const struct fields_row batch_fields[] = {
+    RUN(batch_len, "count", UINT, .max = RUN_BATCH_MAX),
+    FIELD_KEY("index", CUSTOM, .flags = FIELDS_OMIT, .has = is_of_batch, .write = w_batch_place,
+              .read = r_batch_index),
+    FIELD_KEY("counts", CUSTOM, .flags = FIELDS_OMIT, .has = is_batch, .write = w_batch_counts,
+              .read = r_batch_counts),
+    FIELDS_END,
+};
+
+static const struct fields_row progress_fields[] = {
+    FIELD(run_progress, percent, "percent", UINT, .max = 100),
+    FIELD(run_progress, text, "text", TEXT),
+    FIELD(run_progress, at_us, "at", TIME),
+    FIELDS_END,
+};
+
+static int r_worker_id(struct fields_reader *r, const struct json *v, void *s)
 {
-    if ((u->lacks & RUN_LACKS_CPU_SPLIT) == 0) {
-        w_us(w, "cpu_user_seconds", u->cpu_user_us);
-        w_us(w, "cpu_system_seconds", u->cpu_system_us);
+    if (v->type == JSON_STRING && ulid_parse(v->u.s, &((struct run_worker *)s)->id) != 0) {
+        r->bad = "worker"; /* "id" would be taken for the run's */
+        return -EINVAL;
     }
-    w_us(w, "cpu_seconds", u->cpu_total_us);
-    if ((u->lacks & RUN_LACKS_THROTTLED) == 0) {
-        w_us(w, "cpu_throttled_seconds", u->cpu_throttled_us);
-    }
-    w_measured(w, u, RUN_LACKS_MEMORY_PEAK, "memory_peak_bytes", u->memory_peak_bytes);
-    json_kv_cstr(w, "memory_peak_source", run_peak_name((enum run_peak)u->peak_source));
-    w_measured(w, u, RUN_LACKS_MEMORY_MEAN, "memory_mean_bytes", u->memory_mean_bytes);
+    return 0;
 }
 
-static void w_io(struct json_w *w, const struct run_usage *u)
+static const struct fields_row worker_fields[] = {
+    FIELD(run_worker, id, "id", ULID, .read = r_worker_id),
+    FIELD(run_worker, number, "run", UINT),
+    FIELD(run_worker, shared, "shared", BOOL, .flags = FIELDS_OMIT),
+    FIELDS_END,
+};
+
+static void w_exit_rules(struct json_w *w, const struct fields_row *f, const void *s)
 {
-    w_measured(w, u, RUN_LACKS_IO_BYTES, "io_read_bytes", u->io_read_bytes);
-    w_measured(w, u, RUN_LACKS_IO_BYTES, "io_write_bytes", u->io_write_bytes);
-    w_measured(w, u, RUN_LACKS_READ_OPS, "io_read_ops", u->io_read_ops);
-    w_measured(w, u, RUN_LACKS_WRITE_OPS, "io_write_ops", u->io_write_ops);
-    w_measured(w, u, RUN_LACKS_NETWORK, "network_rx_bytes", u->network_rx_bytes);
-    w_measured(w, u, RUN_LACKS_NETWORK, "network_tx_bytes", u->network_tx_bytes);
-    w_measured(w, u, RUN_LACKS_NETWORK, "network_rx_packets", u->network_rx_packets);
-    w_measured(w, u, RUN_LACKS_NETWORK, "network_tx_packets", u->network_tx_packets);
+    char rules[RUN_EXIT_RULES_TEXT];
+
+    job_exit_rules_format(s, rules);
+    json_kv_cstr(w, f->name.p, rules);
 }
 
-static void w_usage(struct json_w *w, const struct run_usage *u)
+static int r_exit_rules(struct fields_reader *r, const struct json *v, void *s)
 {
-    json_w_key(w, "resources");
-    if (!u->measured) {
-        json_w_null(w);
-        return;
-    }
-    json_w_obj(w);
-    w_cpu_and_memory(w, u);
-    w_io(w, u);
-    if ((u->knows & RUN_KNOWS_CACHE) != 0) {
-        json_kv_u64(w, "cache_mean_bytes", (uint64_t)u->cache_mean_kib << 10);
-        json_kv_u64(w, "cache_max_bytes", (uint64_t)u->cache_max_kib << 10);
-    }
-    if ((u->knows & RUN_KNOWS_BANDWIDTH) != 0) {
-        json_kv_u64(w, "memory_bandwidth_bytes", u->bandwidth_bytes);
-    }
-    if (u->knows != 0 || u->cache_class != RUN_CACHE_DEFAULT) {
-        json_kv_cstr(w, "cache_class", run_cache_name((enum run_cache)u->cache_class));
-    }
-    for (size_t i = 0; i < RUN_COUNTS; i++) {
-        if (u->counts[i] != 0) {
-            json_kv_u64(w, count_names[i], u->counts[i]);
-        }
-    }
-    w_hits(w, u->hits);
-    w_measured(w, u, RUN_LACKS_OOM_KILLS, "oom_kills", u->oom_kills);
-    json_kv_u64(w, "samples", u->samples);
-    json_w_end(w);
+    struct str text;
+
+    return json_str(v, &text) && job_exit_rules_read(text, s) == 0 ? 0 : -EINVAL;
 }
 
-static void w_code(struct json_w *w, const char *key, int code, bool has)
+#define POLICY(member, ...) FIELD(run_policy, member, #member, __VA_ARGS__)
+
+static const struct fields_row policy_fields[] = {
+    POLICY(retries_max, UINT),
+    POLICY(retries_asked_max, UINT),
+    POLICY(retry_backoff_milli, UINT),
+    POLICY(retry_jitter_milli, UINT, .max = 1000),
+    POLICY(retry_delay_ms, UINT),
+    POLICY(retry_max_delay_ms, UINT),
+    POLICY(retry_budget_milli, UINT, .flags = FIELDS_OMIT),
+    FIELD(run_policy, exit_rules_len, "exit_rules", CUSTOM, .flags = FIELDS_OMIT,
+          .write = w_exit_rules, .read = r_exit_rules),
+    POLICY(queue_timeout_ms, UINT),
+    POLICY(concurrency, UINT),
+    POLICY(concurrency_per_key, UINT, .flags = FIELDS_OMIT),
+    POLICY(priority, UINT, .max = 100),
+    FIELDS_END,
+};
+
+/* --- the record --- */
+
+static bool in_batch(const void *s)
 {
-    json_w_key(w, key);
-    if (has) {
-        json_w_int(w, code);
-    } else {
-        json_w_null(w);
-    }
+    return ((const struct run *)s)->batch_len != 0;
 }
 
-static void w_outcome(struct json_w *w, const struct run *r)
+static bool has_exit_code(const void *s)
 {
-    json_kv_cstr(w, "state", run_state_name((enum run_state)r->state));
-    w_text(w, "reason",
-           r->reason == RUN_REASON_NONE ? "" : run_reason_name((enum run_reason)r->reason));
-    w_text(w, "detail", r->detail);
-    w_text(w, "node", r->node);
-    w_text(w, "entry_node", r->entry_node);
-    json_kv_u64(w, "attempt", r->attempt);
-    json_kv_u64(w, "epoch", r->epoch);
-    json_kv_u64(w, "merged", r->merged);
-    w_code(w, "exit_code", r->exit_code, r->exit_code >= 0);
-    w_code(w, "signal", r->signal, r->signal > 0);
+    return ((const struct run *)s)->exit_code >= 0;
 }
 
-static void w_times(struct json_w *w, const struct run *r)
+static bool has_progress(const void *s)
 {
-    uint64_t us = 0;
-    bool has;
+    return ((const struct run *)s)->progress.at_us != 0;
+}
 
-    json_kv_time(w, "created_at", r->created_us);
-    json_kv_time(w, "scheduled_at", r->scheduled_us);
-    json_kv_time(w, "queued_at", r->queued_us);
-    json_kv_time(w, "retry_at", r->retry_at_us);
-    json_kv_time(w, "placed_at", r->placed_us);
-    json_kv_time(w, "preparing_at", r->preparing_us);
-    json_kv_time(w, "started_at", r->started_us);
-    json_kv_time(w, "ended_at", r->ended_us);
-    has = run_queue_us(r, &us);
-    w_duration(w, "queue_seconds", has, us);
-    has = run_start_us(r, &us);
-    w_duration(w, "start_seconds", has, us);
-    has = run_time_us(r, &us);
-    w_duration(w, "run_seconds", has, us);
+static bool has_files(const void *s)
+{
+    return ((const struct run *)s)->files_bytes != 0;
+}
+
+static bool has_worker(const void *s)
+{
+    return !ulid_is_zero(((const struct run *)s)->usage.worker.id);
 }
 
 /* Release 0.2.0 refuses a record with a trigger that it does not know, and calls events sensors. */
-static void w_trigger(struct json_w *w, const struct run *r, bool stored)
+static void w_stored_trigger(struct json_w *w, const struct fields_row *f, const void *s)
 {
-    bool event = stored && r->trigger == RUN_TRIGGER_EVENT;
+    const enum run_trigger trigger = ((const struct run *)s)->trigger;
 
     json_kv_cstr(w, "trigger",
-                 run_trigger_name(event ? RUN_TRIGGER_SENSOR : (enum run_trigger)r->trigger));
-    if (event) {
-        json_kv_bool(w, "event", true);
+                 run_trigger_name(trigger == RUN_TRIGGER_EVENT ? RUN_TRIGGER_SENSOR : trigger));
+    if (trigger == RUN_TRIGGER_EVENT) {
+        json_kv_bool(w, f->name.p, true);
     }
-    if (r->cause[0] != '\0') {
-        w_json(w, "cause", r->cause, "{}");
-    }
-}
-
-static void w_batch(struct json_w *w, const struct run *r)
-{
-    char id[ULID_TEXT_CAP];
-
-    if (r->batch_len == 0) {
-        return;
-    }
-    json_kv_obj(w, "batch");
-    json_kv_u64(w, "count", r->batch_len);
-    if (run_is_of_batch(r)) {
-        ulid_format(run_batch(r), id);
-        json_kv_cstr(w, "id", id);
-        json_kv_u64(w, "index", r->batch_index - 1);
-    } else {
-        json_kv_obj(w, "counts");
-        for (unsigned s = 0; s < RUN_STATE_COUNT; s++) {
-            json_kv_u64(w, run_state_name((enum run_state)s), r->usage.counts[s]);
-        }
-        json_w_end(w);
-    }
-    json_w_end(w);
-}
-
-static void w_progress(struct json_w *w, const struct run_progress *p)
-{
-    if (p->at_us != 0) {
-        json_kv_obj(w, "progress");
-        json_kv_u64(w, "percent", p->percent);
-        json_kv_cstr(w, "text", p->text);
-        json_kv_time(w, "at", p->at_us);
-        json_w_end(w);
-    }
-}
-
-/* Members that only runs with data have. */
-static void w_data(struct json_w *w, const struct run *r)
-{
-    struct str rest = str_of(r->usage.devices);
-    struct str device;
-
-    if (r->files_bytes != 0) {
-        json_kv_u64(w, "files_bytes", r->files_bytes);
-        json_kv_u64(w, "files_count", r->files_count);
-    }
-    if (r->usage.caches != RUN_CACHES_NONE) {
-        json_kv_cstr(w, "caches", run_caches_name((enum run_caches)r->usage.caches));
-    }
-    if (rest.n != 0) {
-        json_kv_arr(w, "devices");
-        while (str_split(&rest, ',', &device)) {
-            json_w_str(w, device);
-        }
-        json_w_end(w);
-    }
-}
-
-static void w_worker(struct json_w *w, const struct run_worker *worker)
-{
-    char id[ULID_TEXT_CAP];
-
-    if (ulid_is_zero(worker->id)) {
-        return;
-    }
-    ulid_format(worker->id, id);
-    json_kv_obj(w, "worker");
-    json_kv_cstr(w, "id", id);
-    json_kv_u64(w, "run", worker->number);
-    if (worker->shared) {
-        json_kv_bool(w, "shared", true);
-    }
-    json_w_end(w);
 }
 
 /* Release 0.2.0 refuses a record with a start_kind that it does not know, so stores and other nodes
  * get "worker" as a member of its own. */
-static void w_start(struct json_w *w, enum run_start start, bool stored)
+static void w_stored_start(struct json_w *w, const struct fields_row *f, const void *s)
 {
-    if (stored && start == RUN_START_WORKER) {
-        json_kv_bool(w, "start_in_worker", true);
-        start = RUN_START_WARM;
+    const enum run_start start = ((const struct run *)s)->start;
+
+    if (start == RUN_START_WORKER) {
+        json_kv_bool(w, f->name.p, true);
     }
-    w_text(w, "start_kind", start == RUN_START_NONE ? "" : run_start_name(start));
+    json_kv_cstr_or_null(w, "start_kind",
+                         start == RUN_START_NONE
+                             ? ""
+                             : run_start_name(start == RUN_START_WORKER ? RUN_START_WARM : start));
 }
 
-static void w_members(struct json_w *w, const struct run *r, bool stored)
+static void w_duration(struct json_w *w, const char *key, const struct run *r,
+                       bool (*duration)(const struct run *r, uint64_t *ret))
 {
-    char id[ULID_TEXT_CAP];
-    char digest[DIGEST_TEXT_CAP];
+    uint64_t us = 0;
 
-    ulid_format(r->id, id);
-    json_kv_cstr(w, "id", id);
-    w_text(w, "job", r->job);
-    json_kv_u64(w, "revision", r->revision);
-    w_text(w, "image", r->image);
-    w_text(w, "image_digest", digest_format(&r->image_digest, digest));
-    w_json(w, "command", r->command, "[]");
-    w_trigger(w, r, stored);
-    w_batch(w, r);
-    w_outcome(w, r);
-    w_progress(w, &r->progress);
-    w_times(w, r);
-    w_start(w, (enum run_start)r->start, stored);
-    json_kv_u64(w, "payload_bytes", r->payload_bytes);
-    if (r->size != 0) {
-        json_kv_u64(w, "size", r->size);
-    }
-    json_kv_u64(w, "output_bytes", r->output_bytes);
-    json_kv_u64(w, "log_bytes", r->log_bytes);
-    json_kv_bool(w, "output_truncated", r->output_truncated);
-    json_kv_bool(w, "log_truncated", r->log_truncated);
-    json_kv_bool(w, "cancel_requested", r->cancel_asked);
-    w_data(w, r);
-    w_worker(w, &r->usage.worker);
-    w_limits(w, &r->limits);
-    w_usage(w, &r->usage);
-    w_json(w, "labels", r->labels, "{}");
-    if (r->profile[0] != '\0') {
-        w_text(w, "profile_key", r->profile);
+    json_w_key(w, key);
+    if (duration(r, &us)) {
+        json_w_real(w, (double)us / 1e6, 6);
+    } else {
+        json_w_null(w);
     }
 }
+
+static void w_queue_time(struct json_w *w, const struct fields_row *f, const void *s)
+{
+    w_duration(w, f->name.p, s, run_queue_us);
+}
+
+static void w_start_time(struct json_w *w, const struct fields_row *f, const void *s)
+{
+    w_duration(w, f->name.p, s, run_start_us);
+}
+
+static void w_run_time(struct json_w *w, const struct fields_row *f, const void *s)
+{
+    w_duration(w, f->name.p, s, run_time_us);
+}
+
+static void w_devices(struct json_w *w, const struct fields_row *f, const void *s)
+{
+    struct str rest = str_of(((const struct run *)s)->usage.devices);
+    struct str device;
+
+    json_kv_arr(w, f->name.p);
+    while (str_split(&rest, ',', &device)) {
+        json_w_str(w, device);
+    }
+    json_w_end(w);
+}
+
+static int r_devices(struct fields_reader *r, const struct json *v, void *s)
+{
+    struct str name;
+
+    for (const struct json *item = json_at(v, 0); item != NULL; item = item->next) {
+        if (json_str(item, &name)) {
+            run_add_devices(&((struct run *)s)->usage, name);
+        }
+    }
+    return 0;
+}
+
+/* The rows that the short form of an attempt has, too. */
+#define ATTEMPT \
+    RUN(attempt, "attempt", UINT, .min = 1, .max = RUN_ATTEMPT_MAX, .flags = FIELDS_REQUIRED)
+#define STATE \
+    RUN(state, "state", ENUM, FIELDS_NAMES(run_state_name, RUN_STATE_COUNT), \
+        .flags = FIELDS_REQUIRED)
+#define REASON \
+    RUN(reason, "reason", ENUM, FIELDS_NAMES(run_reason_name, RUN_REASON_COUNT), \
+        .flags = FIELDS_NULL)
+#define EXIT_CODE \
+    RUN(exit_code, "exit_code", UINT, .max = 255, .flags = FIELDS_NULL, .has = has_exit_code)
+#define SIGNAL RUN(signal, "signal", UINT, .max = 64, .flags = FIELDS_NULL)
+
+/* Stores compare records as texts, so the order of the rows is part of the format. */
+const struct fields_row run_fields[] = {
+    RUN(id, "id", ULID, .flags = FIELDS_REQUIRED),
+    RUN(job, "job", TEXT, .flags = FIELDS_NULL),
+    RUN(revision, "revision", UINT),
+    RUN(image, "image", TEXT, .flags = FIELDS_NULL, .label = "image"),
+    RUN(image_digest, "image_digest", DIGEST, .flags = FIELDS_NULL, .label = "digest"),
+    RUN(command, "command", JSON_ARRAY),
+    RUN(trigger, "trigger", ENUM, FIELDS_NAMES(run_trigger_name, RUN_TRIGGER_COUNT),
+        .flags = FIELDS_EXTERNAL),
+    FIELD_KEY("event", CUSTOM, .flags = FIELDS_INTERNAL, .write = w_stored_trigger),
+    /* A newer node's cause may be too long for this one: the run does without it. */
+    RUN(cause, "cause", JSON_OBJECT, .flags = FIELDS_OMIT | FIELDS_LENIENT),
+    FIELD_KEY("batch", OBJECT, .rows = batch_fields, .flags = FIELDS_OMIT, .has = in_batch),
+    STATE,
+    REASON,
+    RUN(detail, "detail", TEXT, .flags = FIELDS_NULL),
+    RUN(node, "node", TEXT, .flags = FIELDS_NULL),
+    RUN(entry_node, "entry_node", TEXT, .flags = FIELDS_NULL),
+    ATTEMPT,
+    RUN(epoch, "epoch", UINT, .min = 1, .flags = FIELDS_REQUIRED),
+    RUN(merged, "merged", UINT),
+    EXIT_CODE,
+    SIGNAL,
+    RUN(progress, "progress", OBJECT, .rows = progress_fields, .flags = FIELDS_OMIT,
+        .has = has_progress),
+    RUN(created_us, "created_at", TIME),
+    RUN(scheduled_us, "scheduled_at", TIME),
+    RUN(queued_us, "queued_at", TIME),
+    RUN(retry_at_us, "retry_at", TIME),
+    RUN(placed_us, "placed_at", TIME),
+    RUN(preparing_us, "preparing_at", TIME),
+    RUN(started_us, "started_at", TIME),
+    RUN(ended_us, "ended_at", TIME),
+    FIELD_KEY("queue_seconds", CUSTOM, .write = w_queue_time),
+    FIELD_KEY("start_seconds", CUSTOM, .write = w_start_time),
+    FIELD_KEY("run_seconds", CUSTOM, .write = w_run_time),
+    FIELD_KEY("start_in_worker", CUSTOM, .flags = FIELDS_INTERNAL, .write = w_stored_start),
+    RUN(start, "start_kind", ENUM, FIELDS_NAMES(run_start_name, RUN_START_COUNT),
+        .flags = FIELDS_EXTERNAL | FIELDS_NULL),
+    RUN(payload_bytes, "payload_bytes", UINT),
+    RUN(size, "size", UINT, .flags = FIELDS_OMIT),
+    RUN(output_bytes, "output_bytes", UINT),
+    RUN(log_bytes, "log_bytes", UINT),
+    RUN(output_truncated, "output_truncated", BOOL),
+    RUN(log_truncated, "log_truncated", BOOL),
+    RUN(cancel_asked, "cancel_requested", BOOL),
+    RUN(files_bytes, "files_bytes", UINT, .flags = FIELDS_OMIT),
+    RUN(files_count, "files_count", UINT, .flags = FIELDS_OMIT, .has = has_files),
+    RUN(usage.caches, "caches", ENUM, FIELDS_NAMES(run_caches_name, RUN_CACHES_COUNT),
+        .flags = FIELDS_OMIT),
+    RUN(usage.devices, "devices", TEXT, .flags = FIELDS_OMIT, .write = w_devices,
+        .read = r_devices),
+    RUN(usage.worker, "worker", OBJECT, .rows = worker_fields, .flags = FIELDS_OMIT,
+        .has = has_worker),
+    RUN(limits, "limits", CUSTOM, .write = w_limits, .read = r_limits),
+    RUN(usage, "resources", OBJECT, .rows = usage_fields, .flags = FIELDS_NULL,
+        FIELDS_IF(run, usage.measured, 1)),
+    RUN(labels, "labels", JSON_OBJECT),
+    RUN(profile, "profile_key", TEXT, .flags = FIELDS_OMIT),
+    RUN(request_hash, "request_hash", HEX, .flags = FIELDS_INTERNAL),
+    RUN(owner, "owner", UINT, .flags = FIELDS_INTERNAL),
+    RUN(variant, "variant", UINT, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
+    RUN(holders, "holders", LIST, FIELDS_LEN(run, holders, holders_len), .flags = FIELDS_INTERNAL),
+    RUN(retries, "retries_used", UINT, .flags = FIELDS_INTERNAL),
+    RUN(policy, "policy", OBJECT, .rows = policy_fields, .flags = FIELDS_INTERNAL),
+    FIELDS_END,
+};
+
+static bool has_peak(const void *s)
+{
+    const struct run_usage *u = &((const struct run *)s)->usage;
+
+    return u->measured && (u->lacks & RUN_LACKS_MEMORY_PEAK) == 0;
+}
+
+static const struct fields_row attempt_fields[] = {
+    ATTEMPT,
+    STATE,
+    REASON,
+    RUN(detail, "detail", TEXT, .flags = FIELDS_NULL),
+    RUN(node, "node", TEXT, .flags = FIELDS_NULL),
+    EXIT_CODE,
+    SIGNAL,
+    RUN(started_us, "started_at", TIME),
+    RUN(ended_us, "ended_at", TIME),
+    RUN(usage.cpu_total_us, "cpu_seconds", SECONDS, FIELDS_IF(run, usage.measured, 1)),
+    RUN(usage.memory_peak_bytes, "memory_peak_bytes", UINT, .flags = FIELDS_OMIT, .has = has_peak),
+    FIELDS_END,
+};
 
 void run_members_json(struct json_w *w, const struct run *r)
 {
-    w_members(w, r, false);
+    fields_write(w, run_fields, r, FIELDS_EXTERNAL);
 }
 
 void run_to_json(struct json_w *w, const struct run *r)
 {
-    json_w_obj(w);
-    w_members(w, r, false);
-    json_w_end(w);
+    fields_write_object(w, run_fields, r, FIELDS_EXTERNAL);
 }
 
 void run_attempt_json(struct json_w *w, const struct run *r)
 {
-    json_w_obj(w);
-    json_kv_u64(w, "attempt", r->attempt);
-    json_kv_cstr(w, "state", run_state_name((enum run_state)r->state));
-    w_text(w, "reason",
-           r->reason == RUN_REASON_NONE ? "" : run_reason_name((enum run_reason)r->reason));
-    w_text(w, "detail", r->detail);
-    w_text(w, "node", r->node);
-    w_code(w, "exit_code", r->exit_code, r->exit_code >= 0);
-    w_code(w, "signal", r->signal, r->signal > 0);
-    json_kv_time(w, "started_at", r->started_us);
-    json_kv_time(w, "ended_at", r->ended_us);
-    if (r->usage.measured) {
-        w_us(w, "cpu_seconds", r->usage.cpu_total_us);
-        w_measured(w, &r->usage, RUN_LACKS_MEMORY_PEAK, "memory_peak_bytes",
-                   r->usage.memory_peak_bytes);
-    }
-    json_w_end(w);
+    fields_write_object(w, attempt_fields, r, FIELDS_EXTERNAL);
 }
 
 void run_to_record(struct json_w *w, const struct run *r)
 {
-    char hash[2 * sizeof r->request_hash + 1];
-    const struct run_policy *p = &r->policy;
-
-    json_w_obj(w);
-    w_members(w, r, true);
-    str_hex(hash, r->request_hash, sizeof r->request_hash);
-    json_kv_cstr(w, "request_hash", hash);
-    json_kv_u64(w, "owner", r->owner);
-    if (r->variant != 0) {
-        json_kv_u64(w, "variant", r->variant);
-    }
-    json_kv_arr(w, "holders");
-    for (size_t i = 0; i < r->holders_len; i++) {
-        json_w_int(w, r->holders[i]);
-    }
-    json_w_end(w);
-    json_kv_u64(w, "retries_used", r->retries);
-    json_kv_obj(w, "policy");
-    json_kv_u64(w, "retries_max", p->retries_max);
-    json_kv_u64(w, "retries_asked_max", p->retries_asked_max);
-    json_kv_u64(w, "retry_backoff_milli", p->retry_backoff_milli);
-    json_kv_u64(w, "retry_jitter_milli", p->retry_jitter_milli);
-    json_kv_u64(w, "retry_delay_ms", p->retry_delay_ms);
-    json_kv_u64(w, "retry_max_delay_ms", p->retry_max_delay_ms);
-    if (p->retry_budget_milli != 0) {
-        json_kv_u64(w, "retry_budget_milli", p->retry_budget_milli);
-    }
-    if (p->exit_rules_len != 0) {
-        char rules[RUN_EXIT_RULES_TEXT];
-        job_exit_rules_format(p, rules);
-        json_kv_cstr(w, "exit_rules", rules);
-    }
-    json_kv_u64(w, "queue_timeout_ms", p->queue_timeout_ms);
-    json_kv_u64(w, "concurrency", p->concurrency);
-    if (p->concurrency_per_key != 0) {
-        json_kv_u64(w, "concurrency_per_key", p->concurrency_per_key);
-    }
-    json_kv_u64(w, "priority", p->priority);
-    json_w_end(w);
-    json_w_end(w);
-}
-
-/* --- reading --- */
-
-/* The first failure sticks; members that are missing or null leave the value as it was. */
-struct reader {
-    const struct json *o;
-    struct err *e;
-    int r;
-};
-
-static const struct json *r_get(struct reader *rd, const char *key)
-{
-    const struct json *v = rd->r == 0 ? json_get(rd->o, key) : NULL;
-
-    return v == NULL || v->type == JSON_NULL ? NULL : v;
-}
-
-static void r_bad(struct reader *rd, const char *key)
-{
-    if (rd->r == 0) {
-        rd->r = err_say(rd->e, -EINVAL, "run: '%s' is not what it should be", key);
-    }
-}
-
-static uint64_t r_u64(struct reader *rd, const char *key, uint64_t max)
-{
-    const struct json *v = r_get(rd, key);
-    int64_t i;
-
-    if (v == NULL) {
-        return 0;
-    }
-    if (!json_int(v, &i) || i < 0 || (uint64_t)i > max) {
-        r_bad(rd, key);
-        return 0;
-    }
-    return (uint64_t)i;
-}
-
-static uint32_t r_u32(struct reader *rd, const char *key)
-{
-    return (uint32_t)r_u64(rd, key, UINT32_MAX);
-}
-
-static uint8_t r_bool(struct reader *rd, const char *key)
-{
-    const struct json *v = r_get(rd, key);
-    bool b = false;
-
-    if (v != NULL && !json_bool(v, &b)) {
-        r_bad(rd, key);
-    }
-    return b;
-}
-
-/* A number of seconds (or CPUs) in units of 1/scale. */
-static uint64_t r_scaled(struct reader *rd, const char *key, double scale)
-{
-    const struct json *v = r_get(rd, key);
-    double d;
-
-    if (v == NULL) {
-        return 0;
-    }
-    if (!json_real(v, &d) || !(d >= 0) || d * scale > 9e18) {
-        r_bad(rd, key);
-        return 0;
-    }
-    return (uint64_t)llround(d * scale);
-}
-
-static int64_t r_time(struct reader *rd, const char *key)
-{
-    const struct json *v = r_get(rd, key);
-    struct str s;
-    int64_t us = 0;
-
-    if (v != NULL && (!json_str(v, &s) || time_parse(s, &us) != 0)) {
-        r_bad(rd, key);
-    }
-    return us;
-}
-
-static void r_text(struct reader *rd, const char *key, char *dst, size_t cap)
-{
-    const struct json *v = r_get(rd, key);
-    struct str s;
-
-    if (v != NULL && (!json_str(v, &s) || str_copy(dst, cap, s) != 0)) {
-        r_bad(rd, key);
-    }
-}
-
-/* The index of the member's text among names, or otherwise. */
-static uint8_t r_name(struct reader *rd, const char *key, const char *(*name)(unsigned),
-                      unsigned count, unsigned otherwise)
-{
-    const struct json *v = r_get(rd, key);
-    struct str s;
-
-    if (v == NULL) {
-        return (uint8_t)otherwise;
-    }
-    if (json_str(v, &s)) {
-        for (unsigned i = 0; i < count; i++) {
-            if (str_eqs(s, name(i))) {
-                return (uint8_t)i;
-            }
-        }
-    }
-    r_bad(rd, key);
-    return 0;
-}
-
-static const char *name_state(unsigned i)
-{
-    return run_state_name((enum run_state)i);
-}
-static const char *name_reason(unsigned i)
-{
-    return run_reason_name((enum run_reason)i);
-}
-static const char *name_trigger(unsigned i)
-{
-    return run_trigger_name((enum run_trigger)i);
-}
-static const char *name_start(unsigned i)
-{
-    return run_start_name((enum run_start)i);
-}
-static const char *name_peak(unsigned i)
-{
-    return run_peak_name((enum run_peak)i);
-}
-static const char *name_cache(unsigned i)
-{
-    return run_cache_name((enum run_cache)i);
-}
-
-static const char *name_caches(unsigned i)
-{
-    return run_caches_name((enum run_caches)i);
-}
-
-/* A JSON value as text; an empty one as "". */
-static void r_json(struct reader *rd, const char *key, enum json_type type, char *dst, size_t cap)
-{
-    const struct json *v = r_get(rd, key);
-    AUTO_BUF struct buf b = BUF_INIT(cap - 1);
-    struct json_w w;
-
-    if (v == NULL) {
-        return;
-    }
-    if (v->type != type) {
-        r_bad(rd, key);
-        return;
-    }
-    if (v->count == 0) {
-        return;
-    }
-    json_w_init(&w, &b, false);
-    json_w_value(&w, v);
-    if (buf_error(&b) == -ENOMEM) {
-        rd->r = err_set(rd->e, -ENOMEM, "run");
-    } else if (buf_error(&b) != 0) {
-        r_bad(rd, key);
-    } else {
-        memcpy(dst, b.data, b.len + 1);
-    }
-}
-
-static uint64_t r_word(struct reader *rd, const char *key, const char *const words[])
-{
-    const struct json *v = r_get(rd, key);
-    struct str s;
-
-    for (uint64_t i = 0; json_str(v, &s) && words[i] != NULL; i++) {
-        if (str_eqs(s, words[i])) {
-            return i;
-        }
-    }
-    if (v != NULL) {
-        r_bad(rd, key);
-    }
-    return 0;
-}
-
-static uint64_t r_limit(struct reader *rd, const struct limits_row *row)
-{
-    switch (row->kind) {
-    case LIMITS_MILLI:
-    case LIMITS_TIME:
-        return r_scaled(rd, row->record, 1e3);
-    case LIMITS_WORD:
-        return r_word(rd, row->record, row->words);
-    case LIMITS_SWITCH:
-        return r_bool(rd, row->record);
-    case LIMITS_COUNT:
-    case LIMITS_BYTES:
-        break;
-    }
-    /* Other nodes' settings may allow more to documents than ours. */
-    return r_u64(rd, row->record, row->document != NULL ? INT64_MAX : row->max);
-}
-
-static void r_limits(struct reader *up, struct run_limits *l)
-{
-    struct reader rd = { r_get(up, "limits"), up->e, up->r };
-
-    for (const struct limits_row *r = limits_table; r->size != 0; r++) {
-        limits_set(l, r, r_limit(&rd, r));
-    }
-    const uint64_t cores = r_scaled(&rd, "cpus_reserved", 1e3);
-    if (cores > UINT32_MAX) {
-        r_bad(&rd, "cpus_reserved");
-    }
-    l->cores_milli = (uint32_t)cores;
-    up->r = rd.r;
-}
-
-/* A newer agent may know more limits. */
-static uint8_t r_hits(struct reader *rd)
-{
-    const struct json *list = r_get(rd, "limits_hit");
-    uint8_t hits = 0;
-    struct str name;
-
-    if (list == NULL || list->type != JSON_ARRAY) {
-        return 0;
-    }
-    JSON_EACH (item, list) {
-        for (size_t i = 0; i < ARRAY_LEN(hit_names); i++) {
-            if (json_str(item, &name) && str_eqs(name, hit_names[i])) {
-                hits = (uint8_t)(hits | BIT(i));
-            }
-        }
-    }
-    return hits;
-}
-
-static uint16_t r_lacks(struct reader *rd)
-{
-    static const struct {
-        enum run_lacks bit;
-        const char *key;
-    } figures[] = {
-        { RUN_LACKS_CPU_SPLIT, "cpu_user_seconds" },
-        { RUN_LACKS_THROTTLED, "cpu_throttled_seconds" },
-        { RUN_LACKS_MEMORY_PEAK, "memory_peak_bytes" },
-        { RUN_LACKS_MEMORY_MEAN, "memory_mean_bytes" },
-        { RUN_LACKS_OOM_KILLS, "oom_kills" },
-        { RUN_LACKS_IO_BYTES, "io_read_bytes" },
-        { RUN_LACKS_READ_OPS, "io_read_ops" },
-        { RUN_LACKS_WRITE_OPS, "io_write_ops" },
-        { RUN_LACKS_NETWORK, "network_rx_bytes" },
-    };
-    unsigned lacks = 0;
-
-    for (size_t i = 0; i < ARRAY_LEN(figures); i++) {
-        lacks |= r_get(rd, figures[i].key) == NULL ? figures[i].bit : 0U;
-    }
-    return (uint16_t)lacks;
-}
-
-static void r_usage(struct reader *up, struct run_usage *u)
-{
-    static const uint64_t cache_max = (uint64_t)UINT32_MAX << 10;
-    const struct json *o = r_get(up, "resources");
-    struct reader rd = { o, up->e, up->r };
-
-    if (o == NULL) {
-        return;
-    }
-    u->measured = 1;
-    u->lacks = r_lacks(&rd);
-    u->cpu_user_us = r_scaled(&rd, "cpu_user_seconds", 1e6);
-    u->cpu_system_us = r_scaled(&rd, "cpu_system_seconds", 1e6);
-    u->cpu_total_us = r_scaled(&rd, "cpu_seconds", 1e6);
-    u->cpu_throttled_us = r_scaled(&rd, "cpu_throttled_seconds", 1e6);
-    u->memory_peak_bytes = r_u64(&rd, "memory_peak_bytes", INT64_MAX);
-    u->peak_source = r_name(&rd, "memory_peak_source", name_peak, RUN_PEAK_COUNT, RUN_PEAK_NONE);
-    u->memory_mean_bytes = r_u64(&rd, "memory_mean_bytes", INT64_MAX);
-    u->io_read_bytes = r_u64(&rd, "io_read_bytes", INT64_MAX);
-    u->io_write_bytes = r_u64(&rd, "io_write_bytes", INT64_MAX);
-    u->io_read_ops = r_u64(&rd, "io_read_ops", INT64_MAX);
-    u->io_write_ops = r_u64(&rd, "io_write_ops", INT64_MAX);
-    u->network_rx_bytes = r_u64(&rd, "network_rx_bytes", INT64_MAX);
-    u->network_tx_bytes = r_u64(&rd, "network_tx_bytes", INT64_MAX);
-    u->network_rx_packets = r_u64(&rd, "network_rx_packets", INT64_MAX);
-    u->network_tx_packets = r_u64(&rd, "network_tx_packets", INT64_MAX);
-    u->knows = r_get(&rd, "cache_max_bytes") != NULL ? RUN_KNOWS_CACHE : 0;
-    u->cache_mean_kib = (uint32_t)(r_u64(&rd, "cache_mean_bytes", cache_max) >> 10);
-    u->cache_max_kib = (uint32_t)(r_u64(&rd, "cache_max_bytes", cache_max) >> 10);
-    u->knows |= r_get(&rd, "memory_bandwidth_bytes") != NULL ? RUN_KNOWS_BANDWIDTH : 0;
-    u->bandwidth_bytes = r_u64(&rd, "memory_bandwidth_bytes", INT64_MAX);
-    u->cache_class = r_name(&rd, "cache_class", name_cache, RUN_CACHE_COUNT, RUN_CACHE_DEFAULT);
-    for (size_t i = 0; i < RUN_COUNTS; i++) {
-        u->counts[i] = r_u64(&rd, count_names[i], INT64_MAX);
-    }
-    u->hits = r_hits(&rd);
-    u->oom_kills = r_u64(&rd, "oom_kills", INT64_MAX);
-    u->samples = r_u32(&rd, "samples");
-    up->r = rd.r;
-}
-
-static void r_batch(struct reader *up, struct run *r)
-{
-    struct reader rd = { r_get(up, "batch"), up->e, up->r };
-
-    if (rd.o == NULL) {
-        return;
-    }
-    r->batch_len = (uint32_t)r_u64(&rd, "count", RUN_BATCH_MAX);
-    if (r_get(&rd, "index") != NULL) {
-        r->batch_index = (uint32_t)r_u64(&rd, "index", RUN_BATCH_MAX - 1) + 1;
-    }
-    struct reader counts = { r_get(&rd, "counts"), up->e, rd.r };
-    for (unsigned s = 0; counts.o != NULL && s < RUN_STATE_COUNT; s++) {
-        r->usage.counts[s] = r_u64(&counts, run_state_name((enum run_state)s), RUN_BATCH_MAX);
-    }
-    up->r = counts.r;
-}
-
-static void r_policy(struct reader *up, struct run_policy *p)
-{
-    struct reader rd = { r_get(up, "policy"), up->e, up->r };
-
-    p->retries_max = r_u32(&rd, "retries_max");
-    p->retries_asked_max = r_u32(&rd, "retries_asked_max");
-    p->retry_backoff_milli = r_u32(&rd, "retry_backoff_milli");
-    p->retry_jitter_milli = (uint32_t)r_u64(&rd, "retry_jitter_milli", 1000);
-    p->retry_delay_ms = r_u64(&rd, "retry_delay_ms", INT64_MAX);
-    p->retry_max_delay_ms = r_u64(&rd, "retry_max_delay_ms", INT64_MAX);
-    p->retry_budget_milli = r_u32(&rd, "retry_budget_milli");
-    char rules[RUN_EXIT_RULES_TEXT] = "";
-    r_text(&rd, "exit_rules", rules, sizeof rules);
-    if (job_exit_rules_read(str_of(rules), p) != 0) {
-        r_bad(&rd, "exit_rules");
-    }
-    p->queue_timeout_ms = r_u64(&rd, "queue_timeout_ms", INT64_MAX);
-    p->concurrency = r_u32(&rd, "concurrency");
-    p->concurrency_per_key = r_u32(&rd, "concurrency_per_key");
-    p->priority = (uint32_t)r_u64(&rd, "priority", 100);
-    up->r = rd.r;
-}
-
-static void r_identity(struct reader *rd, struct run *r)
-{
-    const struct json *v = r_get(rd, "id");
-    struct str s;
-
-    if (!json_str(v, &s) || ulid_parse(s, &r->id) != 0) {
-        r_bad(rd, "id");
-    }
-    v = r_get(rd, "image_digest");
-    if (v != NULL && (!json_str(v, &s) || digest_parse(s, &r->image_digest, NULL) != 0)) {
-        r_bad(rd, "image_digest");
-    }
-    v = r_get(rd, "request_hash");
-    if (v != NULL &&
-        (!json_str(v, &s) || str_unhex(s, r->request_hash, sizeof r->request_hash) != 0)) {
-        r_bad(rd, "request_hash");
-    }
-    r_text(rd, "job", r->job, sizeof r->job);
-    r_text(rd, "image", r->image, sizeof r->image);
-    r_text(rd, "node", r->node, sizeof r->node);
-    r_text(rd, "entry_node", r->entry_node, sizeof r->entry_node);
-    r_text(rd, "detail", r->detail, sizeof r->detail);
-    r_text(rd, "profile_key", r->profile, sizeof r->profile);
-    r_json(rd, "command", JSON_ARRAY, r->command, sizeof r->command);
-    r_json(rd, "labels", JSON_OBJECT, r->labels, sizeof r->labels);
-}
-
-static void r_trigger(struct reader *rd, struct run *r)
-{
-    struct reader cause = { .o = rd->o, .r = rd->r };
-
-    r->trigger = r_name(rd, "trigger", name_trigger, RUN_TRIGGER_COUNT, RUN_TRIGGER_API);
-    r->trigger = r_bool(rd, "event") ? RUN_TRIGGER_EVENT : r->trigger;
-    /* One of a newer agent may be too long: the run does without. */
-    r_json(&cause, "cause", JSON_OBJECT, r->cause, sizeof r->cause);
-    rd->r = cause.r == -ENOMEM ? cause.r : rd->r;
-}
-
-static void r_progress(struct reader *up, struct run_progress *p)
-{
-    struct reader rd = { r_get(up, "progress"), up->e, up->r };
-
-    p->percent = (uint8_t)r_u64(&rd, "percent", 100);
-    r_text(&rd, "text", p->text, sizeof p->text);
-    p->at_us = r_time(&rd, "at");
-    up->r = rd.r;
-}
-
-static void r_data(struct reader *rd, struct run *r)
-{
-    const struct json *devices = r_get(rd, "devices");
-    struct str name;
-
-    r->files_bytes = r_u64(rd, "files_bytes", INT64_MAX);
-    r->files_count = r_u64(rd, "files_count", INT64_MAX);
-    r->usage.caches = r_name(rd, "caches", name_caches, RUN_CACHES_COUNT, RUN_CACHES_NONE);
-    if (devices == NULL || devices->type != JSON_ARRAY) {
-        return;
-    }
-    JSON_EACH (item, devices) {
-        if (json_str(item, &name)) {
-            run_add_devices(&r->usage, name);
-        }
-    }
-}
-
-static void r_worker(struct reader *up, struct run_worker *worker)
-{
-    struct reader rd = { r_get(up, "worker"), up->e, up->r };
-    struct str id;
-
-    if (json_str(r_get(&rd, "id"), &id) && ulid_parse(id, &worker->id) != 0) {
-        r_bad(&rd, "worker");
-    }
-    worker->number = r_u32(&rd, "run");
-    worker->shared = r_bool(&rd, "shared");
-    up->r = rd.r;
-}
-
-static void r_holders(struct reader *rd, struct run *r)
-{
-    const struct json *v = r_get(rd, "holders");
-
-    r->owner = r_u32(rd, "owner");
-    if (v == NULL) {
-        return;
-    }
-    if (v->type != JSON_ARRAY || v->count > RUN_HOLDERS_MAX) {
-        r_bad(rd, "holders");
-        return;
-    }
-    JSON_EACH (item, v) {
-        int64_t id;
-        if (!json_int(item, &id) || id < 0 || id > UINT32_MAX) {
-            r_bad(rd, "holders");
-            return;
-        }
-        r->holders[r->holders_len++] = (uint32_t)id;
-    }
-}
-
-static void r_times(struct reader *rd, struct run *r)
-{
-    r->created_us = r_time(rd, "created_at");
-    r->scheduled_us = r_time(rd, "scheduled_at");
-    r->queued_us = r_time(rd, "queued_at");
-    r->retry_at_us = r_time(rd, "retry_at");
-    r->placed_us = r_time(rd, "placed_at");
-    r->preparing_us = r_time(rd, "preparing_at");
-    r->started_us = r_time(rd, "started_at");
-    r->ended_us = r_time(rd, "ended_at");
-}
-
-static void r_numbers(struct reader *rd, struct run *r)
-{
-    r->revision = r_u32(rd, "revision");
-    r->variant = r_u32(rd, "variant");
-    r->merged = r_u32(rd, "merged");
-    r->epoch = r_u32(rd, "epoch");
-    r->attempt = (uint32_t)r_u64(rd, "attempt", RUN_ATTEMPT_MAX);
-    r->retries = r_u32(rd, "retries_used");
-    r->state = r_name(rd, "state", name_state, RUN_STATE_COUNT, RUN_STATE_COUNT);
-    r->reason = r_name(rd, "reason", name_reason, RUN_REASON_COUNT, RUN_REASON_NONE);
-    r_trigger(rd, r);
-    r->start = r_name(rd, "start_kind", name_start, RUN_START_COUNT, RUN_START_NONE);
-    r->start = r_bool(rd, "start_in_worker") ? RUN_START_WORKER : r->start;
-    r->output_truncated = r_bool(rd, "output_truncated");
-    r->log_truncated = r_bool(rd, "log_truncated");
-    r->cancel_asked = r_bool(rd, "cancel_requested");
-    r->exit_code =
-        r_get(rd, "exit_code") != NULL ? (int16_t)r_u64(rd, "exit_code", 255) : (int16_t)-1;
-    r->signal = (int16_t)r_u64(rd, "signal", 64);
-    r->payload_bytes = r_u64(rd, "payload_bytes", INT64_MAX);
-    r->size = r_u64(rd, "size", INT64_MAX);
-    r->output_bytes = r_u64(rd, "output_bytes", INT64_MAX);
-    r->log_bytes = r_u64(rd, "log_bytes", INT64_MAX);
-    if (r->state == RUN_STATE_COUNT) {
-        r_bad(rd, "state");
-    }
-    if (r->epoch == 0) {
-        r_bad(rd, "epoch");
-    }
-    if (r->attempt == 0) {
-        r_bad(rd, "attempt");
-    }
+    fields_write_object(w, run_fields, r, FIELDS_INTERNAL);
 }
 
 int run_from_json(const struct json *v, struct run *ret, struct err *e)
 {
-    struct reader rd = { v, e, 0 };
     struct run r;
 
     if (v == NULL || v->type != JSON_OBJECT) {
         return err_say(e, -EINVAL, "run: not an object");
     }
     memset(&r, 0, sizeof r);
-    r_identity(&rd, &r);
-    r_numbers(&rd, &r);
-    r_holders(&rd, &r);
-    r_times(&rd, &r);
-    r_limits(&rd, &r.limits);
-    r_usage(&rd, &r.usage);
-    r_data(&rd, &r);
-    r_worker(&rd, &r.usage.worker);
-    r_batch(&rd, &r);
-    r_progress(&rd, &r.progress);
-    r_policy(&rd, &r.policy);
-    if (rd.r == 0) {
-        *ret = r;
+    r.exit_code = -1;
+    r.usage.lacks = RUN_LACKS_ALL;
+    int rc = fields_read(v, run_fields, &r, false, "run", e);
+    if (rc != 0) {
+        return rc;
     }
-    return rd.r;
+    r.usage.lacks = r.usage.measured ? r.usage.lacks : 0;
+    if (r.trigger == RUN_TRIGGER_SENSOR && json_flag(v, "event")) {
+        r.trigger = RUN_TRIGGER_EVENT;
+    }
+    if (r.start == RUN_START_WARM && json_flag(v, "start_in_worker")) {
+        r.start = RUN_START_WORKER;
+    }
+    *ret = r;
+    return 0;
 }

@@ -15,7 +15,7 @@ for i, part in enumerate(PARTS):
     MAY_SEE[part] = CORES + ["telemetry", "sandbox"] + PARTS[:i]
 MAY_SEE["api"] = PARTS + ["ui"]  # and what node.h itself includes
 MAY_SEE["iron"] = CORES + PARTS + ["api"]
-MAY_SEE["cli"] = ["image", "hardware"]  # pure headers only
+MAY_SEE["cli"] = ["image", "hardware", "jobs"]  # pure headers only
 MAY_SEE["ui"] = []
 
 # Exported names begin with one of these. In agent/ by folder; in common/ by file, where the rule is

@@ -82,9 +82,13 @@ NODE = {"node__slots": 8, "gossip__profile": "local", "callbacks__allow_private"
 def known(table):
     """{field: modes} of a table of the parser."""
     sources = "".join(p.read_text() for p in sorted((TOP / "agent/jobs").glob("job_*.c")))
-    body = re.search(rf"struct field {table}\[\] = {{\n(.*?)\n}};", sources, re.S)
+    body = re.search(rf"struct job_field {table}\[\] = {{\n(.*?)\n}};", sources, re.S)
     assert body, f"agent/jobs/job_*.c has no table {table}"
-    return dict(re.findall(r'{ "(\w+)", \w+, ([^}]*\w) }', body[1]))
+    rows = re.findall(r'^    { (\w+)\([^"]*"(\w+)"(.*?) },$', body[1], re.S | re.M)
+    in_macro = {"POLICY": ["M_ALL"], "WORKER": ["M_JOB"]}
+    modes = [(name, in_macro.get(macro) or re.findall(r"\bM_\w+", rest))
+             for macro, name, rest in rows]
+    return {name: found[0] for name, found in modes if found}
 
 
 def limits():
@@ -100,11 +104,11 @@ def limits():
 
 def test_no_field_is_forgotten_here():
     fields = known("job_fields") | {r["document"]: "M_ALL" for r in limits() if r["document"]}
-    submitted = {f for f, modes in fields.items() if modes == "M_ONCE | M_OVER"}
+    submitted = {f for f, modes in fields.items() if modes == "M_RUN"}
     assert submitted == set(SUBMITTED) | set(WHEN)
     assert set(fields) - submitted == set(REGISTERED) | {"args", "worker"}
-    assert fields["args"] == "M_OVER" and set(known("worker_fields")) == set(WORKER)
-    assert set(known("retries_fields")) == set(REGISTERED["retries"][0])
+    assert fields["args"] == "M_OVER" and set(known("job_worker_fields")) == set(WORKER)
+    assert set(known("job_retries_fields")) == set(REGISTERED["retries"][0])
 
 
 def test_openapi_has_every_limit():

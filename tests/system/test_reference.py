@@ -59,9 +59,10 @@ def test_every_field_has_its_row():
     api = dict(described(SCHEMAS["JobDocument"]))
     assert all(f"`{name}`" in section("Fields") for name in IGNORED)
     assert set(documented()) == set(api) - IGNORED - {"secrets.*.env"}  # see "Secrets"
-    parsed = {name for name, modes in known("job_fields").items() if "M_OVER" not in modes}
+    parsed = {name for name, modes in known("job_fields").items()
+              if modes not in ("M_OVER", "M_RUN")}
     parsed |= {row["document"] for row in limits() if row["document"]}
-    parsed |= {f"{of}.{name}" for of in ("retries", "worker") for name in known(f"{of}_fields")}
+    parsed |= {f"{of}.{name}" for of in ("retries", "worker") for name in known(f"job_{of}_fields")}
     assert parsed <= set(documented())
 
 

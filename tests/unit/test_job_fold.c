@@ -159,3 +159,8 @@ TEST(a_start_waits_for_memory)
     assert_string_equal(fx->run->entry_node, "node-17");
     job_core_free(w.c);
 }
+
+TEST(every_text_of_a_run_has_a_row_and_is_packed)
+{
+    assert_int_equal(job_core_unpacked_bytes(), 0);
+}

@@ -189,3 +189,32 @@ TEST(what_set_a_run_off_stays_out_of_the_environment)
     job_free(j);
     job_free(base);
 }
+
+/* Another text would give the job a new revision when it is applied again. */
+TEST(the_text_of_a_document_does_not_change)
+{
+    static const char document[] =
+        "{\"name\":\"j\",\"image\":\"i:1\",\"entrypoint\":[\"e\"],\"command\":[],\"env\":{\"A\":\"2\""
+        ",\"B\":\"1\"},\"workdir\":\"/w\",\"user\":\"u\",\"stop_signal\":\"SIGINT\",\"init\":false,"
+        "\"network\":\"nat\",\"timeout\":0,\"grace\":10,\"memory\":268435456,\"cpus\":0,\"pids"
+        "\":100,\"disk\":1073741824,\"shm\":1048576,\"output_overflow\":\"fail\",\"nice\":3,"
+        "\"mounts\":[{\"cache\":\"c\",\"at\":\"/c\",\"size\":1073741824}],\"devices\":{\"a.b/c\":"
+        "2},\"worker\":{\"speaks\":\"http\",\"max_runs\":0,\"idle_timeout\":300,\"init_timeo"
+        "ut\":60,\"per_key\":false,\"concurrency\":1,\"port\":8080,\"path\":\"/\"},\"egress\":"
+        "[\"a.b:1\"],\"secrets\":[\"s\"],\"retries\":{\"max\":2,\"delay\":5,\"backoff\":2,\"jitt"
+        "er\":0.200,\"max_delay\":300,\"budget\":0.200,\"exit_codes\":{\"3\":\"fail\"}},\"que"
+        "ue_timeout\":3600,\"concurrency\":4,\"concurrency_per_key\":2,\"rate\":\"5/m\",\"r"
+        "ate_per_key\":\"1/s\",\"output_type\":\"a/b\",\"priority\":0,\"require\":[],\"prefer"
+        "\":[\"a=b\"],\"labels\":{\"z\":\"1\"},\"profile_key\":\"/a\",\"triggers\":{\"hooks\":[{\"n"
+        "ame\":\"h\"}]},\"trigger_options\":{\"a\":{}},\"callers\":[\"env\"],\"callbacks\":[{\""
+        "url\":\"http://x\"}]}";
+    AUTO_BUF struct buf text = BUF_INIT(4096);
+    struct job *parsed = NULL;
+
+    assert_int_equal(job_parse_stored(str_of(document), &parsed, NULL), 0);
+    struct job *copy = job_dup(parsed);
+    job_free(parsed);
+    job_to_text(copy, &text);
+    job_free(copy);
+    assert_string_equal(buf_cstr(&text), document);
+}

@@ -474,3 +474,45 @@ TEST(bad_records_are_refused)
         assert_int_equal(r.attempt, 77);
     }
 }
+
+TEST(the_text_of_a_record_does_not_change)
+{
+    static const char record[] =
+        "{\"id\":\"01ARZ3NDEKTSV4RRFFQ69G5FAV\",\"job\":\"j\",\"revision\":2,\"image\":\"i:1\","
+        "\"image_digest\":\"sha256:ababababababababababababababababababababababababa"
+        "bababababababab\",\"command\":[\"a\"],\"trigger\":\"sensor\",\"event\":true,\"cause\""
+        ":{\"topic\":\"t\"},\"batch\":{\"count\":9,\"id\":\"01ARZ3NDEKTSV4RRFFQ69G5FAR\",\"ind"
+        "ex\":2},\"state\":\"failed\",\"reason\":\"exit\",\"detail\":\"d\",\"node\":\"n\",\"entry_n"
+        "ode\":\"e\",\"attempt\":2,\"epoch\":3,\"merged\":0,\"exit_code\":1,\"signal\":null,\"p"
+        "rogress\":{\"percent\":5,\"text\":\"t\",\"at\":\"2026-01-02T03:04:06.000000Z\"},\"cr"
+        "eated_at\":\"2026-01-02T03:04:05.000000Z\",\"scheduled_at\":null,\"queued_at\":"
+        "null,\"retry_at\":null,\"placed_at\":null,\"preparing_at\":null,\"started_at\":\""
+        "2026-01-02T03:04:06.000000Z\",\"ended_at\":\"2026-01-02T03:04:07.500000Z\",\"q"
+        "ueue_seconds\":null,\"start_seconds\":null,\"run_seconds\":1.500000,\"start_in"
+        "_worker\":true,\"start_kind\":\"warm\",\"payload_bytes\":0,\"size\":7,\"output_byt"
+        "es\":0,\"log_bytes\":0,\"output_truncated\":false,\"log_truncated\":false,\"canc"
+        "el_requested\":false,\"files_bytes\":1024,\"files_count\":0,\"caches\":\"made\",\""
+        "devices\":[\"a/b=c\"],\"worker\":{\"id\":\"01ARZ3NDEKTSV4RRFFQ69G5FAV\",\"run\":4},"
+        "\"limits\":{\"memory_bytes\":0,\"memory_basis\":\"asked\",\"cpus\":1.500,\"pids\":0,"
+        "\"disk_bytes\":0,\"timeout_seconds\":0,\"grace_seconds\":0,\"network\":\"none\",\"c"
+        "ache_class\":\"default\",\"output_overflow\":\"fail\",\"nice\":3,\"cpus_reserved\":"
+        "0.250},\"resources\":{\"cpu_seconds\":1.000000,\"memory_peak_bytes\":5,\"memory"
+        "_peak_source\":\"none\",\"cache_mean_bytes\":0,\"cache_max_bytes\":2048,\"cache_"
+        "class\":\"default\",\"cycles\":9,\"limits_hit\":[\"disk\"],\"samples\":0},\"labels\":"
+        "{\"a\":\"b\"},\"profile_key\":\"k\",\"request_hash\":\"0000000000000000000000000000"
+        "000000000000000000000000000000000000\",\"owner\":0,\"variant\":5,\"holders\":[1"
+        ",2],\"retries_used\":0,\"policy\":{\"retries_max\":0,\"retries_asked_max\":0,\"re"
+        "try_backoff_milli\":0,\"retry_jitter_milli\":0,\"retry_delay_ms\":0,\"retry_ma"
+        "x_delay_ms\":0,\"exit_rules\":\"3=fail\",\"queue_timeout_ms\":0,\"concurrency\":0"
+        ",\"priority\":7}}";
+    AUTO_BUF struct buf text = BUF_INIT(4096);
+    struct json_w w;
+    struct run r;
+
+    (void)buf_adds(&text, record);
+    assert_int_equal(read_back(&text, &r, NULL), 0);
+    buf_reset(&text);
+    json_w_init(&w, &text, false);
+    run_to_record(&w, &r);
+    assert_string_equal(buf_cstr(&text), record);
+}
