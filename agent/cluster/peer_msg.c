@@ -6,6 +6,7 @@
 #include "agent/jobs/job_retry.h"
 #include "agent/routing/warm.h"
 #include "common/base64.h"
+#include "common/fields.h"
 #include "common/insist.h"
 #include "common/json.h"
 #include "common/mem.h"
@@ -27,24 +28,6 @@ const char *peer_says_name(enum peer_says s)
 }
 
 /* ---- small reads ---- */
-
-static bool u64_of(const struct json *obj, const char *key, uint64_t max, uint64_t *ret)
-{
-    int64_t v;
-
-    if (!json_int(json_get(obj, key), &v) || v < 0 || (uint64_t)v > max) {
-        return false;
-    }
-    *ret = (uint64_t)v;
-    return true;
-}
-
-static bool flag_of(const struct json *obj, const char *key)
-{
-    bool v = false;
-
-    return json_bool(json_get(obj, key), &v) && v;
-}
 
 static int open_object(struct str text, struct json_doc **ret, struct err *e)
 {
@@ -102,65 +85,65 @@ static void bytes_write(struct json_w *w, const char *key, const void *p, size_t
 
 /* ---- answers ---- */
 
+static bool tells_room(const void *s)
+{
+    return ((const struct peer_answer *)s)->says <= PEER_SAYS_DRAINING;
+}
+
+static void workers_write(struct json_w *w, const struct fields_row *f, const void *s)
+{
+    char text[ROUTE_WORKERS_TEXT_CAP];
+
+    route_workers_format(&((const struct peer_answer *)s)->workers, ROUTE_WORKERS_MAX, text);
+    json_kv_cstr(w, f->name.p, text);
+}
+
+static int workers_read(struct fields_reader *r, const struct json *v, void *s)
+{
+    if (v->type == JSON_STRING) {
+        route_workers_parse(v->u.s, &((struct peer_answer *)s)->workers);
+    }
+    return 0;
+}
+
+#define ANSWER(...) FIELD(peer_answer, __VA_ARGS__)
+#define WITH_ROOM .flags = FIELDS_OMIT, .has = tells_room
+
+static const struct fields_row answer_fields[] = {
+    ANSWER(says, "answer", ENUM, FIELDS_NAMES(peer_says_name, PEER_SAYS_COUNT),
+           .flags = FIELDS_REQUIRED),
+    ANSWER(slots_free, "slots_free", UINT, WITH_ROOM),
+    ANSWER(cpu.held_milli, "cpu_held_milli", UINT, FIELDS_IF(peer_answer, cpu.told, 1)),
+    ANSWER(cpu.light_slots, "light_slots", UINT, FIELDS_IF(peer_answer, cpu.told, 1)),
+    ANSWER(memory_free_bytes, "memory_free_bytes", UINT, WITH_ROOM),
+    ANSWER(wait_us, "wait_us", UINT, WITH_ROOM),
+    ANSWER(workers.len, "workers", CUSTOM, .flags = FIELDS_OMIT, .write = workers_write,
+           .read = workers_read),
+    FIELDS_END,
+};
+
 void peer_answer_write(struct buf *out, const struct peer_answer *a)
 {
-    struct json_w w;
+    struct peer_answer sent = *a;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
-    json_kv_cstr(&w, "answer", peer_says_name(a->says));
-    if (a->says <= PEER_SAYS_DRAINING) {
-        json_kv_u64(&w, "slots_free", a->slots_free - a->cpu.light_slots);
-        if (a->cpu.told) {
-            json_kv_u64(&w, "cpu_held_milli", a->cpu.held_milli);
-            json_kv_u64(&w, "light_slots", a->cpu.light_slots);
-        }
-        json_kv_u64(&w, "memory_free_bytes", a->memory_free_bytes);
-        json_kv_u64(&w, "wait_us", a->wait_us);
-    }
-    if (a->workers.len != 0) {
-        char text[ROUTE_WORKERS_TEXT_CAP];
-        route_workers_format(&a->workers, ROUTE_WORKERS_MAX, text);
-        json_kv_cstr(&w, "workers", text);
-    }
-    json_w_end(&w);
+    sent.slots_free -= a->cpu.light_slots;
+    sent.cpu.told = a->cpu.told && tells_room(a);
+    fields_format(out, answer_fields, &sent);
 }
 
 int peer_answer_parse(struct str text, struct peer_answer *ret, struct err *e)
 {
-    AUTO_JSON struct json_doc *doc = NULL;
-    struct peer_answer a = { .says = PEER_SAYS_COUNT };
-    struct str word;
-    uint64_t slots = 0;
-    uint64_t held = 0;
-    uint64_t light = 0;
-    int rc = open_object(text, &doc, e);
+    struct peer_answer a = { .cpu = { .held_milli = UINT32_MAX, .light_slots = UINT32_MAX } };
+    int rc = fields_parse(text, answer_fields, &a, NULL, "the answer", e);
 
-    if (rc != 0) {
-        return rc;
+    if (a.cpu.held_milli == UINT32_MAX || a.cpu.light_slots >= UINT32_MAX - a.slots_free) {
+        a.cpu = (struct facts_cpu){ .told = false }; /* a part of it is missing, or too large */
     }
-    const struct json *root = json_root(doc);
-    if (json_str(json_get(root, "answer"), &word)) {
-        for (size_t i = 0; i < ARRAY_LEN(says_names); i++) {
-            a.says = str_eqs(word, says_names[i]) ? (enum peer_says)i : a.says;
-        }
+    a.slots_free += a.cpu.light_slots;
+    if (rc == 0) {
+        *ret = a;
     }
-    if (a.says == PEER_SAYS_COUNT) {
-        return err_say(e, -EINVAL, "the answer is no word that is known here");
-    }
-    (void)u64_of(root, "slots_free", UINT32_MAX, &slots);
-    (void)u64_of(root, "memory_free_bytes", INT64_MAX, &a.memory_free_bytes);
-    (void)u64_of(root, "wait_us", INT64_MAX, &a.wait_us);
-    route_workers_parse(str_of(json_text(root, "workers")), &a.workers);
-    a.cpu.told = u64_of(root, "cpu_held_milli", UINT32_MAX, &held) &&
-                 u64_of(root, "light_slots", UINT32_MAX - slots, &light);
-    if (a.cpu.told) {
-        a.cpu.held_milli = (uint32_t)held;
-        a.cpu.light_slots = (unsigned)light;
-    }
-    a.slots_free = (unsigned)slots + a.cpu.light_slots;
-    *ret = a;
-    return 0;
+    return rc;
 }
 
 /* ---- offer ---- */
@@ -223,7 +206,7 @@ int peer_offer_parse(struct str text, struct peer_offer *ret, struct err *e)
     }
     rc = document_of(document, &o.job, e);
     if (rc == 0) {
-        (void)u64_of(json_root(doc), "revision", UINT32_MAX, &revision);
+        (void)json_uint(json_get(json_root(doc), "revision"), UINT32_MAX, &revision);
         o.job->revision = (uint32_t)revision;
         rc = bytes_of(json_root(doc), "payload", PEER_MSG_PAYLOAD_MAX, &payload, e);
     }
@@ -305,7 +288,7 @@ int peer_report_parse(struct str text, struct peer_report *ret, struct err *e)
         return err_say(e, -EINVAL, "the reported run neither runs nor has it ended");
     }
     const struct json *root = json_root(doc);
-    r.innocent = flag_of(root, "innocent");
+    r.innocent = json_flag(root, "innocent");
     rc = samples_of(root, &r.samples, e);
     for (size_t i = 0; rc == 0 && i < OUTPUT_INSIDE; i++) {
         rc = bytes_of(root, files_output_names[i], FILES_GATHER_MAX, &r.files[i], e);
@@ -362,101 +345,66 @@ void peer_report_result(const struct peer_report *r, struct job_result *ret)
 
 /* ---- room ---- */
 
+#define NEEDED(s, member, ...) FIELD(s, member, #member, __VA_ARGS__, .flags = FIELDS_REQUIRED)
+
+static const struct fields_row device_fields[] = {
+    NEEDED(needs_device, kind, TEXT),
+    NEEDED(needs_device, count, UINT, .max = NEEDS_DEVICES_MAX),
+    NEEDED(needs_device, names, TEXT),
+    FIELDS_END,
+};
+
+static const struct fields_row room_fields[] = {
+    NEEDED(peer_room, id, ULID),
+    NEEDED(peer_room, since_us, INT),
+    NEEDED(peer_room, lease_ms, UINT, .max = PEER_ROOM_LEASE_MAX_MS),
+    NEEDED(peer_room, memory_bytes, UINT),
+    NEEDED(peer_room, disk_bytes, UINT),
+    NEEDED(peer_room, cores_milli, UINT),
+    FIELD(peer_room, devices, "devices", LIST, FIELDS_LEN(peer_room, devices, devices_len),
+          .rows = device_fields, .flags = FIELDS_STRICT),
+    FIELDS_END,
+};
+
 void peer_room_write(struct buf *out, const struct peer_room *r)
 {
-    char id[ULID_TEXT_CAP];
-    struct json_w w;
-
-    ulid_format(r->id, id);
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
-    json_kv_cstr(&w, "id", id);
-    json_kv_int(&w, "since_us", r->since_us);
-    json_kv_u64(&w, "lease_ms", r->lease_ms);
-    json_kv_u64(&w, "memory_bytes", r->memory_bytes);
-    json_kv_u64(&w, "disk_bytes", r->disk_bytes);
-    json_kv_u64(&w, "cores_milli", r->cores_milli);
-    json_kv_arr(&w, "devices");
-    for (size_t i = 0; i < r->devices_len; i++) {
-        json_w_obj(&w);
-        json_kv_cstr(&w, "kind", r->devices[i].kind);
-        json_kv_u64(&w, "count", r->devices[i].count);
-        json_kv_cstr(&w, "names", r->devices[i].names);
-        json_w_end(&w);
-    }
-    json_w_end(&w);
-    json_w_end(&w);
-}
-
-static bool device_of(const struct json *v, struct needs_device *ret)
-{
-    struct str kind;
-    struct str names;
-    uint64_t count;
-
-    if (!json_str(json_get(v, "kind"), &kind) || !needs_is_kind(kind) ||
-        !json_str(json_get(v, "names"), &names) || !u64_of(v, "count", NEEDS_DEVICES_MAX, &count)) {
-        return false;
-    }
-    ret->count = (uint32_t)count;
-    return str_copy(ret->kind, sizeof ret->kind, kind) == 0 &&
-           str_copy(ret->names, sizeof ret->names, names) == 0;
+    fields_format(out, room_fields, r);
 }
 
 int peer_room_parse(struct str text, struct peer_room *ret, struct err *e)
 {
-    AUTO_JSON struct json_doc *doc = NULL;
     struct peer_room r = { .devices_len = 0 };
-    struct str id;
-    uint64_t cores;
-    int rc = open_object(text, &doc, e);
+    int rc = fields_parse(text, room_fields, &r, NULL, "the claim", e);
 
-    if (rc != 0) {
-        return rc;
-    }
-    const struct json *root = json_root(doc);
-    if (!json_str(json_get(root, "id"), &id) || ulid_parse(id, &r.id) != 0 ||
-        !json_int(json_get(root, "since_us"), &r.since_us) ||
-        !u64_of(root, "lease_ms", PEER_ROOM_LEASE_MAX_MS, &r.lease_ms) ||
-        !u64_of(root, "memory_bytes", INT64_MAX, &r.memory_bytes) ||
-        !u64_of(root, "disk_bytes", INT64_MAX, &r.disk_bytes) ||
-        !u64_of(root, "cores_milli", UINT32_MAX, &cores)) {
-        return err_say(
-            e, -EINVAL,
-            "a claim needs id, since_us, lease_ms (%d at most), memory_bytes, disk_bytes and cores_milli",
-            PEER_ROOM_LEASE_MAX_MS);
-    }
-    r.cores_milli = (uint32_t)cores;
-    for (const struct json *v = json_first(root, "devices"); v != NULL; v = v->next) {
-        if (r.devices_len == NEEDS_KINDS_MAX || !device_of(v, &r.devices[r.devices_len])) {
-            return err_say(e, -EINVAL,
-                           "devices[%zu] of the claim is no kind of device, or one too many",
-                           r.devices_len);
+    for (size_t i = 0; rc == 0 && i < r.devices_len; i++) {
+        if (!needs_is_kind(str_of(r.devices[i].kind))) {
+            rc = err_say(e, -EINVAL, "devices[%zu] of the claim is no kind of device", i);
         }
-        r.devices_len++;
     }
-    *ret = r;
-    return 0;
+    if (rc == 0) {
+        *ret = r;
+    }
+    return rc;
 }
 
 /* ---- about ---- */
 
+static const struct fields_row about_fields[] = {
+    NEEDED(peer_about, id, ULID),
+    NEEDED(peer_about, epoch, UINT),
+    NEEDED(peer_about, attempt, UINT, .max = RUN_ATTEMPT_MAX),
+    FIELD(peer_about, known, "known", BOOL),
+    FIELDS_END,
+};
+
 void peer_about_write(struct buf *out, const struct peer_about *v, size_t n)
 {
-    char id[ULID_TEXT_CAP];
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_arr(&w, "runs");
     for (size_t i = 0; i < n; i++) {
-        ulid_format(v[i].id, id);
-        json_w_obj(&w);
-        json_kv_cstr(&w, "id", id);
-        json_kv_u64(&w, "epoch", v[i].epoch);
-        json_kv_u64(&w, "attempt", v[i].attempt);
-        json_kv_bool(&w, "known", v[i].known);
-        json_w_end(&w);
+        fields_write_object(&w, about_fields, &v[i], FIELDS_INTERNAL);
     }
     json_w_end(&w);
     json_w_end(&w);
@@ -480,17 +428,10 @@ int peer_about_parse(struct str text, struct peer_about *v, size_t max, size_t *
         return err_say(e, -E2BIG, "%zu runs in one message", runs->count);
     }
     JSON_EACH (item, runs) {
-        struct peer_about a = { .known = flag_of(item, "known") };
-        struct str id;
-        uint64_t epoch;
-        uint64_t attempt;
-        if (!json_str(json_get(item, "id"), &id) || ulid_parse(id, &a.id) != 0 ||
-            !u64_of(item, "epoch", UINT32_MAX, &epoch) ||
-            !u64_of(item, "attempt", RUN_ATTEMPT_MAX, &attempt)) {
+        struct peer_about a = { .known = false };
+        if (fields_read(item, about_fields, &a, true, "", NULL) != 0) {
             return err_say(e, -EINVAL, "runs[%zu] is not a run's attempt", n);
         }
-        a.epoch = (uint32_t)epoch;
-        a.attempt = (uint32_t)attempt;
         v[n++] = a;
     }
     *ret_n = n;

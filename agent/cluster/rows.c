@@ -6,36 +6,16 @@
 
 #include "agent/routing/warm.h"
 #include "agent/sandbox/sandbox.h"
+#include "common/fields.h"
 #include "common/insist.h"
 #include "common/mem.h"
-
-static bool u64_of(const struct json *obj, const char *key, uint64_t max, uint64_t *ret)
-{
-    int64_t v;
-
-    if (!json_int(json_get(obj, key), &v) || v < 0 || (uint64_t)v > max) {
-        return false;
-    }
-    *ret = (uint64_t)v;
-    return true;
-}
-
-static int object_of(struct str text, struct json_doc **ret, struct err *e)
-{
-    int rc = json_parse(text.p, text.n, NULL, ret, e);
-
-    if (rc == 0 && json_root(*ret)->type != JSON_OBJECT) {
-        rc = err_say(e, -EINVAL, "the row is not an object");
-    }
-    return rc == -E2BIG ? -EINVAL : rc;
-}
 
 /* ---- load: short names, since it is the row that travels most ---- */
 
 /* A row that says the same is not sent again: what is learned says it when it matters. */
-static uint64_t two_digits(uint64_t v)
+static uint32_t two_digits(uint32_t v)
 {
-    uint64_t unit = 1;
+    uint32_t unit = 1;
 
     while (v / unit >= 100) {
         unit *= 10;
@@ -43,112 +23,94 @@ static uint64_t two_digits(uint64_t v)
     return v / unit * unit;
 }
 
-/* Runs 0 unless all of it is there and makes sense. */
-static struct route_cold_line cold_of(const struct json *root)
+static bool has_cold(const void *s)
 {
-    uint64_t base = 0;
-    uint64_t mib = 0;
-    uint64_t runs = 0;
-
-    if (!u64_of(root, "cold", ROUTE_COLD_BASE_MAX_US, &base) ||
-        !u64_of(root, "mib", ROUTE_COLD_MIB_MAX_US, &mib) ||
-        !u64_of(root, "colds", ROUTE_COLD_RUNS_MAX, &runs)) {
-        return (struct route_cold_line){ .runs = 0 };
-    }
-    return (struct route_cold_line){ (uint32_t)base, (uint32_t)mib, (uint32_t)runs };
+    return ((const struct row_load *)s)->cold.runs != 0;
 }
 
 /* "dev" has a kind's hash and how many of it are free, for each kind. */
-static void stock_write(struct json_w *w, const struct route_stock *s)
+static void kinds_write(struct json_w *w, const struct fields_row *f, const void *s)
 {
-    if (s->disk_bytes != 0) {
-        json_kv_u64(w, "disk", s->disk_bytes);
+    const struct route_stock *stock = &((const struct row_load *)s)->stock;
+
+    json_kv_arr(w, f->name.p);
+    for (size_t i = 0; i < stock->kinds_len; i++) {
+        json_w_u64(w, stock->kinds[i].hash);
+        json_w_u64(w, stock->kinds[i].free);
     }
-    if (s->kinds_len != 0) {
-        json_kv_arr(w, "dev");
-        for (size_t i = 0; i < s->kinds_len; i++) {
-            json_w_u64(w, s->kinds[i].hash);
-            json_w_u64(w, s->kinds[i].free);
-        }
-        json_w_end(w);
-    }
+    json_w_end(w);
 }
 
-static void stock_read(const struct json *root, struct route_stock *s)
+static int kinds_read(struct fields_reader *r, const struct json *list, void *s)
 {
-    const struct json *v = json_first(root, "dev");
+    struct route_stock *stock = &((struct row_load *)s)->stock;
+    const struct json *v = json_at(list, 0);
     int64_t hash;
-    int64_t free;
+    uint64_t free;
 
-    (void)u64_of(root, "disk", INT64_MAX, &s->disk_bytes);
-    while (s->kinds_len < NEEDS_KINDS_MAX && json_int(v, &hash) && json_int(v->next, &free) &&
-           free >= 0) {
-        s->kinds[s->kinds_len].hash = (uint32_t)hash;
-        s->kinds[s->kinds_len++].free = (uint32_t)free;
+    while (stock->kinds_len < NEEDS_KINDS_MAX && json_int(v, &hash) &&
+           json_uint(v->next, INT64_MAX, &free)) {
+        stock->kinds[stock->kinds_len].hash = (uint32_t)hash;
+        stock->kinds[stock->kinds_len++].free = (uint32_t)free;
         v = v->next->next;
     }
-}
-
-static void cpu_write(struct json_w *w, const struct facts_cpu *cpu)
-{
-    if (cpu->told) {
-        json_kv_u64(w, "cpu", cpu->held_milli);
-    }
-    if (cpu->light_slots != 0) {
-        json_kv_u64(w, "light", cpu->light_slots);
-    }
-}
-
-static struct facts_cpu cpu_of(const struct json *root)
-{
-    uint64_t held = 0;
-    uint64_t light = 0;
-    const bool told = u64_of(root, "cpu", UINT32_MAX, &held);
-
-    (void)u64_of(root, "light", SANDBOX_SLOTS_MAX, &light);
-    return (struct facts_cpu){ told, (uint32_t)held, (unsigned)light };
+    return 0;
 }
 
 /* "work" comes last, and takes the room that the other members have left. */
-static void workers_write(struct json_w *w, const struct route_workers *workers, size_t written)
+static void workers_write(struct json_w *w, const struct fields_row *f, const void *s)
 {
-    const size_t used = written + strlen(",\"work\":\"\"}");
+    const size_t used = w->out->len + strlen(",\"work\":\"\"}");
     char text[ROUTE_WORKERS_TEXT_CAP];
 
     route_workers_format(
-        workers, used < ROW_LOAD_BYTES ? (ROW_LOAD_BYTES - used) / ROUTE_WORKER_TEXT_LEN : 0, text);
+        &((const struct row_load *)s)->workers,
+        used < ROW_LOAD_BYTES ? (ROW_LOAD_BYTES - used) / ROUTE_WORKER_TEXT_LEN : 0, text);
     if (text[0] != '\0') {
-        json_kv_cstr(w, "work", text);
+        json_kv_cstr(w, f->name.p, text);
     }
 }
 
+static int workers_read(struct fields_reader *r, const struct json *v, void *s)
+{
+    if (v->type == JSON_STRING) {
+        route_workers_parse(v->u.s, &((struct row_load *)s)->workers);
+    }
+    return 0;
+}
+
+#define LOAD(...) FIELD(row_load, __VA_ARGS__)
+#define WITH_COLD .flags = FIELDS_OMIT, .has = has_cold
+
+static const struct fields_row load_fields[] = {
+    LOAD(slots_free, "free", UINT, .max = SANDBOX_SLOTS_MAX, .flags = FIELDS_REQUIRED),
+    LOAD(cpu.held_milli, "cpu", UINT, FIELDS_IF(row_load, cpu.told, 1)),
+    LOAD(cpu.light_slots, "light", UINT, .max = SANDBOX_SLOTS_MAX, .flags = FIELDS_OMIT),
+    LOAD(memory_free_bytes, "mem", UINT, .flags = FIELDS_REQUIRED),
+    LOAD(wait_us, "wait", UINT, .flags = FIELDS_REQUIRED),
+    LOAD(running, "run", UINT),
+    LOAD(active, "act", UINT),
+    LOAD(queued, "q", UINT),
+    LOAD(polluters, "pol", UINT, .max = SANDBOX_SLOTS_MAX, .flags = FIELDS_OMIT),
+    LOAD(cold.base_us, "cold", UINT, .max = ROUTE_COLD_BASE_MAX_US, WITH_COLD),
+    LOAD(cold.mib_us, "mib", UINT, .max = ROUTE_COLD_MIB_MAX_US, WITH_COLD),
+    LOAD(cold.runs, "colds", UINT, .max = ROUTE_COLD_RUNS_MAX, WITH_COLD),
+    LOAD(stock.disk_bytes, "disk", UINT, .flags = FIELDS_OMIT),
+    LOAD(stock.kinds_len, "dev", CUSTOM, .flags = FIELDS_OMIT, .write = kinds_write,
+         .read = kinds_read),
+    LOAD(draining, "drain", BOOL, .flags = FIELDS_OMIT),
+    LOAD(workers, "work", CUSTOM, .write = workers_write, .read = workers_read),
+    FIELDS_END,
+};
+
 void row_load_write(struct buf *out, const struct row_load *l)
 {
-    struct json_w w;
+    struct row_load sent = *l;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
-    json_kv_u64(&w, "free", l->slots_free - l->cpu.light_slots);
-    cpu_write(&w, &l->cpu);
-    json_kv_u64(&w, "mem", l->memory_free_bytes);
-    json_kv_u64(&w, "wait", l->wait_us);
-    json_kv_u64(&w, "run", l->running);
-    json_kv_u64(&w, "act", l->active);
-    json_kv_u64(&w, "q", l->queued);
-    if (l->polluters != 0) {
-        json_kv_u64(&w, "pol", l->polluters);
-    }
-    if (l->cold.runs != 0) {
-        json_kv_u64(&w, "cold", two_digits(l->cold.base_us));
-        json_kv_u64(&w, "mib", two_digits(l->cold.mib_us));
-        json_kv_u64(&w, "colds", two_digits(l->cold.runs));
-    }
-    stock_write(&w, &l->stock);
-    if (l->draining) {
-        json_kv_bool(&w, "drain", true);
-    }
-    workers_write(&w, &l->workers, out->len);
-    json_w_end(&w);
+    sent.slots_free -= l->cpu.light_slots;
+    sent.cold = (struct route_cold_line){ two_digits(l->cold.base_us), two_digits(l->cold.mib_us),
+                                          two_digits(l->cold.runs) };
+    fields_format(out, load_fields, &sent);
 }
 
 void row_load_write_after(struct buf *out, const struct row_load *l, struct str before)
@@ -175,36 +137,17 @@ void row_load_write_after(struct buf *out, const struct row_load *l, struct str 
 
 int row_load_parse(struct str text, struct row_load *ret, struct err *e)
 {
-    AUTO_JSON struct json_doc *doc = NULL;
-    struct row_load l = { .draining = false };
-    uint64_t v[5] = { 0 };
-    int rc = object_of(text, &doc, e);
+    struct row_load l = { .cold = { .base_us = UINT32_MAX, .mib_us = UINT32_MAX } };
+    int rc = fields_parse(text, load_fields, &l, NULL, "the load row", e);
 
-    if (rc != 0) {
-        return rc;
+    if (l.cold.base_us == UINT32_MAX || l.cold.mib_us == UINT32_MAX || l.cold.runs == 0) {
+        l.cold = (struct route_cold_line){ .runs = 0 }; /* a part of it is missing */
     }
-    const struct json *root = json_root(doc);
-    if (!u64_of(root, "free", SANDBOX_SLOTS_MAX, &v[0]) ||
-        !u64_of(root, "mem", INT64_MAX, &l.memory_free_bytes) ||
-        !u64_of(root, "wait", INT64_MAX, &l.wait_us)) {
-        return err_say(e, -EINVAL, "the load has no free, mem or wait");
+    l.slots_free += l.cpu.light_slots;
+    if (rc == 0) {
+        *ret = l;
     }
-    (void)u64_of(root, "run", UINT32_MAX, &v[1]);
-    (void)u64_of(root, "act", UINT32_MAX, &v[2]);
-    (void)u64_of(root, "q", UINT32_MAX, &v[3]);
-    (void)u64_of(root, "pol", SANDBOX_SLOTS_MAX, &v[4]);
-    (void)json_bool(json_get(root, "drain"), &l.draining);
-    l.cold = cold_of(root);
-    stock_read(root, &l.stock);
-    route_workers_parse(str_of(json_text(root, "work")), &l.workers);
-    l.cpu = cpu_of(root);
-    l.slots_free = (unsigned)v[0] + l.cpu.light_slots;
-    l.running = (unsigned)v[1];
-    l.active = (unsigned)v[2];
-    l.queued = (unsigned)v[3];
-    l.polluters = (unsigned)v[4];
-    *ret = l;
-    return 0;
+    return rc;
 }
 
 /* ---- runs ---- */
@@ -214,28 +157,6 @@ static void counts_write(struct json_w *w, const uint64_t by_state[RUN_STATE_COU
     for (int s = 0; s < RUN_STATE_COUNT; s++) {
         json_kv_u64(w, run_state_name((enum run_state)s), by_state[s]);
     }
-}
-
-void row_told_show_runs(struct json_w *w, const struct row_told *t)
-{
-    json_kv_obj(w, "runs");
-    counts_write(w, t->by_state);
-    json_w_end(w);
-    json_kv_obj(w, "store");
-    json_kv_u64(w, "bytes", t->store_bytes);
-    json_kv_u64(w, "kept_bytes", t->kept_bytes);
-    json_kv_u64(w, "runs", t->runs);
-    json_kv_u64(w, "jobs", t->jobs);
-    json_w_end(w);
-}
-
-void row_told_show_images(struct json_w *w, const struct row_told *t)
-{
-    json_kv_obj(w, "images");
-    json_kv_u64(w, "count", t->images);
-    json_kv_u64(w, "bytes", t->image_bytes);
-    json_kv_u64(w, "limit_bytes", t->image_limit_bytes);
-    json_w_end(w);
 }
 
 void row_job_show(struct json_w *w, struct str name, const struct job *job,
@@ -288,120 +209,86 @@ void row_warnings_write(struct json_w *w, unsigned bits)
     }
 }
 
-static void numbers_write(struct json_w *w, const char *key, const uint64_t *v, size_t n)
+#define TOLD(...) FIELD(row_told, __VA_ARGS__)
+
+static const struct fields_row store_fields[] = {
+    TOLD(store_bytes, "bytes", UINT),
+    TOLD(kept_bytes, "kept_bytes", UINT),
+    TOLD(runs, "runs", UINT),
+    TOLD(jobs, "jobs", UINT),
+    FIELDS_END,
+};
+
+static const struct fields_row images_fields[] = {
+    TOLD(images, "count", UINT),
+    TOLD(image_bytes, "bytes", UINT),
+    TOLD(image_limit_bytes, "limit_bytes", UINT),
+    FIELDS_END,
+};
+
+static const struct fields_row told_fields[] = {
+    TOLD(by_state, "states", LIST, FIELDS_ITEMS(row_told, by_state), .flags = FIELDS_REQUIRED),
+    TOLD(started_us, "start", INT),
+    TOLD(load_centi, "load", LIST, FIELDS_ITEMS(row_told, load_centi)),
+    FIELD_KEY("store", TUPLE, .rows = store_fields),
+    FIELD_KEY("images", TUPLE, .rows = images_fields),
+    TOLD(warnings, "warn", UINT, .flags = FIELDS_OMIT),
+    TOLD(jobs_left_out, "left_out", UINT, .flags = FIELDS_OMIT),
+    FIELDS_END,
+};
+
+void row_told_show_runs(struct json_w *w, const struct row_told *t)
 {
-    json_kv_arr(w, key);
-    for (size_t i = 0; i < n; i++) {
-        json_w_u64(w, v[i]);
-    }
+    json_kv_obj(w, "runs");
+    counts_write(w, t->by_state);
     json_w_end(w);
+    json_w_key(w, "store");
+    fields_write_object(w, store_fields, t, FIELDS_EXTERNAL);
 }
 
-/* As many as there are: what an older or newer node does not say stays as it was. */
-static void numbers_of(const struct json *obj, const char *key, uint64_t *v, size_t n)
+void row_told_show_images(struct json_w *w, const struct row_told *t)
 {
-    const struct json *at = json_get(obj, key);
-    size_t i = 0;
-
-    at = at != NULL && at->type == JSON_ARRAY ? at->child : NULL;
-    for (int64_t one; at != NULL && i < n; at = at->next, i++) {
-        if (json_int(at, &one) && one > 0) {
-            v[i] = (uint64_t)one;
-        }
-    }
+    json_w_key(w, "images");
+    fields_write_object(w, images_fields, t, FIELDS_EXTERNAL);
 }
 
 void row_told_write(struct buf *out, const struct row_told *t)
 {
-    const uint64_t load[3] = { t->load_centi[0], t->load_centi[1], t->load_centi[2] };
-    const uint64_t store[4] = { t->store_bytes, t->kept_bytes, t->runs, t->jobs };
-    const uint64_t images[3] = { t->images, t->image_bytes, t->image_limit_bytes };
-    struct json_w w;
-
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
-    numbers_write(&w, "states", t->by_state, RUN_STATE_COUNT);
-    json_kv_int(&w, "start", t->started_us);
-    numbers_write(&w, "load", load, ARRAY_LEN(load));
-    numbers_write(&w, "store", store, ARRAY_LEN(store));
-    numbers_write(&w, "images", images, ARRAY_LEN(images));
-    if (t->warnings != 0) {
-        json_kv_u64(&w, "warn", t->warnings);
-    }
-    if (t->jobs_left_out != 0) {
-        json_kv_u64(&w, "left_out", t->jobs_left_out);
-    }
-    json_w_end(&w);
+    fields_format(out, told_fields, t);
 }
 
 int row_told_parse(struct str text, struct row_told *ret, struct err *e)
 {
-    AUTO_JSON struct json_doc *doc = NULL;
-    struct row_told t = { .started_us = 0 };
-    uint64_t load[3] = { 0 };
-    uint64_t store[4] = { 0 };
-    uint64_t images[3] = { 0 };
-    uint64_t warnings = 0;
-    uint64_t left_out = 0;
-    int rc = object_of(text, &doc, e);
+    struct row_told t = { 0 };
+    int rc = fields_parse(text, told_fields, &t, NULL, "the row of runs", e);
 
-    if (rc != 0) {
-        return rc;
+    if (rc == 0) {
+        *ret = t;
     }
-    const struct json *root = json_root(doc);
-    if (json_get(root, "states") == NULL) {
-        return err_say(e, -EINVAL, "the row of runs has no states");
-    }
-    numbers_of(root, "states", t.by_state, RUN_STATE_COUNT);
-    numbers_of(root, "load", load, ARRAY_LEN(load));
-    numbers_of(root, "store", store, ARRAY_LEN(store));
-    numbers_of(root, "images", images, ARRAY_LEN(images));
-    (void)json_int(json_get(root, "start"), &t.started_us);
-    (void)u64_of(root, "warn", UINT32_MAX, &warnings);
-    (void)u64_of(root, "left_out", UINT32_MAX, &left_out);
-    for (size_t i = 0; i < ARRAY_LEN(load); i++) {
-        t.load_centi[i] = load[i] < UINT32_MAX ? (uint32_t)load[i] : UINT32_MAX;
-    }
-    t.store_bytes = store[0];
-    t.kept_bytes = store[1];
-    t.runs = store[2];
-    t.jobs = store[3];
-    t.images = images[0];
-    t.image_bytes = images[1];
-    t.image_limit_bytes = images[2];
-    t.warnings = (unsigned)warnings;
-    t.jobs_left_out = (unsigned)left_out;
-    *ret = t;
-    return 0;
+    return rc;
 }
+
+static const struct fields_row job_told_fields[] = {
+    FIELD(row_job_told, by_state, "states", LIST, FIELDS_ITEMS(row_job_told, by_state),
+          .flags = FIELDS_REQUIRED),
+    FIELD(row_job_told, last_us, "last", INT),
+    FIELDS_END,
+};
 
 void row_job_told_write(struct buf *out, const struct row_job_told *t)
 {
-    struct json_w w;
-
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
-    numbers_write(&w, "states", t->by_state, RUN_STATE_COUNT);
-    json_kv_int(&w, "last", t->last_us);
-    json_w_end(&w);
+    fields_format(out, job_told_fields, t);
 }
 
 int row_job_told_parse(struct str text, struct row_job_told *ret, struct err *e)
 {
-    AUTO_JSON struct json_doc *doc = NULL;
-    struct row_job_told t = { .last_us = 0 };
-    int rc = object_of(text, &doc, e);
+    struct row_job_told t = { 0 };
+    int rc = fields_parse(text, job_told_fields, &t, NULL, "the row of a job's runs", e);
 
-    if (rc != 0) {
-        return rc;
+    if (rc == 0) {
+        *ret = t;
     }
-    if (json_get(json_root(doc), "states") == NULL) {
-        return err_say(e, -EINVAL, "the row of a job's runs has no states");
-    }
-    numbers_of(json_root(doc), "states", t.by_state, RUN_STATE_COUNT);
-    (void)json_int(json_get(json_root(doc), "last"), &t.last_us);
-    *ret = t;
-    return 0;
+    return rc;
 }
 
 static void failure_write(struct json_w *w, const struct run *r, bool sizes)
@@ -492,73 +379,77 @@ void row_failures_show(struct json_w *w, struct str text)
 
 /* ---- capability ---- */
 
+static void slots_write(struct json_w *w, const struct fields_row *f, const void *s)
+{
+    json_kv_u64(w, f->name.p, facts_slots(&((const struct row_capability *)s)->size, 0, 0));
+}
+
+static bool has_cpu_room(const void *s)
+{
+    return ((const struct row_capability *)s)->size.cpu_room_milli != 0;
+}
+
+static void facts_write(struct json_w *w, const struct fields_row *f, const void *s)
+{
+    const struct row_capability *c = s;
+
+    json_kv_obj(w, f->name.p);
+    for (size_t i = 0; i < c->facts_len; i++) {
+        json_w_keystr(w, c->facts[i].name);
+        json_w_str(w, c->facts[i].value);
+    }
+    json_w_end(w);
+}
+
+static int facts_read(struct fields_reader *r, const struct json *v, void *s)
+{
+    struct row_capability *c = s;
+
+    if (v->type != JSON_OBJECT) {
+        return -EINVAL;
+    }
+    JSON_EACH (f, v) {
+        if (c->facts_len < FACTS_MAX && f->type == JSON_STRING) {
+            c->facts[c->facts_len++] = (struct route_fact){ f->key, f->u.s };
+        }
+    }
+    return 0;
+}
+
+#define CAPABILITY(...) FIELD(row_capability, __VA_ARGS__)
+
+/* "slots" is for release 0.3.0. "slots_max" comes behind it, and replaces it. */
+static const struct fields_row capability_fields[] = {
+    CAPABILITY(version, "version", STR),
+    CAPABILITY(class_id, "class", STR),
+    CAPABILITY(brand, "brand", STR),
+    CAPABILITY(size.slots, "slots", UINT, .max = SANDBOX_SLOTS_MAX, .flags = FIELDS_REQUIRED,
+               .write = slots_write),
+    CAPABILITY(size.slots, "slots_max", UINT, .max = SANDBOX_SLOTS_MAX, .flags = FIELDS_OMIT,
+               .has = has_cpu_room),
+    CAPABILITY(size.cpu_room_milli, "cpu_room_milli", UINT, .flags = FIELDS_OMIT),
+    CAPABILITY(size.memory_bytes, "memory_bytes", UINT, .flags = FIELDS_REQUIRED),
+    CAPABILITY(size.cpu_milli, "cpu_milli", UINT, .flags = FIELDS_REQUIRED),
+    CAPABILITY(price_milli, "price_milli", UINT, .max = SETTINGS_PRICE_MAX_MILLI,
+               .flags = FIELDS_OMIT),
+    CAPABILITY(facts, "facts", CUSTOM, .flags = FIELDS_REQUIRED, .write = facts_write,
+               .read = facts_read),
+    FIELDS_END,
+};
+
 void row_capability_write(struct buf *out, const struct row_capability *c)
 {
-    struct json_w w;
-
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
-    json_kv_str(&w, "version", c->version);
-    json_kv_str(&w, "class", c->class_id);
-    json_kv_str(&w, "brand", c->brand);
-    json_kv_u64(&w, "slots", facts_slots(&c->size, 0, 0));
-    if (c->size.cpu_room_milli != 0) {
-        json_kv_u64(&w, "slots_max", c->size.slots);
-        json_kv_u64(&w, "cpu_room_milli", c->size.cpu_room_milli);
-    }
-    json_kv_u64(&w, "memory_bytes", c->size.memory_bytes);
-    json_kv_u64(&w, "cpu_milli", c->size.cpu_milli);
-    if (c->price_milli != 0) {
-        json_kv_u64(&w, "price_milli", c->price_milli);
-    }
-    json_kv_obj(&w, "facts");
-    for (size_t i = 0; i < c->facts_len; i++) {
-        json_w_keystr(&w, c->facts[i].name);
-        json_w_str(&w, c->facts[i].value);
-    }
-    json_w_end(&w);
-    json_w_end(&w);
+    fields_format(out, capability_fields, c);
 }
 
 int row_capability_parse(struct str text, struct row_capability *ret, struct err *e)
 {
-    struct json_doc *doc = NULL;
-    uint64_t slots = 0;
-    uint64_t cpus = 0;
-    uint64_t cpu_room = 0;
-    int rc = object_of(text, &doc, e);
-
+    *ret = (struct row_capability){ .doc = NULL };
+    int rc = fields_parse(text, capability_fields, ret, &ret->doc, "the capability row", e);
     if (rc != 0) {
-        json_free(doc);
-        return rc;
+        row_capability_release(ret);
     }
-    const struct json *root = json_root(doc);
-    const struct json *facts = json_get(root, "facts");
-    *ret = (struct row_capability){ .doc = doc };
-    if (!u64_of(root, "slots", SANDBOX_SLOTS_MAX, &slots) ||
-        !u64_of(root, "memory_bytes", INT64_MAX, &ret->size.memory_bytes) ||
-        !u64_of(root, "cpu_milli", UINT32_MAX, &cpus) || facts == NULL ||
-        facts->type != JSON_OBJECT) {
-        ret->doc = json_free(doc);
-        return err_say(e, -EINVAL, "the capability row has no slots, memory, processors or facts");
-    }
-    if (u64_of(root, "cpu_room_milli", UINT32_MAX, &cpu_room)) {
-        (void)u64_of(root, "slots_max", SANDBOX_SLOTS_MAX, &slots);
-    }
-    ret->size.cpu_room_milli = (uint32_t)cpu_room;
-    ret->size.slots = (unsigned)slots;
-    ret->size.cpu_milli = (uint32_t)cpus;
-    (void)json_str(json_get(root, "version"), &ret->version);
-    (void)json_str(json_get(root, "class"), &ret->class_id);
-    (void)json_str(json_get(root, "brand"), &ret->brand);
-    (void)u64_of(root, "price_milli", SETTINGS_PRICE_MAX_MILLI, &ret->price_milli);
-    JSON_EACH (f, facts) {
-        struct str value;
-        if (ret->facts_len < FACTS_MAX && json_str(f, &value)) {
-            ret->facts[ret->facts_len++] = (struct route_fact){ f->key, value };
-        }
-    }
-    return 0;
+    return rc;
 }
 
 void row_capability_release(struct row_capability *c)
@@ -596,43 +487,36 @@ size_t row_ready_parse(struct str text, uint64_t *images, size_t cap)
     return n;
 }
 
+static void programs_write(struct json_w *w, const struct fields_row *f, const void *s)
+{
+    json_w_keystr(w, f->name);
+    image_programs_write(w, &((const struct row_tag *)s)->programs, true);
+}
+
+static int programs_read(struct fields_reader *r, const struct json *v, void *s)
+{
+    return image_programs_parse(v, &((struct row_tag *)s)->programs, NULL);
+}
+
+static const struct fields_row tag_fields[] = {
+    FIELD(row_tag, digest, "digest", DIGEST, .flags = FIELDS_REQUIRED),
+    FIELD(row_tag, pushed_us, "pushed_us", INT),
+    FIELD(row_tag, bytes, "bytes", UINT, .flags = FIELDS_OMIT),
+    FIELD(row_tag, programs, "programs", CUSTOM, FIELDS_IF(row_tag, has_programs, 1),
+          .write = programs_write, .read = programs_read),
+    FIELDS_END,
+};
+
 void row_tag_write(struct buf *out, const struct row_tag *t)
 {
-    char text[DIGEST_TEXT_CAP];
-    struct json_w w;
-
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
-    json_kv_cstr(&w, "digest", digest_format(&t->digest, text));
-    json_kv_int(&w, "pushed_us", t->pushed_us);
-    if (t->bytes != 0) {
-        json_kv_u64(&w, "bytes", t->bytes);
-    }
-    if (t->has_programs) {
-        json_w_key(&w, "programs");
-        image_programs_write(&w, &t->programs, true);
-    }
-    json_w_end(&w);
+    fields_format(out, tag_fields, t);
 }
 
 int row_tag_parse(struct str text, struct row_tag *ret, struct err *e)
 {
-    AUTO_JSON struct json_doc *doc = NULL;
-    struct row_tag t = { .pushed_us = 0 };
-    struct str digest;
-    int rc = object_of(text, &doc, e);
+    struct row_tag t = { 0 };
+    int rc = fields_parse(text, tag_fields, &t, NULL, "the image row", e);
 
-    if (rc != 0) {
-        return rc;
-    }
-    if (!json_str(json_get(json_root(doc), "digest"), &digest)) {
-        return err_say(e, -EINVAL, "the image row has no digest");
-    }
-    rc = digest_parse(digest, &t.digest, e);
-    (void)json_int(json_get(json_root(doc), "pushed_us"), &t.pushed_us);
-    (void)u64_of(json_root(doc), "bytes", INT64_MAX, &t.bytes);
-    t.has_programs =
-        image_programs_parse(json_get(json_root(doc), "programs"), &t.programs, NULL) == 0;
     if (rc == 0) {
         *ret = t;
     }
@@ -641,23 +525,26 @@ int row_tag_parse(struct str text, struct row_tag *ret, struct err *e)
 
 /* ---- jobs ---- */
 
+static const struct fields_row revision_fields[] = {
+    FIELD(job, revision, "revision", UINT, .min = 1, .max = INT32_MAX, .flags = FIELDS_REQUIRED),
+    FIELD(job, created_us, "created_us", INT),
+    FIELD(job, updated_us, "updated_us", INT),
+    FIELDS_END,
+};
+
 void row_job_write(struct buf *out, const struct job *job)
 {
     AUTO_BUF struct buf text = BUF_INIT(JOB_TEXT_MAX);
     struct json_w w;
 
     job_to_wire(job, &text);
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
-    json_kv_u64(&w, "revision", job->revision);
-    json_kv_int(&w, "created_us", job->created_us);
-    json_kv_int(&w, "updated_us", job->updated_us);
+    json_w_begin(&w, out);
+    fields_write(&w, revision_fields, job, FIELDS_INTERNAL);
     if (job->profile_key != NULL) { /* job_to_wire() leaves it out as a rule */
         json_kv_cstr(&w, "profile_key", job->profile_key);
     }
     if (job->trigger_options != NULL) {
-        json_w_key(&w, "trigger_options");
-        json_w_raw(&w, str_of(job->trigger_options));
+        json_kv_raw(&w, "trigger_options", str_of(job->trigger_options));
     }
     if (job->has_callers) {
         json_kv_arr(&w, "callers");
@@ -681,15 +568,15 @@ int row_job_parse(struct str name, struct str text, struct job **ret, struct err
     AUTO_BUF struct buf document = BUF_INIT(JOB_TEXT_MAX);
     struct json_w w;
     struct job *job = NULL;
-    uint64_t revision = 0;
-    int rc = object_of(text, &doc, e);
+    struct job head = { .revision = 0 };
+    int rc = fields_parse(text, revision_fields, &head, &doc, "the job's row", e);
 
     if (rc != 0) {
         return rc;
     }
     const struct json *v = json_get(json_root(doc), "document");
-    if (v == NULL || !u64_of(json_root(doc), "revision", INT32_MAX, &revision) || revision == 0) {
-        return err_say(e, -EINVAL, "the job's row has no document or no revision");
+    if (v == NULL) {
+        return err_say(e, -EINVAL, "the job's row has no document");
     }
     json_w_init(&w, &document, false);
     json_w_value(&w, v);
@@ -710,9 +597,9 @@ int row_job_parse(struct str name, struct str text, struct job **ret, struct err
         job_free(job);
         return err_say(e, -EINVAL, "the job's row is for another name");
     }
-    job->revision = (uint32_t)revision;
-    (void)json_int(json_get(json_root(doc), "created_us"), &job->created_us);
-    (void)json_int(json_get(json_root(doc), "updated_us"), &job->updated_us);
+    job->revision = head.revision;
+    job->created_us = head.created_us;
+    job->updated_us = head.updated_us;
     *ret = job;
     return 0;
 }
@@ -721,7 +608,7 @@ bool row_job_halved(struct str text)
 {
     AUTO_JSON struct json_doc *doc = NULL;
 
-    if (object_of(text, &doc, NULL) != 0) {
+    if (json_parse(text.p, text.n, NULL, &doc, NULL) != 0) {
         return false;
     }
     const struct json *document = json_get(json_root(doc), "document");

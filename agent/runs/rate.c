@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "common/fields.h"
 #include "common/json.h"
 #include "common/mem.h"
 #include "common/rendezvous.h"
@@ -220,19 +221,25 @@ size_t rate_keepers(struct str job, struct str key, const uint32_t *nodes, size_
 
 /* ---- messages ---- */
 
+#define NEEDED(s, member, key, ...) FIELD(s, member, key, __VA_ARGS__, .flags = FIELDS_REQUIRED)
+
+static const struct fields_row ask_fields[] = {
+    NEEDED(rate_ask, job, "job", TEXT),
+    NEEDED(rate_ask, key, "key", TEXT),
+    NEEDED(rate_ask, want, "want", UINT, .max = JOB_RATE_STARTS_MAX),
+    NEEDED(rate_ask, part.boot, "boot", UINT),
+    NEEDED(rate_ask, part.seq, "seq", UINT),
+    NEEDED(rate_ask, part.open, "open", UINT),
+    FIELDS_END,
+};
+
 void rate_ask_write(struct buf *out, const struct rate_ask *a, uint64_t now_ms)
 {
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_int(&w, "v", 1);
-    json_kv_cstr(&w, "job", a->job);
-    json_kv_cstr(&w, "key", a->key);
-    json_kv_u64(&w, "want", a->want);
-    json_kv_u64(&w, "boot", a->part.boot);
-    json_kv_u64(&w, "seq", a->part.seq);
-    json_kv_u64(&w, "open", a->part.open);
+    fields_write(&w, ask_fields, a, FIELDS_INTERNAL);
     json_kv_arr(&w, "started");
     for (size_t i = 0; i < a->part.log.len; i++) {
         const struct rate_mark *m = &a->part.log.v[i];
@@ -241,17 +248,6 @@ void rate_ask_write(struct buf *out, const struct rate_ask *a, uint64_t now_ms)
     }
     json_w_end(&w);
     json_w_end(&w);
-}
-
-static bool number(const struct json *v, uint64_t max, uint64_t *ret)
-{
-    int64_t n;
-
-    if (!json_int(v, &n) || n < 0 || (uint64_t)n > max) {
-        return false;
-    }
-    *ret = (uint64_t)n;
-    return true;
 }
 
 static int read_started(const struct json *v, struct rate_log *l, uint64_t now_ms)
@@ -264,7 +260,7 @@ static int read_started(const struct json *v, struct rate_log *l, uint64_t now_m
         return -EINVAL;
     }
     for (const struct json *at = v->child; rc == 0 && at != NULL; at = at->next->next) {
-        if (!number(at, INT64_MAX, &ago) || !number(at->next, JOB_RATE_STARTS_MAX, &starts)) {
+        if (!json_uint(at, INT64_MAX, &ago) || !json_uint(at->next, JOB_RATE_STARTS_MAX, &starts)) {
             return -EINVAL;
         }
         if (ago <= now_ms) { /* else it was before this machine's clock began */
@@ -278,27 +274,9 @@ int rate_ask_parse(struct str text, struct rate_ask *ret, uint64_t now_ms)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct rate_ask a = { .want = 0 };
-    struct str job;
-    struct str key;
-    uint64_t want = 0;
-    uint64_t open = 0;
-    int rc = json_parse(text.p, text.n, NULL, &doc, NULL);
+    int rc = fields_parse(text, ask_fields, &a, &doc, "", NULL);
 
-    if (rc != 0) {
-        return rc == -ENOMEM ? rc : -EINVAL;
-    }
-    const struct json *o = json_root(doc);
-    if (!json_str(json_get(o, "job"), &job) || str_copy(a.job, sizeof a.job, job) != 0 ||
-        !json_str(json_get(o, "key"), &key) || str_copy(a.key, sizeof a.key, key) != 0 ||
-        !number(json_get(o, "want"), JOB_RATE_STARTS_MAX, &want) ||
-        !number(json_get(o, "open"), UINT32_MAX, &open) ||
-        !number(json_get(o, "boot"), INT64_MAX, &a.part.boot) ||
-        !number(json_get(o, "seq"), INT64_MAX, &a.part.seq)) {
-        return -EINVAL;
-    }
-    a.want = (uint32_t)want;
-    a.part.open = (uint32_t)open;
-    rc = read_started(json_get(o, "started"), &a.part.log, now_ms);
+    rc = rc == 0 ? read_started(json_get(json_root(doc), "started"), &a.part.log, now_ms) : rc;
     if (rc != 0) {
         rate_log_release(&a.part.log);
         return rc;
@@ -323,28 +301,24 @@ bool rate_book_take(struct rate_book *b, uint32_t node, struct rate_ask *a)
     return true;
 }
 
+static const struct fields_row answer_fields[] = {
+    NEEDED(rate_answer, granted, "granted", UINT, .max = JOB_RATE_STARTS_MAX),
+    NEEDED(rate_answer, next_ms, "next_ms", UINT),
+    FIELDS_END,
+};
+
 void rate_answer_write(struct buf *out, const struct rate_answer *a)
 {
-    struct json_w w;
-
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
-    json_kv_u64(&w, "granted", a->granted);
-    json_kv_u64(&w, "next_ms", a->next_ms);
-    json_w_end(&w);
+    fields_format(out, answer_fields, a);
 }
 
 int rate_answer_parse(struct str text, struct rate_answer *ret)
 {
-    AUTO_JSON struct json_doc *doc = NULL;
-    uint64_t granted = 0;
-    uint64_t next_ms = 0;
+    struct rate_answer a = { .granted = 0 };
 
-    if (json_parse(text.p, text.n, NULL, &doc, NULL) != 0 ||
-        !number(json_get(json_root(doc), "granted"), JOB_RATE_STARTS_MAX, &granted) ||
-        !number(json_get(json_root(doc), "next_ms"), INT64_MAX, &next_ms)) {
+    if (fields_parse(text, answer_fields, &a, NULL, "", NULL) != 0) {
         return -EINVAL;
     }
-    *ret = (struct rate_answer){ (uint32_t)granted, next_ms };
+    *ret = a;
     return 0;
 }

@@ -2,36 +2,24 @@
 
 #include <string.h>
 
-#include "common/json.h"
+#include "common/fields.h"
+
+static const struct fields_row state_fields[] = {
+    FIELD(tag_state, digest, "digest", DIGEST, .flags = FIELDS_OMIT | FIELDS_STRICT),
+    FIELD(tag_state, since_us, "since_us", UINT, .max = INT64_MAX / 2, .flags = FIELDS_REQUIRED),
+    FIELDS_END,
+};
 
 void supply_tag_state_write(struct buf *out, const struct tag_state *s)
 {
-    char text[DIGEST_TEXT_CAP];
-    struct json_w w;
-
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
-    if (s->digest.algo != DIGEST_NONE) {
-        json_kv_cstr(&w, "digest", digest_format(&s->digest, text));
-    }
-    json_kv_int(&w, "since_us", s->since_us);
-    json_w_end(&w);
+    fields_format(out, state_fields, s);
 }
 
 bool supply_tag_state_parse(struct str text, struct tag_state *ret)
 {
-    AUTO_JSON struct json_doc *doc = NULL;
     struct tag_state s = { .since_us = 0 };
-    struct str digest;
 
-    if (json_parse(text.p, text.n, NULL, &doc, NULL) != 0 ||
-        !json_int(json_get(json_root(doc), "since_us"), &s.since_us) || s.since_us < 0 ||
-        s.since_us > INT64_MAX / 2) {
-        return false;
-    }
-    const struct json *named = json_get(json_root(doc), "digest");
-    if (named != NULL &&
-        (!json_str(named, &digest) || digest_parse(digest, &s.digest, NULL) != 0)) {
+    if (fields_parse(text, state_fields, &s, NULL, "", NULL) != 0) {
         return false;
     }
     *ret = s;
