@@ -20,6 +20,7 @@
 #include "common/limits.h"
 #include "common/log.h"
 #include "common/loop/loop.h"
+#include "common/protocol.h"
 #include "common/sys/sys.h"
 #include "common/sys/sys_settings.h"
 #include "common/sys/sys_sqlite.h"
@@ -415,8 +416,8 @@ static void http_place(const struct settings *s, struct gossip_meta *m)
         m->http_ip_len = a.len;
         memcpy(m->http_ip, a.ip, a.len);
     }
-    m->features |= s->http.tls_cert[0] != '\0' ? GOSSIP_FEATURE_TLS : 0;
-    m->features |= GOSSIP_FEATURES_0_3 | GOSSIP_FEATURE_TAGS;
+    m->tls = s->http.tls_cert[0] != '\0';
+    m->level = PROTOCOL_CURRENT;
 }
 
 static void on_member(void *arg, enum gossip_change change, const struct gossip_view *m)

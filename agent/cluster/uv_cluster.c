@@ -235,9 +235,9 @@ static void read_view(const struct node *n, struct member *m, const struct gossi
     (void)inet_ntop(len == 4 ? AF_INET : AF_INET6, ip, m->host, sizeof m->host);
     m->port = meta.http_port;
     m->boot = meta.boot;
-    m->tls = (meta.features & GOSSIP_FEATURE_TLS) != 0;
-    m->features = meta.features;
-    m->outdated = (meta.features & GOSSIP_FEATURES_0_3) != GOSSIP_FEATURES_0_3;
+    m->tls = meta.tls;
+    m->level = meta.level;
+    m->outdated = meta.level < PROTOCOL_OLDEST;
     /* Who speaks TLS says nothing in the clear: such a member takes no run and keeps no copy. */
     m->hidden = m->outdated || (n->tls != NULL && !m->tls);
 }

@@ -13,6 +13,7 @@
 #include "agent/table/uv_table.h"
 #include "common/list.h"
 #include "common/loop/http_client.h"
+#include "common/protocol.h"
 
 extern const struct node_part cluster_part;
 
@@ -31,7 +32,7 @@ struct member {
     uint16_t port;
     uint64_t boot; /* its present start; 0: not known */
     enum gossip_state state;
-    uint16_t features; /* GOSSIP_FEATURE_*: what it understands */
+    uint8_t level; /* enum protocol_level */
     bool tls;
     bool alive;
     bool draining;

@@ -64,21 +64,14 @@ int gossip_addr_parse(struct str s, struct gossip_addr *ret);
 
 /* Meta begins with two bytes of magic; then tag, length, value. Unknown tags are skipped. */
 struct gossip_meta {
-    uint16_t features;   /* GOSSIP_FEATURE_* */
+    uint8_t level;       /* enum protocol_level; a newer node's is above PROTOCOL_CURRENT */
+    bool tls;            /* the HTTP port speaks TLS */
     uint16_t http_port;  /* 0: none */
     uint8_t http_ip[16]; /* only when it is not the gossip address */
     uint8_t http_ip_len; /* 0, 4 or 16 */
     uint64_t class_hash; /* node class; 0: not known */
     uint64_t caps_hash;  /* capability record; 0: not known */
     uint64_t boot;       /* this start of the node: Unix ms << 20 | 20 random bits */
-};
-
-enum {
-    GOSSIP_FEATURE_TLS = 1 << 0, /* the HTTP port speaks TLS */
-    /* Release 0.3.0 announces all of bits 1 to 9, and looks for each in its members. A node
-     * without them is older, and is refused. */
-    GOSSIP_FEATURES_0_3 = 0x3fe,
-    GOSSIP_FEATURE_TAGS = 1 << 10, /* writes its pushes and deletions of tags as TABLE_TAG rows */
 };
 
 /* Sets *ret_len (<= GOSSIP_META_OWN_MAX). */

@@ -6,6 +6,7 @@
 #include "common/buf.h"
 #include "common/cur.h"
 #include "common/insist.h"
+#include "common/protocol.h"
 
 /* --- names --- */
 
@@ -242,7 +243,12 @@ enum meta_tag {
     META_CLASS = 4,
     META_CAPS = 5,
     META_BOOT = 6,
+    META_LEVEL = 7,
 };
+
+/* Bits of META_FEATURES. Release 0.3.0 has no META_LEVEL: it announces all of bits 1 to 9, and
+ * looks for each of them in its members. */
+enum { FEATURE_TLS = 1, FEATURES_0_3 = 0x3fe };
 
 static void put_number(struct buf *b, enum meta_tag tag, uint64_t v, unsigned bytes)
 {
@@ -265,7 +271,8 @@ void gossip_meta_write(const struct gossip_meta *m, uint8_t dst[GOSSIP_META_OWN_
 
     REQUIRE(m->http_ip_len == 0 || m->http_ip_len == 4 || m->http_ip_len == 16);
     (void)buf_add_be16(&b, META_MAGIC);
-    put_number(&b, META_FEATURES, m->features, 2);
+    put_number(&b, META_FEATURES,
+               (m->tls ? FEATURE_TLS : 0U) | (m->level >= PROTOCOL_0_3 ? FEATURES_0_3 : 0U), 2);
     put_number(&b, META_HTTP_PORT, m->http_port, 2);
     if (m->http_ip_len != 0) {
         (void)buf_add_u8(&b, META_HTTP_IP);
@@ -275,6 +282,7 @@ void gossip_meta_write(const struct gossip_meta *m, uint8_t dst[GOSSIP_META_OWN_
     put_number(&b, META_CLASS, m->class_hash, 8);
     put_number(&b, META_CAPS, m->caps_hash, 8);
     put_number(&b, META_BOOT, m->boot, 8);
+    put_number(&b, META_LEVEL, m->level > PROTOCOL_0_3 ? m->level : 0, 1);
     INSIST(buf_error(&b) == 0 && b.data == (char *)dst);
     *ret_len = b.len;
 }
@@ -292,7 +300,13 @@ static void take_field(struct gossip_meta *m, uint8_t tag, struct str value)
 {
     switch (tag) {
     case META_FEATURES:
-        m->features = (uint16_t)number_of(value);
+        m->tls = (number_of(value) & FEATURE_TLS) != 0;
+        if (m->level < PROTOCOL_0_3 && (number_of(value) & FEATURES_0_3) == FEATURES_0_3) {
+            m->level = PROTOCOL_0_3;
+        }
+        break;
+    case META_LEVEL:
+        m->level = (uint8_t)number_of(value);
         break;
     case META_HTTP_PORT:
         m->http_port = (uint16_t)number_of(value);
@@ -321,7 +335,7 @@ bool gossip_meta_read(struct str meta, struct gossip_meta *ret)
 {
     struct cur c;
 
-    *ret = (struct gossip_meta){ .features = 0 };
+    *ret = (struct gossip_meta){ .level = PROTOCOL_0_2 };
     cur_init(&c, meta.p, meta.n);
     if (cur_be16(&c) != META_MAGIC || !cur_ok(&c)) {
         return false;

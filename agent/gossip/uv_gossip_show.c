@@ -42,7 +42,7 @@ static void meta_json(struct json_w *w, const struct gossip_view *v)
     json_kv_obj(w, "meta");
     if (gossip_meta_read(v->meta, &m)) {
         json_kv_u64(w, "http_port", m.http_port);
-        json_kv_bool(w, "tls", (m.features & GOSSIP_FEATURE_TLS) != 0);
+        json_kv_bool(w, "tls", m.tls);
         hash_json(w, "class", m.class_hash);
         hash_json(w, "capabilities", m.caps_hash);
         hash_json(w, "boot", m.boot);

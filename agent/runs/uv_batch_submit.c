@@ -10,6 +10,7 @@
 
 #include "agent/base/files.h"
 #include "agent/jobs/batch.h"
+#include "agent/jobs/job_fields.h"
 #include "agent/runs/uv_request.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -34,6 +35,7 @@ struct taking {
     int fd; /* kept */
     uint32_t runs;
     uint64_t bytes;
+    struct job_level level; /* that its lines need */
     int status;
     struct err why;
 };
@@ -118,8 +120,9 @@ static int add_run(struct taking *t, struct str line)
         rc = job_callers_check(t->job, line, &t->why);
     }
     rc = rc != 0 ? rc : batch_run(line, t->base, &t->settings, &job, &differs, &t->why);
-    job_free(job);
     if (rc == 0) {
+        job_level_raise(&t->level, job, t->base);
+        job_free(job);
         (void)buf_addstr(&t->out, line);
         (void)buf_addc(&t->out, '\n');
         rc = flush(t, BUFFERED);
@@ -249,6 +252,7 @@ static void on_taken(void *arg)
         t->status = err_say(&t->why, -EPERM, "batch.then: the job '%s' must begin with '%s'",
                             t->rules.then, s->tenant);
     }
+    t->status = t->status == 0 ? runs_level_check(b->query->node, &t->level, &t->why) : t->status;
     if (t->status != 0) {
         bool large = t->status == -EFBIG;
         bool ours = t->status == -ENOMEM || t->status == -EIO;
@@ -257,6 +261,7 @@ static void on_taken(void *arg)
                       large || ours ? "" : "; nothing was taken");
         refuse(b, large                   ? ANSWER_TOO_LARGE
                   : t->status == -EPERM   ? ANSWER_FORBIDDEN
+                  : t->status == -EBUSY   ? ANSWER_CONFLICT
                   : t->status == -ENOSPC  ? ANSWER_DISK_FULL
                   : t->status == -ENOTSUP ? ANSWER_INVALID_DOCUMENT
                   : ours                  ? ANSWER_INTERNAL

@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "agent/jobs/job_fields.h"
 #include "agent/runs/uv_runs_internal.h"
 #include "common/mem.h"
 
@@ -187,10 +188,15 @@ struct job *runs_job_parse(struct node *n, struct str text, enum job_mode mode, 
     struct job *job = NULL;
     struct err e = { 0 };
     int rc = job_parse(text, mode, name, base, &n->settings, &job, problems, &e);
+    struct job_level level = { 0 };
 
-    if (rc == 0 && ((rc = name_image(n, job, base, problems, &e)) != 0 ||
-                    (rc = room_document_check(job, problems, &e)) != 0 ||
-                    (rc = check(n, job, problems, &e)) != 0)) {
+    if (rc == 0) {
+        job_level_raise(&level, job, base);
+    }
+    if (rc == 0 &&
+        ((rc = name_image(n, job, base, problems, &e)) != 0 ||
+         (rc = room_document_check(job, problems, &e)) != 0 ||
+         (rc = check(n, job, problems, &e)) != 0 || (rc = runs_level_check(n, &level, &e)) != 0)) {
         job = job_free(job);
     }
     if (rc != 0) {

@@ -82,9 +82,10 @@ struct job *runs_job_parse(struct node *n, struct str text, enum job_mode mode, 
                            const struct job *base, struct job_problems *problems,
                            struct answer_error *ret);
 
-/* Refuses (-EBUSY) a field of a document while there is a member that does not know it: one without
- * that GOSSIP_FEATURE_…. */
-int runs_feature_check(const struct node *n, const char *field, uint16_t feature, struct err *e);
+/* -EBUSY while a member is below the level that a document needs (job_level_raise()); e names the
+ * field and the members. */
+struct job_level;
+int runs_level_check(const struct node *n, const struct job_level *needed, struct err *e);
 
 /* ---- uv_cancel.c ---- */
 

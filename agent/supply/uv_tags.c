@@ -84,7 +84,7 @@ bool supply_tag_held(const struct node *n, const char *member, struct str key,
 
 static bool writes_no_rows(const struct member *m)
 {
-    return m != NULL && (m->features & GOSSIP_FEATURE_TAGS) == 0;
+    return m != NULL && m->level < PROTOCOL_0_4;
 }
 
 bool supply_tag_latest(const struct node *n, struct str key, struct tag_state *ret)

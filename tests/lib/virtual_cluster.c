@@ -81,7 +81,7 @@ static void tell(struct virtual_host *h, const struct virtual_host *other, enum 
 {
     struct view *v = &all.seats[h->i].sees[other->i];
     const struct gossip_meta meta = {
-        .features = GOSSIP_FEATURES_0_3 | GOSSIP_FEATURE_TAGS,
+        .level = PROTOCOL_CURRENT,
         .http_port = 8080,
         .boot = v->life,
     };

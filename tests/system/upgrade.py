@@ -388,6 +388,26 @@ def test_the_previous_release_takes_all_fields_that_it_knows(make_node, node_wit
         assert node.http("GET", "/v1/status").json()["warnings"] == []
 
 
+def test_a_field_that_the_previous_release_ignores_waits_for_the_upgrade(make_node,
+                                                                         node_with_image):
+    new = node_with_image(node__name="new")
+    old = node_of(PREVIOUS, make_node, node__name="old", gossip__join=new.settings["gossip.listen"])
+    members.wait_states(new, {"new": "alive", "old": "alive"})
+    faults.put_job(new, "j", shell("true"))
+    requests = [("POST", "/v1/runs", shell("true", size=5)),
+                ("POST", "/v1/jobs/j/batches", b'{}\n{"size": 5}\n',
+                 {"Content-Type": "application/x-ndjson"})]
+    for request in requests:
+        refused = new.http(*request)
+        assert refused.status == 409, refused.json()
+        assert 'do not know "size": upgrade old' in refused.json()["detail"]
+    leave(old)
+    old.binary = AGENT
+    old.start()
+    for request in requests:
+        wait_for(lambda: new.http(*request).status in (201, 202))
+
+
 def test_tags_in_a_mixed_cluster_and_after_the_upgrade(make_node):
     new = make_node(node__name="new", gossip__profile="local")
     new.stop()

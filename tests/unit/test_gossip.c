@@ -8,6 +8,7 @@
 #include "agent/gossip/gossip_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
+#include "common/protocol.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/gossip_world.h"
 #include "tests/lib/seed.h"
@@ -510,7 +511,8 @@ TEST_WITH_GOSSIP(refused_views)
 TEST_WITH_GOSSIP(metadata)
 {
     struct fixture *f = *state;
-    struct gossip_meta m = { .features = GOSSIP_FEATURE_TLS,
+    struct gossip_meta m = { .tls = true,
+                             .level = PROTOCOL_CURRENT,
                              .http_port = 7575,
                              .http_ip = { 1, 2, 3, 4 },
                              .http_ip_len = 16,
@@ -523,7 +525,7 @@ TEST_WITH_GOSSIP(metadata)
     gossip_meta_write(&m, b, &n);
     assert_true(n <= GOSSIP_META_OWN_MAX);
     assert_true(gossip_meta_read((struct str){ (char *)b, n }, &got));
-    assert_true(got.features == m.features && got.http_port == m.http_port &&
+    assert_true(got.tls && got.level == m.level && got.http_port == m.http_port &&
                 got.http_ip_len == 16 && memcmp(got.http_ip, m.http_ip, 16) == 0 &&
                 got.class_hash == m.class_hash && got.caps_hash == m.caps_hash &&
                 got.boot == m.boot);
@@ -537,6 +539,24 @@ TEST_WITH_GOSSIP(metadata)
     assert_int_equal(gossip_deadline_ms(f->g), GOSSIP_NEVER); /* nobody to tell */
     (void)step(f, (struct gossip_event){ .type = GOSSIP_EV_META, .bytes = { (char *)b, n } });
     assert_int_equal(inc_of(f, "me"), 2);
+}
+
+TEST(the_level_of_a_member_follows_from_what_it_announces)
+{
+    static const char bits_of_0_3[] = "\xc5\xa9\x01\x02\x03\xfe";
+    struct gossip_meta m;
+    uint8_t b[GOSSIP_META_OWN_MAX];
+    size_t n;
+
+    assert_true(gossip_meta_read(str_of(bits_of_0_3), &m) && m.level == PROTOCOL_0_3 && !m.tls);
+    assert_true(gossip_meta_read(STR("\xc5\xa9\x01\x02\x01\xff"), &m));
+    assert_true(m.level == PROTOCOL_0_2 && m.tls);
+    assert_true(gossip_meta_read(STR("\xc5\xa9\x07\x01\x09\x01\x02\x03\xfe"), &m));
+    assert_int_equal(m.level, 9);
+    /* Release 0.3.0 finds its bits, and skips the level. */
+    gossip_meta_write(&(struct gossip_meta){ .level = PROTOCOL_CURRENT }, b, &n);
+    assert_int_equal(n, sizeof bits_of_0_3 - 1 + 3);
+    assert_memory_equal(b, bits_of_0_3, sizeof bits_of_0_3 - 1);
 }
 
 TEST(addresses)

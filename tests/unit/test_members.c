@@ -5,6 +5,7 @@
 #include "agent/base/uv_base_internal.h"
 #include "agent/base/uv_feed.h"
 #include "agent/cluster/uv_cluster_internal.h"
+#include "agent/jobs/job_fields.h"
 #include "agent/runs/uv_copy.h"
 #include "agent/runs/uv_runs_internal.h"
 #include "common/mem.h"
@@ -157,26 +158,39 @@ TEST(who_is_slow_comes_last)
     some_free(&s);
 }
 
+static int level_check(const struct node *n, const struct job *j, const struct job *base,
+                       struct err *e)
+{
+    struct job_level level = { 0 };
+
+    job_level_raise(&level, j, base);
+    return runs_level_check(n, &level, e);
+}
+
 /* A field that an older node passes over is no field: the document waits for its upgrade. */
 TEST(old_members_are_named)
 {
-    enum { FEATURE_NEW = 1 << 15 };
-    struct member p = { .name = "old", .state = GOSSIP_DEAD, .features = GOSSIP_FEATURES_0_3 };
+    const struct job plain = { .size = 0 };
+    const struct job sized = { .size = 5 };
+    struct member p = { .name = "old", .state = GOSSIP_DEAD, .level = PROTOCOL_0_3 };
     struct err e = { 0 };
     struct some s;
 
     some_new(&s);
     member_set(s.n, &p);
-    assert_int_equal(runs_feature_check(s.n, "field", FEATURE_NEW, &e), -EBUSY);
+    assert_int_equal(level_check(s.n, &plain, NULL, &e), 0);
+    assert_int_equal(level_check(s.n, &sized, &sized, &e), 0);
+    assert_int_equal(level_check(s.n, &sized, &plain, &e), -EBUSY);
+    assert_int_equal(level_check(s.n, &sized, NULL, &e), -EBUSY);
     assert_string_equal(err_text(&e),
-                        "nodes of an earlier release do not know \"field\": upgrade old");
-    p.features |= FEATURE_NEW;
+                        "nodes of an earlier release do not know \"size\": upgrade old");
+    p.level = PROTOCOL_0_4;
     member_set(s.n, &p);
-    assert_int_equal(runs_feature_check(s.n, "field", FEATURE_NEW, &e), 0);
-    p.features = GOSSIP_FEATURES_0_3;
+    assert_int_equal(level_check(s.n, &sized, NULL, &e), 0);
+    p.level = PROTOCOL_0_3;
     p.state = GOSSIP_LEFT;
     member_set(s.n, &p);
-    assert_int_equal(runs_feature_check(s.n, "field", FEATURE_NEW, &e), 0);
+    assert_int_equal(level_check(s.n, &sized, NULL, &e), 0);
     some_free(&s);
 }
 
