@@ -27,7 +27,7 @@ enum fields_type {
     FIELDS_TIME,        /* int64_t microseconds since 1970, written as RFC 3339; 0 is null */
     FIELDS_ENUM,        /* written as .names(value), up to .max; or as .words[value] */
     FIELDS_BITS,        /* an array of the .words whose bits are set; unknown words are skipped */
-    FIELDS_TEXT,        /* char[] */
+    FIELDS_TEXT,        /* char[], of at least .min bytes */
     FIELDS_STR,         /* struct str; once read, it points into the JSON tree */
     FIELDS_JSON_OBJECT, /* char[] that holds compact JSON; "" stands for {} */
     FIELDS_JSON_ARRAY,  /* the same for [] */

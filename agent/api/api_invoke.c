@@ -124,8 +124,7 @@ struct api_invoke_error api_invoke_error(struct buf *out, int status, const char
     struct api_invoke_error error = error_of(status, code);
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_cstr(&w, "Type", error.status >= 500 ? "Service" : "User");
     json_kv_cstr(&w, "message", detail);
     json_w_end(&w);

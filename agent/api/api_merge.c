@@ -17,18 +17,11 @@ static struct str text_of(const struct json *obj, const char *key)
     return s;
 }
 
-static const struct json *first_of(const struct json *obj, const char *key)
-{
-    const struct json *v = json_get(obj, key);
-
-    return v != NULL && v->type == JSON_ARRAY ? v->child : NULL;
-}
-
 static void partial_write(struct json_w *w, const struct api_part *parts, size_t n)
 {
     json_kv_arr(w, "partial");
     for (size_t i = 0; i < n; i++) {
-        if (parts[i].missed || first_of(parts[i].root, "partial") != NULL) {
+        if (parts[i].missed || json_first(parts[i].root, "partial") != NULL) {
             json_w_cstr(w, parts[i].node);
         }
     }
@@ -61,7 +54,7 @@ static bool newest_write(struct json_w *w, const char *key, const struct api_par
     *ret_last = (struct str){ NULL, 0 };
     json_kv_arr(w, key);
     for (size_t i = 0; heads != NULL && i < n; i++) {
-        heads[i] = first_of(parts[i].root, key);
+        heads[i] = json_first(parts[i].root, key);
     }
     for (size_t i = 0; heads != NULL && i < limit && (v = greatest(heads, n, &at)) != NULL; i++) {
         json_w_value(w, v);
@@ -130,9 +123,7 @@ static void page_write(struct json_w *w, const char *key, const struct api_part 
     bool more = newest_write(w, key, parts, n, limit, &last);
 
     for (size_t i = 0; i < n; i++) {
-        bool theirs = false;
-        (void)json_bool(json_get(parts[i].root, "more"), &theirs);
-        more = more || theirs;
+        more = more || json_flag(parts[i].root, "more");
     }
     json_kv_bool(w, "more", more);
 }
@@ -155,7 +146,7 @@ static void all_write(struct json_w *w, const char *key, const struct api_part *
 {
     json_kv_arr(w, key);
     for (size_t i = 0; i < n; i++) {
-        const struct json *v = first_of(parts[i].root, key);
+        const struct json *v = json_first(parts[i].root, key);
         if (v == NULL && with_missing) {
             missing_write(w, &parts[i]);
         }
@@ -252,7 +243,7 @@ static void jobs_group(struct job_groups *g, const struct api_part *parts, size_
     struct job_row *row = g->rows;
 
     for (size_t i = 0; i < n; i++) {
-        for (const struct json *v = first_of(parts[i].root, "jobs"); v != NULL; v = v->next) {
+        for (const struct json *v = json_first(parts[i].root, "jobs"); v != NULL; v = v->next) {
             struct str name = text_of(v, "name");
             struct job_group *group = group_of(g, name.p != NULL ? name : STR(""));
             if (group == NULL) {
@@ -313,7 +304,7 @@ static void warnings_write(struct json_w *w, const struct api_part *parts, size_
 
     json_kv_arr(w, "warnings");
     for (size_t i = 0; i < n; i++) {
-        for (const struct json *v = first_of(parts[i].root, "warnings"); v != NULL; v = v->next) {
+        for (const struct json *v = json_first(parts[i].root, "warnings"); v != NULL; v = v->next) {
             AUTO_BUF struct buf line = BUF_INIT(4096);
             struct str text;
             if (written == WARNINGS_MAX || !json_str(v, &text)) {

@@ -7,8 +7,7 @@ void api_problem_write(struct buf *out, int status, const char *code, const char
                        size_t fields_len)
 {
     struct json_w w;
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_cstr(&w, "type", "about:blank");
     json_kv_cstr(&w, "title", http1_reason(status));
     json_kv_int(&w, "status", status);

@@ -287,8 +287,7 @@ void api_tenant_show_node(const struct api_tenant *t, struct str node, struct bu
     if (root == NULL) {
         return;
     }
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     JSON_EACH (m, root) {
         if (str_among(m->key, common)) {
             json_w_keystr(&w, m->key);
@@ -307,8 +306,7 @@ void api_tenant_show_images(const struct api_tenant *t, struct str list, struct 
     uint64_t bytes = 0;
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_arr(&w, "images");
     for (const struct json *v = json_first(root, "images"); v != NULL; v = v->next) {
         if (api_tenant_has_image(t, str_of(json_text(v, "repository")))) {
@@ -328,8 +326,7 @@ void api_tenant_show_secrets(const struct api_tenant *t, struct str list, struct
     const struct json *root = answer_read(list, &doc, out);
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     own_write(t, &w, root, "secrets", "name");
     json_w_end(&w);
 }

@@ -134,16 +134,6 @@ int api_token_parse(struct str text, int64_t now_us, struct token *ret, bool *re
     return 0;
 }
 
-static void time_or_null(struct json_w *w, const char *key, int64_t us)
-{
-    if (us != 0) {
-        json_kv_time(w, key, us);
-    } else {
-        json_w_key(w, key);
-        json_w_null(w);
-    }
-}
-
 void api_token_rights_write(struct json_w *w, const struct token *t)
 {
     AUTO_BUF struct buf names = BUF_INIT(256);
@@ -158,13 +148,13 @@ void api_token_rights_write(struct json_w *w, const struct token *t)
     json_w_end(w);
     json_kv_cstr(w, "prefix", t->prefix);
     json_kv_bool(w, "tenant", t->tenant);
-    time_or_null(w, "expires_at", t->expires_us);
+    json_kv_time(w, "expires_at", t->expires_us);
 }
 
 void api_token_write(struct json_w *w, const struct token *t, const char *source)
 {
     api_token_rights_write(w, t);
-    time_or_null(w, "created_at", t->created_us);
+    json_kv_time(w, "created_at", t->created_us);
     json_kv_cstr(w, "created_by", t->by);
     json_kv_cstr(w, "source", source);
 }

@@ -118,13 +118,11 @@ static void stream_write(struct reading *o, enum sandbox_stream s, struct json_w
 static void line_write(struct reading *o)
 {
     const struct run *r = &o->run;
-    char id[ULID_TEXT_CAP];
     struct json_w w;
 
-    json_w_init(&w, &o->text, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &o->text);
     json_kv_u64(&w, "index", o->index);
-    json_kv_cstr(&w, "run", base_id_text(r->id, id));
+    json_kv_ulid(&w, "run", r->id);
     json_kv_cstr(&w, "state", run_state_name((enum run_state)r->state));
     json_w_key(&w, "exit_code");
     if (r->exit_code >= 0) {

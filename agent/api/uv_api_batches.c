@@ -57,10 +57,8 @@ static void batch_write(const struct node *n, struct json_w *w, const struct run
     json_kv_time(w, "ended_at", r->ended_us);
     remaining_write(w, r);
     json_kv_u64(w, "concurrency", r->policy.concurrency);
-    json_w_key(w, "labels");
-    json_w_raw(w, str_of(r->labels[0] != '\0' ? r->labels : "{}"));
-    json_w_key(w, "cause");
-    json_w_raw(w, str_of(r->cause[0] != '\0' ? r->cause : "{}"));
+    json_kv_raw(w, "labels", str_of(r->labels[0] != '\0' ? r->labels : "{}"));
+    json_kv_raw(w, "cause", str_of(r->cause[0] != '\0' ? r->cause : "{}"));
     json_w_end(w);
 }
 
@@ -172,8 +170,7 @@ static void list_came(void *arg, const struct answer_error *error,
         api_fail_node(c, error);
         return;
     }
-    json_w_init(&w, &b, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &b);
     json_kv_arr(&w, "batches");
     for (size_t i = 0; i < found->n; i++) {
         batch_write(c->api->node, &w, &found->runs[i]);

@@ -36,8 +36,7 @@ static void reading_release(void *arg)
 static int list_write(struct reading *r)
 {
     struct json_w w;
-    json_w_init(&w, &r->list, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &r->list);
     json_kv_u64(&w, "attempt", r->attempt);
     json_kv_arr(&w, "files");
     int rc = files_results_list(r->fd, &w, &r->why);

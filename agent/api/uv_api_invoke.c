@@ -111,8 +111,7 @@ static void failure_write(struct buf *out, const struct run *run, struct str out
     if (run->detail[0] != '\0') {
         (void)buf_addf(&message, ": %s", run->detail);
     }
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_cstr(&w, "errorType", type != NULL ? type : "Agent.RunFailed");
     json_kv_cstr(&w, "errorMessage", buf_cstr(&message));
     json_w_end(&w);

@@ -23,8 +23,7 @@ void api_iron_fail(struct api_call *c, int status, const char *detail)
     struct buf body = BUF_INIT(8192);
     struct json_w w;
 
-    json_w_init(&w, &body, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &body);
     json_kv_cstr(&w, "msg", detail);
     json_w_end(&w);
     api_send_text(c, status, "application/json", buf_str(&body));

@@ -36,8 +36,7 @@ static void list_came(void *arg, const struct answer_error *error, const struct 
         api_fail_node(c, error);
         return;
     }
-    json_w_init(&w, &b, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &b);
     json_kv_arr(&w, "jobs");
     for (size_t i = 0; i < jobs_len; i++) {
         if (!api_tenant_sees(c, jobs[i]->name)) {
@@ -213,8 +212,7 @@ static void check_came(void *arg, const struct answer_error *error, const struct
         return;
     }
     struct json_w w;
-    json_w_init(&w, &b, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &b);
     job_to_json(&w, job);
     json_w_end(&w);
     api_send_json(c, 200, &b);

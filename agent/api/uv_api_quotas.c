@@ -10,8 +10,7 @@ void api_quota_list(struct api_call *c)
     if (!api_query_known(c, none)) {
         return;
     }
-    json_w_init(&w, &b, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &b);
     json_w_key(&w, "quotas");
     runs_quotas_json(c->api->node, c->prefix, &w);
     json_w_end(&w);

@@ -19,8 +19,7 @@ static void list_came(void *arg, const struct answer_error *error,
         return;
     }
     (void)api_query_flag(c->head->query, "counts", &counts, NULL); /* checked before */
-    json_w_init(&w, &b, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &b);
     json_kv_arr(&w, "runs");
     for (size_t i = 0; i < found->n; i++) {
         run_to_json(&w, &found->runs[i]);
@@ -129,8 +128,7 @@ static void attempts_came(void *arg, const struct answer_error *error, const str
     const struct run *run = c->state;
     struct buf b = BUF_INIT(API_JSON_MAX);
     struct json_w w;
-    json_w_init(&w, &b, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &b);
     run_members_json(&w, run);
     json_kv_arr(&w, "attempts");
     size_t first = runs_len >= ATTEMPTS_SHOWN ? runs_len - ATTEMPTS_SHOWN + 1 : 0;

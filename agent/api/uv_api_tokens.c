@@ -209,8 +209,7 @@ void api_token_list(struct api_call *c)
     if (!api_query_known(c, names) || !takes_part(c)) {
         return;
     }
-    json_w_init(&w, &b, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &b);
     json_kv_arr(&w, "tokens");
     for (size_t i = 0; i < token_table_len(all); i++) {
         const struct token *t = token_table_at(all, i);
@@ -263,8 +262,7 @@ static void create_written(void *arg, int status)
              : m->token.prefix[0] != '\0' ? ", prefix "
                                           : "",
              m->token.prefix);
-    json_w_init(&w, &b, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &b);
     api_token_write(&w, &m->token, "cluster");
     if (m->text[0] != '\0') {
         json_kv_cstr(&w, "token", m->text);
@@ -399,8 +397,7 @@ void api_me(struct api_call *c)
     const struct token *t = hash != NULL ? token_table_find(c->api->tokens, hash) : NULL;
     struct buf b = BUF_INIT(API_JSON_MAX);
     struct json_w w;
-    json_w_init(&w, &b, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &b);
     api_token_rights_write(&w, t != NULL ? t : &anyone);
     json_w_end(&w);
     api_send_json(c, 200, &b);

@@ -57,8 +57,7 @@ void api_answer_hook(void *arg, const struct answer_error *error, const struct r
         api_fail_node(c, error);
         return;
     }
-    json_w_init(&w, &b, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &b);
     json_kv_bool(&w, "accepted", error == NULL);
     if (error != NULL) {
         json_kv_cstr(&w, "detail", error->detail);
@@ -211,8 +210,7 @@ static void sign_body(void *arg, struct http_req *req, int status, struct str bo
                  err_text(&e));
         return;
     }
-    json_w_init(&w, &b, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &b);
     json_kv_arr(&w, "headers");
     rest = buf_str(&lines);
     while (str_split(&rest, '\n', &line)) {

@@ -28,8 +28,7 @@ void api_worker_list(struct api_call *c)
         api_fail(c, 400, "bad_request", "%s", e.text);
         return;
     }
-    json_w_init(&w, &own, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &own);
     json_kv_arr(&w, "workers");
     if (node[0] == '\0' || base_is_self(c->api->node, str_of(node))) {
         executor_workers_json(c->api->node, str_of(job), all, &w);

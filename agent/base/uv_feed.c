@@ -153,8 +153,7 @@ void feed_run(struct node *n, const struct run *run)
             json_kv_cstr(w, "job", run->job);
             json_kv_cstr(w, "run", id);
             json_kv_time(w, "scheduled_at", run->scheduled_us);
-            json_w_key(w, "cause");
-            json_w_raw(w, str_of(run->cause[0] != '\0' ? run->cause : "{}"));
+            json_kv_raw(w, "cause", str_of(run->cause[0] != '\0' ? run->cause : "{}"));
             json_w_end(w);
             feed_event_end(n);
         }

@@ -13,8 +13,7 @@ static void write_document(struct buf *out, const struct json *job)
 {
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     JSON_EACH (m, job) {
         if (!is_of_answer(m->key)) {
             json_w_keystr(&w, m->key);

@@ -117,8 +117,7 @@ static int write_number(struct json_w *w, const char *member, const char *option
     }
     AUTO_BUF struct buf number = BUF_INIT(32);
     (void)buf_addf(&number, "%s%s", value[0] == '.' ? "0" : "", value);
-    json_w_key(w, member);
-    json_w_raw(w, buf_str(&number));
+    json_kv_raw(w, member, buf_str(&number));
     return 0;
 }
 
@@ -271,8 +270,7 @@ int cli_submit_run_options(const struct cli_args *a, struct buf *out, struct err
 {
     struct json_w w;
     int rc = 0;
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     for (size_t i = 0; rc == 0 && i < ARRAY_LEN(run_limits); i++) {
         rc = write_member(&w, a, run_limits[i], limits_find(str_of(run_limits[i]))->kind, e);
     }
@@ -306,8 +304,7 @@ int cli_submit_document(const struct cli_args *a, struct buf *out, struct err *e
         return -EINVAL;
     }
     struct json_w w;
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     cli_image_format(&image, str_of(a->pos[0]), &ref);
     json_kv_str(&w, "image", buf_str(&image));
     if ((rc = write_members(&w, a, e)) != 0) {

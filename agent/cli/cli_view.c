@@ -269,8 +269,7 @@ void cli_view_runs(struct cli_view *v, const struct json *list)
     const struct json *runs = members_of(list, "runs");
     if (!no_table(v, list, runs, "run", "id")) {
         runs_table(v, runs);
-        bool more = false;
-        (void)json_bool(json_get(list, "more"), &more);
+        const bool more = json_flag(list, "more");
         (void)buf_adds(v->out, more ? "... and more: 'agent runs --parent RUN' lists them\n" : "");
     }
 }
@@ -862,8 +861,7 @@ void cli_view_images(struct cli_view *v, const struct json *list)
         } else {
             number_cell(&t, image, "layers");
         }
-        bool kept = false;
-        (void)json_bool(json_get(image, "kept"), &kept);
+        const bool kept = json_flag(image, "kept");
         bytes_cell(&t, cli_json_num(image, "size_bytes"));
         bytes_cell(&t, cli_json_num(image, "shared_bytes"));
         age_cell(v, &t, cli_json_time(image, "pushed_at"));

@@ -21,8 +21,7 @@ void cli_data_offered(struct buf *out, const struct json *node)
     unsigned usable = 0;
 
     for (const struct json *v = json_first(node, "volumes"); v != NULL; v = v->next) {
-        bool read_only = false;
-        (void)json_bool(json_get(v, "read_only"), &read_only);
+        const bool read_only = json_flag(v, "read_only");
         if (cli_json_null(v, "out")) {
             (void)buf_addf(out, "%s%s%s", out->len > from ? "," : "", json_text(v, "name"),
                            read_only ? "(ro)" : "");

@@ -758,8 +758,7 @@ static void node_data(struct cli_view *v, const struct json *node)
     node_disk(v, json_get(node, "disk"));
     for (const struct json *x = json_first(node, "volumes"); x != NULL; x = x->next) {
         const char *jobs = json_text(x, "jobs");
-        bool read_only = false;
-        (void)json_bool(json_get(x, "read_only"), &read_only);
+        const bool read_only = json_flag(x, "read_only");
         buf_reset(&b);
         (void)buf_addf(&b, "%s, %s%s%s", json_text(x, "name"), read_only ? "read-only" : "writable",
                        jobs[0] != '\0' ? ", for the jobs " : "", jobs);
@@ -767,8 +766,7 @@ static void node_data(struct cli_view *v, const struct json *node)
     }
     for (const struct json *x = json_first(node, "devices"); x != NULL; x = x->next) {
         const char *warning = json_text(x, "warning");
-        bool in_use = false;
-        (void)json_bool(json_get(x, "in_use"), &in_use);
+        const bool in_use = json_flag(x, "in_use");
         buf_reset(&b);
         cli_data_device(&b, x);
         (void)buf_addf(&b, ", %s%s%s", in_use ? "in use" : "free", warning[0] != '\0' ? "; " : "",

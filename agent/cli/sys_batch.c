@@ -53,8 +53,7 @@ static int write_rules(const struct cli_args *a, struct buf *out, struct err *e)
     const char *then = cli_args_value(a, "then");
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     int rc = write_number(&w, a, "concurrency", "concurrency", e);
     if (cli_args_has(a, "stop-after")) {
         json_kv_obj(&w, "stop_after");
@@ -84,8 +83,7 @@ static void write_words(const struct cli_args *a, struct str line, struct buf *o
     AUTO_BUF struct buf word = BUF_INIT(INPUT_MAX);
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_arr(&w, "args");
     for (size_t i = 0; i < a->rest_len; i++) {
         const char *at = a->rest[i];
@@ -166,8 +164,7 @@ static int one_line(struct batch *b, struct buf *body, struct err *e)
     AUTO_BUF struct buf coded = BUF_INIT(INPUT_MAX);
     struct json_w w;
 
-    json_w_init(&w, body, false);
-    json_w_obj(&w);
+    json_w_begin(&w, body);
     int rc = write_number(&w, a, "count", "count", e);
     rc = rc == 0 ? cli_read_payload(a, "", &payload, e) : rc;
     if (rc == 0 && base64_encode(&coded, payload.data, payload.len) != 0) {

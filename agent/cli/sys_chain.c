@@ -66,8 +66,7 @@ int cli_chain(struct cli_ctx *ctx, const struct json *run, struct json_doc **ret
     bool more = false;
 
     climb(ctx, run, &top);
-    json_w_init(&c.w, &text, false);
-    json_w_obj(&c.w);
+    json_w_begin(&c.w, &text);
     json_kv_arr(&c.w, "runs");
     int rc = enter(&c, top != NULL ? json_root(top) : run, e);
     while (c.depth > 0) {

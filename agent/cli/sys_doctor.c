@@ -90,8 +90,7 @@ static void data_rows(struct cli_ctx *ctx, struct cli_doctor *d, const struct se
     struct json_w w;
     struct err e;
 
-    json_w_init(&w, &text, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &text);
     int rc = ctx->survey(s, path, &w, &e);
     if (rc == 0) {
         json_w_end(&w);

@@ -235,8 +235,7 @@ static int list(struct cli_ctx *ctx, struct err *e)
 
     int rc = list_names(&names, e);
     cli_context_current(current);
-    json_w_init(&w, &text, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &text);
     json_kv_arr(&w, "contexts");
     for (size_t at = 0; rc == 0 && at < names.len; at += CLI_CONTEXT_CAP) {
         write_context(&w, names.data + at, current);

@@ -81,8 +81,7 @@ static struct str page_as_yaml(struct cli_ctx *ctx, const struct showing *s,
 {
     struct json_w w;
 
-    json_w_init(&w, &ctx->out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &ctx->out);
     json_kv_arr(&w, s->pages->key);
     members_write(&w, root, s->pages->key);
     json_w_end(&w);

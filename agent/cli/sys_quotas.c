@@ -11,8 +11,7 @@ static void document_of(const struct cli_args *a, struct buf *out)
 {
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     for (size_t i = 0; i < ARRAY_LEN(limits); i++) {
         const char *text = cli_args_value(a, limits[i]);
         int64_t number = 0;

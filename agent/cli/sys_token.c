@@ -157,8 +157,7 @@ static void document_of(const struct token *t, bool with_tenant, struct buf *out
     struct json_w w;
     token_scopes_write(&scopes, t->scopes);
     str_hex(hex, t->hash, sizeof(t->hash));
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_cstr(&w, "name", t->name);
     json_kv_str(&w, "scopes", buf_str(&scopes));
     json_kv_cstr(&w, "prefix", t->prefix);
@@ -230,8 +229,7 @@ static void row_of(struct cli_table *t, const struct json *token, int64_t now_us
     }
     cli_table_cell(t, CLI_PLAIN, buf_str(&cell));
     struct str prefix = cli_json_str(token, "prefix");
-    bool tenant = false;
-    (void)json_bool(json_get(token, "tenant"), &tenant);
+    const bool tenant = json_flag(token, "tenant");
     buf_reset(&cell);
     (void)buf_addf(&cell, "%.*s%s", STR_ARG(prefix), tenant ? " (tenant)" : "");
     cli_table_cell(t, CLI_PLAIN, prefix.n > 0 ? buf_str(&cell) : STR("-"));

@@ -68,8 +68,7 @@ static int test_print(struct cli_ctx *ctx, const struct json *root)
     }
     for (const struct json *m = parts != NULL ? parts->child : NULL; m != NULL; m = m->next) {
         struct str found = cli_json_str(m, "found");
-        bool holds = false;
-        (void)json_bool(json_get(m, "holds"), &holds);
+        const bool holds = json_flag(m, "holds");
         (void)buf_adds(&ctx->out, holds ? "  yes  " : "  no   ");
         cli_text_safe(&ctx->out, cli_json_str(m, "condition"));
         (void)buf_adds(&ctx->out, found.n != 0 ? ": " : "");

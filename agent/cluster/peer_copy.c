@@ -157,11 +157,9 @@ void peer_copies_release(struct peer_copies *c)
 
 void peer_copy_answer_write(struct buf *out, const struct job_replica *v, size_t n)
 {
-    char id[ULID_TEXT_CAP];
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_u64(&w, "v", 1);
     json_kv_arr(&w, "others");
     for (size_t i = 0; i < n; i++) {
@@ -169,9 +167,8 @@ void peer_copy_answer_write(struct buf *out, const struct job_replica *v, size_t
         if (r->said == JOB_REPLICA_KEPT || r->said == JOB_REPLICA_DEMOTED) {
             continue;
         }
-        ulid_format(r->run.id, id);
         json_w_obj(&w);
-        json_kv_cstr(&w, "id", id);
+        json_kv_ulid(&w, "id", r->run.id);
         json_kv_cstr(&w, "said", r->said == JOB_REPLICA_WANTED ? "wanted" : "refused");
         if (r->said == JOB_REPLICA_REFUSED) {
             json_w_key(&w, "run");

@@ -77,8 +77,7 @@ static void bytes_write(struct json_w *w, const char *key, const void *p, size_t
 {
     struct buf *out = w->out;
 
-    json_w_key(w, key);
-    json_w_raw(w, STR("\""));
+    json_kv_raw(w, key, STR("\""));
     (void)base64_encode(out, p, n);
     (void)buf_addc(out, '"');
 }
@@ -155,8 +154,7 @@ void peer_offer_write(struct buf *out, const struct run *run, const struct job *
     struct json_w w;
 
     job_to_wire(job, &text);
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_w_key(&w, "run");
     run_to_record(&w, run);
     json_kv_str(&w, "document", buf_str(&text));
@@ -237,8 +235,7 @@ void peer_report_write(struct buf *out, const struct peer_report *r)
 {
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_w_key(&w, "run");
     run_to_record(&w, &r->run);
     json_kv_bool(&w, "innocent", r->innocent);

@@ -170,8 +170,7 @@ void row_job_show(struct json_w *w, struct str name, const struct job *job,
         json_kv_cstr(w, "image", job->image);
     } else {
         json_w_null(w);
-        json_w_key(w, "image");
-        json_w_null(w);
+        json_kv_null(w, "image");
     }
     counts_write(w, by_state);
     json_kv_time(w, "last_run", last_us);
@@ -293,11 +292,8 @@ int row_job_told_parse(struct str text, struct row_job_told *ret, struct err *e)
 
 static void failure_write(struct json_w *w, const struct run *r, bool sizes)
 {
-    char id[ULID_TEXT_CAP];
-
-    ulid_format(r->id, id);
     json_w_obj(w);
-    json_kv_cstr(w, "id", id);
+    json_kv_ulid(w, "id", r->id);
     if (r->job[0] != '\0') {
         json_kv_cstr(w, "job", r->job);
     } else {
@@ -554,8 +550,7 @@ void row_job_write(struct buf *out, const struct job *job)
         json_w_end(&w);
     }
     job_w_rates(&w, job);
-    json_w_key(&w, "document");
-    json_w_raw(&w, buf_str(&text));
+    json_kv_raw(&w, "document", buf_str(&text));
     json_w_end(&w);
     if (buf_error(&text) != 0 && out->error == 0) {
         out->error = buf_error(&text);

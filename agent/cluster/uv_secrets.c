@@ -252,8 +252,7 @@ void cluster_secret_list(struct node *n, answer_text_fn *fn, void *arg)
     struct table_row_view row;
     struct json_w w;
 
-    json_w_init(&w, &q->text, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &q->text);
     json_kv_arr(&w, "secrets");
     while (table_next(table_core(n->table), &walk, &row)) {
         json_w_obj(&w);

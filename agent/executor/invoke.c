@@ -56,8 +56,7 @@ int invoke_client_context(const struct run *run, const struct job *job, struct b
     if (spec_context(run, job, &variables) != 0) {
         return -ENOMEM;
     }
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_obj(&w, "custom");
     for (struct str rest = buf_str(&variables); next_variable(&rest, &name, &value);) {
         const size_t most = (name.n + value.n) * (str_is_printable(value) ? 2 : ESCAPED) + 16;

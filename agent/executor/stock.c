@@ -96,8 +96,7 @@ void stock_count(const struct stock *s, struct stock_counts *ret)
     *ret = (struct stock_counts){ .disk_bytes = json_count(stock_part(s, "disk"), "bytes"),
                                   .disk_held_bytes = s->disk_held_bytes };
     for (const struct json *c = stock_first_cache(s); c != NULL; c = c->next) {
-        bool in_use = false;
-        (void)json_bool(json_get(c, "in_use"), &in_use);
+        const bool in_use = json_flag(c, "in_use");
         ret->cache_bytes += json_count(c, "bytes");
         ret->disk_held_bytes += in_use ? json_count(c, "bytes") : 0;
     }

@@ -54,8 +54,7 @@ static void tell_volumes(const struct stock *s, struct telling *t)
     for (const struct json *v = json_at(stock_part(s, "volumes"), 0); v != NULL; v = v->next) {
         const char *name = json_text(v, "name");
         const char *jobs = json_text(v, "jobs");
-        bool read_only = false;
-        (void)json_bool(json_get(v, "read_only"), &read_only);
+        const bool read_only = json_flag(v, "read_only");
         if (json_get(v, "out") == NULL &&
             (jobs[0] == '\0' || tell(t, jobs, ROUTE_FACT_VOLUME_JOBS "%s", name))) {
             (void)tell(t, read_only ? "ro" : "rw", ROUTE_FACT_VOLUME "%s", name);

@@ -137,8 +137,7 @@ static void samples_write(struct node *n, struct buf *out, const struct telemetr
     struct json_w w;
     double apart_ms = (double)n->settings.telemetry.interval_ms * (s->stride > 0 ? s->stride : 1);
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_real(&w, "interval_seconds", apart_ms / 1000, 3);
     json_kv_arr(&w, "samples");
     for (uint32_t i = 0; i < s->n; i++) {

@@ -44,15 +44,9 @@ static int strv_add(struct image_strv *s, const char *text, size_t n)
     return 0;
 }
 
-static const struct json *member(const struct json *obj, const char *key)
-{
-    const struct json *v = json_get(obj, key);
-    return v == NULL || v->type == JSON_NULL ? NULL : v;
-}
-
 static int take_strv(const struct json *obj, const char *key, struct image_strv *ret, struct err *e)
 {
-    const struct json *list = member(obj, key);
+    const struct json *list = json_given(obj, key);
     if (list == NULL) {
         return strv_init(ret, 0);
     }
@@ -78,7 +72,7 @@ static int take_strv(const struct json *obj, const char *key, struct image_strv 
 static int take_text(const struct json *obj, const char *key, const char *otherwise, char **ret,
                      struct err *e)
 {
-    const struct json *v = member(obj, key);
+    const struct json *v = json_given(obj, key);
     struct str s = STR("");
     if (v != NULL && !json_str(v, &s)) {
         return err_say(e, -EINVAL, "'%s' is %s, not a string", key, json_type_name(v->type));
@@ -90,7 +84,7 @@ static int take_text(const struct json *obj, const char *key, const char *otherw
 static int take_short(const struct json *obj, const char *key, char *dst, size_t cap, struct err *e)
 {
     struct str s = STR("");
-    const struct json *v = member(obj, key);
+    const struct json *v = json_given(obj, key);
     if ((v != NULL && !json_str(v, &s)) || str_copy(dst, cap, s) < 0) {
         return err_say(e, -EINVAL, "'%s' is not a short string", key);
     }
@@ -99,12 +93,12 @@ static int take_short(const struct json *obj, const char *key, char *dst, size_t
 
 static int take_diff_ids(const struct json *root, struct image_config *c, struct err *e)
 {
-    const struct json *rootfs = member(root, "rootfs");
+    const struct json *rootfs = json_given(root, "rootfs");
     struct str text;
     if (!json_str(json_get(rootfs, "type"), &text) || !str_eqs(text, "layers")) {
         return err_say(e, -EINVAL, "rootfs.type is not 'layers'");
     }
-    const struct json *list = member(rootfs, "diff_ids");
+    const struct json *list = json_given(rootfs, "diff_ids");
     if (list == NULL) {
         return 0;
     }
@@ -140,7 +134,7 @@ static int take_platform(const struct json *root, struct image_platform *p, stru
 /* An object whose members' names are the paths. What is no path is nobody's directory. */
 static int take_volumes(const struct json *run, struct image_strv *ret)
 {
-    const struct json *list = run != NULL ? member(run, "Volumes") : NULL;
+    const struct json *list = run != NULL ? json_given(run, "Volumes") : NULL;
     size_t most = list != NULL && list->type == JSON_OBJECT ? list->count : 0;
     int r = strv_init(ret, most < IMAGE_VOLUMES_MAX ? most : IMAGE_VOLUMES_MAX);
 
@@ -162,7 +156,7 @@ static int take_config(const struct json *root, struct image_config *c, struct e
     if (root->type != JSON_OBJECT) {
         return err_say(e, -EINVAL, "it is not an object");
     }
-    const struct json *run = member(root, "config");
+    const struct json *run = json_given(root, "config");
     if (run != NULL && run->type != JSON_OBJECT) {
         return err_say(e, -EINVAL, "'config' is not an object");
     }

@@ -31,15 +31,9 @@ static int take_string(const struct json *obj, const char *key, char *dst, size_
     return 0;
 }
 
-static const struct json *member(const struct json *obj, const char *key)
-{
-    const struct json *v = json_get(obj, key);
-    return v == NULL || v->type == JSON_NULL ? NULL : v;
-}
-
 static int take_platform(const struct json *obj, struct image_descriptor *d, struct err *e)
 {
-    const struct json *p = member(obj, "platform");
+    const struct json *p = json_given(obj, "platform");
     if (p == NULL) {
         return 0;
     }
@@ -60,7 +54,7 @@ static int take_platform(const struct json *obj, struct image_descriptor *d, str
 
 static int take_ref_name(const struct json *obj, struct image_descriptor *d)
 {
-    const struct json *annotations = member(obj, "annotations");
+    const struct json *annotations = json_given(obj, "annotations");
     struct str name;
     if (json_str(json_get(annotations, "io.containerd.image.name"), &name) ||
         json_str(json_get(annotations, "org.opencontainers.image.ref.name"), &name)) {
@@ -88,9 +82,9 @@ static int take_descriptor(const struct json *v, struct image_descriptor *d, str
         return err_say(e, -EINVAL, "a descriptor has no size");
     }
     d->size = (uint64_t)size;
-    const struct json *urls = member(v, "urls");
+    const struct json *urls = json_given(v, "urls");
     d->has_urls = urls != NULL && urls->type == JSON_ARRAY && urls->count > 0;
-    d->has_artifact_type = member(v, "artifactType") != NULL;
+    d->has_artifact_type = json_given(v, "artifactType") != NULL;
     r = take_string(v, "mediaType", d->media_type, sizeof(d->media_type), e);
     if (r == 0) {
         r = take_platform(v, d, e);
@@ -101,7 +95,7 @@ static int take_descriptor(const struct json *v, struct image_descriptor *d, str
 static int take_entries(const struct json *root, const char *key, struct image_manifest *m,
                         struct err *e)
 {
-    const struct json *list = member(root, key);
+    const struct json *list = json_given(root, key);
     if (list == NULL) {
         return 0; /* Go writes null for an empty list */
     }
@@ -125,7 +119,7 @@ static int take_entries(const struct json *root, const char *key, struct image_m
 
 static int take_subject(const struct json *root, struct image_manifest *m, struct err *e)
 {
-    const struct json *v = member(root, "subject");
+    const struct json *v = json_given(root, "subject");
     struct image_descriptor d;
     if (v == NULL) {
         return 0;
@@ -144,7 +138,7 @@ static int take_subject(const struct json *root, struct image_manifest *m, struc
 
 static int take_annotations(const struct json *root, struct image_manifest *m, struct err *e)
 {
-    const struct json *v = member(root, "annotations");
+    const struct json *v = json_given(root, "annotations");
     if (v == NULL) {
         return 0;
     }
@@ -190,8 +184,8 @@ static int decide_type(const struct json *root, struct str type, struct image_ma
                        STR_ARG(type));
     }
     if (own.n == 0 && type.n == 0) {
-        type =
-            member(root, "manifests") != NULL ? str_of(index_types[0]) : str_of(manifest_types[0]);
+        type = json_given(root, "manifests") != NULL ? str_of(index_types[0])
+                                                     : str_of(manifest_types[0]);
     }
     struct str effective = own.n > 0 ? own : type;
     m->index = in_list(effective, index_types);
@@ -201,9 +195,9 @@ static int decide_type(const struct json *root, struct str type, struct image_ma
     if (own.n == 0 && str_copy(m->media_type, sizeof(m->media_type), type) < 0) {
         return err_say(e, -EINVAL, "the type is too long");
     }
-    bool mixed = m->index ? member(root, "layers") != NULL || member(root, "config") != NULL
-                          : member(root, "manifests") != NULL;
-    if (mixed || member(root, "fsLayers") != NULL) {
+    bool mixed = m->index ? json_given(root, "layers") != NULL || json_given(root, "config") != NULL
+                          : json_given(root, "manifests") != NULL;
+    if (mixed || json_given(root, "fsLayers") != NULL) {
         return err_say(e, -EINVAL, "it is neither clearly a manifest nor clearly an index");
     }
     return 0;
@@ -513,8 +507,7 @@ int image_config_write(const struct digest *diff_ids, size_t len, struct buf *ou
     char text[DIGEST_TEXT_CAP];
     struct json_w w;
     image_platform_host(&host);
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_cstr(&w, "architecture", host.architecture);
     json_kv_cstr(&w, "os", host.os);
     json_kv_obj(&w, "config");
@@ -535,8 +528,7 @@ int image_manifest_write(const struct image_descriptor *config,
                          const struct image_descriptor *layers, size_t layers_len, struct buf *out)
 {
     struct json_w w;
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_int(&w, "schemaVersion", 2);
     json_kv_cstr(&w, "mediaType", IMAGE_TYPE_OCI_MANIFEST);
     json_w_key(&w, "config");

@@ -60,8 +60,7 @@ int image_store_list_json(struct image_store *s, struct buf *out, struct err *e)
     struct image_store_stats stats;
     struct json_w w;
     int r;
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_arr(&w, "images");
     pthread_mutex_lock(&s->lock);
     {
@@ -128,8 +127,7 @@ int image_store_tags_json(struct image_store *s, bool all, struct buf *out, stru
     static const char one[] = TAGS_SQL " WHERE t.repo = ?1 AND t.tag = ?2";
     struct image_pushed *p = &s->pushed;
     struct json_w w;
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     pthread_mutex_lock(&s->lock);
     all = all || p->incomplete;
     json_kv_bool(&w, "all", all);

@@ -415,8 +415,7 @@ static void write_referrer(struct json_w *w, sqlite3_stmt *q)
         json_kv_cstr(w, "artifactType", type);
     }
     if (annotations[0] != '\0') {
-        json_w_key(w, "annotations");
-        json_w_raw(w, str_of(annotations));
+        json_kv_raw(w, "annotations", str_of(annotations));
     }
     json_w_end(w);
 }

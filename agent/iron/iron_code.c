@@ -33,8 +33,7 @@ static int keep_members(struct json_w *w, const struct job *old, struct err *e)
     AUTO_JSON struct json_doc *doc = NULL;
     struct json_w shown;
 
-    json_w_init(&shown, &text, false);
-    json_w_obj(&shown);
+    json_w_begin(&shown, &text);
     job_to_json(&shown, old);
     json_w_end(&shown);
     if (buf_error(&text) != 0 || json_parse(text.data, text.len, NULL, &doc, NULL) != 0) {
@@ -140,8 +139,7 @@ int iron_upload_document(const struct iron_project *p, const struct json *data, 
                                             [SETTINGS_NETWORK_NAT] = "nat" };
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     int rc = write_program(&w, p, data, image, e);
     rc = rc != 0 ? rc : write_policy(&w, data, e);
     if (old != NULL) {
@@ -150,8 +148,8 @@ int iron_upload_document(const struct iron_project *p, const struct json *data, 
         json_kv_cstr(&w, "network", networks[settings->iron.network]);
     }
     if (old == NULL || !old->has_callers) {
-        json_w_key(&w, "callers");
-        json_w_raw(&w, STR("[\"labels\",\"delay\",\"at\",\"priority\",\"timeout\",\"require\"]"));
+        json_kv_raw(&w, "callers",
+                    STR("[\"labels\",\"delay\",\"at\",\"priority\",\"timeout\",\"require\"]"));
     }
     json_w_end(&w);
     if (rc == 0 && buf_error(out) == -ENOBUFS) {

@@ -99,8 +99,7 @@ void iron_package_config(const struct json *base, const struct json *data,
     char text[DIGEST_TEXT_CAP];
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     copy_but(&w, base, "config rootfs history");
     json_kv_obj(&w, "config");
     copy_but(&w, config, is_old ? "Env WorkingDir Entrypoint Cmd" : "Env WorkingDir");
@@ -141,8 +140,7 @@ void iron_package_manifest(const struct json *base, const struct iron_blob *conf
 {
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_u64(&w, "schemaVersion", 2);
     json_kv_cstr(&w, "mediaType", IMAGE_TYPE_OCI_MANIFEST);
     json_w_key(&w, "config");

@@ -53,8 +53,7 @@ void iron_schedule_row(const struct iron_schedule *s, struct str payload, struct
 {
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_cstr(&w, "job", s->job);
     json_kv_cstr(&w, "project", s->project);
     json_kv_cstr(&w, "name", s->name);

@@ -66,8 +66,7 @@ void iron_options_spec(const struct iron_options *o, const struct job *job, cons
     char require[sizeof "cluster=" + IRON_LABEL_CAP];
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     if (o->priority >= 0) {
         json_kv_int(&w, "priority", (int64_t)o->priority * PRIORITY_STEP);
     }

@@ -60,8 +60,7 @@ void iron_headers(struct iron_call *c)
 
 void iron_begin(struct iron_call *c, const char *list)
 {
-    json_w_init(&c->w, &c->out, false);
-    json_w_obj(&c->w);
+    json_w_begin(&c->w, &c->out);
     if (list != NULL) {
         json_kv_arr(&c->w, list);
     }
@@ -90,8 +89,7 @@ void iron_say(struct iron_call *c, int status, const char *fmt, ...)
     va_start(ap, fmt);
     (void)vsnprintf(text, sizeof text, fmt, ap);
     va_end(ap);
-    json_w_init(&w, &body, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &body);
     json_kv_cstr(&w, "msg", text);
     json_w_end(&w);
     if (status == 503) {
@@ -145,8 +143,7 @@ bool iron_query_parse(struct iron_call *c, const char *names)
     struct str word;
     struct json_w w;
 
-    json_w_init(&w, &text, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &text);
     for (struct str rest = str_of(names); str_split(&rest, ' ', &word);) {
         char name[32];
         char value[IRON_NAME_CAP];

@@ -112,8 +112,7 @@ static void record(struct iron *x, const struct trigger_plan_effect *fx)
     struct json_w w;
 
     iron_plan_firings(x, fx->job, &before);
-    json_w_init(&w, &row, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &row);
     json_kv_int(&w, "planned_us", fx->planned_us);
     json_kv_u64(&w, "count", fx->count);
     json_kv_int(&w, "fired_us",

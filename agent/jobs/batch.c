@@ -104,8 +104,7 @@ void batch_rules_line(const struct batch_rules *r, struct buf *out)
 {
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_obj(&w, "batch");
     if (r->count != 0) {
         json_kv_u64(&w, "count", r->count);
@@ -164,8 +163,7 @@ int batch_one(struct str body, struct batch_rules *ret, struct buf *line, struct
                                  "application/x-ndjson");
     }
     *ret = (struct batch_rules){ 0 };
-    json_w_init(&w, line, false);
-    json_w_obj(&w);
+    json_w_begin(&w, line);
     JSON_EACH (m, json_root(doc)) {
         if (rc != 0) {
             break;
@@ -194,8 +192,7 @@ void batch_text_line(struct str text, struct buf *out)
     /* Escaped, a character may take six. */
     bool plain = text.n < BATCH_LINE_MAX / 8 && str_is_utf8(text) && str_find(text, '\0') < 0;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     if (plain) {
         json_kv_str(&w, "payload", text);
     } else {

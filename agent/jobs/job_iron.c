@@ -70,8 +70,7 @@ void job_parse_iron(struct job_parse *p, const struct json *v)
     if (!str_starts(p->name, json_text(v, "prefix"))) {
         job_parse_bad(p, "iron.prefix", "must be the beginning of the job's name");
     }
-    json_w_init(&w, &text, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &text);
     for (size_t i = 0; i < ARRAY_LEN(members); i++) {
         if (json_text(v, members[i].name)[0] != '\0') {
             json_kv_cstr(&w, members[i].name, json_text(v, members[i].name));

@@ -129,8 +129,7 @@ void job_parse_labels(struct job_parse *p, const struct json *v)
                       JOB_LABELS_MAX);
         return;
     }
-    json_w_init(&w, &b, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &b);
     for (size_t i = 0; i < l.n; i++) {
         json_w_keystr(&w, l.v[i]->key);
         json_w_str(&w, l.v[i]->u.s);

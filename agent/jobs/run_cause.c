@@ -11,15 +11,12 @@ static void w_text(struct json_w *w, const char *key, struct str text)
 static void w_cause(struct buf *out, const struct run_cause *c, bool whole)
 {
     const struct str topic = whole ? c->topic : STR("");
-    char id[ULID_TEXT_CAP];
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     w_text(&w, "trigger", c->trigger);
     if (!ulid_is_zero(c->run)) {
-        ulid_format(c->run, id);
-        json_kv_cstr(&w, "run", id);
+        json_kv_ulid(&w, "run", c->run);
     }
     w_text(&w, "job", c->job);
     if (c->end != NULL) {

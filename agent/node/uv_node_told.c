@@ -460,8 +460,7 @@ bool node_member_status(struct node *n, const struct member *p, struct buf *out)
     if (!p->hidden) {
         rows_read(n, str_of(p->name), &m);
     }
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_arr(&w, "nodes");
     show(n, &w, p, &m);
     json_w_end(&w);

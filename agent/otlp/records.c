@@ -227,8 +227,7 @@ static void record_begin(struct json_w *w, struct buf *out)
     if (out->len != 0) {
         (void)buf_addc(out, ',');
     }
-    json_w_init(w, out, false);
-    json_w_obj(w);
+    json_w_begin(w, out);
 }
 
 /* Leaves the span's attributes open. */
@@ -439,8 +438,7 @@ int otlp_request(enum otlp_signal signal, const struct otlp_resource *from, stru
 {
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_arr(&w, words[signal].resources);
     json_w_obj(&w);
     json_kv_obj(&w, "resource");

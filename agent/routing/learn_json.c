@@ -136,8 +136,7 @@ static void usage_to_json(struct json_w *w, const struct route_totals *t,
     json_kv_real(w, "runs", use.runs, 1);
     json_w_key(w, "elasticity"); /* no run tells it: larger payloads hold more cache, too */
     json_w_null(w);
-    json_w_key(w, "elasticity_error");
-    json_w_null(w);
+    json_kv_null(w, "elasticity_error");
     json_kv_cstr(w, "class", route_cache_name(use.class));
     json_w_end(w);
 }

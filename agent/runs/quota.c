@@ -105,8 +105,7 @@ void quota_row_write(struct buf *out, const struct quota *q)
 {
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     quota_members_write(&w, q);
     json_w_end(&w);
 }
@@ -151,8 +150,7 @@ void quota_claim_write(struct buf *out, const char *prefix, const struct quota_c
 {
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_cstr(&w, "prefix", prefix);
     json_kv_u64(&w, "number", c->number);
     json_kv_obj(&w, "held");

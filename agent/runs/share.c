@@ -11,8 +11,7 @@ void share_uses_write(struct buf *out, const struct share_use *v, size_t n)
 {
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     for (size_t i = 0; i < n && i < SHARE_JOBS_MAX; i++) {
         char id[9];
         (void)snprintf(id, sizeof(id), "%08x", v[i].job);

@@ -227,10 +227,8 @@ static void add_labels(const struct taking *t, struct str said, struct buf *text
     AUTO_JSON struct json_doc *doc = NULL;
     struct json_w w;
 
-    json_w_init(&w, text, false);
-    json_w_obj(&w);
-    json_w_key(&w, "labels");
-    json_w_raw(&w, str_of(t->rules.labels));
+    json_w_begin(&w, text);
+    json_kv_raw(&w, "labels", str_of(t->rules.labels));
     if (said.n != 0 && json_parse(said.p, said.n, NULL, &doc, NULL) == 0) {
         JSON_EACH (m, json_root(doc)) {
             json_w_keystr(&w, m->key);

@@ -32,8 +32,7 @@ static void finish(struct cancelling *x)
     struct query *q = x->query;
     struct json_w w;
 
-    json_w_init(&w, &q->text, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &q->text);
     json_kv_obj(&w, "cancelled");
     json_kv_u64(&w, "runs", x->runs);
     json_kv_u64(&w, "batches", x->batches);

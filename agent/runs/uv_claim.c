@@ -16,6 +16,7 @@
 #include <string.h>
 
 #include "agent/runs/uv_copy.h"
+#include "common/fields.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -49,72 +50,54 @@ struct claiming {
 static const char *const hows[] = { [JOB_CLAIM_ASK] = "ask",
                                     [JOB_CLAIM_SET] = "set",
                                     [JOB_CLAIM_LOOK] = "look",
-                                    [JOB_CLAIM_DROP] = "drop" };
+                                    [JOB_CLAIM_DROP] = "drop",
+                                    NULL };
 
-static void kv_id(struct json_w *w, const char *key, struct ulid id)
-{
-    char text[ULID_TEXT_CAP];
+struct message {
+    uint8_t version;
+    char key[JOB_STORE_KEY_MAX + 1];
+    struct job_claim claim;
+};
 
-    json_kv_cstr(w, key, base_id_text(id, text));
-}
+#define MESSAGE(...) FIELD(message, __VA_ARGS__, .flags = FIELDS_REQUIRED)
+
+static const struct fields_row message_fields[] = {
+    MESSAGE(version, "v", UINT, .min = 1, .max = 1),
+    MESSAGE(claim.how, "how", ENUM, .words = hows),
+    MESSAGE(key, "key", TEXT, .min = 1),
+    MESSAGE(claim.run, "run", ULID),
+    MESSAGE(claim.instead_of, "instead_of", ULID),
+    MESSAGE(claim.hash, "hash", HEX),
+    MESSAGE(claim.at_us, "at_us", INT),
+    MESSAGE(claim.granted, "granted", BOOL),
+    MESSAGE(claim.is_known, "known", BOOL),
+    FIELDS_END,
+};
 
 static void claim_write(struct buf *out, const char *key, const struct job_claim *c, bool answer)
 {
-    char hash[2 * sizeof(c->hash) + 1];
-    struct json_w w;
+    struct message m = { .version = 1, .claim = *c };
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
-    json_kv_u64(&w, "v", 1);
-    json_kv_cstr(&w, "how", hows[c->how]);
-    json_kv_cstr(&w, "key", key);
-    kv_id(&w, "run", answer ? c->known : c->run);
-    kv_id(&w, "instead_of", c->instead_of);
-    str_hex(hash, answer ? c->known_hash : c->hash, sizeof(c->hash));
-    json_kv_cstr(&w, "hash", hash);
-    json_kv_int(&w, "at_us", answer ? c->known_us : c->at_us);
-    json_kv_bool(&w, "granted", c->granted);
-    json_kv_bool(&w, "known", c->is_known);
-    json_w_end(&w);
+    (void)str_copy(m.key, sizeof m.key, str_of(key));
+    if (answer) {
+        m.claim.run = c->known;
+        m.claim.at_us = c->known_us;
+        memcpy(m.claim.hash, c->known_hash, sizeof m.claim.hash);
+    }
+    fields_format(out, message_fields, &m);
 }
 
 static int claim_parse(struct str text, char key[JOB_STORE_KEY_MAX + 1], struct job_claim *ret,
                        struct err *e)
 {
-    AUTO_JSON struct json_doc *doc = NULL;
-    struct job_claim c = { .how = JOB_CLAIM_LOOK };
-    struct str how;
-    struct str run;
-    struct str other;
-    struct str hash;
-    struct str name;
-    int64_t version = 0;
-    bool found = false;
-    int rc = json_parse(text.p, text.n, NULL, &doc, e);
+    struct message m = { .version = 0 };
+    int rc = fields_parse(text, message_fields, &m, NULL, "the claim", e);
 
-    if (rc != 0) {
-        return rc;
+    if (rc == 0) {
+        memcpy(key, m.key, sizeof m.key);
+        *ret = m.claim;
     }
-    const struct json *o = json_root(doc);
-    if (!json_int(json_get(o, "v"), &version) || version != 1 ||
-        !json_str(json_get(o, "how"), &how) || !json_str(json_get(o, "key"), &name) ||
-        name.n == 0 || str_copy(key, JOB_STORE_KEY_MAX + 1, name) != 0 ||
-        !json_str(json_get(o, "run"), &run) || ulid_parse(run, &c.run) != 0 ||
-        !json_str(json_get(o, "instead_of"), &other) || ulid_parse(other, &c.instead_of) != 0 ||
-        !json_str(json_get(o, "hash"), &hash) || str_unhex(hash, c.hash, sizeof(c.hash)) != 0 ||
-        !json_int(json_get(o, "at_us"), &c.at_us) ||
-        !json_bool(json_get(o, "granted"), &c.granted) ||
-        !json_bool(json_get(o, "known"), &c.is_known)) {
-        return err_say(e, -EINVAL, "not a claim, or of another version");
-    }
-    for (size_t i = 0; i < ARRAY_LEN(hows); i++) {
-        if (str_eqs(how, hows[i])) {
-            c.how = (enum job_claim_how)i;
-            found = true;
-        }
-    }
-    *ret = c;
-    return found ? 0 : err_say(e, -EINVAL, "a claim of a kind that is not known here");
+    return rc;
 }
 
 static void on_asked(void *arg, int status, const struct job_claim *claim)

@@ -119,12 +119,10 @@ static void waits_write(struct buf *out, const char *basis, const char *detail)
 {
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_cstr(&w, "basis", basis);
     json_kv_cstr(&w, "detail", detail);
-    json_w_key(&w, "node");
-    json_w_null(&w);
+    json_kv_null(&w, "node");
     json_kv_arr(&w, "candidates");
     json_w_end(&w);
     json_w_end(&w);
@@ -160,8 +158,7 @@ static void on_placement_run(void *arg, int status, const struct run *run, const
     } else if (text != NULL) {
         (void)buf_adds(&q->text, text);
     } else { /* not decided yet, or too long ago to be remembered */
-        json_w_init(&w, &q->text, false);
-        json_w_obj(&w);
+        json_w_begin(&w, &q->text);
         json_kv_cstr(&w, "basis", run->placed_us == 0 ? "none" : "forgotten");
         json_w_key(&w, "node");
         if (run->node[0] != '\0') {

@@ -379,8 +379,7 @@ static void where_say(struct where *x, const char *have, const struct run *run)
 {
     struct json_w w;
 
-    json_w_init(&w, &x->query->text, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &x->query->text);
     json_kv_u64(&w, "v", 1);
     json_kv_cstr(&w, "have", have);
     if (run != NULL) {

@@ -148,8 +148,7 @@ static void on_written(void *arg, int status)
     }
     (void)str_copy(job, sizeof job, buf_str(&q->text));
     buf_reset(&q->text);
-    json_w_init(&w, &q->text, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &q->text);
     json_kv_bool(&w, "paused", runs_paused(q->node, job));
     json_kv_u64(&w, "queued", queued(q->node, job));
     json_w_end(&w);
@@ -169,8 +168,7 @@ void runs_pause(struct node *n, struct str job, bool paused, answer_text_fn *fn,
         query_refuse(q, ANSWER_UNKNOWN_JOB, "there is no job '%.*s'", STR_ARG(job));
         return;
     }
-    json_w_init(&w, &value, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &value);
     json_kv_bool(&w, "paused", paused);
     json_kv_int(&w, "since_us", sys_wall_us());
     json_w_end(&w);

@@ -134,8 +134,7 @@ static int survey_main(const struct launcher *l, int file, struct err *e)
                                       .storage_id = (uint32_t)l->settings->sandbox.uid_base,
                                       .userns = fds[USERNS],
                                       .shared_ids = sandbox_idmap_shared(l) };
-    json_w_init(&w, &text, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &text);
     survey_disk(l, fds[DISKS], &w);
     sandbox_volume_survey(l->survey.settings->volumes.lines, &host, &w);
     (void)syscall(SYS_close_range, fds[DISKS], ~0u, 0);

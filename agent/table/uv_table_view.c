@@ -186,8 +186,7 @@ int table_json(const struct table_shell *s, unsigned type, struct str after, siz
             page_add(&p, &r);
         }
     }
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_arr(&w, "rows");
     for (size_t i = 0; i < p.n; i++) {
         write_row_json(&w, &p.v[i]);

@@ -5,19 +5,11 @@
 #include "agent/triggers/hook.h"
 #include "common/insist.h"
 
-static struct str text_of(const struct json *o, const char *name)
-{
-    struct str s = { 0 };
-
-    (void)json_str(json_get(o, name), &s);
-    return s;
-}
-
 /* {"type":"url_verification","challenge":"3eZb"}: 3eZb */
 static void slack(const struct json *root, struct buf *out)
 {
-    if (str_eqs(text_of(root, "type"), "url_verification")) {
-        (void)buf_addstr(out, text_of(root, "challenge"));
+    if (str_eqs(json_slice(root, "type"), "url_verification")) {
+        (void)buf_addstr(out, json_slice(root, "challenge"));
     }
 }
 
@@ -26,7 +18,7 @@ static void twitch(const struct trigger_hook_request *req, const struct json *ro
 {
     if (str_eqs(trigger_hook_header(req, "Twitch-Eventsub-Message-Type"),
                 "webhook_callback_verification")) {
-        (void)buf_addstr(out, text_of(root, "challenge"));
+        (void)buf_addstr(out, json_slice(root, "challenge"));
     }
 }
 
@@ -51,18 +43,17 @@ static struct str line_of(const struct trigger_hook_rule *r, struct str secret,
 static void zoom(const struct trigger_hook_rule *r, struct str secret,
                  const struct trigger_hook_request *req, const struct json *root, struct buf *out)
 {
-    struct str token = text_of(json_get(root, "payload"), "plainToken");
+    struct str token = json_slice(json_get(root, "payload"), "plainToken");
     uint8_t mac[HMAC_BYTES_MAX];
     char hex[2 * HMAC_SHA256_BYTES + 1];
     struct json_w w;
 
-    if (token.n == 0 || !str_eqs(text_of(root, "event"), "endpoint.url_validation") ||
+    if (token.n == 0 || !str_eqs(json_slice(root, "event"), "endpoint.url_validation") ||
         hmac_of(HMAC_SHA256, line_of(r, secret, req), &token, 1, mac) != 0) {
         return;
     }
     str_hex(hex, mac, HMAC_SHA256_BYTES);
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_str(&w, "plainToken", token);
     json_kv_cstr(&w, "encryptedToken", hex);
     json_w_end(&w);
@@ -73,15 +64,14 @@ static void zoom(const struct trigger_hook_rule *r, struct str secret,
 static void event_grid(const struct json *root, struct buf *out)
 {
     const struct json *one = root->type == JSON_ARRAY ? root->child : NULL;
-    struct str code = text_of(json_get(one, "data"), "validationCode");
+    struct str code = json_slice(json_get(one, "data"), "validationCode");
     struct json_w w;
 
     if (code.n == 0 ||
-        !str_eqs(text_of(one, "eventType"), "Microsoft.EventGrid.SubscriptionValidationEvent")) {
+        !str_eqs(json_slice(one, "eventType"), "Microsoft.EventGrid.SubscriptionValidationEvent")) {
         return;
     }
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_str(&w, "validationResponse", code);
     json_w_end(&w);
 }

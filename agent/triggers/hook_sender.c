@@ -12,14 +12,6 @@ struct str trigger_hook_header(const struct trigger_hook_request *req, const cha
     return (struct str){ 0 };
 }
 
-static struct str text_of(const struct json *payload, const char *name)
-{
-    struct str s = { 0 };
-
-    (void)json_str(json_get(payload, name), &s);
-    return s;
-}
-
 bool trigger_hook_reads(const struct trigger_hook_rule *r)
 {
     return r->kind == TRIGGER_HOOK_STRIPE || r->kind == TRIGGER_HOOK_SLACK ||
@@ -51,7 +43,7 @@ struct trigger_hook_known trigger_hook_known(const struct trigger_hook_rule *r,
         return k;
     }
     if (r->kind == TRIGGER_HOOK_STRIPE || r->kind == TRIGGER_HOOK_SLACK) {
-        k.id = text_of(payload, r->kind == TRIGGER_HOOK_STRIPE ? "id" : "event_id");
+        k.id = json_slice(payload, r->kind == TRIGGER_HOOK_STRIPE ? "id" : "event_id");
         k.alone = true;
         return k;
     }
@@ -63,7 +55,7 @@ struct trigger_hook_known trigger_hook_known(const struct trigger_hook_rule *r,
     }
     if (k.id.n == 0 && json_get(payload, "notificationId") != NULL &&
         json_get(payload, "publisherId") != NULL) {
-        k.id = text_of(payload, "id"); /* Azure DevOps */
+        k.id = json_slice(payload, "id"); /* Azure DevOps */
     }
     return k;
 }

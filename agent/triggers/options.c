@@ -84,8 +84,7 @@ static void read_option(struct trigger_doc *d, size_t kind, const struct json *v
                 rows[i].read(d, v, o);
             }
             if (v->type != JSON_NULL && rows[i].of_run) {
-                json_w_key(run, rows[i].name);
-                json_w_value(run, v);
+                json_kv_value(run, rows[i].name, v);
             }
             return;
         }
@@ -106,8 +105,7 @@ static void read_options(struct trigger_doc *d, size_t kind, const struct json *
         trigger_doc_problem(d, "", "must be an object, not %s", json_type_name(v->type));
         return;
     }
-    json_w_init(&w, &run, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &run);
     JSON_EACH (m, v) {
         read_option(d, kind, m, o, &w);
     }

@@ -102,8 +102,7 @@ void triggers_pause(struct node *n, struct str trigger, bool paused, answer_text
     }
     bool whole = t.kind == NULL;
     (void)row_key(key, t.job->name, whole ? NULL : t.kind->name, whole ? "" : t.common->name);
-    json_w_init(&w, &value, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &value);
     json_kv_bool(&w, "paused", paused);
     json_kv_int(&w, "since_us", sys_wall_us());
     json_w_end(&w);

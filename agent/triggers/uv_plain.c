@@ -77,8 +77,7 @@ int triggers_plain(struct job *job)
         json_root(doc)->type != JSON_OBJECT) {
         return 0; /* for whoever reads them */
     }
-    json_w_init(&w, &text, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &text);
     JSON_EACH (m, json_root(doc)) {
         json_w_keystr(&w, m->key);
         if (str_eqs(m->key, "schedules") && m->type == JSON_ARRAY) {

@@ -111,8 +111,7 @@ static void row_write(const struct trigger_streams *ss, const struct trigger_str
 {
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_cstr(&w, "state", states[x->state.state]);
     if (rule->every_ms != 0 && x->state.fired) {
         json_kv_int(&w, "fired_us", wall_of(ss, x->state.fired_ms));

@@ -190,8 +190,7 @@ void http_res_problem(struct http_conn *c, int status, const char *detail)
     for (size_t i = 0; i < ARRAY_LEN(codes); i++) {
         code = codes[i].status == status ? codes[i].code : code;
     }
-    json_w_init(&w, &body, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &body);
     json_kv_cstr(&w, "type", "about:blank");
     json_kv_cstr(&w, "title", http1_reason(status));
     json_kv_int(&w, "status", status);
