@@ -116,10 +116,28 @@ static void w_escape(struct buf *out, unsigned char c)
     }
 }
 
+/* Is plain() true for all 8 bytes at p? Each term sets the top bit of a byte that is not. */
+static bool plain_word(const char *p)
+{
+    const uint64_t ones = UINT64_MAX / 0xff;
+    uint64_t x;
+
+    memcpy(&x, p, sizeof x);
+    return ((x | (x + ones) | (x - ones * 0x20) | ((x ^ ones * '"') - ones) |
+             ((x ^ ones * '\\') - ones)) &
+            ones * 0x80) == 0;
+}
+
 static size_t plain_span(struct str s)
 {
     size_t n = 0;
 
+    while (n + 8 <= s.n && plain_word(s.p + n)) {
+        n += 8;
+    }
+    if (s.n >= 8 && n + 8 > s.n && plain_word(s.p + s.n - 8)) {
+        return s.n;
+    }
     while (n < s.n && plain((unsigned char)s.p[n])) {
         n++;
     }

@@ -488,3 +488,28 @@ TEST(full_buffers_stick)
     json_w_end(&w);
     assert_int_equal(buf_error(&b), -ENOBUFS);
 }
+
+TEST(a_byte_is_escaped_in_the_same_way_at_every_place_of_a_string)
+{
+    static const char plain[] = "aaaaaaaaaaaaaaaaaaa";
+
+    for (unsigned c = 0; c < 256; c++) {
+        AUTO_BUF struct buf alone = BUF_INIT(64);
+        const char byte = (char)c;
+        struct json_w w;
+        json_w_init(&w, &alone, false);
+        json_w_str(&w, (struct str){ &byte, 1 });
+        for (size_t at = 0; at < sizeof plain - 1; at++) {
+            AUTO_BUF struct buf got = BUF_INIT(64);
+            AUTO_BUF struct buf wanted = BUF_INIT(64);
+            char text[sizeof plain];
+            memcpy(text, plain, sizeof plain);
+            text[at] = byte;
+            json_w_init(&w, &got, false);
+            json_w_str(&w, (struct str){ text, sizeof plain - 1 });
+            (void)buf_addf(&wanted, "\"%.*s%.*s%s\"", (int)at, plain, (int)alone.len - 2,
+                           alone.data + 1, plain + at + 1);
+            assert_string_equal(buf_cstr(&got), buf_cstr(&wanted));
+        }
+    }
+}
