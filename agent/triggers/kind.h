@@ -44,7 +44,7 @@ struct trigger_kind {
                   struct job_problems *problems);
 
     /* The state that the kind has on a node, if any: so many bytes, zeroed; what makes it (0 or
-     * -Exxx), closes its timers and connections, and empties it. Each function may be NULL. */
+     * -Exxx), closes its connections, and empties it. Each function may be NULL. */
     size_t own_size;
     int (*start)(struct node *n, void *own, struct err *e);
     void (*close)(void *own);

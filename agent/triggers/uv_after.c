@@ -32,16 +32,15 @@ enum {
 /* Jobs that have to start after others. */
 struct triggers_after {
     struct node *node;
-    struct list waiting; /* struct following */
-    struct list flying;  /* being submitted */
-    struct list late;    /* refused: again when the timer says */
-    size_t flying_len;
+    struct list waiting;          /* struct following */
+    struct list late;             /* refused: again when the timer says */
+    size_t flying_len;            /* being submitted */
     size_t len;                   /* all of them */
     uint64_t files;               /* payloads made so far */
     const struct job_owed *ended; /* while an end is told: what it owes */
     size_t ended_len;
     uint64_t rows_written, rows_durable; /* of fan-ins */
-    struct loop_timer timer;
+    struct scope_timer timer;
     struct log_limit limit;
     bool named;    /* what comes after ends of before the documents were read */
     bool taken_up; /* what earlier lives owe */
@@ -52,23 +51,30 @@ static struct triggers_after *own(const struct node *n)
     return n->triggers->own[TRIGGER_AFTER];
 }
 
-/* A run that follows another: its payload is made first, on a pool thread. */
-struct following {
-    struct list link; /* after.waiting, .flying or .late */
-    struct loop_work work;
-    struct node *node;
-    struct job_owed owed;
-    uint64_t rows; /* it waits until so many rows are durable */
-    unsigned tries;
-    unsigned lacks;     /* those that ended for want of the image, or of a node */
-    char spool[32];     /* its payload in spool/; "": it has none, or it is handed over */
+/* A pool job: makes the payload of a run that follows another. */
+struct payload_job {
+    struct node_dirs dirs;
+    struct ulid run; /* that it follows */
+    uint32_t attempt;
+    char spool[32];     /* the payload in spool/; "": there is none, or it is handed over */
     uint32_t *attempts; /* it follows a batch: the last of each of its runs; 0: none */
     uint32_t attempts_len;
     bool files;           /* its payload is the other's results, not its output */
     uint64_t files_bytes; /* of those; 0: it left none */
     uint64_t bytes;       /* of its payload */
     int rc;
-    char detail[ERR_TEXT_MAX];
+    struct err error;
+};
+
+/* A run that follows another, in a scope of its own. */
+struct following {
+    struct list link; /* after.waiting or .late */
+    struct node *node;
+    struct job_owed owed;
+    uint64_t rows; /* it waits until so many rows are durable */
+    unsigned tries;
+    unsigned lacks;              /* those that ended for want of the image, or of a node */
+    struct payload_job *payload; /* of this try; NULL: it wants none */
 };
 
 /* An end on its way to the disk, with what it owes. */
@@ -244,14 +250,22 @@ void triggers_after_store(struct node *n, struct scope *scope, const struct run 
 
 static void pump(struct node *n);
 
+static void on_time(void *arg);
+
+static void payload_release(void *p)
+{
+    struct payload_job *job = p;
+
+    if (job->spool[0] != '\0') {
+        files_remove(job->dirs.spool, job->spool);
+    }
+    mem_free(job->attempts);
+}
+
 static void following_free(struct following *f)
 {
     list_remove(&f->link);
-    if (f->spool[0] != '\0') {
-        files_remove(f->node->dirs.spool, f->spool);
-    }
-    mem_free(f->attempts);
-    mem_free(f);
+    (void)scope_end(scope_of(f));
 }
 
 /* Neither the store nor this node has to start it any more. */
@@ -265,7 +279,6 @@ static void settled(struct following *f)
 /* Its submit was answered, or did not begin. */
 static void landed(struct following *f)
 {
-    list_remove(&f->link);
     own(f->node)->flying_len--;
 }
 
@@ -297,9 +310,10 @@ static void try_again(struct following *f, const char *why)
                      f->owed.prior, why);
         }
     }
+    f->payload = scope_free(f->payload);
     list_push_back(&a->late, &f->link);
-    if (!loop_timer_active(&a->timer)) {
-        loop_timer_start(&a->timer, AGAIN_MS, 0);
+    if (!scope_timer_active(&a->timer)) {
+        scope_timer_start(&a->node->scope, &a->timer, AGAIN_MS, 0, on_time, a);
     }
 }
 
@@ -309,11 +323,10 @@ static void on_followed(void *arg, const struct answer_error *error, const struc
     struct following *f = arg;
     struct node *n = f->node;
 
-    landed(f);
-    if (n->closing) {
-        following_free(f); /* the next start finds it in the store */
-        return;
+    if (scope_ended(scope_of(f))) {
+        return; /* the next start finds it in the store */
     }
+    landed(f);
     if (error == NULL && replayed) {
         settled(f); /* another node has started it, and this store still owes it */
     } else if (error == NULL) {
@@ -347,6 +360,7 @@ static const struct trigger_after *after_of(const struct node *n, const struct j
 static void submit(struct following *f, const struct run *prior)
 {
     const struct trigger_after *a = after_of(f->node, &f->owed);
+    struct payload_job *job = f->payload;
     struct runs_submit_args s = { .job = str_of(f->owed.job),
                                   .trigger = RUN_TRIGGER_AFTER,
                                   .cause = { .trigger =
@@ -354,8 +368,8 @@ static void submit(struct following *f, const struct run *prior)
                                              .run = f->owed.run,
                                              .job = str_of(f->owed.prior),
                                              .end = prior },
-                                  .spool_name = str_of(f->spool),
-                                  .payload_bytes = f->bytes,
+                                  .spool_name = str_of(job != NULL ? job->spool : ""),
+                                  .payload_bytes = job != NULL ? job->bytes : 0,
                                   .idempotency_key = str_of(f->owed.key) };
 
     if (prior != NULL) {
@@ -363,17 +377,15 @@ static void submit(struct following *f, const struct run *prior)
     }
     triggers_hash(s.idempotency_key, s.request_hash);
     runs_submit(f->node, &s, on_followed, f);
-    f->spool[0] = '\0'; /* runs_submit() has it, whatever it answers */
-    f->bytes = 0;
+    if (job != NULL) {
+        job->spool[0] = '\0'; /* runs_submit() has it, whatever it answers */
+    }
 }
 
 static void on_prior(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct following *f = arg;
 
-    if (f->node->closing) {
-        return; /* freed with the others; the next start finds it in the store */
-    }
     /* Several that were waited for together are known without their attempts. */
     bool same = status == 0 && run_is_ended(run) &&
                 (f->owed.attempt == 0 || f->owed.attempt == run->attempt);
@@ -383,11 +395,11 @@ static void on_prior(void *arg, int status, const struct run *run, const struct 
 /* How the run ended that it follows: the new one is told. */
 static void ask_prior(struct following *f)
 {
-    base_asked(job_store_get_record(f->node->store, NULL, f->owed.run, on_prior, f));
+    base_asked(job_store_get_record(f->node->store, scope_of(f), f->owed.run, on_prior, f));
 }
 
 /* The whole output into the file. */
-static int copy_output(struct following *f, struct sandbox_output *o, int fd, struct err *e)
+static int copy_output(struct payload_job *job, struct sandbox_output *o, int fd, struct err *e)
 {
     char *piece = mem_alloc(OUTPUT_PIECE);
     int rc = piece == NULL ? err_set(e, -ENOMEM, "read its output") : 0;
@@ -396,8 +408,8 @@ static int copy_output(struct following *f, struct sandbox_output *o, int fd, st
 
     while (rc == 0 && n != 0) {
         rc = sandbox_output_read(o, SANDBOX_STDOUT, &pos, piece, OUTPUT_PIECE, &n, e);
-        f->bytes += rc == 0 ? n : 0;
-        if (f->bytes > OUTPUT_MAX) {
+        job->bytes += rc == 0 ? n : 0;
+        if (job->bytes > OUTPUT_MAX) {
             rc = err_say(e, -EFBIG, "its output is over %d bytes", OUTPUT_MAX);
         } else if (rc == 0 && (rc = sys_write_full(fd, piece, n)) != 0) {
             (void)err_set(e, rc, "keep its output");
@@ -407,24 +419,25 @@ static int copy_output(struct following *f, struct sandbox_output *o, int fd, st
     return rc;
 }
 
-static int copy_run(struct following *f, struct ulid run, uint32_t attempt, int fd, struct err *e)
+static int copy_run(struct payload_job *job, struct ulid run, uint32_t attempt, int fd,
+                    struct err *e)
 {
     struct sandbox_output *o = NULL;
-    int rc = runs_output_open(&f->node->dirs, run, attempt, &o, e);
+    int rc = runs_output_open(&job->dirs, run, attempt, &o, e);
 
-    rc = rc == 0 ? copy_output(f, o, fd, e) : rc;
+    rc = rc == 0 ? copy_output(job, o, fd, e) : rc;
     sandbox_output_free(o);
     return rc;
 }
 
 /* One after the other, in the order of the batch's lines. */
-static int copy_batch(struct following *f, int fd, struct err *e)
+static int copy_batch(struct payload_job *job, int fd, struct err *e)
 {
     int rc = 0;
 
-    for (uint32_t i = 0; rc == 0 && i < f->attempts_len; i++) {
-        rc = f->attempts[i] != 0
-                 ? copy_run(f, ulid_plus(f->owed.run, (int64_t)i + 1), f->attempts[i], fd, e)
+    for (uint32_t i = 0; rc == 0 && i < job->attempts_len; i++) {
+        rc = job->attempts[i] != 0
+                 ? copy_run(job, ulid_plus(job->run, (int64_t)i + 1), job->attempts[i], fd, e)
                  : 0;
         rc = rc == -ENOENT ? 0 : rc; /* it never came so far as to write anything */
     }
@@ -432,64 +445,58 @@ static int copy_batch(struct following *f, int fd, struct err *e)
 }
 
 /* A run that left no files hands on a tar file without entries, which every tar can read. */
-static int copy_results(struct following *f, int fd, struct err *e)
+static int copy_results(struct payload_job *job, int fd, struct err *e)
 {
     AUTO_FD int tar = -1;
 
-    if (f->files_bytes != 0 && (tar = runs_results_open(&f->node->dirs, f->owed.run,
-                                                        f->owed.attempt, f->files_bytes)) < 0) {
+    if (job->files_bytes != 0 &&
+        (tar = runs_results_open(&job->dirs, job->run, job->attempt, job->files_bytes)) < 0) {
         return err_set(e, tar, "open its files");
     }
     char *piece = mem_zalloc(OUTPUT_PIECE);
     int rc = piece == NULL ? -ENOMEM : 0;
-    while (rc == 0 && f->bytes < (tar >= 0 ? f->files_bytes : USTAR_END)) {
-        ssize_t n = tar >= 0 ? sys_pread_full(tar, piece, OUTPUT_PIECE, f->bytes) : USTAR_END;
+    while (rc == 0 && job->bytes < (tar >= 0 ? job->files_bytes : USTAR_END)) {
+        ssize_t n = tar >= 0 ? sys_pread_full(tar, piece, OUTPUT_PIECE, job->bytes) : USTAR_END;
         rc = n < 0 ? (int)n : n == 0 ? -EIO : sys_write_full(fd, piece, (size_t)n);
-        f->bytes += rc == 0 ? (uint64_t)n : 0;
+        job->bytes += rc == 0 ? (uint64_t)n : 0;
     }
     mem_free(piece);
     return rc == 0 ? 0 : err_set(e, rc, "copy its files");
 }
 
-static void read_output(struct loop_work *w)
+static void read_output(void *p)
 {
-    struct following *f = CONTAINER_OF(w, struct following, work);
-    struct err e = { 0 };
-    AUTO_FD int fd = files_new(f->node->dirs.spool, f->spool);
+    struct payload_job *job = p;
+    AUTO_FD int fd = files_new(job->dirs.spool, job->spool);
 
-    f->bytes = 0;
     if (fd < 0) {
-        f->rc = err_set(&e, fd, "keep its output");
-    } else if (f->files) {
-        f->rc = copy_results(f, fd, &e);
+        job->rc = err_set(&job->error, fd, "keep its output");
+    } else if (job->files) {
+        job->rc = copy_results(job, fd, &job->error);
     } else {
-        f->rc = f->attempts != NULL ? copy_batch(f, fd, &e)
-                                    : copy_run(f, f->owed.run, f->owed.attempt, fd, &e);
+        job->rc = job->attempts != NULL ? copy_batch(job, fd, &job->error)
+                                        : copy_run(job, job->run, job->attempt, fd, &job->error);
     }
-    if (f->rc != 0 || f->bytes == 0) {
-        files_remove(f->node->dirs.spool, f->spool);
-        f->spool[0] = '\0';
+    if (job->rc != 0 || job->bytes == 0) {
+        files_remove(job->dirs.spool, job->spool);
+        job->spool[0] = '\0';
     }
-    (void)str_copy(f->detail, sizeof f->detail, str_of(err_text(&e)));
 }
 
-static void output_read(struct loop_work *w, int status)
+static void output_read(void *arg)
 {
-    struct following *f = CONTAINER_OF(w, struct following, work);
+    struct following *f = arg;
     struct node *n = f->node;
 
-    if (n->closing) {
-        return; /* freed with the others; the next start finds it in the store */
-    }
-    if (status == 0 && f->rc == 0) {
+    if (f->payload->rc == 0) {
         ask_prior(f);
         return;
     }
     landed(f);
-    if (f->rc == -ENOENT || f->rc == -EFBIG) {
-        give_up(f, f->detail);
+    if (f->payload->rc == -ENOENT || f->payload->rc == -EFBIG) {
+        give_up(f, err_text(&f->payload->error));
     } else {
-        try_again(f, status != 0 ? err_name(status) : f->detail); /* a full disk, for one */
+        try_again(f, err_text(&f->payload->error)); /* a full disk, for one */
     }
     pump(n);
 }
@@ -498,21 +505,17 @@ static void begin_reading(struct following *f)
 {
     struct triggers_after *a = own(f->node);
 
-    (void)snprintf(f->spool, sizeof f->spool, "after-%llu", (unsigned long long)++a->files);
-    if (loop_work_start(&f->work, &f->node->owner, read_output, output_read) != 0) {
-        base_out_of_memory("a run after another");
-    }
+    (void)snprintf(f->payload->spool, sizeof f->payload->spool, "after-%llu",
+                   (unsigned long long)++a->files);
+    SCOPE_WORK(&f->payload, read_output, output_read, f);
 }
 
 static void on_batched(void *arg, int status, const struct job_store_batched *v, size_t n)
 {
     struct following *f = arg;
 
-    if (f->node->closing) {
-        return; /* freed with the others; the next start finds it in the store */
-    }
     for (size_t i = 0; status == 0 && i < n; i++) {
-        f->attempts[v[i].index] = v[i].attempt;
+        f->payload->attempts[v[i].index] = v[i].attempt;
     }
     begin_reading(f);
 }
@@ -534,7 +537,7 @@ static void begin_results(struct following *f, const struct run *attempt)
         pump(n);
         return;
     }
-    f->files_bytes = attempt->files_bytes;
+    f->payload->files_bytes = attempt->files_bytes;
     begin_reading(f);
 }
 
@@ -543,9 +546,6 @@ static void on_attempts(void *arg, int status, const struct run *runs, size_t le
     struct following *f = arg;
     const struct run *attempt = NULL;
 
-    if (f->node->closing) {
-        return; /* freed with the others; the next start finds it in the store */
-    }
     for (size_t i = 0; status == 0 && i < len; i++) {
         attempt = runs[i].attempt == f->owed.attempt ? &runs[i] : attempt;
     }
@@ -556,19 +556,17 @@ static void on_source(void *arg, int status, const struct run *run, const struct
 {
     struct following *f = arg;
 
-    if (f->node->closing) {
-        return; /* freed with the others; the next start finds it in the store */
-    }
-    if (f->files && status == 0 && run->attempt != f->owed.attempt) { /* it was retried since */
-        base_asked(job_store_attempts(f->node->store, NULL, run->id, on_attempts, f));
+    if (f->payload->files && status == 0 &&
+        run->attempt != f->owed.attempt) { /* it was retried since */
+        base_asked(job_store_attempts(f->node->store, scope_of(f), run->id, on_attempts, f));
         return;
     }
-    if (f->files && status != 0 && status != -ENOENT) {
+    if (f->payload->files && status != 0 && status != -ENOENT) {
         landed(f);
         try_again(f, err_name(status));
         return;
     }
-    if (f->files) {
+    if (f->payload->files) {
         begin_results(f, status == 0 ? run : NULL);
         return;
     }
@@ -576,16 +574,16 @@ static void on_source(void *arg, int status, const struct run *run, const struct
         begin_reading(f);
         return;
     }
-    mem_free(f->attempts);
-    f->attempts = mem_calloc(run->batch_len, sizeof f->attempts[0]);
-    f->attempts_len = run->batch_len;
-    if (f->attempts == NULL) {
+    f->payload->attempts = mem_calloc(run->batch_len, sizeof f->payload->attempts[0]);
+    f->payload->attempts_len = run->batch_len;
+    if (f->payload->attempts == NULL) {
         base_out_of_memory("a run after a batch");
     }
-    base_asked(job_store_batched(f->node->store, NULL, run->id, run->batch_len, on_batched, f));
+    base_asked(
+        job_store_batched(f->node->store, scope_of(f), run->id, run->batch_len, on_batched, f));
 }
 
-static void fly(struct following *f, bool wants_output)
+static void fly(struct following *f, bool wants_output, bool files)
 {
     struct node *n = f->node;
     struct triggers_after *a = own(n);
@@ -596,13 +594,16 @@ static void fly(struct following *f, bool wants_output)
         try_again(f, error.detail); /* the output is copied when there is room for the run */
         return;
     }
-    list_push_back(&a->flying, &f->link);
     a->flying_len++;
     if (!wants_output) {
         ask_prior(f);
         return;
     }
-    base_asked(job_store_get_record(n->store, NULL, f->owed.run, on_source, f));
+    f->payload = base_alloc(scope_of(f), sizeof *f->payload, payload_release);
+    *f->payload = (struct payload_job){
+        .dirs = n->dirs, .run = f->owed.run, .attempt = f->owed.attempt, .files = files
+    };
+    base_asked(job_store_get_record(n->store, scope_of(f), f->owed.run, on_source, f));
 }
 
 /* Starts what waits, as far as there is room. */
@@ -610,7 +611,7 @@ static void pump(struct node *n)
 {
     struct triggers_after *a = own(n);
 
-    while (a->flying_len < FLYING_MAX && !list_empty(&a->waiting) && !n->closing) {
+    while (a->flying_len < FLYING_MAX && !list_empty(&a->waiting)) {
         struct following *f = LIST_ITEM(a->waiting.next, struct following, link);
         if (f->rows > a->rows_durable) {
             return;
@@ -619,8 +620,7 @@ static void pump(struct node *n)
         if (now == NULL || now->common.paused) {
             settled(f); /* paused, or gone, while it waited */
         } else {
-            f->files = now->files;
-            fly(f, now->payload);
+            fly(f, now->payload, now->files);
         }
     }
 }
@@ -646,12 +646,12 @@ int triggers_after_write(struct node *n, struct str key, struct str value, struc
 
 static void take_up(struct node *n);
 
-static void on_time(struct loop_timer *timer)
+static void on_time(void *arg)
 {
-    struct triggers_after *a = CONTAINER_OF(timer, struct triggers_after, timer);
+    struct triggers_after *a = arg;
     struct node *n = a->node;
 
-    if (!a->taken_up && !n->closing) {
+    if (!a->taken_up) {
         take_up(n);
         return;
     }
@@ -660,8 +660,8 @@ static void on_time(struct loop_timer *timer)
         list_remove(l);
         list_push_back(&a->waiting, l);
     }
-    if (!list_empty(&a->late) && !n->closing) {
-        loop_timer_start(&a->timer, AGAIN_MS, 0);
+    if (!list_empty(&a->late)) {
+        scope_timer_start(&a->node->scope, &a->timer, AGAIN_MS, 0, on_time, a);
     }
     pump(n);
 }
@@ -669,13 +669,9 @@ static void on_time(struct loop_timer *timer)
 static void follow(struct node *n, const struct job_owed *o)
 {
     struct triggers_after *a = own(n);
-    struct following *f = a->len < WAITING_MAX ? mem_zalloc(sizeof *f) : NULL;
     unsigned hidden = 0;
 
-    if (f == NULL && a->len < WAITING_MAX) {
-        base_out_of_memory("a run after another");
-    }
-    if (f == NULL) {
+    if (a->len == WAITING_MAX) {
         if (log_limit_ok(&a->limit, loop_now_ms(n->loop), &hidden)) {
             log_error("job '%s' is started after a run of '%s' when this node starts again: %d "
                       "others wait already",
@@ -683,6 +679,7 @@ static void follow(struct node *n, const struct job_owed *o)
         }
         return;
     }
+    struct following *f = base_open(&n->scope, sizeof *f, NULL);
     a->len++;
     f->node = n;
     f->owed = *o;
@@ -737,8 +734,8 @@ void triggers_after_row(void *arg, const struct table_row_view *row,
     struct node *n = arg;
     struct job_owed alone;
 
-    if (row != NULL && own(n)->taken_up && !n->triggers->recording && !n->triggers->closed &&
-        !n->closing && triggers_fan_row(n, row->key, &alone)) {
+    if (row != NULL && own(n)->taken_up && !n->triggers->recording && !n->closing &&
+        triggers_fan_row(n, row->key, &alone)) {
         follow(n, &alone);
         pump(n);
     }
@@ -828,9 +825,6 @@ static void on_owed(void *arg, int status, const struct job_owed *v, size_t len)
     struct node *n = arg;
     struct triggers_after *a = own(n);
 
-    if (n->closing) {
-        return;
-    }
     if (status != 0) {
         unsigned hidden = 0;
         if (log_limit_ok(&a->limit, loop_now_ms(n->loop), &hidden)) {
@@ -838,7 +832,7 @@ static void on_owed(void *arg, int status, const struct job_owed *v, size_t len)
                       "again",
                       err_name(status));
         }
-        loop_timer_start(&a->timer, AGAIN_MS, 0);
+        scope_timer_start(&a->node->scope, &a->timer, AGAIN_MS, 0, on_time, a);
         return;
     }
     if (whoever_named(n, v, len)) {
@@ -847,7 +841,7 @@ static void on_owed(void *arg, int status, const struct job_owed *v, size_t len)
         if (!a->named) {
             take_up(n);
         } else {
-            loop_timer_start(&a->timer, AGAIN_MS, 0);
+            scope_timer_start(&a->node->scope, &a->timer, AGAIN_MS, 0, on_time, a);
         }
         a->named = true;
         return;
@@ -869,7 +863,7 @@ static void on_owed(void *arg, int status, const struct job_owed *v, size_t len)
 
 static void take_up(struct node *n)
 {
-    base_asked(job_store_owed(n->store, NULL, on_owed, n));
+    base_asked(job_store_owed(n->store, &n->scope, on_owed, n));
 }
 
 static int start(struct node *n, void *arg, struct err *e)
@@ -878,28 +872,9 @@ static int start(struct node *n, void *arg, struct err *e)
 
     a->node = n;
     list_init(&a->waiting);
-    list_init(&a->flying);
     list_init(&a->late);
     a->limit = (struct log_limit){ .period_ms = 60000, .burst = 5 };
-    loop_timer_init(&a->timer, &n->owner, on_time);
     return 0;
-}
-
-static void close_timer(void *arg)
-{
-    loop_timer_close(&((struct triggers_after *)arg)->timer);
-}
-
-static void release(void *arg)
-{
-    struct triggers_after *a = arg;
-    struct list *const all[] = { &a->waiting, &a->flying, &a->late };
-
-    for (size_t i = 0; i < ARRAY_LEN(all); i++) {
-        LIST_EACH_SAFE (l, all[i]) {
-            following_free(LIST_ITEM(l, struct following, link));
-        }
-    }
 }
 
 const struct trigger_kind triggers_kind_after = {
@@ -912,8 +887,6 @@ const struct trigger_kind triggers_kind_after = {
     .check = check,
     .own_size = sizeof(struct triggers_after),
     .start = start,
-    .close = close_timer,
-    .release = release,
     .loaded = take_up,
     .changed = changed,
     .text = text,

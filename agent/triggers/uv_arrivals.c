@@ -29,33 +29,26 @@ struct str triggers_known_by(char dst[JOB_STORE_KEY_MAX + 1], const char *kind, 
     return str_of(dst);
 }
 
+/* In the scope of its query. */
 struct arrival {
-    struct list link;
     struct query *query; /* who is answered */
-    struct runs_submit_args submit;
-    struct buf known; /* by which it is known; empty: by nothing */
-    bool automatic;   /* sent again by a program: a failed run is its run, too */
+    struct buf known;    /* by which it is known; empty: by nothing */
+    bool automatic;      /* sent again by a program: a failed run is its run, too */
     unsigned runs;
     char *document;
     struct http1_header *headers;
+    size_t headers_len;
     struct delivery *delivery; /* its body is the run's payload */
 };
 
-static void arrival_free(struct arrival *a)
+static void arrival_release(void *p)
 {
-    list_remove(&a->link);
+    struct arrival *a = p;
+
     buf_release(&a->known);
     mem_free(a->document);
     triggers_delivery_free(a->delivery);
     mem_free(a->headers);
-    mem_free(a);
-}
-
-void triggers_arrivals_release(struct triggers_arrivals *x)
-{
-    LIST_EACH_SAFE (l, &x->list) {
-        arrival_free(LIST_ITEM(l, struct arrival, link));
-    }
 }
 
 static void submit(struct arrival *a);
@@ -84,23 +77,33 @@ static void on_run(void *arg, const struct answer_error *error, const struct run
         q->fn.run(q->arg, error, run, replayed);
     }
     query_free(q);
-    arrival_free(a);
 }
 
 static void submit(struct arrival *a)
 {
     char key[JOB_STORE_KEY_MAX + 1];
+    const struct trigger_hook_request req = { .headers = a->headers,
+                                              .headers_len = a->headers_len };
+    struct runs_submit_args s = { .job = str_of(a->delivery->job),
+                                  .document = str_of(a->document),
+                                  .payload = a->delivery->row.body,
+                                  .headers = a->headers,
+                                  .headers_len = a->headers_len,
+                                  .trigger = RUN_TRIGGER_HOOK,
+                                  .cause = { .trigger = str_of(a->delivery->hook) } };
 
+    run_trace_read(trigger_hook_header(&req, "traceparent"),
+                   trigger_hook_header(&req, "tracestate"), &s.cause.trace);
     a->runs++;
     if (buf_error(&a->known) != 0) {
         base_out_of_memory("a hook");
     }
     if (a->known.len != 0) {
-        a->submit.idempotency_key =
-            triggers_known_by(key, "hook", a->submit.job, a->delivery->hook, buf_str(&a->known));
+        s.idempotency_key =
+            triggers_known_by(key, "hook", s.job, a->delivery->hook, buf_str(&a->known));
     }
-    triggers_hash(buf_str(&a->known), a->submit.request_hash);
-    runs_submit(a->query->node, &a->submit, on_run, a);
+    triggers_hash(buf_str(&a->known), s.request_hash);
+    runs_submit(a->query->node, &s, on_run, a);
 }
 
 void triggers_arrive(struct node *n, const struct triggers_arrival *in, answer_run_fn *fn,
@@ -114,10 +117,11 @@ void triggers_arrive(struct node *n, const struct triggers_arrival *in, answer_r
         triggers_refuse(n, ANSWER_QUEUE_FULL, why, fn, arg);
         return;
     }
-    struct arrival *a = base_new(sizeof *a, "a hook");
+    struct query *q = query_new(n, NULL, arg);
+    struct arrival *a = base_alloc(scope_of(q), sizeof *a, arrival_release);
     uint8_t hash[32];
 
-    a->query = query_new(n, NULL, arg);
+    a->query = q;
     a->query->fn.run = fn;
     a->automatic = in->automatic;
     a->delivery = in->delivery;
@@ -136,19 +140,7 @@ void triggers_arrive(struct node *n, const struct triggers_arrival *in, answer_r
             (void)buf_add(&a->known, hash, sizeof hash);
         }
     }
-    a->submit = (struct runs_submit_args){ .job = str_of(a->delivery->job),
-                                           .document = { a->document, in->document.n },
-                                           .payload = in->delivery->row.body,
-                                           .headers = a->headers,
-                                           .headers_len = in->headers_len,
-                                           .trigger = RUN_TRIGGER_HOOK,
-                                           .cause = { .trigger = str_of(a->delivery->hook) } };
-    const struct trigger_hook_request req = { .headers = in->headers,
-                                              .headers_len = in->headers_len };
-    run_trace_read(trigger_hook_header(&req, "traceparent"),
-                   trigger_hook_header(&req, "tracestate"), &a->submit.cause.trace);
-    list_init(&a->link);
-    list_push_back(&all->list, &a->link);
+    a->headers_len = in->headers_len;
     all->bytes += in->delivery->row.body.n;
     submit(a);
 }

@@ -98,50 +98,55 @@ static void run_over(struct callbacks *c, const struct run *run, const struct jo
     callbacks_save(c);
 }
 
-static void read_again(struct callbacks *c)
-{
-    if (!loop_timer_active(&c->again_timer)) {
-        loop_timer_start(&c->again_timer, READ_AGAIN_MS, 0);
-    }
-}
+/* An ended run whose document is being read. */
+struct reading {
+    struct callbacks *c;
+    struct ulid id;
+    struct scope_timer again;
+};
+
+static void ask_document(void *arg);
 
 static void on_document(void *arg, int status, const struct run *run, const struct job *spec)
 {
-    struct triggers_reading *x = arg;
+    struct reading *x = arg;
     struct callbacks *c = x->c;
     bool is_final = status == 0 || status == -ENOENT || status == -EBADMSG;
     unsigned hidden = 0;
 
-    if (!c->closed && status != 0 && status != -ENOENT &&
+    if (status != 0 && status != -ENOENT &&
         log_limit_ok(&c->limit, loop_now_ms(c->node->loop), &hidden)) {
         log_error("a call-back's document could not be read: %s%s", err_name(status),
                   is_final ? "" : "; trying again");
     }
-    if (!c->closed && !is_final) {
-        x->again = true; /* `seen` stays before this end */
-        read_again(c);
+    if (!is_final) {
+        /* `seen` stays before this end. */
+        scope_timer_start(scope_of(x), &x->again, READ_AGAIN_MS, 0, ask_document, x);
         return;
     }
-    list_remove(&x->link);
-    mem_free(x);
-    if (c->closed) {
-        return;
-    }
+    c->readings--;
+    (void)scope_end(scope_of(x));
     if (status == 0 && spec != NULL && spec->callbacks != NULL && run_is_ended(run)) {
         run_over(c, run, spec);
     }
     callbacks_save(c);
 }
 
+static void ask_document(void *arg)
+{
+    struct reading *x = arg;
+
+    base_asked(job_store_get_run(x->c->node->store, scope_of(x), x->id, on_document, x));
+}
+
 static void read_document(struct callbacks *c, struct ulid id)
 {
-    struct triggers_reading *x = base_new(sizeof *x, "a call-back");
+    struct reading *x = base_open(&c->node->scope, sizeof *x, NULL);
 
     x->c = c;
     x->id = id;
-    list_init(&x->link);
-    list_push_back(&c->readings, &x->link);
-    base_asked(job_store_get_run(c->node->store, NULL, id, on_document, x));
+    c->readings++;
+    ask_document(x);
 }
 
 void callbacks_ended(struct node *n, const struct run *run)
@@ -149,7 +154,7 @@ void callbacks_ended(struct node *n, const struct run *run)
     struct callbacks *c = n->callbacks;
     char id[ULID_TEXT_CAP];
 
-    if (c->closed || run_is_of_batch(run)) {
+    if (run_is_of_batch(run)) {
         return; /* of a batch is told once */
     }
     c->want_seen = c->want_seen || c->seen_us + 2 * CALLBACKS_SEEN_MARGIN_US < sys_wall_us();
@@ -164,22 +169,20 @@ void callbacks_ended(struct node *n, const struct run *run)
     callbacks_save(c);
 }
 
+static void read_earlier(void *arg);
+
 static void on_earlier(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     struct callbacks *c = arg;
     unsigned hidden = 0;
 
-    if (c->closed) {
-        return;
-    }
     if (status != 0) {
         if (log_limit_ok(&c->limit, loop_now_ms(c->node->loop), &hidden)) {
             log_error("the runs that ended before this start could not be read: %s: some call "
                       "nobody back until then; trying again",
                       err_name(status));
         }
-        c->earlier_again = true;
-        read_again(c);
+        scope_timer_start(&c->node->scope, &c->again_timer, READ_AGAIN_MS, 0, read_earlier, c);
         return;
     }
     for (size_t i = 0; i < len; i++) {
@@ -188,7 +191,7 @@ static void on_earlier(void *arg, int status, const struct run *runs, size_t len
         }
     }
     if (more && len != 0) {
-        base_asked(job_store_callers_after(c->node->store, NULL, runs[len - 1].ended_us,
+        base_asked(job_store_callers_after(c->node->store, &c->node->scope, runs[len - 1].ended_us,
                                            runs[len - 1].id, on_earlier, c));
         return;
     }
@@ -196,25 +199,12 @@ static void on_earlier(void *arg, int status, const struct run *runs, size_t len
     callbacks_save(c);
 }
 
-static void on_again(struct loop_timer *t)
+static void read_earlier(void *arg)
 {
-    struct callbacks *c = CONTAINER_OF(t, struct callbacks, again_timer);
+    struct callbacks *c = arg;
 
-    if (c->closed) {
-        return;
-    }
-    LIST_EACH (l, &c->readings) {
-        struct triggers_reading *x = LIST_ITEM(l, struct triggers_reading, link);
-        if (x->again) {
-            x->again = false;
-            base_asked(job_store_get_run(c->node->store, NULL, x->id, on_document, x));
-        }
-    }
-    if (c->earlier_again) {
-        c->earlier_again = false;
-        base_asked(job_store_callers_after(c->node->store, NULL, c->seen_us, (struct ulid){ { 0 } },
-                                           on_earlier, c));
-    }
+    base_asked(job_store_callers_after(c->node->store, &c->node->scope, c->seen_us,
+                                       (struct ulid){ { 0 } }, on_earlier, c));
 }
 
 void callbacks_applied(struct node *n, const char *job)
@@ -412,14 +402,9 @@ static void init(struct callbacks *c, struct node *n, uint64_t k0, uint64_t k1)
     list_init(&c->over);
     list_init(&c->blocked);
     list_init(&c->dirty);
-    list_init(&c->wants);
     list_init(&c->flights);
-    list_init(&c->readings);
     list_init(&c->drops);
-    list_init(&c->trip.wants);
     c->limit = (struct log_limit){ .period_ms = 60000, .burst = 5 };
-    loop_timer_init(&c->timer, &n->owner, callbacks_on_timer);
-    loop_timer_init(&c->again_timer, &n->owner, on_again);
 }
 
 int callbacks_start(struct node *n, uint64_t k0, uint64_t k1, struct err *e)
@@ -455,39 +440,19 @@ int callbacks_start(struct node *n, uint64_t k0, uint64_t k1, struct err *e)
         return err_say(e, rc, "%s", callbacks_db_error(c->db));
     }
     order(c);
+    callbacks_jobs_init(c);
     if (c->seen_us != 0) {
-        c->earlier = c->earlier_again = true;
-        loop_timer_start(&c->again_timer, 0, 0);
+        c->earlier = true;
+        scope_timer_start(&n->scope, &c->again_timer, 0, 0, read_earlier, c);
     }
     c->want_seen = true;
     callbacks_pump(c);
     return 0;
 }
 
-static void http_closed(void *arg)
-{
-    struct node *n = arg;
-
-    n->callbacks->http = NULL;
-    n->callbacks->on_closed(n);
-}
-
 void callbacks_close(struct node *n, void (*done)(struct node *n))
 {
-    struct callbacks *c = n->callbacks;
-
-    c->closed = true;
-    c->on_closed = done;
-    loop_timer_close(&c->timer);
-    loop_timer_close(&c->again_timer);
-    LIST_EACH_SAFE (l, &c->flights) {
-        struct callbacks_flight *f = LIST_ITEM(l, struct callbacks_flight, link);
-        f->call = http_call_cancel(f->call);
-        if (!f->reading) {
-            callbacks_flight_free(f);
-        }
-    }
-    http_client_close(c->http, http_closed, n);
+    http_client_close(TAKE(n->callbacks->http), base_closed, base_closing_new(n, done));
 }
 
 void callbacks_free(struct node *n)
@@ -505,12 +470,6 @@ void callbacks_free(struct node *n)
     }
     LIST_EACH_SAFE (l, &c->off_list) {
         callbacks_off_free(c, LIST_ITEM(l, struct callbacks_off, link));
-    }
-    LIST_EACH_SAFE (l, &c->drops) {
-        mem_free(LIST_ITEM(l, struct callbacks_drop, link));
-    }
-    LIST_EACH_SAFE (l, &c->readings) {
-        mem_free(LIST_ITEM(l, struct triggers_reading, link));
     }
     map_release(&c->ids);
     map_release(&c->offs);

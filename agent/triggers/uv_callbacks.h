@@ -33,7 +33,7 @@ extern const struct node_part callbacks_part;
 
 /* -E… of the database, or callbacks.ca_file. After the table and the store are open. */
 int callbacks_start(struct node *n, uint64_t k0, uint64_t k1, struct err *e);
-/* Nothing is sent any more; done(n) when the last connection has gone. Before the owner's close. */
+/* After the node's scope has stopped; done(n) when the last connection has gone. */
 void callbacks_close(struct node *n, void (*done)(struct node *n));
 void callbacks_free(struct node *n);
 

@@ -115,7 +115,7 @@ void callbacks_delivery_free(struct callbacks_delivery *d)
 /* Forgets a finished delivery, and has its row removed. */
 static void callbacks_delivery_drop(struct callbacks *c, struct callbacks_delivery *d)
 {
-    struct callbacks_drop *x = base_new(sizeof *x, "a call-back");
+    struct callbacks_drop *x = base_alloc(&c->node->scope, sizeof *x, NULL);
 
     memcpy(x->id, d->id, sizeof x->id);
     list_init(&x->link);
@@ -319,7 +319,7 @@ void callbacks_retry(struct node *n, struct str id, answer_text_fn *fn, void *ar
     json_w_init(&w, &q->text, false);
     delivery_json(d, &w);
     query_text(q);
-    loop_timer_start(&c->timer, 0, 0);
+    scope_timer_start(&n->scope, &c->timer, 0, 0, callbacks_on_timer, c);
 }
 
 void callbacks_metrics(struct node *n, struct buf *out)

@@ -17,7 +17,7 @@
 enum {
     CALLBACKS_DELIVERY_ID_CAP = ULID_TEXT_CAP + 16, /* "<RUN>.<attempt>.<place>" */
     CALLBACKS_DELIVERY_DETAIL_CAP = 200,
-    CALLBACKS_TRIP_ROWS_MAX = 256, /* rows of one transaction */
+    CALLBACKS_WRITE_ROWS_MAX = 256, /* rows of one transaction */
     CALLBACKS_OFFS_MAX = 4096,
 };
 /* This node may hear of a run's end so much later than the end itself says. */
@@ -56,19 +56,23 @@ struct callbacks_delivery {
     bool saving; /* the pool writes its row now */
 };
 
-/* One that is being sent. */
+/* A pool job: reads a delivery's body. */
+struct callbacks_read {
+    struct callbacks_db *db;
+    char id[CALLBACKS_DELIVERY_ID_CAP];
+    struct buf body;
+    int rc;
+};
+
+/* One that is being sent, in a scope of its own. */
 struct callbacks_flight {
     struct list link; /* callbacks.flights */
-    struct list want; /* callbacks.wants while its body has to be read */
     struct callbacks *c;
     struct callbacks_delivery *d;
-    struct http_call *call;
+    struct callbacks_read *read;
     struct trigger_url url;
-    struct buf body;
-    int rc; /* of reading the body */
     int status;
     uint64_t retry_after_s;
-    bool reading; /* the pool fills in its body now */
 };
 
 /* A receiver that has answered 410. */
@@ -78,29 +82,20 @@ struct callbacks_off {
     char *key;         /* job, newline, URL */
 };
 
-/* A trip to the database. */
-struct callbacks_trip {
-    struct loop_work work;
-    bool busy;
-    struct callbacks_change changes[CALLBACKS_TRIP_ROWS_MAX];
-    struct callbacks_delivery *saved[CALLBACKS_TRIP_ROWS_MAX]; /* NULL: dropped */
-    char details[CALLBACKS_TRIP_ROWS_MAX][CALLBACKS_DELIVERY_DETAIL_CAP];
-    struct callbacks_drop *dropped[CALLBACKS_TRIP_ROWS_MAX];
+/* A pool job: one transaction. */
+struct callbacks_write {
+    struct callbacks_db *db;
+    struct callbacks_change changes[CALLBACKS_WRITE_ROWS_MAX];
+    char *texts[CALLBACKS_WRITE_ROWS_MAX]; /* what each row points to */
     size_t n;
-    struct list wants; /* flights */
     int64_t seen_us;
-    bool want_tls;
-    struct tls_context *tls;
-    char tls_error[ERR_TEXT_MAX];
     int rc;
 };
 
-/* An ended run whose document is being read. */
-struct triggers_reading {
-    struct list link;
-    struct callbacks *c;
-    struct ulid id;
-    bool again; /* reading it failed: again_timer tries it again */
+/* A pool job: reads the system's authorities. */
+struct callbacks_trust {
+    struct tls_context *tls;
+    struct err error;
 };
 
 struct callbacks {
@@ -108,6 +103,7 @@ struct callbacks {
     struct callbacks_db *db;
     struct http_client *http;
     struct tls_context *tls; /* NULL until it is needed */
+    struct err tls_error;    /* why it could not be made */
     struct map ids;
     struct map offs; /* struct callbacks_off by key */
     struct list off_list;
@@ -115,26 +111,24 @@ struct callbacks {
     struct list over;    /* ended deliveries, the oldest end first */
     struct list blocked; /* due, but their host has enough */
     struct list dirty;
-    struct list wants;
     struct list flights;
-    struct list readings;
+    size_t readings; /* ended runs whose documents are being read */
     unsigned flying;
-    struct loop_timer timer; /* the next due one, or a write to be tried again */
-    struct callbacks_trip trip;
-    struct list drops;             /* struct callbacks_drop: rows to be removed */
-    struct loop_timer again_timer; /* when to read what could not be read */
+    struct scope_timer timer;       /* the next due one, or a write to be tried again */
+    struct scope_queue queue;       /* of all pool jobs */
+    struct callbacks_write *write;  /* NULL while the pool has it: changes gather meanwhile */
+    struct callbacks_trust *trust;  /* NULL while the pool has it */
+    struct list drops;              /* struct callbacks_drop: rows to be removed */
+    struct scope_timer again_timer; /* when to read the earlier runs */
     bool earlier; /* runs that ended before this start are still to be read: seen_us stays before
                      them */
-    bool earlier_again; /* again_timer reads them, too */
     bool want_seen;
-    bool closed;
     int64_t seen_us;
     uint64_t again_ms;
     struct log_limit limit;
     uint64_t ended_total[CALLBACKS_DELIVERY_STATES];
     uint64_t dropped_total;
     uint64_t answers_total[6]; /* by class of status; 0: none came */
-    void (*on_closed)(struct node *n);
 };
 
 struct callbacks_drop {
@@ -161,17 +155,18 @@ void callbacks_off_free(struct callbacks *c, struct callbacks_off *o); /* NULL i
 
 /* -- uv_callbacks_save.c -- */
 
-/* Writes what has changed, and reads what is to be sent. */
+/* Makes the pool jobs. After the database is open. */
+void callbacks_jobs_init(struct callbacks *c);
+/* Writes what has changed. */
 void callbacks_save(struct callbacks *c);
+/* Reads the body, and the authorities when they are needed; then go(f). */
+void callbacks_flight_read(struct callbacks_flight *f, scope_fn *go);
 
 /* -- uv_callbacks_send.c -- */
 
 bool callbacks_may_connect(void *arg, const struct sockaddr *to);
-void callbacks_on_timer(struct loop_timer *t);
+void callbacks_on_timer(void *arg);
 /* Sends what is due, as far as there is room. */
 void callbacks_pump(struct callbacks *c);
-/* Its body is at hand: it is sent, or the try is over. */
-void callbacks_flight_go(struct callbacks_flight *f);
-void callbacks_flight_free(struct callbacks_flight *f);
 
 #endif

@@ -9,16 +9,6 @@
 
 enum { LOOK_MS = 60 * 1000 }; /* the longest wait of the timer: the wall clock may be set */
 
-void callbacks_flight_free(struct callbacks_flight *f)
-{
-    f->d->flight = NULL;
-    f->c->flying--;
-    list_remove(&f->link);
-    list_remove(&f->want);
-    buf_release(&f->body);
-    mem_free(f);
-}
-
 /* A host has room again: the next delivery to it may go. */
 static void unblock(struct callbacks *c, uint64_t place)
 {
@@ -69,11 +59,12 @@ static void landed(struct callbacks_flight *f, bool final, const char *detail)
                    str_slice(str_of(detail), 0, CALLBACKS_DELIVERY_DETAIL_CAP - 1));
     judged(c, d, f, final);
     log_debug("call-back %s, try %u: %d %s", d->id, d->tries, d->status, d->detail);
-    uint64_t place = d->place;
     callbacks_delivery_dirty(c, d);
-    callbacks_flight_free(f);
-    unblock(c, place);
-    callbacks_save(c);
+    d->flight = NULL;
+    c->flying--;
+    list_remove(&f->link);
+    (void)scope_end(scope_of(f));
+    unblock(c, d->place);
     callbacks_pump(c);
 }
 
@@ -91,7 +82,6 @@ static void on_done(void *arg, struct http_call *call, int rc, int status, const
     struct callbacks_flight *f = arg;
     char detail[CALLBACKS_DELIVERY_DETAIL_CAP];
 
-    f->call = NULL;
     f->status = status; /* of an answer that is too long, too */
     if (f->status >= 300 && f->status < 400) {
         (void)snprintf(detail, sizeof detail, "it answered %d: redirects are not followed",
@@ -109,29 +99,29 @@ static void on_done(void *arg, struct http_call *call, int rc, int status, const
 }
 
 /* What OpenFaaS' receivers read, and the run's trace. */
-static void headers_of_run(const struct callbacks_flight *f)
+static void headers_of_run(const struct callbacks_flight *f, struct http_call *call)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct run_trace trace;
     struct run run;
     uint64_t us;
 
-    http_call_headerf(f->call, "X-Call-Id", "%.26s", f->d->id);
-    http_call_header(f->call, "X-Function-Status",
+    http_call_headerf(call, "X-Call-Id", "%.26s", f->d->id);
+    http_call_header(call, "X-Function-Status",
                      strcmp(f->d->type, "agent.run.succeeded") == 0 ? "200" : "500");
-    if (json_parse(f->body.data, f->body.len, NULL, &doc, NULL) != 0 ||
+    if (json_parse(f->read->body.data, f->read->body.len, NULL, &doc, NULL) != 0 ||
         run_from_json(json_get(json_root(doc), "data"), &run, NULL) != 0) {
         return;
     }
     if (run_time_us(&run, &us)) {
-        http_call_headerf(f->call, "X-Duration-Seconds", "%.6f", (double)us / 1e6);
+        http_call_headerf(call, "X-Duration-Seconds", "%.6f", (double)us / 1e6);
     }
     run_trace_of(&run, &trace);
     if (trace.parent[0] != '\0') {
-        http_call_header(f->call, "traceparent", trace.parent);
+        http_call_header(call, "traceparent", trace.parent);
     }
     if (trace.state[0] != '\0') {
-        http_call_header(f->call, "tracestate", trace.state);
+        http_call_header(call, "tracestate", trace.state);
     }
 }
 
@@ -145,7 +135,7 @@ static int sign(struct callbacks_flight *f, int64_t now_s, struct buf *out, stru
     }
     rc = cluster_secret_get(f->c->node, str_of(f->d->secret), &secret, e);
     rc = rc == 0 ? trigger_callback_sign(buf_str(&secret), str_of(f->d->id), now_s,
-                                         buf_str(&f->body), out, e)
+                                         buf_str(&f->read->body), out, e)
                  : rc;
     if (secret.data != NULL) {
         mem_wipe(secret.data, secret.cap);
@@ -154,23 +144,22 @@ static int sign(struct callbacks_flight *f, int64_t now_s, struct buf *out, stru
 }
 
 /* Its body is at hand: sent, or the try is over. */
-void callbacks_flight_go(struct callbacks_flight *f)
+static void flight_go(void *arg)
 {
+    struct callbacks_flight *f = arg;
     struct callbacks *c = f->c;
-    struct http_call_events events = { .on_head = on_head, .on_done = on_done, .arg = f };
+    struct http_call_events events = {
+        .on_head = on_head, .on_done = on_done, .arg = f, .scope = scope_of(f)
+    };
     struct http_target to = { .host = f->url.host, .port = f->url.port };
     AUTO_BUF struct buf signature = BUF_INIT(4096);
     char target[TRIGGER_URL_MAX + 2];
     struct err e = { 0 };
     int64_t now_s = sys_wall_us() / 1000000;
-    int rc = f->rc;
+    int rc = f->read->rc;
 
-    if (c->closed) {
-        callbacks_flight_free(f);
-        return;
-    }
     if (f->url.tls && c->tls == NULL) {
-        rc = err_say(&e, -ENOENT, "no authorities for https: %s", c->trip.tls_error);
+        rc = err_say(&e, -ENOENT, "no authorities for https: %s", err_text(&c->tls_error));
     }
     rc = rc == 0 ? sign(f, now_s, &signature, &e) : rc;
     if (rc != 0) {
@@ -181,21 +170,22 @@ void callbacks_flight_go(struct callbacks_flight *f)
                    f->url.target.n == 0 || f->url.target.p[0] != '/' ? "/" : "",
                    STR_ARG(f->url.target));
     to.tls = f->url.tls ? c->tls : NULL;
-    f->call = http_call_new(c->http, &to, "POST", target, CALLBACKS_ANSWER_MAX, &events);
-    if (f->call == NULL) {
+    struct http_call *call =
+        http_call_new(c->http, &to, "POST", target, CALLBACKS_ANSWER_MAX, &events);
+    if (call == NULL) {
         base_out_of_memory("a call-back");
     }
-    http_call_header(f->call, "Content-Type", "application/cloudevents+json");
-    http_call_header(f->call, "Idempotency-Key", f->d->id);
-    http_call_header(f->call, "webhook-id", f->d->id);
-    http_call_headerf(f->call, "webhook-timestamp", "%lld", (long long)now_s);
+    http_call_header(call, "Content-Type", "application/cloudevents+json");
+    http_call_header(call, "Idempotency-Key", f->d->id);
+    http_call_header(call, "webhook-id", f->d->id);
+    http_call_headerf(call, "webhook-timestamp", "%lld", (long long)now_s);
     if (signature.len != 0) {
-        http_call_header(f->call, "webhook-signature", buf_cstr(&signature));
+        http_call_header(call, "webhook-signature", buf_cstr(&signature));
     }
-    headers_of_run(f);
-    http_call_body(f->call, f->body.data, f->body.len);
-    http_call_deadline(f->call, c->node->settings.callbacks.timeout_ms);
-    http_call_send(f->call);
+    headers_of_run(f, call);
+    http_call_body(call, f->read->body.data, f->read->body.len);
+    http_call_deadline(call, c->node->settings.callbacks.timeout_ms);
+    http_call_send(call);
 }
 
 static unsigned flying_to(const struct callbacks *c, uint64_t place)
@@ -210,19 +200,14 @@ static unsigned flying_to(const struct callbacks *c, uint64_t place)
 
 static void flight_begin(struct callbacks *c, struct callbacks_delivery *d)
 {
-    struct callbacks_flight *f = base_new(sizeof *f, "a call-back");
+    struct callbacks_flight *f = base_open(&c->node->scope, sizeof *f, NULL);
 
     f->c = c;
     f->d = d;
     d->flight = f;
-    buf_init(&f->body, CALLBACKS_BODY_MAX);
-    list_init(&f->link);
-    list_init(&f->want);
     list_push_back(&c->flights, &f->link);
-    list_push_back(&c->wants, &f->want);
     c->flying++;
-    /* The row may be of an older version that took other URLs: then it has no host and fails. */
-    f->rc = trigger_callback_url(str_of(d->url), &f->url, NULL);
+    callbacks_flight_read(f, flight_go);
 }
 
 static void timer_set(struct callbacks *c, int64_t now_us)
@@ -239,7 +224,7 @@ static void timer_set(struct callbacks *c, int64_t now_us)
         uint64_t left = c->again_ms > now ? c->again_ms - now : 0;
         ms = left < ms ? left : ms;
     }
-    loop_timer_start(&c->timer, ms, 0);
+    scope_timer_start(&c->node->scope, &c->timer, ms, 0, callbacks_on_timer, c);
 }
 
 /* Later than any wait is long: the clock has been set back since. */
@@ -253,9 +238,6 @@ void callbacks_pump(struct callbacks *c)
 {
     int64_t now_us = sys_wall_us();
 
-    if (c->closed) {
-        return;
-    }
     while (c->flying < CALLBACKS_FLYING) {
         struct heap_node *first = heap_min(&c->due);
         if (first == NULL || !is_due((int64_t)first->key, now_us)) {
@@ -273,9 +255,9 @@ void callbacks_pump(struct callbacks *c)
     timer_set(c, now_us);
 }
 
-void callbacks_on_timer(struct loop_timer *t)
+void callbacks_on_timer(void *arg)
 {
-    struct callbacks *c = CONTAINER_OF(t, struct callbacks, timer);
+    struct callbacks *c = arg;
 
     callbacks_deliveries_retain(c);
     callbacks_pump(c);

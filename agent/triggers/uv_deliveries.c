@@ -10,7 +10,7 @@
 #include "common/sys/sys.h"
 
 enum {
-    TRIP_ROWS_MAX = 64,                   /* of one transaction */
+    WRITE_ROWS_MAX = 64,                  /* of one transaction */
     WAITING_BYTES_MAX = 64 * 1024 * 1024, /* more is not kept */
     WAITING_MAX = 4096,
     HEADERS_MAX = 256 * 1024,
@@ -20,37 +20,50 @@ enum {
 static const char *const results[DELIVERY_RESULTS] = { "accepted", "replayed", "ignored", "failed",
                                                        "refused" };
 
-/* A question to the database. */
-struct ask {
-    struct list link;
-    struct query *query;
-    deliveries_again_fn *again; /* NULL: it is only shown */
-    char id[ULID_TEXT_CAP];     /* "": a list */
+/* A pool job: one transaction. */
+struct write_job {
+    struct deliveries_db *db;
+    struct delivery *rows[WRITE_ROWS_MAX];
+    size_t len;
+    struct delivery_limits limits;
+    int rc;
+};
+
+struct writing {
+    struct deliveries *all;
+    struct write_job *job;
+};
+
+/* A pool job: a list, or one delivery. */
+struct read_job {
+    struct deliveries_db *db; /* NULL: nothing is kept */
+    char id[ULID_TEXT_CAP];
     char job[RUN_JOB_CAP];
     char hook[TRIGGER_NAME_MAX + 1];
     size_t limit;
     size_t seen;
+    struct buf text;
     struct json_w w;
     struct delivery *found;
     int rc;
 };
 
+struct reading {
+    struct query *query;
+    deliveries_again_fn *again; /* NULL: it is only shown */
+    struct read_job *job;
+};
+
 struct deliveries {
     struct node *node;
     struct deliveries_db *db; /* NULL: nothing is kept */
-    struct list waiting;      /* struct delivery */
-    size_t waiting_len;
-    uint64_t waiting_bytes;
-    struct list asks;
+    struct scope_queue queue; /* of the database */
+    struct list waiting;      /* struct delivery: gathered for the next write */
+    size_t unwritten;         /* those, and the ones in the queue */
+    uint64_t unwritten_bytes;
+    unsigned writes; /* in the queue */
+    struct scope_hook ended;
     struct log_limit limit;
-    bool closed;
-    /* The trip that is under way. */
-    struct loop_work work;
-    bool busy;
-    struct list taken;
-    struct list asked;
-    struct delivery_limits limits;
-    int rc;
 };
 
 /* ---- one delivery ---- */
@@ -194,158 +207,71 @@ static void whole_json(const struct delivery *d, struct json_w *w)
     json_w_end(w);
 }
 
-/* ---- trips to the database, on a pool thread ---- */
+/* ---- writing ---- */
 
-static void on_listed(void *arg, const struct delivery_row *row)
+static void write_work(void *p)
 {
-    struct ask *a = arg;
+    struct write_job *job = p;
+    struct delivery_row rows[WRITE_ROWS_MAX];
 
-    if (a->seen++ < a->limit) {
-        head_json(row, &a->w);
-        json_w_end(&a->w);
+    for (size_t i = 0; i < job->len; i++) {
+        rows[i] = job->rows[i]->row;
+    }
+    job->rc = trigger_deliveries_add(job->db, rows, job->len, &job->limits);
+}
+
+static void write_release(void *p)
+{
+    struct write_job *job = p;
+
+    for (size_t i = 0; i < job->len; i++) {
+        triggers_delivery_free(job->rows[i]);
     }
 }
 
-static void on_found(void *arg, const struct delivery_row *row)
+static void flush(void *arg);
+
+static void written(void *arg)
 {
-    struct ask *a = arg;
-
-    a->found = delivery_of(row);
-}
-
-static void answer(struct deliveries *x, struct ask *a)
-{
-    if (a->id[0] != '\0') {
-        a->rc = x->db != NULL ? trigger_deliveries_get(x->db, str_of(a->id), on_found, a) : -ENOENT;
-        return;
-    }
-    json_w_init(&a->w, &a->query->text, false);
-    json_w_obj(&a->w);
-    json_kv_arr(&a->w, "deliveries");
-    a->rc = x->db != NULL ? trigger_deliveries_list(x->db, str_of(a->job), str_of(a->hook),
-                                                    a->limit + 1, on_listed, a)
-                          : 0;
-    json_w_end(&a->w);
-    json_kv_bool(&a->w, "more", a->seen > a->limit);
-    json_w_end(&a->w);
-}
-
-static int write_taken(struct deliveries *x)
-{
-    struct delivery_row rows[TRIP_ROWS_MAX];
-    size_t n = 0;
-
-    LIST_EACH (l, &x->taken) {
-        rows[n++] = LIST_ITEM(l, struct delivery, link)->row;
-    }
-    return n != 0 && x->db != NULL ? trigger_deliveries_add(x->db, rows, n, &x->limits) : 0;
-}
-
-static void trip_work(struct loop_work *w)
-{
-    struct deliveries *x = CONTAINER_OF(w, struct deliveries, work);
-
-    x->rc = write_taken(x);
-    LIST_EACH (l, &x->asked) {
-        answer(x, LIST_ITEM(l, struct ask, link));
-    }
-}
-
-/* ---- on the loop ---- */
-
-static void taken_free(struct deliveries *x)
-{
-    LIST_EACH_SAFE (l, &x->taken) {
-        triggers_delivery_free(LIST_ITEM(l, struct delivery, link));
-    }
-}
-
-static void take(struct deliveries *x)
-{
-    x->limits = (struct delivery_limits){
-        .count = DELIVERIES_MAX,
-        .refused = DELIVERIES_REFUSED_MAX,
-        .bytes = DELIVERIES_BYTES_MAX,
-        .after_us = sys_wall_us() - (int64_t)x->node->settings.store.retention_ms * 1000,
-    };
-    for (size_t n = 0; n < TRIP_ROWS_MAX && !list_empty(&x->waiting); n++) {
-        struct delivery *d = LIST_ITEM(x->waiting.next, struct delivery, link);
-        list_remove(&d->link);
-        list_push_back(&x->taken, &d->link);
-        x->waiting_len--;
-        x->waiting_bytes -= d->row.body.n;
-    }
-}
-
-static void ask_over(struct deliveries *x, struct ask *a)
-{
-    struct query *q = a->query;
-    struct node *n = x->node;
-    struct json_w w;
-
-    if (a->again != NULL && a->rc == 0 && !x->closed) {
-        answer_run_fn *fn = q->forgotten ? NULL : q->fn.run;
-        void *arg = q->arg;
-        query_free(q);
-        a->again(n, TAKE(a->found), fn, arg);
-    } else if (a->again != NULL) {
-        if (!q->forgotten) {
-            triggers_refuse(n, a->rc == -ENOENT ? ANSWER_UNKNOWN_DELIVERY : ANSWER_INTERNAL,
-                            a->rc == -ENOENT ? "there is no such delivery here" : err_name(a->rc),
-                            q->fn.run, q->arg);
-        }
-        query_free(q);
-    } else if (a->rc != 0) {
-        query_refuse(q, a->rc == -ENOENT ? ANSWER_UNKNOWN_DELIVERY : ANSWER_INTERNAL, "%s",
-                     a->rc == -ENOENT ? "there is no such delivery here" : err_name(a->rc));
-    } else {
-        if (a->found != NULL) {
-            json_w_init(&w, &q->text, false);
-            whole_json(a->found, &w);
-        }
-        query_text(q);
-    }
-    triggers_delivery_free(a->found);
-    list_remove(&a->link);
-    mem_free(a);
-}
-
-static void trip(struct deliveries *x);
-
-static void trip_over(struct loop_work *w, int status)
-{
-    struct deliveries *x = CONTAINER_OF(w, struct deliveries, work);
+    const struct writing *w = arg;
+    struct deliveries *x = w->all;
     unsigned hidden = 0;
 
-    x->rc = status != 0 ? status : x->rc;
-    if (x->rc != 0 && log_limit_ok(&x->limit, loop_now_ms(x->node->loop), &hidden)) {
-        log_warn("web hooks that came are not kept: %s",
-                 status == 0 && x->db != NULL ? trigger_deliveries_error(x->db) : err_name(x->rc));
+    if (w->job->rc != 0 && log_limit_ok(&x->limit, loop_now_ms(x->node->loop), &hidden)) {
+        log_warn("web hooks that came are not kept: %s", trigger_deliveries_error(x->db));
     }
-    taken_free(x);
-    LIST_EACH_SAFE (l, &x->asked) {
-        struct ask *a = LIST_ITEM(l, struct ask, link);
-        a->rc = status != 0 ? status : a->rc;
-        ask_over(x, a);
+    for (size_t i = 0; i < w->job->len; i++) {
+        x->unwritten--;
+        x->unwritten_bytes -= w->job->rows[i]->row.body.n;
     }
-    x->busy = false; /* only now: an answer may bring new work, and the thread walks these lists */
-    trip(x);
+    (void)scope_end(scope_of(w));
+    if (--x->writes == 0) {
+        flush(x);
+    }
 }
 
-static void trip(struct deliveries *x)
+/* Queues the writes of all that waits. */
+static void flush(void *arg)
 {
-    if (x->busy || x->closed || (list_empty(&x->waiting) && list_empty(&x->asks))) {
-        return;
-    }
-    take(x);
-    while (!list_empty(&x->asks)) {
-        struct list *l = x->asks.next;
-        list_remove(l);
-        list_push_back(&x->asked, l);
-    }
-    x->busy = true;
-    if (loop_work_start(&x->work, &x->node->owner, trip_work, trip_over) != 0) {
-        base_out_of_memory("the web hooks that came");
+    struct deliveries *x = arg;
+
+    while (!list_empty(&x->waiting)) {
+        struct writing *w = base_open(scope_of(x), sizeof *w, NULL);
+        struct write_job *job = base_alloc(scope_of(w), sizeof *job, write_release);
+        *w = (struct writing){ x, job };
+        job->db = x->db;
+        job->limits = (struct delivery_limits){
+            .count = DELIVERIES_MAX,
+            .refused = DELIVERIES_REFUSED_MAX,
+            .bytes = DELIVERIES_BYTES_MAX,
+            .after_us = sys_wall_us() - (int64_t)x->node->settings.store.retention_ms * 1000,
+        };
+        while (job->len < WRITE_ROWS_MAX && !list_empty(&x->waiting)) {
+            job->rows[job->len++] = LIST_ITEM(x->waiting.next, struct delivery, link);
+            list_remove(x->waiting.next);
+        }
+        x->writes++;
+        SCOPE_WORK_IN(&x->queue, &w->job, write_work, written, w);
     }
 }
 
@@ -360,108 +286,168 @@ void triggers_deliveries_add(struct deliveries *x, struct delivery *d, enum deli
         (void)str_copy(d->detail, sizeof d->detail, str_of(detail));
     }
     point(d, d->row.body.n);
-    if (x->db == NULL || x->waiting_len >= WAITING_MAX ||
-        x->waiting_bytes + d->row.body.n > WAITING_BYTES_MAX || job_store_is_full(x->node->store)) {
+    if (x->db == NULL || x->unwritten >= WAITING_MAX ||
+        x->unwritten_bytes + d->row.body.n > WAITING_BYTES_MAX ||
+        job_store_is_full(x->node->store)) {
         triggers_delivery_free(d);
         return;
     }
     list_push_back(&x->waiting, &d->link);
-    x->waiting_len++;
-    x->waiting_bytes += d->row.body.n;
-    trip(x);
+    x->unwritten++;
+    x->unwritten_bytes += d->row.body.n;
+    if (x->writes == 0 || scope_ended(scope_of(x))) {
+        flush(x);
+    }
 }
 
-/* ---- questions ---- */
+/* ---- reading ---- */
 
-static struct ask *ask_new(struct deliveries *x, struct query *q)
+static void on_listed(void *arg, const struct delivery_row *row)
 {
-    struct ask *a = base_new(sizeof *a, "a question");
+    struct read_job *job = arg;
 
-    a->query = q;
-    list_init(&a->link);
-    list_push_back(&x->asks, &a->link);
-    return a;
+    if (job->seen++ < job->limit) {
+        head_json(row, &job->w);
+        json_w_end(&job->w);
+    }
+}
+
+static void list_work(void *p)
+{
+    struct read_job *job = p;
+
+    json_w_obj(&job->w);
+    json_kv_arr(&job->w, "deliveries");
+    job->rc = job->db != NULL
+                  ? trigger_deliveries_list(job->db, str_of(job->job), str_of(job->hook),
+                                            job->limit + 1, on_listed, job)
+                  : 0;
+    json_w_end(&job->w);
+    json_kv_bool(&job->w, "more", job->seen > job->limit);
+    json_w_end(&job->w);
+}
+
+static void on_found(void *arg, const struct delivery_row *row)
+{
+    ((struct read_job *)arg)->found = delivery_of(row);
+}
+
+static void find_work(void *p)
+{
+    struct read_job *job = p;
+
+    job->rc =
+        job->db != NULL ? trigger_deliveries_get(job->db, str_of(job->id), on_found, job) : -ENOENT;
+}
+
+static void read_release(void *p)
+{
+    struct read_job *job = p;
+
+    triggers_delivery_free(job->found);
+    buf_release(&job->text);
+}
+
+static void was_read(void *arg)
+{
+    const struct reading *r = arg;
+    struct read_job *job = r->job;
+    struct query *q = r->query;
+    const enum answer_code code = job->rc == -ENOENT ? ANSWER_UNKNOWN_DELIVERY : ANSWER_INTERNAL;
+    const char *why = job->rc == -ENOENT ? "there is no such delivery here" : err_name(job->rc);
+
+    if (r->again != NULL) {
+        if (job->rc == 0) {
+            r->again(q->node, TAKE(job->found), q->forgotten ? NULL : q->fn.run, q->arg);
+        } else if (!q->forgotten) {
+            triggers_refuse(q->node, code, why, q->fn.run, q->arg);
+        }
+        query_free(q);
+    } else if (job->rc != 0) {
+        query_refuse(q, code, "%s", why);
+    } else {
+        if (job->found != NULL) {
+            whole_json(job->found, &job->w);
+        }
+        const struct buf empty = q->text;
+        q->text = job->text;
+        job->text = empty;
+        query_text(q);
+    }
+    (void)scope_end(scope_of(r));
+}
+
+static struct reading *reading_new(struct deliveries *x, struct query *q)
+{
+    struct reading *r = base_open(scope_of(x), sizeof *r, NULL);
+
+    r->query = q;
+    r->job = base_alloc(scope_of(r), sizeof *r->job, read_release);
+    r->job->db = x->db;
+    buf_init(&r->job->text, QUERY_TEXT_MAX);
+    json_w_init(&r->job->w, &r->job->text, false);
+    flush(x); /* what has come is written first */
+    return r;
 }
 
 void triggers_deliveries(struct node *n, struct str job, struct str hook, size_t limit,
                          answer_text_fn *fn, void *arg)
 {
-    struct ask *a = ask_new(triggers_hooks_deliveries(n), query_new(n, fn, arg));
+    struct deliveries *x = triggers_hooks_deliveries(n);
+    struct reading *r = reading_new(x, query_new(n, fn, arg));
 
-    (void)str_copy(a->job, sizeof a->job, job);
-    (void)str_copy(a->hook, sizeof a->hook, hook);
-    a->limit = limit;
-    trip(triggers_hooks_deliveries(n));
+    (void)str_copy(r->job->job, sizeof r->job->job, job);
+    (void)str_copy(r->job->hook, sizeof r->job->hook, hook);
+    r->job->limit = limit;
+    SCOPE_WORK_IN(&x->queue, &r->job, list_work, was_read, r);
 }
 
-/* An id that is none finds nothing. */
-static void ask_for(struct ask *a, struct str id)
+static void find(struct deliveries *x, struct query *q, struct str id, deliveries_again_fn *again)
 {
-    if (str_copy(a->id, sizeof a->id, id) != 0 || id.n == 0) {
-        (void)str_copy(a->id, sizeof a->id, STR("-"));
+    struct reading *r = reading_new(x, q);
+
+    r->again = again;
+    if (str_copy(r->job->id, sizeof r->job->id, id) != 0 || id.n == 0) {
+        (void)str_copy(r->job->id, sizeof r->job->id, STR("-")); /* finds nothing */
     }
+    SCOPE_WORK_IN(&x->queue, &r->job, find_work, was_read, r);
 }
 
 void triggers_delivery(struct node *n, struct str id, answer_text_fn *fn, void *arg)
 {
-    ask_for(ask_new(triggers_hooks_deliveries(n), query_new(n, fn, arg)), id);
-    trip(triggers_hooks_deliveries(n));
+    find(triggers_hooks_deliveries(n), query_new(n, fn, arg), id, NULL);
 }
 
 void triggers_deliveries_again(struct deliveries *x, struct str id, deliveries_again_fn *again,
                                answer_run_fn *fn, void *arg)
 {
     struct query *q = query_new(x->node, NULL, arg);
-    struct ask *a = ask_new(x, q);
 
     q->fn.run = fn;
-    a->again = again;
-    ask_for(a, id);
-    trip(x);
+    find(x, q, id, again);
 }
 
 /* ---- start and end ---- */
 
+static void deliveries_release(void *p)
+{
+    (void)trigger_deliveries_close(((struct deliveries *)p)->db);
+}
+
 struct deliveries *triggers_deliveries_start(struct node *n)
 {
-    struct deliveries *x = base_new(sizeof *x, "the web hooks that came");
+    struct deliveries *x = base_open(&n->scope, sizeof *x, deliveries_release);
     char dir[SETTINGS_PATH_MAX + 16];
     struct err e = { 0 };
 
     x->node = n;
     x->limit = (struct log_limit){ .period_ms = 60000, .burst = 5 };
     list_init(&x->waiting);
-    list_init(&x->asks);
-    list_init(&x->taken);
-    list_init(&x->asked);
+    scope_hook_add(scope_of(x), &x->ended, flush, x);
     (void)snprintf(dir, sizeof dir, "%s/db", n->settings.node.data_dir);
     if (trigger_deliveries_open(dir, &x->db, &e) != 0) {
         log_warn("web hooks that come are not kept: %s", err_text(&e));
         x->db = NULL;
     }
     return x;
-}
-
-void triggers_deliveries_close(struct deliveries *x)
-{
-    x->closed = true;
-}
-
-void triggers_deliveries_free(struct deliveries *x)
-{
-    if (x == NULL) {
-        return;
-    }
-    while (!list_empty(&x->waiting)) {
-        take(x);
-        (void)write_taken(x);
-        taken_free(x);
-    }
-    LIST_EACH_SAFE (l, &x->asks) {
-        struct ask *a = LIST_ITEM(l, struct ask, link);
-        query_free(a->query);
-        mem_free(a);
-    }
-    x->db = trigger_deliveries_close(x->db);
-    mem_free(x);
 }

@@ -3,7 +3,7 @@
  * lists, to be looked at, and to be sent again. For uv_hooks.c and uv_arrivals.c.
  *
  * A delivery is made when it comes, says its result once, and is written down soon after; nobody
- * waits for that. Reading goes the same way, one trip to the database at a time.
+ * waits for that. Writes and reads go through one serial queue, so a read sees what came before.
  */
 #ifndef AGENT_TRIGGERS_UV_DELIVERIES_H
 #define AGENT_TRIGGERS_UV_DELIVERIES_H
@@ -35,11 +35,9 @@ struct delivery {
     char *body;
 };
 
-/* A file that cannot be opened is a warning: then nothing is kept. */
+/* A file that cannot be opened is a warning: then nothing is kept. It ends with the node's scope,
+ * and writes what is left. */
 struct deliveries *triggers_deliveries_start(struct node *n);
-void triggers_deliveries_close(struct deliveries *x); /* nothing is asked any more */
-/* Writes what is left. NULL is fine. */
-void triggers_deliveries_free(struct deliveries *x);
 
 /* whole: with headers (but for secrets), query and body. */
 struct delivery *triggers_delivery_new(struct node *n, const struct triggers_hook_call *call,

@@ -606,24 +606,8 @@ static int hook_start(struct node *n, void *state, struct err *e)
     struct hooks *x = state;
 
     x->refusals = (struct log_limit){ .period_ms = 10000, .burst = 20 };
-    list_init(&x->arrivals.list);
     x->deliveries = triggers_deliveries_start(n);
     return 0;
-}
-
-static void hook_close(void *state)
-{
-    triggers_deliveries_close(((struct hooks *)state)->deliveries);
-}
-
-static void hook_release(void *state)
-{
-    struct hooks *x = state;
-
-    if (x != NULL && x->arrivals.list.next != NULL) { /* it has started */
-        triggers_arrivals_release(&x->arrivals);
-        triggers_deliveries_free(x->deliveries);
-    }
 }
 
 const struct trigger_kind triggers_kind_hooks = {
@@ -635,8 +619,6 @@ const struct trigger_kind triggers_kind_hooks = {
     .forget = trigger_forget_hook,
     .own_size = sizeof(struct hooks),
     .start = hook_start,
-    .close = hook_close,
-    .release = hook_release,
     .changed = hook_changed,
     .list = hook_list,
     .test = hook_test,
@@ -646,7 +628,6 @@ const struct trigger_kind triggers_kind_hooks = {
 
 /* Events on their way: answered when every run that they set off is durable. */
 struct events {
-    struct list link; /* the kind's own list */
     struct query *query;
     struct node *node;
     size_t waiting;
@@ -660,11 +641,9 @@ struct events {
     size_t ignored_len;
 };
 
-static void events_free(struct events *x)
+static void events_release(void *p)
 {
-    list_remove(&x->link);
-    buf_release(&x->ignored);
-    mem_free(x);
+    buf_release(&((struct events *)p)->ignored);
 }
 
 static void events_over(struct events *x)
@@ -679,7 +658,6 @@ static void events_over(struct events *x)
         json_w_raw(&x->w, buf_str(&x->ignored));
     }
     json_w_end(&x->w);
-    events_free(x);
     query_text(q);
 }
 
@@ -810,12 +788,10 @@ void triggers_event(struct node *n, struct str wanted, const struct trigger_clou
         query_refuse(q, ANSWER_STARTING, "this node is starting");
         return;
     }
-    struct events *x = base_new(sizeof *x, "events");
+    struct events *x = base_alloc(scope_of(q), sizeof *x, events_release);
     x->node = n;
     x->query = q;
     x->wanted = wanted;
-    list_init(&x->link);
-    list_push_back(n->triggers->own[TRIGGER_EVENTS], &x->link);
     json_w_init(&x->w, &q->text, false);
     json_w_obj(&x->w);
     json_kv_arr(&x->w, "runs");
@@ -885,19 +861,6 @@ static void event_test(const struct triggers_one *t, const struct triggers_input
     trigger_event_release(&ev);
 }
 
-static int event_start(struct node *n, void *own, struct err *e)
-{
-    list_init(own);
-    return 0;
-}
-
-static void event_release(void *own)
-{
-    LIST_EACH_SAFE (l, (struct list *)own) {
-        events_free(LIST_ITEM(l, struct events, link));
-    }
-}
-
 const struct trigger_kind triggers_kind_events = {
     .name = "event",
     .size = sizeof(struct trigger_event),
@@ -905,9 +868,6 @@ const struct trigger_kind triggers_kind_events = {
     .run = RUN_TRIGGER_EVENT,
     .read = trigger_read_event,
     .forget = trigger_forget_event,
-    .own_size = sizeof(struct list), /* struct events */
-    .start = event_start,
-    .release = event_release,
     .text = event_text,
     .list = event_list,
     .test = event_test,

@@ -35,11 +35,10 @@ struct active {
 struct triggers_schedules {
     struct node *node;
     struct trigger_plan *plan;
-    struct loop_timer timer;
-    struct loop_timer zones_timer;
+    struct scope_timer timer;
+    struct scope_timer zones_timer;
     struct map active; /* struct active */
     struct list actives;
-    struct list firings;           /* struct firing */
     uint32_t members[MEMBERS_MAX]; /* what the plan was told last */
     size_t members_len;
 };
@@ -57,14 +56,16 @@ static int64_t wall_us(const struct triggers_schedules *t)
     return sys_wall_us() + table_clock_off_ms(table_core(t->node->table)) * 1000;
 }
 
+static void on_time(void *arg);
+
 static void look_later(struct triggers_schedules *t)
 {
     int64_t at = trigger_plan_deadline_us(t->plan);
     int64_t now = wall_us(t);
     uint64_t ms = LOOK_MAX_MS;
 
-    if (!t->node->triggers->loaded || t->node->triggers->closed || at == INT64_MAX) {
-        loop_timer_stop(&t->timer);
+    if (!t->node->triggers->loaded || at == INT64_MAX) {
+        scope_timer_stop(&t->timer);
         return;
     }
     if (at <= now) {
@@ -72,7 +73,7 @@ static void look_later(struct triggers_schedules *t)
     } else if ((uint64_t)(at - now) / 1000 < LOOK_MAX_MS) {
         ms = (uint64_t)(at - now) / 1000 + 1;
     }
-    loop_timer_start(&t->timer, ms, 0);
+    scope_timer_start(&t->node->scope, &t->timer, ms, 0, on_time, t);
 }
 
 static void carry_out(struct triggers_schedules *t, const struct trigger_plan_effects *fx);
@@ -109,15 +110,12 @@ static void members_tell(struct triggers_schedules *t)
     mem_free(fx);
 }
 
-static void on_time(struct loop_timer *timer)
+static void on_time(void *arg)
 {
-    struct triggers_schedules *t = CONTAINER_OF(timer, struct triggers_schedules, timer);
+    struct triggers_schedules *t = arg;
     struct trigger_plan_event ev = { .type = TRIGGER_PLAN_TICK };
     uint64_t until_us = sys_mono_us() + TICK_US;
 
-    if (t->node->closing) {
-        return;
-    }
     members_tell(t);
     /* Thousands may be due at a full minute; each step takes some. */
     do {
@@ -193,7 +191,7 @@ void triggers_schedules_row(void *arg, const struct table_row_view *row,
     struct node *n = arg;
     ptrdiff_t slash = row != NULL ? str_find(row->key, '/') : -1;
 
-    if (slash > 0 && !n->triggers->recording && !n->triggers->closed && !n->closing) {
+    if (slash > 0 && !n->triggers->recording && !n->closing) {
         last_heard(own(n), str_slice(row->key, 0, (size_t)slash),
                    str_slice(row->key, (size_t)slash + 1, row->key.n), row->value);
     }
@@ -203,7 +201,6 @@ void triggers_schedules_row(void *arg, const struct table_row_view *row,
 
 /* A firing on its way through runs_submit(). */
 struct firing {
-    struct list link;
     struct triggers_schedules *owner;
     char job[RUN_JOB_CAP];
     char schedule[TRIGGER_NAME_MAX + 1];
@@ -285,7 +282,6 @@ static void on_fired(void *arg, const struct answer_error *error, const struct r
                                      .schedule = str_of(f->schedule),
                                      .planned_us = f->planned_us };
 
-    list_remove(&f->link);
     if (error == NULL) {
         ev.unfinished = active_add(t, run, f->job, f->schedule);
     } else {
@@ -295,10 +291,10 @@ static void on_fired(void *arg, const struct answer_error *error, const struct r
                      f->job, error->detail);
         }
     }
-    if (!t->node->triggers->closed) {
+    if (!scope_ended(scope_of(f))) {
         (void)step(t, &ev);
     }
-    mem_free(f);
+    (void)scope_end(scope_of(f));
 }
 
 static void cancelled(void *arg, const struct answer_error *error, const struct run *run,
@@ -320,15 +316,13 @@ static void replace(struct triggers_schedules *t, struct str job, struct str sch
 static void fire(struct triggers_schedules *t, const struct trigger_plan_effect *fx)
 {
     char key[TRIGGER_FIRING_KEY_CAP];
-    struct firing *f = base_new(sizeof *f, "a firing");
+    struct firing *f = base_open(&t->node->scope, sizeof *f, NULL);
 
     f->owner = t;
     f->planned_us = fx->planned_us;
     f->tries = fx->tries;
     (void)str_copy(f->job, sizeof f->job, str_of(fx->job));
     (void)str_copy(f->schedule, sizeof f->schedule, str_of(fx->schedule));
-    list_init(&f->link);
-    list_push_back(&t->firings, &f->link);
     if (fx->replace) {
         replace(t, str_of(f->job), str_of(f->schedule));
     }
@@ -378,7 +372,7 @@ void triggers_let_go(struct node *n, struct ulid run)
     struct triggers_schedules *t = own(n);
     struct active *a = map_get(&t->active, ulid_key(&run));
 
-    if (a != NULL && !n->triggers->closed) {
+    if (a != NULL && !n->closing) {
         struct trigger_plan_event ev = { .type = TRIGGER_PLAN_ENDED,
                                          .job = str_of(a->job),
                                          .schedule = str_of(a->schedule) };
@@ -471,13 +465,9 @@ void triggers_zones_look(struct node *n)
     log_info("%zu time zones have other rules; time zones: %s", changed, trigger_zone_version());
 }
 
-static void look_at_zones(struct loop_timer *timer)
+static void look_at_zones(void *n)
 {
-    struct triggers_schedules *t = CONTAINER_OF(timer, struct triggers_schedules, zones_timer);
-
-    if (!t->node->closing && !t->node->triggers->closed) {
-        triggers_zones_look(t->node);
-    }
+    triggers_zones_look(n);
 }
 
 /* Plans the job anew, and removes the last firings of schedules that it has no longer. */
@@ -616,7 +606,7 @@ void triggers_schedules_metrics(struct node *n, struct buf *out)
     const struct trigger_entry *x;
     size_t len = 0;
 
-    if (n->table == NULL || n->triggers->closed) {
+    if (n->table == NULL || n->closing) {
         return;
     }
     AUTO_MEM struct figures *all = base_new(METRICS_MAX * sizeof *all, "the metrics of schedules");
@@ -663,10 +653,7 @@ static int start(struct node *n, void *arg, struct err *e)
     t->node = n;
     map_init(&t->active, ACTIVE_MAX, k0, k1);
     list_init(&t->actives);
-    list_init(&t->firings);
-    loop_timer_init(&t->timer, &n->owner, on_time);
-    loop_timer_init(&t->zones_timer, &n->owner, look_at_zones);
-    loop_timer_start(&t->zones_timer, ZONES_MS, ZONES_MS);
+    scope_timer_start(&n->scope, &t->zones_timer, ZONES_MS, ZONES_MS, look_at_zones, n);
     return 0;
 }
 
@@ -687,21 +674,12 @@ static void loaded(struct node *n)
     }
 }
 
-static void close_timer(void *arg)
-{
-    loop_timer_close(&((struct triggers_schedules *)arg)->timer);
-    loop_timer_close(&((struct triggers_schedules *)arg)->zones_timer);
-}
-
 static void release(void *arg)
 {
     struct triggers_schedules *t = arg;
 
     LIST_EACH_SAFE (l, &t->actives) {
         mem_free(LIST_ITEM(l, struct active, link));
-    }
-    LIST_EACH_SAFE (l, &t->firings) {
-        mem_free(LIST_ITEM(l, struct firing, link));
     }
     map_release(&t->active);
     trigger_plan_free(t->plan);
@@ -717,7 +695,6 @@ const struct trigger_kind triggers_kind_schedules = {
     .check = check,
     .own_size = sizeof(struct triggers_schedules),
     .start = start,
-    .close = close_timer,
     .release = release,
     .loaded = loaded,
     .changed = changed,

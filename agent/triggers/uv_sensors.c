@@ -52,7 +52,7 @@ struct going {
 
 struct triggers_sensors {
     struct node *node;
-    struct loop_timer timer;
+    struct scope_timer timer;
     struct trigger_streams streams;
     struct list going;   /* struct going */
     size_t late_bytes;   /* of those that are late */
@@ -64,7 +64,6 @@ struct triggers_sensors {
     struct log_limit limit;
     unsigned looks;
     bool newly; /* filters became ours: others may have told their sensors' states */
-    bool closed;
     char password[PASSWORD_MAX];
 };
 
@@ -102,7 +101,7 @@ static const struct trigger_sensor_def *def_of(const struct triggers_sensors *s,
 static void going_free(struct going *g)
 {
     list_remove(&g->link);
-    mem_free(g);
+    (void)scope_end(scope_of(g));
 }
 
 /* A sensor goes off once per crossing: a run that the queue has no room for is kept, and submitted
@@ -163,7 +162,7 @@ static void go_off(struct triggers_sensors *s, const struct trigger_stream *x,
     struct str filter = str_of(def->mqtt);
     struct str topic = filter.n != 0 ? x->place : STR("");
     size_t size = sizeof(struct going) + payload.n + topic.n + filter.n;
-    struct going *g = base_new(size, "a sensor's run");
+    struct going *g = base_open(&s->node->scope, size, NULL);
     char *at = g->bytes;
 
     g->s = s;
@@ -314,7 +313,7 @@ static void on_row(void *arg, const struct table_row_view *row, const struct tab
     struct triggers_sensors *s = n->triggers->own[TRIGGER_SENSORS];
     const struct table_row_view *any = row != NULL ? row : old;
 
-    if (any != NULL && !s->closed && !str_eqs(any->writer, n->settings.node.name)) {
+    if (any != NULL && !n->closing && !str_eqs(any->writer, n->settings.node.name)) {
         learn(s, any->key, row);
     }
 }
@@ -620,7 +619,7 @@ static void changed(struct node *n, const struct trigger_entry *before,
     if (before != NULL) {
         triggers_strange_forget(&s->strange, n, before);
     }
-    if (now == NULL || now->set->sensors_len == 0 || s->closed || !n->triggers->loaded ||
+    if (now == NULL || now->set->sensors_len == 0 || n->closing || !n->triggers->loaded ||
         s->looks < ALONE_LOOKS || n->settings.mqtt.url[0] == '\0') {
         return;
     }
@@ -683,11 +682,11 @@ static void own_look(struct triggers_sensors *s, const struct trigger_group *g)
     pass(g, &p);
 }
 
-static void on_look(struct loop_timer *timer)
+static void on_look(void *arg)
 {
-    struct triggers_sensors *s = CONTAINER_OF(timer, struct triggers_sensors, timer);
+    struct triggers_sensors *s = arg;
 
-    if (s->closed || !s->node->triggers->loaded) {
+    if (!s->node->triggers->loaded) {
         return;
     }
     LIST_EACH (l, &s->node->triggers->texts[TRIGGER_SENSORS][false].all) {
@@ -749,10 +748,9 @@ static int start(struct node *n, void *own, struct err *e)
     s->limit = (struct log_limit){ .period_ms = 60000, .burst = 5 };
     list_init(&s->going);
     list_init(&s->filters);
-    loop_timer_init(&s->timer, &n->owner, on_look);
     int rc = mqtt_read(s, e);
     if (rc == 0) {
-        loop_timer_start(&s->timer, LOOK_MS, LOOK_MS);
+        scope_timer_start(&n->scope, &s->timer, LOOK_MS, LOOK_MS, on_look, s);
     }
     return rc;
 }
@@ -811,8 +809,6 @@ static void close_sessions(void *own)
             (void)trigger_stream_tell(&s->streams, x, &def->rule);
         }
     }
-    s->closed = true;
-    loop_timer_close(&s->timer);
     LIST_EACH (l, &s->filters) {
         struct filter *f = LIST_ITEM(l, struct filter, link);
         if (f->mqtt != NULL) {
@@ -826,9 +822,6 @@ static void release(void *own)
     struct triggers_sensors *s = own;
 
     trigger_streams_release(&s->streams);
-    LIST_EACH_SAFE (l, &s->going) {
-        going_free(LIST_ITEM(l, struct going, link));
-    }
     map_release(&s->mine);
     triggers_strange_release(&s->strange);
     mem_wipe(s->password, sizeof s->password);

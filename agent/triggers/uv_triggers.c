@@ -216,7 +216,7 @@ void triggers_drop(struct node *n, struct str name)
 
 void triggers_ended(struct node *n, const struct run *run)
 {
-    if (!n->triggers->closed) {
+    if (!n->closing) {
         triggers_let_go(n, run->id);
         triggers_after_ended(n);
     }
@@ -228,7 +228,7 @@ static void on_pause_row(void *arg, const struct table_row_view *row,
     struct node *n = arg;
     const struct table_row_view *any = row != NULL ? row : old;
 
-    if (any == NULL || n->closing || n->triggers->closed) {
+    if (any == NULL || n->closing) {
         return;
     }
     ptrdiff_t slash = str_find(any->key, '/');
@@ -239,18 +239,17 @@ static void on_pause_row(void *arg, const struct table_row_view *row,
     }
 }
 
+static void read_jobs(void *arg);
+
 static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t jobs_len,
                     bool more)
 {
     struct node *n = arg;
     struct triggers *t = n->triggers;
 
-    if (n->closing || t->closed) {
-        return;
-    }
     if (status != 0) {
         log_error("the triggers of the jobs could not be read: %s; trying again", err_name(status));
-        loop_timer_start(&t->timer, LOAD_AGAIN_MS, 0);
+        scope_timer_start(&n->scope, &t->timer, LOAD_AGAIN_MS, 0, read_jobs, n);
         return;
     }
     for (size_t i = 0; i < jobs_len; i++) {
@@ -258,8 +257,8 @@ static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t
         triggers_job(n, jobs[i]);
     }
     if (more && jobs_len != 0) {
-        base_asked(job_store_list_jobs(n->store, NULL, str_of(jobs[jobs_len - 1]->name), LOAD_PAGE,
-                                       on_jobs, n));
+        base_asked(job_store_list_jobs(n->store, &n->scope, str_of(jobs[jobs_len - 1]->name),
+                                       LOAD_PAGE, on_jobs, n));
         return;
     }
     t->loaded = true;
@@ -270,13 +269,11 @@ static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t
     }
 }
 
-static void read_jobs(struct loop_timer *timer)
+static void read_jobs(void *arg)
 {
-    struct node *n = CONTAINER_OF(timer, struct triggers, timer)->node;
+    struct node *n = arg;
 
-    if (!n->closing) {
-        base_asked(job_store_list_jobs(n->store, NULL, STR(""), LOAD_PAGE, on_jobs, n));
-    }
+    base_asked(job_store_list_jobs(n->store, &n->scope, STR(""), LOAD_PAGE, on_jobs, n));
 }
 
 void triggers_load(struct node *n)
@@ -286,7 +283,7 @@ void triggers_load(struct node *n)
         table_watch(n->table, TABLE_PAUSE, on_pause_row, n) != 0) {
         base_out_of_memory("a watch of the table");
     }
-    read_jobs(&n->triggers->timer);
+    read_jobs(n);
 }
 
 int triggers_new(struct node *n, uint64_t k0, uint64_t k1, struct err *e)
@@ -299,7 +296,6 @@ int triggers_new(struct node *n, uint64_t k0, uint64_t k1, struct err *e)
     }
     t->node = n;
     triggers_index_init(t, k0, k1);
-    loop_timer_init(&t->timer, &n->owner, read_jobs);
     n->triggers = t;
     for (size_t k = 0; rc == 0 && k < TRIGGER_KINDS_LEN; k++) {
         const struct trigger_kind *kind = triggers_kinds[k];
@@ -316,8 +312,6 @@ void triggers_close(struct node *n)
 {
     struct triggers *t = n->triggers;
 
-    t->closed = true;
-    loop_timer_close(&t->timer);
     for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
         if (triggers_kinds[k]->close != NULL) {
             triggers_kinds[k]->close(t->own[k]);

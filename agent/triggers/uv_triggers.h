@@ -22,7 +22,7 @@ extern const struct node_part triggers_part, triggers_last_part;
 int triggers_new(struct node *n, uint64_t k0, uint64_t k1, struct err *e);
 /* Reads the triggers of all registered jobs out of the store; firing begins when that is done. */
 void triggers_load(struct node *n);
-void triggers_close(struct node *n); /* nothing fires any more; before the owner's close */
+void triggers_close(struct node *n); /* ends the sessions with the broker */
 void triggers_free(struct node *n);
 
 /* Are the document's triggers sound, its zones known, its chain of jobs without a

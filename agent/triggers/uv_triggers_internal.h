@@ -70,10 +70,9 @@ struct triggers {
     struct trigger_groups texts[TRIGGER_KINDS_LEN][2];
     void *own[TRIGGER_KINDS_LEN]; /* the kinds' own states */
     uint64_t walks;
-    struct loop_timer timer; /* until the documents are read: the next try */
-    bool loaded;             /* they are */
-    bool recording;          /* this node writes a row of TABLE_SCHEDULE: it knows what that says */
-    bool closed;
+    struct scope_timer timer; /* until the documents are read: the next try */
+    bool loaded;              /* they are */
+    bool recording; /* this node writes a row of TABLE_SCHEDULE: it knows what that says */
 };
 
 /* -- uv_index.c -- */
@@ -162,14 +161,12 @@ struct triggers_arrival {
 };
 /* What is on its way. */
 struct triggers_arrivals {
-    struct list list;
     uint64_t bytes; /* of bodies; more than TRIGGERS_ARRIVALS_BYTES_MAX are refused */
 };
 enum { TRIGGERS_ARRIVALS_BYTES_MAX = 128 * 1024 * 1024 };
 /* The rest is copied. */
 void triggers_arrive(struct node *n, const struct triggers_arrival *in, answer_run_fn *fn,
                      void *arg);
-void triggers_arrivals_release(struct triggers_arrivals *x);
 
 /* -- uv_hooks.c -- */
 
