@@ -87,7 +87,7 @@ static void gossip_closed(void *arg)
     node_close(d->node, node_closed, d);
 }
 
-static void registry_closed(void *arg)
+static void iron_closed(void *arg)
 {
     struct daemon *d = arg;
 
@@ -99,13 +99,6 @@ static void registry_closed(void *arg)
     d->gossip = NULL;
     cluster_set_gossip(d->node, NULL);
     gossip_shell_close(gossip, gossip_closed, d);
-}
-
-static void iron_closed(void *arg)
-{
-    struct daemon *d = arg;
-
-    image_registry_close(d->registry, registry_closed, d);
 }
 
 static void api_closed(void *arg)

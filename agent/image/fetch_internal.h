@@ -15,7 +15,6 @@
 #include "agent/image/origin.h"
 #include "agent/image/store_internal.h"
 #include "common/list.h"
-#include "common/loop/loop.h"
 #include "common/map.h"
 
 enum {
@@ -52,19 +51,15 @@ struct image_origins *image_origins_unref(struct image_origins *o); /* returns N
 /* ---- the fetcher ---- */
 
 struct image_fetcher {
-    struct loop_owner owner;
+    struct loop *loop;
     struct image_store *store;
     struct http_client *client;
     struct image_fetcher_options opt;
-    struct list fetches; /* struct image_fetch */
     unsigned fetches_len;
-    struct map blobs;       /* digest and size → struct image_fetch_blob */
-    struct list waiting;    /* blobs that wait for a place */
-    struct loop_defer kick; /* gives places */
-    unsigned active;        /* blobs that have one */
-    bool closing;
-    void (*on_closed)(void *arg);
-    void *on_closed_arg;
+    struct map blobs;        /* digest and size → struct image_fetch_blob */
+    struct list waiting;     /* blobs that wait for a place */
+    struct scope_defer kick; /* gives places */
+    unsigned active;         /* blobs that have one */
 };
 
 /* ---- uv_fetch_ask.c ---- */
@@ -158,8 +153,5 @@ int image_fetch_look(struct image_store *s, const char *repository, const struct
 /* Stores the documents, the innermost (last) first; the first gets the tag (NULL: none). */
 int image_fetch_put(struct image_store *s, const char *repository, struct image_fetch_doc *docs,
                     size_t docs_len, const char *tag, struct err *e);
-
-/* uv_fetch_blob.c: gives places to blobs that wait. */
-void image_fetch_blob_kick(struct loop_defer *d);
 
 #endif

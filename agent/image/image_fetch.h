@@ -35,12 +35,11 @@ struct image_fetcher_options {
     uint64_t image_bytes_max; /* config and layers of one image; 0: 64 GiB */
 };
 
-/* The client and the store must outlive it. opt may be NULL; zero members mean the defaults. */
+/* It ends with the store, and then no fetch calls back; the client must last until then. opt may be
+ * NULL; zero members mean the defaults. */
 int image_fetcher_new(struct loop *l, struct image_store *store, struct http_client *client,
                       const struct image_fetcher_options *opt, struct image_fetcher **ret,
                       struct err *e);
-/* Fetches that are left end with -ECANCELED; on_closed fires from the loop. */
-void image_fetcher_close(struct image_fetcher *f, void (*on_closed)(void *arg), void *arg);
 
 struct image_header {
     const char *name, *value;
@@ -69,6 +68,7 @@ struct image_fetch_request {
     const struct image_source *sources;
     size_t sources_len;   /* 1 … IMAGE_SOURCES_MAX */
     uint64_t deadline_ms; /* from now; 0: none */
+    struct scope *caller; /* when it ends the fetch goes on, but fn is not called; may be NULL */
 };
 
 struct image_fetched {
@@ -79,13 +79,13 @@ struct image_fetched {
 
 /* rc 0: the image is here. Else -Exxx and `why`, a sentence: -ENOENT: no source has it; -EBADMSG:
  * what the sources have is not what the digest says; -EINVAL, -ENOTSUP: not an image for this node;
- * -EACCES: refused; -ENOSPC, -EFBIG: it does not fit; -ETIMEDOUT; -ECANCELED; or why the last
+ * -EACCES: refused; -ENOSPC, -EFBIG: it does not fit; -ETIMEDOUT; or why the last
  * source could not be asked. *got counts what was transferred in either case. Valid during the
  * call. */
 typedef void image_fetch_fn(void *arg, int rc, const struct image_fetched *got, const char *why);
 
-/* 0: fn will be called, once. Else it will not: -EINVAL (a name, no source), -EAGAIN, -ENOMEM,
- * -ESHUTDOWN. ret may be NULL; *ret is valid until fn was called. */
+/* 0: fn will be called, once. Else it will not: -EINVAL (a name, no source), -EAGAIN, -ENOMEM.
+ * ret may be NULL; *ret is valid until fn was called. */
 int image_fetch_start(struct image_fetcher *f, const struct image_fetch_request *req,
                       image_fetch_fn *fn, void *arg, struct image_fetch **ret, struct err *e);
 /* fn is not called any more. What was transferred of a blob is thrown away, whole blobs stay for

@@ -26,15 +26,13 @@ struct image_puller_options {
 };
 
 /* Reads the files (blocks briefly). -EINVAL with a sentence that names what is wrong, -ENOMEM,
- * -Exxx of reading. The store must outlive it. */
+ * -Exxx of reading. It ends with the store, and then no pull calls back. */
 int image_puller_new(struct loop *l, struct image_store *store,
                      const struct image_puller_options *opt, struct image_puller **ret,
                      struct err *e);
 /* Reads it all again; on failure everything stays as it was. Pulls under way are not touched. */
 int image_puller_reload(struct image_puller *p, const struct image_puller_options *opt,
                         struct err *e);
-/* Pulls that are left end with -ECANCELED; on_closed fires from the loop. */
-void image_puller_close(struct image_puller *p, void (*on_closed)(void *arg), void *arg);
 
 /* Is there an upstream for this repository? NULL is fine: no. */
 bool image_puller_knows(const struct image_puller *p, const char *repository);
@@ -54,7 +52,7 @@ void image_puller_set_secrets(struct image_puller *p, image_secret_fn *fn, void 
 /* Would a pull use the login for this registry? */
 bool image_puller_has_login_use(const struct image_puller *p, const struct image_url *url);
 /* Pulls the reference (a digest wins over its tag; the tag then points to it). 0: fn comes once,
- * from the loop; -ENOENT: no upstream for it; -EINVAL, -EAGAIN, -ENOMEM, -ESHUTDOWN. */
+ * from the loop; -ENOENT: no upstream for it; -EINVAL, -EAGAIN, -ENOMEM. */
 int image_pull_start(struct image_puller *p, const struct image_ref *ref, image_fetch_fn *fn,
                      void *arg, struct image_pull **ret, struct err *e);
 /* Does somebody else wait for the same? */

@@ -6,8 +6,8 @@
  *   <data_dir>/db/images.db            repositories, tags, manifests, who refers to what
  *
  * Calls are for the loop's thread; work that touches disk runs in the thread pool and answers from
- * the loop, never inside the call. Calls that return int return 0 (the callback will come) or
- * -ENOMEM or -ESHUTDOWN (it will not).
+ * the loop, never inside the call. Such a call belongs to the scope that it is given, and returns 0
+ * (the callback comes unless that scope ends first; the work is done either way) or -ENOMEM.
  *
  * What is kept: manifests that a tag, an index or a pin leads to, and what they refer to.
  * Everything else goes when it is older than the grace time, and over limit_bytes the least
@@ -25,7 +25,7 @@
 #include "common/err.h"
 #include "common/str.h"
 
-struct loop;
+struct scope;
 struct image_store;
 
 struct image_store_options {
@@ -43,13 +43,12 @@ struct image_store_options {
 };
 
 /* Makes what is missing under data_dir/blobs and data_dir/db (both must be ours to write). Blocks
- * briefly: called at start. */
-int image_store_open(struct loop *l, const struct image_store_options *opt,
+ * briefly: called at start. The store ends with `parent`, and so do its fetchers, puller and
+ * registry. */
+int image_store_open(struct scope *parent, const struct image_store_options *opt,
                      struct image_store **ret, struct err *e);
 /* Takes limit_bytes, upload_age_ms, manifest_bytes_max and layers_max of *opt, from now on. */
 void image_store_reload(struct image_store *s, const struct image_store_options *opt);
-/* Waits for what is under way; on_closed fires from the loop and the store is gone. */
-void image_store_close(struct image_store *s, void (*on_closed)(void *arg), void *arg);
 
 /* -- resolving -- */
 
@@ -81,8 +80,8 @@ typedef void image_resolve_fn(void *arg, int status, struct image_resolved *imag
                               const struct err *e);
 /* By digest when the reference has one (of whatever repository), otherwise by tag. Counts as a use.
  */
-int image_store_resolve(struct image_store *s, const struct image_ref *ref, image_resolve_fn *fn,
-                        void *arg);
+int image_store_resolve(struct image_store *s, struct scope *scope, const struct image_ref *ref,
+                        image_resolve_fn *fn, void *arg);
 /* The digest that image_store_resolve() gave lately for this reference, when nothing in the store
  * has changed since; does not wait. -EAGAIN: not known, or the store is busy: resolve it. Any
  * thread. */
@@ -102,12 +101,13 @@ void image_store_unpin(struct image_store *s, const struct digest *d);
 
 /* text: JSON {"images":[…],"bytes","limit_bytes"}; empty with a status. Valid during the call. */
 typedef void image_text_fn(void *arg, int status, struct str text, const struct err *e);
-int image_store_list(struct image_store *s, image_text_fn *fn, void *arg);
+int image_store_list(struct image_store *s, struct scope *scope, image_text_fn *fn, void *arg);
 /* The tags that were pushed since the last call, for one caller:
  * {"all":false,"images":[{"repository", "tag","digest","size_bytes","pushed_at"}]}. It lists every
  * tag, and says "all":true, when that is asked for, when a tag was removed, and when there were too
  * many pushes to remember. */
-int image_store_tags(struct image_store *s, bool all, image_text_fn *fn, void *arg);
+int image_store_tags(struct image_store *s, struct scope *scope, bool all, image_text_fn *fn,
+                     void *arg);
 
 /* What a tag has named since a time. ref has the tag, and no digest when the tag was deleted. */
 struct image_tag_change {
@@ -117,9 +117,10 @@ struct image_tag_change {
 typedef void image_done_fn(void *arg, int status, const struct err *e);
 /* Brings tags here up to date. A tag that was pushed here later stays. Otherwise it names the new
  * digest if its repository holds that, and goes if not. No image is removed, and one that loses a
- * tag counts as used. changes must stay until fn comes. */
-int image_store_retag(struct image_store *s, const struct image_tag_change *changes, size_t len,
-                      image_done_fn *fn, void *arg);
+ * tag counts as used. changes are copied. */
+int image_store_retag(struct image_store *s, struct scope *scope,
+                      const struct image_tag_change *changes, size_t len, image_done_fn *fn,
+                      void *arg);
 
 struct image_pruned {
     uint64_t images; /* tags, or manifests without one */
@@ -130,15 +131,16 @@ typedef void image_pruned_fn(void *arg, int status, const struct image_pruned *p
                              const struct err *e);
 /* Removes a tag (ref->tag), or a manifest with all its tags (ref->digest); with neither the whole
  * repository. Then what nothing refers to any more, at once. -ENOENT. */
-int image_store_delete(struct image_store *s, const struct image_ref *ref, image_pruned_fn *fn,
-                       void *arg);
+int image_store_delete(struct image_store *s, struct scope *scope, const struct image_ref *ref,
+                       image_pruned_fn *fn, void *arg);
 /* Removes what nothing refers to (older than the grace time), and the least recently used images
  * while over the limit. Runs by itself now and then. */
-int image_store_prune(struct image_store *s, image_pruned_fn *fn, void *arg);
+int image_store_prune(struct image_store *s, struct scope *scope, image_pruned_fn *fn, void *arg);
 /* The DiffIDs that images here still refer to: layers of others may be removed from layers/. */
 typedef void image_diff_ids_fn(void *arg, int status, const struct digest *diff_ids, size_t n,
                                const struct err *e);
-int image_store_diff_ids(struct image_store *s, image_diff_ids_fn *fn, void *arg);
+int image_store_diff_ids(struct image_store *s, struct scope *scope, image_diff_ids_fn *fn,
+                         void *arg);
 
 struct image_store_stats {
     uint64_t blobs, bytes;      /* on disk, manifests counted */

@@ -8,44 +8,30 @@
 #include "agent/image/image_pull.h"
 #include "agent/image/store_internal.h"
 #include "agent/image/uv_registry.h"
-#include "common/loop/loop.h"
 
 enum { IMAGE_TAGS_PER_PUT = 32 };
 
 struct image_registry {
-    struct loop_owner owner;
-    struct loop_timer expiry;
+    struct loop *loop;
+    struct scope_timer expiry;
     struct image_store *store;
     struct map sessions; /* id → struct image_upload */
     struct list uploads; /* struct image_upload, all of them */
     unsigned uploads_len;
     unsigned opening;                    /* sessions on their way into the map */
     struct image_puller *puller;         /* NULL: nothing is pulled for those who ask */
-    struct list pulling;                 /* operations that wait for it */
     const struct image_tag_hooks *hooks; /* NULL: none */
     void *hooks_arg;
-    bool closing;
-    void (*on_closed)(void *arg);
-    void *on_closed_arg;
 };
 
-/* One question to the store: run() on a pool thread, answer() on the loop when the client is still
- * there.
- */
-struct image_reg_op {
-    struct loop_work work;
-    struct image_registry *registry;
-    struct http_req *req; /* NULL: the client went away */
+/* What the pool thread gets of an operation. */
+struct image_reg_job {
+    struct image_store *store;
     struct image_route route;
-    bool head;
-    void (*run)(struct image_reg_op *op);
-    void (*answer)(struct image_reg_op *op);
+    void (*run)(struct image_reg_job *job);
     int status;
     struct err error;
     bool no_repo;
-    struct list link; /* in registry->pulling */
-    struct image_pull *pull;
-    bool pulled; /* once is enough */
 
     char last[IMAGE_NAME_MAX + 1]; /* paging: after this one */
     char type[IMAGE_MEDIA_TYPE_MAX + 1];
@@ -68,11 +54,23 @@ struct image_reg_op {
     uint64_t size;
 };
 
+/* One request to the store. answer() comes also when the client has gone: a push or a deletion
+ * still has to be told to the hooks. */
+struct image_reg_op {
+    struct image_registry *registry;
+    struct http_req *req; /* NULL: the client went away */
+    struct image_reg_job *job;
+    void (*answer)(struct image_reg_op *op);
+    bool head;
+    struct image_pull *pull;
+    bool pulled; /* once is enough */
+};
+
 /* Takes the request; NULL: it was answered (no memory). */
 struct image_reg_op *image_reg_op_new(struct image_registry *r, struct http_req *req,
                                       const struct image_route *route);
-/* Runs it; answers, and frees it, in every case. False: at once, without running it. */
-bool image_reg_op_start(struct image_reg_op *op);
+/* Runs it, answers, and frees it. */
+void image_reg_op_start(struct image_reg_op *op);
 void image_reg_op_free(struct image_reg_op *op);
 /* The error that the store gave, as a status and code; no_repo and kind decide between the
  * unknowns. */
@@ -94,7 +92,5 @@ void image_reg_post_upload(struct image_registry *r, struct http_req *req,
 void image_reg_session(struct image_registry *r, struct http_req *req,
                        const struct image_route *route);
 void image_reg_uploads_init(struct image_registry *r);
-/* Ends every session; the owner is closed when the last one is gone. */
-void image_reg_uploads_close(struct image_registry *r);
 
 #endif

@@ -15,7 +15,7 @@
 
 #include "agent/image/image_store.h"
 #include "common/json.h"
-#include "common/loop/loop.h"
+#include "common/loop/scope.h"
 #include "common/map.h"
 
 enum {
@@ -65,13 +65,11 @@ struct image_pushed {
     } v[IMAGE_PUSHED_MAX];
 };
 
+/* In memory of its own scope. Pool jobs take it as their database handle, and use only what is
+ * constant or under one of the locks. */
 struct image_store {
-    struct loop_owner owner;
-    struct loop_timer prune_timer;
+    struct scope_timer prune_timer;
     struct image_store_options opt;
-    void (*on_closed)(void *arg);
-    void *on_closed_arg;
-    bool closing;
     bool pruning; /* by itself */
     uint64_t started_ms;
 

@@ -56,38 +56,40 @@ struct fetch_blob_want {
     bool again;
 };
 
-struct image_fetch {
-    struct list link;
-    struct image_fetcher *fetcher;
-    struct loop_owner owner; /* of the work and the timers */
-    struct loop_work work;
-    struct loop_timer deadline, rest;
-    uint64_t until_ms; /* when the deadline is; 0: there is none */
-    enum fetch_state state;
-    image_fetch_fn *fn; /* NULL: it was called, or is not to be */
-    void *arg;
-
+/* The documents, and what else the pool thread gets. */
+struct fetch_job {
+    struct image_store *store;
     char repository[IMAGE_NAME_MAX + 1];
     char tag[IMAGE_TAG_MAX + 1]; /* "": none */
-    struct image_origins *origins;
-
     struct image_fetch_doc docs[DOCS_MAX];
     size_t docs_len;    /* the last one is being got */
-    bool loaded;        /* from the store */
     struct digest said; /* the source's Docker-Content-Digest */
     char type[IMAGE_MEDIA_TYPE_MAX + 1];
+    bool here[IMAGE_FETCH_BLOBS_MAX];
+    int rc;
+    struct err error;
+};
 
+struct image_fetch {
+    struct image_fetcher *fetcher;
+    struct fetch_job *job;
+    struct scope_hook ended, caller_gone;
+    struct scope_timer deadline, rest;
+    uint64_t until_ms; /* when the deadline is; 0: there is none */
+    enum fetch_state state;
+    image_fetch_fn *fn; /* NULL: the caller has gone */
+    void *arg;
+
+    struct image_origins *origins;
+    bool loaded; /* the last document, from the store */
     struct image_ask *ask;
     size_t current;
     uint32_t excluded;
     unsigned attempts;
 
-    bool *here;
     struct fetch_blob_want *wants;
     size_t wants_len, pending;
 
-    int job_rc;
-    struct err job_error; /* the pool's while it works */
     struct err error;
     struct image_fetched got;
 };
@@ -98,46 +100,42 @@ static void fetch_move(struct image_fetch *t, enum fetch_state to)
     t->state = to;
 }
 
-static struct image_fetch_doc *doc_of(struct image_fetch *t)
+static struct image_fetch_doc *doc_of(struct fetch_job *job)
 {
-    return &t->docs[t->docs_len - 1];
+    return &job->docs[job->docs_len - 1];
 }
 
 /* ---- the end ---- */
 
-static void fetch_closed(struct loop_owner *o)
+static void job_release(void *p)
 {
-    struct image_fetch *t = CONTAINER_OF(o, struct image_fetch, owner);
-    struct image_fetcher *f = t->fetcher;
-    for (size_t i = 0; i < t->docs_len; i++) {
-        buf_release(&t->docs[i].text);
-        if (t->docs[i].parsed) {
-            image_manifest_release(&t->docs[i].m);
+    struct fetch_job *job = p;
+    for (size_t i = 0; i < job->docs_len; i++) {
+        buf_release(&job->docs[i].text);
+        if (job->docs[i].parsed) {
+            image_manifest_release(&job->docs[i].m);
         }
     }
-    image_origins_unref(t->origins);
-    mem_free(t->here);
-    mem_free(t->wants);
-    mem_free(t);
-    loop_drop(&f->owner);
 }
 
-static void fetch_end(struct image_fetch *t, int rc)
+static void fetch_ended(void *arg)
 {
-    struct image_fetcher *f = t->fetcher;
-    image_fetch_fn *fn = TAKE(t->fn);
+    struct image_fetch *t = arg;
     fetch_move(t, FETCH_ENDED);
+    scope_hook_remove(&t->caller_gone);
     t->ask = image_ask_cancel(t->ask);
     for (size_t i = 0; i < t->wants_len; i++) {
         image_fetch_blob_leave(&t->wants[i].want);
     }
-    list_remove(&t->link);
-    f->fetches_len--;
-    loop_timer_close(&t->deadline);
-    loop_timer_close(&t->rest);
-    loop_owner_close(&t->owner); /* a job that runs holds it */
-    if (fn != NULL) {
-        fn(t->arg, rc, &t->got, rc == 0 ? "" : err_text(&t->error));
+    t->origins = image_origins_unref(t->origins);
+    t->fetcher->fetches_len--;
+}
+
+static void fetch_end(struct image_fetch *t, int rc)
+{
+    scope_end(scope_of(t));
+    if (t->fn != NULL) {
+        t->fn(t->arg, rc, &t->got, rc == 0 ? "" : err_text(&t->error));
     }
 }
 
@@ -147,50 +145,37 @@ static void fetch_fail(struct image_fetch *t, int rc, const char *why)
     fetch_end(t, rc);
 }
 
-static void start_job(struct image_fetch *t, loop_work_fn *run, loop_work_done_fn *done)
+/* What the job that has just come back came to. */
+static int job_result(struct image_fetch *t)
 {
-    t->job_rc = 0;
-    t->job_error = (struct err){ 0 };
-    if (loop_work_start(&t->work, &t->owner, run, done) < 0) {
-        fetch_fail(t, -ENOMEM, "out of memory");
+    if (t->job->rc < 0) {
+        t->error = t->job->error;
     }
-}
-
-/* A job's done has nothing more to do. */
-static bool job_ended(struct image_fetch *t, int status)
-{
-    if (t->state != FETCH_ENDED && status < 0) {
-        fetch_fail(t, status, "it was cancelled");
-    }
-    if (t->state != FETCH_ENDED && t->job_rc < 0) {
-        t->error = t->job_error;
-    }
-    return t->state == FETCH_ENDED;
+    t->job->error = (struct err){ 0 };
+    return t->job->rc;
 }
 
 /* ---- blobs ---- */
 
-static void store_work(struct loop_work *w)
+static void store_work(void *p)
 {
-    struct image_fetch *t = CONTAINER_OF(w, struct image_fetch, work);
-    t->job_rc = image_fetch_put(t->fetcher->store, t->repository, t->docs, t->docs_len,
-                                t->tag[0] != '\0' ? t->tag : NULL, &t->job_error);
+    struct fetch_job *job = p;
+    job->rc = image_fetch_put(job->store, job->repository, job->docs, job->docs_len,
+                              job->tag[0] != '\0' ? job->tag : NULL, &job->error);
 }
 
-static void store_done(struct loop_work *w, int status)
+static void store_done(void *arg)
 {
-    struct image_fetch *t = CONTAINER_OF(w, struct image_fetch, work);
-    if (!job_ended(t, status)) {
-        t->got.digest = t->docs[0].digest;
-        fetch_end(t, t->job_rc);
-    }
+    struct image_fetch *t = arg;
+    t->got.digest = t->job->docs[0].digest;
+    fetch_end(t, job_result(t));
 }
 
 static void transferred(struct image_fetch *t)
 {
     if (t->pending == 0) {
         fetch_move(t, FETCH_STORING);
-        start_job(t, store_work, store_done);
+        SCOPE_WORK(&t->job, store_work, store_done, t);
     }
 }
 
@@ -224,33 +209,31 @@ static void want_done(struct image_fetch_want *want, int rc, uint64_t bytes, con
 
 static int want_blob(struct image_fetch *t, struct fetch_blob_want *w)
 {
-    const struct image_manifest *m = &doc_of(t)->m;
+    const struct image_manifest *m = &doc_of(t->job)->m;
     const struct image_descriptor *d = w->i < m->entries_len ? &m->entries[w->i] : &m->config;
-    return image_fetch_blob_want(t->fetcher, &w->want, d, t->repository, t->origins,
+    return image_fetch_blob_want(t->fetcher, &w->want, d, t->job->repository, t->origins,
                                  t->current + w->i);
 }
 
-static void look_work(struct loop_work *w)
+static void look_work(void *p)
 {
-    struct image_fetch *t = CONTAINER_OF(w, struct image_fetch, work);
-    t->job_rc =
-        image_fetch_look(t->fetcher->store, t->repository, &doc_of(t)->m, t->here, &t->job_error);
+    struct fetch_job *job = p;
+    job->rc =
+        image_fetch_look(job->store, job->repository, &doc_of(job)->m, job->here, &job->error);
 }
 
-static void look_done(struct loop_work *w, int status)
+static void look_done(void *arg)
 {
-    struct image_fetch *t = CONTAINER_OF(w, struct image_fetch, work);
-    if (job_ended(t, status)) {
-        return;
-    }
-    if (t->job_rc < 0) {
-        fetch_end(t, t->job_rc);
+    struct image_fetch *t = arg;
+    const int rc = job_result(t);
+    if (rc < 0) {
+        fetch_end(t, rc);
         return;
     }
     fetch_move(t, FETCH_TRANSFERRING);
-    size_t n = doc_of(t)->m.entries_len + 1;
+    size_t n = doc_of(t->job)->m.entries_len + 1;
     for (size_t i = 0; i < n; i++) {
-        if (t->here[i]) {
+        if (t->job->here[i]) {
             continue;
         }
         struct fetch_blob_want *want = &t->wants[t->wants_len++];
@@ -266,7 +249,7 @@ static void look_done(struct loop_work *w, int status)
 
 static int check_sizes(const struct image_fetch *t, struct err *e)
 {
-    const struct image_manifest *m = &t->docs[t->docs_len - 1].m;
+    const struct image_manifest *m = &doc_of(t->job)->m;
     uint64_t blob_max = t->fetcher->store->opt.blob_bytes_max;
     uint64_t left = t->fetcher->opt.image_bytes_max;
     if (m->entries_len > IMAGE_LAYERS_MAX) {
@@ -286,20 +269,19 @@ static int check_sizes(const struct image_fetch *t, struct err *e)
 
 static void look(struct image_fetch *t)
 {
-    size_t n = doc_of(t)->m.entries_len + 1;
+    size_t n = doc_of(t->job)->m.entries_len + 1;
     int r = check_sizes(t, &t->error);
     if (r < 0) {
         fetch_end(t, r);
         return;
     }
-    t->here = mem_calloc(n, sizeof(*t->here));
-    t->wants = mem_calloc(n, sizeof(*t->wants));
-    if (t->here == NULL || t->wants == NULL) {
+    t->wants = scope_alloc(scope_of(t), n * sizeof(*t->wants), NULL);
+    if (t->wants == NULL) {
         fetch_fail(t, -ENOMEM, "out of memory");
         return;
     }
     fetch_move(t, FETCH_LOOKING);
-    start_job(t, look_work, look_done);
+    SCOPE_WORK(&t->job, look_work, look_done, t);
 }
 
 /* ---- documents ---- */
@@ -309,11 +291,11 @@ static void ask_document(struct image_fetch *t);
 static void source_failed(struct image_fetch *t, int rc, uint64_t wait_ms);
 
 /* The document as it came: is it what was asked for, and what is it? */
-static int check_document(struct image_fetch *t, struct err *e)
+static int check_document(struct fetch_job *job, struct err *e)
 {
-    struct image_fetch_doc *doc = doc_of(t);
+    struct image_fetch_doc *doc = doc_of(job);
     struct str text = buf_str(&doc->text);
-    const struct digest *want = doc->digest.algo != DIGEST_NONE ? &doc->digest : &t->said;
+    const struct digest *want = doc->digest.algo != DIGEST_NONE ? &doc->digest : &job->said;
     struct digest got;
     int r = digest_of(want->algo != DIGEST_NONE ? want->algo : DIGEST_SHA256, text.p, text.n, &got);
     if (r == 0 && want->algo != DIGEST_NONE && !digest_eq(want, &got)) {
@@ -323,7 +305,7 @@ static int check_document(struct image_fetch *t, struct err *e)
                        digest_format(&got, b));
     }
     if (r == 0) {
-        r = image_manifest_parse(text, str_of(t->type), &doc->m, e);
+        r = image_manifest_parse(text, str_of(job->type), &doc->m, e);
     }
     if (r == 0) {
         doc->digest = got;
@@ -333,47 +315,45 @@ static int check_document(struct image_fetch *t, struct err *e)
     return r;
 }
 
-static void check_work(struct loop_work *w)
+static void check_work(void *p)
 {
-    struct image_fetch *t = CONTAINER_OF(w, struct image_fetch, work);
-    t->job_rc = check_document(t, &t->job_error);
+    struct fetch_job *job = p;
+    job->rc = check_document(job, &job->error);
 }
 
 /* On with the entry for this node. */
 static void choose(struct image_fetch *t)
 {
-    const struct image_manifest *m = &doc_of(t)->m;
+    const struct image_manifest *m = &doc_of(t->job)->m;
     size_t i = 0;
     int r = image_index_select(m, &t->fetcher->store->opt.platform, &i, &t->error);
     if (r < 0) {
         fetch_end(t, r == -ENOENT ? -ENOTSUP : r);
         return;
     }
-    if (t->docs_len == DOCS_MAX) {
+    if (t->job->docs_len == DOCS_MAX) {
         fetch_fail(t, -ENOTSUP, "indexes within indexes, too deep");
         return;
     }
     const struct image_descriptor *d = &m->entries[i];
-    struct image_fetch_doc *doc = &t->docs[t->docs_len++];
+    struct image_fetch_doc *doc = &t->job->docs[t->job->docs_len++];
     doc->digest = d->digest;
     buf_init(&doc->text, IMAGE_MANIFEST_MAX);
-    memcpy(t->type, d->media_type, sizeof(t->type));
+    memcpy(t->job->type, d->media_type, sizeof(t->job->type));
     t->excluded = 0;
     t->attempts = 0;
     load(t);
 }
 
-static void check_done(struct loop_work *w, int status)
+static void check_done(void *arg)
 {
-    struct image_fetch *t = CONTAINER_OF(w, struct image_fetch, work);
-    if (job_ended(t, status)) {
-        return;
-    }
-    if (t->job_rc == -EBADMSG && !t->loaded) {
+    struct image_fetch *t = arg;
+    const int rc = job_result(t);
+    if (rc == -EBADMSG && !t->loaded) {
         source_failed(t, -EBADMSG, 0);
-    } else if (t->job_rc < 0) {
-        fetch_end(t, t->job_rc);
-    } else if (doc_of(t)->m.index) {
+    } else if (rc < 0) {
+        fetch_end(t, rc);
+    } else if (doc_of(t->job)->m.index) {
         choose(t);
     } else {
         look(t);
@@ -383,35 +363,33 @@ static void check_done(struct loop_work *w, int status)
 static void check(struct image_fetch *t)
 {
     fetch_move(t, FETCH_CHECKING);
-    start_job(t, check_work, check_done);
+    SCOPE_WORK(&t->job, check_work, check_done, t);
 }
 
-static void load_work(struct loop_work *w)
+static void load_work(void *p)
 {
-    struct image_fetch *t = CONTAINER_OF(w, struct image_fetch, work);
-    t->job_rc = image_fetch_load(t->fetcher->store, doc_of(t), &t->job_error);
+    struct fetch_job *job = p;
+    job->rc = image_fetch_load(job->store, doc_of(job), &job->error);
 }
 
-static void load_done(struct loop_work *w, int status)
+static void load_done(void *arg)
 {
-    struct image_fetch *t = CONTAINER_OF(w, struct image_fetch, work);
-    if (job_ended(t, status)) {
-        return;
-    }
-    t->loaded = t->job_rc == 0;
+    struct image_fetch *t = arg;
+    const int rc = job_result(t);
+    t->loaded = rc == 0;
     if (t->loaded) {
         check(t);
-    } else if (t->job_rc == -ENOENT) {
+    } else if (rc == -ENOENT) {
         ask_document(t);
     } else {
-        fetch_end(t, t->job_rc);
+        fetch_end(t, rc);
     }
 }
 
 static void load(struct image_fetch *t)
 {
     fetch_move(t, FETCH_LOADING);
-    start_job(t, load_work, load_done);
+    SCOPE_WORK(&t->job, load_work, load_done, t);
 }
 
 /* ---- asking ---- */
@@ -422,14 +400,14 @@ static int answer_head(void *arg, const struct http1_head *head)
     struct str type = http1_header(head, "Content-Type");
     ptrdiff_t semicolon = str_find(type, ';');
     type = str_trim(semicolon < 0 ? type : str_slice(type, 0, (size_t)semicolon));
-    t->said = (struct digest){ 0 };
-    if (head->status != 200 || str_copy(t->type, sizeof(t->type), type) < 0) {
+    t->job->said = (struct digest){ 0 };
+    if (head->status != 200 || str_copy(t->job->type, sizeof(t->job->type), type) < 0) {
         return -EOPNOTSUPP;
     }
     if (head->has_length && head->length > IMAGE_MANIFEST_MAX) {
         return -EFBIG;
     }
-    (void)digest_parse(http1_header(head, "Docker-Content-Digest"), &t->said, NULL);
+    (void)digest_parse(http1_header(head, "Docker-Content-Digest"), &t->job->said, NULL);
     return 0;
 }
 
@@ -437,15 +415,15 @@ static void answer_data(void *arg, struct str data)
 {
     struct image_fetch *t = arg;
     t->got.bytes += data.n;
-    (void)buf_addstr(&doc_of(t)->text, data);
+    (void)buf_addstr(&doc_of(t->job)->text, data);
 }
 
 static void answer_done(void *arg, int rc, const char *why, uint64_t wait_ms)
 {
     struct image_fetch *t = arg;
     t->ask = NULL;
-    if (rc == 0 && buf_error(&doc_of(t)->text) < 0) {
-        rc = buf_error(&doc_of(t)->text) == -ENOMEM ? -ENOMEM : -EFBIG;
+    if (rc == 0 && buf_error(&doc_of(t->job)->text) < 0) {
+        rc = buf_error(&doc_of(t->job)->text) == -ENOMEM ? -ENOMEM : -EFBIG;
         why = "the manifest does not fit";
     }
     if (rc < 0) {
@@ -461,13 +439,13 @@ static void ask_document(struct image_fetch *t)
 {
     char target[2 * IMAGE_NAME_MAX + DIGEST_TEXT_CAP];
     char digest[DIGEST_TEXT_CAP];
-    struct image_fetch_doc *doc = doc_of(t);
+    struct image_fetch_doc *doc = doc_of(t->job);
     const struct image_ask_events ev = {
         .on_head = answer_head, .on_data = answer_data, .on_done = answer_done, .arg = t
     };
     bool by_tag = doc->digest.algo == DIGEST_NONE;
     snprintf(target, sizeof(target), "/v2/%s/manifests/%s", t->origins->v[t->current].repository,
-             by_tag ? t->tag : digest_format(&doc->digest, digest));
+             by_tag ? t->job->tag : digest_format(&doc->digest, digest));
     buf_reset(&doc->text);
     fetch_move(t, FETCH_ASKING);
     t->ask = image_ask_start(t->fetcher, t->origins, t->current, target, accept_all, 0,
@@ -493,10 +471,15 @@ static bool next_source(struct image_fetch *t)
     return false;
 }
 
+static void rested(void *t)
+{
+    ask_document(t);
+}
+
 static void source_failed(struct image_fetch *t, int rc, uint64_t wait_ms)
 {
     size_t n = t->origins->n;
-    uint64_t now = loop_now_ms(t->fetcher->owner.loop);
+    uint64_t now = loop_now_ms(t->fetcher->loop);
     bool late = t->until_ms != 0 && now + wait_ms >= t->until_ms;
     bool final = late || image_ask_is_final(rc);
     t->attempts += !final;
@@ -508,23 +491,13 @@ static void source_failed(struct image_fetch *t, int rc, uint64_t wait_ms)
     uint64_t round = t->attempts / n;
     uint64_t ms = round == 0 ? 0 : (uint64_t)IMAGE_FETCH_BACKOFF_MS << (round < 6 ? round - 1 : 5);
     fetch_move(t, FETCH_RESTING);
-    loop_timer_start(&t->rest, round > 0 && ms < wait_ms ? wait_ms : ms, 0);
+    scope_timer_start(scope_of(t), &t->rest, round > 0 && ms < wait_ms ? wait_ms : ms, 0, rested,
+                      t);
 }
 
-static void rested(struct loop_timer *timer)
+static void too_late(void *t)
 {
-    struct image_fetch *t = CONTAINER_OF(timer, struct image_fetch, rest);
-    if (t->state == FETCH_RESTING) {
-        ask_document(t);
-    }
-}
-
-static void too_late(struct loop_timer *timer)
-{
-    struct image_fetch *t = CONTAINER_OF(timer, struct image_fetch, deadline);
-    if (t->state != FETCH_ENDED) {
-        fetch_fail(t, -ETIMEDOUT, "the image did not come in time");
-    }
+    fetch_fail(t, -ETIMEDOUT, "the image did not come in time");
 }
 
 /* ---- beginning ---- */
@@ -545,29 +518,37 @@ static int check_request(const struct image_fetch_request *req, struct err *e)
     return 0;
 }
 
+static void caller_gone(void *arg)
+{
+    ((struct image_fetch *)arg)->fn = NULL;
+}
+
 static struct image_fetch *fetch_new(struct image_fetcher *f, const struct image_fetch_request *req,
                                      struct image_origins *origins)
 {
-    struct image_fetch *t = mem_zalloc(sizeof(*t));
-    if (t == NULL) {
+    struct image_fetch *t = scope_open(scope_of(f), sizeof(*t), NULL);
+    struct fetch_job *job = t != NULL ? scope_alloc(scope_of(t), sizeof(*job), job_release) : NULL;
+    if (job == NULL) {
+        scope_end(t != NULL ? scope_of(t) : NULL);
         return NULL;
     }
     t->fetcher = f;
     t->origins = origins;
-    str_copy(t->repository, sizeof(t->repository), str_of(req->repository));
-    str_copy(t->tag, sizeof(t->tag), str_of(req->tag));
-    t->docs_len = 1;
-    t->docs[0].digest = req->digest;
-    buf_init(&t->docs[0].text, IMAGE_MANIFEST_MAX);
-    loop_hold(&f->owner);
-    loop_owner_init(&t->owner, f->owner.loop, fetch_closed);
-    loop_timer_init(&t->deadline, &t->owner, too_late);
-    loop_timer_init(&t->rest, &t->owner, rested);
-    list_push_back(&f->fetches, &t->link);
+    t->job = job;
+    job->store = f->store;
+    str_copy(job->repository, sizeof(job->repository), str_of(req->repository));
+    str_copy(job->tag, sizeof(job->tag), str_of(req->tag));
+    job->docs_len = 1;
+    job->docs[0].digest = req->digest;
+    buf_init(&job->docs[0].text, IMAGE_MANIFEST_MAX);
     f->fetches_len++;
+    scope_hook_add(scope_of(t), &t->ended, fetch_ended, t);
+    if (req->caller != NULL) {
+        scope_hook_add(req->caller, &t->caller_gone, caller_gone, t);
+    }
     if (req->deadline_ms > 0) {
-        t->until_ms = loop_now_ms(f->owner.loop) + req->deadline_ms;
-        loop_timer_start(&t->deadline, req->deadline_ms, 0);
+        t->until_ms = loop_now_ms(f->loop) + req->deadline_ms;
+        scope_timer_start(scope_of(t), &t->deadline, req->deadline_ms, 0, too_late, t);
     }
     return t;
 }
@@ -579,9 +560,6 @@ int image_fetch_start(struct image_fetcher *f, const struct image_fetch_request 
     int r = check_request(req, e);
     if (r < 0) {
         return r;
-    }
-    if (f->closing) {
-        return err_say(e, -ESHUTDOWN, "fetching is closing");
     }
     if (f->fetches_len >= f->opt.fetches_max) {
         return err_say(e, -EAGAIN, "more than %u images are being fetched", f->opt.fetches_max);
@@ -596,7 +574,7 @@ int image_fetch_start(struct image_fetcher *f, const struct image_fetch_request 
     if (req->digest.algo == DIGEST_NONE) {
         ask_document(t);
     } else {
-        start_job(t, load_work, load_done);
+        SCOPE_WORK(&t->job, load_work, load_done, t);
     }
     if (t->state == FETCH_ENDED) {
         return err_set(e, -ENOMEM, "fetch an image");
@@ -612,24 +590,15 @@ int image_fetch_start(struct image_fetcher *f, const struct image_fetch_request 
 void image_fetch_cancel(struct image_fetch *fetch)
 {
     if (fetch != NULL) {
-        fetch->fn = NULL;
-        fetch_fail(fetch, -ECANCELED, "it was cancelled");
+        scope_end(scope_of(fetch));
     }
 }
 
 /* ---- the fetcher ---- */
 
-static void fetcher_closed(struct loop_owner *o)
+static void fetcher_release(void *p)
 {
-    struct image_fetcher *f = CONTAINER_OF(o, struct image_fetcher, owner);
-    void (*on_closed)(void *arg) = f->on_closed;
-    void *arg = f->on_closed_arg;
-    loop_defer_cancel(&f->kick);
-    map_release(&f->blobs);
-    mem_free(f);
-    if (on_closed != NULL) {
-        on_closed(arg);
-    }
+    map_release(&((struct image_fetcher *)p)->blobs);
 }
 
 int image_fetcher_new(struct loop *l, struct image_store *store, struct http_client *client,
@@ -638,7 +607,7 @@ int image_fetcher_new(struct loop *l, struct image_store *store, struct http_cli
 {
     static const struct image_fetcher_options none = { 0 };
     uint64_t key[2];
-    struct image_fetcher *f = mem_zalloc(sizeof(*f));
+    struct image_fetcher *f = scope_open(scope_of(store), sizeof(*f), fetcher_release);
     if (f == NULL) {
         return err_set(e, -ENOMEM, "start fetching");
     }
@@ -651,23 +620,8 @@ int image_fetcher_new(struct loop *l, struct image_store *store, struct http_cli
     f->opt.image_bytes_max = opt->image_bytes_max > 0 ? opt->image_bytes_max : 64ULL << 30;
     sys_random(key, sizeof(key));
     map_init(&f->blobs, (size_t)f->opt.fetches_max * IMAGE_FETCH_BLOBS_MAX, key[0], key[1]);
-    list_init(&f->fetches);
     list_init(&f->waiting);
-    loop_defer_init(&f->kick, image_fetch_blob_kick);
-    loop_owner_init(&f->owner, l, fetcher_closed);
+    f->loop = l;
     *ret = f;
     return 0;
-}
-
-void image_fetcher_close(struct image_fetcher *f, void (*on_closed)(void *arg), void *arg)
-{
-    REQUIRE(!f->closing);
-    f->closing = true;
-    f->on_closed = on_closed;
-    f->on_closed_arg = arg;
-    while (!list_empty(&f->fetches)) {
-        fetch_fail(LIST_ITEM(f->fetches.next, struct image_fetch, link), -ECANCELED,
-                   "fetching is closing");
-    }
-    loop_owner_close(&f->owner);
 }

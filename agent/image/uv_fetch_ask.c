@@ -29,7 +29,7 @@ struct image_ask {
     struct image_ask_events ev;
     struct http_call *call;
     struct image_token *token; /* is being asked for */
-    struct loop_defer end;     /* the answer's head was refused */
+    struct scope_defer end;    /* the answer's head was refused */
     struct image_url place;
     bool elsewhere; /* redirected to another host */
     char *accept;
@@ -51,13 +51,11 @@ static void send_question(struct image_ask *a);
 
 static void ask_free(struct image_ask *a)
 {
-    struct image_fetcher *f = a->fetcher;
-    loop_defer_cancel(&a->end);
+    scope_defer_cancel(&a->end);
     image_origins_unref(a->origins);
     buf_release(&a->refusal);
     mem_free(a->accept);
     mem_free(a);
-    loop_drop(&f->owner);
 }
 
 static void ask_end(struct image_ask *a, int rc, const char *why)
@@ -72,9 +70,9 @@ static void ask_end(struct image_ask *a, int rc, const char *why)
     ev.on_done(ev.arg, rc, err_text(&e), wait_ms);
 }
 
-static void end_refused(struct loop_defer *d)
+static void end_refused(void *arg)
 {
-    struct image_ask *a = CONTAINER_OF(d, struct image_ask, end);
+    struct image_ask *a = arg;
     char why[IMAGE_HOST_MAX + 64];
     a->call = http_call_cancel(a->call);
     snprintf(why, sizeof(why), "%s gave an answer that does not fit", a->place.host);
@@ -153,7 +151,7 @@ static void question_head(void *arg, struct http_call *call, const struct http1_
         a->refused = a->ev.on_head(a->ev.arg, head);
         if (a->refused < 0) {
             a->taking = false;
-            loop_defer_post(a->fetcher->owner.loop, &a->end);
+            scope_defer_post(scope_of(a->fetcher), &a->end, end_refused, a);
         }
     }
 }
@@ -328,10 +326,8 @@ static void send_question(struct image_ask *a)
 }
 
 /* The first question waits for the loop: no event comes inside the call that asks. */
-static void begin(struct loop_defer *d)
+static void begin(void *a)
 {
-    struct image_ask *a = CONTAINER_OF(d, struct image_ask, end);
-    loop_defer_init(&a->end, end_refused);
     send_question(a);
 }
 
@@ -353,7 +349,6 @@ struct image_ask *image_ask_start(struct image_fetcher *f, struct image_origins 
     a->place.port = a->origin->target.port;
     a->accept = accept == NULL ? NULL : mem_strdup(accept);
     buf_init(&a->refusal, REFUSAL_MAX);
-    loop_defer_init(&a->end, begin);
     if ((accept != NULL && a->accept == NULL) ||
         str_copy(a->place.host, sizeof(a->place.host), str_of(a->origin->host)) < 0 ||
         str_copy(a->place.path, sizeof(a->place.path), str_of(target)) < 0) {
@@ -362,8 +357,7 @@ struct image_ask *image_ask_start(struct image_fetcher *f, struct image_origins 
         return NULL;
     }
     a->origins = image_origins_ref(origins);
-    loop_hold(&f->owner);
-    loop_defer_post(f->owner.loop, &a->end);
+    scope_defer_post(scope_of(f), &a->end, begin, a);
     return a;
 }
 

@@ -1,6 +1,6 @@
 /*
- * A blob on its way here. What comes gathers in `fill`; a pool job writes and hashes `drain`; the
- * two change places when it is done, and while `fill` is full the source is paused.
+ * A blob on its way here. What comes gathers in `fill`; a pool job writes and hashes the file's
+ * chunk; the two change places when it is done, and while `fill` is full the source is paused.
  *
  *   WAITING ─► OPENING ─► ASKING ─► FINISHING ─► ENDED
  *                          │  ▲        │ another digest: from the beginning, elsewhere
@@ -8,8 +8,7 @@
  *                        RESTING (a source broke off: later, or the next one)
  *
  * It waits in WAITING (for a place among blobs_max), OPENING and FINISHING (for the disk), ASKING
- * (for the source and the disk) and RESTING (for time). The blob goes when it has ended, its job is
- * done and nobody waits for it.
+ * (for the source and the disk) and RESTING (for time).
  *
  * Which source is to blame when the digest is wrong? When only one gave bytes, that one. Otherwise
  * the blob is alone with one source at a time from then on.
@@ -20,13 +19,12 @@
 #include <unistd.h>
 
 #include "agent/image/fetch_internal.h"
+#include "agent/image/uv_blob_file.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
 enum {
-    FILL_MAX = 256 * 1024,
-    FILL_CAP = FILL_MAX + (1024 * 1024),
     PROGRESS_BYTES = 4096,
     KEY_CAP = DIGEST_TEXT_CAP + 24,
 };
@@ -53,16 +51,14 @@ struct image_fetch_blob {
     struct image_fetcher *fetcher;
     struct list wants;
     struct list place; /* in fetcher->waiting */
-    struct loop_timer rest;
-    struct loop_work work;
-    struct loop_owner owner; /* of the two */
+    struct scope_timer rest;
+    struct scope_hook ended;
+    struct image_blob_file *file; /* NULL while the pool has it */
     enum blob_state state;
     bool placed;       /* counts in fetcher->active */
     char key[KEY_CAP]; /* in fetcher->blobs: a document may be wrong about a size */
     char text[DIGEST_TEXT_CAP];
-    struct digest digest;
     uint64_t size;
-    char repository[IMAGE_NAME_MAX + 1];
     struct image_origins *origins;
     size_t current;
 
@@ -74,15 +70,8 @@ struct image_fetch_blob {
     uint64_t skip;     /* bytes of the answer that we have already */
     uint64_t asked_at; /* offset when the ask began */
 
-    char upload[IMAGE_UPLOAD_NAME_CAP];
-    int fd;
-    struct digest_ctx *hash;
-    uint64_t offset; /* written and hashed */
-    struct buf fill, drain;
+    struct buf fill;
     bool restart; /* the file is to begin again */
-    bool named;   /* the upload is the blob now */
-    int job_rc;
-    struct err job_error;
 
     uint32_t excluded; /* sources that do not have it, or not the right one */
     uint32_t given;    /* sources of the bytes so far */
@@ -90,11 +79,11 @@ struct image_fetch_blob {
     unsigned attempts; /* without progress */
     bool wrong;        /* some source gave other bytes */
     uint64_t bytes;    /* that came */
-    int rc;
-    struct err error; /* the last that a source said */
+    struct err error;  /* the last that a source said */
 };
 
 static void blob_pump(struct image_fetch_blob *b);
+static void ask_source(void *arg);
 
 static void blob_move(struct image_fetch_blob *b, enum blob_state to)
 {
@@ -104,81 +93,36 @@ static void blob_move(struct image_fetch_blob *b, enum blob_state to)
 
 /* ---- the end ---- */
 
-static void blob_closed(struct loop_owner *o)
+static void kick(void *arg);
+
+static void blob_release(void *p)
 {
-    struct image_fetch_blob *b = CONTAINER_OF(o, struct image_fetch_blob, owner);
-    struct image_fetcher *f = b->fetcher;
+    struct image_fetch_blob *b = p;
     image_origins_unref(b->origins);
-    mem_free(b);
-    loop_drop(&f->owner);
-}
-
-static void discard_work(struct loop_work *w)
-{
-    struct image_fetch_blob *b = CONTAINER_OF(w, struct image_fetch_blob, work);
-    if (b->upload[0] != '\0' && !b->named) {
-        image_upload_remove(b->fetcher->store, b->upload);
-    }
-    b->fd = fd_close(b->fd);
-}
-
-static void blob_release(struct image_fetch_blob *b)
-{
-    digest_ctx_free(b->hash);
-    b->hash = NULL;
     buf_release(&b->fill);
-    buf_release(&b->drain);
-    loop_timer_close(&b->rest);
-    loop_owner_close(&b->owner);
 }
 
-static void discard_done(struct loop_work *w, int status)
+static void blob_ended(void *arg)
 {
-    struct image_fetch_blob *b = CONTAINER_OF(w, struct image_fetch_blob, work);
-    if (b->fd >= 0) {
-        discard_work(w); /* cancelled before it began */
-    }
-    blob_release(b);
-}
-
-/* Nobody finds it any more; its file goes in the pool. */
-static void blob_discard(struct image_fetch_blob *b)
-{
-    if (b->work.busy) {
-        return; /* work_done comes here again */
-    }
-    if (b->fd < 0) {
-        blob_release(b);
-    } else if (loop_work_start(&b->work, &b->owner, discard_work, discard_done) < 0) {
-        discard_work(&b->work);
-        blob_release(b);
-    }
+    struct image_fetch_blob *b = arg;
+    struct image_fetcher *f = b->fetcher;
+    blob_move(b, BLOB_ENDED);
+    b->ask = image_ask_cancel(b->ask);
+    list_remove(&b->place);
+    map_remove(&f->blobs, str_of(b->key));
+    f->active -= b->placed ? 1 : 0;
+    scope_defer_post(scope_of(f), &f->kick, kick, f);
 }
 
 static void blob_end(struct image_fetch_blob *b, int rc)
 {
-    struct image_fetcher *f = b->fetcher;
-    if (b->state == BLOB_ENDED) {
-        return;
-    }
-    blob_move(b, BLOB_ENDED);
-    b->rc = rc;
-    b->ask = image_ask_cancel(b->ask);
-    loop_timer_stop(&b->rest);
-    list_remove(&b->place);
-    map_remove(&f->blobs, str_of(b->key));
-    if (b->placed) {
-        b->placed = false;
-        f->active--;
-    }
+    scope_end(scope_of(b));
     while (!list_empty(&b->wants)) {
         struct image_fetch_want *w = LIST_ITEM(b->wants.next, struct image_fetch_want, link);
         list_remove(&w->link);
         w->blob = NULL;
         w->done(w, rc, rc == 0 ? b->bytes : 0, rc == 0 ? "" : err_text(&b->error));
     }
-    blob_discard(b);
-    loop_defer_post(f->owner.loop, &f->kick);
 }
 
 /* ---- choosing a source ---- */
@@ -193,7 +137,7 @@ static bool next_source(struct image_fetch_blob *b)
     for (size_t k = 1; k <= b->origins->n; k++) {
         size_t i = (b->current + k) % b->origins->n;
         if (!is_excluded(b, i)) {
-            if (b->solo && i != b->current && b->offset > 0) {
+            if (b->solo && i != b->current && b->file->size > 0) {
                 b->restart = true;
             }
             b->current = i;
@@ -215,7 +159,7 @@ static void rest(struct image_fetch_blob *b, uint64_t wait_ms)
         ms = wait_ms;
     }
     blob_move(b, BLOB_RESTING);
-    loop_timer_start(&b->rest, ms, 0);
+    scope_timer_start(scope_of(b), &b->rest, ms, 0, ask_source, b);
 }
 
 static bool may_go_on(struct image_fetch_blob *b)
@@ -226,7 +170,7 @@ static bool may_go_on(struct image_fetch_blob *b)
 /* An attempt that brings next to nothing brings nothing, or a source could feed us for ever. */
 static bool made_progress(const struct image_fetch_blob *b)
 {
-    uint64_t came = b->offset - b->asked_at;
+    uint64_t came = b->file->size - b->asked_at;
     return came >= PROGRESS_BYTES || came >= (b->size - b->asked_at + 3) / 4;
 }
 
@@ -253,85 +197,37 @@ static void source_failed(struct image_fetch_blob *b, int rc, uint64_t wait_ms)
 
 /* ---- pool jobs ---- */
 
-static void start_job(struct image_fetch_blob *b, loop_work_fn *run, loop_work_done_fn *done)
+/* True when the job has failed, and the blob with it. */
+static bool job_failed(struct image_fetch_blob *b)
 {
-    b->job_rc = 0;
-    b->job_error = (struct err){ 0 };
-    if (loop_work_start(&b->work, &b->owner, run, done) < 0) {
-        err_say(&b->error, -ENOMEM, "out of memory");
-        blob_end(b, -ENOMEM);
+    const int rc = b->file->rc;
+    if (rc < 0) {
+        b->error = b->file->error;
+        blob_end(b, rc);
+    }
+    return rc < 0;
+}
+
+static void write_done(void *b)
+{
+    if (!job_failed(b)) {
+        blob_pump(b);
     }
 }
 
-/* A job is done: true when the blob had ended meanwhile, or ends because the job failed. */
-static bool job_ended(struct image_fetch_blob *b, int status)
+static void finish_done(void *arg)
 {
-    if (b->state == BLOB_ENDED) {
-        blob_discard(b);
-        return true;
-    }
-    if (status < 0 || b->job_rc < 0) {
-        b->error = b->job_error;
-        blob_end(b, status < 0 ? status : b->job_rc);
-        return true;
-    }
-    return false;
-}
-
-static void write_work(struct loop_work *w)
-{
-    struct image_fetch_blob *b = CONTAINER_OF(w, struct image_fetch_blob, work);
-    b->job_rc = image_store_room(b->fetcher->store, b->offset, b->drain.len, &b->job_error);
-    if (b->job_rc < 0) {
-        return;
-    }
-    b->job_rc = sys_pwrite_full(b->fd, b->drain.data, b->drain.len, b->offset);
-    if (b->job_rc < 0) {
-        err_set(&b->job_error, b->job_rc, "write a blob");
-        return;
-    }
-    digest_ctx_update(b->hash, b->drain.data, b->drain.len);
-}
-
-static void write_done(struct loop_work *w, int status)
-{
-    struct image_fetch_blob *b = CONTAINER_OF(w, struct image_fetch_blob, work);
-    if (job_ended(b, status)) {
-        return;
-    }
-    b->offset += b->drain.len;
-    buf_reset(&b->drain);
-    blob_pump(b);
-}
-
-static void finish_work(struct loop_work *w)
-{
-    struct image_fetch_blob *b = CONTAINER_OF(w, struct image_fetch_blob, work);
-    struct digest got;
+    struct image_fetch_blob *b = arg;
     char text[DIGEST_TEXT_CAP];
-    digest_ctx_final(b->hash, &got);
-    if (!digest_eq(&got, &b->digest)) {
-        b->wrong = true;
-        err_say(&b->job_error, -EBADMSG, "what came as %s is %s", b->text,
-                digest_format(&got, text));
+    if (digest_eq(&b->file->got, &b->file->want)) {
+        if (!job_failed(b)) {
+            blob_end(b, 0);
+        }
         return;
     }
-    b->job_rc = image_upload_commit(b->fetcher->store, b->upload, b->fd, &b->digest, b->size,
-                                    b->repository, &b->job_error);
-    b->named = b->job_rc == 0;
-}
-
-static void finish_done(struct loop_work *w, int status)
-{
-    struct image_fetch_blob *b = CONTAINER_OF(w, struct image_fetch_blob, work);
-    if (job_ended(b, status)) {
-        return;
-    }
-    if (b->named) {
-        blob_end(b, 0);
-        return;
-    }
-    b->error = b->job_error;
+    err_say(&b->error, -EBADMSG, "what came as %s is %s", b->text,
+            digest_format(&b->file->got, text));
+    b->wrong = true;
     b->restart = true;
     if ((b->given & (b->given - 1)) == 0) {
         b->excluded |= b->given; /* one source gave all of it */
@@ -382,11 +278,11 @@ static void answer_data(void *arg, struct str data)
     b->bytes += data.n;
     b->given |= data.n > 0 ? 1U << b->current : 0;
     (void)buf_addstr(&b->fill, data); /* a failure stays, and shows at the end */
-    if (b->fill.len >= FILL_MAX && b->work.busy) {
+    if (b->fill.len >= IMAGE_FILL_MAX && b->file == NULL) {
         b->paused = true;
         image_ask_pause(b->ask);
     }
-    if (b->fill.len >= FILL_MAX / 2 && !b->work.busy && buf_error(&b->fill) == 0) {
+    if (b->fill.len >= IMAGE_FILL_MAX / 2 && b->file != NULL && buf_error(&b->fill) == 0) {
         blob_pump(b);
     }
 }
@@ -404,8 +300,9 @@ static void answer_done(void *arg, int rc, const char *why, uint64_t wait_ms)
     blob_pump(b);
 }
 
-static void ask_source(struct image_fetch_blob *b)
+static void ask_source(void *arg)
 {
+    struct image_fetch_blob *b = arg;
     char target[IMAGE_NAME_MAX + DIGEST_TEXT_CAP + 32];
     const struct image_ask_events ev = {
         .on_head = answer_head, .on_data = answer_data, .on_done = answer_done, .arg = b
@@ -414,17 +311,17 @@ static void ask_source(struct image_fetch_blob *b)
              b->text);
     if (b->restart) {
         b->restart = false;
-        b->offset = 0;
+        b->file->size = 0;
         b->given = 0;
-        digest_ctx_reset(b->hash);
+        digest_ctx_reset(b->file->hash);
     }
     b->over = false;
     b->over_rc = 0;
     b->paused = false;
-    b->asked_at = b->offset;
+    b->asked_at = b->file->size;
     /* A source may ignore the range and send all of it. */
-    b->ask =
-        image_ask_start(b->fetcher, b->origins, b->current, target, NULL, b->offset, b->size, &ev);
+    b->ask = image_ask_start(b->fetcher, b->origins, b->current, target, NULL, b->file->size,
+                             b->size, &ev);
     blob_move(b, BLOB_ASKING);
     if (b->ask == NULL) {
         err_say(&b->error, -ENOMEM, "out of memory");
@@ -432,25 +329,17 @@ static void ask_source(struct image_fetch_blob *b)
     }
 }
 
-static void rested(struct loop_timer *t)
-{
-    struct image_fetch_blob *b = CONTAINER_OF(t, struct image_fetch_blob, rest);
-    if (b->state == BLOB_RESTING) {
-        ask_source(b);
-    }
-}
-
 /* Bytes to the disk; then what the ask came to. */
 static void blob_pump(struct image_fetch_blob *b)
 {
-    if (b->work.busy || b->state != BLOB_ASKING) {
+    if (b->file == NULL || b->state != BLOB_ASKING) {
         return;
     }
     if (b->fill.len > 0) {
-        struct buf empty = b->drain;
-        b->drain = b->fill;
+        struct buf empty = b->file->chunk;
+        b->file->chunk = b->fill;
         b->fill = empty;
-        start_job(b, write_work, write_done);
+        SCOPE_WORK(&b->file, image_blob_file_write, write_done, b);
         if (b->paused && b->ask != NULL) {
             b->paused = false;
             image_ask_resume(b->ask);
@@ -461,14 +350,14 @@ static void blob_pump(struct image_fetch_blob *b)
         return;
     }
     int rc = buf_error(&b->fill) < 0 ? -ENOMEM : b->over_rc;
-    bool whole = b->offset == b->size && rc != -EFBIG && rc != -ENOMEM;
+    bool whole = b->file->size == b->size && rc != -EFBIG && rc != -ENOMEM;
     if (rc < 0 && !whole) {
         source_failed(b, rc, b->over_wait_ms);
-    } else if (b->offset < b->size) {
+    } else if (b->file->size < b->size) {
         err_say(&b->error, -EPROTO, "%s sent %llu bytes of %llu", b->origins->v[b->current].host,
-                (unsigned long long)b->offset, (unsigned long long)b->size);
+                (unsigned long long)b->file->size, (unsigned long long)b->size);
         source_failed(b, -EPROTO, 0);
-    } else if (b->offset > b->size) {
+    } else if (b->file->size > b->size) {
         err_say(&b->error, -EBADMSG, "%s sent more than %llu bytes", b->origins->v[b->current].host,
                 (unsigned long long)b->size);
         b->wrong = true;
@@ -476,40 +365,30 @@ static void blob_pump(struct image_fetch_blob *b)
         source_failed(b, -EBADMSG, 0);
     } else {
         blob_move(b, BLOB_FINISHING);
-        start_job(b, finish_work, finish_done);
+        SCOPE_WORK(&b->file, image_blob_file_commit, finish_done, b);
     }
 }
 
 /* ---- beginning ---- */
 
-static void open_work(struct loop_work *w)
+static void open_done(void *b)
 {
-    struct image_fetch_blob *b = CONTAINER_OF(w, struct image_fetch_blob, work);
-    struct image_store *s = b->fetcher->store;
-    b->job_rc = image_store_room(s, 0, b->size, &b->job_error);
-    if (b->job_rc == 0) {
-        b->job_rc = image_upload_create(s, b->upload, &b->fd, &b->job_error);
-    }
-}
-
-static void open_done(struct loop_work *w, int status)
-{
-    struct image_fetch_blob *b = CONTAINER_OF(w, struct image_fetch_blob, work);
-    if (!job_ended(b, status)) {
+    if (!job_failed(b)) {
         ask_source(b);
     }
 }
 
-void image_fetch_blob_kick(struct loop_defer *d)
+/* Gives places to blobs that wait. */
+static void kick(void *arg)
 {
-    struct image_fetcher *f = CONTAINER_OF(d, struct image_fetcher, kick);
+    struct image_fetcher *f = arg;
     while (f->active < f->opt.blobs_max && !list_empty(&f->waiting)) {
         struct image_fetch_blob *b = LIST_ITEM(f->waiting.next, struct image_fetch_blob, place);
         list_remove(&b->place);
         b->placed = true;
         f->active++;
         blob_move(b, BLOB_OPENING);
-        start_job(b, open_work, open_done);
+        SCOPE_WORK(&b->file, image_blob_file_open, open_done, b);
     }
 }
 
@@ -523,32 +402,26 @@ static struct image_fetch_blob *blob_new(struct image_fetcher *f, const struct i
                                          const char *repository, struct image_origins *origins,
                                          size_t first)
 {
-    struct image_fetch_blob *b = mem_zalloc(sizeof(*b));
-    if (b == NULL || digest_ctx_new(d->digest.algo, &b->hash) < 0) {
-        mem_free(b);
+    struct image_fetch_blob *b = scope_open(scope_of(f), sizeof(*b), blob_release);
+    if (b == NULL) {
         return NULL;
     }
     b->fetcher = f;
-    b->digest = d->digest;
     b->size = d->size;
-    b->fd = -1;
+    b->file = image_blob_file_new(scope_of(b), f->store, repository, d->digest.algo);
     digest_format(&d->digest, b->text);
-    str_copy(b->repository, sizeof(b->repository), str_of(repository));
     blob_key(d, b->key);
-    if (map_add(&f->blobs, str_of(b->key), b) < 0) {
-        digest_ctx_free(b->hash);
-        mem_free(b);
+    if (b->file == NULL || map_add(&f->blobs, str_of(b->key), b) < 0) {
+        scope_end(scope_of(b));
         return NULL;
     }
+    b->file->want = d->digest;
+    b->file->need = d->size;
     list_init(&b->wants);
-    list_init(&b->place);
-    buf_init(&b->fill, FILL_CAP);
-    buf_init(&b->drain, FILL_CAP);
+    buf_init(&b->fill, IMAGE_FILL_CAP);
     b->origins = image_origins_ref(origins);
     b->current = first % origins->n;
-    loop_hold(&f->owner);
-    loop_owner_init(&b->owner, f->owner.loop, blob_closed);
-    loop_timer_init(&b->rest, &b->owner, rested);
+    scope_hook_add(scope_of(b), &b->ended, blob_ended, b);
     list_push_back(&f->waiting, &b->place);
     return b;
 }
@@ -569,7 +442,7 @@ int image_fetch_blob_want(struct image_fetcher *f, struct image_fetch_want *w,
     }
     list_push_back(&b->wants, &w->link);
     w->blob = b;
-    loop_defer_post(f->owner.loop, &f->kick);
+    scope_defer_post(scope_of(f), &f->kick, kick, f);
     return 0;
 }
 
@@ -581,7 +454,6 @@ void image_fetch_blob_leave(struct image_fetch_want *w)
     }
     list_remove(&w->link);
     if (list_empty(&b->wants)) {
-        err_say(&b->error, -ECANCELED, "it was cancelled");
-        blob_end(b, -ECANCELED);
+        scope_end(scope_of(b));
     }
 }

@@ -31,7 +31,6 @@ struct setup {
 };
 
 struct image_puller {
-    struct loop *loop;
     struct http_client *client;
     struct image_fetcher *fetcher;
     struct setup setup;
@@ -39,9 +38,7 @@ struct image_puller {
     void *secret_arg;
     struct list jobs; /* struct pull_job */
     unsigned waiters;
-    bool closing;
-    void (*on_closed)(void *arg);
-    void *on_closed_arg;
+    struct scope_hook ended;
 };
 
 /* One fetch. */
@@ -210,7 +207,7 @@ static int secret_login(const struct image_puller *p, const struct image_url *ur
 static void job_free(struct pull_job *job)
 {
     list_remove(&job->link);
-    mem_free(job);
+    scope_end(scope_of(job));
 }
 
 static void fetched(void *arg, int rc, const struct image_fetched *got, const char *why)
@@ -222,12 +219,9 @@ static void fetched(void *arg, int rc, const struct image_fetched *got, const ch
     list_remove(&job->link);
     while (!list_empty(&job->waiters)) {
         struct image_pull *w = LIST_ITEM(job->waiters.next, struct image_pull, link);
-        image_fetch_fn *fn = w->fn;
-        void *fn_arg = w->arg;
         list_remove(&w->link);
         p->waiters--;
-        mem_free(w);
-        fn(fn_arg, rc, got, why);
+        w->fn(w->arg, rc, got, why);
     }
     job_free(job);
 }
@@ -320,7 +314,7 @@ static int begin_fetch(struct image_puller *p, struct pull_job *job, struct err 
 static int new_job(struct image_puller *p, const struct image_ref *ref, struct pull_job **ret,
                    struct err *e)
 {
-    struct pull_job *job = mem_zalloc(sizeof(*job));
+    struct pull_job *job = scope_open(scope_of(p), sizeof(*job), NULL);
     if (job == NULL) {
         return err_set(e, -ENOMEM, "pull an image");
     }
@@ -343,25 +337,21 @@ int image_pull_start(struct image_puller *p, const struct image_ref *ref, image_
     if (!image_puller_knows(p, ref->repository)) {
         return err_say(e, -ENOENT, "no upstream is configured for '%s'", ref->repository);
     }
-    if (p->closing) {
-        return err_say(e, -ESHUTDOWN, "pulling is closing");
-    }
     if (p->waiters >= WAITERS_MAX) {
         return err_say(e, -EAGAIN, "too many wait for images");
-    }
-    struct image_pull *w = mem_zalloc(sizeof(*w));
-    if (w == NULL) {
-        return err_set(e, -ENOMEM, "pull an image");
     }
     struct pull_job *job = find_job(p, ref);
     if (job == NULL) {
         int r = new_job(p, ref, &job, e);
         if (r < 0) {
-            mem_free(w);
             return r;
         }
     }
     INSIST(job != NULL);
+    struct image_pull *w = scope_alloc(scope_of(job), sizeof(*w), NULL);
+    if (w == NULL) {
+        return err_set(e, -ENOMEM, "pull an image"); /* the fetch goes on for the next try */
+    }
     w->job = job;
     w->fn = fn;
     w->arg = arg;
@@ -386,7 +376,7 @@ void image_pull_cancel(struct image_pull *pull)
     struct pull_job *job = pull->job;
     list_remove(&pull->link);
     job->puller->waiters--;
-    mem_free(pull);
+    scope_free(pull);
     /* fetch NULL: its end is being told right now. */
     if (list_empty(&job->waiters) && job->fetch != NULL) {
         image_fetch_cancel(job->fetch);
@@ -396,31 +386,44 @@ void image_pull_cancel(struct image_pull *pull)
 
 /* ---- beginning and end ---- */
 
+static void puller_release(void *p)
+{
+    setup_release(&((struct image_puller *)p)->setup);
+}
+
+static void client_closed(void *p)
+{
+    scope_drop(scope_of(p));
+}
+
+static void puller_ended(void *arg)
+{
+    struct image_puller *p = arg;
+    scope_hold(scope_of(p));
+    http_client_close(p->client, client_closed, p);
+}
+
 int image_puller_new(struct loop *l, struct image_store *store,
                      const struct image_puller_options *opt, struct image_puller **ret,
                      struct err *e)
 {
     const struct http_client_options client = { .user_agent = opt->user_agent };
     const struct image_fetcher_options fetcher = { .fetches_max = PULLS_MAX };
-    struct image_puller *p = mem_zalloc(sizeof(*p));
+    struct image_puller *p = scope_open(scope_of(store), sizeof(*p), puller_release);
     if (p == NULL) {
         return err_set(e, -ENOMEM, "start pulling");
     }
-    p->loop = l;
     list_init(&p->jobs);
     int r = setup_read(&p->setup, opt, e);
     if (r == 0) {
         r = http_client_start(l, &client, &p->client, e);
     }
     if (r == 0) {
+        scope_hook_add(scope_of(p), &p->ended, puller_ended, p);
         r = image_fetcher_new(l, store, p->client, &fetcher, &p->fetcher, e);
     }
     if (r < 0) {
-        if (p->client != NULL) {
-            http_client_close(p->client, NULL, NULL);
-        }
-        setup_release(&p->setup);
-        mem_free(p);
+        scope_end(scope_of(p));
         return r;
     }
     *ret = p;
@@ -437,31 +440,4 @@ int image_puller_reload(struct image_puller *p, const struct image_puller_option
         p->setup = next;
     }
     return r;
-}
-
-static void client_closed(void *arg)
-{
-    struct image_puller *p = arg;
-    void (*on_closed)(void *arg) = p->on_closed;
-    void *on_closed_arg = p->on_closed_arg;
-    setup_release(&p->setup);
-    mem_free(p);
-    if (on_closed != NULL) {
-        on_closed(on_closed_arg);
-    }
-}
-
-static void fetcher_closed(void *arg)
-{
-    struct image_puller *p = arg;
-    http_client_close(p->client, client_closed, p);
-}
-
-void image_puller_close(struct image_puller *p, void (*on_closed)(void *arg), void *arg)
-{
-    REQUIRE(!p->closing);
-    p->closing = true;
-    p->on_closed = on_closed;
-    p->on_closed_arg = arg;
-    image_fetcher_close(p->fetcher, fetcher_closed, p);
 }

@@ -12,6 +12,7 @@
 
 #include "agent/image/origin.h"
 #include "agent/image/registry_internal.h"
+#include "agent/image/uv_blob_file.h"
 #include "common/insist.h"
 #include "common/json.h"
 #include "common/mem.h"
@@ -122,33 +123,42 @@ bool image_reg_query(struct http_req *req, const char *name, char *dst, size_t c
 static void client_gone(void *arg, bool aborted)
 {
     struct image_reg_op *op = arg;
-    struct image_registry *r = op->registry;
     op->req = NULL;
     /* What is being pulled is pulled to its end, for the client's next question; one who waits for
      * it is enough, however often a client comes and goes. */
     if (op->pull != NULL && image_pull_shared(op->pull)) {
         image_pull_cancel(op->pull);
-        list_remove(&op->link);
         image_reg_op_free(op);
-        loop_drop(&r->owner);
     }
+}
+
+static void job_release(void *p)
+{
+    struct image_reg_job *job = p;
+    if (job->fd >= 0 && job->upload[0] != '\0') { /* no session has taken it */
+        image_blob_file_discard(job->store, job->upload, fd_take(&job->fd));
+    }
+    fd_close(job->fd);
+    buf_release(&job->body);
 }
 
 struct image_reg_op *image_reg_op_new(struct image_registry *r, struct http_req *req,
                                       const struct image_route *route)
 {
-    struct image_reg_op *op = mem_zalloc(sizeof(*op));
-    if (op == NULL) {
+    struct image_reg_op *op = scope_open(scope_of(r), sizeof(*op), NULL);
+    if (op == NULL ||
+        (op->job = scope_alloc(scope_of(op), sizeof(*op->job), job_release)) == NULL) {
+        scope_end(op != NULL ? scope_of(op) : NULL);
         image_registry_error(req, 500, "UNKNOWN", "out of memory");
         return NULL;
     }
     op->registry = r;
     op->req = req;
-    op->route = *route;
+    op->job->route = *route;
     op->head = str_eqs(http_req_head(req)->method, "HEAD");
-    op->fd = -1;
-    list_init(&op->link);
-    buf_init(&op->body, LIST_BYTES_MAX);
+    op->job->fd = -1;
+    op->job->store = r->store;
+    buf_init(&op->job->body, LIST_BYTES_MAX);
     http_req_set_arg(req, op, client_gone);
     return op;
 }
@@ -158,21 +168,17 @@ void image_reg_op_free(struct image_reg_op *op)
     if (op->req != NULL) {
         http_req_set_arg(op->req, NULL, NULL);
     }
-    fd_close(op->fd);
-    buf_release(&op->body);
-    mem_free(op);
+    scope_end(scope_of(op));
 }
 
-static void op_work(struct loop_work *w)
+static void op_work(void *p)
 {
-    struct image_reg_op *op = CONTAINER_OF(w, struct image_reg_op, work);
-    op->run(op);
+    struct image_reg_job *job = p;
+    job->run(job);
 }
 
-static void op_done(struct loop_work *w, int status);
-static void manifest_run(struct image_reg_op *op);
+static void manifest_run(struct image_reg_job *job);
 
-/* Also without a client: an upload's file has to go somewhere. */
 static void op_answer(struct image_reg_op *op)
 {
     op->answer(op);
@@ -184,46 +190,31 @@ static void op_answer(struct image_reg_op *op)
 static void pull_came(void *arg, int rc, const struct image_fetched *got, const char *why)
 {
     struct image_reg_op *op = arg;
-    struct image_registry *r = op->registry;
     op->pull = NULL;
-    list_remove(&op->link);
-    op->error = (struct err){ 0 };
-    op->status = 0;
+    op->job->error = (struct err){ 0 };
     if (rc == 0) {
-        rc = loop_work_start(&op->work, &r->owner, op_work, op_done);
-        why = "out of memory";
-    }
-    if (rc < 0) {
-        op->status = err_say(&op->error, rc == -ENOENT ? rc : -EREMOTEIO, "%s", why);
+        image_reg_op_start(op);
+    } else {
+        op->job->status = err_say(&op->job->error, rc == -ENOENT ? rc : -EREMOTEIO, "%s", why);
         op_answer(op);
     }
-    loop_drop(&r->owner);
 }
 
 /* The manifest is not here: true when it is being pulled. */
 static bool pull_instead(struct image_reg_op *op)
 {
     struct image_registry *r = op->registry;
-    if (op->status != -ENOENT || op->route.kind != IMAGE_ROUTE_MANIFEST || op->pulled ||
-        op->run != manifest_run || op->req == NULL || r->closing ||
-        !image_puller_knows(r->puller, op->route.ref.repository)) {
+    if (op->job->status != -ENOENT || op->job->route.kind != IMAGE_ROUTE_MANIFEST || op->pulled ||
+        op->job->run != manifest_run || op->req == NULL ||
+        !image_puller_knows(r->puller, op->job->route.ref.repository)) {
         return false;
     }
     op->pulled = true;
-    if (image_pull_start(r->puller, &op->route.ref, pull_came, op, &op->pull, NULL) < 0) {
-        return false;
-    }
-    loop_hold(&r->owner);
-    list_push_back(&r->pulling, &op->link);
-    return true;
+    return image_pull_start(r->puller, &op->job->route.ref, pull_came, op, &op->pull, NULL) == 0;
 }
 
-static void op_done(struct loop_work *w, int status)
+static void op_done(void *op)
 {
-    struct image_reg_op *op = CONTAINER_OF(w, struct image_reg_op, work);
-    if (status < 0) {
-        op->status = err_set(&op->error, status, "registry");
-    }
     if (!pull_instead(op)) {
         op_answer(op);
     }
@@ -240,35 +231,17 @@ void image_registry_hook(struct image_registry *r, const struct image_tag_hooks 
     r->hooks_arg = arg;
 }
 
-static void pulls_end(struct image_registry *r)
+void image_reg_op_start(struct image_reg_op *op)
 {
-    while (!list_empty(&r->pulling)) {
-        struct image_reg_op *op = LIST_ITEM(r->pulling.next, struct image_reg_op, link);
-        image_pull_cancel(TAKE(op->pull));
-        list_remove(&op->link);
-        op->status = err_say(&op->error, -ECANCELED, "the registry is closing");
-        op_answer(op);
-        loop_drop(&r->owner);
-    }
-}
-
-bool image_reg_op_start(struct image_reg_op *op)
-{
-    struct image_registry *r = op->registry;
-    if (r->closing || loop_work_start(&op->work, &r->owner, op_work, op_done) < 0) {
-        image_registry_error(op->req, 503, "UNKNOWN", "the registry is closing");
-        image_reg_op_free(op);
-        return false;
-    }
-    return true;
+    SCOPE_WORK(&op->job, op_work, op_done, op);
 }
 
 static void start(struct image_registry *r, struct http_req *req, const struct image_route *route,
-                  void (*run)(struct image_reg_op *), void (*answer)(struct image_reg_op *))
+                  void (*run)(struct image_reg_job *), void (*answer)(struct image_reg_op *))
 {
     struct image_reg_op *op = image_reg_op_new(r, req, route);
     if (op != NULL) {
-        op->run = run;
+        op->job->run = run;
         op->answer = answer;
         image_reg_op_start(op);
     }
@@ -277,31 +250,32 @@ static void start(struct image_registry *r, struct http_req *req, const struct i
 /* True when there is nobody to answer, or only an error. */
 static bool answered(struct image_reg_op *op)
 {
-    if (op->req != NULL && op->status < 0) {
-        image_reg_answer_error(op->req, &op->route, op->status, op->no_repo, err_text(&op->error));
+    if (op->req != NULL && op->job->status < 0) {
+        image_reg_answer_error(op->req, &op->job->route, op->job->status, op->job->no_repo,
+                               err_text(&op->job->error));
     }
-    return op->req == NULL || op->status < 0;
+    return op->req == NULL || op->job->status < 0;
 }
 
 /* ---- blobs ---- */
 
-static int open_blob(struct image_reg_op *op, const struct digest *d)
+static int open_blob(struct image_reg_job *job, const struct digest *d)
 {
-    int fd = image_store_blob_open(op->registry->store, d, &op->size);
+    int fd = image_store_blob_open(job->store, d, &job->size);
     if (fd < 0) {
-        return err_say(&op->error, fd, "its blob is not here");
+        return err_say(&job->error, fd, "its blob is not here");
     }
-    op->fd = fd;
+    job->fd = fd;
     return 0;
 }
 
-static void blob_run(struct image_reg_op *op)
+static void blob_run(struct image_reg_job *job)
 {
     uint64_t size = 0;
-    op->status = image_blob_stat(op->registry->store, op->route.ref.repository,
-                                 &op->route.ref.digest, &size, &op->error);
-    if (op->status == 0) {
-        op->status = open_blob(op, &op->route.ref.digest);
+    job->status = image_blob_stat(job->store, job->route.ref.repository, &job->route.ref.digest,
+                                  &size, &job->error);
+    if (job->status == 0) {
+        job->status = open_blob(job, &job->route.ref.digest);
     }
 }
 
@@ -319,39 +293,39 @@ static void blob_answer(struct image_reg_op *op)
     static const char type[] = "application/octet-stream";
     struct http_req *req = op->req;
     uint64_t from = 0;
-    uint64_t len = op->size;
+    uint64_t len = op->job->size;
     int status = 200;
     if (answered(op)) {
         return;
     }
     struct str range = http1_header(http_req_head(req), "Range");
-    int r =
-        range.p != NULL && !op->head ? image_range_parse(range, op->size, &from, &len) : -ENOENT;
-    blob_headers(req, &op->route.ref.digest);
+    int r = range.p != NULL && !op->head ? image_range_parse(range, op->job->size, &from, &len)
+                                         : -ENOENT;
+    blob_headers(req, &op->job->route.ref.digest);
     http_res_header(req, "Accept-Ranges", "bytes");
     http_res_header(req, "Cache-Control", "max-age=31536000, immutable");
     if (r == -ERANGE) {
-        http_res_headerf(req, "Content-Range", "bytes */%llu", (unsigned long long)op->size);
+        http_res_headerf(req, "Content-Range", "bytes */%llu", (unsigned long long)op->job->size);
         http_res_send(req, 416, NULL, NULL, 0);
         return;
     }
     if (r == 0) {
         status = 206;
         http_res_headerf(req, "Content-Range", "bytes %llu-%llu/%llu", (unsigned long long)from,
-                         (unsigned long long)(from + len - 1), (unsigned long long)op->size);
+                         (unsigned long long)(from + len - 1), (unsigned long long)op->job->size);
     }
     if (op->head) {
-        http_res_send_length(req, 200, type, op->size);
+        http_res_send_length(req, 200, type, op->job->size);
         return;
     }
     image_store_note_download(op->registry->store, len);
-    http_res_send_file(req, status, type, fd_take(&op->fd), from, len);
+    http_res_send_file(req, status, type, fd_take(&op->job->fd), from, len);
 }
 
-static void blob_delete_run(struct image_reg_op *op)
+static void blob_delete_run(struct image_reg_job *job)
 {
-    op->status = image_blob_delete(op->registry->store, op->route.ref.repository,
-                                   &op->route.ref.digest, &op->error);
+    job->status = image_blob_delete(job->store, job->route.ref.repository, &job->route.ref.digest,
+                                    &job->error);
 }
 
 static void accepted_answer(struct image_reg_op *op)
@@ -374,12 +348,12 @@ void image_reg_created_blob(struct http_req *req, const char *repo, const struct
 
 /* ---- manifests ---- */
 
-static void manifest_run(struct image_reg_op *op)
+static void manifest_run(struct image_reg_job *job)
 {
-    op->status = image_manifest_find(op->registry->store, &op->route.ref, &op->info, &op->no_repo,
-                                     &op->error);
-    if (op->status == 0) {
-        op->status = open_blob(op, &op->info.digest);
+    job->status =
+        image_manifest_find(job->store, &job->route.ref, &job->info, &job->no_repo, &job->error);
+    if (job->status == 0) {
+        job->status = open_blob(job, &job->info.digest);
     }
 }
 
@@ -388,27 +362,27 @@ static void manifest_answer(struct image_reg_op *op)
     if (answered(op)) {
         return;
     }
-    blob_headers(op->req, &op->info.digest);
+    blob_headers(op->req, &op->job->info.digest);
     if (op->head) {
-        http_res_send_length(op->req, 200, op->info.media_type, op->size);
+        http_res_send_length(op->req, 200, op->job->info.media_type, op->job->size);
         return;
     }
-    image_store_note_download(op->registry->store, op->size);
-    http_res_send_file(op->req, 200, op->info.media_type, fd_take(&op->fd), 0, op->size);
+    image_store_note_download(op->registry->store, op->job->size);
+    http_res_send_file(op->req, 200, op->job->info.media_type, fd_take(&op->job->fd), 0,
+                       op->job->size);
 }
 
-static void manifest_delete_run(struct image_reg_op *op)
+static void manifest_delete_run(struct image_reg_job *job)
 {
-    op->status =
-        image_manifest_delete(op->registry->store, &op->route.ref, &op->no_repo, &op->error);
+    job->status = image_manifest_delete(job->store, &job->route.ref, &job->no_repo, &job->error);
 }
 
 static void manifest_delete_answer(struct image_reg_op *op)
 {
     const struct image_registry *r = op->registry;
-    if (r->hooks != NULL && (op->status == 0 || op->status == -ENOENT) &&
-        r->hooks->deleted(r->hooks_arg, &op->route.ref) != 0) {
-        op->status = 0;
+    if (r->hooks != NULL && (op->job->status == 0 || op->job->status == -ENOENT) &&
+        r->hooks->deleted(r->hooks_arg, &op->job->route.ref) != 0) {
+        op->job->status = 0;
     }
     accepted_answer(op);
 }
@@ -416,9 +390,9 @@ static void manifest_delete_answer(struct image_reg_op *op)
 /* The i-th tag of a push, with the digest once that is known. */
 static struct image_ref pushed_tag(const struct image_reg_op *op, size_t i)
 {
-    struct image_ref ref = op->route.ref;
-    memcpy(ref.tag, op->tags[i], sizeof(ref.tag));
-    ref.digest = op->info.digest;
+    struct image_ref ref = op->job->route.ref;
+    memcpy(ref.tag, op->job->tags[i], sizeof(ref.tag));
+    ref.digest = op->job->info.digest;
     return ref;
 }
 
@@ -426,11 +400,11 @@ static struct image_ref pushed_tag(const struct image_reg_op *op, size_t i)
 static bool tags_have_room(struct image_reg_op *op)
 {
     const struct image_registry *r = op->registry;
-    for (size_t i = 0; r->hooks != NULL && i < op->tags_len; i++) {
+    for (size_t i = 0; r->hooks != NULL && i < op->job->tags_len; i++) {
         const struct image_ref ref = pushed_tag(op, i);
-        int rc = r->hooks->check(r->hooks_arg, &ref, op->tags_len, &op->error);
+        int rc = r->hooks->check(r->hooks_arg, &ref, op->job->tags_len, &op->job->error);
         if (rc != 0) {
-            image_reg_answer_failure(op->req, rc, err_text(&op->error));
+            image_reg_answer_failure(op->req, rc, err_text(&op->job->error));
             return false;
         }
     }
@@ -438,51 +412,51 @@ static bool tags_have_room(struct image_reg_op *op)
 }
 
 /* The digest is the client's when it names one (in its algorithm), otherwise SHA-256. */
-static int check_digest(struct image_reg_op *op)
+static int check_digest(struct image_reg_job *job)
 {
-    struct str text = buf_str(&op->body);
-    const struct digest *want = &op->route.ref.digest;
+    struct str text = buf_str(&job->body);
+    const struct digest *want = &job->route.ref.digest;
     enum digest_algo algo = want->algo != DIGEST_NONE ? want->algo : DIGEST_SHA256;
-    int r = digest_of(algo, text.p, text.n, &op->info.digest);
-    if (r == 0 && want->algo != DIGEST_NONE && !digest_eq(want, &op->info.digest)) {
-        r = err_say(&op->error, -EBADMSG, "the manifest has another digest");
+    int r = digest_of(algo, text.p, text.n, &job->info.digest);
+    if (r == 0 && want->algo != DIGEST_NONE && !digest_eq(want, &job->info.digest)) {
+        r = err_say(&job->error, -EBADMSG, "the manifest has another digest");
     }
     return r;
 }
 
-static int put_manifest(struct image_reg_op *op, const struct image_manifest *m)
+static int put_manifest(struct image_reg_job *job, const struct image_manifest *m)
 {
     const char *tags[IMAGE_TAGS_PER_PUT];
     /* Without a tag it may be a part of an index, which has others, too. */
-    int r = op->tags_len == 0 ? 0 : image_manifest_runs(op->registry->store, m, &op->error);
+    int r = job->tags_len == 0 ? 0 : image_manifest_runs(job->store, m, &job->error);
     if (r < 0) {
         return r;
     }
-    for (size_t i = 0; i < op->tags_len; i++) {
-        tags[i] = op->tags[i];
+    for (size_t i = 0; i < job->tags_len; i++) {
+        tags[i] = job->tags[i];
     }
-    return image_manifest_put(op->registry->store, op->route.ref.repository, &op->info.digest,
-                              buf_str(&op->body), m, tags, op->tags_len, &op->error);
+    return image_manifest_put(job->store, job->route.ref.repository, &job->info.digest,
+                              buf_str(&job->body), m, tags, job->tags_len, &job->error);
 }
 
-static void manifest_put_run(struct image_reg_op *op)
+static void manifest_put_run(struct image_reg_job *job)
 {
     struct image_manifest m;
-    op->status = image_store_room(op->registry->store, 0, op->body.len, &op->error);
-    if (op->status == 0) {
-        op->status = check_digest(op);
+    job->status = image_store_room(job->store, 0, job->body.len, &job->error);
+    if (job->status == 0) {
+        job->status = check_digest(job);
     }
-    if (op->status < 0) {
+    if (job->status < 0) {
         return;
     }
-    op->status = image_manifest_parse(buf_str(&op->body), str_of(op->type), &m, &op->error);
-    if (op->status == 0) {
-        op->has_subject = m.has_subject;
-        op->subject = m.subject;
-        op->status = put_manifest(op, &m);
+    job->status = image_manifest_parse(buf_str(&job->body), str_of(job->type), &m, &job->error);
+    if (job->status == 0) {
+        job->has_subject = m.has_subject;
+        job->subject = m.subject;
+        job->status = put_manifest(job, &m);
         image_manifest_release(&m);
-    } else if (op->status == -E2BIG) {
-        op->status = -EINVAL; /* of acceptable size, but nested too deeply or of too many parts */
+    } else if (job->status == -E2BIG) {
+        job->status = -EINVAL; /* of acceptable size, but nested too deeply or of too many parts */
     }
 }
 
@@ -490,12 +464,12 @@ static void manifest_put_answer(struct image_reg_op *op)
 {
     const struct image_registry *r = op->registry;
     char text[DIGEST_TEXT_CAP];
-    for (size_t i = 0; r->hooks != NULL && op->status == 0 && i < op->tags_len; i++) {
+    for (size_t i = 0; r->hooks != NULL && op->job->status == 0 && i < op->job->tags_len; i++) {
         const struct image_ref ref = pushed_tag(op, i);
         r->hooks->pushed(r->hooks_arg, &ref);
     }
-    if (op->req != NULL && op->status == -EBADMSG) {
-        image_registry_error(op->req, 400, "DIGEST_INVALID", err_text(&op->error));
+    if (op->req != NULL && op->job->status == -EBADMSG) {
+        image_registry_error(op->req, 400, "DIGEST_INVALID", err_text(&op->job->error));
         return;
     }
     if (answered(op)) {
@@ -503,16 +477,16 @@ static void manifest_put_answer(struct image_reg_op *op)
     }
     struct http_req *req = op->req;
     image_reg_headers(req);
-    if (op->has_subject) {
-        http_res_header(req, "OCI-Subject", digest_format(&op->subject, text));
+    if (op->job->has_subject) {
+        http_res_header(req, "OCI-Subject", digest_format(&op->job->subject, text));
     }
-    digest_format(&op->info.digest, text);
-    http_res_headerf(req, "Location", "/v2/%s/manifests/%s", op->route.ref.repository, text);
+    digest_format(&op->job->info.digest, text);
+    http_res_headerf(req, "Location", "/v2/%s/manifests/%s", op->job->route.ref.repository, text);
     http_res_header(req, "Docker-Content-Digest", text);
-    if (op->route.ref.tag[0] == '\0' && op->tags_len > 0) {
+    if (op->job->route.ref.tag[0] == '\0' && op->job->tags_len > 0) {
         AUTO_BUF struct buf list = BUF_INIT(IMAGE_TAGS_PER_PUT * (IMAGE_TAG_MAX + 2));
-        for (size_t i = 0; i < op->tags_len; i++) {
-            buf_addf(&list, "%s%s", i > 0 ? ", " : "", op->tags[i]);
+        for (size_t i = 0; i < op->job->tags_len; i++) {
+            buf_addf(&list, "%s%s", i > 0 ? ", " : "", op->job->tags[i]);
         }
         http_res_header(req, "OCI-Tag", buf_cstr(&list));
     }
@@ -523,7 +497,7 @@ static void manifest_body(void *arg, struct http_req *req, int status, struct st
 {
     struct image_reg_op *op = arg;
     if (status == 0) {
-        status = buf_addstr(&op->body, body);
+        status = buf_addstr(&op->job->body, body);
     }
     if (status < 0) {
         char text[64];
@@ -542,14 +516,14 @@ static void manifest_body(void *arg, struct http_req *req, int status, struct st
 static bool take_tags(struct image_reg_op *op)
 {
     struct str query = http_req_head(op->req)->query;
-    if (op->route.ref.tag[0] != '\0') {
-        memcpy(op->tags[0], op->route.ref.tag, sizeof(op->tags[0]));
-        op->tags_len = 1;
+    if (op->job->route.ref.tag[0] != '\0') {
+        memcpy(op->job->tags[0], op->job->route.ref.tag, sizeof(op->job->tags[0]));
+        op->job->tags_len = 1;
         return true;
     }
     for (;;) {
         char tag[IMAGE_TAG_MAX + 1];
-        int r = http1_query(query, "tag", op->tags_len, tag, sizeof(tag));
+        int r = http1_query(query, "tag", op->job->tags_len, tag, sizeof(tag));
         if (r == -ENOENT) {
             return true;
         }
@@ -557,11 +531,11 @@ static bool take_tags(struct image_reg_op *op)
             image_registry_error(op->req, 400, "MANIFEST_INVALID", "a malformed tag");
             return false;
         }
-        if (op->tags_len == IMAGE_TAGS_PER_PUT) {
+        if (op->job->tags_len == IMAGE_TAGS_PER_PUT) {
             image_registry_error(op->req, 414, "MANIFEST_INVALID", "too many tags");
             return false;
         }
-        memcpy(op->tags[op->tags_len++], tag, sizeof(tag));
+        memcpy(op->job->tags[op->job->tags_len++], tag, sizeof(tag));
     }
 }
 
@@ -571,7 +545,7 @@ static void putter_gone(void *arg, bool aborted)
 {
     struct image_reg_op *op = arg;
     op->req = NULL;
-    if (!op->work.busy) {
+    if (op->job != NULL) {
         image_reg_op_free(op);
     }
 }
@@ -585,7 +559,7 @@ static void put_manifest_request(struct image_registry *r, struct http_req *req,
     }
     http_req_set_arg(req, op, putter_gone);
     struct str type = http1_header(http_req_head(req), "Content-Type");
-    if (str_copy(op->type, sizeof(op->type), type) < 0) {
+    if (str_copy(op->job->type, sizeof(op->job->type), type) < 0) {
         image_registry_error(req, 400, "MANIFEST_INVALID", "the Content-Type is too long");
         image_reg_op_free(op);
         return;
@@ -594,26 +568,26 @@ static void put_manifest_request(struct image_registry *r, struct http_req *req,
         image_reg_op_free(op);
         return;
     }
-    op->run = manifest_put_run;
+    op->job->run = manifest_put_run;
     op->answer = manifest_put_answer;
     http_req_read_all(req, (size_t)r->store->opt.manifest_bytes_max, manifest_body, op);
 }
 
 /* ---- lists ---- */
 
-static void names_run(struct image_reg_op *op)
+static void names_run(struct image_reg_job *job)
 {
-    bool tags = op->route.kind == IMAGE_ROUTE_TAGS;
+    bool tags = job->route.kind == IMAGE_ROUTE_TAGS;
     struct json_w w;
-    json_w_init(&w, &op->body, false);
+    json_w_init(&w, &job->body, false);
     json_w_obj(&w);
     if (tags) {
-        json_kv_cstr(&w, "name", op->route.ref.repository);
+        json_kv_cstr(&w, "name", job->route.ref.repository);
     }
     json_kv_arr(&w, tags ? "tags" : "repositories");
-    op->status = image_store_names(op->registry->store, tags ? op->route.ref.repository : NULL,
-                                   op->last, op->n, &w, op->next, &op->error);
-    op->no_repo = true;
+    job->status = image_store_names(job->store, tags ? job->route.ref.repository : NULL, job->last,
+                                    job->n, &w, job->next, &job->error);
+    job->no_repo = true;
     json_w_end(&w);
     json_w_end(&w);
 }
@@ -624,13 +598,13 @@ static void names_answer(struct image_reg_op *op)
         return;
     }
     /* n=0 asks for nothing, and there is nothing next to it. */
-    if (op->next[0] != '\0' && op->n > 0) {
-        bool tags = op->route.kind == IMAGE_ROUTE_TAGS;
+    if (op->job->next[0] != '\0' && op->job->n > 0) {
+        bool tags = op->job->route.kind == IMAGE_ROUTE_TAGS;
         http_res_headerf(op->req, "Link", "</v2/%s%s?n=%llu&last=%s>; rel=\"next\"",
-                         op->route.ref.repository, tags ? "/tags/list" : "_catalog",
-                         (unsigned long long)op->n, op->next);
+                         op->job->route.ref.repository, tags ? "/tags/list" : "_catalog",
+                         (unsigned long long)op->job->n, op->job->next);
     }
-    answer_list(op->req, "application/json", &op->body);
+    answer_list(op->req, "application/json", &op->job->body);
 }
 
 static void list_names(struct image_registry *r, struct http_req *req,
@@ -641,34 +615,34 @@ static void list_names(struct image_registry *r, struct http_req *req,
     if (op == NULL) {
         return;
     }
-    op->n = NAMES_DEFAULT;
+    op->job->n = NAMES_DEFAULT;
     if (!image_reg_query(req, "n", n, sizeof(n)) ||
-        !image_reg_query(req, "last", op->last, sizeof(op->last))) {
+        !image_reg_query(req, "last", op->job->last, sizeof(op->job->last))) {
         image_reg_op_free(op);
         return;
     }
-    if (n[0] != '\0' && str_u64(str_of(n), &op->n) < 0) {
+    if (n[0] != '\0' && str_u64(str_of(n), &op->job->n) < 0) {
         image_registry_error(req, 400, "UNSUPPORTED", "n is not a number");
         image_reg_op_free(op);
         return;
     }
-    op->n = op->n < NAMES_MAX ? op->n : NAMES_MAX;
-    op->run = names_run;
+    op->job->n = op->job->n < NAMES_MAX ? op->job->n : NAMES_MAX;
+    op->job->run = names_run;
     op->answer = names_answer;
     image_reg_op_start(op);
 }
 
-static void referrers_run(struct image_reg_op *op)
+static void referrers_run(struct image_reg_job *job)
 {
     struct json_w w;
-    json_w_init(&w, &op->body, false);
+    json_w_init(&w, &job->body, false);
     json_w_obj(&w);
     json_kv_int(&w, "schemaVersion", 2);
     json_kv_cstr(&w, "mediaType", IMAGE_TYPE_OCI_INDEX);
     json_kv_arr(&w, "manifests");
-    op->status =
-        image_store_referrers(op->registry->store, op->route.ref.repository, &op->route.ref.digest,
-                              op->type, op->last, REFERRERS_MAX, &w, op->next, &op->error);
+    job->status =
+        image_store_referrers(job->store, job->route.ref.repository, &job->route.ref.digest,
+                              job->type, job->last, REFERRERS_MAX, &w, job->next, &job->error);
     json_w_end(&w);
     json_w_end(&w);
 }
@@ -679,17 +653,18 @@ static void referrers_answer(struct image_reg_op *op)
     if (answered(op)) {
         return;
     }
-    if (op->type[0] != '\0') {
+    if (op->job->type[0] != '\0') {
         http_res_header(op->req, "OCI-Filters-Applied", "artifactType");
     }
-    if (op->next[0] != '\0') {
+    if (op->job->next[0] != '\0') {
         AUTO_BUF struct buf type = BUF_INIT(3 * IMAGE_MEDIA_TYPE_MAX);
-        image_url_escape(&type, str_of(op->type));
+        image_url_escape(&type, str_of(op->job->type));
         http_res_headerf(op->req, "Link", "</v2/%s/referrers/%s?last=%s%s%s>; rel=\"next\"",
-                         op->route.ref.repository, digest_format(&op->route.ref.digest, text),
-                         op->next, type.len > 0 ? "&artifactType=" : "", buf_cstr(&type));
+                         op->job->route.ref.repository,
+                         digest_format(&op->job->route.ref.digest, text), op->job->next,
+                         type.len > 0 ? "&artifactType=" : "", buf_cstr(&type));
     }
-    answer_list(op->req, IMAGE_TYPE_OCI_INDEX, &op->body);
+    answer_list(op->req, IMAGE_TYPE_OCI_INDEX, &op->job->body);
 }
 
 static void list_referrers(struct image_registry *r, struct http_req *req,
@@ -699,12 +674,12 @@ static void list_referrers(struct image_registry *r, struct http_req *req,
     if (op == NULL) {
         return;
     }
-    if (!image_reg_query(req, "artifactType", op->type, sizeof(op->type)) ||
-        !image_reg_query(req, "last", op->last, sizeof(op->last))) {
+    if (!image_reg_query(req, "artifactType", op->job->type, sizeof(op->job->type)) ||
+        !image_reg_query(req, "last", op->job->last, sizeof(op->job->last))) {
         image_reg_op_free(op);
         return;
     }
-    op->run = referrers_run;
+    op->job->run = referrers_run;
     op->answer = referrers_answer;
     image_reg_op_start(op);
 }
@@ -821,39 +796,21 @@ void image_registry_handle(struct image_registry *r, struct http_req *req, bool 
 
 /* ---- beginning and end ---- */
 
-static void registry_closed(struct loop_owner *o)
+static void registry_release(void *p)
 {
-    struct image_registry *r = CONTAINER_OF(o, struct image_registry, owner);
-    void (*on_closed)(void *arg) = r->on_closed;
-    void *arg = r->on_closed_arg;
-    map_release(&r->sessions);
-    mem_free(r);
-    if (on_closed != NULL) {
-        on_closed(arg);
-    }
+    map_release(&((struct image_registry *)p)->sessions);
 }
 
 int image_registry_new(struct loop *l, struct image_store *store, struct image_registry **ret,
                        struct err *e)
 {
-    struct image_registry *r = mem_zalloc(sizeof(*r));
+    struct image_registry *r = scope_open(scope_of(store), sizeof(*r), registry_release);
     if (r == NULL) {
         return err_set(e, -ENOMEM, "start the registry");
     }
     r->store = store;
-    list_init(&r->pulling);
-    loop_owner_init(&r->owner, l, registry_closed);
+    r->loop = l;
     image_reg_uploads_init(r);
     *ret = r;
     return 0;
-}
-
-void image_registry_close(struct image_registry *r, void (*on_closed)(void *arg), void *arg)
-{
-    REQUIRE(!r->closing);
-    r->closing = true;
-    r->on_closed = on_closed;
-    r->on_closed_arg = arg;
-    pulls_end(r);
-    image_reg_uploads_close(r);
 }

@@ -16,11 +16,11 @@ struct loop;
 struct image_registry;
 struct image_puller;
 
-/* Keeps its upload sessions; the store must outlive it. -ENOMEM. */
+/* Keeps its upload sessions, and ends with the store: close the HTTP server before. -ENOMEM. */
 int image_registry_new(struct loop *l, struct image_store *store, struct image_registry **ret,
                        struct err *e);
 /* From now on a manifest that is asked for and not here is pulled first, when it has an upstream;
- * then it is served. NULL: no more. The puller must outlive the registry. */
+ * then it is served. NULL: no more. */
 void image_registry_proxy(struct image_registry *r, struct image_puller *puller);
 /* Whoever keeps tags for more than this store. All are called on the loop. */
 struct image_tag_hooks {
@@ -39,8 +39,5 @@ void image_registry_handle(struct image_registry *r, struct http_req *req, bool 
 /* An answer in the registry's error format, for callers that refuse a /v2 request themselves (401:
  * "UNAUTHORIZED", 429: "TOOMANYREQUESTS"); add headers before. */
 void image_registry_error(struct http_req *req, int status, const char *code, const char *message);
-/* Open sessions are dropped, running work is waited for; on_closed fires from the loop. Close the
- * HTTP server first. */
-void image_registry_close(struct image_registry *r, void (*on_closed)(void *arg), void *arg);
 
 #endif

@@ -1,56 +1,43 @@
 /*
- * Upload sessions. Bytes from the client gather in `fill`; a pool job writes and hashes `drain`;
- * the two change places when the job is done. While `fill` is full the request is paused, so a
- * client that is faster than the disk waits in its own socket.
+ * Upload sessions. Bytes from the client gather in `fill`; a pool job writes and hashes the file's
+ * chunk; the two change places when the job is done. While `fill` is full the request is paused, so
+ * a client that is faster than the disk waits in its own socket.
  *
- *   POST ─► IDLE ─► RECEIVING (PATCH, PUT, POST?digest=) ─► IDLE      after a PATCH
- *                       │                                └► FINISHING ─► REMOVING   after PUT or
- * POST └ an error, DELETE, age ────────────────────────► REMOVING ─► gone
+ *   POST ─► IDLE ─► RECEIVING (PATCH, PUT, POST?digest=) ─► IDLE        after a PATCH
+ *                                                        └► FINISHING   after PUT or POST
  *
- * It waits in IDLE (for the client, up to upload_age_ms), RECEIVING (for the client or the disk),
- * FINISHING and REMOVING (for the disk). One pool job at a time belongs to a session.
+ * It waits in IDLE (for the client, up to upload_age_ms), RECEIVING (for the client or the disk)
+ * and FINISHING (for the disk). Its scope ends after that, or with an error, a DELETE or its age.
  */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
 
 #include "agent/image/registry_internal.h"
+#include "agent/image/uv_blob_file.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum {
-    FILL_MAX = 256 * 1024,               /* from here on the client is paused */
-    FILL_CAP = FILL_MAX + (1024 * 1024), /* one read may come on top */
-    REHASH_BYTES = 256 * 1024,
-    EXPIRY_EVERY_MS = 10000,
-};
+enum { EXPIRY_EVERY_MS = 10000 };
 
-enum upload_state { UPLOAD_IDLE, UPLOAD_RECEIVING, UPLOAD_FINISHING, UPLOAD_REMOVING };
+enum upload_state { UPLOAD_IDLE, UPLOAD_RECEIVING, UPLOAD_FINISHING };
 
-static const struct {
-    const char *name;
-    unsigned next;
-} upload_states[] = {
-    [UPLOAD_IDLE] = { "idle", BIT(UPLOAD_RECEIVING) | BIT(UPLOAD_REMOVING) },
-    [UPLOAD_RECEIVING] = { "receiving",
-                           BIT(UPLOAD_IDLE) | BIT(UPLOAD_FINISHING) | BIT(UPLOAD_REMOVING) },
-    [UPLOAD_FINISHING] = { "finishing", BIT(UPLOAD_REMOVING) },
-    [UPLOAD_REMOVING] = { "removing", 0 },
+static const unsigned upload_next[] = {
+    [UPLOAD_IDLE] = BIT(UPLOAD_RECEIVING),
+    [UPLOAD_RECEIVING] = BIT(UPLOAD_IDLE) | BIT(UPLOAD_FINISHING),
+    [UPLOAD_FINISHING] = 0,
 };
 
 struct image_upload {
     struct list link;
-    struct loop_work work;
     struct image_registry *registry;
+    struct image_blob_file *file; /* NULL while the pool has it */
     enum upload_state state;
     char id[IMAGE_SESSION_LEN + 1];
     char repo[IMAGE_NAME_MAX + 1];
-    int fd;
-    struct digest_ctx *hash;
-    enum digest_algo algo; /* of hash */
-    uint64_t offset;       /* bytes written and hashed */
-    uint64_t last_ms;      /* when something was heard of it */
+    uint64_t offset;  /* the file's size after its last write */
+    uint64_t last_ms; /* when something was heard of it */
 
     /* the request that feeds it */
     struct http_req *req; /* NULL: none, or it went away */
@@ -58,21 +45,13 @@ struct image_upload {
     bool one_shot;        /* POST with a digest: nobody else knows the session */
     bool paused;
     bool body_over;
-    uint64_t need;    /* bytes to find room for before the next write */
     uint64_t promise; /* where the offset has to be at the end of the body; UINT64_MAX: anywhere */
-    struct digest want;
-    struct buf fill, drain;
-    bool renamed; /* the file is a blob now */
-
-    int job_status; /* the pool job's, until it is done */
-    struct err job_error;
-    int status; /* why it ends, 0 while all is well */
-    struct err error;
+    struct buf fill;
 };
 
 static void upload_move(struct image_upload *u, enum upload_state to)
 {
-    INSIST(upload_states[u->state].next & BIT(to));
+    INSIST(upload_next[u->state] & BIT(to));
     u->state = to;
 }
 
@@ -98,29 +77,6 @@ static struct http_req *take_req(struct image_upload *u)
     return req;
 }
 
-static void answer_error(struct image_upload *u)
-{
-    struct http_req *req = take_req(u);
-    const char *text = err_text(&u->error);
-    if (req == NULL) {
-        return;
-    }
-    switch (u->status) {
-    case -EBADMSG:
-        image_registry_error(req, 400, "DIGEST_INVALID", text);
-        break;
-    case -EMSGSIZE:
-        image_registry_error(req, 400, "SIZE_INVALID", text);
-        break;
-    case -ECANCELED:
-        image_registry_error(req, 404, "BLOB_UPLOAD_UNKNOWN", text);
-        break;
-    default:
-        image_reg_answer_failure(req, u->status, text);
-        break;
-    }
-}
-
 /* ---- the end of a session ---- */
 
 static void note(struct image_registry *r, uint64_t bytes)
@@ -128,182 +84,62 @@ static void note(struct image_registry *r, uint64_t bytes)
     image_store_note_uploads(r->store, r->uploads_len, bytes);
 }
 
-static void close_when_empty(struct image_registry *r)
+static void upload_release(void *p)
 {
-    if (r->closing && r->uploads_len == 0 && r->opening == 0) {
-        loop_owner_close(&r->owner);
-    }
+    buf_release(&((struct image_upload *)p)->fill);
 }
 
-static void upload_free(struct image_upload *u)
-{
-    struct image_registry *r = u->registry;
-    list_remove(&u->link);
-    r->uploads_len--;
-    fd_close(u->fd);
-    digest_ctx_free(u->hash);
-    buf_release(&u->fill);
-    buf_release(&u->drain);
-    mem_free(u);
-    note(r, 0);
-    close_when_empty(r);
-}
-
-static void remove_work(struct loop_work *w)
-{
-    struct image_upload *u = CONTAINER_OF(w, struct image_upload, work);
-    if (!u->renamed) {
-        image_upload_remove(u->registry->store, u->id);
-    }
-    /* The last reference frees the file's blocks: that takes time, and takes it here. */
-    u->fd = fd_close(u->fd);
-}
-
-static void remove_done(struct loop_work *w, int status)
-{
-    upload_free(CONTAINER_OF(w, struct image_upload, work));
-}
-
-static void remove_start(struct image_upload *u)
-{
-    if (loop_work_start(&u->work, &u->registry->owner, remove_work, remove_done) < 0) {
-        remove_work(&u->work); /* no memory for a job: then at once */
-        upload_free(u);
-    }
-}
-
-/* The session is over: nobody finds it any more. A job that runs goes on; its end removes the file.
- */
 static void upload_end(struct image_upload *u)
 {
-    if (u->state == UPLOAD_REMOVING) {
-        return;
-    }
-    upload_move(u, UPLOAD_REMOVING);
-    map_remove(&u->registry->sessions, str_of(u->id));
-    if (u->req != NULL) {
-        answer_error(u);
-    }
-    if (!u->work.busy) {
-        remove_start(u);
-    }
+    struct image_registry *r = u->registry;
+    map_remove(&r->sessions, str_of(u->id));
+    list_remove(&u->link);
+    r->uploads_len--;
+    note(r, 0);
+    scope_end(scope_of(u));
 }
 
 static void upload_fail(struct image_upload *u, int status, const char *text)
 {
-    u->status = err_say(&u->error, status, "%s", text);
-    upload_end(u);
-}
-
-/* ---- finishing ---- */
-
-/* The client's digest is of another algorithm than the one that ran along. */
-static int rehash(struct image_upload *u, struct digest *ret)
-{
-    struct digest_ctx AUTO_DIGEST_CTX *ctx = NULL;
-    char AUTO_MEM *bytes = mem_alloc(REHASH_BYTES);
-    if (bytes == NULL || digest_ctx_new(u->want.algo, &ctx) < 0) {
-        return err_set(&u->job_error, -ENOMEM, "hash an upload");
-    }
-    for (uint64_t at = 0; at < u->offset;) {
-        ssize_t n = sys_pread_full(u->fd, bytes, REHASH_BYTES, at);
-        if (n <= 0) {
-            return err_set(&u->job_error, n < 0 ? (int)n : -EIO, "read an upload back");
-        }
-        digest_ctx_update(ctx, bytes, (size_t)n);
-        at += (uint64_t)n;
-    }
-    digest_ctx_final(ctx, ret);
-    return 0;
-}
-
-/* What the job came to counts unless something was wrong before. */
-static void take_job_status(struct image_upload *u, int status)
-{
-    if (status < 0) {
-        u->job_status = err_set(&u->job_error, status, "upload");
-    }
-    if (u->status == 0 && u->job_status < 0) {
-        u->status = u->job_status;
-        u->error = u->job_error;
-    }
-}
-
-static void finish_work(struct loop_work *w)
-{
-    struct image_upload *u = CONTAINER_OF(w, struct image_upload, work);
-    struct digest got;
-    if (u->want.algo == u->algo) {
-        digest_ctx_final(u->hash, &got);
-    } else {
-        u->job_status = rehash(u, &got);
-    }
-    if (u->job_status == 0 && !digest_eq(&got, &u->want)) {
-        char text[DIGEST_TEXT_CAP];
-        u->job_status =
-            err_say(&u->job_error, -EBADMSG, "the content is %s", digest_format(&got, text));
-    }
-    if (u->job_status == 0) {
-        u->job_status = image_upload_commit(u->registry->store, u->id, u->fd, &u->want, u->offset,
-                                            u->repo, &u->job_error);
-        u->renamed = u->job_status == 0;
-    }
-}
-
-static void finish_done(struct loop_work *w, int status)
-{
-    struct image_upload *u = CONTAINER_OF(w, struct image_upload, work);
-    take_job_status(u, status);
-    if (u->status == 0) {
-        struct http_req *req = take_req(u);
-        note(u->registry, u->offset);
-        if (req != NULL) {
-            image_reg_created_blob(req, u->repo, &u->want);
-        }
+    struct http_req *req = take_req(u);
+    if (req != NULL && (status == -EBADMSG || status == -EMSGSIZE)) {
+        image_registry_error(req, 400, status == -EBADMSG ? "DIGEST_INVALID" : "SIZE_INVALID",
+                             text);
+    } else if (req != NULL) {
+        image_reg_answer_failure(req, status, text);
     }
     upload_end(u);
 }
 
 /* ---- receiving ---- */
 
-static void write_work(struct loop_work *w)
+static void finish_done(void *arg)
 {
-    struct image_upload *u = CONTAINER_OF(w, struct image_upload, work);
-    /* Others write, too, and how long a body is may not have been said. */
-    uint64_t more = u->need > u->drain.len ? u->need : u->drain.len;
-    u->job_status = image_store_room(u->registry->store, u->offset, more, &u->job_error);
-    u->need = 0;
-    if (u->job_status == 0 && u->drain.len > 0) {
-        u->job_status = sys_pwrite_full(u->fd, u->drain.data, u->drain.len, u->offset);
-        if (u->job_status < 0) {
-            err_set(&u->job_error, u->job_status, "write an upload");
-        }
+    struct image_upload *u = arg;
+    if (u->file->rc < 0) {
+        upload_fail(u, u->file->rc, err_text(&u->file->error));
+        return;
     }
-    if (u->job_status == 0) {
-        digest_ctx_update(u->hash, buf_cstr(&u->drain), u->drain.len);
+    struct http_req *req = take_req(u);
+    note(u->registry, u->offset);
+    if (req != NULL) {
+        image_reg_created_blob(req, u->repo, &u->file->want);
     }
+    upload_end(u);
 }
 
 static void pump(struct image_upload *u);
 
-static void write_done(struct loop_work *w, int status)
+static void write_done(void *arg)
 {
-    struct image_upload *u = CONTAINER_OF(w, struct image_upload, work);
-    if (status == 0 && u->job_status == 0) {
-        u->offset += u->drain.len;
+    struct image_upload *u = arg;
+    u->offset = u->file->size;
+    u->last_ms = loop_now_ms(u->registry->loop);
+    if (u->file->rc < 0) {
+        upload_fail(u, u->file->rc, err_text(&u->file->error));
+    } else {
+        pump(u);
     }
-    take_job_status(u, status);
-    buf_reset(&u->drain);
-    u->last_ms = loop_now_ms(u->registry->owner.loop);
-    if (u->state == UPLOAD_REMOVING) {
-        remove_start(u); /* it ended while this ran */
-        return;
-    }
-    if (u->status < 0) {
-        upload_end(u);
-        return;
-    }
-    pump(u);
 }
 
 /* All that came is on disk. */
@@ -311,11 +147,11 @@ static void received(struct image_upload *u)
 {
     if (u->req == NULL) { /* the client broke off; what it sent stays, and Range will tell */
         if (u->one_shot) {
-            upload_fail(u, -ECANCELED, "the client went away");
+            upload_end(u);
         } else {
             upload_move(u, UPLOAD_IDLE);
             buf_release(&u->fill);
-            buf_release(&u->drain);
+            buf_release(&u->file->chunk);
         }
         return;
     }
@@ -327,30 +163,25 @@ static void received(struct image_upload *u)
         struct http_req *req = take_req(u);
         upload_move(u, UPLOAD_IDLE);
         buf_release(&u->fill);
-        buf_release(&u->drain);
+        buf_release(&u->file->chunk);
         session_headers(req, u);
         http_res_send(req, 202, NULL, NULL, 0);
         return;
     }
     upload_move(u, UPLOAD_FINISHING);
-    if (loop_work_start(&u->work, &u->registry->owner, finish_work, finish_done) < 0) {
-        upload_fail(u, -ENOMEM, "out of memory");
-    }
+    SCOPE_WORK(&u->file, image_blob_file_commit, finish_done, u);
 }
 
 static void pump(struct image_upload *u)
 {
-    if (u->work.busy) {
+    if (u->file == NULL) {
         return;
     }
-    if (u->fill.len > 0 || u->need > 0) {
-        struct buf empty = u->drain;
-        u->drain = u->fill;
+    if (u->fill.len > 0 || u->file->need > 0) {
+        struct buf empty = u->file->chunk;
+        u->file->chunk = u->fill;
         u->fill = empty;
-        if (loop_work_start(&u->work, &u->registry->owner, write_work, write_done) < 0) {
-            upload_fail(u, -ENOMEM, "out of memory");
-            return;
-        }
+        SCOPE_WORK(&u->file, image_blob_file_write, write_done, u);
         if (u->paused && u->req != NULL) {
             u->paused = false;
             http_req_resume(u->req);
@@ -368,12 +199,12 @@ static void body_data(void *arg, struct http_req *req, struct str data)
         upload_fail(u, -ENOMEM, "out of memory");
         return;
     }
-    if (u->fill.len >= FILL_MAX && u->work.busy) {
+    if (u->fill.len >= IMAGE_FILL_MAX && u->file == NULL) {
         u->paused = true;
         http_req_pause(req);
     }
     /* Small pieces gather while nothing is urgent; the job is not worth less than this. */
-    if (u->fill.len >= FILL_MAX / 2) {
+    if (u->fill.len >= IMAGE_FILL_MAX / 2) {
         pump(u);
     }
 }
@@ -408,10 +239,10 @@ static void receive(struct image_upload *u, struct http_req *req, bool finish, u
     u->promise = promise;
     u->paused = false;
     u->body_over = false;
-    u->need = head->has_length ? head->length : 0;
-    u->last_ms = loop_now_ms(u->registry->owner.loop);
-    buf_init(&u->fill, FILL_CAP);
-    buf_init(&u->drain, FILL_CAP);
+    u->file->need = head->has_length ? head->length : 0;
+    u->last_ms = loop_now_ms(u->registry->loop);
+    buf_init(&u->fill, IMAGE_FILL_CAP);
+    buf_init(&u->file->chunk, IMAGE_FILL_CAP);
     http_req_set_arg(req, u, feeder_gone);
     const struct http_body_sink sink = { .on_data = body_data, .on_end = body_end, .arg = u };
     http_req_read(req, u->registry->store->opt.blob_bytes_max - u->offset, &sink);
@@ -419,43 +250,42 @@ static void receive(struct image_upload *u, struct http_req *req, bool finish, u
 
 /* ---- opening ---- */
 
-static void open_run(struct image_reg_op *op)
+static void open_run(struct image_reg_job *job)
 {
-    struct image_store *s = op->registry->store;
-    if (op->mount) {
-        op->status = image_blob_mount(s, op->from, op->route.ref.repository, &op->want, &op->error);
-        if (op->status != -ENOENT) {
+    struct image_store *s = job->store;
+    if (job->mount) {
+        job->status =
+            image_blob_mount(s, job->from, job->route.ref.repository, &job->want, &job->error);
+        if (job->status != -ENOENT) {
             return;
         }
-        op->mount = false; /* not to be had: the client pushes it */
-        op->error = (struct err){ 0 };
-        op->want = (struct digest){ 0 };
+        job->mount = false; /* not to be had: the client pushes it */
+        job->error = (struct err){ 0 };
+        job->want = (struct digest){ 0 };
     }
-    op->status = image_store_room(s, 0, op->length, &op->error);
-    if (op->status == 0) {
-        op->status = image_upload_create(s, op->upload, &op->fd, &op->error);
+    job->status = image_store_room(s, 0, job->length, &job->error);
+    if (job->status == 0) {
+        job->status = image_upload_create(s, job->upload, &job->fd, &job->error);
     }
 }
 
-static struct image_upload *upload_new(struct image_reg_op *op)
+static struct image_upload *upload_new(struct image_registry *r, struct image_reg_job *job)
 {
-    struct image_registry *r = op->registry;
-    struct image_upload *u = mem_zalloc(sizeof(*u));
-    if (u == NULL || digest_ctx_new(op->algo, &u->hash) < 0) {
-        mem_free(u);
+    struct image_upload *u = scope_open(scope_of(r), sizeof(*u), upload_release);
+    if (u == NULL) {
         return NULL;
     }
     u->registry = r;
-    u->algo = op->algo;
-    u->last_ms = loop_now_ms(r->owner.loop);
-    memcpy(u->id, op->upload, sizeof(u->id));
-    memcpy(u->repo, op->route.ref.repository, sizeof(u->repo));
-    if (map_add(&r->sessions, str_of(u->id), u) < 0) {
-        digest_ctx_free(u->hash);
-        mem_free(u);
+    u->last_ms = loop_now_ms(r->loop);
+    memcpy(u->id, job->upload, sizeof(u->id));
+    memcpy(u->repo, job->route.ref.repository, sizeof(u->repo));
+    u->file = image_blob_file_new(scope_of(u), r->store, u->repo, job->algo);
+    if (u->file == NULL || map_add(&r->sessions, str_of(u->id), u) < 0) {
+        scope_end(scope_of(u));
         return NULL;
     }
-    u->fd = fd_take(&op->fd);
+    memcpy(u->file->name, job->upload, sizeof(u->file->name));
+    u->file->fd = fd_take(&job->fd);
     list_push_back(&r->uploads, &u->link);
     r->uploads_len++;
     note(r, 0);
@@ -464,35 +294,28 @@ static struct image_upload *upload_new(struct image_reg_op *op)
 
 static void open_answer(struct image_reg_op *op)
 {
-    struct image_registry *r = op->registry;
+    struct image_reg_job *job = op->job;
     struct http_req *req = op->req;
-    r->opening--;
-    struct image_upload *u = op->fd >= 0 ? upload_new(op) : NULL;
-    if (u == NULL && op->fd >= 0) {
-        image_upload_remove(r->store, op->upload);
-        op->status = err_set(&op->error, -ENOMEM, "open an upload");
+    struct image_upload *u = NULL;
+    op->registry->opening--;
+    if (req == NULL) {
+        return;
     }
-    if (req == NULL || r->closing) {
-        if (u != NULL) {
-            upload_fail(u, -ECANCELED, "the client went away");
-        }
-    }
-    if (req != NULL && op->status < 0) {
-        image_reg_answer_error(req, &op->route, op->status, op->no_repo, err_text(&op->error));
-    } else if (req != NULL && op->mount) {
-        image_reg_created_blob(req, op->route.ref.repository, &op->want);
-    } else if (req != NULL && r->closing) {
-        image_registry_error(req, 503, "UNKNOWN", "the registry is closing");
-    } else if (req != NULL && u != NULL && op->want.algo != DIGEST_NONE) {
+    if (job->status < 0) {
+        image_reg_answer_error(req, &job->route, job->status, job->no_repo, err_text(&job->error));
+    } else if (job->mount) {
+        image_reg_created_blob(req, job->route.ref.repository, &job->want);
+    } else if ((u = upload_new(op->registry, job)) == NULL) {
+        image_reg_answer_failure(req, -ENOMEM, "out of memory");
+    } else if (job->want.algo != DIGEST_NONE) {
         op->req = NULL; /* the session's from here on */
-        u->want = op->want;
+        u->file->want = job->want;
         u->one_shot = true;
         receive(u, req, true, UINT64_MAX);
-    } else if (req != NULL && u != NULL) {
+    } else {
         session_headers(req, u);
         http_res_send(req, 202, NULL, NULL, 0);
     }
-    close_when_empty(r);
 }
 
 /* A digest parameter. False: malformed, and answered. */
@@ -517,33 +340,33 @@ static bool take_wishes(struct image_reg_op *op, bool sees_all)
 {
     struct http_req *req = op->req;
     char algo[16];
-    if (!take_digest(req, "mount", &op->want)) {
+    if (!take_digest(req, "mount", &op->job->want)) {
         return false;
     }
-    op->mount = op->want.algo != DIGEST_NONE;
-    if (!op->mount && !take_digest(req, "digest", &op->want)) {
+    op->job->mount = op->job->want.algo != DIGEST_NONE;
+    if (!op->job->mount && !take_digest(req, "digest", &op->job->want)) {
         return false;
     }
     if (!image_reg_query(req, "digest-algorithm", algo, sizeof(algo)) ||
-        !image_reg_query(req, "from", op->from, sizeof(op->from))) {
+        !image_reg_query(req, "from", op->job->from, sizeof(op->job->from))) {
         return false;
     }
-    op->algo = op->want.algo != DIGEST_NONE ? op->want.algo : DIGEST_SHA256;
+    op->job->algo = op->job->want.algo != DIGEST_NONE ? op->job->want.algo : DIGEST_SHA256;
     if (algo[0] != '\0') {
-        op->algo = strcmp(algo, "sha512") == 0   ? DIGEST_SHA512
-                   : strcmp(algo, "sha256") == 0 ? DIGEST_SHA256
-                                                 : DIGEST_NONE;
+        op->job->algo = strcmp(algo, "sha512") == 0   ? DIGEST_SHA512
+                        : strcmp(algo, "sha256") == 0 ? DIGEST_SHA256
+                                                      : DIGEST_NONE;
     }
-    if (op->algo == DIGEST_NONE) {
+    if (op->job->algo == DIGEST_NONE) {
         image_registry_error(req, 400, "UNSUPPORTED", "digest-algorithm is sha256 or sha512");
         return false;
     }
     /* A name that breaks the rules holds no blob, and without one it is anybody's: then it is an
      * ordinary upload. */
-    bool anybodys = op->mount && op->from[0] == '\0' && !sees_all;
-    if (anybodys || (op->from[0] != '\0' && !image_name_ok(str_of(op->from)))) {
-        op->mount = false;
-        op->want = (struct digest){ 0 };
+    bool anybodys = op->job->mount && op->job->from[0] == '\0' && !sees_all;
+    if (anybodys || (op->job->from[0] != '\0' && !image_name_ok(str_of(op->job->from)))) {
+        op->job->mount = false;
+        op->job->want = (struct digest){ 0 };
     }
     return true;
 }
@@ -565,13 +388,11 @@ void image_reg_post_upload(struct image_registry *r, struct http_req *req,
         return;
     }
     const struct http1_head *head = http_req_head(req);
-    op->length = head->has_length ? head->length : 0;
-    op->run = open_run;
+    op->job->length = head->has_length ? head->length : 0;
+    op->job->run = open_run;
     op->answer = open_answer;
     r->opening++;
-    if (!image_reg_op_start(op)) {
-        r->opening--;
-    }
+    image_reg_op_start(op);
 }
 
 /* ---- requests to a session ---- */
@@ -622,7 +443,7 @@ static void put_session(struct image_upload *u, struct http_req *req)
         return;
     }
     if (take_range(req, u, &promise)) {
-        u->want = want;
+        u->file->want = want;
         receive(u, req, true, promise);
     }
 }
@@ -663,12 +484,12 @@ void image_reg_session(struct image_registry *r, struct http_req *req,
     }
 }
 
-/* ---- age, beginning, end ---- */
+/* ---- age ---- */
 
-static void expire(struct loop_timer *t)
+static void expire(void *arg)
 {
-    struct image_registry *r = CONTAINER_OF(t, struct image_registry, expiry);
-    uint64_t now = loop_now_ms(r->owner.loop);
+    struct image_registry *r = arg;
+    uint64_t now = loop_now_ms(r->loop);
     LIST_EACH_SAFE (l, &r->uploads) {
         struct image_upload *u = LIST_ITEM(l, struct image_upload, link);
         if (u->state == UPLOAD_IDLE && now - u->last_ms >= r->store->opt.upload_age_ms) {
@@ -683,18 +504,5 @@ void image_reg_uploads_init(struct image_registry *r)
     sys_random(key, sizeof(key));
     map_init(&r->sessions, r->store->opt.uploads_max, key[0], key[1]);
     list_init(&r->uploads);
-    loop_timer_init(&r->expiry, &r->owner, expire);
-    loop_timer_start(&r->expiry, EXPIRY_EVERY_MS, EXPIRY_EVERY_MS);
-}
-
-void image_reg_uploads_close(struct image_registry *r)
-{
-    loop_timer_close(&r->expiry);
-    LIST_EACH_SAFE (l, &r->uploads) {
-        struct image_upload *u = LIST_ITEM(l, struct image_upload, link);
-        if (u->state != UPLOAD_FINISHING) {
-            upload_fail(u, -ECANCELED, "the registry is closing");
-        }
-    }
-    close_when_empty(r);
+    scope_timer_start(scope_of(r), &r->expiry, EXPIRY_EVERY_MS, EXPIRY_EVERY_MS, expire, r);
 }

@@ -35,11 +35,8 @@ static void resolved(void *arg, int status, struct image_resolved *image, const 
     struct iron_call *c = x->call;
     bool ready = false;
 
-    scope_drop(scope_of(x));
-    if (scope_ended(scope_of(x))) {
-        image_resolved_free(image);
-    } else if (x->want == NULL && status == -ENOENT &&
-               supply_in_cluster(c->node, &x->ref, &x->run.image_digest)) {
+    if (x->want == NULL && status == -ENOENT &&
+        supply_in_cluster(c->node, &x->ref, &x->run.image_digest)) {
         x->ref.digest = x->run.image_digest; /* a member has it */
         x->want = supply_want_new(c->node, &x->run, "", fetched, x, &ready);
         if (ready) {
@@ -58,9 +55,7 @@ static void resolved(void *arg, int status, struct image_resolved *image, const 
 
 static void resolve(struct iron_wanted *x)
 {
-    if (supply_resolve(x->call->node, &x->ref, resolved, x) == 0) {
-        scope_hold(scope_of(x)); /* the store's answer cannot be cancelled */
-    } else {
+    if (supply_resolve(x->call->node, scope_of(x), &x->ref, resolved, x) != 0) {
         iron_say(x->call, 503, "the image store is busy");
     }
 }

@@ -135,14 +135,13 @@ static void on_image(void *arg, int status, struct image_resolved *image, const 
     }
     image_resolved_free(image);
     answer(x->query);
-    mem_free(x);
 }
 
 /* Here, at another member, or to be had from a registry: then a run finds it. */
 static void look_at_image(struct query *q, const struct job *job)
 {
     struct node *n = q->node;
-    struct looked *x = base_new(sizeof *x, "a look at a job");
+    struct looked *x = base_alloc(scope_of(q), sizeof *x, NULL);
     struct image_ref ref;
     struct digest theirs;
 
@@ -150,8 +149,7 @@ static void look_at_image(struct query *q, const struct job *job)
     (void)snprintf(x->image, sizeof x->image, "%s", job->image);
     if (image_ref_parse(str_of(job->image), &ref, NULL) != 0 ||
         supply_has_upstream(n, ref.repository) || supply_in_cluster(n, &ref, &theirs) ||
-        supply_lookup(n, &ref, on_image, x) != 0) {
-        mem_free(x);
+        supply_lookup(n, scope_of(q), &ref, on_image, x) != 0) {
         answer(q);
     }
 }

@@ -272,7 +272,7 @@ void runs_images_again(struct node *n)
         struct image_ref ref;
         list_remove(&r->image_wait);
         int rc = image_ref_parse(str_of(r->run.image), &ref, NULL);
-        rc = rc == 0 ? supply_lookup(n, &ref, on_image, r) : rc;
+        rc = rc == 0 ? supply_lookup(n, scope_of(r), &ref, on_image, r) : rc;
         if (rc != 0) {
             request_fail_store(r, rc);
         }
@@ -429,7 +429,7 @@ static void with_document(struct request *r, const struct runs_submit_args *s)
         image_found(r);
         return;
     }
-    int rc = supply_resolve(n, &ref, on_image, r);
+    int rc = supply_resolve(n, scope_of(r), &ref, on_image, r);
     if (rc != 0) {
         request_fail_store(r, rc);
     }

@@ -25,7 +25,7 @@ static void on_list(void *arg, int status, struct str text, const struct err *e)
 {
     struct query *q = arg;
 
-    if (status == 0 && !q->node->closing) {
+    if (status == 0) {
         AUTO_BUF struct buf full = BUF_INIT(2 * text.n + LIST_MORE);
         supply_programs_list(q->node, text, &full);
         if (buf_error(&full) == 0) {
@@ -39,7 +39,7 @@ static void on_list(void *arg, int status, struct str text, const struct err *e)
 void supply_list(struct node *n, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
-    int rc = image_store_list(n->images, on_list, q);
+    int rc = image_store_list(n->images, scope_of(q), on_list, q);
 
     if (rc != 0) {
         base_out_of_memory("a list of images");
@@ -54,9 +54,6 @@ static void on_diff_ids(void *arg, int status, const struct digest *diff_ids, si
     struct node *n = arg;
 
     n->supply->sweeping = false;
-    if (n->closing) {
-        return;
-    }
     if (status == 0) {
         status = sandbox_client_keep_layers(n->launcher, diff_ids, len);
     }
@@ -67,8 +64,8 @@ static void on_diff_ids(void *arg, int status, const struct digest *diff_ids, si
 
 void supply_sweep_layers(struct node *n)
 {
-    if (!n->supply->sweeping && !n->closing) {
-        n->supply->sweeping = image_store_diff_ids(n->images, on_diff_ids, n) == 0;
+    if (!n->supply->sweeping) {
+        n->supply->sweeping = image_store_diff_ids(n->images, &n->scope, on_diff_ids, n) == 0;
     }
 }
 
@@ -103,7 +100,6 @@ static void on_tags_deleted(void *arg, int status)
     struct deleting *x = arg;
 
     on_pruned(x->query, 0, &x->pruned, NULL);
-    mem_free(x);
 }
 
 /* The cluster's tags go after the store's, or the store would drop the tag and keep the image. */
@@ -119,7 +115,6 @@ static void on_deleted(void *arg, int status, const struct image_pruned *pruned,
     }
     if (status != 0 && tags == 0) {
         on_pruned(x->query, status, pruned, e);
-        mem_free(x);
         return;
     }
     x->pruned = status == 0 ? *pruned : (struct image_pruned){ .images = tags };
@@ -165,9 +160,9 @@ void supply_delete(struct node *n, struct str repository, struct str reference, 
     }
     unpin_idle(n);
     supply_kept_deleted(n, &ref);
-    struct deleting *x = base_new(sizeof *x, "a deletion");
+    struct deleting *x = base_alloc(scope_of(q), sizeof *x, NULL);
     *x = (struct deleting){ .query = q, .ref = ref };
-    if (image_store_delete(n->images, &ref, on_deleted, x) != 0) {
+    if (image_store_delete(n->images, scope_of(q), &ref, on_deleted, x) != 0) {
         base_out_of_memory("a deletion");
     }
 }
@@ -177,7 +172,7 @@ void supply_prune(struct node *n, answer_text_fn *fn, void *arg)
     struct query *q = query_new(n, fn, arg);
 
     unpin_idle(n);
-    if (image_store_prune(n->images, on_pruned, q) != 0) {
+    if (image_store_prune(n->images, scope_of(q), on_pruned, q) != 0) {
         base_out_of_memory("a clean-up");
     }
 }

@@ -288,15 +288,13 @@ static void on_scan_resolved(void *arg, int status, struct image_resolved *image
     struct node *n = arg;
     struct digest d = n->supply->programs->scanning;
 
-    if (!n->closing && image != NULL && image->foreign) {
+    if (image != NULL && image->foreign) {
         scan_foreign(n, image);
         return;
     }
-    if (n->closing || status != 0) {
+    if (status != 0) {
         image_resolved_free(image);
-        if (!n->closing) {
-            scan_failed(n, &d);
-        }
+        scan_failed(n, &d);
         return;
     }
     struct supply_image *img = supply_find(n, &image->digest);
@@ -324,19 +322,20 @@ void supply_programs_want(struct node *n, const struct digest *d)
     if (n->supply->programs->busy && known(n, &n->supply->programs->scanning) != NULL) {
         n->supply->programs->busy = false; /* it was found out in another way */
     }
-    if (n->closing || !n->ready || known(n, d) != NULL || n->supply->programs->busy ||
+    if (!n->ready || known(n, d) != NULL || n->supply->programs->busy ||
         (img != NULL && img->state != SUPPLY_COLD && img->state != SUPPLY_READY)) {
         return; /* one at a time: it is asked again */
     }
     n->supply->programs->scanning = *d;
-    n->supply->programs->busy = image_store_resolve(n->images, &ref, on_scan_resolved, n) == 0;
+    n->supply->programs->busy =
+        image_store_resolve(n->images, &n->scope, &ref, on_scan_resolved, n) == 0;
 }
 
 /* ---- reading the indexes ---- */
 
+/* What the pool thread gets. */
 struct reading {
-    struct loop_work work;
-    struct node *node;
+    int dir; /* db/programs */
     struct digest digest;
     bool is_index;
     struct image_platforms platforms; /* of an index: what it is for, one of which is read here */
@@ -349,8 +348,15 @@ struct reading {
     struct image_programs facts;
 };
 
-static void reading_free(struct reading *r)
+struct scan {
+    struct node *node;
+    struct reading *reading;
+};
+
+static void reading_release(void *p)
 {
+    struct reading *r = p;
+
     for (size_t i = 0; i < r->n; i++) {
         fd_close(r->fds[i]);
     }
@@ -359,7 +365,6 @@ static void reading_free(struct reading *r)
     image_strv_release(&r->config.env);
     mem_free(r->config.workdir);
     mem_free(r->fds);
-    mem_free(r);
 }
 
 static int index_read(int fd, struct buf *to)
@@ -378,9 +383,9 @@ static int index_read(int fd, struct buf *to)
     return 0;
 }
 
-static void read_work(struct loop_work *w)
+static void read_work(void *job)
 {
-    struct reading *r = CONTAINER_OF(w, struct reading, work);
+    struct reading *r = job;
     struct buf *texts = mem_calloc(r->n, sizeof(*texts));
     struct str *views = mem_calloc(r->n, sizeof(*views));
     AUTO_BUF struct buf note = BUF_INIT(NOTE_MAX);
@@ -413,33 +418,32 @@ static void read_work(struct loop_work *w)
     json_w_init(&json, &note, false);
     image_programs_write(&json, &r->facts, false);
     if (buf_error(&note) == 0) {
-        (void)files_write(r->node->dirs.programs, digest_hex(&r->digest, hex), note.data,
+        (void)files_write(r->dir, digest_hex(&r->digest, hex), note.data,
                           note.len); /* lost, it is found out again */
     }
 }
 
-static void read_done(struct loop_work *w, int status)
+static void read_done(void *arg)
 {
-    struct reading *r = CONTAINER_OF(w, struct reading, work);
-    struct node *n = r->node;
+    const struct scan *scan = arg;
+    const struct reading *r = scan->reading;
+    struct node *n = scan->node;
+    struct supply_image *img = supply_find(n, &r->digest);
 
-    if (!n->closing) {
-        struct supply_image *img = supply_find(n, &r->digest);
-        if (status == 0 && r->rc == 0) {
-            put_found(n, &r->digest, &r->facts, true);
-        } else {
-            scan_failed(n, &r->digest);
-        }
-        if (img != NULL && img->state == SUPPLY_READING) {
-            supply_ready(n, img);
-        }
-        looked_at(n, img);
-        if (digest_eq(&n->supply->programs->scanning, &r->digest)) {
-            n->supply->programs->busy = false;
-        }
-        supply_programs_look(n);
+    if (r->rc == 0) {
+        put_found(n, &r->digest, &r->facts, true);
+    } else {
+        scan_failed(n, &r->digest);
     }
-    reading_free(r);
+    if (img != NULL && img->state == SUPPLY_READING) {
+        supply_ready(n, img);
+    }
+    looked_at(n, img);
+    if (digest_eq(&n->supply->programs->scanning, &r->digest)) {
+        n->supply->programs->busy = false;
+    }
+    supply_programs_look(n);
+    (void)scope_end(scope_of(scan));
 }
 
 /* The place of what this node runs of an index; 0 when nothing is said of platforms. */
@@ -482,13 +486,11 @@ void supply_programs_read(struct node *n, struct supply_image *img)
         looked_at(n, img);
         return;
     }
-    struct reading *r = mem_zalloc(sizeof(*r));
-    int *fds = mem_calloc(image->layers_len + 1, sizeof(*fds));
-    if (r == NULL || fds == NULL) {
-        base_out_of_memory("an image's programs");
-    }
-    r->fds = fds;
-    r->node = n;
+    struct scan *scan = base_open(&n->scope, sizeof *scan, NULL);
+    struct reading *r = base_alloc(scope_of(scan), sizeof *r, reading_release);
+    *scan = (struct scan){ n, r };
+    r->fds = base_new((image->layers_len + 1) * sizeof *r->fds, "an image's programs");
+    r->dir = n->dirs.programs;
     r->digest = image->digest;
     r->is_index = !digest_eq(&image->digest, &image->manifest_digest);
     r->platforms = image->platforms;
@@ -500,13 +502,12 @@ void supply_programs_read(struct node *n, struct supply_image *img)
         r->fds[i] = img->index[i];
         img->index[i] = -1;
     }
-    int rc = config_copy(&image->config, &r->config);
-    if (rc == 0 && loop_work_start(&r->work, &n->owner, read_work, read_done) == 0) {
+    if (config_copy(&image->config, &r->config) == 0) {
+        SCOPE_WORK(&scan->reading, read_work, read_done, scan);
         return;
     }
-    struct digest d = r->digest;
-    reading_free(r);
-    scan_failed(n, &d);
+    (void)scope_end(scope_of(scan));
+    scan_failed(n, &r->digest);
     if (img->state == SUPPLY_READING) {
         supply_ready(n, img);
     }

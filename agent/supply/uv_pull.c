@@ -100,8 +100,9 @@ static void sources_find(const struct node *n, const char *first, const struct d
     }
 }
 
-int supply_pull_digest(struct node *n, const char *repository, const struct digest *d,
-                       const char *first, image_fetch_fn *fn, void *arg, struct err *e)
+int supply_pull_digest(struct node *n, struct scope *scope, const char *repository,
+                       const struct digest *d, const char *first, image_fetch_fn *fn, void *arg,
+                       struct err *e)
 {
     struct sources s = { .identity = { "Agent-Node", n->settings.node.name } };
 
@@ -115,6 +116,7 @@ int supply_pull_digest(struct node *n, const char *repository, const struct dige
         .sources = s.v,
         .sources_len = s.n,
         .deadline_ms = PULL_DEADLINE_MS,
+        .caller = scope,
     };
     return image_fetch_start(n->supply->fetcher, &req, fn, arg, NULL, e);
 }
@@ -155,7 +157,7 @@ void supply_fetched(struct node *n, const struct image_ref *ref)
 {
     char key[TABLE_KEY_MAX + 1];
 
-    if (!n->closing && ref->tag[0] != '\0' && supply_tag_key(ref, key)) {
+    if (ref->tag[0] != '\0' && supply_tag_key(ref, key)) {
         supply_retag(n, str_of(key));
         supply_retags_look(n);
     }
@@ -172,10 +174,10 @@ static void on_kept(void *arg, int rc, const struct image_fetched *got, const ch
 {
     struct keeping *k = arg;
 
-    if (rc != 0 && !k->node->closing) {
+    if (rc != 0) {
         log_info("the image of a waiting run has no copy here: %s", why);
     }
-    mem_free(k);
+    (void)scope_end(scope_of(k));
 }
 
 static void on_used(void *arg, int status, struct image_resolved *image, const struct err *e)
@@ -186,23 +188,24 @@ static void on_used(void *arg, int status, struct image_resolved *image, const s
 
     image_resolved_free(image);
     /* While its tag names the image, the nodes that hold it keep it. */
-    if (status != -ENOENT || n->closing ||
+    if (status != -ENOENT ||
         (supply_tag(n, k->ref.repository, k->ref.tag, &named) &&
          digest_eq(&named, &k->ref.digest)) ||
-        supply_pull_digest(n, k->ref.repository, &k->ref.digest, "", on_kept, k, NULL) != 0) {
-        mem_free(k);
+        supply_pull_digest(n, scope_of(k), k->ref.repository, &k->ref.digest, "", on_kept, k,
+                           NULL) != 0) {
+        (void)scope_end(scope_of(k));
     }
 }
 
 void supply_keep_for(struct node *n, const struct run *run)
 {
     const struct image_ref by_digest = { .digest = run->image_digest };
-    struct keeping *k = base_new(sizeof *k, "the image of a waiting run");
+    struct keeping *k = base_open(&n->scope, sizeof *k, NULL);
     int rc = image_ref_parse(str_of(run->image), &k->ref, NULL);
 
     k->node = n;
     k->ref.digest = run->image_digest;
-    if (rc != 0 || image_store_resolve(n->images, &by_digest, on_used, k) != 0) {
-        mem_free(k);
+    if (rc != 0 || image_store_resolve(n->images, scope_of(k), &by_digest, on_used, k) != 0) {
+        (void)scope_end(scope_of(k));
     }
 }

@@ -17,7 +17,7 @@ struct waiting {
 struct supply_retags {
     struct list waiting; /* each key once, so no more than the table has rows */
     struct map by_key;
-    struct image_tag_change *batch; /* the store is at work on these; NULL: it is not */
+    bool busy; /* the store is at work on some */
 };
 
 static void waiting_free(struct supply_retags *r, struct waiting *w)
@@ -32,8 +32,8 @@ static void on_retagged(void *arg, int status, const struct err *e)
 {
     struct node *n = arg;
 
-    n->supply->retags->batch = mem_free(n->supply->retags->batch);
-    if (status != 0 && !n->closing && base_may_warn(n)) {
+    n->supply->retags->busy = false;
+    if (status != 0 && base_may_warn(n)) {
         log_warn("tags of this node's registry are out of date: %s", err_text(e));
     }
     supply_retags_look(n);
@@ -44,11 +44,11 @@ void supply_retags_look(struct node *n)
     struct supply_retags *r = n->supply->retags;
     size_t len = 0;
 
-    if (r->batch != NULL || list_empty(&r->waiting) || n->closing) {
+    if (r->busy || list_empty(&r->waiting)) {
         return;
     }
     const size_t cap = r->by_key.len < BATCH ? r->by_key.len : BATCH;
-    r->batch = base_new(cap * sizeof *r->batch, "changes of tags");
+    AUTO_MEM struct image_tag_change *batch = base_new(cap * sizeof *batch, "changes of tags");
     LIST_EACH_SAFE (pos, &r->waiting) {
         struct waiting *w = LIST_ITEM(pos, struct waiting, link);
         struct tag_state latest;
@@ -56,15 +56,13 @@ void supply_retags_look(struct node *n)
             break;
         }
         if (supply_tag_latest(n, str_of(w->key), &latest) &&
-            supply_tag_ref(str_of(w->key), &r->batch[len].ref)) {
-            r->batch[len].ref.digest = latest.digest;
-            r->batch[len++].since_us = latest.since_us;
+            supply_tag_ref(str_of(w->key), &batch[len].ref)) {
+            batch[len].ref.digest = latest.digest;
+            batch[len++].since_us = latest.since_us;
         }
         waiting_free(r, w);
     }
-    if (len == 0 || image_store_retag(n->images, r->batch, len, on_retagged, n) != 0) {
-        r->batch = mem_free(r->batch);
-    }
+    r->busy = len != 0 && image_store_retag(n->images, &n->scope, batch, len, on_retagged, n) == 0;
 }
 
 void supply_retag(struct node *n, struct str key)

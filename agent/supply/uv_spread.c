@@ -106,7 +106,7 @@ static void on_resolved(void *arg, int status, struct image_resolved *image, con
     struct node *n = s->node;
 
     s->busy = false;
-    if (status != 0 || n->closing || supply_find(n, &image->digest) != NULL) {
+    if (status != 0 || supply_find(n, &image->digest) != NULL) {
         image_resolved_free(image);
         return;
     }
@@ -123,7 +123,7 @@ static void unpack(struct supply_spread *s)
 {
     const struct image_ref ref = { .digest = s->ref.digest };
 
-    s->busy = image_store_resolve(s->node->images, &ref, on_resolved, s) == 0;
+    s->busy = image_store_resolve(s->node->images, &s->node->scope, &ref, on_resolved, s) == 0;
 }
 
 static void on_fetched(void *arg, int rc, const struct image_fetched *got, const char *why)
@@ -132,9 +132,6 @@ static void on_fetched(void *arg, int rc, const struct image_fetched *got, const
     char text[DIGEST_TEXT_CAP];
 
     s->busy = false;
-    if (s->node->closing) {
-        return;
-    }
     (void)digest_format(&s->ref.digest, text);
     if (rc != 0) {
         log_info("image %s has no copy here: %s", text, why);
@@ -213,8 +210,8 @@ static bool look_at_tag(struct supply_spread *s, const struct member *owner, str
     s->tried[at].until_ms = s->looked_ms + AGAIN_MS;
     s->ref.digest = t->digest;
     /* Also when the image is here under another name: then only its manifest is fetched. */
-    s->busy =
-        supply_pull_digest(n, s->ref.repository, &t->digest, owner->name, on_fetched, s, NULL) == 0;
+    s->busy = supply_pull_digest(n, &n->scope, s->ref.repository, &t->digest, owner->name,
+                                 on_fetched, s, NULL) == 0;
     return true;
 }
 
@@ -245,7 +242,7 @@ void supply_spread_look(struct node *n)
     const struct member *next = NULL;
     bool passed = false;
 
-    if (s->busy || now - s->looked_ms < LOOK_MS || n->draining || n->closing || !n->ready ||
+    if (s->busy || now - s->looked_ms < LOOK_MS || n->draining || !n->ready ||
         n->settings.store.replicas < 2) {
         return;
     }

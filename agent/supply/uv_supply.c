@@ -23,14 +23,14 @@ static int start(struct node *n, struct err *e)
     n->supply = s;
     list_init(&s->images);
     list_init(&s->wants);
-    s->kept = supply_kept_new();
+    s->kept = supply_kept_new(n);
     s->spread = supply_spread_new(n);
     s->told = supply_told_new();
     s->retags = supply_retags_new();
     /* Of an index what suits this node best: by what its jobs see, so with the mask. */
     image_platform_host(&opt.platform);
     image_platform_level(&opt.platform, n->facts.microarch_level);
-    int rc = image_store_open(n->loop, &opt, &n->images, e);
+    int rc = image_store_open(&n->scope, &opt, &n->images, e);
     rc = rc == 0 ? supply_programs_start(n, e) : rc;
     rc = rc == 0 ? supply_tags_start(n) : rc;
     rc = rc == 0 ? supply_upstream_start(n, e) : rc;
@@ -53,35 +53,13 @@ static void reload(struct node *n)
     image_store_reload(n->images, &opt);
 }
 
-/* Who fetches, who pulls, the store: each tells when the last of its answers has come. */
-static void puller_closed(void *arg)
-{
-    struct base_closing *x = arg;
-    struct node *n = x->node;
-
-    n->supply->puller = NULL;
-    while (!list_empty(&n->supply->images)) {
-        supply_forget(n, LIST_ITEM(n->supply->images.next, struct supply_image, link));
-    }
-    image_store_close(n->images, base_closed, x);
-}
-
-static void fetcher_closed(void *arg)
-{
-    struct base_closing *x = arg;
-
-    x->node->supply->fetcher = NULL;
-    image_puller_close(x->node->supply->puller, puller_closed, x);
-}
-
-static void close_all(struct node *n, void (*done)(struct node *n))
-{
-    image_fetcher_close(n->supply->fetcher, fetcher_closed, base_closing_new(n, done));
-}
-
 static void release(struct node *n)
 {
-    supply_kept_free(n);
+    LIST_EACH_SAFE (pos, &n->supply->images) {
+        struct supply_image *img = LIST_ITEM(pos, struct supply_image, link);
+        img->pinned = false; /* the store has gone with the node's scope */
+        supply_forget(n, img);
+    }
     supply_programs_free(n);
     supply_spread_free(n);
     supply_told_free(n);
@@ -96,6 +74,5 @@ const struct node_part supply_part = {
     .member = supply_spread_member,
     .job = supply_kept_job,
     .job_gone = supply_kept_job_gone,
-    .close = close_all,
     .release = release,
 };

@@ -56,9 +56,12 @@ struct route_cold_line supply_cold(const struct node *n, enum route_cold_kind ki
  * registry's alias, the cluster's own without it. -EINVAL: nobody's. */
 int supply_name(const struct node *n, struct str said, char dst[RUN_IMAGE_CAP], struct err *e);
 /* image_store_resolve(), but a tag means what the cluster's tag names. */
-int supply_lookup(struct node *n, const struct image_ref *ref, image_resolve_fn *fn, void *arg);
-/* supply_lookup(), after pulling what is not here and has an upstream. */
-int supply_resolve(struct node *n, const struct image_ref *ref, image_resolve_fn *fn, void *arg);
+int supply_lookup(struct node *n, struct scope *scope, const struct image_ref *ref,
+                  image_resolve_fn *fn, void *arg);
+/* supply_lookup(), after pulling what is not here and has an upstream. The pull outlives the scope.
+ */
+int supply_resolve(struct node *n, struct scope *scope, const struct image_ref *ref,
+                   image_resolve_fn *fn, void *arg);
 /* image_store_known(); false also when the cluster's tag names something else. */
 bool supply_known(struct node *n, const struct image_ref *ref, struct digest *ret);
 /* After -ENOENT from the calls above: does ref mean an image that a live member

@@ -68,9 +68,11 @@ void supply_ready(struct node *n, struct supply_image *img);
 /* -- uv_pull.c -- */
 int supply_pull_start(struct node *n, struct err *e);
 /* Fetches an image by its digest into that repository; `first` is asked first when it has it ("":
- * nobody). fn comes when 0 is returned. -ENOENT: no member has it; as image_fetch_start(). */
-int supply_pull_digest(struct node *n, const char *repository, const struct digest *d,
-                       const char *first, image_fetch_fn *fn, void *arg, struct err *e);
+ * nobody). When 0 is returned fn comes, unless the scope ends first; the fetch goes on then.
+ * -ENOENT: no member has it; as image_fetch_start(). */
+int supply_pull_digest(struct node *n, struct scope *scope, const char *repository,
+                       const struct digest *d, const char *first, image_fetch_fn *fn, void *arg,
+                       struct err *e);
 
 /* An image was fetched for this reference: it gets the tag, if the tag still names it. */
 void supply_fetched(struct node *n, const struct image_ref *ref);
@@ -93,8 +95,7 @@ void supply_programs_list(struct node *n, struct str list, struct buf *out);
 /* -- uv_upstream.c, uv_warm.c, uv_spread.c -- */
 int supply_upstream_start(struct node *n, struct err *e);
 void supply_upstream_reload(struct node *n);
-struct supply_kept *supply_kept_new(void);
-void supply_kept_free(struct node *n);
+struct supply_kept *supply_kept_new(struct node *n);
 void supply_kept_job(struct node *n, const struct job_news *news);
 void supply_kept_job_gone(struct node *n, const char *job);
 /* ref is about to be deleted: no job keeps it, though some may name it. */

@@ -125,9 +125,6 @@ static bool row_write(struct node *n, struct str key, const struct tag_state *s,
     AUTO_BUF struct buf value = BUF_INIT(SUPPLY_TAG_STATE_MAX);
     struct err e = { 0 };
 
-    if (n->closing) {
-        return false;
-    }
     supply_tag_state_write(&value, s);
     if (buf_error(&value) != 0) {
         base_out_of_memory("a tag");
@@ -156,7 +153,7 @@ static int push_check(void *arg, const struct image_ref *ref, size_t count, stru
     char key[TABLE_KEY_MAX + 1];
     struct tag_state row;
 
-    if (n->closing || !supply_tag_key(ref, key) ||
+    if (!supply_tag_key(ref, key) ||
         (row_read(n, str_of(key), &row) && row.digest.algo != DIGEST_NONE) ||
         table_bytes(table_core(n->table), TABLE_TAG) +
                 count * (strlen(key) + SUPPLY_TAG_STATE_MAX) <=
@@ -174,7 +171,7 @@ static void pushed(void *arg, const struct image_ref *ref)
     struct node *n = arg;
     char key[TABLE_KEY_MAX + 1];
 
-    if (!n->closing && supply_tag_key(ref, key)) {
+    if (supply_tag_key(ref, key)) {
         const struct tag_state now = { ref->digest, next_us(n, str_of(key)) };
         (void)row_write(n, str_of(key), &now, NULL, NULL);
     }
@@ -208,9 +205,9 @@ size_t supply_tags_delete(struct node *n, const struct image_ref *ref, table_don
     struct tag_state gone = { .since_us = 0 };
     size_t count = 0;
 
-    if (!n->closing && (by_digest || ref->tag[0] == '\0')) {
+    if (by_digest || ref->tag[0] == '\0') {
         repository_keys(n, ref->repository, &keys);
-    } else if (!n->closing && supply_tag_key(ref, one)) {
+    } else if (supply_tag_key(ref, one)) {
         keys_add(&keys, str_of(one));
     }
     for (size_t at = 0; at < keys.len;) {

@@ -225,9 +225,6 @@ static void on_images(void *arg, int status, struct str text, const struct err *
     struct err bad = { .code = 0 };
 
     n->supply->told->listing = false;
-    if (n->closing) {
-        return;
-    }
     if (status != 0 || supply_list_parse(text, &doc, &bad) != 0) {
         if (base_may_warn(n)) {
             log_warn("the cluster is not told which images are here: %s",
@@ -269,7 +266,7 @@ static void publish_images(struct node *n)
         const uint64_t rows = table_count(table_core(n->table), TABLE_TAG);
         told->again_ms = now + AGAIN_MS + (st.images > rows ? st.images : rows) * AGAIN_TAG_MS;
     }
-    told->listing = image_store_tags(n->images, all, on_images, n) == 0;
+    told->listing = image_store_tags(n->images, &n->scope, all, on_images, n) == 0;
 }
 
 uint64_t supply_stamp(const struct node *n)

@@ -132,17 +132,32 @@ int supply_name(const struct node *n, struct str said, char dst[RUN_IMAGE_CAP], 
 struct resolving {
     struct node *node;
     struct image_ref ref;
-    image_resolve_fn *fn;
+    image_resolve_fn *fn; /* NULL: the caller has gone */
     void *arg;
+    struct scope_hook caller_gone;
     bool may_pull;
     bool by_digest; /* the second look: for what the cluster's tag names */
 };
 
+static void caller_gone(void *arg)
+{
+    ((struct resolving *)arg)->fn = NULL;
+}
+
+static void resolving_release(void *p)
+{
+    scope_hook_remove(&((struct resolving *)p)->caller_gone);
+}
+
 static void resolving_end(struct resolving *x, int status, struct image_resolved *image,
                           const struct err *e)
 {
-    x->fn(x->arg, status, image, e);
-    mem_free(x);
+    if (x->fn != NULL) {
+        x->fn(x->arg, status, image, e);
+    } else {
+        image_resolved_free(image);
+    }
+    (void)scope_end(scope_of(x));
 }
 
 static void resolve_failed(struct resolving *x, int status, const char *why)
@@ -167,7 +182,7 @@ static void on_pulled(void *arg, int rc, const struct image_fetched *got, const 
     if (rc == 0) {
         log_info("pulled %s: %u blobs, %llu bytes", image_ref_format(&x->ref, ref), got->blobs,
                  (unsigned long long)got->bytes);
-        rc = image_store_resolve(x->node->images, &x->ref, on_pulled_resolved, x);
+        rc = image_store_resolve(x->node->images, scope_of(x), &x->ref, on_pulled_resolved, x);
         why = "out of memory";
     } else {
         log_warn("can not pull %s: %s", image_ref_format(&x->ref, ref), why);
@@ -210,13 +225,13 @@ static void on_looked(void *arg, int status, struct image_resolved *image, const
     struct err why = { 0 };
     struct digest theirs;
 
-    if (!n->closing && !x->by_digest && (image != NULL || status == -ENOENT) &&
+    if (!x->by_digest && (image != NULL || status == -ENOENT) &&
         is_superseded(n, &x->ref, image, &why)) {
         struct image_ref named = x->ref;
         image = image_resolved_free(image);
         x->by_digest = supply_tag(n, named.repository, named.tag, &named.digest) &&
                        supply_has(n, &named.digest) &&
-                       image_store_resolve(n->images, &named, on_looked, x) == 0;
+                       image_store_resolve(n->images, scope_of(x), &named, on_looked, x) == 0;
         if (x->by_digest) {
             return;
         }
@@ -224,7 +239,7 @@ static void on_looked(void *arg, int status, struct image_resolved *image, const
         e = &why;
     }
     /* Another member's copy is nearer: whoever runs it fetches it from there. */
-    if (status != -ENOENT || n->closing || !x->may_pull ||
+    if (status != -ENOENT || !x->may_pull ||
         !image_puller_knows(n->supply->puller, x->ref.repository) ||
         supply_in_cluster(n, &x->ref, &theirs)) {
         resolving_end(x, status, image, e);
@@ -237,30 +252,34 @@ static void on_looked(void *arg, int status, struct image_resolved *image, const
     }
 }
 
-static int resolve(struct node *n, const struct image_ref *ref, bool may_pull, image_resolve_fn *fn,
-                   void *arg)
+static int resolve(struct node *n, struct scope *scope, const struct image_ref *ref, bool may_pull,
+                   image_resolve_fn *fn, void *arg)
 {
-    struct resolving *x = mem_zalloc(sizeof *x);
+    struct resolving *x = scope_open(&n->scope, sizeof *x, resolving_release);
 
     if (x == NULL) {
         return -ENOMEM;
     }
     *x = (struct resolving){ .node = n, .ref = *ref, .fn = fn, .arg = arg, .may_pull = may_pull };
-    int rc = image_store_resolve(n->images, ref, on_looked, x);
+    int rc = image_store_resolve(n->images, scope_of(x), ref, on_looked, x);
     if (rc != 0) {
-        mem_free(x);
+        (void)scope_end(scope_of(x));
+    } else {
+        scope_hook_add(scope, &x->caller_gone, caller_gone, x);
     }
     return rc;
 }
 
-int supply_lookup(struct node *n, const struct image_ref *ref, image_resolve_fn *fn, void *arg)
+int supply_lookup(struct node *n, struct scope *scope, const struct image_ref *ref,
+                  image_resolve_fn *fn, void *arg)
 {
-    return resolve(n, ref, false, fn, arg);
+    return resolve(n, scope, ref, false, fn, arg);
 }
 
-int supply_resolve(struct node *n, const struct image_ref *ref, image_resolve_fn *fn, void *arg)
+int supply_resolve(struct node *n, struct scope *scope, const struct image_ref *ref,
+                   image_resolve_fn *fn, void *arg)
 {
-    return resolve(n, ref, true, fn, arg);
+    return resolve(n, scope, ref, true, fn, arg);
 }
 
 bool supply_known(struct node *n, const struct image_ref *ref, struct digest *ret)

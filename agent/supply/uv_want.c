@@ -19,13 +19,14 @@
 struct supply_want {
     struct list link; /* supply.wants while its image is being unpacked */
     struct node *node;
-    supply_want_fn *fn; /* NULL: nobody wants it any more */
+    supply_want_fn *fn;
     void *arg;
     char name[RUN_IMAGE_CAP];
     struct digest digest;
     char first[RUN_NODE_CAP];
     struct supply_image *image;
-    bool asking;  /* the store or a member owes an answer, which frees it if nobody wants it */
+    struct scope *scope; /* of its look-ups and its fetch; NULL: there are none, or the node ends */
+    struct scope_hook ended;
     bool fetched; /* what is missing now stays missing */
     bool is_new;  /* supply_want_new() has not returned: the answer comes later */
     int rc;
@@ -121,24 +122,16 @@ struct supply_want *supply_want_free(struct supply_want *w)
         loop_defer_cancel(&w->later);
         list_remove(&w->link);
         let_image_go(w);
-        w->fn = NULL;
-        if (!w->asking) {
-            mem_free(w);
-        }
+        (void)scope_end(w->scope);
+        scope_hook_remove(&w->ended);
+        mem_free(w);
     }
     return NULL;
 }
 
-/* An answer for w has come. False: nobody wants it any more. */
-static bool heard(struct supply_want *w)
+static void scope_gone(void *arg)
 {
-    bool wanted = w->fn != NULL;
-
-    w->asking = false;
-    if (!wanted) {
-        mem_free(w);
-    }
-    return wanted && !w->node->closing;
+    ((struct supply_want *)arg)->scope = NULL;
 }
 
 static void say(struct supply_want *w, int rc, const char *why)
@@ -291,9 +284,6 @@ static void on_fetched(void *arg, int rc, const struct image_fetched *got, const
 {
     struct supply_want *w = arg;
 
-    if (!heard(w)) {
-        return;
-    }
     if (rc != 0) {
         say(w, rc == -EAGAIN ? -EIO : rc, why);
         return;
@@ -314,8 +304,8 @@ static void fetch(struct supply_want *w, const struct err *missing)
     int rc = image_ref_parse(str_of(w->name), &ref, &e);
 
     if (rc == 0) {
-        rc = supply_pull_digest(w->node, ref.repository, &w->digest, w->first, on_fetched, w, &e);
-        w->asking = rc == 0;
+        rc = supply_pull_digest(w->node, w->scope, ref.repository, &w->digest, w->first, on_fetched,
+                                w, &e);
         if (rc != 0) {
             (void)err_prefix(&e, "image '%s'", w->name);
         }
@@ -330,10 +320,6 @@ static void on_resolved(void *arg, int status, struct image_resolved *image, con
     struct supply_want *w = arg;
     struct supply_image *img = NULL;
 
-    if (!heard(w)) {
-        image_resolved_free(image);
-        return;
-    }
     if (status == -ENOENT && !w->fetched) {
         fetch(w, e);
         return;
@@ -367,8 +353,11 @@ static void resolve(struct supply_want *w)
     }
     ref.digest = w->digest;
     ref.tag[0] = '\0';
-    w->asking = supply_resolve(w->node, &ref, on_resolved, w) == 0;
-    if (!w->asking) {
+    if (w->scope == NULL) {
+        w->scope = base_scope(&w->node->scope);
+        scope_hook_add(w->scope, &w->ended, scope_gone, w);
+    }
+    if (supply_resolve(w->node, w->scope, &ref, on_resolved, w) != 0) {
         say(w, -EAGAIN, "the image store is busy");
     }
 }

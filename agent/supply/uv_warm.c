@@ -25,9 +25,8 @@ struct kept {
     char *job;
     char *image;
     bool pulls;           /* from an upstream; else the image is only kept if it is here */
-    bool asking;          /* an answer is on its way, and holds it */
+    bool asking;          /* an answer is on its way */
     bool again;           /* the image changed meanwhile */
-    bool gone;            /* the job was deleted meanwhile */
     struct digest digest; /* pinned; DIGEST_NONE: nothing (yet) */
 };
 
@@ -39,17 +38,12 @@ static void warm_unpin(struct kept *w)
     }
 }
 
-static void warm_free(struct kept *w)
+static void warm_release(void *p)
 {
-    if (!w->gone) {
-        (void)map_remove(&w->node->supply->kept->by_job, str_of(w->job));
-    }
-    list_remove(&w->link);
-    list_remove(&w->tag_link);
-    w->node->supply->kept->len--;
+    struct kept *w = p;
+
     mem_free(w->job);
     mem_free(w->image);
-    mem_free(w);
 }
 
 static void warm_pin(struct kept *w, const struct digest *d)
@@ -67,9 +61,7 @@ static void on_warm(void *arg, int status, struct image_resolved *image, const s
     struct kept *w = arg;
 
     w->asking = false;
-    if (w->gone || w->node->closing) {
-        warm_free(w);
-    } else if (w->again) {
+    if (w->again) {
         warm_ask(w);
     } else if (status == 0) {
         warm_pin(w, &image->digest);
@@ -86,7 +78,8 @@ static void warm_ask(struct kept *w)
 
     w->again = w->asking;
     if (!w->asking && image_ref_parse(str_of(w->image), &ref, NULL) == 0) {
-        w->asking = (w->pulls ? supply_resolve : supply_lookup)(w->node, &ref, on_warm, w) == 0;
+        w->asking = (w->pulls ? supply_resolve : supply_lookup)(w->node, scope_of(w), &ref, on_warm,
+                                                                w) == 0;
     }
 }
 
@@ -111,15 +104,16 @@ static struct list *tag_list(struct supply_kept *k, const char *key)
 
 static struct kept *warm_add(struct node *n, const char *job)
 {
-    struct kept *w = n->supply->kept->len < WARM_MAX ? mem_zalloc(sizeof *w) : NULL;
+    struct kept *w =
+        n->supply->kept->len < WARM_MAX ? scope_open(&n->scope, sizeof *w, warm_release) : NULL;
 
-    if (w == NULL || (w->job = mem_strdup(job)) == NULL) {
-        mem_free(w);
+    if (w == NULL) {
         return NULL;
     }
-    if (map_add(&n->supply->kept->by_job, str_of(w->job), w) != 0) {
-        mem_free(w->job);
-        return mem_free(w);
+    w->job = mem_strdup(job);
+    if (w->job == NULL || map_add(&n->supply->kept->by_job, str_of(w->job), w) != 0) {
+        (void)scope_end(scope_of(w));
+        return NULL;
     }
     w->node = n;
     list_init(&w->tag_link);
@@ -170,10 +164,10 @@ void supply_kept_job_gone(struct node *n, const char *job)
     if (w != NULL) {
         warm_unpin(w);
         (void)map_remove(&n->supply->kept->by_job, str_of(w->job));
-        w->gone = true;
-        if (!w->asking) {
-            warm_free(w);
-        }
+        list_remove(&w->link);
+        list_remove(&w->tag_link);
+        n->supply->kept->len--;
+        (void)scope_end(scope_of(w));
     }
 }
 
@@ -205,7 +199,7 @@ void supply_kept_look(struct node *n, const struct map *tags)
     LIST_EACH (pos, &n->supply->kept->jobs) {
         struct kept *w = LIST_ITEM(pos, struct kept, link);
         char key[IMAGE_REF_CAP];
-        if (w->gone || w->asking || !tag_of(w, key)) {
+        if (w->asking || !tag_of(w, key)) {
             continue;
         }
         const struct supply_tag *tag = map_get(tags, str_of(key));
@@ -224,7 +218,7 @@ void supply_kept_pushed(struct node *n, const struct supply_tag *tag)
     LIST_EACH (pos, jobs) {
         struct kept *w = LIST_ITEM(pos, struct kept, tag_link);
         char key[IMAGE_REF_CAP];
-        if (w->gone || !tag_of(w, key) || strcmp(key, tag->key) != 0) {
+        if (!tag_of(w, key) || strcmp(key, tag->key) != 0) {
             continue;
         }
         if (w->asking) {
@@ -235,9 +229,14 @@ void supply_kept_pushed(struct node *n, const struct supply_tag *tag)
     }
 }
 
-struct supply_kept *supply_kept_new(void)
+static void kept_release(void *p)
 {
-    struct supply_kept *k = base_new(sizeof *k, "the images of jobs");
+    map_release(&((struct supply_kept *)p)->by_job);
+}
+
+struct supply_kept *supply_kept_new(struct node *n)
+{
+    struct supply_kept *k = base_alloc(&n->scope, sizeof *k, kept_release);
 
     list_init(&k->jobs);
     map_init(&k->by_job, WARM_MAX, sys_random_u64(), sys_random_u64());
@@ -245,16 +244,4 @@ struct supply_kept *supply_kept_new(void)
         list_init(&k->by_tag[i]);
     }
     return k;
-}
-
-/* When nothing is asked for any more. */
-void supply_kept_free(struct node *n)
-{
-    struct supply_kept *k = n->supply->kept;
-
-    while (!list_empty(&k->jobs)) {
-        warm_free(LIST_ITEM(k->jobs.next, struct kept, link));
-    }
-    map_release(&k->by_job);
-    n->supply->kept = mem_free(k);
 }

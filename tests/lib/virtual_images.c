@@ -18,7 +18,7 @@
 
 #pragma GCC diagnostic ignored "-Wunused-parameter" /* a fake need not know it all */
 
-enum { ANSWER_US = 50, CLOSE_US = 200 };
+enum { ANSWER_US = 50 };
 
 /* ---- answers that come from the loop ---- */
 
@@ -28,7 +28,7 @@ struct answer {
     image_text_fn *listed;
     image_diff_ids_fn *layers;
     image_pruned_fn *pruned;
-    void (*closed)(void *arg);
+    struct scope *scope;
     void *arg;
 };
 
@@ -68,16 +68,18 @@ static void answered(struct virtual_event *ev)
     const struct image_pruned nothing = { .images = 0 };
 
     mem_free(CONTAINER_OF(ev, struct answer, ev));
+    scope_drop(a.scope);
+    if (scope_ended(a.scope)) {
+        return;
+    }
     if (a.resolved != NULL) {
         a.resolved(a.arg, 0, the_image(), NULL);
     } else if (a.listed != NULL) {
         a.listed(a.arg, 0, STR("{\"images\":[],\"bytes\":0,\"limit_bytes\":0}"), NULL);
     } else if (a.layers != NULL) {
         a.layers(a.arg, 0, &layer, 1, NULL);
-    } else if (a.pruned != NULL) {
-        a.pruned(a.arg, 0, &nothing, NULL);
     } else {
-        a.closed(a.arg);
+        a.pruned(a.arg, 0, &nothing, NULL);
     }
 }
 
@@ -86,16 +88,17 @@ static int answer(void *store, const struct answer *what)
     struct answer *a = mem_dup(what, sizeof *what);
 
     INSIST(a != NULL);
-    virtual_in(&a->ev, store, what->closed != NULL ? CLOSE_US : ANSWER_US, answered);
+    scope_hold(a->scope);
+    virtual_in(&a->ev, store, ANSWER_US, answered);
     return 0;
 }
 
 /* ---- the store: a host stands for its image store, puller and fetcher ---- */
 
-int image_store_open(struct loop *l, const struct image_store_options *opt,
+int image_store_open(struct scope *parent, const struct image_store_options *opt,
                      struct image_store **ret, struct err *e)
 {
-    *ret = (void *)virtual_host_of(l);
+    *ret = (void *)virtual_host_of(parent->owner->loop);
     return 0;
 }
 
@@ -103,15 +106,10 @@ void image_store_reload(struct image_store *s, const struct image_store_options 
 {
 }
 
-void image_store_close(struct image_store *s, void (*on_closed)(void *arg), void *arg)
+int image_store_resolve(struct image_store *s, struct scope *scope, const struct image_ref *ref,
+                        image_resolve_fn *fn, void *arg)
 {
-    (void)answer(s, &(struct answer){ .closed = on_closed, .arg = arg });
-}
-
-int image_store_resolve(struct image_store *s, const struct image_ref *ref, image_resolve_fn *fn,
-                        void *arg)
-{
-    return answer(s, &(struct answer){ .resolved = fn, .arg = arg });
+    return answer(s, &(struct answer){ .resolved = fn, .arg = arg, .scope = scope });
 }
 
 struct image_resolved *image_resolved_free(struct image_resolved *r)
@@ -147,36 +145,39 @@ void image_store_unpin(struct image_store *s, const struct digest *d)
 {
 }
 
-int image_store_list(struct image_store *s, image_text_fn *fn, void *arg)
+int image_store_list(struct image_store *s, struct scope *scope, image_text_fn *fn, void *arg)
 {
-    return answer(s, &(struct answer){ .listed = fn, .arg = arg });
+    return answer(s, &(struct answer){ .listed = fn, .arg = arg, .scope = scope });
 }
 
-int image_store_tags(struct image_store *s, bool all, image_text_fn *fn, void *arg)
+int image_store_tags(struct image_store *s, struct scope *scope, bool all, image_text_fn *fn,
+                     void *arg)
 {
-    return image_store_list(s, fn, arg);
+    return image_store_list(s, scope, fn, arg);
 }
 
-int image_store_retag(struct image_store *s, const struct image_tag_change *changes, size_t len,
-                      image_done_fn *fn, void *arg)
+int image_store_retag(struct image_store *s, struct scope *scope,
+                      const struct image_tag_change *changes, size_t len, image_done_fn *fn,
+                      void *arg)
 {
     return -ESHUTDOWN; /* it has no tags, so the table has none either */
 }
 
-int image_store_delete(struct image_store *s, const struct image_ref *ref, image_pruned_fn *fn,
-                       void *arg)
+int image_store_delete(struct image_store *s, struct scope *scope, const struct image_ref *ref,
+                       image_pruned_fn *fn, void *arg)
 {
-    return answer(s, &(struct answer){ .pruned = fn, .arg = arg });
+    return answer(s, &(struct answer){ .pruned = fn, .arg = arg, .scope = scope });
 }
 
-int image_store_prune(struct image_store *s, image_pruned_fn *fn, void *arg)
+int image_store_prune(struct image_store *s, struct scope *scope, image_pruned_fn *fn, void *arg)
 {
-    return answer(s, &(struct answer){ .pruned = fn, .arg = arg });
+    return answer(s, &(struct answer){ .pruned = fn, .arg = arg, .scope = scope });
 }
 
-int image_store_diff_ids(struct image_store *s, image_diff_ids_fn *fn, void *arg)
+int image_store_diff_ids(struct image_store *s, struct scope *scope, image_diff_ids_fn *fn,
+                         void *arg)
 {
-    return answer(s, &(struct answer){ .layers = fn, .arg = arg });
+    return answer(s, &(struct answer){ .layers = fn, .arg = arg, .scope = scope });
 }
 
 void image_store_stats(struct image_store *s, struct image_store_stats *ret)
@@ -210,11 +211,6 @@ int image_fetcher_new(struct loop *l, struct image_store *store, struct http_cli
     return 0;
 }
 
-void image_fetcher_close(struct image_fetcher *f, void (*on_closed)(void *arg), void *arg)
-{
-    (void)answer(f, &(struct answer){ .closed = on_closed, .arg = arg });
-}
-
 int image_fetch_start(struct image_fetcher *f, const struct image_fetch_request *req,
                       image_fetch_fn *fn, void *arg, struct image_fetch **ret, struct err *e)
 {
@@ -233,11 +229,6 @@ int image_puller_reload(struct image_puller *p, const struct image_puller_option
                         struct err *e)
 {
     return 0;
-}
-
-void image_puller_close(struct image_puller *p, void (*on_closed)(void *arg), void *arg)
-{
-    (void)answer(p, &(struct answer){ .closed = on_closed, .arg = arg });
 }
 
 void image_puller_set_secrets(struct image_puller *p, image_secret_fn *fn, void *arg)

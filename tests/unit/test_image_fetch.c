@@ -62,6 +62,8 @@ struct fixture {
     char dir[64];
     uv_loop_t uv;
     struct loop loop;
+    struct loop_owner owner;
+    struct scope scope;
     struct image_store *store;
     struct http_client *client;
     struct image_fetcher *fetcher;
@@ -243,6 +245,11 @@ static void start_server(struct fixture *f, struct server *s)
 
 /* ---- fixture ---- */
 
+static void store_closed(struct loop_owner *o)
+{
+    CONTAINER_OF(o, struct fixture, owner)->closed[1] = true;
+}
+
 static int setup(void **state)
 {
     static struct fixture f;
@@ -254,7 +261,9 @@ static int setup(void **state)
     const struct image_store_options store = { .data_dir = f.dir };
     assert_int_equal(uv_loop_init(&f.uv), 0);
     assert_int_equal(loop_init(&f.loop, &f.uv), 0);
-    assert_int_equal(image_store_open(&f.loop, &store, &f.store, &f.e), 0);
+    loop_owner_init(&f.owner, &f.loop, store_closed);
+    scope_init(&f.scope, &f.owner);
+    assert_int_equal(image_store_open(&f.scope, &store, &f.store, &f.e), 0);
     assert_int_equal(http_client_start(&f.loop, NULL, &f.client, &f.e), 0);
     assert_int_equal(image_fetcher_new(&f.loop, f.store, f.client, &opt, &f.fetcher, &f.e), 0);
     for (size_t i = 0; i < SERVERS; i++) {
@@ -276,19 +285,21 @@ static void turn_until(struct fixture *f, const bool *flag)
     }
 }
 
+static void close_store(struct fixture *f)
+{
+    scope_end(&f->scope);
+    loop_owner_close(&f->owner);
+    turn_until(f, &f->closed[1]);
+}
+
 static int teardown(void **state)
 {
     struct fixture *f = *state;
-    bool closed = false;
-    if (f->fetcher != NULL) {
-        image_fetcher_close(f->fetcher, note_closed, &closed);
-        turn_until(f, &closed);
-    }
+    close_store(f);
     http_client_close(f->client, note_closed, &f->closed[0]);
     for (size_t i = 0; i < SERVERS; i++) {
         http_server_close(f->servers[i].http, 0, note_closed, &f->closed[2 + i]);
     }
-    image_store_close(f->store, note_closed, &f->closed[1]);
     uv_run(&f->uv, UV_RUN_DEFAULT);
     loop_close(&f->loop);
     uv_run(&f->uv, UV_RUN_DEFAULT);
@@ -632,12 +643,8 @@ TEST_WITH_FETCHER(cancelled)
     for (int i = 0; i < 20; i++) {
         uv_run(&f->uv, UV_RUN_NOWAIT);
     }
-    bool closed = false;
-    image_fetcher_close(f->fetcher, note_closed, &closed);
-    assert_int_equal(f->done, before + 1);
-    assert_int_equal(f->rc, -ECANCELED);
-    turn_until(f, &closed);
-    f->fetcher = NULL;
+    close_store(f);
+    assert_int_equal(f->done, before); /* no call-back after the end of the scope */
     assert_int_equal(uploads_left(f), 0);
 }
 

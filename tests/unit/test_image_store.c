@@ -19,31 +19,42 @@ struct fixture {
     char dir[64];
     uv_loop_t uv;
     struct loop loop;
+    struct loop_owner owner;
+    struct scope scope;
+    bool closed;
     struct image_store_options opt;
     struct image_store *store;
     struct err e;
     char foreign[IMAGE_PLATFORM_CAP]; /* of the last resolve(): what it is for, if not for us */
 };
 
-static void open_store(struct fixture *f)
+static void note_closed(struct loop_owner *o)
+{
+    CONTAINER_OF(o, struct fixture, owner)->closed = true;
+}
+
+static int try_open(struct fixture *f)
 {
     assert_int_equal(uv_loop_init(&f->uv), 0);
     assert_int_equal(loop_init(&f->loop, &f->uv), 0);
-    assert_int_equal(image_store_open(&f->loop, &f->opt, &f->store, &f->e), 0);
+    loop_owner_init(&f->owner, &f->loop, note_closed);
+    scope_init(&f->scope, &f->owner);
+    f->closed = false;
+    return image_store_open(&f->scope, &f->opt, &f->store, &f->e);
 }
 
-static void note_closed(void *arg)
+static void open_store(struct fixture *f)
 {
-    *(bool *)arg = true;
+    assert_int_equal(try_open(f), 0);
 }
 
 static void close_store(struct fixture *f)
 {
-    bool closed = false;
-    image_store_close(f->store, note_closed, &closed);
-    assert_false(closed);
+    scope_end(&f->scope);
+    loop_owner_close(&f->owner);
+    assert_false(f->closed);
     uv_run(&f->uv, UV_RUN_DEFAULT);
-    assert_true(closed);
+    assert_true(f->closed);
     loop_close(&f->loop);
     uv_run(&f->uv, UV_RUN_DEFAULT);
     assert_int_equal(uv_loop_close(&f->uv), 0);
@@ -214,7 +225,7 @@ TEST_WITH_STORE(resolves_on_the_loop)
     struct answer a = { .status = 1 };
     struct digest d = put_image(f, "team/job", "1", &(struct image){ .layer = "one" });
     assert_int_equal(image_ref_parse(STR("127.0.0.1:7575/team/job:1"), &ref, NULL), 0);
-    assert_int_equal(image_store_resolve(f->store, &ref, on_resolved, &a), 0);
+    assert_int_equal(image_store_resolve(f->store, &f->scope, &ref, on_resolved, &a), 0);
     assert_int_equal(a.calls, 0);
     while (a.calls == 0) {
         uv_run(&f->uv, UV_RUN_ONCE);
@@ -227,7 +238,7 @@ TEST_WITH_STORE(resolves_on_the_loop)
     assert_string_equal(a.image->config.cmd.v[0], "one");
     image_resolved_free(a.image);
     ref.tag[0] = '2';
-    assert_int_equal(image_store_resolve(f->store, &ref, on_resolved, &a), 0);
+    assert_int_equal(image_store_resolve(f->store, &f->scope, &ref, on_resolved, &a), 0);
     while (a.calls == 1) {
         uv_run(&f->uv, UV_RUN_ONCE);
     }
@@ -600,13 +611,9 @@ TEST_WITH_STORE(newer_database_is_refused)
     assert_int_equal(
         sqlite3_exec(f->store->db.handle, "PRAGMA user_version = 99", NULL, NULL, NULL), SQLITE_OK);
     close_store(f);
-    assert_int_equal(uv_loop_init(&f->uv), 0);
-    assert_int_equal(loop_init(&f->loop, &f->uv), 0);
-    assert_int_equal(image_store_open(&f->loop, &f->opt, &f->store, &f->e), -EPROTONOSUPPORT);
+    assert_int_equal(try_open(f), -EPROTONOSUPPORT);
     assert_non_null(strstr(f->e.text, "newer agent"));
-    loop_close(&f->loop);
-    uv_run(&f->uv, UV_RUN_DEFAULT);
-    assert_int_equal(uv_loop_close(&f->uv), 0);
+    close_store(f);
     assert_int_equal(sys_remove_tree(AT_FDCWD, f->dir, NULL), 0);
     assert_int_equal(mkdir(f->dir, 0700), 0);
     open_store(f);

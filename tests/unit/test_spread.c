@@ -84,8 +84,8 @@ const struct list *member_list(const struct node *n)
     return &members;
 }
 
-int image_store_resolve(struct image_store *s, const struct image_ref *ref, image_resolve_fn *fn,
-                        void *arg)
+int image_store_resolve(struct image_store *s, struct scope *scope, const struct image_ref *ref,
+                        image_resolve_fn *fn, void *arg)
 {
     const struct err e = { .code = -ENOTSUP };
 
@@ -94,8 +94,9 @@ int image_store_resolve(struct image_store *s, const struct image_ref *ref, imag
     return -EAGAIN; /* it is over: nothing is under way */
 }
 
-int supply_pull_digest(struct node *n, const char *repository, const struct digest *d,
-                       const char *first, image_fetch_fn *fn, void *arg, struct err *e)
+int supply_pull_digest(struct node *n, struct scope *scope, const char *repository,
+                       const struct digest *d, const char *first, image_fetch_fn *fn, void *arg,
+                       struct err *e)
 {
     assert_int_equal(d->b[0], TAGS - 1);
     asked.fetched++;
