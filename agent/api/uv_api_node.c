@@ -63,7 +63,7 @@ void api_health(struct api_call *c)
 
 void api_ready(struct api_call *c)
 {
-    if (!c->api->node->ready) {
+    if (!c->api->node->ready || c->api->node->loading) {
         api_fail(c, 503, "not_ready", "still starting: the store or the launcher is not there yet");
     } else if (c->api->node->draining) {
         api_fail(c, 503, "draining", "this node takes no new runs");

@@ -109,6 +109,7 @@ struct node {
     uint64_t started_ms;
     struct log_limit warnings; /* base_may_warn() */
     bool ready, draining, closing;
+    bool loading; /* ready, but the triggers are being read: clients are told "starting" */
 
     /* The machine. */
     uint32_t id32; /* cluster_id_of(its name) */

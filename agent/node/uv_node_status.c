@@ -48,7 +48,7 @@ static void load_write(struct json_w *w)
 
 static const char *state_of(const struct node *n)
 {
-    return n->draining ? "draining" : n->ready ? "alive" : "starting";
+    return n->draining ? "draining" : n->ready && !n->loading ? "alive" : "starting";
 }
 
 static void brief_write(struct node *n, struct json_w *w)

@@ -99,7 +99,9 @@ static void exec_adopted(struct node *n)
     if (!n->ready) {
         n->ready = true;
         BASE_TELL(n, ready, n);
-        n->on_ready(n->arg);
+        if (!n->loading) {
+            n->on_ready(n->arg);
+        }
     }
 }
 

@@ -55,13 +55,17 @@ void triggers_list(struct node *n, struct str job, answer_text_fn *fn, void *arg
 {
     const struct map *jobs = &n->triggers->jobs;
     struct query *q = query_new(n, fn, arg);
-    const struct trigger_entry **sorted = mem_calloc(jobs->len + 1, sizeof *sorted);
     const struct trigger_entry *x;
     struct json_w w;
     size_t shown = 0;
     size_t len = 0;
     size_t pos = 0;
 
+    if (!n->triggers->loaded) {
+        query_refuse(q, ANSWER_STARTING, "this node is starting");
+        return;
+    }
+    const struct trigger_entry **sorted = mem_calloc(jobs->len + 1, sizeof *sorted);
     if (sorted == NULL) {
         base_out_of_memory("a list of triggers");
     }

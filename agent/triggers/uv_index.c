@@ -157,6 +157,10 @@ enum answer_code triggers_resolve(struct node *n, struct str text, bool whole,
     struct str kind = { 0 };
     size_t found = 0;
 
+    if (!n->triggers->loaded) {
+        (void)err_say(e, -EAGAIN, "this node is starting");
+        return ANSWER_STARTING;
+    }
     (void)str_split(&rest, '/', &job);
     const struct trigger_entry *x = triggers_entry(n, job);
     if (x == NULL) {

@@ -241,6 +241,15 @@ static void on_pause_row(void *arg, const struct table_row_view *row,
 
 static void read_jobs(void *arg);
 
+/* Also after a failure: the node takes runs meanwhile. */
+static void first_try_over(struct node *n)
+{
+    if (n->loading) {
+        n->loading = false;
+        n->on_ready(n->arg);
+    }
+}
+
 static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t jobs_len,
                     bool more)
 {
@@ -250,6 +259,7 @@ static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t
     if (status != 0) {
         log_error("the triggers of the jobs could not be read: %s; trying again", err_name(status));
         scope_timer_start(&n->scope, &t->timer, LOAD_AGAIN_MS, 0, read_jobs, n);
+        first_try_over(n);
         return;
     }
     for (size_t i = 0; i < jobs_len; i++) {
@@ -267,6 +277,7 @@ static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t
             triggers_kinds[k]->loaded(n);
         }
     }
+    first_try_over(n);
 }
 
 static void read_jobs(void *arg)
@@ -283,6 +294,7 @@ void triggers_load(struct node *n)
         table_watch(n->table, TABLE_PAUSE, on_pause_row, n) != 0) {
         base_out_of_memory("a watch of the table");
     }
+    n->loading = true;
     read_jobs(n);
 }
 

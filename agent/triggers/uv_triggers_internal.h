@@ -96,7 +96,8 @@ struct triggers_one {
     const struct trigger *common;
 };
 /* What "job", "job/name" or "job/kind/name" names. whole: a job's name alone means all of its
- * triggers; else its only one. ANSWER_UNKNOWN_TRIGGER, ANSWER_AMBIGUOUS: e says more. */
+ * triggers; else its only one. ANSWER_UNKNOWN_TRIGGER, ANSWER_AMBIGUOUS, ANSWER_STARTING: e says
+ * more. */
 enum answer_code triggers_resolve(struct node *n, struct str text, bool whole,
                                   struct triggers_one *ret, struct err *e);
 

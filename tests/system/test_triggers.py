@@ -941,3 +941,22 @@ def test_paused_until_resumed(many):
     assert "could not be fired" not in many.log()
     put(many, "report", triggers={"hooks": [{"name": "open", "verify": "none"}]})
     assert paused_of(many, "report") == set()
+
+
+def test_a_starting_node_never_denies_its_triggers(busy):
+    """Until it has read them it answers 503, and does not say that it is ready."""
+    put(busy, "j", triggers={"hooks": [{"name": "h", "verify": "none"}]})
+    for _ in range(3):
+        busy.stop()
+        busy.start(wait=False)
+        ready = False
+        while not ready:
+            assert busy.process.poll() is None, busy.log()
+            try:
+                ready = busy.http("GET", "/readyz").status == 200
+                listed = busy.http("GET", "/v1/triggers")
+                tested = busy.http("POST", "/v1/triggers/test/j/h", {})
+            except OSError:
+                continue
+            assert {listed.status, tested.status} <= ({200} if ready else {200, 503}), tested.body
+            assert listed.status == 503 or len(listed.json()["triggers"]) == 1
