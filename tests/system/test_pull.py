@@ -540,6 +540,21 @@ def test_clients_that_come_and_go(make_node):
     server.shutdown()
 
 
+def test_a_stop_ends_pulls_and_uploads(make_node):
+    """The node waits for neither, and leaves no part of a blob behind."""
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        silent.settimeout(30)
+        node = make_node(registry__upstreams=f"*=http://127.0.0.1:{silent.getsockname()[1]}")
+        assert node.http("PUT", "/v1/jobs/j", {"image": "silent/x:1"}).status == 201
+        where = node.http("POST", "/v2/a/b/blobs/uploads/").headers["Location"]
+        assert node.http("PATCH", where, b"x" * 300_000).status == 202
+        uploads = node.data / "blobs" / "uploads"
+        assert len(list(uploads.iterdir())) == 1
+        with silent.accept()[0]:
+            node.stop()
+    assert node.process.returncode == 0 and not list(uploads.iterdir()), node.log()
+
+
 @pytest.mark.parametrize("bad", ["x", "x=ftp://y", "X=http://y", "x=http://y/?z"])
 def test_settings_are_checked(make_node, bad):
     with pytest.raises(AssertionError, match="upstreams"):
