@@ -39,6 +39,10 @@ struct some {
     struct runs runs;
 };
 
+static void owner_closed(struct loop_owner *o)
+{
+}
+
 static void some_new(struct some *s)
 {
     static const struct node_part *const nobody[] = { NULL };
@@ -48,6 +52,8 @@ static void some_new(struct some *s)
     assert_int_equal(loop_init(&s->loop, &s->uv), 0);
     s->n->loop = &s->loop;
     s->n->parts = nobody;
+    loop_owner_init(&s->n->owner, &s->loop, owner_closed);
+    scope_init(&s->n->scope, &s->n->owner);
     s->n->feed = feed_new(s->n);
     s->n->cluster = &s->cluster;
     s->n->runs = &s->runs;
@@ -68,6 +74,9 @@ static void some_free(struct some *s)
     map_release(&s->cluster.names);
     runs_senders_free(n);
     feed_free(n->feed);
+    scope_end(&n->scope);
+    loop_owner_close(&n->owner);
+    (void)uv_run(&s->uv, UV_RUN_NOWAIT);
     mem_free(n);
     loop_close(&s->loop);
     assert_int_equal(uv_run(&s->uv, UV_RUN_DEFAULT), 0);
@@ -214,7 +223,6 @@ TEST(a_refused_run_comes_again_before_its_holder_answers)
     s.runs.copies.on_event = count_refusal;
     list_init(&s.runs.copies.list);
     map_init(&s.runs.copies.by_run, 16, 1, 2);
-    loop_defer_init(&s.runs.senders.now, NULL); /* the loop does not run: nothing is sent */
     member_set(s.n, &slow);
     run.holders[0] = member_find(s.n, STR("slow"))->id;
     for (unsigned i = 1; i <= 3; i++) {
@@ -227,7 +235,7 @@ TEST(a_refused_run_comes_again_before_its_holder_answers)
         assert_int_equal(s.runs.copies.owed, 1);
         assert_int_equal(s.runs.batches.forgetting, 0);
     }
-    loop_defer_cancel(&s.runs.senders.now);
+    scope_defer_cancel(&s.runs.senders.now); /* the loop has not run: nothing was sent */
     runs_copies_free(s.n);
     some_free(&s);
 }
