@@ -87,7 +87,8 @@ def unpack(archive, into):
 def library(build):
     """The sources of both clients, and the objects that they share."""
     def make(into):
-        if subprocess.run([need("g++"), "-E", "-x", "c", "-"], input=b"#include <curl/curl.h>",
+        need("g++")  # called by its name: its path may be a link to ccache
+        if subprocess.run(["g++", "-E", "-x", "c", "-"], input=b"#include <curl/curl.h>",
                           capture_output=True).returncode != 0:
             raise Unavailable("curl's headers are not installed (packaging/deps test)")
         download(into)

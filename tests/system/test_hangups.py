@@ -88,6 +88,8 @@ class Scene:
 
     def __init__(self, cluster, callback_url):
         self.cluster, self.nodes, self.admin = cluster, cluster.nodes, cluster.admin
+        # A restarted n0 would otherwise be alone until n1 asks again, for up to 30 seconds.
+        self.nodes[0].settings["gossip.join"] = self.nodes[1].settings["gossip.listen"]
         self.tenant = cluster.tenant("t-")
         self.spare_token = self.tenant.token
         self.jobs = job_documents(callback_url)
@@ -288,6 +290,8 @@ def scene(tmp_path):
         threading.Thread(target=receiver.serve_forever, daemon=True).start()
         yield Scene(cluster, f"http://127.0.0.1:{receiver.server_port}/")
         receiver.shutdown()
+        for node in cluster.nodes:  # pytest shows it when the test has failed
+            print(*[x for x in node.log().splitlines() if " audit: " not in x][-60:], sep="\n")
 
 
 @pytest.mark.timeout(300 * int(os.environ.get("HANGUPS_ROUNDS", 1)))
@@ -320,7 +324,7 @@ def test_no_agent_process_crashes_when_clients_hang_up(scene):
                        lambda: any(c.done() for c in clients) or not missing(), 60, 0.2)
         finally:
             stop.set()
-            print(*sorted(sum(counts, collections.Counter()).items()), sep="\n")
+            print(sorted(sum(counts, collections.Counter()).items()))
             print("missing:", missing())
         for c in clients:
             c.result()

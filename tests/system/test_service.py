@@ -4,6 +4,8 @@ import os
 import signal
 import socket
 
+import pytest
+
 from conftest import IMAGE, wait_for
 
 
@@ -82,6 +84,7 @@ def test_a_drain_asks_for_more_time(make_node, image_tar):
         assert node.process.wait(20) == 0
 
 
+@pytest.mark.not_sanitized("sandbox_agent_confine(), which forbids cores, is left out")
 def test_the_agent_process_leaves_no_core(node):
     """Nothing reads its memory: not even its own user, and no handler of core dumps."""
     pid = wait_for(node.agent_pid)
