@@ -212,6 +212,9 @@ static void carry_out(struct gossip_shell *s, const struct gossip_effect *fx)
     case GOSSIP_FX_MEMBER:
         log_member(fx);
         tell(s, fx);
+        if (fx->change == GOSSIP_WENT) {
+            gossip_join_member_left(s);
+        }
         break;
     case GOSSIP_FX_MESSAGE:
         tell(s, fx);

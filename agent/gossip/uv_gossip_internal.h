@@ -62,6 +62,7 @@ struct gossip_shell {
     uint64_t tick_at; /* what the timer is set to */
     struct loop_timer join_timer;
     uint64_t join_wait;
+    bool awaits_return; /* of a member that has left: tries stay frequent for a while */
     struct gossip_join joins[GOSSIP_JOINS_MAX];
     unsigned joins_len;
     bool closing, leaving, left;
@@ -107,6 +108,7 @@ void gossip_stream_close_all(struct gossip_shell *s);
 
 /* uv_gossip_join.c */
 void gossip_join_start(struct gossip_shell *s);
+void gossip_join_member_left(struct gossip_shell *s);
 void gossip_join_fire(struct loop_timer *t);
 
 #endif

@@ -3,6 +3,7 @@
 
 #include "agent/gossip/sys_gossip.h"
 #include "agent/gossip/uv_gossip_internal.h"
+#include "common/sys/sys_random.h"
 
 enum {
     PORT_DEFAULT = 7946,
@@ -10,6 +11,7 @@ enum {
     WAIT_SAID_MS = 4000, /* nobody came so far: that is said, once */
     WAIT_MAX_MS = 10000,
     WAIT_JOINED_MS = 30000, /* once there are others: for places where none of them is */
+    SEEKERS = 4,            /* about so many members look for a seed that has left */
 };
 
 /* Is a live member other than ourselves there? */
@@ -107,17 +109,31 @@ void gossip_join_fire(struct loop_timer *t)
     for (unsigned i = 0; i < s->joins_len; i++) {
         try_place(&s->joins[i]);
     }
-    if (!alone) {
+    s->awaits_return = s->awaits_return && s->join_wait < WAIT_MAX_MS;
+    if (!alone && !s->awaits_return) {
         s->join_wait = WAIT_JOINED_MS;
     } else if (s->join_wait >= WAIT_MAX_MS) {
         s->join_wait = WAIT_MAX_MS;
     } else {
         s->join_wait *= 2;
-        if (s->join_wait == WAIT_SAID_MS) {
+        if (alone && s->join_wait == WAIT_SAID_MS) {
             say_alone(s);
         }
     }
     loop_timer_start(t, s->join_wait, 0);
+}
+
+/* The member may be a seed that is being restarted. A node that leaves forgets its members, and a
+ * seed may have no other place to join, so it stays alone until it is asked. */
+void gossip_join_member_left(struct gossip_shell *s)
+{
+    const size_t alive = gossip_count(s->core, GOSSIP_ALIVE);
+
+    if (s->joins_len > 0 && (alive <= SEEKERS || sys_random_u64() % alive < SEEKERS)) {
+        s->awaits_return = true;
+        s->join_wait = WAIT_FIRST_MS / 2;
+        loop_timer_start(&s->join_timer, WAIT_FIRST_MS, 0);
+    }
 }
 
 void gossip_join_start(struct gossip_shell *s)

@@ -3,6 +3,7 @@ import os
 import random
 import signal
 import socket
+import time
 
 from conftest import wait_for
 from members import as_json, cluster, key, key_file, members, metric, states, wait_states
@@ -58,6 +59,20 @@ def test_remembers_without_a_seed(make_node):
         node.start()
     for node in nodes:
         wait_states(node, {"n0": "alive", "n1": "alive", "n2": "alive"})
+
+
+def test_a_restarted_seed_is_found_again(make_node):
+    """A node that is stopped forgets its members, and a seed has nobody to join: the others have to
+    come, and sooner than with their regular try every 30 seconds."""
+    seed, *others = cluster(make_node, 3)
+    for _ in range(2):  # in the second round all have long been joined
+        assert seed.stop() == 0
+        wait_states(others[0], {"n0": "left"})
+        seed.start()
+        wait_for(lambda: sum(m["state"] == "alive" for m in members(seed).values()) == 3, 15)
+        for node in others:
+            wait_states(node, {"n0": "alive"})
+        time.sleep(2)
 
 
 def test_encrypted_and_rotated(make_node, tmp_path):
