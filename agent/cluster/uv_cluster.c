@@ -303,7 +303,7 @@ static void load_came(void *arg, const struct table_row_view *row, const struct 
     struct member *m = row != NULL ? find(n, row->owner) : NULL;
     struct row_load l;
 
-    if (m == NULL || n->closing || row_load_parse(row->value, &l, NULL) != 0) {
+    if (m == NULL || row_load_parse(row->value, &l, NULL) != 0) {
         return;
     }
     if (m->draining != l.draining) {
@@ -340,7 +340,7 @@ static int start(struct node *n, struct err *e)
     map_init(&n->cluster->names, MEMBERS_MAX, sys_random_u64(), sys_random_u64());
     (void)snprintf(dir, sizeof dir, "%s/db", n->settings.node.data_dir);
     int rc = table_start(&opt, &n->table, e);
-    rc = rc == 0 ? table_watch(n->table, TABLE_LOAD, load_came, n) : rc;
+    rc = rc == 0 ? table_watch(n->table, &n->scope, TABLE_LOAD, load_came, n) : rc;
     rc = rc == 0 ? cluster_tokens_start(n) : rc;
     rc = rc == 0 ? cluster_secrets_start(n, e) : rc;
     return rc == 0 ? peer_calls_start(n, e) : rc;

@@ -45,5 +45,5 @@ void cluster_token_watch(struct node *n, void (*changed)(void *arg), void *arg)
 
 int cluster_tokens_start(struct node *n)
 {
-    return table_watch(n->table, TABLE_TOKEN, row_came, n);
+    return table_watch(n->table, &n->scope, TABLE_TOKEN, row_came, n);
 }

@@ -94,9 +94,6 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
 {
     struct node *n = arg;
 
-    if (n->closing) {
-        return;
-    }
     if (row != NULL) {
         row_take(n, row);
         publish_health(n); /* it fades with the runs of other nodes */
@@ -136,7 +133,7 @@ int learn_start(struct node *n, struct err *e)
         row_take(n, &row);
     }
     n->executor->learn->health_told = (int)(route_learn_health_self(learn_model(n)) * 1000);
-    return table_watch(n->table, TABLE_PROFILE, row_came, n);
+    return table_watch(n->table, &n->scope, TABLE_PROFILE, row_came, n);
 }
 
 void learn_release(struct node *n)

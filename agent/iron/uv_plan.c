@@ -391,9 +391,9 @@ int iron_plan_start(struct iron *x, struct err *e)
     scope_init(&p->scope, &x->owner);
     scope_timer_start(&p->scope, &p->sweep, SWEEP_MS, SWEEP_MS, on_sweep, x);
     int rc = trigger_plan_new(&config, &p->plan);
-    rc = rc != 0 ? rc : table_watch(x->node->table, TABLE_IRON, schedule_came, x);
-    rc = rc != 0 ? rc : table_watch(x->node->table, TABLE_SCHEDULE, last_came, x);
-    rc = rc != 0 ? rc : table_watch(x->node->table, TABLE_JOB, job_came, x);
+    rc = rc != 0 ? rc : table_watch(x->node->table, &x->node->scope, TABLE_IRON, schedule_came, x);
+    rc = rc != 0 ? rc : table_watch(x->node->table, &x->node->scope, TABLE_SCHEDULE, last_came, x);
+    rc = rc != 0 ? rc : table_watch(x->node->table, &x->node->scope, TABLE_JOB, job_came, x);
     while (rc == 0 && table_next(table_core(x->node->table), &walk, &row)) {
         schedule_came(x, &row, NULL);
     }

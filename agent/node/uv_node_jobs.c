@@ -329,7 +329,7 @@ static void job_came(void *arg, const struct table_row_view *row, const struct t
     struct node *n = arg;
     const struct table_row_view *which = row != NULL ? row : old;
 
-    if (n->closing || which == NULL || n->jobs->telling || !job_name_ok(which->key)) {
+    if (which == NULL || n->jobs->telling || !job_name_ok(which->key)) {
         return;
     }
     if (row != NULL) {
@@ -418,7 +418,7 @@ static void jobs_compare(struct node *n)
 static int start(struct node *n, struct err *e)
 {
     n->jobs = base_new(sizeof *n->jobs, "the jobs");
-    return table_watch(n->table, TABLE_JOB, job_came, n);
+    return table_watch(n->table, &n->scope, TABLE_JOB, job_came, n);
 }
 
 static void ready(struct node *n)

@@ -94,7 +94,7 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
 
 int runs_pause_start(struct node *n)
 {
-    return table_watch(n->table, TABLE_PAUSE, row_came, n);
+    return table_watch(n->table, &n->scope, TABLE_PAUSE, row_came, n);
 }
 
 void runs_pause_drop(struct node *n, const char *job)

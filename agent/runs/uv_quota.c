@@ -223,11 +223,8 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
 {
     const struct str prefix = row != NULL ? row->key : old != NULL ? old->key : STR("");
     struct node *n = arg;
-
-    if (n->closing) {
-        return;
-    }
     struct runs_quota *x = map_get(&n->runs->quotas->by_prefix, prefix);
+
     if (row != NULL) {
         quota_take(n, row);
     } else if (x != NULL) {
@@ -406,7 +403,7 @@ int runs_quota_start(struct node *n, void (*on_event)(struct node *n, struct job
     while (table_next(table_core(n->table), &walk, &row)) {
         quota_take(n, &row);
     }
-    return table_watch(n->table, TABLE_QUOTA, row_came, n);
+    return table_watch(n->table, &n->scope, TABLE_QUOTA, row_came, n);
 }
 
 void runs_quota_free(struct node *n)

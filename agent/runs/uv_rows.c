@@ -83,7 +83,7 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
 {
     struct node *n = arg;
 
-    if (row == NULL || n->closing || base_is_self(n, row->owner)) {
+    if (row == NULL || base_is_self(n, row->owner)) {
         return;
     }
     switch (row->type) {
@@ -165,7 +165,7 @@ int runs_rows_start(struct node *n)
     int rc = 0;
 
     for (size_t i = 0; rc == 0 && i < ARRAY_LEN(told); i++) {
-        rc = table_watch(n->table, told[i], row_came, n);
+        rc = table_watch(n->table, &n->scope, told[i], row_came, n);
     }
     return rc;
 }

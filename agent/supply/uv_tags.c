@@ -310,7 +310,7 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
     struct tag_state now;
     struct tag_state before;
 
-    if (n->closing || row == NULL || !supply_tag_state_parse(row->value, &now)) {
+    if (row == NULL || !supply_tag_state_parse(row->value, &now)) {
         return;
     }
     if (old != NULL && supply_tag_state_parse(old->value, &before) &&
@@ -331,8 +331,8 @@ static void held_came(void *arg, const struct table_row_view *row, const struct 
     struct tag_state known;
     int64_t ms = 0;
 
-    if (n->closing || any == NULL || any->key.n == 0 ||
-        !writes_no_rows(member_find(n, any->owner)) || !held_parse(any->value, &held)) {
+    if (any == NULL || any->key.n == 0 || !writes_no_rows(member_find(n, any->owner)) ||
+        !held_parse(any->value, &held)) {
         return;
     }
     const bool has_row = row_read(n, any->key, &known);
@@ -351,7 +351,7 @@ static void held_came(void *arg, const struct table_row_view *row, const struct 
 
 int supply_tags_start(struct node *n)
 {
-    int rc = table_watch(n->table, TABLE_TAG, row_came, n);
+    int rc = table_watch(n->table, &n->scope, TABLE_TAG, row_came, n);
 
-    return rc == 0 ? table_watch(n->table, TABLE_IMAGE, held_came, n) : rc;
+    return rc == 0 ? table_watch(n->table, &n->scope, TABLE_IMAGE, held_came, n) : rc;
 }

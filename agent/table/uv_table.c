@@ -243,7 +243,7 @@ static void tell_watches(struct table_shell *s, const struct table_effect *fx)
 
     for (size_t i = 0; i < s->watches_len; i++) {
         const struct table_watcher *w = &s->watches[i];
-        if (w->type == 0 || w->type == type) {
+        if ((w->type == 0 || w->type == type) && (w->scope == NULL || !scope_ended(w->scope))) {
             w->fn(w->arg, row, old);
         }
     }
@@ -503,13 +503,14 @@ void table_forget(struct table_shell *s, const void *arg)
 
 /* --- watching --- */
 
-int table_watch(struct table_shell *s, unsigned type, table_watch_fn *fn, void *arg)
+int table_watch(struct table_shell *s, struct scope *scope, unsigned type, table_watch_fn *fn,
+                void *arg)
 {
     REQUIRE(!s->telling);
     if (s->watches_len == TABLE_WATCHES_MAX) {
         return -ENOBUFS;
     }
-    s->watches[s->watches_len++] = (struct table_watcher){ type, fn, arg };
+    s->watches[s->watches_len++] = (struct table_watcher){ scope, type, fn, arg };
     return 0;
 }
 

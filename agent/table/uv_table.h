@@ -14,7 +14,7 @@
 #include "agent/table/table.h"
 #include "common/buf.h"
 #include "common/err.h"
-#include "common/loop/loop.h"
+#include "common/loop/scope.h"
 #include "common/str.h"
 
 struct table_shell;
@@ -67,8 +67,10 @@ void table_forget(struct table_shell *s, const void *arg);
  * called; it answers 0, and what is wrong with it is told to its done() only. */
 typedef void table_watch_fn(void *arg, const struct table_row_view *row,
                             const struct table_row_view *old);
-/* Every change of rows of this type (0: of all). -ENOBUFS: 32 watches are the most. */
-int table_watch(struct table_shell *s, unsigned type, table_watch_fn *fn, void *arg);
+/* Every change of rows of this type (0: of all), until the scope ends. The scope is NULL, or a root
+ * that outlives the table. -ENOBUFS: 32 watches are the most. */
+int table_watch(struct table_shell *s, struct scope *scope, unsigned type, table_watch_fn *fn,
+                void *arg);
 
 /* From the gossip. */
 void table_on_member(struct table_shell *s, struct str name, enum table_member state, bool speaks);

@@ -13,7 +13,6 @@
 #include "agent/table/uv_table.h"
 #include "common/list.h"
 #include "common/log.h"
-#include "common/loop/scope.h"
 
 enum {
     TABLE_WATCHES_MAX = 32,
@@ -50,6 +49,7 @@ struct table_later { /* a write from inside a watch */
 };
 
 struct table_watcher {
+    const struct scope *scope;
     unsigned type;
     table_watch_fn *fn;
     void *arg;

@@ -734,7 +734,7 @@ void triggers_after_row(void *arg, const struct table_row_view *row,
     struct node *n = arg;
     struct job_owed alone;
 
-    if (row != NULL && own(n)->taken_up && !n->triggers->recording && !n->closing &&
+    if (row != NULL && own(n)->taken_up && !n->triggers->recording &&
         triggers_fan_row(n, row->key, &alone)) {
         follow(n, &alone);
         pump(n);

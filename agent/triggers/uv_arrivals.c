@@ -62,7 +62,7 @@ static void on_run(void *arg, const struct answer_error *error, const struct run
     char id[ULID_TEXT_CAP];
 
     if (error == NULL && replayed && run_is_ended(run) && run->state != RUN_SUCCEEDED &&
-        !a->automatic && a->runs < RUNS_MAX && !n->closing) {
+        !a->automatic && a->runs < RUNS_MAX) {
         (void)buf_addf(&a->known, "\n%s", base_id_text(run->id, id));
         submit(a);
         return;

@@ -191,7 +191,7 @@ void triggers_schedules_row(void *arg, const struct table_row_view *row,
     struct node *n = arg;
     ptrdiff_t slash = row != NULL ? str_find(row->key, '/') : -1;
 
-    if (slash > 0 && !n->triggers->recording && !n->closing) {
+    if (slash > 0 && !n->triggers->recording) {
         last_heard(own(n), str_slice(row->key, 0, (size_t)slash),
                    str_slice(row->key, (size_t)slash + 1, row->key.n), row->value);
     }

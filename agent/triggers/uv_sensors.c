@@ -313,7 +313,7 @@ static void on_row(void *arg, const struct table_row_view *row, const struct tab
     struct triggers_sensors *s = n->triggers->own[TRIGGER_SENSORS];
     const struct table_row_view *any = row != NULL ? row : old;
 
-    if (any != NULL && !n->closing && !str_eqs(any->writer, n->settings.node.name)) {
+    if (any != NULL && !str_eqs(any->writer, n->settings.node.name)) {
         learn(s, any->key, row);
     }
 }
@@ -757,7 +757,7 @@ static int start(struct node *n, void *own, struct err *e)
 
 static void loaded(struct node *n)
 {
-    if (table_watch(n->table, TABLE_SENSOR, on_row, n) != 0) {
+    if (table_watch(n->table, &n->scope, TABLE_SENSOR, on_row, n) != 0) {
         base_out_of_memory("a watch of the table");
     }
     learn_all(n->triggers->own[TRIGGER_SENSORS]);

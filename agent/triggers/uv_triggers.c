@@ -228,7 +228,7 @@ static void on_pause_row(void *arg, const struct table_row_view *row,
     struct node *n = arg;
     const struct table_row_view *any = row != NULL ? row : old;
 
-    if (any == NULL || n->closing) {
+    if (any == NULL) {
         return;
     }
     ptrdiff_t slash = str_find(any->key, '/');
@@ -289,9 +289,9 @@ static void read_jobs(void *arg)
 
 void triggers_load(struct node *n)
 {
-    if (table_watch(n->table, TABLE_SCHEDULE, triggers_schedules_row, n) != 0 ||
-        table_watch(n->table, TABLE_SCHEDULE, triggers_after_row, n) != 0 ||
-        table_watch(n->table, TABLE_PAUSE, on_pause_row, n) != 0) {
+    if (table_watch(n->table, &n->scope, TABLE_SCHEDULE, triggers_schedules_row, n) != 0 ||
+        table_watch(n->table, &n->scope, TABLE_SCHEDULE, triggers_after_row, n) != 0 ||
+        table_watch(n->table, &n->scope, TABLE_PAUSE, on_pause_row, n) != 0) {
         base_out_of_memory("a watch of the table");
     }
     n->loading = true;

@@ -268,7 +268,7 @@ TEST(write_inside_a_watch)
     struct echo x = { .f = f };
 
     start(f, 0);
-    assert_int_equal(table_watch(f->s[0], TABLE_JOB, write_inside, &x), 0);
+    assert_int_equal(table_watch(f->s[0], NULL, TABLE_JOB, write_inside, &x), 0);
     assert_int_equal(table_write(f->s[0], TABLE_JOB, STR("first"), STR("1"), NULL, NULL, NULL), 0);
     assert_true(has(f, 0, "second", "2"));
     assert_true(table_get(table_core(f->s[0]), TABLE_IMAGE, STR("n0"), STR("i"), NULL));
@@ -284,7 +284,7 @@ TEST(watch)
     struct fixture *f = make();
 
     start(f, 0);
-    assert_int_equal(table_watch(f->s[0], TABLE_JOB, count_change, f), 0);
+    assert_int_equal(table_watch(f->s[0], NULL, TABLE_JOB, count_change, f), 0);
     write_job(f, 0, "a", "1");
     write_job(f, 0, "a", "1");
     assert_int_equal(f->changes, 1);
