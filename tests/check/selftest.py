@@ -122,6 +122,14 @@ BAD = [
      {"agent/jobs/x.c": "struct wait {\n    void (*fn)(int);\n    union {\n"
                         "        const struct job_args *submit;\n    };\n};\n"},
      "x.c:4: struct wait keeps"),
+    ("a pool job holds the node", "borrowed",
+     {"agent/jobs/x.c": "struct job {\n    struct node *node;\n};\n"
+                        "static void work(void *p)\n{\n    struct job *job = p;\n}\n"
+                        "void job_x(void)\n{\n    SCOPE_WORK(&x->job, work, done, x);\n}\n"},
+     "struct job is the job of work()"),
+    ("pool work without a scope", "borrowed",
+     {"agent/jobs/x.c": "void job_x(void)\n{\n    loop_work_start(&w, o, work, done);\n}\n"},
+     "use SCOPE_WORK()"),
     ("an unused import", "lint", {"tests/x.py": "import os\n"}, "F401"),
     ("a script without a suffix", "lint", {"tests/x": "#!/usr/bin/python3\nimport os\n"}, "F401"),
     ("a wrong type", "lint", {"packaging/x.py": 'n: int = "1"\n'}, "FAIL mypy"),
