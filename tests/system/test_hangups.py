@@ -88,8 +88,6 @@ class Scene:
 
     def __init__(self, cluster, callback_url):
         self.cluster, self.nodes, self.admin = cluster, cluster.nodes, cluster.admin
-        # A restarted n0 would otherwise be alone until n1 asks again, for up to 30 seconds.
-        self.nodes[0].settings["gossip.join"] = self.nodes[1].settings["gossip.listen"]
         self.tenant = cluster.tenant("t-")
         self.spare_token = self.tenant.token
         self.jobs = job_documents(callback_url)
