@@ -160,6 +160,7 @@ static int tail_find(struct source *f)
 
 static int source_open(struct source *f)
 {
+    f->out = sandbox_output_free(f->out); /* of an earlier try that found no files */
     int rc = runs_output_open(&f->dirs, f->sel.id, f->sel.attempt, &f->out, NULL);
     if (rc != 0) {
         return rc;
