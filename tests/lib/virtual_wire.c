@@ -291,7 +291,7 @@ static void arrives(struct virtual_event *ev)
     struct str rest = str_slice(str_of(x->target), strlen("/v1/peer/"), SIZE_MAX);
     uint64_t now = virtual_now_us();
 
-    if (x->to->node == NULL || x->to->dying) {
+    if (x->to->node == NULL || x->to->node->closing) { /* its port is closed first */
         virtual_wire_counts.refused++;
         reply(x, -ECONNREFUSED, 0);
         return;
