@@ -372,7 +372,8 @@ static void take(struct node *n, struct query *q, struct peer_offer *o, const ch
 
     a->noting = base_alloc(scope_of(a), sizeof *a->noting, note_release);
     a->noting->dirs = n->dirs;
-    a->noting->payload = (struct bytes){ TAKE(o->payload), o->payload_len };
+    a->noting->payload.p = TAKE(o->payload);
+    a->noting->payload.n = o->payload_len;
     ulid_format(a->run.id, a->noting->id);
     sandbox_dir_name(a->run.id, a->run.attempt, a->noting->name);
     buf_init(&a->noting->note, 2 * PEER_MSG_MAX);

@@ -131,8 +131,8 @@ static void gather_done(void *arg)
 
     for (size_t i = 0; i < OUTPUT_FILES; i++) {
         mem_free(a->report.files[i].p);
-        a->report.files[i] =
-            (struct bytes){ TAKE(a->gathering->files[i].p), a->gathering->files[i].n };
+        a->report.files[i] = a->gathering->files[i];
+        a->gathering->files[i].p = NULL;
         a->report.sent[i] = a->gathering->sent[i];
     }
     a->gathering = scope_free(a->gathering);

@@ -151,7 +151,7 @@ void node_peer_asks(struct node *n, enum node_ask ask, struct str from, struct s
     struct query *q = query_new(n, fn, arg);
 
     REQUIRE((size_t)ask < ARRAY_LEN(asks));
-    if ((!n->ready && !asks[ask].early) || n->closing) {
+    if (!n->ready && !asks[ask].early) {
         query_refuse(q, ANSWER_STARTING, "this node is starting");
     } else if (base_is_self(n, from)) {
         query_refuse(q, ANSWER_CONFLICT, "two nodes have the name '%.*s'", STR_ARG(from));

@@ -95,9 +95,9 @@ static void keep_payload(struct request *r)
         return;
     }
     r->keeping = base_alloc(scope_of(r), sizeof *r->keeping, payload_release);
-    *r->keeping = (struct payload_job){ .spool = r->node->dirs.spool,
-                                        .bytes = TAKE(r->inline_payload),
-                                        .len = r->inline_payload_len };
+    r->keeping->spool = r->node->dirs.spool;
+    r->keeping->bytes = TAKE(r->inline_payload);
+    r->keeping->len = r->inline_payload_len;
     memcpy(r->keeping->from, r->spool_name, sizeof r->keeping->from);
     r->spool_name[0] = '\0';
     ulid_format(r->id, r->keeping->id);
