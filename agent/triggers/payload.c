@@ -78,5 +78,6 @@ int trigger_payload_parse(struct str body, struct str type, struct json_doc **re
         rc = parse_multipart(body, &parts, &limits, ret);
         return rc == 0 ? 0 : err_say(e, rc, "the payload is no form with the boundary of its type");
     }
-    return err_prefix(e, "the payload is not JSON");
+    (void)err_prefix(e, "the payload is not JSON");
+    return rc;
 }
