@@ -61,6 +61,15 @@ struct image_source {
     const char *nobody;
 };
 
+/* Hears of the layers of an image that can run here while other blobs of it are still missing:
+ * once of each layer whose blob is in the store, after the config has come. Layers that come last
+ * are not told. The DiffID is what the config claims. fn must not end the fetch, and arg must
+ * outlive the store. */
+struct image_layer_hook {
+    void (*fn)(void *arg, const struct digest *blob, const struct digest *diff_id); /* or NULL */
+    void *arg;
+};
+
 struct image_fetch_request {
     const char *repository; /* under which it is to be here */
     struct digest digest;   /* of a manifest or an index; DIGEST_NONE: ask for the tag */
@@ -69,6 +78,7 @@ struct image_fetch_request {
     size_t sources_len;   /* 1 … IMAGE_SOURCES_MAX */
     uint64_t deadline_ms; /* from now; 0: none */
     struct scope *caller; /* when it ends the fetch goes on, but fn is not called; may be NULL */
+    struct image_layer_hook on_layer;
 };
 
 struct image_fetched {

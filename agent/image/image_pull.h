@@ -52,9 +52,11 @@ void image_puller_set_secrets(struct image_puller *p, image_secret_fn *fn, void 
 /* Would a pull use the login for this registry? */
 bool image_puller_has_login_use(const struct image_puller *p, const struct image_url *url);
 /* Pulls the reference (a digest wins over its tag; the tag then points to it). 0: fn comes once,
- * from the loop; -ENOENT: no upstream for it; -EINVAL, -EAGAIN, -ENOMEM. */
-int image_pull_start(struct image_puller *p, const struct image_ref *ref, image_fetch_fn *fn,
-                     void *arg, struct image_pull **ret, struct err *e);
+ * from the loop; -ENOENT: no upstream for it; -EINVAL, -EAGAIN, -ENOMEM. on_layer may be NULL, and
+ * counts only if this call begins the fetch. */
+int image_pull_start(struct image_puller *p, const struct image_ref *ref,
+                     const struct image_layer_hook *on_layer, image_fetch_fn *fn, void *arg,
+                     struct image_pull **ret, struct err *e);
 /* Does somebody else wait for the same? */
 bool image_pull_shared(const struct image_pull *pull);
 /* fn is not called any more. The pull ends when nobody waits for it. NULL is fine. */

@@ -227,6 +227,10 @@ int image_store_count(struct image_store *s, struct err *e);
 
 /* ---- sys_store_resolve.c --------------------------------------------------- */
 
+/* Reads the config of m, and checks that the image can run here. *ret is the caller's to release,
+ * also after a failure. */
+int image_config_load(struct image_store *s, const struct image_manifest *m,
+                      struct image_config *ret, struct err *e);
 int image_store_resolve_now(struct image_store *s, const struct image_ref *ref,
                             struct image_resolved **ret, struct err *e);
 

@@ -144,10 +144,6 @@ static int check_layers(const struct image_manifest *m, const struct image_confi
 static int take_layers(struct image_store *s, const struct image_manifest *m,
                        struct image_resolved *image, struct err *e)
 {
-    int r = check_layers(m, &image->config, e);
-    if (r < 0) {
-        return r;
-    }
     image->layers = mem_calloc(m->entries_len, sizeof(*image->layers));
     if (image->layers == NULL) {
         return -ENOMEM;
@@ -186,8 +182,10 @@ static void take_foreign(struct image_resolved *image)
     }
 }
 
-static int fill(struct image_store *s, const struct image_manifest *m, struct image_resolved *image,
-                struct err *e)
+/* *ret_foreign: it is for another platform. */
+static int load_config(struct image_store *s, const struct image_manifest *m,
+                       struct image_config *ret, uint64_t *ret_size, bool *ret_foreign,
+                       struct err *e)
 {
     const char *type = m->config.media_type;
     if (strcmp(type, IMAGE_TYPE_OCI_CONFIG) != 0 && strcmp(type, IMAGE_TYPE_DOCKER_CONFIG) != 0) {
@@ -196,15 +194,32 @@ static int fill(struct image_store *s, const struct image_manifest *m, struct im
     AUTO_BUF struct buf text = BUF_INIT(IMAGE_CONFIG_MAX + 1);
     int r = image_blob_load(s, &m->config.digest, IMAGE_CONFIG_MAX, &text, e);
     if (r == 0) {
-        r = image_config_parse(buf_str(&text), &image->config, e);
+        r = image_config_parse(buf_str(&text), ret, e);
     }
     if (r == 0) {
-        r = image_config_check(&image->config, &s->opt.platform, e);
-        if (r == -ENOTSUP) {
-            take_foreign(image);
-        }
+        r = image_config_check(ret, &s->opt.platform, e);
+        *ret_foreign = r == -ENOTSUP;
     }
-    image->size = text.len;
+    *ret_size = text.len;
+    return r < 0 ? r : check_layers(m, ret, e);
+}
+
+int image_config_load(struct image_store *s, const struct image_manifest *m,
+                      struct image_config *ret, struct err *e)
+{
+    uint64_t size = 0;
+    bool foreign = false;
+    return load_config(s, m, ret, &size, &foreign, e);
+}
+
+static int fill(struct image_store *s, const struct image_manifest *m, struct image_resolved *image,
+                struct err *e)
+{
+    bool foreign = false;
+    int r = load_config(s, m, &image->config, &image->size, &foreign, e);
+    if (foreign) {
+        take_foreign(image);
+    }
     return r < 0 ? r : take_layers(s, m, image, e);
 }
 

@@ -10,7 +10,8 @@
  *    LOOKING ─► TRANSFERRING ─► STORING ─► ENDED
  *
  * It waits in LOADING, CHECKING, LOOKING and STORING (for the pool), ASKING (for a source), RESTING
- * (for time) and TRANSFERRING (for its blobs).
+ * (for time) and TRANSFERRING (for its blobs). The config is transferred first and read on the
+ * pool beside the other transfers, so that the caller can hear of each layer as it comes.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -70,6 +71,14 @@ struct fetch_job {
     struct err error;
 };
 
+/* What the pool thread gets to read the config. */
+struct config_job {
+    struct image_store *store;
+    struct image_manifest m; /* its config and entries, without their ref_name */
+    struct image_config config;
+    int rc;
+};
+
 struct image_fetch {
     struct image_fetcher *fetcher;
     struct fetch_job *job;
@@ -89,6 +98,8 @@ struct image_fetch {
 
     struct fetch_blob_want *wants;
     size_t wants_len, pending;
+    struct image_layer_hook on_layer;
+    struct config_job *config; /* NULL: not read (yet) */
 
     struct err error;
     struct image_fetched got;
@@ -155,6 +166,61 @@ static int job_result(struct image_fetch *t)
     return t->job->rc;
 }
 
+/* ---- layers that are here before the whole image ---- */
+
+static void tell_layer(const struct image_fetch *t, size_t i)
+{
+    const struct config_job *c = t->config;
+    if (t->pending > 0 && c != NULL && c->rc == 0 && t->job->here[i]) {
+        t->on_layer.fn(t->on_layer.arg, &c->m.entries[i].digest, &c->config.diff_ids[i]);
+    }
+}
+
+static void config_work(void *p)
+{
+    struct config_job *c = p;
+    c->rc = image_config_load(c->store, &c->m, &c->config, NULL);
+}
+
+static void config_done(void *arg)
+{
+    const struct image_fetch *t = arg;
+    for (size_t i = 0; i < t->config->m.entries_len; i++) {
+        tell_layer(t, i);
+    }
+}
+
+static void config_release(void *p)
+{
+    struct config_job *c = p;
+    image_config_release(&c->config);
+    mem_free(c->m.entries);
+}
+
+/* Without memory, or with a config that is of no use, no layer is told. The fetch goes on. */
+static void read_config(struct image_fetch *t)
+{
+    const struct image_manifest *m = &doc_of(t->job)->m;
+    if (t->on_layer.fn == NULL || t->pending == 0 ||
+        m->entries_len > t->fetcher->store->opt.layers_max) {
+        return;
+    }
+    struct config_job *c = scope_alloc(scope_of(t), sizeof(*c), config_release);
+    if (c == NULL || (c->m.entries = mem_calloc(m->entries_len, sizeof(*m->entries))) == NULL) {
+        return;
+    }
+    c->store = t->fetcher->store;
+    c->m.config = m->config;
+    c->m.config.ref_name = NULL;
+    c->m.entries_len = m->entries_len;
+    for (size_t i = 0; i < m->entries_len; i++) {
+        c->m.entries[i] = m->entries[i];
+        c->m.entries[i].ref_name = NULL;
+    }
+    t->config = c;
+    SCOPE_WORK(&t->config, config_work, config_done, t);
+}
+
 /* ---- blobs ---- */
 
 static void store_work(void *p)
@@ -204,6 +270,12 @@ static void want_done(struct image_fetch_want *want, int rc, uint64_t bytes, con
     t->got.blobs++;
     t->got.bytes += want->joined ? 0 : bytes;
     t->pending--;
+    t->job->here[w->i] = true;
+    if (w->i < doc_of(t->job)->m.entries_len) {
+        tell_layer(t, w->i);
+    } else {
+        read_config(t);
+    }
     transferred(t);
 }
 
@@ -232,7 +304,8 @@ static void look_done(void *arg)
     }
     fetch_move(t, FETCH_TRANSFERRING);
     size_t n = doc_of(t->job)->m.entries_len + 1;
-    for (size_t i = 0; i < n; i++) {
+    for (size_t k = 0; k < n; k++) {
+        const size_t i = (k + n - 1) % n; /* the config, then the layers from the lowest on */
         if (t->job->here[i]) {
             continue;
         }
@@ -243,6 +316,9 @@ static void look_done(void *arg)
             fetch_fail(t, -ENOMEM, "out of memory");
             return;
         }
+    }
+    if (t->job->here[n - 1]) {
+        read_config(t);
     }
     transferred(t);
 }
@@ -535,6 +611,7 @@ static struct image_fetch *fetch_new(struct image_fetcher *f, const struct image
     t->fetcher = f;
     t->origins = origins;
     t->job = job;
+    t->on_layer = req->on_layer;
     job->store = f->store;
     str_copy(job->repository, sizeof(job->repository), str_of(req->repository));
     str_copy(job->tag, sizeof(job->tag), str_of(req->tag));

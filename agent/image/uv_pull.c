@@ -47,6 +47,7 @@ struct pull_job {
     struct image_puller *puller;
     struct image_fetch *fetch;
     struct image_ref ref;
+    struct image_layer_hook on_layer;
     struct list waiters; /* struct image_pull */
 };
 
@@ -303,6 +304,7 @@ static int begin_fetch(struct image_puller *p, struct pull_job *job, struct err 
         .sources = sources,
         .sources_len = n,
         .deadline_ms = p->setup.deadline_ms,
+        .on_layer = job->on_layer,
     };
     r = r == 0 ? image_fetch_start(p->fetcher, &req, fetched, job, &job->fetch, e) : r;
     for (size_t i = 0; i < u->mirrors_len; i++) {
@@ -311,8 +313,8 @@ static int begin_fetch(struct image_puller *p, struct pull_job *job, struct err 
     return r;
 }
 
-static int new_job(struct image_puller *p, const struct image_ref *ref, struct pull_job **ret,
-                   struct err *e)
+static int new_job(struct image_puller *p, const struct image_ref *ref,
+                   const struct image_layer_hook *on_layer, struct pull_job **ret, struct err *e)
 {
     struct pull_job *job = scope_open(scope_of(p), sizeof(*job), NULL);
     if (job == NULL) {
@@ -320,6 +322,9 @@ static int new_job(struct image_puller *p, const struct image_ref *ref, struct p
     }
     job->puller = p;
     job->ref = *ref;
+    if (on_layer != NULL) {
+        job->on_layer = *on_layer;
+    }
     list_init(&job->waiters);
     list_push_back(&p->jobs, &job->link);
     int r = begin_fetch(p, job, e);
@@ -331,8 +336,9 @@ static int new_job(struct image_puller *p, const struct image_ref *ref, struct p
     return 0;
 }
 
-int image_pull_start(struct image_puller *p, const struct image_ref *ref, image_fetch_fn *fn,
-                     void *arg, struct image_pull **ret, struct err *e)
+int image_pull_start(struct image_puller *p, const struct image_ref *ref,
+                     const struct image_layer_hook *on_layer, image_fetch_fn *fn, void *arg,
+                     struct image_pull **ret, struct err *e)
 {
     if (!image_puller_knows(p, ref->repository)) {
         return err_say(e, -ENOENT, "no upstream is configured for '%s'", ref->repository);
@@ -342,7 +348,7 @@ int image_pull_start(struct image_puller *p, const struct image_ref *ref, image_
     }
     struct pull_job *job = find_job(p, ref);
     if (job == NULL) {
-        int r = new_job(p, ref, &job, e);
+        int r = new_job(p, ref, on_layer, &job, e);
         if (r < 0) {
             return r;
         }

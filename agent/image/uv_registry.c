@@ -210,7 +210,8 @@ static bool pull_instead(struct image_reg_op *op)
         return false;
     }
     op->pulled = true;
-    return image_pull_start(r->puller, &op->job->route.ref, pull_came, op, &op->pull, NULL) == 0;
+    return image_pull_start(r->puller, &op->job->route.ref, NULL, pull_came, op, &op->pull, NULL) ==
+           0;
 }
 
 static void op_done(void *op)

@@ -101,8 +101,8 @@ static void sources_find(const struct node *n, const char *first, const struct d
 }
 
 int supply_pull_digest(struct node *n, struct scope *scope, const char *repository,
-                       const struct digest *d, const char *first, image_fetch_fn *fn, void *arg,
-                       struct err *e)
+                       const struct digest *d, const char *first, bool unpack, image_fetch_fn *fn,
+                       void *arg, struct err *e)
 {
     struct sources s = { .identity = { "Agent-Node", n->settings.node.name } };
 
@@ -117,6 +117,7 @@ int supply_pull_digest(struct node *n, struct scope *scope, const char *reposito
         .sources_len = s.n,
         .deadline_ms = PULL_DEADLINE_MS,
         .caller = scope,
+        .on_layer = { unpack ? supply_unpack_early : NULL, n },
     };
     return image_fetch_start(n->supply->fetcher, &req, fn, arg, NULL, e);
 }
@@ -191,7 +192,7 @@ static void on_used(void *arg, int status, struct image_resolved *image, const s
     if (status != -ENOENT ||
         (supply_tag(n, k->ref.repository, k->ref.tag, &named) &&
          digest_eq(&named, &k->ref.digest)) ||
-        supply_pull_digest(n, scope_of(k), k->ref.repository, &k->ref.digest, "", on_kept, k,
+        supply_pull_digest(n, scope_of(k), k->ref.repository, &k->ref.digest, "", false, on_kept, k,
                            NULL) != 0) {
         (void)scope_end(scope_of(k));
     }

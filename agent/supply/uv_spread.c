@@ -210,7 +210,7 @@ static bool look_at_tag(struct supply_spread *s, const struct member *owner, str
     s->tried[at].until_ms = s->looked_ms + AGAIN_MS;
     s->ref.digest = t->digest;
     /* Also when the image is here under another name: then only its manifest is fetched. */
-    s->busy = supply_pull_digest(n, &n->scope, s->ref.repository, &t->digest, owner->name,
+    s->busy = supply_pull_digest(n, &n->scope, s->ref.repository, &t->digest, owner->name, true,
                                  on_fetched, s, NULL) == 0;
     return true;
 }

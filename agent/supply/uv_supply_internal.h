@@ -62,17 +62,20 @@ struct supply_image *supply_add(struct node *n, struct image_resolved *resolved)
 void supply_forget(struct node *n, struct supply_image *img);
 /* Asks for every layer that is not there. Whoever waits for it hears of it. */
 void supply_unpack(struct node *n, struct supply_image *img);
+/* For struct image_layer_hook, with the node: unpacks a layer of an image that is being fetched. */
+void supply_unpack_early(void *node, const struct digest *blob, const struct digest *diff_id);
 /* It can be started: unpacked, and read. */
 void supply_ready(struct node *n, struct supply_image *img);
 
 /* -- uv_pull.c -- */
 int supply_pull_start(struct node *n, struct err *e);
 /* Fetches an image by its digest into that repository; `first` is asked first when it has it ("":
- * nobody). When 0 is returned fn comes, unless the scope ends first; the fetch goes on then.
- * -ENOENT: no member has it; as image_fetch_start(). */
+ * nobody). With `unpack` its layers are unpacked as they come. When 0 is returned fn comes, unless
+ * the scope ends first; the fetch goes on then. -ENOENT: no member has it; as image_fetch_start().
+ */
 int supply_pull_digest(struct node *n, struct scope *scope, const char *repository,
-                       const struct digest *d, const char *first, image_fetch_fn *fn, void *arg,
-                       struct err *e);
+                       const struct digest *d, const char *first, bool unpack, image_fetch_fn *fn,
+                       void *arg, struct err *e);
 
 /* An image was fetched for this reference: it gets the tag, if the tag still names it. */
 void supply_fetched(struct node *n, const struct image_ref *ref);

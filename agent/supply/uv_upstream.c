@@ -246,7 +246,8 @@ static void on_looked(void *arg, int status, struct image_resolved *image, const
         return;
     }
     why = (struct err){ 0 };
-    int rc = image_pull_start(n->supply->puller, &x->ref, on_pulled, x, NULL, &why);
+    const struct image_layer_hook on_layer = { supply_unpack_early, n };
+    int rc = image_pull_start(n->supply->puller, &x->ref, &on_layer, on_pulled, x, NULL, &why);
     if (rc != 0) {
         resolve_failed(x, rc, err_text(&why));
     }

@@ -5,6 +5,8 @@
  *   want ─ remembered? ─ in the store? ─┬─────────────────────> layers unpacked ─> read ─> ready
  *                                       └─ no: from a member ──────^
  *
+ * A layer that comes before the rest of its image is unpacked at once.
+ *
  * Many can want the same image: the launcher joins what is asked for twice. Who only waits for
  * another one's fetch or unpacking teaches nothing of what a cold start costs.
  */
@@ -180,6 +182,17 @@ void supply_ready(struct node *n, struct supply_image *img)
     tell(n, img, 0, "");
 }
 
+/* Nobody waits for the answer: supply_unpack() asks for the layer again, and hears of failures. */
+void supply_unpack_early(void *node, const struct digest *blob, const struct digest *diff_id)
+{
+    struct node *n = node;
+    AUTO_FD int fd = image_store_blob_open(n->images, blob, NULL);
+
+    if (fd >= 0) {
+        (void)sandbox_client_unpack(n->launcher, diff_id, fd);
+    }
+}
+
 void supply_unpack(struct node *n, struct supply_image *img)
 {
     char text[DIGEST_TEXT_CAP];
@@ -304,8 +317,8 @@ static void fetch(struct supply_want *w, const struct err *missing)
     int rc = image_ref_parse(str_of(w->name), &ref, &e);
 
     if (rc == 0) {
-        rc = supply_pull_digest(w->node, w->scope, ref.repository, &w->digest, w->first, on_fetched,
-                                w, &e);
+        rc = supply_pull_digest(w->node, w->scope, ref.repository, &w->digest, w->first, true,
+                                on_fetched, w, &e);
         if (rc != 0) {
             (void)err_prefix(&e, "image '%s'", w->name);
         }

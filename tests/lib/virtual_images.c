@@ -246,8 +246,9 @@ int image_puller_alias(const struct image_puller *p, struct str host, uint16_t p
     return -ENOENT;
 }
 
-int image_pull_start(struct image_puller *p, const struct image_ref *ref, image_fetch_fn *fn,
-                     void *arg, struct image_pull **ret, struct err *e)
+int image_pull_start(struct image_puller *p, const struct image_ref *ref,
+                     const struct image_layer_hook *on_layer, image_fetch_fn *fn, void *arg,
+                     struct image_pull **ret, struct err *e)
 {
     return err_say(e, -ENOENT, "no upstream has it");
 }

@@ -75,6 +75,9 @@ struct fixture {
     int rc;
     char why[512];
     struct image_fetched got;
+    struct digest held;  /* requests for this blob are not answered */
+    struct digest layer; /* the last that was told */
+    unsigned layers_told;
     bool closed[2 + SERVERS];
 };
 
@@ -199,12 +202,14 @@ static void on_request(void *arg, struct http_req *req)
     struct server *s = arg;
     const struct http1_head *head = http_req_head(req);
     const struct thing *t = thing_at(s->f, head->path);
+    char held[DIGEST_TEXT_CAP];
     s->asked++;
     s->leaks += s->mode != BASIC && s->mode != BEARER && !str_eqs(head->path, "/token") &&
                 http1_header(head, "Authorization").p != NULL;
     if (str_eqs(head->path, "/token")) {
         token(s, req);
-    } else if (s->mode == DEAF) {
+    } else if (s->mode == DEAF || (s->f->held.algo != DIGEST_NONE &&
+                                   str_ends(head->path, digest_format(&s->f->held, held)))) {
         return;
     } else if (refused(s, req)) {
         return;
@@ -369,6 +374,16 @@ static void on_fetched(void *arg, int rc, const struct image_fetched *got, const
     snprintf(f->why, sizeof(f->why), "%s", why);
 }
 
+static void on_layer(void *arg, const struct digest *blob, const struct digest *diff_id)
+{
+    struct fixture *f = arg;
+    int AUTO_FD fd = image_store_blob_open(f->store, blob, NULL);
+    assert_true(fd >= 0);
+    assert_true(digest_eq(blob, diff_id)); /* the layers here are not compressed */
+    f->layer = *blob;
+    f->layers_told++;
+}
+
 static int start(struct fixture *f, const char *repo, const struct digest *d, const char *tag,
                  size_t sources, struct image_fetch **ret)
 {
@@ -385,6 +400,7 @@ static int start(struct fixture *f, const char *repo, const struct digest *d, co
         .tag = tag,
         .sources = s,
         .sources_len = sources,
+        .on_layer = { on_layer, f },
     };
     return image_fetch_start(f->fetcher, &req, on_fetched, f, ret, &f->e);
 }
@@ -688,6 +704,27 @@ TEST_WITH_FETCHER(bad_requests)
     f->servers[0].port = port;
     assert_int_equal(fetch(f, "b", &d, NULL, 1), -ECONNREFUSED);
     (void)close(deaf);
+}
+
+/* The second fetch finds the config and the first layer in the store. */
+TEST_WITH_FETCHER(layers_are_told_before_the_image_is_whole)
+{
+    struct fixture *f = *state;
+    struct digest d = offer_image(f, "a", NULL, "early");
+    struct digest first;
+    assert_int_equal(digest_of(DIGEST_SHA256, "early", 5, &first), 0);
+    assert_int_equal(digest_of(DIGEST_SHA256, f->things[1].body.data, BIG, &f->held), 0);
+    for (unsigned i = 1; i <= 2; i++) {
+        struct image_fetch *running = NULL;
+        assert_int_equal(start(f, "a", &d, NULL, 1, &running), 0);
+        while (f->layers_told < i && f->done == 0) {
+            uv_run(&f->uv, UV_RUN_ONCE);
+        }
+        assert_int_equal(f->done, 0);
+        assert_int_equal(f->layers_told, i);
+        assert_true(digest_eq(&f->layer, &first));
+        image_fetch_cancel(running);
+    }
 }
 
 /* Each allocation fails once: no leak, no hang, and either it worked or it says why. */
