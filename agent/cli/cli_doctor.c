@@ -66,7 +66,7 @@ static const struct {
                             "correct the CDI files in devices.dirs, or let the vendor's tool write them anew" },
     [CLI_CHECK_MEMORY] = { "memory", "few or no runs fit beside what is running",
                            "more memory, or less beside the agent" },
-    [CLI_CHECK_FILES] = { "open files", "fewer connections at a time",
+    [CLI_CHECK_FILES] = { "open files", "fewer connections, runs and workers at a time",
                           "LimitNOFILE=65536 in the unit, or ulimit -n 65536" },
     [CLI_CHECK_CORE] = { "core dumps",
                          "a job that crashes hands its memory, with its secrets, to that socket",

@@ -295,13 +295,13 @@ bool sandbox_launcher_has_files(const struct launcher *l)
 
 /* A slot in use holds up to forty descriptors; 17, and for a moment a few more, when its groups'
  * files are opened for each reading and it has no interface (sandbox_launcher_has_files() is asked
- * before it gets one). Never so many slots that the launcher has none left for a new agent
- * process. */
+ * before it gets one). Slots keep their files open only if that leaves room for as many workers as
+ * runs. Never so many slots that the launcher has none left for a new agent process. */
 static uint32_t slots_that_fit(struct launcher *l, uint32_t wanted)
 {
     uint64_t max = open_files_max();
     uint64_t room = max > OWN_FILES ? max - OWN_FILES : 0;
-    l->frugal = room / OF_A_SLOT < wanted;
+    l->frugal = room / OF_A_SLOT < 2 * (uint64_t)wanted;
     uint64_t n = l->frugal ? room / OF_A_FRUGAL_SLOT : wanted;
     n = n > 0 ? n : 1;
     if (n >= wanted) {
@@ -312,13 +312,18 @@ static uint32_t slots_that_fit(struct launcher *l, uint32_t wanted)
     return (uint32_t)n;
 }
 
+static uint64_t slots_by_files(const struct launcher *l)
+{
+    const uint64_t files = open_files_max();
+    return (files > OWN_FILES ? files - OWN_FILES : 0) / (l->frugal ? OF_A_FRUGAL_SLOT : OF_A_SLOT);
+}
+
 /* As many of `all` slots as descriptors and ids reach for. */
 static uint64_t slots_within_bounds(const struct launcher *l, uint64_t all)
 {
-    const uint64_t files = open_files_max();
     const uint64_t bounds[] = {
         SANDBOX_SLOTS_MAX,
-        (files > OWN_FILES ? files - OWN_FILES : 0) / (l->frugal ? OF_A_FRUGAL_SLOT : OF_A_SLOT),
+        slots_by_files(l),
         (UINT32_MAX - l->settings->sandbox.uid_base) / IDS_PER_SLOT - 1,
     };
     for (size_t i = 0; i < ARRAY_LEN(bounds); i++) {
@@ -333,7 +338,14 @@ static uint32_t worker_slots(const struct launcher *l)
 {
     const uint64_t idle = settings_idle_workers(l->settings, l->run_slots);
     const uint64_t all = slots_within_bounds(l, 2 * (uint64_t)l->run_slots + idle);
-    return all > l->run_slots ? (uint32_t)(all - l->run_slots) : 0;
+    const uint32_t workers = all > l->run_slots ? (uint32_t)(all - l->run_slots) : 0;
+    if (workers < l->run_slots && all == slots_by_files(l)) {
+        log_warn("the limit of %llu open files leaves room for %u workers beside %u slots: raise "
+                 "it to %u or more (LimitNOFILE in the unit, or ulimit -n), or lower node.slots",
+                 (unsigned long long)open_files_max(), workers, l->run_slots,
+                 OWN_FILES + 2 * slots_wanted(l) * OF_A_FRUGAL_SLOT);
+    }
+    return workers;
 }
 
 uint64_t sandbox_launcher_memory(const struct launcher *l)

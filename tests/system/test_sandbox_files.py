@@ -15,6 +15,7 @@ DRIVER = BUILD / "sandbox_driver"
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("prlimit"),
                                 reason="the launcher needs root, the test prlimit")
+WORKER_SLOTS = 6  # of the numbers of HELLO
 PEAK, FILES = 11, ("memory.", "cpuacct.", "cpu.stat", "pids.current", "io.stat", "blkio.")
 
 
@@ -67,5 +68,21 @@ def test_files_of_groups(few):
         box.wait("adopted")
         end = box.wait_ended(run)
         assert end["reason"] == "exit" and end["exit_code"] == 0
+    finally:
+        box.close()
+
+
+@pytest.mark.parametrize("files, workers", [(1100, 22), (816, 8), (760, 5)])
+def test_workers_that_the_limit_leaves_room_for(files, workers):
+    """1,100 files would let eight runs and a single worker keep their groups' files open."""
+    box = Launcher(DRIVER, node__slots=8, enter=[
+        "prlimit", f"--nofile={files}:{files}", "setpriv", "--bounding-set=-sys_resource"])
+    try:
+        assert box.hello["numbers"][WORKER_SLOTS] == workers
+        warnings = [line for line in box.log_text().splitlines() if "workers" in line]
+        assert len(warnings) == (workers < 8), warnings
+        for line in warnings:
+            assert "760 open files" in line and "5 workers" in line
+            assert "LimitNOFILE" in line and "816" in line
     finally:
         box.close()
