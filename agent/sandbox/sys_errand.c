@@ -1,6 +1,7 @@
 /*
- * Errands: one process for each tree to remove and each layer to unpack, so that the launcher never
- * waits. A few at a time, in the order asked; two requests for one layer are joined.
+ * Errands: one process for each tree to remove, each layer to unpack and each sync of unpacked
+ * layers, so that the launcher never waits. A few at a time, in the order asked; two requests for
+ * one layer are joined.
  */
 #include <dirent.h>
 #include <errno.h>
@@ -27,6 +28,12 @@ static const char removing[] = "rm-";
 static void errand_tell(struct launcher *l, const struct errand *w, const struct errand_answer *a)
 {
     struct sandbox_msg m = { .rc = a->rc };
+    if (w->kind == ERRAND_SYNC_LAYERS) { /* the agent has not asked for it */
+        if (a->rc < 0) {
+            log_warn("%s: new layers will be unpacked again", a->text);
+        }
+        return;
+    }
     if (w->kind == ERRAND_REMOVE_RUN) {
         m.type = SANDBOX_MSG_RUN_REMOVED;
         m.run = w->run;
@@ -96,17 +103,31 @@ static void close_sockets(struct launcher *l)
     }
 }
 
+/* A sync cannot be interrupted, and may outlive its launcher: it keeps none of the launcher's
+ * sockets and files open. */
+static void close_all_but(int one, int other)
+{
+    const unsigned low = (unsigned)(one < other ? one : other);
+    const unsigned high = (unsigned)(one < other ? other : one);
+    (void)syscall(SYS_close_range, 3, low - 1, 0);
+    (void)syscall(SYS_close_range, low + 1, high - 1, 0);
+    (void)syscall(SYS_close_range, high + 1, ~0u, 0);
+}
+
 static void errand_child(struct errand *w, int report)
 {
     struct errand_answer a = { .rc = 0 };
     struct err e = { 0 };
     sigset_t none;
-    prctl(PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0);
+    prctl(PR_SET_PDEATHSIG, w->kind == ERRAND_SYNC_LAYERS ? 0 : SIGKILL, 0, 0, 0);
     sigemptyset(&none);
     sigprocmask(SIG_SETMASK, &none, NULL);
     close_sockets(w->l);
     if (w->kind == ERRAND_UNPACK) {
         sandbox_unpack_layer(w->l, &w->layer, w->blob, &a);
+    } else if (w->kind == ERRAND_SYNC_LAYERS) {
+        close_all_but(w->l->layers, report);
+        a.rc = sandbox_layers_sync(w->l->layers, &e);
     } else {
         char name[DIGEST_TEXT_CAP + SANDBOX_DIR_CAP];
         char moved[MOVED_CAP];
@@ -128,7 +149,7 @@ static void errand_child(struct errand *w, int report)
 static int errand_start(struct errand *w)
 {
     int report[2];
-    int rc = w->kind == ERRAND_UNPACK ? 0 : move_away(w);
+    int rc = w->kind == ERRAND_UNPACK || w->kind == ERRAND_SYNC_LAYERS ? 0 : move_away(w);
     if (rc < 0 || (rc = fd_pipe(report)) < 0) {
         return rc;
     }
@@ -152,13 +173,13 @@ static int errand_start(struct errand *w)
 }
 
 /* May it begin? A layer in a live sandbox may not go; nor may a run that lives. */
-static int errand_allowed(struct errand *w)
+static int errand_allowed(const struct errand *w)
 {
     struct launcher *l = w->l;
     if (w->kind == ERRAND_REMOVE_RUN) {
         return sandbox_slot_find(l, w->run, w->attempt) != NULL ? -EBUSY : 0;
     }
-    if (w->kind == ERRAND_UNPACK) {
+    if (w->kind != ERRAND_REMOVE_LAYER) {
         return 0;
     }
     for (uint32_t i = 0; i < l->slots_len; i++) {
@@ -173,7 +194,7 @@ static int errand_allowed(struct errand *w)
     return 0;
 }
 
-/* Another errand is at the same layer. */
+/* Another errand is at the same layer, or both are syncs (their digests are empty). */
 static bool errand_must_wait(const struct errand *w)
 {
     LIST_EACH (pos, &w->l->errands) {
@@ -312,17 +333,6 @@ void sandbox_errand_layer(struct launcher *l, enum errand_kind kind, const struc
     errand_add(l, &w);
 }
 
-/* The directory's name is the digest's hex: its length tells the algorithm. */
-static bool layer_of_name(struct str name, struct digest *ret)
-{
-    char text[DIGEST_TEXT_CAP];
-    if (name.n != 64 && name.n != 128) {
-        return false;
-    }
-    snprintf(text, sizeof(text), "%s:%.*s", name.n == 64 ? "sha256" : "sha512", STR_ARG(name));
-    return digest_parse(str_of(text), ret, NULL) == 0;
-}
-
 static int keep_list(int fd, struct buf *text, struct map *keep)
 {
     char *p = buf_reserve(text, SANDBOX_KEEP_MAX);
@@ -356,7 +366,7 @@ void sandbox_errand_keep_layers(struct launcher *l, int list_fd)
     struct dirent *entry;
     /* Half of the places stay for runs' requests; the next list removes the rest. */
     while (d != NULL && l->errands_len < JOBS_MAX / 2 && (entry = readdir(d)) != NULL) {
-        if (layer_of_name(str_of(entry->d_name), &layer) &&
+        if (sandbox_layer_of_name(str_of(entry->d_name), &layer) &&
             map_get(&keep, str_of(digest_format(&layer, id))) == NULL) {
             sandbox_errand_layer(l, ERRAND_REMOVE_LAYER, &layer, -1);
         }
@@ -365,6 +375,18 @@ void sandbox_errand_keep_layers(struct launcher *l, int list_fd)
         (void)closedir(d);
     }
     map_release(&keep);
+}
+
+/* One sync is at work and one waits, at most: a sync serves all layers that it finds. */
+static void sync_layers(struct launcher *l)
+{
+    LIST_EACH (pos, &l->errands) {
+        const struct errand *w = LIST_ITEM(pos, struct errand, link);
+        if (w->kind == ERRAND_SYNC_LAYERS && w->watch.fd < 0) {
+            return;
+        }
+    }
+    sandbox_errand_layer(l, ERRAND_SYNC_LAYERS, &(const struct digest){ .algo = DIGEST_NONE }, -1);
 }
 
 void sandbox_errand_on_exit(struct errand *w)
@@ -380,8 +402,12 @@ void sandbox_errand_on_exit(struct errand *w)
     (void)waitpid(w->pid, NULL, 0); /* it has ended: this does not wait */
     l->errands_running--;
     l->unfinished = l->unfinished || a.rc < 0;
+    const bool unpacked = w->kind == ERRAND_UNPACK && a.made;
     errand_tell(l, w, &a);
     errand_free(w);
+    if (unpacked) {
+        sync_layers(l);
+    }
     errands_next(l);
 }
 
@@ -412,6 +438,53 @@ static void move_unfinished(struct launcher *l)
     }
 }
 
+/* Takes a layer's name and index away at once. The rest is swept. */
+static void discard_layer(struct launcher *l, const struct digest *layer)
+{
+    char name[DIGEST_TEXT_CAP];
+    char index[SANDBOX_INDEX_NAME_CAP];
+    char moved[MOVED_CAP];
+    struct err e = { 0 };
+    snprintf(moved, sizeof(moved), "%s%s-%llx", removing, digest_hex(layer, name),
+             (unsigned long long)sys_random_u64());
+    sandbox_index_name(layer, index);
+    (void)unlinkat(l->layers, index, 0);
+    /* A full disk may have no room for the new name. */
+    if (renameat(l->layers, name, l->layers, moved) < 0 &&
+        sys_remove_tree(l->layers, name, &e) < 0) {
+        log_error("layer %s may be damaged and cannot be removed: %s", name, e.text);
+    }
+}
+
+/* Layers that are not known to be on the disk go, unless a live sandbox uses them. Those are
+ * synced; after a failed sync they stay until a later sweep, and the result is true. */
+static bool discard_unsynced(struct launcher *l)
+{
+    int fd = openat(l->layers, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
+    struct errand removal = { .l = l, .kind = ERRAND_REMOVE_LAYER };
+    enum layer_sync mark;
+    bool unsynced = false;
+    bool failed = false;
+    if (d == NULL) {
+        fd_close(fd);
+        return true;
+    }
+    while ((mark = sandbox_layer_next_marked(d, &removal.layer)) != LAYER_SYNCED) {
+        if (errand_allowed(&removal) == 0) {
+            discard_layer(l, &removal.layer);
+        } else {
+            unsynced = unsynced || mark == LAYER_UNSYNCED;
+            failed = failed || mark == LAYER_SYNC_FAILED;
+        }
+    }
+    (void)closedir(d);
+    if (unsynced) {
+        sync_layers(l);
+    }
+    return failed;
+}
+
 /* What errands left half-done, an earlier launcher's or ours that were killed: none is at work. In
  * a process of its own, like them. */
 void sandbox_errands_sweep(struct launcher *l)
@@ -419,9 +492,10 @@ void sandbox_errands_sweep(struct launcher *l)
     const int dirs[] = { l->layers, l->runs };
     char own[32];
     move_unfinished(l);
+    const bool left = discard_unsynced(l);
     snprintf(own, sizeof(own), "%s%d-", SANDBOX_SPARE, (int)getpid());
     pid_t pid = fork();
-    l->unfinished = pid < 0;
+    l->unfinished = left || pid < 0;
     if (pid < 0) {
         return;
     }

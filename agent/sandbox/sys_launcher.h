@@ -6,6 +6,8 @@
 #ifndef AGENT_SANDBOX_SYS_LAUNCHER_H
 #define AGENT_SANDBOX_SYS_LAUNCHER_H
 
+#include <dirent.h>
+
 #include "agent/sandbox/sys_sandbox.h"
 #include "common/list.h"
 
@@ -424,7 +426,7 @@ void sandbox_adopt_end(struct launcher *l, int run_dir, struct ulid run, uint32_
 
 /* ---- errands (sys_errand.c): what takes long, in processes of their own ---- */
 
-enum errand_kind { ERRAND_UNPACK, ERRAND_REMOVE_RUN, ERRAND_REMOVE_LAYER };
+enum errand_kind { ERRAND_UNPACK, ERRAND_REMOVE_RUN, ERRAND_REMOVE_LAYER, ERRAND_SYNC_LAYERS };
 struct errand {
     struct list link;
     struct launcher *l;
@@ -446,6 +448,7 @@ struct errand_answer {
     int32_t rc;
     char text[SANDBOX_TEXT_MAX];
     uint64_t bytes, entries;
+    bool made; /* UNPACK: the layer is new */
 };
 void sandbox_errand_remove_run(struct launcher *l, struct ulid run, uint32_t attempt);
 /* Unpacks a layer out of blob (taken over), or removes one (-1). */
@@ -465,6 +468,13 @@ void sandbox_index_name(const struct digest *layer, char dst[SANDBOX_INDEX_NAME_
 /* sys_unpack.c: the whole of an unpack, in the errand process. */
 void sandbox_unpack_layer(struct launcher *l, const struct digest *diff_id, int blob,
                           struct errand_answer *ret);
+/* sys_layer_sync.c: a layer is used before it is on the disk, and has a mark until then. */
+enum layer_sync { LAYER_SYNCED, LAYER_UNSYNCED, LAYER_SYNC_FAILED };
+int sandbox_layer_mark_unsynced(int root); /* durably. -ENOTSUP: no marks on this file system */
+/* The next layer of the listing of layers/ that has a mark; LAYER_SYNCED: there is none. */
+enum layer_sync sandbox_layer_next_marked(DIR *layers, struct digest *ret);
+int sandbox_layers_sync(int layers, struct err *e); /* in the errand process */
+bool sandbox_layer_of_name(struct str name, struct digest *ret);
 
 /* ---- the survey of disks, volumes, caches and devices (sys_survey.c) ---- */
 

@@ -1,7 +1,8 @@
 /*
  * Unpacking one layer, in an errand. Two children do what touches the blob's bytes: one
  * decompresses and hashes, one reads the tar; neither can reach the other's input, a network, a
- * process or a file but its own. The errand only compares, marks, syncs and renames.
+ * process or a file but its own. The errand only compares, marks and renames; another
+ * errand syncs the layer later (sys_layer_sync.c).
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -37,9 +38,10 @@ struct unpack {
     char tmp[DIGEST_TEXT_CAP + 8];
     int blob;
     int pipe[2];
-    int result; /* memfd: what the children answer, at fixed places */
-    int opaque; /* memfd */
-    int index;  /* memfd */
+    int result;  /* memfd: what the children answer, at fixed places */
+    int opaque;  /* memfd */
+    int index;   /* memfd */
+    bool marked; /* as unsynced: it may get its name before it is on the disk */
 };
 
 struct child_answer {
@@ -299,7 +301,7 @@ static bool has_form(int root)
     return fgetxattr(root, form_name, NULL, 0) >= 0 || errno == ENOTSUP;
 }
 
-/* Beside the layer, for every UNPACKED to come. The layer counts without it. */
+/* Beside the layer, for every UNPACKED to come, and synced with it. The layer counts without it. */
 static void keep_index(const struct unpack *u, uint64_t len)
 {
     char name[SANDBOX_INDEX_NAME_CAP];
@@ -315,7 +317,7 @@ static void keep_index(const struct unpack *u, uint64_t len)
     (void)unlinkat(u->l->layers, temporary, 0);
     AUTO_FD int fd =
         openat(u->l->layers, temporary, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0644);
-    if (fd < 0 || sys_write_full(fd, p, (size_t)len) < 0 || fsync(fd) < 0 ||
+    if (fd < 0 || sys_write_full(fd, p, (size_t)len) < 0 ||
         renameat(u->l->layers, temporary, u->l->layers, name) < 0) {
         (void)unlinkat(u->l->layers, temporary, 0);
     }
@@ -331,18 +333,13 @@ static int finish(const struct unpack *u, const struct child_answer a[2], struct
     }
     if (rc == 0) {
         mark_form(root);
-    }
-    if (rc == 0 && syncfs(root) < 0) {
-        rc = err_set(e, -errno, "sync the unpacked layer");
-    }
-    if (rc == 0) {
         keep_index(u, a[1].index_len);
+    }
+    if (rc == 0 && !u->marked && syncfs(root) < 0) {
+        rc = err_set(e, -errno, "sync the unpacked layer");
     }
     if (rc == 0 && renameat(u->l->layers, u->tmp, u->l->layers, digest_hex(&u->diff_id, hex)) < 0) {
         rc = err_set(e, -errno, "name the unpacked layer");
-    }
-    if (rc == 0 && (rc = sys_fsync_dir(u->l->layers)) < 0) {
-        err_set(e, rc, "sync the layers' directory");
     }
     return rc;
 }
@@ -367,6 +364,9 @@ static int prepare(struct unpack *u, struct err *e)
                     fchownat(u->l->layers, u->tmp, id, id, AT_SYMLINK_NOFOLLOW) < 0)) {
         rc = err_set(e, -errno, "make '%s'", u->tmp);
     }
+    /* Now, while the mark's sync has none of the layer's files to wait for. */
+    AUTO_FD int root = rc == 0 ? sys_open_dir(u->l->layers, u->tmp, false) : -1;
+    u->marked = root >= 0 && sandbox_layer_mark_unsynced(root) == 0;
     return rc;
 }
 
@@ -422,6 +422,7 @@ void sandbox_unpack_layer(struct launcher *l, const struct digest *diff_id, int 
     if (rc == 0) {
         ret->bytes = a[1].bytes;
         ret->entries = a[1].entries;
+        ret->made = true;
     } else {
         (void)sys_remove_tree(l->layers, u.tmp, NULL);
         ret->rc = rc;
