@@ -3,8 +3,11 @@
 #   make bench [QUICK=1] | demo | demo-cluster
 #   make bench-triggers [QUICK=1]     schedules, web hooks, messages: what they cost a node
 #   make bench-scale [QUICK=1]        costs at a size and at ten times it; a million runs in the history
+#   make bench-queued [RUNS=n] [AGENT=program]    of that, only memory with a full queue
 #   make bench-workers [QUICK=1]      handlers in workers and as plain runs, beside podman
-#   make bench-peers [QUICK=1] [NOMAD=program] [SLURM=dir]   jobs beside Nomad, Slurm and podman
+#   make bench-floor [QUICK=1] [AGENT=program]    of that, only a warm call beside its floor
+#   make bench-peers [QUICK=1] [NOMAD=program] [SLURM=dir]   jobs beside Nomad, Slurm, podman, BullMQ
+#   make bench-bullmq [TASKS=n] [AGENT=program]   of that, only a batch beside BullMQ
 #   make bench-cluster                membership, beside memberlist
 #   make bench-isolation              what a job can reach, beside docker, podman, runc, bwrap
 #   make check-interop                mixed clusters with Debian's Go memberlist
@@ -16,7 +19,7 @@
 .PHONY: bench bench-routing demo demo-cluster
 
 # QUICK=1: fewer rounds and smaller files, to see that it works.
-BENCH := $(B)/bench/start $(B)/bench/submit $(B)/bench/noop
+BENCH := $(B)/bench/start $(B)/bench/submit $(B)/bench/noop $(B)/bench/floor $(B)/bench/echo
 bench: $(B)/agent $(BENCH)
 	packaging/deps bench
 	$(PYTHON) tests/bench/bench.py --agent $(abspath $(B)/agent) --bin $(abspath $(B)/bench) \
@@ -30,26 +33,50 @@ $(B)/bench/start $(B)/bench/submit $(B)/bench/gossip $(B)/bench/cron: $(B)/libag
 	@mkdir -p $(@D); echo "  LINK    $@"
 	@packaging/link $(CC_obj) $(LDFLAGS_static) -o $@ $(filter %.o,$^) $(B)/libagent.a $(LIBS)
 
+# These two have nothing of the product in them.
+$(B)/bench/floor $(B)/bench/echo: $(B)/bench/%: $(B)/obj/tests/bench/%.o packaging/link
+	@mkdir -p $(@D); echo "  LINK    $@"
+	@packaging/link $(CC_obj) $(LDFLAGS_static) -o $@ $< -lsqlite3 -lm
+
+# Parts that also run by themselves; then AGENT may name another binary than this checkout's.
+MEASURED := $(or $(AGENT),$(B)/agent)
+bench_part = $(PYTHON) tests/bench/$1.py --agent $(abspath $2) --bin $(abspath $(B)/bench) \
+	$(if $(QUICK),--quick)
+bench_floor = $(call bench_part,floor,$1) --out $(B)/bench/floor.json
+bench_bullmq = $(call bench_part,bullmq,$1) $(TASKS:%=--tasks %) --out $(B)/bench/bullmq.json
+bench_queued = $(call bench_part,queued,$1) $(RUNS:%=--runs %)
+
+.PHONY: bench-floor bench-bullmq bench-queued
+bench-floor: $(MEASURED) $(B)/bench/submit $(B)/bench/floor $(B)/bench/echo
+	$(call bench_floor,$<)
+
+bench-bullmq: $(MEASURED) $(B)/bench/echo
+	packaging/deps bench
+	$(call bench_bullmq,$<)
+
+bench-queued: $(MEASURED) $(B)/bench/submit
+	$(call bench_queued,$<)
+
 .PHONY: bench-scale
 bench-scale: $(B)/agent $(B)/bench/submit
-	$(PYTHON) tests/bench/scale.py --agent $(abspath $(B)/agent) --bin $(abspath $(B)/bench) \
-		$(if $(QUICK),--quick)
+	$(call bench_part,scale,$<)
+	$(call bench_queued,$<)
 
 # A part of make bench, by itself.
 .PHONY: bench-workers
-bench-workers: $(B)/agent
+bench-workers: $(B)/agent $(B)/bench/submit $(B)/bench/floor $(B)/bench/echo
 	packaging/deps bench
-	@mkdir -p $(B)/bench
 	$(PYTHON) tests/bench/workers.py --agent $(abspath $(B)/agent) --out $(B)/bench/workers.json \
 		$(if $(QUICK),--quick)
+	$(call bench_floor,$<)
 
 # A part of make bench, by itself. NOMAD and SLURM reach it through the environment.
 .PHONY: bench-peers
-bench-peers: $(B)/agent
+bench-peers: $(B)/agent $(B)/bench/echo
 	packaging/deps bench
-	@mkdir -p $(B)/bench
 	$(PYTHON) tests/bench/peers.py --agent $(abspath $(B)/agent) --out $(B)/bench/peers.json \
 		$(if $(QUICK),--quick)
+	$(call bench_bullmq,$<)
 
 # The system tests' probes inside other programs' sandboxes.
 .PHONY: bench-isolation

@@ -165,9 +165,10 @@ def noop_layer(noop):
     return tiny_image.tar_of(fill)
 
 
-def submit(args, node, method, path, n, inflight, wait=0):
+def submit(args, node, method, path, n, inflight, wait=0, payload=0, gap=0):
     out = subprocess.run([f"{args.bin}/submit", node.addr, method, path, "--n", str(n),
                           "--inflight", str(inflight), "--json", path,
+                          "--payload", str(payload), "--gap", str(gap),
                           *(["--wait", str(wait)] if wait else []),
                           *(["--ca", str(node.ca)] if node.ca else [])],
                          capture_output=True, text=True)
@@ -485,8 +486,12 @@ def main():
     pages.bench_pages(args.agent, args.quick, result)
     import workers
     result["workers"] = workers.bench_workers(args.agent, args.quick)
+    import floor
+    result["floor"] = floor.bench_floor(args)
     import peers
     result["peers"] = peers.bench_peers(args.agent, args.quick)
+    import bullmq
+    result["bullmq"] = bullmq.bench_bullmq(args)
 
     print(f"\n{'binary':<34} {small['binary_bytes'] / 2**20:>9.2f} MiB")
     print(f"{'idle, all processes (16 slots)':<34} {small['idle_rss_bytes'] / 2**20:>9.2f} MiB RSS")

@@ -2,13 +2,16 @@
  * submit - requests per second and latency of a running agent over HTTP.
  *
  *   bench-submit HOST:PORT METHOD PATH [--n N] [--inflight N] [--wait SECONDS] [--json LABEL]
- *                [--ca FILE]
+ *                [--ca FILE] [--payload BYTES] [--gap MS]
  *
  * Keeps `inflight` kept-alive connections busy, one request at a time on each, until N answers have
  * come. With --wait a POST asks for the run's end (Prefer: wait), and an answer other than 200 with
  * state "succeeded" is counted as a failure. With --ca it speaks TLS. Prints the median, the 99th
  * percentile and the rate; exits 1 when one request failed. The clock starts when all connections
  * are open and have shaken hands. The JSON also has this program's processor time for a request.
+ *
+ * With --payload each POST has a body; with --wait besides, it asks for the run's output, which has
+ * to equal the payload. --gap is a pause before each further request, for --inflight 1.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -33,7 +36,8 @@ enum {
     INFLIGHT_MAX = 1024,
     READ_SIZE = 16 * 1024,
     PLAIN_SIZE = READ_SIZE + TLS_RECORD_MAX,
-    REQUEST_MAX = 1024
+    HEAD_MAX = 1024,
+    PAYLOAD_MAX = 32 * 1024,
 };
 
 struct bench;
@@ -55,13 +59,13 @@ struct conn {
 struct bench {
     uv_loop_t loop;
     struct conn *conns;
-    unsigned inflight, open, wait_s;
+    unsigned inflight, open, wait_s, gap_ms;
     uint64_t began_us, began_cpu_us;
     uint32_t n, sent, done, failed;
     uint32_t *us;
-    char request[REQUEST_MAX];
+    char request[HEAD_MAX + PAYLOAD_MAX];
     size_t request_len;
-    bool wants_success;
+    size_t payload_len;      /* the end of the request */
     struct tls_context *tls; /* NULL: plain */
     const char *host;
     uint16_t port;
@@ -97,21 +101,34 @@ static void opened(struct bench *b)
     }
 }
 
+static bool is_good(const struct bench *b, int status, const struct buf *body)
+{
+    const struct str payload = { b->request + b->request_len - b->payload_len, b->payload_len };
+
+    if (b->wait_s == 0) {
+        return status >= 200 && status < 300;
+    }
+    if (payload.n != 0) {
+        return status == 200 && str_eq(buf_str(body), payload);
+    }
+    return status == 200 && strstr(buf_cstr(body), "\"state\":\"succeeded\"") != NULL;
+}
+
 static void answered(struct conn *c)
 {
     struct bench *b = c->b;
     int status = http1_head(c->parser)->status;
-    bool good = b->wants_success
-                    ? status == 200 && strstr(buf_cstr(&c->body), "\"state\":\"succeeded\"") != NULL
-                    : status >= 200 && status < 300;
 
-    if (!good && b->failed++ == 0) {
+    if (!is_good(b, status, &c->body) && b->failed++ == 0) {
         (void)fprintf(stderr, "bench-submit: status %d: %.300s\n", status, buf_cstr(&c->body));
     }
     b->us[b->done++] = (uint32_t)(sys_mono_us() - c->began_us);
     http1_reset(c->parser);
     buf_reset(&c->body);
     if (b->sent < b->n) {
+        if (b->gap_ms != 0) {
+            sys_sleep_ms(b->gap_ms);
+        }
         send_one(c);
     } else if (b->done == b->n) {
         uv_stop(&b->loop);
@@ -266,6 +283,10 @@ static void options(struct bench *b, int argc, char **argv, const char **label)
             b->inflight = (unsigned)v;
         } else if (strcmp(argv[i], "--wait") == 0) {
             b->wait_s = (unsigned)v;
+        } else if (strcmp(argv[i], "--payload") == 0) {
+            b->payload_len = (size_t)v;
+        } else if (strcmp(argv[i], "--gap") == 0) {
+            b->gap_ms = (unsigned)v;
         } else if (strcmp(argv[i], "--json") == 0) {
             *label = argv[i + 1];
         } else if (strcmp(argv[i], "--ca") == 0) {
@@ -277,7 +298,29 @@ static void options(struct bench *b, int argc, char **argv, const char **label)
     if (b->n == 0 || b->inflight == 0 || b->inflight > INFLIGHT_MAX) {
         give_up("options", "--n and --inflight are at least 1, --inflight at most 1024");
     }
+    if (b->payload_len > PAYLOAD_MAX || (b->gap_ms != 0 && b->inflight != 1)) {
+        give_up("options", "--payload is at most 32768, and --gap needs --inflight 1");
+    }
     b->inflight = b->inflight < b->n ? b->inflight : b->n;
+}
+
+static void request_write(struct bench *b, const char *host, const char *method, const char *path)
+{
+    char prefer[64] = "";
+    char length[48] = "";
+
+    if (b->wait_s != 0) {
+        (void)snprintf(prefer, sizeof(prefer), "Prefer: wait=%u\r\n%s", b->wait_s,
+                       b->payload_len != 0 ? "Accept: text/plain\r\n" : "");
+    }
+    if (strcmp(method, "POST") == 0) {
+        (void)snprintf(length, sizeof(length), "Content-Length: %zu\r\n", b->payload_len);
+    }
+    int len = snprintf(b->request, HEAD_MAX, "%s %s HTTP/1.1\r\nHost: %s\r\n%s%s\r\n", method, path,
+                       host, prefer, length);
+    INSIST(len > 0 && len < HEAD_MAX);
+    memset(b->request + len, 'x', b->payload_len);
+    b->request_len = (size_t)len + b->payload_len;
 }
 
 int main(int argc, char **argv)
@@ -285,7 +328,6 @@ int main(int argc, char **argv)
     struct bench b = { .n = 1000, .inflight = 1 };
     struct sockaddr_in addr;
     char host[64];
-    char prefer[40] = "";
     uint16_t port = 0;
     const char *label = NULL;
 
@@ -298,15 +340,7 @@ int main(int argc, char **argv)
     options(&b, argc, argv, &label);
     b.host = host;
     b.port = port;
-    if (b.wait_s != 0) {
-        (void)snprintf(prefer, sizeof(prefer), "Prefer: wait=%u\r\n", b.wait_s);
-        b.wants_success = true;
-    }
-    int len = snprintf(b.request, sizeof(b.request), "%s %s HTTP/1.1\r\nHost: %s\r\n%s%s\r\n",
-                       argv[2], argv[3], argv[1], prefer,
-                       strcmp(argv[2], "POST") == 0 ? "Content-Length: 0\r\n" : "");
-    INSIST(len > 0 && (size_t)len < sizeof(b.request));
-    b.request_len = (size_t)len;
+    request_write(&b, argv[1], argv[2], argv[3]);
     b.us = mem_calloc(b.n, sizeof(*b.us));
     b.conns = mem_calloc(b.inflight, sizeof(*b.conns));
     INSIST(b.us != NULL && b.conns != NULL && uv_loop_init(&b.loop) == 0);

@@ -243,7 +243,7 @@ def measure(agent: Agent, language: Language, rounds: int) -> dict[str, float]:
     def note(name: str, ms: float) -> None:
         took.setdefault(name, []).append(ms)
     with contextlib.ExitStack() as stack:
-        hot = {"true": lambda: agent.call("true"), "worker": lambda: agent.call(warm)}
+        hot = {"worker": lambda: agent.call(warm)}
         if shutil.which(EMULATOR):
             hot["emulator"] = stack.enter_context(emulator(root, language.worker))
         cold = {"plain": lambda: agent.call(plain), "first": lambda: agent.call(new)}
@@ -260,12 +260,9 @@ def measure(agent: Agent, language: Language, rounds: int) -> dict[str, float]:
             os.sync()  # or each durable run waits for what podman and the images have written
             for name, call in list(hot.items()) * 30:
                 time.sleep(0.003)
-                ms = timed(call, None if name == "true" else ANSWER)
-                record = agent.get(f"/v1/runs/{agent.last}")
-                if name != "true" or record["start_kind"] == "warm":
-                    note(name, ms)
+                note(name, timed(call))
                 if name == "worker":
-                    note("hand_out", record["run_seconds"] * 1000)
+                    note("hand_out", agent.get(f"/v1/runs/{agent.last}")["run_seconds"] * 1000)
     agent.end_workers(new)
     return {name: statistics.median(each) for name, each in took.items()}
 
@@ -278,12 +275,10 @@ def print_languages(rows: dict[str, dict[str, float]]) -> None:
     for title, name in (("podman run", "podman"), ("a plain run", "plain"),
                         ("a new worker's first result", "first"), ("  of that its init", "init"),
                         ("a warm worker", "worker"), ("  of that hand-out to answer", "hand_out"),
-                        ("`true` in a prepared sandbox", "true"),
                         ("AWS's emulator, warm, not durable", "emulator")):
         line(title, lambda r, name=name: r[name])
     for title, a, b in (("podman to warm worker", "podman", "worker"),
                         ("plain run to warm worker", "plain", "worker"),
-                        ("warm worker to `true` (goal: 1)", "worker", "true"),
                         ("first result to plain run (goal: 1.05)", "first", "plain"),
                         ("warm worker to emulator", "worker", "emulator")):
         line(title, lambda r, a=a, b=b: r[a] / r[b], " x")
