@@ -1,15 +1,17 @@
 """A rolling upgrade from the previous release, under load (`make upgrade`): three of its nodes, a
-closed cluster, are replaced one by one, with their data and with what runs on them; then one goes
-back.
+closed cluster, are replaced one by one, with their data and with what runs on them; then the
+previous release refuses a store.
 
 Nothing is lost, what runs is taken up by the new binary and not begun again, and in between, when
 old and new are one cluster, each does for the other what it does for its own."""
 import concurrent.futures
+import contextlib
 import http.client
 import itertools
 import json
 import os
 import pathlib
+import re
 import shutil
 import signal
 import sqlite3
@@ -19,13 +21,14 @@ import threading
 import time
 
 import pytest
-from conftest import AGENT, PREFIX, Node, wait_for
+from conftest import AGENT, PREFIX, Node, wait_for, wait_until
 
 import faults
 import lab_image
 import members
 import test_tags as tags
 from faults import output, shell, trigger
+from small_runs import LIMIT, Runs
 from test_auth import bearer, new_token
 from test_replicas import copies, ended
 from test_tls import Authority
@@ -339,32 +342,45 @@ def test_a_rolling_upgrade_under_load(old_cluster, image_tar):
     stored.close()
 
 
+def stored_by(node):
+    """The rows of every database, and the files of runs. A database's own bytes change whenever it
+    is opened and closed, since SQLite then empties its write-ahead log."""
+    found = {}
+    for path in (p for top in ("db", "runs", "spool") for p in (node.data / top).rglob("*")):
+        if path.suffix == ".db":
+            with contextlib.closing(sqlite3.connect(f"file:{path}?mode=ro", uri=True)) as db:
+                found[path] = [*db.execute("PRAGMA user_version"), *db.iterdump()]
+        elif path.is_file() and not re.search(r"\.db-(wal|shm)$|/\.spare-", str(path)):
+            found[path] = path.read_bytes()
+    return found
+
+
+def assert_refused(node, version_before):
+    """The previous release does not start on the stopped node's store, and says why. Its launcher
+    tries again until it is told to end."""
+    assert schema(node) > version_before
+    logged = len(node.log())
+    node.binary = str(PREVIOUS)
+    node.start(wait=False)
+    wait_until("the agent process has given up twice",
+               lambda: node.log()[logged:].count("the agent process ended (exit 1)") >= 2)
+    node.process.send_signal(signal.SIGQUIT)
+    node.process.wait(20)
+    assert f"agent.db has version {schema(node)} and this agent knows up to {version_before}: " \
+        "it was written by a newer agent; run that one, or restore a backup" in node.log()[logged:]
+    node.binary = AGENT
+
+
 def back(c, versions, runs):
-    """One goes back. With a store of the same version it works as ever; a newer one is refused,
-    untouched, with words that say so."""
+    """A node cannot go back. With the new binary it is a member again, and knows what it knew."""
     node = c["beta"]
     told = {run: node.run(run) for run in runs}
     leave(node)
-    node.binary = str(PREVIOUS)
-    newer = schema(node) > versions["beta"]
-    node.start(wait=not newer)
-    if newer:
-        assert node.process.wait(20) != 0
-        assert "newer agent" in node.log(), node.log()[-3000:]
-        node.binary = AGENT
-        node.start()
+    assert_refused(node, versions["beta"])
+    node.start()
     c.whole()
-    for run, before in told.items():
-        record = node.run(run)
-        # The old release shows 0 for a figure that was not measured, which a new one leaves out.
-        measured = before["resources"] or {}
-        used = {k: v for k, v in (record["resources"] or {}).items() if k in measured or v != 0}
-        assert used.items() <= measured.items(), (before, record)
-        for either in before, record:  # the old release does not know this field
-            either["limits"].pop("cpus_reserved", None)
-        assert {**record, "resources": before["resources"]} == before, (before, record)
-    works_both_ways(c, "beta" if not newer else "alpha", "gamma")
-    print("a downgrade is", "refused: the store is newer" if newer else "taken: the same store")
+    assert {run: node.run(run) for run in runs} == told
+    works_both_ways(c, "beta", "gamma")
 
 
 def node_of(binary, make_node, **settings):
@@ -374,6 +390,57 @@ def node_of(binary, make_node, **settings):
     node.binary = str(binary)
     node.start()
     return node
+
+
+def test_payloads_outputs_and_logs_of_the_previous_release_are_whole(make_node, image_tar):
+    """Of runs that have ended and that wait, at their owner and at their replica. The second node
+    dies before the upgrade, so the first has nothing of it but what the previous release wrote."""
+    stays = node_of(PREVIOUS, make_node, node__name="stays", gossip__profile="local")
+    dies = node_of(PREVIOUS, make_node, node__name="dies", gossip__profile="local",
+                   gossip__join=stays.settings["gossip.listen"])
+    for node in stays, dies:
+        members.wait_states(node, {"stays": "alive", "dies": "alive"})
+        node.cli("push", image_tar)
+    sizes, here = (0, 1, 1000, LIMIT, LIMIT + 1), {"require": ["node.name=stays"]}
+    ended_here = Runs([stays, dies], "ended", sizes, **here).submit().wait(stays)
+    copied = Runs([dies, stays], "copied", sizes, require=["node.name=dies"]).submit().wait(dies)
+    faults.await_copied_ends(stays)
+    queued = Runs([stays, dies], "queued", sizes, **here).tell(stays, "pause").submit()
+    orphans = Runs([dies, stays], "orphans", sizes).tell(dies, "pause").tell(stays, "pause")
+    orphans.submit()
+    assert set(orphans.expected) <= set(copies(stays))
+    leave(stays)
+    faults.kill_both(dies)
+    stays.binary = AGENT
+    stays.start()
+    ended_here.assert_whole(stays)
+    queued.tell(stays, "resume").wait(stays).assert_whole(stays)
+    for run in orphans.expected:
+        wait_until("the run is taken over",
+                   lambda: stays.http("GET", f"/v1/runs/{run}").json().get("epoch") == 2, 90, 0.1)
+    orphans.tell(stays, "resume").wait(stays).assert_whole(stays)
+    copied.assert_whole(stays, payloads=False)
+    dies.start().stop()  # ends the workers that it left
+
+
+def test_the_previous_release_refuses_an_upgraded_store_and_changes_nothing(make_node, image_tar):
+    node = node_of(PREVIOUS, make_node)
+    node.cli("push", image_tar)
+    sizes, version_before = (1, 2 * LIMIT), schema(node)
+    before = Runs([node], "before", sizes).submit().wait(node)
+    node.stop()
+    node.binary = AGENT
+    node.start()
+    after = Runs([node], "after", sizes).submit().wait(node)
+    queued = Runs([node], "queued", sizes).tell(node, "pause").submit()
+    node.stop()
+    upgraded = stored_by(node)
+    assert_refused(node, version_before)
+    refused = stored_by(node)
+    assert [path for path in {*upgraded, *refused} if upgraded.get(path) != refused.get(path)] == []
+    node.start()
+    for runs in before, after, queued.tell(node, "resume").wait(node):
+        runs.assert_whole(node)
 
 
 def test_the_previous_release_takes_all_fields_that_it_knows(make_node, node_with_image):
