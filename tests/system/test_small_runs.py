@@ -139,13 +139,14 @@ def test_syncs_with_a_replica(pair, tmp_path, kind, where, most):
 # ---- files ----
 
 def files(node):
-    """What lies in the data directory, but for the launcher's slots and spare folders."""
+    """What lies in the data directory, but for the launcher's slots and spare folders, unpacked
+    layers, and the list of members, which a node first writes some seconds after its start."""
     found = set()
     for top, folders, names in os.walk(node.data):
         folders[:] = [f for f in folders if not f.startswith(".spare-")
                       and f"{top}/{f}" not in (f"{node.data}/slots", f"{node.data}/layers")]
         found.update(f"{top}/{name}" for name in folders + names)
-    return found
+    return found - {f"{node.data}/db/members"}
 
 
 @contextlib.contextmanager
