@@ -208,13 +208,17 @@ static void look(struct node *n)
     executor_removals_look(n);
 }
 
-/* Signals come from now on, and systemd hears that the service has started. */
 static void ready(struct node *n)
 {
     guests_adopted(n);
     n->executor->walk = files_walk_new(n->dirs.runs);
     executor_orphans_look(n);
+}
+
+void executor_announce_ready(struct node *n)
+{
     (void)sandbox_client_ready(n->launcher, "accepting runs");
+    n->on_ready(n->arg);
 }
 
 static void reload(struct node *n)

@@ -146,6 +146,8 @@ void executor_workers_tell(struct node *n, struct route_workers *ret);
 
 /* Asks the launcher what an earlier life left. */
 void executor_adopt(struct node *n);
+/* Clients are served from now on: systemd hears that the service has started, and signals come. */
+void executor_announce_ready(struct node *n);
 /* Attempts of other nodes get grace_ms to end; then they are stopped. */
 void executor_drain(struct node *n, uint64_t grace_ms);
 /* None of theirs runs any more, their owners know it or had time enough, and no worker is left. */

@@ -100,7 +100,7 @@ static void exec_adopted(struct node *n)
         n->ready = true;
         BASE_TELL(n, ready, n);
         if (!n->loading) {
-            n->on_ready(n->arg);
+            executor_announce_ready(n);
         }
     }
 }

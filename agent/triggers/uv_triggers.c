@@ -2,6 +2,7 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include "agent/executor/uv_executor.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -246,7 +247,7 @@ static void first_try_over(struct node *n)
 {
     if (n->loading) {
         n->loading = false;
-        n->on_ready(n->arg);
+        executor_announce_ready(n);
     }
 }
 
