@@ -289,7 +289,8 @@ def test_a_small_log_that_is_full_can_be_followed(make_node, image_tar):
     faults.put_job(node, "chatty", shell("seq 1 5000 >&2; echo now >&2; sleep 60"))
     run = trigger(node, "chatty")
     wait_for(lambda: faults.log_of(node, run).endswith(b"5000\nnow\n"))
-    assert node.run(run)["state"] == "running"
+    # The launcher may say so after the job's first lines.
+    wait_for(lambda: node.run(run)["state"] == "running")
     node.cli("cancel", run)
 
 

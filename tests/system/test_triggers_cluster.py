@@ -17,6 +17,7 @@ import pytest
 from conftest import wait_for, wait_until
 from faults import PAUSE, go_on, output
 from test_cluster import Cluster, own_cluster  # noqa: F401 (a fixture)
+from test_replicas import rows
 from test_sensors import broker  # noqa: F401 (a fixture)
 from test_triggers import put
 
@@ -170,7 +171,8 @@ def test_a_run_that_ended_elsewhere_is_followed_when_its_owner_is_back(own_clust
     put(a, "then", "cat", triggers={"after": [{"job": "first", "payload": "output"}]})
     known_everywhere(c, "then")
     run = a.http("POST", "/v1/jobs/first/runs", b"").json()["id"]
-    wait_for(lambda: a.run(run)["state"] == "running")
+    # An owner whose store still says "queued" may refuse the end, and have the run executed again.
+    wait_for(lambda: rows(a, "SELECT state FROM run") == [("running",)])
     a.kill()
     go_on([c["gamma"]])
     wait_until("it has ended there", (c["gamma"].data / f"runs/{run}.1/exit").exists)
