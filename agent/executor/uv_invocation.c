@@ -90,7 +90,7 @@ static void meter_begin(struct invocation *v, struct executor_worker *w, int64_t
     const bool alone = worker_wishes(w)->concurrency == 1;
     struct telemetry_reading base;
 
-    (void)executor_worker_measure(w, &base);
+    v->reads_whole = executor_worker_measure_begin(w, &base);
     const bool reset = alone && telemetry_peak_reset(&w->fds) == 0;
     base.mem_bytes = w->base.mem_bytes;
     base.mem_anon = w->base.mem_anon;
@@ -347,6 +347,9 @@ static void memory_look(struct invocation *v, struct executor_worker *w)
         w->peak_told_bytes = w->peak_bytes;
         v->memory_lesson_bytes = w->peak_bytes * 100 / FULL_PERCENT;
     }
+    if ((r->has & TELEMETRY_HAS_MEMORY_STAT) == 0) {
+        return; /* a brief reading: the worker has not grown */
+    }
     executor_worker_uses(w, resting);
     if (resting > executor_memory_ceiling(v->node, w->facts.job, &w->limits) / 100 * FULL_PERCENT) {
         worker_retire(&w->rules, WORKER_FULL);
@@ -361,7 +364,8 @@ void invocation_end(struct invocation *v)
 
     executor_worker_read_log(w);
     if (v->end.has == 0) {
-        (void)executor_worker_measure(w, &v->end);
+        executor_worker_measure_end(w, v->reads_whole || !timed || v->result.exit_code != 0,
+                                    now - v->result.started_mono_us, &v->end);
     }
     share_advance(w, now);
     share_out(v, w, now);

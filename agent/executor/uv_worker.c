@@ -159,28 +159,6 @@ static void log_take_rest(struct executor_worker *w)
 
 /* ---- what it uses ---- */
 
-int executor_worker_measure(struct executor_worker *w, struct telemetry_reading *ret)
-{
-    const int rc = telemetry_read(&w->fds, TELEMETRY_ALL, ret);
-
-    if (rc != 0) {
-        *ret = (struct telemetry_reading){ .has = 0 };
-        return rc;
-    }
-    const bool idled = list_empty(&w->runs) && w->cpu_us != 0 && ret->cpu_total_us > w->cpu_us;
-    const uint64_t idle_us = idled ? ret->cpu_total_us - w->cpu_us : 0;
-    w->facts.idle_cpu_us += idle_us;
-    /* Also 0, so that a job whose workers use nothing has the series. */
-    telemetry_count(w->pool->node->metrics, TELEMETRY_WORKER_IDLE_CPU_TOTAL,
-                    TELEMETRY_LABELS(w->facts.job), idle_us);
-    w->cpu_us = w->facts.init_us != 0 ? ret->cpu_total_us : 0;
-    w->facts.memory_bytes = ret->mem_bytes;
-    if (ret->mem_peak_bytes > w->peak_bytes + w->base.mem_bytes) {
-        w->peak_bytes = ret->mem_peak_bytes - w->base.mem_bytes;
-    }
-    return 0;
-}
-
 void executor_worker_uses(struct executor_worker *w, uint64_t used_bytes)
 {
     const uint64_t reserved = room_reserve_of(&w->limits);

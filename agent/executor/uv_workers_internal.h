@@ -49,6 +49,14 @@ struct executor_worker_facts {
     char detail[RUN_DETAIL_CAP];
 };
 
+/* What uv_worker_meter.c has read. */
+struct executor_worker_meter {
+    struct telemetry_reading whole; /* the last reading of all counters */
+    struct telemetry_reading last;  /* whole or brief */
+    uint64_t last_us, whole_due_us;
+    bool skipped; /* a run has ended since `whole` */
+};
+
 struct executor_worker {
     struct worker rules;
     struct list link; /* executor_workers.live */
@@ -80,6 +88,7 @@ struct executor_worker {
     uint8_t cache;                 /* enum run_cache */
     uint64_t cpu_us;               /* the counter when it last had no run and was looked at */
     uint64_t peak_bytes, peak_told_bytes;
+    struct executor_worker_meter meter;
     struct executor_memory memory;
     /* Advances by the time that passes, divided by the runs that the worker has then. */
     uint64_t share_us, shared_at_us;
@@ -116,6 +125,7 @@ struct invocation {
     bool stopped;         /* result.reason says why we ended it */
     bool broke_off;       /* its connection did: the end of its worker may still say why */
     bool is_only;         /* its worker takes no other run */
+    bool reads_whole;     /* all counters were read at its hand-out */
     bool output_truncate; /* of its limits */
     uint64_t due_us;      /* its timeout, or the end of its time to clean up; 0: none */
     uint64_t share_us;    /* the worker's at the hand-out */
@@ -212,8 +222,16 @@ void executor_worker_read_log(struct executor_worker *w);
 void executor_worker_resume_log(struct executor_worker *w);
 /* Writes what it has logged and what its runs have been answered so far. */
 void executor_worker_flush(struct executor_worker *w);
-/* Reads its counters. CPU time since the last look is idle time when it has no run. */
+
+/* -- uv_worker_meter.c -- */
+
+/* Reads all of its counters. CPU time since the last look is idle time when it has no run. */
 int executor_worker_measure(struct executor_worker *w, struct telemetry_reading *ret);
+/* The base of a run that is about to join. True: all counters were read just now. */
+bool executor_worker_measure_begin(struct executor_worker *w, struct telemetry_reading *ret);
+/* The reading at a run's end; ret->has says what was read. whole: all counters are wanted. */
+void executor_worker_measure_end(struct executor_worker *w, bool whole, uint64_t took_us,
+                                 struct telemetry_reading *ret);
 
 /* -- uv_worker_notes.c: what the next life of the agent needs -- */
 int executor_workers_load(struct node *n);

@@ -109,6 +109,11 @@ static bool is_wanted(enum telemetry_file f, enum telemetry_depth depth)
         return f == TELEMETRY_V2_CPU_STAT || f == TELEMETRY_V1_CPUACCT_USAGE ||
                f == TELEMETRY_CPU_PRESSURE;
     }
+    if (depth == TELEMETRY_BRIEF) {
+        return f == TELEMETRY_V2_CPU_STAT || f == TELEMETRY_V1_CPUACCT_USAGE ||
+               f == TELEMETRY_V2_MEMORY_CURRENT || f == TELEMETRY_V1_MEMORY_USAGE ||
+               f == TELEMETRY_V2_MEMORY_PEAK || f == TELEMETRY_V1_MEMORY_MAX_USAGE;
+    }
     return f != TELEMETRY_PROCS && (depth == TELEMETRY_ALL || in_sample(f));
 }
 

@@ -176,6 +176,7 @@ void telemetry_disks_below(int root);
 
 enum telemetry_depth {
     TELEMETRY_CPU,   /* what telemetry_delay_add() needs */
+    TELEMETRY_BRIEF, /* processor time, memory and its peak */
     TELEMETRY_CHEAP, /* what a sample holds */
     TELEMETRY_ALL    /* also peak, OOM, pressure */
 };
