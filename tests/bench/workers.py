@@ -294,11 +294,14 @@ def number(path: str, *names: str) -> int:
 
 
 def cpu_ns(pids: list[int]) -> int:
+    """With the children that they have waited for: a worker may end between two readings."""
     total = 0
     for pid in pids:
         with contextlib.suppress(OSError):
             total += sum(int(f.read_text().split()[0])
                          for f in pathlib.Path(f"/proc/{pid}/task").glob("*/schedstat"))
+            stat = pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+            total += (int(stat[13]) + int(stat[14])) * 1_000_000_000 // os.sysconf("SC_CLK_TCK")
     return total
 
 
