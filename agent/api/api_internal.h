@@ -18,6 +18,7 @@
 #include "common/list.h"
 #include "common/log.h"
 #include "common/loop/scope.h"
+#include "common/sys/sys_body.h"
 
 enum {
     API_EVENT_CLIENTS_MAX = 256,
@@ -57,6 +58,9 @@ struct api {
     bool closing; /* open requests may finish, but none may begin to wait */
 };
 
+struct api_call;
+typedef void api_change_fn(struct api_call *c, const struct run *run);
+
 struct api_call {
     struct api *api;
     struct http_req *req;
@@ -64,8 +68,10 @@ struct api_call {
     const struct api_route *route; /* NULL: the path is none, or the registry's */
     struct list link;
     struct scope_timer due;
+    struct scope_defer due_now;
     void (*on_due)(struct api_call *c);
     struct watch *watch;
+    api_change_fn *on_change;            /* of api_wait() */
     struct scope *scope;                 /* of the state; NULL: there is none */
     void *state;                         /* NULL also while api_state_work() has handed it over */
     void (*on_stop)(struct api_call *c); /* the server stops: answer now */
@@ -94,7 +100,7 @@ void api_state_work(struct api_call *c, scope_fn *work, scope_fn *done);
 void api_state_end(struct api_call *c);
 /* Ends only the deadline, the watch and on_stop. */
 void api_wait_end(struct api_call *c);
-/* Calls fn once, after ms; a second call replaces the first. */
+/* Calls fn once, after ms (0: in the next round of the loop); a second call replaces the first. */
 void api_due_set(struct api_call *c, uint64_t ms, void (*fn)(struct api_call *c));
 void api_due_clear(struct api_call *c);
 /* on_stop of a stream: an answer that is not whole must not look whole. */
@@ -107,7 +113,7 @@ void api_send_json(struct api_call *c, int status, struct buf *body);
 void api_send_text(struct api_call *c, int status, const char *type, struct str text);
 /* A whole file or the range that was asked for; takes the descriptor over. -1: nothing. what: "the
  * output". */
-void api_send_file(struct api_call *c, int file, uint64_t total, const char *what);
+void api_send_body(struct api_call *c, const struct body *body, const char *what);
 /* The same for `total` bytes that begin at `at` in the file. */
 void api_send_slice(struct api_call *c, int file, uint64_t at, uint64_t total, const char *what);
 /* The headers that every answer has. api_send_… and api_fail… add them; streams do it themselves.
@@ -279,6 +285,31 @@ bool api_handshake(struct api_call *c);
 void api_answer_hook(void *arg, const struct answer_error *error, const struct run *run,
                      bool replayed);
 
+/* -- uv_api_wait.c: a caller that waits for its run -- */
+
+struct api_waiter {
+    api_change_fn *on_change;
+    void (*on_stop)(struct api_call *c);
+    /* Finds an end that came before the wait began. NULL: this node's record is read. */
+    void (*catch_up)(struct api_call *c);
+};
+/* Calls on_change for each later state of the run, and for its end even if that came before this
+ * call. False: too many clients wait. api_wait_end() ends it. */
+bool api_wait(struct api_call *c, const struct run *run, const struct api_waiter *waiter);
+
+/* The first member of a pool job that reads an attempt's output. */
+struct api_output {
+    struct node_dirs dirs;
+    struct ulid id;
+    uint32_t attempt;
+    scope_fn *read;             /* of the whole job */
+    struct sandbox_output *out; /* the job's to free; stays open between reads */
+    int rc;                     /* of opening it */
+};
+/* job_at: the address of the pointer to such a job, as for scope_work(). Opens the output, calls
+ * read(job), then done(arg): inside this call when the output is in memory, else by the pool. */
+void api_output_read(void *job_at, scope_fn *done, void *arg);
+
 /* -- uv_api_spool.c: a payload on its way into spool/ -- */
 
 struct digest_ctx;
@@ -286,14 +317,20 @@ struct digest_ctx;
 void api_request_hash(struct digest_ctx *hash, const struct http1_head *head);
 
 struct api_payload {
-    const char *name; /* of the file in spool/; "": the body was empty */
+    const char *name;  /* of the file in spool/; "": the body is empty, or in memory */
+    struct str memory; /* valid during the callback */
     uint64_t bytes;
     uint8_t hash[32]; /* of method, target and body */
 };
-/* rc 0: the file is durable, and the callee takes it over. Else p is NULL. */
+/* rc 0: the callee takes the file over. Else p is NULL. */
 typedef void api_spooled_fn(struct api_call *c, int rc, const struct api_payload *p);
 /* Reads the body into a file, in c->scope: when that ends first, the file is removed. A body that
  * cannot be read or is over max bytes is answered here. */
-void api_spool(struct api_call *c, uint64_t max, api_spooled_fn *fn);
+enum api_spool_as {
+    API_SPOOL_PAYLOAD, /* a small body stays in memory; a file is not synced */
+    API_SPOOL_FILE,    /* not synced */
+    API_SPOOL_DURABLE,
+};
+void api_spool(struct api_call *c, uint64_t max, enum api_spool_as as, api_spooled_fn *fn);
 
 #endif

@@ -42,9 +42,16 @@ void api_send_json(struct api_call *c, int status, struct buf *body)
     buf_release(body);
 }
 
-void api_send_file(struct api_call *c, int file, uint64_t total, const char *what)
+void api_send_body(struct api_call *c, const struct body *body, const char *what)
 {
-    api_send_slice(c, file, 0, total, what);
+    const uint64_t total = body_size(body);
+    const int fd = total != 0 ? body_open(body) : -1;
+
+    if (total != 0 && fd < 0) {
+        api_fail(c, 500, "internal", "%s could not be read: %s", what, err_name(fd));
+    } else {
+        api_send_slice(c, fd, 0, total, what);
+    }
 }
 
 /* The file itself: known length, ranges, nothing in memory. */

@@ -11,6 +11,7 @@
 #include <stdio.h>
 
 #include "agent/api/api_internal.h"
+#include "agent/base/uv_bodies.h"
 #include "common/base64.h"
 
 enum {
@@ -76,7 +77,7 @@ static bool read_up_to(struct reading *o, enum sandbox_stream s, size_t max, str
     size_t n = bytes_of(&o->run, s) != 0 ? 1 : 0;
 
     if (o->rc == 0 && n != 0 && o->out == NULL) {
-        o->rc = runs_output_open(&o->dirs, o->run.id, o->run.attempt, &o->out, NULL);
+        o->rc = bodies_open_output(&o->dirs, o->run.id, o->run.attempt, &o->out, NULL);
     }
     while (o->rc == 0 && n != 0 && to->len <= max) {
         void *room = buf_reserve(to, PIECE);

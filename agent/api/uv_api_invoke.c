@@ -3,7 +3,7 @@
  *
  *   request ─> revision? ─┬─ DryRun ─> 204
  *                         └─ api_submit_for() ─┬─ Event ─> 202
- *                                              └─ the run's end ─> read (pool) ─> 200
+ *                                              └─ the run's end ─> read ─> 200
  *
  * The answer never streams as that of uv_api_result.c does, because its head has to say whether the
  * run failed. It has no time limit either: an SDK takes every other answer for a reason to call
@@ -39,11 +39,9 @@ struct invoke {
 
 /* The state after the run's end, and the pool job. */
 struct outcome {
-    struct node_dirs dirs;
+    struct api_output from;
     struct run run;
     bool wants_tail;
-    int fd; /* the output of a run that succeeded; -1: it has none */
-    uint64_t bytes;
     struct buf failure; /* the body for a run that did not */
     struct buf tail;    /* base64 */
     int rc;
@@ -53,7 +51,7 @@ static void outcome_release(void *arg)
 {
     struct outcome *v = arg;
 
-    (void)fd_close(v->fd);
+    (void)sandbox_output_free(v->from.out);
     buf_release(&v->failure);
     buf_release(&v->tail);
 }
@@ -117,7 +115,7 @@ static void failure_write(struct buf *out, const struct run *run, struct str out
     json_w_end(&w);
 }
 
-/* ---- on a pool thread ---- */
+/* ---- on a pool thread, unless the output is in memory ---- */
 
 /* Appends a stream from pos on, until it ends or `to` holds `most` bytes. */
 static int stream_read(struct sandbox_output *out, enum sandbox_stream stream, uint64_t pos,
@@ -150,36 +148,20 @@ static int tail_read(struct outcome *v, struct sandbox_output *out)
     return rc == 0 ? base64_encode(&v->tail, buf_cstr(&text) + over, text.len - over) : rc;
 }
 
-static int output_take(struct outcome *v, struct sandbox_output *out)
-{
-    struct sandbox_output_stat stat = { 0 };
-
-    int rc = sandbox_output_stat(out, SANDBOX_STDOUT, &stat, NULL);
-    if (rc != 0 || stat.readable == 0) {
-        return rc;
-    }
-    v->bytes = stat.readable;
-    v->fd = fd_dup(sandbox_output_fd(out), 3);
-    return v->fd < 0 ? v->fd : 0;
-}
-
 static void work_read(void *job)
 {
     struct outcome *v = job;
     AUTO_BUF struct buf error = BUF_INIT(ERROR_MAX + PIECE);
-    struct sandbox_output *out = NULL;
+    struct sandbox_output *out = v->from.out;
     bool succeeded = v->run.state == RUN_SUCCEEDED;
 
-    int rc = runs_output_open(&v->dirs, v->run.id, v->run.attempt, &out, NULL);
-    if (rc == 0 && succeeded) {
-        rc = output_take(v, out);
-    } else if (rc == 0 && may_have_error(&v->run)) {
+    int rc = v->from.rc;
+    if (rc == 0 && !succeeded && may_have_error(&v->run)) {
         rc = stream_read(out, SANDBOX_STDOUT, 0, ERROR_MAX, &error);
     }
     if (rc == 0 && v->wants_tail) {
         rc = tail_read(v, out);
     }
-    (void)sandbox_output_free(out);
     if (rc == -ENOENT && (!succeeded || v->run.output_bytes == 0)) {
         rc = 0; /* the run never started, or wrote nothing */
     }
@@ -213,6 +195,23 @@ static void run_headers(struct api_call *c, const struct run *run)
     http_res_headerf(c->req, "Location", "/v1/runs/%s", id);
 }
 
+static void output_send(struct api_call *c, const struct body *output)
+{
+    struct str bytes;
+
+    if (body_bytes(output, &bytes)) {
+        api_send_text(c, 200, "application/json", bytes);
+        return;
+    }
+    const int fd = body_open(output);
+    if (fd < 0) {
+        api_fail(c, 500, "internal", "the output could not be read: %s", err_name(fd));
+    } else {
+        api_headers(c);
+        http_res_send_file(c->req, 200, "application/json", fd, 0, body_size(output));
+    }
+}
+
 static void was_read(void *arg)
 {
     struct api_call *c = arg;
@@ -234,11 +233,10 @@ static void was_read(void *arg)
     if (v->run.state != RUN_SUCCEEDED) {
         http_res_header(c->req, "X-Amz-Function-Error", "Unhandled");
     }
-    if (v->fd < 0) {
+    if (v->run.state != RUN_SUCCEEDED || v->from.out == NULL) {
         api_send_text(c, 200, "application/json", buf_str(&v->failure));
     } else {
-        api_headers(c);
-        http_res_send_file(c->req, 200, "application/json", fd_take(&v->fd), 0, v->bytes);
+        output_send(c, sandbox_output_part(v->from.out, SANDBOX_PART_STDOUT));
     }
 }
 
@@ -260,20 +258,20 @@ static void on_stop(struct api_call *c)
     give_up(c, "the node is stopping");
 }
 
-static void on_changed(void *arg, const struct run *run)
+static void on_changed(struct api_call *c, const struct run *run)
 {
-    struct api_call *c = arg;
     const struct invoke *v = c->state;
     struct outcome *o = run_is_ended(run) ? api_state_new(c, sizeof *o, outcome_release) : NULL;
 
     if (o != NULL) {
-        o->dirs = c->api->node->dirs;
+        o->from = (struct api_output){
+            .dirs = c->api->node->dirs, .id = run->id, .attempt = run->attempt, .read = work_read
+        };
         o->run = *run;
         o->wants_tail = v->wishes.tail;
-        o->fd = -1;
         buf_init(&o->failure, ERROR_MAX + PIECE);
         buf_init(&o->tail, (size_t)2 * TAIL_BYTES);
-        api_state_work(c, work_read, was_read);
+        api_output_read(&c->state, was_read, c);
     }
 }
 
@@ -337,14 +335,10 @@ static void wait_begin(struct api_call *c, const struct run *run, bool replayed,
     v->id = run->id;
     memcpy(v->hash, hash, sizeof v->hash);
     INSIST(api_invoke_wishes(c->head, &v->wishes, NULL) == 0); /* api_invoke() has checked them */
-    c->on_stop = on_stop;
-    c->watch = watch_run(c->api->node, &run->id, on_changed, c);
-    if (c->watch == NULL || c->api->closing) {
+    api_due_set(c, LOOK_MS, look);
+    if (c->api->closing ||
+        !api_wait(c, run, &(const struct api_waiter){ on_changed, on_stop, look })) {
         give_up(c, c->api->closing ? "the node is stopping" : "too many clients wait");
-    } else if (replayed || run_is_ended(run)) {
-        look(c);
-    } else {
-        api_due_set(c, LOOK_MS, look);
     }
 }
 

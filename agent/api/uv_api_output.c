@@ -13,6 +13,7 @@
 #include <errno.h>
 
 #include "agent/api/api_internal.h"
+#include "agent/base/uv_bodies.h"
 #include "common/loop/http_client.h"
 #include "common/sys/sys.h"
 
@@ -161,7 +162,7 @@ static int tail_find(struct source *f)
 static int source_open(struct source *f)
 {
     f->out = sandbox_output_free(f->out); /* of an earlier try that found no files */
-    int rc = runs_output_open(&f->dirs, f->sel.id, f->sel.attempt, &f->out, NULL);
+    int rc = bodies_open_output(&f->dirs, f->sel.id, f->sel.attempt, &f->out, NULL);
     if (rc != 0) {
         return rc;
     }
@@ -451,14 +452,8 @@ static bool peer_ask(struct follow *f)
 
 static void file_send(struct follow *f)
 {
-    int file = sandbox_output_fd(f->source->out);
-    int fd = file >= 0 ? fd_dup(file, 3) : -1;
     f->call->on_stop = NULL;
-    if (file >= 0 && fd < 0) {
-        follow_fail(f, fd);
-    } else {
-        api_send_file(f->call, fd, f->source->stat.readable, "the output");
-    }
+    api_send_body(f->call, sandbox_output_part(f->source->out, SANDBOX_PART_STDOUT), "the output");
 }
 
 static void opened(void *arg)

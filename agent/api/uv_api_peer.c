@@ -182,7 +182,7 @@ static void file_take(struct api_call *c, struct str from, bool copy)
         api_fail_node(c, &error);
         return;
     }
-    api_spool(c, c->head->length, put_done);
+    api_spool(c, c->head->length, API_SPOOL_DURABLE, put_done);
 }
 
 /* ---- the door ---- */

@@ -2,30 +2,28 @@
  * A run's output as the answer to its submit, for whoever waits and wants no JSON: so that a job
  * can serve an image, a page, a small API.
  *
- *   accepted ─> read (pool) ─┬─ it has ended ─────> the whole, with its state as status
- *        ^                   ├─ over 64 KiB ──────> a stream from here on
- *        └─ a moment later ──┴─ time is up ───────> 202 and its record; it goes on
+ *   accepted ─> its end, or 60 ms ─> read ─┬─ it has ended ─> the whole, with its state as status
+ *                        ^                 ├─ over 64 KiB ──> a stream from here on
+ *                        └─────────────────┴─ time is up ───> 202 and its record; it goes on
  *
  * A stream whose run does not succeed breaks off, so that nobody takes half for whole.
  */
 #include <errno.h>
 
 #include "agent/api/api_internal.h"
+#include "agent/base/doc.h"
 
 enum { PIECE = 32 * 1024, HELD_MAX = 64 * 1024 };
 
 /* The pool job. */
 struct reading {
-    struct node_dirs dirs;
-    struct ulid id;
-    uint32_t attempt; /* that out is of */
-    bool whole;       /* its run had ended before it was read */
+    struct api_output from;
+    bool whole; /* its run had ended before it was read */
     bool wants_note;
-    struct sandbox_output *out;
     uint64_t pos;
     struct buf held;
     struct api_response said; /* by the job */
-    size_t n;                 /* read this time */
+    bool at_end;              /* of what there is now */
     int rc;
 };
 
@@ -45,33 +43,30 @@ static void reading_release(void *job)
 {
     struct reading *r = job;
 
-    (void)sandbox_output_free(r->out);
+    (void)sandbox_output_free(r->from.out);
     buf_release(&r->held);
 }
 
-/* ---- on a pool thread ---- */
+/* ---- on a pool thread, unless the output is in memory ---- */
 
 static void work_read(void *job)
 {
     struct reading *r = job;
 
-    r->n = 0;
-    r->rc = r->out != NULL ? 0 : runs_output_open(&r->dirs, r->id, r->attempt, &r->out, NULL);
+    r->rc = r->from.rc;
     while (r->rc == 0 && r->held.len <= HELD_MAX) {
+        char piece[PIECE]; /* not room in `held`: a small answer would map 64 KiB */
         size_t n = 0;
-        void *room = buf_reserve(&r->held, PIECE);
-        r->rc = room == NULL
-                    ? -ENOMEM
-                    : sandbox_output_read(r->out, SANDBOX_STDOUT, &r->pos, room, PIECE, &n, NULL);
+        r->rc = sandbox_output_read(r->from.out, SANDBOX_STDOUT, &r->pos, piece, PIECE, &n, NULL);
         if (r->rc != 0 || n == 0) {
             break;
         }
-        buf_grow(&r->held, n);
-        r->n += n;
+        r->rc = buf_add(&r->held, piece, n);
     }
+    r->at_end = r->rc != 0 || r->held.len <= HELD_MAX;
     if (r->rc == 0 && r->wants_note) {
         struct sandbox_note note;
-        bool has = sandbox_output_note(r->out, SANDBOX_NOTE_RESPONSE, &note);
+        bool has = sandbox_output_note(r->from.out, SANDBOX_NOTE_RESPONSE, &note);
         api_response_read(has ? (struct str){ note.text, note.len } : STR(""), &r->said);
     }
     r->rc = r->rc == -ENOENT ? 0 : r->rc; /* nothing yet */
@@ -180,14 +175,14 @@ static void was_read(void *arg)
     int rc = job->rc;
     bool room = true;
 
-    if (job->attempt != r->run.attempt) { /* it failed, and is tried again */
-        job->out = sandbox_output_free(job->out);
-        job->attempt = r->run.attempt;
+    if (job->from.attempt != r->run.attempt) { /* it failed, and is tried again */
+        job->from.out = sandbox_output_free(job->from.out);
+        job->from.attempt = r->run.attempt;
         job->pos = 0;
         memset(&job->said, 0, sizeof job->said);
         buf_reset(&job->held);
         rc = r->streams ? -ECANCELED : 0;
-    } else if (rc == 0 && job->whole && job->n == 0 && !r->streams) {
+    } else if (rc == 0 && job->whole && job->at_end && !r->streams) {
         send_whole(r);
         return;
     }
@@ -198,7 +193,7 @@ static void was_read(void *arg)
         room = http_res_write(r->call->req, job->held.data, job->held.len);
         buf_reset(&job->held);
     }
-    bool over = r->streams && job->whole && job->n == 0;
+    bool over = r->streams && job->whole && job->at_end;
     if (rc != 0 && !r->streams) {
         api_state_end(r->call);
         api_fail(r->call, 500, "internal", "the output could not be read: %s", err_name(rc));
@@ -210,7 +205,7 @@ static void was_read(void *arg)
     } else if (!r->streams && loop_now_ms(r->call->api->loop) >= r->until_ms) {
         send_record(r);
     } else if (room) { /* else drained() goes on */
-        api_due_set(r->call, job->n != 0 || run_is_ended(&r->run) ? 0 : API_POLL_MS, look);
+        api_due_set(r->call, !job->at_end || run_is_ended(&r->run) ? 0 : API_POLL_MS, look);
     }
 }
 
@@ -219,15 +214,14 @@ static void look(struct api_call *c)
     struct result *r = c->state;
 
     if (r->begun && r->job != NULL) {
-        r->job->whole = run_is_ended(&r->run) && r->job->attempt == r->run.attempt;
+        r->job->whole = run_is_ended(&r->run) && r->job->from.attempt == r->run.attempt;
         r->job->wants_note = !r->streams;
-        SCOPE_WORK(&r->job, work_read, was_read, r);
+        api_output_read(&r->job, was_read, r);
     }
 }
 
-static void on_changed(void *arg, const struct run *run)
+static void on_changed(struct api_call *c, const struct run *run)
 {
-    struct api_call *c = arg;
     struct result *r = c->state;
 
     r->run = *run;
@@ -247,33 +241,21 @@ static void on_stop(struct api_call *c)
     }
 }
 
-static void job_came(void *arg, const struct answer_error *error, const struct job *job,
-                     bool created, bool changed)
+static void begin(struct result *r, const struct job *job)
 {
-    struct api_call *c = arg;
-    struct result *r = c->state;
-
     if (job != NULL && job->output_type[0] != '\0') {
         (void)str_copy(r->type, sizeof r->type, str_of(job->output_type));
     }
     r->begun = true;
-    look(c);
+    api_due_set(r->call, run_is_ended(&r->run) ? 0 : API_POLL_MS, look);
 }
 
-static void run_came(void *arg, const struct answer_error *error, const struct run *run,
-                     bool replayed)
+static void job_came(void *arg, const struct answer_error *error, const struct job *job,
+                     bool created, bool changed)
 {
-    struct api_call *c = arg;
-    struct result *r = c->state;
+    const struct api_call *c = arg;
 
-    if (error == NULL && !run_is_ended(&r->run)) {
-        r->run = *run; /* its end may have come before the watch */
-    }
-    if (r->run.job[0] != '\0') {
-        node_job_get(c->api->node, str_of(r->run.job), r->run.revision, job_came, c);
-    } else {
-        job_came(c, NULL, NULL, false, false);
-    }
+    begin(c->state, job);
 }
 
 void api_result(struct api_call *c, const struct run *run, uint64_t wait_ms, const char *type)
@@ -284,9 +266,10 @@ void api_result(struct api_call *c, const struct run *run, uint64_t wait_ms, con
     if (job == NULL) {
         return;
     }
-    *job = (struct reading){ .dirs = c->api->node->dirs,
-                             .id = run->id,
-                             .attempt = run->attempt,
+    *job = (struct reading){ .from = { .dirs = c->api->node->dirs,
+                                       .id = run->id,
+                                       .attempt = run->attempt,
+                                       .read = work_read },
                              .held = BUF_INIT(HELD_MAX + 2 * PIECE) };
     *r = (struct result){ .call = c,
                           .job = job,
@@ -295,7 +278,15 @@ void api_result(struct api_call *c, const struct run *run, uint64_t wait_ms, con
                           .until_ms = loop_now_ms(c->api->loop) + wait_ms,
                           .of_hook = type == NULL };
     (void)str_copy(r->type, sizeof r->type, str_of(type));
-    c->on_stop = on_stop;
-    c->watch = watch_run(c->api->node, &r->run.id, on_changed, c);
-    runs_get(c->api->node, r->run.id, run_came, c);
+    if (!api_wait(c, run, &(const struct api_waiter){ on_changed, on_stop, NULL })) {
+        send_record(r);
+        return;
+    }
+    struct doc *doc = run->job[0] != '\0' ? runs_doc(c->api->node, run->id) : NULL;
+    if (doc != NULL || run->job[0] == '\0') {
+        begin(r, doc != NULL ? doc->job : NULL);
+    } else {
+        node_job_get(c->api->node, str_of(run->job), run->revision, job_came, c);
+    }
+    doc_unref(doc);
 }

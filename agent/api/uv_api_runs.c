@@ -2,6 +2,7 @@
 #include <errno.h>
 
 #include "agent/api/api_internal.h"
+#include "agent/base/uv_bodies.h"
 #include "common/sys/sys.h"
 
 /* -- list -- */
@@ -233,16 +234,16 @@ static void payload_came(void *arg, const struct answer_error *error, const stru
                          bool replayed)
 {
     struct api_call *c = arg;
-    uint64_t bytes = 0;
+    AUTO_BODY struct body payload = { .form = BODY_NONE };
     if (error != NULL) {
         api_fail_node(c, error);
         return;
     }
-    int fd = run->payload_bytes != 0 ? runs_payload_open(c->api->node, run->id, &bytes) : -1;
-    if (run->payload_bytes != 0 && fd < 0) {
+    if (run->payload_bytes != 0 &&
+        bodies_open_payload(&c->api->node->dirs, run->id, &payload) != 0) {
         api_fail(c, 410, "gone", "the run's payload is not here any more");
     } else {
-        api_send_file(c, fd, bytes, "the payload");
+        api_send_body(c, &payload, "the payload");
     }
 }
 

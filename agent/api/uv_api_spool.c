@@ -3,7 +3,8 @@
  * hashes the other. At most 2 * 512 KiB bytes per upload are in memory.
  *
  *   a full buffer ─> (pool: open?, write, hash) ─> the body is read on
- *   the body's end ─> (pool: the rest, fdatasync) ─> fn, which takes the file over
+ *   the body's end ─> (pool: the rest) ─> fn, which takes the file over
+ *   the end of a small payload ─> fn, without a file or a thread
  *   the scope ends before that ─> (pool: unlink)
  */
 #include <errno.h>
@@ -14,13 +15,14 @@
 #include <unistd.h>
 
 #include "agent/api/api_internal.h"
+#include "agent/base/uv_bodies.h"
 #include "common/digest.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
 /* A piece is written when it is this long; one read of the socket may come on top. Clients that
  * send a little and wait must not fill the memory: when there are many, pieces are small. */
-enum { SPOOL_PIECE = 256 * 1024, SPOOL_MANY = 64, SPOOL_SMALL = 8 * 1024, SPOOL_FIRST = 4096 };
+enum { SPOOL_PIECE = 256 * 1024, SPOOL_MANY = 64, SPOOL_SMALL = JOB_BODY_MAX, SPOOL_FIRST = 4096 };
 
 struct piece {
     char *data;
@@ -36,6 +38,7 @@ struct file {
     struct piece flush;
     struct digest_ctx *hash;
     struct digest digest;
+    bool syncs;
     bool last;  /* flush is the end of it */
     bool taken; /* the file is somebody else's */
     int fd;
@@ -48,10 +51,11 @@ struct spool {
     struct file *file;
     struct piece fill;
     uint64_t bytes, max;
-    bool ended;   /* no more bytes come */
-    bool failed;  /* fn has been told; the rest of the body is dropped */
-    bool paused;  /* the body is not read until the pool job returns */
-    bool starved; /* no memory for a buffer */
+    bool in_memory; /* it may stay there, and all of it so far is in `fill` */
+    bool ended;     /* no more bytes come */
+    bool failed;    /* fn has been told; the rest of the body is dropped */
+    bool paused;    /* the body is not read until the pool job returns */
+    bool starved;   /* no memory for a buffer */
 };
 
 /* -- on a pool thread -- */
@@ -86,7 +90,7 @@ static int spool_flush(struct file *s)
     }
     if (rc == 0 && s->last) {
         digest_ctx_final(s->hash, &s->digest);
-        if (s->fd >= 0) {
+        if (s->fd >= 0 && s->syncs) {
             rc = fdatasync(s->fd) == 0 ? 0 : -errno;
         }
     }
@@ -135,7 +139,7 @@ static void spool_release(void *arg)
 
 static bool spool_full(const struct spool *s)
 {
-    return s->fill.len >= (s->call->api->spools > SPOOL_MANY ? SPOOL_SMALL : SPOOL_PIECE);
+    return s->fill.len > (s->call->api->spools > SPOOL_MANY ? SPOOL_SMALL : SPOOL_PIECE);
 }
 
 static void flushed(void *arg);
@@ -143,6 +147,7 @@ static void flushed(void *arg);
 static void spool_start(struct spool *s)
 {
     struct piece p = s->file->flush;
+    s->in_memory = false;
     s->file->flush = s->fill;
     s->fill = p;
     s->fill.len = 0;
@@ -225,18 +230,33 @@ static void body_data(void *arg, struct http_req *req, struct str data)
     }
 }
 
+static void end_in_memory(struct spool *s)
+{
+    struct api_payload p = { .name = "",
+                             .memory = { s->fill.data, s->fill.len },
+                             .bytes = s->bytes };
+
+    digest_ctx_update(s->file->hash, s->fill.data, s->fill.len);
+    digest_ctx_final(s->file->hash, &s->file->digest);
+    memcpy(p.hash, s->file->digest.b, sizeof(p.hash));
+    (void)scope_end(scope_of(s));
+    s->fn(s->call, 0, &p);
+}
+
 static void body_end(void *arg, struct http_req *req, int status)
 {
     struct spool *s = arg;
     s->ended = true;
     if (s->failed || !api_body_ok(s->call, status, s->max)) {
         (void)scope_end(scope_of(s));
+    } else if (s->in_memory && s->bytes <= JOB_BODY_MAX) {
+        end_in_memory(s);
     } else if (s->file != NULL) {
         spool_start(s);
     }
 }
 
-void api_spool(struct api_call *c, uint64_t max, api_spooled_fn *fn)
+void api_spool(struct api_call *c, uint64_t max, enum api_spool_as as, api_spooled_fn *fn)
 {
     struct api *a = c->api;
     struct spool *s = scope_open(c->scope, sizeof(*s), spool_release);
@@ -244,11 +264,14 @@ void api_spool(struct api_call *c, uint64_t max, api_spooled_fn *fn)
     if (s != NULL) {
         a->spools++;
         f = scope_alloc(scope_of(s), sizeof(*f), file_release);
-        *s = (struct spool){ .call = c, .fn = fn, .file = f, .max = max };
+        *s = (struct spool){
+            .call = c, .fn = fn, .file = f, .max = max, .in_memory = as == API_SPOOL_PAYLOAD
+        };
     }
     if (f != NULL) {
         *f = (struct file){ .dirfd = a->node->dirs.spool,
                             .min_free = a->node->settings.store.min_free_bytes,
+                            .syncs = as == API_SPOOL_DURABLE,
                             .fd = -1 };
     }
     if (f == NULL || digest_ctx_new(DIGEST_SHA256, &f->hash) != 0) {

@@ -10,12 +10,18 @@ static void due_fired(void *arg)
 void api_due_set(struct api_call *c, uint64_t ms, void (*fn)(struct api_call *c))
 {
     c->on_due = fn;
-    scope_timer_start(scope_of(c), &c->due, ms > 0 ? ms : 1, 0, due_fired, c);
+    api_due_clear(c);
+    if (ms == 0) { /* with a timer, a reader that always has more would keep the loop for itself */
+        scope_defer_post(scope_of(c), &c->due_now, due_fired, c);
+    } else {
+        scope_timer_start(scope_of(c), &c->due, ms, 0, due_fired, c);
+    }
 }
 
 void api_due_clear(struct api_call *c)
 {
     scope_timer_stop(&c->due);
+    scope_defer_cancel(&c->due_now);
 }
 
 void api_abort(struct api_call *c)

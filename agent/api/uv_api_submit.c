@@ -1,6 +1,6 @@
 /*
- * Submits: the payload goes to spool/ while it is hashed, the run is made durable, the answer waits
- * for its end when the client prefers so.
+ * Submits: the payload is read (a large one into spool/) and hashed, the run is made durable, the
+ * answer waits for its end when the client prefers so.
  *
  *   request ─> job known? (large bodies only) ─> body ─> runs_submit ─> 202
  *                                                             └─ Prefer: wait ─> watch ─> 200 or
@@ -60,21 +60,11 @@ static void wait_read(void *arg, const struct answer_error *error, const struct 
 {
     struct api_call *c = arg;
     if (http_res_started(c->req)) {
-        return; /* wait_checked() came first */
+        return;
     }
     if (error != NULL) {
         api_fail_node(c, error);
     } else {
-        answer(c->state, run);
-    }
-}
-
-/* What a replayed answer says may be older than the watch: the end may have been before it. */
-static void wait_checked(void *arg, const struct answer_error *error, const struct run *run,
-                         bool replayed)
-{
-    struct api_call *c = arg;
-    if (error == NULL && run_is_ended(run) && !http_res_started(c->req)) {
         answer(c->state, run);
     }
 }
@@ -86,9 +76,8 @@ static void wait_over(struct api_call *c)
     runs_get(c->api->node, s->id, wait_read, c);
 }
 
-static void wait_changed(void *arg, const struct run *run)
+static void wait_changed(struct api_call *c, const struct run *run)
 {
-    struct api_call *c = arg;
     if (run_is_ended(run)) {
         answer(c->state, run);
     }
@@ -120,15 +109,10 @@ static void submitted(void *arg, const struct answer_error *error, const struct 
         return;
     }
     s->id = run->id;
-    c->watch = watch_run(c->api->node, &run->id, wait_changed, c);
-    if (c->watch == NULL) {
+    if (!api_wait(c, run, &(const struct api_waiter){ wait_changed, wait_over, NULL })) {
         s->wait_s = -1; /* the run is accepted: that is what the client hears */
         answer(s, run);
         return;
-    }
-    c->on_stop = wait_over;
-    if (replayed) {
-        runs_get(c->api->node, s->id, wait_checked, c);
     }
     api_due_set(c, (uint64_t)s->wait_s * 1000, wait_over);
 }
@@ -147,17 +131,18 @@ int api_request_keyed(const uint8_t hash[32], struct str key, uint8_t ret[32])
     return rc;
 }
 
-static void submit_go(struct submit *s, struct str document, const char *spool_name, uint64_t bytes,
-                      const uint8_t hash[32])
+static void submit_go(struct submit *s, struct str document, const struct api_payload *p)
 {
+    const uint8_t *hash = p->hash;
     struct api_call *c = s->call;
     struct http1_header headers[HTTP1_HEADERS_MAX];
     struct runs_submit_args n = {
         .job = str_of(s->one_off ? "" : c->param),
         .document = document,
         .is_caller = !s->one_off && !c->applies,
-        .spool_name = str_of(spool_name),
-        .payload_bytes = bytes,
+        .spool_name = str_of(p->name),
+        .payload = p->memory,
+        .payload_bytes = p->bytes,
         .idempotency_key = s->tenant_key[0] != '\0' ? str_of(s->tenant_key) : s->key,
         .callback_url = http1_header(c->head, "X-Callback-Url"),
         .callback_secret = http1_header(c->head, "X-Callback-Secret"),
@@ -196,12 +181,14 @@ static void spooled(struct api_call *c, int rc, const struct api_payload *p)
         api_fail(c, 500, "internal", "the payload could not be stored: %s", err_name(rc));
         return;
     }
-    submit_go(s, str_of(s->spec), p->name, p->bytes, p->hash);
+    submit_go(s, str_of(s->spec), p);
 }
 
 static void payload_read(struct api_call *c)
 {
-    api_spool(c, c->api->node->settings.http.max_body_bytes, spooled);
+    const struct submit *s = c->state;
+    api_spool(c, c->api->node->settings.http.max_body_bytes,
+              s->is_batch ? API_SPOOL_FILE : API_SPOOL_PAYLOAD, spooled);
 }
 
 /* -- without one, and one-off documents -- */
@@ -225,9 +212,9 @@ static int hash_whole(struct api_call *c, struct str body, uint8_t ret[32])
 static void document_came(void *arg, struct http_req *req, int status, struct str body)
 {
     struct api_call *c = arg;
-    uint8_t hash[32];
-    if (api_body_ok(c, status, JOB_DOCUMENT_MAX) && hash_whole(c, body, hash) == 0) {
-        submit_go(c->state, body, "", 0, hash);
+    struct api_payload none = { .name = "" };
+    if (api_body_ok(c, status, JOB_DOCUMENT_MAX) && hash_whole(c, body, none.hash) == 0) {
+        submit_go(c->state, body, &none);
     }
 }
 
@@ -307,17 +294,17 @@ static bool spec_read(struct submit *s)
     return query_read(s->call, "spec", &s->spec);
 }
 
-static void body_read(struct submit *s)
+static void submit_read(struct submit *s)
 {
     struct api_call *c = s->call;
     const struct http1_head *head = c->head;
     bool large = head->chunked || head->expect_continue || head->length >= SUBMIT_ASK_FIRST;
-    uint8_t hash[32];
+    struct api_payload none = { .name = "" };
     if (s->one_off && s->spec == NULL) {
         api_read_json(c, document_came);
     } else if (!s->one_off && body_is_empty(head)) {
-        if (hash_whole(c, (struct str){ NULL, 0 }, hash) == 0) {
-            submit_go(s, str_of(s->spec), "", 0, hash);
+        if (hash_whole(c, (struct str){ NULL, 0 }, none.hash) == 0) {
+            submit_go(s, str_of(s->spec), &none);
         }
     } else if (!s->one_off && (large || s->is_batch)) {
         /* Nobody sends a gigabyte to hear that the name was misspelt. */
@@ -336,7 +323,7 @@ static void parent_came(void *arg, const struct answer_error *error, const struc
         s->parent = run->id;
         memcpy(s->parent_job, run->job, sizeof(s->parent_job));
     }
-    body_read(s);
+    submit_read(s);
 }
 
 /* Agent-Parent is a hint: a run that nobody knows, or that is not the token's, is passed over. */
@@ -346,7 +333,7 @@ static void parent_find(struct submit *s)
     if (ulid_parse_any(http1_header(s->call->head, "Agent-Parent"), &parent) == 0) {
         runs_get_anywhere(s->call->api->node, parent, parent_came, s->call);
     } else {
-        body_read(s);
+        submit_read(s);
     }
 }
 

@@ -25,8 +25,8 @@ struct bytes {
     size_t n;
 };
 
-/* Makes a payload durable under the run's name: writes data if there is any, else renames `name`;
- * fsyncs file and directory. 0 or -Exxx. */
+/* Makes a large payload durable under the run's name: writes data if there is any, else renames
+ * `name`; fsyncs file and directory. 0 or -Exxx. */
 int files_keep(int spool_fd, const char *name, const void *data, size_t n, const char *run_id);
 void files_remove(int spool_fd, const char *name);
 /* Removes what an earlier life left half-uploaded: every name that is not a run's. */
@@ -50,8 +50,6 @@ int files_each(int dirfd, void (*fn)(void *arg, const char *name, struct str tex
  * files that are there, each durable. */
 int files_output_write(int outputs_fd, const char *dir_name,
                        const struct bytes files[OUTPUT_FILES]);
-/* The same for a copy of a record's files: nobody is promised that they survive a power cut. */
-int files_output_copy(int outputs_fd, const char *dir_name, const struct str files[OUTPUT_FILES]);
 /* What an attempt on this node wrote, runs/`dir_name`: durable. */
 int files_output_sync(int runs_fd, const char *dir_name);
 /* Makes durable the names that files_output_move() gave. */
@@ -60,10 +58,11 @@ int files_output_settle(int outputs_fd, const char *dir_name);
 int files_output_move(int outputs_fd, const char *dir_name, const char *file, int spool_fd,
                       const char *name);
 enum { FILES_GATHER_MAX = 64 * 1024 }; /* bytes of all files together */
-/* Reads the files of runs/`dir_name` that are small enough into files, and says in sent[] which are
- * not left to be sent apart. None when the attempt wrote nothing. Results are the caller's matter:
- * only the run's record says whether there are any. */
-int files_output_gather(int runs_fd, const char *dir_name, struct bytes files[OUTPUT_FILES],
+/* Reads the parts of an output that are small enough into files, and says in sent[] which are not
+ * left to be sent apart. None when the attempt wrote nothing, or o is NULL. Results are the
+ * caller's matter: only the run's record says whether there are any. */
+struct sandbox_output;
+int files_output_gather(const struct sandbox_output *o, struct bytes files[OUTPUT_FILES],
                         bool sent[OUTPUT_FILES]);
 /* A file of an attempt's directory, for reading: the descriptor and its length, or -Exxx. */
 int files_output_open(int dirfd, const char *dir_name, const char *file, uint64_t *ret_bytes);

@@ -13,6 +13,7 @@
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
+#include "common/sys/sys_body.h"
 
 enum { NOTE_MAX = 4 * 1024 * 1024 };
 
@@ -228,18 +229,6 @@ int files_output_sync(int runs_fd, const char *dir_name)
     return rc;
 }
 
-int files_output_copy(int outputs_fd, const char *dir_name, const struct str files[OUTPUT_FILES])
-{
-    AUTO_FD int dir = output_dir(outputs_fd, dir_name);
-    int rc = dir < 0 ? dir : 0;
-
-    for (size_t i = 0; rc == 0 && i < OUTPUT_INSIDE; i++) {
-        rc = files[i].p == NULL ? output_touch(dir, files_output_names[i])
-                                : files_write(dir, files_output_names[i], files[i].p, files[i].n);
-    }
-    return rc;
-}
-
 int files_output_move(int outputs_fd, const char *dir_name, const char *file, int spool_fd,
                       const char *name)
 {
@@ -268,57 +257,40 @@ int files_output_open(int dirfd, const char *dir_name, const char *file, uint64_
     return fd_take(&fd);
 }
 
-static int gather_one(int runs_fd, const char *dir_name, size_t i, uint64_t *left,
-                      struct bytes *ret, bool *ret_sent)
+static int gather_one(const struct body *part, uint64_t *left, struct bytes *ret, bool *ret_sent)
 {
-    uint64_t bytes = 0;
-    AUTO_FD int fd = files_output_open(runs_fd, dir_name, files_output_names[i], &bytes);
+    AUTO_BUF struct buf bytes = BUF_INIT(FILES_GATHER_MAX);
+    const int rc = body_exists(part) ? body_read(part, (size_t)*left, &bytes) : 0;
 
-    if (fd == -ENOENT || (fd >= 0 && bytes == 0)) {
-        *ret_sent = true;
-        return 0;
-    }
-    if (fd < 0) {
-        return fd;
-    }
-    *ret_sent = bytes <= *left;
-    if (!*ret_sent) {
-        return 0;
-    }
-    *left -= bytes;
-    ret->p = mem_alloc((size_t)bytes);
-    if (ret->p == NULL) {
-        return -ENOMEM;
-    }
-    ssize_t got = sys_pread_full(fd, ret->p, (size_t)bytes, 0);
-    ret->n = got < 0 ? 0 : (size_t)got;
-    return got < 0 ? (int)got : 0;
+    *ret_sent = rc != -EFBIG;
+    *left -= bytes.len;
+    ret->n = bytes.len;
+    ret->p = buf_take(&bytes);
+    return rc == -EFBIG ? 0 : rc;
 }
 
-int files_output_gather(int runs_fd, const char *dir_name, struct bytes files[OUTPUT_FILES],
+_Static_assert((int)OUTPUT_INSIDE == SANDBOX_PARTS &&
+                   (int)FILES_GATHER_MAX == SANDBOX_ROW_PARTS_MAX,
+               "a row travels inside a message");
+
+int files_output_gather(const struct sandbox_output *o, struct bytes files[OUTPUT_FILES],
                         bool sent[OUTPUT_FILES])
 {
-    static const struct {
-        const char *file;
-        uint64_t from;
-    } own[] = { { "stdout", 0 }, { "stderr", 0 }, { "exit", SANDBOX_RESPONSE_AT } };
+    const bool wrote =
+        o != NULL && (body_size(sandbox_output_part(o, SANDBOX_PART_STDOUT)) != 0 ||
+                      body_size(sandbox_output_part(o, SANDBOX_PART_STDERR)) != 0 ||
+                      body_size(sandbox_output_part(o, SANDBOX_PART_EXIT)) > SANDBOX_RESPONSE_AT);
     uint64_t left = FILES_GATHER_MAX;
-    uint64_t written = 0;
     int rc = 0;
 
-    for (size_t i = 0; i < ARRAY_LEN(own); i++) {
-        uint64_t bytes = 0;
-        AUTO_FD int fd = files_output_open(runs_fd, dir_name, own[i].file, &bytes);
-        written += fd >= 0 && bytes > own[i].from ? bytes : 0;
-    }
     for (size_t i = 0; i < OUTPUT_FILES; i++) {
         files[i].p = mem_free(files[i].p);
         files[i].n = 0;
         sent[i] = true;
     }
     /* From the last on: the small ones first. */
-    for (size_t i = OUTPUT_INSIDE; written != 0 && rc == 0 && i-- > 0;) {
-        rc = gather_one(runs_fd, dir_name, i, &left, &files[i], &sent[i]);
+    for (size_t i = OUTPUT_INSIDE; wrote && rc == 0 && i-- > 0;) {
+        rc = gather_one(sandbox_output_part(o, (enum sandbox_part)i), &left, &files[i], &sent[i]);
     }
     return rc;
 }

@@ -79,18 +79,19 @@ struct node_part {
         } \
     } while (0)
 
-/* Directories below node.data_dir. */
+/* Where bytes are kept, for any thread: directories below node.data_dir, and rows of the store. */
 struct node_dirs {
-    int runs;     /* the launcher's: what attempts on this node wrote */
-    int spool;    /* payloads, by run */
-    int samples;  /* of ended attempts */
-    int guests;   /* notes about other nodes' attempts here */
-    int outputs;  /* what attempts elsewhere wrote */
-    int answers;  /* what workers here answered and logged, by attempt; their own logs */
-    int workers;  /* notes about the workers that live here */
-    int copies;   /* payloads of other nodes' runs */
-    int ahead;    /* those whose records are to follow */
-    int programs; /* what images' programs need */
+    struct job_bodies *rows; /* small payloads, outputs and samples (uv_bodies.h) */
+    int runs;                /* the launcher's: what attempts on this node wrote */
+    int spool;               /* large payloads, by run */
+    int samples;             /* of ended attempts */
+    int guests;              /* notes about other nodes' attempts here */
+    int outputs;             /* what attempts elsewhere wrote */
+    int answers;             /* what workers here answered and logged, by attempt; their own logs */
+    int workers;             /* notes about the workers that live here */
+    int copies;              /* payloads of other nodes' runs */
+    int ahead;               /* those whose records are to follow */
+    int programs;            /* what images' programs need */
 };
 
 struct node {

@@ -86,7 +86,9 @@ static int start(struct node *n, struct err *e)
     n->watches = watch_new();
     n->feed = feed_new(n);
     (void)snprintf(db, sizeof db, "%s/db", n->settings.node.data_dir);
-    return job_store_open(n->loop, &runs, &n->store, e);
+    rc = job_store_open(n->loop, &runs, &n->store, e);
+    n->dirs.rows = rc == 0 ? job_store_bodies(n->store) : NULL;
+    return rc;
 }
 
 static void reload(struct node *n)
@@ -110,6 +112,7 @@ static void release(struct node *n)
 
     n->watches = watch_free_all(n->watches);
     n->feed = feed_free(n->feed);
+    n->dirs.rows = job_bodies_unref(n->dirs.rows);
     telemetry_metrics_free(n->metrics);
     for (size_t i = 0; i < ARRAY_LEN(fds); i++) {
         *fds[i] = fd_close(*fds[i]);

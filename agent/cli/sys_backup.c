@@ -211,15 +211,21 @@ static int put_output(struct backup *b, int dirfd, const char *run, struct err *
         "exit", "stdout", "stderr", "stderr.tail", "index", "files"
     };
     AUTO_FD int dir = sys_open_dir(dirfd, run, false);
+    int fds[ARRAY_LEN(files)];
     struct stat st;
     int rc = 0;
     if (dir < 0 || fstatat(dir, "exit", &st, AT_SYMLINK_NOFOLLOW) != 0 || st.st_size == 0) {
         return 0; /* it went away, or it runs */
     }
-    for (size_t i = 0; i < ARRAY_LEN(files) && rc == 0; i++) {
+    for (size_t i = 0; i < ARRAY_LEN(files); i++) {
+        fds[i] = openat(dir, files[i], O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
+    }
+    /* The launcher gives the directory of a small run to the next one, but no file that is open. */
+    const bool still_its = fstatat(dirfd, run, &st, AT_SYMLINK_NOFOLLOW) == 0;
+    for (size_t i = 0; i < ARRAY_LEN(files); i++) {
         char name[BACKUP_NAME_CAP];
-        AUTO_FD int fd = openat(dir, files[i], O_RDONLY | O_NOFOLLOW | O_CLOEXEC);
-        if (fd >= 0) {
+        AUTO_FD int fd = fds[i];
+        if (rc == 0 && still_its && fd >= 0) {
             (void)snprintf(name, sizeof(name), "db/outputs/%.64s/%s", run, files[i]);
             rc = put_file(b, name, fd, e);
         }

@@ -50,6 +50,7 @@ static void attempt_release(void *p)
     struct attempt *a = p;
 
     doc_unref(a->doc);
+    body_release(&a->payload);
     telemetry_series_release(&a->series);
     mem_free(a->report.samples.p);
     for (size_t i = 0; i < OUTPUT_FILES; i++) {
@@ -125,6 +126,7 @@ static void tell_new_owner(struct attempt *a)
                        a->run.started_us);
     } else if (!a->working) { /* else it comes here again */
         peer_report_result(&end, &result);
+        attempt_keep_output(a, &result);
         executor_samples_keep(a);
         attempt_free(a);
         owner->ended(n, end.run.id, end.run.attempt, &result);
@@ -217,7 +219,8 @@ static int ask_launcher(struct attempt *a, struct str secrets, struct err *e)
     in.layers = supply_layers(a->image, &in.layers_len);
     int rc = spec_make(&in, &spec, e);
     if (rc == 0) {
-        rc = sandbox_client_run(n->launcher, &spec.spec, secrets, e);
+        const bool brings = spec.spec.payload && body_exists(&a->payload);
+        rc = sandbox_client_run(n->launcher, &spec.spec, secrets, brings ? &a->payload : NULL, e);
         spec_release(&spec);
     }
     return rc;
@@ -339,7 +342,7 @@ void attempt_stop(struct attempt *a)
 
 /* ---- for the queue of this node ---- */
 
-void executor_begin(struct node *n, const struct run *run, struct doc *doc)
+void executor_begin(struct node *n, const struct run *run, struct doc *doc, struct str payload)
 {
     struct attempt *old = attempt_find(n, run->id);
 
@@ -351,7 +354,9 @@ void executor_begin(struct node *n, const struct run *run, struct doc *doc)
     if (attempt_find(n, run->id) != NULL) { /* work for it is still under way */
         (void)map_remove(&n->executor->by_run, ulid_key(&run->id));
     }
-    attempt_prepare(attempt_new(n, run, doc_ref(doc), "", ATTEMPT_BACK));
+    struct attempt *a = attempt_new(n, run, doc_ref(doc), "", ATTEMPT_BACK);
+    attempt_set_payload(a, payload);
+    attempt_prepare(a);
 }
 
 void executor_stop(struct node *n, struct ulid run, uint32_t attempt)

@@ -1,5 +1,8 @@
 /* Directories of attempts that nobody needs any more. The launcher removes its own. */
 #include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <unistd.h>
 
 #include "agent/executor/uv_executor_internal.h"
 #include "agent/jobs/uv_store.h"
@@ -7,6 +10,7 @@
 #include "common/sys/sys.h"
 
 enum { REMOVING_MAX = 32 };  /* asked of the launcher at a time */
+enum { WAITING_MANY = 128 }; /* every small run adds a removal, so a busy node always has some */
 enum { CHECKING_MAX = 128 }; /* asked of the store with one look */
 
 struct executor_removal {
@@ -25,6 +29,7 @@ void executor_removals_look(struct node *n)
             return; /* the launcher is busy or gone: the next round goes on */
         }
         n->executor->removing++;
+        n->executor->removals_len--;
         list_remove(&r->link);
         mem_free(r);
     }
@@ -37,6 +42,7 @@ void executor_remove_sandbox(struct node *n, struct ulid run, uint32_t attempt)
     r->run = run;
     r->attempt = attempt;
     list_push_back(&n->executor->removals, &r->link);
+    n->executor->removals_len++;
     executor_removals_look(n);
 }
 
@@ -53,7 +59,7 @@ void executor_on_removed(void *arg, struct ulid run, uint32_t attempt, int rc, c
         log_warn("the directory of run %s, attempt %u, was not removed: %s", id, attempt, text);
     }
     executor_removals_look(n);
-    if (list_empty(&n->executor->removals)) {
+    if (!executor_is_removing(n)) {
         n->executor->owner->removed(n);
     }
 }
@@ -75,6 +81,10 @@ static void answers_work(void *p)
     struct answers_job *job = p;
 
     for (size_t at = 0; at < job->names.len; at += SANDBOX_DIR_CAP) {
+        char first[SANDBOX_DIR_CAP + 8]; /* as sandbox_output_open() expects it */
+        (void)snprintf(first, sizeof first, "%.*s/stdout", SANDBOX_DIR_CAP - 1,
+                       job->names.data + at);
+        (void)unlinkat(job->dir, first, 0);
         (void)sys_remove_tree(job->dir, job->names.data + at, NULL);
     }
     buf_release(&job->names);
@@ -157,7 +167,8 @@ void executor_remove_ended(struct node *n, struct ulid run, uint32_t attempt)
 
 bool executor_is_removing(const struct node *n)
 {
-    return !list_empty(&n->executor->removals) || n->executor->answers_gone.len != 0;
+    return n->executor->removals_len + n->executor->answers_gone.len / SANDBOX_DIR_CAP >
+           WAITING_MANY;
 }
 
 /* ---- directories of runs that nobody knows ---- */
@@ -178,7 +189,13 @@ static void on_looked_up(void *arg, int status, const struct run *run, const str
     const struct attempt *a = attempt_find(o.node, o.run);
     bool is_here = a != NULL && a->run.attempt == o.attempt;
     /* Forgotten by retention (or never durable) before its directory was removed. */
-    if (status == -ENOENT && !is_here && !o.node->executor->owner->has(o.node, o.run)) {
+    const bool forgotten = status == -ENOENT && !o.node->executor->owner->has(o.node, o.run);
+    /* Or the agent was stopped between the commit of its row and the removal. */
+    const bool is_row =
+        status == 0 && (run_is_ended(run) || o.attempt < run->attempt) &&
+        job_bodies_read(o.node->dirs.rows,
+                        (struct job_body_key){ o.run, JOB_BODY_OUTPUT, o.attempt }, NULL) == 0;
+    if (!is_here && (forgotten || is_row)) {
         executor_remove(o.node, o.run, o.attempt);
     }
 }

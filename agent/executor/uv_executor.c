@@ -7,6 +7,7 @@
 
 #include "agent/cluster/rows.h"
 #include "agent/executor/uv_executor_internal.h"
+#include "agent/jobs/uv_store.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 #include "common/version.h"
@@ -181,6 +182,7 @@ static int start(struct node *n, struct err *e)
     x->began_us = sys_mono_us();
     list_init(&x->attempts);
     executor_removals_init(n);
+    job_store_on_body_kept(n->store, executor_on_body_kept, n);
     buf_init(&x->unfinished, SANDBOX_KEEP_MAX);
     map_init(&x->by_run, SIZE_MAX, sys_random_u64(), sys_random_u64());
     facts_make(&n->settings, &n->facts, n->class_id, &x->facts);

@@ -32,7 +32,7 @@ struct executor_owner {
     void (*returned)(struct node *n, struct ulid run, uint32_t attempt);
     /* Room became free. */
     void (*room)(struct node *n);
-    /* All directories that had to go have gone. */
+    /* Directories have gone, and few are left that have to. */
     void (*removed)(struct node *n);
     /* A copy of the record of a run that is the queue's. */
     bool (*knows)(struct node *n, struct ulid run, struct run *ret);
@@ -56,8 +56,9 @@ bool executor_each_grown(const struct node *n, const void **pos, const char **re
 /* Of the attempts of jobs with this prefix, kills the one that has grown furthest above its limit;
  * none while the last one is still ending. */
 void executor_kill_grown(struct node *n, const char *prefix);
-/* An attempt begins here; room is held for it. */
-void executor_begin(struct node *n, const struct run *run, struct doc *doc);
+/* An attempt begins here; room is held for it. payload: copied; empty when it is a file in spool/.
+ */
+void executor_begin(struct node *n, const struct run *run, struct doc *doc, struct str payload);
 /* Stop signal, grace, kill; the end comes as ended() or returned(). */
 void executor_stop(struct node *n, struct ulid run, uint32_t attempt);
 /* Somebody else speaks for the run: what has not been started is let go, and what becomes of the
@@ -92,6 +93,9 @@ void executor_metrics(struct node *n, struct buf *out);
 /* What was sampled of a run, as a JSON document. attempt 0: the last. */
 void executor_samples(struct node *n, struct ulid run, uint32_t attempt, answer_text_fn *fn,
                       void *arg);
+/* Keeps that document of an ended attempt: a row when it is small, else a file that is not synced.
+ */
+void executor_samples_put(struct node *n, struct ulid run, uint32_t attempt, struct str text);
 enum { SAMPLES_NAME_CAP = ULID_TEXT_CAP + 12 };
 void executor_samples_name(struct ulid id, uint32_t attempt, char dst[SAMPLES_NAME_CAP]);
 
@@ -156,7 +160,7 @@ bool executor_is_drained(struct node *n);
 void executor_remove(struct node *n, struct ulid run, uint32_t attempt);
 /* The same, unless the attempt is here still: then it goes with its end. */
 void executor_remove_ended(struct node *n, struct ulid run, uint32_t attempt);
-/* Are there some that still have to go? */
+/* Do many still have to go? */
 bool executor_is_removing(const struct node *n);
 
 #endif

@@ -7,6 +7,7 @@
 #include "agent/executor/memory.h"
 #include "agent/executor/uv_executor.h"
 #include "agent/executor/uv_learn.h"
+#include "agent/jobs/uv_store_bodies.h"
 #include "agent/sandbox/uv_sandbox_dns.h"
 #include "agent/supply/uv_supply.h"
 #include "common/map.h"
@@ -44,8 +45,10 @@ struct invocation;
 struct attempt {
     struct list link; /* executor.attempts */
     struct node *node;
-    struct run run;  /* id: the map's key */
-    struct doc *doc; /* NULL: of an earlier life */
+    struct run run;      /* id: the map's key */
+    struct doc *doc;     /* NULL: of an earlier life */
+    struct body payload; /* a small one; else it is a file in spool/ */
+    bool output_is_row;  /* its worker's answer is staged in the store, and it has no directory */
     enum attempt_stage stage;
     bool stop;      /* its owner wants its end */
     bool decrypted; /* its payload goes to the sandbox with its secrets */
@@ -141,6 +144,7 @@ struct executor {
     struct scope_timer delays; /* the next reading that a struct telemetry_delay wants, */
     uint64_t delays_due_us;    /* ... on the monotonic clock */
     struct list removals;      /* directories to remove, a few at a time */
+    size_t removals_len;
     unsigned removing;
     struct buf answers_gone;         /* names in db/answers that are to be removed */
     struct answers_job *answers_job; /* NULL while a pool thread removes some */
@@ -195,6 +199,15 @@ void attempt_hold_room(const struct attempt *a);
 /* Its owner hears that it runs; how it has ended. The attempt may be gone after either. */
 void attempt_started(struct attempt *a, enum run_start how, int64_t at_us);
 void attempt_finish(struct attempt *a, const struct job_result *result);
+
+/* -- uv_keep.c -- */
+
+/* It has ended, and the queue of this node is about to write its record. */
+void attempt_keep_output(struct attempt *a, const struct job_result *result);
+void attempt_drop_output(struct attempt *a); /* no record of it will be written here */
+void executor_on_body_kept(void *arg, struct job_body_key key);
+void attempt_set_payload(struct attempt *a, struct str bytes); /* empty: it is a file, or none */
+int attempt_open_payload(const struct attempt *a, struct body *ret);
 
 /* -- uv_guest.c -- */
 int guests_load(struct node *n);     /* at the start */
@@ -265,7 +278,7 @@ void executor_delay_end(const struct attempt *a, const struct telemetry_reading 
 void executor_used_begin(struct attempt *a, bool adopted);
 void executor_used_end(const struct attempt *a, const struct telemetry_meter *m,
                        const struct telemetry_reading *end, uint64_t oom_kills);
-/* Keeps an ended attempt's samples for GET /v1/runs/{id}/samples; not durable. */
+/* Keeps an ended attempt's samples for GET /v1/runs/{id}/samples. */
 void executor_samples_keep(struct attempt *a);
 /* The same document for an owner at another node; none when there are none, or too many. */
 void executor_samples_text(struct attempt *a, struct bytes *ret);

@@ -10,6 +10,7 @@
  */
 #include <errno.h>
 #include <stdio.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "agent/base/files.h"
@@ -72,17 +73,19 @@ void executor_say(struct query *q, enum peer_says says)
 
 /* ---- notes ---- */
 
-/* The owner's name, then the offer as it was. */
+/* The owner's name, then the offer as it was, with a small payload. */
 static void note_write(const struct attempt *a, struct buf *out)
 {
     AUTO_BUF struct buf offer = BUF_INIT(PEER_MSG_MAX);
     struct run run = a->run;
+    struct str payload = { NULL, 0 };
 
     if (run.state != RUN_QUEUED) {
         run.state = RUN_QUEUED;
         run.reason = RUN_REASON_NONE;
     }
-    peer_offer_write(&offer, &run, a->doc->job, (struct str){ NULL, 0 });
+    (void)body_bytes(&a->payload, &payload);
+    peer_offer_write(&offer, &run, a->doc->job, payload);
     (void)buf_addf(out, "%s\n", a->owner);
     (void)buf_addstr(out, buf_str(&offer));
     if (buf_error(&offer) != 0 || buf_error(out) != 0) {
@@ -180,7 +183,10 @@ void guest_over(struct attempt *a)
     if (!n->executor->owner->has(n, a->run.id)) { /* else the payload is the queue's now */
         files_remove(n->dirs.spool, base_id_text(a->run.id, id));
     }
-    executor_remove(n, a->run.id, a->run.attempt);
+    attempt_drop_output(a);
+    if (!a->output_is_row) {
+        executor_remove(n, a->run.id, a->run.attempt);
+    }
     attempt_free(a);
 }
 
@@ -281,6 +287,17 @@ static void on_payload(void *arg, int rc, const char *why)
     due_in(a, (uint64_t)AGAIN_MS << a->tries);
 }
 
+/* This node often holds the run's copy, too: then the payload has come already. */
+static bool link_copy(const struct attempt *a, const char *id)
+{
+    const struct node_dirs *dirs = &a->node->dirs;
+    struct stat st;
+
+    return fstatat(dirs->copies, id, &st, AT_SYMLINK_NOFOLLOW) == 0 &&
+           (uint64_t)st.st_size == a->run.payload_bytes &&
+           linkat(dirs->copies, id, dirs->spool, id, 0) == 0;
+}
+
 /* The payload, if it is not here; then the image. */
 static void go_on(struct attempt *a)
 {
@@ -290,7 +307,8 @@ static void go_on(struct attempt *a)
     char temporary[ULID_TEXT_CAP + 8];
 
     (void)base_id_text(a->run.id, id);
-    if (a->run.payload_bytes == 0 || faccessat(n->dirs.spool, id, F_OK, 0) == 0) {
+    if (a->run.payload_bytes == 0 || body_exists(&a->payload) ||
+        faccessat(n->dirs.spool, id, F_OK, 0) == 0 || link_copy(a, id)) {
         prepare(a);
         return;
     }
@@ -303,32 +321,24 @@ static void go_on(struct attempt *a)
 
 /* ---- offers ---- */
 
-/* Writes an offer's note, and the payload that came with it. */
+/* Writes an offer's note. */
 struct note_job {
-    struct node_dirs dirs;
-    char id[ULID_TEXT_CAP];
+    int dir;
     char name[SANDBOX_DIR_CAP];
     struct buf note;
-    struct bytes payload;
     int rc;
 };
 
 static void note_release(void *p)
 {
-    struct note_job *job = p;
-
-    buf_release(&job->note);
-    mem_free(job->payload.p);
+    buf_release(&((struct note_job *)p)->note);
 }
 
 static void note_work(void *p)
 {
     struct note_job *job = p;
 
-    job->rc = files_write(job->dirs.guests, job->name, job->note.data, job->note.len);
-    if (job->rc == 0 && job->payload.p != NULL && job->payload.n != 0) {
-        job->rc = files_write(job->dirs.spool, job->id, job->payload.p, job->payload.n);
-    }
+    job->rc = files_write(job->dir, job->name, job->note.data, job->note.len);
 }
 
 /* If the node closes first, the note goes with the next start. */
@@ -362,6 +372,7 @@ static struct attempt *guest_new(struct node *n, struct peer_offer *o, const cha
         base_out_of_memory("a run of another node");
     }
     struct attempt *a = attempt_new(n, &o->run, doc, owner, stage);
+    attempt_set_payload(a, (struct str){ o->payload, o->payload_len });
     run_set_text(a->run.node, sizeof a->run.node, str_of(n->settings.node.name));
     return a;
 }
@@ -371,10 +382,7 @@ static void take(struct node *n, struct query *q, struct peer_offer *o, const ch
     struct attempt *a = guest_new(n, o, owner, ATTEMPT_NOTING);
 
     a->noting = base_alloc(scope_of(a), sizeof *a->noting, note_release);
-    a->noting->dirs = n->dirs;
-    a->noting->payload.p = TAKE(o->payload);
-    a->noting->payload.n = o->payload_len;
-    ulid_format(a->run.id, a->noting->id);
+    a->noting->dir = n->dirs.guests;
     sandbox_dir_name(a->run.id, a->run.attempt, a->noting->name);
     buf_init(&a->noting->note, 2 * PEER_MSG_MAX);
     note_write(a, &a->noting->note);

@@ -5,10 +5,8 @@
  *      └──────────┴──────────┴─ its worker fails ──┘
  */
 #include <errno.h>
-#include <fcntl.h>
 #include <signal.h>
 #include <stdio.h>
-#include <sys/uio.h>
 
 #include "agent/executor/spec.h"
 #include "agent/executor/uv_workers_internal.h"
@@ -152,6 +150,7 @@ void invocation_resume(struct invocation *v, struct executor_worker *w, int64_t 
 {
     v->resumed = true;
     join(v, w, handed_wall_us);
+    journal_use_files(v->journal);
     attempt_started(v->attempt, RUN_START_WORKER, handed_wall_us);
 }
 
@@ -173,7 +172,11 @@ static void leave(struct invocation *v, uint64_t took_us)
     if (w->facts.speaks == JOB_SPEAKS_HTTP) {
         worker_open(&w->rules, worker_wishes(w)->concurrency - w->rules.busy, 0, sys_mono_us());
     }
-    executor_worker_resume_log(w);
+    if (w->log_floods) {
+        executor_worker_resume_log(w);
+    } else if (w->log_paused) { /* the next flush goes on: the next run's lines wake nobody */
+        executor_workers_flush_soon(v->node);
+    }
     executor_workers_poke(v->node);
 }
 
@@ -207,27 +210,19 @@ void invocation_drop(struct invocation *v)
 
 int invocation_payload(const struct invocation *v, struct buf *ret_bytes, int *ret_fd)
 {
-    const uint64_t bytes = v->attempt->run.payload_bytes;
-    char id[ULID_TEXT_CAP];
+    AUTO_BODY struct body payload = { .form = BODY_NONE };
 
     *ret_fd = -1;
-    if (bytes == 0) {
+    if (v->attempt->run.payload_bytes == 0) {
         return 0;
     }
-    AUTO_FD int fd =
-        openat(v->node->dirs.spool, base_id_text(v->id, id), O_RDONLY | O_NOFOLLOW | O_CLOEXEC);
-    if (fd < 0) {
-        return -errno;
+    const int rc = attempt_open_payload(v->attempt, &payload);
+    if (rc != 0 || body_read_cached(&payload, SMALL_PAYLOAD, ret_bytes) == 0) {
+        return rc;
     }
-    /* From the page cache only: the loop does not wait for a disk. */
-    const struct iovec to = { bytes <= SMALL_PAYLOAD ? buf_reserve(ret_bytes, bytes) : NULL,
-                              bytes };
-    if (to.iov_base != NULL && preadv2(fd, &to, 1, 0, RWF_NOWAIT) == (ssize_t)bytes) {
-        buf_grow(ret_bytes, bytes);
-    } else {
-        *ret_fd = fd_take(&fd);
-    }
-    return 0;
+    const int fd = body_open(&payload);
+    *ret_fd = fd < 0 ? -1 : fd;
+    return fd < 0 ? fd : 0;
 }
 
 bool invocation_output(struct invocation *v, struct str bytes)
@@ -283,7 +278,7 @@ void invocation_lost(struct invocation *v, const char *detail)
 
 /* ---- its end ---- */
 
-static void on_written(void *arg, const struct sandbox_result *r)
+static void on_written(void *arg, const struct sandbox_result *r, bool is_row)
 {
     struct invocation *v = arg;
     struct attempt *a = v->attempt;
@@ -294,9 +289,14 @@ static void on_written(void *arg, const struct sandbox_result *r)
     char detail[ERR_TEXT_MAX];
 
     if (a == NULL) {
+        if (is_row) {
+            job_store_drop_body(n->store,
+                                (struct job_body_key){ v->id, JOB_BODY_OUTPUT, v->number });
+        }
         invocation_free(v);
         return;
     }
+    a->output_is_row = is_row;
     telemetry_meter_end(&a->meter, v->end.has != 0 ? &v->end : NULL, elapsed, &totals);
     executor_delay_end(a, &v->end, &totals);
     executor_used_end(a, &a->meter, &v->end, totals.oom_kills);

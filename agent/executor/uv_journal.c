@@ -1,8 +1,8 @@
 #include "agent/executor/uv_journal.h"
+#include "agent/base/uv_bodies.h"
 
 #include <errno.h>
 
-#include "common/cur.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -26,20 +26,23 @@ struct write_job {
     bool last;         /* the exit record follows these pieces */
     struct sandbox_scribe *scribe;
     int rc; /* the first failure to keep the output */
-    struct sandbox_result result;
-    struct run_worker worker;
+    struct sandbox_answer answer;
 };
 
 struct journal {
+    struct job_store *store;
+    uint64_t began_us;
+    bool has_files;
+    size_t bytes; /* of both streams */
+    struct scope_defer staged;
     void (*on_room)(void *arg);
     journal_end_fn *on_end;
     void *arg;
     bool closed;         /* nothing is added any more */
-    struct buf gathered; /* pieces: stream, time, length, bytes */
+    struct buf gathered; /* struct sandbox_piece */
     struct pull pull;
     struct write_job *job;
-    struct sandbox_result result;
-    struct run_worker worker;
+    struct sandbox_answer answer;
 };
 
 static void journal_release(void *p)
@@ -63,6 +66,8 @@ struct journal *journal_new(struct node *n, struct ulid id, uint32_t attempt,
 {
     struct journal *j = base_open(&n->scope, sizeof *j, journal_release);
 
+    j->store = n->store;
+    j->began_us = sys_mono_us();
     j->on_room = on_room;
     j->arg = arg;
     buf_init(&j->gathered, SIZE_MAX / 2);
@@ -81,7 +86,7 @@ struct journal *journal_new(struct node *n, struct ulid id, uint32_t attempt,
 /* Success is said of a whole output only, as init does. */
 static void write_end(struct write_job *j)
 {
-    struct sandbox_result *r = &j->result;
+    struct sandbox_result *r = &j->answer.result;
     struct err e = { .code = 0 };
 
     if (j->rc != 0 && r->reason == SANDBOX_EXIT && r->exit_code == 0) {
@@ -90,7 +95,7 @@ static void write_end(struct write_job *j)
         (void)str_copy(r->text, sizeof r->text, str_slice(str_of(e.text), 0, sizeof r->text - 1));
     }
     if (j->scribe != NULL) {
-        (void)sandbox_scribe_end(j->scribe, r, j->worker.id, j->worker.number);
+        (void)sandbox_scribe_end(j->scribe, &j->answer);
     }
     j->scribe = sandbox_scribe_free(j->scribe);
 }
@@ -113,17 +118,15 @@ static void pull(struct pull *from, struct sandbox_scribe *scribe)
 static void write_work(void *p)
 {
     struct write_job *j = p;
-    struct cur c;
+    struct str pieces = buf_str(&j->pieces);
+    struct sandbox_piece piece;
 
     if (j->scribe == NULL && j->rc == 0) {
         j->rc = sandbox_scribe_new(j->dir, j->id, j->attempt, j->log_bytes, &j->scribe);
     }
-    cur_init(&c, j->pieces.data, j->pieces.len);
-    while (j->scribe != NULL && cur_left(&c) != 0) {
-        const enum sandbox_stream stream = (enum sandbox_stream)cur_u8(&c);
-        const int64_t wall_us = (int64_t)cur_le64(&c);
-        const int rc = sandbox_scribe_add(j->scribe, stream, cur_bytes(&c, cur_le32(&c)), wall_us);
-        j->rc = j->rc == 0 && stream == SANDBOX_STDOUT ? rc : j->rc;
+    while (j->scribe != NULL && sandbox_piece_next(&pieces, &piece)) {
+        const int rc = sandbox_scribe_add(j->scribe, piece.stream, piece.bytes, piece.wall_us);
+        j->rc = j->rc == 0 && piece.stream == SANDBOX_STDOUT ? rc : j->rc;
     }
     if (j->pull != NULL) {
         pull(j->pull, j->scribe);
@@ -144,7 +147,7 @@ static void write_done(void *arg)
     if (j->closed && (j->on_end != NULL ? j->job->last : j->gathered.len == 0)) {
         (void)scope_end(scope_of(j));
         if (j->on_end != NULL) {
-            j->on_end(j->arg, &j->job->result);
+            j->on_end(j->arg, &j->job->answer.result, false);
         }
         return;
     }
@@ -162,8 +165,8 @@ void journal_flush(struct journal *j)
     j->job->pieces = j->gathered;
     buf_init(&j->gathered, SIZE_MAX / 2);
     j->job->last = j->on_end != NULL;
-    j->job->result = j->result;
-    j->job->worker = j->worker;
+    j->job->answer = j->answer;
+    j->has_files = true;
     SCOPE_WORK(&j->job, write_work, write_done, j);
 }
 
@@ -190,16 +193,25 @@ bool journal_is_writing(const struct journal *j)
     return j->job == NULL;
 }
 
+void journal_use_files(struct journal *j)
+{
+    j->has_files = true;
+}
+
+bool journal_is_young(const struct journal *j)
+{
+    return !j->has_files && sys_mono_us() - j->began_us < (uint64_t)JOURNAL_FLUSH_MS * 1000;
+}
+
 void journal_add(struct journal *j, enum sandbox_stream stream, struct str bytes)
 {
     REQUIRE(!j->closed && bytes.n <= UINT32_MAX);
     if (bytes.n == 0) {
         return;
     }
-    (void)buf_add_u8(&j->gathered, (uint8_t)stream);
-    (void)buf_add_le64(&j->gathered, (uint64_t)sys_wall_us());
-    (void)buf_add_le32(&j->gathered, (uint32_t)bytes.n);
-    if (buf_addstr(&j->gathered, bytes) != 0) {
+    j->bytes += bytes.n;
+    if (sandbox_piece_add(&j->gathered, &(struct sandbox_piece){ stream, sys_wall_us(), bytes }) !=
+        0) {
         base_out_of_memory("a worker's output");
     }
     if (j->gathered.len >= EAGER_BYTES) {
@@ -212,6 +224,27 @@ bool journal_is_full(const struct journal *j)
     return j->gathered.len >= FULL_BYTES;
 }
 
+static void tell_staged(void *arg)
+{
+    struct journal *j = arg;
+
+    (void)scope_end(scope_of(j));
+    j->on_end(j->arg, &j->answer.result, true);
+}
+
+/* At once: if the node closes before tell_staged(), the store keeps the row for the next start. */
+static bool stage_row(struct journal *j)
+{
+    AUTO_BUF struct buf row = BUF_INIT(SANDBOX_ROW_MAX);
+    const struct write_job *job = j->job;
+
+    return !j->has_files && bodies_output_is_small(j->bytes, 0) &&
+           sandbox_row_of_pieces(buf_str(&j->gathered), job->log_bytes, &j->answer, &row) == 0 &&
+           job_store_stage_body(j->store,
+                                (struct job_body_key){ job->id, JOB_BODY_OUTPUT, job->attempt },
+                                buf_str(&row), false) == 0;
+}
+
 void journal_end(struct journal *j, const struct sandbox_result *result, struct run_worker worker,
                  journal_end_fn *fn)
 {
@@ -219,9 +252,12 @@ void journal_end(struct journal *j, const struct sandbox_result *result, struct 
     (void)journal_stop_pulling(j);
     j->closed = true;
     j->on_end = fn;
-    j->worker = worker;
-    j->result = *result;
-    journal_flush(j);
+    j->answer = (struct sandbox_answer){ *result, worker.id, worker.number };
+    if (stage_row(j)) {
+        scope_defer_post(scope_of(j), &j->staged, tell_staged, j);
+    } else {
+        journal_flush(j);
+    }
 }
 
 struct journal *journal_close(struct journal *j)

@@ -164,9 +164,11 @@ void attempt_finish(struct attempt *a, const struct job_result *result)
         executor_samples_text(a, &a->report.samples);
         guest_ended(a, result);
     } else if (!n->executor->owner->knows(n, id, &known)) {
+        attempt_drop_output(a);
         attempt_free(a);
         ended_for_nobody(n, id, attempt);
     } else {
+        attempt_keep_output(a, result);
         executor_samples_keep(a);
         attempt_give_room_back(a);
         attempt_free(a);

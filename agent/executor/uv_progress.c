@@ -12,9 +12,12 @@ bool attempt_progress_read(const struct attempt *a, struct run_progress *ret)
 
     *ret = a->run.progress;
     sandbox_dir_name(a->run.id, a->run.attempt, dir);
-    AUTO_FD int fd = files_output_open(a->node->dirs.runs, dir, "exit", &bytes);
+    AUTO_FD int fd =
+        a->invocation == NULL ? files_output_open(a->node->dirs.runs, dir, "exit", &bytes) : -1;
+    const struct body exit_file = body_borrow(fd);
     if (fd >= 0 && bytes > SANDBOX_RECORD_SIZE &&
-        sandbox_note_read(fd, SANDBOX_NOTE_PROGRESS, &note) && note.wall_us > a->said.at_us) {
+        sandbox_note_read(&exit_file, SANDBOX_NOTE_PROGRESS, &note) &&
+        note.wall_us > a->said.at_us) {
         return note.wall_us != ret->at_us &&
                run_progress_read((struct str){ note.text, note.len }, note.wall_us, ret);
     }

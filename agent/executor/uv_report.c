@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include "agent/base/files.h"
+#include "agent/base/uv_bodies.h"
 #include "agent/executor/uv_executor_internal.h"
 #include "common/insist.h"
 #include "common/log.h"
@@ -103,7 +104,9 @@ void report_progress(struct attempt *a)
 
 struct gather_job {
     struct node_dirs dirs;
-    char dir[SANDBOX_DIR_CAP];
+    struct ulid id;
+    uint32_t attempt;
+    bool is_row;
     struct bytes files[OUTPUT_FILES];
     bool sent[OUTPUT_FILES];
     int rc;
@@ -116,12 +119,31 @@ static void gather_release(void *p)
     }
 }
 
+/* Only what this attempt wrote: a copy here may have another owner's attempt of the same number. */
 static void gather_work(void *p)
 {
     struct gather_job *job = p;
+    struct sandbox_output *o = NULL;
+    char dir[SANDBOX_DIR_CAP];
 
-    job->rc =
-        files_output_gather(executor_dir_of(&job->dirs, job->dir), job->dir, job->files, job->sent);
+    sandbox_dir_name(job->id, job->attempt, dir);
+    const int rc = job->is_row ? bodies_open_output(&job->dirs, job->id, job->attempt, &o, NULL)
+                               : sandbox_output_open(executor_dir_of(&job->dirs, dir), job->id,
+                                                     job->attempt, &o, NULL);
+    job->rc = rc == 0 || rc == -ENOENT ? files_output_gather(o, job->files, job->sent) : rc;
+    sandbox_output_free(o);
+}
+
+/* False: the output is not in memory. */
+static bool gather_now(struct attempt *a)
+{
+    struct sandbox_output *o = NULL;
+
+    a->report.gathered = a->output_is_row &&
+                         bodies_peek_output(&a->node->dirs, a->run.id, a->run.attempt, &o) == 0 &&
+                         files_output_gather(o, a->report.files, a->report.sent) == 0;
+    sandbox_output_free(o);
+    return a->report.gathered;
 }
 
 static void gather_done(void *arg)
@@ -215,10 +237,12 @@ void report_end(struct attempt *a)
         return;
     }
     a->call = peer_cancel(a->call); /* that it runs is no news any more */
-    if (!a->report.gathered) {
+    if (!a->report.gathered && !gather_now(a)) {
         a->gathering = base_alloc(scope_of(a), sizeof *a->gathering, gather_release);
         a->gathering->dirs = a->node->dirs;
-        sandbox_dir_name(a->run.id, a->run.attempt, a->gathering->dir);
+        a->gathering->id = a->run.id;
+        a->gathering->attempt = a->run.attempt;
+        a->gathering->is_row = a->output_is_row;
         a->working = true;
         SCOPE_WORK(&a->gathering, gather_work, gather_done, a);
         return;

@@ -3,6 +3,7 @@
 #include <stdio.h>
 
 #include "agent/base/files.h"
+#include "agent/base/uv_bodies.h"
 #include "agent/executor/uv_executor_internal.h"
 #include "agent/jobs/uv_store.h"
 #include "common/mem.h"
@@ -150,13 +151,25 @@ static void samples_write(struct node *n, struct buf *out, const struct telemetr
     json_w_end(&w);
 }
 
+/* Appends the samples of an ended attempt. */
+static int samples_read(const struct node *n, struct ulid id, uint32_t attempt, struct buf *out)
+{
+    AUTO_BODY struct body text = { .form = BODY_NONE };
+    char name[SAMPLES_NAME_CAP];
+    int rc = job_bodies_read(n->dirs.rows, (struct job_body_key){ id, JOB_BODY_SAMPLES, attempt },
+                             &text);
+
+    executor_samples_name(id, attempt, name);
+    rc = rc == -ENOENT ? body_of_file(n->dirs.samples, name, &text) : rc;
+    return rc == 0 ? body_read(&text, QUERY_TEXT_MAX, out) : rc;
+}
+
 static void on_record(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct query *q = arg;
     struct node *n = q->node;
     const struct attempt *a = attempt_find(n, q->id); /* whoever owns it */
     struct telemetry_series none;
-    char name[SAMPLES_NAME_CAP];
 
     if (a != NULL && a->stage == ATTEMPT_RUNNING &&
         (q->attempt == 0 || q->attempt == a->run.attempt)) {
@@ -166,13 +179,10 @@ static void on_record(void *arg, int status, const struct run *run, const struct
                      status == -ENOENT ? "there is no such run" : "the store says %s",
                      err_name(status));
         return;
-    } else {
-        executor_samples_name(q->id, q->attempt != 0 ? q->attempt : run->attempt, name);
-        if (sys_read_file(n->dirs.samples, name, QUERY_TEXT_MAX, &q->text, NULL) != 0) {
-            telemetry_series_init(&none, 0);
-            buf_reset(&q->text);
-            samples_write(n, &q->text, &none);
-        }
+    } else if (samples_read(n, q->id, q->attempt != 0 ? q->attempt : run->attempt, &q->text) != 0) {
+        telemetry_series_init(&none, 0);
+        buf_reset(&q->text);
+        samples_write(n, &q->text, &none);
     }
     query_answer(q);
 }
@@ -229,22 +239,34 @@ void executor_samples_text(struct attempt *a, struct bytes *ret)
     }
 }
 
-void executor_samples_keep(struct attempt *a)
+void executor_samples_put(struct node *n, struct ulid run, uint32_t attempt, struct str text)
 {
-    struct node *n = a->node;
+    const struct job_body_key key = { run, JOB_BODY_SAMPLES, attempt };
     struct samples_file *f = NULL;
 
-    if ((a->series.n == 0 && a->series.pending == 0) ||
+    if ((text.n <= JOB_BODY_MAX && job_store_stage_body(n->store, key, text, false) == 0) ||
         (f = scope_open(&n->scope, sizeof(*f), samples_release)) == NULL) {
         return;
     }
     f->dir = n->dirs.samples;
     buf_init(&f->text, QUERY_TEXT_MAX);
-    samples_write(n, &f->text, &a->series);
-    executor_samples_name(a->run.id, a->run.attempt, f->name);
-    if (buf_error(&f->text) == 0) {
+    executor_samples_name(run, attempt, f->name);
+    if (buf_addstr(&f->text, text) == 0) {
         scope_work_last(f, samples_work);
     } else {
         (void)scope_end(scope_of(f));
+    }
+}
+
+void executor_samples_keep(struct attempt *a)
+{
+    AUTO_BUF struct buf text = BUF_INIT(QUERY_TEXT_MAX);
+
+    if (a->series.n == 0 && a->series.pending == 0) {
+        return;
+    }
+    samples_write(a->node, &text, &a->series);
+    if (buf_error(&text) == 0) {
+        executor_samples_put(a->node, a->run.id, a->run.attempt, buf_str(&text));
     }
 }

@@ -29,7 +29,7 @@ static int decrypt(struct attempt *a, const char *prefix, struct buf *plain, str
     AUTO_BUF struct buf sealed = BUF_INIT(ENCRYPTED_MAX);
     struct node *n = a->node;
     char name[RUN_JOB_CAP + sizeof KEY_SECRET];
-    char id[ULID_TEXT_CAP];
+    AUTO_BODY struct body payload = { .form = BODY_NONE };
 
     (void)snprintf(name, sizeof name, "%s" KEY_SECRET, prefix);
     int rc = cluster_secret_get(n, str_of(name), &key, e);
@@ -37,8 +37,9 @@ static int decrypt(struct attempt *a, const char *prefix, struct buf *plain, str
         return rc == -ENOENT ? 0 : rc;
     }
     if (a->run.payload_bytes != 0 && a->run.payload_bytes <= ENCRYPTED_MAX &&
-        sys_read_file(n->dirs.spool, base_id_text(a->run.id, id), ENCRYPTED_MAX, &sealed, e) != 0) {
-        return -EIO;
+        (attempt_open_payload(a, &payload) != 0 ||
+         body_read(&payload, ENCRYPTED_MAX, &sealed) != 0)) {
+        return err_set(e, -EIO, "read the payload");
     }
     rc = spec_task_decrypt(buf_str(&key), buf_str(&sealed), plain);
     a->decrypted = rc == 0;

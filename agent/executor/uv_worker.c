@@ -101,7 +101,7 @@ void executor_worker_flush(struct executor_worker *w)
 {
     struct journal *j = journal_of(w);
 
-    if (journal_is_writing(j)) {
+    if (journal_is_writing(j) || journal_is_young(j)) {
         executor_workers_flush_soon(w->pool->node);
     } else {
         w->log_floods = w->log_bytes + journal_stop_pulling(j) >= LOG_PIECE / 2;
@@ -115,7 +115,12 @@ void executor_worker_flush(struct executor_worker *w)
     }
     journal_flush(w->journal);
     LIST_EACH (pos, &w->runs) {
-        journal_flush(LIST_ITEM(pos, struct invocation, link)->journal);
+        j = LIST_ITEM(pos, struct invocation, link)->journal;
+        if (journal_is_young(j)) {
+            executor_workers_flush_soon(w->pool->node);
+        } else {
+            journal_flush(j);
+        }
     }
 }
 
@@ -236,6 +241,7 @@ struct executor_worker *executor_worker_new(struct executor_pool *p, struct ulid
     w->note = w->log_fd = w->door_fd = -1;
     stock_worker(room_stock(n->executor->room), str_of(p->devices), str_of(p->run.job), true);
     w->journal = journal_new(n, id, ATTEMPT, on_room, w);
+    journal_use_files(w->journal);
     list_init(&w->runs);
     list_init(&w->dials);
     buf_init(&w->starting.output, INVOCATION_ERROR_MAX);
@@ -333,7 +339,7 @@ static int ask_launcher(struct executor_worker *w, struct str secrets, struct er
     int rc = spec_make(&in, &spec, e);
     if (rc == 0) {
         executor_note_write(w);
-        rc = sandbox_client_run(n->launcher, &spec.spec, secrets, e);
+        rc = sandbox_client_run(n->launcher, &spec.spec, secrets, NULL, e);
         spec_release(&spec);
     }
     return rc;

@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include "agent/base/files.h"
+#include "agent/base/uv_bodies.h"
 #include "agent/executor/spec.h"
 #include "agent/executor/uv_workers_internal.h"
 #include "common/cur.h"
@@ -214,11 +215,11 @@ static void settle_run(struct node *n, struct executor_recovered r, bool was_han
                                   .text =
                                       "the agent was restarted, and its answer did not arrive" };
     struct sandbox_output *o = NULL;
+    struct run_worker worker = { .number = 0 };
+    bool is_row = false;
     struct job_result result;
-    char name[SANDBOX_DIR_CAP];
-    uint64_t bytes = 0;
 
-    if (sandbox_output_open(n->dirs.answers, r.id, r.attempt, &o, NULL) == 0) {
+    if (bodies_open_output(&n->dirs, r.id, r.attempt, &o, NULL) == 0) {
         struct sandbox_output_stat stat;
         struct sandbox_result kept;
         /* A power cut may have kept the record and not the output. */
@@ -227,15 +228,16 @@ static void settle_run(struct node *n, struct executor_recovered r, bool was_han
                            stat.readable == kept.stdout_kept;
         end = ended ? kept : end;
         was_handed = true;
+        is_row = body_bytes(sandbox_output_part(o, SANDBOX_PART_STDOUT), NULL);
+        sandbox_output_worker(o, &worker.id, &worker.number);
         sandbox_output_free(o);
     }
     struct attempt *a = was_handed ? attempt_of(n, r.id, r.attempt, true) : NULL;
     if (a != NULL && a->stage == ATTEMPT_BACK) {
         spec_result_of(&end, &unmeasured, &result);
         result.usage.measured = 0;
-        sandbox_dir_name(r.id, r.attempt, name);
-        AUTO_FD int fd = files_output_open(n->dirs.answers, name, "exit", &bytes);
-        sandbox_scribe_worker(fd, &result.usage.worker.id, &result.usage.worker.number);
+        result.usage.worker = worker;
+        a->output_is_row = is_row;
         attempt_finish(a, &result);
     }
 }

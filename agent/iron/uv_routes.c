@@ -9,7 +9,7 @@
 
 enum names { NOTHING, CODE, TASK, SCHEDULE }; /* what the id of the path names */
 
-enum body {
+enum route_body {
     DROPPED,
     ANY_JSON,   /* whatever its type says */
     TYPED_JSON, /* 406 for another type */
@@ -21,7 +21,7 @@ struct iron_route {
     const char *pattern; /* behind "/2/"; "{p}" is the project's id, "{}" another one */
     unsigned scope;
     enum names names;
-    enum body body;
+    enum route_body body;
     iron_step_fn *op;
 };
 

@@ -75,6 +75,7 @@ struct job_replica {
     bool gone;          /* never accepted after all: whatever is here is forgotten */
     struct str spec;    /* the document in force, normalised */
     struct str payload; /* small ones; large ones lie in a file */
+    struct str output;  /* of the attempt that has ended, as the store's row; empty: none came */
     /* What came of it. */
     enum job_replica_said said;
     bool doubled;    /* two owners had each brought it to an end: the other record is kept aside */

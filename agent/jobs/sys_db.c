@@ -57,6 +57,13 @@ static const char *const migrations[JOB_STORE_VERSION] = {
     " key TEXT NOT NULL PRIMARY KEY, hash BLOB NOT NULL, run BLOB NOT NULL,"
     " created INTEGER NOT NULL) WITHOUT ROWID;"
     "CREATE INDEX claim_age ON claim(created);",
+    /* 4: small payloads, outputs and samples (sys_db_body.c); copy.payload stays empty. */
+    "CREATE TABLE body("
+    " id BLOB NOT NULL, kind INTEGER NOT NULL, attempt INTEGER NOT NULL, alone INTEGER NOT NULL,"
+    " bytes BLOB NOT NULL, PRIMARY KEY(id, kind, attempt));"
+    "CREATE INDEX body_alone ON body(alone) WHERE alone > 0;"
+    "INSERT INTO body SELECT id, 0, 0, 0, payload FROM copy WHERE payload IS NOT NULL;"
+    "UPDATE copy SET payload = NULL WHERE payload IS NOT NULL;",
 };
 
 /* What a binary that does not know it passes over: it needs no version, and the release before this
@@ -77,7 +84,8 @@ static const char beside[] =
 
 static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_READ_BEGIN] = "BEGIN",
-    [JOB_ST_READ_END] = "COMMIT",
+    [JOB_ST_WRITE_BEGIN] = "BEGIN IMMEDIATE",
+    [JOB_ST_COMMIT] = "COMMIT",
     [JOB_ST_RUN_ADD] = "INSERT INTO run(id, job, revision, state, epoch, attempt, created, ended,"
                        " bytes, record, spec) VALUES(?,?,?,?,?,?,?,?,?,?,nullif(?,''))",
     [JOB_ST_RUN_HEAD] = "SELECT job, revision, state, epoch, attempt, ended, bytes, created"
@@ -152,10 +160,10 @@ static const char *const statements[JOB_ST_COUNT_] = {
                           " GROUP BY job HAVING sum(n) > 0 ORDER BY newest DESC, job LIMIT ?",
     [JOB_ST_STATS_JOB] = "SELECT state, sum(n) FROM run_count WHERE job = ? GROUP BY state",
     [JOB_ST_COUNT_EMPTY] = "DELETE FROM run_count WHERE n = 0",
-    [JOB_ST_COPY_ADD] = "INSERT INTO copy(id, owner, ended, bytes, record, spec, payload)"
-                        " VALUES(?,?,?,?,?,?,nullif(?,x''))",
+    [JOB_ST_COPY_ADD] = "INSERT INTO copy(id, owner, ended, bytes, record, spec)"
+                        " VALUES(?,?,?,?,?,?)",
     [JOB_ST_COPY_PUT] = "UPDATE copy SET owner = ?, ended = ?, bytes = ?, record = ? WHERE id = ?",
-    [JOB_ST_COPY_GET] = "SELECT record, spec, payload FROM copy WHERE id = ?",
+    [JOB_ST_COPY_GET] = "SELECT record, spec FROM copy WHERE id = ?",
     [JOB_ST_COPY_DELETE] = "DELETE FROM copy WHERE id = ?",
     [JOB_ST_COPY_OLD] = "SELECT id, ended, bytes FROM copy WHERE ended > 0 ORDER BY ended LIMIT ?",
     [JOB_ST_COPIES] =
@@ -179,6 +187,22 @@ static const char *const statements[JOB_ST_COUNT_] = {
         "DELETE FROM owed WHERE together = (SELECT together FROM owed WHERE key = ?1)"
         " AND seq <= (SELECT seq FROM owed WHERE key = ?1)",
     [JOB_ST_OWED_TOGETHER] = "DELETE FROM owed WHERE together = ?",
+    [JOB_ST_BODY_PUT] = "INSERT INTO body VALUES(?1,?2,?3,0,?4)"
+                        " ON CONFLICT DO UPDATE SET alone = 0, bytes = ?4",
+    [JOB_ST_BODY_PUT_ALONE] =
+        "INSERT INTO body VALUES(?1,?2,?3,iif(EXISTS(SELECT 1 FROM run WHERE id = ?1),0,?5),?4)"
+        " ON CONFLICT DO UPDATE SET bytes = ?4",
+    [JOB_ST_BODY_GET] = "SELECT bytes FROM body WHERE id = ? AND kind = ? AND attempt = ?",
+    [JOB_ST_BODY_HAS] = "SELECT 1 FROM body WHERE id = ? AND kind = ? AND attempt = ?",
+    [JOB_ST_BODY_DROP_ALONE] =
+        "DELETE FROM body WHERE id = ? AND kind = ? AND attempt = ? AND alone > 0",
+    [JOB_ST_BODIES_DROP_FROM] =
+        "DELETE FROM body WHERE id = ? AND kind > 0 AND attempt >= ? AND alone = 0",
+    [JOB_ST_BODIES_DELETE] =
+        "DELETE FROM body WHERE id = ?1 AND NOT EXISTS (SELECT 1 FROM run WHERE id = ?1)"
+        " AND NOT EXISTS (SELECT 1 FROM copy WHERE id = ?1)",
+    [JOB_ST_BODIES_OLD] = "DELETE FROM body WHERE alone > 0 AND alone <= ?"
+                          " AND NOT EXISTS (SELECT 1 FROM run WHERE run.id = body.id)",
     [JOB_ST_STARTS_LIVE] = "SELECT record FROM run WHERE job = ?1 AND state = 'running'"
                            " AND ended < ?2",
     [JOB_ST_STARTS_ENDED] =
@@ -192,8 +216,22 @@ static const char *const statements[JOB_ST_COUNT_] = {
 
 int job_db_begin_write(struct job_db *db)
 {
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_WRITE_BEGIN);
+
     job_db_unsettle(db);
-    return sys_sqlite_exec(&db->sql, "BEGIN IMMEDIATE");
+    return sys_sqlite_run(&u);
+}
+
+int job_db_commit(struct job_db *db)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_COMMIT);
+    const int r = sys_sqlite_run(&u);
+
+    if (r == 0 && db->has_shrunk) { /* an idle node would not reach its next checkpoint */
+        db->has_shrunk = false;
+        (void)sqlite3_wal_checkpoint(db->sql.c, NULL);
+    }
+    return r;
 }
 
 int job_db_begin_read(struct job_db *db)
@@ -206,7 +244,7 @@ int job_db_begin_read(struct job_db *db)
 void job_db_end_read(struct job_db *db)
 {
     if (job_db_in_transaction(db)) {
-        struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_READ_END);
+        struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_COMMIT);
         (void)sys_sqlite_run(&u);
     }
 }

@@ -5,6 +5,7 @@
  *   sys_db.c       schema, statements, opening, transactions
  *   sys_db_tally.c what is counted: runs by state, bytes that are kept
  *   sys_db_run.c   runs and idempotency keys
+ *   sys_db_body.c  small payloads, outputs and samples
  *   sys_db_job.c   job documents, statistics, retention
  *   sys_db_replica.c  copies of other nodes' runs, claims of keys
  *   sys_db_owed.c  what has to start after runs that have ended
@@ -32,7 +33,8 @@
 
 enum job_db_statement {
     JOB_ST_READ_BEGIN,
-    JOB_ST_READ_END,
+    JOB_ST_WRITE_BEGIN,
+    JOB_ST_COMMIT,
     JOB_ST_RUN_ADD,
     JOB_ST_RUN_HEAD,
     JOB_ST_RUN_PUT,
@@ -94,6 +96,14 @@ enum job_db_statement {
     JOB_ST_STARTS_LIVE,
     JOB_ST_STARTS_ENDED,
     JOB_ST_STARTS_BEFORE,
+    JOB_ST_BODY_PUT,
+    JOB_ST_BODY_PUT_ALONE,
+    JOB_ST_BODY_GET,
+    JOB_ST_BODY_HAS,
+    JOB_ST_BODY_DROP_ALONE,
+    JOB_ST_BODIES_DROP_FROM,
+    JOB_ST_BODIES_DELETE,
+    JOB_ST_BODIES_OLD,
     JOB_ST_COUNT_
 };
 
@@ -134,6 +144,7 @@ struct job_db {
     /* retention, sys_db_job.c */
     int64_t rest_us;   /* when what is not about single runs was last looked at */
     int64_t passed_us; /* what ended before and is still there has failed */
+    bool has_shrunk;   /* the file becomes shorter with the next checkpoint */
 };
 
 /* --- sys_db.c --- */
@@ -144,6 +155,7 @@ int job_db_open(const char *dir, bool writer, uint64_t max_pages, struct job_db 
 struct job_db *job_db_close(struct job_db *db); /* NULL is fine; returns NULL */
 /* A transaction that writes; nothing is counted yet. */
 int job_db_begin_write(struct job_db *db);
+int job_db_commit(struct job_db *db);
 /* The statements between these two see one state of the database, whatever is written meanwhile. */
 int job_db_begin_read(struct job_db *db);
 void job_db_end_read(struct job_db *db);
@@ -203,6 +215,21 @@ int job_db_read_run(struct sys_sqlite_use *u, int column, struct run *ret);
 int job_db_read_runs(struct sys_sqlite_use *u, size_t limit, struct run *runs, size_t *ret_n,
                      bool *ret_more);
 
+/* --- sys_db_body.c --- */
+
+/* alone_us not 0: no record is written with it. Unless the run is this node's or a copy has brought
+ * the same body, the row is then marked with this time, and goes by the next two functions. */
+int job_db_body_put(struct job_db *db, const struct job_body_key *key, struct str bytes,
+                    int64_t alone_us);
+int job_db_body_drop_alone(struct job_db *db, const struct job_body_key *key);
+int job_db_bodies_retain(struct job_db *db, int64_t cutoff_us);
+/* ret NULL: is there such a row? -ENOENT. */
+int job_db_body_get(struct job_db *db, const struct job_body_key *key, struct body *ret);
+/* Outputs and samples from this attempt on, which came with a record that does not stand. */
+int job_db_bodies_drop_from(struct job_db *db, const struct ulid *id, uint32_t attempt);
+/* All of a run, unless the run or a copy of it is still here. */
+int job_db_bodies_delete(struct job_db *db, const struct ulid *id);
+
 /* --- sys_db_card.c, sys_db_find.c --- */
 
 enum { JOB_DB_OWN = 0 }; /* as the owner on a card: the run is this node's, not a copy */
@@ -225,8 +252,7 @@ int job_db_read_one(struct job_db *db, enum job_db_statement which, const struct
 
 /* Fills in what came of it. */
 int job_db_replicate(struct job_db *db, struct job_replica *v);
-int job_db_copy(struct job_db *db, const struct ulid *id, struct run *ret, struct job **ret_spec,
-                struct buf *ret_payload);
+int job_db_copy(struct job_db *db, const struct ulid *id, struct run *ret, struct job **ret_spec);
 int job_db_copies(struct job_db *db, uint32_t owner, const struct ulid *after, size_t limit,
                   struct run *runs, size_t *ret_n, bool *ret_more);
 int job_db_adopt(struct job_db *db, const struct run *run);

@@ -293,8 +293,28 @@ static int delete_rest(struct job_db *db, int64_t now_us)
         r = sys_sqlite_run(&u);
     }
     db->passed_us = 0;
-    /* Some free pages go back to the file system each time. */
-    return r != 0 ? r : sys_sqlite_exec(&db->sql, "PRAGMA incremental_vacuum(256)");
+    return r;
+}
+
+/* Some free pages stay for the next runs: giving a page back may move another one. */
+static int give_pages_back(struct job_db *db, bool *ret_more)
+{
+    enum { SPARE_PAGES = 256, SPARE_PART = 32 };
+    int64_t pages = 0;
+    int64_t unused = 0;
+
+    if (sys_sqlite_i64(db->sql.c, "PRAGMA freelist_count", &unused) != 0 || unused <= SPARE_PAGES ||
+        sys_sqlite_i64(db->sql.c, "PRAGMA page_count", &pages) != 0 ||
+        unused <= pages / SPARE_PART) {
+        return 0;
+    }
+    int64_t left = 0;
+    const int r = sys_sqlite_exec(&db->sql, "PRAGMA incremental_vacuum(512)");
+    if (r == 0 && sys_sqlite_i64(db->sql.c, "PRAGMA freelist_count", &left) == 0 && left < unused) {
+        db->has_shrunk = true;
+        *ret_more = *ret_more || left > SPARE_PAGES;
+    }
+    return r;
 }
 
 /* Idempotency keys, or claims. */
@@ -324,7 +344,7 @@ static int delete_runs(struct job_db *db, const struct job_store_gone *gone, siz
     return r;
 }
 
-static int delete_merged(struct job_db *db, const struct job_store_gone *gone, size_t n)
+static int delete_belongings(struct job_db *db, const struct job_store_gone *gone, size_t n)
 {
     int r = 0;
 
@@ -332,6 +352,7 @@ static int delete_merged(struct job_db *db, const struct job_store_gone *gone, s
         struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_MERGED_DELETE);
         job_db_bind_id(&u, &gone[i].id);
         r = sys_sqlite_run(&u);
+        r = r != 0 ? r : job_db_bodies_delete(db, &gone[i].id);
     }
     return r;
 }
@@ -354,12 +375,14 @@ int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention 
     r = r != 0 ? r : delete_runs(db, gone, n);
     r = r != 0 ? r
                : job_db_retain_copies(db, old.cutoff, keep->bytes, gone + n, limit - n, &copies);
-    r = r != 0 ? r : delete_merged(db, gone, n + copies);
+    r = r != 0 ? r : delete_belongings(db, gone, n + copies);
     r = r != 0 ? r : delete_keys(db, JOB_ST_KEY_OLD, now_us, limit, &more);
     r = r != 0 ? r : delete_keys(db, JOB_ST_CLAIM_OLD, now_us, limit, &more);
     if (r == 0 && (now_us < db->rest_us || now_us - db->rest_us >= REST_US)) {
-        r = delete_rest(db, now_us);
+        r = job_db_bodies_retain(db, old.failed);
+        r = r != 0 ? r : delete_rest(db, now_us);
     }
+    r = r != 0 ? r : give_pages_back(db, &more);
     if (r == 0) {
         *ret_n = n + copies;
         *ret_more = more || n + copies == limit;

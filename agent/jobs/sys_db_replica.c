@@ -62,8 +62,7 @@ static int merged_put(struct job_db *db, const struct run *other)
     return sys_sqlite_run(&u);
 }
 
-static int copy_add(struct job_db *db, const struct job_replica *v, struct str spec,
-                    struct str payload)
+static int copy_add(struct job_db *db, const struct job_replica *v, struct str spec)
 {
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_COPY_ADD);
     job_db_bind_id(&u, &v->run.id);
@@ -72,7 +71,6 @@ static int copy_add(struct job_db *db, const struct job_replica *v, struct str s
     sys_sqlite_bind_i64(&u, bytes_of(&v->run));
     sys_sqlite_bind_text(&u, v->record);
     sys_sqlite_bind_text(&u, spec);
-    sys_sqlite_bind_blob(&u, payload);
     int r = sys_sqlite_run(&u);
     if (r == 0) {
         job_db_add_total(db, JOB_DB_COPIES, bytes_of(&v->run));
@@ -96,12 +94,14 @@ static int copy_put(struct job_db *db, const struct run *have, const struct job_
     return r != 0 ? r : job_db_card_put(db, run_owner(&v->run), &v->run);
 }
 
-/* With its payload: of a record that this node gave up the copy has none. */
-static int copy_renew(struct job_db *db, const struct run *have, const struct job_replica *v)
+/* What came with a record that stands. */
+static int bodies_put(struct job_db *db, const struct job_replica *v)
 {
-    int r = copy_delete(db, have);
+    const struct job_body_key payload = { v->run.id, JOB_BODY_PAYLOAD, 0 };
+    const struct job_body_key output = { v->run.id, JOB_BODY_OUTPUT, v->run.attempt };
+    const int r = v->payload.n != 0 ? job_db_body_put(db, &payload, v->payload, 0) : 0;
 
-    return r != 0 ? r : copy_add(db, v, v->spec, v->payload);
+    return r != 0 || v->output.n == 0 ? r : job_db_body_put(db, &output, v->output, 0);
 }
 
 /* ---- taking copies in ---- */
@@ -120,7 +120,8 @@ static int demote(struct job_db *db, const struct run *own, const struct job_rep
     }
     job_free(job);
     r = r != 0 ? r : job_db_delete_run(db, &own->id);
-    return r != 0 ? r : copy_add(db, v, v->full ? v->spec : buf_str(&spec), v->payload);
+    r = r != 0 ? r : job_db_bodies_drop_from(db, &own->id, 1);
+    return r != 0 ? r : copy_add(db, v, v->full ? v->spec : buf_str(&spec));
 }
 
 static int judge(struct job_db *db, struct job_replica *v, const struct run *have, bool own)
@@ -139,9 +140,8 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
         v->said = own ? JOB_REPLICA_DEMOTED : JOB_REPLICA_KEPT;
         stands = &v->run;
         v->former = !own && run_owner(have) != run_owner(&v->run) ? run_owner(have) : 0;
-        r = own                 ? demote(db, have, v)
-            : v->payload.n != 0 ? copy_renew(db, have, v)
-                                : copy_put(db, have, v);
+        r = own ? demote(db, have, v) : copy_put(db, have, v);
+        r = r != 0 || v->former == 0 ? r : job_db_bodies_drop_from(db, &have->id, v->run.attempt);
         break;
     }
     const struct run *other = stands == have ? &v->run : have;
@@ -150,7 +150,7 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
     if (v->said != JOB_REPLICA_KEPT) {
         v->stands = *have;
     }
-    return r;
+    return r != 0 || v->said == JOB_REPLICA_REFUSED ? r : bodies_put(db, v);
 }
 
 int job_db_replicate(struct job_db *db, struct job_replica *v)
@@ -166,7 +166,8 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
     }
     if (v->gone) {
         v->said = JOB_REPLICA_KEPT;
-        return r == -ENOENT ? 0 : r != 0 ? r : copy_delete(db, &have);
+        r = r == -ENOENT ? 0 : r != 0 ? r : copy_delete(db, &have);
+        return r != 0 ? r : job_db_bodies_delete(db, &v->run.id);
     }
     if (r == 0) {
         return judge(db, v, &have, false);
@@ -179,13 +180,13 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
         return r;
     }
     v->said = v->full ? JOB_REPLICA_KEPT : JOB_REPLICA_WANTED;
-    return v->full ? copy_add(db, v, v->spec, v->payload) : 0;
+    r = v->full ? copy_add(db, v, v->spec) : 0;
+    return r != 0 || !v->full ? r : bodies_put(db, v);
 }
 
 /* ---- reading and taking over ---- */
 
-int job_db_copy(struct job_db *db, const struct ulid *id, struct run *ret, struct job **ret_spec,
-                struct buf *ret_payload)
+int job_db_copy(struct job_db *db, const struct ulid *id, struct run *ret, struct job **ret_spec)
 {
     struct job *spec = NULL;
     int r = 0;
@@ -197,7 +198,6 @@ int job_db_copy(struct job_db *db, const struct ulid *id, struct run *ret, struc
         struct str text = sys_sqlite_column(&u, 1);
         r = job_db_read_run(&u, 0, ret);
         r = r == 0 && text.n != 0 ? job_parse_stored(text, &spec, &db->sql.error) : r;
-        r = r == 0 ? buf_addstr(ret_payload, sys_sqlite_column(&u, 2)) : r;
     }
     int end = sys_sqlite_end(&u);
     r = end != 0 ? end : !found ? -ENOENT : r;

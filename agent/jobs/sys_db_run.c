@@ -47,8 +47,10 @@ static int head_get(struct job_db *db, const struct ulid *id, struct head *ret)
 static int64_t kept_bytes(const struct run *r)
 {
     uint64_t started = r->started_us != 0 || r->attempt == 0 ? r->attempt : r->attempt - 1;
+    const bool is_row = r->files_bytes == 0 && r->output_bytes + r->log_bytes <= JOB_BODY_MAX;
     uint64_t sum = r->payload_bytes + r->output_bytes + r->log_bytes + r->files_bytes +
-                   JOB_STORE_RECORD_BYTES + started * JOB_STORE_ATTEMPT_BYTES;
+                   JOB_STORE_RECORD_BYTES +
+                   started * (is_row ? JOB_STORE_ROW_BYTES : JOB_STORE_ATTEMPT_BYTES);
 
     return run_is_ended(r) ? (int64_t)(sum & INT64_MAX) : 0;
 }

@@ -35,6 +35,7 @@ static void free_request(struct store_request *q)
     mem_free(q->owed);
     mem_free(q->job_stats);
     buf_release(&q->text);
+    body_release(&q->payload);
     if (q->scope != NULL) {
         scope_drop(q->scope);
     }
@@ -126,7 +127,7 @@ static int work_together(struct store_lane *l, struct list *batch, bool savepoin
     }
     r = work_each(l, batch, savepoints);
     uint64_t before = sys_mono_us();
-    r = r != 0 ? r : sys_sqlite_exec(&db->sql, "COMMIT");
+    r = r != 0 ? r : job_db_commit(db);
     uint64_t took = sys_mono_us() - before;
     if (r != 0 && job_db_in_transaction(db)) {
         (void)sys_sqlite_exec(&db->sql, "ROLLBACK");
@@ -264,7 +265,9 @@ static void lane_main(void *arg)
             list_remove(i);
             list_push_back(&l->out, i);
         }
+        uv_mutex_unlock(&l->mutex);
         (void)uv_async_send(&l->async);
+        uv_mutex_lock(&l->mutex);
     }
     l->ended = true;
     (void)uv_async_send(&l->async);
@@ -280,6 +283,7 @@ struct store_request *job_store_request_new(struct scope *scope, store_work_fn *
 
     if (q != NULL) {
         list_init(&q->link);
+        list_init(&q->bodies);
         buf_init(&q->text, JOB_TEXT_MAX);
         q->scope = scope;
         q->work = work;
@@ -332,10 +336,10 @@ static void hand_over(struct store_lane *l, struct list *requests)
         list_remove(i);
         list_push_back(&l->in, i);
     }
-    if (wake) {
+    uv_mutex_unlock(&l->mutex);
+    if (wake) { /* after the unlock, or the thread would wake only to wait for the mutex */
         uv_cond_signal(&l->cond);
     }
-    uv_mutex_unlock(&l->mutex);
 }
 
 void job_store_send(struct job_store *s, struct store_lane *l, struct store_request *q)
@@ -441,6 +445,7 @@ static void answer(struct job_store *s, struct store_request *q)
     if (q->status == 0) {
         s->counters.requests++;
     }
+    job_store_bodies_written(s, q);
     if (q->scope == NULL || !scope_ended(q->scope)) {
         q->done(s, q);
     }
@@ -510,6 +515,7 @@ static void store_closed(struct loop_owner *o)
     }
     loop_defer_cancel(&s->fail_defer);
     map_release(&s->lazy_of);
+    job_store_bodies_close(s->bodies);
     for (size_t i = 0; i < ARRAY_LEN(s->lanes); i++) {
         job_db_close(s->lanes[i].db);
         uv_cond_destroy(&s->lanes[i].cond);
@@ -602,6 +608,7 @@ int job_store_open(struct loop *loop, const struct job_store_config *cfg, struct
     int r = s->dirfd < 0 ? err_set(e, s->dirfd, "open '%s'", cfg->dir) : 0;
     r = r != 0 ? r : lane_init(s, &s->lanes[STORE_WRITER], true, e);
     r = r != 0 ? r : lane_init(s, &s->lanes[STORE_READER], false, e);
+    r = r != 0 ? r : job_store_bodies_open(cfg->dir, &s->bodies, e);
     if (r != 0) {
         lane_release(&s->lanes[STORE_WRITER]);
         lane_release(&s->lanes[STORE_READER]);
@@ -613,6 +620,7 @@ int job_store_open(struct loop *loop, const struct job_store_config *cfg, struct
     look_at_space(&s->lanes[STORE_WRITER]);
     loop_owner_init(&s->owner, loop, store_closed);
     loop_timer_init(&s->lazy_timer, &s->owner, lazy_due);
+    loop_timer_init(&s->bodies_timer, &s->owner, job_store_bodies_due);
     r = lane_start(&s->lanes[STORE_WRITER], e);
     s->lanes[STORE_READER].joined = r != 0; /* not started */
     r = r != 0 ? r : lane_start(&s->lanes[STORE_READER], e);
@@ -628,11 +636,13 @@ void job_store_close(struct job_store *s, void (*on_closed)(void *arg), void *ar
 {
     REQUIRE(!s->closing);
     lazy_flush(s);
+    job_store_flush_bodies(s, UINT64_MAX);
     s->closing = true;
     s->on_closed = on_closed;
     s->closed_arg = arg;
     loop_owner_close(&s->owner);
     loop_timer_close(&s->lazy_timer);
+    loop_timer_close(&s->bodies_timer);
     for (size_t i = 0; i < ARRAY_LEN(s->lanes); i++) {
         if (!s->lanes[i].joined) {
             lane_stop(&s->lanes[i]);

@@ -1,6 +1,6 @@
 /*
- * uv_store - the durable store of a node: runs, job documents, idempotency keys, in one SQLite
- * file.
+ * uv_store - the durable store of a node: runs, job documents, idempotency keys, and small
+ * payloads and outputs (uv_store_bodies.h), in one SQLite file.
  *
  * Two threads: a writer that turns all requests that wait into one transaction (group commit; WAL,
  * synchronous=FULL), and a reader with a read-only connection. The loop never waits for the disk.
@@ -29,6 +29,7 @@
 #include "agent/jobs/replica.h"
 #include "agent/jobs/run.h"
 #include "agent/jobs/run_filter.h"
+#include "agent/jobs/uv_store_bodies.h"
 #include "common/err.h"
 #include "common/ids.h"
 #include "common/loop/scope.h"
@@ -37,12 +38,13 @@ enum {
     JOB_STORE_LIST_MAX = 1000,
     JOB_STORE_KEY_MAX = 255,  /* bytes of an idempotency key */
     JOB_STORE_KEY_HOURS = 24, /* how long it is remembered */
-    JOB_STORE_VERSION = 3,    /* of the schema */
+    JOB_STORE_VERSION = 4,    /* of the schema */
     JOB_OWED_KEY_CAP = 128,   /* a key of what is owed and its NUL */
     JOB_OWED_MAX = 65536,     /* job_store_owed() tells no more */
     /* What an ended run takes of the disk besides its payload, output and log, about: */
     JOB_STORE_RECORD_BYTES = 2048,
-    JOB_STORE_ATTEMPT_BYTES = 16384, /* the directory of each attempt that started */
+    JOB_STORE_ATTEMPT_BYTES = 16384, /* the directory of each attempt that started, */
+    JOB_STORE_ROW_BYTES = 1024,      /* or its row, when the output is small */
 };
 
 struct job_retention {
@@ -103,6 +105,12 @@ int job_store_get_run(struct job_store *s, struct scope *scope, struct ulid id,
 /* The same without the document, whether or not that can be read: spec is NULL. */
 int job_store_get_record(struct job_store *s, struct scope *scope, struct ulid id,
                          job_store_run_fn *fn, void *arg);
+
+/* As job_store_get_run(), with the payload if that is a row. All is valid during the callback. */
+typedef void job_store_whole_fn(void *arg, int status, const struct run *run,
+                                const struct job *spec, struct str payload);
+int job_store_get_whole(struct job_store *s, struct scope *scope, struct ulid id,
+                        job_store_whole_fn *fn, void *arg);
 
 /* What a run's end still owes: the start of a job that comes after it, alone or with other ends. */
 struct job_owed {
@@ -192,11 +200,9 @@ int job_store_load_unfinished(struct job_store *s, struct scope *scope, job_stor
 /* All of v in one request; v stays the caller's and valid until fn. */
 int job_store_replicate(struct job_store *s, struct scope *scope, struct job_replica *v, size_t n,
                         job_store_done_fn *fn, void *arg);
-/* run, spec and payload are valid during the callback. -ENOENT: no copy of it. */
-typedef void job_store_copy_fn(void *arg, int status, const struct run *run, const struct job *spec,
-                               struct str payload);
+/* As job_store_get_whole(). -ENOENT: no copy of it. */
 int job_store_get_copy(struct job_store *s, struct scope *scope, struct ulid id,
-                       job_store_copy_fn *fn, void *arg);
+                       job_store_whole_fn *fn, void *arg);
 /* The record of a run of this node's, or else of its copy. It is one read: two would miss a run
  * that is taken over between them. own: status and run are not about a copy. -ENOENT: there is
  * neither. */
@@ -269,7 +275,7 @@ int job_store_delete_job(struct job_store *s, struct scope *scope, struct str na
 /* -- housekeeping -- */
 
 /* Forgets ended runs beyond retention, the oldest first, and old keys: so many per call that no
- * other write waits for long. The runs' directories and payloads are the caller's to remove:
+ * other write waits for long. The runs' directories and files are the caller's to remove:
  * attempts tells how many each had. more: call again. */
 struct job_store_gone {
     struct ulid id;

@@ -35,10 +35,20 @@ static int replicate_work(struct job_db *db, struct store_request *q)
     return r;
 }
 
+static void replicate_done(struct job_store *s, struct store_request *q)
+{
+    for (size_t i = 0; q->status == 0 && i < q->limit; i++) {
+        if (q->copies[i].said == JOB_REPLICA_DEMOTED) {
+            job_store_forget_bodies(s, q->copies[i].run.id, q->copies[i].stands.attempt);
+        }
+    }
+    done(s, q);
+}
+
 int job_store_replicate(struct job_store *s, struct scope *scope, struct job_replica *v, size_t n,
                         job_store_done_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(scope, replicate_work, done, arg);
+    struct store_request *q = job_store_request_new(scope, replicate_work, replicate_done, arg);
 
     if (q == NULL) {
         return -ENOMEM;
@@ -56,31 +66,61 @@ int job_store_replicate(struct job_store *s, struct scope *scope, struct job_rep
 
 /* --- reading --- */
 
+static int read_payload(struct job_db *db, struct store_request *q)
+{
+    const struct job_body_key key = { q->id, JOB_BODY_PAYLOAD, 0 };
+    const int r = q->runs[0].payload_bytes != 0 ? job_db_body_get(db, &key, &q->payload) : 0;
+
+    return r == -ENOENT ? 0 : r;
+}
+
 static int copy_work(struct job_db *db, struct store_request *q)
 {
-    buf_reset(&q->text);
-    return job_db_copy(db, &q->id, &q->runs[0], &q->job, &q->text);
+    const int r = job_db_copy(db, &q->id, &q->runs[0], &q->job);
+
+    return r != 0 ? r : read_payload(db, q);
 }
 
-static void copy_done(struct job_store *s, struct store_request *q)
+static int whole_work(struct job_db *db, struct store_request *q)
 {
-    bool ok = q->status == 0;
+    const int r = job_db_get(db, &q->id, &q->runs[0], &q->job);
 
-    q->fn.copy(q->arg, q->status, ok ? &q->runs[0] : NULL, ok ? q->job : NULL, buf_str(&q->text));
+    return r != 0 ? r : read_payload(db, q);
 }
 
-int job_store_get_copy(struct job_store *s, struct scope *scope, struct ulid id,
-                       job_store_copy_fn *fn, void *arg)
+static void whole_done(struct job_store *s, struct store_request *q)
 {
-    struct store_request *q = request_with_runs(scope, copy_work, copy_done, arg, 1);
+    const bool ok = q->status == 0;
+    struct str payload = STR("");
+
+    (void)body_bytes(&q->payload, &payload);
+    q->fn.whole(q->arg, q->status, ok ? &q->runs[0] : NULL, ok ? q->job : NULL, payload);
+}
+
+static int get_whole(struct job_store *s, struct scope *scope, struct ulid id, store_work_fn *work,
+                     job_store_whole_fn *fn, void *arg)
+{
+    struct store_request *q = request_with_runs(scope, work, whole_done, arg, 1);
 
     if (q == NULL) {
         return -ENOMEM;
     }
     q->id = id;
-    q->fn.copy = fn;
+    q->fn.whole = fn;
     job_store_send(s, &s->lanes[STORE_READER], q);
     return 0;
+}
+
+int job_store_get_copy(struct job_store *s, struct scope *scope, struct ulid id,
+                       job_store_whole_fn *fn, void *arg)
+{
+    return get_whole(s, scope, id, copy_work, fn, arg);
+}
+
+int job_store_get_whole(struct job_store *s, struct scope *scope, struct ulid id,
+                        job_store_whole_fn *fn, void *arg)
+{
+    return get_whole(s, scope, id, whole_work, fn, arg);
 }
 
 static int known_work(struct job_db *db, struct store_request *q)
@@ -163,7 +203,7 @@ static int forget_work(struct job_db *db, struct store_request *q)
 {
     int r = job_db_delete_run(db, &q->id);
 
-    return r == -ENOENT ? 0 : r;
+    return r != 0 && r != -ENOENT ? r : job_db_bodies_delete(db, &q->id);
 }
 
 int job_store_forget(struct job_store *s, struct scope *scope, struct ulid id,
@@ -177,6 +217,7 @@ int job_store_forget(struct job_store *s, struct scope *scope, struct ulid id,
     q->id = id;
     q->fn.done = fn;
     job_store_lazy_first(s, &id);
+    job_store_forget_bodies(s, id, 0);
     job_store_send(s, &s->lanes[STORE_WRITER], q);
     return 0;
 }

@@ -59,7 +59,7 @@ struct store_request {
         job_store_jobs_fn *jobs;
         job_store_gone_fn *gone;
         job_store_stats_fn *stats;
-        job_store_copy_fn *copy;
+        job_store_whole_fn *whole;
         job_store_known_fn *known;
         job_store_claim_fn *claim;
         job_store_owed_fn *owed;
@@ -86,9 +86,13 @@ struct store_request {
     enum job_owed_name owed_name;
     struct job_owed *owed;
     size_t owed_n;
+    struct list bodies; /* to be written; they stay the loop's, and the thread only reads them */
+    int64_t alone_us;   /* not 0: they are written without a record, at this time */
+    struct job_body_key body_key;
     /* what came of it, too */
     struct run *runs; /* accept: the run, the known one; put: the run, its former attempt */
     struct job *job;
+    struct body payload;
     struct job_starts starts;
     struct job **jobs;
     size_t jobs_n;
@@ -142,6 +146,9 @@ struct job_store {
     struct list lazy;   /* puts that nobody waits for, one for each run, until they are due */
     struct map lazy_of; /* run's id -> its request in lazy */
     struct loop_timer lazy_timer;
+    struct job_bodies *bodies;
+    struct loop_timer bodies_timer;
+    bool bodies_timer_runs;
     struct job_store_counters counters;
     struct job_store_counters lane_counters[2];
     void (*on_closed)(void *arg);
@@ -161,5 +168,20 @@ void job_store_lazy_first(struct job_store *s, const struct ulid *id);
 /* Before a put of this run: the one that waits becomes this one (lazily: true, all is done), or is
  * dropped for it, or goes first where it has something to tell that this one has not. */
 bool job_store_lazy_replace(struct job_store *s, const struct run *run, bool lazily);
+
+/* --- uv_store_bodies.c --- */
+
+int job_store_bodies_open(const char *dir, struct job_bodies **ret, struct err *e);
+void job_store_bodies_close(struct job_bodies *b); /* and gives up the store's reference */
+bool job_store_has_staged(const struct job_store *s, const struct ulid *id);
+/* Moves the staged bodies of q->runs[0] into q. The other two write them, and take them back. */
+void job_store_take_staged(struct job_store *s, struct store_request *q);
+int job_store_write_bodies(struct job_db *db, struct store_request *q);
+void job_store_bodies_written(struct job_store *s, struct store_request *q);
+/* Writes staged bodies that are due by then without their records. */
+void job_store_flush_bodies(struct job_store *s, uint64_t until_ms);
+void job_store_bodies_due(struct loop_timer *t);
+/* Rows of this run are deleted: memory has none of its bodies any more. */
+void job_store_forget_bodies(struct job_store *s, struct ulid id, uint32_t attempts);
 
 #endif

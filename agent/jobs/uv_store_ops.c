@@ -56,7 +56,10 @@ static int no_memory(struct store_request *q)
 
 static int accept_work(struct job_db *db, struct store_request *q)
 {
-    return job_db_accept(db, &q->runs[0], buf_str(&q->text), name_of(q), &q->replayed, &q->runs[1]);
+    const int r =
+        job_db_accept(db, &q->runs[0], buf_str(&q->text), name_of(q), &q->replayed, &q->runs[1]);
+
+    return r != 0 || q->replayed ? r : job_store_write_bodies(db, q);
 }
 
 static void accept_done(struct job_store *s, struct store_request *q)
@@ -77,6 +80,7 @@ int job_store_accept_run(struct job_store *s, struct scope *scope, const struct 
     set_name(q, key);
     q->runs[0] = *run;
     q->fn.accept = fn;
+    job_store_take_staged(s, q);
     q->takes_work = true;
     if (spec != NULL) {
         job_to_text(spec, &q->text);
@@ -88,7 +92,9 @@ int job_store_accept_run(struct job_store *s, struct scope *scope, const struct 
 
 static int put_work(struct job_db *db, struct store_request *q)
 {
-    return job_db_put(db, &q->runs[0], q->has_former ? &q->runs[1] : NULL);
+    const int r = job_db_put(db, &q->runs[0], q->has_former ? &q->runs[1] : NULL);
+
+    return r != 0 ? r : job_store_write_bodies(db, q);
 }
 
 static void simple_done(struct job_store *s, struct store_request *q)
@@ -103,7 +109,7 @@ static void simple_done(struct job_store *s, struct store_request *q)
 int job_store_put_run(struct job_store *s, struct scope *scope, const struct run *run,
                       const struct run *former, job_store_done_fn *fn, void *arg)
 {
-    bool lazily = fn == NULL;
+    bool lazily = fn == NULL && !job_store_has_staged(s, &run->id);
     if (job_store_lazy_replace(s, run, lazily && former == NULL)) {
         return 0;
     }
@@ -120,6 +126,7 @@ int job_store_put_run(struct job_store *s, struct scope *scope, const struct run
     if (lazily) {
         job_store_send_lazily(s, q);
     } else {
+        job_store_take_staged(s, q);
         job_store_send(s, &s->lanes[STORE_WRITER], q);
     }
     return 0;
@@ -136,7 +143,7 @@ static int with_owed(struct store_request *q, const struct job_owed *v, size_t n
 
 static int end_work(struct job_db *db, struct store_request *q)
 {
-    int r = job_db_put(db, &q->runs[0], NULL);
+    int r = put_work(db, q);
 
     return r != 0 ? r : job_db_owe(db, q->owed, q->owed_n);
 }
@@ -164,6 +171,7 @@ int job_store_end_run(struct job_store *s, struct scope *scope, const struct run
     q->runs[0] = *run;
     q->fn.done = fn;
     q->patience_us = patience_of(run);
+    job_store_take_staged(s, q);
     return send_write(s, q);
 }
 
@@ -524,6 +532,9 @@ static void retain_done(struct job_store *s, struct store_request *q)
 {
     bool ok = q->status == 0;
 
+    for (size_t i = 0; ok && i < q->n; i++) {
+        job_store_forget_bodies(s, q->gone[i].id, q->gone[i].attempts);
+    }
     q->fn.gone(q->arg, q->status, q->gone, ok ? q->n : 0, ok && q->more);
 }
 

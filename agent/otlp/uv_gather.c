@@ -4,6 +4,7 @@
  */
 #include <errno.h>
 
+#include "agent/base/uv_bodies.h"
 #include "agent/cluster/rows.h"
 #include "agent/otlp/uv_otlp_internal.h"
 #include "agent/runs/uv_runs.h"
@@ -41,7 +42,7 @@ static int tail_read(const struct node_dirs *dirs, const struct otlp_source *sou
     char piece[16 * 1024];
     size_t len = 0;
     int64_t wall_us = 0;
-    int rc = runs_output_open(dirs, source->run, source->attempt, &output, NULL);
+    int rc = bodies_open_output(dirs, source->run, source->attempt, &output, NULL);
 
     rc = rc == 0 ? sandbox_output_stat(output, SANDBOX_STDERR, &stat, NULL) : rc;
     /* The mark for what the log itself has left out needs room, too. */

@@ -6,17 +6,22 @@
 #include <unistd.h>
 
 #include "agent/base/files.h"
+#include "agent/base/uv_bodies.h"
 #include "agent/runs/uv_request.h"
 #include "common/sys/sys.h"
 
-/* A second name for the payload's file: nobody writes into it, and it stays until both runs are
- * forgotten. */
-static int payload_link(const struct node *n, struct ulid from, struct ulid to, char name[64])
+/* A row's bytes go into *row. A file gets a second name: nobody writes into it, and it stays until
+ * both runs are forgotten. */
+static int payload_share(struct node *n, struct ulid from, struct body *row, char name[64])
 {
     char old[ULID_TEXT_CAP];
     char new[ULID_TEXT_CAP];
+    const int rc = bodies_open_payload(&n->dirs, from, row);
 
-    (void)snprintf(name, 64, "again-%s", base_id_text(to, new));
+    if (rc != 0 || body_bytes(row, NULL)) {
+        return rc;
+    }
+    (void)snprintf(name, 64, "again-%s", base_id_text(runs_new_id(n, sys_wall_us()), new));
     return linkat(n->dirs.spool, base_id_text(from, old), n->dirs.spool, name, 0) == 0 ? 0 : -errno;
 }
 
@@ -26,6 +31,7 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
     struct node *n = q->node;
     struct answer_error e = { 0 };
     struct job *job = status == 0 && spec != NULL ? job_dup(spec) : NULL;
+    AUTO_BODY struct body payload = { .form = BODY_NONE };
     char name[64] = "";
 
     if (q->forgotten) {
@@ -46,7 +52,7 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
     } else if (job == NULL) {
         base_out_of_memory("a job document");
     } else if (run->payload_bytes != 0 &&
-               (status = payload_link(n, run->id, runs_new_id(n, sys_wall_us()), name)) != 0) {
+               (status = payload_share(n, run->id, &payload, name)) != 0) {
         e.code = ANSWER_CONFLICT;
         (void)snprintf(e.detail, sizeof e.detail, "the run's payload is not here any more: %s",
                        err_name(status));
@@ -55,14 +61,15 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
         job_free(job);
         runs_refuse(n, &e, q->fn.run, q->arg);
     } else {
-        const struct runs_submit_args s = { .spool_name = str_of(name),
-                                            .payload_bytes = run->payload_bytes,
-                                            .trigger = RUN_TRIGGER_API,
-                                            .batch_len = run_is_batch(run) ? run->batch_len : 0,
-                                            .batch_concurrency = run->policy.concurrency,
-                                            .cause = { .run = run->id,
-                                                       .job = str_of(run->job),
-                                                       .end = run_is_ended(run) ? run : NULL } };
+        struct runs_submit_args s = { .spool_name = str_of(name),
+                                      .payload_bytes = run->payload_bytes,
+                                      .trigger = RUN_TRIGGER_API,
+                                      .batch_len = run_is_batch(run) ? run->batch_len : 0,
+                                      .batch_concurrency = run->policy.concurrency,
+                                      .cause = { .run = run->id,
+                                                 .job = str_of(run->job),
+                                                 .end = run_is_ended(run) ? run : NULL } };
+        (void)body_bytes(&payload, &s.payload);
         runs_submit_document(n, job, str_of(run->profile), &s, q->fn.run, q->arg);
     }
     query_free(q);
@@ -77,20 +84,4 @@ void runs_again(struct node *n, struct ulid id, uint64_t delay_ms, answer_run_fn
     q->state = base_new(sizeof delay_ms, "a run once more");
     memcpy(q->state, &delay_ms, sizeof delay_ms);
     base_asked(job_store_get_run(n->store, scope_of(q), id, on_run, q));
-}
-
-int runs_payload_open(const struct node *n, struct ulid id, uint64_t *ret_bytes)
-{
-    const int dirs[] = { n->dirs.spool, n->dirs.copies };
-    char name[ULID_TEXT_CAP];
-    struct stat st;
-
-    for (size_t i = 0; i < ARRAY_LEN(dirs); i++) {
-        AUTO_FD int fd = openat(dirs[i], base_id_text(id, name), O_RDONLY | O_CLOEXEC | O_NOFOLLOW);
-        if (fd >= 0 && fstat(fd, &st) == 0) {
-            *ret_bytes = (uint64_t)st.st_size;
-            return fd_take(&fd);
-        }
-    }
-    return -ENOENT;
 }

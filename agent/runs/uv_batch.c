@@ -8,9 +8,9 @@
  *                                                        └─ all have ended ─> ENDED
  */
 #include <errno.h>
-#include <fcntl.h>
 #include <stdio.h>
 
+#include "agent/base/uv_bodies.h"
 #include "agent/runs/progress.h"
 #include "agent/runs/uv_request.h"
 #include "common/insist.h"
@@ -31,7 +31,7 @@ struct line_run {
 /* The pool job that reads the batch's file: first its rules, then a piece of its lines at a time.
  */
 struct reading {
-    int spool;
+    struct node_dirs dirs;
     struct ulid id;
     struct doc *doc; /* a reference of its own to the job's document, which nobody changes */
     struct settings settings;
@@ -452,16 +452,17 @@ static void on_batched(void *arg, int status, const struct job_store_batched *v,
 static void rules_read(void *p)
 {
     struct reading *r = p;
-    char id[ULID_TEXT_CAP];
+    AUTO_BODY struct body lines = { .form = BODY_NONE };
     struct str line;
-    int fd = openat(r->spool, base_id_text(r->id, id), O_RDONLY | O_CLOEXEC);
+    int rc = bodies_open_payload(&r->dirs, r->id, &lines);
+    const int fd = rc == 0 ? body_open(&lines) : rc;
 
     if (fd < 0) {
-        r->status = err_set(&r->why, -errno, "its lines");
+        r->status = err_set(&r->why, fd, "its lines");
         return;
     }
     sys_lines_open(&r->lines, fd, BATCH_LINE_MAX);
-    int rc = sys_lines_next(&r->lines, &line);
+    rc = sys_lines_next(&r->lines, &line);
     rc = rc == 1 ? batch_rules_are(line, &r->rules, &r->why) : rc;
     r->status = rc == 1 ? 0 : rc == 0 ? err_say(&r->why, -EBADMSG, "it has no rules") : rc;
 }
@@ -492,7 +493,7 @@ static void on_job(void *arg, int status, const struct job *job, bool created, b
     b->differs = !str_eq(buf_str(&own), buf_str(&jobs));
     (void)scope_free(b->reading); /* of an earlier try */
     b->reading = base_alloc(scope_of(b), sizeof *b->reading, reading_release);
-    b->reading->spool = b->node->dirs.spool;
+    b->reading->dirs = b->node->dirs;
     b->reading->id = b->run.id;
     b->reading->doc = doc_ref(b->doc);
     b->reading->settings = b->node->settings;

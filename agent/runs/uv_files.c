@@ -1,26 +1,13 @@
 /* Files of runs that go from node to node: payloads out, outputs and copies in. */
 #include <errno.h>
-#include <fcntl.h>
 #include <stdio.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 #include "agent/base/files.h"
+#include "agent/base/uv_bodies.h"
 #include "agent/runs/uv_copy.h"
 #include "common/insist.h"
 #include "common/sys/sys.h"
-
-int runs_output_open(const struct node_dirs *from, struct ulid id, uint32_t attempt,
-                     struct sandbox_output **ret, struct err *e)
-{
-    const int dirs[] = { from->runs, from->answers, from->outputs };
-    int rc = -ENOENT;
-
-    for (size_t i = 0; i < ARRAY_LEN(dirs) && rc == -ENOENT; i++) {
-        rc = sandbox_output_open(dirs[i], id, attempt, ret, e);
-    }
-    return rc;
-}
 
 int runs_results_open(const struct node_dirs *from, struct ulid id, uint32_t attempt,
                       uint64_t bytes)
@@ -49,19 +36,12 @@ static struct runs_remote *taken_by(struct node *n, struct str from, struct ulid
 
 int runs_peer_payload(struct node *n, struct str from, struct ulid id, uint64_t *ret_bytes)
 {
-    char name[ULID_TEXT_CAP];
-    struct stat st;
+    AUTO_BODY struct body payload = { .form = BODY_NONE };
+    const int rc =
+        taken_by(n, from, id) != NULL ? bodies_open_payload(&n->dirs, id, &payload) : -ENOENT;
 
-    if (taken_by(n, from, id) == NULL) {
-        return -ENOENT;
-    }
-    AUTO_FD int fd =
-        openat(n->dirs.spool, base_id_text(id, name), O_RDONLY | O_CLOEXEC | O_NOFOLLOW);
-    if (fd < 0 || fstat(fd, &st) != 0) {
-        return -errno;
-    }
-    *ret_bytes = (uint64_t)st.st_size;
-    return fd_take(&fd);
+    *ret_bytes = body_size(&payload);
+    return rc != 0 ? rc : body_open(&payload);
 }
 
 static bool is_file(struct str file)

@@ -31,13 +31,11 @@ enum {
     GIVE_UP_MS = 86400000, /* an owner that is away for longer is not waited for */
 };
 
-/* Puts the payload of a run that is taken over into spool/. */
+/* Links the large payload of a run that is taken over from db/copies into spool/. */
 struct payload_job {
     struct node_dirs dirs;
     char id[ULID_TEXT_CAP];
     int rc;
-    size_t len; /* 0: the payload is a file in db/copies */
-    char bytes[];
 };
 
 struct heir {
@@ -135,10 +133,6 @@ static void payload_work(void *p)
 {
     struct payload_job *x = p;
 
-    if (x->len != 0) {
-        x->rc = files_keep(x->dirs.spool, NULL, x->bytes, x->len, x->id);
-        return;
-    }
     x->rc =
         linkat(x->dirs.copies, x->id, x->dirs.spool, x->id, 0) == 0 || errno == EEXIST ? 0 : -errno;
     x->rc = x->rc == 0 ? sys_fsync_dir(x->dirs.spool) : x->rc;
@@ -184,14 +178,12 @@ static void on_copy(void *arg, int status, const struct run *run, const struct j
         holders[len++] = run_owner(run); /* it has to hear of this when it comes back */
     }
     job_replica_take_over(&x->run, n->id32, holders, len);
-    if (run->payload_bytes == 0) {
+    if (run->payload_bytes == payload.n) { /* it has none, or a row that serves the run as well */
         adopt(x);
         return;
     }
-    x->payload = base_alloc(scope_of(x), sizeof(*x->payload) + payload.n, NULL);
+    x->payload = base_alloc(scope_of(x), sizeof(*x->payload), NULL);
     x->payload->dirs = n->dirs;
-    x->payload->len = payload.n;
-    memcpy(x->payload->bytes, payload.n != 0 ? payload.p : "", payload.n);
     ulid_format(run->id, x->payload->id);
     SCOPE_WORK(&x->payload, payload_work, payload_done, x);
 }

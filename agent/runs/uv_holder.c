@@ -1,7 +1,7 @@
 /*
  * Copies that this node keeps: taken in, asked about, read.
  *
- *   POST /v1/peer/replicate   records: files to db/outputs, then all rows in one transaction
+ *   POST /v1/peer/replicate   records, small payloads and outputs: all in one transaction
  *   PUT  /v1/peer/copy        a large payload (uv_ahead.c) or file, ahead of its record
  *   POST /v1/peer/copies      a holder asks an owner that came back: what became of these?
  *   POST /v1/peer/where       who has this run? "run": it is ours; "copy", "none", "accepting"
@@ -22,11 +22,12 @@ enum { ASK_ANSWER_MS = 30000 };
 
 /* ---- records ---- */
 
-/* The records of one message; a pool thread writes their files. */
+/* The records of one message; a pool thread links the payloads that came ahead of them. */
 struct copies_job {
     struct node_dirs dirs;
     char *body; /* what the records point into */
     struct peer_copies copies;
+    struct buf rows; /* their outputs */
     int rc;
 };
 
@@ -40,6 +41,7 @@ static void copies_release(void *p)
     struct copies_job *job = p;
 
     peer_copies_release(&job->copies);
+    buf_release(&job->rows);
     mem_free(job->body);
 }
 
@@ -105,25 +107,35 @@ static void on_stored(void *arg, int status)
 static void files_work(void *p)
 {
     struct copies_job *x = p;
-    char dir[SANDBOX_DIR_CAP];
-    bool payloads = false;
 
-    for (size_t i = 0; x->rc == 0 && i < x->copies.n; i++) {
+    for (size_t i = 0; i < x->copies.n; i++) {
         struct job_replica *v = &x->copies.v[i];
-        const struct peer_copy_files *f = &x->copies.files[i];
-        if (f->has) {
-            sandbox_dir_name(v->run.id, v->run.attempt, dir);
-            x->rc = files_output_copy(x->dirs.outputs, dir, f->v);
-        }
         if (is_ahead(v)) {
-            payloads = true;
             /* When it did not come ahead of its record both are wanted again. */
             v->full = runs_ahead_link(&x->dirs, v->run.id, v->run.payload_bytes);
         }
     }
-    if (x->rc == 0 && payloads) {
-        x->rc = sys_fsync_dir(x->dirs.copies);
+    x->rc = sys_fsync_dir(x->dirs.copies);
+}
+
+/* The files that came inside the message, as rows. -EFBIG, -ENOMEM. */
+static int rows_make(struct copies_job *x)
+{
+    for (size_t i = 0; i < x->copies.n; i++) {
+        const size_t before = x->rows.len;
+        const int rc =
+            x->copies.files[i].has ? sandbox_row_encode(x->copies.files[i].v, &x->rows) : 0;
+        if (rc != 0) {
+            return rc;
+        }
+        x->copies.v[i].output.n = x->rows.len - before;
     }
+    const char *at = buf_cstr(&x->rows); /* the buffer moves no more */
+    for (size_t i = 0; i < x->copies.n; i++) {
+        x->copies.v[i].output.p = at;
+        at += x->copies.v[i].output.n;
+    }
+    return 0;
 }
 
 static void store_copies(void *arg)
@@ -148,12 +160,16 @@ void runs_asked_to_keep(struct node *n, struct query *q, struct str from, struct
 
     *x = (struct holding){ .query = q, .job = job };
     job->dirs = n->dirs;
+    buf_init(&job->rows, 2 * PEER_MSG_MAX);
     job->body = mem_dup(body.n != 0 ? body.p : "", body.n + 1);
     if (job->body == NULL) {
         base_out_of_memory("copies");
     }
     int rc =
         peer_copy_parse((struct str){ job->body, body.n }, PEER_COPY_BATCH_MAX, &job->copies, &e);
+    if (rc == 0 && (rc = rows_make(job)) != 0) {
+        (void)err_set(&e, rc, "a record's output");
+    }
     if (rc != 0 || job->copies.n == 0) {
         query_refuse(q, ANSWER_BAD_JSON, "%s", rc != 0 ? err_text(&e) : "no records");
         return;
@@ -161,7 +177,7 @@ void runs_asked_to_keep(struct node *n, struct query *q, struct str from, struct
     for (size_t i = 0; i < job->copies.n; i++) {
         struct job_replica *v = &job->copies.v[i];
         v->own = run_owner(&v->run) == n->id32;
-        files = files || job->copies.files[i].has || is_ahead(v);
+        files = files || is_ahead(v);
         if (is_ahead(v)) {
             runs_ahead_storing(n, v->run.id);
         }

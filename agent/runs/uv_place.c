@@ -30,8 +30,10 @@ struct runs_placing {
     struct node *node;
     struct run run; /* as the effect gave it */
     struct doc *doc;
-    uint64_t number; /* told apart from another one in the same memory */
-    unsigned tries;  /* offers so far */
+    struct body payload; /* when it is a row of the store */
+    bool is_reading;     /* the store is asked for those two */
+    uint64_t number;     /* told apart from another one in the same memory */
+    unsigned tries;      /* offers so far */
     struct scope_defer later;
     struct supply_wait programs; /* its fn is set while it waits */
     uint64_t programs_until_ms;  /* it is placed without then; 0: it has not waited */
@@ -50,22 +52,41 @@ static struct runs_placing *find(const struct node *n, struct ulid id)
     return NULL;
 }
 
-struct doc *runs_placing_doc(struct node *n, struct ulid id)
+static struct str payload_of(const struct runs_placing *p)
 {
-    const struct runs_placing *p = find(n, id);
+    struct str bytes = { NULL, 0 };
 
-    return p != NULL ? p->doc : NULL;
+    (void)body_bytes(&p->payload, &bytes);
+    return bytes;
 }
 
-static void placing_release(void *p)
+void runs_place_launch(struct node *n, const struct run *run)
 {
-    doc_unref(((struct runs_placing *)p)->doc);
+    const struct runs_placing *p = find(n, run->id);
+
+    INSIST(p != NULL && p->doc != NULL);
+    executor_begin(n, run, p->doc, payload_of(p));
+}
+
+static void placing_release(void *arg)
+{
+    struct runs_placing *p = arg;
+
+    doc_unref(p->doc);
+    body_release(&p->payload);
+}
+
+static void reading_over(struct runs_placing *p)
+{
+    p->node->runs->placings_reading -= p->is_reading ? 1 : 0;
+    p->is_reading = false;
 }
 
 static void placing_unlink(void *arg)
 {
     struct runs_placing *p = arg;
 
+    reading_over(p);
     if (p->programs.fn != NULL) {
         list_remove(&p->programs.link);
     }
@@ -249,7 +270,7 @@ static void decide(struct runs_placing *p)
     }
     struct runs_outcome said = runs_step(n, &ev);
     if (said.offer[0] != '\0') {
-        runs_remote_offer(n, p, &p->run, p->doc->job, said.offer);
+        runs_remote_offer(n, p, &p->run, p->doc->job, payload_of(p), said.offer);
     } else {
         (void)scope_end(scope_of(p)); /* it was launched, waits, or has ended */
     }
@@ -302,17 +323,19 @@ void runs_placed(struct runs_placing *p)
     (void)scope_end(scope_of(p));
 }
 
-/* ---- the document ---- */
+/* ---- the document, and a small payload ---- */
 
-static void on_document(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_document(void *arg, int status, const struct run *run, const struct job *spec,
+                        struct str payload)
 {
     struct runs_placing *p = arg;
     char id[ULID_TEXT_CAP];
 
-    if (status == 0 && spec != NULL) {
-        struct job *copy = job_dup(spec);
-        p->doc = copy != NULL ? doc_new(copy) : NULL;
-        if (p->doc == NULL) {
+    reading_over(p);
+    if (status == 0 && (spec != NULL || p->doc != NULL)) {
+        struct job *copy = p->doc == NULL ? job_dup(spec) : NULL;
+        p->doc = copy != NULL ? doc_new(copy) : p->doc;
+        if (p->doc == NULL || (payload.n != 0 && body_of_bytes(payload, &p->payload) != 0)) {
             base_out_of_memory("a job document");
         }
         place_now(p);
@@ -326,6 +349,14 @@ static void on_document(void *arg, int status, const struct run *run, const stru
         }
         give_up(p, JOB_EV_NO_ROOM, "");
     }
+}
+
+static bool payload_is_at_hand(struct runs_placing *p)
+{
+    const struct job_body_key key = { p->run.id, JOB_BODY_PAYLOAD, 0 };
+
+    return p->run.payload_bytes == 0 || p->run.payload_bytes > JOB_BODY_MAX ||
+           job_bodies_peek(p->node->dirs.rows, key, &p->payload) == 0;
 }
 
 void runs_place(struct node *n, const struct run *run)
@@ -342,11 +373,14 @@ void runs_place(struct node *n, const struct run *run)
     scope_hook_add(scope_of(p), &p->unlink, placing_unlink, p);
     list_push_back(&n->runs->placing, &p->link);
     p->doc = runs_doc(n, run->id);
-    if (p->doc != NULL) {
+    /* The store answers in order, so a run that is in memory passes none that is being read. */
+    if (p->doc != NULL && n->runs->placings_reading == 0 && payload_is_at_hand(p)) {
         scope_defer_post(scope_of(p), &p->later, place_now, p);
         return;
     }
-    base_asked(job_store_get_run(n->store, scope_of(p), run->id, on_document, p));
+    p->is_reading = true;
+    n->runs->placings_reading++;
+    base_asked(job_store_get_whole(n->store, scope_of(p), run->id, on_document, p));
 }
 
 /* ---- start and end ---- */

@@ -7,9 +7,12 @@
  *      └─ no answer ─> lost; whoever took it after all is told so when it reports
  */
 #include <errno.h>
+#include <fcntl.h>
 #include <stdio.h>
+#include <unistd.h>
 
 #include "agent/base/files.h"
+#include "agent/base/uv_bodies.h"
 #include "agent/base/uv_feed.h"
 #include "agent/runs/uv_runs_internal.h"
 #include "common/insist.h"
@@ -258,24 +261,17 @@ static void on_offer(void *arg, const struct peer_call_end *end)
 }
 
 void runs_remote_offer(struct node *n, struct runs_placing *p, const struct run *run,
-                       const struct job *job, const char *peer)
+                       const struct job *job, struct str payload, const char *peer)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
-    AUTO_BUF struct buf payload = BUF_INIT(PEER_MSG_PAYLOAD_MAX);
-    char id[ULID_TEXT_CAP];
-    struct str inside = { NULL, 0 };
     struct runs_remote *old = runs_remote_find(n, run->id);
 
     if (old != NULL) {
         INSIST(old->placing == NULL); /* of an attempt that is over */
         remote_free(old);
     }
-    if (run->payload_bytes != 0 && run->payload_bytes <= PEER_MSG_PAYLOAD_MAX &&
-        sys_read_file(n->dirs.spool, base_id_text(run->id, id), PEER_MSG_PAYLOAD_MAX, &payload,
-                      NULL) == 0) {
-        inside = buf_str(&payload);
-    }
-    peer_offer_write(&body, run, job, inside);
+    _Static_assert((int)JOB_BODY_MAX <= PEER_MSG_PAYLOAD_MAX, "a row fits into an offer");
+    peer_offer_write(&body, run, job, payload); /* the peer fetches a file */
     struct runs_remote *r = remote_new(n, run, peer);
     r->placing = p;
     r->state = REMOTE_OFFERED;
@@ -331,12 +327,12 @@ void runs_said_started(struct node *n, struct query *q, struct str from, struct 
     peer_report_release(&report);
 }
 
-/* What came with an end goes to disk on a pool thread; then the queue hears of it. */
+/* What came with an end is staged in the store, or a pool thread writes it; then the queue hears of
+ * the end. */
 struct end_job {
     struct node_dirs dirs;
     struct peer_report report;
     char dir[SANDBOX_DIR_CAP];
-    char samples[SAMPLES_NAME_CAP];
     int rc;
 };
 
@@ -359,9 +355,27 @@ static void end_work(void *p)
     if (x->rc == 0 && x->report.run.files_bytes != 0) {
         x->rc = files_output_settle(x->dirs.outputs, x->dir); /* they came before the end */
     }
-    if (x->report.samples.p != NULL) {
-        files_write_samples(x->dirs.samples, x->samples, x->report.samples.p, x->report.samples.n);
+}
+
+/* False: the output is to be files. So it is when some came ahead of the end. */
+static bool end_stage(struct node *n, const struct end_job *x)
+{
+    AUTO_BUF struct buf row = BUF_INIT(SANDBOX_ROW_MAX);
+    const struct run *run = &x->report.run;
+    const struct job_body_key key = { run->id, JOB_BODY_OUTPUT, run->attempt };
+    struct str parts[SANDBOX_PARTS];
+    size_t bytes = 0;
+
+    if (run->files_bytes != 0 || !bodies_output_is_small(run->output_bytes, run->log_bytes) ||
+        faccessat(n->dirs.outputs, x->dir, F_OK, 0) == 0) {
+        return false;
     }
+    for (size_t i = 0; i < SANDBOX_PARTS; i++) {
+        parts[i] = (struct str){ x->report.files[i].p, x->report.files[i].n };
+        bytes += parts[i].n;
+    }
+    return bytes == 0 || (sandbox_row_encode(parts, &row) == 0 &&
+                          job_store_stage_body(n->store, key, buf_str(&row), false) == 0);
 }
 
 static void on_barrier(void *arg, int status)
@@ -433,6 +447,10 @@ static void end_done(void *arg)
         executor_say(x->query, PEER_SAYS_STALE);
     } else {
         struct ulid id = run->id;
+        const struct bytes *samples = &x->job->report.samples;
+        if (samples->p != NULL) {
+            executor_samples_put(n, id, run->attempt, (struct str){ samples->p, samples->n });
+        }
         peer_report_result(&x->job->report, &result);
         if (result.reason == RUN_REASON_CANCELLED && !r->stop) {
             /* An earlier owner had heard nothing of its offer, took the attempt for lost and called
@@ -476,8 +494,11 @@ void runs_said_ended(struct node *n, struct query *q, struct str from, struct st
     memcpy(x->peer, r->peer, sizeof(x->peer));
     job->dirs = n->dirs;
     sandbox_dir_name(run->id, run->attempt, job->dir);
-    executor_samples_name(run->id, run->attempt, job->samples);
-    SCOPE_WORK(&x->job, end_work, end_done, x);
+    if (end_stage(n, job)) {
+        end_done(x);
+    } else {
+        SCOPE_WORK(&x->job, end_work, end_done, x);
+    }
 }
 
 /* ---- after a restart, and when peers go ---- */

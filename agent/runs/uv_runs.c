@@ -40,7 +40,9 @@ static bool forget_unconfirmed(struct node *n, const struct run *run)
 
     if (run->payload_bytes == 0 || run->state != RUN_QUEUED || run->attempt != 1 ||
         run->epoch != 1 || faccessat(n->dirs.spool, base_id_text(run->id, id), F_OK, 0) == 0 ||
-        errno != ENOENT) {
+        errno != ENOENT ||
+        job_bodies_read(n->dirs.rows, (struct job_body_key){ run->id, JOB_BODY_PAYLOAD, 0 },
+                        NULL) != -ENOENT) {
         return false;
     }
     log_warn("run %s was not accepted to the end when this node was stopped: it is forgotten", id);

@@ -70,8 +70,6 @@ void runs_retry(struct node *n, struct ulid id, answer_run_fn *fn, void *arg);
 /* A new run with the payload and the document of this one, in whatever state that is. It begins
  * delay_ms later. */
 void runs_again(struct node *n, struct ulid id, uint64_t delay_ms, answer_run_fn *fn, void *arg);
-/* A descriptor of a run's payload, whose record is here. -ENOENT: it is gone, or had none. */
-int runs_payload_open(const struct node *n, struct ulid id, uint64_t *ret_bytes);
 /* May a payload of this size be taken (disk, queue, draining)? Asked before a body is read.
  * ANSWER_OK or the reason in *ret (may be NULL). */
 enum answer_code runs_admits(struct node *n, uint64_t payload_bytes, struct answer_error *ret);
@@ -101,10 +99,6 @@ void runs_get(struct node *n, struct ulid id, answer_run_fn *fn, void *arg);
 void runs_attempts(struct node *n, struct ulid id, answer_runs_fn *fn, void *arg);
 /* This node's runs, and the ended ones of nodes that are gone as far as it answers for them. */
 void runs_find(struct node *n, const struct run_filter *filter, answer_found_fn *fn, void *arg);
-/* An attempt's output: of one that ran here, or that a peer ran for us and has handed over.
- * -ENOENT: neither. On a pool thread, too. */
-int runs_output_open(const struct node_dirs *from, struct ulid id, uint32_t attempt,
-                     struct sandbox_output **ret, struct err *e);
 /* A descriptor of the tar file with an attempt's results, whose record says that it has `bytes`.
  * -ENOENT: it is not here, or a power cut has left a part of it. On a pool thread, too. */
 int runs_results_open(const struct node_dirs *from, struct ulid id, uint32_t attempt,

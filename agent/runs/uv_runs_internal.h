@@ -41,6 +41,7 @@ struct runs {
 
     struct list placing;      /* uv_place.c: runs that wait for what placement has to know */
     uint64_t placings;        /* so many were there */
+    size_t placings_reading;  /* of them, those that wait for the store */
     struct digest slow_image; /* no run waits any more for what its programs need */
     struct {                  /* uv_submit.c */
         struct list list;     /* struct runs_request */
@@ -127,8 +128,8 @@ void runs_batch_say(const struct node *n, struct run *run); /* how far it is */
 /* -- uv_place.c -- */
 /* JOB_FX_PLACE. */
 void runs_place(struct node *n, const struct run *run);
-/* The document of a run that is being placed. */
-struct doc *runs_placing_doc(struct node *n, struct ulid id);
+/* JOB_FX_LAUNCH: the run was placed here just now. */
+void runs_place_launch(struct node *n, const struct run *run);
 void runs_place_init(struct node *n);
 /* It is somebody else's. */
 void runs_place_let_go(struct node *n, struct ulid id);
@@ -170,7 +171,7 @@ struct runs_remote {
     struct run_progress progress; /* as the peer has told it last */
 };
 void runs_remote_offer(struct node *n, struct runs_placing *p, const struct run *run,
-                       const struct job *job, const char *peer);
+                       const struct job *job, struct str payload, const char *peer);
 struct runs_remote *runs_remote_find(const struct node *n, struct ulid id);
 /* False: no peer has it. */
 bool runs_remote_stop(struct node *n, struct ulid id, uint32_t attempt);

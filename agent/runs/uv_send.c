@@ -10,6 +10,7 @@
 #include <stdio.h>
 #include <sys/stat.h>
 
+#include "agent/base/uv_bodies.h"
 #include "agent/runs/uv_copy.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -19,7 +20,6 @@ enum {
     LATE_MS = 20,            /* that a run was placed, or runs, waits so long for company */
     AGAIN_MS = 250,          /* after a failure */
     SLOW_FOR_MS = 60 * 1000, /* who was slow is tried again after this time */
-    AHEAD = 32 * 1024,       /* outputs and logs up to this go inside the message */
 };
 
 struct sender {
@@ -139,7 +139,7 @@ static unsigned ahead_of(const struct runs_copy_at *h)
     if (!h->has && c->payload_bytes > PEER_COPY_PAYLOAD_MAX) {
         bits |= 1;
     }
-    if (c->ended && out > AHEAD && out <= c->node->settings.store.replicate_output_bytes) {
+    if (c->ended && out > JOB_BODY_MAX && out <= c->node->settings.store.replicate_output_bytes) {
         bits |= ((1u << OUTPUT_INSIDE) - 1) << 1;
     }
     if (takes_results(h)) {
@@ -277,6 +277,7 @@ static bool add_whole(struct runs_copy_at *h, struct buf *out)
     struct node *n = c->node;
     AUTO_BUF struct buf spec = BUF_INIT(JOB_TEXT_MAX);
     AUTO_BUF struct buf payload = BUF_INIT(PEER_COPY_PAYLOAD_MAX);
+    AUTO_BODY struct body kept = { .form = BODY_NONE };
     char id[ULID_TEXT_CAP];
 
     struct doc *doc = docs_get(&n->runs->docs, str_of(base_id_text(c->id, id)));
@@ -288,8 +289,10 @@ static bool add_whole(struct runs_copy_at *h, struct buf *out)
     }
     job_to_wire(doc->job, &spec);
     doc_unref(doc);
-    if (c->payload_bytes != 0 && c->payload_bytes <= PEER_COPY_PAYLOAD_MAX) {
-        (void)sys_read_file(n->dirs.spool, id, PEER_COPY_PAYLOAD_MAX, &payload, NULL);
+    _Static_assert((int)JOB_BODY_MAX == PEER_COPY_PAYLOAD_MAX, "larger payloads are files");
+    if (c->payload_bytes != 0 && c->payload_bytes <= JOB_BODY_MAX &&
+        bodies_open_payload(&n->dirs, c->id, &kept) == 0) {
+        (void)body_read(&kept, JOB_BODY_MAX, &payload);
     }
     peer_copy_add(out, c->id, PEER_COPY_FULL, buf_str(&c->record), buf_str(&spec),
                   buf_str(&payload), NULL);
@@ -302,17 +305,14 @@ static void add_end(struct runs_copy_at *h, struct buf *out)
     struct node *n = c->node;
     struct bytes files[OUTPUT_FILES] = { { NULL, 0 } };
     bool sent[OUTPUT_FILES];
-    char dir[SANDBOX_DIR_CAP];
+    struct sandbox_output *o = NULL;
     uint64_t bytes = c->output_bytes + c->log_bytes;
-    bool inside = bytes != 0 && bytes <= AHEAD && bytes <= n->settings.store.replicate_output_bytes;
+    bool inside =
+        bytes != 0 && bytes <= JOB_BODY_MAX && bytes <= n->settings.store.replicate_output_bytes;
 
-    if (inside) {
-        sandbox_dir_name(c->id, c->attempt, dir);
-        (void)files_output_gather(executor_dir_of(&n->dirs, dir), dir, files, sent);
-        if (files[0].p == NULL && files[1].p == NULL) {
-            (void)files_output_gather(n->dirs.outputs, dir, files, sent);
-        }
-    }
+    inside = inside && bodies_open_output(&n->dirs, c->id, c->attempt, &o, NULL) == 0 &&
+             files_output_gather(o, files, sent) == 0;
+    sandbox_output_free(o);
     peer_copy_add(out, c->id, 0, buf_str(&c->record), STR(""), STR(""), inside ? files : NULL);
     for (size_t i = 0; i < OUTPUT_FILES; i++) {
         mem_free(files[i].p);

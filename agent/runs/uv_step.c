@@ -66,13 +66,16 @@ static void store_end(void *arg)
     w->node->runs->above->store_end(w->node, scope_of(w), w->run, on_written, w);
 }
 
-/* Has it come to an end, with output of this node's? An end that says what a run wrote must not
- * outlive what it wrote. What a peer handed over was made durable when it came. */
-static bool wrote_here(const struct node *n, const struct run *run)
+/* Has it come to an end, with files of this node's? An end that says what a run wrote must not
+ * outlive what it wrote. A row is committed with the end, and files that a peer handed over were
+ * made durable when they came. */
+static bool wrote_files(const struct node *n, const struct run *run)
 {
+    const struct job_body_key row = { run->id, JOB_BODY_OUTPUT, run->attempt };
+
     return run_is_ended(run) &&
            (run->output_bytes != 0 || run->log_bytes != 0 || run->files_bytes != 0) &&
-           base_is_self(n, str_of(run->node));
+           base_is_self(n, str_of(run->node)) && job_bodies_peek(n->dirs.rows, row, NULL) != 0;
 }
 
 static void store(struct node *n, const struct job_effect *fx)
@@ -98,7 +101,7 @@ static void store(struct node *n, const struct job_effect *fx)
         w->run = base_alloc(scope_of(w), sizeof *w->run, NULL);
         *w->run = *fx->run;
     }
-    if (wrote_here(n, fx->run)) {
+    if (wrote_files(n, fx->run)) {
         w->sync = base_alloc(scope_of(w), sizeof *w->sync, NULL);
         *w->sync = (struct sync_job){ n->dirs, w->id, fx->run->attempt };
         SCOPE_WORK(&w->sync, sync_work, store_end, w);
@@ -110,14 +113,6 @@ static void store(struct node *n, const struct job_effect *fx)
 }
 
 /* ---- effects ---- */
-
-static void launch(struct node *n, const struct run *run)
-{
-    struct doc *doc = runs_placing_doc(n, run->id);
-
-    INSIST(doc != NULL); /* it was placed just now */
-    executor_begin(n, run, doc);
-}
 
 static void ended(struct node *n, const struct run *run)
 {
@@ -145,7 +140,7 @@ static void carry_out(struct node *n, const struct job_effect *fx)
         runs_place(n, fx->run);
         return;
     case JOB_FX_LAUNCH:
-        launch(n, fx->run);
+        runs_place_launch(n, fx->run);
         return;
     case JOB_FX_STOP:
         if (!runs_batch_stop(n, fx->id) && !runs_remote_stop(n, fx->id, fx->attempt)) {

@@ -8,7 +8,7 @@
  *   on_image        which image that is, here and in the cluster
  *   placeable       what its programs need is known; could any node ever take it?
  *   claim           its key is free in the whole cluster
- *   keep_payload    the payload is durable
+ *   keep_payload    a large payload is durable; a small one is in memory, and goes with the record
  *   enqueue         the queue has it, and asks for STORE
  *   runs_fx_accept  store and holders have it: the answer
  */
@@ -54,7 +54,9 @@ struct payload_job {
     char from[64]; /* the file in spool/; "": the bytes below */
     char *bytes;
     size_t len;
-    char id[ULID_TEXT_CAP]; /* the file's lasting name; "" once the request answers for the file */
+    /* The file's lasting name. "": the file is small, and is read into the bytes; or the request
+     * answers for the file by now. */
+    char id[ULID_TEXT_CAP];
     int rc;
 };
 
@@ -71,8 +73,16 @@ static void payload_release(void *p)
 static void payload_work(void *p)
 {
     struct payload_job *job = p;
+    AUTO_BUF struct buf bytes = BUF_INIT(JOB_BODY_MAX);
 
-    job->rc = files_keep(job->spool, job->from, job->bytes, job->len, job->id);
+    if (job->id[0] != '\0') {
+        job->rc = files_keep(job->spool, job->from, job->bytes, job->len, job->id);
+        return;
+    }
+    job->rc = sys_read_file(job->spool, job->from, JOB_BODY_MAX, &bytes, NULL);
+    job->len = bytes.len;
+    job->bytes = buf_take(&bytes);
+    files_remove(job->spool, job->from);
 }
 
 static void payload_done(void *arg)
@@ -83,14 +93,21 @@ static void payload_done(void *arg)
         request_fail_store(r, r->keeping->rc);
         return;
     }
-    r->keeping->id[0] = '\0';
-    ulid_format(r->id, r->spool_name);
+    if (r->keeping->id[0] == '\0') {
+        r->inline_payload = TAKE(r->keeping->bytes);
+        r->inline_payload_len = r->keeping->len;
+    } else {
+        r->keeping->id[0] = '\0';
+        ulid_format(r->id, r->spool_name);
+    }
     enqueue(r);
 }
 
 static void keep_payload(struct request *r)
 {
-    if (r->run.payload_bytes == 0) {
+    const bool is_small = r->run.payload_bytes <= JOB_BODY_MAX;
+
+    if (r->run.payload_bytes == 0 || (is_small && r->inline_payload != NULL)) {
         enqueue(r);
         return;
     }
@@ -100,7 +117,9 @@ static void keep_payload(struct request *r)
     r->keeping->len = r->inline_payload_len;
     memcpy(r->keeping->from, r->spool_name, sizeof r->keeping->from);
     r->spool_name[0] = '\0';
-    ulid_format(r->id, r->keeping->id);
+    if (!is_small) {
+        ulid_format(r->id, r->keeping->id);
+    }
     SCOPE_WORK(&r->keeping, payload_work, payload_done, r);
 }
 
@@ -573,6 +592,17 @@ static void soon(struct request *r, const struct runs_submit_args *s, struct doc
     scope_defer_post(scope_of(r), &r->later, go_on, waiting_new(r, s));
 }
 
+static void payload_copy(struct request *r, struct str payload)
+{
+    if (payload.n != 0) {
+        r->inline_payload = mem_dup(payload.p, payload.n);
+        r->inline_payload_len = payload.n;
+        if (r->inline_payload == NULL) {
+            base_out_of_memory("a payload");
+        }
+    }
+}
+
 void runs_submit(struct node *n, const struct runs_submit_args *s, answer_run_fn *fn, void *arg)
 {
     struct request *r = request_new(n, REQUEST_SUBMIT, fn, arg);
@@ -592,13 +622,7 @@ void runs_submit(struct node *n, const struct runs_submit_args *s, answer_run_fn
             (void)str_copy(r->callback_secret, sizeof r->callback_secret, STR("/")); /* none */
         }
     }
-    if (s->payload.n != 0) {
-        r->inline_payload = mem_dup(s->payload.p, s->payload.n);
-        r->inline_payload_len = s->payload.n;
-        if (r->inline_payload == NULL) {
-            base_out_of_memory("a payload");
-        }
-    }
+    payload_copy(r, s->payload);
     if (runs_admits(n, 0, &error) != ANSWER_OK) {
         request_refuse(r, &error);
         return;
@@ -635,6 +659,7 @@ void runs_submit_document(struct node *n, struct job *job, struct str profile,
     (void)str_copy(r->profile, sizeof r->profile, profile);
     REQUIRE(str_copy(r->spool_name, sizeof r->spool_name, s->spool_name) == 0);
     run_cause_text(&s->cause, r->cause);
+    payload_copy(r, s->payload);
     if (runs_admits(n, s->payload_bytes, &error) == ANSWER_OK) {
         soon(r, s, doc);
     } else {
@@ -664,13 +689,8 @@ void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index
     memcpy(r->run.cause, batch->cause, sizeof r->run.cause);
     memcpy(r->run.entry_node, batch->entry_node, sizeof r->run.entry_node);
     runs_copy_choose(n, &r->run);
-    if (job->payload_len != 0) {
-        r->inline_payload = mem_dup(job->payload, job->payload_len);
-        if (r->inline_payload == NULL) {
-            base_out_of_memory("a payload");
-        }
-        r->inline_payload_len = r->run.payload_bytes = job->payload_len;
-    }
+    payload_copy(r, (struct str){ job->payload, job->payload_len });
+    r->run.payload_bytes = job->payload_len;
     choose_profile(r);
     learn_size(n, &r->run);
     runs_quota_size(n, &r->run);
@@ -715,6 +735,12 @@ void runs_fx_accept(struct node *n, const struct job_effect *fx)
      * runs_copy gives both up, or none. */
     r->spool_name[0] = '\0';
     *a = (struct accepting){ .node = n, .token = r->token, .seq = fx->seq, .id = fx->run->id };
+    if (r->inline_payload != NULL && r->inline_payload_len != 0) {
+        const struct job_body_key key = { a->id, JOB_BODY_PAYLOAD, 0 };
+        base_asked(job_store_stage_body(
+            n->store, key, (struct str){ r->inline_payload, r->inline_payload_len }, false));
+        r->inline_payload = mem_free(r->inline_payload);
+    }
     runs_copy_accept(n, fx->run, fx->seq);
     base_asked(job_store_accept_run(n->store, scope_of(a), fx->run,
                                     r->has_spec ? r->doc->job : NULL, str_of(r->key), on_accepted,

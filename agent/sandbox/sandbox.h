@@ -117,7 +117,9 @@ struct sandbox_spec {
     int stop_signal;      /* 1 to 64 */
     const struct digest *layers; /* DiffIDs, the lowest first; at least one; one may come again */
     size_t layers_len;
-    bool payload; /* spool/<run> is the payload: stdin and /run/agent/payload */
+    /* It has a payload, for stdin and /run/agent/payload: what comes along (sandbox_client_run),
+     * or else spool/<run>. */
+    bool payload;
     /* Files come along (sandbox_client_run) for /run/agent/secrets: a tmpfs, read-only before the
      * job starts, the files its user's own, mode 0444 (sandbox.strict: 0400). Such a run leaves no
      * core dump, neither in a file nor to a program of the host's: RLIMIT_CORE is 1, which the
@@ -267,12 +269,34 @@ void sandbox_dir_name(struct ulid run, uint32_t attempt, char dst[SANDBOX_DIR_CA
 /* The inverse; -EINVAL. */
 int sandbox_dir_parse(struct str name, struct ulid *ret_run, uint32_t *ret_attempt);
 
-/* One attempt's open files. Works while the run writes (for following) and after. Blocking file
- * reads: call it on a pool thread or for small pieces. */
+/* The files of an attempt's output. Pinned: rows and messages between nodes have this order. */
+enum sandbox_part {
+    SANDBOX_PART_STDOUT,
+    SANDBOX_PART_STDERR,
+    SANDBOX_PART_TAIL,
+    SANDBOX_PART_INDEX,
+    SANDBOX_PART_EXIT,
+    SANDBOX_PARTS
+};
+
+/* A row is all of those files as one value (sandbox_row.c). */
+enum { SANDBOX_ROW_PARTS_MAX = 64 * 1024, SANDBOX_ROW_MAX = SANDBOX_ROW_PARTS_MAX + 64 };
+/* Appends a row. -EFBIG: the parts have more than SANDBOX_ROW_PARTS_MAX bytes. -ENOMEM. */
+int sandbox_row_encode(const struct str parts[SANDBOX_PARTS], struct buf *out);
+/* The parts point into the row. -EBADMSG. */
+int sandbox_row_decode(struct str row, struct str ret[SANDBOX_PARTS]);
+
+/* One attempt's output: a row, or open files. Files can be read while the run writes (for
+ * following) and after, also when their directory has been removed meanwhile. Reading them blocks:
+ * call it on a pool thread or for small pieces. */
 struct sandbox_output;
 /* runs_dirfd: data_dir/runs. -ENOENT: there is no such attempt here. */
 int sandbox_output_open(int runs_dirfd, struct ulid run, uint32_t attempt,
                         struct sandbox_output **ret, struct err *e);
+int sandbox_output_of_row(struct str row, struct sandbox_output **ret); /* -EBADMSG, -ENOMEM */
+/* Appends the row of an output that is complete, without waiting for a disk. -EFBIG, -ENOMEM,
+ * -EAGAIN: the page cache lacks a part. */
+int sandbox_output_to_row(const struct sandbox_output *o, struct buf *out);
 struct sandbox_output *sandbox_output_free(struct sandbox_output *o); /* NULL is fine */
 
 struct sandbox_output_stat {
@@ -290,8 +314,9 @@ enum { SANDBOX_READ_MIN = 128 };
  * the gap. *ret_n == 0: nothing more for now (or for ever, when ended). */
 int sandbox_output_read(struct sandbox_output *o, enum sandbox_stream s, uint64_t *pos, void *dst,
                         size_t n, size_t *ret_n, struct err *e);
-/* The stdout file's descriptor, for sendfile and ranges; stays the owner's. -1: no file. */
-int sandbox_output_fd(const struct sandbox_output *o);
+/* One part as it is kept (common/sys/sys_body.h); it stays the owner's. */
+struct body;
+const struct body *sandbox_output_part(const struct sandbox_output *o, enum sandbox_part part);
 
 /* Both streams by time. Zero it to begin. */
 struct sandbox_merge {
@@ -320,7 +345,8 @@ struct sandbox_note {
     char text[SANDBOX_NOTE_MAX];
 };
 /* False: there is none. */
-bool sandbox_note_read(int exit_fd, enum sandbox_note_kind kind, struct sandbox_note *ret);
+bool sandbox_note_read(const struct body *exit_file, enum sandbox_note_kind kind,
+                       struct sandbox_note *ret);
 bool sandbox_output_note(struct sandbox_output *o, enum sandbox_note_kind kind,
                          struct sandbox_note *ret);
 
@@ -328,6 +354,29 @@ bool sandbox_output_note(struct sandbox_output *o, enum sandbox_note_kind kind,
 int sandbox_output_result(struct sandbox_output *o, struct sandbox_result *ret, struct err *e);
 
 /* ---- outputs that the agent writes itself, of a worker's runs (sys_scribe.c) ---- */
+
+/* What a worker wrote to one stream at one time. Pieces follow each other in a buffer. */
+struct sandbox_piece {
+    enum sandbox_stream stream;
+    int64_t wall_us;
+    struct str bytes;
+};
+int sandbox_piece_add(struct buf *pieces, const struct sandbox_piece *piece);
+bool sandbox_piece_next(struct str *pieces, struct sandbox_piece *ret); /* takes the first away */
+
+/* The exit record of a run that a worker had. */
+struct sandbox_answer {
+    struct sandbox_result result;
+    struct ulid worker;
+    uint32_t number; /* which of the worker's runs this was */
+};
+/* Fills in the result's counts of both streams, and appends the row of these pieces. log_bytes: as
+ * in struct sandbox_limits. -EFBIG: the output needs files. -ENOMEM. */
+int sandbox_row_of_pieces(struct str pieces, uint64_t log_bytes, struct sandbox_answer *a,
+                          struct buf *out);
+/* Reads worker and number again; zero when there are none. */
+void sandbox_output_worker(const struct sandbox_output *o, struct ulid *ret_worker,
+                           uint32_t *ret_number);
 
 /* A directory like an attempt's, which sandbox_output_open() reads. Blocks: for pool threads, one
  * at a time. */
@@ -340,12 +389,8 @@ struct sandbox_scribe *sandbox_scribe_free(struct sandbox_scribe *s); /* NULL is
 /* Appends what was written at wall_us. 0 or -Exxx. */
 int sandbox_scribe_add(struct sandbox_scribe *s, enum sandbox_stream stream, struct str bytes,
                        int64_t wall_us);
-/* Fills in r's counts of both streams, and writes it as the exit record, with the worker that had
- * the run and which of its runs that was. */
-int sandbox_scribe_end(struct sandbox_scribe *s, struct sandbox_result *r, struct ulid worker,
-                       uint32_t number);
-/* Reads those two again; zero when there are none. */
-void sandbox_scribe_worker(int exit_fd, struct ulid *ret_worker, uint32_t *ret_number);
+/* Fills in the result's counts of both streams, and writes the exit record. */
+int sandbox_scribe_end(struct sandbox_scribe *s, struct sandbox_answer *a);
 
 /* ---- a door that dials (sys_door.c) ---- */
 

@@ -207,6 +207,11 @@ void sandbox_index_entry_encode(enum sandbox_stream s, int64_t wall_us, uint64_t
 void sandbox_index_entry_decode(const uint8_t src[INDEX_ENTRY], enum sandbox_stream *ret_s,
                                 int64_t *ret_wall_us, uint64_t *ret_offset);
 
+/* The file `exit` of a worker's run: the worker stands between the places of the two notes. */
+enum { ANSWER_WORKER_AT = 896, ANSWER_SIZE = ANSWER_WORKER_AT + sizeof(struct ulid) + 4 };
+_Static_assert(ANSWER_SIZE <= (int)SANDBOX_RESPONSE_AT, "before the response");
+void sandbox_answer_encode(const struct sandbox_answer *a, uint8_t dst[ANSWER_SIZE]);
+
 /* ---- the launcher's own files in a run's directory ---- */
 
 /* File `sandbox`: what a later launcher needs to take a run up again. */

@@ -19,7 +19,7 @@ enum { SANDBOX_MSG_SIZE = 1536, SANDBOX_MSG_NUMBERS = 16, SANDBOX_READING_WORDS 
 enum sandbox_msg_type {
     SANDBOX_MSG_READY = 1, /* text: status */
     SANDBOX_MSG_PING = 2,
-    SANDBOX_MSG_RUN = 3,        /* run, attempt; fds: spec, secrets (if any) */
+    SANDBOX_MSG_RUN = 3,        /* run, attempt; fds: spec, payload (if value is 1), secrets */
     SANDBOX_MSG_STOP = 4,       /* run, attempt */
     SANDBOX_MSG_UNPACK = 6,     /* digest; fd: blob */
     SANDBOX_MSG_REMOVE_RUN = 7, /* run, attempt */
@@ -80,6 +80,8 @@ enum sandbox_hello_flag {
     SANDBOX_HELLO_IO = 8,
     SANDBOX_HELLO_SHARED_IDS = 16,
 };
+
+enum { SANDBOX_MSG_REQUEST_FDS = 3 }; /* the most that come with a message from the agent */
 
 struct sandbox_msg {
     uint32_t type; /* enum sandbox_msg_type */

@@ -216,6 +216,7 @@ static void waiting_drop(struct launcher *l, struct waiting_run *w)
     list_remove(&w->link);
     l->waiting_len--;
     fd_close(w->spec_fd);
+    fd_close(w->payload_fd);
     sandbox_secrets_drop(w->secrets_fd);
     mem_free(w);
 }
@@ -342,7 +343,8 @@ static int run_start(struct launcher *l, struct waiting_run *m, const struct san
     };
     AUTO_FD int payload = -1;
     if (spec->payload) {
-        o.payload = payload = sandbox_rundir_payload_open(l, spec->run, &o.payload_bytes, e);
+        o.payload = payload =
+            sandbox_rundir_payload_open(l, spec->run, m->payload_fd, &o.payload_bytes, e);
         if (payload < 0) {
             return payload;
         }
@@ -425,7 +427,7 @@ static bool run_wait(struct launcher *l, struct waiting_run *m)
         mem_free(w);
         return false;
     }
-    m->secrets_fd = -1; /* its own now */
+    m->secrets_fd = m->payload_fd = -1; /* its own now */
     list_push_back(&l->waiting, &w->link);
     l->waiting_len++;
     return true;
@@ -449,13 +451,14 @@ void sandbox_agent_slot_free(struct launcher *l)
     }
 }
 
-static void on_run(struct launcher *l, const struct sandbox_msg *m, int fds[2])
+static void on_run(struct launcher *l, const struct sandbox_msg *m, int *fds)
 {
     struct waiting_run w = {
         .run = m->run,
         .attempt = m->attempt,
         .spec_fd = fds[0],
-        .secrets_fd = fd_take(&fds[1]),
+        .payload_fd = m->value == 1 ? fd_take(&fds[1]) : -1,
+        .secrets_fd = fd_take(&fds[m->value == 1 ? 2 : 1]),
         .arrival_us = sys_mono_us(),
     };
     struct err e = { 0 };
@@ -465,6 +468,7 @@ static void on_run(struct launcher *l, const struct sandbox_msg *m, int fds[2])
     if (rc < 0 && !(rc == -EAGAIN && run_wait(l, &w))) {
         run_refused(l, &w, rc, e.text);
     }
+    fd_close(w.payload_fd);
     sandbox_secrets_drop(w.secrets_fd);
 }
 
@@ -525,7 +529,7 @@ static void tell_ready(const char *status)
     (void)sys_sd_notify(text);
 }
 
-static void agent_request(struct launcher *l, const struct sandbox_msg *m, int fd[2])
+static void agent_request(struct launcher *l, const struct sandbox_msg *m, int *fd)
 {
     switch ((enum sandbox_msg_type)m->type) {
     case SANDBOX_MSG_READY:
@@ -605,9 +609,9 @@ void sandbox_agent_on_sock(struct launcher *l, uint32_t events)
     for (int i = 0; i < 64 && l->agent_sock.fd >= 0; i++) {
         uint8_t bytes[SANDBOX_MSG_SIZE + 1];
         struct sandbox_msg m;
-        int fd[2] = { -1, -1 };
+        int fd[SANDBOX_MSG_REQUEST_FDS] = { -1, -1, -1 };
         size_t fds = 0;
-        ssize_t n = sys_recv_fds(l->agent_sock.fd, bytes, sizeof(bytes), fd, 2, &fds);
+        ssize_t n = sys_recv_fds(l->agent_sock.fd, bytes, sizeof(bytes), fd, ARRAY_LEN(fd), &fds);
         if (n == -EAGAIN) {
             return;
         }
@@ -618,7 +622,8 @@ void sandbox_agent_on_sock(struct launcher *l, uint32_t events)
         } else {
             agent_request(l, &m, fd);
         }
-        fd_close(fd[0]);
-        fd_close(fd[1]);
+        for (size_t k = 0; k < ARRAY_LEN(fd); k++) {
+            fd_close(fd[k]);
+        }
     }
 }

@@ -391,8 +391,9 @@ bool sandbox_rundir_recycle(struct launcher *l, const char *name, int dir);
 /* The spare directory becomes the run's. -EEXIST: that has one. */
 int sandbox_rundir_name(const struct slot *s, struct ulid run, uint32_t attempt, struct err *e);
 void sandbox_rundir_drop_spares(struct launcher *l);
-/* spool/<run>, checked: the descriptor, or -Exxx. */
-int sandbox_rundir_payload_open(struct launcher *l, struct ulid run, uint64_t *ret_bytes,
+/* The memory file that came with the request, or (-1) spool/<run>, checked: a new descriptor, or
+ * -Exxx. */
+int sandbox_rundir_payload_open(struct launcher *l, struct ulid run, int given, uint64_t *ret_bytes,
                                 struct err *e);
 /* The payload becomes the one file of a layer of its own, dir/in, the topmost: readable inside as
  * /run/agent/payload, without a mount that would tell a host path. */
@@ -530,6 +531,7 @@ struct waiting_run {
     struct ulid run;
     uint32_t attempt;
     int spec_fd;
+    int payload_fd; /* -1: it has none, or spool/ has it */
     int secrets_fd; /* -1 */
     uint64_t arrival_us;
     bool stop_asked;

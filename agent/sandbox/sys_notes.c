@@ -8,6 +8,7 @@
 
 #include "agent/sandbox/sys_sandbox.h"
 #include "common/cur.h"
+#include "common/sys/sys_body.h"
 
 enum { NOTE_HEAD = 10 };
 
@@ -22,10 +23,11 @@ static const struct {
                                 SANDBOX_RESPONSE_AT },
 };
 
-bool sandbox_note_read(int exit_fd, enum sandbox_note_kind kind, struct sandbox_note *ret)
+bool sandbox_note_read(const struct body *exit_file, enum sandbox_note_kind kind,
+                       struct sandbox_note *ret)
 {
     uint8_t bytes[NOTE_HEAD + SANDBOX_NOTE_MAX];
-    ssize_t n = sys_pread_full(exit_fd, bytes, NOTE_HEAD + kinds[kind].max, kinds[kind].at);
+    ssize_t n = body_pread(exit_file, bytes, NOTE_HEAD + kinds[kind].max, kinds[kind].at);
     struct cur c;
 
     cur_init(&c, bytes, n > 0 ? (size_t)n : 0);
@@ -59,9 +61,10 @@ void sandbox_note_take(int exit_fd, enum sandbox_note_kind kind)
 {
     uint8_t bytes[NOTE_HEAD + SANDBOX_NOTE_MAX];
     const size_t n = job_file_read(kind, bytes + NOTE_HEAD);
+    const struct body exit_file = body_borrow(exit_fd);
     struct sandbox_note old;
 
-    if (n == 0 || (sandbox_note_read(exit_fd, kind, &old) && old.len == n &&
+    if (n == 0 || (sandbox_note_read(&exit_file, kind, &old) && old.len == n &&
                    memcmp(old.text, bytes + NOTE_HEAD, n) == 0)) {
         return;
     }

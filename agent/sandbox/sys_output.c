@@ -1,29 +1,51 @@
 /* A run's outputs, as the agent reads them: while init writes, and after. */
 #include <errno.h>
 #include <fcntl.h>
+#include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #include "agent/sandbox/sandbox_internal.h"
+#include "common/cur.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
+#include "common/sys/sys_body.h"
 
-enum { OUTPUT_FILES = 3 };
+static const char *const names[SANDBOX_PARTS] = { "stdout", "stderr", "stderr.tail", "index",
+                                                  "exit" };
 
 struct sandbox_output {
-    int dir;
-    int out;
-    int err;
-    int tail;
-    int index;
+    int dir; /* -1: it is a row */
+    struct body parts[SANDBOX_PARTS];
 };
 
-static int open_file(int dir, const char *name)
+/* A reader may have come while the directory was being filled: it opens what was missing then. */
+static const struct body *part_of(struct sandbox_output *o, enum sandbox_part part)
 {
-    int fd = openat(dir, name, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
-    return fd < 0 ? -errno : fd;
+    if (!body_exists(&o->parts[part]) && o->dir >= 0) {
+        (void)body_of_file(o->dir, names[part], &o->parts[part]);
+    }
+    return &o->parts[part];
+}
+
+/* The launcher renames a directory before it removes the files or gives them to another run, and it
+ * gives away no file that is open. So files that are opened first, and then still found under the
+ * attempt's name, are the attempt's for as long as they stay open. */
+static int open_parts(struct sandbox_output *o, int runs_dirfd, const char *name)
+{
+    /* A directory that the agent fills gets stdout when the others are there. */
+    int rc = body_of_file(o->dir, names[SANDBOX_PART_STDOUT], &o->parts[0]);
+
+    for (size_t i = 1; rc == 0 && i < SANDBOX_PARTS; i++) {
+        rc = body_of_file(o->dir, names[i], &o->parts[i]);
+        rc = rc == -ENOENT ? 0 : rc;
+    }
+    /* Removal without a rename begins with stdout. */
+    char path[SANDBOX_DIR_CAP + 8];
+    (void)snprintf(path, sizeof path, "%s/stdout", name);
+    return faccessat(runs_dirfd, path, F_OK, 0) != 0 ? -errno : rc;
 }
 
 int sandbox_output_open(int runs_dirfd, struct ulid run, uint32_t attempt,
@@ -35,47 +57,79 @@ int sandbox_output_open(int runs_dirfd, struct ulid run, uint32_t attempt,
     if (dir < 0) {
         return err_set(e, -errno, "open the run's directory '%s'", name);
     }
-    /* A directory that the agent fills gets this file when the others are there. */
-    AUTO_FD int out = open_file(dir, "stdout");
-    if (out == -ENOENT) {
-        return err_set(e, out, "open the output in the run's directory '%s'", name);
-    }
     struct sandbox_output *o = mem_zalloc(sizeof(*o));
     if (o == NULL) {
         return err_set(e, -ENOMEM, "open the run's directory '%s'", name);
     }
-    o->out = fd_take(&out);
-    o->err = open_file(dir, "stderr");
-    o->tail = open_file(dir, "stderr.tail");
-    o->index = open_file(dir, "index");
     o->dir = fd_take(&dir);
+    const int rc = open_parts(o, runs_dirfd, name);
+    if (rc != 0) {
+        sandbox_output_free(o);
+        return err_set(e, rc, "open the output in the run's directory '%s'", name);
+    }
     *ret = o;
     return 0;
+}
+
+int sandbox_output_of_row(struct str row, struct sandbox_output **ret)
+{
+    struct str parts[SANDBOX_PARTS];
+    int rc = sandbox_row_decode(row, parts);
+    struct sandbox_output *o = rc == 0 ? mem_zalloc(sizeof(*o)) : NULL;
+    if (o == NULL) {
+        return rc != 0 ? rc : -ENOMEM;
+    }
+    o->dir = -1;
+    for (size_t i = 0; rc == 0 && i < SANDBOX_PARTS; i++) {
+        rc = body_of_bytes(parts[i], &o->parts[i]);
+    }
+    if (rc != 0) {
+        sandbox_output_free(o);
+        return rc;
+    }
+    *ret = o;
+    return 0;
+}
+
+int sandbox_output_to_row(const struct sandbox_output *o, struct buf *out)
+{
+    AUTO_BUF struct buf all = BUF_INIT(SANDBOX_ROW_PARTS_MAX);
+    struct str parts[SANDBOX_PARTS];
+    size_t at[SANDBOX_PARTS + 1] = { 0 };
+    for (size_t i = 0; i < SANDBOX_PARTS; i++) {
+        const int rc = body_read_cached(&o->parts[i], SANDBOX_ROW_PARTS_MAX - all.len, &all);
+        if (rc != 0 && rc != -ENOENT) {
+            return rc;
+        }
+        at[i + 1] = all.len;
+    }
+    for (size_t i = 0; i < SANDBOX_PARTS; i++) {
+        parts[i] = (struct str){ buf_cstr(&all) + at[i], at[i + 1] - at[i] };
+    }
+    return sandbox_row_encode(parts, out);
 }
 
 struct sandbox_output *sandbox_output_free(struct sandbox_output *o)
 {
     if (o != NULL) {
-        fd_close(o->out);
-        fd_close(o->err);
-        fd_close(o->tail);
-        fd_close(o->index);
+        for (size_t i = 0; i < SANDBOX_PARTS; i++) {
+            body_release(&o->parts[i]);
+        }
         fd_close(o->dir);
         mem_free(o);
     }
     return NULL;
 }
 
-int sandbox_output_fd(const struct sandbox_output *o)
+const struct body *sandbox_output_part(const struct sandbox_output *o, enum sandbox_part part)
 {
-    return o->out < 0 ? -1 : o->out;
+    return &o->parts[part];
 }
 
 int sandbox_output_result(struct sandbox_output *o, struct sandbox_result *ret, struct err *e)
 {
     uint8_t bytes[SANDBOX_RECORD_SIZE];
-    AUTO_FD int fd = open_file(o->dir, "exit");
-    ssize_t n = fd < 0 ? fd : sys_pread_full(fd, bytes, sizeof(bytes), 0);
+    ssize_t n = body_pread(part_of(o, SANDBOX_PART_EXIT), bytes, sizeof(bytes), 0);
     if (n < 0) {
         return err_set(e, (int)n, "read the run's file 'exit'");
     }
@@ -90,22 +144,25 @@ int sandbox_output_result(struct sandbox_output *o, struct sandbox_result *ret, 
 bool sandbox_output_note(struct sandbox_output *o, enum sandbox_note_kind kind,
                          struct sandbox_note *ret)
 {
-    AUTO_FD int fd = open_file(o->dir, "exit");
-    return fd >= 0 && sandbox_note_read(fd, kind, ret);
+    return sandbox_note_read(part_of(o, SANDBOX_PART_EXIT), kind, ret);
 }
 
-/* A reader may have come while the directory was being filled: it opens what was missing then. */
+void sandbox_output_worker(const struct sandbox_output *o, struct ulid *ret_worker,
+                           uint32_t *ret_number)
+{
+    uint8_t bytes[ANSWER_SIZE - ANSWER_WORKER_AT];
+    const ssize_t n =
+        body_pread(&o->parts[SANDBOX_PART_EXIT], bytes, sizeof(bytes), ANSWER_WORKER_AT);
+    struct cur c;
+    cur_init(&c, bytes, n == (ssize_t)sizeof(bytes) ? sizeof(bytes) : 0);
+    cur_copy(&c, ret_worker->b, sizeof(ret_worker->b));
+    *ret_number = cur_le32(&c);
+}
+
 static bool has_streams(struct sandbox_output *o)
 {
-    o->err = o->err == -ENOENT ? open_file(o->dir, "stderr") : o->err;
-    o->index = o->index == -ENOENT ? open_file(o->dir, "index") : o->index;
-    return o->out >= 0 && o->err >= 0;
-}
-
-static uint64_t file_size(int fd)
-{
-    struct stat st;
-    return fd >= 0 && fstat(fd, &st) == 0 && st.st_size > 0 ? (uint64_t)st.st_size : 0;
+    (void)part_of(o, SANDBOX_PART_INDEX);
+    return body_exists(part_of(o, SANDBOX_PART_STDERR));
 }
 
 /* The log's shape and how long it is so far. Before the tail has a header, all is in the head. */
@@ -121,16 +178,14 @@ static struct log_state log_state(struct sandbox_output *o, enum sandbox_stream 
     struct log_state st = { .live = sandbox_output_result(o, &r, NULL) < 0 };
     uint8_t header[LOG_HEADER];
     if (s == SANDBOX_STDOUT) {
-        st.total = file_size(o->out);
+        st.total = body_size(&o->parts[SANDBOX_PART_STDOUT]);
         st.shape = (struct log_shape){ .head = UINT64_MAX, .ring = 1 };
         return st;
     }
-    if (o->tail == -ENOENT) { /* a scribe makes it when the log outgrows its head */
-        o->tail = open_file(o->dir, "stderr.tail");
-    }
-    if (o->tail < 0 || sys_pread_full(o->tail, header, sizeof(header), 0) != LOG_HEADER ||
+    /* A scribe makes the tail when the log outgrows its head. */
+    if (body_pread(part_of(o, SANDBOX_PART_TAIL), header, sizeof(header), 0) != LOG_HEADER ||
         sandbox_log_header_decode(header, &st.shape, &st.total) < 0) {
-        st.total = file_size(o->err);
+        st.total = body_size(&o->parts[SANDBOX_PART_STDERR]);
         st.shape = (struct log_shape){ .head = UINT64_MAX, .ring = 1 };
     }
     return st;
@@ -142,7 +197,7 @@ int sandbox_output_stat(struct sandbox_output *o, enum sandbox_stream s,
     struct sandbox_result r = { .reason = SANDBOX_LOST };
     char mark[LOG_MARK_MAX];
     if (!has_streams(o)) {
-        return err_set(e, o->out < 0 ? o->out : o->err, "open the run's output");
+        return err_set(e, -ENOENT, "open the run's output");
     }
     *ret = (struct sandbox_output_stat){ .ended = sandbox_output_result(o, &r, NULL) == 0 };
     struct log_state st = log_state(o, s);
@@ -178,9 +233,10 @@ static int read_log(struct sandbox_output *o, uint64_t *pos, void *dst, size_t n
             return 0;
         }
         size_t want = p.n < n ? (size_t)p.n : n;
-        ssize_t got = p.where == LOG_HEAD
-                          ? sys_pread_full(o->err, dst, want, p.offset)
-                          : sys_pread_full(o->tail, dst, want, LOG_HEADER + p.offset);
+        ssize_t got =
+            p.where == LOG_HEAD
+                ? body_pread(&o->parts[SANDBOX_PART_STDERR], dst, want, p.offset)
+                : body_pread(&o->parts[SANDBOX_PART_TAIL], dst, want, LOG_HEADER + p.offset);
         if (got < 0) {
             return err_set(e, (int)got, "read the run's log");
         }
@@ -203,12 +259,12 @@ int sandbox_output_read(struct sandbox_output *o, enum sandbox_stream s, uint64_
 {
     REQUIRE(n >= SANDBOX_READ_MIN);
     if (!has_streams(o)) {
-        return err_set(e, o->out < 0 ? o->out : o->err, "open the run's output");
+        return err_set(e, -ENOENT, "open the run's output");
     }
     if (s == SANDBOX_STDERR) {
         return read_log(o, pos, dst, n, ret_n, e);
     }
-    ssize_t got = sys_pread_full(o->out, dst, n, *pos);
+    ssize_t got = body_pread(&o->parts[SANDBOX_PART_STDOUT], dst, n, *pos);
     if (got < 0) {
         return err_set(e, (int)got, "read the run's output");
     }
@@ -223,8 +279,8 @@ static bool index_read(const struct sandbox_output *o, uint64_t entry, enum sand
                        int64_t *ret_wall_us, uint64_t *ret_offset)
 {
     uint8_t bytes[INDEX_ENTRY];
-    if (o->index < 0 || sys_pread_full(o->index, bytes, sizeof(bytes), entry * INDEX_ENTRY) !=
-                            (ssize_t)sizeof(bytes)) {
+    if (body_pread(&o->parts[SANDBOX_PART_INDEX], bytes, sizeof(bytes), entry * INDEX_ENTRY) !=
+        (ssize_t)sizeof(bytes)) {
         return false;
     }
     sandbox_index_entry_decode(bytes, ret_s, ret_wall_us, ret_offset);
@@ -313,12 +369,12 @@ int sandbox_output_timed(struct sandbox_output *o, enum sandbox_stream s, struct
 int sandbox_output_seek(struct sandbox_output *o, enum sandbox_stream s, int64_t wall_us,
                         uint64_t *ret_pos, struct err *e)
 {
-    uint64_t n = file_size(o->index) / INDEX_ENTRY;
+    uint64_t n = body_size(&o->parts[SANDBOX_PART_INDEX]) / INDEX_ENTRY;
     enum sandbox_stream got;
     int64_t wall;
     uint64_t offset;
-    if (o->index < 0) {
-        return err_set(e, o->index, "open the run's index");
+    if (!body_exists(&o->parts[SANDBOX_PART_INDEX])) {
+        return err_set(e, -ENOENT, "open the run's index");
     }
     for (uint64_t i = 0; i < n && index_read(o, i, &got, &wall, &offset); i++) {
         if (got == s && wall >= wall_us) {

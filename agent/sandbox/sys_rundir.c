@@ -25,11 +25,29 @@ static int make_file(int dir, const char *name)
     return fd < 0 ? -errno : fd;
 }
 
-int sandbox_rundir_payload_open(struct launcher *l, struct ulid run, uint64_t *ret_bytes,
+/* Small enough to be copied into the smallest sandbox: a memory file cannot become a layer. */
+static int payload_take(int given, uint64_t *ret_bytes, struct err *e)
+{
+    enum { GIVEN_MAX = 32 * 1024, SEALS = F_SEAL_WRITE | F_SEAL_SHRINK | F_SEAL_GROW };
+    const int seals = fcntl(given, F_GET_SEALS);
+    struct stat st;
+    if (seals < 0 || (seals & SEALS) != SEALS || fstat(given, &st) < 0 || st.st_size > GIVEN_MAX) {
+        return err_say(e, -EINVAL, "the payload is no sealed memory file of up to %d bytes",
+                       GIVEN_MAX);
+    }
+    *ret_bytes = (uint64_t)st.st_size;
+    const int fd = fd_dup(given, 3);
+    return fd < 0 ? err_set(e, fd, "keep the payload") : fd;
+}
+
+int sandbox_rundir_payload_open(struct launcher *l, struct ulid run, int given, uint64_t *ret_bytes,
                                 struct err *e)
 {
     struct stat st;
     char id[ULID_TEXT_CAP];
+    if (given >= 0) {
+        return payload_take(given, ret_bytes, e);
+    }
     ulid_format(run, id);
     AUTO_FD int fd =
         sys_open_beneath(l->spool, id, O_RDONLY | O_NONBLOCK, 0, SYS_NO_SYMLINKS | SYS_NO_XDEV);

@@ -7,12 +7,9 @@
 #include "agent/sandbox/sys_sandbox.h"
 #include "common/mem.h"
 
-/* In the file `exit`, between the places of its two notes. */
-enum { WORKER_AT = 896, WORKER_SIZE = sizeof(struct ulid) + 4 };
-_Static_assert(WORKER_AT + WORKER_SIZE <= (int)SANDBOX_RESPONSE_AT, "before the response");
-
 struct sandbox_scribe {
     int dir;
+    int exit_file;
     struct pump pump;
 };
 
@@ -33,10 +30,11 @@ static void scribe_resume(struct sandbox_scribe *s)
 {
     struct pump_stream *log = &s->pump.err;
     uint8_t header[LOG_HEADER];
-    (void)unlinkat(s->dir, "exit", 0);
     s->pump.index_len = size_of(s->pump.index) / INDEX_ENTRY;
     log->total = size_of(log->file);
-    log->tail = openat(s->dir, "stderr.tail", O_RDWR | O_NOFOLLOW | O_CLOEXEC);
+    if (log->tail < 0) {
+        log->tail = openat(s->dir, "stderr.tail", O_RDWR | O_NOFOLLOW | O_CLOEXEC);
+    }
     if (log->tail >= 0 && sys_pread_full(log->tail, header, sizeof(header), 0) == LOG_HEADER) {
         (void)sandbox_log_header_decode(header, &log->shape, &log->total);
     } else if (log->total > log->shape.head) { /* sandbox.log_bytes was higher then */
@@ -59,16 +57,20 @@ int sandbox_scribe_new(int dirfd, struct ulid run, uint32_t attempt, uint64_t lo
         return -ENOMEM;
     }
     s->dir = sys_open_dir(dirfd, name, true);
-    const int index = s->dir < 0 ? s->dir : make_file(s->dir, "index", 0);
+    const struct log_shape shape = sandbox_log_shape_of(log_bytes);
+    /* The directory of a small output is removed at the run's end, so a reader has to find every
+     * file at once. Only a log with a short head has a tail and is small. */
+    const int tail = s->dir >= 0 && shape.head < SANDBOX_ROW_PARTS_MAX
+                         ? make_file(s->dir, "stderr.tail", 0)
+                         : -1;
+    s->exit_file = s->dir < 0 ? s->dir : make_file(s->dir, "exit", fresh ? 0 : O_TRUNC);
+    const int index = s->exit_file < 0 ? s->exit_file : make_file(s->dir, "index", 0);
     const int err = index < 0 ? index : make_file(s->dir, "stderr", 0);
     /* The last one: a reader that finds it finds the others. */
     const int out = err < 0 ? err : make_file(s->dir, "stdout", fresh ? 0 : O_TRUNC);
     s->pump = (struct pump){
         .out = { .file = out, .tail = -1, .id = SANDBOX_STDOUT, .cap = UINT64_MAX },
-        .err = { .file = err,
-                 .tail = -1,
-                 .id = SANDBOX_STDERR,
-                 .shape = sandbox_log_shape_of(log_bytes) },
+        .err = { .file = err, .tail = tail, .id = SANDBOX_STDERR, .shape = shape },
         .index = index,
     };
     if (out < 0) {
@@ -86,6 +88,7 @@ struct sandbox_scribe *sandbox_scribe_free(struct sandbox_scribe *s)
 {
     if (s != NULL) {
         fd_close(s->dir);
+        fd_close(s->exit_file);
         fd_close(s->pump.out.file);
         fd_close(s->pump.err.file);
         fd_close(s->pump.err.tail);
@@ -107,28 +110,15 @@ int sandbox_scribe_add(struct sandbox_scribe *s, enum sandbox_stream stream, str
     return sandbox_pump_put(&s->pump, to, bytes, wall_us);
 }
 
-int sandbox_scribe_end(struct sandbox_scribe *s, struct sandbox_result *r, struct ulid worker,
-                       uint32_t number)
+int sandbox_scribe_end(struct sandbox_scribe *s, struct sandbox_answer *a)
 {
-    uint8_t record[WORKER_AT + WORKER_SIZE] = { 0 };
+    struct sandbox_result *r = &a->result;
+    uint8_t record[ANSWER_SIZE];
+
     r->stdout_bytes = r->stdout_kept = s->pump.out.kept;
     r->stderr_bytes = s->pump.err.total;
     r->stderr_kept = s->pump.err.kept;
     r->stderr_truncated = s->pump.err.truncated || s->pump.err.error != 0;
-    sandbox_record_encode(r, record);
-    memcpy(record + WORKER_AT, worker.b, sizeof(worker.b));
-    sandbox_put_le(record + WORKER_AT + sizeof(worker.b), number, sizeof(number));
-    AUTO_FD int fd = make_file(s->dir, "exit", 0);
-    return fd < 0 ? fd : sys_write_full(fd, record, sizeof(record));
-}
-
-void sandbox_scribe_worker(int exit_fd, struct ulid *ret_worker, uint32_t *ret_number)
-{
-    uint8_t bytes[WORKER_SIZE];
-    struct cur c;
-    cur_init(&c, bytes,
-             sys_pread_full(exit_fd, bytes, sizeof(bytes), WORKER_AT) == WORKER_SIZE ? WORKER_SIZE
-                                                                                     : 0);
-    cur_copy(&c, ret_worker->b, sizeof(ret_worker->b));
-    *ret_number = cur_le32(&c);
+    sandbox_answer_encode(a, record);
+    return sys_write_full(s->exit_file, record, sizeof(record));
 }

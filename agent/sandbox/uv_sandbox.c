@@ -14,12 +14,14 @@
 #include "common/log.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
+#include "common/sys/sys_body.h"
 
 enum { WAITING_MAX = 4096, MESSAGES_PER_TURN = 64, CLIENT_MAGIC = 0x53434c49 };
+enum { FDS = SANDBOX_MSG_REQUEST_FDS };
 
 struct waiting {
     struct list link;
-    int fd[2]; /* -1: none */
+    int fd[FDS]; /* -1: none */
     uint8_t bytes[SANDBOX_MSG_SIZE];
 };
 
@@ -46,8 +48,9 @@ static void client_on_poll(uv_poll_t *poll, int status, int events);
 static void waiting_free(struct sandbox_client *c, struct waiting *w)
 {
     list_remove(&w->link);
-    fd_close(w->fd[0]);
-    fd_close(w->fd[1]);
+    for (size_t i = 0; i < FDS; i++) {
+        fd_close(w->fd[i]);
+    }
     mem_free(w);
     c->waiting_len--;
 }
@@ -69,7 +72,7 @@ static void client_hung_up(struct loop_defer *d)
     c->events->lost(c->arg, c->why);
 }
 
-static int client_queue(struct sandbox_client *c, const uint8_t *bytes, const int fd[2])
+static int client_queue(struct sandbox_client *c, const uint8_t *bytes, const int fd[FDS])
 {
     if (c->waiting_len >= WAITING_MAX) {
         return -ENOBUFS;
@@ -78,11 +81,13 @@ static int client_queue(struct sandbox_client *c, const uint8_t *bytes, const in
     if (w == NULL) {
         return -ENOMEM;
     }
-    for (size_t i = 0; i < 2; i++) {
+    for (size_t i = 0; i < FDS; i++) {
         w->fd[i] = fd[i] < 0 ? -1 : fd_dup(fd[i], 3);
         if (fd[i] >= 0 && w->fd[i] < 0) {
             int rc = w->fd[i];
-            fd_close(i > 0 ? w->fd[0] : -1);
+            while (i > 0) {
+                fd_close(w->fd[--i]);
+            }
             mem_free(w);
             return rc;
         }
@@ -93,13 +98,17 @@ static int client_queue(struct sandbox_client *c, const uint8_t *bytes, const in
     return uv_poll_start(&c->poll, UV_READABLE | UV_WRITABLE | UV_DISCONNECT, client_on_poll);
 }
 
-/* A second descriptor only behind a first. */
-static size_t fds_of(const int fd[2])
+/* The descriptors come first, then -1. */
+static size_t fds_of(const int fd[FDS])
 {
-    return fd[0] < 0 ? 0 : fd[1] < 0 ? 1 : 2;
+    size_t n = 0;
+    while (n < FDS && fd[n] >= 0) {
+        n++;
+    }
+    return n;
 }
 
-static int client_send_two(struct sandbox_client *c, const struct sandbox_msg *m, const int fd[2])
+static int client_send_fds(struct sandbox_client *c, const struct sandbox_msg *m, const int fd[FDS])
 {
     uint8_t bytes[SANDBOX_MSG_SIZE];
     REQUIRE(c->magic == CLIENT_MAGIC);
@@ -123,8 +132,8 @@ static int client_send_two(struct sandbox_client *c, const struct sandbox_msg *m
 
 static int client_send(struct sandbox_client *c, const struct sandbox_msg *m, int fd)
 {
-    const int fds[2] = { fd, -1 };
-    return client_send_two(c, m, fds);
+    const int fds[FDS] = { fd, -1, -1 };
+    return client_send_fds(c, m, fds);
 }
 
 static void client_flush(struct sandbox_client *c)
@@ -427,13 +436,14 @@ static int seal_secrets(struct str secrets, int *ret, struct err *e)
 }
 
 int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec,
-                       struct str secrets, struct err *e)
+                       struct str secrets, const struct body *payload, struct err *e)
 {
     AUTO_FD int fd = -1;
     AUTO_FD int secrets_fd = -1;
     const struct sandbox_msg m = { .type = SANDBOX_MSG_RUN,
                                    .run = spec->run,
-                                   .attempt = spec->attempt };
+                                   .attempt = spec->attempt,
+                                   .value = payload != NULL ? 1 : 0 };
     int rc = seal_spec(spec, &fd, e);
     if (rc < 0) {
         return rc;
@@ -441,8 +451,13 @@ int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec
     if (secrets.n != 0 && (rc = seal_secrets(secrets, &secrets_fd, e)) < 0) {
         return rc;
     }
-    const int fds[2] = { fd, secrets_fd };
-    rc = client_send_two(c, &m, fds);
+    AUTO_FD int payload_fd = payload != NULL ? body_open(payload) : -1;
+    if (payload != NULL && payload_fd < 0) {
+        return err_set(e, payload_fd, "make a memory file for the payload");
+    }
+    const int fds[FDS] = { fd, payload != NULL ? payload_fd : secrets_fd,
+                           payload != NULL ? secrets_fd : -1 };
+    rc = client_send_fds(c, &m, fds);
     return rc < 0 ? err_set(e, rc, "ask the launcher") : 0;
 }
 

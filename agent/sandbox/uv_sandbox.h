@@ -102,10 +102,11 @@ int sandbox_client_start(struct loop *l, int fd, const struct sandbox_client_eve
 void sandbox_client_close(struct sandbox_client *c, void (*on_closed)(void *arg), void *arg);
 
 /* secrets: what sandbox_secrets_encode() made, for a spec with secrets; else empty.
+ * payload: of up to 32 KiB, for a spec with a payload; NULL: that is a file in spool/.
  * 0: asked, an event will come. -EINVAL (the spec), -ENOBUFS (too many requests wait), -EPIPE (the
  * launcher is gone), -ENOMEM. */
 int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec,
-                       struct str secrets, struct err *e);
+                       struct str secrets, const struct body *payload, struct err *e);
 /* The job's stop signal, after its grace SIGKILL; the end comes as ended, reason STOPPED. Nothing
  * happens when it is over already. */
 int sandbox_client_stop(struct sandbox_client *c, struct ulid run, uint32_t attempt);

@@ -13,6 +13,7 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include "agent/base/uv_bodies.h"
 #include "agent/triggers/after.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/mem.h"
@@ -423,7 +424,7 @@ static int copy_run(struct payload_job *job, struct ulid run, uint32_t attempt, 
                     struct err *e)
 {
     struct sandbox_output *o = NULL;
-    int rc = runs_output_open(&job->dirs, run, attempt, &o, e);
+    int rc = bodies_open_output(&job->dirs, run, attempt, &o, e);
 
     rc = rc == 0 ? copy_output(job, o, fd, e) : rc;
     sandbox_output_free(o);

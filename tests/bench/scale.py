@@ -65,6 +65,7 @@ def copy_history(node: bench.Node, many: int) -> None:
     with contextlib.closing(sqlite3.connect(data / "db/agent.db")) as db, db:
         _, *row, record, spec = db.execute("SELECT * FROM run LIMIT 1").fetchone()
         old = json.loads(record)["id"]
+        (output,) = db.execute("SELECT bytes FROM body WHERE kind = 1").fetchone()
         # A start looks at the runs that ended last, for their call-backs. The copies ended earlier.
         columns = [name for _, name, *_ in db.execute("PRAGMA table_info(run)")]
         row[columns.index("ended") - 1] -= 3600 * 1_000_000
@@ -73,7 +74,7 @@ def copy_history(node: bench.Node, many: int) -> None:
             text = "".join(DIGITS[number >> shift & 31] for shift in range(125, -1, -5))
             db.execute("INSERT INTO run VALUES(?,?,?,?,?,?,?,?,?,?,?)",
                        (number.to_bytes(16, "big"), *row, record.replace(old, text), spec))
-            (data / "runs" / f"{text}.1").mkdir()
+            db.execute("INSERT INTO body VALUES(?,1,1,0,?)", (number.to_bytes(16, "big"), output))
         db.execute("UPDATE run_count SET n = n + ? WHERE n > 0", (many,))
 
 

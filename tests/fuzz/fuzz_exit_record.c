@@ -1,5 +1,6 @@
 /* Any bytes as the files of a run's directory and of an image: record, usage, state, log header,
- * passwd. The first byte picks one; checksums are made right, so that what is behind them is met.
+ * passwd, a row. The first byte picks one; checksums are made right, so that what is behind them is
+ * met.
  */
 #include <stddef.h>
 #include <stdint.h>
@@ -71,12 +72,30 @@ static void as_log(const uint8_t *data, size_t n)
     }
 }
 
+static void as_row(const uint8_t *data, size_t n)
+{
+    AUTO_BUF struct buf again = BUF_INIT(SANDBOX_ROW_MAX);
+    const struct str row = { (const char *)data, n };
+    struct sandbox_answer answer = { .result = { .reason = SANDBOX_EXIT } };
+    struct str parts[SANDBOX_PARTS];
+    if (sandbox_row_decode(row, parts) == 0 && sandbox_row_encode(parts, &again) == 0 &&
+        !str_eq(row, buf_str(&again))) {
+        abort();
+    }
+    buf_reset(&again);
+    if (sandbox_row_of_pieces(row, 4096, &answer, &again) == 0 &&
+        sandbox_row_decode(buf_str(&again), parts) != 0) {
+        abort();
+    }
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t n)
 {
     static uint8_t bytes[STATE_MAX];
     if (n < 1) {
         return 0;
     }
+    as_row(data, n);
     size_t rest = n - 1 < sizeof(bytes) ? n - 1 : sizeof(bytes);
     memset(bytes, 0, sizeof(bytes));
     memcpy(bytes, data + 1, rest);

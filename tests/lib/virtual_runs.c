@@ -1,4 +1,5 @@
 #include "tests/lib/virtual_runs.h"
+#include "agent/base/uv_bodies.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -323,7 +324,7 @@ static void look_at_output(const struct question *q, const struct run *run)
     if (run->output_bytes == 0 || run_owner(run) != all.ids[q->host->i] || q->x->times > 1) {
         return;
     }
-    int rc = runs_output_open(&q->host->node->dirs, run->id, run->attempt, &o, NULL);
+    int rc = bodies_open_output(&q->host->node->dirs, run->id, run->attempt, &o, NULL);
     rc = rc == 0 ? sandbox_output_stat(o, SANDBOX_STDOUT, &st, NULL) : rc;
     virtual_check(rc == 0 && st.total == run->output_bytes,
                   "run %s wrote %llu bytes, %s has %llu (%s)", name_of(q->x),
@@ -349,7 +350,9 @@ static void look_for_rests(const struct question *q)
     char path[64];
 
     (void)snprintf(path, sizeof path, "spool/%s", name_of(q->x));
-    if (faccessat(q->host->dir, path, F_OK, 0) == 0) {
+    const struct job_body_key row = { q->x->id, JOB_BODY_PAYLOAD, 0 };
+    if (faccessat(q->host->dir, path, F_OK, 0) == 0 ||
+        job_bodies_read(q->host->node->dirs.rows, row, NULL) == 0) {
         log_debug("%s has %s", q->host->name, path);
         calm.why = "a payload is left of a run that is forgotten";
     }

@@ -14,6 +14,7 @@
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
+#include "common/sys/sys_body.h"
 #include "tests/lib/virtual_cluster.h"
 
 #pragma GCC diagnostic ignored "-Wunused-parameter" /* a fake need not know it all */
@@ -295,20 +296,21 @@ void sandbox_client_close(struct sandbox_client *c, void (*on_closed)(void *arg)
     virtual_in(&c->close, c->host, 2 * MESSAGE_US, client_closed); /* behind what was said */
 }
 
-static void check_payload(const struct virtual_host *h, struct ulid run)
+static void check_payload(const struct virtual_host *h, struct ulid run, const struct body *given)
 {
     char path[64] = "spool/";
     struct stat st = { .st_size = 0 };
 
     ulid_format(run, path + strlen(path));
     (void)fstatat(h->dir, path, &st, 0);
+    st.st_size = given != NULL ? (off_t)body_size(given) : st.st_size;
     virtual_check(st.st_size == VIRTUAL_PAYLOAD_SMALL || st.st_size == VIRTUAL_PAYLOAD_LARGE,
                   "a run begins on %s, and %s has %llu bytes", h->name, path,
                   (unsigned long long)st.st_size);
 }
 
 int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec,
-                       struct str secrets, struct err *e)
+                       struct str secrets, const struct body *payload, struct err *e)
 {
     struct virtual_host *h = c->host;
     char dir[SANDBOX_DIR_CAP];
@@ -324,7 +326,7 @@ int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec
         return 0;
     }
     if (spec->payload) {
-        check_payload(h, spec->run);
+        check_payload(h, spec->run, payload);
     }
     struct box *b = mem_zalloc(sizeof *b);
     INSIST(b != NULL);

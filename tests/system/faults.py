@@ -228,6 +228,33 @@ def run_dirs(node):
     return {run: sorted(attempts) for run, attempts in out.items()}
 
 
+PAYLOAD, OUTPUT = 0, 1  # kinds of rows in the table `body`
+DIGITS = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
+
+
+def body_rows(node, kind):
+    """{(run id, attempt): bytes} of the small payloads or outputs in the node's store."""
+    with contextlib.closing(sqlite3.connect(f"file:{node.data}/db/agent.db?mode=ro", uri=True,
+                                            timeout=10)) as db:
+        found = db.execute("SELECT id, attempt, bytes FROM body WHERE kind = ?", (kind,)).fetchall()
+    return {("".join(DIGITS[int.from_bytes(key, "big") >> at & 31] for at in range(125, -1, -5)),
+             attempt): data for key, attempt, data in found}
+
+
+def attempts_kept(node):
+    """{run id: [attempts]} that have begun here: each has a directory, and after that a row."""
+    out = {run: set(attempts) for run, attempts in run_dirs(node).items()}
+    for run, attempt in body_rows(node, OUTPUT):
+        out.setdefault(run, set()).add(attempt)
+    return {run: sorted(attempts) for run, attempts in out.items()}
+
+
+def attempt_output(node, run, attempt):
+    r = node.http("GET", f"/v1/runs/{run}/output?attempt={attempt}", timeout=60)
+    assert r.status == 200, r.body
+    return r.body
+
+
 # ---- kills: each returns when what it killed is dead ----
 
 def await_death(pid):

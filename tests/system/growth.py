@@ -65,8 +65,9 @@ def hold(node, job, n):
 
 
 def history(node, n, files=False):
-    """Stops the node and gives it n ended runs: copies of a real one, with its directory or not."""
-    old = node.wait_run(node.submit(IMAGE, "--", "echo", "x"))["id"]
+    """Stops the node and gives it n ended runs: copies of a real one, with a directory or not."""
+    program = ("head", "-c", "40000", "/dev/zero") if files else ("echo", "x")
+    old = node.wait_run(node.submit(IMAGE, "--", "/bin/busybox", *program))["id"]
     node.stop()
     with contextlib.closing(sqlite3.connect(node.data / "db/agent.db")) as db, db:
         key, *row, size, record, spec = db.execute("SELECT * FROM run").fetchone()

@@ -101,7 +101,9 @@ def test_large_payloads_are_in_it(full, tmp_path):
 
 def test_an_output_that_a_peer_handed_over_as_well(full, tmp_path):
     """The directory of a peer's run goes a while after the copy of its end has come."""
-    run = full.cli("runs", "-q", "-j", "keep").stdout.decode().strip()
+    large = b"a payload" * 5000
+    assert full.cli("submit", "keep", "--wait", stdin=large).stdout == large
+    run = full.cli("runs", "-q", "-j", "keep").stdout.decode().split()[0]
     (own,) = [d for d in (full.data / "runs").iterdir() if d.name.upper().startswith(run)]
     shutil.copytree(own, full.data / "db" / "outputs" / own.name)
     assert agent("backup", tmp_path / "backup", *places(full)).returncode == 0
@@ -110,12 +112,13 @@ def test_an_output_that_a_peer_handed_over_as_well(full, tmp_path):
     p = agent("restore", tmp_path / "backup", *places(full))
     assert p.returncode == 0, p.stderr
     full.start()
-    assert full.cli("output", run).stdout == b"a payload"
+    assert full.cli("output", run).stdout == large
 
 
 def test_a_data_directory_that_is_a_disk(full, tmp_path):
     file, disk = tmp_path / "backup", tmp_path / "disk"
     to = [f"--node.data_dir={disk}", "--node.user=nobody"]
+    full.cli("submit", "keep", "--wait", stdin=b"large" * 8000)
     assert agent("backup", file, *places(full)).returncode == 0
     disk.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=755", "agent-test-disk", disk], check=True)

@@ -19,6 +19,9 @@ def layers(node):
     return {p.name for p in (node.data / "layers").iterdir() if len(p.name) == 64}
 
 
+LARGE = b"x" * 40_000  # as payload and output it makes files
+
+
 def run_once(node, payload=b"x"):
     node.cli("submit", IMAGE, "--wait", "--", "/bin/sh", "-c", "cat; echo log >&2", stdin=payload)
     return node.http("GET", "/v1/runs?limit=1").json()["runs"][0]["id"]
@@ -76,7 +79,8 @@ def test_the_image_of_a_waiting_run_counts_as_used(make_node, image_tar):
 
 def test_runs_go_after_their_retention(node, image_tar):
     node.cli("push", image_tar, IMAGE)
-    run = run_once(node)
+    run_once(node)
+    run = run_once(node, LARGE)
     assert list((node.data / "runs").glob(run + ".*"))
     assert (node.data / "spool" / run).exists()
     node.stop()
@@ -89,6 +93,7 @@ def test_runs_go_after_their_retention(node, image_tar):
             not list((node.data / "runs").glob(run + "*")) and \
             not (node.data / "spool" / run).exists()
     wait_for(gone, 30)
+    assert not faults.body_rows(node, faults.PAYLOAD) and not faults.body_rows(node, faults.OUTPUT)
     assert len(layers(node)) == 1
 
 
@@ -157,7 +162,7 @@ def test_the_history_stays_at_its_limit_under_load(make_node, image_tar, limit):
 
 def test_directories_without_a_run_go_at_the_start(node, image_tar):
     node.cli("push", image_tar, IMAGE)
-    run = run_once(node)
+    run = run_once(node, LARGE)
     node.stop()
     runs = node.data / "runs"
     # As if the node had died between forgetting the run and removing its directory.
@@ -165,13 +170,13 @@ def test_directories_without_a_run_go_at_the_start(node, image_tar):
     shutil.copytree(runs / (run + ".1"), runs / orphan)
     node.start()
     wait_until("the orphan is removed", lambda: not (runs / orphan).exists())
-    assert node.http("GET", f"/v1/runs/{run}/output").body == b"x"
+    assert node.http("GET", f"/v1/runs/{run}/output").body == LARGE
 
 
 def test_a_start_reads_what_lives_and_finds_the_rest_later(node_with_image):
     node = node_with_image()
     faults.put_job(node, "long", faults.shell(f"{faults.PAUSE}; echo whole"))
-    old = node.wait_run(node.submit(IMAGE, "true"))["id"]
+    old = run_once(node, LARGE)
     live = faults.trigger(node, "long")
     wait_until("it pauses", lambda: faults.pausing([node]))
     runs = node.data / "runs"

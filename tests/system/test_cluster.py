@@ -748,7 +748,7 @@ def test_the_demonstration(tmp_path):
 
 def test_a_node_stops_while_a_payload_comes(own_cluster):
     """What it has begun to fetch for another node's run is let go once."""
-    c = own_cluster(("alpha", "gamma"))
+    c = own_cluster(("alpha", "gamma"), store__replicas=1)  # a replica would have the payload
     a, g = c
     payload = os.urandom(1 << 20) * 64
     sent = threading.Thread(target=faults.trigger, args=(a, "large", payload), daemon=True)

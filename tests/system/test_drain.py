@@ -91,11 +91,10 @@ def test_sigterm_stops_what_outlasts_the_grace(draining):
     # Grace, then the deaf one's own grace.
     assert time.monotonic() - begin > 1.4 and patience.clock() - calm < 8
     faults.assert_nothing_left(node)
-    assert faults.run_dirs(node) == {polite: [1], deaf: [1]}
-    first = (node.data / "runs" / f"{polite}.1" / "stdout").read_bytes()
-    assert first == b"here\ntold\n"
+    assert faults.attempts_kept(node) == {polite: [1], deaf: [1]}
     # Nothing accepted is lost: what waited runs, what was stopped runs again, at no charge.
     node.start()
+    assert faults.attempt_output(node, polite, 1) == b"here\ntold\n"
     for run in early:
         assert node.wait_run(run)["state"] == "succeeded"
     record = node.wait_run(waiting)
@@ -104,8 +103,8 @@ def test_sigterm_stops_what_outlasts_the_grace(draining):
         record = node.wait_run(run)
         assert (record["state"], record["attempt"]) == ("succeeded", 2), record
         assert faults.output(node, run) == b"again\n"
-    assert faults.run_dirs(node) == {polite: [1, 2], deaf: [1, 2], waiting: [1],
-                                     **{run: [1] for run in early}}
+    assert faults.attempts_kept(node) == {polite: [1, 2], deaf: [1, 2], waiting: [1],
+                                          **{run: [1] for run in early}}
 
 
 def test_a_second_sigterm_does_not_wait(draining):

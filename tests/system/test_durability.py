@@ -71,8 +71,8 @@ def test_what_runs_and_what_waits_outlives_a_kill(busy, kill):
         record = busy.wait_run(run)
         assert record["state"] == "succeeded" and attempts_begun(record) == 1, record
         assert faults.output(busy, run) == f"payload {i}".encode()
-    assert faults.run_dirs(busy) == {run: list(range(1, busy.run(run)["attempt"] + 1))
-                                     for run in running + waiting}
+    assert faults.attempts_kept(busy) == {run: list(range(1, busy.run(run)["attempt"] + 1))
+                                          for run in running + waiting}
     assert busy.stop() == 0
     faults.assert_nothing_left(busy)
 
@@ -89,8 +89,8 @@ def test_a_kill_among_starts_loses_no_run(node_with_image, prepared):
         for run in runs:
             record = node.wait_run(run)
             assert record["state"] == "succeeded", record
-            outputs = (node.data / "runs").glob(f"{run}.*/stdout")
-            assert b"".join(p.read_bytes() for p in outputs) == b"begun\n"
+            outputs = [faults.attempt_output(node, run, i + 1) for i in range(record["attempt"])]
+            assert b"".join(outputs) == b"begun\n"
 
 
 def test_a_run_whose_document_cannot_be_read_holds_up_no_other(busy):
@@ -189,7 +189,7 @@ def test_an_idempotency_key_holds_across_restarts(busy):
                       {"Idempotency-Key": "k1", "Content-Type": "application/octet-stream"})
         assert r.status == 422 and r.json()["code"] == "idempotency_key_reused"
     busy.wait_run(first)
-    assert faults.run_dirs(busy) == {first: [1]}
+    assert faults.attempts_kept(busy) == {first: [1]}
 
 
 def test_a_record_whose_payload_was_never_kept_is_forgotten(node_with_image):
@@ -201,7 +201,9 @@ def test_a_record_whose_payload_was_never_kept_is_forgotten(node_with_image):
     wait_state(node, slow, "running")
     waiting = [trigger(node, "echo", b"payload", key=f"k{i}") for i in range(2)]
     faults.kill_both(node)
-    (node.data / "spool" / waiting[0]).unlink()
+    with contextlib.closing(sqlite3.connect(node.data / "db/agent.db")) as db, db:
+        assert db.execute("DELETE FROM body WHERE kind = 0 AND id = (SELECT min(id) FROM body "
+                          "WHERE kind = 0)").rowcount == 1
     node.start()
     wait_for(lambda: node.http("GET", f"/v1/runs/{waiting[0]}").status == 404)
     again = trigger(node, "echo", b"payload", key="k0")
@@ -274,7 +276,7 @@ class Checker:
     def judge(self, accepted):
         """Counts by outcome, after all have ended."""
         counts = {}
-        dirs = faults.run_dirs(self.node)
+        dirs = faults.attempts_kept(self.node)
         assert set(dirs) <= set(accepted), f"nobody's: {set(dirs) - set(accepted)}"
         for run, (job, payload) in accepted.items():
             record = self.ended[run]

@@ -109,8 +109,7 @@ def test_an_accepted_run_is_on_another_node_before_the_answer(cluster):
     assert len(where) == 1
     record = copies(c[where[0]])[small]
     assert record["payload_bytes"] == 13 and record["epoch"] == 1
-    assert rows(c[where[0]], "SELECT payload FROM copy WHERE id = ?",
-                bytes.fromhex(ulid_hex(small))) == [(b"small payload",)]
+    assert faults.body_rows(c[where[0]], faults.PAYLOAD)[small, 0] == b"small payload"
     data = os.urandom(300_000)
     large = faults.trigger(g, "kept", data)
     where = holders(c, large)
@@ -143,7 +142,8 @@ def test_record_and_output_are_read_when_their_node_is_gone(cluster):
         def told():
             """its holder has its end and its output"""
             return [n for n in holders(c, run) if copies(c[n])[run]["state"] == "succeeded" and
-                    (c[n].data / "db/outputs" / f"{run}.1/exit").exists()]
+                    ((run, 1) in faults.body_rows(c[n], faults.OUTPUT) or
+                     (c[n].data / "db/outputs" / f"{run}.1/exit").exists())]
         wait_for(told, 10)
     faults.kill_all_but_sandboxes(g)
 
@@ -326,7 +326,8 @@ def test_a_stop_while_a_run_is_being_accepted_keeps_its_payload(cluster):
         os.kill(quiet, signal.SIGCONT)
     assert "double free" not in g.log(), g.log()[-2000:]
     for record in records:
-        assert (g.data / "spool" / record["id"]).stat().st_size == record["payload_bytes"]
+        row = faults.body_rows(g, faults.PAYLOAD).get((record["id"], 0))
+        assert len(row or (g.data / "spool" / record["id"]).read_bytes()) == record["payload_bytes"]
     g.start()
     for record in records:
         now = g.wait_run(record["id"], 30)

@@ -29,6 +29,7 @@ from test_replicas import copies, rows
 PAYLOAD = b'{"a": "small payload"}'
 WAIT = {"Prefer": "wait=60", "Accept": "text/plain"}
 NUMBER = itertools.count()
+OWNER_WRITES_AFTER, REPLICA_HEARS_AFTER = 0.05, 0.02  # STORE_LAZY_MS; LATE_MS of uv_send.c
 
 
 @pytest.fixture(scope="module")
@@ -104,9 +105,14 @@ def traced(nodes, folder):
 
 def syncs_of_a_call(nodes, job, folder, calls=16):
     """{file: count}; all but the databases count as one file of their node. Gossip, retention and
-    checkpoints add syncs to some calls, so each count is the lower quartile over the calls."""
+    checkpoints add syncs to some calls, so each count is the lower quartile over the calls.
+    Also returns how long the calls took, by the same measure."""
+    took = []
+
     def once():
+        began = time.monotonic()
         call(nodes[0], job)
+        took.append(time.monotonic() - began)
         faults.await_copied_ends(*nodes[1:])
         time.sleep(0.02)  # what follows the answer counts for this call
         return time.time()
@@ -120,20 +126,31 @@ def syncs_of_a_call(nodes, job, folder, calls=16):
         for i, (began, ended) in enumerate(itertools.pairwise(times)):
             counts[f"node {node}: {name}"][i] += began <= at < ended
     print(dict(counts))
-    return {name: n for name, each in counts.items() if (n := sorted(each)[calls // 4])}
+    return ({name: n for name, each in counts.items() if (n := sorted(each)[calls // 4])},
+            sorted(took)[calls // 4])
+
+
+def states_written(took, after):
+    """A run that goes on for `after` seconds has the state written that it has reached by then:
+    placed, preparing or running. On a quiet machine no run of these tests lasts that long."""
+    return min(3, int(took / after))
 
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_small_run_waits_for_the_disk_twice(alone, tmp_path, kind):
-    assert syncs_of_a_call([alone], job_at([alone], kind), tmp_path) == {"node 0: agent.db-wal": 2}
+    syncs, took = syncs_of_a_call([alone], job_at([alone], kind), tmp_path)
+    assert list(syncs) == ["node 0: agent.db-wal"]
+    assert 2 <= syncs["node 0: agent.db-wal"] <= 2 + states_written(took, OWNER_WRITES_AFTER)
 
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("where, most", [("owner", 4), ("peer", 5)])
 def test_syncs_with_a_replica(pair, tmp_path, kind, where, most):
-    syncs = syncs_of_a_call(pair, job_at(pair, kind, where), tmp_path)
+    syncs, took = syncs_of_a_call(pair, job_at(pair, kind, where), tmp_path)
     assert syncs["node 0: agent.db-wal"] >= 2 and syncs["node 1: agent.db-wal"] >= 1, syncs
-    assert sum(syncs.values()) <= most, syncs
+    assert sorted(syncs) == ["node 0: agent.db-wal", "node 1: agent.db-wal"]
+    states = states_written(took, OWNER_WRITES_AFTER) + states_written(took, REPLICA_HEARS_AFTER)
+    assert sum(syncs.values()) <= most + states, syncs
 
 
 # ---- files ----

@@ -14,6 +14,7 @@
 #include <string.h>
 
 #include "agent/api/api.h"
+#include "agent/base/uv_bodies.h"
 #include "common/list.h"
 #include "common/loop/http_client.h"
 #include "common/loop/loop.h"
@@ -46,7 +47,7 @@ struct paper {
     unsigned answers; /* that reached the API */
     /* what the API asked for */
     struct run_filter filter;
-    char name[256], document[4096], spool_name[64], key[300], reference[300];
+    char name[256], document[4096], spool_name[64], payload[64], key[300], reference[300];
     uint64_t payload_bytes;
     uint32_t if_match, revision;
     uint8_t hash[32];
@@ -244,6 +245,7 @@ void runs_submit(struct node *node, const struct runs_submit_args *s, answer_run
     keep(n->name, sizeof(n->name), s->job);
     keep(n->document, sizeof(n->document), s->document);
     keep(n->spool_name, sizeof(n->spool_name), s->spool_name);
+    keep(n->payload, sizeof(n->payload), s->payload);
     keep(n->key, sizeof(n->key), s->idempotency_key);
     memcpy(n->hash, s->request_hash, sizeof(n->hash));
     n->payload_bytes = s->payload_bytes;
@@ -284,11 +286,6 @@ void runs_get_anywhere(struct node *node, struct ulid id, answer_run_fn *fn, voi
 void runs_attempts(struct node *node, struct ulid id, answer_runs_fn *fn, void *arg)
 {
     fn(arg, NULL, NULL, 0, false);
-}
-
-int runs_payload_open(const struct node *n, struct ulid id, uint64_t *ret_bytes)
-{
-    return -ENOENT;
 }
 
 int runs_results_open(const struct node_dirs *from, struct ulid id, uint32_t attempt,

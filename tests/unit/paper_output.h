@@ -7,6 +7,7 @@
 
 struct sandbox_output {
     uint32_t attempt;
+    struct body file;
 };
 
 /* They are read on pool threads: what a test changes while somebody follows it changes here. */
@@ -22,17 +23,35 @@ __attribute__((unused)) static void paper_writes(struct paper *n, const char *te
     (void)pthread_mutex_unlock(&paper_lock);
 }
 
-int runs_output_open(const struct node_dirs *from, struct ulid id, uint32_t attempt,
-                     struct sandbox_output **ret, struct err *e)
+struct doc *runs_doc(struct node *n, struct ulid id)
+{
+    return NULL;
+}
+
+int bodies_open_payload(const struct node_dirs *from, struct ulid id, struct body *ret)
+{
+    return -ENOENT;
+}
+
+int bodies_peek_output(const struct node_dirs *from, struct ulid id, uint32_t attempt,
+                       struct sandbox_output **ret)
+{
+    return -ENOENT;
+}
+
+int bodies_open_output(const struct node_dirs *from, struct ulid id, uint32_t attempt,
+                       struct sandbox_output **ret, struct err *e)
 {
     (void)pthread_mutex_lock(&paper_lock);
     bool missing = paper->output_missing;
+    const int file = paper->output_file;
     (void)pthread_mutex_unlock(&paper_lock);
     if (missing) {
         return -ENOENT;
     }
     *ret = calloc(1, sizeof(**ret));
     (*ret)->attempt = attempt;
+    (*ret)->file = file >= 0 ? body_borrow(file) : (*ret)->file;
     return 0;
 }
 
@@ -67,9 +86,9 @@ int sandbox_output_read(struct sandbox_output *o, enum sandbox_stream s, uint64_
     return 0;
 }
 
-int sandbox_output_fd(const struct sandbox_output *o)
+const struct body *sandbox_output_part(const struct sandbox_output *o, enum sandbox_part part)
 {
-    return paper->output_file;
+    return &o->file;
 }
 
 int sandbox_output_merge(struct sandbox_output *o, struct sandbox_merge *m, void *dst, size_t n,

@@ -55,7 +55,7 @@ bool executor_worker_stop(struct node *n, struct ulid id)
 
 int executor_worker_log(struct node *n, struct ulid id, struct sandbox_output **ret, struct err *e)
 {
-    return runs_output_open(&n->dirs, id, 1, ret, e);
+    return bodies_open_output(&n->dirs, id, 1, ret, e);
 }
 
 #endif

@@ -332,18 +332,28 @@ TEST(submit)
     assert_string_equal(n.name, "encrypt");
     assert_string_equal(n.key, "k 1");
     assert_int_equal(n.payload_bytes, 5);
-    spool_read(&n, payload, sizeof(payload), &mode);
-    assert_string_equal(payload, "hello");
-    assert_int_equal(mode, 0444);
-    (void)unlinkat(n.node.dirs.spool, n.spool_name, 0);
+    assert_string_equal(n.payload, "hello");
+    assert_string_equal(n.spool_name, "");
     memcpy(first, n.hash, 32);
     n.replayed = true;
     HAS(ask(&n, "POST", "/v1/jobs/encrypt/runs", NULL, "hello"), "Idempotency-Replayed: true\r\n");
     assert_memory_equal(first, n.hash, 32);
     n.replayed = false;
-    (void)unlinkat(n.node.dirs.spool, n.spool_name, 0);
     STATUS(ask(&n, "POST", "/v1/jobs/encrypt/runs", NULL, "hellO"), "202");
     assert_memory_not_equal(first, n.hash, 32);
+    /* One byte more than a row of the store takes: a file. */
+    static char large[JOB_BODY_MAX + 2];
+    memset(large, 'x', JOB_BODY_MAX + 1);
+    int fd = peer_dial(&n.peer);
+    peer_say(&n.peer, fd,
+             "POST /v1/jobs/encrypt/runs HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n"
+             "Content-Length: 32769\r\n\r\n");
+    peer_say(&n.peer, fd, large);
+    STATUS(peer_hear(&n.peer, fd, NULL), "202");
+    (void)close(fd);
+    spool_read(&n, payload, sizeof(payload), &mode);
+    assert_memory_equal(payload, large, sizeof(payload) - 1);
+    assert_int_equal(mode, 0444);
     (void)unlinkat(n.node.dirs.spool, n.spool_name, 0);
     /* No payload, and an empty one in chunks: no file. */
     STATUS(ask(&n, "POST", "/v1/jobs/encrypt/runs", NULL, NULL), "202");
@@ -352,7 +362,7 @@ TEST(submit)
                             "Connection: close\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n");
     STATUS(got, "202");
     assert_string_equal(n.spool_name, "");
-    assert_int_equal(n.submits, 5);
+    assert_int_equal(n.submits, 6);
     /* One-offs: the document as the body, or in the query with the payload as the body. */
     STATUS(ask(&n, "POST", "/v1/runs", NULL, "{\"image\":\"a\"}"), "202");
     assert_string_equal(n.name, "");

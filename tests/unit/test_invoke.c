@@ -152,7 +152,7 @@ TEST(a_scribe_keeps_both_ends_of_a_log_and_one_answer)
     char path[] = "/tmp/scribe-XXXXXX";
     AUTO_BUF struct buf log = BUF_INIT(4096);
     AUTO_BUF struct buf answer = BUF_INIT(4096);
-    struct sandbox_result r = { .reason = SANDBOX_EXIT };
+    struct sandbox_answer a = { { .reason = SANDBOX_EXIT }, id, 1 };
     struct sandbox_scribe *s = NULL;
     struct sandbox_output *o = NULL;
 
@@ -169,7 +169,7 @@ TEST(a_scribe_keeps_both_ends_of_a_log_and_one_answer)
             const struct str line = life == 0 ? STR("the first\n") : STR("the other\n");
             assert_int_equal(sandbox_scribe_add(s, SANDBOX_STDERR, line, 2), 0);
         }
-        assert_int_equal(life == 1 ? sandbox_scribe_end(s, &r, id, 1) : 0, 0);
+        assert_int_equal(life == 1 ? sandbox_scribe_end(s, &a) : 0, 0);
         s = sandbox_scribe_free(s);
     }
     read_all(o, SANDBOX_STDERR, &log);
@@ -177,7 +177,8 @@ TEST(a_scribe_keeps_both_ends_of_a_log_and_one_answer)
     assert_string_equal(buf_cstr(&answer), "{}");
     assert_true(str_starts(buf_str(&log), "the first\n") && str_ends(buf_str(&log), "the other\n"));
     assert_non_null(strstr(buf_cstr(&log), "976 bytes left out"));
-    assert_true(r.stdout_kept == 2 && r.stderr_bytes == 2000 && r.stderr_truncated);
+    assert_true(a.result.stdout_kept == 2 && a.result.stderr_bytes == 2000 &&
+                a.result.stderr_truncated);
     sandbox_output_free(o);
     assert_int_equal(sys_remove_tree(AT_FDCWD, path, NULL), 0);
 }

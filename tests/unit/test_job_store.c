@@ -350,7 +350,7 @@ TEST(runs_know_their_document)
 
 TEST(retention_is_by_age_and_bytes)
 {
-    enum { EACH = 100 + JOB_STORE_RECORD_BYTES + JOB_STORE_ATTEMPT_BYTES };
+    enum { EACH = 100 + JOB_STORE_RECORD_BYTES + JOB_STORE_ROW_BYTES };
     struct fixture *f = make();
     struct run r[10];
 
@@ -416,7 +416,7 @@ TEST(what_failed_stays_longer)
     assert_int_equal(get(f, r[1].id), 0);
     assert_int_equal(get(f, r[4].id), 0);
     /* Too much is too much; then their own time. */
-    keep(f, 5000, 60000, 5 * (100 + JOB_STORE_RECORD_BYTES + JOB_STORE_ATTEMPT_BYTES) / 2);
+    keep(f, 5000, 60000, 5 * (100 + JOB_STORE_RECORD_BYTES + JOB_STORE_ROW_BYTES) / 2);
     (void)job_store_retain(f->s, NULL, T0 + 10000000, on_gone, f);
     await(f, 1);
     assert_int_equal(f->n, 1);
@@ -543,7 +543,7 @@ TEST(version_1_is_migrated)
     assert_int_equal(accept_run(f, &r, "k"), 0);
     close_store(f);
     in_db(f, "DROP TABLE run_attempt; DROP TABLE copy; DROP TABLE run_merged; DROP TABLE claim;"
-             " DROP TABLE owed; PRAGMA user_version = 1;");
+             " DROP TABLE owed; DROP TABLE body; PRAGMA user_version = 1;");
     open_store(f, (struct job_store_config){ 0 });
     assert_int_equal(get(f, r.id), 0);
     struct run former = r;
@@ -582,7 +582,7 @@ TEST(newer_foreign_and_broken_files_are_refused)
     in_db(f, "PRAGMA user_version = 99;");
     assert_int_equal(try_open(f, &e), -EPROTONOSUPPORT);
     assert_non_null(strstr(err_text(&e), "newer"));
-    in_db(f, "PRAGMA user_version = 3; PRAGMA application_id = 12345;");
+    in_db(f, "PRAGMA user_version = 4; PRAGMA application_id = 12345;");
     assert_int_equal(try_open(f, &e), -EBADMSG);
     (void)snprintf(path, sizeof path, "%s/agent.db", f->dir);
     int fd = open(path, O_WRONLY | O_TRUNC | O_CLOEXEC);

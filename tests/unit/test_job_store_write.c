@@ -167,7 +167,7 @@ TEST(many_jobs_are_counted_right)
     assert_int_equal(f->stats.by_state[RUN_QUEUED], 150);
     assert_int_equal(f->stats.by_state[RUN_SUCCEEDED], 150);
     assert_int_equal(f->stats.kept_bytes,
-                     150 * (110 + JOB_STORE_RECORD_BYTES + JOB_STORE_ATTEMPT_BYTES));
+                     150 * (110 + JOB_STORE_RECORD_BYTES + JOB_STORE_ROW_BYTES));
     assert_string_equal(f->jobs[0].job, "j149");
     assert_int_equal(f->jobs[0].by_state[RUN_QUEUED], 1);
     assert_int_equal(f->jobs[0].by_state[RUN_SUCCEEDED], 1);

@@ -1,0 +1,51 @@
+#include "agent/base/uv_bodies.h"
+
+#include <errno.h>
+
+int bodies_open_payload(const struct node_dirs *from, struct ulid id, struct body *ret)
+{
+    const int dirs[] = { from->spool, from->copies };
+    char name[ULID_TEXT_CAP];
+    int rc = job_bodies_read(from->rows, (struct job_body_key){ id, JOB_BODY_PAYLOAD, 0 }, ret);
+
+    for (size_t i = 0; rc == -ENOENT && i < ARRAY_LEN(dirs); i++) {
+        rc = body_of_file(dirs[i], base_id_text(id, name), ret);
+    }
+    return rc;
+}
+
+static int open_row(const struct node_dirs *from, struct job_body_key key, bool may_block,
+                    struct sandbox_output **ret, struct err *e)
+{
+    AUTO_BODY struct body row = { .form = BODY_NONE };
+    struct str bytes = { NULL, 0 };
+    int rc =
+        may_block ? job_bodies_read(from->rows, key, &row) : job_bodies_peek(from->rows, key, &row);
+
+    if (rc == 0) {
+        (void)body_bytes(&row, &bytes);
+        rc = sandbox_output_of_row(bytes, ret);
+    }
+    return rc != 0 ? err_set(e, rc, "read the run's output from the store") : 0;
+}
+
+/* The row comes first, because a power cut may leave an unsynced directory beside it. It also comes
+ * last: a directory is removed when its row is committed, which may be between the looks. */
+int bodies_open_output(const struct node_dirs *from, struct ulid id, uint32_t attempt,
+                       struct sandbox_output **ret, struct err *e)
+{
+    const struct job_body_key key = { id, JOB_BODY_OUTPUT, attempt };
+    const int dirs[] = { from->runs, from->answers, from->outputs };
+    int rc = open_row(from, key, true, ret, e);
+
+    for (size_t i = 0; rc == -ENOENT && i < ARRAY_LEN(dirs); i++) {
+        rc = sandbox_output_open(dirs[i], id, attempt, ret, e);
+    }
+    return rc == -ENOENT ? open_row(from, key, true, ret, e) : rc;
+}
+
+int bodies_peek_output(const struct node_dirs *from, struct ulid id, uint32_t attempt,
+                       struct sandbox_output **ret)
+{
+    return open_row(from, (struct job_body_key){ id, JOB_BODY_OUTPUT, attempt }, false, ret, NULL);
+}

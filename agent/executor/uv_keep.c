@@ -1,0 +1,68 @@
+/*
+ * What an ended attempt wrote becomes a row of the store when it is small.
+ *
+ *   a worker's short run: never had files; its journal has staged the row (uv_journal.c)
+ *   any other: its directory is read ─> staged ─> committed with the record ─> the directory goes
+ */
+#include "agent/base/uv_bodies.h"
+#include "agent/executor/uv_executor_internal.h"
+
+static struct job_body_key key_of(const struct attempt *a)
+{
+    return (struct job_body_key){ a->run.id, JOB_BODY_OUTPUT, a->run.attempt };
+}
+
+/* The files were open until a moment ago, so the loop does not wait for a disk. If the page cache
+ * has lost a part, or anything else fails, the directory stays as that of a large output does. */
+void attempt_keep_output(struct attempt *a, const struct job_result *result)
+{
+    AUTO_BUF struct buf row = BUF_INIT(SANDBOX_ROW_MAX);
+    const struct node_dirs *dirs = &a->node->dirs;
+    struct sandbox_output *o = NULL;
+
+    if (a->output_is_row || result->files_bytes != 0 ||
+        !bodies_output_is_small(result->output_bytes, result->log_bytes) ||
+        (sandbox_output_open(dirs->runs, a->run.id, a->run.attempt, &o, NULL) != 0 &&
+         sandbox_output_open(dirs->answers, a->run.id, a->run.attempt, &o, NULL) != 0)) {
+        return;
+    }
+    if (sandbox_output_to_row(o, &row) == 0) {
+        (void)job_store_stage_body(a->node->store, key_of(a), buf_str(&row), true);
+    }
+    sandbox_output_free(o);
+}
+
+void attempt_drop_output(struct attempt *a)
+{
+    if (a->output_is_row) {
+        job_store_drop_body(a->node->store, key_of(a));
+    }
+}
+
+void executor_on_body_kept(void *arg, struct job_body_key key)
+{
+    struct node *n = arg;
+
+    if (!n->closing) { /* else the next start finds the directory (executor_orphan_check()) */
+        executor_remove(n, key.id, key.attempt);
+    }
+}
+
+/* ---- its payload ---- */
+
+void attempt_set_payload(struct attempt *a, struct str bytes)
+{
+    if (bytes.n != 0 && body_of_bytes(bytes, &a->payload) != 0) {
+        base_out_of_memory("a payload");
+    }
+}
+
+int attempt_open_payload(const struct attempt *a, struct body *ret)
+{
+    char id[ULID_TEXT_CAP];
+    struct str bytes;
+
+    return body_bytes(&a->payload, &bytes)
+               ? body_of_bytes(bytes, ret)
+               : body_of_file(a->node->dirs.spool, base_id_text(a->run.id, id), ret);
+}
