@@ -95,8 +95,8 @@ int image_store_resolve(struct image_store *s, struct scope *scope, const struct
 }
 
 int supply_pull_digest(struct node *n, struct scope *scope, const char *repository,
-                       const struct digest *d, const char *first, image_fetch_fn *fn, void *arg,
-                       struct err *e)
+                       const struct digest *d, const char *first, bool unpack, image_fetch_fn *fn,
+                       void *arg, struct err *e)
 {
     assert_int_equal(d->b[0], TAGS - 1);
     asked.fetched++;
