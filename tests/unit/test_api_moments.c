@@ -99,6 +99,8 @@ TEST(wait_slow)
     struct paper n;
     start(&n);
     n.replayed = true;
+    n.foreign =
+        true; /* of a run that the queue has, the store is not asked before the time is up */
     n.runs[0].state = RUN_RUNNING;
     int fd = peer_dial(&n.peer);
     peer_say(&n.peer, fd,
