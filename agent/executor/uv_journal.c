@@ -1,8 +1,8 @@
 #include "agent/executor/uv_journal.h"
-#include "agent/base/uv_bodies.h"
 
 #include <errno.h>
 
+#include "agent/base/uv_bodies.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
