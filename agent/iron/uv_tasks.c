@@ -185,9 +185,9 @@ static void progress_passed(struct iron_call *c)
 /* False: that node cannot be asked. */
 static bool pass_progress(struct iron_call *c, const struct run_progress *progress)
 {
-    const struct http_call_events events = { .on_data = iron_ask_data,
-                                             .on_done = iron_ask_done,
-                                             .arg = c };
+    const struct http_call_events events = {
+        .on_data = iron_ask_data, .on_done = iron_ask_done, .arg = c, .scope = scope_of(c)
+    };
     char target[IRON_TARGET_MAX];
     struct http_target to;
 

@@ -2,7 +2,11 @@
 import json
 import os
 import pathlib
+import signal
+import socket
+import struct
 import subprocess
+import time
 
 import pytest
 
@@ -85,6 +89,30 @@ def test_a_task_reaches_what_other_nodes_have(three):
     assert a.http("GET", f"codes/{code}/download").body == files
     # Only nodes name rights in place of a token.
     assert three.ask("beta", "/v1/jobs", headers={"Authorization": "Inner read me"})[0] == 401
+
+
+def test_a_client_hangs_up_while_its_progress_goes_to_another_node(three):
+    a, *_ = irons = clients(three, "hangs")
+    ready(irons, a.register("long", "sleep 600"))
+    task = a.queue("long", cluster="far")
+    wait_until("the task runs", lambda: a.ok("GET", f"tasks/{task}")["status"] == "running")
+    asked, far = a.node.agent_pid(), three.nodes["gamma"].agent_pid()
+    body = '{"percent": 7, "msg": "gone"}'
+    os.kill(far, signal.SIGSTOP)
+    try:
+        with socket.create_connection((a.node.ip, a.node.port)) as plain, \
+                a.tls.wrap_socket(plain, server_hostname=a.node.ip) as s:
+            s.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            s.sendall(f"POST /2/projects/hangs/tasks/{task}/progress HTTP/1.1\r\nHost: a\r\n"
+                      f"Authorization: OAuth {a.token}\r\nContent-Type: application/json\r\n"
+                      f"Content-Length: {len(body)}\r\n\r\n{body}".encode())
+            time.sleep(0.2)
+        time.sleep(0.2)
+    finally:
+        os.kill(far, signal.SIGCONT)
+    assert a.ok("POST", f"tasks/{task}/progress", {"percent": 8}) == {"msg": "Progress set"}
+    a.ok("POST", f"tasks/{task}/cancel")
+    assert a.wait(task)["status"] == "cancelled" and a.node.agent_pid() == asked
 
 
 def test_schedules_outlive_a_node(three):
