@@ -60,6 +60,21 @@ static void clean_on_signals(void)
     }
 }
 
+/* Makes a file that on_signal() removes. Signals wait until the file is noted in made[]. */
+static int make_file(size_t slot, const char *path, int access)
+{
+    sigset_t all;
+    sigset_t before;
+
+    (void)sigfillset(&all);
+    (void)sigprocmask(SIG_BLOCK, &all, &before);
+    const int fd = open(path, access | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0600);
+    const int rc = fd < 0 ? -errno : fd;
+    made[slot] = fd < 0 ? NULL : path;
+    (void)sigprocmask(SIG_SETMASK, &before, NULL);
+    return rc;
+}
+
 static int put(struct backup *b, const void *p, size_t n, struct err *e)
 {
     digest_ctx_update(b->hash, p, n);
@@ -129,11 +144,10 @@ static int put_database(struct backup *b, const char *path, const char *name, st
 {
     sqlite3 *from = NULL;
     sqlite3 *to = NULL;
-    AUTO_FD int fd = open(b->copy, O_RDWR | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0600);
+    AUTO_FD int fd = make_file(1, b->copy, O_RDWR);
     if (fd < 0) {
-        return err_set(e, -errno, "make '%s'", b->copy);
+        return err_set(e, fd, "make '%s'", b->copy);
     }
-    made[1] = b->copy;
     int rc = sqlite3_open_v2(path, &from, SQLITE_OPEN_READWRITE | SQLITE_OPEN_NOMUTEX, NULL);
     rc = rc == SQLITE_OK
              ? sqlite3_open_v2(b->copy, &to, SQLITE_OPEN_READWRITE | SQLITE_OPEN_NOMUTEX, NULL)
@@ -323,11 +337,10 @@ static int backup(struct backup *b, const struct cli_args *a, struct err *e)
         return rc;
     }
     clean_on_signals();
-    b->out = open(b->file, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0600);
+    b->out = make_file(0, b->file, O_WRONLY);
     if (b->out < 0) {
-        return err_set(e, -errno, "make '%s'", b->file);
+        return err_set(e, b->out, "make '%s'", b->file);
     }
-    made[0] = b->file;
     rc = write_all(b, a, e);
     /* Never over a file that is there: link() refuses. */
     if (rc == 0 && link(b->file, to) != 0) {

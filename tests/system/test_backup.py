@@ -191,6 +191,14 @@ def test_interrupted(tmp_path):
     assert p.wait(20) == -signal.SIGTERM and list((tmp_path / "out").iterdir()) == []
 
 
+def test_interrupted_just_when_its_file_is_made(tmp_path):
+    (tmp_path / "data").mkdir()
+    p = subprocess.run(["strace", "-P", tmp_path / "b.part", "-e", "inject=openat:signal=SIGTERM",
+                        AGENT, "backup", tmp_path / "b", f"--node.data_dir={tmp_path}/data",
+                        "--node.user=nobody"], timeout=20)
+    assert p.returncode == -signal.SIGTERM and list(tmp_path.iterdir()) == [tmp_path / "data"]
+
+
 def test_wrong_words(tmp_path):
     for args in ["backup"], ["restore"], ["backup", "x", "--nonsense"]:
         assert agent(*args).returncode == 2
