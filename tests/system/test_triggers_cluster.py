@@ -172,7 +172,7 @@ def test_a_run_that_ended_elsewhere_is_followed_when_its_owner_is_back(own_clust
     known_everywhere(c, "then")
     run = a.http("POST", "/v1/jobs/first/runs", b"").json()["id"]
     # An owner whose store still says "queued" may refuse the end, and have the run executed again.
-    wait_for(lambda: rows(a, "SELECT state FROM run") == [("running",)])
+    wait_for(lambda: rows(a, "SELECT state FROM run WHERE job = 'first'") == [("running",)])
     a.kill()
     go_on([c["gamma"]])
     wait_until("it has ended there", (c["gamma"].data / f"runs/{run}.1/exit").exists)
