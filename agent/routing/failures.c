@@ -182,6 +182,23 @@ static void mark_node(const struct evidence *e, const struct route_row *r,
     }
 }
 
+/* When the last attempts of several nodes failed, the newest is most likely the retried run's. */
+static void mark_newest(const struct route_profile *p, struct route_candidate *candidates,
+                        size_t len)
+{
+    const struct route_row *newest = NULL;
+
+    for (size_t i = 0; i < p->len; i++) {
+        const struct route_row *r = &p->rows[i]->row;
+        if (r->streak != 0 && (newest == NULL || r->failed_us > newest->failed_us)) {
+            newest = r;
+        }
+    }
+    for (size_t i = 0; newest != NULL && i < len; i++) {
+        candidates[i].failed_last = str_eqs(candidates[i].node, newest->origin);
+    }
+}
+
 void route_failures_mark(const struct route_learn *l, const struct route_failures_query *q,
                          struct route_candidate *candidates, size_t candidates_len)
 {
@@ -190,9 +207,13 @@ void route_failures_mark(const struct route_learn *l, const struct route_failure
     for (size_t i = 0; i < candidates_len; i++) {
         candidates[i].fails = ROUTE_FAILS_NONE;
         candidates[i].illegal_there = false;
+        candidates[i].failed_last = false;
     }
     if (p == NULL || !p->failed) {
         return;
+    }
+    if (q->is_retry) {
+        mark_newest(p, candidates, candidates_len);
     }
     const struct evidence e = evidence_of(p);
     for (size_t from = 0, to = 0; from < p->len; from = to) {

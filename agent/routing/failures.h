@@ -16,7 +16,7 @@ struct route_failures_query {
     bool is_retry;  /* any node whose last attempt failed goes last */
     int64_t now_us; /* wall clock */
 };
-/* Fills `fails` and `illegal_there` of every candidate. */
+/* Fills `fails`, `failed_last` and `illegal_there` of every candidate. */
 void route_failures_mark(const struct route_learn *l, const struct route_failures_query *q,
                          struct route_candidate *candidates, size_t candidates_len);
 

@@ -294,6 +294,9 @@ static bool before(const struct route_candidate *c, const struct route_verdict *
     if (c[a].fails != c[b].fails) {
         return c[a].fails < c[b].fails;
     }
+    if (c[a].failed_last != c[b].failed_last) {
+        return c[b].failed_last;
+    }
     if (v[a].preferred != v[b].preferred) {
         return v[a].preferred > v[b].preferred;
     }
@@ -390,6 +393,7 @@ static void choose_learned(const struct route_request *req, const struct route_c
         if (v[i].preferred < best->preferred) {
             d->basis = ROUTE_BASIS_PREFER;
         } else if (c[i].local && c[i].fails <= c[d->chosen].fails &&
+                   (!c[i].failed_last || c[d->chosen].failed_last) &&
                    v[i].preferred == best->preferred && is_within_slack(&v[i], best)) {
             d->chosen = (ptrdiff_t)i;
             d->basis = ROUTE_BASIS_LOCAL;

@@ -99,6 +99,7 @@ struct route_candidate {
     unsigned queued; /* runs that wait there */
     enum route_fails fails;
     bool illegal_there;  /* the job has died of SIGILL on its class */
+    bool failed_last;    /* for a retry: the job's newest failure was there */
     bool refused;        /* it has refused this run, or did not answer: not chosen again */
     bool probed;         /* wait_us and slots_free are its own word of just now */
     struct str arch;     /* "x86_64", "arm64"; empty: not known, never filtered */

@@ -197,3 +197,21 @@ TEST(a_node_that_breaks_three_jobs_is_broken)
     assert_false(route_failures_broken(k.l[2], k.now_us));
     cluster_free(&k);
 }
+
+TEST(a_retry_leaves_the_node_that_failed_last_when_all_have_failed)
+{
+    struct cluster k = cluster_new();
+
+    for (size_t turn = 0; turn < (size_t)2 * NODES; turn++) {
+        ends(&k, turn % NODES, ROUTE_OUTCOME_FAILED, 1);
+        for (size_t retry = 0; retry < 2; retry++) {
+            const struct route_failures_query q = { str_of(k.job), k.variant, retry != 0,
+                                                    k.now_us };
+            route_failures_mark(k.l[0], &q, k.c, NODES);
+            for (size_t i = 0; i < NODES; i++) {
+                assert_int_equal(k.c[i].failed_last, retry != 0 && i == turn % NODES);
+            }
+        }
+    }
+    cluster_free(&k);
+}
