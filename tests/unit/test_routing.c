@@ -63,6 +63,25 @@ static struct route_candidate node(const char *name, bool local, uint64_t wait_u
     };
 }
 
+TEST(a_retry_avoids_the_node_with_the_newest_failure)
+{
+    static const enum route_policy policies[] = { ROUTE_LEARNED, ROUTE_LEAST_LOADED };
+
+    for (size_t p = 0; p < ARRAY_LEN(policies); p++) {
+        for (size_t newest = 0; newest < 2; newest++) {
+            struct route_candidate c[] = { node("a", true, 1000), node("b", false, 1000) };
+            const struct route_request req = { .memory_bytes = 10, .policy = policies[p] };
+            struct route_verdict v[2];
+            struct route_decision d;
+
+            c[0].fails = c[1].fails = ROUTE_FAILS_SOME;
+            c[newest].failed_last = true;
+            route_decide(&req, c, 2, v, &d);
+            assert_int_equal(d.chosen, 1 - newest);
+        }
+    }
+}
+
 TEST(least_wait_wins_and_local_within_slack)
 {
     struct route_candidate c[] = { node("a", false, 1000), node("b", true, 1015),
