@@ -150,7 +150,8 @@ static const char *const statements[JOB_ST_COUNT_] = {
         " JOIN job j ON j.name = d.name WHERE d.name = ? AND d.revision = ?",
     [JOB_ST_REVISION_OLD] =
         "DELETE FROM job_revision WHERE rowid IN (SELECT d.rowid FROM job_revision d JOIN job j ON"
-        " j.name = d.name WHERE (j.revision <> d.revision OR j.deleted > 0) AND NOT EXISTS"
+        " j.name = d.name WHERE (j.revision - d.revision NOT BETWEEN 0 AND ? OR j.deleted > 0)"
+        " AND NOT EXISTS"
         " (SELECT 1 FROM run_count c WHERE c.job = d.name AND c.revision = d.revision AND c.n > 0)"
         " LIMIT 1000)",
     [JOB_ST_JOB_OLD] = "DELETE FROM job WHERE deleted > 0 AND deleted < ? AND NOT EXISTS"

@@ -284,6 +284,7 @@ static int delete_rest(struct job_db *db, int64_t now_us)
     }
     if (r == 0) {
         u = sys_sqlite_use(&db->sql, JOB_ST_REVISION_OLD);
+        sys_sqlite_bind_i64(&u, JOB_STORE_REVISIONS - 1);
         r = sys_sqlite_run(&u);
         db->rest_us = r == 0 && sqlite3_changes(db->sql.c) < REST_MANY ? now_us : 0;
     }

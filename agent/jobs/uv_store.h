@@ -38,6 +38,7 @@ enum {
     JOB_STORE_LIST_MAX = 1000,
     JOB_STORE_KEY_MAX = 255,  /* bytes of an idempotency key */
     JOB_STORE_KEY_HOURS = 24, /* how long it is remembered */
+    JOB_STORE_REVISIONS = 10, /* the newest of a job, kept although no run refers to them */
     JOB_STORE_VERSION = 4,    /* of the schema */
     JOB_OWED_KEY_CAP = 128,   /* a key of what is owed and its NUL */
     JOB_OWED_MAX = 65536,     /* job_store_owed() tells no more */
@@ -259,8 +260,8 @@ int job_store_put_job(struct job_store *s, struct scope *scope, const struct job
  * the newest here, whatever was. */
 int job_store_take_job(struct job_store *s, struct scope *scope, const struct job *job,
                        job_store_job_fn *fn, void *arg);
-/* revision 0: the newest. -ENOENT. A deleted job's revisions stay readable by number as long as a
- * run refers to them. */
+/* revision 0: the newest. -ENOENT. A job's last JOB_STORE_REVISIONS stay readable by number; older
+ * revisions, and those of a deleted job, as long as a run refers to them. */
 int job_store_get_job(struct job_store *s, struct scope *scope, struct str name, uint32_t revision,
                       job_store_job_fn *fn, void *arg);
 /* By name, from the first after `after`; without those whose documents cannot be read. */

@@ -348,6 +348,31 @@ TEST(runs_know_their_document)
 
 /* --- housekeeping --- */
 
+TEST(retention_keeps_the_last_revisions_of_a_job)
+{
+    enum { APPLIED = JOB_STORE_REVISIONS + 3 };
+    struct fixture *f = make();
+    char document[64];
+    struct run r;
+
+    for (unsigned revision = 1; revision <= APPLIED; revision++) {
+        (void)snprintf(document, sizeof document, "{\"image\":\"a:%u\"}", revision);
+        assert_int_equal(put_job(f, "enc", document, 0), 0);
+        if (revision == 2) {
+            job_make_run(f->job, ulid_next(&f->gen, 1700000000000, 5), T0, &r);
+            assert_int_equal(accept_run(f, &r, ""), 0);
+        }
+    }
+    (void)job_store_retain(f->s, NULL, T0, on_gone, f);
+    await(f, 1);
+    for (unsigned revision = 1; revision <= APPLIED; revision++) {
+        (void)job_store_get_job(f->s, NULL, STR("enc"), revision, on_job, f);
+        await(f, 1);
+        assert_int_equal(f->status, revision == 1 || revision == 3 ? -ENOENT : 0);
+    }
+    unmake(f);
+}
+
 TEST(retention_is_by_age_and_bytes)
 {
     enum { EACH = 100 + JOB_STORE_RECORD_BYTES + JOB_STORE_ROW_BYTES };
