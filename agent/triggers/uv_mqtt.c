@@ -270,6 +270,14 @@ static void subscribe_all(struct trigger_mqtt *m, bool session, unsigned granted
     }
 }
 
+static bool awaits_suback(struct trigger_mqtt *m)
+{
+    (void)pthread_mutex_lock(&m->lock);
+    bool awaits = m->granted < m->asked;
+    (void)pthread_mutex_unlock(&m->lock);
+    return awaits;
+}
+
 /* Why there is nothing to hear. A broker's word counts more than that we hear nothing. */
 static const char *why_not(const struct trigger_mqtt *m, bool is_denied, int refusal,
                            enum fault fault)
@@ -371,7 +379,7 @@ static void woken(uv_async_t *h)
     if (fresh && !m->owner.closing) {
         subscribe_all(m, session, granted_len);
     }
-    if (!m->owner.closing) {
+    if (!m->owner.closing && !(is_connected && awaits_suback(m))) {
         say_state(m, is_connected, why_not(m, is_denied, refusal, fault));
     }
     if (is_denied && !m->owner.closing && !loop_timer_active(&m->again)) {

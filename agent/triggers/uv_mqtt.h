@@ -40,7 +40,8 @@ struct trigger_mqtt_options {
     /* On the loop; valid during the call. old: the broker had retained it since before this
      * connection object first subscribed, so it is a state and no news. */
     void (*on_message)(void *arg, struct str topic, struct str payload, bool old);
-    /* why: one of few texts, which last. */
+    /* connected: comes when the broker has granted the subscriptions, so that later messages
+     * arrive. why: one of few texts, which last. */
     void (*on_state)(void *arg, bool connected, const char *why);
     void *arg;
 };

@@ -60,9 +60,9 @@ def sensing(node_with_image, broker):
 def subscribed(node, topic):
     def there():
         """the node has subscribed"""
-        return f"subscribed to '{topic}'" in node.log() and "connected to the broker" in node.log()
+        return any("connected to the broker" in line and f"for '{topic}'" in line
+                   for line in node.log().splitlines())
     wait_for(there, 20)
-    time.sleep(0.3)
 
 
 def again(node, end):
@@ -173,8 +173,7 @@ def test_a_new_topic_is_listened_to_at_once(sensing, broker):
     for i in range(5):
         put(sensing, "next", "cat", triggers={"sensors": [{"mqtt": f"next/{i}"}]})
         assert f"subscribed to 'next/{i}'" in sensing.log()
-    wait_for(lambda: "for 'next/4'" in sensing.log())
-    time.sleep(0.3)
+    subscribed(sensing, "next/4")
     broker.publish("next/4", "now", qos=0)
     (run,) = ended_runs(sensing, "next", 1)
     assert sensing.http("GET", f"/v1/runs/{run['id']}/output").body == b"now"

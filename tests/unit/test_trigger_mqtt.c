@@ -47,7 +47,7 @@ static void on_closed(void *arg)
 }
 
 /* Takes a connection. session: the broker says that it has kept the last one's. */
-static void welcome(struct world *w, bool session)
+static void take_connection(struct world *w, bool session)
 {
     const uint8_t connack[] = { 0x20, 2, session ? 1 : 0, 0 };
     char hello[256];
@@ -58,9 +58,19 @@ static void welcome(struct world *w, bool session)
     } while (w->fd < 0);
     assert_true(read(w->fd, hello, sizeof hello) > 0);
     assert_int_equal(write(w->fd, connack, sizeof connack), sizeof connack);
+}
+
+static void await_connected(struct world *w)
+{
     while (!w->connected) {
         peer_turn(&w->peer, 1);
     }
+}
+
+static void welcome(struct world *w, bool session)
+{
+    take_connection(w, session);
+    await_connected(w);
 }
 
 static void begin(struct world *w)
@@ -147,23 +157,33 @@ TEST(a_flood_does_not_delay_what_comes_after_it)
     end(&w);
 }
 
-/* Is a SUBSCRIBE sent within a moment? Grants it. */
-static bool subscribes(struct world *w)
+/* Does the client send anything within a moment? */
+static bool sends_soon(struct world *w)
 {
-    uint8_t packet[64];
     struct pollfd p = { .fd = w->fd, .events = POLLIN };
 
     for (int i = 0; i < 30 && poll(&p, 1, 0) == 0; i++) {
         peer_turn(&w->peer, 10);
     }
-    if (poll(&p, 1, 0) == 0) {
-        return false;
+    return poll(&p, 1, 0) != 0;
+}
+
+/* paho can hold a packet back for a second, so there is no time limit here. */
+static void await_packet(struct world *w)
+{
+    while (!sends_soon(w)) {
     }
+}
+
+static void grant_subscription(struct world *w)
+{
+    uint8_t packet[64];
+
+    await_packet(w);
     assert_true(read(w->fd, packet, sizeof packet) > 4);
     assert_int_equal(packet[0], 0x82);
     const uint8_t suback[] = { 0x90, 3, packet[2], packet[3], 1 };
     assert_int_equal(write(w->fd, suback, sizeof suback), sizeof suback);
-    return true;
 }
 
 static void cut(struct world *w)
@@ -194,21 +214,37 @@ TEST(it_subscribes_as_often_as_it_has_to)
 
     begin(&w);
     assert_int_equal(trigger_mqtt_subscribe(w.mqtt, "t", 1), 0);
-    assert_true(subscribes(&w));
+    grant_subscription(&w);
     hears(&w, true, true);
     hears(&w, false, false);
     cut(&w);
     welcome(&w, true);
-    assert_false(subscribes(&w));
+    assert_false(sends_soon(&w));
     hears(&w, true, true);
     cut(&w);
-    welcome(&w, false);
-    assert_true(subscribes(&w));
+    take_connection(&w, false);
+    grant_subscription(&w);
     hears(&w, true, false);
     /* Another quality is another subscription, and its retained messages are no news again. */
     assert_int_equal(trigger_mqtt_subscribe(w.mqtt, "t", 2), 0);
-    assert_true(subscribes(&w));
+    grant_subscription(&w);
     hears(&w, true, true);
+    end(&w);
+}
+
+/* What is published between CONNACK and SUBACK never arrives. */
+TEST(a_connection_is_reported_when_its_subscription_is_granted)
+{
+    struct world w;
+
+    begin(&w);
+    cut(&w);
+    assert_int_equal(trigger_mqtt_subscribe(w.mqtt, "t", 1), 0);
+    take_connection(&w, false);
+    await_packet(&w);
+    assert_false(w.connected);
+    grant_subscription(&w);
+    await_connected(&w);
     end(&w);
 }
 
