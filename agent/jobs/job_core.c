@@ -322,6 +322,10 @@ static void on_recover(struct job_core *c, const struct job_event *ev)
     e->cancel_stored = ev->run->cancel_asked != 0;
     e->phase = JOB_PH_LIMBO;
     list_push_back(&c->limbo, &e->link);
+    if (ev->run->state == RUN_QUEUED) {
+        /* Now: once the whole queue is loaded, the freed blocks would stay as holes in the heap. */
+        job_core_fold(e, ev->run);
+    }
 }
 
 /* What became of one run while nobody looked, now that the launcher has told all. */
@@ -543,6 +547,7 @@ static void run_started(struct job_core *c, struct job_entry *e, const struct jo
     struct run *r = job_core_unpack(c, e);
 
     if (is_phase(e, JOB_PH_LIMBO)) {
+        (void)job_core_unfold(e, r); /* if this fails, job_core_pack() asks for memory again */
         enter_active(c, e);
     }
     if (r->state != RUN_RUNNING) {

@@ -110,6 +110,23 @@ TEST(one_that_waits_keeps_little)
     job_core_free(w.c);
 }
 
+TEST(a_queued_run_is_small_from_its_recovery_until_it_is_found_running)
+{
+    struct world w;
+
+    world_init(&w);
+    struct run r = run_new(&w);
+    step(&w, (struct job_event){ .type = JOB_EV_RECOVER, .id = r.id, .run = &r });
+    const struct job_entry *e = job_core_find(w.c, &r.id);
+    assert_true(sizeof *e + e->packed_cap <= 640);
+    same(&w, &r);
+    step(&w, (struct job_event){ .type = JOB_EV_STARTED, .id = r.id, .attempt = 1, .node = "n1" });
+    assert_int_equal(e->phase, JOB_PH_RUNNING);
+    assert_true(e->packed_cap >= offsetof(struct run, job));
+    same(&w, &r);
+    job_core_free(w.c);
+}
+
 /* The end of one that waits, and its holders, find their room without memory. */
 TEST(what_waits_changes_without_memory)
 {
