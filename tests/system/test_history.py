@@ -46,6 +46,7 @@ def test_the_history_outlives_a_node_and_a_restart(own_cluster):
     wait_until("its row goes", lambda: not a.http("GET", "/v1/table?type=fired").json()["rows"])
 
 
+@pytest.mark.not_sanitized("the clock is moved by patching the static binary")
 def test_old_days_are_thinned_out_and_forgotten(node_with_image, tmp_path):
     layered = soak.layered_agent(tmp_path)
     if layered is None:
