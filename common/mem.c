@@ -5,20 +5,20 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* Faults for tests. Never written while `armed` is false, so threads may allocate freely then. */
+/* Faults for tests. Atomic, because pool threads allocate while a test has a fault armed. */
 static struct {
-    bool armed;
-    bool forever;
-    long left;
-    long count;
+    _Atomic bool armed;
+    _Atomic bool forever;
+    _Atomic long left;
+    _Atomic long count;
 } mem_fault;
 
 void mem_fail_after(long after, int forever)
 {
-    mem_fault.armed = after >= 0;
     mem_fault.forever = forever != 0;
     mem_fault.left = after;
     mem_fault.count = 0;
+    mem_fault.armed = after >= 0;
 }
 
 long mem_fail_count(void)

@@ -24,7 +24,7 @@ char *mem_strdup(const char *s) __attribute__((malloc, warn_unused_result));
 void *mem_free(void *p);
 
 /* Tests only: the request after the next `after` successful ones fails, and all that follow when
- * `forever` is true. after < 0 switches faults off. Not thread-safe. */
+ * `forever` is true. after < 0 switches faults off. All threads share the count. */
 void mem_fail_after(long after, int forever);
 /* Requests made since the last mem_fail_after(). */
 long mem_fail_count(void);
