@@ -82,9 +82,11 @@ UNIT_TSAN := $(UNIT_WANTED:$(B)/san/%=$(B)/tsan/%)
 unit-tsan: $(UNIT_TSAN)
 	@$(PYTHON) tests/lib/run_unit.py --results $(B)/results/tsan.json --jobs $(JOBS) $^
 
-$(B)/tsan/unit/%: $(B)/tsan/tests/unit/%.o $(B)/tsan/libtest.a $(B)/tsan/libagent.a
+$(B)/tsan/unit/%: $(B)/tsan/tests/unit/%.o $(B)/tsan/tests/system/sanitized_close.o \
+		$(B)/tsan/libtest.a $(B)/tsan/libagent.a
 	@mkdir -p $(@D); echo "  LINK    $@"
-	@$(CC_tsan) -fsanitize=thread -o $@ $(filter %.o,$^) $(filter %.a,$^) -lcmocka $(LIBS_mixed)
+	@$(CC_tsan) -fsanitize=thread -Wl,--wrap=syscall -o $@ $(filter %.o,$^) $(filter %.a,$^) \
+		-lcmocka $(LIBS_mixed)
 
 $(foreach f,san tsan cov,$(eval $(B)/$f/unit/test_node_sim $(B)/$f/unit/test_rate_sim: \
 	$(VIRTUAL_SRC:%.c=$(B)/$f/%.o)))
@@ -238,7 +240,8 @@ $(B)/san/bin/agent $(B)/tsan/bin/agent: $(B)/%/bin/agent: tests/system/sanitized
 		$(filter %.c %.o %.a,$^) $(LIBS)
 
 $(B)/san/agent-process $(B)/tsan/agent-process: $(B)/%/agent-process: $(B)/%/agent/main.o \
-		$(B)/%/tests/system/sanitized_process.o $(B)/%/libagent.a
+		$(B)/%/tests/system/sanitized_process.o $(B)/%/tests/system/sanitized_close.o \
+		$(B)/%/libagent.a
 	@echo "  LINK    $@"
 	@$(CC_$*) $(RUNTIME_$*) -Wl,--wrap=sandbox_agent_confine,--wrap=syscall -o $@ $^ \
 		$(LIBS_mixed)

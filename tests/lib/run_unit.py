@@ -18,7 +18,8 @@ def run(program, timeout):
     env.setdefault("ASAN_OPTIONS",
                    "detect_leaks=1:strict_string_checks=1:allocator_may_return_null=1:"
                    "detect_stack_use_after_return=1")
-    env.setdefault("TSAN_OPTIONS", "allocator_may_return_null=1:halt_on_error=1")
+    # die_after_fork: a test of test_table_shell starts a thread in a forked child.
+    env.setdefault("TSAN_OPTIONS", "allocator_may_return_null=1:halt_on_error=1:die_after_fork=0")
     env.setdefault("UBSAN_OPTIONS", "print_stacktrace=1")
     start = time.monotonic()
     try:
