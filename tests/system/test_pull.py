@@ -17,7 +17,7 @@ import pytest
 
 import patience
 import lab_image
-from conftest import free_port, let_in, wait_for, wait_until
+from conftest import SAN, free_port, let_in, wait_for, wait_until
 from lab_image import entry, layer
 from mock_registry import Registry, Store
 
@@ -509,7 +509,7 @@ def test_bad_upstreams(make_node):
         assert p.returncode == 125 and p.stderr, kind
         assert node.http("GET", "/readyz").status == 200
     rss = int(pathlib.Path(f"/proc/{pid}/statm").read_text().split()[1]) * 4096
-    assert rss < 64 << 20, rss
+    assert SAN == "address" or rss < 64 << 20, rss  # ASan holds freed memory back
     wait_until("nothing is left of what came",
                lambda: not list((node.data / "blobs" / "uploads").iterdir()))
     assert server.sent < 600 << 20, server.sent
@@ -536,7 +536,7 @@ def test_clients_that_come_and_go(make_node):
         wait_until("the server has noticed",
                    lambda: count(node, "agent_http_connections ") < 10, seconds=60)
         size.append(int(statm.read_text().split()[1]) * 4096)
-    assert size[-1] - size[0] < 8 << 20, size
+    assert SAN == "address" or size[-1] - size[0] < 8 << 20, size  # ASan holds freed memory back
     server.shutdown()
 
 
