@@ -3,8 +3,6 @@
 #include <stdio.h>
 
 #include "agent/supply/uv_supply_internal.h"
-#include "common/log.h"
-#include "common/mem.h"
 
 enum { LIST_MORE = 64 * 1024 * 1024 }; /* beside the list: what is known of programs */
 
@@ -43,29 +41,6 @@ void supply_list(struct node *n, answer_text_fn *fn, void *arg)
 
     if (rc != 0) {
         base_out_of_memory("a list of images");
-    }
-}
-
-/* ---- layers ---- */
-
-static void on_diff_ids(void *arg, int status, const struct digest *diff_ids, size_t len,
-                        const struct err *e)
-{
-    struct node *n = arg;
-
-    n->supply->sweeping = false;
-    if (status == 0) {
-        status = sandbox_client_keep_layers(n->launcher, diff_ids, len);
-    }
-    if (status != 0) {
-        log_warn("unused layers stay: %s", e != NULL ? err_text(e) : err_name(status));
-    }
-}
-
-void supply_sweep_layers(struct node *n)
-{
-    if (!n->supply->sweeping) {
-        n->supply->sweeping = image_store_diff_ids(n->images, &n->scope, on_diff_ids, n) == 0;
     }
 }
 

@@ -10,8 +10,6 @@
 #include "common/log.h"
 #include "common/mem.h"
 
-enum { PULL_DEADLINE_MS = 15 * 60 * 1000 };
-
 int supply_pull_start(struct node *n, struct err *e)
 {
     return image_fetcher_new(n->loop, n->images, peer_streams(n), NULL, &n->supply->fetcher, e);
@@ -115,7 +113,7 @@ int supply_pull_digest(struct node *n, struct scope *scope, const char *reposito
         .digest = *d,
         .sources = s.v,
         .sources_len = s.n,
-        .deadline_ms = PULL_DEADLINE_MS,
+        .deadline_ms = SUPPLY_PULL_MS,
         .caller = scope,
         .on_layer = { unpack ? supply_unpack_early : NULL, n },
     };

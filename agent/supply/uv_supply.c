@@ -25,6 +25,7 @@ static int start(struct node *n, struct err *e)
     list_init(&s->wants);
     s->kept = supply_kept_new(n);
     s->spread = supply_spread_new(n);
+    s->sweep = supply_sweep_new(n);
     s->told = supply_told_new();
     s->retags = supply_retags_new();
     /* Of an index what suits this node best: by what its jobs see, so with the mask. */

@@ -12,8 +12,9 @@
 #include "common/map.h"
 
 enum {
-    SUPPLY_IMAGES_MAX = 256, /* resolved images remembered */
-    SUPPLY_SIZES_MAX = 256,  /* sizes remembered of images that are not here */
+    SUPPLY_IMAGES_MAX = 256,         /* resolved images remembered */
+    SUPPLY_SIZES_MAX = 256,          /* sizes remembered of images that are not here */
+    SUPPLY_PULL_MS = 15 * 60 * 1000, /* the deadline of a fetch from members */
 };
 
 /* READING: unpacked, and what its programs need is being found out. */
@@ -47,7 +48,7 @@ struct supply {
     struct list wants; /* struct supply_want: those whose image is being unpacked */
     struct route_cold cold[ROUTE_COLD_KINDS]; /* what cold starts cost here */
     struct supply_size sizes[SUPPLY_SIZES_MAX];
-    bool sweeping;                    /* layers */
+    struct supply_sweep *sweep;       /* uv_sweep.c */
     struct supply_kept *kept;         /* uv_warm.c */
     struct supply_programs *programs; /* uv_programs.c */
     struct supply_spread *spread;     /* uv_spread.c */
@@ -66,6 +67,12 @@ void supply_unpack(struct node *n, struct supply_image *img);
 void supply_unpack_early(void *node, const struct digest *blob, const struct digest *diff_id);
 /* It can be started: unpacked, and read. */
 void supply_ready(struct node *n, struct supply_image *img);
+
+/* -- uv_sweep.c -- */
+struct supply_sweep *supply_sweep_new(struct node *n); /* in the node's scope */
+/* The layer outlives the sweep that is under way, and those that begin within for_ms. A later call
+ * replaces that time. */
+void supply_sweep_spare(struct node *n, const struct digest *diff_id, uint64_t for_ms);
 
 /* -- uv_pull.c -- */
 int supply_pull_start(struct node *n, struct err *e);

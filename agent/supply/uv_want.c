@@ -189,6 +189,7 @@ void supply_unpack_early(void *node, const struct digest *blob, const struct dig
     AUTO_FD int fd = image_store_blob_open(n->images, blob, NULL);
 
     if (fd >= 0) {
+        supply_sweep_spare(n, diff_id, SUPPLY_PULL_MS);
         (void)sandbox_client_unpack(n->launcher, diff_id, fd);
     }
 }
@@ -202,6 +203,7 @@ void supply_unpack(struct node *n, struct supply_image *img)
     for (size_t i = 0; i < img->resolved->layers_len; i++) {
         const struct image_resolved_layer *layer = &img->resolved->layers[i];
         img->done[i] = false;
+        supply_sweep_spare(n, &layer->diff_id, 0); /* the store has its image */
         AUTO_FD int fd = image_store_blob_open(n->images, &layer->digest, NULL);
         int rc = fd < 0 ? fd : sandbox_client_unpack(n->launcher, &layer->diff_id, fd);
         if (rc != 0) {

@@ -92,6 +92,23 @@ def test_from_an_upstream(upstream):
     assert client().stdout == b"01234567"
 
 
+def test_a_sweep_leaves_the_layers_of_a_fetch(upstream):
+    registry, gate, node = upstream
+    early, other = {sha(x) for x in LAYERS[:-1]}, layer(entry("file", "other", "x"))
+    lab_image.push(node, "other:1", [LAYERS[0], other])
+    node.cli("submit", "--wait", "other:1", "--", "true")
+    lab_image.push(registry, "x/y:1", LAYERS)
+    client = submit_in_background(node, "hub/x/y:1", *SCRIPT)
+    wait_until("the layers are unpacked", lambda: unpacked(node) == early | {sha(other)})
+    node.cli("images", "rm", "other:1")
+    wait_until("the sweep has removed the unused layer", lambda: sha(other) not in unpacked(node))
+    assert unpacked(node) == early
+    gate.open.set()
+    assert client().stdout == b"01234567"
+    node.cli("images", "rm", "hub/x/y:1")
+    wait_until("a deleted image's layers go", lambda: not unpacked(node))
+
+
 def test_a_layer_that_is_not_what_the_config_says(upstream):
     registry, gate, node = upstream
     wrong = sha(b"another layer")
