@@ -3,7 +3,8 @@
  *
  * A document is in two places: the store, which has the revisions that runs refer to, and the
  * shared table's part of the disk, which is how the cluster hears of it. It is confirmed when both
- * are durable, or else the older of the two might stand after a power cut.
+ * are durable, or else the older of the two might stand after a power cut; and the table's answer
+ * waits until the other nodes have it in force.
  */
 #include <errno.h>
 
@@ -272,18 +273,24 @@ static void on_job_written(void *arg, int status)
     }
 }
 
+/* The table closes before the store has given its last answers. */
+static void applied(const struct node *n)
+{
+    if (n->table != NULL) {
+        table_apply_end(n->table);
+    }
+}
+
 static void on_taken(void *arg, int status, const struct job *job, bool created, bool changed)
 {
     struct node *n = arg;
 
     if (status != 0) {
         log_error("a job of another node could not be stored: %s", err_name(status));
-        return;
+    } else if (changed) {
+        in_force(n, job, false, true);
     }
-    if (!changed) {
-        return;
-    }
-    in_force(n, job, false, true);
+    applied(n);
 }
 
 struct forgetting {
@@ -298,6 +305,7 @@ static void on_forgotten(void *arg, int status)
     if (status == 0) {
         deleted(f->node, f->name, 0);
     }
+    applied(f->node);
     (void)scope_end(scope_of(f));
 }
 
@@ -310,6 +318,7 @@ static void job_take(struct node *n, const struct table_row_view *row)
         log_warn("a job's row from '%.*s' makes no sense: %s", STR_ARG(row->writer), err_text(&e));
         return;
     }
+    table_apply_begin(n->table);
     base_asked(job_store_take_job(n->store, &n->scope, job, on_taken, n));
     job_free(job);
 }
@@ -320,6 +329,7 @@ static void job_drop(struct node *n, struct str name)
 
     f->node = n;
     (void)str_copy(f->name, sizeof(f->name), name);
+    table_apply_begin(n->table);
     base_asked(job_store_delete_job(n->store, scope_of(f), name, 0, on_forgotten, f));
 }
 

@@ -284,6 +284,7 @@ static void on_message(struct table *t, struct str name, struct str bytes)
         switch (part) {
         case TABLE_PART_SYNC:
             table_on_sync(t, from, &body);
+            table_confirm_heard(t, from);
             break;
         case TABLE_PART_BUCKETS:
             /* Going on at once after a piece that brought nothing would never end. */
@@ -301,10 +302,17 @@ static void on_message(struct table *t, struct str name, struct str bytes)
             table_on_delta(t, from, &body, bytes.n <= TABLE_DIRECT_MAX);
             had_delta = true;
             break;
+        case TABLE_PART_CONFIRM:
+            table_on_confirm(t, from, &body);
+            break;
+        case TABLE_PART_ACK:
+            table_on_ack(t, from, &body);
+            break;
         default:
             break;
         }
     }
+    table_acknowledge(t, from);
 }
 
 static void on_member(struct table *t, const struct table_event *ev)
@@ -338,11 +346,15 @@ void table_step(struct table *t, const struct table_event *ev, struct table_effe
     case TABLE_EV_PERSISTED:
         table_on_persisted(t, ev->persist_seq);
         break;
+    case TABLE_EV_CONFIRM:
+        table_confirm_begin(t);
+        break;
     case TABLE_EV_TICK:
     default:
         break;
     }
     table_staged_tick(t);
+    table_confirm_tick(t);
     table_push_tick(t);
     table_sync_tick(t);
     table_sweep(t);
@@ -361,6 +373,9 @@ uint64_t table_deadline_ms(const struct table *t)
 
     if (staged != NULL) {
         at = sooner(at, staged->key);
+    }
+    if (t->round.awaited != 0) {
+        at = sooner(at, t->round.repeat_ms);
     }
     if (t->up_len != 0) {
         at = sooner(at, t->next_sync_ms);

@@ -25,6 +25,8 @@
  * all the time (load, profiles) has hashes of its own, so that it never hides a document that went
  * missing.
  *
+ * A writer that has to know that the members have its rows asks them (TABLE_EV_CONFIRM).
+ *
  * Safe against loss, repetition, reorder and truncation of messages: a message is checked as a
  * whole before any of it counts, and a stream only ever grows from what is known without a gap.
  */
@@ -68,6 +70,8 @@ enum {
     TABLE_MESSAGE_MAX = 1 << 20, /* bytes of a message at most; longer ones are refused */
     TABLE_PEERS_MAX = 4096,      /* members */
     TABLE_STREAMS_MAX = 65536,
+    TABLE_CONFIRM_MS = 2000, /* how long a round of confirmation waits for a member */
+    TABLE_CONFIRM_MAX = 32,  /* members that a round asks; the others get the rows by gossip */
 };
 
 enum table_ownership { TABLE_OF_NODE, TABLE_OF_CLUSTER, TABLE_PER_ORIGIN };
@@ -78,6 +82,7 @@ struct table_type_info {
     enum table_ownership ownership;
     bool is_volatile;    /* changes all the time: reconciled after everything else */
     bool is_private;     /* values are never shown (GET /v1/table) */
+    bool is_confirmed;   /* a user's write: the shell answers it when the members have it */
     uint32_t value_max;  /* bytes of one value */
     uint32_t rows_bytes; /* keys + values: of one node (node-owned, per origin), of all of the
                             cluster (cluster-owned) */
@@ -108,7 +113,7 @@ struct table_config {
     uint64_t skew_max_ms;      /* 0: 60,000. Writes dated further ahead are not taken yet */
     uint64_t absent_ms;        /* how long this node was away; UINT64_MAX: its disk is new */
     uint64_t bytes_per_s;      /* 0: 20,000. What this node sends when little has changed */
-    uint64_t bulk_bytes_per_s; /* 0: 4 MiB. What it sends to members that are far behind */
+    uint64_t bulk_bytes_per_s; /* 0: 4 MiB. For members far behind, and confirmations */
     uint64_t memory_max;       /* 0: 256 MiB. Rows beyond it are refused and counted; others' rows
                                   of types that forget beyond half of it */
 };
@@ -160,6 +165,7 @@ enum table_effect_type {
     TABLE_FX_SEND,    /* bytes to peer; reliable: over a connection, else one datagram */
     TABLE_FX_PERSIST, /* record: write or remove it on disk, in the order of the effects */
     TABLE_FX_CHANGED, /* row appeared, changed or went: row or old may be absent */
+    TABLE_FX_LATE,    /* peer has not acknowledged in time: rounds do not wait for it for now */
 };
 
 /* What is on disk: streams and rows. A disk that holds any prefix of the sequence of PERSIST
@@ -186,6 +192,7 @@ struct table_effect {
     struct str peer; /* SEND */
     struct str bytes;
     bool reliable;
+    bool is_ack; /* SEND: not before the effects up to here are durable and applied */
     struct table_record record; /* PERSIST */
     bool has_row, has_old;      /* CHANGED */
     struct table_row_view row;  /* without `row`: gone, old says what */
@@ -234,6 +241,7 @@ enum table_event_type {
     TABLE_EV_MEMBER,    /* member */
     TABLE_EV_MESSAGE,   /* from, bytes */
     TABLE_EV_PERSISTED, /* persist_seq: all up to it are durable */
+    TABLE_EV_CONFIRM,   /* begins a round: the members acknowledge this node's durable writes */
 };
 
 enum table_member { TABLE_MEMBER_UP, TABLE_MEMBER_DOWN, TABLE_MEMBER_REAPED };
@@ -250,6 +258,8 @@ struct table_event {
 };
 
 void table_step(struct table *t, const struct table_event *ev, struct table_effects *fx);
+/* Does the round still wait for a member? No other round may begin meanwhile. */
+bool table_is_confirming(const struct table *t);
 /* By how much this machine's clock is behind what most members say (below 0: ahead); 0 when that is
  * no more than skew_max_ms. The table goes by what they say. */
 int64_t table_clock_off_ms(const struct table *t);
@@ -260,7 +270,7 @@ uint64_t table_deadline_ms(const struct table *t);
 
 struct table_counters {
     uint64_t sent_messages, sent_bytes;      /* all */
-    uint64_t sent_reliable, sent_bulk_bytes; /* of these: over connections; to members far behind */
+    uint64_t sent_reliable, sent_bulk_bytes; /* of these: over connections; as bulk */
     uint64_t received_messages, received_bytes;
     uint64_t rows_received; /* rows that were news */
     uint64_t rows_known;    /* rows that were not */
@@ -269,6 +279,7 @@ struct table_counters {
     uint64_t refused_skew;     /* dated too far ahead */
     uint64_t refused_budget;   /* beyond a type's budget, or memory_max */
     uint64_t refused_gap;      /* rows after a gap: they come again by comparing */
+    uint64_t unconfirmed;      /* rounds that ended without a member's acknowledgement */
     uint64_t compares, compares_equal;
     uint64_t repairs; /* streams fetched anew because equal versions had different rows */
     uint64_t

@@ -7,6 +7,7 @@
  *   table_wire.c    messages as bytes: read and written, without deciding anything
  *   table_sync.c    comparing with a member, answering
  *   table_push.c    telling news; partners; what may be sent now
+ *   table_confirm.c asking the members to acknowledge writes; acknowledging
  *   table_apply.c   taking rows in
  *   table_write.c   this node's own writes
  *   table_life.c    restarts, old disks, wrong clocks, absence; what expires; loading
@@ -31,12 +32,13 @@ enum {
     TABLE_KINDS = 4,
     TABLE_PLANES = 2, /* what is compared apart: kind & TABLE_KIND_VOLATILE */
     TABLE_BUCKETS = 64,
-    TABLE_FANOUT = 3,            /* members per push */
-    TABLE_PUSH_MS = 200,         /* between pushes */
-    TABLE_SYNC_MS = 500,         /* between comparisons while something differs */
-    TABLE_SYNC_IDLE_MS = 5000,   /* and when nothing did for long */
-    TABLE_ACTIVE_MS = 6000,      /* how long a difference keeps us comparing often */
-    TABLE_ASK_MS = 1000,         /* a stream is asked for once in this time */
+    TABLE_FANOUT = 3,          /* members per push */
+    TABLE_PUSH_MS = 200,       /* between pushes */
+    TABLE_SYNC_MS = 500,       /* between comparisons while something differs */
+    TABLE_SYNC_IDLE_MS = 5000, /* and when nothing did for long */
+    TABLE_ACTIVE_MS = 6000,    /* how long a difference keeps us comparing often */
+    TABLE_ASK_MS = 1000,       /* a stream is asked for once in this time */
+    TABLE_CONFIRM_REPEAT_MS = 250,
     TABLE_RECENT = 4,            /* streams that changed last are named with each comparison */
     TABLE_FRESH_MS = 30 * 1000,  /* a row written so recently is news */
     TABLE_SWEEP_MS = 5 * 1000,   /* between looks for what has expired */
@@ -106,11 +108,26 @@ struct table_plane {
     uint64_t busy_ms; /* until then */
 };
 
+struct table_entry { /* of a digest, a want, a confirm or an ack */
+    uint64_t id, version;
+    uint32_t content;
+};
+
+struct table_round {         /* of confirmation: the present or the last one */
+    struct table_entry mark; /* what the members are to have */
+    uint64_t base;           /* the version of the round before */
+    uint64_t repeat_ms, deadline_ms;
+    size_t awaited; /* members */
+};
+
 struct table_peer {
     struct table_stream *streams[2]; /* node-owned ones, by TABLE_KIND_VOLATILE */
     size_t up_at;                    /* in table.up; SIZE_MAX: not there */
     int64_t off_ms;                  /* its clock is ahead of ours by this … */
     bool said;                       /* … as it said itself */
+    struct table_entry owed; /* it waits for our acknowledgement of this; version 0: of nothing */
+    bool awaited;            /* our round waits for its acknowledgement */
+    bool late;               /* it missed a round's deadline, and has not caught up since */
     uint8_t name_len;
     char name[];
 };
@@ -177,6 +194,7 @@ struct table {
     struct table_peer **up; /* those to talk to */
     size_t up_len, up_cap;
     size_t up_next;
+    struct table_round round;
 
     struct heap staged_heap;
     struct map staged;
@@ -289,13 +307,11 @@ enum table_part {
     TABLE_PART_DIGEST = 3,
     TABLE_PART_WANT = 4,
     TABLE_PART_DELTA = 5,
+    TABLE_PART_CONFIRM = 6,
+    TABLE_PART_ACK = 7,
 };
 enum { TABLE_WIRE_VERSION = 1, TABLE_FLAG_STALE = 1, TABLE_FLAG_BULK = 1 };
 
-struct table_entry { /* of a digest or a want */
-    uint64_t id, version;
-    uint32_t content;
-};
 struct table_section { /* of a delta */
     unsigned kind;
     bool named;
@@ -347,6 +363,8 @@ void table_take_time(struct table *t, int64_t wall_ms, int64_t passed_ms);
 /* --- table_push.c --- */
 void table_hot(struct table *t, struct table_stream *s, uint64_t base);
 void table_cold(struct table_stream *s);
+/* A section with the newest rows above `above` that fit. False: not even the newest does. */
+bool table_put_news(struct buf *b, const struct table_stream *s, uint64_t above, size_t room);
 void table_push_tick(struct table *t);
 struct table_peer *table_partner(struct table *t);
 /* May be NULL. */
@@ -362,6 +380,18 @@ bool table_has_spare(struct table *t);
 uint64_t table_interval_ms(const struct table *t, const struct table_type_info *i);
 /* Takes the bytes over. */
 void table_send(struct table *t, struct str peer, struct buf *bytes, bool bulk);
+
+/* --- table_confirm.c --- */
+void table_confirm_begin(struct table *t);
+void table_confirm_tick(struct table *t);
+/* The round does not wait for this member; the next one does. */
+void table_confirm_release(struct table *t, struct table_peer *p);
+/* The member compares with us: if it is late, it may have caught up. */
+void table_confirm_heard(struct table *t, const struct table_peer *from);
+void table_on_confirm(struct table *t, struct table_peer *from, struct cur *c);
+void table_on_ack(struct table *t, struct table_peer *from, struct cur *c);
+/* Sends the acknowledgement that the member waits for, if the rows are here. */
+void table_acknowledge(struct table *t, struct table_peer *to);
 
 /* --- table_apply.c --- */
 void table_on_delta(struct table *t, struct table_peer *from, struct cur *c, bool direct);

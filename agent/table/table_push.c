@@ -101,6 +101,7 @@ int table_peer_up(struct table *t, struct str name, bool speaks)
         return 0;
     }
     if (p->up_at != SIZE_MAX) {
+        p->late = false; /* it may have been restarted */
         return 0;
     }
     if (t->up_len == t->up_cap) {
@@ -130,6 +131,7 @@ void table_peer_down(struct table *t, struct table_peer *p)
     if (p->up_at == SIZE_MAX) {
         return;
     }
+    table_confirm_release(t, p);
     struct table_peer *last = t->up[--t->up_len];
     t->up[p->up_at] = last;
     last->up_at = p->up_at;
@@ -245,9 +247,7 @@ void table_cold(struct table_stream *s)
     s->hot_left = 0;
 }
 
-/* The newest rows of a stream that fit, and the base that they reach down to. False: not even the
- * newest does. */
-static bool put_news(struct buf *b, const struct table_stream *s, size_t room)
+bool table_put_news(struct buf *b, const struct table_stream *s, uint64_t above, size_t room)
 {
     size_t left = room - table_section_wire_max(s);
     size_t n = 0;
@@ -260,7 +260,7 @@ static bool put_news(struct buf *b, const struct table_stream *s, size_t room)
         if (r->version > s->tell) {
             continue;
         }
-        if (r->version <= s->hot_base || cost > left) {
+        if (r->version <= above || cost > left) {
             base = r->version;
             break;
         }
@@ -306,7 +306,7 @@ static bool gather_one(struct news *w, struct table_stream *s)
         return false;
     }
     size_t before = w->sections.len + w->hints.len;
-    if (put_news(&w->sections, s, w->room)) {
+    if (table_put_news(&w->sections, s, s->hot_base, w->room)) {
         w->sections_n++;
     } else if (s->tell > s->hot_base && !list_empty(&s->rows)) {
         put_hint(&w->hints, s);

@@ -20,19 +20,23 @@ static const struct table_type_info infos[TABLE_TYPES] = {
     /* rows_bytes: 0.3, which does not know the type, keeps and passes on 8 MiB of it. */
     [TABLE_TAG] = { .name = "tag",
                     .ownership = TABLE_OF_CLUSTER,
+                    .is_confirmed = true,
                     .value_max = 512,
                     .rows_bytes = 6 * MIB },
     [TABLE_JOB] = { .name = "job",
                     .ownership = TABLE_OF_CLUSTER,
+                    .is_confirmed = true,
                     .value_max = 272 * KIB, /* a document and its head */
                     .rows_bytes = 64 * MIB },
     [TABLE_TOKEN] = { .name = "token",
                       .ownership = TABLE_OF_CLUSTER,
+                      .is_confirmed = true,
                       .is_private = true,
                       .value_max = 4 * KIB,
                       .rows_bytes = 4 * MIB },
     [TABLE_SECRET] = { .name = "secret",
                        .ownership = TABLE_OF_CLUSTER,
+                       .is_confirmed = true,
                        .is_private = true,
                        .value_max = 64 * KIB + 64, /* and what sealing adds */
                        .rows_bytes = 16 * MIB },
@@ -42,6 +46,7 @@ static const struct table_type_info infos[TABLE_TYPES] = {
                          .rows_bytes = 8 * MIB }, /* 0.1 writes 4 MiB, and takes 8 */
     [TABLE_PAUSE] = { .name = "pause",
                       .ownership = TABLE_OF_CLUSTER,
+                      .is_confirmed = true,
                       .value_max = 256,
                       .rows_bytes = 1 * MIB },
     /* rows_bytes: 0.2, which does not know these three types, takes no more of one. */
@@ -59,6 +64,7 @@ static const struct table_type_info infos[TABLE_TYPES] = {
                        .rows_bytes = 4 * MIB },
     [TABLE_QUOTA] = { .name = "quota",
                       .ownership = TABLE_OF_CLUSTER,
+                      .is_confirmed = true,
                       .value_max = 512,
                       .rows_bytes = 1 * MIB },
     [TABLE_QUOTA_USE] = { .name = "quota_use",
@@ -70,6 +76,7 @@ static const struct table_type_info infos[TABLE_TYPES] = {
     /* Nobody writes one while there is a member that does not know the type. */
     [TABLE_IRON] = { .name = "iron",
                      .ownership = TABLE_OF_CLUSTER,
+                     .is_confirmed = true,
                      .is_private = true,
                      .value_max = 160 * KIB,
                      .rows_bytes = 32 * MIB },

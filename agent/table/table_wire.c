@@ -15,12 +15,16 @@
  *            base, to, count, rows ascending: type u8, flags u8, version above the one before,
  *            clock u64, key length u8, key, value length, value
  *            All rows of the stream that stand between base (exclusive) and to are there.
+ *   confirm  id u64, version: asks for an ack as soon as the stream is known up to there
+ *   ack      id u64, version
+ *
+ * A part that a version does not know is passed over.
  */
 
 enum { SECTION_NAMED = 4, ROW_FLAGS = TABLE_ROW_DELETED | TABLE_ROW_OWNED };
 static const uint64_t VERSION_MAX = (uint64_t)1 << 56;
 
-_Static_assert(TABLE_PART_DELTA == 5 && TABLE_WIRE_VERSION == 1, "wire");
+_Static_assert(TABLE_PART_DELTA == 5 && TABLE_PART_ACK == 7 && TABLE_WIRE_VERSION == 1, "wire");
 _Static_assert(TABLE_ROW_DELETED == 1 && TABLE_ROW_OWNED == 2, "wire");
 _Static_assert(TABLE_KIND_VOLATILE == 1 && TABLE_KIND_CLUSTER == 2, "wire");
 _Static_assert(TABLE_CAPABILITY == 1 && TABLE_JOB == 8 && TABLE_PROFILE == 12, "wire");
@@ -229,6 +233,10 @@ static bool part_check(enum table_part part, struct cur *c)
         break;
     case TABLE_PART_DELTA:
         check_delta(c);
+        break;
+    case TABLE_PART_CONFIRM:
+    case TABLE_PART_ACK:
+        table_read_entry(c, part, &(struct table_entry){ .id = 0 });
         break;
     default:
         return true; /* a newer version's: passed over */

@@ -44,7 +44,7 @@ static void answer_up_to(struct table_shell *s, uint64_t seq, int status)
         }
         w->status = status;
         list_remove(i);
-        list_push_back(&s->answers, i);
+        list_push_back(w->needs_round && status == 0 ? &s->next_round : &s->answers, i);
     }
     if (!list_empty(&s->answers)) {
         loop_defer_post(s->loop, &s->answer);
@@ -77,7 +77,6 @@ static void close_if_over(struct table_shell *s)
     loop_owner_close(&s->owner);
 }
 
-static void step(struct table_shell *s, struct table_event *ev);
 static void write_later(struct table_shell *s, const struct table_later *l);
 
 /* All that waits goes into one transaction, so what was said before the last word counts for
@@ -152,7 +151,7 @@ static void batch_done(void *arg)
     s->durable_seq = b.seq;
     answer_up_to(s, s->durable_seq, 0);
     struct table_event ev = { .type = TABLE_EV_PERSISTED, .persist_seq = s->durable_seq };
-    step(s, &ev);
+    table_shell_step(s, &ev);
     begin_batch(s);
     close_if_over(s);
 }
@@ -265,6 +264,17 @@ static void catch_up(struct table_shell *s)
     s->catching_up = false;
 }
 
+static void warn_of_late(struct table_shell *s, struct str peer)
+{
+    unsigned more = 0;
+
+    if (log_limit_ok(&s->late_limit, loop_now_ms(s->loop), &more)) {
+        log_warn("node '%.*s' has not acknowledged a write within %d s: until it does, writes are "
+                 "answered before that node has them",
+                 STR_ARG(peer), TABLE_CONFIRM_MS / 1000);
+    }
+}
+
 static void carry_out(struct table_shell *s, const struct table_effects *fx)
 {
     uint64_t now = loop_now_ms(s->loop);
@@ -274,12 +284,17 @@ static void carry_out(struct table_shell *s, const struct table_effects *fx)
     for (size_t i = 0; i < fx->n; i++) {
         switch (fx->v[i].type) {
         case TABLE_FX_SEND:
-            if (s->send != NULL) {
+            if (fx->v[i].is_ack) {
+                table_acks_add(s, &fx->v[i], seq);
+            } else if (s->send != NULL) {
                 s->send(s->send_arg, fx->v[i].peer, fx->v[i].bytes, fx->v[i].reliable);
             }
             break;
         case TABLE_FX_PERSIST:
             keep(s, &fx->v[i].record, ++seq);
+            break;
+        case TABLE_FX_LATE:
+            warn_of_late(s, fx->v[i].peer);
             break;
         case TABLE_FX_CHANGED:
         default:
@@ -292,7 +307,9 @@ static void carry_out(struct table_shell *s, const struct table_effects *fx)
     begin_batch(s);
     uint64_t at = table_deadline_ms(s->core);
     loop_timer_start(&s->tick, at > now ? at - now : 1, 0);
+    table_acks_send(s);
     catch_up(s);
+    table_rounds_run(s);
 }
 
 static void look_at_clock(struct table_shell *s)
@@ -313,7 +330,7 @@ static void look_at_clock(struct table_shell *s)
     }
 }
 
-static void step(struct table_shell *s, struct table_event *ev)
+void table_shell_step(struct table_shell *s, struct table_event *ev)
 {
     struct table_effects fx;
 
@@ -329,7 +346,7 @@ static void on_tick(struct loop_timer *t)
 {
     struct table_event ev = { .type = TABLE_EV_TICK };
 
-    step(CONTAINER_OF(t, struct table_shell, tick), &ev);
+    table_shell_step(CONTAINER_OF(t, struct table_shell, tick), &ev);
 }
 
 void table_on_member(struct table_shell *s, struct str name, enum table_member state, bool speaks)
@@ -340,7 +357,7 @@ void table_on_member(struct table_shell *s, struct str name, enum table_member s
 
     if (!s->closing) {
         s->had_peer = s->had_peer || (speaks && state == TABLE_MEMBER_UP);
-        step(s, &ev);
+        table_shell_step(s, &ev);
     }
 }
 
@@ -349,7 +366,7 @@ void table_on_message(struct table_shell *s, struct str from, struct str bytes)
     struct table_event ev = { .type = TABLE_EV_MESSAGE, .peer = from, .bytes = bytes };
 
     if (!s->closing) {
-        step(s, &ev);
+        table_shell_step(s, &ev);
     }
 }
 
@@ -396,6 +413,7 @@ static void wait_for_disk(struct table_shell *s, struct table_waiter *w, uint64_
     list_push_back(&s->waiters, &w->link);
     if (s->db == NULL || seq <= s->durable_seq) {
         answer_up_to(s, seq, 0);
+        table_rounds_run(s);
     }
 }
 
@@ -438,6 +456,7 @@ static int write_shared(struct table_shell *s, write_fn *fn, unsigned type, stru
         mem_free(w);
         return rc;
     }
+    w->needs_round = done != NULL && table_type_info(type)->is_confirmed;
     wait_for_disk(s, w, s->persist_seq);
     return 0;
 }
@@ -487,7 +506,7 @@ static void write_later(struct table_shell *s, const struct table_later *l)
 
 void table_forget(struct table_shell *s, const void *arg)
 {
-    struct list *lists[] = { &s->waiters, &s->answers };
+    struct list *lists[] = { &s->waiters, &s->next_round, &s->in_round, &s->answers };
 
     for (size_t i = 0; i < ARRAY_LEN(lists); i++) {
         LIST_EACH (k, lists[i]) {
@@ -603,6 +622,7 @@ static void shell_closed(struct loop_owner *o)
     void *arg = s->closed_arg;
 
     answer_up_to(s, UINT64_MAX, s->db != NULL ? -ECANCELED : 0);
+    table_rounds_run(s);
     loop_defer_cancel(&s->answer);
     answers_run(&s->answer);
     s->db = table_db_close(s->db);
@@ -624,9 +644,13 @@ int table_start(const struct table_options *opt, struct table_shell **ret, struc
     s->send = opt->send;
     s->send_arg = opt->send_arg;
     s->fail_limit = (struct log_limit){ .period_ms = 60 * 1000, .burst = 1 };
+    s->late_limit = (struct log_limit){ .period_ms = 60 * 1000, .burst = 5 };
     list_init(&s->kept);
     list_init(&s->waiters);
+    list_init(&s->next_round);
+    list_init(&s->in_round);
     list_init(&s->answers);
+    list_init(&s->acks);
     list_init(&s->later);
     loop_defer_init(&s->answer, answers_run);
     int rc = load_all(s, opt, e);
@@ -657,6 +681,8 @@ void table_close(struct table_shell *s, void (*on_closed)(void *arg), void *arg)
     s->on_closed = on_closed;
     s->closed_arg = arg;
     s->closing = true;
+    table_acks_send(s);
+    table_rounds_run(s);
     loop_timer_stop(&s->tick);
     loop_timer_stop(&s->life);
     loop_timer_stop(&s->retry);

@@ -52,8 +52,9 @@ void table_reload(struct table_shell *s, uint64_t tombstone_ms, uint64_t bytes_p
 int table_write_node(struct table_shell *s, unsigned type, struct str key, struct str value,
                      struct err *e);
 /* Cluster-owned. 0: readers see it now, and done(status) comes when it is durable (0) or could not
- * be made so yet (-EIO, -ENOSPC; it is tried again). Errors as table_put(): done does not come.
- * done may be NULL. */
+ * be made so yet (-EIO, -ENOSPC; it is tried again). For a type that is_confirmed, done(0) also
+ * waits until the members have stored and applied the row, or TABLE_CONFIRM_MS have passed.
+ * Errors as table_put(): done does not come. done may be NULL. */
 typedef void table_done_fn(void *arg, int status);
 int table_write(struct table_shell *s, unsigned type, struct str key, struct str value,
                 table_done_fn *done, void *arg, struct err *e);
@@ -71,6 +72,10 @@ typedef void table_watch_fn(void *arg, const struct table_row_view *row,
  * that outlives the table. -ENOBUFS: 32 watches are the most. */
 int table_watch(struct table_shell *s, struct scope *scope, unsigned type, table_watch_fn *fn,
                 void *arg);
+/* A watch that needs a wait to put a row into force brackets that wait with these, so that the
+ * writer gets no acknowledgement before. The waits end in the order in which they began. */
+void table_apply_begin(struct table_shell *s);
+void table_apply_end(struct table_shell *s);
 
 /* From the gossip. */
 void table_on_member(struct table_shell *s, struct str name, enum table_member state, bool speaks);

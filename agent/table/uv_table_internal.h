@@ -32,6 +32,7 @@ struct table_waiter { /* somebody who wrote */
     struct list link;
     uint64_t seq;
     int status;
+    bool needs_round; /* once it is durable, it waits for the members */
     table_done_fn *done;
     void *arg;
 };
@@ -77,16 +78,29 @@ struct table_shell {
     struct list kept; /* not durable yet */
     size_t kept_len;
     uint64_t persist_seq, durable_seq;
-    struct list waiters, answers;
+    /* A table_waiter goes through these in this order. */
+    struct list waiters, next_round, in_round, answers;
+    struct list acks; /* held back, the oldest first */
+    size_t acks_len;
+    uint64_t applies_begun, applies_ended;
 
     bool writing; /* a pool thread has the batch: */
     struct table_batch *batch;
 
     bool life_due;
-    struct log_limit fail_limit;
+    struct log_limit fail_limit, late_limit;
     uint64_t commits, commit_failures, records_lost;
     void (*on_closed)(void *arg);
     void *closed_arg;
 };
+
+void table_shell_step(struct table_shell *s, struct table_event *ev);
+
+/* --- uv_table_confirm.c --- */
+/* Answers the writers of a round that is over, and begins the next round. */
+void table_rounds_run(struct table_shell *s);
+void table_acks_add(struct table_shell *s, const struct table_effect *fx, uint64_t persist_seq);
+/* Sends those that are due; drops all when the shell is closing. */
+void table_acks_send(struct table_shell *s);
 
 #endif

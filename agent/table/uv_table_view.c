@@ -253,8 +253,8 @@ void table_metrics(const struct table_shell *s, struct buf *out)
     one(out, "peers", "gauge", "Members that the table is compared with", z.peers);
     one(out, "sent_messages_total", "counter", "Messages sent", c.sent_messages);
     one(out, "sent_bytes_total", "counter", "Bytes sent", c.sent_bytes);
-    one(out, "sent_bulk_bytes_total", "counter", "Bytes sent to members far behind",
-        c.sent_bulk_bytes);
+    one(out, "sent_bulk_bytes_total", "counter",
+        "Bytes sent to members far behind, and to confirm writes", c.sent_bulk_bytes);
     one(out, "received_messages_total", "counter", "Messages received", c.received_messages);
     one(out, "received_bytes_total", "counter", "Bytes received", c.received_bytes);
     one(out, "rows_received_total", "counter", "Rows received that were news", c.rows_received);
@@ -263,6 +263,8 @@ void table_metrics(const struct table_shell *s, struct buf *out)
     one(out, "compares_equal_total", "counter", "Comparisons that found no difference",
         c.compares_equal);
     one(out, "repairs_total", "counter", "Streams fetched anew", c.repairs);
+    one(out, "unconfirmed_total", "counter",
+        "Times that writes were answered without a member's acknowledgement", c.unconfirmed);
     one(out, "commits_total", "counter", "Transactions written", s->commits);
     one(out, "commit_failures_total", "counter", "Transactions that failed", s->commit_failures);
     one(out, "unwritten_records", "gauge", "Records that wait for the disk", s->kept_len);

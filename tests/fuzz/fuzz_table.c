@@ -76,6 +76,7 @@ static struct table *make(void)
     INSIST(table_put(t, 1, WALL_MS, TABLE_TOKEN, STR("mine"), STR("1"), &fx, NULL) == 0);
     INSIST(table_put_node(t, 1, WALL_MS, TABLE_CAPABILITY, STR(""), STR("cpu"), &fx, NULL) == 0);
     INSIST(table_put_node(t, 1, WALL_MS, TABLE_PROFILE, STR("j"), STR("5"), &fx, NULL) == 0);
+    step(t, (struct table_event){ .type = TABLE_EV_CONFIRM });
     return t;
 }
 
@@ -83,7 +84,7 @@ static struct table *make(void)
 static void feed(struct table *t, uint64_t now, struct str bytes)
 {
     AUTO_BUF struct buf message = BUF_INIT(TABLE_MESSAGE_MAX);
-    unsigned part = (unsigned char)bytes.p[0] % 6;
+    unsigned part = (unsigned char)bytes.p[0] % (TABLE_PART_ACK + 1);
     const struct buf body = { .data = NULL };
     struct buf b = body;
 

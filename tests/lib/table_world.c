@@ -259,6 +259,8 @@ static void carry_out(struct world *w, size_t node, const struct table_effects *
         case TABLE_FX_PERSIST:
             persist(w, n, &fx->v[i]);
             break;
+        case TABLE_FX_LATE:
+            break;
         case TABLE_FX_CHANGED:
         default:
             n->changes++;
@@ -582,6 +584,13 @@ int world_delete(struct world *w, size_t node, unsigned type, const char *key)
 void world_feed(struct world *w, size_t node, const char *from, struct str bytes)
 {
     struct table_event ev = { .type = TABLE_EV_MESSAGE, .peer = str_of(from), .bytes = bytes };
+
+    step(w, node, &ev);
+}
+
+void world_confirm(struct world *w, size_t node)
+{
+    struct table_event ev = { .type = TABLE_EV_CONFIRM };
 
     step(w, node, &ev);
 }

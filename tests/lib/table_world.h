@@ -85,6 +85,8 @@ void world_group(struct world *w, size_t node, unsigned group);
 void world_heal(struct world *w);
 /* Feeds a message as it is. */
 void world_feed(struct world *w, size_t node, const char *from, struct str bytes);
+/* Begins a round of confirmation. */
+void world_confirm(struct world *w, size_t node);
 uint64_t world_root(const struct world *w, size_t node);
 /* All that are up know the same rows. */
 bool world_converged(struct world *w, void *arg);

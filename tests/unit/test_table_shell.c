@@ -206,6 +206,57 @@ TEST(kept)
     clean(f);
 }
 
+static void apply_slowly(void *arg, const struct table_row_view *row,
+                         const struct table_row_view *old)
+{
+    struct fixture *f = arg;
+
+    table_apply_begin(f->s[1]);
+    f->changes++;
+}
+
+static uint64_t messages_received(const struct fixture *f, size_t i)
+{
+    struct table_counters c;
+
+    table_counters(table_core(f->s[i]), &c);
+    return c.received_messages;
+}
+
+TEST(a_write_is_answered_when_the_member_has_applied_it)
+{
+    struct fixture *f = make();
+    struct table_counters c;
+
+    start(f, 0);
+    start(f, 1);
+    introduce(f, 0, 1);
+    write_job(f, 0, "a", "1");
+    assert_true(has(f, 1, "a", "1"));
+    assert_int_equal(table_watch(f->s[1], NULL, TABLE_JOB, apply_slowly, f), 0);
+    f->done = 0;
+    assert_int_equal(table_write(f->s[0], TABLE_JOB, STR("a"), STR("2"), on_done, f, NULL), 0);
+    assert_true(wait_for(f, 1, "a", "2"));
+    /* The writer pushes again and repeats its question meanwhile. */
+    for (uint64_t until = messages_received(f, 1) + 3; messages_received(f, 1) < until;) {
+        (void)uv_run(&f->uv, UV_RUN_ONCE);
+    }
+    assert_int_equal(f->done, 0);
+    table_apply_end(f->s[1]);
+    while (f->done == 0) {
+        (void)uv_run(&f->uv, UV_RUN_ONCE);
+    }
+    table_counters(table_core(f->s[0]), &c);
+    assert_int_equal(c.unconfirmed, 0);
+    /* Closing answers a writer that still waits, and drops an acknowledgement that is held. */
+    assert_int_equal(table_write(f->s[0], TABLE_JOB, STR("a"), STR("3"), on_done, f, NULL), 0);
+    assert_true(wait_for(f, 1, "a", "3"));
+    stop(f, 0);
+    assert_int_equal(f->done, 2);
+    assert_int_equal(f->status, 0);
+    clean(f);
+}
+
 TEST(three)
 {
     struct fixture *f = make();

@@ -1,0 +1,153 @@
+/*
+ * Confirming this node's writes with the members.
+ *
+ *   the writer                              each member
+ *   delta (if it fits), confirm  ------->   asks for what it lacks (want, delta)
+ *                                <-------   ack, when it has the stream up to that version
+ *
+ * One round runs at a time and covers all of the writer's stable cluster-owned rows. The question
+ * is repeated until the round's deadline. A member that misses the deadline is late: it is still
+ * asked, but no round waits for it until it has acknowledged one. So a stalled member, or a member
+ * of a release that does not know the question, delays one write and not every write.
+ */
+#include "agent/table/table_internal.h"
+
+enum { NEWS_ROOM = TABLE_DIRECT_MAX - 64 };
+
+static void put_mark(struct buf *message, enum table_part part, const struct table_entry *mark)
+{
+    AUTO_BUF struct buf body = BUF_INIT(32);
+
+    (void)buf_add_le64(&body, mark->id);
+    table_put_varint(&body, mark->version);
+    table_part_add(message, part, &body);
+}
+
+/* --- the writer --- */
+
+/* Counted as bulk: a series of writes must not use up what load and comparisons may send. */
+static void ask(struct table *t, const struct table_peer *p, bool with_rows)
+{
+    const struct table_stream *s = table_stream_find(t, t->round.mark.id);
+    AUTO_BUF struct buf body = BUF_INIT(TABLE_DIRECT_MAX);
+    struct buf message;
+
+    table_message_begin(&message);
+    (void)buf_add_u8(&body, 0);
+    table_put_varint(&body, 1);
+    if (with_rows && s != NULL && table_put_news(&body, s, t->round.base, NEWS_ROOM)) {
+        table_part_add(&message, TABLE_PART_DELTA, &body);
+    }
+    put_mark(&message, TABLE_PART_CONFIRM, &t->round.mark);
+    table_send(t, (struct str){ p->name, p->name_len }, &message, true);
+}
+
+void table_confirm_begin(struct table *t)
+{
+    const struct table_stream *s = t->own[TABLE_KIND_CLUSTER];
+    struct table_round *r = &t->round;
+
+    REQUIRE(r->awaited == 0);
+    if (s == NULL || s->tell == 0) {
+        return;
+    }
+    r->base = r->mark.id == s->id ? r->mark.version : 0;
+    r->mark = (struct table_entry){ .id = s->id, .version = s->tell };
+    r->repeat_ms = t->now_ms + TABLE_CONFIRM_REPEAT_MS;
+    r->deadline_ms = t->now_ms + TABLE_CONFIRM_MS;
+    for (size_t i = 0; i < t->up_len && i < TABLE_CONFIRM_MAX; i++) {
+        struct table_peer *p = t->up[i];
+        p->awaited = !p->late;
+        r->awaited += p->awaited;
+        ask(t, p, true);
+    }
+}
+
+void table_confirm_release(struct table *t, struct table_peer *p)
+{
+    t->round.awaited -= p->awaited;
+    p->awaited = false;
+    p->late = false;
+}
+
+static void give_up(struct table *t, struct table_peer *p)
+{
+    table_confirm_release(t, p);
+    p->late = true;
+    if (table_fx_room(t, 1)) {
+        t->fx[t->fx_len++] =
+            (struct table_effect){ .type = TABLE_FX_LATE, .peer = { p->name, p->name_len } };
+    }
+}
+
+void table_confirm_tick(struct table *t)
+{
+    struct table_round *r = &t->round;
+
+    if (r->awaited == 0 || t->now_ms < r->repeat_ms) {
+        return;
+    }
+    const bool over = t->now_ms >= r->deadline_ms;
+    t->counters.unconfirmed += over;
+    r->repeat_ms = t->now_ms + TABLE_CONFIRM_REPEAT_MS;
+    for (size_t i = 0; i < t->up_len; i++) {
+        if (t->up[i]->awaited && over) {
+            give_up(t, t->up[i]);
+        } else if (t->up[i]->awaited) {
+            ask(t, t->up[i], true);
+        }
+    }
+}
+
+void table_confirm_heard(struct table *t, const struct table_peer *from)
+{
+    if (from->late) {
+        ask(t, from, false);
+    }
+}
+
+void table_on_ack(struct table *t, struct table_peer *from, struct cur *c)
+{
+    struct table_entry mark;
+
+    table_read_entry(c, TABLE_PART_ACK, &mark);
+    if (mark.id == t->round.mark.id && mark.version >= t->round.mark.version) {
+        table_confirm_release(t, from);
+    }
+}
+
+bool table_is_confirming(const struct table *t)
+{
+    return t->round.awaited != 0;
+}
+
+/* --- a member --- */
+
+void table_on_confirm(struct table *t, struct table_peer *from, struct cur *c)
+{
+    table_read_entry(c, TABLE_PART_CONFIRM, &from->owed);
+    const struct table_stream *s = table_stream_find(t, from->owed.id);
+    const struct table_entry known = { .id = from->owed.id, .version = s != NULL ? s->version : 0 };
+
+    if (known.version < from->owed.version && (s == NULL || !s->own)) {
+        table_ask(t, from, &known, 1);
+    }
+}
+
+void table_acknowledge(struct table *t, struct table_peer *to)
+{
+    const struct table_stream *s = to->owed.version != 0 ? table_stream_find(t, to->owed.id) : NULL;
+    const size_t at = t->fx_len;
+    struct buf message;
+
+    if (s == NULL || s->version < to->owed.version) {
+        return;
+    }
+    table_message_begin(&message);
+    put_mark(&message, TABLE_PART_ACK, &to->owed);
+    table_send(t, (struct str){ to->name, to->name_len }, &message, true);
+    if (t->fx_len > at) {
+        t->fx[at].is_ack = true;
+    }
+    to->owed.version = 0;
+}

@@ -1,0 +1,97 @@
+/*
+ * The shell's side of confirmed writes: writers wait for a round of the core, and acknowledgements
+ * wait until this node has stored and applied what they acknowledge.
+ */
+#include "agent/table/uv_table_internal.h"
+#include "common/mem.h"
+
+enum { ACKS_MAX = 1024 };
+
+struct table_ack {
+    struct list link;
+    uint64_t persist_seq, applies; /* it is sent when both have come so far */
+    size_t peer_n, message_n;
+    char bytes[]; /* peer, message */
+};
+
+/* --- writers --- */
+
+static void move_all(struct list *to, struct list *from)
+{
+    while (!list_empty(from)) {
+        struct list *first = from->next;
+        list_remove(first);
+        list_push_back(to, first);
+    }
+}
+
+static void answer(struct table_shell *s, struct list *waiters)
+{
+    if (!list_empty(waiters)) {
+        move_all(&s->answers, waiters);
+        loop_defer_post(s->loop, &s->answer);
+    }
+}
+
+void table_rounds_run(struct table_shell *s)
+{
+    if (table_is_confirming(s->core) && !s->closing) {
+        return;
+    }
+    answer(s, &s->in_round);
+    if (s->closing) {
+        answer(s, &s->next_round);
+    } else if (!list_empty(&s->next_round)) {
+        struct table_event ev = { .type = TABLE_EV_CONFIRM };
+        move_all(&s->in_round, &s->next_round);
+        table_shell_step(s, &ev);
+    }
+}
+
+/* --- acknowledgements --- */
+
+void table_acks_add(struct table_shell *s, const struct table_effect *fx, uint64_t persist_seq)
+{
+    struct table_ack *a =
+        s->acks_len < ACKS_MAX ? mem_alloc(sizeof *a + fx->peer.n + fx->bytes.n) : NULL;
+
+    if (a == NULL) {
+        return; /* the writer asks again, and warns if this node stays silent */
+    }
+    *a = (struct table_ack){ .persist_seq = persist_seq,
+                             .applies = s->applies_begun,
+                             .peer_n = fx->peer.n,
+                             .message_n = fx->bytes.n };
+    memcpy(a->bytes, fx->peer.p, a->peer_n);
+    memcpy(a->bytes + a->peer_n, fx->bytes.p, a->message_n);
+    list_push_back(&s->acks, &a->link);
+    s->acks_len++;
+}
+
+void table_acks_send(struct table_shell *s)
+{
+    LIST_EACH_SAFE (i, &s->acks) {
+        struct table_ack *a = LIST_ITEM(i, struct table_ack, link);
+        if (!s->closing && (a->persist_seq > s->durable_seq || a->applies > s->applies_ended)) {
+            break;
+        }
+        if (!s->closing && s->send != NULL) {
+            s->send(s->send_arg, (struct str){ a->bytes, a->peer_n },
+                    (struct str){ a->bytes + a->peer_n, a->message_n }, false);
+        }
+        list_remove(i);
+        s->acks_len--;
+        mem_free(a);
+    }
+}
+
+void table_apply_begin(struct table_shell *s)
+{
+    s->applies_begun++;
+}
+
+void table_apply_end(struct table_shell *s)
+{
+    s->applies_ended++;
+    table_acks_send(s);
+}
