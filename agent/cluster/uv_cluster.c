@@ -250,11 +250,14 @@ void cluster_on_member(struct node *n, enum gossip_change change, const struct g
         return;
     }
     read_view(n, &m, v);
-    table_on_member(n->table, v->name,
-                    change == GOSSIP_REAPED ? TABLE_MEMBER_REAPED
-                    : m.alive               ? TABLE_MEMBER_UP
-                                            : TABLE_MEMBER_DOWN,
-                    v->ours && !m.outdated);
+    /* The table takes every UP as a sign of life, and a suspicion is none. */
+    if (change != GOSSIP_SUSPECTED) {
+        table_on_member(n->table, v->name,
+                        change == GOSSIP_REAPED ? TABLE_MEMBER_REAPED
+                        : m.alive               ? TABLE_MEMBER_UP
+                                                : TABLE_MEMBER_DOWN,
+                        v->ours && !m.outdated);
+    }
     struct member *known = find(n, v->name);
     if (m.outdated && m.alive && (known == NULL || !known->alive || !known->outdated)) {
         log_warn(MEMBER_OUTDATED_FORMAT, m.name);

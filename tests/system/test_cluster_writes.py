@@ -8,6 +8,7 @@ import pytest
 
 import faults
 import tenants
+from conftest import wait_until
 from faults import shell
 from test_cluster import Cluster, cluster, start  # noqa: F401
 
@@ -75,21 +76,33 @@ def test_a_paused_job_does_not_start_at_another_node(cluster):  # noqa: F811
         assert reader.wait_run(run)["state"] == "succeeded"
 
 
+def state_of(node, name):
+    members = ok(node, "GET", "/v1/members").json()["members"]
+    return next(m["state"] for m in members if m["name"] == name)
+
+
 def test_a_stalled_node_delays_one_write_only():
-    # The default profile calls a silent member dead much later than a write gives up on it.
-    c = Cluster(gossip__profile="lan")
+    """Also when gossip begins to suspect the node, which the profile lets take long."""
+    c = Cluster(gossip__profile="wan")
     try:
         c.whole()
         agent = c["gamma"].agent_pid()
+        names = (f"job-{i}" for i in itertools.count())
+
+        def write():
+            name = next(names)
+            faults.put_job(c["alpha"], name, shell("true"))
+            ok(c["beta"], "GET", f"/v1/jobs/{name}")
+            return name
         os.kill(agent, signal.SIGSTOP)
         try:
-            for i in range(5):
-                faults.put_job(c["alpha"], f"job-{i}", shell("true"))
-                ok(c["beta"], "GET", f"/v1/jobs/job-{i}")
+            wait_until("gamma is suspected",
+                       lambda: write() and state_of(c["alpha"], "gamma") != "alive", 60, 0.2)
+            last = write()
         finally:
             os.kill(agent, signal.SIGCONT)
-        assert unconfirmed(c["alpha"]) >= 1
+        assert unconfirmed(c["alpha"]) == 1
         assert c["alpha"].log().count("'gamma' has not acknowledged") == 1
-        c.knows("job-4")
+        c.knows(last)
     finally:
         c.close()
