@@ -217,9 +217,10 @@ static void back_to_queue(struct job_core *c, struct job_entry *e, struct run *r
 
 /* --- events: the way in --- */
 
+/* A run that is being placed keeps its place: it returns when no node has room. */
 static size_t queue_len(const struct job_core *c)
 {
-    return c->n_waiting + c->n_storing;
+    return c->n_waiting + c->n_storing + c->n_placing;
 }
 
 /* No job fills the queue: the fewer places are free, the fewer one job may hold (a dynamic

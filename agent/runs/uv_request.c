@@ -193,6 +193,7 @@ enum answer_code runs_admits(struct node *n, uint64_t payload_bytes, struct answ
     struct answer_error e = { .code = ANSWER_OK };
 
     job_core_counts(queue_of(n), &counts);
+    const size_t waiting = counts.queued + counts.storing + counts.placing;
     if (!n->ready) {
         e.code = ANSWER_STARTING;
         e.retry_after_s = RETRY_AFTER_S;
@@ -206,11 +207,11 @@ enum answer_code runs_admits(struct node *n, uint64_t payload_bytes, struct answ
         e.retry_after_s = RETRY_AFTER_S;
         (void)snprintf(e.detail, sizeof e.detail, "%d requests wait for their answer already",
                        RUNS_REQUESTS_MAX);
-    } else if (counts.queued + counts.storing >= n->settings.store.max_queued) {
+    } else if (waiting >= n->settings.store.max_queued) {
         e.code = ANSWER_QUEUE_FULL;
         e.retry_after_s = RETRY_AFTER_S;
         (void)snprintf(e.detail, sizeof e.detail, "%zu runs wait already (store.max_queued)",
-                       counts.queued + counts.storing);
+                       waiting);
     } else if (!runs_copy_enough(n)) {
         e.code = ANSWER_TOO_FEW;
         e.retry_after_s = RETRY_AFTER_S;

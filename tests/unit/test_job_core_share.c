@@ -171,6 +171,25 @@ static size_t more_asked(const struct bench *b, struct asked *a)
     return a->n - before;
 }
 
+/* It comes back when no node has room, so its place in the queue is not free yet. */
+TEST(a_run_that_is_being_placed_counts_as_queued)
+{
+    const struct job_core_config cfg = { .max_queued = 2, .seed = 5, .k0 = 1, .k1 = 2 };
+    struct bench b = { 0 };
+    struct asked a = { .n = 0 };
+
+    assert_int_equal(job_core_new(&cfg, &b.c), 0);
+    step(&b, (struct job_event){ .type = JOB_EV_RECOVERED });
+    assert_int_equal(fill(&b, "j"), 2);
+    step(&b, (struct job_event){ .type = JOB_EV_CAPACITY });
+    assert_int_equal(more_asked(&b, &a), 1);
+    assert_int_equal(submit(&b, "other"), -ENOBUFS);
+    step(&b,
+         (struct job_event){ .type = JOB_EV_PLACED, .id = a.ids[0], .attempt = 1, .node = "here" });
+    assert_int_equal(submit(&b, "other"), 0);
+    job_core_free(b.c);
+}
+
 /* When nothing was free the runs are asked for one after the other, until there is room again. */
 TEST(after_no_room_one_place_at_a_time)
 {
