@@ -15,7 +15,8 @@ import pytest
 import patience
 import sandbox_client as sc
 from sandbox_client import Launcher, busybox_layer
-from conftest import BUILD, children
+from conftest import BUILD, children, wait_until
+from faults import command_of
 
 DRIVER = BUILD / "sandbox_driver"
 PROBES = BUILD / "probes"
@@ -724,11 +725,19 @@ def alive(pid):
 
 
 def marker(box):
-    """A run that writes a line every 50 ms and ends by itself after 3 s."""
+    """A run that writes a line every 50 ms for 3 s, and then waits for release_marker()."""
     r = box.run(box.image, ["sh", "-c", "for i in $(seq 1 60); do echo $i; sleep 0.05; done; "
-                            "echo done >&2; exit 5"])
+                            "{ sleep 600; } 2>/dev/null; echo done >&2; exit 5"])
     box.wait_started(r)
     return r
+
+
+def release_marker(box):
+    def sleepers():
+        return [pid for pid in box.survivors()
+                if command_of(pathlib.Path(f"/proc/{pid}")) == b"sleep\x00600\x00"]
+    (pid,) = wait_until("the run waits", sleepers, 60)
+    os.kill(pid, signal.SIGKILL)
 
 
 def check_marker(box, r, end):
@@ -749,6 +758,7 @@ def test_kill_the_agent(fresh):
     started = box.wait_started(r)
     assert started["adopted"]
     box.wait("adopted")
+    release_marker(box)
     check_marker(box, r, box.wait_ended(r))
 
 
@@ -772,6 +782,7 @@ def test_kill_the_launcher(fresh, both):
     box.wait("adopted")
     other = box.run(box.image, ["sh", "-c", "echo other"])
     assert box.wait_ended(other)["exit_code"] == 0  # the adopted slot is not taken
+    release_marker(box)
     check_marker(box, r, box.wait_ended(r))
     again = box.run(box.image, ["true"])
     assert box.wait_ended(again)["exit_code"] == 0
@@ -781,6 +792,7 @@ def test_end_while_nobody_watches(fresh):
     box = fresh()
     r = marker(box)
     box.kill()
+    release_marker(box)
     while box.survivors():
         time.sleep(0.05)
     box.start()
