@@ -250,7 +250,8 @@ void cluster_on_member(struct node *n, enum gossip_change change, const struct g
         return;
     }
     read_view(n, &m, v);
-    /* The table takes every UP as a sign of life, and a suspicion is none. */
+    /* A suspect member counts as alive, but reporting it as UP again would make writes wait for a
+     * member that the table has already found late. */
     if (change != GOSSIP_SUSPECTED) {
         table_on_member(n->table, v->name,
                         change == GOSSIP_REAPED ? TABLE_MEMBER_REAPED

@@ -217,8 +217,7 @@ static void back_to_queue(struct job_core *c, struct job_entry *e, struct run *r
 
 /* --- events: the way in --- */
 
-/* A run that is being placed keeps its place: it returns when no node has room. */
-static size_t queue_len(const struct job_core *c)
+size_t job_core_queue_len(const struct job_core *c)
 {
     return c->n_waiting + c->n_storing + c->n_placing;
 }
@@ -233,10 +232,10 @@ static int may_enter(const struct job_core *c, const struct run *r)
     if (c->draining && !(c->drain_forward && run_is_of_batch(r))) {
         return -ESHUTDOWN;
     }
-    if (queue_len(c) >= c->cfg.max_queued) {
+    if (job_core_queue_len(c) >= c->cfg.max_queued) {
         return -ENOBUFS;
     }
-    return q != NULL && q->waiting / 7 >= c->cfg.max_queued - queue_len(c) ? -EUSERS : 0;
+    return q != NULL && q->waiting / 7 >= c->cfg.max_queued - job_core_queue_len(c) ? -EUSERS : 0;
 }
 
 static void enter(struct job_core *c, const struct job_event *ev, const struct run *r,

@@ -243,6 +243,9 @@ struct job_counts {
     size_t storing;   /* accepted by us, not durable yet */
 };
 void job_core_counts(const struct job_core *c, struct job_counts *ret);
+/* The runs that count against max_queued. A run that is being placed counts too, because it returns
+ * to the queue when no node has room. */
+size_t job_core_queue_len(const struct job_core *c);
 /* queued_us of the oldest among the jobs' first runs and the one-offs that wait for another node;
  * 0: none waits. Looks at every job. */
 int64_t job_core_oldest_us(const struct job_core *c);

@@ -188,12 +188,10 @@ bool request_may_wait(struct request *r, const char *job)
 
 enum answer_code runs_admits(struct node *n, uint64_t payload_bytes, struct answer_error *ret)
 {
-    struct job_counts counts;
     struct sys_space space;
     struct answer_error e = { .code = ANSWER_OK };
+    const size_t waiting = job_core_queue_len(queue_of(n));
 
-    job_core_counts(queue_of(n), &counts);
-    const size_t waiting = counts.queued + counts.storing + counts.placing;
     if (!n->ready) {
         e.code = ANSWER_STARTING;
         e.retry_after_s = RETRY_AFTER_S;

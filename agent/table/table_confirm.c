@@ -12,7 +12,7 @@
  */
 #include "agent/table/table_internal.h"
 
-enum { NEWS_ROOM = TABLE_DIRECT_MAX - 64 };
+enum { REPEAT_MS = 250 }; /* between questions to a member that has not acknowledged */
 
 static void put_mark(struct buf *message, enum table_part part, const struct table_entry *mark)
 {
@@ -35,11 +35,11 @@ static void ask(struct table *t, const struct table_peer *p, bool with_rows)
     table_message_begin(&message);
     (void)buf_add_u8(&body, 0);
     table_put_varint(&body, 1);
-    if (with_rows && s != NULL && table_put_news(&body, s, t->round.base, NEWS_ROOM)) {
+    if (with_rows && s != NULL && table_put_news(&body, s, t->round.base, TABLE_DIRECT_ROOM)) {
         table_part_add(&message, TABLE_PART_DELTA, &body);
     }
     put_mark(&message, TABLE_PART_CONFIRM, &t->round.mark);
-    table_send(t, (struct str){ p->name, p->name_len }, &message, true);
+    table_send(t, table_peer_name(p), &message, true);
 }
 
 void table_confirm_begin(struct table *t)
@@ -53,7 +53,7 @@ void table_confirm_begin(struct table *t)
     }
     r->base = r->mark.id == s->id ? r->mark.version : 0;
     r->mark = (struct table_entry){ .id = s->id, .version = s->tell };
-    r->repeat_ms = t->now_ms + TABLE_CONFIRM_REPEAT_MS;
+    r->repeat_ms = t->now_ms + REPEAT_MS;
     r->deadline_ms = t->now_ms + TABLE_CONFIRM_MS;
     for (size_t i = 0; i < t->up_len && i < TABLE_CONFIRM_MAX; i++) {
         struct table_peer *p = t->up[i];
@@ -76,7 +76,7 @@ static void give_up(struct table *t, struct table_peer *p)
     p->late = true;
     if (table_fx_room(t, 1)) {
         t->fx[t->fx_len++] =
-            (struct table_effect){ .type = TABLE_FX_LATE, .peer = { p->name, p->name_len } };
+            (struct table_effect){ .type = TABLE_FX_LATE, .peer = table_peer_name(p) };
     }
 }
 
@@ -89,7 +89,7 @@ void table_confirm_tick(struct table *t)
     }
     const bool over = t->now_ms >= r->deadline_ms;
     t->counters.unconfirmed += over;
-    r->repeat_ms = t->now_ms + TABLE_CONFIRM_REPEAT_MS;
+    r->repeat_ms = t->now_ms + REPEAT_MS;
     for (size_t i = 0; i < t->up_len; i++) {
         if (t->up[i]->awaited && over) {
             give_up(t, t->up[i]);
@@ -125,29 +125,31 @@ bool table_is_confirming(const struct table *t)
 
 void table_on_confirm(struct table *t, struct table_peer *from, struct cur *c)
 {
-    table_read_entry(c, TABLE_PART_CONFIRM, &from->owed);
-    const struct table_stream *s = table_stream_find(t, from->owed.id);
-    const struct table_entry known = { .id = from->owed.id, .version = s != NULL ? s->version : 0 };
+    table_read_entry(c, TABLE_PART_CONFIRM, &from->ack_due);
+    const struct table_stream *s = table_stream_find(t, from->ack_due.id);
+    const struct table_entry known = { .id = from->ack_due.id,
+                                       .version = s != NULL ? s->version : 0 };
 
-    if (known.version < from->owed.version && (s == NULL || !s->own)) {
+    if (known.version < from->ack_due.version && (s == NULL || !s->own)) {
         table_ask(t, from, &known, 1);
     }
 }
 
 void table_acknowledge(struct table *t, struct table_peer *to)
 {
-    const struct table_stream *s = to->owed.version != 0 ? table_stream_find(t, to->owed.id) : NULL;
+    const struct table_stream *s =
+        to->ack_due.version != 0 ? table_stream_find(t, to->ack_due.id) : NULL;
     const size_t at = t->fx_len;
     struct buf message;
 
-    if (s == NULL || s->version < to->owed.version) {
+    if (s == NULL || s->version < to->ack_due.version) {
         return;
     }
     table_message_begin(&message);
-    put_mark(&message, TABLE_PART_ACK, &to->owed);
-    table_send(t, (struct str){ to->name, to->name_len }, &message, true);
+    put_mark(&message, TABLE_PART_ACK, &to->ack_due);
+    table_send(t, table_peer_name(to), &message, true);
     if (t->fx_len > at) {
         t->fx[at].is_ack = true;
     }
-    to->owed.version = 0;
+    to->ack_due.version = 0;
 }

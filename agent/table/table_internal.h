@@ -32,13 +32,12 @@ enum {
     TABLE_KINDS = 4,
     TABLE_PLANES = 2, /* what is compared apart: kind & TABLE_KIND_VOLATILE */
     TABLE_BUCKETS = 64,
-    TABLE_FANOUT = 3,          /* members per push */
-    TABLE_PUSH_MS = 200,       /* between pushes */
-    TABLE_SYNC_MS = 500,       /* between comparisons while something differs */
-    TABLE_SYNC_IDLE_MS = 5000, /* and when nothing did for long */
-    TABLE_ACTIVE_MS = 6000,    /* how long a difference keeps us comparing often */
-    TABLE_ASK_MS = 1000,       /* a stream is asked for once in this time */
-    TABLE_CONFIRM_REPEAT_MS = 250,
+    TABLE_FANOUT = 3,            /* members per push */
+    TABLE_PUSH_MS = 200,         /* between pushes */
+    TABLE_SYNC_MS = 500,         /* between comparisons while something differs */
+    TABLE_SYNC_IDLE_MS = 5000,   /* and when nothing did for long */
+    TABLE_ACTIVE_MS = 6000,      /* how long a difference keeps us comparing often */
+    TABLE_ASK_MS = 1000,         /* a stream is asked for once in this time */
     TABLE_RECENT = 4,            /* streams that changed last are named with each comparison */
     TABLE_FRESH_MS = 30 * 1000,  /* a row written so recently is news */
     TABLE_SWEEP_MS = 5 * 1000,   /* between looks for what has expired */
@@ -50,7 +49,8 @@ enum {
     TABLE_ODD_MS = 10 * 1000,       /* … for so long: fetched anew */
     TABLE_REPLY_BYTES = 256 * 1024, /* of one message to a member that is far behind */
     TABLE_DIGEST_BYTES = 64 * 1024,
-    TABLE_ROW_OVERHEAD = 16, /* the allocator's, of one row */
+    TABLE_ROW_OVERHEAD = 16,                   /* the allocator's, of one row */
+    TABLE_DIRECT_ROOM = TABLE_DIRECT_MAX - 64, /* bytes of a datagram without the parts' heads */
 };
 
 enum { TABLE_ROW_DELETED = 1, TABLE_ROW_OWNED = 2 };
@@ -108,16 +108,18 @@ struct table_plane {
     uint64_t busy_ms; /* until then */
 };
 
-struct table_entry { /* of a digest, a want, a confirm or an ack */
+/* A stream and a version of it, as digest, want, confirm and ack messages carry them. */
+struct table_entry {
     uint64_t id, version;
     uint32_t content;
 };
 
-struct table_round {         /* of confirmation: the present or the last one */
-    struct table_entry mark; /* what the members are to have */
-    uint64_t base;           /* the version of the round before */
+/* The running round of write confirmation, or the last round when none is running. */
+struct table_round {
+    struct table_entry mark; /* the stream and version that members must acknowledge */
+    uint64_t base;           /* the previous round's version: rows above it are sent along */
     uint64_t repeat_ms, deadline_ms;
-    size_t awaited; /* members */
+    size_t awaited; /* members that have not acknowledged yet */
 };
 
 struct table_peer {
@@ -125,9 +127,9 @@ struct table_peer {
     size_t up_at;                    /* in table.up; SIZE_MAX: not there */
     int64_t off_ms;                  /* its clock is ahead of ours by this … */
     bool said;                       /* … as it said itself */
-    struct table_entry owed; /* it waits for our acknowledgement of this; version 0: of nothing */
-    bool awaited;            /* our round waits for its acknowledgement */
-    bool late;               /* it missed a round's deadline, and has not caught up since */
+    struct table_entry ack_due; /* what this peer asked us to acknowledge; version 0: nothing */
+    bool awaited;               /* our round waits for this peer's ack */
+    bool late;                  /* this peer missed a round's deadline: rounds do not wait for it */
     uint8_t name_len;
     char name[];
 };
@@ -237,6 +239,10 @@ static inline struct str table_row_value(const struct table_row *r)
 static inline struct str table_stream_name(const struct table_stream *s)
 {
     return (struct str){ s->name, s->name_len };
+}
+static inline struct str table_peer_name(const struct table_peer *p)
+{
+    return (struct str){ p->name, p->name_len };
 }
 static inline struct str table_row_owner(const struct table_row *r)
 {
@@ -384,9 +390,9 @@ void table_send(struct table *t, struct str peer, struct buf *bytes, bool bulk);
 /* --- table_confirm.c --- */
 void table_confirm_begin(struct table *t);
 void table_confirm_tick(struct table *t);
-/* The round does not wait for this member; the next one does. */
+/* Stops waiting for the peer in the running round, and clears its `late`. */
 void table_confirm_release(struct table *t, struct table_peer *p);
-/* The member compares with us: if it is late, it may have caught up. */
+/* Called for each sync message: asks a late peer again, since the peer may have caught up. */
 void table_confirm_heard(struct table *t, const struct table_peer *from);
 void table_on_confirm(struct table *t, struct table_peer *from, struct cur *c);
 void table_on_ack(struct table *t, struct table_peer *from, struct cur *c);

@@ -80,7 +80,7 @@ static struct table_peer *peer_add(struct table *t, struct str name)
     p->up_at = SIZE_MAX;
     p->name_len = (uint8_t)name.n;
     memcpy(p->name, name.p, name.n);
-    if (map_add(&t->peers, (struct str){ p->name, p->name_len }, p) != 0) {
+    if (map_add(&t->peers, table_peer_name(p), p) != 0) {
         return mem_free(p);
     }
     return p;
@@ -137,7 +137,7 @@ void table_peer_down(struct table *t, struct table_peer *p)
     last->up_at = p->up_at;
     p->up_at = SIZE_MAX;
     for (size_t i = 0; i < TABLE_PLANES; i++) {
-        if (str_eq(t->planes[i].busy_with, (struct str){ p->name, p->name_len })) {
+        if (str_eq(t->planes[i].busy_with, table_peer_name(p))) {
             t->planes[i].busy_ms = 0;
         }
     }
@@ -151,7 +151,7 @@ void table_peer_reap(struct table *t, struct table_peer *p)
             table_stream_drop(t, p->streams[i]);
         }
     }
-    (void)map_remove(&t->peers, (struct str){ p->name, p->name_len });
+    (void)map_remove(&t->peers, table_peer_name(p));
     table_garbage(t, p); /* effects may name it */
 }
 
@@ -368,7 +368,7 @@ static void tell(struct table *t, struct news *w)
             (void)buf_add(&body, w->hints.data, w->hints.len);
             table_part_add(&message, TABLE_PART_DIGEST, &body);
         }
-        table_send(t, (struct str){ p->name, p->name_len }, &message, false);
+        table_send(t, table_peer_name(p), &message, false);
     }
 }
 
@@ -377,7 +377,7 @@ static void push_plane(struct table *t, unsigned plane)
     struct news w = { .sections = BUF_INIT(TABLE_DIRECT_MAX),
                       .hints = BUF_INIT(TABLE_DIRECT_MAX),
                       .plane = plane,
-                      .room = TABLE_DIRECT_MAX - 64 };
+                      .room = TABLE_DIRECT_ROOM };
 
     gather(t, &w);
     if (w.sections_n + w.hints_n != 0) {

@@ -23,7 +23,6 @@ enum {
     FEW_BUCKETS = 4,
     FAR_BYTES = 32 * 1024, /* who lacks so much is far behind: it gets large pieces */
     WANTS_MAX = 4096,
-    DIRECT_ROOM = TABLE_DIRECT_MAX - 64,
 };
 
 void table_differs(struct table *t)
@@ -41,11 +40,6 @@ void table_differs(struct table *t)
 static bool may_compare(const struct table *t, unsigned plane)
 {
     return t->small.left > (plane == 0 ? -t->small.most : -t->small.most / 2);
-}
-
-static struct str peer_name(const struct table_peer *p)
-{
-    return (struct str){ p->name, p->name_len };
 }
 
 static void put_buckets(struct table *t, struct buf *message, unsigned plane)
@@ -118,7 +112,7 @@ void table_sync_tick(struct table *t)
     table_message_begin(&message);
     table_part_add(&message, TABLE_PART_SYNC, &body);
     put_recent(t, &message);
-    table_send(t, peer_name(p), &message, false);
+    table_send(t, table_peer_name(p), &message, false);
 }
 
 static bool is_near(const struct table *t, int64_t a, int64_t b)
@@ -200,7 +194,7 @@ void table_on_sync(struct table *t, struct table_peer *from, struct cur *c)
         t->equal_ms = t->now_ms;
     }
     if (message.len > 1) {
-        table_send(t, peer_name(from), &message, false);
+        table_send(t, table_peer_name(from), &message, false);
     } else {
         buf_release(&message);
     }
@@ -275,8 +269,9 @@ static void send_digest(struct table *t, struct table_peer *to, unsigned plane, 
     AUTO_BUF struct buf body = BUF_INIT(TABLE_MESSAGE_MAX);
     struct buf message;
     size_t n = 0;
-    uint64_t covered = put_digest(t, &entries, plane, buckets,
-                                  bulk && t->bulk.left > 0 ? TABLE_DIGEST_BYTES : DIRECT_ROOM, &n);
+    uint64_t covered =
+        put_digest(t, &entries, plane, buckets,
+                   bulk && t->bulk.left > 0 ? TABLE_DIGEST_BYTES : TABLE_DIRECT_ROOM, &n);
 
     (void)buf_add_u8(&body, (uint8_t)plane);
     (void)buf_add_u8(&body, bulk ? TABLE_FLAG_BULK : 0);
@@ -285,7 +280,7 @@ static void send_digest(struct table *t, struct table_peer *to, unsigned plane, 
     (void)buf_add(&body, entries.data, entries.len);
     table_message_begin(&message);
     table_part_add(&message, TABLE_PART_DIGEST, &body);
-    table_send(t, peer_name(to), &message, false);
+    table_send(t, table_peer_name(to), &message, false);
 }
 
 void table_on_buckets(struct table *t, struct table_peer *from, struct cur *c, bool direct)
@@ -301,7 +296,7 @@ void table_on_buckets(struct table *t, struct table_peer *from, struct cur *c, b
             n++;
         }
     }
-    bool with_another = t->now_ms < p->busy_ms && !str_eq(p->busy_with, peer_name(from));
+    bool with_another = t->now_ms < p->busy_ms && !str_eq(p->busy_with, table_peer_name(from));
     if (differ == 0) {
         p->busy_ms = 0;
         return;
@@ -370,7 +365,7 @@ void table_ask(struct table *t, struct table_peer *peer, const struct table_entr
     (void)buf_add(&body, list.data, list.len);
     table_message_begin(&message);
     table_part_add(&message, TABLE_PART_WANT, &body);
-    table_send(t, peer_name(peer), &message, false);
+    table_send(t, table_peer_name(peer), &message, false);
 }
 
 /* Equal versions with different rows. While news is on its way that is nothing strange; when it
@@ -516,7 +511,7 @@ static size_t answer_room(const struct table *t, bool bulk)
     if (bulk && t->bulk.left > 0) {
         return TABLE_REPLY_BYTES;
     }
-    return DIRECT_ROOM;
+    return TABLE_DIRECT_ROOM;
 }
 
 static size_t put_sections(struct table *t, struct buf *b, struct order *o, size_t n, size_t room,
@@ -541,7 +536,7 @@ static size_t put_sections(struct table *t, struct buf *b, struct order *o, size
         sections += b->len != used;
         if (!whole) {
             *ret_whole = false;
-            if (b->len + table_section_wire_max(s) >= room || b->len > DIRECT_ROOM) {
+            if (b->len + table_section_wire_max(s) >= room || b->len > TABLE_DIRECT_ROOM) {
                 break;
             }
         }
@@ -577,7 +572,7 @@ static void give(struct table *t, struct table_peer *to, struct wants *w, bool b
     if (!whole && (bulk || message.len > TABLE_DIRECT_MAX)) {
         put_buckets(t, &message, plane);
     }
-    table_send(t, peer_name(to), &message, false);
+    table_send(t, table_peer_name(to), &message, false);
 }
 
 static size_t read_entries(struct cur *c, enum table_part part, struct table_entry **ret)

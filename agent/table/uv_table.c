@@ -622,7 +622,6 @@ static void shell_closed(struct loop_owner *o)
     void *arg = s->closed_arg;
 
     answer_up_to(s, UINT64_MAX, s->db != NULL ? -ECANCELED : 0);
-    table_rounds_run(s);
     loop_defer_cancel(&s->answer);
     answers_run(&s->answer);
     s->db = table_db_close(s->db);

@@ -10,6 +10,7 @@ import faults
 import tenants
 from conftest import wait_until
 from faults import shell
+from members import metric, states
 from test_cluster import Cluster, cluster, start  # noqa: F401
 
 
@@ -22,11 +23,6 @@ def ok(node, method, path, body=None):
     r = node.http(method, path, body)
     assert r.status < 300, (method, path, r.status, r.body)
     return r
-
-
-def unconfirmed(node):
-    lines = ok(node, "GET", "/metrics").body.decode().splitlines()
-    return next(int(x.split()[1]) for x in lines if x.startswith("agent_table_unconfirmed_total "))
 
 
 @pytest.mark.parametrize("size", [0, 1100, 30000])
@@ -76,11 +72,6 @@ def test_a_paused_job_does_not_start_at_another_node(cluster):  # noqa: F811
         assert reader.wait_run(run)["state"] == "succeeded"
 
 
-def state_of(node, name):
-    members = ok(node, "GET", "/v1/members").json()["members"]
-    return next(m["state"] for m in members if m["name"] == name)
-
-
 def test_a_stalled_node_delays_one_write_only():
     """Also when gossip begins to suspect the node, which the profile lets take long."""
     c = Cluster(gossip__profile="wan")
@@ -97,11 +88,11 @@ def test_a_stalled_node_delays_one_write_only():
         os.kill(agent, signal.SIGSTOP)
         try:
             wait_until("gamma is suspected",
-                       lambda: write() and state_of(c["alpha"], "gamma") != "alive", 60, 0.2)
+                       lambda: write() and states(c["alpha"])["gamma"] != "alive", 60, 0.2)
             last = write()
         finally:
             os.kill(agent, signal.SIGCONT)
-        assert unconfirmed(c["alpha"]) == 1
+        assert metric(c["alpha"], "agent_table_unconfirmed_total") == 1
         assert c["alpha"].log().count("'gamma' has not acknowledged") == 1
         c.knows(last)
     finally:
