@@ -267,6 +267,17 @@ def children(pid):
     return [int(x) for x in text.split()]
 
 
+def open_files(pid):
+    """{descriptor: target} of a live process, without those that it closes meanwhile."""
+    files = {}
+    for fd in os.listdir(f"/proc/{pid}/fd"):
+        try:
+            files[int(fd)] = os.readlink(f"/proc/{pid}/fd/{fd}")
+        except FileNotFoundError:
+            continue
+    return files
+
+
 def proc_status(pid):
     """/proc/PID/status as a dict; empty when the process is gone."""
     try:

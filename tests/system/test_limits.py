@@ -11,7 +11,7 @@ import time
 import pytest
 
 import faults
-from conftest import AGENT, ENDED, SAN, proc_status, wait_for
+from conftest import AGENT, ENDED, SAN, open_files, proc_status, wait_for
 from faults import shell, trigger
 
 MIB = 1024 * 1024
@@ -202,8 +202,7 @@ def test_a_run_without_a_slot_rests(make_node, image_tar):
     """The launcher can make none: the run waits, and is not tried again at once."""
     node = make_node()
     node.cli("push", image_tar)
-    fds = pathlib.Path(f"/proc/{node.process.pid}/fd")
-    groups = {os.readlink(fd) for fd in fds.iterdir()}
+    groups = set(open_files(node.process.pid).values())
     groups = [g for g in groups if g.startswith("/sys/fs/cgroup/") and "/agent-" in g]
     if len(groups) < 2:
         pytest.skip("cgroup v2: slots are made without")

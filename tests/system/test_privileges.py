@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 import faults
-from conftest import BUILD, SAN, proc_status, wait_for
+from conftest import BUILD, SAN, open_files, proc_status, wait_for
 from faults import shell, trigger
 
 DRIVER = BUILD / "agent_driver"
@@ -65,9 +65,11 @@ def test_its_status(scene):
 def test_what_it_holds(scene):
     """Its descriptors: nothing that leads out. No path to layers, slots or groups; nothing under
     runs/ that it could write."""
-    for fd in pathlib.Path(f"/proc/{scene.agent}/fd").iterdir():
-        target = os.readlink(fd)
-        info = pathlib.Path(f"/proc/{scene.agent}/fdinfo/{fd.name}").read_text()
+    for fd, target in open_files(scene.agent).items():
+        try:
+            info = pathlib.Path(f"/proc/{scene.agent}/fdinfo/{fd}").read_text()
+        except FileNotFoundError:
+            continue  # closed meanwhile
         writable = int(re.search(r"flags:\s*(\d+)", info)[1], 8) & (os.O_WRONLY | os.O_RDWR)
         assert not target.startswith((f"{scene.data}/layers", f"{scene.data}/slots")), target
         assert not re.match(r"(mnt|user|net|pid):", target), target
@@ -81,8 +83,8 @@ def test_the_launchers_sockets_have_no_name(scene):
         fields = line.split()
         names[fields[6]] = fields[7] if len(fields) > 7 else None
     seen = 0
-    for fd in pathlib.Path(f"/proc/{scene.process.pid}/fd").iterdir():
-        found = re.match(r"socket:\[(\d+)\]", os.readlink(fd))
+    for target in open_files(scene.process.pid).values():
+        found = re.match(r"socket:\[(\d+)\]", target)
         if found and found[1] in names:
             seen += 1
             assert names[found[1]] is None, names[found[1]]

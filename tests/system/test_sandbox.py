@@ -15,7 +15,7 @@ import pytest
 import patience
 import sandbox_client as sc
 from sandbox_client import Launcher, busybox_layer
-from conftest import BUILD, children, wait_until
+from conftest import BUILD, children, open_files, wait_until
 from faults import command_of
 
 DRIVER = BUILD / "sandbox_driver"
@@ -975,8 +975,7 @@ def test_the_agent_process_has_no_rights(box):
         assert f"{line}:\t0000000000000000" in status
     assert "NoNewPrivs:\t1" in status and "Uid:\t65534\t65534\t65534\t65534" in status
     assert "Groups:\t65534 \n" in status
-    fds = {os.readlink(f"/proc/{box.agent_pid}/fd/{n}").split(":")[0]
-           for n in os.listdir(f"/proc/{box.agent_pid}/fd") if int(n) > 2}
+    fds = {target.split(":")[0] for fd, target in open_files(box.agent_pid).items() if fd > 2}
     assert fds == {"socket"}
 
 
