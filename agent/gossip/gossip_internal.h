@@ -380,6 +380,10 @@ void gossip_view_matches(struct gossip *g);
 /* One whom we do not know takes us for a member. When we know nobody we began anew and remember
  * nothing, and the others would not ask us for half a minute: we ask that one. */
 void gossip_known_to(struct gossip *g, const struct gossip_addr *who);
+/* A message of this member names another boot than our record of it. A node that restarts before it
+ * is suspected may have its old incarnation again, and then no view's hash differs. An exchange of
+ * views shows it the outdated record, which it refutes. */
+void gossip_boot_differs(struct gossip *g, uint32_t slot);
 void gossip_exchange_done(struct gossip *g, const struct gossip_exchange *x, bool good);
 /* A member was lost, or is there again (or left). */
 void gossip_lost_add(struct gossip *g, uint32_t slot);

@@ -247,6 +247,18 @@ static void gossip_settle(struct gossip *g, uint64_t within_ms)
     }
 }
 
+/* An exchange that another node's message gives cause for. False: the last one was too recent. */
+static bool pull_prompted(struct gossip *g, enum gossip_exchange_kind kind,
+                          const struct gossip_addr *to)
+{
+    if (g->pulled_ms != 0 && g->now - g->pulled_ms < PULL_REST_MS) {
+        return false;
+    }
+    g->pulled_ms = g->now;
+    gossip_pull_start(g, kind, to);
+    return true;
+}
+
 /* The view of that member, one of ours, is not as ours. */
 void gossip_view_differs(struct gossip *g, uint32_t slot)
 {
@@ -258,19 +270,23 @@ void gossip_view_differs(struct gossip *g, uint32_t slot)
     g->differs++;
     /* Gossip may be about to tell us: not after the first one. */
     if (((quiet && g->differs >= DIFFERS_LEAST) || g->differs >= DIFFERS_MAX) &&
-        (g->pulled_ms == 0 || g->now - g->pulled_ms >= PULL_REST_MS)) {
-        g->pulled_ms = g->now;
+        pull_prompted(g, GOSSIP_X_PULL, &to)) {
         g->differs = 0;
-        gossip_pull_start(g, GOSSIP_X_PULL, &to);
     }
 }
 
 void gossip_known_to(struct gossip *g, const struct gossip_addr *who)
 {
-    if (gossip_live(g) == 1 && (g->pulled_ms == 0 || g->now - g->pulled_ms >= PULL_REST_MS)) {
-        g->pulled_ms = g->now;
-        gossip_pull_start(g, GOSSIP_X_RECONNECT, who);
+    if (gossip_live(g) == 1) {
+        (void)pull_prompted(g, GOSSIP_X_RECONNECT, who);
     }
+}
+
+void gossip_boot_differs(struct gossip *g, uint32_t slot)
+{
+    const struct gossip_addr to = gossip_member_addr(&g->m[slot]);
+
+    (void)pull_prompted(g, GOSSIP_X_PULL, &to);
 }
 
 /* Random others know what we know: no need to tell it on. So a thousand nodes that joined at once

@@ -152,6 +152,9 @@ void gossip_on_user(struct gossip *g, struct str bytes)
         return;
     }
     struct gossip_peer *p = peer_of(g, slot);
+    if (p != NULL && p->told != 0 && p->told != boot) {
+        gossip_boot_differs(g, slot);
+    }
     if (p == NULL || !fresh(p, boot, number)) {
         gossip_bump(g, GOSSIP_C_DROP_STALE);
         return;

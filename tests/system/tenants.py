@@ -38,7 +38,7 @@ class Caller:
     def everywhere(self, sentence, path, holds=lambda answer: answer.status == 200):
         for at, node in enumerate(self.nodes):
             if node.process.poll() is None:
-                wait_until(sentence, lambda: holds(self.http("GET", path, at=at)))
+                wait_until(f"{sentence} (n{at})", lambda: holds(self.http("GET", path, at=at)))
 
     def apply(self, name, **document):
         revision = self.ok("PUT", f"/v1/jobs/{name}", document)["revision"]

@@ -713,6 +713,28 @@ TEST(small_clusters)
     }
 }
 
+/* Node 0 restarts before it is suspected, with the incarnation that it had, and learns of node 1
+ * from a broadcast: it has no reason to exchange views, and the hashes of both views are equal. */
+TEST(a_node_that_restarts_unnoticed_is_heard)
+{
+    const struct cluster_options opt = { .seed = test_seed("restarts_unnoticed"), .nodes = 2 };
+    struct cluster *c = cluster_new(&opt);
+
+    cluster_form(c, 200);
+    sim_run(cluster_sim(c), 10000);
+    cluster_crash(c, 0);
+    cluster_start(c, 0, false);
+    cluster_set_meta(c, 1, 12345);
+    sim_run(cluster_sim(c), 3000);
+    assert_int_equal(cluster_send(c, 0, 1, 10, false), 0); /* the first may be dropped */
+    sim_run(cluster_sim(c), 1000);
+    const uint64_t before = cluster_events(c)->messages;
+    assert_int_equal(cluster_send(c, 0, 1, 10, false), 0);
+    sim_run(cluster_sim(c), 1000);
+    assert_int_equal(cluster_events(c)->messages, before + 1);
+    cluster_free(c);
+}
+
 /* Memory that fails at any place harms nobody: the core goes on, and is whole again later. */
 TEST(no_memory)
 {
