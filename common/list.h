@@ -46,6 +46,15 @@ static inline void list_remove(struct list *item)
     item->next->prev = item->prev;
     list_init(item);
 }
+/* Appends all items of `from` to `to`, in their order. */
+static inline void list_move_all(struct list *to, struct list *from)
+{
+    while (!list_empty(from)) {
+        struct list *first = from->next;
+        list_remove(first);
+        list_push_back(to, first);
+    }
+}
 
 #define LIST_ITEM(l, type, member) CONTAINER_OF(l, type, member)
 #define LIST_EACH(pos, head) for (struct list *pos = (head)->next; pos != (head); pos = pos->next)

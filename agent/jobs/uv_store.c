@@ -458,11 +458,7 @@ static void failed_run(struct loop_defer *d)
     struct list now;
 
     list_init(&now);
-    while (!list_empty(&s->failed)) {
-        struct list *i = s->failed.next;
-        list_remove(i);
-        list_push_back(&now, i);
-    }
+    list_move_all(&now, &s->failed);
     while (!list_empty(&now)) {
         struct list *i = now.next;
         list_remove(i);
@@ -484,11 +480,7 @@ static void lane_wakes(uv_async_t *a)
 
     list_init(&out);
     uv_mutex_lock(&l->mutex);
-    while (!list_empty(&l->out)) {
-        struct list *i = l->out.next;
-        list_remove(i);
-        list_push_back(&out, i);
-    }
+    list_move_all(&out, &l->out);
     bool ended = l->ended;
     l->store->lane_counters[l->writes] = l->counters;
     uv_mutex_unlock(&l->mutex);

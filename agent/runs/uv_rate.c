@@ -347,11 +347,7 @@ static void on_soon(void *arg)
     struct list todo;
 
     list_init(&todo);
-    while (!list_empty(&r->now)) {
-        struct list *l = r->now.next;
-        list_remove(l);
-        list_push_back(&todo, l);
-    }
+    list_move_all(&todo, &r->now);
     while (!list_empty(&todo)) {
         struct rate_tap *t = LIST_ITEM(todo.next, struct rate_tap, link);
         list_remove(&t->link);

@@ -527,11 +527,7 @@ void supply_programs_look(struct node *n)
     struct list now;
 
     list_init(&now);
-    while (!list_empty(waits)) {
-        struct list *l = waits->next;
-        list_remove(l);
-        list_push_back(&now, l);
-    }
+    list_move_all(&now, waits);
     while (!list_empty(&now)) {
         struct supply_wait *w = LIST_ITEM(now.next, struct supply_wait, link);
         list_remove(&w->link);

@@ -336,11 +336,7 @@ static void gather(struct table *t, struct news *w)
             list_push_back(&later, &s->hot);
         }
     }
-    while (!list_empty(&later)) {
-        struct list *i = later.next;
-        list_remove(i);
-        list_push_back(hot, i);
-    }
+    list_move_all(hot, &later);
 }
 
 static void tell(struct table *t, struct news *w)

@@ -16,19 +16,10 @@ struct table_ack {
 
 /* --- writers --- */
 
-static void move_all(struct list *to, struct list *from)
-{
-    while (!list_empty(from)) {
-        struct list *first = from->next;
-        list_remove(first);
-        list_push_back(to, first);
-    }
-}
-
 static void answer(struct table_shell *s, struct list *waiters)
 {
     if (!list_empty(waiters)) {
-        move_all(&s->answers, waiters);
+        list_move_all(&s->answers, waiters);
         loop_defer_post(s->loop, &s->answer);
     }
 }
@@ -43,7 +34,7 @@ void table_rounds_run(struct table_shell *s)
         answer(s, &s->next_round);
     } else if (!list_empty(&s->next_round)) {
         struct table_event ev = { .type = TABLE_EV_CONFIRM };
-        move_all(&s->in_round, &s->next_round);
+        list_move_all(&s->in_round, &s->next_round);
         table_shell_step(s, &ev);
     }
 }

@@ -349,11 +349,7 @@ static void woken(uv_async_t *h)
 
     list_init(&taken);
     (void)pthread_mutex_lock(&m->lock);
-    while (!list_empty(&m->queue)) {
-        struct list *l = m->queue.next;
-        list_remove(l);
-        list_push_back(&taken, l);
-    }
+    list_move_all(&taken, &m->queue);
     m->queue_len = 0;
     m->queue_bytes = 0;
     m->patience_ms = PATIENCE_MS;

@@ -266,11 +266,7 @@ static void kicked_run(uv_idle_t *idle)
     /* What is kicked meanwhile has its turn in the next round. */
     struct list now;
     list_init(&now);
-    while (!list_empty(&s->kicked)) {
-        struct list *item = s->kicked.next;
-        list_remove(item);
-        list_push_back(&now, item);
-    }
+    list_move_all(&now, &s->kicked);
     while (!list_empty(&now)) {
         struct http_conn *c = LIST_ITEM(now.next, struct http_conn, kick_link);
         list_remove(&c->kick_link);

@@ -138,11 +138,7 @@ struct scope *scope_end(struct scope *s) /* NOLINT(misc-no-recursion): as deep a
 static void stop(struct scope *s, struct list *hooks) /* NOLINT(misc-no-recursion): as above */
 {
     s->ended = s->stopped = true;
-    while (!list_empty(&s->hooks)) {
-        struct list *first = s->hooks.next;
-        list_remove(first);
-        list_push_back(hooks, first);
-    }
+    list_move_all(hooks, &s->hooks);
     LIST_EACH (l, &s->children) {
         stop(LIST_ITEM(l, struct scope, sibling), hooks);
     }
