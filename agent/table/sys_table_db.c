@@ -164,6 +164,7 @@ int table_db_life(struct table_db *db, struct table_db_life *ret)
     int64_t alone = 0;
     int rc = get_life(db, "alive_ms", &ret->alive_ms);
 
+    rc = rc != 0 ? rc : get_life(db, "created_ms", &ret->created_ms);
     rc = rc != 0 ? rc : get_life(db, "alone", &alone);
     ret->alone = alone != 0;
     return rc;
@@ -238,7 +239,10 @@ int table_db_apply(struct table_db *db, const struct table_record *const *record
     for (size_t i = 0; rc == 0 && i < n; i++) {
         rc = apply_one(db, records[i]);
     }
-    if (rc == 0 && life != NULL) {
+    if (rc == 0 && life != NULL && life->created_ms != 0) {
+        rc = put_life(db, "created_ms", life->created_ms);
+    }
+    if (rc == 0 && life != NULL && life->alive_ms != 0) {
         rc = put_life(db, "alive_ms", life->alive_ms);
         rc = rc != 0 ? rc : put_life(db, "alone", life->alone);
     }

@@ -192,7 +192,7 @@ int table_new(const struct table_config *cfg, struct table **ret, struct err *e)
     t->epoch = cfg->epoch;
     t->sync_ms = TABLE_SYNC_MS;
     set_defaults(t);
-    t->stale = t->cfg.absent_ms > t->cfg.tombstone_ms;
+    t->stale = t->cfg.is_new || t->cfg.absent_ms > t->cfg.tombstone_ms;
     rng_init(&t->rng, cfg->seed);
     map_init(&t->streams, TABLE_STREAMS_MAX, cfg->hash_k0, cfg->hash_k1);
     map_init(&t->peers, TABLE_PEERS_MAX, cfg->hash_k0, cfg->hash_k1);

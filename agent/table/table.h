@@ -109,9 +109,10 @@ struct table_config {
     uint64_t seed;    /* of the choice of partners */
     uint64_t hash_k0, hash_k1; /* of the index, from the kernel */
     bool persist;              /* PERSIST effects are answered; false: there is no disk */
+    bool is_new;               /* the disk has never been in step with the cluster */
     uint64_t tombstone_ms;     /* 0: 7 days. Longer than any node is away */
     uint64_t skew_max_ms;      /* 0: 60,000. Writes dated further ahead are not taken yet */
-    uint64_t absent_ms;        /* how long this node was away; UINT64_MAX: its disk is new */
+    uint64_t absent_ms;        /* how long this node was away; UINT64_MAX: not known */
     uint64_t bytes_per_s;      /* 0: 20,000. What this node sends when little has changed */
     uint64_t bulk_bytes_per_s; /* 0: 4 MiB. For members far behind, and confirmations */
     uint64_t memory_max;       /* 0: 256 MiB. Rows beyond it are refused and counted; others' rows

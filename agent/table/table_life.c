@@ -12,6 +12,9 @@
  * Away for longer than tombstones live: what the disk holds may have been deleted meanwhile. Such
  * rows are doubtful: readable, but not told. When a member that was not away has given us all it
  * knows, those that it does not know go; when everybody was away as long, they count again.
+ *
+ * A new disk lacks what the cluster deleted, too, until it has compared with such a member. But its
+ * rows are no older than the disk, so a restart does not make them doubtful.
  */
 
 enum { ALL_STALE_MS = 60 * 1000, SWEEP_STREAMS = 256 };
@@ -267,8 +270,8 @@ static int load_stream(struct table *t, const struct table_record *rec)
         return -ENOMEM;
     }
     s->version = s->tell = s->boot_version = rec->version;
-    s->doubtful = t->stale;
-    if (rec->own && !t->stale && t->own[rec->kind] == NULL && str_eq(rec->writer, t->cfg.name)) {
+    s->doubtful = t->cfg.absent_ms > t->cfg.tombstone_ms;
+    if (rec->own && !s->doubtful && t->own[rec->kind] == NULL && str_eq(rec->writer, t->cfg.name)) {
         s->own = true;
         t->own[rec->kind] = s;
     }

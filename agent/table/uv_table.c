@@ -22,7 +22,6 @@ struct table_batch {
     struct table_db *db;
     uint64_t seq;
     struct table_db_life life;
-    bool has_life;
     int status;
     size_t len;
     const struct table_record *records[];
@@ -32,7 +31,7 @@ static void batch_work(void *p)
 {
     struct table_batch *b = p;
 
-    b->status = table_db_apply(b->db, b->records, b->len, b->has_life ? &b->life : NULL);
+    b->status = table_db_apply(b->db, b->records, b->len, &b->life);
 }
 
 static void answer_up_to(struct table_shell *s, uint64_t seq, int status)
@@ -142,6 +141,7 @@ static void batch_done(void *arg)
         return;
     }
     s->commits++;
+    s->created_ms = 0;
     for (size_t i = 0; i < b.len; i++) {
         struct list *first = s->kept.next;
         list_remove(first);
@@ -159,14 +159,17 @@ static void batch_done(void *arg)
 /* What the next start needs to know: how long this node was away. Said only while it knows what the
  * cluster deleted, or when there is nobody else who could have. A node that was away long and hears
  * nobody yet must not look, after another start, as if it had been there. */
-static bool life_now(struct table_shell *s)
+static struct table_db_life life_now(const struct table_shell *s)
 {
+    const bool alone = s->was_alone && !s->had_peer;
     struct table_sizes sizes;
 
     table_sizes(s->core, &sizes);
-    bool alone = s->was_alone && !s->had_peer;
-    s->batch->life = (struct table_db_life){ .alive_ms = wall_ms(), .alone = alone };
-    return sizes.settled || alone;
+    return (struct table_db_life){
+        .alive_ms = s->life_due && (sizes.settled || alone) ? wall_ms() : 0,
+        .created_ms = s->created_ms,
+        .alone = alone,
+    };
 }
 
 static void begin_batch(struct table_shell *s)
@@ -188,7 +191,7 @@ static void begin_batch(struct table_shell *s)
         s->batch->records[s->batch->len++] = &k->r;
         s->batch->seq = k->seq;
     }
-    s->batch->has_life = s->life_due && life_now(s);
+    s->batch->life = life_now(s);
     s->life_due = false;
     s->writing = true;
     SCOPE_WORK(&s->batch, batch_work, batch_done, s);
@@ -553,7 +556,7 @@ void table_set_send(struct table_shell *s, table_send_fn *send, void *arg)
 
 struct loading {
     struct table_shell *s;
-    uint64_t bad;
+    uint64_t records, bad;
 };
 
 static int load_one(void *arg, const struct table_record *record)
@@ -561,6 +564,7 @@ static int load_one(void *arg, const struct table_record *record)
     struct loading *l = arg;
     int rc = table_load(l->s->core, wall_ms(), record);
 
+    l->records++;
     if (rc == -EBADMSG) {
         l->bad++; /* left out: it comes again from the others */
         rc = 0;
@@ -571,7 +575,8 @@ static int load_one(void *arg, const struct table_record *record)
 static int make_core(struct table_shell *s, const struct table_options *opt,
                      const struct table_db_life *life, struct err *e)
 {
-    int64_t away = wall_ms() - life->alive_ms;
+    const bool is_new = s->db != NULL && life->alive_ms == 0;
+    const int64_t away = wall_ms() - (is_new ? life->created_ms : life->alive_ms);
     struct table_config cfg = { .name = opt->name,
                                 .node_id = opt->node_id,
                                 .epoch = (uint64_t)sys_wall_us(),
@@ -580,11 +585,12 @@ static int make_core(struct table_shell *s, const struct table_options *opt,
                                 .hash_k0 = sys_random_u64(),
                                 .hash_k1 = sys_random_u64(),
                                 .persist = s->db != NULL,
+                                .is_new = is_new,
                                 .tombstone_ms = opt->tombstone_ms,
                                 .bytes_per_s = opt->bytes_per_s };
 
     s->was_alone = life->alive_ms == 0 || life->alone;
-    if (s->db != NULL && life->alive_ms == 0) {
+    if (is_new && life->created_ms == 0) {
         cfg.absent_ms = UINT64_MAX;
     } else if (s->db != NULL && !life->alone && away > 0) {
         cfg.absent_ms = (uint64_t)away;
@@ -607,6 +613,9 @@ static int load_all(struct table_shell *s, const struct table_options *opt, stru
     if (rc == 0 && s->db != NULL) {
         rc = table_db_load(s->db, load_one, &l);
         rc = rc != 0 ? err_say(e, rc, "%s", table_db_error(s->db)) : 0;
+    }
+    if (l.records == 0 && life.alive_ms == 0) {
+        s->created_ms = wall_ms();
     }
     if (l.bad != 0) {
         log_warn("table.db: %llu records made no sense and were left out",

@@ -88,6 +88,7 @@ struct table_shell {
     struct table_batch *batch;
 
     bool life_due;
+    int64_t created_ms; /* of a database that was empty at the start, until a batch has stored it */
     struct log_limit fail_limit, late_limit;
     uint64_t commits, commit_failures, records_lost;
     void (*on_closed)(void *arg);

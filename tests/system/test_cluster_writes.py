@@ -97,3 +97,21 @@ def test_a_stalled_node_delays_one_write_only():
         c.knows(last)
     finally:
         c.close()
+
+
+def test_a_new_cluster_keeps_and_shares_its_writes_when_all_nodes_restart():
+    """In its first minute, no node has yet compared its table with an established member."""
+    c = Cluster(("alpha", "beta"))
+    try:
+        c.whole()
+        faults.put_job(c["alpha"], "deleted", shell("true"))
+        faults.kill_both(c["beta"])
+        faults.put_job(c["alpha"], "added", shell("true"))
+        ok(c["alpha"], "DELETE", "/v1/jobs/deleted")
+        faults.kill_both(c["alpha"])
+        for node in c:
+            node.start()
+        wait_until("beta has alpha's last writes", lambda: [
+            job["name"] for job in ok(c["beta"], "GET", "/v1/jobs").json()["jobs"]] == ["added"])
+    finally:
+        c.close()
