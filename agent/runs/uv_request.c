@@ -45,7 +45,7 @@ static void request_unlink(void *arg)
     (void)map_remove(&r->node->runs->requests.by_token, token_key(&r->token));
     (void)map_remove(&r->node->runs->requests.submits, ulid_key(&r->id));
     list_remove(&r->link);
-    list_remove(&r->image_wait);
+    list_remove(&r->gossip_wait);
     if (r->programs.fn != NULL) {
         list_remove(&r->programs.link);
     }
@@ -70,7 +70,7 @@ struct request *request_new(struct node *n, enum request_op op, answer_run_fn *f
     if (map_add(&n->runs->requests.by_token, token_key(&r->token), r) != 0) {
         base_out_of_memory("the requests");
     }
-    list_init(&r->image_wait);
+    list_init(&r->gossip_wait);
     list_push_back(&n->runs->requests.list, &r->link);
     scope_hook_add(scope_of(r), &r->unlink, request_unlink, r);
     return r;
@@ -377,7 +377,7 @@ void runs_requests_init(struct node *n)
     map_init(&r->requests.job_asks, RUNS_REQUESTS_MAX, k0, k1);
     docs_init(&r->requests.jobs, JOBS_MAX, k0, k1);
     list_init(&r->requests.list);
-    list_init(&r->requests.image_waits);
+    list_init(&r->requests.gossip_waits);
 }
 
 void runs_requests_forget(struct node *n, const void *arg)

@@ -24,9 +24,10 @@ struct request {
     struct ulid id;
     struct run run;
     struct doc *doc;
-    bool has_spec;          /* the run has a document of its own */
-    struct list image_wait; /* requests.image_waits: nobody has the image yet, as far as is known */
-    unsigned image_tries;
+    bool has_spec;                    /* the run has a document of its own */
+    struct list gossip_wait;          /* in requests.gossip_waits, until … */
+    void (*again)(struct request *r); /* … this step is tried again */
+    unsigned tries;
     struct supply_wait programs; /* its fn is set while what its image needs is being found out */
     uint64_t programs_until_ms;
     bool replayed;

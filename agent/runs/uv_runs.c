@@ -247,7 +247,7 @@ static void look(struct node *n)
     runs_copy_look(n);
     runs_ahead_look(n);
     runs_remote_look(n);
-    runs_images_again(n);
+    runs_submits_look(n);
     runs_rows_look(n);
     runs_share_look(n);
     runs_batches_look(n);

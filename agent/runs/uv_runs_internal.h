@@ -47,10 +47,10 @@ struct runs {
         struct list list;     /* struct runs_request */
         struct map by_token;
         uint64_t next_token;
-        struct map submits;      /* those that wait for the queue to store them, by run id */
-        struct map job_asks;     /* jobs that the store is asked for, by name */
-        struct docs jobs;        /* by name: the newest revision */
-        struct list image_waits; /* their image may have been pushed elsewhere just now */
+        struct map submits;       /* those that wait for the queue to store them, by run id */
+        struct map job_asks;      /* jobs that the store is asked for, by name */
+        struct docs jobs;         /* by name: the newest revision */
+        struct list gossip_waits; /* for news of an image or a node that is not known yet */
     } requests;
     struct { /* uv_remote.c: runs of ours that peers have */
         struct list list;
@@ -144,7 +144,7 @@ void runs_requests_free(struct node *n);
 void runs_requests_forget(struct node *n, const void *arg);
 void runs_fx_accept(struct node *n, const struct job_effect *fx);
 void runs_fx_answer(struct node *n, const struct job_effect *fx);
-void runs_images_again(struct node *n); /* looks for the images of those that wait */
+void runs_submits_look(struct node *n); /* tries the submits again that wait for gossip */
 /* There is another revision of the job, or none any more: what is known of it is forgotten. */
 void runs_job_changed(struct node *n, struct str name);
 

@@ -21,7 +21,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { IMAGE_TRIES = 6 }; /* a quarter of a second apart */
+enum { IMAGE_TRIES = 6, NODE_TRIES = 16 }; /* a quarter of a second apart */
 
 /* ---- the steps of a submit ---- */
 
@@ -172,6 +172,33 @@ bool runs_await_nodes(struct node *n)
            (n->settings.gossip.join[0] != '\0' || !list_empty(member_list(n)));
 }
 
+/* Gossip may be about to bring what the step lacks. False: the request has waited long enough. */
+static bool await_gossip(struct request *r, void (*step)(struct request *r), unsigned tries_max)
+{
+    r->tries = r->again == step ? r->tries + 1 : 1;
+    r->again = step;
+    if (r->tries > tries_max) {
+        return false;
+    }
+    list_push_back(&r->node->runs->requests.gossip_waits, &r->gossip_wait);
+    return true;
+}
+
+void runs_submits_look(struct node *n)
+{
+    struct list now;
+
+    list_init(&now);
+    list_move_all(&now, &n->runs->requests.gossip_waits);
+    while (!list_empty(&now)) {
+        struct request *r = LIST_ITEM(now.next, struct request, gossip_wait);
+        list_remove(&r->gossip_wait);
+        r->again(r);
+    }
+}
+
+static void placeable(struct request *r);
+
 static bool possible(struct request *r)
 {
     struct str texts[ROOM_TEXTS_MAX];
@@ -195,16 +222,16 @@ static bool possible(struct request *r)
         return true;
     }
     if (runs_await_nodes(r->node)) {
-        request_fail(r, ANSWER_STARTING, RETRY_AFTER_S, NULL,
-                     "no node that is known now can run this; another one may be starting");
+        if (!await_gossip(r, placeable, NODE_TRIES)) {
+            request_fail(r, ANSWER_STARTING, RETRY_AFTER_S, NULL,
+                         "no node that is known now can run this; another one may be starting");
+        }
         return false;
     }
     runs_core_why_not(&verdict, &req, why);
     request_fail(r, ANSWER_NO_MATCH, 0, NULL, "%s", why);
     return false;
 }
-
-static void placeable(struct request *r);
 
 static void on_programs(struct supply_wait *w)
 {
@@ -232,6 +259,8 @@ static void image_found(struct request *r)
     placeable(r);
 }
 
+static void find_image(struct request *r);
+
 static void on_image(void *arg, int status, struct image_resolved *image, const struct err *e)
 {
     struct request *r = arg;
@@ -251,10 +280,8 @@ static void on_image(void *arg, int status, struct image_resolved *image, const 
         return;
     }
     /* It may have been pushed to another node just now. */
-    if (status == -ENOENT && r->image_tries < IMAGE_TRIES &&
-        runs_core_peers_len(r->node->runs->core) != 0) {
-        r->image_tries++;
-        list_push_back(&r->node->runs->requests.image_waits, &r->image_wait);
+    if (status == -ENOENT && runs_core_peers_len(r->node->runs->core) != 0 &&
+        await_gossip(r, find_image, IMAGE_TRIES)) {
         return;
     }
     if (!here) {
@@ -276,25 +303,14 @@ static void on_image(void *arg, int status, struct image_resolved *image, const 
     image_found(r);
 }
 
-void runs_images_again(struct node *n)
+static void find_image(struct request *r)
 {
-    struct list now;
+    struct image_ref ref;
+    int rc = image_ref_parse(str_of(r->run.image), &ref, NULL);
 
-    list_init(&now);
-    while (!list_empty(&n->runs->requests.image_waits)) {
-        struct list *l = n->runs->requests.image_waits.next;
-        list_remove(l);
-        list_push_back(&now, l);
-    }
-    while (!list_empty(&now)) {
-        struct request *r = LIST_ITEM(now.next, struct request, image_wait);
-        struct image_ref ref;
-        list_remove(&r->image_wait);
-        int rc = image_ref_parse(str_of(r->run.image), &ref, NULL);
-        rc = rc == 0 ? supply_lookup(n, scope_of(r), &ref, on_image, r) : rc;
-        if (rc != 0) {
-            request_fail_store(r, rc);
-        }
+    rc = rc == 0 ? supply_lookup(r->node, scope_of(r), &ref, on_image, r) : rc;
+    if (rc != 0) {
+        request_fail_store(r, rc);
     }
 }
 

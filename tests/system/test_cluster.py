@@ -2,6 +2,7 @@
 
 Where a run goes is the tests' choice: a requirement of node.name."""
 import concurrent.futures
+import http.client
 import http.server
 import json
 import os
@@ -243,6 +244,23 @@ def test_failures_come_home(cluster):
                                       "require": ["node.name=beta"]}).json()["id"]
     record = g.wait_run(run)
     assert record["state"] == "failed" and record["node"] == "beta", record
+
+
+def test_a_submit_waits_for_gossip_to_bring_the_only_node_that_can_run_it(own_cluster):
+    c = own_cluster(("alpha", "beta"))
+    assert c["beta"].stop() == 0
+    alpha = c["alpha"].agent_pid()
+    os.kill(alpha, signal.SIGSTOP)
+    try:
+        beta = http.client.HTTPConnection(c["beta"].start().addr, timeout=60)
+        beta.request("POST", "/v1/runs", json.dumps(shell("true", require=["node.name=alpha"])),
+                     {"Content-Type": "application/json"})
+        assert c["beta"].http("GET", "/v1/runs").status == 200  # beta has read the submit
+    finally:
+        os.kill(alpha, signal.SIGCONT)
+    answer = beta.getresponse()
+    assert answer.status == 202, answer.read()
+    beta.close()
 
 
 def test_what_no_node_can_take_is_refused(cluster):
