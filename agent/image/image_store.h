@@ -115,9 +115,9 @@ struct image_tag_change {
     int64_t since_us;
 };
 typedef void image_done_fn(void *arg, int status, const struct err *e);
-/* Brings tags here up to date. A tag that was pushed here later stays. Otherwise it names the new
- * digest if its repository holds that, and goes if not. No image is removed, and one that loses a
- * tag counts as used. changes are copied. */
+/* Brings tags here up to date. A tag that was pushed or deleted here later stays so. Otherwise it
+ * names the new digest if its repository holds that, and goes if not. No image is removed, and one
+ * that loses a tag counts as used. changes are copied. */
 int image_store_retag(struct image_store *s, struct scope *scope,
                       const struct image_tag_change *changes, size_t len, image_done_fn *fn,
                       void *arg);

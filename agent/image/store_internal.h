@@ -53,7 +53,7 @@ struct image_memo {
     int changes;    /* rows changed so far when it was found */
     uint64_t at_ms; /* 0: a free place */
 };
-enum { IMAGE_MEMO_MAX = 64, IMAGE_PUSHED_MAX = 512 };
+enum { IMAGE_MEMO_MAX = 64, IMAGE_PUSHED_MAX = 512, IMAGE_UNTAGGED_MAX = 64 };
 
 /* Tags that were pushed since image_store_tags_json() listed them. */
 struct image_pushed {
@@ -63,6 +63,15 @@ struct image_pushed {
         int64_t repo;
         char tag[IMAGE_TAG_MAX + 1];
     } v[IMAGE_PUSHED_MAX];
+};
+
+/* The last tags that users deleted here, in a ring. A retag that is under way then is outdated. */
+struct image_untagged {
+    size_t count;
+    struct {
+        int64_t repo, at_us;
+        char tag[IMAGE_TAG_MAX + 1];
+    } v[IMAGE_UNTAGGED_MAX];
 };
 
 /* In memory of its own scope. Pool jobs take it as their database handle, and use only what is
@@ -81,6 +90,7 @@ struct image_store {
     struct image_db db;
     struct image_memo memo[IMAGE_MEMO_MAX]; /* under lock, too */
     struct image_pushed pushed;             /* the same */
+    struct image_untagged untagged;         /* the same */
 
     /* Held for moments only: the loop takes it too. */
     pthread_mutex_t brief;
@@ -210,6 +220,8 @@ void image_store_sweep(struct image_store *s);
 
 /* ---- sys_store_retag.c ----------------------------------------------------- */
 
+void image_store_note_untagged(struct image_store *s, int64_t repo,
+                               const char *tag); /* lock held */
 int image_store_retag_now(struct image_store *s, const struct image_tag_change *changes, size_t len,
                           struct err *e);
 

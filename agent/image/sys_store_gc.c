@@ -390,6 +390,7 @@ static int delete_tag(struct image_store *s, const struct candidate *c, const ch
     image_db_text(q, 2, tag);
     r = image_db_run(&s->db, q, e);
     if (r == 0) {
+        image_store_note_untagged(s, c->repo, tag);
         r = let_go(s, c->repo, c->digest, 0, e);
     }
     return image_db_end(&s->db, r, e);

@@ -310,6 +310,7 @@ static int delete_rows(struct image_store *s, int64_t repo, const struct image_r
     char text[DIGEST_TEXT_CAP];
     sqlite3_stmt *q;
     if (ref->digest.algo == DIGEST_NONE) {
+        image_store_note_untagged(s, repo, ref->tag);
         q = image_db_query(&s->db, "DELETE FROM tags WHERE repo = ?1 AND tag = ?2");
         image_db_int(q, 1, repo);
         image_db_text(q, 2, ref->tag);

@@ -1,5 +1,6 @@
 /* Tags that were pushed or deleted elsewhere: image_store_retag(). */
 #include <errno.h>
+#include <string.h>
 
 #include "agent/image/store_internal.h"
 #include "common/sys/sys.h"
@@ -19,6 +20,27 @@ static sqlite3_stmt *query(struct image_store *s, const char *sql, int64_t repo,
     return q;
 }
 
+void image_store_note_untagged(struct image_store *s, int64_t repo, const char *tag)
+{
+    const size_t at = s->untagged.count++ % IMAGE_UNTAGGED_MAX;
+
+    s->untagged.v[at].repo = repo;
+    s->untagged.v[at].at_us = sys_wall_us();
+    (void)str_copy(s->untagged.v[at].tag, sizeof s->untagged.v[at].tag, str_of(tag));
+}
+
+static bool deleted_since(const struct image_store *s, int64_t repo,
+                          const struct image_tag_change *c)
+{
+    for (size_t i = 0; i < s->untagged.count && i < IMAGE_UNTAGGED_MAX; i++) {
+        if (s->untagged.v[i].repo == repo && s->untagged.v[i].at_us >= c->since_us &&
+            strcmp(s->untagged.v[i].tag, c->ref.tag) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Lock held, transaction open. Sets *removed when the tag goes. */
 static int retag(struct image_store *s, const struct image_tag_change *c, bool *removed,
                  struct err *e)
@@ -34,6 +56,9 @@ static int retag(struct image_store *s, const struct image_tag_change *c, bool *
 
     if (repo < 0) {
         return repo == -ENOENT ? 0 : err_set(e, (int)repo, "find '%s'", c->ref.repository);
+    }
+    if (c->ref.digest.algo != DIGEST_NONE && deleted_since(s, repo, c)) {
+        return 0;
     }
     if (c->ref.digest.algo != DIGEST_NONE) {
         (void)digest_format(&c->ref.digest, digest);

@@ -402,6 +402,31 @@ TEST_WITH_STORE(deleting_frees_and_shares)
     assert_int_equal(stats.blobs, 3);
 }
 
+/* The cluster's state of a tag is read on the loop, and reaches the store later. */
+TEST_WITH_STORE(a_retag_from_before_a_deletion_does_not_undo_it)
+{
+    struct fixture *f = *state;
+    const struct image image = { .layer = "one" };
+    struct image_pruned pruned;
+    bool no_repo = false;
+
+    put_image(f, "a", "kept", &image);
+    for (int by_registry = 0; by_registry <= 1; by_registry++) {
+        const struct image_ref ref = { .repository = "a", .tag = "1" };
+        struct image_tag_change change = { .ref = ref };
+        change.ref.digest = put_image(f, "a", "1", &image);
+        change.since_us = sys_wall_us();
+        assert_int_equal(by_registry ? image_manifest_delete(f->store, &ref, &no_repo, &f->e)
+                                     : image_store_delete_now(f->store, &ref, &pruned, &f->e),
+                         0);
+        assert_int_equal(image_store_retag_now(f->store, &change, 1, &f->e), 0);
+        assert_int_equal(resolve(f, "a:1"), -ENOENT);
+        change.since_us = sys_wall_us() + 1; /* pushed again elsewhere */
+        assert_int_equal(image_store_retag_now(f->store, &change, 1, &f->e), 0);
+        assert_int_equal(resolve(f, "a:1"), 0);
+    }
+}
+
 TEST_WITH_STORE(pins_hold)
 {
     struct fixture *f = *state;
