@@ -57,6 +57,8 @@ int files_output_settle(int outputs_fd, const char *dir_name);
 /* Moves spool/`name` there as `file`. */
 int files_output_move(int outputs_fd, const char *dir_name, const char *file, int spool_fd,
                       const char *name);
+/* Makes those of the first `count` files that are missing, as empty ones. */
+int files_output_touch(int outputs_fd, const char *dir_name, size_t count);
 enum { FILES_GATHER_MAX = 64 * 1024 }; /* bytes of all files together */
 /* Reads the parts of an output that are small enough into files, and says in sent[] which are not
  * left to be sent apart. None when the attempt wrote nothing, or o is NULL. Results are the

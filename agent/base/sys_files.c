@@ -193,13 +193,8 @@ int files_output_write(int outputs_fd, const char *dir_name, const struct bytes 
             return rc;
         }
     }
-    for (size_t i = 0; i < OUTPUT_INSIDE; i++) {
-        int rc = output_touch(dir, files_output_names[i]);
-        if (rc != 0) {
-            return rc;
-        }
-    }
-    return files_output_settle(outputs_fd, dir_name);
+    const int rc = files_output_touch(outputs_fd, dir_name, OUTPUT_INSIDE);
+    return rc != 0 ? rc : files_output_settle(outputs_fd, dir_name);
 }
 
 int files_output_settle(int outputs_fd, const char *dir_name)
@@ -238,6 +233,17 @@ int files_output_move(int outputs_fd, const char *dir_name, const char *file, in
         return dir;
     }
     return renameat(spool_fd, name, dir, file) != 0 ? -errno : 0;
+}
+
+int files_output_touch(int outputs_fd, const char *dir_name, size_t count)
+{
+    AUTO_FD int dir = output_dir(outputs_fd, dir_name);
+    int rc = dir < 0 ? dir : 0;
+
+    for (size_t i = 0; rc == 0 && i < count && i < OUTPUT_INSIDE; i++) {
+        rc = output_touch(dir, files_output_names[i]);
+    }
+    return rc;
 }
 
 int files_output_open(int dirfd, const char *dir_name, const char *file, uint64_t *ret_bytes)

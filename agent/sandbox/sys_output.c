@@ -159,10 +159,13 @@ void sandbox_output_worker(const struct sandbox_output *o, struct ulid *ret_work
     *ret_number = cur_le32(&c);
 }
 
+/* A copy that release 0.3.0 received has no file for an empty log. Its exit record came last. */
 static bool has_streams(struct sandbox_output *o)
 {
+    struct sandbox_result r;
+
     (void)part_of(o, SANDBOX_PART_INDEX);
-    return body_exists(part_of(o, SANDBOX_PART_STDERR));
+    return body_exists(part_of(o, SANDBOX_PART_STDERR)) || sandbox_output_result(o, &r, NULL) == 0;
 }
 
 /* The log's shape and how long it is so far. Before the tail has a header, all is in the head. */

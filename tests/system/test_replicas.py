@@ -133,11 +133,12 @@ def test_record_and_output_are_read_when_their_node_is_gone(cluster):
     a, b, g = c
     faults.put_job(g, "said", shell("cat; seq 1 $LINES; echo log >&2", env={"LINES": "20000"},
                                     require=["node.name=gamma"]))
-    short = g.http("POST", "/v1/runs", shell("echo short", require=["node.name=gamma"]))
-    runs = [faults.trigger(g, "said", b"payload\n"), short.json()["id"]]
+    runs = [faults.trigger(g, "said", b"payload\n")] + [
+        g.http("POST", "/v1/runs", shell(script, require=["node.name=gamma"])).json()["id"]
+        for script in ("echo short", "seq 1 20000", "seq 1 20000 >&2")]
     want = [g.wait_run(r) for r in runs]
     assert {r["state"] for r in want} == {"succeeded"}
-    outputs = [output(g, r) for r in runs]
+    outputs = [(output(g, r), faults.log_of(g, r)) for r in runs]
     for run in runs:
         def told():
             """its holder has its end and its output"""
@@ -155,7 +156,7 @@ def test_record_and_output_are_read_when_their_node_is_gone(cluster):
     for node in (a, b):
         for run, record, data in zip(runs, want, outputs):
             assert node.run(run) == record
-            assert output(node, run) == data
+            assert (output(node, run), faults.log_of(node, run)) == data
         assert faults.log_of(node, runs[0]) == b"log\n"
 
 
