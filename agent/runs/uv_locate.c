@@ -1,11 +1,11 @@
 /*
- * Who has a run? Here, or a copy of it; else all members are asked at once.
+ * Who has a run? Here, or a copy of it; else all members are asked, AT_ONCE at a time.
  */
 #include <errno.h>
 
 #include "agent/runs/uv_copy.h"
 
-enum { ASKED_MAX = 64, WHERE_MS = 2000 };
+enum { AT_ONCE = 64, WHERE_MS = 2000 };
 
 struct locating {
     struct node *node;
@@ -13,7 +13,8 @@ struct locating {
     bool far; /* others may be asked */
     runs_locate_fn *fn;
     void *arg;
-    size_t pending;
+    struct asked *members; /* those that were alive at the beginning */
+    size_t len, asked, answered;
     bool found, owned;
     uint32_t epoch;
     char name[RUN_NODE_CAP];
@@ -30,6 +31,8 @@ static void say(struct locating *x, const char *name, const struct run *run)
     (void)scope_end(scope_of(x));
     x->fn(x->arg, name, run);
 }
+
+static void ask_more(struct locating *x);
 
 static void on_where(void *arg, const struct peer_call_end *end)
 {
@@ -52,9 +55,8 @@ static void on_where(void *arg, const struct peer_call_end *end)
             (void)str_copy(x->name, sizeof(x->name), str_of(a.name));
         }
     }
-    if (--x->pending == 0) {
-        say(x, x->found ? x->name : NULL, x->found ? &x->run : NULL);
-    }
+    x->answered++;
+    ask_more(x);
 }
 
 static void ask_one(struct node *n, struct scope *scope, const char *name, struct ulid id,
@@ -67,25 +69,30 @@ static void ask_one(struct node *n, struct scope *scope, const char *name, struc
     peer_post(n, scope, name, "/v1/peer/where", &body, WHERE_MS, fn, arg);
 }
 
+static void ask_more(struct locating *x)
+{
+    if (x->answered == x->len) {
+        say(x, x->found ? x->name : NULL, x->found ? &x->run : NULL);
+        return;
+    }
+    while (x->asked < x->len && x->asked - x->answered < AT_ONCE) {
+        struct asked *a = &x->members[x->asked++];
+        ask_one(x->node, scope_of(x), a->name, x->id, on_where, a);
+    }
+}
+
 static void ask_all(struct locating *x)
 {
-    struct node *n = x->node;
-
-    x->pending = 1;
-    LIST_EACH (pos, member_list(n)) {
+    x->members = base_alloc(scope_of(x), (member_count(x->node) + 1) * sizeof *x->members, NULL);
+    LIST_EACH (pos, member_list(x->node)) {
         const struct member *p = LIST_ITEM(pos, struct member, link);
-        if (!p->alive || p->hidden || x->pending > ASKED_MAX) {
-            continue;
+        if (p->alive && !p->hidden) {
+            struct asked *a = &x->members[x->len++];
+            a->all = x;
+            (void)str_copy(a->name, sizeof(a->name), str_of(p->name));
         }
-        struct asked *a = base_alloc(scope_of(x), sizeof(*a), NULL);
-        a->all = x;
-        (void)str_copy(a->name, sizeof(a->name), str_of(p->name));
-        x->pending++;
-        ask_one(n, scope_of(x), p->name, x->id, on_where, a);
     }
-    if (--x->pending == 0) {
-        say(x, NULL, NULL);
-    }
+    ask_more(x);
 }
 
 static void on_known(void *arg, int status, const struct run *run, bool own)
