@@ -167,6 +167,11 @@ int table_db_life(struct table_db *db, struct table_db_life *ret)
     rc = rc != 0 ? rc : get_life(db, "created_ms", &ret->created_ms);
     rc = rc != 0 ? rc : get_life(db, "alone", &alone);
     ret->alone = alone != 0;
+    if (rc == 0 && ret->alive_ms == 0 && ret->created_ms == 0) {
+        struct sys_sqlite_use u = sys_sqlite_use(&db->db, ST_STREAMS);
+        ret->is_empty = !sys_sqlite_row(&u);
+        rc = sys_sqlite_end(&u);
+    }
     return rc;
 }
 
@@ -239,7 +244,7 @@ int table_db_apply(struct table_db *db, const struct table_record *const *record
     for (size_t i = 0; rc == 0 && i < n; i++) {
         rc = apply_one(db, records[i]);
     }
-    if (rc == 0 && life != NULL && life->created_ms != 0) {
+    if (rc == 0 && life != NULL && (life->created_ms != 0 || life->alive_ms != 0)) {
         rc = put_life(db, "created_ms", life->created_ms);
     }
     if (rc == 0 && life != NULL && life->alive_ms != 0) {

@@ -21,8 +21,9 @@ struct table_db;
 /* What the database says of the node's last life. */
 struct table_db_life {
     int64_t alive_ms;   /* Unix time when it last knew the cluster; 0: never */
-    int64_t created_ms; /* Unix time before its first row was written; 0: not known */
+    int64_t created_ms; /* when the file began; with alive_ms, the cluster's table. 0: long ago */
     bool alone;         /* it had no other member at alive_ms */
+    bool is_empty;      /* read only: nothing was ever written */
 };
 
 /* dir/table.db, made when it is not there. -EPROTONOSUPPORT: written by a newer version. */
@@ -35,7 +36,7 @@ int table_db_load(struct table_db *db, table_db_each_fn *each, void *arg);
 int table_db_life(struct table_db *db, struct table_db_life *ret);
 
 /* All of them in one transaction, durable when it returns 0; nothing otherwise. life may be NULL;
- * its times that are 0 are not written. */
+ * with both of its times 0 it is not written either. */
 int table_db_apply(struct table_db *db, const struct table_record *const *records, size_t n,
                    const struct table_db_life *life);
 const char *table_db_error(const struct table_db *db);

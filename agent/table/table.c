@@ -266,6 +266,7 @@ static void on_message(struct table *t, struct str name, struct str bytes)
     struct cur body;
     enum table_part part;
     uint64_t progress = t->progress;
+    uint64_t created_ms = 0; /* 0.3.0 does not say */
     bool had_delta = false;
 
     t->counters.received_messages++;
@@ -282,8 +283,11 @@ static void on_message(struct table *t, struct str name, struct str bytes)
     (void)cur_u8(&c);
     while (table_next_part(&c, &part, &body)) {
         switch (part) {
+        case TABLE_PART_CREATED:
+            created_ms = cur_le64(&body);
+            break;
         case TABLE_PART_SYNC:
-            table_on_sync(t, from, &body);
+            table_on_sync(t, from, &body, created_ms);
             table_confirm_heard(t, from);
             break;
         case TABLE_PART_BUCKETS:
@@ -451,6 +455,7 @@ void table_sizes(const struct table *t, struct table_sizes *ret)
     *ret = (struct table_sizes){ .streams = t->streams.len,
                                  .peers = t->up_len,
                                  .root = t->planes[0].root ^ t->planes[1].root,
+                                 .created_ms = t->cfg.created_ms,
                                  .settled = !t->stale,
                                  .in_step_ms = t->in_step_ms,
                                  .equal_ms = t->equal_ms };

@@ -113,6 +113,7 @@ struct table_config {
     uint64_t tombstone_ms;     /* 0: 7 days. Longer than any node is away */
     uint64_t skew_max_ms;      /* 0: 60,000. Writes dated further ahead are not taken yet */
     uint64_t absent_ms;        /* how long this node was away; UINT64_MAX: not known */
+    uint64_t created_ms;       /* Unix time when the cluster's table began; 0: long ago */
     uint64_t bytes_per_s;      /* 0: 20,000. What this node sends when little has changed */
     uint64_t bulk_bytes_per_s; /* 0: 4 MiB. For members far behind, and confirmations */
     uint64_t memory_max;       /* 0: 256 MiB. Rows beyond it are refused and counted; others' rows
@@ -291,10 +292,11 @@ void table_counters(const struct table *t, struct table_counters *ret);
 
 struct table_sizes {
     size_t rows, tombstones, streams, peers;
-    uint64_t bytes; /* of memory, rows with their overhead */
-    uint64_t root;  /* the hash of all that is known: equal on two nodes that know the same */
-    bool settled;   /* this node knows what was deleted: it was not away longer than tombstone_ms,
-                       or has compared since with a member that was not */
+    uint64_t bytes;      /* of memory, rows with their overhead */
+    uint64_t root;       /* the hash of all that is known: equal on two nodes that know the same */
+    uint64_t created_ms; /* as in table_config; the earliest of the members that were in step */
+    bool settled; /* this node knows what was deleted: it was not away longer than tombstone_ms,
+                     or has compared since with a member that was not */
     uint64_t in_step_ms; /* since when no comparison found a difference, or 0 (now_ms's clock) */
     uint64_t equal_ms;   /* when the last one found none, or 0 */
 };

@@ -315,6 +315,7 @@ enum table_part {
     TABLE_PART_DELTA = 5,
     TABLE_PART_CONFIRM = 6,
     TABLE_PART_ACK = 7,
+    TABLE_PART_CREATED = 8, /* before a sync: the sender's created_ms */
 };
 enum { TABLE_WIRE_VERSION = 1, TABLE_FLAG_STALE = 1, TABLE_FLAG_BULK = 1 };
 
@@ -353,7 +354,7 @@ bool table_next_part(struct cur *c, enum table_part *ret_part, struct cur *ret_b
 
 /* --- table_sync.c --- */
 void table_sync_tick(struct table *t);
-void table_on_sync(struct table *t, struct table_peer *from, struct cur *c);
+void table_on_sync(struct table *t, struct table_peer *from, struct cur *c, uint64_t created_ms);
 /* direct: the message was one datagram. */
 void table_on_buckets(struct table *t, struct table_peer *from, struct cur *c, bool direct);
 void table_on_digest(struct table *t, struct table_peer *from, struct cur *c);
@@ -429,7 +430,8 @@ void table_sweep(struct table *t);
 /* Is it over, at this clock, with a row that has these flags? Deletions, and what forgets. */
 bool table_expired(const struct table *t, unsigned type, unsigned flags, uint64_t clock);
 void table_begin_life(struct table *t); /* loading is over */
-void table_unstale(struct table *t, bool confirmed);
+/* A member that was not away has the same stable rows. Its table began at created_ms. */
+void table_in_step(struct table *t, uint64_t created_ms);
 void table_heard(struct table *t, bool is_stale);
 
 /* --- table.c --- */

@@ -11,7 +11,8 @@
  *
  * Away for longer than tombstones live: what the disk holds may have been deleted meanwhile. Such
  * rows are doubtful: readable, but not told. When a member that was not away has given us all it
- * knows, those that it does not know go; when everybody was away as long, they count again.
+ * knows, those that it does not know go. They count again when everybody was away as long, and when
+ * the members' table began only after this node went away: they never had the rows to delete.
  *
  * A new disk lacks what the cluster deleted, too, until it has compared with such a member. But its
  * rows are no older than the disk, so a restart does not make them doubtful.
@@ -386,8 +387,8 @@ static void doubt_was_wrong(struct table *t, struct table_stream *s)
     doubt_was_right(t, s); /* a member gave this stream: its word counts */
 }
 
-/* confirmed: a member that was not away knows no more than we do. Otherwise everybody was away. */
-void table_unstale(struct table *t, bool confirmed)
+/* confirmed: a member that was not away knows no more than we do. Otherwise nobody can tell. */
+static void unstale(struct table *t, bool confirmed)
 {
     if (!t->stale) {
         return;
@@ -410,6 +411,18 @@ void table_unstale(struct table *t, bool confirmed)
     table_differs(t);
 }
 
+void table_in_step(struct table *t, uint64_t created_ms)
+{
+    const uint64_t start_ms = t->cfg.epoch / 1000;
+    const bool began_later =
+        t->cfg.absent_ms < start_ms && created_ms > start_ms - t->cfg.absent_ms;
+
+    unstale(t, !began_later);
+    if (created_ms < t->cfg.created_ms) {
+        t->cfg.created_ms = created_ms;
+    }
+}
+
 /* A member said whether it was away, too. */
 void table_heard(struct table *t, bool is_stale)
 {
@@ -421,6 +434,6 @@ void table_heard(struct table *t, bool is_stale)
     } else if (t->stale_ms == 0) {
         t->stale_ms = t->now_ms;
     } else if (t->stale_ms != UINT64_MAX && t->now_ms - t->stale_ms >= ALL_STALE_MS) {
-        table_unstale(t, false);
+        unstale(t, false);
     }
 }

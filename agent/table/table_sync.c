@@ -104,12 +104,15 @@ void table_sync_tick(struct table *t)
     struct table_peer *p = table_partner(t);
     AUTO_BUF struct buf body = BUF_INIT(64);
     struct buf message;
+    table_message_begin(&message);
+    (void)buf_add_le64(&body, t->cfg.created_ms);
+    table_part_add(&message, TABLE_PART_CREATED, &body);
+    buf_reset(&body);
     (void)buf_add_u8(&body, t->stale ? TABLE_FLAG_STALE : 0);
     (void)buf_add_le64(&body, (uint64_t)(t->wall_ms - t->off_ms));
     for (size_t i = 0; i < TABLE_PLANES; i++) {
         (void)buf_add_le64(&body, t->planes[i].root);
     }
-    table_message_begin(&message);
     table_part_add(&message, TABLE_PART_SYNC, &body);
     put_recent(t, &message);
     table_send(t, table_peer_name(p), &message, false);
@@ -164,7 +167,7 @@ static void hear_time(struct table *t, struct table_peer *from, uint64_t wall)
     t->clock_agrees = is_near(t, said, t->wall_ms);
 }
 
-void table_on_sync(struct table *t, struct table_peer *from, struct cur *c)
+void table_on_sync(struct table *t, struct table_peer *from, struct cur *c, uint64_t created_ms)
 {
     struct buf message;
     bool is_stale = (cur_u8(c) & TABLE_FLAG_STALE) != 0;
@@ -177,7 +180,7 @@ void table_on_sync(struct table *t, struct table_peer *from, struct cur *c)
     for (unsigned p = 0; p < TABLE_PLANES; p++) {
         if (cur_le64(c) == t->planes[p].root) {
             if (p == 0 && !is_stale) {
-                table_unstale(t, true);
+                table_in_step(t, created_ms);
             }
             continue;
         }

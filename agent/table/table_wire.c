@@ -218,6 +218,9 @@ static bool part_check(enum table_part part, struct cur *c)
     case TABLE_PART_SYNC:
         cur_skip(c, 1 + 8 + TABLE_PLANES * 8);
         break;
+    case TABLE_PART_CREATED:
+        cur_skip(c, 8);
+        break;
     case TABLE_PART_BUCKETS:
         c->failed = cur_u8(c) >= TABLE_PLANES;
         cur_skip(c, TABLE_BUCKETS * 4);

@@ -165,11 +165,12 @@ static struct table_db_life life_now(const struct table_shell *s)
     struct table_sizes sizes;
 
     table_sizes(s->core, &sizes);
-    return (struct table_db_life){
-        .alive_ms = s->life_due && (sizes.settled || alone) ? wall_ms() : 0,
-        .created_ms = s->created_ms,
-        .alone = alone,
-    };
+    if (!s->life_due || (!sizes.settled && !alone)) {
+        return (struct table_db_life){ .created_ms = s->created_ms };
+    }
+    return (struct table_db_life){ .alive_ms = wall_ms(),
+                                   .created_ms = (int64_t)sizes.created_ms,
+                                   .alone = alone };
 }
 
 static void begin_batch(struct table_shell *s)
@@ -556,7 +557,7 @@ void table_set_send(struct table_shell *s, table_send_fn *send, void *arg)
 
 struct loading {
     struct table_shell *s;
-    uint64_t records, bad;
+    uint64_t bad;
 };
 
 static int load_one(void *arg, const struct table_record *record)
@@ -564,7 +565,6 @@ static int load_one(void *arg, const struct table_record *record)
     struct loading *l = arg;
     int rc = table_load(l->s->core, wall_ms(), record);
 
-    l->records++;
     if (rc == -EBADMSG) {
         l->bad++; /* left out: it comes again from the others */
         rc = 0;
@@ -586,6 +586,7 @@ static int make_core(struct table_shell *s, const struct table_options *opt,
                                 .hash_k1 = sys_random_u64(),
                                 .persist = s->db != NULL,
                                 .is_new = is_new,
+                                .created_ms = (uint64_t)life->created_ms,
                                 .tombstone_ms = opt->tombstone_ms,
                                 .bytes_per_s = opt->bytes_per_s };
 
@@ -609,13 +610,13 @@ static int load_all(struct table_shell *s, const struct table_options *opt, stru
         rc = table_db_life(s->db, &life);
         rc = rc != 0 ? err_say(e, rc, "%s", table_db_error(s->db)) : 0;
     }
+    if (life.is_empty) {
+        s->created_ms = life.created_ms = wall_ms();
+    }
     rc = rc != 0 ? rc : make_core(s, opt, &life, e);
     if (rc == 0 && s->db != NULL) {
         rc = table_db_load(s->db, load_one, &l);
         rc = rc != 0 ? err_say(e, rc, "%s", table_db_error(s->db)) : 0;
-    }
-    if (l.records == 0 && life.alive_ms == 0) {
-        s->created_ms = wall_ms();
     }
     if (l.bad != 0) {
         log_warn("table.db: %llu records made no sense and were left out",
