@@ -16,8 +16,9 @@
 enum { ROW_MAX = 1024 * 1024, PUBLISH_JOBS = 256 /* at a time */ };
 
 struct jobs {
-    bool telling; /* a row is being written or removed: the store has done it already */
-    bool apart;   /* the store's jobs and the table's are still to be compared */
+    bool telling;      /* a row is being written or removed: the store has done it already */
+    bool apart;        /* the store's jobs and the table's are still to be compared */
+    unsigned dropping; /* deletions that the store has not answered yet */
 };
 
 /* ---- telling the cluster ---- */
@@ -305,6 +306,7 @@ static void on_forgotten(void *arg, int status)
     if (status == 0) {
         deleted(f->node, f->name, 0);
     }
+    f->node->jobs->dropping--;
     applied(f->node);
     (void)scope_end(scope_of(f));
 }
@@ -329,6 +331,7 @@ static void job_drop(struct node *n, struct str name)
 
     f->node = n;
     (void)str_copy(f->name, sizeof(f->name), name);
+    n->jobs->dropping++;
     table_apply_begin(n->table);
     base_asked(job_store_delete_job(n->store, scope_of(f), name, 0, on_forgotten, f));
 }
@@ -411,13 +414,14 @@ static void on_own_jobs(void *arg, int status, const struct job *const *jobs, si
 }
 
 /* Not before this node knows what the cluster did while it was away, or while its table was lost:
- * it would bring back what is deleted, and put old revisions in the place of new ones. */
+ * it would bring back what is deleted, and put old revisions in the place of new ones. For the same
+ * reason not before the store has deleted what the table gave up. */
 static void jobs_compare(struct node *n)
 {
     struct table_sizes sizes;
 
     table_sizes(table_core(n->table), &sizes);
-    if (sizes.settled) {
+    if (sizes.settled && n->jobs->dropping == 0) {
         n->jobs->apart = false;
         base_asked(job_store_list_jobs(n->store, &n->scope, STR(""), PUBLISH_JOBS, on_own_jobs, n));
     }
