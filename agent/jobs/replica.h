@@ -71,13 +71,15 @@ struct job_replica {
     struct str record;  /* the same as text: run_to_record() */
     bool full;          /* spec and payload are valid */
     bool own;           /* this node spoke for it: said KEPT, and nothing is done, but that its end
-                           replaces a copy of somebody else's record (our disk was lost) */
+                           replaces a copy of somebody else's record (our disk was lost), or our
+                           own record without an end (our disk is a backup) */
     bool gone;          /* never accepted after all: whatever is here is forgotten */
     struct str spec;    /* the document in force, normalised */
     struct str payload; /* small ones; large ones lie in a file */
     struct str output;  /* of the attempt that has ended, as the store's row; empty: none came */
     /* What came of it. */
     enum job_replica_said said;
+    bool restored;   /* own: the store has this end as its own record now */
     bool doubled;    /* two owners had each brought it to an end: the other record is kept aside */
     uint32_t former; /* KEPT: who spoke for it before, when that was another: it is to hear of it */
     struct run stands; /* REFUSED; DEMOTED: this node's own, which does not stand any more */

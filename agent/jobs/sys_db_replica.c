@@ -153,16 +153,32 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
     return r != 0 || v->said == JOB_REPLICA_REFUSED ? r : bodies_put(db, v);
 }
 
+/* A holder gives back an end that this node told before its disk was restored from a backup. */
+static int restore_end(struct job_db *db, struct job_replica *v)
+{
+    struct run have;
+    int r = job_db_read_one(db, JOB_ST_RUN_GET, &v->run.id, &have);
+
+    if (r == 0 && job_replica_judge(&have, &v->run) == JOB_REPLICA_TAKE) {
+        r = job_db_put(db, &v->run, NULL);
+        v->restored = r == 0;
+    } else if (r == 0) { /* the output may come after the record */
+        v->restored = have.epoch == v->run.epoch && have.ended_us == v->run.ended_us;
+    }
+    return v->restored ? bodies_put(db, v) : r == -ENOENT || r == -ESTALE ? 0 : r;
+}
+
 int job_db_replicate(struct job_db *db, struct job_replica *v)
 {
     struct run have;
     int r = job_db_read_one(db, JOB_ST_COPY_GET, &v->run.id, &have);
 
     v->doubled = false;
+    v->restored = false;
     v->former = 0;
     if (v->own && (r != 0 || !run_is_ended(&v->run))) {
         v->said = JOB_REPLICA_KEPT;
-        return r == -ENOENT ? 0 : r;
+        return r != -ENOENT ? r : run_is_ended(&v->run) && !v->gone ? restore_end(db, v) : 0;
     }
     if (v->gone) {
         v->said = JOB_REPLICA_KEPT;

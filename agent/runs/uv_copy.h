@@ -127,7 +127,9 @@ void runs_owner_told(struct node *n, uint32_t id);
 /* After a start: waits until the holders of unfinished runs have said whose they are; then goes on
  * with executor_adopt(). */
 void runs_heir_return(struct node *n);
-/* Somebody else's record stands: *stands is it. Fenced: the store has it, too. */
+/* Is this the end of a run that the queue has as unfinished? Then the disk is from a backup. */
+bool runs_heir_lacks_end(const struct node *n, const struct run *end);
+/* Another record stands: *stands is it. Fenced: the store has it, too. */
 void runs_heir_refused(struct node *n, const struct run *stands);
 void runs_heir_fenced(struct node *n, const struct job_replica *v);
 /* May everybody have forgotten its end? It is older than what is kept, and its owner has not told

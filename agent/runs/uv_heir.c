@@ -64,6 +64,7 @@ struct runs_heirs {
     uint64_t look_ms, strangers_ms; /* the next looks */
     struct list owners;             /* struct runs_owner, the newest last */
     struct map owners_by_id;
+    unsigned yielding;  /* records that stand against ours, on their way to the store */
     uint64_t return_ms; /* until then an earlier life's runs wait for their holders' word */
     struct scope_timer back;
 };
@@ -426,6 +427,15 @@ static void dirs_remove(struct node *n, const struct run *own)
     }
 }
 
+bool runs_heir_lacks_end(const struct node *n, const struct run *end)
+{
+    struct run now;
+
+    return run_is_ended(end) && !runs_copy_is_accepting(n, end->id) &&
+           job_core_run(queue_of(n), end->id, &now) && !run_is_ended(&now) &&
+           now.epoch <= end->epoch;
+}
+
 void runs_heir_fenced(struct node *n, const struct job_replica *v)
 {
     const struct run *stands = &v->run;
@@ -435,7 +445,11 @@ void runs_heir_fenced(struct node *n, const struct job_replica *v)
     char id[ULID_TEXT_CAP];
     struct run now;
 
-    if (job_core_run(queue_of(n), stands->id, &now)) {
+    if (v->restored) {
+        log_warn(
+            "run %s had ended after this node's store was written: its end is taken from a copy",
+            base_id_text(stands->id, id));
+    } else if (job_core_run(queue_of(n), stands->id, &now)) {
         log_warn("run %s is '%s's now (epoch %u): this node lets it go",
                  base_id_text(stands->id, id), name != NULL ? name : "another node", stands->epoch);
     }
@@ -473,10 +487,13 @@ static void on_yielded(void *arg, int status)
     if (status == 0 && y->v.doubled) {
         telemetry_count(n->metrics, TELEMETRY_RUNS_MERGED_TOTAL, TELEMETRY_NO_LABELS, 1);
     }
-    if (status == 0 && !y->v.gone &&
-        (y->v.said == JOB_REPLICA_DEMOTED || y->v.said == JOB_REPLICA_KEPT)) {
+    const bool stands = y->v.own
+                            ? y->v.restored && runs_heir_lacks_end(n, &y->v.run)
+                            : y->v.said == JOB_REPLICA_DEMOTED || y->v.said == JOB_REPLICA_KEPT;
+    if (status == 0 && !y->v.gone && stands) {
         runs_heir_fenced(n, &y->v);
     }
+    n->runs->heirs->yielding -= !y->v.gone;
     (void)scope_end(scope_of(y));
 }
 
@@ -487,6 +504,8 @@ void runs_heir_refused(struct node *n, const struct run *stands)
 
     y->node = n;
     y->v.run = *stands;
+    y->v.own = run_owner(stands) == n->id32;
+    n->runs->heirs->yielding++;
     buf_init(&y->record, 64 * 1024);
     json_w_init(&w, &y->record, false);
     run_to_record(&w, stands);
@@ -519,7 +538,7 @@ void runs_heir_return(struct node *n)
     uint64_t now = loop_now_ms(n->loop);
 
     h->return_ms = h->return_ms == 0 ? now + RETURN_MS : h->return_ms;
-    if (runs_copy_is_settled(n) || now >= h->return_ms) {
+    if ((runs_copy_is_settled(n) && h->yielding == 0) || now >= h->return_ms) {
         executor_adopt(n);
     } else {
         scope_timer_start(&n->scope, &h->back, RETURN_LOOK_MS, 0, on_back, n);

@@ -58,6 +58,16 @@ static void take_over_cancel(struct node *n, const struct job_replica *v)
     }
 }
 
+/* An owner that tells of an ended run as unfinished has an older disk: it gets the output, too. */
+static void give_end_back(struct node *n, const struct job_replica *v)
+{
+    const uint32_t owner = run_owner(&v->run);
+
+    if (run_is_ended(&v->stands) && run_owner(&v->stands) == owner && !run_is_ended(&v->run)) {
+        runs_copy_tell(n, &v->stands, owner);
+    }
+}
+
 /* The payload is too large for the message, and came ahead of it. */
 static bool is_ahead(const struct job_replica *v)
 {
@@ -93,10 +103,11 @@ static void on_stored(void *arg, int status)
         if (v->former != 0 && v->former != n->id32) {
             runs_copy_tell(n, &v->run, v->former); /* it was overruled, and may not know */
         }
-        if (v->said == JOB_REPLICA_DEMOTED) {
+        if (v->said == JOB_REPLICA_DEMOTED || (v->restored && runs_heir_lacks_end(n, &v->run))) {
             runs_heir_fenced(n, v);
         } else if (v->said == JOB_REPLICA_REFUSED) {
             take_over_cancel(n, v);
+            give_end_back(n, v);
         }
         if (v->gone) {
             files_remove(n->dirs.copies, base_id_text(v->run.id, id)); /* its payload */
