@@ -377,8 +377,9 @@ uint64_t gossip_pulls_deadline(const struct gossip *g);
 void gossip_pulls_init(struct gossip *g);
 void gossip_view_differs(struct gossip *g, uint32_t slot);
 void gossip_view_matches(struct gossip *g);
-/* One whom we do not know takes us for a member. When we know nobody we began anew and remember
- * nothing, and the others would not ask us for half a minute: we ask that one. */
+/* A node that we do not know takes us for a member. When we know nobody, or gossip brings no news,
+ * we and the members that we know have restarted and forgotten it. It would not exchange views for
+ * half a minute, so we do. */
 void gossip_known_to(struct gossip *g, const struct gossip_addr *who);
 /* A message of this member names another boot than our record of it. A node that restarts before it
  * is suspected may have its old incarnation again, and then no view's hash differs. An exchange of

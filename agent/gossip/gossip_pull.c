@@ -259,17 +259,21 @@ static bool pull_prompted(struct gossip *g, enum gossip_exchange_kind kind,
     return true;
 }
 
+static bool is_quiet(const struct gossip *g)
+{
+    return g->now - g->changed_ms >= g->p.probe_interval_ms;
+}
+
 /* The view of that member, one of ours, is not as ours. */
 void gossip_view_differs(struct gossip *g, uint32_t slot)
 {
     const struct gossip_addr to = gossip_member_addr(&g->m[slot]);
-    bool quiet = g->now - g->changed_ms >= g->p.probe_interval_ms;
 
     gossip_bump(g, GOSSIP_C_VIEW_DIFFERS);
     g->matches = 0;
     g->differs++;
     /* Gossip may be about to tell us: not after the first one. */
-    if (((quiet && g->differs >= DIFFERS_LEAST) || g->differs >= DIFFERS_MAX) &&
+    if (((is_quiet(g) && g->differs >= DIFFERS_LEAST) || g->differs >= DIFFERS_MAX) &&
         pull_prompted(g, GOSSIP_X_PULL, &to)) {
         g->differs = 0;
     }
@@ -277,7 +281,7 @@ void gossip_view_differs(struct gossip *g, uint32_t slot)
 
 void gossip_known_to(struct gossip *g, const struct gossip_addr *who)
 {
-    if (gossip_live(g) == 1) {
+    if (gossip_live(g) == 1 || is_quiet(g)) {
         (void)pull_prompted(g, GOSSIP_X_RECONNECT, who);
     }
 }

@@ -655,6 +655,11 @@ TEST_WITH_GOSSIP(known_to_strangers)
     alive(f, "b", 1, &other);
     say(f, GOSSIP_PING, &ping, &there);
     assert_null(effect(f, GOSSIP_FX_OPEN)); /* we know somebody: gossip tells us of the rest */
+    f->now += 2000;
+    say(f, GOSSIP_PING, &ping, &there);
+    fx = effect(f, GOSSIP_FX_OPEN); /* it has not: that one began anew, too */
+    assert_non_null(fx);
+    assert_true(gossip_addr_same(&fx->to, &there));
 }
 
 /* --- clusters, with the sanitizers on --- */
