@@ -436,6 +436,15 @@ void runs_copy_stored(struct node *n, const struct run *run)
     }
 }
 
+bool runs_copy_lacks_end(const struct node *n, const struct run *end)
+{
+    struct run now;
+
+    return run_is_ended(end) && !runs_copy_is_accepting(n, end->id) &&
+           job_core_run(queue_of(n), end->id, &now) && !run_is_ended(&now) &&
+           now.epoch <= end->epoch;
+}
+
 void runs_copy_recovered(struct node *n, const struct run *run)
 {
     struct runs_copy *c = runs_copy_find(n, run->id) == NULL ? runs_copy_new(n, run, true) : NULL;

@@ -70,6 +70,8 @@ void runs_copy_stored(struct node *n, const struct run *run);        /* any late
 void runs_copy_recovered(struct node *n, const struct run *run);     /* of an earlier life */
 void runs_copy_own(struct node *n,
                    const struct run *run); /* taken over: its holders get it whole */
+/* Is this the end of a run that the queue has as unfinished? Then the disk is from a backup. */
+bool runs_copy_lacks_end(const struct node *n, const struct run *end);
 /* That holder is told this record, whoever owns it. */
 void runs_copy_tell(struct node *n, const struct run *run, uint32_t holder);
 void runs_copy_look(struct node *n);
@@ -127,8 +129,6 @@ void runs_owner_told(struct node *n, uint32_t id);
 /* After a start: waits until the holders of unfinished runs have said whose they are; then goes on
  * with executor_adopt(). */
 void runs_heir_return(struct node *n);
-/* Is this the end of a run that the queue has as unfinished? Then the disk is from a backup. */
-bool runs_heir_lacks_end(const struct node *n, const struct run *end);
 /* Another record stands: *stands is it. Fenced: the store has it, too. */
 void runs_heir_refused(struct node *n, const struct run *stands);
 void runs_heir_fenced(struct node *n, const struct job_replica *v);

@@ -427,15 +427,6 @@ static void dirs_remove(struct node *n, const struct run *own)
     }
 }
 
-bool runs_heir_lacks_end(const struct node *n, const struct run *end)
-{
-    struct run now;
-
-    return run_is_ended(end) && !runs_copy_is_accepting(n, end->id) &&
-           job_core_run(queue_of(n), end->id, &now) && !run_is_ended(&now) &&
-           now.epoch <= end->epoch;
-}
-
 void runs_heir_fenced(struct node *n, const struct job_replica *v)
 {
     const struct run *stands = &v->run;
@@ -488,7 +479,7 @@ static void on_yielded(void *arg, int status)
         telemetry_count(n->metrics, TELEMETRY_RUNS_MERGED_TOTAL, TELEMETRY_NO_LABELS, 1);
     }
     const bool stands = y->v.own
-                            ? y->v.restored && runs_heir_lacks_end(n, &y->v.run)
+                            ? y->v.restored && runs_copy_lacks_end(n, &y->v.run)
                             : y->v.said == JOB_REPLICA_DEMOTED || y->v.said == JOB_REPLICA_KEPT;
     if (status == 0 && !y->v.gone && stands) {
         runs_heir_fenced(n, &y->v);

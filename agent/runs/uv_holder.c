@@ -103,7 +103,7 @@ static void on_stored(void *arg, int status)
         if (v->former != 0 && v->former != n->id32) {
             runs_copy_tell(n, &v->run, v->former); /* it was overruled, and may not know */
         }
-        if (v->said == JOB_REPLICA_DEMOTED || (v->restored && runs_heir_lacks_end(n, &v->run))) {
+        if (v->said == JOB_REPLICA_DEMOTED || (v->restored && runs_copy_lacks_end(n, &v->run))) {
             runs_heir_fenced(n, v);
         } else if (v->said == JOB_REPLICA_REFUSED) {
             take_over_cancel(n, v);

@@ -358,7 +358,7 @@ static void answered(struct sender *s, struct runs_copy_at *h, const struct peer
         struct run stands = a->stands;
         bool ours = run_owner(&stands) == n->id32;
         h->has = true;
-        if (!ours || runs_heir_lacks_end(n, &stands)) {
+        if (!ours || runs_copy_lacks_end(n, &stands)) {
             n->runs->copies.on_refused(n, &stands);
             h = held_of(s, stands.id); /* it may be forgotten now */
         }
