@@ -162,7 +162,7 @@ static int restore_end(struct job_db *db, struct job_replica *v)
     if (r == 0 && job_replica_judge(&have, &v->run) == JOB_REPLICA_TAKE) {
         r = job_db_put(db, &v->run, NULL);
         v->restored = r == 0;
-    } else if (r == 0) { /* the output may come after the record */
+    } else if (r == 0) { /* the end is stored already; this message may add its output */
         v->restored = have.epoch == v->run.epoch && have.ended_us == v->run.ended_us;
     }
     return v->restored ? bodies_put(db, v) : r == -ENOENT || r == -ESTALE ? 0 : r;

@@ -129,7 +129,7 @@ int runs_peer_copy_put(struct node *n, struct ulid id, uint32_t attempt, struct 
     for (size_t i = 0; i < OUTPUT_FILES && rc == -EINVAL; i++) {
         if (str_eqs(file, files_output_names[i])) {
             sandbox_dir_name(id, attempt, dir);
-            /* The files come in their order, and empty ones do not come. */
+            /* Files are sent in order and empty ones are skipped, so create the earlier ones. */
             rc = files_output_touch(n->dirs.outputs, dir, i < OUTPUT_INSIDE ? i : 0);
             rc = rc != 0 ? rc
                          : files_output_move(n->dirs.outputs, dir, files_output_names[i],

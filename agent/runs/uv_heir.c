@@ -64,8 +64,8 @@ struct runs_heirs {
     uint64_t look_ms, strangers_ms; /* the next looks */
     struct list owners;             /* struct runs_owner, the newest last */
     struct map owners_by_id;
-    unsigned yielding;  /* records that stand against ours, on their way to the store */
-    uint64_t return_ms; /* until then an earlier life's runs wait for their holders' word */
+    unsigned pending_writes; /* replicas' records that replace ours and are not stored yet */
+    uint64_t return_ms;      /* until then an earlier life's runs wait for their holders' word */
     struct scope_timer back;
 };
 
@@ -484,7 +484,7 @@ static void on_yielded(void *arg, int status)
     if (status == 0 && !y->v.gone && stands) {
         runs_heir_fenced(n, &y->v);
     }
-    n->runs->heirs->yielding -= !y->v.gone;
+    n->runs->heirs->pending_writes -= !y->v.gone;
     (void)scope_end(scope_of(y));
 }
 
@@ -496,7 +496,7 @@ void runs_heir_refused(struct node *n, const struct run *stands)
     y->node = n;
     y->v.run = *stands;
     y->v.own = run_owner(stands) == n->id32;
-    n->runs->heirs->yielding++;
+    n->runs->heirs->pending_writes++;
     buf_init(&y->record, 64 * 1024);
     json_w_init(&w, &y->record, false);
     run_to_record(&w, stands);
@@ -529,7 +529,7 @@ void runs_heir_return(struct node *n)
     uint64_t now = loop_now_ms(n->loop);
 
     h->return_ms = h->return_ms == 0 ? now + RETURN_MS : h->return_ms;
-    if ((runs_copy_is_settled(n) && h->yielding == 0) || now >= h->return_ms) {
+    if ((runs_copy_is_settled(n) && h->pending_writes == 0) || now >= h->return_ms) {
         executor_adopt(n);
     } else {
         scope_timer_start(&n->scope, &h->back, RETURN_LOOK_MS, 0, on_back, n);

@@ -25,8 +25,8 @@ struct request {
     struct run run;
     struct doc *doc;
     bool has_spec;                    /* the run has a document of its own */
-    struct list gossip_wait;          /* in requests.gossip_waits, until … */
-    void (*again)(struct request *r); /* … this step is tried again */
+    struct list gossip_wait;          /* link in requests.gossip_waits */
+    void (*again)(struct request *r); /* the step that is retried after the wait */
     unsigned tries;
     struct supply_wait programs; /* its fn is set while what its image needs is being found out */
     uint64_t programs_until_ms;

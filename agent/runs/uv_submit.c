@@ -21,7 +21,8 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { IMAGE_TRIES = 6, NODE_TRIES = 16 }; /* a quarter of a second apart */
+/* Retries of a submit whose image or node is not known yet, one every 250 ms. */
+enum { IMAGE_TRIES = 6, NODE_TRIES = 16 };
 
 /* ---- the steps of a submit ---- */
 

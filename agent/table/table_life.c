@@ -387,7 +387,8 @@ static void doubt_was_wrong(struct table *t, struct table_stream *s)
     doubt_was_right(t, s); /* a member gave this stream: its word counts */
 }
 
-/* confirmed: a member that was not away knows no more than we do. Otherwise nobody can tell. */
+/* Drops the doubtful rows if a member has confirmed that the cluster deleted them, and otherwise
+ * publishes them again. */
 static void unstale(struct table *t, bool confirmed)
 {
     if (!t->stale) {
