@@ -74,6 +74,11 @@ struct settings_gossip {
     char vsn[SETTINGS_TEXT_MAX]; /* six numbers */
 };
 
+struct settings_cluster {
+    char id[SETTINGS_TEXT_MAX]; /* "": not set */
+    uint64_t repair_after_ms;
+};
+
 struct settings_shared_table {
     uint64_t tombstone_ms; /* how long the table keeps what says that a row was deleted */
     uint64_t bytes_per_s;  /* sent for small changes, at most */
@@ -216,6 +221,7 @@ struct settings {
     struct settings_node node;
     struct settings_http http;
     struct settings_gossip gossip;
+    struct settings_cluster cluster;
     struct settings_shared_table table;
     struct settings_auth auth;
     struct settings_store store;

@@ -28,6 +28,7 @@ static const struct conf_section sections[] = {
     { "node", "This machine." },
     { "http", "The API, the registry, the dashboard and node-to-node traffic: one TCP port." },
     { "gossip", "Membership: one UDP and TCP port." },
+    { "cluster", "Which nodes belong together, and when a missing node is replaced." },
     { "table",
       "The table that all nodes share: job documents, what nodes are, how busy they are." },
     { "auth", "Who may do what." },
@@ -156,6 +157,13 @@ static const struct conf_key keys[] = {
     { AT(gossip, vsn), .key = "vsn", .type = CONF_LIST, .def = "1,5,2,0,0,0",
       .help =
           "Protocol versions that are announced: least, most, current, and the delegate's three." },
+
+    /* --- cluster --- */
+    { AT(cluster, repair_after_ms), .key = "repair_after", .type = CONF_DURATION, .def = "5m",
+      .min = SECONDS(1), .max = DAYS(365), .reloadable = true,
+      .help =
+          "How long a node may be missing before its ended runs and its images get new replicas.\n"
+          "Longer than a reboot takes. Unfinished runs do not wait for it. The same on all nodes." },
 
     /* --- table --- */
     { AT(table, tombstone_ms), .key = "tombstone", .type = CONF_DURATION, .def = "7d",

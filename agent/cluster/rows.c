@@ -232,6 +232,7 @@ static const struct fields_row told_fields[] = {
     FIELD_KEY("store", TUPLE, .rows = store_fields),
     FIELD_KEY("images", TUPLE, .rows = images_fields),
     TOLD(warnings, "warn", UINT, .flags = FIELDS_OMIT),
+    TOLD(lacking, "lacking", LIST, FIELDS_ITEMS(row_told, lacking)),
     TOLD(jobs_left_out, "left_out", UINT, .flags = FIELDS_OMIT),
     FIELDS_END,
 };

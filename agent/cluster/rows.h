@@ -19,6 +19,7 @@
 #define AGENT_CLUSTER_ROWS_H
 
 #include "agent/cluster/facts.h"
+#include "agent/cluster/roster.h"
 #include "agent/image/programs.h"
 #include "agent/jobs/jobs.h"
 #include "agent/routing/cold.h"
@@ -80,7 +81,8 @@ struct row_told {
     uint64_t store_bytes, kept_bytes, runs, jobs;
     uint64_t images, image_bytes, image_limit_bytes;
     unsigned warnings;
-    unsigned jobs_left_out; /* jobs whose counts found no room in the rows */
+    uint64_t lacking[ROSTER_ITEMS]; /* its items that are short of replicas */
+    unsigned jobs_left_out;         /* jobs whose counts found no room in the rows */
 };
 void row_told_write(struct buf *out, const struct row_told *t);
 int row_told_parse(struct str text, struct row_told *ret, struct err *e); /* -EINVAL */

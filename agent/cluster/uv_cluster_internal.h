@@ -10,6 +10,7 @@ struct cluster {
     struct list members;
     struct map names;            /* struct member by its name */
     const struct gossip *gossip; /* NULL: none */
+    struct roster *roster;
     struct http_client *http;    /* short questions */
     struct http_client *streams; /* whatever may take long */
     void (*on_tokens)(void *arg);

@@ -10,6 +10,7 @@
 #include "agent/base/uv_base.h"
 #include "agent/base/uv_feed.h"
 #include "agent/cluster/uv_cluster.h"
+#include "agent/cluster/uv_roster.h"
 #include "agent/executor/uv_executor.h"
 #include "agent/executor/uv_learn.h"
 #include "agent/runs/uv_runs.h"

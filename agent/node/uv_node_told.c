@@ -185,6 +185,7 @@ static void on_stats(void *arg, int status, const struct job_store_stats *stats,
     *t = (struct row_told){ .started_us = n->status->started_us, .warnings = node_warnings(n) };
     node_told_set_store(t, stats);
     node_told_set_images(t, n);
+    roster_lacking_here(n, t->lacking);
     load_read(t->load_centi);
     t->jobs_left_out = (unsigned)(jobs_len - tell_jobs(n, jobs, jobs_len));
     row_told_write(&out, t);
@@ -197,13 +198,16 @@ static void on_stats(void *arg, int status, const struct job_store_stats *stats,
 void node_told_look(struct node *n)
 {
     struct job_store_counters store;
+    uint64_t lacking[ROSTER_ITEMS];
     uint64_t now = loop_now_ms(n->loop);
 
     if (n->status->asking || now < n->status->next_ms) {
         return;
     }
     job_store_counters(n->store, &store);
-    if (n->status->commits == store.commits && n->status->images_stamp == supply_stamp(n) &&
+    roster_lacking_here(n, lacking);
+    if (memcmp(lacking, n->status->row.lacking, sizeof lacking) == 0 &&
+        n->status->commits == store.commits && n->status->images_stamp == supply_stamp(n) &&
         n->status->row.warnings == node_warnings(n) && !load_moved(n)) {
         return;
     }

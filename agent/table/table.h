@@ -57,9 +57,10 @@ enum table_type {
     TABLE_FIRED = 18,     /* cluster-owned: the last run of each trigger */
     TABLE_QUOTA = 19,     /* cluster-owned: what the jobs with a prefix may have together */
     TABLE_QUOTA_USE =
-        20,          /* node-owned: how much of each quota its runs use; changes all the time */
-    TABLE_IRON = 21, /* cluster-owned: schedules that were made through /2 */
-    TABLE_TAG = 22,  /* cluster-owned: the digest that a tag names, or when the tag was deleted */
+        20,            /* node-owned: how much of each quota its runs use; changes all the time */
+    TABLE_IRON = 21,   /* cluster-owned: schedules that were made through /2 */
+    TABLE_TAG = 22,    /* cluster-owned: the digest that a tag names, or when the tag was deleted */
+    TABLE_ROSTER = 23, /* cluster-owned: the nodes that belong to the cluster */
 };
 
 enum {

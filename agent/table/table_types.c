@@ -17,12 +17,17 @@ static const struct table_type_info infos[TABLE_TYPES] = {
                       .ownership = TABLE_OF_NODE,
                       .value_max = 4 * KIB,
                       .rows_bytes = 1 * MIB }, /* 0.3 writes 256 KiB, and takes 8 MiB */
-    /* rows_bytes: 0.3, which does not know the type, keeps and passes on 8 MiB of it. */
+    /* rows_bytes: 0.3, which does not know these two types, keeps and passes on 8 MiB of each. */
     [TABLE_TAG] = { .name = "tag",
                     .ownership = TABLE_OF_CLUSTER,
                     .is_confirmed = true,
                     .value_max = 512,
                     .rows_bytes = 6 * MIB },
+    [TABLE_ROSTER] = { .name = "roster",
+                       .ownership = TABLE_OF_CLUSTER,
+                       .is_confirmed = true,
+                       .value_max = 16 * KIB,
+                       .rows_bytes = 6 * MIB },
     [TABLE_JOB] = { .name = "job",
                     .ownership = TABLE_OF_CLUSTER,
                     .is_confirmed = true,

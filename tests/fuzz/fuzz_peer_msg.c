@@ -83,6 +83,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
                load.cold.mib_us <= ROUTE_COLD_MIB_MAX_US);
     }
     (void)row_tag_parse(s, &tag, NULL);
+    (void)roster_row_parse(s, &(struct roster_row){ .disk = 0 }, NULL);
+    (void)roster_identity_parse(s, &(struct roster_identity){ .disk = 0 }, NULL);
     (void)supply_tag_state_parse(s, &(struct tag_state){ .since_us = 0 });
     if (row_capability_parse(s, &capability, NULL) == 0) {
         row_capability_release(&capability);

@@ -1,0 +1,68 @@
+/*
+ * roster - a node's row in the roster, the identity of its data directory, and the order in which
+ * nodes get replicas. Pure; uv_roster.h keeps the roster of a running node.
+ *
+ * Rows of the table's type `roster`, which are cluster-owned and so outlive their node:
+ *
+ *   key "node:NAME"   struct roster_row
+ *   key "offer:NAME"  the node's last capability row (rows.h)
+ */
+#ifndef AGENT_CLUSTER_ROSTER_H
+#define AGENT_CLUSTER_ROSTER_H
+
+#include "agent/jobs/run.h"
+#include "common/buf.h"
+#include "common/err.h"
+
+#define ROSTER_KEY_NODE "node:"
+#define ROSTER_KEY_OFFER "offer:"
+
+enum {
+    ROSTER_NODES_MAX = 8192,
+    ROSTER_TEXT_CAP = 128, /* of a zone, an address and a cluster's id */
+    ROSTER_ROW_BYTES = 2048,
+};
+
+enum roster_state { ROSTER_SERVING, ROSTER_DRAINING, ROSTER_LEAVING, ROSTER_REMOVED };
+
+/* What has replicas. */
+enum roster_item { ROSTER_RUNS, ROSTER_IMAGES, ROSTER_ITEMS };
+
+struct roster_row {
+    /* DRAINING: by `agent drain --keep`. REMOVED: the node has ended after `agent leave`. */
+    enum roster_state state;
+    uint64_t disk; /* 0: a node of release 0.3.0 */
+    char zone[ROSTER_TEXT_CAP];
+    char address[ROSTER_TEXT_CAP]; /* of its gossip; "" until the node has found its cluster */
+    /* Unix times that another node adds while this one is away; 0: not yet. */
+    int64_t dropped_us;  /* it had been missing for cluster.repair_after */
+    int64_t repaired_us; /* after that, or after it left, no item lacked a replica */
+};
+void roster_row_write(struct buf *out, const struct roster_row *row);
+int roster_row_parse(struct str text, struct roster_row *ret, struct err *e); /* -EINVAL */
+
+/* The file db/identity. */
+struct roster_identity {
+    uint64_t disk; /* random; never 0 */
+    char name[RUN_NODE_CAP];
+    char former_name[RUN_NODE_CAP]; /* under which the directory was used before; "": none */
+    char cluster[ROSTER_TEXT_CAP];  /* the first cluster.id that was set; "": none */
+    bool began_empty;               /* false: the directory is older than this file */
+};
+void roster_identity_write(struct buf *out, const struct roster_identity *id);
+int roster_identity_parse(struct str text, struct roster_identity *ret, struct err *e);
+
+/* Nodes that replicas can go to. Equal numbers in `zones` stand for one zone, and are below `len`;
+ * a node without a zone has a number of its own. zones NULL: no node has a zone. */
+struct roster_nodes {
+    const uint32_t *ids;
+    const uint16_t *zones;
+    size_t len; /* at most ROSTER_NODES_MAX */
+};
+/* The first `want` nodes for a key, without `owner`: each next node is from a zone that has the
+ * fewest copies so far, and the first of those in rendezvous order. owner_zone counts as having
+ * one copy; SIZE_MAX: none does. Returns how many. */
+size_t roster_order(const struct roster_nodes *nodes, uint64_t key, uint32_t owner,
+                    size_t owner_zone, uint32_t *ret, size_t want);
+
+#endif

@@ -1,0 +1,354 @@
+/* The roster as this node sees it: the rows of the shared table, joined with what gossip says. */
+#include <errno.h>
+#include <string.h>
+
+#include "agent/cluster/rows.h"
+#include "agent/cluster/uv_roster_internal.h"
+#include "common/insist.h"
+#include "common/mem.h"
+
+/* A longer time between two looks means that this process did not run. */
+enum { LOOK_GAP_MAX_MS = 2000 };
+
+static struct roster *roster_of(const struct node *n)
+{
+    return n->cluster->roster;
+}
+
+/* Where the node with this id is, or would be. */
+static size_t position(const struct roster *r, uint32_t id)
+{
+    size_t low = 0;
+
+    for (size_t high = r->len; low < high;) {
+        const size_t middle = (low + high) / 2;
+        if (r->nodes[middle]->id < id) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return low;
+}
+
+struct roster_node *roster_find(const struct node *n, uint32_t id)
+{
+    const struct roster *r = roster_of(n);
+    const size_t at = position(r, id);
+
+    return at < r->len && r->nodes[at]->id == id ? r->nodes[at] : NULL;
+}
+
+/* ---- questions ---- */
+
+enum roster_state roster_state_of(const struct node *n, uint32_t id)
+{
+    const struct roster_node *node = roster_find(n, id);
+
+    if (node == NULL || node->state != ROSTER_SERVING) {
+        return node != NULL ? node->state : ROSTER_REMOVED;
+    }
+    const struct member *m = member_find(n, str_of(node->name));
+    const bool draining = id == n->id32 ? n->draining : m != NULL && m->alive && m->draining;
+    return draining ? ROSTER_DRAINING : ROSTER_SERVING;
+}
+
+bool roster_counts(const struct node *n, uint32_t id)
+{
+    const struct roster_node *node = roster_find(n, id);
+
+    return node != NULL && node->counts;
+}
+
+const char *roster_zone(const struct node *n, uint32_t id)
+{
+    const struct roster_node *node = roster_find(n, id);
+
+    return node != NULL ? node->row.zone : "";
+}
+
+uint64_t roster_disk(const struct node *n, uint32_t id)
+{
+    const struct roster_node *node = roster_find(n, id);
+
+    return node != NULL ? node->row.disk : 0;
+}
+
+const char *roster_name(const struct node *n, uint32_t id)
+{
+    const struct roster_node *node = roster_find(n, id);
+
+    return node != NULL ? node->name : NULL;
+}
+
+uint64_t roster_version(const struct node *n)
+{
+    return roster_of(n)->version;
+}
+
+size_t roster_size(const struct node *n)
+{
+    return roster_of(n)->counted.len;
+}
+
+/* The number of a zone is the position of its first node that counts. SIZE_MAX: it has none. */
+static size_t zone_number(const struct roster *r, const char *zone)
+{
+    size_t at = 0;
+
+    for (size_t i = 0; zone[0] != '\0' && i < r->len; i++) {
+        if (r->nodes[i]->counts && strcmp(r->nodes[i]->row.zone, zone) == 0) {
+            return at;
+        }
+        at += r->nodes[i]->counts;
+    }
+    return SIZE_MAX;
+}
+
+size_t roster_replicas(const struct node *n, uint64_t key, uint32_t owner, uint32_t *ret,
+                       size_t want)
+{
+    const struct roster *r = roster_of(n);
+
+    return roster_order(&r->counted, key, owner, zone_number(r, roster_zone(n, owner)), ret, want);
+}
+
+void roster_report(struct node *n, enum roster_item kind, uint64_t version, uint64_t lacking)
+{
+    roster_of(n)->reports[kind].version = version;
+    roster_of(n)->reports[kind].lacking = lacking;
+}
+
+uint64_t roster_lacking(const struct node *n, enum roster_item kind)
+{
+    const struct roster *r = roster_of(n);
+
+    return r->reports[kind].version == r->version ? r->reports[kind].lacking : UINT64_MAX;
+}
+
+void roster_lacking_here(const struct node *n, uint64_t ret[ROSTER_ITEMS])
+{
+    for (size_t kind = 0; kind < ROSTER_ITEMS; kind++) {
+        const uint64_t lacking = roster_of(n)->reports[kind].lacking;
+        ret[kind] = lacking != UINT64_MAX ? lacking : 0;
+    }
+}
+
+void roster_lacking_in_cluster(const struct node *n, uint64_t ret[ROSTER_ITEMS])
+{
+    struct table_row_view row;
+    struct row_told told;
+
+    roster_lacking_here(n, ret);
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (m->alive &&
+            table_get(table_core(n->table), TABLE_RUNS, str_of(m->name), STR(""), &row) &&
+            row_told_parse(row.value, &told, NULL) == 0) {
+            ret[ROSTER_RUNS] += told.lacking[ROSTER_RUNS];
+            ret[ROSTER_IMAGES] += told.lacking[ROSTER_IMAGES];
+        }
+    }
+}
+
+/* ---- changes ---- */
+
+static void next_version(struct roster *r)
+{
+    r->version++;
+    r->counted = (struct roster_nodes){ .ids = r->ids };
+    for (size_t i = 0; i < r->len; i++) {
+        if (!r->nodes[i]->counts) {
+            continue;
+        }
+        const size_t zone = zone_number(r, r->nodes[i]->row.zone);
+        r->counted.zones = zone != SIZE_MAX ? r->zones : r->counted.zones;
+        r->zones[r->counted.len] = (uint16_t)(zone != SIZE_MAX ? zone : r->counted.len);
+        r->ids[r->counted.len++] = r->nodes[i]->id;
+    }
+}
+
+void roster_update(struct node *n, struct roster_node *node)
+{
+    const bool has_left = node->row.state == ROSTER_LEAVING && node->said_goodbye;
+    const enum roster_state state = has_left ? ROSTER_REMOVED : node->row.state;
+    const bool dropped = !node->alive && (node->row.dropped_us != 0 ||
+                                          node->missing_ms > n->settings.cluster.repair_after_ms);
+    const bool counts = state < ROSTER_LEAVING && !dropped;
+
+    if (node->counts && dropped && node->missing_ms != 0) {
+        log_warn("node '%s' is still missing: its runs and images get new replicas", node->name);
+    }
+    if (state != node->state || counts != node->counts) {
+        node->state = state;
+        node->counts = counts;
+        next_version(roster_of(n));
+    }
+}
+
+/* NULL: there is no room, or the name is none. */
+static struct roster_node *find_or_add(struct node *n, struct str name)
+{
+    struct roster *r = roster_of(n);
+    const uint32_t id = cluster_id_of(name);
+    struct roster_node *node = roster_find(n, id);
+
+    if (node != NULL || name.n == 0 || name.n >= RUN_NODE_CAP) {
+        return node;
+    }
+    if (r->len == ROSTER_NODES_MAX) {
+        if (base_may_warn(n)) {
+            log_warn("node '%.*s' is left out of the roster, which has %d nodes already: remove "
+                     "former nodes with 'agent nodes rm'",
+                     STR_ARG(name), ROSTER_NODES_MAX);
+        }
+        return NULL;
+    }
+    const size_t at = position(r, id);
+    const struct member *m = member_find(n, name);
+    node = base_new(sizeof *node, "a node of the roster");
+    node->id = id;
+    node->alive = m != NULL && m->alive;
+    (void)str_copy(node->name, sizeof node->name, name);
+    for (size_t i = r->len++; i > at; i--) {
+        r->nodes[i] = r->nodes[i - 1];
+    }
+    r->nodes[at] = node;
+    return node;
+}
+
+static void forget(struct roster *r, struct roster_node *node)
+{
+    for (size_t i = position(r, node->id) + 1; i < r->len; i++) {
+        r->nodes[i - 1] = r->nodes[i];
+    }
+    r->len--;
+    mem_free(node);
+    next_version(r);
+}
+
+static void on_row(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+{
+    struct node *n = arg;
+    const struct str key = row != NULL ? row->key : old->key;
+    const struct str name = str_slice(key, strlen(ROSTER_KEY_NODE), key.n);
+    struct roster_row said = { .state = ROSTER_SERVING };
+
+    /* This node knows its own row better than the table does, and writes the row again. */
+    if (!str_starts(key, ROSTER_KEY_NODE) || str_eqs(name, roster_of(n)->self->name) ||
+        (row != NULL && roster_row_parse(row->value, &said, NULL) != 0)) {
+        return;
+    }
+    struct roster_node *node =
+        row != NULL ? find_or_add(n, name) : roster_find(n, cluster_id_of(name));
+    if (node == NULL || node == roster_of(n)->self) {
+        return;
+    }
+    if (row == NULL && !node->alive) {
+        forget(roster_of(n), node);
+        return;
+    }
+    const bool moved = said.disk != node->row.disk || strcmp(said.zone, node->row.zone) != 0;
+    node->row = said;
+    node->has_row = row != NULL;
+    roster_update(n, node);
+    if (moved) {
+        next_version(roster_of(n));
+    }
+}
+
+static void on_member(struct node *n, const struct member_news *news)
+{
+    const struct member *m = news->member;
+    struct roster_node *node =
+        m->alive && !m->hidden ? find_or_add(n, str_of(m->name)) : roster_find(n, m->id);
+
+    if (node == NULL || node == roster_of(n)->self) {
+        return;
+    }
+    node->alive = m->alive;
+    node->said_goodbye = m->state == GOSSIP_LEFT;
+    node->missing_ms = m->alive ? 0 : node->missing_ms;
+    roster_update(n, node);
+}
+
+static void look(struct node *n)
+{
+    struct roster *r = roster_of(n);
+    const uint64_t now = loop_now_ms(n->loop);
+    const uint64_t passed = now - r->looked_ms < LOOK_GAP_MAX_MS ? now - r->looked_ms : 0;
+
+    r->looked_ms = now;
+    for (size_t i = r->len; i-- > 0;) {
+        struct roster_node *node = r->nodes[i];
+        if (node->alive) {
+            continue;
+        }
+        node->missing_ms += passed;
+        roster_update(n, node);
+        if (!node->has_row && member_find(n, str_of(node->name)) == NULL) {
+            forget(r, node);
+        }
+    }
+    roster_write_look(n);
+}
+
+/* ---- start and end ---- */
+
+/* What this node's row said when the node last ran on this disk still holds, but for a leave. */
+static void add_self(struct node *n)
+{
+    struct roster *r = roster_of(n);
+    AUTO_BUF struct buf key = BUF_INIT(TABLE_KEY_MAX + 1);
+    struct table_row_view stored;
+    struct roster_row row = { .disk = 0 };
+
+    r->self = find_or_add(n, str_slice(str_of(n->settings.node.name), 0, RUN_NODE_CAP - 1));
+    INSIST(r->self != NULL);
+    r->self->id = n->id32;
+    r->self->alive = r->self->has_row = true;
+    r->self->row.disk = r->identity.disk;
+    roster_zone_of_labels(n->settings.node.labels, r->self->row.zone);
+    (void)buf_addf(&key, ROSTER_KEY_NODE "%s", r->self->name);
+    if (table_get(table_core(n->table), TABLE_ROSTER, STR(""), buf_str(&key), &stored) &&
+        roster_row_parse(stored.value, &row, NULL) == 0 && row.disk == r->identity.disk) {
+        r->self->row.state = row.state == ROSTER_DRAINING ? ROSTER_DRAINING : ROSTER_SERVING;
+        memcpy(r->self->row.address, row.address, sizeof row.address);
+    }
+    roster_update(n, r->self);
+}
+
+static int start(struct node *n, struct err *e)
+{
+    struct roster *r = base_new(sizeof *r, "the roster");
+    struct table_walk walk = { .type = TABLE_ROSTER };
+    struct table_row_view row;
+
+    n->cluster->roster = r;
+    int rc = roster_identity_start(n, &r->identity, e);
+    if (rc != 0) {
+        return rc;
+    }
+    add_self(n);
+    while (table_next(table_core(n->table), &walk, &row)) {
+        on_row(n, &row, &row);
+    }
+    return table_watch(n->table, &n->scope, TABLE_ROSTER, on_row, n);
+}
+
+static void release(struct node *n)
+{
+    struct roster *r = roster_of(n);
+
+    for (size_t i = 0; i < r->len; i++) {
+        mem_free(r->nodes[i]);
+    }
+    n->cluster->roster = mem_free(r);
+}
+
+const struct node_part roster_part = {
+    .start = start,
+    .look = look,
+    .member = on_member,
+    .release = release,
+};

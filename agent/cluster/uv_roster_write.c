@@ -1,0 +1,208 @@
+/*
+ * Writing the roster's rows. Each node writes its own, and again when the table says otherwise.
+ * The live node with the lowest id also writes for the nodes that cannot:
+ *
+ *   a member of release 0.3.0 ─> its row
+ *   missing for cluster.repair_after ─> dropped ─┬─ no item lacks a replica ─> repaired
+ *   leaving, and said goodbye ─> removed ────────┘                 a day later the row is deleted
+ */
+#include <errno.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "agent/cluster/rows.h"
+#include "agent/cluster/uv_roster_internal.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum {
+    WRITE_MS = 1000,
+    COUNT_MS = 60 * 1000, /* after a node was dropped, all nodes have counted what they lack */
+    KEEP_MS = 24 * 3600 * 1000,
+    KEY_CAP = sizeof ROSTER_KEY_OFFER + RUN_NODE_CAP,
+};
+
+static struct str key_of(const char *prefix, const char *name, char dst[KEY_CAP])
+{
+    (void)snprintf(dst, KEY_CAP, "%s%s", prefix, name);
+    return str_of(dst);
+}
+
+static void put(struct node *n, struct str key, struct str value, table_done_fn *done)
+{
+    struct table_row_view row;
+    struct err e = { .code = 0 };
+
+    if (table_get(table_core(n->table), TABLE_ROSTER, STR(""), key, &row) &&
+        str_eq(row.value, value)) {
+        return;
+    }
+    if (table_write(n->table, TABLE_ROSTER, key, value, done, n, &e) != 0 && base_may_warn(n)) {
+        log_warn("the roster's row '%.*s' is not written: %s", STR_ARG(key), err_text(&e));
+    }
+}
+
+static void put_row(struct node *n, const char *name, const struct roster_row *row,
+                    table_done_fn *done)
+{
+    AUTO_BUF struct buf out = BUF_INIT(ROSTER_ROW_BYTES);
+    char key[KEY_CAP];
+
+    roster_row_write(&out, row);
+    if (buf_error(&out) == 0) {
+        put(n, key_of(ROSTER_KEY_NODE, name, key), buf_str(&out), done);
+    }
+}
+
+/* The capability row goes with its node, so the roster keeps a copy. */
+static void put_offer(struct node *n, const char *name)
+{
+    AUTO_BUF struct buf copy = BUF_INIT(table_type_info(TABLE_CAPABILITY)->value_max + 1);
+    struct table_row_view row;
+    char key[KEY_CAP];
+
+    if (table_get(table_core(n->table), TABLE_CAPABILITY, str_of(name), STR(""), &row) &&
+        buf_add(&copy, row.value.p, row.value.n) == 0) {
+        put(n, key_of(ROSTER_KEY_OFFER, name, key), buf_str(&copy), NULL);
+    }
+}
+
+/* ---- this node's row ---- */
+
+void roster_zone_of_labels(const char *labels, char ret[ROSTER_TEXT_CAP])
+{
+    struct str rest = str_of(labels);
+    struct str label;
+
+    ret[0] = '\0';
+    while (str_split(&rest, ',', &label)) {
+        if (str_starts(label, "zone=")) {
+            const size_t from = strlen("zone=");
+            (void)str_copy(ret, ROSTER_TEXT_CAP,
+                           str_slice(label, from, from + ROSTER_TEXT_CAP - 1));
+        }
+    }
+}
+
+/* The table sends a write straight to the members only when a callback waits for it. */
+static void on_state_written(void *arg, int status)
+{
+}
+
+void roster_set_state(struct node *n, enum roster_state s)
+{
+    struct roster_node *self = n->cluster->roster->self;
+
+    self->row.state = s;
+    roster_update(n, self);
+    put_row(n, self->name, &self->row, on_state_written);
+}
+
+/* ---- the rows of other nodes ---- */
+
+static bool writes_for_others(const struct node *n)
+{
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (m->alive && !m->hidden && m->level >= PROTOCOL_0_4 && m->id < n->id32) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static void write_for_older(struct node *n, const struct roster_node *node)
+{
+    const struct member *m = member_find(n, str_of(node->name));
+    struct roster_row row = { .state = ROSTER_SERVING };
+    struct table_row_view said;
+
+    if (m == NULL || m->hidden || m->level >= PROTOCOL_0_4 ||
+        !table_get(table_core(n->table), TABLE_CAPABILITY, str_of(m->name), STR(""), &said)) {
+        return;
+    }
+    struct row_capability *c = base_new(sizeof *c, "a member's capabilities");
+    if (row_capability_parse(said.value, c, NULL) == 0) {
+        for (size_t i = 0; i < c->facts_len; i++) {
+            if (str_eqs(c->facts[i].name, "zone")) {
+                (void)str_copy(row.zone, sizeof row.zone,
+                               str_slice(c->facts[i].value, 0, sizeof row.zone - 1));
+            }
+        }
+        row_capability_release(c);
+        put_offer(n, m->name);
+        put_row(n, m->name, &row, NULL);
+    }
+    mem_free(c);
+}
+
+static int remove_rows(struct node *n, const char *name, table_done_fn *done, void *arg,
+                       struct err *e)
+{
+    char offer[KEY_CAP];
+    char node[KEY_CAP];
+
+    (void)key_of(ROSTER_KEY_NODE, name, node); /* name goes with its row */
+    (void)table_remove(n->table, TABLE_ROSTER, key_of(ROSTER_KEY_OFFER, name, offer), NULL, NULL,
+                       NULL);
+    return table_remove(n->table, TABLE_ROSTER, str_of(node), done, arg, e);
+}
+
+static bool nothing_lacks(const struct node *n)
+{
+    uint64_t lacking[ROSTER_ITEMS];
+
+    roster_lacking_in_cluster(n, lacking);
+    return lacking[ROSTER_RUNS] == 0 && lacking[ROSTER_IMAGES] == 0;
+}
+
+static void write_for_absent(struct node *n, const struct roster_node *node)
+{
+    const int64_t now_us = sys_wall_us();
+    struct roster_row row = node->row;
+
+    /* A node that has just started has not heard yet which members are alive. */
+    if (node->counts || !node->has_row || (node->missing_ms < COUNT_MS && row.dropped_us != 0)) {
+        return;
+    }
+    if (row.dropped_us == 0 && node->state == ROSTER_LEAVING &&
+        node->missing_ms <= n->settings.cluster.repair_after_ms) {
+        return; /* its goodbye may still come */
+    }
+    if (row.repaired_us != 0 && (now_us - row.repaired_us) / 1000 > KEEP_MS) {
+        log_info("node '%s' is removed from the roster: it has been away for a day", node->name);
+        (void)remove_rows(n, node->name, NULL, NULL, NULL);
+        return;
+    }
+    row.state = node->state;
+    if (row.dropped_us == 0) {
+        row.dropped_us = now_us;
+    } else if (row.repaired_us == 0 && (now_us - row.dropped_us) / 1000 > COUNT_MS &&
+               nothing_lacks(n)) {
+        row.repaired_us = now_us;
+    }
+    put_row(n, node->name, &row, NULL);
+}
+
+void roster_write_look(struct node *n)
+{
+    struct roster *r = n->cluster->roster;
+    const uint64_t now = loop_now_ms(n->loop);
+
+    if (r->written_ms != 0 && now - r->written_ms < WRITE_MS) {
+        return;
+    }
+    r->written_ms = now;
+    put_offer(n, r->self->name);
+    put_row(n, r->self->name, &r->self->row, NULL);
+    if (!writes_for_others(n)) {
+        return;
+    }
+    for (size_t i = r->len; i-- > 0;) { /* a removal moves only the nodes behind it */
+        if (r->nodes[i]->alive) {
+            write_for_older(n, r->nodes[i]);
+        } else {
+            write_for_absent(n, r->nodes[i]);
+        }
+    }
+}
