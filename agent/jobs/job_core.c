@@ -296,6 +296,7 @@ static void on_retry(struct job_core *c, const struct job_event *ev)
     run_move(r, RUN_QUEUED, c->now_us);
     r->epoch++; /* in one epoch an end stays an end, wherever copies are */
     r->attempt++;
+    r->user_retries++;
     r->retries = 0; /* what somebody asks for is not counted against the policy */
     r->cancel_asked = 0;
     enter(c, ev, r, former);

@@ -64,6 +64,7 @@ static int cmp_rest(const struct run *a, const struct run *b)
 {
     int c = order(a->state, b->state);
 
+    c = c != 0 ? c : order(a->outbox.version, b->outbox.version);
     c = c != 0 ? c : order((uint64_t)a->started_us, (uint64_t)b->started_us);
     c = c != 0 ? c : order((uint64_t)a->placed_us, (uint64_t)b->placed_us);
     c = c != 0 ? c : order(a->reason, b->reason);
@@ -77,13 +78,37 @@ static int cmp_rest(const struct run *a, const struct run *b)
     return c != 0 ? c : memcmp(a->holders, b->holders, sizeof a->holders);
 }
 
+/* Release 0.3.0 cannot tell a retry from a failover: for its runs each epoch counts as a retry. */
+static uint64_t round_of(const struct run *r)
+{
+    return r->ends_stand ? (uint64_t)r->user_retries + 1 : r->epoch;
+}
+
+/* 2: cancelled; 1: another end that is known; 0: no end, or only `lost`. */
+static unsigned rank_of(const struct run *r)
+{
+    if (!r->ends_stand || !run_is_ended(r) || r->state == RUN_LOST) {
+        return 0;
+    }
+    return r->state == RUN_CANCELLED ? 2 : 1;
+}
+
+/* Do both have one and the same end, perhaps under different owners? */
+static bool is_same_end(const struct run *a, const struct run *b)
+{
+    return run_is_ended(a) && a->state == b->state && a->ended_us == b->ended_us &&
+           a->attempt == b->attempt;
+}
+
 int job_replica_cmp(const struct run *a, const struct run *b)
 {
     bool ended_a = run_is_ended(a);
     bool ended_b = run_is_ended(b);
-    int c = order(a->epoch, b->epoch);
+    int c = order(round_of(a), round_of(b));
 
     REQUIRE(ulid_eq(a->id, b->id));
+    c = c != 0 ? c : order(rank_of(a), rank_of(b));
+    c = c != 0 ? c : order(a->epoch, b->epoch);
     c = c != 0 ? c : order(ended_a, ended_b);
     if (c == 0 && ended_a) {
         c = order((uint64_t)b->ended_us, (uint64_t)a->ended_us); /* the earlier one */
@@ -98,6 +123,9 @@ int job_replica_cmp(const struct run *a, const struct run *b)
 enum job_replica_verdict job_replica_judge(const struct run *have, const struct run *come)
 {
     if (have->epoch == come->epoch && run_owner(have) == run_owner(come)) {
+        if (is_same_end(have, come) && come->outbox.version > have->outbox.version) {
+            return JOB_REPLICA_TAKE;
+        }
         if (run_is_ended(have)) {
             return run_is_ended(come) ? JOB_REPLICA_SAME : JOB_REPLICA_STALE;
         }
@@ -110,7 +138,7 @@ enum job_replica_verdict job_replica_judge(const struct run *have, const struct 
 
 bool job_replica_doubled(const struct run *stands, const struct run *other)
 {
-    return run_is_ended(other) &&
+    return run_is_ended(other) && !is_same_end(stands, other) &&
            (stands->epoch != other->epoch || run_owner(stands) != run_owner(other));
 }
 

@@ -6,10 +6,14 @@
  *             1998), its owner not among them. They are written into the record: whoever has a copy
  *             knows the others.
  *   heir      when the owner is dead: the first live one of these. It takes over with epoch + 1.
- *   merge     of two records of a run, in this order: the higher epoch stands; an end beats no end;
- *             the earlier end beats the later; then the later attempt, the greater id of the owner
- *             and, so that no order of arrival decides anything, the bytes of the rest. A total
- *             order: merging is commutative, associative and idempotent.
+ *   merge     of two records of a run, in this order: more retries by a user stand; then a cancel;
+ *             then any other end but `lost`; then the higher epoch; an end beats no end; the
+ * earlier end beats the later; then the later attempt, the greater id of the owner, the newer
+ *             outbox and, so that no order of arrival decides anything, the bytes of the rest. A
+ *             total order: merging is commutative, associative and idempotent.
+ *
+ * Members of release 0.3.0 begin with the epoch, and all nodes have to agree. So a run that was
+ * accepted beside such a member lacks `ends_stand`, and is merged in that way for good.
  *
  * In one epoch an owner's record never goes from an end to no end: a retry that somebody asks for
  * begins a new epoch.
@@ -46,9 +50,10 @@ enum job_replica_verdict {
     JOB_REPLICA_STALE /* what is here stands: the sender is told */
 };
 /* A record comes from its owner, and `have` is here. An owner that repeats itself is taken at its
- * word, unless it had ended. */
+ * word; after an end only its outbox can change. */
 enum job_replica_verdict job_replica_judge(const struct run *have, const struct run *come);
-/* Did the record that does not stand come to an end of its own? That is kept and counted. */
+/* Did the record that does not stand come to an end of its own? That is kept and counted. The same
+ * end under an earlier owner is not one. */
 bool job_replica_doubled(const struct run *stands, const struct run *other);
 
 /* *r as its heir goes on with it: owner `heir` with the next epoch, copies at `holders`. */

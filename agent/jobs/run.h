@@ -239,23 +239,65 @@ struct run_progress {
 /* By the last line of what the job wrote. False: that does not begin with 0 to 100. */
 bool run_progress_read(struct str file, int64_t at_us, struct run_progress *ret);
 
+/* The outbox lists what the ends of a run set off. It is part of the record, so it is replicated
+ * with the run, and whichever node owns the run works it off (agent/triggers). A run has several
+ * ends when a user retries it. */
+enum { RUN_OUTBOX_MAX = 20, RUN_OUTBOX_FOLLOWERS_MAX = 8 /* of one end */ };
+enum run_outbox_kind {
+    /* Start one job that comes after this one, or count the end for its fan-in. place:
+     * run_outbox_follower(). tries is 1 when the end is known to have completed the fan-in. */
+    RUN_OUTBOX_FOLLOWER,
+    RUN_OUTBOX_AFTER,     /* the same for all such jobs that have no entry of their own */
+    RUN_OUTBOX_RECEIVERS, /* read the run's document, and add an entry for each call-back in it */
+    RUN_OUTBOX_CALLBACK,  /* place: the receiver's index in the document */
+    RUN_OUTBOX_KINDS
+};
+/* callbacks.db of release 0.3.0 has these numbers. Only call-backs use the last three. */
+enum run_outbox_state {
+    RUN_OUTBOX_WAITING,
+    RUN_OUTBOX_DELIVERED,
+    RUN_OUTBOX_GONE,   /* the receiver answered 410 */
+    RUN_OUTBOX_FAILED, /* all tries are used up, or the address is closed */
+    RUN_OUTBOX_OFF,    /* not sent: the receiver had answered 410 to this job before */
+    RUN_OUTBOX_STATES
+};
+struct run_outbox_entry {
+    int64_t ended_us; /* of the end that made the entry; so are attempt, user_retries and end */
+    int64_t at_us;    /* waiting: the next try, 0 for at once; otherwise when it finished */
+    uint32_t place;
+    uint16_t attempt;
+    uint16_t user_retries;
+    uint16_t status; /* of the receiver's last answer; 0: none came */
+    uint8_t kind;    /* enum run_outbox_kind */
+    uint8_t state;   /* enum run_outbox_state */
+    uint8_t end;     /* enum run_state */
+    uint8_t tries;
+};
+struct run_outbox {
+    uint32_t version; /* grows with every change */
+    uint32_t len;
+    struct run_outbox_entry entries[RUN_OUTBOX_MAX];
+};
+
 /* A batch is a run, too: one that starts others and ends when they have. Theirs are the ids that
  * follow its own, in the order of its lines. */
 enum { RUN_BATCH_MAX = 100000 };
 
 struct run {
     struct ulid id;
-    uint32_t batch_len;   /* of a batch, and of its runs: how many they are; 0: a run by itself */
-    uint32_t batch_index; /* of its runs, from 1; 0: the batch itself */
-    uint32_t revision;    /* of the job; 0: a one-off */
-    uint32_t variant;     /* a hash of what the run executes, for its job's profile; not shown */
-    uint32_t epoch;       /* from 1 */
-    uint32_t attempt;     /* from 1 */
-    uint32_t retries;     /* attempts that the policy has granted so far */
-    uint8_t state;        /* enum run_state */
-    uint8_t reason;       /* enum run_reason */
-    uint8_t trigger;      /* enum run_trigger */
-    uint8_t start;        /* enum run_start */
+    uint32_t batch_len;    /* of a batch, and of its runs: how many they are; 0: a run by itself */
+    uint32_t batch_index;  /* of its runs, from 1; 0: the batch itself */
+    uint32_t revision;     /* of the job; 0: a one-off */
+    uint32_t variant;      /* a hash of what the run executes, for its job's profile; not shown */
+    uint32_t epoch;        /* from 1 */
+    uint32_t attempt;      /* from 1 */
+    uint32_t retries;      /* attempts that the policy has granted so far */
+    uint16_t user_retries; /* how often a user has asked for a retry */
+    uint8_t ends_stand;    /* accepted while no member was of release 0.3.0: see replica.h */
+    uint8_t state;         /* enum run_state */
+    uint8_t reason;        /* enum run_reason */
+    uint8_t trigger;       /* enum run_trigger */
+    uint8_t start;         /* enum run_start */
     uint8_t output_truncated;
     uint8_t log_truncated;
     uint8_t cancel_asked; /* somebody asked for the end; it comes */
@@ -288,6 +330,7 @@ struct run {
     struct run_policy policy;
     struct run_usage usage;
     struct run_progress progress; /* the queue has it from the attempt's end on */
+    struct run_outbox outbox;     /* the store's is the valid one, the queue's may be older */
     /* Text last: the queue keeps only the used part of it in memory. Each text needs a row in
      * run_json.c, and a size that is a multiple of 8. */
     char job[RUN_JOB_CAP]; /* "": a one-off */
@@ -377,6 +420,20 @@ bool run_is_of_batch(const struct run *r);
 struct ulid run_batch(const struct run *r);
 /* Of a batch: how many of its runs are in this state. The place is that of other runs' usage. */
 uint64_t *run_batch_count(struct run *r, enum run_state s);
+
+/* Does something that an end of the run set off still wait? */
+bool run_has_open_outbox(const struct run *r);
+/* A waiting entry for the end that the record has. */
+struct run_outbox_entry run_outbox_entry_of(const struct run *ended, enum run_outbox_kind kind,
+                                            uint32_t place);
+/* A hash of a job's name and an index in its `after`. Records have it, so it never changes. */
+uint32_t run_outbox_follower(struct str job, uint32_t index);
+/* False: the outbox has an entry of this end, kind and place already. A full outbox drops its
+ * oldest finished entry, or else its oldest. */
+bool run_outbox_add(struct run_outbox *o, const struct run_outbox_entry *entry);
+/* Replaces the entry of this end, kind and place. False: there is none. */
+bool run_outbox_mark(struct run_outbox *o, const struct run_outbox_entry *entry);
+const char *run_outbox_state_name(enum run_outbox_state s); /* "waiting" */
 
 /* Who speaks for the run: 32 bits of a node's id. */
 uint32_t run_owner(const struct run *r);

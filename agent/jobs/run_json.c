@@ -250,7 +250,38 @@ static const struct fields_row policy_fields[] = {
     FIELDS_END,
 };
 
+static const char *const outbox_kinds[] = { "follower", "after", "receivers", "callback", NULL };
+_Static_assert(ARRAY_LEN(outbox_kinds) == RUN_OUTBOX_KINDS + 1, "a word for each kind");
+
+#define ENTRY(member, ...) FIELD(run_outbox_entry, member, #member, __VA_ARGS__)
+
+static const struct fields_row outbox_entry_fields[] = {
+    ENTRY(kind, ENUM, .words = outbox_kinds, .flags = FIELDS_REQUIRED),
+    ENTRY(place, UINT, .flags = FIELDS_OMIT),
+    ENTRY(attempt, UINT, .max = RUN_ATTEMPT_MAX),
+    ENTRY(user_retries, UINT, .flags = FIELDS_OMIT),
+    ENTRY(end, ENUM, FIELDS_NAMES(run_state_name, RUN_STATE_COUNT)),
+    ENTRY(ended_us, INT),
+    ENTRY(state, ENUM, FIELDS_NAMES(run_outbox_state_name, RUN_OUTBOX_STATES)),
+    ENTRY(at_us, INT, .flags = FIELDS_OMIT),
+    ENTRY(tries, UINT, .flags = FIELDS_OMIT),
+    ENTRY(status, UINT, .flags = FIELDS_OMIT),
+    FIELDS_END,
+};
+
+static const struct fields_row outbox_fields[] = {
+    FIELD(run_outbox, version, "version", UINT),
+    FIELD(run_outbox, entries, "entries", LIST, FIELDS_LEN(run_outbox, entries, len),
+          .rows = outbox_entry_fields),
+    FIELDS_END,
+};
+
 /* --- the record --- */
+
+static bool has_outbox(const void *s)
+{
+    return ((const struct run *)s)->outbox.len != 0;
+}
 
 static bool in_batch(const void *s)
 {
@@ -435,6 +466,10 @@ const struct fields_row run_fields[] = {
     RUN(holders, "holders", LIST, FIELDS_LEN(run, holders, holders_len), .flags = FIELDS_INTERNAL),
     RUN(retries, "retries_used", UINT, .flags = FIELDS_INTERNAL),
     RUN(policy, "policy", OBJECT, .rows = policy_fields, .flags = FIELDS_INTERNAL),
+    RUN(ends_stand, "ends_stand", BOOL, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
+    RUN(user_retries, "user_retries", UINT, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
+    RUN(outbox, "outbox", OBJECT, .rows = outbox_fields, .flags = FIELDS_INTERNAL | FIELDS_OMIT,
+        .has = has_outbox),
     FIELDS_END,
 };
 

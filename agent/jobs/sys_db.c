@@ -64,6 +64,11 @@ static const char *const migrations[JOB_STORE_VERSION] = {
     "CREATE INDEX body_alone ON body(alone) WHERE alone > 0;"
     "INSERT INTO body SELECT id, 0, 0, 0, payload FROM copy WHERE payload IS NOT NULL;"
     "UPDATE copy SET payload = NULL WHERE payload IS NOT NULL;",
+    /* 5: how far the outbox in a record is (enum job_outbox_level). */
+    "ALTER TABLE run ADD COLUMN outbox INTEGER NOT NULL DEFAULT 0;"
+    "ALTER TABLE copy ADD COLUMN outbox INTEGER NOT NULL DEFAULT 0;"
+    "CREATE INDEX run_outbox ON run(outbox, ended, id) WHERE outbox > 0;"
+    "CREATE INDEX copy_outbox ON copy(owner, id) WHERE outbox = 2;",
 };
 
 /* What a binary that does not know it passes over: it needs no version, and the release before this
@@ -87,11 +92,11 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_WRITE_BEGIN] = "BEGIN IMMEDIATE",
     [JOB_ST_COMMIT] = "COMMIT",
     [JOB_ST_RUN_ADD] = "INSERT INTO run(id, job, revision, state, epoch, attempt, created, ended,"
-                       " bytes, record, spec) VALUES(?,?,?,?,?,?,?,?,?,?,nullif(?,''))",
+                       " bytes, record, spec, outbox) VALUES(?,?,?,?,?,?,?,?,?,?,nullif(?,''),?)",
     [JOB_ST_RUN_HEAD] = "SELECT job, revision, state, epoch, attempt, ended, bytes, created"
                         " FROM run WHERE id = ?",
     [JOB_ST_RUN_PUT] = "UPDATE run SET state = ?, epoch = ?, attempt = ?, ended = ?, bytes = ?,"
-                       " record = ? WHERE id = ?",
+                       " record = ?, outbox = ? WHERE id = ?",
     [JOB_ST_RUN_GET] = "SELECT record, spec FROM run WHERE id = ?",
     [JOB_ST_RUN_LIVE] = "SELECT record FROM run WHERE ended = 0 AND id > ? ORDER BY id LIMIT ?",
     [JOB_ST_RUN_CARDLESS] = "SELECT record, rowid, 0 FROM run WHERE rowid <= ? ORDER BY rowid DESC",
@@ -112,10 +117,10 @@ static const char *const statements[JOB_ST_COUNT_] = {
         " ORDER BY ended, id LIMIT ?3",
     [JOB_ST_RUN_DELETE] = "DELETE FROM run WHERE id = ?",
     [JOB_ST_RUN_OLD] = "SELECT id, ended, bytes, attempt FROM run WHERE ended > 0 AND ended <= ?"
-                       " ORDER BY ended LIMIT ?",
+                       " AND outbox != 2 ORDER BY ended LIMIT ?",
     [JOB_ST_RUN_OLD_GOOD] = "SELECT id, ended, bytes, attempt FROM run WHERE ended > 0"
                             " AND ended > ? AND ended <= ?"
-                            " AND state NOT IN ('failed','timed_out','lost')"
+                            " AND state NOT IN ('failed','timed_out','lost') AND outbox != 2"
                             " ORDER BY ended LIMIT ?",
     [JOB_ST_ATTEMPT_PUT] = "INSERT OR REPLACE INTO run_attempt(id, attempt, record) VALUES(?,?,?)",
     [JOB_ST_ATTEMPTS] = "SELECT record FROM run_attempt WHERE id = ? ORDER BY attempt LIMIT ?",
@@ -161,9 +166,10 @@ static const char *const statements[JOB_ST_COUNT_] = {
                           " GROUP BY job HAVING sum(n) > 0 ORDER BY newest DESC, job LIMIT ?",
     [JOB_ST_STATS_JOB] = "SELECT state, sum(n) FROM run_count WHERE job = ? GROUP BY state",
     [JOB_ST_COUNT_EMPTY] = "DELETE FROM run_count WHERE n = 0",
-    [JOB_ST_COPY_ADD] = "INSERT INTO copy(id, owner, ended, bytes, record, spec)"
-                        " VALUES(?,?,?,?,?,?)",
-    [JOB_ST_COPY_PUT] = "UPDATE copy SET owner = ?, ended = ?, bytes = ?, record = ? WHERE id = ?",
+    [JOB_ST_COPY_ADD] = "INSERT INTO copy(id, owner, ended, bytes, record, spec, outbox)"
+                        " VALUES(?,?,?,?,?,?,?)",
+    [JOB_ST_COPY_PUT] = "UPDATE copy SET owner = ?, ended = ?, bytes = ?, record = ?, outbox = ?"
+                        " WHERE id = ?",
     [JOB_ST_COPY_GET] = "SELECT record, spec FROM copy WHERE id = ?",
     [JOB_ST_COPY_DELETE] = "DELETE FROM copy WHERE id = ?",
     [JOB_ST_COPY_OLD] = "SELECT id, ended, bytes FROM copy WHERE ended > 0 ORDER BY ended LIMIT ?",

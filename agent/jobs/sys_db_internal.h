@@ -205,6 +205,7 @@ int job_db_callers_after(struct job_db *db, int64_t after_us, const struct ulid 
 int job_db_attempts(struct job_db *db, const struct ulid *id, size_t limit, struct run *runs,
                     size_t *ret_n);
 int job_db_delete_run(struct job_db *db, const struct ulid *id);
+enum job_outbox_level job_db_outbox_level(const struct run *r);
 enum { JOB_DB_RECORD_MAX = 64 * 1024 };
 /* As it is stored, into out. */
 int job_db_record(const struct run *r, struct buf *out);

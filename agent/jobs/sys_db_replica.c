@@ -71,6 +71,7 @@ static int copy_add(struct job_db *db, const struct job_replica *v, struct str s
     sys_sqlite_bind_i64(&u, bytes_of(&v->run));
     sys_sqlite_bind_text(&u, v->record);
     sys_sqlite_bind_text(&u, spec);
+    sys_sqlite_bind_i64(&u, job_db_outbox_level(&v->run));
     int r = sys_sqlite_run(&u);
     if (r == 0) {
         job_db_add_total(db, JOB_DB_COPIES, bytes_of(&v->run));
@@ -85,6 +86,7 @@ static int copy_put(struct job_db *db, const struct run *have, const struct job_
     sys_sqlite_bind_i64(&u, run_is_ended(&v->run) ? v->run.ended_us : 0);
     sys_sqlite_bind_i64(&u, bytes_of(&v->run));
     sys_sqlite_bind_text(&u, v->record);
+    sys_sqlite_bind_i64(&u, job_db_outbox_level(&v->run));
     job_db_bind_id(&u, &v->run.id);
     int r = sys_sqlite_run(&u);
     if (r == 0) {

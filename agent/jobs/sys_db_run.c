@@ -55,6 +55,19 @@ static int64_t kept_bytes(const struct run *r)
     return run_is_ended(r) ? (int64_t)(sum & INT64_MAX) : 0;
 }
 
+enum job_outbox_level job_db_outbox_level(const struct run *r)
+{
+    if (run_has_open_outbox(r)) {
+        return JOB_OUTBOX_OPEN;
+    }
+    for (size_t i = 0; i < r->outbox.len; i++) {
+        if (r->outbox.entries[i].kind == RUN_OUTBOX_CALLBACK) {
+            return JOB_OUTBOX_CALLED;
+        }
+    }
+    return JOB_OUTBOX_NONE;
+}
+
 int job_db_record(const struct run *r, struct buf *out)
 {
     struct json_w w;
@@ -131,6 +144,7 @@ static int run_add(struct job_db *db, const struct run *run, struct str spec)
     sys_sqlite_bind_i64(&u, kept_bytes(run));
     sys_sqlite_bind_text(&u, buf_str(&text));
     sys_sqlite_bind_text(&u, spec);
+    sys_sqlite_bind_i64(&u, job_db_outbox_level(run));
     (void)sys_sqlite_row(&u);
     bool taken = (u.rc & 0xff) == SQLITE_CONSTRAINT;
     r = sys_sqlite_end(&u);
@@ -192,6 +206,7 @@ static int run_put(struct job_db *db, const struct run *run)
     sys_sqlite_bind_i64(&u, run_is_ended(run) ? run->ended_us : 0);
     sys_sqlite_bind_i64(&u, kept_bytes(run));
     sys_sqlite_bind_text(&u, buf_str(&text));
+    sys_sqlite_bind_i64(&u, job_db_outbox_level(run));
     job_db_bind_id(&u, &run->id);
     return sys_sqlite_run(&u);
 }

@@ -39,7 +39,7 @@ enum {
     JOB_STORE_KEY_MAX = 255,  /* bytes of an idempotency key */
     JOB_STORE_KEY_HOURS = 24, /* how long it is remembered */
     JOB_STORE_REVISIONS = 10, /* the newest of a job, kept although no run refers to them */
-    JOB_STORE_VERSION = 4,    /* of the schema */
+    JOB_STORE_VERSION = 5,    /* of the schema */
     JOB_OWED_KEY_CAP = 128,   /* a key of what is owed and its NUL */
     JOB_OWED_MAX = 65536,     /* job_store_owed() tells no more */
     /* What an ended run takes of the disk besides its payload, output and log, about: */
@@ -112,6 +112,13 @@ typedef void job_store_whole_fn(void *arg, int status, const struct run *run,
                                 const struct job *spec, struct str payload);
 int job_store_get_whole(struct job_store *s, struct scope *scope, struct ulid id,
                         job_store_whole_fn *fn, void *arg);
+
+/* The column `outbox` of runs and copies. The numbers are stored. */
+enum job_outbox_level {
+    JOB_OUTBOX_NONE = 0,
+    JOB_OUTBOX_CALLED = 1, /* all entries are finished, and call-backs are among them */
+    JOB_OUTBOX_OPEN = 2,   /* run_has_open_outbox(): retention keeps the run */
+};
 
 /* What a run's end still owes: the start of a job that comes after it, alone or with other ends. */
 struct job_owed {

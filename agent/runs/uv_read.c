@@ -60,7 +60,8 @@ static void on_run(void *arg, int status, const struct run *run, bool own)
     struct run here;
 
     if (own || !executor_guest(q->node, q->id, &here) ||
-        (status == 0 && run_is_ended(run) && run->epoch >= here.epoch)) {
+        (status == 0 && run_is_ended(run) &&
+         (run->epoch >= here.epoch || job_replica_cmp(run, &here) > 0))) {
         answer_run(q, status, run);
         return;
     }

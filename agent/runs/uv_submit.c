@@ -700,6 +700,8 @@ void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index
     r->run.batch_index = index + 1;
     r->run.attempt = attempt;
     r->run.epoch = batch->epoch;
+    r->run.ends_stand = batch->ends_stand;
+    r->run.user_retries = (uint16_t)(attempt - 1); /* more than any earlier record of this line */
     r->run.owner = batch->owner;
     r->run.trigger = batch->trigger;
     r->run.image_digest = batch->image_digest;

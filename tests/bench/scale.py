@@ -73,7 +73,7 @@ def copy_history(node: bench.Node, many: int) -> None:
         for i in range(many):
             number = (first_ms + i * WEEK_MS // many) << 80 | many
             text = "".join(DIGITS[number >> shift & 31] for shift in range(125, -1, -5))
-            db.execute("INSERT INTO run VALUES(?,?,?,?,?,?,?,?,?,?,?)",
+            db.execute("INSERT INTO run VALUES(?,?,?,?,?,?,?,?,?,?,?,0)",
                        (number.to_bytes(16, "big"), *row, record.replace(old, text), spec))
             db.execute("INSERT INTO body VALUES(?,1,1,0,?)", (number.to_bytes(16, "big"), output))
         db.execute("UPDATE run_count SET n = n + ? WHERE n > 0", (many,))

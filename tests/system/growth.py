@@ -76,7 +76,7 @@ def history(node, n, files=False):
             number = int.from_bytes(key, "big") - (i << 80)
             text = "".join(DIGITS[number >> shift & 31] for shift in range(125, -1, -5))
             new = number.to_bytes(16, "big")
-            db.execute("INSERT INTO run VALUES(?,?,?,?,?,?,?,?,?,?,?)",
+            db.execute("INSERT INTO run VALUES(?,?,?,?,?,?,?,?,?,?,?,0)",
                        (new, *row, size, record.replace(old, text), spec))
             db.execute(f"INSERT INTO card VALUES({','.join('?' * len(card))})", (0, new, *card[2:]))
             if files:

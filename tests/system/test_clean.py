@@ -109,7 +109,7 @@ def test_a_long_history_goes_at_once_and_holds_nobody_up(node, image_tar):
     with sqlite3.connect(node.data / "db/agent.db") as db:
         db.execute("WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ?)"
                    " INSERT INTO run SELECT randomblob(16), job, revision, state, epoch, attempt,"
-                   " created, ended, bytes, record, spec FROM run, n", (many,))
+                   " created, ended, bytes, record, spec, outbox FROM run, n", (many,))
         db.execute("UPDATE run_count SET n = n + ? WHERE n > 0", (many,))
         db.execute("UPDATE total SET value = value * ? WHERE name = 'kept_bytes'", (many + 1,))
     node.settings["store.retention"] = "1s"

@@ -568,7 +568,8 @@ TEST(version_1_is_migrated)
     assert_int_equal(accept_run(f, &r, "k"), 0);
     close_store(f);
     in_db(f, "DROP TABLE run_attempt; DROP TABLE copy; DROP TABLE run_merged; DROP TABLE claim;"
-             " DROP TABLE owed; DROP TABLE body; PRAGMA user_version = 1;");
+             " DROP TABLE body; DROP INDEX run_outbox; ALTER TABLE run DROP COLUMN outbox;"
+             " PRAGMA user_version = 1;");
     open_store(f, (struct job_store_config){ 0 });
     assert_int_equal(get(f, r.id), 0);
     struct run former = r;

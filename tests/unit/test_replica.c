@@ -20,14 +20,15 @@ static uint64_t below(struct rng *r, uint64_t n)
 /* Few values of each member, so that records often agree in some and differ in others. */
 static void random_run(struct rng *r, struct run *ret)
 {
-    static const enum run_state states[] = { RUN_QUEUED, RUN_RUNNING, RUN_SUCCEEDED, RUN_FAILED };
+    static const enum run_state states[] = { RUN_QUEUED, RUN_RUNNING,   RUN_SUCCEEDED,
+                                             RUN_FAILED, RUN_CANCELLED, RUN_LOST };
     struct ulid id = { { 1, 2, 3, 4, 5, 6, 0, 0, 0, 7, 9 } };
 
     run_init(ret, id, 1000);
     ret->epoch = 1 + (uint32_t)below(r, 2);
     ret->owner = (uint32_t)below(r, 3);
     ret->attempt = 1 + (uint32_t)below(r, 2);
-    ret->state = (uint8_t)states[below(r, 4)];
+    ret->state = (uint8_t)states[below(r, ARRAY_LEN(states))];
     if (run_is_ended(ret)) {
         ret->ended_us = 2000 + (int64_t)below(r, 2);
         ret->reason = RUN_REASON_EXIT;
@@ -43,6 +44,16 @@ static void random_run(struct rng *r, struct run *ret)
     }
 }
 
+/* The same, accepted with or without members of release 0.3.0, and with retries and marks. */
+static void random_run_of_any_release(struct rng *r, struct run *ret)
+{
+    random_run(r, ret);
+    ret->ends_stand = below(r, 4) != 0;
+    ret->user_retries = (uint16_t)below(r, 2);
+    ret->epoch += ret->user_retries;
+    ret->outbox.version = (uint32_t)below(r, 2);
+}
+
 static const struct run *better(const struct run *a, const struct run *b)
 {
     return job_replica_cmp(a, b) >= 0 ? a : b;
@@ -56,7 +67,7 @@ TEST(merging_is_a_total_order)
     rng_init(&r, test_seed("replica"));
     for (int i = 0; i < 200000; i++) {
         for (size_t k = 0; k < 3; k++) {
-            random_run(&r, &v[k]);
+            random_run_of_any_release(&r, &v[k]);
         }
         int ab = job_replica_cmp(&v[0], &v[1]);
         assert_int_equal(job_replica_cmp(&v[0], &v[0]), 0);           /* idempotent */
@@ -65,7 +76,10 @@ TEST(merging_is_a_total_order)
         const struct run *left = better(better(&v[0], &v[1]), &v[2]);
         const struct run *right = better(&v[0], better(&v[1], &v[2])); /* associative */
         assert_int_equal(job_replica_cmp(left, right), 0);
-        /* In the words of the contract. */
+        if (v[0].ends_stand || v[1].ends_stand) {
+            continue;
+        }
+        /* As release 0.3.0 has it. */
         if (v[0].epoch != v[1].epoch) {
             assert_true((ab > 0) == (v[0].epoch > v[1].epoch));
         } else if (run_is_ended(&v[0]) != run_is_ended(&v[1])) {
@@ -74,6 +88,72 @@ TEST(merging_is_a_total_order)
             assert_true((ab > 0) == (v[0].ended_us < v[1].ended_us));
         }
     }
+}
+
+static struct run record_of(uint16_t user_retries, uint32_t epoch, enum run_state state)
+{
+    struct run r;
+
+    run_init(&r, (struct ulid){ { 1 } }, 1000);
+    r.ends_stand = 1;
+    r.user_retries = user_retries;
+    r.epoch = r.owner = epoch;
+    r.state = (uint8_t)state;
+    r.ended_us = run_is_ended(&r) ? 2000 + epoch : 0;
+    return r;
+}
+
+TEST(an_end_that_was_told_stands)
+{
+    /* Each record beats all that come before it. */
+    const struct run v[] = {
+        record_of(0, 1, RUN_RUNNING),   record_of(0, 1, RUN_LOST),
+        record_of(0, 2, RUN_RUNNING),   record_of(0, 3, RUN_LOST),
+        record_of(0, 1, RUN_SUCCEEDED), record_of(0, 2, RUN_FAILED),
+        record_of(0, 1, RUN_CANCELLED), record_of(0, 9, RUN_CANCELLED),
+        record_of(1, 4, RUN_QUEUED),    record_of(1, 2, RUN_FAILED),
+        record_of(2, 3, RUN_QUEUED),
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(v); i++) {
+        for (size_t k = 0; k < i; k++) {
+            assert_true(job_replica_cmp(&v[i], &v[k]) > 0);
+        }
+    }
+    assert_int_equal(job_replica_judge(&v[2], &v[4]), JOB_REPLICA_TAKE);
+    assert_int_equal(job_replica_judge(&v[4], &v[3]), JOB_REPLICA_STALE);
+    assert_true(job_replica_doubled(&v[4], &v[3]));
+}
+
+TEST(an_adopted_end_is_no_second_end)
+{
+    for (uint8_t ends_stand = 0; ends_stand < 2; ends_stand++) {
+        for (unsigned end = RUN_SUCCEEDED; end < RUN_STATE_COUNT; end++) {
+            struct run before = record_of(0, 1, (enum run_state)end);
+            before.ends_stand = ends_stand;
+            struct run adopted = before;
+            adopted.epoch++;
+            adopted.owner++;
+            before.outbox.version = 5;
+            assert_int_equal(job_replica_judge(&before, &adopted), JOB_REPLICA_TAKE);
+            assert_int_equal(job_replica_judge(&adopted, &before), JOB_REPLICA_STALE);
+            assert_false(job_replica_doubled(&adopted, &before));
+        }
+    }
+}
+
+TEST(a_replica_takes_a_newer_outbox)
+{
+    struct run open = record_of(0, 1, RUN_SUCCEEDED);
+    struct run_outbox_entry entry = run_outbox_entry_of(&open, RUN_OUTBOX_CALLBACK, 3);
+
+    assert_true(run_outbox_add(&open.outbox, &entry) && !run_outbox_add(&open.outbox, &entry));
+    struct run done = open;
+    entry.state = RUN_OUTBOX_DELIVERED;
+    assert_true(run_outbox_mark(&done.outbox, &entry));
+    assert_true(run_has_open_outbox(&open) && !run_has_open_outbox(&done));
+    assert_int_equal(job_replica_judge(&open, &done), JOB_REPLICA_TAKE);
+    assert_int_equal(job_replica_judge(&done, &open), JOB_REPLICA_SAME);
 }
 
 TEST(what_comes_never_undoes_what_stands)

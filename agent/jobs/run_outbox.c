@@ -1,0 +1,98 @@
+/* The outbox in a run's record: what its ends set off, and how far each of these has come. */
+#include "agent/jobs/run.h"
+
+static bool is_open(const struct run_outbox_entry *entry)
+{
+    return entry->state == RUN_OUTBOX_WAITING;
+}
+
+bool run_has_open_outbox(const struct run *r)
+{
+    for (size_t i = 0; i < r->outbox.len; i++) {
+        if (is_open(&r->outbox.entries[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+struct run_outbox_entry run_outbox_entry_of(const struct run *ended, enum run_outbox_kind kind,
+                                            uint32_t place)
+{
+    return (struct run_outbox_entry){ .kind = (uint8_t)kind,
+                                      .place = place,
+                                      .attempt = (uint16_t)ended->attempt,
+                                      .user_retries = (uint16_t)ended->user_retries,
+                                      .end = ended->state,
+                                      .ended_us = ended->ended_us };
+}
+
+/* FNV-1a. */
+uint32_t run_outbox_follower(struct str job, uint32_t index)
+{
+    uint64_t hash = 2166136261U;
+
+    for (size_t i = 0; i <= job.n; i++) {
+        hash = (hash ^ (i < job.n ? (uint8_t)job.p[i] : index)) * 16777619U & UINT32_MAX;
+    }
+    return (uint32_t)hash;
+}
+
+/* o->len: there is none. */
+static size_t index_of(const struct run_outbox *o, const struct run_outbox_entry *like)
+{
+    size_t i = 0;
+
+    while (i < o->len && (o->entries[i].kind != like->kind || o->entries[i].place != like->place ||
+                          o->entries[i].attempt != like->attempt)) {
+        i++;
+    }
+    return i;
+}
+
+/* The oldest finished entry goes, or else the oldest of all. */
+static void make_room(struct run_outbox *o)
+{
+    size_t at = 0;
+
+    while (at < o->len && is_open(&o->entries[at])) {
+        at++;
+    }
+    at = at < o->len ? at : 0;
+    o->len--;
+    memmove(&o->entries[at], &o->entries[at + 1], (o->len - at) * sizeof o->entries[0]);
+}
+
+bool run_outbox_add(struct run_outbox *o, const struct run_outbox_entry *entry)
+{
+    if (index_of(o, entry) < o->len) {
+        return false;
+    }
+    if (o->len == RUN_OUTBOX_MAX) {
+        make_room(o);
+    }
+    o->entries[o->len++] = *entry;
+    o->version++;
+    return true;
+}
+
+bool run_outbox_mark(struct run_outbox *o, const struct run_outbox_entry *entry)
+{
+    const size_t at = index_of(o, entry);
+
+    if (at == o->len) {
+        return false;
+    }
+    o->entries[at] = *entry;
+    o->version++;
+    return true;
+}
+
+const char *run_outbox_state_name(enum run_outbox_state s)
+{
+    static const char *const names[RUN_OUTBOX_STATES] = { "waiting", "delivered", "gone", "failed",
+                                                          "off" };
+
+    REQUIRE(s < RUN_OUTBOX_STATES);
+    return names[s];
+}
