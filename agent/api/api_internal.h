@@ -241,6 +241,11 @@ void api_answer_from_table(void *arg, const struct answer_error *error, struct s
 /* Takes the file's tokens over (NULL: nobody is asked), in every case. -ENOMEM. */
 int api_tokens_start(struct api *a, struct token_table *tokens, struct err *e);
 void api_tokens_stop(struct api *a);
+/* Does this node ask for tokens? False: answered. */
+bool api_tokens_in_use(struct api_call *c);
+/* Answers a token's record of a backup. A token of that name or hash that exists stays as it is. */
+void api_token_restore(struct api_call *c, struct str name, const struct json *value,
+                       bool check_only);
 
 /* -- the handlers of routes, and what they share -- */
 

@@ -189,7 +189,7 @@ void api_tokens_stop(struct api *a)
 
 /* -- list -- */
 
-static bool takes_part(struct api_call *c)
+bool api_tokens_in_use(struct api_call *c)
 {
     if (c->api->file_tokens == NULL) {
         api_fail(c, 409, "no_tokens",
@@ -206,7 +206,7 @@ void api_token_list(struct api_call *c)
     const struct token_table *all = c->api->tokens;
     struct buf b = BUF_INIT(API_JSON_MAX);
     struct json_w w;
-    if (!api_query_known(c, names) || !takes_part(c)) {
+    if (!api_query_known(c, names) || !api_tokens_in_use(c)) {
         return;
     }
     json_w_begin(&w, &b);
@@ -347,7 +347,7 @@ static void create_body(void *arg, struct http_req *req, int status, struct str 
 
 void api_token_create(struct api_call *c)
 {
-    if (!takes_part(c)) {
+    if (!api_tokens_in_use(c)) {
         return;
     }
     if (token_table_len(c->api->tokens) >= TOKEN_ENTRIES_MAX) {
@@ -356,6 +356,46 @@ void api_token_create(struct api_call *c)
         return;
     }
     api_read_json(c, create_body);
+}
+
+/* -- restore -- */
+
+static void restore_written(void *arg, int status)
+{
+    if (write_ok(arg, status)) {
+        api_answer_text(arg, NULL, STR("{}"));
+    }
+}
+
+void api_token_restore(struct api_call *c, struct str name, const struct json *value,
+                       bool check_only)
+{
+    const struct token_table *all = c->api->tokens;
+    struct err e = { .code = 0 };
+    struct str line;
+    struct token t;
+    if (!api_tokens_in_use(c)) {
+        return;
+    }
+    if (!json_str(value, &line) || token_line_parse(str_trim(line), &t, NULL) != 0 ||
+        !str_eqs(name, t.name)) {
+        api_fail(c, 422, "invalid_token", "value: must be the line of the token of that name");
+        return;
+    }
+    const struct token *named = token_table_named(all, name);
+    const struct token *hashed = token_table_find(all, t.hash);
+    if (named != NULL || hashed != NULL) {
+        api_answer_text(c, NULL, named == hashed ? STR("{}") : STR("{\"name_taken\":true}"));
+    } else if (t.tenant && !tenant_fits(c, &t)) {
+        return;
+    } else if (token_table_len(all) >= TOKEN_ENTRIES_MAX) {
+        api_fail(c, 409, "too_many_tokens", "there are %d tokens: revoke some first",
+                 TOKEN_ENTRIES_MAX);
+    } else if (check_only) {
+        restore_written(c, 0);
+    } else if (cluster_token_put(c->api->node, name, str_trim(line), restore_written, c, &e) != 0) {
+        api_fail(c, 507, "table_full", "the cluster's table takes no more tokens: %s", e.text);
+    }
 }
 
 /* -- revoke -- */
@@ -373,7 +413,7 @@ void api_token_revoke(struct api_call *c)
 {
     struct str name = str_of(c->param);
     struct err e = { .code = 0 };
-    if (!takes_part(c)) {
+    if (!api_tokens_in_use(c)) {
         return;
     }
     if (str_eqs(name, http_req_user(c->req))) {

@@ -629,28 +629,39 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                          "line everywhere, then take the old one away.",
                      EXAMPLES(keygen_examples) },
     [CLI_BACKUP] = { .name = "backup",
-                     .usage = "FILE [--config FILE] [--section.key=value ...]",
-                     .summary = "write this node's data to one file, while it runs",
+                     .usage = "FILE [--cluster | [--config FILE] [--section.key=value ...]]",
+                     .summary = "write this node's data, or the cluster's, to one file",
                      .text =
                          "Job documents, tokens' hashes, secrets (sealed), profiles, runs with "
                          "their payloads and ended outputs; each database as of one moment. FILE "
                          "is a tar archive with a checksum, mode 0600; one that exists is never "
                          "replaced. Without secrets.key_file nobody can open the secrets: keep "
                          "it, or take it along with --keys, which makes FILE as precious. So is "
-                         "FILE where that is not set: the node's own key is in its data.",
+                         "FILE where that is not set: the node's own key is in its data.\n"
+                         "With --cluster any node is asked, with an admin token, for the cluster's "
+                         "job documents, tags with their images, secrets (sealed), tokens' hashes, "
+                         "quotas and pauses; not for runs. An image that no node can supply is "
+                         "named and left out, and the exit code is 1.",
+                     .groups = CLI_HAS_NODE | CLI_HAS_QUIET,
                      OPTIONS(backup_options),
                      .args_min = 1,
                      .args_max = CLI_POS_MAX,
                      .words = CLI_WORD_FILE,
                      EXAMPLES(backup_examples) },
     [CLI_RESTORE] = { .name = "restore",
-                      .usage = "FILE [--config FILE] [--section.key=value ...]",
-                      .summary = "make a node's data of a backup",
+                      .usage =
+                          "FILE [--secrets-key FILE | [--config FILE] [--section.key=value ...]]",
+                      .summary = "restore a backup of a node, or of a cluster",
                       .text =
                           "Checks all of FILE, then unpacks it for node.user. node.data_dir has "
                           "to be missing or empty, so the node stopped and its data moved away. "
                           "What the cluster has that is newer comes by itself. Never let two nodes "
-                          "of one name run.",
+                          "of one name run.\n"
+                          "A backup of a cluster goes into any running cluster, with an admin "
+                          "token. Everything is checked first, then written anew; nothing is "
+                          "deleted, and tokens that exist stay. The jobs' schedules are paused, "
+                          "as the old cluster may still run them; -q prints only their names.",
+                      .groups = CLI_HAS_NODE | CLI_HAS_QUIET,
                       OPTIONS(restore_options),
                       .args_min = 1,
                       .args_max = CLI_POS_MAX,

@@ -456,16 +456,20 @@ static const struct cli_option backup_options[] = {
     { "config", 'c', "FILE", false, "the node's agent.conf" },
     { "images", 0, NULL, false, "images, too" },
     { "keys", 0, NULL, false, "key files, certificates, tokens that agent.conf names, too" },
+    { "cluster", 0, NULL, false, "the cluster's jobs, images and access, through the API" },
 };
 static const struct cli_example backup_examples[] = {
     { "agent backup -c /etc/agent/agent.conf /backup/node-1", "while the node runs" },
+    { "agent backup --cluster /backup/cluster", "from any machine, with an admin token" },
 };
 static const struct cli_option restore_options[] = {
     { "config", 'c', "FILE", false, "the node's agent.conf" },
     { "keys", 0, "DIR", false, "the keys go to DIR, which is made" },
+    { "secrets-key", 0, "FILE", false, "the old cluster's secrets key, if this one has another" },
 };
 static const struct cli_example restore_examples[] = {
     { "agent restore -c /etc/agent/agent.conf /backup/node-1", "node.data_dir missing or empty" },
+    { "agent restore /backup/cluster --secrets-key old.key", "into a new cluster that runs" },
 };
 
 static const struct cli_option version_options[] = {

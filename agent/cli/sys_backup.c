@@ -31,6 +31,9 @@ struct backup {
     uint64_t bytes;
     unsigned entries;
     bool own_key; /* the node's own, which opens its secrets, is in it */
+    bool of_cluster;
+    struct buf summary; /* what a backup of the cluster has */
+    unsigned missing;   /* images that it lacks */
     char buf[BACKUP_BUF];
 };
 
@@ -75,7 +78,7 @@ static int make_file(size_t slot, const char *path, int access)
     return rc;
 }
 
-static int put(struct backup *b, const void *p, size_t n, struct err *e)
+int cli_backup_put(struct backup *b, const void *p, size_t n, struct err *e)
 {
     digest_ctx_update(b->hash, p, n);
     b->bytes += n;
@@ -83,20 +86,19 @@ static int put(struct backup *b, const void *p, size_t n, struct err *e)
     return rc == 0 ? 0 : err_set(e, rc, "write '%s'", b->file);
 }
 
-static int put_pad(struct backup *b, uint64_t size, struct err *e)
+int cli_backup_put_padding(struct backup *b, uint64_t size, struct err *e)
 {
     static const char zero[BACKUP_BLOCK];
-    return put(b, zero, (size_t)(-size & (BACKUP_BLOCK - 1)), e);
+    return cli_backup_put(b, zero, (size_t)(-size & (BACKUP_BLOCK - 1)), e);
 }
 
-static int put_text(struct backup *b, const char *name, const char *text, struct err *e)
+int cli_backup_put_entry(struct backup *b, const char *name, struct str content, struct err *e)
 {
     char block[BACKUP_BLOCK];
-    size_t n = strlen(text);
-    int rc = cli_backup_head(block, name, n, e);
-    rc = rc == 0 ? put(b, block, sizeof(block), e) : rc;
-    rc = rc == 0 ? put(b, text, n, e) : rc;
-    return rc == 0 ? put_pad(b, n, e) : rc;
+    int rc = cli_backup_head(block, name, content.n, e);
+    rc = rc == 0 ? cli_backup_put(b, block, sizeof(block), e) : rc;
+    rc = rc == 0 ? cli_backup_put(b, content.p, content.n, e) : rc;
+    return rc == 0 ? cli_backup_put_padding(b, content.n, e) : rc;
 }
 
 /* As long as it is now; a file that shrinks meanwhile fails. */
@@ -107,18 +109,18 @@ static int put_file(struct backup *b, const char *name, int fd, struct err *e)
     int rc = fstat(fd, &st) == 0 && S_ISREG(st.st_mode)
                  ? cli_backup_head(block, name, (uint64_t)st.st_size, e)
                  : err_say(e, -EINVAL, "'%s' is not a regular file", name);
-    rc = rc == 0 ? put(b, block, sizeof(block), e) : rc;
+    rc = rc == 0 ? cli_backup_put(b, block, sizeof(block), e) : rc;
     for (uint64_t left = rc == 0 ? (uint64_t)st.st_size : 0; left > 0 && rc == 0;) {
         size_t want = left < sizeof(b->buf) ? (size_t)left : sizeof(b->buf);
         ssize_t n = sys_read_full(fd, b->buf, want);
         if (n != (ssize_t)want) {
             return err_say(e, -EIO, "'%s' changed while it was read", name);
         }
-        rc = put(b, b->buf, want, e);
+        rc = cli_backup_put(b, b->buf, want, e);
         left -= want;
     }
     b->entries++;
-    return rc == 0 ? put_pad(b, (uint64_t)st.st_size, e) : rc;
+    return rc == 0 ? cli_backup_put_padding(b, (uint64_t)st.st_size, e) : rc;
 }
 
 /* Page by page into the copy, again from the start when the agent wrote meanwhile: all in one
@@ -294,11 +296,9 @@ static int put_keys(struct backup *b, struct err *e)
     return rc;
 }
 
-static int write_all(struct backup *b, const struct cli_args *a, struct err *e)
+static int put_node(struct backup *b, const struct cli_args *a, struct err *e)
 {
-    static const char end[2 * BACKUP_BLOCK];
     char text[SETTINGS_PATH_MAX];
-    struct digest d;
     const char *data = b->settings.node.data_dir;
     AUTO_FD int dir = open(data, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (dir < 0) {
@@ -306,32 +306,50 @@ static int write_all(struct backup *b, const struct cli_args *a, struct err *e)
     }
     (void)snprintf(text, sizeof(text), "node %s\nagent %s\n", b->settings.node.name,
                    version_number);
-    int rc = put_text(b, BACKUP_FIRST, text, e);
+    int rc = cli_backup_put_entry(b, BACKUP_FIRST, str_of(text), e);
     rc = rc == 0 ? put_tree(b, dir, "db", 0, e) : rc;
     rc = rc == 0 ? put_runs(b, dir, "runs", put_output, e) : rc;
     rc = rc == 0 ? put_runs(b, dir, "db/answers", put_output, e) : rc;
     rc = rc == 0 ? put_runs(b, dir, "spool", put_payload, e) : rc;
     rc = rc == 0 && cli_args_has(a, "images") ? put_tree(b, dir, "blobs", 0, e) : rc;
-    rc = rc == 0 && cli_args_has(a, "keys") ? put_keys(b, e) : rc;
+    return rc == 0 && cli_args_has(a, "keys") ? put_keys(b, e) : rc;
+}
+
+static int put_cluster(struct backup *b, struct cli_ctx *ctx, struct err *e)
+{
+    char text[128];
+    (void)snprintf(text, sizeof(text), "agent %s\n", version_number);
+    int rc = cli_backup_put_entry(b, BACKUP_CLUSTER_FIRST, str_of(text), e);
+    return rc == 0 ? cli_backup_cluster(ctx, b, &b->summary, &b->missing, e) : rc;
+}
+
+static int write_all(struct backup *b, struct cli_ctx *ctx, struct err *e)
+{
+    static const char end[2 * BACKUP_BLOCK];
+    char text[DIGEST_TEXT_CAP];
+    struct digest d;
+    int rc = b->of_cluster ? put_cluster(b, ctx, e) : put_node(b, &ctx->args, e);
     if (rc != 0) {
         return rc;
     }
     digest_ctx_final(b->hash, &d);
-    rc = put_text(b, BACKUP_LAST, digest_hex(&d, text), e);
-    rc = rc == 0 ? put(b, end, sizeof(end), e) : rc;
+    rc = cli_backup_put_entry(b, BACKUP_LAST, str_of(digest_hex(&d, text)), e);
+    rc = rc == 0 ? cli_backup_put(b, end, sizeof(end), e) : rc;
     return rc == 0 && fsync(b->out) != 0 ? err_set(e, -errno, "write '%s'", b->file) : rc;
 }
 
-static int backup(struct backup *b, const struct cli_args *a, struct err *e)
+static int backup(struct backup *b, struct cli_ctx *ctx, struct err *e)
 {
+    const struct cli_args *a = &ctx->args;
     const char *to = a->pos[0];
     if (strlen(to) >= SETTINGS_PATH_MAX) {
         return err_set(e, -ENAMETOOLONG, "'%.64s'", to);
     }
     (void)snprintf(b->file, sizeof(b->file), "%s.part", to);
     (void)snprintf(b->copy, sizeof(b->copy), "%s.copy", to);
-    int rc =
-        sys_settings_load(cli_args_value(a, "config"), a->pos + 1, a->pos_len - 1, &b->settings, e);
+    int rc = b->of_cluster ? cli_use_node(ctx, e)
+                           : sys_settings_load(cli_args_value(a, "config"), a->pos + 1,
+                                               a->pos_len - 1, &b->settings, e);
     rc = rc == 0 ? digest_ctx_new(DIGEST_SHA256, &b->hash) : rc;
     if (rc != 0) {
         return rc;
@@ -341,7 +359,7 @@ static int backup(struct backup *b, const struct cli_args *a, struct err *e)
     if (b->out < 0) {
         return err_set(e, b->out, "make '%s'", b->file);
     }
-    rc = write_all(b, a, e);
+    rc = write_all(b, ctx, e);
     /* Never over a file that is there: link() refuses. */
     if (rc == 0 && link(b->file, to) != 0) {
         rc = err_set(e, -errno, "name it '%s'", to);
@@ -351,19 +369,48 @@ static int backup(struct backup *b, const struct cli_args *a, struct err *e)
     return rc;
 }
 
+int cli_backup_check_options(const struct cli_args *a, bool of_cluster, struct err *e)
+{
+    static const char *const of_node[] = { "config", "images", "keys", NULL };
+    static const char *const of_api[] = { "node",    "tls-ca",      "token-file",
+                                          "context", "secrets-key", NULL };
+    const char *other = of_cluster ? "one node" : "the cluster (agent backup --cluster)";
+
+    for (const char *const *name = of_cluster ? of_node : of_api; *name != NULL; name++) {
+        if (cli_args_has(a, *name)) {
+            return err_say(e, -EINVAL, "--%s is for a backup of %s", *name, other);
+        }
+    }
+    return of_cluster && a->pos_len > 1
+               ? err_say(e, -EINVAL, "'%s' is for a backup of one node", a->pos[1])
+               : 0;
+}
+
 int cli_cmd_backup(struct cli_ctx *ctx)
 {
     struct err e = { .code = 0 };
     if (strcmp(ctx->args.pos[0], "-") == 0) {
         return cli_fail(CLI_EXIT_USAGE, "a backup goes to a file, not to stdout");
     }
+    const bool of_cluster = cli_args_has(&ctx->args, "cluster");
+    if (cli_backup_check_options(&ctx->args, of_cluster, &e) != 0) {
+        return cli_fail(CLI_EXIT_USAGE, "%s", e.text);
+    }
     struct backup *b = mem_zalloc(sizeof(*b));
     if (b == NULL) {
         return cli_fail(CLI_EXIT_FAILED, "out of memory");
     }
     b->out = -1;
-    int rc = backup(b, &ctx->args, &e);
-    if (rc == 0) {
+    b->of_cluster = of_cluster;
+    buf_init(&b->summary, 1024);
+    int rc = backup(b, ctx, &e);
+    const int code = b->missing == 0 ? CLI_EXIT_OK : CLI_EXIT_FAILED;
+    if (rc == 0 && ctx->view.format == CLI_FORMAT_QUIET) {
+        (void)buf_addf(&ctx->out, "%s\n", ctx->args.pos[0]);
+    } else if (rc == 0 && of_cluster) {
+        (void)buf_addf(&ctx->out, "%s: %s; %llu bytes\n", ctx->args.pos[0], buf_cstr(&b->summary),
+                       (unsigned long long)b->bytes);
+    } else if (rc == 0) {
         (void)buf_addf(&ctx->out, "%s: %u files, %llu bytes%s\n", ctx->args.pos[0], b->entries,
                        (unsigned long long)b->bytes,
                        b->own_key ? "; whoever has it can open the node's secrets" : "");
@@ -371,6 +418,7 @@ int cli_cmd_backup(struct cli_ctx *ctx)
     (void)fd_close(b->out);
     (void)digest_ctx_free(b->hash);
     mem_wipe(b->buf, sizeof(b->buf));
+    buf_release(&b->summary);
     mem_free(b);
-    return rc == 0 ? cli_print(ctx, CLI_EXIT_OK) : cli_fail(CLI_EXIT_FAILED, "%s", e.text);
+    return rc == 0 ? cli_print(ctx, code) : cli_fail(CLI_EXIT_FAILED, "%s", e.text);
 }

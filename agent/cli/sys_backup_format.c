@@ -5,6 +5,7 @@
 
 #include "agent/cli/sys_backup.h"
 #include "common/insist.h"
+#include "common/mem.h"
 #include "common/str.h"
 #include "common/ustar.h"
 
@@ -49,7 +50,8 @@ int cli_backup_head(char block[BACKUP_BLOCK], const char *name, uint64_t size, s
 static bool name_ok(const char *name)
 {
     struct str s = str_of(name);
-    if (strcmp(name, BACKUP_FIRST) == 0 || strcmp(name, BACKUP_LAST) == 0) {
+    if (strcmp(name, BACKUP_FIRST) == 0 || strcmp(name, BACKUP_CLUSTER_FIRST) == 0 ||
+        strcmp(name, BACKUP_LAST) == 0) {
         return true;
     }
     for (size_t i = 0; i < s.n; i++) {
@@ -60,7 +62,7 @@ static bool name_ok(const char *name)
     }
     return s.n > 0 && s.p[s.n - 1] != '/' &&
            (str_starts(s, "db/") || str_starts(s, "spool/") || str_starts(s, "blobs/") ||
-            str_starts(s, "keys/"));
+            str_starts(s, "keys/") || str_starts(s, "records/"));
 }
 
 int cli_backup_head_read(const char block[BACKUP_BLOCK], struct backup_entry *ret, struct err *e)
@@ -77,4 +79,44 @@ int cli_backup_head_read(const char block[BACKUP_BLOCK], struct backup_entry *re
     (void)snprintf(ret->name, sizeof(ret->name), "%s", block);
     ret->size = size;
     return 0;
+}
+
+/* ---- a backup of the cluster ---- */
+
+const char *const cli_backup_kinds[BACKUP_KINDS] = {
+    [BACKUP_IMAGES] = "images", [BACKUP_SECRETS] = "secrets", [BACKUP_QUOTAS] = "quotas",
+    [BACKUP_TOKENS] = "tokens", [BACKUP_PAUSES] = "pauses",   [BACKUP_JOBS] = "jobs",
+};
+
+char *cli_backup_page_name(char dst[BACKUP_NAME_CAP], const char *kind, unsigned page)
+{
+    (void)snprintf(dst, BACKUP_NAME_CAP, "records/%s/%u", kind, page);
+    return dst;
+}
+
+int cli_backup_page_parse(struct str text, struct json_doc **ret, struct err *e)
+{
+    const struct json_limits limits = { .depth_max = 64,
+                                        .keep_numbers = true,
+                                        .nodes_max = 8 * 1024 * 1024 };
+    AUTO_JSON struct json_doc *doc = NULL;
+    const int rc = json_parse(text.p, text.n, &limits, &doc, e);
+
+    if (rc != 0) {
+        return rc;
+    }
+    const struct json *records = json_get(json_root(doc), "records");
+    if (records == NULL || records->type != JSON_ARRAY) {
+        return err_say(e, -EBADMSG, "records: an array is required");
+    }
+    *ret = TAKE(doc);
+    return 0;
+}
+
+void cli_backup_summary(struct buf *out, const size_t counts[BACKUP_KINDS])
+{
+    for (size_t i = BACKUP_KINDS; i-- > 0;) {
+        const int len = (int)strlen(cli_backup_kinds[i]) - (counts[i] == 1 ? 1 : 0);
+        (void)buf_addf(out, "%zu %.*s%s", counts[i], len, cli_backup_kinds[i], i > 0 ? ", " : "");
+    }
 }

@@ -244,7 +244,7 @@ int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct 
     return rc == 0 ? cli_http_new(ctx, &ctx->http, e) : rc;
 }
 
-static int set_node(struct cli_ctx *ctx, struct err *e)
+int cli_use_node(struct cli_ctx *ctx, struct err *e)
 {
     const char *given = cli_args_value(&ctx->args, "node");
     const char *saved = ctx->access.addr;
@@ -379,8 +379,11 @@ static int prepare(struct cli_ctx *ctx, struct err *e)
         ctx->view.format = CLI_FORMAT_QUIET;
         ctx->yaml = false;
     }
-    if (rc == 0 && (a->command->groups & CLI_HAS_NODE) != 0) {
-        rc = set_node(ctx, e);
+    /* These two need a node only for a backup of the cluster. */
+    const bool later =
+        a->command == &cli_commands[CLI_BACKUP] || a->command == &cli_commands[CLI_RESTORE];
+    if (rc == 0 && (a->command->groups & CLI_HAS_NODE) != 0 && !later) {
+        rc = cli_use_node(ctx, e);
     }
     return rc;
 }

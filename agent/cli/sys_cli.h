@@ -74,6 +74,8 @@ int cli_check_headers(const struct cli_args *a, struct err *e);
 /* Prepares the connection to the node at addr; `from` names where that came from, for errors. The
  * authority and the token are those of the options, or else of ctx->access. */
 int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct err *e);
+/* cli_connect() to the node that the options, the environment or the context name. */
+int cli_use_node(struct cli_ctx *ctx, struct err *e);
 /* Makes the text the token that requests show. -EINVAL: it is none. */
 int cli_use_token(struct cli_ctx *ctx, struct str text, const char *from, struct err *e);
 /* "auto", "always", "never" of --progress. -EINVAL. */
@@ -232,6 +234,13 @@ int cli_call_worker(struct cli_ctx *ctx, const char *method, const char *word,
 
 /* The chain that a run is in (sys_chain.c): {"runs": [each with its "depth"], "more": false}. */
 int cli_chain(struct cli_ctx *ctx, const struct json *run, struct json_doc **ret, struct err *e);
+
+/* Pushes the image of ref's digest, whose blobs the archive has as an OCI layout does, under ref's
+ * tag if it has one (sys_push.c). An index goes with those of its platforms that are there. */
+struct cli_archive;
+struct image_ref;
+int cli_push_stored(struct cli_ctx *ctx, struct cli_archive *archive, const struct image_ref *ref,
+                    struct err *e);
 
 /* Unpacks the tar file at that target into dir (sys_unpack.c). Returns the exit code. */
 int cli_unpack(struct cli_ctx *ctx, const char *target, const char *dir);

@@ -29,6 +29,7 @@ struct push {
     uint64_t bytes_new;
     uint64_t done, total; /* of the blob that travels */
     struct cli_member member;
+    bool of_backup; /* parts that the registry does not require may be missing */
 };
 
 /* ---- requests ---- */
@@ -280,6 +281,10 @@ static int push_children(struct push *p, const struct image_manifest *m, unsigne
     }
     for (size_t i = 0; i < m->entries_len && rc == 0; i++) {
         const struct image_descriptor *d = &m->entries[i];
+        if (p->of_backup && (m->index || d->has_urls) &&
+            !cli_archive_has(p->archive, image_layout_blob(&d->digest, path))) {
+            continue;
+        }
         if (m->index) {
             rc = push_document(p, d, depth + 1, digest_format(&d->digest, text), e);
         } else if (!image_layer_is_foreign(d) ||
@@ -315,6 +320,17 @@ static int push_document(struct push *p, const struct image_descriptor *d, unsig
     }
     image_manifest_release(&m);
     return rc;
+}
+
+int cli_push_stored(struct cli_ctx *ctx, struct cli_archive *archive, const struct image_ref *ref,
+                    struct err *e)
+{
+    struct push p = {
+        .ctx = ctx, .archive = archive, .ref = *ref, .member = { .fd = -1 }, .of_backup = true
+    };
+    const struct image_descriptor d = { .digest = ref->digest };
+    char text[DIGEST_TEXT_CAP];
+    return push_document(&p, &d, 0, reference_of(&p, &d.digest, text), e);
 }
 
 /* An index some of whose platforms did not come along (docker save does this): true. */

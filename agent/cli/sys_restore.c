@@ -1,6 +1,6 @@
 /* `agent restore`: first the whole file is read and its checksum compared, then it is unpacked
  * beside the data directory, and that becomes the data directory by one rename; or inside, where
- * that is a disk of its own. */
+ * that is a disk of its own. A backup of the cluster goes on in sys_restore_cluster.c. */
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -26,6 +26,7 @@ struct restore {
     uid_t uid;
     gid_t gid;
     unsigned entries, keys_seen;
+    bool of_cluster;
     char buf[BACKUP_BUF];
 };
 
@@ -47,7 +48,8 @@ static int make_file(struct restore *r, const char *name, int *ret_fd, struct er
     const char *base = key ? name + 5 : name;
     char path[BACKUP_NAME_CAP];
     *ret_fd = -1;
-    if (dir < 0) {
+    /* A restored disk lacks what came after the backup: the cluster has to see a new one. */
+    if (dir < 0 || strcmp(name, "db/identity") == 0) {
         return 0;
     }
     (void)snprintf(path, sizeof(path), "%s", base);
@@ -135,7 +137,10 @@ static int pass(struct restore *r, struct err *e)
         if (rc != 0) {
             return err_prefix(e, "%s", r->file);
         }
-        if (first != (strcmp(entry.name, BACKUP_FIRST) == 0)) {
+        const bool of_cluster = strcmp(entry.name, BACKUP_CLUSTER_FIRST) == 0;
+        r->of_cluster = first ? of_cluster : r->of_cluster;
+        if (first != (of_cluster || strcmp(entry.name, BACKUP_FIRST) == 0) ||
+            (!r->of_cluster && strncmp(entry.name, "records/", 8) == 0)) {
             return err_say(e, -EBADMSG, "'%s' is no backup that this agent knows", r->file);
         }
         if (strcmp(entry.name, BACKUP_LAST) == 0) {
@@ -238,21 +243,21 @@ static int unpack(struct restore *r, struct err *e)
     return rc;
 }
 
-static int restore(struct restore *r, const struct cli_args *a, struct err *e)
+static int verify(struct restore *r, struct err *e)
+{
+    if (digest_ctx_new(DIGEST_SHA256, &r->hash) != 0) {
+        return err_set(e, -ENOMEM, "read '%s'", r->file);
+    }
+    r->in = open(r->file, O_RDONLY | O_CLOEXEC);
+    return r->in >= 0 ? pass(r, e) : err_set(e, -errno, "open '%s'", r->file);
+}
+
+static int restore_node(struct restore *r, const struct cli_args *a, struct err *e)
 {
     const char *keys = cli_args_value(a, "keys");
     int rc =
         sys_settings_load(cli_args_value(a, "config"), a->pos + 1, a->pos_len - 1, &r->settings, e);
-    rc = rc == 0 ? digest_ctx_new(DIGEST_SHA256, &r->hash) : rc;
     rc = rc == 0 ? sys_user_find(r->settings.node.user, &r->uid, &r->gid, e) : rc;
-    if (rc != 0) {
-        return rc;
-    }
-    r->in = open(r->file, O_RDONLY | O_CLOEXEC);
-    if (r->in < 0) {
-        return err_set(e, -errno, "open '%s'", r->file);
-    }
-    rc = pass(r, e);
     if (rc == 0 && keys != NULL) {
         r->keys = mkdir(keys, 0700) == 0 ? sys_open_dir(AT_FDCWD, keys, false) : -errno;
         rc = r->keys >= 0 ? 0 : err_set(e, r->keys, "make '%s' for the keys", keys);
@@ -273,8 +278,14 @@ int cli_cmd_restore(struct cli_ctx *ctx)
     }
     r->file = ctx->args.pos[0];
     r->in = r->dir = r->keys = -1;
-    int rc = restore(r, &ctx->args, &e);
+    int rc = verify(r, &e);
+    const bool misused =
+        rc == 0 && (rc = cli_backup_check_options(&ctx->args, r->of_cluster, &e)) != 0;
     if (rc == 0) {
+        rc =
+            r->of_cluster ? cli_restore_cluster(ctx, r->file, &e) : restore_node(r, &ctx->args, &e);
+    }
+    if (rc == 0 && !r->of_cluster && ctx->view.format != CLI_FORMAT_QUIET) {
         (void)buf_addf(&ctx->out, "%s: %u files%s\n", r->settings.node.data_dir, r->entries - 1,
                        r->keys_seen != 0 && r->keys < 0 ? "; its keys were left in the backup"
                                                         : "");
@@ -284,5 +295,6 @@ int cli_cmd_restore(struct cli_ctx *ctx)
     (void)digest_ctx_free(r->hash);
     mem_wipe(r->buf, sizeof(r->buf));
     mem_free(r);
-    return rc == 0 ? cli_print(ctx, CLI_EXIT_OK) : cli_fail(CLI_EXIT_FAILED, "%s", e.text);
+    return rc == 0 ? cli_print(ctx, CLI_EXIT_OK)
+                   : cli_fail(misused ? CLI_EXIT_USAGE : CLI_EXIT_FAILED, "%s", e.text);
 }

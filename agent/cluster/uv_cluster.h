@@ -145,6 +145,8 @@ void cluster_secret_delete(struct node *n, struct str name, answer_text_fn *fn, 
 void cluster_secret_list(struct node *n, answer_text_fn *fn, void *arg);
 /* Appends the secret's bytes; the caller wipes them. -ENOENT, -EBADMSG (another key), -ENOMEM. */
 int cluster_secret_get(struct node *n, struct str name, struct buf *out, struct err *e);
+/* Was this sealed under that name, with this node's key? */
+bool cluster_secret_opens(const struct node *n, struct str name, struct str sealed);
 /* What sandbox_client_run() takes for a run of this job; nothing when it has no secrets. The caller
  * wipes *out. more: files beside them, for which the job has left room. Errors as above. */
 struct sandbox_secret;

@@ -80,6 +80,17 @@ int cluster_secret_get(struct node *n, struct str name, struct buf *out, struct 
     return rc != 0 ? err_set(e, rc, "secret '%.*s'", STR_ARG(name)) : 0;
 }
 
+bool cluster_secret_opens(const struct node *n, struct str name, struct str sealed)
+{
+    AUTO_BUF struct buf plain = BUF_INIT(CLUSTER_SECRET_MAX + SEAL_OVERHEAD);
+    const bool opens = seal_open(n->cluster->secrets_key, name, sealed, &plain) == 0;
+
+    if (plain.data != NULL) {
+        mem_wipe(plain.data, plain.cap);
+    }
+    return opens;
+}
+
 /* Never less than what is in them. */
 static size_t sealed_size(struct node *n, const struct job *job)
 {

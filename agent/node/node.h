@@ -41,6 +41,20 @@ void node_job_lacks(struct node *n, struct str name, answer_text_fn *fn, void *a
 uint64_t node_rows_bytes(const struct node *n, unsigned type, const char *prefix,
                          const char *except);
 
+/* -- a backup of the cluster -- */
+
+/* "jobs", "images", "secrets", "tokens", "quotas" or "pauses"; NULL for any other name. */
+struct node_backup_kind;
+const struct node_backup_kind *node_backup_kind(struct str name);
+/* {"records": [{"name", "value"}], "next": …}: about 2 MiB of the records whose names follow
+ * `after`. */
+void node_backup_page(struct node *n, const struct node_backup_kind *kind, const char *after,
+                      answer_text_fn *fn, void *arg);
+/* Writes one record anew; not a token or an image. A job's schedules are paused, and the answer
+ * lists them as "paused". check_only: answers the same, and changes nothing. */
+void node_backup_restore(struct node *n, const struct node_backup_kind *kind, struct str name,
+                         const struct json *value, bool check_only, answer_text_fn *fn, void *arg);
+
 /* -- other nodes -- */
 
 /* What a peer asks of this node: the bodies and answers are agent/cluster/peer_msg.h's. */

@@ -44,6 +44,29 @@ void supply_list(struct node *n, answer_text_fn *fn, void *arg)
     }
 }
 
+static void on_fetched(void *arg, int rc, const struct image_fetched *got, const char *why)
+{
+    struct query *q = arg;
+
+    if (rc != 0) {
+        query_refuse(q, rc == -ENOSPC ? ANSWER_DISK_FULL : ANSWER_UNKNOWN_IMAGE, "%s", why);
+    } else {
+        query_written(q, 0);
+    }
+}
+
+void supply_fetch(struct node *n, const struct image_ref *ref, answer_text_fn *fn, void *arg)
+{
+    struct query *q = query_new(n, fn, arg);
+    struct err e = { .code = 0 };
+    const int rc = supply_pull_digest(n, scope_of(q), ref->repository, &ref->digest, "", false,
+                                      on_fetched, q, &e);
+
+    if (rc != 0) {
+        on_fetched(q, rc, NULL, err_text(&e));
+    }
+}
+
 /* ---- deleting ---- */
 
 static void on_pruned(void *arg, int status, const struct image_pruned *pruned, const struct err *e)

@@ -111,6 +111,13 @@ void supply_keep_for(struct node *n, const struct run *run);
 /* Another number when the images here are others than before, as far as the cluster is told. */
 uint64_t supply_stamp(const struct node *n);
 
+/* ---- uv_named.c: the images that the cluster has to keep ---- */
+
+/* Calls fn for each tag, and without a tag for each job that names its image by repository and
+ * digest. ref has the digest; the same ref may come twice. fn must not write to the table. */
+typedef void supply_named_fn(struct node *n, const struct image_ref *ref, void *arg);
+void supply_each_named(struct node *n, supply_named_fn *fn, void *arg);
+
 /* ---- uv_images.c: for the API ---- */
 
 /* The documents of GET /v1/images, DELETE /v1/images/{name} and POST /v1/images/prune ({"images",
@@ -120,6 +127,8 @@ void supply_list(struct node *n, answer_text_fn *fn, void *arg);
 void supply_delete(struct node *n, struct str repository, struct str reference, answer_text_fn *fn,
                    void *arg);
 void supply_prune(struct node *n, answer_text_fn *fn, void *arg);
+/* Fetches ref's digest from the members into ref's repository, and answers {}. */
+void supply_fetch(struct node *n, const struct image_ref *ref, answer_text_fn *fn, void *arg);
 /* Tells the launcher which layers images still refer to: it removes the others that nothing uses.
  */
 void supply_sweep_layers(struct node *n);

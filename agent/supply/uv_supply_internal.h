@@ -141,6 +141,10 @@ void supply_tags_look(struct node *n, const struct map *here);
 size_t supply_tags_delete(struct node *n, const struct image_ref *ref, table_done_fn *done,
                           void *arg, bool *ret_waits);
 
+/* -- uv_named.c -- */
+/* Does this TABLE_JOB row name its image by repository and digest? *ret gets no tag. */
+bool supply_job_names_digest(const struct table_row_view *row, struct image_ref *ret);
+
 /* -- uv_retag.c: the store's tags follow the cluster's -- */
 struct supply_retags *supply_retags_new(void);
 void supply_retags_free(struct node *n);

@@ -93,7 +93,7 @@ UNUSUAL = {
     "POST /v1/events": 400, "POST /v1/jobs/{job}/batches": 415, "POST /v1/jobs/{job}/cancel": 200,
     "DELETE /v1/jobs/{job}/caches": 200, "DELETE /v1/jobs/{job}/caches/{name}": 200,
     "DELETE /v1/images/{name}": 422, "PUT /v1/secrets/{secret}": 422, "POST /v1/tokens": 422,
-    "PUT /v1/quotas/{prefix}": 422,
+    "PUT /v1/quotas/{prefix}": 422, "POST /v1/images/fetch": 400,
 }
 PARAMETERS = collections.defaultdict(lambda: "nix", id=RUN, worker=RUN, path="a/b", hook="nix/hook")
 

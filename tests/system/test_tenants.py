@@ -90,7 +90,7 @@ def request(route, t):
     path = path.format(job=job, function=job, id=t.batch if "batches" in path else t.run,
                        path="file", name=name, worker=t.workers, node="n0", hook=f"{job}/hook",
                        trigger=f"{job}/hook", delivery=t.deliveries, callback=t.callbacks,
-                       secret=f"{t.name}-secret", prefix=f"{t.name}-", file="app.js")
+                       secret=f"{t.name}-secret", prefix=f"{t.name}-", file="app.js", kind="jobs")
     if route in ("PUT /v1/jobs/{job}", "POST /v1/jobs/{job}/check"):
         return method, path, t.document
     if route == "GET /v1/hooks/{hook}":

@@ -185,6 +185,10 @@ TEST(scopes)
             continue;
         }
         assert_int_equal(v1, r->scopes != 0);
+        if (strcmp(r->pattern, "/v1/backup/{kind}") == 0) {
+            assert_int_equal(r->scopes, TOKEN_ADMIN);
+            continue;
+        }
         assert_int_equal(
             v1 && (strcmp(r->method, "GET") != 0 || strcmp(r->pattern, "/v1/tokens") == 0),
             r->scopes != 0 && (r->scopes & TOKEN_READ) == 0);

@@ -1,0 +1,423 @@
+/*
+ * A backup of the cluster: what users have written, as records of a name and a value.
+ *
+ * Records are read from the shared table, and restored as new writes. A value has the form that the
+ * API takes, not the form of its row, so that later releases can restore it.
+ */
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "agent/node/uv_node_internal.h"
+#include "agent/runs/quota.h"
+#include "common/base64.h"
+#include "common/mem.h"
+#include "common/seal.h"
+#include "common/sys/sys.h"
+
+enum { PAGE_BYTES = 2 * 1024 * 1024, NAMES_MAX = 256 * 1024 * 1024 };
+
+struct restoring {
+    struct query *query;
+    struct str name;
+    const struct json *value;
+    bool check_only;
+};
+
+struct node_backup_kind {
+    const char *name;
+    unsigned table;                                   /* 0: images, whose names say everything */
+    bool (*wanted)(const struct table_row_view *row); /* NULL: every row is */
+    int (*write)(struct json_w *w, const struct table_row_view *row);
+    /* 0: the query will be answered. NULL: restored by other routes. */
+    int (*restore)(const struct restoring *x, struct err *e);
+};
+
+static int write_row(const struct restoring *x, unsigned type, struct str value, struct err *e)
+{
+    if (x->check_only) {
+        query_written(x->query, 0);
+        return 0;
+    }
+    return table_write(x->query->node->table, type, x->name, value, query_written, x->query, e);
+}
+
+static int text_of(const struct json *value, struct buf *out, struct err *e)
+{
+    struct json_w w;
+
+    json_w_init(&w, out, false);
+    json_w_value(&w, value);
+    return buf_error(out) == 0 ? 0 : err_say(e, -EINVAL, "value: is too long");
+}
+
+/* ---- pauses: of a job's queue, of all its triggers, or of one ---- */
+
+/* Batches are not in a backup, and their keys begin with a slash. */
+static bool pause_wanted(const struct table_row_view *row)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+
+    return !str_starts(row->key, "/") &&
+           json_parse(row->value.p, row->value.n, NULL, &doc, NULL) == 0 &&
+           json_flag(json_root(doc), "paused");
+}
+
+static int pause_write(struct json_w *w, const struct table_row_view *row)
+{
+    json_w_bool(w, true);
+    return 0;
+}
+
+static struct str pause_value(char dst[64])
+{
+    (void)snprintf(dst, 64, "{\"paused\":true,\"since_us\":%lld}", (long long)sys_wall_us());
+    return str_of(dst);
+}
+
+static int pause_restore(const struct restoring *x, struct err *e)
+{
+    const ptrdiff_t slash = str_find(x->name, '/');
+    char value[64];
+
+    if (!job_name_ok(slash < 0 ? x->name : str_slice(x->name, 0, (size_t)slash))) {
+        return err_say(e, -EINVAL, "name: does not begin with the name of a job");
+    }
+    if (x->value->type != JSON_BOOL || !x->value->u.b) {
+        return err_say(e, -EINVAL, "value: must be true");
+    }
+    return write_row(x, TABLE_PAUSE, pause_value(value), e);
+}
+
+/* ---- jobs ---- */
+
+static int job_write(struct json_w *w, const struct table_row_view *row)
+{
+    struct job *job = NULL;
+    const int rc = row_job_parse(row->key, row->value, &job, NULL);
+
+    if (rc == 0) {
+        json_w_obj(w);
+        job_to_json(w, job);
+        json_w_end(w);
+    }
+    job_free(job);
+    return rc;
+}
+
+/* Lists the schedules that the document itself does not pause, and pauses them. */
+static int pause_schedules(const struct restoring *x, const struct job *job, struct err *e)
+{
+    struct query *q = x->query;
+    struct trigger_set *set = NULL;
+    char key[TABLE_KEY_MAX + 1];
+    char value[64];
+    int rc = triggers_parse(job, &set, e);
+
+    json_w_begin(&q->json, &q->text);
+    json_kv_arr(&q->json, "paused");
+    for (size_t i = 0; rc == 0 && set != NULL && i < set->schedules_len; i++) {
+        const struct trigger *t = &set->schedules[i].common;
+        if (t->paused_by_document) {
+            continue;
+        }
+        (void)snprintf(key, sizeof key, "%s/schedule/%s", job->name, t->name);
+        json_w_cstr(&q->json, key);
+        if (!x->check_only) {
+            rc = table_write(q->node->table, TABLE_PAUSE, str_of(key), pause_value(value), NULL,
+                             NULL, e);
+        }
+    }
+    json_w_end(&q->json);
+    json_w_end(&q->json);
+    (void)trigger_set_unref(set);
+    return rc;
+}
+
+static void on_job_put(void *arg, const struct answer_error *error, const struct job *job,
+                       bool created, bool changed)
+{
+    struct query *q = arg;
+
+    if (error != NULL) {
+        q->error = *error;
+    }
+    query_answer(q);
+}
+
+/* The pauses are written first, and reach every node before the document does. */
+static int job_restore(const struct restoring *x, struct err *e)
+{
+    AUTO_BUF struct buf text = BUF_INIT(JOB_DOCUMENT_MAX);
+    struct query *q = x->query;
+    int rc = text_of(x->value, &text, e);
+
+    if (rc != 0) {
+        return rc;
+    }
+    q->problems = base_new(sizeof *q->problems, "a job document");
+    struct job *job = runs_job_parse(q->node, buf_str(&text), JOB_REGISTERED, x->name, NULL,
+                                     q->problems, &q->error);
+    rc = job != NULL ? pause_schedules(x, job, e) : 0;
+    if (rc == 0 && (job == NULL || x->check_only)) {
+        query_text(q);
+    } else if (rc == 0) {
+        node_job_put(q->node, x->name, buf_str(&text), 0, on_job_put, q);
+    }
+    job_free(job);
+    return rc;
+}
+
+/* ---- secrets ---- */
+
+static int secret_write(struct json_w *w, const struct table_row_view *row)
+{
+    AUTO_BUF struct buf text = BUF_INIT(2 * (CLUSTER_SECRET_MAX + SEAL_OVERHEAD));
+    const int rc = base64_encode(&text, row->value.p, row->value.n);
+
+    json_w_str(w, buf_str(&text));
+    return rc;
+}
+
+static int secret_restore(const struct restoring *x, struct err *e)
+{
+    AUTO_MEM char *bytes = NULL;
+    struct str text;
+    size_t len = 0;
+
+    if (!job_name_ok(x->name)) {
+        return err_say(e, -EINVAL, "name: no secret can have this name");
+    }
+    if (!json_str(x->value, &text) || base64_decode(text, &bytes, &len) != 0) {
+        return err_say(e, -EINVAL, "value: must be a sealed secret in base64");
+    }
+    const struct str sealed = { bytes, len };
+    if (!cluster_secret_opens(x->query->node, x->name, sealed)) {
+        return err_say(e, -EINVAL,
+                       "value: was sealed with another key than this cluster's; name the old "
+                       "key's file (agent restore --secrets-key FILE)");
+    }
+    return write_row(x, TABLE_SECRET, sealed, e);
+}
+
+/* ---- quotas ---- */
+
+static void limit_write(struct json_w *w, const char *key, uint64_t limit)
+{
+    if (limit != QUOTA_NONE) {
+        json_kv_u64(w, key, limit);
+    }
+}
+
+static int quota_write(struct json_w *w, const struct table_row_view *row)
+{
+    struct quota quota;
+    const int rc = quota_row_parse(row->value, QUOTA_NONE, &quota);
+
+    if (rc == 0) {
+        json_w_obj(w);
+        limit_write(w, "runs", quota.active.runs);
+        limit_write(w, "queued", quota.queued);
+        limit_write(w, "memory", quota.active.memory_bytes);
+        limit_write(w, "disk", quota.active.disk_bytes);
+        json_w_end(w);
+    }
+    return rc;
+}
+
+static void on_quota_put(void *arg, const struct answer_error *error, struct str text)
+{
+    struct query *q = arg;
+
+    (void)buf_addstr(&q->text, text);
+    on_job_put(q, error, NULL, false, false);
+}
+
+static int quota_restore(const struct restoring *x, struct err *e)
+{
+    AUTO_BUF struct buf text = BUF_INIT(QUOTA_TEXT_MAX);
+    char prefix[QUOTA_PREFIX_MAX + 1];
+    struct quota quota;
+
+    if (!str_is_name(x->name) || str_copy(prefix, sizeof prefix, x->name) != 0) {
+        return err_say(e, -EINVAL, "name: is not the beginning of a job's name");
+    }
+    int rc = text_of(x->value, &text, e);
+    rc = rc == 0 ? quota_parse(buf_str(&text), &quota, e) : rc;
+    if (rc == 0 && x->check_only) {
+        query_written(x->query, 0);
+    } else if (rc == 0) {
+        runs_quota_put(x->query->node, prefix, buf_str(&text), on_quota_put, x->query);
+    }
+    return rc;
+}
+
+/* ---- tokens: lines as in auth.tokens_file, with hashes ---- */
+
+static int token_write(struct json_w *w, const struct table_row_view *row)
+{
+    json_w_str(w, row->value);
+    return 0;
+}
+
+/* ---- all kinds ---- */
+
+static const struct node_backup_kind kinds[] = {
+    { "jobs", TABLE_JOB, NULL, job_write, job_restore },
+    { "images", 0, NULL, NULL, NULL },
+    { "secrets", TABLE_SECRET, NULL, secret_write, secret_restore },
+    { "tokens", TABLE_TOKEN, NULL, token_write, NULL },
+    { "quotas", TABLE_QUOTA, NULL, quota_write, quota_restore },
+    { "pauses", TABLE_PAUSE, pause_wanted, pause_write, pause_restore },
+};
+
+const struct node_backup_kind *node_backup_kind(struct str name)
+{
+    for (size_t i = 0; i < ARRAY_LEN(kinds); i++) {
+        if (str_eqs(name, kinds[i].name)) {
+            return &kinds[i];
+        }
+    }
+    return NULL;
+}
+
+/* The names of the records behind a cursor, each ended by a NUL. */
+struct names {
+    struct buf text;
+    size_t len;
+    const char *after;
+};
+
+static void names_add(struct names *names, struct str name)
+{
+    char text[IMAGE_REF_CAP];
+
+    if (str_copy(text, sizeof text, name) != 0 || strcmp(text, names->after) <= 0) {
+        return;
+    }
+    if (buf_add(&names->text, text, name.n + 1) != 0) {
+        base_out_of_memory("a backup");
+    }
+    names->len++;
+}
+
+/* An image that a job names by digest may be an upstream's that no node has pulled. */
+static void image_add(struct node *n, const struct image_ref *ref, void *arg)
+{
+    char text[IMAGE_REF_CAP];
+    struct digest d;
+
+    if (ref->tag[0] != '\0' || supply_has(n, &ref->digest) || supply_in_cluster(n, ref, &d)) {
+        names_add(arg, str_of(image_ref_format(ref, text)));
+    }
+}
+
+static void names_find(struct node *n, const struct node_backup_kind *kind, struct names *names)
+{
+    struct table_walk walk = { .type = kind->table };
+    struct table_row_view row;
+
+    if (kind->table == 0) {
+        supply_each_named(n, image_add, names);
+        return;
+    }
+    while (table_next(table_core(n->table), &walk, &row)) {
+        if (str_find(row.key, '\0') < 0 && (kind->wanted == NULL || kind->wanted(&row))) {
+            names_add(names, row.key);
+        }
+    }
+}
+
+static int by_name(const void *a, const void *b)
+{
+    return strcmp(*(const char *const *)a, *(const char *const *)b);
+}
+
+static int record_write(struct query *q, const struct node_backup_kind *kind, const char *name)
+{
+    struct table_row_view row;
+    int rc = 0;
+
+    json_w_obj(&q->json);
+    json_kv_cstr(&q->json, "name", name);
+    if (kind->table != 0 &&
+        table_get(table_core(q->node->table), kind->table, STR(""), str_of(name), &row)) {
+        json_w_key(&q->json, "value");
+        rc = kind->write(&q->json, &row);
+    }
+    if (rc == 0) {
+        json_w_end(&q->json);
+    }
+    return rc;
+}
+
+static void page_write(struct query *q, const struct node_backup_kind *kind, const char **sorted,
+                       size_t len)
+{
+    size_t i = 0;
+
+    json_w_begin(&q->json, &q->text);
+    json_kv_arr(&q->json, "records");
+    for (; i < len && q->text.len < PAGE_BYTES; i++) {
+        if (i > 0 && strcmp(sorted[i], sorted[i - 1]) == 0) {
+            continue; /* several jobs name the image */
+        }
+        const int rc = record_write(q, kind, sorted[i]);
+        if (rc != 0) {
+            query_refuse(q, ANSWER_INTERNAL, "%s: this node cannot read '%s': %s", kind->name,
+                         sorted[i], err_name(rc));
+            return;
+        }
+    }
+    json_w_end(&q->json);
+    json_kv_cstr_or_null(&q->json, "next", i < len ? sorted[i - 1] : "");
+    if (kind->table == TABLE_JOB) {
+        json_kv_u64(&q->json, "iron_schedules",
+                    table_count(table_core(q->node->table), TABLE_IRON));
+    }
+    json_w_end(&q->json);
+    query_text(q);
+}
+
+void node_backup_page(struct node *n, const struct node_backup_kind *kind, const char *after,
+                      answer_text_fn *fn, void *arg)
+{
+    struct query *q = query_new(n, fn, arg);
+    struct names names = { .text = BUF_INIT(NAMES_MAX), .after = after };
+
+    if (!n->ready) {
+        query_refuse(q, ANSWER_STARTING, "this node is starting");
+        return;
+    }
+    names_find(n, kind, &names);
+    AUTO_MEM const char **sorted = base_new((names.len + 1) * sizeof *sorted, "a backup");
+    for (size_t i = 0, at = 0; i < names.len; i++) {
+        sorted[i] = names.text.data + at;
+        at += strlen(sorted[i]) + 1;
+    }
+    qsort((void *)sorted, names.len, sizeof *sorted, by_name);
+    page_write(q, kind, sorted, names.len);
+    buf_release(&names.text);
+}
+
+void node_backup_restore(struct node *n, const struct node_backup_kind *kind, struct str name,
+                         const struct json *value, bool check_only, answer_text_fn *fn, void *arg)
+{
+    const struct restoring x = { query_new(n, fn, arg), name, value, check_only };
+    struct err e = { 0 };
+
+    if (!n->ready) {
+        query_refuse(x.query, ANSWER_STARTING, "this node is starting");
+        return;
+    }
+    const int rc = kind->restore != NULL
+                       ? kind->restore(&x, &e)
+                       : err_say(&e, -EINVAL, "%s are restored by a push to /v2", kind->name);
+    if (rc != 0) {
+        query_refuse(x.query,
+                     rc == -EINVAL || rc == -E2BIG ? ANSWER_INVALID_DOCUMENT
+                     : rc == -EDQUOT               ? ANSWER_DISK_FULL
+                                                   : ANSWER_INTERNAL,
+                     "%s", err_text(&e));
+    }
+}

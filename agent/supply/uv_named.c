@@ -1,0 +1,74 @@
+/* The images that the cluster has to keep: those that a tag names, and those that a job's document
+ * names by digest. */
+#include <string.h>
+
+#include "agent/supply/uv_supply_internal.h"
+
+static void each_tag(struct node *n, supply_named_fn *fn, void *arg)
+{
+    struct table_walk walk = { .type = TABLE_TAG };
+    struct table_row_view row;
+    struct tag_state latest;
+    struct image_ref ref;
+
+    while (table_next(table_core(n->table), &walk, &row)) {
+        if (supply_tag_latest(n, row.key, &latest) && latest.digest.algo != DIGEST_NONE &&
+            supply_tag_ref(row.key, &ref)) {
+            ref.digest = latest.digest;
+            fn(n, &ref, arg);
+        }
+    }
+}
+
+/* Members of release 0.3.0 write no TABLE_TAG rows; their tags stand in their own rows. */
+static void each_older_tag(struct node *n, const struct member *m, supply_named_fn *fn, void *arg)
+{
+    struct table_walk walk = { .type = TABLE_IMAGE, .owner = str_of(m->name) };
+    struct table_row_view row;
+    struct tag_state latest;
+    struct image_ref ref;
+
+    while (table_next(table_core(n->table), &walk, &row)) {
+        if (!table_get(table_core(n->table), TABLE_TAG, STR(""), row.key, NULL) &&
+            supply_tag_ref(row.key, &ref) && supply_tag_latest(n, row.key, &latest)) {
+            ref.digest = latest.digest;
+            fn(n, &ref, arg);
+        }
+    }
+}
+
+bool supply_job_names_digest(const struct table_row_view *row, struct image_ref *ret)
+{
+    struct job *job = NULL;
+
+    /* Most documents name a tag, and need not be parsed. */
+    if (memmem(row->value.p, row->value.n, "@sha", 4) == NULL ||
+        row_job_parse(row->key, row->value, &job, NULL) != 0) {
+        return false;
+    }
+    const bool names = image_ref_parse(str_of(job->image), ret, NULL) == 0 &&
+                       ret->digest.algo != DIGEST_NONE && ret->repository[0] != '\0';
+    ret->tag[0] = '\0';
+    job_free(job);
+    return names;
+}
+
+void supply_each_named(struct node *n, supply_named_fn *fn, void *arg)
+{
+    struct table_walk walk = { .type = TABLE_JOB };
+    struct table_row_view row;
+    struct image_ref ref;
+
+    each_tag(n, fn, arg);
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (m->level < PROTOCOL_0_4) {
+            each_older_tag(n, m, fn, arg);
+        }
+    }
+    while (table_next(table_core(n->table), &walk, &row)) {
+        if (supply_job_names_digest(&row, &ref)) {
+            fn(n, &ref, arg);
+        }
+    }
+}
