@@ -27,22 +27,35 @@ void api_callback_list(struct api_call *c)
     callbacks_list(c->api->node, str_of(job), str_of(state), limit, api_answer_all, c);
 }
 
-void api_callback_retry(struct api_call *c)
+static void retry_here(struct api_call *c)
 {
-    char owner[RUN_NODE_CAP];
-    struct ulid run;
-
-    /* A delivery's id begins with its run's, which says who has it, unless the run was taken over.
-     */
-    if (!api_is_hop(c) && !callbacks_is_here(c->api->node, str_of(c->param)) &&
-        ulid_parse(str_slice(str_of(c->param), 0, ULID_TEXT_LEN), &run) == 0 &&
-        runs_entry_node(c->api->node, run, owner)) {
-        api_proxy(c, owner);
-        return;
-    }
     if (!api_tenant_sees(c, callbacks_job_of(c->api->node, str_of(c->param)))) {
         api_fail(c, 404, "unknown_callback", "there is no call-back '%.60s' here", c->param);
         return;
     }
     callbacks_retry(c->api->node, str_of(c->param), api_answer_accepted, c);
+}
+
+static void owner_found(void *arg, const struct answer_error *error, struct str name)
+{
+    char owner[RUN_NODE_CAP];
+
+    if (error == NULL && name.n != 0 && str_copy(owner, sizeof owner, name) == 0) {
+        api_proxy(arg, owner);
+    } else {
+        retry_here(arg);
+    }
+}
+
+/* A delivery's id begins with its run's, and the run's owner has the delivery. */
+void api_callback_retry(struct api_call *c)
+{
+    struct ulid run;
+
+    if (!api_is_hop(c) && !callbacks_is_here(c->api->node, str_of(c->param)) &&
+        ulid_parse(str_slice(str_of(c->param), 0, ULID_TEXT_LEN), &run) == 0) {
+        runs_where(c->api->node, run, true, owner_found, c);
+    } else {
+        retry_here(c);
+    }
 }

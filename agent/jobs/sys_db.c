@@ -72,14 +72,8 @@ static const char *const migrations[JOB_STORE_VERSION] = {
 };
 
 /* What a binary that does not know it passes over: it needs no version, and the release before this
- * one still takes the file. owed: what has to start after runs that have ended. card:
- * sys_db_card.c. */
+ * one still takes the file. card: sys_db_card.c. */
 static const char beside[] =
-    "CREATE TABLE IF NOT EXISTS owed("
-    " seq INTEGER PRIMARY KEY, key TEXT NOT NULL UNIQUE, together TEXT NOT NULL,"
-    " job TEXT NOT NULL, place INTEGER NOT NULL, prior TEXT NOT NULL, run BLOB NOT NULL,"
-    " attempt INTEGER NOT NULL, succeeded INTEGER NOT NULL);"
-    "CREATE INDEX IF NOT EXISTS owed_together ON owed(together);"
     "CREATE TABLE IF NOT EXISTS card("
     " owner INTEGER NOT NULL, id BLOB NOT NULL, state TEXT, batch BLOB, job TEXT, node TEXT,"
     " reason TEXT, kind TEXT, name TEXT, parent BLOB, holders BLOB, labels TEXT,"
@@ -110,11 +104,6 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_RUN_BATCHED] =
         "SELECT id, attempt, state, ended FROM run WHERE id > ? AND id <= ? ORDER BY id",
     [JOB_ST_COPY_BATCHED] = "SELECT record FROM copy WHERE id > ? AND id <= ? ORDER BY id",
-    [JOB_ST_RUN_CALLERS] =
-        "SELECT record FROM run r WHERE ended > 0 AND ended >= ?1 AND (ended > ?1 OR id > ?2) AND"
-        " (spec LIKE '%\"callbacks\":%' OR EXISTS (SELECT 1 FROM job_revision d WHERE"
-        " d.name = r.job AND d.revision = r.revision AND d.document LIKE '%\"callbacks\":%'))"
-        " ORDER BY ended, id LIMIT ?3",
     [JOB_ST_RUN_DELETE] = "DELETE FROM run WHERE id = ?",
     [JOB_ST_RUN_OLD] = "SELECT id, ended, bytes, attempt FROM run WHERE ended > 0 AND ended <= ?"
                        " AND outbox != 2 ORDER BY ended LIMIT ?",
@@ -172,7 +161,8 @@ static const char *const statements[JOB_ST_COUNT_] = {
                         " WHERE id = ?",
     [JOB_ST_COPY_GET] = "SELECT record, spec FROM copy WHERE id = ?",
     [JOB_ST_COPY_DELETE] = "DELETE FROM copy WHERE id = ?",
-    [JOB_ST_COPY_OLD] = "SELECT id, ended, bytes FROM copy WHERE ended > 0 ORDER BY ended LIMIT ?",
+    [JOB_ST_COPY_OLD] = "SELECT id, ended, bytes FROM copy WHERE ended > 0 AND outbox != 2"
+                        " ORDER BY ended LIMIT ?",
     [JOB_ST_COPIES] =
         "SELECT record FROM copy WHERE ended = 0 AND owner = ? AND id > ? ORDER BY id LIMIT ?",
     [JOB_ST_COPIES_ALL] = "SELECT record FROM copy WHERE ended = 0 AND id > ? ORDER BY id LIMIT ?",
@@ -185,15 +175,12 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_CLAIM_DROP] = "DELETE FROM claim WHERE key = ? AND run = ?",
     [JOB_ST_CLAIM_OLD] = "DELETE FROM claim WHERE key IN (SELECT key FROM claim"
                          " WHERE created <= ? LIMIT ?)",
-    [JOB_ST_OWED_PUT] = "INSERT OR REPLACE INTO owed(key, together, job, place, prior, run,"
-                        " attempt, succeeded) VALUES(?,?,?,?,?,?,?,?)",
-    [JOB_ST_OWED_LIST] = "SELECT key, together, job, place, prior, run, attempt, succeeded"
-                         " FROM owed ORDER BY seq LIMIT ?",
-    [JOB_ST_OWED_KEY] = "DELETE FROM owed WHERE key = ?",
-    [JOB_ST_OWED_UNTIL] =
-        "DELETE FROM owed WHERE together = (SELECT together FROM owed WHERE key = ?1)"
-        " AND seq <= (SELECT seq FROM owed WHERE key = ?1)",
-    [JOB_ST_OWED_TOGETHER] = "DELETE FROM owed WHERE together = ?",
+    [JOB_ST_OUTBOX_GET] =
+        "SELECT record FROM run WHERE id = ? AND instr(record, '\"outbox\":') > 0",
+    [JOB_ST_OUTBOX_OPEN] = "SELECT record FROM run WHERE outbox > 0 AND outbox = 2"
+                           " AND (ended, id) > (?, ?) ORDER BY ended, id LIMIT ?",
+    [JOB_ST_OUTBOX_CALLED] = "SELECT record FROM run WHERE outbox > 0 AND outbox = 1"
+                             " AND (ended, id) < (?, ?) ORDER BY ended DESC, id DESC LIMIT ?",
     [JOB_ST_BODY_PUT] = "INSERT INTO body VALUES(?1,?2,?3,0,?4)"
                         " ON CONFLICT DO UPDATE SET alone = 0, bytes = ?4",
     [JOB_ST_BODY_PUT_ALONE] =
@@ -293,6 +280,7 @@ int job_db_open(const char *dir, bool writer, uint64_t max_pages, struct job_db 
     }
     r = writer ? job_db_cards_check(db) : 0;
     r = r == 0 && writer ? job_db_count_jobs(db) : r;
+    r = r == 0 && writer ? job_db_outbox_import(db, dir) : r;
     if (r == 0 && max_pages != 0) {
         char sql[64];
         (void)snprintf(sql, sizeof sql, "PRAGMA max_page_count=%llu",

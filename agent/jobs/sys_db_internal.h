@@ -8,7 +8,7 @@
  *   sys_db_body.c  small payloads, outputs and samples
  *   sys_db_job.c   job documents, statistics, retention
  *   sys_db_replica.c  copies of other nodes' runs, claims of keys
- *   sys_db_owed.c  what has to start after runs that have ended
+ *   sys_db_outbox.c, sys_db_outbox_import.c  the outboxes of runs; those of release 0.3.0
  *   sys_db_card.c  a narrow row for each run, to search by
  *   sys_db_find.c  lists and counts
  *   sys_db_batch.c the runs of a batch
@@ -47,7 +47,6 @@ enum job_db_statement {
     JOB_ST_CARD_DELETE,
     JOB_ST_CARD_IS_BATCH,
     JOB_ST_CARD_OWNER,
-    JOB_ST_RUN_CALLERS,
     JOB_ST_RUN_DELETE,
     JOB_ST_RUN_OLD,
     JOB_ST_RUN_OLD_GOOD,
@@ -88,11 +87,9 @@ enum job_db_statement {
     JOB_ST_CLAIM_PUT,
     JOB_ST_CLAIM_DROP,
     JOB_ST_CLAIM_OLD,
-    JOB_ST_OWED_PUT,
-    JOB_ST_OWED_LIST,
-    JOB_ST_OWED_KEY,
-    JOB_ST_OWED_UNTIL,
-    JOB_ST_OWED_TOGETHER,
+    JOB_ST_OUTBOX_GET,
+    JOB_ST_OUTBOX_OPEN,
+    JOB_ST_OUTBOX_CALLED,
     JOB_ST_STARTS_LIVE,
     JOB_ST_STARTS_ENDED,
     JOB_ST_STARTS_BEFORE,
@@ -200,11 +197,11 @@ struct job_starts {
     size_t n, cap;
 };
 int job_db_starts(struct job_db *db, struct str job, int64_t since_us, struct job_starts *ret);
-int job_db_callers_after(struct job_db *db, int64_t after_us, const struct ulid *after,
-                         size_t limit, struct run *runs, size_t *ret_n, bool *ret_more);
 int job_db_attempts(struct job_db *db, const struct ulid *id, size_t limit, struct run *runs,
                     size_t *ret_n);
 int job_db_delete_run(struct job_db *db, const struct ulid *id);
+/* Replaces *outbox by the stored one, if that is newer. */
+int job_db_outbox_get(struct job_db *db, const struct ulid *id, struct run_outbox *outbox);
 enum job_outbox_level job_db_outbox_level(const struct run *r);
 enum { JOB_DB_RECORD_MAX = 64 * 1024 };
 /* As it is stored, into out. */
@@ -271,12 +268,16 @@ int job_db_retain_copies(struct job_db *db, int64_t cutoff_us, uint64_t bytes,
 int job_db_batched(struct job_db *db, const struct ulid *batch, uint32_t len,
                    struct job_store_batched *v, size_t *ret_n);
 
-/* --- sys_db_owed.c --- */
+/* --- sys_db_outbox.c, sys_db_outbox_import.c --- */
 
-int job_db_owe(struct job_db *db, const struct job_owed *v, size_t n);
-int job_db_settle_owed(struct job_db *db, enum job_owed_name which, struct str name);
-/* v has room for limit. */
-int job_db_owed(struct job_db *db, size_t limit, struct job_owed *v, size_t *ret_n);
+/* *ret: the record as it is stored afterwards. */
+int job_db_outbox_change(struct job_db *db, const struct ulid *id, enum job_outbox_change how,
+                         const struct run_outbox_entry *entries, size_t n, struct run *ret);
+int job_db_outboxes(struct job_db *db, enum job_outbox_level level, int64_t ended_us,
+                    const struct ulid *id, size_t limit, struct run *runs, size_t *ret_n,
+                    bool *ret_more);
+/* When the writer has opened the file in dir. After a failure the caller closes db. */
+int job_db_outbox_import(struct job_db *db, const char *dir);
 
 /* --- sys_db_job.c --- */
 

@@ -170,10 +170,7 @@ int job_db_accept(struct job_db *db, const struct run *run, struct str spec, str
     if (r == 0) {
         job_db_add_total(db, JOB_DB_KEPT, kept_bytes(run));
     }
-    r = r != 0 || key.n == 0 ? r : key_put(db, run, key);
-    return r != 0 || run->trigger != RUN_TRIGGER_AFTER
-               ? r
-               : job_db_settle_owed(db, JOB_OWED_UNTIL, key);
+    return r != 0 || key.n == 0 ? r : key_put(db, run, key);
 }
 
 static int attempt_put(struct job_db *db, const struct run *former)
@@ -211,6 +208,26 @@ static int run_put(struct job_db *db, const struct run *run)
     return sys_sqlite_run(&u);
 }
 
+int job_db_outbox_get(struct job_db *db, const struct ulid *id, struct run_outbox *outbox)
+{
+    struct run stored;
+    const int r = job_db_read_one(db, JOB_ST_OUTBOX_GET, id, &stored);
+
+    if (r == 0 && stored.outbox.version > outbox->version) {
+        *outbox = stored.outbox;
+    }
+    return r == -ENOENT ? 0 : r;
+}
+
+/* The queue knows the outbox of a retried run only as it was at the retry. */
+static int run_put_keeping_outbox(struct job_db *db, const struct run *run)
+{
+    struct run merged = *run;
+    const int r = job_db_outbox_get(db, &run->id, &merged.outbox);
+
+    return r != 0 ? r : run_put(db, &merged);
+}
+
 int job_db_put(struct job_db *db, const struct run *run, const struct run *former)
 {
     struct head h;
@@ -233,7 +250,9 @@ int job_db_put(struct job_db *db, const struct run *run, const struct run *forme
     job_db_add_total(db, JOB_DB_KEPT, kept_bytes(run) - h.bytes);
     r = r != 0 || former == NULL ? r : attempt_put(db, former);
     r = r != 0 ? r : job_db_card_put(db, JOB_DB_OWN, run);
-    return r != 0 ? r : run_put(db, run);
+    return r != 0                     ? r
+           : h.ended || h.attempt > 1 ? run_put_keeping_outbox(db, run)
+                                      : run_put(db, run);
 }
 
 int job_db_delete_run(struct job_db *db, const struct ulid *id)
@@ -320,16 +339,6 @@ int job_db_live(struct job_db *db, const struct ulid *after, size_t limit, struc
                 size_t *ret_n, bool *ret_more)
 {
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_RUN_LIVE);
-    job_db_bind_id(&u, after);
-    sys_sqlite_bind_i64(&u, (int64_t)limit + 1);
-    return job_db_read_runs(&u, limit, runs, ret_n, ret_more);
-}
-
-int job_db_callers_after(struct job_db *db, int64_t after_us, const struct ulid *after,
-                         size_t limit, struct run *runs, size_t *ret_n, bool *ret_more)
-{
-    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_RUN_CALLERS);
-    sys_sqlite_bind_i64(&u, after_us);
     job_db_bind_id(&u, after);
     sys_sqlite_bind_i64(&u, (int64_t)limit + 1);
     return job_db_read_runs(&u, limit, runs, ret_n, ret_more);

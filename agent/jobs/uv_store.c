@@ -32,7 +32,7 @@ static void free_request(struct store_request *q)
     mem_free(q->search);
     mem_free(q->batched);
     mem_free(q->starts.v);
-    mem_free(q->owed);
+    mem_free(q->entries);
     mem_free(q->job_stats);
     buf_release(&q->text);
     body_release(&q->payload);

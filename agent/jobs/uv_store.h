@@ -40,8 +40,6 @@ enum {
     JOB_STORE_KEY_HOURS = 24, /* how long it is remembered */
     JOB_STORE_REVISIONS = 10, /* the newest of a job, kept although no run refers to them */
     JOB_STORE_VERSION = 5,    /* of the schema */
-    JOB_OWED_KEY_CAP = 128,   /* a key of what is owed and its NUL */
-    JOB_OWED_MAX = 65536,     /* job_store_owed() tells no more */
     /* What an ended run takes of the disk besides its payload, output and log, about: */
     JOB_STORE_RECORD_BYTES = 2048,
     JOB_STORE_ATTEMPT_BYTES = 16384, /* the directory of each attempt that started, */
@@ -120,36 +118,17 @@ enum job_outbox_level {
     JOB_OUTBOX_OPEN = 2,   /* run_has_open_outbox(): retention keeps the run */
 };
 
-/* What a run's end still owes: the start of a job that comes after it, alone or with other ends. */
-struct job_owed {
-    char key[JOB_OWED_KEY_CAP];      /* the idempotency key of the run that has to come */
-    char together[JOB_OWED_KEY_CAP]; /* the same for all ends that are waited for together; an end
-                                        that needs no other has its key here */
-    char job[RUN_JOB_CAP];           /* that has to start; "": not known yet */
-    uint32_t place;                  /* in that job's `after` */
-    char prior[RUN_JOB_CAP];         /* the job of the run that has ended */
-    struct ulid run;
-    uint32_t attempt;
-    bool succeeded;
-};
-/* As job_store_put_run() of a run that has come to its end, with fn, and what that owes, in one
- * transaction. What a key owes goes in the transaction that accepts a run of RUN_TRIGGER_AFTER with
- * that key, and with it the older ends that were waited for together. */
+enum job_outbox_change { JOB_OUTBOX_ADD, JOB_OUTBOX_MARK }; /* run_outbox_add(), _mark() */
+/* As job_store_put_run() of a run that has come to its end, and adds the entries (at most
+ * RUN_OUTBOX_MAX) to its outbox in the same transaction. fn gets the stored record, and no spec. */
 int job_store_end_run(struct job_store *s, struct scope *scope, const struct run *run,
-                      const struct job_owed *v, size_t n, job_store_done_fn *fn, void *arg);
-/* All that is owed, the oldest first: after every write that was asked for before, and before all
- * that are asked for later. */
-typedef void job_store_owed_fn(void *arg, int status, const struct job_owed *v, size_t n);
-int job_store_owed(struct job_store *s, struct scope *scope, job_store_owed_fn *fn, void *arg);
-/* Name is not owed any more, and v is, in one transaction. A failure is counted only. */
-enum job_owed_name {
-    JOB_OWED_KEY,      /* this one */
-    JOB_OWED_UNTIL,    /* this key, and the older ends that were waited for together with it */
-    JOB_OWED_TOGETHER, /* all that is waited for together */
-    JOB_OWED_NAMES
-};
-int job_store_owe(struct job_store *s, enum job_owed_name which, struct str name,
-                  const struct job_owed *v, size_t n);
+                      const struct run_outbox_entry *entries, size_t n, job_store_run_fn *fn,
+                      void *arg);
+/* Changes the outbox of a run of this node's and nothing else of its record, durably. fn gets the
+ * stored record, and no spec. No put takes such a change back. -ENOENT. */
+int job_store_change_outbox(struct job_store *s, struct scope *scope, struct ulid id,
+                            enum job_outbox_change how, const struct run_outbox_entry *entries,
+                            size_t n, job_store_run_fn *fn, void *arg);
 
 /* Who is alive, by the ids that records have. */
 struct job_store_members {
@@ -186,11 +165,11 @@ int job_store_batched(struct job_store *s, struct scope *scope, struct ulid batc
 /* The records of a run's earlier attempts, the first first. */
 int job_store_attempts(struct job_store *s, struct scope *scope, struct ulid id,
                        job_store_runs_fn *fn, void *arg);
-/* Runs that ended after this moment (in µs since 1970), or at it and have a greater id, and whose
- * document speaks of call-backs, in the order of their ends, at most JOB_STORE_LIST_MAX; more: ask
- * again from the last one's end and id. */
-int job_store_callers_after(struct job_store *s, struct scope *scope, int64_t after_us,
-                            struct ulid after, job_store_runs_fn *fn, void *arg);
+/* A page of this node's runs of one level, behind the run with that end (0: it has not ended) and
+ * id. JOB_OUTBOX_OPEN: the oldest end first, and in its turn among the writes. JOB_OUTBOX_CALLED:
+ * the newest end first. */
+int job_store_outboxes(struct job_store *s, struct scope *scope, enum job_outbox_level level,
+                       int64_t ended_us, struct ulid id, job_store_runs_fn *fn, void *arg);
 /* When attempts of a job's runs started, since that moment: 100,000 at most, in no order. */
 struct job_start {
     int64_t at_us;

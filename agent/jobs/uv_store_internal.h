@@ -29,6 +29,7 @@ enum {
     STORE_BATCH_MAX = 1024,    /* requests of one transaction */
     STORE_SPACE_MS = 1000,     /* between looks at the free space */
     STORE_PIECE = 256,         /* runs per call of load_unfinished's each() */
+    STORE_OUTBOXES = 64,       /* runs of a page of job_store_outboxes() */
     STORE_RETAIN_MAX = 128,    /* runs: some milliseconds */
     STORE_ATTEMPTS_MAX = 1000,
     STORE_STATS_JOBS_MAX = 1000,
@@ -62,7 +63,6 @@ struct store_request {
         job_store_whole_fn *whole;
         job_store_known_fn *known;
         job_store_claim_fn *claim;
-        job_store_owed_fn *owed;
         job_store_batched_fn *batched;
         job_store_starts_fn *starts;
     } fn;
@@ -83,9 +83,10 @@ struct store_request {
     uint32_t owner;
     struct job_claim claim;
     struct job_replica *copies; /* the caller's */
-    enum job_owed_name owed_name;
-    struct job_owed *owed;
-    size_t owed_n;
+    enum job_outbox_level level;
+    enum job_outbox_change change;
+    struct run_outbox_entry *entries;
+    size_t entries_n;
     struct list bodies; /* to be written; they stay the loop's, and the thread only reads them */
     int64_t alone_us;   /* not 0: they are written without a record, at this time */
     struct job_body_key body_key;

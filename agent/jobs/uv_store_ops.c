@@ -45,7 +45,7 @@ static int with_runs(struct store_request *q, size_t n)
 static int no_memory(struct store_request *q)
 {
     if (q != NULL) {
-        mem_free(q->owed);
+        mem_free(q->entries);
         mem_free(q->runs);
         mem_free(q);
     }
@@ -132,20 +132,37 @@ int job_store_put_run(struct job_store *s, struct scope *scope, const struct run
     return 0;
 }
 
-/* --- ends, and what they owe --- */
+/* --- ends, and their outboxes --- */
 
-static int with_owed(struct store_request *q, const struct job_owed *v, size_t n)
+static void get_done(struct job_store *s, struct store_request *q)
 {
-    q->owed = n != 0 ? mem_dup(v, n * sizeof v[0]) : NULL;
-    q->owed_n = n;
-    return n == 0 || q->owed != NULL ? 0 : -ENOMEM;
+    q->fn.run(q->arg, q->status, q->status == 0 ? &q->runs[0] : NULL,
+              q->status == 0 ? q->job : NULL);
+}
+
+static void runs_done(struct job_store *s, struct store_request *q)
+{
+    q->fn.runs(q->arg, q->status, q->runs, q->status == 0 ? q->n : 0, q->status == 0 && q->more);
+}
+
+static int with_entries(struct store_request *q, const struct run_outbox_entry *entries, size_t n)
+{
+    REQUIRE(n <= RUN_OUTBOX_MAX);
+    q->entries = n != 0 ? mem_dup(entries, n * sizeof entries[0]) : NULL;
+    q->entries_n = n;
+    return n == 0 || q->entries != NULL ? 0 : -ENOMEM;
 }
 
 static int end_work(struct job_db *db, struct store_request *q)
 {
-    int r = put_work(db, q);
+    struct run *run = &q->runs[0];
+    /* Only an earlier end can have left entries, and the queue's copy of them may be old. */
+    const int r = run->attempt > 1 ? job_db_outbox_get(db, &run->id, &run->outbox) : 0;
 
-    return r != 0 ? r : job_db_owe(db, q->owed, q->owed_n);
+    for (size_t i = 0; r == 0 && i < q->entries_n; i++) {
+        (void)run_outbox_add(&run->outbox, &q->entries[i]);
+    }
+    return r != 0 ? r : put_work(db, q);
 }
 
 /* Nobody notices a delay that is small beside what the run has taken already, and its slot is free
@@ -160,61 +177,61 @@ static uint32_t patience_of(const struct run *run)
 }
 
 int job_store_end_run(struct job_store *s, struct scope *scope, const struct run *run,
-                      const struct job_owed *v, size_t n, job_store_done_fn *fn, void *arg)
+                      const struct run_outbox_entry *entries, size_t n, job_store_run_fn *fn,
+                      void *arg)
 {
     REQUIRE(run_is_ended(run) && fn != NULL);
     (void)job_store_lazy_replace(s, run, false);
-    struct store_request *q = job_store_request_new(scope, end_work, simple_done, arg);
-    if (q == NULL || with_owed(q, v, n) != 0 || with_runs(q, 1) != 0) {
+    struct store_request *q = job_store_request_new(scope, end_work, get_done, arg);
+    if (q == NULL || with_entries(q, entries, n) != 0 || with_runs(q, 1) != 0) {
         return no_memory(q);
     }
     q->runs[0] = *run;
-    q->fn.done = fn;
+    q->fn.run = fn;
     q->patience_us = patience_of(run);
     job_store_take_staged(s, q);
     return send_write(s, q);
 }
 
-static int owed_work(struct job_db *db, struct store_request *q)
+static int change_outbox_work(struct job_db *db, struct store_request *q)
 {
-    return job_db_owed(db, q->owed_n, q->owed, &q->n);
+    return job_db_outbox_change(db, &q->id, q->change, q->entries, q->entries_n, &q->runs[0]);
 }
 
-static void owed_done(struct job_store *s, struct store_request *q)
+int job_store_change_outbox(struct job_store *s, struct scope *scope, struct ulid id,
+                            enum job_outbox_change how, const struct run_outbox_entry *entries,
+                            size_t n, job_store_run_fn *fn, void *arg)
 {
-    q->fn.owed(q->arg, q->status, q->owed, q->status == 0 ? q->n : 0);
-}
+    struct store_request *q = job_store_request_new(scope, change_outbox_work, get_done, arg);
 
-int job_store_owed(struct job_store *s, struct scope *scope, job_store_owed_fn *fn, void *arg)
-{
-    struct store_request *q = job_store_request_new(scope, owed_work, owed_done, arg);
-
-    if (q == NULL || (q->owed = mem_calloc(JOB_OWED_MAX, sizeof q->owed[0])) == NULL) {
+    if (q == NULL || with_entries(q, entries, n) != 0 || with_runs(q, 1) != 0) {
         return no_memory(q);
     }
-    q->owed_n = JOB_OWED_MAX;
-    q->fn.owed = fn;
-    return send_write(s, q); /* in its turn among the writes */
-}
-
-static int owe_work(struct job_db *db, struct store_request *q)
-{
-    int r = job_db_settle_owed(db, q->owed_name, name_of(q));
-
-    return r != 0 ? r : job_db_owe(db, q->owed, q->owed_n);
-}
-
-int job_store_owe(struct job_store *s, enum job_owed_name which, struct str name,
-                  const struct job_owed *v, size_t n)
-{
-    struct store_request *q = job_store_request_new(NULL, owe_work, simple_done, NULL);
-
-    if (q == NULL || with_owed(q, v, n) != 0) {
-        return no_memory(q);
-    }
-    q->owed_name = which;
-    set_name(q, name);
+    q->id = id;
+    q->change = how;
+    q->fn.run = fn;
+    q->patience_us = STORE_PATIENCE_US; /* no client waits for it */
     return send_write(s, q);
+}
+
+static int outboxes_work(struct job_db *db, struct store_request *q)
+{
+    return job_db_outboxes(db, q->level, q->now_us, &q->id, q->limit, q->runs, &q->n, &q->more);
+}
+
+int job_store_outboxes(struct job_store *s, struct scope *scope, enum job_outbox_level level,
+                       int64_t ended_us, struct ulid id, job_store_runs_fn *fn, void *arg)
+{
+    struct store_request *q = job_store_request_new(scope, outboxes_work, runs_done, arg);
+
+    if (q == NULL || with_runs(q, STORE_OUTBOXES) != 0) {
+        return no_memory(q);
+    }
+    q->level = level;
+    q->now_us = ended_us;
+    q->id = id;
+    q->fn.runs = fn;
+    return level == JOB_OUTBOX_OPEN ? send_write(s, q) : send_read(s, q);
 }
 
 /* --- get, list --- */
@@ -222,12 +239,6 @@ int job_store_owe(struct job_store *s, enum job_owed_name which, struct str name
 static int get_work(struct job_db *db, struct store_request *q)
 {
     return job_db_get(db, &q->id, &q->runs[0], &q->job);
-}
-
-static void get_done(struct job_store *s, struct store_request *q)
-{
-    q->fn.run(q->arg, q->status, q->status == 0 ? &q->runs[0] : NULL,
-              q->status == 0 ? q->job : NULL);
 }
 
 static int record_work(struct job_db *db, struct store_request *q)
@@ -258,11 +269,6 @@ int job_store_get_record(struct job_store *s, struct scope *scope, struct ulid i
                          job_store_run_fn *fn, void *arg)
 {
     return get_run(s, scope, id, record_work, fn, arg);
-}
-
-static void runs_done(struct job_store *s, struct store_request *q)
-{
-    q->fn.runs(q->arg, q->status, q->runs, q->status == 0 ? q->n : 0, q->status == 0 && q->more);
 }
 
 static int batched_work(struct job_db *db, struct store_request *q)
@@ -303,26 +309,6 @@ int job_store_attempts(struct job_store *s, struct scope *scope, struct ulid id,
         return no_memory(q);
     }
     q->id = id;
-    q->fn.runs = fn;
-    return send_read(s, q);
-}
-
-static int callers_work(struct job_db *db, struct store_request *q)
-{
-    return job_db_callers_after(db, q->now_us, &q->id, q->limit, q->runs, &q->n, &q->more);
-}
-
-int job_store_callers_after(struct job_store *s, struct scope *scope, int64_t after_us,
-                            struct ulid after, job_store_runs_fn *fn, void *arg)
-{
-    struct store_request *q = job_store_request_new(scope, callers_work, runs_done, arg);
-
-    if (q == NULL || with_runs(q, JOB_STORE_LIST_MAX) != 0) {
-        return no_memory(q);
-    }
-    q->limit = JOB_STORE_LIST_MAX;
-    q->now_us = after_us;
-    q->id = after;
     q->fn.runs = fn;
     return send_read(s, q);
 }

@@ -196,7 +196,8 @@ static void over(struct runs_batch *b)
         finish(b);
         return;
     }
-    (void)snprintf(key, sizeof key, "then:%s:%u", base_id_text(b->run.id, id), b->run.epoch);
+    (void)snprintf(key, sizeof key, "then:%s:%u", base_id_text(b->run.id, id),
+                   b->run.user_retries + 1U);
     struct runs_submit_args s = {
         .job = str_of(b->rules.then),
         .trigger = RUN_TRIGGER_AFTER,

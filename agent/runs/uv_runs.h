@@ -16,15 +16,17 @@ extern const struct node_part runs_part;
 
 /* What the part above adds to runs: what an end sets off, and who is told of it. */
 struct runs_above {
-    /* Writes the record of a run that has ended, as job_store_end_run(), with all that it owes. */
+    /* Writes the record of a run that has ended, as job_store_end_run(), with its outbox. */
     void (*store_end)(struct node *n, struct scope *scope, const struct run *run,
-                      job_store_done_fn *fn, void *arg);
+                      job_store_run_fn *fn, void *arg);
     /* Adds a receiver to a document. url and secret ("": unsigned) are from outside. 0, -EINVAL
      * with a problem and the sentence in e, -ENOMEM. */
     int (*add_callback)(struct node *n, struct job *job, const char *url, const char *secret,
                         struct job_problems *problems, struct err *e);
 };
 void runs_set_above(struct node *n, const struct runs_above *above);
+/* job_store_change_outbox() has written this record: the run's replicas get it, too. */
+void runs_outbox_changed(struct node *n, const struct run *run);
 
 /* ---- uv_submit.c ---- */
 

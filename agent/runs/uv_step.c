@@ -44,6 +44,24 @@ static void on_written(void *arg, int status)
     runs_step_job(w->node, &ev);
 }
 
+static void on_end_written(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct writing *w = arg;
+
+    if (status == 0) {
+        w->run->outbox = run->outbox;
+    }
+    on_written(w, status);
+}
+
+/* The outbox of a run that was retried meanwhile goes to the replicas with its next end. */
+void runs_outbox_changed(struct node *n, const struct run *run)
+{
+    if (run_is_ended(run)) {
+        runs_copy_stored(n, run);
+    }
+}
+
 static void sync_work(void *p)
 {
     const struct sync_job *job = p;
@@ -63,7 +81,7 @@ static void store_end(void *arg)
 {
     struct writing *w = arg;
 
-    w->node->runs->above->store_end(w->node, scope_of(w), w->run, on_written, w);
+    w->node->runs->above->store_end(w->node, scope_of(w), w->run, on_end_written, w);
 }
 
 /* Has it come to an end, with files of this node's? An end that says what a run wrote must not

@@ -3,7 +3,7 @@
  * thread at a time.
  *
  * What is written outlives the process; a power cut may take the last ones. Everything returns 0 or
- * -Exxx as sys_callbacks.h; trigger_deliveries_error() has the sentence.
+ * -Exxx as sys_sqlite_error(); trigger_deliveries_error() has the sentence.
  */
 #ifndef AGENT_TRIGGERS_SYS_DELIVERIES_H
 #define AGENT_TRIGGERS_SYS_DELIVERIES_H

@@ -1,13 +1,13 @@
 /*
- * Jobs after jobs. The record of an end says in the same transaction which jobs have to start after
- * it; the transaction that accepts such a run takes that back. So whatever is cut off in between is
- * known to the next start, however late that is, and nothing comes twice.
+ * Jobs after jobs. The outbox of an end (uv_outbox.h) has an entry for each job that comes after
+ * it. The entry is marked when that job's run is accepted; the run's key keeps it from coming
+ * twice.
  *
- *   run ends ── STORE: record + what it owes ── ENDED ─┬─ alone: the job is submitted
- *                                                      └─ fan-in: uv_fan.c
- *   start ── documents are read ── what is owed is read ── goes the same way
+ *   run ends, is adopted, or is found at a start ─> entry ─┬─ alone: the job is submitted ─> mark
+ *                                                          └─ fan-in: counted (uv_fan.c)
  *
- * Before the documents are read nobody knows who comes after a run that ends: it owes "whoever".
+ * One entry RUN_OUTBOX_AFTER stands for all jobs without an entry of their own: when there are too
+ * many, or when the run ends before the documents are read.
  * An output or results that become a payload go from file to file, never into memory as a whole.
  */
 #include <errno.h>
@@ -15,6 +15,7 @@
 
 #include "agent/base/uv_bodies.h"
 #include "agent/triggers/after.h"
+#include "agent/triggers/uv_outbox.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -33,18 +34,15 @@ enum {
 /* Jobs that have to start after others. */
 struct triggers_after {
     struct node *node;
-    struct list waiting;          /* struct following */
-    struct list late;             /* refused: again when the timer says */
-    size_t flying_len;            /* being submitted */
-    size_t len;                   /* all of them */
-    uint64_t files;               /* payloads made so far */
-    const struct job_owed *ended; /* while an end is told: what it owes */
-    size_t ended_len;
+    struct list counted; /* struct following: ends of fan-ins whose other ends are missing */
+    struct list waiting; /* struct following */
+    struct list late;    /* refused: again when the timer says */
+    struct map *entries; /* struct open_entry by its key */
+    size_t flying_len;   /* being submitted */
+    uint64_t files;      /* payloads made so far */
     uint64_t rows_written, rows_durable; /* of fan-ins */
     struct scope_timer timer;
     struct log_limit limit;
-    bool named;    /* what comes after ends of before the documents were read */
-    bool taken_up; /* what earlier lives owe */
 };
 
 static struct triggers_after *own(const struct node *n)
@@ -67,32 +65,70 @@ struct payload_job {
     struct err error;
 };
 
+/* A waiting entry of an outbox, in a scope of its own, until it is marked. */
+struct open_entry {
+    struct node *node;
+    struct {
+        struct ulid run;
+        uint32_t attempt, place, kind;
+    } key;
+    struct run_outbox_entry entry;
+    size_t users; /* its followings, and writes under way; the last one marks the entry */
+    bool earlier;
+};
+
 /* A run that follows another, in a scope of its own. */
 struct following {
-    struct list link; /* after.waiting or .late */
+    struct list link; /* after.counted, .waiting or .late */
     struct node *node;
-    struct job_owed owed;
+    struct triggers_follower what;
+    struct open_entry *entry; /* NULL: only the rows of a fan-in know of the end */
+    bool fan_in;
     uint64_t rows; /* it waits until so many rows are durable */
     unsigned tries;
     unsigned lacks;              /* those that ended for want of the image, or of a node */
     struct payload_job *payload; /* of this try; NULL: it wants none */
 };
 
-/* An end on its way to the disk, with what it owes. */
-struct ending {
-    struct node *node;
-    job_store_done_fn *fn;
-    void *arg;
-    struct job_owed *v;
-    size_t len;
-};
+/* ---- entries of outboxes ---- */
 
-/* ---- what an end owes ---- */
-
-static void owe(struct node *n, enum job_owed_name which, const char *name,
-                const struct job_owed *v, size_t len)
+static struct str entry_key(const struct open_entry *x)
 {
-    base_asked(job_store_owe(n->store, which, str_of(name), v, len));
+    return (struct str){ (const char *)&x->key, sizeof x->key };
+}
+
+static void on_marked(void *arg, const struct run *run)
+{
+    struct open_entry *x = arg;
+
+    (void)map_remove(own(x->node)->entries, entry_key(x));
+    (void)scope_end(scope_of(x));
+}
+
+static void entry_release(struct open_entry *x)
+{
+    if (x != NULL && --x->users == 0) {
+        x->entry.state = RUN_OUTBOX_DELIVERED;
+        triggers_outbox_change(x->node, scope_of(x), x->key.run, JOB_OUTBOX_MARK, &x->entry, 1,
+                               on_marked, x);
+    }
+}
+
+static void on_noted(void *arg, const struct run *run)
+{
+    entry_release(arg);
+}
+
+/* The start of a fan-in has to wait, and later rounds may replace the rows that tell of it. So the
+ * entry itself says from now on that its end has completed a round. */
+static void note_completed(struct open_entry *x)
+{
+    if (x != NULL && x->entry.kind == RUN_OUTBOX_FOLLOWER && x->entry.tries == 0) {
+        x->entry.tries = 1;
+        x->users++;
+        triggers_outbox_change(x->node, scope_of(x), x->key.run, JOB_OUTBOX_MARK, &x->entry, 1,
+                               on_noted, x);
+    }
 }
 
 /* ---- circles ---- */
@@ -167,87 +203,60 @@ static bool in_circle(struct node *n, const char *prior, const char *job)
     return true;
 }
 
-/* All that comes after this end, as the documents stand; the caller frees *ret. */
-static size_t owed_after(struct node *n, const struct job_owed *end, struct job_owed **ret)
+/* Does that trigger start its job after such an end, as the documents stand? */
+static bool follows(struct node *n, const struct trigger_ref *r, const char *prior,
+                    const struct run_outbox_entry *end)
 {
-    const struct trigger_group *g = triggers_group(n, TRIGGER_AFTER, false, end->prior);
+    const struct trigger_after *a = &r->entry->set->after[r->i];
+
+    return !a->common.paused && trigger_after_wants(a, prior, end->end == RUN_SUCCEEDED) &&
+           !in_circle(n, prior, r->entry->name);
+}
+
+static uint32_t follower_of(const struct trigger_ref *r)
+{
+    return run_outbox_follower(str_of(r->entry->name), (uint32_t)r->i);
+}
+
+/* rest: the end's entry RUN_OUTBOX_AFTER. Fan-ins come first, since they may wait for weeks: the
+ * jobs that share an entry with one would be started again when their keys are forgotten. */
+static size_t entries_for(struct node *n, const char *prior, const struct run_outbox_entry *rest,
+                          struct run_outbox_entry ret[RUN_OUTBOX_FOLLOWERS_MAX + 1])
+{
+    const struct trigger_group *g = triggers_group(n, TRIGGER_AFTER, false, prior);
     size_t len = 0;
 
-    *ret = NULL;
-    if (g == NULL) {
-        return 0;
-    }
-    LIST_EACH (l, &g->refs) {
-        len++;
-    }
-    struct job_owed *v = mem_calloc(len, sizeof *v);
-    if (v == NULL) {
-        base_out_of_memory("what comes after a run");
-    }
-    len = 0;
-    LIST_EACH (l, &g->refs) {
-        const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
-        const struct trigger_after *a = &r->entry->set->after[r->i];
-        if (!a->common.paused && trigger_after_wants(a, end->prior, end->succeeded) &&
-            !in_circle(n, end->prior, r->entry->name)) {
-            v[len] = *end;
-            triggers_owed_name(r->entry, r->i, end->prior, &v[len++]);
+    for (int pass = 0; g != NULL && pass < 2; pass++) {
+        LIST_EACH (l, &g->refs) {
+            const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
+            if ((r->entry->set->after[r->i].jobs_len > 1) != (pass == 0) ||
+                !follows(n, r, prior, rest)) {
+                continue;
+            }
+            ret[len] = *rest;
+            if (len == RUN_OUTBOX_FOLLOWERS_MAX) {
+                return len + 1;
+            }
+            ret[len].kind = RUN_OUTBOX_FOLLOWER;
+            ret[len++].place = follower_of(r);
         }
     }
-    *ret = v;
     return len;
 }
 
-/* What an end owes before the documents are read: a job that is named later. */
-static void end_of(const struct run *run, struct job_owed *ret)
+size_t triggers_after_entries(struct node *n, const struct run *run,
+                              struct run_outbox_entry ret[RUN_OUTBOX_FOLLOWERS_MAX + 1])
 {
-    char id[ULID_TEXT_CAP];
+    const struct run_outbox_entry rest = run_outbox_entry_of(run, RUN_OUTBOX_AFTER, 0);
 
-    *ret = (struct job_owed){ .run = run->id,
-                              .attempt = run->attempt,
-                              .succeeded = run->state == RUN_SUCCEEDED };
-    (void)str_copy(ret->prior, sizeof ret->prior, str_of(run->job));
-    ulid_format(run->id, id);
-    (void)snprintf(ret->key, sizeof ret->key, "ended:%s", id);
-    memcpy(ret->together, ret->key, sizeof ret->together);
+    if (run->job[0] == '\0') {
+        return 0;
+    }
+    ret[0] = rest;
+    return n->triggers->loaded ? entries_for(n, run->job, &rest, ret) : 1;
 }
 
-/* fn() tells everybody of the end. What comes after it is what was written down with it, whatever
- * the documents say by now. */
-static void on_end(void *arg, int status)
-{
-    const struct ending *x = arg;
-    struct triggers_after *a = own(x->node);
-
-    a->ended = x->v;
-    a->ended_len = x->len;
-    x->fn(x->arg, status);
-    a->ended = NULL;
-    a->ended_len = 0;
-}
-
-static void ending_release(void *p)
-{
-    mem_free(((struct ending *)p)->v);
-}
-
-void triggers_after_store(struct node *n, struct scope *scope, const struct run *run,
-                          job_store_done_fn *fn, void *arg)
-{
-    struct ending *x = base_alloc(scope, sizeof *x, ending_release);
-    struct job_owed whoever;
-
-    end_of(run, &whoever);
-    /* A batch is one end. */
-    bool counts = run->job[0] != '\0' && !run_is_of_batch(run);
-    bool unknown = !n->triggers->loaded && counts;
-    *x = (struct ending){ .node = n, .fn = fn, .arg = arg };
-    x->len = unknown || !counts ? 0 : owed_after(n, &whoever, &x->v);
-    base_asked(job_store_end_run(n->store, scope, run, unknown ? &whoever : x->v,
-                                 unknown ? 1 : x->len, on_end, x));
-}
-
-/* ---- starting what is owed ---- */
+/* ---- starting jobs ---- */
 
 static void pump(struct node *n);
 
@@ -263,18 +272,34 @@ static void payload_release(void *p)
     mem_free(job->attempts);
 }
 
-static void following_free(struct following *f)
+static void following_end(struct following *f)
 {
+    entry_release(f->entry);
     list_remove(&f->link);
     (void)scope_end(scope_of(f));
 }
 
-/* Neither the store nor this node has to start it any more. */
+/* Ends the counted ends of a fan-in that do not count any more. x NULL: all of them. */
+static void fan_sweep(struct node *n, const struct trigger_entry *x, const char *job, size_t place)
+{
+    LIST_EACH_SAFE (l, &own(n)->counted) {
+        struct following *f = LIST_ITEM(l, struct following, link);
+        if (f->what.place == place && strcmp(f->what.job, job) == 0 &&
+            (x == NULL || !triggers_fan_counts(n, x, &f->what))) {
+            following_end(f);
+        }
+    }
+}
+
+/* The job has started, or never will. */
 static void settled(struct following *f)
 {
-    owe(f->node, JOB_OWED_KEY, f->owed.key, NULL, 0);
-    own(f->node)->len--;
-    following_free(f);
+    const struct trigger_entry *x = triggers_entry(f->node, str_of(f->what.job));
+
+    following_end(f);
+    if (f->fan_in && x != NULL) {
+        fan_sweep(f->node, x, f->what.job, f->what.place);
+    }
 }
 
 /* Its submit was answered, or did not begin. */
@@ -285,7 +310,7 @@ static void landed(struct following *f)
 
 static void give_up(struct following *f, const char *why)
 {
-    log_warn("job '%s' is not started after a run of '%s': %s", f->owed.job, f->owed.prior, why);
+    log_warn("job '%s' is not started after a run of '%s': %s", f->what.job, f->what.prior, why);
     settled(f);
 }
 
@@ -307,9 +332,12 @@ static void try_again(struct following *f, const char *why)
     if (f->tries++ == 0) {
         unsigned hidden = 0;
         if (log_limit_ok(&a->limit, loop_now_ms(f->node->loop), &hidden)) {
-            log_warn("job '%s' waits to be started after a run of '%s': %s", f->owed.job,
-                     f->owed.prior, why);
+            log_warn("job '%s' waits to be started after a run of '%s': %s", f->what.job,
+                     f->what.prior, why);
         }
+    }
+    if (f->fan_in) {
+        note_completed(f->entry);
     }
     f->payload = scope_free(f->payload);
     list_push_back(&a->late, &f->link);
@@ -328,17 +356,9 @@ static void on_followed(void *arg, const struct answer_error *error, const struc
         return; /* the next start finds it in the store */
     }
     landed(f);
-    if (error == NULL && replayed) {
-        settled(f); /* another node has started it, and this store still owes it */
-    } else if (error == NULL) {
-        own(n)->len--;
-        following_free(f);
+    if (error == NULL) {
+        settled(f);
     } else if (may_pass(f, error->code)) {
-        if (error->code == ANSWER_TOO_FEW || error->code == ANSWER_CONFLICT) {
-            /* It was accepted here, but not by enough others, and is forgotten again: then so is
-             * what it was owed for. */
-            owe(n, JOB_OWED_KEY, f->owed.key, &f->owed, 1);
-        }
         try_again(f, error->detail);
     } else {
         give_up(f, error->detail);
@@ -346,9 +366,8 @@ static void on_followed(void *arg, const struct answer_error *error, const struc
     pump(n);
 }
 
-/* The `after` that the job is owed for, as the documents stand now; NULL: there is none any more.
- */
-static const struct trigger_after *after_of(const struct node *n, const struct job_owed *o)
+/* The follower's `after`, as the documents stand now; NULL: there is none any more. */
+static const struct trigger_after *after_of(const struct node *n, const struct triggers_follower *o)
 {
     const struct trigger_entry *x = triggers_entry(n, str_of(o->job));
     const struct trigger_after *a =
@@ -360,18 +379,18 @@ static const struct trigger_after *after_of(const struct node *n, const struct j
 /* prior: the record of the run that it follows; NULL: that has gone on, or is gone. */
 static void submit(struct following *f, const struct run *prior)
 {
-    const struct trigger_after *a = after_of(f->node, &f->owed);
+    const struct trigger_after *a = after_of(f->node, &f->what);
     struct payload_job *job = f->payload;
-    struct runs_submit_args s = { .job = str_of(f->owed.job),
+    struct runs_submit_args s = { .job = str_of(f->what.job),
                                   .trigger = RUN_TRIGGER_AFTER,
                                   .cause = { .trigger =
-                                                 str_of(a != NULL ? a->common.name : f->owed.prior),
-                                             .run = f->owed.run,
-                                             .job = str_of(f->owed.prior),
+                                                 str_of(a != NULL ? a->common.name : f->what.prior),
+                                             .run = f->what.run,
+                                             .job = str_of(f->what.prior),
                                              .end = prior },
                                   .spool_name = str_of(job != NULL ? job->spool : ""),
                                   .payload_bytes = job != NULL ? job->bytes : 0,
-                                  .idempotency_key = str_of(f->owed.key) };
+                                  .idempotency_key = str_of(f->what.key) };
 
     if (prior != NULL) {
         run_trace_of(prior, &s.cause.trace);
@@ -389,14 +408,14 @@ static void on_prior(void *arg, int status, const struct run *run, const struct 
 
     /* Several that were waited for together are known without their attempts. */
     bool same = status == 0 && run_is_ended(run) &&
-                (f->owed.attempt == 0 || f->owed.attempt == run->attempt);
+                (f->what.attempt == 0 || f->what.attempt == run->attempt);
     submit(f, same ? run : NULL);
 }
 
 /* How the run ended that it follows: the new one is told. */
 static void ask_prior(struct following *f)
 {
-    base_asked(job_store_get_record(f->node->store, scope_of(f), f->owed.run, on_prior, f));
+    base_asked(job_store_get_record(f->node->store, scope_of(f), f->what.run, on_prior, f));
 }
 
 /* The whole output into the file. */
@@ -548,7 +567,7 @@ static void on_attempts(void *arg, int status, const struct run *runs, size_t le
     const struct run *attempt = NULL;
 
     for (size_t i = 0; status == 0 && i < len; i++) {
-        attempt = runs[i].attempt == f->owed.attempt ? &runs[i] : attempt;
+        attempt = runs[i].attempt == f->what.attempt ? &runs[i] : attempt;
     }
     begin_results(f, attempt);
 }
@@ -558,7 +577,7 @@ static void on_source(void *arg, int status, const struct run *run, const struct
     struct following *f = arg;
 
     if (f->payload->files && status == 0 &&
-        run->attempt != f->owed.attempt) { /* it was retried since */
+        run->attempt != f->what.attempt) { /* it was retried since */
         base_asked(job_store_attempts(f->node->store, scope_of(f), run->id, on_attempts, f));
         return;
     }
@@ -602,9 +621,9 @@ static void fly(struct following *f, bool wants_output, bool files)
     }
     f->payload = base_alloc(scope_of(f), sizeof *f->payload, payload_release);
     *f->payload = (struct payload_job){
-        .dirs = n->dirs, .run = f->owed.run, .attempt = f->owed.attempt, .files = files
+        .dirs = n->dirs, .run = f->what.run, .attempt = f->what.attempt, .files = files
     };
-    base_asked(job_store_get_record(n->store, scope_of(f), f->owed.run, on_source, f));
+    base_asked(job_store_get_record(n->store, scope_of(f), f->what.run, on_source, f));
 }
 
 /* Starts what waits, as far as there is room. */
@@ -617,7 +636,7 @@ static void pump(struct node *n)
         if (f->rows > a->rows_durable) {
             return;
         }
-        const struct trigger_after *now = after_of(n, &f->owed);
+        const struct trigger_after *now = after_of(n, &f->what);
         if (now == NULL || now->common.paused) {
             settled(f); /* paused, or gone, while it waited */
         } else {
@@ -645,17 +664,11 @@ int triggers_after_write(struct node *n, struct str key, struct str value, struc
     return rc;
 }
 
-static void take_up(struct node *n);
-
 static void on_time(void *arg)
 {
     struct triggers_after *a = arg;
     struct node *n = a->node;
 
-    if (!a->taken_up) {
-        take_up(n);
-        return;
-    }
     for (size_t i = 0; i < AGAIN_AT_ONCE && !list_empty(&a->late); i++) {
         struct list *l = a->late.next;
         list_remove(l);
@@ -667,65 +680,169 @@ static void on_time(void *arg)
     pump(n);
 }
 
-static void follow(struct node *n, const struct job_owed *o)
-{
-    struct triggers_after *a = own(n);
-    unsigned hidden = 0;
+/* ---- taking entries up ---- */
 
-    if (a->len == WAITING_MAX) {
-        if (log_limit_ok(&a->limit, loop_now_ms(n->loop), &hidden)) {
-            log_error("job '%s' is started after a run of '%s' when this node starts again: %d "
-                      "others wait already",
-                      o->job, o->prior, WAITING_MAX);
-        }
-        return;
-    }
+static struct following *following_new(struct node *n, const struct triggers_follower *what,
+                                       struct open_entry *entry)
+{
     struct following *f = base_open(&n->scope, sizeof *f, NULL);
-    a->len++;
+
     f->node = n;
-    f->owed = *o;
-    f->rows = a->rows_written;
+    f->what = *what;
+    f->entry = entry;
     list_init(&f->link);
+    if (entry != NULL) {
+        entry->users++;
+    }
+    return f;
+}
+
+static void follow(struct following *f)
+{
+    struct triggers_after *a = own(f->node);
+
+    f->rows = a->rows_written;
+    list_remove(&f->link);
     list_push_back(&a->waiting, &f->link);
 }
 
-/* An end, now or of an earlier life, and one job that comes after it. */
-static void came(struct node *n, const struct job_owed *o, bool earlier)
+/* The end of an entry, and one job that comes after it. */
+static void came(struct open_entry *x, const char *prior, const struct trigger_ref *r)
 {
-    const struct trigger_entry *x = triggers_entry(n, str_of(o->job));
-    const struct trigger_after *a = after_of(n, o);
-    struct job_owed alone = *o;
+    struct node *n = x->node;
+    struct triggers_follower what = { .run = x->key.run,
+                                      .attempt = x->entry.attempt,
+                                      .user_retries = x->entry.user_retries,
+                                      .succeeded = x->entry.end == RUN_SUCCEEDED };
+    const bool fan_in = r->entry->set->after[r->i].jobs_len > 1;
+    enum triggers_fan_verdict verdict = TRIGGERS_FAN_START;
 
-    if (a == NULL) {
-        owe(n, JOB_OWED_KEY, o->key, NULL, 0); /* the document has changed since */
+    triggers_follower_name(r->entry, r->i, prior, &what);
+    if (fan_in && x->entry.tries != 0) {
+        triggers_fan_completed(n, r->entry, &what);
+    } else if (fan_in) {
+        verdict = triggers_fan_came(n, r->entry, &what, x->earlier);
+    }
+    if (verdict == TRIGGERS_FAN_SURPLUS) {
         return;
     }
-    if (strcmp(o->together, o->key) == 0) {
-        if (a->jobs_len > 1) {
-            triggers_fan_started(n, x, o);
-        }
-    } else if (a->jobs_len > 1) {
-        if (!triggers_fan_came(n, x, o, earlier, &alone)) {
-            return;
-        }
+    struct following *f = following_new(n, &what, x);
+    f->fan_in = fan_in;
+    if (verdict == TRIGGERS_FAN_START) {
+        follow(f);
     } else {
-        /* The job waited for several others when this was written, and waits for one now. */
-        memcpy(alone.together, alone.key, sizeof alone.together);
-        owe(n, JOB_OWED_UNTIL, alone.key, &alone, 1);
+        list_push_back(&own(n)->counted, &f->link);
     }
-    follow(n, &alone);
 }
 
-void triggers_after_ended(struct node *n)
+/* Has the end of that attempt an entry for this follower? r NULL: for any. */
+static bool has_own_entry(const struct run *run, uint32_t attempt, const struct trigger_ref *r)
+{
+    for (size_t i = 0; i < run->outbox.len; i++) {
+        const struct run_outbox_entry *e = &run->outbox.entries[i];
+        if (e->kind == RUN_OUTBOX_FOLLOWER && e->attempt == attempt &&
+            (r == NULL || e->place == follower_of(r))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void entry_work(struct open_entry *x, const struct run *run)
+{
+    const struct trigger_group *g = triggers_group(x->node, TRIGGER_AFTER, false, run->job);
+
+    if (g == NULL) {
+        return;
+    }
+    LIST_EACH (l, &g->refs) {
+        const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
+        const bool is_meant = x->entry.kind == RUN_OUTBOX_FOLLOWER
+                                  ? x->entry.place == follower_of(r)
+                                  : !has_own_entry(run, x->entry.attempt, r);
+        if (is_meant && follows(x->node, r, run->job, &x->entry)) {
+            came(x, run->job, r);
+        }
+    }
+}
+
+static void on_named(void *arg, const struct run *run)
+{
+    struct open_entry *x = arg;
+
+    if (run != NULL) {
+        entry_work(x, run);
+        triggers_after_take(x->node, run, x->earlier);
+    }
+    entry_release(x);
+}
+
+static void entry_take(struct node *n, const struct run *run, const struct run_outbox_entry *entry,
+                       bool earlier)
 {
     struct triggers_after *a = own(n);
+    struct run_outbox_entry named[RUN_OUTBOX_FOLLOWERS_MAX + 1];
+    struct open_entry *x = base_open(&n->scope, sizeof *x, NULL);
+    unsigned hidden = 0;
 
-    if (!a->taken_up || n->closing) {
-        return; /* it is in the store */
+    *x = (struct open_entry){ .node = n,
+                              .key = { run->id, entry->attempt, entry->place, entry->kind },
+                              .entry = *entry,
+                              .users = 1,
+                              .earlier = earlier };
+    const bool is_taken = map_get(a->entries, entry_key(x)) != NULL;
+    if (is_taken || map_add(a->entries, entry_key(x), x) != 0) {
+        if (!is_taken && log_limit_ok(&a->limit, loop_now_ms(n->loop), &hidden)) {
+            log_error("the jobs after a run of '%s' are started when this node starts again: %d "
+                      "others wait already",
+                      run->job, WAITING_MAX);
+        }
+        (void)scope_end(scope_of(x));
+        return;
     }
-    for (size_t i = 0; i < a->ended_len; i++) {
-        came(n, &a->ended[i], false);
+    /* An end from before the documents were read gets its entries now. */
+    const size_t len = entry->kind == RUN_OUTBOX_AFTER && !has_own_entry(run, entry->attempt, NULL)
+                           ? entries_for(n, run->job, entry, named)
+                           : 0;
+    if (len != 0) {
+        triggers_outbox_change(n, scope_of(x), run->id, JOB_OUTBOX_ADD, named, len, on_named, x);
+        return;
     }
+    entry_work(x, run);
+    entry_release(x);
+}
+
+void triggers_after_take(struct node *n, const struct run *run, bool earlier)
+{
+    if (!n->triggers->loaded || n->closing) {
+        return; /* take_up() finds it in the store */
+    }
+    for (size_t i = 0; i < run->outbox.len; i++) {
+        const struct run_outbox_entry *entry = &run->outbox.entries[i];
+        if (entry->state == RUN_OUTBOX_WAITING &&
+            (entry->kind == RUN_OUTBOX_AFTER || entry->kind == RUN_OUTBOX_FOLLOWER)) {
+            entry_take(n, run, entry, earlier);
+        }
+    }
+    pump(n);
+}
+
+/* Another node's row has completed a round, and this node has the latest end of it. */
+static void fan_start(struct node *n, const struct triggers_follower *start)
+{
+    struct following *f = NULL;
+
+    LIST_EACH (l, &own(n)->counted) {
+        struct following *counted = LIST_ITEM(l, struct following, link);
+        if (ulid_eq(counted->what.run, start->run) && counted->what.place == start->place &&
+            strcmp(counted->what.job, start->job) == 0) {
+            f = counted;
+        }
+    }
+    f = f != NULL ? f : following_new(n, start, NULL);
+    f->fan_in = true;
+    memcpy(f->what.key, start->key, sizeof f->what.key);
+    follow(f);
     pump(n);
 }
 
@@ -733,12 +850,16 @@ void triggers_after_row(void *arg, const struct table_row_view *row,
                         const struct table_row_view *old)
 {
     struct node *n = arg;
-    struct job_owed alone;
+    struct triggers_follower start;
+    size_t place = 0;
+    const struct trigger_entry *x = row != NULL && n->triggers->loaded && !n->triggers->recording
+                                        ? triggers_fan_of_row(n, row->key, &place)
+                                        : NULL;
 
-    if (row != NULL && own(n)->taken_up && !n->triggers->recording &&
-        triggers_fan_row(n, row->key, &alone)) {
-        follow(n, &alone);
-        pump(n);
+    if (x != NULL && triggers_fan_all_came(n, x, place, &start)) {
+        fan_start(n, &start);
+    } else if (x != NULL) {
+        fan_sweep(n, x, x->name, place);
     }
 }
 
@@ -753,6 +874,7 @@ static void changed(struct node *n, const struct trigger_entry *before,
         if (a->jobs_len > 1 && (now == NULL || i >= now->set->after_len ||
                                 !trigger_after_same(a, &now->set->after[i]))) {
             triggers_fan_drop(n, before, i);
+            fan_sweep(n, NULL, before->name, i);
         }
     }
 }
@@ -802,69 +924,20 @@ static void test(const struct triggers_one *t, const struct triggers_input *in, 
 
 /* ---- start and end ---- */
 
-/* Ends of before the documents were read get what comes after them. False: there were none. */
-static bool whoever_named(struct node *n, const struct job_owed *v, size_t len)
+static bool on_open(struct node *n, const struct run *run)
 {
-    bool any = false;
-
-    for (size_t i = 0; i < len; i++) {
-        struct job_owed *after;
-        if (v[i].job[0] == '\0') {
-            size_t after_len = owed_after(n, &v[i], &after);
-            owe(n, JOB_OWED_KEY, v[i].key, after, after_len);
-            mem_free(after);
-            any = true;
-        }
-    }
-    return any;
-}
-
-/* What earlier lives owe. Ends that were written before this was asked for are among it; those that
- * are written later are heard of after this. */
-static void on_owed(void *arg, int status, const struct job_owed *v, size_t len)
-{
-    struct node *n = arg;
-    struct triggers_after *a = own(n);
-
-    if (status != 0) {
-        unsigned hidden = 0;
-        if (log_limit_ok(&a->limit, loop_now_ms(n->loop), &hidden)) {
-            log_error("which jobs have to start after earlier runs could not be read: %s; trying "
-                      "again",
-                      err_name(status));
-        }
-        scope_timer_start(&a->node->scope, &a->timer, AGAIN_MS, 0, on_time, a);
-        return;
-    }
-    if (whoever_named(n, v, len)) {
-        /* They are the newest now, and counted in the order of the rows. On a full disk they stay
-         * what they were, and are tried again. */
-        if (!a->named) {
-            take_up(n);
-        } else {
-            scope_timer_start(&a->node->scope, &a->timer, AGAIN_MS, 0, on_time, a);
-        }
-        a->named = true;
-        return;
-    }
-    a->taken_up = true;
-    if (len == JOB_OWED_MAX) {
-        log_warn("more than %d jobs have to start after earlier runs: the others wait for the next "
-                 "start",
-                 JOB_OWED_MAX);
-    }
-    for (size_t i = 0; i < len; i++) {
-        came(n, &v[i], true);
-    }
-    if (a->len != 0) {
-        log_info("%zu jobs are started after runs that ended before this start", a->len);
-    }
-    pump(n);
+    triggers_after_take(n, run, true);
+    return true;
 }
 
 static void take_up(struct node *n)
 {
-    base_asked(job_store_owed(n->store, &n->scope, on_owed, n));
+    triggers_outbox_scan(n, JOB_OUTBOX_OPEN, on_open, NULL);
+}
+
+static void entries_release(void *p)
+{
+    map_release(p);
 }
 
 static int start(struct node *n, void *arg, struct err *e)
@@ -872,6 +945,9 @@ static int start(struct node *n, void *arg, struct err *e)
     struct triggers_after *a = arg;
 
     a->node = n;
+    a->entries = base_alloc(&n->scope, sizeof *a->entries, entries_release);
+    map_init(a->entries, WAITING_MAX, sys_random_u64(), sys_random_u64());
+    list_init(&a->counted);
     list_init(&a->waiting);
     list_init(&a->late);
     a->limit = (struct log_limit){ .period_ms = 60000, .burst = 5 };

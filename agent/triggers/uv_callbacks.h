@@ -8,15 +8,16 @@
  *      └──no more tries──> FAILED       any end: POST /v1/callbacks/{id}/retry leads back to
  * WAITING
  *
- * Deliveries are in callbacks.db before they are sent. A run's end is in the store before that:
- * when the process dies between the two, the next one finds such ends by the mark that callbacks.db
- * keeps. So each is sent at least once; a delivery's id is made of run, attempt and place in the
- * document: the same whoever makes it, and however often it is sent.
+ * A delivery is an entry of its run's outbox (uv_outbox.h), so it is stored and replicated with the
+ * end, and sent at least once by whichever node owns the run. Its id is made of the run, the
+ * attempt that ended, and the receiver's place in the document: the same at every node and for
+ * every try.
  */
 #ifndef AGENT_TRIGGERS_UV_CALLBACKS_H
 #define AGENT_TRIGGERS_UV_CALLBACKS_H
 
 #include "agent/base/uv_base.h"
+#include "agent/triggers/callback.h"
 #include "common/err.h"
 #include "common/loop/tls.h"
 
@@ -31,7 +32,7 @@ enum {
 struct callbacks;
 extern const struct node_part callbacks_part;
 
-/* -E… of the database, or callbacks.ca_file. After the table and the store are open. */
+/* -E… of callbacks.ca_file. After the table and the store are open. */
 int callbacks_start(struct node *n, uint64_t k0, uint64_t k1, struct err *e);
 /* After the node's scope has stopped; done(n) when the last connection has gone. */
 void callbacks_close(struct node *n, void (*done)(struct node *n));
@@ -47,8 +48,15 @@ int callbacks_check(struct node *n, struct job *job, struct job_problems *proble
 /* Adds one to a document. url and secret ("": unsigned) are from outside. Errors as above. */
 int callbacks_add(struct node *n, struct job *job, const char *url, const char *secret,
                   struct job_problems *problems, struct err *e);
-/* A run has ended, durably. */
-void callbacks_ended(struct node *n, const struct run *run);
+/* Takes up the call-backs in the store; nothing is sent before they are all known. */
+void callbacks_load(struct node *n);
+/* The entries for the outbox of a run that has just ended. Returns how many. */
+size_t callbacks_entries(struct node *n, const struct run *run,
+                         struct run_outbox_entry ret[TRIGGER_CALLBACKS_MAX]);
+/* This node's store has the record: its call-backs are listed and sent here. */
+void callbacks_take(struct node *n, const struct run *run);
+/* Another node owns the run from now on. */
+void callbacks_let_go(struct node *n, struct ulid run);
 /* A job was applied here: receivers that had answered 410 are told again. */
 void callbacks_applied(struct node *n, const char *job);
 void callbacks_metrics(struct node *n, struct buf *out);

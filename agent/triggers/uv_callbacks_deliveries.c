@@ -5,17 +5,49 @@
 
 #include "agent/base/uv_feed.h"
 #include "agent/triggers/uv_callbacks_internal.h"
+#include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-const char *const callbacks_delivery_states[CALLBACKS_DELIVERY_STATES] = { "waiting", "delivered",
-                                                                           "gone", "failed",
-                                                                           "off" };
+int callbacks_parse(const char *text, struct trigger_callbacks *ret, char field[64], struct err *e)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    int rc = json_parse(text, strlen(text), NULL, &doc, e);
+
+    (void)snprintf(field, 64, "callbacks");
+    return rc == 0 ? trigger_callbacks_parse(json_root(doc), ret, field, e) : rc;
+}
 
 /* ---- deliveries ---- */
 
+static const char *state_name(unsigned state)
+{
+    return run_outbox_state_name((enum run_outbox_state)state);
+}
+
+/* The outbox keeps no sentence, so after a restart or a failover the status has to tell. */
+static void detail_json(const struct callbacks_delivery *d, struct json_w *w)
+{
+    const struct run_outbox_entry *e = &d->entry;
+    char text[32] = "";
+
+    if (e->state != RUN_OUTBOX_DELIVERED && e->status != 0) {
+        (void)snprintf(text, sizeof text, "it answered %u", e->status);
+    }
+    json_kv_cstr(w, "detail",
+                 e->state == RUN_OUTBOX_OFF
+                     ? "it has answered 410 before: apply the job anew, or send this again"
+                 : d->detail[0] != '\0'            ? d->detail
+                 : e->status == 0 && e->tries != 0 ? "no answer came"
+                                                   : text);
+}
+
 static void delivery_json(const struct callbacks_delivery *d, struct json_w *w)
 {
+    const bool waits = d->entry.state == RUN_OUTBOX_WAITING;
+    char type[32];
+
+    (void)snprintf(type, sizeof type, "agent.run.%s", run_state_name((enum run_state)d->entry.end));
     json_w_obj(w);
     json_kv_cstr(w, "id", d->id);
     json_kv_str(w, "run", str_slice(str_of(d->id), 0, ULID_TEXT_LEN));
@@ -27,20 +59,19 @@ static void delivery_json(const struct callbacks_delivery *d, struct json_w *w)
     }
     json_kv_cstr(w, "url", d->url);
     json_kv_bool(w, "signed", d->secret[0] != '\0');
-    json_kv_cstr(w, "event", d->type);
-    json_kv_cstr(w, "state", callbacks_delivery_states[d->state]);
-    json_kv_u64(w, "tries", d->tries);
+    json_kv_cstr(w, "event", type);
+    json_kv_cstr(w, "state", state_name(d->entry.state));
+    json_kv_u64(w, "tries", d->entry.tries);
     json_w_key(w, "status");
-    if (d->status != 0) {
-        json_w_int(w, d->status);
+    if (d->entry.status != 0) {
+        json_w_int(w, d->entry.status);
     } else {
         json_w_null(w);
     }
-    json_kv_cstr(w, "detail", d->detail);
-    json_kv_time(w, "created_at", d->created_us);
-    json_kv_time(w, "next_at",
-                 d->state == CALLBACKS_DELIVERY_WAITING && d->flight == NULL ? d->due_us : 0);
-    json_kv_time(w, "done_at", d->done_us);
+    detail_json(d, w);
+    json_kv_time(w, "created_at", d->entry.ended_us);
+    json_kv_time(w, "next_at", waits && d->flight == NULL ? d->entry.at_us : 0);
+    json_kv_time(w, "done_at", waits ? 0 : d->entry.at_us);
     json_w_end(w);
 }
 
@@ -96,32 +127,47 @@ void callbacks_off_set(struct callbacks *c, const struct callbacks_delivery *d)
     list_push_back(&c->off_list, &o->link);
 }
 
-void callbacks_delivery_dirty(struct callbacks *c, struct callbacks_delivery *d)
+static void on_saved(void *arg, const struct run *run)
 {
-    if (list_empty(&d->dirty)) {
-        list_push_back(&c->dirty, &d->dirty);
+    struct callbacks_delivery *d = arg;
+
+    d->saving = scope_end(d->saving);
+    if (d->dirty) {
+        callbacks_delivery_save(d);
     }
 }
 
-void callbacks_delivery_free(struct callbacks_delivery *d)
+void callbacks_delivery_save(struct callbacks_delivery *d)
 {
-    list_remove(&d->link);
-    list_remove(&d->dirty);
-    mem_free(d->url);
-    mem_free(d->body);
-    mem_free(d);
+    struct node *n = d->c->node;
+
+    d->dirty = d->saving != NULL;
+    if (d->saving == NULL) {
+        d->saving = scope_of(base_open(&n->scope, 1, NULL));
+        triggers_outbox_change(n, d->saving, d->run, JOB_OUTBOX_MARK, &d->entry, 1, on_saved, d);
+    }
 }
 
-/* Forgets a finished delivery, and has its row removed. */
-static void callbacks_delivery_drop(struct callbacks *c, struct callbacks_delivery *d)
+void callbacks_delivery_forget(struct callbacks_delivery *d)
 {
-    struct callbacks_drop *x = base_alloc(&c->node->scope, sizeof *x, NULL);
+    struct callbacks *c = d->c;
 
-    memcpy(x->id, d->id, sizeof x->id);
-    list_init(&x->link);
-    list_push_back(&c->drops, &x->link);
+    REQUIRE(d->flight == NULL);
+    if (map_get(&c->runs, ulid_key(&d->run)) == d) {
+        struct callbacks_delivery *next =
+            LIST_ITEM(d->siblings.next, struct callbacks_delivery, siblings);
+        (void)map_remove(&c->runs, ulid_key(&d->run));
+        if (next != d && map_add(&c->runs, ulid_key(&next->run), next) != 0) {
+            base_out_of_memory("a call-back");
+        }
+    }
+    (void)scope_end(d->saving);
     (void)map_remove(&c->ids, str_of(d->id));
-    callbacks_delivery_free(d);
+    heap_remove(&c->due, &d->due);
+    list_remove(&d->siblings);
+    list_remove(&d->link);
+    mem_free(d->url);
+    mem_free(d);
 }
 
 /* Makes room for a delivery: the one that ended first is forgotten. */
@@ -132,8 +178,8 @@ static bool make_room(struct callbacks *c)
     }
     LIST_EACH (l, &c->over) {
         struct callbacks_delivery *d = LIST_ITEM(l, struct callbacks_delivery, link);
-        if (!d->saving) {
-            callbacks_delivery_drop(c, d);
+        if (d->saving == NULL) {
+            callbacks_delivery_forget(d);
             return true;
         }
     }
@@ -142,8 +188,8 @@ static bool make_room(struct callbacks *c)
 
 void callbacks_delivery_wait(struct callbacks *c, struct callbacks_delivery *d, int64_t due_us)
 {
-    d->state = CALLBACKS_DELIVERY_WAITING;
-    d->due_us = due_us;
+    d->entry.state = RUN_OUTBOX_WAITING;
+    d->entry.at_us = due_us;
     list_remove(&d->link);
     if (heap_push(&c->due, &d->due, (uint64_t)due_us) != 0) {
         base_out_of_memory("a call-back");
@@ -151,16 +197,15 @@ void callbacks_delivery_wait(struct callbacks *c, struct callbacks_delivery *d, 
 }
 
 void callbacks_delivery_over(struct callbacks *c, struct callbacks_delivery *d,
-                             enum callbacks_delivery_state state)
+                             enum run_outbox_state state)
 {
-    d->state = state;
-    d->due_us = 0;
-    d->done_us = sys_wall_us();
+    d->entry.state = (uint8_t)state;
+    d->entry.at_us = sys_wall_us();
     c->ended_total[state]++;
     list_remove(&d->link);
     list_push_back(&c->over, &d->link);
     char type[32];
-    (void)snprintf(type, sizeof type, "agent.callback.%s", callbacks_delivery_states[state]);
+    (void)snprintf(type, sizeof type, "agent.callback.%s", state_name(state));
     struct json_w *w = feed_event_begin(c->node, type, d->id, d->job);
     if (w != NULL) {
         delivery_json(d, w);
@@ -180,35 +225,76 @@ static uint64_t place_of(const struct callbacks *c, const char *url)
     return map_hash(c->ids.k0, c->ids.k1, text, (size_t)n);
 }
 
-/* NULL: there is no room, or it is there already. */
-struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const char *id,
-                                                  struct str url)
+struct callbacks_delivery *callbacks_delivery_find(const struct callbacks *c, struct ulid run,
+                                                   const struct run_outbox_entry *entry,
+                                                   char id[CALLBACKS_DELIVERY_ID_CAP])
 {
-    unsigned hidden = 0;
+    char run_id[ULID_TEXT_CAP];
 
-    if (map_get(&c->ids, str_of(id)) != NULL) {
-        return NULL;
-    }
-    if (!make_room(c)) {
-        c->dropped_total++;
-        if (log_limit_ok(&c->limit, loop_now_ms(c->node->loop), &hidden)) {
-            log_error("call-back %s is dropped: %d others wait already", id, CALLBACKS_MAX);
-        }
+    (void)snprintf(id, CALLBACKS_DELIVERY_ID_CAP, "%s.%u.%u", base_id_text(run, run_id),
+                   entry->attempt, entry->place % 100);
+    return map_get(&c->ids, str_of(id));
+}
+
+struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const struct run *run,
+                                                  const struct run_outbox_entry *entry,
+                                                  const struct trigger_callback *to)
+{
+    const bool waits = entry->state == RUN_OUTBOX_WAITING;
+
+    if (waits ? !make_room(c) : c->ids.len == CALLBACKS_MAX) {
         return NULL;
     }
     struct callbacks_delivery *d = mem_zalloc(sizeof *d);
-    if (d == NULL || (d->url = mem_strndup(url.p, url.n)) == NULL) {
+    if (d == NULL || (d->url = mem_strndup(to->url, strlen(to->url))) == NULL) {
         base_out_of_memory("a call-back");
     }
     list_init(&d->link);
-    list_init(&d->dirty);
+    list_init(&d->siblings);
     heap_node_init(&d->due);
-    (void)str_copy(d->id, sizeof d->id, str_of(id));
+    d->c = c;
+    d->run = run->id;
+    d->entry = *entry;
+    d->revision = run->revision;
     d->place = place_of(c, d->url);
-    if (map_add(&c->ids, str_of(d->id), d) != 0) {
+    (void)callbacks_delivery_find(c, run->id, entry, d->id);
+    (void)str_copy(d->job, sizeof d->job, str_of(run->job));
+    (void)str_copy(d->secret, sizeof d->secret, str_of(to->secret));
+    struct callbacks_delivery *first = map_get(&c->runs, ulid_key(&d->run));
+    if (first != NULL) {
+        list_push_back(&first->siblings, &d->siblings);
+    }
+    if (map_add(&c->ids, str_of(d->id), d) != 0 ||
+        (first == NULL && map_add(&c->runs, ulid_key(&d->run), d) != 0)) {
         base_out_of_memory("a call-back");
     }
+    if (waits) {
+        callbacks_delivery_wait(c, d, entry->at_us != 0 ? entry->at_us : sys_wall_us());
+    } else {
+        list_push_back(&c->over, &d->link);
+    }
     return d;
+}
+
+void callbacks_applied(struct node *n, const char *job)
+{
+    struct callbacks *c = n->callbacks;
+
+    LIST_EACH_SAFE (l, &c->off_list) {
+        struct callbacks_off *o = LIST_ITEM(l, struct callbacks_off, link);
+        size_t len = strlen(job);
+        if (strncmp(o->key, job, len) == 0 && o->key[len] == '\n') {
+            callbacks_off_free(c, o);
+        }
+    }
+    /* An entry that still says GONE would switch the receiver off again at the next start. */
+    LIST_EACH (l, &c->over) {
+        struct callbacks_delivery *d = LIST_ITEM(l, struct callbacks_delivery, link);
+        if (d->entry.state == RUN_OUTBOX_GONE && strcmp(d->job, job) == 0) {
+            d->entry.state = RUN_OUTBOX_FAILED;
+            callbacks_delivery_save(d);
+        }
+    }
 }
 
 void callbacks_deliveries_retain(struct callbacks *c)
@@ -217,11 +303,11 @@ void callbacks_deliveries_retain(struct callbacks *c)
 
     LIST_EACH_SAFE (l, &c->over) {
         struct callbacks_delivery *d = LIST_ITEM(l, struct callbacks_delivery, link);
-        if (d->done_us >= before) {
+        if (d->entry.at_us >= before) {
             return;
         }
-        if (!d->saving) {
-            callbacks_delivery_drop(c, d);
+        if (d->saving == NULL) {
+            callbacks_delivery_forget(d);
         }
     }
 }
@@ -254,7 +340,7 @@ void callbacks_list(struct node *n, struct str job, struct str state, size_t lim
     }
     while ((d = map_next(&c->ids, &pos)) != NULL) {
         if (run_filter_has_job(job, str_of(d->job)) &&
-            (state.n == 0 || str_eqs(state, callbacks_delivery_states[d->state]))) {
+            (state.n == 0 || str_eqs(state, state_name(d->entry.state)))) {
             found[len++] = d;
         }
     }
@@ -286,8 +372,8 @@ const char *callbacks_job_of(const struct node *n, struct str id)
 
 bool callbacks_state_ok(struct str state)
 {
-    for (size_t i = 0; i < CALLBACKS_DELIVERY_STATES; i++) {
-        if (str_eqs(state, callbacks_delivery_states[i])) {
+    for (unsigned i = 0; i < RUN_OUTBOX_STATES; i++) {
+        if (str_eqs(state, state_name(i))) {
             return true;
         }
     }
@@ -306,20 +392,19 @@ void callbacks_retry(struct node *n, struct str id, answer_text_fn *fn, void *ar
                      STR_ARG(str_slice(id, 0, 60)));
         return;
     }
-    if (d->flight != NULL || !d->stored) {
+    if (d->flight != NULL) {
         query_refuse(q, ANSWER_CONFLICT, "it is being sent");
         return;
     }
     heap_remove(&c->due, &d->due);
     callbacks_off_free(c, callbacks_off_find(c, d->job, d->url));
-    d->tries = 0;
-    d->done_us = 0;
+    d->entry.tries = 0;
     callbacks_delivery_wait(c, d, sys_wall_us());
-    callbacks_delivery_dirty(c, d);
+    callbacks_delivery_save(d);
     json_w_init(&w, &q->text, false);
     delivery_json(d, &w);
     query_text(q);
-    scope_timer_start(&n->scope, &c->timer, 0, 0, callbacks_on_timer, c);
+    callbacks_pump_soon(c);
 }
 
 void callbacks_metrics(struct node *n, struct buf *out)
@@ -337,9 +422,9 @@ void callbacks_metrics(struct node *n, struct buf *out)
                    "# HELP agent_callbacks_total Call-backs that are over, by how they ended.\n"
                    "# TYPE agent_callbacks_total counter\n",
                    waiting);
-    for (size_t i = CALLBACKS_DELIVERY_DELIVERED; i < CALLBACKS_DELIVERY_STATES; i++) {
-        (void)buf_addf(out, "agent_callbacks_total{state=\"%s\"} %llu\n",
-                       callbacks_delivery_states[i], (unsigned long long)c->ended_total[i]);
+    for (unsigned i = RUN_OUTBOX_DELIVERED; i < RUN_OUTBOX_STATES; i++) {
+        (void)buf_addf(out, "agent_callbacks_total{state=\"%s\"} %llu\n", state_name(i),
+                       (unsigned long long)c->ended_total[i]);
     }
     (void)buf_addf(out,
                    "agent_callbacks_total{state=\"dropped\"} %llu\n"

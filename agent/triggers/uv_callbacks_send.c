@@ -1,13 +1,21 @@
 /* Call-backs out: sending. */
 #include <errno.h>
+#include <fcntl.h>
 #include <netinet/in.h>
 #include <stdio.h>
 
+#include "agent/base/event.h"
+#include "agent/triggers/cloudevent.h"
 #include "agent/triggers/uv_callbacks_internal.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { LOOK_MS = 60 * 1000 }; /* the longest wait of the timer: the wall clock may be set */
+enum {
+    LOOK_MS = 60 * 1000, /* the longest wait of the timer: the wall clock may be set */
+    AUTHORITIES_MAX = 4 << 20,
+};
+
+static void pump(struct callbacks *c);
 
 /* A host has room again: the next delivery to it may go. */
 static void unblock(struct callbacks *c, uint64_t place)
@@ -15,7 +23,7 @@ static void unblock(struct callbacks *c, uint64_t place)
     LIST_EACH (l, &c->blocked) {
         struct callbacks_delivery *d = LIST_ITEM(l, struct callbacks_delivery, link);
         if (d->place == place) {
-            callbacks_delivery_wait(c, d, d->due_us);
+            callbacks_delivery_wait(c, d, d->entry.at_us);
             return;
         }
     }
@@ -30,19 +38,43 @@ static void judged(struct callbacks *c, struct callbacks_delivery *d,
     if (verdict == TRIGGER_CALLBACK_DELIVERED) {
         d->detail[0] = '\0';
         callbacks_off_free(c, callbacks_off_find(c, d->job, d->url));
-        callbacks_delivery_over(c, d, CALLBACKS_DELIVERY_DELIVERED);
+        callbacks_delivery_over(c, d, RUN_OUTBOX_DELIVERED);
     } else if (verdict == TRIGGER_CALLBACK_GONE) {
         callbacks_off_set(c, d);
-        callbacks_delivery_over(c, d, CALLBACKS_DELIVERY_GONE);
+        callbacks_delivery_over(c, d, RUN_OUTBOX_GONE);
         log_warn("call-back %s: %s answers 410: it is told of no more runs of '%s' until the job "
                  "is applied anew",
                  d->id, d->url, d->job);
-    } else if (final ||
-               !trigger_callback_next(d->tries, sys_random_u64(), f->retry_after_s, &wait_ms)) {
-        callbacks_delivery_over(c, d, CALLBACKS_DELIVERY_FAILED);
+    } else if (final || !trigger_callback_next(d->entry.tries, sys_random_u64(), f->retry_after_s,
+                                               &wait_ms)) {
+        callbacks_delivery_over(c, d, RUN_OUTBOX_FAILED);
         log_warn("call-back %s to %s has failed: %s", d->id, d->url, d->detail);
     } else {
         callbacks_delivery_wait(c, d, sys_wall_us() + (int64_t)wait_ms * 1000);
+    }
+}
+
+static void flight_end(struct callbacks_flight *f)
+{
+    f->d->flight = NULL;
+    f->c->flying--;
+    list_remove(&f->link);
+    (void)scope_end(scope_of(f));
+    unblock(f->c, f->d->place);
+}
+
+void callbacks_let_go(struct node *n, struct ulid run)
+{
+    struct callbacks *c = n->callbacks;
+    struct callbacks_delivery *d;
+
+    while ((d = map_get(&c->runs, ulid_key(&run))) != NULL) {
+        if (d->flight != NULL) {
+            flight_end(d->flight);
+        }
+        unblock(c, d->place); /* d may have been the next one to its host */
+        callbacks_delivery_forget(d);
+        callbacks_pump_soon(c);
     }
 }
 
@@ -52,20 +84,16 @@ static void landed(struct callbacks_flight *f, bool final, const char *detail)
     struct callbacks *c = f->c;
     struct callbacks_delivery *d = f->d;
 
-    d->tries++;
-    d->status = f->status;
+    d->entry.tries++;
+    d->entry.status = (uint16_t)f->status;
     c->answers_total[f->status >= 100 && f->status < 600 ? f->status / 100 : 0]++;
     (void)str_copy(d->detail, sizeof d->detail,
                    str_slice(str_of(detail), 0, CALLBACKS_DELIVERY_DETAIL_CAP - 1));
     judged(c, d, f, final);
-    log_debug("call-back %s, try %u: %d %s", d->id, d->tries, d->status, d->detail);
-    callbacks_delivery_dirty(c, d);
-    d->flight = NULL;
-    c->flying--;
-    list_remove(&f->link);
-    (void)scope_end(scope_of(f));
-    unblock(c, d->place);
-    callbacks_pump(c);
+    log_debug("call-back %s, try %u: %d %s", d->id, d->entry.tries, d->entry.status, d->detail);
+    callbacks_delivery_save(d);
+    flight_end(f);
+    pump(c);
 }
 
 static void on_head(void *arg, struct http_call *call, const struct http1_head *head)
@@ -101,22 +129,16 @@ static void on_done(void *arg, struct http_call *call, int rc, int status, const
 /* What OpenFaaS' receivers read, and the run's trace. */
 static void headers_of_run(const struct callbacks_flight *f, struct http_call *call)
 {
-    AUTO_JSON struct json_doc *doc = NULL;
+    const struct run *run = &f->body->run;
     struct run_trace trace;
-    struct run run;
     uint64_t us;
 
     http_call_headerf(call, "X-Call-Id", "%.26s", f->d->id);
-    http_call_header(call, "X-Function-Status",
-                     strcmp(f->d->type, "agent.run.succeeded") == 0 ? "200" : "500");
-    if (json_parse(f->read->body.data, f->read->body.len, NULL, &doc, NULL) != 0 ||
-        run_from_json(json_get(json_root(doc), "data"), &run, NULL) != 0) {
-        return;
-    }
-    if (run_time_us(&run, &us)) {
+    http_call_header(call, "X-Function-Status", run->state == RUN_SUCCEEDED ? "200" : "500");
+    if (run_time_us(run, &us)) {
         http_call_headerf(call, "X-Duration-Seconds", "%.6f", (double)us / 1e6);
     }
-    run_trace_of(&run, &trace);
+    run_trace_of(run, &trace);
     if (trace.parent[0] != '\0') {
         http_call_header(call, "traceparent", trace.parent);
     }
@@ -135,7 +157,7 @@ static int sign(struct callbacks_flight *f, int64_t now_s, struct buf *out, stru
     }
     rc = cluster_secret_get(f->c->node, str_of(f->d->secret), &secret, e);
     rc = rc == 0 ? trigger_callback_sign(buf_str(&secret), str_of(f->d->id), now_s,
-                                         buf_str(&f->read->body), out, e)
+                                         buf_str(&f->body->text), out, e)
                  : rc;
     if (secret.data != NULL) {
         mem_wipe(secret.data, secret.cap);
@@ -156,7 +178,7 @@ static void flight_go(void *arg)
     char target[TRIGGER_URL_MAX + 2];
     struct err e = { 0 };
     int64_t now_s = sys_wall_us() / 1000000;
-    int rc = f->read->rc;
+    int rc = buf_error(&f->body->text);
 
     if (f->url.tls && c->tls == NULL) {
         rc = err_say(&e, -ENOENT, "no authorities for https: %s", err_text(&c->tls_error));
@@ -183,10 +205,123 @@ static void flight_go(void *arg)
         http_call_header(call, "webhook-signature", buf_cstr(&signature));
     }
     headers_of_run(f, call);
-    http_call_body(call, f->read->body.data, f->read->body.len);
+    http_call_body(call, f->body->text.data, f->body->text.len);
     http_call_deadline(call, c->node->settings.callbacks.timeout_ms);
     http_call_send(call);
 }
+
+/* ---- the body ---- */
+
+int callbacks_authorities(const char *file, struct tls_context **ret, struct err *e)
+{
+    AUTO_BUF struct buf text = BUF_INIT(AUTHORITIES_MAX);
+    int rc = sys_read_file(AT_FDCWD, file, AUTHORITIES_MAX, &text, e);
+    const struct tls_config config = { .foreign = true, .ca = buf_str(&text) };
+
+    return rc == 0 ? tls_context_new(&config, ret, e) : rc;
+}
+
+static void trust_work(void *p)
+{
+    struct callbacks_trust *job = p;
+
+    (void)callbacks_authorities(CALLBACKS_SYSTEM_CA, &job->tls, &job->error);
+}
+
+static void trust_read(void *arg)
+{
+    struct callbacks *c = arg;
+
+    c->tls = TAKE(c->trust->tls);
+    c->tls_error = c->trust->error;
+}
+
+/* Receivers know an event by source and id, so the source is the same at every node that sends. */
+static void body_work(void *p)
+{
+    struct callbacks_body *job = p;
+    char source[RUN_NODE_CAP + 16];
+    char type[32];
+    char id[ULID_TEXT_CAP];
+    struct json_w w;
+    const struct event_head head = { .id = job->id,
+                                     .source = source,
+                                     .type = type,
+                                     .subject = id,
+                                     .job = job->run.job,
+                                     .time_us = job->run.ended_us };
+
+    ulid_format(job->run.id, id);
+    (void)snprintf(source, sizeof source, "/v1/nodes/%s", job->run.entry_node);
+    (void)snprintf(type, sizeof type, "agent.run.%s",
+                   run_state_name((enum run_state)job->run.state));
+    json_w_init(&w, &job->text, false);
+    event_open(&w, &head);
+    run_to_json(&w, &job->run);
+    json_w_end(&w);
+}
+
+static void body_job_release(void *p)
+{
+    buf_release(&((struct callbacks_body *)p)->text);
+}
+
+static void body_make(struct callbacks_flight *f)
+{
+    struct callbacks *c = f->c;
+
+    if (f->url.tls && c->tls == NULL && c->trust != NULL) {
+        SCOPE_WORK_IN(&c->queue, &c->trust, trust_work, trust_read, c);
+    }
+    SCOPE_WORK_IN(&c->queue, &f->body, body_work, flight_go, f);
+}
+
+/* Earlier attempts are not replicated: after a failover only the entry tells of such an end. */
+static void on_attempts(void *arg, int status, const struct run *runs, size_t len, bool more)
+{
+    struct callbacks_flight *f = arg;
+    const struct run_outbox_entry *entry = &f->d->entry;
+    struct run *run = &f->body->run;
+
+    if (run_is_ended(run)) {
+        run_before_end(run);
+    }
+    run->attempt = entry->attempt;
+    run->state = entry->end;
+    run->ended_us = entry->ended_us;
+    run->placed_us = run->preparing_us = run->started_us = 0;
+    for (size_t i = 0; i < len; i++) {
+        if (runs[i].attempt == entry->attempt) {
+            *run = runs[i];
+        }
+    }
+    body_make(f);
+}
+
+static void on_record(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct callbacks_flight *f = arg;
+
+    if (status == -ENOENT) {
+        callbacks_let_go(f->c->node, f->d->run);
+        return;
+    }
+    if (status != 0) {
+        landed(f, false, "its run could not be read from the store");
+        return;
+    }
+    f->body = base_alloc(scope_of(f), sizeof *f->body, body_job_release);
+    f->body->run = *run;
+    memcpy(f->body->id, f->d->id, sizeof f->body->id);
+    buf_init(&f->body->text, CALLBACKS_BODY_MAX);
+    if (run->attempt == f->d->entry.attempt) {
+        body_make(f);
+    } else { /* a user has retried the run since */
+        base_asked(job_store_attempts(f->c->node->store, scope_of(f), run->id, on_attempts, f));
+    }
+}
+
+/* ---- what is due ---- */
 
 static unsigned flying_to(const struct callbacks *c, uint64_t place)
 {
@@ -207,24 +342,40 @@ static void flight_begin(struct callbacks *c, struct callbacks_delivery *d)
     d->flight = f;
     list_push_back(&c->flights, &f->link);
     c->flying++;
-    callbacks_flight_read(f, flight_go);
+    (void)trigger_callback_url(str_of(d->url), &f->url, NULL); /* the document's parser took it */
+    base_asked(job_store_get_record(c->node->store, scope_of(f), d->run, on_record, f));
+}
+
+/* Has its receiver answered 410 to this revision of the job, or to a later one? */
+static bool is_off(const struct callbacks *c, const struct callbacks_delivery *d)
+{
+    const struct callbacks_off *o =
+        d->entry.tries == 0 ? callbacks_off_find(c, d->job, d->url) : NULL;
+
+    return o != NULL && o->revision >= d->revision;
+}
+
+static void on_timer(void *arg)
+{
+    callbacks_deliveries_retain(arg);
+    pump(arg);
+}
+
+void callbacks_pump_soon(struct callbacks *c)
+{
+    scope_timer_start(&c->node->scope, &c->timer, 0, 0, on_timer, c);
 }
 
 static void timer_set(struct callbacks *c, int64_t now_us)
 {
     const struct heap_node *first = heap_min(&c->due);
-    uint64_t now = loop_now_ms(c->node->loop);
     uint64_t ms = LOOK_MS;
 
     if (first != NULL && c->flying < CALLBACKS_FLYING) {
         int64_t left = (int64_t)first->key - now_us;
         ms = left <= 0 ? 0 : left / 1000 + 1 < LOOK_MS ? (uint64_t)left / 1000 + 1 : LOOK_MS;
     }
-    if (c->again_ms != 0) {
-        uint64_t left = c->again_ms > now ? c->again_ms - now : 0;
-        ms = left < ms ? left : ms;
-    }
-    scope_timer_start(&c->node->scope, &c->timer, ms, 0, callbacks_on_timer, c);
+    scope_timer_start(&c->node->scope, &c->timer, ms, 0, on_timer, c);
 }
 
 /* Later than any wait is long: the clock has been set back since. */
@@ -234,10 +385,13 @@ static bool is_due(int64_t due_us, int64_t now_us)
 }
 
 /* Sends what is due, as far as there is room. */
-void callbacks_pump(struct callbacks *c)
+static void pump(struct callbacks *c)
 {
     int64_t now_us = sys_wall_us();
 
+    if (!c->loaded) {
+        return; /* it is not known yet which receivers are switched off */
+    }
     while (c->flying < CALLBACKS_FLYING) {
         struct heap_node *first = heap_min(&c->due);
         if (first == NULL || !is_due((int64_t)first->key, now_us)) {
@@ -245,22 +399,17 @@ void callbacks_pump(struct callbacks *c)
         }
         struct callbacks_delivery *d = CONTAINER_OF(first, struct callbacks_delivery, due);
         heap_remove(&c->due, first);
-        if (flying_to(c, d->place) >= CALLBACKS_TO_ONE) {
+        if (is_off(c, d)) {
+            callbacks_delivery_over(c, d, RUN_OUTBOX_OFF);
+            callbacks_delivery_save(d);
+            unblock(c, d->place);
+        } else if (flying_to(c, d->place) >= CALLBACKS_TO_ONE) {
             list_push_back(&c->blocked, &d->link);
         } else {
             flight_begin(c, d);
         }
     }
-    callbacks_save(c);
     timer_set(c, now_us);
-}
-
-void callbacks_on_timer(void *arg)
-{
-    struct callbacks *c = arg;
-
-    callbacks_deliveries_retain(c);
-    callbacks_pump(c);
 }
 
 bool callbacks_may_connect(void *arg, const struct sockaddr *to)

@@ -6,8 +6,8 @@
  *   "JOB/after:PLACE:K"    " RUN": the end of the K-th job that counts
  *   "JOB/after:PLACE:16"   those that the last start was for, the latest first: they are over
  *
- * The node of the latest end starts the job, and owes that in its own store as it does any other.
- * An end is owed there, too, until it is over: a power cut may take its row.
+ * The node of the latest end starts the job. The outbox entry of each end waits until its round is
+ * over: a power cut may take its row, and a node may die before it has seen the other rows.
  */
 #include <stdio.h>
 
@@ -24,7 +24,7 @@ _Static_assert(OVER == 16, "a row's key");
 /* What the rows of one `after` say. */
 struct ends {
     struct trigger_after_count count; /* those that are not over */
-    struct job_owed v[TRIGGER_AFTER_JOBS_MAX];
+    struct triggers_follower v[TRIGGER_AFTER_JOBS_MAX];
     bool ours[OVER + 1]; /* told by this node */
     size_t last;         /* the latest */
     char over[OVER_CAP];
@@ -45,40 +45,33 @@ static const char *over_at(const struct ends *e, struct ulid run)
     return strstr(e->over, end_text(run, text));
 }
 
-/* What ends owe that a job waits for together. */
-static void triggers_fan_key(char dst[JOB_OWED_KEY_CAP], const char *job, size_t place)
-{
-    (void)snprintf(dst, JOB_OWED_KEY_CAP, "after:%s:%zu", job, place);
-}
-
-void triggers_owed_name(const struct trigger_entry *x, size_t place, const char *prior,
-                        struct job_owed *o)
+void triggers_follower_name(const struct trigger_entry *x, size_t place, const char *prior,
+                            struct triggers_follower *f)
 {
     char id[ULID_TEXT_CAP];
+    char retries[16] = "";
 
-    (void)str_copy(o->job, sizeof o->job, str_of(x->name));
-    (void)str_copy(o->prior, sizeof o->prior, str_of(prior));
-    o->place = (uint32_t)place;
-    ulid_format(o->run, id);
-    (void)snprintf(o->key, sizeof o->key, "after:%s:%zu:%s", x->name, place, id);
-    if (x->set->after[place].jobs_len > 1) {
-        triggers_fan_key(o->together, x->name, place);
-    } else {
-        memcpy(o->together, o->key, sizeof o->together);
+    (void)str_copy(f->job, sizeof f->job, str_of(x->name));
+    (void)str_copy(f->prior, sizeof f->prior, str_of(prior));
+    f->place = (uint32_t)place;
+    if (f->user_retries != 0) {
+        (void)snprintf(retries, sizeof retries, ":%u", f->user_retries % 100000);
     }
+    (void)snprintf(f->key, sizeof f->key, "after:%s:%u:%s%s", x->name, f->place,
+                   base_id_text(f->run, id), retries);
 }
 
-static struct str row_key(char dst[JOB_OWED_KEY_CAP], const struct trigger_entry *x, size_t place,
+static struct str row_key(char dst[TRIGGERS_KEY_CAP], const struct trigger_entry *x, size_t place,
                           size_t k)
 {
-    (void)snprintf(dst, JOB_OWED_KEY_CAP, "%s/after:%zu:%zu", x->name, place, k);
+    (void)snprintf(dst, TRIGGERS_KEY_CAP, "%s/after:%zu:%zu", x->name, place, k);
     return str_of(dst);
 }
 
 static bool row_get(const struct node *n, const struct trigger_entry *x, size_t place, size_t k,
                     struct ends *e, struct table_row_view *row)
 {
-    char key[JOB_OWED_KEY_CAP];
+    char key[TRIGGERS_KEY_CAP];
 
     if (!table_get(table_core(n->table), TABLE_SCHEDULE, STR(""), row_key(key, x, place, k), row)) {
         return false;
@@ -90,7 +83,7 @@ static bool row_get(const struct node *n, const struct trigger_entry *x, size_t 
 static void row_put(struct node *n, const struct trigger_entry *x, size_t place, size_t k,
                     const char *value)
 {
-    char key[JOB_OWED_KEY_CAP];
+    char key[TRIGGERS_KEY_CAP];
     struct err err = { 0 };
 
     n->triggers->recording = true;
@@ -112,14 +105,14 @@ static void ends_read(const struct node *n, const struct trigger_entry *x, size_
         (void)str_copy(e->over, sizeof e->over, row.value);
     }
     for (size_t k = 0; k < a->jobs_len; k++) {
-        struct job_owed *o = &e->v[k];
+        struct triggers_follower *o = &e->v[k];
         if (!row_get(n, x, place, k, e, &row) ||
             ulid_parse(str_slice(row.value, 1, ULID_TEXT_LEN), &o->run) != 0 ||
             over_at(e, o->run) != NULL) {
             continue;
         }
         o->succeeded = a->on != TRIGGER_AFTER_FAILED;
-        triggers_owed_name(x, place, a->jobs[k], o);
+        triggers_follower_name(x, place, a->jobs[k], o);
         e->count.seen |= UINT64_C(1) << k;
         e->count.runs[k] = o->run;
         if (row.clock >= latest) {
@@ -129,11 +122,9 @@ static void ends_read(const struct node *n, const struct trigger_entry *x, size_
     }
 }
 
-/* From here on the job is owed for all ends of this round, whatever the next one counts. over:
- * those ends. Two nodes may each take theirs for the latest, when one of them was away: both know
- * the run by the same end, the one with the lowest id, so that it comes once. */
-static void owe_start(struct node *n, const struct trigger_entry *x, const struct job_owed *end,
-                      const char *over, struct job_owed *ret)
+/* over: the ends of the round. Two nodes may each take theirs for the latest, when one of them was
+ * away: both know the run by the same end, the one with the lowest id, so that it comes once. */
+static void name_start(const char *over, struct triggers_follower *f)
 {
     struct str rest = str_of(over);
     struct str lowest = { 0 };
@@ -144,17 +135,11 @@ static void owe_start(struct node *n, const struct trigger_entry *x, const struc
             lowest = id;
         }
     }
-    *ret = *end;
-    (void)snprintf(ret->key, sizeof ret->key, "after:%s:%u:%.*s", x->name, end->place,
-                   STR_ARG(lowest));
-    memcpy(ret->together, ret->key, sizeof ret->together);
-    base_asked(job_store_owe(n->store, JOB_OWED_TOGETHER, str_of(end->together), ret, 1));
+    (void)snprintf(f->key, sizeof f->key, "after:%s:%u:%.*s", f->job, f->place, STR_ARG(lowest));
 }
 
-/* Have all ended, and the latest here? Then the next round begins. ret NULL: the job is on its way
- * already. */
-static bool all_came(struct node *n, const struct trigger_entry *x, size_t place,
-                     struct job_owed *ret)
+bool triggers_fan_all_came(struct node *n, const struct trigger_entry *x, size_t place,
+                           struct triggers_follower *ret)
 {
     AUTO_BUF struct buf over = BUF_INIT(OVER_CAP);
     const size_t len = x->set->after[place].jobs_len;
@@ -168,113 +153,100 @@ static bool all_came(struct node *n, const struct trigger_entry *x, size_t place
     for (size_t i = 0; i < len; i++) {
         (void)buf_adds(&over, end_text(e.v[(e.last + i) % len].run, text));
     }
-    if (ret != NULL) {
-        owe_start(n, x, &e.v[e.last], buf_cstr(&over), ret);
-    }
+    *ret = e.v[e.last];
+    name_start(buf_cstr(&over), ret);
     row_put(n, x, place, OVER, buf_cstr(&over));
     return true;
 }
 
-void triggers_fan_started(struct node *n, const struct trigger_entry *x, const struct job_owed *o)
+/* When a later round has replaced the row of this one, the run is known by this end. */
+void triggers_fan_completed(struct node *n, const struct trigger_entry *x,
+                            struct triggers_follower *f)
 {
-    AUTO_BUF struct buf over = BUF_INIT(OVER_CAP);
-    const struct trigger_after *a = &x->set->after[o->place];
-    char text[END_CAP];
+    struct triggers_follower start;
     struct ends e;
 
-    if (all_came(n, x, o->place, NULL)) {
-        return;
+    ends_read(n, x, f->place, &e);
+    if (over_at(&e, f->run) != NULL) {
+        name_start(e.over, f);
+    } else if (triggers_fan_counts(n, x, f) && triggers_fan_all_came(n, x, f->place, &start)) {
+        memcpy(f->key, start.key, sizeof f->key);
     }
-    ends_read(n, x, o->place, &e);
-    if (over_at(&e, o->run) != NULL || strcmp(e.over, end_text(o->run, text)) > 0) {
-        return; /* this round is over, or a later one */
-    }
-    /* The cut took the round's last rows. What it left must not count for the next round: neither
-     * this round's ends, nor the last round's, which those were to replace. */
-    (void)buf_adds(&over, text);
-    for (size_t k = 0; k < a->jobs_len; k++) {
-        const bool counts = (e.count.seen >> k & 1) != 0;
-        if (counts && !e.ours[k]) {
-            continue; /* it may be of the next round */
-        }
-        if (strcmp(a->jobs[k], o->prior) == 0) {
-            row_put(n, x, o->place, k, end_text(o->run, text));
-        } else if (counts || over_at(&e, e.v[k].run) != NULL) {
-            (void)buf_adds(&over, end_text(e.v[k].run, text));
-        }
-    }
-    row_put(n, x, o->place, OVER, buf_cstr(&over));
 }
 
-bool triggers_fan_came(struct node *n, const struct trigger_entry *x, const struct job_owed *o,
-                       bool earlier, struct job_owed *ret)
+bool triggers_fan_counts(const struct node *n, const struct trigger_entry *x,
+                         const struct triggers_follower *f)
 {
-    const struct trigger_after *a = &x->set->after[o->place];
+    struct ends e;
+
+    ends_read(n, x, f->place, &e);
+    for (size_t k = 0; k < x->set->after[f->place].jobs_len; k++) {
+        if ((e.count.seen >> k & 1) != 0 && ulid_eq(e.v[k].run, f->run)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+enum triggers_fan_verdict triggers_fan_came(struct node *n, const struct trigger_entry *x,
+                                            struct triggers_follower *f, bool earlier)
+{
+    const struct trigger_after *a = &x->set->after[f->place];
+    struct triggers_follower start;
     char text[END_CAP];
     struct ends e;
 
-    ends_read(n, x, o->place, &e);
-    const char *over = over_at(&e, o->run);
-    if (earlier && over == e.over && e.ours[OVER]) {
-        owe_start(n, x, o, e.over, ret); /* the cut came between the row and the store */
-        return true;
+    ends_read(n, x, f->place, &e);
+    const char *over = over_at(&e, f->run);
+    if (earlier && over == e.over) {
+        name_start(e.over, f); /* its node was cut off between the row and the start */
+        return TRIGGERS_FAN_START;
     }
     bool is_late = over != NULL;
     for (size_t k = 0; k < a->jobs_len; k++) {
         /* The others went on with later runs while this node was away. */
-        is_late = is_late || (earlier && strcmp(a->jobs[k], o->prior) == 0 &&
-                              memcmp(e.v[k].run.b, o->run.b, sizeof o->run.b) > 0);
+        is_late = is_late || (earlier && strcmp(a->jobs[k], f->prior) == 0 &&
+                              memcmp(e.v[k].run.b, f->run.b, sizeof f->run.b) > 0);
     }
-    if (is_late || trigger_after_end(a, o->prior, o->run, &e.count) == TRIGGER_AFTER_AGAIN) {
-        base_asked(job_store_owe(n->store, JOB_OWED_KEY, str_of(o->key), NULL, 0));
-        return false;
+    if (is_late || trigger_after_end(a, f->prior, f->run, &e.count) == TRIGGER_AFTER_AGAIN) {
+        return TRIGGERS_FAN_SURPLUS;
     }
     for (size_t k = 0; k < a->jobs_len; k++) {
-        if (strcmp(a->jobs[k], o->prior) == 0) {
-            row_put(n, x, o->place, k, end_text(o->run, text));
+        if (strcmp(a->jobs[k], f->prior) == 0) {
+            row_put(n, x, f->place, k, end_text(f->run, text));
         }
     }
-    return all_came(n, x, o->place, ret);
+    if (!triggers_fan_all_came(n, x, f->place, &start)) {
+        return TRIGGERS_FAN_COUNTED;
+    }
+    memcpy(f->key, start.key, sizeof f->key);
+    return TRIGGERS_FAN_START;
 }
 
-bool triggers_fan_row(struct node *n, struct str key, struct job_owed *ret)
+const struct trigger_entry *triggers_fan_of_row(const struct node *n, struct str key,
+                                                size_t *ret_place)
 {
-    char together[JOB_OWED_KEY_CAP];
     struct str job;
     struct str text;
     uint64_t place;
-    size_t len = 0;
-    struct ends e;
 
     if (!str_split(&key, '/', &job) || !str_split(&key, ':', &text) || !str_eqs(text, "after") ||
         !str_split(&key, ':', &text) || str_u64(text, &place) != 0) {
-        return false;
+        return NULL;
     }
     const struct trigger_entry *x = triggers_entry(n, job);
     if (x == NULL || place >= x->set->after_len || x->set->after[place].jobs_len == 1) {
-        return false;
+        return NULL;
     }
-    if (str_eqs(key, "16")) {
-        /* Of this node's ends those are still owed that are not over. */
-        ends_read(n, x, place, &e);
-        for (size_t k = 0; k < x->set->after[place].jobs_len; k++) {
-            if ((e.count.seen >> k & 1) != 0 && e.ours[k]) {
-                e.v[len++] = e.v[k];
-            }
-        }
-        triggers_fan_key(together, x->name, place);
-        base_asked(job_store_owe(n->store, JOB_OWED_TOGETHER, str_of(together), e.v, len));
-    }
-    return all_came(n, x, place, ret);
+    *ret_place = (size_t)place;
+    return x;
 }
 
 void triggers_fan_drop(struct node *n, const struct trigger_entry *x, size_t place)
 {
-    char key[JOB_OWED_KEY_CAP];
+    char key[TRIGGERS_KEY_CAP];
 
     for (size_t k = 0; k <= OVER; k++) {
         (void)table_remove(n->table, TABLE_SCHEDULE, row_key(key, x, place, k), NULL, NULL, NULL);
     }
-    triggers_fan_key(key, x->name, place);
-    base_asked(job_store_owe(n->store, JOB_OWED_TOGETHER, str_of(key), NULL, 0));
 }

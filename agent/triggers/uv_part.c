@@ -4,8 +4,73 @@
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/sys/sys.h"
 
+/* ---- the outbox of an end ---- */
+
+struct ending {
+    struct node *node;
+    job_store_run_fn *fn;
+    void *arg;
+};
+
+/* The entries are taken up first: fn() drops the run's document from memory. */
+static void on_end(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    const struct ending *x = arg;
+    char id[ULID_TEXT_CAP];
+
+    if (status == 0 && run->outbox.len != 0) {
+        triggers_after_take(x->node, run, false);
+        callbacks_take(x->node, run);
+    }
+    if (status == 0 && run->outbox.len == RUN_OUTBOX_MAX &&
+        run->outbox.entries[0].state == RUN_OUTBOX_WAITING) {
+        log_warn("the outbox of run %s is full: what its oldest ends still have to set off may be "
+                 "lost when this node stops",
+                 base_id_text(run->id, id));
+    }
+    x->fn(x->arg, status, run, spec);
+}
+
+static void store_end(struct node *n, struct scope *scope, const struct run *run,
+                      job_store_run_fn *fn, void *arg)
+{
+    struct run_outbox_entry entries[RUN_OUTBOX_FOLLOWERS_MAX + 1 + TRIGGER_CALLBACKS_MAX];
+    struct ending *x = base_alloc(scope, sizeof *x, NULL);
+    size_t len = 0;
+
+    _Static_assert(ARRAY_LEN(entries) <= RUN_OUTBOX_MAX, "an outbox has room for a whole end");
+    *x = (struct ending){ .node = n, .fn = fn, .arg = arg };
+    if (!run_is_of_batch(run)) { /* a batch is one end */
+        len = triggers_after_entries(n, run, entries);
+        len += callbacks_entries(n, run, entries + len);
+    }
+    base_asked(job_store_end_run(n->store, scope, run, entries, len, on_end, x));
+}
+
+static void take_outbox(struct node *n, const struct run *run)
+{
+    triggers_after_take(n, run, true);
+    callbacks_take(n, run);
+}
+
+static void on_let_go_record(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    if (status == 0) {
+        take_outbox(arg, run);
+    }
+}
+
+/* The run may still be this node's: after a restore it gets its end back from a replica. */
+static void let_go(struct node *n, struct ulid run)
+{
+    callbacks_let_go(n, run);
+    base_asked(job_store_get_record(n->store, &n->scope, run, on_let_go_record, n));
+}
+
+/* ---- triggers ---- */
+
 static const struct runs_above above = {
-    .store_end = triggers_after_store,
+    .store_end = store_end,
     .add_callback = callbacks_add,
 };
 
@@ -66,9 +131,10 @@ static void job_applied(struct node *n, const struct job_news *news)
 
 const struct node_part callbacks_part = {
     .start = callbacks_begin,
+    .ready = callbacks_load,
     .job = job_applied,
     .check = callbacks_check,
-    .run_ended = callbacks_ended,
+    .run_let_go = let_go,
     .close = callbacks_close,
     .release = callbacks_free,
 };

@@ -219,7 +219,6 @@ void triggers_ended(struct node *n, const struct run *run)
 {
     if (!n->closing) {
         triggers_let_go(n, run->id);
-        triggers_after_ended(n);
     }
 }
 

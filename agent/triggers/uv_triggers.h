@@ -36,9 +36,6 @@ void triggers_job(struct node *n, const struct job *job);
 void triggers_drop(struct node *n, struct str name);
 /* An unfinished run of an earlier life; before triggers_load(). */
 void triggers_recovered(struct node *n, const struct run *run);
-/* Writes the record of a run that has ended, and with it which jobs have to start after it. */
-void triggers_after_store(struct node *n, struct scope *scope, const struct run *run,
-                          job_store_done_fn *fn, void *arg);
 /* A run has ended, durably. */
 void triggers_ended(struct node *n, const struct run *run);
 /* A run is another node's from now on: no schedule waits for its end here. */

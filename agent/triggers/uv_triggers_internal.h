@@ -182,27 +182,57 @@ void triggers_zones_look(struct node *n);
 /* Watches of TABLE_SCHEDULE, for n: last firings, "JOB/SCHEDULE"; ends that are counted,
  * "JOB/after:…". */
 table_watch_fn triggers_schedules_row, triggers_after_row;
-/* The run whose record was just written has ended. */
-void triggers_after_ended(struct node *n);
-/* Writes a fan-in's row. Jobs that are owed from now on start when it is durable: the store forgets
- * what it has started, and rows from before would count that round's ends for the next one. */
+/* The entries for the outbox of a run that has just ended. Returns how many. */
+size_t triggers_after_entries(struct node *n, const struct run *run,
+                              struct run_outbox_entry ret[RUN_OUTBOX_FOLLOWERS_MAX + 1]);
+/* This node's store has the record: the jobs that its outbox names are started. earlier: an earlier
+ * process, or another node, may have done a part of that. */
+void triggers_after_take(struct node *n, const struct run *run, bool earlier);
+/* Writes a fan-in's row. Jobs that are taken up from now on start when it is durable: otherwise a
+ * power cut could leave rows that count this round's ends for the next one. */
 int triggers_after_write(struct node *n, struct str key, struct str value, struct err *e);
 
 /* -- uv_fan.c: jobs that come after several -- */
 
-/* One of the ends has come, now or in an earlier life. True: it was the last, and the job is to be
- * started for *ret. */
-bool triggers_fan_came(struct node *n, const struct trigger_entry *x, const struct job_owed *o,
-                       bool earlier, struct job_owed *ret);
-/* An earlier life was about to start it. */
-void triggers_fan_started(struct node *n, const struct trigger_entry *x, const struct job_owed *o);
-/* Another node has written "JOB/after:PLACE:…". True: as above. */
-bool triggers_fan_row(struct node *n, struct str key, struct job_owed *ret);
+enum { TRIGGERS_KEY_CAP = 128 };
+/* An end, and one `after` of a job that waits for it. */
+struct triggers_follower {
+    char key[TRIGGERS_KEY_CAP]; /* the idempotency key of the run that has to come */
+    char job[RUN_JOB_CAP];      /* that has to start */
+    uint32_t place;             /* in that job's `after` */
+    char prior[RUN_JOB_CAP];    /* the job of the run that has ended */
+    struct ulid run;
+    uint32_t attempt; /* 0: not known */
+    uint32_t user_retries;
+    bool succeeded;
+};
+/* *f has run, attempt, user_retries and succeeded: fills in the rest. */
+void triggers_follower_name(const struct trigger_entry *x, size_t place, const char *prior,
+                            struct triggers_follower *f);
+
+enum triggers_fan_verdict {
+    TRIGGERS_FAN_COUNTED, /* other ends are still missing */
+    TRIGGERS_FAN_SURPLUS, /* another end of its job counts, or its round is over */
+    TRIGGERS_FAN_START,   /* it was the last: f->key names the run that has to start */
+};
+/* One of the ends has come. earlier: as for triggers_after_take(). */
+enum triggers_fan_verdict triggers_fan_came(struct node *n, const struct trigger_entry *x,
+                                            struct triggers_follower *f, bool earlier);
+/* The end is known to have been the last of its round: sets f->key. */
+void triggers_fan_completed(struct node *n, const struct trigger_entry *x,
+                            struct triggers_follower *f);
+/* Does the end count in the present round? */
+bool triggers_fan_counts(const struct node *n, const struct trigger_entry *x,
+                         const struct triggers_follower *f);
+/* The fan-in of a row "JOB/after:PLACE:…"; NULL: the row is of none. */
+const struct trigger_entry *triggers_fan_of_row(const struct node *n, struct str key,
+                                                size_t *ret_place);
+/* Have all jobs ended, and the latest on this node? Then the next round begins, and the job is to
+ * be started for *ret. */
+bool triggers_fan_all_came(struct node *n, const struct trigger_entry *x, size_t place,
+                           struct triggers_follower *ret);
 /* Nobody waits for them any more. */
 void triggers_fan_drop(struct node *n, const struct trigger_entry *x, size_t place);
-/* *o has run, attempt and succeeded: fills in the rest. */
-void triggers_owed_name(const struct trigger_entry *x, size_t place, const char *prior,
-                        struct job_owed *o);
 
 /* -- uv_last.c -- */
 /* The member "last" of a trigger in a list, when it has set a run off. */

@@ -27,7 +27,7 @@ TESTS = {
     "agent/supply": "images pull tags clean",
     "agent/table": "table*",
     "agent/telemetry": "telemetry metrics unmeasured rdt",
-    "agent/triggers": "trigger* deliveries hooks callbacks events chains sensors",
+    "agent/triggers": "trigger* deliveries hooks callbacks events chains sensors outbox*",
     "agent/ui": "dashboard",
     "agent/workers": "workers*",
     "common": "api",

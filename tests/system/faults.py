@@ -2,6 +2,7 @@
 whose output can be checked to the byte, and what a node leaves behind."""
 import contextlib
 import mmap
+import json
 import os
 import pathlib
 import signal
@@ -138,6 +139,13 @@ def await_copied_ends(*holders):
         with contextlib.closing(sqlite3.connect(path, uri=True)) as db:
             wait_until("the holder knows all ends", lambda db=db: not db.execute(
                 "SELECT 1 FROM copy WHERE ended = 0").fetchall())
+
+
+def open_outboxes(node, table="run"):
+    """The ids of the node's runs, or of its copies, whose outbox has a waiting entry."""
+    with sqlite3.connect(f"file:{node.data}/db/agent.db?mode=ro", uri=True) as db:
+        return sorted(json.loads(record)["id"]
+                      for record, in db.execute(f"SELECT record FROM {table} WHERE outbox = 2"))
 
 
 def log_of(node, run):

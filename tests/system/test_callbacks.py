@@ -16,7 +16,7 @@ import pytest
 
 from conftest import ENDED, wait_for, wait_until
 from faults import kill_all_but_sandboxes
-from members import cluster
+from members import cluster, metric
 
 IMAGE = "lab/busybox:1"
 KEY = bytes(range(24))
@@ -345,34 +345,37 @@ def test_deliveries_survive_kill_9(caller, receiver):
     assert r.came[0][1]["webhook-id"] == r.came[1][1]["webhook-id"]
 
 
-def test_an_end_without_its_delivery_is_found_at_the_start(caller, receiver):
-    """As when the process dies between the end's record and the delivery's."""
-    node, r = caller(), receiver()
-    put(node, "work", {"url": r.url()})
-    put(node, "mute")
-    record = run(node, "work")
-    one_off = node.http("POST", "/v1/runs", {"image": IMAGE, "command": ["true"], "callbacks":
-                                             [{"url": r.url("/one-off")}]}, {"Prefer": "wait=30"})
-    run(node, "mute")
-    wait_state(node, one_off.json()["id"], "delivered")
-    wait_state(node, record["id"], "delivered")
-    node.kill()
-    db = sqlite3.connect(node.data / "db" / "callbacks.db")
-    assert db.execute("DELETE FROM delivery").rowcount == 2
-    db.commit()
-    db.close()
-    node.start()
-    r.wait(4)
-    wait_state(node, record["id"], "delivered")
-    ids = [headers["webhook-id"] for _, headers, _ in r.came]
-    assert sorted(ids[:2]) == sorted(ids[2:]), "the same ids: receivers know them"
-    assert len(listed(node)) == 2
-
-
-def rename(node, old, new):
-    """A column of the documents: what reads them fails meanwhile, as on a bad disk."""
+def rename(node, old, new, table="job_revision"):
+    """A column: what reads it fails meanwhile, as on a bad disk."""
     with sqlite3.connect(node.data / "db" / "agent.db", timeout=10) as db:
-        db.execute(f"ALTER TABLE job_revision RENAME COLUMN {old} TO {new}")
+        db.execute(f"ALTER TABLE {table} RENAME COLUMN {old} TO {new}")
+
+
+def change_entry(node, **members):
+    """Of the first entry in the outbox of the stopped node's only run."""
+    with sqlite3.connect(node.data / "db" / "agent.db") as db:
+        (text,), = db.execute("SELECT record FROM run")
+        record = json.loads(text)
+        record["outbox"]["entries"][0].update(members)
+        db.execute("UPDATE run SET record = ?", (json.dumps(record),))
+
+
+def multiply(node, count):
+    """Gives the stopped node's only run so many earlier twins. Returns their ids, the oldest
+    first."""
+    ids = []
+    with sqlite3.connect(node.data / "db" / "agent.db") as db:
+        (text,), = db.execute("SELECT record FROM run")
+        record, rows = json.loads(text), []
+        for number in range(1, count + 1):
+            ids.append("".join("0123456789ABCDEFGHJKMNPQRSTVWXYZ"[number >> bits & 31]
+                               for bits in range(125, -1, -5)))
+            record["id"] = ids[-1]
+            record["outbox"]["entries"][0]["at_us"] -= count if number == 1 else -1
+            rows.append((number.to_bytes(16, "big"), json.dumps(record)))
+        db.executemany("INSERT INTO run SELECT ?, job, revision, state, epoch, attempt, created,"
+                       " ended, 0, ?, spec, outbox FROM run WHERE rowid = 1", rows)
+    return ids
 
 
 def test_a_document_that_cannot_be_read_when_its_run_ends(caller, receiver):
@@ -391,27 +394,19 @@ def test_a_document_that_cannot_be_read_when_its_run_ends(caller, receiver):
     wait_state(node, run_id, "delivered")
 
 
-def test_ends_that_could_not_be_read_at_the_start(caller, receiver):
-    """As when the disk fails a read, and long after the ends."""
-    node, r = caller(), receiver()
+def test_outboxes_that_could_not_be_read_at_the_start(caller, receiver):
+    """As when the disk fails a read."""
+    node, r = caller(), receiver(500)
     put(node, "work", {"url": r.url()})
     record = run(node, "work")
-    wait_state(node, record["id"], "delivered")
-    node.kill()
-    hour = 3600 * 1000000
-    with sqlite3.connect(node.data / "db" / "agent.db") as db:
-        db.execute("UPDATE run SET ended = ended - ?", (hour,))
-    with sqlite3.connect(node.data / "db" / "callbacks.db") as db:
-        db.execute("DELETE FROM delivery")
-        db.execute("UPDATE mark SET value = value - ?", (2 * hour,))
-    rename(node, "document", "gone")
+    first_try(node, record)
+    assert node.stop() == 0
+    change_entry(node, at_us=0)
+    rename(node, "outbox", "gone", "run")
     node.start()
-    wait_for(lambda: "ended before this start could not be read" in node.log())
-    time.sleep(0.5)
-    node.kill()
-    node.start()
-    rename(node, "gone", "document")
-    r.wait(2)
+    wait_for(lambda: "the outboxes of earlier runs could not be read" in node.log())
+    rename(node, "gone", "outbox", "run")
+    assert wait_state(node, record["id"], "delivered")["tries"] == 2
 
 
 def test_a_missing_secret_is_waited_for(caller, receiver):
@@ -480,6 +475,23 @@ def test_a_retried_run_is_told_again(caller, receiver):
     assert [h["webhook-id"] for _, h, _ in r.came] == [f"{record['id']}.{n}.0" for n in (1, 2)]
 
 
+def test_a_retry_of_the_run_leaves_its_waiting_callback(caller, receiver):
+    node, r = caller(), receiver((503, {"Retry-After": "3600"}, b""))
+    put(node, "work", {"url": r.url()}, script='[ "$AGENT_ATTEMPT" != 1 ]')
+    record = run(node, "work", want="failed")
+    first_try(node, record)
+    assert node.http("POST", f"/v1/runs/{record['id']}/retry").status == 202
+    wait_state(node, record["id"], "delivered")
+    assert node.stop() == 0
+    node.start()
+    wait_for(lambda: [(c["state"], c["event"], c["detail"]) for c in listed(node)] == [
+        ("delivered", "agent.run.succeeded", ""),
+        ("waiting", "agent.run.failed", "it answered 503")])
+    node.cli("callback", "retry", f"{record['id']}.1.0")
+    r.wait(3)
+    assert r.came[2][2] == r.came[0][2], "the same body"
+
+
 def test_documents_that_cannot_be(caller):
     node = caller()
     for callbacks, field in ([{"url": "x"}], "callbacks[0].url"), \
@@ -494,52 +506,32 @@ def test_documents_that_cannot_be(caller):
 
 
 def test_a_full_list_forgets_what_is_over(caller, receiver):
-    """Ten thousand rows of an earlier life: the oldest that is over makes room."""
+    """Ten thousand deliveries of an earlier life: the oldest that is over makes room."""
     node, r = caller(), receiver()
     put(node, "work", {"url": r.url()})
-    run(node, "work")
-    r.wait(1)
+    wait_state(node, run(node, "work")["id"], "delivered")
     assert node.stop() == 0
-    db = sqlite3.connect(node.data / "db" / "callbacks.db")
-    hour_ago = int((time.time() - 3600) * 1e6)
-    db.executemany("INSERT INTO delivery VALUES(?,'old',1,'http://127.0.0.1:1/','',"
-                   "'agent.run.failed',1,1,200,'',?,0,?,'{}')",
-                   [(f"01AAAAAAAAAAAAAAAAAAAA{i:04X}.1.0", hour_ago - i, hour_ago - i)
-                    for i in range(9999)])
-    db.commit()
+    ids = multiply(node, 9999)
     node.start()
-    record = run(node, "work")
-    wait_state(node, record["id"], "delivered")
-    wait_until("the oldest row is gone",
-               lambda: db.execute("SELECT count(*) FROM delivery").fetchone()[0] == 10000)
-    left = {row[0] for row in db.execute("SELECT id FROM delivery")}
-    assert f"{record['id']}.1.0" in left
-    assert [i for i in range(9999) if f"01AAAAAAAAAAAAAAAAAAAA{i:04X}.1.0" not in left] == [9998]
-    db.close()
+    wait_state(node, run(node, "work")["id"], "delivered")
+    wait_state(node, run(node, "work")["id"], "delivered")
+    assert [node.http("POST", f"/v1/callbacks/{i}.1.0/retry").status
+            for i in (ids[0], ids[2])] == [404, 202]
 
 
 def test_one_too_many_is_dropped_and_counted(caller, receiver):
     """Ten thousand that wait, until tomorrow."""
-    node, r = caller(), receiver()
+    node, r = caller(), receiver((503, {"Retry-After": "80000"}, b""))
     put(node, "work", {"url": r.url()})
+    first_try(node, run(node, "work"))
     assert node.stop() == 0
-    db = sqlite3.connect(node.data / "db" / "callbacks.db")
-    now = int(time.time() * 1e6)
-    db.executemany("INSERT INTO delivery VALUES(?,'old',1,'http://127.0.0.1:1/','',"
-                   "'agent.run.failed',0,1,500,'',?,?,0,'{}')",
-                   [(f"01AAAAAAAAAAAAAAAAAAAA{i:04X}.1.0", now, now + 86400 * 10**6)
-                    for i in range(10000)])
-    db.commit()
-    db.close()
+    multiply(node, 9999)
     node.start()
+    wait_for(lambda: metric(node, "agent_callbacks_waiting") == 10000)
     run(node, "work")
-
-    def counted():
-        """the drop is counted"""
-        return b'agent_callbacks_total{state="dropped"} 1' in node.http("GET", "/metrics").body
-    wait_for(counted)
-    assert b"agent_callbacks_waiting 10000" in node.http("GET", "/metrics").body
-    assert "is dropped: 10000 others wait already" in node.log() and r.came == []
+    wait_for(lambda: metric(node, 'agent_callbacks_total{state="dropped"}') == 1)
+    assert metric(node, "agent_callbacks_waiting") == 10000
+    assert "is dropped: 10000 others wait already" in node.log() and len(r.came) == 1
 
 
 def test_any_node_lists_and_sends_again(make_node, image_tar, receiver):
@@ -561,10 +553,9 @@ def test_a_clock_that_is_set_back_keeps_nobody_waiting(caller, receiver):
     put(node, "told", {"url": to.url()})
     run(node, "told")
     to.wait(1)
-    wait_for(lambda: listed(node)[0]["next_at"])
+    wait_for(lambda: listed(node)[0]["tries"])
     node.stop()
     # As if the clock had been ten years ahead when the next try was planned.
-    with sqlite3.connect(node.data / "db" / "callbacks.db") as db:
-        db.execute("UPDATE delivery SET due = due + 315360000000000")
+    change_entry(node, at_us=int(time.time() * 1e6) + 315360000000000)
     node.start()
     to.wait(2, 10)

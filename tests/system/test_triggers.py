@@ -5,7 +5,6 @@ import hmac
 import json
 import os
 import pathlib
-import random
 import shutil
 import signal
 import sqlite3
@@ -15,7 +14,7 @@ import time
 import pytest
 
 from conftest import AGENT, SAN, proc_status, wait_for, wait_until
-from faults import PAUSE, go_on, output, pausing, trigger
+from faults import output, trigger
 
 IMAGE = "lab/busybox:1"
 
@@ -229,202 +228,6 @@ def test_a_circle_of_two_that_came_at_once_does_not_run_for_ever(busy):
     assert len(runs_of(busy, "hen") + runs_of(busy, "egg")) == 1
 
 
-def cut_off(node):
-    """Ends the agent without a word; the next one is there."""
-    pid = node.agent_pid()
-    os.kill(pid, signal.SIGKILL)
-    wait_for(lambda: node.agent_pid() not in (None, pid))
-    node.wait_ready()
-
-
-def dice():
-    seed = int(os.environ.get("SEED", random.randrange(1 << 32)))
-    print("SEED", seed)
-    return random.Random(seed)
-
-
-def owed(node):
-    with sqlite3.connect(f"file:{node.data}/db/agent.db?mode=ro", uri=True) as db:
-        return [key for key, in db.execute("SELECT key FROM owed ORDER BY seq")]
-
-
-def test_a_chain_of_jobs_outlives_every_kill(busy):
-    """Each link comes exactly once, wherever the node is cut off between an end and the next
-    start."""
-    links, chains, d = 12, 6, dice()
-    put(busy, "link-0", "cat")
-    for i in range(1, links):
-        put(busy, f"link-{i}", "cat",
-            triggers={"after": [{"job": f"link-{i - 1}", "payload": "output"}]})
-    for n in range(chains):
-        trigger(busy, "link-0", b"chain %d" % n, key=f"chain-{n}")
-    for _ in range(12):
-        time.sleep(d.uniform(0, 0.4))
-        cut_off(busy)
-    ended_runs(busy, f"link-{links - 1}", chains, 60)
-    for i in range(links):
-        runs = runs_of(busy, f"link-{i}")
-        assert [r["state"] for r in runs] == ["succeeded"] * chains, i
-        assert sorted(output(busy, r["id"]) for r in runs) == \
-            [b"chain %d" % n for n in range(chains)], i
-    wait_for(lambda: owed(busy) == [])
-
-
-def test_a_fan_in_outlives_every_kill(busy):
-    d = dice()
-    put(busy, "top", "true")
-    for side in ("left", "right"):
-        put(busy, side, "true", triggers={"after": [{"job": "top"}]})
-    put(busy, "bottom", "true", triggers={"after": [{"jobs": ["left", "right"]}]})
-    for n in range(1, 9):
-        trigger(busy, "top", key=f"top-{n}")
-        time.sleep(d.uniform(0, 0.3))
-        cut_off(busy)
-        ended_runs(busy, "bottom", n)
-    for job in ("top", "left", "right", "bottom"):
-        assert len(runs_of(busy, job)) == 8, job
-    wait_for(lambda: owed(busy) == [])
-
-
-def test_a_fan_in_counts_over_restarts(busy):
-    for name in ("left", "right"):
-        put(busy, name, "true")
-    both = {"after": [{"jobs": ["left", "right"]}]}
-    put(busy, "both", "true", triggers=both)
-    put(busy, "gone", "true", triggers=both)
-
-    def run(*names):
-        for name in names:
-            busy.http("POST", f"/v1/jobs/{name}/runs", b"", {"Prefer": "wait=20"})
-    run("left", "left")  # counts once
-    wait_for(lambda: len(owed(busy)) == 2)
-    assert busy.http("DELETE", "/v1/jobs/gone").status in (200, 204)
-    put(busy, "both", "echo another", triggers=both)  # waits for the same
-    busy.kill()
-    busy.start()
-    run("right")
-    ended_runs(busy, "both", 1)
-    busy.kill()
-    busy.start()
-    run("right", "right")
-    time.sleep(0.5)
-    assert len(runs_of(busy, "both")) == 1
-    run("left")
-    ended_runs(busy, "both", 2)
-    wait_for(lambda: owed(busy) == [])
-    assert runs_of(busy, "gone") == []
-
-
-@pytest.mark.parametrize("order", [("left", "right"), ("right", "left")])
-def test_a_fan_in_whose_rows_a_kill_took_counts_no_earlier_end_again(busy, order):
-    """The store has the start of the second round, and the table only the first round's rows."""
-    def run(name):
-        return busy.http("POST", f"/v1/jobs/{name}/runs", b"", {"Prefer": "wait=20"}).json()["id"]
-    for name in ("left", "right", "other"):
-        put(busy, name, "true")
-    put(busy, "both", "true", triggers={"after": [{"jobs": ["left", "right"]}]})
-    for name in order:
-        run(name)
-    ended_runs(busy, "both", 1)
-    end = run("other")  # stands for the second round's last end
-    busy.stop()
-    number = int("".join(f"{'0123456789ABCDEFGHJKMNPQRSTVWXYZ'.index(c):05b}" for c in end), 2)
-    with sqlite3.connect(busy.data / "db" / "agent.db") as db:
-        db.execute("INSERT INTO owed VALUES(NULL,?1,?1,'both',0,'right',?2,1,1)",
-                   (f"after:both:0:{end}", number.to_bytes(16, "big")))
-    busy.start()
-    ended_runs(busy, "both", 2)
-    first = run(order[0])
-    run("other")  # is stored after whatever that end has set off
-    assert owed(busy) == [f"after:both:0:{first}"] and len(runs_of(busy, "both")) == 2
-    run(order[1])
-    ended_runs(busy, "both", 3)
-
-
-def test_what_ends_while_a_node_stops_is_followed_later(busy):
-    put(busy, "first", f"{PAUSE}; true")
-    after = {"after": [{"job": "first"}]}
-    put(busy, "then", "true", triggers=after)
-    put(busy, "paused", "true", triggers=after)
-    busy.cli("trigger", "pause", "paused")
-    run = trigger(busy, "first")
-    wait_for(lambda: busy.run(run)["state"] == "running")
-    busy.process.terminate()
-    go_on([busy])
-    busy.process.wait(30)
-    # As if these had been owed, and their documents had changed since.
-    with sqlite3.connect(busy.data / "db" / "agent.db") as db:
-        for job, place, prior in (("nosuch", 0, "first"), ("then", 1, "first"),
-                                  ("then", 0, "other"), ("paused", 0, "first")):
-            key = f"after:{job}:{place}:{prior}"
-            db.execute("INSERT INTO owed VALUES(NULL,?,?,?,?,?,zeroblob(16),1,1)",
-                       (key, key, job, place, prior))
-    busy.start()
-    ended_runs(busy, "then", 1)
-    assert busy.run(run)["state"] == "succeeded"
-    wait_for(lambda: owed(busy) == [])
-    assert len(runs_of(busy, "then")) == 1 and runs_of(busy, "paused") == []
-
-
-def test_followers_wait_for_room(node_with_image):
-    """A queue that is full refuses them for a while, and not for good."""
-    node = node_with_image(node__slots=1, store__max_queued=2)
-    put(node, "first", "true")
-    for n in range(8):
-        put(node, f"then-{n}", "sleep 0.3", triggers={"after": [{"job": "first"}]})
-    trigger(node, "first")
-    for n in range(8):
-        ended_runs(node, f"then-{n}", 1)
-        assert len(runs_of(node, f"then-{n}")) == 1
-    assert "waits to be started" in node.log()
-    wait_for(lambda: owed(node) == [])
-
-
-def test_followers_that_are_paused_while_they_wait(node_with_image):
-    node = node_with_image(node__slots=1, store__max_queued=2)
-    for job in ("first", "block"):
-        put(node, job, f"{PAUSE}; true")
-    for n in range(3):
-        put(node, f"then-{n}", "true", triggers={"after": [{"job": "first"}]})
-    trigger(node, "first")
-    wait_for(lambda: pausing([node]))  # it has left the queue
-    for _ in range(2):
-        trigger(node, "block")
-    go_on([node])
-    wait_for(lambda: "waits to be started" in node.log())
-    wait_for(lambda: any(runs_of(node, f"then-{n}") for n in range(3)))  # at once, or at a retry
-    for n in range(3):
-        node.cli("trigger", "pause", f"then-{n}")
-    wait_for(lambda: owed(node) == [])
-    for _ in range(2):
-        go_on([node])
-    ended_runs(node, "block", 2)
-    time.sleep(0.5)
-    assert sum(len(runs_of(node, f"then-{n}")) for n in range(3)) == 1  # it had found room
-
-
-def test_ends_that_nobody_could_name_are_counted_in_order(busy):
-    """An end of before the documents were read, and one behind it in the same fan-in."""
-    for name in ("left", "right"):
-        put(busy, name, "true")
-    put(busy, "both", "true", triggers={"after": [{"jobs": ["left", "right"]}]})
-    busy.stop()
-    with sqlite3.connect(busy.data / "db" / "agent.db") as db:
-        for key, together, job, prior in (
-                ("ended:0000000000000000000000000", "ended:", "", "left"),
-                ("after:both:0:right", "after:both:0", "both", "right")):
-            db.execute("INSERT INTO owed VALUES(NULL,?,?,?,0,?,zeroblob(16),1,1)",
-                       (key, together, job, prior))
-    busy.start()
-    ended_runs(busy, "both", 1)
-    wait_for(lambda: owed(busy) == [], 5)
-    busy.kill()
-    busy.start()
-    busy.http("POST", "/v1/jobs/right/runs", b"", {"Prefer": "wait=20"})
-    time.sleep(0.5)
-    assert len(runs_of(busy, "both")) == 1, "left has not ended again"
-
-
 def test_triggers_that_could_not_be_read_at_the_start(busy):
     """As when the disk fails a read: they are on as soon as it does not."""
     put(busy, "first", "true")
@@ -436,14 +239,11 @@ def test_triggers_that_could_not_be_read_at_the_start(busy):
         with sqlite3.connect(busy.data / "db" / "agent.db", timeout=10) as db:
             db.execute(f"ALTER TABLE {table} RENAME COLUMN {old} TO {new}")
     rename("job", "created", "gone")
-    rename("owed", "prior", "gone")
     busy.start()
     wait_for(lambda: "the triggers of the jobs could not be read" in busy.log())
     ticks = len(runs_of(busy, "tick"))
     rename("job", "gone", "created")
     ended_runs(busy, "tick", ticks + 1)
-    wait_for(lambda: "which jobs have to start after earlier runs could not be read" in busy.log())
-    rename("owed", "gone", "prior")
     trigger(busy, "first")
     ended_runs(busy, "then", 1)
     busy.cli("images", "prune")

@@ -198,38 +198,6 @@ static int put_job(struct fixture *f, const char *name, const char *text, uint32
     return f->status;
 }
 
-/* All that a node's start finds lost ended in the same moment. */
-TEST(callers_that_ended_at_once_are_paged)
-{
-    enum { RUNS = JOB_STORE_LIST_MAX + 10 };
-    struct fixture *f = make();
-    struct job *spec =
-        job_of("", "{\"image\":\"team/x:1\",\"callbacks\":[{\"url\":\"http://example.com/\"}]}");
-    struct ulid last = { { 0 } };
-
-    for (unsigned i = 0; i < RUNS; i++) {
-        struct run r = new_run(f, "", T0 + i);
-        assert_int_equal(job_store_accept_run(f->s, NULL, &r, spec, STR(""), on_accept, f), 0);
-        run_move(&r, RUN_CANCELLED, T0 + RUNS);
-        r.reason = RUN_REASON_CANCELLED;
-        assert_int_equal(job_store_put_run(f->s, NULL, &r, NULL, on_done, f), 0);
-    }
-    await(f, 2 * RUNS);
-    assert_int_equal(job_store_callers_after(f->s, NULL, T0, last, on_runs, f), 0);
-    await(f, 1);
-    assert_true(f->n == JOB_STORE_LIST_MAX && f->more);
-    last = f->runs[f->n - 1].id;
-    assert_int_equal(job_store_callers_after(f->s, NULL, T0 + RUNS, last, on_runs, f), 0);
-    await(f, 1);
-    assert_true(f->n == RUNS - JOB_STORE_LIST_MAX && !f->more);
-    last = f->runs[f->n - 1].id;
-    assert_int_equal(job_store_callers_after(f->s, NULL, T0 + RUNS, last, on_runs, f), 0);
-    await(f, 1);
-    assert_true(f->n == 0 && !f->more);
-    job_free(spec);
-    unmake(f);
-}
-
 TEST(revisions_grow_only_on_change)
 {
     struct fixture *f = make();

@@ -55,7 +55,7 @@ static uint64_t commits(const struct fixture *f)
 
 static int end(struct fixture *f, const struct run *r)
 {
-    assert_int_equal(job_store_end_run(f->s, NULL, r, NULL, 0, on_done, f), 0);
+    assert_int_equal(job_store_end_run(f->s, NULL, r, NULL, 0, on_run, f), 0);
     await(f, 1);
     return f->status;
 }

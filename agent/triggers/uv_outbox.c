@@ -1,0 +1,133 @@
+#include "agent/triggers/uv_outbox.h"
+
+#include <errno.h>
+
+#include "agent/runs/uv_runs.h"
+#include "common/log.h"
+
+enum { AGAIN_MS = 1000 }; /* after the store has failed */
+
+/* ---- changing ---- */
+
+struct change {
+    struct node *node;
+    struct ulid id;
+    enum job_outbox_change how;
+    triggers_outbox_fn *fn;
+    void *arg;
+    struct scope_timer again;
+    bool warned;
+    size_t len;
+    struct run_outbox_entry entries[];
+};
+
+static void change_write(void *arg);
+
+static void on_changed(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct change *x = arg;
+    char id[ULID_TEXT_CAP];
+
+    if (status != 0 && status != -ENOENT) {
+        if (!x->warned) {
+            log_error("the outbox of run %s could not be written: %s; trying again",
+                      base_id_text(x->id, id), err_name(status));
+        }
+        x->warned = true;
+        scope_timer_start(scope_of(x), &x->again, AGAIN_MS, 0, change_write, x);
+        return;
+    }
+    if (run != NULL) {
+        runs_outbox_changed(x->node, run);
+    }
+    (void)scope_end(scope_of(x));
+    if (x->fn != NULL) {
+        x->fn(x->arg, run);
+    }
+}
+
+static void change_write(void *arg)
+{
+    struct change *x = arg;
+
+    base_asked(job_store_change_outbox(x->node->store, scope_of(x), x->id, x->how, x->entries,
+                                       x->len, on_changed, x));
+}
+
+void triggers_outbox_change(struct node *n, struct scope *scope, struct ulid id,
+                            enum job_outbox_change how, const struct run_outbox_entry *entries,
+                            size_t len, triggers_outbox_fn *fn, void *arg)
+{
+    struct change *x = base_open(scope, sizeof *x + len * sizeof entries[0], NULL);
+
+    *x = (struct change){ .node = n, .id = id, .how = how, .fn = fn, .arg = arg, .len = len };
+    memcpy(x->entries, entries, len * sizeof entries[0]);
+    change_write(x);
+}
+
+/* ---- finding ---- */
+
+struct scan {
+    struct node *node;
+    enum job_outbox_level level;
+    triggers_outbox_each_fn *each;
+    void (*done)(struct node *n);
+    int64_t ended_us; /* of the last run so far */
+    struct ulid id;
+    struct scope_timer again;
+    bool warned;
+};
+
+static void scan_read(void *arg);
+
+static void on_page(void *arg, int status, const struct run *runs, size_t len, bool more)
+{
+    struct scan *x = arg;
+
+    if (status != 0) {
+        if (!x->warned) {
+            log_error("the outboxes of earlier runs could not be read: %s; trying again",
+                      err_name(status));
+        }
+        x->warned = true;
+        scope_timer_start(scope_of(x), &x->again, AGAIN_MS, 0, scan_read, x);
+        return;
+    }
+    for (size_t i = 0; i < len; i++) {
+        x->ended_us = run_is_ended(&runs[i]) ? runs[i].ended_us : 0;
+        x->id = runs[i].id;
+        if (!x->each(x->node, &runs[i])) {
+            more = false;
+            break;
+        }
+    }
+    if (more) {
+        scan_read(x);
+        return;
+    }
+    (void)scope_end(scope_of(x));
+    if (x->done != NULL) {
+        x->done(x->node);
+    }
+}
+
+static void scan_read(void *arg)
+{
+    struct scan *x = arg;
+
+    base_asked(
+        job_store_outboxes(x->node->store, scope_of(x), x->level, x->ended_us, x->id, on_page, x));
+}
+
+void triggers_outbox_scan(struct node *n, enum job_outbox_level level,
+                          triggers_outbox_each_fn *each, void (*done)(struct node *n))
+{
+    struct scan *x = base_open(&n->scope, sizeof *x, NULL);
+
+    *x = (struct scan){ .node = n,
+                        .level = level,
+                        .each = each,
+                        .done = done,
+                        .ended_us = level == JOB_OUTBOX_OPEN ? -1 : INT64_MAX };
+    scan_read(x);
+}
