@@ -34,6 +34,7 @@ enum {
     GOSSIP_UDP_FD = SANDBOX_LISTEN_FD + DAEMON_FD_GOSSIP_UDP,
     GOSSIP_TCP_FD = SANDBOX_LISTEN_FD + DAEMON_FD_GOSSIP_TCP,
     CERT_SOON_S = 30 * 86400,
+    LINGER_MS = 1000,      /* after a leave, so that a client that polls reads its result */
     CLOSE_GRACE_MS = 1000, /* for open requests once nothing runs any more */
 };
 
@@ -54,7 +55,10 @@ struct daemon {
     struct api *api;
     struct iron *iron;
     struct gossip_shell *gossip; /* NULL when gossip.listen is not set */
-    bool draining, closing, leaving;
+    struct scope_timer linger;
+    bool draining, closing;
+    bool leaving;  /* by a request: the service is not started again */
+    bool stopping; /* by a signal */
     int status;
 };
 
@@ -135,15 +139,48 @@ static void on_drained(void *arg)
     }
 }
 
+static void on_handed_over(void *arg)
+{
+    struct daemon *d = arg;
+
+    scope_timer_start(&d->node->scope, &d->linger, LINGER_MS, 0, on_drained, d);
+}
+
+static void hand_over(struct daemon *d, uint64_t grace_ms)
+{
+    d->draining = true;
+    if (grace_ms == UINT64_MAX) {
+        log_info("leaving the cluster: no new runs; those that run may end");
+    } else {
+        log_info("leaving the cluster: no new runs; those that run get %llu ms",
+                 (unsigned long long)grace_ms);
+    }
+    runs_leave(d->node, grace_ms, on_handed_over, d);
+}
+
+/* With cluster.leave_on_stop the first signal to stop begins a leave, or lets one go on. */
+static bool leaves_on_stop(struct daemon *d)
+{
+    if (!d->settings.cluster.leave_on_stop || d->stopping || d->closing) {
+        return false;
+    }
+    d->stopping = true;
+    hand_over(d, d->settings.sandbox.grace_ms);
+    return true;
+}
+
 static void on_term(uv_signal_t *h, int signum)
 {
     struct daemon *d = h->data;
 
+    if (leaves_on_stop(d)) {
+        return;
+    }
     if (d->draining || d->closing) {
         close_all(d, 0, 0);
         return;
     }
-    d->draining = true;
+    d->draining = d->stopping = true;
     log_info("%s: no new runs; those that run get %llu ms",
              signum == SIGTERM ? "SIGTERM" : "SIGINT",
              (unsigned long long)d->settings.sandbox.grace_ms);
@@ -151,16 +188,13 @@ static void on_term(uv_signal_t *h, int signum)
 }
 
 /* POST /v1/nodes/{node}/leave */
-static void leave(void *arg)
+static void leave(void *arg, const uint64_t *grace_ms)
 {
     struct daemon *d = arg;
 
-    if (!d->draining) {
-        d->draining = true;
+    if (!d->stopping && !d->closing && (!d->leaving || grace_ms != NULL)) {
         d->leaving = true;
-        log_info("leaving the cluster: no new runs; those that run get %llu ms",
-                 (unsigned long long)d->settings.sandbox.grace_ms);
-        runs_drain(d->node, d->settings.sandbox.grace_ms, on_drained, d);
+        hand_over(d, grace_ms != NULL ? *grace_ms : d->settings.sandbox.grace_ms);
     }
 }
 
@@ -168,8 +202,10 @@ static void on_quit(uv_signal_t *h, int signum)
 {
     struct daemon *d = h->data;
 
-    log_info("SIGQUIT: leaving; what runs goes on and is taken up by the next start");
-    close_all(d, 0, 0);
+    if (!leaves_on_stop(d)) {
+        log_info("SIGQUIT: leaving; what runs goes on and is taken up by the next start");
+        close_all(d, 0, 0);
+    }
 }
 
 /* What can be reloaded is taken from the files again, all or nothing; names of what cannot go to

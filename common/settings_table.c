@@ -164,6 +164,14 @@ static const struct conf_key keys[] = {
       .help =
           "How long a node may be missing before its ended runs and its images get new replicas.\n"
           "Longer than a reboot takes. Unfinished runs do not wait for it. The same on all nodes." },
+    { AT(cluster, repair_bytes_per_s), .key = "repair_bytes_per_s", .type = CONF_SIZE,
+      .def = "32MiB", .min = 1000, .max = MIB(102400), .reloadable = true,
+      .help =
+          "What this node sends in a second to give ended runs new replicas. A node that leaves\n"
+          "sends as fast as it can." },
+    { AT(cluster, leave_on_stop), .key = "leave_on_stop", .type = CONF_BOOL, .def = "no",
+      .reloadable = true,
+      .help = "yes: stopping the service is an 'agent leave', for machines that never come back." },
 
     /* --- table --- */
     { AT(table, tombstone_ms), .key = "tombstone", .type = CONF_DURATION, .def = "7d",

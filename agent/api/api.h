@@ -36,8 +36,9 @@ struct api_options {
     int (*table)(void *arg, struct str type, struct str after, size_t limit, struct buf *out);
     /* Appends what else there is to measure, in Prometheus' text form. May be NULL. */
     void (*metrics)(void *arg, struct buf *out);
-    /* Drains, leaves the cluster, ends the process; later, not inside the call. NULL: cannot. */
-    void (*leave)(void *arg);
+    /* Drains, leaves the cluster, ends the process; later, not inside the call. grace_ms NULL:
+     * sandbox.grace, or what an earlier call said. NULL: cannot. */
+    void (*leave)(void *arg, const uint64_t *grace_ms);
     void *arg; /* of all five */
     /* NULL: plain HTTP. Referenced. */
     struct tls_context *tls;

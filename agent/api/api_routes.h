@@ -89,6 +89,7 @@
     ROUTE("GET", "/v1/nodes/{node}", api_node_get, TOKEN_READ, ANY, FILTERED) \
     ROUTE("POST", "/v1/nodes/{node}/drain", api_node_drain, TOKEN_ADMIN, ALL, REFUSED) \
     ROUTE("POST", "/v1/nodes/{node}/leave", api_node_leave, TOKEN_ADMIN, ALL, REFUSED) \
+    ROUTE("GET", "/v1/nodes/{node}/leave", api_node_leave_get, TOKEN_READ, ALL, REFUSED) \
     ROUTE("GET", "/v1/members", api_member_list, TOKEN_READ, ANY, COMMON) \
     ROUTE("GET", "/v1/table", api_table_list, TOKEN_READ, ALL, REFUSED) \
     ROUTE("POST", "/v1/hooks/{hook...}", api_hook, 0, ANY, COMMON, .is_hook = true) \

@@ -1,6 +1,7 @@
 /* The node itself: dashboard, health, metrics, status, nodes, images. */
 #include <errno.h>
 #include <stdio.h>
+#include <string.h>
 
 #include "agent/api/api_internal.h"
 #include "agent/ui/ui.h"
@@ -255,6 +256,8 @@ void api_node_leave(struct api_call *c)
 {
     struct buf b = BUF_INIT(API_JSON_MAX);
     struct json_w w;
+    char grace[32] = "";
+    uint64_t grace_ms = UINT64_MAX;
     if (api_proxy_node(c) || !param_is_self(c)) {
         return;
     }
@@ -262,10 +265,39 @@ void api_node_leave(struct api_call *c)
         api_fail(c, 403, "forbidden", "this node cannot leave");
         return;
     }
-    c->api->opt.leave(c->api->opt.arg);
+    const bool has_grace = http1_query(c->head->query, "grace", 0, grace, sizeof grace) != -ENOENT;
+    if (has_grace && strcmp(grace, "unlimited") != 0 &&
+        str_duration_ms(str_of(grace), &grace_ms) != 0) {
+        api_fail(c, 400, "bad_request", "grace: a duration such as 80s, or 'unlimited'");
+        return;
+    }
+    c->api->opt.leave(c->api->opt.arg, has_grace ? &grace_ms : NULL);
     json_w_init(&w, &b, false);
     node_self_json(c->api->node, &w);
     api_send_json(c, 202, &b);
+}
+
+void api_node_leave_get(struct api_call *c)
+{
+    struct buf b = BUF_INIT(API_JSON_MAX);
+    struct runs_leave_progress p;
+    struct json_w w;
+    if (api_proxy_node(c) || !param_is_self(c)) {
+        return;
+    }
+    runs_leave_progress(c->api->node, &p);
+    json_w_begin(&w, &b);
+    json_kv_cstr(&w, "state",
+                 !p.leaving ? "none"
+                 : !p.ended ? "leaving"
+                 : p.safe   ? "safe"
+                            : "unsafe");
+    json_kv_u64(&w, "unfinished_runs", p.unfinished_runs);
+    json_kv_u64(&w, "ended_runs", p.ended_runs);
+    json_kv_u64(&w, "replicas", p.replicas);
+    json_kv_u64(&w, "images", p.images);
+    json_w_end(&w);
+    api_send_json(c, 200, &b);
 }
 
 /* -- images -- */

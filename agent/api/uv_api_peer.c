@@ -8,6 +8,7 @@
  *   POST /v1/peer/replicate                    owner to holders: records, as bytes
  *   PUT  /v1/peer/copy/{run}?attempt=&file=    owner to holders: a large file, before its record
  *   POST /v1/peer/copies|where|claim           what became of these? who has it? whose key is it?
+ *   POST /v1/peer/adopt|lacking|recheck        runs that change their owner (agent/runs/README.md)
  *   POST /v1/peer/places|rate                  a job's places and starts, dealt out in the cluster
  *
  * Not for clients: in no description, and answered only to who is known to be a node.
@@ -25,11 +26,23 @@ static const struct {
     const char *name;
     enum node_ask ask;
 } asks[] = {
-    { "offer", NODE_ASK_OFFER },         { "cancel", NODE_ASK_CANCEL }, { "check", NODE_ASK_CHECK },
-    { "started", NODE_ASK_STARTED },     { "end", NODE_ASK_END },       { "probe", NODE_ASK_PROBE },
-    { "replicate", NODE_ASK_REPLICATE }, { "copies", NODE_ASK_COPIES }, { "where", NODE_ASK_WHERE },
-    { "claim", NODE_ASK_CLAIM },         { "places", NODE_ASK_PLACES }, { "rate", NODE_ASK_RATE },
-    { "quota", NODE_ASK_QUOTA },         { "room", NODE_ASK_ROOM },
+    { "offer", NODE_ASK_OFFER },
+    { "cancel", NODE_ASK_CANCEL },
+    { "check", NODE_ASK_CHECK },
+    { "started", NODE_ASK_STARTED },
+    { "end", NODE_ASK_END },
+    { "probe", NODE_ASK_PROBE },
+    { "replicate", NODE_ASK_REPLICATE },
+    { "copies", NODE_ASK_COPIES },
+    { "where", NODE_ASK_WHERE },
+    { "claim", NODE_ASK_CLAIM },
+    { "places", NODE_ASK_PLACES },
+    { "rate", NODE_ASK_RATE },
+    { "quota", NODE_ASK_QUOTA },
+    { "room", NODE_ASK_ROOM },
+    { "adopt", NODE_ASK_ADOPT },
+    { "lacking", NODE_ASK_LACKING },
+    { "recheck", NODE_ASK_RECHECK },
 };
 
 bool api_is_peer(const struct api_call *c)

@@ -241,7 +241,7 @@ bool api_proxy_run(struct api_call *c)
     if (hop.p == NULL && runs_entry_node(n, id, owner)) {
         api_proxy(c, owner);
     } else {
-        runs_where(n, id, hop.p == NULL, located, c);
+        runs_where(n, id, true, located, c);
     }
     return true;
 }

@@ -61,6 +61,7 @@ struct node_part {
                           const struct run *run);             /* unfinished, of an earlier life */
     void (*run_ended)(struct node *n, const struct run *run); /* durably */
     void (*run_let_go)(struct node *n, struct ulid run);      /* it is another node's from now on */
+    void (*adopted)(struct node *n, const struct run *run);   /* from another owner; ended or not */
     /* Lowers *at_us to the next time at which a schedule of this job fires. */
     void (*next_firing)(struct node *n, const char *job, int64_t *at_us);
     void (*forget)(struct node *n, const void *arg); /* as query_forget() */

@@ -381,9 +381,11 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_LEAVE] = { .name = "leave",
                     .usage = "[NODE]",
                     .summary = "take a node out of the cluster",
-                    .text = "The node drains, gives what runs sandbox.grace to end (what it runs "
-                            "for peers is then run elsewhere, its own when it is started again), "
-                            "tells the others that it leaves, and ends. Start it to have it back.",
+                    .text = "The node drains, gives what runs sandbox.grace to end, hands its runs "
+                            "and images over to the other nodes, and ends. Start it to have it "
+                            "back. With --wait or --deadline the exit code is 0 only when nothing "
+                            "depends on the node any more.",
+                    OPTIONS(leave_options),
                     .args_max = 1,
                     .groups = CLI_HAS_NODE,
                     .words = CLI_WORD_NODE,

@@ -334,9 +334,14 @@ static const struct cli_example drain_examples[] = {
     { "agent drain node-a --resume", "and back again" },
 };
 
+static const struct cli_option leave_options[] = {
+    { "wait", 0, NULL, false, "let what runs there end, and return when the machine can go" },
+    { "deadline", 0, "DURATION", false, "the same within this time; runs get two thirds of it" },
+};
 static const struct cli_example leave_examples[] = {
     { "agent leave", "the node that is asked" },
-    { "agent leave node-a", "another one, from here" },
+    { "agent leave node-a --wait", "another one, before its machine is deleted" },
+    { "agent leave --deadline 110s", "on a spot machine's notice" },
 };
 
 static const struct cli_example members_examples[] = {

@@ -1,4 +1,4 @@
-/* Commands that change something: cancel, retry, drain, leave; and config, which reads a file. */
+/* Commands that change something: cancel, retry, drain; and config, which reads a file. */
 #include <errno.h>
 #include <string.h>
 
@@ -170,10 +170,9 @@ int cli_cmd_resume(struct cli_ctx *ctx)
     return each_queue(ctx, false);
 }
 
-/* ---- drain, leave ---- */
+/* ---- drain ---- */
 
-/* POSTs to /v1/nodes/NODE + what and says in what state the node is. */
-static int node_post(struct cli_ctx *ctx, struct str node, const char *what, struct str body)
+int cli_node_post(struct cli_ctx *ctx, struct str node, const char *what, struct str body)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_JSON struct json_doc *doc = NULL;
@@ -210,30 +209,14 @@ int cli_cmd_drain(struct cli_ctx *ctx)
 {
     enum { TRIES = 40, PAUSE_MS = 50 };
     bool draining = !cli_args_has(&ctx->args, "resume");
-    int code = node_post(ctx, str_of(ctx->args.pos[0]), "/drain",
-                         draining ? STR("{\"draining\":true}") : STR("{\"draining\":false}"));
+    int code = cli_node_post(ctx, str_of(ctx->args.pos[0]), "/drain",
+                             draining ? STR("{\"draining\":true}") : STR("{\"draining\":false}"));
     /* Others hear of it by gossip: the next 'agent status' shall not deny it. */
     for (int i = 0; code == CLI_EXIT_OK && i < TRIES && !is_seen(ctx, ctx->args.pos[0], draining);
          i++) {
         sys_sleep_ms(PAUSE_MS);
     }
     return code;
-}
-
-int cli_cmd_leave(struct cli_ctx *ctx)
-{
-    struct err e;
-    AUTO_JSON struct json_doc *doc = NULL;
-    if (ctx->args.pos_len > 0) {
-        return node_post(ctx, str_of(ctx->args.pos[0]), "/leave", STR("{}"));
-    }
-    /* Who is it that we talk to? It names itself first. */
-    if (cli_get(ctx, "/v1/nodes", &doc, &e) != 0) {
-        return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
-    }
-    const struct json *nodes = json_get(json_root(doc), "nodes");
-    struct str name = cli_json_str(nodes != NULL ? nodes->child : NULL, "name");
-    return node_post(ctx, name, "/leave", STR("{}"));
 }
 
 /* ---- config ---- */

@@ -265,6 +265,9 @@ int cli_show_list(struct cli_ctx *ctx, const char *target,
                   void (*view)(struct cli_view *v, const struct json *root), const char *advice);
 void cli_warn_of_partial(const struct json *root);
 
+/* POSTs to /v1/nodes/NODE + what and says in what state the node is. Returns the exit code. */
+int cli_node_post(struct cli_ctx *ctx, struct str node, const char *what, struct str body);
+
 /* ---- commands; each returns the exit code ---- */
 
 int cli_cmd_status(struct cli_ctx *ctx);

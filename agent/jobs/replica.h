@@ -84,6 +84,7 @@ struct job_replica {
     struct str output;  /* of the attempt that has ended, as the store's row; empty: none came */
     /* What came of it. */
     enum job_replica_said said;
+    bool dropped;    /* gone: nothing of the run is left in the store */
     bool restored;   /* own: the store has this end as its own record now */
     bool doubled;    /* two owners had each brought it to an end: the other record is kept aside */
     uint32_t former; /* KEPT: who spoke for it before, when that was another: it is to hear of it */

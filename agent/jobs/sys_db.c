@@ -79,7 +79,9 @@ static const char beside[] =
     " reason TEXT, kind TEXT, name TEXT, parent BLOB, holders BLOB, labels TEXT,"
     " PRIMARY KEY(owner, id)) WITHOUT ROWID;"
     "CREATE INDEX IF NOT EXISTS card_by_parent ON card(owner, parent, id) WHERE parent IS NOT NULL;"
-    "CREATE INDEX IF NOT EXISTS card_of_batch ON card(owner, id) WHERE batch = id;";
+    "CREATE INDEX IF NOT EXISTS card_of_batch ON card(owner, id) WHERE batch = id;"
+    "CREATE TABLE IF NOT EXISTS disk("
+    " node INTEGER NOT NULL UNIQUE, disk INTEGER NOT NULL, adopted INTEGER NOT NULL);";
 
 static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_READ_BEGIN] = "BEGIN",
@@ -97,7 +99,8 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_COPY_CARDLESS] =
         "SELECT record, rowid, owner FROM copy WHERE rowid <= ? ORDER BY rowid DESC",
     [JOB_ST_CARD_PUT] = "INSERT INTO card VALUES(?,?,?,nullif(?,x''),?,?,?,?,?,nullif(?,x''),?,?)"
-                        " ON CONFLICT DO UPDATE SET state = ?3, node = ?6, reason = ?7",
+                        " ON CONFLICT DO UPDATE SET state = ?3, node = ?6, reason = ?7,"
+                        " holders = ?11",
     [JOB_ST_CARD_DELETE] = "DELETE FROM card WHERE owner = ? AND id = ?",
     [JOB_ST_CARD_IS_BATCH] = "SELECT 1 FROM card WHERE owner = ? AND id = ? AND batch = id",
     [JOB_ST_CARD_OWNER] = "SELECT owner FROM card WHERE owner > ? ORDER BY owner LIMIT 1",
@@ -166,6 +169,16 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_COPIES] =
         "SELECT record FROM copy WHERE ended = 0 AND owner = ? AND id > ? ORDER BY id LIMIT ?",
     [JOB_ST_COPIES_ALL] = "SELECT record FROM copy WHERE ended = 0 AND id > ? ORDER BY id LIMIT ?",
+    [JOB_ST_PLACEMENTS] =
+        "SELECT owner, id, state, batch, holders, owner != 0 AND EXISTS (SELECT 1 FROM copy"
+        " INDEXED BY copy_outbox WHERE outbox = 2 AND owner = c.owner AND id = c.id) FROM card c"
+        " WHERE (owner, id) > (?, ?) ORDER BY owner, id",
+    [JOB_ST_HOLDER_FORGET] = "UPDATE card SET holders = x'' WHERE owner = 0 AND instr(holders, ?)",
+    [JOB_ST_OWNER_LOST_DISK] = "UPDATE card SET holders = x'00' WHERE owner = ?",
+    [JOB_ST_DISK_GET] = "SELECT disk, adopted FROM disk WHERE node = ?",
+    [JOB_ST_DISK_PUT] = "INSERT OR REPLACE INTO disk VALUES(?,?,0)",
+    [JOB_ST_DISK_ADOPTED] = "INSERT INTO disk VALUES(?,0,1) ON CONFLICT DO UPDATE SET adopted = 1",
+    [JOB_ST_DISK_OLD] = "DELETE FROM disk WHERE rowid <= (SELECT max(rowid) FROM disk) - ?",
     [JOB_ST_MERGED_PUT] =
         "INSERT OR IGNORE INTO run_merged(id, epoch, owner, record) VALUES(?,?,?,?)",
     [JOB_ST_MERGED_COUNT] = "SELECT count(*) FROM run_merged WHERE id = ?",

@@ -24,7 +24,7 @@ int job_db_card_put(struct job_db *db, uint32_t owner, const struct run *run)
     struct str name = STR("");
     struct str text;
     uint8_t holders[4 * RUN_HOLDERS_MAX];
-    const size_t holders_n = owner != JOB_DB_OWN ? 4 * (size_t)run->holders_len : 0;
+    const size_t holders_n = 4 * (size_t)run->holders_len;
 
     if (owner != JOB_DB_OWN && !run_is_ended(run)) {
         return 0; /* should its owner die, it becomes somebody's own run */

@@ -10,6 +10,7 @@
  *   sys_db_replica.c  copies of other nodes' runs, claims of keys
  *   sys_db_outbox.c, sys_db_outbox_import.c  the outboxes of runs; those of release 0.3.0
  *   sys_db_card.c  a narrow row for each run, to search by
+ *   sys_db_placement.c  which nodes keep each ended run
  *   sys_db_find.c  lists and counts
  *   sys_db_batch.c the runs of a batch
  *   sys_db_start.c when runs of a job have started
@@ -26,6 +27,7 @@
 #include "agent/jobs/jobs.h"
 #include "agent/jobs/run.h"
 #include "agent/jobs/uv_store.h"
+#include "agent/jobs/uv_store_replicas.h"
 #include "common/err.h"
 #include "common/log.h"
 #include "common/str.h"
@@ -80,6 +82,13 @@ enum job_db_statement {
     JOB_ST_COPIES,
     JOB_ST_COPY_BATCHED,
     JOB_ST_COPIES_ALL,
+    JOB_ST_PLACEMENTS,
+    JOB_ST_HOLDER_FORGET,
+    JOB_ST_OWNER_LOST_DISK,
+    JOB_ST_DISK_GET,
+    JOB_ST_DISK_PUT,
+    JOB_ST_DISK_ADOPTED,
+    JOB_ST_DISK_OLD,
     JOB_ST_MERGED_PUT,
     JOB_ST_MERGED_COUNT,
     JOB_ST_MERGED_DELETE,
@@ -261,6 +270,14 @@ int job_db_merged(struct job_db *db, const struct ulid *id, uint32_t *ret);
 int job_db_claim(struct job_db *db, struct str key, struct job_claim *c);
 int job_db_retain_copies(struct job_db *db, int64_t cutoff_us, uint64_t bytes,
                          struct job_store_gone *gone, size_t limit, size_t *ret_n);
+
+/* --- sys_db_placement.c: as in uv_store_replicas.h --- */
+
+int job_db_placements(struct job_db *db, struct job_placements *page);
+int job_db_set_holders(struct job_db *db, const struct run *run);
+int job_db_forget_holder(struct job_db *db, uint32_t node);
+int job_db_note_disk(struct job_db *db, struct job_disk *disk);
+int job_db_note_adoption(struct job_db *db, uint32_t former_owner);
 
 /* --- sys_db_batch.c --- */
 

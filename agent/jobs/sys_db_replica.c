@@ -1,5 +1,6 @@
 /* Copies of other nodes' runs, the records that did not stand, and claims of keys. */
 #include <errno.h>
+#include <string.h>
 
 #include "agent/jobs/jobs_internal.h"
 #include "agent/jobs/replica.h"
@@ -108,6 +109,11 @@ static int bodies_put(struct job_db *db, const struct job_replica *v)
 
 /* ---- taking copies in ---- */
 
+static bool is_same_end(const struct run *a, const struct run *b)
+{
+    return run_is_ended(a) && run_is_ended(b) && a->ended_us == b->ended_us;
+}
+
 /* Our own record does not stand: it becomes a copy of the newcomer's. */
 static int demote(struct job_db *db, const struct run *own, const struct job_replica *v)
 {
@@ -122,8 +128,21 @@ static int demote(struct job_db *db, const struct run *own, const struct job_rep
     }
     job_free(job);
     r = r != 0 ? r : job_db_delete_run(db, &own->id);
-    r = r != 0 ? r : job_db_bodies_drop_from(db, &own->id, 1);
+    r = r != 0 || is_same_end(own, &v->run) ? r : job_db_bodies_drop_from(db, &own->id, 1);
     return r != 0 ? r : copy_add(db, v, v->full ? v->spec : buf_str(&spec));
+}
+
+/* The owner repeats an end when the run has other holders. */
+static int renew_holders(struct job_db *db, const struct run *have, const struct job_replica *v)
+{
+    AUTO_BUF struct buf text = BUF_INIT(JOB_DB_RECORD_MAX);
+    struct job_replica next = { .run = *have };
+
+    next.run.holders_len = v->run.holders_len;
+    memcpy(next.run.holders, v->run.holders, sizeof next.run.holders);
+    const int r = job_db_record(&next.run, &text);
+    next.record = buf_str(&text);
+    return r != 0 ? r : copy_put(db, have, &next);
 }
 
 static int judge(struct job_db *db, struct job_replica *v, const struct run *have, bool own)
@@ -134,6 +153,7 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
     switch (job_replica_judge(have, &v->run)) {
     case JOB_REPLICA_SAME:
         v->said = JOB_REPLICA_KEPT;
+        r = !own && is_same_end(have, &v->run) ? renew_holders(db, have, v) : 0;
         break;
     case JOB_REPLICA_STALE:
         v->said = JOB_REPLICA_REFUSED;
@@ -143,7 +163,9 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
         stands = &v->run;
         v->former = !own && run_owner(have) != run_owner(&v->run) ? run_owner(have) : 0;
         r = own ? demote(db, have, v) : copy_put(db, have, v);
-        r = r != 0 || v->former == 0 ? r : job_db_bodies_drop_from(db, &have->id, v->run.attempt);
+        r = r != 0 || v->former == 0 || is_same_end(have, &v->run)
+                ? r
+                : job_db_bodies_drop_from(db, &have->id, v->run.attempt);
         break;
     }
     const struct run *other = stands == have ? &v->run : have;
@@ -177,13 +199,22 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
 
     v->doubled = false;
     v->restored = false;
+    v->dropped = false;
     v->former = 0;
     if (v->own && (r != 0 || !run_is_ended(&v->run))) {
         v->said = JOB_REPLICA_KEPT;
         return r != -ENOENT ? r : run_is_ended(&v->run) && !v->gone ? restore_end(db, v) : 0;
     }
+    if (v->gone && run_is_ended(&v->run) &&
+        (r != 0 || have.epoch > v->run.epoch ||
+         (have.epoch == v->run.epoch && run_owner(&have) != run_owner(&v->run)))) {
+        v->said =
+            JOB_REPLICA_KEPT; /* what is here is not the surplus replica that the sender means */
+        return r == -ENOENT ? 0 : r;
+    }
     if (v->gone) {
         v->said = JOB_REPLICA_KEPT;
+        v->dropped = true;
         r = r == -ENOENT ? 0 : r != 0 ? r : copy_delete(db, &have);
         return r != 0 ? r : job_db_bodies_delete(db, &v->run.id);
     }
@@ -257,10 +288,12 @@ int job_db_adopt(struct job_db *db, const struct run *run)
     }
     int end = sys_sqlite_end(&u);
     r = end != 0 ? end : !found ? -ENOENT : r;
-    if (r == 0 && (have.epoch >= run->epoch || run_is_ended(&have))) {
+    if (r == 0 && (have.epoch >= run->epoch ||
+                   ((run_is_ended(&have) || run_is_ended(run)) && !is_same_end(&have, run)))) {
         return -ESTALE; /* somebody else spoke meanwhile, or its owner told its end */
     }
     bool replayed = false;
+    r = r != 0 || !run_is_ended(run) ? r : job_db_note_adoption(db, run_owner(&have));
     r = r != 0 ? r : copy_delete(db, &have);
     return r != 0 ? r : job_db_accept(db, run, buf_str(&spec), STR(""), &replayed, &have);
 }

@@ -83,6 +83,11 @@ struct store_request {
     uint32_t owner;
     struct job_claim claim;
     struct job_replica *copies; /* the caller's */
+    union {
+        struct job_placements *page;
+        const struct run *runs;
+        struct job_disk *disks;
+    } replicas; /* the caller's, too */
     enum job_outbox_level level;
     enum job_outbox_change change;
     struct run_outbox_entry *entries;

@@ -68,6 +68,9 @@ enum node_ask {
     NODE_ASK_REPLICATE, /* keep copies of these (agent/cluster/peer_copy.h) */
     NODE_ASK_COPIES,    /* we have copies of these: what became of them? */
     NODE_ASK_WHERE,     /* who has this run? */
+    NODE_ASK_ADOPT,     /* we are leaving: own these from now on */
+    NODE_ASK_LACKING,   /* how many of your runs lack a replica now that we leave? */
+    NODE_ASK_RECHECK,   /* we adopted ended runs of yours while you were away */
     NODE_ASK_CLAIM,     /* a key for the whole cluster */
     NODE_ASK_PLACES,    /* how many runs of this job do you keep a place for? */
     NODE_ASK_RATE,      /* how many runs of this job may start? */

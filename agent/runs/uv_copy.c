@@ -6,17 +6,18 @@
  *                  └─ one is not there ─> the next in the run's order ─> none left: fewer copies,
  *                                         or, below store.replicas_min, refused and forgotten
  *   changed ──> holders, soon ── end stored ──> holders, at once ──> all know it: forgotten
- *   a holder is gone ──> another one gets record, document, payload
+ *   the replica loop names another holder ──> it gets record, document, payload, output
  */
 #include <errno.h>
 #include <string.h>
 
 #include "agent/runs/uv_copy.h"
+#include "agent/runs/uv_replicas.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { RECORD_MAX = 64 * 1024, FILL_MAX = 1024 };
+enum { RECORD_MAX = 64 * 1024 };
 
 struct runs_copy *runs_copy_find(const struct node *n, struct ulid id)
 {
@@ -47,26 +48,42 @@ static void add_holder(struct runs_copy *c, uint32_t holder, bool has)
     list_init(&h->link);
 }
 
+/* Adds a node to those that are told. When there is no room, it replaces an absent node, or else
+ * any that is not among `keep`. NULL: there is no such node. */
+static struct runs_copy_at *holder_at(struct runs_copy *c, uint32_t holder, bool has,
+                                      const uint32_t *keep, size_t keep_len)
+{
+    struct runs_copy_at *h = runs_copy_at_holder(c, holder);
+
+    if (h != NULL && !h->drop) {
+        return h;
+    }
+    if (h == NULL && c->n < RUN_HOLDERS_MAX) {
+        add_holder(c, holder, has);
+        return &c->to[c->n - 1];
+    }
+    has = has && h == NULL; /* it may have dropped its replica already */
+    for (int alive = 0; alive <= 1; alive++) {
+        for (unsigned k = 0; k < c->n && h == NULL; k++) {
+            const bool is_alive = member_by_id(c->node, c->to[k].id) != NULL;
+            if (is_alive == (alive != 0) && !runs_ids_have(keep, keep_len, c->to[k].id)) {
+                h = &c->to[k];
+            }
+        }
+    }
+    if (h != NULL) {
+        runs_send_unmark(h);
+        *h = (struct runs_copy_at){ .copy = c, .id = holder, .has = has };
+        list_init(&h->link);
+    }
+    return h;
+}
+
 /* Who shall have it, as the record says. */
 static void sync_holders(struct runs_copy *c, const struct run *run, bool has)
 {
     for (size_t i = 0; i < run->holders_len; i++) {
-        if (runs_copy_at_holder(c, run->holders[i]) != NULL) {
-            continue;
-        }
-        if (c->n < RUN_HOLDERS_MAX) {
-            add_holder(c, run->holders[i], has);
-            continue;
-        }
-        /* The record puts it in the place of one that is not there. */
-        for (unsigned k = 0; k < c->n; k++) {
-            if (member_by_id(c->node, c->to[k].id) == NULL) {
-                runs_send_unmark(&c->to[k]);
-                c->to[k] = (struct runs_copy_at){ .copy = c, .id = run->holders[i], .has = has };
-                list_init(&c->to[k].link);
-                break;
-            }
-        }
+        (void)holder_at(c, run->holders[i], has, run->holders, run->holders_len);
     }
 }
 
@@ -118,6 +135,7 @@ static void render(struct runs_copy *c, const struct run *run)
     c->output_bytes = run->output_bytes;
     c->log_bytes = run->log_bytes;
     c->files_bytes = run->files_bytes;
+    c->epoch = run->epoch;
     c->attempt = run->attempt;
 }
 
@@ -141,29 +159,36 @@ static bool all_told(const struct runs_copy *c)
 /* ---- accepting ---- */
 
 /* The run's order: who could have a copy of it, slow ones behind all others. */
-static size_t order_of(const struct node *n, struct ulid id, uint32_t *ret, size_t want)
+static size_t order_of(const struct node *n, struct ulid id, uint32_t batch_index, uint32_t *ret,
+                       size_t want)
 {
+    const struct ulid batch = ulid_plus(id, -(int64_t)batch_index);
     uint32_t live[MEMBER_IDS_MAX];
-    size_t all = member_ids(n, live, MEMBER_IDS_MAX);
+    size_t all = runs_replicas_takers(n, live);
     size_t quick = runs_send_quick(n, live, all, RUNS_SLOW_MS);
-    size_t len = job_replica_holders(id, n->id32, live, quick, ret, want);
+    size_t len = runs_replicas_of(n, id, batch, live, quick, ret, want);
 
-    return len + job_replica_holders(id, n->id32, live + quick, all - quick, ret + len, want - len);
+    return len + runs_replicas_of(n, id, batch, live + quick, all - quick, ret + len, want - len);
 }
 
-/* The first in the run's order that has no copy; behind `failed` when it is in it: who was asked
- * before that one is not asked again. 0: nobody. */
-static uint32_t next_holder(struct runs_copy *c, uint32_t failed)
+static bool is_holder(struct runs_copy *c, uint32_t id)
+{
+    const struct runs_copy_at *h = runs_copy_at_holder(c, id);
+
+    return h != NULL && !h->drop;
+}
+
+uint32_t runs_copy_next_holder(struct runs_copy *c, uint32_t failed)
 {
     struct node *n = c->node;
     uint32_t order[RUN_HOLDERS_MAX];
-    size_t have = order_of(n, ulid_plus(c->id, -(int64_t)c->batch_index), order, RUN_HOLDERS_MAX);
+    size_t have = order_of(n, c->id, c->batch_index, order, RUN_HOLDERS_MAX);
     uint32_t next = 0;
 
     for (size_t i = 0; i < have; i++) {
         if (order[i] == failed) {
             next = 0;
-        } else if (next == 0 && runs_copy_at_holder(c, order[i]) == NULL) {
+        } else if (next == 0 && !is_holder(c, order[i])) {
             next = order[i];
         }
     }
@@ -330,6 +355,7 @@ void runs_copy_acked(struct runs_copy_at *h)
     if (c->run != NULL) {
         accept_settle(c);
     } else if (all_told(c)) {
+        c->adopted = false;
         if (c->ended) {
             runs_copy_free(c);
         } else {
@@ -347,7 +373,7 @@ void runs_copy_failed(struct runs_copy_at *h)
         return;
     }
     runs_send_unmark(h);
-    uint32_t next = next_holder(c, h->id);
+    uint32_t next = runs_copy_next_holder(c, h->id);
     if (next != 0) {
         *h = (struct runs_copy_at){ .copy = c, .id = next };
         list_init(&h->link);
@@ -377,22 +403,16 @@ void runs_copy_failed(struct runs_copy_at *h)
 
 void runs_copy_choose(const struct node *n, struct run *run)
 {
-    run->holders_len =
-        (uint8_t)order_of(n, run_batch(run), run->holders, (size_t)n->settings.store.replicas - 1);
+    run->holders_len = (uint8_t)order_of(n, run->id, run->batch_index, run->holders,
+                                         (size_t)n->settings.store.replicas - 1);
 }
 
 bool runs_copy_enough(const struct node *n)
 {
-    size_t alive = 0;
+    uint32_t takers[MEMBER_IDS_MAX];
 
-    if (n->settings.store.replicas_min <= 1) {
-        return true;
-    }
-    LIST_EACH (pos, member_list(n)) {
-        const struct member *p = LIST_ITEM(pos, struct member, link);
-        alive += p->alive && !p->hidden && !p->draining ? 1 : 0;
-    }
-    return job_replica_enough(alive, n->settings.store.replicas_min);
+    return n->settings.store.replicas_min <= 1 ||
+           job_replica_enough(runs_replicas_takers(n, takers), n->settings.store.replicas_min);
 }
 
 /* ---- changes ---- */
@@ -409,11 +429,31 @@ static bool run_now(const struct node *n, struct ulid id, struct run *ret)
     return true;
 }
 
+/* Could it have more holders that count than it has, or holders in more zones? */
+static bool lacks_holders(const struct node *n, const struct run *run)
+{
+    uint32_t takers[MEMBER_IDS_MAX];
+    uint32_t good[RUN_HOLDERS_MAX];
+    const size_t len = runs_replicas_takers(n, takers);
+    size_t have = 0;
+
+    for (size_t i = 0; i < run->holders_len; i++) {
+        if (roster_counts(n, run->holders[i])) {
+            good[have++] = run->holders[i];
+        }
+    }
+    return (have + 1 < n->settings.store.replicas && have < len) ||
+           runs_replicas_zones(n, good, have) < runs_replicas_zones(n, takers, len);
+}
+
 void runs_copy_stored(struct node *n, const struct run *run)
 {
     struct runs_copy *c = runs_copy_find(n, run->id);
     bool ended = run_is_ended(run);
 
+    if (ended && (n->runs->leave != NULL || lacks_holders(n, run))) {
+        n->runs->copies.changed = true;
+    }
     if (c == NULL && (run->holders_len != 0 || !ended)) {
         c = runs_copy_new(n, run, true);
     }
@@ -427,6 +467,7 @@ void runs_copy_stored(struct node *n, const struct run *run)
     }
     for (unsigned i = 0; i < c->n; i++) {
         c->to[i].files &= 1; /* of another attempt */
+        c->to[i].whole = c->to[i].whole && ended;
     }
     if (c->n != 0) {
         render(c, run);
@@ -471,17 +512,23 @@ void runs_copy_own(struct node *n, const struct run *run)
     }
 }
 
+/* An entry without holders, which is freed as soon as the nodes that are added have been told. */
+static struct runs_copy *message_new(struct node *n, const struct run *run)
+{
+    struct run only = *run;
+
+    only.holders_len = 0;
+    struct runs_copy *c = runs_copy_new(n, &only, true);
+    c->ended = true;
+    n->runs->copies.owed++;
+    return c;
+}
+
 void runs_copy_tell(struct node *n, const struct run *run, uint32_t holder)
 {
     struct runs_copy *c = runs_copy_find(n, run->id);
 
-    if (c == NULL) {
-        struct run only = *run;
-        only.holders_len = 0;
-        c = runs_copy_new(n, &only, true);
-        c->ended = true; /* it goes as soon as it is told */
-        n->runs->copies.owed++;
-    }
+    c = c != NULL ? c : message_new(n, run);
     if (c->ended && !c->gone) {
         render(c, run);
     }
@@ -501,85 +548,154 @@ void runs_copy_tell(struct node *n, const struct run *run, uint32_t holder)
     }
 }
 
-/* ---- members ---- */
-
-/* Are there fewer live holders than there should be, and is somebody left? there: the ids of all
- * who could be one. */
-static bool is_short(struct runs_copy *c, size_t want, const uint32_t *there, size_t len)
+void runs_copy_adopted(struct node *n, const struct run *run, const struct run *before)
 {
-    size_t have = 0;
-
-    for (unsigned i = 0; i < c->n; i++) {
-        size_t at = 0;
-        while (at < len && there[at] != c->to[i].id) {
-            at++;
+    for (size_t i = 0; i <= before->holders_len; i++) {
+        const uint32_t id = i < before->holders_len ? before->holders[i] : run_owner(before);
+        if (member_by_id(n, id) == NULL) {
+            continue;
         }
-        have += at < len ? 1 : 0;
+        runs_copy_tell(n, run, id);
+        struct runs_copy *c = runs_copy_find(n, run->id);
+        struct runs_copy_at *h = runs_copy_at_holder(c, id);
+        c->adopted = true;
+        if (h != NULL && run_is_ended(run)) {
+            h->files = ~0U; /* it has had them */
+        }
     }
-    return have < want && next_holder(c, 0) != 0;
+    n->runs->copies.changed = n->runs->copies.changed || run_is_ended(run) || run_is_batch(run);
 }
 
-/* Members as member_by_id() finds them. new_ones: how many may be asked for a new copy. */
-static size_t members(const struct node *n, uint32_t ids[MEMBER_IDS_MAX], size_t *new_ones)
+size_t runs_copy_untold(const struct node *n)
 {
     size_t len = 0;
 
-    *new_ones = 0;
-    LIST_EACH (pos, member_list(n)) {
-        const struct member *p = LIST_ITEM(pos, struct member, link);
-        if (len < MEMBER_IDS_MAX && p->alive && !p->hidden) {
-            ids[len++] = p->id;
-            *new_ones += p->draining ? 0 : 1;
+    LIST_EACH (pos, &n->runs->copies.list) {
+        const struct runs_copy *c = LIST_ITEM(pos, struct runs_copy, link);
+        bool untold = false;
+        for (unsigned i = 0; i < c->n && c->run == NULL && !c->gone && !untold; i++) {
+            const struct runs_copy_at *h = &c->to[i];
+            untold = (h->dirty || h->sending) && (c->adopted || !h->has) &&
+                     member_by_id(n, h->id) != NULL;
         }
+        len += untold ? 1 : 0;
     }
     return len;
 }
 
-static void fill_up(struct runs_copy *c)
-{
-    struct node *n = c->node;
-    uint32_t live[MEMBER_IDS_MAX];
-    struct run run;
-    struct job_event ev = { .type = JOB_EV_HOLDERS, .id = c->id, .run = &run };
-    uint32_t next = next_holder(c, 0);
+/* ---- other holders ---- */
 
-    if (next == 0 || !job_core_run(queue_of(n), c->id, &run) || run_is_ended(&run)) {
+void runs_copy_add_holder(struct node *n, struct ulid id, uint32_t holder)
+{
+    uint32_t good[RUN_HOLDERS_MAX];
+    struct run run;
+    struct job_event ev = { .type = JOB_EV_HOLDERS, .id = id, .run = &run };
+    size_t len = 0;
+
+    if (!job_core_run(queue_of(n), id, &run) || run_is_ended(&run)) {
         return;
     }
-    size_t len = member_ids(n, live, MEMBER_IDS_MAX);
-    if (job_replica_add_holder(&run, next, live, len)) {
+    for (size_t i = 0; i < run.holders_len; i++) {
+        const struct member *m = member_by_id(n, run.holders[i]);
+        if (m != NULL && !m->draining && roster_counts(n, m->id)) {
+            good[len++] = m->id;
+        }
+    }
+    if (job_replica_add_holder(&run, holder, good, len)) {
+        n->runs->copies.changed = n->runs->copies.changed || run_is_batch(&run);
         n->runs->copies.on_event(n, &ev);
     }
 }
 
-void runs_copy_look(struct node *n)
+/* NULL: the run has been retried since this record. */
+static struct runs_copy *entry_of_end(struct node *n, const struct run *run)
 {
-    size_t want = (size_t)n->settings.store.replicas - 1;
-    struct ulid ids[FILL_MAX];
-    uint32_t there[MEMBER_IDS_MAX];
-    size_t new_ones;
-    size_t there_len = members(n, there, &new_ones);
-    size_t len = 0;
+    struct runs_copy *c = runs_copy_find(n, run->id);
+    struct run now;
 
-    /* No more than there are: a million runs may wait, and none looks for somebody in vain. */
-    want = want < new_ones ? want : new_ones;
-    if (want == 0 && n->runs->copies.owed <= RUNS_COPY_OWED_MAX) {
+    if (job_core_run(queue_of(n), run->id, &now) ||
+        (c != NULL && (!c->ended || c->gone || c->epoch > run->epoch))) {
+        return NULL;
+    }
+    return c != NULL ? c : message_new(n, run);
+}
+
+bool runs_copy_move(struct node *n, const struct run *run, const uint32_t *to, size_t len,
+                    bool whole)
+{
+    struct runs_copy *c = entry_of_end(n, run);
+    struct run next = *run;
+
+    if (c == NULL) {
+        return false;
+    }
+    if (!whole) {
+        memset(next.holders, 0, sizeof next.holders);
+        memcpy(next.holders, to, len * sizeof to[0]);
+        next.holders_len = (uint8_t)len;
+    }
+    render(c, &next);
+    c->moving = true;
+    for (size_t i = 0; i < len; i++) {
+        const bool has = runs_ids_have(run->holders, run->holders_len, to[i]);
+        struct runs_copy_at *h = holder_at(c, to[i], has, to, len);
+        INSIST(h != NULL);
+        h->whole = whole;
+        h->files = whole ? h->files & 1 : h->files;
+        runs_send_mark(h, true);
+    }
+    return true;
+}
+
+void runs_copy_move_end(struct node *n, struct ulid id)
+{
+    struct runs_copy *c = runs_copy_find(n, id);
+    char key[ULID_TEXT_CAP];
+
+    if (c != NULL) {
+        c->moving = false;
+    } else {
+        docs_drop(&n->runs->docs, str_of(base_id_text(id, key)));
+    }
+}
+
+bool runs_copy_is_confirmed(const struct node *n, struct ulid id, uint32_t holder)
+{
+    struct runs_copy *c = runs_copy_find(n, id);
+    const struct runs_copy_at *h = c != NULL ? runs_copy_at_holder(c, holder) : NULL;
+
+    return c == NULL || (h != NULL && h->has && !h->dirty && !h->sending && !h->drop);
+}
+
+void runs_copy_drop(struct node *n, const struct run *run, uint32_t holder)
+{
+    struct runs_copy *c = entry_of_end(n, run);
+
+    if (c == NULL) {
         return;
     }
+    if (c->record.len == 0) {
+        render(c, run);
+    }
+    struct runs_copy_at *h = holder_at(c, holder, true, run->holders, run->holders_len);
+    if (h != NULL) {
+        h->has = h->drop = true;
+        runs_send_mark(h, true);
+    }
+}
+
+/* ---- members ---- */
+
+void runs_copy_look(struct node *n)
+{
     LIST_EACH_SAFE (pos, &n->runs->copies.list) {
         struct runs_copy *c = LIST_ITEM(pos, struct runs_copy, link);
-        if (c->ended && n->runs->copies.owed > RUNS_COPY_OWED_MAX) {
+        if (n->runs->copies.owed <= RUNS_COPY_OWED_MAX) {
+            return;
+        }
+        if (c->ended && !c->moving) {
             telemetry_count(n->metrics, TELEMETRY_DROPPED_TOTAL, TELEMETRY_LABELS("copies"), 1);
             runs_copy_free(c);
-        } else if (want != 0 && c->run == NULL && !c->ended && len < FILL_MAX &&
-                   is_short(c, want, there, there_len)) {
-            ids[len++] = c->id;
-        }
-    }
-    for (size_t i = 0; i < len; i++) {
-        struct runs_copy *c = runs_copy_find(n, ids[i]);
-        if (c != NULL) {
-            fill_up(c);
         }
     }
 }

@@ -33,6 +33,8 @@ struct runs_copy_at {
     bool has;       /* it has document and payload */
     bool dirty;     /* the newest record is to be sent */
     bool sending;
+    bool drop;  /* it is a holder no more, and is told to drop its replica */
+    bool whole; /* it is to own the run, and gets outputs of any size */
 };
 
 /* One of this node's runs, as far as others have to know it: from its acceptance until every holder
@@ -44,7 +46,7 @@ struct runs_copy {
     uint32_t batch_index; /* as in its record: the runs of a batch have the batch's holders */
     struct buf record;
     uint64_t payload_bytes, output_bytes, log_bytes, files_bytes;
-    uint32_t attempt;
+    uint32_t epoch, attempt;
     bool ended;
     bool gone;       /* not accepted after all */
     bool asking;     /* the store is asked for its document */
@@ -52,7 +54,9 @@ struct runs_copy {
     bool stored;
     int status;
     uint64_t seq;
-    bool moved; /* other holders than its record in the store says */
+    bool moving;  /* the replica loop waits for confirmations */
+    bool adopted; /* from another owner: its former nodes have to hear of that */
+    bool moved;   /* other holders than its record in the store says */
     unsigned n;
     struct runs_copy_at *to; /* RUN_HOLDERS_MAX of them; NULL: no holder so far */
 };
@@ -74,6 +78,22 @@ void runs_copy_own(struct node *n,
 bool runs_copy_lacks_end(const struct node *n, const struct run *end);
 /* That holder is told this record, whoever owns it. */
 void runs_copy_tell(struct node *n, const struct run *run, uint32_t holder);
+/* This node has adopted the run, whose record was `before`. */
+void runs_copy_adopted(struct node *n, const struct run *run, const struct run *before);
+/* Runs whose replicas are on their way, or whose adoption a live node has not heard of. */
+size_t runs_copy_untold(const struct node *n);
+/* The first in the run's order that has no copy; behind `failed` when that is in it. 0: none. */
+uint32_t runs_copy_next_holder(struct runs_copy *c, uint32_t failed);
+void runs_copy_add_holder(struct node *n, struct ulid id,
+                          uint32_t holder); /* of an unfinished run */
+/* Sends an ended run to these nodes: as its holders, or (whole) as its next owner. False: the run
+ * has been retried since this record. runs_copy_move_end() follows a true. */
+bool runs_copy_move(struct node *n, const struct run *run, const uint32_t *to, size_t len,
+                    bool whole);
+void runs_copy_move_end(struct node *n, struct ulid id);
+bool runs_copy_is_confirmed(const struct node *n, struct ulid id, uint32_t holder);
+/* Tells a former holder of an ended run to drop its replica. */
+void runs_copy_drop(struct node *n, const struct run *run, uint32_t holder);
 void runs_copy_look(struct node *n);
 void runs_copy_member(struct node *n, uint32_t id, bool came);
 /* Has every holder that there is heard everything? */
@@ -90,6 +110,7 @@ void runs_copy_free(struct runs_copy *c);
 /* -- uv_send.c -- */
 void runs_senders_init(struct node *n);
 void runs_senders_free(struct node *n);
+void runs_senders_look(struct node *n); /* frees the idle senders to nodes that are forgotten */
 void runs_send_mark(struct runs_copy_at *h, bool soon); /* its record is to be sent */
 void runs_send_kick(struct node *n, uint32_t holder);
 /* A member has answered what it was asked then, or does not. When that took long, its disk is slow,
@@ -137,6 +158,16 @@ void runs_heir_fenced(struct node *n, const struct job_replica *v);
 bool runs_heir_is_late(struct node *n, uint32_t owner, struct ulid id);
 /* The owner does not know these: whoever has copies goes on with them, or forgets them, too. */
 void runs_heir_take_id(struct node *n, struct ulid id);
+typedef void runs_heir_fn(void *arg, bool adopted);
+/* The same for a run of that owner, also an ended one. True: fn comes when that is done or has
+ * failed. False: the run is being taken over already. */
+bool runs_heir_adopt(struct node *n, struct ulid id, uint32_t owner, runs_heir_fn *fn, void *arg);
+bool runs_heir_is_alive(const struct node *n, uint32_t owner);
+bool runs_heir_may_restart(const struct node *n,
+                           uint32_t owner);         /* it has only just said goodbye */
+bool runs_heir_knows_members(const struct node *n); /* enough time since the start */
+/* For a leaving node: it has no replica of an unfinished run whose owner is absent. */
+bool runs_heir_is_clear(const struct node *n);
 bool runs_heir_takes(const struct node *n, struct ulid id); /* it is being taken over */
 void runs_heir_forget(struct node *n, struct ulid id);
 

@@ -16,6 +16,7 @@
 
 #include "agent/base/files.h"
 #include "agent/runs/uv_copy.h"
+#include "agent/runs/uv_replicas.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -42,6 +43,11 @@ struct heir {
     struct list link;
     struct node *node;
     struct run run; /* as it will be */
+    struct run before;
+    uint32_t owner; /* only a run of this owner is adopted; 0: any unfinished run */
+    bool adopted;
+    runs_heir_fn *fn;
+    void *arg;
     struct doc *doc;
     struct payload_job *payload;
 };
@@ -61,6 +67,9 @@ struct runs_heirs {
     bool scanning, more; /* a piece of a dead owner's copies is being read; there are more */
     uint32_t owner;
     struct ulid after;
+    bool checking;  /* the members are asked about a piece */
+    size_t orphans; /* that the present scan has found */
+    uint64_t clear; /* the roster's version if a leaving node's last scan found none; or 0 */
     uint64_t look_ms, strangers_ms; /* the next looks */
     struct list owners;             /* struct runs_owner, the newest last */
     struct map owners_by_id;
@@ -82,6 +91,9 @@ static void heir_over(struct heir *x)
 
     list_remove(&x->link);
     n->runs->heirs->len--;
+    if (x->fn != NULL) {
+        x->fn(x->arg, x->adopted);
+    }
     (void)scope_end(scope_of(x));
     if (n->runs->heirs->len == 0) {
         scan_next(n);
@@ -107,13 +119,22 @@ static void on_adopted(void *arg, int status)
         heir_over(x);
         return;
     }
+    x->adopted = true;
+    if (run_is_ended(&x->run)) {
+        log_debug("ended run %s is adopted (epoch %u)", base_id_text(x->run.id, id), x->run.epoch);
+        runs_copy_adopted(n, &x->run, &x->before);
+        BASE_TELL(n, adopted, n, &x->run);
+        heir_over(x);
+        return;
+    }
     telemetry_count(n->metrics, TELEMETRY_RUNS_TAKEN_OVER_TOTAL, TELEMETRY_NO_LABELS, 1);
-    log_info("run %s is this node's now (epoch %u): its owner is gone", base_id_text(x->run.id, id),
-             x->run.epoch);
+    log_info("run %s is this node's now (epoch %u): its owner is %s", base_id_text(x->run.id, id),
+             x->run.epoch, member_by_id(n, x->owner) != NULL ? "leaving" : "gone");
     if (x->doc != NULL) {
         docs_put(&n->runs->docs, str_of(id), x->doc);
     }
     runs_copy_own(n, &x->run);
+    runs_copy_adopted(n, &x->run, &x->before);
     const struct member *there = member_find(n, str_of(x->run.node));
     if (run_is_batch(&x->run)) {
         ev.elsewhere = true; /* it goes on, and takes no place here */
@@ -127,15 +148,17 @@ static void on_adopted(void *arg, int status)
     }
     runs_step_job(n, &ev);
     runs_batch_recover(n, &x->run);
+    BASE_TELL(n, adopted, n, &x->run);
     heir_over(x);
 }
 
 static void payload_work(void *p)
 {
     struct payload_job *x = p;
+    const bool there =
+        faccessat(x->dirs.spool, x->id, F_OK, 0) == 0; /* this node owned it before */
 
-    x->rc =
-        linkat(x->dirs.copies, x->id, x->dirs.spool, x->id, 0) == 0 || errno == EEXIST ? 0 : -errno;
+    x->rc = there || linkat(x->dirs.copies, x->id, x->dirs.spool, x->id, 0) == 0 ? 0 : -errno;
     x->rc = x->rc == 0 ? sys_fsync_dir(x->dirs.spool) : x->rc;
 }
 
@@ -148,7 +171,7 @@ static void payload_done(void *arg)
 {
     struct heir *x = arg;
 
-    if (x->payload->rc != 0) {
+    if (x->payload->rc != 0 && !(x->payload->rc == -ENOENT && run_is_ended(&x->run))) {
         log_error("run %s is not taken over: its payload: %s", x->payload->id,
                   err_name(x->payload->rc));
         heir_over(x);
@@ -157,28 +180,54 @@ static void payload_done(void *arg)
     adopt(x);
 }
 
+/* The record of an ended run names only holders that have confirmed: the replica loop adds others.
+ */
+static void take_ended(const struct node *n, struct run *run)
+{
+    const struct run before = *run;
+
+    run->epoch++;
+    run->owner = n->id32;
+    run->holders_len = 0;
+    memset(run->holders, 0, sizeof run->holders);
+    for (size_t i = 0; i < before.holders_len; i++) {
+        if (before.holders[i] != n->id32 && roster_counts(n, before.holders[i])) {
+            run->holders[run->holders_len++] = before.holders[i];
+        }
+    }
+}
+
+static void take_unfinished(const struct node *n, struct run *run)
+{
+    struct run chosen = *run;
+
+    runs_copy_choose(n, &chosen);
+    if (chosen.holders_len < RUN_HOLDERS_MAX &&
+        !runs_ids_have(chosen.holders, chosen.holders_len, run_owner(run))) {
+        chosen.holders[chosen.holders_len++] =
+            run_owner(run); /* it hears of this when it is back */
+    }
+    job_replica_take_over(run, n->id32, chosen.holders, chosen.holders_len);
+}
+
 static void on_copy(void *arg, int status, const struct run *run, const struct job *spec,
                     struct str payload)
 {
     struct heir *x = arg;
     struct node *n = x->node;
-    uint32_t live[MEMBER_IDS_MAX];
-    uint32_t holders[RUN_HOLDERS_MAX];
 
-    if (status != 0 || run_is_ended(run)) {
+    if (status != 0 || (x->owner != 0 ? run_owner(run) != x->owner : run_is_ended(run))) {
         heir_over(x);
         return;
     }
-    x->run = *run;
-    struct job *copy = spec != NULL ? job_dup(spec) : NULL;
-    x->doc = copy != NULL ? doc_new(copy) : NULL;
-    size_t len = member_ids(n, live, MEMBER_IDS_MAX);
-    size_t want = (size_t)n->settings.store.replicas - 1;
-    len = job_replica_holders(run_batch(run), n->id32, live, len, holders, want);
-    if (len < RUN_HOLDERS_MAX) {
-        holders[len++] = run_owner(run); /* it has to hear of this when it comes back */
+    x->run = x->before = *run;
+    if (run_is_ended(run)) {
+        take_ended(n, &x->run);
+    } else {
+        struct job *copy = spec != NULL ? job_dup(spec) : NULL;
+        x->doc = copy != NULL ? doc_new(copy) : NULL;
+        take_unfinished(n, &x->run);
     }
-    job_replica_take_over(&x->run, n->id32, holders, len);
     if (run->payload_bytes == payload.n) { /* it has none, or a row that serves the run as well */
         adopt(x);
         return;
@@ -199,17 +248,26 @@ bool runs_heir_takes(const struct node *n, struct ulid id)
     return false;
 }
 
-void runs_heir_take_id(struct node *n, struct ulid id)
+bool runs_heir_adopt(struct node *n, struct ulid id, uint32_t owner, runs_heir_fn *fn, void *arg)
 {
     if (runs_heir_takes(n, id)) {
-        return;
+        return false;
     }
     struct heir *x = base_open(&n->scope, sizeof(*x), heir_release);
     x->node = n;
     x->run.id = id;
+    x->owner = owner;
+    x->fn = fn;
+    x->arg = arg;
     list_push_back(&n->runs->heirs->list, &x->link);
     n->runs->heirs->len++;
     base_asked(job_store_get_copy(n->store, scope_of(x), id, on_copy, x));
+    return true;
+}
+
+void runs_heir_take_id(struct node *n, struct ulid id)
+{
+    (void)runs_heir_adopt(n, id, 0, NULL, NULL);
 }
 
 /* ---- whose runs? ---- */
@@ -265,6 +323,26 @@ static bool is_alive(const struct member *p)
     return p != NULL && p->alive && (!p->hidden || p->refused_ms != 0 || p->outdated);
 }
 
+bool runs_heir_is_alive(const struct node *n, uint32_t owner)
+{
+    return is_alive(member_of(n, owner));
+}
+
+bool runs_heir_may_restart(const struct node *n, uint32_t owner)
+{
+    const struct member *m = member_of(n, owner);
+
+    return m != NULL && m->state == GOSSIP_LEFT && loop_now_ms(n->loop) < m->gone_ms + LEFT_MS;
+}
+
+bool runs_heir_knows_members(const struct node *n)
+{
+    const uint64_t now = loop_now_ms(n->loop);
+    const bool alone = list_empty(member_list(n)) && now - n->started_ms < ALONE_MS;
+
+    return !alone && runs_core_settled(n->runs->core, now);
+}
+
 bool runs_heir_is_late(struct node *n, uint32_t owner, struct ulid id)
 {
     uint64_t now = loop_now_ms(n->loop);
@@ -290,8 +368,8 @@ static uint32_t heir_of(struct node *n, const struct run *run)
 {
     uint32_t live[MEMBER_IDS_MAX];
 
-    if (is_alive(member_of(n, run_owner(run))) || run_owner(run) == n->id32 || n->draining ||
-        is_late(n, run)) {
+    if (is_alive(member_of(n, run_owner(run))) || run_owner(run) == n->id32 ||
+        (n->draining && !runs_is_leaving(n)) || is_late(n, run)) {
         return 0;
     }
     size_t len = member_ids(n, live, MEMBER_IDS_MAX);
@@ -310,31 +388,57 @@ static bool is_given_up(struct node *n, const struct run *run)
            loop_now_ms(n->loop) - since > (keep < GIVE_UP_MS ? keep : GIVE_UP_MS);
 }
 
+static void on_checked(void *arg, size_t adopted)
+{
+    struct node *n = arg;
+
+    n->runs->heirs->checking = false;
+    scan_next(n);
+}
+
+/* The runs of an owner that has just died fail over at once. An owner that left, or has been gone
+ * for long, may have handed them over: the members are asked first. */
 static void on_some(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     struct node *n = arg;
+    struct runs_heirs *h = n->runs->heirs;
+    AUTO_MEM struct run *doubtful = NULL;
+    size_t doubtful_len = 0;
     uint32_t heirs[HEIRS_MAX];
 
-    n->runs->heirs->scanning = false;
-    n->runs->heirs->more = status == 0 && more;
+    h->scanning = false;
+    h->more = status == 0 && more;
     if (status != 0) {
         return;
     }
     for (size_t i = 0; i < len; i++) {
-        n->runs->heirs->after = runs[i].id;
+        h->after = runs[i].id;
         heirs[i] = heir_of(n, &runs[i]);
-        if (heirs[i] == n->id32) {
+        h->orphans += heirs[i] != 0 ? 1 : 0;
+        if (heirs[i] == n->id32 && roster_counts(n, run_owner(&runs[i]))) {
             runs_heir_take_id(n, runs[i].id);
+        } else if (heirs[i] == n->id32) {
+            doubtful = doubtful != NULL ? doubtful : base_new(len * sizeof *doubtful, "replicas");
+            doubtful[doubtful_len++] = runs[i];
         } else if (is_given_up(n, &runs[i])) {
             runs_heir_forget(n, runs[i].id);
         }
     }
-    if (n->runs->heirs->owner == 0) {
+    if (h->owner == 0) {
         runs_holder_ask_heirs(n, runs, heirs, len);
+        h->clear = !more && h->orphans == 0 && runs_is_leaving(n) ? roster_version(n) : 0;
     }
-    if (n->runs->heirs->len == 0) {
+    if (doubtful_len != 0) {
+        h->checking = true;
+        runs_adopt_unless_known(n, doubtful, doubtful_len, on_checked, n);
+    } else if (h->len == 0) {
         scan_next(n);
     }
+}
+
+bool runs_heir_is_clear(const struct node *n)
+{
+    return n->runs->heirs->clear == roster_version(n) && n->runs->heirs->len == 0;
 }
 
 static void scan(struct node *n, uint32_t owner, struct ulid after)
@@ -342,23 +446,27 @@ static void scan(struct node *n, uint32_t owner, struct ulid after)
     n->runs->heirs->scanning = true;
     n->runs->heirs->owner = owner;
     n->runs->heirs->more = false;
+    n->runs->heirs->orphans = ulid_is_zero(after) ? 0 : n->runs->heirs->orphans;
     base_asked(job_store_copies(n->store, &n->scope, owner, after, HEIRS_MAX, on_some, n));
 }
 
 static void scan_next(struct node *n)
 {
-    if (!n->runs->heirs->scanning && n->runs->heirs->more) {
+    if (!n->runs->heirs->scanning && !n->runs->heirs->checking && n->runs->heirs->more) {
         scan(n, n->runs->heirs->owner, n->runs->heirs->after);
     }
 }
 
 static bool is_scanning(const struct node *n)
 {
-    return n->runs->heirs->scanning || n->runs->heirs->more || n->runs->heirs->len != 0;
+    const struct runs_heirs *h = n->runs->heirs;
+
+    return h->scanning || h->checking || h->more || h->len != 0;
 }
 
 void runs_heir_gone(struct node *n, uint32_t owner)
 {
+    n->runs->heirs->clear = 0;
     if (n->ready && !is_scanning(n)) {
         scan(n, owner, (struct ulid){ { 0 } });
     }
@@ -395,8 +503,8 @@ void runs_heir_look(struct node *n)
     }
     n->runs->heirs->look_ms = now + LOOK_MS;
     ask_owners(n, now);
-    bool alone = list_empty(member_list(n)) && now - n->started_ms < ALONE_MS;
-    if (now >= n->runs->heirs->strangers_ms && !alone && runs_core_settled(n->runs->core, now)) {
+    if ((now >= n->runs->heirs->strangers_ms && runs_heir_knows_members(n)) ||
+        (runs_is_leaving(n) && !list_empty(member_list(n)))) {
         n->runs->heirs->strangers_ms = now + STRANGERS_MS;
         scan(n, 0, (struct ulid){ { 0 } });
         return;
@@ -433,6 +541,8 @@ void runs_heir_fenced(struct node *n, const struct job_replica *v)
     struct job_event ev = { .type = JOB_EV_FENCED, .id = stands->id };
     struct runs_copy *c = runs_copy_find(n, stands->id);
     const char *name = member_name(n, run_owner(stands));
+    const bool is_same_end = v->said == JOB_REPLICA_DEMOTED && run_is_ended(stands) &&
+                             run_is_ended(&v->stands) && v->stands.ended_us == stands->ended_us;
     char id[ULID_TEXT_CAP];
     struct run now;
 
@@ -440,7 +550,7 @@ void runs_heir_fenced(struct node *n, const struct job_replica *v)
         log_warn(
             "run %s had ended after this node's store was written: its end is taken from a copy",
             base_id_text(stands->id, id));
-    } else if (job_core_run(queue_of(n), stands->id, &now)) {
+    } else if (!runs_is_leaving(n) && job_core_run(queue_of(n), stands->id, &now)) {
         log_warn("run %s is '%s's now (epoch %u): this node lets it go",
                  base_id_text(stands->id, id), name != NULL ? name : "another node", stands->epoch);
     }
@@ -456,7 +566,10 @@ void runs_heir_fenced(struct node *n, const struct job_replica *v)
     if (c != NULL && (c->run == NULL || c->stored)) { /* its client has heard of it, too */
         runs_copy_free(c);
     }
-    watch_tell(n, stands);
+    n->runs->copies.changed = n->runs->copies.changed || (is_same_end && runs_is_leaving(n));
+    if (!is_same_end) {
+        watch_tell(n, stands);
+    }
 }
 
 struct yielding {

@@ -109,7 +109,10 @@ static void on_stored(void *arg, int status)
             take_over_cancel(n, v);
             give_end_back(n, v);
         }
-        if (v->gone) {
+        if (v->dropped && run_is_ended(&v->run)) {
+            log_debug("the surplus replica of run %s is dropped", base_id_text(v->run.id, id));
+            runs_retention_drop_replica(n, &v->run);
+        } else if (v->dropped) {
             files_remove(n->dirs.copies, base_id_text(v->run.id, id)); /* its payload */
         }
     }
@@ -231,7 +234,8 @@ static void check_said(void *arg, int status, const struct run *run, bool own)
      * disk. But with a lost or an older disk this node may not know what it said itself: then the
      * holder goes on. */
     bool older = status == 0 && run->epoch < x->v[one->at].epoch;
-    bool known = status != -ENOENT || runs_copy_find(x->node, x->v[one->at].id) != NULL;
+    const struct runs_copy *c = runs_copy_find(x->node, x->v[one->at].id);
+    bool known = status != -ENOENT || (c != NULL && (!c->ended || c->gone));
     x->v[one->at].known = known && !older;
     if (status == 0 && !older) {
         runs_copy_tell(x->node, run, x->holder);

@@ -280,6 +280,10 @@ void runs_remote_offer(struct node *n, struct runs_placing *p, const struct run 
 
 /* ---- what executors report ---- */
 
+/* An executor that hears "stale" gives its attempt up, perhaps before the next owner has asked for
+ * it. */
+static const char handed_over[] = "this node is handing its runs over";
+
 /* Word of an attempt from a peer: the one that is just offered to it was taken. */
 static struct runs_remote *heard_of(struct node *n, struct str from, const struct run *run)
 {
@@ -323,7 +327,11 @@ void runs_said_started(struct node *n, struct query *q, struct str from, struct 
             feed_progress(n, &now);
         }
     }
-    executor_say(q, r != NULL ? PEER_SAYS_KEPT : PEER_SAYS_STALE);
+    if (r == NULL && n->runs->leave != NULL) {
+        query_refuse(q, ANSWER_STARTING, "%s", handed_over);
+    } else {
+        executor_say(q, r != NULL ? PEER_SAYS_KEPT : PEER_SAYS_STALE);
+    }
     peer_report_release(&report);
 }
 
@@ -476,6 +484,10 @@ void runs_said_ended(struct node *n, struct query *q, struct str from, struct st
     job->report = report;
     const struct run *run = &job->report.run;
     struct runs_remote *r = run_is_ended(run) ? heard_of(n, from, run) : NULL;
+    if (n->runs->leave != NULL && (r != NULL ? r->held : !runs_is_mine(n, run->id))) {
+        query_refuse(q, ANSWER_STARTING, "%s", handed_over);
+        return;
+    }
     if (r == NULL || r->ending) {
         struct run now;
         if (r != NULL) {
@@ -578,7 +590,7 @@ static void on_checked(void *arg, const struct peer_call_end *end)
     }
     for (size_t i = 0; i < len; i++) {
         struct runs_remote *r = match(n, str_of(c.peer), v[i].id, v[i].epoch, v[i].attempt);
-        if (r == NULL || r->state != REMOTE_TAKEN || r->ending) {
+        if (r == NULL || r->state != REMOTE_TAKEN || r->ending || r->held) {
             continue;
         }
         r->heard_ms = loop_now_ms(n->loop);

@@ -74,17 +74,11 @@ static void directory_remove(struct node *n, struct ulid run, uint32_t attempt)
     }
 }
 
-static void on_gone(void *arg, int status, const struct job_store_gone *gone, size_t len, bool more)
+static void remove_files(struct node *n, const struct job_store_gone *gone, size_t len)
 {
-    struct node *n = arg;
     char name[ULID_TEXT_CAP];
     char samples[SAMPLES_NAME_CAP];
-    struct job_store_counters counters;
 
-    n->runs->retention->asking = false;
-    if (status != 0) {
-        return;
-    }
     for (size_t i = 0; i < len; i++) {
         ulid_format(gone[i].id, name);
         files_remove(n->dirs.spool, name);
@@ -96,6 +90,25 @@ static void on_gone(void *arg, int status, const struct job_store_gone *gone, si
         }
     }
     outputs_remove(n, gone, len);
+}
+
+void runs_retention_drop_replica(struct node *n, const struct run *run)
+{
+    const struct job_store_gone gone = { .id = run->id, .attempts = run->attempt };
+
+    remove_files(n, &gone, 1);
+}
+
+static void on_gone(void *arg, int status, const struct job_store_gone *gone, size_t len, bool more)
+{
+    struct node *n = arg;
+    struct job_store_counters counters;
+
+    n->runs->retention->asking = false;
+    if (status != 0) {
+        return;
+    }
+    remove_files(n, gone, len);
     job_store_counters(n->store, &counters);
     n->runs->retention->commits = counters.commits;
     n->runs->retention->more = more;

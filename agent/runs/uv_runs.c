@@ -1,5 +1,6 @@
 /* The start and the end of what owns runs; what members, documents and executors tell it. */
 #include "agent/runs/uv_runs.h"
+#include "agent/runs/uv_replicas.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -172,6 +173,9 @@ void runs_set_draining(struct node *n, bool draining)
                             .drain_ms = UINT64_MAX,
                             .forward = true };
 
+    if (n->runs->leave != NULL) {
+        return; /* only a start ends a leave */
+    }
     n->draining = draining;
     n->runs->drained = false;
     runs_step_job(n, &ev);
@@ -223,6 +227,7 @@ static int start(struct node *n, struct err *e)
     runs_requests_init(n);
     runs_senders_init(n);
     runs_heirs_init(n);
+    runs_repair_init(n);
     runs_ahead_init(n);
     runs_share_init(n);
     runs_rate_init(n);
@@ -245,6 +250,9 @@ static void look(struct node *n)
 {
     runs_heir_look(n);
     runs_copy_look(n);
+    runs_senders_look(n);
+    runs_repair_look(n);
+    runs_leave_look(n);
     runs_ahead_look(n);
     runs_remote_look(n);
     runs_submits_look(n);
@@ -280,6 +288,7 @@ static void on_member(struct node *n, const struct member_news *news)
     if (news->went) {
         runs_copy_member(n, m->id, false);
     }
+    n->runs->copies.changed = n->runs->copies.changed || news->came || news->went;
     if (news->died) {
         runs_heir_gone(n, m->id);
     }

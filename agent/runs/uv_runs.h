@@ -187,6 +187,9 @@ void runs_asked_for_load(struct node *n, struct query *q, struct str from, struc
 void runs_asked_to_keep(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_what_became(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_where(struct node *n, struct query *q, struct str from, struct str body);
+void runs_asked_to_adopt(struct node *n, struct query *q, struct str from, struct str body);
+void runs_asked_what_lacks(struct node *n, struct query *q, struct str from, struct str body);
+void runs_asked_to_recheck(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_for_key(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_for_places(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_for_starts(struct node *n, struct query *q, struct str from, struct str body);
@@ -215,5 +218,16 @@ void runs_set_draining(struct node *n, bool draining);
 /* Nothing new; what runs gets grace_ms to end, then it is stopped. fn comes when nothing runs any
  * more here. Queued runs stay in the store for the next start. */
 void runs_drain(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *arg);
+/* Drains like that, and hands every run and image over. fn comes when nothing depends on this node
+ * any more, or when no member is left that could take it. A second call only changes the grace. */
+void runs_leave(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *arg);
+struct runs_leave_progress {
+    bool leaving;
+    bool ended; /* fn has come */
+    bool safe;  /* and nothing depends on this node */
+    uint64_t unfinished_runs, ended_runs, images;
+    uint64_t replicas; /* of other nodes' runs, which have no replacement yet */
+};
+void runs_leave_progress(const struct node *n, struct runs_leave_progress *ret);
 
 #endif

@@ -61,7 +61,8 @@ struct runs {
     struct { /* uv_copy.c: what others have to know of our runs */
         struct list list;
         struct map by_run;
-        size_t owed; /* of ended runs */
+        size_t owed;  /* of ended runs */
+        bool changed; /* the replica loop has to walk the store again */
         /* Copying knows neither the queue's effects nor take-overs. It reports to these: */
         void (*on_event)(struct node *n, struct job_event *ev);       /* STORED, HOLDERS */
         void (*on_refused)(struct node *n, const struct run *stands); /* another record stands */
@@ -76,6 +77,8 @@ struct runs {
         struct scope_timer late;
     } senders;
     struct runs_heirs *heirs;         /* uv_heir.c */
+    struct runs_repair *repair;       /* uv_repair.c */
+    struct runs_leave *leave;         /* uv_leave.c; NULL: the node is not leaving */
     struct runs_decisions *decisions; /* uv_explain.c */
     struct runs_retention *retention; /* uv_retain.c */
     struct {                          /* uv_share.c */
@@ -162,6 +165,7 @@ struct runs_remote {
     bool started;
     bool stop;                    /* it is to end: told again until it does */
     bool ending;                  /* its end is being written down */
+    bool held;                    /* the run is being handed over: its end is the next owner's */
     uint64_t heard_ms;            /* when the peer last said that it has it */
     uint64_t missing_ms;          /* since when the peer is no member; 0: it is one */
     struct peer_call *offer;      /* OFFERED */
@@ -256,6 +260,8 @@ void runs_decision_keep(struct node *n, const struct runs_event *ev, const struc
 /* -- uv_retain.c: ended runs beyond retention, and their files -- */
 void runs_retention_init(struct node *n);
 void runs_retention_go_on(struct node *n);
+/* Removes the files of a replica that the store has dropped. */
+void runs_retention_drop_replica(struct node *n, const struct run *run);
 
 /* -- uv_rows.c: what peers say of themselves, and this node of its load -- */
 int runs_rows_start(struct node *n);

@@ -116,11 +116,16 @@ static struct runs_copy_at *held_of(struct sender *s, struct ulid id)
 
 /* ---- large files, ahead of the record ---- */
 
+static uint64_t output_max(const struct runs_copy_at *h)
+{
+    return h->whole ? UINT64_MAX : h->copy->node->settings.store.replicate_output_bytes;
+}
+
 /* Results get the room that the output leaves. */
 static bool takes_results(const struct runs_copy_at *h)
 {
     const struct runs_copy *c = h->copy;
-    const uint64_t most = c->node->settings.store.replicate_output_bytes;
+    const uint64_t most = output_max(h);
     const uint64_t out = c->output_bytes + c->log_bytes;
 
     return c->ended && c->files_bytes != 0 && c->files_bytes <= (out <= most ? most - out : most);
@@ -133,13 +138,13 @@ static unsigned ahead_of(const struct runs_copy_at *h)
     uint64_t out = c->output_bytes + c->log_bytes;
     unsigned bits = 0;
 
-    if (c->gone) {
+    if (c->gone || h->drop) {
         return 0;
     }
     if (!h->has && c->payload_bytes > PEER_COPY_PAYLOAD_MAX) {
         bits |= 1;
     }
-    if (c->ended && out > JOB_BODY_MAX && out <= c->node->settings.store.replicate_output_bytes) {
+    if (c->ended && out > JOB_BODY_MAX && out <= output_max(h)) {
         bits |= ((1u << OUTPUT_INSIDE) - 1) << 1;
     }
     if (takes_results(h)) {
@@ -307,8 +312,7 @@ static void add_end(struct runs_copy_at *h, struct buf *out)
     bool sent[OUTPUT_FILES];
     struct sandbox_output *o = NULL;
     uint64_t bytes = c->output_bytes + c->log_bytes;
-    bool inside =
-        bytes != 0 && bytes <= JOB_BODY_MAX && bytes <= n->settings.store.replicate_output_bytes;
+    bool inside = bytes != 0 && bytes <= JOB_BODY_MAX && bytes <= output_max(h);
 
     inside = inside && bodies_open_output(&n->dirs, c->id, c->attempt, &o, NULL) == 0 &&
              files_output_gather(o, files, sent) == 0;
@@ -324,7 +328,7 @@ static bool add(struct runs_copy_at *h, struct buf *out)
 {
     struct runs_copy *c = h->copy;
 
-    if (c->gone) {
+    if (c->gone || h->drop) {
         peer_copy_add(out, c->id, PEER_COPY_GONE, buf_str(&c->record), STR(""), STR(""), NULL);
     } else if (!h->has) {
         return add_whole(h, out);
@@ -491,6 +495,18 @@ void runs_send_kick(struct node *n, uint32_t holder)
 {
     sender_of(n, holder)->not_before_ms = 0;
     send_soon(n);
+}
+
+void runs_senders_look(struct node *n)
+{
+    LIST_EACH_SAFE (pos, &n->runs->senders.list) {
+        struct sender *s = LIST_ITEM(pos, struct sender, link);
+        if (list_empty(&s->queue) && s->call == NULL && s->put == NULL &&
+            member_name(n, s->id) == NULL) {
+            list_remove(&s->link);
+            mem_free(s);
+        }
+    }
 }
 
 void runs_senders_free(struct node *n)

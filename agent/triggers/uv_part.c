@@ -135,6 +135,7 @@ const struct node_part callbacks_part = {
     .job = job_applied,
     .check = callbacks_check,
     .run_let_go = let_go,
+    .adopted = take_outbox,
     .close = callbacks_close,
     .release = callbacks_free,
 };

@@ -1,0 +1,97 @@
+/* agent leave: takes a node out of the cluster, and waits until nothing depends on it. */
+#include <stdio.h>
+#include <string.h>
+
+#include "agent/cli/sys_cli.h"
+#include "agent/jobs/run.h"
+#include "common/sys/sys.h"
+
+enum {
+    POLL_MS = 200,        /* the node shows its result for a second */
+    SAY_MS = 2000,        /* between two lines of progress */
+    SILENT_MS = 5 * 1000, /* without an answer the node counts as gone */
+    LEFT_CAP = 160,
+};
+
+static void describe(const struct json *root, char dst[LEFT_CAP])
+{
+    (void)snprintf(dst, LEFT_CAP,
+                   "%.0f unfinished runs, %.0f ended runs, %.0f replicas, %.0f images",
+                   cli_json_num(root, "unfinished_runs"), cli_json_num(root, "ended_runs"),
+                   cli_json_num(root, "replicas"), cli_json_num(root, "images"));
+}
+
+static int await_safe(struct cli_ctx *ctx, struct str node, uint64_t deadline_ms)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    char left[LEFT_CAP] = "not known";
+    uint64_t heard_ms = sys_mono_ms();
+    uint64_t said_ms = heard_ms;
+    struct err e = { .code = 0 };
+
+    cli_target(&target, "/v1/nodes/", node, "/leave");
+    for (uint64_t now = heard_ms; now < deadline_ms; sys_sleep_ms(POLL_MS), now = sys_mono_ms()) {
+        AUTO_JSON struct json_doc *doc = NULL;
+        if (cli_get(ctx, buf_cstr(&target), &doc, &e) != 0) {
+            if (now - heard_ms < SILENT_MS) {
+                continue;
+            }
+            return cli_fail(CLI_EXIT_FAILED, "%.*s has not confirmed its hand-over (left: %s): %s",
+                            STR_ARG(node), left, e.text);
+        }
+        const struct str state = cli_json_str(json_root(doc), "state");
+        heard_ms = now;
+        describe(json_root(doc), left);
+        if (str_eqs(state, "safe")) {
+            cli_text_safe(&ctx->out, node);
+            (void)buf_adds(&ctx->out, " has left: nothing depends on it\n");
+            return cli_print(ctx, CLI_EXIT_OK);
+        }
+        if (!str_eqs(state, "leaving")) {
+            return cli_fail(CLI_EXIT_FAILED, "keep the disk of %.*s: %s (left: %s)", STR_ARG(node),
+                            str_eqs(state, "none")
+                                ? "it is being stopped, or was started again"
+                                : "no other node serves, or one is of release 0.3.0",
+                            left);
+        }
+        if (now - said_ms >= SAY_MS) {
+            said_ms = now;
+            (void)cli_fail(CLI_EXIT_OK, "%.*s is leaving: %s", STR_ARG(node), left);
+        }
+    }
+    return cli_fail(CLI_EXIT_FAILED, "%.*s is still leaving at the deadline (left: %s)",
+                    STR_ARG(node), left);
+}
+
+int cli_cmd_leave(struct cli_ctx *ctx)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    const char *deadline = cli_args_value(&ctx->args, "deadline");
+    const bool waits = deadline != NULL || cli_args_has(&ctx->args, "wait");
+    const uint64_t began_ms = sys_mono_ms();
+    struct str node = str_of(ctx->args.pos_len > 0 ? ctx->args.pos[0] : "");
+    char what[64] = "/leave";
+    uint64_t ms = 0;
+    struct err e;
+
+    if (deadline != NULL &&
+        (str_duration_ms(str_of(deadline), &ms) != 0 || ms == 0 || ms > RUN_DELAY_MAX_MS)) {
+        return cli_fail(CLI_EXIT_USAGE, "--deadline takes a duration such as 110s, up to 90d");
+    }
+    if (ctx->args.pos_len == 0) { /* the node that is asked names itself first */
+        if (cli_get(ctx, "/v1/nodes", &doc, &e) != 0) {
+            return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
+        }
+        const struct json *nodes = json_get(json_root(doc), "nodes");
+        node = cli_json_str(nodes != NULL ? nodes->child : NULL, "name");
+    }
+    if (deadline != NULL) {
+        (void)snprintf(what, sizeof what, "/leave?grace=%llums", (unsigned long long)(ms - ms / 3));
+    } else if (waits) {
+        (void)snprintf(what, sizeof what, "/leave?grace=unlimited");
+    }
+    const int code = cli_node_post(ctx, node, what, STR("{}"));
+    return code != CLI_EXIT_OK || !waits
+               ? code
+               : await_safe(ctx, node, deadline != NULL ? began_ms + ms : UINT64_MAX);
+}

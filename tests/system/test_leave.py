@@ -1,0 +1,83 @@
+"""Machines that go for good: `agent leave` hands everything over, lost replicas are replaced."""
+import json
+import os
+import signal
+
+from conftest import wait_until
+from faults import PAUSE, output, shell
+from test_cluster import own_cluster as cluster  # noqa: F401 (a fixture)
+from test_cluster import running
+from test_replicas import copies, ended, rows
+
+LARGE = 3_000_000  # above store.replicate_output_bytes
+
+
+def submit(node, script, **fields):
+    r = node.http("POST", "/v1/runs", shell(script, **fields))
+    assert r.status == 202, r.body
+    return r.json()["id"]
+
+
+def owned(node):
+    return {json.loads(r[0])["id"] for r in rows(node, "SELECT record FROM run")}
+
+
+def gone(c, name):
+    assert c[name].process.wait(30) == 0
+    c.nodes.pop(name).close()
+
+
+def test_two_of_three_leave_and_nothing_is_lost(cluster):  # noqa: F811
+    c = cluster()
+    alpha, beta, gamma = c
+    small = [submit(node, "echo small") for node in (beta, gamma) for _ in range(5)]
+    large = submit(gamma, f"head -c {LARGE} /dev/zero", require=["node.name=gamma"])
+    failed = submit(beta, "exit 3")
+    delayed = submit(gamma, "true", delay="1h")
+    ended(c, [*small, large, failed])
+    elsewhere = running(gamma, f"{PAUSE}; echo once", "alpha")
+
+    assert alpha.http("POST", "/v1/nodes/beta/leave?grace=soon").status == 400
+    assert alpha.http("GET", "/v1/nodes/beta/leave").json()["state"] == "none"
+    assert alpha.http("POST", "/v1/nodes/beta/leave").status == 202
+    assert b"gamma has left: nothing depends on it" in alpha.cli("leave", "gamma", "--wait").stdout
+    gone(c, "beta")
+    gone(c, "gamma")
+
+    assert owned(alpha) >= {*small, large, failed, delayed, elsewhere}
+    assert [output(alpha, run) for run in small] == [b"small\n"] * len(small)
+    assert len(output(alpha, large)) == LARGE
+    assert alpha.run(delayed)["state"] == "queued"
+    assert (alpha.run(elsewhere)["state"], alpha.run(elsewhere)["attempt"]) == ("running", 1)
+    assert alpha.http("POST", f"/v1/runs/{failed}/retry").status == 202
+
+
+def test_the_last_node_says_what_depends_on_it(node_with_image):
+    node = node_with_image()
+    node.wait_run(submit(node, "true"))
+    left = node.cli("leave", "--deadline", "60s", check=False)
+    assert left.returncode == 1 and b"1 ended runs" in left.stderr, left.stderr
+    assert node.process.wait(30) == 0
+
+
+def test_a_stop_can_be_a_leave(cluster):  # noqa: F811
+    c = cluster(names=("alpha", "beta"), cluster__leave_on_stop="yes")
+    run = submit(c["beta"], "true", delay="1h")
+    os.kill(c["beta"].process.pid, signal.SIGQUIT)  # as the unit stops it
+    gone(c, "beta")
+    assert run in owned(c["alpha"])
+
+
+def test_ended_runs_of_a_dead_node_get_an_owner_and_a_replica(cluster):  # noqa: F811
+    c = cluster(cluster__repair_after="1s")
+    runs = [submit(c["gamma"], f"echo {i}") for i in range(8)]
+    ended(c, runs)
+    wait_until("the replicas have the ends", lambda: sum(
+        r["state"] == "succeeded" and r["id"] in runs
+        for name in ("alpha", "beta") for r in copies(c[name]).values()) >= len(runs))
+    c.kill("gamma")
+    alpha, beta = c["alpha"], c["beta"]
+    wait_until("each run is on both nodes, and one of them owns it", lambda: all(
+        any(run in owned(a) and run in copies(b) for a, b in ((alpha, beta), (beta, alpha)))
+        for run in runs), 60, 0.2)
+    assert [output(alpha, run) for run in runs] == [b"%d\n" % i for i in range(8)]
