@@ -234,8 +234,8 @@ static const struct conf_key keys[] = {
       .max = TIB(64), .reloadable = true,
       .help =
           "Size of the image store: of the images as they came, not of their unpacked layers. When it\n"
-          "is full unused images go, least recently used first; when nothing can go a push is answered\n"
-          "with 507." },
+          "is full unused images go, least recently used first: copies beyond store.replicas, images\n"
+          "without a tag, and those from upstreams. When nothing can go a push is answered with 507." },
     { AT(image, layer_bytes), .key = "layer_bytes", .type = CONF_SIZE, .def = "10GiB",
       .min = KIB(64), .max = TIB(1), .help = "The most that one layer may unpack to." },
     { AT(image, layer_entries), .key = "layer_entries", .type = CONF_INT, .def = "1000000",

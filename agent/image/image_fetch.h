@@ -79,6 +79,7 @@ struct image_fetch_request {
     uint64_t deadline_ms; /* from now; 0: none */
     struct scope *caller; /* when it ends the fetch goes on, but fn is not called; may be NULL */
     struct image_layer_hook on_layer;
+    bool index_alone; /* if it is an index, none of its manifests is fetched */
 };
 
 struct image_fetched {

@@ -11,7 +11,7 @@
  *
  * What is kept: manifests that a tag, an index or a pin leads to, and what they refer to.
  * Everything else goes when it is older than the grace time, and over limit_bytes the least
- * recently used images go as well, unless pinned.
+ * recently used images go as well, unless pinned or protected.
  */
 #ifndef AGENT_IMAGE_IMAGE_STORE_H
 #define AGENT_IMAGE_IMAGE_STORE_H
@@ -97,6 +97,10 @@ int image_store_blob_open(struct image_store *s, const struct digest *d, uint64_
 int image_store_pin(struct image_store *s, const struct digest *d); /* 0 or -ENOMEM */
 void image_store_unpin(struct image_store *s, const struct digest *d);
 
+/* The store evicts and prunes none of these manifests or indexes; unlike pinned ones they can still
+ * be deleted. Replaces the earlier set, which is in memory only, as pins are. 0 or -ENOMEM. */
+int image_store_protect(struct image_store *s, const struct digest *digests, size_t len);
+
 /* -- listing and cleaning -- */
 
 /* text: JSON {"images":[…],"bytes","limit_bytes"}; empty with a status. Valid during the call. */
@@ -108,6 +112,10 @@ int image_store_list(struct image_store *s, struct scope *scope, image_text_fn *
  * many pushes to remember. */
 int image_store_tags(struct image_store *s, struct scope *scope, bool all, image_text_fn *fn,
                      void *arg);
+
+/* A line for each manifest or index of each repository: "repository@digest", and for an index the
+ * digests that it names, each after a space. */
+int image_store_holds(struct image_store *s, struct scope *scope, image_text_fn *fn, void *arg);
 
 /* What a tag has named since a time. ref has the tag, and no digest when the tag was deleted. */
 struct image_tag_change {
@@ -146,6 +154,7 @@ struct image_store_stats {
     uint64_t blobs, bytes;      /* on disk, manifests counted */
     uint64_t images;            /* tags */
     uint64_t tag_changes_total; /* grows when tags are pushed or removed */
+    uint64_t changes_total;     /* grows when manifests may have come or gone */
     uint64_t limit_bytes;
     uint64_t uploads_bytes_total, downloads_bytes_total, pruned_bytes_total;
     unsigned uploads; /* sessions open */

@@ -19,7 +19,7 @@
 #include "common/map.h"
 
 enum {
-    IMAGE_DB_STATEMENTS_MAX = 64,
+    IMAGE_DB_STATEMENTS_MAX = 96,
     IMAGE_PINS_MAX = 1 << 20,
     IMAGE_UPLOAD_NAME_CAP = IMAGE_SESSION_LEN + 1,
 };
@@ -94,7 +94,9 @@ struct image_store {
 
     /* Held for moments only: the loop takes it too. */
     pthread_mutex_t brief;
-    struct map pins; /* digest text → struct image_pin */
+    struct map pins;          /* digest text → struct image_pin */
+    struct digest *protected; /* sorted */
+    size_t protected_len;
     struct image_store_stats stats;
 };
 
@@ -138,6 +140,7 @@ void image_store_add_stats(struct image_store *s, int64_t blobs, int64_t bytes);
 void image_store_note_uploads(struct image_store *s, unsigned sessions, uint64_t bytes);
 void image_store_note_download(struct image_store *s, uint64_t bytes);
 bool image_store_is_pinned(struct image_store *s, const char *digest);
+bool image_store_is_protected(struct image_store *s, const char *digest);
 
 /* ---- sys_store_blobs.c ---- */
 
@@ -231,6 +234,7 @@ int image_store_list_json(struct image_store *s, struct buf *out, struct err *e)
 int image_store_list_diff_ids(struct image_store *s, struct digest **ret, size_t *ret_n,
                               struct err *e);
 int image_store_tags_json(struct image_store *s, bool all, struct buf *out, struct err *e);
+int image_store_holds_text(struct image_store *s, struct buf *out, struct err *e);
 /* These tags were pushed; `added` of them are new. Lock held. */
 void image_store_note_tags(struct image_store *s, int64_t repo, const char *const *tags, size_t len,
                            size_t added);

@@ -42,7 +42,7 @@ int image_fetch_put(struct image_store *s, const char *repository, struct image_
                     size_t docs_len, const char *tag, struct err *e)
 {
     const struct image_fetch_doc *last = &docs[docs_len - 1];
-    for (size_t i = 0; i <= last->m.entries_len; i++) {
+    for (size_t i = 0; !last->m.index && i <= last->m.entries_len; i++) {
         const struct image_descriptor *d =
             i < last->m.entries_len ? &last->m.entries[i] : &last->m.config;
         int r = image_blob_mount(s, "", repository, &d->digest, e);

@@ -4,6 +4,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "agent/image/store_internal.h"
@@ -81,6 +82,7 @@ void image_store_release(struct image_store *s)
         mem_free(pin);
     }
     map_release(&s->pins);
+    s->protected = mem_free(s->protected);
     image_db_close(&s->db);
     s->uploads = fd_close(s->uploads);
     s->blobs = fd_close(s->blobs);
@@ -176,4 +178,42 @@ bool image_store_is_pinned(struct image_store *s, const char *digest)
     bool pinned = map_get(&s->pins, str_of(digest)) != NULL;
     pthread_mutex_unlock(&s->brief);
     return pinned;
+}
+
+/* ---- protection from eviction ---- */
+
+static int by_digest(const void *a, const void *b)
+{
+    return digest_cmp(a, b);
+}
+
+int image_store_protect(struct image_store *s, const struct digest *digests, size_t len)
+{
+    struct digest *sorted = len != 0 ? mem_dup(digests, len * sizeof(*digests)) : NULL;
+    if (len != 0 && sorted == NULL) {
+        return -ENOMEM;
+    }
+    if (len != 0) {
+        qsort(sorted, len, sizeof(*sorted), by_digest);
+    }
+    pthread_mutex_lock(&s->brief);
+    struct digest *before = s->protected;
+    s->protected = sorted;
+    s->protected_len = len;
+    pthread_mutex_unlock(&s->brief);
+    mem_free(before);
+    return 0;
+}
+
+bool image_store_is_protected(struct image_store *s, const char *digest)
+{
+    struct digest d;
+    if (digest_parse(str_of(digest), &d, NULL) != 0) {
+        return false;
+    }
+    pthread_mutex_lock(&s->brief);
+    const bool found = s->protected_len != 0 &&
+                       bsearch(&d, s->protected, s->protected_len, sizeof(d), by_digest) != NULL;
+    pthread_mutex_unlock(&s->brief);
+    return found;
 }

@@ -196,8 +196,10 @@ struct candidate {
     char digest[DIGEST_TEXT_CAP];
 };
 
-/* The first manifest that the query lists and nothing pins. 1, 0, or -Exxx. */
-static int pick(struct image_store *s, sqlite3_stmt *q, struct candidate *ret, struct err *e)
+/* The first manifest that the query lists and nothing pins; a protected one only if a user deletes
+ * it. 1, 0, or -Exxx. */
+static int pick(struct image_store *s, sqlite3_stmt *q, bool by_user, struct candidate *ret,
+                struct err *e)
 {
     int r;
     while ((r = image_db_step(&s->db, q, e)) == 1) {
@@ -205,7 +207,8 @@ static int pick(struct image_store *s, sqlite3_stmt *q, struct candidate *ret, s
         if (str_copy(ret->digest, sizeof(ret->digest), str_of(image_db_column_text(q, 1))) < 0) {
             return -EIO;
         }
-        if (!image_store_is_pinned(s, ret->digest)) {
+        if (!image_store_is_pinned(s, ret->digest) &&
+            (by_user || !image_store_is_protected(s, ret->digest))) {
             return 1;
         }
     }
@@ -224,7 +227,7 @@ static int pick_untagged(struct image_store *s, struct candidate *ret, struct er
                 " AND NOT EXISTS(SELECT 1 FROM manifests m JOIN manifests o"
                 "  ON o.digest = m.subject WHERE m.digest = h.digest)");
     image_db_int(q, 1, sys_wall_us() - (int64_t)s->opt.grace_ms * 1000);
-    return pick(s, q, ret, e);
+    return pick(s, q, false, ret, e);
 }
 
 static int pick_least_used(struct image_store *s, struct candidate *ret, struct err *e)
@@ -234,7 +237,7 @@ static int pick_least_used(struct image_store *s, struct candidate *ret, struct 
                 " AND NOT EXISTS(SELECT 1 FROM refs r WHERE r.digest = h.digest AND r.kind = 3)"
                 " ORDER BY h.used, h.digest");
     image_db_int(q, 1, sys_wall_us() - (int64_t)s->opt.grace_ms * 1000);
-    return pick(s, q, ret, e);
+    return pick(s, q, false, ret, e);
 }
 
 /* Lock held. */
@@ -366,7 +369,7 @@ static int next_of_ref(struct image_store *s, int64_t repo, const struct image_r
         image_db_text(q, 2, has_digest ? digest_format(&ref->digest, text) : ref->tag);
     }
     if (!has_digest && !has_tag) {
-        return pick(s, q, ret, e);
+        return pick(s, q, true, ret, e);
     }
     int r = image_db_step(&s->db, q, e);
     if (r == 1) {

@@ -102,6 +102,7 @@ void image_store_note_tags(struct image_store *s, int64_t repo, const char *cons
     pthread_mutex_lock(&s->brief);
     s->stats.images += added;
     s->stats.tag_changes_total += len;
+    s->stats.changes_total++;
     pthread_mutex_unlock(&s->brief);
 }
 
@@ -145,6 +146,25 @@ int image_store_tags_json(struct image_store *s, bool all, struct buf *out, stru
     json_w_end(&w);
     json_w_end(&w);
     return r == 0 && buf_error(out) < 0 ? err_set(e, buf_error(out), "list the tags") : r;
+}
+
+int image_store_holds_text(struct image_store *s, struct buf *out, struct err *e)
+{
+    static const char sql[] =
+        "SELECT r.name, h.digest, coalesce((SELECT group_concat(f.digest, ' ') FROM refs f"
+        "  WHERE f.manifest = h.digest AND f.kind = 3), '')"
+        " FROM holds h JOIN repos r ON r.id = h.repo";
+    int r;
+    pthread_mutex_lock(&s->lock);
+    {
+        sqlite3_stmt AUTO_QUERY *q = image_db_query(&s->db, sql);
+        while ((r = image_db_step(&s->db, q, e)) == 1) {
+            (void)buf_addf(out, "%s@%s %s\n", image_db_column_text(q, 0),
+                           image_db_column_text(q, 1), image_db_column_text(q, 2));
+        }
+    }
+    pthread_mutex_unlock(&s->lock);
+    return r == 0 && buf_error(out) < 0 ? err_set(e, buf_error(out), "list the images") : r;
 }
 
 /* ---- layers and totals ---- */
@@ -210,6 +230,7 @@ int image_store_count(struct image_store *s, struct err *e)
         s->stats.tag_changes_total++;
     }
     s->stats.images = (uint64_t)images;
+    s->stats.changes_total++;
     pthread_mutex_unlock(&s->brief);
     return 0;
 }

@@ -5,7 +5,7 @@
  *      │  ▲       │
  *      │  │       ▼
  *      ├──┼── CHECKING                   its digest, its kind
- *      │  └──────┤ an index: on with the entry for this node
+ *      │  └──────┤ an index: on with the entry for this node, or to STORING (index_alone)
  *      ▼         ▼
  *    LOOKING ─► TRANSFERRING ─► STORING ─► ENDED
  *
@@ -42,8 +42,8 @@ static const unsigned fetch_next[] = {
     [FETCH_LOADING] = BIT(FETCH_ASKING) | BIT(FETCH_CHECKING) | BIT(FETCH_ENDED),
     [FETCH_ASKING] = BIT(FETCH_RESTING) | BIT(FETCH_CHECKING) | BIT(FETCH_ENDED),
     [FETCH_RESTING] = BIT(FETCH_ASKING) | BIT(FETCH_ENDED),
-    [FETCH_CHECKING] =
-        BIT(FETCH_LOADING) | BIT(FETCH_RESTING) | BIT(FETCH_LOOKING) | BIT(FETCH_ENDED),
+    [FETCH_CHECKING] = BIT(FETCH_LOADING) | BIT(FETCH_RESTING) | BIT(FETCH_LOOKING) |
+                       BIT(FETCH_STORING) | BIT(FETCH_ENDED),
     [FETCH_LOOKING] = BIT(FETCH_TRANSFERRING) | BIT(FETCH_ENDED),
     [FETCH_TRANSFERRING] = BIT(FETCH_STORING) | BIT(FETCH_ENDED),
     [FETCH_STORING] = BIT(FETCH_ENDED),
@@ -99,6 +99,7 @@ struct image_fetch {
     struct fetch_blob_want *wants;
     size_t wants_len, pending;
     struct image_layer_hook on_layer;
+    bool index_alone;
     struct config_job *config; /* NULL: not read (yet) */
 
     struct err error;
@@ -429,6 +430,8 @@ static void check_done(void *arg)
         source_failed(t, -EBADMSG, 0);
     } else if (rc < 0) {
         fetch_end(t, rc);
+    } else if (doc_of(t->job)->m.index && t->index_alone) {
+        transferred(t);
     } else if (doc_of(t->job)->m.index) {
         choose(t);
     } else {
@@ -618,6 +621,7 @@ static struct image_fetch *fetch_new(struct image_fetcher *f, const struct image
     job->docs_len = 1;
     job->docs[0].digest = req->digest;
     buf_init(&job->docs[0].text, IMAGE_MANIFEST_MAX);
+    t->index_alone = req->index_alone;
     f->fetches_len++;
     scope_hook_add(scope_of(t), &t->ended, fetch_ended, t);
     if (req->caller != NULL) {

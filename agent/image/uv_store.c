@@ -145,6 +145,17 @@ int image_store_tags(struct image_store *s, struct scope *scope, bool all, image
                  (struct store_call){ .done = list_done, .fn.text = fn, .arg = arg });
 }
 
+static void holds_run(struct store_op *op)
+{
+    op->status = image_store_holds_text(op->store, &op->text, &op->error);
+}
+
+int image_store_holds(struct image_store *s, struct scope *scope, image_text_fn *fn, void *arg)
+{
+    return start(s, scope, (struct store_op){ .run = holds_run },
+                 (struct store_call){ .done = list_done, .fn.text = fn, .arg = arg });
+}
+
 static void diff_ids_run(struct store_op *op)
 {
     op->status = image_store_list_diff_ids(op->store, &op->diff_ids, &op->diff_ids_len, &op->error);

@@ -273,7 +273,6 @@ void runs_leave_look(struct node *n)
     if (l == NULL || l->ended || l->calls != 0) {
         return;
     }
-    roster_report(n, ROSTER_IMAGES, roster_version(n), 0);
     const size_t count = runs_replicas_successors(n, successors);
     const uint64_t ended = runs_repair_lacking(n);
     const uint64_t images = roster_lacking(n, ROSTER_IMAGES);

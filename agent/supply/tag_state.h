@@ -21,6 +21,7 @@ enum { SUPPLY_TAG_STATE_MAX = 192 }; /* bytes of a row's value */
 struct tag_state {
     struct digest digest; /* DIGEST_NONE: the tag was deleted */
     int64_t since_us;     /* Unix time */
+    bool pushed; /* set only in a repository that has an upstream: it was not pulled from there */
 };
 
 void supply_tag_state_write(struct buf *out, const struct tag_state *s);

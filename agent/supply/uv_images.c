@@ -59,8 +59,8 @@ void supply_fetch(struct node *n, const struct image_ref *ref, answer_text_fn *f
 {
     struct query *q = query_new(n, fn, arg);
     struct err e = { .code = 0 };
-    const int rc = supply_pull_digest(n, scope_of(q), ref->repository, &ref->digest, "", false,
-                                      on_fetched, q, &e);
+    const int rc = supply_pull_digest(n, scope_of(q), ref->repository, &ref->digest, "",
+                                      SUPPLY_PULL_STORE, on_fetched, q, &e);
 
     if (rc != 0) {
         on_fetched(q, rc, NULL, err_text(&e));

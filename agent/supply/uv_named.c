@@ -37,7 +37,8 @@ static void each_older_tag(struct node *n, const struct member *m, supply_named_
     }
 }
 
-bool supply_job_names_digest(const struct table_row_view *row, struct image_ref *ret)
+/* Does the document name its image by repository and digest? *ret gets no tag. */
+static bool names_digest(const struct table_row_view *row, struct image_ref *ret)
 {
     struct job *job = NULL;
 
@@ -67,7 +68,7 @@ void supply_each_named(struct node *n, supply_named_fn *fn, void *arg)
         }
     }
     while (table_next(table_core(n->table), &walk, &row)) {
-        if (supply_job_names_digest(&row, &ref)) {
+        if (names_digest(&row, &ref)) {
             fn(n, &ref, arg);
         }
     }

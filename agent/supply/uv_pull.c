@@ -15,14 +15,18 @@ int supply_pull_start(struct node *n, struct err *e)
     return image_fetcher_new(n->loop, n->images, peer_streams(n), NULL, &n->supply->fetcher, e);
 }
 
-/* Does this member's row say that it has the digest? */
-static bool has_it(const struct node *n, struct str owner, const struct digest *d)
+/* Do this member's rows say that it has the digest? */
+static bool has_it(const struct node *n, const char *owner, const char *repository,
+                   const struct digest *d)
 {
-    struct table_walk walk = { .type = TABLE_IMAGE, .owner = owner };
+    struct table_walk walk = { .type = TABLE_IMAGE, .owner = str_of(owner) };
     struct table_row_view row;
     uint64_t ready[256];
     struct row_tag t;
 
+    if (supply_held_by(n, owner, supply_held_hash(repository, d))) {
+        return true;
+    }
     while (table_next(table_core(n->table), &walk, &row)) {
         if (row.key.n != 0) {
             if (row_tag_parse(row.value, &t, NULL) == 0 && digest_eq(&t.digest, d)) {
@@ -40,11 +44,11 @@ static bool has_it(const struct node *n, struct str owner, const struct digest *
     return false;
 }
 
-static bool somebody_has(const struct node *n, const struct digest *d)
+static bool somebody_has(const struct node *n, const char *repository, const struct digest *d)
 {
     LIST_EACH (pos, member_list(n)) {
         const struct member *p = LIST_ITEM(pos, struct member, link);
-        if (p->alive && !p->hidden && has_it(n, str_of(p->name), d)) {
+        if (p->alive && !p->hidden && has_it(n, p->name, repository, d)) {
             return true;
         }
     }
@@ -70,17 +74,17 @@ static void source_add(const struct node *n, struct sources *s, const struct mem
 
 /* Who offered the run first, then whoever says that it has the image. When nobody does, a row may
  * still be on its way here, or the image has lost its tag: then any member is asked. */
-static void sources_find(const struct node *n, const char *first, const struct digest *d,
-                         struct sources *s)
+static void sources_find(const struct node *n, const char *first, const char *repository,
+                         const struct digest *d, struct sources *s)
 {
     const struct member *owner = member_find(n, str_of(first));
 
-    if (owner != NULL && has_it(n, str_of(first), d)) {
+    if (owner != NULL && has_it(n, first, repository, d)) {
         source_add(n, s, owner);
     }
     LIST_EACH (pos, member_list(n)) {
         const struct member *p = LIST_ITEM(pos, struct member, link);
-        if (strcmp(p->name, first) != 0 && has_it(n, str_of(p->name), d)) {
+        if (strcmp(p->name, first) != 0 && has_it(n, p->name, repository, d)) {
             source_add(n, s, p);
         }
     }
@@ -99,12 +103,12 @@ static void sources_find(const struct node *n, const char *first, const struct d
 }
 
 int supply_pull_digest(struct node *n, struct scope *scope, const char *repository,
-                       const struct digest *d, const char *first, bool unpack, image_fetch_fn *fn,
-                       void *arg, struct err *e)
+                       const struct digest *d, const char *first, enum supply_pull_mode mode,
+                       image_fetch_fn *fn, void *arg, struct err *e)
 {
     struct sources s = { .identity = { "Agent-Node", n->settings.node.name } };
 
-    sources_find(n, first, d, &s);
+    sources_find(n, first, repository, d, &s);
     if (s.n == 0) {
         return err_say(e, -ENOENT, "no node that is reachable has it");
     }
@@ -115,7 +119,8 @@ int supply_pull_digest(struct node *n, struct scope *scope, const char *reposito
         .sources_len = s.n,
         .deadline_ms = SUPPLY_PULL_MS,
         .caller = scope,
-        .on_layer = { unpack ? supply_unpack_early : NULL, n },
+        .on_layer = { mode == SUPPLY_PULL_UNPACK ? supply_unpack_early : NULL, n },
+        .index_alone = mode == SUPPLY_PULL_INDEX_ALONE,
     };
     return image_fetch_start(n->supply->fetcher, &req, fn, arg, NULL, e);
 }
@@ -145,7 +150,7 @@ bool supply_in_cluster(struct node *n, const struct image_ref *ref, struct diges
         }
         found = somebody_holds(n, key, &d);
     }
-    if (!found && !somebody_has(n, &d)) {
+    if (!found && !somebody_has(n, ref->repository, &d)) {
         return false;
     }
     *ret = d;
@@ -190,8 +195,8 @@ static void on_used(void *arg, int status, struct image_resolved *image, const s
     if (status != -ENOENT ||
         (supply_tag(n, k->ref.repository, k->ref.tag, &named) &&
          digest_eq(&named, &k->ref.digest)) ||
-        supply_pull_digest(n, scope_of(k), k->ref.repository, &k->ref.digest, "", false, on_kept, k,
-                           NULL) != 0) {
+        supply_pull_digest(n, scope_of(k), k->ref.repository, &k->ref.digest, "", SUPPLY_PULL_STORE,
+                           on_kept, k, NULL) != 0) {
         (void)scope_end(scope_of(k));
     }
 }

@@ -24,7 +24,8 @@ static int start(struct node *n, struct err *e)
     list_init(&s->images);
     list_init(&s->wants);
     s->kept = supply_kept_new(n);
-    s->spread = supply_spread_new(n);
+    s->replicas = supply_replicas_new(n);
+    s->repair = supply_repair_new(n);
     s->sweep = supply_sweep_new(n);
     s->told = supply_told_new();
     s->retags = supply_retags_new();
@@ -34,6 +35,7 @@ static int start(struct node *n, struct err *e)
     int rc = image_store_open(&n->scope, &opt, &n->images, e);
     rc = rc == 0 ? supply_programs_start(n, e) : rc;
     rc = rc == 0 ? supply_tags_start(n) : rc;
+    rc = rc == 0 ? supply_held_start(n) : rc;
     rc = rc == 0 ? supply_upstream_start(n, e) : rc;
     return rc == 0 ? supply_pull_start(n, e) : rc;
 }
@@ -43,7 +45,7 @@ static void look(struct node *n)
     supply_programs_look(n);
     supply_retags_look(n);
     supply_told_look(n);
-    supply_spread_look(n);
+    supply_replicas_look(n);
 }
 
 static void reload(struct node *n)
@@ -52,6 +54,24 @@ static void reload(struct node *n)
 
     supply_upstream_reload(n);
     image_store_reload(n->images, &opt);
+    n->supply->replicas_due = true;
+}
+
+static void on_member(struct node *n, const struct member_news *news)
+{
+    n->supply->replicas_due = true;
+}
+
+static void on_job(struct node *n, const struct job_news *news)
+{
+    supply_kept_job(n, news);
+    n->supply->replicas_due = true;
+}
+
+static void on_job_gone(struct node *n, const char *name)
+{
+    supply_kept_job_gone(n, name);
+    n->supply->replicas_due = true;
 }
 
 static void release(struct node *n)
@@ -62,7 +82,6 @@ static void release(struct node *n)
         supply_forget(n, img);
     }
     supply_programs_free(n);
-    supply_spread_free(n);
     supply_told_free(n);
     supply_retags_free(n);
     n->supply = mem_free(n->supply);
@@ -72,8 +91,8 @@ const struct node_part supply_part = {
     .start = start,
     .look = look,
     .reload = reload,
-    .member = supply_spread_member,
-    .job = supply_kept_job,
-    .job_gone = supply_kept_job_gone,
+    .member = on_member,
+    .job = on_job,
+    .job_gone = on_job_gone,
     .release = release,
 };

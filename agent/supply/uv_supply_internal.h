@@ -51,9 +51,12 @@ struct supply {
     struct supply_sweep *sweep;       /* uv_sweep.c */
     struct supply_kept *kept;         /* uv_warm.c */
     struct supply_programs *programs; /* uv_programs.c */
-    struct supply_spread *spread;     /* uv_spread.c */
+    struct supply_held *held;         /* uv_held.c */
+    struct supply_replicas *replicas; /* uv_replicas.c */
+    struct supply_repair *repair;     /* uv_repair.c */
     struct supply_retags *retags;     /* uv_retag.c */
     struct supply_told *told;         /* uv_told.c */
+    bool replicas_due; /* a tag, a job or a member has changed since their last walk */
 };
 
 /* -- uv_want.c -- */
@@ -76,13 +79,17 @@ void supply_sweep_spare(struct node *n, const struct digest *diff_id, uint64_t f
 
 /* -- uv_pull.c -- */
 int supply_pull_start(struct node *n, struct err *e);
+enum supply_pull_mode {
+    SUPPLY_PULL_STORE,
+    SUPPLY_PULL_UNPACK,      /* its layers are unpacked as they come */
+    SUPPLY_PULL_INDEX_ALONE, /* of an index, no platform is fetched */
+};
 /* Fetches an image by its digest into that repository; `first` is asked first when it has it ("":
- * nobody). With `unpack` its layers are unpacked as they come. When 0 is returned fn comes, unless
- * the scope ends first; the fetch goes on then. -ENOENT: no member has it; as image_fetch_start().
- */
+ * nobody). When 0 is returned fn comes, unless the scope ends first; the fetch goes on then.
+ * -ENOENT: no member has it; as image_fetch_start(). */
 int supply_pull_digest(struct node *n, struct scope *scope, const char *repository,
-                       const struct digest *d, const char *first, bool unpack, image_fetch_fn *fn,
-                       void *arg, struct err *e);
+                       const struct digest *d, const char *first, enum supply_pull_mode mode,
+                       image_fetch_fn *fn, void *arg, struct err *e);
 
 /* An image was fetched for this reference: it gets the tag, if the tag still names it. */
 void supply_fetched(struct node *n, const struct image_ref *ref);
@@ -102,7 +109,7 @@ void supply_programs_look(struct node *n);
 /* GET /v1/images: the list with what is known of each. */
 void supply_programs_list(struct node *n, struct str list, struct buf *out);
 
-/* -- uv_upstream.c, uv_warm.c, uv_spread.c -- */
+/* -- uv_upstream.c, uv_warm.c -- */
 int supply_upstream_start(struct node *n, struct err *e);
 void supply_upstream_reload(struct node *n);
 struct supply_kept *supply_kept_new(struct node *n);
@@ -117,10 +124,38 @@ struct supply_tag {
 /* Jobs keep what their tags mean now. tags: from the key to the struct supply_tag. */
 void supply_kept_look(struct node *n, const struct map *tags);
 void supply_kept_pushed(struct node *n, const struct supply_tag *tag); /* the same for one tag */
-struct supply_spread *supply_spread_new(struct node *n);
-void supply_spread_free(struct node *n);
-void supply_spread_look(struct node *n);
-void supply_spread_member(struct node *n, const struct member_news *news);
+
+/* -- uv_held.c: which node holds which image -- */
+int supply_held_start(struct node *n);
+uint64_t supply_held_hash(const char *repository, const struct digest *d);
+/* Is the list of this node's images as the store has it? */
+bool supply_held_is_current(struct node *n);
+/* Reads that list anew; done(n) comes unless that fails. */
+void supply_held_read(struct node *n, void (*done)(struct node *n));
+/* By that list. *ret_parts: the digests that an index names, with spaces between. */
+bool supply_held_here(const struct node *n, const struct image_ref *ref, struct str *ret_parts);
+/* By the member's rows, which have only the images that the cluster has to keep. */
+bool supply_held_by(const struct node *n, const char *member, uint64_t hash);
+void supply_held_publish(struct node *n, uint64_t *hashes, size_t len); /* sorts them */
+
+/* -- uv_replicas.c: which images this node fetches, keeps and counts as lacking replicas -- */
+struct supply_replicas *supply_replicas_new(struct node *n); /* in the node's scope */
+void supply_replicas_look(struct node *n);
+
+/* -- uv_repair.c: fetching the images that this node should hold -- */
+struct supply_repair_wish {
+    struct image_ref ref;
+    uint64_t hash;      /* supply_held_hash() */
+    const char *source; /* a member that holds it */
+    bool is_named;      /* else it is a platform of an index, and is not unpacked */
+    bool is_optional;   /* not fetched into a store that is nearly full */
+};
+struct supply_repair *supply_repair_new(struct node *n); /* in the node's scope */
+/* The wishes between a begin and its end replace all earlier ones. */
+void supply_repair_begin(struct node *n);
+void supply_repair_want(struct node *n, const struct supply_repair_wish *wish);
+void supply_repair_end(struct node *n);
+void supply_repair_look(struct node *n);
 
 /* -- uv_tags.c: the cluster's tags. A key is "repository:tag" -- */
 int supply_tags_start(struct node *n);
@@ -140,10 +175,6 @@ void supply_tags_look(struct node *n, const struct map *here);
  * *ret_waits is set, done comes when that is durable. done and ret_waits may be NULL. */
 size_t supply_tags_delete(struct node *n, const struct image_ref *ref, table_done_fn *done,
                           void *arg, bool *ret_waits);
-
-/* -- uv_named.c -- */
-/* Does this TABLE_JOB row name its image by repository and digest? *ret gets no tag. */
-bool supply_job_names_digest(const struct table_row_view *row, struct image_ref *ret);
 
 /* -- uv_retag.c: the store's tags follow the cluster's -- */
 struct supply_retags *supply_retags_new(void);

@@ -61,7 +61,7 @@ static bool held_parse(struct str value, struct tag_state *ret)
     if (row_tag_parse(value, &t, NULL) != 0 || t.pushed_us < 0 || t.pushed_us > INT64_MAX / 2) {
         return false;
     }
-    *ret = (struct tag_state){ t.digest, t.pushed_us };
+    *ret = (struct tag_state){ .digest = t.digest, .since_us = t.pushed_us };
     return true;
 }
 
@@ -172,7 +172,8 @@ static void pushed(void *arg, const struct image_ref *ref)
     char key[TABLE_KEY_MAX + 1];
 
     if (supply_tag_key(ref, key)) {
-        const struct tag_state now = { ref->digest, next_us(n, str_of(key)) };
+        const struct tag_state now = { ref->digest, next_us(n, str_of(key)),
+                                       supply_has_upstream(n, ref->repository) };
         (void)row_write(n, str_of(key), &now, NULL, NULL);
     }
 }
@@ -244,7 +245,7 @@ const struct image_tag_hooks supply_tag_hooks = { push_check, pushed, deleted };
 
 void supply_tag_stored(struct node *n, const struct supply_tag *tag, int64_t pushed_us)
 {
-    const struct tag_state here = { tag->digest, pushed_us };
+    const struct tag_state here = { .digest = tag->digest, .since_us = pushed_us };
     const struct str key = str_of(tag->key);
     struct tag_state known;
 
@@ -310,6 +311,7 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
     struct tag_state now;
     struct tag_state before;
 
+    n->supply->replicas_due = true;
     if (row == NULL || !supply_tag_state_parse(row->value, &now)) {
         return;
     }
@@ -336,6 +338,7 @@ static void held_came(void *arg, const struct table_row_view *row, const struct 
         return;
     }
     const bool has_row = row_read(n, any->key, &known);
+    n->supply->replicas_due = true;
     if (row != NULL) {
         if (has_row && supply_tag_state_later(&held, &known)) {
             (void)row_write(n, any->key, &held, NULL, NULL);

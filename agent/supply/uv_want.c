@@ -319,8 +319,8 @@ static void fetch(struct supply_want *w, const struct err *missing)
     int rc = image_ref_parse(str_of(w->name), &ref, &e);
 
     if (rc == 0) {
-        rc = supply_pull_digest(w->node, w->scope, ref.repository, &w->digest, w->first, true,
-                                on_fetched, w, &e);
+        rc = supply_pull_digest(w->node, w->scope, ref.repository, &w->digest, w->first,
+                                SUPPLY_PULL_UNPACK, on_fetched, w, &e);
         if (rc != 0) {
             (void)err_prefix(&e, "image '%s'", w->name);
         }

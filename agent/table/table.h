@@ -61,6 +61,7 @@ enum table_type {
     TABLE_IRON = 21,   /* cluster-owned: schedules that were made through /2 */
     TABLE_TAG = 22,    /* cluster-owned: the digest that a tag names, or when the tag was deleted */
     TABLE_ROSTER = 23, /* cluster-owned: the nodes that belong to the cluster */
+    TABLE_HELD = 24,   /* node-owned: which of the images that the cluster keeps it holds */
 };
 
 enum {

@@ -190,7 +190,7 @@ def test_answers_match_their_schemas(api, job, image):
     (delivery,) = wait_for(lambda: api("GET", f"/v1/deliveries?job={other}").json()["deliveries"])
     batch = api("POST", f"/v1/jobs/{name}/batches", {"count": 2}).json()
     concrete = {"batches/{id}": "batches/" + batch["id"],
-                "{job}": name, "{id}": run["id"], "{delivery}": delivery["id"],
+                "{job}": name, "{id}": run["id"], "{delivery}": delivery["id"], "{kind}": "jobs",
                 "{node}": api("GET", "/v1/nodes").json()["nodes"][0]["name"]}
     looked_at, wrong = 0, []
     for path, operations in root["paths"].items():

@@ -200,7 +200,7 @@ def test_scanned_images_are_warm(make_node, tmp_path):
 
 def test_cold_starts_are_measured(make_node):
     """What fetching and unpacking cost a node is what the next image is expected to cost there."""
-    a, b = cluster(make_node, 2, gossip__profile="local")
+    a, b = cluster(make_node, 2, gossip__profile="local", store__replicas=1)
     there = ["node.name=n1"]
 
     def cold(run):

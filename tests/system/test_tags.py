@@ -77,12 +77,12 @@ def nodes(make_node):
 
 
 def test_a_tag_outlives_the_node_it_was_pushed_to(nodes):
-    a, *rest = nodes(3, store__replicas=2)
+    a, *rest = nodes(3, store__replicas=2, cluster__repair_after="1s")
     digest = push(a, "one")
     all_know(rest, digest)
-    wait_until("one other node has a copy", lambda: [served(n) for n in rest].count(digest) == 1)
+    wait_until("another node has a copy", lambda: digest in [served(n) for n in rest])
     forget(rest, a)
-    wait_until("the last node makes a copy, too", lambda: all(served(n) == digest for n in rest))
+    wait_until("both nodes have a copy", lambda: all(served(n) == digest for n in rest))
     for node in rest:
         assert runs(node, **here(node)) == "one"
 

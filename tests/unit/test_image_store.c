@@ -487,6 +487,27 @@ TEST_WITH_STORE(limit_removes_the_least_used)
     assert_int_equal(image_store_room(f->store, 0, 1 << 20, &f->e), -ENOSPC);
 }
 
+TEST_WITH_STORE(a_protected_image_is_not_evicted_but_can_be_deleted)
+{
+    struct fixture *f = *state;
+    struct image_ref ref;
+    struct image_pruned pruned;
+    const struct digest kept[] = { put_image(f, "k", "1", &(struct image){ .layer = "untagged" }),
+                                   put_image(f, "k", "1", &(struct image){ .layer = "tagged" }),
+                                   put_image(f, "d", "1", &(struct image){ .layer = "deleted" }) };
+    put_image(f, "k", "2", &(struct image){ .layer = "surplus" });
+    assert_int_equal(image_store_protect(f->store, kept, 3), 0);
+    past_grace(f);
+    f->store->stats.limit_bytes = 1;
+    assert_int_equal(collect(f, true).images, 1);
+    assert_true(blob_here(f, "untagged") && blob_here(f, "tagged") && !blob_here(f, "surplus"));
+    ref = (struct image_ref){ .repository = "d" };
+    assert_int_equal(image_store_delete_now(f->store, &ref, &pruned, &f->e), 0);
+    assert_false(blob_here(f, "deleted"));
+    assert_int_equal(image_store_protect(f->store, NULL, 0), 0);
+    assert_int_equal(collect(f, true).images, 2);
+}
+
 /* The store is not over its limit, but what comes would be. */
 TEST_WITH_STORE(makes_room_for_what_comes)
 {

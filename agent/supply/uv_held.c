@@ -1,0 +1,202 @@
+/*
+ * Which node holds which image. The registry serves an image by repository and digest, so an image
+ * is known here by the hash of "repository@digest".
+ *
+ * This node's images are read from its store. The members' are in their TABLE_HELD rows: one row
+ * for each value of a hash's first six bits, with the hashes as row_ready_write() writes them.
+ */
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "agent/supply/uv_supply_internal.h"
+#include "common/log.h"
+#include "common/mem.h"
+#include "common/rendezvous.h"
+#include "common/sys/sys.h"
+
+enum { ROWS = 64, ROW_SHIFT = 58, ROW_KEY_CAP = 4, HASH_DIGITS = 16, AGAIN_MS = 10 * 1000 };
+
+struct supply_held {
+    char *text;        /* as image_store_holds() gave it; NULL: not read yet */
+    struct map images; /* from "repository@digest" to the rest of its line in text */
+    uint64_t stamp;    /* of the store, when text was asked for */
+    uint64_t reading_stamp;
+    uint64_t again_ms; /* after a failure */
+    bool reading;
+    void (*done)(struct node *n);
+};
+
+static struct str image_name(char dst[IMAGE_REF_CAP], const char *repository,
+                             const struct digest *d)
+{
+    char text[DIGEST_TEXT_CAP];
+
+    (void)snprintf(dst, IMAGE_REF_CAP, "%.*s@%s", IMAGE_NAME_MAX, repository,
+                   digest_format(d, text));
+    return str_of(dst);
+}
+
+uint64_t supply_held_hash(const char *repository, const struct digest *d)
+{
+    char name[IMAGE_REF_CAP];
+
+    return rendezvous_key(image_name(name, repository, d));
+}
+
+/* ---- this node's store ---- */
+
+static void on_holds(void *arg, int status, struct str text, const struct err *e)
+{
+    struct node *n = arg;
+    struct supply_held *h = n->supply->held;
+    struct str line;
+
+    h->reading = false;
+    if (status != 0) {
+        log_warn("the replicas of images are not looked after: %s", err_text(e));
+        h->again_ms = loop_now_ms(n->loop) + AGAIN_MS;
+        return;
+    }
+    map_release(&h->images);
+    map_init(&h->images, SIZE_MAX, sys_random_u64(), sys_random_u64());
+    mem_free(h->text);
+    h->text = base_new(text.n + 1, "the list of images");
+    (void)str_copy(h->text, text.n + 1, text);
+    for (struct str rest = str_of(h->text); str_split(&rest, '\n', &line) && line.n != 0;) {
+        char *begin = h->text + (line.p - h->text);
+        const size_t name_len = strcspn(begin, " \n");
+        if (map_add(&h->images, (struct str){ begin, name_len }, begin + name_len) != 0) {
+            base_out_of_memory("the list of images");
+        }
+    }
+    h->stamp = h->reading_stamp;
+    h->done(n);
+}
+
+static uint64_t store_stamp(struct node *n)
+{
+    struct image_store_stats st;
+
+    image_store_stats(n->images, &st);
+    return st.changes_total;
+}
+
+bool supply_held_is_current(struct node *n)
+{
+    return n->supply->held->text != NULL && n->supply->held->stamp == store_stamp(n);
+}
+
+void supply_held_read(struct node *n, void (*done)(struct node *n))
+{
+    struct supply_held *h = n->supply->held;
+
+    if (!h->reading && loop_now_ms(n->loop) >= h->again_ms) {
+        h->done = done;
+        h->reading_stamp = store_stamp(n);
+        h->reading = image_store_holds(n->images, &n->scope, on_holds, n) == 0;
+    }
+}
+
+bool supply_held_here(const struct node *n, const struct image_ref *ref, struct str *ret_parts)
+{
+    char name[IMAGE_REF_CAP];
+    const char *rest =
+        map_get(&n->supply->held->images, image_name(name, ref->repository, &ref->digest));
+
+    if (rest != NULL) {
+        *ret_parts = str_trim((struct str){ rest, strcspn(rest, "\n") });
+    }
+    return rest != NULL;
+}
+
+/* ---- the rows ---- */
+
+static struct str row_key(char dst[ROW_KEY_CAP], uint64_t row)
+{
+    (void)snprintf(dst, ROW_KEY_CAP, "%02x", (unsigned)(row % ROWS));
+    return str_of(dst);
+}
+
+bool supply_held_by(const struct node *n, const char *member, uint64_t hash)
+{
+    char key[ROW_KEY_CAP];
+    char digits[HASH_DIGITS + 1];
+    struct table_row_view row;
+
+    if (!table_get(table_core(n->table), TABLE_HELD, str_of(member),
+                   row_key(key, hash >> ROW_SHIFT), &row)) {
+        return false;
+    }
+    (void)snprintf(digits, sizeof digits, "%016llx", (unsigned long long)hash);
+    for (size_t at = 0; at + HASH_DIGITS <= row.value.n; at += HASH_DIGITS) {
+        if (memcmp(row.value.p + at, digits, HASH_DIGITS) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static int by_value(const void *a, const void *b)
+{
+    const uint64_t x = *(const uint64_t *)a;
+    const uint64_t y = *(const uint64_t *)b;
+
+    return x < y ? -1 : x > y;
+}
+
+void supply_held_publish(struct node *n, uint64_t *hashes, size_t len)
+{
+    const size_t row_max = table_type_info(TABLE_HELD)->value_max;
+    char key[ROW_KEY_CAP];
+    size_t at = 0;
+
+    qsort(hashes, len, sizeof *hashes, by_value);
+    for (uint64_t row = 0; row < ROWS; row++) {
+        AUTO_BUF struct buf value = BUF_INIT(row_max + 1);
+        const size_t first = at;
+        while (at < len && hashes[at] >> ROW_SHIFT == row) {
+            at++;
+        }
+        if (at == first) {
+            (void)table_remove(n->table, TABLE_HELD, row_key(key, row), NULL, NULL, NULL);
+            continue;
+        }
+        if ((at - first) * HASH_DIGITS > row_max && base_may_warn(n)) {
+            log_warn("this node holds too many images to tell the cluster of all: some count as "
+                     "lacking replicas");
+        }
+        row_ready_write(&value, hashes + first, at - first, row_max);
+        if (buf_error(&value) != 0) {
+            base_out_of_memory("the list of images");
+        }
+        cluster_write(n, TABLE_HELD, row_key(key, row), buf_str(&value));
+    }
+}
+
+/* ---- start and end ---- */
+
+static void row_came(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+{
+    const struct table_row_view *any = row != NULL ? row : old;
+    struct node *n = arg;
+
+    if (any != NULL && !base_is_self(n, any->owner)) {
+        n->supply->replicas_due = true;
+    }
+}
+
+static void held_release(void *p)
+{
+    struct supply_held *h = p;
+
+    map_release(&h->images);
+    mem_free(h->text);
+}
+
+int supply_held_start(struct node *n)
+{
+    n->supply->held = base_alloc(&n->scope, sizeof(struct supply_held), held_release);
+    map_init(&n->supply->held->images, SIZE_MAX, 0, 0);
+    return table_watch(n->table, &n->scope, TABLE_HELD, row_came, n);
+}

@@ -1,0 +1,297 @@
+/*
+ * The replicas of images. Each image of uv_named.c belongs on the store.replicas nodes that the
+ * roster names for its digest. The platforms of an index are images too, on the nodes of the index.
+ *
+ * When the roster, a tag, a job or any node's images have changed, each node walks these images:
+ *
+ *   this node is a replica and lacks the image   -> it is fetched (uv_repair.c)
+ *   this node is a replica, or a replica lacks it -> the store does not evict it
+ *   a replica lacks it                           -> it is counted, at one of the nodes that hold it
+ *
+ * So a surplus copy becomes an ordinary entry of the store when all replicas have said that they
+ * hold the image. An image that was pulled from an upstream may always be evicted.
+ */
+#include <string.h>
+
+#include "agent/cluster/uv_roster.h"
+#include "agent/supply/uv_supply_internal.h"
+#include "common/mem.h"
+#include "common/rendezvous.h"
+#include "common/sys/sys.h"
+
+enum {
+    REPLICAS_MAX = RUN_HOLDERS_MAX + 1,
+    NAMES_PER_MS = 10, /* the pause after a walk grows with the number of tags and jobs */
+};
+
+struct supply_replicas {
+    uint64_t version; /* of the roster at the last walk */
+    uint64_t lacking;
+    uint64_t next_ms; /* no walk before */
+};
+
+struct item {
+    struct list link;
+    struct {
+        uint64_t hash;  /* supply_held_hash() */
+        uint64_t place; /* its key for the roster */
+    } id;
+    struct image_ref ref;     /* with one of its tags, if it has any */
+    const struct item *index; /* the named image that it is a platform of; else itself */
+    bool can_be_pulled;       /* every name that it has came from an upstream */
+    bool here;
+};
+
+struct walk {
+    struct node *node;
+    struct list items;
+    struct map by_id;
+    size_t names;
+    uint64_t lacking;
+};
+
+/* ---- the images ---- */
+
+/* The key by which release 0.3.0 orders the nodes for an image, too. */
+static uint64_t place_of(const struct digest *d)
+{
+    return rendezvous_key((struct str){ (const char *)d->b, 16 });
+}
+
+static void item_add(struct walk *w, const struct image_ref *ref, const struct item *index,
+                     bool can_be_pulled)
+{
+    const struct item wanted = {
+        .id = { supply_held_hash(ref->repository, &ref->digest),
+                index != NULL ? index->id.place : place_of(&ref->digest) },
+        .ref = *ref,
+        .can_be_pulled = true,
+    };
+    struct item *x = map_get(&w->by_id, (struct str){ (const char *)&wanted.id, sizeof wanted.id });
+
+    if (x == NULL) {
+        x = mem_dup(&wanted, sizeof wanted);
+        if (x == NULL ||
+            map_add(&w->by_id, (struct str){ (const char *)&x->id, sizeof x->id }, x) != 0) {
+            base_out_of_memory("the replicas of images");
+        }
+        x->index = index != NULL ? index : x;
+        list_init(&x->link);
+        list_push_back(&w->items, &x->link);
+    }
+    x->can_be_pulled = x->can_be_pulled && can_be_pulled;
+}
+
+static void named_came(struct node *n, const struct image_ref *ref, void *arg)
+{
+    struct walk *w = arg;
+    char key[TABLE_KEY_MAX + 1];
+    struct tag_state state;
+
+    w->names++;
+    item_add(w, ref, NULL,
+             ref->tag[0] != '\0' && supply_has_upstream(n, ref->repository) &&
+                 supply_tag_key(ref, key) && supply_tag_latest(n, str_of(key), &state) &&
+                 !state.pushed);
+}
+
+static void platforms_add(struct walk *w, const struct item *x, struct str digests)
+{
+    struct image_ref ref = x->ref;
+    struct str text;
+
+    ref.tag[0] = '\0';
+    while (str_split(&digests, ' ', &text)) {
+        if (digest_parse(text, &ref.digest, NULL) == 0) {
+            item_add(w, &ref, x->index, x->can_be_pulled);
+        }
+    }
+}
+
+/* ---- the nodes that hold an image ---- */
+
+static bool is_older(const struct member *m)
+{
+    return m != NULL && m->level < PROTOCOL_0_4;
+}
+
+/* A member of release 0.3.0 tells only its tags. */
+static bool member_holds(const struct node *n, const struct member *m, const struct item *x)
+{
+    char key[TABLE_KEY_MAX + 1];
+
+    if (!is_older(m)) {
+        return m != NULL && supply_held_by(n, m->name, x->id.hash);
+    }
+    return supply_tag_key(&x->index->ref, key) &&
+           supply_tag_held(n, m->name, str_of(key), &x->index->ref.digest);
+}
+
+struct holders {
+    size_t counted;              /* those whose copy counts, with this node */
+    size_t live;                 /* of these, the ones that answer */
+    uint32_t first;              /* the lowest id among the live ones of these; 0: none */
+    const struct member *source; /* any live member that holds the image; NULL: none */
+};
+
+static struct holders holders_find(const struct node *n, const struct item *x)
+{
+    const bool self = x->here && roster_counts(n, n->id32);
+    struct holders h = { self, self, self ? n->id32 : 0, NULL };
+
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        const bool live = m->alive && !m->hidden;
+        if (!member_holds(n, m, x)) {
+            continue;
+        }
+        h.source = live ? m : h.source;
+        if (roster_counts(n, m->id)) {
+            h.counted++;
+            h.live += live;
+            h.first = live && (h.first == 0 || m->id < h.first) ? m->id : h.first;
+        }
+    }
+    return h;
+}
+
+struct verdict {
+    bool is_replica; /* this node is one */
+    bool is_first;   /* and no live replica comes before it */
+    bool lacks;      /* some replica lacks the image */
+};
+
+static struct verdict judge(const struct node *n, const struct item *x, const struct holders *h)
+{
+    const size_t wanted = n->settings.store.replicas;
+    uint32_t ids[REPLICAS_MAX];
+    const size_t len =
+        roster_replicas(n, x->id.place, 0, ids, wanted < REPLICAS_MAX ? wanted : REPLICAS_MAX);
+    struct verdict v = { .lacks = h->live == 0 };
+    bool live_before = false;
+
+    if (wanted == 1 && h->first != 0) {
+        ids[0] = h->first; /* no copy is asked for, so the image stays where it is */
+    }
+    for (size_t i = 0; i < len; i++) {
+        const struct member *m = member_by_id(n, ids[i]);
+        if (ids[i] == n->id32) {
+            v.is_replica = true;
+            v.is_first = !live_before;
+            v.lacks = v.lacks || !x->here;
+        } else if (!member_holds(n, m, x)) {
+            /* Release 0.3.0 fetches an image only while too few nodes hold it. */
+            v.lacks = v.lacks || !is_older(m) || h->counted < len;
+        }
+        live_before = live_before || (m != NULL && m->alive);
+    }
+    return v;
+}
+
+/* The figures of all nodes are added up, so one node counts an image; but a node that is leaving
+ * counts all that depends on it. */
+static bool counts_here(const struct node *n, const struct item *x, const struct holders *h,
+                        const struct verdict *v)
+{
+    if (!x->here) { /* a tag whose image no node has */
+        return v->is_first && h->source == NULL && x->ref.tag[0] != '\0' && !x->can_be_pulled;
+    }
+    if (!roster_counts(n, n->id32)) {
+        return x->can_be_pulled ? h->live == 0 : v->lacks;
+    }
+    return v->lacks && h->first == n->id32 && !x->can_be_pulled;
+}
+
+/* ---- the walk ---- */
+
+/* Returns whether the store has to keep the image. */
+static bool visit(struct walk *w, const struct item *x)
+{
+    struct node *n = w->node;
+    const struct holders h = holders_find(n, x);
+    const struct verdict v = judge(n, x, &h);
+
+    w->lacking += counts_here(n, x, &h, &v);
+    if (v.is_replica && !x->here && h.source != NULL) {
+        const struct supply_repair_wish wish = { .ref = x->ref,
+                                                 .hash = x->id.hash,
+                                                 .source = h.source->name,
+                                                 .is_named = x->index == x,
+                                                 .is_optional = x->can_be_pulled && h.live != 0 };
+        supply_repair_want(n, &wish);
+    }
+    return x->here && !x->can_be_pulled && (v.is_replica || v.lacks);
+}
+
+static void visit_all(struct walk *w)
+{
+    struct node *n = w->node;
+    AUTO_MEM uint64_t *held = base_new((w->by_id.len + 1) * sizeof *held, "replicas of images");
+    AUTO_MEM struct digest *kept = base_new((w->by_id.len + 1) * sizeof *kept, "replicas");
+    size_t held_len = 0;
+    size_t kept_len = 0;
+
+    supply_repair_begin(n);
+    LIST_EACH (pos, &w->items) {
+        const struct item *x = LIST_ITEM(pos, struct item, link);
+        if (x->here) {
+            held[held_len++] = x->id.hash;
+        }
+        if (visit(w, x)) {
+            kept[kept_len++] = x->ref.digest;
+        }
+    }
+    if (image_store_protect(n->images, kept, kept_len) != 0) {
+        base_out_of_memory("the replicas of images");
+    }
+    supply_held_publish(n, held, held_len);
+    supply_repair_end(n);
+}
+
+static void walk(struct node *n)
+{
+    struct supply_replicas *r = n->supply->replicas;
+    struct walk w = { .node = n };
+
+    n->supply->replicas_due = false;
+    r->version = roster_version(n);
+    list_init(&w.items);
+    map_init(&w.by_id, SIZE_MAX, sys_random_u64(), sys_random_u64());
+    supply_each_named(n, named_came, &w);
+    LIST_EACH (pos, &w.items) { /* platforms are appended, and so visited as well */
+        struct item *x = LIST_ITEM(pos, struct item, link);
+        struct str platforms = STR("");
+        x->here = supply_held_here(n, &x->ref, &platforms);
+        platforms_add(&w, x, platforms);
+    }
+    visit_all(&w);
+    r->lacking = w.lacking;
+    r->next_ms =
+        loop_now_ms(n->loop) + (w.names + w.by_id.len * (1 + member_count(n) / 8)) / NAMES_PER_MS;
+    map_release(&w.by_id);
+    LIST_EACH_SAFE (pos, &w.items) {
+        mem_free(LIST_ITEM(pos, struct item, link));
+    }
+}
+
+void supply_replicas_look(struct node *n)
+{
+    const struct supply_replicas *r = n->supply->replicas;
+    const bool may_walk = loop_now_ms(n->loop) >= r->next_ms;
+    const bool current = supply_held_is_current(n);
+
+    if (may_walk && !current) {
+        supply_held_read(n, walk);
+    } else if (may_walk && (n->supply->replicas_due || r->version != roster_version(n))) {
+        walk(n);
+    }
+    /* A node that is leaving must not end on a figure from before the last push. */
+    const bool outdated = (!current || n->supply->replicas_due) && !roster_counts(n, n->id32);
+    roster_report(n, ROSTER_IMAGES, outdated ? 0 : r->version, r->lacking);
+    supply_repair_look(n);
+}
+
+struct supply_replicas *supply_replicas_new(struct node *n)
+{
+    return base_alloc(&n->scope, sizeof(struct supply_replicas), NULL);
+}
