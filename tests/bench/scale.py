@@ -64,10 +64,10 @@ def copy_history(node: bench.Node, many: int) -> None:
     data = node.dir / "data"
     first_ms = int(time.time() * 1000) - WEEK_MS
     with contextlib.closing(sqlite3.connect(data / "db/agent.db")) as db, db:
-        _, *row, record, spec = db.execute("SELECT * FROM run LIMIT 1").fetchone()
+        _, *row, record, spec, _ = db.execute("SELECT * FROM run LIMIT 1").fetchone()
         old = json.loads(record)["id"]
         (output,) = db.execute("SELECT bytes FROM body WHERE kind = 1").fetchone()
-        # A start looks at the runs that ended last, for their call-backs. The copies ended earlier.
+        # The copies ended earlier.
         columns = [name for _, name, *_ in db.execute("PRAGMA table_info(run)")]
         row[columns.index("ended") - 1] -= 3600 * 1_000_000
         for i in range(many):

@@ -70,7 +70,7 @@ def history(node, n, files=False):
     old = node.wait_run(node.submit(IMAGE, "--", "/bin/busybox", *program))["id"]
     node.stop()
     with contextlib.closing(sqlite3.connect(node.data / "db/agent.db")) as db, db:
-        key, *row, size, record, spec = db.execute("SELECT * FROM run").fetchone()
+        key, *row, size, record, spec, _ = db.execute("SELECT * FROM run").fetchone()
         card = db.execute("SELECT * FROM card").fetchone()
         for i in range(1, n):
             number = int.from_bytes(key, "big") - (i << 80)
