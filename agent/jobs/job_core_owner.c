@@ -19,7 +19,7 @@ static void attempt_lost(struct job_core *c, struct job_entry *e)
 
     list_remove(&e->link);
     e->elsewhere = true; /* for the policy: it did run on another node */
-    if (r->state != RUN_QUEUED) {
+    if (r->state != RUN_QUEUED || r->cancel_asked) {
         job_core_attempt_over(c, e, r, &lost);
     } else {
         /* The copy may be behind by a placement: whoever has that attempt is not met again. */

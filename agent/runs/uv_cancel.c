@@ -1,13 +1,13 @@
 /*
  * All runs of a job are cancelled with one request. Those of the moment when it came are meant; the
  * queue gets them a piece at a time, so the store writes many with one transaction and other work
- * has its turn in between.
+ * has its turn in between. The replicas here of runs whose owner is absent come first.
  */
 #include <stdlib.h>
 
 #include "agent/runs/uv_request.h"
 
-enum { PIECE = 512, LOOKS_MAX = 8 * PIECE };
+enum { PIECE = 512, LOOKS_MAX = 8 * PIECE, REPLICAS_PAGE = 128 };
 
 /* Batches go first, or they would make new runs. What is at work goes last, or what waits would
  * take its place. */
@@ -24,7 +24,13 @@ struct cancelling {
     size_t left; /* ids that are kept for the next round, at the front */
     size_t out;  /* answers that are still to come */
     uint64_t runs, batches;
-    struct ulid ids[];
+    bool unconfirmed; /* replicas have not answered in time, and are not waited for again */
+    size_t piece_len;
+    struct ulid piece[PIECE]; /* cancelled, and perhaps not at a replica yet */
+    struct ulid replica;      /* the last one that was looked at */
+    bool more_replicas;
+    bool took_over;
+    struct ulid *ids;
 };
 
 static void finish(struct cancelling *x)
@@ -47,6 +53,15 @@ static void finish(struct cancelling *x)
 
 static void go(void *arg);
 
+static void on_confirmed(void *arg, bool in_time)
+{
+    struct cancelling *x = arg;
+
+    x->unconfirmed = x->unconfirmed || !in_time;
+    x->piece_len = 0;
+    scope_defer_post(scope_of(x), &x->go, go, x);
+}
+
 /* A conflict is a run that has ended meanwhile, or that somebody else is cancelling. */
 static void on_cancelled(void *arg, const struct answer_error *error, const struct run *run,
                          bool replayed)
@@ -55,6 +70,7 @@ static void on_cancelled(void *arg, const struct answer_error *error, const stru
 
     if (error == NULL) {
         *(run_is_batch(run) ? &x->batches : &x->runs) += 1;
+        x->piece[x->piece_len++] = run->id;
     } else if (error->code != ANSWER_CONFLICT) {
         x->query->error = *error;
     }
@@ -71,7 +87,7 @@ static enum round round_of(const struct cancelling *x, struct ulid id)
     struct run batch;
 
     if (!job_core_run(queue, id, &run) || run_is_ended(&run) || strcmp(run.job, x->job) != 0 ||
-        (x->only_queued && run.state != RUN_QUEUED) ||
+        ((x->only_queued || (x->took_over && run.cancel_asked)) && run.state != RUN_QUEUED) ||
         (run_is_of_batch(&run) && job_core_run(queue, run_batch(&run), &batch))) {
         return ROUND_OVER;
     }
@@ -98,6 +114,11 @@ static void go(void *arg)
     if (x->out != 0) {
         return;
     }
+    if (x->piece_len != 0) {
+        runs_cancel_confirm(x->query->node, scope_of(x), x->piece,
+                            x->unconfirmed ? 0 : x->piece_len, on_confirmed, x);
+        return;
+    }
     if (x->at == x->len) {
         x->round++;
         x->len = x->left;
@@ -107,7 +128,8 @@ static void go(void *arg)
         finish(x);
         return;
     }
-    for (size_t looks = 0; looks < LOOKS_MAX && x->out < PIECE && x->at < x->len; looks++) {
+    for (size_t looks = 0; looks < LOOKS_MAX && x->out + x->piece_len < PIECE && x->at < x->len;
+         looks++) {
         struct ulid id = x->ids[x->at++];
         enum round its = round_of(x, id);
         if (its <= x->round) {
@@ -127,11 +149,85 @@ static int by_age(const void *a, const void *b)
     return ulid_cmp(*(const struct ulid *)a, *(const struct ulid *)b);
 }
 
+static void cancel_own(struct cancelling *x)
+{
+    const struct job_core *queue = queue_of(x->query->node);
+    struct job_counts counts;
+
+    job_core_counts(queue, &counts);
+    x->ids = scope_alloc(scope_of(x), (counts.live + 1) * sizeof x->ids[0], NULL);
+    if (x->ids == NULL) {
+        query_refuse(x->query, ANSWER_QUEUE_FULL, "out of memory");
+        return;
+    }
+    x->len = job_core_ids(queue, x->job, x->ids);
+    qsort(x->ids, x->len, sizeof x->ids[0], by_age);
+    scope_defer_post(scope_of(x), &x->go, go, x);
+}
+
+/* ---- runs of absent owners ---- */
+
+static void read_replicas(struct cancelling *x);
+
+static void on_orphans(void *arg, int status, struct runs_cancelled count)
+{
+    struct cancelling *x = arg;
+
+    x->runs += count.runs;
+    x->batches += count.batches;
+    x->took_over = x->took_over || count.runs + count.batches != 0;
+    if (status != 0) {
+        query_refuse(x->query, ANSWER_INTERNAL,
+                     "the runs of absent nodes could not be cancelled: %s", err_name(status));
+    } else if (x->more_replicas) {
+        read_replicas(x);
+    } else {
+        cancel_own(x);
+    }
+}
+
+static void on_replicas(void *arg, int status, const struct run *runs, size_t len, bool more)
+{
+    struct cancelling *x = arg;
+    struct node *n = x->query->node;
+    const struct run *meant[REPLICAS_PAGE];
+    size_t meant_len = 0;
+
+    for (size_t i = 0; i < len; i++) {
+        x->replica = runs[i].id;
+        if (strcmp(runs[i].job, x->job) == 0 && runs_cancel_is_orphan(n, &runs[i]) &&
+            (!x->only_queued || (runs[i].state == RUN_QUEUED && !run_is_of_batch(&runs[i])))) {
+            meant[meant_len++] = &runs[i];
+        }
+    }
+    x->more_replicas = more;
+    if (meant_len != 0) {
+        runs_cancel_orphans(n, scope_of(x), meant, meant_len, false, on_orphans, x);
+    } else {
+        on_orphans(x, status, (struct runs_cancelled){ 0, 0 });
+    }
+}
+
+static void read_replicas(struct cancelling *x)
+{
+    base_asked(job_store_copies(x->query->node->store, scope_of(x), 0, x->replica, REPLICAS_PAGE,
+                                on_replicas, x));
+}
+
+static bool is_any_absent(const struct node *n)
+{
+    LIST_EACH (pos, member_list(n)) {
+        if (!LIST_ITEM(pos, struct member, link)->alive) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void runs_cancel_job(struct node *n, struct str job, bool only_queued, answer_text_fn *fn,
                      void *arg)
 {
     struct query *q = query_new(n, fn, arg);
-    struct job_counts counts;
 
     if (!n->ready) {
         query_refuse(q, ANSWER_STARTING, "this node is starting");
@@ -142,17 +238,13 @@ void runs_cancel_job(struct node *n, struct str job, bool only_queued, answer_te
                      RUNS_REQUESTS_MAX);
         return;
     }
-    job_core_counts(queue_of(n), &counts);
-    struct cancelling *x =
-        scope_alloc(scope_of(q), sizeof *x + counts.live * sizeof x->ids[0], NULL);
-    if (x == NULL) {
-        query_refuse(q, ANSWER_QUEUE_FULL, "out of memory");
-        return;
-    }
+    struct cancelling *x = base_alloc(scope_of(q), sizeof *x, NULL);
     x->query = q;
     x->only_queued = only_queued;
     run_set_text(x->job, sizeof x->job, job);
-    x->len = job_core_ids(queue_of(n), x->job, x->ids);
-    qsort(x->ids, x->len, sizeof x->ids[0], by_age);
-    scope_defer_post(scope_of(x), &x->go, go, x);
+    if (is_any_absent(n)) {
+        read_replicas(x);
+    } else {
+        cancel_own(x);
+    }
 }

@@ -554,6 +554,9 @@ void runs_heir_fenced(struct node *n, const struct job_replica *v)
         log_warn("run %s is '%s's now (epoch %u): this node lets it go",
                  base_id_text(stands->id, id), name != NULL ? name : "another node", stands->epoch);
     }
+    if (run_is_ended(stands) && job_core_run(queue_of(n), stands->id, &now)) {
+        (void)runs_remote_stop(n, stands->id, now.attempt); /* no other owner takes it up */
+    }
     runs_remote_drop(n, stands->id);
     runs_step_job(n, &ev);
     runs_place_let_go(n, stands->id);
@@ -565,6 +568,14 @@ void runs_heir_fenced(struct node *n, const struct job_replica *v)
     }
     if (c != NULL && (c->run == NULL || c->stored)) { /* its client has heard of it, too */
         runs_copy_free(c);
+    }
+    /* This node's replicas have a later epoch, and the owner of the end may not know them. */
+    for (size_t i = 0; v->said == JOB_REPLICA_DEMOTED && stands->epoch < v->stands.epoch &&
+                       i < v->stands.holders_len;
+         i++) {
+        if (v->stands.holders[i] != run_owner(stands)) {
+            runs_copy_tell(n, stands, v->stands.holders[i]);
+        }
     }
     n->runs->copies.changed = n->runs->copies.changed || (is_same_end && runs_is_leaving(n));
     if (!is_same_end) {

@@ -11,6 +11,16 @@ static bool is_older(const struct member *p, enum protocol_level level)
     return !p->hidden && p->state != GOSSIP_LEFT && p->level < level;
 }
 
+bool runs_level_reached(const struct node *n, enum protocol_level level)
+{
+    LIST_EACH (l, member_list(n)) {
+        if (is_older(LIST_ITEM(l, struct member, link), level)) {
+            return false;
+        }
+    }
+    return true;
+}
+
 int runs_level_check(const struct node *n, const struct job_level *needed, struct err *e)
 {
     enum { NAMED_MAX = 8 };

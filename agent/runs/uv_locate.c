@@ -16,7 +16,6 @@ struct locating {
     struct asked *members; /* those that were alive at the beginning */
     size_t len, asked, answered;
     bool found, owned;
-    uint32_t epoch;
     char name[RUN_NODE_CAP];
     struct run run;
 };
@@ -46,11 +45,12 @@ static void on_where(void *arg, const struct peer_call_end *end)
         json_str(json_get(json_root(doc), "have"), &have) && !str_eqs(have, "none") &&
         run_from_json(json_get(json_root(doc), "run"), &run, NULL) == 0) {
         bool owned = str_eqs(have, "run");
-        /* The highest epoch; of one epoch its owner. */
-        if (!x->found || run.epoch > x->epoch || (run.epoch == x->epoch && owned && !x->owned)) {
+        /* The record that stands; of one owner and epoch, the owner's own. */
+        const bool is_same = run.epoch == x->run.epoch && run_owner(&run) == run_owner(&x->run);
+        if (ulid_eq(run.id, x->id) &&
+            (!x->found || (is_same ? owned && !x->owned : job_replica_cmp(&run, &x->run) > 0))) {
             x->found = true;
             x->owned = owned;
-            x->epoch = run.epoch;
             x->run = run;
             (void)str_copy(x->name, sizeof(x->name), str_of(a.name));
         }

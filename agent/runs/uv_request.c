@@ -253,9 +253,19 @@ static void answer_submit(struct request *r, const struct job_effect *fx)
     }
 }
 
+static void on_confirmed(void *arg, bool in_time)
+{
+    struct request *r = arg;
+
+    request_succeed(r, &r->run);
+}
+
 static void answer_change(struct request *r, const struct job_effect *fx)
 {
-    if (fx->status == 0) {
+    if (fx->status == 0 && r->confirm) {
+        r->run = *fx->run;
+        runs_cancel_confirm(r->node, scope_of(r), &r->id, 1, on_confirmed, r);
+    } else if (fx->status == 0) {
         request_succeed(r, fx->run);
     } else if (r->op == REQUEST_CANCEL && (fx->status == -EALREADY || fx->status == -ENOENT)) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "the run has ended already");
@@ -289,6 +299,48 @@ void runs_fx_answer(struct node *n, const struct job_effect *fx)
 
 /* ---- cancel and retry: look at the record first ---- */
 
+static void on_orphan_record(void *arg, int status, const struct run *run, bool own)
+{
+    struct request *r = arg;
+
+    if (status != 0) {
+        request_fail_store(r, status);
+        return;
+    }
+    r->run = *run;
+    runs_cancel_confirm(r->node, scope_of(r), &r->id, 1, on_confirmed, r);
+}
+
+static void on_orphan_cancelled(void *arg, int status, struct runs_cancelled count)
+{
+    struct request *r = arg;
+    struct job_event ev = { .type = JOB_EV_CANCEL, .id = r->id, .token = r->token };
+
+    if (status != 0) {
+        request_fail_store(r, status);
+    } else if (job_core_run(queue_of(r->node), r->id, &r->run) && !run_is_ended(&r->run)) {
+        runs_step_job(r->node, &ev);
+    } else {
+        base_asked(job_store_get_known(r->node->store, scope_of(r), r->id, on_orphan_record, r));
+    }
+}
+
+/* A replica is cancelled when its owner is absent. The run may also have been adopted just now. */
+static void on_replica_to_cancel(void *arg, int status, const struct run *run, bool own)
+{
+    struct request *r = arg;
+    struct job_event ev = { .type = JOB_EV_CANCEL, .id = r->id, .token = r->token };
+    char id[ULID_TEXT_CAP];
+
+    if (status == 0 && (own || run_is_ended(run))) {
+        runs_step_job(r->node, &ev);
+    } else if (status == 0 && runs_cancel_is_orphan(r->node, run)) {
+        runs_cancel_orphans(r->node, scope_of(r), &run, 1, true, on_orphan_cancelled, r);
+    } else {
+        request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL, "there is no run %s", base_id_text(r->id, id));
+    }
+}
+
 /* A copy can be read, but only its owner can change the run. */
 static void on_copy_to_change(void *arg, int status, const struct run *run, const struct job *spec,
                               struct str payload)
@@ -319,13 +371,11 @@ static void on_run_to_change(void *arg, int status, const struct run *run, const
     struct request *r = arg;
     struct node *n = r->node;
     struct job_event ev = { .id = r->id, .token = r->token };
-    char key[ULID_TEXT_CAP];
 
-    ulid_format(r->id, key);
     if (status == -ENOENT && r->op == REQUEST_RETRY) {
         base_asked(job_store_get_copy(n->store, scope_of(r), r->id, on_copy_to_change, r));
     } else if (status == -ENOENT) {
-        request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL, "there is no run %s", key);
+        base_asked(job_store_get_known(n->store, scope_of(r), r->id, on_replica_to_cancel, r));
     } else if (r->op == REQUEST_CANCEL) { /* also when its document cannot be read */
         ev.type = JOB_EV_CANCEL;
         runs_step_job(n, &ev);
@@ -346,6 +396,7 @@ void runs_cancel(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
     struct request *r = request_new(n, REQUEST_CANCEL, fn, arg);
 
     r->id = id;
+    r->confirm = fn != NULL;
     base_asked(job_store_get_run(n->store, scope_of(r), id, on_run_to_change, r));
 }
 

@@ -32,6 +32,7 @@ struct request {
     uint64_t programs_until_ms;
     bool replayed;
     bool key_reused;
+    bool confirm; /* a cancel that is answered when a replica has it */
     bool claimed; /* the key is this run's in the whole cluster */
     char key[JOB_STORE_KEY_MAX + 1];
     char spool_name[64]; /* "" when there is nothing (any more) to remove */
@@ -68,5 +69,23 @@ void runs_submit_document(struct node *n, struct job *job, struct str profile,
  * from the job's. fn may be called at once. */
 void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index, uint32_t attempt,
                          struct doc *doc, bool differs, answer_run_fn *fn, void *arg);
+
+/* -- uv_cancel_replicas.c -- */
+
+/* Waits until a replica of each of these cancelled runs has its record, for a second at most. fn
+ * may be called at once. */
+typedef void runs_confirmed_fn(void *arg, bool in_time);
+void runs_cancel_confirm(struct node *n, struct scope *scope, const struct ulid *ids, size_t len,
+                         runs_confirmed_fn *fn, void *arg);
+/* Is it the replica of an unfinished run whose owner is absent? */
+bool runs_cancel_is_orphan(const struct node *n, const struct run *replica);
+/* Cancels such runs, at least one. This node takes over and counts those whose first live replica
+ * it has, or with any_replica all. The runs of batches are not counted. */
+struct runs_cancelled {
+    uint64_t runs, batches;
+};
+typedef void runs_orphans_fn(void *arg, int status, struct runs_cancelled count);
+void runs_cancel_orphans(struct node *n, struct scope *scope, const struct run *const *replicas,
+                         size_t len, bool any_replica, runs_orphans_fn *fn, void *arg);
 
 #endif

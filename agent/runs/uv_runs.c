@@ -222,6 +222,8 @@ static int start(struct node *n, struct err *e)
     list_init(&r->copies.list);
     r->copies.on_event = runs_step_job;
     r->copies.on_refused = runs_heir_refused;
+    r->copies.take_over = runs_heir_take_id;
+    r->copies.is_taking_over = runs_heir_takes;
     r->tell_claims = runs_room_tell;
     runs_place_init(n);
     runs_requests_init(n);

@@ -11,6 +11,7 @@
 #include "agent/jobs/uv_store.h"
 #include "agent/sandbox/sandbox.h"
 #include "common/http1.h"
+#include "common/protocol.h"
 
 extern const struct node_part runs_part;
 
@@ -86,6 +87,8 @@ struct job *runs_job_parse(struct node *n, struct str text, enum job_mode mode, 
  * field and the members. */
 struct job_level;
 int runs_level_check(const struct node *n, const struct job_level *needed, struct err *e);
+/* Is no member below this level? */
+bool runs_level_reached(const struct node *n, enum protocol_level level);
 
 /* ---- uv_cancel.c ---- */
 

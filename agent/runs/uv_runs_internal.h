@@ -66,6 +66,9 @@ struct runs {
         /* Copying knows neither the queue's effects nor take-overs. It reports to these: */
         void (*on_event)(struct node *n, struct job_event *ev);       /* STORED, HOLDERS */
         void (*on_refused)(struct node *n, const struct run *stands); /* another record stands */
+        /* The failover calls the queue's effects, which answer cancels. So cancels use these: */
+        void (*take_over)(struct node *n, struct ulid id);
+        bool (*is_taking_over)(const struct node *n, struct ulid id);
     } copies;
     struct { /* uv_ahead.c: payloads whose records are to follow */
         struct list list;

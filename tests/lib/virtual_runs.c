@@ -385,7 +385,7 @@ static void on_where(void *arg, const struct answer_error *error, struct str tex
         calm.why = "a node has a record of a run that has not ended";
         return;
     }
-    q->x->ended = q->x->ended || run.epoch >= q->x->epoch;
+    q->x->ended = q->x->ended || run.epoch >= q->x->epoch || run.state != RUN_LOST;
     if (calm.asked && q->x->accepted) {
         look_at_end(q, &run);
         look_at_output(q, &run);

@@ -1,0 +1,176 @@
+/*
+ * What a cancel has to do with replicas.
+ *
+ *   the owner is here:   a cancel is confirmed when a replica has it, or none answers in time
+ *   the owner is absent: each replica notes the cancel, and the first one takes the run over at
+ *                        once. The run then ends as cancelled, which stands when the owner returns.
+ */
+#include "agent/runs/uv_request.h"
+
+enum { LOOK_MS = 2, LOOK_MAX_MS = 64, CONFIRM_MS = 1000, STORE_MS = 5000, RECORD_MAX = 64 * 1024 };
+
+/* ---- the owner is here ---- */
+
+struct confirming {
+    struct node *node;
+    runs_confirmed_fn *fn;
+    void *arg;
+    struct scope_timer timer;
+    uint64_t wait_ms, until_ms;
+    size_t len; /* runs that no replica has yet */
+    struct ulid ids[];
+};
+
+static bool is_confirmed(const struct node *n, struct ulid id)
+{
+    const struct runs_copy *c = runs_copy_find(n, id);
+    bool awaited = false;
+
+    for (unsigned i = 0; c != NULL && i < c->n; i++) {
+        if (member_by_id(n, c->to[i].id) == NULL) {
+            continue;
+        }
+        if (!c->to[i].dirty && !c->to[i].sending) {
+            return true;
+        }
+        awaited = true;
+    }
+    return !awaited;
+}
+
+static void confirm(void *arg)
+{
+    struct confirming *x = arg;
+
+    while (x->len != 0 && is_confirmed(x->node, x->ids[x->len - 1])) {
+        x->len--;
+    }
+    if (x->len != 0 && loop_now_ms(x->node->loop) < x->until_ms) {
+        scope_timer_start(scope_of(x), &x->timer, x->wait_ms, 0, confirm, x);
+        x->wait_ms = x->wait_ms < LOOK_MAX_MS ? 2 * x->wait_ms : x->wait_ms;
+        return;
+    }
+    (void)scope_end(scope_of(x));
+    x->fn(x->arg, x->len == 0);
+}
+
+void runs_cancel_confirm(struct node *n, struct scope *scope, const struct ulid *ids, size_t len,
+                         runs_confirmed_fn *fn, void *arg)
+{
+    struct confirming *x = base_open(scope, sizeof *x + len * sizeof ids[0], NULL);
+
+    *x = (struct confirming){ .node = n,
+                              .fn = fn,
+                              .arg = arg,
+                              .wait_ms = LOOK_MS,
+                              .until_ms = loop_now_ms(n->loop) + CONFIRM_MS,
+                              .len = len };
+    memcpy(x->ids, ids, len * sizeof ids[0]);
+    confirm(x);
+}
+
+/* ---- the owner is absent ---- */
+
+struct orphans {
+    struct node *node;
+    runs_orphans_fn *fn;
+    void *arg;
+    struct scope_timer timer;
+    uint64_t until_ms; /* ends that are not stored by then are not waited for */
+    bool any_replica;
+    struct buf records;
+    size_t len;
+    struct job_replica v[];
+};
+
+bool runs_cancel_is_orphan(const struct node *n, const struct run *replica)
+{
+    return !run_is_ended(replica) && run_owner(replica) != n->id32 &&
+           member_by_id(n, run_owner(replica)) == NULL;
+}
+
+static void orphans_release(void *p)
+{
+    buf_release(&((struct orphans *)p)->records);
+}
+
+/* A run that a failover had read before the note is in the queue without it, and is not counted. */
+static void await_failovers(void *arg)
+{
+    struct orphans *x = arg;
+    struct runs_cancelled count = { 0, 0 };
+    struct run now;
+
+    for (size_t i = 0; i < x->len; i++) {
+        const struct ulid id = x->v[i].run.id;
+        if (x->node->runs->copies.is_taking_over(x->node, id) ||
+            (job_core_run(queue_of(x->node), id, &now) && run_is_ended(&now) &&
+             loop_now_ms(x->node->loop) < x->until_ms)) {
+            scope_timer_start(scope_of(x), &x->timer, LOOK_MS, 0, await_failovers, x);
+            return;
+        }
+    }
+    for (size_t i = 0; i < x->len; i++) {
+        const struct run *run = &x->v[i].run;
+        if (!job_core_run(queue_of(x->node), run->id, &now) || now.cancel_asked) {
+            count.batches += run_is_batch(run) ? 1 : 0;
+            count.runs += run->batch_len == 0 ? 1 : 0;
+        }
+    }
+    (void)scope_end(scope_of(x));
+    x->fn(x->arg, 0, count);
+}
+
+static void on_noted(void *arg, int status)
+{
+    struct orphans *x = arg;
+    struct node *n = x->node;
+    uint32_t live[MEMBER_IDS_MAX];
+    const size_t live_len = member_ids(n, live, MEMBER_IDS_MAX);
+    size_t taken = 0;
+
+    if (status != 0) {
+        (void)scope_end(scope_of(x));
+        x->fn(x->arg, status, (struct runs_cancelled){ 0, 0 });
+        return;
+    }
+    for (size_t i = 0; i < x->len; i++) {
+        const uint32_t first = job_replica_heir(&x->v[i].run, live, live_len);
+        if (x->v[i].said == JOB_REPLICA_KEPT &&
+            (x->any_replica || first == n->id32 || first == 0)) {
+            n->runs->copies.take_over(n, x->v[i].run.id);
+            x->v[taken++].run = x->v[i].run;
+        }
+    }
+    x->len = taken;
+    x->until_ms = loop_now_ms(n->loop) + STORE_MS;
+    await_failovers(x);
+}
+
+void runs_cancel_orphans(struct node *n, struct scope *scope, const struct run *const *replicas,
+                         size_t len, bool any_replica, runs_orphans_fn *fn, void *arg)
+{
+    struct orphans *x = base_open(scope, sizeof *x + len * sizeof x->v[0], orphans_release);
+    struct json_w w;
+
+    *x =
+        (struct orphans){ .node = n, .fn = fn, .arg = arg, .any_replica = any_replica, .len = len };
+    buf_init(&x->records, len * RECORD_MAX);
+    for (size_t i = 0; i < len; i++) {
+        const size_t before = x->records.len;
+        x->v[i].run = *replicas[i];
+        x->v[i].run.cancel_asked = 1;
+        json_w_init(&w, &x->records, false);
+        run_to_record(&w, &x->v[i].run);
+        x->v[i].record.n = x->records.len - before;
+    }
+    if (buf_error(&x->records) != 0) {
+        base_out_of_memory("the records of cancelled runs");
+    }
+    const char *at = buf_cstr(&x->records); /* the buffer moves no more */
+    for (size_t i = 0; i < len; i++) {
+        x->v[i].record.p = at;
+        at += x->v[i].record.n;
+    }
+    base_asked(job_store_replicate(n->store, scope_of(x), x->v, len, on_noted, x));
+}
