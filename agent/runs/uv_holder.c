@@ -234,6 +234,9 @@ static void check_said(void *arg, int status, const struct run *run, bool own)
      * disk. But with a lost or an older disk this node may not know what it said itself: then the
      * holder goes on. */
     bool older = status == 0 && run->epoch < x->v[one->at].epoch;
+    /* Two owners of one epoch can each give way to the other. Then the asker has to go on. */
+    older = older || (status == 0 && !own && !run_is_ended(run) && run_owner(run) == x->holder &&
+                      run->epoch == x->v[one->at].epoch);
     const struct runs_copy *c = runs_copy_find(x->node, x->v[one->at].id);
     bool known = status != -ENOENT || (c != NULL && (!c->ended || c->gone));
     x->v[one->at].known = known && !older;
