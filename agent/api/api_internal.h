@@ -123,6 +123,7 @@ void api_headers_cached(struct api_call *c, const char *cache_control);
 void api_fail(struct api_call *c, int status, const char *code, const char *fmt, ...)
     __attribute__((format(printf, 4, 5)));
 void api_fail_node(struct api_call *c, const struct answer_error *error);
+void api_fail_output_lost(struct api_call *c); /* 410 */
 /* The path's parameter as a run id; false: answered with 404. */
 bool api_param_run(struct api_call *c, struct ulid *ret);
 /* The path's second parameter, decoded. False: answered with 400. */

@@ -60,6 +60,7 @@ struct follow {
     bool raw;     /* /output: bytes and ranges; else text */
     bool in_line; /* the last one that was sent has no end yet */
     bool run_ended;
+    bool wrote;           /* the record says that this attempt wrote to the selected stream */
     bool changed;         /* the watch has spoken: what it said is newer than any answer */
     struct http_call *up; /* the peer's answer, while it comes */
     bool refused;         /* that answer is an error, whose words are no output */
@@ -456,6 +457,13 @@ static void file_send(struct follow *f)
     api_send_body(f->call, sandbox_output_part(f->source->out, SANDBOX_PART_STDOUT), "the output");
 }
 
+void api_fail_output_lost(struct api_call *c)
+{
+    api_fail(c, 410, "gone",
+             "the run's output was on a node that is gone: other nodes "
+             "get copies up to store.replicate_output_bytes");
+}
+
 static void opened(void *arg)
 {
     struct follow *f = arg;
@@ -472,6 +480,9 @@ static void opened(void *arg)
         open_later(f);
     } else if (rc == -ENOENT && (f->guest || f->skip > 0)) {
         follow_fail(f, rc); /* handed over and gone: the owner has it; or its end is lost */
+    } else if (rc == -ENOENT && f->wrote && !http_res_started(f->call->req)) {
+        f->call->on_stop = NULL;
+        api_fail_output_lost(f->call);
     } else if (rc == -ENOENT) {
         follow_end(f); /* it never came so far as to write anything */
     } else if (rc != 0) {
@@ -581,6 +592,9 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
             run_is_ended(f->guest && executor_guest(c->api->node, f->sel.id, &here) ? &here : run);
     }
     f->sel.attempt = f->attempt_given ? f->sel.attempt : run->attempt;
+    f->wrote = run_is_ended(run) && f->sel.attempt == run->attempt &&
+               (((f->sel.both || f->sel.stream == SANDBOX_STDOUT) && run->output_bytes != 0) ||
+                ((f->sel.both || f->sel.stream == SANDBOX_STDERR) && run->log_bytes != 0));
     c->on_stop = follow_stop;
     open_now(f);
 }

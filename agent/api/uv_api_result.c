@@ -182,6 +182,10 @@ static void was_read(void *arg)
         memset(&job->said, 0, sizeof job->said);
         buf_reset(&job->held);
         rc = r->streams ? -ECANCELED : 0;
+    } else if (job->whole && job->from.rc == -ENOENT && r->run.output_bytes != 0 && !r->streams) {
+        api_state_end(r->call);
+        api_fail_output_lost(r->call);
+        return;
     } else if (rc == 0 && job->whole && job->at_end && !r->streams) {
         send_whole(r);
         return;

@@ -6,7 +6,7 @@
 #include "common/insist.h"
 
 /* What the dead owner's attempt came to: the same as when an executor is lost. */
-static void attempt_lost(struct job_core *c, struct job_entry *e)
+static void attempt_lost(struct job_core *c, struct job_entry *e, bool handed_over)
 {
     struct run *r = job_core_unpack(c, e);
     const struct job_result lost = {
@@ -23,7 +23,7 @@ static void attempt_lost(struct job_core *c, struct job_entry *e)
         job_core_attempt_over(c, e, r, &lost);
     } else {
         /* The copy may be behind by a placement: whoever has that attempt is not met again. */
-        r->attempt += r->attempt < RUN_ATTEMPT_MAX ? 1 : 0;
+        r->attempt += !handed_over && r->attempt < RUN_ATTEMPT_MAX ? 1 : 0;
         job_core_pack(e, r);
         (void)job_core_store(c, e, r, false);
         (void)job_core_fx(c, JOB_FX_CHANGED, e, r);
@@ -48,7 +48,7 @@ static void on_take(struct job_core *c, const struct job_event *ev)
         job_core_held(c, ev);
     }
     if (e->phase == JOB_PH_LIMBO && c->recovered) {
-        attempt_lost(c, e);
+        attempt_lost(c, e, ev->handed_over);
     }
 }
 

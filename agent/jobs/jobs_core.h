@@ -169,6 +169,7 @@ struct job_event {
     bool forward;
     bool elsewhere; /* PLACED: node is another one; NO_ROOM: it waits for another one's room */
     bool here;
+    bool handed_over; /* TAKE: by its owner, so the record is not behind */
     enum run_start start;
     int64_t started_us;
     uint32_t concurrency;

@@ -477,6 +477,40 @@ void runs_copy_stored(struct node *n, const struct run *run)
     }
 }
 
+/* An entry without holders, which is freed as soon as the nodes that are added have been told. */
+static struct runs_copy *message_new(struct node *n, const struct run *run)
+{
+    struct run only = *run;
+
+    only.holders_len = 0;
+    struct runs_copy *c = runs_copy_new(n, &only, true);
+    c->ended = true;
+    n->runs->copies.owed++;
+    return c;
+}
+
+void runs_copy_marked(struct node *n, const struct run *run)
+{
+    struct runs_copy *c = runs_copy_find(n, run->id);
+
+    if (c == NULL && run->holders_len != 0) {
+        c = message_new(n, run);
+        sync_holders(c, run, true);
+        for (unsigned i = 0; i < c->n; i++) {
+            c->to[i].files = ~0U;
+        }
+    }
+    if (c != NULL && c->ended && !c->gone && c->epoch <= run->epoch) {
+        struct run told = *run;
+        if (c->moving) { /* the holders that the replica loop has just named */
+            write_holders(c, &told);
+        }
+        sync_holders(c, run, false);
+        render(c, &told);
+        mark_all(c, true);
+    }
+}
+
 bool runs_copy_lacks_end(const struct node *n, const struct run *end)
 {
     struct run now;
@@ -510,18 +544,6 @@ void runs_copy_own(struct node *n, const struct run *run)
         render(c, run);
         mark_all(c, true);
     }
-}
-
-/* An entry without holders, which is freed as soon as the nodes that are added have been told. */
-static struct runs_copy *message_new(struct node *n, const struct run *run)
-{
-    struct run only = *run;
-
-    only.holders_len = 0;
-    struct runs_copy *c = runs_copy_new(n, &only, true);
-    c->ended = true;
-    n->runs->copies.owed++;
-    return c;
 }
 
 void runs_copy_tell(struct node *n, const struct run *run, uint32_t holder)

@@ -71,7 +71,8 @@ void runs_copy_accept(struct node *n, const struct run *run, uint64_t seq);
 void runs_copy_accepted(struct node *n, struct ulid id, int status); /* what the store said */
 bool runs_copy_is_accepting(const struct node *n, struct ulid id);   /* STORED has not come yet */
 void runs_copy_stored(struct node *n, const struct run *run);        /* any later JOB_FX_STORE */
-void runs_copy_recovered(struct node *n, const struct run *run);     /* of an earlier life */
+void runs_copy_marked(struct node *n, const struct run *run); /* an end again, without its files */
+void runs_copy_recovered(struct node *n, const struct run *run); /* of an earlier life */
 void runs_copy_own(struct node *n,
                    const struct run *run); /* taken over: its holders get it whole */
 /* Is this the end of a run that the queue has as unfinished? Then the disk is from a backup. */

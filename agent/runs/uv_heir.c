@@ -128,8 +128,10 @@ static void on_adopted(void *arg, int status)
         return;
     }
     telemetry_count(n->metrics, TELEMETRY_RUNS_TAKEN_OVER_TOTAL, TELEMETRY_NO_LABELS, 1);
+    ev.handed_over =
+        member_by_id(n, x->owner) != NULL && roster_state_of(n, x->owner) == ROSTER_LEAVING;
     log_info("run %s is this node's now (epoch %u): its owner is %s", base_id_text(x->run.id, id),
-             x->run.epoch, member_by_id(n, x->owner) != NULL ? "leaving" : "gone");
+             x->run.epoch, ev.handed_over ? "leaving" : "gone");
     if (x->doc != NULL) {
         docs_put(&n->runs->docs, str_of(id), x->doc);
     }

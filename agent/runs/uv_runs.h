@@ -26,8 +26,9 @@ struct runs_above {
                         struct job_problems *problems, struct err *e);
 };
 void runs_set_above(struct node *n, const struct runs_above *above);
-/* job_store_change_outbox() has written this record: the run's replicas get it, too. */
-void runs_outbox_changed(struct node *n, const struct run *run);
+/* job_store_change_outbox() has written this record: the run's replicas get it, too.
+ * with_output: they may lack the end, and its files. */
+void runs_outbox_changed(struct node *n, const struct run *run, bool with_output);
 
 /* ---- uv_submit.c ---- */
 

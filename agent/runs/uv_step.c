@@ -55,10 +55,10 @@ static void on_end_written(void *arg, int status, const struct run *run, const s
 }
 
 /* The outbox of a run that was retried meanwhile goes to the replicas with its next end. */
-void runs_outbox_changed(struct node *n, const struct run *run)
+void runs_outbox_changed(struct node *n, const struct run *run, bool with_output)
 {
     if (run_is_ended(run)) {
-        runs_copy_stored(n, run);
+        (with_output ? runs_copy_stored : runs_copy_marked)(n, run);
     }
 }
 

@@ -315,7 +315,8 @@ static void on_all_scanned(struct node *n)
 
 static bool on_open(struct node *n, const struct run *run)
 {
-    runs_outbox_changed(n, run); /* the last process may have ended before the replicas had it */
+    /* The last process may have ended before the replicas had it. */
+    runs_outbox_changed(n, run, true);
     callbacks_take(n, run);
     return true;
 }

@@ -38,7 +38,7 @@ static void on_changed(void *arg, int status, const struct run *run, const struc
         return;
     }
     if (run != NULL) {
-        runs_outbox_changed(x->node, run);
+        runs_outbox_changed(x->node, run, false);
     }
     (void)scope_end(scope_of(x));
     if (x->fn != NULL) {

@@ -66,18 +66,22 @@ def test_a_stop_can_be_a_leave(cluster):  # noqa: F811
     os.kill(c["beta"].process.pid, signal.SIGQUIT)  # as the unit stops it
     gone(c, "beta")
     assert run in owned(c["alpha"])
+    assert (c["alpha"].run(run)["state"], c["alpha"].run(run)["attempt"]) == ("queued", 1)
 
 
 def test_ended_runs_of_a_dead_node_get_an_owner_and_a_replica(cluster):  # noqa: F811
     c = cluster(cluster__repair_after="1s")
     runs = [submit(c["gamma"], f"echo {i}") for i in range(8)]
-    ended(c, runs)
+    large = submit(c["gamma"], f"head -c {LARGE} /dev/zero", require=["node.name=gamma"])
+    ended(c, [*runs, large])
     wait_until("the replicas have the ends", lambda: sum(
-        r["state"] == "succeeded" and r["id"] in runs
-        for name in ("alpha", "beta") for r in copies(c[name]).values()) >= len(runs))
+        r["state"] == "succeeded" and r["id"] in (*runs, large)
+        for name in ("alpha", "beta") for r in copies(c[name]).values()) > len(runs))
     c.kill("gamma")
     alpha, beta = c["alpha"], c["beta"]
     wait_until("each run is on both nodes, and one of them owns it", lambda: all(
         any(run in owned(a) and run in copies(b) for a, b in ((alpha, beta), (beta, alpha)))
         for run in runs), 60, 0.2)
     assert [output(alpha, run) for run in runs] == [b"%d\n" % i for i in range(8)]
+    lost = alpha.http("GET", f"/v1/runs/{large}/output")  # no empty output that looks true
+    assert lost.status == 410 and b"store.replicate_output_bytes" in lost.body
