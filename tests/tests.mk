@@ -121,8 +121,8 @@ sim: $(SIM)
 SEEDS ?= 20
 ifneq ($(MINUTES),)
 soak: $(B)/agent $(B)/fault_layer
-	AGENT=$(abspath $(B)/agent) $(PYTHON) tests/system/soak.py --minutes $(MINUTES) \
-		$(if $(SEED),--seed $(SEED))
+	printf '%s\n' soak soak_replace | AGENT=$(abspath $(B)/agent) xargs -P 2 -I@ \
+		$(PYTHON) tests/system/@.py --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
 else
 soak: $(B)/sim/sim_gossip $(B)/sim/sim_node $(B)/sim/sim_replica $(B)/sim/sim_storm
 	@for seed in $$(seq 1 $(SEEDS)); do \
