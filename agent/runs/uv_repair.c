@@ -174,18 +174,20 @@ static bool is_first_holder(const struct node *n, const struct job_placement *p)
     return true;
 }
 
-/* A missing owner keeps its ended runs while it counts, unless their outbox is open. */
+/* A missing owner keeps its ended runs while it counts, unless their outbox is open or their
+ * unfinished batch has failed over to this node. */
 static bool judge_replica(struct walk *w, const struct view *v, const struct job_placement *p)
 {
     struct node *n = w->node;
     const struct runs_repair *r = n->runs->repair;
     const bool is_away = !runs_heir_is_alive(n, p->owner);
-    const bool is_gone = is_away && (v->leaving || !roster_counts(n, p->owner));
+    const bool has_batch = is_away && !ulid_eq(p->id, p->batch) && runs_is_mine(n, p->batch);
+    const bool is_gone = has_batch || (is_away && (v->leaving || !roster_counts(n, p->owner)));
 
     if (!is_gone && !p->owner_lost_disk && !(is_away && p->open_outbox)) {
         return false;
     }
-    const bool is_first = is_first_holder(n, p);
+    const bool is_first = has_batch || is_first_holder(n, p);
     const bool is_late =
         r->orphans_ms != 0 && loop_now_ms(n->loop) - r->orphans_ms >= SECOND_CHOICE_MS;
     const bool adopts = v->may_adopt && (is_first || is_late || v->leaving) &&
