@@ -25,7 +25,7 @@ enum { ANSWER_US = 50 };
 struct answer {
     struct virtual_event ev;
     image_resolve_fn *resolved;
-    image_text_fn *listed;
+    image_text_fn *listed, *held;
     image_diff_ids_fn *layers;
     image_pruned_fn *pruned;
     struct scope *scope;
@@ -76,6 +76,8 @@ static void answered(struct virtual_event *ev)
         a.resolved(a.arg, 0, the_image(), NULL);
     } else if (a.listed != NULL) {
         a.listed(a.arg, 0, STR("{\"images\":[],\"bytes\":0,\"limit_bytes\":0}"), NULL);
+    } else if (a.held != NULL) {
+        a.held(a.arg, 0, STR(""), NULL);
     } else if (a.layers != NULL) {
         a.layers(a.arg, 0, &layer, 1, NULL);
     } else {
@@ -143,6 +145,16 @@ int image_store_pin(struct image_store *s, const struct digest *d)
 
 void image_store_unpin(struct image_store *s, const struct digest *d)
 {
+}
+
+int image_store_protect(struct image_store *s, const struct digest *digests, size_t len)
+{
+    return 0;
+}
+
+int image_store_holds(struct image_store *s, struct scope *scope, image_text_fn *fn, void *arg)
+{
+    return answer(s, &(struct answer){ .held = fn, .arg = arg, .scope = scope });
 }
 
 int image_store_list(struct image_store *s, struct scope *scope, image_text_fn *fn, void *arg)
