@@ -493,6 +493,7 @@ static int gossip_start(struct daemon *d, struct err *e)
     }
     (void)snprintf(dir, sizeof(dir), "%s/db", d->settings.node.data_dir);
     http_place(&d->settings, &opt.meta);
+    opt.meta.cluster = roster_cluster_hash(d->node);
     table_set_send(d->node->table, to_member, d);
     int rc = gossip_shell_start(&opt, &d->gossip, e);
     if (rc == 0) {

@@ -159,6 +159,10 @@ static const struct conf_key keys[] = {
           "Protocol versions that are announced: least, most, current, and the delegate's three." },
 
     /* --- cluster --- */
+    { AT(cluster, id), .key = "id", .type = CONF_TEXT, .def = "", .max = 64,
+      .help =
+          "A name for the cluster. Nodes with different ids refuse each other, and a data directory\n"
+          "keeps the first id that it was used with. A node without an id works with any node." },
     { AT(cluster, repair_after_ms), .key = "repair_after", .type = CONF_DURATION, .def = "5m",
       .min = SECONDS(1), .max = DAYS(365), .reloadable = true,
       .help =

@@ -161,11 +161,45 @@ static struct part *part_add(struct scatter *s, const char *node)
     return p;
 }
 
+/* Does the answer have an entry for each node of the roster? */
+static bool lists_nodes(const struct api_call *c)
+{
+    return c->route->merge == API_MERGE_NODES || c->route->merge == API_MERGE_STATUS;
+}
+
+static size_t absent_count(const struct api_call *c)
+{
+    struct roster_absent absent;
+    size_t count = 0;
+
+    for (size_t pos = 0; lists_nodes(c) && roster_next_absent(c->api->node, &pos, &absent);) {
+        count++;
+    }
+    return count;
+}
+
+/* A Status leaves out a node that has left in order, once gossip has forgotten it. */
+static void absent_add(struct scatter *s)
+{
+    struct node *n = s->call->api->node;
+    struct roster_absent absent;
+
+    for (size_t pos = 0; roster_next_absent(n, &pos, &absent);) {
+        if (absent.is_missing || s->call->route->merge == API_MERGE_NODES ||
+            member_find(n, str_of(absent.name)) != NULL) {
+            struct part *p = part_add(s, absent.name);
+            node_absent_status(n, &absent, &p->text);
+            p->whole = buf_error(&p->text) == 0;
+            p->less = true;
+        }
+    }
+}
+
 static void scatter_fill(struct api_call *c, struct str own,
                          void (*fill)(struct part *p, const struct member *m))
 {
     const struct node *n = c->api->node;
-    size_t members = member_count(n);
+    size_t members = member_count(n) + absent_count(c);
     struct scatter *s =
         api_state_new(c, sizeof(*s) + (members + 1) * sizeof(s->parts[0]), scatter_release);
     if (s == NULL) {
@@ -176,10 +210,16 @@ static void scatter_fill(struct api_call *c, struct str own,
     self->whole = buf_addstr(&self->text, own) == 0;
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (lists_nodes(c) && !m->alive) {
+            continue; /* the roster says whether it still belongs to the cluster */
+        }
         struct part *p = part_add(s, m->name);
         (void)node_member_address(m, p->address);
         p->wanted = m->alive;
         fill(p, m);
+    }
+    if (lists_nodes(c)) {
+        absent_add(s);
     }
     if (s->left == 0) {
         scatter_send(s);
@@ -193,8 +233,8 @@ static bool is_alone(const struct api_call *c)
     const enum api_merge how = c->route->merge;
 
     REQUIRE(how != API_MERGE_NONE);
-    return api_is_hop(c) ||
-           (how != API_MERGE_ALL && how != API_MERGE_SUMS && list_empty(member_list(c->api->node)));
+    return api_is_hop(c) || (how != API_MERGE_ALL && how != API_MERGE_SUMS &&
+                             list_empty(member_list(c->api->node)) && absent_count(c) == 0);
 }
 
 void api_send_all(struct api_call *c, struct buf *own)

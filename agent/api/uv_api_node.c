@@ -64,8 +64,15 @@ void api_health(struct api_call *c)
 
 void api_ready(struct api_call *c)
 {
-    if (!c->api->node->ready || c->api->node->loading) {
+    const enum roster_doubt doubt = roster_doubt(c->api->node);
+
+    if (doubt > ROSTER_NOT_JOINED) {
+        api_fail(c, 503, doubt == ROSTER_TWIN ? "twin" : "other_cluster", "%s",
+                 roster_doubt_text(doubt));
+    } else if (!c->api->node->ready || c->api->node->loading) {
         api_fail(c, 503, "not_ready", "still starting: the store or the launcher is not there yet");
+    } else if (doubt == ROSTER_NOT_JOINED) {
+        api_fail(c, 503, "not_joined", "%s", roster_doubt_text(doubt));
     } else if (c->api->node->draining) {
         api_fail(c, 503, "draining", "this node takes no new runs");
     } else {
@@ -216,12 +223,18 @@ void api_node_get(struct api_call *c)
     }
 }
 
+void api_node_delete(struct api_call *c)
+{
+    roster_remove(c->api->node, str_of(c->param), api_answer_text, c);
+}
+
 static void drain_body(void *arg, struct http_req *req, int status, struct str body)
 {
     struct api_call *c = arg;
     struct json_doc *doc = NULL;
     struct err e;
     bool draining = true;
+    bool keep = false;
     if (!api_body_ok(c, status, JOB_DOCUMENT_MAX)) {
         return;
     }
@@ -232,16 +245,24 @@ static void drain_body(void *arg, struct http_req *req, int status, struct str b
         }
         const struct json *root = json_root(doc);
         const struct json *v = json_get(root, "draining");
-        bool good = root->type == JSON_OBJECT && root->count == (v != NULL ? 1U : 0U) &&
-                    (v == NULL || json_bool(v, &draining));
+        const struct json *k = json_get(root, "keep");
+        bool good = root->type == JSON_OBJECT &&
+                    root->count == (v != NULL ? 1U : 0U) + (k != NULL ? 1U : 0U) &&
+                    (v == NULL || json_bool(v, &draining)) && (k == NULL || json_bool(k, &keep)) &&
+                    (draining || !keep);
         doc = json_free(doc);
         if (!good) {
-            api_fail(c, 422, "invalid_document",
-                     "the body takes one member, \"draining\": true or false");
+            api_fail(
+                c, 422, "invalid_document",
+                "the body takes \"draining\": true or false, and with true also \"keep\": true or false");
             return;
         }
     }
-    runs_set_draining(c->api->node, draining);
+    struct node *n = c->api->node;
+    if (keep ? roster_state_of(n, n->id32) < ROSTER_LEAVING : !draining && roster_keeps_drain(n)) {
+        roster_set_state(n, keep ? ROSTER_DRAINING : ROSTER_SERVING);
+    }
+    runs_set_draining(n, draining);
     self_send(c);
 }
 

@@ -40,6 +40,7 @@ static const struct {
     [ANSWER_TOO_LARGE] = { "too_many_runs", 413 },
     [ANSWER_UNKNOWN_QUOTA] = { "unknown_quota", 404 },
     [ANSWER_OVER_QUOTA] = { "over_quota", 422 },
+    [ANSWER_UNKNOWN_NODE] = { "unknown_node", 404 },
     [ANSWER_INTERNAL] = { "internal", 500 },
 };
 

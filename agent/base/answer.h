@@ -50,6 +50,7 @@ enum answer_code {
     ANSWER_TOO_LARGE,        /* 413: a batch of too many runs */
     ANSWER_UNKNOWN_QUOTA,    /* 404 */
     ANSWER_OVER_QUOTA,       /* 422: one run needs more than its whole quota */
+    ANSWER_UNKNOWN_NODE,     /* 404 */
     ANSWER_INTERNAL,         /* 500 */
 };
 

@@ -45,7 +45,8 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                      .usage = "[--watch] [-o json]",
                      .summary = "show what needs a look, then nodes and jobs",
                      .text =
-                         "First comes what needs a look: nodes that do not answer, the nodes' "
+                         "First comes what needs a look: nodes that do not answer, runs and images "
+                         "with too few replicas, schedules whose runs are refused, the nodes' "
                          "warnings, and the jobs of the last ten failures. A failure counts for "
                          "an hour, and beyond that until its job has a newer run.\n"
                          "Then come the cluster, its nodes, its jobs with their "
@@ -357,21 +358,25 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                     .then = "cache ls -q",
                     EXAMPLES(cache_examples) },
     [CLI_NODES] = { .name = "nodes",
-                    .usage = "[NODE]",
-                    .summary = "list nodes, or show one",
+                    .usage = "[NODE | rm NODE ...]",
+                    .summary = "list nodes, show one, or remove missing ones",
                     .text =
                         "DISK is what runs and caches may take of a node's disk; HAS names its "
                         "volumes and devices. What is out stands below the table, with the reason. "
-                        "One node is shown with its processor, memory, caches and capabilities.",
+                        "One node is shown with its processor, memory, caches and capabilities.\n"
+                        "A node that does not answer stays in the list, and KNOWN is how long it has been away. "
+                        "'rm' removes it, so that its runs and images get new replicas at once and no run waits for it. "
+                        "Otherwise it goes a day after they have got them.",
                     .groups = LISTING,
-                    .args_max = 1,
+                    .args_max = CLI_POS_MAX,
                     .words = CLI_WORD_NODE,
                     EXAMPLES(nodes_examples) },
     [CLI_DRAIN] = { .name = "drain",
-                    .usage = "NODE [--resume]",
+                    .usage = "NODE [--keep | --resume]",
                     .summary = "stop (or resume) taking runs on a node",
-                    .text = "The node accepts no runs and takes none of its peers; runs that wait "
-                            "there go to other nodes, those that run go on.",
+                    .text =
+                        "The node accepts no runs and takes none of its peers; runs that wait "
+                        "there go to other nodes, those that run go on. A restart ends the drain, unless it was made with --keep.",
                     OPTIONS(drain_options),
                     .args_min = 1,
                     .args_max = 1,

@@ -272,6 +272,7 @@ static const struct cli_example images_examples[] = {
 static const struct cli_example nodes_examples[] = {
     { "agent nodes", "a table of nodes" },
     { "agent nodes $(hostname)", "one node with its hardware" },
+    { "agent nodes rm node-a", "a missing node that will not come back" },
 };
 
 static const struct cli_example trigger_examples[] = {
@@ -327,10 +328,12 @@ static const struct cli_example secret_examples[] = {
 };
 
 static const struct cli_option drain_options[] = {
+    { "keep", 0, NULL, false, "stay drained after a restart, until --resume" },
     { "resume", 0, NULL, false, "take runs again" },
 };
 static const struct cli_example drain_examples[] = {
     { "agent drain node-a", "before its maintenance: what runs there goes on" },
+    { "agent drain node-a --keep", "the same, through the reboots that it takes" },
     { "agent drain node-a --resume", "and back again" },
 };
 

@@ -64,7 +64,7 @@ enum cli_colour cli_state_colour(struct str state)
         return CLI_GREEN;
     }
     if (str_eqs(state, "failed") || str_eqs(state, "timed_out") || str_eqs(state, "lost") ||
-        str_eqs(state, "dead")) {
+        str_among(state, "dead missing")) {
         return CLI_RED;
     }
     if (str_eqs(state, "running") || str_eqs(state, "preparing")) {

@@ -1,5 +1,6 @@
 /* The head of `agent status`: which nodes, jobs and warnings need a look. */
 #include "agent/cli/cli_internal.h"
+#include "common/insist.h"
 
 enum { NODES_SHOWN = 5, TEXT_MAX = 1024 * 1024 };
 #define RECENT_US (INT64_C(3600) * 1000000)
@@ -19,26 +20,67 @@ static struct buf *thing(struct attention *a, enum cli_colour colour, const char
     return &a->lines;
 }
 
-/* A node that drains or has left does what its operator asked for. */
+/* A node that drains, or has left after `agent leave`, does what its operator asked for. */
 static void add_nodes(struct attention *a, const struct json *status)
 {
     size_t silent = 0;
 
     for (const struct json *n = json_first(status, "nodes"); n != NULL; n = n->next) {
         struct str state = cli_json_str(n, "state");
-        if (!str_among(state, "dead suspect") || ++silent > NODES_SHOWN) {
+        const bool missing = !str_eqs(state, "dead") && !cli_json_null(n, "missing_seconds");
+        if ((!missing && !str_among(state, "dead suspect")) || ++silent > NODES_SHOWN) {
             continue;
         }
         bool dead = str_eqs(state, "dead");
-        struct buf *line = thing(a, dead ? CLI_RED : CLI_YELLOW, "node");
+        struct buf *line = thing(a, dead || missing ? CLI_RED : CLI_YELLOW, "node");
         cli_text_safe(line, cli_json_str(n, "name"));
-        (void)buf_adds(line, dead ? " is dead" : " does not answer");
-        (void)buf_adds(line, ": agent members\n");
+        if (missing) {
+            (void)buf_adds(line, " is missing: start it, or agent nodes rm ");
+            cli_text_safe(line, cli_json_str(n, "name"));
+        } else {
+            (void)buf_addf(line, " %s: agent members", dead ? "is dead" : "does not answer");
+        }
+        (void)buf_addc(line, '\n');
     }
     if (silent > NODES_SHOWN) {
         (void)buf_addf(thing(a, CLI_RED, "node"), "%zu more %s not answer\n", silent - NODES_SHOWN,
                        silent == NODES_SHOWN + 1 ? "does" : "do");
         a->count += silent - NODES_SHOWN - 1;
+    }
+}
+
+static void add_replicas(struct attention *a, const struct json *cluster)
+{
+    static const struct {
+        const char *key, *one;
+    } kinds[] = { { "runs", "run has" }, { "images", "image has" } };
+
+    for (size_t i = 0; i < ARRAY_LEN(kinds); i++) {
+        const double n = cli_json_num(json_get(cluster, "lacking_replicas"), kinds[i].key);
+        if (n > 0) {
+            (void)buf_addf(thing(a, CLI_YELLOW, "data"),
+                           "%.0f %s%s too few replicas: take no further node away\n", n,
+                           n == 1 ? kinds[i].one : kinds[i].key, n == 1 ? "" : " have");
+        }
+    }
+}
+
+static void add_schedules(struct attention *a, const struct json *cluster)
+{
+    double more = cli_json_num(cluster, "refused_schedules_count");
+
+    for (const struct json *s = json_first(cluster, "refused_schedules"); s != NULL; s = s->next) {
+        struct buf *line = thing(a, CLI_RED, "job");
+        cli_text_safe(line, cli_json_str(s, "job"));
+        (void)buf_adds(line, " is not started by its schedule ");
+        cli_text_safe(line, cli_json_str(s, "schedule"));
+        (void)buf_adds(line, ": ");
+        cli_text_safe(line, cli_json_str(s, "detail"));
+        (void)buf_addc(line, '\n');
+        more--;
+    }
+    if (more > 0) {
+        (void)buf_addf(thing(a, CLI_RED, "job"), "and %.0f more: agent trigger ls\n", more);
     }
 }
 
@@ -120,6 +162,8 @@ void cli_view_attention(struct cli_view *v, const struct json *status)
     struct attention a = { .view = v, .lines = BUF_INIT(TEXT_MAX) };
 
     add_nodes(&a, status);
+    add_replicas(&a, json_get(status, "cluster"));
+    add_schedules(&a, json_get(status, "cluster"));
     add_jobs(&a, status);
     add_warnings(&a, status);
     (void)buf_adds(v->out, cli_colour_on(CLI_BOLD, v->colour));

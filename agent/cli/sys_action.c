@@ -209,8 +209,14 @@ int cli_cmd_drain(struct cli_ctx *ctx)
 {
     enum { TRIES = 40, PAUSE_MS = 50 };
     bool draining = !cli_args_has(&ctx->args, "resume");
+    const bool keep = cli_args_has(&ctx->args, "keep");
+    if (keep && !draining) {
+        return cli_fail(CLI_EXIT_USAGE, "--keep and --resume exclude each other");
+    }
     int code = cli_node_post(ctx, str_of(ctx->args.pos[0]), "/drain",
-                             draining ? STR("{\"draining\":true}") : STR("{\"draining\":false}"));
+                             keep       ? STR("{\"draining\":true,\"keep\":true}")
+                             : draining ? STR("{\"draining\":true}")
+                                        : STR("{\"draining\":false}"));
     /* Others hear of it by gossip: the next 'agent status' shall not deny it. */
     for (int i = 0; code == CLI_EXIT_OK && i < TRIES && !is_seen(ctx, ctx->args.pos[0], draining);
          i++) {

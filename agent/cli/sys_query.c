@@ -45,10 +45,33 @@ int cli_cmd_history(struct cli_ctx *ctx)
     return cli_show(ctx, buf_cstr(&target), cli_view_history);
 }
 
+static int nodes_remove(struct cli_ctx *ctx)
+{
+    int code = CLI_EXIT_OK;
+
+    for (size_t i = 1; i < ctx->args.pos_len; i++) {
+        AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+        AUTO_JSON struct json_doc *doc = NULL;
+        struct err e;
+        cli_target(&target, "/v1/nodes/", str_of(ctx->args.pos[i]), "");
+        if (cli_call(ctx, "DELETE", buf_cstr(&target), STR(""), &doc, NULL, &e) != 0) {
+            code = cli_fail(CLI_EXIT_FAILED, "%s", e.text);
+        } else {
+            (void)buf_addf(&ctx->out, "%s removed\n", ctx->args.pos[i]);
+        }
+    }
+    return cli_print(ctx, code);
+}
+
 int cli_cmd_nodes(struct cli_ctx *ctx)
 {
     if (ctx->args.pos_len == 0) {
         return cli_show(ctx, "/v1/nodes", cli_view_nodes);
+    }
+    if (ctx->args.pos_len > 1) {
+        return strcmp(ctx->args.pos[0], "rm") == 0
+                   ? nodes_remove(ctx)
+                   : cli_fail(CLI_EXIT_USAGE, "agent nodes takes one NODE, or rm NODE ...");
     }
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     cli_target(&target, "/v1/nodes/", str_of(ctx->args.pos[0]), "");

@@ -199,6 +199,10 @@ void row_warnings_write(struct json_w *w, unsigned bits)
           "a node of a release before 0.3.0 is refused: upgrade it (the log has its name)" },
         { ROW_WARN_BROKEN,
           "several jobs fail on this node and succeed on others: 'agent runs --state failed' lists them" },
+        { ROW_WARN_CERTIFICATE_ENDS,
+          "the certificate ends in less than 14 days: make a new one with 'agent ca issue'" },
+        { ROW_WARN_CERTIFICATE_ENDED,
+          "the certificate has ended, so clients and nodes refuse it: make a new one with 'agent ca issue'" },
     };
 
     for (size_t i = 0; i < ARRAY_LEN(warnings); i++) {

@@ -70,6 +70,8 @@ enum row_warning {
     ROW_WARN_BROKER = 64,
     ROW_WARN_OUTDATED = 128,
     ROW_WARN_BROKEN = 256,
+    ROW_WARN_CERTIFICATE_ENDS = 512,
+    ROW_WARN_CERTIFICATE_ENDED = 1024,
 };
 /* The sentences of the bits that are set, into an array that is open. */
 void row_warnings_write(struct json_w *w, unsigned bits);

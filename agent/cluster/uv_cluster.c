@@ -13,6 +13,7 @@
 #include "agent/base/uv_feed.h"
 #include "agent/cluster/rows.h"
 #include "agent/cluster/uv_cluster_internal.h"
+#include "agent/cluster/uv_roster.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -238,8 +239,10 @@ static void read_view(const struct node *n, struct member *m, const struct gossi
     m->tls = meta.tls;
     m->level = meta.level;
     m->outdated = meta.level < PROTOCOL_OLDEST;
+    m->foreign =
+        meta.cluster != 0 && roster_cluster_hash(n) != 0 && meta.cluster != roster_cluster_hash(n);
     /* Who speaks TLS says nothing in the clear: such a member takes no run and keeps no copy. */
-    m->hidden = m->outdated || (n->tls != NULL && !m->tls);
+    m->hidden = m->outdated || m->foreign || (n->tls != NULL && !m->tls);
 }
 
 void cluster_on_member(struct node *n, enum gossip_change change, const struct gossip_view *v)
@@ -257,11 +260,14 @@ void cluster_on_member(struct node *n, enum gossip_change change, const struct g
                         change == GOSSIP_REAPED ? TABLE_MEMBER_REAPED
                         : m.alive               ? TABLE_MEMBER_UP
                                                 : TABLE_MEMBER_DOWN,
-                        v->ours && !m.outdated);
+                        v->ours && !m.outdated && !m.foreign);
     }
     struct member *known = find(n, v->name);
     if (m.outdated && m.alive && (known == NULL || !known->alive || !known->outdated)) {
         log_warn(MEMBER_OUTDATED_FORMAT, m.name);
+    }
+    if (m.foreign && m.alive && (known == NULL || !known->alive || !known->foreign)) {
+        log_warn("node '%s' is refused: its cluster.id differs from this node's", m.name);
     }
     if (change != GOSSIP_REAPED) {
         m.draining = known != NULL && known->alive && known->draining; /* as its row says */

@@ -38,6 +38,7 @@ struct member {
     bool draining;
     bool hidden;         /* no agent of ours, or refused: nothing is asked of it */
     bool outdated;       /* hidden, because its release is older than the previous one */
+    bool foreign;        /* hidden, because its cluster.id is another */
     uint64_t refused_ms; /* hidden until then, as a certificate was refused; 0: not */
     uint64_t gone_ms;    /* since when it is not alive */
 };

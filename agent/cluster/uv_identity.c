@@ -51,3 +51,139 @@ int roster_identity_start(struct node *n, struct roster_identity *ret, struct er
     *ret = id;
     return 0;
 }
+
+/* ---- finding the cluster ---- */
+
+/* A node that has moved or was renamed listens so long for the node that it may be a clone of. */
+enum { SEARCH_MS = 5000 };
+
+uint32_t roster_cluster_hash(const struct node *n)
+{
+    const char *id = n->cluster->roster->identity.cluster;
+
+    return id[0] != '\0' ? cluster_id_of(str_of(id)) | 1 : 0;
+}
+
+static bool is_misplaced(const struct node *n)
+{
+    const char *wanted = n->settings.cluster.id;
+
+    return wanted[0] != '\0' && strcmp(wanted, n->cluster->roster->identity.cluster) != 0;
+}
+
+static bool joins_only_others(const struct node *n)
+{
+    return n->cluster->gossip != NULL && n->settings.gossip.join[0] != '\0' &&
+           !gossip_joins_self(n->cluster->gossip);
+}
+
+static bool sees_only_foreign_nodes(const struct node *n)
+{
+    bool foreign = false;
+
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (m->alive && !m->hidden) {
+            return false;
+        }
+        foreign = foreign || (m->alive && m->foreign);
+    }
+    return foreign;
+}
+
+/* Was the data directory last used under another name? A row with an address ends that doubt. */
+static bool is_renamed(const struct roster *r)
+{
+    return r->identity.former_name[0] != '\0' && r->self->row.address[0] == '\0';
+}
+
+static bool has_twin(const struct node *n)
+{
+    const struct roster *r = n->cluster->roster;
+    const struct member *former = member_find(n, str_of(r->identity.former_name));
+
+    return cluster_has_twin(n) || (is_renamed(r) && former != NULL && former->alive);
+}
+
+static bool is_found(const struct node *n, const char *address)
+{
+    const struct roster *r = n->cluster->roster;
+    const bool is_first_start = r->self->row.address[0] == '\0' && !is_renamed(r);
+    struct table_sizes sizes;
+
+    table_sizes(table_core(n->table), &sizes);
+    if (n->cluster->gossip == NULL || strcmp(r->self->row.address, address) == 0) {
+        return true;
+    }
+    if (is_first_start) {
+        return sizes.has_matched || !r->identity.began_empty || !joins_only_others(n);
+    }
+    /* Members send their tables only to the node that has the name in their view. */
+    if (sizes.has_matched && !is_renamed(r)) {
+        return true;
+    }
+    const bool is_alone = r->len <= (is_renamed(r) ? 2U : 1U) && n->settings.gossip.join[0] == '\0';
+    return !has_twin(n) &&
+           (is_alone || sizes.has_matched || loop_now_ms(n->loop) - n->started_ms > SEARCH_MS);
+}
+
+void roster_identity_look(struct node *n)
+{
+    struct roster *r = n->cluster->roster;
+    char address[GOSSIP_ADDR_TEXT_CAP];
+    struct gossip_view self = { .self = true };
+
+    if (r->found || is_misplaced(n)) {
+        return;
+    }
+    if (n->cluster->gossip != NULL) {
+        (void)gossip_find(n->cluster->gossip, str_of(n->settings.node.name), &self);
+    }
+    r->found = is_found(n, gossip_addr_format(&self.addr, address));
+    if (r->found && is_renamed(r)) {
+        (void)roster_remove_rows(n, r->identity.former_name, NULL, NULL, NULL);
+    }
+    if (r->found) {
+        (void)str_copy(r->self->row.address, sizeof r->self->row.address, str_of(address));
+    }
+}
+
+enum roster_doubt roster_doubt(const struct node *n)
+{
+    if (is_misplaced(n)) {
+        return ROSTER_DISK_OF_OTHER_CLUSTER;
+    }
+    if (joins_only_others(n) && sees_only_foreign_nodes(n)) {
+        return ROSTER_JOINS_OTHER_CLUSTER;
+    }
+    if (n->cluster->roster->found) {
+        return ROSTER_NO_DOUBT;
+    }
+    return has_twin(n) ? ROSTER_TWIN : ROSTER_NOT_JOINED;
+}
+
+const char *roster_doubt_text(enum roster_doubt doubt)
+{
+    static const char *const texts[] = {
+        [ROSTER_NO_DOUBT] = "",
+        [ROSTER_NOT_JOINED] = "this node has not been in step with its cluster yet: check "
+                              "gossip.join and gossip.key_file",
+        [ROSTER_TWIN] = "another node has this node's name or a copy of its data directory: give "
+                        "this node its own node.name and an empty node.data_dir",
+        [ROSTER_JOINS_OTHER_CLUSTER] = "the nodes of gossip.join belong to another cluster: their "
+                                       "cluster.id differs from this node's",
+        [ROSTER_DISK_OF_OTHER_CLUSTER] =
+            "the data directory belongs to another cluster than cluster.id names: empty it, or "
+            "delete its file db/identity to bring its data along",
+    };
+
+    return texts[doubt];
+}
+
+bool roster_may_resume(struct node *n)
+{
+    const struct roster *r = n->cluster->roster;
+
+    roster_identity_look(n);
+    return !is_misplaced(n) && (r->found || (r->self->row.address[0] == '\0' && !is_renamed(r)));
+}

@@ -113,6 +113,28 @@ size_t roster_replicas(const struct node *n, uint64_t key, uint32_t owner, uint3
     return roster_order(&r->counted, key, owner, zone_number(r, roster_zone(n, owner)), ret, want);
 }
 
+bool roster_next_absent(const struct node *n, size_t *pos, struct roster_absent *ret)
+{
+    const struct roster *r = roster_of(n);
+
+    while (*pos < r->len) {
+        const struct roster_node *node = r->nodes[(*pos)++];
+        if (!node->alive && node->has_row) {
+            *ret = (struct roster_absent){ .name = node->name,
+                                           .is_missing = node->state != ROSTER_REMOVED,
+                                           .counts = node->counts,
+                                           .away_ms = node->missing_ms };
+            return true;
+        }
+    }
+    return false;
+}
+
+bool roster_keeps_drain(const struct node *n)
+{
+    return roster_of(n)->self->state == ROSTER_DRAINING;
+}
+
 void roster_report(struct node *n, enum roster_item kind, uint64_t version, uint64_t lacking)
 {
     roster_of(n)->reports[kind].version = version;
@@ -290,6 +312,7 @@ static void look(struct node *n)
             forget(r, node);
         }
     }
+    roster_identity_look(n);
     roster_write_look(n);
 }
 

@@ -46,4 +46,39 @@ uint64_t roster_lacking(const struct node *n, enum roster_item kind);
 void roster_lacking_here(const struct node *n, uint64_t ret[ROSTER_ITEMS]);
 void roster_lacking_in_cluster(const struct node *n, uint64_t ret[ROSTER_ITEMS]);
 
+/* ---- nodes that do not answer ---- */
+
+struct roster_absent {
+    const char *name; /* valid until the next event */
+    bool is_missing;  /* false: it has ended after `agent leave` */
+    bool counts;
+    uint64_t away_ms; /* since this process started, at most */
+};
+/* Walks the nodes that have a row and do not answer: *pos starts at 0. */
+bool roster_next_absent(const struct node *n, size_t *pos, struct roster_absent *ret);
+/* The last capability row of that node (rows.h), until the next event; empty: none. */
+struct str roster_offer(const struct node *n, const char *name);
+/* Deletes the row of a node that does not answer. Answers {} when that is durable. */
+void roster_remove(struct node *n, struct str name, answer_text_fn *fn, void *arg);
+/* Is this node drained by roster_set_state()? */
+bool roster_keeps_drain(const struct node *n);
+
+/* ---- uv_identity.c: is this node where it belongs? ---- */
+
+enum roster_doubt {
+    ROSTER_NO_DOUBT,
+    ROSTER_NOT_JOINED, /* it serves the API, but is not ready */
+    /* With these it accepts no runs either. */
+    ROSTER_TWIN,
+    ROSTER_JOINS_OTHER_CLUSTER,
+    ROSTER_DISK_OF_OTHER_CLUSTER,
+};
+enum roster_doubt roster_doubt(const struct node *n);
+const char *roster_doubt_text(enum roster_doubt doubt); /* a sentence that says what to do */
+/* False while the stored runs may be another node's: this node has a new name or address and still
+ * looks for its twin, or has found it, or its data directory is another cluster's. */
+bool roster_may_resume(struct node *n);
+/* Stands for the cluster's id in gossip; 0: no id is set. */
+uint32_t roster_cluster_hash(const struct node *n);
+
 #endif

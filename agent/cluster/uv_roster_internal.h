@@ -20,6 +20,7 @@ struct roster_node {
 
 struct roster {
     struct roster_identity identity;
+    bool found; /* this node has found its cluster, and no twin has its place there */
     struct roster_node *self;
     struct roster_node *nodes[ROSTER_NODES_MAX]; /* ordered by id; this node is among them */
     size_t len;
@@ -40,10 +41,14 @@ void roster_update(struct node *n, struct roster_node *node);
 
 /* uv_roster_write.c */
 void roster_write_look(struct node *n);
+int roster_remove_rows(struct node *n, const char *name, table_done_fn *done, void *arg,
+                       struct err *e);
 /* The value of the label `zone` in a list of labels. */
 void roster_zone_of_labels(const char *labels, char ret[ROSTER_TEXT_CAP]);
 
 /* uv_identity.c: reads db/identity, or makes it. */
 int roster_identity_start(struct node *n, struct roster_identity *ret, struct err *e);
+/* Sets roster.found when its time has come. */
+void roster_identity_look(struct node *n);
 
 #endif

@@ -67,6 +67,16 @@ static void put_offer(struct node *n, const char *name)
     }
 }
 
+struct str roster_offer(const struct node *n, const char *name)
+{
+    struct table_row_view row = { .value = STR("") };
+    char key[KEY_CAP];
+
+    (void)table_get(table_core(n->table), TABLE_ROSTER, STR(""),
+                    key_of(ROSTER_KEY_OFFER, name, key), &row);
+    return row.value;
+}
+
 /* ---- this node's row ---- */
 
 void roster_zone_of_labels(const char *labels, char ret[ROSTER_TEXT_CAP])
@@ -136,7 +146,7 @@ static void write_for_older(struct node *n, const struct roster_node *node)
     mem_free(c);
 }
 
-static int remove_rows(struct node *n, const char *name, table_done_fn *done, void *arg,
+int roster_remove_rows(struct node *n, const char *name, table_done_fn *done, void *arg,
                        struct err *e)
 {
     char offer[KEY_CAP];
@@ -146,6 +156,24 @@ static int remove_rows(struct node *n, const char *name, table_done_fn *done, vo
     (void)table_remove(n->table, TABLE_ROSTER, key_of(ROSTER_KEY_OFFER, name, offer), NULL, NULL,
                        NULL);
     return table_remove(n->table, TABLE_ROSTER, str_of(node), done, arg, e);
+}
+
+void roster_remove(struct node *n, struct str name, answer_text_fn *fn, void *arg)
+{
+    const struct roster_node *node = roster_find(n, cluster_id_of(name));
+    struct query *q = query_new(n, fn, arg);
+    struct err e = { .code = 0 };
+
+    if (node == NULL || !str_eqs(name, node->name) || (!node->alive && !node->has_row)) {
+        query_refuse(q, ANSWER_UNKNOWN_NODE, "no node '%.*s'", STR_ARG(name));
+    } else if (node->alive) {
+        query_refuse(q, ANSWER_CONFLICT, "node '%s' still answers: 'agent leave %s' takes it out",
+                     node->name, node->name);
+    } else if (roster_remove_rows(n, node->name, query_written, q, &e) != 0) {
+        query_refuse(q, ANSWER_INTERNAL, "%s", err_text(&e));
+    } else {
+        log_info("node '%.*s' is removed from the roster", STR_ARG(name));
+    }
 }
 
 static bool nothing_lacks(const struct node *n)
@@ -171,7 +199,7 @@ static void write_for_absent(struct node *n, const struct roster_node *node)
     }
     if (row.repaired_us != 0 && (now_us - row.repaired_us) / 1000 > KEEP_MS) {
         log_info("node '%s' is removed from the roster: it has been away for a day", node->name);
-        (void)remove_rows(n, node->name, NULL, NULL, NULL);
+        (void)roster_remove_rows(n, node->name, NULL, NULL, NULL);
         return;
     }
     row.state = node->state;

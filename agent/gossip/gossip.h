@@ -29,7 +29,7 @@
 enum {
     GOSSIP_NAME_MAX = 128,             /* bytes of a name; longer ones are refused */
     GOSSIP_META_MAX = 512,             /* bytes of metadata that are taken from others */
-    GOSSIP_META_OWN_MAX = 64,          /* bytes of our own */
+    GOSSIP_META_OWN_MAX = 72,          /* bytes of our own */
     GOSSIP_PACKET_MAX = 1400,          /* bytes of a datagram with all its layers */
     GOSSIP_USER_PACKET_MAX = 1100,     /* a payload up to this can go by UDP, whatever the names */
     GOSSIP_USER_MAX = 4 * 1024 * 1024, /* a payload by stream */
@@ -71,6 +71,7 @@ struct gossip_meta {
     uint8_t http_ip_len; /* 0, 4 or 16 */
     uint64_t class_hash; /* node class; 0: not known */
     uint64_t caps_hash;  /* capability record; 0: not known */
+    uint32_t cluster;    /* a hash of cluster.id; 0: not set */
     uint64_t boot;       /* this start of the node: Unix ms << 20 | 20 random bits */
 };
 
@@ -296,6 +297,8 @@ enum gossip_counter {
 
 /* Was there another node of our name within the last two minutes? */
 bool gossip_has_twin(const struct gossip *g);
+/* Was this node's own address among those that it was told to join? */
+bool gossip_joins_self(const struct gossip *g);
 uint64_t gossip_counter(const struct gossip *g, enum gossip_counter c);
 const char *gossip_counter_name(enum gossip_counter c); /* "packets_received_total" */
 const char *gossip_counter_help(enum gossip_counter c);

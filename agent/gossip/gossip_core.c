@@ -408,6 +408,23 @@ static void on_failed(struct gossip *g, const struct gossip_event *ev)
     }
 }
 
+static void on_join(struct gossip *g, const struct gossip_addr *to)
+{
+    struct gossip_view self;
+
+    gossip_view_of(g, GOSSIP_SELF, &self);
+    if (gossip_addr_same(&self.addr, to)) {
+        g->joins_self = true;
+    } else {
+        gossip_pull_start(g, GOSSIP_X_JOIN, to);
+    }
+}
+
+bool gossip_joins_self(const struct gossip *g)
+{
+    return g->joins_self;
+}
+
 /* --- leaving, metadata --- */
 
 static void on_meta(struct gossip *g, struct str meta)
@@ -530,7 +547,7 @@ static int on_event(struct gossip *g, const struct gossip_event *ev)
         on_failed(g, ev);
         break;
     case GOSSIP_EV_JOIN:
-        gossip_pull_start(g, GOSSIP_X_JOIN, &ev->from);
+        on_join(g, &ev->from);
         break;
     case GOSSIP_EV_META:
         on_meta(g, ev->bytes);

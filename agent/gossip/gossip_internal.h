@@ -221,6 +221,7 @@ struct gossip {
     uint64_t matched_ms;       /* the first of them */
     uint64_t flushed_ms;
     uint64_t bumped_ms;
+    bool joins_self;
     uint64_t twin_ms; /* another node of our name was heard of */
     bool hushed;      /* what is learned now is known to others: it need not be told */
     bool urgent;      /* what was queued in this step goes out at once */

@@ -244,6 +244,7 @@ enum meta_tag {
     META_CAPS = 5,
     META_BOOT = 6,
     META_LEVEL = 7,
+    META_CLUSTER = 8,
 };
 
 /* Bits of META_FEATURES. Release 0.3.0 has no META_LEVEL: it announces all of bits 1 to 9, and
@@ -283,6 +284,7 @@ void gossip_meta_write(const struct gossip_meta *m, uint8_t dst[GOSSIP_META_OWN_
     put_number(&b, META_CAPS, m->caps_hash, 8);
     put_number(&b, META_BOOT, m->boot, 8);
     put_number(&b, META_LEVEL, m->level > PROTOCOL_0_3 ? m->level : 0, 1);
+    put_number(&b, META_CLUSTER, m->cluster, 4);
     INSIST(buf_error(&b) == 0 && b.data == (char *)dst);
     *ret_len = b.len;
 }
@@ -322,6 +324,9 @@ static void take_field(struct gossip_meta *m, uint8_t tag, struct str value)
         break;
     case META_CAPS:
         m->caps_hash = number_of(value);
+        break;
+    case META_CLUSTER:
+        m->cluster = (uint32_t)number_of(value);
         break;
     case META_BOOT:
         m->boot = number_of(value);

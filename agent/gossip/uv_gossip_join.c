@@ -21,9 +21,9 @@ static bool satisfied(const struct gossip_shell *s, const struct gossip_addr *a)
     uint32_t at = 0;
 
     while (gossip_next(s->core, &at, &v)) {
-        if ((v.state == GOSSIP_ALIVE || v.state == GOSSIP_SUSPECT) &&
+        if (!v.self && (v.state == GOSSIP_ALIVE || v.state == GOSSIP_SUSPECT) &&
             gossip_addr_same(&v.addr, a)) {
-            return true; /* ourselves too: nothing to do */
+            return true;
         }
     }
     return false;

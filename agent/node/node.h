@@ -85,6 +85,8 @@ void node_peer_asks(struct node *n, enum node_ask ask, struct str from, struct s
  * while it is alive, the counts that it tells. Asks nobody. false: not all of it is known (it has
  * just come, is of a version that does not tell it, or is no agent or not alive). */
 bool node_member_status(struct node *n, const struct member *m, struct buf *out);
+/* The same for a node of the roster that does not answer: `nodes` only. */
+void node_absent_status(struct node *n, const struct roster_absent *absent, struct buf *out);
 /* Where a member's API is: HOST:PORT. */
 enum { NODE_ADDRESS_CAP = 96 };
 const char *node_member_address(const struct member *m, char dst[NODE_ADDRESS_CAP]);

@@ -23,4 +23,11 @@ void node_told_look(struct node *n); /* has it changed? */
 void node_told_set_store(struct row_told *t, const struct job_store_stats *stats);
 void node_told_set_images(struct row_told *t, struct node *n);
 
+/* -- uv_node_risks.c -- */
+
+/* Into a Status' object "cluster". wanted: a tenant's jobs, as run_filter_has_job() takes them. */
+void node_risks_json(struct node *n, struct str wanted, struct json_w *w);
+/* Call it before n->metrics are written: it sets agent_members there. */
+void node_risks_metrics(struct node *n, struct buf *out);
+
 #endif

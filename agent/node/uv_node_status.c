@@ -9,11 +9,17 @@
 #include "agent/otlp/uv_otlp.h"
 #include "agent/routing/savings.h"
 #include "common/insist.h"
+#include "common/loop/tls.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 #include "common/version.h"
 
-enum { STATUS_JOBS_MAX = 200, STATUS_FAILURES_MAX = 10 };
+enum {
+    STATUS_JOBS_MAX = 200,
+    STATUS_FAILURES_MAX = 10,
+    CERTIFICATE_SOON_S = 14 * 86400,
+    JOIN_PATIENCE_MS = 10 * 1000, /* a new node may take so long to join without a warning */
+};
 
 /* ---- Node ---- */
 
@@ -65,6 +71,9 @@ static void brief_write(struct node *n, struct json_w *w)
                  n->settings.http.advertise[0] != '\0' ? n->settings.http.advertise
                                                        : n->settings.http.listen);
     json_kv_cstr(w, "state", state_of(n));
+    if (roster_keeps_drain(n)) {
+        json_kv_bool(w, "drain_kept", true);
+    }
     json_kv_cstr(w, "version", version_number);
     json_kv_cstr(w, "class", n->class_id);
     json_kv_cstr(w, "brand", n->facts.brand);
@@ -92,6 +101,16 @@ static void brief_write(struct node *n, struct json_w *w)
     labels_write(w, n->settings.node.labels);
 }
 
+static unsigned certificate_warning(const struct node *n)
+{
+    const int64_t left_s =
+        n->tls != NULL ? tls_context_not_after(n->tls) - sys_wall_us() / 1000000 : INT64_MAX;
+
+    return left_s < 0                    ? ROW_WARN_CERTIFICATE_ENDED
+           : left_s < CERTIFICATE_SOON_S ? ROW_WARN_CERTIFICATE_ENDS
+                                         : 0;
+}
+
 unsigned node_warnings(const struct node *n)
 {
     unsigned bits = executor_hello(n)->cgroup_version == 0 ? ROW_WARN_NO_CGROUP
@@ -104,13 +123,20 @@ unsigned node_warnings(const struct node *n)
     bits |= triggers_sensors_deaf(n) ? ROW_WARN_BROKER : 0;
     bits |= cluster_has_outdated(n) ? ROW_WARN_OUTDATED : 0;
     bits |= learn_is_broken(n) ? ROW_WARN_BROKEN : 0;
+    bits |= certificate_warning(n);
     return bits | (job_store_is_full(n->store) ? ROW_WARN_FULL : 0);
 }
 
 static void warnings_write(struct node *n, struct json_w *w)
 {
+    const enum roster_doubt doubt = roster_doubt(n);
+    const bool is_early = loop_now_ms(n->loop) - n->started_ms < JOIN_PATIENCE_MS;
+
     json_kv_arr(w, "warnings");
     row_warnings_write(w, node_warnings(n));
+    if (doubt != ROSTER_NO_DOUBT && !(doubt == ROSTER_NOT_JOINED && is_early)) {
+        json_w_cstr(w, roster_doubt_text(doubt));
+    }
     json_w_end(w);
 }
 
@@ -328,6 +354,7 @@ void node_tenant_status(struct node *n, const char *prefix, answer_text_fn *fn, 
         (void)snprintf(c->wanted, sizeof c->wanted, "%.62s*", prefix);
         json_kv_cstr(&q->json, "tenant", prefix);
     }
+    node_risks_json(n, str_of(c->wanted), &q->json);
     json_w_key(&q->json, "quotas");
     runs_quotas_json(n, prefix, &q->json);
     json_w_end(&q->json);
@@ -405,19 +432,6 @@ static void process_metrics(const struct node *n, struct buf *out)
     }
 }
 
-static void member_metrics(struct node *n)
-{
-    uint64_t counts[GOSSIP_LEFT + 1] = { [GOSSIP_ALIVE] = 1 }; /* this node */
-
-    LIST_EACH (pos, member_list(n)) {
-        counts[LIST_ITEM(pos, struct member, link)->state]++;
-    }
-    for (size_t i = 0; i < ARRAY_LEN(counts); i++) {
-        telemetry_gauge(n->metrics, TELEMETRY_MEMBERS,
-                        TELEMETRY_LABELS(gossip_state_name((enum gossip_state)i)), counts[i]);
-    }
-}
-
 static void savings_metrics(const struct node *n, struct buf *out)
 {
     static const char ratio[] = "agent_routing_saved_ratio";
@@ -455,7 +469,7 @@ void node_metrics(struct node *n, struct buf *out)
     int64_t waits = oldest_us == 0 ? 0 : sys_wall_us() - oldest_us;
     telemetry_gauge(n->metrics, TELEMETRY_QUEUE_OLDEST, TELEMETRY_NO_LABELS,
                     waits > 0 ? (uint64_t)waits : 0);
-    member_metrics(n);
+    node_risks_metrics(n, out);
     executor_data_metrics(n);
     executor_workers_metrics(n);
     telemetry_metrics_write(n->metrics, out);

@@ -369,7 +369,8 @@ const char *node_member_address(const struct member *m, char dst[NODE_ADDRESS_CA
     return dst;
 }
 
-static void show(struct node *n, struct json_w *w, const struct member *p,
+/* Into an object that is open. */
+static void show(struct node *n, struct json_w *w, const struct member *p, const char *state,
                  const struct member_rows *m)
 {
     char address[NODE_ADDRESS_CAP];
@@ -377,13 +378,10 @@ static void show(struct node *n, struct json_w *w, const struct member *p,
     char id[17];
 
     (void)snprintf(id, sizeof(id), "%08x", cluster_id_of(str_of(p->name)));
-    json_w_obj(w);
     json_kv_cstr(w, "name", p->name);
     json_kv_cstr(w, "id", id);
-    json_kv_cstr(w, "address", node_member_address(p, address));
-    json_kv_cstr(w, "state",
-                 p->alive && (p->draining || m->load.draining) ? "draining"
-                                                               : gossip_state_name(p->state));
+    json_kv_cstr(w, "address", p->port != 0 || p->hidden ? node_member_address(p, address) : "");
+    json_kv_cstr(w, "state", state);
     json_kv_str(w, "version", m->is != NULL ? m->is->version : STR(""));
     if (m->is != NULL) {
         json_kv_str(w, "class", m->is->class_id);
@@ -413,7 +411,6 @@ static void show(struct node *n, struct json_w *w, const struct member *p,
     if (m->is != NULL) {
         facts_write(w, m->is);
     }
-    json_w_end(w);
 }
 
 static void jobs_write(struct node *n, struct json_w *w, struct str owner)
@@ -466,7 +463,10 @@ bool node_member_status(struct node *n, const struct member *p, struct buf *out)
     }
     json_w_begin(&w, out);
     json_kv_arr(&w, "nodes");
-    show(n, &w, p, &m);
+    json_w_obj(&w);
+    const bool draining = p->alive && (p->draining || m.load.draining);
+    show(n, &w, p, draining ? "draining" : gossip_state_name(p->state), &m);
+    json_w_end(&w);
     json_w_end(&w);
     bool whole = p->alive && m.is != NULL && m.has_load && m.has_told;
     if (m.has_told && p->alive) {
@@ -475,4 +475,34 @@ bool node_member_status(struct node *n, const struct member *p, struct buf *out)
     json_w_end(&w);
     rows_release(&m);
     return whole;
+}
+
+void node_absent_status(struct node *n, const struct roster_absent *absent, struct buf *out)
+{
+    const struct member *known = member_find(n, str_of(absent->name));
+    struct member p = known != NULL ? *known : (struct member){ .alive = false };
+    struct member_rows m = { .is = base_new(sizeof *m.is, "a node's capabilities") };
+    struct json_w w;
+
+    (void)str_copy(p.name, sizeof p.name, str_of(absent->name));
+    if (row_capability_parse(roster_offer(n, absent->name), m.is, NULL) != 0) {
+        m.is = mem_free(m.is);
+    }
+    json_w_begin(&w, out);
+    json_kv_arr(&w, "nodes");
+    json_w_obj(&w);
+    show(n, &w, &p,
+         !absent->is_missing ? "left"
+         : known != NULL     ? gossip_state_name(p.state)
+                             : "missing",
+         &m);
+    json_kv_u64(&w, "age_seconds", absent->away_ms / 1000);
+    if (absent->is_missing) {
+        json_kv_u64(&w, "missing_seconds", absent->away_ms / 1000);
+        json_kv_bool(&w, "replaced", !absent->counts);
+    }
+    json_w_end(&w);
+    json_w_end(&w);
+    json_w_end(&w);
+    rows_release(&m);
 }

@@ -147,6 +147,20 @@ static struct route_verdict judge(const struct route_request *req, const struct 
     return v;
 }
 
+static bool is_equipped(const struct route_verdict *v)
+{
+    /* One that refused has room again some day. */
+    return route_is_scored(v) || v->kind == ROUTE_REFUSED || v->kind == ROUTE_DISK_TAKEN ||
+           v->kind == ROUTE_DEVICE_TAKEN;
+}
+
+bool route_could_take(const struct route_request *req, const struct route_candidate *c)
+{
+    const struct route_verdict v = judge(req, c);
+
+    return is_equipped(&v);
+}
+
 /* What a cold start weighs: less, the more often the job has run, since the image stays warm for
  * the runs to come and a job seen n times will likely be seen n times more. */
 static uint64_t cold_cost(const struct route_candidate *c)
@@ -465,9 +479,7 @@ void route_decide(const struct route_request *req, const struct route_candidate 
         const enum route_verdict_kind kind = verdicts[i].kind;
         required = required || kind == ROUTE_REQUIREMENT || kind == ROUTE_NO_VOLUME ||
                    kind == ROUTE_NO_DEVICE;
-        /* One that refused has room again some day. */
-        d.equipped = d.equipped || route_is_scored(&verdicts[i]) || kind == ROUTE_REFUSED ||
-                     kind == ROUTE_DISK_TAKEN || kind == ROUTE_DEVICE_TAKEN;
+        d.equipped = d.equipped || is_equipped(&verdicts[i]);
         d.possible = d.possible || d.equipped || kind == ROUTE_NO_VOLUME || kind == ROUTE_NO_DEVICE;
     }
     route_data_weigh(req, candidates, candidates_len, verdicts);

@@ -270,6 +270,8 @@ bool route_needs(const struct route_request *req, const struct route_candidate *
 void route_decide(const struct route_request *req, const struct route_candidate *candidates,
                   size_t candidates_len, struct route_verdict *verdicts,
                   struct route_decision *ret);
+/* Has the node what the run needs, whether it has room now or not? */
+bool route_could_take(const struct route_request *req, const struct route_candidate *c);
 
 /* The candidates to probe: the best `max` by the same order that are not probed yet, those with
  * room, into ret (max indexes); how many. The local one needs no probe

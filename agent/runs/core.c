@@ -304,6 +304,12 @@ static void place(struct runs_core *c, const struct runs_event *ev, struct runs_
     bool known = job_core_run(c->jobs, ev->job.id, &run);
 
     decide(c, known ? &run : NULL, &ev->request, &ev->image, &fx->decision, &fx->candidates_len);
+    const bool no_match = !fx->decision.possible && c->now_ms >= c->settled_ms &&
+                          !somebody_drains(c, fx->candidates_len) && ev->absent != RUNS_ABSENT_FITS;
+    if (no_match && ev->absent == RUNS_ABSENT_UNKNOWN) {
+        fx->ask_absent = true;
+        return;
+    }
     fx->decided = true;
     fx->candidates = c->candidates;
     fx->verdicts = c->verdicts;
@@ -330,8 +336,7 @@ static void place(struct runs_core *c, const struct runs_event *ev, struct runs_
         answer.type = JOB_EV_PLACED;
         answer.elsewhere = false;
         answer.node = c->candidates[0].node.p;
-    } else if (!fx->decision.possible && c->now_ms >= c->settled_ms &&
-               !somebody_drains(c, fx->candidates_len)) {
+    } else if (no_match) {
         answer.type = JOB_EV_REFUSED;
         refusal.detail = why_not(&fx->verdicts[0], &ev->request, &why);
         answer.result = &refusal;
@@ -436,6 +441,7 @@ void runs_core_step(struct runs_core *c, const struct runs_event *ev, struct run
     fx->candidates_len = 0;
     fx->offer = NULL;
     fx->recall = false;
+    fx->ask_absent = false;
     fx->claim_lost = false;
     if (ev->job.now_ms > c->now_ms) {
         c->now_ms = ev->job.now_ms;

@@ -105,12 +105,17 @@ struct runs_image {
     struct route_cold_line cold; /* what cold starts of such an image cost here */
 };
 
+/* Could a node that is missing or has left take the run? Finding out costs time, so the shell does
+ * it only when the core asks. */
+enum runs_absent { RUNS_ABSENT_NONE, RUNS_ABSENT_UNKNOWN, RUNS_ABSENT_FITS };
+
 struct runs_event {
     enum runs_event_type type;
     struct job_event job; /* now_ms and now_us are set in every event */
     struct route_request request;
     struct runs_image image;
-    unsigned tries; /* PLACE: how many offers of it were refused just now */
+    unsigned tries;          /* PLACE: how many offers of it were refused just now */
+    enum runs_absent absent; /* PLACE */
     struct runs_peer peer;
     enum runs_offer_end offered;
     const struct peer_room *claim;
@@ -127,6 +132,7 @@ struct runs_effects {
     size_t candidates_len;
     struct route_decision decision;
     const char *offer; /* ask this peer, or NULL */
+    bool ask_absent;   /* no live node could take it: send PLACE again, with `absent` known */
     bool recall;       /* after OFFERED: it was accepted in vain, tell the peer to let it go */
     bool claim_lost;   /* there were too many claims */
 };

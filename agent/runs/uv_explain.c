@@ -128,6 +128,24 @@ static void waits_write(struct buf *out, const char *basis, const char *detail)
     json_w_end(&w);
 }
 
+static bool absent_why(struct node *n, const struct run *run, const struct job *job,
+                       char why[RUN_DETAIL_CAP])
+{
+    struct str texts[ROOM_TEXTS_MAX];
+    struct route_request request;
+    struct route_verdict verdict;
+
+    room_request_of(run, job, texts, &request);
+    supply_programs_request(n, run, job, &request);
+    const char *name =
+        runs_core_possible(n->runs->core, &request, &verdict) ? NULL : runs_absent_fit(n, &request);
+    if (name != NULL) {
+        (void)snprintf(why, RUN_DETAIL_CAP,
+                       "waits for node '%s' or one like it: no other node can take it", name);
+    }
+    return name != NULL;
+}
+
 static void on_placement_run(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct query *q = arg;
@@ -153,6 +171,9 @@ static void on_placement_run(void *arg, int status, const struct run *run, const
         char when[TIME_TEXT_CAP];
         (void)snprintf(why, sizeof why, "is put off until %s", time_format(now.retry_at_us, when));
         waits_write(&q->text, "delay", why);
+    } else if (spec != NULL && waits_here(q->node, q->id, &now) &&
+               absent_why(q->node, &now, spec, why)) {
+        waits_write(&q->text, "absent", why);
     } else if (spec != NULL && waits_here(q->node, q->id, &now)) {
         what_if(q->node, &now, spec, &q->text); /* what it waits for */
     } else if (text != NULL) {

@@ -255,7 +255,8 @@ static void decide(struct runs_placing *p)
     struct str texts[ROOM_TEXTS_MAX];
     struct runs_event ev = { .type = RUNS_EV_PLACE,
                              .job = { .id = p->run.id, .attempt = p->run.attempt },
-                             .tries = p->tries };
+                             .tries = p->tries,
+                             .absent = RUNS_ABSENT_UNKNOWN };
 
     room_request_of(&p->run, p->doc->job, texts, &ev.request);
     supply_programs_request(n, &p->run, p->doc->job, &ev.request);
@@ -269,6 +270,10 @@ static void decide(struct runs_placing *p)
         return;
     }
     struct runs_outcome said = runs_step(n, &ev);
+    if (said.ask_absent) {
+        ev.absent = runs_absent_fit(n, &ev.request) != NULL ? RUNS_ABSENT_FITS : RUNS_ABSENT_NONE;
+        said = runs_step(n, &ev);
+    }
     if (said.offer[0] != '\0') {
         runs_remote_offer(n, p, &p->run, p->doc->job, payload_of(p), said.offer);
     } else {

@@ -4,6 +4,7 @@
 #include <stdio.h>
 
 #include "agent/base/files.h"
+#include "agent/cluster/uv_roster.h"
 #include "agent/runs/uv_request.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -191,8 +192,13 @@ enum answer_code runs_admits(struct node *n, uint64_t payload_bytes, struct answ
     struct sys_space space;
     struct answer_error e = { .code = ANSWER_OK };
     const size_t waiting = job_core_queue_len(queue_of(n));
+    const enum roster_doubt doubt = roster_doubt(n);
 
-    if (!n->ready) {
+    if (doubt > ROSTER_NOT_JOINED) {
+        e.code = ANSWER_STARTING;
+        e.retry_after_s = RETRY_AFTER_DRAIN_S;
+        (void)snprintf(e.detail, sizeof e.detail, "%s", roster_doubt_text(doubt));
+    } else if (!n->ready) {
         e.code = ANSWER_STARTING;
         e.retry_after_s = RETRY_AFTER_S;
         (void)snprintf(e.detail, sizeof e.detail, "this node is starting");

@@ -6,6 +6,7 @@
 #include <fcntl.h>
 #include <unistd.h>
 
+#include "agent/cluster/uv_roster.h"
 #include "agent/runs/uv_copy.h"
 #include "agent/runs/uv_runs_internal.h"
 #include "common/mem.h"
@@ -85,13 +86,31 @@ static void on_loaded(void *arg, int status)
 
 /* ---- what the executor of this node says ---- */
 
+/* The stored runs of a clone are its twin's, so nothing is resumed before the roster agrees. */
+static void resume(void *arg)
+{
+    enum { AGAIN_MS = 100 };
+    struct node *n = arg;
+
+    if (roster_may_resume(n)) {
+        base_asked(job_store_load_unfinished(n->store, &n->scope, on_loaded_some, on_loaded, n));
+    } else {
+        scope_timer_start(&n->scope, &n->runs->resume, AGAIN_MS, 0, resume, n);
+    }
+}
+
 static void exec_hello(struct node *n)
 {
     struct runs_event ev = { .type = RUNS_EV_ROOM };
 
     (void)runs_step(n, &ev);
     learn_set_cluster(n, runs_core_peers_len(n->runs->core) + 1, runs_core_largest(n->runs->core));
-    base_asked(job_store_load_unfinished(n->store, &n->scope, on_loaded_some, on_loaded, n));
+    if (roster_keeps_drain(n) && !n->draining) {
+        log_info("this node is still drained: 'agent drain %s --resume' ends that",
+                 n->settings.node.name);
+        runs_set_draining(n, true);
+    }
+    resume(n);
 }
 
 static void exec_adopted(struct node *n)

@@ -31,6 +31,7 @@ struct runs {
     struct ulid_gen ids;
     struct docs docs; /* by run */
     struct scope_timer tick;
+    struct scope_timer resume; /* until the roster lets the stored runs be read */
     struct scope_defer settle;
     bool stepping;       /* inside runs_step() */
     bool capacity_freed; /* to be told in the next round */
@@ -106,12 +107,17 @@ static inline struct job_core *queue_of(const struct node *n)
 /* What a step said besides its effects, which were carried out. */
 struct runs_outcome {
     char offer[RUN_NODE_CAP]; /* ask this peer; "": nobody */
+    bool ask_absent;          /* as in struct runs_effects */
     bool recall;              /* it was accepted in vain: tell the peer to let it go */
 };
 struct runs_outcome runs_step(struct node *n, struct runs_event *ev); /* sets the times */
 void runs_step_job(struct node *n, struct job_event *ev);
 void runs_settle_later(struct node *n);
 void runs_room_freed(struct node *n);
+
+/* -- uv_absent.c -- */
+/* The name of a missing or departed node that could take such a run; NULL: there is none. */
+const char *runs_absent_fit(const struct node *n, const struct route_request *request);
 
 /* -- uv_room.c -- */
 void runs_room_tell(struct node *n);

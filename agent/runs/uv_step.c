@@ -226,6 +226,7 @@ struct runs_outcome runs_step(struct node *n, struct runs_event *ev)
     }
     (void)str_copy(said.offer, sizeof said.offer, str_of(fx.offer));
     said.recall = fx.recall;
+    said.ask_absent = fx.ask_absent;
     for (size_t i = 0; i < fx.jobs.n; i++) {
         carry_out(n, &fx.jobs.v[i]);
     }

@@ -219,7 +219,8 @@ static bool possible(struct request *r)
     }
     room_request_of(&r->run, r->doc->job, texts, &req);
     supply_programs_request(r->node, &r->run, r->doc->job, &req);
-    if (runs_core_possible(r->node->runs->core, &req, &verdict)) {
+    if (runs_core_possible(r->node->runs->core, &req, &verdict) ||
+        runs_absent_fit(r->node, &req) != NULL) {
         return true;
     }
     if (runs_await_nodes(r->node)) {

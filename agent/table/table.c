@@ -457,6 +457,7 @@ void table_sizes(const struct table *t, struct table_sizes *ret)
                                  .root = t->planes[0].root ^ t->planes[1].root,
                                  .created_ms = t->cfg.created_ms,
                                  .settled = !t->stale,
+                                 .has_matched = t->has_matched,
                                  .in_step_ms = t->in_step_ms,
                                  .equal_ms = t->equal_ms };
     for (size_t i = 0; i < TABLE_TYPES; i++) {

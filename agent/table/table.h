@@ -297,8 +297,9 @@ struct table_sizes {
     uint64_t bytes;      /* of memory, rows with their overhead */
     uint64_t root;       /* the hash of all that is known: equal on two nodes that know the same */
     uint64_t created_ms; /* as in table_config; the earliest of the members that were in step */
-    bool settled; /* this node knows what was deleted: it was not away longer than tombstone_ms,
-                     or has compared since with a member that was not */
+    bool settled;     /* this node knows what was deleted: it was not away longer than tombstone_ms,
+                         or has compared since with a member that was not */
+    bool has_matched; /* since the start, a member had the same stable rows as this node */
     uint64_t in_step_ms; /* since when no comparison found a difference, or 0 (now_ms's clock) */
     uint64_t equal_ms;   /* when the last one found none, or 0 */
 };

@@ -216,6 +216,7 @@ struct table {
     uint64_t sync_ms;   /* the present interval */
     uint64_t in_step_ms;
     uint64_t equal_ms; /* the last comparison that found no difference */
+    bool has_matched;
     bool begun;        /* loading is over */
     bool clock_agrees; /* the last member that said its time has the same as we */
     bool stale;        /* away too long to know what was deleted */

@@ -179,6 +179,7 @@ void table_on_sync(struct table *t, struct table_peer *from, struct cur *c, uint
     table_message_begin(&message);
     for (unsigned p = 0; p < TABLE_PLANES; p++) {
         if (cur_le64(c) == t->planes[p].root) {
+            t->has_matched = t->has_matched || p == 0;
             if (p == 0 && !is_stale) {
                 table_in_step(t, created_ms);
             }

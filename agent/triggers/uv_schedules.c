@@ -292,6 +292,7 @@ static void on_fired(void *arg, const struct answer_error *error, const struct r
         }
     }
     if (!scope_ended(scope_of(f))) {
+        triggers_refused_note(t->node, f->job, f->schedule, f->tries, error);
         (void)step(t, &ev);
     }
     (void)scope_end(scope_of(f));
@@ -556,6 +557,12 @@ static void list(const struct triggers_one *t, struct json_w *w)
     json_kv_cstr(w, "time_zone", s->zone);
     json_kv_bool(w, "paused", s->common.paused);
     write_next(t, w);
+    triggers_refused_list(t, w);
+}
+
+bool triggers_schedule_is_active(const struct node *n, struct str job, struct str schedule)
+{
+    return trigger_plan_next_us(own(n)->plan, job, schedule) != 0;
 }
 
 static void test(const struct triggers_one *t, const struct triggers_input *in, struct json_w *w)

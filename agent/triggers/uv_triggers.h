@@ -49,6 +49,12 @@ const struct trigger_set *triggers_find(const struct node *n, struct str job);
 /* The last and the next firing of each schedule, and how many it has missed. These are figures of
  * the whole cluster: every node writes the same. */
 void triggers_schedules_metrics(struct node *n, struct buf *out);
+/* Walks the active schedules whose last run was refused: *pos starts at 0. The texts are valid
+ * until the next event. */
+struct triggers_refused {
+    struct str job, schedule, reason;
+};
+bool triggers_refused_next(const struct node *n, size_t *pos, struct triggers_refused *ret);
 /* Nothing without a broker. */
 void triggers_sensors_metrics(struct node *n, struct buf *out);
 /* Is there a topic filter of this node that it hears nothing of? */

@@ -234,6 +234,15 @@ bool triggers_fan_all_came(struct node *n, const struct trigger_entry *x, size_t
 /* Nobody waits for them any more. */
 void triggers_fan_drop(struct node *n, const struct trigger_entry *x, size_t place);
 
+/* -- uv_refused.c -- */
+/* A firing was submitted after `tries` earlier tries. error NULL: its run was accepted. */
+void triggers_refused_note(struct node *n, const char *job, const char *schedule, unsigned tries,
+                           const struct answer_error *error);
+/* The member "problem" of a schedule in a list. */
+void triggers_refused_list(const struct triggers_one *t, struct json_w *w);
+/* In uv_schedules.c: does it exist, and is it not paused? */
+bool triggers_schedule_is_active(const struct node *n, struct str job, struct str schedule);
+
 /* -- uv_last.c -- */
 /* The member "last" of a trigger in a list, when it has set a run off. */
 void triggers_last_write(const struct triggers_one *t, struct json_w *w);

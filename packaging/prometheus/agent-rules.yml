@@ -20,8 +20,19 @@ groups:
         annotations:
           summary: A node of cluster {{ $labels.job }} takes another one for dead.
           description: >-
-            Run `agent members` to see which. If that node is running, check the network between
-            the nodes: each side of a split cluster fires the schedules.
+            `agent status` and agent_node_missing_seconds name it. If that node is running, check
+            the network: each side of a split cluster fires the schedules. If it will not come
+            back, run `agent nodes rm NODE`.
+
+      - alert: AgentReplicasLack
+        expr: max by (job, kind) (agent_items_lacking_replicas) > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value }} {{ $labels.kind }} of cluster {{ $labels.job }} have too few replicas.'
+          description: >-
+            Losing one more node may lose them. Run `agent status`, start the missing nodes or add
+            new ones, and check that the disks have room.
 
       - alert: AgentNodeRestarts
         # The start time moves by milliseconds between two scrapes, but the counter only falls
@@ -121,6 +132,16 @@ groups:
             No node was up, no node could take the run, or the run before had not ended and the
             schedule forbids an overlap. The log of the node that fires it says which. Run
             `agent trigger fire {{ $labels.job_name }}/{{ $labels.schedule }}` to make up for it.
+
+      - alert: AgentScheduleRefused
+        expr: max by (job, job_name, schedule) (agent_schedule_refused) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Schedule {{ $labels.schedule }} of job {{ $labels.job_name }} cannot start its runs.
+          description: >-
+            `agent status` has the reason, such as an image that is gone. The alert ends when the
+            schedule next starts a run, or is paused.
 
       - alert: AgentRunsFail
         expr: |

@@ -14,6 +14,10 @@ tests:
       - {series: 'up{job="agentless",instance="foreign"}', values: 0x4}
       - {series: 'agent_members{job="agent",instance="a",state="dead"}', values: 0 0 1 1 1}
       - {series: 'agent_members{job="agent-2",instance="b",state="left"}', values: 1x4}
+      - {series: 'agent_items_lacking_replicas{kind="runs"}', values: 0 7 7 7 7}
+      - {series: 'agent_items_lacking_replicas{kind="images"}', values: 0 0 0 2 2}
+      - {series: 'agent_schedule_refused{job_name="stuck",schedule="s"}', values: _ _ 1 1 1}
+      - {series: 'agent_schedule_refused{job_name="mended",schedule="s"}', values: 1 1 stale}
       - {series: 'process_cpu_seconds_total{job="agent",instance="loop"}', values: 9 3 2 1 5}
       - {series: 'process_cpu_seconds_total{job="agent",instance="once"}', values: 9 1 2 3 4}
       - {series: 'agent_tls_certificate_not_after_seconds{instance="soon"}', values: 86400x4}
@@ -33,6 +37,8 @@ tests:
         exp_samples:
           - {labels: '{alertname="AgentNodeDown",instance="down"}', value: 1}
           - {labels: '{alertname="AgentMemberDead"}', value: 1}
+          - {labels: '{alertname="AgentReplicasLack"}', value: 1}
+          - {labels: '{alertname="AgentScheduleRefused"}', value: 1}
           - {labels: '{alertname="AgentNodeRestarts",instance="loop"}', value: 1}
           - {labels: '{alertname="AgentCertificateEnds",instance="soon"}', value: 1}
           - {labels: '{alertname="AgentDiskRefusesRuns",instance="first"}', value: 1}

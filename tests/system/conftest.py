@@ -141,7 +141,9 @@ class Node:
                 p = self.cli("status", "-o", "json", check=False)  # it answers while it starts
                 return p.returncode == 0 and json.loads(p.stdout)["nodes"][0]["state"] != "starting"
             try:
-                return self.http("GET", "/readyz", timeout=2).status == 200
+                r = self.http("GET", "/readyz", timeout=2)
+                # It serves already; a test that needs its cluster waits for that by itself.
+                return r.status == 200 or b'"not_joined"' in r.body
             except OSError:
                 return False
         try:

@@ -29,6 +29,18 @@ def wait_states(node, want, seconds=30):
         raise AssertionError(f"wanted {want}, seen {states(node)}\n{node.log()[-3000:]}") from e
 
 
+def wait_not_ready(node, code):
+    """Waits until /readyz refuses with this code; the reason that it gives."""
+    def refused():
+        """/readyz refuses with the code"""
+        try:
+            r = node.http("GET", "/readyz")
+        except OSError:
+            return None
+        return r.status == 503 and r.json()["code"] == code and r.json()["detail"]
+    return wait_for(refused, 30)
+
+
 def metric(node, name):
     for line in node.http("GET", "/metrics").body.decode().splitlines():
         if line.rsplit(" ", 1)[0] == name:

@@ -6,7 +6,7 @@ import socket
 import time
 
 from conftest import wait_for
-from members import as_json, cluster, key, key_file, members, metric, states, wait_states
+from members import as_json, cluster, key, key_file, members, metric, states, wait_not_ready, wait_states
 
 
 def test_join_die_leave_return(make_node):
@@ -124,8 +124,9 @@ def test_two_of_one_name(make_node):
     join = a.settings["gossip.listen"]
     first = make_node(node__name="same", gossip__join=join)
     wait_states(a, {"same": "alive"})
-    make_node(node__name="same", gossip__join=join)
+    second = make_node(start=False, node__name="same", gossip__join=join).start(wait=False)
     wait_for(lambda: "two nodes use the name 'same'" in a.log(), 20)
+    wait_not_ready(second, "twin")
     assert members(a)["same"]["address"] == first.settings["gossip.listen"]
 
 

@@ -263,8 +263,8 @@ def test_prometheus_scrapes_and_takes_every_expression(closed_node, prometheus):
     rules = [r for group in prometheus("rules")["groups"] for r in group["rules"]]
     assert rules and all({"summary", "description"} <= set(r["annotations"]) for r in rules)
     written = set(prometheus("label/__name__/values")) | {"ALERTS"}
-    # A node writes these only when it has a broker, or when its disk was full.
-    for name in "agent_mqtt_connected", "agent_disk_refused_total":
+    # A node writes these only when it has a broker, or when its disk was full or a run refused.
+    for name in "agent_mqtt_connected", "agent_disk_refused_total", "agent_schedule_refused":
         assert name.encode() in pathlib.Path(AGENT).read_bytes()
         written.add(name)
     for expression in [r["query"] for r in rules] + dashboard_expressions():

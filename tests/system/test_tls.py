@@ -59,7 +59,8 @@ def tls_ready(node, context):
         """the node answers over TLS"""
         assert node.process.poll() is None, node.log()
         try:
-            return ask(node, context, "/readyz")[0] == 200
+            status, body, _ = ask(node, context, "/readyz")
+            return status == 200 or b'"not_joined"' in body  # as Node.wait_ready()
         except OSError:
             return False
     wait_for(ready)

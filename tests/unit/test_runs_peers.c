@@ -224,6 +224,29 @@ TEST_WITH_FIXTURE(requirements_and_images_choose)
     assert_int_equal(v.kind, ROUTE_FIT); /* not here, but there */
 }
 
+TEST_WITH_FIXTURE(a_run_waits_while_an_absent_node_could_take_it)
+{
+    struct runs_case *f = *state;
+    struct runs_event ev = { .type = RUNS_EV_PLACE,
+                             .job = { .id = runs_case_submit(f, 100), .attempt = 1 },
+                             .request = { .memory_bytes = 1ULL << 50 },
+                             .absent = RUNS_ABSENT_UNKNOWN };
+
+    runs_case_step(f, ev);
+    assert_true(f->fx.ask_absent);
+    assert_null(runs_case_effect(f, JOB_FX_STORE));
+    ev.absent = RUNS_ABSENT_FITS;
+    runs_case_step(f, ev);
+    assert_false(f->fx.ask_absent);
+    assert_null(runs_case_effect(f, JOB_FX_STORE));
+    f->now_ms += 1001;
+    runs_case_job(f, (struct job_event){ .type = JOB_EV_TICK });
+    assert_non_null(runs_case_effect(f, JOB_FX_PLACE));
+    ev.absent = RUNS_ABSENT_NONE;
+    runs_case_step(f, ev);
+    assert_int_equal(runs_case_effect(f, JOB_FX_STORE)->run->reason, RUN_REASON_NO_MATCH);
+}
+
 TEST_WITH_FIXTURE(what_was_cancelled_meanwhile_is_recalled)
 {
     struct runs_case *f = *state;

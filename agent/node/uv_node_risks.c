@@ -1,0 +1,86 @@
+/* What puts the cluster at risk, for the Status and the metrics: missing nodes, items that are
+ * short of replicas, and schedules whose runs are refused. */
+#include "agent/node/uv_node_internal.h"
+
+enum { REFUSED_MAX = 100 }; /* schedules that are named; the count has them all */
+
+static const char *const kinds[ROSTER_ITEMS] = {
+    [ROSTER_RUNS] = "runs", [ROSTER_IMAGES] = "images"
+};
+
+void node_risks_json(struct node *n, struct str wanted, struct json_w *w)
+{
+    struct triggers_refused refused;
+    uint64_t lacking[ROSTER_ITEMS];
+    size_t count = 0;
+
+    json_kv_arr(w, "refused_schedules");
+    for (size_t pos = 0; triggers_refused_next(n, &pos, &refused);) {
+        if (run_filter_has_job(wanted, refused.job) && count++ < REFUSED_MAX) {
+            json_w_obj(w);
+            json_kv_str(w, "job", refused.job);
+            json_kv_str(w, "schedule", refused.schedule);
+            json_kv_str(w, "detail", refused.reason);
+            json_w_end(w);
+        }
+    }
+    json_w_end(w);
+    json_kv_u64(w, "refused_schedules_count", count);
+    if (wanted.n == 0) {
+        roster_lacking_in_cluster(n, lacking);
+        json_kv_obj(w, "lacking_replicas");
+        for (size_t i = 0; i < ROSTER_ITEMS; i++) {
+            json_kv_u64(w, kinds[i], lacking[i]);
+        }
+        json_w_end(w);
+    }
+}
+
+static void member_metrics(struct node *n, struct buf *out)
+{
+    static const char missing[] = "agent_node_missing_seconds";
+    uint64_t counts[GOSSIP_LEFT + 1] = { [GOSSIP_ALIVE] = 1 }; /* this node */
+    struct roster_absent absent;
+
+    LIST_EACH (pos, member_list(n)) {
+        counts[LIST_ITEM(pos, struct member, link)->state]++;
+    }
+    telemetry_prom_family(out, missing, TELEMETRY_GAUGE,
+                          "How long this node has seen a node of the roster missing.");
+    for (size_t pos = 0; roster_next_absent(n, &pos, &absent);) {
+        const struct telemetry_label label = { "node", str_of(absent.name) };
+        if (absent.is_missing) {
+            telemetry_prom_u64(out, missing, &label, 1, absent.away_ms / 1000);
+            counts[GOSSIP_DEAD] += member_find(n, label.value) == NULL;
+        }
+    }
+    for (size_t i = 0; i < ARRAY_LEN(counts); i++) {
+        telemetry_gauge(n->metrics, TELEMETRY_MEMBERS,
+                        TELEMETRY_LABELS(gossip_state_name((enum gossip_state)i)), counts[i]);
+    }
+}
+
+void node_risks_metrics(struct node *n, struct buf *out)
+{
+    static const char short_of[] = "agent_items_lacking_replicas";
+    static const char refusing[] = "agent_schedule_refused";
+    struct telemetry_label labels[TELEMETRY_JOB_LABELS + 1];
+    struct triggers_refused refused;
+    uint64_t lacking[ROSTER_ITEMS];
+
+    member_metrics(n, out);
+    roster_lacking_in_cluster(n, lacking);
+    telemetry_prom_family(out, short_of, TELEMETRY_GAUGE,
+                          "Runs and images of the whole cluster that have too few replicas.");
+    for (size_t i = 0; i < ROSTER_ITEMS; i++) {
+        labels[0] = (struct telemetry_label){ "kind", str_of(kinds[i]) };
+        telemetry_prom_u64(out, short_of, labels, 1, lacking[i]);
+    }
+    telemetry_prom_family(out, refusing, TELEMETRY_GAUGE,
+                          "1 for a schedule whose last run was refused when it was due.");
+    for (size_t pos = 0; triggers_refused_next(n, &pos, &refused);) {
+        telemetry_job_labels(labels, refused.job);
+        labels[TELEMETRY_JOB_LABELS] = (struct telemetry_label){ "schedule", refused.schedule };
+        telemetry_prom_u64(out, refusing, labels, ARRAY_LEN(labels), 1);
+    }
+}

@@ -1,0 +1,67 @@
+/*
+ * Schedules whose runs are refused, as when the job's image is gone. The node that fires the
+ * schedule writes the reason into the shared table, and deletes the row when a run is accepted.
+ * The row's type is that of uv_last.c, which deletes a job's rows with the job.
+ */
+#include <stdio.h>
+
+#include "agent/triggers/uv_triggers_internal.h"
+
+enum {
+    KEY_CAP = TABLE_KEY_MAX + 1,
+    REASON_MAX = 256,
+    PASSING_TRIES = 5, /* a refusal that asks for a retry is reported after so many */
+};
+#define INFIX "/refused:"
+
+static struct str key_of(char dst[KEY_CAP], const char *job, const char *schedule)
+{
+    (void)snprintf(dst, KEY_CAP, "%s" INFIX "%s", job, schedule);
+    return str_of(dst);
+}
+
+void triggers_refused_note(struct node *n, const char *job, const char *schedule, unsigned tries,
+                           const struct answer_error *error)
+{
+    char key[KEY_CAP];
+    const bool has_row =
+        table_get(table_core(n->table), TABLE_FIRED, STR(""), key_of(key, job, schedule), NULL);
+
+    if (error == NULL && has_row) {
+        (void)table_remove(n->table, TABLE_FIRED, str_of(key), NULL, NULL, NULL);
+    } else if (error != NULL && (error->retry_after_s == 0 || tries >= PASSING_TRIES)) {
+        struct str reason = str_slice(str_of(error->detail), 0, REASON_MAX);
+        reason.n = str_utf8_span(reason);
+        (void)table_write(n->table, TABLE_FIRED, str_of(key), reason, NULL, NULL, NULL);
+    }
+}
+
+void triggers_refused_list(const struct triggers_one *t, struct json_w *w)
+{
+    struct table_row_view row;
+    char key[KEY_CAP];
+
+    if (!t->common->paused && table_get(table_core(t->node->table), TABLE_FIRED, STR(""),
+                                        key_of(key, t->job->name, t->common->name), &row)) {
+        json_kv_str(w, "problem", row.value);
+    }
+}
+
+bool triggers_refused_next(const struct node *n, size_t *pos, struct triggers_refused *ret)
+{
+    struct table_walk walk = { .type = TABLE_FIRED, .at = *pos };
+    struct table_row_view row;
+
+    while (table_next(table_core(n->table), &walk, &row)) {
+        const ptrdiff_t slash = str_find(row.key, '/');
+        const struct str job = str_slice(row.key, 0, slash > 0 ? (size_t)slash : 0);
+        const struct str rest = str_slice(row.key, job.n, row.key.n);
+        const struct str schedule = str_slice(rest, sizeof INFIX - 1, rest.n);
+        if (str_starts(rest, INFIX) && triggers_schedule_is_active(n, job, schedule)) {
+            *ret = (struct triggers_refused){ job, schedule, row.value };
+            *pos = walk.at;
+            return true;
+        }
+    }
+    return false;
+}
