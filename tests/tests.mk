@@ -89,7 +89,7 @@ $(B)/tsan/unit/%: $(B)/tsan/tests/unit/%.o $(B)/tsan/tests/system/sanitized_clos
 		-lcmocka $(LIBS_mixed)
 
 $(foreach f,san tsan cov,$(eval $(B)/$f/unit/test_node_sim $(B)/$f/unit/test_rate_sim \
-	$(B)/$f/unit/test_locate_sim: \
+	$(B)/$f/unit/test_locate_sim $(B)/$f/unit/test_fleet_sim: \
 	$(VIRTUAL_SRC:%.c=$(B)/$f/%.o)))
 
 # Lines that the unit tests run: make coverage [FILE=common/str.c]
@@ -110,9 +110,9 @@ $(B)/cov/unit/%: $(B)/cov/tests/unit/%.o $(B)/cov/libtest.a $(B)/cov/libagent.a
 # cores, and tests/lib/virtual_*.c, for whole nodes.
 SIM := $(patsubst tests/sim/%.c,$(B)/sim/%,$(wildcard tests/sim/sim_*.c))
 SIM_WORLDS := $(patsubst %.c,$(B)/obj/%.o,$(wildcard tests/lib/*_world*.c))
-$(B)/sim/sim_node $(B)/sim/sim_replica $(B)/sim/sim_storm: $(VIRTUAL_SRC:%.c=$(B)/obj/%.o)
-$(B)/sim/sim_node.clang $(B)/sim/sim_replica.clang $(B)/sim/sim_storm.clang: \
-	$(VIRTUAL_SRC:%.c=$(B)/clang/%.o)
+SIM_NODES := $(addprefix $(B)/sim/sim_,node replica storm fleet)
+$(SIM_NODES): $(VIRTUAL_SRC:%.c=$(B)/obj/%.o)
+$(SIM_NODES:=.clang): $(VIRTUAL_SRC:%.c=$(B)/clang/%.o)
 .PHONY: sim soak check-sim
 sim: $(SIM)
 	@for s in $^; do $$s $(SIM_ARGS) || exit 1; done
@@ -124,10 +124,11 @@ soak: $(B)/agent $(B)/fault_layer
 	printf '%s\n' soak soak_replace | AGENT=$(abspath $(B)/agent) xargs -P 2 -I@ \
 		$(PYTHON) tests/system/@.py --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
 else
-soak: $(B)/sim/sim_gossip $(B)/sim/sim_node $(B)/sim/sim_replica $(B)/sim/sim_storm
+soak: $(B)/sim/sim_gossip $(SIM_NODES)
 	@for seed in $$(seq 1 $(SEEDS)); do \
 		$(B)/sim/sim_gossip --quick --plain --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_node --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
+		$(B)/sim/sim_fleet --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_storm --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_replica --worlds 1 --seed $$seed > $(B)/sim/soak.log || \
 		{ cat $(B)/sim/soak.log; exit 1; }; \

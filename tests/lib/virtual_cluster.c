@@ -238,6 +238,9 @@ static const struct settings *settings_of(const struct virtual_host *h, bool ful
     s.store.min_free_bytes = full ? UINT64_MAX : 0;
     (void)str_copy(s.node.name, sizeof s.node.name, str_of(h->name));
     (void)snprintf(s.node.data_dir, sizeof s.node.data_dir, "%s/%s", all.dir, h->name);
+    if (all.opt.zones != 0) {
+        (void)snprintf(s.node.labels, sizeof s.node.labels, "zone=z%u", h->i % all.opt.zones);
+    }
     return &s;
 }
 
@@ -326,6 +329,24 @@ void virtual_node_leave(struct virtual_host *h)
     struct virtual_host *was = virtual_be(h);
 
     runs_drain(h->node, DRAIN_MS, drained, h);
+    (void)virtual_be(was);
+}
+
+static void handed_over(void *arg)
+{
+    struct virtual_host *h = arg;
+    struct runs_leave_progress p;
+
+    runs_leave_progress(h->node, &p);
+    virtual_check(p.safe, "%s ends, but something depends on it", h->name);
+    drained(h);
+}
+
+void virtual_node_hand_over(struct virtual_host *h)
+{
+    struct virtual_host *was = virtual_be(h);
+
+    runs_leave(h->node, UINT64_MAX, handed_over, h);
     (void)virtual_be(was);
 }
 

@@ -15,6 +15,7 @@
 struct virtual_cluster {
     uint64_t seed;
     uint32_t nodes;
+    uint32_t zones; /* the hosts are in so many zones, in turn; 0: no labels */
     /* Of every node; name and data_dir are filled in. */
     struct settings settings;
     void (*on_start)(struct virtual_host *h); /* before anything happens there */
@@ -29,6 +30,8 @@ void virtual_node_start(struct virtual_host *h);
 void virtual_node_kill(struct virtual_host *h, bool power);
 /* It drains, says good-bye and ends. */
 void virtual_node_leave(struct virtual_host *h);
+/* As `agent leave --wait`: the node must end with nothing depending on it. */
+void virtual_node_hand_over(struct virtual_host *h);
 /* Of one that is down. */
 void virtual_node_lose_disk(struct virtual_host *h);
 /* Its disk has less room than it may use up, or has it again. */

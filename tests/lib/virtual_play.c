@@ -538,6 +538,11 @@ static void log_line(void *arg, enum log_level level, const char *line, size_t l
            (int)len, line);
 }
 
+void virtual_play_log(const char *what)
+{
+    log_init(LOG_DEBUG, LOG_TEXT, what, log_line, NULL, NULL);
+}
+
 static void choose_storm(struct virtual_play *p)
 {
     static const unsigned kinds[] = {
@@ -566,7 +571,7 @@ int virtual_play_main(const char *what, const struct virtual_play *opt, uint64_t
     for (int i = 1; i < argc; i++) {
         uint64_t v = 0;
         if (strcmp(argv[i], "--log") == 0) {
-            log_init(LOG_DEBUG, LOG_TEXT, what, log_line, NULL, NULL);
+            virtual_play_log(what);
         } else if (i + 1 == argc || str_u64(str_of(argv[i + 1]), &v) != 0) {
             printf("usage: sim_%s [--worlds N] [--seed N] [--nodes N] [--runs N] [--log]\n", what);
             return 2;

@@ -45,6 +45,8 @@ struct virtual_counts {
 };
 
 void virtual_play(const struct virtual_play *opt, struct virtual_counts *ret);
+/* Prints what the nodes log, each line behind the time and the node's name. */
+void virtual_play_log(const char *what);
 /* A simulator: plays so many worlds, one seed after the other, and prints each. nodes 0: five to
  * twelve, as the seed says. --worlds, --seed, --nodes and --runs change *opt; --log tells what the
  * nodes log, and more. Returns the exit code. */
