@@ -6,6 +6,7 @@
 #include "agent/cluster/uv_roster_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
+#include "common/rendezvous.h"
 
 /* A longer time between two looks means that this process did not run. */
 enum { LOOK_GAP_MAX_MS = 2000 };
@@ -84,6 +85,21 @@ const char *roster_name(const struct node *n, uint32_t id)
 uint64_t roster_version(const struct node *n)
 {
     return roster_of(n)->version;
+}
+
+uint64_t roster_fingerprint(const struct node *n)
+{
+    const struct roster *r = roster_of(n);
+    uint64_t sum = 0;
+
+    for (size_t i = 0; i < r->len; i++) {
+        const struct roster_node *node = r->nodes[i];
+        if (node->counts) {
+            sum += rendezvous_weight(rendezvous_key(str_of(node->row.zone)) ^ node->row.disk,
+                                     node->id);
+        }
+    }
+    return sum;
 }
 
 size_t roster_size(const struct node *n)

@@ -32,6 +32,8 @@ size_t roster_size(const struct node *n);
 const char *roster_zone(const struct node *n, uint32_t id); /* "" for none */
 /* Never 0. It changes whenever the answers above may, and when a member has a new disk. */
 uint64_t roster_version(const struct node *n);
+/* Equal on nodes that count the same nodes, with the same zones and disks. */
+uint64_t roster_fingerprint(const struct node *n);
 /* The id of that node's data directory; 0: not known. */
 uint64_t roster_disk(const struct node *n, uint32_t id);
 /* Also of a node that gossip has forgotten; NULL: not known. */

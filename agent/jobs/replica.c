@@ -15,19 +15,13 @@ static bool has(const uint32_t *ids, size_t n, uint32_t id)
     return false;
 }
 
-size_t job_replica_arbiters(struct str key, const uint32_t *live, size_t n, uint32_t *ret,
-                            size_t want)
-{
-    return rendezvous_pick(rendezvous_key(key), live, n, ret, want);
-}
-
 size_t job_replica_holders(struct ulid id, uint32_t owner, const uint32_t *live, size_t n,
                            uint32_t *ret, size_t want)
 {
     uint32_t picked[RUN_HOLDERS_MAX + 1];
     size_t most = want < RUN_HOLDERS_MAX ? want : RUN_HOLDERS_MAX;
     /* One more: the owner may be among them. */
-    size_t have = job_replica_arbiters(ulid_key(&id), live, n, picked, most + 1);
+    size_t have = rendezvous_pick(rendezvous_key(ulid_key(&id)), live, n, picked, most + 1);
     size_t len = 0;
 
     for (size_t i = 0; i < have && len < most; i++) {

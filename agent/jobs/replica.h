@@ -32,9 +32,6 @@
  * most `want` (to RUN_HOLDERS_MAX) into ret. Returns how many. */
 size_t job_replica_holders(struct ulid id, uint32_t owner, const uint32_t *live, size_t n,
                            uint32_t *ret, size_t want);
-/* The same for the arbiters of a key (an idempotency key): the first `want` of all. */
-size_t job_replica_arbiters(struct str key, const uint32_t *live, size_t n, uint32_t *ret,
-                            size_t want);
 /* Who takes the run over when its owner is gone: its first live holder, or 0. */
 uint32_t job_replica_heir(const struct run *r, const uint32_t *live, size_t n);
 /* Are there copies enough to accept a run? alive: members that could hold one, the owner not

@@ -183,7 +183,14 @@ static const char *const statements[JOB_ST_COUNT_] = {
         "INSERT OR IGNORE INTO run_merged(id, epoch, owner, record) VALUES(?,?,?,?)",
     [JOB_ST_MERGED_COUNT] = "SELECT count(*) FROM run_merged WHERE id = ?",
     [JOB_ST_MERGED_DELETE] = "DELETE FROM run_merged WHERE id = ?",
-    [JOB_ST_CLAIM_GET] = "SELECT hash, run, created FROM claim WHERE key = ? AND created > ?",
+    [JOB_ST_CLAIM_GET] = "SELECT hash, run, created FROM claim WHERE key = ?1 AND created > ?2"
+                         " UNION ALL SELECT k.hash, k.run, k.created FROM request_key k"
+                         " JOIN run r ON r.id = k.run WHERE k.key = ?1 AND k.created > ?2 LIMIT 1",
+    [JOB_ST_CLAIMS] = "SELECT key, hash, run, created FROM claim"
+                      " WHERE key > ? AND +created > ? ORDER BY key LIMIT ?",
+    [JOB_ST_RUN_KEYS] = "SELECT k.key, k.hash, k.run, k.created FROM request_key k"
+                        " CROSS JOIN run r ON r.id = k.run"
+                        " WHERE k.key > ? AND +k.created > ? ORDER BY k.key LIMIT ?",
     [JOB_ST_CLAIM_PUT] = "INSERT OR REPLACE INTO claim(key, hash, run, created) VALUES(?,?,?,?)",
     [JOB_ST_CLAIM_DROP] = "DELETE FROM claim WHERE key = ? AND run = ?",
     [JOB_ST_CLAIM_OLD] = "DELETE FROM claim WHERE key IN (SELECT key FROM claim"

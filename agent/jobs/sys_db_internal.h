@@ -9,6 +9,7 @@
  *   sys_db_job.c   job documents, statistics, retention
  *   sys_db_replica.c  copies of other nodes' runs, claims of keys
  *   sys_db_outbox.c, sys_db_outbox_import.c  the outboxes of runs; those of release 0.3.0
+ *   sys_db_keys.c  pages of claims and keys
  *   sys_db_card.c  a narrow row for each run, to search by
  *   sys_db_placement.c  which nodes keep each ended run
  *   sys_db_find.c  lists and counts
@@ -93,6 +94,8 @@ enum job_db_statement {
     JOB_ST_MERGED_COUNT,
     JOB_ST_MERGED_DELETE,
     JOB_ST_CLAIM_GET,
+    JOB_ST_CLAIMS,
+    JOB_ST_RUN_KEYS,
     JOB_ST_CLAIM_PUT,
     JOB_ST_CLAIM_DROP,
     JOB_ST_CLAIM_OLD,
@@ -268,6 +271,9 @@ int job_db_drop_copy(struct job_db *db, const struct ulid *id);
 /* How many records of this run did not stand. */
 int job_db_merged(struct job_db *db, const struct ulid *id, uint32_t *ret);
 int job_db_claim(struct job_db *db, struct str key, struct job_claim *c);
+/* Appends a page of struct job_store_key. which: JOB_ST_CLAIMS or JOB_ST_RUN_KEYS. */
+int job_db_keys(struct job_db *db, enum job_db_statement which, struct str after, int64_t now_us,
+                struct buf *out);
 int job_db_retain_copies(struct job_db *db, int64_t cutoff_us, uint64_t bytes,
                          struct job_store_gone *gone, size_t limit, size_t *ret_n);
 

@@ -15,6 +15,7 @@
 
 #include "agent/jobs/sys_db_internal.h"
 #include "agent/jobs/uv_store.h"
+#include "agent/jobs/uv_store_claims.h"
 #include "common/buf.h"
 #include "common/list.h"
 #include "common/loop/loop.h"
@@ -63,6 +64,7 @@ struct store_request {
         job_store_whole_fn *whole;
         job_store_known_fn *known;
         job_store_claim_fn *claim;
+        job_store_keys_fn *keys;
         job_store_batched_fn *batched;
         job_store_starts_fn *starts;
     } fn;

@@ -2,31 +2,49 @@
  * Keys that are claimed for the whole cluster: idempotency keys, event ids, webhook deliveries,
  * firings of schedules.
  *
- *   ask the key's first arbiter, look at the second ─┬─ nobody had it: ours; the second is told
- *                                                    └─ somebody's run ─ its record ─> replayed
- *                                                          └─ nowhere (its node died before it was
- *                                                             durable): after a while it is ours
+ *   ask one arbiter ─ granted ─> ask the others ─ a quorum has granted it ─> ours
+ *          └──────────────────────────┴─ another run has it ─ its record ─> replayed
+ *                                                └─ nowhere (its node died before it was durable):
+ *                                                   after a while the key is ours
  *
- * Arbiters are the first `store.replicas` live members in rendezvous order of the key. A member
- * that joined since is asked first and knows nothing: that is what the look at the second is for,
- * and why one that does not answer in time is left out when there are two others. Each side of a
- * split has its own.
+ * A key's arbiters are the first three of the roster. Of two requests at the same moment the second
+ * loses at the first arbiter, and writes nothing. Missing arbiters are not waited for: the next
+ * live nodes stand in, and hand the claim on later. Nodes that have not moved their claims since
+ * the roster changed (uv_claim_move.c) are looked at, too. Each side of a split has its own
+ * arbiters.
  */
+#include "agent/runs/uv_claim.h"
+
 #include <errno.h>
 #include <string.h>
 
+#include "agent/cluster/uv_roster.h"
 #include "agent/runs/uv_copy.h"
 #include "common/fields.h"
 #include "common/insist.h"
 #include "common/mem.h"
+#include "common/rendezvous.h"
 #include "common/sys/sys.h"
 
 enum {
-    ANSWER_MS = 2000,
+    GRACE_MS = 20,            /* for the last arbiter, when a quorum has answered */
     WAIT_MS = 100,            /* for a run that is just being accepted elsewhere */
     WAITS_MS = 3000,          /* then the client is told so */
     STRANDED_MS = 10000,      /* a claim this old without a run is given to the next who asks */
     STRANDED_WAITS_MS = 1000, /* but not at once: its age is by two clocks */
+    STARTING_MS = 3000,       /* after its start a node waits so long to hear of its members */
+    ROUNDS_MAX = 3,
+    LOOKS_MAX = 64, /* nodes beside the arbiters; those that are first for the key */
+};
+
+enum reply { REPLY_NOT_ASKED, REPLY_PENDING, REPLY_GRANTED, REPLY_OTHER };
+
+struct question {
+    struct claiming *claiming;
+    uint32_t node;
+    bool is_needed; /* its node may have the only copy of an earlier claim */
+    enum reply reply;
+    uint64_t asked_ms;
 };
 
 struct claiming {
@@ -35,14 +53,14 @@ struct claiming {
     struct job_claim claim;
     runs_claim_fn *fn;
     void *arg;
-    uint32_t arbiters[2];
-    size_t n, pending;
-    struct job_claim said[2];
-    bool heard[2];
+    struct scope *round;
+    /* The first `voters` are asked for the key, in this order; the others are only looked at. */
+    struct question questions[RUNS_ARBITERS + LOOKS_MAX];
+    size_t len, voters;
+    struct job_claim theirs; /* of the run that has the key */
     unsigned waits, rounds;
     struct scope_timer again;
     uint64_t waits_since_ms;
-    uint64_t asked_ms; /* the arbiters, in this round */
 };
 
 /* ---- messages ---- */
@@ -55,49 +73,74 @@ static const char *const hows[] = { [JOB_CLAIM_ASK] = "ask",
 
 struct message {
     uint8_t version;
-    char key[JOB_STORE_KEY_MAX + 1];
-    struct job_claim claim;
+    struct job_store_key k;
 };
 
 #define MESSAGE(...) FIELD(message, __VA_ARGS__, .flags = FIELDS_REQUIRED)
 
 static const struct fields_row message_fields[] = {
     MESSAGE(version, "v", UINT, .min = 1, .max = 1),
-    MESSAGE(claim.how, "how", ENUM, .words = hows),
-    MESSAGE(key, "key", TEXT, .min = 1),
-    MESSAGE(claim.run, "run", ULID),
-    MESSAGE(claim.instead_of, "instead_of", ULID),
-    MESSAGE(claim.hash, "hash", HEX),
-    MESSAGE(claim.at_us, "at_us", INT),
-    MESSAGE(claim.granted, "granted", BOOL),
-    MESSAGE(claim.is_known, "known", BOOL),
+    MESSAGE(k.claim.how, "how", ENUM, .words = hows),
+    MESSAGE(k.key, "key", TEXT, .min = 1),
+    MESSAGE(k.claim.run, "run", ULID),
+    MESSAGE(k.claim.instead_of, "instead_of", ULID),
+    MESSAGE(k.claim.hash, "hash", HEX),
+    MESSAGE(k.claim.at_us, "at_us", INT),
+    MESSAGE(k.claim.granted, "granted", BOOL),
+    MESSAGE(k.claim.is_known, "known", BOOL),
     FIELDS_END,
 };
 
-static void claim_write(struct buf *out, const char *key, const struct job_claim *c, bool answer)
+void runs_claim_write(struct json_w *w, const char *key, const struct job_claim *c)
 {
-    struct message m = { .version = 1, .claim = *c };
+    struct message m = { .version = 1, .k.claim = *c };
 
-    (void)str_copy(m.key, sizeof m.key, str_of(key));
-    if (answer) {
-        m.claim.run = c->known;
-        m.claim.at_us = c->known_us;
-        memcpy(m.claim.hash, c->known_hash, sizeof m.claim.hash);
-    }
-    fields_format(out, message_fields, &m);
+    (void)str_copy(m.k.key, sizeof m.k.key, str_of(key));
+    fields_write_object(w, message_fields, &m, FIELDS_INTERNAL);
 }
 
-static int claim_parse(struct str text, char key[JOB_STORE_KEY_MAX + 1], struct job_claim *ret,
-                       struct err *e)
+int runs_claim_read(const struct json *v, struct job_store_key *ret, struct err *e)
 {
     struct message m = { .version = 0 };
-    int rc = fields_parse(text, message_fields, &m, NULL, "the claim", e);
+    int rc = fields_read(v, message_fields, &m, true, "the claim", e);
 
     if (rc == 0) {
-        memcpy(key, m.key, sizeof m.key);
-        *ret = m.claim;
+        *ret = m.k;
     }
     return rc;
+}
+
+/* The store's result as an answer has it: run, hash and time are those of the earlier claim. */
+static struct job_claim as_answer(const struct job_claim *result)
+{
+    struct job_claim c = *result;
+
+    c.run = result->known;
+    c.at_us = result->known_us;
+    memcpy(c.hash, result->known_hash, sizeof c.hash);
+    return c;
+}
+
+static void store(struct node *n, struct scope *scope, const char *key, const struct job_claim *c,
+                  job_store_claim_fn *fn, void *arg)
+{
+    if (c->how == JOB_CLAIM_ASK || c->how == JOB_CLAIM_SET) {
+        runs_claims_stored(n, str_of(key));
+    }
+    base_asked(job_store_claim(n->store, scope, str_of(key), c, fn, arg));
+}
+
+static void post(struct node *n, struct scope *scope, uint32_t to, const char *key,
+                 const struct job_claim *c, peer_call_fn *fn, void *arg)
+{
+    AUTO_BUF struct buf body = BUF_INIT(4096);
+    const char *name = member_name(n, to);
+    struct json_w w;
+
+    json_w_init(&w, &body, false);
+    runs_claim_write(&w, key, c);
+    peer_post(n, scope, name != NULL ? name : "", "/v1/peer/claim", &body, RUNS_CLAIM_ANSWER_MS, fn,
+              arg);
 }
 
 static void on_asked(void *arg, int status, const struct job_claim *claim)
@@ -108,21 +151,141 @@ static void on_asked(void *arg, int status, const struct job_claim *claim)
         query_refuse(q, ANSWER_STARTING, "the claim could not be stored: %s", err_name(status));
         return;
     }
-    claim_write(&q->text, "-", claim, true);
+    const struct job_claim answer = as_answer(claim);
+    json_w_init(&q->json, &q->text, false);
+    runs_claim_write(&q->json, "-", &answer);
     query_text(q);
 }
 
 void runs_asked_for_key(struct node *n, struct query *q, struct str from, struct str body)
 {
-    char key[JOB_STORE_KEY_MAX + 1];
-    struct job_claim c;
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct job_store_key k;
     struct err e = { .code = 0 };
+    const int rc = json_parse(body.p, body.n, NULL, &doc, &e);
 
-    if (claim_parse(body, key, &c, &e) != 0) {
+    if (rc == 0 && json_root(doc)->type == JSON_ARRAY) {
+        runs_claims_take(n, q, json_root(doc));
+    } else if (rc == 0 && runs_claim_read(json_root(doc), &k, &e) == 0) {
+        store(n, scope_of(q), k.key, &k.claim, on_asked, q);
+    } else {
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
-        return;
     }
-    base_asked(job_store_claim(n->store, scope_of(q), str_of(key), &c, on_asked, q));
+}
+
+/* ---- which nodes ---- */
+
+size_t runs_claim_arbiters(const struct node *n, struct str key, uint32_t ret[RUNS_ARBITERS])
+{
+    return roster_replicas(n, rendezvous_key(key), 0, ret, RUNS_ARBITERS);
+}
+
+static bool answers(const struct node *n, uint32_t id)
+{
+    return id == n->id32 || member_by_id(n, id) != NULL;
+}
+
+/* The live arbiters. When they are too few for a quorum, the next live nodes stand in. */
+static size_t voters_of(const struct node *n, struct str key, uint32_t ret[RUNS_ARBITERS])
+{
+    uint32_t order[ROSTER_NODES_MAX];
+    size_t len = 0;
+
+    for (size_t seen = 0, want = RUNS_ARBITERS; len < RUNS_QUORUM && seen < roster_size(n);
+         want *= 4) {
+        const size_t have = roster_replicas(n, rendezvous_key(key), 0, order, want);
+        for (; seen < have && (seen < RUNS_ARBITERS || len < RUNS_QUORUM); seen++) {
+            if (answers(n, order[seen])) {
+                ret[len++] = order[seen];
+            }
+        }
+    }
+    return len;
+}
+
+static bool is_slow(const struct node *n, uint32_t id)
+{
+    return runs_send_quick(n, &id, 1, RUNS_CLAIM_ANSWER_MS - 1) == 0;
+}
+
+static bool is_alone(const struct node *n)
+{
+    return list_empty(member_list(n)) && roster_size(n) <= 1;
+}
+
+/* A node that has just started may have an old roster, and not have heard of the live members. */
+static bool awaits_members(struct node *n, struct str key)
+{
+    uint32_t arbiters[RUNS_ARBITERS];
+    struct roster_absent absent;
+    size_t pos = 0;
+    size_t live = 0;
+    bool agrees = false;
+
+    if (loop_now_ms(n->loop) - n->started_ms >= STARTING_MS ||
+        (is_alone(n) && !roster_next_absent(n, &pos, &absent) &&
+         roster_doubt(n) == ROSTER_NO_DOUBT)) {
+        return false;
+    }
+    LIST_EACH (l, member_list(n)) {
+        const struct member *m = LIST_ITEM(l, struct member, link);
+        agrees =
+            agrees || (m->alive && (m->level < PROTOCOL_0_4 || !runs_claims_may_lag(n, m->name)));
+    }
+    for (size_t i = runs_claim_arbiters(n, key, arbiters); i-- > 0;) {
+        live += answers(n, arbiters[i]);
+    }
+    return !agrees || live < RUNS_QUORUM;
+}
+
+static bool may_lag(struct node *n, uint32_t id, const char *name)
+{
+    return runs_claims_may_lag(n, name) && !is_slow(n, id);
+}
+
+static void add_looks(struct claiming *x)
+{
+    struct node *n = x->node;
+    uint32_t lagging[MEMBER_IDS_MAX];
+    uint32_t first[LOOKS_MAX];
+    size_t len = 0;
+
+    if (is_alone(n) || may_lag(n, n->id32, n->settings.node.name)) {
+        lagging[len++] = n->id32;
+    }
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (m->alive && !m->hidden && may_lag(n, m->id, m->name)) {
+            lagging[len++] = m->id;
+        }
+    }
+    len = rendezvous_pick(rendezvous_key(str_of(x->key)), lagging, len, first, LOOKS_MAX);
+    for (size_t i = 0; i < len; i++) {
+        size_t at = 0;
+        while (at < x->len && x->questions[at].node != first[i]) {
+            at++;
+        }
+        x->len += at == x->len;
+        x->questions[at] = (struct question){ .claiming = x, .node = first[i], .is_needed = true };
+    }
+}
+
+/* A node without members only looks whether it has kept a claim from the time when it had some. */
+static void choose_nodes(struct claiming *x)
+{
+    uint32_t voters[RUNS_ARBITERS];
+    const size_t len = is_alone(x->node) ? 0 : voters_of(x->node, str_of(x->key), voters);
+
+    x->len = 0;
+    for (int slow = 0; slow <= 1; slow++) {
+        for (size_t i = 0; i < len; i++) {
+            if (is_slow(x->node, voters[i]) == slow) {
+                x->questions[x->len++] = (struct question){ .claiming = x, .node = voters[i] };
+            }
+        }
+    }
+    x->voters = x->len;
+    add_looks(x);
 }
 
 /* ---- telling without waiting ---- */
@@ -131,39 +294,32 @@ static void told_self(void *arg, int status, const struct job_claim *claim)
 {
 }
 
-static void tell(struct node *n, uint32_t arbiter, const char *key, const struct job_claim *c)
+static void tell(struct node *n, uint32_t to, const char *key, const struct job_claim *c)
 {
-    AUTO_BUF struct buf body = BUF_INIT(4096);
-    const char *name = member_name(n, arbiter);
-
-    if (arbiter == n->id32) {
-        base_asked(job_store_claim(n->store, &n->scope, str_of(key), c, told_self, n));
-    } else if (name != NULL) {
-        claim_write(&body, key, c, false);
-        peer_post(n, &n->scope, name, "/v1/peer/claim", &body, ANSWER_MS, NULL, NULL);
+    if (to == n->id32) {
+        store(n, &n->scope, key, c, told_self, n);
+    } else {
+        post(n, &n->scope, to, key, c, NULL, NULL);
     }
 }
 
 void runs_claim_drop(struct node *n, struct str key, struct ulid run)
 {
-    uint32_t live[MEMBER_IDS_MAX];
-    uint32_t arbiters[2];
     const struct job_claim c = { .how = JOB_CLAIM_DROP, .run = run, .at_us = sys_wall_us() };
+    uint32_t voters[RUNS_ARBITERS];
     char name[JOB_STORE_KEY_MAX + 1];
-    size_t len = member_ids(n, live, MEMBER_IDS_MAX);
 
-    len = job_replica_arbiters(key, live, len, arbiters, ARRAY_LEN(arbiters));
     if (str_copy(name, sizeof(name), key) == 0) {
-        for (size_t i = 0; i < len; i++) {
-            tell(n, arbiters[i], name, &c);
+        for (size_t i = voters_of(n, key, voters); i-- > 0;) {
+            tell(n, voters[i], name, &c);
         }
     }
 }
 
-/* ---- asking ---- */
+/* ---- the key is another run's ---- */
 
-static void ask(struct claiming *x);
-static void somebodys(void *arg);
+static void begin_round(void *arg);
+static void find_their_run(void *arg);
 
 static void claim_end(struct claiming *x, enum answer_code code, const struct run *run)
 {
@@ -175,7 +331,7 @@ static void on_located(void *arg, const char *name, const struct run *run)
 {
     struct claiming *x = arg;
     struct node *n = x->node;
-    int64_t age_us = sys_wall_us() - x->said[0].at_us;
+    int64_t age_us = sys_wall_us() - x->theirs.at_us;
 
     if (x->waits++ == 0) {
         x->waits_since_ms = loop_now_ms(n->loop);
@@ -184,150 +340,205 @@ static void on_located(void *arg, const char *name, const struct run *run)
     if (run != NULL) {
         claim_end(x, ANSWER_OK, run);
     } else if (name == NULL && age_us > (int64_t)STRANDED_MS * 1000 &&
-               waited_ms >= STRANDED_WAITS_MS && x->rounds < 3) {
-        x->claim.instead_of = x->said[0].run;
-        ask(x);
+               waited_ms >= STRANDED_WAITS_MS && x->rounds < ROUNDS_MAX) {
+        x->claim.instead_of = x->theirs.run;
+        begin_round(x);
     } else if (waited_ms < WAITS_MS) {
-        scope_timer_start(scope_of(x), &x->again, WAIT_MS, 0, somebodys, x);
+        scope_timer_start(scope_of(x), &x->again, WAIT_MS, 0, find_their_run, x);
     } else {
         claim_end(x, ANSWER_KEY_IN_FLIGHT, NULL);
     }
 }
 
-/* It is the run of said[0]. */
-static void somebodys(void *arg)
+static void find_their_run(void *arg)
 {
     struct claiming *x = arg;
 
-    if (memcmp(x->said[0].hash, x->claim.hash, sizeof(x->claim.hash)) != 0) {
+    if (memcmp(x->theirs.hash, x->claim.hash, sizeof(x->claim.hash)) != 0) {
         claim_end(x, ANSWER_KEY_REUSED, NULL);
     } else {
-        runs_locate_accepted(x->node, scope_of(x), x->said[0].run, on_located, x);
+        runs_locate_accepted(x->node, scope_of(x), x->theirs.run, on_located, x);
     }
 }
 
-static void decide(struct claiming *x)
-{
-    struct node *n = x->node;
-    struct job_claim other;
+/* ---- a round of questions ---- */
 
-    if (!x->heard[0] && ++x->rounds < 3) {
-        ask(x); /* whoever is alive now decides */
-        return;
+static void end_round(struct claiming *x)
+{
+    scope_timer_stop(&x->again);
+    x->round = scope_end(x->round);
+}
+
+static size_t votes(const struct claiming *x, enum reply reply)
+{
+    size_t count = 0;
+
+    for (size_t i = 0; i < x->voters; i++) {
+        count += x->questions[i].reply == reply;
     }
-    if (!x->heard[0]) {
-        claim_end(x, ANSWER_STARTING, NULL);
-        return;
-    }
-    if (!x->said[0].granted) {
-        somebodys(x);
-        return;
-    }
-    bool older = x->n > 1 && x->heard[1] && x->said[1].is_known &&
-                 !ulid_eq(x->said[1].run, x->claim.run) &&
-                 !ulid_eq(x->said[1].run, x->claim.instead_of);
-    if (older) {
-        /* Claimed before the first arbiter came. */
-        x->said[0] = other = x->said[1];
-        other.how = JOB_CLAIM_SET;
-        tell(n, x->arbiters[0], x->key, &other);
-        somebodys(x);
-        return;
-    }
-    if (x->n > 1) {
-        other = x->claim;
-        other.how = JOB_CLAIM_SET;
-        tell(n, x->arbiters[1], x->key, &other);
+    return count;
+}
+
+/* Ending the round may cancel a question before it was sent, so that arbiter is told again. */
+static void win(void *arg)
+{
+    struct claiming *x = arg;
+
+    end_round(x);
+    for (size_t i = 0; i < x->voters; i++) {
+        if (x->questions[i].reply == REPLY_PENDING) {
+            tell(x->node, x->questions[i].node, x->key, &x->claim);
+        }
     }
     claim_end(x, ANSWER_OK, NULL);
 }
 
-struct one {
-    struct claiming *all;
-    size_t at;
-};
-
-static void heard(struct one *one, bool good, const struct job_claim *c)
+static void lose(struct claiming *x)
 {
-    struct claiming *x = one->all;
+    const struct job_claim drop = { .how = JOB_CLAIM_DROP,
+                                    .run = x->claim.run,
+                                    .at_us = x->claim.at_us };
 
-    runs_send_took(x->node, x->arbiters[one->at], x->asked_ms);
-    x->heard[one->at] = good;
-    if (good) {
-        x->said[one->at] = *c;
+    end_round(x);
+    for (size_t i = 0; i < x->voters; i++) {
+        if (x->questions[i].reply == REPLY_GRANTED || x->questions[i].reply == REPLY_PENDING) {
+            tell(x->node, x->questions[i].node, x->key, &drop);
+        }
     }
-    if (--x->pending == 0) {
-        decide(x);
+    find_their_run(x);
+}
+
+static void ask(struct question *q, enum job_claim_how how);
+
+static bool has_quorum(const struct claiming *x)
+{
+    uint32_t arbiters[RUNS_ARBITERS];
+    const size_t len = runs_claim_arbiters(x->node, str_of(x->key), arbiters);
+    size_t granted = 0;
+
+    for (size_t i = 0; i < x->voters; i++) {
+        for (size_t k = 0; k < len; k++) {
+            granted +=
+                x->questions[i].node == arbiters[k] && x->questions[i].reply == REPLY_GRANTED;
+        }
+    }
+    return x->voters == 0 || granted >= RUNS_QUORUM || granted == len;
+}
+
+/* No answer so far knows another run. The voters are asked only when all looks have ended: a claim
+ * that is moving to an arbiter must not find a new one there. */
+static void go_on(struct claiming *x)
+{
+    const size_t granted = votes(x, REPLY_GRANTED);
+    bool waits = false;
+
+    for (size_t i = x->voters; i < x->len; i++) {
+        if (x->questions[i].reply == REPLY_PENDING) {
+            return;
+        }
+    }
+    for (size_t i = 0; i < x->voters; i++) {
+        struct question *q = &x->questions[i];
+        if (q->reply == REPLY_NOT_ASKED && (granted != 0 || votes(x, REPLY_PENDING) == 0)) {
+            ask(q, JOB_CLAIM_ASK);
+        }
+        waits = waits || (q->reply == REPLY_PENDING && (q->is_needed || granted < RUNS_QUORUM));
+    }
+    if (waits) {
+        return;
+    }
+    if (votes(x, REPLY_PENDING) != 0) {
+        scope_timer_start(scope_of(x), &x->again, GRACE_MS, 0, win, x);
+    } else if (granted != 0 || x->voters == 0) {
+        x->node->runs->claims->short_of_quorum += !has_quorum(x);
+        win(x);
+    } else if (x->rounds < ROUNDS_MAX) {
+        end_round(x);
+        begin_round(x);
+    } else {
+        claim_end(x, ANSWER_STARTING, NULL);
+    }
+}
+
+/* answer NULL: none came. */
+static void heard(struct question *q, const struct job_claim *answer)
+{
+    struct claiming *x = q->claiming;
+
+    runs_send_took(x->node, q->node, q->asked_ms);
+    q->reply = answer != NULL && answer->granted ? REPLY_GRANTED : REPLY_OTHER;
+    if (answer != NULL && answer->is_known && !ulid_eq(answer->run, x->claim.run) &&
+        !ulid_eq(answer->run, x->claim.instead_of)) {
+        x->theirs = *answer;
+        lose(x);
+    } else {
+        go_on(x);
     }
 }
 
 static void on_self(void *arg, int status, const struct job_claim *claim)
 {
-    struct job_claim c = { .how = JOB_CLAIM_LOOK };
+    const struct job_claim answer = status == 0 ? as_answer(claim) : (struct job_claim){ 0 };
 
-    if (status == 0) { /* as an answer over the network */
-        c = *claim;
-        c.run = claim->known;
-        memcpy(c.hash, claim->known_hash, sizeof(c.hash));
-        c.at_us = claim->known_us;
-    }
-    heard(arg, status == 0, &c);
+    heard(arg, status == 0 ? &answer : NULL);
 }
 
 static void on_peer(void *arg, const struct peer_call_end *end)
 {
-    char key[JOB_STORE_KEY_MAX + 1];
-    struct job_claim c = { .how = JOB_CLAIM_LOOK };
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct job_store_key k;
+    const bool good = end->rc == 0 && json_parse(end->text.p, end->text.n, NULL, &doc, NULL) == 0 &&
+                      runs_claim_read(json_root(doc), &k, NULL) == 0;
 
-    heard(arg, end->rc == 0 && claim_parse(end->text, key, &c, NULL) == 0, &c);
+    heard(arg, good ? &k.claim : NULL);
 }
 
-static void ask_one(struct claiming *x, size_t at)
+static void ask(struct question *q, enum job_claim_how how)
 {
-    struct node *n = x->node;
-    AUTO_BUF struct buf body = BUF_INIT(4096);
-    const char *name = member_name(n, x->arbiters[at]);
+    struct claiming *x = q->claiming;
     struct job_claim c = x->claim;
-    struct one *one = base_alloc(scope_of(x), sizeof(*one), NULL);
 
-    *one = (struct one){ .all = x, .at = at };
-    c.how = at == 0 ? JOB_CLAIM_ASK : JOB_CLAIM_LOOK;
-    if (x->arbiters[at] == n->id32) {
-        base_asked(job_store_claim(n->store, scope_of(x), str_of(x->key), &c, on_self, one));
+    c.how = how;
+    q->reply = REPLY_PENDING;
+    q->asked_ms = loop_now_ms(x->node->loop);
+    if (q->node == x->node->id32) {
+        store(x->node, x->round, x->key, &c, on_self, q);
     } else {
-        claim_write(&body, x->key, &c, false);
-        peer_post(n, scope_of(x), name != NULL ? name : "", "/v1/peer/claim", &body, ANSWER_MS,
-                  on_peer, one);
+        post(x->node, x->round, q->node, x->key, &c, on_peer, q);
     }
 }
 
-static void ask(struct claiming *x)
+static void on_round_begun(void *x)
 {
-    uint32_t live[MEMBER_IDS_MAX];
-    size_t len = member_ids(x->node, live, MEMBER_IDS_MAX);
-    size_t want = x->node->settings.store.replicas > 1 ? 2 : 1;
-    size_t quick = want > 1 ? runs_send_quick(x->node, live, len, ANSWER_MS - 1) : 0;
+    go_on(x);
+}
 
-    len = quick >= 2 ? quick : len;
-    x->asked_ms = loop_now_ms(x->node->loop);
-    x->n = job_replica_arbiters(str_of(x->key), live, len, x->arbiters, want);
-    if (x->n == 0) {
-        claim_end(x, ANSWER_OK, NULL); /* draining, and alone */
+static void begin_round(void *arg)
+{
+    struct claiming *x = arg;
+
+    if (awaits_members(x->node, str_of(x->key))) {
+        scope_timer_start(scope_of(x), &x->again, WAIT_MS, 0, begin_round, x);
         return;
     }
-    x->heard[0] = x->heard[1] = false;
-    x->pending = x->n;
-    for (size_t i = 0; i < x->n; i++) {
-        ask_one(x, i);
+    x->rounds++;
+    x->round = base_scope(scope_of(x));
+    choose_nodes(x);
+    for (size_t i = x->voters; i < x->len; i++) {
+        ask(&x->questions[i], JOB_CLAIM_LOOK);
+    }
+    if (x->len == 0) { /* nobody can be asked; the answer must not come inside the call */
+        scope_timer_start(scope_of(x), &x->again, 0, 0, on_round_begun, x);
+    } else {
+        go_on(x);
     }
 }
 
 bool runs_claim(struct node *n, struct scope *scope, struct str key, struct ulid run,
                 const uint8_t hash[32], runs_claim_fn *fn, void *arg)
 {
-    uint32_t live[2];
-
-    if (member_ids(n, live, ARRAY_LEN(live)) < 2 && list_empty(member_list(n))) {
+    if (is_alone(n) && !n->runs->claims->may_have_claims && runs_claims_are_placed(n) &&
+        !awaits_members(n, key)) {
         return false;
     }
     struct claiming *x = base_open(scope, sizeof(*x), NULL);
@@ -337,6 +548,6 @@ bool runs_claim(struct node *n, struct scope *scope, struct str key, struct ulid
     x->claim = (struct job_claim){ .how = JOB_CLAIM_ASK, .run = run, .at_us = sys_wall_us() };
     memcpy(x->claim.hash, hash, sizeof(x->claim.hash));
     REQUIRE(str_copy(x->key, sizeof(x->key), key) == 0);
-    ask(x);
+    begin_round(x);
     return true;
 }

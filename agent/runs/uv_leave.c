@@ -276,8 +276,8 @@ void runs_leave_look(struct node *n)
     const size_t count = runs_replicas_successors(n, successors);
     const uint64_t ended = runs_repair_lacking(n);
     const uint64_t images = roster_lacking(n, ROSTER_IMAGES);
-    const bool is_empty =
-        l->drained && unfinished(n) == 0 && ended == 0 && images == 0 && runs_heir_is_clear(n);
+    const bool is_empty = l->drained && unfinished(n) == 0 && ended == 0 && images == 0 &&
+                          runs_heir_is_clear(n) && runs_claims_are_placed(n);
 
     if (count == 0 && !awaits_member(n)) {
         if (l->drained && ended != UINT64_MAX && images != UINT64_MAX) {

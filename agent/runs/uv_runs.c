@@ -250,6 +250,7 @@ static int start(struct node *n, struct err *e)
     runs_heirs_init(n);
     runs_repair_init(n);
     runs_ahead_init(n);
+    runs_claims_init(n);
     runs_share_init(n);
     runs_rate_init(n);
     runs_decisions_init(n);
@@ -278,6 +279,7 @@ static void look(struct node *n)
     runs_remote_look(n);
     runs_submits_look(n);
     runs_rows_look(n);
+    runs_claims_look(n);
     runs_share_look(n);
     runs_batches_look(n);
     runs_rate_look(n);
@@ -315,6 +317,7 @@ static void on_member(struct node *n, const struct member_news *news)
     }
     if (news->came) {
         runs_rows_replay(n, str_of(m->name));
+        runs_claims_member_came(n);
         runs_copy_member(n, m->id, true);
         runs_holder_check(n, m);
     }

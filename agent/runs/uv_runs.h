@@ -219,6 +219,8 @@ int runs_peer_copy_put(struct node *n, struct ulid id, uint32_t attempt, struct 
 struct job_core *runs_queue(const struct node *n); /* for its readers */
 /* No new runs are taken; waiting ones go to other nodes, running ones go on. */
 void runs_set_draining(struct node *n, bool draining);
+/* Appends the metrics of claims of keys. */
+void runs_claims_metrics(const struct node *n, struct buf *out);
 /* Nothing new; what runs gets grace_ms to end, then it is stopped. fn comes when nothing runs any
  * more here. Queued runs stay in the store for the next start. */
 void runs_drain(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *arg);

@@ -29,7 +29,8 @@ struct runs {
     struct runs_core *core;
     const struct runs_above *above;
     struct ulid_gen ids;
-    struct docs docs; /* by run */
+    struct docs docs;           /* by run */
+    struct runs_claims *claims; /* uv_claim.h */
     struct scope_timer tick;
     struct scope_timer resume; /* until the roster lets the stored runs be read */
     struct scope_defer settle;
@@ -223,6 +224,13 @@ typedef void runs_claim_fn(void *arg, enum answer_code code, const struct run *r
 bool runs_claim(struct node *n, struct scope *scope, struct str key, struct ulid run,
                 const uint8_t hash[32], runs_claim_fn *fn, void *arg);
 void runs_claim_drop(struct node *n, struct str key, struct ulid run);
+
+/* -- uv_claim_move.c -- */
+void runs_claims_init(struct node *n);
+void runs_claims_look(struct node *n);
+void runs_claims_member_came(struct node *n);
+/* Do the arbiters of the present roster have every key that this node knows? */
+bool runs_claims_are_placed(struct node *n);
 
 /* -- uv_share.c: a job's `concurrency` is the cluster's -- */
 void runs_share_init(struct node *n);

@@ -1,0 +1,293 @@
+/*
+ * Claims follow their arbiters. Whenever the roster changes, each node walks the keys that it knows
+ * and sends them to their present arbiters, a page at a time. When a quorum has every key, the node
+ * writes the roster's fingerprint into its row "claims" of the shared table. Until that row agrees,
+ * each new claim looks at this node, too. Claims that have moved stay here until they expire.
+ */
+#include <stdio.h>
+#include <string.h>
+
+#include "agent/cluster/uv_roster.h"
+#include "agent/runs/uv_claim.h"
+#include "common/rendezvous.h"
+#include "common/sys/sys.h"
+
+#define ROW_KEY "claims"
+enum { AGAIN_MS = 2000, SEND_MS = 10000, PAGE_BYTES = JOB_STORE_KEYS_PAGE * 2048, TEXT_CAP = 17 };
+
+struct runs_claims_walk {
+    struct node *node;
+    enum job_store_keys which;
+    bool has_failed; /* a claim has no quorum */
+    size_t pending;  /* arbiters that have not answered for this page */
+    size_t len;
+    struct job_store_key page[JOB_STORE_KEYS_PAGE];
+    struct {
+        uint32_t arbiters[RUNS_ARBITERS];
+        size_t len, placed;
+    } of[JOB_STORE_KEYS_PAGE];
+};
+
+/* ---- what the members know ---- */
+
+static void roster_check(struct node *n)
+{
+    struct runs_claims *c = n->runs->claims;
+
+    if (c->version == roster_version(n)) {
+        return;
+    }
+    c->version = roster_version(n);
+    if (c->fingerprint != roster_fingerprint(n)) {
+        c->fingerprint = roster_fingerprint(n);
+        c->is_due = true;
+        c->next_ms = 0;
+    }
+}
+
+static struct str fingerprint_text(const struct runs_claims *c, char dst[TEXT_CAP])
+{
+    (void)snprintf(dst, TEXT_CAP, "%016llx", (unsigned long long)c->fingerprint);
+    return str_of(dst);
+}
+
+bool runs_claims_are_placed(struct node *n)
+{
+    const struct runs_claims *c = n->runs->claims;
+
+    roster_check(n);
+    return c->are_placed && !c->is_due;
+}
+
+bool runs_claims_may_lag(struct node *n, const char *name)
+{
+    struct table_row_view row;
+    char text[TEXT_CAP];
+
+    if (base_is_self(n, str_of(name))) {
+        return !runs_claims_are_placed(n);
+    }
+    roster_check(n);
+    return !table_get(table_core(n->table), TABLE_RUNS, str_of(name), STR(ROW_KEY), &row) ||
+           !str_eq(row.value, fingerprint_text(n->runs->claims, text));
+}
+
+void runs_claims_stored(struct node *n, struct str key)
+{
+    uint32_t arbiters[RUNS_ARBITERS];
+    bool is_arbiter = false;
+
+    for (size_t i = runs_claim_arbiters(n, key, arbiters); i-- > 0;) {
+        is_arbiter = is_arbiter || arbiters[i] == n->id32;
+    }
+    n->runs->claims->may_have_claims = true;
+    n->runs->claims->is_due = n->runs->claims->is_due || !is_arbiter;
+}
+
+/* ---- receiving ---- */
+
+struct taking {
+    size_t pending;
+    int status;
+};
+
+static void on_taken(void *arg, int status, const struct job_claim *claim)
+{
+    struct query *q = arg;
+    struct taking *t = q->state;
+
+    t->status = t->status != 0 ? t->status : status;
+    if (--t->pending == 0) {
+        query_written(q, t->status);
+    }
+}
+
+void runs_claims_take(struct node *n, struct query *q, const struct json *claims)
+{
+    struct job_store_key k;
+    struct err e = { .code = 0 };
+
+    if (claims->count == 0 || claims->count > JOB_STORE_KEYS_PAGE) {
+        query_refuse(q, ANSWER_BAD_JSON, "an array has 1 to %d claims", JOB_STORE_KEYS_PAGE);
+        return;
+    }
+    JSON_EACH (v, claims) {
+        if (runs_claim_read(v, &k, &e) != 0) {
+            query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
+            return;
+        }
+    }
+    struct taking *t = q->state = base_new(sizeof *t, "claims that move");
+    t->pending = claims->count;
+    JSON_EACH (v, claims) {
+        (void)runs_claim_read(v, &k, NULL);
+        runs_claims_stored(n, str_of(k.key));
+        base_asked(job_store_claim(n->store, scope_of(q), str_of(k.key), &k.claim, on_taken, q));
+    }
+}
+
+/* ---- sending ---- */
+
+static void read_page(struct runs_claims_walk *w, struct str after);
+
+static bool is_for(const struct runs_claims_walk *w, size_t at, uint32_t arbiter)
+{
+    for (size_t i = 0; i < w->of[at].len; i++) {
+        if (w->of[at].arbiters[i] == arbiter) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void mark_placed(struct runs_claims_walk *w, uint32_t arbiter)
+{
+    for (size_t i = 0; i < w->len; i++) {
+        w->of[i].placed += is_for(w, i, arbiter);
+    }
+}
+
+static void page_done(struct runs_claims_walk *w)
+{
+    struct runs_claims *c = w->node->runs->claims;
+
+    for (size_t i = 0; i < w->len; i++) {
+        w->has_failed |= w->of[i].placed < RUNS_QUORUM && w->of[i].placed < w->of[i].len;
+    }
+    if (w->len == JOB_STORE_KEYS_PAGE) {
+        read_page(w, str_of(w->page[w->len - 1].key));
+    } else if (w->which == JOB_STORE_CLAIMS) {
+        w->which = JOB_STORE_RUN_KEYS;
+        read_page(w, STR(""));
+    } else {
+        c->are_placed = !w->has_failed;
+        c->next_ms = c->is_due && c->next_ms == 0 ? 0 : loop_now_ms(w->node->loop) + AGAIN_MS;
+        c->walk = NULL;
+        (void)scope_end(scope_of(w));
+    }
+}
+
+struct sending {
+    struct runs_claims_walk *walk;
+    uint32_t arbiter;
+};
+
+static void on_sent(void *arg, const struct peer_call_end *end)
+{
+    const struct sending s = *(struct sending *)arg;
+
+    (void)scope_end(scope_of(arg));
+    if (end->rc == 0) {
+        mark_placed(s.walk, s.arbiter);
+    } else {
+        s.walk->node->runs->claims->is_due = true;
+    }
+    if (--s.walk->pending == 0) {
+        page_done(s.walk);
+    }
+}
+
+static void send_page(struct runs_claims_walk *w, uint32_t arbiter)
+{
+    struct node *n = w->node;
+    const struct member *m = member_by_id(n, arbiter);
+    AUTO_BUF struct buf body = BUF_INIT(PAGE_BYTES);
+    struct json_w json;
+
+    /* A member of release 0.3.0 gets the claims when it has been upgraded. Until then every new
+     * claim looks at it. */
+    if (arbiter == n->id32 || (m != NULL && m->level < PROTOCOL_0_4)) {
+        mark_placed(w, arbiter);
+    }
+    if (m == NULL || m->level < PROTOCOL_0_4) {
+        n->runs->claims->has_skipped |= arbiter != n->id32;
+        return;
+    }
+    json_w_init(&json, &body, false);
+    json_w_arr(&json);
+    for (size_t i = 0; i < w->len; i++) {
+        if (is_for(w, i, arbiter)) {
+            runs_claim_write(&json, w->page[i].key, &w->page[i].claim);
+        }
+    }
+    json_w_end(&json);
+    struct sending *s = base_open(scope_of(w), sizeof *s, NULL);
+    *s = (struct sending){ w, arbiter };
+    w->pending++;
+    peer_post(n, scope_of(s), m->name, "/v1/peer/claim", &body, SEND_MS, on_sent, s);
+}
+
+static void on_page(void *arg, int status, const struct job_store_key *keys, size_t len)
+{
+    struct runs_claims_walk *w = arg;
+    struct runs_claims *c = w->node->runs->claims;
+    uint32_t sent[JOB_STORE_KEYS_PAGE * RUNS_ARBITERS];
+    size_t sent_len = 0;
+
+    c->is_due |= status != 0;
+    c->may_have_claims |= w->which == JOB_STORE_CLAIMS && (len != 0 || status != 0);
+    w->len = len;
+    for (size_t i = 0; i < len; i++) {
+        w->page[i] = keys[i];
+        w->of[i].placed = 0;
+        w->of[i].len = runs_claim_arbiters(w->node, str_of(keys[i].key), w->of[i].arbiters);
+    }
+    for (size_t i = 0; i < len; i++) {
+        for (size_t a = 0; a < w->of[i].len; a++) {
+            size_t k = 0;
+            for (sent[sent_len] = w->of[i].arbiters[a]; sent[k] != sent[sent_len];) {
+                k++;
+            }
+            if (k == sent_len) {
+                send_page(w, sent[sent_len++]);
+            }
+        }
+    }
+    if (w->pending == 0) {
+        page_done(w);
+    }
+}
+
+static void read_page(struct runs_claims_walk *w, struct str after)
+{
+    base_asked(
+        job_store_keys(w->node->store, scope_of(w), w->which, after, sys_wall_us(), on_page, w));
+}
+
+/* ---- the part's hooks ---- */
+
+void runs_claims_look(struct node *n)
+{
+    struct runs_claims *c = n->runs->claims;
+    char text[TEXT_CAP];
+
+    roster_check(n);
+    if (c->is_due && c->walk == NULL && loop_now_ms(n->loop) >= c->next_ms) {
+        c->is_due = c->are_placed = c->has_skipped = false;
+        c->next_ms = UINT64_MAX;
+        c->walk = base_open(&n->scope, sizeof *c->walk, NULL);
+        c->walk->node = n;
+        read_page(c->walk, STR(""));
+    }
+    cluster_write(n, TABLE_RUNS, STR(ROW_KEY),
+                  runs_claims_are_placed(n) ? fingerprint_text(c, text) : STR("moving"));
+}
+
+void runs_claims_member_came(struct node *n)
+{
+    n->runs->claims->is_due |= n->runs->claims->has_skipped;
+}
+
+void runs_claims_init(struct node *n)
+{
+    n->runs->claims = base_alloc(&n->scope, sizeof *n->runs->claims, NULL);
+}
+
+void runs_claims_metrics(const struct node *n, struct buf *out)
+{
+    static const char name[] = "agent_claims_without_quorum_total";
+
+    telemetry_prom_family(out, name, TELEMETRY_COUNTER,
+                          "Keys that were taken as new although too few arbiters answered.");
+    telemetry_prom_u64(out, name, NULL, 0, n->runs->claims->short_of_quorum);
+}
