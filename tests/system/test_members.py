@@ -6,7 +6,8 @@ import socket
 import time
 
 from conftest import wait_for
-from members import as_json, cluster, key, key_file, members, metric, states, wait_not_ready, wait_states
+from members import (as_json, cluster, key, key_file, members, metric, states,
+                     wait_not_ready, wait_states)
 
 
 def test_join_die_leave_return(make_node):

@@ -982,6 +982,7 @@ bool node_member_status(struct node *node, const struct member *m, struct buf *o
     return buf_addf(out, "{\"nodes\":[{\"name\":\"%s\"}],\"runs\":{\"queued\":3}}", m->name) == 0;
 }
 
+#include "tests/unit/paper_backup.h"
 #include "tests/unit/paper_output.h"
 #include "tests/unit/paper_roster.h"
 #include "tests/unit/paper_workers.h"

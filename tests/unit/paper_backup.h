@@ -1,0 +1,35 @@
+/* paper_backup - a paper node has nothing to back up, and nothing to hand over when it leaves. */
+#ifndef TESTS_UNIT_PAPER_BACKUP_H
+#define TESTS_UNIT_PAPER_BACKUP_H
+
+#include "agent/node/node.h"
+#include "tests/lib/cases.h"
+
+const struct node_backup_kind *node_backup_kind(struct str name)
+{
+    return NULL;
+}
+
+void node_backup_page(struct node *n, const struct node_backup_kind *kind, const char *after,
+                      answer_text_fn *fn, void *arg)
+{
+    fail();
+}
+
+void node_backup_restore(struct node *n, const struct node_backup_kind *kind, struct str name,
+                         const struct json *value, bool check_only, answer_text_fn *fn, void *arg)
+{
+    fail();
+}
+
+void supply_fetch(struct node *n, const struct image_ref *ref, answer_text_fn *fn, void *arg)
+{
+    fail();
+}
+
+void runs_leave_progress(const struct node *n, struct runs_leave_progress *ret)
+{
+    *ret = (struct runs_leave_progress){ .leaving = false };
+}
+
+#endif
