@@ -5,10 +5,12 @@
  *                    ├─ unfinished runs: a successor gets the replica, then adopts (batches last)
  *                    ├─ ended runs: the replica loop hands them over
  *                    └─ images: agent/supply
- *   nothing is left ─> POST /v1/peer/lacking: has each member replaced the replicas that lay here?
+ *   nothing is left ─> POST /v1/peer/lacking: has each member replaced the replicas that lay here,
+ *                      and has one of them all jobs, tags, secrets and tokens?
  */
 #include "agent/runs/uv_copy.h"
 #include "agent/runs/uv_replicas.h"
+#include "common/rendezvous.h"
 
 enum {
     HAND_OVERS_MAX = 1024, /* unfinished runs in one round */
@@ -26,6 +28,7 @@ struct runs_leave {
     uint64_t asked;     /* the roster's version when the members were asked; 0: ask again */
     uint64_t elsewhere; /* runs of other members that lack a replica, as they said */
     bool unconfirmed;   /* some member did not say 0 */
+    bool has_rows;      /* some member had the same jobs, tags, secrets and tokens as this node */
     uint64_t say_ms;
 };
 
@@ -141,17 +144,37 @@ static void hand_over_unfinished(struct runs_leave *l, const uint32_t *successor
 
 /* ---- what depends on this node elsewhere ---- */
 
+/* Equal on two nodes that have the same rows of the types that users write. */
+static int64_t hash_of_writes(const struct node *n)
+{
+    struct table_row_view row;
+    uint64_t sum = 0;
+
+    for (unsigned type = 0; type < TABLE_TYPES; type++) {
+        const struct table_type_info *info = table_type_info(type);
+        struct table_walk walk = { .type = type };
+        while (info != NULL && info->is_confirmed &&
+               table_next(table_core(n->table), &walk, &row)) {
+            sum += rendezvous_weight(row.clock ^ rendezvous_key(row.key), type);
+        }
+    }
+    return (int64_t)(sum >> 12); /* a number that JSON keeps exact */
+}
+
 static void on_lacking(void *arg, const struct peer_call_end *end)
 {
     struct runs_leave *l = arg;
     AUTO_JSON struct json_doc *doc = NULL;
     int64_t runs = -1;
+    int64_t writes = -1;
 
     if (end->rc == 0 && json_parse(end->text.p, end->text.n, NULL, &doc, NULL) == 0) {
         (void)json_int(json_get(json_root(doc), "runs"), &runs);
+        (void)json_int(json_get(json_root(doc), "writes"), &writes);
     }
     l->elsewhere += runs > 0 ? (uint64_t)runs : 0;
     l->unconfirmed = l->unconfirmed || runs != 0;
+    l->has_rows = l->has_rows || (writes >= 0 && writes == hash_of_writes(l->node));
     l->calls--;
 }
 
@@ -185,6 +208,7 @@ void runs_asked_what_lacks(struct node *n, struct query *q, struct str from, str
     }
     json_w_begin(&w, &q->text);
     json_kv_u64(&w, "runs", lacking + runs_copy_untold(n));
+    json_kv_u64(&w, "writes", (uint64_t)hash_of_writes(n));
     json_w_end(&w);
     query_text(q);
 }
@@ -281,12 +305,12 @@ void runs_leave_look(struct node *n)
 
     if (count == 0 && !awaits_member(n)) {
         if (l->drained && ended != UINT64_MAX && images != UINT64_MAX) {
-            end(l, unfinished(n) == 0 && ended == 0 && images == 0 && !has_older_member(n));
+            end(l, false); /* jobs and secrets stay here, even if nothing else does */
         }
     } else if (!is_empty) {
         l->asked = 0;
         hand_over_unfinished(l, successors, count);
-    } else if (l->asked != roster_version(n) || l->unconfirmed) {
+    } else if (l->asked != roster_version(n) || l->unconfirmed || !l->has_rows) {
         ask_members(l);
     } else {
         end(l, !has_older_member(n));

@@ -3,6 +3,7 @@ import json
 import os
 import signal
 
+import faults
 from conftest import wait_until
 from faults import PAUSE, output, shell
 from test_cluster import own_cluster as cluster  # noqa: F401 (a fixture)
@@ -57,6 +58,14 @@ def test_the_last_node_says_what_depends_on_it(node_with_image):
     node.wait_run(submit(node, "true"))
     left = node.cli("leave", "--deadline", "60s", check=False)
     assert left.returncode == 1 and b"1 ended runs" in left.stderr, left.stderr
+    assert node.process.wait(30) == 0
+
+
+def test_a_last_node_without_runs_still_has_the_jobs(make_node):
+    node = make_node()
+    faults.put_job(node, "kept", shell("true"))
+    left = node.cli("leave", "--wait", check=False)
+    assert left.returncode == 1 and b"keep the disk" in left.stderr, left.stdout
     assert node.process.wait(30) == 0
 
 
