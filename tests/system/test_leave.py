@@ -94,3 +94,19 @@ def test_ended_runs_of_a_dead_node_get_an_owner_and_a_replica(cluster):  # noqa:
     assert [output(alpha, run) for run in runs] == [b"%d\n" % i for i in range(8)]
     lost = alpha.http("GET", f"/v1/runs/{large}/output")  # no empty output that looks true
     assert lost.status == 410 and b"store.replicate_output_bytes" in lost.body
+
+
+def test_a_batch_that_fails_over_takes_its_ended_runs_along(cluster):  # noqa: F811
+    """Long before cluster.repair_after: after the next failure they would be executed again."""
+    c = cluster(names=("alpha", "gamma"))
+    alpha, gamma = c
+    faults.put_job(gamma, "lines", shell("read t; sleep $t"))
+    gamma.cli("submit", "lines", "--each", "-j", "1", stdin=b"0\n0\n600\n")
+
+    def succeeded():
+        return {run for run, r in copies(alpha).items() if r["state"] == "succeeded" and
+                r["job"] == "lines"}
+    wait_until("two runs have ended", lambda: len(succeeded()) == 2)
+    lines = succeeded()
+    c.kill("gamma")
+    wait_until("alpha owns them", lambda: owned(alpha) >= lines, 60, 0.2)
