@@ -209,8 +209,17 @@ void api_table_list(struct api_call *c)
 
 static bool param_is_self(struct api_call *c)
 {
+    struct roster_absent absent;
+
     if (base_is_self(c->api->node, str_of(c->param))) {
         return true;
+    }
+    for (size_t pos = 0; roster_next_absent(c->api->node, &pos, &absent);) {
+        if (strcmp(absent.name, c->param) == 0) {
+            api_fail(c, 404, "unknown_node", "node '%s' %s", absent.name,
+                     absent.is_missing ? "is missing" : "has left");
+            return false;
+        }
     }
     api_fail(c, 404, "unknown_node", "no node '%.128s'", c->param);
     return false;

@@ -1,6 +1,5 @@
 /* The head of `agent status`: which nodes, jobs and warnings need a look. */
 #include "agent/cli/cli_internal.h"
-#include "common/insist.h"
 
 enum { NODES_SHOWN = 5, TEXT_MAX = 1024 * 1024 };
 #define RECENT_US (INT64_C(3600) * 1000000)
@@ -27,7 +26,7 @@ static void add_nodes(struct attention *a, const struct json *status)
 
     for (const struct json *n = json_first(status, "nodes"); n != NULL; n = n->next) {
         struct str state = cli_json_str(n, "state");
-        const bool missing = !str_eqs(state, "dead") && !cli_json_null(n, "missing_seconds");
+        const bool missing = str_eqs(state, "missing");
         if ((!missing && !str_among(state, "dead suspect")) || ++silent > NODES_SHOWN) {
             continue;
         }
@@ -46,22 +45,6 @@ static void add_nodes(struct attention *a, const struct json *status)
         (void)buf_addf(thing(a, CLI_RED, "node"), "%zu more %s not answer\n", silent - NODES_SHOWN,
                        silent == NODES_SHOWN + 1 ? "does" : "do");
         a->count += silent - NODES_SHOWN - 1;
-    }
-}
-
-static void add_replicas(struct attention *a, const struct json *cluster)
-{
-    static const struct {
-        const char *key, *one;
-    } kinds[] = { { "runs", "run has" }, { "images", "image has" } };
-
-    for (size_t i = 0; i < ARRAY_LEN(kinds); i++) {
-        const double n = cli_json_num(json_get(cluster, "lacking_replicas"), kinds[i].key);
-        if (n > 0) {
-            (void)buf_addf(thing(a, CLI_YELLOW, "data"),
-                           "%.0f %s%s too few replicas: take no further node away\n", n,
-                           n == 1 ? kinds[i].one : kinds[i].key, n == 1 ? "" : " have");
-        }
     }
 }
 
@@ -162,7 +145,7 @@ void cli_view_attention(struct cli_view *v, const struct json *status)
     struct attention a = { .view = v, .lines = BUF_INIT(TEXT_MAX) };
 
     add_nodes(&a, status);
-    add_replicas(&a, json_get(status, "cluster"));
+    add_warnings(&a, json_get(status, "cluster"));
     add_schedules(&a, json_get(status, "cluster"));
     add_jobs(&a, status);
     add_warnings(&a, status);

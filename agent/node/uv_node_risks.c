@@ -1,5 +1,7 @@
 /* What puts the cluster at risk, for the Status and the metrics: missing nodes, items that are
  * short of replicas, and schedules whose runs are refused. */
+#include <stdio.h>
+
 #include "agent/node/uv_node_internal.h"
 
 enum { REFUSED_MAX = 100 }; /* schedules that are named; the count has them all */
@@ -8,10 +10,35 @@ static const char *const kinds[ROSTER_ITEMS] = {
     [ROSTER_RUNS] = "runs", [ROSTER_IMAGES] = "images"
 };
 
+static void lacking_write(const struct node *n, struct json_w *w)
+{
+    static const char *const one[ROSTER_ITEMS] = {
+        [ROSTER_RUNS] = "run", [ROSTER_IMAGES] = "image"
+    };
+    uint64_t lacking[ROSTER_ITEMS];
+    char text[128];
+
+    roster_lacking_in_cluster(n, lacking);
+    json_kv_obj(w, "lacking_replicas");
+    for (size_t i = 0; i < ROSTER_ITEMS; i++) {
+        json_kv_u64(w, kinds[i], lacking[i]);
+    }
+    json_w_end(w);
+    json_kv_arr(w, "warnings");
+    for (size_t i = 0; i < ROSTER_ITEMS; i++) {
+        if (lacking[i] != 0) {
+            (void)snprintf(
+                text, sizeof text, "%llu %s%s too few replicas: take no further node away",
+                (unsigned long long)lacking[i], one[i], lacking[i] == 1 ? " has" : "s have");
+            json_w_cstr(w, text);
+        }
+    }
+    json_w_end(w);
+}
+
 void node_risks_json(struct node *n, struct str wanted, struct json_w *w)
 {
     struct triggers_refused refused;
-    uint64_t lacking[ROSTER_ITEMS];
     size_t count = 0;
 
     json_kv_arr(w, "refused_schedules");
@@ -27,12 +54,7 @@ void node_risks_json(struct node *n, struct str wanted, struct json_w *w)
     json_w_end(w);
     json_kv_u64(w, "refused_schedules_count", count);
     if (wanted.n == 0) {
-        roster_lacking_in_cluster(n, lacking);
-        json_kv_obj(w, "lacking_replicas");
-        for (size_t i = 0; i < ROSTER_ITEMS; i++) {
-            json_kv_u64(w, kinds[i], lacking[i]);
-        }
-        json_w_end(w);
+        lacking_write(n, w);
     }
 }
 

@@ -491,11 +491,8 @@ void node_absent_status(struct node *n, const struct roster_absent *absent, stru
     json_w_begin(&w, out);
     json_kv_arr(&w, "nodes");
     json_w_obj(&w);
-    show(n, &w, &p,
-         !absent->is_missing ? "left"
-         : known != NULL     ? gossip_state_name(p.state)
-                             : "missing",
-         &m);
+    const bool has_died = known != NULL && known->state == GOSSIP_DEAD;
+    show(n, &w, &p, !absent->is_missing ? "left" : has_died ? "dead" : "missing", &m);
     json_kv_u64(&w, "age_seconds", absent->away_ms / 1000);
     if (absent->is_missing) {
         json_kv_u64(&w, "missing_seconds", absent->away_ms / 1000);

@@ -20,19 +20,34 @@ static bool fits(const struct route_request *request, const char *name,
     return route_could_take(request, &candidate);
 }
 
-const char *runs_absent_fit(const struct node *n, const struct route_request *request)
+static bool offer_fits(const struct node *n, const struct route_request *request, const char *name)
 {
     AUTO_MEM struct row_capability *offer = base_new(sizeof *offer, "a node's capabilities");
+
+    if (row_capability_parse(roster_offer(n, name), offer, NULL) != 0) {
+        return false;
+    }
+    const bool found = fits(request, name, offer);
+    row_capability_release(offer);
+    return found;
+}
+
+const char *runs_absent_fit(const struct node *n, const struct route_request *request)
+{
     struct roster_absent absent;
 
     for (size_t pos = 0; roster_next_absent(n, &pos, &absent);) {
-        if (row_capability_parse(roster_offer(n, absent.name), offer, NULL) != 0) {
-            continue;
-        }
-        const bool found = fits(request, absent.name, offer);
-        row_capability_release(offer);
-        if (found) {
+        if (offer_fits(n, request, absent.name)) {
             return absent.name;
+        }
+    }
+    /* A node that has just returned answers before it has said what it can offer. */
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        struct runs_peer peer = { .facts_len = 0 };
+        (void)runs_core_peer(n->runs->core, str_of(m->name), &peer);
+        if (m->alive && peer.facts_len == 0 && offer_fits(n, request, m->name)) {
+            return m->name;
         }
     }
     return NULL;

@@ -10,7 +10,7 @@ export const up = node => /alive|draining|starting/.test(node.state);
 
 // A kind names what it has, and what it lacks beside the others.
 export function kindsOf(nodes = []) {
-	const kinds = groups(nodes.filter(n => n.state !== 'left' || n.missing_seconds != null), n => n.class).map(all => {
+	const kinds = groups(nodes.filter(n => n.state !== 'left'), n => n.class).map(all => {
 		const {brand, capabilities = [], class: id} = all.find(up) ?? all[0], live = all.filter(up);
 		return {id, nodes: all.sort(by(n => n.name)),
 			brand: brand?.replace(/\((R|TM)\)| CPU| @.*| \S+-Core| Processor/g, '') || 'Unknown processor',

@@ -2,7 +2,7 @@
 import {action, bytes, capital, clock, count, curve, enc, get, h, hours, icon, kindsOf, learnAll, link, list,
 	maybe, meter, note, of, percent, quiet, range, section, send, short, span, spoken, sum, table, title, up, without}
 	from './kit.js';
-import {belongs, nodesUp, silence} from './overview.js';
+import {nodesUp, silence} from './overview.js';
 import {legend} from './savings.js';
 import {workersTable} from './workers.js';
 
@@ -46,7 +46,7 @@ export default async function (only) {
 		get('nodes'), maybe('history', 30), maybe('profiles?classes=true', 10),
 		maybe('runs?state=running&batch=any&limit=500', 4), maybe('members'), maybe('workers', 4),
 		only ? {} : maybe('advice', 30)]);
-	const nodes = answer.nodes.filter(belongs), live = field => sum(nodes.filter(up), n => n[field]);
+	const nodes = answer.nodes.filter(n => n.state !== 'left'), live = field => sum(nodes.filter(up), n => n[field]);
 	const kinds = kindsOf(nodes), learned = learnAll(profiles, kinds);
 	const suits = (job, id) => learned.get(job)?.on.some(c => c.best && c.class === id);
 	return () => [title(nodesUp(nodes), `${of(live('running'), live('slots'))} slots are busy. ${

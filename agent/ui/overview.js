@@ -25,12 +25,8 @@ async function failingJobs(status, runs) {
 	}));
 }
 
-// A node that has left after `agent leave` is not missed.
-export const belongs = node => node.state !== 'left' || node.missing_seconds != null;
-
 export function silence(node, members = []) {
-	const ms = members.find(m => m.name === node.name && m.state !== 'alive')?.state_ms
-		?? (node.missing_seconds && node.missing_seconds * 1000);
+	const ms = members.find(m => m.name === node.name && m.state !== 'alive')?.state_ms;
 	return ms == null ? 'does not answer' : `does not answer, since ${clock(now() - ms)}`;
 }
 
@@ -79,9 +75,8 @@ export default async function (_, q) {
 		get(`runs?state=${FAILED}&since=24h&limit=200`, 4), maybe('triggers', 4), maybe('jobs?limit=1000', 20)]);
 	const ended = states => history.buckets && sum(history.buckets, b => among(b, states));
 	const total = sum(Object.values(status.runs));
-	const nodes = status.nodes.filter(belongs), silent = nodes.filter(n => !up(n));
-	const lacking = Object.entries(status.cluster.lacking_replicas ?? {}).filter(([, n]) => n);
-	if (!silent[0] && !status.failures[0] && !status.cluster.refused_schedules_count
+	const nodes = status.nodes.filter(n => n.state !== 'left'), silent = nodes.filter(n => !up(n));
+	if (!silent[0] && !status.failures[0] && !triggers.some(t => t.problem)
 		&& Math.max(total, ended('succeeded') ?? 0) < (jobs[0] ? 1 : 3)) {
 		return firstSteps(status, total, jobs);
 	}
@@ -92,14 +87,12 @@ export default async function (_, q) {
 		const waiting = job => status.jobs.find(j => j.name === job.name)?.queued;
 		const things = [...silent.map(n => [`node ${n.name}`, 'warn', [h('b', n.name), ` ${silence(n, members)}`],
 			'Other nodes take over its runs.', h('a.button', {href: `#/nodes/${enc(n.name)}`}, 'Node')]),
-		...lacking.map(([kind, n]) => [`replicas ${kind}`, 'warn', `${count(n, kind.slice(0, -1))} with too few replicas`,
-			'Take no further node away until they have been copied.']),
 		...failing.map(thing => thing()),
 		...jobs.filter(j => j.queue_paused && waiting(j)).map(j => [`queue ${j.name}`, 'paused',
 			[h('b', j.name), ' is paused'], `Its queue holds ${count(waiting(j), 'run')}.`, queueButton(j)]),
 		...triggers.filter(t => t.problem).map(t => [`${t.job}/${t.name}`, 'warn',
 			[h('b', t.job), ` is not set off by ${t.name}`], t.problem]),
-		...status.warnings.map(w => [w, 'warn', capital(w)])];
+		...status.warnings.concat(status.cluster.warnings ?? []).map(w => [w, 'warn', capital(w)])];
 		const n = things.length, word = ['One', 'Two', 'Three', 'Four', 'Five'][n - 1] ?? n;
 		return [title(n ? `${word} ${n > 1 ? 'things need' : 'thing needs'} a look` : 'All is well', [
 			nodes[0] && `${nodesUp(nodes)}. `, `${count(status.runs.running, 'run')} in progress, `,

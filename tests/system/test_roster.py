@@ -36,7 +36,7 @@ def restart(node):
     node.start()
 
 
-def test_a_missing_node_is_named_until_it_is_removed(make_node):
+def test_a_missing_node_is_named_until_it_is_removed(make_node, image_tar):
     a, b = cluster(make_node, 2, node__labels="zone=east")
     wait_rows(a, "n0", "n1")
     assert a.http("DELETE", "/v1/nodes/n1").status == 409
@@ -50,13 +50,20 @@ def test_a_missing_node_is_named_until_it_is_removed(make_node):
     assert nodes["n1"]["state"] == "missing"
     assert nodes["n1"]["labels"] == {"zone": "east"} and not nodes["n1"]["replaced"]
     assert metric(a, 'agent_members{state="dead"}') == 1
+    assert b"node 'n1' is missing" in a.cli("nodes", "n1", check=False).stderr
+    a.cli("push", image_tar)
+    wait_for(lambda: "1 image has too few replicas" in head(a), every=0.2)
+    assert metric(a, 'agent_items_lacking_replicas{kind="images"}') == 1
     assert metric(a, 'agent_node_missing_seconds{node="n1"}') >= 0
     assert a.cli("nodes", "rm", "n1").stdout == b"n1 removed\n"
     assert set(listed(a, "/v1/status")) == {"n0"} and "n1" not in head(a)
     assert metric(a, 'agent_members{state="dead"}') == 0
 
+    wait_for(lambda: "replicas" not in head(a), every=0.2)
     b.start()
     wait_rows(a, "n1")
+    assert b.stop() == 0
+    wait_for(lambda: "n1 is missing" in head(a), every=0.2)
 
 
 def test_a_node_that_has_left_needs_no_look(make_node):

@@ -26,6 +26,7 @@ from conftest import AGENT, PREFIX, Node, wait_for, wait_until
 import faults
 import lab_image
 import members
+import test_roster as roster
 import test_tags as tags
 from faults import output, shell, trigger
 from small_runs import LIMIT, Runs
@@ -473,6 +474,18 @@ def test_a_field_that_the_previous_release_ignores_waits_for_the_upgrade(make_no
     old.start()
     for request in requests:
         wait_for(lambda: new.http(*request).status in (201, 202))
+
+
+def test_a_node_of_the_previous_release_is_missed(make_node):
+    new = make_node(node__name="new")
+    old = make_node(start=False, node__name="old", node__labels="zone=west",
+                    gossip__join=new.settings["gossip.listen"])
+    old.binary = str(PREVIOUS)
+    old.start()
+    wait_for(lambda: roster.roster(new).get("old") == {"state": "serving", "zone": "west"}, 30)
+    old.kill()
+    roster.restart(new)
+    assert "old is missing" in roster.head(new)
 
 
 def test_tags_in_a_mixed_cluster_and_after_the_upgrade(make_node):

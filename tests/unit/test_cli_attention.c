@@ -42,13 +42,12 @@ TEST(what_an_operator_asked_for_needs_no_look)
 
 TEST(what_puts_data_or_schedules_at_risk_needs_a_look)
 {
-    status_says("{'nodes':[{'name':'a','state':'left','missing_seconds':0}],'cluster':{"
-                "'lacking_replicas':{'runs':12,'images':1},'refused_schedules_count':3,"
+    status_says("{'nodes':[{'name':'a','state':'missing'}],'cluster':{"
+                "'warnings':['2 runs have too few replicas'],'refused_schedules_count':3,"
                 "'refused_schedules':[{'job':'j','schedule':'s','detail':'no image'}]}}",
-                "5 things need a look\n"
+                "4 things need a look\n"
                 "node     a is missing: start it, or agent nodes rm a\n"
-                "data     12 runs have too few replicas: take no further node away\n"
-                "data     1 image has too few replicas: take no further node away\n"
+                "warning  2 runs have too few replicas\n"
                 "job      j is not started by its schedule s: no image\n"
                 "job      and 2 more: agent trigger ls\n\n");
 }

@@ -95,6 +95,73 @@ TEST(a_missing_node_is_forgotten_a_day_after_the_repair)
     virtual_cluster_stop();
 }
 
+static void on_waiting(void *arg, const struct answer_error *error, const struct run *run,
+                       bool replayed)
+{
+    virtual_check(error == NULL, "no run: %s", error != NULL ? error->detail : "");
+    if (error == NULL) {
+        *(struct run *)arg = *run;
+    }
+}
+
+static void submit_for_n1(struct run *ret)
+{
+    const struct runs_submit_args submit = {
+        .document = STR("{\"image\":\"" VIRTUAL_IMAGE
+                        "\",\"command\":[\"/job\"],\"require\":[\"node.name=n1\"]}"),
+        .trigger = RUN_TRIGGER_API,
+    };
+    struct virtual_host *was = virtual_be(&virtual_hosts[0]);
+
+    runs_submit(virtual_hosts[0].node, &submit, on_waiting, ret);
+    (void)virtual_be(was);
+    pass_seconds(60);
+}
+
+static enum run_state state_now(struct run *run)
+{
+    struct virtual_host *was = virtual_be(&virtual_hosts[0]);
+
+    runs_get_anywhere(virtual_hosts[0].node, run->id, on_waiting, run);
+    (void)virtual_be(was);
+    pass_seconds(1);
+    return (enum run_state)run->state;
+}
+
+static void on_removed(void *arg, const struct answer_error *error, struct str text)
+{
+    virtual_check(error == NULL, "the node is not removed");
+}
+
+TEST(a_run_waits_for_its_only_node_until_that_returns_or_is_removed)
+{
+    static struct run run;
+
+    begin(2);
+    virtual_node_kill(&virtual_hosts[1], true);
+    pass_seconds(10);
+    virtual_node_kill(&virtual_hosts[0], false); /* it forgets what n1 has told */
+    pass_seconds(1);
+    start_nodes(0, 1);
+    pass_seconds(5);
+    submit_for_n1(&run);
+    assert_int_equal(state_now(&run), RUN_QUEUED);
+    start_nodes(1, 2);
+    pass_seconds(20);
+    assert_int_equal(state_now(&run), RUN_SUCCEEDED);
+
+    virtual_node_kill(&virtual_hosts[1], true);
+    pass_seconds(10);
+    submit_for_n1(&run);
+    struct virtual_host *was = virtual_be(&virtual_hosts[0]);
+    roster_remove(virtual_hosts[0].node, STR("n1"), on_removed, NULL);
+    (void)virtual_be(was);
+    pass_seconds(10);
+    assert_int_equal(state_now(&run), RUN_FAILED);
+    assert_int_equal(run.reason, RUN_REASON_NO_MATCH);
+    virtual_cluster_stop();
+}
+
 /* ---- keys ---- */
 
 static void on_accepted(void *arg, const struct answer_error *error, const struct run *run,
