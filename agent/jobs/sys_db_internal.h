@@ -304,9 +304,8 @@ int job_db_outbox_import(struct job_db *db, const char *dir);
 
 /* --- sys_db_job.c --- */
 
-int job_db_put_job(struct job_db *db, const char *name, struct str document, uint32_t if_match,
-                   int64_t now_us, bool *ret_created, bool *ret_changed, struct job **ret);
-/* A revision as another node numbered it: it is the newest here from then on. */
+int job_db_last_revision(struct job_db *db, struct str name, uint32_t *ret);
+/* A revision as the shared table has it: it is the newest here from then on. */
 struct job_db_version {
     uint32_t revision;
     int64_t created_us, updated_us;
@@ -316,7 +315,7 @@ int job_db_take_job(struct job_db *db, struct str key, const struct job_db_versi
 int job_db_get_job(struct job_db *db, struct str name, uint32_t revision, struct job **ret);
 int job_db_list_jobs(struct job_db *db, struct str after, size_t limit, struct job **jobs,
                      size_t *ret_n, bool *ret_more);
-int job_db_delete_job(struct job_db *db, struct str name, uint32_t if_match);
+int job_db_delete_job(struct job_db *db, struct str name);
 int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention *keep,
                   struct job_store_gone *gone, size_t limit, size_t *ret_n, bool *ret_more);
 int job_db_stats(struct job_db *db, struct str wanted, size_t jobs_max,

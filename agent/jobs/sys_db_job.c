@@ -105,35 +105,15 @@ static int same_document(struct job_db *db, struct str name, struct str document
     return sys_sqlite_end(&u);
 }
 
-int job_db_put_job(struct job_db *db, const char *name, struct str document, uint32_t if_match,
-                   int64_t now_us, bool *ret_created, bool *ret_changed, struct job **ret)
+int job_db_last_revision(struct job_db *db, struct str name, uint32_t *ret)
 {
-    struct str key = str_of(name);
     struct job_head h;
-    bool same = false;
-    int r = head_get(db, key, &h);
+    const int r = head_get(db, name, &h);
 
-    r = r != 0 ? r : same_document(db, key, document, &same);
-    if (r != 0) {
-        return r;
+    if (r == 0) {
+        *ret = (uint32_t)h.revision;
     }
-    bool exists = h.known && !h.deleted;
-    if (if_match != 0 && (!exists || h.revision != if_match)) {
-        return -EAGAIN;
-    }
-    *ret_created = !exists;
-    *ret_changed = !same;
-    if (!same) {
-        if (h.revision >= INT32_MAX) {
-            return -ERANGE;
-        }
-        h.created_us = exists ? h.created_us : now_us;
-        h.updated_us = now_us;
-        h.revision++;
-        r = job_put(db, key, &h);
-        r = r != 0 ? r : revision_put(db, key, &h, document);
-    }
-    return r != 0 ? r : job_db_get_job(db, key, 0, ret);
+    return r;
 }
 
 int job_db_take_job(struct job_db *db, struct str key, const struct job_db_version *v,
@@ -195,16 +175,13 @@ int job_db_list_jobs(struct job_db *db, struct str after, size_t limit, struct j
     return end != 0 ? end : r;
 }
 
-int job_db_delete_job(struct job_db *db, struct str name, uint32_t if_match)
+int job_db_delete_job(struct job_db *db, struct str name)
 {
     struct job_head h;
     int r = head_get(db, name, &h);
 
     if (r != 0 || !h.known || h.deleted) {
         return r != 0 ? r : -ENOENT;
-    }
-    if (if_match != 0 && h.revision != if_match) {
-        return -EAGAIN;
     }
     job_db_add_total(db, JOB_DB_JOBS, -1);
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_JOB_DELETE);

@@ -238,12 +238,13 @@ int job_store_claim(struct job_store *s, struct scope *scope, struct str key,
  */
 typedef void job_store_job_fn(void *arg, int status, const struct job *job, bool created,
                               bool changed);
-/* if_match: 0, or the revision that must be current, else -EAGAIN. An equal
- * document keeps its revision. Revisions of one name only ever grow, across deletion too. */
-int job_store_put_job(struct job_store *s, struct scope *scope, const struct job *job,
-                      uint32_t if_match, int64_t now_us, job_store_job_fn *fn, void *arg);
-/* The same for a document that another node has applied: it keeps its revision and times, and is
- * the newest here, whatever was. */
+/* The revision that a job of this name has or last had here; 0: none. It is answered after all
+ * earlier writes, and with -ENOSPC when the store takes no new work. */
+typedef void job_store_revision_fn(void *arg, int status, uint32_t revision);
+int job_store_last_revision(struct job_store *s, struct scope *scope, struct str name,
+                            job_store_revision_fn *fn, void *arg);
+/* A document of the shared table: it keeps its revision and times, and is the newest here, whatever
+ * was. */
 int job_store_take_job(struct job_store *s, struct scope *scope, const struct job *job,
                        job_store_job_fn *fn, void *arg);
 /* revision 0: the newest. -ENOENT. A job's last JOB_STORE_REVISIONS stay readable by number; older
@@ -255,9 +256,9 @@ typedef void job_store_jobs_fn(void *arg, int status, const struct job *const *j
                                bool more);
 int job_store_list_jobs(struct job_store *s, struct scope *scope, struct str after, size_t limit,
                         job_store_jobs_fn *fn, void *arg);
-/* Its runs go on. -ENOENT; -EAGAIN: not this revision (if_match 0: any). */
+/* Its runs go on. -ENOENT. */
 int job_store_delete_job(struct job_store *s, struct scope *scope, struct str name,
-                         uint32_t if_match, job_store_done_fn *fn, void *arg);
+                         job_store_done_fn *fn, void *arg);
 
 /* -- housekeeping -- */
 

@@ -385,10 +385,14 @@ int job_store_load_unfinished(struct job_store *s, struct scope *scope, job_stor
 
 /* --- jobs --- */
 
-static int put_job_work(struct job_db *db, struct store_request *q)
+static int last_revision_work(struct job_db *db, struct store_request *q)
 {
-    return job_db_put_job(db, q->name, buf_str(&q->text), q->revision, q->now_us, &q->created,
-                          &q->changed, &q->job);
+    return job_db_last_revision(db, name_of(q), &q->revision);
+}
+
+static void revision_done(struct job_store *s, struct store_request *q)
+{
+    q->fn.revision(q->arg, q->status, q->status == 0 ? q->revision : 0);
 }
 
 static void job_done(struct job_store *s, struct store_request *q)
@@ -398,20 +402,16 @@ static void job_done(struct job_store *s, struct store_request *q)
     q->fn.job(q->arg, q->status, ok ? q->job : NULL, ok && q->created, ok && q->changed);
 }
 
-int job_store_put_job(struct job_store *s, struct scope *scope, const struct job *job,
-                      uint32_t if_match, int64_t now_us, job_store_job_fn *fn, void *arg)
+int job_store_last_revision(struct job_store *s, struct scope *scope, struct str name,
+                            job_store_revision_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(scope, put_job_work, job_done, arg);
+    struct store_request *q = job_store_request_new(scope, last_revision_work, revision_done, arg);
 
     if (q == NULL) {
         return -ENOMEM;
     }
-    REQUIRE(job->name[0] != '\0');
-    set_name(q, str_of(job->name));
-    job_to_text(job, &q->text);
-    q->revision = if_match;
-    q->now_us = now_us;
-    q->fn.job = fn;
+    set_name(q, name.n <= JOB_NAME_MAX ? name : STR(""));
+    q->fn.revision = fn;
     q->takes_work = true;
     return send_write(s, q);
 }
@@ -488,11 +488,11 @@ int job_store_list_jobs(struct job_store *s, struct scope *scope, struct str aft
 
 static int delete_job_work(struct job_db *db, struct store_request *q)
 {
-    return job_db_delete_job(db, name_of(q), q->revision);
+    return job_db_delete_job(db, name_of(q));
 }
 
 int job_store_delete_job(struct job_store *s, struct scope *scope, struct str name,
-                         uint32_t if_match, job_store_done_fn *fn, void *arg)
+                         job_store_done_fn *fn, void *arg)
 {
     struct store_request *q = job_store_request_new(scope, delete_job_work, simple_done, arg);
 
@@ -500,7 +500,6 @@ int job_store_delete_job(struct job_store *s, struct scope *scope, struct str na
         return -ENOMEM;
     }
     set_name(q, name.n <= JOB_NAME_MAX ? name : STR(""));
-    q->revision = if_match;
     q->fn.done = fn;
     return send_write(s, q);
 }

@@ -5,11 +5,33 @@
 #include "agent/cluster/rows.h"
 #include "agent/node/node.h"
 
-extern const struct node_part jobs_part;         /* uv_node_jobs.c */
+extern const struct node_part jobs_part;         /* uv_node_follow.c */
 extern const struct node_part status_part;       /* uv_node_status.c, uv_node_told.c */
 extern const struct node_part node_success_part; /* uv_node_success.c */
 
 struct status;
+
+struct jobs {
+    bool writing; /* this node is changing a job's row, and tells the store itself */
+    bool again_due;
+    struct scope_timer again; /* after the store has failed */
+    struct import *import;    /* NULL: none is under way */
+};
+
+/* -- uv_node_jobs.c -- */
+/* As table_write(). The store is not told. */
+int node_job_write_row(struct node *n, const struct job *job, table_done_fn *done, void *arg,
+                       struct err *e);
+
+/* -- uv_node_follow.c -- */
+/* Tell the parts and the feed, when the store has the change. */
+void node_job_in_force(struct node *n, const struct job *job, bool here, bool changed);
+void node_job_deleted(struct node *n, const char *name, uint32_t revision);
+/* The store has refused a change with this status: it is brought up to date later. */
+void node_follow_again(struct node *n, int status);
+
+/* -- uv_node_import.c -- */
+void node_import_start(struct node *n, void (*done)(void *node));
 
 /* -- uv_node_success.c -- */
 void node_success_metrics(const struct node *n, struct buf *out);

@@ -162,11 +162,14 @@ static int get_life(struct table_db *db, const char *name, int64_t *ret)
 int table_db_life(struct table_db *db, struct table_db_life *ret)
 {
     int64_t alone = 0;
+    int64_t has_documents = 0;
     int rc = get_life(db, "alive_ms", &ret->alive_ms);
 
     rc = rc != 0 ? rc : get_life(db, "created_ms", &ret->created_ms);
     rc = rc != 0 ? rc : get_life(db, "alone", &alone);
+    rc = rc != 0 ? rc : get_life(db, "has_documents", &has_documents);
     ret->alone = alone != 0;
+    ret->has_documents = has_documents != 0;
     if (rc == 0 && ret->alive_ms == 0 && ret->created_ms == 0) {
         struct sys_sqlite_use u = sys_sqlite_use(&db->db, ST_STREAMS);
         ret->is_empty = !sys_sqlite_row(&u);
@@ -250,6 +253,9 @@ int table_db_apply(struct table_db *db, const struct table_record *const *record
     if (rc == 0 && life != NULL && life->alive_ms != 0) {
         rc = put_life(db, "alive_ms", life->alive_ms);
         rc = rc != 0 ? rc : put_life(db, "alone", life->alone);
+    }
+    if (rc == 0 && life != NULL && life->has_documents) {
+        rc = put_life(db, "has_documents", 1);
     }
     rc = rc != 0 ? rc : sys_sqlite_exec(&db->db, "COMMIT");
     if (rc != 0 && sqlite3_get_autocommit(db->db.c) == 0) {

@@ -23,6 +23,7 @@ struct table_db_life {
     int64_t alive_ms;   /* Unix time when it last knew the cluster; 0: never */
     int64_t created_ms; /* when the file began; with alive_ms, the cluster's table. 0: long ago */
     bool alone;         /* it had no other member at alive_ms */
+    bool has_documents; /* table_has_documents(); once written, it stays */
     bool is_empty;      /* read only: nothing was ever written */
 };
 

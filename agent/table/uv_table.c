@@ -141,6 +141,7 @@ static void batch_done(void *arg)
         return;
     }
     s->commits++;
+    s->documents_due = s->documents_due && !b.life.has_documents;
     s->created_ms = 0;
     for (size_t i = 0; i < b.len; i++) {
         struct list *first = s->kept.next;
@@ -176,7 +177,7 @@ static struct table_db_life life_now(const struct table_shell *s)
 static void begin_batch(struct table_shell *s)
 {
     if (s->db == NULL || s->writing || loop_timer_active(&s->retry) ||
-        (list_empty(&s->kept) && !s->life_due)) {
+        (list_empty(&s->kept) && !s->life_due && !s->documents_due)) {
         return;
     }
     s->batch =
@@ -193,6 +194,7 @@ static void begin_batch(struct table_shell *s)
         s->batch->seq = k->seq;
     }
     s->batch->life = life_now(s);
+    s->batch->life.has_documents = s->documents_due;
     s->life_due = false;
     s->writing = true;
     SCOPE_WORK(&s->batch, batch_work, batch_done, s);
@@ -590,6 +592,7 @@ static int make_core(struct table_shell *s, const struct table_options *opt,
                                 .tombstone_ms = opt->tombstone_ms,
                                 .bytes_per_s = opt->bytes_per_s };
 
+    s->has_documents = life->has_documents;
     s->was_alone = life->alive_ms == 0 || life->alone;
     if (is_new && life->created_ms == 0) {
         cfg.absent_ms = UINT64_MAX;
@@ -678,6 +681,17 @@ int table_start(const struct table_options *opt, struct table_shell **ret, struc
     loop_timer_start(&s->life, 1000, TABLE_LIFE_MS);
     *ret = s;
     return 0;
+}
+
+bool table_has_documents(const struct table_shell *s)
+{
+    return s->has_documents;
+}
+
+void table_set_has_documents(struct table_shell *s)
+{
+    s->has_documents = s->documents_due = true;
+    begin_batch(s);
 }
 
 void table_close(struct table_shell *s, void (*on_closed)(void *arg), void *arg)

@@ -47,6 +47,11 @@ void table_set_send(struct table_shell *s, table_send_fn *send, void *arg);
 const struct table *table_core(const struct table_shell *s);
 void table_reload(struct table_shell *s, uint64_t tombstone_ms, uint64_t bytes_per_s);
 
+/* Does this table.db have all job documents, so that no other file has one that it lacks? Setting
+ * that becomes durable with the writes before it. */
+bool table_has_documents(const struct table_shell *s);
+void table_set_has_documents(struct table_shell *s);
+
 /* A write of this node's own row; memory only (per-origin rows also go to disk, soon). Errors as
  * table_put_node(); -ECANCELED: closing. */
 int table_write_node(struct table_shell *s, unsigned type, struct str key, struct str value,

@@ -73,7 +73,9 @@ struct table_shell {
     bool clock_is_off; /* and it was said */
     struct list later;
     bool closing, had_peer;
-    bool was_alone; /* at the start: never in a cluster, or the only member of it */
+    bool has_documents;
+    bool documents_due; /* has_documents is not on the disk yet */
+    bool was_alone;     /* at the start: never in a cluster, or the only member of it */
 
     struct list kept; /* not durable yet */
     size_t kept_len;

@@ -61,13 +61,87 @@ def make_cluster(tmp_path):
         yield make
 
 
-def test_a_node_that_was_away_for_weeks_revives_nothing(make_cluster):
+def as_of_0_3(node):
+    """That release did not note that its table has all documents."""
+    with table_of(node) as db:
+        assert db.execute("DELETE FROM life WHERE name = 'has_documents'").rowcount == 1
+
+
+def lose_rows(node, *jobs):
+    with table_of(node) as db:
+        for job in jobs:
+            assert db.execute("DELETE FROM row WHERE key = ?", [job.encode()]).rowcount == 1
+
+
+def command_of(node, job, revision=""):
+    r = node.http("GET", f"/v1/jobs/{job}" + (revision and f"?revision={revision}"))
+    return r.json()["command"][-1] if r.status == 200 else r.status
+
+
+@contextlib.contextmanager
+def set_back(node, name):
+    """The database is afterwards as it was before: a crash came before its writes were durable."""
+    assert node.stop() == 0
+    before = {path: path.read_bytes() for path in (node.data / "db").glob(name + "*")}
+    yield node.start()
+    assert node.stop() == 0
+    for path in (node.data / "db").glob(name + "*"):
+        if path in before:
+            path.write_bytes(before[path])
+        else:
+            path.unlink()
+
+
+@pytest.mark.parametrize("behind", ["agent.db", "table.db"])
+def test_after_a_crash_the_table_says_which_documents_exist(node, behind):
+    for name in "deleted", "changed", "given-up":
+        faults.put_job(node, name, shell("first"))
+    with set_back(node, behind):
+        node.cli("jobs", "rm", "deleted")
+        for name in "changed", "added":
+            faults.put_job(node, name, shell("second"))
+    lose_rows(node, "given-up")  # as a node does that was away for weeks: no tombstone
+    node.start()
+    expected = {"agent.db": [404, "second", "second", 404],
+                "table.db": ["first", "first", 404, 404]}[behind]
+    wait_until("the store has followed the table", lambda: expected == [
+        command_of(node, name) for name in ("deleted", "changed", "added", "given-up")])
+    assert command_of(node, "changed", "1") == "first"
+    assert b"given-up" not in node.cli("table", "-t", "job", "-q").stdout
+
+
+def test_documents_that_0_3_had_only_in_its_store_move_to_the_table(node):
+    faults.put_job(node, "changed", shell("first"))
+    with set_back(node, "table.db"):
+        for name in "changed", "added":
+            faults.put_job(node, name, shell("second"))
+    as_of_0_3(node)
+    node.start()
+    wait_until("the table has them", lambda: {"changed": 2, "added": 1} == {
+        row["key"]: row["value"]["revision"]
+        for row in node.http("GET", "/v1/table?type=job").json()["rows"]})
+    lose_rows(node, "added")  # it is moved only once
+    node.start()
+    wait_until("the job is gone", lambda: names(node, "jobs") == ["changed"])
+    assert [command_of(node, "changed", r) for r in ("1", "2")] == ["first", "second"]
+
+
+@pytest.mark.parametrize("upgraded", [False, True])
+def test_a_node_that_was_away_for_weeks_revives_nothing(make_cluster, upgraded):
     c = make_cluster("alpha", "away")
     alpha, away = c
     for name in "kept", "retired":
         faults.put_job(alpha, name, shell("true"))
         alpha.cli("secret", "set", name, stdin=b"value")
     set_life(away, 60, 30)
+    if upgraded:  # with a document that only the store has
+        as_of_0_3(away)
+        with contextlib.closing(sqlite3.connect(away.data / "db/agent.db")) as store, store:
+            store.execute("INSERT INTO job(name, revision, created, updated, deleted)"
+                          " VALUES ('unsent', 1, 1, 1, 0)")
+            store.execute("INSERT INTO job_revision(name, revision, created, document) SELECT"
+                          " 'unsent', 1, 1, replace(document, 'kept', 'unsent')"
+                          " FROM job_revision WHERE name = 'kept'")
     alpha.cli("jobs", "rm", "retired")
     alpha.cli("secret", "rm", "retired")
     set_life(alpha, 60, 0)
@@ -78,11 +152,12 @@ def test_a_node_that_was_away_for_weeks_revives_nothing(make_cluster):
         store.execute("BEGIN IMMEDIATE")  # a slow disk: the job's deletion waits
         alpha.start()
         wait_settled(away)
-        time.sleep(0.6)  # the node compares its store with its table meanwhile, if it may
+        time.sleep(0.6)  # the node imports its store's documents meanwhile, if it may
     faults.put_job(away, "later", shell("true"))  # what it revived would arrive before this
     for node in c:
         wait_until("only what was not deleted is there", lambda: (
-            names(node, "jobs"), names(node, "secrets")) == (["kept", "later"], ["kept"]))
+            names(node, "jobs"), names(node, "secrets")) ==
+            (["kept", "later"] + ["unsent"] * upgraded, ["kept"]))
     assert "job 'retired' is at revision" not in alpha.log().split("job 'retired' is deleted")[1]
 
 

@@ -122,11 +122,13 @@ def test_a_lost_table_brings_nothing_back(make_node):
 
 
 def test_jobs_that_cannot_be_read_at_the_start_are_told_later(node):
-    """As when the disk fails a read just then, and a cut came between the store and the table."""
+    """As when the disk fails a read just then, and release 0.3.0 was cut off between its writes of
+    the store and the table."""
     put_job(node, "kept", JOB)
     node.stop()
     with sqlite3.connect(node.data / "db/table.db") as db:
         assert db.execute("DELETE FROM row WHERE key = CAST('kept' AS BLOB)").rowcount == 1
+        assert db.execute("DELETE FROM life WHERE name = 'has_documents'").rowcount == 1
 
     def rename(old, new):
         with sqlite3.connect(node.data / "db/agent.db", timeout=10) as db:

@@ -188,31 +188,41 @@ TEST(unfinished_runs_are_loaded_in_pieces)
 
 /* --- jobs --- */
 
-static int put_job(struct fixture *f, const char *name, const char *text, uint32_t if_match)
+static uint32_t last_revision;
+
+static void on_revision(void *arg, int status, uint32_t revision)
+{
+    last_revision = revision;
+    on_done(arg, status);
+}
+
+/* As a node does it. revision 0: the next one. */
+static int put_job(struct fixture *f, const char *name, const char *text, uint32_t revision)
 {
     struct job *j = job_of(name, text);
 
-    assert_int_equal(job_store_put_job(f->s, NULL, j, if_match, T0, on_job, f), 0);
+    assert_int_equal(job_store_last_revision(f->s, NULL, str_of(name), on_revision, f), 0);
+    await(f, 1);
+    j->revision = revision != 0 ? revision : last_revision + 1;
+    j->created_us = j->updated_us = T0;
+    assert_int_equal(job_store_take_job(f->s, NULL, j, on_job, f), 0);
     job_free(j);
     await(f, 1);
     return f->status;
 }
 
-TEST(revisions_grow_only_on_change)
+TEST(revisions_stay_and_outlive_a_deletion)
 {
     struct fixture *f = make();
 
-    assert_int_equal(put_job(f, "enc", "{\"image\":\"a:1\"}", 1), -EAGAIN);
     assert_int_equal(put_job(f, "enc", "{\"image\":\"a:1\"}", 0), 0);
     assert_true(f->created && f->changed);
     assert_int_equal(f->job->revision, 1);
     assert_int_equal(put_job(f, "enc", "{ \"image\" : \"a:1\", \"priority\": 0 }", 1), 0);
     assert_false(f->created || f->changed);
-    assert_int_equal(f->job->revision, 1);
-    assert_int_equal(put_job(f, "enc", "{\"image\":\"a:2\"}", 1), 0);
+    assert_int_equal(put_job(f, "enc", "{\"image\":\"a:2\"}", 0), 0);
     assert_true(!f->created && f->changed);
     assert_int_equal(f->job->revision, 2);
-    assert_int_equal(put_job(f, "enc", "{\"image\":\"a:3\"}", 1), -EAGAIN);
     (void)job_store_get_job(f->s, NULL, STR("enc"), 1, on_job, f);
     await(f, 1);
     assert_string_equal(f->job->image, "a:1");
@@ -220,13 +230,10 @@ TEST(revisions_grow_only_on_change)
     await(f, 1);
     assert_string_equal(f->job->image, "a:2");
     assert_int_equal(f->job->created_us, T0);
-    (void)job_store_delete_job(f->s, NULL, STR("enc"), 1, on_done, f);
-    await(f, 1);
-    assert_int_equal(f->status, -EAGAIN);
-    (void)job_store_delete_job(f->s, NULL, STR("enc"), 2, on_done, f);
+    (void)job_store_delete_job(f->s, NULL, STR("enc"), on_done, f);
     await(f, 1);
     assert_int_equal(f->status, 0);
-    (void)job_store_delete_job(f->s, NULL, STR("enc"), 0, on_done, f);
+    (void)job_store_delete_job(f->s, NULL, STR("enc"), on_done, f);
     await(f, 1);
     assert_int_equal(f->status, -ENOENT);
     (void)job_store_get_job(f->s, NULL, STR("enc"), 0, on_job, f);
@@ -299,7 +306,7 @@ TEST(runs_know_their_document)
     job_make_run(f->job, ulid_next(&f->gen, 1700000000000, 5), T0, &r);
     assert_int_equal(accept_run(f, &r, ""), 0);
     assert_int_equal(put_job(f, "enc", "{\"image\":\"a:2\",\"command\":[\"two\"]}", 0), 0);
-    (void)job_store_delete_job(f->s, NULL, STR("enc"), 0, on_done, f);
+    (void)job_store_delete_job(f->s, NULL, STR("enc"), on_done, f);
     await(f, 1);
     /* Kept as long as the run is. */
     keep(f, 1000, 0, 0);

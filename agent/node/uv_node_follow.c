@@ -1,0 +1,191 @@
+/*
+ * The store follows the shared table's job documents, and never the other way round.
+ *
+ * Each change of a row is passed on to the store. At the start, and after the store has failed, the
+ * store drops the documents that the table lacks and takes all that the table has.
+ */
+#include <errno.h>
+
+#include "agent/base/uv_feed.h"
+#include "agent/node/uv_node_internal.h"
+#include "common/mem.h"
+
+enum { PAGE_JOBS = 256, AGAIN_MS = 2000 };
+
+/* ---- telling the parts ---- */
+
+void node_job_in_force(struct node *n, const struct job *job, bool here, bool changed)
+{
+    const struct job_news news = { .job = job, .here = here, .changed = changed };
+
+    BASE_TELL(n, job, n, &news);
+    if (changed) {
+        feed_job(n, "applied", job->name, job->revision);
+        log_info("job '%s' is at revision %u", job->name, job->revision);
+    }
+}
+
+void node_job_deleted(struct node *n, const char *name, uint32_t revision)
+{
+    BASE_TELL(n, job_gone, n, name);
+    telemetry_forget_job(n->metrics, name);
+    feed_job(n, "deleted", name, revision);
+    log_info("job '%s' is deleted", name);
+}
+
+/* ---- one row ---- */
+
+static void follow_all(void *arg);
+
+void node_follow_again(struct node *n, int status)
+{
+    if (status == -ECANCELED || n->closing || n->jobs->again_due) {
+        return;
+    }
+    if (base_may_warn(n)) {
+        log_error("this node's store lacks changes of job documents: %s; trying again",
+                  err_name(status));
+    }
+    n->jobs->again_due = true;
+    scope_timer_start(&n->scope, &n->jobs->again, AGAIN_MS, 0, follow_all, n);
+}
+
+/* The table closes before the store has given its last answers. */
+static void applied(const struct node *n)
+{
+    if (n->table != NULL) {
+        table_apply_end(n->table);
+    }
+}
+
+static void on_taken(void *arg, int status, const struct job *job, bool created, bool changed)
+{
+    struct node *n = arg;
+
+    if (status != 0) {
+        node_follow_again(n, status);
+    } else if (changed) {
+        node_job_in_force(n, job, false, true);
+    }
+    applied(n);
+}
+
+static void take(struct node *n, const struct table_row_view *row)
+{
+    struct job *job = NULL;
+    struct err e = { .code = 0 };
+
+    if (row_job_parse(row->key, row->value, &job, &e) != 0) {
+        log_warn("a job's row from '%.*s' makes no sense: %s", STR_ARG(row->writer), err_text(&e));
+        return;
+    }
+    table_apply_begin(n->table);
+    base_asked(job_store_take_job(n->store, &n->scope, job, on_taken, n));
+    job_free(job);
+}
+
+struct dropping {
+    struct node *node;
+    char name[RUN_JOB_CAP];
+};
+
+static void on_dropped(void *arg, int status)
+{
+    struct dropping *x = arg;
+
+    if (status == 0) {
+        node_job_deleted(x->node, x->name, 0);
+    } else if (status != -ENOENT) {
+        node_follow_again(x->node, status);
+    }
+    applied(x->node);
+    (void)scope_end(scope_of(x));
+}
+
+static void drop(struct node *n, struct str name)
+{
+    struct dropping *x = base_open(&n->scope, sizeof *x, NULL);
+
+    x->node = n;
+    (void)str_copy(x->name, sizeof x->name, name);
+    table_apply_begin(n->table);
+    base_asked(job_store_delete_job(n->store, scope_of(x), name, on_dropped, x));
+}
+
+static void row_came(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+{
+    struct node *n = arg;
+    const struct table_row_view *which = row != NULL ? row : old;
+
+    if (which == NULL || n->jobs->writing || !job_name_ok(which->key)) {
+        return;
+    }
+    if (row != NULL) {
+        take(n, row);
+    } else {
+        drop(n, old->key);
+    }
+}
+
+/* ---- all rows ---- */
+
+static void on_page(void *arg, int status, const struct job *const *jobs, size_t len, bool more)
+{
+    struct table_walk walk = { .type = TABLE_JOB };
+    struct table_row_view row;
+    struct node *n = arg;
+
+    if (status != 0) {
+        node_follow_again(n, status);
+        return;
+    }
+    for (size_t i = 0; i < len; i++) {
+        const struct str name = str_of(jobs[i]->name);
+        int64_t deleted_ms = 0;
+        if (!table_get(table_core(n->table), TABLE_JOB, STR(""), name, NULL) &&
+            (table_has_documents(n->table) ||
+             table_deleted(table_core(n->table), TABLE_JOB, STR(""), name, &deleted_ms))) {
+            drop(n, name);
+        }
+    }
+    if (more && len != 0) {
+        base_asked(job_store_list_jobs(n->store, &n->scope, str_of(jobs[len - 1]->name), PAGE_JOBS,
+                                       on_page, n));
+        return;
+    }
+    while (table_next(table_core(n->table), &walk, &row)) {
+        if (job_name_ok(row.key)) {
+            take(n, &row);
+        }
+    }
+}
+
+static void follow_all(void *arg)
+{
+    struct node *n = arg;
+
+    n->jobs->again_due = false;
+    if (n->jobs->import == NULL) { /* else the end of the import does it */
+        base_asked(job_store_list_jobs(n->store, &n->scope, STR(""), PAGE_JOBS, on_page, n));
+    }
+}
+
+/* ---- the part ---- */
+
+static int start(struct node *n, struct err *e)
+{
+    n->jobs = base_new(sizeof *n->jobs, "the jobs");
+    if (table_has_documents(n->table)) {
+        follow_all(n);
+    } else {
+        node_import_start(n, follow_all);
+    }
+    return table_watch(n->table, &n->scope, TABLE_JOB, row_came, n);
+}
+
+static void release(struct node *n)
+{
+    n->jobs = mem_free(n->jobs);
+}
+
+const struct node_part jobs_part = { .start = start, .release = release };
