@@ -281,6 +281,11 @@ def replicated_both_ways(c, old, new):
         wait_for(kept, 10, 0)
 
 
+def assert_keys_hold(c, keyed):
+    for node in c:
+        assert {key: trigger(node, "work", b"x", key=key) for key in keyed} == keyed
+
+
 def take_over(c, dead, heirs):
     """The node dies with runs of its own that wait; the others end them."""
     faults.put_job(c[dead], "slow", shell("cat; sleep 0.3", retries={"max": 5, "delay": "0s"}))
@@ -302,6 +307,7 @@ def test_a_rolling_upgrade_under_load(old_cluster, image_tar):
     versions = {n: schema(c[n]) for n in NAMES}
     faults.put_job(c["alpha"], "work", shell("cat; sleep 0.1", retries={"max": 5, "delay": "0s"}))
     wait_for(lambda: all(n.http("GET", "/v1/jobs/work").status == 200 for n in c), 10)
+    keyed = {f"old {i}": trigger(c[NAMES[i % 3]], "work", b"x", key=f"old {i}") for i in range(12)}
     seconds = 15
     runs = long_runs(c, seconds)
     load = Load(c, "up")
@@ -311,6 +317,7 @@ def test_a_rolling_upgrade_under_load(old_cluster, image_tar):
         stored.works()
         works_both_ways(c, "gamma", "alpha")
         replicated_both_ways(c, "gamma", "alpha")
+        assert_keys_hold(c, keyed)
         c.replace("beta", AGENT, leave)
         works_both_ways(c, "gamma", "beta")
         # The last old one does not leave, it dies: the new ones go on with its runs, and take
@@ -333,6 +340,7 @@ def test_a_rolling_upgrade_under_load(old_cluster, image_tar):
     for node in c:
         told = {run: node.run(run)["state"] for run in owned}
         assert set(told.values()) == {"succeeded"}, told
+    assert_keys_hold(c, keyed)
     stored.works()
     stored.is_whole()
     print(f"{len(load.accepted)} runs accepted during the upgrade from {version(PREVIOUS)} to "
