@@ -389,6 +389,11 @@ void node_backup_page(struct node *n, const struct node_backup_kind *kind, const
         query_refuse(q, ANSWER_STARTING, "this node is starting");
         return;
     }
+    if (roster_doubt(n) >= ROSTER_NOT_JOINED) { /* its backup would look whole, and be empty */
+        query_refuse(q, ANSWER_STARTING, "ask another node: %s",
+                     roster_doubt_text(roster_doubt(n)));
+        return;
+    }
     names_find(n, kind, &names);
     AUTO_MEM const char **sorted = base_new((names.len + 1) * sizeof *sorted, "a backup");
     for (size_t i = 0, at = 0; i < names.len; i++) {

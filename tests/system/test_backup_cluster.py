@@ -7,7 +7,7 @@ import pytest
 
 import faults
 import lab_image
-from conftest import wait_until
+from conftest import free_port, wait_until
 from lab_image import entry, layer
 from members import key, key_file
 from tenants import Caller, Cluster
@@ -48,7 +48,8 @@ def saved(nothing_left, tmp_path_factory):
         admin.ok("POST", "/v1/jobs/t-held/pause")
         admin.apply("t-clock", image="t-app:1", command=["true"], triggers=TICK)
         tenant = old.tenant("t-")
-        admin.everywhere("the tag is known", "/v1/backup/images", lambda a: a.json()["records"])
+        admin.everywhere("the tag is known", "/v1/backup/images",
+                         lambda a: a.json().get("records"))
         said = admin.cli("backup", "--cluster", directory / "backup", at=1).stdout.decode()
         assert "3 jobs, 1 pause, 1 token, 1 quota, 1 secret, 1 image;" in said
         refused = tenant.cli("backup", "--cluster", directory / "stolen", check=False)
@@ -64,6 +65,7 @@ def test_into_a_cluster_with_another_key(saved, tmp_path):
     assert saved.file.stat().st_mode & 0o777 == 0o600
     with Cluster(tmp_path, 2) as new:
         admin = new.admin
+        admin.everywhere("the nodes have joined", "/v1/backup/jobs")
         other = key_file(tmp_path, "other", key())
         for more, why in ([], b"--secrets-key FILE"), (["--secrets-key", other], b"does not open"):
             p = admin.cli("restore", saved.file, *more, check=False)
@@ -75,7 +77,7 @@ def test_into_a_cluster_with_another_key(saved, tmp_path):
             assert (p.stdout, p.stderr) == (b"t-clock/schedule/tick\n", b"")
         for kind, records in saved.records.items():
             admin.everywhere(f"the {kind} are the same", f"/v1/backup/{kind}",
-                             lambda a: a.json()["records"] == records)
+                             lambda a: a.json().get("records") == records)
         assert admin.ok("GET", "/v1/jobs/t-tell")["revision"] == 1
         tenant = Caller(saved.token, new.nodes)
         assert tenant.cli("submit", "t-tell", "--wait", at=1).stdout == b"sesame"
@@ -167,3 +169,10 @@ def test_pages_indexes_digests_and_an_image_that_is_gone(make_node, tmp_path):
     assert b"gone:1" in p.stderr and b"42 jobs" in p.stdout and b"3 images" in p.stdout
     assert (output_of(new, "pinned"), output_of(new, "multi")) == (b"first", b"second")
     assert names(new, "images") == [n for n in names(old, "images") if not n.startswith("gone")]
+
+
+def test_a_node_that_has_not_joined_makes_no_empty_backup(make_node, tmp_path):
+    node = make_node(gossip__join=f"127.0.0.1:{free_port()}")
+    p = node.cli("backup", "--cluster", tmp_path / "backup", check=False)
+    assert p.returncode == 1 and b"ask another node" in p.stderr, p.stderr
+    assert not list(tmp_path.glob("backup*"))
