@@ -33,6 +33,8 @@ struct supply_repair {
     struct map by_hash;
     bool busy;
     struct supply_repair_wish fetching; /* while busy; without its source */
+    uint64_t began_ms;                  /* of that fetch */
+    uint64_t next_ms;                   /* when cluster.repair_bytes_per_s allows the next one */
 };
 
 static struct wanted *wanted_find(const struct supply_repair *r, uint64_t hash)
@@ -128,6 +130,7 @@ static void on_fetched(void *arg, int rc, const struct image_fetched *got, const
     char text[DIGEST_TEXT_CAP];
 
     r->busy = false;
+    r->next_ms = r->began_ms + got->bytes * 1000 / n->settings.cluster.repair_bytes_per_s;
     if (rc == 0) {
         log_info("image %s has a copy here: %llu bytes came",
                  digest_format(&by_digest.digest, text), (unsigned long long)got->bytes);
@@ -181,6 +184,7 @@ static void fetch(struct node *n, struct wanted *x)
         return;
     }
     r->busy = true;
+    r->began_ms = loop_now_ms(n->loop);
     r->fetching = x->wish;
     r->fetching.source = NULL;
 }
@@ -197,10 +201,11 @@ void supply_repair_look(struct node *n)
     }
     LIST_EACH (pos, &r->wanted) {
         struct wanted *x = LIST_ITEM(pos, struct wanted, link);
-        if (r->busy || (now_ms >= x->again_ms && tries++ == TRIES_MAX)) {
+        const bool due = now_ms >= x->again_ms && (x->wish.is_urgent || now_ms >= r->next_ms);
+        if (r->busy || (due && tries++ == TRIES_MAX)) {
             return;
         }
-        if (now_ms >= x->again_ms) {
+        if (due) {
             fetch(n, x);
         }
     }

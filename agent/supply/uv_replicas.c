@@ -131,13 +131,14 @@ struct holders {
     size_t counted;              /* those whose copy counts, with this node */
     size_t live;                 /* of these, the ones that answer */
     uint32_t first;              /* the lowest id among the live ones of these; 0: none */
+    bool at_leaving;             /* a live member whose copy does not count holds the image */
     const struct member *source; /* any live member that holds the image; NULL: none */
 };
 
 static struct holders holders_find(const struct node *n, const struct item *x)
 {
     const bool self = x->here && roster_counts(n, n->id32);
-    struct holders h = { self, self, self ? n->id32 : 0, NULL };
+    struct holders h = { .counted = self, .live = self, .first = self ? n->id32 : 0 };
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
@@ -146,6 +147,7 @@ static struct holders holders_find(const struct node *n, const struct item *x)
             continue;
         }
         h.source = live ? m : h.source;
+        h.at_leaving = h.at_leaving || (live && !roster_counts(n, m->id));
         if (roster_counts(n, m->id)) {
             h.counted++;
             h.live += live;
@@ -217,6 +219,7 @@ static bool visit(struct walk *w, const struct item *x)
                                                  .hash = x->id.hash,
                                                  .source = h.source->name,
                                                  .is_named = x->index == x,
+                                                 .is_urgent = h.at_leaving,
                                                  .is_optional = x->can_be_pulled && h.live != 0 };
         supply_repair_want(n, &wish);
     }

@@ -148,6 +148,7 @@ struct supply_repair_wish {
     uint64_t hash;      /* supply_held_hash() */
     const char *source; /* a member that holds it */
     bool is_named;      /* else it is a platform of an index, and is not unpacked */
+    bool is_urgent;     /* a node that is leaving waits for it: no rate applies */
     bool is_optional;   /* not fetched into a store that is nearly full */
 };
 struct supply_repair *supply_repair_new(struct node *n); /* in the node's scope */

@@ -91,12 +91,26 @@ def test_a_single_copy_moves_only_when_its_node_leaves(make_cluster):
     assert left.returncode == 1 and b"6 images" in left.stderr, left.stderr
 
 
+def test_the_rate_of_repairs_does_not_hold_up_a_leave(make_cluster):
+    c = make_cluster("a", "b", cluster__repair_bytes_per_s=1000)
+    c.whole()
+    a, b = c
+    first = push(a, "app:1", "1")  # it uses up many minutes of that rate
+    wait_until("b has the first image", lambda: holds(b, "app", first))
+    later = [push(a, f"app:{i}", str(i)) for i in (2, 3)]
+    wait_until("two images lack a replica", lambda: lacking(b) == 2)
+    assert not any(holds(b, "app", digest) for digest in later)
+    b.cli("leave", "a", "--wait")
+    assert all(holds(b, "app", digest) for digest in later)
+
+
 def test_replicas_are_in_different_zones_and_follow_a_new_disk(make_cluster):
     c = make_cluster("a0", "a1", "a2", node__labels="zone=a")
     other = c.add("b0", node__labels="zone=b")
     c.whole()
     wait_until("every node knows the zones", lambda: all(
-        len(node.http("GET", "/v1/table?type=roster").json()["rows"]) >= 4 for node in c))
+        sum("zone" in row["value"] for row in node.http(
+            "GET", "/v1/table?type=roster").json()["rows"]) == 4 for node in c))
     images = [("app", push(c["a0"], f"app:{i}", str(i))) for i in range(8)]
 
     def replicated():
