@@ -27,6 +27,7 @@ struct runs_leave {
     size_t calls;       /* hand-overs and questions that are not answered yet */
     uint64_t asked;     /* the roster's version when the members were asked; 0: ask again */
     uint64_t elsewhere; /* runs of other members that lack a replica, as they said */
+    uint64_t adding;    /* the same of the answers so far */
     bool unconfirmed;   /* some member did not say 0 */
     bool has_rows;      /* some member had the same jobs, tags, secrets and tokens as this node */
     uint64_t say_ms;
@@ -172,10 +173,10 @@ static void on_lacking(void *arg, const struct peer_call_end *end)
         (void)json_int(json_get(json_root(doc), "runs"), &runs);
         (void)json_int(json_get(json_root(doc), "writes"), &writes);
     }
-    l->elsewhere += runs > 0 ? (uint64_t)runs : 0;
+    l->adding += runs > 0 ? (uint64_t)runs : 0;
     l->unconfirmed = l->unconfirmed || runs != 0;
     l->has_rows = l->has_rows || (writes >= 0 && writes == hash_of_writes(l->node));
-    l->calls--;
+    l->elsewhere = --l->calls == 0 ? l->adding : l->elsewhere;
 }
 
 static void ask_members(struct runs_leave *l)
@@ -185,7 +186,7 @@ static void ask_members(struct runs_leave *l)
 
     (void)buf_adds(&body, "{}");
     l->asked = roster_version(n);
-    l->elsewhere = 0;
+    l->adding = 0;
     l->unconfirmed = false;
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
@@ -289,6 +290,19 @@ static void end(struct runs_leave *l, bool safe)
     l->fn(l->arg);
 }
 
+static const char *why_waiting(const struct runs_leave *l, size_t successors)
+{
+    struct node *n = l->node;
+
+    return successors == 0              ? "the leave waits for a missing member"
+           : !l->drained                ? "the leave waits for what runs here"
+           : !runs_heir_is_clear(n)     ? "the leave waits for the runs of an absent owner"
+           : !runs_claims_are_placed(n) ? "the leave waits for the claims of keys"
+           : l->asked == 0              ? "the leave waits for the hand-over"
+           : l->unconfirmed             ? "the leave waits for the members' repair"
+                                        : "the leave waits for a member to have the shared table";
+}
+
 void runs_leave_look(struct node *n)
 {
     struct runs_leave *l = n->runs->leave;
@@ -303,6 +317,9 @@ void runs_leave_look(struct node *n)
     const bool is_empty = l->drained && unfinished(n) == 0 && ended == 0 && images == 0 &&
                           runs_heir_is_clear(n) && runs_claims_are_placed(n);
 
+    if (loop_now_ms(n->loop) >= l->say_ms) {
+        say_left(l, why_waiting(l, count));
+    }
     if (count == 0 && !awaits_member(n)) {
         if (l->drained && ended != UINT64_MAX && images != UINT64_MAX) {
             end(l, false); /* jobs and secrets stay here, even if nothing else does */
@@ -314,9 +331,6 @@ void runs_leave_look(struct node *n)
         ask_members(l);
     } else {
         end(l, !has_older_member(n));
-    }
-    if (!l->ended && loop_now_ms(n->loop) >= l->say_ms) {
-        say_left(l, "still leaving");
     }
 }
 

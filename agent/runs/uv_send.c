@@ -237,6 +237,19 @@ struct asking {
     struct ulid id;
 };
 
+/* This node only passed on another owner's record. A node without the run has no use for it. */
+static void skip_strangers(struct node *n, struct ulid id)
+{
+    struct runs_copy *c;
+
+    for (unsigned i = 0; (c = runs_copy_find(n, id)) != NULL && i < c->n; i++) {
+        if (!c->to[i].has) {
+            runs_send_unmark(&c->to[i]);
+            runs_copy_acked(&c->to[i]); /* the last one frees c */
+        }
+    }
+}
+
 static void on_document(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct asking a = *(struct asking *)arg;
@@ -254,6 +267,9 @@ static void on_document(void *arg, int status, const struct run *run, const stru
     if (doc != NULL) {
         docs_put(&n->runs->docs, str_of(base_id_text(a.id, key)), doc);
         doc_unref(doc);
+    } else if (status == -ENOENT && c->ended) {
+        skip_strangers(n, a.id);
+        return;
     } else if (c->run == NULL) {
         log_warn("a run's document is not at hand for its holders: %s", err_name(status));
         return;
