@@ -67,6 +67,8 @@ static const char *const migrations[JOB_STORE_VERSION] = {
     /* 5: how far the outbox in a record is (enum job_outbox_level). */
     "ALTER TABLE run ADD COLUMN outbox INTEGER NOT NULL DEFAULT 0;"
     "ALTER TABLE copy ADD COLUMN outbox INTEGER NOT NULL DEFAULT 0;"
+    /* Release 0.3.0 has kept the records of upgraded owners as they came. */
+    "UPDATE copy SET outbox = 2 WHERE record GLOB '*\"outbox\":{\"version\":*\"state\":\"waiting\"*';"
     "CREATE INDEX run_outbox ON run(outbox, ended, id) WHERE outbox > 0;"
     "CREATE INDEX copy_outbox ON copy(owner, id) WHERE outbox = 2;",
 };
@@ -201,6 +203,8 @@ static const char *const statements[JOB_ST_COUNT_] = {
                            " AND (ended, id) > (?, ?) ORDER BY ended, id LIMIT ?",
     [JOB_ST_OUTBOX_CALLED] = "SELECT record FROM run WHERE outbox > 0 AND outbox = 1"
                              " AND (ended, id) < (?, ?) ORDER BY ended DESC, id DESC LIMIT ?",
+    [JOB_ST_OUTBOX_COPIES] =
+        "SELECT record FROM copy WHERE outbox = 2 AND owner = ? AND id > ? ORDER BY id LIMIT ?",
     [JOB_ST_BODY_PUT] = "INSERT INTO body VALUES(?1,?2,?3,0,?4)"
                         " ON CONFLICT DO UPDATE SET alone = 0, bytes = ?4",
     [JOB_ST_BODY_PUT_ALONE] =

@@ -102,6 +102,7 @@ enum job_db_statement {
     JOB_ST_OUTBOX_GET,
     JOB_ST_OUTBOX_OPEN,
     JOB_ST_OUTBOX_CALLED,
+    JOB_ST_OUTBOX_COPIES,
     JOB_ST_STARTS_LIVE,
     JOB_ST_STARTS_ENDED,
     JOB_ST_STARTS_BEFORE,
@@ -299,6 +300,8 @@ int job_db_outbox_change(struct job_db *db, const struct ulid *id, enum job_outb
 int job_db_outboxes(struct job_db *db, enum job_outbox_level level, int64_t ended_us,
                     const struct ulid *id, size_t limit, struct run *runs, size_t *ret_n,
                     bool *ret_more);
+int job_db_open_copies(struct job_db *db, uint32_t owner, const struct ulid *after, size_t limit,
+                       struct run *runs, size_t *ret_n, bool *ret_more);
 /* When the writer has opened the file in dir. After a failure the caller closes db. */
 int job_db_outbox_import(struct job_db *db, const char *dir);
 

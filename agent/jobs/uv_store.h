@@ -199,6 +199,9 @@ int job_store_get_known(struct job_store *s, struct scope *scope, struct ulid id
 /* Copies of unfinished runs of one owner (0: of any), from the first id after `after`. */
 int job_store_copies(struct job_store *s, struct scope *scope, uint32_t owner, struct ulid after,
                      size_t limit, job_store_runs_fn *fn, void *arg);
+/* The same for the copies of one owner, ended or not, whose outbox is open. */
+int job_store_open_copies(struct job_store *s, struct scope *scope, uint32_t owner,
+                          struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg);
 /* The copy becomes a run of this node's, with this record. -ENOENT; -ESTALE: the copy has another
  * end than this record, or is not of an earlier epoch any more. */
 int job_store_adopt(struct job_store *s, struct scope *scope, const struct run *run,

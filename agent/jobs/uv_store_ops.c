@@ -234,6 +234,26 @@ int job_store_outboxes(struct job_store *s, struct scope *scope, enum job_outbox
     return level == JOB_OUTBOX_OPEN ? send_write(s, q) : send_read(s, q);
 }
 
+static int open_copies_work(struct job_db *db, struct store_request *q)
+{
+    return job_db_open_copies(db, q->owner, &q->id, q->limit, q->runs, &q->n, &q->more);
+}
+
+int job_store_open_copies(struct job_store *s, struct scope *scope, uint32_t owner,
+                          struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg)
+{
+    REQUIRE(limit >= 1 && limit <= JOB_STORE_LIST_MAX);
+    struct store_request *q = job_store_request_new(scope, open_copies_work, runs_done, arg);
+
+    if (q == NULL || with_runs(q, limit) != 0) {
+        return no_memory(q);
+    }
+    q->owner = owner;
+    q->id = after;
+    q->fn.runs = fn;
+    return send_read(s, q);
+}
+
 /* --- get, list --- */
 
 static int get_work(struct job_db *db, struct store_request *q)

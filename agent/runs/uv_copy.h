@@ -140,6 +140,10 @@ void runs_holder_check(struct node *n, const struct member *owner);
 void runs_holder_ask_heirs(struct node *n, const struct run *runs, const uint32_t *heirs,
                            size_t len);
 
+/* -- uv_outbox_check.c -- */
+/* Asks an owner about the replicas here whose outbox has an overdue entry. */
+void runs_outbox_check(struct node *n, uint32_t owner);
+
 /* -- uv_heir.c -- */
 void runs_heirs_init(struct node *n);
 void runs_heirs_free(struct node *n);

@@ -384,6 +384,7 @@ void runs_holder_check(struct node *n, const struct member *owner)
 {
     runs_owner_asked(n, owner->id, loop_now_ms(n->loop));
     ask_some(n, owner->name, (struct ulid){ { 0 } });
+    runs_outbox_check(n, owner->id);
 }
 
 void runs_holder_ask_heirs(struct node *n, const struct run *runs, const uint32_t *heirs,

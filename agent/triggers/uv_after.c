@@ -8,27 +8,24 @@
  *
  * One entry RUN_OUTBOX_AFTER stands for all jobs without an entry of their own: when there are too
  * many, or when the run ends before the documents are read.
- * An output or results that become a payload go from file to file, never into memory as a whole.
  */
 #include <errno.h>
 #include <stdio.h>
 
-#include "agent/base/uv_bodies.h"
 #include "agent/triggers/after.h"
+#include "agent/triggers/uv_after_payload.h"
 #include "agent/triggers/uv_outbox.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
-#include "common/ustar.h"
 
 enum {
-    OUTPUT_MAX = 64 * 1024 * 1024, /* bytes of an output that becomes a payload */
-    OUTPUT_PIECE = 64 * 1024,
-    FLYING_MAX = 64,      /* submitted at a time */
-    WAITING_MAX = 100000, /* more stay in the store until the next start */
-    AGAIN_MS = 2000,      /* after a refusal */
-    AGAIN_AT_ONCE = 1000, /* that many of those that were refused */
-    PATIENCE = 15,        /* tries while no node is known that has the image, or could run it */
+    FLYING_MAX = 64,       /* submitted at a time */
+    WAITING_MAX = 100000,  /* more stay in the store until the next start */
+    AGAIN_MS = 2000,       /* after a refusal */
+    AGAIN_AT_ONCE = 1000,  /* that many of those that were refused */
+    RETURN_MS = 20 * 1000, /* after a start: a node hears by then which runs others have adopted */
+    PATIENCE = 15,         /* tries while no node is known that has the image, or could run it */
 };
 
 /* Jobs that have to start after others. */
@@ -42,6 +39,8 @@ struct triggers_after {
     uint64_t files;      /* payloads made so far */
     uint64_t rows_written, rows_durable; /* of fan-ins */
     struct scope_timer timer;
+    struct scope_timer returned; /* runs while old entries are left for a second search */
+    bool has_returned;
     struct log_limit limit;
 };
 
@@ -49,21 +48,6 @@ static struct triggers_after *own(const struct node *n)
 {
     return n->triggers->own[TRIGGER_AFTER];
 }
-
-/* A pool job: makes the payload of a run that follows another. */
-struct payload_job {
-    struct node_dirs dirs;
-    struct ulid run; /* that it follows */
-    uint32_t attempt;
-    char spool[32];     /* the payload in spool/; "": there is none, or it is handed over */
-    uint32_t *attempts; /* it follows a batch: the last of each of its runs; 0: none */
-    uint32_t attempts_len;
-    bool files;           /* its payload is the other's results, not its output */
-    uint64_t files_bytes; /* of those; 0: it left none */
-    uint64_t bytes;       /* of its payload */
-    int rc;
-    struct err error;
-};
 
 /* A waiting entry of an outbox, in a scope of its own, until it is marked. */
 struct open_entry {
@@ -86,8 +70,8 @@ struct following {
     bool fan_in;
     uint64_t rows; /* it waits until so many rows are durable */
     unsigned tries;
-    unsigned lacks;              /* those that ended for want of the image, or of a node */
-    struct payload_job *payload; /* of this try; NULL: it wants none */
+    unsigned lacks;                   /* those that ended for want of the image, or of a node */
+    struct triggers_payload *payload; /* of this try; NULL: it wants none */
 };
 
 /* ---- entries of outboxes ---- */
@@ -262,16 +246,6 @@ static void pump(struct node *n);
 
 static void on_time(void *arg);
 
-static void payload_release(void *p)
-{
-    struct payload_job *job = p;
-
-    if (job->spool[0] != '\0') {
-        files_remove(job->dirs.spool, job->spool);
-    }
-    mem_free(job->attempts);
-}
-
 static void following_end(struct following *f)
 {
     entry_release(f->entry);
@@ -380,7 +354,7 @@ static const struct trigger_after *after_of(const struct node *n, const struct t
 static void submit(struct following *f, const struct run *prior)
 {
     const struct trigger_after *a = after_of(f->node, &f->what);
-    struct payload_job *job = f->payload;
+    struct triggers_payload *job = f->payload;
     struct runs_submit_args s = { .job = str_of(f->what.job),
                                   .trigger = RUN_TRIGGER_AFTER,
                                   .cause = { .trigger =
@@ -406,6 +380,13 @@ static void on_prior(void *arg, int status, const struct run *run, const struct 
 {
     struct following *f = arg;
 
+    if (status == -ENOENT && f->entry != NULL) { /* another node has adopted the run */
+        struct node *n = f->node;
+        landed(f);
+        settled(f);
+        pump(n);
+        return;
+    }
     /* Several that were waited for together are known without their attempts. */
     bool same = status == 0 && run_is_ended(run) &&
                 (f->what.attempt == 0 || f->what.attempt == run->attempt);
@@ -416,91 +397,6 @@ static void on_prior(void *arg, int status, const struct run *run, const struct 
 static void ask_prior(struct following *f)
 {
     base_asked(job_store_get_record(f->node->store, scope_of(f), f->what.run, on_prior, f));
-}
-
-/* The whole output into the file. */
-static int copy_output(struct payload_job *job, struct sandbox_output *o, int fd, struct err *e)
-{
-    char *piece = mem_alloc(OUTPUT_PIECE);
-    int rc = piece == NULL ? err_set(e, -ENOMEM, "read its output") : 0;
-    uint64_t pos = 0;
-    size_t n = 1;
-
-    while (rc == 0 && n != 0) {
-        rc = sandbox_output_read(o, SANDBOX_STDOUT, &pos, piece, OUTPUT_PIECE, &n, e);
-        job->bytes += rc == 0 ? n : 0;
-        if (job->bytes > OUTPUT_MAX) {
-            rc = err_say(e, -EFBIG, "its output is over %d bytes", OUTPUT_MAX);
-        } else if (rc == 0 && (rc = sys_write_full(fd, piece, n)) != 0) {
-            (void)err_set(e, rc, "keep its output");
-        }
-    }
-    mem_free(piece);
-    return rc;
-}
-
-static int copy_run(struct payload_job *job, struct ulid run, uint32_t attempt, int fd,
-                    struct err *e)
-{
-    struct sandbox_output *o = NULL;
-    int rc = bodies_open_output(&job->dirs, run, attempt, &o, e);
-
-    rc = rc == 0 ? copy_output(job, o, fd, e) : rc;
-    sandbox_output_free(o);
-    return rc;
-}
-
-/* One after the other, in the order of the batch's lines. */
-static int copy_batch(struct payload_job *job, int fd, struct err *e)
-{
-    int rc = 0;
-
-    for (uint32_t i = 0; rc == 0 && i < job->attempts_len; i++) {
-        rc = job->attempts[i] != 0
-                 ? copy_run(job, ulid_plus(job->run, (int64_t)i + 1), job->attempts[i], fd, e)
-                 : 0;
-        rc = rc == -ENOENT ? 0 : rc; /* it never came so far as to write anything */
-    }
-    return rc;
-}
-
-/* A run that left no files hands on a tar file without entries, which every tar can read. */
-static int copy_results(struct payload_job *job, int fd, struct err *e)
-{
-    AUTO_FD int tar = -1;
-
-    if (job->files_bytes != 0 &&
-        (tar = runs_results_open(&job->dirs, job->run, job->attempt, job->files_bytes)) < 0) {
-        return err_set(e, tar, "open its files");
-    }
-    char *piece = mem_zalloc(OUTPUT_PIECE);
-    int rc = piece == NULL ? -ENOMEM : 0;
-    while (rc == 0 && job->bytes < (tar >= 0 ? job->files_bytes : USTAR_END)) {
-        ssize_t n = tar >= 0 ? sys_pread_full(tar, piece, OUTPUT_PIECE, job->bytes) : USTAR_END;
-        rc = n < 0 ? (int)n : n == 0 ? -EIO : sys_write_full(fd, piece, (size_t)n);
-        job->bytes += rc == 0 ? (uint64_t)n : 0;
-    }
-    mem_free(piece);
-    return rc == 0 ? 0 : err_set(e, rc, "copy its files");
-}
-
-static void read_output(void *p)
-{
-    struct payload_job *job = p;
-    AUTO_FD int fd = files_new(job->dirs.spool, job->spool);
-
-    if (fd < 0) {
-        job->rc = err_set(&job->error, fd, "keep its output");
-    } else if (job->files) {
-        job->rc = copy_results(job, fd, &job->error);
-    } else {
-        job->rc = job->attempts != NULL ? copy_batch(job, fd, &job->error)
-                                        : copy_run(job, job->run, job->attempt, fd, &job->error);
-    }
-    if (job->rc != 0 || job->bytes == 0) {
-        files_remove(job->dirs.spool, job->spool);
-        job->spool[0] = '\0';
-    }
 }
 
 static void output_read(void *arg)
@@ -527,7 +423,7 @@ static void begin_reading(struct following *f)
 
     (void)snprintf(f->payload->spool, sizeof f->payload->spool, "after-%llu",
                    (unsigned long long)++a->files);
-    SCOPE_WORK(&f->payload, read_output, output_read, f);
+    SCOPE_WORK(&f->payload, triggers_payload_work, output_read, f);
 }
 
 static void on_batched(void *arg, int status, const struct job_store_batched *v, size_t n)
@@ -576,6 +472,10 @@ static void on_source(void *arg, int status, const struct run *run, const struct
 {
     struct following *f = arg;
 
+    if (status == -ENOENT && f->entry != NULL) {
+        on_prior(f, status, NULL, NULL);
+        return;
+    }
     if (f->payload->files && status == 0 &&
         run->attempt != f->what.attempt) { /* it was retried since */
         base_asked(job_store_attempts(f->node->store, scope_of(f), run->id, on_attempts, f));
@@ -619,8 +519,8 @@ static void fly(struct following *f, bool wants_output, bool files)
         ask_prior(f);
         return;
     }
-    f->payload = base_alloc(scope_of(f), sizeof *f->payload, payload_release);
-    *f->payload = (struct payload_job){
+    f->payload = base_alloc(scope_of(f), sizeof *f->payload, triggers_payload_release);
+    *f->payload = (struct triggers_payload){
         .dirs = n->dirs, .run = f->what.run, .attempt = f->what.attempt, .files = files
     };
     base_asked(job_store_get_record(n->store, scope_of(f), f->what.run, on_source, f));
@@ -924,9 +824,28 @@ static void test(const struct triggers_one *t, const struct triggers_input *in, 
 
 /* ---- start and end ---- */
 
+static void take_up(struct node *n);
+
+static void on_returned(void *arg)
+{
+    own(arg)->has_returned = true;
+    take_up(arg);
+}
+
+/* While this node was away, a replica may have adopted the run and started the jobs. Their keys
+ * keep them from starting again, unless that was long ago: then this node first waits to be told.
+ */
 static bool on_open(struct node *n, const struct run *run)
 {
-    triggers_after_take(n, run, true);
+    struct triggers_after *a = own(n);
+    const int64_t half_us = INT64_C(1800) * JOB_STORE_KEY_HOURS * 1000000;
+
+    if (a->has_returned || run->holders_len == 0 ||
+        run->outbox.entries[0].ended_us > sys_wall_us() - half_us) {
+        triggers_after_take(n, run, true);
+    } else if (!scope_timer_active(&a->returned)) {
+        scope_timer_start(&n->scope, &a->returned, RETURN_MS, 0, on_returned, n);
+    }
     return true;
 }
 
