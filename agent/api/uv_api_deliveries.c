@@ -1,5 +1,5 @@
 /* What came to web hooks: listed over the whole cluster; shown, and taken once more, by the node
- * that has it, which its id names. */
+ * that has it: the owner of the run that it started, or else the node that its id names. */
 #include "agent/api/api_internal.h"
 
 void api_delivery_list(struct api_call *c)
@@ -21,18 +21,19 @@ void api_delivery_list(struct api_call *c)
     triggers_deliveries(c->api->node, str_of(job), str_of(hook), limit, api_answer_all, c);
 }
 
-/* Is it another node's? Then that answers. */
-static bool elsewhere(struct api_call *c)
+static void owner_found(void *arg, const struct answer_error *error, struct str name)
 {
+    struct api_call *c = arg;
     char node[RUN_NODE_CAP];
     struct ulid id;
 
-    if (api_is_hop(c) || ulid_parse(str_of(c->param), &id) != 0 ||
-        !runs_entry_node(c->api->node, id, node) || base_is_self(c->api->node, str_of(node))) {
-        return false;
+    if ((error == NULL && name.n != 0 && str_copy(node, sizeof node, name) == 0) ||
+        (ulid_parse(str_of(c->param), &id) == 0 && runs_entry_node(c->api->node, id, node) &&
+         !base_is_self(c->api->node, str_of(node)))) {
+        api_proxy(c, node);
+    } else {
+        api_fail(c, 404, "unknown_delivery", "there is no such delivery here");
     }
-    api_proxy(c, node);
-    return true;
 }
 
 /* A delivery to somebody else's job is answered as one that does not exist. */
@@ -40,10 +41,14 @@ static void found(void *arg, const struct answer_error *error, struct str text)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct api_call *c = arg;
+    struct ulid id;
 
-    if (error == NULL && c->tenant &&
-        (json_parse(text.p, text.n, NULL, &doc, NULL) != 0 ||
-         !api_tenant_sees(c, json_text(json_root(doc), "job")))) {
+    if (error != NULL && error->code == ANSWER_UNKNOWN_DELIVERY && !api_is_hop(c) &&
+        ulid_parse(str_of(c->param), &id) == 0) {
+        runs_where(c->api->node, id, true, owner_found, c);
+    } else if (error == NULL && c->tenant &&
+               (json_parse(text.p, text.n, NULL, &doc, NULL) != 0 ||
+                !api_tenant_sees(c, json_text(json_root(doc), "job")))) {
         api_fail(c, 404, "unknown_delivery", "there is no such delivery here");
     } else if (error == NULL && str_eqs(c->head->method, "POST")) {
         triggers_redeliver(c->api->node, str_of(c->param), api_answer_hook, c);
@@ -54,19 +59,10 @@ static void found(void *arg, const struct answer_error *error, struct str text)
 
 void api_delivery_get(struct api_call *c)
 {
-    if (!elsewhere(c)) {
-        triggers_delivery(c->api->node, str_of(c->param), found, c);
-    }
+    triggers_delivery(c->api->node, str_of(c->param), found, c);
 }
 
 void api_delivery_again(struct api_call *c)
 {
-    if (elsewhere(c)) {
-        return;
-    }
-    if (c->tenant) {
-        triggers_delivery(c->api->node, str_of(c->param), found, c);
-    } else {
-        triggers_redeliver(c->api->node, str_of(c->param), api_answer_hook, c);
-    }
+    triggers_delivery(c->api->node, str_of(c->param), found, c);
 }

@@ -20,7 +20,7 @@ int spec_worker_key(const struct run *run, const struct job *job, uint64_t secre
     words.labels[0] = '\0';
     words.limits.timeout_ms = 0;
     words.policy = (struct run_policy){ .priority = 0 };
-    words.callbacks = words.triggers = NULL;
+    words.callbacks = words.delivery = words.triggers = NULL;
     job_to_wire(&words, &text);
     (void)buf_addf(&text, " %" PRIu32 " %s %" PRIu64 " %s %.*s", run->revision,
                    digest_format(&run->image_digest, image), secrets,

@@ -168,6 +168,9 @@ const struct job_field job_fields[] = {
     { LIST_IF(callers, "callers", has_callers), M_JOB, .read = job_parse_callers },
     { JSON(callbacks, "callbacks"), M_DEFINES, .read = job_parse_callbacks },
     { JSON(iron, "iron"), M_JOB, .read = job_parse_iron },
+    /* Of one run, and only in stored documents. */
+    { JOB(delivery, "delivery", CUSTOM, .flags = FIELDS_OMIT | FIELDS_INTERNAL, .write = w_json),
+      .modes = 0, .read = job_parse_delivery, .owns = JOB_OWNS_STRING },
     /* Of one run; never written. */
     { FIELD_KEY("args", CUSTOM), M_OVER, .read = job_parse_args },
     { JOB(delay_ms, "delay", CUSTOM), M_RUN, .read = job_parse_delay },

@@ -199,6 +199,11 @@ void job_parse_callbacks(struct job_parse *p, const struct json *v)
     get_raw(p, "callbacks", v, JSON_ARRAY, json_w_value, &p->j->callbacks);
 }
 
+void job_parse_delivery(struct job_parse *p, const struct json *v)
+{
+    get_raw(p, "delivery", v, JSON_OBJECT, json_w_value, &p->j->delivery);
+}
+
 /* --- the document --- */
 
 /* For the limits of common/limits.h that have no row of their own. */
@@ -208,7 +213,7 @@ static const struct job_field *find_field(const struct job_parse *p, struct str 
                                           const struct job_field *table)
 {
     JOB_FIELDS_EACH (f, table) {
-        if (f->modes != 0 && str_eq(name, f->row.name)) {
+        if ((f->modes != 0 || (p->stored && f->read != NULL)) && str_eq(name, f->row.name)) {
             return f;
         }
     }
@@ -284,7 +289,7 @@ void job_parse_fields(struct job_parse *p, const struct json *o, const struct jo
             continue; /* of a newer agent, or of an answer that is put back */
         } else if (f == NULL) {
             unknown_field(p, v->key, table);
-        } else if ((f->modes & BIT(p->mode)) == 0) {
+        } else if (f->modes != 0 && (f->modes & BIT(p->mode)) == 0) {
             char name[64];
             run_set_text(name, sizeof name, v->key);
             job_parse_bad(p, name, "%s",

@@ -117,6 +117,7 @@ struct job {
     char *triggers; /* registered jobs only */
     char *trigger_options;
     char *callbacks;
+    char *delivery; /* of the web hook that started the run: compact JSON that only nodes see */
     char *iron; /* what it is to IronWorker's clients (job_iron.h); compact JSON, NULL: nothing */
     bool has_callers;
     struct job_list callers; /* options that a token may set which may only submit: "env.Q" */

@@ -8,6 +8,7 @@
 #include "agent/base/files.h"
 #include "agent/base/uv_bodies.h"
 #include "agent/runs/uv_request.h"
+#include "common/mem.h"
 #include "common/sys/sys.h"
 
 /* A row's bytes go into *row. A file gets a second name: nobody writes into it, and it stays until
@@ -42,6 +43,7 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
     if (job != NULL) {
         memcpy(&job->delay_ms, q->state, sizeof job->delay_ms);
         job->size = run->size;
+        job->delivery = mem_free(job->delivery);
     }
     if (status != 0) {
         e = answer_of_store(status, ANSWER_UNKNOWN_RUN, "run");

@@ -49,6 +49,7 @@ struct runs_submit_args {
     struct str idempotency_key; /* may be empty */
     struct str callback_url;    /* who is told of its end, beside the document's; empty: nobody */
     struct str callback_secret; /* the secret's name that this is signed with; may be empty */
+    struct str delivery;        /* becomes `delivery` of the run's own document; may be empty */
     /* Of the request: a job's profile_key may name one. Not all callers have them. */
     const struct http1_header *headers;
     size_t headers_len;

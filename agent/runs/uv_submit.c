@@ -344,6 +344,21 @@ static bool add_callback(struct request *r)
     return rc == 0;
 }
 
+static void add_delivery(struct request *r, struct str delivery)
+{
+    struct job *job = job_dup(r->doc->job);
+
+    if (job == NULL || (job->delivery = mem_strndup(delivery.p, delivery.n)) == NULL) {
+        base_out_of_memory("a web hook");
+    }
+    doc_unref(r->doc);
+    r->doc = doc_new(job);
+    r->has_spec = true;
+    if (r->doc == NULL) {
+        base_out_of_memory("a web hook");
+    }
+}
+
 /* Which part of the job's profile it belongs to, by a header or by its payload, if that is small.
  */
 static void choose_profile(struct request *r)
@@ -455,6 +470,9 @@ static void with_document(struct request *r, const struct runs_submit_args *s)
     }
     if (s->batch_len == 0) {
         choose_profile(r);
+    }
+    if (s->delivery.n != 0) {
+        add_delivery(r, s->delivery);
     }
     if (r->callback_url != NULL && !add_callback(r)) {
         return;

@@ -81,6 +81,7 @@ static void on_run(void *arg, const struct answer_error *error, const struct run
 
 static void submit(struct arrival *a)
 {
+    AUTO_BUF struct buf delivery = BUF_INIT(JOB_TRIGGERS_MAX);
     char key[JOB_STORE_KEY_MAX + 1];
     const struct trigger_hook_request req = { .headers = a->headers,
                                               .headers_len = a->headers_len };
@@ -103,6 +104,8 @@ static void submit(struct arrival *a)
             triggers_known_by(key, "hook", s.job, a->delivery->hook, buf_str(&a->known));
     }
     triggers_hash(buf_str(&a->known), s.request_hash);
+    triggers_delivery_for_run(a->delivery, &delivery);
+    s.delivery = buf_error(&delivery) == 0 ? buf_str(&delivery) : STR("");
     runs_submit(a->query->node, &s, on_run, a);
 }
 

@@ -144,7 +144,7 @@ void triggers_delivery_renew(struct node *n, struct delivery *d)
     point(d, d->row.body.n);
 }
 
-static struct delivery *delivery_of(const struct delivery_row *r)
+struct delivery *triggers_delivery_of(const struct delivery_row *r)
 {
     struct delivery *d = base_new(sizeof *d, "a web hook");
 
@@ -282,6 +282,9 @@ void triggers_deliveries_add(struct deliveries *x, struct delivery *d, enum deli
     if (run != NULL) {
         ulid_format(*run, d->run);
     }
+    if (run != NULL && result == DELIVERY_ACCEPTED) {
+        ulid_format(*run, d->id); /* so it is found wherever its run is */
+    }
     if (detail[0] != '\0') {
         (void)str_copy(d->detail, sizeof d->detail, str_of(detail));
     }
@@ -329,7 +332,7 @@ static void list_work(void *p)
 
 static void on_found(void *arg, const struct delivery_row *row)
 {
-    ((struct read_job *)arg)->found = delivery_of(row);
+    ((struct read_job *)arg)->found = triggers_delivery_of(row);
 }
 
 static void find_work(void *p)

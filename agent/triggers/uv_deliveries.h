@@ -44,6 +44,7 @@ struct delivery *triggers_delivery_new(struct node *n, const struct triggers_hoo
                                        bool whole);
 /* It comes once more: with an id and a time of its own. */
 void triggers_delivery_renew(struct node *n, struct delivery *d);
+struct delivery *triggers_delivery_of(const struct delivery_row *r); /* a copy */
 void triggers_delivery_free(struct delivery *d);
 /* Takes it over. run: its id, or NULL. */
 void triggers_deliveries_add(struct deliveries *x, struct delivery *d, enum delivery_result result,
@@ -53,5 +54,12 @@ void triggers_deliveries_add(struct deliveries *x, struct delivery *d, enum deli
 typedef void deliveries_again_fn(struct node *n, struct delivery *d, answer_run_fn *fn, void *arg);
 void triggers_deliveries_again(struct deliveries *x, struct str id, deliveries_again_fn *again,
                                answer_run_fn *fn, void *arg);
+
+/* -- uv_deliveries_run.c -- */
+
+/* What the run's document keeps of it, as a JSON object. */
+void triggers_delivery_for_run(const struct delivery *d, struct buf *out);
+/* This node has adopted the run: the delivery that started it, if any, is listed here soon. */
+void triggers_deliveries_adopted(struct node *n, const struct run *run);
 
 #endif

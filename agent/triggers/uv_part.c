@@ -1,6 +1,7 @@
 /* What sets jobs off, and who is told of an end, as parts of the node. */
 #include "agent/runs/uv_runs.h"
 #include "agent/triggers/uv_callbacks.h"
+#include "agent/triggers/uv_deliveries.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/sys/sys.h"
 
@@ -110,6 +111,7 @@ const struct node_part triggers_part = {
     .run_recovered = triggers_recovered,
     .run_ended = triggers_ended,
     .run_let_go = triggers_let_go,
+    .adopted = triggers_deliveries_adopted,
     .next_firing = triggers_next_firing,
     .close = close_all,
     .release = triggers_free,

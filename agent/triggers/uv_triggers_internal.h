@@ -70,8 +70,9 @@ struct triggers {
     struct trigger_groups texts[TRIGGER_KINDS_LEN][2];
     void *own[TRIGGER_KINDS_LEN]; /* the kinds' own states */
     uint64_t walks;
-    struct scope_timer timer; /* until the documents are read: the next try */
-    bool loaded;              /* they are */
+    struct deliveries_adopting *adopting; /* uv_deliveries_run.c; NULL: idle */
+    struct scope_timer timer;             /* until the documents are read: the next try */
+    bool loaded;                          /* they are */
     bool recording; /* this node writes a row of TABLE_SCHEDULE: it knows what that says */
 };
 
