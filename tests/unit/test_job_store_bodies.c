@@ -238,7 +238,12 @@ TEST(only_the_record_that_stands_has_its_output)
     assert_int_equal(replicate(f, &own, "", "ours"), JOB_REPLICA_REFUSED);
     expect(f, output_of(&own), "theirs");
     other.owner = THIRD;
-    other.epoch = 3;
+    other.epoch = 3; /* the same end, adopted */
+    assert_int_equal(replicate(f, &other, "", ""), JOB_REPLICA_KEPT);
+    expect(f, output_of(&own), "theirs");
+    other.owner = OTHER;
+    other.epoch = 4;
+    other.ended_us++;
     assert_int_equal(replicate(f, &other, "", ""), JOB_REPLICA_KEPT);
     expect(f, output_of(&own), NULL);
     unmake(f);
