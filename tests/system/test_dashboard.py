@@ -122,9 +122,10 @@ class OpenLab:
 
     def __init__(self, make_node, image_tar):
         self.image_tar = image_tar
-        self.nodes = members.cluster(make_node, 2, gossip__profile="local")
-        self.nodes.append(make_node(node__name="n2", node__capabilities_mask="-AESNI,-AES",
-                                    gossip__profile="local",
+        # Until they are repaired, the replicas of a dead node are further things to look at.
+        quick = {"gossip__profile": "local", "cluster__repair_after": "1s"}
+        self.nodes = members.cluster(make_node, 2, **quick)
+        self.nodes.append(make_node(node__name="n2", node__capabilities_mask="-AESNI,-AES", **quick,
                                     gossip__join=self.nodes[0].settings["gossip.listen"]))
         members.wait_states(self.nodes[0], {"n2": "alive"})
 
