@@ -174,7 +174,8 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
     if (v->said != JOB_REPLICA_KEPT) {
         v->stands = *have;
     }
-    return r != 0 || v->said == JOB_REPLICA_REFUSED ? r : bodies_put(db, v);
+    const bool is_other = v->said == JOB_REPLICA_REFUSED && !is_same_end(have, &v->run);
+    return r != 0 || is_other ? r : bodies_put(db, v);
 }
 
 /* A holder gives back an end that this node told before its disk was restored from a backup. */

@@ -291,7 +291,28 @@ static void ask_document(struct runs_copy *c)
     base_asked(job_store_get_run(c->node->store, scope_of(a), c->id, on_document, a));
 }
 
-/* Record, document, payload. False: the document is being read. */
+/* A small output goes in the same entry as the end: a holder that had the end alone could adopt the
+ * run without its output. */
+static void add_entry(struct runs_copy_at *h, unsigned flags, struct str spec, struct str payload,
+                      struct buf *out)
+{
+    struct runs_copy *c = h->copy;
+    struct bytes files[OUTPUT_FILES] = { { NULL, 0 } };
+    bool sent[OUTPUT_FILES];
+    struct sandbox_output *o = NULL;
+    uint64_t bytes = c->output_bytes + c->log_bytes;
+    bool inside = c->ended && bytes != 0 && bytes <= JOB_BODY_MAX && bytes <= output_max(h);
+
+    inside = inside && bodies_open_output(&c->node->dirs, c->id, c->attempt, &o, NULL) == 0 &&
+             files_output_gather(o, files, sent) == 0;
+    sandbox_output_free(o);
+    peer_copy_add(out, c->id, flags, buf_str(&c->record), spec, payload, inside ? files : NULL);
+    for (size_t i = 0; i < OUTPUT_FILES; i++) {
+        mem_free(files[i].p);
+    }
+}
+
+/* Record, document, payload, output. False: the document is being read. */
 static bool add_whole(struct runs_copy_at *h, struct buf *out)
 {
     struct runs_copy *c = h->copy;
@@ -315,28 +336,8 @@ static bool add_whole(struct runs_copy_at *h, struct buf *out)
         bodies_open_payload(&n->dirs, c->id, &kept) == 0) {
         (void)body_read(&kept, JOB_BODY_MAX, &payload);
     }
-    peer_copy_add(out, c->id, PEER_COPY_FULL, buf_str(&c->record), buf_str(&spec),
-                  buf_str(&payload), NULL);
+    add_entry(h, PEER_COPY_FULL, buf_str(&spec), buf_str(&payload), out);
     return true;
-}
-
-static void add_end(struct runs_copy_at *h, struct buf *out)
-{
-    struct runs_copy *c = h->copy;
-    struct node *n = c->node;
-    struct bytes files[OUTPUT_FILES] = { { NULL, 0 } };
-    bool sent[OUTPUT_FILES];
-    struct sandbox_output *o = NULL;
-    uint64_t bytes = c->output_bytes + c->log_bytes;
-    bool inside = bytes != 0 && bytes <= JOB_BODY_MAX && bytes <= output_max(h);
-
-    inside = inside && bodies_open_output(&n->dirs, c->id, c->attempt, &o, NULL) == 0 &&
-             files_output_gather(o, files, sent) == 0;
-    sandbox_output_free(o);
-    peer_copy_add(out, c->id, 0, buf_str(&c->record), STR(""), STR(""), inside ? files : NULL);
-    for (size_t i = 0; i < OUTPUT_FILES; i++) {
-        mem_free(files[i].p);
-    }
 }
 
 /* False: it waits for its document. */
@@ -348,10 +349,8 @@ static bool add(struct runs_copy_at *h, struct buf *out)
         peer_copy_add(out, c->id, PEER_COPY_GONE, buf_str(&c->record), STR(""), STR(""), NULL);
     } else if (!h->has) {
         return add_whole(h, out);
-    } else if (c->ended) {
-        add_end(h, out);
     } else {
-        peer_copy_add(out, c->id, 0, buf_str(&c->record), STR(""), STR(""), NULL);
+        add_entry(h, 0, STR(""), STR(""), out);
     }
     return true;
 }
@@ -385,11 +384,6 @@ static void answered(struct sender *s, struct runs_copy_at *h, const struct peer
         if (h == NULL) {
             return;
         }
-    }
-    if (h->copy->ended && !h->has && !h->copy->gone) {
-        h->has = true; /* its end and its output follow */
-        runs_send_mark(h, true);
-        return;
     }
     if (h->dirty) {
         h->has = true;

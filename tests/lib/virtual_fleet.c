@@ -295,6 +295,21 @@ static void die(bool whole_zone)
     pass_seconds(REPAIR_AFTER_S + REPAIRED_S);
 }
 
+/* The new machine has a slow disk, and its share of the replicas is still on the way. */
+static void die_while_replicas_move(void)
+{
+    struct virtual_host *h = &virtual_hosts[fleet.next_host++];
+
+    INSIST(fleet.next_host <= HOSTS);
+    log_debug("%s joins", h->name);
+    virtual_node_start(h);
+    fleet.n->joined++;
+    h->disk_us = 400000;
+    virtual_run(virtual_now_us() + virtual_between(SECOND_US / 2, 3 * SECOND_US));
+    die(false);
+    h->disk_us = 1000;
+}
+
 static void come_back(struct virtual_host *h, uint64_t after_s, bool wiped)
 {
     await_down(h);
@@ -343,12 +358,15 @@ static void replace_all(void)
     while (has_first_node()) {
         const bool dies = fleet.rough && virtual_chance(600);
         const bool whole_zone = dies && fleet.zones && virtual_chance(500);
-        join(fleet.size + (uint32_t)virtual_between(1, 2) - count_up());
-        if (dies) {
+        if (dies && !whole_zone && virtual_chance(500)) {
+            die_while_replicas_move();
+        } else if (dies) {
+            join(fleet.size + (uint32_t)virtual_between(1, 2) - count_up());
             die(whole_zone);
             join(count_up() < fleet.size ? fleet.size - count_up() : 0);
             pass_seconds(whole_zone ? REPAIRED_S : 0);
         } else {
+            join(fleet.size + (uint32_t)virtual_between(1, 2) - count_up());
             leave((uint32_t)virtual_between(1, count_up() - fleet.size));
         }
         if (virtual_chance(400)) {

@@ -118,6 +118,11 @@ def judge(fleet: Fleet, runs: dict[str, float], second_runs: int) -> dict[str, i
         while is_open(run) and time.monotonic() < end:
             time.sleep(0.5)
     time.sleep(5)  # the last followers
+    outputs = {run: node.http("GET", f"/v1/runs/{run}/output") for run in runs}
+    wrong = [run for run, r in outputs.items() if r.body != f"{run}\n".encode()]
+    for run in wrong[:5]:
+        print(run, outputs[run].status, outputs[run].body[:200],
+              node.http("GET", f"/v1/runs/{run}").body[:1500])
     executions = collections.Counter(fleet.lines("executions"))
     again = [run for run in runs if executions[run] > 1]
     return {
@@ -125,8 +130,7 @@ def judge(fleet: Fleet, runs: dict[str, float], second_runs: int) -> dict[str, i
         "executed again, near a death": len(again),
         "BAD: executed again without a death nearby": sum(
             all(abs(runs[run] - at) > NEARBY_S for at in fleet.deaths) for run in again),
-        "BAD: without its output": sum(
-            node.http("GET", f"/v1/runs/{run}/output").body != f"{run}\n".encode() for run in runs),
+        "BAD: without its output": len(wrong),
         "BAD: without its call-back": sum(Receiver.tries[run] < 2 for run in runs),
         "BAD: followers too few": max(0, len(runs) - len(fleet.lines("followers"))),
         "BAD: repeated keys with a second run": second_runs,
