@@ -252,11 +252,16 @@ static int verify(struct restore *r, struct err *e)
     return r->in >= 0 ? pass(r, e) : err_set(e, -errno, "open '%s'", r->file);
 }
 
+static int load_settings(struct restore *r, const struct cli_args *a, struct err *e)
+{
+    return sys_settings_load(cli_args_value(a, "config"), a->pos + 1, a->pos_len - 1, &r->settings,
+                             e);
+}
+
 static int restore_node(struct restore *r, const struct cli_args *a, struct err *e)
 {
     const char *keys = cli_args_value(a, "keys");
-    int rc =
-        sys_settings_load(cli_args_value(a, "config"), a->pos + 1, a->pos_len - 1, &r->settings, e);
+    int rc = load_settings(r, a, e);
     rc = rc == 0 ? sys_user_find(r->settings.node.user, &r->uid, &r->gid, e) : rc;
     if (rc == 0 && keys != NULL) {
         r->keys = mkdir(keys, 0700) == 0 ? sys_open_dir(AT_FDCWD, keys, false) : -errno;
@@ -278,7 +283,9 @@ int cli_cmd_restore(struct cli_ctx *ctx)
     }
     r->file = ctx->args.pos[0];
     r->in = r->dir = r->keys = -1;
-    int rc = verify(r, &e);
+    /* A mistake in a configuration that was named is reported before a large file is read. */
+    int rc = cli_args_has(&ctx->args, "config") ? load_settings(r, &ctx->args, &e) : 0;
+    rc = rc == 0 ? verify(r, &e) : rc;
     const bool misused =
         rc == 0 && (rc = cli_backup_check_options(&ctx->args, r->of_cluster, &e)) != 0;
     if (rc == 0) {
