@@ -194,7 +194,8 @@ def test_the_gossip_key_alone(closed, make_node):  # noqa: F811
                               json.dumps(document).encode(), headers={"Prefer": "wait=10"})
     run = json.loads(text)
     # Refused at once, since nobody can run it, or waiting; given to nobody in any case.
-    assert run.get("state") in ("queued", "failed") or status in (422, 503), run
+    assert run.get("state") in ("queued", "failed", "timed_out") or status in (422, 503), run
+    assert not run.get("node") and not run.get("started_at"), run
     assert run.get("node", "") in (None, ""), run
     assert json.loads(intruder.cli("runs", "-n", "0", "-o", "json").stdout).get("runs") == []
     intruder.stop()

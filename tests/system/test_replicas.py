@@ -566,7 +566,7 @@ def test_the_owner_comes_back_and_learns_that_it_is_not_the_owner(cluster):
 
 def test_what_ended_at_a_former_owner_leaves_no_directory(cluster):
     """It comes back, nobody answers, and so it takes the end of its run. Then it hears that the run
-    is another node's."""
+    was cancelled at another node, which counts for more."""
     c = cluster(names=("alpha", "gamma"))
     a, g = c
     run = running(g, f"[ $AGENT_ATTEMPT != 1 ] || {PAUSE}; true", "gamma",
@@ -577,6 +577,8 @@ def test_what_ended_at_a_former_owner_leaves_no_directory(cluster):
     def owns(node):
         return rows(node, "SELECT record FROM run WHERE id = ?", bytes.fromhex(ulid_hex(run)))
     wait_until("alpha has taken it over", lambda: owns(a), 40)
+    assert a.http("POST", f"/v1/runs/{run}/cancel").status in (200, 202)
+    assert a.wait_run(run)["state"] == "cancelled"
     heir = a.agent_pid()
     os.kill(heir, signal.SIGSTOP)
     try:
