@@ -209,8 +209,14 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
     if (v->gone && run_is_ended(&v->run) &&
         (r != 0 || have.epoch > v->run.epoch ||
          (have.epoch == v->run.epoch && run_owner(&have) != run_owner(&v->run)))) {
-        v->said =
-            JOB_REPLICA_KEPT; /* what is here is not the surplus replica that the sender means */
+        /* What is here is not the surplus replica that the sender means. If the run has been
+         * adopted, this may be the sender's only chance to hear of it. */
+        r = r == -ENOENT ? job_db_read_one(db, JOB_ST_RUN_GET, &v->run.id, &have) : r;
+        const bool stands = r == 0 && job_replica_judge(&have, &v->run) == JOB_REPLICA_STALE;
+        v->said = stands ? JOB_REPLICA_REFUSED : JOB_REPLICA_KEPT;
+        if (stands) {
+            v->stands = have;
+        }
         return r == -ENOENT ? 0 : r;
     }
     if (v->gone) {

@@ -74,9 +74,13 @@ static void drop_surplus(struct node *n, const struct item *x)
     for (size_t i = 0; i < x->run.holders_len; i++) {
         const uint32_t id = x->run.holders[i];
         const struct member *m = member_by_id(n, id);
-        if (m != NULL && m->level >= PROTOCOL_0_4 && id != ulid_node(now.id) &&
-            !runs_ids_have(now.holders, now.holders_len, id)) {
+        if (m == NULL || runs_ids_have(now.holders, now.holders_len, id)) {
+            continue;
+        }
+        if (m->level >= PROTOCOL_0_4 && id != ulid_node(now.id)) {
             runs_copy_drop(n, &now, id);
+        } else {
+            runs_copy_tell(n, &now, id); /* it is a holder no more */
         }
     }
 }

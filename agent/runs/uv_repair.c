@@ -136,19 +136,23 @@ static void view_make(struct node *n, struct view *v)
     }
 }
 
-/* A holder keeps its place while it counts, also when it is missing or draining. */
+/* A holder keeps its place while it counts, also when it is missing or draining. A run with enough
+ * holders moves only when all of them answer: a missing holder could not be told, and may have
+ * adopted the run. */
 static bool judge_own(struct walk *w, struct view *v, const struct job_placement *p,
                       struct runs_move *ret)
 {
-    const struct node *n = w->node;
+    struct node *n = w->node;
     size_t len = v->len;
     size_t have = 0;
     bool differs = false;
+    bool all_answer = true;
 
     for (size_t i = 0; i < p->holders_len; i++) {
         const uint32_t id = p->holders[i];
         const bool counts = id != n->id32 && roster_counts(n, id);
         have += counts ? 1 : 0;
+        all_answer = all_answer && (!counts || member_by_id(n, id) != NULL);
         if (counts && !runs_ids_have(v->ids, len, id)) {
             v->ids[len++] = id;
         }
@@ -160,7 +164,7 @@ static bool judge_own(struct walk *w, struct view *v, const struct job_placement
         differs = differs || !runs_ids_have(p->holders, p->holders_len, ret->to[i]);
     }
     w->lacking += have < ret->to_len ? 1 : 0;
-    return differs;
+    return differs && (all_answer || have < ret->to_len || runs_is_mine(n, p->batch));
 }
 
 static bool is_first_holder(const struct node *n, const struct job_placement *p)
