@@ -65,7 +65,8 @@ static void with_holders(const struct item *x, struct run *ret)
 
 /* ---- after the confirmations ---- */
 
-/* The entry node keeps its replica, since clients' requests for the run go there first. */
+/* The entry node keeps its replica, since clients' requests for the run go there first. A holder
+ * that is missing is told when it is back: it may have adopted the run. */
 static void drop_surplus(struct node *n, const struct item *x)
 {
     struct run now;
@@ -74,10 +75,11 @@ static void drop_surplus(struct node *n, const struct item *x)
     for (size_t i = 0; i < x->run.holders_len; i++) {
         const uint32_t id = x->run.holders[i];
         const struct member *m = member_by_id(n, id);
-        if (m == NULL || runs_ids_have(now.holders, now.holders_len, id)) {
+        const bool may_return = roster_counts(n, id) && !runs_is_mine(n, run_batch(&now));
+        if ((m == NULL && !may_return) || runs_ids_have(now.holders, now.holders_len, id)) {
             continue;
         }
-        if (m->level >= PROTOCOL_0_4 && id != ulid_node(now.id)) {
+        if (m != NULL && m->level >= PROTOCOL_0_4 && id != ulid_node(now.id)) {
             runs_copy_drop(n, &now, id);
         } else {
             runs_copy_tell(n, &now, id); /* it is a holder no more */
