@@ -10,7 +10,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-/* sys_archive.h finds 65,536 members by name; the rest is for pages of records. */
+/* Image blobs in one backup. The archive reader indexes 65,536 files, and the records need some. */
 enum { BLOBS_MAX = 65000 };
 
 struct saving {

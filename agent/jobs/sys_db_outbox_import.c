@@ -98,7 +98,8 @@ static int import_starts(struct import *x)
 
 /* ---- call-backs ---- */
 
-/* Each place gets the receiver of its row; a place without a row repeats another receiver. */
+/* Rebuilds a document's `callbacks` array from the run's rows in callbacks.db. An index without a
+ * row is filled with another receiver, so that the later indexes stay right. */
 static int write_receivers(struct import *x, struct str run_id, struct json_w *w)
 {
     int r = 0;

@@ -145,7 +145,8 @@ static void hand_over_unfinished(struct runs_leave *l, const uint32_t *successor
 
 /* ---- what depends on this node elsewhere ---- */
 
-/* Equal on two nodes that have the same rows of the types that users write. */
+/* A hash of the shared table's confirmed rows (jobs, tags, secrets, tokens and so on). A leaving
+ * node compares it with a member's, to know that the member has these rows. */
 static int64_t hash_of_writes(const struct node *n)
 {
     struct table_row_view row;
