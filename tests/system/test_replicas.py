@@ -34,10 +34,10 @@ def rows(node, query, *args):
         db.close()
 
 
-def copies(node):
-    """{run id: record} of the copies that a node keeps."""
+def copies(node, job=None):
+    """{run id: record} of the copies that a node keeps, of all jobs or of one."""
     records = [json.loads(r[0]) for r in rows(node, "SELECT record FROM copy")]
-    return {r["id"]: r for r in records}
+    return {r["id"]: r for r in records if job in (None, r["job"])}
 
 
 def holders(c, run, but="gamma"):
@@ -255,10 +255,11 @@ def test_a_refused_run_leaves_no_payload_behind(small_disk, cluster):
     a.settings.update({"store.replicas_min": 3, "gossip.join": g.settings["gossip.listen"]})
     a.start()
     c.whole()
+    wait_until("gamma has a replica of the run from before it joined", lambda: copies(g))
     r = a.http("POST", "/v1/jobs/large/runs", os.urandom(300_000))
     assert (r.status, r.json()["code"]) == (503, "too_few_replicas")
     wait_until("nothing of it is left",
-               lambda: not copies(g) and not os.listdir(g.data / "db/copies"), 10)
+               lambda: not copies(g, "large") and not os.listdir(g.data / "db/copies"), 10)
 
 
 def copy_entry(record, spec, run, payload, payload_bytes):
@@ -342,14 +343,13 @@ def test_a_holder_may_ask_before_the_owner_has_written_the_run(cluster):
     c = cluster(names=("alpha", "gamma"))
     a, g = c
     faults.put_job(g, "slow", shell("true", require=["node.name=gamma"]))
-    before = set(copies(a))
     accepted = []
     submit = threading.Thread(target=lambda: accepted.append(faults.trigger(g, "slow", b"x")))
     db = sqlite3.connect(g.data / "db/agent.db", isolation_level=None)
     db.execute("BEGIN IMMEDIATE")  # gamma's writes wait
     try:
         submit.start()
-        run = wait_until("alpha has its copy", lambda: list(set(copies(a)) - before), 5)[0]
+        run = wait_until("alpha has its copy", lambda: list(copies(a, "slow")), 5)[0]
         r = g.http("POST", "/v1/peer/copies", headers={"Agent-Node": "alpha"},
                    body={"runs": [{"id": run, "epoch": 1, "attempt": 1, "known": False}]})
     finally:
