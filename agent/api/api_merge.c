@@ -28,6 +28,36 @@ static void partial_write(struct json_w *w, const struct api_part *parts, size_t
     json_w_end(w);
 }
 
+static bool is_older(const struct api_part *p)
+{
+    return p->older;
+}
+
+static bool is_missing(const struct api_part *p)
+{
+    return p->missing;
+}
+
+/* The nodes that pass the test, as the array `key`; nothing when there are none. */
+static void names_write(struct json_w *w, const char *key, const struct api_part *parts, size_t n,
+                        bool (*test)(const struct api_part *p))
+{
+    size_t named = 0;
+
+    for (size_t i = 0; i < n; i++) {
+        if (!test(&parts[i])) {
+            continue;
+        }
+        if (named++ == 0) {
+            json_kv_arr(w, key);
+        }
+        json_w_cstr(w, parts[i].node);
+    }
+    if (named != 0) {
+        json_w_end(w);
+    }
+}
+
 /* The member of that array, over all parts, whose text is the greatest and below `below`. */
 static const struct json *greatest(const struct json **heads, size_t n, size_t *ret_at)
 {
@@ -75,24 +105,6 @@ static bool newest_write(struct json_w *w, const char *key, const struct api_par
 
 static void object_write(struct json_w *w, const char *key, const struct api_part *parts, size_t n);
 
-static void left_out_write(struct json_w *w, const struct api_part *parts, size_t n)
-{
-    size_t named = 0;
-
-    for (size_t i = 0; i < n; i++) {
-        if (!parts[i].older) {
-            continue;
-        }
-        if (named++ == 0) {
-            json_kv_arr(w, "left_out");
-        }
-        json_w_cstr(w, parts[i].node);
-    }
-    if (named != 0) {
-        json_w_end(w);
-    }
-}
-
 static void runs_write(struct json_w *w, const char *key, const struct api_part *parts, size_t n,
                        size_t limit)
 {
@@ -111,7 +123,7 @@ static void runs_write(struct json_w *w, const char *key, const struct api_part 
     if (n != 0 && json_get(parts[0].root, "counts") != NULL) {
         object_write(w, "counts", parts, n);
     }
-    left_out_write(w, parts, n);
+    names_write(w, "left_out", parts, n, is_older);
 }
 
 /* ---- call-backs, web hooks ---- */
@@ -385,5 +397,6 @@ void api_merge(struct buf *out, enum api_merge how, const char *key, const struc
         break;
     }
     partial_write(&w, parts, n);
+    names_write(&w, "missing", parts, n, is_missing);
     json_w_end(&w);
 }

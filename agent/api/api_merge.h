@@ -19,9 +19,10 @@ struct api_part {
     const char *state;   /* of a node that said nothing: "unreachable", "dead", … */
     const char *address; /* of it, or "" */
     const struct json *root;
-    bool whole;  /* all is there that it says of itself */
-    bool missed; /* it is not, though it should be: named in "partial" */
-    bool older;  /* its release does not know the question: named in "left_out", too */
+    bool whole;   /* all is there that it says of itself */
+    bool missed;  /* it is not, though it should be: named in "partial" */
+    bool older;   /* its release does not know the question: named in "left_out", too */
+    bool missing; /* it is known to be down, and was not asked: named in "missing", too */
 };
 
 /* How the documents are merged. `key` names a member that each of them has. */

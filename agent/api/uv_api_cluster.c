@@ -21,10 +21,11 @@ struct part {
     char node[RUN_NODE_CAP];
     char address[96];
     const char *state;
-    bool whole;  /* text is */
-    bool less;   /* it does not say everything */
-    bool wanted; /* it should */
-    bool older;  /* it refused a question that this node took */
+    bool whole;   /* text is */
+    bool less;    /* it does not say everything */
+    bool wanted;  /* it should */
+    bool older;   /* it refused a question that this node took */
+    bool missing; /* the roster has it, and gossip does not call it alive */
 };
 
 struct scatter {
@@ -56,6 +57,7 @@ static void scatter_send(struct scatter *s)
         }
         parts[i].whole = parts[i].root != NULL && !p->less;
         parts[i].older = p->older;
+        parts[i].missing = p->missing;
         parts[i].missed = !parts[i].whole && p->wanted;
     }
     if (parts == NULL || docs == NULL) {
@@ -124,17 +126,25 @@ static void part_ask(struct part *p)
     s->left++;
 }
 
-/* Asks the member itself. API_MERGE_ALL is for what each node keeps for itself: the query's `node`
- * selects one member, and a change misses a member that is down, which keeps its part unchanged. */
+/* API_MERGE_ALL is for what each node keeps for itself: the query's `node` selects one member. */
+static bool selects_another(const struct api_call *c, const char *name)
+{
+    char node[RUN_NODE_CAP];
+
+    return c->route->merge == API_MERGE_ALL &&
+           http1_query(c->head->query, "node", 0, node, sizeof(node)) == 0 && node[0] != '\0' &&
+           strcmp(node, name) != 0;
+}
+
+/* Asks the member itself. With API_MERGE_ALL a change misses a member that is down, which keeps its
+ * part unchanged. */
 static void fill_asking(struct part *p, const struct member *m)
 {
     const struct api_call *c = p->scatter->call;
-    char node[RUN_NODE_CAP];
 
     if (c->route->merge == API_MERGE_ALL) {
-        const bool other = http1_query(c->head->query, "node", 0, node, sizeof(node)) == 0 &&
-                           node[0] != '\0' && strcmp(node, m->name) != 0;
-        p->wanted = !m->hidden && !other && (m->alive || strcmp(c->route->method, "GET") != 0);
+        p->wanted = !m->hidden && !selects_another(c, m->name) &&
+                    (m->alive || strcmp(c->route->method, "GET") != 0);
     }
     p->state = m->alive ? "unreachable" : gossip_state_name(m->state);
     if (p->wanted && m->alive && !m->hidden) {
@@ -167,13 +177,21 @@ static bool lists_nodes(const struct api_call *c)
     return c->route->merge == API_MERGE_NODES || c->route->merge == API_MERGE_STATUS;
 }
 
+/* Does a list or a sum lack this node? After cluster.repair_after other nodes own its runs, unless
+ * those runs had no replicas. */
+static bool is_lacking(const struct api_call *c, const struct roster_absent *absent)
+{
+    return absent->is_missing && (absent->counts || c->api->node->settings.store.replicas == 1) &&
+           !selects_another(c, absent->name);
+}
+
 static size_t absent_count(const struct api_call *c)
 {
     struct roster_absent absent;
     size_t count = 0;
 
-    for (size_t pos = 0; lists_nodes(c) && roster_next_absent(c->api->node, &pos, &absent);) {
-        count++;
+    for (size_t pos = 0; roster_next_absent(c->api->node, &pos, &absent);) {
+        count += lists_nodes(c) || is_lacking(c, &absent) ? 1 : 0;
     }
     return count;
 }
@@ -192,6 +210,25 @@ static void absent_add(struct scatter *s)
             p->whole = buf_error(&p->text) == 0;
             p->less = true;
         }
+    }
+}
+
+/* A missing node has a part already while gossip remembers it. */
+static void missing_add(struct scatter *s)
+{
+    const size_t known = s->n;
+    struct roster_absent absent;
+
+    for (size_t pos = 0; roster_next_absent(s->call->api->node, &pos, &absent);) {
+        if (!is_lacking(s->call, &absent)) {
+            continue;
+        }
+        size_t at = 0;
+        while (at < known && strcmp(s->parts[at].node, absent.name) != 0) {
+            at++;
+        }
+        struct part *p = at < known ? &s->parts[at] : part_add(s, absent.name);
+        p->wanted = p->missing = true;
     }
 }
 
@@ -220,6 +257,8 @@ static void scatter_fill(struct api_call *c, struct str own,
     }
     if (lists_nodes(c)) {
         absent_add(s);
+    } else {
+        missing_add(s);
     }
     if (s->left == 0) {
         scatter_send(s);

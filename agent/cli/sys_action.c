@@ -52,6 +52,15 @@ static void cancelled_print(struct cli_ctx *ctx, const char *job, double runs, d
     (void)buf_adds(&ctx->out, " cancelled\n");
 }
 
+/* Is every node that the answer lacks known to be stopped or dead? */
+static bool are_all_missing(const struct json *root)
+{
+    const struct json *partial = json_get(root, "partial");
+    const struct json *missing = json_get(root, "missing");
+
+    return partial != NULL && missing != NULL && partial->count == missing->count;
+}
+
 static int cancel_all(struct cli_ctx *ctx, const char *job)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
@@ -84,6 +93,12 @@ static int cancel_all(struct cli_ctx *ctx, const char *job)
     }
     int code = cli_print(ctx, CLI_EXIT_OK);
     cli_silent_nodes(&silent, json_root(doc));
+    if (silent.len != 0 && are_all_missing(json_root(doc))) {
+        return cli_fail(code,
+                        "warning: no answer from %s: runs were cancelled at their replicas, and "
+                        "runs without a live replica may go on",
+                        buf_cstr(&silent));
+    }
     return silent.len == 0 ? code
                            : cli_fail(CLI_EXIT_FAILED,
                                       "runs of %s may go on: no answer came, or the release is an "

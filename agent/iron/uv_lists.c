@@ -248,6 +248,15 @@ static void cancel_next(struct iron_call *c)
     }
 }
 
+/* The runs of a missing node are listed, and cancelled, at their replicas. */
+static bool lacks_live_node(const struct json *list)
+{
+    const struct json *partial = json_get(list, "partial");
+    const struct json *missing = json_get(list, "missing");
+
+    return partial != NULL && partial->count > (missing != NULL ? missing->count : 0);
+}
+
 static void live_came(struct iron_call *c)
 {
     struct cancelling *x = c->state;
@@ -261,7 +270,7 @@ static void live_came(struct iron_call *c)
         x->len += ulid_parse(str_of(json_text(v, "id")), &x->ids[x->len]) == 0 ? 1 : 0;
     }
     (void)str_copy(x->next, sizeof x->next, str_of(json_text(iron_reply(c), "next")));
-    x->partial = x->partial || json_first(iron_reply(c), "partial") != NULL;
+    x->partial = x->partial || lacks_live_node(iron_reply(c));
     cancel_next(c);
 }
 

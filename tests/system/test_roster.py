@@ -66,6 +66,28 @@ def test_a_missing_node_is_named_until_it_is_removed(make_node, image_tar):
     wait_for(lambda: "n1 is missing" in head(a), every=0.2)
 
 
+def test_answers_that_lack_a_missing_node_name_it(make_node):
+    a, b = cluster(make_node, 2)
+    put_job(a, "job", shell("true"))
+    wait_rows(a, "n1")
+
+    def named():
+        answers = [a.http("GET", f"/v1/{kind}").json() for kind in
+                   ("runs", "batches", "callbacks", "deliveries", "caches", "workers")]
+        answers.append(a.http("POST", "/v1/jobs/job/cancel").json())
+        return {(*x.get("partial", ()), *x.get("missing", ())) for x in answers}
+    assert b.stop() == 0
+    wait_states(a, {"n1": "left"})
+    assert named() == {("n1", "n1")}
+    restart(a)  # gossip does not know n1 now
+    assert named() == {("n1", "n1")}
+    assert b"runs of n1 may be missing" in a.cli("runs").stderr
+    assert b"warning: no answer from n1" in a.cli("cancel", "--all", "-j", "job").stderr
+    assert a.http("GET", "/v1/workers?node=n0").json()["partial"] == []
+    a.cli("nodes", "rm", "n1")
+    assert named() == {()}
+
+
 def test_a_node_that_has_left_needs_no_look(make_node):
     a, b = cluster(make_node, 2)
     wait_rows(a, "n1")
@@ -75,6 +97,7 @@ def test_a_node_that_has_left_needs_no_look(make_node):
     assert "n1" not in head(a)
     restart(a)
     assert listed(a)["n1"]["state"] == "left" and "n1" not in listed(a, "/v1/status")
+    assert not a.http("GET", "/v1/runs").json().get("partial")
     assert metric(a, 'agent_members{state="dead"}') == 0
     b.start()
     wait_for(lambda: roster(a)["n1"]["state"] == "serving", 30)
