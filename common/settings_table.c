@@ -171,7 +171,7 @@ static const struct conf_key keys[] = {
     { AT(cluster, repair_bytes_per_s), .key = "repair_bytes_per_s", .type = CONF_SIZE,
       .def = "32MiB", .min = 1000, .max = MIB(102400), .reloadable = true,
       .help =
-          "What this node sends in a second to give ended runs new replicas, and fetches on average\n"
+          "What this node sends in a second to move ended runs and keys, and fetches on average\n"
           "to be a replica of images. A node that leaves hands over as fast as it can." },
     { AT(cluster, leave_on_stop), .key = "leave_on_stop", .type = CONF_BOOL, .def = "no",
       .reloadable = true,

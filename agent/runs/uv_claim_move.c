@@ -1,14 +1,16 @@
 /*
  * Claims follow their arbiters. Whenever the roster changes, each node walks the keys that it knows
- * and sends them to their present arbiters, a page at a time. When a quorum has every key, the node
- * writes the roster's fingerprint into its row "claims" of the shared table. Until that row agrees,
- * each new claim looks at this node, too. Claims that have moved stay here until they expire.
+ * and sends them to their present arbiters, a page at a time and at cluster.repair_bytes_per_s. A
+ * start counts as a change, since the node may have crashed in a walk. When a quorum has every key,
+ * the node writes the roster's fingerprint into its row "claims" of the shared table. Until that
+ * row agrees, each new claim looks at this node, too. Claims that have moved stay here until they
+ * expire.
  */
 #include <stdio.h>
 #include <string.h>
 
-#include "agent/cluster/uv_roster.h"
 #include "agent/runs/uv_claim.h"
+#include "agent/runs/uv_replicas.h"
 #include "common/rendezvous.h"
 #include "common/sys/sys.h"
 
@@ -20,6 +22,8 @@ struct runs_claims_walk {
     enum job_store_keys which;
     bool has_failed; /* a claim has no quorum */
     size_t pending;  /* arbiters that have not answered for this page */
+    uint64_t bytes;  /* that were sent for this page */
+    struct scope_timer pause;
     size_t len;
     struct job_store_key page[JOB_STORE_KEYS_PAGE];
     struct {
@@ -147,6 +151,21 @@ static void mark_placed(struct runs_claims_walk *w, uint32_t arbiter)
     }
 }
 
+static void next_page(void *arg)
+{
+    struct runs_claims_walk *w = arg;
+
+    read_page(w, str_of(w->page[w->len - 1].key));
+}
+
+/* A node that leaves hands over as fast as it can. */
+static uint64_t pause_ms(const struct runs_claims_walk *w)
+{
+    const uint64_t per_s = w->node->settings.cluster.repair_bytes_per_s;
+
+    return runs_is_leaving(w->node) ? 0 : w->bytes * 1000 / per_s;
+}
+
 static void page_done(struct runs_claims_walk *w)
 {
     struct runs_claims *c = w->node->runs->claims;
@@ -155,7 +174,7 @@ static void page_done(struct runs_claims_walk *w)
         w->has_failed |= w->of[i].placed < RUNS_QUORUM && w->of[i].placed < w->of[i].len;
     }
     if (w->len == JOB_STORE_KEYS_PAGE) {
-        read_page(w, str_of(w->page[w->len - 1].key));
+        scope_timer_start(scope_of(w), &w->pause, pause_ms(w), 0, next_page, w);
     } else if (w->which == JOB_STORE_CLAIMS) {
         w->which = JOB_STORE_RUN_KEYS;
         read_page(w, STR(""));
@@ -214,6 +233,7 @@ static void send_page(struct runs_claims_walk *w, uint32_t arbiter)
     struct sending *s = base_open(scope_of(w), sizeof *s, NULL);
     *s = (struct sending){ w, arbiter };
     w->pending++;
+    w->bytes += body.len;
     peer_post(n, scope_of(s), m->name, "/v1/peer/claim", &body, SEND_MS, on_sent, s);
 }
 
@@ -227,6 +247,7 @@ static void on_page(void *arg, int status, const struct job_store_key *keys, siz
     c->is_due |= status != 0;
     c->may_have_claims |= w->which == JOB_STORE_CLAIMS && (len != 0 || status != 0);
     w->len = len;
+    w->bytes = 0;
     for (size_t i = 0; i < len; i++) {
         w->page[i] = keys[i];
         w->of[i].placed = 0;
@@ -262,6 +283,10 @@ void runs_claims_look(struct node *n)
     char text[TEXT_CAP];
 
     roster_check(n);
+    if (c->walk != NULL && scope_timer_active(&c->walk->pause) && runs_is_leaving(n)) {
+        scope_timer_stop(&c->walk->pause);
+        next_page(c->walk);
+    }
     if (c->is_due && c->walk == NULL && loop_now_ms(n->loop) >= c->next_ms) {
         c->is_due = c->are_placed = c->has_skipped = false;
         c->next_ms = UINT64_MAX;

@@ -238,6 +238,33 @@ TEST(keys_hold_when_all_their_first_arbiters_are_replaced)
     virtual_cluster_stop();
 }
 
+static bool has_moved_claims(size_t host)
+{
+    struct virtual_host *was = virtual_be(&virtual_hosts[host]);
+    const bool placed = runs_claims_are_placed(virtual_hosts[host].node);
+
+    (void)virtual_be(was);
+    return placed;
+}
+
+TEST(claims_move_at_the_rate_of_repairs_but_not_in_a_leave)
+{
+    begin(1);
+    virtual_hosts[0].node->settings.cluster.repair_bytes_per_s = 100;
+    submit_keys(0, 1);
+    start_nodes(1, 3);
+    pass_seconds(10);
+    submit_keys(2, 3);
+    assert_false(has_moved_claims(0));
+
+    struct virtual_host *was = virtual_be(&virtual_hosts[0]);
+    roster_set_state(virtual_hosts[0].node, ROSTER_LEAVING);
+    (void)virtual_be(was);
+    pass_seconds(5);
+    assert_true(has_moved_claims(0));
+    virtual_cluster_stop();
+}
+
 TEST(keys_hold_while_nodes_stand_still)
 {
     begin(5);
