@@ -619,7 +619,7 @@ void runs_copy_add_holder(struct node *n, struct ulid id, uint32_t holder)
     }
     for (size_t i = 0; i < run.holders_len; i++) {
         const struct member *m = member_by_id(n, run.holders[i]);
-        if (m != NULL && !m->draining && roster_counts(n, m->id)) {
+        if (m != NULL && roster_counts(n, m->id)) {
             good[len++] = m->id;
         }
     }

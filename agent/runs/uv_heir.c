@@ -371,11 +371,17 @@ static uint32_t heir_of(struct node *n, const struct run *run)
     uint32_t live[MEMBER_IDS_MAX];
 
     if (is_alive(member_of(n, run_owner(run))) || run_owner(run) == n->id32 ||
-        (n->draining && !runs_is_leaving(n)) || is_late(n, run)) {
+        (n->runs->stopping && !runs_is_leaving(n)) || is_late(n, run)) {
         return 0;
     }
     size_t len = member_ids(n, live, MEMBER_IDS_MAX);
     uint32_t heir = job_replica_heir(run, live, len);
+    /* No holder serves: of several that drain, only the first takes the run over. */
+    for (size_t i = 0; n->draining && !runs_is_leaving(n) && heir == 0 && i < run->holders_len;
+         i++) {
+        const uint32_t id = run->holders[i];
+        heir = id == n->id32 || member_by_id(n, id) != NULL ? id : 0;
+    }
     return heir != 0 ? heir : n->id32;
 }
 

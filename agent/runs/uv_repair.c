@@ -87,7 +87,8 @@ static void repair_unfinished(struct node *n)
     }
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && !m->hidden && m->draining && roster_counts(n, m->id)) {
+        if (m->alive && !m->hidden && m->draining && roster_counts(n, m->id) &&
+            !runs_ids_have(good, takers, m->id)) {
             good[good_len++] = m->id;
         }
     }

@@ -20,6 +20,15 @@ size_t runs_replicas_takers(const struct node *n, uint32_t ret[MEMBER_IDS_MAX])
             ret[len++] = m->id;
         }
     }
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (len + 1 >= n->settings.store.replicas) {
+            break;
+        }
+        if (m->draining && is_usable(n, m)) {
+            ret[len++] = m->id;
+        }
+    }
     return len;
 }
 

@@ -25,7 +25,8 @@ static inline bool runs_ids_have(const uint32_t *ids, size_t len, uint32_t id)
 
 /* -- uv_replicas.c -- */
 
-/* The members that can take a new replica now: alive, and neither draining nor leaving. */
+/* The members that can take a new replica now: alive, and not leaving. Draining members only
+ * make up the number when the others are too few for store.replicas. */
 size_t runs_replicas_takers(const struct node *n, uint32_t ret[MEMBER_IDS_MAX]);
 /* The first `want` of these candidates in the roster's order for a run (or batch) of this node,
  * other zones first. Returns how many. */

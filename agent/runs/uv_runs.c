@@ -204,7 +204,7 @@ void runs_drain(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *
 {
     struct job_event ev = { .type = JOB_EV_DRAIN, .drain_ms = grace_ms };
 
-    n->draining = true;
+    n->draining = n->runs->stopping = true;
     n->runs->drained = false; /* an earlier drain's word: runs may have come since */
     n->runs->on_drained = fn;
     n->runs->drained_arg = arg;

@@ -36,6 +36,7 @@ struct runs {
     struct scope_defer settle;
     bool stepping;       /* inside runs_step() */
     bool capacity_freed; /* to be told in the next round */
+    bool stopping;       /* the process ends after this drain */
     bool drained;
     void (*on_drained)(void *arg);
     void *drained_arg;

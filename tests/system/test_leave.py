@@ -110,3 +110,15 @@ def test_a_batch_that_fails_over_takes_its_ended_runs_along(cluster):  # noqa: F
     lines = succeeded()
     c.kill("gamma")
     wait_until("alpha owns them", lambda: owned(alpha) >= lines, 60, 0.2)
+
+
+def test_a_draining_node_is_the_replica_when_no_other_can_be(cluster):  # noqa: F811
+    c = cluster(names=("alpha", "gamma"))
+    alpha, gamma = c
+    alpha.cli("drain", "alpha")
+    wait_until("gamma knows of the drain", lambda: any(
+        n["state"] == "draining" for n in gamma.http("GET", "/v1/status").json()["nodes"]))
+    run = submit(gamma, "true", delay="1h")
+    assert run in copies(alpha)
+    c.kill("gamma")
+    wait_until("the run fails over, although alpha still drains", lambda: run in owned(alpha), 40)
