@@ -7,7 +7,7 @@ import faults
 from conftest import wait_until
 from faults import PAUSE, output, shell
 from test_cluster import own_cluster as cluster  # noqa: F401 (a fixture)
-from test_cluster import running
+from test_cluster import running, start
 from test_replicas import copies, ended, rows
 
 LARGE = 3_000_000  # above store.replicate_output_bytes
@@ -67,6 +67,17 @@ def test_a_last_node_without_runs_still_has_the_jobs(make_node):
     left = node.cli("leave", "--wait", check=False)
     assert left.returncode == 1 and b"keep the disk" in left.stderr, left.stdout
     assert node.process.wait(30) == 0
+
+
+def test_a_leave_with_a_deadline_lets_a_run_end(cluster):  # noqa: F811
+    c = cluster(names=("alpha", "gamma"))
+    alpha = c["alpha"]
+    run = start(c["gamma"], "sleep 3; echo once", "gamma")  # longer than sandbox.grace
+    wait_until("the run has started", lambda: c["gamma"].run(run)["started_at"])
+    alpha.cli("leave", "gamma", "--deadline", "110s")
+    gone(c, "gamma")
+    assert (alpha.run(run)["state"], alpha.run(run)["attempt"]) == ("succeeded", 1)
+    assert output(alpha, run) == b"once\n"
 
 
 def test_a_stop_can_be_a_leave(cluster):  # noqa: F811
