@@ -170,7 +170,8 @@ static const char *const statements[JOB_ST_COUNT_] = {
                         " ORDER BY ended LIMIT ?",
     [JOB_ST_COPIES] =
         "SELECT record FROM copy WHERE ended = 0 AND owner = ? AND id > ? ORDER BY id LIMIT ?",
-    [JOB_ST_COPIES_ALL] = "SELECT record FROM copy WHERE ended = 0 AND id > ? ORDER BY id LIMIT ?",
+    [JOB_ST_COPIES_ALL] = "SELECT record FROM copy WHERE ended = 0 AND (owner, id) > (?, ?)"
+                          " ORDER BY owner, id LIMIT ?",
     [JOB_ST_PLACEMENTS] =
         "SELECT owner, id, state, batch, holders, owner != 0 AND EXISTS (SELECT 1 FROM copy"
         " INDEXED BY copy_outbox WHERE outbox = 2 AND owner = c.owner AND id = c.id) FROM card c"

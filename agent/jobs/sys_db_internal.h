@@ -264,8 +264,9 @@ int job_db_read_one(struct job_db *db, enum job_db_statement which, const struct
 /* Fills in what came of it. */
 int job_db_replicate(struct job_db *db, struct job_replica *v);
 int job_db_copy(struct job_db *db, const struct ulid *id, struct run *ret, struct job **ret_spec);
-int job_db_copies(struct job_db *db, uint32_t owner, const struct ulid *after, size_t limit,
-                  struct run *runs, size_t *ret_n, bool *ret_more);
+int job_db_copies(struct job_db *db, enum job_db_statement which, uint32_t owner,
+                  const struct ulid *after, size_t limit, struct run *runs, size_t *ret_n,
+                  bool *ret_more);
 int job_db_adopt(struct job_db *db, const struct run *run);
 /* Forgets the copy of this run, if there is one: the run is made anew here. */
 int job_db_drop_copy(struct job_db *db, const struct ulid *id);

@@ -267,14 +267,13 @@ int job_db_copy(struct job_db *db, const struct ulid *id, struct run *ret, struc
     return r;
 }
 
-int job_db_copies(struct job_db *db, uint32_t owner, const struct ulid *after, size_t limit,
-                  struct run *runs, size_t *ret_n, bool *ret_more)
+int job_db_copies(struct job_db *db, enum job_db_statement which, uint32_t owner,
+                  const struct ulid *after, size_t limit, struct run *runs, size_t *ret_n,
+                  bool *ret_more)
 {
-    struct sys_sqlite_use u =
-        sys_sqlite_use(&db->sql, owner != 0 ? JOB_ST_COPIES : JOB_ST_COPIES_ALL);
-    if (owner != 0) {
-        sys_sqlite_bind_i64(&u, owner);
-    }
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, which);
+
+    sys_sqlite_bind_i64(&u, owner);
     job_db_bind_id(&u, after);
     sys_sqlite_bind_i64(&u, (int64_t)limit + 1);
     return job_db_read_runs(&u, limit, runs, ret_n, ret_more);

@@ -196,9 +196,12 @@ int job_store_get_copy(struct job_store *s, struct scope *scope, struct ulid id,
 typedef void job_store_known_fn(void *arg, int status, const struct run *run, bool own);
 int job_store_get_known(struct job_store *s, struct scope *scope, struct ulid id,
                         job_store_known_fn *fn, void *arg);
-/* Copies of unfinished runs of one owner (0: of any), from the first id after `after`. */
+/* Copies of unfinished runs of one owner, from the first id after `after`. */
 int job_store_copies(struct job_store *s, struct scope *scope, uint32_t owner, struct ulid after,
                      size_t limit, job_store_runs_fn *fn, void *arg);
+/* The same of all owners, ordered by owner and id, from the first copy after these two. */
+int job_store_all_copies(struct job_store *s, struct scope *scope, uint32_t after_owner,
+                         struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg);
 /* The same for the copies of one owner, ended or not, whose outbox is open. */
 int job_store_open_copies(struct job_store *s, struct scope *scope, uint32_t owner,
                           struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg);

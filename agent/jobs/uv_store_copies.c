@@ -152,7 +152,13 @@ int job_store_get_known(struct job_store *s, struct scope *scope, struct ulid id
 
 static int copies_work(struct job_db *db, struct store_request *q)
 {
-    return job_db_copies(db, q->owner, &q->id, q->limit, q->runs, &q->n, &q->more);
+    return job_db_copies(db, JOB_ST_COPIES, q->owner, &q->id, q->limit, q->runs, &q->n, &q->more);
+}
+
+static int all_copies_work(struct job_db *db, struct store_request *q)
+{
+    return job_db_copies(db, JOB_ST_COPIES_ALL, q->owner, &q->id, q->limit, q->runs, &q->n,
+                         &q->more);
 }
 
 static void copies_done(struct job_store *s, struct store_request *q)
@@ -160,11 +166,12 @@ static void copies_done(struct job_store *s, struct store_request *q)
     q->fn.runs(q->arg, q->status, q->runs, q->status == 0 ? q->n : 0, q->status == 0 && q->more);
 }
 
-int job_store_copies(struct job_store *s, struct scope *scope, uint32_t owner, struct ulid after,
-                     size_t limit, job_store_runs_fn *fn, void *arg)
+static int read_copies(struct job_store *s, struct scope *scope, store_work_fn *work,
+                       uint32_t owner, struct ulid after, size_t limit, job_store_runs_fn *fn,
+                       void *arg)
 {
     REQUIRE(limit >= 1 && limit <= JOB_STORE_LIST_MAX);
-    struct store_request *q = request_with_runs(scope, copies_work, copies_done, arg, limit);
+    struct store_request *q = request_with_runs(scope, work, copies_done, arg, limit);
 
     if (q == NULL) {
         return -ENOMEM;
@@ -175,6 +182,18 @@ int job_store_copies(struct job_store *s, struct scope *scope, uint32_t owner, s
     q->fn.runs = fn;
     job_store_send(s, &s->lanes[STORE_READER], q);
     return 0;
+}
+
+int job_store_copies(struct job_store *s, struct scope *scope, uint32_t owner, struct ulid after,
+                     size_t limit, job_store_runs_fn *fn, void *arg)
+{
+    return read_copies(s, scope, copies_work, owner, after, limit, fn, arg);
+}
+
+int job_store_all_copies(struct job_store *s, struct scope *scope, uint32_t after_owner,
+                         struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg)
+{
+    return read_copies(s, scope, all_copies_work, after_owner, after, limit, fn, arg);
 }
 
 /* --- taking over, giving up --- */

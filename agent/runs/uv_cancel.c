@@ -27,7 +27,8 @@ struct cancelling {
     bool unconfirmed; /* replicas have not answered in time, and are not waited for again */
     size_t piece_len;
     struct ulid piece[PIECE]; /* cancelled, and perhaps not at a replica yet */
-    struct ulid replica;      /* the last one that was looked at */
+    struct ulid replica;      /* the last one that was looked at, */
+    uint32_t replica_owner;   /* and its owner */
     bool more_replicas;
     bool took_over;
     struct ulid *ids;
@@ -195,6 +196,7 @@ static void on_replicas(void *arg, int status, const struct run *runs, size_t le
 
     for (size_t i = 0; i < len; i++) {
         x->replica = runs[i].id;
+        x->replica_owner = run_owner(&runs[i]);
         if (strcmp(runs[i].job, x->job) == 0 && runs_cancel_is_orphan(n, &runs[i]) &&
             (!x->only_queued || (runs[i].state == RUN_QUEUED && !run_is_of_batch(&runs[i])))) {
             meant[meant_len++] = &runs[i];
@@ -210,8 +212,8 @@ static void on_replicas(void *arg, int status, const struct run *runs, size_t le
 
 static void read_replicas(struct cancelling *x)
 {
-    base_asked(job_store_copies(x->query->node->store, scope_of(x), 0, x->replica, REPLICAS_PAGE,
-                                on_replicas, x));
+    base_asked(job_store_all_copies(x->query->node->store, scope_of(x), x->replica_owner,
+                                    x->replica, REPLICAS_PAGE, on_replicas, x));
 }
 
 static bool is_any_absent(const struct node *n)

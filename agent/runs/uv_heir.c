@@ -64,12 +64,14 @@ struct runs_heirs {
     struct node *node;
     struct list list; /* struct heir: being taken over */
     unsigned len;
-    bool scanning, more; /* a piece of a dead owner's copies is being read; there are more */
-    uint32_t owner;
-    struct ulid after;
-    bool checking;  /* the members are asked about a piece */
-    size_t orphans; /* that the present scan has found */
-    uint64_t clear; /* the roster's version if a leaving node's last scan found none; or 0 */
+    bool scanning, more;   /* a piece of a dead owner's copies is being read; there are more */
+    uint32_t owner;        /* whose copies are scanned; 0: everybody's */
+    uint32_t after_owner;  /* of the last copy that was scanned, */
+    struct ulid after;     /* and its id */
+    bool checking;         /* the members are asked about a piece */
+    size_t orphans;        /* that the present scan has found */
+    uint64_t scan_version; /* the roster's when that scan began; 0: a member has died since */
+    uint64_t clear; /* that version if a leaving node's last whole scan found no orphan; or 0 */
     uint64_t look_ms, strangers_ms; /* the next looks */
     struct list owners;             /* struct runs_owner, the newest last */
     struct map owners_by_id;
@@ -421,6 +423,7 @@ static void on_some(void *arg, int status, const struct run *runs, size_t len, b
     }
     for (size_t i = 0; i < len; i++) {
         h->after = runs[i].id;
+        h->after_owner = run_owner(&runs[i]);
         heirs[i] = heir_of(n, &runs[i]);
         h->orphans += heirs[i] != 0 ? 1 : 0;
         if (heirs[i] == n->id32 && roster_counts(n, run_owner(&runs[i]))) {
@@ -434,7 +437,12 @@ static void on_some(void *arg, int status, const struct run *runs, size_t len, b
     }
     if (h->owner == 0) {
         runs_holder_ask_heirs(n, runs, heirs, len);
-        h->clear = !more && h->orphans == 0 && runs_is_leaving(n) ? roster_version(n) : 0;
+    }
+    /* The last result stands during a scan: with many copies the next scan begins at once. */
+    if (h->orphans != 0) {
+        h->clear = 0;
+    } else if (h->owner == 0 && !more && runs_is_leaving(n)) {
+        h->clear = h->scan_version;
     }
     if (doubtful_len != 0) {
         h->checking = true;
@@ -449,19 +457,34 @@ bool runs_heir_is_clear(const struct node *n)
     return n->runs->heirs->clear == roster_version(n) && n->runs->heirs->len == 0;
 }
 
-static void scan(struct node *n, uint32_t owner, struct ulid after)
+static void scan_piece(struct node *n)
 {
-    n->runs->heirs->scanning = true;
-    n->runs->heirs->owner = owner;
-    n->runs->heirs->more = false;
-    n->runs->heirs->orphans = ulid_is_zero(after) ? 0 : n->runs->heirs->orphans;
-    base_asked(job_store_copies(n->store, &n->scope, owner, after, HEIRS_MAX, on_some, n));
+    struct runs_heirs *h = n->runs->heirs;
+
+    h->scanning = true;
+    h->more = false;
+    base_asked(h->owner != 0 ? job_store_copies(n->store, &n->scope, h->owner, h->after, HEIRS_MAX,
+                                                on_some, n)
+                             : job_store_all_copies(n->store, &n->scope, h->after_owner, h->after,
+                                                    HEIRS_MAX, on_some, n));
+}
+
+static void scan(struct node *n, uint32_t owner)
+{
+    struct runs_heirs *h = n->runs->heirs;
+
+    h->owner = owner;
+    h->after_owner = 0;
+    h->after = (struct ulid){ { 0 } };
+    h->orphans = 0;
+    h->scan_version = roster_version(n);
+    scan_piece(n);
 }
 
 static void scan_next(struct node *n)
 {
     if (!n->runs->heirs->scanning && !n->runs->heirs->checking && n->runs->heirs->more) {
-        scan(n, n->runs->heirs->owner, n->runs->heirs->after);
+        scan_piece(n);
     }
 }
 
@@ -474,9 +497,9 @@ static bool is_scanning(const struct node *n)
 
 void runs_heir_gone(struct node *n, uint32_t owner)
 {
-    n->runs->heirs->clear = 0;
+    n->runs->heirs->clear = n->runs->heirs->scan_version = 0;
     if (n->ready && !is_scanning(n)) {
-        scan(n, owner, (struct ulid){ { 0 } });
+        scan(n, owner);
     }
 }
 
@@ -514,7 +537,7 @@ void runs_heir_look(struct node *n)
     if ((now >= n->runs->heirs->strangers_ms && runs_heir_knows_members(n)) ||
         (runs_is_leaving(n) && !list_empty(member_list(n)))) {
         n->runs->heirs->strangers_ms = now + STRANGERS_MS;
-        scan(n, 0, (struct ulid){ { 0 } });
+        scan(n, 0);
         return;
     }
     struct runs_owner *next = NULL;
@@ -529,7 +552,7 @@ void runs_heir_look(struct node *n)
     }
     if (next != NULL) {
         next->scanned_ms = now;
-        scan(n, next->id, (struct ulid){ { 0 } });
+        scan(n, next->id);
     }
 }
 

@@ -104,6 +104,48 @@ TEST(a_run_that_is_taken_over_during_a_read_is_found_once)
     uv_sem_destroy(&reader_may_go_on);
 }
 
+static int steps_of_lists;
+
+static int on_statement_end(unsigned kind, void *arg, void *statement, void *took)
+{
+    if (strstr(sqlite3_sql(statement), "SELECT record FROM copy") != NULL) {
+        steps_of_lists += sqlite3_stmt_status(statement, SQLITE_STMTSTATUS_VM_STEP, 1);
+    }
+    return 0;
+}
+
+static int count_steps(sqlite3 *c, char **error, const struct sqlite3_api_routines *api)
+{
+    return sqlite3_trace_v2(c, SQLITE_TRACE_PROFILE, on_statement_end, NULL);
+}
+
+/* Every node lists these once a minute, and a leaving node once a second. */
+TEST(unfinished_copies_are_listed_without_reading_the_ended_ones)
+{
+    enum { ENDED = 200 };
+    assert_int_equal(sqlite3_auto_extension((void (*)(void))count_steps), SQLITE_OK);
+    struct fixture *f = make();
+    struct run last = { .owner = 0 };
+
+    sqlite3_reset_auto_extension();
+    for (uint32_t i = 0; i < ENDED + 3; i++) {
+        struct run r = new_run(f, "j", T0 + i);
+        r.owner = 1000 - i;
+        if (i >= 3) {
+            finish(&r, RUN_SUCCEEDED, T0 + i + 1);
+        }
+        assert_int_equal(replicate(f, &r, "x").said, JOB_REPLICA_KEPT);
+    }
+    for (size_t left = 3; left != 0; left--) {
+        assert_int_equal(job_store_all_copies(f->s, NULL, last.owner, last.id, 10, on_runs, f), 0);
+        await(f, 1);
+        assert_int_equal(f->n, left);
+        last = f->runs[0];
+    }
+    assert_in_range(steps_of_lists, 1, ENDED);
+    unmake(f);
+}
+
 /* Two owners in a split: one ended the run and lost its disk, the other told it its own record. */
 TEST(who_forgot_an_end_hears_of_it)
 {
