@@ -7,7 +7,8 @@
  *
  *   virtual_loop.c     common/loop/loop.h, clocks, entropy: everything happens at its virtual time
  *   virtual_store.c    agent/jobs/uv_store.c, with steps of the loop in place of its two threads
- *   virtual_wire.c     common/loop/http_client.h: calls arrive at the other node's node_peer_…()
+ *   virtual_wire.c     common/loop/http_client.h: calls arrive at the other node's node_peer_…(),
+ *                      or at the receiver of call-backs
  *   virtual_sandbox.c  the launcher's client: runs take a time, and outlive the agent process
  *   virtual_images.c   images (one, which every node has), hardware, MQTT
  *
@@ -100,6 +101,10 @@ void virtual_wire_hang_up(struct virtual_host *h);
 /* A node asks another one. May be NULL. */
 extern void (*virtual_sent)(const struct virtual_host *from, const struct virtual_host *to,
                             const char *target, struct str body);
+/* The server of this name is no node: it receives call-backs. The function returns the status of
+ * its answer, or -Exxx for a connection that breaks after the request has arrived. */
+#define VIRTUAL_RECEIVER "receiver.example"
+extern int (*virtual_receive)(const char *webhook_id, struct str body);
 struct virtual_wire_counts {
     uint64_t calls, refused, broken, silent;
 };

@@ -254,6 +254,14 @@ void virtual_node_fill_disk(struct virtual_host *h, bool full)
     (void)virtual_be(was);
 }
 
+void virtual_cluster_reload(const struct settings *settings)
+{
+    all.opt.settings = *settings;
+    for (uint32_t i = 0; i < all.opt.nodes; i++) {
+        virtual_node_fill_disk(&virtual_hosts[i], false);
+    }
+}
+
 void virtual_node_start(struct virtual_host *h)
 {
     struct seat *m = &all.seats[h->i];

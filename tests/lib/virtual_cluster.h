@@ -24,6 +24,8 @@ struct virtual_cluster {
 /* A world with all its machines; no node has started. */
 void virtual_cluster_start(const struct virtual_cluster *opt);
 void virtual_cluster_stop(void);
+/* The nodes that run reload these settings, and later starts use them. */
+void virtual_cluster_reload(const struct settings *settings);
 
 void virtual_node_start(struct virtual_host *h);
 /* The process is killed; power: the machine goes down, with what runs on it. */

@@ -1,5 +1,6 @@
 #include "tests/lib/virtual_fleet.h"
 
+#include <errno.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -19,33 +20,56 @@ enum {
     BATCH_LEN = 12,
     TICK_US = 100000,
     SECOND_US = 1000000,
+    DISK_US = 1000,
+    SLOW_DISK_US = 400000,
     REPAIR_AFTER_S = 15,
     REPAIRED_S = 25, /* after that */
     TOLD_S = 3,      /* an end has reached the replicas by then */
     LEAVE_MAX_S = 120,
-    SETTLE_MAX_S = 300,
+    SETTLE_MAX_S = 400, /* the third try of a call-back comes after five minutes */
+    FAILOVER_MAX_S = 90,
+    STALE_S = 5,  /* a node that comes back has caught up with the shared table by then */
+    ROUND_S = 10, /* between two looks at the fan-in */
+    FIRING_S = 20,
+    FIRINGS_MAX = 256,
+    END_CAP = 128,
+    RETRIES = 100,
     REPLICATED_BYTES = 64 * 1024, /* the launchers' large outputs are more */
 };
 
 struct tracked {
     struct ulid id;
-    bool accepted, is_first;
+    bool accepted, has_follower, has_callback, may_be_lost;
+    bool exposed; /* a machine went without notice before the end could reach the replicas */
     uint32_t begun, followers, owners;
     uint64_t ended_us;
+    int64_t scheduled_us;
+    const struct virtual_host *success_at; /* told of its success, and still has that disk */
+    /* The receiver's record. */
+    char end[END_CAP];            /* webhook-id and time of the first success that it heard of */
+    uint32_t tries, tries_max;    /* it answers the last try with 200 */
+    bool took_success, took_lost; /* took: answered with 200 */
 };
 
 static struct {
     struct virtual_fleet_counts *n;
-    bool rough, zones, loaded;
+    bool rough, zones, loaded, stalls;
     uint32_t size, next_host;
-    uint64_t loss_us; /* a machine last went without notice */
+    uint64_t loss_us;        /* a machine last went without notice */
+    uint64_t back_us[HOSTS]; /* when each node last came back */
     struct tracked runs[RUNS_MAX];
     uint32_t runs_len;
     struct map by_id;
     struct ulid keys[KEYS_MAX]; /* zero: not answered yet */
     uint32_t keys_len;
-    uint32_t pending; /* answers to the final questions */
-    const char *why;  /* the final state is not reached */
+    struct ulid pair[2];              /* the runs of the fan-in's round; zero: not answered yet */
+    uint64_t round_us;                /* the next look at it */
+    struct ulid firings[FIRINGS_MAX]; /* by planned time */
+    int64_t first_firing;             /* its planned time, in periods */
+    uint32_t tries_max;               /* for the runs that the receiver hears of next */
+    struct virtual_host *doomed; /* is cut off when it tells the success of a run without retries */
+    uint32_t pending;            /* answers to the final questions */
+    const char *why;             /* the final state is not reached */
     char payload[VIRTUAL_PAYLOAD_LARGE];
 } fleet;
 
@@ -71,20 +95,42 @@ static const char *name_of(const struct tracked *x)
 
 /* ---- what launchers and watchers see ---- */
 
+/* May the replicas have lacked the run's end at the last loss? */
+static bool may_be_untold(const struct tracked *x)
+{
+    return x->ended_us == 0 || x->ended_us + TOLD_S * (uint64_t)SECOND_US > fleet.loss_us;
+}
+
+static void note_firing(struct tracked *x)
+{
+    const int64_t at = x->scheduled_us / SECOND_US / FIRING_S;
+    struct ulid *run = &fleet.firings[at % FIRINGS_MAX];
+
+    virtual_check(ulid_is_zero(*run) || ulid_eq(*run, x->id),
+                  "run %s is the second one for its time of the schedule", name_of(x));
+    fleet.n->firings += ulid_is_zero(*run) ? 1 : 0;
+    *run = x->id;
+    x->accepted = true;
+    fleet.first_firing =
+        fleet.first_firing == 0 || at < fleet.first_firing ? at : fleet.first_firing;
+}
+
 static void on_began(const struct virtual_host *h, struct ulid run, uint32_t attempt)
 {
     struct tracked *x = track(run);
-    const bool excused =
-        fleet.loss_us != 0 &&
-        (x->ended_us == 0 || x->ended_us + TOLD_S * (uint64_t)SECOND_US > fleet.loss_us);
+    /* An owner that wakes from a stall may start an attempt before it hears of the failover. */
+    const bool excused = (fleet.loss_us != 0 && may_be_untold(x)) || (fleet.stalls && x->exposed);
 
     log_debug("attempt %u of run %s begins", attempt, name_of(x));
     virtual_check(x->begun++ == 0 || excused, "run %s begins again on %s", name_of(x), h->name);
+    if (x->scheduled_us != 0) {
+        note_firing(x);
+    }
 }
 
 static void on_change(void *arg, const struct run *run)
 {
-    const struct virtual_host *h = arg;
+    struct virtual_host *h = arg;
     struct tracked *x = track(run->id);
     AUTO_JSON struct json_doc *cause = NULL;
     struct ulid parent;
@@ -96,6 +142,12 @@ static void on_change(void *arg, const struct run *run)
         return;
     }
     x->ended_us = x->ended_us == 0 && run_is_ended(run) ? virtual_now_us() : x->ended_us;
+    x->scheduled_us = run->trigger == RUN_TRIGGER_SCHEDULE ? run->scheduled_us : 0;
+    x->may_be_lost = strcmp(run->job, "once") == 0;
+    if (run->state == RUN_SUCCEEDED && x->success_at == NULL) {
+        x->success_at = h;
+        h->group = h == fleet.doomed && x->may_be_lost ? 1 : h->group;
+    }
     if (!x->accepted && run->trigger == RUN_TRIGGER_AFTER) {
         INSIST(json_parse(run->cause, strlen(run->cause), NULL, &cause, NULL) == 0 &&
                json_str(json_get(json_root(cause), "run"), &text) &&
@@ -110,6 +162,45 @@ static void on_change(void *arg, const struct run *run)
 static void on_start(struct virtual_host *h)
 {
     INSIST(watch_run(h->node, NULL, on_change, h) != NULL);
+}
+
+/* ---- the receiver of call-backs ---- */
+
+static int on_callback(const char *webhook_id, struct str body)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct str subject;
+    struct str type;
+    struct str time;
+    struct ulid id;
+    char end[END_CAP];
+
+    INSIST(json_parse(body.p, body.n, NULL, &doc, NULL) == 0);
+    INSIST(json_str(json_get(json_root(doc), "subject"), &subject) &&
+           json_str(json_get(json_root(doc), "type"), &type) &&
+           json_str(json_get(json_root(doc), "time"), &time) && ulid_parse(subject, &id) == 0);
+    struct tracked *x = track(id);
+    const bool succeeded = str_eqs(type, "agent.run.succeeded");
+    (void)snprintf(end, sizeof end, "%s at %.*s", webhook_id, STR_ARG(time));
+    log_debug("the receiver hears %.*s: %s", STR_ARG(type), end);
+    virtual_check(succeeded || (str_eqs(type, "agent.run.lost") && x->may_be_lost && x->exposed),
+                  "the receiver hears %.*s of run %s", STR_ARG(type), name_of(x));
+    if (succeeded && x->end[0] == '\0') {
+        memcpy(x->end, end, sizeof end);
+    }
+    const bool is_same_id = strncmp(x->end, end, strlen(webhook_id) + 1) == 0;
+    virtual_check(!succeeded || (x->exposed && (is_same_id || x->begun > 1)) ||
+                      strcmp(x->end, end) == 0,
+                  "the receiver hears of two ends: %s, and %s", x->end, end);
+    fleet.n->calls++;
+    if (x->tries++ == 0) {
+        x->tries_max = (uint32_t)virtual_between(1, fleet.tries_max);
+    }
+    if (x->tries < x->tries_max) {
+        return virtual_chance(500) ? 503 : -ECONNRESET;
+    }
+    *(succeeded ? &x->took_success : &x->took_lost) = true;
+    return 200;
 }
 
 /* ---- clients ---- */
@@ -142,15 +233,17 @@ static void on_submitted(void *arg, const struct answer_error *error, const stru
     if (error != NULL || h->dying) {
         return;
     }
+    struct tracked *x = track(run->id);
     if (keyed != NULL) {
         virtual_check(ulid_is_zero(*keyed) || ulid_eq(*keyed, run->id),
-                      "key %u names a second run at %s", (unsigned)(keyed - fleet.keys), h->name);
+                      "a key names a second run at %s: %s", h->name, name_of(x));
         *keyed = run->id;
     }
     fleet.n->replayed += replayed ? 1 : 0;
     fleet.n->runs += replayed ? 0 : 1;
-    track(run->id)->accepted = true;
-    track(run->id)->is_first = strcmp(run->job, "first") == 0;
+    x->accepted = true;
+    x->has_follower = strcmp(run->job, "first") == 0 || run->batch_len != 0;
+    x->has_callback = x->has_follower || strcmp(run->job, "once") == 0;
     for (uint32_t i = 1; i <= run->batch_len; i++) {
         track(ulid_plus(run->id, i))->accepted = true;
     }
@@ -160,7 +253,8 @@ static void submit_batch(struct virtual_host *h)
 {
     char body[64];
     char name[32];
-    const int len = snprintf(body, sizeof body, "{\"count\":%d,\"concurrency\":1}", BATCH_LEN);
+    const int len = snprintf(body, sizeof body,
+                             "{\"count\":%d,\"concurrency\":1,\"then\":\"report\"}", BATCH_LEN);
 
     (void)snprintf(name, sizeof name, "batch-%llu", (unsigned long long)virtual_now_us());
     INSIST(files_write(h->node->dirs.spool, name, body, (size_t)len) == 0);
@@ -185,19 +279,58 @@ static void submit(struct virtual_host *h)
     } else if (virtual_chance(600)) {
         s.payload.n = virtual_chance(300) ? VIRTUAL_PAYLOAD_LARGE : VIRTUAL_PAYLOAD_SMALL;
         s.document = virtual_chance(300) ? STR("{\"delay\":\"40s\"}") : STR("");
+    } else {
+        s.job = STR("once");
     }
     runs_submit(h->node, &s, on_submitted, keyed);
+}
+
+static uint32_t starts_of_round(void)
+{
+    return ulid_is_zero(fleet.pair[0]) || ulid_is_zero(fleet.pair[1])
+               ? 0
+               : track(fleet.pair[0])->followers + track(fleet.pair[1])->followers;
+}
+
+/* A round of the fan-in begins when the round before has started its follower. A submit without an
+ * answer is repeated under its key. Nodes that have just come back get none: such a node may count
+ * an end for a round that is over (agent/triggers/README.md, "Jobs after jobs"). */
+static void play_fan_in(void)
+{
+    static const char *const jobs[] = { "left", "right" };
+    char key[32];
+
+    virtual_check(starts_of_round() <= 1 || fleet.rough, "a fan-in has started its job twice");
+    if (starts_of_round() != 0 && fleet.loaded) {
+        memset(fleet.pair, 0, sizeof fleet.pair);
+        fleet.n->rounds++;
+    }
+    for (size_t i = 0; i < ARRAY_LEN(jobs); i++) {
+        struct virtual_host *h = ulid_is_zero(fleet.pair[i]) ? some_server() : NULL;
+        if (h != NULL && virtual_now_us() >= fleet.back_us[h->i] + STALE_S * (uint64_t)SECOND_US) {
+            struct virtual_host *was = virtual_be(h);
+            (void)snprintf(key, sizeof key, "%s-%u", jobs[i], fleet.n->rounds);
+            const struct runs_submit_args s = { .job = str_of(jobs[i]),
+                                                .idempotency_key = str_of(key) };
+            runs_submit(h->node, &s, on_submitted, &fleet.pair[i]);
+            (void)virtual_be(was);
+        }
+    }
 }
 
 static void pass_seconds(uint64_t seconds)
 {
     for (uint64_t i = 0; i < seconds * SECOND_US / TICK_US; i++) {
         virtual_run(virtual_now_us() + TICK_US);
-        struct virtual_host *h = fleet.loaded && virtual_chance(60) ? some_server() : NULL;
+        struct virtual_host *h = fleet.loaded && virtual_chance(50) ? some_server() : NULL;
         if (h != NULL) {
             struct virtual_host *was = virtual_be(h);
             (virtual_chance(40) ? submit_batch : submit)(h);
             (void)virtual_be(was);
+        }
+        if (virtual_now_us() >= fleet.round_us) {
+            fleet.round_us = virtual_now_us() + ROUND_S * (uint64_t)SECOND_US;
+            play_fan_in();
         }
     }
 }
@@ -208,17 +341,35 @@ static void on_applied(void *arg, const struct answer_error *error, const struct
     virtual_check(error == NULL, "a document is refused: %s", error != NULL ? error->detail : "");
 }
 
-static void apply(const char *name, const char *more)
+static void apply(const char *name, unsigned retries, const char *more)
 {
     struct virtual_host *was = virtual_be(&virtual_hosts[0]);
     char text[256];
 
     (void)snprintf(text, sizeof text,
                    "{\"image\":\"" VIRTUAL_IMAGE "\",\"command\":[\"/job\"],"
-                   "\"retries\":{\"max\":100,\"delay\":\"0s\"}%s}",
-                   more);
+                   "\"retries\":{\"max\":%u,\"delay\":\"0s\"}%s}",
+                   retries, more);
     node_job_put(virtual_hosts[0].node, str_of(name), str_of(text), 0, on_applied, NULL);
     (void)virtual_be(was);
+}
+
+static void apply_jobs(void)
+{
+    static const char callback[] = ",\"callbacks\":[{\"url\":\"http://" VIRTUAL_RECEIVER "/\"}]";
+    char schedule[128];
+
+    (void)snprintf(schedule, sizeof schedule,
+                   ",\"triggers\":{\"schedules\":[{\"cron\":\"@every %ds\"}]}", FIRING_S);
+    apply("first", RETRIES, callback);
+    apply("follower", RETRIES, ",\"triggers\":{\"after\":[{\"job\":\"first\"}]}");
+    apply("once", 0, callback);
+    apply("lines", RETRIES, callback);
+    apply("report", RETRIES, "");
+    apply("left", RETRIES, "");
+    apply("right", RETRIES, "");
+    apply("both", RETRIES, ",\"triggers\":{\"after\":[{\"jobs\":[\"left\",\"right\"]}]}");
+    apply("scheduled", RETRIES, schedule);
 }
 
 /* ---- machines ---- */
@@ -251,16 +402,26 @@ static void await_down(struct virtual_host *h)
     }
 }
 
-/* So many of the oldest machines leave at about the same time. */
+static void set_disks(uint64_t write_us)
+{
+    for (uint32_t i = 0; i < HOSTS; i++) {
+        virtual_hosts[i].disk_us = write_us;
+    }
+}
+
+/* So many of the oldest machines leave at about the same time, sometimes while the disks of the
+ * other machines are slow. */
 static void leave(uint32_t len)
 {
     struct virtual_host *leaving[HOSTS];
     uint32_t have = 0;
 
+    set_disks(virtual_chance(300) ? SLOW_DISK_US : DISK_US);
     for (uint32_t i = 0; i < HOSTS && have < len; i++) {
         if (!virtual_node_is_down(&virtual_hosts[i])) {
             log_debug("n%u leaves", i);
             leaving[have++] = &virtual_hosts[i];
+            virtual_hosts[i].disk_us = DISK_US;
             virtual_node_hand_over(&virtual_hosts[i]);
             pass_seconds(virtual_between(0, 1));
         }
@@ -269,13 +430,29 @@ static void leave(uint32_t len)
         await_down(leaving[i]);
         fleet.n->left++;
     }
+    set_disks(DISK_US);
+}
+
+static void note_loss(void)
+{
+    fleet.loss_us = virtual_now_us();
+    for (uint32_t i = 0; i < fleet.runs_len; i++) {
+        fleet.runs[i].exposed |= may_be_untold(&fleet.runs[i]);
+    }
 }
 
 static void power_off(struct virtual_host *h)
 {
     log_debug("%s goes down", h->name);
-    fleet.loss_us = virtual_now_us();
+    note_loss();
     virtual_node_kill(h, true);
+}
+
+static void note_disk_gone(const struct virtual_host *h)
+{
+    for (uint32_t i = 0; i < fleet.runs_len; i++) {
+        fleet.runs[i].success_at = fleet.runs[i].success_at == h ? NULL : fleet.runs[i].success_at;
+    }
 }
 
 /* The oldest machine, or all machines of its zone. */
@@ -289,6 +466,7 @@ static void die(bool whole_zone)
     for (uint32_t i = first; i < (whole_zone ? HOSTS : first + 1); i += 2) {
         if (!virtual_node_is_down(&virtual_hosts[i])) {
             power_off(&virtual_hosts[i]);
+            note_disk_gone(&virtual_hosts[i]);
             fleet.n->died++;
         }
     }
@@ -304,10 +482,10 @@ static void die_while_replicas_move(void)
     log_debug("%s joins", h->name);
     virtual_node_start(h);
     fleet.n->joined++;
-    h->disk_us = 400000;
+    h->disk_us = SLOW_DISK_US;
     virtual_run(virtual_now_us() + virtual_between(SECOND_US / 2, 3 * SECOND_US));
     die(false);
-    h->disk_us = 1000;
+    h->disk_us = DISK_US;
 }
 
 static void come_back(struct virtual_host *h, uint64_t after_s, bool wiped)
@@ -316,16 +494,52 @@ static void come_back(struct virtual_host *h, uint64_t after_s, bool wiped)
     pass_seconds(after_s);
     if (wiped) {
         virtual_node_lose_disk(h);
+        note_disk_gone(h);
     }
     log_debug("%s comes back%s", h->name, wiped ? " with an empty disk" : "");
     virtual_node_start(h);
+    fleet.back_us[h->i] = virtual_now_us();
     pass_seconds(wiped || after_s > 10 ? REPAIR_AFTER_S + REPAIRED_S : 5);
+}
+
+/* The machine goes down when it has told an end that no replica has yet. */
+static void power_off_at_end(struct virtual_host *h)
+{
+    const struct runs_submit_args s = { .job = STR("once") };
+    struct virtual_host *was = virtual_be(h);
+
+    runs_submit(h->node, &s, on_submitted, NULL);
+    (void)virtual_be(was);
+    fleet.doomed = h;
+    for (uint32_t i = 0; i < 5 * SECOND_US / TICK_US && h->group == 0; i++) {
+        virtual_run(virtual_now_us() + TICK_US);
+    }
+    power_off(h);
+    fleet.doomed = NULL;
+    h->group = 0;
+}
+
+/* The process does not move for so long that the other nodes may take it for dead. */
+static void stall(struct virtual_host *h)
+{
+    const uint64_t seconds = virtual_between(5, 14);
+
+    log_debug("%s stalls", h->name);
+    h->hung_until_us = virtual_now_us() + seconds * SECOND_US;
+    fleet.back_us[h->i] = h->hung_until_us;
+    fleet.stalls = true;
+    for (uint64_t s = 0; s < seconds + TOLD_S; s++) {
+        note_loss();
+        pass_seconds(1);
+    }
+    fleet.stalls = false;
+    pass_seconds(10);
 }
 
 static void disturb(void)
 {
     struct virtual_host *h = some_server();
-    const uint64_t what = virtual_between(0, fleet.rough ? 2 : 0);
+    const uint64_t what = virtual_between(0, fleet.rough ? 4 : 0);
 
     INSIST(h != NULL);
     if (what == 0) { /* it leaves, and rejoins with its disk */
@@ -336,8 +550,18 @@ static void disturb(void)
         power_off(h);
         come_back(h, virtual_between(1, 10), true);
         fleet.n->wiped++;
+    } else if (what == 2) {
+        log_debug("the process of %s is killed", h->name);
+        note_loss();
+        virtual_node_kill(h, false);
+        come_back(h, virtual_between(0, 10), false);
+        pass_seconds(10);
+        fleet.n->restarted++;
+    } else if (what == 3) {
+        stall(h);
+        fleet.n->returned++;
     } else {
-        power_off(h);
+        (virtual_chance(500) ? power_off_at_end : power_off)(h);
         come_back(h, REPAIR_AFTER_S + REPAIRED_S, false);
         fleet.n->returned++;
     }
@@ -375,6 +599,35 @@ static void replace_all(void)
     }
 }
 
+static bool awaits_callback(const struct tracked *x)
+{
+    return x->has_callback && x->ended_us != 0 && !x->took_success && !x->took_lost &&
+           x->tries_max <= 2;
+}
+
+/* A machine stays down, and keeps its place in the roster. The call-backs that it had still to send
+ * do not wait for cluster.repair_after. */
+static void fail_over_outboxes(struct settings settings)
+{
+    struct virtual_host *h = some_server();
+    const uint32_t len = fleet.runs_len;
+    uint32_t waited_s = 0;
+
+    INSIST(h != NULL);
+    settings.cluster.repair_after_ms = UINT64_C(3600) * 1000;
+    virtual_cluster_reload(&settings);
+    power_off_at_end(h);
+    for (uint32_t i = 0; i < len; i++) {
+        for (; awaits_callback(&fleet.runs[i]); waited_s++) {
+            virtual_check(waited_s < FAILOVER_MAX_S, "the call-back of run %s does not fail over",
+                          name_of(&fleet.runs[i]));
+            pass_seconds(1);
+        }
+    }
+    come_back(h, 0, false);
+    fleet.n->returned++;
+}
+
 /* ---- the final state ---- */
 
 static void check_bytes(const struct virtual_host *h, const struct run *run)
@@ -408,13 +661,20 @@ static void on_record(void *arg, int status, const struct run *run, bool own)
     if (status != 0 || !own) {
         return;
     }
-    track(run->id)->owners++;
+    struct tracked *x = track(run->id);
+    x->owners++;
     if (!run_is_ended(run)) {
         fleet.why = "has not ended";
         return;
     }
-    virtual_check(run->state == RUN_SUCCEEDED, "run %s ended as %s: %s", name_of(track(run->id)),
+    const bool is_lost = run->state == RUN_LOST && x->may_be_lost && x->exposed;
+    virtual_check(run->state == RUN_SUCCEEDED || is_lost, "run %s ended as %s: %s", name_of(x),
                   run_state_name((enum run_state)run->state), run->detail);
+    if (is_lost && x->success_at != NULL) {
+        fleet.why = "is lost, though a node that came back had told its success";
+    } else if (x->has_callback && !(is_lost ? x->took_lost : x->took_success)) {
+        fleet.why = "has an end that the receiver has not taken";
+    }
     check_bytes(h, run);
 }
 
@@ -435,22 +695,38 @@ static const char *problem_of(struct tracked *x)
     while (fleet.pending != 0) {
         virtual_run(virtual_now_us() + 1000);
     }
-    return x->owners == 0                     ? "is lost"
-           : x->owners > 1                    ? "has several owners"
-           : x->is_first && x->followers == 0 ? "has not started its follower"
-                                              : fleet.why;
+    return x->owners == 0                         ? "is lost"
+           : x->owners > 1                        ? "has several owners"
+           : x->has_follower && x->followers == 0 ? "has not started its follower"
+                                                  : fleet.why;
 }
 
-static void settle(void)
+/* NULL: the fan-in and the schedule have started all their runs. */
+static const char *problem_of_triggers(int64_t firings)
+{
+    for (int64_t i = 0; i < firings; i++) {
+        if (ulid_is_zero(fleet.firings[(fleet.first_firing + i) % FIRINGS_MAX])) {
+            return "a time of the schedule has no run";
+        }
+    }
+    return starts_of_round() == 0 ? "a fan-in has not started its job" : NULL;
+}
+
+static void settle(int64_t firings)
 {
     uint32_t waited_s = 0;
 
+    for (const char *why; (why = problem_of_triggers(firings)) != NULL; waited_s++) {
+        virtual_check(waited_s < SETTLE_MAX_S, "%s", why);
+        pass_seconds(1);
+    }
     for (uint32_t i = 0; i < fleet.runs_len; i++) {
         struct tracked *x = &fleet.runs[i];
         for (const char *why; x->accepted && (why = problem_of(x)) != NULL; waited_s++) {
             virtual_check(waited_s < SETTLE_MAX_S, "run %s %s", name_of(x), why);
             pass_seconds(1);
         }
+        fleet.n->replaced += x->took_lost && x->took_success ? 1 : 0;
     }
 }
 
@@ -461,6 +737,7 @@ void virtual_fleet(uint64_t seed, struct virtual_fleet_counts *ret)
     memset(&fleet, 0, sizeof fleet);
     *ret = (struct virtual_fleet_counts){ .runs = 0 };
     fleet.n = ret;
+    fleet.round_us = UINT64_MAX;
     fleet.rough = seed % 2 == 1;
     fleet.zones = seed % 3 == 0;
     fleet.size = (fleet.zones ? 4 : 2) + (uint32_t)(seed / 6 % 3);
@@ -478,22 +755,29 @@ void virtual_fleet(uint64_t seed, struct virtual_fleet_counts *ret)
     };
     virtual_sent = NULL;
     virtual_box_began = on_began;
+    virtual_receive = on_callback;
     virtual_cluster_start(&cluster);
     const uint64_t began_us = virtual_now_us();
     join(fleet.size);
-    apply("first", "");
-    apply("lines", "");
-    apply("follower", ",\"triggers\":{\"after\":[{\"job\":\"first\"}]}");
+    apply_jobs();
+    const uint64_t applied_us = virtual_now_us();
     pass_seconds(16);
     fleet.loaded = true;
+    fleet.round_us = 0;
+    fleet.tries_max = seed % 7 == 0 ? 3 : 2; /* 3: outboxes stay open for five minutes */
     pass_seconds(20);
+    fleet.tries_max = 2;
     replace_all();
     pass_seconds(10);
     fleet.loaded = false;
-    settle();
+    if (fleet.rough) {
+        fail_over_outboxes(cluster.settings);
+    }
+    settle((int64_t)((virtual_now_us() - applied_us) / SECOND_US / FIRING_S) - 1);
     ret->seconds = (virtual_now_us() - began_us) / SECOND_US;
     ret->trace = virtual_trace();
     virtual_cluster_stop();
     virtual_box_began = NULL;
+    virtual_receive = NULL;
     map_release(&fleet.by_id);
 }

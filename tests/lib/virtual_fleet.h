@@ -1,15 +1,23 @@
 /*
  * virtual_fleet - a cluster whose machines are replaced under load, until no first node is left.
  *
- * Clients submit a registered job that has a follower (`after`), with payloads, keys that they
- * repeat much later, delays and batches. Machines join, leave alone or together, restart, and in
- * rough worlds die for good (a whole zone, too), lose their disks, or return after a long absence.
- * The checks use the launchers' starts and what clients can read, never the product's counters:
+ * Clients submit registered jobs with followers (`after`) and call-backs, with payloads, keys that
+ * they repeat much later, delays, batches with `then`, and the two jobs of a fan-in. One job has a
+ * schedule, and one has no retries. The receiver of call-backs refuses about half of the first
+ * tries. Machines join, leave alone or together, and restart. In rough worlds they also stall, are
+ * killed, die for good (a whole zone, too), lose their disks, or return after a long absence.
+ *
+ * The checks use the launchers' starts, the receiver's record and what clients can read, never the
+ * product's counters. A run is exposed if a machine failed before its end could reach the replicas.
  *
  *   - every accepted run ends with success, has one owner, and keeps its payload and its output
- *   - no program begins twice, unless a machine went without notice before the end was told
- *   - a key names one run
- *   - each run of the first job has started its follower
+ *   - only an exposed run without retries ends as `lost`, and only if no disk has its success
+ *   - no program begins twice, unless its run is exposed
+ *   - a key names one run, and so does each time of the schedule
+ *   - each run of the first job, each batch and each round of the fan-in has started its follower
+ *   - the receiver has taken each final end, and has heard of one success under one webhook-id;
+ *     a second id needs an exposed run that began twice
+ *   - a dead owner's call-backs are sent without a wait for cluster.repair_after
  *   - every leave ends, and says that nothing depends on the node
  */
 #ifndef TESTS_LIB_VIRTUAL_FLEET_H
@@ -18,7 +26,8 @@
 #include <stdint.h>
 
 struct virtual_fleet_counts {
-    uint32_t runs, replayed, followers;
+    uint32_t runs, replayed, followers, rounds, firings;
+    uint32_t calls, replaced; /* at the receiver; ends `lost` that a real end replaced there */
     uint32_t joined, left, died, wiped, restarted, returned;
     uint64_t seconds;
     uint64_t trace; /* equal for equal worlds */

@@ -6,7 +6,8 @@
  *                 ├─ cut off: tried again, as TCP │
  *                 └─ node_peer_…() ───────────────┴─ cut off: tried again
  *
- * A caller that gives up does not take back what it has sent.
+ * A caller that gives up does not take back what it has sent. Calls to VIRTUAL_RECEIVER travel in
+ * the same way, and arrive at virtual_receive().
  */
 #include "common/loop/http_client.h"
 
@@ -38,6 +39,9 @@ struct virtual_host *virtual_hosts;
 uint32_t virtual_hosts_len;
 void (*virtual_sent)(const struct virtual_host *from, const struct virtual_host *to,
                      const char *target, struct str body);
+int (*virtual_receive)(const char *webhook_id, struct str body);
+
+static struct virtual_host receiver = { .i = UINT32_MAX - 1, .name = "receiver" };
 
 struct http_client {
     struct virtual_host *host;
@@ -55,6 +59,7 @@ struct exchange {
     struct virtual_host *from, *to;
     bool post, get;
     char target[192];
+    char webhook_id[64];
     struct buf body, answer;
     int status, rc;
     uint64_t until_us;
@@ -323,6 +328,9 @@ static void travels(struct virtual_event *ev)
     if (virtual_chance(virtual_network.reset_permille)) {
         virtual_wire_counts.broken++;
         reply(x, -ECONNRESET, 0);
+    } else if (x->to == &receiver) {
+        const int status = virtual_receive(x->webhook_id, buf_str(&x->body));
+        reply(x, status < 0 ? status : 0, status < 0 ? 0 : status);
     } else {
         virtual_in(&x->ev, x->to, 0, arrives);
     }
@@ -369,6 +377,9 @@ static struct virtual_host *host_at(const char *address)
     struct str piece;
     uint64_t at = 0;
 
+    if (str_eqs(rest, VIRTUAL_RECEIVER)) {
+        return &receiver;
+    }
     while (str_split(&rest, '.', &piece)) {
         uint64_t v = 0;
         (void)str_u64(piece, &v);
@@ -409,6 +420,9 @@ struct http_call *http_call_new(struct http_client *c, const struct http_target 
 
 void http_call_header(struct http_call *call, const char *name, const char *value)
 {
+    if (strcmp(name, "webhook-id") == 0) {
+        INSIST(str_copy(call->x->webhook_id, sizeof call->x->webhook_id, str_of(value)) == 0);
+    }
 }
 
 void http_call_headerf(struct http_call *call, const char *name, const char *fmt, ...)

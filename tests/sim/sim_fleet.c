@@ -31,11 +31,13 @@ int main(int argc, char **argv)
     for (; worlds > 0; worlds--, seed++) {
         struct virtual_fleet_counts n;
         virtual_fleet(seed, &n);
-        printf("ok   fleet seed %llu: %u runs (%u replayed), %u followers in %llu s; %u joined, %u "
-               "left, %u died, %u disks lost, %u rejoined, %u back late; trace %016llx\n",
-               (unsigned long long)seed, n.runs, n.replayed, n.followers,
-               (unsigned long long)n.seconds, n.joined, n.left, n.died, n.wiped, n.restarted,
-               n.returned, (unsigned long long)n.trace);
+        printf(
+            "ok   fleet seed %llu: %u runs (%u replayed), %u followers, %u fan-ins, %u firings, %u "
+            "call-backs (%u replace lost) in %llu s; %u joined, %u "
+            "left, %u died, %u disks lost, %u rejoined, %u back late; trace %016llx\n",
+            (unsigned long long)seed, n.runs, n.replayed, n.followers, n.rounds, n.firings, n.calls,
+            n.replaced, (unsigned long long)n.seconds, n.joined, n.left, n.died, n.wiped,
+            n.restarted, n.returned, (unsigned long long)n.trace);
         (void)fflush(stdout);
     }
     return 0;
