@@ -98,8 +98,7 @@ static void on_holders(struct job_core *c, const struct job_event *ev)
         return;
     }
     struct run *r = job_core_unpack(c, e);
-    r->holders_len = ev->run->holders_len;
-    memcpy(r->holders, ev->run->holders, sizeof r->holders);
+    run_set_holders(r, ev->run->holders, ev->run->holders_len);
     job_core_pack(e, r);
     if (e->phase != JOB_PH_STORING && e->phase < JOB_PH_ENDING) {
         (void)job_core_store(c, e, r, false);

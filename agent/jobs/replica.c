@@ -3,7 +3,6 @@
 #include <string.h>
 
 #include "common/insist.h"
-#include "common/rendezvous.h"
 
 static bool has(const uint32_t *ids, size_t n, uint32_t id)
 {
@@ -13,23 +12,6 @@ static bool has(const uint32_t *ids, size_t n, uint32_t id)
         }
     }
     return false;
-}
-
-size_t job_replica_holders(struct ulid id, uint32_t owner, const uint32_t *live, size_t n,
-                           uint32_t *ret, size_t want)
-{
-    uint32_t picked[RUN_HOLDERS_MAX + 1];
-    size_t most = want < RUN_HOLDERS_MAX ? want : RUN_HOLDERS_MAX;
-    /* One more: the owner may be among them. */
-    size_t have = rendezvous_pick(rendezvous_key(ulid_key(&id)), live, n, picked, most + 1);
-    size_t len = 0;
-
-    for (size_t i = 0; i < have && len < most; i++) {
-        if (picked[i] != owner) {
-            ret[len++] = picked[i];
-        }
-    }
-    return len;
 }
 
 uint32_t job_replica_heir(const struct run *r, const uint32_t *live, size_t n)
@@ -87,8 +69,7 @@ static unsigned rank_of(const struct run *r)
     return r->state == RUN_CANCELLED ? 2 : 1;
 }
 
-/* Do both have one and the same end, perhaps under different owners? */
-static bool is_same_end(const struct run *a, const struct run *b)
+bool job_replica_is_same_end(const struct run *a, const struct run *b)
 {
     return run_is_ended(a) && a->state == b->state && a->ended_us == b->ended_us &&
            a->attempt == b->attempt;
@@ -117,7 +98,7 @@ int job_replica_cmp(const struct run *a, const struct run *b)
 enum job_replica_verdict job_replica_judge(const struct run *have, const struct run *come)
 {
     if (have->epoch == come->epoch && run_owner(have) == run_owner(come)) {
-        if (is_same_end(have, come) && come->outbox.version > have->outbox.version) {
+        if (job_replica_is_same_end(have, come) && come->outbox.version > have->outbox.version) {
             return JOB_REPLICA_TAKE;
         }
         if (run_is_ended(have)) {
@@ -132,7 +113,7 @@ enum job_replica_verdict job_replica_judge(const struct run *have, const struct 
 
 bool job_replica_doubled(const struct run *stands, const struct run *other)
 {
-    return run_is_ended(other) && !is_same_end(stands, other) &&
+    return run_is_ended(other) && !job_replica_is_same_end(stands, other) &&
            (stands->epoch != other->epoch || run_owner(stands) != run_owner(other));
 }
 
@@ -141,11 +122,7 @@ void job_replica_take_over(struct run *r, uint32_t heir, const uint32_t *holders
     REQUIRE(n <= RUN_HOLDERS_MAX && !run_is_ended(r));
     r->epoch++;
     r->owner = heir;
-    memset(r->holders, 0, sizeof r->holders);
-    r->holders_len = (uint8_t)n;
-    if (n != 0) {
-        memcpy(r->holders, holders, n * sizeof holders[0]);
-    }
+    run_set_holders(r, holders, n);
 }
 
 bool job_replica_add_holder(struct run *r, uint32_t holder, const uint32_t *live, size_t n)

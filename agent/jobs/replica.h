@@ -1,16 +1,15 @@
 /*
  * replica - the rules of replicated runs: who has copies, who takes over, and which of two records
- * stands. Pure; what nodes do about it is agent/node's (uv_copy.c).
+ * stands. Pure; what nodes do about it is in agent/runs.
  *
- *   holders   the first live members in rendezvous order of the run's id (Thaler and Ravishankar,
- *             1998), its owner not among them. They are written into the record: whoever has a copy
- *             knows the others.
+ *   holders   the nodes that agent/runs/uv_replicas.h names, the owner not among them. They are
+ *             written into the record: whoever has a copy knows the others.
  *   heir      when the owner is dead: the first live one of these. It takes over with epoch + 1.
  *   merge     of two records of a run, in this order: more retries by a user stand; then a cancel;
  *             then any other end but `lost`; then the higher epoch; an end beats no end; the
- * earlier end beats the later; then the later attempt, the greater id of the owner, the newer
- *             outbox and, so that no order of arrival decides anything, the bytes of the rest. A
- *             total order: merging is commutative, associative and idempotent.
+ *             earlier end beats the later; then the later attempt, the greater id of the owner,
+ *             the newer outbox and, so that no order of arrival decides anything, the bytes of the
+ *             rest. A total order: merging is commutative, associative and idempotent.
  *
  * Members of release 0.3.0 begin with the epoch, and all nodes have to agree. So a run that was
  * accepted beside such a member lacks `ends_stand`, and is merged in that way for good.
@@ -28,12 +27,10 @@
 #include "agent/jobs/run.h"
 #include "common/str.h"
 
-/* Of the n live members (each id once), those that shall have copies of a run of this owner: at
- * most `want` (to RUN_HOLDERS_MAX) into ret. Returns how many. */
-size_t job_replica_holders(struct ulid id, uint32_t owner, const uint32_t *live, size_t n,
-                           uint32_t *ret, size_t want);
 /* Who takes the run over when its owner is gone: its first live holder, or 0. */
 uint32_t job_replica_heir(const struct run *r, const uint32_t *live, size_t n);
+/* Do both records have one and the same end, perhaps under different owners? */
+bool job_replica_is_same_end(const struct run *a, const struct run *b);
 /* Are there copies enough to accept a run? alive: members that could hold one, the owner not
  * counted; replicas_min: copies in all, the owner's counted. */
 bool job_replica_enough(size_t alive, uint64_t replicas_min);

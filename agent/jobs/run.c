@@ -96,6 +96,15 @@ uint32_t run_owner(const struct run *r)
     return r->owner != 0 ? r->owner : ulid_node(r->id);
 }
 
+void run_set_holders(struct run *r, const uint32_t *holders, size_t len)
+{
+    REQUIRE(len <= RUN_HOLDERS_MAX);
+    for (size_t i = 0; i < RUN_HOLDERS_MAX; i++) {
+        r->holders[i] = i < len ? holders[i] : 0;
+    }
+    r->holders_len = (uint8_t)len;
+}
+
 /* What its end said. */
 static void run_forget_end(struct run *r)
 {

@@ -437,6 +437,8 @@ const char *run_outbox_state_name(enum run_outbox_state s); /* "waiting" */
 
 /* Who speaks for the run: 32 bits of a node's id. */
 uint32_t run_owner(const struct run *r);
+/* Names the nodes that keep its replicas, RUN_HOLDERS_MAX at most. */
+void run_set_holders(struct run *r, const uint32_t *holders, size_t len);
 
 /* The Run object of the API, without request_hash. */
 void run_to_json(struct json_w *w, const struct run *r);

@@ -82,8 +82,7 @@ int job_db_set_holders(struct job_db *db, const struct run *run)
     if (r != 0 || !run_is_ended(&stored) || stored.epoch != run->epoch) {
         return r == -ENOENT ? 0 : r;
     }
-    stored.holders_len = run->holders_len;
-    memcpy(stored.holders, run->holders, sizeof stored.holders);
+    run_set_holders(&stored, run->holders, run->holders_len);
     return job_db_put(db, &stored, NULL);
 }
 

@@ -109,11 +109,6 @@ static int bodies_put(struct job_db *db, const struct job_replica *v)
 
 /* ---- taking copies in ---- */
 
-static bool is_same_end(const struct run *a, const struct run *b)
-{
-    return run_is_ended(a) && run_is_ended(b) && a->ended_us == b->ended_us;
-}
-
 /* Our own record does not stand: it becomes a copy of the newcomer's. */
 static int demote(struct job_db *db, const struct run *own, const struct job_replica *v)
 {
@@ -128,7 +123,8 @@ static int demote(struct job_db *db, const struct run *own, const struct job_rep
     }
     job_free(job);
     r = r != 0 ? r : job_db_delete_run(db, &own->id);
-    r = r != 0 || is_same_end(own, &v->run) ? r : job_db_bodies_drop_from(db, &own->id, 1);
+    r = r != 0 || job_replica_is_same_end(own, &v->run) ? r
+                                                        : job_db_bodies_drop_from(db, &own->id, 1);
     return r != 0 ? r : copy_add(db, v, v->full ? v->spec : buf_str(&spec));
 }
 
@@ -138,8 +134,7 @@ static int renew_holders(struct job_db *db, const struct run *have, const struct
     AUTO_BUF struct buf text = BUF_INIT(JOB_DB_RECORD_MAX);
     struct job_replica next = { .run = *have };
 
-    next.run.holders_len = v->run.holders_len;
-    memcpy(next.run.holders, v->run.holders, sizeof next.run.holders);
+    run_set_holders(&next.run, v->run.holders, v->run.holders_len);
     const int r = job_db_record(&next.run, &text);
     next.record = buf_str(&text);
     return r != 0 ? r : copy_put(db, have, &next);
@@ -153,7 +148,7 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
     switch (job_replica_judge(have, &v->run)) {
     case JOB_REPLICA_SAME:
         v->said = JOB_REPLICA_KEPT;
-        r = !own && is_same_end(have, &v->run) ? renew_holders(db, have, v) : 0;
+        r = !own && job_replica_is_same_end(have, &v->run) ? renew_holders(db, have, v) : 0;
         break;
     case JOB_REPLICA_STALE:
         v->said = JOB_REPLICA_REFUSED;
@@ -163,7 +158,7 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
         stands = &v->run;
         v->former = !own && run_owner(have) != run_owner(&v->run) ? run_owner(have) : 0;
         r = own ? demote(db, have, v) : copy_put(db, have, v);
-        r = r != 0 || v->former == 0 || is_same_end(have, &v->run)
+        r = r != 0 || v->former == 0 || job_replica_is_same_end(have, &v->run)
                 ? r
                 : job_db_bodies_drop_from(db, &have->id, v->run.attempt);
         break;
@@ -174,7 +169,7 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
     if (v->said != JOB_REPLICA_KEPT) {
         v->stands = *have;
     }
-    const bool is_other = v->said == JOB_REPLICA_REFUSED && !is_same_end(have, &v->run);
+    const bool is_other = v->said == JOB_REPLICA_REFUSED && !job_replica_is_same_end(have, &v->run);
     return r != 0 || is_other ? r : bodies_put(db, v);
 }
 
@@ -294,8 +289,8 @@ int job_db_adopt(struct job_db *db, const struct run *run)
     }
     int end = sys_sqlite_end(&u);
     r = end != 0 ? end : !found ? -ENOENT : r;
-    if (r == 0 && (have.epoch >= run->epoch ||
-                   ((run_is_ended(&have) || run_is_ended(run)) && !is_same_end(&have, run)))) {
+    if (r == 0 && (have.epoch >= run->epoch || ((run_is_ended(&have) || run_is_ended(run)) &&
+                                                !job_replica_is_same_end(&have, run)))) {
         return -ESTALE; /* somebody else spoke meanwhile, or its owner told its end */
     }
     bool replayed = false;

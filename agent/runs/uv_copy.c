@@ -652,9 +652,7 @@ bool runs_copy_move(struct node *n, const struct run *run, const uint32_t *to, s
         return false;
     }
     if (!whole) {
-        memset(next.holders, 0, sizeof next.holders);
-        memcpy(next.holders, to, len * sizeof to[0]);
-        next.holders_len = (uint8_t)len;
+        run_set_holders(&next, to, len);
     }
     render(c, &next);
     c->moving = true;

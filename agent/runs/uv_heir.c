@@ -572,8 +572,8 @@ void runs_heir_fenced(struct node *n, const struct job_replica *v)
     struct job_event ev = { .type = JOB_EV_FENCED, .id = stands->id };
     struct runs_copy *c = runs_copy_find(n, stands->id);
     const char *name = member_name(n, run_owner(stands));
-    const bool is_same_end = v->said == JOB_REPLICA_DEMOTED && run_is_ended(stands) &&
-                             run_is_ended(&v->stands) && v->stands.ended_us == stands->ended_us;
+    const bool is_same_end =
+        v->said == JOB_REPLICA_DEMOTED && job_replica_is_same_end(stands, &v->stands);
     char id[ULID_TEXT_CAP];
     struct run now;
 

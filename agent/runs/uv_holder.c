@@ -58,12 +58,14 @@ static void take_over_cancel(struct node *n, const struct job_replica *v)
     }
 }
 
-/* An owner that tells of an ended run as unfinished has an older disk: it gets the output, too. */
+/* A refusal carries only the record. An owner that lacks the end needs the output, too: its disk is
+ * from a backup, or it took the run over without having heard of the end. */
 static void give_end_back(struct node *n, const struct job_replica *v)
 {
     const uint32_t owner = run_owner(&v->run);
 
-    if (run_is_ended(&v->stands) && run_owner(&v->stands) == owner && !run_is_ended(&v->run)) {
+    if (run_is_ended(&v->stands) && !job_replica_is_same_end(&v->stands, &v->run) &&
+        owner != n->id32) {
         runs_copy_tell(n, &v->stands, owner);
     }
 }

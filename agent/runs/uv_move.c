@@ -8,8 +8,6 @@
  * The store names a holder only after that node has confirmed its replica. So a crash at any point
  * leaves the move to the next walk.
  */
-#include <string.h>
-
 #include "agent/jobs/uv_store_replicas.h"
 #include "agent/runs/uv_copy.h"
 #include "agent/runs/uv_replicas.h"
@@ -58,9 +56,7 @@ static void one_answered(void *arg)
 static void with_holders(const struct item *x, struct run *ret)
 {
     *ret = x->run;
-    ret->holders_len = x->move.to_len;
-    memset(ret->holders, 0, sizeof ret->holders);
-    memcpy(ret->holders, x->move.to, x->move.to_len * sizeof x->move.to[0]);
+    run_set_holders(ret, x->move.to, x->move.to_len);
 }
 
 /* ---- after the confirmations ---- */

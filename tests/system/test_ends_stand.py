@@ -1,4 +1,5 @@
 """An end that was told stands, and a cancel holds when the run's owner is away."""
+import hashlib
 import json
 import sqlite3
 from urllib.parse import quote
@@ -24,6 +25,27 @@ def delayed(node, job):
     r = node.http("POST", f"/v1/jobs/{job}/runs?spec=" + quote(json.dumps({"delay": "1h"})))
     assert r.status == 202, r.body
     return r.json()["id"]
+
+
+def test_an_end_that_only_the_second_replica_had_keeps_its_output(cluster):
+    """The first replica takes the run over, and learns of the end from the second."""
+    c = cluster(store__replicas=3)
+    a, b, g = c
+    faults.put_job(g, "say", shell(f"{PAUSE}; echo done", retries={"max": 3, "delay": "1h"},
+                                   require=["node.name=gamma"]))
+    run = faults.trigger(g, "say")
+    wait_for(lambda: all(copies(n)[run]["state"] == "running" for n in (a, b)))
+    alpha = int.from_bytes(hashlib.sha256(b"alpha").digest()[:4], "big")
+    first = a if copies(a)[run]["holders"][0] == alpha else b
+    (record, key), = rows(first, "SELECT record, id FROM copy WHERE record ->> 'job' = 'say'")
+    faults.go_on([g])
+    wait_for(lambda: all(copies(n)[run]["state"] == "succeeded" for n in (a, b)))
+    with sqlite3.connect(first.data / "db" / "agent.db", timeout=10) as db:  # it missed the end
+        db.execute("UPDATE copy SET ended = 0, record = ? WHERE id = ?", (record, key))
+        db.execute("DELETE FROM body WHERE id = ?", (key,))
+    c.kill("gamma")
+    wait_for(lambda: first.run(run)["state"] == "succeeded", 40)
+    wait_for(lambda: first.http("GET", f"/v1/runs/{run}/output").body == b"done\n", 10)
 
 
 def test_ends_that_no_replica_had_stand_when_their_owner_returns(cluster):

@@ -206,42 +206,17 @@ TEST(of_two_owners_one_stays)
     }
 }
 
-TEST(holders_are_the_first_live_ones)
+TEST(the_first_live_holder_takes_over)
 {
-    uint32_t live[] = { 10, 20, 30, 40, 50 };
-    uint32_t got[RUN_HOLDERS_MAX];
-    uint32_t fewer[RUN_HOLDERS_MAX];
-    struct rng r;
+    const uint32_t holders[] = { 40, 20 };
+    const uint32_t live[] = { 10, 20, 30, 40 };
+    struct run run;
 
-    rng_init(&r, test_seed("replica holders"));
-    for (int i = 0; i < 2000; i++) {
-        struct ulid id;
-        for (size_t k = 0; k < sizeof id.b; k++) {
-            id.b[k] = (uint8_t)rng_u64(&r);
-        }
-        size_t n = job_replica_holders(id, 30, live, 5, got, 2);
-        assert_int_equal(n, 2);
-        assert_true(got[0] != 30 && got[1] != 30 && got[0] != got[1]);
-        /* When the first goes, the second becomes the first: nobody else moves. */
-        uint32_t rest[4];
-        size_t len = 0;
-        for (size_t k = 0; k < 5; k++) {
-            if (live[k] != got[0]) {
-                rest[len++] = live[k];
-            }
-        }
-        assert_int_equal(job_replica_holders(id, 30, rest, len, fewer, 2), 2);
-        assert_int_equal(fewer[0], got[1]);
-        /* The heir is the first of the record's that is there. */
-        struct run run;
-        run_init(&run, id, 1);
-        memcpy(run.holders, got, sizeof got[0] * n);
-        run.holders_len = (uint8_t)n;
-        assert_int_equal(job_replica_heir(&run, live, 5), got[0]);
-        assert_int_equal(job_replica_heir(&run, rest, len), got[1]);
-        assert_int_equal(job_replica_heir(&run, live, 0), 0);
-    }
-    assert_int_equal(job_replica_holders((struct ulid){ { 1 } }, 10, live, 1, got, 3), 0);
+    run_init(&run, (struct ulid){ { 1 } }, 1);
+    run_set_holders(&run, holders, 2);
+    assert_int_equal(job_replica_heir(&run, live, 4), 40);
+    assert_int_equal(job_replica_heir(&run, live, 3), 20);
+    assert_int_equal(job_replica_heir(&run, live, 0), 0);
     assert_true(job_replica_enough(0, 1) && !job_replica_enough(0, 2) && job_replica_enough(1, 2));
 }
 
