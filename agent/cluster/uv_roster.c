@@ -9,7 +9,7 @@
 #include "common/rendezvous.h"
 
 /* A longer time between two looks means that this process did not run. */
-enum { LOOK_GAP_MAX_MS = 2000 };
+enum { LOOK_GAP_MAX_MS = 2000, CATCH_UP_MS = 5000 };
 
 static struct roster *roster_of(const struct node *n)
 {
@@ -310,12 +310,22 @@ static void on_member(struct node *n, const struct member_news *news)
     roster_update(n, node);
 }
 
+bool roster_may_be_behind(const struct node *n)
+{
+    const struct roster *r = roster_of(n);
+    const uint64_t now = loop_now_ms(n->loop);
+
+    return r->len > 1 &&
+           (now - r->looked_ms >= LOOK_GAP_MAX_MS || now - r->resumed_ms < CATCH_UP_MS);
+}
+
 static void look(struct node *n)
 {
     struct roster *r = roster_of(n);
     const uint64_t now = loop_now_ms(n->loop);
     const uint64_t passed = now - r->looked_ms < LOOK_GAP_MAX_MS ? now - r->looked_ms : 0;
 
+    r->resumed_ms = now - r->looked_ms < LOOK_GAP_MAX_MS ? r->resumed_ms : now;
     r->looked_ms = now;
     for (size_t i = r->len; i-- > 0;) {
         struct roster_node *node = r->nodes[i];

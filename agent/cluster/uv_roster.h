@@ -27,6 +27,9 @@ bool roster_counts(const struct node *n, uint32_t id);
  * label `zone` first. owner (0: none) is left out, and its zone is taken. Returns how many. */
 size_t roster_replicas(const struct node *n, uint64_t key, uint32_t owner, uint32_t *ret,
                        size_t want);
+/* True for some seconds after a start or a stall: the shared table may still lack rows that other
+ * nodes wrote meanwhile. */
+bool roster_may_be_behind(const struct node *n);
 /* How many nodes count. */
 size_t roster_size(const struct node *n);
 const char *roster_zone(const struct node *n, uint32_t id); /* "" for none */

@@ -33,6 +33,7 @@ struct roster {
         uint64_t version, lacking;
     } reports[ROSTER_ITEMS];
     uint64_t looked_ms, written_ms;
+    uint64_t resumed_ms; /* the first look after this process started or stalled */
 };
 
 struct roster_node *roster_find(const struct node *n, uint32_t id);

@@ -12,6 +12,7 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include "agent/cluster/uv_roster.h"
 #include "agent/triggers/after.h"
 #include "agent/triggers/uv_after_payload.h"
 #include "agent/triggers/uv_outbox.h"
@@ -25,12 +26,14 @@ enum {
     AGAIN_MS = 2000,       /* after a refusal */
     AGAIN_AT_ONCE = 1000,  /* that many of those that were refused */
     RETURN_MS = 20 * 1000, /* after a start: a node hears by then which runs others have adopted */
+    HELD_MS = 250,         /* between two looks at the ends that are held */
     PATIENCE = 15,         /* tries while no node is known that has the image, or could run it */
 };
 
 /* Jobs that have to start after others. */
 struct triggers_after {
     struct node *node;
+    struct list held;    /* struct following: ends of fan-ins, until the table has caught up */
     struct list counted; /* struct following: ends of fan-ins whose other ends are missing */
     struct list waiting; /* struct following */
     struct list late;    /* refused: again when the timer says */
@@ -39,7 +42,8 @@ struct triggers_after {
     uint64_t files;      /* payloads made so far */
     uint64_t rows_written, rows_durable; /* of fan-ins */
     struct scope_timer timer;
-    struct scope_timer returned; /* runs while old entries are left for a second search */
+    struct scope_timer caught_up; /* runs while ends are held */
+    struct scope_timer returned;  /* runs while old entries are left for a second search */
     bool has_returned;
     struct log_limit limit;
 };
@@ -63,7 +67,7 @@ struct open_entry {
 
 /* A run that follows another, in a scope of its own. */
 struct following {
-    struct list link; /* after.counted, .waiting or .late */
+    struct list link; /* after.held, .counted, .waiting or .late */
     struct node *node;
     struct triggers_follower what;
     struct open_entry *entry; /* NULL: only the rows of a fan-in know of the end */
@@ -606,32 +610,68 @@ static void follow(struct following *f)
     list_push_back(&a->waiting, &f->link);
 }
 
-/* The end of an entry, and one job that comes after it. */
+static void fan_count(struct following *f, const struct trigger_entry *job)
+{
+    enum triggers_fan_verdict verdict = TRIGGERS_FAN_START;
+
+    if (f->entry->entry.tries != 0) {
+        triggers_fan_completed(f->node, job, &f->what);
+    } else {
+        verdict = triggers_fan_came(f->node, job, &f->what, f->entry->earlier);
+    }
+    if (verdict == TRIGGERS_FAN_SURPLUS) {
+        following_end(f);
+    } else if (verdict == TRIGGERS_FAN_START) {
+        follow(f);
+    } else {
+        list_push_back(&own(f->node)->counted, &f->link);
+    }
+}
+
+static void count_held(void *arg)
+{
+    struct triggers_after *a = arg;
+
+    if (roster_may_be_behind(a->node)) {
+        return;
+    }
+    scope_timer_stop(&a->caught_up);
+    while (!list_empty(&a->held)) {
+        struct following *f = LIST_ITEM(a->held.next, struct following, link);
+        const struct trigger_after *after = after_of(a->node, &f->what);
+        list_remove(&f->link);
+        if (after != NULL && after->jobs_len > 1) {
+            fan_count(f, triggers_entry(a->node, str_of(f->what.job)));
+        } else {
+            following_end(f); /* the document has changed meanwhile */
+        }
+    }
+    pump(a->node);
+}
+
+/* The end of an entry, and one job that comes after it. With old rows a fan-in's end would be
+ * counted for a round that is over. */
 static void came(struct open_entry *x, const char *prior, const struct trigger_ref *r)
 {
     struct node *n = x->node;
+    struct triggers_after *a = own(n);
     struct triggers_follower what = { .run = x->key.run,
                                       .attempt = x->entry.attempt,
                                       .user_retries = x->entry.user_retries,
                                       .succeeded = x->entry.end == RUN_SUCCEEDED };
-    const bool fan_in = r->entry->set->after[r->i].jobs_len > 1;
-    enum triggers_fan_verdict verdict = TRIGGERS_FAN_START;
 
     triggers_follower_name(r->entry, r->i, prior, &what);
-    if (fan_in && x->entry.tries != 0) {
-        triggers_fan_completed(n, r->entry, &what);
-    } else if (fan_in) {
-        verdict = triggers_fan_came(n, r->entry, &what, x->earlier);
-    }
-    if (verdict == TRIGGERS_FAN_SURPLUS) {
-        return;
-    }
     struct following *f = following_new(n, &what, x);
-    f->fan_in = fan_in;
-    if (verdict == TRIGGERS_FAN_START) {
+    f->fan_in = r->entry->set->after[r->i].jobs_len > 1;
+    if (!f->fan_in) {
         follow(f);
+    } else if (!list_empty(&a->held)) {
+        list_push_back(&a->held, &f->link);
+    } else if (roster_may_be_behind(n)) {
+        list_push_back(&a->held, &f->link);
+        scope_timer_start(&n->scope, &a->caught_up, HELD_MS, HELD_MS, count_held, a);
     } else {
-        list_push_back(&own(n)->counted, &f->link);
+        fan_count(f, r->entry);
     }
 }
 
@@ -866,6 +906,7 @@ static int start(struct node *n, void *arg, struct err *e)
     a->node = n;
     a->entries = base_alloc(&n->scope, sizeof *a->entries, entries_release);
     map_init(a->entries, WAITING_MAX, sys_random_u64(), sys_random_u64());
+    list_init(&a->held);
     list_init(&a->counted);
     list_init(&a->waiting);
     list_init(&a->late);

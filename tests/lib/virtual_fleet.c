@@ -28,7 +28,6 @@ enum {
     LEAVE_MAX_S = 120,
     SETTLE_MAX_S = 400, /* the third try of a call-back comes after five minutes */
     FAILOVER_MAX_S = 90,
-    STALE_S = 5,  /* a node that comes back has caught up with the shared table by then */
     ROUND_S = 10, /* between two looks at the fan-in */
     FIRING_S = 20,
     FIRINGS_MAX = 256,
@@ -55,8 +54,7 @@ static struct {
     struct virtual_fleet_counts *n;
     bool rough, zones, loaded, stalls;
     uint32_t size, next_host;
-    uint64_t loss_us;        /* a machine last went without notice */
-    uint64_t back_us[HOSTS]; /* when each node last came back */
+    uint64_t loss_us; /* a machine last went without notice */
     struct tracked runs[RUNS_MAX];
     uint32_t runs_len;
     struct map by_id;
@@ -307,7 +305,7 @@ static void play_fan_in(void)
     }
     for (size_t i = 0; i < ARRAY_LEN(jobs); i++) {
         struct virtual_host *h = ulid_is_zero(fleet.pair[i]) ? some_server() : NULL;
-        if (h != NULL && virtual_now_us() >= fleet.back_us[h->i] + STALE_S * (uint64_t)SECOND_US) {
+        if (h != NULL) {
             struct virtual_host *was = virtual_be(h);
             (void)snprintf(key, sizeof key, "%s-%u", jobs[i], fleet.n->rounds);
             const struct runs_submit_args s = { .job = str_of(jobs[i]),
@@ -498,7 +496,6 @@ static void come_back(struct virtual_host *h, uint64_t after_s, bool wiped)
     }
     log_debug("%s comes back%s", h->name, wiped ? " with an empty disk" : "");
     virtual_node_start(h);
-    fleet.back_us[h->i] = virtual_now_us();
     pass_seconds(wiped || after_s > 10 ? REPAIR_AFTER_S + REPAIRED_S : 5);
 }
 
@@ -526,7 +523,6 @@ static void stall(struct virtual_host *h)
 
     log_debug("%s stalls", h->name);
     h->hung_until_us = virtual_now_us() + seconds * SECOND_US;
-    fleet.back_us[h->i] = h->hung_until_us;
     fleet.stalls = true;
     for (uint64_t s = 0; s < seconds + TOLD_S; s++) {
         note_loss();
