@@ -35,6 +35,14 @@ uint64_t rates_now_ms(const struct node *n)
 
 /* ---- jobs ---- */
 
+static void set_gone(struct rated *j, bool gone)
+{
+    struct runs_rates *r = j->node->runs->rates;
+
+    r->gone_len = r->gone_len - (j->gone ? 1 : 0) + (gone ? 1 : 0);
+    j->gone = gone;
+}
+
 static void read_row(struct node *n, struct rated *j)
 {
     struct table_row_view row;
@@ -45,7 +53,7 @@ static void read_row(struct node *n, struct rated *j)
         j->rate[0] = job->rate;
         j->rate[1] = job->rate_per_key;
     }
-    j->gone = job == NULL;
+    set_gone(j, job == NULL);
     job_free(job);
 }
 
@@ -95,7 +103,7 @@ void runs_rate_job(struct node *n, const struct job *job)
     struct rate_tap *t;
 
     j = j != NULL ? j : job_new(n, str_of(job->name));
-    j->gone = false;
+    set_gone(j, false);
     if (is_same(&j->rate[0], &job->rate) && is_same(&j->rate[1], &job->rate_per_key)) {
         return;
     }
@@ -119,7 +127,7 @@ void runs_rate_job_gone(struct node *n, const char *name)
     struct rated *j = map_get(&n->runs->rates->jobs, str_of(name));
 
     if (j != NULL) {
-        j->gone = true; /* the runs that it has keep to its rate */
+        set_gone(j, true); /* the runs that it has keep to its rate */
     }
 }
 
@@ -478,7 +486,7 @@ static void sweep_jobs(struct node *n)
     struct runs_rates *r = n->runs->rates;
     struct rated *gone = NULL;
 
-    for (size_t i = 0; i < SWEEP && gone == NULL; i++) {
+    for (size_t i = 0; i < SWEEP && r->gone_len != 0 && gone == NULL; i++) {
         struct rated *j = map_next(&r->jobs, &r->sweep_jobs);
         if (j == NULL) {
             r->sweep_jobs = 0;
@@ -489,6 +497,7 @@ static void sweep_jobs(struct node *n)
         gone = j->gone && !is_used ? j : NULL;
     }
     if (gone != NULL) {
+        r->gone_len--;
         (void)map_remove(&r->jobs, str_of(gone->name));
         mem_free(gone);
     }

@@ -64,6 +64,7 @@ struct rate_tap {
 struct runs_rates {
     struct node *node;
     struct map jobs; /* struct rated */
+    size_t gone_len; /* how many of these are `gone` */
     struct map taps;
     struct list now, later;
     struct scope_defer soon;

@@ -81,7 +81,6 @@ static void repair_unfinished(struct node *n)
     size_t good_len = takers;
     size_t len = 0;
 
-    n->runs->repair->unfinished = 0;
     if (want == 0 || runs_is_leaving(n)) {
         return; /* a million runs may wait on a node that is alone */
     }
@@ -405,7 +404,10 @@ void runs_repair_look(struct node *n)
     struct runs_repair *r = n->runs->repair;
     const bool is_urgent = runs_is_leaving(n) && !is_current(n);
 
-    repair_unfinished(n);
+    r->unfinished = 0;
+    if (!list_empty(&n->runs->copies.list)) {
+        repair_unfinished(n);
+    }
     if (r->counted) {
         roster_report(n, ROSTER_RUNS, r->version, runs_repair_progress(n));
     }

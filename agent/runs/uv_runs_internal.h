@@ -81,6 +81,7 @@ struct runs {
         struct list list;
         struct scope_defer now;
         struct scope_timer late;
+        uint64_t sweep_ms; /* the next search for senders that can be freed */
     } senders;
     struct runs_heirs *heirs;         /* uv_heir.c */
     struct runs_repair *repair;       /* uv_repair.c */

@@ -19,6 +19,7 @@
 enum {
     LATE_MS = 20,            /* that a run was placed, or runs, waits so long for company */
     AGAIN_MS = 250,          /* after a failure */
+    SWEEP_MS = 10 * 1000,    /* between two searches for senders that can be freed */
     SLOW_FOR_MS = 60 * 1000, /* who was slow is tried again after this time */
 };
 
@@ -509,6 +510,10 @@ void runs_send_kick(struct node *n, uint32_t holder)
 
 void runs_senders_look(struct node *n)
 {
+    if (loop_now_ms(n->loop) < n->runs->senders.sweep_ms) {
+        return;
+    }
+    n->runs->senders.sweep_ms = loop_now_ms(n->loop) + SWEEP_MS;
     LIST_EACH_SAFE (pos, &n->runs->senders.list) {
         struct sender *s = LIST_ITEM(pos, struct sender, link);
         if (list_empty(&s->queue) && s->call == NULL && s->put == NULL &&
