@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "agent/node/node.h"
+#include "agent/runs/uv_runs_internal.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_cluster.h"
