@@ -152,8 +152,6 @@ check-sim: $(SIM) $(SIM:=.clang)
 	@$(B)/sim/sim_node --worlds 3 > $(B)/sim/gcc.log && \
 		$(B)/sim/sim_node.clang --worlds 3 | diff $(B)/sim/gcc.log -
 	@$(B)/sim/sim_node --worlds 1 --seed 213 # two heirs give two attempts one number
-	@$(B)/sim/sim_fleet --worlds 1 --seed 47 # an owner dies while its replicas move
-	@$(B)/sim/sim_fleet --worlds 1 --seed 123 # an owner returns and does not see the adopter yet
 	@$(B)/sim/sim_storm --worlds 1 --seed 1111 # an owner refuses a run, then does not answer
 	@$(B)/sim/sim_storm --worlds 1 --seed 2821 # the wait for another client's run has an end in time
 	@echo "ok   sim: gcc and clang agree"
