@@ -46,18 +46,10 @@ uint64_t supply_held_hash(const char *repository, const struct digest *d)
 
 /* ---- this node's store ---- */
 
-static void on_holds(void *arg, int status, struct str text, const struct err *e)
+static void take_text(struct supply_held *h, struct str text)
 {
-    struct node *n = arg;
-    struct supply_held *h = n->supply->held;
     struct str line;
 
-    h->reading = false;
-    if (status != 0) {
-        log_warn("the replicas of images are not looked after: %s", err_text(e));
-        h->again_ms = loop_now_ms(n->loop) + AGAIN_MS;
-        return;
-    }
     map_release(&h->images);
     map_init(&h->images, SIZE_MAX, sys_random_u64(), sys_random_u64());
     mem_free(h->text);
@@ -69,6 +61,23 @@ static void on_holds(void *arg, int status, struct str text, const struct err *e
         if (map_add(&h->images, (struct str){ begin, name_len }, begin + name_len) != 0) {
             base_out_of_memory("the list of images");
         }
+    }
+}
+
+static void on_holds(void *arg, int status, struct str text, const struct err *e)
+{
+    struct node *n = arg;
+    struct supply_held *h = n->supply->held;
+
+    h->reading = false;
+    if (status != 0) {
+        log_warn("the replicas of images are not looked after: %s", err_text(e));
+        h->again_ms = loop_now_ms(n->loop) + AGAIN_MS;
+        return;
+    }
+    if (h->text == NULL || !str_eq(str_of(h->text), text)) {
+        take_text(h, text);
+        n->supply->replicas_due = true;
     }
     h->stamp = h->reading_stamp;
     h->done(n);
@@ -137,7 +146,7 @@ bool supply_held_by(const struct node *n, const char *member, uint64_t hash)
     return false;
 }
 
-static int by_value(const void *a, const void *b)
+int supply_held_order(const void *a, const void *b)
 {
     const uint64_t x = *(const uint64_t *)a;
     const uint64_t y = *(const uint64_t *)b;
@@ -151,7 +160,7 @@ void supply_held_publish(struct node *n, uint64_t *hashes, size_t len)
     char key[ROW_KEY_CAP];
     size_t at = 0;
 
-    qsort(hashes, len, sizeof *hashes, by_value);
+    qsort(hashes, len, sizeof *hashes, supply_held_order);
     for (uint64_t row = 0; row < ROWS; row++) {
         AUTO_BUF struct buf value = BUF_INIT(row_max + 1);
         const size_t first = at;

@@ -73,3 +73,18 @@ void supply_each_named(struct node *n, supply_named_fn *fn, void *arg)
         }
     }
 }
+
+static void job_came(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+{
+    struct node *n = arg;
+    struct image_ref ref;
+
+    if ((row != NULL && names_digest(row, &ref)) || (old != NULL && names_digest(old, &ref))) {
+        n->supply->replicas_due = true;
+    }
+}
+
+int supply_named_start(struct node *n)
+{
+    return table_watch(n->table, &n->scope, TABLE_JOB, job_came, n);
+}

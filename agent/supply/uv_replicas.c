@@ -2,7 +2,7 @@
  * The replicas of images. Each image of uv_named.c belongs on the store.replicas nodes that the
  * roster names for its digest. The platforms of an index are images too, on the nodes of the index.
  *
- * When the roster, a tag, a job or any node's images have changed, each node walks these images:
+ * When the roster, the set of these images or any node's store has changed, each node walks them:
  *
  *   this node is a replica and lacks the image   -> it is fetched (uv_repair.c)
  *   this node is a replica, or a replica lacks it -> the store does not evict it
@@ -11,6 +11,7 @@
  * So a surplus copy becomes an ordinary entry of the store when all replicas have said that they
  * hold the image. An image that was pulled from an upstream may always be evicted.
  */
+#include <stdlib.h>
 #include <string.h>
 
 #include "agent/cluster/uv_roster.h"
@@ -28,6 +29,9 @@ struct supply_replicas {
     uint64_t version; /* of the roster at the last walk */
     uint64_t lacking;
     uint64_t next_ms; /* no walk before */
+    uint64_t pause_ms;
+    uint64_t *tagged; /* sorted hashes of the images that had a pushed tag at the last walk */
+    size_t tagged_len;
 };
 
 struct item {
@@ -251,6 +255,28 @@ static void visit_all(struct walk *w)
     supply_repair_end(n);
 }
 
+static void note_tagged(struct supply_replicas *r, const struct walk *w)
+{
+    mem_free(r->tagged);
+    r->tagged = base_new((w->by_id.len + 1) * sizeof *r->tagged, "replicas of images");
+    r->tagged_len = 0;
+    LIST_EACH (pos, &w->items) {
+        const struct item *x = LIST_ITEM(pos, struct item, link);
+        if (x->ref.tag[0] != '\0' && !x->can_be_pulled) {
+            r->tagged[r->tagged_len++] = x->id.hash;
+        }
+    }
+    qsort(r->tagged, r->tagged_len, sizeof *r->tagged, supply_held_order);
+}
+
+bool supply_replicas_has_tagged(const struct node *n, uint64_t hash)
+{
+    const struct supply_replicas *r = n->supply->replicas;
+
+    return r->tagged_len != 0 &&
+           bsearch(&hash, r->tagged, r->tagged_len, sizeof hash, supply_held_order) != NULL;
+}
+
 static void walk(struct node *n)
 {
     struct supply_replicas *r = n->supply->replicas;
@@ -269,12 +295,27 @@ static void walk(struct node *n)
     }
     visit_all(&w);
     r->lacking = w.lacking;
-    r->next_ms =
-        loop_now_ms(n->loop) + (w.names + w.by_id.len * (1 + member_count(n) / 8)) / NAMES_PER_MS;
+    r->pause_ms = (w.names + w.by_id.len * (1 + member_count(n) / 8)) / NAMES_PER_MS;
+    note_tagged(r, &w);
     map_release(&w.by_id);
     LIST_EACH_SAFE (pos, &w.items) {
         mem_free(LIST_ITEM(pos, struct item, link));
     }
+}
+
+static bool is_due(const struct node *n)
+{
+    return n->supply->replicas_due || n->supply->replicas->version != roster_version(n);
+}
+
+static void walk_if_due(struct node *n)
+{
+    struct supply_replicas *r = n->supply->replicas;
+
+    if (is_due(n)) {
+        walk(n);
+    }
+    r->next_ms = loop_now_ms(n->loop) + r->pause_ms;
 }
 
 void supply_replicas_look(struct node *n)
@@ -284,9 +325,9 @@ void supply_replicas_look(struct node *n)
     const bool current = supply_held_is_current(n);
 
     if (may_walk && !current) {
-        supply_held_read(n, walk);
-    } else if (may_walk && (n->supply->replicas_due || r->version != roster_version(n))) {
-        walk(n);
+        supply_held_read(n, walk_if_due);
+    } else if (may_walk && is_due(n)) {
+        walk_if_due(n);
     }
     /* A node that is leaving must not end on a figure from before the last push. */
     const bool outdated = (!current || n->supply->replicas_due) && !roster_counts(n, n->id32);
@@ -294,7 +335,14 @@ void supply_replicas_look(struct node *n)
     supply_repair_look(n);
 }
 
+static void replicas_release(void *p)
+{
+    const struct supply_replicas *r = p;
+
+    mem_free(r->tagged);
+}
+
 struct supply_replicas *supply_replicas_new(struct node *n)
 {
-    return base_alloc(&n->scope, sizeof(struct supply_replicas), NULL);
+    return base_alloc(&n->scope, sizeof(struct supply_replicas), replicas_release);
 }

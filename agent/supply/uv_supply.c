@@ -36,6 +36,7 @@ static int start(struct node *n, struct err *e)
     rc = rc == 0 ? supply_programs_start(n, e) : rc;
     rc = rc == 0 ? supply_tags_start(n) : rc;
     rc = rc == 0 ? supply_held_start(n) : rc;
+    rc = rc == 0 ? supply_named_start(n) : rc;
     rc = rc == 0 ? supply_upstream_start(n, e) : rc;
     return rc == 0 ? supply_pull_start(n, e) : rc;
 }
@@ -62,18 +63,6 @@ static void on_member(struct node *n, const struct member_news *news)
     n->supply->replicas_due = true;
 }
 
-static void on_job(struct node *n, const struct job_news *news)
-{
-    supply_kept_job(n, news);
-    n->supply->replicas_due = true;
-}
-
-static void on_job_gone(struct node *n, const char *name)
-{
-    supply_kept_job_gone(n, name);
-    n->supply->replicas_due = true;
-}
-
 static void release(struct node *n)
 {
     LIST_EACH_SAFE (pos, &n->supply->images) {
@@ -92,7 +81,7 @@ const struct node_part supply_part = {
     .look = look,
     .reload = reload,
     .member = on_member,
-    .job = on_job,
-    .job_gone = on_job_gone,
+    .job = supply_kept_job,
+    .job_gone = supply_kept_job_gone,
     .release = release,
 };

@@ -56,7 +56,7 @@ struct supply {
     struct supply_repair *repair;     /* uv_repair.c */
     struct supply_retags *retags;     /* uv_retag.c */
     struct supply_told *told;         /* uv_told.c */
-    bool replicas_due; /* a tag, a job or a member has changed since their last walk */
+    bool replicas_due; /* named images, stores or members changed since the last walk */
 };
 
 /* -- uv_want.c -- */
@@ -125,6 +125,9 @@ struct supply_tag {
 void supply_kept_look(struct node *n, const struct map *tags);
 void supply_kept_pushed(struct node *n, const struct supply_tag *tag); /* the same for one tag */
 
+/* -- uv_named.c: the images that the cluster has to keep -- */
+int supply_named_start(struct node *n);
+
 /* -- uv_held.c: which node holds which image -- */
 int supply_held_start(struct node *n);
 uint64_t supply_held_hash(const char *repository, const struct digest *d);
@@ -132,7 +135,10 @@ uint64_t supply_held_hash(const char *repository, const struct digest *d);
 bool supply_held_is_current(struct node *n);
 /* Reads that list anew; done(n) comes unless that fails. */
 void supply_held_read(struct node *n, void (*done)(struct node *n));
-/* By that list. *ret_parts: the digests that an index names, with spaces between. */
+/* Compares two hashes, for qsort() and bsearch(). */
+int supply_held_order(const void *a, const void *b);
+/* By the list of this node's images. *ret_parts: the digests that an index names, with spaces
+ * between. */
 bool supply_held_here(const struct node *n, const struct image_ref *ref, struct str *ret_parts);
 /* By the member's rows, which have only the images that the cluster has to keep. */
 bool supply_held_by(const struct node *n, const char *member, uint64_t hash);
@@ -141,6 +147,8 @@ void supply_held_publish(struct node *n, uint64_t *hashes, size_t len); /* sorts
 /* -- uv_replicas.c: which images this node fetches, keeps and counts as lacking replicas -- */
 struct supply_replicas *supply_replicas_new(struct node *n); /* in the node's scope */
 void supply_replicas_look(struct node *n);
+/* Had the image of this supply_held_hash() a pushed tag at the last walk? */
+bool supply_replicas_has_tagged(const struct node *n, uint64_t hash);
 
 /* -- uv_repair.c: fetching the images that this node should hold -- */
 struct supply_repair_wish {

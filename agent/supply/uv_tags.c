@@ -305,13 +305,33 @@ void supply_tags_look(struct node *n, const struct map *here)
 
 /* ---- what other nodes write ---- */
 
+/* Does the row only give one more name to an image that has its replicas looked after? */
+static bool is_alias(const struct node *n, const struct table_row_view *row,
+                     const struct table_row_view *old)
+{
+    struct tag_state now;
+    struct tag_state before;
+    struct image_ref ref;
+
+    if (row == NULL || !supply_tag_state_parse(row->value, &now) ||
+        now.digest.algo == DIGEST_NONE || !supply_tag_ref(row->key, &ref)) {
+        return false;
+    }
+    if (old != NULL &&
+        !(supply_tag_state_parse(old->value, &before) && digest_eq(&before.digest, &now.digest))) {
+        return false;
+    }
+    return (now.pushed || !supply_has_upstream(n, ref.repository)) &&
+           supply_replicas_has_tagged(n, supply_held_hash(ref.repository, &now.digest));
+}
+
 static void row_came(void *arg, const struct table_row_view *row, const struct table_row_view *old)
 {
     struct node *n = arg;
     struct tag_state now;
     struct tag_state before;
 
-    n->supply->replicas_due = true;
+    n->supply->replicas_due = n->supply->replicas_due || !is_alias(n, row, old);
     if (row == NULL || !supply_tag_state_parse(row->value, &now)) {
         return;
     }
