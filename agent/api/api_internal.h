@@ -81,6 +81,7 @@ struct api_call {
     bool applies;                  /* the token may apply jobs, or none is asked for */
     char prefix[TOKEN_PREFIX_CAP]; /* of the token; "": everything */
     bool tenant;                   /* the prefix is a tenant's */
+    bool failed;                   /* the answer is an error */
     bool is_reader;                /* it counts among the followers */
 };
 

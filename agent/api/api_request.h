@@ -48,6 +48,7 @@ struct api_route {
     const char *merge_key;
     unsigned wait_ms; /* how long other nodes may take to answer; 0: the default */
     bool is_hook;     /* the handler checks the signature or the Host header itself */
+    bool is_write;    /* the members confirm it; a success names the nodes that have not */
 };
 extern const struct api_route api_routes[];
 extern const size_t api_routes_len;

@@ -3,6 +3,7 @@
 #include "common/insist.h"
 
 #define MERGE(how, name) .merge = API_MERGE_##how, .merge_key = (name)
+#define WRITE .is_write = true
 #define ROW(verb, path, handler, needs, touches, ...) \
     { .method = (verb), \
       .pattern = (path), \

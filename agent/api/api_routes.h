@@ -9,8 +9,8 @@
  * scopes    A token needs all of them. 0: the route needs no token.
  * reach     enum api_reach: what is compared with a token's prefix.
  * rule      enum api_tenant_rule: how a tenant's token is treated.
- * options   MERGE(how, key) if all nodes answer together (enum api_merge, api_send_all()), and the
- *           last members of struct api_route.
+ * options   MERGE(how, key) if all nodes answer together (enum api_merge, api_send_all()), WRITE
+ *           for a change that the members confirm, and the last members of struct api_route.
  *
  * A unit test compares the rows with openapi.json. System tests read them (tests/system/routes.py).
  */
@@ -34,8 +34,8 @@
     ROUTE("GET", "/v1/events", api_events, TOKEN_READ, ALL, FILTERED) \
     ROUTE("GET", "/v1/jobs", api_job_list, TOKEN_READ, ALL, FILTERED) \
     ROUTE("GET", "/v1/jobs/{job}", api_job_get, TOKEN_READ, JOB, NAMED) \
-    ROUTE("PUT", "/v1/jobs/{job}", api_job_put, TOKEN_APPLY, JOB, NAMED) \
-    ROUTE("DELETE", "/v1/jobs/{job}", api_job_delete, TOKEN_APPLY, JOB, NAMED) \
+    ROUTE("PUT", "/v1/jobs/{job}", api_job_put, TOKEN_APPLY, JOB, NAMED, WRITE) \
+    ROUTE("DELETE", "/v1/jobs/{job}", api_job_delete, TOKEN_APPLY, JOB, NAMED, WRITE) \
     ROUTE("POST", "/v1/jobs/{job}/runs", api_job_submit, TOKEN_SUBMIT, JOB, NAMED) \
     ROUTE("POST", "/2015-03-31/functions/{function}/invocations", api_invoke, TOKEN_SUBMIT, JOB, \
           NAMED) \
@@ -72,12 +72,13 @@
     ROUTE("GET", "/v1/batches/{id}/output", api_batch_output, TOKEN_READ, RUN, LOOKED_UP) \
     ROUTE("POST", "/v1/batches/{id}/cancel", api_batch_cancel, TOKEN_SUBMIT, RUN, LOOKED_UP) \
     ROUTE("POST", "/v1/batches/{id}/retry", api_batch_retry, TOKEN_SUBMIT, RUN, LOOKED_UP) \
-    ROUTE("POST", "/v1/batches/{id}/pause", api_batch_pause, TOKEN_SUBMIT, RUN, LOOKED_UP) \
-    ROUTE("POST", "/v1/batches/{id}/resume", api_batch_resume, TOKEN_SUBMIT, RUN, LOOKED_UP) \
+    ROUTE("POST", "/v1/batches/{id}/pause", api_batch_pause, TOKEN_SUBMIT, RUN, LOOKED_UP, WRITE) \
+    ROUTE("POST", "/v1/batches/{id}/resume", api_batch_resume, TOKEN_SUBMIT, RUN, LOOKED_UP, \
+          WRITE) \
     ROUTE("GET", "/v1/jobs/{job}/placement", api_job_placement, TOKEN_READ, JOB, NAMED) \
     ROUTE("GET", "/v1/jobs/{job}/lacks", api_job_lacks, TOKEN_READ, JOB, NAMED) \
-    ROUTE("POST", "/v1/jobs/{job}/pause", api_job_pause, TOKEN_APPLY, JOB, NAMED) \
-    ROUTE("POST", "/v1/jobs/{job}/resume", api_job_resume, TOKEN_APPLY, JOB, NAMED) \
+    ROUTE("POST", "/v1/jobs/{job}/pause", api_job_pause, TOKEN_APPLY, JOB, NAMED, WRITE) \
+    ROUTE("POST", "/v1/jobs/{job}/resume", api_job_resume, TOKEN_APPLY, JOB, NAMED, WRITE) \
     /* Cancelling writes every run of a queue, so members get a minute. */ \
     ROUTE("POST", "/v1/jobs/{job}/cancel", api_job_cancel, TOKEN_SUBMIT, JOB, NAMED, \
           MERGE(SUMS, "cancelled"), .wait_ms = 60000) \
@@ -105,27 +106,29 @@
     ROUTE("POST", "/v1/triggers/sign/{hook...}", api_hook_sign, TOKEN_ADMIN, ALL, NAMED) \
     ROUTE("POST", "/v1/triggers/test/{trigger...}", api_trigger_test, TOKEN_SUBMIT, ALL, NAMED) \
     ROUTE("POST", "/v1/triggers/fire/{trigger...}", api_trigger_fire, TOKEN_SUBMIT, ALL, NAMED) \
-    ROUTE("POST", "/v1/triggers/pause/{trigger...}", api_trigger_pause, TOKEN_APPLY, ALL, NAMED) \
-    ROUTE("POST", "/v1/triggers/resume/{trigger...}", api_trigger_resume, TOKEN_APPLY, ALL, NAMED) \
+    ROUTE("POST", "/v1/triggers/pause/{trigger...}", api_trigger_pause, TOKEN_APPLY, ALL, NAMED, \
+          WRITE) \
+    ROUTE("POST", "/v1/triggers/resume/{trigger...}", api_trigger_resume, TOKEN_APPLY, ALL, NAMED, \
+          WRITE) \
     ROUTE("GET", "/v1/callbacks", api_callback_list, TOKEN_READ, ALL, FILTERED, \
           MERGE(NEWEST, "callbacks")) \
     ROUTE("POST", "/v1/callbacks/{callback}/retry", api_callback_retry, TOKEN_SUBMIT, ALL, \
           LOOKED_UP) \
     ROUTE("GET", "/v1/secrets", api_secret_list, TOKEN_ADMIN, ALL, FILTERED) \
-    ROUTE("PUT", "/v1/secrets/{secret}", api_secret_put, TOKEN_ADMIN, ALL, NAMED) \
-    ROUTE("DELETE", "/v1/secrets/{secret}", api_secret_delete, TOKEN_ADMIN, ALL, NAMED) \
+    ROUTE("PUT", "/v1/secrets/{secret}", api_secret_put, TOKEN_ADMIN, ALL, NAMED, WRITE) \
+    ROUTE("DELETE", "/v1/secrets/{secret}", api_secret_delete, TOKEN_ADMIN, ALL, NAMED, WRITE) \
     ROUTE("GET", "/v1/images", api_image_list, TOKEN_READ, ALL, FILTERED) \
     ROUTE("POST", "/v1/images/prune", api_image_prune, TOKEN_ADMIN, ALL, REFUSED) \
     ROUTE("POST", "/v1/images/fetch", api_image_fetch, TOKEN_ADMIN, ALL, REFUSED) \
     ROUTE("GET", "/v1/backup/{kind}", api_backup_page, TOKEN_ADMIN, ALL, REFUSED) \
-    ROUTE("POST", "/v1/restore/{kind}", api_backup_restore, TOKEN_ADMIN, ALL, REFUSED) \
+    ROUTE("POST", "/v1/restore/{kind}", api_backup_restore, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
     ROUTE("GET", "/v1/quotas", api_quota_list, TOKEN_READ, ALL, FILTERED) \
-    ROUTE("PUT", "/v1/quotas/{prefix}", api_quota_put, TOKEN_ADMIN, ALL, REFUSED) \
-    ROUTE("DELETE", "/v1/quotas/{prefix}", api_quota_delete, TOKEN_ADMIN, ALL, REFUSED) \
+    ROUTE("PUT", "/v1/quotas/{prefix}", api_quota_put, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
+    ROUTE("DELETE", "/v1/quotas/{prefix}", api_quota_delete, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
     ROUTE("GET", "/v1/tokens", api_token_list, TOKEN_ADMIN, ALL, REFUSED) \
-    ROUTE("POST", "/v1/tokens", api_token_create, TOKEN_ADMIN, ALL, REFUSED) \
-    ROUTE("DELETE", "/v1/tokens/{name}", api_token_revoke, TOKEN_ADMIN, ALL, REFUSED) \
-    ROUTE("DELETE", "/v1/images/{name...}", api_image_delete, TOKEN_PUSH, IMAGE, NAMED)
+    ROUTE("POST", "/v1/tokens", api_token_create, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
+    ROUTE("DELETE", "/v1/tokens/{name}", api_token_revoke, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
+    ROUTE("DELETE", "/v1/images/{name...}", api_image_delete, TOKEN_PUSH, IMAGE, NAMED, WRITE)
 /* clang-format on */
 
 #endif

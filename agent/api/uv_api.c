@@ -13,7 +13,13 @@
 
 void api_headers(struct api_call *c)
 {
+    char names[ROSTER_UNCONFIRMED_CAP];
+
     api_headers_cached(c, "no-store");
+    if (c->route != NULL && c->route->is_write && !c->failed &&
+        roster_unconfirmed(c->api->node, names)[0] != '\0') {
+        http_res_header(c->req, "Agent-Missing", names);
+    }
 }
 
 void api_headers_cached(struct api_call *c, const char *cache_control)
@@ -26,6 +32,7 @@ void api_headers_cached(struct api_call *c, const char *cache_control)
 void api_send_text(struct api_call *c, int status, const char *type, struct str text)
 {
     c->on_stop = NULL; /* it has its answer */
+    c->failed = status >= 400;
     api_headers(c);
     http_res_send(c->req, status, type, text.p, text.n);
 }

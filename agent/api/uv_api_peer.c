@@ -5,6 +5,7 @@
  *   POST /v1/peer/started|end                  executor to owner
  *   GET  /v1/peer/payload/{run}                executor fetches a run's payload
  *   PUT  /v1/peer/output/{run}?attempt=&file=  executor hands a file over, before the end
+ *   POST /v1/peer/job-lock                     writer to coordinator (agent/node/README.md)
  *   POST /v1/peer/replicate                    owner to holders: records, as bytes
  *   PUT  /v1/peer/copy/{run}?attempt=&file=    owner to holders: a large file, before its record
  *   POST /v1/peer/copies|where|claim           what became of these? who has it? whose key is it?
@@ -43,6 +44,7 @@ static const struct {
     { "adopt", NODE_ASK_ADOPT },
     { "lacking", NODE_ASK_LACKING },
     { "recheck", NODE_ASK_RECHECK },
+    { "job-lock", NODE_ASK_JOB_LOCK },
 };
 
 bool api_is_peer(const struct api_call *c)

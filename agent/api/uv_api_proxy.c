@@ -25,6 +25,7 @@ static const char *const request_headers[] = {
 };
 static const char *const answer_headers[] = { "Location",
                                               "ETag",
+                                              "Agent-Missing",
                                               "Retry-After",
                                               "Accept-Ranges",
                                               "Content-Range",

@@ -37,6 +37,7 @@ struct cli_http {
     bool paused;
     size_t pumped; /* bytes, since cli_http_pump() was called */
     struct err why;
+    bool warned; /* of nodes that lack a write: once is enough */
     struct buf location;
     cli_sink_fn *sink; /* NULL: the call pauses behind its head */
     void *sink_arg;
@@ -105,11 +106,29 @@ static int lost(const struct cli_http *h, int code, struct err *e)
     return err_set(e, code, "the connection to the node at %s broke", h->ctx->addr);
 }
 
+static void warn_of_missing(struct str nodes)
+{
+    AUTO_BUF struct buf names = BUF_INIT(4096);
+
+    if (nodes.n != 0) {
+        cli_text_safe(&names, nodes);
+        (void)cli_fail(0,
+                       "warning: this change is not confirmed by %s; a node gets it when it "
+                       "answers again",
+                       buf_cstr(&names));
+    }
+}
+
 static void on_head(void *arg, struct http_call *call, const struct http1_head *head)
 {
     struct cli_http *h = arg;
     h->status = head->status;
     (void)buf_addstr(&h->location, http1_header(head, "Location"));
+    if (!h->warned) {
+        const struct str missing = http1_header(head, "Agent-Missing");
+        h->warned = missing.n != 0;
+        warn_of_missing(missing);
+    }
     h->paused = h->sink == NULL;
     if (h->paused) {
         http_call_pause(call);

@@ -146,6 +146,28 @@ bool roster_next_absent(const struct node *n, size_t *pos, struct roster_absent 
     return false;
 }
 
+const char *roster_unconfirmed(const struct node *n, char dst[ROSTER_UNCONFIRMED_CAP])
+{
+    const struct roster *r = roster_of(n);
+    size_t len = 0;
+
+    dst[0] = '\0';
+    for (size_t i = 0; i < r->len; i++) {
+        const struct roster_node *node = r->nodes[i];
+        if (node->alive ? !table_is_late(table_core(n->table), str_of(node->name))
+                        : !node->counts) {
+            continue;
+        }
+        const bool fits = len + strlen(node->name) + sizeof ", , ..." <= ROSTER_UNCONFIRMED_CAP;
+        len += (size_t)snprintf(dst + len, ROSTER_UNCONFIRMED_CAP - len, "%s%s",
+                                len != 0 ? ", " : "", fits ? node->name : "...");
+        if (!fits) {
+            break;
+        }
+    }
+    return dst;
+}
+
 bool roster_keeps_drain(const struct node *n)
 {
     return roster_of(n)->self->state == ROSTER_DRAINING;

@@ -61,6 +61,10 @@ struct roster_absent {
 };
 /* Walks the nodes that have a row and do not answer: *pos starts at 0. */
 bool roster_next_absent(const struct node *n, size_t *pos, struct roster_absent *ret);
+/* The nodes that may lack a write which the table has just confirmed, as "a, b": missing nodes that
+ * count, and live ones that are late. Ends with "..." if more do not fit; "" if there are none. */
+enum { ROSTER_UNCONFIRMED_CAP = 1024 };
+const char *roster_unconfirmed(const struct node *n, char dst[ROSTER_UNCONFIRMED_CAP]);
 /* The last capability row of that node (rows.h), until the next event; empty: none. */
 struct str roster_offer(const struct node *n, const char *name);
 /* Deletes the row of a node that does not answer. Answers {} when that is durable. */

@@ -54,12 +54,13 @@ struct image_reg_job {
     uint64_t size;
 };
 
-/* One request to the store. answer() comes also when the client has gone: a push or a deletion
- * still has to be told to the hooks. */
+/* One request to the store. tell() and answer() come also when the client has gone. */
 struct image_reg_op {
     struct image_registry *registry;
     struct http_req *req; /* NULL: the client went away */
     struct image_reg_job *job;
+    /* May be NULL. Tells the hooks; true: tags have changed, and answer() waits for confirm(). */
+    bool (*tell)(struct image_reg_op *op);
     void (*answer)(struct image_reg_op *op);
     bool head;
     struct image_pull *pull;

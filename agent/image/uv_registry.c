@@ -214,9 +214,22 @@ static bool pull_instead(struct image_reg_op *op)
            0;
 }
 
-static void op_done(void *op)
+static void tags_confirmed(void *arg, const char *missing)
 {
-    if (!pull_instead(op)) {
+    struct image_reg_op *op = arg;
+    if (op->req != NULL && missing[0] != '\0') {
+        http_res_header(op->req, "Agent-Missing", missing);
+    }
+    op_answer(op);
+}
+
+static void op_done(void *arg)
+{
+    struct image_reg_op *op = arg;
+    const struct image_registry *r = op->registry;
+    if (r->hooks != NULL && op->tell != NULL && op->tell(op)) {
+        r->hooks->confirm(r->hooks_arg, scope_of(op), tags_confirmed, op);
+    } else if (!pull_instead(op)) {
         op_answer(op);
     }
 }
@@ -378,14 +391,27 @@ static void manifest_delete_run(struct image_reg_job *job)
     job->status = image_manifest_delete(job->store, &job->route.ref, &job->no_repo, &job->error);
 }
 
-static void manifest_delete_answer(struct image_reg_op *op)
+static bool manifest_delete_tell(struct image_reg_op *op)
 {
     const struct image_registry *r = op->registry;
-    if (r->hooks != NULL && (op->job->status == 0 || op->job->status == -ENOENT) &&
-        r->hooks->deleted(r->hooks_arg, &op->job->route.ref) != 0) {
-        op->job->status = 0;
+    if ((op->job->status != 0 && op->job->status != -ENOENT) ||
+        r->hooks->deleted(r->hooks_arg, &op->job->route.ref) == 0) {
+        return false;
     }
-    accepted_answer(op);
+    op->job->status = 0;
+    return true;
+}
+
+static void manifest_delete(struct image_registry *r, struct http_req *req,
+                            const struct image_route *route)
+{
+    struct image_reg_op *op = image_reg_op_new(r, req, route);
+    if (op != NULL) {
+        op->job->run = manifest_delete_run;
+        op->tell = manifest_delete_tell;
+        op->answer = accepted_answer;
+        image_reg_op_start(op);
+    }
 }
 
 /* The i-th tag of a push, with the digest once that is known. */
@@ -461,14 +487,20 @@ static void manifest_put_run(struct image_reg_job *job)
     }
 }
 
-static void manifest_put_answer(struct image_reg_op *op)
+static bool manifest_put_tell(struct image_reg_op *op)
 {
     const struct image_registry *r = op->registry;
-    char text[DIGEST_TEXT_CAP];
-    for (size_t i = 0; r->hooks != NULL && op->job->status == 0 && i < op->job->tags_len; i++) {
+    const size_t pushed = op->job->status == 0 ? op->job->tags_len : 0;
+    for (size_t i = 0; i < pushed; i++) {
         const struct image_ref ref = pushed_tag(op, i);
         r->hooks->pushed(r->hooks_arg, &ref);
     }
+    return pushed != 0;
+}
+
+static void manifest_put_answer(struct image_reg_op *op)
+{
+    char text[DIGEST_TEXT_CAP];
     if (op->req != NULL && op->job->status == -EBADMSG) {
         image_registry_error(op->req, 400, "DIGEST_INVALID", err_text(&op->job->error));
         return;
@@ -570,6 +602,7 @@ static void put_manifest_request(struct image_registry *r, struct http_req *req,
         return;
     }
     op->job->run = manifest_put_run;
+    op->tell = manifest_put_tell;
     op->answer = manifest_put_answer;
     http_req_read_all(req, (size_t)r->store->opt.manifest_bytes_max, manifest_body, op);
 }
@@ -740,7 +773,7 @@ static void manifest_request(struct image_registry *r, struct http_req *req,
     if (get) {
         start(r, req, route, manifest_run, manifest_answer);
     } else if (delete) {
-        start(r, req, route, manifest_delete_run, manifest_delete_answer);
+        manifest_delete(r, req, route);
     } else if (str_eqs(http_req_head(req)->method, "PUT")) {
         put_manifest_request(r, req, route);
     } else {

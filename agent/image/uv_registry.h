@@ -13,6 +13,7 @@
 #include "common/loop/http_server.h"
 
 struct loop;
+struct scope;
 struct image_registry;
 struct image_puller;
 
@@ -22,6 +23,7 @@ int image_registry_new(struct loop *l, struct image_store *store, struct image_r
 /* From now on a manifest that is asked for and not here is pulled first, when it has an upstream;
  * then it is served. NULL: no more. */
 void image_registry_proxy(struct image_registry *r, struct image_puller *puller);
+typedef void image_tags_confirmed_fn(void *arg, const char *missing);
 /* Whoever keeps tags for more than this store. All are called on the loop. */
 struct image_tag_hooks {
     /* Before a push: is there room for ref's tag, and for `count` like it? -EDQUOT and e if not. */
@@ -29,6 +31,9 @@ struct image_tag_hooks {
     void (*pushed)(void *arg, const struct image_ref *ref); /* ref has tag and digest */
     /* A tag, or a digest's tags, are to go. Returns how many it knew. */
     size_t (*deleted)(void *arg, const struct image_ref *ref);
+    /* After those two: done comes from the loop when the changes are in force, unless the scope
+     * ends first. missing: the names of nodes that may lack them, or "". */
+    void (*confirm)(void *arg, struct scope *scope, image_tags_confirmed_fn *done, void *done_arg);
 };
 /* hooks must outlive the registry. */
 void image_registry_hook(struct image_registry *r, const struct image_tag_hooks *hooks, void *arg);

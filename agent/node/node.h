@@ -70,6 +70,7 @@ enum node_ask {
     NODE_ASK_WHERE,     /* who has this run? */
     NODE_ASK_ADOPT,     /* we are leaving: own these from now on */
     NODE_ASK_LACKING,   /* how many of your runs lack a replica now that we leave? */
+    NODE_ASK_JOB_LOCK,  /* may we change this job's document now? */
     NODE_ASK_RECHECK,   /* we adopted ended runs of yours while you were away */
     NODE_ASK_CLAIM,     /* a key for the whole cluster */
     NODE_ASK_PLACES,    /* how many runs of this job do you keep a place for? */

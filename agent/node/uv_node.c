@@ -141,6 +141,7 @@ static const struct {
     [NODE_ASK_WHERE] = { runs_asked_where, true },
     [NODE_ASK_ADOPT] = { runs_asked_to_adopt, false },
     [NODE_ASK_LACKING] = { runs_asked_what_lacks, false },
+    [NODE_ASK_JOB_LOCK] = { node_asked_for_job_lock, true },
     [NODE_ASK_RECHECK] = { runs_asked_to_recheck, true },
     [NODE_ASK_CLAIM] = { runs_asked_for_key, true },
     [NODE_ASK_PLACES] = { runs_asked_for_places, true },

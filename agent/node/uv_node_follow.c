@@ -9,6 +9,7 @@
 #include "agent/base/uv_feed.h"
 #include "agent/node/uv_node_internal.h"
 #include "common/mem.h"
+#include "common/sys/sys.h"
 
 enum { PAGE_JOBS = 256, AGAIN_MS = 2000 };
 
@@ -175,6 +176,9 @@ static void follow_all(void *arg)
 static int start(struct node *n, struct err *e)
 {
     n->jobs = base_new(sizeof *n->jobs, "the jobs");
+    list_init(&n->jobs->locks);
+    list_init(&n->jobs->grants);
+    n->jobs->last_ticket = (uint64_t)sys_wall_us();
     if (table_has_documents(n->table)) {
         follow_all(n);
     } else {
@@ -183,9 +187,16 @@ static int start(struct node *n, struct err *e)
     return table_watch(n->table, &n->scope, TABLE_JOB, row_came, n);
 }
 
+static void member_changed(struct node *n, const struct member_news *news)
+{
+    if (news->went) {
+        node_grants_forget(n, news->member->id);
+    }
+}
+
 static void release(struct node *n)
 {
     n->jobs = mem_free(n->jobs);
 }
 
-const struct node_part jobs_part = { .start = start, .release = release };
+const struct node_part jobs_part = { .start = start, .member = member_changed, .release = release };

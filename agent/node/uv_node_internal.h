@@ -16,12 +16,38 @@ struct jobs {
     bool again_due;
     struct scope_timer again; /* after the store has failed */
     struct import *import;    /* NULL: none is under way */
+    struct list locks;        /* struct job_lock: this node's changes, the oldest first */
+    struct list grants;       /* struct grant: what this node coordinates, the oldest first */
+    size_t grants_len;
+    uint64_t last_ticket;
 };
 
 /* -- uv_node_jobs.c -- */
 /* As table_write(). The store is not told. */
 int node_job_write_row(struct node *n, const struct job *job, table_done_fn *done, void *arg,
                        struct err *e);
+
+/* -- uv_node_lock.c: one change of a job at a time, in the whole cluster -- */
+
+enum {
+    NODE_LOCK_POLL_MS = 1000,  /* a coordinator answers within this time, granting or not */
+    NODE_LOCK_HOLD_MS = 10000, /* a lock that is not released lapses after this time */
+};
+
+struct node_locked {
+    uint32_t last_revision; /* the highest that a coordinator knows, also of a deleted job */
+    bool is_behind;         /* a coordinator has a newer row, which has not come here in time */
+};
+typedef void node_locked_fn(void *arg, const struct node_locked *locked);
+/* fn comes once, from the loop, unless the scope ends first. The lock is held until the scope ends.
+ * Coordinators that do not answer are passed over, so it never fails. */
+void node_job_lock(struct node *n, struct scope *scope, const char *job, node_locked_fn *fn,
+                   void *arg);
+
+/* -- uv_node_grant.c: the coordinator's side of those locks -- */
+void node_asked_for_job_lock(struct node *n, struct query *q, struct str from, struct str body);
+/* That member has gone: its locks are free. */
+void node_grants_forget(struct node *n, uint32_t member);
 
 /* -- uv_node_follow.c -- */
 /* Tell the parts and the feed, when the store has the change. */

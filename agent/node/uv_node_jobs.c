@@ -3,7 +3,8 @@
  *
  * The shared table says which documents exist. The store has a copy of them, with the earlier
  * revisions that runs and the API refer to (uv_node_follow.c). So a change goes to the table first,
- * and is answered when the table has confirmed it and this node's store has followed.
+ * and is answered when the table has confirmed it and this node's store has followed. All
+ * that time it holds the job's lock (uv_node_lock.c), so it is judged against the latest document.
  */
 #include <errno.h>
 
@@ -47,6 +48,8 @@ static void on_job(void *arg, int status, const struct job *job, bool created, b
 struct change {
     struct query *query;
     struct job *job;
+    char name[RUN_JOB_CAP]; /* of a job that is to be deleted */
+    struct node_locked locked;
     uint32_t if_match;
     bool created, changed;
     unsigned waits; /* for the table and the store */
@@ -105,17 +108,27 @@ static bool same_document(const struct job *a, const struct job *b)
 static int revision_choose(struct change *x, const struct job *now, uint32_t last_stored)
 {
     const uint32_t current = now != NULL ? now->revision : 0;
-    const uint32_t last = current > last_stored ? current : last_stored;
+    const uint32_t last_here = current > last_stored ? current : last_stored;
+    const uint32_t last = last_here > x->locked.last_revision ? last_here : x->locked.last_revision;
 
     if (x->if_match != 0 && x->if_match != current) {
         return -EAGAIN;
     }
     x->created = now == NULL;
-    x->changed = now == NULL || !same_document(now, x->job);
+    x->changed = now == NULL || x->locked.is_behind || !same_document(now, x->job);
     x->job->revision = x->changed ? last + 1 : current;
     x->job->updated_us = x->changed ? sys_wall_us() : now->updated_us;
     x->job->created_us = x->created ? x->job->updated_us : now->created_us;
     return x->job->revision <= INT32_MAX ? 0 : -ERANGE;
+}
+
+/* Answers with q->error. */
+static void refuse(struct query *q)
+{
+    if (!q->forgotten) {
+        q->fn.job(q->arg, &q->error, NULL, false, false);
+    }
+    query_free(q);
 }
 
 static void refuse_row(struct query *q, int rc, const struct err *e)
@@ -126,10 +139,7 @@ static void refuse_row(struct query *q, int rc, const struct err *e)
         (void)snprintf(q->error.detail, sizeof q->error.detail,
                        "the cluster has no room for this document: %.300s", err_text(e));
     }
-    if (!q->forgotten) {
-        q->fn.job(q->arg, &q->error, NULL, false, false);
-    }
-    query_free(q);
+    refuse(q);
 }
 
 static void on_last_revision(void *arg, int status, uint32_t last_stored)
@@ -159,6 +169,25 @@ static void on_last_revision(void *arg, int status, uint32_t last_stored)
     }
     x->waits = x->changed ? 2 : 1;
     base_asked(job_store_take_job(n->store, scope_of(q), x->job, on_stored, x));
+}
+
+static void on_locked_to_put(void *arg, const struct node_locked *locked)
+{
+    struct change *x = arg;
+    struct query *q = x->query;
+
+    x->locked = *locked;
+    if (locked->is_behind && x->if_match != 0) {
+        q->error = (struct answer_error){
+            .code = ANSWER_STARTING,
+            .detail = "this node does not have the job's latest revision yet: try again",
+            .retry_after_s = 1,
+        };
+        refuse(q);
+        return;
+    }
+    base_asked(job_store_last_revision(q->node->store, scope_of(q), str_of(x->job->name),
+                                       on_last_revision, x));
 }
 
 /* What became of a document's text: the job, or q->error. From the loop, as all answers come. */
@@ -199,8 +228,7 @@ void node_job_put(struct node *n, struct str name, struct str document, uint32_t
     if (job != NULL) {
         struct change *x = change_new(q, job);
         x->if_match = if_match;
-        base_asked(
-            job_store_last_revision(n->store, scope_of(q), str_of(job->name), on_last_revision, x));
+        node_job_lock(n, scope_of(q), job->name, on_locked_to_put, x);
     }
 }
 
@@ -233,14 +261,15 @@ static void on_deleted(void *arg, int status)
 static void on_job_to_delete(void *arg, int status, const struct job *job, bool created,
                              bool changed)
 {
-    struct query *q = arg;
+    struct change *x = arg;
+    struct query *q = x->query;
+    struct node *n = q->node;
 
     if (status != 0) {
-        on_job(arg, status, NULL, created, changed);
+        on_job(q, status, NULL, created, changed);
         return;
     }
-    struct node *n = q->node;
-    struct change *x = change_new(q, job_dup(job));
+    x->job = job_dup(job);
     if (x->job == NULL) {
         base_out_of_memory("a job document");
     }
@@ -256,12 +285,26 @@ static void on_job_to_delete(void *arg, int status, const struct job *job, bool 
     base_asked(job_store_delete_job(n->store, scope_of(q), str_of(job->name), on_deleted, x));
 }
 
+static void on_locked_to_delete(void *arg, const struct node_locked *locked)
+{
+    struct change *x = arg;
+
+    base_asked(job_store_get_job(x->query->node->store, scope_of(x->query), str_of(x->name), 0,
+                                 on_job_to_delete, x));
+}
+
 void node_job_delete(struct node *n, struct str name, answer_job_fn *fn, void *arg)
 {
     struct query *q = query_new(n, NULL, arg);
+    struct change *x = change_new(q, NULL);
 
     q->fn.job = fn;
-    base_asked(job_store_get_job(n->store, scope_of(q), name, 0, on_job_to_delete, q));
+    if (str_copy(x->name, sizeof x->name, name) != 0 || !job_name_ok(name)) {
+        q->error = answer_of_store(-ENOENT, ANSWER_UNKNOWN_JOB, "job");
+        scope_defer_post(scope_of(q), &q->later, answer_parsed, x);
+        return;
+    }
+    node_job_lock(n, scope_of(q), x->name, on_locked_to_delete, x);
 }
 
 static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t n, bool more)

@@ -13,6 +13,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "agent/cluster/uv_roster.h"
 #include "agent/supply/uv_supply_internal.h"
 #include "common/log.h"
 #include "common/mem.h"
@@ -239,7 +240,51 @@ static size_t deleted(void *arg, const struct image_ref *ref)
     return supply_tags_delete(arg, ref, NULL, NULL, NULL);
 }
 
-const struct image_tag_hooks supply_tag_hooks = { push_check, pushed, deleted };
+struct confirming {
+    struct node *node;
+    struct scope_hook forget;
+    struct scope_defer failed;
+    image_tags_confirmed_fn *done;
+    void *arg;
+};
+
+static void confirming_forget(void *arg)
+{
+    const struct confirming *x = arg;
+
+    if (x->node->table != NULL) {
+        table_forget(x->node->table, x);
+    }
+}
+
+/* Also when the disk is full: the change holds, and the table tries again to write it. */
+static void on_confirmed(void *arg, int status)
+{
+    const struct confirming *x = arg;
+    char missing[ROSTER_UNCONFIRMED_CAP];
+
+    x->done(x->arg, roster_unconfirmed(x->node, missing));
+}
+
+static void on_not_confirmed(void *arg)
+{
+    const struct confirming *x = arg;
+
+    x->done(x->arg, "");
+}
+
+static void confirm(void *arg, struct scope *scope, image_tags_confirmed_fn *done, void *done_arg)
+{
+    struct confirming *x = base_alloc(scope, sizeof *x, NULL);
+
+    *x = (struct confirming){ .node = arg, .done = done, .arg = done_arg };
+    scope_hook_add(scope, &x->forget, confirming_forget, x);
+    if (table_confirm(x->node->table, on_confirmed, x) != 0) {
+        scope_defer_post(scope, &x->failed, on_not_confirmed, x);
+    }
+}
+
+const struct image_tag_hooks supply_tag_hooks = { push_check, pushed, deleted, confirm };
 
 /* ---- the store and the table ---- */
 

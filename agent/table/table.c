@@ -418,6 +418,13 @@ bool table_deleted(const struct table *t, unsigned type, struct str owner, struc
     return true;
 }
 
+uint64_t table_clock_of(const struct table *t, unsigned type, struct str key)
+{
+    const struct table_row *r = type < TABLE_TYPES ? table_row_find(t, type, STR(""), key) : NULL;
+
+    return r != NULL ? r->clock : 0;
+}
+
 bool table_next(const struct table *t, struct table_walk *w, struct table_row_view *ret)
 {
     if (w->type >= TABLE_TYPES) {

@@ -72,8 +72,8 @@ enum {
     TABLE_MESSAGE_MAX = 1 << 20, /* bytes of a message at most; longer ones are refused */
     TABLE_PEERS_MAX = 4096,      /* members */
     TABLE_STREAMS_MAX = 65536,
-    TABLE_CONFIRM_MS = 2000, /* how long a round of confirmation waits for a member */
-    TABLE_CONFIRM_MAX = 32,  /* members that a round asks; the others get the rows by gossip */
+    TABLE_CONFIRM_MS = 2000,   /* how long a round of confirmation waits for a member */
+    TABLE_CONFIRM_WINDOW = 64, /* members that a round asks at a time */
 };
 
 enum table_ownership { TABLE_OF_NODE, TABLE_OF_CLUSTER, TABLE_PER_ORIGIN };
@@ -149,6 +149,9 @@ bool table_get(const struct table *t, unsigned type, struct str owner, struct st
 /* Was the row deleted, and is that still remembered? *ret_ms: Unix time at the writer. */
 bool table_deleted(const struct table *t, unsigned type, struct str owner, struct str key,
                    int64_t *ret_ms);
+
+/* The clock of a cluster-owned row, or of its deletion; 0: neither is known. */
+uint64_t table_clock_of(const struct table *t, unsigned type, struct str key);
 
 /* Walks the rows of a type, in no particular order. No step, write or load meanwhile.
  *   struct table_walk w = { .type = TABLE_LOAD };
@@ -264,6 +267,8 @@ struct table_event {
 void table_step(struct table *t, const struct table_event *ev, struct table_effects *fx);
 /* Does the round still wait for a member? No other round may begin meanwhile. */
 bool table_is_confirming(const struct table *t);
+/* Has this live member missed a round's deadline, and not acknowledged a round since? */
+bool table_is_late(const struct table *t, struct str member);
 /* By how much this machine's clock is behind what most members say (below 0: ahead); 0 when that is
  * no more than skew_max_ms. The table goes by what they say. */
 int64_t table_clock_off_ms(const struct table *t);

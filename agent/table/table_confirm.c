@@ -9,6 +9,10 @@
  * is repeated until the round's deadline. A member that misses the deadline is late: it is still
  * asked, but no round waits for it until it has acknowledged one. So a stalled member, or a member
  * of a release that does not know the question, delays one write and not every write.
+ *
+ * A round asks every live member, but only a window of them at a time, so that the acknowledgements
+ * of a large cluster fit into the writer's socket buffer. The window doubles at each repetition, so
+ * silent members cannot keep it full.
  */
 #include "agent/table/table_internal.h"
 
@@ -42,6 +46,24 @@ static void ask(struct table *t, const struct table_peer *p, bool with_rows)
     table_send(t, table_peer_name(p), &message, true);
 }
 
+/* Fills the window once it is half empty. The deadline counts from the last member's question. */
+static void ask_more(struct table *t)
+{
+    struct table_round *r = &t->round;
+
+    if (r->unasked == 0 || r->awaited - r->unasked > r->window / 2) {
+        return;
+    }
+    for (size_t i = 0; i < t->up_len && r->awaited - r->unasked < r->window; i++) {
+        if (t->up[i]->unasked) {
+            t->up[i]->unasked = false;
+            r->unasked--;
+            ask(t, t->up[i], true);
+        }
+    }
+    r->deadline_ms = t->now_ms + TABLE_CONFIRM_MS;
+}
+
 void table_confirm_begin(struct table *t)
 {
     const struct table_stream *s = t->own[TABLE_KIND_CLUSTER];
@@ -54,19 +76,24 @@ void table_confirm_begin(struct table *t)
     r->base = r->mark.id == s->id ? r->mark.version : 0;
     r->mark = (struct table_entry){ .id = s->id, .version = s->tell };
     r->repeat_ms = t->now_ms + REPEAT_MS;
-    r->deadline_ms = t->now_ms + TABLE_CONFIRM_MS;
-    for (size_t i = 0; i < t->up_len && i < TABLE_CONFIRM_MAX; i++) {
+    r->window = TABLE_CONFIRM_WINDOW;
+    for (size_t i = 0; i < t->up_len; i++) {
         struct table_peer *p = t->up[i];
-        p->awaited = !p->late;
+        p->awaited = p->unasked = !p->late;
         r->awaited += p->awaited;
-        ask(t, p, true);
+        if (p->late) {
+            ask(t, p, true);
+        }
     }
+    r->unasked = r->awaited;
+    ask_more(t);
 }
 
 void table_confirm_release(struct table *t, struct table_peer *p)
 {
     t->round.awaited -= p->awaited;
-    p->awaited = false;
+    t->round.unasked -= p->unasked;
+    p->awaited = p->unasked = false;
     p->late = false;
 }
 
@@ -80,23 +107,29 @@ static void give_up(struct table *t, struct table_peer *p)
     }
 }
 
-void table_confirm_tick(struct table *t)
+static void repeat(struct table *t)
 {
     struct table_round *r = &t->round;
+    const bool over = r->unasked == 0 && t->now_ms >= r->deadline_ms;
 
-    if (r->awaited == 0 || t->now_ms < r->repeat_ms) {
-        return;
-    }
-    const bool over = t->now_ms >= r->deadline_ms;
+    r->window *= r->unasked != 0 ? 2 : 1;
     t->counters.unconfirmed += over;
     r->repeat_ms = t->now_ms + REPEAT_MS;
     for (size_t i = 0; i < t->up_len; i++) {
         if (t->up[i]->awaited && over) {
             give_up(t, t->up[i]);
-        } else if (t->up[i]->awaited) {
+        } else if (t->up[i]->awaited && !t->up[i]->unasked) {
             ask(t, t->up[i], true);
         }
     }
+}
+
+void table_confirm_tick(struct table *t)
+{
+    if (t->round.awaited != 0 && t->now_ms >= t->round.repeat_ms) {
+        repeat(t);
+    }
+    ask_more(t);
 }
 
 void table_confirm_heard(struct table *t, const struct table_peer *from)
@@ -119,6 +152,13 @@ void table_on_ack(struct table *t, struct table_peer *from, struct cur *c)
 bool table_is_confirming(const struct table *t)
 {
     return t->round.awaited != 0;
+}
+
+bool table_is_late(const struct table *t, struct str member)
+{
+    const struct table_peer *p = table_peer_find(t, member);
+
+    return p != NULL && p->late;
 }
 
 /* --- a member --- */

@@ -120,6 +120,8 @@ struct table_round {
     uint64_t base;           /* the previous round's version: rows above it are sent along */
     uint64_t repeat_ms, deadline_ms;
     size_t awaited; /* members that have not acknowledged yet */
+    size_t unasked; /* those of them that have not been asked yet */
+    size_t window;  /* how many of them may have an open question */
 };
 
 struct table_peer {
@@ -129,7 +131,8 @@ struct table_peer {
     bool said;                       /* … as it said itself */
     struct table_entry ack_due; /* what this peer asked us to acknowledge; version 0: nothing */
     bool awaited;               /* our round waits for this peer's ack */
-    bool late;                  /* this peer missed a round's deadline: rounds do not wait for it */
+    bool unasked; /* awaited, but the round's window has had no room for this peer yet */
+    bool late;    /* this peer missed a round's deadline: rounds do not wait for it */
     uint8_t name_len;
     char name[];
 };

@@ -479,6 +479,21 @@ int table_remove(struct table_shell *s, unsigned type, struct str key, table_don
     return write_shared(s, delete_row, type, key, (struct str){ NULL, 0 }, done, arg, e);
 }
 
+int table_confirm(struct table_shell *s, table_done_fn *done, void *arg)
+{
+    REQUIRE(!s->telling);
+    if (s->closing) {
+        return -ECANCELED;
+    }
+    struct table_waiter *w = mem_alloc(sizeof *w);
+    if (w == NULL) {
+        return -ENOMEM;
+    }
+    *w = (struct table_waiter){ .needs_round = true, .done = done, .arg = arg };
+    wait_for_disk(s, w, s->persist_seq);
+    return 0;
+}
+
 static void write_later(struct table_shell *s, const struct table_later *l)
 {
     struct str key = { l->bytes, l->key_n };

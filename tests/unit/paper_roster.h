@@ -36,6 +36,12 @@ bool roster_next_absent(const struct node *node, size_t *pos, struct roster_abse
     return false;
 }
 
+const char *roster_unconfirmed(const struct node *node, char dst[ROSTER_UNCONFIRMED_CAP])
+{
+    dst[0] = '\0';
+    return dst;
+}
+
 void node_absent_status(struct node *node, const struct roster_absent *absent, struct buf *out)
 {
 }

@@ -34,7 +34,8 @@ static uint64_t write_confirmed(struct world *w, size_t node, const char *key, c
     const uint64_t began_ms = w->now_ms;
     world_confirm(w, node);
     while (!is_over(w, &node)) {
-        assert_true(w->now_ms - began_ms <= TABLE_CONFIRM_MS + 10);
+        assert_true(w->now_ms - began_ms <=
+                    TABLE_CONFIRM_MS + (w->cfg.nodes > TABLE_CONFIRM_WINDOW ? 1000 : 10));
         world_run(w, 1);
     }
     return w->now_ms - began_ms;
@@ -118,13 +119,22 @@ TEST(a_series_of_writes_leaves_room_for_load)
     world_free(w);
 }
 
-TEST(a_large_cluster_waits_for_some)
+TEST(a_large_cluster_waits_for_every_member)
 {
-    struct world *w = started((struct world_config){ .nodes = 60, .seed = 1, .persist = true });
+    enum { NODES = TABLE_CONFIRM_WINDOW + 16 };
+    struct world *w = started(
+        (struct world_config){ .nodes = NODES, .seed = 1, .persist = true, .down_ms = 60000 });
 
     assert_true(write_confirmed(w, 0, "a", "1") < 100);
-    assert_true(holders(w, "a", "1") > TABLE_CONFIRM_MAX);
-    world_run(w, 10000);
-    assert_int_equal(holders(w, "a", "1"), 60);
+    assert_int_equal(holders(w, "a", "1"), NODES);
+    /* More silent members than the window holds do not keep the others from being asked. */
+    for (size_t i = 10; i < NODES; i++) {
+        world_group(w, i, 1);
+    }
+    assert_true(write_confirmed(w, 0, "a", "2") >= TABLE_CONFIRM_MS);
+    for (size_t i = 1; i < NODES; i++) {
+        assert_int_equal(table_is_late(w->nodes[0].table, str_of(w->nodes[i].name)), i >= 10);
+    }
+    assert_int_equal(holders(w, "a", "2"), 10);
     world_free(w);
 }
