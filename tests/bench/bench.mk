@@ -1,6 +1,7 @@
 # Benchmarks and demos. The Makefile includes this file.
 #
 #   make bench [QUICK=1] | demo | demo-cluster
+#   make bench-limits [QUICK=1] [AGENT=program]   of that, only limits and applies, on 1 and 3 nodes
 #   make bench-triggers [QUICK=1]     schedules, web hooks, messages: what they cost a node
 #   make bench-scale [QUICK=1]        costs at a size and at ten times it; a million runs in the history
 #   make bench-queued [RUNS=n] [AGENT=program]    of that, only memory with a full queue
@@ -46,13 +47,16 @@ bench_floor = $(call bench_part,floor,$1) --out $(B)/bench/floor.json
 bench_bullmq = $(call bench_part,bullmq,$1) $(TASKS:%=--tasks %) --out $(B)/bench/bullmq.json
 bench_queued = $(call bench_part,queued,$1) $(RUNS:%=--runs %)
 
-.PHONY: bench-floor bench-bullmq bench-queued
+.PHONY: bench-floor bench-bullmq bench-queued bench-limits
 bench-floor: $(MEASURED) $(B)/bench/submit $(B)/bench/floor $(B)/bench/echo
 	$(call bench_floor,$<)
 
 bench-bullmq: $(MEASURED) $(B)/bench/echo
 	packaging/deps bench
 	$(call bench_bullmq,$<)
+
+bench-limits: $(MEASURED) $(B)/bench/submit $(B)/bench/noop
+	$(call bench_part,limits,$<) --out $(B)/bench/limits.json
 
 bench-queued: $(MEASURED) $(B)/bench/submit
 	$(call bench_queued,$<)

@@ -476,6 +476,8 @@ def main():
     bench_many(args, result)
     bench_replicas(args, result)
     bench_forwarded(args, result)
+    import limits
+    result["limits"] = limits.bench_limits(args)
     import batches
     batches.bench_batches(args, result)
     import compare
