@@ -272,6 +272,7 @@ static int start(const struct daemon_options *opt, struct settings *s,
     }
     sys_log_init((enum log_level)s->log.level, (enum log_format)s->log.format, "launcher");
     sys_settings_doubts(opt->config, doubt);
+    settings_obstacles_each(s, doubt);
     if (geteuid() != 0) {
         return err_say(e, -EPERM,
                        "agent serve needs root: it builds sandboxes. The part that meets the "

@@ -456,6 +456,13 @@ static void on_member(void *arg, enum gossip_change change, const struct gossip_
     cluster_on_member(d->node, change, m);
 }
 
+static void on_mismatch(void *arg, enum gossip_mismatch why)
+{
+    const struct daemon *d = arg;
+
+    cluster_on_mismatch(d->node, why);
+}
+
 static void on_message(void *arg, struct str from, uint8_t channel, struct str bytes)
 {
     const struct daemon *d = arg;
@@ -486,6 +493,7 @@ static int gossip_start(struct daemon *d, struct err *e)
                                   .tcp_fd = GOSSIP_TCP_FD,
                                   .on_member = on_member,
                                   .on_message = on_message,
+                                  .on_mismatch = on_mismatch,
                                   .arg = d };
 
     if (d->settings.gossip.listen[0] == '\0') {

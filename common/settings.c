@@ -307,6 +307,86 @@ int settings_parse_files(const struct settings_file *files, size_t files_len,
     return r;
 }
 
+/* --- obstacles --- */
+
+/* Only literal addresses count: a name may stand for this machine. */
+static bool joins_another_machine(const struct settings_gossip *g)
+{
+    struct str rest = str_of(g->join);
+    struct str piece;
+    struct str host;
+    uint8_t ip[16];
+
+    while (str_split(&rest, ',', &piece)) {
+        piece = str_trim(piece);
+        const bool is_ip6 = str_starts(piece, "[");
+        piece = str_slice(piece, is_ip6 ? 1 : 0, piece.n);
+        if (str_split(&piece, is_ip6 ? ']' : ':', &host) &&
+            (is_ip6 ? !str_eqs(host, "::1") : egress_ip4_parse(host, ip) == 0 && ip[0] != 127)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool settings_has_obstacle(const struct settings *s, enum settings_obstacle o, bool has_members)
+{
+    const struct settings_http *h = &s->http;
+    const bool is_local = settings_addr_is_loopback(s->gossip.listen);
+
+    if (!given(s->gossip.listen) || (is_local && !given(s->gossip.join) && !has_members)) {
+        return false;
+    }
+    switch (o) {
+    case SETTINGS_TOKENS_WITHOUT_TLS:
+        return given(s->auth.tokens_file) && !given(h->tls_cert);
+    case SETTINGS_TLS_WITHOUT_CA:
+        return given(h->tls_cert) && !given(h->tls_client_ca);
+    case SETTINGS_HTTP_ON_LOOPBACK:
+        return !is_local && settings_addr_is_loopback(h->listen) && !given(h->advertise);
+    case SETTINGS_GOSSIP_ON_LOOPBACK:
+        return is_local && joins_another_machine(&s->gossip);
+    case SETTINGS_OWN_SECRETS_KEY:
+        return !is_local && !given(s->secrets.key_file);
+    case SETTINGS_OBSTACLES:
+        break;
+    }
+    return false;
+}
+
+const char *settings_obstacle_text(enum settings_obstacle o)
+{
+    static const char *const texts[SETTINGS_OBSTACLES] = {
+        [SETTINGS_TOKENS_WITHOUT_TLS] =
+            "auth.tokens_file is set and http.tls_cert is not, so this node refuses the runs and "
+            "replicas of other nodes: give every node a certificate (agent ca issue)",
+        [SETTINGS_TLS_WITHOUT_CA] =
+            "http.tls_cert is set and http.tls_client_ca is not, so this node recognises no other "
+            "node: set http.tls_client_ca to the cluster's authority",
+        [SETTINGS_HTTP_ON_LOOPBACK] =
+            "http.listen is loopback and gossip.listen is not, so other machines cannot send this "
+            "node runs or replicas: set http.listen or http.advertise",
+        [SETTINGS_GOSSIP_ON_LOOPBACK] =
+            "gossip.listen is loopback, so this node cannot join the other machines in "
+            "gossip.join: set gossip.listen to an address that they reach",
+        [SETTINGS_OWN_SECRETS_KEY] =
+            "secrets.key_file is not set, so this node and other nodes cannot open each other's "
+            "secrets: give every node the same file (agent keygen)",
+    };
+
+    REQUIRE(o < SETTINGS_OBSTACLES);
+    return texts[o];
+}
+
+void settings_obstacles_each(const struct settings *s, void (*fn)(const char *sentence))
+{
+    for (unsigned o = 0; o < SETTINGS_OBSTACLES; o++) {
+        if (settings_has_obstacle(s, (enum settings_obstacle)o, false)) {
+            fn(settings_obstacle_text((enum settings_obstacle)o));
+        }
+    }
+}
+
 /* --- reload --- */
 
 int settings_reload(struct settings *s, const struct settings *next, size_t *ret_taken,

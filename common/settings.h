@@ -262,6 +262,23 @@ int settings_parse_files(const struct settings_file *files, size_t files_len,
  * tokens, no open API or gossip beyond loopback unless auth.insecure, … -EINVAL. */
 int settings_check(const struct settings *s, struct err *e);
 
+/* Settings that settings_check() lets pass, but with which a node cannot work with other nodes. */
+enum settings_obstacle {
+    SETTINGS_TOKENS_WITHOUT_TLS,
+    SETTINGS_TLS_WITHOUT_CA,
+    SETTINGS_HTTP_ON_LOOPBACK,
+    SETTINGS_GOSSIP_ON_LOOPBACK,
+    SETTINGS_OWN_SECRETS_KEY,
+    SETTINGS_OBSTACLES
+};
+/* has_members: other nodes are known. Without them, only a node that joins others or takes gossip
+ * from other machines has obstacles. */
+bool settings_has_obstacle(const struct settings *s, enum settings_obstacle o, bool has_members);
+/* A sentence that names the settings and says what to do. */
+const char *settings_obstacle_text(enum settings_obstacle o);
+/* Calls fn with the sentence of each obstacle of a node that knows no members yet. */
+void settings_obstacles_each(const struct settings *s, void (*fn)(const char *sentence));
+
 /* Takes the reloadable keys of next over into *s, all or none, and sets *ret_taken to how many
  * changed. Appends to `kept` (may be NULL) the names of the keys that differ but need a restart:
  * "node.slots, http.listen". -EINVAL: what would result contradicts itself (settings_check()); *s

@@ -287,6 +287,9 @@ int cli_cmd_config(struct cli_ctx *ctx)
                  : sys_settings_load(file, overrides, overrides_len, s, &e);
     rc = rc == 0 ? cli_config_words(s, &e) : rc;
     rc = rc == 0 ? ctx->files(s, &e) : rc;
+    if (rc == 0) {
+        settings_obstacles_each(s, doubt);
+    }
     mem_free(s);
     mem_free(overrides);
     if (rc != 0) {

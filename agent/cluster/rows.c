@@ -177,6 +177,27 @@ void row_job_show(struct json_w *w, struct str name, const struct job *job,
     json_w_end(w);
 }
 
+/* SETTINGS_OWN_SECRETS_KEY has no bit: it does no harm until there is a secret, and then
+ * ROW_WARN_SECRETS_KEY is set. */
+static const unsigned obstacle_bits[SETTINGS_OBSTACLES] = {
+    [SETTINGS_TOKENS_WITHOUT_TLS] = ROW_WARN_TOKENS_WITHOUT_TLS,
+    [SETTINGS_TLS_WITHOUT_CA] = ROW_WARN_TLS_WITHOUT_CA,
+    [SETTINGS_HTTP_ON_LOOPBACK] = ROW_WARN_HTTP_ON_LOOPBACK,
+    [SETTINGS_GOSSIP_ON_LOOPBACK] = ROW_WARN_GOSSIP_ON_LOOPBACK,
+};
+
+unsigned row_warnings_of_settings(const struct settings *s, bool has_members)
+{
+    unsigned bits = 0;
+
+    for (unsigned o = 0; o < SETTINGS_OBSTACLES; o++) {
+        if (settings_has_obstacle(s, (enum settings_obstacle)o, has_members)) {
+            bits |= obstacle_bits[o];
+        }
+    }
+    return bits;
+}
+
 void row_warnings_write(struct json_w *w, unsigned bits)
 {
     static const struct {
@@ -203,8 +224,21 @@ void row_warnings_write(struct json_w *w, unsigned bits)
           "the certificate ends in less than 14 days: make a new one with 'agent ca issue'" },
         { ROW_WARN_CERTIFICATE_ENDED,
           "the certificate has ended, so clients and nodes refuse it: make a new one with 'agent ca issue'" },
+        { ROW_WARN_SECRETS_KEY,
+          "secrets were sealed with another key, so runs that need them fail here: give every node the same secrets.key_file, and set them again" },
+        { ROW_WARN_GOSSIP_KEY,
+          "gossip is dropped because its sender has another gossip.key_file, or only one side has a key: the log has the address" },
+        { ROW_WARN_GOSSIP_LABEL,
+          "gossip is dropped because its sender has another gossip.label: the log has the address" },
+        { ROW_WARN_GOSSIP_VSN,
+          "a node is refused because its gossip.vsn differs from this node's" },
     };
 
+    for (unsigned o = 0; o < SETTINGS_OBSTACLES; o++) {
+        if ((bits & obstacle_bits[o]) != 0) {
+            json_w_cstr(w, settings_obstacle_text((enum settings_obstacle)o));
+        }
+    }
     for (size_t i = 0; i < ARRAY_LEN(warnings); i++) {
         if ((bits & warnings[i].bit) != 0) {
             json_w_cstr(w, warnings[i].text);

@@ -26,6 +26,7 @@
 #include "agent/routing/cold.h"
 #include "common/buf.h"
 #include "common/json.h"
+#include "common/settings.h"
 
 /* -- load -- */
 
@@ -73,7 +74,17 @@ enum row_warning {
     ROW_WARN_BROKEN = 256,
     ROW_WARN_CERTIFICATE_ENDS = 512,
     ROW_WARN_CERTIFICATE_ENDED = 1024,
+    ROW_WARN_TOKENS_WITHOUT_TLS = 1 << 11,
+    ROW_WARN_TLS_WITHOUT_CA = 1 << 12,
+    ROW_WARN_HTTP_ON_LOOPBACK = 1 << 13,
+    ROW_WARN_GOSSIP_ON_LOOPBACK = 1 << 14,
+    ROW_WARN_SECRETS_KEY = 1 << 15,
+    ROW_WARN_GOSSIP_KEY = 1 << 16,
+    ROW_WARN_GOSSIP_LABEL = 1 << 17,
+    ROW_WARN_GOSSIP_VSN = 1 << 18,
 };
+/* The bits of the obstacles that these settings have; has_members as in settings_has_obstacle(). */
+unsigned row_warnings_of_settings(const struct settings *s, bool has_members);
 /* The sentences of the bits that are set, into an array that is open. */
 void row_warnings_write(struct json_w *w, unsigned bits);
 

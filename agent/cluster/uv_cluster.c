@@ -212,6 +212,7 @@ static void look(struct node *n)
             tell(n, m, &was);
         }
     }
+    cluster_mismatch_look(n);
 }
 
 /* ---- from the gossip ---- */
@@ -353,6 +354,7 @@ static int start(struct node *n, struct err *e)
     rc = rc == 0 ? table_watch(n->table, &n->scope, TABLE_LOAD, load_came, n) : rc;
     rc = rc == 0 ? cluster_tokens_start(n) : rc;
     rc = rc == 0 ? cluster_secrets_start(n, e) : rc;
+    rc = rc == 0 ? cluster_mismatch_start(n) : rc;
     return rc == 0 ? peer_calls_start(n, e) : rc;
 }
 

@@ -11,6 +11,7 @@
 #include "agent/base/uv_base.h"
 #include "agent/gossip/gossip.h"
 #include "agent/table/uv_table.h"
+#include "common/json.h"
 #include "common/list.h"
 #include "common/loop/http_client.h"
 #include "common/protocol.h"
@@ -75,6 +76,15 @@ bool cluster_has_outdated(const struct node *n);
 
 /* A row of this node's own in the shared table. What cannot be written is logged. */
 void cluster_write(struct node *n, unsigned type, struct str key, struct str value);
+
+/* ---- uv_mismatch.c: settings with which nodes refuse each other ---- */
+
+/* From the gossip: a packet or a stream was refused. */
+void cluster_on_mismatch(struct node *n, enum gossip_mismatch why);
+/* What this node tells all nodes about its own settings, as enum row_warning bits. */
+unsigned cluster_mismatch_warnings(const struct node *n);
+/* Into an array that is open: a sentence for each live member that this node cannot work with. */
+void cluster_mismatch_members_write(const struct node *n, struct json_w *w);
 
 /* ---- uv_peer.c: asking members ---- */
 

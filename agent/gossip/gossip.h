@@ -295,6 +295,14 @@ enum gossip_counter {
     GOSSIP_COUNTERS,
 };
 
+/* Which setting made this node refuse another node's gossip. */
+enum gossip_mismatch {
+    GOSSIP_MISMATCH_KEY,
+    GOSSIP_MISMATCH_LABEL,
+    GOSSIP_MISMATCH_VSN,
+    GOSSIP_MISMATCHES
+};
+
 /* Was there another node of our name within the last two minutes? */
 bool gossip_has_twin(const struct gossip *g);
 /* Was this node's own address among those that it was told to join? */

@@ -92,6 +92,13 @@ static void log_member(const struct gossip_effect *fx)
               gossip_addr_format(&v->addr, addr), gossip_change_name(fx->change));
 }
 
+static void tell_mismatch(const struct gossip_shell *s, enum gossip_mismatch why)
+{
+    if (s->on_mismatch != NULL && !s->closing) {
+        s->on_mismatch(s->arg, why);
+    }
+}
+
 static void log_note(const struct gossip_effect *fx)
 {
     char addr[GOSSIP_ADDR_TEXT_CAP];
@@ -228,6 +235,9 @@ static void carry_out(struct gossip_shell *s, const struct gossip_effect *fx)
         break;
     case GOSSIP_FX_NOTE:
         log_note(fx);
+        if (fx->note == GOSSIP_NOTE_MERGE_REFUSED) {
+            tell_mismatch(s, GOSSIP_MISMATCH_VSN);
+        }
         break;
     }
 }
@@ -278,6 +288,9 @@ void gossip_shell_dropped(struct gossip_shell *s, enum gossip_peel why,
     unsigned more = 0;
 
     s->peel_drops[why]++;
+    if (why == GOSSIP_PEEL_CRYPT || why == GOSSIP_PEEL_LABEL) {
+        tell_mismatch(s, why == GOSSIP_PEEL_CRYPT ? GOSSIP_MISMATCH_KEY : GOSSIP_MISMATCH_LABEL);
+    }
     if (log_limit_ok(&s->drop_log, loop_now_ms(s->loop), &more)) {
         log_warn("gossip: bytes from %s were dropped: %s (and %u more)",
                  gossip_addr_format(from, addr),
@@ -399,6 +412,7 @@ static int shell_new(const struct gossip_options *opt, struct gossip_shell **ret
     s->on_member = opt->on_member;
     s->on_message = opt->on_message;
     s->arg = opt->arg;
+    s->on_mismatch = opt->on_mismatch;
     s->meta = opt->meta;
     if (s->meta.boot == 0) {
         s->meta.boot = (uint64_t)(sys_wall_us() / 1000) << 20 | (sys_random_u64() & 0xFFFFF);

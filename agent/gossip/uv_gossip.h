@@ -29,6 +29,8 @@ struct gossip_options {
     void (*on_member)(void *arg, enum gossip_change change, const struct gossip_view *m);
     /* A message for `channel`, from a live member of ours; at most once each. May be NULL. */
     void (*on_message)(void *arg, struct str from, uint8_t channel, struct str bytes);
+    /* A packet or stream was refused. It must not call the shell. May be NULL. */
+    void (*on_mismatch)(void *arg, enum gossip_mismatch why);
     void *arg;
 };
 

@@ -49,6 +49,7 @@ struct gossip_shell {
     char file[SETTINGS_PATH_MAX]; /* "" when nothing is kept */
     void (*on_member)(void *arg, enum gossip_change change, const struct gossip_view *m);
     void (*on_message)(void *arg, struct str from, uint8_t channel, struct str bytes);
+    void (*on_mismatch)(void *arg, enum gossip_mismatch why);
     void *arg;
     void (*on_left)(void *arg);
     void *left_arg;

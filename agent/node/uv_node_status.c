@@ -124,6 +124,7 @@ unsigned node_warnings(const struct node *n)
     bits |= cluster_has_outdated(n) ? ROW_WARN_OUTDATED : 0;
     bits |= learn_is_broken(n) ? ROW_WARN_BROKEN : 0;
     bits |= certificate_warning(n);
+    bits |= cluster_mismatch_warnings(n);
     return bits | (job_store_is_full(n->store) ? ROW_WARN_FULL : 0);
 }
 
@@ -134,6 +135,7 @@ static void warnings_write(struct node *n, struct json_w *w)
 
     json_kv_arr(w, "warnings");
     row_warnings_write(w, node_warnings(n));
+    cluster_mismatch_members_write(n, w);
     if (doubt != ROSTER_NO_DOUBT && !(doubt == ROSTER_NOT_JOINED && is_early)) {
         json_w_cstr(w, roster_doubt_text(doubt));
     }

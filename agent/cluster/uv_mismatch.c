@@ -1,0 +1,117 @@
+/* Finds settings with which this node and other nodes refuse each other, for the warnings of a
+ * Status. What one node's settings alone show is judged in common/settings.c. */
+#include <stdio.h>
+
+#include "agent/cluster/rows.h"
+#include "agent/cluster/uv_cluster_internal.h"
+
+enum {
+    REFUSALS_MIN = 3,        /* a stray packet is no reason for a warning */
+    REFUSALS_MS = 60 * 1000, /* twice the longest time between a node's tries to join */
+    MEMBERS_NAMED = 8,
+};
+
+/* ---- gossip ---- */
+
+static bool is_recent(const struct node *n, const struct cluster_refusals *r)
+{
+    return loop_now_ms(n->loop) - r->last_ms < REFUSALS_MS;
+}
+
+void cluster_on_mismatch(struct node *n, enum gossip_mismatch why)
+{
+    if (n->closing) {
+        return;
+    }
+    struct cluster_refusals *r = &n->cluster->refusals[why];
+    r->count = is_recent(n, r) ? r->count + 1 : 1;
+    r->last_ms = loop_now_ms(n->loop);
+}
+
+/* ---- secrets ---- */
+
+static void on_secret(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+{
+    struct node *n = arg;
+
+    n->cluster->secrets_checked = false;
+}
+
+int cluster_mismatch_start(struct node *n)
+{
+    return table_watch(n->table, &n->scope, TABLE_SECRET, on_secret, n);
+}
+
+void cluster_mismatch_look(struct node *n)
+{
+    struct cluster *c = n->cluster;
+    struct table_walk walk = { .type = TABLE_SECRET };
+    struct table_row_view row;
+
+    if (c->secrets_checked) {
+        return;
+    }
+    c->secrets_checked = true;
+    c->has_foreign_secret = false;
+    while (!c->has_foreign_secret && table_next(table_core(n->table), &walk, &row)) {
+        c->has_foreign_secret = !cluster_secret_opens(n, row.key, row.value);
+    }
+}
+
+/* ---- the warnings ---- */
+
+unsigned cluster_mismatch_warnings(const struct node *n)
+{
+    static const unsigned gossip_bits[GOSSIP_MISMATCHES] = {
+        [GOSSIP_MISMATCH_KEY] = ROW_WARN_GOSSIP_KEY,
+        [GOSSIP_MISMATCH_LABEL] = ROW_WARN_GOSSIP_LABEL,
+        [GOSSIP_MISMATCH_VSN] = ROW_WARN_GOSSIP_VSN,
+    };
+    unsigned bits = row_warnings_of_settings(&n->settings, member_count(n) != 0);
+
+    for (size_t i = 0; i < GOSSIP_MISMATCHES; i++) {
+        const struct cluster_refusals *r = &n->cluster->refusals[i];
+        /* Only a real member gets as far as the versions, and the core reports those rarely. */
+        const uint64_t least = i == GOSSIP_MISMATCH_VSN ? 1 : REFUSALS_MIN;
+        bits |= r->count >= least && is_recent(n, r) ? gossip_bits[i] : 0;
+    }
+    return bits | (n->cluster->has_foreign_secret ? ROW_WARN_SECRETS_KEY : 0);
+}
+
+/* NULL: no setting keeps this node from working with the member. */
+static const char *mismatch_of(const struct node *n, const struct member *m)
+{
+    if (!m->alive || m->port == 0 || m->outdated) {
+        return NULL;
+    }
+    if (m->foreign) {
+        return "its cluster.id differs from this node's";
+    }
+    if (m->tls != (n->tls != NULL)) {
+        return m->tls ? "it has http.tls_cert, and this node has not"
+                      : "this node has http.tls_cert, and it has not";
+    }
+    return m->refused_ms != 0 ? "a certificate was refused; check http.tls_cert, "
+                                "http.tls_client_ca and http.tls_crl on both nodes"
+                              : NULL;
+}
+
+void cluster_mismatch_members_write(const struct node *n, struct json_w *w)
+{
+    char text[RUN_NODE_CAP + 192];
+    size_t found = 0;
+
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        const char *why = mismatch_of(n, m);
+        if (why != NULL && ++found <= MEMBERS_NAMED) {
+            (void)snprintf(text, sizeof text, "node '%s' gets no runs or replicas: %s", m->name,
+                           why);
+            json_w_cstr(w, text);
+        }
+    }
+    if (found > MEMBERS_NAMED) {
+        (void)snprintf(text, sizeof text, "more nodes get no runs or replicas, %zu in all", found);
+        json_w_cstr(w, text);
+    }
+}
