@@ -76,6 +76,7 @@ struct settings_gossip {
 
 struct settings_cluster {
     char id[SETTINGS_TEXT_MAX]; /* "": not set */
+    uint64_t lease_ms;
     uint64_t repair_after_ms;
     uint64_t repair_bytes_per_s;
     bool leave_on_stop;

@@ -163,6 +163,11 @@ static const struct conf_key keys[] = {
       .help =
           "A name for the cluster. Nodes with different ids refuse each other, and a data directory\n"
           "keeps the first id that it was used with. A node without an id works with any node." },
+    { AT(cluster, lease_ms), .key = "lease", .type = CONF_DURATION, .def = "1m", .min = SECONDS(1),
+      .max = DAYS(1), .reloadable = true,
+      .help =
+          "How long attempts on a silent node still count against their jobs' limits. After a crash\n"
+          "such jobs wait so long; after a longer stall they can overlap. The same on all nodes." },
     { AT(cluster, repair_after_ms), .key = "repair_after", .type = CONF_DURATION, .def = "5m",
       .min = SECONDS(1), .max = DAYS(365), .reloadable = true,
       .help =

@@ -10,7 +10,8 @@
  *   PUT  /v1/peer/copy/{run}?attempt=&file=    owner to holders: a large file, before its record
  *   POST /v1/peer/copies|where|claim           what became of these? who has it? whose key is it?
  *   POST /v1/peer/adopt|lacking|recheck        runs that change their owner (agent/runs/README.md)
- *   POST /v1/peer/places|rate                  a job's places and starts, dealt out in the cluster
+ *   POST /v1/peer/lease                        member to coordinator: permits, as bytes
+ *   POST /v1/peer/places|rate|quota            the same of release 0.3.0
  *
  * Not for clients: in no description, and answered only to who is known to be a node.
  */
@@ -37,6 +38,7 @@ static const struct {
     { "copies", NODE_ASK_COPIES },
     { "where", NODE_ASK_WHERE },
     { "claim", NODE_ASK_CLAIM },
+    { "lease", NODE_ASK_LEASE },
     { "places", NODE_ASK_PLACES },
     { "rate", NODE_ASK_RATE },
     { "quota", NODE_ASK_QUOTA },

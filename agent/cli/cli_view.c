@@ -189,7 +189,7 @@ static void time_cell(struct cli_view *v, struct cli_table *t, const struct json
     cli_table_cell(t, CLI_PLAIN, buf_str(&b));
 }
 
-/* "exit 3", "signal 9", the reason, or "in 10m" for a run that waits for its time. */
+/* "exit 3", "signal 9", the reason, or what a queued run waits for: "in 10m", "for rate". */
 static void result_cell(struct cli_view *v, struct cli_table *t, const struct json *run)
 {
     struct str reason = cli_json_str(run, "reason");
@@ -200,6 +200,10 @@ static void result_cell(struct cli_view *v, struct cli_table *t, const struct js
         AUTO_BUF struct buf b = BUF_INIT(64);
         (void)buf_adds(&b, "in ");
         cli_text_age(&b, due_us, v->now_us);
+        text_cell(t, buf_str(&b));
+    } else if (!cli_json_null(run, "waits_for")) {
+        AUTO_BUF struct buf b = BUF_INIT(128);
+        (void)buf_addf(&b, "for %.*s", STR_ARG(cli_json_str(run, "waits_for")));
         text_cell(t, buf_str(&b));
     } else if (counts != NULL) {
         cli_table_cellf(t, CLI_PLAIN, "%.0f of %.0f", cli_json_num(counts, "succeeded"),

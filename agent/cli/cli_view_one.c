@@ -503,6 +503,7 @@ void cli_view_run(struct cli_view *v, const struct json *run)
         row(v, "job", buf_str(&b));
     }
     run_state(v, run);
+    row_if(v, "waits for", cli_json_str(run, "waits_for"));
     row_if(v, "detail", cli_json_str(run, "detail"));
     buf_reset(&b);
     (void)cli_run_progress(&b, run);

@@ -6,7 +6,7 @@
  *   runs        key ""          its runs by state, its store and images, what it warns of
  *               key "job:NAME"  that job's runs by state; NAME empty: one-offs
  *               key "failures"  its last failures in short form
- *               key "places"    of jobs with a `concurrency`: how many run (share.h)
+ *               key "places"    of jobs with a `concurrency`: how many run, for members of 0.3.0
  *               key "claims"    for which roster it has moved its claims (uv_claim_move.c)
  *   image       key "repo:tag"  the digest behind a tag that it holds, since when, and what the
  *                               image's programs need

@@ -9,7 +9,7 @@
 #include "common/rendezvous.h"
 
 /* A longer time between two looks means that this process did not run. */
-enum { LOOK_GAP_MAX_MS = 2000, CATCH_UP_MS = 5000 };
+enum { LOOK_GAP_MAX_MS = 2000, CATCH_UP_MS = 5000, BACKLOG_MS = 250 };
 
 static struct roster *roster_of(const struct node *n)
 {
@@ -341,6 +341,15 @@ bool roster_may_be_behind(const struct node *n)
            (now - r->looked_ms >= LOOK_GAP_MAX_MS || now - r->resumed_ms < CATCH_UP_MS);
 }
 
+bool roster_has_stalled(const struct node *n)
+{
+    const struct roster *r = roster_of(n);
+    const uint64_t now = loop_now_ms(n->loop);
+
+    return (r->looked_ms != 0 && now - r->looked_ms >= LOOK_GAP_MAX_MS) ||
+           (r->stalled_ms != 0 && now - r->stalled_ms < BACKLOG_MS);
+}
+
 static void look(struct node *n)
 {
     struct roster *r = roster_of(n);
@@ -348,6 +357,7 @@ static void look(struct node *n)
     const uint64_t passed = now - r->looked_ms < LOOK_GAP_MAX_MS ? now - r->looked_ms : 0;
 
     r->resumed_ms = now - r->looked_ms < LOOK_GAP_MAX_MS ? r->resumed_ms : now;
+    r->stalled_ms = r->looked_ms != 0 && r->resumed_ms == now ? now : r->stalled_ms;
     r->looked_ms = now;
     for (size_t i = r->len; i-- > 0;) {
         struct roster_node *node = r->nodes[i];

@@ -30,6 +30,8 @@ size_t roster_replicas(const struct node *n, uint64_t key, uint32_t owner, uint3
 /* True for some seconds after a start or a stall: the shared table may still lack rows that other
  * nodes wrote meanwhile. */
 bool roster_may_be_behind(const struct node *n);
+/* True for a moment after this process has not run for seconds. */
+bool roster_has_stalled(const struct node *n);
 /* How many nodes count. */
 size_t roster_size(const struct node *n);
 const char *roster_zone(const struct node *n, uint32_t id); /* "" for none */

@@ -34,6 +34,7 @@ struct roster {
     } reports[ROSTER_ITEMS];
     uint64_t looked_ms, written_ms;
     uint64_t resumed_ms; /* the first look after this process started or stalled */
+    uint64_t stalled_ms; /* the same, but not after a start; 0: never */
 };
 
 struct roster_node *roster_find(const struct node *n, uint32_t id);

@@ -183,6 +183,7 @@ static int start(struct node *n, struct err *e)
     list_init(&x->attempts);
     executor_removals_init(n);
     job_store_on_body_kept(n->store, executor_on_body_kept, n);
+    buf_init(&x->strays, SANDBOX_KEEP_MAX);
     buf_init(&x->unfinished, SANDBOX_KEEP_MAX);
     map_init(&x->by_run, SIZE_MAX, sys_random_u64(), sys_random_u64());
     facts_make(&n->settings, &n->facts, n->class_id, &x->facts);
@@ -270,6 +271,7 @@ static void release(struct node *n)
     executor_removals_free(n);
     files_walk_free(x->walk);
     buf_release(&x->unfinished);
+    buf_release(&x->strays);
     learn_release(n);
     map_release(&x->by_run);
     room_free(x->room);

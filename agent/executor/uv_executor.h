@@ -49,10 +49,15 @@ void executor_set_owner(struct node *n, const struct executor_owner *owner);
 struct room *executor_room(const struct node *n);
 /* The most that a run of this job may grow to on any node: sandbox.memory_max and its quota. */
 uint64_t executor_memory_max(const struct node *n, const char *job);
-/* The attempts here, whoever owns them, that take more of a quota than their owners count for them,
- * and how much more. *pos is NULL at first. */
-bool executor_each_grown(const struct node *n, const void **pos, const char **ret_job,
-                         struct job_amount *ret);
+struct executor_attempt {
+    const struct run *run;
+    bool running;
+    uint64_t grown_bytes; /* it takes so much more of a quota than its owner counts for it */
+};
+/* Walks the attempts here that have not ended, whoever owns them. *pos is NULL at first. */
+bool executor_each_attempt(const struct node *n, const void **pos, struct executor_attempt *ret);
+/* Is an attempt of an earlier life still being stopped, whose run is another node's by now? */
+bool executor_has_strays(const struct node *n);
 /* Of the attempts of jobs with this prefix, kills the one that has grown furthest above its limit;
  * none while the last one is still ending. */
 void executor_kill_grown(struct node *n, const char *prefix);

@@ -131,6 +131,7 @@ struct executor {
     struct sandbox_dns *dns; /* NULL once it is closed */
     struct list attempts;
     struct map by_run;
+    struct buf strays;                       /* executor_has_strays(): a struct ulid for each */
     size_t guests, guests_live;              /* other nodes'; of these, not ended */
     uint64_t guests_stop_ms, guests_wait_ms; /* a drain: stop them then; wait for reports so long */
     uint64_t began_us;                       /* monotonic: the start of this process */

@@ -14,6 +14,7 @@
 #include <unistd.h>
 
 #include "agent/base/files.h"
+#include "agent/cluster/uv_roster.h"
 #include "agent/executor/uv_executor_internal.h"
 #include "agent/jobs/uv_store.h"
 #include "common/insist.h"
@@ -446,7 +447,9 @@ static enum peer_says room_for(struct node *n, const struct peer_offer *o)
     if (!allowed(n, &o->run)) {
         return PEER_SAYS_IMPOSSIBLE;
     }
-    if (n->executor->guests >= GUESTS_MAX || job_store_is_full(n->store) || is_own(n, &o->run)) {
+    /* An offer that waited out a stall of this process may have been given up by its owner. */
+    if (roster_has_stalled(n) || n->executor->guests >= GUESTS_MAX || job_store_is_full(n->store) ||
+        is_own(n, &o->run)) {
         return PEER_SAYS_BUSY;
     }
     room_request_of(&o->run, o->job, texts, &request);
@@ -524,10 +527,14 @@ void executor_cancelled(struct node *n, struct query *q, struct str from, struct
         return;
     }
     struct attempt *a = guest_match(n, from, &about);
+    struct attempt *replaced = a == NULL ? attempt_match(n, about.id, about.attempt) : NULL;
     executor_say(q, a != NULL ? PEER_SAYS_KEPT : PEER_SAYS_UNKNOWN);
     if (a != NULL && !a->stop) {
         a->stop = true;
         act_on_stop(a);
+    } else if (replaced != NULL && !attempt_is_own(replaced) && !replaced->unwanted &&
+               replaced->run.epoch < about.epoch) {
+        guest_let_go(replaced); /* by the run's next owner, while this node was silent */
     }
 }
 
@@ -658,12 +665,14 @@ void guests_look(struct node *n)
     }
 }
 
-/* An owner that is back is told at once. */
+/* An owner that is back is told at once, also of what runs: it may have replaced that. */
 void guests_member(struct node *n, const struct member_news *news)
 {
     LIST_EACH (pos, &n->executor->attempts) {
         struct attempt *a = LIST_ITEM(pos, struct attempt, link);
-        if (news->came && a->due_ms != 0 && strcmp(a->owner, news->member->name) == 0) {
+        if (news->came && (a->due_ms != 0 || a->stage == ATTEMPT_RUNNING) &&
+            strcmp(a->owner, news->member->name) == 0) {
+            a->told = false;
             a->due_ms = 1;
         }
     }

@@ -1,5 +1,6 @@
 /* What the launcher says of sandboxes, layers and directories. */
 #include <errno.h>
+#include <string.h>
 
 #include "agent/executor/spec.h"
 #include "agent/executor/uv_executor_internal.h"
@@ -63,6 +64,22 @@ void attempt_started(struct attempt *a, enum run_start how, int64_t at_us)
     }
 }
 
+bool executor_has_strays(const struct node *n)
+{
+    return n->executor->strays.len != 0;
+}
+
+static void stray_ended(struct buf *strays, struct ulid id)
+{
+    for (size_t at = 0; at < strays->len; at += sizeof id) {
+        if (memcmp(strays->data + at, &id, sizeof id) == 0) {
+            memmove(strays->data + at, strays->data, sizeof id);
+            buf_consume(strays, sizeof id);
+            return;
+        }
+    }
+}
+
 static void on_started(void *arg, struct sandbox_started *s)
 {
     static const enum run_start kinds[] = {
@@ -99,6 +116,9 @@ static void on_started(void *arg, struct sandbox_started *s)
     if (a != NULL) {
         attempt_started(a, kinds[s->kind], s->started_wall_us);
     } else {
+        if (s->adopted) {
+            (void)buf_add(&n->executor->strays, &s->run, sizeof s->run);
+        }
         n->executor->owner->started(n, s->run, s->attempt, kinds[s->kind], s->started_wall_us);
     }
 }
@@ -189,6 +209,7 @@ static void on_ended(void *arg, const struct sandbox_ended *s)
     }
     struct attempt *a = attempt_of(n, s->run, s->attempt, s->adopted);
     if (a == NULL) {
+        stray_ended(&n->executor->strays, s->run);
         ended_for_nobody(n, s->run, s->attempt);
         return;
     }

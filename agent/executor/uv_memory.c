@@ -120,19 +120,17 @@ static uint64_t above_limit(const struct attempt *a)
     return a->run.limits.memory_learned ? held - lesser(held, a->run.limits.memory_bytes) : 0;
 }
 
-bool executor_each_grown(const struct node *n, const void **pos, const char **ret_job,
-                         struct job_amount *ret)
+bool executor_each_attempt(const struct node *n, const void **pos, struct executor_attempt *ret)
 {
     const struct list *all = &n->executor->attempts;
 
     for (struct list *l = *pos == NULL ? all->next : ((const struct list *)*pos)->next; l != all;
          l = l->next) {
         const struct attempt *a = LIST_ITEM(l, struct attempt, link);
-        const struct job_amount more = { .memory_bytes = above_limit(a) };
-        if (more.memory_bytes != 0) {
+        if (a->stage < ATTEMPT_ENDED) {
             *pos = l;
-            *ret_job = a->run.job;
-            *ret = more;
+            *ret =
+                (struct executor_attempt){ &a->run, a->stage == ATTEMPT_RUNNING, above_limit(a) };
             return true;
         }
     }

@@ -26,7 +26,7 @@ static bool is_phase(const struct job_entry *e, enum job_phase ph)
     return e->phase == ph;
 }
 
-/* PLACING to RUNNING: it holds a place of its job's concurrency. */
+/* PLACING to RUNNING. */
 static bool is_active(const struct job_entry *e)
 {
     return e->phase >= JOB_PH_PLACING && e->phase <= JOB_PH_RUNNING;
@@ -50,11 +50,9 @@ void job_core_leave_active(struct job_core *c, struct job_entry *e)
         c->n_elsewhere--;
     }
     e->queue->active--;
-    job_core_quota_leave(e);
-    job_core_rate_over(c, e, false);
-    job_core_key_leave(c, e);
+    job_core_amount_leave(e);
     list_remove(&e->link);
-    job_pq_remove(&c->timers, &e->timer);
+    pq_remove(&c->timers, &e->timer);
     job_core_ready(c, e->queue);
 }
 
@@ -182,10 +180,12 @@ void job_core_attempt_over(struct job_core *c, struct job_entry *e, struct run *
 {
     enum run_reason why = reason_of(c, e, r, res);
 
-    if (is_phase(e, JOB_PH_LAUNCHING) && (res->started_us != 0 || why == RUN_REASON_NODE_LOST)) {
-        job_core_rate_over(c, e, true); /* it began, or may have */
+    if (!is_phase(e, JOB_PH_RUNNING) &&
+        (res->started_us != 0 || (is_phase(e, JOB_PH_LAUNCHING) && why == RUN_REASON_NODE_LOST))) {
+        job_core_permit_tell(c, e, JOB_PERMIT_STARTED); /* it began, or may have */
     }
     job_core_leave_active(c, e);
+    job_core_permit_tell(c, e, JOB_PERMIT_ENDED);
     job_run_end(r, why, res, c->now_us);
     enum job_again again = job_core_again(c, e, r, res);
     if (again == JOB_AGAIN_NO) {
@@ -258,6 +258,9 @@ static void enter(struct job_core *c, const struct job_event *ev, const struct r
     ask(e, ev->token, e->end_seq);
     c->fx->v[c->fx->n - 1].accept = former == NULL;
     c->fx->v[c->fx->n - 1].former = former;
+    if (job_core_delay_ms(c, r) == 0) {
+        job_core_permit_early(c, e);
+    }
 }
 
 static void on_submit(struct job_core *c, const struct job_event *ev)
@@ -357,6 +360,8 @@ static void stored_entry(struct job_core *c, struct job_entry *e, int status)
     c->n_storing--;
     job_core_answer(c, e, status, r);
     if (status != 0) {
+        job_core_permit_unwait(c, e, false);
+        job_core_ready(c, e->queue);
         (void)job_core_fx(c, JOB_FX_DROP, e, NULL);
         job_core_forget(c, e);
         return;
@@ -450,6 +455,12 @@ static void on_placed(struct job_core *c, const struct job_event *ev)
     job_core_hit(c, ev->elsewhere);
     e->passed = 0;
     e->missed_ms = 0;
+    e->queue->moved_ms = c->now_ms;
+    e->queue->yielded = false;
+    job_core_ready(c, e->queue);
+    if (e->permit == JOB_NO_PERMIT) {
+        job_core_permit_tell(c, e, JOB_PERMIT_HOLD); /* if the limits came while it was placed */
+    }
     run_set_text(r->node, sizeof r->node, str_of(ev->node));
     run_move(r, RUN_PLACED, c->now_us);
     run_move(r, RUN_PREPARING, c->now_us);
@@ -473,10 +484,9 @@ static void enter_active(struct job_core *c, struct job_entry *e)
     struct run r;
 
     job_core_read(e, &r);
-    job_core_quota_take(e, &r);
+    job_core_amount_take(e, &r);
     list_remove(&e->link);
     e->queue->active++;
-    job_core_key_take(c, e);
     c->n_active++;
     list_push_back(&c->active, &e->link);
 }
@@ -494,6 +504,7 @@ void job_core_held(struct job_core *c, const struct job_event *ev)
         return;
     }
     enter_active(c, e);
+    job_core_permit_tell(c, e, r->state == RUN_RUNNING ? JOB_PERMIT_STARTED : JOB_PERMIT_HOLD);
     e->elsewhere = !ev->here;
     c->n_elsewhere += ev->here ? 0 : 1;
     e->phase = JOB_PH_LAUNCHING;
@@ -518,7 +529,7 @@ static void on_no_room(struct job_core *c, const struct job_event *ev)
     if (is_phase(e, JOB_PH_WAITING) && ev->paused) {
         job_core_delay(c, e, JOB_NO_ROOM_MS);
     } else if (is_phase(e, JOB_PH_WAITING)) {
-        job_core_quota_keep(e);
+        e->waits_for = ev->waits_for == RUN_WAITS_NODE ? RUN_WAITS_NODE : RUN_WAITS_ROOM;
         job_core_missed(c, e, ev->elsewhere);
     }
 }
@@ -558,11 +569,11 @@ static void run_started(struct job_core *c, struct job_entry *e, const struct jo
         job_run_advance(r, RUN_RUNNING, at_us);
         run_move(r, RUN_RUNNING, at_us);
         r->start = (uint8_t)ev->start;
-        job_core_rate_over(c, e, true);
         job_core_pack(e, r);
         (void)job_core_store(c, e, r, false);
         changed(c, e, r);
     }
+    job_core_permit_tell(c, e, JOB_PERMIT_STARTED);
     e->phase = JOB_PH_RUNNING;
     c->n_running++;
     watch_overtime(c, e, r);
@@ -680,19 +691,12 @@ static void on_resume(struct job_core *c)
     job_core_wake(c);
 }
 
-static void on_job(struct job_core *c, const struct job_event *ev)
+static void on_limits(struct job_core *c, const struct job_event *ev)
 {
     struct job_queue *q = ev->job[0] != '\0' ? job_core_queue(c, str_of(ev->job)) : NULL;
 
     if (q != NULL) {
-        if (ev->type == JOB_EV_SHARE) {
-            q->share = ev->share;
-        } else if (ev->type == JOB_EV_PAUSE) {
-            q->paused = ev->paused;
-        } else {
-            q->concurrency = ev->concurrency;
-        }
-        job_core_ready(c, q);
+        job_core_permit_reset(c, q, ev->limits);
     }
 }
 
@@ -702,7 +706,7 @@ static void set_paused(struct job_core *c, const char *job, bool paused)
 
     if (q != NULL && q->paused != paused) {
         q->paused = paused;
-        job_core_ready(c, q);
+        job_core_permit_reset(c, q, q->limits);
     }
 }
 
@@ -754,18 +758,14 @@ static void on_event(struct job_core *c, const struct job_event *ev)
     case JOB_EV_CAPACITY:
         job_core_wake(c);
         break;
-    case JOB_EV_JOB:
-    case JOB_EV_SHARE:
     case JOB_EV_PAUSE:
-        on_job(c, ev);
+        set_paused(c, ev->job, ev->paused);
         break;
-    case JOB_EV_RATES:
-    case JOB_EV_GRANT:
-        job_core_rate(c, ev);
+    case JOB_EV_LIMITS:
+        on_limits(c, ev);
         break;
-    case JOB_EV_QUOTA:
-    case JOB_EV_ALLOW:
-        job_core_quota(c, ev);
+    case JOB_EV_PERMIT:
+        job_core_permit_answered(c, ev);
         break;
     case JOB_EV_TAKE:
     case JOB_EV_FENCED:
@@ -781,7 +781,7 @@ static void on_event(struct job_core *c, const struct job_event *ev)
 
 static void on_timer(struct job_core *c, struct job_entry *e)
 {
-    job_pq_remove(&c->timers, &e->timer);
+    pq_remove(&c->timers, &e->timer);
     if (is_phase(e, JOB_PH_END_AGAIN)) {
         finish(c, e, job_core_unpack(c, e));
     } else if (is_phase(e, JOB_PH_RUNNING)) {
@@ -867,15 +867,15 @@ void job_step(struct job_core *c, const struct job_event *ev, struct job_effects
     c->fx = fx;
     c->runs_n = 0;
     c->more = false;
+    c->limits = ev->limits;
     on_event(c, ev);
     if (ev->run != NULL) { /* its queue may have begun with it */
         set_paused(c, ev->run->job, ev->paused);
-        job_core_rate_set(c, ev->run->job, ev->rates);
-        job_core_quota_set(c, ev->run->job, ev->limited);
     }
     run_recovery(c);
     run_timers(c);
     job_core_dispatch(c);
+    job_core_permit_ask(c);
     run_drain(c);
     c->fx = NULL;
 }

@@ -245,9 +245,9 @@ static int queue_get(struct job_core *c, const char *name, struct job_queue **re
         run_set_text(q->name, sizeof q->name, str_of(name));
         list_init(&q->link);
         list_init(&q->rest);
-        list_init(&q->limited);
+        list_init(&q->asking);
+        list_init(&q->in_quota);
         q->ready.tie = c->next_tie++;
-        q->share = UINT32_MAX;
         int r = map_add(&c->names, str_of(q->name), q);
         if (r != 0) {
             mem_free(q);
@@ -255,6 +255,7 @@ static int queue_get(struct job_core *c, const char *name, struct job_queue **re
         }
         list_push_back(&c->queues, &q->link);
         budget_find(c, q);
+        job_core_permit_reset(c, q, name[0] != '\0' && name[0] != '/' ? c->limits : 0);
     }
     *ret = q;
     return 0;
@@ -265,10 +266,10 @@ static void queue_drop(struct job_core *c, struct job_queue *q)
     if (q->entries == 0) {
         INSIST(q->wait.root == NULL && q->active == 0 && q->waiting == 0);
         budget_keep(c, q);
-        q->tap = job_core_rate_drop(q->tap);
-        job_pq_remove(&c->ready, &q->ready);
+        pq_remove(&c->ready, &q->ready);
         list_remove(&q->rest);
-        list_remove(&q->limited);
+        list_remove(&q->asking);
+        list_remove(&q->in_quota);
         list_remove(&q->link);
         map_remove(&c->names, str_of(q->name));
         mem_free(q);
@@ -302,14 +303,11 @@ int job_core_enter(struct job_core *c, const struct run *r, struct job_entry **r
     }
     e->queue = q;
     e->key = job_core_key(c, r);
+    e->wait.key = job_core_rank(r);
     e->wait.tie = e->timer.tie = c->next_tie++;
     list_init(&e->link);
     job_core_pack(e, r);
     q->entries++;
-    if (r->job[0] != '\0' && !run_is_batch(r) && r->revision >= q->revision) {
-        q->revision = r->revision;
-        q->concurrency = r->policy.concurrency;
-    }
     *ret = e;
     return 0;
 }
@@ -326,7 +324,7 @@ void job_core_forget(struct job_core *c, struct job_entry *e)
 
     INSIST(!e->wait.in);
     c->first = c->first == e ? NULL : c->first;
-    job_pq_remove(&c->timers, &e->timer);
+    pq_remove(&c->timers, &e->timer);
     list_remove(&e->link);
     map_remove(&c->entries, ulid_key(&e->id));
     entry_free(e);
@@ -346,25 +344,21 @@ void job_core_release(struct job_core *c)
     for (size_t i = 0; (v = map_next(&c->entries, &i)) != NULL;) {
         entry_free(v);
     }
-    job_core_rate_release(c);
     for (size_t i = 0; (v = map_next(&c->keys, &i)) != NULL;) {
-        (void)job_core_rate_drop(((struct job_key *)v)->tap);
         mem_free(v);
     }
     map_release(&c->entries);
     map_release(&c->names);
     map_release(&c->keys);
     LIST_EACH_SAFE (l, &c->queues) {
-        struct job_queue *q = LIST_ITEM(l, struct job_queue, link);
-        (void)job_core_rate_drop(q->tap);
-        mem_free(q);
+        mem_free(LIST_ITEM(l, struct job_queue, link));
     }
 }
 
 bool job_core_has_room(const struct job_core *c)
 {
     /* The most that one entry's event brings: see job_core.c. */
-    return c->fx->n + 8 <= JOB_EFFECTS_MAX && c->runs_n + 4 <= JOB_EFFECTS_MAX;
+    return c->fx->n + 10 <= JOB_EFFECTS_MAX && c->runs_n + 5 <= JOB_EFFECTS_MAX;
 }
 
 struct job_effect *job_core_fx(struct job_core *c, enum job_effect_type type,

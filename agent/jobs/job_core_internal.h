@@ -3,12 +3,10 @@
  *
  *   job_core.c        events, and what follows from them
  *   job_core_queue.c  whose turn it is; delays and deadlines
- *   job_core_key.c    so many runs of one key at a time
- *   job_core_rate.c   so many starts in a time
- *   job_core_quota.c  starts that a quota has to allow
+ *   job_core_permit.c runs that need a permit; what a run waits for
+ *   job_core_amount.c what runs take of a quota
  *   job_core_entry.c  memory: entries, packed records, queues
  *   job_core_owner.c  runs that change their owner
- *   job_pq.c          priority queue without allocation
  */
 #ifndef AGENT_JOBS_JOB_CORE_INTERNAL_H
 #define AGENT_JOBS_JOB_CORE_INTERNAL_H
@@ -21,23 +19,8 @@
 #include "agent/jobs/jobs_core.h"
 #include "common/list.h"
 #include "common/map.h"
+#include "common/pq.h"
 #include "common/rng.h"
-
-/* --- priority queue: a pairing heap whose nodes live in the elements; no operation can fail --- */
-
-struct job_pq_node {
-    struct job_pq_node *child;
-    struct job_pq_node *next; /* sibling */
-    struct job_pq_node *prev; /* sibling, or parent of the first child; NULL: root or in no queue */
-    uint64_t key;
-    uint64_t tie; /* unique among the elements: the order is total */
-    bool in;
-};
-struct job_pq {
-    struct job_pq_node *root; /* the smallest (key, tie); NULL: empty */
-};
-void job_pq_add(struct job_pq *q, struct job_pq_node *n);    /* key and tie are set */
-void job_pq_remove(struct job_pq *q, struct job_pq_node *n); /* nothing happens when it is not in */
 
 /* --- entries --- */
 
@@ -59,55 +42,53 @@ enum job_phase {
     JOB_PH_END_AGAIN, /* that failed: time, then STORE again */
 };
 
-struct job_tap; /* job_core_rate.c */
+enum job_permit {
+    JOB_NO_PERMIT,
+    JOB_ASKED,
+    JOB_GRANTED,
+    JOB_RETURNING, /* as none, but the caller is still to be told */
+};
 
 /* The queue of all batches; no job has this name. */
 #define JOB_QUEUE_BATCHES "/batches"
 
 struct job_queue {
-    struct list link;         /* in job_core.queues, by first appearance */
-    struct list rest;         /* in job_core.resting or .away */
-    struct job_pq wait;       /* entries, by priority and age */
-    struct job_pq_node ready; /* in job_core.ready, by pass */
-    uint64_t pass;            /* virtual time: the fewer starts per share, the smaller */
+    struct list link;     /* in job_core.queues, by first appearance */
+    struct list rest;     /* in job_core.resting or .away */
+    struct pq wait;       /* entries, by priority and age */
+    struct pq_node ready; /* in job_core.ready, by pass */
+    uint64_t pass;        /* virtual time: the fewer starts per share, the smaller */
     size_t entries;
-    size_t waiting; /* WAITING and DELAYED */
-    size_t active;  /* PLACING to RUNNING */
-    uint32_t concurrency;
-    uint32_t revision; /* that concurrency is from */
-    uint32_t share;    /* of concurrency, what other nodes leave; UINT32_MAX: all of it */
-    bool paused;       /* none of it starts */
-    bool rated, key_rated;
-    struct job_tap *tap; /* of its rate; NULL: it has none, or there was no memory */
-    bool resting;        /* its first run found no room; until the next wake */
-    unsigned missed;     /* one-offs that were put aside since then */
+    size_t waiting;  /* WAITING and DELAYED */
+    size_t active;   /* PLACING to RUNNING */
+    bool paused;     /* none of it starts */
+    bool resting;    /* its first run found no room; until the next wake */
+    unsigned missed; /* one-offs that were put aside since then */
     struct job_budget budget;
-    struct list limited;               /* in job_core.limited, when it is under a quota */
     uint64_t memory_bytes, disk_bytes; /* of the active ones */
-    struct job_amount wanted, allowed; /* as in struct job_limited */
-    uint64_t wanted_turn, allowed_ms;
+    /* With limits, `wait` has only the entries that have a permit (job_core_permit.c). */
+    uint8_t limits;       /* JOB_LIMITED, ... */
+    uint8_t waits_for;    /* enum run_waits: of the last answer that held for the whole job */
+    bool yielded, yields; /* it has found no room for long; the next ASK says so */
+    struct pq line, asked;
+    size_t window;        /* entries that count as having asked */
+    uint64_t last_rank;   /* the highest among them */
+    uint64_t moved_ms;    /* a run was placed, or the first permit came */
+    struct list asking;   /* in job_core.asking */
+    struct list in_quota; /* in job_core.in_quota */
     char name[RUN_JOB_CAP];
-};
-
-/* Runs of a job with one profile_key. */
-struct job_key {
-    uint64_t hash; /* of job and key */
-    size_t active;
-    struct job_pq held;
-    size_t held_len;
-    struct job_tap *tap; /* NULL: no rate, or not asked for yet */
 };
 
 struct job_entry {
     struct ulid id;
     struct job_queue *queue;
-    struct job_pq_node wait;
-    struct job_pq_node timer;
-    struct list link;           /* in job_core.limbo, .active or .aside */
+    struct pq_node wait;
+    struct pq_node timer;
+    struct list link;           /* in job_core.limbo, .active, .aside or .returning */
     uint64_t queue_deadline_ms; /* UINT64_MAX: none */
     uint64_t not_before_ms;
     uint64_t missed_ms;  /* when this attempt first found no room; 0: it has not */
-    uint64_t key;        /* of those that count together (job_core_key.c); 0: none */
+    uint64_t key;        /* a hash of its job and profile_key; 0: it has no key */
     uint64_t end_seq;    /* ENDING, STORING: the STORE that counts */
     uint64_t answer_seq; /* 0, or the STORE that the tokens wait for */
     uint64_t tokens[JOB_ASKERS_MAX];
@@ -119,10 +100,13 @@ struct job_entry {
     bool cancel_stored; /* the wish to cancel is durable */
     bool stop_sent;     /* by a drain, or for overtime */
     bool overtime;
-    bool elsewhere;   /* PREPARING to RUNNING: on another node */
-    bool other_class; /* job_core_set_other_class() */
-    bool held;        /* WAITING: for others of its key, in none of the queue's */
-    uint8_t taps;     /* PLACING, LAUNCHING: which grants it uses */
+    bool elsewhere;        /* PREPARING to RUNNING: on another node */
+    bool other_class;      /* job_core_set_other_class() */
+    bool beside_key : 1;   /* WAITING: for others of its key, in none of the queue's heaps */
+    bool in_window : 1;    /* it counts in job_queue.window */
+    bool asked_by_key : 1; /* it counts among those of its key that have asked */
+    uint8_t permit;        /* enum job_permit */
+    uint8_t waits_for;     /* enum run_waits: the last answer to an ASK or a PLACE */
     uint32_t packed_cap;
     uint32_t memory_mib, disk_mib; /* PLACING to RUNNING: what it adds to its queue's sums */
     uint8_t *packed;
@@ -140,15 +124,16 @@ struct job_core {
     struct map keys;    /* struct job_key */
     struct list queues;
     struct list limbo;
-    struct list limited; /* queues under a quota */
-    struct list taps;    /* with news */
-    struct list active;  /* PREPARING to RUNNING */
+    struct list in_quota;  /* queues */
+    struct list asking;    /* queues that may have a permit to ask for */
+    struct list returning; /* entries */
+    struct list active;    /* PREPARING to RUNNING */
     struct list resting;
     struct list away;        /* queues that rest until another node has room */
     struct list aside;       /* one-offs that hold up no other: of WAITING */
     struct job_entry *first; /* job_core_put_first(), or NULL */
-    struct job_pq ready;
-    struct job_pq timers;
+    struct pq ready;
+    struct pq timers;
     struct {
         uint64_t job; /* a hash of its name; 0: none */
         struct job_budget budget;
@@ -162,13 +147,13 @@ struct job_core {
     uint64_t place_ms;    /* the last PLACE */
     size_t n_storing, n_waiting, n_placing, n_active, n_running, n_elsewhere, n_ending;
     bool recovered;
-    bool quota_news;
     bool draining;
     bool drain_forward;
     bool drained;
     bool drain_stopped;
     bool more; /* work was left because the effects were full */
     uint64_t drain_deadline_ms;
+    unsigned limits;        /* of the event that is on */
     struct job_effects *fx; /* of the step that is on */
     size_t runs_n;
     struct run runs[JOB_EFFECTS_MAX]; /* what the effects point to */
@@ -216,63 +201,41 @@ uint64_t job_core_store(struct job_core *c, const struct job_entry *e, const str
 /* TAKE, FENCED, HOLDERS. */
 void job_core_owner(struct job_core *c, const struct job_event *ev);
 
-/* --- runs of one key (job_core_key.c) --- */
+/* --- permits (job_core_permit.c) --- */
 
 uint64_t job_core_key(const struct job_core *c, const struct run *r);
-bool job_core_key_busy(const struct job_core *c, const struct job_entry *e, const struct run *r);
-void job_core_key_hold(struct job_core *c, struct job_entry *e); /* first in its queue, and busy */
-void job_core_key_unwait(struct job_core *c, struct job_entry *e); /* out of wherever it waits */
-void job_core_key_take(struct job_core *c, struct job_entry *e);   /* it is at work */
-void job_core_key_leave(struct job_core *c, const struct job_entry *e); /* not any more */
-struct job_key *job_core_key_find(const struct job_core *c, const struct job_entry *e);
-struct job_key *job_core_key_named(const struct job_core *c, const char *job, const char *key);
-struct job_key *job_core_key_get(struct job_core *c,
-                                 const struct job_entry *e);   /* NULL: no memory */
-void job_core_key_next(struct job_core *c, struct job_key *k); /* may free k */
+/* STORING: asks now if it may, so that the answer is there when the record is durable. */
+void job_core_permit_early(struct job_core *c, struct job_entry *e);
+/* Into the heap in which it waits, and out of it. keeps: it goes on with its permit. */
+void job_core_permit_wait(struct job_core *c, struct job_entry *e);
+void job_core_permit_unwait(struct job_core *c, struct job_entry *e, bool keeps);
+/* Of an entry that is in no heap; nothing for a job without limits. */
+void job_core_permit_tell(struct job_core *c, struct job_entry *e, enum job_permit_op op);
+void job_core_permit_look(struct job_core *c, struct job_queue *q); /* it may have more to ask */
+void job_core_permit_ask(struct job_core *c);
+void job_core_permit_answered(struct job_core *c, const struct job_event *ev);
+/* Gives back all permits that are not in use, and sets the queue's limits. */
+void job_core_permit_reset(struct job_core *c, struct job_queue *q, unsigned limits);
+void job_core_permit_missed(struct job_core *c, struct job_queue *q); /* it found no room */
 
-/* --- rates (job_core_rate.c) --- */
+/* --- quotas (job_core_amount.c) --- */
 
-void job_core_rate(struct job_core *c, const struct job_event *ev); /* RATES, GRANT */
-void job_core_rate_set(struct job_core *c, const char *job, unsigned rates);
-bool job_core_rate_out(const struct job_queue *q);
-/* could: but for its rate the queue would go on. */
-void job_core_rate_look(struct job_core *c, struct job_queue *q, bool could);
-bool job_core_rate_key(struct job_core *c, struct job_entry *e, const struct run *r); /* memory? */
-bool job_core_rate_key_out(struct job_core *c, const struct job_entry *e);
-void job_core_rate_use(struct job_core *c, struct job_entry *e); /* it is placed */
-/* It has started, or nothing started after all. */
-void job_core_rate_over(struct job_core *c, struct job_entry *e, bool started);
-bool job_core_rate_idle(const struct job_tap *t);
-struct job_tap *job_core_rate_drop(struct job_tap *t); /* returns NULL */
-void job_core_rate_release(struct job_core *c);
-
-/* --- quotas (job_core_quota.c) --- */
-
-static inline bool job_core_is_limited(const struct job_queue *q)
-{
-    return !list_empty(&q->limited);
-}
-void job_core_quota_set(struct job_core *c, const char *job, bool limited);
-void job_core_quota(struct job_core *c, const struct job_event *ev); /* QUOTA, ALLOW */
-/* could: the queue has a run that waits, and a place for it. */
-void job_core_quota_look(struct job_core *c, struct job_queue *q, bool could);
-/* True: r is not allowed to start, and its queue wants that from now on. */
-bool job_core_quota_out(struct job_core *c, struct job_queue *q, const struct run *r);
-void job_core_quota_take(struct job_entry *e, const struct run *r); /* it is active */
-void job_core_quota_leave(const struct job_entry *e);               /* not any more */
-void job_core_quota_keep(struct job_entry *e); /* it found no room: its allowance stays */
+void job_core_amount_take(struct job_entry *e, const struct run *r); /* it is active */
+void job_core_amount_leave(const struct job_entry *e);               /* not any more */
 
 /* --- turns and times (job_core_queue.c) --- */
 
 /* How long its retry is still to wait. */
 uint64_t job_core_delay_ms(const struct job_core *c, const struct run *r);
+/* Its place in the order of waiting runs: by priority, then by age. */
+uint64_t job_core_rank(const struct run *r);
 /* When it has waited for too long, if it begins to wait now or after its delay. */
 void job_core_set_deadline(const struct job_core *c, struct job_entry *e, const struct run *r);
 /* Into the queue (or into limbo, before RECOVERED); delayed when r->retry_at_us lies ahead. */
 void job_core_wait(struct job_core *c, struct job_entry *e, const struct run *r);
 /* From WAITING to DELAYED, without a change to its record. */
 void job_core_delay(struct job_core *c, struct job_entry *e, uint64_t ms);
-/* Out of WAITING or DELAYED. */
+/* Out of WAITING or DELAYED; a permit is given back. */
 void job_core_unwait(struct job_core *c, struct job_entry *e);
 void job_core_set_timer(struct job_core *c, struct job_entry *e, uint64_t at_ms);
 /* Makes the queue take part again when it may. */

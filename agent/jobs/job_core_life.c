@@ -21,13 +21,14 @@ int job_core_new(const struct job_core_config *cfg, struct job_core **ret)
     map_init(&c->names, c->cfg.max_live, cfg->k1, cfg->k0);
     map_init(&c->keys, c->cfg.max_live, cfg->k0, cfg->k1);
     list_init(&c->queues);
-    list_init(&c->limited);
+    list_init(&c->in_quota);
     list_init(&c->limbo);
     list_init(&c->active);
     list_init(&c->resting);
     list_init(&c->away);
     list_init(&c->aside);
-    list_init(&c->taps);
+    list_init(&c->asking);
+    list_init(&c->returning);
     c->wake_ms = UINT64_MAX;
     c->placing_max = JOB_PLACING_MAX;
     *ret = c;
@@ -77,8 +78,11 @@ int64_t job_core_oldest_us(const struct job_core *c)
 
     LIST_EACH (l, &c->queues) {
         struct job_queue *q = LIST_ITEM(l, struct job_queue, link);
-        if (q->wait.root != NULL) {
-            older(&oldest_us, CONTAINER_OF(q->wait.root, struct job_entry, wait));
+        struct pq_node *const firsts[] = { q->wait.root, q->asked.root, q->line.root };
+        for (size_t i = 0; i < ARRAY_LEN(firsts); i++) {
+            if (firsts[i] != NULL) {
+                older(&oldest_us, CONTAINER_OF(firsts[i], struct job_entry, wait));
+            }
         }
     }
     LIST_EACH (l, &c->aside) {
@@ -109,10 +113,25 @@ bool job_core_each(const struct job_core *c, const void **pos, struct job_job_co
         q = queue_at(l);
     }
     *pos = l;
-    *ret = (struct job_job_counts){ q->name,   q->waiting,
-                                    q->active, q->concurrency,
-                                    q->share,  q->wait.root != NULL && !q->resting && !q->paused };
+    *ret = (struct job_job_counts){ q->name, q->waiting, q->active };
     return true;
+}
+
+bool job_core_each_active(const struct job_core *c, const char *job, const void **pos,
+                          struct run *ret)
+{
+    const struct job_queue *q = job_core_queue(c, str_of(job));
+    struct list *l = *pos == NULL ? c->active.next : ((const struct list *)*pos)->next;
+
+    for (; q != NULL && l != &c->active; l = l->next) {
+        const struct job_entry *e = LIST_ITEM(l, struct job_entry, link);
+        if (e->queue == q) {
+            *pos = l;
+            job_core_read(e, ret);
+            return true;
+        }
+    }
+    return false;
 }
 
 bool job_core_run(const struct job_core *c, struct ulid id, struct run *ret)

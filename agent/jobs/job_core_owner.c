@@ -62,6 +62,8 @@ static void on_fence(struct job_core *c, const struct job_event *ev)
     switch ((enum job_phase)e->phase) {
     case JOB_PH_STORING:
         c->n_storing--;
+        job_core_permit_unwait(c, e, false);
+        job_core_ready(c, e->queue);
         break;
     case JOB_PH_LIMBO:
         list_remove(&e->link);
@@ -77,12 +79,13 @@ static void on_fence(struct job_core *c, const struct job_event *ev)
             (void)job_core_fx(c, JOB_FX_STOP, e, job_core_unpack(c, e));
         }
         job_core_leave_active(c, e);
+        job_core_permit_tell(c, e, JOB_PERMIT_RETURN);
         break;
     case JOB_PH_ENDING:
         c->n_ending--;
         break;
     case JOB_PH_END_AGAIN:
-        job_pq_remove(&c->timers, &e->timer);
+        pq_remove(&c->timers, &e->timer);
         break;
     }
     job_core_answer(c, e, -ESTALE, NULL);

@@ -23,22 +23,11 @@ static void timer_for_wait(struct job_core *c, struct job_entry *e)
 
 void job_core_set_timer(struct job_core *c, struct job_entry *e, uint64_t at_ms)
 {
-    job_pq_remove(&c->timers, &e->timer);
+    pq_remove(&c->timers, &e->timer);
     if (at_ms != UINT64_MAX) {
         e->timer.key = at_ms;
-        job_pq_add(&c->timers, &e->timer);
+        pq_add(&c->timers, &e->timer);
     }
-}
-
-static bool has_place(const struct job_queue *q)
-{
-    return !q->paused &&
-           (q->concurrency == 0 || (q->active < q->concurrency && q->active < q->share));
-}
-
-static bool may_start(const struct job_queue *q)
-{
-    return has_place(q) && q->wanted.runs == 0 && !job_core_rate_out(q);
 }
 
 uint64_t job_core_missed_ms(const struct job_core *c, struct ulid id, uint64_t now_ms)
@@ -60,11 +49,16 @@ enum job_waits job_core_waits(const struct job_core *c, struct ulid id)
     }
     /* One-offs have nothing to do with each other: their order holds none of them back. */
     const struct job_queue *q = e->queue;
-    if (e->phase != JOB_PH_WAITING || e->held || !has_place(q) ||
-        (q->name[0] != '\0' && q->wait.root != &e->wait)) {
+    if (e->phase != JOB_PH_WAITING || q->paused) {
         return JOB_WAITS_NOT;
     }
-    return may_start(q) && (!c->draining || c->drain_forward) ? JOB_WAITS_ROOM : JOB_WAITS_GRANT;
+    if (q->limits != 0 && e->permit != JOB_GRANTED) {
+        return JOB_WAITS_GRANT;
+    }
+    if (q->name[0] != '\0' && q->wait.root != &e->wait) {
+        return JOB_WAITS_NOT;
+    }
+    return !c->draining || c->drain_forward ? JOB_WAITS_ROOM : JOB_WAITS_GRANT;
 }
 
 void job_core_put_first(struct job_core *c, struct ulid id)
@@ -82,16 +76,14 @@ static bool goes_first(const struct job_core *c, const struct job_queue *q)
 
 void job_core_ready(struct job_core *c, struct job_queue *q)
 {
-    job_core_quota_look(c, q, q->wait.root != NULL && has_place(q));
-    bool could = q->wait.root != NULL && !q->resting && has_place(q) && q->wanted.runs == 0;
+    const bool may = q->wait.root != NULL && !q->resting && !q->paused;
 
-    job_core_rate_look(c, q, could);
-    bool may = could && may_start(q);
+    job_core_permit_look(c, q);
     if (may == q->ready.in) {
         return;
     }
     if (!may) {
-        job_pq_remove(&c->ready, &q->ready);
+        pq_remove(&c->ready, &q->ready);
         return;
     }
     /* Who was away has no claim on the time before. */
@@ -99,7 +91,7 @@ void job_core_ready(struct job_core *c, struct job_queue *q)
         q->pass = c->vtime;
     }
     q->ready.key = goes_first(c, q) ? 0 : q->pass;
-    job_pq_add(&c->ready, &q->ready);
+    pq_add(&c->ready, &q->ready);
 }
 
 uint64_t job_core_delay_ms(const struct job_core *c, const struct run *r)
@@ -111,6 +103,14 @@ uint64_t job_core_delay_ms(const struct job_core *c, const struct run *r)
     uint64_t most = run_is_put_off(r) ? RUN_DELAY_MAX_MS : job_retry_longest_ms(&r->policy);
     uint64_t left = ((uint64_t)(r->retry_at_us - c->now_us) + 999) / 1000;
     return left < most ? left : most;
+}
+
+uint64_t job_core_rank(const struct run *r)
+{
+    const uint64_t age =
+        r->created_us > 0 ? (uint64_t)r->created_us & ((UINT64_C(1) << 56) - 1) : 0;
+
+    return (uint64_t)(r->policy.priority < 100 ? 100U - r->policy.priority : 0) << 56 | age;
 }
 
 void job_core_set_deadline(const struct job_core *c, struct job_entry *e, const struct run *r)
@@ -135,29 +135,36 @@ void job_core_wait(struct job_core *c, struct job_entry *e, const struct run *r)
     c->n_waiting++;
     e->queue->waiting++;
     if (delay != 0) {
+        job_core_permit_unwait(c, e, false);
+        job_core_ready(c, e->queue);
         e->phase = JOB_PH_DELAYED;
+        e->waits_for = RUN_WAITS_DELAY;
         e->not_before_ms = c->now_ms + (run_is_put_off(r) && delay > CLOCK_MS ? CLOCK_MS : delay);
     } else {
-        uint64_t age = r->created_us > 0 ? (uint64_t)r->created_us & ((UINT64_C(1) << 56) - 1) : 0;
-        uint64_t rank = e->priority < 100 ? 100U - e->priority : 0;
+        const bool is_same_wait = e->wait.in || e->missed_ms != 0;
         e->phase = JOB_PH_WAITING;
-        e->wait.key = rank << 56 | age;
-        job_pq_add(&e->queue->wait, &e->wait);
+        e->waits_for = is_same_wait ? e->waits_for : (uint8_t)RUN_WAITS_ROOM;
+        job_core_permit_wait(c, e);
         job_core_ready(c, e->queue);
     }
     timer_for_wait(c, e);
     job_core_fold(e, r);
 }
 
-void job_core_unwait(struct job_core *c, struct job_entry *e)
+static void unwait(struct job_core *c, struct job_entry *e, bool keeps_permit)
 {
     INSIST(e->phase == JOB_PH_WAITING || e->phase == JOB_PH_DELAYED);
     c->n_waiting--;
     e->queue->waiting--;
-    job_core_key_unwait(c, e);
-    job_pq_remove(&c->timers, &e->timer);
-    list_remove(&e->link); /* aside */
+    job_core_permit_unwait(c, e, keeps_permit && e->permit == JOB_GRANTED);
+    pq_remove(&c->timers, &e->timer);
+    list_remove(&e->link); /* aside, returning */
     job_core_ready(c, e->queue);
+}
+
+void job_core_unwait(struct job_core *c, struct job_entry *e)
+{
+    unwait(c, e, false);
 }
 
 void job_core_delay(struct job_core *c, struct job_entry *e, uint64_t ms)
@@ -166,6 +173,7 @@ void job_core_delay(struct job_core *c, struct job_entry *e, uint64_t ms)
     c->n_waiting++;
     e->queue->waiting++;
     e->phase = JOB_PH_DELAYED;
+    e->waits_for = RUN_WAITS_PAUSE;
     e->not_before_ms = c->now_ms + ms;
     timer_for_wait(c, e);
 }
@@ -176,13 +184,13 @@ static void put(struct job_core *c, struct job_entry *e, bool aside)
     struct job_queue *q = e->queue;
 
     if (aside) {
-        job_pq_remove(&q->wait, &e->wait);
+        pq_remove(&q->wait, &e->wait);
         list_push_back(&c->aside, &e->link);
     } else {
         list_remove(&e->link);
-        job_pq_add(&q->wait, &e->wait);
+        pq_add(&q->wait, &e->wait);
     }
-    job_pq_remove(&c->ready, &q->ready); /* its first one may be another */
+    pq_remove(&c->ready, &q->ready); /* its first one may be another */
     job_core_ready(c, q);
 }
 
@@ -231,6 +239,7 @@ void job_core_missed(struct job_core *c, struct job_entry *e, bool elsewhere)
         list_remove(&q->rest);
         list_push_back(&c->resting, &q->rest);
     }
+    job_core_permit_missed(c, q);
     job_core_ready(c, q);
     if (c->wake_ms == UINT64_MAX) {
         c->wake_ms = c->now_ms + JOB_NO_ROOM_MS;
@@ -276,11 +285,11 @@ void job_core_hit(struct job_core *c, bool elsewhere)
 void job_core_wake(struct job_core *c)
 {
     c->misses = 0;
-    if (c->first != NULL && c->first->phase == JOB_PH_WAITING && !c->first->held) {
+    if (c->first != NULL && c->first->phase == JOB_PH_WAITING) {
         if (!c->first->wait.in) {
             put(c, c->first, false);
         }
-        job_pq_remove(&c->ready, &c->first->queue->ready); /* it gets a new key */
+        pq_remove(&c->ready, &c->first->queue->ready); /* it gets a new key */
         wake_queue(c, c->first->queue);
     }
     LIST_EACH_SAFE (l, &c->resting) {
@@ -296,22 +305,6 @@ static void place(struct job_core *c, struct job_queue *q)
     struct job_entry *e = CONTAINER_OF(q->wait.root, struct job_entry, wait);
     struct run *r = job_core_unpack(c, e);
 
-    if (!job_core_rate_key(c, e, r)) {
-        job_core_missed(c, e, false); /* no memory to count it */
-        return;
-    }
-    if (job_core_key_busy(c, e, r) || job_core_rate_key_out(c, e)) {
-        c->runs_n--; /* r was for this look only */
-        job_core_key_hold(c, e);
-        job_pq_remove(&c->ready, &q->ready);
-        job_core_ready(c, q);
-        return;
-    }
-    if (job_core_quota_out(c, q, r)) {
-        c->runs_n--; /* r was for this look only */
-        job_core_ready(c, q);
-        return;
-    }
     if (!job_core_unfold(e, r)) {
         job_core_missed(c, e, false); /* no memory for its record */
         return;
@@ -320,16 +313,14 @@ static void place(struct job_core *c, struct job_queue *q)
         c->vtime = q->pass;
     }
     q->pass += STRIDE / (1U + e->priority);
-    job_core_rate_use(c, e);
-    job_core_quota_take(e, r);
-    job_core_unwait(c, e);
+    job_core_amount_take(e, r);
+    unwait(c, e, true);
     e->phase = JOB_PH_PLACING;
     q->active++;
-    job_core_key_take(c, e);
     c->n_placing++;
     c->place_ms = c->now_ms;
     /* Its key has changed. */
-    job_pq_remove(&c->ready, &q->ready);
+    pq_remove(&c->ready, &q->ready);
     job_core_ready(c, q);
     (void)job_core_fx(c, JOB_FX_PLACE, e, r);
 }

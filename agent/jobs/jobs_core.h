@@ -21,9 +21,10 @@
  *
  * Promises. A run that was answered with 0 is never lost: it stays until its end is durable. Every
  * attempt ends once; a run is ENDED once (per retry that somebody asks for). Nobody is told of an
- * acceptance or of an end before it is durable. No more than `concurrency` runs of a job are
- * between PLACE and their end. Answers for an attempt that is over, or for an unknown run, change
- * nothing (STARTED of a run that should not be alive is answered with STOP).
+ * acceptance or of an end before it is durable. A run of a job with limits is placed only with a
+ * permit: the effect PERMIT asks, and the event PERMIT answers. Answers for an attempt that is
+ * over, or for an unknown run, change nothing (STARTED of a run that should not be alive is
+ * answered with STOP).
  *
  * Order. Jobs take turns: each has a share of 1 + priority (of its first waiting run) of all
  * starts; one-offs are one job together. Inside a job: the higher priority first, then the older
@@ -77,7 +78,8 @@ enum job_event_type {
     JOB_EV_STORED,  /* id, seq, status: the STORE with this seq is done */
     JOB_EV_PLACED,  /* id, attempt, node, elsewhere */
     JOB_EV_HELD,    /* id, attempt: before RECOVERED, node has it (or is asked for it) */
-    JOB_EV_NO_ROOM, /* id, attempt, elsewhere. paused: this run alone rests for JOB_NO_ROOM_MS */
+    JOB_EV_NO_ROOM, /* id, attempt, elsewhere, waits_for (NODE, or else it is room). paused: this
+                       run alone rests for JOB_NO_ROOM_MS */
     JOB_EV_REFUSED, /* id, attempt, result (reason, detail): no node will ever take it */
     JOB_EV_STARTED, /* id, attempt, start, started_us */
     JOB_EV_ENDED,   /* id, attempt, result */
@@ -92,13 +94,9 @@ enum job_event_type {
                          none is left */
     JOB_EV_RESUME,    /* the end of a drain */
     JOB_EV_CAPACITY,  /* something became free: try again */
-    JOB_EV_JOB,       /* job, concurrency: the newest revision's limit */
-    JOB_EV_SHARE,     /* job, share: how many of that limit are this node's for now */
     JOB_EV_PAUSE,     /* job, paused: what waits goes on waiting, what runs goes on running */
-    JOB_EV_RATES,     /* job, rates: it starts so often at most */
-    JOB_EV_GRANT,     /* job, key ("": the whole job), starts: so many it may make from now on */
-    JOB_EV_QUOTA,     /* job, limited: each of its starts needs an ALLOW */
-    JOB_EV_ALLOW,     /* job, amount: what it wanted. Zero: the last one is taken back, if unused */
+    JOB_EV_LIMITS,    /* job, limits: they are others now, so unused permits are asked for again */
+    JOB_EV_PERMIT,    /* id, attempt, waits_for: the answer to an ASK; NOTHING: it is granted */
     JOB_EV_TAKE,      /* run: of a dead owner, ours from here on, durably (agent/jobs/replica.h).
                          elsewhere: node may have it, as HELD; here: this one has it; else its
                          attempt is lost */
@@ -108,7 +106,8 @@ enum job_event_type {
     JOB_EV_TICK,      /* only time has passed */
 };
 
-enum { JOB_RATED = 1, JOB_RATED_BY_KEY = 2 };
+/* The first is set whenever another is. */
+enum { JOB_LIMITED = 1, JOB_LIMITED_BY_KEY = 2, JOB_LIMITED_BY_QUOTA = 4 };
 
 /* What runs take of a quota. */
 struct job_amount {
@@ -172,15 +171,10 @@ struct job_event {
     bool handed_over; /* TAKE: by its owner, so the record is not behind */
     enum run_start start;
     int64_t started_us;
-    uint32_t concurrency;
-    uint32_t share;
-    bool paused;    /* the job's queue, also where a run comes in */
-    unsigned rates; /* JOB_RATED, ...: the same */
-    bool limited;   /* the same */
-    struct job_amount amount;
-    uint32_t starts;
+    bool paused;     /* the job's queue, also where a run comes in */
+    unsigned limits; /* JOB_LIMITED, ...: the same */
+    enum run_waits waits_for;
     const char *job;
-    const char *key;
     const char *node;
     const struct run *run;           /* SUBMIT, RETRY, RECOVER, TAKE, HOLDERS */
     const struct job_result *result; /* REFUSED, ENDED */
@@ -199,10 +193,22 @@ enum job_effect_type {
     JOB_FX_ENDED,   /* run has ended, durably: to waiters, profiles, metrics */
     JOB_FX_DROP,    /* id is no longer in memory */
     JOB_FX_DRAINED, /* nothing is placed, prepared or running any more; ends are durable */
+    JOB_FX_PERMIT,  /* id, attempt, permit: of a job with limits */
+};
+
+enum job_permit_op {
+    JOB_PERMIT_ASK,     /* run, rank, yields; it gives up a permit that the attempt had */
+    JOB_PERMIT_HOLD,    /* run: the attempt is active, perhaps without having asked */
+    JOB_PERMIT_STARTED, /* run: the same, and it has started, or may have */
+    JOB_PERMIT_RETURN,  /* this queue needs no permit for it any more */
+    JOB_PERMIT_ENDED,   /* the same, because the attempt is over */
 };
 
 struct job_effect {
     enum job_effect_type type;
+    enum job_permit_op permit;
+    uint64_t rank; /* by priority, then by age: the lowest goes first */
+    bool yields;   /* the job finds no room: other jobs of its quota should go first */
     bool accept;
     uint64_t seq;
     uint64_t token;
@@ -255,9 +261,6 @@ struct job_job_counts {
     const char *job; /* "": one-offs */
     size_t queued;
     size_t active;
-    uint32_t concurrency;
-    uint32_t share; /* of those places, as JOB_EV_SHARE told it; UINT32_MAX: it has not */
-    bool wants;     /* a run of it could start if it had a place */
 };
 /* Walks the jobs that have runs in memory, in order of first appearance: *pos starts at NULL. False
  * at the end. No step meanwhile. */
@@ -268,34 +271,21 @@ bool job_core_has_job(const struct job_core *c, const char *job); /* are runs of
  * job_counts.live. Returns how many. */
 size_t job_core_ids(const struct job_core *c, const char *job, struct ulid *dst);
 
-/* Of a job with a rate, or of one key of it. */
-struct job_rate_news {
-    char job[RUN_JOB_CAP];
-    char key[RUN_PROFILE_CAP]; /* "": the whole job */
-    uint32_t wants;            /* runs that wait for a GRANT, 16 at most */
-    uint32_t may;              /* starts that were granted and are not used yet */
-    uint32_t open;             /* runs on their way to their start, or back */
-    uint32_t started;          /* since the last news */
-};
-/* What has changed: to be asked after each step, until it is false. */
-bool job_core_rate_news(struct job_core *c, struct job_rate_news *ret);
-void job_core_rate_again(struct job_core *c); /* all that wants something is news once more */
+/* Walks the runs of a job that are preparing or running, as job_core_each() does. */
+bool job_core_each_active(const struct job_core *c, const char *job, const void **pos,
+                          struct run *ret);
 
 /* Of a job under a quota. */
-struct job_limited {
+struct job_use {
     const char *job;
     size_t queued; /* its runs in memory that are not active */
     struct job_amount active;
-    struct job_amount allowed; /* and not used yet */
-    uint64_t allowed_ms;
-    struct job_amount wanted; /* its next run waits for this; zero: none does */
-    uint64_t wanted_turn;     /* lower for who has waited longer */
 };
 /* Walks them as job_core_each() does. */
-bool job_core_each_limited(const struct job_core *c, const void **pos, struct job_limited *ret);
-/* May one of them have changed since this was last asked? */
-bool job_core_quota_news(struct job_core *c);
-bool job_core_waits_for_quota(const struct job_core *c, const char *job);
+bool job_core_each_in_quota(const struct job_core *c, const void **pos, struct job_use *ret);
+
+/* NOTHING: the run is not queued here. */
+enum run_waits job_core_waits_for(const struct job_core *c, struct ulid id);
 
 /* A copy of a run that is in memory. False: it is not (it may be in the store). */
 bool job_core_run(const struct job_core *c, struct ulid id, struct run *ret);
@@ -305,7 +295,7 @@ uint64_t job_core_missed_ms(const struct job_core *c, struct ulid id, uint64_t n
 enum job_waits {
     JOB_WAITS_NOT,   /* not for room: it has a place, is over, paused, behind another run, … */
     JOB_WAITS_ROOM,  /* it is being placed, or is the next of its job */
-    JOB_WAITS_GRANT, /* the same, but it needs a grant of its rate or quota again; or we drain */
+    JOB_WAITS_GRANT, /* the same, but it needs a permit again; or we drain */
 };
 enum job_waits job_core_waits(const struct job_core *c, struct ulid id);
 /* There is room for this run: from the next CAPACITY on it is asked for first. Zero: no run. */

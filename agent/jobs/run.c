@@ -224,6 +224,27 @@ const char *run_start_name(enum run_start s)
     return run_starts[s];
 }
 
+const char *run_waits_name(enum run_waits w)
+{
+    static const char *const names[RUN_WAITS_COUNT] = {
+        [RUN_WAITS_NOTHING] = "none",
+        [RUN_WAITS_DELAY] = "delay",
+        [RUN_WAITS_PAUSE] = "pause",
+        [RUN_WAITS_COORDINATOR] = "coordinator",
+        [RUN_WAITS_LEASE] = "lease",
+        [RUN_WAITS_KEY_CONCURRENCY] = "concurrency_per_key",
+        [RUN_WAITS_KEY_RATE] = "rate_per_key",
+        [RUN_WAITS_CONCURRENCY] = "concurrency",
+        [RUN_WAITS_RATE] = "rate",
+        [RUN_WAITS_QUOTA] = "quota",
+        [RUN_WAITS_ROOM] = "room",
+        [RUN_WAITS_NODE] = "node",
+    };
+
+    REQUIRE(w < RUN_WAITS_COUNT);
+    return names[w];
+}
+
 const char *run_cache_name(enum run_cache c)
 {
     static const char *const names[] = { "default", "sensitive", "polluter" };

@@ -94,6 +94,23 @@ enum run_reason {
     RUN_REASON_COUNT
 };
 
+/* What a queued run waits for. The queue keeps it where it decides; it is not stored. */
+enum run_waits {
+    RUN_WAITS_NOTHING,
+    RUN_WAITS_DELAY, /* it was put off, or waits for its retry */
+    RUN_WAITS_PAUSE, /* of its job or its batch */
+    RUN_WAITS_COORDINATOR,
+    RUN_WAITS_LEASE, /* of its earlier attempt, on a node that does not answer */
+    RUN_WAITS_KEY_CONCURRENCY,
+    RUN_WAITS_KEY_RATE,
+    RUN_WAITS_CONCURRENCY,
+    RUN_WAITS_RATE,
+    RUN_WAITS_QUOTA,
+    RUN_WAITS_ROOM,
+    RUN_WAITS_NODE, /* no node that serves could take it */
+    RUN_WAITS_COUNT
+};
+
 enum run_trigger {
     RUN_TRIGGER_API,
     RUN_TRIGGER_SCHEDULE,
@@ -302,6 +319,7 @@ struct run {
     uint8_t log_truncated;
     uint8_t cancel_asked; /* somebody asked for the end; it comes */
     uint8_t holders_len;
+    uint8_t waits_for;  /* enum run_waits; only in answers to clients */
     int16_t exit_code;  /* -1: none */
     int16_t signal;     /* 0: none */
     int64_t created_us; /* accepted */
@@ -396,6 +414,7 @@ const char *run_state_name(enum run_state s);     /* "timed_out" */
 const char *run_reason_name(enum run_reason r);   /* "oom"; RUN_REASON_NONE: "none" */
 const char *run_trigger_name(enum run_trigger t); /* "api" */
 const char *run_start_name(enum run_start s);     /* "cold"; RUN_START_NONE: "none" */
+const char *run_waits_name(enum run_waits w);     /* "concurrency"; NOTHING: "none" */
 const char *run_cache_name(enum run_cache c);
 const char *run_caches_name(enum run_caches c); /* "found" */
 const char *run_peak_name(enum run_peak p);     /* "kernel" */

@@ -417,6 +417,8 @@ const struct fields_row run_fields[] = {
     STATE,
     REASON,
     RUN(detail, "detail", TEXT, .flags = FIELDS_NULL),
+    RUN(waits_for, "waits_for", ENUM, FIELDS_NAMES(run_waits_name, RUN_WAITS_COUNT),
+        .flags = FIELDS_EXTERNAL | FIELDS_OMIT | FIELDS_LENIENT),
     RUN(node, "node", TEXT, .flags = FIELDS_NULL),
     RUN(entry_node, "entry_node", TEXT, .flags = FIELDS_NULL),
     ATTEMPT,

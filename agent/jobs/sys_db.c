@@ -222,15 +222,21 @@ static const char *const statements[JOB_ST_COUNT_] = {
         " AND NOT EXISTS (SELECT 1 FROM copy WHERE id = ?1)",
     [JOB_ST_BODIES_OLD] = "DELETE FROM body WHERE alone > 0 AND alone <= ?"
                           " AND NOT EXISTS (SELECT 1 FROM run WHERE run.id = body.id)",
-    [JOB_ST_STARTS_LIVE] = "SELECT record FROM run WHERE job = ?1 AND state = 'running'"
-                           " AND ended < ?2",
-    [JOB_ST_STARTS_ENDED] =
-        "SELECT record FROM run WHERE ended > 0 AND ended >= ?2 AND +job = ?1 ORDER BY ended DESC",
+#define AMONG(job) " instr(?1, ' ' || " job " || ' ')"
+    [JOB_ST_STARTS_LIVE] =
+        "SELECT record FROM run WHERE state = 'running' AND ended < ?2 AND" AMONG("job"),
+    [JOB_ST_STARTS_ENDED] = "SELECT record FROM run WHERE ended > 0 AND ended >= ?2"
+                            " AND" AMONG("job") " ORDER BY ended DESC",
     [JOB_ST_STARTS_BEFORE] =
         "SELECT a.record FROM run r JOIN run_attempt a ON a.id = r.id"
-        " WHERE r.ended = 0 AND r.attempt > 1 AND +r.job = ?1"
-        " UNION ALL SELECT a.record FROM run r JOIN run_attempt a ON a.id = r.id"
-        " WHERE r.ended > 0 AND r.ended >= ?2 AND r.attempt > 1 AND +r.job = ?1",
+        " WHERE r.ended = 0 AND r.attempt > 1 AND" AMONG(
+            "r.job") " UNION ALL SELECT a.record FROM run r JOIN run_attempt a ON a.id = r.id"
+                     " WHERE r.ended > 0 AND r.ended >= ?2 AND r.attempt > 1 AND" AMONG("r.job"),
+    [JOB_ST_STARTS_COPIES] =
+        "SELECT y.record FROM copy y CROSS JOIN card c ON c.owner = y.owner AND c.id = y.id"
+        " WHERE y.ended = 0 AND c.state = 'running' AND" AMONG(
+            "c.job") " UNION ALL SELECT y.record FROM copy y CROSS JOIN card c ON c.owner = y.owner AND c.id = y.id"
+                     " WHERE y.ended > 0 AND y.ended >= ?2 AND" AMONG("c.job"),
 };
 
 int job_db_begin_write(struct job_db *db)

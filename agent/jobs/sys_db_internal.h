@@ -106,6 +106,7 @@ enum job_db_statement {
     JOB_ST_STARTS_LIVE,
     JOB_ST_STARTS_ENDED,
     JOB_ST_STARTS_BEFORE,
+    JOB_ST_STARTS_COPIES,
     JOB_ST_BODY_PUT,
     JOB_ST_BODY_PUT_ALONE,
     JOB_ST_BODY_GET,
@@ -209,7 +210,7 @@ struct job_starts {
     struct job_start *v;
     size_t n, cap;
 };
-int job_db_starts(struct job_db *db, struct str job, int64_t since_us, struct job_starts *ret);
+int job_db_starts(struct job_db *db, struct str jobs, int64_t since_us, struct job_starts *ret);
 int job_db_attempts(struct job_db *db, const struct ulid *id, size_t limit, struct run *runs,
                     size_t *ret_n);
 int job_db_delete_run(struct job_db *db, const struct ulid *id);

@@ -170,13 +170,19 @@ int job_store_attempts(struct job_store *s, struct scope *scope, struct ulid id,
  * the newest end first. */
 int job_store_outboxes(struct job_store *s, struct scope *scope, enum job_outbox_level level,
                        int64_t ended_us, struct ulid id, job_store_runs_fn *fn, void *arg);
-/* When attempts of a job's runs started, since that moment: 100,000 at most, in no order. */
+/* When attempts of these jobs started, since that moment: of this node's runs, then of its
+ * replicas; JOB_STARTS_MAX at most. jobs: names, each with a space before and behind it. */
+enum { JOB_STARTS_MAX = 1048576 };
 struct job_start {
+    struct ulid run;
+    uint32_t attempt;
+    uint32_t owner;
     int64_t at_us;
-    char profile[RUN_PROFILE_CAP]; /* of its run */
+    char job[RUN_JOB_CAP];
+    char profile[RUN_PROFILE_CAP];
 };
 typedef void job_store_starts_fn(void *arg, int status, const struct job_start *v, size_t n);
-int job_store_starts(struct job_store *s, struct scope *scope, struct str job, int64_t since_us,
+int job_store_starts(struct job_store *s, struct scope *scope, struct str jobs, int64_t since_us,
                      job_store_starts_fn *fn, void *arg);
 /* Every run that has not ended, the oldest first, in pieces: each() per piece, then done(). */
 int job_store_load_unfinished(struct job_store *s, struct scope *scope, job_store_runs_fn *each,

@@ -335,7 +335,8 @@ int job_store_attempts(struct job_store *s, struct scope *scope, struct ulid id,
 
 static int starts_work(struct job_db *db, struct store_request *q)
 {
-    return job_db_starts(db, name_of(q), q->now_us, &q->starts);
+    return buf_error(&q->text) != 0 ? buf_error(&q->text)
+                                    : job_db_starts(db, buf_str(&q->text), q->now_us, &q->starts);
 }
 
 static void starts_done(struct job_store *s, struct store_request *q)
@@ -343,7 +344,7 @@ static void starts_done(struct job_store *s, struct store_request *q)
     q->fn.starts(q->arg, q->status, q->starts.v, q->status == 0 ? q->starts.n : 0);
 }
 
-int job_store_starts(struct job_store *s, struct scope *scope, struct str job, int64_t since_us,
+int job_store_starts(struct job_store *s, struct scope *scope, struct str jobs, int64_t since_us,
                      job_store_starts_fn *fn, void *arg)
 {
     struct store_request *q = job_store_request_new(scope, starts_work, starts_done, arg);
@@ -351,7 +352,8 @@ int job_store_starts(struct job_store *s, struct scope *scope, struct str job, i
     if (q == NULL) {
         return -ENOMEM;
     }
-    set_name(q, job);
+    buf_init(&q->text, jobs.n + 1);
+    (void)buf_addstr(&q->text, jobs);
     q->now_us = since_us;
     q->fn.starts = fn;
     return send_read(s, q);

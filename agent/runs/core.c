@@ -326,6 +326,8 @@ static void place(struct runs_core *c, const struct runs_event *ev, struct runs_
         return;
     }
     answer.type = JOB_EV_NO_ROOM;
+    answer.waits_for =
+        fx->decision.possible && fx->decision.equipped ? RUN_WAITS_ROOM : RUN_WAITS_NODE;
     answer.elsewhere = fx->decision.hold > 0 ||
                        (fx->verdicts[0].kind != ROUTE_BUSY && fx->verdicts[0].kind != ROUTE_FIT);
     if (fx->verdicts[0].kind == ROUTE_BUSY) {

@@ -1,10 +1,6 @@
 /*
  * quota - what all jobs whose names begin with a prefix may have together, in the whole cluster.
- *
- * One node is a quota's keeper. Every node that has such runs tells it a claim: what the node
- * holds, and what its next run needs. The keeper allows that run when it fits beside all that is
- * held and all that others have wanted for longer. A claim replaces the node's one before, so a
- * lost message costs time and never a place.
+ * Its runs, memory and disk are kept by permits (agent/lease).
  *
  * Pure.
  */
@@ -19,9 +15,7 @@
 
 enum {
     QUOTA_PREFIX_MAX = RUN_JOB_CAP - 2,
-    QUOTA_TEXT_MAX = 512,   /* of a row, of a claim */
-    QUOTA_FRESH_MS = 3000,  /* a claim counts for so long */
-    QUOTA_CLAIMS_MAX = 4097 /* one of each node */
+    QUOTA_TEXT_MAX = 512, /* of a row */
 };
 
 /* The limits of a quota, or how much of them is used. */
@@ -41,29 +35,5 @@ int quota_row_parse(struct str text, uint64_t absent, struct quota *ret);
 /* Writes which limit `want` would pass beside `used`: "2 of 2 runs". False: none. */
 bool quota_lack(const struct quota *q, struct job_amount used, struct job_amount want, char *dst,
                 size_t cap);
-
-struct quota_claim {
-    uint32_t node;
-    uint64_t number; /* grows with each claim of that node */
-    struct job_amount held;
-    struct job_amount want; /* zero: nothing */
-};
-void quota_claim_write(struct buf *out, const char *prefix, const struct quota_claim *c);
-/* Leaves ret->node 0. -EINVAL, -ENOMEM. */
-int quota_claim_parse(struct str text, char ret_prefix[RUN_JOB_CAP], struct quota_claim *ret);
-
-/* What a keeper knows. All zero is an empty one. */
-struct quota_book {
-    struct quota_entry *v;
-    size_t len;
-    uint64_t turns;
-};
-void quota_book_release(struct quota_book *b);
-/* Is there a claim of this node that still counts? */
-bool quota_book_knows(const struct quota_book *b, uint32_t node, uint64_t now_ms);
-/* Takes the claim. True: what it wants is allowed, and counts as held from now on. unheard: what
- * nodes hold that the book does not know. */
-bool quota_book_claim(struct quota_book *b, const struct quota_claim *c, struct job_amount unheard,
-                      struct job_amount most, uint64_t now_ms);
 
 #endif

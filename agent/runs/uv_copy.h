@@ -148,6 +148,8 @@ void runs_outbox_check(struct node *n, uint32_t owner);
 void runs_heirs_init(struct node *n);
 void runs_heirs_free(struct node *n);
 void runs_heir_look(struct node *n);
+/* Of a member that is not alive: has this node taken over the runs that fall to it? */
+bool runs_heir_has_failed_over(struct node *n, const struct member *m);
 void runs_heir_gone(struct node *n, uint32_t owner); /* gossip says so */
 /* An owner was asked what became of our copies of its runs; it has told all. */
 void runs_owner_asked(struct node *n, uint32_t id, uint64_t at_ms);

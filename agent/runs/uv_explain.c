@@ -146,11 +146,38 @@ static bool absent_why(struct node *n, const struct run *run, const struct job *
     return name != NULL;
 }
 
+/* Of a run that is queued here. The names of `basis` are older than enum run_waits. */
+static void waiting_write(struct node *n, const struct run *run, const struct job *spec,
+                          struct buf *out)
+{
+    char why[RUN_DETAIL_CAP];
+    char when[TIME_TEXT_CAP];
+    const enum run_waits waits = runs_waits_why(n, run, why);
+
+    if (why[0] != '\0') {
+        waits_write(out, run_waits_name(waits == RUN_WAITS_KEY_RATE ? RUN_WAITS_RATE : waits), why);
+    } else if (waits == RUN_WAITS_PAUSE) {
+        waits_write(out, "paused",
+                    runs_paused(n, run->job) ? "waits until its job is resumed"
+                                             : "waits until its batch is resumed");
+    } else if (waits == RUN_WAITS_DELAY) {
+        (void)snprintf(why, sizeof why, "%s %s",
+                       run_is_put_off(run) ? "is put off until" : "is tried again at",
+                       time_format(run->retry_at_us, when));
+        waits_write(out, "delay", why);
+    } else if (spec != NULL && absent_why(n, run, spec, why)) {
+        waits_write(out, "absent", why);
+    } else if (spec != NULL) {
+        what_if(n, run, spec, out); /* shows which room it lacks */
+    } else {
+        waits_write(out, "none", "is not placed yet");
+    }
+}
+
 static void on_placement_run(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct query *q = arg;
     const char *text = status == 0 ? placement_of(q->node, q->id, q->attempt) : NULL;
-    char why[RUN_DETAIL_CAP];
     struct json_w w;
     struct run now;
 
@@ -160,22 +187,8 @@ static void on_placement_run(void *arg, int status, const struct run *run, const
         (void)buf_adds(&q->text, text != NULL
                                      ? text
                                      : "{\"basis\":\"forgotten\",\"node\":null,\"candidates\":[]}");
-    } else if (runs_paused(q->node, run->job) && waits_here(q->node, q->id, &now)) {
-        (void)buf_adds(&q->text, "{\"basis\":\"paused\",\"node\":null,\"candidates\":[]}");
-    } else if (waits_here(q->node, q->id, &now) && runs_quota_why(q->node, &now, why)) {
-        waits_write(&q->text, "quota", why);
-    } else if (waits_here(q->node, q->id, &now) && runs_rate_why(q->node, &now, why)) {
-        waits_write(&q->text, "rate", why);
-    } else if (waits_here(q->node, q->id, &now) && run_is_put_off(&now) &&
-               now.retry_at_us > sys_wall_us()) {
-        char when[TIME_TEXT_CAP];
-        (void)snprintf(why, sizeof why, "is put off until %s", time_format(now.retry_at_us, when));
-        waits_write(&q->text, "delay", why);
-    } else if (spec != NULL && waits_here(q->node, q->id, &now) &&
-               absent_why(q->node, &now, spec, why)) {
-        waits_write(&q->text, "absent", why);
-    } else if (spec != NULL && waits_here(q->node, q->id, &now)) {
-        what_if(q->node, &now, spec, &q->text); /* what it waits for */
+    } else if (waits_here(q->node, q->id, &now)) {
+        waiting_write(q->node, &now, spec, &q->text);
     } else if (text != NULL) {
         (void)buf_adds(&q->text, text);
     } else { /* not decided yet, or too long ago to be remembered */

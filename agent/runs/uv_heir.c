@@ -16,6 +16,7 @@
 
 #include "agent/base/files.h"
 #include "agent/runs/uv_copy.h"
+#include "agent/runs/uv_limits.h"
 #include "agent/runs/uv_replicas.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -28,6 +29,7 @@ enum {
     STRANGERS_MS = 60 * 1000, /* between two looks for owners that nobody knows of */
     ALONE_MS = 45 * 1000,     /* after a start: others look for who knows nobody every 30 s */
     RETURN_MS = 3000,         /* after a start: the holders' word is waited for */
+    FAILOVER_MS = 5000,       /* limits wait so long for the failover of a member's runs */
     RETURN_LOOK_MS = 250,
     GIVE_UP_MS = 86400000, /* an owner that is away for longer is not waited for */
 };
@@ -58,6 +60,7 @@ struct runs_owner {
     uint32_t id;
     uint64_t asked_ms, told_ms; /* what became of its runs that we have copies of; it said so */
     uint64_t scanned_ms;        /* our copies of its runs were looked at */
+    uint64_t failed_over_ms;    /* the member's gone_ms, once its runs have failed over */
 };
 
 struct runs_heirs {
@@ -145,6 +148,9 @@ static void on_adopted(void *arg, int status)
     } else if (x->run.state == RUN_PREPARING || x->run.state == RUN_RUNNING) {
         ev.here = executor_take_over(n, &x->run);
         ev.elsewhere = !ev.here && there != NULL && there->alive;
+        if (!ev.here && !ev.elsewhere && !base_is_self(n, str_of(x->run.node))) {
+            runs_replaced_add(n, &x->run, x->run.node);
+        }
     }
     ev.node = x->run.node;
     if (ev.elsewhere && !run_is_batch(&x->run)) {
@@ -499,8 +505,28 @@ void runs_heir_gone(struct node *n, uint32_t owner)
 {
     n->runs->heirs->clear = n->runs->heirs->scan_version = 0;
     if (n->ready && !is_scanning(n)) {
+        owner_of(n, owner)->scanned_ms = loop_now_ms(n->loop);
         scan(n, owner);
     }
+}
+
+/* When the failover of a member that is not alive may begin. */
+static uint64_t failover_ms(const struct member *m)
+{
+    return m->gone_ms + (m->state == GOSSIP_LEFT ? LEFT_MS : 0);
+}
+
+bool runs_heir_has_failed_over(struct node *n, const struct member *m)
+{
+    struct runs_owner *o = owner_of(n, m->id);
+    const bool is_done =
+        o->scanned_ms >= failover_ms(m) && !(is_scanning(n) && n->runs->heirs->owner == m->id);
+
+    if (is_done || roster_state_of(n, m->id) == ROSTER_REMOVED ||
+        loop_now_ms(n->loop) >= failover_ms(m) + FAILOVER_MS) {
+        o->failed_over_ms = m->gone_ms; /* later scans do not undo it */
+    }
+    return o->failed_over_ms == m->gone_ms;
 }
 
 /* Who is no holder of a run any more still has a copy: it hears of its end like this, before its
@@ -544,8 +570,7 @@ void runs_heir_look(struct node *n)
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         struct runs_owner *o = owner_of(n, m->id);
-        uint64_t since = m->gone_ms + (m->state == GOSSIP_LEFT ? LEFT_MS : 0);
-        if (!m->alive && !m->hidden && now >= since &&
+        if (!m->alive && !m->hidden && now >= failover_ms(m) &&
             (next == NULL || o->scanned_ms < next->scanned_ms)) {
             next = o;
         }

@@ -1,21 +1,38 @@
 /*
  * Quotas as rows of the shared table: set, shown, and held against runs that come in. Each node
- * tells in a row of its own how much of a quota its runs use. Starts are allowed by the quota's
- * keeper (uv_quota_keep.c).
+ * tells in a row of its own how much of a quota its runs use. Starts need a permit (uv_lease.c).
  */
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
 
-#include "agent/runs/uv_quota_internal.h"
+#include "agent/runs/uv_limits.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { QUOTAS_MAX = 1024, LACK_CAP = 128, STALE_ROWS_MS = 3000 };
+enum { QUOTAS_MAX = 1024, STALE_ROWS_MS = 3000 };
+
+/* One quota, as this node knows it. */
+struct runs_quota {
+    struct list link; /* in the order of the prefixes */
+    struct node *node;
+    char prefix[RUN_JOB_CAP];
+    struct quota most;
+    struct quota here;      /* what the queue and the executor say: quota_gather() */
+    struct quota elsewhere; /* what the rows of the other members say */
+    struct quota row;       /* what this node's row says */
+    uint64_t over_ms; /* since then runs have used more memory than the quota has; 0: they do not */
+};
+
+struct runs_quotas {
+    struct list list;
+    struct map by_prefix;
+    void (*changed)(struct node *n, const char *prefix);
+};
 
 /* Of two that overlap, as when they were set on two nodes at once, the shorter one counts. */
-struct runs_quota *quota_of(const struct node *n, const char *job)
+static struct runs_quota *quota_of(const struct node *n, const char *job)
 {
     const struct map *all = &n->runs->quotas->by_prefix;
     struct runs_quota *x = NULL;
@@ -26,9 +43,14 @@ struct runs_quota *quota_of(const struct node *n, const char *job)
     return x;
 }
 
-bool runs_quota_limits(const struct node *n, const char *job)
+const char *runs_quota_of(const struct node *n, const char *job, struct quota *ret_most)
 {
-    return quota_of(n, job) != NULL;
+    const struct runs_quota *x = quota_of(n, job);
+
+    if (x != NULL) {
+        *ret_most = x->most;
+    }
+    return x != NULL ? x->prefix : NULL;
 }
 
 struct job_amount runs_quota_most(const struct node *n, const char *job)
@@ -42,52 +64,46 @@ struct job_amount runs_quota_most(const struct node *n, const char *job)
  */
 static void gather_grown(const struct node *n)
 {
-    struct job_amount more;
+    struct executor_attempt here;
     const void *pos = NULL;
-    const char *job;
 
-    while (!list_empty(&n->runs->quotas->list) && executor_each_grown(n, &pos, &job, &more)) {
-        struct runs_quota *x = quota_of(n, job);
+    while (!list_empty(&n->runs->quotas->list) && executor_each_attempt(n, &pos, &here)) {
+        struct runs_quota *x = here.grown_bytes != 0 ? quota_of(n, here.run->job) : NULL;
         if (x != NULL) {
-            x->here.used.active = job_amount_plus(x->here.used.active, more);
-            x->here.held = job_amount_plus(x->here.held, more);
+            x->here.active.memory_bytes += here.grown_bytes;
         }
     }
 }
 
-void quota_gather(const struct node *n)
+static void quota_gather(const struct node *n)
 {
-    struct job_limited job;
+    struct job_use job;
     const void *pos = NULL;
 
     LIST_EACH (l, &n->runs->quotas->list) {
-        struct runs_quota *x = LIST_ITEM(l, struct runs_quota, link);
-        memset(&x->here, 0, sizeof x->here);
+        LIST_ITEM(l, struct runs_quota, link)->here = (struct quota){ .queued = 0 };
     }
     gather_grown(n);
-    while (job_core_each_limited(queue_of(n), &pos, &job)) {
+    while (job_core_each_in_quota(queue_of(n), &pos, &job)) {
         struct runs_quota *x = quota_of(n, job.job);
-        if (x == NULL) {
-            continue;
-        }
-        x->here.used.queued += job.queued;
-        x->here.used.active = job_amount_plus(x->here.used.active, job.active);
-        x->here.held = job_amount_plus(x->here.held, job_amount_plus(job.active, job.allowed));
-        if (job.wanted.runs != 0 &&
-            (x->here.first.job == NULL || job.wanted_turn < x->here.first.wanted_turn)) {
-            x->here.first = job;
-        }
-        if (job.allowed.runs != 0 &&
-            (x->here.unused.job == NULL || job.allowed_ms < x->here.unused.allowed_ms)) {
-            x->here.unused = job;
+        if (x != NULL) {
+            x->here.queued += job.queued;
+            x->here.active = job_amount_plus(x->here.active, job.active);
         }
     }
 }
 
 static struct quota used_of(const struct runs_quota *x)
 {
-    return (struct quota){ job_amount_plus(x->here.used.active, x->elsewhere.active),
-                           x->here.used.queued + x->elsewhere.queued };
+    return (struct quota){ job_amount_plus(x->here.active, x->elsewhere.active),
+                           x->here.queued + x->elsewhere.queued };
+}
+
+struct quota runs_quota_used(const struct node *n, const char *job)
+{
+    const struct runs_quota *x = quota_of(n, job);
+
+    return x != NULL ? used_of(x) : (struct quota){ .queued = 0 };
 }
 
 /* ---- runs ---- */
@@ -135,59 +151,12 @@ bool runs_quota_is_full(const struct node *n, const char *job, char dst[RUN_DETA
     return used_of(x).queued >= x->most.queued;
 }
 
-bool runs_quota_why(const struct node *n, const struct run *run, char dst[RUN_DETAIL_CAP])
-{
-    const struct runs_quota *x = quota_of(n, run->job);
-    char lack[LACK_CAP] = "it is not its turn yet";
-
-    if (x == NULL || run->state != RUN_QUEUED || run->retry_at_us > sys_wall_us() ||
-        !job_core_waits_for_quota(queue_of(n), run->job)) {
-        return false;
-    }
-    (void)quota_lack(&x->most, used_of(x).active, job_amount_of(run), lack, sizeof lack);
-    (void)snprintf(dst, RUN_DETAIL_CAP, "waits for the quota of '%s': %s", x->prefix, lack);
-    return true;
-}
-
-void runs_quota_say(const struct node *n, struct run *run)
-{
-    char text[RUN_DETAIL_CAP];
-
-    if (run->detail[0] == '\0' && runs_quota_why(n, run, text)) {
-        run_set_text(run->detail, sizeof run->detail, str_of(text));
-    }
-}
-
 /* ---- rows ---- */
-
-/* Tells the queue which of its jobs with this prefix are under a quota now. */
-static void jobs_tell(struct node *n, struct str prefix)
-{
-    AUTO_BUF struct buf names = BUF_INIT(SIZE_MAX / 2);
-    struct job_job_counts job;
-    const void *pos = NULL;
-
-    while (job_core_each(queue_of(n), &pos, &job)) {
-        if (str_eq(str_slice(str_of(job.job), 0, prefix.n), prefix)) {
-            (void)buf_addstr(&names, (struct str){ job.job, strlen(job.job) + 1 });
-        }
-    }
-    if (buf_error(&names) != 0) {
-        base_out_of_memory("a quota");
-    }
-    for (struct str rest = buf_str(&names), name; str_split(&rest, '\0', &name);) {
-        struct job_event ev = { .type = JOB_EV_QUOTA,
-                                .job = name.p,
-                                .limited = runs_quota_limits(n, name.p) };
-        n->runs->quotas->on_event(n, &ev);
-    }
-}
 
 static void quota_free(struct runs_quota *x)
 {
     (void)map_remove(&x->node->runs->quotas->by_prefix, str_of(x->prefix));
     list_remove(&x->link);
-    quota_book_release(&x->book);
     mem_free(x);
 }
 
@@ -214,7 +183,6 @@ static void quota_take(struct node *n, const struct table_row_view *row)
             next = next->next;
         }
         list_push_back(next, &x->link); /* which is before `next` */
-        all->members = 0;
     }
     x->most = most;
 }
@@ -224,15 +192,17 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
     const struct str prefix = row != NULL ? row->key : old != NULL ? old->key : STR("");
     struct node *n = arg;
     struct runs_quota *x = map_get(&n->runs->quotas->by_prefix, prefix);
+    char text[RUN_JOB_CAP];
 
     if (row != NULL) {
         quota_take(n, row);
     } else if (x != NULL) {
-        x->call = peer_cancel(x->call);
         quota_free(x);
         (void)table_remove(n->table, TABLE_QUOTA_USE, prefix, NULL, NULL, NULL);
     }
-    jobs_tell(n, prefix);
+    if (str_copy(text, sizeof text, prefix) == 0) {
+        n->runs->quotas->changed(n, text);
+    }
 }
 
 static void use_tell(struct node *n, struct runs_quota *x)
@@ -241,13 +211,12 @@ static void use_tell(struct node *n, struct runs_quota *x)
     const bool has_row = table_get(table_core(n->table), TABLE_QUOTA_USE,
                                    str_of(n->settings.node.name), str_of(x->prefix), NULL);
 
-    if (job_amount_fits(x->here.used.active, (struct job_amount){ 0 }) &&
-        x->here.used.queued == 0) {
+    if (job_amount_fits(x->here.active, (struct job_amount){ 0 }) && x->here.queued == 0) {
         if (has_row) {
             (void)table_remove(n->table, TABLE_QUOTA_USE, str_of(x->prefix), NULL, NULL, NULL);
         }
-    } else if (!has_row || memcmp(&x->row, &x->here.used, sizeof x->row) != 0) {
-        x->row = x->here.used;
+    } else if (!has_row || memcmp(&x->row, &x->here, sizeof x->row) != 0) {
+        x->row = x->here;
         quota_row_write(&out, &x->row);
         cluster_write(n, TABLE_QUOTA_USE, str_of(x->prefix), buf_str(&out));
     }
@@ -265,7 +234,7 @@ static void enforce_memory(struct node *n, struct runs_quota *x)
         return;
     }
     x->over_ms = x->over_ms != 0 ? x->over_ms : now;
-    if (x->here.used.active.memory_bytes > most || now - x->over_ms >= STALE_ROWS_MS) {
+    if (x->here.active.memory_bytes > most || now - x->over_ms >= STALE_ROWS_MS) {
         executor_kill_grown(n, x->prefix);
     }
 }
@@ -297,7 +266,6 @@ void runs_quota_look(struct node *n)
     LIST_EACH (l, &all->list) {
         enforce_memory(n, LIST_ITEM(l, struct runs_quota, link));
     }
-    scope_defer_post(&n->scope, &all->soon, quota_soon, all);
 }
 
 /* ---- for the API ---- */
@@ -388,15 +356,14 @@ void runs_quota_delete(struct node *n, const char *prefix, answer_text_fn *fn, v
 
 /* ---- start and end ---- */
 
-int runs_quota_start(struct node *n, void (*on_event)(struct node *n, struct job_event *ev))
+int runs_quota_start(struct node *n, void (*changed)(struct node *n, const char *prefix))
 {
     struct runs_quotas *all = base_new(sizeof *all, "the quotas");
     struct table_walk walk = { .type = TABLE_QUOTA };
     struct table_row_view row;
 
     n->runs->quotas = all;
-    all->node = n;
-    all->on_event = on_event;
+    all->changed = changed;
     list_init(&all->list);
     /* The table bounds them: nodes that set quotas at the same time may pass QUOTAS_MAX. */
     map_init(&all->by_prefix, RUNS_MAX, sys_random_u64(), sys_random_u64());

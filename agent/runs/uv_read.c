@@ -27,8 +27,7 @@ static void say_more(const struct node *n, struct run *run)
     }
     runs_pause_say(n, run);
     runs_batch_say(n, run);
-    runs_quota_say(n, run);
-    runs_rate_say(n, run);
+    runs_waits_say(n, run);
 }
 
 static void answer_run(struct query *q, int status, const struct run *run)

@@ -14,7 +14,7 @@
 #include "agent/base/files.h"
 #include "agent/base/uv_bodies.h"
 #include "agent/base/uv_feed.h"
-#include "agent/runs/uv_runs_internal.h"
+#include "agent/runs/uv_limits.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -175,6 +175,17 @@ static void remote_lost(struct runs_remote *r, bool innocent, const char *why)
     remote_over(r, &lost);
 }
 
+/* The peer has not said what became of the attempt, which may be running there. */
+static void remote_silent(struct runs_remote *r, const char *why)
+{
+    struct run run;
+
+    if (job_core_run(queue_of(r->node), r->id, &run) && run.attempt == r->attempt) {
+        runs_replaced_add(r->node, &run, r->peer);
+    }
+    remote_lost(r, true, why);
+}
+
 /* ---- offers ---- */
 
 static void remote_taken(struct runs_remote *r)
@@ -236,7 +247,7 @@ static void unanswered(struct runs_remote *r, const char *why)
     (void)runs_step(n, &slow); /* others are asked first, for a while */
     r = runs_remote_find(n, id);
     if (r != NULL) {
-        remote_lost(r, true, why);
+        remote_silent(r, why);
     }
 }
 
@@ -566,7 +577,7 @@ void runs_remote_peer_gone(struct node *n, const char *peer)
     LIST_EACH_SAFE (pos, &n->runs->remotes.list) {
         struct runs_remote *r = LIST_ITEM(pos, struct runs_remote, link);
         if (r->state == REMOTE_TAKEN && !r->ending && strcmp(r->peer, peer) == 0) {
-            remote_lost(r, true, "the node is gone");
+            remote_silent(r, "the node is gone");
         }
     }
 }
@@ -652,7 +663,7 @@ void runs_remote_look(struct node *n)
         } else if (r->missing_ms == 0) {
             r->missing_ms = now;
         } else if (now - r->missing_ms >= MISSING_MS) {
-            remote_lost(r, true, "the node is not in the cluster");
+            remote_silent(r, "the node is not in the cluster");
         }
     }
     LIST_EACH (pos, member_list(n)) {

@@ -8,7 +8,7 @@
 
 #include "agent/cluster/uv_roster.h"
 #include "agent/runs/uv_copy.h"
-#include "agent/runs/uv_runs_internal.h"
+#include "agent/runs/uv_limits.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
@@ -121,6 +121,8 @@ static void exec_adopted(struct node *n)
     if (!n->ready) {
         n->ready = true;
         BASE_TELL(n, ready, n);
+        runs_limits_look(n);
+        runs_lease_look(n);
         if (!n->loading) {
             executor_announce_ready(n);
         }
@@ -251,12 +253,16 @@ static int start(struct node *n, struct err *e)
     runs_repair_init(n);
     runs_ahead_init(n);
     runs_claims_init(n);
-    runs_share_init(n);
-    runs_rate_init(n);
+    runs_lease_init(n);
+    r->leases->on_event = runs_step_job;
+    r->leases->has_failed_over = runs_heir_has_failed_over;
+    r->leases->overlap_news = runs_overlap_news;
+    r->leases->read_starts = runs_limits_read_starts;
+    runs_replaced_init(n);
     runs_decisions_init(n);
     runs_retention_init(n);
     runs_batches_init(n);
-    int rc = runs_quota_start(n, runs_step_job);
+    int rc = runs_limits_start(n);
     rc = rc == 0 ? runs_core_new(&core, &r->core) : rc;
     if (rc != 0) {
         return err_set(e, rc, "the queue");
@@ -280,9 +286,11 @@ static void look(struct node *n)
     runs_submits_look(n);
     runs_rows_look(n);
     runs_claims_look(n);
-    runs_share_look(n);
     runs_batches_look(n);
-    runs_rate_look(n);
+    runs_replaced_look(n);
+    runs_limits_look(n);
+    runs_limits_old_look(n);
+    runs_lease_look(n);
     runs_quota_look(n);
     if (n->runs->drained) {
         runs_settle_later(n);
@@ -321,24 +329,20 @@ static void on_member(struct node *n, const struct member_news *news)
         runs_copy_member(n, m->id, true);
         runs_holder_check(n, m);
     }
-    runs_rate_member(n, news);
+    if (n->ready) {
+        runs_replaced_look(n);
+        runs_lease_look(n);
+    }
 }
 
 static void on_job(struct node *n, const struct job_news *news)
 {
-    struct job_event ev = { .type = JOB_EV_JOB,
-                            .job = news->job->name,
-                            .concurrency = news->job->policy.concurrency };
-
     runs_job_changed(n, str_of(news->job->name));
-    runs_step_job(n, &ev);
-    runs_rate_job(n, news->job);
 }
 
 static void on_job_gone(struct node *n, const char *name)
 {
     runs_pause_drop(n, name);
-    runs_rate_job_gone(n, name);
     runs_job_changed(n, str_of(name));
 }
 
@@ -356,9 +360,8 @@ static void release(struct node *n)
     runs_copies_free(n);
     runs_senders_free(n);
     runs_heirs_free(n);
-    runs_share_free(n);
-    runs_rate_free(n);
-    runs_quota_free(n);
+    runs_limits_free(n);
+    runs_lease_free(n);
     runs_decisions_free(n);
     map_release(&r->remotes.by_run);
     docs_release(&r->docs);

@@ -151,7 +151,20 @@ extern const struct node_part history_part;
 int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json_w *w,
                  struct err *e);
 
-/* ---- uv_rate_keep.c ---- */
+/* ---- uv_overlap.c, uv_limits.c: for schedules with `overlap` ---- */
+
+/* status 0: the schedule may fire, and counts as having a run until the scope ends. -EBUSY: some
+ * node has an unfinished run of it. -ETIMEDOUT: the job's coordinator has not said. */
+typedef void runs_overlap_fn(void *arg, int status);
+/* replace: such runs are cancelled, and the answer is not -EBUSY. */
+void runs_overlap_ask(struct node *n, struct scope *scope, const char *job, const char *schedule,
+                      bool replace, runs_overlap_fn *fn, void *arg);
+/* This node owns an unfinished run of the schedule; it does no longer. end: NULL unless it ended.
+ */
+void runs_overlap_hold(struct node *n, struct ulid run, const char *job, const char *schedule);
+void runs_overlap_release(struct node *n, struct ulid run, const struct run *end);
+/* With `forbid`, a run's next attempt waits until the attempt before it has surely ended. */
+void runs_limits_forbid_overlap(struct node *n, const char *job, bool forbids);
 
 /* ---- uv_explain.c ---- */
 
@@ -196,6 +209,8 @@ void runs_asked_to_adopt(struct node *n, struct query *q, struct str from, struc
 void runs_asked_what_lacks(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_to_recheck(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_for_key(struct node *n, struct query *q, struct str from, struct str body);
+void runs_asked_for_permits(struct node *n, struct query *q, struct str from, struct str body);
+/* Only members of release 0.3.0 ask these three. */
 void runs_asked_for_places(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_for_starts(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_for_quota(struct node *n, struct query *q, struct str from, struct str body);

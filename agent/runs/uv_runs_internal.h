@@ -81,23 +81,24 @@ struct runs {
         struct list list;
         struct scope_defer now;
         struct scope_timer late;
-        uint64_t sweep_ms; /* the next search for senders that can be freed */
+        uint64_t sweep_ms; /* when idle senders are freed next */
     } senders;
     struct runs_heirs *heirs;         /* uv_heir.c */
     struct runs_repair *repair;       /* uv_repair.c */
     struct runs_leave *leave;         /* uv_leave.c; NULL: the node is not leaving */
     struct runs_decisions *decisions; /* uv_explain.c */
     struct runs_retention *retention; /* uv_retain.c */
-    struct {                          /* uv_share.c */
-        struct list asking, contacts;
-        bool told; /* the row says something */
-    } shares;
+    struct {                          /* uv_replaced.c */
+        struct list list;
+        size_t len;
+    } replaced;
     struct { /* uv_batch.c */
         struct list list;
         struct watch *watch; /* of all runs, while there is a batch */
         size_t forgetting;   /* refused lines whose record and payload are still being removed */
     } batches;
-    struct runs_rates *rates;   /* uv_rate.c */
+    struct runs_limits *limits; /* uv_limits.c */
+    struct runs_leases *leases; /* uv_limits.h */
     struct runs_quotas *quotas; /* uv_quota.c */
 };
 
@@ -234,42 +235,20 @@ void runs_claims_member_came(struct node *n);
 /* Do the arbiters of the present roster have every key that this node knows? */
 bool runs_claims_are_placed(struct node *n);
 
-/* -- uv_share.c: a job's `concurrency` is the cluster's -- */
-void runs_share_init(struct node *n);
-void runs_share_free(struct node *n);
-void runs_share_look(struct node *n);
-/* Such a job has its first run here, which is not durable yet: it gets a place when none of the
- * others can have it. */
-void runs_share_first(struct node *n, const char *job);
+/* -- uv_waits.c -- */
+/* What a queued run waits for. When that is a limit, dst gets a sentence; else "". */
+enum run_waits runs_waits_why(const struct node *n, const struct run *run,
+                              char dst[RUN_DETAIL_CAP]);
+void runs_waits_say(const struct node *n, struct run *run); /* into the record that a client gets */
 
-/* -- uv_rate.c: a job starts so often at most -- */
-void runs_rate_init(struct node *n);
-void runs_rate_free(struct node *n);
-void runs_rate_look(struct node *n);
-void runs_rate_member(struct node *n, const struct member_news *news);
-void runs_rate_job(struct node *n, const struct job *job); /* this document is in force */
-void runs_rate_job_gone(struct node *n, const char *name);
-unsigned runs_rates_of(struct node *n, const char *job); /* JOB_RATED, … */
-void runs_rate_hear(struct node *n);                     /* what the last step changed */
-/* Does it wait for that? As a sentence. */
-bool runs_rate_why(const struct node *n, const struct run *run, char dst[RUN_DETAIL_CAP]);
-void runs_rate_say(const struct node *n, struct run *run);
-
-/* -- uv_quota.c, uv_quota_keep.c: what all jobs with a prefix may have together -- */
-int runs_quota_start(struct node *n, void (*on_event)(struct node *n, struct job_event *ev));
-void runs_quota_free(struct node *n);
+/* -- uv_quota.c: what all jobs with a prefix may have together -- */
 struct job_amount runs_quota_most(const struct node *n, const char *job); /* or QUOTA_NONE */
-void runs_quota_look(struct node *n);
-void runs_quota_hear(struct node *n); /* what the last step changed */
-bool runs_quota_limits(const struct node *n, const char *job);
 /* Memory that nobody asked for is cut to the quota and to sandbox.memory_max. */
 void runs_quota_size(const struct node *n, struct run *run);
 /* Each with a sentence: does the run need more than its whole quota? Do as many runs wait as the
- * job's quota lets? Does the run wait for its quota? */
+ * job's quota lets? */
 bool runs_quota_exceeded(const struct node *n, const struct run *run, char dst[RUN_DETAIL_CAP]);
 bool runs_quota_is_full(const struct node *n, const char *job, char dst[RUN_DETAIL_CAP]);
-bool runs_quota_why(const struct node *n, const struct run *run, char dst[RUN_DETAIL_CAP]);
-void runs_quota_say(const struct node *n, struct run *run);
 
 /* -- uv_explain.c -- */
 void runs_decisions_init(struct node *n);

@@ -9,6 +9,7 @@
 
 #include "agent/base/files.h"
 #include "agent/runs/uv_copy.h"
+#include "agent/runs/uv_limits.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -174,6 +175,9 @@ static void carry_out(struct node *n, const struct job_effect *fx)
     case JOB_FX_DROP:
         docs_drop(&n->runs->docs, str_of(base_id_text(fx->id, id)));
         return;
+    case JOB_FX_PERMIT:
+        runs_lease_permit(n, fx);
+        return;
     case JOB_FX_DRAINED:
         n->runs->drained = true;
         runs_settle_later(n);
@@ -238,8 +242,6 @@ struct runs_outcome runs_step(struct node *n, struct runs_event *ev)
         telemetry_count(n->metrics, TELEMETRY_DROPPED_TOTAL, TELEMETRY_LABELS("room_claims"), 1);
     }
     r->tell_claims(n);
-    runs_rate_hear(n);
-    runs_quota_hear(n);
     tick_at(r);
     return said;
 }
@@ -247,11 +249,11 @@ struct runs_outcome runs_step(struct node *n, struct runs_event *ev)
 void runs_step_job(struct node *n, struct job_event *ev)
 {
     struct runs_event event = { .type = RUNS_EV_JOB, .job = *ev };
+    struct lease_job limits;
 
     if (ev->run != NULL) {
         event.job.paused = runs_paused(n, ev->run->job);
-        event.job.rates = runs_rates_of(n, ev->run->job);
-        event.job.limited = runs_quota_limits(n, ev->run->job);
+        event.job.limits = runs_limits_of(n, ev->run->job, ev->run, &limits);
     }
     if (ev->type == JOB_EV_ENDED && ev->result->reason == RUN_REASON_OOM) {
         struct run run;
@@ -272,7 +274,7 @@ static void settle(void *arg)
         r->capacity_freed = false;
         runs_step_job(n, &capacity);
     }
-    if (r->drained && r->on_drained != NULL && executor_is_drained(n)) {
+    if (r->drained && r->on_drained != NULL && executor_is_drained(n) && runs_lease_may_stop(n)) {
         TAKE(r->on_drained)(r->drained_arg);
     }
 }

@@ -40,14 +40,7 @@ static void enqueue(struct request *r)
     if (map_add(&n->runs->requests.submits, ulid_key(&r->id), r) != 0) {
         base_out_of_memory("a submit");
     }
-    const uint32_t limit = run_is_batch(&r->run) ? 0 : r->run.policy.concurrency;
-    char job[RUN_JOB_CAP];
-    (void)str_copy(job, sizeof job, str_of(r->run.job));
-    bool first = limit != 0 && job[0] != '\0' && !job_core_has_job(queue_of(n), job);
     runs_step_job(n, &ev); /* r may be gone */
-    if (first) {
-        runs_share_first(n, job);
-    }
 }
 
 struct payload_job {

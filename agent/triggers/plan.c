@@ -21,9 +21,8 @@ struct entry {
     int64_t planned_us;               /* the next one; INT64_MAX: none */
     uint64_t count;                   /* firings so far */
     uint64_t missed;
-    uint32_t active; /* unfinished runs that this node fired */
-    uint16_t tries;  /* at the planned one, in vain */
-    bool asked;      /* FIRE without its answer */
+    uint16_t tries; /* at the planned one, in vain */
+    bool asked;     /* FIRE without its answer */
 };
 
 struct plan_job {
@@ -322,12 +321,7 @@ static void consider(struct trigger_plan *p, struct entry *e, int64_t now,
     if (too_late(e, e->planned_us, now) && !catch_up(p, e, now, fx)) {
         return;
     }
-    if (e->active != 0 && e->s->overlap == TRIGGER_OVERLAP_FORBID) {
-        give_up(p, e, e->planned_us, 1, TRIGGER_PLAN_OVERLAP, fx);
-        return;
-    }
-    struct trigger_plan_effect *f = effect(fx, e, TRIGGER_PLAN_FX_FIRE);
-    f->replace = e->active != 0 && e->s->overlap == TRIGGER_OVERLAP_REPLACE;
+    (void)effect(fx, e, TRIGGER_PLAN_FX_FIRE);
     e->asked = true;
     look_at(p, e, add_us(now, TRIGGER_PLAN_RECHECK_MS));
 }
@@ -362,7 +356,6 @@ static struct entry *find(const struct trigger_plan *p, struct str job, struct s
 static void fired(struct trigger_plan *p, struct entry *e, const struct trigger_plan_event *ev,
                   struct trigger_plan_effects *fx)
 {
-    e->active += ev->status == 0 && ev->unfinished;
     if (!e->asked || e->planned_us != ev->planned_us) {
         return; /* another revision, or another node, was there meanwhile */
     }
@@ -372,6 +365,8 @@ static void fired(struct trigger_plan *p, struct entry *e, const struct trigger_
         e->last_us = e->planned_us;
         (void)effect(fx, e, TRIGGER_PLAN_FX_RECORD);
         plan_next(p, e);
+    } else if (ev->status == -EBUSY) {
+        give_up(p, e, e->planned_us, 1, TRIGGER_PLAN_OVERLAP, fx);
     } else if (too_late(e, e->planned_us, ev->now_us)) {
         give_up(p, e, e->planned_us, 1, TRIGGER_PLAN_FAILED, fx);
     } else {
@@ -419,7 +414,6 @@ static void entry_inherit(struct entry *e, const struct entry *old)
 {
     e->count = old->count;
     e->missed = old->missed;
-    e->active = old->active;
     if (old->last_us > e->last_us) {
         e->last_us = old->last_us;
     }
@@ -511,8 +505,7 @@ int trigger_plan_step(struct trigger_plan *p, const struct trigger_plan_event *e
     struct entry *e = NULL;
 
     fx->n = 0;
-    if (ev->type == TRIGGER_PLAN_LAST || ev->type == TRIGGER_PLAN_FIRED ||
-        ev->type == TRIGGER_PLAN_RUNS || ev->type == TRIGGER_PLAN_ENDED) {
+    if (ev->type == TRIGGER_PLAN_LAST || ev->type == TRIGGER_PLAN_FIRED) {
         e = find(p, ev->job, ev->schedule);
         if (e == NULL) {
             return 0;
@@ -526,12 +519,6 @@ int trigger_plan_step(struct trigger_plan *p, const struct trigger_plan_event *e
         return 0;
     case TRIGGER_PLAN_FIRED:
         fired(p, e, ev, fx);
-        return 0;
-    case TRIGGER_PLAN_RUNS:
-        e->active++;
-        return 0;
-    case TRIGGER_PLAN_ENDED:
-        e->active -= e->active != 0 ? 1 : 0;
         return 0;
     case TRIGGER_PLAN_MEMBERS:
         return members_set(p, ev);

@@ -54,8 +54,6 @@ enum trigger_plan_event_type {
     TRIGGER_PLAN_JOB,     /* job, set, zones, anchor_us: replaces what the job had */
     TRIGGER_PLAN_LAST,    /* job, schedule, planned_us, count, missed: fired, said by anybody */
     TRIGGER_PLAN_FIRED,   /* job, schedule, planned_us, status: the answer to FIRE */
-    TRIGGER_PLAN_RUNS,    /* job, schedule: there is an unfinished run of it, of an earlier life */
-    TRIGGER_PLAN_ENDED,   /* job, schedule: an unfinished run of it has ended */
     TRIGGER_PLAN_MEMBERS, /* members: the ids of all live ones, ours among them */
     TRIGGER_PLAN_TICK,
 };
@@ -73,15 +71,13 @@ struct trigger_plan_event {
     int64_t planned_us;
     uint64_t count;
     uint64_t missed;
-    int status;      /* FIRED: 0 or -Exxx */
-    bool unfinished; /* FIRED: its run has not ended: ENDED comes when it has */
+    int status; /* FIRED: 0; -EBUSY: not made because of `overlap`; else it is tried again */
     const uint32_t *members;
     size_t members_len;
 };
 
 enum trigger_plan_effect_type {
-    TRIGGER_PLAN_FX_FIRE,   /* submit a run for (job, schedule, planned_us); replace: cancel the
-                               unfinished ones of this schedule first */
+    TRIGGER_PLAN_FX_FIRE,   /* submit a run for (job, schedule, planned_us) */
     TRIGGER_PLAN_FX_RECORD, /* tell all: (job, schedule) has planned_us, count, missed */
     TRIGGER_PLAN_FX_MISSED, /* missed more firings were not made, for `reason` */
 };
@@ -100,7 +96,6 @@ struct trigger_plan_effect {
     uint64_t count;
     uint64_t missed;
     unsigned tries; /* FIRE: that have failed before this one */
-    bool replace;
 };
 
 struct trigger_plan_effects {

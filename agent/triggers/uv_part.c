@@ -101,6 +101,12 @@ static void close_all(struct node *n, void (*done)(struct node *n))
     done(n);
 }
 
+static void on_adopted(struct node *n, const struct run *run)
+{
+    triggers_recovered(n, run);
+    triggers_deliveries_adopted(n, run);
+}
+
 const struct node_part triggers_part = {
     .start = start,
     .ready = triggers_load,
@@ -111,7 +117,7 @@ const struct node_part triggers_part = {
     .run_recovered = triggers_recovered,
     .run_ended = triggers_ended,
     .run_let_go = triggers_let_go,
-    .adopted = triggers_deliveries_adopted,
+    .adopted = on_adopted,
     .next_firing = triggers_next_firing,
     .close = close_all,
     .release = triggers_free,

@@ -15,7 +15,6 @@
 
 enum {
     SCHEDULES_MAX = 1000000,
-    ACTIVE_MAX = 65536, /* unfinished runs of schedules that are known as such */
     ROW_KEY_CAP = RUN_JOB_CAP + TRIGGER_NAME_MAX + 2,
     ZONES_MS = 3600 * 1000,  /* so often the host's time zones are looked at */
     LOOK_MAX_MS = 10 * 1000, /* the clock may be set: looked at so often at least */
@@ -29,7 +28,7 @@ struct active {
     struct list link;
     struct ulid id; /* the map's key */
     char job[RUN_JOB_CAP];
-    char schedule[TRIGGER_NAME_MAX + 1]; /* "": of an earlier life, and not found yet */
+    char schedule[TRIGGER_NAME_MAX + 1]; /* "": not found yet */
 };
 
 struct triggers_schedules {
@@ -215,120 +214,106 @@ static void active_drop(struct triggers_schedules *t, struct active *a)
     mem_free(a);
 }
 
-/* Remembers an unfinished run of a schedule, so that the plan hears of its end. False: it has
- * ended, another node owns it, or there is no room; `overlap` then does not see it. */
-static bool active_add(struct triggers_schedules *t, const struct run *run, const char *job,
-                       const char *schedule)
+/* Which schedule has fired this run? The one whose firing has its hash. */
+static void active_find(struct node *n, struct active *a, const struct trigger_set *set)
 {
-    struct active *a;
+    struct run run;
 
-    if (run_is_ended(run) || !runs_is_mine(t->node, run->id) ||
-        map_get(&t->active, ulid_key(&run->id)) != NULL) {
-        return false;
+    if (a->schedule[0] != '\0' || !job_core_run(runs_queue(n), a->id, &run)) {
+        return;
     }
-    a = mem_zalloc(sizeof *a);
-    if (a == NULL) {
-        return false;
+    for (size_t i = 0; i < set->schedules_len; i++) {
+        const struct str name = str_of(set->schedules[i].common.name);
+        char key[TRIGGER_FIRING_KEY_CAP];
+        uint8_t hash[32];
+        triggers_hash(str_of(trigger_firing_key(str_of(a->job), name, run.scheduled_us, key)),
+                      hash);
+        if (memcmp(hash, run.request_hash, sizeof hash) == 0) {
+            (void)str_copy(a->schedule, sizeof a->schedule, name);
+        }
     }
-    a->id = run->id;
-    (void)str_copy(a->job, sizeof a->job, str_of(job));
-    (void)str_copy(a->schedule, sizeof a->schedule, str_of(schedule));
-    list_init(&a->link);
-    if (map_add(&t->active, ulid_key(&a->id), a) != 0) {
-        mem_free(a);
-        return false;
+}
+
+static enum trigger_overlap overlap_of(const struct trigger_set *set, const char *schedule)
+{
+    for (size_t i = 0; set != NULL && i < set->schedules_len; i++) {
+        if (strcmp(set->schedules[i].common.name, schedule) == 0) {
+            return set->schedules[i].overlap;
+        }
     }
-    list_push_back(&t->actives, &a->link);
-    return true;
+    return TRIGGER_OVERLAP_ALLOW;
+}
+
+/* Lets the job's coordinator know of the run, if its schedule has an `overlap`. */
+static void active_tell(struct node *n, struct active *a, const struct trigger_set *set)
+{
+    if (set != NULL) {
+        active_find(n, a, set);
+    }
+    if (overlap_of(set, a->schedule) != TRIGGER_OVERLAP_ALLOW) {
+        runs_overlap_hold(n, a->id, a->job, a->schedule);
+    }
 }
 
 void triggers_recovered(struct node *n, const struct run *run)
 {
-    if (run->trigger == RUN_TRIGGER_SCHEDULE) {
-        (void)active_add(own(n), run, run->job, "");
-    }
-}
+    struct triggers_schedules *t = own(n);
 
-/* Which schedule has fired this run, in an earlier life? The one whose firing has its hash. */
-static void active_find(struct triggers_schedules *t, struct active *a)
-{
-    const struct trigger_entry *x = triggers_entry(t->node, str_of(a->job));
-    struct trigger_plan_event ev = { .type = TRIGGER_PLAN_RUNS, .job = str_of(a->job) };
-    struct run run;
-
-    if (x == NULL || !job_core_run(runs_queue(t->node), a->id, &run)) {
+    if (run->trigger != RUN_TRIGGER_SCHEDULE || run_is_ended(run) || !runs_is_mine(n, run->id) ||
+        map_get(&t->active, ulid_key(&run->id)) != NULL) {
         return;
     }
-    for (size_t i = 0; i < x->set->schedules_len; i++) {
-        char key[TRIGGER_FIRING_KEY_CAP];
-        uint8_t hash[32];
-        ev.schedule = str_of(x->set->schedules[i].common.name);
-        triggers_hash(str_of(trigger_firing_key(ev.job, ev.schedule, run.scheduled_us, key)), hash);
-        if (memcmp(hash, run.request_hash, sizeof hash) == 0) {
-            (void)str_copy(a->schedule, sizeof a->schedule, ev.schedule);
-            (void)step(t, &ev);
-            return;
-        }
-    }
+    struct active *a = base_new(sizeof *a, "a run of a schedule");
+    a->id = run->id;
+    (void)str_copy(a->job, sizeof a->job, str_of(run->job));
+    base_asked(map_add(&t->active, ulid_key(&a->id), a));
+    list_push_back(&t->actives, &a->link);
+    active_tell(n, a, triggers_find(n, str_of(a->job)));
 }
 
-static void on_fired(void *arg, const struct answer_error *error, const struct run *run,
-                     bool replayed)
+static void fired(struct firing *f, int status)
 {
-    struct firing *f = arg;
-    struct triggers_schedules *t = f->owner;
     struct trigger_plan_event ev = { .type = TRIGGER_PLAN_FIRED,
                                      .job = str_of(f->job),
                                      .schedule = str_of(f->schedule),
-                                     .planned_us = f->planned_us };
+                                     .planned_us = f->planned_us,
+                                     .status = status };
 
-    if (error == NULL) {
-        ev.unfinished = active_add(t, run, f->job, f->schedule);
-    } else {
-        ev.status = -EAGAIN;
-        if (f->tries % TRIGGER_PLAN_SLOW_TRIES == 0) {
-            log_warn("schedule '%s' of job '%s' could not be fired: %s; trying again", f->schedule,
-                     f->job, error->detail);
-        }
-    }
     if (!scope_ended(scope_of(f))) {
-        triggers_refused_note(t->node, f->job, f->schedule, f->tries, error);
-        (void)step(t, &ev);
+        (void)step(f->owner, &ev);
     }
     (void)scope_end(scope_of(f));
 }
 
-static void cancelled(void *arg, const struct answer_error *error, const struct run *run,
-                      bool replayed)
+static void on_submitted(void *arg, const struct answer_error *error, const struct run *run,
+                         bool replayed)
 {
-}
+    struct firing *f = arg;
 
-/* overlap "replace": what runs of this schedule is ended. */
-static void replace(struct triggers_schedules *t, struct str job, struct str schedule)
-{
-    LIST_EACH_SAFE (l, &t->actives) {
-        struct active *a = LIST_ITEM(l, struct active, link);
-        if (str_eqs(job, a->job) && str_eqs(schedule, a->schedule)) {
-            runs_cancel(t->node, a->id, cancelled, t);
-        }
+    if (error == NULL) {
+        triggers_recovered(f->owner->node, run);
+    } else if (f->tries % TRIGGER_PLAN_SLOW_TRIES == 0) {
+        log_warn("schedule '%s' of job '%s' could not be fired: %s; trying again", f->schedule,
+                 f->job, error->detail);
     }
+    if (!scope_ended(scope_of(f))) {
+        triggers_refused_note(f->owner->node, f->job, f->schedule, f->tries, error);
+    }
+    fired(f, error == NULL ? 0 : -EAGAIN);
 }
 
-static void fire(struct triggers_schedules *t, const struct trigger_plan_effect *fx)
+static void submit(void *arg, int status)
 {
     char key[TRIGGER_FIRING_KEY_CAP];
-    struct firing *f = base_open(&t->node->scope, sizeof *f, NULL);
+    struct firing *f = arg;
+    struct node *n = f->owner->node;
 
-    f->owner = t;
-    f->planned_us = fx->planned_us;
-    f->tries = fx->tries;
-    (void)str_copy(f->job, sizeof f->job, str_of(fx->job));
-    (void)str_copy(f->schedule, sizeof f->schedule, str_of(fx->schedule));
-    if (fx->replace) {
-        replace(t, str_of(f->job), str_of(f->schedule));
+    if (status != 0) {
+        fired(f, status);
+        return;
     }
-    const struct trigger *now = trigger_find(triggers_find(t->node, str_of(f->job)),
-                                             TRIGGER_SCHEDULES, str_of(f->schedule));
+    const struct trigger *now =
+        trigger_find(triggers_find(n, str_of(f->job)), TRIGGER_SCHEDULES, str_of(f->schedule));
     struct runs_submit_args s = {
         .job = str_of(f->job),
         .payload = now != NULL ? trigger_payload(now) : (struct str){ 0 },
@@ -340,7 +325,26 @@ static void fire(struct triggers_schedules *t, const struct trigger_plan_effect 
             str_of(trigger_firing_key(str_of(f->job), str_of(f->schedule), f->planned_us, key)),
     };
     triggers_hash(s.idempotency_key, s.request_hash);
-    runs_submit(t->node, &s, on_fired, f);
+    runs_submit(n, &s, on_submitted, f);
+}
+
+static void fire(struct triggers_schedules *t, const struct trigger_plan_effect *fx)
+{
+    struct firing *f = base_open(&t->node->scope, sizeof *f, NULL);
+    const enum trigger_overlap overlap =
+        overlap_of(triggers_find(t->node, str_of(fx->job)), fx->schedule);
+
+    f->owner = t;
+    f->planned_us = fx->planned_us;
+    f->tries = fx->tries;
+    (void)str_copy(f->job, sizeof f->job, str_of(fx->job));
+    (void)str_copy(f->schedule, sizeof f->schedule, str_of(fx->schedule));
+    if (overlap == TRIGGER_OVERLAP_ALLOW) {
+        submit(f, 0);
+    } else {
+        runs_overlap_ask(t->node, scope_of(f), f->job, f->schedule,
+                         overlap == TRIGGER_OVERLAP_REPLACE, submit, f);
+    }
 }
 
 static void carry_out(struct triggers_schedules *t, const struct trigger_plan_effects *fx)
@@ -368,17 +372,40 @@ static void carry_out(struct triggers_schedules *t, const struct trigger_plan_ef
     }
 }
 
-void triggers_let_go(struct node *n, struct ulid run)
+void triggers_schedule_over(struct node *n, struct ulid run, const struct run *end)
 {
     struct triggers_schedules *t = own(n);
     struct active *a = map_get(&t->active, ulid_key(&run));
 
     if (a != NULL && !n->closing) {
-        struct trigger_plan_event ev = { .type = TRIGGER_PLAN_ENDED,
-                                         .job = str_of(a->job),
-                                         .schedule = str_of(a->schedule) };
-        (void)step(t, &ev);
+        runs_overlap_release(n, run, end);
         active_drop(t, a);
+    }
+}
+
+void triggers_let_go(struct node *n, struct ulid run)
+{
+    triggers_schedule_over(n, run, NULL);
+}
+
+static void overlap_changed(struct node *n, const char *job, const struct trigger_set *set)
+{
+    bool forbids = false;
+    bool has_overlap = false;
+
+    for (size_t i = 0; set != NULL && i < set->schedules_len; i++) {
+        forbids = forbids || set->schedules[i].overlap == TRIGGER_OVERLAP_FORBID;
+        has_overlap = has_overlap || set->schedules[i].overlap != TRIGGER_OVERLAP_ALLOW;
+    }
+    runs_limits_forbid_overlap(n, job, forbids);
+    if (!has_overlap || !job_core_has_job(runs_queue(n), job)) {
+        return;
+    }
+    LIST_EACH (l, &own(n)->actives) {
+        struct active *a = LIST_ITEM(l, struct active, link);
+        if (strcmp(a->job, job) == 0) {
+            active_tell(n, a, set);
+        }
     }
 }
 
@@ -476,8 +503,10 @@ static void changed(struct node *n, const struct trigger_entry *before,
                     const struct trigger_entry *now, const int64_t *resumed_us)
 {
     if (now != NULL) {
+        overlap_changed(n, now->name, now->set);
         plan_job(own(n), now, resumed_us);
     } else {
+        overlap_changed(n, before->name, NULL);
         struct trigger_plan_event ev = { .type = TRIGGER_PLAN_JOB, .job = str_of(before->name) };
         (void)step(own(n), &ev);
     }
@@ -658,7 +687,7 @@ static int start(struct node *n, void *arg, struct err *e)
         return err_set(e, rc, "the plan of schedules");
     }
     t->node = n;
-    map_init(&t->active, ACTIVE_MAX, k0, k1);
+    map_init(&t->active, SIZE_MAX, k0, k1); /* the queue bounds them */
     list_init(&t->actives);
     scope_timer_start(&n->scope, &t->zones_timer, ZONES_MS, ZONES_MS, look_at_zones, n);
     return 0;
@@ -668,12 +697,6 @@ static void loaded(struct node *n)
 {
     struct triggers_schedules *t = own(n);
 
-    LIST_EACH (l, &t->actives) {
-        struct active *a = LIST_ITEM(l, struct active, link);
-        if (a->schedule[0] == '\0') {
-            active_find(t, a);
-        }
-    }
     look_later(t);
     if (trigger_plan_len(t->plan) != 0) {
         log_info("%zu schedules; time zones: %s", trigger_plan_len(t->plan),

@@ -217,9 +217,7 @@ void triggers_drop(struct node *n, struct str name)
 
 void triggers_ended(struct node *n, const struct run *run)
 {
-    if (!n->closing) {
-        triggers_let_go(n, run->id);
-    }
+    triggers_schedule_over(n, run->id, run);
 }
 
 static void on_pause_row(void *arg, const struct table_row_view *row,

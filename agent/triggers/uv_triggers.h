@@ -34,12 +34,14 @@ int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *
 /* A job's newest revision is in force; it is gone. */
 void triggers_job(struct node *n, const struct job *job);
 void triggers_drop(struct node *n, struct str name);
-/* An unfinished run of an earlier life; before triggers_load(). */
+/* This node owns this run from now on: it is of an earlier life, of another owner, or new. */
 void triggers_recovered(struct node *n, const struct run *run);
 /* A run has ended, durably. */
 void triggers_ended(struct node *n, const struct run *run);
 /* A run is another node's from now on: no schedule waits for its end here. */
 void triggers_let_go(struct node *n, struct ulid run);
+/* What both of these mean for the run's schedule. end: NULL when it is another node's. */
+void triggers_schedule_over(struct node *n, struct ulid run, const struct run *end);
 
 /* The compiled triggers of a job, until the next call of this header; NULL: it has none. */
 const struct trigger_set *triggers_find(const struct node *n, struct str job);

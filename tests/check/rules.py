@@ -5,7 +5,7 @@ import re
 import subprocess
 
 # Folder of agent/ -> the folders whose public headers it may include (its own and common/ always).
-CORES = ["gossip", "table", "hardware", "image", "routing", "jobs", "workers"]
+CORES = ["gossip", "table", "hardware", "image", "routing", "jobs", "lease", "workers"]
 MAY_SEE = {core: [] for core in CORES}
 MAY_SEE["telemetry"] = ["hardware"]
 MAY_SEE["sandbox"] = ["hardware", "telemetry"]
@@ -29,8 +29,7 @@ PREFIX["cluster"] = ["cluster_", "facts_", "member_", "peer_", "roster_", "row_"
 PREFIX["executor"] = ["executor_", "attempt_", "guest_", "guests_", "learn_", "report_", "room_",
                       "spec_", "stock_", "invocation_", "invoke_", "journal_", "lambda_", "dial_"]
 PREFIX["workers"] = ["worker_", "workers_"]
-PREFIX["runs"] = ["runs_", "history_", "progress_", "quota_", "rate_", "rates_", "request_",
-                  "share_"]
+PREFIX["runs"] = ["runs_", "history_", "progress_", "quota_", "request_"]
 PREFIX["triggers"] = ["trigger_", "triggers_", "callback_", "callbacks_"]
 PREFIX["node"] = ["node_", "jobs_part", "status_part"]
 # agent/main.c and the daemon beside it.

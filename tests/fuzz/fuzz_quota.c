@@ -1,4 +1,4 @@
-/* Quotas as operators write them, and claims as other nodes send them. */
+/* Quotas as operators write them. */
 #include <stdlib.h>
 #include <string.h>
 
@@ -10,8 +10,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     const struct str text = { (const char *)data, size };
     AUTO_BUF struct buf out = BUF_INIT(QUOTA_TEXT_MAX);
-    char prefix[RUN_JOB_CAP];
-    struct quota_claim claims[2];
     struct quota quotas[2];
     struct err e = { .code = 0 };
 
@@ -23,14 +21,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         }
     } else if (e.text[0] == '\0') {
         abort();
-    }
-    if (quota_claim_parse(text, prefix, &claims[0]) == 0) {
-        buf_reset(&out);
-        quota_claim_write(&out, prefix, &claims[0]);
-        if (quota_claim_parse(buf_str(&out), prefix, &claims[1]) != 0 ||
-            memcmp(&claims[0].held, &claims[1].held, sizeof claims[0].held) != 0) {
-            abort();
-        }
     }
     return 0;
 }

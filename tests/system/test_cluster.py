@@ -290,14 +290,14 @@ def test_a_jobs_concurrency_is_the_clusters(cluster):
                                      "concurrency": 1})
     first = faults.trigger(alpha, "single", b"first")
     await_state(alpha, first, ("running",))
-
-    def told():
-        """the others know that the place is taken"""
-        return all(any(r["key"] == "places" and r["owner"] == "alpha" and "[1," in str(r["value"])
-                       for r in node.http("GET", "/v1/table?type=runs&limit=1000").json()["rows"])
-                   for node in others)
-    wait_for(told)
     later = [(node, faults.trigger(node, "single", b"later")) for node in others * 2]
+    for node, run in later:
+        wait_until("it says why it waits",
+                   lambda n=node, r=run: n.run(r).get("waits_for") == "concurrency")
+    run = later[0][1]
+    assert b"the run waits for its job's concurrency of 1" in alpha.cli("explain", run).stdout
+    assert b"waits for       concurrency" in alpha.cli("inspect", run).stdout
+    assert alpha.cli("runs", "-j", "single").stdout.count(b"for concurrency") == 4
     faults.go_on(cluster)
     ended = alpha.wait_run(first)["ended_at"]
     for node, run in later:
@@ -318,33 +318,30 @@ def test_concurrency_holds_from_the_first_moment(cluster):
             assert one["ended_at"] <= after["started_at"], (one, after)
 
 
-def test_concurrency_holds_for_more_jobs_than_a_row_names(own_cluster):
-    """A node's row names 32 jobs. The first run outlasts what the nodes remember of questions."""
-    c = own_cluster()
+def test_concurrency_holds_beside_many_other_limited_jobs(cluster):
+    c = cluster
     for i in range(40):
         faults.put_job(c["alpha"], f"waits-{i}", shell("true", concurrency=1))
-    faults.put_job(c["alpha"], "single",
+    faults.put_job(c["alpha"], "beside",
                    shell(f'[ "$(cat)" != first ] || {PAUSE}; sleep 0.2', concurrency=1))
-    c.knows("single")
     later = urllib.parse.quote('{"delay":"1h"}')
-    for node in c:
-        for i in range(40):
-            r = node.http("POST", f"/v1/jobs/waits-{i}/runs?spec={later}", b"")
-            assert r.status == 202 and r.json()["state"] == "queued", r.body
-    runs = [(c["alpha"], faults.trigger(c["alpha"], "single", b"first"))]
+    delayed = [(node, node.http("POST", f"/v1/jobs/waits-{i}/runs?spec={later}", b"").json()["id"])
+               for node in c for i in range(40)]
+    runs = [(c["alpha"], faults.trigger(c["alpha"], "beside", b"first"))]
     await_state(*runs[0], ("running",))
-    time.sleep(5.5)
-    runs += [(node, faults.trigger(node, "single")) for node in list(c) * 2]
-    time.sleep(1)
+    runs += [(node, faults.trigger(node, "beside")) for node in list(c) * 2]
     faults.go_on(c)
     records = sorted((n.wait_run(r) for n, r in runs), key=lambda r: r["started_at"])
     assert [r["state"] for r in records] == ["succeeded"] * 7
     for one, after in zip(records, records[1:]):
         assert one["ended_at"] <= after["started_at"], (one, after)
+    for node, run in delayed:
+        assert node.run(run)["waits_for"] == "delay"
+        assert node.http("POST", f"/v1/runs/{run}/cancel").status in (200, 202)
 
 
 def test_concurrency_holds_when_rows_are_seconds_late(image_tar):
-    """The table may send so little that a node's row of places takes seconds to arrive."""
+    """The table may send so little that a node's rows take seconds to arrive."""
     slow = Cluster(table__bytes_per_s=2000)
     try:
         slow.ready(image_tar, NAMES)

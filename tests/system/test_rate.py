@@ -148,21 +148,7 @@ def test_rates_that_cannot_be(node_with_image):
     assert job["rate"] == "60/m"
 
 
-def keeper_of(cluster, job):
-    """The node that grants this job's starts: all others refuse to."""
-    def tells():
-        """one node grants the job's starts"""
-        found = []
-        for seq, want in ((1, 1), (2, 0)):  # and is told that none was used
-            ask = {"job": job, "key": "", "want": want, "open": 0, "boot": time.time_ns() // 1000,
-                   "seq": seq, "started": []}
-            for node in cluster:
-                r = node.http("POST", "/v1/peer/rate", ask, headers={"Agent-Node": "nobody"})
-                assert r.status in (200, 409), r.body
-                if r.status == 200 and want:
-                    found.append(node)
-        return found if len(found) == 1 else None
-    return wait_until(tells.__doc__, tells)[0]
+JOBS = [f"sync-{i}" for i in range(6)]  # every node coordinates one of them
 
 
 def all_starts(cluster, job):
@@ -202,7 +188,7 @@ def test_a_keys_rate_is_the_clusters(own_cluster):  # noqa: F811
     a, b, _ = c = own_cluster()
     put(a, "sync", "true", rate_per_key="1/h", profile_key="/who")
     known_everywhere(c, "sync")
-    keys = [f"k{i}" for i in range(6)]  # each has a keeper of its own
+    keys = [f"k{i}" for i in range(6)]
 
     def call(node, key):
         return submit(node, "sync", json.dumps({"who": key}).encode())
@@ -219,39 +205,37 @@ def test_a_keys_rate_is_the_clusters(own_cluster):  # noqa: F811
     assert len(all_starts(c, "sync")) == len(keys) + 1
 
 
-def test_the_keeper_dies_within_its_period(own_cluster):  # noqa: F811
+def test_the_coordinator_dies_within_its_period(own_cluster):  # noqa: F811
     c = own_cluster()
-    put(c["alpha"], "sync", "true", rate="6/8s")
-    known_everywhere(c, "sync")
-    keeper = keeper_of(c, "sync")
-    others = [n for n in c if n is not keeper]
-    submit_at_all(c, "sync", 8)
-    wait_until("some have started", lambda: len(all_starts(c, "sync")) >= 6, 20, 0.1)
+    for job in JOBS:
+        put(c["alpha"], job, "true", rate="2/8s")
+        submit_at_all(c, job, 2)
+
+    def have_started(count):
+        return all(len(all_starts(c, job)) >= count for job in JOBS)
+    wait_until("some have started", lambda: have_started(2), 20, 0.1)
     time.sleep(0.5)
-    keeper.kill()
-    waits = wait_until("a run waits", lambda: [
-        r for n in others for r in runs_of(n, "sync") if r["state"] == "queued"])
-    assert waits
-    wait_until("others go on", lambda: len(all_starts(c, "sync")) >= 18, 60, 0.5)
-    keeper.start()
-    wait_until("all have started", lambda: len(all_starts(c, "sync")) >= 24, 60, 0.5)
-    assert most_within(all_starts(c, "sync"), 8) <= 6
+    c["gamma"].kill()
+    wait_until("others go on", lambda: have_started(4), 60, 0.5)
+    c["gamma"].start()
+    wait_until("all have started", lambda: have_started(6), 60, 0.5)
+    assert [most_within(all_starts(c, job), 8) for job in JOBS] == [2] * len(JOBS)
 
 
-def test_no_keeper_no_start(own_cluster):  # noqa: F811
-    c = own_cluster(gossip__profile="lan")
-    put(c["alpha"], "sync", "true", rate="1/s")
-    known_everywhere(c, "sync")
-    keeper = keeper_of(c, "sync")
-    other = next(n for n in c if n is not keeper)
-    run = [submit(other, "sync") for _ in range(5)][-1]
-    agent = keeper.agent_pid()
+def test_no_coordinator_no_start(own_cluster):  # noqa: F811
+    a, _, silent = own_cluster(gossip__profile="lan")
+    for job in JOBS:
+        put(a, job, "true", rate="1/s")
+    runs = [[submit(a, job) for _ in range(5)][-1] for job in JOBS]
+    agent = silent.agent_pid()
     os.kill(agent, signal.SIGSTOP)  # it is a member until the others give it up
     try:
-        detail = wait_until("it says why", lambda: (
-            d := other.http("GET", f"/v1/runs/{run}").json()["detail"]) and "answer" in d and d)
-        assert "which counts the starts, has not answered for" in detail
-        assert b"has not answered" in other.cli("explain", run).stdout
-        assert other.wait_run(run)["state"] == "succeeded"  # another one counts now
+        runs += [submit(a, job) for job in JOBS]
+        why = "node 'gamma', its job's coordinator, has not answered"
+        run = wait_until("a run says why", lambda: next(
+            (r for r in runs if why in (a.run(r)["detail"] or "")), None))
+        assert a.run(run)["waits_for"] == "coordinator"
+        assert b"has not answered" in a.cli("explain", run).stdout
+        assert a.wait_run(run)["state"] == "succeeded"  # a rate waits for no lease
     finally:
         os.kill(agent, signal.SIGCONT)

@@ -230,22 +230,6 @@ TEST(the_queue_has_a_cap)
 
 /* --- turns --- */
 
-/* Serves one run at a time and counts whose it was. */
-static void serve(struct bench *b, size_t starts, const char *const *jobs, size_t *counts, size_t n)
-{
-    for (size_t s = 0; s < starts; s++) {
-        struct job_effect place = must(b, JOB_FX_PLACE);
-        struct run r = get(b, place.id);
-        for (size_t i = 0; i < n; i++) {
-            counts[i] += strcmp(r.job, jobs[i]) == 0;
-        }
-        struct job_result no = { .reason = RUN_REASON_NO_MATCH, .exit_code = -1 };
-        struct job_event ev = on(&place, JOB_EV_REFUSED);
-        ev.result = &no;
-        step(b, ev);
-    }
-}
-
 TEST(jobs_share_by_priority)
 {
     static const char *const jobs[] = { "low", "high", "" };
@@ -300,54 +284,13 @@ TEST(inside_a_job_priority_then_age)
 
     for (size_t i = 0; i < 5; i++) {
         struct run r = run_of(b, "j", priorities[i]);
-        r.policy.concurrency = 1;
         ids[i] = submit(b, &r);
     }
     recovered(b);
     for (size_t i = 0; i < 5; i++) {
-        struct job_effect place = must(b, JOB_FX_PLACE);
-        assert_null(fx_of(b, JOB_FX_PLACE, 1)); /* one at a time */
-        assert_true(ulid_eq(place.id, ids[order[i]]));
-        size_t counts[1] = { 0 };
-        static const char *const jobs[] = { "j" };
-        serve(b, 1, jobs, counts, 1);
-        assert_int_equal(counts[0], 1);
+        const struct job_effect *place = fx_of(b, JOB_FX_PLACE, i);
+        assert_true(place != NULL && ulid_eq(place->id, ids[order[i]]));
     }
-    bench_free(b);
-}
-
-TEST(concurrency_is_kept_and_can_change)
-{
-    struct bench *b = bench_new(20);
-    struct job_effect places[2];
-    struct run r;
-
-    for (int i = 0; i < 5; i++) {
-        r = run_of(b, "j", 0);
-        r.policy.concurrency = 2;
-        (void)submit(b, &r);
-    }
-    recovered(b);
-    places[0] = must(b, JOB_FX_PLACE);
-    places[1] = *fx_of(b, JOB_FX_PLACE, 1);
-    assert_null(fx_of(b, JOB_FX_PLACE, 2));
-    start(b, places[0]);
-    start(b, places[1]);
-    tick(b, 5000);
-    assert_null(fx_of(b, JOB_FX_PLACE, 0));
-    end(b, places[0].id, 1, RUN_REASON_EXIT, 0);
-    (void)must(b, JOB_FX_PLACE); /* before the end is durable: the place is free */
-    assert_null(fx_of(b, JOB_FX_PLACE, 1));
-    step(b, (struct job_event){ .type = JOB_EV_JOB, .job = "j", .concurrency = 4 });
-    assert_non_null(fx_of(b, JOB_FX_PLACE, 1));
-    assert_null(fx_of(b, JOB_FX_PLACE, 2));
-    const void *pos = NULL;
-    struct job_job_counts n;
-    assert_true(job_core_each(b->c, &pos, &n));
-    assert_string_equal(n.job, "j");
-    assert_int_equal(n.active, 4);
-    assert_int_equal(n.concurrency, 4);
-    assert_false(job_core_each(b->c, &pos, &n));
     bench_free(b);
 }
 
@@ -782,7 +725,7 @@ TEST(the_way_in_survives_no_memory)
 }
 
 struct element {
-    struct job_pq_node node;
+    struct pq_node node;
     unsigned number;
 };
 
@@ -790,7 +733,7 @@ TEST(the_priority_queue_sorts)
 {
     enum { N = 2000 };
     struct element *el = test_calloc(N, sizeof *el);
-    struct job_pq q = { NULL };
+    struct pq q = { NULL };
     struct rng g;
     size_t in = 0;
 
@@ -798,13 +741,13 @@ TEST(the_priority_queue_sorts)
     for (unsigned i = 0; i < N; i++) {
         el[i].node.key = rng_below(&g, 100);
         el[i].node.tie = i;
-        job_pq_add(&q, &el[i].node);
+        pq_add(&q, &el[i].node);
         in++;
         if (rng_below(&g, 3) == 0) {
             struct element *out = &el[rng_below(&g, i + 1)];
             in -= out->node.in;
-            job_pq_remove(&q, &out->node);
-            job_pq_remove(&q, &out->node); /* harmless */
+            pq_remove(&q, &out->node);
+            pq_remove(&q, &out->node); /* harmless */
         }
     }
     uint64_t key = 0;
@@ -813,7 +756,7 @@ TEST(the_priority_queue_sorts)
         assert_true(q.root->key > key || (q.root->key == key && q.root->tie >= tie));
         key = q.root->key;
         tie = q.root->tie;
-        job_pq_remove(&q, q.root);
+        pq_remove(&q, q.root);
     }
     assert_int_equal(in, 0);
     test_free(el);

@@ -16,10 +16,7 @@ struct bench {
     uint64_t later_ms;
     bool elsewhere; /* what all runs wait for is another node's room */
     unsigned room;  /* so many it takes */
-    uint32_t concurrency;
-    uint32_t per_key;
-    const char *key; /* NULL: none */
-    bool paused;     /* the job of what is submitted */
+    bool paused;    /* the job of what is submitted */
 };
 
 static void step(struct bench *b, struct job_event ev)
@@ -64,9 +61,6 @@ static int submit(struct bench *b, const char *job)
     run_init(&r, id, 1700000000000000 + b->next_id);
     run_set_text(r.job, sizeof r.job, str_of(job));
     r.revision = job[0] != '\0';
-    r.policy.concurrency = b->concurrency;
-    r.policy.concurrency_per_key = b->per_key;
-    run_set_text(r.profile, sizeof r.profile, str_of(b->key != NULL ? b->key : ""));
     step(b,
          (struct job_event){ .type = JOB_EV_SUBMIT, .run = &r, .token = 1, .paused = b->paused });
     struct job_effect first = b->fx.v[0];
@@ -284,30 +278,6 @@ TEST(room_of_another_node_is_filled_at_once)
     }
 }
 
-/* What other nodes run of a job is not this node's to start. */
-TEST(a_share_of_the_jobs_places)
-{
-    const struct job_core_config cfg = { .max_queued = 100, .seed = 5, .k0 = 1, .k1 = 2 };
-    const uint32_t shares[][2] = { { 1, 1 }, { 3, 3 }, { 2, 3 }, { UINT32_MAX, 4 } };
-    struct bench b = { .room = 100, .concurrency = 4 };
-
-    assert_int_equal(job_core_new(&cfg, &b.c), 0);
-    step(&b, (struct job_event){ .type = JOB_EV_RECOVERED });
-    assert_int_equal(submit(&b, "j"), 0);
-    for (size_t i = 0; i < ARRAY_LEN(shares); i++) {
-        const void *pos = NULL;
-        struct job_job_counts now;
-        step(&b, (struct job_event){ .type = JOB_EV_SHARE, .job = "j", .share = shares[i][0] });
-        no_room(&b);
-        assert_int_equal(submit(&b, "j"), 0);
-        assert_int_equal(submit(&b, "j"), 0);
-        assert_true(job_core_each(b.c, &pos, &now));
-        assert_int_equal(now.active, shares[i][1]);
-        assert_true(now.wants);
-    }
-    job_core_free(b.c);
-}
-
 /* What waits stays, and what comes in joins it; a queue that begins anew knows it, too. */
 TEST(a_paused_queue)
 {
@@ -336,67 +306,5 @@ TEST(a_paused_queue)
     job_core_counts(b.c, &now);
     assert_int_equal(now.active, 4);
     assert_int_equal(now.queued, 0);
-    job_core_free(b.c);
-}
-
-/* How many of each key are at work, after this number has ended. */
-static void ends_of(struct bench *b, uint32_t number)
-{
-    const struct job_result result = { .reason = RUN_REASON_EXIT };
-    struct ulid id = { { 0 } };
-
-    id.b[14] = (uint8_t)(number >> 8);
-    id.b[15] = (uint8_t)number;
-    step(b, (struct job_event){ .type = JOB_EV_ENDED, .id = id, .attempt = 1, .result = &result });
-    no_room(b);
-}
-
-static unsigned at_work(const struct bench *b, const char *key)
-{
-    unsigned n = 0;
-
-    for (uint32_t i = 1; i <= b->next_id; i++) {
-        struct ulid id = { { 0 } };
-        struct run r;
-        id.b[14] = (uint8_t)(i >> 8);
-        id.b[15] = (uint8_t)i;
-        n += job_core_run(b->c, id, &r) && strcmp(r.profile, key) == 0 &&
-             (r.state == RUN_PREPARING || r.state == RUN_RUNNING);
-    }
-    return n;
-}
-
-/* Twelve runs of two keys and of none, two of a key at a time; then one after the other ends. */
-TEST(so_many_of_a_key)
-{
-    const struct job_core_config cfg = { .max_queued = 100, .seed = 5, .k0 = 1, .k1 = 2 };
-    static const char *const keys[] = { "a", "a", "a", "a", "a", "b", "b", "b", "b", "", "", "" };
-    struct bench b = { .room = 1000, .per_key = 2 };
-    struct job_counts counts;
-
-    assert_int_equal(job_core_new(&cfg, &b.c), 0);
-    step(&b, (struct job_event){ .type = JOB_EV_RECOVERED });
-    for (size_t i = 0; i < ARRAY_LEN(keys); i++) {
-        b.key = keys[i];
-        assert_int_equal(submit(&b, "j"), 0);
-    }
-    assert_int_equal(at_work(&b, "a"), 2);
-    assert_int_equal(at_work(&b, "b"), 2);
-    assert_int_equal(at_work(&b, ""), 3);
-    /* One that waits for its key is cancelled: nobody behind it is forgotten. */
-    struct ulid third = { { 0 } };
-    third.b[15] = 3;
-    step(&b, (struct job_event){ .type = JOB_EV_CANCEL, .id = third, .token = 1 });
-    ends_of(&b, 1);
-    assert_int_equal(at_work(&b, "a"), 2);
-    ends_of(&b, 2);
-    assert_int_equal(at_work(&b, "a"), 2); /* the fourth and the fifth */
-    ends_of(&b, 4);
-    assert_int_equal(at_work(&b, "a"), 1);
-    ends_of(&b, 6);
-    ends_of(&b, 7);
-    assert_int_equal(at_work(&b, "b"), 2);
-    job_core_counts(b.c, &counts);
-    assert_int_equal(counts.queued, 0);
     job_core_free(b.c);
 }

@@ -14,7 +14,7 @@
 #include "common/insist.h"
 #include "common/rng.h"
 #include "common/str.h"
-#include "tests/lib/cases.h"
+#include "tests/unit/paper_permits.h"
 
 enum { RUNS = 150, JOBS = 5, SLOTS = 4, PENDING = 4096, ATTEMPTS = 64 };
 
@@ -49,6 +49,7 @@ struct write {
 struct world {
     struct rng rng;
     struct job_core *c;
+    struct lease *lease;
     struct job_effects fx;
     uint64_t now_ms;
     int64_t now_us;
@@ -234,11 +235,30 @@ static void fx_ended(struct world *w, const struct job_effect *fx)
     w->ends++;
 }
 
+/* Returns JOB_LIMITED, ... */
+static unsigned limits_of(const struct run *r, struct lease_job *ret)
+{
+    *ret = (struct lease_job){ .exclusive = true };
+    if (r == NULL) {
+        return 0;
+    }
+    memcpy(ret->name, r->job, sizeof ret->name);
+    ret->limits[LEASE_PER_JOB].concurrency = r->policy.concurrency;
+    ret->limits[LEASE_PER_KEY].concurrency = r->policy.concurrency_per_key;
+    return (r->policy.concurrency != 0 ? JOB_LIMITED : 0U) |
+           (r->policy.concurrency_per_key != 0 ? JOB_LIMITED | JOB_LIMITED_BY_KEY : 0U);
+}
+
 static void carry_out(struct world *w)
 {
     for (size_t i = 0; i < w->fx.n; i++) {
         const struct job_effect *fx = &w->fx.v[i];
+        struct lease_job job;
         switch (fx->type) {
+        case JOB_FX_PERMIT:
+            (void)limits_of(fx->run, &job);
+            permits_take(w->lease, fx, &job);
+            break;
         case JOB_FX_STORE:
             fx_store(w, fx);
             break;
@@ -302,15 +322,21 @@ static void check(struct world *w)
 
 static void feed(struct world *w, struct job_event *ev)
 {
+    struct job_event next = { .type = JOB_EV_TICK };
+    struct lease_job job;
+
     ev->now_ms = w->now_ms;
     ev->now_us = w->now_us;
+    ev->limits = limits_of(ev->run, &job);
     job_step(w->c, ev, &w->fx);
     w->steps++;
     carry_out(w);
     check(w);
-    while (job_deadline_ms(w->c) == 0) {
-        struct job_event tick = { .type = JOB_EV_TICK, .now_ms = w->now_ms, .now_us = w->now_us };
-        job_step(w->c, &tick, &w->fx);
+    while (job_deadline_ms(w->c) == 0 || permits_next(w->lease, w->now_ms, &next)) {
+        next.now_ms = w->now_ms;
+        next.now_us = w->now_us;
+        job_step(w->c, &next, &w->fx);
+        next = (struct job_event){ .type = JOB_EV_TICK };
         carry_out(w);
         check(w);
     }
@@ -453,7 +479,9 @@ static void new_core(struct world *w)
     struct job_core_config cfg = { .max_queued = 100, .seed = rng_u64(&w->rng), .k0 = 1, .k1 = 2 };
 
     w->c = job_core_free(w->c);
+    w->lease = lease_free(w->lease);
     assert_int_equal(job_core_new(&cfg, &w->c), 0);
+    w->lease = permits_new(w->now_ms);
 }
 
 static void adopt(struct world *w, struct item *it)
@@ -497,7 +525,10 @@ static void do_crash(struct world *w, bool power)
         }
         if (it->stored && !run_is_ended(&it->durable)) {
             struct run r = it->durable;
-            struct job_event ev = { .type = JOB_EV_RECOVER, .run = &r };
+            struct lease_job job;
+            struct job_event ev = { .type = JOB_EV_RECOVER,
+                                    .run = &r,
+                                    .limits = limits_of(&r, &job) };
             if (it->told != 0) {
                 it->told = 0; /* a retry was on its way */
                 it->cancel_acked = false;
@@ -601,6 +632,7 @@ static void play(uint64_t seed)
             (unsigned long long)w->steps);
     }
     job_core_free(w->c);
+    w->lease = lease_free(w->lease);
     test_free(w->pending);
     test_free(w->writes);
     test_free(w);

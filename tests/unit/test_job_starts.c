@@ -1,4 +1,6 @@
 /* When runs of a job have started, as its rate has to know after a restart. */
+#include <stdio.h>
+
 #include "tests/lib/cases.h"
 #include "tests/unit/paper_store.h"
 
@@ -25,8 +27,10 @@ static void on_starts(void *arg, int status, const struct job_start *v, size_t n
 static struct starts since(struct fixture *f, const char *job, int64_t after_us)
 {
     struct starts s = { .f = f };
+    char jobs[64];
 
-    assert_int_equal(job_store_starts(f->s, NULL, str_of(job), T0 + after_us, on_starts, &s), 0);
+    (void)snprintf(jobs, sizeof jobs, " %s ", job);
+    assert_int_equal(job_store_starts(f->s, NULL, str_of(jobs), T0 + after_us, on_starts, &s), 0);
     await(f, 1);
     assert_int_equal(f->status, 0);
     return s;
@@ -68,6 +72,8 @@ TEST(every_attempt_that_started_counts)
     assert_int_equal(since(f, "j", 0).sum_us, 4200);
     assert_int_equal(since(f, "j", 1001).n, 1);
     assert_int_equal(since(f, "k", 0).n, 1);
+    assert_int_equal(since(f, "j k", 0).n, 4);
+    assert_int_equal(since(f, "jk", 0).n, 0);
     assert_int_equal(since(f, "none", 0).n, 0);
     unmake(f);
 }

@@ -76,8 +76,7 @@ static void tell(struct trigger_plan *p, enum trigger_plan_event_type type, int6
                                      .job = STR("report"),
                                      .schedule = STR("0"),
                                      .planned_us = planned,
-                                     .status = status,
-                                     .unfinished = true };
+                                     .status = status };
 
     assert_int_equal(trigger_plan_step(p, &ev, &fx), 0);
 }
@@ -233,68 +232,17 @@ TEST(a_long_outage_is_no_storm)
     trigger_plan_free(p);
 }
 
-TEST(overlap_forbid_and_replace)
+TEST(a_firing_that_would_overlap_is_missed_and_not_tried_again)
 {
     struct trigger_plan *p = plan_new(1);
 
     assert_int_equal(job(p, "{\"cron\":\"* * * * *\",\"overlap\":\"forbid\"}", T0), 0);
     tick(p, T0 + 60 * S);
-    tell(p, TRIGGER_PLAN_FIRED, T0 + 60 * S, T0 + 60 * S, 0);
-    tick(p, T0 + 120 * S);
+    tell(p, TRIGGER_PLAN_FIRED, T0 + 60 * S, T0 + 60 * S, -EBUSY);
     assert_int_equal(fx.n, 2);
     assert_int_equal(fx.v[0].reason, TRIGGER_PLAN_OVERLAP);
-    tell(p, TRIGGER_PLAN_ENDED, T0 + 121 * S, 0, 0);
-    tick(p, T0 + 180 * S);
-    assert_int_equal(fx.v[0].type, TRIGGER_PLAN_FX_FIRE);
-    assert_false(fx.v[0].replace);
-    tell(p, TRIGGER_PLAN_FIRED, T0 + 180 * S, T0 + 180 * S, 0);
-    /* A new revision: what runs is not forgotten. */
-    assert_int_equal(job(p, "{\"cron\":\"* * * * *\",\"overlap\":\"replace\"}", T0 + 200 * S), 0);
-    tick(p, T0 + 240 * S);
-    assert_int_equal(fx.n, 1);
-    assert_true(fx.v[0].replace);
-    trigger_plan_free(p);
-}
-
-/* The new revision does not plan that time any more, but its run is there. */
-TEST(a_job_applied_while_it_fires)
-{
-    struct trigger_plan *p = plan_new(1);
-
-    assert_int_equal(job(p, "{\"cron\":\"* * * * *\",\"overlap\":\"forbid\"}", T0), 0);
-    tick(p, T0 + 60 * S);
-    assert_int_equal(job(p, "{\"cron\":\"* * * * *\",\"overlap\":\"forbid\"}", T0 + 61 * S), 0);
-    tell(p, TRIGGER_PLAN_FIRED, T0 + 62 * S, T0 + 60 * S, 0);
+    assert_int_equal(trigger_plan_deadline_us(p), T0 + 120 * S);
     tick(p, T0 + 120 * S);
-    assert_int_equal(fx.n, 2);
-    assert_int_equal(fx.v[0].reason, TRIGGER_PLAN_OVERLAP);
-    trigger_plan_free(p);
-}
-
-/* Tried again after a restart, a firing may find its run over: no end of it will be told. */
-TEST(a_run_that_is_over_holds_nothing_up)
-{
-    struct trigger_plan *p = plan_new(1);
-    struct trigger_plan_event ev = { .type = TRIGGER_PLAN_FIRED,
-                                     .now_us = T0 + 60 * S,
-                                     .job = STR("report"),
-                                     .schedule = STR("0"),
-                                     .planned_us = T0 + 60 * S };
-
-    assert_int_equal(job(p, "{\"cron\":\"* * * * *\",\"overlap\":\"forbid\"}", T0), 0);
-    tick(p, T0 + 60 * S);
-    assert_int_equal(trigger_plan_step(p, &ev, &fx), 0);
-    tick(p, T0 + 120 * S);
-    assert_int_equal(fx.n, 1);
-    assert_int_equal(fx.v[0].type, TRIGGER_PLAN_FX_FIRE);
-    tell(p, TRIGGER_PLAN_FIRED, T0 + 120 * S, T0 + 120 * S, 0);
-    /* One of an earlier life does, until its end. */
-    tell(p, TRIGGER_PLAN_ENDED, T0 + 121 * S, 0, 0);
-    tell(p, TRIGGER_PLAN_RUNS, T0 + 122 * S, 0, 0);
-    tick(p, T0 + 180 * S);
-    assert_int_equal(fx.v[0].reason, TRIGGER_PLAN_OVERLAP);
-    tell(p, TRIGGER_PLAN_ENDED, T0 + 181 * S, 0, 0);
-    tick(p, T0 + 240 * S);
     assert_int_equal(fx.v[0].type, TRIGGER_PLAN_FX_FIRE);
     trigger_plan_free(p);
 }

@@ -1,18 +1,22 @@
-#include "agent/jobs/job_core_internal.h"
+#include "common/pq.h"
 
-static bool before(const struct job_pq_node *a, const struct job_pq_node *b)
+#include <stddef.h>
+
+#include "common/insist.h"
+
+bool pq_is_before(const struct pq_node *a, const struct pq_node *b)
 {
     return a->key != b->key ? a->key < b->key : a->tie < b->tie;
 }
 
 /* Both are roots without siblings; either may be NULL. */
-static struct job_pq_node *meld(struct job_pq_node *a, struct job_pq_node *b)
+static struct pq_node *meld(struct pq_node *a, struct pq_node *b)
 {
     if (a == NULL || b == NULL) {
         return a != NULL ? a : b;
     }
-    if (before(b, a)) {
-        struct job_pq_node *t = a;
+    if (pq_is_before(b, a)) {
+        struct pq_node *t = a;
         a = b;
         b = t;
     }
@@ -26,14 +30,14 @@ static struct job_pq_node *meld(struct job_pq_node *a, struct job_pq_node *b)
 }
 
 /* The children of a removed node, joined in pairs from the left, then from the right. */
-static struct job_pq_node *meld_children(struct job_pq_node *first)
+static struct pq_node *meld_children(struct pq_node *first)
 {
-    struct job_pq_node *pairs = NULL; /* linked by next, the last pair first */
-    struct job_pq_node *root = NULL;
+    struct pq_node *pairs = NULL; /* linked by next, the last pair first */
+    struct pq_node *root = NULL;
 
     while (first != NULL) {
-        struct job_pq_node *a = first;
-        struct job_pq_node *b = a->next;
+        struct pq_node *a = first;
+        struct pq_node *b = a->next;
         first = b != NULL ? b->next : NULL;
         a->next = a->prev = NULL;
         if (b != NULL) {
@@ -44,7 +48,7 @@ static struct job_pq_node *meld_children(struct job_pq_node *first)
         pairs = a;
     }
     while (pairs != NULL) {
-        struct job_pq_node *a = pairs;
+        struct pq_node *a = pairs;
         pairs = a->next;
         a->next = NULL;
         root = meld(root, a);
@@ -52,7 +56,7 @@ static struct job_pq_node *meld_children(struct job_pq_node *first)
     return root;
 }
 
-void job_pq_add(struct job_pq *q, struct job_pq_node *n)
+void pq_add(struct pq *q, struct pq_node *n)
 {
     REQUIRE(!n->in);
     n->child = n->next = n->prev = NULL;
@@ -60,12 +64,12 @@ void job_pq_add(struct job_pq *q, struct job_pq_node *n)
     q->root = meld(q->root, n);
 }
 
-void job_pq_remove(struct job_pq *q, struct job_pq_node *n)
+void pq_remove(struct pq *q, struct pq_node *n)
 {
     if (!n->in) {
         return;
     }
-    struct job_pq_node *below = meld_children(n->child);
+    struct pq_node *below = meld_children(n->child);
     if (n == q->root) {
         q->root = below;
     } else {
@@ -81,4 +85,10 @@ void job_pq_remove(struct job_pq *q, struct job_pq_node *n)
     }
     n->child = n->next = n->prev = NULL;
     n->in = false;
+}
+
+void pq_move_all(struct pq *to, struct pq *from)
+{
+    to->root = meld(to->root, from->root);
+    from->root = NULL;
 }

@@ -1,0 +1,363 @@
+/*
+ * The coordinator's book. Each reported ticket is an entry; the entries of one attempt make a
+ * permit; a permit counts in the counters of its run, key, job and quota.
+ */
+#include <errno.h>
+#include <string.h>
+
+#include "agent/lease/lease_internal.h"
+#include "common/insist.h"
+#include "common/mem.h"
+
+/* ---- counters ---- */
+
+/* A new reference. NULL: no memory. */
+static struct lease_counter *counter_get(struct lease *l, char kind, struct str a, struct str b)
+{
+    char name[2 + 2 * LEASE_NAME_CAP] = { kind, (char)a.n };
+    const size_t len = 2 + a.n + b.n;
+
+    memcpy(name + 2, a.p, a.n);
+    memcpy(name + 2 + a.n, b.p, b.n);
+    struct lease_counter *c = map_get(&l->counters, (struct str){ name, len });
+    if (c == NULL && (c = mem_zalloc(sizeof *c + len)) != NULL) {
+        c->name = (struct str){ memcpy(c + 1, name, len), len };
+        c->timer.tie = ++l->serial;
+        list_init(&c->permits);
+        if (map_add(&l->counters, c->name, c) != 0) {
+            c = mem_free(c);
+        }
+    }
+    if (c != NULL) {
+        c->refs++;
+    }
+    return c;
+}
+
+void lease_counter_unref(struct lease *l, struct lease_counter *c)
+{
+    if (c != NULL && --c->refs == 0 && c->name.n != 0) {
+        pq_remove(&l->wakeups, &c->timer);
+        (void)map_remove(&l->counters, c->name);
+        mem_free(c);
+    }
+}
+
+/* The counters that a line names, as new references. */
+static int counters_of(struct lease *l, const struct lease_line *line,
+                       struct lease_counter *ret[LEASE_COUNTERS])
+{
+    const struct str job = str_of(line->job.name);
+    const struct str none = STR("");
+    const bool is_attempt = line->id.attempt != 0;
+    const struct {
+        bool has;
+        char kind;
+        struct str a, b;
+    } names[LEASE_COUNTERS] = {
+        [LEASE_PER_KEY] = { line->key[0] != '\0', is_attempt ? 'k' : 's', job, str_of(line->key) },
+        [LEASE_PER_JOB] = { is_attempt, 'j', job, none },
+        [LEASE_BY_QUOTA] = { is_attempt && line->job.quota_prefix[0] != '\0', 'q',
+                             str_of(line->job.quota_prefix), none },
+        [LEASE_BY_RUN] = { is_attempt && line->job.exclusive, 'r', ulid_key(&line->id.run), none },
+    };
+
+    for (size_t i = 0; i < LEASE_COUNTERS; i++) {
+        ret[i] = names[i].has ? counter_get(l, names[i].kind, names[i].a, names[i].b) : NULL;
+        if (names[i].has && ret[i] == NULL) {
+            while (i-- > 0) {
+                lease_counter_unref(l, ret[i]);
+            }
+            return -ENOMEM;
+        }
+    }
+    return 0;
+}
+
+/* ---- permits ---- */
+
+static uint64_t greater(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
+static void uncount(struct lease *l, struct lease_permit *p)
+{
+    for (size_t i = 0; i < LEASE_COUNTERS; i++) {
+        struct lease_counter *c = p->counters[i];
+        if (c == NULL) {
+            continue;
+        }
+        c->held.runs -= p->held.runs;
+        c->held.memory_bytes -= p->held.memory_bytes;
+        c->held.disk_bytes -= p->held.disk_bytes;
+        c->unstarted -= p->unstarted;
+        if (i < LEASE_SCOPES && p->starts[i].in) {
+            pq_remove(&c->starts, &p->starts[i]);
+            c->starts_len--;
+        }
+        if (p->held.runs != 0) {
+            lease_judge_wake(l, c);
+        }
+    }
+    p->held = (struct lease_amount){ 0 };
+    p->unstarted = false;
+    list_remove(&p->of_key);
+}
+
+/* What the entries say together. */
+static void sum_entries(struct lease_permit *p)
+{
+    unsigned all = 0;
+
+    for (size_t i = 0; i < LEASE_SCOPES; i++) {
+        p->starts[i].key = 0;
+    }
+    LIST_EACH (pos, &p->entries) {
+        const struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, of_permit);
+        all |= e->state;
+        if (!p->ended &&
+            (e->state & (LEASE_LINE_HOLDS | LEASE_LINE_OBSERVED | LEASE_LINE_DOUBTS)) != 0) {
+            p->held.runs = greater(p->held.runs, e->amount.runs);
+            p->held.memory_bytes = greater(p->held.memory_bytes, e->amount.memory_bytes);
+            p->held.disk_bytes = greater(p->held.disk_bytes, e->amount.disk_bytes);
+        }
+        for (size_t i = 0; i < LEASE_SCOPES; i++) {
+            p->starts[i].key = greater(p->starts[i].key, e->counts_to_ms[i]);
+        }
+    }
+    /* Also when the executor has reported the end: the owner reports the start. */
+    p->unstarted = (all & (LEASE_LINE_HOLDS | LEASE_LINE_STARTED)) == LEASE_LINE_HOLDS;
+}
+
+void lease_book_count(struct lease *l, struct lease_permit *p)
+{
+    const bool had_start = p->unstarted || p->starts[0].in || p->starts[1].in;
+
+    uncount(l, p);
+    sum_entries(p);
+    for (size_t i = 0; i < LEASE_COUNTERS; i++) {
+        struct lease_counter *c = p->counters[i];
+        if (c == NULL) {
+            continue;
+        }
+        c->held.runs += p->held.runs;
+        c->held.memory_bytes += p->held.memory_bytes;
+        c->held.disk_bytes += p->held.disk_bytes;
+        c->unstarted += p->unstarted;
+        if (i < LEASE_SCOPES && p->starts[i].key > l->now_ms) {
+            pq_add(&c->starts, &p->starts[i]);
+            c->starts_len++;
+        }
+        if (i == LEASE_PER_KEY) {
+            list_push_back(&c->permits, &p->of_key);
+        }
+        if (i < LEASE_SCOPES && had_start) {
+            lease_judge_wake(l, c);
+        }
+    }
+}
+
+static void permit_free_if_unused(struct lease *l, struct lease_permit *p)
+{
+    if (list_empty(&p->entries)) {
+        uncount(l, p);
+        for (size_t i = 0; i < LEASE_COUNTERS; i++) {
+            lease_counter_unref(l, p->counters[i]);
+        }
+        (void)map_remove(&l->permits, lease_id_key(&p->id));
+        mem_free(p);
+    }
+}
+
+static struct lease_permit *permit_new(struct lease *l, const struct lease_id *id)
+{
+    struct lease_permit *p = mem_zalloc(sizeof *p);
+
+    if (p == NULL) {
+        return NULL;
+    }
+    p->id = *id;
+    p->starts[0].tie = p->starts[1].tie = ++l->serial;
+    list_init(&p->entries);
+    list_init(&p->of_key);
+    return map_add(&l->permits, lease_id_key(&p->id), p) == 0 ? p : mem_free(p);
+}
+
+/* The permit counts where the newest line says. */
+static int permit_bind(struct lease *l, struct lease_permit *p, const struct lease_line *line)
+{
+    struct lease_counter *counters[LEASE_COUNTERS];
+    const int rc = counters_of(l, line, counters);
+
+    if (rc != 0) {
+        return rc;
+    }
+    if (memcmp(counters, p->counters, sizeof counters) != 0) {
+        uncount(l, p);
+    }
+    for (size_t i = 0; i < LEASE_COUNTERS; i++) {
+        lease_counter_unref(l, p->counters[i]);
+        p->counters[i] = counters[i];
+    }
+    return 0;
+}
+
+/* ---- entries ---- */
+
+static struct lease_entry *entry_find(const struct lease_permit *p, const struct lease_link *link)
+{
+    LIST_EACH (pos, &p->entries) {
+        struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, of_permit);
+        if (e->link == link) {
+            return e;
+        }
+    }
+    return NULL;
+}
+
+static struct lease_entry *entry_new(struct lease *l, struct lease_permit *p,
+                                     struct lease_link *link)
+{
+    struct lease_entry *e = mem_zalloc(sizeof *e);
+
+    if (e != NULL) {
+        e->permit = p;
+        e->link = link;
+        e->turn.tie = ++l->serial;
+        list_init(&e->untold);
+        list_init(&e->doubt);
+        list_push_back(&p->entries, &e->of_permit);
+        list_push_back(&link->in.entries, &e->of_link);
+    }
+    return e;
+}
+
+void lease_book_drop(struct lease *l, struct lease_entry *e)
+{
+    struct lease_permit *p = e->permit;
+
+    lease_judge_leave(l, e);
+    list_remove(&e->of_permit);
+    list_remove(&e->of_link);
+    list_remove(&e->untold);
+    list_remove(&e->doubt);
+    mem_free(e);
+    lease_book_count(l, p);
+    permit_free_if_unused(l, p);
+}
+
+static void set_start(const struct lease *l, struct lease_entry *e, uint32_t ago_ms)
+{
+    for (size_t i = 0; i < LEASE_SCOPES; i++) {
+        const uint64_t length_ms = (uint64_t)e->limits[i].period_ms + LEASE_SLACK_MS;
+        const bool counts =
+            (e->state & LEASE_LINE_STARTED) != 0 && e->limits[i].starts != 0 && ago_ms < length_ms;
+        e->counts_to_ms[i] = counts ? l->now_ms + length_ms - ago_ms : 0;
+    }
+}
+
+static void entry_fill(struct lease *l, struct lease_entry *e, const struct lease_line *line)
+{
+    const bool wants = (line->state & LEASE_LINE_WANTS) != 0;
+    /* The member has not got the verdict yet, or the line says something else about the ticket. */
+    const bool is_repeated =
+        wants && e->number == line->number && e->session == e->link->in.sessions;
+    const bool is_granted = is_repeated && e->why.verdict == LEASE_GRANTED;
+
+    e->session = e->link->in.sessions;
+    e->state =
+        is_granted ? (uint8_t)((line->state & ~LEASE_LINE_WANTS) | LEASE_LINE_HOLDS) : line->state;
+    e->shard = line->shard;
+    e->ask_flags = line->ask_flags;
+    e->doubted = line->doubted;
+    e->number = line->number;
+    e->amount = line->amount;
+    e->quota = line->job.quota;
+    memcpy(e->limits, line->job.limits, sizeof e->limits);
+    set_start(l, e, line->started_ago_ms);
+    list_remove(&e->doubt);
+    if ((e->state & LEASE_LINE_DOUBTS) != 0) {
+        list_push_back(&l->doubts, &e->doubt);
+    }
+    if (is_repeated) {
+        return;
+    }
+    lease_judge_leave(l, e);
+    if (wants || e->why.verdict != LEASE_REPLACED) {
+        list_remove(&e->untold);
+        e->why = (struct lease_why){ .verdict = LEASE_PENDING };
+    }
+    if (wants) {
+        e->permit->ended = false;
+        lease_judge_enter(l, e, line->rank);
+    }
+}
+
+int lease_book_take(struct lease *l, struct lease_link *from, const struct lease_line *line)
+{
+    struct lease_permit *p = map_get(&l->permits, lease_id_key(&line->id));
+    const bool is_gone = (line->state & LEASE_LINE_ALIVE) == 0;
+
+    if (p == NULL && (is_gone || (p = permit_new(l, &line->id)) == NULL)) {
+        return is_gone ? 0 : -ENOMEM;
+    }
+    struct lease_entry *e = entry_find(p, from);
+    p->ended = p->ended || (line->state & LEASE_LINE_ENDED) != 0;
+    if (is_gone && e != NULL) {
+        lease_book_drop(l, e);
+        return 0;
+    }
+    const bool ok =
+        is_gone || (permit_bind(l, p, line) == 0 && (e != NULL || (e = entry_new(l, p, from))));
+    if (ok && !is_gone) {
+        entry_fill(l, e, line);
+    }
+    lease_book_count(l, p);
+    permit_free_if_unused(l, p);
+    return ok ? (line->state & LEASE_LINE_DOUBTS) != 0 : -ENOMEM;
+}
+
+void lease_book_confirmed(struct lease *l, const struct lease_link *link)
+{
+    LIST_EACH_SAFE (pos, &l->doubts) {
+        struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, doubt);
+        if (e->doubted == link->member.id && (link->in.shards & lease_bit(e->shard)) != 0) {
+            list_remove(&e->doubt);
+            e->state &= (uint8_t)~LEASE_LINE_DOUBTS;
+            lease_book_count(l, e->permit);
+        }
+    }
+}
+
+/* Which of the entry's states may still be true of a member that is absent. */
+static unsigned may_be_true(const struct lease *l, const struct lease_entry *e)
+{
+    const struct lease_link *link = e->link;
+    const bool never_heard = e->why.verdict == LEASE_GRANTED && !list_empty(&e->untold);
+
+    if (l->now_ms >= link->absent_ms + l->cfg.lease_ms) {
+        return LEASE_LINE_STARTED;
+    }
+    return LEASE_LINE_STARTED | LEASE_LINE_OBSERVED | LEASE_LINE_DOUBTS |
+           (link->member.said_goodbye || never_heard ? 0 : LEASE_LINE_HOLDS);
+}
+
+void lease_book_sweep(struct lease *l, struct lease_link *link)
+{
+    LIST_EACH_SAFE (pos, &link->in.entries) {
+        struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, of_link);
+        lease_judge_leave(l, e);
+        e->state &= (uint8_t)may_be_true(l, e);
+        if ((e->state & (LEASE_LINE_HOLDS | LEASE_LINE_STARTED)) == LEASE_LINE_HOLDS) {
+            e->state |= LEASE_LINE_STARTED; /* a rate need not wait for the lease */
+            set_start(l, e, 0);
+        }
+        if ((e->state & ~LEASE_LINE_STARTED) == 0 &&
+            greater(e->counts_to_ms[0], e->counts_to_ms[1]) <= l->now_ms) {
+            lease_book_drop(l, e);
+        } else {
+            lease_book_count(l, e->permit);
+        }
+    }
+}

@@ -1,0 +1,237 @@
+/*
+ * Which waiting entry gets a permit. Entries are judged in the order of their ranks. An entry that
+ * cannot have a permit is parked at the first counter that refuses it, where it costs nothing until
+ * that counter changes; younger entries do not pass it there.
+ */
+#include "agent/lease/lease_internal.h"
+#include "common/insist.h"
+
+enum { SAME_TIME_MS = 50 }; /* a next start that moves by less is no news */
+
+void lease_judge_enter(struct lease *l, struct lease_entry *e, uint64_t rank)
+{
+    struct lease_counter *job = e->permit->counters[LEASE_PER_JOB];
+
+    if ((e->ask_flags & LEASE_YIELDS) != 0 && job != NULL) {
+        job->yields_to_ms = l->now_ms + 1;
+    }
+    e->turn.key = rank;
+    pq_add(&l->turns, &e->turn);
+    l->waiting++;
+}
+
+void lease_judge_wake(struct lease *l, struct lease_counter *c)
+{
+    if (c->parked.root != NULL) {
+        struct lease_entry *e = CONTAINER_OF(c->parked.root, struct lease_entry, turn);
+        pq_remove(&c->parked, &e->turn);
+        pq_add(&l->turns, &e->turn);
+        e->parked = false;
+    }
+}
+
+/* The entry is no longer first at its counter, so the next entry there gets a turn. */
+static void pass_on(struct lease *l, struct lease_entry *e)
+{
+    if (e->counter != NULL) {
+        lease_judge_wake(l, e->counter);
+        lease_counter_unref(l, e->counter);
+        e->counter = NULL;
+    }
+}
+
+void lease_judge_leave(struct lease *l, struct lease_entry *e)
+{
+    if (lease_entry_waits(e)) {
+        pq_remove(e->parked ? &e->counter->parked : &l->turns, &e->turn);
+        e->parked = false;
+        l->waiting--;
+        pass_on(l, e);
+    }
+}
+
+static void tell(struct lease_entry *e, struct lease_why why)
+{
+    const bool is_news = why.verdict != e->why.verdict || why.node != e->why.node ||
+                         why.until_ms > e->why.until_ms + SAME_TIME_MS;
+
+    if (is_news) {
+        e->why = why;
+    }
+    if (is_news && list_empty(&e->untold)) {
+        e->link->in.poll_ms = list_empty(&e->link->in.untold) ? 0 : e->link->in.poll_ms;
+        list_push_back(&e->link->in.untold, &e->untold);
+    }
+}
+
+/* ---- the limits ---- */
+
+static struct lease_why verdict(enum lease_verdict v)
+{
+    return (struct lease_why){ .verdict = v };
+}
+
+static struct lease_why judge_shard(const struct lease *l, const struct lease_entry *e)
+{
+    if ((l->open & lease_bit(e->shard)) != 0) {
+        return verdict(LEASE_GRANTED);
+    }
+    LIST_EACH (pos, &l->links) {
+        const struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
+        if (link->member.present && link != e->link &&
+            (link->in.confirmed != l->term || (link->in.shards & lease_bit(e->shard)) == 0)) {
+            return (struct lease_why){ .verdict = LEASE_UNCONFIRMED, .node = link->member.id };
+        }
+    }
+    return (struct lease_why){ .verdict = LEASE_UNCONFIRMED, .node = e->link->member.id };
+}
+
+/* Rates and schedules do not wait: a firing would be missed. */
+static bool needs_lease(const struct lease_entry *e)
+{
+    return e->permit->id.attempt != 0 &&
+           (e->permit->counters[LEASE_BY_QUOTA] != NULL ||
+            (e->limits[LEASE_PER_KEY].concurrency | e->limits[LEASE_PER_JOB].concurrency) != 0);
+}
+
+static struct lease_why judge_fence(const struct lease *l, const struct lease_entry *e)
+{
+    const struct lease_link *silent = l->shards[e->shard].silent;
+
+    return silent == NULL ? verdict(LEASE_GRANTED)
+                          : (struct lease_why){ LEASE_EARLIER_COORDINATOR, silent->member.id,
+                                                silent->absent_ms + l->cfg.lease_ms };
+}
+
+static struct lease_why judge_scope(const struct lease *l, struct lease_counter *c,
+                                    const struct lease_limit *limit, bool per_key)
+{
+    if (l->now_ms < c->yields_to_ms) {
+        return (struct lease_why){ .verdict = LEASE_QUOTA, .until_ms = c->yields_to_ms };
+    }
+    if (limit->concurrency != 0 && c->held.runs >= limit->concurrency) {
+        return verdict(per_key ? LEASE_KEY_CONCURRENCY : LEASE_CONCURRENCY);
+    }
+    while (c->starts.root != NULL && c->starts.root->key <= l->now_ms) {
+        pq_remove(&c->starts, c->starts.root);
+        c->starts_len--;
+    }
+    if (limit->starts != 0 && c->starts_len + c->unstarted >= limit->starts) {
+        return (struct lease_why){ .verdict = per_key ? LEASE_KEY_RATE : LEASE_RATE,
+                                   .until_ms = c->starts.root != NULL ? c->starts.root->key : 0 };
+    }
+    return verdict(LEASE_GRANTED);
+}
+
+static bool fits(const struct lease_amount *held, const struct lease_amount *more,
+                 const struct lease_amount *most)
+{
+    return held->runs + more->runs <= most->runs &&
+           held->memory_bytes + more->memory_bytes <= most->memory_bytes &&
+           held->disk_bytes + more->disk_bytes <= most->disk_bytes;
+}
+
+static struct lease_why judge_at(const struct lease *l, const struct lease_entry *e, size_t which)
+{
+    const struct lease_amount nothing = { 0 };
+    struct lease_counter *c = e->permit->counters[which];
+
+    if (which == LEASE_BY_RUN) {
+        return verdict(c->held.runs != 0 ? LEASE_EARLIER_ATTEMPT : LEASE_GRANTED);
+    }
+    if (which == LEASE_BY_QUOTA) {
+        /* A run that needs more than the whole quota is ended by its owner. */
+        return verdict(fits(&c->held, &e->amount, &e->quota) ||
+                               !fits(&nothing, &e->amount, &e->quota)
+                           ? LEASE_GRANTED
+                           : LEASE_QUOTA);
+    }
+    if (e->permit->id.attempt == 0) {
+        const bool overlaps = c->held.runs != 0 && (e->ask_flags & LEASE_REPLACES) == 0;
+        return verdict(overlaps ? LEASE_KEY_CONCURRENCY : LEASE_GRANTED);
+    }
+    return judge_scope(l, c, &e->limits[which], which == LEASE_PER_KEY);
+}
+
+/* ---- turns ---- */
+
+/* False: the counter lets the entry pass. */
+static bool park(struct lease *l, struct lease_entry *e, struct lease_counter *c,
+                 struct lease_why why)
+{
+    const bool is_behind = c->parked.root != NULL && pq_is_before(c->parked.root, &e->turn);
+
+    if (why.verdict == LEASE_GRANTED && !is_behind) {
+        return false;
+    }
+    c->why = why.verdict != LEASE_GRANTED ? why : c->why;
+    if (c != e->counter) {
+        c->refs++;
+        pass_on(l, e);
+        e->counter = c;
+    }
+    pq_remove(&l->turns, &e->turn);
+    pq_add(&c->parked, &e->turn);
+    e->parked = true;
+    if (why.until_ms > l->now_ms) {
+        pq_remove(&l->wakeups, &c->timer);
+        c->timer.key = why.until_ms;
+        pq_add(&l->wakeups, &c->timer);
+    }
+    tell(e, c->why);
+    return true;
+}
+
+static void replace_others(const struct lease_permit *own)
+{
+    const struct lease_counter *schedule = own->counters[LEASE_PER_KEY];
+
+    if (schedule == NULL) {
+        return;
+    }
+    LIST_EACH (of_key, &schedule->permits) {
+        const struct lease_permit *p = LIST_ITEM(of_key, struct lease_permit, of_key);
+        LIST_EACH (pos, &p->entries) {
+            struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, of_permit);
+            if ((e->state & LEASE_LINE_HOLDS) != 0 && e->why.verdict != LEASE_GRANTED) {
+                tell(e, verdict(LEASE_REPLACED));
+            }
+        }
+    }
+}
+
+static void judge(struct lease *l, struct lease_entry *e)
+{
+    static const size_t order[] = { LEASE_BY_RUN, LEASE_PER_KEY, LEASE_PER_JOB, LEASE_BY_QUOTA };
+
+    if (park(l, e, &l->shards[e->shard].gate, judge_shard(l, e)) ||
+        (needs_lease(e) && park(l, e, &l->shards[e->shard].fence, judge_fence(l, e)))) {
+        return;
+    }
+    for (size_t i = 0; i < ARRAY_LEN(order); i++) {
+        struct lease_counter *c = e->permit->counters[order[i]];
+        if (c != NULL && park(l, e, c, judge_at(l, e, order[i]))) {
+            return;
+        }
+    }
+    if (e->permit->id.attempt == 0 && (e->ask_flags & LEASE_REPLACES) != 0) {
+        replace_others(e->permit);
+    }
+    lease_judge_leave(l, e);
+    e->state = (uint8_t)((e->state & ~LEASE_LINE_WANTS) | LEASE_LINE_HOLDS);
+    e->permit->ended = false;
+    lease_book_count(l, e->permit);
+    tell(e, verdict(LEASE_GRANTED));
+}
+
+void lease_judge(struct lease *l)
+{
+    while (l->wakeups.root != NULL && l->wakeups.root->key <= l->now_ms) {
+        struct lease_counter *c = CONTAINER_OF(l->wakeups.root, struct lease_counter, timer);
+        pq_remove(&l->wakeups, &c->timer);
+        lease_judge_wake(l, c);
+    }
+    while (l->turns.root != NULL) {
+        judge(l, CONTAINER_OF(l->turns.root, struct lease_entry, turn));
+    }
+}

@@ -1,0 +1,563 @@
+/*
+ * Members, sessions and terms: which node coordinates a shard, when a report is due, and when a
+ * coordinator knows enough to grant.
+ */
+#include <errno.h>
+
+#include "agent/lease/lease_internal.h"
+#include "common/insist.h"
+#include "common/mem.h"
+#include "common/rendezvous.h"
+
+enum {
+    RETRY_MS = 200,      /* after a report has failed, and between two polls */
+    HEARTBEAT_MS = 2000, /* while tickets wait, each side finds out if the other has restarted */
+    VIEW_MS = 5000,      /* after a change, members with another view are waited for so long */
+    KEEP_TURN_MS = 2000, /* an absent member's waiting runs keep their turn for their next owner */
+    STALL_MS = 2000,     /* between two ticks: members may have given this node up meanwhile */
+    SWEEP_MS = 60000,    /* after the lease, only its starts are left to expire */
+};
+
+static uint64_t earlier(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+static uint64_t later(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
+static struct lease_link *link_find(const struct lease *l, uint32_t id)
+{
+    LIST_EACH (pos, &l->links) {
+        struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
+        if (link->member.id == id) {
+            return link;
+        }
+    }
+    return NULL;
+}
+
+/* ---- terms ---- */
+
+static void open_shards(struct lease *l)
+{
+    l->open = UINT64_MAX;
+    LIST_EACH (pos, &l->links) {
+        const struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
+        if (link->member.present) {
+            l->open &= link->in.confirmed == l->term ? link->in.shards : 0;
+        }
+    }
+    for (size_t shard = 0; shard < LEASE_SHARDS; shard++) {
+        lease_judge_wake(l, &l->shards[shard].gate);
+    }
+}
+
+static void new_term(struct lease *l)
+{
+    l->term++;
+    l->open = 0;
+    LIST_EACH (pos, &l->links) {
+        LIST_ITEM(pos, struct lease_link, link)->in.poll_ms = 0;
+    }
+}
+
+/* ---- members ---- */
+
+static struct lease_link *link_new(struct lease *l, uint32_t id)
+{
+    struct lease_link *link = mem_zalloc(sizeof *link);
+
+    if (link != NULL) {
+        link->member.id = id;
+        link->out.session = ++l->serial;
+        list_init(&link->in.entries);
+        list_init(&link->in.untold);
+        list_push_back(&l->links, &link->link);
+    }
+    return link;
+}
+
+static void link_free(struct lease *l, struct lease_link *link)
+{
+    LIST_EACH_SAFE (pos, &link->in.entries) {
+        lease_book_drop(l, LIST_ITEM(pos, struct lease_entry, of_link));
+    }
+    list_remove(&link->link);
+    mem_free(link);
+}
+
+static struct lease_link *first_for(const struct lease *l, size_t shard, bool or_silent)
+{
+    const uint64_t key = rendezvous_weight(shard, 0);
+    struct lease_link *best = NULL;
+    uint64_t best_weight = 0;
+
+    LIST_EACH (pos, &l->links) {
+        struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
+        const uint64_t weight =
+            (uint64_t)!link->member.draining << 63 | rendezvous_weight(key, link->member.id) >> 1;
+        if ((link->member.present || (or_silent && link->has_lease)) &&
+            (best == NULL || weight > best_weight)) {
+            best = link;
+            best_weight = weight;
+        }
+    }
+    INSIST(best != NULL); /* this node is present */
+    return best;
+}
+
+static void choose_coordinators(struct lease *l)
+{
+    for (size_t shard = 0; shard < LEASE_SHARDS; shard++) {
+        struct lease_link *first = first_for(l, shard, true);
+        l->shards[shard].silent = first->member.present ? NULL : first;
+        l->shards[shard].coordinator = first_for(l, shard, false);
+        lease_judge_wake(l, &l->shards[shard].fence);
+    }
+    LIST_EACH (pos, &l->links) {
+        struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
+        uint64_t shards = 0;
+        for (size_t shard = 0; shard < LEASE_SHARDS; shard++) {
+            shards |= l->shards[shard].coordinator == link ? lease_bit(shard) : 0;
+        }
+        if (shards != link->out.shards) {
+            link->out.shards = shards;
+            lease_tickets_resend(l, link);
+        }
+    }
+}
+
+/* True: the member was present, and is no longer. */
+static bool link_set(struct lease *l, struct lease_link *link, const struct lease_member *m)
+{
+    const bool is_lost = link->member.present && !m->present;
+
+    if (is_lost) {
+        link->absent_ms = l->now_ms;
+        link->has_lease = !link->member.said_goodbye;
+        link->in.seq = 0;
+    }
+    if (is_lost || (!m->present && m->said_goodbye && !link->member.said_goodbye)) {
+        link->sweep_ms = l->now_ms + earlier(KEEP_TURN_MS, l->cfg.lease_ms);
+    }
+    /* An absent member may still coordinate what it did when it was last heard of. */
+    link->member.draining = m->present ? m->draining : link->member.draining;
+    link->member.present = m->present;
+    link->member.said_goodbye = m->said_goodbye;
+    link->has_lease = link->has_lease && !m->present && !m->said_goodbye;
+    return is_lost;
+}
+
+static void choose_if_changed(struct lease *l)
+{
+    uint64_t view = 0;
+    uint64_t leases = 0;
+
+    LIST_EACH (pos, &l->links) {
+        const struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
+        const uint64_t hash = rendezvous_weight(link->member.draining, link->member.id);
+        view += link->member.present ? hash : 0;
+        leases += link->has_lease ? hash : 0;
+    }
+    if (view != l->view || leases != l->leases) {
+        choose_coordinators(l);
+    }
+    if (view != l->view) {
+        l->view_ms = l->now_ms;
+        new_term(l);
+    }
+    l->view = view;
+    l->leases = leases;
+}
+
+int lease_set_members(struct lease *l, const struct lease_member *v, size_t len)
+{
+    struct list *hint = l->links.next; /* the caller's order is mostly that of the last call */
+    int lost = 0;
+    int rc = 0;
+
+    for (size_t i = 0; i < len; i++) {
+        struct lease_link *link =
+            hint != &l->links ? LIST_ITEM(hint, struct lease_link, link) : NULL;
+        link = link != NULL && link->member.id == v[i].id ? link : link_find(l, v[i].id);
+        if (link == NULL && v[i].present && (link = link_new(l, v[i].id)) == NULL) {
+            rc = -ENOMEM;
+        }
+        if (link != NULL) {
+            lost += link_set(l, link, &v[i]);
+            link->named = true;
+            hint = link->link.next;
+        }
+    }
+    LIST_EACH (pos, &l->links) {
+        struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
+        struct lease_member m = link->member;
+        m.present = m.id == l->cfg.self || (m.present && link->named);
+        lost += link_set(l, link, &m);
+        link->named = false;
+        l->draining = m.id == l->cfg.self ? m.draining : l->draining;
+    }
+    choose_if_changed(l);
+    lease_judge(l);
+    return rc != 0 ? rc : lost;
+}
+
+void lease_set_ready(struct lease *l, bool ready)
+{
+    l->ready = ready;
+}
+
+uint32_t lease_coordinator(const struct lease *l, const struct lease_job *job)
+{
+    return l->shards[lease_shard_of(job)].coordinator->member.id;
+}
+
+/* ---- the member reports ---- */
+
+/* When this node, as a coordinator, wants a report from the member. */
+static uint64_t poll_ms(const struct lease *l, const struct lease_link *link)
+{
+    if (!list_empty(&link->in.untold) || (l->waiting != 0 && link->in.confirmed != l->term)) {
+        return link->in.poll_ms;
+    }
+    for (size_t shard = 0; l->waiting != 0 && shard < LEASE_SHARDS; shard++) {
+        if (l->shards[shard].gate.refs != 0 && (link->in.shards & lease_bit(shard)) == 0) {
+            return link->in.poll_ms;
+        }
+    }
+    return l->waiting != 0 && !list_empty(&link->in.entries)
+               ? later(link->in.poll_ms, link->in.heard_ms + HEARTBEAT_MS)
+               : UINT64_MAX;
+}
+
+static uint64_t report_ms(const struct lease *l, const struct lease_link *link)
+{
+    const bool hurries = link->out.contended || l->draining || link->member.id == l->cfg.self;
+
+    if (!l->ready || !link->member.present || link->out.busy_session != 0) {
+        return UINT64_MAX;
+    }
+    uint64_t at = poll_ms(l, link);
+    if (link->out.due || ((hurries ? l->changed : l->urgent) & link->out.shards) != 0) {
+        at = 0;
+    } else if ((l->changed & link->out.shards) != 0) {
+        at = earlier(at, l->lazy_ms);
+    }
+    if ((l->asking & link->out.shards) != 0) {
+        at = earlier(at, link->out.sent_ms + HEARTBEAT_MS);
+    }
+    return later(at, link->out.retry_ms);
+}
+
+static struct lease_link *link_due(const struct lease *l)
+{
+    LIST_EACH (pos, &l->links) {
+        struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
+        if (report_ms(l, link) <= l->now_ms) {
+            return link;
+        }
+    }
+    return NULL;
+}
+
+bool lease_wants_observations(const struct lease *l)
+{
+    const struct lease_link *link = link_due(l);
+
+    return link != NULL && (link->member.id != l->cfg.self || link->out.echoed != l->term);
+}
+
+bool lease_next_report(struct lease *l, uint32_t *ret_to, struct buf *out)
+{
+    AUTO_BUF struct buf lines = BUF_INIT(LEASE_MESSAGE_MAX);
+    struct lease_link *link = link_due(l);
+
+    if (link == NULL) {
+        return false;
+    }
+    struct lease_report_head h = { .boot = l->cfg.boot,
+                                   .session = link->out.session,
+                                   .seq = ++link->out.seq,
+                                   .shards = link->out.shards,
+                                   .view = l->view,
+                                   .echo = link->out.echo,
+                                   .term = l->term,
+                                   .lines = lease_tickets_write(l, link->out.shards, &lines) };
+    link->out.due = (l->changed & link->out.shards) != 0;
+    h.flags |= link->out.due ? LEASE_REPORT_MORE : 0;
+    h.flags |= (l->recheck & link->out.shards) != 0 ? LEASE_REPORT_RECHECK : 0;
+    if (poll_ms(l, link) <= l->now_ms) {
+        h.flags |= LEASE_REPORT_POLL;
+        link->in.poll_ms = l->now_ms + RETRY_MS;
+    }
+    l->recheck &= ~link->out.shards;
+    link->out.echoed = h.echo;
+    link->out.busy_session = h.session;
+    link->out.sent_ms = l->now_ms;
+    lease_report_head_write(out, &h);
+    (void)buf_addstr(out, buf_str(&lines)); /* if lines are lost, the report is refused */
+    *ret_to = link->member.id;
+    return true;
+}
+
+void lease_answered(struct lease *l, uint32_t to, struct str answer)
+{
+    struct lease_link *link = link_find(l, to);
+    struct lease_answer_head h;
+    struct lease_wire_verdict v;
+    struct cur c;
+
+    REQUIRE(link != NULL && link->out.busy_session != 0);
+    const bool is_current = link->out.busy_session == link->out.session;
+    link->out.busy_session = 0;
+    if (!is_current) {
+        return;
+    }
+    cur_init(&c, answer.p, answer.n);
+    const bool came = lease_answer_head_read(&c, &h);
+    bool ok = came && (h.flags & LEASE_ANSWER_REFUSED) == 0;
+    for (uint32_t i = 0; ok && i < h.verdicts && (ok = lease_verdict_read(&c, &v)); i++) {
+        lease_ticket_judged(l, link, &v);
+    }
+    if (!ok) {
+        link->out.retry_ms = !came || link->out.seq == 1 ? l->now_ms + RETRY_MS : 0;
+        lease_tickets_resend(l, link);
+        return;
+    }
+    link->out.echo = h.term;
+    link->out.contended = (h.flags & LEASE_ANSWER_CONTENDED) != 0;
+    link->out.due = link->out.due || (h.flags & LEASE_ANSWER_MORE) != 0 ||
+                    (link->out.contended && h.term != link->out.echoed);
+}
+
+bool lease_is_flushed(const struct lease *l)
+{
+    LIST_EACH (pos, &l->links) {
+        if (LIST_ITEM(pos, struct lease_link, link)->out.busy_session != 0) {
+            return false;
+        }
+    }
+    return l->changed == 0;
+}
+
+/* ---- the coordinator answers ---- */
+
+/* False: the report is not the next of the member's session, and begins no later one. */
+static bool follows(struct lease *l, struct lease_link *link, const struct lease_report_head *h)
+{
+    const bool same_boot = h->boot == link->in.boot;
+
+    if (h->seq != 1) {
+        return same_boot && h->session == link->in.session && link->in.seq != 0 &&
+               h->seq == link->in.seq + 1;
+    }
+    if (same_boot && h->session <= link->in.session) {
+        return false;
+    }
+    link->in.boot = h->boot;
+    link->in.session = h->session;
+    link->in.sessions++;
+    link->in.syncing = true;
+    while (!list_empty(&link->in.untold)) {
+        list_remove(link->in.untold.next);
+    }
+    new_term(l);
+    return true;
+}
+
+static int take_lines(struct lease *l, struct lease_link *link, const struct lease_report_head *h,
+                      struct cur *c)
+{
+    bool recheck = (h->flags & LEASE_REPORT_RECHECK) != 0;
+    struct lease_line line;
+
+    for (uint32_t i = 0; i < h->lines; i++) {
+        const int rc = lease_line_read(c, &line) ? lease_book_take(l, link, &line) : -EINVAL;
+        if (rc < 0) {
+            return rc;
+        }
+        recheck = recheck || rc == 1;
+    }
+    if (recheck) {
+        new_term(l);
+    }
+    return 0;
+}
+
+static void confirm(struct lease *l, struct lease_link *link, const struct lease_report_head *h)
+{
+    const bool is_whole = (h->flags & LEASE_REPORT_MORE) == 0;
+    const bool was_confirmed = link->in.confirmed == l->term;
+
+    if (is_whole && link->in.syncing) {
+        link->in.syncing = false;
+        LIST_EACH_SAFE (pos, &link->in.entries) {
+            struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, of_link);
+            if (e->session != link->in.sessions) {
+                lease_book_drop(l, e);
+            }
+        }
+    }
+    /* A member with another view may still have to take runs over from a node that is gone. */
+    const bool agrees = was_confirmed || h->view == l->view || l->now_ms >= l->view_ms + VIEW_MS;
+    const bool is_confirmed = is_whole && agrees && h->echo == l->term;
+    link->in.shards = h->shards;
+    if (is_confirmed && !was_confirmed) {
+        link->in.confirmed = l->term;
+        lease_book_confirmed(l, link);
+        open_shards(l);
+    }
+}
+
+static void answer_write(struct lease *l, struct lease_link *link, struct buf *out)
+{
+    struct lease_answer_head h = { .term = l->term };
+
+    for (struct list *pos = link->in.untold.next; pos != &link->in.untold; pos = pos->next) {
+        if (h.verdicts == LEASE_LINES_MAX) {
+            h.flags |= LEASE_ANSWER_MORE;
+            break;
+        }
+        h.verdicts++;
+    }
+    h.flags |= l->waiting != 0 ? LEASE_ANSWER_CONTENDED : 0;
+    lease_answer_head_write(out, &h);
+    for (uint32_t i = 0; i < h.verdicts; i++) {
+        struct lease_entry *e = LIST_ITEM(link->in.untold.next, struct lease_entry, untold);
+        const uint64_t wait_ms = later(e->why.until_ms, l->now_ms) - l->now_ms;
+        const struct lease_wire_verdict v = { e->permit->id, e->number, e->why.verdict, e->why.node,
+                                              (uint32_t)earlier(wait_ms, UINT32_MAX) };
+        list_remove(&e->untold);
+        lease_verdict_write(out, &v);
+    }
+}
+
+int lease_receive(struct lease *l, uint32_t from, struct str report, struct buf *answer)
+{
+    struct lease_link *link = link_find(l, from);
+    struct lease_report_head h;
+    struct cur c;
+
+    cur_init(&c, report.p, report.n);
+    if (!lease_report_head_read(&c, &h)) {
+        return -EINVAL;
+    }
+    if (link != NULL && (h.flags & LEASE_REPORT_POLL) != 0) {
+        link->out.echo = h.term;
+        link->out.due = true;
+        link->out.retry_ms = 0;
+    }
+    if (link == NULL || !link->member.present || !follows(l, link, &h)) {
+        lease_answer_head_write(answer, &(struct lease_answer_head){ LEASE_ANSWER_REFUSED, 0, 0 });
+        return buf_error(answer);
+    }
+    link->in.seq = h.seq;
+    link->in.heard_ms = l->now_ms;
+    const int rc = take_lines(l, link, &h, &c);
+    if (rc != 0) {
+        link->in.seq = 0;
+        new_term(l);
+        return rc;
+    }
+    confirm(l, link, &h);
+    lease_judge(l);
+    answer_write(l, link, answer);
+    return buf_error(answer);
+}
+
+/* ---- time ---- */
+
+void lease_tick(struct lease *l, uint64_t now_ms)
+{
+    if (now_ms <= l->now_ms) {
+        return;
+    }
+    if (now_ms - l->now_ms >= STALL_MS) {
+        new_term(l);
+    }
+    l->now_ms = now_ms;
+    lease_tickets_expire(l);
+    LIST_EACH_SAFE (pos, &l->links) {
+        struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
+        const uint64_t lease_end_ms = link->absent_ms + l->cfg.lease_ms;
+        if (link->member.present || now_ms < link->sweep_ms) {
+            continue;
+        }
+        lease_book_sweep(l, link);
+        link->sweep_ms = now_ms < lease_end_ms ? lease_end_ms : now_ms + SWEEP_MS;
+        link->has_lease = link->has_lease && now_ms < lease_end_ms;
+        choose_if_changed(l);
+        if (!link->has_lease && list_empty(&link->in.entries) && link->out.busy_session == 0) {
+            link_free(l, link);
+        }
+    }
+    lease_judge(l);
+}
+
+uint64_t lease_deadline_ms(const struct lease *l)
+{
+    uint64_t at = l->expiries.root != NULL ? l->expiries.root->key : UINT64_MAX;
+
+    at = l->wakeups.root != NULL ? earlier(at, l->wakeups.root->key) : at;
+    LIST_EACH (pos, &l->links) {
+        const struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
+        at = earlier(at, link->member.present ? report_ms(l, link) : link->sweep_ms);
+    }
+    return at;
+}
+
+/* ---- start and end ---- */
+
+int lease_new(const struct lease_config *cfg, struct lease **ret)
+{
+    const struct lease_member self = { .id = cfg->self, .present = true };
+    struct lease *l = mem_zalloc(sizeof *l);
+
+    if (l == NULL) {
+        return -ENOMEM;
+    }
+    l->cfg = *cfg;
+    l->term = cfg->boot >> 1 | 1; /* no member echoes a term of an earlier process */
+    /* The queue bounds the tickets that ask or hold, and LEASE_STARTS_MAX the others. */
+    map_init(&l->tickets, SIZE_MAX, cfg->k0, cfg->k1);
+    map_init(&l->jobs, SIZE_MAX, cfg->k0, cfg->k1);
+    map_init(&l->permits, SIZE_MAX, cfg->k0, cfg->k1);
+    map_init(&l->counters, SIZE_MAX, cfg->k0, cfg->k1);
+    list_init(&l->links);
+    list_init(&l->news);
+    list_init(&l->observed);
+    list_init(&l->unobserved);
+    list_init(&l->doubts);
+    for (size_t shard = 0; shard < LEASE_SHARDS; shard++) {
+        list_init(&l->shards[shard].tickets);
+        list_init(&l->shards[shard].changed);
+    }
+    if (link_new(l, cfg->self) == NULL) {
+        lease_free(l);
+        return -ENOMEM;
+    }
+    *ret = l;
+    return lease_set_members(l, &self, 1);
+}
+
+void lease_set_length(struct lease *l, uint64_t lease_ms)
+{
+    l->cfg.lease_ms = lease_ms;
+}
+
+struct lease *lease_free(struct lease *l)
+{
+    if (l == NULL) {
+        return NULL;
+    }
+    lease_tickets_release(l);
+    LIST_EACH_SAFE (pos, &l->links) {
+        link_free(l, LIST_ITEM(pos, struct lease_link, link));
+    }
+    map_release(&l->permits);
+    map_release(&l->counters);
+    return mem_free(l);
+}

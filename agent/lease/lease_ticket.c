@@ -1,0 +1,515 @@
+/* The member's side: a ticket for each attempt that this node wants, holds, observes or doubts. */
+#include <errno.h>
+#include <string.h>
+
+#include "agent/lease/lease_internal.h"
+#include "common/insist.h"
+#include "common/mem.h"
+#include "common/rendezvous.h"
+
+/* A job that has tickets. */
+struct job {
+    struct lease_job spec;
+    uint8_t shard;
+    struct list tickets;
+    struct lease_why why; /* the last verdict that held for the whole job */
+};
+
+struct ticket {
+    struct lease_id id;
+    struct job *job;
+    struct list of_job, of_shard;
+    struct list changed;  /* in its shard's: the coordinator lacks its state */
+    struct list news;     /* in lease.news */
+    struct list observed; /* in lease.observed or .unobserved */
+    struct pq_node expiry;
+    uint8_t state, ask_flags;
+    bool reported; /* a coordinator may have an entry for it */
+    bool running;  /* when it was observed last */
+    uint32_t doubted;
+    uint64_t doubt_to_ms;
+    int64_t started_ms; /* may lie before this machine's start */
+    uint64_t number, rank;
+    struct lease_amount amount;
+    struct lease_why why;
+    char key[LEASE_NAME_CAP];
+};
+
+enum { IN_USE = LEASE_LINE_WANTS | LEASE_LINE_HOLDS | LEASE_LINE_OBSERVED | LEASE_LINE_DOUBTS };
+
+uint8_t lease_shard_of(const struct lease_job *job)
+{
+    const char *name = job->quota_prefix[0] != '\0' ? job->quota_prefix : job->name;
+
+    return (uint8_t)(rendezvous_key(str_of(name)) % LEASE_SHARDS);
+}
+
+static struct ticket *find(const struct lease *l, const struct lease_id *id)
+{
+    return map_get(&l->tickets, lease_id_key(id));
+}
+
+static void job_free_if_unused(struct lease *l, struct job *job)
+{
+    if (list_empty(&job->tickets)) {
+        (void)map_remove(&l->jobs, str_of(job->spec.name));
+        mem_free(job);
+    }
+}
+
+static struct job *job_get(struct lease *l, const struct lease_job *spec)
+{
+    struct job *job = map_get(&l->jobs, str_of(spec->name));
+
+    if (job == NULL && (job = mem_zalloc(sizeof *job)) != NULL) {
+        job->spec = *spec;
+        job->shard = lease_shard_of(spec);
+        list_init(&job->tickets);
+        if (map_add(&l->jobs, str_of(job->spec.name), job) != 0) {
+            job = mem_free(job);
+        }
+    }
+    return job;
+}
+
+/* NULL: no memory. */
+static struct ticket *get(struct lease *l, const struct lease_use *use)
+{
+    struct ticket *t = find(l, &use->id);
+
+    if (t != NULL) {
+        return t;
+    }
+    struct job *job = job_get(l, use->job);
+    if (job == NULL) {
+        return NULL;
+    }
+    t = mem_alloc(sizeof *t);
+    if (t != NULL) {
+        *t = (struct ticket){ .id = use->id, .job = job, .amount = use->amount };
+    }
+    if (t == NULL || map_add(&l->tickets, lease_id_key(&t->id), t) != 0) {
+        job_free_if_unused(l, job);
+        return mem_free(t);
+    }
+    (void)str_copy(t->key, sizeof t->key, str_slice(str_of(use->key), 0, sizeof t->key - 1));
+    t->expiry.tie = ++l->serial;
+    list_init(&t->changed);
+    list_init(&t->news);
+    list_init(&t->observed);
+    list_push_back(&job->tickets, &t->of_job);
+    list_push_back(&l->shards[job->shard].tickets, &t->of_shard);
+    return t;
+}
+
+static void unchange(struct lease *l, struct ticket *t)
+{
+    list_remove(&t->changed);
+    if (list_empty(&l->shards[t->job->shard].changed)) {
+        l->changed &= ~lease_bit(t->job->shard);
+        l->urgent &= l->changed;
+    }
+}
+
+static void change(struct lease *l, struct ticket *t)
+{
+    const uint8_t shard = t->job->shard;
+
+    if (l->changed == 0) {
+        l->lazy_ms = l->now_ms + LEASE_LAZY_MS;
+    }
+    l->changed |= lease_bit(shard);
+    l->urgent |= (t->state & (LEASE_LINE_WANTS | LEASE_LINE_DOUBTS)) != 0 ? lease_bit(shard) : 0;
+    if (list_empty(&t->changed)) {
+        list_push_back(&l->shards[shard].changed, &t->changed);
+    }
+}
+
+static void set_state(struct lease *l, struct ticket *t, unsigned state)
+{
+    struct lease_shard *shard = &l->shards[t->job->shard];
+
+    shard->asking -= (t->state & LEASE_LINE_WANTS) != 0;
+    shard->asking += (state & LEASE_LINE_WANTS) != 0;
+    l->asking &= ~lease_bit(t->job->shard);
+    l->asking |= shard->asking != 0 ? lease_bit(t->job->shard) : 0;
+    l->starts -= (t->state & LEASE_LINE_STARTED) != 0;
+    l->starts += (state & LEASE_LINE_STARTED) != 0;
+    t->state = (uint8_t)state;
+}
+
+static void ticket_free(struct lease *l, struct ticket *t)
+{
+    struct job *job = t->job;
+
+    set_state(l, t, 0);
+    unchange(l, t);
+    list_remove(&t->of_job);
+    list_remove(&t->of_shard);
+    list_remove(&t->news);
+    list_remove(&t->observed);
+    pq_remove(&l->expiries, &t->expiry);
+    (void)map_remove(&l->tickets, lease_id_key(&t->id));
+    mem_free(t);
+    job_free_if_unused(l, job);
+}
+
+/* Until when a start at that time counts in a rate of the job; 0: it counts in none. */
+static uint64_t counts_to_ms(const struct lease_job *job, const char *key, int64_t started_ms)
+{
+    int64_t longest = 0;
+
+    for (size_t i = key[0] != '\0' ? LEASE_PER_KEY : LEASE_PER_JOB; i < LEASE_SCOPES; i++) {
+        const int64_t to_ms = started_ms + job->limits[i].period_ms + LEASE_SLACK_MS;
+        longest = job->limits[i].starts != 0 && to_ms > longest ? to_ms : longest;
+    }
+    return (uint64_t)longest;
+}
+
+/* Sets the state, and has it reported. The ticket may be gone afterwards. */
+static void update(struct lease *l, struct ticket *t, unsigned state)
+{
+    const uint64_t start_to_ms = counts_to_ms(&t->job->spec, t->key, t->started_ms);
+
+    if ((state & IN_USE) == 0 && start_to_ms <= l->now_ms) {
+        state &= ~(unsigned)LEASE_LINE_STARTED;
+    }
+    set_state(l, t, state);
+    if ((state & LEASE_LINE_ALIVE) == 0 && !t->reported) {
+        ticket_free(l, t);
+        return;
+    }
+    if ((state & LEASE_LINE_OBSERVED) == 0) {
+        list_remove(&t->observed);
+    }
+    pq_remove(&l->expiries, &t->expiry);
+    if ((state & LEASE_LINE_DOUBTS) != 0 || (state & LEASE_LINE_ALIVE) == LEASE_LINE_STARTED) {
+        t->expiry.key = (state & LEASE_LINE_DOUBTS) != 0 ? t->doubt_to_ms : start_to_ms;
+        pq_add(&l->expiries, &t->expiry);
+    }
+    change(l, t);
+}
+
+static unsigned with(const struct ticket *t, unsigned set, unsigned clear)
+{
+    return (t->state & ~clear) | set;
+}
+
+/* ---- what the owner and the executor say ---- */
+
+int lease_ask(struct lease *l, const struct lease_use *use, uint64_t rank, unsigned flags)
+{
+    struct ticket *t = get(l, use);
+
+    if (t == NULL) {
+        return -ENOMEM;
+    }
+    t->number = ++l->serial;
+    t->rank = rank;
+    t->ask_flags = (uint8_t)flags;
+    t->amount = use->amount;
+    t->why = (struct lease_why){ .verdict = LEASE_PENDING };
+    list_remove(&t->news);
+    update(l, t, with(t, LEASE_LINE_WANTS, LEASE_LINE_HOLDS | LEASE_LINE_ENDED));
+    return 0;
+}
+
+int lease_hold(struct lease *l, const struct lease_use *use)
+{
+    struct ticket *t = get(l, use);
+
+    if (t != NULL && (t->state & LEASE_LINE_HOLDS) == 0) {
+        update(l, t, with(t, LEASE_LINE_HOLDS, LEASE_LINE_WANTS | LEASE_LINE_ENDED));
+    }
+    return t != NULL ? 0 : -ENOMEM;
+}
+
+int lease_started(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
+{
+    const int64_t started_ms = (int64_t)l->now_ms - (int64_t)ago_ms;
+
+    if (counts_to_ms(use->job, use->key, started_ms) == 0 && find(l, &use->id) == NULL) {
+        return 0;
+    }
+    struct ticket *t = get(l, use);
+    if (t == NULL) {
+        return -ENOMEM;
+    }
+    if ((t->state & LEASE_LINE_STARTED) == 0) {
+        const bool is_full = l->starts >= LEASE_STARTS_MAX;
+        l->dropped += is_full;
+        t->started_ms = is_full ? INT32_MIN : started_ms;
+        update(l, t, with(t, LEASE_LINE_STARTED, 0));
+    }
+    return 0;
+}
+
+int lease_doubt(struct lease *l, const struct lease_use *use, uint32_t node)
+{
+    struct ticket *t = get(l, use);
+
+    if (t == NULL) {
+        return -ENOMEM;
+    }
+    t->doubted = node;
+    t->doubt_to_ms = l->now_ms + l->cfg.lease_ms;
+    update(l, t, with(t, LEASE_LINE_DOUBTS, 0));
+    return 0;
+}
+
+void lease_doubt_like(struct lease *l, struct lease_id id, struct lease_id like)
+{
+    struct ticket *t = find(l, &id);
+    const struct ticket *other = find(l, &like);
+
+    if (t != NULL && other != NULL && (other->state & LEASE_LINE_DOUBTS) != 0) {
+        t->doubted = other->doubted;
+        t->doubt_to_ms = other->doubt_to_ms;
+        update(l, t, with(t, LEASE_LINE_DOUBTS, 0));
+    }
+}
+
+void lease_release(struct lease *l, struct lease_id id, bool ended)
+{
+    const unsigned owned = LEASE_LINE_WANTS | LEASE_LINE_HOLDS;
+    struct ticket *t = find(l, &id);
+
+    if (t == NULL) {
+        return;
+    }
+    list_remove(&t->news);
+    update(l, t,
+           ended && (t->state & LEASE_LINE_DOUBTS) == 0
+               ? with(t, LEASE_LINE_ENDED, owned | LEASE_LINE_OBSERVED)
+               : with(t, 0, owned));
+}
+
+int lease_observe(struct lease *l, const struct lease_use *use, bool running)
+{
+    struct ticket *t = get(l, use);
+
+    if (t == NULL) {
+        return -ENOMEM;
+    }
+    t->running = running;
+    list_remove(&t->observed);
+    list_push_back(&l->observed, &t->observed);
+    if ((t->state & LEASE_LINE_OBSERVED) == 0 ||
+        memcmp(&t->amount, &use->amount, sizeof t->amount) != 0) {
+        t->amount = use->amount;
+        update(l, t, with(t, LEASE_LINE_OBSERVED, 0));
+    }
+    return 0;
+}
+
+void lease_observed_all(struct lease *l)
+{
+    while (!list_empty(&l->unobserved)) {
+        struct ticket *t = LIST_ITEM(l->unobserved.next, struct ticket, observed);
+        list_remove(&t->observed);
+        /* An attempt that had not started may be placed on another node next. */
+        update(l, t, with(t, t->running ? LEASE_LINE_ENDED : 0, LEASE_LINE_OBSERVED));
+    }
+    list_move_all(&l->unobserved, &l->observed);
+}
+
+void lease_tickets_expire(struct lease *l)
+{
+    while (l->expiries.root != NULL && l->expiries.root->key <= l->now_ms) {
+        struct ticket *t = CONTAINER_OF(l->expiries.root, struct ticket, expiry);
+        update(l, t, with(t, 0, LEASE_LINE_DOUBTS));
+    }
+}
+
+uint64_t lease_take_dropped(struct lease *l)
+{
+    const uint64_t dropped = l->dropped;
+
+    l->dropped = 0;
+    return dropped;
+}
+
+/* ---- limits that change ---- */
+
+static void move_to_shard(struct lease *l, struct job *job, uint8_t to)
+{
+    struct lease_link *former = l->shards[job->shard].coordinator;
+    const uint8_t from = job->shard;
+
+    LIST_EACH (pos, &job->tickets) {
+        struct ticket *t = LIST_ITEM(pos, struct ticket, of_job);
+        const uint8_t state = t->state;
+        job->shard = from;
+        set_state(l, t, 0);
+        unchange(l, t);
+        job->shard = to;
+        set_state(l, t, state);
+        list_remove(&t->of_shard);
+        list_push_back(&l->shards[to].tickets, &t->of_shard);
+    }
+    lease_tickets_resend(l, former); /* so that it forgets them */
+}
+
+void lease_job_changed(struct lease *l, const struct lease_job *spec, bool recheck)
+{
+    struct job *job = map_get(&l->jobs, str_of(spec->name));
+    const uint8_t shard = lease_shard_of(spec);
+
+    l->recheck |= recheck ? lease_bit(shard) : 0;
+    if (job == NULL) {
+        return;
+    }
+    job->spec = *spec;
+    if (job->shard != shard) {
+        move_to_shard(l, job, shard);
+    }
+    /* The last update may free the job, so the end of its list is found before. */
+    for (struct list *pos = job->tickets.next; pos != NULL;) {
+        struct ticket *t = LIST_ITEM(pos, struct ticket, of_job);
+        pos = pos->next != &job->tickets ? pos->next : NULL;
+        t->number = (t->state & LEASE_LINE_WANTS) != 0 ? ++l->serial : t->number;
+        update(l, t, t->state);
+    }
+}
+
+const char *lease_next_job(const struct lease *l, size_t *pos)
+{
+    const struct job *job = map_next(&l->jobs, pos);
+
+    return job != NULL ? job->spec.name : NULL;
+}
+
+void lease_job_drop(struct lease *l, const char *name)
+{
+    struct job *job = map_get(&l->jobs, str_of(name));
+
+    for (struct list *pos = job != NULL ? job->tickets.next : NULL; pos != NULL;) {
+        struct ticket *t = LIST_ITEM(pos, struct ticket, of_job);
+        pos = pos->next != &job->tickets ? pos->next : NULL;
+        if (t->id.attempt != 0) {
+            list_remove(&t->news);
+            update(l, t, 0);
+        }
+    }
+}
+
+/* ---- reports and verdicts ---- */
+
+void lease_tickets_resend(struct lease *l, struct lease_link *link)
+{
+    link->out.due = link->out.due || link->out.seq != 0;
+    link->out.session = ++l->serial;
+    link->out.seq = 0;
+    for (size_t shard = 0; shard < LEASE_SHARDS; shard++) {
+        if ((link->out.shards & lease_bit(shard)) == 0) {
+            continue;
+        }
+        LIST_EACH (pos, &l->shards[shard].tickets) {
+            struct ticket *t = LIST_ITEM(pos, struct ticket, of_shard);
+            if ((t->state & LEASE_LINE_WANTS) != 0) {
+                t->why = (struct lease_why){ .verdict = LEASE_PENDING };
+            }
+            change(l, t);
+        }
+    }
+}
+
+static void ticket_write(const struct lease *l, const struct ticket *t, struct buf *out)
+{
+    const int64_t ago_ms = (int64_t)l->now_ms - t->started_ms;
+    struct lease_line line = { .id = t->id,
+                               .state = t->state,
+                               .shard = t->job->shard,
+                               .ask_flags = t->ask_flags,
+                               .doubted = t->doubted,
+                               .started_ago_ms =
+                                   ago_ms < UINT32_MAX ? (uint32_t)ago_ms : UINT32_MAX,
+                               .number = t->number,
+                               .rank = t->rank,
+                               .amount = t->amount,
+                               .job = t->job->spec };
+
+    memcpy(line.key, t->key, sizeof line.key);
+    lease_line_write(out, &line);
+}
+
+uint32_t lease_tickets_write(struct lease *l, uint64_t shards, struct buf *out)
+{
+    uint32_t lines = 0;
+
+    for (; lines < LEASE_LINES_MAX && (l->changed & shards) != 0; lines++) {
+        const struct lease_shard *shard = &l->shards[__builtin_ctzll(l->changed & shards)];
+        struct ticket *t = LIST_ITEM(shard->changed.next, struct ticket, changed);
+        ticket_write(l, t, out);
+        unchange(l, t);
+        t->reported = true;
+        if ((t->state & LEASE_LINE_ALIVE) == 0) {
+            ticket_free(l, t);
+        }
+    }
+    return lines;
+}
+
+void lease_ticket_judged(struct lease *l, const struct lease_link *from,
+                         const struct lease_wire_verdict *v)
+{
+    struct ticket *t = find(l, &v->id);
+    const unsigned needs = v->verdict == LEASE_REPLACED ? LEASE_LINE_HOLDS : LEASE_LINE_WANTS;
+
+    if (t == NULL || t->number != v->number || (t->state & needs) == 0 ||
+        l->shards[t->job->shard].coordinator != from) {
+        return;
+    }
+    if (t->why.verdict != v->verdict && list_empty(&t->news)) {
+        list_push_back(&l->news, &t->news);
+    }
+    t->why =
+        (struct lease_why){ v->verdict, v->node, v->wait_ms != 0 ? l->now_ms + v->wait_ms : 0 };
+    if (v->verdict == LEASE_GRANTED) {
+        set_state(l, t, with(t, LEASE_LINE_HOLDS, LEASE_LINE_WANTS)); /* the coordinator knows */
+    } else if (v->verdict == LEASE_UNCONFIRMED || v->verdict == LEASE_RATE ||
+               v->verdict == LEASE_EARLIER_COORDINATOR) {
+        t->job->why = t->why;
+    }
+}
+
+bool lease_next_news(struct lease *l, struct lease_id *ret_id, enum lease_verdict *ret)
+{
+    if (list_empty(&l->news)) {
+        return false;
+    }
+    struct ticket *t = LIST_ITEM(l->news.next, struct ticket, news);
+    list_remove(&t->news);
+    *ret_id = t->id;
+    *ret = t->why.verdict;
+    return true;
+}
+
+struct lease_why lease_why(const struct lease *l, struct lease_id id, const char *name)
+{
+    const struct ticket *t = find(l, &id);
+    const struct job *job = map_get(&l->jobs, str_of(name));
+
+    if (job == NULL) {
+        return (struct lease_why){ .verdict = LEASE_PENDING };
+    }
+    /* Only the first ticket that waits for a rate is judged again after each start. */
+    const bool is_job_newer =
+        t == NULL || (t->why.verdict == LEASE_RATE && job->why.until_ms > t->why.until_ms);
+    struct lease_why why = is_job_newer ? job->why : t->why;
+    if (why.verdict == LEASE_PENDING) {
+        why.node = l->shards[job->shard].coordinator->member.id;
+    }
+    return why;
+}
+
+void lease_tickets_release(struct lease *l)
+{
+    for (size_t shard = 0; shard < LEASE_SHARDS; shard++) {
+        LIST_EACH_SAFE (pos, &l->shards[shard].tickets) {
+            ticket_free(l, LIST_ITEM(pos, struct ticket, of_shard));
+        }
+    }
+    map_release(&l->tickets);
+    map_release(&l->jobs);
+}

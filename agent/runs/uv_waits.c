@@ -1,0 +1,153 @@
+/* What a queued run waits for: the queue's value, and a sentence with the figures behind it. */
+#include <stdio.h>
+
+#include "agent/cluster/uv_roster.h"
+#include "agent/runs/uv_limits.h"
+#include "common/sys/sys.h"
+
+enum { TIME_CAP = 32, LACK_CAP = 128 };
+
+/* "0.3 s", "5.4 s", "59m 58s" */
+static const char *time_text(uint64_t ms, char dst[TIME_CAP])
+{
+    if (ms < 60000) {
+        (void)snprintf(dst, TIME_CAP, "%u.%u s", (unsigned)((ms + 99) / 1000),
+                       (unsigned)((ms + 99) / 100 % 10));
+        return dst;
+    }
+    return str_fmt_duration(dst, TIME_CAP, ms * 1000);
+}
+
+static const char *node_name(const struct node *n, uint32_t id)
+{
+    const char *name = roster_name(n, id);
+
+    return name != NULL ? name : "?";
+}
+
+/* Attempts that nobody can see may be what fills the limit. */
+static void add_silent_node(const struct node *n, struct buf *out)
+{
+    const uint64_t lease_ms = n->settings.cluster.lease_ms;
+    struct roster_absent absent;
+    char time[TIME_CAP];
+
+    for (size_t pos = 0; roster_next_absent(n, &pos, &absent);) {
+        if (absent.is_missing && absent.away_ms < lease_ms) {
+            (void)buf_addf(out, "; attempts on node '%s', which is missing, count for %s more",
+                           absent.name, time_text(lease_ms - absent.away_ms, time));
+            return;
+        }
+    }
+}
+
+static void say_coordinator(const struct node *n, const struct lease_why *why, struct buf *out)
+{
+    if (why->verdict == LEASE_UNCONFIRMED) {
+        (void)buf_addf(out, "waits for a permit: node '%s' has not reported its attempts yet",
+                       node_name(n, why->node));
+    } else if (why->verdict == LEASE_PENDING && why->node != 0) {
+        (void)buf_addf(out,
+                       "waits for a permit: node '%s', its job's coordinator, has not answered",
+                       node_name(n, why->node));
+    } else {
+        (void)buf_adds(out, "waits for a permit from its job's coordinator");
+    }
+}
+
+static void say_lease(const struct node *n, const struct lease_why *why, struct buf *out)
+{
+    const uint64_t now = loop_now_ms(n->loop);
+    char time[TIME_CAP];
+
+    if (why->verdict == LEASE_EARLIER_COORDINATOR) {
+        (void)buf_addf(out, "waits %s for the lease of node '%s', its job's missing coordinator",
+                       time_text(why->until_ms > now ? why->until_ms - now : 0, time),
+                       node_name(n, why->node));
+    } else {
+        (void)buf_adds(out, "waits for its earlier attempt, which may still be running");
+        add_silent_node(n, out);
+    }
+}
+
+static void say_rate(const struct node *n, const struct lease_why *why, struct buf *out)
+{
+    const uint64_t now = loop_now_ms(n->loop);
+    char time[TIME_CAP];
+
+    (void)buf_adds(out, "waits for its rate");
+    if ((why->verdict == LEASE_RATE || why->verdict == LEASE_KEY_RATE) && why->until_ms > now) {
+        (void)buf_addf(out, ", %s until the next start", time_text(why->until_ms - now, time));
+    }
+}
+
+static void say_quota(const struct node *n, const struct run *run, struct buf *out)
+{
+    char lack[LACK_CAP] = "it is not its turn yet";
+    struct quota most;
+    const char *prefix = runs_quota_of(n, run->job, &most);
+
+    if (prefix != NULL) {
+        (void)quota_lack(&most, runs_quota_used(n, run->job).active, job_amount_of(run), lack,
+                         sizeof lack);
+        (void)buf_addf(out, "waits for the quota of '%s': %s", prefix, lack);
+    }
+}
+
+enum run_waits runs_waits_why(const struct node *n, const struct run *run, char dst[RUN_DETAIL_CAP])
+{
+    const enum run_waits waits = job_core_waits_for(queue_of(n), run->id);
+    const struct lease_why why =
+        lease_why(n->runs->leases->core, (struct lease_id){ run->id, run->attempt }, run->job);
+    AUTO_BUF struct buf out = BUF_INIT(4 * RUN_DETAIL_CAP);
+    struct lease_job job;
+
+    (void)runs_limits_of(n, run->job, run, &job);
+    switch (waits) {
+    case RUN_WAITS_COORDINATOR:
+        say_coordinator(n, &why, &out);
+        break;
+    case RUN_WAITS_LEASE:
+        say_lease(n, &why, &out);
+        break;
+    case RUN_WAITS_KEY_CONCURRENCY:
+        (void)buf_addf(&out, "waits for its concurrency_per_key of %u, with the key '%s'",
+                       job.limits[LEASE_PER_KEY].concurrency, run->profile);
+        add_silent_node(n, &out);
+        break;
+    case RUN_WAITS_CONCURRENCY:
+        (void)buf_addf(&out, "waits for its job's concurrency of %u",
+                       job.limits[LEASE_PER_JOB].concurrency);
+        add_silent_node(n, &out);
+        break;
+    case RUN_WAITS_KEY_RATE:
+    case RUN_WAITS_RATE:
+        say_rate(n, &why, &out);
+        break;
+    case RUN_WAITS_QUOTA:
+        say_quota(n, run, &out);
+        break;
+    case RUN_WAITS_NOTHING:
+    case RUN_WAITS_DELAY:
+    case RUN_WAITS_PAUSE:
+    case RUN_WAITS_ROOM:
+    case RUN_WAITS_NODE:
+    case RUN_WAITS_COUNT:
+        break;
+    }
+    run_set_text(dst, RUN_DETAIL_CAP, buf_str(&out));
+    return waits;
+}
+
+void runs_waits_say(const struct node *n, struct run *run)
+{
+    char text[RUN_DETAIL_CAP];
+
+    if (run->state != RUN_QUEUED || run_is_batch(run)) {
+        return;
+    }
+    run->waits_for = (uint8_t)runs_waits_why(n, run, text);
+    if (run->detail[0] == '\0') {
+        run_set_text(run->detail, sizeof run->detail, str_of(text));
+    }
+}
