@@ -148,7 +148,7 @@ def test_rates_that_cannot_be(node_with_image):
     assert job["rate"] == "60/m"
 
 
-JOBS = [f"sync-{i}" for i in range(6)]  # every node coordinates one of them
+JOBS = ["sync-4", "sync-5", "sync-6"]  # alpha, beta and gamma coordinate them
 
 
 def all_starts(cluster, job):
