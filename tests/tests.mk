@@ -7,7 +7,7 @@
 #   make fuzz [TARGET=http1] [SECONDS=60]   every fuzz target, or one, for a time
 #   make sim [SIM_ARGS='--seed 7']     thousands of nodes on a virtual clock
 #   make soak SEEDS=100                the simulators' scenarios with as many seeds
-#   make soak MINUTES=30 [SEED=n]      five nodes under load, a fault every two seconds; the table at the end
+#   make soak MINUTES=30 [SEED=n]      real nodes under load: faults, replaced machines, limits; a table for each
 #   make system [K=expression] [FILES=paths]   pytest against build/agent
 #   make system SAN=address|thread     the same with a sanitized agent process
 #   make system-address system-thread  the part of that which make check runs
@@ -110,7 +110,7 @@ $(B)/cov/unit/%: $(B)/cov/tests/unit/%.o $(B)/cov/libtest.a $(B)/cov/libagent.a
 # cores, and tests/lib/virtual_*.c, for whole nodes.
 SIM := $(patsubst tests/sim/%.c,$(B)/sim/%,$(wildcard tests/sim/sim_*.c))
 SIM_WORLDS := $(patsubst %.c,$(B)/obj/%.o,$(wildcard tests/lib/*_world*.c))
-SIM_NODES := $(addprefix $(B)/sim/sim_,node replica storm fleet)
+SIM_NODES := $(addprefix $(B)/sim/sim_,node replica storm fleet limits)
 $(SIM_NODES): $(VIRTUAL_SRC:%.c=$(B)/obj/%.o)
 $(SIM_NODES:=.clang): $(VIRTUAL_SRC:%.c=$(B)/clang/%.o)
 .PHONY: sim soak check-sim
@@ -121,7 +121,7 @@ sim: $(SIM)
 SEEDS ?= 20
 ifneq ($(MINUTES),)
 soak: $(B)/agent $(B)/fault_layer
-	printf '%s\n' soak soak_replace | AGENT=$(abspath $(B)/agent) xargs -P 2 -I@ \
+	printf '%s\n' soak soak_replace soak_limits | AGENT=$(abspath $(B)/agent) xargs -P 3 -I@ \
 		$(PYTHON) tests/system/@.py --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
 else
 soak: $(B)/sim/sim_gossip $(SIM_NODES)
@@ -129,6 +129,7 @@ soak: $(B)/sim/sim_gossip $(SIM_NODES)
 		$(B)/sim/sim_gossip --quick --plain --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_node --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_fleet --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
+		$(B)/sim/sim_limits --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_storm --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_replica --worlds 1 --seed $$seed > $(B)/sim/soak.log || \
 		{ cat $(B)/sim/soak.log; exit 1; }; \

@@ -123,6 +123,19 @@ struct virtual_jobs {
 extern struct virtual_jobs virtual_jobs;
 /* An attempt begins on that machine; each once. May be NULL. */
 extern void (*virtual_box_began)(const struct virtual_host *h, struct ulid run, uint32_t attempt);
+/* An execution as its launcher has seen it. */
+struct virtual_execution {
+    const struct virtual_host *host;
+    struct ulid run;
+    uint32_t attempt;
+    char argument[32]; /* the last word of its command */
+    uint64_t began_us, ended_us;
+    bool completed; /* the program was neither stopped nor lost with its machine */
+};
+/* An attempt that had begun has ended. May be NULL. */
+extern void (*virtual_box_ended)(const struct virtual_execution *x);
+/* The programs that run on that machine now go on for this time, unless they are stopped. */
+void virtual_boxes_prolong(struct virtual_host *h, uint64_t us);
 /* The machine goes down: what ran is over. Or its disk is a new one: nothing is known of it. */
 void virtual_boxes_kill(struct virtual_host *h);
 void virtual_boxes_forget(struct virtual_host *h);

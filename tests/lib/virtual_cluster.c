@@ -332,6 +332,11 @@ static void drained(void *arg)
     }
 }
 
+void virtual_node_quit(struct virtual_host *h)
+{
+    end(h);
+}
+
 void virtual_node_leave(struct virtual_host *h)
 {
     struct virtual_host *was = virtual_be(h);

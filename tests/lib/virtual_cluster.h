@@ -30,6 +30,8 @@ void virtual_cluster_reload(const struct settings *settings);
 void virtual_node_start(struct virtual_host *h);
 /* The process is killed; power: the machine goes down, with what runs on it. */
 void virtual_node_kill(struct virtual_host *h, bool power);
+/* As SIGQUIT: the process ends in order but without a good-bye, and what runs goes on. */
+void virtual_node_quit(struct virtual_host *h);
 /* It drains, says good-bye and ends. */
 void virtual_node_leave(struct virtual_host *h);
 /* As `agent leave --wait`: the node must end with nothing depending on it. */

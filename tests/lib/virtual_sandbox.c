@@ -24,6 +24,7 @@ enum { OUTPUT_SMALL = 500, OUTPUT_LARGE = 100000 }; /* the latter goes by a PUT 
 
 struct virtual_jobs virtual_jobs = { .run_min_us = 5000, .run_max_us = 400000, .slots = 4 };
 void (*virtual_box_began)(const struct virtual_host *h, struct ulid run, uint32_t attempt);
+void (*virtual_box_ended)(const struct virtual_execution *x);
 
 struct sandbox_client { /* the agent's end of the socket */
     struct virtual_host *host;
@@ -44,6 +45,7 @@ struct box {
     struct ulid run;
     uint32_t attempt;
     enum box_state state;
+    struct virtual_execution seen;
     struct sandbox_result result;
 };
 
@@ -206,6 +208,11 @@ static void box_ends(struct box *b, enum sandbox_reason reason, int exit_code)
     if (b->state == BOX_RUNS && virtual_chance(virtual_jobs.write_permille)) {
         box_writes(b, virtual_chance(500) ? OUTPUT_LARGE : OUTPUT_SMALL);
     }
+    if (b->state == BOX_RUNS && virtual_box_ended != NULL) {
+        b->seen.ended_us = virtual_now_us();
+        b->seen.completed = reason == SANDBOX_EXIT;
+        virtual_box_ended(&b->seen);
+    }
     b->state = BOX_ENDED;
 }
 
@@ -234,6 +241,7 @@ static void box_starts(struct virtual_event *ev)
 
     (void)virtual_be(b->host);
     b->state = BOX_RUNS;
+    b->seen.began_us = virtual_now_us();
     b->result.started_wall_us = sys_wall_us();
     b->result.started_mono_us = sys_mono_us();
     if (virtual_box_began != NULL) {
@@ -241,6 +249,16 @@ static void box_starts(struct virtual_event *ev)
     }
     say_of(b, SAY_STARTED, false);
     virtual_in(&b->ev, NULL, virtual_chance(virtual_jobs.long_permille) ? 30 * us : us, box_done);
+}
+
+void virtual_boxes_prolong(struct virtual_host *h, uint64_t us)
+{
+    LIST_EACH (pos, &h->boxes) {
+        struct box *b = LIST_ITEM(pos, struct box, link);
+        if (b->state == BOX_RUNS && b->ev.fn == box_done) {
+            virtual_in(&b->ev, NULL, us, box_done);
+        }
+    }
 }
 
 void virtual_boxes_kill(struct virtual_host *h)
@@ -333,6 +351,8 @@ int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec
     b->host = h;
     b->run = spec->run;
     b->attempt = spec->attempt;
+    b->seen = (struct virtual_execution){ .host = h, .run = b->run, .attempt = b->attempt };
+    (void)snprintf(b->seen.argument, sizeof b->seen.argument, "%s", spec->argv[spec->argv_len - 1]);
     list_push_back(&h->boxes, &b->link);
     sandbox_dir_name(b->run, b->attempt, dir);
     (void)snprintf(path, sizeof path, "runs/%s", dir);
