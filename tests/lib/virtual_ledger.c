@@ -15,6 +15,7 @@ enum {
     HEARD_US = 3 * SECOND_US,    /* the nodes have heard of each other after a silence */
     STOPPED_US = 15 * SECOND_US, /* and have stopped the attempts that were replaced */
     TEXT_CAP = 160,
+    REPLICAS = 2, /* the default of store.replicas */
 };
 
 static struct {
@@ -166,6 +167,56 @@ static bool was_unreachable(const struct virtual_host *host, uint64_t from_us, u
     return false;
 }
 
+uint64_t ledger_clock_spread_us(void)
+{
+    int64_t least = INT64_MAX;
+    int64_t most = INT64_MIN;
+
+    for (uint32_t i = 0; i < virtual_hosts_len; i++) {
+        least = virtual_hosts[i].wall_off_us < least ? virtual_hosts[i].wall_off_us : least;
+        most = virtual_hosts[i].wall_off_us > most ? virtual_hosts[i].wall_off_us : most;
+    }
+    return (uint64_t)(most - least);
+}
+
+/* May the cluster have lost the start of `other` by at_us, or have only its time in a record? */
+static bool may_miss_start(const struct ledger_limit *limit, const struct virtual_execution *other,
+                           uint64_t at_us)
+{
+    uint32_t touched = 0;
+    uint32_t silent = 0;
+
+    for (uint32_t i = 0; i < ledger.silences_len; i++) {
+        const struct ledger_silence *s = &ledger.silences[i];
+        touched += touches(s, HEARD_US, other->began_us, at_us) ? 1 : 0;
+        silent += touches(s, 0, at_us, at_us) ? 1 : 0;
+    }
+    return silent >= REPLICAS ||
+           (touched != 0 && at_us - other->began_us + ledger_clock_spread_us() >=
+                                limit->period_s * (uint64_t)SECOND_US);
+}
+
+static bool is_excused(const struct ledger_limit *limit, const struct virtual_execution *other,
+                       uint64_t at_us)
+{
+    const bool is_rate = limit->period_s != 0;
+
+    return has_lease_ended(other, at_us) || (is_rate && may_miss_start(limit, other, at_us)) ||
+           (is_rate && was_unreachable(NULL, other->began_us, at_us));
+}
+
+/* Each side of a split fires its schedules, and such a run may begin a while after the split. */
+static bool may_be_fired_in_split(const struct virtual_execution *x)
+{
+    uint64_t first_us = x->began_us;
+
+    for (uint32_t i = 0; i < ledger.executions_len; i++) {
+        const struct virtual_execution *e = &ledger.executions[i];
+        first_us = ulid_eq(e->run, x->run) && e->began_us < first_us ? e->began_us : first_us;
+    }
+    return was_unreachable(NULL, first_us - HEARD_US, first_us);
+}
+
 /* ---- limits ---- */
 
 static bool is_under(const struct ledger_limit *limit, const struct virtual_execution *x)
@@ -199,8 +250,9 @@ static void check_start(const struct ledger_limit *limit, const struct virtual_e
             continue;
         }
         all++;
-        if (!has_lease_ended(other, x->began_us) &&
-            (limit->period_s == 0 || !was_unreachable(NULL, other->began_us, x->began_us))) {
+        const bool fired_twice = limit->of_schedule && !ulid_eq(other->run, x->run) &&
+                                 (may_be_fired_in_split(other) || may_be_fired_in_split(x));
+        if (!fired_twice && !is_excused(limit, other, x->began_us)) {
             counted++;
             example = other->began_us < example->began_us ? other : example;
         }

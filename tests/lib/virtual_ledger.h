@@ -5,8 +5,10 @@
  *
  *   - At each start, no more executions go on than the limit allows. An execution does not count
  *     once its node has been silent, or the cluster split, for the lease.
- *   - No period has more starts than the rate. A period that touches a split is not judged, since
- *     a rate waits for no lease.
+ *   - No period has more starts than the rate. A rate waits for no lease, so it misses starts
+ * across a split, and while store.replicas nodes are silent. After a silence it has stored times,
+ * so its period may be shorter by the difference of the clocks.
+ *   - A schedule waits for no lease either: each side of a split may fire a run.
  *   - Order: if run A was confirmed a second before run B was submitted (plus what the clock of
  *     A's node is ahead of B's), A begins first. Excepted is an A that may have failed over.
  *   - Two executions of one run do not both go on when all nodes have been reachable for 15 s.
@@ -25,6 +27,7 @@ struct ledger_limit {
     uint32_t period_s; /* of a rate; 0: `most` at a time */
     bool per_key;
     bool ordered;
+    bool of_schedule;
 };
 
 struct ledger_run {
@@ -66,6 +69,8 @@ struct ledger_silence *ledger_silence_begins(const struct virtual_host *host);
 uint32_t ledger_unfinished(const char *job, const struct ledger_run **ret);
 /* When an execution of the job last ended; 0: never. */
 uint64_t ledger_last_end_us(const char *job);
+/* The largest difference between two machines' wall clocks. */
+uint64_t ledger_clock_spread_us(void);
 
 /* Both judge the executions that have ended. The limit is judged at the starts in that time. */
 void ledger_check_limit(const struct ledger_limit *limit, uint64_t from_us, uint64_t until_us,

@@ -49,7 +49,7 @@ static const struct ledger_limit limits[] = {
     { .jobs = "metered", .most = 1, .period_s = 10, .per_key = true },
     { .jobs = QUOTA "a", .most = 1 },
     { .jobs = QUOTA, .most = 2 },
-    { .jobs = SCHEDULED, .most = 1 },
+    { .jobs = SCHEDULED, .most = 1, .of_schedule = true },
 };
 
 enum fault { QUIT, STOP, KILL, STALL, POWER };
@@ -141,8 +141,10 @@ static void check_progress(void)
             since_us = oldest->accepted_us > since_us ? oldest->accepted_us : since_us;
         } else if (strcmp(jobs[i].name, SCHEDULED) != 0) {
             continue;
+        } else {
+            since_us += ledger_clock_spread_us(); /* the next node that fires may be behind */
         }
-        virtual_check(now - since_us < IDLE_MAX_S * (uint64_t)SECOND_US, "%s is idle, and %s waits",
+        virtual_check(now < since_us + IDLE_MAX_S * (uint64_t)SECOND_US, "%s is idle, and %s waits",
                       jobs[i].name, oldest != NULL ? base_id_text(oldest->id, id) : "its schedule");
     }
 }
