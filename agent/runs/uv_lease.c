@@ -14,8 +14,7 @@ enum {
     ANSWER_MS = 3000,
     MEET_MS = 5000, /* after a start, nodes of the roster that gossip has not met are waited for */
     STOP_MS = 1000, /* a process that ends waits so long for its last reports */
-    RECENT_MS =
-        5000, /* a start of less than this ago counts from now: the clock may be another's */
+    RECENT_MS = 5000, /* a start of less than this ago counts from now */
 };
 
 static void pump(void *arg);
@@ -44,7 +43,9 @@ unsigned runs_lease_use(const struct node *n, const struct run *run, struct leas
 
 void runs_lease_hold(struct node *n, const struct run *run, bool started)
 {
-    const int64_t ago_ms = run->started_us != 0 ? (sys_wall_us() - run->started_us) / 1000 : 0;
+    /* started_us is by the executor's clock, so a start on another node counts from now. */
+    const bool is_timed_here = run->started_us != 0 && base_is_self(n, str_of(run->node));
+    const int64_t ago_ms = is_timed_here ? (sys_wall_us() - run->started_us) / 1000 : 0;
     struct lease_job job;
     struct lease_use use;
 
