@@ -154,6 +154,7 @@ void runs_heir_gone(struct node *n, uint32_t owner); /* gossip says so */
 /* An owner was asked what became of our copies of its runs; it has told all. */
 void runs_owner_asked(struct node *n, uint32_t id, uint64_t at_ms);
 void runs_owner_told(struct node *n, uint32_t id);
+void runs_owner_heard(struct node *n, uint32_t id); /* that node has just sent records */
 /* After a start: waits until the holders of unfinished runs have said whose they are; then goes on
  * with executor_adopt(). */
 void runs_heir_return(struct node *n);
@@ -170,8 +171,8 @@ typedef void runs_heir_fn(void *arg, bool adopted);
  * failed. False: the run is being taken over already. */
 bool runs_heir_adopt(struct node *n, struct ulid id, uint32_t owner, runs_heir_fn *fn, void *arg);
 bool runs_heir_is_alive(const struct node *n, uint32_t owner);
-bool runs_heir_may_restart(const struct node *n,
-                           uint32_t owner);         /* it has only just said goodbye */
+/* The owner has only just said goodbye, or has sent records since gossip gave it up. */
+bool runs_heir_may_restart(const struct node *n, uint32_t owner);
 bool runs_heir_knows_members(const struct node *n); /* enough time since the start */
 /* For a leaving node: it has no replica of an unfinished run whose owner is absent. */
 bool runs_heir_is_clear(const struct node *n);

@@ -26,6 +26,7 @@ enum {
     HEIRS_MAX = 128,          /* taken over at a time */
     LOOK_MS = 1000,           /* between two looks for dead owners */
     LEFT_MS = 10 * 1000,      /* a node that left may only have been started again */
+    HEARD_MS = 5000,          /* gossip has this long to confirm that a sender of records is back */
     STRANGERS_MS = 60 * 1000, /* between two looks for owners that nobody knows of */
     ALONE_MS = 45 * 1000,     /* after a start: others look for who knows nobody every 30 s */
     RETURN_MS = 3000,         /* after a start: the holders' word is waited for */
@@ -61,6 +62,7 @@ struct runs_owner {
     uint64_t asked_ms, told_ms; /* what became of its runs that we have copies of; it said so */
     uint64_t scanned_ms;        /* our copies of its runs were looked at */
     uint64_t failed_over_ms;    /* the member's gone_ms, once its runs have failed over */
+    uint64_t heard_ms;          /* it last sent records to this node */
 };
 
 struct runs_heirs {
@@ -320,6 +322,11 @@ void runs_owner_told(struct node *n, uint32_t id)
     owner_of(n, id)->told_ms = loop_now_ms(n->loop);
 }
 
+void runs_owner_heard(struct node *n, uint32_t id)
+{
+    owner_of(n, id)->heard_ms = loop_now_ms(n->loop);
+}
+
 static const struct member *member_of(const struct node *n, uint32_t id)
 {
     const char *name = member_name(n, id);
@@ -338,11 +345,22 @@ bool runs_heir_is_alive(const struct node *n, uint32_t owner)
     return is_alive(member_of(n, owner));
 }
 
+/* A node that starts again accepts runs before gossip has told every member that it is back. */
+static bool seems_back(const struct node *n, uint32_t owner)
+{
+    const struct runs_owner *o = map_get(&n->runs->heirs->owners_by_id, id_key(&owner));
+    const struct member *m = member_of(n, owner);
+
+    return o != NULL && (m == NULL || !m->alive) && o->heard_ms > (m != NULL ? m->gone_ms : 0) &&
+           loop_now_ms(n->loop) - o->heard_ms < HEARD_MS;
+}
+
 bool runs_heir_may_restart(const struct node *n, uint32_t owner)
 {
     const struct member *m = member_of(n, owner);
 
-    return m != NULL && m->state == GOSSIP_LEFT && loop_now_ms(n->loop) < m->gone_ms + LEFT_MS;
+    return seems_back(n, owner) ||
+           (m != NULL && m->state == GOSSIP_LEFT && loop_now_ms(n->loop) < m->gone_ms + LEFT_MS);
 }
 
 bool runs_heir_knows_members(const struct node *n)
@@ -432,7 +450,9 @@ static void on_some(void *arg, int status, const struct run *runs, size_t len, b
         h->after_owner = run_owner(&runs[i]);
         heirs[i] = heir_of(n, &runs[i]);
         h->orphans += heirs[i] != 0 ? 1 : 0;
-        if (heirs[i] == n->id32 && roster_counts(n, run_owner(&runs[i]))) {
+        if (seems_back(n, run_owner(&runs[i]))) {
+            heirs[i] = 0; /* a later scan decides */
+        } else if (heirs[i] == n->id32 && roster_counts(n, run_owner(&runs[i]))) {
             runs_heir_take_id(n, runs[i].id);
         } else if (heirs[i] == n->id32) {
             doubtful = doubtful != NULL ? doubtful : base_new(len * sizeof *doubtful, "replicas");

@@ -190,6 +190,7 @@ void runs_asked_to_keep(struct node *n, struct query *q, struct str from, struct
         query_refuse(q, ANSWER_BAD_JSON, "%s", rc != 0 ? err_text(&e) : "no records");
         return;
     }
+    runs_owner_heard(n, cluster_id_of(from));
     for (size_t i = 0; i < job->copies.n; i++) {
         struct job_replica *v = &job->copies.v[i];
         v->own = run_owner(&v->run) == n->id32;
