@@ -51,6 +51,7 @@ static const struct table_type_info infos[TABLE_TYPES] = {
                        .rows_bytes = 16 * MIB },
     [TABLE_SCHEDULE] = { .name = "schedule",
                          .ownership = TABLE_OF_CLUSTER,
+                         .is_confirmed = true,
                          .value_max = 1 * KIB,
                          .rows_bytes = 8 * MIB }, /* 0.1 writes 4 MiB, and takes 8 */
     [TABLE_PAUSE] = { .name = "pause",

@@ -45,6 +45,7 @@ struct triggers_after {
     struct scope_timer caught_up; /* runs while ends are held */
     struct scope_timer returned;  /* runs while old entries are left for a second search */
     bool has_returned;
+    bool is_checking; /* the store is asked whether the first held end is still this node's */
     struct log_limit limit;
 };
 
@@ -72,7 +73,7 @@ struct following {
     struct triggers_follower what;
     struct open_entry *entry; /* NULL: only the rows of a fan-in know of the end */
     bool fan_in;
-    uint64_t rows; /* it waits until so many rows are durable */
+    uint64_t rows; /* it waits until so many rows are durable, and the members have them */
     unsigned tries;
     unsigned lacks;                   /* those that ended for want of the image, or of a node */
     struct triggers_payload *payload; /* of this try; NULL: it wants none */
@@ -549,7 +550,8 @@ static void pump(struct node *n)
     }
 }
 
-/* A disk that refuses the row holds no job back. */
+/* The members have the row: if this node dies after the start, they know that the round is over.
+ * A disk that refuses the row holds no job back. */
 static void on_row_durable(void *arg, int status)
 {
     struct node *n = arg;
@@ -605,7 +607,7 @@ static void follow(struct following *f)
 {
     struct triggers_after *a = own(f->node);
 
-    f->rows = a->rows_written;
+    f->rows = f->fan_in ? a->rows_written : 0;
     list_remove(&f->link);
     list_push_back(&a->waiting, &f->link);
 }
@@ -628,25 +630,41 @@ static void fan_count(struct following *f, const struct trigger_entry *job)
     }
 }
 
+static void count_held(void *arg);
+
+static void on_held_record(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct following *f = arg;
+    struct triggers_after *a = own(f->node);
+    const struct trigger_after *after = after_of(f->node, &f->what);
+
+    a->is_checking = false;
+    if (roster_may_be_behind(a->node)) {
+        return;
+    }
+    list_remove(&f->link);
+    if (status != -ENOENT && after != NULL && after->jobs_len > 1) {
+        fan_count(f, triggers_entry(a->node, str_of(f->what.job)));
+    } else {
+        following_end(f); /* another node has the run now, or the document has changed */
+    }
+    count_held(a);
+    pump(a->node);
+}
+
+/* One end at a time, in order. A run that has failed over meanwhile is counted by its new owner. */
 static void count_held(void *arg)
 {
     struct triggers_after *a = arg;
 
-    if (roster_may_be_behind(a->node)) {
-        return;
-    }
-    scope_timer_stop(&a->caught_up);
-    while (!list_empty(&a->held)) {
+    if (list_empty(&a->held)) {
+        scope_timer_stop(&a->caught_up);
+    } else if (!a->is_checking && !roster_may_be_behind(a->node)) {
         struct following *f = LIST_ITEM(a->held.next, struct following, link);
-        const struct trigger_after *after = after_of(a->node, &f->what);
-        list_remove(&f->link);
-        if (after != NULL && after->jobs_len > 1) {
-            fan_count(f, triggers_entry(a->node, str_of(f->what.job)));
-        } else {
-            following_end(f); /* the document has changed meanwhile */
-        }
+        a->is_checking = true;
+        base_asked(
+            job_store_get_record(a->node->store, scope_of(f), f->what.run, on_held_record, f));
     }
-    pump(a->node);
 }
 
 /* The end of an entry, and one job that comes after it. With old rows a fan-in's end would be

@@ -3,8 +3,9 @@
  * for each: whoever owns the runs, and whoever of them is gone by then, the last end finds the
  * rest.
  *
- *   "JOB/after:PLACE:K"    " RUN": the end of the K-th job that counts
+ *   "JOB/after:PLACE:K"    " RUN NODE": the end of the K-th job that counts, and the run's owner
  *   "JOB/after:PLACE:16"   those that the last start was for, the latest first: they are over
+ *   "JOB/after:PLACE:17"   the rounds before that one, the newest first, each behind a ';'
  *
  * The node of the latest end starts the job. The outbox entry of each end waits until its round is
  * over: a power cut may take its row, and a node may die before it has seen the other rows.
@@ -16,18 +17,21 @@
 
 enum {
     OVER = TRIGGER_AFTER_JOBS_MAX,
+    PAST,
     END_CAP = ULID_TEXT_CAP + 1,
     OVER_CAP = TRIGGER_AFTER_JOBS_MAX * END_CAP,
+    PAST_CAP = 512, /* nine rounds of two jobs */
 };
 _Static_assert(OVER == 16, "a row's key");
+_Static_assert(PAST_CAP > OVER_CAP, "the row of past rounds has room for a whole round");
 
 /* What the rows of one `after` say. */
 struct ends {
     struct trigger_after_count count; /* those that are not over */
     struct triggers_follower v[TRIGGER_AFTER_JOBS_MAX];
-    bool ours[OVER + 1]; /* told by this node */
-    size_t last;         /* the latest */
-    char over[OVER_CAP];
+    bool ours[PAST + 1];            /* told by this node */
+    size_t last;                    /* the latest */
+    char over[OVER_CAP + PAST_CAP]; /* the last round, then the past rounds */
 };
 
 static char *end_text(struct ulid run, char dst[END_CAP])
@@ -43,6 +47,15 @@ static const char *over_at(const struct ends *e, struct ulid run)
     char text[END_CAP];
 
     return strstr(e->over, end_text(run, text));
+}
+
+/* The round of an end that is over. at: from over_at(). */
+static struct str round_at(const struct ends *e, const char *at)
+{
+    while (at != e->over && at[-1] != ';') {
+        at--;
+    }
+    return (struct str){ at, strcspn(at, ";") };
 }
 
 void triggers_follower_name(const struct trigger_entry *x, size_t place, const char *prior,
@@ -102,7 +115,10 @@ static void ends_read(const struct node *n, const struct trigger_entry *x, size_
 
     memset(e, 0, sizeof *e);
     if (row_get(n, x, place, OVER, e, &row)) {
-        (void)str_copy(e->over, sizeof e->over, row.value);
+        (void)str_copy(e->over, OVER_CAP, row.value);
+    }
+    if (row_get(n, x, place, PAST, e, &row)) {
+        (void)str_copy(e->over + strlen(e->over), PAST_CAP, row.value);
     }
     for (size_t k = 0; k < a->jobs_len; k++) {
         struct triggers_follower *o = &e->v[k];
@@ -124,18 +140,37 @@ static void ends_read(const struct node *n, const struct trigger_entry *x, size_
 
 /* over: the ends of the round. Two nodes may each take theirs for the latest, when one of them was
  * away: both know the run by the same end, the one with the lowest id, so that it comes once. */
-static void name_start(const char *over, struct triggers_follower *f)
+static void name_start(struct str over, struct triggers_follower *f)
 {
-    struct str rest = str_of(over);
     struct str lowest = { 0 };
     struct str id;
 
-    while (str_split(&rest, ' ', &id)) {
+    while (str_split(&over, ' ', &id)) {
         if (id.n == ULID_TEXT_LEN && (lowest.n == 0 || memcmp(id.p, lowest.p, ULID_TEXT_LEN) < 0)) {
             lowest = id;
         }
     }
     (void)snprintf(f->key, sizeof f->key, "after:%s:%u:%.*s", f->job, f->place, STR_ARG(lowest));
+}
+
+/* An end can come again after its round: its node died before it marked the outbox entry, or two
+ * nodes have each ended the run. The oldest rounds are forgotten when the row is full. */
+static void past_put(struct node *n, const struct trigger_entry *x, size_t place,
+                     const struct ends *e)
+{
+    struct str rest = str_of(e->over);
+    struct str round;
+    char past[PAST_CAP];
+    size_t len = 0;
+
+    while (str_split(&rest, ';', &round) && len + 1 + round.n < sizeof past) {
+        if (round.n != 0) {
+            len += (size_t)snprintf(past + len, sizeof past - len, ";%.*s", STR_ARG(round));
+        }
+    }
+    if (len != 0) {
+        row_put(n, x, place, PAST, past);
+    }
 }
 
 bool triggers_fan_all_came(struct node *n, const struct trigger_entry *x, size_t place,
@@ -154,12 +189,13 @@ bool triggers_fan_all_came(struct node *n, const struct trigger_entry *x, size_t
         (void)buf_adds(&over, end_text(e.v[(e.last + i) % len].run, text));
     }
     *ret = e.v[e.last];
-    name_start(buf_cstr(&over), ret);
+    name_start(buf_str(&over), ret);
+    past_put(n, x, place, &e);
     row_put(n, x, place, OVER, buf_cstr(&over));
     return true;
 }
 
-/* When a later round has replaced the row of this one, the run is known by this end. */
+/* When the rows have forgotten its round, the run is known by this end. */
 void triggers_fan_completed(struct node *n, const struct trigger_entry *x,
                             struct triggers_follower *f)
 {
@@ -167,8 +203,9 @@ void triggers_fan_completed(struct node *n, const struct trigger_entry *x,
     struct ends e;
 
     ends_read(n, x, f->place, &e);
-    if (over_at(&e, f->run) != NULL) {
-        name_start(e.over, f);
+    const char *over = over_at(&e, f->run);
+    if (over != NULL) {
+        name_start(round_at(&e, over), f);
     } else if (triggers_fan_counts(n, x, f) && triggers_fan_all_came(n, x, f->place, &start)) {
         memcpy(f->key, start.key, sizeof f->key);
     }
@@ -194,12 +231,14 @@ enum triggers_fan_verdict triggers_fan_came(struct node *n, const struct trigger
     const struct trigger_after *a = &x->set->after[f->place];
     struct triggers_follower start;
     char text[END_CAP];
+    char value[END_CAP + sizeof n->settings.node.name];
     struct ends e;
 
     ends_read(n, x, f->place, &e);
     const char *over = over_at(&e, f->run);
-    if (earlier && over == e.over) {
-        name_start(e.over, f); /* its node was cut off between the row and the start */
+    /* The last end of a round comes again: its node may have died between the row and the start. */
+    if (over != NULL && round_at(&e, over).p == over && (earlier || f->user_retries == 0)) {
+        name_start(round_at(&e, over), f);
         return TRIGGERS_FAN_START;
     }
     bool is_late = over != NULL;
@@ -211,9 +250,12 @@ enum triggers_fan_verdict triggers_fan_came(struct node *n, const struct trigger
     if (is_late || trigger_after_end(a, f->prior, f->run, &e.count) == TRIGGER_AFTER_AGAIN) {
         return TRIGGERS_FAN_SURPLUS;
     }
+    /* The table ignores a write of the same value. With the name, a node that has adopted the run
+     * becomes the row's writer, and so starts the job in place of the former owner. */
+    (void)snprintf(value, sizeof value, "%s %s", end_text(f->run, text), n->settings.node.name);
     for (size_t k = 0; k < a->jobs_len; k++) {
         if (strcmp(a->jobs[k], f->prior) == 0) {
-            row_put(n, x, f->place, k, end_text(f->run, text));
+            row_put(n, x, f->place, k, value);
         }
     }
     if (!triggers_fan_all_came(n, x, f->place, &start)) {
@@ -246,7 +288,7 @@ void triggers_fan_drop(struct node *n, const struct trigger_entry *x, size_t pla
 {
     char key[TRIGGERS_KEY_CAP];
 
-    for (size_t k = 0; k <= OVER; k++) {
+    for (size_t k = 0; k <= PAST; k++) {
         (void)table_remove(n->table, TABLE_SCHEDULE, row_key(key, x, place, k), NULL, NULL, NULL);
     }
 }
