@@ -109,6 +109,7 @@ void job_core_pack(struct job_entry *e, const struct run *r)
 {
     size_t need = packed_size(r);
     size_t detail_cut = 0;
+    const bool is_demand = job_core_demand_leave(e); /* with the size of the former record */
 
     if (need > e->packed_cap) {
         uint8_t *p = mem_realloc(e->packed, need);
@@ -146,6 +147,9 @@ void job_core_pack(struct job_entry *e, const struct run *r)
     }
     e->attempt = r->attempt;
     e->priority = (uint8_t)r->policy.priority;
+    if (is_demand) {
+        job_core_demand_enter(e, r);
+    }
 }
 
 static bool move_packed(struct job_entry *e, size_t used, size_t cap)
@@ -272,6 +276,7 @@ static void queue_drop(struct job_core *c, struct job_queue *q)
         list_remove(&q->in_quota);
         list_remove(&q->link);
         map_remove(&c->names, str_of(q->name));
+        mem_free(q->demand.groups);
         mem_free(q);
     }
 }
@@ -351,7 +356,9 @@ void job_core_release(struct job_core *c)
     map_release(&c->names);
     map_release(&c->keys);
     LIST_EACH_SAFE (l, &c->queues) {
-        mem_free(LIST_ITEM(l, struct job_queue, link));
+        struct job_queue *q = LIST_ITEM(l, struct job_queue, link);
+        mem_free(q->demand.groups);
+        mem_free(q);
     }
 }
 

@@ -15,6 +15,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "agent/jobs/job_demand.h"
 #include "agent/jobs/job_retry.h"
 #include "agent/jobs/jobs_core.h"
 #include "common/list.h"
@@ -52,6 +53,20 @@ enum job_permit {
 /* The queue of all batches; no job has this name. */
 #define JOB_QUEUE_BATCHES "/batches"
 
+struct job_demand_pair {
+    struct job_demand_sum waiting; /* entries in the phase WAITING */
+    struct job_demand_sum granted; /* those of them that have a permit */
+};
+
+struct job_queue_demand {
+    struct job_demand_pair plain, other; /* as in struct job_demand */
+    struct job_demand_group {
+        char requirement[RUN_REQUIREMENT_CAP];
+        struct job_demand_pair sums;
+    } * groups;
+    size_t len;
+};
+
 struct job_queue {
     struct list link;     /* in job_core.queues, by first appearance */
     struct list rest;     /* in job_core.resting or .away */
@@ -76,6 +91,7 @@ struct job_queue {
     uint64_t moved_ms;    /* a run was placed, or the first permit came */
     struct list asking;   /* in job_core.asking */
     struct list in_quota; /* in job_core.in_quota */
+    struct job_queue_demand demand;
     char name[RUN_JOB_CAP];
 };
 
@@ -107,6 +123,8 @@ struct job_entry {
     bool asked_by_key : 1; /* it counts among those of its key that have asked */
     uint8_t permit;        /* enum job_permit */
     uint8_t waits_for;     /* enum run_waits: the last answer to an ASK or a PLACE */
+    uint8_t demand_group;  /* WAITING: which of its queue's sums it is in; 0: none */
+    bool demand_granted;   /* it is in the sum of those with a permit, too */
     uint32_t packed_cap;
     uint32_t memory_mib, disk_mib; /* PLACING to RUNNING: what it adds to its queue's sums */
     uint8_t *packed;
@@ -222,6 +240,12 @@ void job_core_permit_missed(struct job_core *c, struct job_queue *q); /* it foun
 
 void job_core_amount_take(struct job_entry *e, const struct run *r); /* it is active */
 void job_core_amount_leave(const struct job_entry *e);               /* not any more */
+
+/* --- what waiting runs could use (job_core_demand.c) --- */
+
+void job_core_demand_enter(struct job_entry *e, const struct run *r); /* it is WAITING now */
+bool job_core_demand_leave(struct job_entry *e);                      /* false: it was in no sum */
+void job_core_demand_permit(struct job_entry *e); /* its permit may have changed */
 
 /* --- turns and times (job_core_queue.c) --- */
 

@@ -281,6 +281,7 @@ void job_core_permit_answered(struct job_core *c, const struct job_event *ev)
 
     take_out(c, e);
     e->permit = granted ? JOB_GRANTED : JOB_ASKED;
+    job_core_demand_permit(e);
     e->waits_for = (uint8_t)(granted ? RUN_WAITS_ROOM : ev->waits_for);
     if (k != NULL) {
         k->waits_for = e->waits_for;
@@ -307,6 +308,7 @@ static void return_all(struct job_core *c, struct job_queue *q, struct pq *heap)
         struct job_entry *e = first_of(heap);
         take_out(c, e);
         e->permit = JOB_RETURNING;
+        job_core_demand_permit(e);
         list_remove(&e->link);
         list_push_back(&c->returning, &e->link);
         if (e->phase == JOB_PH_WAITING) {

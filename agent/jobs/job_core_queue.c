@@ -145,6 +145,7 @@ void job_core_wait(struct job_core *c, struct job_entry *e, const struct run *r)
         e->phase = JOB_PH_WAITING;
         e->waits_for = is_same_wait ? e->waits_for : (uint8_t)RUN_WAITS_ROOM;
         job_core_permit_wait(c, e);
+        job_core_demand_enter(e, r);
         job_core_ready(c, e->queue);
     }
     timer_for_wait(c, e);
@@ -156,6 +157,7 @@ static void unwait(struct job_core *c, struct job_entry *e, bool keeps_permit)
     INSIST(e->phase == JOB_PH_WAITING || e->phase == JOB_PH_DELAYED);
     c->n_waiting--;
     e->queue->waiting--;
+    (void)job_core_demand_leave(e);
     job_core_permit_unwait(c, e, keeps_permit && e->permit == JOB_GRANTED);
     pq_remove(&c->timers, &e->timer);
     list_remove(&e->link); /* aside, returning */

@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include <string.h>
 
 #include "agent/jobs/job_parse_internal.h"
 #include "agent/jobs/jobs_internal.h"
@@ -161,6 +162,8 @@ const struct job_field job_fields[] = {
     { LIST(require, "require", .write = w_list), M_ALL, .read = job_parse_require },
     { LIST(prefer, "prefer", .flags = FIELDS_OMIT, .write = w_list), M_DEFINES,
       .read = job_parse_prefer },
+    { JOB(wait_for_node, "wait_for_node", BOOL, .flags = FIELDS_OMIT), M_DEFINES,
+      .since = PROTOCOL_0_4 },
     { JOB(labels, "labels", JSON_OBJECT), M_ALL, .read = job_parse_labels, IN_RUN(labels) },
     { STRING(profile_key, "profile_key"), M_JOB, .read = job_parse_profile },
     { JSON(triggers, "triggers"), M_JOB, .read = job_parse_triggers },
@@ -352,6 +355,38 @@ static void make_command(const struct job_list *command, char dst[RUN_COMMAND_CA
     }
 }
 
+/* The smallest requirement that sorts behind `after`, or NULL. */
+static const char *next_requirement(const struct job_list *require, const char *after)
+{
+    const char *next = NULL;
+
+    for (size_t i = 0; i < require->n; i++) {
+        if (strcmp(require->v[i], after) > 0 && (next == NULL || strcmp(require->v[i], next) < 0)) {
+            next = require->v[i];
+        }
+    }
+    return next;
+}
+
+/* `require` in sorted order, then the kinds of devices, with commas between; cut when too long. */
+static void make_requirement(const struct job *j, char dst[RUN_REQUIREMENT_CAP])
+{
+    char text[2 * RUN_REQUIREMENT_CAP] = ""; /* longer, so that dst ends at a whole character */
+    size_t n = 0;
+
+    for (const char *r = next_requirement(&j->require, ""); r != NULL;
+         r = next_requirement(&j->require, r)) {
+        (void)snprintf(text + n, sizeof text - n, "%s%s", n != 0 ? "," : "", r);
+        n = strlen(text);
+    }
+    for (size_t i = 0; j->needs != NULL && i < j->needs->devices_len; i++) {
+        (void)snprintf(text + n, sizeof text - n, "%sdevice.%s", n != 0 ? "," : "",
+                       j->needs->devices[i].kind);
+        n = strlen(text);
+    }
+    run_set_text(dst, RUN_REQUIREMENT_CAP, str_of(text));
+}
+
 void job_make_run(const struct job *j, struct ulid id, int64_t now_us, struct run *ret)
 {
     run_init(ret, id, now_us);
@@ -366,4 +401,5 @@ void job_make_run(const struct job *j, struct ulid id, int64_t now_us, struct ru
         }
     }
     make_command(&j->command, ret->command);
+    make_requirement(j, ret->requirement);
 }

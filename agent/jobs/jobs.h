@@ -98,6 +98,7 @@ struct job {
     struct job_list
         require; /* as agent/routing/routing.h describes; the form only is checked here */
     struct job_list prefer;  /* the same, but wishes: a node that meets more of them goes first */
+    bool wait_for_node;      /* a run that no known node fits waits, and is not refused */
     bool has_egress;         /* false: whatever the node does not close */
     struct job_list egress;  /* with network nat: what may be reached (common/egress.h) */
     struct job_list secrets; /* "name=file", sorted by name: job_secret_file(), job_secret_env() */

@@ -49,6 +49,7 @@ enum {
     RUN_WILDCARDS_MAX = 8,
     RUN_HOLDERS_MAX = 6, /* other nodes that have copies */
     RUN_DEVICES_CAP = 512,
+    RUN_REQUIREMENT_CAP = 192,
 };
 
 /* The longest that a run may be put off. */
@@ -359,6 +360,8 @@ struct run {
     char labels[RUN_LABELS_CAP];   /* JSON object; "": none */
     char profile[RUN_PROFILE_CAP]; /* which part of its job's profile it belongs to; "": all */
     char cause[RUN_CAUSE_CAP];     /* JSON object: run_cause_text(); "": a call of the API */
+    /* Its document's `require` and kinds of devices, as a label for job_demand.h; not shown. */
+    char requirement[RUN_REQUIREMENT_CAP];
     char detail[RUN_DETAIL_CAP];
 };
 

@@ -472,6 +472,7 @@ const struct fields_row run_fields[] = {
     RUN(user_retries, "user_retries", UINT, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
     RUN(outbox, "outbox", OBJECT, .rows = outbox_fields, .flags = FIELDS_INTERNAL | FIELDS_OMIT,
         .has = has_outbox),
+    RUN(requirement, "requirement", TEXT, .flags = FIELDS_INTERNAL | FIELDS_OMIT | FIELDS_LENIENT),
     FIELDS_END,
 };
 

@@ -492,6 +492,7 @@ void node_metrics(struct node *n, struct buf *out)
             store.requests);
     counter(out, "agent_store_lazy_failed_total", "Writes nobody waited for that failed.",
             store.lazy_failed);
+    runs_demand_metrics(n, out);
     runs_claims_metrics(n, out);
     callbacks_metrics(n, out);
     triggers_sensors_metrics(n, out);

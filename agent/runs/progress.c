@@ -61,6 +61,18 @@ uint32_t progress_room(const struct progress *p)
     return room < most - live ? room : most - live;
 }
 
+uint32_t progress_ahead(const struct progress *p)
+{
+    const uint32_t to_come = p->counts[PROGRESS_MISSING] + p->counts[PROGRESS_AGAIN];
+    const uint32_t live = progress_live(p);
+    const uint32_t most = p->rules.concurrency != 0 ? p->rules.concurrency : UINT32_MAX;
+
+    if (p->stopped || live >= most) {
+        return 0;
+    }
+    return to_come < most - live ? to_come : most - live;
+}
+
 uint32_t progress_next(struct progress *p)
 {
     while (p->next < p->len && p->states[p->next] < PROGRESS_MISSING) {

@@ -29,6 +29,8 @@ void progress_release(struct progress *p);
 void progress_set(struct progress *p, uint32_t index, uint8_t state);
 /* How many may begin now. */
 uint32_t progress_room(const struct progress *p);
+/* How many that have not begun could, if any number of them might wait in the queue. */
+uint32_t progress_ahead(const struct progress *p);
 /* The next that is to begin; len: none is left. */
 uint32_t progress_next(struct progress *p);
 uint32_t progress_live(const struct progress *p); /* begun, and not ended */

@@ -11,6 +11,7 @@
 #include <stdio.h>
 
 #include "agent/base/uv_bodies.h"
+#include "agent/jobs/job_demand.h"
 #include "agent/runs/progress.h"
 #include "agent/runs/uv_request.h"
 #include "common/insist.h"
@@ -624,6 +625,56 @@ void runs_batch_say(const struct node *n, struct run *run)
         progress_tell(&b->progress, run);
     } else if (run_is_batch(run) && !run_is_ended(run)) {
         *run_batch_count(run, RUN_QUEUED) = run->batch_len;
+    }
+}
+
+/* ---- what its lines could use ---- */
+
+static int demand_has(const struct runs_batch *b, uint32_t index, struct run *ret)
+{
+    return b->progress.states[index] != RUN_QUEUED
+               ? -ENOENT
+               : job_core_demand_has(queue_of(b->node), ulid_plus(b->run.id, (int64_t)index + 1),
+                                     ret);
+}
+
+/* The lines that are not read yet count as the newest waiting run does: with its size and its
+ * requirement, and not at all if a delay or a limit holds that run. */
+static void demand_add_lines(struct runs_batch *b, struct job_demand *d)
+{
+    const uint32_t ahead = b->progress.counts[RUN_QUEUED] != 0 ? progress_ahead(&b->progress) : 0;
+    struct run run;
+    int has = -ENOENT;
+
+    for (uint32_t i = ahead != 0 ? progress_next(&b->progress) : 0; i > 0 && has < 0; i--) {
+        has = demand_has(b, i - 1, &run);
+    }
+    if (has == 1) {
+        job_demand_add(d, &run, ahead);
+    }
+}
+
+/* The queue learns that a batch is paused only when one of its runs has its turn. */
+static void demand_subtract_runs(const struct runs_batch *b, struct job_demand *d)
+{
+    struct run run;
+
+    for (uint32_t i = 0; i < b->progress.len; i++) {
+        if (demand_has(b, i, &run) == 1) {
+            job_demand_subtract(d, &run);
+        }
+    }
+}
+
+void runs_batches_demand(struct node *n, struct job_demand *d)
+{
+    LIST_EACH (l, &n->runs->batches.list) {
+        struct runs_batch *b = LIST_ITEM(l, struct runs_batch, link);
+        if (b->ready && runs_batch_paused(n, &b->run)) {
+            demand_subtract_runs(b, d);
+        } else if (b->ready) {
+            demand_add_lines(b, d);
+        }
     }
 }
 

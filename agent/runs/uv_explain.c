@@ -137,13 +137,19 @@ static bool absent_why(struct node *n, const struct run *run, const struct job *
 
     room_request_of(run, job, texts, &request);
     supply_programs_request(n, run, job, &request);
-    const char *name =
-        runs_core_possible(n->runs->core, &request, &verdict) ? NULL : runs_absent_fit(n, &request);
+    if (runs_core_possible(n->runs->core, &request, &verdict)) {
+        return false;
+    }
+    const char *name = runs_absent_fit(n, &request);
     if (name != NULL) {
         (void)snprintf(why, RUN_DETAIL_CAP,
                        "waits for node '%s' or one like it: no other node can take it", name);
+    } else if (job->wait_for_node) {
+        char lack[ERR_TEXT_MAX];
+        runs_core_why_not(&verdict, &request, lack);
+        (void)snprintf(why, RUN_DETAIL_CAP, "waits for a new node (wait_for_node): %.200s", lack);
     }
-    return name != NULL;
+    return name != NULL || job->wait_for_node;
 }
 
 /* Of a run that is queued here. The names of `basis` are older than enum run_waits. */
@@ -267,7 +273,7 @@ bool runs_job_possible(struct node *n, const struct job *job, char *why)
     room_request_of(run, job, texts, &request);
     bool possible = (runs_core_possible(n->runs->core, &request, &verdict) &&
                      verdict.kind != ROUTE_NO_VOLUME && verdict.kind != ROUTE_NO_DEVICE) ||
-                    runs_await_nodes(n);
+                    job->wait_for_node || runs_await_nodes(n);
     if (!possible) {
         runs_core_why_not(&verdict, &request, why);
     }

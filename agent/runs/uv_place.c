@@ -14,6 +14,7 @@
 #include <errno.h>
 
 #include "agent/cluster/rows.h"
+#include "agent/jobs/job_demand.h"
 #include "agent/runs/uv_runs_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -256,7 +257,8 @@ static void decide(struct runs_placing *p)
     struct runs_event ev = { .type = RUNS_EV_PLACE,
                              .job = { .id = p->run.id, .attempt = p->run.attempt },
                              .tries = p->tries,
-                             .absent = RUNS_ABSENT_UNKNOWN };
+                             .absent = p->doc->job->wait_for_node ? RUNS_ABSENT_FITS
+                                                                  : RUNS_ABSENT_UNKNOWN };
 
     room_request_of(&p->run, p->doc->job, texts, &ev.request);
     supply_programs_request(n, &p->run, p->doc->job, &ev.request);
@@ -386,6 +388,16 @@ void runs_place(struct node *n, const struct run *run)
     p->is_reading = true;
     n->runs->placings_reading++;
     base_asked(job_store_get_whole(n->store, scope_of(p), run->id, on_document, p));
+}
+
+void runs_place_demand(const struct node *n, struct job_demand *d)
+{
+    LIST_EACH (pos, &n->runs->placing) {
+        const struct run *run = &LIST_ITEM(pos, struct runs_placing, link)->run;
+        if (!runs_paused(n, run->job) && !runs_batch_paused(n, run)) {
+            job_demand_add(d, run, 1);
+        }
+    }
 }
 
 /* ---- start and end ---- */

@@ -236,6 +236,7 @@ struct job_core *runs_queue(const struct node *n); /* for its readers */
 /* No new runs are taken; waiting ones go to other nodes, running ones go on. */
 void runs_set_draining(struct node *n, bool draining);
 /* Appends the metrics of claims of keys. */
+void runs_demand_metrics(struct node *n, struct buf *out);
 void runs_claims_metrics(const struct node *n, struct buf *out);
 /* Nothing new; what runs gets grace_ms to end, then it is stopped. fn comes when nothing runs any
  * more here. Queued runs stay in the store for the next start. */

@@ -139,6 +139,10 @@ void runs_batch_place(struct node *n, const struct run *run);   /* JOB_FX_PLACE 
 void runs_batch_recover(struct node *n, const struct run *run); /* of an earlier life or owner */
 bool runs_batch_stop(struct node *n, struct ulid id);           /* False: there is no such batch */
 void runs_batch_let_go(struct node *n, struct ulid id);
+/* For uv_demand.c: the lines that are no runs yet; the runs that are being placed. */
+struct job_demand;
+void runs_batches_demand(struct node *n, struct job_demand *d);
+void runs_place_demand(const struct node *n, struct job_demand *d);
 void runs_batch_say(const struct node *n, struct run *run); /* how far it is */
 
 /* -- uv_place.c -- */

@@ -212,7 +212,7 @@ static bool possible(struct request *r)
     }
     room_request_of(&r->run, r->doc->job, texts, &req);
     supply_programs_request(r->node, &r->run, r->doc->job, &req);
-    if (runs_core_possible(r->node->runs->core, &req, &verdict) ||
+    if (r->doc->job->wait_for_node || runs_core_possible(r->node->runs->core, &req, &verdict) ||
         runs_absent_fit(r->node, &req) != NULL) {
         return true;
     }

@@ -54,6 +54,7 @@ REGISTERED = {
     "output_type": ("image/png", {}),
     "priority": (70, {}),
     "prefer": (["node.name=n1"], {}),
+    "wait_for_node": (True, {}),
     "require": (["node.name in (n0, n1)"], {}),
     "labels": ({"team": "numbers"}, {}),
     "profile_key": ("/who", {}),

@@ -153,6 +153,7 @@ static void some_texts(struct rng *g, struct run *r)
     a_text(g, r->entry_node, sizeof r->entry_node);
     a_text(g, r->detail, sizeof r->detail);
     a_text(g, r->profile, sizeof r->profile);
+    a_text(g, r->requirement, sizeof r->requirement);
     if (rng_below(g, 2) == 0) {
         run_set_text(r->command, sizeof r->command, STR("[\"openssl\",\"-\\n\"]"));
         run_set_text(r->labels, sizeof r->labels, STR("{\"a\":\"b\",\"c\":\"\"}"));
