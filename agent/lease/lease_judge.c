@@ -86,12 +86,10 @@ static struct lease_why judge_shard(const struct lease *l, const struct lease_en
     return (struct lease_why){ .verdict = LEASE_UNCONFIRMED, .node = e->link->member.id };
 }
 
-/* Rates and schedules do not wait: a firing would be missed. */
+/* A job with only rates does not wait. Nor does a firing, which would be missed. */
 static bool needs_lease(const struct lease_entry *e)
 {
-    return e->permit->id.attempt != 0 &&
-           (e->permit->counters[LEASE_BY_QUOTA] != NULL ||
-            (e->limits[LEASE_PER_KEY].concurrency | e->limits[LEASE_PER_JOB].concurrency) != 0);
+    return e->permit->counters[LEASE_BY_RUN] != NULL;
 }
 
 static struct lease_why judge_fence(const struct lease *l, const struct lease_entry *e)

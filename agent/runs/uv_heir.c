@@ -154,6 +154,7 @@ static void on_adopted(void *arg, int status)
             runs_replaced_add(n, &x->run, x->run.node);
         }
     }
+    runs_lease_taken_over(n, &x->before);
     ev.node = x->run.node;
     if (ev.elsewhere && !run_is_batch(&x->run)) {
         runs_remote_adopt(n, &x->run);
@@ -539,8 +540,8 @@ static uint64_t failover_ms(const struct member *m)
 bool runs_heir_has_failed_over(struct node *n, const struct member *m)
 {
     struct runs_owner *o = owner_of(n, m->id);
-    const bool is_done =
-        o->scanned_ms >= failover_ms(m) && !(is_scanning(n) && n->runs->heirs->owner == m->id);
+    const bool is_done = !seems_back(n, m->id) && o->scanned_ms >= failover_ms(m) &&
+                         !(is_scanning(n) && n->runs->heirs->owner == m->id);
 
     if (is_done || roster_state_of(n, m->id) == ROSTER_REMOVED ||
         loop_now_ms(n->loop) >= failover_ms(m) + FAILOVER_MS) {

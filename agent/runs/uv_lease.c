@@ -57,6 +57,20 @@ void runs_lease_hold(struct node *n, const struct run *run, bool started)
     }
 }
 
+/* A replica does not have earlier attempts. The last one began before this one was queued. */
+void runs_lease_taken_over(struct node *n, const struct run *replica)
+{
+    const int64_t ago_ms = (sys_wall_us() - replica->queued_us) / 1000;
+    struct lease_job job;
+    struct lease_use use;
+
+    if (replica->attempt > 1 && !run_is_batch(replica) &&
+        runs_lease_use(n, replica, &job, &use) != 0) {
+        use.id.attempt--;
+        runs_lease_asked(lease_started(runs_lease(n), &use, ago_ms > 0 ? (uint64_t)ago_ms : 0));
+    }
+}
+
 void runs_lease_permit(struct node *n, const struct job_effect *fx)
 {
     struct lease_job job;

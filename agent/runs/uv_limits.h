@@ -64,6 +64,8 @@ unsigned runs_lease_use(const struct node *n, const struct run *run, struct leas
                         struct lease_use *ret);
 void runs_lease_permit(struct node *n, const struct job_effect *fx); /* JOB_FX_PERMIT */
 void runs_lease_hold(struct node *n, const struct run *run, bool started);
+/* replica: the record before the failover. Its last attempt's start goes on counting in rates. */
+void runs_lease_taken_over(struct node *n, const struct run *replica);
 /* May the process end, as far as coordinators have to know of this node's last ends? */
 bool runs_lease_may_stop(struct node *n);
 static inline void runs_lease_asked(int rc)
