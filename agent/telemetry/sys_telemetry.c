@@ -3,6 +3,7 @@
  */
 #include <errno.h>
 #include <fcntl.h>
+#include <stdio.h>
 #include <unistd.h>
 
 #include "agent/telemetry/sys_disks.h"
@@ -180,8 +181,13 @@ int telemetry_processes(const struct telemetry_fds *fds, uint64_t *ret)
     uint64_t lines = 0;
     off_t at = 0;
     ssize_t n;
+    char path[32];
 
-    while ((n = pread(fds->fd[TELEMETRY_PROCS], text, sizeof(text), at)) > 0) {
+    /* With cgroup v1 an open file repeats its list for as long as it is read once a second. */
+    (void)snprintf(path, sizeof path, "/proc/self/fd/%d", fds->fd[TELEMETRY_PROCS]);
+    AUTO_FD int fresh = open(path, O_RDONLY | O_CLOEXEC);
+    const int fd = fresh >= 0 ? fresh : fds->fd[TELEMETRY_PROCS];
+    while ((n = pread(fd, text, sizeof(text), at)) > 0) {
         for (ssize_t i = 0; i < n; i++) {
             lines += text[i] == '\n';
         }

@@ -58,7 +58,8 @@ def test_counters_never_fall(node_with_image):
 
 def test_processes_are_no_threads(node_with_image):
     node = node_with_image(telemetry__interval="200ms")
-    run = start(node, put(node, "many", "sleep 30 & sleep 30 & sleep 30 & wait"))
+    # Scrapes begin before the last process does: cgroup v1 caches the list that it gave out.
+    run = start(node, put(node, "many", "sleep 0.3; sleep 30 & sleep 30 & sleep 30 & wait"))
     wait_for(lambda: (series(node, "container_threads", "many") or 0) >= 5)
     assert series(node, "container_processes", "many") == 5  # with process 1
     assert series(node, "container_threads", "many") >= 5
