@@ -78,7 +78,9 @@ void runs_lease_permit(struct node *n, const struct job_effect *fx)
 
     switch (fx->permit) {
     case JOB_PERMIT_ASK:
-        (void)runs_lease_use(n, fx->run, &job, &use);
+        if ((runs_lease_use(n, fx->run, &job, &use) & JOB_LIMITED_BY_QUOTA) != 0) {
+            n->runs->leases->observe = true; /* attempts here may have grown */
+        }
         runs_lease_asked(lease_ask(runs_lease(n), &use, fx->rank, fx->yields ? LEASE_YIELDS : 0));
         return;
     case JOB_PERMIT_HOLD:

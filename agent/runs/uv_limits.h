@@ -45,7 +45,7 @@ struct runs_leases {
     struct scope_timer timer;
     bool knows_members;
     uint64_t stop_ms;    /* since when the process waits for its last reports; 0: it does not */
-    bool observe;        /* an attempt here may have lost its owner's ticket */
+    bool observe;        /* look at the attempts here before the next report */
     struct list firings; /* uv_overlap.c */
     /* The files that have these functions call uv_lease.c themselves. */
     void (*on_event)(struct node *n, struct job_event *ev); /* PERMIT, LIMITS */
