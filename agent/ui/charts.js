@@ -1,4 +1,4 @@
-// Marks stretch with their box and words stand beside them, so no text is ever scaled.
+// Only marks stretch with their box: no text is ever scaled.
 import {h} from './dom.js';
 
 export const percent = x => `${(100 * Math.min(1, Math.max(0, x || 0))).toFixed(2)}%`;

@@ -49,10 +49,6 @@ export function clock(time, length = 5) {
 		: t.toLocaleDateString('sv');
 }
 
-const WAITS = {pause: ' while paused', coordinator: ' for a permit', lease: ' for a lease to end',
-	concurrency: ' for its concurrency', concurrency_per_key: ' for its key', rate: ' for its rate',
-	rate_per_key: ' for its key’s rate', quota: ' for its quota', room: ' for room', node: ' for a node'};
-
 // Completes "NAME …".
 export function fate(run) {
 	const all = run.batch?.counts, bad = among(all, FAILED);
@@ -66,7 +62,7 @@ export function fate(run) {
 		node_lost: 'was lost with its node', no_match: 'found no node', deadline: 'waited too long',
 		output: 'wrote too much output', secret: 'lacks a secret', sandbox: 'could not start',
 	}[run.reason] ?? 'failed' : {succeeded: 'succeeded', cancelled: 'was cancelled',
-		running: 'is running', queued: `is waiting${WAITS[run.waits_for] ?? ''}`}[run.state] ?? 'is starting';
+		running: 'is running', queued: list(['is waiting', run.waits_for])}[run.state] ?? 'is starting';
 }
 export const outcome = run => fate(run).replace(/^(is|was|ran|ended with) /, '');
 
