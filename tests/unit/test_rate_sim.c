@@ -14,10 +14,10 @@ enum { NODES = 4, STARTS_MAX = 4096, SECOND_US = 1000000, RATE = 10, PERIOD_S = 
 static struct {
     uint64_t at_us[STARTS_MAX];
     size_t starts, submitted;
-    struct {
-        uint32_t node;
-        size_t starts;
-    } entries[NODES]; /* who had taken them in */
+    struct accepted {
+        struct ulid id;
+        uint64_t at_us, started_us; /* 0: it has not started */
+    } runs[STARTS_MAX];
     bool is_applied;
 } seen;
 
@@ -25,12 +25,11 @@ static void on_began(const struct virtual_host *h, struct ulid run, uint32_t att
 {
     INSIST(seen.starts < STARTS_MAX);
     seen.at_us[seen.starts++] = virtual_now_us();
-    size_t i = 0;
-    while (seen.entries[i].starts != 0 && seen.entries[i].node != ulid_node(run)) {
-        i++;
+    for (size_t i = 0; i < seen.submitted; i++) {
+        if (ulid_eq(seen.runs[i].id, run)) {
+            seen.runs[i].started_us = virtual_now_us();
+        }
     }
-    seen.entries[i].node = ulid_node(run);
-    seen.entries[i].starts++;
 }
 
 static void on_start(struct virtual_host *h)
@@ -47,7 +46,10 @@ static void on_applied(void *arg, const struct answer_error *error, const struct
 static void on_submitted(void *arg, const struct answer_error *error, const struct run *run,
                          bool replayed)
 {
-    seen.submitted += error == NULL;
+    if (error == NULL) {
+        INSIST(seen.submitted < STARTS_MAX);
+        seen.runs[seen.submitted++] = (struct accepted){ run->id, virtual_now_us(), 0 };
+    }
 }
 
 static void submit(struct virtual_host *h)
@@ -125,6 +127,23 @@ static void live(uint64_t seed, uint64_t seconds, uint64_t kill_s)
     virtual_cluster_stop();
 }
 
+/* How often a run started while an older run, by the clocks of the accepting nodes, had been
+ * waiting for a period and never started. Starts of the last period may still be under way. */
+static size_t overtaken(void)
+{
+    const uint64_t period_us = PERIOD_S * (uint64_t)SECOND_US;
+    const uint64_t last_us = seen.at_us[seen.starts - 1];
+    size_t n = 0;
+
+    for (const struct accepted *a = seen.runs; a < seen.runs + seen.submitted; a++) {
+        for (const struct accepted *b = seen.runs; b < seen.runs + seen.submitted; b++) {
+            n += a->started_us == 0 && a->at_us + period_us < b->started_us &&
+                 b->started_us + period_us < last_us && ulid_ms(a->id) + 1000 < ulid_ms(b->id);
+        }
+    }
+    return n;
+}
+
 TEST(no_period_has_more_starts)
 {
     uint64_t seed = test_seed("rate_sim");
@@ -133,13 +152,11 @@ TEST(no_period_has_more_starts)
         live(seed + i, 40, 0);
         assert_in_range(most(), 1, RATE);
         assert_in_range(seen.starts, 40 / PERIOD_S * RATE * 8 / 10, 40 / PERIOD_S * RATE + RATE);
-        for (size_t k = 0; k < NODES; k++) { /* nodes take turns */
-            assert_in_range(seen.entries[k].starts, seen.starts / NODES / 2, seen.starts / 2);
-        }
+        assert_int_equal(overtaken(), 0);
     }
 }
 
-/* What a keeper started itself in its last moment nobody else may have heard of. */
+/* What a coordinator started itself in its last moment nobody else may have heard of. */
 TEST(nor_when_nodes_are_killed)
 {
     uint64_t seed = test_seed("rate_sim");
