@@ -150,7 +150,7 @@ bool lease_wants_observations(const struct lease *l);
 
 /* The job has other limits. recheck: members may have attempts of it that they have not reported,
  * so its coordinator asks them all again before it grants. */
-void lease_job_changed(struct lease *l, const struct lease_job *job, bool recheck);
+void lease_job_changed(struct lease *l, const struct lease_job *spec, bool recheck);
 /* Walks the names of the jobs that have tickets, in no order: *pos starts at 0. */
 const char *lease_next_job(const struct lease *l, size_t *pos);
 /* The job has no limits any more. */
@@ -158,8 +158,8 @@ void lease_job_drop(struct lease *l, const char *name);
 
 /* A ticket's verdict has changed. False: there is no more news. */
 bool lease_next_news(struct lease *l, struct lease_id *ret_id, enum lease_verdict *ret);
-/* Why this attempt has no permit; without a ticket, what its job was told last. */
-struct lease_why lease_why(const struct lease *l, struct lease_id id, const char *job);
+/* Why this attempt has no permit; without a ticket, what the job `name` was told last. */
+struct lease_why lease_why(const struct lease *l, struct lease_id id, const char *name);
 /* Starts that did not count in a rate, because LEASE_STARTS_MAX was reached; since the last call.
  */
 uint64_t lease_take_dropped(struct lease *l);
