@@ -201,6 +201,11 @@ static void put_file(struct attempt *a, size_t i)
 
     sandbox_dir_name(a->run.id, a->run.attempt, dir);
     int fd = files_output_open(executor_dir_of(&n->dirs, dir), dir, files_output_names[i], &bytes);
+    if (fd == -ENOENT) { /* removed with a replica of the run: the end goes without the file */
+        a->report.sent[i] = true;
+        a->due_ms = 1;
+        return;
+    }
     if (fd < 0) {
         again(a, "its files cannot be read");
         return;
