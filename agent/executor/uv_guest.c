@@ -534,7 +534,7 @@ void executor_cancelled(struct node *n, struct query *q, struct str from, struct
         act_on_stop(a);
     } else if (replaced != NULL && !attempt_is_own(replaced) && !replaced->unwanted &&
                replaced->run.epoch < about.epoch) {
-        guest_let_go(replaced); /* by the run's next owner, while this node was silent */
+        guest_let_go(replaced); /* the run's new owner has given this attempt up */
     }
 }
 

@@ -76,8 +76,9 @@ enum lease_verdict {
     LEASE_CONCURRENCY = 6,
     LEASE_RATE = 7,
     LEASE_QUOTA = 8,
-    LEASE_REPLACED = 9,             /* a schedule's run is to be cancelled for the next firing */
-    LEASE_EARLIER_COORDINATOR = 10, /* is silent, and may still grant on its side of a split */
+    LEASE_REPLACED = 9, /* a schedule's run is to be cancelled for the next firing */
+    /* The former coordinator is silent, and may still grant permits behind a network split. */
+    LEASE_EARLIER_COORDINATOR = 10,
     LEASE_VERDICTS
 };
 
@@ -115,7 +116,7 @@ struct lease_member {
 /* All members, this node among them. A member that is not named is not present. Returns
  * how many were present before and are no longer, or -ENOMEM. */
 int lease_set_members(struct lease *l, const struct lease_member *v, size_t len);
-/* A node that is not ready sends no report: it may have attempts or starts without a ticket. */
+/* Reports are held back until the caller has made tickets for all its attempts and starts. */
 void lease_set_ready(struct lease *l, bool ready);
 uint32_t lease_coordinator(const struct lease *l, const struct lease_job *job);
 

@@ -184,7 +184,7 @@ static struct lease_permit *permit_new(struct lease *l, const struct lease_id *i
     return map_add(&l->permits, lease_id_key(&p->id), p) == 0 ? p : mem_free(p);
 }
 
-/* The permit counts where the newest line says. */
+/* Attaches the permit to the counters of the run, key, job and quota that the line names. */
 static int permit_bind(struct lease *l, struct lease_permit *p, const struct lease_line *line)
 {
     struct lease_counter *counters[LEASE_COUNTERS];

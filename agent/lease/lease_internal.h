@@ -24,7 +24,7 @@ enum {
 
 /* What one run, key, job or quota has in use, and the tickets that wait for it. */
 struct lease_counter {
-    size_t refs; /* of permits, and of entries that are parked here */
+    size_t refs; /* how many permits and waiting entries point to this counter */
     struct lease_amount held;
     uint64_t unstarted; /* permits whose attempts may start at any moment */
     struct pq starts;   /* by the end of the period in which they count */
@@ -34,7 +34,7 @@ struct lease_counter {
     struct lease_why why;  /* the first of them waits */
     struct pq_node timer;  /* in lease.wakeups */
     uint64_t yields_to_ms; /* LEASE_YIELDS: the job gets nothing before this */
-    struct str name;       /* points behind this struct; empty for a shard */
+    struct str name;       /* key in lease.counters; empty in a shard's gate and fence */
 };
 
 /* The first two are those of enum lease_scope. */

@@ -493,7 +493,7 @@ struct lease_why lease_why(const struct lease *l, struct lease_id id, const char
     if (job == NULL) {
         return (struct lease_why){ .verdict = LEASE_PENDING };
     }
-    /* Only the first ticket that waits for a rate is judged again after each start. */
+    /* The coordinator updates the time of the next start only for the oldest waiting ticket. */
     const bool is_job_newer =
         t == NULL || (t->why.verdict == LEASE_RATE && job->why.until_ms > t->why.until_ms);
     struct lease_why why = is_job_newer ? job->why : t->why;
