@@ -158,8 +158,8 @@ static void queue_again(struct job_core *c, struct job_entry *e, struct run *r, 
     job_core_wait(c, e, r);
 }
 
-static enum run_reason reason_of(const struct job_core *c, const struct job_entry *e,
-                                 const struct run *r, const struct job_result *res)
+static enum run_reason reason_of(const struct job_entry *e, const struct run *r,
+                                 const struct job_result *res)
 {
     if (r->cancel_asked) {
         return RUN_REASON_CANCELLED;
@@ -167,18 +167,15 @@ static enum run_reason reason_of(const struct job_core *c, const struct job_entr
     if (res->reason != RUN_REASON_CANCELLED) {
         return res->reason;
     }
-    /* Stopped, but nobody asked for it: our own doing. */
-    if (e->overtime) {
-        return RUN_REASON_TIMEOUT;
-    }
-    return c->draining || e->stop_sent ? RUN_REASON_NODE_LOST : RUN_REASON_CANCELLED;
+    /* No user asked for the stop. This process did, or the process before a restart. */
+    return e->overtime ? RUN_REASON_TIMEOUT : RUN_REASON_NODE_LOST;
 }
 
 /* The attempt is over. r is the entry's record in this step's memory. */
 void job_core_attempt_over(struct job_core *c, struct job_entry *e, struct run *r,
                            const struct job_result *res)
 {
-    enum run_reason why = reason_of(c, e, r, res);
+    enum run_reason why = reason_of(e, r, res);
 
     if (!is_phase(e, JOB_PH_RUNNING) &&
         (res->started_us != 0 || (is_phase(e, JOB_PH_LAUNCHING) && why == RUN_REASON_NODE_LOST))) {
@@ -525,10 +522,13 @@ static void on_no_room(struct job_core *c, const struct job_event *ev)
     if (e == NULL) {
         return;
     }
+    if (ev->lapsed) {
+        job_core_permit_tell(c, e, JOB_PERMIT_RETURN);
+    }
     back_to_queue(c, e, job_core_unpack(c, e));
     if (is_phase(e, JOB_PH_WAITING) && ev->paused) {
         job_core_delay(c, e, JOB_NO_ROOM_MS);
-    } else if (is_phase(e, JOB_PH_WAITING)) {
+    } else if (is_phase(e, JOB_PH_WAITING) && !ev->lapsed) {
         e->waits_for = ev->waits_for == RUN_WAITS_NODE ? RUN_WAITS_NODE : RUN_WAITS_ROOM;
         job_core_missed(c, e, ev->elsewhere);
     }

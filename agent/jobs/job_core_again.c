@@ -55,7 +55,7 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
     case RUN_REASON_SANDBOX:
         break;
     case RUN_REASON_NODE_LOST:
-        if (res->innocent || (c->draining && e->stop_sent)) {
+        if (res->innocent || res->reason == RUN_REASON_CANCELLED || (c->draining && e->stop_sent)) {
             return JOB_AGAIN_FREE; /* we stopped it: not its fault */
         }
         /* A cluster goes on when a node dies: unless the document speaks of retries. */

@@ -99,9 +99,13 @@ uint64_t job_core_delay_ms(const struct job_core *c, const struct run *r)
     if (r->retry_at_us <= c->now_us) {
         return 0;
     }
-    /* The wall clock may have been set back meanwhile: never longer than the policy says. */
+    /* The wall clock may have been set back meanwhile, or be another node's: a retry waits no
+     * longer than its whole delay. */
+    const int64_t from_us =
+        !run_is_put_off(r) && r->queued_us > c->now_us ? r->queued_us : c->now_us;
     uint64_t most = run_is_put_off(r) ? RUN_DELAY_MAX_MS : job_retry_longest_ms(&r->policy);
-    uint64_t left = ((uint64_t)(r->retry_at_us - c->now_us) + 999) / 1000;
+    uint64_t left =
+        r->retry_at_us > from_us ? ((uint64_t)(r->retry_at_us - from_us) + 999) / 1000 : 0;
     return left < most ? left : most;
 }
 

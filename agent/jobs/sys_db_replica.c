@@ -214,6 +214,10 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
         }
         return r == -ENOENT ? 0 : r;
     }
+    if (v->gone && r == 0 && have.epoch > v->run.epoch) { /* it has failed over meanwhile */
+        v->said = JOB_REPLICA_KEPT;
+        return 0;
+    }
     if (v->gone) {
         v->said = JOB_REPLICA_KEPT;
         v->dropped = true;

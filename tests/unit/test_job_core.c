@@ -432,7 +432,7 @@ TEST(which_ends_are_tried_again)
         { RUN_REASON_TIMEOUT, -1, 1, 1, true },   { RUN_REASON_IMAGE, -1, 1, 1, true },
         { RUN_REASON_SANDBOX, -1, 1, 1, true },   { RUN_REASON_NODE_LOST, -1, 1, 1, true },
         { RUN_REASON_OUTPUT, -1, 9, 9, false },   { RUN_REASON_QUOTA, -1, 9, 9, false },
-        { RUN_REASON_NO_MATCH, -1, 9, 9, false }, { RUN_REASON_CANCELLED, -1, 9, 9, false },
+        { RUN_REASON_NO_MATCH, -1, 9, 9, false }, { RUN_REASON_SECRET, -1, 9, 9, false },
     };
 
     for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
@@ -656,6 +656,37 @@ TEST(recovery_takes_up_what_was)
     }
     assert_true(lost);
     assert_int_equal(get(b, runs[2].id).state, RUN_RUNNING);
+    bench_free(b);
+}
+
+TEST(a_stop_from_before_a_restart_is_no_cancel)
+{
+    struct bench *b = bench_new(20);
+    struct run r = run_of(b, "", 0);
+
+    r.state = RUN_RUNNING;
+    step(b, (struct job_event){ .type = JOB_EV_RECOVER, .run = &r });
+    end(b, r.id, 1, RUN_REASON_CANCELLED, -1);
+    struct job_effect store = must(b, JOB_FX_STORE);
+    assert_int_equal(store.run->state, RUN_QUEUED);
+    assert_int_equal(store.former->reason, RUN_REASON_NODE_LOST);
+    bench_free(b);
+}
+
+TEST(a_retry_that_was_timed_by_a_fast_clock_waits_only_for_its_delay)
+{
+    struct bench *b = bench_new(20);
+    struct run r = run_of(b, "", 0);
+
+    r.attempt = 2;
+    r.queued_us = r.created_us + INT64_C(3) * 3600 * 1000000;
+    r.retry_at_us = r.queued_us + 2000000;
+    step(b, (struct job_event){ .type = JOB_EV_RECOVER, .run = &r });
+    recovered(b);
+    tick(b, 1999);
+    assert_null(fx_of(b, JOB_FX_PLACE, 0));
+    tick(b, 1);
+    (void)must(b, JOB_FX_PLACE);
     bench_free(b);
 }
 
