@@ -89,7 +89,7 @@ $(B)/tsan/unit/%: $(B)/tsan/tests/unit/%.o $(B)/tsan/tests/system/sanitized_clos
 		-lcmocka $(LIBS_mixed)
 
 $(foreach f,san tsan cov,$(eval $(B)/$f/unit/test_node_sim $(B)/$f/unit/test_rate_sim \
-	$(B)/$f/unit/test_return_sim \
+	$(B)/$f/unit/test_return_sim $(B)/$f/unit/test_silence_sim \
 	$(B)/$f/unit/test_locate_sim $(B)/$f/unit/test_fleet_sim $(B)/$f/unit/test_roster_sim: \
 	$(VIRTUAL_SRC:%.c=$(B)/$f/%.o)))
 

@@ -68,6 +68,7 @@ struct attempt *attempt_new(struct node *n, const struct run *run, struct doc *d
     a->run = *run;
     a->doc = doc;
     a->stage = stage;
+    a->taken_ms = loop_now_ms(n->loop);
     (void)str_copy(a->owner, sizeof a->owner, str_of(owner));
     telemetry_fds_init(&a->fds);
     telemetry_series_init(&a->series, 0);
@@ -237,6 +238,11 @@ static bool may_begin(struct attempt *a)
 
     if (a->stop || stopping) {
         attempt_not_started(a, attempt_is_own(a) ? RUN_REASON_NONE : RUN_REASON_CANCELLED, "");
+        return false;
+    }
+    if (!n->executor->owner->permits(n, &a->run, a->taken_ms)) {
+        attempt_not_started(a, attempt_is_own(a) ? RUN_REASON_NONE : RUN_REASON_NODE_LOST,
+                            "its permit lapsed while this node stalled or restarted");
         return false;
     }
     attempt_choose_disk(a);

@@ -38,6 +38,11 @@ struct executor_owner {
     bool (*knows)(struct node *n, struct ulid run, struct run *ret);
     /* The run is the queue's, or is being taken over: so is its payload. */
     bool (*has)(struct node *n, struct ulid run);
+    /* May an attempt begin that this node took at that time (0: before a restart), as far as the
+     * limits of its job go? */
+    bool (*permits)(struct node *n, const struct run *run, uint64_t taken_ms);
+    /* An attempt of another node's run has begun here. */
+    void (*guest_began)(struct node *n, const struct run *run);
     /* The whole quota that a job is under; UINT64_MAX where there is no limit. */
     struct job_amount (*quota)(const struct node *n, const char *job);
 };

@@ -49,6 +49,7 @@ struct attempt {
     struct doc *doc;     /* NULL: of an earlier life */
     struct body payload; /* a small one; else it is a file in spool/ */
     bool output_is_row;  /* its worker's answer is staged in the store, and it has no directory */
+    uint64_t taken_ms;   /* 0: before a restart */
     enum attempt_stage stage;
     bool stop;      /* its owner wants its end */
     bool decrypted; /* its payload goes to the sandbox with its secrets */

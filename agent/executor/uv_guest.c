@@ -575,6 +575,7 @@ void guest_started(struct attempt *a, int64_t at_us, enum run_start how)
         run_move(r, RUN_RUNNING, at_us);
     }
     r->start = (uint8_t)how;
+    a->node->executor->owner->guest_began(a->node, r);
     watch_tell(a->node, r);
     if (a->stop) {
         attempt_stop(a);
@@ -605,7 +606,7 @@ static void load_one(void *arg, const char *name, struct str text)
         room_request_of(&o.run, o.job, texts, &req);
         (void)room_hold(n->executor->room, o.run.id, o.run.attempt, req.memory_bytes,
                         route_cores_of(&req), room_cache_of(&req));
-        (void)guest_new(n, &o, from, ATTEMPT_BACK);
+        guest_new(n, &o, from, ATTEMPT_BACK)->taken_ms = 0;
     }
     peer_offer_release(&o);
 }

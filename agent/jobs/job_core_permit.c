@@ -286,7 +286,8 @@ void job_core_permit_answered(struct job_core *c, const struct job_event *ev)
     if (k != NULL) {
         k->waits_for = e->waits_for;
     }
-    if (!waits_for_key(e->waits_for) && e->waits_for != RUN_WAITS_LEASE) {
+    if (!waits_for_key(e->waits_for) && e->waits_for != RUN_WAITS_LEASE &&
+        e->waits_for != RUN_WAITS_OVERLAP) {
         q->waits_for = e->waits_for;
     }
     if (granted && q->wait.root == NULL) {

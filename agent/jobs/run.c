@@ -232,6 +232,7 @@ const char *run_waits_name(enum run_waits w)
         [RUN_WAITS_PAUSE] = "pause",
         [RUN_WAITS_COORDINATOR] = "coordinator",
         [RUN_WAITS_LEASE] = "lease",
+        [RUN_WAITS_OVERLAP] = "overlap",
         [RUN_WAITS_KEY_CONCURRENCY] = "concurrency_per_key",
         [RUN_WAITS_KEY_RATE] = "rate_per_key",
         [RUN_WAITS_CONCURRENCY] = "concurrency",

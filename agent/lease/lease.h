@@ -63,6 +63,7 @@ struct lease_use {
     const struct lease_job *job;
     const char *key; /* "": none */
     struct lease_amount amount;
+    const char *schedule; /* its attempts take turns; NULL or "": none */
 };
 
 /* The numbers are sent to other nodes. */
@@ -79,6 +80,7 @@ enum lease_verdict {
     LEASE_REPLACED = 9, /* a schedule's run is to be cancelled for the next firing */
     /* The former coordinator is silent, and may still grant permits behind a network split. */
     LEASE_EARLIER_COORDINATOR = 10,
+    LEASE_OVERLAP = 11, /* an attempt of another run of the schedule has not ended */
     LEASE_VERDICTS
 };
 
@@ -102,6 +104,9 @@ struct lease *lease_free(struct lease *l); /* NULL is fine; returns NULL */
 void lease_set_length(struct lease *l, uint64_t lease_ms);
 /* now_ms is monotonic, and above 0. */
 void lease_tick(struct lease *l, uint64_t now_ms);
+/* When the last stall of this process ended; 1: there was none. The other members may have given
+ * up what was granted or accepted before that time. */
+uint64_t lease_resumed_ms(const struct lease *l);
 /* When to tick and ask for reports again; UINT64_MAX: no need. */
 uint64_t lease_deadline_ms(const struct lease *l);
 
@@ -132,11 +137,17 @@ int lease_ask(struct lease *l, const struct lease_use *use, uint64_t rank, unsig
 int lease_hold(struct lease *l, const struct lease_use *use);
 /* The attempt counts in its job's rates. Only the first call for an attempt has an effect. */
 int lease_started(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
+/* The same from the attempt's executor. An owner that restarts may place an attempt a second time,
+ * so each executor's start counts. */
+int lease_started_here(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
 /* The attempt may be running on a node that does not answer. It counts until that node has
- * reported, or for the length of the lease. */
-int lease_doubt(struct lease *l, const struct lease_use *use, uint32_t node);
+ * reported, or until the lease that began ago_ms before now has ended. */
+int lease_doubt(struct lease *l, const struct lease_use *use, uint32_t node, uint64_t ago_ms);
 /* Doubts the ticket `id` as long as the ticket `like` is doubted, if both exist. */
 void lease_doubt_like(struct lease *l, struct lease_id id, struct lease_id like);
+/* Is the attempt's permit from before a stall, and still unused? Then the attempt has to ask again.
+ */
+bool lease_has_lapsed(const struct lease *l, struct lease_id id);
 /* Undoes lease_ask() and lease_hold(). ended: the attempt is over, so other nodes' tickets for it
  * count no longer either; that is ignored after lease_doubt(). */
 void lease_release(struct lease *l, struct lease_id id, bool ended);

@@ -1,6 +1,6 @@
 /*
  * The coordinator's book. Each reported ticket is an entry; the entries of one attempt make a
- * permit; a permit counts in the counters of its run, key, job and quota.
+ * permit; a permit counts in the counters of its run, schedule, key, job and quota.
  */
 #include <errno.h>
 #include <string.h>
@@ -60,6 +60,8 @@ static int counters_of(struct lease *l, const struct lease_line *line,
         [LEASE_BY_QUOTA] = { is_attempt && line->job.quota_prefix[0] != '\0', 'q',
                              str_of(line->job.quota_prefix), none },
         [LEASE_BY_RUN] = { is_attempt && line->job.exclusive, 'r', ulid_key(&line->id.run), none },
+        [LEASE_BY_SCHEDULE] = { is_attempt && line->schedule[0] != '\0', 'o', job,
+                                str_of(line->schedule) },
     };
 
     for (size_t i = 0; i < LEASE_COUNTERS; i++) {
@@ -92,9 +94,9 @@ static void uncount(struct lease *l, struct lease_permit *p)
         c->held.memory_bytes -= p->held.memory_bytes;
         c->held.disk_bytes -= p->held.disk_bytes;
         c->unstarted -= p->unstarted;
-        if (i < LEASE_SCOPES && p->starts[i].in) {
-            pq_remove(&c->starts, &p->starts[i]);
-            c->starts_len--;
+        if (i < LEASE_SCOPES && p->starts[i].node.in) {
+            pq_remove(&c->starts, &p->starts[i].node);
+            c->starts_len -= p->starts[i].times;
         }
         if (p->held.runs != 0) {
             lease_judge_wake(l, c);
@@ -105,17 +107,25 @@ static void uncount(struct lease *l, struct lease_permit *p)
     list_remove(&p->of_key);
 }
 
+static bool may_start(const struct lease_entry *e)
+{
+    return (e->state & (LEASE_LINE_HOLDS | LEASE_LINE_OBSERVED)) != 0 &&
+           (e->state & LEASE_LINE_STARTED) == 0;
+}
+
 /* What the entries say together. */
 static void sum_entries(struct lease_permit *p)
 {
-    unsigned all = 0;
+    uint32_t executors = 0;
 
     for (size_t i = 0; i < LEASE_SCOPES; i++) {
-        p->starts[i].key = 0;
+        p->starts[i].node.key = 0;
     }
     LIST_EACH (pos, &p->entries) {
         const struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, of_permit);
-        all |= e->state;
+        executors += (e->state & LEASE_LINE_HERE) != 0 ? 1 : 0;
+        /* Another member's start may have been that of an earlier placement. */
+        p->unstarted = p->unstarted || may_start(e);
         if (!p->ended &&
             (e->state & (LEASE_LINE_HOLDS | LEASE_LINE_OBSERVED | LEASE_LINE_DOUBTS)) != 0) {
             p->held.runs = greater(p->held.runs, e->amount.runs);
@@ -123,16 +133,17 @@ static void sum_entries(struct lease_permit *p)
             p->held.disk_bytes = greater(p->held.disk_bytes, e->amount.disk_bytes);
         }
         for (size_t i = 0; i < LEASE_SCOPES; i++) {
-            p->starts[i].key = greater(p->starts[i].key, e->counts_to_ms[i]);
+            p->starts[i].node.key = greater(p->starts[i].node.key, e->counts_to_ms[i]);
         }
     }
-    /* Also when the executor has reported the end: the owner reports the start. */
-    p->unstarted = (all & (LEASE_LINE_HOLDS | LEASE_LINE_STARTED)) == LEASE_LINE_HOLDS;
+    for (size_t i = 0; i < LEASE_SCOPES; i++) {
+        p->starts[i].times = executors > 1 ? executors : 1;
+    }
 }
 
 void lease_book_count(struct lease *l, struct lease_permit *p)
 {
-    const bool had_start = p->unstarted || p->starts[0].in || p->starts[1].in;
+    const bool had_start = p->unstarted || p->starts[0].node.in || p->starts[1].node.in;
 
     uncount(l, p);
     sum_entries(p);
@@ -145,9 +156,9 @@ void lease_book_count(struct lease *l, struct lease_permit *p)
         c->held.memory_bytes += p->held.memory_bytes;
         c->held.disk_bytes += p->held.disk_bytes;
         c->unstarted += p->unstarted;
-        if (i < LEASE_SCOPES && p->starts[i].key > l->now_ms) {
-            pq_add(&c->starts, &p->starts[i]);
-            c->starts_len++;
+        if (i < LEASE_SCOPES && p->starts[i].node.key > l->now_ms) {
+            pq_add(&c->starts, &p->starts[i].node);
+            c->starts_len += p->starts[i].times;
         }
         if (i == LEASE_PER_KEY) {
             list_push_back(&c->permits, &p->of_key);
@@ -178,13 +189,13 @@ static struct lease_permit *permit_new(struct lease *l, const struct lease_id *i
         return NULL;
     }
     p->id = *id;
-    p->starts[0].tie = p->starts[1].tie = ++l->serial;
+    p->starts[0].node.tie = p->starts[1].node.tie = ++l->serial;
     list_init(&p->entries);
     list_init(&p->of_key);
     return map_add(&l->permits, lease_id_key(&p->id), p) == 0 ? p : mem_free(p);
 }
 
-/* Attaches the permit to the counters of the run, key, job and quota that the line names. */
+/* Attaches the permit to the counters that the line names. */
 static int permit_bind(struct lease *l, struct lease_permit *p, const struct lease_line *line)
 {
     struct lease_counter *counters[LEASE_COUNTERS];
@@ -192,6 +203,12 @@ static int permit_bind(struct lease *l, struct lease_permit *p, const struct lea
 
     if (rc != 0) {
         return rc;
+    }
+    /* A start that a member has read from its store names no schedule. */
+    if ((line->state & LEASE_LINE_ALIVE) == LEASE_LINE_STARTED &&
+        counters[LEASE_BY_SCHEDULE] == NULL && p->counters[LEASE_BY_SCHEDULE] != NULL) {
+        counters[LEASE_BY_SCHEDULE] = p->counters[LEASE_BY_SCHEDULE];
+        counters[LEASE_BY_SCHEDULE]->refs++;
     }
     if (memcmp(counters, p->counters, sizeof counters) != 0) {
         uncount(l, p);
@@ -337,9 +354,9 @@ static unsigned may_be_true(const struct lease *l, const struct lease_entry *e)
     const bool never_heard = e->why.verdict == LEASE_GRANTED && !list_empty(&e->untold);
 
     if (l->now_ms >= link->absent_ms + l->cfg.lease_ms) {
-        return LEASE_LINE_STARTED;
+        return LEASE_LINE_STARTED | LEASE_LINE_HERE;
     }
-    return LEASE_LINE_STARTED | LEASE_LINE_OBSERVED | LEASE_LINE_DOUBTS |
+    return LEASE_LINE_STARTED | LEASE_LINE_HERE | LEASE_LINE_OBSERVED | LEASE_LINE_DOUBTS |
            (link->member.said_goodbye || never_heard ? 0 : LEASE_LINE_HOLDS);
 }
 
@@ -349,11 +366,11 @@ void lease_book_sweep(struct lease *l, struct lease_link *link)
         struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, of_link);
         lease_judge_leave(l, e);
         e->state &= (uint8_t)may_be_true(l, e);
-        if ((e->state & (LEASE_LINE_HOLDS | LEASE_LINE_STARTED)) == LEASE_LINE_HOLDS) {
+        if (may_start(e)) {
             e->state |= LEASE_LINE_STARTED; /* a rate need not wait for the lease */
             set_start(l, e, 0);
         }
-        if ((e->state & ~LEASE_LINE_STARTED) == 0 &&
+        if ((e->state & LEASE_LINE_ALIVE & ~LEASE_LINE_STARTED) == 0 &&
             greater(e->counts_to_ms[0], e->counts_to_ms[1]) <= l->now_ms) {
             lease_book_drop(l, e);
         } else {

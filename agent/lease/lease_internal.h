@@ -22,13 +22,13 @@ enum {
 
 /* ---- the coordinator ---- */
 
-/* What one run, key, job or quota has in use, and the tickets that wait for it. */
+/* What one run, schedule, key, job or quota has in use, and the tickets that wait for it. */
 struct lease_counter {
     size_t refs; /* how many permits and waiting entries point to this counter */
     struct lease_amount held;
-    uint64_t unstarted; /* permits whose attempts may start at any moment */
-    struct pq starts;   /* by the end of the period in which they count */
-    uint64_t starts_len;
+    uint64_t unstarted;    /* permits whose attempts may start at any moment */
+    struct pq starts;      /* struct lease_start, by the end of the period in which they count */
+    uint64_t starts_len;   /* the sum of their `times` */
     struct list permits;   /* of a key or a schedule */
     struct pq parked;      /* struct lease_entry, by rank */
     struct lease_why why;  /* the first of them waits */
@@ -38,7 +38,12 @@ struct lease_counter {
 };
 
 /* The first two are those of enum lease_scope. */
-enum { LEASE_BY_QUOTA = LEASE_SCOPES, LEASE_BY_RUN, LEASE_COUNTERS };
+enum { LEASE_BY_QUOTA = LEASE_SCOPES, LEASE_BY_RUN, LEASE_BY_SCHEDULE, LEASE_COUNTERS };
+
+struct lease_start {
+    struct pq_node node;
+    uint32_t times; /* how many executors have started the attempt */
+};
 
 /* One attempt. It counts once, however many members report it. */
 struct lease_permit {
@@ -50,7 +55,7 @@ struct lease_permit {
     /* What the counters have of it. */
     struct lease_amount held;
     bool unstarted;
-    struct pq_node starts[LEASE_SCOPES];
+    struct lease_start starts[LEASE_SCOPES];
 };
 
 /* The coordinator's copy of one member's ticket. */
@@ -117,7 +122,7 @@ struct lease_shard {
 
 struct lease {
     struct lease_config cfg;
-    uint64_t now_ms;
+    uint64_t now_ms, resumed_ms;
     uint64_t serial; /* for sessions, tickets' numbers and ties */
     bool ready, draining;
     struct list links;

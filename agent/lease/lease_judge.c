@@ -111,8 +111,8 @@ static struct lease_why judge_scope(const struct lease *l, struct lease_counter 
         return verdict(per_key ? LEASE_KEY_CONCURRENCY : LEASE_CONCURRENCY);
     }
     while (c->starts.root != NULL && c->starts.root->key <= l->now_ms) {
+        c->starts_len -= CONTAINER_OF(c->starts.root, struct lease_start, node)->times;
         pq_remove(&c->starts, c->starts.root);
-        c->starts_len--;
     }
     if (limit->starts != 0 && c->starts_len + c->unstarted >= limit->starts) {
         return (struct lease_why){ .verdict = per_key ? LEASE_KEY_RATE : LEASE_RATE,
@@ -136,6 +136,9 @@ static struct lease_why judge_at(const struct lease *l, const struct lease_entry
 
     if (which == LEASE_BY_RUN) {
         return verdict(c->held.runs != 0 ? LEASE_EARLIER_ATTEMPT : LEASE_GRANTED);
+    }
+    if (which == LEASE_BY_SCHEDULE) {
+        return verdict(c->held.runs != 0 ? LEASE_OVERLAP : LEASE_GRANTED);
     }
     if (which == LEASE_BY_QUOTA) {
         /* A run that needs more than the whole quota is ended by its owner. */
@@ -200,7 +203,8 @@ static void replace_others(const struct lease_permit *own)
 
 static void judge(struct lease *l, struct lease_entry *e)
 {
-    static const size_t order[] = { LEASE_BY_RUN, LEASE_PER_KEY, LEASE_PER_JOB, LEASE_BY_QUOTA };
+    static const size_t order[] = { LEASE_BY_RUN, LEASE_BY_SCHEDULE, LEASE_PER_KEY, LEASE_PER_JOB,
+                                    LEASE_BY_QUOTA };
 
     if (park(l, e, &l->shards[e->shard].gate, judge_shard(l, e)) ||
         (needs_lease(e) && park(l, e, &l->shards[e->shard].fence, judge_fence(l, e)))) {

@@ -470,15 +470,34 @@ int lease_receive(struct lease *l, uint32_t from, struct str report, struct buf 
 
 /* ---- time ---- */
 
+/* New sessions void the answers that have waited in this process's sockets. */
+static void resume(struct lease *l)
+{
+    LIST_EACH (pos, &l->links) {
+        struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
+        if (link->member.id != l->cfg.self) {
+            l->resumed_ms = l->now_ms;
+            lease_tickets_resend(l, link);
+        }
+    }
+    new_term(l);
+}
+
+uint64_t lease_resumed_ms(const struct lease *l)
+{
+    return l->resumed_ms;
+}
+
 void lease_tick(struct lease *l, uint64_t now_ms)
 {
     if (now_ms <= l->now_ms) {
         return;
     }
-    if (now_ms - l->now_ms >= STALL_MS) {
-        new_term(l);
-    }
+    const bool has_stalled = l->now_ms != 0 && now_ms - l->now_ms >= STALL_MS;
     l->now_ms = now_ms;
+    if (has_stalled) {
+        resume(l);
+    }
     lease_tickets_expire(l);
     LIST_EACH_SAFE (pos, &l->links) {
         struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
@@ -520,6 +539,7 @@ int lease_new(const struct lease_config *cfg, struct lease **ret)
         return -ENOMEM;
     }
     l->cfg = *cfg;
+    l->resumed_ms = 1;
     l->term = cfg->boot >> 1 | 1; /* no member echoes a term of an earlier process */
     /* The queue bounds the tickets that ask or hold, and LEASE_STARTS_MAX the others. */
     map_init(&l->tickets, SIZE_MAX, cfg->k0, cfg->k1);

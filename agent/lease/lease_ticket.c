@@ -28,11 +28,13 @@ struct ticket {
     bool running;  /* when it was observed last */
     uint32_t doubted;
     uint64_t doubt_to_ms;
+    uint64_t held_ms;   /* since when it has its permit */
     int64_t started_ms; /* may lie before this machine's start */
     uint64_t number, rank;
     struct lease_amount amount;
     struct lease_why why;
     char key[LEASE_NAME_CAP];
+    char schedule[LEASE_NAME_CAP];
 };
 
 enum { IN_USE = LEASE_LINE_WANTS | LEASE_LINE_HOLDS | LEASE_LINE_OBSERVED | LEASE_LINE_DOUBTS };
@@ -72,6 +74,15 @@ static struct job *job_get(struct lease *l, const struct lease_job *spec)
     return job;
 }
 
+/* True: the ticket had another schedule. */
+static bool set_schedule(struct ticket *t, const struct lease_use *use)
+{
+    const struct str name =
+        str_slice(str_of(use->schedule != NULL ? use->schedule : ""), 0, sizeof t->schedule - 1);
+
+    return !str_eqs(name, t->schedule) && str_copy(t->schedule, sizeof t->schedule, name) == 0;
+}
+
 /* NULL: no memory. */
 static struct ticket *get(struct lease *l, const struct lease_use *use)
 {
@@ -93,6 +104,7 @@ static struct ticket *get(struct lease *l, const struct lease_use *use)
         return mem_free(t);
     }
     (void)str_copy(t->key, sizeof t->key, str_slice(str_of(use->key), 0, sizeof t->key - 1));
+    (void)set_schedule(t, use);
     t->expiry.tie = ++l->serial;
     list_init(&t->changed);
     list_init(&t->news);
@@ -135,6 +147,7 @@ static void set_state(struct lease *l, struct ticket *t, unsigned state)
     l->asking |= shard->asking != 0 ? lease_bit(t->job->shard) : 0;
     l->starts -= (t->state & LEASE_LINE_STARTED) != 0;
     l->starts += (state & LEASE_LINE_STARTED) != 0;
+    t->held_ms = (state & ~t->state & LEASE_LINE_HOLDS) != 0 ? l->now_ms : t->held_ms;
     t->state = (uint8_t)state;
 }
 
@@ -172,7 +185,7 @@ static void update(struct lease *l, struct ticket *t, unsigned state)
     const uint64_t start_to_ms = counts_to_ms(&t->job->spec, t->key, t->started_ms);
 
     if ((state & IN_USE) == 0 && start_to_ms <= l->now_ms) {
-        state &= ~(unsigned)LEASE_LINE_STARTED;
+        state &= ~(unsigned)(LEASE_LINE_STARTED | LEASE_LINE_HERE);
     }
     set_state(l, t, state);
     if ((state & LEASE_LINE_ALIVE) == 0 && !t->reported) {
@@ -208,6 +221,7 @@ int lease_ask(struct lease *l, const struct lease_use *use, uint64_t rank, unsig
     t->rank = rank;
     t->ask_flags = (uint8_t)flags;
     t->amount = use->amount;
+    (void)set_schedule(t, use);
     t->why = (struct lease_why){ .verdict = LEASE_PENDING };
     list_remove(&t->news);
     update(l, t, with(t, LEASE_LINE_WANTS, LEASE_LINE_HOLDS | LEASE_LINE_ENDED));
@@ -218,13 +232,13 @@ int lease_hold(struct lease *l, const struct lease_use *use)
 {
     struct ticket *t = get(l, use);
 
-    if (t != NULL && (t->state & LEASE_LINE_HOLDS) == 0) {
+    if (t != NULL && (set_schedule(t, use) || (t->state & LEASE_LINE_HOLDS) == 0)) {
         update(l, t, with(t, LEASE_LINE_HOLDS, LEASE_LINE_WANTS | LEASE_LINE_ENDED));
     }
     return t != NULL ? 0 : -ENOMEM;
 }
 
-int lease_started(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
+static int start(struct lease *l, const struct lease_use *use, uint64_t ago_ms, unsigned state)
 {
     const int64_t started_ms = (int64_t)l->now_ms - (int64_t)ago_ms;
 
@@ -235,24 +249,38 @@ int lease_started(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
     if (t == NULL) {
         return -ENOMEM;
     }
-    if ((t->state & LEASE_LINE_STARTED) == 0) {
+    if ((t->state & state) != state) {
         const bool is_full = l->starts >= LEASE_STARTS_MAX;
         l->dropped += is_full;
         t->started_ms = is_full ? INT32_MIN : started_ms;
-        update(l, t, with(t, LEASE_LINE_STARTED, 0));
+        update(l, t, with(t, state, 0));
     }
     return 0;
 }
 
-int lease_doubt(struct lease *l, const struct lease_use *use, uint32_t node)
+int lease_started(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
 {
+    return start(l, use, ago_ms, LEASE_LINE_STARTED);
+}
+
+int lease_started_here(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
+{
+    return start(l, use, ago_ms, LEASE_LINE_STARTED | LEASE_LINE_HERE);
+}
+
+int lease_doubt(struct lease *l, const struct lease_use *use, uint32_t node, uint64_t ago_ms)
+{
+    if (ago_ms >= l->cfg.lease_ms) {
+        return 0;
+    }
     struct ticket *t = get(l, use);
 
     if (t == NULL) {
         return -ENOMEM;
     }
     t->doubted = node;
-    t->doubt_to_ms = l->now_ms + l->cfg.lease_ms;
+    t->doubt_to_ms = l->now_ms + l->cfg.lease_ms - ago_ms;
+    (void)set_schedule(t, use);
     update(l, t, with(t, LEASE_LINE_DOUBTS, 0));
     return 0;
 }
@@ -267,6 +295,14 @@ void lease_doubt_like(struct lease *l, struct lease_id id, struct lease_id like)
         t->doubt_to_ms = other->doubt_to_ms;
         update(l, t, with(t, LEASE_LINE_DOUBTS, 0));
     }
+}
+
+bool lease_has_lapsed(const struct lease *l, struct lease_id id)
+{
+    const struct ticket *t = find(l, &id);
+
+    return t != NULL && (t->state & (LEASE_LINE_HOLDS | LEASE_LINE_STARTED)) == LEASE_LINE_HOLDS &&
+           t->held_ms < l->resumed_ms;
 }
 
 void lease_release(struct lease *l, struct lease_id id, bool ended)
@@ -294,7 +330,7 @@ int lease_observe(struct lease *l, const struct lease_use *use, bool running)
     t->running = running;
     list_remove(&t->observed);
     list_push_back(&l->observed, &t->observed);
-    if ((t->state & LEASE_LINE_OBSERVED) == 0 ||
+    if (set_schedule(t, use) || (t->state & LEASE_LINE_OBSERVED) == 0 ||
         memcmp(&t->amount, &use->amount, sizeof t->amount) != 0) {
         t->amount = use->amount;
         update(l, t, with(t, LEASE_LINE_OBSERVED, 0));
@@ -430,6 +466,7 @@ static void ticket_write(const struct lease *l, const struct ticket *t, struct b
                                .job = t->job->spec };
 
     memcpy(line.key, t->key, sizeof line.key);
+    memcpy(line.schedule, t->schedule, sizeof line.schedule);
     lease_line_write(out, &line);
 }
 

@@ -99,6 +99,7 @@ void lease_line_write(struct buf *out, const struct lease_line *line)
         (void)buf_add_le32(out, line->job.limits[i].period_ms);
     }
     (void)buf_add_u8(out, line->job.exclusive);
+    text_write(out, line->schedule);
 }
 
 bool lease_line_read(struct cur *c, struct lease_line *ret)
@@ -127,8 +128,9 @@ bool lease_line_read(struct cur *c, struct lease_line *ret)
         ret->job.limits[i].period_ms = cur_le32(c);
     }
     ret->job.exclusive = cur_u8(c) != 0;
-    return cur_ok(c) && ret->shard < LEASE_SHARDS && ret->amount.runs <= RUNS_MAX &&
-           ret->amount.memory_bytes <= BYTES_MAX && ret->amount.disk_bytes <= BYTES_MAX;
+    return text_read(c, ret->schedule) && cur_ok(c) && ret->shard < LEASE_SHARDS &&
+           ret->amount.runs <= RUNS_MAX && ret->amount.memory_bytes <= BYTES_MAX &&
+           ret->amount.disk_bytes <= BYTES_MAX;
 }
 
 void lease_answer_head_write(struct buf *out, const struct lease_answer_head *h)

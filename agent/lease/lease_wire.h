@@ -40,6 +40,7 @@ enum {
     LEASE_LINE_DOUBTS = 8,
     LEASE_LINE_STARTED = 16,
     LEASE_LINE_ENDED = 32,
+    LEASE_LINE_HERE = 64, /* it has started on the sender's machine */
     LEASE_LINE_ALIVE = 31,
 };
 
@@ -53,6 +54,7 @@ struct lease_line {
     uint64_t number, rank;   /* WANTS; each lease_ask() has another number */
     struct lease_amount amount;
     char key[LEASE_NAME_CAP];
+    char schedule[LEASE_NAME_CAP];
     struct lease_job job;
 };
 

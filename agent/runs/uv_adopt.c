@@ -5,6 +5,8 @@
  *   POST /v1/peer/copies  before a node adopts the runs of an owner that has been gone for a while,
  *                         it asks all members for later records: its replica may be a stale one
  */
+#include <string.h>
+
 #include "agent/runs/uv_copy.h"
 #include "agent/runs/uv_replicas.h"
 #include "common/insist.h"
@@ -21,6 +23,8 @@ struct adopting {
     struct peer_about v[PEER_MSG_CHECK_MAX];
     uint32_t owners[PEER_MSG_CHECK_MAX];
     bool ended[PEER_MSG_CHECK_MAX];
+    /* This node's replica is a surplus one, and that holder adopts the run if it can; 0: no. */
+    uint32_t defers_to[PEER_MSG_CHECK_MAX];
 };
 
 static struct adopting *adopting_new(struct node *n, runs_adopted_fn *fn, void *arg)
@@ -44,7 +48,9 @@ static void one_adopted(void *arg, bool adopted)
         const size_t len = a->adopted;
         arg = a->arg;
         (void)scope_end(scope_of(a));
-        fn(arg, len);
+        if (fn != NULL) {
+            fn(arg, len);
+        }
     }
 }
 
@@ -90,11 +96,38 @@ static void check_with(struct adopting *a, const struct member *m)
 
     for (size_t i = 0; i < a->len; i++) {
         asked[i] = a->v[i];
-        asked[i].epoch += m->id == a->owners[i] ? 0 : 1;
+        asked[i].epoch += m->id == a->owners[i] || m->id == a->defers_to[i] ? 0 : 1;
     }
     peer_about_write(&body, asked, a->len);
     a->pending++;
     peer_post(a->node, scope_of(a), m->name, "/v1/peer/copies", &body, CHECK_MS, on_checked, a);
+}
+
+static void check_with_all(struct adopting *a)
+{
+    LIST_EACH (pos, member_list(a->node)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (m->alive && !m->hidden) {
+            check_with(a, m);
+        }
+    }
+    if (--a->pending == 0) {
+        adopt_unknown(a);
+    }
+}
+
+/* A surplus replica may lack the output and the last marks of the outbox. */
+static uint32_t better_holder(const struct node *n, const struct run *run)
+{
+    if (!run_is_ended(run) || runs_ids_have(run->holders, run->holders_len, n->id32)) {
+        return 0;
+    }
+    for (size_t i = 0; i < run->holders_len; i++) {
+        if (member_by_id(n, run->holders[i]) != NULL) {
+            return run->holders[i];
+        }
+    }
+    return 0;
 }
 
 void runs_adopt_unless_known(struct node *n, const struct run *runs, size_t len,
@@ -108,16 +141,19 @@ void runs_adopt_unless_known(struct node *n, const struct run *runs, size_t len,
         a->v[i] = (struct peer_about){ runs[i].id, runs[i].epoch, runs[i].attempt, false };
         a->owners[i] = run_owner(&runs[i]);
         a->ended[i] = run_is_ended(&runs[i]);
+        a->defers_to[i] = better_holder(n, &runs[i]);
     }
-    LIST_EACH (pos, member_list(n)) {
-        const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && !m->hidden) {
-            check_with(a, m);
-        }
-    }
-    if (--a->pending == 0) {
-        adopt_unknown(a);
-    }
+    check_with_all(a);
+}
+
+void runs_adopt_disowned(struct node *n, const struct peer_about *runs, size_t len)
+{
+    struct adopting *a = adopting_new(n, NULL, NULL);
+
+    REQUIRE(len >= 1 && len <= PEER_MSG_CHECK_MAX);
+    a->len = len;
+    memcpy(a->v, runs, len * sizeof *runs);
+    check_with_all(a);
 }
 
 /* ---- runs of a leaving owner ---- */

@@ -154,7 +154,7 @@ static void on_adopted(void *arg, int status)
             runs_replaced_add(n, &x->run, x->run.node);
         }
     }
-    runs_lease_taken_over(n, &x->before);
+    runs_lease_taken_over(n, &x->before, !ev.here && !ev.elsewhere);
     ev.node = x->run.node;
     if (ev.elsewhere && !run_is_batch(&x->run)) {
         runs_remote_adopt(n, &x->run);
@@ -431,8 +431,16 @@ static void on_checked(void *arg, size_t adopted)
     scan_next(n);
 }
 
-/* The runs of an owner that has just died fail over at once. An owner that left, or has been gone
- * for long, may have handed them over: the members are asked first. */
+/* Has the owner just died, after it has kept this process's replicas up to date? */
+static bool has_just_died(struct node *n, uint32_t owner)
+{
+    const struct runs_owner *o = owner_of(n, owner);
+
+    return roster_counts(n, owner) && (o->told_ms != 0 || o->heard_ms != 0);
+}
+
+/* The runs of an owner that has just died fail over at once. Any other owner's runs may have ended
+ * or moved without this node: the members are asked first. */
 static void on_some(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     struct node *n = arg;
@@ -453,7 +461,7 @@ static void on_some(void *arg, int status, const struct run *runs, size_t len, b
         h->orphans += heirs[i] != 0 ? 1 : 0;
         if (seems_back(n, run_owner(&runs[i]))) {
             heirs[i] = 0; /* a later scan decides */
-        } else if (heirs[i] == n->id32 && roster_counts(n, run_owner(&runs[i]))) {
+        } else if (heirs[i] == n->id32 && has_just_died(n, run_owner(&runs[i]))) {
             runs_heir_take_id(n, runs[i].id);
         } else if (heirs[i] == n->id32) {
             doubtful = doubtful != NULL ? doubtful : base_new(len * sizeof *doubtful, "replicas");
@@ -631,8 +639,14 @@ void runs_heir_fenced(struct node *n, const struct job_replica *v)
         log_warn("run %s is '%s's now (epoch %u): this node lets it go",
                  base_id_text(stands->id, id), name != NULL ? name : "another node", stands->epoch);
     }
-    if (run_is_ended(stands) && job_core_run(queue_of(n), stands->id, &now)) {
-        (void)runs_remote_stop(n, stands->id, now.attempt); /* no other owner takes it up */
+    if (job_core_run(queue_of(n), stands->id, &now)) {
+        const struct runs_remote *r = runs_remote_find(n, stands->id);
+        if (r != NULL && !runs_is_leaving(n)) {
+            runs_lease_doubt(n, &now, r->peer); /* the new owner may not know this attempt */
+        }
+        if (run_is_ended(stands)) {
+            (void)runs_remote_stop(n, stands->id, now.attempt); /* no other owner takes it up */
+        }
     }
     runs_remote_drop(n, stands->id);
     runs_step_job(n, &ev);

@@ -14,6 +14,7 @@
 #include <unistd.h>
 
 #include "agent/runs/uv_copy.h"
+#include "agent/runs/uv_replicas.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -305,6 +306,7 @@ static void on_checked(void *arg, const struct peer_call_end *end)
     (void)scope_end(scope_of(arg));
     if (v != NULL && end->rc == 0 &&
         peer_about_parse(end->text, v, PEER_MSG_CHECK_MAX, &len, NULL) == 0) {
+        size_t disowned = 0;
         for (size_t i = 0; i < len; i++) {
             if (v[i].known) {
                 continue;
@@ -312,8 +314,11 @@ static void on_checked(void *arg, const struct peer_call_end *end)
             if (!a.heir && runs_heir_is_late(n, cluster_id_of(str_of(a.owner)), v[i].id)) {
                 runs_heir_forget(n, v[i].id);
             } else {
-                runs_heir_take_id(n, v[i].id);
+                v[disowned++] = v[i];
             }
+        }
+        if (disowned != 0) {
+            runs_adopt_disowned(n, v, disowned);
         }
         if (a.more) {
             ask_some(n, a.owner, a.last);

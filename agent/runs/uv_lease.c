@@ -35,40 +35,86 @@ unsigned runs_lease_use(const struct node *n, const struct run *run, struct leas
 {
     const struct job_amount a = job_amount_of(run);
 
-    *ret = (struct lease_use){
-        { run->id, run->attempt }, job, run->profile, { a.runs, a.memory_bytes, a.disk_bytes }
-    };
+    *ret = (struct lease_use){ .id = { run->id, run->attempt },
+                               .job = job,
+                               .key = run->profile,
+                               .amount = { a.runs, a.memory_bytes, a.disk_bytes },
+                               .schedule = runs_limits_schedule(n, run) };
     return runs_limits_of(n, run->job, run, job);
+}
+
+void runs_lease_started(struct node *n, const struct run *run)
+{
+    /* started_us is by the executor's clock, so a start on another node counts from now. */
+    const bool is_here = base_is_self(n, str_of(run->node));
+    const int64_t ago_ms =
+        is_here && run->started_us != 0 ? (sys_wall_us() - run->started_us) / 1000 : 0;
+    struct lease_job job;
+    struct lease_use use;
+
+    if (runs_lease_use(n, run, &job, &use) != 0) {
+        runs_lease_asked((is_here ? lease_started_here : lease_started)(
+            runs_lease(n), &use, ago_ms >= RECENT_MS ? (uint64_t)ago_ms : 0));
+    }
 }
 
 void runs_lease_hold(struct node *n, const struct run *run, bool started)
 {
-    /* started_us is by the executor's clock, so a start on another node counts from now. */
-    const bool is_timed_here = run->started_us != 0 && base_is_self(n, str_of(run->node));
-    const int64_t ago_ms = is_timed_here ? (sys_wall_us() - run->started_us) / 1000 : 0;
     struct lease_job job;
     struct lease_use use;
 
     (void)runs_lease_use(n, run, &job, &use);
     runs_lease_asked(lease_hold(runs_lease(n), &use));
     if (started) {
-        runs_lease_asked(
-            lease_started(runs_lease(n), &use, ago_ms >= RECENT_MS ? (uint64_t)ago_ms : 0));
+        runs_lease_started(n, run);
     }
 }
 
-/* A replica does not have earlier attempts. The last one began before this one was queued. */
-void runs_lease_taken_over(struct node *n, const struct run *replica)
+void runs_lease_doubt(struct node *n, const struct run *run, const char *where)
+{
+    struct lease_job job;
+    struct lease_use use;
+
+    if (runs_lease_use(n, run, &job, &use) != 0 && job.exclusive) {
+        runs_lease_asked(lease_doubt(runs_lease(n), &use, cluster_id_of(str_of(where)), 0));
+    }
+}
+
+void runs_lease_taken_over(struct node *n, const struct run *replica, bool is_lost)
 {
     const int64_t ago_ms = (sys_wall_us() - replica->queued_us) / 1000;
     struct lease_job job;
     struct lease_use use;
 
-    if (replica->attempt > 1 && !run_is_batch(replica) &&
-        runs_lease_use(n, replica, &job, &use) != 0) {
-        use.id.attempt--;
+    if (run_is_batch(replica) || runs_lease_use(n, replica, &job, &use) == 0) {
+        return;
+    }
+    if (is_lost && replica->state == RUN_PREPARING) {
+        runs_lease_asked(lease_started(runs_lease(n), &use, 0));
+    }
+    /* A replica does not have earlier attempts. The last of them began before this was queued. */
+    if (--use.id.attempt != 0) {
         runs_lease_asked(lease_started(runs_lease(n), &use, ago_ms > 0 ? (uint64_t)ago_ms : 0));
     }
+}
+
+/* The core at the present time, for a question that changes no ticket. */
+static const struct lease *ticked(struct node *n)
+{
+    lease_tick(n->runs->leases->core, loop_now_ms(n->loop));
+    return n->runs->leases->core;
+}
+
+bool runs_lease_has_lapsed(struct node *n, struct ulid run, uint32_t attempt)
+{
+    return lease_has_lapsed(ticked(n), (struct lease_id){ run, attempt });
+}
+
+bool runs_lease_permits(struct node *n, const struct run *run, uint64_t taken_ms)
+{
+    struct lease_job job;
+
+    return taken_ms >= lease_resumed_ms(ticked(n)) || runs_limits_of(n, run->job, run, &job) == 0;
 }
 
 void runs_lease_permit(struct node *n, const struct job_effect *fx)
@@ -105,9 +151,15 @@ static void observe(struct runs_leases *x)
     struct lease_use use;
 
     while (executor_each_attempt(x->node, &pos, &here)) {
-        if (runs_lease_use(x->node, here.run, &job, &use) != 0 && job.exclusive) {
-            use.amount.memory_bytes += here.grown_bytes;
-            runs_lease_asked(lease_observe(x->core, &use, here.running));
+        /* To a rate an attempt matters until it has started. */
+        if (runs_lease_use(x->node, here.run, &job, &use) == 0 ||
+            (here.running && !job.exclusive)) {
+            continue;
+        }
+        use.amount.memory_bytes += here.grown_bytes;
+        runs_lease_asked(lease_observe(x->core, &use, here.running));
+        if (here.running) { /* it may have begun before its job had limits */
+            runs_lease_asked(lease_started(x->core, &use, UINT32_MAX));
         }
     }
     runs_limits_old_observe(x->node, x->core);
@@ -129,6 +181,7 @@ static void tell_verdicts(struct runs_leases *x)
         [LEASE_QUOTA] = RUN_WAITS_QUOTA,
         [LEASE_REPLACED] = RUN_WAITS_COORDINATOR,
         [LEASE_EARLIER_COORDINATOR] = RUN_WAITS_LEASE,
+        [LEASE_OVERLAP] = RUN_WAITS_OVERLAP,
     };
     enum lease_verdict verdict;
     struct lease_id id;

@@ -17,9 +17,9 @@ enum { SETTLE_MS = 100 };
 struct limited {
     char name[RUN_JOB_CAP];
     struct lease_limit limits[LEASE_SCOPES];
-    bool forbids_overlap;
-    struct list unread;  /* in runs_limits.unread */
-    struct list deleted; /* in runs_limits.deleted: its last runs keep to its limits */
+    struct buf schedules; /* names of those with an `overlap`, each with a NUL behind it */
+    struct list unread;   /* in runs_limits.unread */
+    struct list deleted;  /* in runs_limits.deleted: its last runs keep to its limits */
 };
 
 struct runs_limits {
@@ -64,10 +64,28 @@ unsigned runs_limits_of(const struct node *n, const char *job, const struct run 
                                             most.active.disk_bytes };
     }
     ret->exclusive = prefix != NULL || (whole->concurrency | key->concurrency) != 0 ||
-                     (x != NULL && x->forbids_overlap);
+                     (x != NULL && x->schedules.len != 0);
     return (ret->exclusive || (whole->starts | key->starts) != 0 ? JOB_LIMITED : 0U) |
            ((key->concurrency | key->starts) != 0 ? JOB_LIMITED_BY_KEY : 0U) |
            (prefix != NULL ? JOB_LIMITED_BY_QUOTA : 0U);
+}
+
+const char *runs_limits_schedule(const struct node *n, const struct run *run)
+{
+    const struct limited *x =
+        run->trigger == RUN_TRIGGER_SCHEDULE ? find(n, str_of(run->job)) : NULL;
+    AUTO_JSON struct json_doc *cause = NULL;
+
+    if (x == NULL || x->schedules.len == 0 ||
+        json_parse(run->cause, strlen(run->cause), NULL, &cause, NULL) != 0) {
+        return "";
+    }
+    for (struct str rest = buf_str(&x->schedules), name; str_split(&rest, '\0', &name);) {
+        if (name.n != 0 && str_eqs(name, json_text(json_root(cause), "trigger"))) {
+            return name.p;
+        }
+    }
+    return "";
 }
 
 /* ---- starts that the store knows ---- */
@@ -95,7 +113,9 @@ static void on_starts(void *arg, int status, const struct job_start *v, size_t l
                   err_name(status));
     }
     for (size_t i = 0; i < len; i++) {
-        const struct lease_use use = { { v[i].run, v[i].attempt }, &job, v[i].profile, { 0 } };
+        const struct lease_use use = { .id = { v[i].run, v[i].attempt },
+                                       .job = &job,
+                                       .key = v[i].profile };
         const uint64_t ago_ms = now_us > v[i].at_us ? (uint64_t)(now_us - v[i].at_us) / 1000 : 0;
         if (member_by_id(n, v[i].owner) == NULL && runs_limits_of(n, v[i].job, NULL, &job) != 0) {
             runs_lease_asked(lease_started(runs_lease(n), &use, ago_ms));
@@ -183,6 +203,7 @@ static void changed(struct node *n, const char *job)
         while (job_core_each_active(queue_of(n), job, &pos, &run)) {
             runs_lease_hold(n, &run, run.state == RUN_RUNNING);
         }
+        runs_replaced_recount(n, &spec);
         all->settled_ms = loop_now_ms(n->loop) + SETTLE_MS;
         read_next(all);
     }
@@ -220,6 +241,7 @@ static struct limited *find_or_add(struct node *n, struct str name)
     if (x == NULL) {
         x = base_new(sizeof *x, "a job's limits");
         (void)str_copy(x->name, sizeof x->name, name);
+        buf_init(&x->schedules, 0);
         list_init(&x->unread);
         list_init(&x->deleted);
         base_asked(map_add(&n->runs->limits->jobs, str_of(x->name), x));
@@ -232,6 +254,7 @@ static void forget(struct node *n, struct limited *x)
     (void)map_remove(&n->runs->limits->jobs, str_of(x->name));
     list_remove(&x->unread);
     list_remove(&x->deleted);
+    buf_release(&x->schedules);
     mem_free(x);
 }
 
@@ -239,27 +262,41 @@ static const struct lease_limit none[LEASE_SCOPES];
 
 static void forget_if_unlimited(struct node *n, struct limited *x)
 {
-    if (!x->forbids_overlap && memcmp(x->limits, none, sizeof none) == 0) {
+    if (x->schedules.len == 0 && memcmp(x->limits, none, sizeof none) == 0) {
         forget(n, x);
     }
 }
 
-void runs_limits_forbid_overlap(struct node *n, const char *job, bool forbids)
+/* The row is read here, not by agent/triggers: runs are recovered before the triggers are loaded.
+ * A schedule without a name is called by its index. */
+static void write_schedules(const struct job *job, struct buf *out)
 {
-    struct limited *x = forbids ? find_or_add(n, str_of(job)) : find(n, str_of(job));
+    AUTO_JSON struct json_doc *doc = NULL;
+    size_t index = 0;
 
-    if (x != NULL && x->forbids_overlap != forbids) {
-        x->forbids_overlap = forbids;
-        forget_if_unlimited(n, x);
-        changed(n, job);
+    if (job->triggers == NULL ||
+        json_parse(job->triggers, strlen(job->triggers), NULL, &doc, NULL) != 0) {
+        return;
     }
+    for (const struct json *s = json_first(json_root(doc), "schedules"); s != NULL;
+         s = s->next, index++) {
+        const char *overlap = json_text(s, "overlap");
+        const char *name = json_text(s, "name");
+        if (overlap[0] != '\0' && strcmp(overlap, "allow") != 0) {
+            (void)(name[0] != '\0' ? buf_adds(out, name) : buf_addf(out, "%zu", index));
+            (void)buf_addc(out, '\0');
+        }
+    }
+    base_asked(buf_error(out));
 }
 
 /* True: the job's limits are others now, and may have to count runs that began before. */
 static bool take_row(struct node *n, const struct table_row_view *row)
 {
     const bool may_have = memmem(row->value.p, row->value.n, "\"concurrency", 12) != NULL ||
-                          memmem(row->value.p, row->value.n, "\"rate", 5) != NULL;
+                          memmem(row->value.p, row->value.n, "\"rate", 5) != NULL ||
+                          memmem(row->value.p, row->value.n, "\"overlap", 8) != NULL;
+    struct buf schedules = BUF_INIT(SIZE_MAX / 2);
     struct job *job = NULL;
 
     if ((!may_have && find(n, row->key) == NULL) ||
@@ -275,9 +312,13 @@ static bool take_row(struct node *n, const struct table_row_view *row)
     const bool has_past =
         job->revision > 1 || !n->ready || job_core_has_job(queue_of(n), job->name);
     struct limited *x = find_or_add(n, row->key);
-    const bool differs = memcmp(x->limits, limits, sizeof limits) != 0;
+    write_schedules(job, &schedules);
+    const bool differs = memcmp(x->limits, limits, sizeof limits) != 0 ||
+                         !str_eq(buf_str(&x->schedules), buf_str(&schedules));
 
     job_free(job);
+    buf_release(&x->schedules);
+    x->schedules = schedules;
     memcpy(x->limits, limits, sizeof limits);
     list_remove(&x->deleted);
     if (differs && has_past) {
@@ -346,9 +387,10 @@ int runs_limits_start(struct node *n)
 void runs_limits_free(struct node *n)
 {
     struct runs_limits *all = n->runs->limits;
-    void *x;
+    struct limited *x;
 
     for (size_t i = 0; (x = map_next(&all->jobs, &i)) != NULL;) {
+        buf_release(&x->schedules);
         mem_free(x);
     }
     map_release(&all->jobs);

@@ -24,6 +24,9 @@ void runs_limits_look(struct node *n);
  * document that this node does not have. */
 unsigned runs_limits_of(const struct node *n, const char *job, const struct run *run,
                         struct lease_job *ret);
+/* The schedule that has fired the run, if that schedule has an `overlap`; otherwise "". Valid until
+ * the job's document changes. */
+const char *runs_limits_schedule(const struct node *n, const struct run *run);
 /* A member is gone: the starts of its runs are read from the replicas here. */
 void runs_limits_read_starts(struct node *n);
 /* False while limits have just changed, or starts are being read. */
@@ -64,8 +67,16 @@ unsigned runs_lease_use(const struct node *n, const struct run *run, struct leas
                         struct lease_use *ret);
 void runs_lease_permit(struct node *n, const struct job_effect *fx); /* JOB_FX_PERMIT */
 void runs_lease_hold(struct node *n, const struct run *run, bool started);
-/* replica: the record before the failover. Its last attempt's start goes on counting in rates. */
-void runs_lease_taken_over(struct node *n, const struct run *replica);
+/* The attempt counts in its job's rates. Its owner and its executor both report that. */
+void runs_lease_started(struct node *n, const struct run *run);
+/* The attempt may still be running on node `where`, which has not said that it ended. */
+void runs_lease_doubt(struct node *n, const struct run *run, const char *where);
+/* replica: the record before the failover. Its last attempt's start goes on counting in rates.
+ * is_lost: so does its present attempt, whose node cannot say whether it has begun. */
+void runs_lease_taken_over(struct node *n, const struct run *replica, bool is_lost);
+/* Unused permits lapse at a stall. The first is for the queue, the second for the executor. */
+bool runs_lease_has_lapsed(struct node *n, struct ulid run, uint32_t attempt);
+bool runs_lease_permits(struct node *n, const struct run *run, uint64_t taken_ms);
 /* May the process end, as far as coordinators have to know of this node's last ends? */
 bool runs_lease_may_stop(struct node *n);
 static inline void runs_lease_asked(int rc)
@@ -81,6 +92,8 @@ void runs_overlap_news(struct node *n, struct lease_id id, enum lease_verdict ve
 /* -- uv_replaced.c -- */
 void runs_replaced_init(struct node *n);
 void runs_replaced_look(struct node *n);
+/* The job has other limits: its replaced attempts count in them for the rest of their leases. */
+void runs_replaced_recount(struct node *n, const struct lease_job *job);
 /* The run's attempt is given up, though node `where` has not said that it ended. It keeps its
  * permit for the lease, and is stopped when that node answers again. */
 void runs_replaced_add(struct node *n, const struct run *run, const char *where);

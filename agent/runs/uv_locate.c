@@ -152,6 +152,15 @@ static void on_owner(void *arg, const struct peer_call_end *end)
                      (!str_eqs(have, "none") && !str_eqs(have, RUNS_ACCEPTING)));
 }
 
+/* Such an owner may live, and refuse the run. If it does not, the run fails over in a moment. */
+static bool is_taken_for_dead(const struct node *n, uint32_t owner)
+{
+    const char *name = member_name(n, owner);
+    const struct member *m = name != NULL ? member_find(n, str_of(name)) : NULL;
+
+    return m != NULL && m->state == GOSSIP_DEAD;
+}
+
 /* Records and copies are there before a run is accepted, and go when it is not: only its owner
  * knows. One that was ever placed has been accepted. */
 static void on_located(void *arg, const char *name, const struct run *run)
@@ -174,7 +183,7 @@ static void on_located(void *arg, const char *name, const struct run *run)
         /* With a name only others have it: this node has just refused it. */
         settled(x, name[0] == '\0' && !runs_copy_is_accepting(n, run->id));
     } else {
-        settled(x, true);
+        settled(x, !may_go || !is_taken_for_dead(n, run_owner(run)));
     }
 }
 

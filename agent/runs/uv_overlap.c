@@ -2,7 +2,8 @@
  * A schedule's `overlap`. Each unfinished run of the schedule has a ticket of attempt 0 at its
  * owner, and the node that fires asks the job's coordinator for such a ticket first. The answer
  * says whether there is such a run anywhere; for `replace` the coordinator has their owners cancel
- * them.
+ * them. The attempts of such runs take turns (lease_use.schedule), so the new run starts when the
+ * cancelled run has ended.
  */
 #include <errno.h>
 
@@ -25,7 +26,7 @@ static struct lease_use use_of(const struct node *n, struct ulid run, const char
                                const char *schedule, struct lease_job *spec)
 {
     (void)runs_limits_of(n, job, NULL, spec);
-    return (struct lease_use){ { run, 0 }, spec, schedule, { .runs = 1 } };
+    return (struct lease_use){ .id = { run, 0 }, .job = spec, .key = schedule, .amount.runs = 1 };
 }
 
 static void on_leave(void *arg)

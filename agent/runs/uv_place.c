@@ -15,7 +15,7 @@
 
 #include "agent/cluster/rows.h"
 #include "agent/jobs/job_demand.h"
-#include "agent/runs/uv_runs_internal.h"
+#include "agent/runs/uv_limits.h"
 #include "common/insist.h"
 #include "common/mem.h"
 
@@ -114,6 +114,18 @@ static void give_up_for(struct runs_placing *p, enum job_event_type type, enum r
 static void give_up(struct runs_placing *p, enum job_event_type type, const char *why)
 {
     give_up_for(p, type, RUN_REASON_SANDBOX, why);
+}
+
+/* The run waits again, for the reason that `ev` has. */
+static void give_back(struct runs_placing *p, struct job_event ev)
+{
+    struct node *n = p->node;
+
+    ev.type = JOB_EV_NO_ROOM;
+    ev.id = p->run.id;
+    ev.attempt = p->run.attempt;
+    (void)scope_end(scope_of(p));
+    runs_step_job(n, &ev);
 }
 
 /* ---- what its image's programs need ---- */
@@ -290,6 +302,8 @@ static void place(struct runs_placing *p)
 
     if (has_waited && job_core_run(queue_of(p->node), p->run.id, &now) && now.cancel_asked) {
         give_up(p, JOB_EV_NO_ROOM, ""); /* it ends then */
+    } else if (runs_lease_has_lapsed(p->node, p->run.id, p->run.attempt)) {
+        give_back(p, (struct job_event){ .lapsed = true });
     } else if (!programs_pending(p)) {
         decide(p);
     } else if (may_wait(p)) {
@@ -309,11 +323,7 @@ static void place_now(void *arg)
     if (runs_quota_exceeded(n, &p->run, why)) {
         give_up_for(p, JOB_EV_REFUSED, RUN_REASON_QUOTA, why);
     } else if (runs_batch_paused(n, &p->run)) {
-        struct job_event ev = {
-            .type = JOB_EV_NO_ROOM, .id = p->run.id, .attempt = p->run.attempt, .paused = true
-        };
-        (void)scope_end(scope_of(p));
-        runs_step_job(n, &ev);
+        give_back(p, (struct job_event){ .paused = true });
     } else {
         place(p);
     }

@@ -20,7 +20,7 @@ enum {
     AVOID_MS = 60 * 1000,  /* a node that refused replicas gets none for so long */
     AVOID_MAX = 8,
     RECHECK_MS = 30 * 1000,
-    SECOND_CHOICE_MS = 30 * 1000, /* then any holder adopts a run, not only the first */
+    SECOND_CHOICE_MS = 10 * 1000, /* then any holder adopts a run, not only the first */
 };
 
 struct runs_repair {
@@ -197,7 +197,7 @@ static bool judge_replica(struct walk *w, const struct view *v, const struct job
     const bool adopts = v->may_adopt && (is_first || is_late || v->leaving) &&
                         (is_gone || !runs_heir_may_restart(n, p->owner));
     w->orphans++;
-    w->lacking += is_first || v->leaving ? 1 : 0;
+    w->lacking++; /* at every replica: the first holder may have lost its own */
     w->waiting = w->waiting || !adopts;
     return adopts;
 }

@@ -87,6 +87,8 @@ typedef void runs_adopted_fn(void *arg, size_t adopted);
  * another member has a later record of: that member sends its record instead. */
 void runs_adopt_unless_known(struct node *n, const struct run *runs, size_t len,
                              runs_adopted_fn *fn, void *arg);
+/* The same for unfinished runs that their owner, or its successor, has said it does not know. */
+void runs_adopt_disowned(struct node *n, const struct peer_about *runs, size_t len);
 /* Asks that member to adopt these runs of this node; it has their replicas. */
 void runs_adopt_ask(struct node *n, struct scope *scope, uint32_t member,
                     const struct peer_about *runs, size_t len, peer_call_fn *fn, void *arg);

@@ -156,7 +156,10 @@ static void exec_ended(struct node *n, struct ulid run, uint32_t attempt,
 
 static void exec_returned(struct node *n, struct ulid run, uint32_t attempt)
 {
-    struct job_event ev = { .type = JOB_EV_NO_ROOM, .id = run, .attempt = attempt };
+    struct job_event ev = { .type = JOB_EV_NO_ROOM,
+                            .id = run,
+                            .attempt = attempt,
+                            .lapsed = runs_lease_has_lapsed(n, run, attempt) };
 
     runs_step_job(n, &ev);
 }
@@ -183,6 +186,8 @@ static const struct executor_owner as_owner = {
     .removed = runs_retention_go_on,
     .knows = exec_knows,
     .has = exec_has,
+    .permits = runs_lease_permits,
+    .guest_began = runs_lease_started,
     .quota = runs_quota_most,
 };
 

@@ -151,7 +151,7 @@ extern const struct node_part history_part;
 int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json_w *w,
                  struct err *e);
 
-/* ---- uv_overlap.c, uv_limits.c: for schedules with `overlap` ---- */
+/* ---- uv_overlap.c: for schedules with `overlap` ---- */
 
 /* status 0: the schedule may fire, and counts as having a run until the scope ends. -EBUSY: some
  * node has an unfinished run of it. -ETIMEDOUT: the job's coordinator has not said. */
@@ -163,8 +163,6 @@ void runs_overlap_ask(struct node *n, struct scope *scope, const char *job, cons
  */
 void runs_overlap_hold(struct node *n, struct ulid run, const char *job, const char *schedule);
 void runs_overlap_release(struct node *n, struct ulid run, const struct run *end);
-/* With `forbid`, a run's next attempt waits until the attempt before it has surely ended. */
-void runs_limits_forbid_overlap(struct node *n, const char *job, bool forbids);
 
 /* ---- uv_explain.c ---- */
 

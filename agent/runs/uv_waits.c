@@ -110,6 +110,11 @@ enum run_waits runs_waits_why(const struct node *n, const struct run *run, char 
     case RUN_WAITS_LEASE:
         say_lease(n, &why, &out);
         break;
+    case RUN_WAITS_OVERLAP:
+        (void)buf_addf(&out, "waits for the end of an earlier run of its schedule '%s'",
+                       runs_limits_schedule(n, run));
+        add_silent_node(n, &out);
+        break;
     case RUN_WAITS_KEY_CONCURRENCY:
         (void)buf_addf(&out, "waits for its concurrency_per_key of %u, with the key '%s'",
                        job.limits[LEASE_PER_KEY].concurrency, run->profile);

@@ -390,14 +390,11 @@ void triggers_let_go(struct node *n, struct ulid run)
 
 static void overlap_changed(struct node *n, const char *job, const struct trigger_set *set)
 {
-    bool forbids = false;
     bool has_overlap = false;
 
-    for (size_t i = 0; set != NULL && i < set->schedules_len; i++) {
-        forbids = forbids || set->schedules[i].overlap == TRIGGER_OVERLAP_FORBID;
+    for (size_t i = 0; i < set->schedules_len; i++) {
         has_overlap = has_overlap || set->schedules[i].overlap != TRIGGER_OVERLAP_ALLOW;
     }
-    runs_limits_forbid_overlap(n, job, forbids);
     if (!has_overlap || !job_core_has_job(runs_queue(n), job)) {
         return;
     }
@@ -506,7 +503,6 @@ static void changed(struct node *n, const struct trigger_entry *before,
         overlap_changed(n, now->name, now->set);
         plan_job(own(n), now, resumed_us);
     } else {
-        overlap_changed(n, before->name, NULL);
         struct trigger_plan_event ev = { .type = TRIGGER_PLAN_JOB, .job = str_of(before->name) };
         (void)step(own(n), &ev);
     }

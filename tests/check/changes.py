@@ -19,7 +19,7 @@ TESTS = {
     "agent/image": "image* registry pull programs hostile_images",
     "agent/iron": "iron*",
     "agent/jobs": "job* run batch document* fields run_options retries reference",
-    "agent/lease": "lease* job_core_permit rate* quota*",
+    "agent/lease": "lease* job_core_permit rate* quota* silence_sim",
     "agent/node": "node_sim parts api find history metrics",
     "agent/otlp": "otlp",
     "agent/routing": "routing route_sim model size profile advise savings slower learning",

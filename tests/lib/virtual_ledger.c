@@ -309,9 +309,10 @@ void ledger_check_limit(const struct ledger_limit *limit, uint64_t from_us, uint
 
 /* ---- each run ---- */
 
-static void check_stopped(const struct virtual_execution *x, const struct virtual_execution *other)
+/* From that time on, `x` is not wanted any more because of `other`. */
+static void check_stopped(const struct virtual_execution *x, const struct virtual_execution *other,
+                          uint64_t since_us)
 {
-    uint64_t since_us = x->began_us > other->began_us ? x->began_us : other->began_us;
     char texts[2][TEXT_CAP];
 
     for (uint32_t i = 0; i < ledger.silences_len; i++) {
@@ -319,7 +320,16 @@ static void check_stopped(const struct virtual_execution *x, const struct virtua
         since_us = s->from_us < x->ended_us && s->until_us > since_us ? s->until_us : since_us;
     }
     virtual_check(since_us > x->ended_us || x->ended_us - since_us < STOPPED_US,
-                  "%s goes on beside %s", describe(x, texts[0]), describe(other, texts[1]));
+                  "%s goes on in spite of %s", describe(x, texts[0]), describe(other, texts[1]));
+}
+
+/* Two executions of one run; `first` has ended first. */
+static void check_pair(const struct virtual_execution *first, const struct virtual_execution *last)
+{
+    check_stopped(first, last, first->began_us > last->began_us ? first->began_us : last->began_us);
+    if (first->completed && last->attempt < first->attempt && last->began_us < first->began_us) {
+        check_stopped(last, first, first->ended_us);
+    }
 }
 
 static void check_writes(const struct virtual_execution *x, const struct ledger_run *run)
@@ -346,7 +356,7 @@ void ledger_check_runs(struct ledger_counts *counts)
         }
         for (uint32_t later = i + 1; later < ledger.executions_len; later++) {
             if (ulid_eq(ledger.executions[later].run, x->run)) {
-                check_stopped(x, &ledger.executions[later]);
+                check_pair(x, &ledger.executions[later]);
             }
         }
     }

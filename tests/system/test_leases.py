@@ -67,8 +67,8 @@ def most_at_once(executions):
                for e in executions)
 
 
-def apply(node, name, **fields):
-    faults.put_job(node, name, faults.shell(WORK, memory="16MiB",
+def apply(node, name, work=WORK, **fields):
+    faults.put_job(node, name, faults.shell(work, memory="16MiB",
                                             mounts=[{"volume": "v", "at": "/v"}], **fields))
 
 
@@ -253,6 +253,19 @@ def test_overlap_holds_through_a_drain_and_a_restart(cluster, nodes, volume):
         volume.started(job, len(volume.executions(job)) + 1)
     assert [len(volume.executions(job)) for job in forbidding] == [1] * len(forbidding)
     assert [most_at_once(volume.executions(job)) for job in replacing] == [1] * len(replacing)
+
+
+def test_a_replacing_run_waits_for_the_end_of_the_run_that_it_replaces(nodes, volume):
+    alpha = nodes[0]
+    apply(alpha, "stubborn", "trap '' TERM\n" + WORK, triggers=schedule("replace"))
+    volume.started("stubborn")
+
+    def waiting():
+        runs = alpha.http("GET", "/v1/runs?job=stubborn").json()["runs"]
+        return [r for r in runs if r.get("waits_for") == "overlap"]
+    wait_until("a later run waits", lambda: waiting() or len(volume.executions("stubborn")) > 1)
+    volume.open("stubborn")
+    assert most_at_once(volume.started("stubborn", 2)) == 1
 
 
 @contextlib.contextmanager

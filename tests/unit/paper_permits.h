@@ -22,7 +22,7 @@ static inline void permits_take(struct lease *l, const struct job_effect *fx,
                                 const struct lease_job *job)
 {
     const struct lease_use use = {
-        { fx->id, fx->attempt }, job, fx->run != NULL ? fx->run->profile : "", { .runs = 1 }
+        { fx->id, fx->attempt }, job, fx->run != NULL ? fx->run->profile : "", { .runs = 1 }, ""
     };
 
     if (fx->permit == JOB_PERMIT_ASK) {

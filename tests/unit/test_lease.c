@@ -35,6 +35,7 @@ static struct {
     unsigned loss;    /* percent */
     uint64_t reports; /* between different nodes */
     struct lease_job jobs[JOBS];
+    const char *schedule; /* of all runs */
     struct attempt runs[RUNS];
     size_t len;
 } w;
@@ -44,7 +45,8 @@ static struct lease_use use_of(size_t run)
     return (struct lease_use){ { ulid_plus((struct ulid){ { 0 } }, (int64_t)run), 1 },
                                &w.jobs[w.runs[run].job],
                                "",
-                               { .runs = 1 } };
+                               { .runs = 1 },
+                               w.schedule };
 }
 
 static void ask(size_t run)
@@ -346,12 +348,12 @@ TEST(a_doubt_ends_when_the_doubted_node_reports)
     begin(3, (struct lease_limit){ .concurrency = 1 });
     const size_t owner = lease_coordinator(w.nodes[0], &w.jobs[0]) - 1;
     const size_t executor = (owner + 1) % NODES;
-    const struct lease_use lost = { { { { 9 } }, 1 }, &w.jobs[0], "", { .runs = 1 } };
+    const struct lease_use lost = { { { { 9 } }, 1 }, &w.jobs[0], "", { .runs = 1 }, "" };
 
     split(1U << executor);
     assert_int_equal(lease_observe(w.nodes[executor], &lost, true), 0);
     lease_observed_all(w.nodes[executor]);
-    assert_int_equal(lease_doubt(w.nodes[owner], &lost, (uint32_t)executor + 1), 0);
+    assert_int_equal(lease_doubt(w.nodes[owner], &lost, (uint32_t)executor + 1, 0), 0);
     const size_t next = submit(owner, 0, 100);
     pass(3000);
     split(0);
@@ -360,6 +362,43 @@ TEST(a_doubt_ends_when_the_doubted_node_reports)
     lease_observed_all(w.nodes[executor]);
     pass(1000);
     assert_int_equal(w.runs[next].state, ENDED);
+    end();
+}
+
+TEST(attempts_of_one_schedule_take_turns)
+{
+    begin(5, (struct lease_limit){ .concurrency = 10 });
+    w.schedule = "night";
+    const size_t first = submit(0, 0, 4000);
+    pass(2000);
+    const size_t next = submit(1, 0, 100);
+    const size_t of_other_job = submit(1, 1, 100);
+    w.schedule = "day";
+    const size_t of_other_schedule = submit(2, 0, 100);
+    pass(1500);
+    assert_int_equal(lease_why(w.nodes[1], use_of(next).id, "job-0").verdict, LEASE_OVERLAP);
+    assert_int_equal(w.runs[of_other_job].state, ENDED);
+    assert_int_equal(w.runs[of_other_schedule].state, ENDED);
+    pass(4000);
+    assert_true(w.runs[next].started_ms >= w.runs[first].ends_ms);
+    end();
+}
+
+TEST(an_attempt_that_began_on_two_nodes_counts_twice_in_a_rate)
+{
+    begin(6, (struct lease_limit){ .starts = 3, .period_ms = 10000 });
+    const struct lease_use twice = { { { { 9 } }, 1 }, &w.jobs[0], "", { .runs = 1 }, "" };
+
+    assert_int_equal(lease_started(w.nodes[0], &twice, 0), 0);
+    assert_int_equal(lease_started_here(w.nodes[1], &twice, 0), 0);
+    assert_int_equal(lease_started_here(w.nodes[2], &twice, 0), 0);
+    const size_t third = submit(3, 0, 100);
+    const size_t fourth = submit(3, 0, 100);
+    pass(9000);
+    assert_int_equal(w.runs[third].state, ENDED);
+    assert_int_equal(w.runs[fourth].state, WAITING);
+    pass(2000);
+    assert_int_equal(w.runs[fourth].state, ENDED);
     end();
 }
 
