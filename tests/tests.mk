@@ -156,6 +156,7 @@ check-sim: $(SIM) $(SIM:=.clang)
 	@$(B)/sim/sim_node --worlds 1 --seed 213 # two heirs give two attempts one number
 	@$(B)/sim/sim_storm --worlds 1 --seed 1111 # an owner refuses a run, then does not answer
 	@$(B)/sim/sim_storm --worlds 1 --seed 2821 # the wait for another client's run has an end in time
+	@$(B)/sim/sim_limits --worlds 1 --seed 289 # a leaving node has a surplus replica of a dead owner
 	@echo "ok   sim: gcc and clang agree"
 
 $(B)/sim/%.clang: $(B)/clang/tests/sim/%.o \

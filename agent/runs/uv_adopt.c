@@ -116,10 +116,13 @@ static void check_with_all(struct adopting *a)
     }
 }
 
-/* A surplus replica may lack the output and the last marks of the outbox. */
+/* The live holder that should adopt an ended run instead of this node; 0: none. This node's surplus
+ * replica may lack the run's output, and may show call-backs as unsent that were sent. A leaving
+ * node cannot wait: the holder adopts only when the absent owner no longer counts. */
 static uint32_t better_holder(const struct node *n, const struct run *run)
 {
-    if (!run_is_ended(run) || runs_ids_have(run->holders, run->holders_len, n->id32)) {
+    if (!run_is_ended(run) || runs_is_leaving(n) ||
+        runs_ids_have(run->holders, run->holders_len, n->id32)) {
         return 0;
     }
     for (size_t i = 0; i < run->holders_len; i++) {
