@@ -101,7 +101,7 @@ enum run_waits {
     RUN_WAITS_DELAY, /* it was put off, or waits for its retry */
     RUN_WAITS_PAUSE, /* of its job or its batch */
     RUN_WAITS_COORDINATOR,
-    RUN_WAITS_LEASE,   /* of its earlier attempt, on a node that does not answer */
+    RUN_WAITS_LEASE,   /* for the lease of an earlier attempt on a silent node to expire */
     RUN_WAITS_OVERLAP, /* for the end of an earlier run of its schedule */
     RUN_WAITS_KEY_CONCURRENCY,
     RUN_WAITS_KEY_RATE,

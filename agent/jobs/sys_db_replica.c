@@ -214,7 +214,8 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
         }
         return r == -ENOENT ? 0 : r;
     }
-    if (v->gone && r == 0 && have.epoch > v->run.epoch) { /* it has failed over meanwhile */
+    /* A former owner's order to drop the replica does not apply after a failover. */
+    if (v->gone && r == 0 && have.epoch > v->run.epoch) {
         v->said = JOB_REPLICA_KEPT;
         return 0;
     }

@@ -135,6 +135,8 @@ enum {
 int lease_ask(struct lease *l, const struct lease_use *use, uint64_t rank, unsigned flags);
 /* The attempt takes a permit without asking: it began earlier. */
 int lease_hold(struct lease *l, const struct lease_use *use);
+/* An ago_ms that is longer than any rate's period. */
+#define LEASE_LONG_AGO_MS UINT32_MAX
 /* The attempt counts in its job's rates. Only the first call for an attempt has an effect. */
 int lease_started(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
 /* The same from the attempt's executor. An owner that restarts may place an attempt a second time,
@@ -145,8 +147,7 @@ int lease_started_here(struct lease *l, const struct lease_use *use, uint64_t ag
 int lease_doubt(struct lease *l, const struct lease_use *use, uint32_t node, uint64_t ago_ms);
 /* Doubts the ticket `id` as long as the ticket `like` is doubted, if both exist. */
 void lease_doubt_like(struct lease *l, struct lease_id id, struct lease_id like);
-/* Is the attempt's permit from before a stall, and still unused? Then the attempt has to ask again.
- */
+/* Is the attempt's permit from before a stall, and still unused? Then ask for a new permit. */
 bool lease_has_lapsed(const struct lease *l, struct lease_id id);
 /* Undoes lease_ask() and lease_hold(). ended: the attempt is over, so other nodes' tickets for it
  * count no longer either; that is ignored after lease_doubt(). */

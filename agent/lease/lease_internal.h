@@ -42,7 +42,7 @@ enum { LEASE_BY_QUOTA = LEASE_SCOPES, LEASE_BY_RUN, LEASE_BY_SCHEDULE, LEASE_COU
 
 struct lease_start {
     struct pq_node node;
-    uint32_t times; /* how many executors have started the attempt */
+    uint32_t times; /* starts that this attempt counts as in a rate: one for each executor */
 };
 
 /* One attempt. It counts once, however many members report it. */

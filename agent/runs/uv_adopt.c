@@ -23,7 +23,7 @@ struct adopting {
     struct peer_about v[PEER_MSG_CHECK_MAX];
     uint32_t owners[PEER_MSG_CHECK_MAX];
     bool ended[PEER_MSG_CHECK_MAX];
-    /* This node's replica is a surplus one, and that holder adopts the run if it can; 0: no. */
+    /* The member that better_holder() names for each run; 0: none. */
     uint32_t defers_to[PEER_MSG_CHECK_MAX];
 };
 

@@ -159,7 +159,7 @@ static void observe(struct runs_leases *x)
         use.amount.memory_bytes += here.grown_bytes;
         runs_lease_asked(lease_observe(x->core, &use, here.running));
         if (here.running) { /* it may have begun before its job had limits */
-            runs_lease_asked(lease_started(x->core, &use, UINT32_MAX));
+            runs_lease_asked(lease_started(x->core, &use, LEASE_LONG_AGO_MS));
         }
     }
     runs_limits_old_observe(x->node, x->core);

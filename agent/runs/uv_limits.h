@@ -74,8 +74,10 @@ void runs_lease_doubt(struct node *n, const struct run *run, const char *where);
 /* replica: the record before the failover. Its last attempt's start goes on counting in rates.
  * is_lost: so does its present attempt, whose node cannot say whether it has begun. */
 void runs_lease_taken_over(struct node *n, const struct run *replica, bool is_lost);
-/* Unused permits lapse at a stall. The first is for the queue, the second for the executor. */
+/* Has this process stalled since the attempt got its permit, with the attempt not yet begun? */
 bool runs_lease_has_lapsed(struct node *n, struct ulid run, uint32_t attempt);
+/* May the executor begin an attempt that it accepted at taken_ms? Not if the job has limits and
+ * this process has stalled or restarted since. */
 bool runs_lease_permits(struct node *n, const struct run *run, uint64_t taken_ms);
 /* May the process end, as far as coordinators have to know of this node's last ends? */
 bool runs_lease_may_stop(struct node *n);
@@ -92,7 +94,8 @@ void runs_overlap_news(struct node *n, struct lease_id id, enum lease_verdict ve
 /* -- uv_replaced.c -- */
 void runs_replaced_init(struct node *n);
 void runs_replaced_look(struct node *n);
-/* The job has other limits: its replaced attempts count in them for the rest of their leases. */
+/* Call when the job's limits have changed. Attempts that were given up on a silent node count in
+ * the new limits until their leases end. */
 void runs_replaced_recount(struct node *n, const struct lease_job *job);
 /* The run's attempt is given up, though node `where` has not said that it ended. It keeps its
  * permit for the lease, and is stopped when that node answers again. */

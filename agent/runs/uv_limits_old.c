@@ -41,7 +41,7 @@ static void observe(struct lease *l, const struct member *m, const struct lease_
     memcpy(use.id.run.b + sizeof name, &name, sizeof name);
     if (amount.runs != 0 && amount.runs <= RUNS_MAX) {
         runs_lease_asked(lease_observe(l, &use, false));
-        runs_lease_asked(lease_started(l, &use, UINT32_MAX)); /* so it counts in no rate */
+        runs_lease_asked(lease_started(l, &use, LEASE_LONG_AGO_MS)); /* counts in no rate */
     }
 }
 

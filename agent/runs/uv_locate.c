@@ -152,7 +152,8 @@ static void on_owner(void *arg, const struct peer_call_end *end)
                      (!str_eqs(have, "none") && !str_eqs(have, RUNS_ACCEPTING)));
 }
 
-/* Such an owner may live, and refuse the run. If it does not, the run fails over in a moment. */
+/* An owner that gossip calls dead may be alive, and may still refuse the run. If the owner is
+ * really dead, the run fails over in a moment. */
 static bool is_taken_for_dead(const struct node *n, uint32_t owner)
 {
     const char *name = member_name(n, owner);

@@ -20,7 +20,8 @@ enum {
     AVOID_MS = 60 * 1000,  /* a node that refused replicas gets none for so long */
     AVOID_MAX = 8,
     RECHECK_MS = 30 * 1000,
-    SECOND_CHOICE_MS = 10 * 1000, /* then any holder adopts a run, not only the first */
+    /* After this time without an owner, any replica node may adopt a run, not only the first. */
+    SECOND_CHOICE_MS = 10 * 1000,
 };
 
 struct runs_repair {

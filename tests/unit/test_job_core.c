@@ -433,6 +433,7 @@ TEST(which_ends_are_tried_again)
         { RUN_REASON_SANDBOX, -1, 1, 1, true },   { RUN_REASON_NODE_LOST, -1, 1, 1, true },
         { RUN_REASON_OUTPUT, -1, 9, 9, false },   { RUN_REASON_QUOTA, -1, 9, 9, false },
         { RUN_REASON_NO_MATCH, -1, 9, 9, false }, { RUN_REASON_SECRET, -1, 9, 9, false },
+        { RUN_REASON_CANCELLED, -1, 0, 0, true }, /* no user has asked for this stop */
     };
 
     for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
