@@ -214,8 +214,9 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
         }
         return r == -ENOENT ? 0 : r;
     }
-    /* A former owner's order to drop the replica does not apply after a failover. */
-    if (v->gone && r == 0 && have.epoch > v->run.epoch) {
+    /* A former owner's order to drop the replica does not apply after a failover. An order without
+     * a record has epoch 0, and always applies. */
+    if (v->gone && r == 0 && v->run.epoch != 0 && have.epoch > v->run.epoch) {
         v->said = JOB_REPLICA_KEPT;
         return 0;
     }
