@@ -108,6 +108,12 @@ def test_a_schedule_goes_on_when_its_run_was_taken_over(own_cluster):  # noqa: F
     finally:
         os.kill(pid, signal.SIGCONT)
     wait_for(lambda: "this node lets it go" in node.log(), 30, 0.1)
+    (run,) = before
+    taker = next(n for n in others if "is this node's now" in n.log())
+    state = taker.http("GET", f"/v1/runs/{run}").json()["state"]
+    assert state in ("queued", "preparing", "running")
+    assert set(all_runs(c, "slow")[owner]) == {run}, "`forbid` holds while another node has the run"
+    assert taker.http("POST", f"/v1/runs/{run}/cancel").status in (200, 202)
     wait_until("it fires again",
                lambda: set(all_runs(c, "slow").get(owner, {})) - set(before), 30, 0.2)
 
