@@ -88,6 +88,16 @@ void runs_claims_stored(struct node *n, struct str key)
     n->runs->claims->is_due = n->runs->claims->is_due || !is_arbiter;
 }
 
+static size_t count_alive(const struct node *n, const uint32_t *arbiters, size_t len)
+{
+    size_t alive = 0;
+
+    for (size_t i = 0; i < len; i++) {
+        alive += arbiters[i] == n->id32 || member_by_id(n, arbiters[i]) != NULL ? 1 : 0;
+    }
+    return alive;
+}
+
 /* ---- receiving ---- */
 
 struct taking {
@@ -124,8 +134,13 @@ void runs_claims_take(struct node *n, struct query *q, const struct json *claims
     struct taking *t = q->state = base_new(sizeof *t, "claims that move");
     t->pending = claims->count;
     JSON_EACH (v, claims) {
+        uint32_t arbiters[RUNS_ARBITERS];
         (void)runs_claim_read(v, &k, NULL);
         runs_claims_stored(n, str_of(k.key));
+        const size_t len = runs_claim_arbiters(n, str_of(k.key), arbiters);
+        /* The sender may be leaving: this node completes the quorum when an arbiter is back. */
+        n->runs->claims->is_due |=
+            len >= RUNS_QUORUM && count_alive(n, arbiters, len) < RUNS_QUORUM;
         base_asked(job_store_claim(n->store, scope_of(q), str_of(k.key), &k.claim, on_taken, q));
     }
 }
@@ -166,12 +181,22 @@ static uint64_t pause_ms(const struct runs_claims_walk *w)
     return runs_is_leaving(w->node) ? 0 : w->bytes * 1000 / per_s;
 }
 
+/* A node that leaves cannot wait for missing arbiters: the live one is enough. */
+static bool is_placed(const struct runs_claims_walk *w, size_t at)
+{
+    const size_t placed = w->of[at].placed;
+
+    return placed >= RUNS_QUORUM || placed >= w->of[at].len ||
+           (placed != 0 && runs_is_leaving(w->node) &&
+            placed >= count_alive(w->node, w->of[at].arbiters, w->of[at].len));
+}
+
 static void page_done(struct runs_claims_walk *w)
 {
     struct runs_claims *c = w->node->runs->claims;
 
     for (size_t i = 0; i < w->len; i++) {
-        w->has_failed |= w->of[i].placed < RUNS_QUORUM && w->of[i].placed < w->of[i].len;
+        w->has_failed |= !is_placed(w, i);
     }
     if (w->len == JOB_STORE_KEYS_PAGE) {
         scope_timer_start(scope_of(w), &w->pause, pause_ms(w), 0, next_page, w);

@@ -266,6 +266,27 @@ TEST(claims_move_at_the_rate_of_repairs_but_not_in_a_leave)
     virtual_cluster_stop();
 }
 
+TEST(a_leave_ends_while_two_arbiters_are_missing_and_they_get_the_claims_later)
+{
+    begin(4);
+    for (size_t i = 0; i < 4; i++) {
+        virtual_hosts[i].node->settings.cluster.repair_after_ms = 300000;
+    }
+    submit_keys(0, 1);
+    virtual_node_kill(&virtual_hosts[2], true);
+    virtual_node_kill(&virtual_hosts[3], true);
+    pass_seconds(15);
+    virtual_node_hand_over(&virtual_hosts[0]);
+    pass_seconds(30);
+    assert_true(virtual_node_is_down(&virtual_hosts[0]));
+    assert_false(has_moved_claims(1));
+    start_nodes(2, 4);
+    pass_seconds(15);
+    assert_true(has_moved_claims(1));
+    submit_keys(2, 4);
+    virtual_cluster_stop();
+}
+
 TEST(keys_hold_while_nodes_stand_still)
 {
     begin(5);
