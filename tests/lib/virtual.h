@@ -48,6 +48,7 @@ struct virtual_host {
     struct list asked;             /* requests of others that it has not answered */
     struct list boxes;             /* the launcher's sandboxes */
     struct sandbox_client *client; /* the agent's end of the launcher's socket */
+    uint64_t unpack_us[2];         /* when the last unpacking of an image began, and ended */
     bool off;                      /* the machine, not only the process */
 };
 
@@ -130,7 +131,8 @@ struct virtual_execution {
     uint32_t attempt;
     char argument[32]; /* the last word of its command */
     uint64_t began_us, ended_us;
-    bool completed; /* the program was neither stopped nor lost with its machine */
+    uint64_t prepared_us; /* when it began to wait for its image; began_us if it did not wait */
+    bool completed;       /* the program was neither stopped nor lost with its machine */
 };
 /* An attempt that had begun has ended. May be NULL. */
 extern void (*virtual_box_ended)(const struct virtual_execution *x);

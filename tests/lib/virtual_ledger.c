@@ -295,7 +295,7 @@ void ledger_check_limit(const struct ledger_limit *limit, uint64_t from_us, uint
 {
     for (uint32_t i = 0; i < ledger.executions_len; i++) {
         const struct virtual_execution *x = &ledger.executions[i];
-        if (from_us <= x->began_us && x->began_us < until_us && is_under(limit, x)) {
+        if (from_us <= x->prepared_us && x->began_us < until_us && is_under(limit, x)) {
             check_start(limit, x, counts);
         }
     }

@@ -4,7 +4,8 @@
  * ends the program.
  *
  *   - At each start, no more executions go on than the limit allows. An execution does not count
- *     once its node has been silent, or the cluster split, for the lease.
+ *     once its node has been silent, or the cluster split, for the lease. A new limit does not hold
+ *     back an attempt that was waiting for its image already.
  *   - No period has more starts than the rate. A rate waits for no lease, so it misses starts
  * across a split, and while store.replicas nodes are silent. After a silence it has stored times,
  * so its period may be shorter by the difference of the clocks.

@@ -139,6 +139,8 @@ static void check_progress(void)
         uint64_t since_us = end_us > world.calm_us ? end_us : world.calm_us;
         if (ledger_unfinished(jobs[i].name, &oldest) != 0) {
             since_us = oldest->accepted_us > since_us ? oldest->accepted_us : since_us;
+            /* Runs of the quota's other job go first if a slow clock has dated them earlier. */
+            since_us += str_starts(str_of(jobs[i].name), QUOTA) ? ledger_clock_spread_us() : 0;
         } else if (strcmp(jobs[i].name, SCHEDULED) != 0) {
             continue;
         } else {

@@ -111,6 +111,7 @@ static void message_comes(struct virtual_event *ev)
         c->events->failed(c->arg, m.run, m.attempt, m.rc, "no free slot");
         return;
     case SAY_UNPACKED:
+        m.ev.host->unpack_us[1] = virtual_now_us();
         c->events->unpacked(c->arg, &m.layer, 0, "", 1, 1, -1);
         return;
     case SAY_REMOVED:
@@ -242,6 +243,7 @@ static void box_starts(struct virtual_event *ev)
     (void)virtual_be(b->host);
     b->state = BOX_RUNS;
     b->seen.began_us = virtual_now_us();
+    b->seen.prepared_us = b->seen.prepared_us != 0 ? b->seen.prepared_us : b->seen.began_us;
     b->result.started_wall_us = sys_wall_us();
     b->result.started_mono_us = sys_mono_us();
     if (virtual_box_began != NULL) {
@@ -353,6 +355,7 @@ int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec
     b->attempt = spec->attempt;
     b->seen = (struct virtual_execution){ .host = h, .run = b->run, .attempt = b->attempt };
     (void)snprintf(b->seen.argument, sizeof b->seen.argument, "%s", spec->argv[spec->argv_len - 1]);
+    b->seen.prepared_us = virtual_now_us() - h->unpack_us[1] < MESSAGE_US ? h->unpack_us[0] : 0;
     list_push_back(&h->boxes, &b->link);
     sandbox_dir_name(b->run, b->attempt, dir);
     (void)snprintf(path, sizeof path, "runs/%s", dir);
@@ -373,6 +376,7 @@ int sandbox_client_stop(struct sandbox_client *c, struct ulid run, uint32_t atte
 
 int sandbox_client_unpack(struct sandbox_client *c, const struct digest *diff_id, int blob_fd)
 {
+    c->host->unpack_us[0] = virtual_now_us();
     say(c->host, &(struct message){ .word = SAY_UNPACKED, .layer = *diff_id });
     return 0;
 }
