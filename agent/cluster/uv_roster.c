@@ -8,9 +8,6 @@
 #include "common/mem.h"
 #include "common/rendezvous.h"
 
-/* A longer time between two looks means that this process did not run. */
-enum { LOOK_GAP_MAX_MS = 2000, CATCH_UP_MS = 5000, BACKLOG_MS = 250 };
-
 static struct roster *roster_of(const struct node *n)
 {
     return n->cluster->roster;
@@ -320,6 +317,10 @@ static void on_row(void *arg, const struct table_row_view *row, const struct tab
 static void on_member(struct node *n, const struct member_news *news)
 {
     const struct member *m = news->member;
+
+    if (m->alive && !m->hidden) {
+        roster_catch_up_member(n);
+    }
     struct roster_node *node =
         m->alive && !m->hidden ? find_or_add(n, str_of(m->name)) : roster_find(n, m->id);
 
@@ -332,33 +333,11 @@ static void on_member(struct node *n, const struct member_news *news)
     roster_update(n, node);
 }
 
-bool roster_may_be_behind(const struct node *n)
-{
-    const struct roster *r = roster_of(n);
-    const uint64_t now = loop_now_ms(n->loop);
-
-    return r->len > 1 &&
-           (now - r->looked_ms >= LOOK_GAP_MAX_MS || now - r->resumed_ms < CATCH_UP_MS);
-}
-
-bool roster_has_stalled(const struct node *n)
-{
-    const struct roster *r = roster_of(n);
-    const uint64_t now = loop_now_ms(n->loop);
-
-    return (r->looked_ms != 0 && now - r->looked_ms >= LOOK_GAP_MAX_MS) ||
-           (r->stalled_ms != 0 && now - r->stalled_ms < BACKLOG_MS);
-}
-
 static void look(struct node *n)
 {
     struct roster *r = roster_of(n);
-    const uint64_t now = loop_now_ms(n->loop);
-    const uint64_t passed = now - r->looked_ms < LOOK_GAP_MAX_MS ? now - r->looked_ms : 0;
+    const uint64_t passed = roster_catch_up_look(n);
 
-    r->resumed_ms = now - r->looked_ms < LOOK_GAP_MAX_MS ? r->resumed_ms : now;
-    r->stalled_ms = r->looked_ms != 0 && r->resumed_ms == now ? now : r->stalled_ms;
-    r->looked_ms = now;
     for (size_t i = r->len; i-- > 0;) {
         struct roster_node *node = r->nodes[i];
         if (node->alive) {

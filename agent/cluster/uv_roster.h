@@ -30,6 +30,9 @@ size_t roster_replicas(const struct node *n, uint64_t key, uint32_t owner, uint3
 /* True for some seconds after a start or a stall: the shared table may still lack rows that other
  * nodes wrote meanwhile. */
 bool roster_may_be_behind(const struct node *n);
+/* True after a start, a stall or a first join, until members agree that this node has their
+ * documents, quotas and pauses; for 5 s at most. */
+bool roster_is_catching_up(const struct node *n);
 /* True for a moment after this process has not run for seconds. */
 bool roster_has_stalled(const struct node *n);
 /* How many nodes count. */

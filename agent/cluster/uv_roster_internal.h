@@ -33,13 +33,21 @@ struct roster {
         uint64_t version, lacking;
     } reports[ROSTER_ITEMS];
     uint64_t looked_ms, written_ms;
-    uint64_t resumed_ms; /* the first look after this process started or stalled */
-    uint64_t stalled_ms; /* the same, but not after a start; 0: never */
+    uint64_t resumed_ms;    /* the first look after this process started or stalled */
+    uint64_t stalled_ms;    /* the same, but not after a start; 0: never */
+    uint64_t away_until_ms; /* resumed_ms, or when a new node met its first member */
+    struct scope_timer ask;
 };
 
 struct roster_node *roster_find(const struct node *n, uint32_t id);
 /* Call it after a change of the node's fields. */
 void roster_update(struct node *n, struct roster_node *node);
+
+/* uv_catch_up.c */
+/* Returns the milliseconds since the last look; 0 after a start or a stall. */
+uint64_t roster_catch_up_look(struct node *n);
+/* Call it for a live member, before the roster has that member. */
+void roster_catch_up_member(struct node *n);
 
 /* uv_roster_write.c */
 void roster_write_look(struct node *n);

@@ -70,6 +70,14 @@ int executor_dir_of(const struct node_dirs *dirs, const char *name)
     return faccessat(dirs->answers, name, F_OK, 0) == 0 ? dirs->answers : dirs->runs;
 }
 
+bool executor_has_launched(const struct node *n, struct ulid run, uint32_t attempt)
+{
+    char name[SANDBOX_DIR_CAP];
+
+    sandbox_dir_name(run, attempt, name);
+    return faccessat(n->dirs.runs, name, F_OK, 0) == 0;
+}
+
 /* The directory of its last attempt here, if there is one. Its record may be behind by an attempt.
  */
 static void name_unfinished(struct node *n, const struct run *run)

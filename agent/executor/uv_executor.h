@@ -166,6 +166,8 @@ void executor_announce_ready(struct node *n);
 void executor_drain(struct node *n, uint64_t grace_ms);
 /* None of theirs runs any more, their owners know it or had time enough, and no worker is left. */
 bool executor_is_drained(struct node *n);
+/* Was a sandbox made for the attempt on this machine, perhaps by an earlier process? */
+bool executor_has_launched(const struct node *n, struct ulid run, uint32_t attempt);
 /* The directory of an ended attempt is not needed any more. */
 void executor_remove(struct node *n, struct ulid run, uint32_t attempt);
 /* The same, unless the attempt is here still: then it goes with its end. */

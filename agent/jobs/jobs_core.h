@@ -168,7 +168,7 @@ struct job_event {
     bool forward;
     bool elsewhere; /* PLACED: node is another one; NO_ROOM: it waits for another one's room */
     bool here;
-    bool lapsed;      /* JOB_EV_NO_ROOM: the permit lapsed in a stall; request a new permit */
+    bool lapsed;      /* JOB_EV_NO_ROOM: this node has stalled or was away; request a new permit */
     bool handed_over; /* TAKE: by its owner, so the record is not behind */
     enum run_start start;
     int64_t started_us;

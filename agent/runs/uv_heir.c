@@ -644,6 +644,9 @@ void runs_heir_fenced(struct node *n, const struct job_replica *v)
         if (r != NULL && !runs_is_leaving(n)) {
             runs_lease_doubt(n, &now, r->peer); /* the new owner may not know this attempt */
         }
+        if (!n->ready && executor_has_launched(n, now.id, now.attempt)) {
+            runs_lease_started(n, &now); /* it may have begun and ended while this node was down */
+        }
         if (run_is_ended(stands)) {
             (void)runs_remote_stop(n, stands->id, now.attempt); /* no other owner takes it up */
         }

@@ -248,7 +248,7 @@ static bool is_ready(struct node *n)
     const uint64_t age_ms = loop_now_ms(n->loop) - n->started_ms;
 
     return n->ready && !n->loading && n->runs->leases->knows_members &&
-           runs_limits_are_settled(n) &&
+           runs_limits_are_settled(n) && !roster_is_catching_up(n) &&
            (age_ms >= MEET_MS || roster_doubt(n) != ROSTER_NOT_JOINED) &&
            (age_ms >= n->settings.cluster.lease_ms || !executor_has_strays(n));
 }

@@ -14,6 +14,7 @@
 #include <errno.h>
 
 #include "agent/cluster/rows.h"
+#include "agent/cluster/uv_roster.h"
 #include "agent/jobs/job_demand.h"
 #include "agent/runs/uv_limits.h"
 #include "common/insist.h"
@@ -21,6 +22,7 @@
 
 enum {
     PROGRAMS_MS = 30 * 1000, /* a run waits so long for what its image needs */
+    CATCH_UP_LOOK_MS = 10,
     PROBE_WAIT_MS = 5,
     PROBE_ANSWER_MS = 500,
 };
@@ -36,6 +38,7 @@ struct runs_placing {
     uint64_t number;     /* told apart from another one in the same memory */
     unsigned tries;      /* offers so far */
     struct scope_defer later;
+    struct scope_timer catch_up;
     struct supply_wait programs; /* its fn is set while it waits */
     uint64_t programs_until_ms;  /* it is placed without then; 0: it has not waited */
     unsigned probe_rounds, probes_out;
@@ -314,13 +317,27 @@ static void place(struct runs_placing *p)
     }
 }
 
+/* The queue let the run go by limits and pauses that may be outdated, so the queue decides anew. */
+static void await_catch_up(void *arg)
+{
+    struct runs_placing *p = arg;
+
+    if (roster_is_catching_up(p->node)) {
+        scope_timer_start(scope_of(p), &p->catch_up, CATCH_UP_LOOK_MS, 0, await_catch_up, p);
+    } else {
+        give_back(p, (struct job_event){ .lapsed = true });
+    }
+}
+
 static void place_now(void *arg)
 {
     struct runs_placing *p = arg;
     struct node *n = p->node;
     char why[RUN_DETAIL_CAP];
 
-    if (runs_quota_exceeded(n, &p->run, why)) {
+    if (p->run.job[0] != '\0' && roster_is_catching_up(n)) {
+        await_catch_up(p);
+    } else if (runs_quota_exceeded(n, &p->run, why)) {
         give_up_for(p, JOB_EV_REFUSED, RUN_REASON_QUOTA, why);
     } else if (runs_batch_paused(n, &p->run)) {
         give_back(p, (struct job_event){ .paused = true });

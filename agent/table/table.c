@@ -312,6 +312,12 @@ static void on_message(struct table *t, struct str name, struct str bytes)
         case TABLE_PART_ACK:
             table_on_ack(t, from, &body);
             break;
+        case TABLE_PART_CHECK:
+            table_on_check(t, from, &body);
+            break;
+        case TABLE_PART_AGREE:
+            table_on_agree(t, from, &body);
+            break;
         default:
             break;
         }
@@ -352,6 +358,9 @@ void table_step(struct table *t, const struct table_event *ev, struct table_effe
         break;
     case TABLE_EV_CONFIRM:
         table_confirm_begin(t);
+        break;
+    case TABLE_EV_CATCH_UP:
+        table_catch_up_ask(t, ev->away_until_ms);
         break;
     case TABLE_EV_TICK:
     default:

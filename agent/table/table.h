@@ -249,6 +249,7 @@ enum table_event_type {
     TABLE_EV_MESSAGE,   /* from, bytes */
     TABLE_EV_PERSISTED, /* persist_seq: all up to it are durable */
     TABLE_EV_CONFIRM,   /* begins a round: the members acknowledge this node's durable writes */
+    TABLE_EV_CATCH_UP,  /* away_until_ms: asks a few members if this node has missed a write */
 };
 
 enum table_member { TABLE_MEMBER_UP, TABLE_MEMBER_DOWN, TABLE_MEMBER_REAPED };
@@ -262,6 +263,7 @@ struct table_event {
     bool speaks; /* MEMBER: it carries our magic, so it is sent to and listened to */
     struct str bytes;
     uint64_t persist_seq;
+    uint64_t away_until_ms; /* now_ms's clock, above 0 */
 };
 
 void table_step(struct table *t, const struct table_event *ev, struct table_effects *fx);
@@ -269,6 +271,9 @@ void table_step(struct table *t, const struct table_event *ev, struct table_effe
 bool table_is_confirming(const struct table *t);
 /* Has this live member missed a round's deadline, and not acknowledged a round since? */
 bool table_is_late(const struct table *t, struct str member);
+/* The last away_until_ms after which enough members had the same documents, quotas and pauses as
+ * this node; 0: none. Repeat TABLE_EV_CATCH_UP until then. */
+uint64_t table_caught_up_ms(const struct table *t);
 /* By how much this machine's clock is behind what most members say (below 0: ahead); 0 when that is
  * no more than skew_max_ms. The table goes by what they say. */
 int64_t table_clock_off_ms(const struct table *t);

@@ -8,6 +8,7 @@
  *   table_sync.c    comparing with a member, answering
  *   table_push.c    telling news; partners; what may be sent now
  *   table_confirm.c asking the members to acknowledge writes; acknowledging
+ *   table_catch_up.c  checking with members that no confirmed write is missing here
  *   table_apply.c   taking rows in
  *   table_write.c   this node's own writes
  *   table_life.c    restarts, old disks, wrong clocks, absence; what expires; loading
@@ -130,6 +131,7 @@ struct table_peer {
     int64_t off_ms;                  /* its clock is ahead of ours by this … */
     bool said;                       /* … as it said itself */
     struct table_entry ack_due; /* what this peer asked us to acknowledge; version 0: nothing */
+    uint64_t agreed_ms;         /* when the last check was sent that this peer agreed with */
     bool awaited;               /* our round waits for this peer's ack */
     bool unasked; /* awaited, but the round's window has had no room for this peer yet */
     bool late;    /* this peer missed a round's deadline: rounds do not wait for it */
@@ -219,6 +221,7 @@ struct table {
     uint64_t sync_ms;   /* the present interval */
     uint64_t in_step_ms;
     uint64_t equal_ms; /* the last comparison that found no difference */
+    uint64_t away_until_ms, caught_up_ms;
     bool has_matched;
     bool begun;        /* loading is over */
     bool clock_agrees; /* the last member that said its time has the same as we */
@@ -320,6 +323,8 @@ enum table_part {
     TABLE_PART_CONFIRM = 6,
     TABLE_PART_ACK = 7,
     TABLE_PART_CREATED = 8, /* before a sync: the sender's created_ms */
+    TABLE_PART_CHECK = 9,
+    TABLE_PART_AGREE = 10,
 };
 enum { TABLE_WIRE_VERSION = 1, TABLE_FLAG_STALE = 1, TABLE_FLAG_BULK = 1 };
 
@@ -357,6 +362,7 @@ bool table_message_check(struct str bytes);
 bool table_next_part(struct cur *c, enum table_part *ret_part, struct cur *ret_body);
 
 /* --- table_sync.c --- */
+void table_put_buckets(struct table *t, struct buf *message, unsigned plane);
 void table_sync_tick(struct table *t);
 void table_on_sync(struct table *t, struct table_peer *from, struct cur *c, uint64_t created_ms);
 /* direct: the message was one datagram. */
@@ -403,6 +409,11 @@ void table_on_confirm(struct table *t, struct table_peer *from, struct cur *c);
 void table_on_ack(struct table *t, struct table_peer *from, struct cur *c);
 /* Sends the acknowledgement that the member waits for, if the rows are here. */
 void table_acknowledge(struct table *t, struct table_peer *to);
+
+/* --- table_catch_up.c --- */
+void table_catch_up_ask(struct table *t, uint64_t away_until_ms);
+void table_on_check(struct table *t, struct table_peer *from, struct cur *c);
+void table_on_agree(struct table *t, struct table_peer *from, struct cur *c);
 
 /* --- table_apply.c --- */
 void table_on_delta(struct table *t, struct table_peer *from, struct cur *c, bool direct);

@@ -42,7 +42,7 @@ static bool may_compare(const struct table *t, unsigned plane)
     return t->small.left > (plane == 0 ? -t->small.most : -t->small.most / 2);
 }
 
-static void put_buckets(struct table *t, struct buf *message, unsigned plane)
+void table_put_buckets(struct table *t, struct buf *message, unsigned plane)
 {
     AUTO_BUF struct buf body = BUF_INIT(1024);
 
@@ -187,7 +187,7 @@ void table_on_sync(struct table *t, struct table_peer *from, struct cur *c, uint
         }
         differs = true;
         if (may_compare(t, p)) {
-            put_buckets(t, &message, p);
+            table_put_buckets(t, &message, p);
         }
     }
     if (differs) {
@@ -574,7 +574,7 @@ static void give(struct table *t, struct table_peer *to, struct wants *w, bool b
     table_message_begin(&message);
     table_part_add(&message, TABLE_PART_DELTA, &body);
     if (!whole && (bulk || message.len > TABLE_DIRECT_MAX)) {
-        put_buckets(t, &message, plane);
+        table_put_buckets(t, &message, plane);
     }
     table_send(t, table_peer_name(to), &message, false);
 }

@@ -218,7 +218,11 @@ static bool part_check(enum table_part part, struct cur *c)
     case TABLE_PART_SYNC:
         cur_skip(c, 1 + 8 + TABLE_PLANES * 8);
         break;
+    case TABLE_PART_CHECK:
+        cur_skip(c, 8 + 8);
+        break;
     case TABLE_PART_CREATED:
+    case TABLE_PART_AGREE:
         cur_skip(c, 8);
         break;
     case TABLE_PART_BUCKETS:

@@ -85,6 +85,9 @@ int table_watch(struct table_shell *s, struct scope *scope, unsigned type, table
 void table_apply_begin(struct table_shell *s);
 void table_apply_end(struct table_shell *s);
 
+/* TABLE_EV_CATCH_UP. Not from inside a watch. */
+void table_catch_up(struct table_shell *s, uint64_t away_until_ms);
+
 /* From the gossip. */
 void table_on_member(struct table_shell *s, struct str name, enum table_member state, bool speaks);
 void table_on_message(struct table_shell *s, struct str from, struct str bytes);

@@ -39,6 +39,17 @@ void table_rounds_run(struct table_shell *s)
     }
 }
 
+/* --- a node that was away --- */
+
+void table_catch_up(struct table_shell *s, uint64_t away_until_ms)
+{
+    struct table_event ev = { .type = TABLE_EV_CATCH_UP, .away_until_ms = away_until_ms };
+
+    if (!s->closing) {
+        table_shell_step(s, &ev);
+    }
+}
+
 /* --- acknowledgements --- */
 
 void table_acks_add(struct table_shell *s, const struct table_effect *fx, uint64_t persist_seq)

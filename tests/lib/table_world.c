@@ -595,6 +595,13 @@ void world_confirm(struct world *w, size_t node)
     step(w, node, &ev);
 }
 
+void world_catch_up(struct world *w, size_t node, uint64_t away_until_ms)
+{
+    struct table_event ev = { .type = TABLE_EV_CATCH_UP, .away_until_ms = away_until_ms };
+
+    step(w, node, &ev);
+}
+
 uint64_t world_root(const struct world *w, size_t node)
 {
     struct table_sizes sizes;

@@ -5,6 +5,7 @@
 #include "agent/gossip/gossip.h"
 #include "agent/node/uv_node.h"
 #include "agent/runs/uv_copy.h"
+#include "agent/runs/uv_limits.h"
 #include "agent/runs/uv_replicas.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/seed.h"
@@ -205,6 +206,36 @@ TEST(a_new_limit_counts_an_attempt_on_a_silent_node)
     }
 }
 
+TEST(a_node_that_returns_keeps_to_a_limit_that_it_has_missed)
+{
+    for (int restarts = 0; restarts < 2; restarts++) {
+        begin(2, "");
+        struct virtual_host *away = &virtual_hosts[1];
+        const uint64_t back_us = virtual_now_us() + 40 * (uint64_t)SECOND_US;
+        if (restarts != 0) {
+            virtual_node_kill(away, false);
+        } else {
+            away->hung_until_us = back_us;
+        }
+        pass_seconds(15);
+        apply(&virtual_hosts[0], "job", ",\"rate\":\"1/1h\"");
+        submit(&virtual_hosts[0], "job", "");
+        await_starts(1);
+        virtual_run(back_us);
+        if (restarts != 0) {
+            virtual_node_start(away);
+        }
+        while (!virtual_node_is_ready(away)) {
+            virtual_run(virtual_now_us() + STEP_US);
+        }
+        submit(away, "job", "");
+        pass_seconds(20);
+        assert_int_equal(seen.answers, 2);
+        assert_int_equal(seen.starts, 1);
+        virtual_cluster_stop();
+    }
+}
+
 static struct virtual_host *host_of(uint32_t id)
 {
     size_t i = 0;
@@ -213,6 +244,44 @@ static struct virtual_host *host_of(uint32_t id)
         assert_true(++i < NODES);
     }
     return &virtual_hosts[i];
+}
+
+static bool has_run(const struct virtual_host *h, struct ulid id)
+{
+    struct run run;
+
+    return h->node != NULL && job_core_run(runs_queue(h->node), id, &run);
+}
+
+/* The owner is not the coordinator, whose last start would be lost with it. */
+TEST(a_start_counts_that_began_and_ended_while_its_owner_was_down)
+{
+    const struct lease_job job = { .name = "job" };
+
+    begin(2, "");
+    const struct virtual_host *coordinator =
+        host_of(lease_coordinator(virtual_hosts[0].node->runs->leases->core, &job));
+    struct virtual_host *owner = &virtual_hosts[(coordinator->i + 1) % NODES];
+    char more[128];
+    (void)snprintf(more, sizeof more, RATE ",\"require\":[\"node.name=%s\"]", owner->name);
+    apply(owner, "job", more);
+    submit(owner, "job", "");
+    await_starts(1);
+    submit(owner, "job", "");
+    pass_seconds(5);
+    while (virtual_boxes_len(owner, true) == 0) {
+        virtual_run(virtual_now_us() + STEP_US);
+    }
+    virtual_node_kill(owner, false);
+    for (unsigned ms = 0; !has_run(host_of(seen.accepted.holders[0]), seen.accepted.id); ms++) {
+        assert_true(ms < 30000);
+        virtual_run(virtual_now_us() + 1000);
+    }
+    virtual_node_start(owner);
+    pass_seconds(60);
+    assert_true(seen.starts >= 2);
+    assert_rate_held();
+    virtual_cluster_stop();
 }
 
 TEST(an_ended_run_lacks_replicas_until_a_holder_has_adopted_it)

@@ -138,3 +138,25 @@ TEST(a_large_cluster_waits_for_every_member)
     assert_int_equal(holders(w, "a", "2"), 10);
     world_free(w);
 }
+
+TEST(nodes_that_were_away_together_have_caught_up_only_with_the_write)
+{
+    for (uint64_t seed = 1; seed <= 20; seed++) {
+        struct world *w = started((struct world_config){
+            .nodes = 5, .seed = seed, .delay_max_ms = 150, .persist = true, .down_ms = 60000 });
+        world_group(w, 3, 1);
+        world_group(w, 4, 1);
+        assert_int_equal(world_put(w, 0, TABLE_QUOTA, "team-", "{}"), 0);
+        world_run(w, 40000);
+        world_heal(w);
+        for (unsigned ms = 0; table_caught_up_ms(w->nodes[4].table) == 0; ms++) {
+            assert_true(ms < 5000);
+            if (ms % 100 == 0) {
+                world_catch_up(w, 4, 1);
+            }
+            world_run(w, 1);
+        }
+        assert_true(world_has(w, 4, TABLE_QUOTA, "", "team-", "{}"));
+        world_free(w);
+    }
+}

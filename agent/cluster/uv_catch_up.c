@@ -1,0 +1,89 @@
+/* What this node may have missed: it notices its own stalls, and has members check its table. */
+#include "agent/cluster/uv_roster_internal.h"
+
+enum {
+    LOOK_GAP_MAX_MS = 2000, /* a longer time between two looks: this process did not run */
+    CATCH_UP_MS = 5000,
+    ASK_MS = 100,
+    BACKLOG_MS = 250,
+};
+
+static bool is_look_overdue(const struct node *n)
+{
+    return loop_now_ms(n->loop) - n->cluster->roster->looked_ms >= LOOK_GAP_MAX_MS;
+}
+
+bool roster_may_be_behind(const struct node *n)
+{
+    const struct roster *r = n->cluster->roster;
+
+    return r->len > 1 && (is_look_overdue(n) || loop_now_ms(n->loop) - r->resumed_ms < CATCH_UP_MS);
+}
+
+bool roster_has_stalled(const struct node *n)
+{
+    const struct roster *r = n->cluster->roster;
+
+    return (r->looked_ms != 0 && is_look_overdue(n)) ||
+           (r->stalled_ms != 0 && loop_now_ms(n->loop) - r->stalled_ms < BACKLOG_MS);
+}
+
+/* Members of release 0.3.0 do not answer a check. */
+static bool has_witnesses(const struct node *n)
+{
+    bool has_member = false;
+
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (m->alive && !m->hidden && m->level < PROTOCOL_0_4) {
+            return false;
+        }
+        has_member = has_member || (m->alive && !m->hidden);
+    }
+    return has_member || roster_size(n) > 1;
+}
+
+bool roster_is_catching_up(const struct node *n)
+{
+    const struct roster *r = n->cluster->roster;
+
+    return (is_look_overdue(n) || (table_caught_up_ms(table_core(n->table)) < r->away_until_ms &&
+                                   loop_now_ms(n->loop) - r->away_until_ms < CATCH_UP_MS)) &&
+           has_witnesses(n);
+}
+
+static void ask(void *arg)
+{
+    struct node *n = arg;
+    struct roster *r = n->cluster->roster;
+
+    if (roster_is_catching_up(n)) {
+        table_catch_up(n->table, r->away_until_ms);
+        scope_timer_start(&n->scope, &r->ask, ASK_MS, 0, ask, n);
+    }
+}
+
+void roster_catch_up_member(struct node *n)
+{
+    struct roster *r = n->cluster->roster;
+
+    if (r->len == 1 && table_count(table_core(n->table), TABLE_JOB) == 0) {
+        r->away_until_ms = loop_now_ms(n->loop); /* this node is new to its cluster */
+    }
+    scope_timer_start(&n->scope, &r->ask, 0, 0, ask, n);
+}
+
+uint64_t roster_catch_up_look(struct node *n)
+{
+    struct roster *r = n->cluster->roster;
+    const uint64_t now = loop_now_ms(n->loop);
+    const uint64_t passed_ms = is_look_overdue(n) ? 0 : now - r->looked_ms;
+
+    if (is_look_overdue(n)) {
+        r->resumed_ms = r->away_until_ms = now;
+        r->stalled_ms = r->looked_ms != 0 ? now : 0;
+        scope_timer_start(&n->scope, &r->ask, 0, 0, ask, n);
+    }
+    r->looked_ms = now;
+    return passed_ms;
+}
