@@ -26,7 +26,7 @@ void executor_removals_look(struct node *n)
         struct executor_removal *r =
             LIST_ITEM(n->executor->removals.next, struct executor_removal, link);
         if (sandbox_client_remove_run(n->launcher, r->run, r->attempt) != 0) {
-            return; /* the launcher is busy or gone: the next round goes on */
+            return; /* the launcher is busy: the next round goes on */
         }
         n->executor->removing++;
         n->executor->removals_len--;

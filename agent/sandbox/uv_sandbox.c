@@ -108,12 +108,14 @@ static size_t fds_of(const int fd[FDS])
     return n;
 }
 
+/* A launcher that is gone is no fault of the request: `lost` comes, and the next process asks
+ * again. */
 static int client_send_fds(struct sandbox_client *c, const struct sandbox_msg *m, const int fd[FDS])
 {
     uint8_t bytes[SANDBOX_MSG_SIZE];
     REQUIRE(c->magic == CLIENT_MAGIC);
     if (c->gone) {
-        return -EPIPE;
+        return 0;
     }
     sandbox_msg_encode(m, bytes);
     if (!list_empty(&c->waiting)) {
@@ -125,7 +127,6 @@ static int client_send_fds(struct sandbox_client *c, const struct sandbox_msg *m
     }
     if (rc < 0) {
         client_hang_up(c, "the launcher's socket fails");
-        return -EPIPE;
     }
     return 0;
 }

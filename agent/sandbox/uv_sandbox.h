@@ -103,8 +103,8 @@ void sandbox_client_close(struct sandbox_client *c, void (*on_closed)(void *arg)
 
 /* secrets: what sandbox_secrets_encode() made, for a spec with secrets; else empty.
  * payload: of up to 32 KiB, for a spec with a payload; NULL: that is a file in spool/.
- * 0: asked, an event will come. -EINVAL (the spec), -ENOBUFS (too many requests wait), -EPIPE (the
- * launcher is gone), -ENOMEM. */
+ * 0: asked, an event will come (`lost`, if the launcher is gone). -EINVAL (the spec), -ENOBUFS (too
+ * many requests wait), -ENOMEM. */
 int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec,
                        struct str secrets, const struct body *payload, struct err *e);
 /* The job's stop signal, after its grace SIGKILL; the end comes as ended, reason STOPPED. Nothing

@@ -1,17 +1,19 @@
 """What the tests of faults share: killing parts of a node, disks and clocks that are wrong, jobs
 whose output can be checked to the byte, and what a node leaves behind."""
 import contextlib
+import ctypes
 import mmap
 import json
 import os
 import pathlib
 import signal
+import socket
 import sqlite3
 import struct
 import tempfile
 import time
 
-from conftest import BUILD, children, proc_status, wait_for, wait_until
+from conftest import BUILD, children, open_files, proc_status, wait_for, wait_until
 from sandbox_client import group_name
 
 # Numbered lines over about a second and a half, some MiB of them; a tick on stderr for each block.
@@ -288,6 +290,22 @@ def kill_launcher(node):
     if agent is not None:
         await_death(agent)  # it follows its launcher
     return True
+
+
+def break_launcher_socket(agent_pid):
+    """What the agent sends to its launcher fails with EPIPE from now on."""
+    pidfd_getfd = 438
+    pidfd = os.pidfd_open(agent_pid)
+    broken = 0
+    for fd, target in open_files(agent_pid).items():
+        copy = ctypes.CDLL(None).syscall(pidfd_getfd, pidfd, fd, 0) if "socket:" in target else -1
+        if copy >= 0:
+            with socket.socket(fileno=copy) as s:
+                if s.type == socket.SOCK_SEQPACKET:
+                    s.shutdown(socket.SHUT_WR)
+                    broken += 1
+    os.close(pidfd)
+    assert broken == 1
 
 
 def kill_both(node):

@@ -3,6 +3,8 @@
 The random test prints its seed and takes one: FAULTS_SEED=n, FAULTS_KILLS=n.
 """
 import contextlib
+import http.client
+import json
 import os
 import random
 import signal
@@ -88,9 +90,27 @@ def test_a_kill_among_starts_loses_no_run(node_with_image, prepared):
         restart(node, faults.kill_launcher)
         for run in runs:
             record = node.wait_run(run)
-            assert record["state"] == "succeeded", record
+            assert record["state"] == "succeeded", json.dumps(record)  # text is shown whole
             outputs = [faults.attempt_output(node, run, i + 1) for i in range(record["attempt"])]
             assert b"".join(outputs) == b"begun\n"
+
+
+def test_a_start_between_the_launchers_death_and_the_agents_is_no_failure(busy):
+    """The kernel closes a dying launcher's socket a moment before it kills the agent."""
+    faults.put_job(busy, "short", shell("echo begun", retries={"max": 0}))
+    assert busy.wait_run(trigger(busy, "short"))["state"] == "succeeded"
+    os.kill(busy.process.pid, signal.SIGSTOP)
+    pid = busy.agent_pid()
+    try:
+        faults.break_launcher_socket(pid)
+        with contextlib.suppress(OSError, http.client.HTTPException):  # the agent may end first
+            busy.http("POST", "/v1/jobs/short/runs", b"", headers={"Idempotency-Key": "k"})
+        faults.await_death(pid)
+    finally:
+        busy.kill()
+    busy.start()
+    record = busy.wait_run(trigger(busy, "short", key="k"))
+    assert record["state"] == "succeeded", json.dumps(record)
 
 
 def test_a_run_whose_document_cannot_be_read_holds_up_no_other(busy):
