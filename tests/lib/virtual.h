@@ -143,7 +143,7 @@ void virtual_boxes_kill(struct virtual_host *h);
 void virtual_boxes_forget(struct virtual_host *h);
 /* Live ones; or all that have a directory. */
 size_t virtual_boxes_len(const struct virtual_host *h, bool live);
-bool virtual_boxes_have(const struct virtual_host *h, struct ulid run);
+bool virtual_boxes_have(const struct virtual_host *h, struct ulid run, bool live);
 /* Payloads are of these sizes; the large ones go by a call of their own. */
 enum { VIRTUAL_PAYLOAD_SMALL = 100, VIRTUAL_PAYLOAD_LARGE = 100000 };
 

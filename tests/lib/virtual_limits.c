@@ -128,6 +128,16 @@ static void submit_some(void)
     }
 }
 
+static bool is_executing(const struct ledger_run *run)
+{
+    for (uint32_t i = 0; i < HOSTS; i++) {
+        if (virtual_boxes_have(&virtual_hosts[i], run->id, true)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static void check_progress(void)
 {
     const uint64_t now = virtual_now_us();
@@ -146,8 +156,10 @@ static void check_progress(void)
         } else {
             since_us += ledger_clock_spread_us(); /* the next node that fires may be behind */
         }
-        virtual_check(now < since_us + IDLE_MAX_S * (uint64_t)SECOND_US, "%s is idle, and %s waits",
-                      jobs[i].name, oldest != NULL ? base_id_text(oldest->id, id) : "its schedule");
+        virtual_check(now < since_us + IDLE_MAX_S * (uint64_t)SECOND_US ||
+                          (oldest != NULL && is_executing(oldest)),
+                      "%s is idle, and %s waits", jobs[i].name,
+                      oldest != NULL ? base_id_text(oldest->id, id) : "its schedule");
     }
 }
 

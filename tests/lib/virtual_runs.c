@@ -356,7 +356,7 @@ static void look_for_rests(const struct question *q)
         log_debug("%s has %s", q->host->name, path);
         calm.why = "a payload is left of a run that is forgotten";
     }
-    if (virtual_boxes_have(q->host, q->x->id)) {
+    if (virtual_boxes_have(q->host, q->x->id, false)) {
         log_debug("%s has a directory of run %s", q->host->name, name_of(q->x));
         calm.why = "a directory is left of a run that is another node's";
     }

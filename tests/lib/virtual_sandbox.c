@@ -166,10 +166,11 @@ size_t virtual_boxes_len(const struct virtual_host *h, bool live)
     return n;
 }
 
-bool virtual_boxes_have(const struct virtual_host *h, struct ulid run)
+bool virtual_boxes_have(const struct virtual_host *h, struct ulid run, bool live)
 {
     LIST_EACH (pos, &h->boxes) {
-        if (ulid_eq(LIST_ITEM(pos, struct box, link)->run, run)) {
+        const struct box *b = LIST_ITEM(pos, struct box, link);
+        if (ulid_eq(b->run, run) && (!live || b->state != BOX_ENDED)) {
             return true;
         }
     }
