@@ -26,6 +26,7 @@
 #include "common/log.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
+#include "common/sys/sys_outbound.h"
 #include "common/sys/sys_settings.h"
 #include "common/sys/sys_user.h"
 
@@ -273,6 +274,10 @@ static int start(const struct daemon_options *opt, struct settings *s,
     sys_log_init((enum log_level)s->log.level, (enum log_format)s->log.format, "launcher");
     sys_settings_doubts(opt->config, doubt);
     settings_obstacles_each(s, doubt);
+    sys_outbound_hide();
+    if (s->outbound.problem[0] != '\0') {
+        doubt(s->outbound.problem);
+    }
     if (geteuid() != 0) {
         return err_say(e, -EPERM,
                        "agent serve needs root: it builds sandboxes. The part that meets the "

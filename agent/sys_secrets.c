@@ -336,6 +336,8 @@ static int own_files_check(const struct settings *s, struct err *e)
         { "callbacks.ca_file", s->callbacks.ca_file },
         { "mqtt.password_file", s->mqtt.password_file },
         { "mqtt.ca_file", s->mqtt.ca_file },
+        { "mqtt.cert_file", s->mqtt.cert_file },
+        { "mqtt.key_file", s->mqtt.key_file },
         { "otlp.headers_file", s->otlp.headers_file },
         { "otlp.ca_file", s->otlp.ca_file },
     };

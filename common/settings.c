@@ -196,6 +196,12 @@ static int check_mqtt(const struct settings_mqtt *m, struct err *e)
     if (!str_starts(url, "mqtt://") && !str_starts(url, "mqtts://")) {
         return err_say(e, -EINVAL, "mqtt.url begins with mqtt:// or mqtts://");
     }
+    if (given(m->key_file) && !given(m->cert_file)) {
+        return err_say(e, -EINVAL, "mqtt.key_file needs mqtt.cert_file");
+    }
+    if (given(m->cert_file) && !str_starts(url, "mqtts://")) {
+        return err_say(e, -EINVAL, "mqtt.cert_file needs an mqtt.url that begins with mqtts://");
+    }
     if (str_find(url, '@') >= 0) {
         return err_say(e, -EINVAL,
                        "mqtt.url holds no account: set mqtt.username and mqtt.password_file");

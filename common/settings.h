@@ -16,6 +16,7 @@
 #include "common/buf.h"
 #include "common/conf.h"
 #include "common/err.h"
+#include "common/outbound.h"
 
 enum {
     SETTINGS_TEXT_MAX = 256,  /* names, addresses, labels of a group */
@@ -198,6 +199,8 @@ struct settings_mqtt {
     char username[SETTINGS_TEXT_MAX];
     char password_file[SETTINGS_PATH_MAX];
     char ca_file[SETTINGS_PATH_MAX]; /* "": the system's */
+    char cert_file[SETTINGS_PATH_MAX];
+    char key_file[SETTINGS_PATH_MAX]; /* "": the key is in cert_file */
     char session[SETTINGS_TEXT_MAX];
 };
 
@@ -242,6 +245,7 @@ struct settings {
     struct settings_otlp otlp;
     struct settings_iron iron;
     struct settings_log log;
+    struct outbound outbound; /* no keys: sys_settings_load() takes it from the environment */
 };
 
 extern const struct conf_table settings_table;

@@ -61,7 +61,9 @@ static const struct conf_key keys[] = {
           "a symbolic link, and so may 'blobs' and 'layers' in it, where the images are, and 'disks',\n"
           "where runs' disks and caches are." },
     { AT(node, user), .key = "user", .type = CONF_TEXT, .def = "agent",
-      .help = "The unprivileged account that the network-facing process runs as." },
+      .help =
+          "The unprivileged account that the network-facing process runs as: a name, or uid:gid.\n"
+          "On a machine without the user agent, the default is the id 60757." },
     { AT(node, slots), .key = "slots", .type = CONF_INT, .def = "auto", .min = 1, .max = 4096,
       .zero = "auto",
       .help =
@@ -449,6 +451,10 @@ static const struct conf_key keys[] = {
       .help = "File whose first line is the account's password." },
     { AT(mqtt, ca_file), .key = "ca_file", .type = CONF_PATH, .def = "",
       .help = "Who signed the broker's certificate (PEM). Not set: the system's authorities." },
+    { AT(mqtt, cert_file), .key = "cert_file", .type = CONF_PATH, .def = "",
+      .help = "The client certificate (PEM), for a broker that asks for one." },
+    { AT(mqtt, key_file), .key = "key_file", .type = CONF_PATH, .def = "",
+      .help = "Its private key (PEM, without a pass phrase). Not set: the key is in cert_file." },
     { AT(mqtt, session), .key = "session", .type = CONF_TEXT, .def = "agent",
       .help = "What the client ids begin with. The same on all nodes of a cluster, for its nodes\n"
               "hand sessions over; clusters that share a broker need different ones." },

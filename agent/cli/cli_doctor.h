@@ -44,6 +44,8 @@ enum cli_check {
     CLI_CHECK_DATA_DIR,
     CLI_CHECK_PORT,
     CLI_CHECK_TLS,
+    CLI_CHECK_PROXY,
+    CLI_CHECK_AUTHORITIES,
     CLI_CHECKS, /* how many */
 };
 

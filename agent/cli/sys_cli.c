@@ -12,6 +12,7 @@
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
+#include "common/sys/sys_outbound.h"
 #include "common/text.h"
 #include "common/version.h"
 
@@ -198,8 +199,6 @@ static int set_token(struct cli_ctx *ctx, struct err *e)
 /* What the node's certificate is held against: the named file, or the system's list. */
 static int set_tls(struct cli_ctx *ctx, const char *ca, enum cli_scheme scheme, struct err *e)
 {
-    static const char *const usual[] = { "/etc/ssl/certs/ca-certificates.crt",
-                                         "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem" };
     AUTO_BUF struct buf pem = BUF_INIT((size_t)4 * 1024 * 1024);
     bool wanted = scheme == CLI_SCHEME_HTTPS || (scheme == CLI_SCHEME_NONE && ca != NULL);
     int rc = 0;
@@ -209,9 +208,9 @@ static int set_tls(struct cli_ctx *ctx, const char *ca, enum cli_scheme scheme, 
     if (ca != NULL) {
         rc = sys_read_file(AT_FDCWD, ca, pem.max, &pem, e);
     } else {
-        for (size_t i = 0; i < ARRAY_LEN(usual) && pem.len == 0; i++) {
-            (void)sys_read_file(AT_FDCWD, usual[i], pem.max, &pem, NULL);
-        }
+        struct outbound system;
+        sys_outbound_read(&system);
+        (void)sys_read_file(AT_FDCWD, system.bundle, pem.max, &pem, NULL);
     }
     const struct tls_config config = { .ca = buf_str(&pem) };
     rc = rc == 0 ? tls_context_new(&config, &ctx->tls, e) : rc;

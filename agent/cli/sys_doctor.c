@@ -9,6 +9,7 @@
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/settings.h"
+#include "common/sys/sys_outbound.h"
 #include "common/sys/sys_settings.h"
 
 /* The data directory, or what there is of the way to it. */
@@ -125,6 +126,7 @@ static void load(struct cli_ctx *ctx, struct cli_doctor *d, struct settings *s)
     }
     cli_doctor_note(d, CLI_CHECK_SETTINGS, CLI_BAD, "%s", e.text);
     settings_defaults(s);
+    sys_outbound_read(&s->outbound);
 }
 
 int cli_cmd_doctor(struct cli_ctx *ctx)

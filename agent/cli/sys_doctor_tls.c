@@ -1,9 +1,10 @@
-/* doctor: the node's certificate, its key, and the authorities that it trusts. */
+/* doctor: the node's certificate, its key, the authorities that it trusts, and its proxies. */
 #include <fcntl.h>
 #include <string.h>
 
 #include "agent/cli/sys_doctor.h"
 #include "common/digest.h"
+#include "common/loop/tls.h"
 #include "common/sys/sys.h"
 #include "common/sys/sys_cert.h"
 
@@ -61,6 +62,38 @@ static void judge(struct cli_doctor *d, const struct settings *s, const struct f
     }
 }
 
+static void proxy_row(struct cli_doctor *d, const struct outbound *o)
+{
+    AUTO_BUF struct buf text = BUF_INIT(sizeof *o);
+
+    for (int tls = 1; tls >= 0; tls--) {
+        const struct outbound_proxy *p = tls != 0 ? &o->tls : &o->plain;
+        if (p->host[0] != '\0') {
+            (void)buf_addf(&text, "%s%s through ", text.len != 0 ? ", " : "",
+                           tls != 0 ? "https" : "http");
+            outbound_address_write(&text, p->host, p->port);
+        }
+    }
+    if (text.len != 0 && o->no_proxy[0] != '\0') {
+        (void)buf_addf(&text, "; not for %s", o->no_proxy);
+    }
+    cli_doctor_note(d, CLI_CHECK_PROXY, o->problem[0] != '\0' ? CLI_WARN : CLI_OK, "%s",
+                    o->problem[0] != '\0' ? o->problem
+                    : text.len != 0       ? buf_cstr(&text)
+                                          : "none in this command's environment");
+}
+
+static void authorities_row(struct cli_doctor *d, const struct outbound *o)
+{
+    struct tls_context *c = NULL;
+    struct err e = { .code = 0 };
+    const bool ok = tls_context_of_file(o->bundle, &c, &e) == 0;
+
+    cli_doctor_note(d, CLI_CHECK_AUTHORITIES, ok ? CLI_OK : CLI_WARN, "%s",
+                    ok ? o->bundle : err_text(&e));
+    (void)tls_context_unref(c);
+}
+
 void cli_doctor_tls(struct cli_doctor *d, const struct settings *s)
 {
     __attribute__((cleanup(files_release))) struct files f = { BUF_INIT(SYS_CERT_PEM_MAX),
@@ -68,6 +101,8 @@ void cli_doctor_tls(struct cli_doctor *d, const struct settings *s)
                                                                BUF_INIT(SYS_CERT_PEM_MAX) };
     struct sys_cert_info own;
     struct err e = { .code = 0 };
+    proxy_row(d, &s->outbound);
+    authorities_row(d, &s->outbound);
     if (s->http.tls_cert[0] == '\0') {
         bool loopback = settings_addr_is_loopback(s->http.listen);
         cli_doctor_note(d, CLI_CHECK_TLS, loopback ? CLI_OK : CLI_WARN, "none: plain HTTP%s",

@@ -13,6 +13,7 @@
 #include <stdint.h>
 
 #include "agent/image/image_fetch.h"
+#include "common/outbound.h"
 
 struct image_puller;
 struct image_pull;
@@ -21,6 +22,7 @@ struct image_puller_options {
     const char *upstreams;        /* as origin.h reads it; "" or NULL: none */
     const char *credentials_file; /* "" or NULL: nobody's */
     const char *ca_file;          /* PEM, for https; "" or NULL: the system's, where there is one */
+    const struct outbound *outbound; /* outlives the puller */
     const char *user_agent;
     uint64_t deadline_ms; /* of one pull; 0: none */
 };

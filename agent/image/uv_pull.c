@@ -18,9 +18,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { AUTHORITIES_MAX = 4 << 20, PULLS_MAX = 256, WAITERS_MAX = 65536 };
-
-static const char system_ca[] = "/etc/ssl/certs/ca-certificates.crt";
+enum { PULLS_MAX = 256, WAITERS_MAX = 65536 };
 
 /* What the configuration came to. */
 struct setup {
@@ -98,18 +96,8 @@ static bool wants_tls(const struct setup *s)
 
 static int take_authorities(struct setup *s, const char *file, struct err *e)
 {
-    AUTO_BUF struct buf text = BUF_INIT(AUTHORITIES_MAX);
-    int r = sys_read_file(AT_FDCWD, file, AUTHORITIES_MAX, &text, e);
-    const struct tls_config config = { .foreign = true, .ca = buf_str(&text) };
-    if (r == 0) {
-        r = tls_context_new(&config, &s->tls, e);
-    }
+    const int r = tls_context_of_file(file, &s->tls, e);
     return r < 0 ? (err_prefix(e, "registry.ca_file '%s'", file), r) : 0;
-}
-
-static bool given(const char *s)
-{
-    return s != NULL && s[0] != '\0';
 }
 
 static int setup_read(struct setup *s, const struct image_puller_options *opt, struct err *e)
@@ -122,7 +110,7 @@ static int setup_read(struct setup *s, const struct image_puller_options *opt, s
     }
     r = image_logins_open(&s->logins, opt->credentials_file, e);
     if (r == 0 && s->upstreams.n > 0) {
-        r = take_authorities(s, given(opt->ca_file) ? opt->ca_file : system_ca, e);
+        r = take_authorities(s, outbound_authorities(opt->outbound, opt->ca_file), e);
         /* A plain registry may lead to a store with TLS: that fails when it comes to it. */
         r = r == -ENOMEM || wants_tls(s) ? r : 0;
     }
@@ -413,7 +401,8 @@ int image_puller_new(struct loop *l, struct image_store *store,
                      const struct image_puller_options *opt, struct image_puller **ret,
                      struct err *e)
 {
-    const struct http_client_options client = { .user_agent = opt->user_agent };
+    const struct http_client_options client = { .user_agent = opt->user_agent,
+                                                .outbound = opt->outbound };
     const struct image_fetcher_options fetcher = { .fetches_max = PULLS_MAX };
     struct image_puller *p = scope_open(scope_of(store), sizeof(*p), puller_release);
     if (p == NULL) {

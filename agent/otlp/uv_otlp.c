@@ -241,6 +241,7 @@ static int start(struct node *n, struct err *e)
     /* Collectors close idle connections sooner than this client would by itself. */
     const struct http_client_options http = { .per_host_max = OTLP_SIGNALS,
                                               .idle_timeout_ms = 4000,
+                                              .outbound = &n->settings.outbound,
                                               .user_agent = "agent" };
 
     if (s->endpoint[0] == '\0') {
@@ -263,8 +264,8 @@ static int start(struct node *n, struct err *e)
     int rc = otlp_endpoint_parse(str_of(s->endpoint), &o->endpoint, e);
     rc = rc == 0 ? otlp_headers_load(s, &o->headers, e) : rc;
     if (rc == 0 && o->endpoint.tls &&
-        callbacks_authorities(s->ca_file[0] != '\0' ? s->ca_file : CALLBACKS_SYSTEM_CA, &o->tls,
-                              e) != 0) {
+        tls_context_of_file(outbound_authorities(&n->settings.outbound, s->ca_file), &o->tls, e) !=
+            0) {
         return err_prefix(e, "otlp.ca_file");
     }
     return rc == 0 ? http_client_start(n->loop, &http, &o->http, e) : rc;

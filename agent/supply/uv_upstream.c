@@ -15,6 +15,7 @@ static struct image_puller_options options(const struct node *n)
         .upstreams = s->upstreams,
         .credentials_file = s->credentials_file,
         .ca_file = s->ca_file,
+        .outbound = &n->settings.outbound,
         .user_agent = "agent",
         .deadline_ms = s->pull_timeout_ms,
     };

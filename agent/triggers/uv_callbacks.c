@@ -115,6 +115,7 @@ static void init(struct callbacks *c, struct node *n, uint64_t k0, uint64_t k1)
     list_init(&c->flights);
     list_init(&c->unread);
     c->trust = base_alloc(&n->scope, sizeof *c->trust, trust_release);
+    (void)str_copy(c->trust->path, sizeof c->trust->path, str_of(n->settings.outbound.bundle));
     c->limit = (struct log_limit){ .period_ms = 60000, .burst = 5 };
 }
 
@@ -126,6 +127,7 @@ int callbacks_start(struct node *n, uint64_t k0, uint64_t k1, struct err *e)
                                               .connect_timeout_ms = 10000,
                                               .response_timeout_ms = UINT_MAX,
                                               .user_agent = "agent",
+                                              .outbound = &n->settings.outbound,
                                               .may_connect = callbacks_may_connect,
                                               .arg = n };
     const char *ca = n->settings.callbacks.ca_file;
@@ -136,7 +138,7 @@ int callbacks_start(struct node *n, uint64_t k0, uint64_t k1, struct err *e)
     }
     n->callbacks = c;
     init(c, n, k0, k1);
-    if (ca[0] != '\0' && callbacks_authorities(ca, &c->tls, e) != 0) {
+    if (ca[0] != '\0' && tls_context_of_file(ca, &c->tls, e) != 0) {
         return err_prefix(e, "callbacks.ca_file '%s'", ca);
     }
     return http_client_start(n->loop, &http, &c->http, e);

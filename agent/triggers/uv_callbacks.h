@@ -38,10 +38,6 @@ int callbacks_start(struct node *n, uint64_t k0, uint64_t k1, struct err *e);
 void callbacks_close(struct node *n, void (*done)(struct node *n));
 void callbacks_free(struct node *n);
 
-#define CALLBACKS_SYSTEM_CA "/etc/ssl/certs/ca-certificates.crt"
-/* Whom to trust, from a file (PEM). -EINVAL, -Exxx. */
-int callbacks_authorities(const char *file, struct tls_context **ret, struct err *e);
-
 /* Are the document's call-backs sound, and addressed to where this node sends? 0, -EINVAL with a
  * problem and the sentence in e, -ENOMEM. */
 int callbacks_check(struct node *n, struct job *job, struct job_problems *problems, struct err *e);

@@ -68,6 +68,7 @@ struct callbacks_off {
 
 /* A pool job: reads the system's authorities. */
 struct callbacks_trust {
+    char path[SETTINGS_PATH_MAX];
     struct tls_context *tls;
     struct err error;
 };

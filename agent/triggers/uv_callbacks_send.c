@@ -12,7 +12,6 @@
 
 enum {
     LOOK_MS = 60 * 1000, /* the longest wait of the timer: the wall clock may be set */
-    AUTHORITIES_MAX = 4 << 20,
 };
 
 static void pump(struct callbacks *c);
@@ -212,20 +211,11 @@ static void flight_go(void *arg)
 
 /* ---- the body ---- */
 
-int callbacks_authorities(const char *file, struct tls_context **ret, struct err *e)
-{
-    AUTO_BUF struct buf text = BUF_INIT(AUTHORITIES_MAX);
-    int rc = sys_read_file(AT_FDCWD, file, AUTHORITIES_MAX, &text, e);
-    const struct tls_config config = { .foreign = true, .ca = buf_str(&text) };
-
-    return rc == 0 ? tls_context_new(&config, ret, e) : rc;
-}
-
 static void trust_work(void *p)
 {
     struct callbacks_trust *job = p;
 
-    (void)callbacks_authorities(CALLBACKS_SYSTEM_CA, &job->tls, &job->error);
+    (void)tls_context_of_file(job->path, &job->tls, &job->error);
 }
 
 static void trust_read(void *arg)

@@ -33,7 +33,7 @@ struct packet {
 };
 
 /* Why there is no connection, when the broker has not said so itself. */
-enum fault { FAULT_NONE, FAULT_TLS, FAULT_CERTIFICATE };
+enum fault { FAULT_NONE, FAULT_TLS, FAULT_CERTIFICATE, FAULT_CLIENT };
 
 struct message {
     struct list link;
@@ -58,10 +58,10 @@ struct trigger_mqtt {
     unsigned shorts;          /* connections in a row that were lost before that */
     uv_getaddrinfo_t lookup;
     bool looking, tls;
-    char *host;
+    char *host;       /* that is connected to: the broker or the proxy */
+    struct buf proxy; /* as paho reads it; empty: none */
     MQTTAsync client;
     MQTTAsync_SSLOptions ssl;
-    char *ca_file;
     struct list topics; /* of the loop */
     size_t topics_len;
     unsigned asked; /* subscriptions since the session at the broker began, or we did */
@@ -215,6 +215,9 @@ static int tls_failed(const char *text, size_t len, void *arg)
     (void)pthread_mutex_lock(&m->lock);
     if (memmem(text, len, untrusted, sizeof untrusted - 1) != NULL) {
         m->fault = FAULT_CERTIFICATE;
+    } else if (memmem(text, len, "alert certificate", 17) != NULL ||
+               memmem(text, len, "alert unknown ca", 16) != NULL) {
+        m->fault = FAULT_CLIENT;
     } else if (m->fault == FAULT_NONE) {
         m->fault = FAULT_TLS;
     }
@@ -285,6 +288,7 @@ static const char *why_not(const struct trigger_mqtt *m, bool is_denied, int ref
     static const char *const faults[] = {
         [FAULT_TLS] = "it does not speak TLS as we do (mqtts://)",
         [FAULT_CERTIFICATE] = "its certificate is not trusted (mqtt.ca_file), or for another name",
+        [FAULT_CLIENT] = "it wants a client certificate that it trusts (mqtt.cert_file)",
     };
     static const char *const refusals[] = {
         [1] = "it does not speak MQTT 3.1.1", [2] = "it refuses the client id (mqtt.session)",
@@ -405,7 +409,7 @@ static void closed(struct loop_owner *o)
         mem_free(LIST_ITEM(l, struct topic, link));
     }
     (void)pthread_mutex_destroy(&m->lock);
-    mem_free(m->ca_file);
+    buf_release(&m->proxy);
     mem_free(m->host);
     mem_free(m);
     fn(arg);
@@ -430,12 +434,15 @@ static void begin(struct trigger_mqtt *m)
     }
     if (m->tls) {
         m->ssl = (MQTTAsync_SSLOptions)MQTTAsync_SSLOptions_initializer;
-        m->ssl.trustStore = m->ca_file;
+        m->ssl.trustStore = outbound_authorities(m->opt.outbound, m->opt.ca_file);
+        m->ssl.keyStore = m->opt.cert_file[0] != '\0' ? m->opt.cert_file : NULL;
+        m->ssl.privateKey = m->opt.key_file[0] != '\0' ? m->opt.key_file : NULL;
         m->ssl.verify = 1;
         m->ssl.ssl_error_cb = tls_failed;
         m->ssl.ssl_error_context = m;
         c.ssl = &m->ssl;
     }
+    *(m->tls ? &c.httpsProxy : &c.httpProxy) = m->proxy.len != 0 ? buf_cstr(&m->proxy) : NULL;
     if (MQTTAsync_connect(m->client, &c) != MQTTASYNC_SUCCESS) {
         state(m, false);
     }
@@ -508,6 +515,29 @@ int trigger_mqtt_check(const char *url, struct err *e)
     return broker_url(url, text, e);
 }
 
+/* paho takes "USER:PASSWORD@HOST:PORT", and decodes the percent signs of the account. */
+static void choose_proxy(struct trigger_mqtt *m, const char *url)
+{
+    uint64_t port = 0;
+
+    buf_init(&m->proxy, 4 * sizeof(struct outbound_proxy));
+    (void)str_u64_in(str_of(strrchr(url, ':') + 1), 0, UINT16_MAX, &port);
+    const struct outbound_proxy *p =
+        m->host != NULL ? outbound_proxy_for(m->opt.outbound, m->tls, m->host, (uint16_t)port)
+                        : NULL;
+    if (p == NULL) {
+        return;
+    }
+    for (const char *c = p->account; *c != '\0'; c++) {
+        (void)(*c == '@' || *c == '%' ? buf_addf(&m->proxy, "%%%02X", (unsigned)*c)
+                                      : buf_addc(&m->proxy, *c));
+    }
+    (void)buf_adds(&m->proxy, p->account[0] != '\0' ? "@" : "");
+    outbound_address_write(&m->proxy, p->host, p->port);
+    mem_free(m->host);
+    m->host = mem_strdup(p->host);
+}
+
 int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mqtt **ret,
                        struct err *e)
 {
@@ -528,21 +558,19 @@ int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mq
     list_init(&m->queue);
     list_init(&m->topics);
     (void)pthread_mutex_init(&m->lock, NULL);
-    if (opt->ca_file != NULL && opt->ca_file[0] != '\0') {
-        m->ca_file = mem_strdup(opt->ca_file);
-    }
     const char *host = strstr(url, "://") + 3;
     m->tls = strncmp(url, "ssl://", 6) == 0;
     m->host = host[0] == '[' ? mem_strndup(host + 1, strcspn(host + 1, "]"))
                              : mem_strndup(host, strcspn(host, ":"));
+    choose_proxy(m, url);
     rc = MQTTAsync_create(&m->client, url, opt->client_id, MQTTCLIENT_PERSISTENCE_NONE, NULL);
     if (rc == MQTTASYNC_SUCCESS) {
         rc = MQTTAsync_setCallbacks(m->client, m, lost, arrived, NULL);
     }
-    if (rc != MQTTASYNC_SUCCESS || m->host == NULL) {
+    if (rc != MQTTASYNC_SUCCESS || m->host == NULL || buf_error(&m->proxy) != 0) {
         MQTTAsync_destroy(&m->client);
         (void)pthread_mutex_destroy(&m->lock);
-        mem_free(m->ca_file);
+        buf_release(&m->proxy);
         mem_free(m->host);
         mem_free(m);
         return err_say(e, -EIO, "mqtt: %s: paho says %d", opt->url, rc);

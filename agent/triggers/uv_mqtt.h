@@ -19,6 +19,7 @@
 
 #include "common/err.h"
 #include "common/loop/loop.h"
+#include "common/outbound.h"
 #include "common/str.h"
 
 enum {
@@ -36,7 +37,11 @@ struct trigger_mqtt_options {
     const char *client_id;
     const char *username; /* "": none; lives as long as the connection, as does password */
     const char *password;
-    const char *ca_file; /* mqtts: whom to trust (PEM); "" or NULL: the system's */
+    /* These live as long as the connection, too. */
+    const struct outbound *outbound;
+    const char *ca_file;   /* mqtts: whom to trust (PEM); "": the system's */
+    const char *cert_file; /* mqtts: the client's certificate; "": none */
+    const char *key_file;  /* "": the key is in cert_file */
     /* On the loop; valid during the call. old: the broker had retained it since before this
      * connection object first subscribed, so it is a state and no news. */
     void (*on_message)(void *arg, struct str topic, struct str payload, bool old);

@@ -21,6 +21,7 @@
 #include "common/mem.h"
 #include "common/rendezvous.h"
 #include "common/sys/sys.h"
+#include "common/sys/sys_cert.h"
 #include "common/text.h"
 
 enum {
@@ -475,6 +476,9 @@ static void filter_open(struct triggers_sensors *s, const char *text, unsigned q
                                         .username = m->username,
                                         .password = s->password,
                                         .ca_file = m->ca_file,
+                                        .cert_file = m->cert_file,
+                                        .key_file = m->key_file,
+                                        .outbound = &s->node->settings.outbound,
                                         .on_message = on_message,
                                         .on_state = on_state,
                                         .arg = f };
@@ -704,6 +708,21 @@ static void on_look(void *arg)
 
 /* ---- start and end ---- */
 
+static int client_certificate_check(const struct settings_mqtt *m, struct err *e)
+{
+    AUTO_BUF struct buf cert = BUF_INIT(SYS_CERT_PEM_MAX);
+    AUTO_BUF struct buf key = BUF_INIT(SYS_CERT_PEM_MAX);
+    const char *key_file = m->key_file[0] != '\0' ? m->key_file : m->cert_file;
+    int rc = sys_read_file(AT_FDCWD, m->cert_file, SYS_CERT_PEM_MAX, &cert, e);
+
+    rc = rc == 0 ? sys_read_file(AT_FDCWD, key_file, SYS_CERT_PEM_MAX, &key, e) : rc;
+    if (rc == 0 && !sys_cert_matches(buf_str(&cert), buf_str(&key))) {
+        rc = err_say(e, -EINVAL, "'%s' does not hold its key (PEM, without a pass phrase)",
+                     key_file);
+    }
+    return rc != 0 ? err_prefix(e, "mqtt.cert_file '%s'", m->cert_file) : 0;
+}
+
 /* The broker's address and the account's password. */
 static int mqtt_read(struct triggers_sensors *s, struct err *e)
 {
@@ -726,13 +745,14 @@ static int mqtt_read(struct triggers_sensors *s, struct err *e)
     }
     if (m->ca_file[0] != '\0') {
         struct tls_context *unused = NULL;
-        int rc = callbacks_authorities(m->ca_file, &unused, e);
+        int rc = tls_context_of_file(m->ca_file, &unused, e);
         tls_context_unref(unused);
         if (rc != 0) {
             return err_prefix(e, "mqtt.ca_file '%s'", m->ca_file);
         }
     }
-    return trigger_mqtt_check(m->url, e);
+    const int rc = m->cert_file[0] != '\0' ? client_certificate_check(m, e) : 0;
+    return rc == 0 ? trigger_mqtt_check(m->url, e) : rc;
 }
 
 static int start(struct node *n, void *own, struct err *e)

@@ -27,6 +27,7 @@
 #include "common/err.h"
 #include "common/http1.h"
 #include "common/loop/scope.h"
+#include "common/outbound.h"
 
 struct http_client;
 struct http_call;
@@ -37,13 +38,15 @@ struct http_client_options {
     unsigned per_host_max; /* connections to one place, default 16 */
     unsigned idle_max;     /* idle connections kept in all, default 256 */
     unsigned waiting_max;  /* calls that wait for a connection, default 4,096; more: -EAGAIN */
-    unsigned connect_timeout_ms;  /* name lookup, connect and TLS handshake, default 5,000 */
-    unsigned idle_timeout_ms;     /* an idle connection is closed after this, default 30,000 */
-    unsigned response_timeout_ms; /* last byte sent to the answer's head; default 30,000 */
-    unsigned body_timeout_ms;     /* without progress of a body, default 30,000 */
-    const char *user_agent;       /* copied; may be NULL */
+    unsigned connect_timeout_ms;     /* name lookup, connect and TLS handshake, default 5,000 */
+    unsigned idle_timeout_ms;        /* an idle connection is closed after this, default 30,000 */
+    unsigned response_timeout_ms;    /* last byte sent to the answer's head; default 30,000 */
+    unsigned body_timeout_ms;        /* without progress of a body, default 30,000 */
+    const char *user_agent;          /* copied; may be NULL */
+    const struct outbound *outbound; /* its proxies are used; outlives the client. NULL: none */
     /* Asked before each connection, with the address that it goes to; false: not to this one
-     * (-EPERM, when there is no other). NULL: any. */
+     * (-EPERM, when there is no other). Behind a proxy only a host that is an address is asked
+     * about. NULL: any. */
     bool (*may_connect)(void *arg, const struct sockaddr *to);
     /* Gives a connected socket, or -Exxx, in place of every look-up and connect; its keep-alive
      * settings are kept. NULL: none. */

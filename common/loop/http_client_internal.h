@@ -1,7 +1,7 @@
 /*
  * http_client_internal - what the files of the HTTP client share: uv_http_client.c (the pool,
- * deadlines, start and end), uv_http_dial.c (from a name to a socket), uv_http_link.c (writing and
- * ending a connection),
+ * deadlines, start and end), uv_http_dial.c (from a name to a socket), uv_http_tunnel.c (CONNECT),
+ * uv_http_link.c (writing and ending a connection),
  * uv_http_answer.c (a connection's pump: answers in, events out) and uv_http_call.c (a call as its
  * owner sees it).
  *
@@ -30,6 +30,7 @@ enum {
     HTTP_CALL_FILE_BUF = 256 * 1024,
     HTTP_CALL_HEAD_MAX = 64 * 1024,
     HTTP_CALL_WHY_CAP = 320,
+    HTTP_LINK_NAME_CAP = 300,
     HTTP_PLACE_KEY_CAP = 640,
 };
 
@@ -50,6 +51,7 @@ struct http_place {
     struct tls_context *tls;
     const char *host;
     const char *tls_name;
+    const struct outbound_proxy *proxy; /* NULL: none */
     size_t key_len;
     char key[]; /* "host NUL tls_name NUL port tls" */
 };
@@ -57,6 +59,7 @@ struct http_place {
 enum http_link_state {
     HTTP_LINK_RESOLVE,
     HTTP_LINK_CONNECT,
+    HTTP_LINK_TUNNEL, /* the proxy has not answered the CONNECT */
     HTTP_LINK_HANDSHAKE,
     HTTP_LINK_OPEN, /* a call uses it, or it is idle */
 };
@@ -195,8 +198,14 @@ void http_dial_start(struct http_link *l);
 /* Closes all sockets; http_link_maybe_gone() for each. */
 void http_dial_end(struct http_link *l);
 
+/* -- uv_http_tunnel.c -- */
+/* Asks the proxy for a tunnel: http_link_handshake() when it stands, else http_link_lost(). */
+void http_tunnel_begin(struct http_link *l);
+void http_tunnel_read(struct http_link *l, const char *p, size_t n);
+
 /* -- uv_http_link.c -- */
 void http_link_dialed(struct http_link *l);
+void http_link_handshake(struct http_link *l);
 /* Frees it when it is closing and nothing of it is open. */
 void http_link_maybe_gone(struct http_link *l);
 /* A new connection for the call. -ENOMEM. */
@@ -214,7 +223,7 @@ void http_link_kick(struct http_link *l);
 void http_link_lost(struct http_link *l, int rc, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
 void http_link_reading(struct http_link *l);
-/* "host:port", for sentences. Returns dst. */
+/* "host:port", and its proxy, for sentences. Returns dst. */
 char *http_link_name(const struct http_place *p, char *dst, size_t cap);
 
 /* -- uv_http_answer.c -- */

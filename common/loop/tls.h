@@ -46,6 +46,8 @@ struct tls_config {
 /* 0, -ENOMEM, or -EINVAL with a sentence that names what is wrong (a server without certificate, a
  * key of another certificate, no PEM, ...). */
 int tls_context_new(const struct tls_config *config, struct tls_context **ret, struct err *e);
+/* For foreign servers, trusting the authorities in this file. It blocks. -EINVAL, -Exxx. */
+int tls_context_of_file(const char *path, struct tls_context **ret, struct err *e);
 /* All or nothing: on failure the context stays as it was. Old session tickets are worth nothing
  * afterwards. config->server must be what it was. */
 int tls_context_reload(struct tls_context *c, const struct tls_config *config, struct err *e);

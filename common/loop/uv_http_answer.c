@@ -245,6 +245,7 @@ void http_link_timeout(struct http_due *due)
     static const char *const stages[] = {
         [HTTP_LINK_RESOLVE] = "the look-up of its name",
         [HTTP_LINK_CONNECT] = "the connection",
+        [HTTP_LINK_TUNNEL] = "the proxy's answer",
         [HTTP_LINK_HANDSHAKE] = "the TLS handshake",
     };
     static const char *const waits[] = {

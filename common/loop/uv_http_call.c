@@ -85,12 +85,21 @@ static void head_begin(struct http_call *call, const char *method, const char *t
 {
     bool six = strchr(call->host, ':') != NULL;
     const char *agent = call->client->user_agent;
-    (void)buf_addf(&call->head, "%s %s HTTP/1.1\r\nHost: %s%s%s", method, target, six ? "[" : "",
-                   call->host, six ? "]" : "");
+    /* A plain request goes to the proxy itself, with the whole URL; TLS goes through a tunnel. */
+    const struct outbound_proxy *proxy =
+        call->tls == NULL
+            ? outbound_proxy_for(call->client->opt.outbound, false, call->host, call->port)
+            : NULL;
+    char host[HTTP_LINK_NAME_CAP];
+    int n = snprintf(host, sizeof(host), "%s%s%s", six ? "[" : "", call->host, six ? "]" : "");
     if (call->port != (call->tls != NULL ? 443 : 80)) {
-        (void)buf_addf(&call->head, ":%u", call->port);
+        (void)snprintf(host + n, sizeof(host) - (size_t)n, ":%u", call->port);
     }
-    (void)buf_adds(&call->head, "\r\n");
+    (void)buf_addf(&call->head, "%s %s%s%s HTTP/1.1\r\nHost: %s\r\n", method,
+                   proxy != NULL ? "http://" : "", proxy != NULL ? host : "", target, host);
+    if (proxy != NULL) {
+        outbound_authorization_write(&call->head, proxy);
+    }
     if (agent[0] != '\0') {
         (void)buf_addf(&call->head, "User-Agent: %s\r\n", agent);
     }

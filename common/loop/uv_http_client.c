@@ -95,6 +95,7 @@ struct http_place *http_client_place(struct http_client *c, const struct http_ca
     p->host = p->key;
     p->tls_name = p->key + strlen(p->key) + 1;
     p->port = call->port;
+    p->proxy = outbound_proxy_for(c->opt.outbound, call->tls != NULL, p->host, p->port);
     list_init(&p->idle);
     list_init(&p->waiting);
     if (map_add(&c->places, (struct str){ p->key, n }, p) != 0) {

@@ -102,7 +102,8 @@ static void dial_next(struct http_link *l)
     http_client_due_clear(l->client, &l->later);
     while (l->addrs_tried < l->addrs_len) {
         const struct sockaddr *to = &l->addrs[l->addrs_tried++].any;
-        if (opt->may_connect != NULL && !opt->may_connect(opt->arg, to)) {
+        if (opt->may_connect != NULL && l->place->proxy == NULL &&
+            !opt->may_connect(opt->arg, to)) {
             continue;
         }
         int rc = dial(l, to);
@@ -128,14 +129,25 @@ static void dial_later(struct http_due *due)
 
 /* -- addresses -- */
 
+static const char *dialed_host(const struct http_place *p)
+{
+    return p->proxy != NULL ? p->proxy->host : p->host;
+}
+
+static bool address_parse(const char *host, union http_addr *ret)
+{
+    return uv_ip4_addr(host, 0, &ret->four) == 0 || uv_ip6_addr(host, 0, &ret->six) == 0;
+}
+
 static void dial_begin(struct http_link *l)
 {
+    const uint16_t port = l->place->proxy != NULL ? l->place->proxy->port : l->place->port;
     for (size_t i = 0; i < l->addrs_len; i++) {
         union http_addr *a = &l->addrs[i];
         if (a->any.sa_family == AF_INET6) {
-            a->six.sin6_port = htons(l->place->port);
+            a->six.sin6_port = htons(port);
         } else {
-            a->four.sin_port = htons(l->place->port);
+            a->four.sin_port = htons(port);
         }
     }
     l->state = HTTP_LINK_CONNECT;
@@ -180,7 +192,8 @@ static void resolved(uv_getaddrinfo_t *req, int status, struct addrinfo *found)
     }
     uv_freeaddrinfo(found);
     if (l->addrs_len == 0) {
-        http_link_lost(l, -EHOSTUNREACH, "look up '%s': %s", l->place->host,
+        http_link_lost(l, -EHOSTUNREACH, "look up %s'%s': %s",
+                       l->place->proxy != NULL ? "the proxy " : "", dialed_host(l->place),
                        status != 0 ? uv_strerror(status) : "no address");
         return;
     }
@@ -210,7 +223,8 @@ static void open_later(struct http_due *due)
 void http_dial_start(struct http_link *l)
 {
     const struct addrinfo hints = { .ai_family = AF_UNSPEC, .ai_socktype = SOCK_STREAM };
-    const char *host = l->place->host;
+    const struct http_client_options *opt = &l->client->opt;
+    const char *host = dialed_host(l->place);
     if (l->client->opt.open != NULL) {
         l->state = HTTP_LINK_CONNECT;
         l->later.fn = open_later;
@@ -218,8 +232,13 @@ void http_dial_start(struct http_link *l)
         return;
     }
     l->later.fn = dial_later;
-    if (uv_ip4_addr(host, 0, &l->addrs[0].four) == 0 ||
-        uv_ip6_addr(host, 0, &l->addrs[0].six) == 0) {
+    if (l->place->proxy != NULL && opt->may_connect != NULL &&
+        address_parse(l->place->host, &l->addrs[0]) &&
+        !opt->may_connect(opt->arg, &l->addrs[0].any)) {
+        dial_begin(l); /* without an address: it fails with -EPERM */
+        return;
+    }
+    if (address_parse(host, &l->addrs[0])) {
         l->addrs_len = 1;
         dial_begin(l);
         return;

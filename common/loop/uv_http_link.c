@@ -1,8 +1,8 @@
 /*
  * A client's connection: written to, given on, ended.
  *
- *   RESOLVE ──addresses──> CONNECT ──> [HANDSHAKE] ──> OPEN ──answer whole──> idle or next call
- *      (a literal address begins here ^)  │ all refused                        │ EOF, deadline
+ *   RESOLVE ──> CONNECT ──> [TUNNEL] ──> [HANDSHAKE] ──> OPEN ──answer whole──> idle or next call
+ *   (an address ^ begins here)            │ all refused                        │ EOF, deadline
  *                                         v                                    v
  *                                       closing ──last close callback──> gone
  */
@@ -17,7 +17,11 @@
 char *http_link_name(const struct http_place *p, char *dst, size_t cap)
 {
     bool six = strchr(p->host, ':') != NULL;
-    (void)snprintf(dst, cap, "%s%s%s:%u", six ? "[" : "", p->host, six ? "]" : "", p->port);
+    int n = snprintf(dst, cap, "%s%s%s:%u", six ? "[" : "", p->host, six ? "]" : "", p->port);
+    if (p->proxy != NULL && n > 0 && (size_t)n < cap) {
+        (void)snprintf(dst + n, cap - (size_t)n, " through the proxy %.100s:%u", p->proxy->host,
+                       p->proxy->port);
+    }
     return dst;
 }
 
@@ -263,7 +267,9 @@ static void link_read(uv_stream_t *stream, ssize_t n, const uv_buf_t *buf)
         return;
     }
     l->client->stats.bytes_in += (uint64_t)n;
-    if (n > 0 && l->tls == NULL) {
+    if (n > 0 && l->state == HTTP_LINK_TUNNEL) {
+        http_tunnel_read(l, buf->base, (size_t)n);
+    } else if (n > 0 && l->tls == NULL) {
         http_link_run(l, buf->base, (size_t)n);
     } else if (n > 0 && link_decipher(l, buf->base, (size_t)n, &plain)) {
         http_link_run(l, l->client->plain, plain);
@@ -275,7 +281,7 @@ static void link_read(uv_stream_t *stream, ssize_t n, const uv_buf_t *buf)
 void http_link_reading(struct http_link *l)
 {
     bool paused = l->call != NULL && l->call->paused && l->state == HTTP_LINK_OPEN;
-    bool want = !l->closing && l->state >= HTTP_LINK_HANDSHAKE && l->broken_rc == 0 &&
+    bool want = !l->closing && l->state >= HTTP_LINK_TUNNEL && l->broken_rc == 0 &&
                 l->pending == NULL && !paused;
     if (want && !l->reading) {
         int rc = uv_read_start((uv_stream_t *)l->tcp, link_alloc, link_read);
@@ -292,21 +298,11 @@ void http_link_reading(struct http_link *l)
 
 /* -- making one -- */
 
-void http_link_dialed(struct http_link *l)
+void http_link_handshake(struct http_link *l)
 {
-    char name[300];
+    char name[HTTP_LINK_NAME_CAP];
     struct err e = { .code = 0 };
-    (void)uv_tcp_nodelay(l->tcp, 1);
-    if (l->client->opt.open == NULL) {
-        (void)uv_tcp_keepalive(l->tcp, 1, 60);
-    }
-    l->client->stats.connections_total++;
     l->state = HTTP_LINK_HANDSHAKE;
-    if (l->place->tls == NULL) {
-        link_open(l);
-        http_link_pump(l);
-        return;
-    }
     int rc = tls_session_client(l->place->tls, l->place->tls_name, l->place->port, &l->tls,
                                 &l->client->cipher, &e);
     if (rc != 0) {
@@ -316,6 +312,23 @@ void http_link_dialed(struct http_link *l)
     }
     link_flush_cipher(l);
     http_link_reading(l);
+}
+
+void http_link_dialed(struct http_link *l)
+{
+    (void)uv_tcp_nodelay(l->tcp, 1);
+    if (l->client->opt.open == NULL) {
+        (void)uv_tcp_keepalive(l->tcp, 1, 60);
+    }
+    l->client->stats.connections_total++;
+    if (l->place->tls == NULL) {
+        link_open(l);
+        http_link_pump(l);
+    } else if (l->place->proxy != NULL) {
+        http_tunnel_begin(l);
+    } else {
+        http_link_handshake(l);
+    }
 }
 
 int http_link_new(struct http_place *p, struct http_call *call)

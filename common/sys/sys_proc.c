@@ -7,6 +7,8 @@
 #include <poll.h>
 #include <signal.h>
 #include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
 #include <unistd.h>
@@ -104,4 +106,14 @@ int sys_boot_id(char dst[37])
     }
     memcpy(dst, text, 37);
     return 0;
+}
+
+void sys_env_forget(const char *name)
+{
+    char *value = getenv(name);
+
+    if (value != NULL) {
+        explicit_bzero(value, strlen(value));
+        (void)unsetenv(name);
+    }
 }

@@ -26,6 +26,8 @@ void sys_proc_rest(void);
 /* For a process that lives long, before its first thread: large blocks are pages of their own,
  * which are there when they are written to, and what a burst took goes back to the machine. */
 void sys_proc_give_back(void);
+/* Unsets the variable, and overwrites its value, which /proc/PID/environ would go on showing. */
+void sys_env_forget(const char *name);
 /* This machine's boot, as the kernel names it: 36 characters. 0 or -Exxx. */
 int sys_boot_id(char dst[37]);
 

@@ -13,6 +13,7 @@
 #include "common/mem.h"
 #include "common/sys/sys_fd.h"
 #include "common/sys/sys_file.h"
+#include "common/sys/sys_outbound.h"
 
 #define MAIN_NAME "agent.conf"
 
@@ -228,6 +229,7 @@ int sys_settings_load(const char *path, const char *const *overrides, size_t ove
             return err_prefix(e, "the host name does not do, set node.name");
         }
     }
+    sys_outbound_read(&s->outbound);
     *ret = *s;
     return 0;
 }

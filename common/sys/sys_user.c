@@ -2,6 +2,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <string.h>
 
 #include "common/buf.h"
 #include "common/sys/sys_file.h"
@@ -27,11 +28,12 @@ int sys_user_find(const char *user, uint32_t *ret_uid, uint32_t *ret_gid, struct
     struct str rest = str_of(user);
     struct str line;
     struct str word[4];
+    struct err why = { .code = 0 };
     if (str_split(&rest, ':', &line) &&
         take(line, rest.n > 0 ? rest : line, ret_uid, ret_gid) == 0) {
         return 0;
     }
-    int rc = sys_read_file(AT_FDCWD, "/etc/passwd", PASSWD_MAX, &text, e);
+    int rc = sys_read_file(AT_FDCWD, "/etc/passwd", PASSWD_MAX, &text, &why);
     rest = buf_str(&text);
     while (rc == 0 && str_split(&rest, '\n', &line)) {
         size_t n = 0;
@@ -42,8 +44,12 @@ int sys_user_find(const char *user, uint32_t *ret_uid, uint32_t *ret_gid, struct
             return 0;
         }
     }
+    if ((rc == 0 || rc == -ENOENT) && strcmp(user, SYS_USER_DEFAULT) == 0) {
+        *ret_uid = *ret_gid = SYS_USER_FALLBACK_ID;
+        return 0;
+    }
     return rc != 0
-               ? rc
+               ? err_say(e, rc, "%s", err_text(&why))
                : err_say(e, -ENOENT,
                          "there is no user '%s' in /etc/passwd (node.user): create it with "
                          "'useradd --system --no-create-home --shell /usr/sbin/nologin %s', or set "

@@ -85,6 +85,8 @@ static void begin(struct world *w)
     const struct trigger_mqtt_options opt = { .loop = &w->loop,
                                               .url = url,
                                               .client_id = "test",
+                                              .cert_file = "",
+                                              .key_file = "",
                                               .on_message = on_message,
                                               .on_state = on_state,
                                               .arg = w };

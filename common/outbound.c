@@ -1,0 +1,161 @@
+#include "common/outbound.h"
+
+#include <errno.h>
+#include <string.h>
+
+#include "common/base64.h"
+#include "common/egress.h"
+#include "common/http1.h"
+
+/* Takes ":PORT" and an IPv6 address's brackets off. *ret_port is 0 without a port. */
+static bool split_port(struct str *text, uint64_t *ret_port)
+{
+    const bool has_brackets = str_starts(*text, "[");
+    const ptrdiff_t colon = str_rfind(*text, ':');
+    const bool has_port =
+        has_brackets ? colon > str_rfind(*text, ']') : colon >= 0 && colon == str_find(*text, ':');
+
+    *ret_port = 0;
+    if (has_port) {
+        if (str_u64_in(str_slice(*text, (size_t)colon + 1, SIZE_MAX), 1, UINT16_MAX, ret_port) !=
+            0) {
+            return false;
+        }
+        *text = str_slice(*text, 0, (size_t)colon);
+    }
+    if (has_brackets && !str_ends(*text, "]")) {
+        return false;
+    }
+    *text = has_brackets ? str_slice(*text, 1, text->n - 2) : *text;
+    return true;
+}
+
+/* EGRESS_IP4, EGRESS_IP6, or EGRESS_NAME for any other text. */
+static uint8_t kind_of(struct str host, uint8_t ip[16])
+{
+    return egress_ip4_parse(host, ip) == 0   ? EGRESS_IP4
+           : egress_ip6_parse(host, ip) == 0 ? EGRESS_IP6
+                                             : EGRESS_NAME;
+}
+
+static bool is_host(struct str host)
+{
+    uint8_t ip[16];
+
+    for (size_t i = 0; i < host.n; i++) {
+        const char c = (char)(host.p[i] | 0x20);
+        if ((c < 'a' || c > 'z') &&
+            (host.p[i] == '\0' || strchr("0123456789-._", host.p[i]) == NULL)) {
+            return kind_of(host, ip) == EGRESS_IP6;
+        }
+    }
+    return host.n != 0;
+}
+
+int outbound_proxy_parse(struct str url, struct outbound_proxy *ret, struct err *e)
+{
+    struct outbound_proxy p = { .port = 0 };
+    uint64_t port = 0;
+    size_t len = 0;
+
+    url = str_trim(url);
+    if (str_ieqs(str_slice(url, 0, 7), "http://")) {
+        url = str_slice(url, 7, SIZE_MAX);
+    } else if (url.n != 0 && memmem(url.p, url.n, "://", 3) != NULL) {
+        return err_say(e, -EINVAL, "only proxies with http:// are supported");
+    }
+    const ptrdiff_t at = str_rfind(url, '@');
+    if (at > 0 && (http1_unescape(str_slice(url, 0, (size_t)at), p.account, sizeof p.account - 1,
+                                  &len) != 0 ||
+                   memchr(p.account, '\0', len) != NULL)) {
+        return err_say(e, -EINVAL,
+                       "its account is too long, or has a '%%' that is not written as %%25");
+    }
+    url = str_slice(url, (size_t)(at + 1), SIZE_MAX);
+    url.n -= str_ends(url, "/") ? 1 : 0;
+    if (!split_port(&url, &port) || !is_host(url) || str_copy(p.host, sizeof p.host, url) != 0) {
+        return err_say(e, -EINVAL, "it is not http://HOST:PORT or http://USER:PASSWORD@HOST:PORT");
+    }
+    p.port = port != 0 ? (uint16_t)port : 80;
+    *ret = p;
+    return 0;
+}
+
+static bool is_in_domain(struct str host, struct str domain)
+{
+    host.n -= str_ends(host, ".") ? 1 : 0;
+    domain.n -= str_ends(domain, ".") ? 1 : 0;
+    domain = str_slice(domain,
+                       str_starts(domain, "*.")  ? 2
+                       : str_starts(domain, ".") ? 1
+                                                 : 0,
+                       SIZE_MAX);
+    if (domain.n == 0 || domain.n > host.n) {
+        return false;
+    }
+    const size_t at = host.n - domain.n;
+    return strncasecmp(host.p + at, domain.p, domain.n) == 0 && (at == 0 || host.p[at - 1] == '.');
+}
+
+static bool is_named(struct str entry, struct str host, uint16_t port)
+{
+    struct egress_net net;
+    uint8_t ip[16];
+    uint64_t only_port = 0;
+    const uint8_t kind = kind_of(host, ip);
+
+    if (!split_port(&entry, &only_port) || (only_port != 0 && only_port != port)) {
+        return false;
+    }
+    return str_eqs(entry, "*") || (kind == EGRESS_NAME ? is_in_domain(host, entry)
+                                                       : egress_net_parse(entry, &net, NULL) == 0 &&
+                                                             egress_net_holds(&net, kind, ip));
+}
+
+static bool is_listed(struct str list, struct str host, uint16_t port)
+{
+    for (struct str words; str_split(&list, ',', &words);) {
+        for (struct str entry; str_split(&words, ' ', &entry);) {
+            if (is_named(entry, host, port)) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+const struct outbound_proxy *outbound_proxy_for(const struct outbound *o, bool tls,
+                                                const char *host, uint16_t port)
+{
+    const struct outbound_proxy *p = o == NULL ? NULL : tls ? &o->tls : &o->plain;
+
+    return p == NULL || p->host[0] == '\0' ||
+                   is_listed(STR("localhost,127.0.0.0/8,::1"), str_of(host), port) ||
+                   is_listed(str_of(o->no_proxy), str_of(host), port)
+               ? NULL
+               : p;
+}
+
+const char *outbound_authorities(const struct outbound *o, const char *own)
+{
+    return own != NULL && own[0] != '\0' ? own : o->bundle;
+}
+
+void outbound_address_write(struct buf *out, const char *host, uint16_t port)
+{
+    const bool is_ip6 = strchr(host, ':') != NULL;
+
+    (void)buf_addf(out, "%s%s%s:%u", is_ip6 ? "[" : "", host, is_ip6 ? "]" : "", port);
+}
+
+void outbound_authorization_write(struct buf *out, const struct outbound_proxy *p)
+{
+    AUTO_BUF struct buf pair = BUF_INIT(OUTBOUND_ACCOUNT_CAP + 2);
+
+    if (p->account[0] != '\0') {
+        (void)buf_addf(&pair, "%s%s", p->account, strchr(p->account, ':') == NULL ? ":" : "");
+        (void)buf_adds(out, "Proxy-Authorization: Basic ");
+        (void)base64_encode(out, pair.data, pair.len);
+        (void)buf_adds(out, "\r\n");
+    }
+}
