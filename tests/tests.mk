@@ -157,6 +157,7 @@ check-sim: $(SIM) $(SIM:=.clang)
 	@$(B)/sim/sim_storm --worlds 1 --seed 1111 # an owner refuses a run, then does not answer
 	@$(B)/sim/sim_storm --worlds 1 --seed 2821 # the wait for another client's run has an end in time
 	@$(B)/sim/sim_limits --worlds 1 --seed 289 # a leaving node has a surplus replica of a dead owner
+	@$(B)/sim/sim_fleet --worlds 1 --seed 159 # an owner with a new disk has a replica with a false `lost`
 	@echo "ok   sim: gcc and clang agree"
 
 $(B)/sim/%.clang: $(B)/clang/tests/sim/%.o \

@@ -35,6 +35,7 @@ struct copies_job {
 struct holding {
     struct query *query;
     struct copies_job *job;
+    uint32_t from;
 };
 
 static void copies_release(void *p)
@@ -60,14 +61,20 @@ static void take_over_cancel(struct node *n, const struct job_replica *v)
 }
 
 /* A refusal carries only the record. An owner that lacks the end needs the output, too: its disk is
- * from a backup, or it took the run over without having heard of the end. */
-static void give_end_back(struct node *n, const struct job_replica *v)
+ * from a backup, or it took the run over without having heard of the end. A sender that has only a
+ * replica would go on saying that it knows better. */
+static void give_end_back(struct node *n, const struct job_replica *v, uint32_t sender)
 {
     const uint32_t owner = run_owner(&v->run);
 
-    if (run_is_ended(&v->stands) && !job_replica_is_same_end(&v->stands, &v->run) &&
-        owner != n->id32) {
+    if (!run_is_ended(&v->stands) || job_replica_is_same_end(&v->stands, &v->run)) {
+        return;
+    }
+    if (owner != n->id32) {
         runs_copy_tell(n, &v->stands, owner);
+    }
+    if (sender != owner) {
+        runs_copy_tell(n, &v->stands, sender);
     }
 }
 
@@ -110,7 +117,7 @@ static void on_stored(void *arg, int status)
             runs_heir_fenced(n, v);
         } else if (v->said == JOB_REPLICA_REFUSED) {
             take_over_cancel(n, v);
-            give_end_back(n, v);
+            give_end_back(n, v, x->from);
         }
         if (v->dropped && run_is_ended(&v->run)) {
             log_debug("the surplus replica of run %s is dropped", base_id_text(v->run.id, id));
@@ -175,7 +182,7 @@ void runs_asked_to_keep(struct node *n, struct query *q, struct str from, struct
     struct err e = { .code = 0 };
     bool files = false;
 
-    *x = (struct holding){ .query = q, .job = job };
+    *x = (struct holding){ .query = q, .job = job, .from = cluster_id_of(from) };
     job->dirs = n->dirs;
     buf_init(&job->rows, 2 * PEER_MSG_MAX);
     job->body = mem_dup(body.n != 0 ? body.p : "", body.n + 1);
@@ -241,6 +248,9 @@ static void check_said(void *arg, int status, const struct run *run, bool own)
     /* Two owners of one epoch can each give way to the other. Then the asker has to go on. */
     older = older || (status == 0 && !own && !run_is_ended(run) && run_owner(run) == x->holder &&
                       run->epoch == x->v[one->at].epoch);
+    /* This node owned the run on a disk that it has lost, and has only been told of the run since.
+     */
+    older = older || (status == 0 && !own && run_owner(run) == x->node->id32);
     const struct runs_copy *c = runs_copy_find(x->node, x->v[one->at].id);
     bool known = status != -ENOENT || (c != NULL && (!c->ended || c->gone));
     x->v[one->at].known = known && !older;
