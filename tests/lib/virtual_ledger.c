@@ -267,6 +267,17 @@ static void check_start(const struct ledger_limit *limit, const struct virtual_e
     counts->excused += all > limit->most ? 1 : 0;
 }
 
+/* Any node may own the runs of an entry node that has left. */
+static bool may_have_failed_over(const struct ledger_run *run, uint64_t until_us)
+{
+    bool may = was_unreachable(run->entry, run->submitted_us, until_us);
+
+    for (uint32_t i = 0; i < virtual_hosts_len && virtual_node_is_down(run->entry); i++) {
+        may = may || was_unreachable(&virtual_hosts[i], run->submitted_us, until_us);
+    }
+    return may;
+}
+
 static void check_order(const struct ledger_run *b, struct ledger_counts *counts)
 {
     char ids[2][ULID_TEXT_CAP];
@@ -282,7 +293,7 @@ static void check_order(const struct ledger_run *b, struct ledger_counts *counts
             counts->ordered += a->began_us > b->accepted_us ? 1 : 0;
             continue;
         }
-        virtual_check(was_unreachable(a->entry, a->submitted_us, b->began_us),
+        virtual_check(may_have_failed_over(a, b->began_us),
                       "run %s of %s (at %s) begins at %llu ms, before the older run %s (at %s)",
                       base_id_text(b->id, ids[0]), b->job, b->entry->name,
                       (unsigned long long)b->began_us / 1000, base_id_text(a->id, ids[1]),
