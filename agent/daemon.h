@@ -7,6 +7,8 @@
 
 #include <stddef.h>
 
+#include "common/settings.h"
+
 /* The word in argv[1] that makes this binary an agent process. Not a command for people: it only
  * works with the descriptors that the launcher hands over. */
 #define DAEMON_AGENT_WORD "node-process"
@@ -27,6 +29,12 @@ struct daemon_options {
     const char *const *overrides;
     size_t overrides_len;
 };
+
+/* If gossip.join names a program, starts the process that runs it (sys_finder.c). */
+int daemon_finder_start(const struct settings *s, struct err *e);
+
+/* As process 1 it returns only in a child (sys_pid1.c). */
+int daemon_leave_pid1(struct err *e);
 
 /* The process's exit status. */
 int daemon_serve(const struct daemon_options *opt);

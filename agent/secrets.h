@@ -14,6 +14,7 @@
 
 #include "common/buf.h"
 #include "common/err.h"
+#include "common/keyring.h"
 #include "common/loop/tls.h"
 #include "common/settings.h"
 
@@ -56,6 +57,11 @@ int daemon_files_check(const struct settings *s, struct err *e);
 
 /* What the memory file says. -EAGAIN: it is being written just now. */
 int daemon_secrets_take(int fd, struct daemon_secrets *ret, struct err *e);
+
+/* In a managed cluster: makes them from the keyring, into an empty *ret. The certificate is new,
+ * and names `address` (host:port, or "") beside what the settings name. */
+int daemon_secrets_issue(const struct keyring *ring, const struct settings *s, const char *address,
+                         struct daemon_secrets *ret, struct err *e);
 
 /* -- both -- */
 

@@ -23,6 +23,7 @@
 #include "agent/image/unpack.h"
 #include "agent/sandbox/sandbox.h"
 #include "agent/secrets.h"
+#include "common/digest.h"
 #include "common/log.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -259,6 +260,23 @@ static void doubt(const char *sentence)
     log_warn("%s", sentence);
 }
 
+static int enrol(const struct settings *s, struct err *e)
+{
+    const char *variable = getenv(SETTINGS_TOKEN_VARIABLE);
+    const bool has_variable = variable != NULL && variable[0] != '\0';
+    char token[2 * SETTINGS_TEXT_MAX];
+
+    (void)snprintf(token, sizeof(token), "%s", has_variable ? variable : s->cluster.token);
+    sys_env_forget(SETTINGS_TOKEN_VARIABLE);
+    const int rc = s->cluster.managed ? cli_enrol_if_needed(s, token, e)
+                   : has_variable     ? err_say(e, -EINVAL,
+                                                SETTINGS_TOKEN_VARIABLE " needs " SETTINGS_JOIN_VARIABLE
+                                                                        " or cluster.join")
+                                      : 0;
+    mem_wipe(token, sizeof(token));
+    return rc;
+}
+
 static int start(const struct daemon_options *opt, struct settings *s,
                  struct sandbox_launcher_config *config, struct err *e)
 {
@@ -274,7 +292,6 @@ static int start(const struct daemon_options *opt, struct settings *s,
     sys_log_init((enum log_level)s->log.level, (enum log_format)s->log.format, "launcher");
     sys_settings_doubts(opt->config, doubt);
     settings_obstacles_each(s, doubt);
-    sys_outbound_hide();
     if (s->outbound.problem[0] != '\0') {
         doubt(s->outbound.problem);
     }
@@ -293,6 +310,10 @@ static int start(const struct daemon_options *opt, struct settings *s,
     if ((rc = data_dir_resolve(s, e)) != 0 || (rc = data_dir_reach(s, e)) != 0) {
         return rc;
     }
+    if ((rc = enrol(s, e)) != 0 || (rc = daemon_finder_start(s, e)) != 0) {
+        return rc;
+    }
+    sys_outbound_hide(); /* a program that finds members may need the proxy */
     int *fds = config->listen_fds;
     if ((rc = secrets_hand(s, config, e)) != 0 ||
         (rc = listen_on(s->http.listen, &fds[DAEMON_FD_HTTP], e)) != 0) {
@@ -325,7 +346,7 @@ int daemon_serve(const struct daemon_options *opt)
     struct sandbox_launcher_config config = { .settings = &settings, .unpack = &unpack_ops };
     struct err e = { .code = 0 };
 
-    if (start(opt, &settings, &config, &e) != 0) {
+    if (daemon_leave_pid1(&e) != 0 || start(opt, &settings, &config, &e) != 0) {
         (void)fprintf(stderr, "agent serve: %s\n", err_text(&e));
         return e.code == -EINVAL ? 2 : 1;
     }

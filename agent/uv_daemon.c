@@ -8,6 +8,7 @@
 #include <sys/stat.h>
 
 #include "agent/api/api.h"
+#include "agent/cluster/uv_keyring.h"
 #include "agent/daemon.h"
 #include "agent/gossip/uv_gossip.h"
 #include "agent/image/uv_registry.h"
@@ -22,6 +23,7 @@
 #include "common/loop/loop.h"
 #include "common/protocol.h"
 #include "common/sys/sys.h"
+#include "common/sys/sys_keyring.h"
 #include "common/sys/sys_settings.h"
 #include "common/sys/sys_sqlite.h"
 #include "common/sys/sys_token.h"
@@ -34,6 +36,7 @@ enum {
     GOSSIP_UDP_FD = SANDBOX_LISTEN_FD + DAEMON_FD_GOSSIP_UDP,
     GOSSIP_TCP_FD = SANDBOX_LISTEN_FD + DAEMON_FD_GOSSIP_TCP,
     CERT_SOON_S = 30 * 86400,
+    RENEWAL_LOOK_MS = 1000,
     LINGER_MS = 1000,      /* after a leave, so that a client that polls reads its result */
     CLOSE_GRACE_MS = 1000, /* for open requests once nothing runs any more */
 };
@@ -56,6 +59,8 @@ struct daemon {
     struct iron *iron;
     struct gossip_shell *gossip; /* NULL when gossip.listen is not set */
     struct scope_timer linger;
+    struct scope_timer renewal; /* of a managed node's certificate */
+    int64_t issued_us;
     bool draining, closing;
     bool leaving;  /* by a request: the service is not started again */
     bool stopping; /* by a signal */
@@ -208,6 +213,19 @@ static void on_quit(uv_signal_t *h, int signum)
     }
 }
 
+/* NULL: the node asks for no tokens. A managed node always does. */
+static int tokens_load(const struct daemon *d, const struct settings *s, struct token_table **ret,
+                       struct err *e)
+{
+    const int rc = sys_token_load(s->auth.tokens_file, s->node.user, ret, e);
+
+    if (rc == 0 && *ret == NULL && d->settings.cluster.managed &&
+        (*ret = token_table_new()) == NULL) {
+        return err_set(e, -ENOMEM, "keep tokens");
+    }
+    return rc;
+}
+
 /* What can be reloaded is taken from the files again, all or nothing; names of what cannot go to
  * `kept`. */
 static int reload(struct daemon *d, size_t *ret_taken, struct buf *kept,
@@ -224,7 +242,7 @@ static int reload(struct daemon *d, size_t *ret_taken, struct buf *kept,
     }
     free(real);
     if (rc == 0) {
-        rc = sys_token_load(next.auth.tokens_file, next.node.user, &tokens, e);
+        rc = tokens_load(d, &next, &tokens, e);
     }
     if (rc == 0) {
         rc = settings_reload(&d->settings, &next, ret_taken, kept, e);
@@ -258,14 +276,34 @@ static int tls_take(struct daemon *d, const struct daemon_secrets *s, struct err
     return rc;
 }
 
+/* Before the node has started, the keyring is read from its file. */
+static int secrets_issue(struct daemon *d, struct daemon_secrets *ret, struct err *e)
+{
+    struct keyring_file stored = { .peers_len = 0 };
+    char address[GOSSIP_ADDR_TEXT_CAP] = "";
+    struct gossip_view self;
+
+    if (d->gossip != NULL &&
+        gossip_find(gossip_shell_core(d->gossip), str_of(d->settings.node.name), &self)) {
+        (void)gossip_addr_format(&self.addr, address);
+    }
+    int rc = d->node == NULL ? sys_keyring_read(d->settings.node.data_dir, &stored, e) : 0;
+    const struct keyring_file *keys = d->node != NULL ? cluster_keyring(d->node) : &stored;
+    rc = rc == 0 ? daemon_secrets_issue(&keys->ring, &d->settings, address, ret, e) : rc;
+    d->issued_us = rc == 0 ? sys_wall_us() : d->issued_us;
+    mem_wipe(&stored, sizeof(stored));
+    return rc;
+}
+
 static int secrets_take(struct daemon *d, struct err *e)
 {
     struct daemon_secrets s;
 
     daemon_secrets_init(&s);
-    int rc = daemon_secrets_take(SECRETS_FD, &s, e);
+    const bool is_managed = d->settings.cluster.managed;
+    int rc = is_managed ? secrets_issue(d, &s, e) : daemon_secrets_take(SECRETS_FD, &s, e);
     rc = rc == 0 ? tls_take(d, &s, e) : rc;
-    int64_t left = d->tls_server == NULL
+    int64_t left = d->tls_server == NULL || is_managed
                        ? INT64_MAX
                        : tls_context_not_after(d->tls_server) - sys_wall_us() / 1000000;
     if (rc == 0 && left < (int64_t)CERT_SOON_S) {
@@ -273,12 +311,33 @@ static int secrets_take(struct daemon *d, struct err *e)
     }
     if (rc == 0 && d->gossip != NULL) {
         rc = gossip_shell_set_keys(d->gossip, buf_str(&s.items[DAEMON_GOSSIP_KEYS]), e);
-    } else if (rc == 0) {
+    } else if (rc == 0 && d->node == NULL) {
         d->gossip_keys = s.items[DAEMON_GOSSIP_KEYS];
         buf_init(&s.items[DAEMON_GOSSIP_KEYS], 0);
     }
     daemon_secrets_release(&s);
     return rc;
+}
+
+static void renew(void *arg)
+{
+    struct daemon *d = arg;
+    struct err e = { .code = 0 };
+
+    if (!d->closing && secrets_take(d, &e) != 0) {
+        log_error("certificate and keys stay as they were: %s", err_text(&e));
+    }
+}
+
+/* Goes by the wall clock, which may be set either way. */
+static void renew_if_due(void *arg)
+{
+    const struct daemon *d = arg;
+    const int64_t age_us = sys_wall_us() - d->issued_us;
+
+    if (age_us < 0 || age_us >= (int64_t)d->settings.cluster.certificate_ms * 1000 / 2) {
+        renew(arg);
+    }
 }
 
 static void on_usr1(uv_signal_t *h, int signum)
@@ -321,6 +380,9 @@ static void on_hup(uv_signal_t *h, int signum)
     tokens = NULL;
     node_reload(d->node, &d->settings);
     api_reload(d->api);
+    if (d->settings.cluster.managed) {
+        renew(d); /* http.names may have changed */
+    }
     proxy(d);
     log_info("SIGHUP: %zu settings changed, %zu tokens known", taken, known);
     if (kept.len != 0) {
@@ -445,7 +507,7 @@ static void http_place(const struct settings *s, struct gossip_meta *m)
         m->http_ip_len = a.len;
         memcpy(m->http_ip, a.ip, a.len);
     }
-    m->tls = s->http.tls_cert[0] != '\0';
+    m->tls = settings_has_tls(s);
     m->level = PROTOCOL_CURRENT;
 }
 
@@ -481,12 +543,31 @@ static void to_member(void *arg, struct str peer, struct str bytes, bool reliabl
     }
 }
 
+/* A managed node also joins the members that its keyring remembers. */
+static void gossip_settings(const struct daemon *d, struct settings_gossip *ret)
+{
+    const struct keyring_file *keys = cluster_keyring(d->node);
+
+    *ret = d->settings.gossip;
+    for (size_t i = 0; keys != NULL && i < keys->peers_len; i++) {
+        const size_t len = strlen(ret->join);
+        if (len + 1 + strlen(keys->peers[i].gossip) < sizeof(ret->join)) {
+            (void)snprintf(ret->join + len, sizeof(ret->join) - len, "%s%s", len != 0 ? "," : "",
+                           keys->peers[i].gossip);
+        }
+    }
+    if (keys != NULL) { /* gossip takes keys only under a file's name */
+        (void)str_copy(ret->key_file, sizeof(ret->key_file), STR("db/keyring"));
+    }
+}
+
 static int gossip_start(struct daemon *d, struct err *e)
 {
+    struct settings_gossip settings;
     char dir[SETTINGS_PATH_MAX + 8];
     struct gossip_options opt = { .loop = &d->loop,
                                   .name = d->settings.node.name,
-                                  .settings = &d->settings.gossip,
+                                  .settings = &settings,
                                   .keys = buf_str(&d->gossip_keys),
                                   .data_dir = dir,
                                   .udp_fd = GOSSIP_UDP_FD,
@@ -500,6 +581,7 @@ static int gossip_start(struct daemon *d, struct err *e)
         return 0;
     }
     (void)snprintf(dir, sizeof(dir), "%s/db", d->settings.node.data_dir);
+    gossip_settings(d, &settings);
     http_place(&d->settings, &opt.meta);
     opt.meta.cluster = roster_cluster_hash(d->node);
     table_set_send(d->node->table, to_member, d);
@@ -539,7 +621,13 @@ static int start(struct daemon *d, struct err *e)
     if (rc != 0) {
         return rc;
     }
-    rc = sys_token_load(d->settings.auth.tokens_file, d->settings.node.user, &tokens, e);
+    if (d->settings.cluster.managed) {
+        renew(d); /* gossip has found this node's address */
+        cluster_keyring_watch(d->node, renew, d);
+        scope_timer_start(&d->node->scope, &d->renewal, RENEWAL_LOOK_MS, RENEWAL_LOOK_MS,
+                          renew_if_due, d);
+    }
+    rc = tokens_load(d, &d->settings, &tokens, e);
     if (rc != 0) {
         return rc;
     }

@@ -52,10 +52,21 @@ static bool is_host(struct str host)
     return host.n != 0;
 }
 
+int outbound_host_parse(struct str text, uint16_t default_port, char *host, size_t host_cap,
+                        uint16_t *ret_port)
+{
+    uint64_t port = 0;
+
+    if (!split_port(&text, &port) || !is_host(text) || str_copy(host, host_cap, text) != 0) {
+        return -EINVAL;
+    }
+    *ret_port = port != 0 ? (uint16_t)port : default_port;
+    return 0;
+}
+
 int outbound_proxy_parse(struct str url, struct outbound_proxy *ret, struct err *e)
 {
     struct outbound_proxy p = { .port = 0 };
-    uint64_t port = 0;
     size_t len = 0;
 
     url = str_trim(url);
@@ -73,10 +84,9 @@ int outbound_proxy_parse(struct str url, struct outbound_proxy *ret, struct err 
     }
     url = str_slice(url, (size_t)(at + 1), SIZE_MAX);
     url.n -= str_ends(url, "/") ? 1 : 0;
-    if (!split_port(&url, &port) || !is_host(url) || str_copy(p.host, sizeof p.host, url) != 0) {
+    if (outbound_host_parse(url, 80, p.host, sizeof p.host, &p.port) != 0) {
         return err_say(e, -EINVAL, "it is not http://HOST:PORT or http://USER:PASSWORD@HOST:PORT");
     }
-    p.port = port != 0 ? (uint16_t)port : 80;
     *ret = p;
     return 0;
 }

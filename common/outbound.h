@@ -31,6 +31,9 @@ struct outbound {
     char problem[ERR_TEXT_MAX]; /* why a variable is ignored; "": none is */
 };
 
+/* "HOST" or "HOST:PORT". An IPv6 address needs brackets only with a port. -EINVAL. */
+int outbound_host_parse(struct str text, uint16_t default_port, char *host, size_t host_cap,
+                        uint16_t *ret_port);
 /* "[http://][USER:PASSWORD@]HOST[:PORT][/]"; the port is 80 by default. -EINVAL; the sentence does
  * not quote the text. */
 int outbound_proxy_parse(struct str url, struct outbound_proxy *ret, struct err *e);

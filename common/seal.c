@@ -5,6 +5,8 @@
 #include <openssl/evp.h>
 #include <stdbool.h>
 
+#include "common/base64.h"
+
 enum { VERSION = 1, TAG_BYTES = 16 };
 
 static const unsigned char *bytes(struct str s)
@@ -71,4 +73,43 @@ int seal_open(const uint8_t key[SEAL_KEY_BYTES], struct str context, struct str 
     }
     buf_grow(out, len);
     return 0;
+}
+
+int seal_keys_parse(struct str text, struct seal_keys *ret)
+{
+    memset(ret, 0, sizeof *ret);
+    for (struct str line; str_split(&text, '\n', &line);) {
+        size_t n = 0;
+        line = str_trim(line);
+        if (line.n != 0 && (ret->len == SEAL_KEYS_MAX ||
+                            base64_read(line, ret->v[ret->len++], SEAL_KEY_BYTES, &n) != 0 ||
+                            n != SEAL_KEY_BYTES)) {
+            return -EBADMSG;
+        }
+    }
+    return ret->len != 0 ? 0 : -EBADMSG;
+}
+
+char *seal_keys_format(const struct seal_keys *keys, char dst[SEAL_KEYS_TEXT_CAP])
+{
+    size_t n = 0;
+
+    for (size_t i = 0; i < keys->len; i++) {
+        n += (size_t)EVP_EncodeBlock((unsigned char *)dst + n, keys->v[i], SEAL_KEY_BYTES);
+        dst[n++] = '\n';
+    }
+    dst[n] = '\0';
+    return dst;
+}
+
+int seal_keys_open(const struct seal_keys *keys, struct str context, struct str sealed,
+                   struct buf *out)
+{
+    for (size_t i = 0; i < keys->len; i++) {
+        const int rc = seal_open(keys->v[i], context, sealed, out);
+        if (rc != -EBADMSG) {
+            return rc == 0 ? (int)i : rc;
+        }
+    }
+    return -EBADMSG;
 }

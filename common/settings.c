@@ -6,6 +6,7 @@
 #include "common/insist.h"
 #include "common/log.h"
 #include "common/mem.h"
+#include "common/settings_join.h"
 #include "common/volume.h"
 
 _Static_assert(LOG_ERROR == 0 && LOG_WARN == 1 && LOG_INFO == 2 && LOG_DEBUG == 3, "log.level");
@@ -104,13 +105,16 @@ static int check_gossip(const struct settings_gossip *g, struct err *e)
     rest = str_of(g->join);
     while (str_split(&rest, ',', &piece)) {
         ptrdiff_t colon = str_rfind(piece, ':');
+        if (str_starts(piece, "exec:")) {
+            continue;
+        }
         if (colon == 0 || (colon > 0 && str_u64_in(str_slice(piece, (size_t)colon + 1, SIZE_MAX), 1,
                                                    UINT16_MAX, &v) != 0)) {
             return err_say(e, -EINVAL, "gossip.join: '%.*s' is not host or host:port",
                            STR_ARG(piece));
         }
     }
-    return 0;
+    return settings_programs_check("gossip.join", g->join, e);
 }
 
 static bool given(const char *text)
@@ -133,13 +137,13 @@ static int check_exposure(const struct settings *s, struct err *e)
     if (given(h->tls_crl) && !given(h->tls_client_ca)) {
         return err_say(e, -EINVAL, "http.tls_crl needs http.tls_client_ca");
     }
-    if (s->sandbox.allow_host_network && !given(s->auth.tokens_file)) {
+    if (s->sandbox.allow_host_network && !settings_has_tokens(s)) {
         return err_say(e, -EINVAL, "sandbox.allow_host_network = yes needs auth.tokens_file");
     }
     if (s->sandbox.network == SETTINGS_NETWORK_HOST && !s->sandbox.allow_host_network) {
         return err_say(e, -EINVAL, "sandbox.network = host needs sandbox.allow_host_network = yes");
     }
-    if (s->auth.insecure) {
+    if (s->auth.insecure || s->cluster.managed) {
         return 0;
     }
     if (!settings_addr_is_loopback(h->listen) &&
@@ -271,6 +275,9 @@ int settings_check(const struct settings *s, struct err *e)
 {
     int r = check_node(&s->node, e);
     if (r == 0) {
+        r = settings_managed_check(s, e);
+    }
+    if (r == 0) {
         r = check_gossip(&s->gossip, e);
     }
     if (r == 0) {
@@ -288,21 +295,35 @@ int settings_check(const struct settings *s, struct err *e)
     return r == 0 ? check_limits(s, e) : r;
 }
 
-int settings_parse_files(const struct settings_file *files, size_t files_len,
-                         const char *const *overrides, size_t overrides_len, struct settings *ret,
-                         struct err *e)
+static int take_all(const struct settings_file *files, size_t files_len,
+                    const char *const *overrides, size_t overrides_len, struct settings *s,
+                    struct err *e)
 {
-    AUTO_MEM struct settings *s = mem_alloc(sizeof *s);
     int r = 0;
-    if (s == NULL) {
-        return err_set(e, -ENOMEM, "read the settings");
-    }
-    settings_defaults(s);
     for (size_t i = 0; r == 0 && i < files_len; i++) {
         r = conf_parse(&settings_table, files[i].name, files[i].text, s, NULL, e);
     }
     for (size_t i = 0; r == 0 && i < overrides_len; i++) {
         r = conf_override(&settings_table, overrides[i], s, NULL, e);
+    }
+    return r;
+}
+
+int settings_parse_files(const struct settings_file *files, size_t files_len,
+                         const char *const *overrides, size_t overrides_len, struct settings *ret,
+                         struct err *e)
+{
+    AUTO_MEM struct settings *s = mem_alloc(sizeof *s);
+    if (s == NULL) {
+        return err_set(e, -ENOMEM, "read the settings");
+    }
+    settings_defaults(s);
+    int r = take_all(files, files_len, overrides, overrides_len, s, e);
+    if (r == 0 && (s->cluster.managed || given(s->cluster.join))) {
+        settings_defaults(s);
+        settings_managed_defaults(s);
+        r = take_all(files, files_len, overrides, overrides_len, s, e);
+        settings_managed_complete(s);
     }
     if (r == 0) {
         r = settings_check(s, e);
@@ -345,7 +366,7 @@ bool settings_has_obstacle(const struct settings *s, enum settings_obstacle o, b
     }
     switch (o) {
     case SETTINGS_TOKENS_WITHOUT_TLS:
-        return given(s->auth.tokens_file) && !given(h->tls_cert);
+        return given(s->auth.tokens_file) && !settings_has_tls(s);
     case SETTINGS_TLS_WITHOUT_CA:
         return given(h->tls_cert) && !given(h->tls_client_ca);
     case SETTINGS_HTTP_ON_LOOPBACK:
@@ -353,7 +374,7 @@ bool settings_has_obstacle(const struct settings *s, enum settings_obstacle o, b
     case SETTINGS_GOSSIP_ON_LOOPBACK:
         return is_local && joins_another_machine(&s->gossip);
     case SETTINGS_OWN_SECRETS_KEY:
-        return !is_local && !given(s->secrets.key_file);
+        return !is_local && !given(s->secrets.key_file) && !s->cluster.managed;
     case SETTINGS_OBSTACLES:
         break;
     }

@@ -77,6 +77,10 @@ struct settings_gossip {
 
 struct settings_cluster {
     char id[SETTINGS_TEXT_MAX]; /* "": not set */
+    bool managed;               /* also true whenever join is set */
+    char join[SETTINGS_LIST_MAX];
+    char token[SETTINGS_TEXT_MAX];
+    uint64_t certificate_ms;
     uint64_t lease_ms;
     uint64_t repair_after_ms;
     uint64_t repair_bytes_per_s;
@@ -144,6 +148,7 @@ struct settings_sandbox {
     bool strict;      /* root in a job may do nothing that root is for */
     unsigned network; /* enum settings_network: the default of a job */
     bool allow_host_network;
+    bool allow_no_limits;
     bool allow_nat;
     bool nat_forwarding;                   /* may the agent make this machine forward packets? */
     char nat_pool4[SETTINGS_TEXT_MAX];     /* network of the slots */
@@ -298,6 +303,24 @@ void settings_example(struct buf *out);
 bool settings_addr_is_loopback(const char *addr);
 /* Host (without brackets) and port of a checked address. -EINVAL, -ENAMETOOLONG. */
 int settings_addr_split(const char *addr, char *host, size_t host_cap, uint16_t *ret_port);
+
+/* ---- places to join: HOST, HOST:PORT or exec:PROGRAM ---- */
+
+#define SETTINGS_JOIN_VARIABLE "AGENT_JOIN"
+#define SETTINGS_TOKEN_VARIABLE "AGENT_JOIN_TOKEN"
+enum {
+    SETTINGS_HTTP_PORT = 7575,
+    SETTINGS_FOUND_MAX = 256 * 1024, /* bytes that a program may print */
+    SETTINGS_FIND_S = 30,            /* it may take so long */
+};
+/* Takes the next of the places in what a program printed, between commas and white space. */
+bool settings_place_next(struct str *rest, struct str *ret);
+/* Is it exec:PROGRAM, with an absolute path? */
+bool settings_place_program(struct str place, char dst[SETTINGS_PATH_MAX]);
+
+/* Does the node speak TLS? Does it ask for tokens? */
+bool settings_has_tls(const struct settings *s);
+bool settings_has_tokens(const struct settings *s);
 
 /* How many workers may wait idle on a node with so many slots. */
 uint64_t settings_idle_workers(const struct settings *s, uint64_t slots);

@@ -146,7 +146,10 @@ static const struct conf_key keys[] = {
     { AT(gossip, advertise), .key = "advertise", .type = CONF_ADDR, .def = "",
       .help = "Address and port that other nodes reach this one by. Not set: gossip.listen." },
     { AT(gossip, join), .key = "join", .type = CONF_LIST, .def = "",
-      .help = "Members to join at start: host:port, …; one that answers is enough." },
+      .help =
+          "Members to join: host or host:port, …; one that answers is enough. All addresses of a\n"
+          "name are tried. exec:/PATH runs a program as node.user every 30 seconds, which prints\n"
+          "such places." },
     { AT(gossip, key_file), .key = "key_file", .type = CONF_PATH, .def = "",
       .help =
           "File with the cluster's keys, base64, one per line; the first one encrypts ('agent keygen').\n"
@@ -165,6 +168,22 @@ static const struct conf_key keys[] = {
       .help =
           "A name for the cluster. Nodes with different ids refuse each other, and a data directory\n"
           "keeps the first id that it was used with. A node without an id works with any node." },
+    { AT(cluster, managed), .key = "managed", .type = CONF_BOOL, .def = "no",
+      .help = "The cluster makes and renews its own certificates and keys, and asks for tokens.\n"
+              "'agent init' sets it. http.listen and gossip.listen are then 0.0.0.0 by default." },
+    { AT(cluster, join), .key = "join", .type = CONF_LIST, .def = "",
+      .help =
+          "Where a managed node gets the cluster's keys: the host, or host:port of http.listen, of\n"
+          "any member, or exec:PROGRAM as in gossip.join. It implies managed = yes, and its hosts\n"
+          "are the default of gossip.join. The variable AGENT_JOIN sets it too." },
+    { AT(cluster, token), .key = "token", .type = CONF_TEXT, .def = "",
+      .help =
+          "The join token, which a node needs at its first start only. node.user has to read this\n"
+          "file; the variable AGENT_JOIN_TOKEN in /etc/agent/agent.env can be root's alone." },
+    { AT(cluster, certificate_ms), .key = "certificate_lifetime", .type = CONF_DURATION,
+      .def = "90d", .min = SECONDS(10), .max = SECONDS(UINT64_C(397) * 86400),
+      .help =
+          "How long a managed node's certificate holds. The node renews it at half of that time." },
     { AT(cluster, lease_ms), .key = "lease", .type = CONF_DURATION, .def = "1m", .min = SECONDS(1),
       .max = DAYS(1), .reloadable = true,
       .help =
@@ -238,7 +257,8 @@ static const struct conf_key keys[] = {
       .help =
           "File with the key that secrets are sealed with, the same on every node of a cluster:\n"
           "32 bytes in base64 ('agent keygen' makes one), readable by node.user. Not set: a key\n"
-          "of this node's own, made at its first start." },
+          "of this node's own, made at its first start. With several lines the first key seals,\n"
+          "all open, and secrets are sealed anew with the first." },
 
     /* --- image --- */
     { AT(image, max_bytes), .key = "max_bytes", .type = CONF_SIZE, .def = "20GiB", .min = MIB(1),
@@ -301,6 +321,10 @@ static const struct conf_key keys[] = {
       .help =
           "Take all that root may do from root in a job, too: no change of owners, of users, no set-uid\n"
           "programs, no debuggers. Most official images then cannot set themselves up." },
+    { AT(sandbox, allow_no_limits), .key = "allow_no_limits", .type = CONF_BOOL, .def = "no",
+      .help =
+          "Start in a container that may not make cgroups, although jobs' limits on memory and CPU\n"
+          "are not enforced there." },
     { AT(sandbox, network), .key = "network", .type = CONF_CHOICE, .def = "none",
       .choices = networks, .reloadable = true, .help = "The network of jobs that do not say." },
     { AT(sandbox, allow_host_network), .key = "allow_host_network", .type = CONF_BOOL, .def = "no",

@@ -9,7 +9,8 @@
 #include "common/mem.h"
 #include "common/text.h"
 
-_Static_assert(TOKEN_ALL == (TOKEN_READ | TOKEN_SUBMIT | TOKEN_APPLY | TOKEN_PUSH | TOKEN_ADMIN),
+_Static_assert(TOKEN_ALL == (TOKEN_READ | TOKEN_SUBMIT | TOKEN_APPLY | TOKEN_PUSH | TOKEN_ADMIN |
+                             TOKEN_JOIN),
                "every scope");
 
 static const char mark[] = "agt_";
@@ -121,11 +122,8 @@ int token_from_header(struct str value, bool basic, char dst[TOKEN_TEXT_CAP])
 static const struct {
     const char *name;
     unsigned scope;
-} scopes[] = { { "read", TOKEN_READ },
-               { "submit", TOKEN_SUBMIT },
-               { "apply", TOKEN_APPLY },
-               { "push", TOKEN_PUSH },
-               { "admin", TOKEN_ADMIN } };
+} scopes[] = { { "read", TOKEN_READ }, { "submit", TOKEN_SUBMIT }, { "apply", TOKEN_APPLY },
+               { "push", TOKEN_PUSH }, { "admin", TOKEN_ADMIN },   { "join", TOKEN_JOIN } };
 
 int token_scopes_parse(struct str text, unsigned *ret, struct err *e)
 {
@@ -139,14 +137,14 @@ int token_scopes_parse(struct str text, unsigned *ret, struct err *e)
         if (i == ARRAY_LEN(scopes)) {
             piece = has_mark(piece) ? STR("agt_...") : piece; /* never show a secret */
             return err_say(e, -EINVAL,
-                           "'%.*s' is no scope; read, submit, apply, push and admin are",
+                           "'%.*s' is no scope; read, submit, apply, push, admin and join are",
                            (int)(piece.n < 32 ? piece.n : 32), piece.p);
         }
         found |= scopes[i].scope;
     }
     if (found == 0) {
         return err_say(e, -EINVAL,
-                       "no scope is named; read, submit, apply, push and admin are known");
+                       "no scope is named; read, submit, apply, push, admin and join are known");
     }
     *ret = found;
     return 0;

@@ -46,7 +46,8 @@ enum token_scope {
     TOKEN_APPLY = 4,  /* create, change and delete jobs */
     TOKEN_PUSH = 8,   /* push, pull and delete images */
     TOKEN_ADMIN = 16, /* all that, and drain and prune */
-    TOKEN_ALL = 31,
+    TOKEN_JOIN = 32,  /* get a managed cluster's keys, and so become a node */
+    TOKEN_ALL = 63,
 };
 
 /* A value. */

@@ -46,6 +46,7 @@ struct api {
     uint64_t auth_refused_total;
     struct token inner; /* api_inner_token() */
     struct log_limit refused_limit;
+    uint64_t join_busy_ms[256]; /* uv_api_keys.c: the rate of attempts to join, by address */
     unsigned event_clients;
     uint64_t event_drops_total; /* readers that were too slow */
     unsigned followers;
@@ -339,5 +340,11 @@ enum api_spool_as {
     API_SPOOL_DURABLE,
 };
 void api_spool(struct api_call *c, uint64_t max, enum api_spool_as as, api_spooled_fn *fn);
+
+/* -- uv_api_keys.c -- */
+/* Asked before the token of a join is looked at. False: answered. */
+bool api_join_may(struct api_call *c);
+/* Answers with all keys of the cluster. */
+void api_keyring_send(struct api_call *c);
 
 #endif

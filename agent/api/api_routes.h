@@ -125,6 +125,9 @@
     ROUTE("GET", "/v1/quotas", api_quota_list, TOKEN_READ, ALL, FILTERED) \
     ROUTE("PUT", "/v1/quotas/{prefix}", api_quota_put, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
     ROUTE("DELETE", "/v1/quotas/{prefix}", api_quota_delete, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
+    ROUTE("POST", "/v1/join", api_join, TOKEN_JOIN, ALL, REFUSED) \
+    ROUTE("GET", "/v1/keys", api_keys, TOKEN_ADMIN, ALL, REFUSED) \
+    ROUTE("POST", "/v1/keys/rotate", api_keys_rotate, TOKEN_ADMIN, ALL, REFUSED) \
     ROUTE("GET", "/v1/tokens", api_token_list, TOKEN_ADMIN, ALL, REFUSED) \
     ROUTE("POST", "/v1/tokens", api_token_create, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
     ROUTE("DELETE", "/v1/tokens/{name}", api_token_revoke, TOKEN_ADMIN, ALL, REFUSED, WRITE) \

@@ -252,6 +252,9 @@ bool api_auth_may(struct api_call *c)
         c->applies = a->tokens == NULL;
         return host_may(c);
     }
+    if (c->route != NULL && c->route->scopes == TOKEN_JOIN && !api_join_may(c)) {
+        return false;
+    }
     const struct token *t = api_is_inner(c) ? &a->inner : token_of(c);
     if (t == NULL) {
         return false;
@@ -319,7 +322,8 @@ void api_audit(void *arg, const struct http_req *req, int status)
                 memmem(head->path.p, head->path.n, "/manifests/", 11) == NULL;
     /* What nodes say to each other about a run belongs to that run's own lines. */
     bool peer = str_starts(head->path, "/v1/peer/") && status != 403;
-    bool refused = a->tokens != NULL && (status == 401 || status == 403);
+    bool refused = a->tokens != NULL && (status == 401 || status == 403 ||
+                                         (status == 429 && str_eqs(head->path, "/v1/join")));
     struct str path = str_slice(head->path, 0, 300);
     unsigned dropped = 0;
     if (http_req_is_inner(req)) {

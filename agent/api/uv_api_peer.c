@@ -11,7 +11,8 @@
  *   POST /v1/peer/copies|where|claim           what became of these? who has it? whose key is it?
  *   POST /v1/peer/adopt|lacking|recheck        runs that change their owner (agent/runs/README.md)
  *   POST /v1/peer/lease                        member to coordinator: permits, as bytes
- *   POST /v1/peer/places|rate|quota            the same of release 0.3.0
+ *   GET  /v1/peer/keyring                      a managed cluster's keys, for any of its
+ * certificates POST /v1/peer/places|rate|quota            the same of release 0.3.0
  *
  * Not for clients: in no description, and answered only to who is known to be a node.
  */
@@ -223,6 +224,12 @@ void api_peer(struct api_call *c)
     }
     /* Without certificates a page in a browser could say that it is a node. */
     if (!http_req_is_tls(c->req) && !api_page_may(c)) {
+        return;
+    }
+    /* A node that has missed a rotation is no member in gossip until it has the keys. */
+    if (http_req_is_tls(c->req) && str_eqs(c->head->method, "GET") &&
+        str_eqs(c->head->path, "/v1/peer/keyring")) {
+        api_keyring_send(c);
         return;
     }
     if (!api_peer_is_member(c)) {

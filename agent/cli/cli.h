@@ -42,13 +42,19 @@ struct settings;
  * refuse the same. -EINVAL, -ENOMEM. */
 int cli_config_words(const struct settings *s, struct err *e);
 
+/* For `agent serve` on a managed node. If the node lacks the cluster's keys, gets them with the
+ * join token ("": none), and waits for a member as long as that takes. -EINVAL: the token is
+ * refused. */
+int cli_enrol_if_needed(const struct settings *s, const char *token, struct err *e);
+
 /* Would `agent serve` take the files that the settings name? The daemon's answer, for `agent config
  * check`. */
 typedef int cli_files_fn(const struct settings *s, struct err *e);
 
 /* What would `agent serve` find of disks and devices? The daemon's answer, for `agent doctor`: it
  * writes a node's members "devices" and "device_problems" into the object that is open, and
- * "no_disks" with the reason when runs can have none.
+ * "no_disks" with the reason when runs can have none, "no_limits" when the node would not start
+ * for want of cgroups.
  * dir is on the data directory's file system. -Exxx: the devices could not be looked at. */
 struct json_w;
 typedef int cli_survey_fn(const struct settings *s, const char *dir, struct json_w *w,

@@ -28,7 +28,7 @@ static const struct {
     { "server", CLI_SERVE },    { "result", CLI_OUTPUT },    { "get", CLI_INSPECT },
     { "logout", CLI_CONTEXT },  { "auth", CLI_TOKEN },       { "tokens", CLI_TOKEN },
     { "cert", CLI_CA },         { "certs", CLI_CA },         { "tls", CLI_CA },
-    { "key", CLI_KEYGEN },      { "why", CLI_EXPLAIN },      { "stats", CLI_TOP },
+    { "keys", CLI_KEY },        { "why", CLI_EXPLAIN },      { "stats", CLI_TOP },
     { "restart", CLI_RETRY },   { "cordon", CLI_DRAIN },     { "uncordon", CLI_DRAIN },
     { "rm", CLI_JOBS },         { "delete", CLI_JOBS },      { "caches", CLI_CACHE },
     { "artifacts", CLI_FILES }, { "worker", CLI_WORKERS },

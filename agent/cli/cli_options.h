@@ -376,7 +376,7 @@ static const struct cli_example quota_examples[] = {
 
 static const struct cli_option token_options[] = {
     { "name", 0, "NAME", false, "whose it is: shown in the audit's lines" },
-    { "scope", 0, "SCOPE,...", false, "what it may do: read, submit, apply, push, admin" },
+    { "scope", 0, "SCOPE,...", false, "what it may do: read, submit, apply, push, admin, join" },
     { "prefix", 0, "PREFIX", false, "a tenant's: it has the names that begin with PREFIX" },
     { "no-tenant", 0, NULL, false, "with --prefix: no lists, and documents may name any secret" },
     { "expires", 0, "TIME", false, "from now, such as 30d, or a time: 2027-01-31T00:00:00Z" },
@@ -404,7 +404,33 @@ static const struct cli_example iron_examples[] = {
     { "agent iron env --json > iron.json", "for those that start in this directory" },
 };
 
+static const struct cli_option init_options[] = {
+    { "config", 'c', "FILE", false, "the node's agent.conf (default: /etc/agent/agent.conf)" },
+};
+static const struct cli_example init_examples[] = {
+    { "agent init", "prints the line for all other machines" },
+    { "agent init --gossip.advertise=10.0.0.1:7946", "on a machine with several addresses" },
+};
+static const struct cli_option join_options[] = {
+    { "token", 0, "TOKEN", false, "the join token (default: AGENT_JOIN_TOKEN)" },
+    { "token-file", 0, "FILE", false, "read it from FILE; - is stdin" },
+    { "config", 'c', "FILE", false, "the node's agent.conf (default: /etc/agent/agent.conf)" },
+};
+static const struct cli_example join_examples[] = {
+    { "agent join 10.0.0.1 --token-file token", "any member will do" },
+    { "agent join nodes.example.org --token-file token --node.labels=zone=b", "with a setting" },
+};
+static const struct cli_option key_options[] = {
+    { "authority", 0, NULL, false, "rotate: replace the authority too" },
+};
+static const struct cli_example key_examples[] = {
+    { "agent key rotate", "new keys for gossip and secrets" },
+    { "agent key rotate --authority", "after 'agent nodes rm' of a node that was broken into" },
+};
+
 static const struct cli_option login_options[] = {
+    { "tls-pin", 0, "PIN", false,
+      "speak TLS, and trust the authority that 'agent key show' names" },
     { "tls-ca", 0, "FILE", false, "speak TLS, and trust the authorities in FILE; a copy is kept" },
     { "token-file", 0, "FILE", false, "the token is FILE's first line" },
     { "name", 0, "NAME", false, "the context's name (default: the node's host)" },

@@ -413,7 +413,9 @@ int cli_cmd_backup(struct cli_ctx *ctx)
     } else if (rc == 0) {
         (void)buf_addf(&ctx->out, "%s: %u files, %llu bytes%s\n", ctx->args.pos[0], b->entries,
                        (unsigned long long)b->bytes,
-                       b->own_key ? "; whoever has it can open the node's secrets" : "");
+                       b->settings.cluster.managed ? "; whoever has it has all keys of the cluster"
+                       : b->own_key                ? "; whoever has it can open the node's secrets"
+                                                   : "");
     }
     (void)fd_close(b->out);
     (void)digest_ctx_free(b->hash);

@@ -10,6 +10,7 @@
 #include "agent/cli/sys_cli.h"
 #include "common/digest.h"
 #include "common/insist.h"
+#include "common/keyring.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 #include "common/sys/sys_outbound.h"
@@ -221,6 +222,15 @@ static int set_tls(struct cli_ctx *ctx, const char *ca, enum cli_scheme scheme, 
                             cli_args_has(&ctx->args, "tls-ca") ? "--tls-ca " : "AGENT_CA=", ca);
 }
 
+static int set_pin(struct cli_ctx *ctx, const char *pin, struct err *e)
+{
+    const struct tls_config config = { .pin = str_of(pin) };
+    return keyring_is_pin(config.pin)
+               ? tls_context_new(&config, &ctx->tls, e)
+               : err_say(e, -EINVAL,
+                         "--tls-pin: a pin is the 32 hex digits that 'agent key show' prints");
+}
+
 /* TLS is spoken when the address begins with https://, or has no scheme and an authority is named.
  */
 int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct err *e)
@@ -238,7 +248,10 @@ int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct 
         str_starts(str_of(ctx->access.addr), "https://")) {
         scheme = CLI_SCHEME_HTTPS;
     }
-    int rc = set_tls(ctx, ctx->ca, scheme, e);
+    const bool has_pin =
+        ctx->args.command == &cli_commands[CLI_LOGIN] && cli_args_has(&ctx->args, "tls-pin");
+    int rc = has_pin ? set_pin(ctx, cli_args_value(&ctx->args, "tls-pin"), e)
+                     : set_tls(ctx, ctx->ca, scheme, e);
     rc = rc == 0 ? set_token(ctx, e) : rc;
     return rc == 0 ? cli_http_new(ctx, &ctx->http, e) : rc;
 }
@@ -357,7 +370,8 @@ static int (*const handlers[CLI_COMMANDS])(struct cli_ctx *) = {
     [CLI_FILES] = cli_cmd_files,       [CLI_CACHE] = cli_cmd_cache,
     [CLI_WORKERS] = cli_cmd_workers,   [CLI_LOGIN] = cli_cmd_login,
     [CLI_CONTEXT] = cli_cmd_context,   [CLI_QUOTA] = cli_cmd_quota,
-    [CLI_IRON] = cli_cmd_iron,
+    [CLI_IRON] = cli_cmd_iron,         [CLI_INIT] = cli_cmd_init,
+    [CLI_JOIN] = cli_cmd_join,         [CLI_KEY] = cli_cmd_key,
 };
 
 static int prepare(struct cli_ctx *ctx, struct err *e)

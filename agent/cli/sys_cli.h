@@ -38,6 +38,8 @@ struct cli_ctx {
     char addr[CLI_ADDR_CAP];    /* for messages */
     char token[TOKEN_TEXT_CAP]; /* "": none is shown */
     struct tls_context *tls;    /* NULL: plain HTTP */
+    const char *tls_name;       /* that the node's certificate must have; NULL: host */
+    unsigned answer_ms;         /* how long an answer may take; 0: for ever */
     struct cli_http *http;      /* the connection of cli_call(); commands for a node have it */
     const char *ca;             /* the file of authorities that was named, or NULL */
     struct buf out;             /* what goes to stdout at the end */
@@ -196,6 +198,13 @@ int cli_config_path(struct buf *ret, const char *below, const char *context, str
 int cli_context_read(const char *name, struct cli_access *ret, struct err *e); /* -ENOENT */
 void cli_context_current(char dst[CLI_CONTEXT_CAP]);                           /* "": none is */
 
+/* Saves ctx's node and token, with these authorities (PEM, or empty), as the current context
+ * (sys_login.c). */
+int cli_context_save(const struct cli_ctx *ctx, const char *name, struct str authorities,
+                     struct err *e);
+/* A new token, and its hash in *t (sys_token.c). -ENOMEM. */
+int cli_token_make(struct token *t, char text[TOKEN_TEXT_CAP]);
+
 /* ---- one request, one answer (sys_call.c) ---- */
 
 /* Appends "/v1/jobs/", the name escaped, "/runs". */
@@ -311,6 +320,9 @@ int cli_cmd_quota(struct cli_ctx *ctx);
 int cli_cmd_iron(struct cli_ctx *ctx);
 int cli_cmd_login(struct cli_ctx *ctx);
 int cli_cmd_context(struct cli_ctx *ctx);
+int cli_cmd_init(struct cli_ctx *ctx);
+int cli_cmd_join(struct cli_ctx *ctx);
+int cli_cmd_key(struct cli_ctx *ctx);
 int cli_cmd_ca(struct cli_ctx *ctx);
 int cli_cmd_keygen(struct cli_ctx *ctx);
 int cli_cmd_backup(struct cli_ctx *ctx);

@@ -110,6 +110,12 @@ static void data_rows(struct cli_ctx *ctx, struct cli_doctor *d, const struct se
         cli_doctor_note(d, CLI_CHECK_RUN_DISKS, why[0] == '\0' ? CLI_OK : CLI_WARN, "%s",
                         why[0] == '\0' ? "loop devices and ext4 are there" : why);
     }
+    if (json_text(json_root(doc), "no_limits")[0] != '\0') {
+        cli_doctor_note(d, CLI_CHECK_CGROUP, CLI_BAD,
+                        "this container may not make any: agent serve will not start");
+        cli_doctor_fix(d, CLI_CHECK_CGROUP,
+                       "a privileged container, or sandbox.allow_no_limits = yes");
+    }
     cli_doctor_devices(d, json_root(doc));
 }
 

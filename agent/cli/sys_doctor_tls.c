@@ -103,7 +103,9 @@ void cli_doctor_tls(struct cli_doctor *d, const struct settings *s)
     struct err e = { .code = 0 };
     proxy_row(d, &s->outbound);
     authorities_row(d, &s->outbound);
-    if (s->http.tls_cert[0] == '\0') {
+    if (s->cluster.managed) {
+        cli_doctor_note(d, CLI_CHECK_TLS, CLI_OK, "the node makes and renews it (cluster.managed)");
+    } else if (s->http.tls_cert[0] == '\0') {
         bool loopback = settings_addr_is_loopback(s->http.listen);
         cli_doctor_note(d, CLI_CHECK_TLS, loopback ? CLI_OK : CLI_WARN, "none: plain HTTP%s",
                         loopback ? " on loopback" : "");

@@ -89,22 +89,38 @@ static int ask_token(struct cli_ctx *ctx, struct err *e)
     return rc;
 }
 
-static int save(const struct cli_ctx *ctx, const char *name, struct err *e)
+int cli_context_save(const struct cli_ctx *ctx, const char *name, struct str authorities,
+                     struct err *e)
 {
-    AUTO_BUF struct buf pem = BUF_INIT(AUTHORITIES_MAX);
     AUTO_FD int dir = -1;
-    const bool has_ca = ctx->tls != NULL && ctx->ca != NULL;
+    const bool has_ca = authorities.n != 0;
     char text[CLI_ADDR_CAP + TOKEN_TEXT_CAP + 64];
 
-    int rc = has_ca ? sys_read_file(AT_FDCWD, ctx->ca, pem.max, &pem, e) : 0;
-    rc = rc == 0 ? open_dir(name, &dir, e) : rc;
-    rc = rc == 0 && has_ca ? sys_write_file_atomic(dir, "ca.pem", pem.data, pem.len, 0600, e) : rc;
+    int rc = open_dir(name, &dir, e);
+    rc = rc == 0 && has_ca
+             ? sys_write_file_atomic(dir, "ca.pem", authorities.p, authorities.n, 0600, e)
+             : rc;
     (void)snprintf(text, sizeof text, "AGENT_ADDR=%s://%s\nAGENT_CA=%s\nAGENT_TOKEN=%s\n",
-                   ctx->tls != NULL ? "https" : "http", ctx->addr, has_ca ? "ca.pem" : "",
+                   ctx->tls != NULL || has_ca ? "https" : "http", ctx->addr, has_ca ? "ca.pem" : "",
                    ctx->token);
     rc = rc == 0 ? sys_write_file_atomic(dir, "env", text, strlen(text), 0600, e) : rc;
     mem_wipe(text, sizeof text);
     return rc == 0 ? make_current(name, e) : rc;
+}
+
+static int save(const struct cli_ctx *ctx, const char *name, struct err *e)
+{
+    AUTO_BUF struct buf pem = BUF_INIT(AUTHORITIES_MAX);
+    int rc = 0;
+
+    if (ctx->tls != NULL && cli_args_has(&ctx->args, "tls-pin")) {
+        rc = buf_addstr(&pem, tls_context_pinned(ctx->tls)) == 0
+                 ? 0
+                 : err_set(e, -ENOMEM, "save the login");
+    } else if (ctx->tls != NULL && ctx->ca != NULL) {
+        rc = sys_read_file(AT_FDCWD, ctx->ca, pem.max, &pem, e);
+    }
+    return rc == 0 ? cli_context_save(ctx, name, buf_str(&pem), e) : rc;
 }
 
 static void say_logged_in(struct cli_ctx *ctx, const char *name, const struct json *me)

@@ -13,14 +13,14 @@
 #include "common/seal.h"
 #include "common/sys/sys.h"
 
-enum { KEY_TEXT_MAX = 128 };
+enum { KEY_TEXT_MAX = 4096 };
 
 struct restoring {
     struct cli_ctx *ctx;
     struct cli_archive *archive;
     bool check_only;
     bool has_old_key;
-    uint8_t old_key[SEAL_KEY_BYTES];
+    struct seal_keys old_keys;
     size_t counts[BACKUP_KINDS];
     size_t refused_tokens; /* by a node that asks nobody for a token */
     struct buf paused;     /* the schedules, one to a line */
@@ -29,11 +29,9 @@ struct restoring {
 static int old_key_read(struct restoring *r, const char *path, struct err *e)
 {
     AUTO_BUF struct buf text = BUF_INIT(KEY_TEXT_MAX);
-    size_t len = 0;
     int rc = sys_read_file(AT_FDCWD, path, KEY_TEXT_MAX, &text, e);
 
-    if (rc == 0 && (base64_read(str_trim(buf_str(&text)), r->old_key, SEAL_KEY_BYTES, &len) != 0 ||
-                    len != SEAL_KEY_BYTES)) {
+    if (rc == 0 && seal_keys_parse(buf_str(&text), &r->old_keys) != 0) {
         rc = err_say(e, -EBADMSG, "'%s' is not a key: 32 bytes in base64", path);
     }
     if (text.data != NULL) {
@@ -55,7 +53,7 @@ static int secret_set(struct restoring *r, const struct json *record, struct err
     int rc = 0;
 
     if (base64_decode(cli_json_str(record, "value"), &sealed, &len) != 0 ||
-        seal_open(r->old_key, name, (struct str){ sealed, len }, &plain) != 0) {
+        seal_keys_open(&r->old_keys, name, (struct str){ sealed, len }, &plain) < 0) {
         rc = -ENOKEY;
     } else if (!r->check_only) {
         cli_target(&target, "/v1/secrets/", name, "");
@@ -244,7 +242,7 @@ int cli_restore_cluster(struct cli_ctx *ctx, const char *file, struct err *e)
     if (rc == 0) {
         report(&r);
     }
-    mem_wipe(r.old_key, sizeof r.old_key);
+    mem_wipe(&r.old_keys, sizeof r.old_keys);
     buf_release(&r.paused);
     r.archive = cli_archive_free(r.archive);
     return rc;

@@ -2,6 +2,7 @@
  * the cluster's own. */
 #include <errno.h>
 #include <fcntl.h>
+#include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -10,6 +11,7 @@
 #include "common/digest.h"
 #include "common/ids.h"
 #include "common/insist.h"
+#include "common/keyring.h"
 #include "common/sys/sys.h"
 #include "common/sys/sys_user.h"
 
@@ -114,8 +116,7 @@ static void print(struct cli_ctx *ctx, const char *text, const struct token *t)
         text, buf_cstr(&line));
 }
 
-/* The token itself, and its hash in *t. */
-static int secret_make(struct token *t, char text[TOKEN_TEXT_CAP])
+int cli_token_make(struct token *t, char text[TOKEN_TEXT_CAP])
 {
     uint8_t secret[TOKEN_SECRET_BYTES];
     sys_random(secret, sizeof(secret));
@@ -132,7 +133,7 @@ static int token_new(struct cli_ctx *ctx)
     if (fields_parse(&ctx->args, ctx->view.now_us, &t, &e) != 0) {
         return cli_fail(CLI_EXIT_USAGE, "%s", e.text);
     }
-    if (secret_make(&t, text) != 0) {
+    if (cli_token_make(&t, text) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "out of memory");
     }
     const char *file = cli_args_value(&ctx->args, "append");
@@ -179,22 +180,36 @@ static bool knows_tenants(struct cli_ctx *ctx)
     return rc == 0 ? json_get(json_root(me), "tenant") != NULL : status != 404;
 }
 
+/* A join token ends with the pin of the cluster's authority. */
+static int pin_append(struct cli_ctx *ctx, char text[TOKEN_TEXT_CAP + KEYRING_PIN_CAP],
+                      struct err *e)
+{
+    AUTO_JSON struct json_doc *keys = NULL;
+    const int rc = cli_get(ctx, "/v1/keys", &keys, e);
+    if (rc == 0) {
+        (void)snprintf(text + TOKEN_TEXT_LEN, KEYRING_PIN_CAP + 1, ".%.32s",
+                       json_text(json_root(keys), "pin"));
+    }
+    return rc;
+}
+
 static int token_create(struct cli_ctx *ctx)
 {
-    char text[TOKEN_TEXT_CAP];
+    char text[TOKEN_TEXT_CAP + KEYRING_PIN_CAP];
     struct token t = { .scopes = 0 };
     struct err e = { .code = 0 };
     AUTO_BUF struct buf body = BUF_INIT(8192);
     if (fields_parse(&ctx->args, ctx->view.now_us, &t, &e) != 0) {
         return cli_fail(CLI_EXIT_USAGE, "%s", e.text);
     }
-    if (secret_make(&t, text) != 0) {
+    if (cli_token_make(&t, text) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "out of memory");
     }
     /* A node that knows no tenants refuses the member, where it would make a token that may more.
      */
     document_of(&t, t.tenant || (t.prefix[0] != '\0' && knows_tenants(ctx)), &body);
-    int rc = cli_call(ctx, "POST", "/v1/tokens", buf_str(&body), NULL, NULL, &e);
+    int rc = (t.scopes & TOKEN_JOIN) != 0 ? pin_append(ctx, text, &e) : 0;
+    rc = rc == 0 ? cli_call(ctx, "POST", "/v1/tokens", buf_str(&body), NULL, NULL, &e) : rc;
     if (rc != 0) {
         mem_wipe(text, sizeof(text));
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);

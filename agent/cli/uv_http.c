@@ -67,12 +67,14 @@ int cli_http_new(const struct cli_ctx *ctx, struct cli_http **ret, struct err *e
         mem_free(h);
         return err_set(e, rc, "open a connection");
     }
-    const struct http_client_options options = { .connect_timeout_ms = CLI_CONNECT_MS,
-                                                 .response_timeout_ms = UINT_MAX,
-                                                 .body_timeout_ms = UINT_MAX,
-                                                 .user_agent = "agent",
-                                                 .open = take_socket,
-                                                 .arg = h };
+    const struct http_client_options options = {
+        .connect_timeout_ms = CLI_CONNECT_MS,
+        .response_timeout_ms = ctx->answer_ms != 0 ? ctx->answer_ms : UINT_MAX,
+        .body_timeout_ms = ctx->answer_ms != 0 ? ctx->answer_ms : UINT_MAX,
+        .user_agent = "agent",
+        .open = take_socket,
+        .arg = h
+    };
     h->ctx = ctx;
     h->dialed = h->stop_fd = -1;
     buf_init(&h->location, CLI_TARGET_MAX);
@@ -278,7 +280,7 @@ static int send_request(struct cli_http *h, const struct cli_request *req, struc
 
 int cli_http_begin(struct cli_http *h, const struct cli_request *req, struct err *e)
 {
-    const struct http_target to = { h->ctx->host, h->ctx->port, h->ctx->tls, NULL };
+    const struct http_target to = { h->ctx->host, h->ctx->port, h->ctx->tls, h->ctx->tls_name };
     const struct http_call_events events = {
         .on_head = on_head, .on_data = on_data, .on_done = on_done, .arg = h
     };

@@ -290,6 +290,23 @@ void cluster_set_gossip(struct node *n, const struct gossip *core)
     n->cluster->gossip = core;
 }
 
+const char *cluster_own_address(const struct node *n, char dst[SETTINGS_TEXT_MAX])
+{
+    const struct settings_http *http = &n->settings.http;
+    const char *said = http->advertise[0] != '\0' ? http->advertise : http->listen;
+    struct gossip_view self;
+    uint16_t port = 0;
+
+    if (n->cluster->gossip == NULL ||
+        settings_addr_split(said, dst, SETTINGS_TEXT_MAX, &port) != 0 ||
+        (dst[0] != '\0' && strcmp(dst, "0.0.0.0") != 0 && strcmp(dst, "::") != 0) ||
+        !gossip_find(n->cluster->gossip, str_of(n->settings.node.name), &self)) {
+        return said;
+    }
+    self.addr.port = port;
+    return gossip_addr_format(&self.addr, dst);
+}
+
 bool cluster_has_twin(const struct node *n)
 {
     return n->cluster->gossip != NULL && gossip_has_twin(n->cluster->gossip);
@@ -410,7 +427,8 @@ static void release(struct node *n)
         mem_free(m);
     }
     map_release(&c->names);
-    mem_wipe(c->secrets_key, sizeof c->secrets_key);
+    mem_wipe(&c->secrets_keys, sizeof c->secrets_keys);
+    mem_wipe(c->derive_key, sizeof c->derive_key);
     n->cluster = mem_free(c);
 }
 

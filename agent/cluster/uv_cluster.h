@@ -66,6 +66,9 @@ void cluster_on_member(struct node *n, enum gossip_change change, const struct g
 void cluster_on_message(struct node *n, struct str from, struct str bytes);
 /* Looked into for what the node warns of; NULL before it goes. */
 void cluster_set_gossip(struct node *n, const struct gossip *core);
+/* HOST:PORT of this node's API. For a node that listens on all addresses, the one that gossip
+ * tells. */
+const char *cluster_own_address(const struct node *n, char dst[SETTINGS_TEXT_MAX]);
 /* Has another node this one's name? */
 bool cluster_has_twin(const struct node *n);
 /* Is a live member refused because its release is too old? */

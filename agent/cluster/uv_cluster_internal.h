@@ -15,9 +15,12 @@ struct cluster {
     struct http_client *streams; /* whatever may take long */
     void (*on_tokens)(void *arg);
     void *tokens_arg;
-    uint8_t secrets_key[SEAL_KEY_BYTES];
+    struct cluster_keyring *keyring; /* NULL: the node is not managed */
+    struct seal_keys secrets_keys;
+    uint8_t derive_key[SEAL_KEY_BYTES];
+    bool has_old_secret;     /* a secret is sealed with another of secrets_keys than the first */
     bool secrets_checked;    /* no secret has changed since has_foreign_secret was found out */
-    bool has_foreign_secret; /* a secret does not open with secrets_key */
+    bool has_foreign_secret; /* a secret does not open with secrets_keys */
     struct cluster_refusals {
         uint64_t count; /* without a long gap between two of them */
         uint64_t last_ms;
@@ -32,5 +35,13 @@ int cluster_mismatch_start(struct node *n);
 void cluster_mismatch_look(struct node *n);
 int cluster_tokens_start(struct node *n);
 int cluster_secrets_start(struct node *n, struct err *e);
+/* The first of `derive` is for cluster_secret_derive(). */
+void cluster_secrets_set_keys(struct node *n, const struct seal_keys *keys,
+                              const struct seal_keys *derive);
+/* The index of the key that opens the secret, or -Exxx. */
+int cluster_secret_key_of(const struct node *n, struct str name, struct str sealed);
+size_t cluster_secrets_count_old(const struct node *n);
+/* Seals some secrets anew with the first key. One member at a time should. */
+void cluster_secrets_reseal(struct node *n);
 
 #endif

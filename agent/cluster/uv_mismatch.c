@@ -52,9 +52,11 @@ void cluster_mismatch_look(struct node *n)
         return;
     }
     c->secrets_checked = true;
-    c->has_foreign_secret = false;
-    while (!c->has_foreign_secret && table_next(table_core(n->table), &walk, &row)) {
-        c->has_foreign_secret = !cluster_secret_opens(n, row.key, row.value);
+    c->has_foreign_secret = c->has_old_secret = false;
+    while (table_next(table_core(n->table), &walk, &row)) {
+        const int key = cluster_secret_key_of(n, row.key, row.value);
+        c->has_foreign_secret = c->has_foreign_secret || key < 0;
+        c->has_old_secret = c->has_old_secret || key > 0;
     }
 }
 

@@ -1,6 +1,6 @@
 /* Secrets: sealed under the cluster's key before they go anywhere, kept and replicated by the table
- * only so. The key is a file that every node of a cluster has (secrets.key_file); a lone node makes
- * its own. */
+ * only so. The keys are a managed cluster's, or a file that every node has (secrets.key_file); a
+ * lone node makes its own. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -9,36 +9,31 @@
 
 #include "agent/cluster/uv_cluster_internal.h"
 #include "agent/sandbox/sandbox.h"
-#include "common/base64.h"
 #include "common/log.h"
 #include "common/map.h"
 #include "common/mem.h"
 #include "common/seal.h"
 #include "common/sys/sys.h"
 
-enum { KEY_TEXT_MAX = 128 };
+enum { KEY_TEXT_MAX = 4096, RESEAL_MAX = 64 };
 
-static int key_parse(struct str text, const char *path, uint8_t key[SEAL_KEY_BYTES], struct err *e)
+void cluster_secrets_set_keys(struct node *n, const struct seal_keys *keys,
+                              const struct seal_keys *derive)
 {
-    size_t n = 0;
-
-    if (base64_read(str_trim(text), key, SEAL_KEY_BYTES, &n) != 0 || n != SEAL_KEY_BYTES) {
-        return err_say(e, -EBADMSG, "'%s' is not a key: 32 bytes in base64 (agent keygen)", path);
-    }
-    return 0;
+    n->cluster->secrets_keys = *keys;
+    memcpy(n->cluster->derive_key, derive->v[0], SEAL_KEY_BYTES);
+    n->cluster->secrets_checked = false;
 }
 
-static int key_make(const char *path, uint8_t key[SEAL_KEY_BYTES], struct err *e)
+static int key_make(const char *path, struct seal_keys *ret, struct err *e)
 {
-    AUTO_BUF struct buf text = BUF_INIT(KEY_TEXT_MAX);
+    char text[SEAL_KEYS_TEXT_CAP];
 
-    sys_random(key, SEAL_KEY_BYTES);
-    (void)base64_encode(&text, key, SEAL_KEY_BYTES);
-    if (buf_addc(&text, '\n') != 0) {
-        return err_set(e, -ENOMEM, "make '%s'", path);
-    }
-    int rc = sys_write_file_atomic(AT_FDCWD, path, text.data, text.len, 0600, e);
-    mem_wipe(text.data, text.cap);
+    ret->len = 1;
+    sys_random(ret->v[0], SEAL_KEY_BYTES);
+    (void)seal_keys_format(ret, text);
+    int rc = sys_write_file_atomic(AT_FDCWD, path, text, strlen(text), 0600, e);
+    mem_wipe(text, sizeof text);
     return rc;
 }
 
@@ -47,21 +42,31 @@ int cluster_secrets_start(struct node *n, struct err *e)
     AUTO_BUF struct buf text = BUF_INIT(KEY_TEXT_MAX);
     char own[SETTINGS_PATH_MAX + 24];
     const char *path = n->settings.secrets.key_file;
+    struct seal_keys keys = { .len = 0 };
     struct err why = { 0 };
 
+    if (n->settings.cluster.managed) {
+        return 0; /* uv_keyring.c has them */
+    }
     (void)snprintf(own, sizeof own, "%s/db/secrets.key", n->settings.node.data_dir);
     if (path[0] == '\0') {
         path = own;
     }
     int rc = sys_read_file(AT_FDCWD, path, KEY_TEXT_MAX, &text, &why);
     if (rc == -ENOENT && path == own) {
-        return key_make(path, n->cluster->secrets_key, e);
-    }
-    if (rc != 0) {
+        rc = key_make(path, &keys, e);
+    } else if (rc != 0) {
         return err_say(e, rc, "secrets.key_file: %s", err_text(&why));
+    } else if (seal_keys_parse(buf_str(&text), &keys) != 0) {
+        rc = err_say(e, -EBADMSG,
+                     "'%s' is not a key: 32 bytes in base64 (agent keygen), or up to %d such lines",
+                     path, SEAL_KEYS_MAX);
     }
-    rc = key_parse(buf_str(&text), path, n->cluster->secrets_key, e);
-    mem_wipe(text.data, text.cap);
+    cluster_secrets_set_keys(n, &keys, &keys);
+    mem_wipe(&keys, sizeof keys);
+    if (text.data != NULL) {
+        mem_wipe(text.data, text.cap);
+    }
     return rc;
 }
 
@@ -72,23 +77,81 @@ int cluster_secret_get(struct node *n, struct str name, struct buf *out, struct 
     if (!table_get(table_core(n->table), TABLE_SECRET, STR(""), name, &row)) {
         return err_say(e, -ENOENT, "there is no secret '%.*s' (agent secret set)", STR_ARG(name));
     }
-    int rc = seal_open(n->cluster->secrets_key, name, row.value, out);
+    int rc = seal_keys_open(&n->cluster->secrets_keys, name, row.value, out);
     if (rc == -EBADMSG) {
         return err_say(e, rc, "secret '%.*s' was sealed with another key (secrets.key_file)",
                        STR_ARG(name));
     }
-    return rc != 0 ? err_set(e, rc, "secret '%.*s'", STR_ARG(name)) : 0;
+    return rc < 0 ? err_set(e, rc, "secret '%.*s'", STR_ARG(name)) : 0;
 }
 
-bool cluster_secret_opens(const struct node *n, struct str name, struct str sealed)
+int cluster_secret_key_of(const struct node *n, struct str name, struct str sealed)
 {
     AUTO_BUF struct buf plain = BUF_INIT(CLUSTER_SECRET_MAX + SEAL_OVERHEAD);
-    const bool opens = seal_open(n->cluster->secrets_key, name, sealed, &plain) == 0;
+    const int key = seal_keys_open(&n->cluster->secrets_keys, name, sealed, &plain);
 
     if (plain.data != NULL) {
         mem_wipe(plain.data, plain.cap);
     }
-    return opens;
+    return key;
+}
+
+bool cluster_secret_opens(const struct node *n, struct str name, struct str sealed)
+{
+    return cluster_secret_key_of(n, name, sealed) >= 0;
+}
+
+static int seal(const struct node *n, struct str name, struct str value, struct buf *out)
+{
+    uint8_t nonce[SEAL_NONCE_BYTES];
+
+    sys_random(nonce, sizeof nonce);
+    return seal_close(n->cluster->secrets_keys.v[0], nonce, name, value, out);
+}
+
+size_t cluster_secrets_count_old(const struct node *n)
+{
+    struct table_walk walk = { .type = TABLE_SECRET };
+    struct table_row_view row;
+    size_t len = 0;
+
+    while (table_next(table_core(n->table), &walk, &row)) {
+        len += cluster_secret_key_of(n, row.key, row.value) > 0 ? 1 : 0;
+    }
+    return len;
+}
+
+static void reseal(struct node *n, struct str name)
+{
+    AUTO_BUF struct buf plain = BUF_INIT(CLUSTER_SECRET_MAX + SEAL_OVERHEAD);
+    AUTO_BUF struct buf sealed = BUF_INIT(CLUSTER_SECRET_MAX + SEAL_OVERHEAD);
+    struct err e = { .code = 0 };
+
+    if (cluster_secret_get(n, name, &plain, &e) == 0 &&
+        seal(n, name, buf_str(&plain), &sealed) == 0 &&
+        table_rewrite(n->table, TABLE_SECRET, name, buf_str(&sealed), &e) != 0 &&
+        base_may_warn(n)) {
+        log_warn("secret '%.*s' stays sealed with an old key: %s", STR_ARG(name), err_text(&e));
+    }
+    if (plain.data != NULL) {
+        mem_wipe(plain.data, plain.cap);
+    }
+}
+
+void cluster_secrets_reseal(struct node *n)
+{
+    AUTO_BUF struct buf names = BUF_INIT((size_t)RESEAL_MAX * (TABLE_KEY_MAX + 1));
+    struct table_walk walk = { .type = TABLE_SECRET };
+    struct table_row_view row;
+
+    for (size_t len = 0; len < RESEAL_MAX && table_next(table_core(n->table), &walk, &row);) {
+        if (cluster_secret_key_of(n, row.key, row.value) > 0) {
+            (void)buf_addf(&names, "%s%.*s", len++ != 0 ? "\n" : "", STR_ARG(row.key));
+        }
+    }
+    for (struct str rest = buf_str(&names), name; rest.n != 0 && str_split(&rest, '\n', &name);) {
+        reseal(n, name);
+    }
 }
 
 /* Never less than what is in them. */
@@ -185,7 +248,7 @@ int cluster_secrets_of(struct node *n, const struct job *job, const struct sandb
 
 int cluster_secret_derive(const struct node *n, struct str purpose, uint8_t ret[HMAC_BYTES_MAX])
 {
-    const struct str key = { (const char *)n->cluster->secrets_key, SEAL_KEY_BYTES };
+    const struct str key = { (const char *)n->cluster->derive_key, SEAL_KEY_BYTES };
     return hmac_of(HMAC_SHA256, key, &purpose, 1, ret);
 }
 
@@ -220,13 +283,12 @@ void cluster_secret_put(struct node *n, struct str name, struct str value, answe
     struct query *q = query_new(n, fn, arg);
     struct secret_write *x = base_new(sizeof *x, "a secret");
     AUTO_BUF struct buf sealed = BUF_INIT(CLUSTER_SECRET_MAX + SEAL_OVERHEAD);
-    uint8_t nonce[SEAL_NONCE_BYTES];
     struct err e = { 0 };
 
     x->query = q;
-    x->ours_only = n->settings.secrets.key_file[0] == '\0' && !list_empty(&n->cluster->members);
-    sys_random(nonce, sizeof nonce);
-    int rc = seal_close(n->cluster->secrets_key, nonce, name, value, &sealed);
+    x->ours_only = n->settings.secrets.key_file[0] == '\0' && !n->settings.cluster.managed &&
+                   !list_empty(&n->cluster->members);
+    int rc = seal(n, name, value, &sealed);
     if (rc == 0) {
         rc = table_write(n->table, TABLE_SECRET, name, buf_str(&sealed), on_secret, x, &e);
     }

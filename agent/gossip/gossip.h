@@ -305,6 +305,8 @@ enum gossip_mismatch {
 
 /* Was there another node of our name within the last two minutes? */
 bool gossip_has_twin(const struct gossip *g);
+/* In the shell's directory: the places that gossip.join's program has printed, one on each line. */
+#define GOSSIP_FOUND_FILE "found"
 /* Was this node's own address among those that it was told to join? */
 bool gossip_joins_self(const struct gossip *g);
 uint64_t gossip_counter(const struct gossip *g, enum gossip_counter c);

@@ -424,6 +424,8 @@ static int shell_new(const struct gossip_options *opt, struct gossip_shell **ret
     sys_random(nonce, sizeof(nonce));
     gossip_layers_init(&s->layers, str_of(s->settings.label), keys, nonce);
     if (rc == 0 && opt->data_dir != NULL) {
+        (void)snprintf(s->found_file, sizeof(s->found_file), "%s/" GOSSIP_FOUND_FILE,
+                       opt->data_dir);
         int n = snprintf(s->file, sizeof(s->file), "%s/members", opt->data_dir);
         rc = n >= (int)sizeof(s->file) ? err_say(e, -ENAMETOOLONG, "gossip: the path is too long")
                                        : 0;

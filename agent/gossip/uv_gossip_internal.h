@@ -9,10 +9,10 @@
 #include "common/loop/scope.h"
 
 enum {
-    GOSSIP_DGRAM_CAP = 65536,               /* libuv's share of the buffer for each datagram */
-    GOSSIP_DGRAMS = 8,                      /* taken by one system call */
-    GOSSIP_JOINS_MAX = 64,                  /* places in gossip.join */
-    GOSSIP_FOUND_MAX = 8,                   /* addresses of one name */
+    GOSSIP_DGRAM_CAP = 65536, /* libuv's share of the buffer for each datagram */
+    GOSSIP_DGRAMS = 8,        /* taken by one system call */
+    GOSSIP_JOINS_MAX = 64,    /* places in gossip.join */
+    GOSSIP_ASKED_MAX = 16, /* of one name's or program's addresses in one round; the next goes on */
     GOSSIP_IN_BYTES_MAX = 64 * 1024 * 1024, /* of all streams that others began */
     GOSSIP_OUT_STREAMS_MAX = 256,
     GOSSIP_TOLD_MAX = 65536, /* callbacks that wait */
@@ -33,7 +33,10 @@ struct gossip_join {
     struct gossip_shell *shell;
     uv_getaddrinfo_t req;
     bool busy;
-    bool failed_before; /* said in the log */
+    bool is_program;                 /* its places are in GOSSIP_FOUND_FILE */
+    uint16_t default_port;           /* of those places: this node's own */
+    size_t next_place, next_address; /* where the next round begins */
+    bool failed_before;              /* said in the log */
     char host[SETTINGS_TEXT_MAX];
     uint16_t port;
 };
@@ -62,6 +65,7 @@ struct gossip_shell {
     struct loop_timer tick;
     uint64_t tick_at; /* what the timer is set to */
     struct loop_timer join_timer;
+    char found_file[SETTINGS_PATH_MAX + 32];
     uint64_t join_wait;
     bool awaits_return; /* of a member that has left: tries stay frequent for a while */
     struct gossip_join joins[GOSSIP_JOINS_MAX];

@@ -1,8 +1,10 @@
 /* The places of gossip.join: looked up and asked again and again, until a live member is there. */
 #include <errno.h>
+#include <fcntl.h>
 
 #include "agent/gossip/sys_gossip.h"
 #include "agent/gossip/uv_gossip_internal.h"
+#include "common/sys/sys_file.h"
 #include "common/sys/sys_random.h"
 
 enum {
@@ -29,19 +31,23 @@ static bool satisfied(const struct gossip_shell *s, const struct gossip_addr *a)
     return false;
 }
 
-static void found(struct gossip_shell *s, const struct gossip_addr *a)
+/* True: the address is asked. */
+static bool found(struct gossip_shell *s, const struct gossip_addr *a)
 {
     struct gossip_event ev = { .type = GOSSIP_EV_JOIN, .from = *a };
-    if (!s->leaving && !satisfied(s, a)) {
-        (void)gossip_shell_step(s, &ev);
+    if (s->leaving || s->closing || satisfied(s, a)) {
+        return false;
     }
+    (void)gossip_shell_step(s, &ev);
+    return true;
 }
 
 static void looked_up(uv_getaddrinfo_t *req, int status, struct addrinfo *res)
 {
     struct gossip_join *j = req->data;
     struct gossip_shell *s = j->shell;
-    unsigned n = 0;
+    const struct addrinfo *ai = res;
+    size_t len = 0;
 
     j->busy = false;
     if (status != 0 && !s->closing && !j->failed_before) {
@@ -49,44 +55,79 @@ static void looked_up(uv_getaddrinfo_t *req, int status, struct addrinfo *res)
                  uv_strerror(status));
     }
     j->failed_before = status != 0;
-    for (const struct addrinfo *ai = res; ai != NULL && n < GOSSIP_FOUND_MAX && !s->closing;
-         ai = ai->ai_next) {
+    for (; ai != NULL; ai = ai->ai_next) {
+        len++;
+    }
+    const size_t first = len != 0 ? j->next_address % len : 0;
+    ai = res;
+    for (size_t i = 0, asked = 0; ai != NULL && i < first + len && asked < GOSSIP_ASKED_MAX; i++) {
         struct gossip_addr a;
-        if (gossip_sock_from(ai->ai_addr, &a)) {
+        if (i >= first && gossip_sock_from(ai->ai_addr, &a)) {
             a.port = j->port;
-            found(s, &a);
-            n++;
+            asked += found(s, &a) ? 1 : 0;
+            j->next_address = i + 1;
         }
+        ai = ai->ai_next != NULL ? ai->ai_next : res;
     }
     uv_freeaddrinfo(res);
     loop_drop(&s->owner);
 }
 
-static void look_up(struct gossip_join *j)
+/* True: an address is asked, or a name is looked up. */
+static bool try_host(struct gossip_join *j, const char *host, uint16_t port)
 {
     const struct addrinfo hints = { .ai_family = AF_UNSPEC, .ai_socktype = SOCK_DGRAM };
+    char text[SETTINGS_TEXT_MAX + 16];
+    struct gossip_addr a;
 
-    if (j->busy) {
-        return;
+    (void)snprintf(text, sizeof(text), strchr(host, ':') != NULL ? "[%s]:%u" : "%s:%u", host, port);
+    if (gossip_addr_parse(str_of(text), &a) == 0) {
+        return found(j->shell, &a);
     }
+    if (j->busy) {
+        return false;
+    }
+    memmove(j->host, host, strlen(host) + 1);
+    j->port = port;
     j->req.data = j;
     if (uv_getaddrinfo(j->shell->loop->uv, &j->req, looked_up, j->host, NULL, &hints) == 0) {
         j->busy = true;
         loop_hold(&j->shell->owner);
     }
+    return j->busy;
+}
+
+/* Goes on where the last round has ended. A round ends with the first name, which takes a look-up.
+ */
+static void try_program(struct gossip_join *j)
+{
+    AUTO_BUF struct buf text = BUF_INIT(2 * (size_t)SETTINGS_FOUND_MAX);
+    char host[SETTINGS_TEXT_MAX];
+    uint16_t port = 0;
+    size_t asked = 0;
+
+    (void)sys_read_file(AT_FDCWD, j->shell->found_file, text.max, &text, NULL);
+    struct str rest = buf_str(&text);
+    struct str place;
+    for (size_t i = 0; !j->busy && asked < GOSSIP_ASKED_MAX; i++) {
+        if (!settings_place_next(&rest, &place)) {
+            j->next_place = 0;
+            return;
+        }
+        if (i >= j->next_place &&
+            outbound_host_parse(place, j->default_port, host, sizeof(host), &port) == 0) {
+            asked += try_host(j, host, port) ? 1 : 0;
+            j->next_place = i + 1;
+        }
+    }
 }
 
 static void try_place(struct gossip_join *j)
 {
-    char text[SETTINGS_TEXT_MAX + 16];
-    struct gossip_addr a;
-    bool v6 = strchr(j->host, ':') != NULL;
-
-    (void)snprintf(text, sizeof(text), v6 ? "[%s]:%u" : "%s:%u", j->host, j->port);
-    if (gossip_addr_parse(str_of(text), &a) == 0) {
-        found(j->shell, &a);
+    if (j->is_program) {
+        try_program(j);
     } else {
-        look_up(j);
+        (void)try_host(j, j->host, j->port);
     }
 }
 
@@ -145,10 +186,13 @@ void gossip_join_start(struct gossip_shell *s)
         struct gossip_join *j = &s->joins[s->joins_len];
         char text[SETTINGS_TEXT_MAX];
         piece = str_trim(piece);
-        if (piece.n == 0 || str_copy(text, sizeof(text), piece) != 0) {
+        j->is_program = str_starts(piece, "exec:");
+        if (piece.n == 0 || (!j->is_program && str_copy(text, sizeof(text), piece) != 0)) {
             continue;
         }
-        if (settings_addr_split(text, j->host, sizeof(j->host), &j->port) != 0) {
+        if (j->is_program) {
+            (void)settings_addr_split(s->settings.listen, text, sizeof(text), &j->default_port);
+        } else if (settings_addr_split(text, j->host, sizeof(j->host), &j->port) != 0) {
             (void)str_copy(j->host, sizeof(j->host), piece);
             j->port = PORT_DEFAULT;
         }

@@ -4,6 +4,7 @@
 #include <errno.h>
 
 #include "agent/base/uv_feed.h"
+#include "agent/cluster/uv_keyring.h"
 #include "agent/node/uv_node_internal.h"
 #include "agent/otlp/uv_otlp.h"
 #include "common/insist.h"
@@ -15,10 +16,11 @@ enum { LOOK_MS = 250 };
 /* A part sees those above it in this list, and tells those below it through its struct node_part.
  */
 static const struct node_part *const parts[] = {
-    &base_part,     &cluster_part,          &roster_part,       &supply_part,
-    &executor_part, &executor_workers_part, &runs_part,         &history_part,
-    &triggers_part, &triggers_last_part,    &callbacks_part,    &otlp_part,
-    &jobs_part,     &status_part,           &node_success_part, NULL,
+    &base_part,    &cluster_part,  &roster_part,           &cluster_keyring_part,
+    &supply_part,  &executor_part, &executor_workers_part, &runs_part,
+    &history_part, &triggers_part, &triggers_last_part,    &callbacks_part,
+    &otlp_part,    &jobs_part,     &status_part,           &node_success_part,
+    NULL,
 };
 
 struct whole {

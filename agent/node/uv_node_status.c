@@ -61,15 +61,14 @@ static void brief_write(struct node *n, struct json_w *w)
 {
     const struct facts_size *room = room_size_of(executor_room(n));
     struct job_counts counts;
+    char address[SETTINGS_TEXT_MAX];
     char id[17];
 
     job_core_counts(runs_queue(n), &counts);
     (void)snprintf(id, sizeof id, "%08x", n->id32);
     json_kv_cstr(w, "name", n->settings.node.name);
     json_kv_cstr(w, "id", id);
-    json_kv_cstr(w, "address",
-                 n->settings.http.advertise[0] != '\0' ? n->settings.http.advertise
-                                                       : n->settings.http.listen);
+    json_kv_cstr(w, "address", cluster_own_address(n, address));
     json_kv_cstr(w, "state", state_of(n));
     if (roster_keeps_drain(n)) {
         json_kv_bool(w, "drain_kept", true);
@@ -106,9 +105,9 @@ static unsigned certificate_warning(const struct node *n)
     const int64_t left_s =
         n->tls != NULL ? tls_context_not_after(n->tls) - sys_wall_us() / 1000000 : INT64_MAX;
 
-    return left_s < 0                    ? ROW_WARN_CERTIFICATE_ENDED
-           : left_s < CERTIFICATE_SOON_S ? ROW_WARN_CERTIFICATE_ENDS
-                                         : 0;
+    return left_s < 0 ? ROW_WARN_CERTIFICATE_ENDED
+           : left_s < CERTIFICATE_SOON_S && !n->settings.cluster.managed ? ROW_WARN_CERTIFICATE_ENDS
+                                                                         : 0;
 }
 
 unsigned node_warnings(const struct node *n)

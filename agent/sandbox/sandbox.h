@@ -472,6 +472,9 @@ void sandbox_main_hook(int argc, char **argv);
  * once, and what runs goes on for the next start. SIGHUP is passed on.
  */
 int sandbox_launcher_main(const struct sandbox_launcher_config *config);
+/* For the doctor: would the launcher refuse to start for want of cgroups? It makes groups, and
+ * removes them. */
+int sandbox_cgroup_try(const struct settings *s, struct err *e);
 
 /* For the agent process, before its first thread: from here on only the system calls of a file
  * server (sys_agent_filter.c). Needs no_new_privs. -Exxx: not confined. */

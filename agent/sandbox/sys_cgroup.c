@@ -45,8 +45,22 @@ static bool has_word(struct str list, char sep, const char *word)
     return false;
 }
 
-/* Where a hierarchy is mounted: of mountinfo's line, the mount point (NUL-terminated in dst). */
-static bool find_mount(struct str mountinfo, enum cgroup_kind kind, char *dst, size_t cap)
+/* Is the group `own` at or below `root`? Then *own becomes its path from there. */
+static bool is_below(struct str root, struct str *own)
+{
+    root.n -= str_ends(root, "/") ? 1 : 0;
+    if (own->n < root.n || memcmp(own->p, root.p, root.n) != 0 ||
+        (own->n > root.n && own->p[root.n] != '/')) {
+        return false;
+    }
+    *own = str_slice(*own, root.n, SIZE_MAX);
+    return true;
+}
+
+/* Finds a mount of the hierarchy that shows the group `own`: the mount point (NUL-terminated in
+ * dst), and in *own the path below it. A container on v1 has only its own group mounted. */
+static bool find_mount(struct str mountinfo, enum cgroup_kind kind, struct str *own, char *dst,
+                       size_t cap)
 {
     struct str line;
     while (str_split(&mountinfo, '\n', &line)) {
@@ -67,9 +81,7 @@ static bool find_mount(struct str mountinfo, enum cgroup_kind kind, char *dst, s
         (void)str_split(&rest, ' ', &options);
         bool match = kind == CG_V2 ? str_eqs(type, "cgroup2")
                                    : str_eqs(type, "cgroup") && has_word(options, ',', names[kind]);
-        /* The mount must show the hierarchy from its (namespace's) root, or own paths mean nothing.
-         */
-        if (match && str_eqs(f[3], "/") && str_copy(dst, cap, f[4]) == 0) {
+        if (match && str_copy(dst, cap, f[4]) == 0 && is_below(f[3], own)) {
             return true;
         }
     }
@@ -97,6 +109,12 @@ static bool find_own(struct str self, enum cgroup_kind kind, struct str *ret)
         }
     }
     return false;
+}
+
+static bool find_group(struct str mountinfo, struct str self, enum cgroup_kind kind,
+                       char mount[512], struct str *ret_own)
+{
+    return find_own(self, kind, ret_own) && find_mount(mountinfo, kind, ret_own, mount, 512);
 }
 
 static int make_and_open(int at, const char *name, int *ret)
@@ -195,7 +213,7 @@ static int open_v1(struct cgroups *c, enum cgroup_kind kind, struct str mountinf
     char mount[512];
     char path[1024];
     struct str own;
-    if (!find_mount(mountinfo, kind, mount, sizeof(mount)) || !find_own(self, kind, &own)) {
+    if (!find_group(mountinfo, self, kind, mount, &own)) {
         return -ENOENT;
     }
     snprintf(path, sizeof(path), "%s%.*s", mount, STR_ARG(own));
@@ -228,7 +246,7 @@ static void open_unified(struct cgroups *c, struct str mountinfo, struct str sel
     char mount[512];
     char path[1024];
     struct str own;
-    if (!find_mount(mountinfo, CG_V2, mount, sizeof(mount)) || !find_own(self, CG_V2, &own)) {
+    if (!find_group(mountinfo, self, CG_V2, mount, &own)) {
         return;
     }
     snprintf(path, sizeof(path), "%s%.*s", mount, STR_ARG(own));
@@ -357,7 +375,7 @@ static int open_v2(struct cgroups *c, const struct settings *s, struct str mount
     if (s->telemetry.cgroup_path[0] != '\0') {
         return open_v2_at(c, s->telemetry.cgroup_path, group);
     }
-    if (!find_mount(mountinfo, CG_V2, mount, sizeof(mount)) || !find_own(self, CG_V2, &own)) {
+    if (!find_group(mountinfo, self, CG_V2, mount, &own)) {
         return -ENOENT;
     }
     const bool in_leaf = str_ends(own, "/" LEAF);
@@ -380,6 +398,7 @@ int sandbox_cgroup_find(struct cgroups *c, const struct settings *s, uint32_t ta
     struct buf AUTO_BUF self = BUF_INIT(1 << 16);
     char group[32];
     char mount[512];
+    struct str own;
     *c = (struct cgroups){ .earlier = -1, .memory_limit = UINT64_MAX, .cpus_milli = UINT64_MAX };
     for (size_t i = 0; i < CG_COUNT; i++) {
         c->parent[i] = -1;
@@ -394,8 +413,8 @@ int sandbox_cgroup_find(struct cgroups *c, const struct settings *s, uint32_t ta
         return rc;
     }
     /* A hierarchy of v1 beside v2, somebody's freezer, limits nothing. */
-    if (!find_mount(buf_str(&mountinfo), CG_MEMORY, mount, sizeof(mount)) &&
-        !find_mount(buf_str(&mountinfo), CG_PIDS, mount, sizeof(mount)) &&
+    if (!find_group(buf_str(&mountinfo), buf_str(&self), CG_MEMORY, mount, &own) &&
+        !find_group(buf_str(&mountinfo), buf_str(&self), CG_PIDS, mount, &own) &&
         open_v2(c, s, buf_str(&mountinfo), buf_str(&self), group) == 0) {
         c->version = 2;
         return 0;
@@ -749,6 +768,39 @@ void sandbox_cgroup_end(const struct cgroups *c)
         end_parent(c, c->parent[i]);
     }
     end_parent(c, c->earlier);
+}
+
+static bool is_in_container(void)
+{
+    return access("/run/.containerenv", F_OK) == 0 || access("/.dockerenv", F_OK) == 0 ||
+           getenv("KUBERNETES_SERVICE_HOST") != NULL;
+}
+
+int sandbox_cgroup_require(const struct cgroups *c, const struct settings *s, struct err *e)
+{
+    if ((c->can[CG_MEMORY] && c->can[CG_CPU]) || s->sandbox.allow_no_limits || !is_in_container()) {
+        return 0;
+    }
+    sandbox_cgroup_end(c);
+    return err_say(
+        e, -EPERM,
+        "this container may not make cgroups for memory and CPU, so no limit of a job could be enforced: make it privileged, or set sandbox.allow_no_limits = yes");
+}
+
+int sandbox_cgroup_try(const struct settings *s, struct err *e)
+{
+    struct cgroups c;
+    if (!is_in_container() || geteuid() != 0) {
+        return 0;
+    }
+    int rc = sandbox_cgroup_find(&c, s, (uint32_t)sys_random_u64(), e);
+    rc = rc == 0 ? sandbox_cgroup_require(&c, s, e) : rc;
+    sandbox_cgroup_end(&c);
+    for (size_t i = 0; i < CG_COUNT; i++) {
+        fd_close(c.parent[i]);
+    }
+    fd_close(c.earlier);
+    return rc;
 }
 
 void sandbox_cgroup_telemetry(const struct cgroup_dirs *d, struct telemetry_dirs *ret)

@@ -507,6 +507,7 @@ static int launcher_start(struct launcher *l, struct err *e)
     rc = rc == 0 ? host_descriptors(l, e) : rc;
     rc = rc == 0 ? make_directories(l, e) : rc;
     rc = rc == 0 ? sandbox_cgroup_find(&l->cg, l->settings, l->tag, e) : rc;
+    rc = rc == 0 ? sandbox_cgroup_require(&l->cg, l->settings, e) : rc;
     rc = rc == 0 ? start_loop(l, e) : rc; /* from here on no signal ends us */
     /* It starts while the rest is made here, and is not spoken to before that is done. */
     rc = rc == 0 ? sandbox_agent_fork(l, e) : rc;
@@ -577,38 +578,6 @@ static void on_signals(struct launcher *l)
             if (l->agent > 0) {
                 (void)kill(l->agent, si.ssi_signo == SIGQUIT ? SIGQUIT : SIGTERM);
             }
-        } else if (si.ssi_signo == SIGCHLD) {
-            l->orphans = getpid() == 1;
-        }
-    }
-}
-
-static bool is_ours(const struct launcher *l, pid_t pid)
-{
-    bool ours = pid == l->agent || (l->survey.watch.fd >= 0 && pid == l->survey.pid);
-    for (uint32_t i = 0; i < l->slots_len && !ours; i++) {
-        const struct slot *s = &l->slots[i];
-        ours = pid == s->spawner_pid || (s->init.fd >= 0 && pid == s->file.pid);
-    }
-    LIST_EACH (pos, &l->errands) {
-        const struct errand *w = LIST_ITEM(pos, struct errand, link);
-        ours = ours || (w->watch.fd >= 0 && pid == w->pid);
-    }
-    return ours;
-}
-
-/* Alone in a container we inherit whatever ends there. One of ours hides those behind it until its
- * pidfd, which is ready, has been seen to. */
-static void reap_orphans(struct launcher *l)
-{
-    while (l->orphans) {
-        siginfo_t si = { 0 };
-        if (waitid(P_ALL, 0, &si, WEXITED | WNOHANG | WNOWAIT) < 0 || si.si_pid == 0) {
-            l->orphans = false;
-        } else if (is_ours(l, si.si_pid)) {
-            return;
-        } else {
-            (void)waitid(P_PID, (id_t)si.si_pid, &si, WEXITED | WNOHANG);
         }
     }
 }
@@ -712,7 +681,6 @@ static void launcher_serve(struct launcher *l)
                 on_event(l, w, events[i].events);
             }
         }
-        reap_orphans(l);
         if (!l->stopping && l->agent == 0 && next_timeout(l) == 0) {
             struct err e = { 0 };
             if (sandbox_agent_start(l, &e) < 0) {

@@ -101,6 +101,8 @@ unsigned sandbox_cgroup_kill(const struct cgroups *c, const struct cgroup_dirs *
 void sandbox_cgroup_sweep(const struct cgroups *c, uint32_t slots);
 /* Removes the slots' parents where no slot is left (at the end). */
 void sandbox_cgroup_end(const struct cgroups *c);
+/* -EPERM: limits cannot be enforced, in a container, where that is the operator's oversight. */
+int sandbox_cgroup_require(const struct cgroups *c, const struct settings *s, struct err *e);
 void sandbox_cgroup_telemetry(const struct cgroup_dirs *d, struct telemetry_dirs *ret);
 /* v1: an eventfd that fires when the memory limit is hit; -1. */
 int sandbox_cgroup_oom_event(const struct cgroup_dirs *d);
@@ -555,7 +557,6 @@ struct launcher {
     struct list queue; /* struct queued_msg */
     size_t queue_len;
     bool stopping;
-    bool orphans; /* we are pid 1, and a process has ended */
     int exe, exe_tree, host_mnt, host_root, host_net, host_uts;
     int layers, runs, spool, disks; /* directories */
     struct survey survey;

@@ -229,6 +229,10 @@ int table_put_node(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned t
 /* A cluster-owned row. It is told to nobody before it is durable (TABLE_EV_PERSISTED). */
 int table_put(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned type, struct str key,
               struct str value, struct table_effects *fx, struct err *e);
+/* table_put() of another form of the same value. It is dated right after the row that it replaces,
+ * so any write that this node has not seen yet stands against it. */
+int table_put_again(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned type,
+                    struct str key, struct str value, struct table_effects *fx, struct err *e);
 /* A cluster-owned row, or one of this node's own. -ENOENT: there is none. */
 int table_delete(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned type, struct str key,
                  struct table_effects *fx, struct err *e);

@@ -222,6 +222,7 @@ struct table {
     uint64_t in_step_ms;
     uint64_t equal_ms; /* the last comparison that found no difference */
     uint64_t away_until_ms, caught_up_ms;
+    bool is_rewriting; /* within table_put_again() */
     bool has_matched;
     bool begun;        /* loading is over */
     bool clock_agrees; /* the last member that said its time has the same as we */

@@ -155,8 +155,10 @@ static void publish(struct table *t, struct table_stream *s, struct table_row *r
     }
     r->version = ++s->version;
     r->clock = clock_next(t);
-    if (old != NULL && r->clock <= old->clock && !table_is_ahead(t, old->clock)) {
-        t->clock = r->clock = old->clock + 1;
+    if (old != NULL && (r->clock <= old->clock || t->is_rewriting) &&
+        !table_is_ahead(t, old->clock)) {
+        r->clock = old->clock + 1;
+        table_clock_seen(t, r->clock);
     }
     table_row_place(t, s, r, old);
     table_stream_changed(t, s);
@@ -484,6 +486,15 @@ int table_put(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned type, 
         rc = write_row(t, i, type, key, value, 0, e);
     }
     table_end(t, fx);
+    return rc;
+}
+
+int table_put_again(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned type,
+                    struct str key, struct str value, struct table_effects *fx, struct err *e)
+{
+    t->is_rewriting = true;
+    const int rc = table_put(t, now_ms, wall_ms, type, key, value, fx, e);
+    t->is_rewriting = false;
     return rc;
 }
 

@@ -473,6 +473,13 @@ int table_write(struct table_shell *s, unsigned type, struct str key, struct str
     return write_shared(s, table_put, type, key, value, done, arg, e);
 }
 
+int table_rewrite(struct table_shell *s, unsigned type, struct str key, struct str value,
+                  struct err *e)
+{
+    REQUIRE(!s->telling);
+    return write_shared(s, table_put_again, type, key, value, NULL, NULL, e);
+}
+
 int table_remove(struct table_shell *s, unsigned type, struct str key, table_done_fn *done,
                  void *arg, struct err *e)
 {

@@ -65,6 +65,9 @@ int table_write(struct table_shell *s, unsigned type, struct str key, struct str
                 table_done_fn *done, void *arg, struct err *e);
 int table_remove(struct table_shell *s, unsigned type, struct str key, table_done_fn *done,
                  void *arg, struct err *e);
+/* table_put_again(). Not from inside a watch. */
+int table_rewrite(struct table_shell *s, unsigned type, struct str key, struct str value,
+                  struct err *e);
 /* done() comes as for a confirmed write, and covers all of this node's writes so far. -ENOMEM,
  * -ECANCELED: done does not come. */
 int table_confirm(struct table_shell *s, table_done_fn *done, void *arg);

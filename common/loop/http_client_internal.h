@@ -216,6 +216,8 @@ void http_link_write(struct http_link *l, const uv_buf_t *iov, unsigned n);
 size_t http_link_queued(const struct http_link *l);
 /* Closes. A call that is still on it must have been taken off. */
 void http_link_break(struct http_link *l);
+/* Was it made with a certificate that has been replaced since? */
+bool http_link_is_outdated(const struct http_link *l);
 /* The call is off it: for the next one, for the idle list, or closed. */
 void http_link_free_for_next(struct http_link *l, bool keep);
 void http_link_kick(struct http_link *l);

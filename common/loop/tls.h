@@ -41,6 +41,9 @@ struct tls_config {
                         server: client certificates are asked for, not required, and must chain to
                         these; nothing: they are not asked for */
     struct str crl;  /* revocation lists; when there is one, each certificate's issuer needs one */
+    /* Not PEM. A client without `ca` trusts the authority, among those that the server shows, whose
+     * SHA-256 begins with these 32 to 64 hex digits. Only for tls_context_new(). */
+    struct str pin;
 };
 
 /* 0, -ENOMEM, or -EINVAL with a sentence that names what is wrong (a server without certificate, a
@@ -55,6 +58,9 @@ struct tls_context *tls_context_ref(struct tls_context *c);   /* NULL is fine */
 struct tls_context *tls_context_unref(struct tls_context *c); /* NULL is fine; returns NULL */
 /* When the own certificate ends, in seconds since 1970; 0: there is none. */
 int64_t tls_context_not_after(const struct tls_context *c);
+
+/* The authority (PEM) that a server has shown for the pin; empty: none has yet. */
+struct str tls_context_pinned(const struct tls_context *c);
 
 struct tls_stats {
     uint64_t handshakes_total; /* completed */
@@ -79,6 +85,9 @@ int tls_session_feed(struct tls_session *s, const void *p, size_t n, char *plain
                      size_t *ret_n, struct buf *out, struct err *e);
 /* The handshake is complete: only then may be written. */
 bool tls_session_ready(const struct tls_session *s);
+/* Has its context been reloaded since? Then the certificate that this side showed may soon be
+ * refused, and the connection should carry no more requests. */
+bool tls_session_is_outdated(const struct tls_session *s);
 /* The other side said that it sends no more. A connection that ends without that was cut. */
 bool tls_session_closed(const struct tls_session *s);
 /* Encrypts n bytes into out. 0, -ENOMEM, -ENOBUFS, -EPROTO. */

@@ -26,6 +26,8 @@ struct tls_context {
     struct tls_stats stats;
     struct list tickets; /* struct tls_ticket, the one used last is the first */
     unsigned tickets_len;
+    char pin[65];
+    struct buf pinned;
 };
 
 struct tls_session {
@@ -33,6 +35,7 @@ struct tls_session {
     struct tls_context *context;
     struct str in;   /* during a call: what is not read yet */
     struct buf *out; /* during a call */
+    uint64_t began;  /* generation of the context then */
     uint64_t judged; /* generation of the context by which the peer was found good */
     bool ready, closed, failed;
     bool rejected;         /* the peer is good no more */

@@ -123,6 +123,10 @@ void http_place_dispatch(struct http_place *p)
         struct http_call *call = LIST_ITEM(p->waiting.next, struct http_call, wait_link);
         struct http_link *idle =
             list_empty(&p->idle) ? NULL : LIST_ITEM(p->idle.next, struct http_link, idle_link);
+        if (idle != NULL && http_link_is_outdated(idle)) {
+            http_link_break(idle);
+            continue;
+        }
         if (p->links >= c->opt.per_host_max && idle != NULL && call->fresh) {
             http_link_break(idle);
             idle = NULL;

@@ -129,11 +129,17 @@ void http_link_lost(struct http_link *l, int rc, const char *fmt, ...)
     http_call_fail(call, rc, "%s", why);
 }
 
+bool http_link_is_outdated(const struct http_link *l)
+{
+    return l->tls != NULL && tls_session_is_outdated(l->tls);
+}
+
 void http_link_free_for_next(struct http_link *l, bool keep)
 {
     struct http_client *c = l->client;
     struct http_place *p = l->place;
-    if (!keep || c->closing || l->closing || l->broken_rc != 0 || l->write_rc != 0) {
+    if (!keep || c->closing || l->closing || l->broken_rc != 0 || l->write_rc != 0 ||
+        http_link_is_outdated(l)) {
         http_link_break(l);
         http_place_dispatch(p);
         return;

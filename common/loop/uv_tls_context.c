@@ -263,6 +263,45 @@ static int make(const struct tls_config *config, SSL_CTX **ret, int64_t *ret_not
     return 0;
 }
 
+static void pinned_keep(struct tls_context *c, X509 *authority)
+{
+    BIO *out = BIO_new(BIO_s_mem());
+    char *p = NULL;
+    const long n =
+        out != NULL && PEM_write_bio_X509(out, authority) == 1 ? BIO_get_mem_data(out, &p) : 0;
+    buf_reset(&c->pinned);
+    if (n > 0) {
+        (void)buf_add(&c->pinned, p, (size_t)n);
+    }
+    (void)BIO_free(out);
+}
+
+/* The pinned authority becomes trusted; the chain is then verified as any other. */
+static int verify_by_pin(X509_STORE_CTX *verifying, void *arg)
+{
+    struct tls_context *c = arg;
+    STACK_OF(X509) *shown = X509_STORE_CTX_get0_untrusted(verifying);
+    unsigned char sum[EVP_MAX_MD_SIZE];
+    char hex[sizeof(c->pin)];
+    for (int i = 0; i < sk_X509_num(shown); i++) {
+        X509 *cert = sk_X509_value(shown, i);
+        if (X509_digest(cert, EVP_sha256(), sum, NULL) != 1) {
+            continue;
+        }
+        str_hex(hex, sum, sizeof(hex) / 2);
+        if (str_starts(str_of(hex), c->pin) &&
+            X509_STORE_add_cert(X509_STORE_CTX_get0_store(verifying), cert) == 1) {
+            pinned_keep(c, cert);
+        }
+    }
+    return X509_verify_cert(verifying);
+}
+
+struct str tls_context_pinned(const struct tls_context *c)
+{
+    return buf_str(&c->pinned);
+}
+
 int tls_context_new(const struct tls_config *config, struct tls_context **ret, struct err *e)
 {
     struct tls_context *c = mem_zalloc(sizeof(*c));
@@ -272,12 +311,16 @@ int tls_context_new(const struct tls_config *config, struct tls_context **ret, s
     c->refs = 1;
     c->server = config->server;
     list_init(&c->tickets);
+    buf_init(&c->pinned, 1 << 16);
     c->bio = tls_bio_method();
     int rc = c->bio != NULL ? make(config, &c->ssl, &c->not_after, e)
                             : err_set(e, -ENOMEM, "make a TLS context");
     if (rc != 0) {
         (void)tls_context_unref(c);
         return rc;
+    }
+    if (config->pin.n >= 32 && str_copy(c->pin, sizeof(c->pin), config->pin) == 0) {
+        SSL_CTX_set_cert_verify_callback(c->ssl, verify_by_pin, c);
     }
     *ret = c;
     return 0;
@@ -313,6 +356,7 @@ struct tls_context *tls_context_unref(struct tls_context *c)
         tickets_clear(c);
         SSL_CTX_free(c->ssl);
         BIO_meth_free(c->bio);
+        buf_release(&c->pinned);
         mem_free(c);
     }
     return NULL;

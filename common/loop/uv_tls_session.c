@@ -112,7 +112,7 @@ static int session_new(struct tls_context *c, struct tls_session **ret, struct e
     (void)SSL_set_app_data(ssl, s);
     s->ssl = ssl;
     s->context = tls_context_ref(c);
-    s->judged = c->generation;
+    s->began = s->judged = c->generation;
     *ret = s;
     return 0;
 }
@@ -363,4 +363,9 @@ const char *tls_session_node(struct tls_session *s)
     }
     ERR_clear_error();
     return s->peer;
+}
+
+bool tls_session_is_outdated(const struct tls_session *s)
+{
+    return s->began != s->context->generation;
 }

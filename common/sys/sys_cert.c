@@ -123,11 +123,11 @@ static bool set_serial(ASN1_INTEGER *serial)
     return done;
 }
 
-static bool set_times(X509 *cert, unsigned days, const X509 *ca)
+static bool set_times(X509 *cert, unsigned days, unsigned seconds, const X509 *ca)
 {
     time_t now = time(NULL);
     bool done = X509_time_adj_ex(X509_getm_notBefore(cert), 0, -CLOCK_SLACK_S, &now) != NULL &&
-                X509_time_adj_ex(X509_getm_notAfter(cert), (int)days, 0, &now) != NULL;
+                X509_time_adj_ex(X509_getm_notAfter(cert), (int)days, seconds, &now) != NULL;
     if (done && ca != NULL &&
         ASN1_TIME_compare(X509_get0_notAfter(cert), X509_get0_notAfter(ca)) > 0) {
         done = X509_set1_notAfter(cert, X509_get0_notAfter(ca)) == 1;
@@ -201,12 +201,12 @@ static bool add_sans(X509 *cert, const struct sys_cert_request *r)
 }
 
 /* A certificate with a key of its own, but without extensions and signature. */
-static bool begin(struct work *w, const char *cn, unsigned days)
+static bool begin(struct work *w, const char *cn, unsigned days, unsigned seconds)
 {
     w->key = EVP_EC_gen("P-256");
     w->cert = X509_new();
     return w->key != NULL && w->cert != NULL && X509_set_version(w->cert, X509_VERSION_3) == 1 &&
-           set_serial(X509_get_serialNumber(w->cert)) && set_times(w->cert, days, w->ca) &&
+           set_serial(X509_get_serialNumber(w->cert)) && set_times(w->cert, days, seconds, w->ca) &&
            X509_set_pubkey(w->cert, w->key) == 1 && set_name(X509_get_subject_name(w->cert), cn);
 }
 
@@ -216,7 +216,7 @@ int sys_cert_ca(const char *name, unsigned days, struct buf *cert, struct buf *k
     if (!name_ok(name)) {
         return err_say(e, -EINVAL, "'%s' is no name for an authority", name);
     }
-    if (!begin(&w, name, days) ||
+    if (!begin(&w, name, days, 0) ||
         X509_set_issuer_name(w.cert, X509_get_subject_name(w.cert)) != 1 ||
         !add_extension(w.cert, w.cert, NID_basic_constraints, "critical,CA:TRUE,pathlen:0") ||
         !add_extension(w.cert, w.cert, NID_key_usage, "critical,keyCertSign,cRLSign") ||
@@ -226,6 +226,15 @@ int sys_cert_ca(const char *name, unsigned days, struct buf *cert, struct buf *k
     }
     int rc = cert_write(w.cert, cert, e);
     return rc == 0 ? key_write(w.key, key, e) : rc;
+}
+
+bool sys_cert_san_ok(const char *text)
+{
+    ASN1_OCTET_STRING *ip = a2i_IPADDRESS(text);
+    bool ok = ip != NULL || name_ok(text);
+    ASN1_OCTET_STRING_free(ip);
+    ERR_clear_error();
+    return ok;
 }
 
 static int request_check(const struct sys_cert_request *r, struct err *e)
@@ -240,11 +249,7 @@ static int request_check(const struct sys_cert_request *r, struct err *e)
         return err_say(e, -EINVAL, "more than %d names and addresses", SYS_CERT_SANS_MAX);
     }
     for (size_t i = 0; i < r->sans_len; i++) {
-        ASN1_OCTET_STRING *ip = a2i_IPADDRESS(r->sans[i]);
-        bool ok = ip != NULL || name_ok(r->sans[i]);
-        ASN1_OCTET_STRING_free(ip);
-        ERR_clear_error();
-        if (!ok) {
+        if (!sys_cert_san_ok(r->sans[i])) {
             return err_say(e, -EINVAL, "'%s' is neither a name nor an address", r->sans[i]);
         }
     }
@@ -260,7 +265,7 @@ int sys_cert_issue(struct str ca_cert, struct str ca_key, const struct sys_cert_
     if (rc != 0) {
         return rc;
     }
-    if (!begin(&w, r->name, r->days) ||
+    if (!begin(&w, r->name, r->days, r->seconds) ||
         X509_set_issuer_name(w.cert, X509_get_subject_name(w.ca)) != 1 ||
         !add_extension(w.cert, w.ca, NID_basic_constraints, "critical,CA:FALSE") ||
         !add_extension(w.cert, w.ca, NID_key_usage, "critical,digitalSignature") ||
@@ -457,4 +462,15 @@ bool sys_cert_matches(struct str cert, struct str key)
 {
     AUTO_WORK struct work w = { .cert = cert_of(cert), .key = key_of(key) };
     return w.cert != NULL && w.key != NULL && X509_check_private_key(w.cert, w.key) == 1;
+}
+
+bool sys_cert_pin(struct str pem, char *dst, size_t cap)
+{
+    AUTO_WORK struct work w = { .cert = cert_of(pem) };
+    unsigned char sum[EVP_MAX_MD_SIZE];
+    if (w.cert == NULL || X509_digest(w.cert, EVP_sha256(), sum, NULL) != 1) {
+        return false;
+    }
+    str_hex(dst, sum, (cap - 1) / 2);
+    return true;
 }

@@ -31,8 +31,9 @@ struct sys_cert_request {
     const char *name;        /* common name and first DNS SAN: the node's or the client's name */
     const char *const *sans; /* more names, and addresses */
     size_t sans_len;
-    unsigned days; /* never longer than the authority's */
-    bool client;   /* for the client's side only: no node takes it for another node's */
+    unsigned days;    /* never longer than the authority's */
+    unsigned seconds; /* beside the days */
+    bool client;      /* for the client's side only: no node takes it for another node's */
 };
 
 /* A new key and its certificate, for both sides of TLS (a node's) or a client's only, signed by the
@@ -61,6 +62,10 @@ struct sys_cert_info {
 
 /* The nth certificate of a PEM text. -ENOENT: there are not so many; -EINVAL: not PEM. */
 int sys_cert_read(struct str pem, size_t nth, struct sys_cert_info *ret, struct err *e);
+/* The first cap - 1 hex digits of the first certificate's SHA-256; cap is 65 at most. */
+bool sys_cert_pin(struct str pem, char *dst, size_t cap);
+/* Can a certificate have this name or address? */
+bool sys_cert_san_ok(const char *text);
 /* Is the first certificate's key this one? */
 bool sys_cert_matches(struct str cert, struct str key);
 

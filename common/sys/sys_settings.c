@@ -14,6 +14,7 @@
 #include "common/sys/sys_fd.h"
 #include "common/sys/sys_file.h"
 #include "common/sys/sys_outbound.h"
+#include "common/sys/sys_user.h"
 
 #define MAIN_NAME "agent.conf"
 
@@ -205,7 +206,24 @@ int sys_settings_read(int root, const char *path, const char *const *overrides,
     for (size_t i = 0; i < f.len; i++) {
         list[i] = (struct settings_file){ f.paths[i], buf_str(&f.texts[i]) };
     }
-    return r != 0 ? r : settings_parse_files(list, f.len, overrides, overrides_len, ret, e);
+    AUTO_BUF struct buf join = BUF_INIT(2 * (size_t)SETTINGS_LIST_MAX);
+    AUTO_MEM const char **all = mem_calloc(overrides_len + 1, sizeof *all);
+    const char *variable = getenv(SETTINGS_JOIN_VARIABLE);
+    size_t len = 0;
+    if (r != 0 || all == NULL) {
+        return r != 0 ? r : err_set(e, -ENOMEM, "read the settings");
+    }
+    if (variable != NULL && variable[0] != '\0') {
+        if (buf_addf(&join, "--cluster.join=%s", variable) != 0) {
+            return err_say(e, -EINVAL, SETTINGS_JOIN_VARIABLE " is longer than %d bytes",
+                           SETTINGS_LIST_MAX);
+        }
+        all[len++] = buf_cstr(&join);
+    }
+    for (size_t i = 0; i < overrides_len; i++) {
+        all[len++] = overrides[i];
+    }
+    return settings_parse_files(list, f.len, all, len, ret, e);
 }
 
 int sys_settings_load(const char *path, const char *const *overrides, size_t overrides_len,
@@ -252,4 +270,22 @@ void sys_settings_doubts(const char *path, void (*fn)(const char *sentence))
         (void)snprintf(sentence, sizeof sentence, "%.*s", STR_ARG(line));
         fn(sentence);
     }
+}
+
+int sys_settings_db_dir(const struct settings *s, struct err *e)
+{
+    uint32_t uid = 0;
+    uint32_t gid = 0;
+    int rc = sys_user_find(s->node.user, &uid, &gid, e);
+
+    rc = rc == 0 ? sys_mkdirs(AT_FDCWD, s->node.data_dir, 0711, e) : rc;
+    if (rc != 0) {
+        return rc;
+    }
+    AUTO_FD int data = open(s->node.data_dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    const bool is_there =
+        data >= 0 && fchmod(data, 0711) == 0 && (mkdirat(data, "db", 0700) == 0 || errno == EEXIST);
+    return is_there && fchownat(data, "db", uid, gid, AT_SYMLINK_NOFOLLOW) == 0
+               ? 0
+               : err_set(e, -errno, "make '%s/db'", s->node.data_dir);
 }

@@ -14,7 +14,8 @@
 
 enum { SYS_SETTINGS_CONF_D_MAX = 64 }; /* files that are read from conf.d; more are an error */
 
-/* Reads path (NULL: no file, defaults and overrides only) and its conf.d, applies the overrides
+/* Reads path (NULL: no file, defaults and overrides only) and its conf.d, applies AGENT_JOIN and
+ * the overrides
  * ("--section.key=value"), checks, and fills node.name with the host name when it is not set. *ret
  * is untouched on failure. -ENOENT, -EINVAL, … with the sentence in e. */
 int sys_settings_load(const char *path, const char *const *overrides, size_t overrides_len,
@@ -26,6 +27,8 @@ int sys_settings_read(int root, const char *path, const char *const *overrides,
 /* Gives the absolute path that leads to the same file and the same conf.d from any working
  * directory. ret is "" on failure. 0 or -Exxx. */
 int sys_settings_path(const char *path, char ret[PATH_MAX]);
+/* As root, before the launcher does: makes node.data_dir, and db/ in it for node.user. */
+int sys_settings_db_dir(const struct settings *s, struct err *e);
 /* What settings of the files may be meant otherwise than they are read: calls fn with a sentence
  * for each. */
 void sys_settings_doubts(const char *path, void (*fn)(const char *sentence));

@@ -16,7 +16,7 @@ need_root demo-cluster
 
 dir=$(mktemp -d /tmp/agent-cluster-XXXXXX)
 chmod 711 "$dir"
-declare -A pid port gossip
+declare -A pid port
 cgroups=
 
 stop_node() {
@@ -47,37 +47,26 @@ clean() {
 trap clean EXIT
 trap 'exit 130' INT TERM
 
-# start_node NAME [LABELS]: its own data, ports, certificate
-start_node() {
+# set_up NAME LABELS COMMAND...: init or join. The settings keep five nodes on one machine apart.
+set_up() {
+    local name=$1 labels=$2
+    shift 2
+    port[$name]=$(free_port)
+    "$agent" "$@" --config "$dir/etc/$name/agent/agent.conf" --node.name="$name" \
+        --node.data_dir="$dir/$name" --node.user=nobody --node.slots=2 --node.labels="$labels" \
+        --http.listen="127.0.0.1:${port[$name]}" --gossip.listen="127.0.0.1:$(free_port)" \
+        --sandbox.grace=2s
+}
+
+join_node() { # NAME [LABELS]
+    set_up "$1" "${2-}" join "127.0.0.1:${port[paris]}" --token "$join_token" >"$dir/joined"
+    head -n 1 "$dir/joined"
+    start_node "$1"
+}
+
+start_node() { # NAME
     local name=$1
-    if [ -z "${port[$name]-}" ]; then
-        port[$name]=$(free_port)
-        gossip[$name]=$(free_port)
-        "$agent" ca issue "$name" 127.0.0.1 --dir "$dir/ca" --out "$dir" >/dev/null
-        cat >"$dir/$name.conf" <<CONF
-[node]
-name = $name
-data_dir = $dir/$name
-user = nobody
-slots = 2
-labels = ${2-}
-[http]
-listen = 127.0.0.1:${port[$name]}
-tls_cert = $dir/$name.pem
-tls_key = $dir/$name.key
-tls_client_ca = $dir/ca/ca.pem
-tls_crl = $dir/ca/crl.pem
-[gossip]
-listen = 127.0.0.1:${gossip[$name]}
-join = 127.0.0.1:${gossip[paris]}
-key_file = $dir/gossip.key
-[auth]
-tokens_file = $dir/tokens
-[sandbox]
-grace = 2s
-CONF
-    fi
-    "$agent" serve --config "$dir/$name.conf" >>"$dir/$name.log" 2>&1 </dev/null &
+    "$agent" serve --config "$dir/etc/$name/agent/agent.conf" >>"$dir/$name.log" 2>&1 </dev/null &
     pid[$name]=$!
     for _ in $(seq 200); do
         if at "$name" nodes "$name" >/dev/null 2>"$dir/why"; then
@@ -123,24 +112,20 @@ attempt_is() { [ "$(run_field "$1" attempt)" = "$2" ] && runs_at "$1"; }
 
 # ---------------------------------------------------------------- the story
 
-step "1. A closed cluster takes three commands: an authority, certificates, a key for gossip"
-show "agent ca init; agent ca issue NODE ...; agent keygen > gossip.key; agent token new ..."
-"$agent" ca init --dir "$dir/ca" >/dev/null
-(umask 077 && "$agent" keygen >"$dir/gossip.key")
-"$agent" token new --name demo --scope admin >"$dir/token.txt"
-AGENT_TOKEN=$(grep -o 'agt_[a-z0-9]*' "$dir/token.txt")
-grep 'sha256:' "$dir/token.txt" | sed 's/^ *//' >"$dir/tokens"
-# The part without privileges reads them.
-chown nobody "$dir/tokens" "$dir/gossip.key"
-chmod 400 "$dir/tokens"
-export AGENT_TOKEN AGENT_CA=$dir/ca/ca.pem
-
-step "2. Four nodes"
-show "agent serve --config paris.conf ..."
+step "1. The first node makes the cluster's authority, keys and tokens"
+show "agent init"
+export XDG_CONFIG_HOME=$dir/config # where init saves root's login
+set_up paris "" init -o json >"$dir/made"
+join_token=$(field join_token <"$dir/made")
+AGENT_TOKEN=$(field admin_token <"$dir/made")
+export AGENT_TOKEN AGENT_CA=$dir/config/agent/contexts/cluster/ca.pem
 start_node paris
-start_node tokio
-start_node quito
-start_node cairo gpu=yes
+
+step "2. Three more join with an address and a token"
+show "agent join 127.0.0.1:${port[paris]} --token agt_..."
+join_node tokio
+join_node quito
+join_node cairo gpu=yes
 within 20 all_see 4
 at quito status
 anonymous=$(AGENT_TOKEN='' at paris nodes 2>&1 || true)
@@ -171,7 +156,7 @@ at paris inspect "$run"
 [ "$(at tokio output "$run")" = "from cairo: again" ] || die "tokio does not have the output"
 
 step "4. A fifth node joins late"
-start_node lagos
+join_node lagos
 within 20 all_see 5
 echo "every node sees five after $took ms"
 cat >"$dir/spread.json" <<'JSON'
@@ -231,7 +216,9 @@ echo "$victim is back: every node sees five after $took ms"
 at paris output -f "$id"
 at paris runs -n 1
 
-step "6. One drains, one leaves"
+step "6. The keys are replaced; one node drains and leaves"
+show "agent key rotate"
+at paris key rotate
 show "agent drain lagos; agent leave lagos     # at paris"
 at paris drain lagos
 at paris leave lagos

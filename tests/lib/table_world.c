@@ -571,6 +571,17 @@ int world_put(struct world *w, size_t node, unsigned type, const char *key, cons
     return world_put_bytes(w, node, type, str_of(key), str_of(value));
 }
 
+int world_put_again(struct world *w, size_t node, unsigned type, const char *key, const char *value)
+{
+    struct world_node *n = &w->nodes[node];
+    struct table_effects fx;
+    int rc = table_put_again(n->table, w->now_ms, wall(w, n), type, str_of(key), str_of(value), &fx,
+                             NULL);
+
+    carry_out(w, node, &fx);
+    return rc;
+}
+
 int world_delete(struct world *w, size_t node, unsigned type, const char *key)
 {
     struct world_node *n = &w->nodes[node];

@@ -76,6 +76,8 @@ uint64_t world_run_until(struct world *w, uint64_t ms, bool (*done)(struct world
                          void *arg);
 int world_put(struct world *w, size_t node, unsigned type, const char *key, const char *value);
 int world_put_bytes(struct world *w, size_t node, unsigned type, struct str key, struct str value);
+int world_put_again(struct world *w, size_t node, unsigned type, const char *key,
+                    const char *value);
 int world_delete(struct world *w, size_t node, unsigned type, const char *key);
 /* A kill -9. */
 void world_crash(struct world *w, size_t node, bool lose_disk);

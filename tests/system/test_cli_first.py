@@ -159,9 +159,9 @@ def test_settings_may_stand_before_a_backups_name(make_node, tmp_path):
     assert new.start().http("GET", "/v1/jobs/kept").status == 200
 
 
-def test_the_second_node_of_the_readme(make_node):
-    """With the README's addresses, in a network of its own. Only directory and user are ours."""
-    (line,) = blocks("README.md", "A second node", "Between machines")
+def test_the_second_node_of_the_manual(make_node):
+    """With the manual's addresses, in a network of its own. Only directory and user are ours."""
+    (line,) = blocks("packaging/CLUSTER.md", "## A second node", "## Finding members")
     words = shlex.split(line.replace("\\\n", ""))
     assert words[:3] == ["sudo", "agent", "serve"]
     with contextlib.closing(Namespace()) as network:

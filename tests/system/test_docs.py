@@ -45,7 +45,7 @@ def paste(tmp_path):
 def test_the_readme_can_be_pasted(node, paste, tmp_path):
     if not os.path.exists("/bin/busybox"):
         pytest.skip("there is no /bin/busybox (busybox-static)")
-    lines = "\n".join(blocks("README.md", "## The first jobs", "A second node"))
+    lines = "\n".join(blocks("README.md", "## The first jobs", "A second machine"))
     assert "agent push" in lines and "agent trigger ls" in lines
     shutil.copy(os.path.join(ROOT, "README.md"), tmp_path)
     p = paste(lines, AGENT_ADDR=node.addr)
@@ -156,7 +156,7 @@ def test_the_workers_of_jobs_md_run(node, paste):
 
 
 def test_cluster_md_closes_a_cluster(paste, tmp_path):
-    commands, conf = blocks("packaging/CLUSTER.md")[:2]
+    commands, conf = blocks("packaging/CLUSTER.md", "### Certificates and keys in files")[:2]
     made = paste(commands)
     assert made.returncode == 0 and made.stderr == b"" and b"\nagt_" in made.stdout, made
     for name in "ca.pem", "crl.pem":
@@ -176,7 +176,7 @@ def test_a_browser_reaches_a_closed_cluster(make_node, paste, tmp_path):
     """By the tunnel of CLUSTER.md, and directly once it trusts the authority."""
     if not shutil.which("socat"):
         pytest.skip("there is no socat")
-    commands = blocks("packaging/CLUSTER.md")[0]
+    commands = blocks("packaging/CLUSTER.md", "### Certificates and keys in files")[0]
     (tunnel,) = blocks("packaging/CLUSTER.md", "## The dashboard", "## Tokens")
     token = re.search(r"^agt_\w+$", paste(commands).stdout.decode(), re.M)[0]
     ca, tokens = tmp_path / "ca/ca.pem", tmp_path / "tokens"

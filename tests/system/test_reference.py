@@ -122,7 +122,8 @@ def test_the_ports_are_the_default_ones():
 
 
 @pytest.mark.parametrize("page", ["README.md", "packaging/JOBS.md", "packaging/CLUSTER.md",
-                                  "packaging/LAMBDA.md", "packaging/NEWS.md"])
+                                  "packaging/LAMBDA.md", "packaging/NEWS.md", "packaging/FLEETS.md",
+                                  "packaging/THREATS.md"])
 def test_links_to_headings_lead_somewhere(page):
     for file, anchor in re.findall(r"\]\(([\w./]*)#([^)]+)\)", (TOP / page).read_text()):
         target = (TOP / page).parent / file if file else TOP / page

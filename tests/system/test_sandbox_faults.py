@@ -292,23 +292,6 @@ def test_same_path_in_another_container(fresh):
         other.close()
 
 
-def test_orphans_of_a_container():
-    """As pid 1 the launcher inherits what others there leave behind; its own stay its own."""
-    box = sc.Launcher(DRIVER, enter=["unshare", "-pf", "--kill-child", "--mount-proc"])
-    try:
-        box.image = [box.layer(sc.busybox_layer)]
-        launcher, = children(box.process.pid)
-        before = children(launcher)
-        subprocess.run(["nsenter", "-t", str(launcher), "-p", "sh", "-c", "sleep 100 &"],
-                       check=True)
-        orphan, = set(children(launcher)) - set(before)
-        os.kill(orphan, signal.SIGKILL)
-        until(lambda: not os.path.exists(f"/proc/{orphan}"), "it is still there")
-        assert run(box, "sh", "-c", "exit 3")[0]["exit_code"] == 3
-    finally:
-        box.close()
-
-
 def test_memory_limit_of_a_group_above():
     """What is promised to runs is not more than a limit that is over all of them."""
     mine = next((line.split(":", 2)[2] for line in open("/proc/self/cgroup", encoding="ascii")

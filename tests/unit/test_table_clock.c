@@ -48,6 +48,30 @@ TEST(one_clock_is_wrong)
     }
 }
 
+/* Secrets are sealed anew this way, perhaps while a user changes them at another node. */
+TEST(a_row_that_is_put_again_yields_to_an_earlier_write)
+{
+    struct world *w = world_three((struct world_config){ .persist = true });
+
+    assert_int_equal(world_put(w, 1, TABLE_JOB, "changed", "old"), 0);
+    assert_int_equal(world_put(w, 1, TABLE_JOB, "kept", "old"), 0);
+    world_run(w, MINUTE);
+    assert_true(world_has(w, 0, TABLE_JOB, "", "changed", "old"));
+    world_group(w, 1, 1);
+    world_run(w, 1000);
+    assert_int_equal(world_put(w, 1, TABLE_JOB, "changed", "new"), 0);
+    world_run(w, 1000);
+    assert_int_equal(world_put_again(w, 0, TABLE_JOB, "changed", "OLD"), 0);
+    assert_int_equal(world_put_again(w, 0, TABLE_JOB, "kept", "OLD"), 0);
+    world_heal(w);
+    world_run(w, MINUTE);
+    for (size_t i = 0; i < 3; i++) {
+        assert_true(world_has(w, i, TABLE_JOB, "", "changed", "new"));
+        assert_true(world_has(w, i, TABLE_JOB, "", "kept", "OLD"));
+    }
+    world_free(w);
+}
+
 /* Of two clocks nobody knows which is right. */
 TEST(clock_ahead)
 {

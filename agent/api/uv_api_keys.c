@@ -1,0 +1,176 @@
+/* A managed cluster's keys: joining with a token, a member's fetch, and rotation. */
+#include <errno.h>
+
+#include "agent/api/api_internal.h"
+#include "agent/cluster/uv_keyring.h"
+#include "agent/cluster/uv_roster.h"
+#include "common/map.h"
+
+enum { JOIN_BURST = 20, JOIN_EVERY_MS = 1000, BODY_MAX = 1024 };
+
+static bool is_managed(struct api_call *c)
+{
+    if (cluster_keyring(c->api->node) == NULL) {
+        api_fail(
+            c, 409, "not_managed",
+            "this node does not manage its cluster's keys: it was not set up with 'agent init' or 'agent join'");
+        return false;
+    }
+    return true;
+}
+
+/* False: answered. *ret is NULL for an empty body. */
+static bool body_parse(struct api_call *c, int status, struct str body, struct json_doc **ret)
+{
+    struct err e = { .code = 0 };
+
+    if (!api_body_ok(c, status, BODY_MAX)) {
+        return false;
+    }
+    if (json_parse(body.n != 0 ? body.p : "{}", body.n != 0 ? body.n : 2, NULL, ret, &e) != 0 ||
+        json_root(*ret)->type != JSON_OBJECT) {
+        api_fail(c, 400, "bad_json", "%s",
+                 e.code != 0 ? err_text(&e) : "the body is not an object");
+        return false;
+    }
+    return true;
+}
+
+void api_keyring_send(struct api_call *c)
+{
+    struct buf text = BUF_INIT(KEYRING_TEXT_MAX);
+
+    if (is_managed(c)) {
+        (void)cluster_keyring_hand_out(c->api->node, &text);
+        api_send_json(c, 200, &text);
+    }
+}
+
+/* ---- joining ---- */
+
+/* Addresses share places by their hash. Each place allows a burst, and then one attempt a second.
+ */
+static bool is_within_rate(struct api_call *c)
+{
+    const struct str peer = str_of(http_req_peer(c->req));
+    const ptrdiff_t colon = str_rfind(peer, ':');
+    const uint64_t now = loop_now_ms(c->api->loop);
+    uint64_t *busy_ms =
+        &c->api->join_busy_ms[map_hash(0, 0, peer.p, colon > 0 ? (size_t)colon : peer.n) %
+                              ARRAY_LEN(c->api->join_busy_ms)];
+
+    if (*busy_ms > now + (uint64_t)(JOIN_BURST - 1) * JOIN_EVERY_MS) {
+        return false;
+    }
+    *busy_ms = (*busy_ms > now ? *busy_ms : now) + JOIN_EVERY_MS;
+    return true;
+}
+
+bool api_join_may(struct api_call *c)
+{
+    const struct node *n = c->api->node;
+
+    if (cluster_keyring(n) == NULL) {
+        return true;
+    }
+    if (!is_within_rate(c)) {
+        http_res_header(c->req, "Retry-After", "1");
+        api_fail(
+            c, 429, "too_many_joins",
+            "this address has tried to join more than %d times in a row: one attempt a second is answered",
+            JOIN_BURST);
+        return false;
+    }
+    /* This node may not have the token yet, and a refusal would end the other node's attempts. */
+    if (roster_doubt(n) != ROSTER_NO_DOUBT || roster_is_catching_up(n) ||
+        (cluster_keyring(n)->peers_len != 0 && token_table_len(c->api->tokens) == 0)) {
+        http_res_header(c->req, "Retry-After", "1");
+        api_fail(c, 503, "starting", "this node is not in step with its cluster yet");
+        return false;
+    }
+    return true;
+}
+
+static void join_body(void *arg, struct http_req *req, int status, struct str body)
+{
+    struct api_call *c = arg;
+    AUTO_JSON struct json_doc *doc = NULL;
+
+    if (!body_parse(c, status, body, &doc)) {
+        return;
+    }
+    const struct str name = json_slice(json_root(doc), "name");
+    const struct member *m = member_find(c->api->node, name);
+    if (name.n == 0 || name.n >= RUN_NODE_CAP) {
+        api_fail(c, 422, "invalid_document", "name: must be the name of the node that joins");
+    } else if (!json_flag(json_root(doc), "again") &&
+               (base_is_self(c->api->node, name) || (m != NULL && m->alive))) {
+        api_fail(
+            c, 409, "name_taken",
+            "the cluster has a live node '%.*s' already: give this machine another host name, or set node.name",
+            STR_ARG(name));
+    } else {
+        log_info("audit: '%s' from %s: node '%.*s' gets the cluster's keys", http_req_user(req),
+                 http_req_peer(req), STR_ARG(name));
+        api_keyring_send(c);
+    }
+}
+
+void api_join(struct api_call *c)
+{
+    if (is_managed(c)) {
+        http_req_read_all(c->req, BODY_MAX, join_body, c);
+    }
+}
+
+/* ---- rotation ---- */
+
+static void status_send(struct api_call *c, int status)
+{
+    struct buf text = BUF_INIT(API_JSON_MAX);
+    struct json_w w;
+
+    json_w_begin(&w, &text);
+    cluster_keyring_status_write(c->api->node, &w);
+    json_w_end(&w);
+    api_send_json(c, status, &text);
+}
+
+void api_keys(struct api_call *c)
+{
+    if (is_managed(c)) {
+        status_send(c, 200);
+    }
+}
+
+static void rotate_body(void *arg, struct http_req *req, int status, struct str body)
+{
+    struct api_call *c = arg;
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct err e = { .code = 0 };
+    bool with_authority = false;
+
+    if (!body_parse(c, status, body, &doc)) {
+        return;
+    }
+    const struct json *given = json_get(json_root(doc), "authority");
+    if (json_root(doc)->count != (given != NULL ? 1 : 0) ||
+        (given != NULL && !json_bool(given, &with_authority))) {
+        api_fail(c, 422, "invalid_document", "the only member is \"authority\": true or false");
+        return;
+    }
+    const int rc = cluster_keyring_rotate(c->api->node, with_authority, &e);
+    if (rc != 0) {
+        api_fail(c, rc == -EBUSY ? 409 : 500, rc == -EBUSY ? "conflict" : "internal", "%s",
+                 err_text(&e));
+    } else {
+        status_send(c, 202);
+    }
+}
+
+void api_keys_rotate(struct api_call *c)
+{
+    if (is_managed(c)) {
+        http_req_read_all(c->req, BODY_MAX, rotate_body, c);
+    }
+}

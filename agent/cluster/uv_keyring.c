@@ -1,0 +1,460 @@
+/*
+ * The keyring of a managed cluster (common/keyring.h) at one member. Each member has its ring's
+ * stamp in a row of the shared table. A member that sees a greater stamp fetches that ring.
+ *
+ * A node that has missed a rotation cannot read gossip any more, but its certificate still holds.
+ * So the file remembers where members were, and those that do not answer in gossip are asked for
+ * their rings from time to time.
+ */
+#include <errno.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "agent/cluster/uv_cluster_internal.h"
+#include "agent/cluster/uv_keyring.h"
+#include "agent/cluster/uv_roster.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+#include "common/sys/sys_keyring.h"
+#include "common/token.h"
+
+#define ROW_KEY "keyring"
+enum {
+    ANSWER_MS = 3000,
+    STEP_MS = 2000, /* a step lasts at least so long: what was sent with the keys before has come */
+    SEEK_ALONE_MS = 1000,
+    SEEK_MS = 10000,
+    PEERS_MS = 2000,
+    FETCHES_MAX = 4,
+};
+
+struct cluster_keyring {
+    struct node *node;
+    struct keyring_file file; /* as on disk */
+    char stamp[KEYRING_STAMP_CAP];
+    uint64_t changed_ms, seek_ms, peers_ms;
+    size_t turn; /* of the places that are asked */
+    unsigned fetches;
+    void (*on_change)(void *arg);
+    void *change_arg;
+};
+
+static void file_wipe(struct keyring_file *f)
+{
+    mem_wipe(f, sizeof *f);
+}
+#define AUTO_FILE __attribute__((cleanup(file_wipe)))
+
+static bool is_live(const struct member *m)
+{
+    return m->alive && !m->hidden;
+}
+
+/* The members are told of a ring only when it is durable. */
+static int store(struct cluster_keyring *k, const struct keyring_file *next, struct err *e)
+{
+    struct node *n = k->node;
+    char stamp[KEYRING_STAMP_CAP];
+    const int rc = sys_keyring_write(n->settings.node.data_dir, next, e);
+
+    if (rc != 0) {
+        return rc;
+    }
+    k->file = *next;
+    if (strcmp(keyring_stamp(&next->ring, stamp), k->stamp) != 0) {
+        memcpy(k->stamp, stamp, sizeof stamp);
+        k->changed_ms = loop_now_ms(n->loop);
+        cluster_secrets_set_keys(n, &next->ring.secrets, &next->ring.tasks);
+        if (k->on_change != NULL) {
+            k->on_change(k->change_arg);
+        }
+        cluster_write(n, TABLE_RUNS, STR(ROW_KEY), str_of(k->stamp));
+        log_info("audit: the cluster's keys are at version %llu (%s)",
+                 (unsigned long long)next->ring.version, keyring_step_name(next->ring.step));
+    }
+    return 0;
+}
+
+static void store_or_warn(struct cluster_keyring *k, const struct keyring_file *next)
+{
+    struct err e = { .code = 0 };
+
+    if (store(k, next, &e) != 0 && base_may_warn(k->node)) {
+        log_warn("the cluster's keys stay as they were on this node: %s", err_text(&e));
+    }
+}
+
+/* Compares a member's stamp with this node's; below 0 also when the member has told none. */
+static int compare_stamp(const struct cluster_keyring *k, const struct member *m)
+{
+    struct table_row_view row;
+
+    return table_get(table_core(k->node->table), TABLE_RUNS, str_of(m->name), STR(ROW_KEY), &row) &&
+                   row.value.n == KEYRING_STAMP_CAP - 1
+               ? memcmp(row.value.p, k->stamp, row.value.n)
+               : -1;
+}
+
+/* ---- where the members are ---- */
+
+static void peer_add(struct keyring_file *f, const struct keyring_peer *p)
+{
+    for (size_t i = 0; i < f->peers_len; i++) {
+        if (strcmp(f->peers[i].http, p->http) == 0) {
+            return;
+        }
+    }
+    if (f->peers_len < KEYRING_PEERS_MAX) {
+        f->peers[f->peers_len++] = *p;
+    }
+}
+
+static void peer_add_named(const struct node *n, struct keyring_file *f, const char *name,
+                           const char *http)
+{
+    struct keyring_peer p = { .http = "" };
+    struct gossip_view v;
+    char text[GOSSIP_ADDR_TEXT_CAP];
+
+    if (n->cluster->gossip != NULL && gossip_find(n->cluster->gossip, str_of(name), &v)) {
+        (void)snprintf(p.gossip, sizeof p.gossip, "%s", gossip_addr_format(&v.addr, text));
+        (void)snprintf(p.http, sizeof p.http, "%s", http);
+        peer_add(f, &p);
+    }
+}
+
+/* Members that do not answer get half of the places at most: they may be behind a split. */
+static void peers_add_members(const struct node *n, struct keyring_file *f)
+{
+    for (int wants_live = 0; wants_live < 2; wants_live++) {
+        LIST_EACH (pos, member_list(n)) {
+            const struct member *m = LIST_ITEM(pos, struct member, link);
+            const bool is_missing =
+                !m->alive && m->state != GOSSIP_LEFT && roster_name(n, m->id) != NULL;
+            if (wants_live != 0 ? is_live(m) : is_missing && f->peers_len < KEYRING_PEERS_MAX / 2) {
+                AUTO_BUF struct buf http = BUF_INIT(KEYRING_ADDRESS_CAP);
+                outbound_address_write(&http, m->host, m->port);
+                peer_add_named(n, f, m->name, buf_cstr(&http));
+            }
+        }
+    }
+}
+
+static bool is_alone(const struct node *n)
+{
+    LIST_EACH (pos, member_list(n)) {
+        if (is_live(LIST_ITEM(pos, struct member, link))) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static void peers_remember(struct cluster_keyring *k)
+{
+    AUTO_FILE struct keyring_file next = k->file;
+
+    memset(next.peers, 0, sizeof next.peers);
+    next.peers_len = 0;
+    peers_add_members(k->node, &next);
+    if (next.peers_len != k->file.peers_len ||
+        memcmp(next.peers, k->file.peers, sizeof next.peers) != 0) {
+        store_or_warn(k, &next);
+    }
+}
+
+/* ---- fetching a member's ring ---- */
+
+struct fetch {
+    struct cluster_keyring *keyring;
+    size_t len;
+    char text[KEYRING_TEXT_MAX];
+};
+
+static void fetch_wipe(void *p)
+{
+    mem_wipe(p, sizeof(struct fetch));
+}
+
+static void on_data(void *arg, struct http_call *call, struct str data)
+{
+    struct fetch *f = arg;
+
+    memcpy(f->text + f->len, data.p, data.n); /* the call ends at body_max */
+    f->len += data.n;
+}
+
+static void on_done(void *arg, struct http_call *call, int rc, int status, const char *why)
+{
+    struct fetch *f = arg;
+    struct cluster_keyring *k = f->keyring;
+    AUTO_FILE struct keyring_file next = k->file;
+    AUTO_FILE struct keyring_file theirs = { .peers_len = 0 };
+
+    k->fetches--;
+    if (rc == 0 && status == 200 &&
+        keyring_file_parse((struct str){ f->text, f->len }, &theirs, NULL) == 0 &&
+        keyring_merge(&next.ring, &theirs.ring)) {
+        store_or_warn(k, &next);
+    } else if (rc == -EACCES && is_alone(k->node) && base_may_warn(k->node)) {
+        log_warn(
+            "%s; if the cluster's authority was rotated meanwhile, run 'agent join' here with a new token",
+            why);
+    }
+    (void)scope_end(scope_of(f));
+}
+
+static void fetch(struct cluster_keyring *k, const char *host, uint16_t port)
+{
+    struct node *n = k->node;
+    struct fetch *f = base_open(&n->scope, sizeof *f, fetch_wipe);
+    const struct http_target to = { host, port, n->tls, KEYRING_TLS_NAME };
+    const struct http_call_events events = {
+        .on_data = on_data, .on_done = on_done, .arg = f, .scope = scope_of(f)
+    };
+    struct http_call *call =
+        http_call_new(n->cluster->http, &to, "GET", "/v1/peer/keyring", sizeof f->text, &events);
+
+    if (call == NULL) {
+        base_out_of_memory("a request for the cluster's keys");
+    }
+    f->keyring = k;
+    k->fetches++;
+    http_call_deadline(call, ANSWER_MS);
+    http_call_send(call);
+}
+
+static bool is_live_at(const struct node *n, const char *host, uint16_t port)
+{
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (is_live(m) && m->port == port && strcmp(m->host, host) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* The remembered members, and then the places of cluster.join. Empty: there are fewer. */
+static struct str place_at(const struct cluster_keyring *k, size_t at)
+{
+    struct str rest = str_of(k->node->settings.cluster.join);
+    struct str place = STR("");
+
+    if (at < k->file.peers_len) {
+        return str_of(k->file.peers[at].http);
+    }
+    for (size_t i = k->file.peers_len; i <= at && is_alone(k->node); i++) {
+        if (!str_split(&rest, ',', &place)) {
+            return STR("");
+        }
+    }
+    return place;
+}
+
+/* Asks the next places at which gossip sees no live member. */
+static void seek(struct cluster_keyring *k)
+{
+    char host[SETTINGS_TEXT_MAX];
+    uint16_t port = 0;
+    struct str place;
+
+    while (k->fetches < FETCHES_MAX && (place = place_at(k, k->turn++)).n != 0) {
+        if (outbound_host_parse(place, SETTINGS_HTTP_PORT, host, sizeof host, &port) == 0 &&
+            !is_live_at(k->node, host, port)) {
+            fetch(k, host, port);
+        }
+    }
+    k->turn = place_at(k, k->turn).n != 0 ? k->turn : 0;
+}
+
+/* ---- rotation ---- */
+
+/* Counts the nodes that keep the rotation from its next step, and writes their names if w is given.
+ * A missing node could not follow a new authority, so that rotation waits for missing nodes too. */
+static size_t awaited(const struct cluster_keyring *k, struct json_w *w)
+{
+    const struct node *n = k->node;
+    struct roster_absent absent;
+    size_t len = 0;
+
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (m->alive && !m->foreign && m->port != 0 && compare_stamp(k, m) != 0 && ++len != 0 &&
+            w != NULL) {
+            json_w_cstr(w, m->name);
+        }
+    }
+    for (size_t pos = 0;
+         k->file.ring.authorities_len == 2 && roster_next_absent(n, &pos, &absent);) {
+        if (absent.counts && ++len != 0 && w != NULL) {
+            json_w_cstr(w, absent.name);
+        }
+    }
+    return len;
+}
+
+int cluster_keyring_rotate(struct node *n, bool with_authority, struct err *e)
+{
+    struct cluster_keyring *k = n->cluster->keyring;
+    AUTO_FILE struct keyring_file next = k->file;
+    AUTO_FILE struct keyring_file fresh = { .peers_len = 0 };
+
+    if (next.ring.step != KEYRING_STEADY) {
+        return err_say(e, -EBUSY, "a rotation is under way: see 'agent key show'");
+    }
+    const int rc = sys_keyring_new(&fresh.ring, e);
+    if (rc != 0) {
+        return rc;
+    }
+    keyring_rotate(&next.ring, fresh.ring.gossip.v[0], fresh.ring.secrets.v[0],
+                   with_authority ? &fresh.ring.authorities[0] : NULL);
+    return store(k, &next, e);
+}
+
+void cluster_keyring_status_write(const struct node *n, struct json_w *w)
+{
+    const struct cluster_keyring *k = n->cluster->keyring;
+    const struct keyring *r = &k->file.ring;
+    AUTO_BUF struct buf trusted = BUF_INIT(2 * (size_t)KEYRING_PEM_CAP);
+
+    sys_keyring_trusted(r, &trusted);
+    json_kv_u64(w, "version", r->version);
+    json_kv_cstr(w, "step", keyring_step_name(r->step));
+    json_kv_cstr(w, "pin", r->authorities[0].pin);
+    json_kv_str(w, "authorities", buf_str(&trusted));
+    json_kv_u64(w, "secrets_to_seal", cluster_secrets_count_old(n));
+    json_kv_arr(w, "waits_for");
+    (void)awaited(k, w);
+    json_w_end(w);
+}
+
+/* ---- for others ---- */
+
+const struct keyring_file *cluster_keyring(const struct node *n)
+{
+    return n->cluster->keyring != NULL ? &n->cluster->keyring->file : NULL;
+}
+
+void cluster_keyring_watch(struct node *n, void (*on_change)(void *arg), void *arg)
+{
+    n->cluster->keyring->on_change = on_change;
+    n->cluster->keyring->change_arg = arg;
+}
+
+int cluster_keyring_hand_out(const struct node *n, struct buf *out)
+{
+    AUTO_FILE struct keyring_file f = { .ring = n->cluster->keyring->file.ring };
+    char address[SETTINGS_TEXT_MAX];
+
+    peer_add_named(n, &f, n->settings.node.name, cluster_own_address(n, address));
+    peers_add_members(n, &f);
+    return keyring_file_write(out, &f);
+}
+
+/* ---- the part ---- */
+
+static void on_tokens_stored(void *arg, int status)
+{
+    struct cluster_keyring *k = arg;
+    AUTO_FILE struct keyring_file next = k->file;
+
+    next.tokens[0] = '\0';
+    if (status == 0) {
+        store_or_warn(k, &next);
+    }
+}
+
+/* A token that was revoked before the file could be rewritten stays revoked. */
+static int tokens_store(struct cluster_keyring *k, struct err *e)
+{
+    struct table_shell *table = k->node->table;
+    struct token t;
+    int rc = 0;
+
+    for (struct str rest = str_of(k->file.tokens), line;
+         rc == 0 && str_split(&rest, '\n', &line);) {
+        if (token_line_parse(line, &t, NULL) == 0 &&
+            table_clock_of(table_core(table), TABLE_TOKEN, str_of(t.name)) == 0) {
+            rc = table_write(table, TABLE_TOKEN, str_of(t.name), line, NULL, NULL, e);
+        }
+    }
+    return rc == 0 && k->file.tokens[0] != '\0' ? table_confirm(table, on_tokens_stored, k) : rc;
+}
+
+/* Also in a cluster with key files. The live member with the least id seals secrets anew. */
+static void reseal_in_turn(struct node *n)
+{
+    const struct cluster_keyring *k = n->cluster->keyring;
+
+    if (!n->cluster->has_old_secret || roster_may_be_behind(n) ||
+        (k != NULL && (k->file.ring.step != KEYRING_STEADY || awaited(k, NULL) != 0))) {
+        return;
+    }
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (is_live(m) && m->id < n->id32) {
+            return;
+        }
+    }
+    cluster_secrets_reseal(n);
+}
+
+static void look(struct node *n)
+{
+    struct cluster_keyring *k = n->cluster->keyring;
+    const uint64_t now = loop_now_ms(n->loop);
+
+    reseal_in_turn(n);
+    if (k == NULL) {
+        return;
+    }
+    cluster_write(n, TABLE_RUNS, STR(ROW_KEY), str_of(k->stamp));
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (k->fetches == 0 && is_live(m) && compare_stamp(k, m) > 0) {
+            fetch(k, m->host, m->port);
+        }
+    }
+    if (now >= k->seek_ms) {
+        k->seek_ms = now + (is_alone(n) ? SEEK_ALONE_MS : SEEK_MS);
+        seek(k);
+    }
+    if (now >= k->peers_ms && !is_alone(n)) {
+        k->peers_ms = now + PEERS_MS;
+        peers_remember(k);
+    }
+    if (k->file.ring.step != KEYRING_STEADY && now >= k->changed_ms + STEP_MS &&
+        !roster_may_be_behind(n) && awaited(k, NULL) == 0) {
+        AUTO_FILE struct keyring_file next = k->file;
+        keyring_advance(&next.ring);
+        store_or_warn(k, &next);
+    }
+}
+
+static int start(struct node *n, struct err *e)
+{
+    if (!n->settings.cluster.managed) {
+        return 0;
+    }
+    struct cluster_keyring *k = n->cluster->keyring = base_new(sizeof *k, "the cluster's keys");
+    const int rc = sys_keyring_read(n->settings.node.data_dir, &k->file, e);
+    if (rc != 0) {
+        return rc;
+    }
+    k->node = n;
+    k->changed_ms = loop_now_ms(n->loop);
+    (void)keyring_stamp(&k->file.ring, k->stamp);
+    cluster_secrets_set_keys(n, &k->file.ring.secrets, &k->file.ring.tasks);
+    return tokens_store(k, e);
+}
+
+static void release(struct node *n)
+{
+    if (n->cluster->keyring != NULL) {
+        mem_wipe(n->cluster->keyring, sizeof *n->cluster->keyring);
+        n->cluster->keyring = mem_free(n->cluster->keyring);
+    }
+}
+
+const struct node_part cluster_keyring_part = { .start = start, .look = look, .release = release };

@@ -1,0 +1,51 @@
+/*
+ * As process 1 of a container, `agent serve` leaves the launcher to a child. The launcher moves
+ * into an empty root, and `podman exec` and `kubectl exec` enter the root of process 1.
+ */
+#include <errno.h>
+#include <signal.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "agent/daemon.h"
+#include "common/insist.h"
+
+/* Passes signals on and reaps orphans. Returns the child's exit code. */
+static int supervise(pid_t child, const sigset_t *signals)
+{
+    for (;;) {
+        const int number = sigwaitinfo(signals, NULL);
+        int status = 0;
+        if (number > 0 && number != SIGCHLD) {
+            (void)kill(child, number);
+        }
+        for (pid_t ended; (ended = waitpid(-1, &status, WNOHANG)) > 0;) {
+            if (ended == child) {
+                return WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status);
+            }
+        }
+    }
+}
+
+int daemon_leave_pid1(struct err *e)
+{
+    static const int wanted[] = { SIGTERM, SIGINT, SIGQUIT, SIGHUP, SIGCHLD };
+    sigset_t signals;
+    sigset_t before;
+
+    if (getpid() != 1) {
+        return 0;
+    }
+    (void)sigemptyset(&signals);
+    for (size_t i = 0; i < ARRAY_LEN(wanted); i++) {
+        (void)sigaddset(&signals, wanted[i]);
+    }
+    (void)sigprocmask(SIG_BLOCK, &signals, &before);
+    const pid_t child = fork();
+    if (child > 0) {
+        _exit(supervise(child, &signals));
+    }
+    const int rc = child < 0 ? err_set(e, -errno, "start the launcher") : 0;
+    (void)sigprocmask(SIG_SETMASK, &before, NULL);
+    return rc;
+}

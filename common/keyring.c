@@ -1,0 +1,287 @@
+#include "common/keyring.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "common/digest.h"
+#include "common/insist.h"
+#include "common/map.h"
+#include "common/token.h"
+
+enum { FORMAT = 1 };
+
+static const char *const steps[KEYRING_STEPS] = { "steady", "staged", "active" };
+
+const char *keyring_step_name(enum keyring_step step)
+{
+    return steps[step];
+}
+
+/* ---- rotation ---- */
+
+/* The oldest key makes room. */
+static void insert(struct seal_keys *keys, size_t at, const uint8_t key[SEAL_KEY_BYTES])
+{
+    at = at < keys->len ? at : keys->len;
+    keys->len += keys->len < SEAL_KEYS_MAX ? 1 : 0;
+    memmove(keys->v + at + 1, keys->v + at, (keys->len - at - 1) * sizeof keys->v[0]);
+    memcpy(keys->v[at], key, SEAL_KEY_BYTES);
+}
+
+static void swap_first_two(void *array, size_t size)
+{
+    uint8_t *bytes = array;
+
+    for (size_t i = 0; i < size; i++) {
+        const uint8_t first = bytes[i];
+        bytes[i] = bytes[size + i];
+        bytes[size + i] = first;
+    }
+}
+
+void keyring_rotate(struct keyring *r, const uint8_t gossip[SEAL_KEY_BYTES],
+                    const uint8_t secrets[SEAL_KEY_BYTES],
+                    const struct keyring_authority *authority)
+{
+    REQUIRE(r->step == KEYRING_STEADY);
+    insert(&r->gossip, 1, gossip);
+    insert(&r->secrets, 1, secrets);
+    if (authority != NULL) {
+        r->authorities[1] = *authority;
+        r->authorities_len = 2;
+    }
+    r->step = KEYRING_STAGED;
+    r->version++;
+}
+
+void keyring_advance(struct keyring *r)
+{
+    REQUIRE(r->step != KEYRING_STEADY);
+    r->version++;
+    if (r->step == KEYRING_STAGED) {
+        swap_first_two(r->gossip.v, sizeof r->gossip.v[0]);
+        swap_first_two(r->secrets.v, sizeof r->secrets.v[0]);
+        if (r->authorities_len == 2) {
+            swap_first_two(r->authorities, sizeof r->authorities[0]);
+        }
+        r->step = KEYRING_ACTIVE;
+        return;
+    }
+    if (r->authorities_len == 2) {
+        memmove(r->former + 1, r->former, sizeof r->former - sizeof r->former[0]);
+        memcpy(r->former[0], r->authorities[1].pin, KEYRING_PIN_CAP);
+    }
+    mem_wipe(&r->authorities[1], sizeof r->authorities[1]);
+    mem_wipe(r->gossip.v[1], SEAL_KEY_BYTES);
+    r->authorities_len = r->gossip.len = 1;
+    r->step = KEYRING_STEADY;
+}
+
+/* ---- two rings ---- */
+
+/* Members see the stamp in the shared table, so its hash is a keyed one. */
+char *keyring_stamp(const struct keyring *r, char dst[KEYRING_STAMP_CAP])
+{
+    uint64_t key[2];
+
+    memcpy(key, r->gossip.v[0], sizeof key);
+    const uint64_t hash =
+        map_hash(key[0] ^ r->step, key[1], r->secrets.v, r->secrets.len * SEAL_KEY_BYTES);
+    (void)snprintf(dst, KEYRING_STAMP_CAP, "%016llx%016llx", (unsigned long long)r->version,
+                   (unsigned long long)hash);
+    return dst;
+}
+
+void keyring_keep_secrets_key(struct keyring *r, const uint8_t key[SEAL_KEY_BYTES])
+{
+    for (size_t i = 0; i < r->secrets.len; i++) {
+        if (memcmp(r->secrets.v[i], key, SEAL_KEY_BYTES) == 0) {
+            return;
+        }
+    }
+    insert(&r->secrets, 2, key); /* behind a key that is staged */
+    r->version++;
+}
+
+bool keyring_merge(struct keyring *r, const struct keyring *other)
+{
+    char stamps[2][KEYRING_STAMP_CAP];
+    uint8_t in_use[SEAL_KEY_BYTES];
+
+    if (strcmp(keyring_stamp(other, stamps[0]), keyring_stamp(r, stamps[1])) <= 0) {
+        return false;
+    }
+    memcpy(in_use, r->secrets.v[0], sizeof in_use);
+    *r = *other;
+    keyring_keep_secrets_key(r, in_use);
+    mem_wipe(in_use, sizeof in_use);
+    return true;
+}
+
+bool keyring_has_had(const struct keyring *r, struct str pin)
+{
+    bool has = false;
+
+    for (size_t i = 0; i < r->authorities_len; i++) {
+        has = has || str_eqs(pin, r->authorities[i].pin);
+    }
+    for (size_t i = 0; i < KEYRING_FORMER_MAX; i++) {
+        has = has || (pin.n != 0 && str_eqs(pin, r->former[i]));
+    }
+    return has;
+}
+
+/* ---- text ---- */
+
+static void keys_write(struct json_w *w, const char *name, const struct seal_keys *keys)
+{
+    char text[SEAL_KEYS_TEXT_CAP];
+
+    json_kv_cstr(w, name, seal_keys_format(keys, text));
+    mem_wipe(text, sizeof text);
+}
+
+int keyring_file_write(struct buf *out, const struct keyring_file *f)
+{
+    const struct keyring *r = &f->ring;
+    struct json_w w;
+
+    json_w_begin(&w, out);
+    json_kv_u64(&w, "format", FORMAT);
+    json_kv_u64(&w, "version", r->version);
+    json_kv_cstr(&w, "step", steps[r->step]);
+    keys_write(&w, "gossip", &r->gossip);
+    keys_write(&w, "secrets", &r->secrets);
+    keys_write(&w, "tasks", &r->tasks);
+    json_kv_arr(&w, "authorities");
+    for (size_t i = 0; i < r->authorities_len; i++) {
+        json_w_obj(&w);
+        json_kv_cstr(&w, "cert", r->authorities[i].cert);
+        json_kv_cstr(&w, "key", r->authorities[i].key);
+        json_kv_cstr(&w, "pin", r->authorities[i].pin);
+        json_w_end(&w);
+    }
+    json_w_end(&w);
+    json_kv_arr(&w, "former");
+    for (size_t i = 0; i < KEYRING_FORMER_MAX && r->former[i][0] != '\0'; i++) {
+        json_w_cstr(&w, r->former[i]);
+    }
+    json_w_end(&w);
+    json_kv_arr(&w, "peers");
+    for (size_t i = 0; i < f->peers_len; i++) {
+        json_w_obj(&w);
+        json_kv_cstr(&w, "http", f->peers[i].http);
+        json_kv_cstr(&w, "gossip", f->peers[i].gossip);
+        json_w_end(&w);
+    }
+    json_w_end(&w);
+    json_kv_cstr(&w, "tokens", f->tokens);
+    json_w_end(&w);
+    return buf_error(out);
+}
+
+static bool text_read(const struct json *obj, const char *name, char *dst, size_t cap)
+{
+    return str_copy(dst, cap, str_of(json_text(obj, name))) == 0 && dst[0] != '\0';
+}
+
+static bool authorities_read(const struct json *root, struct keyring *r)
+{
+    struct str pin;
+    size_t len = 0;
+
+    for (const struct json *v = json_first(root, "authorities"); v != NULL; v = v->next) {
+        if (r->authorities_len == ARRAY_LEN(r->authorities)) {
+            return false;
+        }
+        struct keyring_authority *a = &r->authorities[r->authorities_len++];
+        if (!text_read(v, "cert", a->cert, sizeof a->cert) ||
+            !text_read(v, "key", a->key, sizeof a->key) ||
+            !text_read(v, "pin", a->pin, sizeof a->pin) || !keyring_is_pin(str_of(a->pin))) {
+            return false;
+        }
+    }
+    for (const struct json *v = json_first(root, "former"); v != NULL; v = v->next) {
+        if (len == KEYRING_FORMER_MAX || !json_str(v, &pin) || !keyring_is_pin(pin)) {
+            return false;
+        }
+        (void)str_copy(r->former[len++], KEYRING_PIN_CAP, pin);
+    }
+    return r->authorities_len != 0;
+}
+
+static bool ring_read(const struct json *root, struct keyring *r)
+{
+    size_t step = 0;
+
+    while (step < KEYRING_STEPS && strcmp(json_text(root, "step"), steps[step]) != 0) {
+        step++;
+    }
+    r->step = (enum keyring_step)(step % KEYRING_STEPS);
+    const size_t keys = r->step == KEYRING_STEADY ? 1 : 2;
+    return step < KEYRING_STEPS && json_uint(json_get(root, "version"), UINT32_MAX, &r->version) &&
+           seal_keys_parse(json_slice(root, "gossip"), &r->gossip) == 0 &&
+           seal_keys_parse(json_slice(root, "secrets"), &r->secrets) == 0 &&
+           seal_keys_parse(json_slice(root, "tasks"), &r->tasks) == 0 &&
+           authorities_read(root, r) && r->gossip.len == keys && r->secrets.len >= keys &&
+           r->authorities_len <= keys;
+}
+
+int keyring_file_parse(struct str text, struct keyring_file *ret, struct err *e)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    const int rc = json_parse(text.p, text.n, NULL, &doc, NULL); /* its message may quote a key */
+
+    if (rc != 0) {
+        return err_say(e, rc == -ENOMEM ? rc : -EINVAL, "the keyring is not JSON");
+    }
+    const struct json *root = json_root(doc);
+    if (json_count(root, "format") > FORMAT) {
+        return err_say(e, -EPROTONOSUPPORT, "the keyring is of a later release: upgrade this node");
+    }
+    memset(ret, 0, sizeof *ret);
+    for (const struct json *v = json_first(root, "peers");
+         v != NULL && ret->peers_len < KEYRING_PEERS_MAX; v = v->next) {
+        struct keyring_peer p = { .http = "" };
+        if (text_read(v, "http", p.http, sizeof p.http) &&
+            text_read(v, "gossip", p.gossip, sizeof p.gossip)) {
+            ret->peers[ret->peers_len++] = p;
+        }
+    }
+    (void)text_read(root, "tokens", ret->tokens, sizeof ret->tokens);
+    return ring_read(root, &ret->ring) ? 0 : err_say(e, -EINVAL, "the keyring is damaged");
+}
+
+/* ---- join tokens ---- */
+
+bool keyring_is_pin(struct str text)
+{
+    for (size_t i = 0; i < text.n; i++) {
+        if (text.p[i] == '\0' || strchr("0123456789abcdef", text.p[i]) == NULL) {
+            return false;
+        }
+    }
+    return text.n == KEYRING_PIN_CAP - 1;
+}
+
+int keyring_join_token_split(struct str text, struct str *ret_token, struct str *ret_pin,
+                             struct err *e)
+{
+    struct str pin = str_trim(text);
+    struct str token = STR("");
+
+    (void)str_split(&pin, '.', &token);
+    const int rc = token_text_check(token);
+    if (rc == -EILSEQ) {
+        return err_say(e, rc, "the join token is mistyped: copy all of it again");
+    }
+    if (rc != 0 || !keyring_is_pin(pin)) {
+        return err_say(
+            e, -EINVAL,
+            "that is not a whole join token: 'agent token create --name NAME --scope join' makes one");
+    }
+    *ret_token = token;
+    *ret_pin = pin;
+    return 0;
+}

@@ -1,0 +1,139 @@
+"""A managed cluster renews its certificates and replaces its keys while runs go on."""
+import json
+import re
+import threading
+import time
+
+from conftest import IMAGE, wait_until
+from test_join import site  # noqa: F401
+
+LIFETIME_S = 10
+
+
+class Load:
+    """Submits at one node after the other, for each node in turn. Every run shows the secret."""
+
+    def __init__(self, machines):
+        self.machines, self.done, self.failures, self.over = machines, 0, [], threading.Event()
+        self.thread = threading.Thread(target=self.run)
+        self.thread.start()
+
+    def run(self):
+        while not self.over.wait(0.05):
+            at = self.machines[self.done % len(self.machines)]
+            on = self.machines[self.done // 3 % len(self.machines)]
+            p = at.cli("submit", "--wait", f"on-{on.name}", check=False)
+            if (p.returncode, p.stdout) != (0, b"hush"):
+                self.failures.append((at.name, on.name, p))
+            self.done += 1
+
+    def await_more(self):
+        goal = self.done + 3 * len(self.machines)
+        wait_until("runs go on", lambda: self.done >= goal, 60)
+
+    def end(self):
+        self.over.set()
+        self.thread.join()
+
+
+def prepare(site, machines, image_tar):  # noqa: F811
+    site.await_members(machines)
+    first = machines[0]
+    first.cli("push", image_tar, IMAGE)
+    first.cli("secret", "set", "word", stdin=b"hush")
+    for m in machines:
+        first.cli("apply", "-f", "-", stdin=json.dumps({
+            "name": f"on-{m.name}", "image": IMAGE, "secrets": ["word"],
+            "command": ["sh", "-c", "cat $AGENT_SECRETS_DIR/word"],
+            "require": [f"node.name={m.name}"], "retries": {"max": 0}}).encode())
+
+
+def certificate_end(machine):
+    return int(re.search(r"\nagent_tls_certificate_not_after_seconds (\d+)", machine.namespace.run(
+        "curl", "-s", "--noproxy", "*", "--cacert", machine.site.ca_file(), "-H",
+        f"Authorization: Bearer {machine.site.made['admin_token']}",
+        f"https://{machine.addr}/metrics").stdout)[1])
+
+
+def test_five_nodes_outlive_their_certificates_and_keys(site, image_tar):  # noqa: F811
+    brief = {"cluster__certificate_lifetime": f"{LIFETIME_S}s"}
+    machines = [site.found(**brief)]
+    for _ in range(4):  # each at the node that has joined last
+        machines.append(site.join(machines[-1].ip, **brief))
+    prepare(site, machines, image_tar)
+    first, away = machines[0], machines[-1]
+    before, last_end = first.keys(), max(certificate_end(m) for m in machines)
+    away.stop()
+    load = Load(machines[:-1])
+    try:
+        for m in machines[1:3]:
+            m.cli("key", "rotate")
+            load.await_more()
+        first.cli("secret", "set", "word", stdin=b"hush")
+        wait_until("the first certificates have ended", lambda: time.time() > last_end + 1, 30)
+        away.start()
+        site.await_members(machines)
+        load.machines = machines
+        load.await_more()
+    finally:
+        load.end()
+    assert load.failures == []
+    assert all(r["state"] == "succeeded" and r["attempt"] == 1
+               for r in first.json("runs", "--limit", "1000")["runs"])
+    for m in machines:
+        after = m.keys()
+        assert (after["version"], after["step"]) == (before["version"] + 6, "steady")
+        assert before["gossip"] not in after["gossip"]
+        assert not after["secrets"].startswith(before["secrets"])
+    assert first.json("key", "show")["secrets_to_seal"] == 0
+
+
+def test_a_new_authority_shuts_out_a_removed_node(site, image_tar):  # noqa: F811
+    a, b, c = machines = [site.found(), site.join(), site.join()]
+    prepare(site, machines, image_tar)
+    old = c.keys()
+    c.stop()
+    load = Load([a, b])
+    try:
+        rotation = threading.Thread(target=a.cli, args=("key", "rotate", "--authority"))
+        rotation.start()
+        wait_until("the rotation waits for the missing node",
+                   lambda: b.json("key", "show")["step"] == "staged"
+                   and b.json("key", "show")["waits_for"] == ["n3"], 30, 0.2)
+        assert b"under way" in b.cli("key", "rotate", check=False).stderr
+        a.cli("nodes", "rm", "n3")
+        rotation.join()
+        load.await_more()
+    finally:
+        load.end()
+    assert load.failures == []
+    assert old["authorities"][0]["cert"] not in site.ca_file().read_text()
+
+    c.start(wait=False)
+    wait_until("the node says what to do",
+               lambda: "run 'agent join' here with a new token" in c.log())
+    assert c.keys()["version"] == old["version"]
+    p = c.setup("join", a.ip, "--token", site.made["join_token"], check=False)
+    assert b"does not belong to the cluster" in p.stderr
+    c.stop()
+    token = a.cli("token", "create", "--name", "again", "--scope", "join").stdout
+    c.setup("join", a.ip, "--token", token.decode().strip())
+    c.start()
+    site.await_members(machines)
+    assert a.cli("submit", "--wait", "on-n3").stdout == b"hush"
+
+
+def test_rotations_on_both_sides_of_a_split_lose_no_secret(site, image_tar):  # noqa: F811
+    machines = [site.found(gossip__profile="local"), site.join(gossip__profile="local")]
+    prepare(site, machines, image_tar)
+    site.switch.run("ip", "link", "set", "n2", "nomaster")
+    rotations = [threading.Thread(target=m.cli, args=("key", "rotate")) for m in machines]
+    for t in rotations:
+        t.start()
+    for t, m in zip(rotations, machines):
+        t.join()
+        m.cli("secret", "set", f"of-{m.name}", stdin=m.name.encode())
+    assert machines[0].keys()["gossip"] != machines[1].keys()["gossip"]
+    site.switch.run("ip", "link", "set", "n2", "master", "br0")
+    for m in machines:
+        wait_until("both secrets open", lambda m=m: m.opens("of-n1", "of-n2") == b"n1n2", 60, 0.5)
