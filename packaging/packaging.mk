@@ -2,8 +2,8 @@
 #
 #   make install [DESTDIR=] [PREFIX=]
 #   make deb                           build/agent_VERSION_ARCH.deb
-#   make release [ARCHES=amd64]        build/release: binaries, packages, SBOMs and checksums for
-#                                      amd64 and arm64; DIRTY=1 accepts uncommitted changes
+#   make release [ARCHES=amd64]        build/release: binaries, packages, images, SBOMs and checksums
+#                                      for amd64 and arm64; DIRTY=1 accepts uncommitted changes
 #   make previous                      the release before: build/previous/agent (packaging/previous)
 
 PREFIX ?= /usr/local
@@ -25,7 +25,8 @@ install: $(B)/agent $(DOCS)
 	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent README.md agent.conf.example \
 		packaging/JOBS.md packaging/LAMBDA.md packaging/CLUSTER.md packaging/THREATS.md \
 		packaging/NEWS.md packaging/MONITORING.md packaging/TENANTS.md packaging/IRON.md \
-		packaging/MEMORY.md packaging/LEARNING.md
+		packaging/MEMORY.md packaging/LEARNING.md packaging/FLEETS.md
+	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent/fleet packaging/fleet/*
 	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent/prometheus packaging/prometheus/*.yml
 	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent/grafana packaging/grafana/agent.*
 	@mkdir -p $(DESTDIR)$(PREFIX)/lib/systemd/system
@@ -69,6 +70,7 @@ release:
 release-files: deb
 	@set -e; deb=$$(echo $(B)/agent_*_$(ARCH).deb); name=$(STAGE)/$$(basename $$deb .deb); \
 		install -m 644 $$deb $$name.deb; install -m 755 $(B)/agent $$name; \
+		packaging/make-image $$name $(ARCH) $$(basename $$deb | cut -d_ -f2) $$name.oci.tar; \
 		$(PYTHON) packaging/gen-sbom --binary $$name --deb $$deb --map $(B)/agent.map \
 			--zoneinfo $(ZONEINFO) $(if $(CROSS),--sysroot $(SYSROOT)) > $$name.spdx.json
 

@@ -45,7 +45,7 @@ GUEST_MODULES = ["overlay", "loop", "veth", "virtio_net",
                  "nft_reject_inet", "cls_bpf", "sch_ingress", "tcp_diag"]
 TOOLS = ["/usr/sbin/nft", "/usr/bin/ip"]  # where they are installed, with their libraries
 DEFAULTS = {"arch": "amd64", "cpu": "max", "memory": "512", "smp": "1", "timeout": "150",
-            "disk": "512", "part": "quick"}
+            "disk": "512", "part": "quick", "programs": ""}
 # One thread plays all processors of a guest: with one for each, QEMU 7.2 may go on with code that
 # the kernel has patched meanwhile, and the guest hangs.
 QEMU = {"amd64": ["qemu-system-x86_64", "-accel", "tcg,thread=single"],
@@ -205,6 +205,19 @@ def add_images(root, agent):
         os.remove(program)
 
 
+def with_programs(root, programs):
+    """A copy of the root with these programs of the host, and with the agent's own image."""
+    if not programs:
+        return root
+    own = shutil.copytree(root, os.path.join(tempfile.mkdtemp(dir=os.path.dirname(root)), "root"),
+                          symlinks=True)
+    for program in programs.split(","):
+        copy_program(own, f"/usr/bin/{program}")
+    run(os.path.join(HERE, "../../packaging/make-image"), os.path.join(own, "usr/bin/agent"),
+        "amd64", "1", os.path.join(own, "root/agent.tar"))
+    return own
+
+
 def make_disk(path, root, megabytes):
     with open(path, "wb") as f:
         f.truncate(megabytes << 20)
@@ -266,7 +279,7 @@ def boot(script, options, files, scratch):
 def machine(script, options, net, place, files, scratch, alone):
     name = os.path.basename(script)[len("guest-"):-len(".sh")]
     disk = os.path.join(scratch, f"{name}-{options['cpu'].replace(',', '')}-{place}.img")
-    make_disk(disk, files.root, int(options["disk"]))
+    make_disk(disk, with_programs(files.root, options["programs"]), int(options["disk"]))
     cmd = [*QEMU[options["arch"]], "-cpu", options["cpu"], "-m", options["memory"],
            "-smp", options["smp"], "-nographic", "-nodefaults", "-no-reboot", "-serial", "stdio",
            "-kernel", files.kernel, "-initrd", files.initrd,

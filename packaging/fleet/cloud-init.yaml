@@ -1,0 +1,22 @@
+#cloud-config
+# A Debian 12 machine that joins a cluster at its first boot, and hands its data over when it is shut
+# down. Replace the four values in capitals. FLEETS.md has the steps.
+write_files:
+  - path: /etc/agent/agent.env
+    permissions: "0600"
+    content: |
+      AGENT_JOIN=MEMBERS_NAME_OR_ADDRESS
+      AGENT_JOIN_TOKEN=JOIN_TOKEN
+  - path: /etc/agent/conf.d/fleet.conf
+    content: |
+      [node]
+      labels = pool=spot
+      [cluster]
+      leave_on_stop = yes
+packages: [curl, ca-certificates]
+runcmd:
+  - |
+    set -e
+    curl -fsSL --retry 5 -o /root/agent.deb URL_OF_THE_PACKAGE
+    echo "SHA256_OF_THE_PACKAGE  /root/agent.deb" | sha256sum -c
+    apt-get install -y /root/agent.deb

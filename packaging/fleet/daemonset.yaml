@@ -1,0 +1,77 @@
+# A node of the agent on each machine of a Kubernetes cluster. FLEETS.md has the steps.
+apiVersion: v1
+kind: Namespace
+metadata:
+  name: agent
+  labels:
+    pod-security.kubernetes.io/enforce: privileged
+---
+# For clients, and for nodes that join: its name has the addresses of all pods.
+apiVersion: v1
+kind: Service
+metadata:
+  name: agent
+  namespace: agent
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true  # a pod is ready only when it has found the others
+  selector:
+    app.kubernetes.io/name: agent
+  ports:
+    - {name: https, port: 7575}
+    - {name: gossip-tcp, port: 7946}
+    - {name: gossip-udp, port: 7946, protocol: UDP}
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: agent
+  namespace: agent
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: agent
+  minReadySeconds: 15
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: agent
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false  # they would set variables that begin with AGENT_
+      # Runs end with their container, and are tried again. They get sandbox.grace before that.
+      terminationGracePeriodSeconds: 120
+      containers:
+        - name: agent
+          image: registry.example.org/agent:VERSION
+          args:
+            - serve
+            - --node.name=$(NODE_NAME)
+            - --gossip.advertise=$(POD_IP):7946
+            - --http.names=agent.agent.svc
+            - --sandbox.grace=90s
+          env:
+            - name: NODE_NAME
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            - name: POD_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - name: AGENT_JOIN
+              value: agent.agent.svc
+            - name: AGENT_JOIN_TOKEN
+              valueFrom: {secretKeyRef: {name: agent-join, key: token}}
+          ports:
+            - {name: https, containerPort: 7575}
+            - {name: gossip-tcp, containerPort: 7946}
+            - {name: gossip-udp, containerPort: 7946, protocol: UDP}
+          securityContext:
+            privileged: true  # it makes namespaces, mounts and cgroups
+          resources:  # all runs of the machine share these
+            requests: {cpu: "2", memory: 4Gi}
+            limits: {cpu: "2", memory: 4Gi}
+          readinessProbe:
+            httpGet: {path: /readyz, port: https, scheme: HTTPS}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/agent}
+      volumes:
+        - name: data
+          hostPath: {path: /var/lib/agent, type: DirectoryOrCreate}
