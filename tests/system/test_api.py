@@ -205,6 +205,8 @@ def test_answers_match_their_schemas(api, job, image):
         answer = api("GET", path)
         if path == "/v1/tokens" and answer.json().get("code") == "no_tokens":
             continue  # tests/system/test_tokens.py has nodes that ask for one
+        if path == "/v1/keys" and answer.json().get("code") == "not_managed":
+            continue  # tests/system/test_key_rotation.py has nodes that manage their keys
         assert answer.status == 200, path
         wrong += [f"{path}: {m}" for m in mismatches(schema, answer.json(), root)]
         looked_at += 1
