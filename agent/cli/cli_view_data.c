@@ -61,6 +61,10 @@ void cli_data_each_out(const struct json *node, void (*fn)(void *arg, struct str
             buf_reset(&b);
             (void)buf_addf(&b, "volume %s is out: %s", json_text(v, "name"), json_text(v, "out"));
             fn(arg, buf_str(&b));
+        } else if (!cli_json_null(v, "warning")) {
+            buf_reset(&b);
+            (void)buf_addf(&b, "volume %s: %s", json_text(v, "name"), json_text(v, "warning"));
+            fn(arg, buf_str(&b));
         }
     }
     for (const struct json *d = json_first(node, "devices"); d != NULL; d = d->next) {

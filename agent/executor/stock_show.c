@@ -204,7 +204,7 @@ void stock_to_json(const struct stock *s, struct json_w *w)
     }
     copy_members(w, stock_part(s, "disk"), "out");
     json_w_end(w);
-    copy_list(w, s, "volumes", "name read_only jobs out");
+    copy_list(w, s, "volumes", "name read_only jobs out warning");
     caches_to_json(s, w);
     devices_to_json(s, w);
     copy_list(w, s, "device_problems", "file why");

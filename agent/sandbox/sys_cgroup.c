@@ -117,6 +117,13 @@ static bool find_group(struct str mountinfo, struct str self, enum cgroup_kind k
     return find_own(self, kind, ret_own) && find_mount(mountinfo, kind, ret_own, mount, 512);
 }
 
+/* The kernel refuses a limit above the highest process id. */
+static uint64_t pids_with(const struct sandbox_limits *l, uint64_t ours)
+{
+    enum { PIDS_MOST = 4194304 };
+    return l->pids + ours < PIDS_MOST ? l->pids + ours : PIDS_MOST;
+}
+
 static int make_and_open(int at, const char *name, int *ret)
 {
     if (mkdirat(at, name, 0755) < 0 && errno != EEXIST) {
@@ -610,7 +617,7 @@ static int limit_v1(const struct cgroup_dirs *d, const struct sandbox_limits *l,
         return err_set(e, rc, "limit CPU to %" PRIu64 " thousandths", l->cpus_milli);
     }
     if (d->fd[CG_PIDS] >= 0) {
-        rc = write_u64(d->fd[CG_PIDS], "pids.max", l->pids + 2); /* init and spawner */
+        rc = write_u64(d->fd[CG_PIDS], "pids.max", pids_with(l, 2)); /* init and spawner */
     }
     return rc < 0 ? err_set(e, rc, "limit processes to %" PRIu64, l->pids) : 0;
 }
@@ -637,7 +644,7 @@ static int limit_v2(const struct cgroups *c, int dir, const struct sandbox_limit
         return err_set(e, rc, "limit CPU to %" PRIu64 " thousandths", l->cpus_milli);
     }
     if (c->can[CG_PIDS]) {
-        rc = write_u64(dir, "pids.max", l->pids + 1); /* init */
+        rc = write_u64(dir, "pids.max", pids_with(l, 1)); /* init */
     }
     return rc < 0 ? err_set(e, rc, "limit processes to %" PRIu64, l->pids) : 0;
 }

@@ -9,11 +9,13 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/magic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/sendfile.h>
 #include <sys/stat.h>
+#include <sys/statfs.h>
 #include <unistd.h>
 
 #include "agent/sandbox/sys_sandbox.h"
@@ -175,11 +177,17 @@ int sandbox_results_pack(const char *folder, int out, uint64_t bytes_max, struct
                          struct err *e)
 {
     static struct pack p;
+    struct statfs fs;
     AUTO_FD int root = sys_open_dir(AT_FDCWD, "/", true);
     const int dir = sys_open_beneath(root, folder, O_RDONLY | O_DIRECTORY, 0, SYS_IN_ROOT);
 
     if (dir < 0) {
         return 0; /* the job has removed it */
+    }
+    if (fstatfs(dir, &fs) < 0 || fs.f_type == PROC_SUPER_MAGIC || fs.f_type == SYSFS_MAGIC ||
+        fs.f_type == CGROUP_SUPER_MAGIC || fs.f_type == CGROUP2_SUPER_MAGIC) {
+        fd_close(dir);
+        return err_say(e, -EPERM, "made its folder of results a link into /proc or /sys");
     }
     p = (struct pack){ .out = out, .bytes_max = bytes_max, .e = e };
     int rc = level_enter(&p, dir);

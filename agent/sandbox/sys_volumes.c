@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <sys/mount.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 
 #include "agent/sandbox/sys_data.h"
 #include "agent/sandbox/sys_gate.h"
@@ -19,7 +20,8 @@ struct found {
     struct volume v;
     char path[PATH_MAX]; /* without links; "": it is not there */
     enum mount_ids ids;
-    struct err out; /* code 0: jobs can have it */
+    struct err out;  /* code 0: jobs can have it */
+    bool is_exposed; /* the host's users could run a set-uid file that a job has left */
 };
 
 static bool is_storage(const struct volume_host *host, uint32_t id)
@@ -115,6 +117,26 @@ static int choose_ids(struct found *f, int dir, const struct volume_host *host)
     return 0;
 }
 
+static bool is_exposed(const char *path)
+{
+    char above[PATH_MAX];
+    struct statvfs fs;
+    struct stat st;
+
+    if (statvfs(path, &fs) == 0 && (fs.f_flag & (ST_NOSUID | ST_NOEXEC)) != 0) {
+        return false;
+    }
+    /* The volume's own folder does not count: a job may change its mode. */
+    (void)str_copy(above, sizeof(above), str_of(path));
+    for (char *slash; (slash = strrchr(above, '/')) != NULL && slash != above;) {
+        *slash = '\0';
+        if (stat(above, &st) == 0 && (st.st_mode & S_IXOTH) == 0) {
+            return false;
+        }
+    }
+    return true;
+}
+
 static void examine(struct found *all, size_t n, struct found *f, const struct volume_host *host)
 {
     const struct str path = str_of(f->path);
@@ -137,6 +159,7 @@ static void examine(struct found *all, size_t n, struct found *f, const struct v
     } else if (choose_ids(f, dir, host) == 0 && (f->ids == MOUNT_IDS_PLAIN || f->v.read_only)) {
         (void)find_socket(dir, host, &f->out);
     }
+    f->is_exposed = f->out.code == 0 && !f->v.read_only && is_exposed(f->path);
 }
 
 static void resolve(struct found *f)
@@ -162,6 +185,11 @@ static void write_volume(struct json_w *w, const struct found *f)
         json_kv_cstr(w, "out", f->out.text);
     } else {
         json_kv_cstr(w, "ids", sandbox_mount_ids_names[f->ids]);
+    }
+    if (f->is_exposed) {
+        json_kv_cstr(
+            w, "warning",
+            "local users can run set-uid files that jobs leave in it: mount it nosuid, or close a folder above it to others");
     }
     if (f->out.code == 0 && f->ids == MOUNT_IDS_ONE) {
         json_kv_u64(w, "uid", f->v.uid);
