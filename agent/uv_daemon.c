@@ -636,6 +636,7 @@ static int start(struct daemon *d, struct err *e)
                                      .tls = d->tls_server,
                                      .registry = to_registry,
                                      .registry_arg = d,
+                                     .keeps_trail = true,
                                      .registry_error = image_registry_error,
                                      .iron = to_iron,
                                      .members = members_json,

@@ -223,6 +223,10 @@ struct settings_otlp {
     bool logs;
 };
 
+struct settings_audit {
+    uint64_t max_bytes;
+};
+
 struct settings_log {
     unsigned level;  /* enum log_level */
     unsigned format; /* enum log_format */
@@ -249,6 +253,7 @@ struct settings {
     struct settings_callbacks callbacks;
     struct settings_otlp otlp;
     struct settings_iron iron;
+    struct settings_audit audit;
     struct settings_log log;
     struct outbound outbound; /* no keys: sys_settings_load() takes it from the environment */
 };

@@ -529,6 +529,13 @@ static const struct conf_key keys[] = {
           "In a project that has the secret iron-decryption-key, a task whose payload does not open\n"
           "with it fails (required), or gets the payload as it is (optional)." },
 
+    /* --- audit --- */
+    { AT(audit, max_bytes), .key = "max_bytes", .type = CONF_SIZE, .def = "256MiB", .min = MIB(1),
+      .max = MIB(16384), .reloadable = true,
+      .help =
+          "The size of this node's audit trail, about 270 bytes for each record. Beyond it the\n"
+          "oldest records of the prefix that has most are dropped." },
+
     /* --- log --- */
     { AT(log, level), .key = "level", .type = CONF_CHOICE, .def = "info", .choices = levels,
       .reloadable = true,

@@ -10,7 +10,7 @@
 #include "common/text.h"
 
 _Static_assert(TOKEN_ALL == (TOKEN_READ | TOKEN_SUBMIT | TOKEN_APPLY | TOKEN_PUSH | TOKEN_ADMIN |
-                             TOKEN_JOIN),
+                             TOKEN_JOIN | TOKEN_CALL),
                "every scope");
 
 static const char mark[] = "agt_";
@@ -123,7 +123,8 @@ static const struct {
     const char *name;
     unsigned scope;
 } scopes[] = { { "read", TOKEN_READ }, { "submit", TOKEN_SUBMIT }, { "apply", TOKEN_APPLY },
-               { "push", TOKEN_PUSH }, { "admin", TOKEN_ADMIN },   { "join", TOKEN_JOIN } };
+               { "push", TOKEN_PUSH }, { "admin", TOKEN_ADMIN },   { "join", TOKEN_JOIN },
+               { "call", TOKEN_CALL } };
 
 int token_scopes_parse(struct str text, unsigned *ret, struct err *e)
 {
@@ -136,15 +137,17 @@ int token_scopes_parse(struct str text, unsigned *ret, struct err *e)
         }
         if (i == ARRAY_LEN(scopes)) {
             piece = has_mark(piece) ? STR("agt_...") : piece; /* never show a secret */
-            return err_say(e, -EINVAL,
-                           "'%.*s' is no scope; read, submit, apply, push, admin and join are",
-                           (int)(piece.n < 32 ? piece.n : 32), piece.p);
+            return err_say(
+                e, -EINVAL,
+                "'%.*s' is no scope; read, call, submit, apply, push, admin and join are",
+                (int)(piece.n < 32 ? piece.n : 32), piece.p);
         }
         found |= scopes[i].scope;
     }
     if (found == 0) {
-        return err_say(e, -EINVAL,
-                       "no scope is named; read, submit, apply, push, admin and join are known");
+        return err_say(
+            e, -EINVAL,
+            "no scope is named; read, call, submit, apply, push, admin and join are known");
     }
     *ret = found;
     return 0;

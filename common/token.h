@@ -39,7 +39,7 @@ enum {
     TOKEN_FILE_MAX = 1024 * 1024,
 };
 
-/* None implies another one, but admin, which has them all. */
+/* admin has them all. */
 enum token_scope {
     TOKEN_READ = 1,   /* see jobs, runs, outputs, logs, nodes, metrics; pull images */
     TOKEN_SUBMIT = 2, /* start, cancel and retry runs */
@@ -47,7 +47,8 @@ enum token_scope {
     TOKEN_PUSH = 8,   /* push, pull and delete images */
     TOKEN_ADMIN = 16, /* all that, and drain and prune */
     TOKEN_JOIN = 32,  /* get a managed cluster's keys, and so become a node */
-    TOKEN_ALL = 63,
+    TOKEN_CALL = 64,  /* only start registered jobs; submit has it too */
+    TOKEN_ALL = 127,
 };
 
 /* A value. */

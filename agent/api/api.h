@@ -39,7 +39,8 @@ struct api_options {
     /* Drains, leaves the cluster, ends the process; later, not inside the call. grace_ms NULL:
      * sandbox.grace, or what an earlier call said. NULL: cannot. */
     void (*leave)(void *arg, const uint64_t *grace_ms);
-    void *arg; /* of all five */
+    void *arg;        /* of all five */
+    bool keeps_trail; /* of the audit, in the node's data directory; else only the log has lines */
     /* NULL: plain HTTP. Referenced. */
     struct tls_context *tls;
     /* Who may ask; taken over in every case. NULL: whoever reaches the socket. */

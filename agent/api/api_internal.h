@@ -14,15 +14,16 @@
 #include "agent/api/api.h"
 #include "agent/api/api_routes.h"
 #include "agent/api/api_tenant.h"
+#include "agent/api/sys_trail.h"
 #include "common/json.h"
 #include "common/list.h"
 #include "common/log.h"
 #include "common/loop/scope.h"
+#include "common/share.h"
 #include "common/sys/sys_body.h"
 
 enum {
     API_EVENT_CLIENTS_MAX = 256,
-    API_TENANT_EVENT_CLIENTS_MAX = 32, /* of those, one tenant's */
     API_FOLLOWERS_MAX = 1024,
     API_REQUEST_ID_CAP = 129,
     API_JSON_MAX = 64 * 1024 * 1024, /* one answer: a page of 1,000 runs is about 2 MiB */
@@ -47,9 +48,11 @@ struct api {
     struct token inner; /* api_inner_token() */
     struct log_limit refused_limit;
     uint64_t join_busy_ms[256]; /* uv_api_keys.c: the rate of attempts to join, by address */
-    unsigned event_clients;
+    struct api_trail trail;
+    struct log_limit trail_limit;
+    struct ulid_gen audit_ids;
+    struct share_pool requests, event_clients, followers;
     uint64_t event_drops_total; /* readers that were too slow */
-    unsigned followers;
     uint64_t spool_next;
     unsigned spools; /* payloads on their way */
     char spool_salt[17];
@@ -79,11 +82,11 @@ struct api_call {
     char param[API_PARAM_CAP];           /* the path's parameter, decoded */
     struct str second;                   /* its second one, as it was sent */
     char request_id[API_REQUEST_ID_CAP];
-    bool applies;                  /* the token may apply jobs, or none is asked for */
-    char prefix[TOKEN_PREFIX_CAP]; /* of the token; "": everything */
-    bool tenant;                   /* the prefix is a tenant's */
-    bool failed;                   /* the answer is an error */
-    bool is_reader;                /* it counts among the followers */
+    struct caller caller;
+    bool failed; /* the answer is an error */
+    struct share_claim as_request, as_event_client, as_follower;
+    char hook_tenant[TOKEN_PREFIX_CAP]; /* a web hook has no token, and counts for its job's tenant
+                                         */
 };
 
 /* -- uv_api_state.c: what a request holds while it waits -- */
@@ -91,7 +94,10 @@ struct api_call {
 /* Ends the present state and begins a new one: zeroed memory in a new c->scope, with release as for
  * scope_alloc(). NULL: answered with 503. */
 void *api_state_new(struct api_call *c, size_t size, scope_fn *release);
-/* The same for a request that reads outputs, of which there are API_FOLLOWERS_MAX at most. */
+/* Gives the request a place among those that read outputs. False: there is none for its prefix. */
+bool api_reader_admit(struct api_call *c);
+/* api_state_new() for a request that reads outputs, of which there are API_FOLLOWERS_MAX at most.
+ */
 void *api_reader_new(struct api_call *c, size_t size, scope_fn *release);
 /* More memory of c->scope, such as a pool job. NULL: answered with 503. */
 void *api_state_alloc(struct api_call *c, size_t size, scope_fn *release);
@@ -147,7 +153,10 @@ void api_answer_run(void *arg, const struct answer_error *error, const struct ru
                     bool replayed);
 /* answer_text_fn that answers 200 with the text. */
 void api_answer_text(void *arg, const struct answer_error *error, struct str text);
-/* The same with 202. */
+/* The same without the members of the object whose names are among these words. */
+void api_answer_without(struct api_call *c, const struct answer_error *error, struct str text,
+                        const char *words);
+/* api_answer_text() with 202. */
 void api_answer_accepted(void *arg, const struct answer_error *error, struct str text);
 
 /* Is the path /v2 or under it? */
@@ -164,7 +173,15 @@ bool api_page_may(struct api_call *c);
 bool api_origin_may(struct api_call *c); /* Origin alone */
 /* What can be checked only by asking the node, then api_call_go(). */
 void api_auth_go(struct api_call *c);
-/* on_answer of the server: a line for every change and, not too many, for refusals. */
+
+/* -- uv_api_audit.c -- */
+
+int api_audit_start(struct api *a, struct err *e);
+/* Before the caller is looked at. c->route is set if there is one. */
+void api_audit_begin(struct api_call *c);
+/* The request's run is durable, and its answer may take long. status: what the record says. */
+void api_audit_accepted(struct api_call *c, const struct run *run, int status);
+/* on_answer of the server. */
 void api_audit(void *arg, const struct http_req *req, int status);
 /* on_tls_failed of the server: a certificate that was refused belongs in the audit. */
 void api_audit_tls(void *arg, const char *peer, int rc, const char *why);
@@ -179,14 +196,10 @@ char *api_tenant_jobs(const struct api_call *c, char job[RUN_JOB_CAP]);
 /* The jobs that a list is about: the query's `job`, else all that the caller sees. False: answered.
  */
 bool api_query_job(struct api_call *c, char dst[RUN_JOB_CAP]);
-/* Every way that applies a document for a caller asks this, with what node_job_check() made of the
- * text. False: *ret says why not, and points to problems. */
-bool api_tenant_may_apply(const struct api_call *c, const struct job *job,
-                          struct job_problems *problems, struct answer_error *ret);
-/* Has the caller room for the job or the secret c->param, of so many bytes? type: TABLE_JOB or
- * TABLE_SECRET. False: answered. */
-bool api_tenant_has_room(struct api_call *c, unsigned type, size_t bytes);
-/* The same for a request to the registry that pushes tags. False: answered. */
+/* tenant_check of struct node. */
+int api_tenant_check_job(const struct node *n, const char *prefix, const struct job *job,
+                         struct job_problems *problems, struct err *e);
+/* Has the caller room for the tags that a request to the registry pushes? False: answered. */
 bool api_tenant_may_tag(struct api_call *c);
 /* As api_answer_text(); a tenant gets what `show` leaves of the text. */
 void api_tenant_answer(struct api_call *c, const struct answer_error *error, struct str text,

@@ -48,6 +48,8 @@ struct api_route {
     const char *merge_key;
     unsigned wait_ms; /* how long other nodes may take to answer; 0: the default */
     bool is_hook;     /* the handler checks the signature or the Host header itself */
+    bool is_call;     /* it only starts a registered job: the scope call is enough */
+    bool shows_data;  /* of a run, or of the whole cluster: the audit records the read */
     bool is_write;    /* the members confirm it; a success names the nodes that have not */
 };
 extern const struct api_route api_routes[];

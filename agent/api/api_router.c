@@ -4,6 +4,8 @@
 
 #define MERGE(how, name) .merge = API_MERGE_##how, .merge_key = (name)
 #define WRITE .is_write = true
+#define CALL .is_call = true
+#define DATA .shows_data = true
 #define ROW(verb, path, handler, needs, touches, ...) \
     { .method = (verb), \
       .pattern = (path), \

@@ -10,7 +10,8 @@
  * reach     enum api_reach: what is compared with a token's prefix.
  * rule      enum api_tenant_rule: how a tenant's token is treated.
  * options   MERGE(how, key) if all nodes answer together (enum api_merge, api_send_all()), WRITE
- *           for a change that the members confirm, and the last members of struct api_route.
+ *           for a change that the members confirm, CALL where the scope call is enough, DATA for
+ *           a read that is audited, and the last members of struct api_route.
  *
  * A unit test compares the rows with openapi.json. System tests read them (tests/system/routes.py).
  */
@@ -36,25 +37,25 @@
     ROUTE("GET", "/v1/jobs/{job}", api_job_get, TOKEN_READ, JOB, NAMED) \
     ROUTE("PUT", "/v1/jobs/{job}", api_job_put, TOKEN_APPLY, JOB, NAMED, WRITE) \
     ROUTE("DELETE", "/v1/jobs/{job}", api_job_delete, TOKEN_APPLY, JOB, NAMED, WRITE) \
-    ROUTE("POST", "/v1/jobs/{job}/runs", api_job_submit, TOKEN_SUBMIT, JOB, NAMED) \
+    ROUTE("POST", "/v1/jobs/{job}/runs", api_job_submit, TOKEN_SUBMIT, JOB, NAMED, CALL) \
     ROUTE("POST", "/2015-03-31/functions/{function}/invocations", api_invoke, TOKEN_SUBMIT, JOB, \
-          NAMED) \
+          NAMED, CALL) \
     ROUTE("GET", "/v1/runs", api_run_list, TOKEN_READ, QUERY, FILTERED, MERGE(RUNS, "runs")) \
     /* A one-off run has no name that could be a tenant's. */ \
     ROUTE("POST", "/v1/runs", api_run_submit, TOKEN_SUBMIT, ALL, REFUSED) \
     ROUTE("GET", "/v1/runs/{id}", api_run_get, TOKEN_READ, RUN, LOOKED_UP) \
-    ROUTE("GET", "/v1/runs/{id}/output", api_run_output, TOKEN_READ, RUN, LOOKED_UP) \
-    ROUTE("GET", "/v1/runs/{id}/logs", api_run_logs, TOKEN_READ, RUN, LOOKED_UP) \
+    ROUTE("GET", "/v1/runs/{id}/output", api_run_output, TOKEN_READ, RUN, LOOKED_UP, DATA) \
+    ROUTE("GET", "/v1/runs/{id}/logs", api_run_logs, TOKEN_READ, RUN, LOOKED_UP, DATA) \
     ROUTE("GET", "/v1/runs/{id}/samples", api_run_samples, TOKEN_READ, RUN, LOOKED_UP) \
     ROUTE("GET", "/v1/runs/{id}/placement", api_run_placement, TOKEN_READ, RUN, LOOKED_UP) \
     ROUTE("POST", "/v1/runs/{id}/cancel", api_run_cancel, TOKEN_SUBMIT, RUN, LOOKED_UP) \
     ROUTE("POST", "/v1/runs/{id}/retry", api_run_retry, TOKEN_SUBMIT, RUN, LOOKED_UP) \
     ROUTE("POST", "/v1/runs/{id}/again", api_run_again, TOKEN_SUBMIT, RUN, LOOKED_UP) \
     ROUTE("GET", "/v1/runs/{id}/payload", api_run_payload, TOKEN_READ | TOKEN_SUBMIT, RUN, \
-          LOOKED_UP) \
+          LOOKED_UP, DATA) \
     ROUTE("GET", "/v1/runs/{id}/files", api_run_files, TOKEN_READ, RUN, LOOKED_UP) \
-    ROUTE("GET", "/v1/runs/{id}/files/{path...}", api_run_file, TOKEN_READ, RUN, LOOKED_UP) \
-    ROUTE("GET", "/v1/runs/{id}/files.tar", api_run_files_tar, TOKEN_READ, RUN, LOOKED_UP) \
+    ROUTE("GET", "/v1/runs/{id}/files/{path...}", api_run_file, TOKEN_READ, RUN, LOOKED_UP, DATA) \
+    ROUTE("GET", "/v1/runs/{id}/files.tar", api_run_files_tar, TOKEN_READ, RUN, LOOKED_UP, DATA) \
     ROUTE("GET", "/v1/caches", api_cache_list, TOKEN_READ, QUERY, FILTERED, MERGE(ALL, "caches")) \
     ROUTE("DELETE", "/v1/jobs/{job}/caches", api_cache_delete, TOKEN_APPLY, JOB, NAMED, \
           MERGE(ALL, "caches")) \
@@ -64,12 +65,13 @@
           MERGE(ALL, "workers")) \
     ROUTE("GET", "/v1/workers/{worker}", api_worker_get, TOKEN_READ, WORKER, LOOKED_UP) \
     ROUTE("DELETE", "/v1/workers/{worker}", api_worker_stop, TOKEN_SUBMIT, WORKER, LOOKED_UP) \
-    ROUTE("GET", "/v1/workers/{worker}/logs", api_worker_logs, TOKEN_READ, WORKER, LOOKED_UP) \
-    ROUTE("POST", "/v1/jobs/{job}/batches", api_batch_submit, TOKEN_SUBMIT, JOB, NAMED) \
+    ROUTE("GET", "/v1/workers/{worker}/logs", api_worker_logs, TOKEN_READ, WORKER, LOOKED_UP, \
+          DATA) \
+    ROUTE("POST", "/v1/jobs/{job}/batches", api_batch_submit, TOKEN_SUBMIT, JOB, NAMED, CALL) \
     ROUTE("GET", "/v1/batches", api_batch_list, TOKEN_READ, QUERY, FILTERED, \
           MERGE(NEWEST, "batches")) \
     ROUTE("GET", "/v1/batches/{id}", api_batch_get, TOKEN_READ, RUN, LOOKED_UP) \
-    ROUTE("GET", "/v1/batches/{id}/output", api_batch_output, TOKEN_READ, RUN, LOOKED_UP) \
+    ROUTE("GET", "/v1/batches/{id}/output", api_batch_output, TOKEN_READ, RUN, LOOKED_UP, DATA) \
     ROUTE("POST", "/v1/batches/{id}/cancel", api_batch_cancel, TOKEN_SUBMIT, RUN, LOOKED_UP) \
     ROUTE("POST", "/v1/batches/{id}/retry", api_batch_retry, TOKEN_SUBMIT, RUN, LOOKED_UP) \
     ROUTE("POST", "/v1/batches/{id}/pause", api_batch_pause, TOKEN_SUBMIT, RUN, LOOKED_UP, WRITE) \
@@ -98,10 +100,10 @@
     ROUTE("GET", "/v1/hooks/{hook...}", api_hook_greet, 0, ANY, COMMON, .is_hook = true) \
     ROUTE("GET", "/v1/deliveries", api_delivery_list, TOKEN_READ, ALL, FILTERED, \
           MERGE(NEWEST, "deliveries")) \
-    ROUTE("GET", "/v1/deliveries/{delivery}", api_delivery_get, TOKEN_READ, ALL, LOOKED_UP) \
+    ROUTE("GET", "/v1/deliveries/{delivery}", api_delivery_get, TOKEN_READ, ALL, LOOKED_UP, DATA) \
     ROUTE("POST", "/v1/deliveries/{delivery}/redeliver", api_delivery_again, TOKEN_SUBMIT, ALL, \
           LOOKED_UP) \
-    ROUTE("POST", "/v1/events", api_event_post, TOKEN_SUBMIT, ALL, FILTERED) \
+    ROUTE("POST", "/v1/events", api_event_post, TOKEN_SUBMIT, ALL, FILTERED, CALL) \
     ROUTE("GET", "/v1/triggers", api_trigger_list, TOKEN_READ, ALL, FILTERED) \
     ROUTE("POST", "/v1/triggers/sign/{hook...}", api_hook_sign, TOKEN_ADMIN, ALL, NAMED) \
     ROUTE("POST", "/v1/triggers/test/{trigger...}", api_trigger_test, TOKEN_SUBMIT, ALL, NAMED) \
@@ -120,11 +122,13 @@
     ROUTE("GET", "/v1/images", api_image_list, TOKEN_READ, ALL, FILTERED) \
     ROUTE("POST", "/v1/images/prune", api_image_prune, TOKEN_ADMIN, ALL, REFUSED) \
     ROUTE("POST", "/v1/images/fetch", api_image_fetch, TOKEN_ADMIN, ALL, REFUSED) \
-    ROUTE("GET", "/v1/backup/{kind}", api_backup_page, TOKEN_ADMIN, ALL, REFUSED) \
+    ROUTE("GET", "/v1/backup/{kind}", api_backup_page, TOKEN_ADMIN, ALL, REFUSED, DATA) \
     ROUTE("POST", "/v1/restore/{kind}", api_backup_restore, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
     ROUTE("GET", "/v1/quotas", api_quota_list, TOKEN_READ, ALL, FILTERED) \
     ROUTE("PUT", "/v1/quotas/{prefix}", api_quota_put, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
     ROUTE("DELETE", "/v1/quotas/{prefix}", api_quota_delete, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
+    ROUTE("GET", "/v1/audit", api_audit_list, TOKEN_ADMIN, ALL, REFUSED, MERGE(NEWEST, "records"), \
+          .wait_ms = 10000) \
     ROUTE("POST", "/v1/join", api_join, TOKEN_JOIN, ALL, REFUSED) \
     ROUTE("GET", "/v1/keys", api_keys, TOKEN_ADMIN, ALL, REFUSED) \
     ROUTE("POST", "/v1/keys/rotate", api_keys_rotate, TOKEN_ADMIN, ALL, REFUSED) \

@@ -57,6 +57,19 @@ bool api_tenant_clash(const char *a, const char *b)
            strchr("-._/", shorter.p[shorter.n - 1]) == NULL;
 }
 
+const char *api_tenant_reserved(const char *prefix, const char *shared)
+{
+    if (str_starts(STR("registry-"), prefix) || str_starts(str_of(prefix), "registry-")) {
+        return "the logins to upstream registries, which are the secrets 'registry-HOST'";
+    }
+    for (struct str rest = str_of(shared), pattern; str_split(&rest, ',', &pattern);) {
+        if (str_starts(pattern, prefix) && str_ends(pattern, "/*")) {
+            return "the images of registry.shared";
+        }
+    }
+    return NULL;
+}
+
 int api_tenant_key(const char *prefix, struct str key, char dst[API_TENANT_KEY_CAP])
 {
     char hex[2 * 32 + 1];

@@ -20,6 +20,8 @@ bool api_tenant_may(const char *prefix, const struct api_route *r, struct str pa
 /* Would one of these tenants own the other's names by accident, as "team1" those of "team10-"?
  * Equal prefixes are one tenant, and "team-" holds "team-ci-" on purpose. */
 bool api_tenant_clash(const char *a, const char *b);
+/* What a tenant with this prefix would take from all others, in words; NULL: nothing. */
+const char *api_tenant_reserved(const char *prefix, const char *shared);
 
 struct api_tenant {
     const char *prefix;

@@ -174,6 +174,31 @@ void api_answer_text(void *arg, const struct answer_error *error, struct str tex
     api_send_text(c, 200, "application/json", text);
 }
 
+void api_answer_without(struct api_call *c, const struct answer_error *error, struct str text,
+                        const char *words)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct buf b = BUF_INIT(API_JSON_MAX);
+    struct json_w w;
+    if (error != NULL || words[0] == '\0') {
+        api_answer_text(c, error, text);
+        return;
+    }
+    if (json_parse(text.p, text.n, NULL, &doc, NULL) != 0) {
+        api_fail(c, 500, "internal", "the answer did not fit into memory");
+        return;
+    }
+    json_w_begin(&w, &b);
+    JSON_EACH (m, json_root(doc)) {
+        if (!str_among(m->key, words)) {
+            json_w_keystr(&w, m->key);
+            json_w_value(&w, m);
+        }
+    }
+    json_w_end(&w);
+    api_send_json(c, 200, &b);
+}
+
 void api_answer_accepted(void *arg, const struct answer_error *error, struct str text)
 {
     struct api_call *c = arg;
@@ -261,6 +286,8 @@ static void call_done(void *arg, bool aborted)
 {
     struct api_call *c = arg;
     list_remove(&c->link);
+    share_give(&c->as_request);
+    share_give(&c->as_event_client);
     api_state_end(c);
     (void)scope_end(scope_of(c));
 }
@@ -269,7 +296,7 @@ static void call_done(void *arg, bool aborted)
 static void call_release(void *arg)
 {
     struct api_call *c = arg;
-    c->api->followers -= c->is_reader ? 1 : 0;
+    share_give(&c->as_follower);
 }
 
 static struct api_call *call_new(struct api *a, struct http_req *req)
@@ -327,6 +354,21 @@ static void call_dispatch(struct api_call *c, enum api_found found, const struct
     }
 }
 
+/* Requests that wait hold connections. The server keeps to the limit for all callers together. */
+static bool request_admit(struct api_call *c)
+{
+    const uint64_t most = c->api->node->settings.http.max_connections;
+
+    if (share_take(&c->api->requests, most, &c->as_request, c->caller.prefix, 1) ||
+        c->caller.prefix[0] == '\0') {
+        return true;
+    }
+    http_res_header(c->req, "Retry-After", "1");
+    api_fail(c, 429, "queue_full", "'%s' has its share of open requests (http.max_connections)",
+             c->caller.prefix);
+    return false;
+}
+
 static void on_request(void *arg, struct http_req *req)
 {
     struct api *a = arg;
@@ -342,6 +384,7 @@ static void on_request(void *arg, struct http_req *req)
         return;
     }
     if (api_is_iron(c) && a->opt.iron != NULL) {
+        api_audit_begin(c);
         if (a->tokens != NULL ? api_origin_may(c) : api_page_may(c)) {
             http_req_set_arg(req, NULL, NULL);
             call_done(c, false);
@@ -358,7 +401,8 @@ static void on_request(void *arg, struct http_req *req)
             api_invoke_aim(c);
         }
     }
-    if (api_handshake(c) || !api_auth_may(c)) {
+    api_audit_begin(c);
+    if (api_handshake(c) || !api_auth_may(c) || !request_admit(c)) {
         return;
     }
     if (api_is_registry(c) && a->opt.registry != NULL) {
@@ -366,7 +410,7 @@ static void on_request(void *arg, struct http_req *req)
             return;
         }
         /* The registry sets its own arg: the call is not needed any more. */
-        bool sees_all = c->prefix[0] == '\0';
+        bool sees_all = c->caller.prefix[0] == '\0';
         http_req_set_arg(req, NULL, NULL);
         call_done(c, false);
         a->opt.registry(a->opt.registry_arg, req, sees_all);
@@ -382,6 +426,8 @@ static void api_gone(struct loop_owner *o)
     struct api *a = CONTAINER_OF(o, struct api, owner);
     void (*on_closed)(void *arg) = a->on_closed;
     void *arg = a->closed_arg;
+    a->node->tokens = NULL;
+    (void)fd_close(a->trail.dir);
     (void)token_table_free(a->tokens);
     (void)token_table_free(a->file_tokens);
     mem_free(a);
@@ -437,7 +483,9 @@ int api_start(const struct api_options *opt, struct api **ret, struct err *e)
     const struct http_server_handler handler = {
         .on_request = on_request, .on_answer = api_audit, .on_tls_failed = api_audit_tls, .arg = a
     };
+    a->trail.dir = -1;
     int rc = api_tokens_start(a, opt->tokens, e);
+    rc = rc == 0 && opt->keeps_trail ? api_audit_start(a, e) : rc;
     if (rc == 0) {
         rc = http_server_start(a->loop->uv, opt->listen_fd, &options, &handler, &a->server, e);
     } else {

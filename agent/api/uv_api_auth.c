@@ -1,5 +1,5 @@
 /*
- * Who may do what: Host and Origin, tokens and their scopes, and the audit's lines.
+ * Who may do what: Host and Origin, tokens and their scopes.
  *
  *   Origin foreign ─403      tokens? ─no─> Host ours? ─403
  *                               │
@@ -249,7 +249,6 @@ bool api_auth_may(struct api_call *c)
         return true;
     }
     if (a->tokens == NULL || open) {
-        c->applies = a->tokens == NULL;
         return host_may(c);
     }
     if (c->route != NULL && c->route->scopes == TOKEN_JOIN && !api_join_may(c)) {
@@ -259,15 +258,17 @@ bool api_auth_may(struct api_call *c)
     if (t == NULL) {
         return false;
     }
-    c->applies = token_has(t, TOKEN_APPLY);
-    c->tenant = t->tenant;
+    c->caller = caller_of(t);
     http_req_set_user(c->req, t->name);
-    (void)str_copy(c->prefix, sizeof(c->prefix), str_of(t->prefix));
+    http_req_set_group(c->req, t->prefix);
     unsigned needs = api_is_registry(c) ? api_registry_scopes(c->head->method)
                      : c->route != NULL ? c->route->scopes
                                         : 0;
     if (t->tenant && c->route != NULL) {
         needs = api_tenant_scopes(c->route);
+    }
+    if (c->route != NULL && c->route->is_call && token_has(t, TOKEN_CALL)) {
+        needs = 0;
     }
     struct api_invoke_wishes wishes;
     if (c->route != NULL && api_invoke_is_path(c->head->path) &&
@@ -282,7 +283,7 @@ static void run_seen(void *arg, const struct answer_error *error, const struct r
 {
     struct api_call *c = arg;
     bool hidden =
-        error == NULL && (run->job[0] == '\0' || !str_starts(str_of(run->job), c->prefix));
+        error == NULL && (run->job[0] == '\0' || !str_starts(str_of(run->job), c->caller.prefix));
     if (error != NULL && error->code != ANSWER_UNKNOWN_RUN) {
         api_fail_node(c, error);
     } else if (error != NULL || hidden) {
@@ -296,62 +297,9 @@ static void run_seen(void *arg, const struct answer_error *error, const struct r
 void api_auth_go(struct api_call *c)
 {
     struct ulid id;
-    if (c->prefix[0] == '\0' || c->route->reach != API_REACH_RUN) {
+    if (c->caller.prefix[0] == '\0' || c->route->reach != API_REACH_RUN) {
         api_call_go(c);
     } else if (api_param_run(c, &id)) {
         runs_get(c->api->node, id, run_seen, c);
-    }
-}
-
-/* -- the audit -- */
-
-static bool is_submit(struct str method, struct str path)
-{
-    return str_eqs(method, "POST") &&
-           (str_ends(path, "/runs") || str_ends(path, "/tasks") || api_invoke_is_path(path));
-}
-
-void api_audit(void *arg, const struct http_req *req, int status)
-{
-    struct api *a = arg;
-    const struct http1_head *head = http_req_head(req);
-    const char *user = http_req_user(req);
-    bool reads = str_eqs(head->method, "GET") || str_eqs(head->method, "HEAD") ||
-                 str_eqs(head->method, "OPTIONS");
-    bool blob = str_starts(head->path, "/v2/") && !str_eqs(head->method, "DELETE") &&
-                memmem(head->path.p, head->path.n, "/manifests/", 11) == NULL;
-    /* What nodes say to each other about a run belongs to that run's own lines. */
-    bool peer = str_starts(head->path, "/v1/peer/") && status != 403;
-    bool refused = a->tokens != NULL && (status == 401 || status == 403 ||
-                                         (status == 429 && str_eqs(head->path, "/v1/join")));
-    struct str path = str_slice(head->path, 0, 300);
-    unsigned dropped = 0;
-    if (http_req_is_inner(req)) {
-        return; /* the request to /2 has its line */
-    }
-    if (refused) {
-        if (log_limit_ok(&a->refused_limit, loop_now_ms(a->loop), &dropped)) {
-            log_warn("audit: refused '%s' from %s: %.*s %.*s: %d (%u more were not logged)", user,
-                     http_req_peer(req), STR_ARG(head->method), STR_ARG(path), status, dropped);
-        }
-        return;
-    }
-    /* Pieces of an image show nowhere before its manifest comes; on a node without tokens runs are
-     * not worth a line each. */
-    if (reads || blob || peer || (a->tokens == NULL && is_submit(head->method, head->path))) {
-        return;
-    }
-    log_info("audit: '%s' from %s: %.*s %.*s: %d", user[0] != '\0' ? user : "anyone",
-             http_req_peer(req), STR_ARG(head->method), STR_ARG(path), status);
-}
-
-void api_audit_tls(void *arg, const char *peer, int rc, const char *why)
-{
-    struct api *a = arg;
-    unsigned dropped = 0;
-    if (rc != -EACCES) {
-        log_debug("TLS with %s: %s", peer, why); /* port scanners, and clients of other versions */
-    } else if (log_limit_ok(&a->refused_limit, loop_now_ms(a->loop), &dropped)) {
-        log_warn("audit: refused TLS from %s: %s (%u more were not logged)", peer, why, dropped);
     }
 }

@@ -124,7 +124,7 @@ static void pause_set(struct api_call *c, bool paused)
     struct ulid id;
 
     if (api_param_run(c, &id)) {
-        runs_pause_batch(c->api->node, id, paused, batch_came, c);
+        runs_pause_batch(c->api->node, &c->caller, id, paused, batch_came, c);
     }
 }
 
@@ -155,7 +155,7 @@ void api_batch_retry(struct api_call *c)
         api_fail(c, 400, "bad_request",
                  "this takes no body: all runs that did not succeed begin again");
     } else if (api_param_run(c, &id)) {
-        runs_retry(c->api->node, id, batch_came, c);
+        runs_retry(c->api->node, &c->caller, id, batch_came, c);
     }
 }
 

@@ -46,14 +46,15 @@ static void found(void *arg, const struct answer_error *error, struct str text)
     if (error != NULL && error->code == ANSWER_UNKNOWN_DELIVERY && !api_is_hop(c) &&
         ulid_parse(str_of(c->param), &id) == 0) {
         runs_where(c->api->node, id, true, owner_found, c);
-    } else if (error == NULL && c->tenant &&
+    } else if (error == NULL && c->caller.tenant &&
                (json_parse(text.p, text.n, NULL, &doc, NULL) != 0 ||
                 !api_tenant_sees(c, json_text(json_root(doc), "job")))) {
         api_fail(c, 404, "unknown_delivery", "there is no such delivery here");
     } else if (error == NULL && str_eqs(c->head->method, "POST")) {
-        triggers_redeliver(c->api->node, str_of(c->param), api_answer_hook, c);
-    } else {
-        api_answer_text(c, error, text);
+        triggers_redeliver(c->api->node, &c->caller, str_of(c->param), api_answer_hook, c);
+    } else { /* the body is a run's payload, and needs its scopes */
+        api_answer_without(c, error, text,
+                           caller_has(&c->caller, TOKEN_SUBMIT) ? "" : "body body_base64");
     }
 }
 

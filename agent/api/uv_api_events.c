@@ -103,7 +103,7 @@ static void feed_ended(void *arg)
     struct feed *f = arg;
 
     f->reader = feed_close(f->reader);
-    f->call->api->event_clients--;
+    share_give(&f->call->as_event_client);
 }
 
 static void feed_stop(struct api_call *c)
@@ -160,19 +160,6 @@ static bool feed_query(struct api_call *c, struct feed *f, struct str *ret_last)
     return true;
 }
 
-/* One tenant leaves room for the readers of others. */
-static bool has_room(const struct api_call *c)
-{
-    unsigned own = 0;
-
-    LIST_EACH (l, &c->api->calls) {
-        const struct api_call *other = LIST_ITEM(l, struct api_call, link);
-        own +=
-            other->on_stop == feed_stop && other->tenant && strcmp(other->prefix, c->prefix) == 0;
-    }
-    return c->api->event_clients < API_EVENT_CLIENTS_MAX && own < API_TENANT_EVENT_CLIENTS_MAX;
-}
-
 void api_events(struct api_call *c)
 {
     struct feed *f;
@@ -184,7 +171,8 @@ void api_events(struct api_call *c)
         http_res_send_length(c->req, 200, "text/event-stream", 0);
         return;
     }
-    if (!has_room(c)) {
+    if (!share_take(&c->api->event_clients, API_EVENT_CLIENTS_MAX, &c->as_event_client,
+                    c->caller.prefix, 1)) {
         api_fail(c, 503, "queue_full", "too many clients read events");
         return;
     }
@@ -202,7 +190,6 @@ void api_events(struct api_call *c)
         return;
     }
     f->pos = feed_begin(c->api->node, last, &whole);
-    c->api->event_clients++;
     scope_hook_add(c->scope, &f->end, feed_ended, f);
     c->on_stop = feed_stop;
     api_headers(c);

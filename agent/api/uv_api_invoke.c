@@ -327,8 +327,8 @@ static void look(struct api_call *c)
 static void wait_begin(struct api_call *c, const struct run *run, bool replayed,
                        const uint8_t hash[32])
 {
+    api_audit_accepted(c, run, 200);
     struct invoke *v = api_state_new(c, sizeof *v, NULL);
-
     if (v == NULL) {
         return;
     }
@@ -368,6 +368,7 @@ static void first_came(void *arg, const struct answer_error *error, const struct
 static void event_accepted(struct api_call *c, const struct run *run, bool replayed,
                            const uint8_t hash[32])
 {
+    api_audit_accepted(c, run, 202);
     run_headers(c, run);
     api_send_text(c, 202, NULL, STR(""));
 }

@@ -45,6 +45,7 @@ int api_token_find(struct api *a, struct http_req *req, struct str text, struct 
     if (t != NULL && !token_expired(t, sys_wall_us())) {
         *ret = *t;
         http_req_set_credential(req, hash);
+        http_req_set_group(req, t->prefix);
         return 0;
     }
     a->auth_refused_total++;
@@ -96,16 +97,17 @@ bool api_iron_may(struct api_call *c, struct str document)
 {
     AUTO_JSON struct json_doc *doc = NULL;
 
-    const int rc = c->prefix[0] != '\0' ? json_parse(document.p, document.n, NULL, &doc, NULL) : 0;
+    const int rc =
+        c->caller.prefix[0] != '\0' ? json_parse(document.p, document.n, NULL, &doc, NULL) : 0;
     if (rc == -ENOMEM) {
         api_fail(c, 503, "queue_full", "out of memory");
         return false;
     }
     const struct json *iron = doc != NULL ? json_get(json_root(doc), "iron") : NULL;
     if (iron != NULL && iron->type == JSON_OBJECT &&
-        !str_starts(str_of(json_text(iron, "prefix")), c->prefix)) {
+        !str_starts(str_of(json_text(iron, "prefix")), c->caller.prefix)) {
         api_fail(c, 403, "forbidden_scope", "iron.prefix: must begin with the token's, '%s'",
-                 c->prefix);
+                 c->caller.prefix);
         return false;
     }
     return true;

@@ -8,6 +8,9 @@ static void job_write(const struct api_call *c, struct json_w *w, const struct j
     json_kv_u64(w, "revision", job->revision);
     json_kv_time(w, "created_at", job->created_us);
     json_kv_time(w, "updated_at", job->updated_us);
+    if (job->applied_by[0] != '\0') {
+        json_kv_cstr(w, "applied_by", job->applied_by);
+    }
     if (runs_paused(c->api->node, job->name)) {
         json_kv_bool(w, "queue_paused", true);
     }
@@ -112,12 +115,12 @@ void api_job_lacks(struct api_call *c)
 
 void api_job_pause(struct api_call *c)
 {
-    runs_pause(c->api->node, str_of(c->param), true, api_answer_text, c);
+    runs_pause(c->api->node, &c->caller, str_of(c->param), true, api_answer_text, c);
 }
 
 void api_job_resume(struct api_call *c)
 {
-    runs_pause(c->api->node, str_of(c->param), false, api_answer_text, c);
+    runs_pause(c->api->node, &c->caller, str_of(c->param), false, api_answer_text, c);
 }
 
 static void put_came(void *arg, const struct answer_error *error, const struct job *job,
@@ -135,50 +138,6 @@ static void put_came(void *arg, const struct answer_error *error, const struct j
     job_send(c, created ? 201 : 200, job);
 }
 
-/* Is the document sound, and one that this caller may apply? False: answered. */
-static bool document_ok(struct api_call *c, const struct answer_error *error, const struct job *job)
-{
-    struct job_problems problems;
-    struct answer_error refusal;
-    if (error == NULL && api_tenant_may_apply(c, job, &problems, &refusal)) {
-        return true;
-    }
-    api_fail_node(c, error != NULL ? error : &refusal);
-    return false;
-}
-
-/* A tenant's document, while it is being checked. */
-struct put {
-    uint32_t if_match;
-    size_t len;
-    char text[];
-};
-
-static void put_checked(void *arg, const struct answer_error *error, const struct job *job,
-                        bool created, bool changed)
-{
-    struct api_call *c = arg;
-    const struct put *p = c->state;
-    if (document_ok(c, error, job) && api_tenant_has_room(c, TABLE_JOB, p->len)) {
-        node_job_put(c->api->node, str_of(c->param), (struct str){ p->text, p->len }, p->if_match,
-                     put_came, c);
-    }
-}
-
-static void put_for_tenant(struct api_call *c, struct str body, uint32_t if_match)
-{
-    struct put *p = api_state_new(c, sizeof(*p) + body.n, NULL);
-    if (p == NULL) {
-        return;
-    }
-    p->if_match = if_match;
-    p->len = body.n;
-    if (body.n != 0) {
-        memcpy(p->text, body.p, body.n);
-    }
-    node_job_check(c->api->node, str_of(c->param), body, put_checked, c);
-}
-
 static void put_body(void *arg, struct http_req *req, int status, struct str body)
 {
     struct api_call *c = arg;
@@ -191,11 +150,7 @@ static void put_body(void *arg, struct http_req *req, int status, struct str bod
         api_fail(c, 400, "bad_request", "If-Match takes one revision, such as \"12\"");
         return;
     }
-    if (c->tenant) {
-        put_for_tenant(c, body, if_match);
-    } else {
-        node_job_put(c->api->node, str_of(c->param), body, if_match, put_came, c);
-    }
+    node_job_put(c->api->node, &c->caller, str_of(c->param), body, if_match, put_came, c);
 }
 
 void api_job_put(struct api_call *c)
@@ -208,7 +163,8 @@ static void check_came(void *arg, const struct answer_error *error, const struct
 {
     struct api_call *c = arg;
     struct buf b = BUF_INIT(API_JSON_MAX);
-    if (!document_ok(c, error, job)) {
+    if (error != NULL) {
+        api_fail_node(c, error);
         return;
     }
     struct json_w w;
@@ -222,7 +178,7 @@ static void check_body(void *arg, struct http_req *req, int status, struct str b
 {
     struct api_call *c = arg;
     if (api_body_ok(c, status, JOB_DOCUMENT_MAX)) {
-        node_job_check(c->api->node, str_of(c->param), body, check_came, c);
+        node_job_check(c->api->node, &c->caller, str_of(c->param), body, check_came, c);
     }
 }
 

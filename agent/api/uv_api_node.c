@@ -107,7 +107,7 @@ void api_metrics(struct api_call *c)
            "Requests refused for want of a token, a scope or a prefix.",
            c->api->auth_refused_total);
     metric(&b, "agent_event_readers", "gauge", "Clients that read the feed of events.",
-           c->api->event_clients);
+           c->api->event_clients.used);
     metric(&b, "agent_event_readers_dropped_total", "counter",
            "Clients that read the feed of events too slowly.", c->api->event_drops_total);
     (void)buf_adds(&b, "# HELP agent_http_responses_total Responses by class of status.\n"
@@ -132,8 +132,8 @@ void api_metrics(struct api_call *c)
 /* A tenant's status asks the members: the shared table has too few of its counts. */
 void api_status(struct api_call *c)
 {
-    if (c->tenant) {
-        node_tenant_status(c->api->node, c->prefix, api_answer_all, c);
+    if (c->caller.tenant) {
+        node_tenant_status(c->api->node, c->caller.prefix, api_answer_all, c);
     } else {
         node_status(c->api->node, api_answer_from_table, c);
     }

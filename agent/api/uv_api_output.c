@@ -607,6 +607,7 @@ static void follow_start(struct follow *f)
     if (f->follow) {
         c->watch = watch_run(c->api->node, &f->sel.id, run_changed, c);
         if (c->watch == NULL) {
+            /* Pool: a request has one watch, and requests are shared by prefix. */
             api_fail(c, 503, "queue_full", "too many watches");
             return;
         }

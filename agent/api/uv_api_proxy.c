@@ -165,6 +165,7 @@ static void send_up(struct proxy *p, const struct http_target *to, const char *c
     if (str_copy(target, sizeof(target), c->head->target) != 0 || target[0] != '/' ||
         (p->up = http_call_new(peer_streams(c->api->node), to, text, target, UINT64_MAX,
                                &events)) == NULL) {
+        /* Pool: a request has one call, and requests are shared by prefix. */
         api_fail(c, 503, "queue_full", "the request cannot be passed on");
         return;
     }

@@ -264,7 +264,8 @@ static void job_came(void *arg, const struct answer_error *error, const struct j
 
 void api_result(struct api_call *c, const struct run *run, uint64_t wait_ms, const char *type)
 {
-    struct result *r = api_reader_new(c, sizeof *r, NULL);
+    const bool may_read = api_reader_admit(c);
+    struct result *r = api_state_new(c, sizeof *r, NULL);
     struct reading *job = r != NULL ? api_state_alloc(c, sizeof *job, reading_release) : NULL;
 
     if (job == NULL) {
@@ -282,7 +283,7 @@ void api_result(struct api_call *c, const struct run *run, uint64_t wait_ms, con
                           .until_ms = loop_now_ms(c->api->loop) + wait_ms,
                           .of_hook = type == NULL };
     (void)str_copy(r->type, sizeof r->type, str_of(type));
-    if (!api_wait(c, run, &(const struct api_waiter){ on_changed, on_stop, NULL })) {
+    if (!may_read || !api_wait(c, run, &(const struct api_waiter){ on_changed, on_stop, NULL })) {
         send_record(r);
         return;
     }

@@ -226,7 +226,7 @@ void api_run_again(struct api_call *c)
     if (api_query_u64(c->head->query, "delay", 0, RUN_DELAY_MAX_MS / 1000, 0, &delay_s, &e) != 0) {
         api_fail(c, 400, "bad_request", "%s", e.text);
     } else if (api_param_run(c, &id)) {
-        runs_again(c->api->node, id, delay_s * 1000, retry_came, c);
+        runs_again(c->api->node, &c->caller, id, delay_s * 1000, retry_came, c);
     }
 }
 
@@ -259,6 +259,6 @@ void api_run_retry(struct api_call *c)
 {
     struct ulid id;
     if (api_param_run(c, &id)) {
-        runs_retry(c->api->node, id, retry_came, c);
+        runs_retry(c->api->node, &c->caller, id, retry_came, c);
     }
 }

@@ -63,14 +63,20 @@ void *api_state_new(struct api_call *c, size_t size, scope_fn *release)
     return c->state;
 }
 
+bool api_reader_admit(struct api_call *c)
+{
+    const char *prefix = c->hook_tenant[0] != '\0' ? c->hook_tenant : c->caller.prefix;
+
+    return c->as_follower.pool != NULL ||
+           share_take(&c->api->followers, API_FOLLOWERS_MAX, &c->as_follower, prefix, 1);
+}
+
 void *api_reader_new(struct api_call *c, size_t size, scope_fn *release)
 {
-    if (!c->is_reader && c->api->followers >= API_FOLLOWERS_MAX) {
+    if (!api_reader_admit(c)) { /* Pool: shared by prefix. */
         api_fail(c, 503, "queue_full", "too many clients read outputs");
         return NULL;
     }
-    c->api->followers += c->is_reader ? 0 : 1;
-    c->is_reader = true;
     return api_state_new(c, size, release);
 }
 

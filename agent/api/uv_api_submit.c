@@ -99,6 +99,7 @@ static void submitted(void *arg, const struct answer_error *error, const struct 
         s->on_accepted(c, run, replayed, s->hash);
         return;
     }
+    api_audit_accepted(c, run, 202);
     char type[API_TYPE_CAP];
     if (s->wait_s > 0 && !s->is_batch && !c->api->closing && api_accepts_output(c->head, type)) {
         api_result(c, run, (uint64_t)s->wait_s * 1000, type);
@@ -139,22 +140,19 @@ static void submit_go(struct submit *s, struct str document, const struct api_pa
     struct runs_submit_args n = {
         .job = str_of(s->one_off ? "" : c->param),
         .document = document,
-        .is_caller = !s->one_off && !c->applies,
+        .caller = c->caller,
         .spool_name = str_of(p->name),
         .payload = p->memory,
         .payload_bytes = p->bytes,
         .idempotency_key = s->tenant_key[0] != '\0' ? str_of(s->tenant_key) : s->key,
         .callback_url = http1_header(c->head, "X-Callback-Url"),
         .callback_secret = http1_header(c->head, "X-Callback-Secret"),
-        .cause = { .run = s->parent,
-                   .job = str_of(s->parent_job),
-                   .token = str_of(http_req_user(c->req)) },
+        .cause = { .run = s->parent, .job = str_of(s->parent_job) },
         .headers = headers,
         .headers_len = s->one_off ? 0 : api_headers_of(c->head, headers),
     };
     run_trace_read(http1_header(c->head, "traceparent"), http1_header(c->head, "tracestate"),
                    &n.cause.trace);
-    (void)str_copy(n.tenant, sizeof(n.tenant), str_of(c->tenant ? c->prefix : ""));
     memcpy(n.request_hash, hash, sizeof(n.request_hash));
     memcpy(s->hash, hash, sizeof(s->hash));
     if (s->on_accepted != NULL && s->key.p != NULL) {
@@ -319,7 +317,7 @@ static void parent_came(void *arg, const struct answer_error *error, const struc
 {
     struct api_call *c = arg;
     struct submit *s = c->state;
-    if (error == NULL && str_starts(str_of(run->job), c->prefix)) {
+    if (error == NULL && str_starts(str_of(run->job), c->caller.prefix)) {
         s->parent = run->id;
         memcpy(s->parent_job, run->job, sizeof(s->parent_job));
     }
@@ -337,33 +335,18 @@ static void parent_find(struct submit *s)
     }
 }
 
-/* The operator may have given a tenant's job more than the tenant could: another secret, a device.
- * Of such a job's runs the tenant sets only what the document lets callers set. */
-static void tenant_job_came(void *arg, const struct answer_error *error, const struct job *job,
-                            bool created, bool changed)
-{
-    struct api_call *c = arg;
-    struct job_problems problems;
-    struct answer_error refusal;
-    if (error != NULL) {
-        api_fail_node(c, error);
-        return;
-    }
-    c->applies = api_tenant_may_apply(c, job, &problems, &refusal);
-    parent_find(c->state);
-}
-
 static void submit_begin(struct submit *s)
 {
     struct api_call *c = s->call;
     struct str secret = http1_header(c->head, "X-Callback-Secret");
-    if (c->tenant && secret.n != 0 && !str_starts(secret, c->prefix)) {
-        api_fail(c, 403, "forbidden", "X-Callback-Secret must begin with '%s'", c->prefix);
-    } else if (c->tenant && s->key.n != 0 &&
-               api_tenant_key(c->prefix, s->key, s->tenant_key) != 0) {
+    if (secret.n != 0 && !caller_has(&c->caller, TOKEN_SUBMIT)) {
+        api_fail(c, 403, "forbidden_scope",
+                 "X-Callback-Secret needs a token with the scope submit");
+    } else if (c->caller.tenant && secret.n != 0 && !str_starts(secret, c->caller.prefix)) {
+        api_fail(c, 403, "forbidden", "X-Callback-Secret must begin with '%s'", c->caller.prefix);
+    } else if (c->caller.tenant && s->key.n != 0 &&
+               api_tenant_key(c->caller.prefix, s->key, s->tenant_key) != 0) {
         api_fail(c, 503, "queue_full", "out of memory");
-    } else if (c->tenant && c->applies && (s->spec != NULL || s->is_batch)) {
-        node_job_get(c->api->node, str_of(c->param), 0, tenant_job_came, c);
     } else {
         parent_find(s);
     }

@@ -6,21 +6,21 @@
 
 struct api_tenant api_tenant_of(const struct api_call *c)
 {
-    return (struct api_tenant){ .prefix = c->prefix,
+    return (struct api_tenant){ .prefix = c->caller.prefix,
                                 .shared = c->api->node->settings.registry.shared,
                                 .tokens = c->api->tokens };
 }
 
 bool api_tenant_sees(const struct api_call *c, const char *name)
 {
-    return !c->tenant || str_starts(str_of(name), c->prefix);
+    return !c->caller.tenant || str_starts(str_of(name), c->caller.prefix);
 }
 
 char *api_tenant_jobs(const struct api_call *c, char job[RUN_JOB_CAP])
 {
     _Static_assert(TOKEN_TENANT_MAX + 2 <= RUN_JOB_CAP, "the prefix and a star");
-    if (c->tenant && job[0] == '\0') {
-        (void)snprintf(job, RUN_JOB_CAP, "%.*s*", TOKEN_TENANT_MAX, c->prefix);
+    if (c->caller.tenant && job[0] == '\0') {
+        (void)snprintf(job, RUN_JOB_CAP, "%.*s*", TOKEN_TENANT_MAX, c->caller.prefix);
     }
     return job;
 }
@@ -34,63 +34,35 @@ bool api_query_job(struct api_call *c, char dst[RUN_JOB_CAP])
     return true;
 }
 
-bool api_tenant_may_apply(const struct api_call *c, const struct job *job,
-                          struct job_problems *problems, struct answer_error *ret)
+int api_tenant_check_job(const struct node *n, const char *prefix, const struct job *job,
+                         struct job_problems *problems, struct err *e)
 {
-    const struct api_tenant t = api_tenant_of(c);
+    const struct api_tenant t = { prefix, n->settings.registry.shared, n->tokens };
     struct trigger_set *triggers = NULL;
-    struct err e = { 0 };
+    int rc = triggers_parse(job, &triggers, e);
 
-    if (!c->tenant) {
-        return true;
-    }
-    problems->n = problems->more = 0;
-    int rc = triggers_parse(job, &triggers, &e);
-    rc = rc == 0 ? api_tenant_check(&t, job, triggers, problems, &e) : rc;
+    rc = rc == 0 ? api_tenant_check(&t, job, triggers, problems, e) : rc;
     (void)trigger_set_unref(triggers);
-    if (rc != 0) {
-        *ret = (struct answer_error){ .code = rc == -EINVAL ? ANSWER_FORBIDDEN : ANSWER_INTERNAL,
-                                      .problems = rc == -EINVAL ? problems : NULL };
-        (void)snprintf(ret->detail, sizeof ret->detail, "%s", err_text(&e));
-    }
-    return rc == 0;
-}
-
-/* A sixteenth of what the shared table takes: no tenant fills it for the others. */
-bool api_tenant_has_room(struct api_call *c, unsigned type, size_t bytes)
-{
-    const unsigned most_mib = type == TABLE_JOB ? 4 : 1;
-
-    if (c->tenant && node_rows_bytes(c->api->node, type, c->prefix, c->param) + bytes >
-                         (uint64_t)most_mib << 20) {
-        api_fail(c, 507, "table_full", "a tenant's %s may have %u MiB together: delete some first",
-                 type == TABLE_JOB ? "job documents" : "secrets", most_mib);
-        return false;
-    }
-    return true;
+    return rc;
 }
 
 bool api_tenant_may_tag(struct api_call *c)
 {
-    const uint32_t most = table_type_info(TABLE_TAG)->rows_bytes / 16;
+    enum { TAG_ROW_BYTES = 112 };
     struct image_route route;
     char key[IMAGE_REF_CAP];
-    char text[128];
+    struct err e = { .code = 0 };
 
-    if (!c->tenant || !str_eqs(c->head->method, "PUT") ||
-        image_route_parse(c->head->path, &route, NULL) != 0 || route.kind != IMAGE_ROUTE_MANIFEST ||
-        (route.ref.tag[0] == '\0' && c->head->query.n == 0)) {
+    if (!str_eqs(c->head->method, "PUT") || image_route_parse(c->head->path, &route, NULL) != 0 ||
+        route.kind != IMAGE_ROUTE_MANIFEST || (route.ref.tag[0] == '\0' && c->head->query.n == 0)) {
         return true;
     }
     (void)snprintf(key, sizeof key, "%s:%s", route.ref.repository, route.ref.tag);
-    if (node_rows_bytes(c->api->node, TABLE_TAG, c->prefix, key) <= most) {
-        return true;
+    if (base_rows_admit(c->api->node, c->caller.prefix, TABLE_TAG, str_of(key), TAG_ROW_BYTES,
+                        &e) != 0) {
+        c->api->opt.registry_error(c->req, 507, "DENIED", err_text(&e));
     }
-    (void)snprintf(text, sizeof text,
-                   "a tenant's tags may have %u KiB together: remove some first (agent images rm)",
-                   most >> 10);
-    c->api->opt.registry_error(c->req, 507, "DENIED", text);
-    return false;
+    return e.code == 0;
 }
 
 void api_tenant_answer(struct api_call *c, const struct answer_error *error, struct str text,
@@ -99,7 +71,7 @@ void api_tenant_answer(struct api_call *c, const struct answer_error *error, str
     const struct api_tenant t = api_tenant_of(c);
     struct buf b = BUF_INIT(API_JSON_MAX);
 
-    if (error != NULL || !c->tenant) {
+    if (error != NULL || !c->caller.tenant) {
         api_answer_text(c, error, text);
         return;
     }
@@ -113,9 +85,9 @@ void api_self_write(const struct api_call *c, struct buf *out)
     AUTO_BUF struct buf whole = BUF_INIT(API_JSON_MAX);
     struct json_w w;
 
-    json_w_init(&w, c->tenant ? &whole : out, false);
+    json_w_init(&w, c->caller.tenant ? &whole : out, false);
     node_self_json(c->api->node, &w);
-    if (c->tenant) {
+    if (c->caller.tenant) {
         api_tenant_show_node(&t, buf_str(&whole), out);
     }
 }

@@ -155,7 +155,7 @@ static void tokens_renew(struct api *a)
         return;
     }
     a->tokens = token_table_free(a->tokens);
-    a->tokens = next;
+    a->node->tokens = a->tokens = next;
     requests_check(a);
 }
 
@@ -177,6 +177,8 @@ int api_tokens_start(struct api *a, struct token_table *tokens, struct err *e)
     if (tokens != NULL && tokens_gather(a, &a->tokens) != 0) {
         return err_set(e, -ENOMEM, "gather the tokens");
     }
+    a->node->tokens = a->tokens;
+    a->node->tenant_check = api_tenant_check_job;
     expiry_find(a);
     cluster_token_watch(a->node, rows_changed, a);
     return 0;
@@ -330,6 +332,13 @@ static void create_body(void *arg, struct http_req *req, int status, struct str 
                  m->token.name);
         return;
     }
+    const char *taken =
+        api_tenant_reserved(m->token.prefix, c->api->node->settings.registry.shared);
+    if (m->token.tenant && taken != NULL) {
+        api_fail(c, 409, "conflict", "a tenant with the prefix '%s' would own %s", m->token.prefix,
+                 taken);
+        return;
+    }
     if (m->token.tenant && !tenant_fits(c, &m->token)) {
         return;
     }
@@ -340,6 +349,7 @@ static void create_body(void *arg, struct http_req *req, int status, struct str 
                                : cluster_token_put(c->api->node, str_of(m->token.name),
                                                    str_trim(buf_str(&line)), create_written, c, &e);
     if (rc != 0) {
+        /* Pool: only admins write tokens. */
         api_fail(c, rc == -ENOBUFS || rc == -ENOSPC ? 507 : 503, "table_full",
                  "the cluster's table takes no more tokens: %s", e.text);
     }
@@ -394,6 +404,7 @@ void api_token_restore(struct api_call *c, struct str name, const struct json *v
     } else if (check_only) {
         restore_written(c, 0);
     } else if (cluster_token_put(c->api->node, name, str_trim(line), restore_written, c, &e) != 0) {
+        /* Pool: only admins write tokens. */
         api_fail(c, 507, "table_full", "the cluster's table takes no more tokens: %s", e.text);
     }
 }
@@ -426,6 +437,7 @@ void api_token_revoke(struct api_call *c)
     } else if (token_table_named(c->api->tokens, name) == NULL) {
         api_fail(c, 404, "unknown_token", "no token '%.64s'", c->param);
     } else if (cluster_token_delete(c->api->node, name, revoke_written, c, &e) != 0) {
+        /* Pool: only admins write tokens. */
         api_fail(c, 503, "table_full", "%s", e.text);
     }
 }

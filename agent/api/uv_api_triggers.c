@@ -11,6 +11,7 @@
 #include "agent/triggers/cloudevent.h"
 #include "common/digest.h"
 #include "common/mem.h"
+#include "common/seal.h"
 #include "common/text.h"
 
 enum { HOOK_ORIGIN_MAX = 255, ECHO_MAX = 2048 };
@@ -113,6 +114,9 @@ static void hook_answered(void *arg, const struct answer_error *error, const str
     (void)str_split(&hook, '/', &job);
     uint64_t ms = error == NULL ? triggers_hook_reply_ms(c->api->node, job, hook) : 0;
     if (ms != 0 && !c->api->closing) {
+        api_audit_accepted(c, run, 202);
+        (void)str_copy(c->hook_tenant, sizeof c->hook_tenant,
+                       str_of(base_tenant_of(c->api->node, job)));
         api_result(c, run, ms, NULL);
     } else {
         api_answer_hook(c, error, run, replayed);
@@ -289,8 +293,8 @@ static void events_body(void *arg, struct http_req *req, int status, struct str 
     if (n < 0) {
         api_fail(c, n == -ENOMEM ? 503 : 400, "bad_event", "%s", err_text(&e));
     } else {
-        triggers_event(c->api->node, str_of(api_tenant_jobs(c, wanted)), events, (size_t)n,
-                       api_answer_accepted, c);
+        triggers_event(c->api->node, &c->caller, str_of(api_tenant_jobs(c, wanted)), events,
+                       (size_t)n, api_answer_accepted, c);
     }
     for (int i = 0; i < n; i++) {
         trigger_event_release(&events[i]);
@@ -382,6 +386,14 @@ static size_t test_headers_of(const struct http1_head *head,
     return n;
 }
 
+/* The parts of a condition are parts of the job's document. */
+static void test_came(void *arg, const struct answer_error *error, struct str text)
+{
+    struct api_call *c = arg;
+
+    api_answer_without(c, error, text, caller_has(&c->caller, TOKEN_READ) ? "" : "parts");
+}
+
 static void test_body(void *arg, struct http_req *req, int status, struct str body)
 {
     struct api_call *c = arg;
@@ -394,7 +406,7 @@ static void test_body(void *arg, struct http_req *req, int status, struct str bo
     }
     in.topic = str_of(topic);
     in.headers_len = test_headers_of(c->head, headers);
-    triggers_test(c->api->node, str_of(c->param), &in, api_answer_text, c);
+    triggers_test(c->api->node, str_of(c->param), &in, test_came, c);
 }
 
 void api_trigger_test(struct api_call *c)
@@ -407,7 +419,7 @@ static void fire_body(void *arg, struct http_req *req, int status, struct str bo
     struct api_call *c = arg;
 
     if (event_ok(c, status)) {
-        triggers_fire(c->api->node, str_of(c->param), body, api_answer_hook, c);
+        triggers_fire(c->api->node, &c->caller, str_of(c->param), body, api_answer_hook, c);
     }
 }
 
@@ -418,12 +430,12 @@ void api_trigger_fire(struct api_call *c)
 
 void api_trigger_pause(struct api_call *c)
 {
-    triggers_pause(c->api->node, str_of(c->param), true, api_answer_text, c);
+    triggers_pause(c->api->node, &c->caller, str_of(c->param), true, api_answer_text, c);
 }
 
 void api_trigger_resume(struct api_call *c)
 {
-    triggers_pause(c->api->node, str_of(c->param), false, api_answer_text, c);
+    triggers_pause(c->api->node, &c->caller, str_of(c->param), false, api_answer_text, c);
 }
 
 /* ---- secrets ---- */
@@ -450,7 +462,11 @@ static void secret_body(void *arg, struct http_req *req, int status, struct str 
         api_fail(c, 422, "empty", "a secret has 1 to %d bytes", CLUSTER_SECRET_MAX);
         return;
     }
-    if (api_tenant_has_room(c, TABLE_SECRET, body.n)) {
+    struct err e = { .code = 0 };
+    if (base_rows_admit(c->api->node, c->caller.prefix, TABLE_SECRET, str_of(c->param),
+                        body.n + SEAL_OVERHEAD, &e) != 0) {
+        api_fail(c, 507, "table_full", "%s", err_text(&e));
+    } else {
         cluster_secret_put(c->api->node, str_of(c->param), body, api_answer_text, c);
     }
 }

@@ -53,9 +53,9 @@ static bool token_sees(const struct api_call *c, struct str worker)
 {
     AUTO_JSON struct json_doc *doc = NULL;
 
-    return c->prefix[0] == '\0' ||
+    return c->caller.prefix[0] == '\0' ||
            (json_parse(worker.p, worker.n, NULL, &doc, NULL) == 0 &&
-            str_starts(str_of(json_text(json_root(doc), "job")), c->prefix));
+            str_starts(str_of(json_text(json_root(doc), "job")), c->caller.prefix));
 }
 
 /* Finds the path's worker on this node. False: the call is answered, or was passed on to the

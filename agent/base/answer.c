@@ -41,6 +41,7 @@ static const struct {
     [ANSWER_UNKNOWN_QUOTA] = { "unknown_quota", 404 },
     [ANSWER_OVER_QUOTA] = { "over_quota", 422 },
     [ANSWER_UNKNOWN_NODE] = { "unknown_node", 404 },
+    [ANSWER_TOO_COSTLY] = { "condition_too_costly", 422 },
     [ANSWER_INTERNAL] = { "internal", 500 },
 };
 
@@ -77,6 +78,7 @@ struct answer_error answer_of_store(int status, enum answer_code not_found, cons
         break;
     case -ENOBUFS:
     case -ECANCELED:
+        /* Pool: the store has more places than the API has requests, which are shared. */
         e.code = ANSWER_QUEUE_FULL;
         e.retry_after_s = 1;
         (void)snprintf(e.detail, sizeof e.detail, "the store of this node is busy");

@@ -51,6 +51,7 @@ enum answer_code {
     ANSWER_UNKNOWN_QUOTA,    /* 404 */
     ANSWER_OVER_QUOTA,       /* 422: one run needs more than its whole quota */
     ANSWER_UNKNOWN_NODE,     /* 404 */
+    ANSWER_TOO_COSTLY,       /* a condition has used up its budget */
     ANSWER_INTERNAL,         /* 500 */
 };
 

@@ -14,6 +14,7 @@
 #include <stdint.h>
 
 #include "agent/base/answer.h"
+#include "agent/base/caller.h"
 #include "agent/hardware/hardware.h"
 #include "agent/telemetry/telemetry.h"
 #include "common/err.h"
@@ -112,6 +113,11 @@ struct node {
     struct log_limit warnings; /* base_may_warn() */
     bool ready, draining, closing;
     bool loading; /* ready, but the triggers are being read: clients are told "starting" */
+
+    /* The API's, for uv_tenants.h. tokens NULL: none are asked for, or the API has closed. */
+    const struct token_table *tokens;
+    int (*tenant_check)(const struct node *n, const char *prefix, const struct job *job,
+                        struct job_problems *problems, struct err *e);
 
     /* The machine. */
     uint32_t id32; /* cluster_id_of(its name) */

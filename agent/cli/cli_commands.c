@@ -488,6 +488,17 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                        .list = "ls retry",
                        .then = "callback ls -q",
                        EXAMPLES(callback_examples) },
+    [CLI_AUDIT] = { .name = "audit",
+                    .usage = "[TEXT] [--by NAME] [--since TIME]",
+                    .summary = "search who did what, on all nodes",
+                    .text =
+                        "Every change, every read of a run's payload, output or files, and refusals; "
+                        "the newest first. TEXT is a part of the request's path, or of what it made, "
+                        "such as a run's id. Needs an admin token.",
+                    OPTIONS(audit_options),
+                    .groups = LISTING,
+                    .args_max = 1,
+                    EXAMPLES(audit_examples) },
     [CLI_EVENTS] = { .name = "events",
                      .usage = "[-t PREFIX] [-j JOB] [-n N]",
                      .summary = "follow what happens",
@@ -532,7 +543,8 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                         "there. Send SIGHUP to 'agent serve' then; take the line away again to "
                         "revoke the token.\n"
                         "read: see jobs, runs, their outputs, nodes and metrics, and pull images. "
-                        "submit: start, cancel and retry runs. apply: create, change and delete "
+                        "call: only start registered jobs. submit: start, cancel and retry runs, also "
+                        "one-off runs of any command. apply: create, change and delete "
                         "jobs. push: push, pull and delete images. admin: everything, also drain, "
                         "prune and tokens. No other scope implies another: 'agent submit --wait' "
                         "needs read and submit. A token with a prefix is a tenant's: it sees and "

@@ -6,7 +6,7 @@ enum { DOCUMENT_MAX = 4 * 1024 * 1024 };
 /* Only an answer says which revision a document is, and since when. */
 static bool is_of_answer(struct str key)
 {
-    return str_among(key, "revision created_at updated_at queue_paused");
+    return str_among(key, "revision created_at updated_at applied_by queue_paused");
 }
 
 static void write_document(struct buf *out, const struct json *job)

@@ -58,6 +58,7 @@ static const struct {
     { NULL, CLI_TOKEN },
     { NULL, CLI_QUOTA },
     { NULL, CLI_KEY },
+    { NULL, CLI_AUDIT },
     { NULL, CLI_CA },
     { NULL, CLI_KEYGEN },
     { "This program", CLI_COMPLETION },

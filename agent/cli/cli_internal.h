@@ -54,6 +54,7 @@ enum cli_id {
     CLI_SCHEDULE,
     CLI_HOOK,
     CLI_CALLBACK,
+    CLI_AUDIT,
     CLI_EVENTS,
     CLI_SECRET,
     CLI_TOKEN,
@@ -216,6 +217,12 @@ const char *cli_payload_type(struct str body);
 /* Appends s without anything that moves a terminal: control characters, C1, DEL, bidirectional
  * overrides and bytes that are not UTF-8 come out as \x1b, \u202e. Newline and tab too. */
 void cli_text_safe(struct buf *out, struct str s);
+/* The same for a stream that comes in pieces, and may have colours and lines. All zero at first. */
+struct cli_terminal_text {
+    char held[64]; /* the beginning of a sequence */
+    size_t len;
+};
+void cli_terminal_text_add(struct cli_terminal_text *t, struct str piece, struct buf *out);
 /* The same for JSON that was written to out from `from` on: \u009b, which means what it was. */
 void cli_text_json(struct buf *out, size_t from);
 /* Is this JSON or YAML free of such characters, but for those below the blank, which both escape?
@@ -301,6 +308,10 @@ void cli_view_nodes(struct cli_view *v, const struct json *list);
 void cli_view_elsewhere(struct cli_view *v, const struct json *list, const struct json *table);
 void cli_view_members(struct cli_view *v, const struct json *list);
 void cli_view_table(struct cli_view *v, const struct json *list);
+/* Prints a list in every format but the table. False: a table is wanted. */
+bool cli_no_table(struct cli_view *v, const struct json *list, const struct json *array,
+                  const char *kind, const char *key);
+void cli_view_audit(struct cli_view *v, const struct json *list);
 void cli_view_callbacks(struct cli_view *v, const struct json *list);
 void cli_view_deliveries(struct cli_view *v, const struct json *list);
 void cli_view_delivery(struct cli_view *v, const struct json *d);

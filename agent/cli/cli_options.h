@@ -312,6 +312,17 @@ static const struct cli_example callback_examples[] = {
     { "agent callback ls --state failed", "what nobody took" },
     { "agent callback ls -q -s failed | xargs agent callback retry", "once more, all of it" },
 };
+static const struct cli_option audit_options[] = {
+    { "by", 0, "NAME", false, "only what the token of this name did" },
+    { "method", 0, "METHOD", false, "only GET, PUT, POST or DELETE" },
+    { "since", 0, "TIME", false, "only from this time on, or of the last 2h" },
+    { "before", 0, "ID", false, "only records that are older than this one" },
+    { "limit", 0, "N", false, "at most this many (100)" },
+};
+static const struct cli_example audit_examples[] = {
+    { "agent audit /jobs/report --method DELETE", "who deleted it" },
+    { "agent audit --by ci --since 2h", "what a token did" },
+};
 static const struct cli_option events_options[] = {
     { "type", 't', "PREFIX", false, "only events whose type begins with this" },
     { "job", 'j', "JOB", false, "only this job's" },

@@ -100,8 +100,8 @@ static const struct json *members_of(const struct json *list, const char *key)
 
 /* Writes the list as JSON, or "kind/name" or "name" per line of its array, when that was asked for.
  * False: a table is wanted. */
-static bool no_table(struct cli_view *v, const struct json *list, const struct json *array,
-                     const char *kind, const char *key)
+bool cli_no_table(struct cli_view *v, const struct json *list, const struct json *array,
+                  const char *kind, const char *key)
 {
     if (v->format == CLI_FORMAT_TABLE) {
         return false;
@@ -271,7 +271,7 @@ static void runs_table(struct cli_view *v, const struct json *runs)
 void cli_view_runs(struct cli_view *v, const struct json *list)
 {
     const struct json *runs = members_of(list, "runs");
-    if (!no_table(v, list, runs, "run", "id")) {
+    if (!cli_no_table(v, list, runs, "run", "id")) {
         runs_table(v, runs);
         const bool more = json_flag(list, "more");
         (void)buf_adds(v->out, more ? "... and more: 'agent runs --parent RUN' lists them\n" : "");
@@ -317,7 +317,7 @@ void cli_view_batches(struct cli_view *v, const struct json *list)
     const struct json *batches = members_of(list, "batches");
     struct cli_table t;
 
-    if (no_table(v, list, batches, "batch", "id")) {
+    if (cli_no_table(v, list, batches, "batch", "id")) {
         return;
     }
     cli_table_init(&t, heads);
@@ -350,7 +350,7 @@ void cli_view_jobs(struct cli_view *v, const struct json *list)
     static const char *const heads[] = { "JOB",   ">3REV",    "IMAGE",    "MEMORY",
                                          "1CPUS", "2TIMEOUT", ">CHANGED", NULL };
     const struct json *jobs = members_of(list, "jobs");
-    if (no_table(v, list, jobs, "job", "name")) {
+    if (cli_no_table(v, list, jobs, "job", "name")) {
         return;
     }
     struct cli_table t;
@@ -483,7 +483,7 @@ static void out_line(void *arg, struct str text)
 void cli_view_nodes(struct cli_view *v, const struct json *list)
 {
     const struct json *nodes = members_of(list, "nodes");
-    if (no_table(v, list, nodes, "node", "name")) {
+    if (cli_no_table(v, list, nodes, "node", "name")) {
         return;
     }
     nodes_table(v, nodes);
@@ -497,7 +497,7 @@ void cli_view_files(struct cli_view *v, const struct json *list)
     static const char *const heads[] = { "2MODE", ">SIZE", "1MODIFIED", "PATH", NULL };
     const struct json *files = members_of(list, "files");
     struct cli_table t;
-    if (no_table(v, list, files, "file", "path")) {
+    if (cli_no_table(v, list, files, "file", "path")) {
         return;
     }
     cli_table_init(&t, heads);
@@ -562,7 +562,7 @@ void cli_view_members(struct cli_view *v, const struct json *list)
                                          ">2HTTP",        ">SINCE",  NULL };
     const struct json *members = members_of(list, "members");
     struct cli_table t;
-    if (no_table(v, list, members, "member", "name")) {
+    if (cli_no_table(v, list, members, "member", "name")) {
         return;
     }
     cli_table_init(&t, heads);
@@ -598,7 +598,7 @@ void cli_view_table(struct cli_view *v, const struct json *list)
                                          ">VERSION", ">BYTES", ">AGE", NULL };
     const struct json *rows = members_of(list, "rows");
     struct cli_table t;
-    if (no_table(v, list, rows, "row", "key")) {
+    if (cli_no_table(v, list, rows, "row", "key")) {
         return;
     }
     cli_table_init(&t, heads);
@@ -652,7 +652,7 @@ void cli_view_triggers(struct cli_view *v, const struct json *list)
     const struct json *triggers = members_of(list, "triggers");
     struct cli_table t;
 
-    if (no_table(v, list, triggers, "trigger", "name")) {
+    if (cli_no_table(v, list, triggers, "trigger", "name")) {
         return;
     }
     cli_table_init(&t, heads);
@@ -722,7 +722,7 @@ void cli_view_callbacks(struct cli_view *v, const struct json *list)
     const struct json *callbacks = members_of(list, "callbacks");
     struct cli_table t;
 
-    if (no_table(v, list, callbacks, "callback", "id")) {
+    if (cli_no_table(v, list, callbacks, "callback", "id")) {
         return;
     }
     cli_table_init(&t, heads);
@@ -746,7 +746,7 @@ void cli_view_deliveries(struct cli_view *v, const struct json *list)
     const struct json *deliveries = members_of(list, "deliveries");
     struct cli_table t;
 
-    if (no_table(v, list, deliveries, "delivery", "id")) {
+    if (cli_no_table(v, list, deliveries, "delivery", "id")) {
         return;
     }
     cli_table_init(&t, heads);
@@ -769,7 +769,7 @@ void cli_view_contexts(struct cli_view *v, const struct json *list)
     const struct json *contexts = members_of(list, "contexts");
     struct cli_table t;
 
-    if (no_table(v, list, contexts, "context", "name")) {
+    if (cli_no_table(v, list, contexts, "context", "name")) {
         return;
     }
     cli_table_init(&t, heads);
@@ -792,7 +792,7 @@ void cli_view_secrets(struct cli_view *v, const struct json *list)
     const struct json *secrets = members_of(list, "secrets");
     struct cli_table t;
 
-    if (no_table(v, list, secrets, "secret", "name")) {
+    if (cli_no_table(v, list, secrets, "secret", "name")) {
         return;
     }
     cli_table_init(&t, heads);

@@ -66,7 +66,7 @@ static int show(void *arg, struct str data, struct err *e)
     int rc = buf_error(&tagged);
     if (rc == 0 && data.n != 0) {
         cli_progress_clear(s->batch->progress);
-        rc = cli_write(s->fd, data.p, data.n);
+        rc = cli_write_foreign(s->fd, data);
         cli_progress_wrote(s->batch->progress, s->fd, data);
     }
     return rc == 0 ? 0 : err_set(e, rc, "write a run's result");

@@ -64,6 +64,8 @@ int cli_print(struct cli_ctx *ctx, int code);
  * and pipes are shared. cli_write() writes all of it: 0 or -Exxx. */
 ssize_t cli_read(int fd, void *p, size_t n);
 int cli_write(int fd, const void *p, size_t n);
+/* For what a job wrote or got, on stdout or stderr: a terminal gets no commands from it. */
+int cli_write_foreign(int fd, struct str piece);
 /* A file that the user named; "-" is stdin. */
 int cli_open_input(const char *file, int *ret_fd, struct err *e);
 /* All of it, as far as out's cap allows. */
@@ -310,6 +312,7 @@ int cli_cmd_leave(struct cli_ctx *ctx);
 int cli_cmd_table(struct cli_ctx *ctx);
 int cli_cmd_failed(struct cli_ctx *ctx);
 int cli_cmd_trigger(struct cli_ctx *ctx);
+int cli_cmd_audit(struct cli_ctx *ctx);
 int cli_cmd_callback(struct cli_ctx *ctx);
 int cli_cmd_events(struct cli_ctx *ctx);
 int cli_cmd_schedule(struct cli_ctx *ctx);

@@ -131,3 +131,15 @@ void cli_progress_bar(struct buf *out, uint64_t done, uint64_t total)
     }
     (void)buf_addc(out, ']');
 }
+
+int cli_write_foreign(int fd, struct str piece)
+{
+    static struct cli_terminal_text streams[2];
+    AUTO_BUF struct buf shown = BUF_INIT(4 * piece.n + 256);
+
+    if (!cli_is_tty(fd)) {
+        return cli_write(fd, piece.p, piece.n);
+    }
+    cli_terminal_text_add(&streams[fd == STDOUT_FILENO ? 0 : 1], piece, &shown);
+    return buf_error(&shown) != 0 ? buf_error(&shown) : cli_write(fd, buf_cstr(&shown), shown.len);
+}

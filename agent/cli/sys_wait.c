@@ -77,7 +77,7 @@ static int write_stream(void *arg, struct str data, struct err *e)
     data = str_slice(data, (size_t)f->skip, data.n);
     f->skip = 0;
     cli_progress_clear(f->w->progress);
-    int rc = cli_write(f->fd, data.p, data.n);
+    int rc = cli_write_foreign(f->fd, data);
     if (rc != 0) {
         f->w->broken = rc;
         return err_set(e, -ECANCELED, "write to %s", f->fd == STDOUT_FILENO ? "stdout" : "stderr");

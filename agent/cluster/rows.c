@@ -564,6 +564,7 @@ static const struct fields_row revision_fields[] = {
     FIELD(job, revision, "revision", UINT, .min = 1, .max = INT32_MAX, .flags = FIELDS_REQUIRED),
     FIELD(job, created_us, "created_us", INT),
     FIELD(job, updated_us, "updated_us", INT),
+    FIELD(job, applied_by, "applied_by", TEXT, .flags = FIELDS_OMIT),
     FIELDS_END,
 };
 
@@ -634,6 +635,7 @@ int row_job_parse(struct str name, struct str text, struct job **ret, struct err
     job->revision = head.revision;
     job->created_us = head.created_us;
     job->updated_us = head.updated_us;
+    memcpy(job->applied_by, head.applied_by, sizeof job->applied_by);
     *ret = job;
     return 0;
 }

@@ -294,6 +294,7 @@ void cluster_secret_put(struct node *n, struct str name, struct str value, answe
     }
     if (rc != 0) {
         mem_free(x);
+        /* Pool: the API has asked for the prefix's share in the same step. */
         query_refuse(q, rc == -EDQUOT || rc == -E2BIG ? ANSWER_QUEUE_FULL : ANSWER_INTERNAL, "%s",
                      e.code != 0 ? err_text(&e) : err_name(rc));
         return;

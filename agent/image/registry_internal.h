@@ -8,6 +8,7 @@
 #include "agent/image/image_pull.h"
 #include "agent/image/store_internal.h"
 #include "agent/image/uv_registry.h"
+#include "common/share.h"
 
 enum { IMAGE_TAGS_PER_PUT = 32 };
 
@@ -18,8 +19,8 @@ struct image_registry {
     struct map sessions; /* id → struct image_upload */
     struct list uploads; /* struct image_upload, all of them */
     unsigned uploads_len;
-    unsigned opening;                    /* sessions on their way into the map */
-    struct image_puller *puller;         /* NULL: nothing is pulled for those who ask */
+    struct share_pool places;    /* of the sessions, and of those on their way into the map */
+    struct image_puller *puller; /* NULL: nothing is pulled for those who ask */
     const struct image_tag_hooks *hooks; /* NULL: none */
     void *hooks_arg;
 };
@@ -64,7 +65,9 @@ struct image_reg_op {
     void (*answer)(struct image_reg_op *op);
     bool head;
     struct image_pull *pull;
-    bool pulled; /* once is enough */
+    bool pulled;              /* once is enough */
+    struct share_claim place; /* of the session that it opens */
+    char group[HTTP_GROUP_CAP];
 };
 
 /* Takes the request; NULL: it was answered (no memory). */

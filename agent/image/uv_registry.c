@@ -168,6 +168,7 @@ void image_reg_op_free(struct image_reg_op *op)
     if (op->req != NULL) {
         http_req_set_arg(op->req, NULL, NULL);
     }
+    share_give(&op->place);
     scope_end(scope_of(op));
 }
 

@@ -36,6 +36,8 @@ struct image_upload {
     enum upload_state state;
     char id[IMAGE_SESSION_LEN + 1];
     char repo[IMAGE_NAME_MAX + 1];
+    struct share_claim place;
+    char group[HTTP_GROUP_CAP];
     uint64_t offset;  /* the file's size after its last write */
     uint64_t last_ms; /* when something was heard of it */
 
@@ -95,6 +97,7 @@ static void upload_end(struct image_upload *u)
     map_remove(&r->sessions, str_of(u->id));
     list_remove(&u->link);
     r->uploads_len--;
+    share_give(&u->place);
     note(r, 0);
     scope_end(scope_of(u));
 }
@@ -269,8 +272,10 @@ static void open_run(struct image_reg_job *job)
     }
 }
 
-static struct image_upload *upload_new(struct image_registry *r, struct image_reg_job *job)
+static struct image_upload *upload_new(struct image_reg_op *op)
 {
+    struct image_registry *r = op->registry;
+    struct image_reg_job *job = op->job;
     struct image_upload *u = scope_open(scope_of(r), sizeof(*u), upload_release);
     if (u == NULL) {
         return NULL;
@@ -288,6 +293,8 @@ static struct image_upload *upload_new(struct image_registry *r, struct image_re
     u->file->fd = fd_take(&job->fd);
     list_push_back(&r->uploads, &u->link);
     r->uploads_len++;
+    memcpy(u->group, op->group, sizeof(u->group));
+    share_move(&op->place, &u->place, u->group);
     note(r, 0);
     return u;
 }
@@ -297,7 +304,6 @@ static void open_answer(struct image_reg_op *op)
     struct image_reg_job *job = op->job;
     struct http_req *req = op->req;
     struct image_upload *u = NULL;
-    op->registry->opening--;
     if (req == NULL) {
         return;
     }
@@ -305,7 +311,7 @@ static void open_answer(struct image_reg_op *op)
         image_reg_answer_error(req, &job->route, job->status, job->no_repo, err_text(&job->error));
     } else if (job->mount) {
         image_reg_created_blob(req, job->route.ref.repository, &job->want);
-    } else if ((u = upload_new(op->registry, job)) == NULL) {
+    } else if ((u = upload_new(op)) == NULL) {
         image_reg_answer_failure(req, -ENOMEM, "out of memory");
     } else if (job->want.algo != DIGEST_NONE) {
         op->req = NULL; /* the session's from here on */
@@ -374,13 +380,15 @@ static bool take_wishes(struct image_reg_op *op, bool sees_all)
 void image_reg_post_upload(struct image_registry *r, struct http_req *req,
                            const struct image_route *route, bool sees_all)
 {
-    if (r->uploads_len + r->opening >= r->store->opt.uploads_max) {
-        http_res_header(req, "Retry-After", "5");
-        image_registry_error(req, 429, "TOOMANYREQUESTS", "too many uploads at a time");
-        return;
-    }
     struct image_reg_op *op = image_reg_op_new(r, req, route);
     if (op == NULL) {
+        return;
+    }
+    (void)str_copy(op->group, sizeof(op->group), str_of(http_req_group(req)));
+    if (!share_take(&r->places, r->store->opt.uploads_max, &op->place, op->group, 1)) {
+        http_res_header(req, "Retry-After", "5");
+        image_registry_error(req, 429, "TOOMANYREQUESTS", "too many uploads at a time");
+        image_reg_op_free(op);
         return;
     }
     if (!take_wishes(op, sees_all)) {
@@ -391,7 +399,6 @@ void image_reg_post_upload(struct image_registry *r, struct http_req *req,
     op->job->length = head->has_length ? head->length : 0;
     op->job->run = open_run;
     op->answer = open_answer;
-    r->opening++;
     image_reg_op_start(op);
 }
 

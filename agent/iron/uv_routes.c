@@ -197,7 +197,8 @@ static bool scope_may(struct iron_call *c)
 {
     AUTO_BUF struct buf scope = BUF_INIT(64);
 
-    if (token_has(&c->token, c->route->scope)) {
+    const bool is_call = c->route->op == iron_task_queue || c->route->op == iron_task_webhook;
+    if (token_has(&c->token, c->route->scope | (is_call ? TOKEN_CALL : 0U))) {
         return true;
     }
     token_scopes_write(&scope, c->route->scope);

@@ -4,11 +4,11 @@
 #include <stdlib.h>
 
 #include "agent/iron/uv_iron_internal.h"
+#include "common/share.h"
 
 enum {
     SCHEDULES_PER_PAGE = 30,
     ROW_MAX = 160 * 1024,
-    PREFIX_BYTES_MAX = 2 * 1024 * 1024, /* of the rows below one prefix: others need room, too */
 };
 
 /* Makes its code c->job if it is the project's. */
@@ -100,17 +100,19 @@ static bool has_room(struct iron_call *c, size_t more)
 {
     const struct iron_schedule *s;
     size_t bytes = 0;
+    uint64_t used = 0;
+    uint64_t held = 0;
 
     for (size_t pos = 0; (s = iron_plan_next(c->iron, &pos, &bytes)) != NULL;) {
-        if (str_starts(str_of(s->job), c->project.prefix) && strcmp(s->id, c->id) != 0) {
-            more += bytes;
-        }
+        bytes = strcmp(s->id, c->id) != 0 ? bytes : 0;
+        used += bytes;
+        held += str_starts(str_of(s->job), c->project.prefix) ? bytes : 0;
     }
-    if (c->project.prefix[0] != '\0' && more > PREFIX_BYTES_MAX) {
+    if (c->project.prefix[0] != '\0' &&
+        !share_admits(table_type_info(TABLE_IRON)->rows_bytes, used, held + more, more)) {
         iron_say(c, 403,
-                 "the schedules of a project take %d bytes at most; those that have ended count "
-                 "until store.retention is over or their code is deleted",
-                 PREFIX_BYTES_MAX);
+                 "the project has its share of the room for schedules; those that have ended count "
+                 "until store.retention is over or their code is deleted");
         return false;
     }
     return true;

@@ -278,7 +278,8 @@ static void unknown_field(struct job_parse *p, struct str name, const struct job
 static bool is_told(struct str member)
 {
     return str_eqs(member, "revision") || str_eqs(member, "created_at") ||
-           str_eqs(member, "updated_at") || str_eqs(member, "queue_paused");
+           str_eqs(member, "updated_at") || str_eqs(member, "queue_paused") ||
+           str_eqs(member, "applied_by");
 }
 
 void job_parse_fields(struct job_parse *p, const struct json *o, const struct job_field *table)

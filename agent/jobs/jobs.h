@@ -77,13 +77,14 @@ struct job_worker {
     char path[JOB_WORKER_PATH_CAP];
 };
 
-enum { JOB_TYPE_CAP = 128 };
+enum { JOB_TYPE_CAP = 128, JOB_APPLIED_BY_CAP = 65 };
 
 struct job {
     /* Set by the store; 0 and "" before. */
     uint32_t revision;
     int64_t created_us;
     int64_t updated_us;
+    char applied_by[JOB_APPLIED_BY_CAP]; /* the name of a token */
 
     /* A hash of the registered document's command, environment and `cpus`, which a run's options
      * leave as it is; 0 in a one-off. With the image's digest it tells a job's variants apart. */

@@ -71,6 +71,8 @@ static const char *const migrations[JOB_STORE_VERSION] = {
     "UPDATE copy SET outbox = 2 WHERE record GLOB '*\"outbox\":{\"version\":*\"state\":\"waiting\"*';"
     "CREATE INDEX run_outbox ON run(outbox, ended, id) WHERE outbox > 0;"
     "CREATE INDEX copy_outbox ON copy(owner, id) WHERE outbox = 2;",
+    /* 6: who applied a revision. */
+    "ALTER TABLE job_revision ADD COLUMN applied_by TEXT NOT NULL DEFAULT '';",
 };
 
 /* What a binary that does not know it passes over: it needs no version, and the release before this
@@ -135,17 +137,19 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_JOB_PUT] = "INSERT OR REPLACE INTO job(name, revision, created, updated, deleted)"
                        " VALUES(?,?,?,?,0)",
     [JOB_ST_JOB_DELETE] = "UPDATE job SET deleted = ? WHERE name = ?",
-    [JOB_ST_JOB_GET] = "SELECT j.revision, j.created, j.updated, d.document FROM job j JOIN"
-                       " job_revision d ON d.name = j.name AND d.revision = j.revision"
-                       " WHERE j.name = ? AND j.deleted = 0",
+    [JOB_ST_JOB_GET] =
+        "SELECT j.revision, j.created, j.updated, d.document, d.applied_by"
+        " FROM job j JOIN job_revision d ON d.name = j.name AND d.revision = j.revision"
+        " WHERE j.name = ? AND j.deleted = 0",
     [JOB_ST_JOB_LIST] =
-        "SELECT j.revision, j.created, j.updated, d.document, j.name FROM job j JOIN"
+        "SELECT j.revision, j.created, j.updated, d.document, d.applied_by, j.name FROM job j JOIN"
         " job_revision d ON d.name = j.name AND d.revision = j.revision"
         " WHERE j.name > ? AND j.deleted = 0 ORDER BY j.name",
     [JOB_ST_REVISION_PUT] =
-        "INSERT OR REPLACE INTO job_revision(name, revision, created, document) VALUES(?,?,?,?)",
+        "INSERT OR REPLACE INTO job_revision(name, revision, created, document, applied_by)"
+        " VALUES(?,?,?,?,?)",
     [JOB_ST_REVISION_GET] =
-        "SELECT d.revision, j.created, d.created, d.document FROM job_revision d"
+        "SELECT d.revision, j.created, d.created, d.document, d.applied_by FROM job_revision d"
         " JOIN job j ON j.name = d.name WHERE d.name = ? AND d.revision = ?",
     [JOB_ST_REVISION_OLD] =
         "DELETE FROM job_revision WHERE rowid IN (SELECT d.rowid FROM job_revision d JOIN job j ON"
@@ -168,6 +172,11 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_COPY_DELETE] = "DELETE FROM copy WHERE id = ?",
     [JOB_ST_COPY_OLD] = "SELECT id, ended, bytes FROM copy WHERE ended > 0 AND outbox != 2"
                         " ORDER BY ended LIMIT ?",
+    [JOB_ST_RUN_ENDED] = "SELECT id, ended, bytes, attempt, job, outbox != 2 FROM run"
+                         " WHERE ended > 0 AND ended > ? ORDER BY ended",
+    [JOB_ST_COPY_ENDED] = "SELECT c.id, c.ended, c.bytes, 0, k.job, c.outbox != 2 FROM copy c"
+                          " LEFT JOIN card k ON k.owner = c.owner AND k.id = c.id"
+                          " WHERE c.ended > 0 AND c.ended > ? ORDER BY c.ended",
     [JOB_ST_COPIES] =
         "SELECT record FROM copy WHERE ended = 0 AND owner = ? AND id > ? ORDER BY id LIMIT ?",
     [JOB_ST_COPIES_ALL] = "SELECT record FROM copy WHERE ended = 0 AND (owner, id) > (?, ?)"
@@ -331,6 +340,8 @@ struct job_db *job_db_close(struct job_db *db)
 {
     if (db != NULL) {
         sys_sqlite_close(&db->sql);
+        job_db_shares_forget(db, JOB_DB_KEPT);
+        job_db_shares_forget(db, JOB_DB_COPIES);
         mem_free(db);
     }
     return NULL;

@@ -80,6 +80,8 @@ enum job_db_statement {
     JOB_ST_COPY_GET,
     JOB_ST_COPY_DELETE,
     JOB_ST_COPY_OLD,
+    JOB_ST_RUN_ENDED,
+    JOB_ST_COPY_ENDED,
     JOB_ST_COPIES,
     JOB_ST_COPY_BATCHED,
     JOB_ST_COPIES_ALL,
@@ -156,6 +158,7 @@ struct job_db {
     int64_t rest_us;   /* when what is not about single runs was last looked at */
     int64_t passed_us; /* what ended before and is still there has failed */
     bool has_shrunk;   /* the file becomes shorter with the next checkpoint */
+    struct job_db_shares *shares[JOB_DB_TOTALS]; /* sys_db_evict.c; NULL: not counted */
 };
 
 /* --- sys_db.c --- */
@@ -178,6 +181,19 @@ static inline void job_db_bind_id(struct sys_sqlite_use *u, const struct ulid *i
 {
     sys_sqlite_bind_blob(u, (struct str){ (const char *)id->b, sizeof id->b });
 }
+
+/* --- sys_db_evict.c: pool is JOB_DB_KEPT or JOB_DB_COPIES --- */
+
+/* job_db_add_total() for the bytes of a job's ended run. */
+void job_db_add_bytes(struct job_db *db, enum job_db_total_name pool, const char *job,
+                      int64_t bytes);
+/* Chooses runs whose deletion brings the pool from `total` bytes to `most`. tenants: as for
+ * job_store_retain(). The attempts of a replica are not filled in. */
+int job_db_evict(struct job_db *db, enum job_db_total_name pool, struct str tenants, int64_t total,
+                 int64_t most, struct job_store_gone *gone, size_t limit, size_t *ret_n);
+/* The next choice looks again at runs that had to stay. */
+void job_db_shares_rewind(struct job_db *db);
+void job_db_shares_forget(struct job_db *db, enum job_db_total_name pool);
 
 /* --- sys_db_tally.c --- */
 
@@ -277,7 +293,7 @@ int job_db_claim(struct job_db *db, struct str key, struct job_claim *c);
 /* Appends a page of struct job_store_key. which: JOB_ST_CLAIMS or JOB_ST_RUN_KEYS. */
 int job_db_keys(struct job_db *db, enum job_db_statement which, struct str after, int64_t now_us,
                 struct buf *out);
-int job_db_retain_copies(struct job_db *db, int64_t cutoff_us, uint64_t bytes,
+int job_db_retain_copies(struct job_db *db, int64_t cutoff_us, uint64_t bytes, struct str tenants,
                          struct job_store_gone *gone, size_t limit, size_t *ret_n);
 
 /* --- sys_db_placement.c: as in uv_store_replicas.h --- */
@@ -314,6 +330,7 @@ int job_db_last_revision(struct job_db *db, struct str name, uint32_t *ret);
 struct job_db_version {
     uint32_t revision;
     int64_t created_us, updated_us;
+    char applied_by[JOB_APPLIED_BY_CAP];
 };
 int job_db_take_job(struct job_db *db, struct str key, const struct job_db_version *v,
                     struct str document, bool *ret_created, bool *ret_changed, struct job **ret);
@@ -322,7 +339,8 @@ int job_db_list_jobs(struct job_db *db, struct str after, size_t limit, struct j
                      size_t *ret_n, bool *ret_more);
 int job_db_delete_job(struct job_db *db, struct str name);
 int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention *keep,
-                  struct job_store_gone *gone, size_t limit, size_t *ret_n, bool *ret_more);
+                  struct str tenants, struct job_store_gone *gone, size_t limit, size_t *ret_n,
+                  bool *ret_more);
 int job_db_stats(struct job_db *db, struct str wanted, size_t jobs_max,
                  struct job_store_stats *stats, struct job_store_job_stats *jobs, size_t *ret_n);
 

@@ -32,7 +32,7 @@ static int head_get(struct job_db *db, struct str name, struct job_head *ret)
     return sys_sqlite_end(&u);
 }
 
-/* Columns: revision, created, updated, document. */
+/* Columns: revision, created, updated, document, applied_by. */
 static int read_job(struct sys_sqlite_use *u, struct job **ret)
 {
     struct job *j = NULL;
@@ -44,6 +44,7 @@ static int read_job(struct sys_sqlite_use *u, struct job **ret)
     j->revision = (uint32_t)sqlite3_column_int64(u->st, 0);
     j->created_us = sqlite3_column_int64(u->st, 1);
     j->updated_us = sqlite3_column_int64(u->st, 2);
+    run_set_text(j->applied_by, sizeof j->applied_by, sys_sqlite_column(u, 4));
     *ret = j;
     return 0;
 }
@@ -82,14 +83,15 @@ static int job_put(struct job_db *db, struct str name, const struct job_head *h)
     return sys_sqlite_run(&u);
 }
 
-static int revision_put(struct job_db *db, struct str name, const struct job_head *h,
+static int revision_put(struct job_db *db, struct str name, const struct job_db_version *v,
                         struct str document)
 {
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_REVISION_PUT);
     sys_sqlite_bind_text(&u, name);
-    sys_sqlite_bind_i64(&u, h->revision);
-    sys_sqlite_bind_i64(&u, h->updated_us);
+    sys_sqlite_bind_i64(&u, v->revision);
+    sys_sqlite_bind_i64(&u, v->updated_us);
     sys_sqlite_bind_text(&u, document);
+    sys_sqlite_bind_text(&u, str_of(v->applied_by));
     return sys_sqlite_run(&u);
 }
 
@@ -135,7 +137,7 @@ int job_db_take_job(struct job_db *db, struct str key, const struct job_db_versi
         h.created_us = v->created_us;
         h.updated_us = v->updated_us;
         r = job_put(db, key, &h);
-        r = r != 0 ? r : revision_put(db, key, &h, document);
+        r = r != 0 ? r : revision_put(db, key, v, document);
     }
     return r != 0 ? r : job_db_get_job(db, key, 0, ret);
 }
@@ -147,7 +149,7 @@ static void skip_job(struct job_db *db, const struct sys_sqlite_use *u)
 
     if (log_limit_ok(&db->bad_log, sys_mono_ms(), &dropped)) {
         log_error("job '%.*s' is left out, its document cannot be read: %s",
-                  STR_ARG(sys_sqlite_column(u, 4)), err_text(&db->sql.error));
+                  STR_ARG(sys_sqlite_column(u, 5)), err_text(&db->sql.error));
     }
 }
 
@@ -271,6 +273,7 @@ static int delete_rest(struct job_db *db, int64_t now_us)
         r = sys_sqlite_run(&u);
     }
     db->passed_us = 0;
+    job_db_shares_rewind(db);
     return r;
 }
 
@@ -336,7 +339,8 @@ static int delete_belongings(struct job_db *db, const struct job_store_gone *gon
 }
 
 int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention *keep,
-                  struct job_store_gone *gone, size_t limit, size_t *ret_n, bool *ret_more)
+                  struct str tenants, struct job_store_gone *gone, size_t limit, size_t *ret_n,
+                  bool *ret_more)
 {
     struct old old = { .cutoff = before(now_us, keep->age_ms) };
     int64_t kept = 0;
@@ -346,13 +350,16 @@ int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention 
 
     old.failed = keep->failed_ms > keep->age_ms ? before(now_us, keep->failed_ms) : old.cutoff;
     int r = job_db_total(db, JOB_DB_KEPT, &kept);
-    if (keep->bytes != 0 && kept > 0 && keep->bytes < (uint64_t)kept) {
-        old.over = kept - (int64_t)keep->bytes;
-    }
+    const bool is_over = keep->bytes != 0 && kept > 0 && keep->bytes < (uint64_t)kept;
+    old.over = is_over && tenants.n == 0 ? kept - (int64_t)keep->bytes : 0;
     r = r != 0 ? r : find_old(db, &old, gone, limit, &n, &more);
+    if (r == 0 && n == 0 && is_over && tenants.n != 0) {
+        r = job_db_evict(db, JOB_DB_KEPT, tenants, kept, (int64_t)keep->bytes, gone, limit, &n);
+    }
     r = r != 0 ? r : delete_runs(db, gone, n);
     r = r != 0 ? r
-               : job_db_retain_copies(db, old.cutoff, keep->bytes, gone + n, limit - n, &copies);
+               : job_db_retain_copies(db, old.cutoff, keep->bytes, tenants, gone + n, limit - n,
+                                      &copies);
     r = r != 0 ? r : delete_belongings(db, gone, n + copies);
     r = r != 0 ? r : delete_keys(db, JOB_ST_KEY_OLD, now_us, limit, &more);
     r = r != 0 ? r : delete_keys(db, JOB_ST_CLAIM_OLD, now_us, limit, &more);

@@ -41,7 +41,7 @@ static int copy_delete(struct job_db *db, const struct run *have)
     job_db_bind_id(&u, &have->id);
     int r = sys_sqlite_run(&u);
     if (r == 0) {
-        job_db_add_total(db, JOB_DB_COPIES, -bytes_of(have));
+        job_db_add_bytes(db, JOB_DB_COPIES, have->job, -bytes_of(have));
     }
     return r != 0 ? r : card_delete(db, have);
 }
@@ -75,7 +75,7 @@ static int copy_add(struct job_db *db, const struct job_replica *v, struct str s
     sys_sqlite_bind_i64(&u, job_db_outbox_level(&v->run));
     int r = sys_sqlite_run(&u);
     if (r == 0) {
-        job_db_add_total(db, JOB_DB_COPIES, bytes_of(&v->run));
+        job_db_add_bytes(db, JOB_DB_COPIES, v->run.job, bytes_of(&v->run));
     }
     return r != 0 ? r : job_db_card_put(db, run_owner(&v->run), &v->run);
 }
@@ -91,7 +91,7 @@ static int copy_put(struct job_db *db, const struct run *have, const struct job_
     job_db_bind_id(&u, &v->run.id);
     int r = sys_sqlite_run(&u);
     if (r == 0) {
-        job_db_add_total(db, JOB_DB_COPIES, bytes_of(&v->run) - bytes_of(have));
+        job_db_add_bytes(db, JOB_DB_COPIES, v->run.job, bytes_of(&v->run) - bytes_of(have));
         r = card_delete(db, have);
     }
     return r != 0 ? r : job_db_card_put(db, run_owner(&v->run), &v->run);
@@ -388,7 +388,7 @@ static int find_old(struct job_db *db, int64_t cutoff_us, int64_t over, struct j
     return sys_sqlite_end(&u);
 }
 
-int job_db_retain_copies(struct job_db *db, int64_t cutoff_us, uint64_t bytes,
+int job_db_retain_copies(struct job_db *db, int64_t cutoff_us, uint64_t bytes, struct str tenants,
                          struct job_store_gone *gone, size_t limit, size_t *ret_n)
 {
     int64_t kept = 0;
@@ -396,7 +396,10 @@ int job_db_retain_copies(struct job_db *db, int64_t cutoff_us, uint64_t bytes,
     int r = job_db_total(db, JOB_DB_COPIES, &kept);
     int64_t over = bytes != 0 && kept > 0 && bytes < (uint64_t)kept ? kept - (int64_t)bytes : 0;
 
-    r = r != 0 ? r : find_old(db, cutoff_us, over, gone, limit, &n);
+    r = r != 0 ? r : find_old(db, cutoff_us, tenants.n == 0 ? over : 0, gone, limit, &n);
+    if (r == 0 && n == 0 && over > 0 && tenants.n != 0) {
+        r = job_db_evict(db, JOB_DB_COPIES, tenants, kept, (int64_t)bytes, gone, limit, &n);
+    }
     for (size_t i = 0; r == 0 && i < n; i++) {
         struct run have;
         r = job_db_read_one(db, JOB_ST_COPY_GET, &gone[i].id, &have);

@@ -39,7 +39,7 @@ enum {
     JOB_STORE_KEY_MAX = 255,  /* bytes of an idempotency key */
     JOB_STORE_KEY_HOURS = 24, /* how long it is remembered */
     JOB_STORE_REVISIONS = 10, /* the newest of a job, kept although no run refers to them */
-    JOB_STORE_VERSION = 5,    /* of the schema */
+    JOB_STORE_VERSION = 6,    /* of the schema */
     /* What an ended run takes of the disk besides its payload, output and log, about: */
     JOB_STORE_RECORD_BYTES = 2048,
     JOB_STORE_ATTEMPT_BYTES = 16384, /* the directory of each attempt that started, */
@@ -283,7 +283,9 @@ struct job_store_gone {
 };
 typedef void job_store_gone_fn(void *arg, int status, const struct job_store_gone *gone, size_t n,
                                bool more);
-int job_store_retain(struct job_store *s, struct scope *scope, int64_t now_us,
+/* tenants: their prefixes, each with a comma behind it. Where the bytes are too many, the oldest
+ * runs of the prefix that holds most go. */
+int job_store_retain(struct job_store *s, struct scope *scope, int64_t now_us, struct str tenants,
                      job_store_gone_fn *fn, void *arg);
 
 struct job_store_stats {

@@ -455,7 +455,8 @@ int job_store_take_job(struct job_store *s, struct scope *scope, const struct jo
     REQUIRE(job->name[0] != '\0' && job->revision != 0);
     set_name(q, str_of(job->name));
     job_to_text(job, &q->text);
-    q->version = (struct job_db_version){ job->revision, job->created_us, job->updated_us };
+    q->version = (struct job_db_version){ job->revision, job->created_us, job->updated_us, "" };
+    memcpy(q->version.applied_by, job->applied_by, sizeof job->applied_by);
     q->fn.job = fn;
     return send_write(s, q);
 }
@@ -530,7 +531,8 @@ int job_store_delete_job(struct job_store *s, struct scope *scope, struct str na
 
 static int retain_work(struct job_db *db, struct store_request *q)
 {
-    int r = job_db_retain(db, q->now_us, &q->keep, q->gone, q->limit, &q->n, &q->more);
+    int r = job_db_retain(db, q->now_us, &q->keep, buf_str(&q->text), q->gone, q->limit, &q->n,
+                          &q->more);
 
     return r != 0 ? r : job_db_cards_fill(db, &q->more);
 }
@@ -545,7 +547,7 @@ static void retain_done(struct job_store *s, struct store_request *q)
     q->fn.gone(q->arg, q->status, q->gone, ok ? q->n : 0, ok && q->more);
 }
 
-int job_store_retain(struct job_store *s, struct scope *scope, int64_t now_us,
+int job_store_retain(struct job_store *s, struct scope *scope, int64_t now_us, struct str tenants,
                      job_store_gone_fn *fn, void *arg)
 {
     struct store_request *q = job_store_request_new(scope, retain_work, retain_done, arg);
@@ -556,6 +558,7 @@ int job_store_retain(struct job_store *s, struct scope *scope, int64_t now_us,
     q->limit = STORE_RETAIN_MAX;
     q->now_us = now_us;
     q->keep = s->cfg.retention;
+    (void)buf_addstr(&q->text, tenants);
     q->fn.gone = fn;
     return send_write(s, q);
 }

@@ -21,11 +21,11 @@
 /* -- jobs -- */
 
 /* document: the JSON text as sent. if_match: 0, or the revision that must be current. */
-void node_job_put(struct node *n, struct str name, struct str document, uint32_t if_match,
-                  answer_job_fn *fn, void *arg);
+void node_job_put(struct node *n, const struct caller *caller, struct str name, struct str document,
+                  uint32_t if_match, answer_job_fn *fn, void *arg);
 /* Answers with the document as it would be kept, or with what is wrong; changes nothing. */
-void node_job_check(struct node *n, struct str name, struct str document, answer_job_fn *fn,
-                    void *arg);
+void node_job_check(struct node *n, const struct caller *caller, struct str name,
+                    struct str document, answer_job_fn *fn, void *arg);
 void node_job_get(struct node *n, struct str name, uint32_t revision /* 0: newest */,
                   answer_job_fn *fn, void *arg);
 void node_job_delete(struct node *n, struct str name, answer_job_fn *fn, void *arg);
@@ -35,11 +35,6 @@ void node_job_list(struct node *n, struct str after, size_t limit, answer_jobs_f
 /* {"lacks": [a sentence for each thing that a run of this job would miss now]}: its image, secrets,
  * the jobs that it comes after, a node for it. */
 void node_job_lacks(struct node *n, struct str name, answer_text_fn *fn, void *arg);
-
-/* Bytes of the shared table's rows of this type (TABLE_JOB, TABLE_SECRET) whose names begin with
- * the prefix, without the row `except`. */
-uint64_t node_rows_bytes(const struct node *n, unsigned type, const char *prefix,
-                         const char *except);
 
 /* -- a backup of the cluster -- */
 

@@ -162,7 +162,7 @@ static int job_restore(const struct restoring *x, struct err *e)
     if (rc == 0 && (job == NULL || x->check_only)) {
         query_text(q);
     } else if (rc == 0) {
-        node_job_put(q->node, x->name, buf_str(&text), 0, on_job_put, q);
+        node_job_put(q->node, CALLER_NODE, x->name, buf_str(&text), 0, on_job_put, q);
     }
     job_free(job);
     return rc;

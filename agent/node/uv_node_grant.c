@@ -134,6 +134,7 @@ void node_asked_for_job_lock(struct node *n, struct query *q, struct str from, s
         return;
     }
     if (n->jobs->grants_len == GRANTS_MAX) {
+        /* Pool: a refused change goes on with the grant of the other node, or without one. */
         query_refuse(q, ANSWER_QUEUE_FULL, "too many jobs are being changed at once");
         return;
     }

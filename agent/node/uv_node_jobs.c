@@ -13,6 +13,7 @@
 #include "common/sys/sys.h"
 
 enum { ROW_MAX = 1024 * 1024 };
+_Static_assert((int)JOB_APPLIED_BY_CAP == (int)TOKEN_NAME_CAP, "a token's name");
 
 int node_job_write_row(struct node *n, const struct job *job, table_done_fn *done, void *arg,
                        struct err *e)
@@ -50,6 +51,7 @@ struct change {
     struct job *job;
     char name[RUN_JOB_CAP]; /* of a job that is to be deleted */
     struct node_locked locked;
+    struct caller caller;
     uint32_t if_match;
     bool created, changed;
     unsigned waits; /* for the table and the store */
@@ -118,6 +120,8 @@ static int revision_choose(struct change *x, const struct job *now, uint32_t las
     x->changed = now == NULL || x->locked.is_behind || !same_document(now, x->job);
     x->job->revision = x->changed ? last + 1 : current;
     x->job->updated_us = x->changed ? sys_wall_us() : now->updated_us;
+    memcpy(x->job->applied_by, x->changed ? x->caller.name : now->applied_by,
+           sizeof x->job->applied_by);
     x->job->created_us = x->created ? x->job->updated_us : now->created_us;
     return x->job->revision <= INT32_MAX ? 0 : -ERANGE;
 }
@@ -142,6 +146,16 @@ static void refuse_row(struct query *q, int rc, const struct err *e)
     refuse(q);
 }
 
+static int row_admit(const struct node *n, const struct change *x, struct err *e)
+{
+    AUTO_BUF struct buf row = BUF_INIT(ROW_MAX);
+
+    if (x->caller.prefix[0] != '\0') {
+        row_job_write(&row, x->job);
+    }
+    return base_rows_admit(n, x->caller.prefix, TABLE_JOB, str_of(x->job->name), row.len, e);
+}
+
 static void on_last_revision(void *arg, int status, uint32_t last_stored)
 {
     struct change *x = arg;
@@ -162,7 +176,10 @@ static void on_last_revision(void *arg, int status, uint32_t last_stored)
         on_job(q, status, NULL, false, false);
         return;
     }
-    status = x->changed ? node_job_write_row(n, x->job, change_step_done, x, &e) : 0;
+    status = x->changed ? row_admit(n, x, &e) : 0;
+    if (status == 0 && x->changed) {
+        status = node_job_write_row(n, x->job, change_step_done, x, &e);
+    }
     if (status != 0) {
         refuse_row(q, status, &e);
         return;
@@ -203,8 +220,8 @@ static void answer_parsed(void *arg)
 }
 
 /* NULL: the question has its answer. */
-static struct job *parse(struct query *q, struct str name, struct str document, answer_job_fn *fn,
-                         bool answer)
+static struct job *parse(struct query *q, const struct caller *caller, struct str name,
+                         struct str document, answer_job_fn *fn, bool answer)
 {
     struct job_problems *problems = base_new(sizeof *problems, "a job document");
 
@@ -212,6 +229,9 @@ static struct job *parse(struct query *q, struct str name, struct str document, 
     q->problems = problems;
     struct job *job =
         runs_job_parse(q->node, document, JOB_REGISTERED, name, NULL, problems, &q->error);
+    if (job != NULL && !base_tenant_fits(q->node, caller, job, problems, &q->error)) {
+        job = job_free(job);
+    }
     if (job != NULL && !answer) {
         return job;
     }
@@ -219,23 +239,24 @@ static struct job *parse(struct query *q, struct str name, struct str document, 
     return NULL;
 }
 
-void node_job_put(struct node *n, struct str name, struct str document, uint32_t if_match,
-                  answer_job_fn *fn, void *arg)
+void node_job_put(struct node *n, const struct caller *caller, struct str name, struct str document,
+                  uint32_t if_match, answer_job_fn *fn, void *arg)
 {
     struct query *q = query_new(n, NULL, arg);
-    struct job *job = parse(q, name, document, fn, false);
+    struct job *job = parse(q, caller, name, document, fn, false);
 
     if (job != NULL) {
         struct change *x = change_new(q, job);
         x->if_match = if_match;
+        x->caller = *caller;
         node_job_lock(n, scope_of(q), job->name, on_locked_to_put, x);
     }
 }
 
-void node_job_check(struct node *n, struct str name, struct str document, answer_job_fn *fn,
-                    void *arg)
+void node_job_check(struct node *n, const struct caller *caller, struct str name,
+                    struct str document, answer_job_fn *fn, void *arg)
 {
-    (void)parse(query_new(n, NULL, arg), name, document, fn, true);
+    (void)parse(query_new(n, NULL, arg), caller, name, document, fn, true);
 }
 
 void node_job_get(struct node *n, struct str name, uint32_t revision, answer_job_fn *fn, void *arg)
@@ -328,19 +349,4 @@ void node_job_list(struct node *n, struct str after, size_t limit, answer_jobs_f
 
     q->fn.jobs = fn;
     base_asked(job_store_list_jobs(n->store, scope_of(q), after, limit, on_jobs, q));
-}
-
-uint64_t node_rows_bytes(const struct node *n, unsigned type, const char *prefix,
-                         const char *except)
-{
-    struct table_walk walk = { .type = type };
-    struct table_row_view row;
-    uint64_t bytes = 0;
-
-    while (table_next(table_core(n->table), &walk, &row)) {
-        if (str_starts(row.key, prefix) && !str_eqs(row.key, except)) {
-            bytes += row.key.n + row.value.n;
-        }
-    }
-    return bytes;
 }

@@ -8,6 +8,7 @@
 #include "agent/base/files.h"
 #include "agent/base/uv_bodies.h"
 #include "agent/runs/uv_request.h"
+#include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
@@ -26,10 +27,16 @@ static int payload_share(struct node *n, struct ulid from, struct body *row, cha
     return linkat(n->dirs.spool, base_id_text(from, old), n->dirs.spool, name, 0) == 0 ? 0 : -errno;
 }
 
+struct again {
+    struct caller caller;
+    uint64_t delay_ms;
+};
+
 static void on_run(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct query *q = arg;
     struct node *n = q->node;
+    const struct again *x = q->state;
     struct answer_error e = { 0 };
     struct job *job = status == 0 && spec != NULL ? job_dup(spec) : NULL;
     AUTO_BODY struct body payload = { .form = BODY_NONE };
@@ -41,7 +48,7 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
         return;
     }
     if (job != NULL) {
-        memcpy(&job->delay_ms, q->state, sizeof job->delay_ms);
+        job->delay_ms = x->delay_ms;
         job->size = run->size;
         job->delivery = mem_free(job->delivery);
     }
@@ -53,6 +60,8 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
                        "the job's document is not in the store any more");
     } else if (job == NULL) {
         base_out_of_memory("a job document");
+    } else if (!runs_may_repeat(n, &x->caller, run->job, spec, &e)) {
+        INSIST(e.code != ANSWER_OK);
     } else if (run->payload_bytes != 0 &&
                (status = payload_share(n, run->id, &payload, name)) != 0) {
         e.code = ANSWER_CONFLICT;
@@ -63,7 +72,8 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
         job_free(job);
         runs_refuse(n, &e, q->fn.run, q->arg);
     } else {
-        struct runs_submit_args s = { .spool_name = str_of(name),
+        struct runs_submit_args s = { .caller = x->caller,
+                                      .spool_name = str_of(name),
                                       .payload_bytes = run->payload_bytes,
                                       .trigger = RUN_TRIGGER_API,
                                       .batch_len = run_is_batch(run) ? run->batch_len : 0,
@@ -77,13 +87,14 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
     query_free(q);
 }
 
-void runs_again(struct node *n, struct ulid id, uint64_t delay_ms, answer_run_fn *fn, void *arg)
+void runs_again(struct node *n, const struct caller *caller, struct ulid id, uint64_t delay_ms,
+                answer_run_fn *fn, void *arg)
 {
     struct query *q = query_new(n, NULL, arg);
 
     q->id = id;
     q->fn.run = fn;
-    q->state = base_new(sizeof delay_ms, "a run once more");
-    memcpy(q->state, &delay_ms, sizeof delay_ms);
+    q->state = base_new(sizeof(struct again), "a run once more");
+    *(struct again *)q->state = (struct again){ *caller, delay_ms };
     base_asked(job_store_get_run(n->store, scope_of(q), id, on_run, q));
 }

@@ -25,7 +25,7 @@ struct taking {
     char body[64]; /* in spool/ */
     char kept[64]; /* the same in the form that is kept */
     enum runs_batch_form form;
-    bool is_caller;
+    bool is_caller; /* it sets only the options that the job lists */
     bool has_rules; /* beside the body */
     struct batch_rules rules;
     struct settings settings;
@@ -246,9 +246,9 @@ static void on_taken(void *arg)
     struct runs_submit_args *s = b->submit;
 
     if (t->status == 0 && t->rules.then[0] != '\0' &&
-        !str_starts(str_of(t->rules.then), s->tenant)) {
+        !str_starts(str_of(t->rules.then), s->caller.prefix)) {
         t->status = err_say(&t->why, -EPERM, "batch.then: the job '%s' must begin with '%s'",
-                            t->rules.then, s->tenant);
+                            t->rules.then, s->caller.prefix);
     }
     t->status = t->status == 0 ? runs_level_check(b->query->node, &t->level, &t->why) : t->status;
     if (t->status != 0) {
@@ -286,6 +286,7 @@ static void on_job(void *arg, int status, const struct job *job, bool created, b
     struct job_problems *problems = base_new(sizeof *problems, "a batch");
     struct str options = b->submit->document;
 
+    t->is_caller = status == 0 && !base_caller_could_apply(b->query->node, &b->submit->caller, job);
     if (status != 0) {
         e = answer_of_store(status, ANSWER_UNKNOWN_JOB, "job");
     } else if ((t->job = job_dup(job)) == NULL) {
@@ -332,7 +333,6 @@ void runs_submit_batch(struct node *n, const struct runs_submit_args *s, enum ru
     b->submit->headers_len = 0; /* they describe the batch's body, not its runs */
     t->spool = n->dirs.spool;
     t->form = form;
-    t->is_caller = s->is_caller;
     t->fd = -1;
     t->settings = n->settings;
     buf_init(&t->out, BUFFERED + 4 * BATCH_LINE_MAX);

@@ -236,6 +236,7 @@ void runs_cancel_job(struct node *n, struct str job, bool only_queued, answer_te
         return;
     }
     if (n->runs->requests.by_token.len > RUNS_REQUESTS_MAX) {
+        /* Pool: there are more places than the API has requests, which are shared. */
         query_refuse(q, ANSWER_QUEUE_FULL, "%d requests wait for their answer already",
                      RUNS_REQUESTS_MAX);
         return;

@@ -155,7 +155,8 @@ static void on_written(void *arg, int status)
     query_text(q);
 }
 
-void runs_pause(struct node *n, struct str job, bool paused, answer_text_fn *fn, void *arg)
+void runs_pause(struct node *n, const struct caller *caller, struct str job, bool paused,
+                answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
     AUTO_BUF struct buf value = BUF_INIT(128);
@@ -173,8 +174,11 @@ void runs_pause(struct node *n, struct str job, bool paused, answer_text_fn *fn,
     json_kv_int(&w, "since_us", sys_wall_us());
     json_w_end(&w);
     (void)buf_addstr(&q->text, job);
-    int rc = table_write(n->table, TABLE_PAUSE, str_of(row_key(key, job)), buf_str(&value),
-                         on_written, q, &e);
+    int rc =
+        base_rows_admit(n, caller->prefix, TABLE_PAUSE, str_of(row_key(key, job)), value.len, &e);
+    rc = rc == 0
+             ? table_write(n->table, TABLE_PAUSE, str_of(key), buf_str(&value), on_written, q, &e)
+             : rc;
     if (rc != 0) {
         query_refuse(q, rc == -EDQUOT || rc == -E2BIG ? ANSWER_QUEUE_FULL : ANSWER_INTERNAL, "%s",
                      err_text(&e));
@@ -210,7 +214,8 @@ static void on_idle_batch(void *arg, const struct answer_error *error, const str
     query_free(q);
 }
 
-void runs_pause_batch(struct node *n, struct ulid id, bool paused, answer_run_fn *fn, void *arg)
+void runs_pause_batch(struct node *n, const struct caller *caller, struct ulid id, bool paused,
+                      answer_run_fn *fn, void *arg)
 {
     struct query *q = query_new(n, NULL, arg);
     char key[KEY_CAP];
@@ -222,10 +227,15 @@ void runs_pause_batch(struct node *n, struct ulid id, bool paused, answer_run_fn
         runs_get(n, id, on_idle_batch, q);
         return;
     }
-    int rc =
-        paused ? table_write(n->table, TABLE_PAUSE, batch_key(key, id), STR("{\"paused\":true}"),
-                             on_batch_written, q, NULL)
-               : table_remove(n->table, TABLE_PAUSE, batch_key(key, id), on_batch_written, q, NULL);
+    /* The key does not say whose batch it is, so all prefixes have one share for these rows. */
+    const char *share = paused && caller->prefix[0] != '\0' ? "/" : "";
+    const struct str value = STR("{\"paused\":true}");
+    int rc = base_rows_admit(n, share, TABLE_PAUSE, batch_key(key, id), value.n, NULL);
+    if (rc == 0) {
+        rc = paused
+                 ? table_write(n->table, TABLE_PAUSE, str_of(key), value, on_batch_written, q, NULL)
+                 : table_remove(n->table, TABLE_PAUSE, str_of(key), on_batch_written, q, NULL);
+    }
     if (rc != 0) {
         on_batch_written(q, rc);
     }

@@ -7,6 +7,7 @@
 #include "agent/cluster/uv_roster.h"
 #include "agent/runs/uv_request.h"
 #include "common/mem.h"
+#include "common/share.h"
 #include "common/sys/sys.h"
 
 static struct str token_key(const uint64_t *token)
@@ -119,6 +120,7 @@ void request_fail_store(struct request *r, int status)
         request_fail(r, ANSWER_DISK_FULL, 0, NULL, "the disk of this node is full");
         return;
     case -ENOBUFS:
+        /* Pool: the queue, of which request_may_wait() gives a tenant its share. */
         request_fail(r, ANSWER_QUEUE_FULL, RETRY_AFTER_S, NULL,
                      "this node's queue is full (store.max_queued is %llu)", most);
         return;
@@ -176,10 +178,32 @@ void runs_refuse(struct node *n, const struct answer_error *error, answer_run_fn
 
 /* ---- may there be another one? ---- */
 
+/* The tenant's prefix if it has its share of store.max_queued, or NULL. */
+static const char *tenant_at_its_share(const struct node *n, const char *job)
+{
+    const uint64_t most = n->settings.store.max_queued;
+    const uint64_t waiting = job_core_queue_len(queue_of(n));
+    const char *prefix =
+        share_admits(most, waiting, waiting, 1) ? "" : base_tenant_of(n, str_of(job));
+    struct job_job_counts counts;
+    uint64_t held = 0;
+
+    for (const void *pos = NULL; prefix[0] != '\0' && job_core_each(queue_of(n), &pos, &counts);) {
+        held += str_starts(str_of(counts.job), prefix) ? counts.queued : 0;
+    }
+    return prefix[0] == '\0' || share_admits(most, waiting, held, 1) ? NULL : prefix;
+}
+
 bool request_may_wait(struct request *r, const char *job)
 {
+    const char *tenant = tenant_at_its_share(r->node, job);
     char why[RUN_DETAIL_CAP];
 
+    if (tenant != NULL) { /* Pool: shared by prefix. */
+        request_fail(r, ANSWER_JOB_QUEUE_FULL, RETRY_AFTER_S, NULL,
+                     "'%s' has its share of this node's queue (store.max_queued)", tenant);
+        return false;
+    }
     if (runs_quota_is_full(r->node, job, why)) {
         request_fail(r, ANSWER_JOB_QUEUE_FULL, RETRY_AFTER_S, NULL, "%s", why);
         return false;
@@ -207,6 +231,7 @@ enum answer_code runs_admits(struct node *n, uint64_t payload_bytes, struct answ
         e.retry_after_s = RETRY_AFTER_DRAIN_S;
         (void)snprintf(e.detail, sizeof e.detail, "this node is draining");
     } else if (n->runs->requests.by_token.len > RUNS_REQUESTS_MAX) {
+        /* Pool: requests and the queue as a whole; the API and request_may_wait() share them. */
         e.code = ANSWER_QUEUE_FULL;
         e.retry_after_s = RETRY_AFTER_S;
         (void)snprintf(e.detail, sizeof e.detail, "%d requests wait for their answer already",
@@ -377,6 +402,7 @@ static void on_run_to_change(void *arg, int status, const struct run *run, const
     struct request *r = arg;
     struct node *n = r->node;
     struct job_event ev = { .id = r->id, .token = r->token };
+    struct answer_error refusal;
 
     if (status == -ENOENT && r->op == REQUEST_RETRY) {
         base_asked(job_store_get_copy(n->store, scope_of(r), r->id, on_copy_to_change, r));
@@ -390,6 +416,8 @@ static void on_run_to_change(void *arg, int status, const struct run *run, const
     } else if (spec == NULL) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL,
                      "the job's document is not in the store any more");
+    } else if (!runs_may_repeat(n, &r->caller, run->job, spec, &refusal)) {
+        request_fail(r, refusal.code, 0, NULL, "%s", refusal.detail);
     } else if (!run_is_ended(run) || request_may_wait(r, run->job)) {
         ev.type = JOB_EV_RETRY;
         ev.run = run;
@@ -406,12 +434,14 @@ void runs_cancel(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
     base_asked(job_store_get_run(n->store, scope_of(r), id, on_run_to_change, r));
 }
 
-void runs_retry(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
+void runs_retry(struct node *n, const struct caller *caller, struct ulid id, answer_run_fn *fn,
+                void *arg)
 {
     struct request *r = request_new(n, REQUEST_RETRY, fn, arg);
     struct answer_error error;
 
     r->id = id;
+    r->caller = *caller;
     if (runs_admits(n, 0, &error) != ANSWER_OK) {
         request_refuse(r, &error);
         return;

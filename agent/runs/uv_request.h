@@ -18,8 +18,9 @@ struct request {
     struct scope_hook unlink;
     struct node *node;
     enum request_op op;
-    uint64_t token;    /* the map's key */
-    answer_run_fn *fn; /* NULL: the caller forgot it */
+    struct caller caller; /* of a retry */
+    uint64_t token;       /* the map's key */
+    answer_run_fn *fn;    /* NULL: the caller forgot it */
     void *arg;
     struct ulid id;
     struct run run;
@@ -58,7 +59,8 @@ void request_fail_reused(struct request *r);
 void request_fail_store(struct request *r, int status); /* what the store, or the queue, said */
 /* The same from the loop, for what is known at once. */
 void request_refuse(struct request *r, const struct answer_error *error);
-/* Does the job's quota let one more run wait? False: answered, and freed. */
+/* Do the job's quota and its tenant's share of the queue let one more run wait? False: answered,
+ * and freed. */
 bool request_may_wait(struct request *r, const char *job);
 
 /* A run with this document, which is taken over, in its job's or as a one-off; profile: the part of
@@ -69,6 +71,13 @@ void runs_submit_document(struct node *n, struct job *job, struct str profile,
  * from the job's. fn may be called at once. */
 void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index, uint32_t attempt,
                          struct doc *doc, bool differs, answer_run_fn *fn, void *arg);
+
+/* -- uv_rights.c -- */
+
+/* May the caller run this earlier document of the job `name` once more? False: *ret says why not.
+ */
+bool runs_may_repeat(const struct node *n, const struct caller *caller, const char *name,
+                     const struct job *old, struct answer_error *ret);
 
 /* -- uv_cancel_replicas.c -- */
 

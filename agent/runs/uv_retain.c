@@ -117,9 +117,12 @@ static void on_gone(void *arg, int status, const struct job_store_gone *gone, si
 
 static void retain_ask(struct node *n)
 {
+    AUTO_BUF struct buf tenants = BUF_INIT((size_t)TOKEN_ENTRIES_MAX * TOKEN_PREFIX_CAP);
+
+    base_tenants_write(n, &tenants);
     n->runs->retention->asking = true;
     n->runs->retention->more = false;
-    base_asked(job_store_retain(n->store, &n->scope, sys_wall_us(), on_gone, n));
+    base_asked(job_store_retain(n->store, &n->scope, sys_wall_us(), buf_str(&tenants), on_gone, n));
 }
 
 /* What was forgotten before is removed first: the list does not grow, and other work has its turn.

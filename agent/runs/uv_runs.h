@@ -8,6 +8,7 @@
 
 #include "agent/base/doc.h"
 #include "agent/base/uv_base.h"
+#include "agent/base/uv_tenants.h"
 #include "agent/jobs/uv_store.h"
 #include "agent/sandbox/sandbox.h"
 #include "common/http1.h"
@@ -37,7 +38,8 @@ void runs_outbox_changed(struct node *n, const struct run *run, bool with_output
 struct runs_submit_args {
     struct str job;      /* a registered job's name, or empty: a one-off */
     struct str document; /* one-off: its JSON text. Registered: options of the run, may be empty */
-    bool is_caller;      /* of these options only what the job lets callers set */
+    /* Who asks. A trigger's options are the job's own, so only its name counts then. */
+    struct caller caller;
     /* The payload as the API stored it: a file in spool/ (name without '/'); empty: none. The file
      * is taken over: it is renamed or removed in every case. */
     struct str spool_name;
@@ -53,7 +55,6 @@ struct runs_submit_args {
     /* Of the request: a job's profile_key may name one. Not all callers have them. */
     const struct http1_header *headers;
     size_t headers_len;
-    char tenant[RUN_JOB_CAP];   /* the job that a batch starts at its end must begin so */
     uint32_t batch_len;         /* its payload is that of a batch of so many runs; 0: it is none */
     uint32_t batch_concurrency; /* of those at a time; 0: as many as the job may have */
     uint8_t request_hash[32]; /* SHA-256 over method, target and body: tells a repeated request from
@@ -70,11 +71,14 @@ void runs_refuse(struct node *n, const struct answer_error *error, answer_run_fn
 struct ulid runs_new_id(struct node *n, int64_t now_us);
 /* Answers with the run as it is after the request; a run that has ended: ANSWER_CONFLICT. */
 void runs_cancel(struct node *n, struct ulid id, answer_run_fn *fn, void *arg);
-/* A new attempt of a run that ended without success. */
-void runs_retry(struct node *n, struct ulid id, answer_run_fn *fn, void *arg);
+/* A new attempt of a run that ended without success. This and runs_again() answer ANSWER_CONFLICT
+ * when the run had something that was withdrawn since, and that the caller could not give back. */
+void runs_retry(struct node *n, const struct caller *caller, struct ulid id, answer_run_fn *fn,
+                void *arg);
 /* A new run with the payload and the document of this one, in whatever state that is. It begins
  * delay_ms later. */
-void runs_again(struct node *n, struct ulid id, uint64_t delay_ms, answer_run_fn *fn, void *arg);
+void runs_again(struct node *n, const struct caller *caller, struct ulid id, uint64_t delay_ms,
+                answer_run_fn *fn, void *arg);
 /* May a payload of this size be taken (disk, queue, draining)? Asked before a body is read.
  * ANSWER_OK or the reason in *ret (may be NULL). */
 enum answer_code runs_admits(struct node *n, uint64_t payload_bytes, struct answer_error *ret);
@@ -128,10 +132,12 @@ void runs_submit_batch(struct node *n, const struct runs_submit_args *submit,
 /* ---- uv_pause.c ---- */
 
 /* Holds the job's queue on every node, or lets it go: {"paused": true, "queued": 12}. */
-void runs_pause(struct node *n, struct str job, bool paused, answer_text_fn *fn, void *arg);
+void runs_pause(struct node *n, const struct caller *caller, struct str job, bool paused,
+                answer_text_fn *fn, void *arg);
 bool runs_paused(const struct node *n, const char *job);
 /* The same for one batch of this node's; answers with the batch. */
-void runs_pause_batch(struct node *n, struct ulid id, bool paused, answer_run_fn *fn, void *arg);
+void runs_pause_batch(struct node *n, const struct caller *caller, struct ulid id, bool paused,
+                      answer_run_fn *fn, void *arg);
 bool runs_batch_paused(const struct node *n, const struct run *run); /* the batch, or a run of it */
 
 /* ---- uv_quota.c ---- */

@@ -286,6 +286,7 @@ static void on_image(void *arg, int status, struct image_resolved *image, const 
         if (!str_starts(str_of(said.text), "image '")) {
             (void)err_prefix(&said, "image '%s'", r->run.image);
         }
+        /* Pool: those who wait for pulls are requests, which are shared by prefix. */
         request_fail(r,
                      busy                ? ANSWER_QUEUE_FULL
                      : status == -ENOMEM ? ANSWER_INTERNAL
@@ -535,7 +536,9 @@ static void with_job(struct request *r, const struct runs_submit_args *s)
     struct err e = { 0 };
 
     take_headers(r, job, s);
-    if (s->is_caller && s->document.n != 0 && job_callers_check(job, s->document, &e) != 0) {
+    if (s->trigger == RUN_TRIGGER_API && s->document.n != 0 &&
+        !base_caller_could_apply(r->node, &s->caller, job) &&
+        job_callers_check(job, s->document, &e) != 0) {
         request_fail(r, ANSWER_FORBIDDEN, 0, NULL, "%s", err_text(&e));
         return;
     }
@@ -633,6 +636,14 @@ static void payload_copy(struct request *r, struct str payload)
     }
 }
 
+static void cause_write(struct request *r, const struct runs_submit_args *s)
+{
+    struct run_cause cause = s->cause;
+
+    cause.token = s->caller.name[0] != '\0' ? str_of(s->caller.name) : cause.token;
+    run_cause_text(&cause, r->cause);
+}
+
 void runs_submit(struct node *n, const struct runs_submit_args *s, answer_run_fn *fn, void *arg)
 {
     struct request *r = request_new(n, REQUEST_SUBMIT, fn, arg);
@@ -642,7 +653,7 @@ void runs_submit(struct node *n, const struct runs_submit_args *s, answer_run_fn
         REQUIRE(str_copy(r->spool_name, sizeof r->spool_name, s->spool_name) == 0);
     }
     REQUIRE(str_copy(r->key, sizeof r->key, s->idempotency_key) == 0);
-    run_cause_text(&s->cause, r->cause);
+    cause_write(r, s);
     if (s->callback_url.n != 0) {
         r->callback_url = mem_strndup(s->callback_url.p, s->callback_url.n);
         if (r->callback_url == NULL) {
@@ -688,7 +699,7 @@ void runs_submit_document(struct node *n, struct job *job, struct str profile,
     r->has_spec = true;
     (void)str_copy(r->profile, sizeof r->profile, profile);
     REQUIRE(str_copy(r->spool_name, sizeof r->spool_name, s->spool_name) == 0);
-    run_cause_text(&s->cause, r->cause);
+    cause_write(r, s);
     payload_copy(r, s->payload);
     if (runs_admits(n, s->payload_bytes, &error) == ANSWER_OK) {
         soon(r, s, doc);

@@ -442,7 +442,7 @@ bool table_next(const struct table *t, struct table_walk *w, struct table_row_vi
     const struct table_rows *a = &t->types[w->type];
     while (w->at < a->n) {
         const struct table_row *r = a->v[w->at++];
-        if ((r->flags & TABLE_ROW_DELETED) == 0 &&
+        if (((r->flags & TABLE_ROW_DELETED) == 0 || w->with_deleted) &&
             (w->owner.p == NULL || str_eq(table_row_owner(r), w->owner))) {
             table_row_view(r, ret);
             return true;

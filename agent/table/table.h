@@ -158,8 +158,9 @@ uint64_t table_clock_of(const struct table *t, unsigned type, struct str key);
  *   while (table_next(t, &w, &row)) … */
 struct table_walk {
     unsigned type;
-    struct str owner; /* only this owner's; p NULL: everybody's */
-    size_t at;        /* 0 at the start */
+    struct str owner;  /* only this owner's; p NULL: everybody's */
+    size_t at;         /* 0 at the start */
+    bool with_deleted; /* tombstones too, which count in table_bytes() */
 };
 bool table_next(const struct table *t, struct table_walk *w, struct table_row_view *ret);
 size_t table_count(const struct table *t, unsigned type);

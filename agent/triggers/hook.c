@@ -248,10 +248,10 @@ static int verify_slack(const struct trigger_hook_rule *r, struct str secret,
 }
 
 /* t=1700000000,v1=<hex>,v1=<hex> */
-static int verify_stripe(const struct trigger_hook_rule *r, struct str secret,
+/* rest: the header's value. */
+static int verify_stripe(const struct trigger_hook_rule *r, struct str secret, struct str rest,
                          const struct trigger_hook_request *req, struct err *e)
 {
-    struct str rest = trigger_hook_header(req, "Stripe-Signature");
     struct scheme s = { .algo = HMAC_SHA256,
                         .prefix = STR("v1="),
                         .pieces = { { 0 }, STR("."), req->body },
@@ -453,9 +453,23 @@ static int verify_graph(struct str secret, const struct trigger_hook_request *re
     return rc;
 }
 
+/* The senders of these kinds send the secret itself, which no answer of a node may show. So a test
+ * call is signed in Stripe's way, in a header of its own. */
+#define TEST_HEADER "Agent-Signature"
+static bool sends_secret(const struct trigger_hook_rule *r)
+{
+    return r->kind == TRIGGER_HOOK_GITLAB || r->kind == TRIGGER_HOOK_BEARER ||
+           r->kind == TRIGGER_HOOK_BASIC;
+}
+
 static int verify(const struct trigger_hook_rule *r, struct str secret,
                   const struct trigger_hook_request *req, struct err *e)
 {
+    const struct str test = trigger_hook_header(req, TEST_HEADER);
+
+    if (sends_secret(r) && test.n != 0) {
+        return verify_stripe(r, secret, test, req, e);
+    }
     switch (r->kind) {
     case TRIGGER_HOOK_NONE:
         return 0;
@@ -464,7 +478,7 @@ static int verify(const struct trigger_hook_rule *r, struct str secret,
     case TRIGGER_HOOK_GITLAB:
         return verify_gitlab(r, secret, req, e);
     case TRIGGER_HOOK_STRIPE:
-        return verify_stripe(r, secret, req, e);
+        return verify_stripe(r, secret, trigger_hook_header(req, "Stripe-Signature"), req, e);
     case TRIGGER_HOOK_SLACK:
         return verify_slack(r, secret, req, e);
     case TRIGGER_HOOK_STANDARD:
@@ -543,12 +557,13 @@ static int sign_timed(const struct trigger_hook_rule *r, struct str secret, stru
                              .pieces = { STR("v0:"), t, STR(":"), body },
                              .pieces_len = 4 };
         buf_addf(out, "X-Slack-Request-Timestamp: %.*s\r\nX-Slack-Signature: ", STR_ARG(t));
-    } else if (r->kind == TRIGGER_HOOK_STRIPE) {
+    } else if (r->kind == TRIGGER_HOOK_STRIPE || sends_secret(r)) {
         s = (struct scheme){ .algo = HMAC_SHA256,
                              .prefix = STR("v1="),
                              .pieces = { t, STR("."), body },
                              .pieces_len = 3 };
-        buf_addf(out, "Stripe-Signature: t=%.*s,", STR_ARG(t));
+        buf_addf(out, "%s: t=%.*s,", sends_secret(r) ? TEST_HEADER : "Stripe-Signature",
+                 STR_ARG(t));
     } else {
         s = (struct scheme){ .algo = HMAC_SHA256,
                              .base64 = true,
@@ -581,38 +596,6 @@ static int sign_generic(const struct trigger_hook_rule *r, struct str secret, st
     return sign_mac(&s, secret, out, e);
 }
 
-/* The secret itself, behind the beginning of a header's line. */
-static int sign_text(const char *header, struct str line, struct buf *out, struct err *e)
-{
-    for (size_t i = 0; i < line.n; i++) {
-        if ((unsigned char)line.p[i] < ' ' || line.p[i] == 0x7f) {
-            return err_say(e, -EINVAL, "the secret has bytes that no header can have");
-        }
-    }
-    buf_adds(out, header);
-    buf_addstr(out, line);
-    buf_adds(out, "\r\n");
-    return 0;
-}
-
-static int sign_basic(struct str line, struct buf *out, struct err *e)
-{
-    AUTO_BUF struct buf pair = BUF_INIT(SECRET_BYTES_MAX);
-
-    if (str_find(line, ':') < 0) {
-        buf_addc(&pair, ':'); /* no name */
-    }
-    buf_addstr(&pair, line);
-    if (buf_error(&pair) != 0) {
-        return err_say(e, -EINVAL, "the secret is longer than %d bytes", SECRET_BYTES_MAX - 1);
-    }
-    buf_adds(out, "Authorization: Basic ");
-    (void)base64_encode(out, pair.data, pair.len);
-    buf_adds(out, "\r\n");
-    mem_wipe(pair.data, pair.len);
-    return 0;
-}
-
 int trigger_hook_sign(const struct trigger_hook_rule *r, struct str secret, struct str id,
                       int64_t now_s, struct str body, struct buf *out, struct err *e)
 {
@@ -643,15 +626,13 @@ int trigger_hook_sign(const struct trigger_hook_rule *r, struct str secret, stru
     }
     case TRIGGER_HOOK_GITLAB:
         buf_addf(out, "Idempotency-Key: %.*s\r\n", STR_ARG(id));
-        return sign_text("X-Gitlab-Token: ", line, out, e);
-    case TRIGGER_HOOK_BASIC:
-        return sign_basic(line, out, e);
+        return sign_timed(r, secret, id, str_of(text), body, out, e);
     case TRIGGER_HOOK_GRAPH:
         return err_say(e, -EINVAL,
                        "nothing to sign: the body itself holds the secret, as "
                        "clientState of each member of value");
     case TRIGGER_HOOK_BEARER:
-        return sign_text("Authorization: Bearer ", line, out, e);
+    case TRIGGER_HOOK_BASIC:
     case TRIGGER_HOOK_STRIPE:
     case TRIGGER_HOOK_SLACK:
     case TRIGGER_HOOK_STANDARD:

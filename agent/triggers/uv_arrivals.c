@@ -39,12 +39,15 @@ struct arrival {
     struct http1_header *headers;
     size_t headers_len;
     struct delivery *delivery; /* its body is the run's payload */
+    struct share_claim claim;
+    char tenant[TOKEN_PREFIX_CAP];
 };
 
 static void arrival_release(void *p)
 {
     struct arrival *a = p;
 
+    share_give(&a->claim);
     buf_release(&a->known);
     mem_free(a->document);
     triggers_delivery_free(a->delivery);
@@ -67,7 +70,7 @@ static void on_run(void *arg, const struct answer_error *error, const struct run
         submit(a);
         return;
     }
-    triggers_hooks_arrivals(n)->bytes -= a->delivery->row.body.n;
+    share_give(&a->claim);
     triggers_deliveries_add(triggers_hooks_deliveries(n), TAKE(a->delivery),
                             error != NULL ? DELIVERY_FAILED
                             : replayed    ? DELIVERY_REPLAYED
@@ -91,7 +94,8 @@ static void submit(struct arrival *a)
                                   .headers = a->headers,
                                   .headers_len = a->headers_len,
                                   .trigger = RUN_TRIGGER_HOOK,
-                                  .cause = { .trigger = str_of(a->delivery->hook) } };
+                                  .cause = { .trigger = str_of(a->delivery->hook),
+                                             .token = str_of(a->delivery->asked_by) } };
 
     run_trace_read(trigger_hook_header(&req, "traceparent"),
                    trigger_hook_header(&req, "tracestate"), &s.cause.trace);
@@ -113,7 +117,11 @@ void triggers_arrive(struct node *n, const struct triggers_arrival *in, answer_r
                      void *arg)
 {
     struct triggers_arrivals *all = triggers_hooks_arrivals(n);
-    if (all->bytes + in->delivery->row.body.n > TRIGGERS_ARRIVALS_BYTES_MAX) {
+    const char *tenant = base_tenant_of(n, str_of(in->delivery->job));
+    struct share_claim claim = { .pool = NULL };
+
+    if (!share_take(&all->bytes, TRIGGERS_ARRIVALS_BYTES_MAX, &claim, tenant,
+                    in->delivery->row.body.n)) {
         static const char why[] = "too many long web hooks are on their way already";
         triggers_deliveries_add(triggers_hooks_deliveries(n), in->delivery, DELIVERY_FAILED, NULL,
                                 why);
@@ -144,6 +152,7 @@ void triggers_arrive(struct node *n, const struct triggers_arrival *in, answer_r
         }
     }
     a->headers_len = in->headers_len;
-    all->bytes += in->delivery->row.body.n;
+    (void)str_copy(a->tenant, sizeof a->tenant, str_of(tenant));
+    share_move(&claim, &a->claim, a->tenant);
     submit(a);
 }

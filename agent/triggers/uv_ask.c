@@ -110,8 +110,8 @@ void triggers_refuse(struct node *n, enum answer_code code, const char *why, ans
     runs_refuse(n, &error, fn, arg);
 }
 
-void triggers_fire(struct node *n, struct str trigger, struct str payload, answer_run_fn *fn,
-                   void *arg)
+void triggers_fire(struct node *n, const struct caller *caller, struct str trigger,
+                   struct str payload, answer_run_fn *fn, void *arg)
 {
     struct triggers_one t;
     struct err e = { 0 };
@@ -123,6 +123,7 @@ void triggers_fire(struct node *n, struct str trigger, struct str payload, answe
     }
     enum run_trigger run = (enum run_trigger)t.kind->run;
     struct runs_submit_args s = { .job = str_of(t.job->name),
+                                  .caller = *caller,
                                   .payload = payload.n != 0 ? payload : trigger_payload(t.common),
                                   .document = trigger_run_options(t.common),
                                   .trigger = run,
@@ -147,6 +148,7 @@ void triggers_parts(struct json_w *w, const struct trigger_when *when,
                     const struct json *const *values, const struct err *payload)
 {
     struct trigger_when_part part;
+    int64_t budget = TRIGGER_WHEN_BUDGET;
     size_t next = 0;
 
     if (when == NULL) {
@@ -156,11 +158,18 @@ void triggers_parts(struct json_w *w, const struct trigger_when *when,
         json_kv_cstr(w, "payload_problem", err_text(payload));
     }
     json_kv_arr(w, "parts");
-    while (trigger_when_part(when, values, &next, &part)) {
+    while (trigger_when_part(when, values, &budget, &next, &part)) {
         json_w_obj(w);
         json_kv_str(w, "condition", part.text);
         json_kv_bool(w, "holds", part.holds);
         json_kv_cstr(w, "found", part.found);
+        json_w_end(w);
+    }
+    if (budget < 0) {
+        json_w_obj(w);
+        json_kv_str(w, "condition", part.text);
+        json_kv_bool(w, "holds", false);
+        json_kv_cstr(w, "found", TRIGGER_WHEN_SPENT);
         json_w_end(w);
     }
     json_w_end(w);

@@ -361,6 +361,7 @@ static void was_read(void *arg)
 
     if (r->again != NULL) {
         if (job->rc == 0) {
+            (void)str_copy(job->found->asked_by, sizeof job->found->asked_by, str_of(q->state));
             r->again(q->node, TAKE(job->found), q->forgotten ? NULL : q->fn.run, q->arg);
         } else if (!q->forgotten) {
             triggers_refuse(q->node, code, why, q->fn.run, q->arg);
@@ -421,12 +422,13 @@ void triggers_delivery(struct node *n, struct str id, answer_text_fn *fn, void *
     find(triggers_hooks_deliveries(n), query_new(n, fn, arg), id, NULL);
 }
 
-void triggers_deliveries_again(struct deliveries *x, struct str id, deliveries_again_fn *again,
-                               answer_run_fn *fn, void *arg)
+void triggers_deliveries_again(struct deliveries *x, const struct caller *caller, struct str id,
+                               deliveries_again_fn *again, answer_run_fn *fn, void *arg)
 {
     struct query *q = query_new(x->node, NULL, arg);
 
     q->fn.run = fn;
+    q->state = copy_of(str_of(caller->name));
     find(x, q, id, again);
 }
 

@@ -28,6 +28,7 @@ struct delivery {
     char job[RUN_JOB_CAP];
     char hook[TRIGGER_NAME_MAX + 1];
     char sender[128];
+    char asked_by[TOKEN_NAME_CAP]; /* the token that has it taken once more; not stored */
     char run[ULID_TEXT_CAP];
     char detail[ERR_TEXT_MAX];
     struct buf headers;
@@ -52,8 +53,8 @@ void triggers_deliveries_add(struct deliveries *x, struct delivery *d, enum deli
 
 /* One that is to be sent again, as it came; d is the callee's. */
 typedef void deliveries_again_fn(struct node *n, struct delivery *d, answer_run_fn *fn, void *arg);
-void triggers_deliveries_again(struct deliveries *x, struct str id, deliveries_again_fn *again,
-                               answer_run_fn *fn, void *arg);
+void triggers_deliveries_again(struct deliveries *x, const struct caller *caller, struct str id,
+                               deliveries_again_fn *again, answer_run_fn *fn, void *arg);
 
 /* -- uv_deliveries_run.c -- */
 

@@ -197,6 +197,7 @@ static void refusal_seen(const struct trigger_when *when, const struct sight *s,
 {
     AUTO_BUF struct buf text = BUF_INIT(TRIGGER_WHEN_NODES_MAX * (TRIGGER_WHEN_FOUND_MAX + 2));
     struct trigger_when_part part;
+    int64_t budget = TRIGGER_WHEN_BUDGET;
     size_t next = 0;
 
     const bool unread = s->values[0] == NULL && err_text(payload)[0] != '\0';
@@ -204,7 +205,7 @@ static void refusal_seen(const struct trigger_when *when, const struct sight *s,
     if (unread) {
         (void)buf_addf(&text, ": %s", err_text(payload));
     }
-    while (trigger_when_part(when, s->values, &next, &part)) {
+    while (trigger_when_part(when, s->values, &budget, &next, &part)) {
         bool said = unread && str_ends(str_of(part.found), "there is none");
         if (!part.holds && !said && part.found[0] != '\0') {
             (void)buf_addf(&text, ": %s", part.found);
@@ -412,13 +413,17 @@ static enum answer_code hook_judge(const struct trigger_hook *h, const struct js
     }
     s = sight_of_hook(payload, in);
     struct str blame;
-    bool wanted = trigger_when_decide(h->when, s.values, &blame);
-    if (!wanted) {
+    int64_t budget = TRIGGER_WHEN_BUDGET;
+    bool wanted = trigger_when_decide(h->when, s.values, &budget, &blame);
+    if (budget < 0) {
+        (void)str_copy(detail, ERR_TEXT_MAX, STR(TRIGGER_WHEN_SPENT));
+        (void)str_copy(seen, ERR_TEXT_MAX, STR(TRIGGER_WHEN_SPENT));
+    } else if (!wanted) {
         refusal(blame, problem, detail);
         refusal_seen(h->when, &s, problem, seen);
     }
     sight_release(&s);
-    return wanted ? ANSWER_OK : ANSWER_IGNORED;
+    return wanted ? ANSWER_OK : budget < 0 ? ANSWER_TOO_COSTLY : ANSWER_IGNORED;
 }
 
 /* A genuine delivery, taken over. known: may it be one that came before? */
@@ -538,9 +543,10 @@ void triggers_hook_too_large(struct node *n, const struct triggers_hook_call *ca
             "it is larger than http.max_event_bytes says");
 }
 
-void triggers_redeliver(struct node *n, struct str id, answer_run_fn *fn, void *arg)
+void triggers_redeliver(struct node *n, const struct caller *caller, struct str id,
+                        answer_run_fn *fn, void *arg)
 {
-    triggers_deliveries_again(own(n)->deliveries, id, again, fn, arg);
+    triggers_deliveries_again(own(n)->deliveries, caller, id, again, fn, arg);
 }
 
 const char *triggers_hook_secret(const struct node *n, struct str job, struct str hook)
@@ -626,6 +632,12 @@ const struct trigger_kind triggers_kind_hooks = {
 
 /* ---- events ---- */
 
+struct spending {
+    const char *prefix;
+    int64_t bytes;
+    bool is_named; /* the answer says that it has used up its share */
+};
+
 /* Events on their way: answered when every run that they set off is durable. */
 struct events {
     struct query *query;
@@ -635,6 +647,14 @@ struct events {
     size_t runs;
     const struct trigger_cloudevent *now; /* while it is matched */
     struct str wanted;                    /* the jobs that may hear of it, for as long */
+    const struct caller *caller;
+    bool is_seen; /* sight and problem are those of `now` */
+    struct sight sight;
+    struct err problem;
+    int64_t budget;   /* of all conditions */
+    struct buf spent; /* struct spending, for each tenant whose conditions were evaluated */
+    const char *last_job;
+    size_t last_spending; /* of that job's tenant */
     struct json_w w;
     struct buf ignored; /* an array of those whose condition did not hold, in JSON */
     struct json_w ignored_w;
@@ -644,6 +664,7 @@ struct events {
 static void events_release(void *p)
 {
     buf_release(&((struct events *)p)->ignored);
+    buf_release(&((struct events *)p)->spent);
 }
 
 static void events_over(struct events *x)
@@ -683,29 +704,79 @@ static void on_event_run(void *arg, const struct answer_error *error, const stru
     }
 }
 
+static struct spending *spending_of(struct events *x, const char *job)
+{
+    const size_t len = x->spent.len / sizeof(struct spending);
+
+    if (job != x->last_job) {
+        const struct spending first = { .prefix = base_tenant_of(x->node, str_of(job)) };
+        const struct spending *all = (const void *)x->spent.data;
+        x->last_job = job;
+        x->last_spending = 0;
+        while (x->last_spending < len && strcmp(all[x->last_spending].prefix, first.prefix) != 0) {
+            x->last_spending++;
+        }
+        if (x->last_spending == len && buf_add(&x->spent, &first, sizeof first) != 0) {
+            base_out_of_memory("an event");
+        }
+    }
+    return (struct spending *)(void *)x->spent.data + x->last_spending;
+}
+
+/* Evaluates the condition within what its job's tenant may still spend. */
+static bool event_decide(struct events *x, const char *job, const struct trigger_event *t,
+                         struct str *ret_blame, bool *ret_is_spent)
+{
+    struct spending *own = spending_of(x, job);
+    const int64_t left =
+        own->prefix[0] == '\0'
+            ? x->budget
+            : (int64_t)share_left(TRIGGER_WHEN_BUDGET, (uint64_t)(TRIGGER_WHEN_BUDGET - x->budget),
+                                  (uint64_t)own->bytes);
+    int64_t budget = left;
+
+    if (!x->is_seen) {
+        x->is_seen = true;
+        x->sight = sight_of_event(x->now, &x->problem);
+    }
+    const bool holds = trigger_when_decide(t->when, x->sight.values, &budget, ret_blame);
+    own->bytes += left - (budget > 0 ? budget : 0);
+    x->budget -= left - (budget > 0 ? budget : 0);
+    *ret_is_spent = budget < 0;
+    if (budget < 0 && !own->is_named) {
+        own->is_named = true;
+        json_w_obj(&x->w);
+        json_kv_cstr(&x->w, "code", answer_code_name(ANSWER_TOO_COSTLY));
+        json_kv_cstr(&x->w, "job", job);
+        json_kv_cstr(&x->w, "detail", TRIGGER_WHEN_SPENT);
+        json_w_end(&x->w);
+        if (base_may_warn(x->node)) {
+            log_warn("job '%s' and further ones missed an event: " TRIGGER_WHEN_SPENT, job);
+        }
+    }
+    return holds;
+}
+
 /* Does the trigger's condition hold? What the sender may know of one that does not is answered. */
 static bool event_wanted(struct events *x, const char *job, const struct trigger_event *t)
 {
     char detail[ERR_TEXT_MAX];
-    struct err e = { 0 };
+    struct str blame;
+    bool is_spent = false;
 
-    if (t->when == NULL) {
+    if (t->when == NULL || event_decide(x, job, t, &blame, &is_spent)) {
         return true;
     }
-    struct sight s = sight_of_event(x->now, &e);
-    struct str blame;
-    bool wanted = trigger_when_decide(t->when, s.values, &blame);
-    if (!wanted && x->ignored_len < EVENT_IGNORED_MAX) {
+    if (!is_spent && x->ignored_len < EVENT_IGNORED_MAX) {
         x->ignored_len++;
-        refusal(blame, &e, detail);
+        refusal(blame, &x->problem, detail);
         json_w_obj(&x->ignored_w);
         json_kv_cstr(&x->ignored_w, "job", job);
         json_kv_cstr(&x->ignored_w, "name", t->name);
         json_kv_cstr(&x->ignored_w, "detail", detail);
         json_w_end(&x->ignored_w);
     }
-    sight_release(&s);
-    return wanted;
+    return false;
 }
 
 static void event_submit(struct events *x, struct str job, const struct trigger_event *t,
@@ -731,6 +802,7 @@ static void event_submit(struct events *x, struct str job, const struct trigger_
         base_out_of_memory("an event");
     }
     struct runs_submit_args s = { .job = job,
+                                  .caller = *x->caller,
                                   .document = buf_str(&document),
                                   .payload = buf_str(&ev->data),
                                   .trigger = RUN_TRIGGER_EVENT,
@@ -779,8 +851,9 @@ static void event_look(struct events *x)
     }
 }
 
-void triggers_event(struct node *n, struct str wanted, const struct trigger_cloudevent *events,
-                    size_t events_len, answer_text_fn *fn, void *arg)
+void triggers_event(struct node *n, const struct caller *caller, struct str wanted,
+                    const struct trigger_cloudevent *events, size_t events_len, answer_text_fn *fn,
+                    void *arg)
 {
     struct query *q = query_new(n, fn, arg);
 
@@ -792,6 +865,9 @@ void triggers_event(struct node *n, struct str wanted, const struct trigger_clou
     x->node = n;
     x->query = q;
     x->wanted = wanted;
+    x->caller = caller;
+    x->budget = TRIGGER_WHEN_BUDGET;
+    buf_init(&x->spent, (TOKEN_ENTRIES_MAX + 2) * sizeof(struct spending));
     json_w_init(&x->w, &q->text, false);
     json_w_obj(&x->w);
     json_kv_arr(&x->w, "runs");
@@ -801,7 +877,10 @@ void triggers_event(struct node *n, struct str wanted, const struct trigger_clou
     x->waiting = 1; /* nothing is answered before all were looked at */
     for (size_t k = 0; k < events_len; k++) {
         x->now = &events[k];
+        x->is_seen = false;
+        x->problem = (struct err){ .code = 0 };
         event_look(x);
+        sight_release(&x->sight);
     }
     if (x->matched > x->runs) {
         log_warn("events set off %zu runs: %zu of them are not made", x->matched,

@@ -86,7 +86,8 @@ void triggers_pause_drop(struct node *n, struct str job)
 
 /* ---- for the API ---- */
 
-void triggers_pause(struct node *n, struct str trigger, bool paused, answer_text_fn *fn, void *arg)
+void triggers_pause(struct node *n, const struct caller *caller, struct str trigger, bool paused,
+                    answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
     AUTO_BUF struct buf value = BUF_INIT(128);
@@ -106,7 +107,10 @@ void triggers_pause(struct node *n, struct str trigger, bool paused, answer_text
     json_kv_bool(&w, "paused", paused);
     json_kv_int(&w, "since_us", sys_wall_us());
     json_w_end(&w);
-    int rc = table_write(n->table, TABLE_PAUSE, str_of(key), buf_str(&value), query_written, q, &e);
+    int rc = base_rows_admit(n, caller->prefix, TABLE_PAUSE, str_of(key), value.len, &e);
+    rc = rc == 0 ? table_write(n->table, TABLE_PAUSE, str_of(key), buf_str(&value), query_written,
+                               q, &e)
+                 : rc;
     if (rc != 0) {
         query_refuse(q, rc == -EDQUOT || rc == -E2BIG ? ANSWER_QUEUE_FULL : ANSWER_INTERNAL, "%s",
                      err_text(&e));

@@ -104,12 +104,14 @@ void triggers_deliveries(struct node *n, struct str job, struct str hook, size_t
 /* One of them, with its headers and body. ANSWER_UNKNOWN_DELIVERY: it is not on this node. */
 void triggers_delivery(struct node *n, struct str id, answer_text_fn *fn, void *arg);
 /* As if it came once more now: through the hook's condition of today, and never the run of then. */
-void triggers_redeliver(struct node *n, struct str id, answer_run_fn *fn, void *arg);
+void triggers_redeliver(struct node *n, const struct caller *caller, struct str id,
+                        answer_run_fn *fn, void *arg);
 /* Triggers every job with a trigger that an event matches: {"runs": [{"id", "job", "replayed"} or
  * {"code", "detail"}], "matched": n}, when all of them are durable. Only the wanted jobs hear of
  * them (run_filter_has_job()). */
-void triggers_event(struct node *n, struct str wanted, const struct trigger_cloudevent *events,
-                    size_t events_len, answer_text_fn *fn, void *arg);
+void triggers_event(struct node *n, const struct caller *caller, struct str wanted,
+                    const struct trigger_cloudevent *events, size_t events_len, answer_text_fn *fn,
+                    void *arg);
 /* {"triggers": [...]}: of one job, or (job empty) of all: kind, name, next firing, … */
 void triggers_list(struct node *n, struct str job, answer_text_fn *fn, void *arg);
 /* A trigger is "JOB/NAME", or "JOB/KIND/NAME" (kind: schedule, hook, sensor, event, after), or
@@ -118,10 +120,11 @@ void triggers_list(struct node *n, struct str job, answer_text_fn *fn, void *arg
 /* All of a job's ("JOB"), or one: nothing of them sets a run off until they are resumed, on any
  * node and over restarts. Firings missed meanwhile are not made up for. Answers {} when it is
  * durable. */
-void triggers_pause(struct node *n, struct str trigger, bool paused, answer_text_fn *fn, void *arg);
+void triggers_pause(struct node *n, const struct caller *caller, struct str trigger, bool paused,
+                    answer_text_fn *fn, void *arg);
 /* Sets a run off now, whatever its condition says, paused or not; payload: the run's. */
-void triggers_fire(struct node *n, struct str trigger, struct str payload, answer_run_fn *fn,
-                   void *arg);
+void triggers_fire(struct node *n, const struct caller *caller, struct str trigger,
+                   struct str payload, answer_run_fn *fn, void *arg);
 /* Would this input set it off? {"would_fire", "paused", "detail", …}; nothing is started and no
  * signature looked at. "parts" is what each part of the condition met, and "payload_problem" why
  * the payload could not be looked into. body: the hook's payload, the sensor's reading, the event

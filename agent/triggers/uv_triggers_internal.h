@@ -26,6 +26,7 @@
 #include "agent/triggers/options.h"
 #include "agent/triggers/uv_triggers.h"
 #include "common/log.h"
+#include "common/share.h"
 
 /* The row of each kind: triggers_kind_hooks, and so on. */
 #define ROW(number, list, type) extern const struct trigger_kind triggers_kind_##list;
@@ -163,7 +164,7 @@ struct triggers_arrival {
 };
 /* What is on its way. */
 struct triggers_arrivals {
-    uint64_t bytes; /* of bodies; more than TRIGGERS_ARRIVALS_BYTES_MAX are refused */
+    struct share_pool bytes; /* of bodies: TRIGGERS_ARRIVALS_BYTES_MAX, by their jobs' tenants */
 };
 enum { TRIGGERS_ARRIVALS_BYTES_MAX = 128 * 1024 * 1024 };
 /* The rest is copied. */

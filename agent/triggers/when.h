@@ -35,6 +35,13 @@ enum {
     TRIGGER_WHEN_FOUND_MAX = 511, /* bytes that say what a part met */
 };
 
+/* What the conditions of one request may look at together, in bytes of text. A member or an item
+ * that is passed counts as TRIGGER_WHEN_STEP bytes. */
+enum { TRIGGER_WHEN_BUDGET = 256 << 20, TRIGGER_WHEN_STEP = 32 };
+#define TRIGGER_WHEN_SPENT \
+    "the condition is too costly: the conditions of a request may look at 256 MiB, and those of " \
+    "a tenant at their share of that"
+
 struct trigger_when;
 
 /* names: what may stand at the front of a path, NULL-terminated; the first is what a JSON pointer
@@ -44,7 +51,8 @@ int trigger_when_new(struct str text, const char *const *names, struct trigger_w
 struct trigger_when *trigger_when_free(struct trigger_when *w); /* NULL is fine; returns NULL */
 
 /* values: one per name of trigger_when_new(), in its order; NULL: not there. missing (may be NULL)
- * is set when an operand was not there. */
+ * is set when an operand was not there, or when the condition is false because it has used up a
+ * budget of its own. */
 bool trigger_when_holds(const struct trigger_when *w, const struct json *const *values,
                         bool *missing);
 
@@ -58,9 +66,9 @@ struct trigger_when_part {
      */
     char found[TRIGGER_WHEN_FOUND_MAX + 1];
 };
-/* The next part; *at is 0 at first. False: there is none. */
-bool trigger_when_part(const struct trigger_when *w, const struct json *const *values, size_t *at,
-                       struct trigger_when_part *ret);
+/* The next part; *at is 0 at first. False: there is none, or *budget is used up. */
+bool trigger_when_part(const struct trigger_when *w, const struct json *const *values,
+                       int64_t *budget, size_t *at, struct trigger_when_part *ret);
 /* Can any of its comparisons be made with these values? Else `value > 80` meets 'warm', an object
  * or nothing, and *ret is the first part. */
 bool trigger_when_judges(const struct trigger_when *w, const struct json *const *values,
@@ -68,8 +76,9 @@ bool trigger_when_judges(const struct trigger_when *w, const struct json *const 
 /* Evaluates the condition like trigger_when_holds(), and finds in the same pass the first
  * comparison that is responsible for the result. *ret_blame is what that comparison looks at, as in
  * "payload.ref", or empty when it looks at nothing. It has no value, and nothing that the value is
- * compared with: senders may read it. */
+ * compared with: senders may read it. *budget shrinks; below 0 it is used up, and the result is
+ * false. */
 bool trigger_when_decide(const struct trigger_when *w, const struct json *const *values,
-                         struct str *ret_blame);
+                         int64_t *budget, struct str *ret_blame);
 
 #endif

@@ -2,10 +2,25 @@
 #include "agent/triggers/when_internal.h"
 #include "common/insist.h"
 
+/* False: the budget is used up. */
+static bool spend(struct trigger_when_eval *ev, size_t bytes)
+{
+    ev->budget -= ev->budget >= 0 ? (int64_t)(bytes + TRIGGER_WHEN_STEP) : 0;
+    return ev->budget >= 0;
+}
+
+/* Pays for comparing two values. A text is read as a number only beside something else. */
+static bool spend_on(struct trigger_when_eval *ev, const struct json *a, const struct json *b)
+{
+    const size_t x = a->type == JSON_STRING ? a->u.s.n : 0;
+    const size_t y = b->type == JSON_STRING ? b->u.s.n : 0;
+
+    return spend(ev, a->type != b->type ? x + y : x < y ? x : y);
+}
+
 /* Names of HTTP headers are the same in any case; their keys come out of a parser, so they end with
  * a NUL. */
-static const struct json *member(const struct trigger_when_eval *ev, const struct json *v,
-                                 struct str key)
+static const struct json *member(struct trigger_when_eval *ev, const struct json *v, struct str key)
 {
     bool any_case = ev->w->headers != NONE && v == ev->values[ev->w->headers];
 
@@ -13,6 +28,9 @@ static const struct json *member(const struct trigger_when_eval *ev, const struc
         return NULL;
     }
     JSON_EACH (m, v) {
+        if (!spend(ev, m->key.n == key.n ? key.n : 0)) {
+            break;
+        }
         if (any_case ? str_ieqs(key, m->key.p) : str_eq(m->key, key)) {
             return m;
         }
@@ -20,13 +38,14 @@ static const struct json *member(const struct trigger_when_eval *ev, const struc
     return NULL;
 }
 
-static const struct json *element(const struct json *v, uint64_t i)
+static const struct json *element(struct trigger_when_eval *ev, const struct json *v, uint64_t i)
 {
-    return v->type == JSON_ARRAY && i < v->count ? json_at(v, (size_t)i) : NULL;
+    return v->type == JSON_ARRAY && i < v->count && spend(ev, (size_t)i * TRIGGER_WHEN_STEP)
+               ? json_at(v, (size_t)i)
+               : NULL;
 }
 
-static const struct json *follow(const struct trigger_when_eval *ev,
-                                 const struct trigger_when_node *n)
+static const struct json *follow(struct trigger_when_eval *ev, const struct trigger_when_node *n)
 {
     const struct json *v = ev->values[n->a];
 
@@ -34,9 +53,9 @@ static const struct json *follow(const struct trigger_when_eval *ev,
         const struct trigger_when_node *step = &ev->w->nodes[i];
         uint64_t index;
         if (step->op == OP_INDEX) {
-            v = element(v, step->a);
+            v = element(ev, v, step->a);
         } else if (step->op == OP_TOKEN && v->type == JSON_ARRAY) {
-            v = str_u64(step->text, &index) == 0 ? element(v, index) : NULL;
+            v = str_u64(step->text, &index) == 0 ? element(ev, v, index) : NULL;
         } else {
             v = member(ev, v, step->text);
         }
@@ -118,16 +137,20 @@ const struct json *trigger_when_operand(struct trigger_when_eval *ev, uint16_t i
     return NULL;
 }
 
-static bool contains(const struct trigger_when_eval *ev, const struct json *a, const struct json *b)
+static bool contains(struct trigger_when_eval *ev, const struct json *a, const struct json *b)
 {
     if (a->type == JSON_STRING && b->type == JSON_STRING) {
-        return b->u.s.n == 0 || memmem(a->u.s.p, a->u.s.n, b->u.s.p, b->u.s.n) != NULL;
+        return b->u.s.n == 0 ||
+               (spend(ev, a->u.s.n) && memmem(a->u.s.p, a->u.s.n, b->u.s.p, b->u.s.n) != NULL);
     }
     if (a->type == JSON_OBJECT && b->type == JSON_STRING) {
         return member(ev, a, b->u.s) != NULL;
     }
     if (a->type == JSON_ARRAY) {
         JSON_EACH (item, a) {
+            if (!spend_on(ev, item, b)) {
+                break;
+            }
             if (trigger_value_equal(item, b)) {
                 return true;
             }
@@ -149,14 +172,14 @@ static bool in_list(struct trigger_when_eval *ev, const struct json *v, uint16_t
     for (uint16_t i = ev->w->nodes[list_at].a; i != NONE; i = ev->w->nodes[i].next) {
         struct json made;
         const struct json *item = trigger_when_operand(ev, ev->w->nodes[i].a, &made);
-        if (item != NULL && trigger_value_equal(v, item)) {
+        if (item != NULL && spend_on(ev, v, item) && trigger_value_equal(v, item)) {
             return true;
         }
     }
     return false;
 }
 
-static bool compare(const struct trigger_when_eval *ev, enum op op, const struct json *a,
+static bool compare(struct trigger_when_eval *ev, enum op op, const struct json *a,
                     const struct json *b)
 {
     int o = 0;
@@ -229,7 +252,7 @@ bool trigger_when_node(struct trigger_when_eval *ev, uint16_t i)
     }
     ev->decider = i;
     const struct json *a = trigger_when_operand(ev, n->a, &made_a);
-    if (a == NULL) {
+    if (!spend(ev, 0) || a == NULL) {
         return false;
     }
     if (n->op == OP_TRUTH) {
@@ -239,17 +262,17 @@ bool trigger_when_node(struct trigger_when_eval *ev, uint16_t i)
         return in_list(ev, a, n->b);
     }
     const struct json *b = trigger_when_operand(ev, n->b, &made_b);
-    return b != NULL && compare(ev, (enum op)n->op, a, b);
+    return b != NULL && spend_on(ev, a, b) && compare(ev, (enum op)n->op, a, b);
 }
 
 bool trigger_when_holds(const struct trigger_when *w, const struct json *const *values,
                         bool *missing)
 {
-    struct trigger_when_eval ev = { .w = w, .values = values };
+    struct trigger_when_eval ev = { .w = w, .values = values, .budget = TRIGGER_WHEN_BUDGET };
     bool r = trigger_when_node(&ev, w->root);
 
     if (missing != NULL) {
-        *missing = ev.missing;
+        *missing = ev.missing || ev.budget < 0;
     }
-    return r;
+    return r && ev.budget >= 0;
 }

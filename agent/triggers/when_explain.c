@@ -52,10 +52,10 @@ static void operand_text(struct trigger_when_eval *ev, uint16_t i, bool alone, s
                                                    : "there is no such member");
 }
 
-bool trigger_when_part(const struct trigger_when *w, const struct json *const *values, size_t *at,
-                       struct trigger_when_part *ret)
+bool trigger_when_part(const struct trigger_when *w, const struct json *const *values,
+                       int64_t *budget, size_t *at, struct trigger_when_part *ret)
 {
-    struct trigger_when_eval ev = { .w = w, .values = values };
+    struct trigger_when_eval ev = { .w = w, .values = values, .budget = *budget };
     AUTO_BUF struct buf found = BUF_INIT(4096);
 
     while (*at < w->n && !is_comparison((enum op)w->nodes[*at].op)) {
@@ -78,7 +78,8 @@ bool trigger_when_part(const struct trigger_when *w, const struct json *const *v
     (void)str_copy(ret->found, sizeof ret->found,
                    str_slice(buf_str(&found), 0, TRIGGER_WHEN_FOUND_MAX));
     (*at)++;
-    return true;
+    *budget = ev.budget;
+    return ev.budget >= 0;
 }
 
 /* Are these of kinds that compare in this way? */
@@ -98,7 +99,8 @@ static bool comparable(enum op op, const struct json *a, const struct json *b)
 bool trigger_when_judges(const struct trigger_when *w, const struct json *const *values,
                          struct trigger_when_part *ret)
 {
-    struct trigger_when_eval ev = { .w = w, .values = values };
+    struct trigger_when_eval ev = { .w = w, .values = values, .budget = TRIGGER_WHEN_BUDGET };
+    int64_t budget = TRIGGER_WHEN_BUDGET;
     struct json made_a;
     struct json made_b;
     size_t first = 0;
@@ -116,19 +118,20 @@ bool trigger_when_judges(const struct trigger_when *w, const struct json *const 
             return true;
         }
     }
-    (void)trigger_when_part(w, values, &first, ret);
+    (void)trigger_when_part(w, values, &budget, &first, ret);
     return false;
 }
 
 bool trigger_when_decide(const struct trigger_when *w, const struct json *const *values,
-                         struct str *ret_blame)
+                         int64_t *budget, struct str *ret_blame)
 {
-    struct trigger_when_eval ev = { .w = w, .values = values };
+    struct trigger_when_eval ev = { .w = w, .values = values, .budget = *budget };
     const bool holds = trigger_when_node(&ev, w->root);
     const struct trigger_when_node *n = &w->nodes[ev.decider];
 
     *ret_blame = is_looked_up((enum op)w->nodes[n->a].op)                   ? w->nodes[n->a].text
                  : n->b != NONE && is_looked_up((enum op)w->nodes[n->b].op) ? w->nodes[n->b].text
                                                                             : (struct str){ 0 };
-    return holds;
+    *budget = ev.budget;
+    return holds && ev.budget >= 0;
 }

@@ -58,6 +58,7 @@ struct trigger_when {
 struct trigger_when_eval {
     const struct trigger_when *w;
     const struct json *const *values;
+    int64_t budget;   /* below 0: nothing is looked at any more */
     bool missing;     /* an operand was not there */
     uint16_t decider; /* the first comparison that is responsible for the last result */
 };

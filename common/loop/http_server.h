@@ -137,6 +137,17 @@ const char *http_req_id(const struct http_req *req);
 enum { HTTP_USER_CAP = 65 };
 void http_req_set_user(struct http_req *req, const char *user);
 const char *http_req_user(const struct http_req *req);
+/* The same for the group that the user belongs to. */
+enum { HTTP_GROUP_CAP = 129 };
+void http_req_set_group(struct http_req *req, const char *group);
+const char *http_req_group(const struct http_req *req);
+/* A number that the handler leaves for on_answer; 0 at first. */
+void http_req_set_mark(struct http_req *req, unsigned mark);
+unsigned http_req_mark(const struct http_req *req);
+/* For a handler that has to learn how its act ends. Until the answer begins, the request outlives
+ * its client and its credential, except while the handler waits for the body or the server closes.
+ */
+void http_req_keep(struct http_req *req, bool keep);
 /* Identifies what the client was admitted with, such as the hash of a token. It stays with the
  * request when another handler takes over. NULL: there is none (any more). */
 enum { HTTP_CREDENTIAL_BYTES = 32 };
@@ -171,6 +182,8 @@ void http_req_read_all(struct http_req *req, size_t max,
 void http_res_header(struct http_req *req, const char *name, const char *value);
 void http_res_headerf(struct http_req *req, const char *name, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
+/* The first one of that name that was added; empty: none. Valid until the next one is added. */
+struct str http_res_header_value(const struct http_req *req, const char *name);
 /* Whole body; copied. type may be NULL (no Content-Type). n == 0 is fine. */
 void http_res_send(struct http_req *req, int status, const char *type, const void *body, size_t n);
 /* HEAD-like answer that declares `length` without sending it. */

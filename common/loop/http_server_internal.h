@@ -96,6 +96,9 @@ struct http_req {
     char id[17];
     char peer[64];
     char user[HTTP_USER_CAP];
+    char group[HTTP_GROUP_CAP];
+    unsigned mark;
+    bool is_kept; /* http_req_keep() */
     bool has_credential;
     uint8_t credential[HTTP_CREDENTIAL_BYTES];
     const char *revoked; /* the detail of http_req_revoke(); NULL: it was not called */

@@ -153,9 +153,25 @@ static void conn_closed(uv_handle_t *h)
     http_server_conn_closed(c);
 }
 
+static void conn_reading(struct http_conn *c);
+
+/* See http_req_keep(). */
+static bool is_acting(const struct http_conn *c)
+{
+    const struct http_req *req = c->req;
+    return req != NULL && req->is_kept && !req->started && req->body != HTTP_BODY_WANTED &&
+           !c->server->closing && !c->linger;
+}
+
 void http_conn_break(struct http_conn *c)
 {
     if (c->closing) {
+        return;
+    }
+    if (is_acting(c)) { /* as if it were half closed, whose deadline comes here again */
+        c->peer_eof = true;
+        conn_reading(c);
+        http_conn_wait(c, HTTP_WAIT_HALF);
         return;
     }
     c->closing = true;
@@ -317,7 +333,7 @@ static bool conn_step(struct http_conn *c, const char *p, size_t n, size_t *ret_
     if (req == NULL) {
         return conn_head(c, p, n, ret_used);
     }
-    if (req->revoked != NULL) {
+    if (req->revoked != NULL && !is_acting(c)) {
         http_res_problem(c, 401, req->revoked);
         return false;
     }

@@ -74,6 +74,34 @@ const char *http_req_user(const struct http_req *req)
     return req->user;
 }
 
+void http_req_set_group(struct http_req *req, const char *group)
+{
+    (void)snprintf(req->group, sizeof(req->group), "%s", group);
+}
+
+const char *http_req_group(const struct http_req *req)
+{
+    return req->group;
+}
+
+void http_req_set_mark(struct http_req *req, unsigned mark)
+{
+    req->mark = mark;
+}
+
+unsigned http_req_mark(const struct http_req *req)
+{
+    return req->mark;
+}
+
+void http_req_keep(struct http_req *req, bool keep)
+{
+    req->is_kept = keep;
+    if (!keep && req->revoked != NULL) {
+        http_conn_kick(req->conn);
+    }
+}
+
 void http_req_set_credential(struct http_req *req, const uint8_t *credential)
 {
     req->has_credential = credential != NULL;
@@ -114,9 +142,18 @@ struct str http_req_trailer(const struct http_req *req, const char *name)
 
 static int peer_name(const struct http_conn *c, struct sockaddr_storage *ret)
 {
+    /* getpeername() refuses a connection that was reset. SO_PEERNAME wants the exact length. */
+    socklen_t six = sizeof(struct sockaddr_in6);
+    socklen_t four = sizeof(struct sockaddr_in);
     int n = sizeof(*ret);
+    uv_os_fd_t fd = -1;
     memset(ret, 0, sizeof(*ret));
-    return uv_tcp_getpeername(&c->uv.tcp, (struct sockaddr *)ret, &n);
+    const int rc = uv_tcp_getpeername(&c->uv.tcp, (struct sockaddr *)ret, &n);
+    return rc == UV_ENOTCONN && uv_fileno(&c->uv.handle, &fd) == 0 &&
+                   (getsockopt(fd, SOL_SOCKET, SO_PEERNAME, ret, &six) == 0 ||
+                    getsockopt(fd, SOL_SOCKET, SO_PEERNAME, ret, &four) == 0)
+               ? 0
+               : rc;
 }
 
 /* The address of a v4 client on a v6 socket is written (and judged) as v4. */

@@ -82,6 +82,17 @@ static void head_start(struct http_server *s, int status, const char *type)
     s->stats.responses_by_class[status / 100]++;
 }
 
+struct str http_res_header_value(const struct http_req *req, const char *name)
+{
+    struct str key = STR("");
+    for (struct str rest = buf_str(&req->headers), line; str_split(&rest, '\n', &line);) {
+        if (str_split(&line, ':', &key) && str_ieqs(key, name)) {
+            return str_trim(line);
+        }
+    }
+    return STR("");
+}
+
 static bool status_bodyless(int status)
 {
     return status == 204 || status == 304;

@@ -23,8 +23,8 @@ MAY_SEE["ui"] = []
 PREFIX = {folder: [folder + "_"] for folder in MAY_SEE}
 PREFIX["jobs"] = ["batch_", "job_", "jobs_", "run_"]
 PREFIX["routing"] = ["route_", "routing_"]
-PREFIX["base"] = ["base_", "answer_", "bodies_", "doc_", "docs_", "event_", "feed_", "files_",
-                  "query_", "watch_"]
+PREFIX["base"] = ["base_", "answer_", "bodies_", "caller_", "doc_", "docs_", "event_", "feed_",
+                  "files_", "query_", "watch_"]
 PREFIX["cluster"] = ["cluster_", "facts_", "member_", "peer_", "roster_", "row_"]
 PREFIX["executor"] = ["executor_", "attempt_", "guest_", "guests_", "learn_", "report_", "room_",
                       "spec_", "stock_", "invocation_", "invoke_", "journal_", "lambda_", "dial_"]

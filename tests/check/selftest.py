@@ -113,6 +113,8 @@ BAD = [
     ("a long file", "style", {"agent/jobs/x.c": "/* line */\n" * 1000}, "1000 lines"),
     ("a folder without README", "style", {"agent/node/x.c": "int node_x;\n"}, "has no README"),
     ("unfinished work", "style", {"agent/jobs/x.c": "/* TO" "DO: more */\n"}, "unfinished work"),
+    ("a pool without a rule", "style",
+     {"agent/jobs/x.c": "int job_x(void)\n{\n    return ANSWER_QUEUE_FULL;\n}\n"}, "names no rule"),
     ("a tab", "style", {"agent/jobs/x.c": "int\tjob_x;\n"}, "a tab"),
     ("a wide line", "style", {"agent/jobs/x.py": "# " + "w" * 100 + "\n"}, "columns"),
     ("a struct keeps borrowed arguments", "borrowed",

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Sizes and habits: functions of at most 70 lines, files under 1,000, a README in every folder, no
-unfinished work, no tabs, no line over 100 columns."""
+unfinished work, no tabs, no line over 100 columns, and a rule for every pool that callers share."""
 import argparse
 import os
 import re
@@ -15,6 +15,10 @@ TEXT = (".c", ".h", ".py", ".sh", ".md", ".html", ".css", ".js", ".conf", ".exam
 # Prose and pages; and C, where clang-format decides.
 WIDE_OK = (".md", ".html", ".css", ".js", ".c", ".h", ".example")
 UNFINISHED = re.compile(r"\b(TODO|FIXME|XXX|not implemented|unimplemented)\b")
+# A function that refuses because a limit is reached asks common/share.h, or its comment "Pool: ..."
+# says why no prefix can take what others need.
+REFUSES = re.compile(r'ANSWER_(JOB_)?QUEUE_FULL(?!\])|"(queue|table)_full"|"TOOMANYREQUESTS"')
+HAS_RULE = re.compile(r"\b(share_take|share_admits|base_rows_admit)\(|\bPool: \w")
 
 
 def functions(text):
@@ -51,6 +55,10 @@ def problems_of(root, path):
         for name, first, count in functions(text):
             if count > FUNCTION_LINES_MAX:
                 yield f"{path}:{first}: {name}() has {count} lines"
+            body = "\n".join(lines[first - 1:first + count])
+            refusals = [s for s in body.split(";") if REFUSES.search(s) and "of memory" not in s]
+            if refusals and path.startswith("agent/") and not HAS_RULE.search(body):
+                yield f"{path}:{first}: {name}() refuses at a limit, and names no rule for prefixes"
 
 
 def main():

@@ -27,13 +27,14 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     INSIST(trigger_when_holds(w, there, NULL) == first);
     (void)trigger_when_holds(w, nothing, &missing);
     struct str blame;
-    INSIST(trigger_when_decide(w, there, &blame) == first && blame.n <= size);
-    (void)trigger_when_decide(w, nothing, &blame);
+    INSIST(trigger_when_decide(w, there, &(int64_t){ TRIGGER_WHEN_BUDGET }, &blame) == first &&
+           blame.n <= size);
+    (void)trigger_when_decide(w, nothing, &(int64_t){ TRIGGER_WHEN_BUDGET }, &blame);
     INSIST(blame.n <= size);
     size_t next = 0;
     size_t parts = 0;
     struct trigger_when_part part;
-    while (trigger_when_part(w, there, &next, &part)) {
+    while (trigger_when_part(w, there, &(int64_t){ TRIGGER_WHEN_BUDGET }, &next, &part)) {
         INSIST(part.text.n != 0 && part.text.n <= size);
         parts++;
     }

@@ -348,7 +348,8 @@ static void apply(const char *name, unsigned retries, const char *more)
                    "{\"image\":\"" VIRTUAL_IMAGE "\",\"command\":[\"/job\"],"
                    "\"retries\":{\"max\":%u,\"delay\":\"0s\"}%s}",
                    retries, more);
-    node_job_put(virtual_hosts[0].node, str_of(name), str_of(text), 0, on_applied, NULL);
+    node_job_put(virtual_hosts[0].node, CALLER_NODE, str_of(name), str_of(text), 0, on_applied,
+                 NULL);
     (void)virtual_be(was);
 }
 

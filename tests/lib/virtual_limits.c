@@ -229,7 +229,7 @@ static void apply(const char *name, const char *fields)
                    "{\"image\":\"" VIRTUAL_IMAGE "\",\"command\":[\"/job\",\"%s.%u\"],"
                    "\"retries\":{\"max\":100,\"delay\":\"0s\"},%s}",
                    name, ++world.version, fields);
-    node_job_put(begin_write(), str_of(name), str_of(text), 0, on_applied, text);
+    node_job_put(begin_write(), CALLER_NODE, str_of(name), str_of(text), 0, on_applied, text);
     await_write();
 }
 
@@ -237,7 +237,7 @@ static void set_paused(bool paused)
 {
     char name[] = WRITTEN;
 
-    runs_pause(begin_write(), str_of(name), paused, on_written, name);
+    runs_pause(begin_write(), CALLER_NODE, str_of(name), paused, on_written, name);
     await_write();
 }
 

@@ -291,8 +291,11 @@ def test_the_schedules_of_a_prefix_have_a_bound(iron):
     staging = Iron(iron.node, iron.node.keys.text["staging"], iron.project)
     staging.register("many")
     large = {"code_name": "many", "payload": "x" * 65536, "delay": 3600}
-    staging.refused(403, "bytes at most", "POST", "schedules", {"schedules": [large] * 33})
-    assert staging.ok("GET", "schedules") == {"schedules": []}
+    for _ in range(6):
+        staging.ok("POST", "schedules", {"schedules": [large] * 35})
+    staging.refused(403, "its share", "POST", "schedules", {"schedules": [large] * 35})
+    assert len(staging.ok("GET", "schedules?per_page=100&page=2")["schedules"]) == 10
+    staging.ok("DELETE", "codes/" + staging.ok("GET", "codes")["codes"][0]["id"])
 
 
 def test_a_task_calls_back(iron):

@@ -12,7 +12,7 @@ from test_fields import known, limits
 
 JOBS = (TOP / "packaging/JOBS.md").read_text()
 SCHEMAS = json.loads((TOP / "agent/api/openapi.json").read_text())["components"]["schemas"]
-IGNORED = {"revision", "created_at", "updated_at", "queue_paused"}  # a sentence names these
+IGNORED = {"revision", "created_at", "updated_at", "applied_by", "queue_paused"}  # in a sentence
 
 
 def rows(text):

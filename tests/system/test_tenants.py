@@ -207,14 +207,6 @@ def test_events_go_to_its_own_jobs_and_it_hears_of_its_own(world):
     assert run["id"].encode() in heard and b"blue" not in heard
 
 
-def test_its_readers_of_events_leave_room(world):
-    streams = [listen(world.red) for _ in range(40)] + [listen(world.blue)]
-    statuses = [head.split()[1] for _, head in streams]
-    for stream, _ in streams:
-        stream.close()
-    assert statuses[:-1].count(b"200") in (31, 32) and statuses[-2:] == [b"503", b"200"]
-
-
 @pytest.mark.parametrize("field, members", [
     ("image", {"image": "blue-image:1"}),
     ("image", {"image": "NODE/blue-image:1"}),
@@ -251,7 +243,7 @@ def test_a_tenants_tags_leave_room_for_the_others(world):
     def http(method, path, body=None, headers=None):
         return lime.http(method, path, body, {**basic(lime.token), **(headers or {})})
     r, count = fill_with_tags(http, "lime-image", http("GET", "/v2/lime-image/manifests/1"))
-    assert r.status == 507 and b"tags may have 384 KiB together" in r.body and count > 1500
+    assert r.status == 507 and b"has its share" in r.body and 10_000 < count < 13_000
     world.admin.push(world.directory, "public/more:1")
     lime.ok("DELETE", "/v1/images/lime-image")
     lime.push(world.directory, "lime-image:2")
@@ -330,16 +322,6 @@ def test_a_tenant_with_a_quota_starves_nobody(world):
         red.ok("POST", f"/v1/runs/{run}/cancel")
     for run in taken:
         red.ended(run)
-
-
-def test_a_tenant_leaves_room_in_the_shared_table(world):
-    green = world.tenant("green-")
-    document = {"image": "green-image:1", "command": ["x" * 60000] * 4}
-    for path, body, fit in ("secrets", "x" * 65000, 16), ("jobs", document, 17):
-        statuses = [green.http("PUT", f"/v1/{path}/green-{i}", body).status for i in range(fit + 1)]
-        assert max(statuses[:-1]) < 300 and statuses[-1] == 507
-        green.ok("PUT", f"/v1/{path}/green-0", body)  # what it has, it can still change
-    world.blue.ok("PUT", "/v1/secrets/blue-more", "x" * 65000)
 
 
 def test_tokens(world):

@@ -197,8 +197,8 @@ static void keep(char *dst, size_t cap, struct str s)
     (void)snprintf(dst, cap, "%.*s", STR_ARG(s));
 }
 
-void node_job_put(struct node *node, struct str name, struct str document, uint32_t if_match,
-                  answer_job_fn *fn, void *arg)
+void node_job_put(struct node *node, const struct caller *caller, struct str name,
+                  struct str document, uint32_t if_match, answer_job_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);
     keep(n->name, sizeof(n->name), name);
@@ -207,10 +207,10 @@ void node_job_put(struct node *node, struct str name, struct str document, uint3
     pend(n, KIND_JOB, arg)->fn.job = fn;
 }
 
-void node_job_check(struct node *node, struct str name, struct str document, answer_job_fn *fn,
-                    void *arg)
+void node_job_check(struct node *node, const struct caller *caller, struct str name,
+                    struct str document, answer_job_fn *fn, void *arg)
 {
-    node_job_put(node, name, document, 0, fn, arg);
+    node_job_put(node, caller, name, document, 0, fn, arg);
 }
 
 void node_job_get(struct node *node, struct str name, uint32_t revision, answer_job_fn *fn,
@@ -268,12 +268,14 @@ void runs_cancel(struct node *node, struct ulid id, answer_run_fn *fn, void *arg
     runs_get(node, id, fn, arg);
 }
 
-void runs_retry(struct node *node, struct ulid id, answer_run_fn *fn, void *arg)
+void runs_retry(struct node *node, const struct caller *caller, struct ulid id, answer_run_fn *fn,
+                void *arg)
 {
     runs_get(node, id, fn, arg);
 }
 
-void runs_again(struct node *node, struct ulid id, uint64_t delay_ms, answer_run_fn *fn, void *arg)
+void runs_again(struct node *node, const struct caller *caller, struct ulid id, uint64_t delay_ms,
+                answer_run_fn *fn, void *arg)
 {
     runs_get(node, id, fn, arg);
 }
@@ -299,7 +301,8 @@ int node_caches(struct node *n, struct str job, struct str name, bool forget, st
     return buf_adds(out, "{\"caches\":[]}");
 }
 
-void runs_pause(struct node *n, struct str job, bool paused, answer_text_fn *fn, void *arg)
+void runs_pause(struct node *n, const struct caller *caller, struct str job, bool paused,
+                answer_text_fn *fn, void *arg)
 {
 }
 
@@ -309,7 +312,8 @@ void runs_cancel_job(struct node *n, struct str job, bool only_queued, answer_te
     fn(arg, NULL, STR("{\"cancelled\":{\"runs\":0,\"batches\":0}}"));
 }
 
-void runs_pause_batch(struct node *n, struct ulid id, bool paused, answer_run_fn *fn, void *arg)
+void runs_pause_batch(struct node *n, const struct caller *caller, struct ulid id, bool paused,
+                      answer_run_fn *fn, void *arg)
 {
     runs_get(n, id, fn, arg);
 }
@@ -551,7 +555,8 @@ void triggers_delivery(struct node *node, struct str id, answer_text_fn *fn, voi
     text_pend(n, "{\"id\":\"paper\"}", fn, arg);
 }
 
-void triggers_redeliver(struct node *node, struct str id, answer_run_fn *fn, void *arg)
+void triggers_redeliver(struct node *node, const struct caller *caller, struct str id,
+                        answer_run_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);
     struct pending *p = pend(n, KIND_RUN, arg);
@@ -559,8 +564,9 @@ void triggers_redeliver(struct node *node, struct str id, answer_run_fn *fn, voi
     p->fn.run = fn;
 }
 
-void triggers_event(struct node *node, struct str wanted, const struct trigger_cloudevent *events,
-                    size_t events_len, answer_text_fn *fn, void *arg)
+void triggers_event(struct node *node, const struct caller *caller, struct str wanted,
+                    const struct trigger_cloudevent *events, size_t events_len, answer_text_fn *fn,
+                    void *arg)
 {
     struct paper *n = paper_of(node);
     text_pend(n, "{\"runs\":[],\"matched\":0}", fn, arg);
@@ -582,8 +588,8 @@ void triggers_test(struct node *node, struct str trigger, const struct triggers_
     text_pend(n, "{\"would_fire\":true}", fn, arg);
 }
 
-void triggers_fire(struct node *node, struct str trigger, struct str payload, answer_run_fn *fn,
-                   void *arg)
+void triggers_fire(struct node *node, const struct caller *caller, struct str trigger,
+                   struct str payload, answer_run_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);
     struct pending *p = pend(n, KIND_RUN, arg);
@@ -592,8 +598,8 @@ void triggers_fire(struct node *node, struct str trigger, struct str payload, an
     p->fn.run = fn;
 }
 
-void triggers_pause(struct node *node, struct str trigger, bool paused, answer_text_fn *fn,
-                    void *arg)
+void triggers_pause(struct node *node, const struct caller *caller, struct str trigger, bool paused,
+                    answer_text_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);
     keep(n->name, sizeof(n->name), trigger);
@@ -983,6 +989,7 @@ bool node_member_status(struct node *node, const struct member *m, struct buf *o
 }
 
 #include "tests/unit/paper_backup.h"
+#include "tests/unit/paper_keyring.h"
 #include "tests/unit/paper_output.h"
 #include "tests/unit/paper_roster.h"
 #include "tests/unit/paper_workers.h"

@@ -7,12 +7,6 @@ void node_tenant_status(struct node *node, const char *prefix, answer_text_fn *f
     node_status(node, fn, arg);
 }
 
-uint64_t node_rows_bytes(const struct node *n, unsigned type, const char *prefix,
-                         const char *except)
-{
-    return 0;
-}
-
 const char *triggers_hook_secret(const struct node *n, struct str job, struct str hook)
 {
     return "";

@@ -139,7 +139,7 @@ TEST(a_full_outbox_drops_finished_entries_first)
 
 static size_t retain(struct fixture *f, int64_t now_us)
 {
-    assert_int_equal(job_store_retain(f->s, NULL, now_us, on_gone, f), 0);
+    assert_int_equal(job_store_retain(f->s, NULL, now_us, STR(""), on_gone, f), 0);
     await(f, 1);
     assert_int_equal(f->status, 0);
     return f->n;

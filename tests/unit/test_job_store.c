@@ -310,7 +310,7 @@ TEST(runs_know_their_document)
     await(f, 1);
     /* Kept as long as the run is. */
     keep(f, 1000, 0, 0);
-    (void)job_store_retain(f->s, NULL, T0, on_gone, f);
+    (void)job_store_retain(f->s, NULL, T0, STR(""), on_gone, f);
     await(f, 1);
     assert_int_equal(get(f, r.id), 0);
     assert_true(f->has_spec);
@@ -338,7 +338,7 @@ TEST(retention_keeps_the_last_revisions_of_a_job)
             assert_int_equal(accept_run(f, &r, ""), 0);
         }
     }
-    (void)job_store_retain(f->s, NULL, T0, on_gone, f);
+    (void)job_store_retain(f->s, NULL, T0, STR(""), on_gone, f);
     await(f, 1);
     for (unsigned revision = 1; revision <= APPLIED; revision++) {
         (void)job_store_get_job(f->s, NULL, STR("enc"), revision, on_job, f);
@@ -375,14 +375,14 @@ TEST(retention_is_by_age_and_bytes)
     assert_int_equal(f->jobs[0].last_us, r[9].created_us);
     /* Those that ended more than 5 seconds before second 8: 0, 1, 2, 3. */
     keep(f, 4999, 0, 0);
-    (void)job_store_retain(f->s, NULL, T0 + 8000000, on_gone, f);
+    (void)job_store_retain(f->s, NULL, T0 + 8000000, STR(""), on_gone, f);
     await(f, 1);
     assert_int_equal(f->n, 4);
     assert_true(ulid_eq(f->gone[0].id, r[0].id));
     assert_int_equal(f->gone[0].attempts, 1);
     /* Four are left; the bytes of two and a half may be: two more go. */
     keep(f, 0, 0, 5 * EACH / 2);
-    (void)job_store_retain(f->s, NULL, T0 + 8000000, on_gone, f);
+    (void)job_store_retain(f->s, NULL, T0 + 8000000, STR(""), on_gone, f);
     await(f, 1);
     assert_int_equal(f->n, 2);
     (void)job_store_stats(f->s, NULL, 8, on_stats, f);
@@ -408,7 +408,7 @@ TEST(what_failed_stays_longer)
     }
     /* Ten seconds later, five are enough: for those that did not fail. */
     keep(f, 5000, 60000, 0);
-    (void)job_store_retain(f->s, NULL, T0 + 10000000, on_gone, f);
+    (void)job_store_retain(f->s, NULL, T0 + 10000000, STR(""), on_gone, f);
     await(f, 1);
     assert_int_equal(f->n, 2);
     assert_int_equal(get(f, r[0].id), -ENOENT);
@@ -417,11 +417,11 @@ TEST(what_failed_stays_longer)
     assert_int_equal(get(f, r[4].id), 0);
     /* Too much is too much; then their own time. */
     keep(f, 5000, 60000, 5 * (100 + JOB_STORE_RECORD_BYTES + JOB_STORE_ROW_BYTES) / 2);
-    (void)job_store_retain(f->s, NULL, T0 + 10000000, on_gone, f);
+    (void)job_store_retain(f->s, NULL, T0 + 10000000, STR(""), on_gone, f);
     await(f, 1);
     assert_int_equal(f->n, 1);
     keep(f, 5000, 60000, 0);
-    (void)job_store_retain(f->s, NULL, T0 + 61000000, on_gone, f);
+    (void)job_store_retain(f->s, NULL, T0 + 61000000, STR(""), on_gone, f);
     await(f, 1);
     assert_int_equal(f->n, 2);
     unmake(f);
@@ -453,7 +453,7 @@ TEST(a_full_disk_refuses_and_recovers)
         }
     }
     keep(f, 1, 0, 0);
-    (void)job_store_retain(f->s, NULL, T0 + 1000000, on_gone, f);
+    (void)job_store_retain(f->s, NULL, T0 + 1000000, STR(""), on_gone, f);
     await(f, 1);
     assert_int_equal(f->status, 0);
     assert_true(f->n > 0);
@@ -544,7 +544,7 @@ TEST(version_1_is_migrated)
     close_store(f);
     in_db(f, "DROP TABLE run_attempt; DROP TABLE copy; DROP TABLE run_merged; DROP TABLE claim;"
              " DROP TABLE body; DROP INDEX run_outbox; ALTER TABLE run DROP COLUMN outbox;"
-             " PRAGMA user_version = 1;");
+             " ALTER TABLE job_revision DROP COLUMN applied_by; PRAGMA user_version = 1;");
     open_store(f, (struct job_store_config){ 0 });
     assert_int_equal(get(f, r.id), 0);
     struct run former = r;

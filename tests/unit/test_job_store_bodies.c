@@ -63,7 +63,7 @@ static int end(struct fixture *f, const struct run *r)
 static void retain_all(struct fixture *f, int64_t now_us)
 {
     do {
-        assert_int_equal(job_store_retain(f->s, NULL, now_us, on_gone, f), 0);
+        assert_int_equal(job_store_retain(f->s, NULL, now_us, STR(""), on_gone, f), 0);
         await(f, 1);
         assert_int_equal(f->status, 0);
     } while (f->more);
@@ -257,10 +257,10 @@ TEST(version_3_has_its_copies_payloads_moved)
     r.owner = OTHER;
     assert_int_equal(replicate(f, &r, "", ""), JOB_REPLICA_KEPT);
     close_store(f);
-    in_db(f,
-          "DROP TABLE body; UPDATE copy SET payload = CAST('in' AS BLOB);"
-          " DROP INDEX run_outbox; ALTER TABLE run DROP COLUMN outbox;"
-          " DROP INDEX copy_outbox; ALTER TABLE copy DROP COLUMN outbox; PRAGMA user_version = 3;");
+    in_db(f, "DROP TABLE body; UPDATE copy SET payload = CAST('in' AS BLOB);"
+             " DROP INDEX run_outbox; ALTER TABLE run DROP COLUMN outbox;"
+             " DROP INDEX copy_outbox; ALTER TABLE copy DROP COLUMN outbox;"
+             " ALTER TABLE job_revision DROP COLUMN applied_by; PRAGMA user_version = 3;");
     open_store(f, (struct job_store_config){ 0 });
     job_replica_take_over(&r, SELF, NULL, 0);
     assert_int_equal(job_store_adopt(f->s, NULL, &r, on_done, f), 0);

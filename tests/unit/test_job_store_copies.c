@@ -208,7 +208,7 @@ TEST(an_end_that_did_not_stand_goes_with_its_run)
     assert_int_equal(replicate(f, &other, NULL).said, JOB_REPLICA_REFUSED);
     assert_int_equal(get(f, r.id), 0);
     assert_int_equal(f->run.merged, 1);
-    assert_int_equal(job_store_retain(f->s, NULL, T0 + 5000000, on_gone, f), 0);
+    assert_int_equal(job_store_retain(f->s, NULL, T0 + 5000000, STR(""), on_gone, f), 0);
     await(f, 1);
     assert_int_equal(f->n, 1);
     /* Were it there again, nothing would be known of it. */

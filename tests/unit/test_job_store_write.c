@@ -194,7 +194,7 @@ TEST(a_long_history_goes_in_pieces)
     await(f, 800);
     job_store_set_retention(f->s, &limits);
     do {
-        (void)job_store_retain(f->s, NULL, T0 + 10000000, on_gone, f);
+        (void)job_store_retain(f->s, NULL, T0 + 10000000, STR(""), on_gone, f);
         await(f, 1);
         assert_int_equal(f->status, 0);
         assert_in_range(f->n, 0, 200);

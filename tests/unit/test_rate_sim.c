@@ -81,7 +81,7 @@ static void begin(uint64_t seed)
     }
     virtual_run(virtual_now_us() + 20 * (uint64_t)SECOND_US);
     struct virtual_host *was = virtual_be(&virtual_hosts[0]);
-    node_job_put(virtual_hosts[0].node, STR("sync"),
+    node_job_put(virtual_hosts[0].node, CALLER_NODE, STR("sync"),
                  STR("{\"image\":\"" VIRTUAL_IMAGE "\",\"command\":[\"/job\"],\"rate\":\"10/5s\"}"),
                  0, on_applied, NULL);
     (void)virtual_be(was);

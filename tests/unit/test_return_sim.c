@@ -60,7 +60,8 @@ static void apply(const char *name, const char *more)
 
     (void)snprintf(text, sizeof text, "{\"image\":\"" VIRTUAL_IMAGE "\",\"command\":[\"/job\"]%s}",
                    more);
-    node_job_put(virtual_hosts[0].node, str_of(name), str_of(text), 0, on_applied, NULL);
+    node_job_put(virtual_hosts[0].node, CALLER_NODE, str_of(name), str_of(text), 0, on_applied,
+                 NULL);
     (void)virtual_be(was);
 }
 

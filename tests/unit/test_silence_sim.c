@@ -61,7 +61,7 @@ static void apply(struct virtual_host *h, const char *name, const char *more)
 
     (void)snprintf(text, sizeof text, "{\"image\":\"" VIRTUAL_IMAGE "\",\"command\":[\"/job\"]%s}",
                    more);
-    node_job_put(h->node, str_of(name), str_of(text), 0, on_applied, NULL);
+    node_job_put(h->node, CALLER_NODE, str_of(name), str_of(text), 0, on_applied, NULL);
     (void)virtual_be(was);
     pass_seconds(5);
 }

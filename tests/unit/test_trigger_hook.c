@@ -200,9 +200,8 @@ TEST(what_is_signed_is_accepted)
             .headers = h, .headers_len = h_len, .body = { body, n }, .now_s = 1700000030
         };
         assert_int_equal(trigger_hook_verify(&how, STR("s3cret"), &req, &e), 0);
-        /* One bit of the body is enough to refuse it, where the body is signed. */
-        if (n != 0 && how.kind != TRIGGER_HOOK_GITLAB && how.kind != TRIGGER_HOOK_BEARER &&
-            how.kind != TRIGGER_HOOK_BASIC) {
+        /* One bit of the body is enough to refuse it. */
+        if (n != 0) {
             body[rng_below(&r, n)] ^= (char)(1 << rng_below(&r, 7));
             assert_int_equal(trigger_hook_verify(&how, STR("s3cret"), &req, &e), -EACCES);
         } else {
@@ -211,7 +210,7 @@ TEST(what_is_signed_is_accepted)
     }
 }
 
-/* Who has an empty secret, or one that no header can hold, sends nothing that is genuine. */
+/* Who has an empty secret sends nothing that is genuine. */
 TEST(secrets_that_sign_nothing)
 {
     static const char *const kinds[] = { "\"gitlab\"", "\"bearer\"" };
@@ -220,9 +219,6 @@ TEST(secrets_that_sign_nothing)
         AUTO_BUF struct buf out = BUF_INIT(1024);
         struct trigger_hook_rule r = rule(kinds[i]);
         struct err e = { 0 };
-        assert_int_equal(
-            trigger_hook_sign(&r, (struct str){ "a\0b", 3 }, STR("1"), 0, STR("{}"), &out, &e),
-            -EINVAL);
         assert_int_equal(trigger_hook_sign(&r, STR("\n"), STR("1"), 0, STR("{}"), &out, &e),
                          -EINVAL);
         r = rule("\"standard\"");

@@ -176,10 +176,10 @@ static void parts(const char *text, struct buf *out)
     assert_int_equal(trigger_when_new(str_of(text), names, &w, &e), 0);
     const struct json *values[] = { json_root(doc), NULL, NULL, NULL };
     buf_reset(out);
-    while (trigger_when_part(w, values, &next, &part)) {
+    while (trigger_when_part(w, values, &(int64_t){ TRIGGER_WHEN_BUDGET }, &next, &part)) {
         (void)buf_addf(out, "%d %.*s: %s\n", part.holds, STR_ARG(part.text), part.found);
     }
-    assert_false(trigger_when_decide(w, values, &blame));
+    assert_false(trigger_when_decide(w, values, &(int64_t){ TRIGGER_WHEN_BUDGET }, &blame));
     (void)buf_addstr(out, blame);
     trigger_when_free(w);
 }
@@ -251,7 +251,7 @@ TEST(finding_the_blamed_part_makes_each_comparison_once)
         (void)buf_adds(&text, last[i]);
         assert_int_equal(trigger_when_new(buf_str(&text), names, &w, NULL), 0);
         searches = 0;
-        assert_false(trigger_when_decide(w, values, &blame));
+        assert_false(trigger_when_decide(w, values, &(int64_t){ TRIGGER_WHEN_BUDGET }, &blame));
         assert_int_equal(searches, PARTS);
         assert_true(str_eqs(blame, blamed[i]));
         trigger_when_free(w);

@@ -1,0 +1,217 @@
+#include "agent/api/sys_trail.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+#define OPEN_END "+now" /* sorts behind every id */
+enum { FILES = 64, NAME_CAP = TOKEN_PREFIX_CAP + 48, FILE_MAX = 1 << 30 };
+
+/* ---- the folder ---- */
+
+/* By name: the files of a series stand together, the oldest first. */
+struct listing {
+    struct dirent **v;
+    int len;
+};
+
+static int is_file(const struct dirent *d)
+{
+    return strchr(d->d_name, '+') != NULL;
+}
+
+static int by_name(const struct dirent **a, const struct dirent **b)
+{
+    return strcmp((*a)->d_name, (*b)->d_name);
+}
+
+static int listing_read(int dir, struct listing *l)
+{
+    l->len = scandirat(dir, ".", &l->v, is_file, by_name);
+    return l->len < 0 ? -errno : 0;
+}
+
+static void listing_release(struct listing *l)
+{
+    for (int i = 0; i < l->len; i++) {
+        free(l->v[i]);
+    }
+    free((void *)l->v);
+}
+#define AUTO_LISTING __attribute__((cleanup(listing_release)))
+
+static bool is_same_series(const struct dirent *a, const struct dirent *b)
+{
+    return strncmp(a->d_name, b->d_name, strcspn(a->d_name, "+") + 1) == 0;
+}
+
+/* ---- writing ---- */
+
+/* 1: the oldest file of the largest series is gone. 0: all files fit. */
+static int drop_one(int dir, uint64_t bytes_max)
+{
+    AUTO_LISTING struct listing l = { NULL, 0 };
+    const int rc = listing_read(dir, &l);
+    uint64_t all = 0;
+    uint64_t most = 0;
+    uint64_t series = 0;
+    int oldest = 0;
+
+    for (int i = 0, first = 0; i < l.len; i++) {
+        struct stat st = { .st_size = 0 };
+        (void)fstatat(dir, l.v[i]->d_name, &st, 0);
+        first = is_same_series(l.v[first], l.v[i]) ? first : i;
+        series = (first == i ? 0 : series) + (uint64_t)st.st_size;
+        all += (uint64_t)st.st_size;
+        oldest = series > most ? first : oldest;
+        most = series > most ? series : most;
+    }
+    if (rc != 0 || all <= bytes_max) {
+        return rc;
+    }
+    return unlinkat(dir, l.v[oldest]->d_name, 0) == 0 ? 1 : -errno;
+}
+
+/* Strangers and refused requests have their own series: they push no other record out. */
+static void series_name(const struct api_audit_record *r, const char *end, char dst[NAME_CAP])
+{
+    const char *kind = r->prefix[0] != '\0'                   ? "prefix-"
+                       : r->status == 401 || r->status == 403 ? "refused"
+                       : r->token[0] != '\0'                  ? "operator"
+                                                              : "anyone";
+
+    (void)snprintf(dst, NAME_CAP, "%s%s%s", kind, r->prefix, end);
+    for (char *slash; (slash = strchr(dst, '/')) != NULL;) {
+        *slash = '%';
+    }
+}
+
+int api_trail_append(struct api_trail *t, uint64_t bytes_max, const struct api_audit_record *r)
+{
+    AUTO_BUF struct buf line = BUF_INIT(API_AUDIT_LINE_MAX);
+    const uint64_t file_max = bytes_max / FILES;
+    char name[NAME_CAP];
+    int dropped = 0;
+
+    api_audit_write(&line, r);
+    series_name(r, OPEN_END, name);
+    AUTO_FD int fd = openat(t->dir, name, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC, 0600);
+    int rc = fd < 0 ? -errno : buf_error(&line);
+    rc = rc == 0 ? sys_write_full(fd, line.data, line.len) : rc;
+    if (rc == 0 && (uint64_t)lseek(fd, 0, SEEK_CUR) >= file_max) {
+        char end[1 + ULID_TEXT_CAP] = "+";
+        char closed[NAME_CAP];
+        ulid_format(r->id, end + 1);
+        series_name(r, end, closed);
+        rc = renameat(t->dir, name, t->dir, closed) == 0 ? 0 : -errno;
+    }
+    t->unchecked += line.len;
+    if (rc == 0 && t->unchecked >= file_max) {
+        t->unchecked = 0;
+        while ((rc = drop_one(t->dir, bytes_max - file_max)) == 1) {
+            dropped++;
+        }
+    }
+    return rc < 0 ? rc : dropped;
+}
+
+/* ---- searching ---- */
+
+/* The newest records so far, and one more than was asked for. */
+struct found {
+    struct hit {
+        struct ulid id;
+        char *line;
+    } * v;
+    size_t len, cap;
+};
+
+static void found_release(struct found *f)
+{
+    for (size_t i = 0; i < f->len; i++) {
+        mem_free(f->v[i].line);
+    }
+    mem_free(f->v);
+}
+
+static int found_add(struct found *f, struct ulid id, struct str line)
+{
+    char *copy = mem_strndup(line.p, line.n);
+
+    if (copy == NULL) {
+        return -ENOMEM;
+    }
+    if (f->len == f->cap) {
+        mem_free(f->v[--f->len].line);
+    }
+    size_t at = f->len++;
+    for (; at > 0 && ulid_cmp(f->v[at - 1].id, id) < 0; at--) {
+        f->v[at] = f->v[at - 1];
+    }
+    f->v[at] = (struct hit){ id, copy };
+    return 0;
+}
+
+static bool is_too_old(const struct api_audit_filter *filter, const struct found *f, struct ulid id)
+{
+    return (int64_t)ulid_ms(id) < filter->since_us / 1000 ||
+           (f->len == f->cap && ulid_cmp(id, f->v[f->len - 1].id) <= 0);
+}
+
+/* From the last line on. A line that a full disk has cut is followed by the next one at once. */
+static int search_text(struct str text, const struct api_audit_filter *filter, struct found *f)
+{
+    int rc = 0;
+
+    while (rc == 0 && text.n != 0) {
+        const ptrdiff_t at = str_rfind(text, '\n');
+        struct str line = str_slice(text, (size_t)(at + 1), text.n);
+        const char *last = line.n != 0 ? memmem(line.p + 1, line.n - 1, "{\"id\":", 6) : NULL;
+        struct ulid id;
+        line = last != NULL ? str_slice(line, (size_t)(last - line.p), line.n) : line;
+        text.n = at > 0 ? (size_t)at : 0;
+        if (api_audit_id(line, &id) && !is_too_old(filter, f, id) &&
+            (ulid_is_zero(filter->before) || ulid_cmp(id, filter->before) < 0) &&
+            api_audit_matches(filter, line)) {
+            rc = found_add(f, id, line);
+        }
+    }
+    return rc;
+}
+
+int api_trail_search(int dir, const struct api_audit_filter *f, struct buf *out)
+{
+    AUTO_LISTING struct listing l = { NULL, 0 };
+    __attribute__((cleanup(found_release))) struct found found = {
+        .v = mem_calloc(f->limit + 1, sizeof *found.v), .cap = f->limit + 1
+    };
+    int rc = found.v != NULL ? listing_read(dir, &l) : -ENOMEM;
+    struct json_w w;
+
+    for (int i = l.len - 1; rc == 0 && i >= 0; i--) {
+        AUTO_BUF struct buf text = BUF_INIT(FILE_MAX);
+        struct ulid last;
+        if (ulid_parse(str_of(strchr(l.v[i]->d_name, '+') + 1), &last) != 0 ||
+            !is_too_old(f, &found, last)) {
+            rc = sys_read_file(dir, l.v[i]->d_name, FILE_MAX, &text, NULL);
+            rc = rc == 0 ? search_text(buf_str(&text), f, &found) : rc == -ENOENT ? 0 : rc;
+        }
+    }
+    json_w_begin(&w, out);
+    json_kv_arr(&w, "records");
+    for (size_t i = 0; i < found.len && i < f->limit; i++) {
+        json_w_raw(&w, str_of(found.v[i].line));
+    }
+    json_w_end(&w);
+    json_kv_bool(&w, "more", found.len > f->limit);
+    json_w_end(&w);
+    return rc;
+}

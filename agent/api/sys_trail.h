@@ -1,0 +1,22 @@
+/*
+ * sys_trail - the audit trail's files, in db/audit.
+ *
+ * Each prefix has a series of files, SERIES+now and older ones SERIES+ID, so that a full trail
+ * drops the oldest file of the series that holds most. No write is synced.
+ */
+#ifndef AGENT_API_SYS_TRAIL_H
+#define AGENT_API_SYS_TRAIL_H
+
+#include "agent/api/api_audit.h"
+
+struct api_trail {
+    int dir;
+    uint64_t unchecked; /* bytes that were written since the size was last looked at */
+};
+
+/* Appends the record. Returns how many old files were dropped to keep to bytes_max, or -Exxx. */
+int api_trail_append(struct api_trail *t, uint64_t bytes_max, const struct api_audit_record *r);
+/* Appends {"records": [the newest first], "more": …}. Blocks: for pool threads. 0 or -Exxx. */
+int api_trail_search(int dir, const struct api_audit_filter *f, struct buf *out);
+
+#endif

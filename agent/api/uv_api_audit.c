@@ -1,0 +1,239 @@
+/*
+ * The audit: a record in the trail for every change, for every read of a run's data, and for
+ * refusals; a line in the log for most of them; and the search.
+ *
+ * An answer leaves when its act is durable, so the record is written with the answer. The server
+ * keeps such a request until then, also when its client has gone. A submit that waits for its run
+ * has its record when the run is accepted.
+ */
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "agent/api/api_internal.h"
+#include "agent/api/api_invoke.h"
+#include "common/sys/sys.h"
+
+enum mark { NO_RECORD, RECORD_DUE, RECORD_WRITTEN };
+
+int api_audit_start(struct api *a, struct err *e)
+{
+    char path[SETTINGS_PATH_MAX + 16];
+
+    (void)snprintf(path, sizeof path, "%s/db/audit", a->node->settings.node.data_dir);
+    a->trail_limit = (struct log_limit){ .period_ms = 60000, .burst = 1 };
+    a->audit_ids.node = a->node->id32;
+    a->trail.unchecked = a->node->settings.audit.max_bytes;
+    const int rc = sys_mkdirs(AT_FDCWD, path, 0700, e);
+    a->trail.dir = rc == 0 ? sys_open_dir(AT_FDCWD, path, false) : rc;
+    return rc == 0 && a->trail.dir < 0 ? err_set(e, a->trail.dir, "open '%s'", path) : rc;
+}
+
+/* ---- which requests ---- */
+
+static bool is_read(struct str method)
+{
+    return str_among(method, "GET HEAD OPTIONS");
+}
+
+static bool is_submit(const struct http1_head *head)
+{
+    return str_eqs(head->method, "POST") &&
+           (str_ends(head->path, "/runs") || str_ends(head->path, "/tasks") ||
+            api_invoke_is_path(head->path));
+}
+
+static bool has(struct str path, const char *part)
+{
+    return memmem(path.p, path.n, part, strlen(part)) != NULL;
+}
+
+static bool is_audited(const struct api_call *c)
+{
+    const struct str path = c->head->path;
+
+    if (is_read(c->head->method)) {
+        return str_eqs(c->head->method, "GET") &&
+               (c->route != NULL ? c->route->shows_data : api_is_iron(c) && has(path, "/tasks/"));
+    }
+    /* Pieces of an image show nowhere before its manifest comes. */
+    return !api_is_registry(c) || str_eqs(c->head->method, "DELETE") || has(path, "/manifests/");
+}
+
+void api_audit_begin(struct api_call *c)
+{
+    if (is_audited(c)) {
+        http_req_set_mark(c->req, RECORD_DUE);
+        http_req_keep(c->req, !is_read(c->head->method));
+    }
+}
+
+/* ---- writing ---- */
+
+static void record(struct api *a, const struct http_req *req, int status, struct str made)
+{
+    const int64_t now_us = sys_wall_us();
+    const struct api_audit_record r = {
+        .id = ulid_next(&a->audit_ids, (uint64_t)now_us / 1000, sys_random_u64()),
+        .at_us = now_us,
+        .node = a->node->settings.node.name,
+        .token = http_req_user(req),
+        .prefix = http_req_group(req),
+        .from = http_req_peer(req),
+        .via = http_req_tls_name(req),
+        .method = http_req_head(req)->method,
+        .path = http_req_head(req)->path,
+        .status = status,
+        .made = made,
+    };
+    const int rc =
+        a->opt.keeps_trail ? api_trail_append(&a->trail, a->node->settings.audit.max_bytes, &r) : 0;
+    unsigned unsaid = 0;
+
+    if (rc < 0 && base_may_warn(a->node)) {
+        log_warn("audit: a record could not be written: %s", err_name(rc));
+    } else if (rc > 0 && log_limit_ok(&a->trail_limit, loop_now_ms(a->loop), &unsaid)) {
+        log_info("audit: the trail has reached audit.max_bytes, and drops its oldest records");
+    }
+}
+
+static void act_done(struct api *a, const struct http_req *req, int status, struct str made)
+{
+    const struct http1_head *head = http_req_head(req);
+    const char *user = http_req_user(req);
+
+    /* A request to /2 has its own record, unless a task made it on its socket. What a member reads
+     * with its certificate, it reads for a request that has one. */
+    if (http_req_is_inner(req) ? strcmp(user, "task") != 0
+                               : http_req_credential(req) == NULL && strcmp(user, "peer") == 0 &&
+                                     is_read(head->method)) {
+        return;
+    }
+    record(a, req, status, made);
+    if (!is_read(head->method) && !http_req_is_inner(req) &&
+        (a->tokens != NULL || !is_submit(head))) {
+        log_info("audit: '%s' from %s: %.*s %.*s: %d", user[0] != '\0' ? user : "anyone",
+                 http_req_peer(req), STR_ARG(head->method),
+                 STR_ARG(str_slice(head->path, 0, API_AUDIT_PATH_MAX)), status);
+    }
+}
+
+void api_audit_accepted(struct api_call *c, const struct run *run, int status)
+{
+    char made[32 + ULID_TEXT_CAP];
+    char id[ULID_TEXT_CAP];
+
+    if (http_req_mark(c->req) == RECORD_DUE) {
+        (void)snprintf(made, sizeof made, "/v1/%s/%s", run_is_batch(run) ? "batches" : "runs",
+                       base_id_text(run->id, id));
+        act_done(c->api, c->req, status, str_of(made));
+    }
+    http_req_set_mark(c->req, RECORD_WRITTEN);
+    http_req_keep(c->req, false);
+}
+
+void api_audit(void *arg, const struct http_req *req, int status)
+{
+    struct api *a = arg;
+    const struct http1_head *head = http_req_head(req);
+    const bool is_refused =
+        a->tokens != NULL &&
+        (status == 401 || status == 403 || (status == 429 && str_eqs(head->path, "/v1/join")));
+    unsigned dropped = 0;
+
+    if (http_req_mark(req) == RECORD_WRITTEN) {
+        return;
+    }
+    if (!is_refused || http_req_is_inner(req)) {
+        if (http_req_mark(req) == RECORD_DUE) {
+            act_done(a, req, status, http_res_header_value(req, "Location"));
+        }
+        return;
+    }
+    const bool may_log = log_limit_ok(&a->refused_limit, loop_now_ms(a->loop), &dropped);
+    if (may_log || http_req_user(req)[0] != '\0') {
+        record(a, req, status, STR(""));
+    }
+    if (may_log) {
+        log_warn("audit: refused '%s' from %s: %.*s %.*s: %d (%u more were not logged)",
+                 http_req_user(req), http_req_peer(req), STR_ARG(head->method),
+                 STR_ARG(str_slice(head->path, 0, API_AUDIT_PATH_MAX)), status, dropped);
+    }
+}
+
+void api_audit_tls(void *arg, const char *peer, int rc, const char *why)
+{
+    struct api *a = arg;
+    unsigned dropped = 0;
+    if (rc != -EACCES) {
+        log_debug("TLS with %s: %s", peer, why); /* port scanners, and clients of other versions */
+    } else if (log_limit_ok(&a->refused_limit, loop_now_ms(a->loop), &dropped)) {
+        log_warn("audit: refused TLS from %s: %s (%u more were not logged)", peer, why, dropped);
+    }
+}
+
+/* ---- searching ---- */
+
+struct search {
+    int dir;
+    struct api_audit_filter filter;
+    struct buf text;
+    int rc;
+};
+
+static void search_release(void *p)
+{
+    buf_release(&((struct search *)p)->text);
+}
+
+static void search_work(void *p)
+{
+    struct search *s = p;
+
+    s->rc = api_trail_search(s->dir, &s->filter, &s->text);
+}
+
+static void search_done(void *arg)
+{
+    struct api_call *c = arg;
+    struct search *s = c->state;
+
+    if (s->rc != 0) {
+        api_fail(c, 500, "internal", "the audit trail could not be read: %s", err_name(s->rc));
+    } else {
+        api_send_all(c, &s->text);
+    }
+}
+
+void api_audit_list(struct api_call *c)
+{
+    static const char *const names[] = {
+        "token", "method", "path", "since", "before", "limit", NULL
+    };
+    struct search *s =
+        api_query_known(c, names) ? api_state_new(c, sizeof *s, search_release) : NULL;
+    char before[ULID_TEXT_CAP];
+    struct err e = { .code = 0 };
+
+    if (s == NULL) {
+        return;
+    }
+    struct api_audit_filter *f = &s->filter;
+    if (!api_query_text(c, "token", "a token's name", f->token, sizeof f->token) ||
+        !api_query_text(c, "method", "a method", f->method, sizeof f->method) ||
+        !api_query_text(c, "path", "a part of a path", f->text, sizeof f->text) ||
+        !api_query_text(c, "before", "a record's id", before, sizeof before)) {
+        return;
+    }
+    if (before[0] != '\0' && ulid_parse(str_of(before), &f->before) != 0) {
+        api_fail(c, 400, "bad_request", "query parameter 'before' is not a record's id");
+    } else if (api_query_limit(c->head->query, &f->limit, &e) != 0 ||
+               api_query_since(c->head->query, sys_wall_us(), &f->since_us, &e) != 0) {
+        api_fail(c, 400, "bad_request", "%s", err_text(&e));
+    } else {
+        s->dir = c->api->trail.dir;
+        buf_init(&s->text, API_JSON_MAX);
+        api_state_work(c, search_work, search_done);
+    }
+}

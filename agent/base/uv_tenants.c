@@ -1,0 +1,96 @@
+#include "agent/base/uv_tenants.h"
+
+#include <errno.h>
+#include <string.h>
+
+#include "agent/table/uv_table.h"
+#include "common/share.h"
+
+const char *base_tenant_of(const struct node *n, struct str name)
+{
+    const char *longest = "";
+
+    for (size_t i = 0; n->tokens != NULL && i < token_table_len(n->tokens); i++) {
+        const struct token *t = token_table_at(n->tokens, i);
+        if (t->tenant && token_covers(t, name) && strlen(t->prefix) > strlen(longest)) {
+            longest = t->prefix;
+        }
+    }
+    return longest;
+}
+
+static bool is_listed(struct str list, const char *prefix)
+{
+    for (struct str one; str_split(&list, ',', &one);) {
+        if (str_eqs(one, prefix)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void base_tenants_write(const struct node *n, struct buf *out)
+{
+    for (size_t i = 0; n->tokens != NULL && i < token_table_len(n->tokens); i++) {
+        const struct token *t = token_table_at(n->tokens, i);
+        if (t->tenant && !is_listed(buf_str(out), t->prefix)) {
+            (void)buf_addf(out, "%s,", t->prefix);
+        }
+    }
+}
+
+bool base_tenant_fits(const struct node *n, const struct caller *caller, const struct job *job,
+                      struct job_problems *problems, struct answer_error *ret)
+{
+    struct err e = { .code = 0 };
+
+    if (!caller->tenant) {
+        return true;
+    }
+    problems->n = problems->more = 0;
+    const int rc = n->tokens != NULL ? n->tenant_check(n, caller->prefix, job, problems, &e)
+                                     : err_say(&e, -ESHUTDOWN, "the node is stopping");
+    if (rc != 0) {
+        *ret = (struct answer_error){ .code = rc == -EINVAL ? ANSWER_FORBIDDEN : ANSWER_INTERNAL,
+                                      .problems = rc == -EINVAL ? problems : NULL };
+        (void)str_copy(ret->detail, sizeof ret->detail, str_of(err_text(&e)));
+    }
+    return rc == 0;
+}
+
+bool base_caller_could_apply(const struct node *n, const struct caller *caller,
+                             const struct job *job)
+{
+    struct job_problems problems;
+    struct answer_error unused;
+
+    return caller_has(caller, TOKEN_APPLY) && base_tenant_fits(n, caller, job, &problems, &unused);
+}
+
+int base_rows_admit(const struct node *n, const char *prefix, unsigned type, struct str key,
+                    size_t bytes, struct err *e)
+{
+    const struct table_type_info *info = table_type_info(type);
+    struct table_walk walk = { .type = type, .with_deleted = true };
+    struct table_row_view row;
+    uint64_t held = 0;
+
+    if (prefix[0] == '\0' || n->table == NULL) {
+        return 0;
+    }
+    const struct table *t = table_core(n->table);
+    const uint64_t used = table_bytes(t, type);
+    if (share_admits(info->rows_bytes, used, used, key.n + bytes) ||
+        (table_get(t, type, STR(""), key, &row) && bytes <= row.value.n + 1)) { /* true to false */
+        return 0;
+    }
+    while (table_next(t, &walk, &row)) {
+        held += str_starts(row.key, prefix) ? row.key.n + row.value.n : 0;
+    }
+    return share_admits(info->rows_bytes, used, held, key.n + bytes)
+               ? 0
+               : err_say(e, -EDQUOT,
+                         "'%s' has its share of the cluster's %u MiB for rows of the type %s: "
+                         "delete some first",
+                         prefix, info->rows_bytes >> 20, info->name);
+}

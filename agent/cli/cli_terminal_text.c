@@ -1,0 +1,58 @@
+/* A job's output on its way to a terminal: colours pass, and other control sequences are shown. */
+#include <string.h>
+
+#include "agent/cli/cli_internal.h"
+
+enum { ESCAPE = 0x1b, C1_LEAD = 0xc2 };
+
+/* What is held back begins no colour. */
+static void give_up(struct cli_terminal_text *t, struct buf *out)
+{
+    if (t->len != 0 && t->held[0] == ESCAPE) {
+        (void)buf_addf(out, "^[%.*s", (int)t->len - 1, t->held + 1);
+    } else {
+        (void)buf_add(out, t->held, t->len);
+    }
+    t->len = 0;
+}
+
+/* True: the byte belongs to what is held back. */
+static bool go_on(struct cli_terminal_text *t, unsigned char byte, struct buf *out)
+{
+    if (t->held[0] != ESCAPE) {
+        if (byte < 0x80 || byte > 0x9f) {
+            return false;
+        }
+        (void)buf_addf(out, "\\u%04x", byte);
+        t->len = 0;
+        return true;
+    }
+    if (t->len >= 2 && (byte == 'm' || byte == 'K')) { /* a colour, or "erase this line" */
+        (void)buf_addf(out, "%.*s%c", (int)t->len, t->held, byte);
+        t->len = 0;
+        return true;
+    }
+    if (t->len == sizeof t->held || (t->len == 1 ? byte != '[' : byte < '0' || byte > ';')) {
+        return false;
+    }
+    t->held[t->len++] = (char)byte;
+    return true;
+}
+
+void cli_terminal_text_add(struct cli_terminal_text *t, struct str piece, struct buf *out)
+{
+    for (size_t i = 0; i < piece.n; i++) {
+        const unsigned char byte = (unsigned char)piece.p[i];
+        if (t->len != 0 && go_on(t, byte, out)) {
+            continue;
+        }
+        give_up(t, out);
+        if (byte == ESCAPE || byte == C1_LEAD) {
+            t->held[t->len++] = (char)byte;
+        } else if (byte >= ' ' || (byte != 0 && strchr("\n\r\t\b", byte) != NULL)) {
+            (void)buf_addc(out, (char)byte);
+        } else {
+            (void)buf_addf(out, "^%c", byte + '@');
+        }
+    }
+}

@@ -1,0 +1,45 @@
+"""What the tests of rights, pools and the audit share: two nodes, an operator and two tenants."""
+import contextlib
+import socket
+import struct
+
+from tenants import Caller, Cluster
+
+IMAGE = "public/busybox:1"
+
+
+@contextlib.contextmanager
+def site(directory, **settings):
+    with Cluster(directory, 2, **settings) as world:
+        world.admin.push(directory, IMAGE)
+        world.red, world.blue = world.tenant("red-"), world.tenant("blue-")
+        yield world
+
+
+def job(script, **more):
+    return {"image": IMAGE, "command": ["sh", "-c", script], "memory": "32MiB",
+            "retries": {"max": 0}, **more}
+
+
+def token(world, name, *scopes, **more):
+    made = world.admin.ok("POST", "/v1/tokens", {"name": name, "scopes": scopes, **more})
+    return Caller(made["token"], world.nodes)
+
+
+def begin(caller, method, path, headers=""):
+    """Sends a request without a body, and returns its socket."""
+    node = caller.nodes[0]
+    s = node.tls.wrap_socket(socket.create_connection((node.ip, node.port), 60),
+                             server_hostname=node.ip)
+    s.sendall(f"{method} {path} HTTP/1.1\r\nHost: {node.ip}\r\nContent-Length: 0\r\n{headers}"
+              f"Authorization: Bearer {caller.token}\r\n\r\n".encode())
+    return s
+
+
+def status_of(s):
+    return int(s.recv(4096).split()[1])
+
+
+def reset(s):
+    s.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    s.close()

@@ -1,0 +1,168 @@
+"""A tenant exhausts each pool in turn. Another tenant and the operator go on, and lose nothing."""
+import concurrent.futures
+import contextlib
+import itertools
+
+from conftest import wait_until
+from guards import begin, job, site, status_of
+from test_auth import basic
+
+WAIT = {"Prefer": "wait=60", "Accept": "text/plain"}
+EVENT = {"ce-specversion": "1.0", "ce-source": "/red-x", "ce-type": "blue-red"}
+
+
+def until_refused(attempt, most):
+    """The refusal, and how many attempts were taken before it."""
+    for i in range(most):
+        if (answer := attempt(i)).status >= 300:
+            return answer, i
+    raise AssertionError(f"{most} attempts were taken")
+
+
+@contextlib.contextmanager
+def streams(caller, path, count):
+    """Yields how many of them were admitted."""
+    sockets = []
+    try:
+        statuses = []
+        for _ in range(count):
+            sockets.append(begin(caller, "GET", path))
+            statuses.append(status_of(sockets[-1]))
+        assert statuses[-1] in (429, 503)
+        yield statuses.count(200)
+    finally:
+        for s in sockets:
+            s.close()
+
+
+class Others:
+    """The other tenant and the operator."""
+
+    def __init__(self, world):
+        self.world, self.runs, self.round = world, [], itertools.count()
+        self.callers = {"blue-": world.blue, "own-": world.admin}
+
+    def go_on(self):
+        i = next(self.round)
+        for prefix, caller in self.callers.items():
+            name = f"{prefix}{i}"
+            caller.ok("PUT", f"/v1/secrets/{name}", "x" * 60000)
+            caller.apply(name, **job("echo out; false", env={"A": "x" * 60000}))
+            answer = caller.http("POST", f"/v1/jobs/{name}/runs", None, WAIT)
+            assert answer.body == b"out\n", answer.body
+            self.runs.append((caller, answer.headers["Agent-Run"]))
+            with begin(caller, "GET", "/v1/events") as events:
+                assert status_of(events) == 200
+            caller.push(self.world.directory, f"{name}:1")
+            caller.ok("POST", f"/v1/jobs/{name}/pause")
+        self.have_all()
+
+    def have_all(self):
+        for caller, run in self.runs:
+            assert caller.http("GET", f"/v1/runs/{run}/output").body == b"out\n"
+
+
+def readers(world, others):
+    red = world.red
+    red.apply("red-long", **job("echo begun; sleep 600"))
+    red.apply("red-quick", **job("echo quick"))
+    run = red.submit("red-long")
+    with streams(red, f"/v1/runs/{run}/output?follow=true", 500) as admitted:
+        assert admitted == 480
+        accepted = red.http("POST", "/v1/jobs/red-quick/runs", None, WAIT)
+        assert accepted.status == 202 and red.ended(accepted.json()["id"])["state"] == "succeeded"
+        others.go_on()
+    with streams(red, "/v1/events", 130) as admitted:
+        assert admitted in (119, 120)  # a reader of the others may still count
+        others.go_on()
+    waits = [begin(red, "POST", "/v1/jobs/red-long/runs", "Prefer: wait=60\r\n")
+             for _ in range(600)]
+    wait_until("it has its share of requests", lambda: red.http("GET", "/v1/me").status == 429)
+    others.go_on()
+    for s in waits:
+        s.close()
+    world.admin.ok("POST", "/v1/jobs/red-long/cancel")
+    wait_until("its requests have ended", lambda: red.http("GET", "/v1/me").status == 200, 60)
+
+
+def uploads(world, others):
+    answer, taken = until_refused(lambda i: world.red.http(
+        "POST", "/v2/red-x/blobs/uploads/", b"", basic(world.red.token)), 256)
+    assert (answer.status, taken) == (429, 120)
+    others.go_on()
+
+
+def queue(world, others):
+    for i in range(8):
+        world.red.apply(f"red-q{i}", **job("true"))
+        world.red.ok("POST", f"/v1/jobs/red-q{i}/pause")
+    answer, taken = until_refused(lambda i: world.red.http("POST", f"/v1/jobs/red-q{i % 8}/runs"),
+                                  1500)
+    assert "its share" in answer.json()["detail"] and 600 < taken < 750
+    others.go_on()
+
+
+def conditions(world, others):
+    costly = {"source": "/red-*", "when": " or ".join(["payload.a contains 'ab'"] * 37)}
+    world.red.apply("red-e", **job("true", triggers={"events": [costly] * 60}))
+    world.blue.apply("blue-e", **job("true", triggers={"events": [
+        {"type": "blue-*", "when": "payload.a contains 'aa'"}]}))
+    runs = world.admin.ok("POST", "/v1/events", {"a": "a" * 200000},
+                          {**EVENT, "ce-id": "1"})["runs"]
+    assert {r["job"]: r.get("code") for r in runs} == {"red-e": "condition_too_costly",
+                                                       "blue-e": None}
+    world.red.apply("red-h", **job("true", triggers={"hooks": [
+        {"name": "h", "verify": "none", "when": costly["when"]}]}))
+    answer = world.red.http("POST", "/v1/hooks/red-h/h", {"a": "a" * 8000000})
+    assert answer.status == 422 and "256 MiB" in answer.json()["detail"]
+
+
+def outputs(world, others):
+    world.red.apply("red-big", **job("head -c 15000000 /dev/zero"))
+    first = [world.red.ended(world.red.submit("red-big"))["id"] for _ in range(3)][0]
+    wait_until("retention has made room", lambda: all(
+        world.red.http("GET", f"/v1/runs/{first}", at=at).status == 404 for at in (0, 1)), 60)
+    others.go_on()
+
+
+def table(world, others):
+    red = world.red
+    answer, taken = until_refused(
+        lambda i: red.http("PUT", f"/v1/secrets/red-{i}", "x" * 65000), 258)
+    assert answer.status == 507 and 100 < taken < 122
+    red.ok("PUT", "/v1/secrets/red-0", "y" * 65000)  # what it has, it can still change
+    with concurrent.futures.ThreadPoolExecutor(32) as pool:
+        statuses = list(pool.map(lambda i: red.http("PUT", f"/v1/jobs/red-doc{i}", job(
+            "true", env={k: "x" * 60000 for k in "ABCD"})).status, range(160)))
+    assert set(statuses) == {201, 507} and 120 < statuses.count(201) < 133
+    others.go_on()
+
+
+def test_a_tenant_exhausts_each_pool_in_turn(nothing_left, tmp_path):
+    with site(tmp_path, store__retention_bytes="20MiB", store__max_queued=1500,
+              http__max_connections=1200) as world:
+        world.admin.ok("PUT", "/v1/quotas/red-", {"runs": 2})
+        others = Others(world)
+        others.go_on()
+        for exhaust in readers, uploads, conditions, outputs, queue, table:
+            exhaust(world, others)
+        world.nodes[0].stop()  # the replicas have stayed, too
+        for caller, run in others.runs:
+            wait_until(f"the other node has {run}", lambda: caller.http(
+                "GET", f"/v1/runs/{run}/output", at=1).body == b"out\n")
+
+
+def test_a_tenants_pauses_leave_room(nothing_left, tmp_path):
+    hooks = [{"name": f"{i:060}", "verify": "none"} for i in range(64)]
+    with site(tmp_path) as world:
+        others = Others(world)
+
+        def pause(i):
+            name = f"red-{i // 64:058}"
+            if i % 64 == 0:
+                world.red.apply(name, **job("true", triggers={"hooks": hooks}))
+            return world.red.http("POST", f"/v1/triggers/pause/{name}/{i % 64:060}")
+        answer, taken = until_refused(pause, 6000)
+        assert "its share" in answer.json()["detail"] and taken > 2000
+        world.red.ok("POST", f"/v1/triggers/resume/red-{0:058}/{0:060}")
+        others.go_on()
