@@ -169,6 +169,9 @@ int image_blob_delete(struct image_store *s, const char *repo, const struct dige
 /* Room for n more bytes, of something that has `there` bytes on the disk already, but no row? Makes
  * it, when unused images can go. -ENOSPC: the disk or the store's own limit is full. */
 int image_store_room(struct image_store *s, uint64_t there, uint64_t n, struct err *e);
+/* May the repositories of this prefix ("": none) grow by n bytes? They get what common/share.h
+ * gives a prefix that is alone: a store is full as a rule, with images that can go. -ENOSPC. */
+int image_store_share(struct image_store *s, const char *prefix, uint64_t n, struct err *e);
 
 /* ---- sys_store_manifests.c ---- */
 

@@ -12,6 +12,7 @@
 
 #include "agent/image/store_internal.h"
 #include "common/insist.h"
+#include "common/share.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -370,6 +371,36 @@ int image_blob_delete(struct image_store *s, const char *repo, const struct dige
     int r = delete_link(s, repo, digest_format(d, text), e);
     pthread_mutex_unlock(&s->lock);
     return r;
+}
+
+static int prefix_bytes(struct image_store *s, const char *prefix, uint64_t *ret, struct err *e)
+{
+    sqlite3_stmt AUTO_QUERY *q = image_db_query(
+        &s->db, "SELECT coalesce(sum(size), 0) FROM blobs WHERE digest IN (SELECT l.digest FROM"
+                " repos r JOIN links l ON l.repo = r.id WHERE r.name GLOB ?1 || '*')");
+    image_db_text(q, 1, prefix);
+    const int r = image_db_step(&s->db, q, e);
+    *ret = r == 1 ? (uint64_t)sqlite3_column_int64(q, 0) : 0;
+    return r < 0 ? r : 0;
+}
+
+int image_store_share(struct image_store *s, const char *prefix, uint64_t n, struct err *e)
+{
+    struct image_store_stats stats;
+    uint64_t held = 0;
+
+    image_store_stats(s, &stats);
+    const uint64_t most = share_left(stats.limit_bytes, 0, 0);
+    if (prefix[0] == '\0' || stats.limit_bytes == 0 || (n <= most && stats.bytes <= most - n)) {
+        return 0;
+    }
+    pthread_mutex_lock(&s->lock);
+    const int r = prefix_bytes(s, prefix, &held, e);
+    pthread_mutex_unlock(&s->lock);
+    return r != 0 || (n <= most && held <= most - n)
+               ? r
+               : err_say(e, -ENOSPC, "'%s' has its share of the image store (%llu of %llu bytes)",
+                         prefix, (unsigned long long)held, (unsigned long long)most);
 }
 
 int image_store_room(struct image_store *s, uint64_t there, uint64_t n, struct err *e)

@@ -65,7 +65,10 @@ static int find_room(struct image_blob_file *f)
     /* Others write, too, and how long a body is may not have been said. */
     const uint64_t more = f->need > f->chunk.len ? f->need : f->chunk.len;
     f->need = 0;
-    return image_store_room(f->store, f->size, more, &f->error);
+    const bool is_checked = f->size >> 24 == (f->size + more) >> 24; /* once in 16 MiB */
+    const int r =
+        is_checked ? 0 : image_store_share(f->store, f->prefix, f->size + more, &f->error);
+    return r < 0 ? r : image_store_room(f->store, f->size, more, &f->error);
 }
 
 void image_blob_file_open(void *file)
@@ -117,6 +120,10 @@ void image_blob_file_commit(void *file)
 {
     struct image_blob_file *f = file;
     char text[DIGEST_TEXT_CAP];
+    f->rc = image_store_share(f->store, f->prefix, f->size, &f->error);
+    if (f->rc < 0) {
+        return;
+    }
     if (f->want.algo == f->algo) {
         digest_ctx_final(f->hash, &f->got);
     } else if ((f->rc = rehash(f)) < 0) {

@@ -16,6 +16,7 @@ enum {
 struct image_blob_file {
     struct image_store *store;
     char repository[IMAGE_NAME_MAX + 1];
+    char prefix[IMAGE_NAME_MAX + 1];  /* of the token that pushes it; "": none */
     char name[IMAGE_UPLOAD_NAME_CAP]; /* in blobs/uploads */
     int fd;                           /* -1: not made yet */
     enum digest_algo algo;            /* of hash */

@@ -294,6 +294,7 @@ static struct image_upload *upload_new(struct image_reg_op *op)
     list_push_back(&r->uploads, &u->link);
     r->uploads_len++;
     memcpy(u->group, op->group, sizeof(u->group));
+    (void)str_copy(u->file->prefix, sizeof(u->file->prefix), str_of(op->group));
     share_move(&op->place, &u->place, u->group);
     note(r, 0);
     return u;

@@ -86,6 +86,11 @@ static int job_put(struct job_db *db, struct str name, const struct job_head *h)
 static int revision_put(struct job_db *db, struct str name, const struct job_db_version *v,
                         struct str document)
 {
+    enum { LARGE = 16 * 1024 };
+
+    if (document.n > LARGE) {
+        db->rest_us = 0; /* a minute of such revisions could fill the disk */
+    }
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_REVISION_PUT);
     sys_sqlite_bind_text(&u, name);
     sys_sqlite_bind_i64(&u, v->revision);

@@ -161,6 +161,7 @@ void callbacks_delivery_forget(struct callbacks_delivery *d)
             base_out_of_memory("a call-back");
         }
     }
+    share_give(&d->waiting);
     (void)scope_end(d->saving);
     (void)map_remove(&c->ids, str_of(d->id));
     heap_remove(&c->due, &d->due);
@@ -186,6 +187,17 @@ static bool make_room(struct callbacks *c)
     return false;
 }
 
+bool callbacks_delivery_admit(struct callbacks *c, struct callbacks_delivery *d)
+{
+    if (d->waiting.pool != NULL) {
+        return true;
+    }
+    (void)str_copy(d->tenant, sizeof d->tenant, str_of(base_tenant_of(c->node, str_of(d->job))));
+    /* What the start reads was admitted before, in another order. */
+    return share_take(&c->waiting, c->loaded ? CALLBACKS_MAX : UINT32_MAX, &d->waiting, d->tenant,
+                      1);
+}
+
 void callbacks_delivery_wait(struct callbacks *c, struct callbacks_delivery *d, int64_t due_us)
 {
     d->entry.state = RUN_OUTBOX_WAITING;
@@ -202,6 +214,7 @@ void callbacks_delivery_over(struct callbacks *c, struct callbacks_delivery *d,
     d->entry.state = (uint8_t)state;
     d->entry.at_us = sys_wall_us();
     c->ended_total[state]++;
+    share_give(&d->waiting);
     list_remove(&d->link);
     list_push_back(&c->over, &d->link);
     char type[32];
@@ -249,6 +262,11 @@ struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const str
     if (d == NULL || (d->url = mem_strndup(to->url, strlen(to->url))) == NULL) {
         base_out_of_memory("a call-back");
     }
+    (void)str_copy(d->job, sizeof d->job, str_of(run->job));
+    if (waits && !callbacks_delivery_admit(c, d)) {
+        mem_free(d->url);
+        return mem_free(d);
+    }
     list_init(&d->link);
     list_init(&d->siblings);
     heap_node_init(&d->due);
@@ -258,7 +276,6 @@ struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const str
     d->revision = run->revision;
     d->place = place_of(c, d->url);
     (void)callbacks_delivery_find(c, run->id, entry, d->id);
-    (void)str_copy(d->job, sizeof d->job, str_of(run->job));
     (void)str_copy(d->secret, sizeof d->secret, str_of(to->secret));
     struct callbacks_delivery *first = map_get(&c->runs, ulid_key(&d->run));
     if (first != NULL) {
@@ -394,6 +411,11 @@ void callbacks_retry(struct node *n, struct str id, answer_text_fn *fn, void *ar
     }
     if (d->flight != NULL) {
         query_refuse(q, ANSWER_CONFLICT, "it is being sent");
+        return;
+    }
+    if (!callbacks_delivery_admit(c, d)) { /* Pool: shared by prefix. */
+        query_refuse(q, ANSWER_JOB_QUEUE_FULL, "'%s' has its share of waiting call-backs",
+                     d->tenant);
         return;
     }
     heap_remove(&c->due, &d->due);

@@ -13,6 +13,7 @@
 #include "agent/triggers/uv_outbox.h"
 #include "common/heap.h"
 #include "common/loop/tls.h"
+#include "common/share.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -34,6 +35,8 @@ struct callbacks_delivery {
     char job[RUN_JOB_CAP];
     char secret[TRIGGER_NAME_MAX + 1];
     char detail[CALLBACKS_DELIVERY_DETAIL_CAP]; /* of the last try in this process */
+    struct share_claim waiting;                 /* in callbacks.waiting */
+    char tenant[TOKEN_TENANT_MAX + 1];
     char *url;
     uint64_t place; /* a hash of host and port */
     uint32_t revision;
@@ -83,8 +86,9 @@ struct callbacks {
     struct map offs; /* struct callbacks_off by key */
     struct list off_list;
     struct heap due;
-    struct list over;    /* ended deliveries, the oldest end first */
-    struct list blocked; /* due, but their host has enough */
+    struct share_pool waiting; /* of CALLBACKS_MAX, by the tenants of their jobs */
+    struct list over;          /* ended deliveries, the oldest end first */
+    struct list blocked;       /* due, but their host has enough */
     struct list flights;
     unsigned flying;
     struct scope_timer timer;      /* the next due one */
@@ -107,6 +111,8 @@ struct callbacks {
 struct callbacks_delivery *callbacks_delivery_find(const struct callbacks *c, struct ulid run,
                                                    const struct run_outbox_entry *entry,
                                                    char id[CALLBACKS_DELIVERY_ID_CAP]);
+/* Counts the delivery among those that wait. False: its job's tenant has its share. */
+bool callbacks_delivery_admit(struct callbacks *c, struct callbacks_delivery *d);
 /* NULL: there is no room. */
 struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const struct run *run,
                                                   const struct run_outbox_entry *entry,

@@ -122,7 +122,9 @@ static void take_entry(struct callbacks *c, const struct run *run,
         return;
     }
     if (is_named) {
-        log_error("call-back %s is dropped: %d others wait already", id, CALLBACKS_MAX);
+        log_error("call-back %s is dropped: %llu others wait already%s", id,
+                  (unsigned long long)c->waiting.used,
+                  c->waiting.used < CALLBACKS_MAX ? ", and its tenant has its share" : "");
     } else {
         log_error("call-back %s is dropped: its run's document is gone, or cannot be read", id);
     }

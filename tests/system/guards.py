@@ -1,5 +1,6 @@
 """What the tests of rights, pools and the audit share: two nodes, an operator and two tenants."""
 import contextlib
+import http.client
 import socket
 import struct
 
@@ -43,3 +44,18 @@ def status_of(s):
 def reset(s):
     s.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     s.close()
+
+
+@contextlib.contextmanager
+def poster(caller):
+    """A function that posts to a path, on one connection."""
+    node = caller.nodes[0]
+    connection = http.client.HTTPSConnection(node.ip, node.port, timeout=120, context=node.tls)
+
+    def post(path):
+        connection.request("POST", path, headers={"Authorization": f"Bearer {caller.token}"})
+        answer = connection.getresponse()
+        answer.body = answer.read()
+        return answer
+    with contextlib.closing(connection):
+        yield post

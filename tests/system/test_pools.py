@@ -1,10 +1,14 @@
 """A tenant exhausts each pool in turn. Another tenant and the operator go on, and lose nothing."""
 import concurrent.futures
 import contextlib
+import hashlib
 import itertools
+import json
+import re
+import socket
 
 from conftest import wait_until
-from guards import begin, job, site, status_of
+from guards import begin, job, poster, site, status_of
 from test_auth import basic
 
 WAIT = {"Prefer": "wait=60", "Accept": "text/plain"}
@@ -92,13 +96,24 @@ def uploads(world, others):
     others.go_on()
 
 
+def images(world, others):
+    def push(i):
+        blob = bytes([i]) * 5000000
+        digest = hashlib.sha256(blob).hexdigest()
+        return world.red.http("POST", f"/v2/red-x/blobs/uploads/?digest=sha256:{digest}", blob,
+                              basic(world.red.token))
+    answer, taken = until_refused(push, 14)
+    assert b"has its share of the image store" in answer.body and taken == 6
+    others.go_on()
+
+
 def queue(world, others):
     for i in range(8):
         world.red.apply(f"red-q{i}", **job("true"))
         world.red.ok("POST", f"/v1/jobs/red-q{i}/pause")
-    answer, taken = until_refused(lambda i: world.red.http("POST", f"/v1/jobs/red-q{i % 8}/runs"),
-                                  1500)
-    assert "its share" in answer.json()["detail"] and 600 < taken < 750
+    with poster(world.red) as post:
+        answer, taken = until_refused(lambda i: post(f"/v1/jobs/red-q{i % 8}/runs"), 1500)
+    assert b"its share" in answer.body and 600 < taken < 750
     others.go_on()
 
 
@@ -125,6 +140,13 @@ def outputs(world, others):
     others.go_on()
 
 
+def revisions(world, others):
+    for i in range(30):
+        world.red.ok("PUT", "/v1/jobs/red-often", job(f"echo {i}", env={"A": "x" * 60000}))
+    wait_until("old revisions have gone", lambda: world.red.http(
+        "GET", "/v1/jobs/red-often?revision=20").status == 404)
+
+
 def table(world, others):
     red = world.red
     answer, taken = until_refused(
@@ -140,11 +162,11 @@ def table(world, others):
 
 def test_a_tenant_exhausts_each_pool_in_turn(nothing_left, tmp_path):
     with site(tmp_path, store__retention_bytes="20MiB", store__max_queued=1500,
-              http__max_connections=1200) as world:
+              http__max_connections=1200, image__max_bytes="64MiB") as world:
         world.admin.ok("PUT", "/v1/quotas/red-", {"runs": 2})
         others = Others(world)
         others.go_on()
-        for exhaust in readers, uploads, conditions, outputs, queue, table:
+        for exhaust in readers, images, uploads, conditions, outputs, queue, revisions, table:
             exhaust(world, others)
         world.nodes[0].stop()  # the replicas have stayed, too
         for caller, run in others.runs:
@@ -154,15 +176,35 @@ def test_a_tenant_exhausts_each_pool_in_turn(nothing_left, tmp_path):
 
 def test_a_tenants_pauses_leave_room(nothing_left, tmp_path):
     hooks = [{"name": f"{i:060}", "verify": "none"} for i in range(64)]
-    with site(tmp_path) as world:
+    with site(tmp_path) as world, poster(world.red) as post:
         others = Others(world)
 
         def pause(i):
             name = f"red-{i // 64:058}"
             if i % 64 == 0:
                 world.red.apply(name, **job("true", triggers={"hooks": hooks}))
-            return world.red.http("POST", f"/v1/triggers/pause/{name}/{i % 64:060}")
+            return post(f"/v1/triggers/pause/{name}/{i % 64:060}")
         answer, taken = until_refused(pause, 6000)
-        assert "its share" in answer.json()["detail"] and taken > 2000
+        assert b"its share" in answer.body and taken > 2000
         world.red.ok("POST", f"/v1/triggers/resume/red-{0:058}/{0:060}")
         others.go_on()
+
+
+def test_a_tenants_call_backs_leave_room(nothing_left, tmp_path):
+    with site(tmp_path, callbacks__allow_private="yes") as world, socket.socket() as deaf:
+        deaf.bind(("127.0.0.1", 0))  # nobody listens, so each call-back waits
+        receivers = [{"url": f"http://127.0.0.1:{deaf.getsockname()[1]}/{i}"} for i in range(8)]
+        for name in "red-told", "blue-told":
+            world.admin.apply(name, **job("true", callbacks=receivers))
+
+        def waiting():
+            text = world.admin.http("GET", "/metrics").body.decode()
+            return int(re.search(r"^agent_callbacks_waiting (\d+)", text, re.M)[1])
+        with poster(world.red) as post:
+            runs = [json.loads(post("/v1/jobs/red-told/runs").body) for _ in range(600)]
+        world.red.ended(runs[-1]["id"])
+        wait_until("the tenant has its share", lambda: waiting() == 4688, 60)
+        assert "its tenant has its share" in wait_until("that is logged", lambda: "".join(
+            line for line in world.nodes[0].log().splitlines() if "is dropped" in line))
+        world.blue.ended(world.blue.submit("blue-told"))
+        wait_until("the other tenant's call-backs wait too", lambda: waiting() == 4696)
