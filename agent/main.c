@@ -47,6 +47,9 @@ static int survey(const struct settings *s, const char *dir, struct json_w *w, s
     if (sandbox_cgroup_try(s, &why) != 0) {
         json_kv_cstr(w, "no_limits", err_text(&why));
     }
+    if (sandbox_volume_check_exposed(s->volumes.lines, &why) != 0) {
+        json_kv_cstr(w, "exposed", err_text(&why));
+    }
     (void)sys_read_file(AT_FDCWD, s->devices.unhealthy, unhealthy.max, &unhealthy, NULL);
     int rc = hardware_cdi_read(s->devices.dirs, &files, e);
     rc = rc == 0 ? hardware_cdi_write(files, buf_str(&unhealthy), s->devices.left_out, w, e) : rc;

@@ -53,9 +53,9 @@ typedef int cli_files_fn(const struct settings *s, struct err *e);
 
 /* What would `agent serve` find of disks and devices? The daemon's answer, for `agent doctor`: it
  * writes a node's members "devices" and "device_problems" into the object that is open, and
- * "no_disks" with the reason when runs can have none, "no_limits" when the node would not start
- * for want of cgroups.
- * dir is on the data directory's file system. -Exxx: the devices could not be looked at. */
+ * "exposed" for a volume that is not nosuid, "no_disks" with the reason when runs can have none,
+ * "no_limits" when the node would not start for want of cgroups. dir is on the data directory's
+ * file system. -Exxx: the devices could not be looked at. */
 struct json_w;
 typedef int cli_survey_fn(const struct settings *s, const char *dir, struct json_w *w,
                           struct err *e);

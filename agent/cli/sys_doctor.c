@@ -116,6 +116,9 @@ static void data_rows(struct cli_ctx *ctx, struct cli_doctor *d, const struct se
         cli_doctor_fix(d, CLI_CHECK_CGROUP,
                        "a privileged container, or sandbox.allow_no_limits = yes");
     }
+    why = json_text(json_root(doc), "exposed");
+    cli_doctor_note(d, CLI_CHECK_VOLUMES, why[0] == '\0' ? CLI_OK : CLI_WARN, "%s",
+                    why[0] == '\0' ? "no set-uid file of a job can reach local users" : why);
     cli_doctor_devices(d, json_root(doc));
 }
 

@@ -158,4 +158,8 @@ struct outfit *sandbox_outfit_free(struct outfit *o);
 /* In the set-up process, as root in the sandbox's root: puts each part at its place. */
 int sandbox_outfit_attach(const struct sandbox_job *job, struct err *e);
 
+/* Could the host's users run a set-uid file that a job has left in one of these volumes (the lines
+ * of [volumes])? -EPERM: e names the first such volume. */
+int sandbox_volume_check_exposed(const char *lines, struct err *e);
+
 #endif

@@ -219,3 +219,18 @@ void sandbox_volume_survey(const char *lines, const struct volume_host *host, st
     }
     json_w_end(w);
 }
+
+int sandbox_volume_check_exposed(const char *lines, struct err *e)
+{
+    for (struct str rest = str_of(lines), line; str_split(&rest, '\n', &line);) {
+        struct found f = { .ids = MOUNT_IDS_PLAIN };
+        if (volume_parse(line, &f.v, NULL) == 0 && !f.v.read_only) {
+            resolve(&f);
+            if (f.out.code == 0 && is_exposed(f.path)) {
+                return err_say(e, -EPERM, "local users reach '%.*s', which is not mounted nosuid",
+                               STR_ARG(f.v.name));
+            }
+        }
+    }
+    return 0;
+}

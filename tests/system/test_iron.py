@@ -22,7 +22,7 @@ numbers = itertools.count(100)
 def server(nothing_left, image_tar):
     node = Node(iron__network="none", node__labels="cluster=big")
     node.keys = Keys(node.dir / "tokens")
-    for scope in ("read", "submit", "apply", "admin"):
+    for scope in ("read", "call", "submit", "apply", "admin"):
         node.keys.add(scope, scope)
     node.keys.add("staging", "read,submit,apply", "--prefix", "lab", "--no-tenant")
     node.settings["auth.tokens_file"] = node.keys.path
@@ -287,14 +287,27 @@ def test_schedules(iron):
     assert iron.ok("GET", "schedules") == {"schedules": []}
 
 
+def test_the_scope_call_only_queues_and_is_audited(iron):
+    iron.register("called")
+    app = Iron(iron.node, iron.node.keys.text["call"], iron.project)
+    task = app.queue("called", "x")
+    hooked = app.ok("POST", "tasks/webhook?code_name=called", b"y")["id"]
+    assert [iron.wait(t)["status"] for t in (task, hooked)] == ["complete"] * 2
+    app.refused(403, "scope submit", "POST", f"tasks/{task}/retry", {})
+    app.refused(403, "scope read", "GET", f"tasks/{task}")
+    assert [(r["path"].rpartition("/")[2], r["status"]) for r in v1(
+        iron, "audit?token=call").json()["records"]] == [
+            (task, 403), ("retry", 403), ("webhook", 200), ("tasks", 200)]
+
+
 def test_the_schedules_of_a_prefix_have_a_bound(iron):
     staging = Iron(iron.node, iron.node.keys.text["staging"], iron.project)
     staging.register("many")
     large = {"code_name": "many", "payload": "x" * 65536, "delay": 3600}
-    for _ in range(6):
+    for _ in range(7):  # half of 32 MiB
         staging.ok("POST", "schedules", {"schedules": [large] * 35})
     staging.refused(403, "its share", "POST", "schedules", {"schedules": [large] * 35})
-    assert len(staging.ok("GET", "schedules?per_page=100&page=2")["schedules"]) == 10
+    assert len(staging.ok("GET", "schedules?per_page=100&page=2")["schedules"]) == 45
     staging.ok("DELETE", "codes/" + staging.ok("GET", "codes")["codes"][0]["id"])
 
 

@@ -142,3 +142,6 @@ def test_a_volume_with_set_uid_files_for_local_users_is_named(make_node):
         node.cli("nodes", "-o", "json").stdout)["nodes"][0]["volumes"])
     assert {v["name"]: "warning" in v for v in volumes} == {"open": True, "closed": False}
     assert b"volume open: local users can run set-uid files" in node.cli("nodes").stdout
+    for name in "open", "closed":
+        said = node.cli("doctor", f"--volumes.v={node.dir / name / 'v'}", check=False).stdout
+        assert (b"local users reach 'v'" in said) == (name == "open")
