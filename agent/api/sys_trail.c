@@ -9,11 +9,13 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "common/map.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
 #define OPEN_END "+now" /* sorts behind every id */
-enum { FILES = 64, NAME_CAP = TOKEN_PREFIX_CAP + 48, FILE_MAX = 1 << 30 };
+enum { FILES = 64, FILE_MAX = 1 << 30 };
+enum { NAME_CAP = 100, PREFIX_SHOWN = 32 }; /* a backup takes no longer names */
 
 /* ---- the folder ---- */
 
@@ -87,8 +89,14 @@ static void series_name(const struct api_audit_record *r, const char *end, char 
                        : r->status == 401 || r->status == 403 ? "refused"
                        : r->token[0] != '\0'                  ? "operator"
                                                               : "anyone";
+    const size_t len = strlen(r->prefix);
+    char hash[24] = "";
 
-    (void)snprintf(dst, NAME_CAP, "%s%s%s", kind, r->prefix, end);
+    if (len > PREFIX_SHOWN) {
+        (void)snprintf(hash, sizeof hash, "~%016llx",
+                       (unsigned long long)map_hash(0, 0, r->prefix, len));
+    }
+    (void)snprintf(dst, NAME_CAP, "%s%.*s%s%s", kind, PREFIX_SHOWN, r->prefix, hash, end);
     for (char *slash; (slash = strchr(dst, '/')) != NULL;) {
         *slash = '%';
     }

@@ -4,7 +4,7 @@ import json
 import pytest
 
 from conftest import wait_until
-from guards import begin, job, reset, site, token
+from guards import begin, job, poster, reset, site, token
 
 FIELDS = "id at node token prefix from via method path status made".split()
 
@@ -87,3 +87,20 @@ def test_the_trail_outlives_a_kill_at_any_level_of_the_log(make_node):
     node.kill()
     record, = json.loads(node.start().cli("audit", "-o", "json").stdout)["records"]
     assert (record["path"], record["token"]) == ("/v1/secrets/s", "") and "audit" not in node.log()
+
+
+def test_a_full_trail_keeps_the_operators_records_and_goes_into_a_backup(nothing_left, tmp_path):
+    with site(tmp_path, audit__max_bytes="1MiB") as world:
+        node = world.nodes[0]
+        busy = token(world, "busy", "submit", prefix="a/" + "b" * 126, tenant=False)
+        with poster(busy) as post:
+            assert {post(f"/v1/jobs/{'x' * 280}/runs").status for _ in range(2500)} == {403}
+        assert "drops its oldest records" in node.log()
+        assert sum(f.stat().st_size for f in (node.data / "db/audit").iterdir()) <= 1 << 20
+        assert "/v1/tokens/red-token" in [r["made"] for r in records(world, "--by", "root")]
+        node.cli("backup", tmp_path / "backup", f"--node.data_dir={node.data}",
+                 "--node.user=nobody")
+        node.cli("restore", tmp_path / "backup", f"--node.data_dir={node.dir}/restored",
+                 "--node.user=nobody")
+        assert {f.name for f in (node.dir / "restored/db/audit").iterdir()} == {
+            f.name for f in (node.data / "db/audit").iterdir()}
