@@ -119,6 +119,10 @@ class Site:
         for m in machines:
             wait_until(f"{m.name} is answered by {len(machines)} nodes", lambda m=m: sum(
                 n["state"] == "alive" for n in m.json("status")["nodes"]) == len(machines), 60, 0.2)
+            # A node answers before it is ready, and enters the roster only then.
+            wait_until(f"{m.name} has them in its roster", lambda m=m: {
+                f"node:{other.name}" for other in machines} <= {
+                row["key"] for row in m.json("table", "-t", "roster")["rows"]}, 60, 0.2)
 
     def ca_file(self):
         return pathlib.Path(self.home.name, ".config/agent/contexts/cluster/ca.pem")

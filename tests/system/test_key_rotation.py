@@ -97,9 +97,12 @@ def test_a_new_authority_shuts_out_a_removed_node(site, image_tar):  # noqa: F81
     try:
         rotation = threading.Thread(target=a.cli, args=("key", "rotate", "--authority"))
         rotation.start()
-        wait_until("the rotation waits for the missing node",
-                   lambda: b.json("key", "show")["step"] == "staged"
-                   and b.json("key", "show")["waits_for"] == ["n3"], 30, 0.2)
+
+        def waits():
+            keys = b.json("key", "show")
+            assert keys["version"] <= old["version"] + 1, (keys, a.log(), b.log())
+            return keys["step"] == "staged" and keys["waits_for"] == ["n3"]
+        wait_until("the rotation waits for the missing node", waits, 30, 0.2)
         assert b"under way" in b.cli("key", "rotate", check=False).stderr
         a.cli("nodes", "rm", "n3")
         rotation.join()
