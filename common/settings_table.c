@@ -46,6 +46,7 @@ static const struct conf_section sections[] = {
     { "callbacks", "Who is told of a run's end." },
     { "otlp", "Traces and logs of runs, for an OpenTelemetry collector." },
     { "iron", "IronWorker's API, under /2." },
+    { "audit", "The audit trail: who did what ('agent audit')." },
     { "log", "The agent's own log, on stderr." },
 };
 
