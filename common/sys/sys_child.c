@@ -87,7 +87,7 @@ int sys_child_call(const char *user, sys_child_fn *fn, void *arg, struct buf *ou
     }
     const bool is_whole = sys_read_full(from, &said, sizeof said) == (ssize_t)sizeof said &&
                           read_to_end(from, 0, out) == 0;
-    from = fd_close(from);
+    (void)fd_close(fd_take(&from));
     if (await_end(pid) != 0 || !is_whole) {
         return err_say(e, -ECHILD, "a process of the user '%s' (node.user) has ended early", user);
     }
