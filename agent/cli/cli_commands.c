@@ -582,7 +582,7 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                    .text = "Prints the variables with which IronWorker's command lines and "
                            "libraries find this node, with the token that 'agent' itself uses. "
                            "Keep the id of a project that you move here: programs have it in "
-                           "their web hooks' addresses. IRON.md says what else to know.",
+                           "their web hooks' addresses. See manual/from-ironworker.md.",
                    OPTIONS(iron_options),
                    .groups = CLI_HAS_NODE,
                    .args_min = 1,

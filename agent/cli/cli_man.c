@@ -147,8 +147,8 @@ void cli_man(struct buf *out)
         "AGENT_CA= and AGENT_TOKEN=, a line each: for commands when the environment "
         "has none of the three and no context is the current one. A relative AGENT_CA lies beside "
         "it.\n.TP\n\\fI~/.config/agent/contexts\\fR\nWhat \\fBagent login\\fR saved.\n.TP\n\\fI/var/lib/agent\\fR\nThe data directory.\n"
-        ".SH SEE ALSO\n\\fBagent.conf\\fR(5); JOBS.md (job documents, triggers, "
-        "secrets) and CLUSTER.md in share/doc/agent\n");
+        ".SH SEE ALSO\n\\fBagent.conf\\fR(5); the manual, which begins at "
+        "share/doc/agent/manual/README.md\n");
 }
 
 static const char *type_text(const struct conf_key *k)

@@ -1,6 +1,6 @@
 #cloud-config
 # A Debian 12 machine that joins a cluster at its first boot, and hands its data over when it is shut
-# down. Replace the four values in capitals. FLEETS.md has the steps.
+# down. Replace the four values in capitals. manual/fleets.md has the steps.
 write_files:
   - path: /etc/agent/agent.env
     permissions: "0600"

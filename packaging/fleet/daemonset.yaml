@@ -1,4 +1,4 @@
-# A node of the agent on each machine of a Kubernetes cluster. FLEETS.md has the steps.
+# A node of the agent on each machine of a Kubernetes cluster. manual/fleets.md has the steps.
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -1,4 +1,4 @@
-# Makes the cluster's keys on one machine, once, and prints its tokens. FLEETS.md has the steps.
+# Makes the cluster's keys on one machine, once, and prints its tokens. manual/fleets.md has the steps.
 apiVersion: v1
 kind: Pod
 metadata:

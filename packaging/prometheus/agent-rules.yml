@@ -1,5 +1,5 @@
 # Alerts for the scrape in prometheus.yml: `job` is the cluster, `instance` is a node, and
-# `job_name` is one of the cluster's jobs. MONITORING.md explains the metrics.
+# `job_name` is one of the cluster's jobs. manual/monitoring.md explains the metrics.
 groups:
   - name: agent-nodes
     rules:

@@ -1,4 +1,4 @@
-# Prometheus reads every node of a cluster, with TLS and a token. MONITORING.md has the steps.
+# Prometheus reads every node of a cluster, with TLS and a token. manual/monitoring.md has the steps.
 # Prometheus looks for the files that are named here in the directory of this one.
 global:
   scrape_interval: 30s

@@ -67,6 +67,7 @@ done <<'LIST'
 -rw-r--r-- root/root ./usr/share/bash-completion/completions/agent
 -rw-r--r-- root/root ./usr/share/zsh/vendor-completions/_agent
 -rw-r--r-- root/root ./usr/share/fish/vendor_completions.d/agent.fish
+-rw-r--r-- root/root ./usr/share/doc/agent/manual/README.md
 -rw-r--r-- root/root ./usr/share/doc/agent/IRON.md
 -rw-r--r-- root/root ./usr/share/doc/agent/JOBS.md
 -rw-r--r-- root/root ./usr/share/doc/agent/LAMBDA.md

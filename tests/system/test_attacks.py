@@ -1,5 +1,5 @@
 """From outside, with what an attacker may have: a connection, a certificate of the same authority,
-the gossip key, an old request. What is promised, and what is not: packaging/THREATS.md. Smuggling,
+the gossip key, an old request. What is promised, and what is not: manual/threats.md. Smuggling,
 slow and half-open clients: test_http.py; the registry: test_registry_abuse.py; a taken agent
 process: test_privileges.py."""
 import json

@@ -161,7 +161,7 @@ def test_settings_may_stand_before_a_backups_name(make_node, tmp_path):
 
 def test_the_second_node_of_the_manual(make_node):
     """With the manual's addresses, in a network of its own. Only directory and user are ours."""
-    (line,) = blocks("packaging/CLUSTER.md", "## A second node", "## Finding members")
+    (line,) = blocks("packaging/manual/cluster.md", "## A second node", "## Finding members")
     words = shlex.split(line.replace("\\\n", ""))
     assert words[:3] == ["sudo", "agent", "serve"]
     with contextlib.closing(Namespace()) as network:

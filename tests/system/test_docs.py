@@ -1,4 +1,4 @@
-"""What README.md, JOBS.md and CLUSTER.md tell people to paste does what the text says."""
+"""What README.md and the manual tell people to paste does what the text says."""
 import gzip
 import hashlib
 import json
@@ -57,8 +57,9 @@ def test_the_readme_can_be_pasted(node, paste, tmp_path):
     assert re.search(r"^sum +schedule .*Europe/Berlin", out, re.M), out
 
 
-def test_the_documents_of_jobs_md_are_taken(node, tmp_path):
-    found = blocks("packaging/JOBS.md")
+def test_the_documents_of_the_manual_are_taken(node, tmp_path):
+    found = [block for page in ("documents", "callbacks", "secrets", "hooks")
+             for block in blocks(f"packaging/manual/{page}.md")]
     whole = next(b for b in found if b.startswith('{ "name": "report"'))
     callbacks = next(b for b in found if b.startswith('"callbacks"'))
     secrets = next(b for b in found if b.startswith('"secrets"'))
@@ -77,10 +78,10 @@ def with_the_readmes_image(node, paste):
     return node
 
 
-def test_the_five_examples_of_jobs_md_run(node, paste, tmp_path):
+def test_the_five_examples_of_the_manual_run(node, paste, tmp_path):
     with_the_readmes_image(node, paste)
     done = [paste(lines, AGENT_ADDR=node.addr)
-            for lines in blocks("packaging/JOBS.md", "## Five examples", "## The document")]
+            for lines in blocks("packaging/manual/recipes.md")]
     assert [p for p in done if p.returncode != 0] == []
     nightly, hook, alarm, chain, _ = (p.stdout.decode() for p in done)
     assert nightly.count("Europe/Berlin") == 5
@@ -92,9 +93,9 @@ def test_the_five_examples_of_jobs_md_run(node, paste, tmp_path):
 
 
 @needs_broker
-def test_the_alarm_of_jobs_md_goes_off(make_node, broker, paste):  # noqa: F811 (a fixture)
+def test_the_alarm_of_the_manual_goes_off(make_node, broker, paste):  # noqa: F811 (a fixture)
     node = with_the_readmes_image(make_node(mqtt__url=f"mqtt://127.0.0.1:{broker.port}"), paste)
-    (lines,) = blocks("packaging/JOBS.md", "### An MQTT alarm", "### One job after another")
+    (lines,) = blocks("packaging/manual/recipes.md", "## An MQTT alarm", "## One job after")
     assert paste(lines, AGENT_ADDR=node.addr).returncode == 0
 
     def gone_off():
@@ -105,9 +106,9 @@ def test_the_alarm_of_jobs_md_goes_off(make_node, broker, paste):  # noqa: F811 
     assert node.cli("output", "-f", "alarm").stdout == b"plant 7 is at 85 degrees\n"
 
 
-def test_the_calls_of_jobs_md_run(node_with_image, paste, tmp_path):
+def test_the_calls_of_the_manual_run(node_with_image, paste, tmp_path):
     node = node_with_image()
-    calls = next(b for b in blocks("packaging/JOBS.md") if b.startswith("agent submit resize"))
+    calls = next(b for b in blocks("packaging/manual/calls.md") if "agent submit resize" in b)
     (tmp_path / "a.jpg").write_bytes(b"picture")
     for job in "resize", "report":
         r = node.http("PUT", f"/v1/jobs/{job}", {
@@ -123,8 +124,9 @@ def test_the_calls_of_jobs_md_run(node_with_image, paste, tmp_path):
 
 
 @needs_loop
-def test_the_data_examples_of_jobs_md_run(make_node, paste, tmp_path):
-    conf, *examples = sorted(blocks("packaging/JOBS.md", "## Data", "## Workers"),
+def test_the_data_examples_of_the_manual_run(make_node, paste, tmp_path):
+    conf, *examples = sorted(blocks("packaging/manual/data.md")
+                             + blocks("packaging/manual/devices.md"),
                              key=lambda b: not b.startswith("[volumes]"))
     (directory(tmp_path / "srv/data") / "a-data-set").touch()
     directory(tmp_path / "srv/shared", 5000)
@@ -146,8 +148,8 @@ def test_the_data_examples_of_jobs_md_run(make_node, paste, tmp_path):
     assert finish(node, re.search(r"01\w{24}", devices)[0])["said"].startswith("nvidia.com/gpu=")
 
 
-def test_the_workers_of_jobs_md_run(node, paste):
-    python, shell = blocks("packaging/JOBS.md", "## Workers", "## Options of one run")
+def test_the_workers_of_the_manual_run(node, paste):
+    python, shell = blocks("packaging/manual/workers.md")[:2]
     with open(os.path.join(ROOT, "tests/system/workers/loop.py"), encoding="utf-8") as f:
         assert python in f.read()  # test_workers.py runs that file
     p = paste(shell, AGENT_ADDR=with_the_readmes_image(node, paste).addr)
@@ -155,8 +157,8 @@ def test_the_workers_of_jobs_md_run(node, paste):
     assert [w["runs"] for w in node.http("GET", "/v1/workers").json()["workers"]] == [2]
 
 
-def test_cluster_md_closes_a_cluster(paste, tmp_path):
-    commands, conf = blocks("packaging/CLUSTER.md", "### Certificates and keys in files")[:2]
+def test_the_manual_closes_a_cluster(paste, tmp_path):
+    commands, conf = blocks("packaging/manual/access.md", "### Certificates and keys in files")[:2]
     made = paste(commands)
     assert made.returncode == 0 and made.stderr == b"" and b"\nagt_" in made.stdout, made
     for name in "ca.pem", "crl.pem":
@@ -173,11 +175,11 @@ def test_cluster_md_closes_a_cluster(paste, tmp_path):
 
 
 def test_a_browser_reaches_a_closed_cluster(make_node, paste, tmp_path):
-    """By the tunnel of CLUSTER.md, and directly once it trusts the authority."""
+    """By the tunnel of the manual, and directly once it trusts the authority."""
     if not shutil.which("socat"):
         pytest.skip("there is no socat")
-    commands = blocks("packaging/CLUSTER.md", "### Certificates and keys in files")[0]
-    (tunnel,) = blocks("packaging/CLUSTER.md", "## The dashboard", "## Tokens")
+    commands = blocks("packaging/manual/access.md", "### Certificates and keys in files")[0]
+    (tunnel,) = blocks("packaging/manual/access.md", "## The dashboard", "## Tokens")
     token = re.search(r"^agt_\w+$", paste(commands).stdout.decode(), re.M)[0]
     ca, tokens = tmp_path / "ca/ca.pem", tmp_path / "tokens"
     tokens.chmod(0o644)

@@ -152,7 +152,7 @@ def agent(*args):
 @pytest.fixture
 def closed_node(receiver, make_node, image_tar, tmp_path):
     """A node with TLS and tokens, and what a request to it needs. tmp_path gets the two files that
-    MONITORING.md has its reader make."""
+    the manual has its reader make."""
     ca = tmp_path / "ca"
     agent("ca", "init", "--dir", ca)
     agent("ca", "issue", "n", "127.0.0.1", "--dir", ca, "--out", tmp_path)

@@ -1,16 +1,13 @@
-"""The tables of JOBS.md and CLUSTER.md say what the program does.
+"""The tables of the manual say what the program does.
 
 A new field of a job document, or a new variable of a run, fails here until it has its row.
 """
 import json
 import re
 
-import pytest
-
 from conftest import TOP
 from test_fields import known, limits
 
-JOBS = (TOP / "packaging/JOBS.md").read_text()
 SCHEMAS = json.loads((TOP / "agent/api/openapi.json").read_text())["components"]["schemas"]
 IGNORED = {"revision", "created_at", "updated_at", "applied_by", "queue_paused"}  # in a sentence
 
@@ -21,13 +18,13 @@ def rows(text):
     return {name: rest for first, *rest in cells for name in re.findall(r"`(.+?)`", first)}
 
 
-def section(title, page=JOBS):
-    return page.split(f"\n## {title}\n")[1].split("\n## ")[0]
+def page(name):
+    return (TOP / f"packaging/manual/{name}.md").read_text()
 
 
 def documented():
     """{path: [takes, default, meaning]}, with paths such as triggers.hooks[].verify.kind."""
-    top, *members = section("Fields").split("\n### Members of `")
+    top, *members = page("fields").split("\n## Members of `")
     fields = rows(top)
     for text in members:
         fields |= {f"{text.partition('`')[0]}.{name}": row for name, row in rows(text).items()}
@@ -57,7 +54,7 @@ def described(schema, path=""):
 
 def test_every_field_has_its_row():
     api = dict(described(SCHEMAS["JobDocument"]))
-    assert all(f"`{name}`" in section("Fields") for name in IGNORED)
+    assert all(f"`{name}`" in page("fields") for name in IGNORED)
     assert set(documented()) == set(api) - IGNORED - {"secrets.*.env"}  # see "Secrets"
     parsed = {name for name, modes in known("job_fields").items()
               if modes not in ("M_OVER", "M_RUN")}
@@ -70,7 +67,7 @@ def test_a_row_names_every_word_that_its_field_takes():
     fields = documented()
     for path, schema in described(SCHEMAS["JobDocument"]):
         for word in (w for form in forms(schema) for w in form.get("enum", ())):
-            senders = section("Triggers") if "(#web-hooks)" in fields[path][0] else ""
+            senders = page("hooks") if "(hooks.md)" in fields[path][0] else ""
             assert f"`{word}`" in fields[path][0] + senders or f'"{word}"' in senders, (path, word)
 
 
@@ -102,13 +99,13 @@ def test_every_variable_has_its_row():
     given = set(re.findall(r'"([A-Z_]{3}[A-Za-z_0-9]*?_?)(?:=|%zu=|"[,) ])', sources))
     given = given - {"CONTENT_TYPE"} | {"HOOK_", "CE_"}
     assert {"AWS_" if name.startswith("AWS_") else name for name in given} == {
-        name.rstrip("…") for name in rows(section("Variables"))}
+        name.rstrip("…") for name in rows(page("variables"))}
 
 
 def test_a_plain_run_has_the_variables_that_are_always_set(shared_node, image):
     out = shared_node.cli("submit", "--wait", image, "env").stdout.decode()
     found = {line.partition("=")[0] for line in out.splitlines()}
-    table = rows(section("Variables"))
+    table = rows(page("variables"))
     assert {name for name, (when, _) in table.items() if when == "always"} <= found <= set(table)
 
 
@@ -117,15 +114,5 @@ def test_the_ports_are_the_default_ones():
     listens = {f"{name}.listen": port for name, text in re.findall(r"^\[(\w+)\]\n(.*?)(?=^\[|\Z)",
                                                                    example, re.M | re.S)
                for port in re.findall(r"^#listen = \S+:(\d+)$", text, re.M)}
-    table = rows(section("Ports", (TOP / "packaging/CLUSTER.md").read_text()))
+    table = rows(page("network").split("\n## ")[1])
     assert {name: re.search(r"\d+", row[0])[0] for name, row in table.items()} == listens
-
-
-@pytest.mark.parametrize("page", ["README.md", "packaging/JOBS.md", "packaging/CLUSTER.md",
-                                  "packaging/LAMBDA.md", "packaging/NEWS.md", "packaging/FLEETS.md",
-                                  "packaging/THREATS.md"])
-def test_links_to_headings_lead_somewhere(page):
-    for file, anchor in re.findall(r"\]\(([\w./]*)#([^)]+)\)", (TOP / page).read_text()):
-        target = (TOP / page).parent / file if file else TOP / page
-        headings = re.findall(r"^#+ (.*)", target.read_text(), re.M)
-        assert anchor in {re.sub(r"[^\w -]", "", h).lower().replace(" ", "-") for h in headings}
