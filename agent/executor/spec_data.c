@@ -3,6 +3,7 @@
 #include <stdio.h>
 
 #include "agent/executor/spec.h"
+#include "agent/sandbox/sandbox_driver.h"
 
 enum { BYTES_A_FILE = 16384 };
 
@@ -53,32 +54,54 @@ static void add_folder(struct buf *path, struct str folder)
     (void)buf_addf(path, "%s%.*s", path->len != 0 ? ":" : "", STR_ARG(folder));
 }
 
+/* Appends the variables of a device. Its library path replaces *own, as any of its variables
+ * replaces the job's. */
+static void add_variables(const struct json *device, const char **own, struct buf *out)
+{
+    struct str text;
+
+    for (const struct json *v = json_first(device, "env"); json_str(v, &text); v = v->next) {
+        (void)buf_addf(out, "%.*s%c", STR_ARG(text), '\0');
+        *own = str_starts(text, library_path) ? text.p + strlen(library_path) : *own;
+    }
+}
+
+static void add_folders(const struct json *device, struct buf *path)
+{
+    struct str text;
+
+    if (json_get(device, "cuda_compat") != NULL) {
+        add_folder(path, STR(SANDBOX_DRIVER_COMPAT));
+    }
+    if (json_first(device, "libraries") != NULL) {
+        add_folder(path, STR(SANDBOX_DRIVER_LIBRARIES));
+    }
+    for (const struct json *v = json_first(device, "folders"); json_str(v, &text); v = v->next) {
+        add_folder(path, text);
+    }
+}
+
 void spec_data_env(const struct spec_input *in, struct buf *out)
 {
     AUTO_BUF struct buf path = BUF_INIT(JOB_ARG_BYTES_MAX);
-    struct str rest = str_of(in->devices);
-    struct str id;
-    struct str text;
+    const struct str devices = str_of(in->devices);
 
     if (in->job->files != NULL) {
         (void)buf_addf(out, "AGENT_FILES_DIR=%s%c", in->job->files, '\0');
     }
-    if (rest.n == 0 || in->inventory == NULL) {
+    if (devices.n == 0 || in->inventory == NULL) {
         return;
     }
     const char *own = library_path_in(in->config->env.v, in->config->env.n, "");
-    (void)buf_adds(&path, library_path_in(in->job->env.v, in->job->env.n, own));
-    const size_t own_len = path.len;
-    while (str_split(&rest, ',', &id)) {
-        const struct json *d = sandbox_inventory_device(in->inventory, id);
-        for (const struct json *v = json_first(d, "env"); json_str(v, &text); v = v->next) {
-            (void)buf_addf(out, "%.*s%c", STR_ARG(text), '\0');
-        }
-        for (const struct json *v = json_first(d, "folders"); json_str(v, &text); v = v->next) {
-            add_folder(&path, text);
-        }
+    own = library_path_in(in->job->env.v, in->job->env.n, own);
+    for (struct str rest = devices, id; str_split(&rest, ',', &id);) {
+        add_variables(sandbox_inventory_device(in->inventory, id), &own, out);
     }
-    if (path.len != own_len) {
+    (void)buf_adds(&path, own);
+    for (struct str rest = devices, id; str_split(&rest, ',', &id);) {
+        add_folders(sandbox_inventory_device(in->inventory, id), &path);
+    }
+    if (path.len != strlen(own)) {
         (void)buf_addf(out, "%s%s%c", library_path, buf_cstr(&path), '\0');
     }
     (void)buf_addf(out, "AGENT_DEVICES=%s%c", in->devices, '\0');

@@ -58,13 +58,52 @@ bool stock_unit_has_name(const struct unit *u, struct str name)
     return has;
 }
 
+static bool same_card(const struct stock *s, size_t a, size_t b)
+{
+    return a == b || s->units[a].overlaps[b] || s->units[b].overlaps[a];
+}
+
+bool stock_unit_is_taken(const struct stock *s, const struct unit *u)
+{
+    for (size_t i = 0; i < s->units_len; i++) {
+        if (s->units[i].holds != 0 && same_card(s, i, (size_t)(u - s->units))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Returns units_len when no unit has this name. */
+static size_t index_of(const struct stock *s, struct str id)
+{
+    size_t i = 0;
+
+    while (i < s->units_len && !str_eqs(id, s->units[i].id)) {
+        i++;
+    }
+    return i;
+}
+
+bool stock_devices_overlap(const struct stock *s, struct str devices, struct str others)
+{
+    for (struct str one; str_split(&devices, ',', &one);) {
+        const size_t a = index_of(s, one);
+        for (struct str rest = others, other; str_split(&rest, ',', &other);) {
+            const size_t b = index_of(s, other);
+            if (a < s->units_len && b < s->units_len ? same_card(s, a, b) : str_eq(one, other)) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
 /* The unit of this name, a new one if need be. NULL: there are too many. */
 static struct unit *unit_of(struct stock *s, struct str id)
 {
-    for (size_t i = 0; i < s->units_len; i++) {
-        if (str_eqs(id, s->units[i].id)) {
-            return &s->units[i];
-        }
+    const size_t i = index_of(s, id);
+    if (i < s->units_len) {
+        return &s->units[i];
     }
     struct unit u = { .holds = 0 };
     if (s->units_len == UNITS_MAX || str_copy(u.id, sizeof u.id, id) != 0) {
@@ -105,7 +144,7 @@ void stock_count(const struct stock *s, struct stock_counts *ret)
         if (k != NULL) {
             k->all++;
             k->usable += stock_unit_is_usable(u) ? 1 : 0;
-            k->free += stock_unit_is_usable(u) && u->holds == 0 ? 1 : 0;
+            k->free += stock_unit_is_usable(u) && !stock_unit_is_taken(s, u) ? 1 : 0;
         }
     }
 }
@@ -128,18 +167,46 @@ const struct route_stock *stock_free_now(const struct stock *s)
     return &s->free;
 }
 
-/* A unit that the last inventory did not have either, and that no run holds, is forgotten. */
-void stock_set(struct stock *s, struct json_doc *inventory)
+/* A unit that the last inventory did not have either, and that nothing has open, is forgotten. One
+ * that is open keeps its overlaps: its CDI file may go while the run lives. */
+static void forget_devices(struct stock *s)
 {
+    size_t from[UNITS_MAX];
     size_t kept = 0;
 
     for (size_t i = 0; i < s->units_len; i++) {
-        if (s->units[i].device != NULL || s->units[i].holds != 0) {
-            memmove(&s->units[kept], &s->units[i], sizeof s->units[0]);
-            s->units[kept++].device = NULL;
+        if (s->units[i].device != NULL || s->units[i].holds != 0 || s->units[i].workers != 0) {
+            from[kept++] = i;
+        }
+    }
+    for (size_t i = 0; i < kept; i++) {
+        struct unit *u = memmove(&s->units[i], &s->units[from[i]], sizeof *u);
+        const bool open = u->holds != 0 || u->workers != 0;
+        u->device = NULL;
+        for (size_t k = 0; k < s->units_len; k++) {
+            u->overlaps[k] = open && k < kept && u->overlaps[from[k]];
         }
     }
     s->units_len = kept;
+}
+
+static void read_overlaps(struct stock *s)
+{
+    for (struct unit *u = s->units; u < s->units + s->units_len; u++) {
+        struct str id;
+        for (const struct json *v = json_first(u->device, "overlaps"); json_str(v, &id);
+             v = v->next) {
+            const size_t i = index_of(s, id);
+            if (i < s->units_len) {
+                u->overlaps[i] = true;
+            }
+        }
+    }
+}
+
+void stock_set(struct stock *s, struct json_doc *inventory)
+{
+    forget_devices(s);
     json_free(s->inventory);
     s->inventory = inventory;
     for (const struct json *d = json_at(stock_part(s, "devices"), 0); d != NULL; d = d->next) {
@@ -153,6 +220,7 @@ void stock_set(struct stock *s, struct json_doc *inventory)
             u->device = d;
         }
     }
+    read_overlaps(s);
     recount(s);
 }
 
@@ -182,7 +250,7 @@ static bool choose_any(const struct stock *s, const struct needs_device *d, stru
         const struct unit *best = NULL;
         for (size_t i = 0; i < s->units_len; i++) {
             const struct unit *u = &s->units[i];
-            if (is_of(u, d) && u->holds == 0 && !chosen[i] &&
+            if (is_of(u, d) && !chosen[i] && !stock_unit_is_taken(s, u) &&
                 (best == NULL || is_better(u, best, job))) {
                 best = u;
             }
@@ -205,7 +273,7 @@ static bool choose_named(const struct stock *s, const struct needs_device *d,
         bool any = false;
         for (size_t i = 0; i < s->units_len; i++) {
             if (is_of(&s->units[i], d) && stock_unit_has_name(&s->units[i], name)) {
-                if (s->units[i].holds != 0) {
+                if (stock_unit_is_taken(s, &s->units[i])) {
                     return false;
                 }
                 any = chosen[i] = true;

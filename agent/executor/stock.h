@@ -3,7 +3,8 @@
  * there is (agent/sandbox/DATA.md), what attempts hold of it, and what they have taught. Pure.
  *
  * A device is named "kind=name", by the first of its names; a run's devices are such names with
- * commas between. Holds go by name, so they outlive a new inventory.
+ * commas between. Holds go by name, so they outlive a new inventory. A hold also takes the devices
+ * that the inventory lists as the same card.
  */
 #ifndef AGENT_EXECUTOR_STOCK_H
 #define AGENT_EXECUTOR_STOCK_H
@@ -36,6 +37,8 @@ const struct route_stock *stock_free_now(const struct stock *s);
 size_t stock_choose(const struct stock *s, const struct needs *n, struct str job, struct buf *ret);
 /* A worker of the job has these devices open from now on, or no longer. They stay free for runs. */
 void stock_worker(struct stock *s, struct str devices, struct str job, bool has);
+/* Is a device of one list the same card as a device of the other? */
+bool stock_devices_overlap(const struct stock *s, struct str devices, struct str others);
 /* Holds, without asking whether it is free; and gives the same back. */
 void stock_hold(struct stock *s, uint64_t disk_bytes, struct str devices);
 void stock_give_back(struct stock *s, uint64_t disk_bytes, struct str devices);

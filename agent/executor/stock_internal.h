@@ -15,6 +15,7 @@ struct unit {
     char id[2 * NEEDS_NAME_CAP];
     const struct json *device; /* in the inventory; NULL: it has gone */
     unsigned holds;
+    bool overlaps[UNITS_MAX];        /* by index: that unit is the same card */
     unsigned workers;                /* that have it open, whether they have a run or not */
     char worker_job[NEEDS_NAME_CAP]; /* of the last of them */
     uint64_t used;                   /* the stock's clock */
@@ -49,6 +50,8 @@ const struct json *stock_part(const struct stock *s, const char *key);
 const struct json *stock_first_cache(const struct stock *s);
 struct str stock_unit_kind(const struct unit *u);
 bool stock_unit_is_usable(const struct unit *u);
+/* Does a run hold the unit, or another that is the same card? */
+bool stock_unit_is_taken(const struct stock *s, const struct unit *u);
 bool stock_unit_has_name(const struct unit *u, struct str name);
 const struct lesson *stock_lesson(const struct stock *s, struct str job);
 

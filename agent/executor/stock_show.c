@@ -183,7 +183,7 @@ static void devices_to_json(const struct stock *s, struct json_w *w)
             json_kv_cstr(w, "out",
                          "runs of three jobs failed on it in a row: it rests ten minutes");
         }
-        json_kv_bool(w, "in_use", u->holds != 0);
+        json_kv_bool(w, "in_use", stock_unit_is_taken(s, u));
         json_w_end(w);
     }
     json_w_end(w);

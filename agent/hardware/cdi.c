@@ -21,6 +21,7 @@ struct report {
     struct json_doc *docs[CDI_TEXTS_MAX]; /* NULL: that file is out */
     size_t devices_len, all_names_len, problems_len;
     struct problem problems[HARDWARE_CDI_PROBLEMS_MAX];
+    struct cdi_cards cards; /* one for each device, in their order */
     /* These members belong to the kind that is being written. */
     struct str kind;
     size_t names_len;
@@ -166,17 +167,57 @@ static const struct cdi_name *list_names(struct report *r, size_t first)
     r->called_len = 1;
     for (size_t i = first; i < r->names_len; i++) {
         const struct cdi_name *n = &r->names[i];
-        if (!n->sum && n->first == first && n != best) {
+        if (!n->sum && n->first == first && n != best && !n->dropped) {
             r->called[r->called_len++] = n;
         }
     }
     for (size_t i = 0; i < r->names_len; i++) {
         const struct cdi_name *n = &r->names[i];
-        if (n->sum && n->rival == NULL && hardware_cdi_sum_has(n, best)) {
+        if (n->sum && n->rival == NULL && !n->dropped && hardware_cdi_sum_has(n, best)) {
             r->called[r->called_len++] = n;
         }
     }
     return source;
+}
+
+/* A job that asks for a sum, or for a second name of a device, gets the edits of the devices. So
+ * such a name is dropped when it has any other edit, unless a later directory overrides it. */
+static void check_name(struct report *r, struct cdi_name *n,
+                       const struct cdi_name *const source_of[HARDWARE_CDI_ALL_NAMES_MAX])
+{
+    const struct cdi_name *sources[HARDWARE_CDI_ALL_NAMES_MAX];
+    size_t len = 0;
+
+    for (size_t i = 0; i < r->names_len; i++) {
+        const struct cdi_name *s = source_of[i];
+        if (s == NULL || !(n->sum ? s->divided || hardware_cdi_sum_has(n, s) : n->first == i)) {
+            continue;
+        }
+        if (s == n || s->file->dir > n->file->dir) {
+            return;
+        }
+        sources[len++] = s;
+    }
+    const char *member =
+        len != 0 && n->rival == NULL ? hardware_cdi_lacking(n, sources, len) : NULL;
+    n->dropped = member != NULL;
+    if (n->dropped) {
+        add_problem(r, n->file,
+                    "the name '%s' is left out: it stands for '%s'%s, but has other '%s'", n->name,
+                    sources[0]->name, len > 1 ? " and more" : "", member);
+    }
+}
+
+static void check_names(struct report *r)
+{
+    const struct cdi_name *source_of[HARDWARE_CDI_ALL_NAMES_MAX] = { NULL };
+
+    for (size_t i = 0; i < r->names_len; i++) {
+        source_of[i] = !r->names[i].sum && r->names[i].first == i ? list_names(r, i) : NULL;
+    }
+    for (size_t i = 0; i < r->names_len; i++) {
+        check_name(r, &r->names[i], source_of);
+    }
 }
 
 /* Returns the name by which a list means the device, or NULL. */
@@ -198,8 +239,20 @@ static const char *listed_as(const struct report *r, struct str list, char separ
     return NULL;
 }
 
+/* The first pass only notes which hardware each device is. */
+static void note_card(struct report *r, size_t first)
+{
+    const struct cdi_name *source = list_names(r, first);
+    struct cdi_card *card = hardware_cdi_cards_add(&r->cards, r->kind, source, &r->looks);
+
+    memcpy(card->name, r->called[0]->name, sizeof card->name);
+    card->listed_in = listed_as(r, r->kept, ',') != NULL         ? "devices.not"
+                      : listed_as(r, r->unhealthy, '\n') != NULL ? "devices.unhealthy"
+                                                                 : NULL;
+}
+
 /* What the operator says goes before what the files and the host say. */
-static void decide_out(struct report *r)
+static void decide_out(struct report *r, const struct cdi_card *card)
 {
     struct err *out = &r->edits.out;
     const char *kept = listed_as(r, r->kept, ',');
@@ -212,6 +265,13 @@ static void decide_out(struct report *r)
     if (unhealthy != NULL) {
         (void)err_say(out, -EIO, "devices.unhealthy lists the device as '%s'", unhealthy);
         return;
+    }
+    for (const struct cdi_card *c = r->cards.v; c < r->cards.v + r->cards.len; c++) {
+        if (c->listed_in != NULL && hardware_cdi_cards_overlap(card, c)) {
+            (void)err_say(out, -EBUSY, "%s lists the same card as '%.*s=%s'", c->listed_in,
+                          STR_ARG(c->kind), c->name);
+            return;
+        }
     }
     for (size_t i = 0; i < r->called_len; i++) {
         const struct cdi_name *n = r->called[i];
@@ -241,6 +301,13 @@ static void write_sentence(struct json_w *w, const char *key, const char *text)
     json_kv_str(w, key, (struct str){ shown, len });
 }
 
+static void write_flag(struct json_w *w, const char *key, bool set)
+{
+    if (set) {
+        json_kv_bool(w, key, true);
+    }
+}
+
 static void write_pairs(struct json_w *w, const char *key, const char *from,
                         const struct cdi_pair *pairs, size_t len)
 {
@@ -249,6 +316,10 @@ static void write_pairs(struct json_w *w, const char *key, const char *from,
         json_w_obj(w);
         json_kv_cstr(w, from, pairs[i].from);
         json_kv_cstr(w, "at", pairs[i].at);
+        write_flag(w, "no_read", pairs[i].no_read);
+        write_flag(w, "no_write", pairs[i].no_write);
+        write_flag(w, "no_exec", pairs[i].no_exec);
+        write_flag(w, "recursive", pairs[i].recursive);
         json_w_end(w);
     }
     json_w_end(w);
@@ -262,6 +333,7 @@ static void write_edits(struct json_w *w, const struct cdi_edits *d)
     write_pairs(w, "nodes", "host", d->nodes, d->nodes_len);
     write_pairs(w, "mounts", "host", d->mounts, d->mounts_len);
     write_pairs(w, "links", "target", d->links, d->links_len);
+    write_pairs(w, "libraries", "target", d->libraries, d->libraries_len);
     json_kv_arr(w, "env");
     for (size_t i = 0; i < d->env_len; i++) {
         json_w_str(w, d->env[i]);
@@ -272,18 +344,39 @@ static void write_edits(struct json_w *w, const struct cdi_edits *d)
         json_w_cstr(w, d->folders[i]);
     }
     json_w_end(w);
+    if (d->driver_major != 0) {
+        json_kv_obj(w, "cuda_compat");
+        json_kv_cstr(w, "folder", d->compat);
+        json_kv_u64(w, "driver_major", d->driver_major);
+        json_w_end(w);
+    }
+    write_flag(w, "egl_profile", d->egl_profile);
     if (d->warning != NULL) {
         json_kv_cstr(w, "warning", d->warning);
     }
 }
 
+static void write_overlaps(const struct report *r, const struct cdi_card *card)
+{
+    json_kv_arr(r->w, "overlaps");
+    for (const struct cdi_card *c = r->cards.v; c < r->cards.v + r->cards.len; c++) {
+        if (hardware_cdi_cards_overlap(card, c)) {
+            char id[2 * CDI_NAME_CAP];
+            (void)snprintf(id, sizeof id, "%.*s=%s", STR_ARG(c->kind), c->name);
+            json_w_cstr(r->w, id);
+        }
+    }
+    json_w_end(r->w);
+}
+
 static void write_device(struct report *r, size_t first)
 {
+    const struct cdi_card *card = &r->cards.v[r->devices_len];
     const struct cdi_name *source = list_names(r, first);
     const char *name = r->called[0]->name;
 
     hardware_cdi_edits(source, &r->looks, &r->edits);
-    decide_out(r);
+    decide_out(r, card);
     if (r->edits.over.code != 0) {
         add_problem(r, source->file, "the device '%s' %s", name, r->edits.over.text);
     }
@@ -300,16 +393,20 @@ static void write_device(struct report *r, size_t first)
         json_w_cstr(r->w, r->called[i]->name);
     }
     json_w_end(r->w);
+    write_overlaps(r, card);
     write_edits(r->w, &r->edits);
     json_w_end(r->w);
 }
 
 /* ---- all devices ---- */
 
-static int write_kind(struct report *r)
+static int visit_kind(struct report *r, void (*visit)(struct report *r, size_t first))
 {
     int rc = hardware_cdi_count(r->names, r->names_len, &r->looks);
 
+    if (rc == 0) {
+        check_names(r);
+    }
     for (size_t i = 0; i < r->names_len && rc == 0; i++) {
         const struct cdi_name *n = &r->names[i];
         if (n->rival != NULL) {
@@ -325,8 +422,8 @@ static int write_kind(struct report *r)
                         HARDWARE_CDI_DEVICES_MAX, n->name);
             break;
         }
+        visit(r, i);
         r->devices_len++;
-        write_device(r, i);
     }
     for (size_t i = 0; i < r->names_len; i++) {
         r->names[i].nodes = mem_free(r->names[i].nodes);
@@ -334,12 +431,13 @@ static int write_kind(struct report *r)
     return rc != 0 ? rc : r->looks.error;
 }
 
-static int write_devices(struct report *r)
+static int visit_devices(struct report *r, void (*visit)(struct report *r, size_t first))
 {
     size_t kinds = 0;
     int rc = 0;
 
-    json_kv_arr(r->w, "devices");
+    r->kind = STR("");
+    r->devices_len = r->all_names_len = 0;
     while (rc == 0 && next_kind(r)) {
         r->names_len = 0;
         for (size_t i = 0; i < r->c->len; i++) {
@@ -354,8 +452,20 @@ static int write_devices(struct report *r)
             }
         }
         kinds += r->names_len != 0 ? 1 : 0;
-        rc = write_kind(r);
+        rc = visit_kind(r, visit);
     }
+    return rc;
+}
+
+static int write_devices(struct report *r)
+{
+    const size_t problems_len = r->problems_len;
+    int rc = visit_devices(r, note_card);
+
+    r->problems_len = problems_len; /* The second pass finds them again. */
+    hardware_cdi_cards_settle(&r->cards);
+    json_kv_arr(r->w, "devices");
+    rc = rc != 0 ? rc : visit_devices(r, write_device);
     json_w_end(r->w);
     return rc;
 }
@@ -383,7 +493,6 @@ int hardware_cdi_report(const struct hardware_cdi *c, const struct hardware_cdi_
     r->unhealthy = unhealthy;
     r->kept = str_of(kept);
     r->w = w;
-    r->kind = STR("");
     hardware_cdi_looks_init(&r->looks, host);
     int rc = parse_files(r);
     rc = rc != 0 ? rc : write_devices(r);

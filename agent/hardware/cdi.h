@@ -30,6 +30,7 @@ enum {
     HARDWARE_CDI_LINKS_MAX = 256,
     HARDWARE_CDI_ENV_MAX = 128,
     HARDWARE_CDI_FOLDERS_MAX = 32,
+    HARDWARE_CDI_LIBRARIES_MAX = 512,
 };
 
 struct hardware_cdi; /* holds the files' texts, as they were read */
@@ -37,7 +38,7 @@ struct hardware_cdi; /* holds the files' texts, as they were read */
 struct hardware_cdi_host {
     /* Gives st_mode and st_rdev of a path, following links. 0 or -Exxx. */
     int (*stat)(void *arg, const char *path, uint32_t *ret_mode, uint64_t *ret_number);
-    /* Copies the SONAME of a library into dst[cap]. 0, or -Exxx when it has none. */
+    /* Copies the SONAME of a 64-bit library into dst[cap]. 0, or -Exxx when it has none. */
     int (*soname)(void *arg, const char *path, char *dst, size_t cap);
     void *arg;
 };

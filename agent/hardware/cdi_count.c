@@ -7,14 +7,12 @@
 #include <sys/stat.h>
 
 #include "agent/hardware/cdi_internal.h"
+#include "common/insist.h"
 #include "common/mem.h"
 
-/* A node in a set is its device number, or a hash of its path when it has none, and these marks. */
-#define NODE_BY_PATH (UINT64_C(1) << 63)
-#define NODE_OF_SLICE (UINT64_C(1) << 62)
-#define NODE_VALUE (NODE_OF_SLICE - 1)
+#define NODE_VALUE (CDI_NODE_OF_SLICE - 1)
 
-static uint64_t node_id(const struct json *node, struct cdi_looks *looks)
+uint64_t hardware_cdi_node_id(const struct json *node, struct cdi_looks *looks)
 {
     char clean[CDI_PATH_CAP];
     struct str path = hardware_cdi_node_host(node);
@@ -23,12 +21,12 @@ static uint64_t node_id(const struct json *node, struct cdi_looks *looks)
     if (hardware_cdi_path(path, clean) == NULL) {
         const struct cdi_look *look = hardware_cdi_look(looks, clean);
         path = str_of(clean);
-        mark = strstr(clean, "/nvidia-caps/") != NULL ? NODE_OF_SLICE : 0;
+        mark = strstr(clean, "/nvidia-caps/") != NULL ? CDI_NODE_OF_SLICE : 0;
         if (look->error == 0 && S_ISCHR(look->mode)) {
             return mark | (look->number & NODE_VALUE);
         }
     }
-    return mark | NODE_BY_PATH | (map_hash(0, 0, path.p, path.n) & NODE_VALUE);
+    return mark | CDI_NODE_BY_PATH | (map_hash(0, 0, path.p, path.n) & NODE_VALUE);
 }
 
 static int id_order(const void *a, const void *b)
@@ -60,7 +58,7 @@ static int collect(struct cdi_name *set, const struct json *edits, const struct 
         return -ENOMEM;
     }
     JSON_EACH (node, list) {
-        set->nodes[len++] = node_id(node, looks);
+        set->nodes[len++] = hardware_cdi_node_id(node, looks);
     }
     qsort(set->nodes, len, sizeof *set->nodes, id_order);
     for (size_t i = 0; i < len; i++) {
@@ -108,7 +106,7 @@ static bool contains(const struct cdi_name *whole, const struct cdi_name *part, 
 static bool has_slice_nodes(const struct cdi_name *n)
 {
     for (size_t i = 0; i < n->nodes_len; i++) {
-        if ((n->nodes[i] & NODE_OF_SLICE) != 0) {
+        if ((n->nodes[i] & CDI_NODE_OF_SLICE) != 0) {
             return true;
         }
     }
@@ -130,7 +128,8 @@ static void mark_divided(struct cdi_name *names, size_t len)
         }
         for (size_t i = 0; i < len; i++) {
             if (!names[i].divided && !is_all(&names[i]) &&
-                contains(&names[i], &names[slice], NODE_OF_SLICE) && !has_slice_nodes(&names[i])) {
+                contains(&names[i], &names[slice], CDI_NODE_OF_SLICE) &&
+                !has_slice_nodes(&names[i])) {
                 names[i].divided = true;
             }
         }
@@ -168,4 +167,70 @@ bool hardware_cdi_sum_has(const struct cdi_name *sum, const struct cdi_name *dev
 {
     /* A divided card is always out, and must not make its sum look incomplete. */
     return !device->divided && (sum->nodes_len == 0 || contains(sum, device, 0));
+}
+
+/* ---- names whose edits are not used ---- */
+
+/* The parser bounds the depth. Members are matched by name, and items by their place. */
+static bool same_value(const struct json *a, const struct json *b)
+{
+    if (b == NULL || a->type != b->type) {
+        return a->type == JSON_NULL && b == NULL;
+    }
+    if (a->type == JSON_STRING) {
+        return str_eq(a->u.s, b->u.s);
+    }
+    if (a->type != JSON_ARRAY && a->type != JSON_OBJECT) {
+        return true; /* The agent uses no number of an edit. */
+    }
+    const struct json *item = b->child;
+    JSON_EACH (v, a) {
+        if (!same_value(v, a->type == JSON_ARRAY ? item : hardware_cdi_get(b, v->key.p))) {
+            return false;
+        }
+        item = item != NULL ? item->next : NULL;
+    }
+    return a->count == b->count;
+}
+
+/* Tools write the numbers, mode and owner of a node for some of its names only. */
+static bool same_edit(const char *member, const struct json *a, const struct json *b)
+{
+    if (strcmp(member, "deviceNodes") != 0) {
+        return same_value(a, b);
+    }
+    return str_eq(hardware_cdi_text(a, "path"), hardware_cdi_text(b, "path")) &&
+           str_eq(hardware_cdi_node_host(a), hardware_cdi_node_host(b)) &&
+           str_eq(hardware_cdi_text(a, "permissions"), hardware_cdi_text(b, "permissions"));
+}
+
+static bool any_has(const struct cdi_name *const *sources, size_t len, const char *member,
+                    const struct json *edit)
+{
+    for (size_t i = 0; i < 2 * len; i++) {
+        const struct cdi_name *n = sources[i / 2];
+        JSON_EACH (other, hardware_cdi_list(i % 2 == 0 ? n->own : n->common, member)) {
+            if (same_edit(member, edit, other)) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+const char *hardware_cdi_lacking(const struct cdi_name *name, const struct cdi_name *const *sources,
+                                 size_t len)
+{
+    static const char *const members[] = { "deviceNodes", "mounts", "env", "hooks", "netDevices" };
+    const struct json *const both[] = { name->own,
+                                        name->file != sources[0]->file ? name->common : NULL };
+
+    for (size_t i = 0; i < 2 * ARRAY_LEN(members); i++) {
+        JSON_EACH (edit, hardware_cdi_list(both[i % 2], members[i / 2])) {
+            if (!any_has(sources, len, members[i / 2], edit)) {
+                return members[i / 2];
+            }
+        }
+    }
+    return NULL;
 }

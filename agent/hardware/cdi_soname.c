@@ -12,7 +12,7 @@ enum { SEGMENTS_MAX = 64, DYNAMIC_BYTES_MAX = 8192 };
 
 struct elf {
     const struct cdi_bytes *file;
-    bool wide, big;
+    bool big;
     size_t segments_len;
     struct segment {
         uint64_t type, offset, address, bytes;
@@ -28,10 +28,10 @@ static uint64_t number(const struct elf *f, struct cur *c, size_t bytes)
     return v;
 }
 
-/* Reads an address, an offset or a size, which is as wide as the file's class. */
+/* Reads an address, an offset or a size. */
 static uint64_t word(const struct elf *f, struct cur *c)
 {
-    return number(f, c, f->wide ? 8 : 4);
+    return number(f, c, 8);
 }
 
 static struct cur read_at(const struct elf *f, uint64_t offset, void *dst, size_t n)
@@ -46,10 +46,9 @@ static void read_segments(struct elf *f)
     uint8_t bytes[SEGMENTS_MAX * sizeof(Elf64_Phdr)];
     struct cur c = read_at(f, 0, bytes, sizeof(Elf64_Ehdr));
 
-    if (!str_eq(cur_bytes(&c, SELFMAG), STR(ELFMAG))) {
+    if (!str_eq(cur_bytes(&c, SELFMAG), STR(ELFMAG)) || cur_u8(&c) != ELFCLASS64) {
         return;
     }
-    f->wide = cur_u8(&c) == ELFCLASS64;
     f->big = cur_u8(&c) == ELFDATA2MSB;
     cur_skip(&c, 18);  /* the rest of e_ident, e_type, e_machine, e_version */
     (void)word(f, &c); /* e_entry */
@@ -58,19 +57,19 @@ static void read_segments(struct elf *f)
     cur_skip(&c, 6);   /* e_flags, e_ehsize */
     uint64_t each = number(f, &c, 2);
     uint64_t count = number(f, &c, 2);
-    if (!cur_ok(&c) || each != (f->wide ? sizeof(Elf64_Phdr) : sizeof(Elf32_Phdr))) {
+    if (!cur_ok(&c) || each != sizeof(Elf64_Phdr)) {
         return;
     }
     c = read_at(f, table, bytes, sizeof bytes);
     while (f->segments_len < count && f->segments_len < SEGMENTS_MAX && cur_left(&c) >= each) {
         struct segment *s = &f->segments[f->segments_len++];
         s->type = number(f, &c, 4);
-        cur_skip(&c, f->wide ? 4 : 0); /* p_flags */
+        cur_skip(&c, 4); /* p_flags */
         s->offset = word(f, &c);
         s->address = word(f, &c);
         (void)word(f, &c); /* p_paddr */
         s->bytes = word(f, &c);
-        cur_skip(&c, f->wide ? 16 : 12); /* the rest of the entry */
+        cur_skip(&c, 16); /* the rest of the entry */
     }
 }
 

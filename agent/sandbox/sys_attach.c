@@ -22,32 +22,53 @@ struct attach {
     uint32_t uid, gid; /* the job's user, as the host counts */
 };
 
-/* The image's /etc/passwd is read by a child without a right on the host. Where it has no such
- * user, the job's process says so later. */
-static void find_user(const struct sandbox_job *job, struct attach *a)
+/* What a child says that has looked at the image. */
+struct answer {
+    struct err e;
+    uint32_t uid, gid;
+};
+
+/* The image is read by a child without a right on the host: root of the job's user namespace. */
+static struct answer ask_child(const struct sandbox_job *job,
+                               void (*work)(const struct sandbox_job *job, struct answer *ret))
 {
-    static struct sandbox_user u;
-    uint32_t ids[2] = { 0, 0 };
+    struct answer answer = { .uid = 0 };
     int said[2] = { -1, -1 };
     const pid_t pid = fd_pipe(said) < 0 ? -1 : fork();
 
     if (pid == 0) {
-        if (sandbox_init_confine(job->box->init_id, NULL) == 0 &&
-            sandbox_job_enter(job->box->userns, NULL) == 0 &&
-            sandbox_job_user(&job->spec, &u, NULL) == 0) {
-            const uint32_t found[2] = { u.uid, u.gid };
-            (void)sys_write_full(said[1], found, sizeof(found));
+        if (sandbox_init_confine(job->box->init_id, &answer.e) == 0 &&
+            sandbox_job_enter(job->box->userns, &answer.e) == 0) {
+            work(job, &answer);
         }
+        (void)sys_write_full(said[1], &answer, sizeof(answer));
         _exit(0);
     }
     fd_close(said[1]);
+    if (pid < 0 || sys_read_full(said[0], &answer, sizeof(answer)) != (ssize_t)sizeof(answer)) {
+        err_say(&answer.e, -EIO, "the process that looks at its image did not answer");
+    }
     if (pid > 0) {
-        (void)sys_read_full(said[0], ids, sizeof(ids));
         (void)waitpid(pid, NULL, 0);
     }
     fd_close(said[0]);
-    a->uid = job->box->root_id + ids[0] % IDS_PER_SLOT;
-    a->gid = job->box->root_id + ids[1] % IDS_PER_SLOT;
+    return answer;
+}
+
+/* Where the image has no such user, the job's process says so later. */
+static void find_user(const struct sandbox_job *job, struct answer *ret)
+{
+    static struct sandbox_user u;
+
+    if (sandbox_job_user(&job->spec, &u, NULL) == 0) {
+        ret->uid = u.uid;
+        ret->gid = u.gid;
+    }
+}
+
+static void install_driver(const struct sandbox_job *job, struct answer *ret)
+{
+    (void)sandbox_driver_install(job, &ret->e);
 }
 
 /* ---- places ---- */
@@ -96,8 +117,10 @@ static int make_entry(const struct attach *a, const struct outfit_part *p)
     if (dir < 0) {
         return dir;
     }
-    if (p->kind == PART_NODE) { /* a job may have several users */
-        return mknodat(dir, name, S_IFCHR | 0666, p->device) < 0 && errno != EEXIST ? -errno : 0;
+    if (p->kind == PART_NODE) {
+        /* A job may have several users. The owner is the host's root, so the mode binds all. */
+        const mode_t mode = (p->no_read ? 0 : 0444) | (p->read_only ? 0 : 0222);
+        return mknodat(dir, name, S_IFCHR | mode, p->device) < 0 && errno != EEXIST ? -errno : 0;
     }
     (void)unlinkat(dir, name, 0);
     if (p->kind == PART_LINK) {
@@ -132,12 +155,10 @@ static int map_of(const struct attach *a, const struct outfit_part *p, int *ret,
 static int attach_mount(const struct attach *a, const struct outfit_part *p, int place,
                         struct err *e)
 {
-    const uint64_t flags =
-        MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | (p->read_only ? MOUNT_ATTR_RDONLY : 0);
     AUTO_FD int map = -1;
     int rc = map_of(a, p, &map, e);
 
-    if (rc == 0 && (rc = sandbox_mount_place(p->fd, flags, map, place)) < 0) {
+    if (rc == 0 && (rc = sandbox_mount_place(p->fd, sandbox_outfit_flags(p), map, place)) < 0) {
         err_set(e, rc, "mount");
     }
     if (rc == 0 && p->gives_top) {
@@ -181,13 +202,19 @@ int sandbox_outfit_attach(const struct sandbox_job *job, struct err *e)
     int rc = 0;
 
     if (job->spec.mounts_len != 0) {
-        find_user(job, &a);
+        const struct answer user = ask_child(job, find_user);
+        a.uid = job->box->root_id + user.uid % IDS_PER_SLOT;
+        a.gid = job->box->root_id + user.gid % IDS_PER_SLOT;
     }
     for (size_t i = 0; rc == 0 && i < o->len; i++) {
         rc = attach_part(&a, &o->parts[i], e);
         if (rc < 0) {
             err_prefix(e, "'%.60s' at '%.100s'", o->parts[i].name, o->parts[i].at);
         }
+    }
+    if (rc == 0 && str_of(job->spec.devices).n != 0) {
+        const struct answer driver = ask_child(job, install_driver);
+        rc = driver.e.code < 0 ? err_say(e, driver.e.code, "%.200s", driver.e.text) : 0;
     }
     (void)umask(mask);
     if (rc == 0 && o->has_dev && (rc = sandbox_mount_add("/dev", MOUNT_ATTR_RDONLY)) < 0) {

@@ -137,6 +137,9 @@ struct outfit_part {
     uint32_t uid, gid; /* MOUNT_IDS_ONE: on disk */
     dev_t device;
     bool read_only;
+    bool no_read;   /* PART_NODE */
+    bool no_exec;   /* PART_MOUNT */
+    bool recursive; /* PART_MOUNT: with the mounts below its source */
     bool gives_top; /* the job's user gets it while it is empty */
 };
 
@@ -157,6 +160,11 @@ int sandbox_outfit_gather(struct sandbox_job *job, struct cache_holds *caches, s
 struct outfit *sandbox_outfit_free(struct outfit *o);
 /* In the set-up process, as root in the sandbox's root: puts each part at its place. */
 int sandbox_outfit_attach(const struct sandbox_job *job, struct err *e);
+/* After that, as root of the job's user namespace: does what the devices' hooks would do
+ * (sys_driver.c). */
+int sandbox_driver_install(const struct sandbox_job *job, struct err *e);
+/* The MOUNT_ATTR_… flags of a part's mount. */
+uint64_t sandbox_outfit_flags(const struct outfit_part *p);
 
 /* Could the host's users run a set-uid file that a job has left in one of these volumes (the lines
  * of [volumes])? -EPERM: e names the first such volume. */

@@ -179,13 +179,15 @@ static int init_build(struct init *in, struct err *e)
 }
 
 /* What the job's process gets from us, as it has no right to it any more: the score that the kernel
- * goes by when memory runs out (the launcher lowers our own again), a session keyring. */
+ * goes by when memory runs out (the launcher lowers our own again), a session keyring, the
+ * limit of locked memory. */
 static void init_bequeath(const struct init *in)
 {
     char score[16];
     snprintf(score, sizeof(score), "%d", in->job->box->job_oom_score);
     (void)sys_write_text(AT_FDCWD, "/proc/self/oom_score_adj", score);
     (void)sandbox_gate_new_keyring();
+    sandbox_rlimit_memlock(&in->job->spec);
 }
 
 /* From root to an id that no job has, without a capability, outside of the job's user namespace:

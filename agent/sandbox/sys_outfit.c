@@ -180,7 +180,10 @@ static void gather_device(struct outfit *o, const struct json *device)
                 part_add(o, lists[i].kind, json_text(v, "at"), json_text(device, "kind"));
             if (p != NULL) {
                 p->source = json_text(v, lists[i].source);
-                p->read_only = true;
+                p->read_only = json_flag(v, "no_write");
+                p->no_read = json_flag(v, "no_read");
+                p->no_exec = json_flag(v, "no_exec");
+                p->recursive = json_flag(v, "recursive");
             }
         }
     }
@@ -233,6 +236,24 @@ static int open_below(const struct sandbox_job *job, struct outfit_part *p, int 
     return below;
 }
 
+uint64_t sandbox_outfit_flags(const struct outfit_part *p)
+{
+    return MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | (p->read_only ? MOUNT_ATTR_RDONLY : 0) |
+           (p->no_exec ? MOUNT_ATTR_NOEXEC : 0);
+}
+
+/* Clones a directory with the mounts below it. -1 before Linux 5.12, which cannot restrict them. */
+static int clone_recursive(const struct outfit_part *p, int dir)
+{
+    const unsigned how = AT_EMPTY_PATH | AT_RECURSIVE;
+    const struct mount_attr a = { .attr_set = sandbox_outfit_flags(p), .propagation = MS_PRIVATE };
+    AUTO_FD int tree = sandbox_gate_open_tree(dir, "", OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | how);
+
+    return tree >= 0 && sandbox_gate_mount_setattr(tree, "", how, &a, sizeof(a)) == 0
+               ? fd_take(&tree)
+               : -1;
+}
+
 /* The inventory has a volume's real path: a link in it now was put there since. */
 static int host_open(const struct sandbox_job *job, struct outfit_part *p, struct err *e)
 {
@@ -251,6 +272,9 @@ static int host_open(const struct sandbox_job *job, struct outfit_part *p, struc
     AUTO_FD int below = p->below[0] != '\0' ? open_below(job, p, top) : fd_take(&top);
     if (below < 0) {
         return err_set(e, below, "open '%.120s' in the volume '%s'", p->below, p->name);
+    }
+    if (p->recursive && (p->fd = clone_recursive(p, below)) >= 0) {
+        return 0;
     }
     p->fd = sandbox_gate_open_tree(below, "", OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | AT_EMPTY_PATH);
     return p->fd < 0 ? err_set(e, -errno, "clone the mount of '%s'", p->name) : 0;

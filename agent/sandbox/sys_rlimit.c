@@ -35,12 +35,18 @@ void sandbox_rlimits_apply(const struct sandbox_limits *l, bool limit_nproc)
     /* Not 0: the host's core handler is started then all the same, as root, and not for 1. */
     rlimit_set(RLIMIT_CORE, l->core_bytes > 1 ? l->core_bytes : 1);
     rlimit_set(RLIMIT_MSGQUEUE, 819200);
-    rlimit_set(RLIMIT_MEMLOCK, 8u << 20);
     rlimit_set(RLIMIT_SIGPENDING, signals_max());
     if (limit_nproc) {
         /* Counted per id, and ids are the slot's own. */
         rlimit_set(RLIMIT_NPROC, l->pids);
     }
+}
+
+/* Drivers lock the memory that a device reads and writes. Locked pages count as the run's. */
+void sandbox_rlimit_memlock(const struct sandbox_spec *s)
+{
+    const bool all = str_of(s->devices).n != 0 && s->limits.memory_bytes != 0;
+    rlimit_set(RLIMIT_MEMLOCK, all ? s->limits.memory_bytes : 8u << 20);
 }
 
 /* Jobs have many ids, and the kernel counts by id: what it has for the namespace as a whole are the

@@ -293,6 +293,8 @@ int sandbox_userns_netns(int userns, int *ret_netns, struct err *e);
 
 /* sys_rlimit.c: warnings only: a host may not let us raise. */
 void sandbox_rlimits_apply(const struct sandbox_limits *l, bool limit_nproc);
+/* In the set-up process, which still may raise a hard limit. */
+void sandbox_rlimit_memlock(const struct sandbox_spec *s);
 /* Before a user namespace is made: what all ids in it may have together. pids_max 0: no limit. */
 void sandbox_rlimits_of_namespace(uint64_t pids_max);
 void sandbox_rlimit_raise_nofile(void);

@@ -53,6 +53,11 @@ static void check_device(const struct json *d)
             }
         }
     }
+    JSON_EACH (library, json_get(d, "libraries")) {
+        const struct str name = json_slice(library, "at");
+        INSIST(name.n != 0 && str_find(name, '/') < 0 && !str_among(name, ". .."));
+        check_path(json_get(library, "target"));
+    }
     JSON_EACH (folder, json_get(d, "folders")) {
         check_path(folder);
     }

@@ -1,16 +1,21 @@
 """Devices by CDI. /dev/null and /dev/zero play two cards of the vendor example.com."""
 import json
 import os
+import resource
 import shutil
+import socket
 import subprocess
 
 import pytest
 
 import faults
-from conftest import wait_until
+import lab_image
+from conftest import let_in, wait_until
 from data_jobs import (await_log, await_metric, await_placement, directory, finish, ran, said,
                        start)
 from faults import PAUSE
+from lab_image import entry
+from lambda_images import layer_of, libraries
 from test_cluster import own_cluster  # noqa: F401
 
 KIND = "example.com/card"
@@ -119,22 +124,157 @@ def hook(*args, path="/usr/bin/nvidia-cdi-hook"):
 
 
 def test_libraries_links_and_variables_come_with_a_device(node, vendor):
-    if not shutil.which("cc"):
-        pytest.skip("cc is not installed")
-    library = vendor.top / "libcard.so.550.1"
-    subprocess.run(["cc", "-shared", "-Wl,-soname,libcard.so.1", "-xc", "-o", library, "-"],
-                   input=b"int card;", check=True)
+    card = library(vendor.top / "libcard.so.550.1", "libcard.so.1", "host")
     vendor.write(env=["CARDS=void"], hooks=[
         hook("create-symlinks", "--link", "libcard.so.1::/opt/card/libcard.so"),
         hook("update-ldcache", "--folder", "/opt/card")], mounts=[
-        {"hostPath": str(library), "containerPath": "/opt/card/libcard.so.550.1",
+        {"hostPath": str(card), "containerPath": "/opt/card/libcard.so.550.1",
          "options": ["ro", "bind"]}])
     script = "cd /opt/card; echo $CARDS $LD_LIBRARY_PATH; head -c 4 libcard.so; : > libcard.so"
 
     def run():
         r = ran(node, script, env={"LD_LIBRARY_PATH": "/own"}, **ONE)
-        return r["said"] == "void /own:/opt/card\n\x7fELF" and "Read-only" in r["log"]
+        return r["said"] == "void /own:/run/agent/driver\n\x7fELF" and "Read-only" in r["log"]
     wait_until("a run has what the new file says", run, every=0.3)
+
+
+def compile_c(path, source, *words):
+    if not shutil.which("cc"):
+        pytest.skip("cc is not installed")
+    path.parent.mkdir(parents=True, exist_ok=True)
+    subprocess.run(["cc", "-o", path, "-xc", "-", "-xnone", *words], input=source.encode(),
+                   check=True)
+    return path
+
+
+def library(path, soname, origin):
+    """A library whose one function says where it comes from."""
+    return compile_c(path, f'const char *{soname.split(".")[0]}(void) {{ return "{origin}"; }}',
+                     "-shared", "-fPIC", f"-Wl,-soname,{soname}")
+
+
+def bind(source, at, *options):
+    return {"hostPath": str(source), "containerPath": at, "options": ["rbind", *options]}
+
+
+@pytest.fixture(scope="module")
+def cuda(tmp_path_factory):
+    """The root of an image whose program needs libcuda, its own libcudnn, and a library that only
+    the linker's cache finds. The image has another libcudnn in the folder of the driver."""
+    top = let_in(tmp_path_factory.mktemp("cuda"))
+    root = top / "root"
+    needed = [library(top / "libcuda.so.550.1", "libcuda.so.1", "host"),
+              library(root / "app/lib/libcudnn.so.9", "libcudnn.so.9", "own"),
+              library(root / "opt/libcached.so.2", "libcached.so.2", "cached")]
+    library(root / "usr/lib/libcudnn.so.9", "libcudnn.so.9", "system")
+    library(root / "opt/glibc-hwcaps/x86-64-v2/libtuned.so.1", "libtuned.so.1", "tuned")
+    program = compile_c(root / "app/train", """#include <stdio.h>
+        const char *libcuda(void), *libcudnn(void), *libcached(void);
+        int main(void) { printf("%s %s %s\\n", libcuda(), libcudnn(), libcached()); }""",
+                        *needed, "-Wl,--enable-new-dtags,-rpath,/app/lib")
+    (root / "etc").mkdir()
+    (root / "etc/ld.so.conf").write_text("include /etc/ld.so.conf.d/*.conf\n/opt\n")
+    host = {name: name for name in libraries(program) if os.path.exists(name)}
+    return root, {"/sbin/ldconfig": "/sbin/ldconfig", **host}
+
+
+def make_cache(root, form):
+    subprocess.run(["/sbin/ldconfig", "-r", root, "-c", form], check=True)
+    return bytearray((root / "etc/ld.so.cache").read_bytes())
+
+
+def push_cuda(node, cuda, compat):
+    root, files = cuda
+    newer = library(root.parent / "compat.so", "libcuda.so.1", "compat")
+    files = {**files, **{p.relative_to(root): p for p in root.rglob("*") if p.is_file()},
+             f"/usr/local/cuda/compat/libcuda.so.{compat}": newer}
+    link = entry("link", "usr/local/cuda/compat/libcuda.so.1", f"libcuda.so.{compat}")
+    lab_image.push(node, "lab/cuda:1", [lab_image.base_layer(), layer_of(files),
+                                        lab_image.layer(link)])
+
+
+def test_only_the_drivers_libraries_move_up_in_the_search(node_with_image, vendor, cuda):
+    driver = cuda[0].parent / "libcuda.so.550.1"
+    vendor.write(mounts=[bind(driver, "/usr/lib/libcuda.so.550.1", "ro")],
+                 hooks=[hook("enable-cuda-compat", "--host-driver-version=550.1"),
+                        hook("update-ldcache", "--folder", "/usr/lib")])
+    node = node_with_image(**vendor.settings)
+    fields = {"image": "lab/cuda:1", **ONE}
+    make_cache(cuda[0], "new")
+    for compat, origin, folder in (("550.9.1", "host", "/usr/lib"),
+                                   ("1000.1.2", "compat", "/usr/local/cuda/compat")):
+        push_cuda(node, cuda, compat)
+        lines = said(node, "/app/train; env -i /app/train; /sbin/ldconfig -p", user="1000",
+                     **fields).splitlines()
+        assert lines[:2] == [f"{origin} own cached"] * 2
+        assert next(x for x in lines if "libcuda.so.1 " in x).endswith(f"=> {folder}/libcuda.so.1")
+        before = said(node, "/sbin/ldconfig -p", image="lab/cuda:1").splitlines()
+        assert [x for x in lines[3:] if "libcuda.so" not in x] == before[1:]
+    assert said(node, "/sbin/ldconfig; env -i /app/train", **fields) == "compat own cached\n"
+    shutil.rmtree(cuda[0] / "opt/glibc-hwcaps")  # a glibc that writes both formats has none
+    cache = make_cache(cuda[0], "compat")
+    extension_at = cache.index(b"glibc-ld.so.cache") + 32
+    cache[extension_at:extension_at + 4] = bytes(4)  # nor has it an extension
+    for bytes_, script in ((cache, "env -i /app/train"),
+                           (cache[:100], "LD_PRELOAD=/opt/libcached.so.2 /app/train")):
+        (cuda[0] / "etc/ld.so.cache").write_bytes(bytes_)
+        push_cuda(node, cuda, "1.2.3")
+        assert said(node, script, **fields) == "host own cached\n"
+
+
+def test_permissions_options_sockets_and_the_profile_are_as_written(node_with_image, vendor):
+    shared = directory(vendor.top / "shared", mode=0o777)
+    shutil.copy("/bin/busybox", shared / "true")
+    below = directory(vendor.top / "tree/below")
+    with socket.socket(socket.AF_UNIX) as daemon:
+        top = os.open(vendor.top, os.O_PATH)  # the whole path is too long for a socket
+        daemon.bind(f"/proc/self/fd/{top}/socket")
+        os.close(top)
+    vendor.write(
+        deviceNodes=[{"path": "/dev/nvidia7", "hostPath": "/dev/full", "permissions": "r"}],
+        mounts=[bind(shared, "/shared", "noexec"), bind(below.parent, "/tree", "ro"),
+                bind(vendor.top / "socket", "/run/daemon/socket", "ro")],
+        env=["LD_LIBRARY_PATH=/vendor"],
+        hooks=[hook("update-application-profile"), hook("update-ldcache", "--folder", "/tree")])
+    node = node_with_image(**vendor.settings)
+    subprocess.run(["mount", "-t", "tmpfs", "below", below], check=True)
+    try:
+        (below / "file").touch()
+        r = ran(node, "echo $LD_LIBRARY_PATH; head -c 1 /dev/nvidia7 | wc -c; ls /tree/below;"
+                "stat -c %F /run/daemon/socket; cat /etc/nvidia/*/*; touch /shared/new;"
+                "touch /tree/below/new /tree/new; /shared/true; : > /dev/nvidia7", **ONE)
+    finally:
+        subprocess.run(["umount", below], check=True)
+    assert r["said"].split("\n")[:4] == ["/vendor:/tree", "1", "file", "socket"], r
+    assert '["EGLVisibleDGPUDevices", 0x80]' in r["said"] and (shared / "new").exists()
+    assert [line.split(": ")[-1] for line in r["log"].splitlines()] == [
+        "Read-only file system"] * 2 + ["Permission denied"] * 2, r
+
+
+def test_a_run_with_devices_may_lock_all_its_memory(node):
+    hard = resource.getrlimit(resource.RLIMIT_MEMLOCK)[1]
+    may_raise = subprocess.run(["prlimit", "--memlock=unlimited", "true"], capture_output=True,
+                               check=False).returncode == 0
+
+    def kib(wanted):
+        return f"{wanted if may_raise else min(wanted, hard >> 10)}\n"
+    assert said(node, "ulimit -l", memory="64MiB", **ONE) == kib(64 << 10)
+    assert said(node, "ulimit -l", memory="7MiB", **ONE) == kib(7 << 10)
+    assert said(node, "ulimit -l", memory="7MiB") == kib(8 << 10)
+
+
+def test_a_card_that_two_kinds_describe_is_one_card(node_with_image, vendor):
+    other = "example.com/video"
+    (vendor.file.parent / "video.json").write_text(json.dumps({
+        "cdiVersion": "0.6.0", "kind": other, "devices": [vendor.device("only", 0)]}))
+    node = node_with_image(**vendor.settings)
+    first = start(node, f"{PAUSE}; true", "first", devices={other: 1})
+    wait_until("the first run is there", lambda: faults.pausing([node]))
+    assert [said(node, SHOW, **ONE) for _ in range(2)] == [f"{KIND}=1 /dev/card1\n"] * 2
+    second = start(node, SHOW, "second", devices={KIND: ["0"]})
+    await_placement(node, second, f"has no free {KIND}")
+    faults.go_on([node])
+    assert finish(node, second)["started_at"] >= finish(node, first)["ended_at"]
 
 
 def test_a_vendors_hook_is_never_run(node, vendor):

@@ -43,14 +43,14 @@ static int fake_stat(void *arg, const char *path, uint32_t *ret_mode, uint64_t *
     return 0;
 }
 
-/* libx.so.550 has the SONAME libx.so.1. */
+/* libx.so.550 has the SONAME libx.so.1, unless it is a 32-bit library. */
 static int fake_soname(void *arg, const char *path, char *dst, size_t cap)
 {
     struct str name = str_of(strrchr(path, '/') + 1);
     if (str_starts(name, "libodd")) {
         return str_copy(dst, cap, STR("../../etc/passwd"));
     }
-    if (str_ends(name, ".550")) {
+    if (str_ends(name, ".550") && strstr(path, "lib32") == NULL) {
         (void)snprintf(dst, cap, "%.*s.1", (int)name.n - 4, name.p);
         return 0;
     }
@@ -216,7 +216,10 @@ static const struct {
     { DEVICE("all", NODE("a")) DEVICE("0", NODE("a")), "0,all" },
     { DEVICE("all", NODE("a")), "all" },
     /* The number counts, not the path, the order or a repetition. */
-    { DEVICE("0", NODE("a") NODE("b")) DEVICE("x", NODE("b") NODE("by-id/a") NODE("b")), "x,0" },
+    { DEVICE("0", NODE("a") NODE("b")) DEVICE("x", NODE("b") NODE("by-id/a") NODE("a")), "x,0" },
+    /* A second name, or a sum, is dropped when a job would not get one of its nodes. */
+    { DEVICE("0", NODE("a") NODE("b")) DEVICE("x", NODE("b") NODE("by-id/a") NODE("b")), "x" },
+    { DEVICE("0", NODE("a")) DEVICE("more", NODE("a") NODE("b")), "0" },
     /* A node that each device lists does not join them. */
     { DEVICE("0", NODE("a") NODE("kfd")) DEVICE("1", NODE("b") NODE("kfd"))
       DEVICE("all", NODE("a") NODE("b") NODE("kfd")), "0,all 1,all" },
@@ -280,23 +283,43 @@ static const struct {
     const char *edits, *key, *want;
 } usable[] = {
     { "", "nodes", "[]" }, { "", "mounts", "[]" }, { "", "links", "[]" }, { "", "env", "[]" },
-    { "", "folders", "[]" }, { "", "warning", "" },
+    { "", "folders", "[]" }, { "", "warning", "" }, { "", "libraries", "[]" },
+    { "", "cuda_compat", "" }, { "", "egl_profile", "" }, { "", "overlaps", "[]" },
+    { "deviceNodes: [{path: /dev/a, permissions: rm}]", "nodes", "[{host:/dev/a,at:/dev/a,no_write:true}]" },
+    { "deviceNodes: [{path: /dev/a, permissions: none}]", "nodes",
+      "[{host:/dev/a,at:/dev/a,no_read:true,no_write:true}]" },
+    { "mounts: [{hostPath: /folder, containerPath: /b, options: [rbind, rprivate, nosuid, noexec]}]",
+      "mounts", "[{host:/folder,at:/b,no_exec:true,recursive:true}]" },
+    { "mounts: [" MOUNT("/run/gone/socket") "]", "warning",
+      "a socket that its CDI file mounts is missing: start the daemon that makes it" },
     { "deviceNodes: [{path: /dev//dri/./a/, hostPath: /dev/b, type: c, major: 1, minor: 2, "
       "fileMode: 384, permissions: rw, uid: 5, gid: 6}]", "nodes", "[{host:/dev/b,at:/dev/dri/a}]" },
     { "mounts: [{hostPath: /a, containerPath: /b}, " MOUNT("/run/listens") MOUNT("/run/gone/socket")
-      "]", "mounts", "[{host:/a,at:/b}]" },
+      "]", "mounts", "[{host:/a,at:/b},{host:/run/listens,at:/run/listens,no_write:true}]" },
     { "mounts: [" MOUNT("/dev/by-path/a") "]", "nodes", "[{host:/dev/by-path/a,at:/dev/by-path/a}]" },
-    { "mounts: [" MOUNT("/dev/folder") "]", "mounts", "[{host:/dev/folder,at:/dev/folder}]" },
+    { "mounts: [" MOUNT("/dev/folder") "]", "mounts", "[{host:/dev/folder,at:/dev/folder,no_write:true}]" },
     { "env: [A=1, AB=, A=2=3]", "env", "[A=2=3,AB=]" },
-    { "additionalGIDs: [44], intelRdt: {closID: x}, netDevices: [], hooks: null", "env", "[]" },
+    { "additionalGIDs: [44], intelRdt: {}, netDevices: [], hooks: null", "env", "[]" },
     { "hooks: [" HOOK("create-symlinks, --link, '../c::/dev/by-path/0:1', '--link=a::/b'") "]",
       "links", "[{target:../c,at:/dev/by-path/0:1},{target:a,at:/b}]" },
     { "hooks: [{hookName: createContainer, path: /x/nvidia-ctk, args: [nvidia-ctk, --debug, hook, "
       "create-symlinks, --link, 'a::/b']}]", "links", "[{target:a,at:/b}]" },
     { "mounts: [" MOUNT("/b") "], hooks: [" HOOK("create-symlinks, --link, 'a::/b'") "]",
       "links", "[]" },
-    { "hooks: [" HOOK("update-ldcache, --ldconfig-path, /x, --folder, /a/, --folder=/b, --folder=/a")
-      "]", "folders", "[/a,/b]" },
+    /* Only a folder that the file mounts as a whole goes on the path. */
+    { "mounts: [" MOUNT("/folder") "], hooks: [" HOOK("update-ldcache, --ldconfig-path, /x, "
+      "--folder, /folder/, --folder=/usr/lib, --folder=/folder/b, --folder=/folder") "]",
+      "folders", "[/folder,/folder/b]" },
+    { "mounts: [" MOUNT("/lib32/liba.so.550") MOUNT("/a/liba.so.550") MOUNT("/a/libnone.so")
+      MOUNT("/b/libb.so.550") "], hooks: [" HOOK("create-symlinks, '--link=liba.so.1::/lib32/liba.so'")
+      HOOK("update-ldcache, --folder, /lib32, --folder, /a") "]", "libraries",
+      "[{target:/a/liba.so.1,at:liba.so.1},{target:/a/liba.so.550,at:liba.so.550},"
+      "{target:/a/libnone.so,at:libnone.so},{target:/a/liba.so.1,at:liba.so}]" },
+    { "hooks: [" HOOK("enable-cuda-compat, --host-driver-version=550.54.15") "]", "cuda_compat",
+      "{folder:/usr/local/cuda/compat,driver_major:550}" },
+    { "hooks: [" HOOK("enable-cuda-compat, --host-driver-version, '540', --cuda-compat-container-root=/c")
+      "]", "cuda_compat", "{folder:/c,driver_major:540}" },
+    { "hooks: [" HOOK("enable-cuda-compat") "]", "cuda_compat", "" },
     { "mounts: [" MOUNT("/a/liba.so.550") MOUNT("/a/b/libb.so.550") MOUNT("/a/libself.so.2")
       MOUNT("/a/libnone.so") MOUNT("/a/libodd.so") MOUNT("/a/tool.550") "], hooks: ["
       HOOK("update-ldcache, --folder, /a") "]", "links", "[{target:liba.so.550,at:/a/liba.so.1}]" },
@@ -306,7 +329,7 @@ static const struct {
     { "mounts: [" MOUNT("/a/liba.so.550") "], hooks: [" HOOK("update-ldcache, --folder, /a")
       HOOK("create-symlinks, --link, 'x::/a/liba.so.1'") "]", "links", "[{target:x,at:/a/liba.so.1}]" },
     { "hooks: [" HOOK("chmod, --mode, '755', --path, /dev/dri") HOOK("update-application-profile")
-      HOOK("disable-device-node-modification") "]", "mounts", "[]" },
+      HOOK("disable-device-node-modification") "]", "egl_profile", "true" },
 };
 
 static const struct {
@@ -326,6 +349,16 @@ static const struct {
     { "mounts: [" MOUNT("/dev/disk") "]", "neither a file nor a directory" },
     { "mounts: [{hostPath: /a, containerPath: /.}]", "is the root directory" },
     { "mounts: [{hostPath: tmpfs, containerPath: /a, type: tmpfs}]", "the type 'tmpfs'" },
+    { "mounts: [{hostPath: /a, containerPath: /a, options: [bind, rshared]}]", "the option 'rshared'" },
+    { "mounts: [" MOUNT("/proc/driver/a") "]", "/proc/driver/a belongs to the sandbox" },
+    { "mounts: [{hostPath: /folder, containerPath: /etc}]", "/etc belongs to the sandbox" },
+    { "mounts: [{hostPath: /a, containerPath: /folder/a}, " MOUNT("/folder") "]",
+      "/folder/a lies in the mount at /folder" },
+    { "deviceNodes: [{path: /dev/a, permissions: rx}]", "unknown permissions 'rx'" },
+    { "intelRdt: {closID: x}", "intelRdt" },
+    { "hooks: [" HOOK("chmod, --mode, '700', --path, /dev/dri") "]", "--mode 700" },
+    { "hooks: [" HOOK("enable-cuda-compat, --host-driver-version=new") "]", "'new' as the driver's" },
+    { "hooks: [" HOOK("enable-cuda-compat, --host-cuda-version=13.2") "]", "--host-driver-version" },
     { "env: [A]", "NAME=value" },
     { "env: [=a]", "NAME=value" },
     { "netDevices: [{hostInterfaceName: eth1, name: eth0}]", "netDevices" },
@@ -348,9 +381,6 @@ CASE(edits_and_known_hooks_become_plain_steps)
         assert_string_equal(member(0, "out"), "");
         assert_string_equal(member(0, usable[i].key), usable[i].want);
     }
-    with_edits("hooks: [" HOOK("enable-cuda-compat, --host-driver-version=550") "]");
-    assert_string_equal(member(0, "out"), "");
-    says(member(0, "warning"), "enable-cuda-compat");
 }
 
 CASE(a_device_that_cannot_be_used_says_why)
@@ -374,7 +404,75 @@ CASE(own_edits_replace_common_ones)
     assert_string_equal(member(0, "mounts"), "[{host:/b,at:/m}]");
 }
 
+CASE(a_name_whose_edits_would_be_lost_is_left_out)
+{
+    one_file(
+        "a.yaml", HEAD
+        "devices:\n"
+        "- {name: x, containerEdits: {env: [A=1], deviceNodes: [" NODE(
+            "a") "]}}\n"
+                 "- {name: 0, containerEdits: {env: [A=1], deviceNodes: [" NODE(
+                     "a") "]}}\n"
+                          "- {name: y, containerEdits: {env: [A=2], deviceNodes: [" NODE(
+                              "a") "]}}\n"
+                                   "- {name: all, containerEdits: {mounts: [" MOUNT("/m") "]}}\n");
+    assert_string_equal(names(), "x,0");
+    assert_int_equal(problems()->count, 2);
+    problem_says(0, "a.yaml", "'y' is left out: it stands for 'x', but has other 'env'");
+    problem_says(1, "a.yaml", "'all' is left out: it stands for 'x', but has other 'mounts'");
+}
+
 /* ---- several files ---- */
+
+#define OTHER "cdiVersion: 0.6.0\nkind: w.com/x\n"
+#define COMMON(nodes) "containerEdits: {deviceNodes: [" nodes "]}\n"
+
+/* clang-format off */
+static const struct {
+    const char *first, *second, *want; /* want: what each device overlaps */
+} cards[] = {
+    { seven_names, OTHER COMMON(NODE("ctl")) "devices:\n" DEVICE("x", NODE("by-id/gpu1")),
+      "[][w.com/x=x][][][v.com/gpu=GPU-b]" },
+    /* A whole card overlaps all its slices, and a slice only itself. */
+    { seven_names, OTHER "devices:\n" DEVICE("x", NODE("gpu2")),
+      "[][][w.com/x=x][w.com/x=x][v.com/gpu=2:0,v.com/gpu=2:1]" },
+    { seven_names, OTHER "devices:\n" DEVICE("x", NODE("gpu2") CAP(3) CAP(4)),
+      "[][][][w.com/x=x][v.com/gpu=2:1]" },
+    /* A node that all cards of a kind list is the driver's, in the other kind too. */
+    { HEAD "devices:\n" DEVICE("0", NODE("kfd") NODE("a")) DEVICE("1", NODE("kfd") NODE("b")),
+      OTHER "devices:\n" DEVICE("x", NODE("kfd") NODE("c")), "[][][]" },
+    /* Names without nodes share the file's card with each other, but not with another kind. */
+    { HEAD "devices:\n" DEVICE("0", NODE("a") NODE("b")),
+      OTHER COMMON(NODE("a")) "devices: [{name: x}, {name: y}]",
+      "[w.com/x=x,w.com/x=y][v.com/gpu=0][v.com/gpu=0]" },
+    { HEAD "devices:\n" DEVICE("0", NODE("a") NODE("b")) DEVICE("1", NODE("b") NODE("c"))
+      DEVICE("2", NODE("d")), OTHER "devices: []", "[v.com/gpu=1][v.com/gpu=0][]" },
+};
+/* clang-format on */
+
+CASE(devices_with_a_node_in_common_are_one_card)
+{
+    for (size_t i = 0; i < ARRAY_LEN(cards); i++) {
+        AUTO_BUF struct buf got = BUF_INIT(1024);
+        files.len = 0;
+        add(0, "a.yaml", cards[i].first);
+        add(0, "b.yaml", cards[i].second);
+        report(NULL, NULL, NULL);
+        for (size_t k = 0; k < devices()->count; k++) {
+            (void)buf_adds(&got, member(k, "overlaps"));
+        }
+        assert_string_equal(buf_cstr(&got), cards[i].want);
+    }
+}
+
+CASE(a_card_is_out_under_all_its_kinds)
+{
+    add(0, "a.yaml", cards[0].first);
+    add(0, "b.yaml", cards[0].second);
+    report(NULL, "w.com/x=x", NULL);
+    assert_string_equal(names(), "GPU-a,0,all GPU-b,1,all! 2:0,all 2:1,all x!");
+    says(member(1, "out"), "devices.unhealthy lists the same card as 'w.com/x=x'");
+}
 
 CASE(a_later_directory_wins)
 {
@@ -575,20 +673,17 @@ static size_t read_memory(void *arg, uint64_t offset, void *dst, size_t n)
 
 CASE(a_library_tells_its_soname_unless_it_is_cut)
 {
-    const struct str whole[] = { { (const char *)&library32, sizeof library32 },
-                                 { (const char *)&library64, sizeof library64 } };
-    struct str bytes;
+    struct str bytes = { (const char *)&library32, sizeof library32 };
     const struct cdi_bytes file = { read_memory, &bytes };
     char name[32];
 
-    for (size_t i = 0; i < ARRAY_LEN(whole); i++) {
-        bytes = whole[i];
-        assert_int_equal(hardware_cdi_soname(&file, name, sizeof name), 0);
-        assert_string_equal(name, "libreal.so.123");
-        assert_int_equal(hardware_cdi_soname(&file, name, 14), -ENOENT);
-        while (bytes.n-- != 0) {
-            assert_int_equal(hardware_cdi_soname(&file, name, sizeof name), -ENOENT);
-        }
+    assert_int_equal(hardware_cdi_soname(&file, name, sizeof name), -ENOENT);
+    bytes = (struct str){ (const char *)&library64, sizeof library64 };
+    assert_int_equal(hardware_cdi_soname(&file, name, sizeof name), 0);
+    assert_string_equal(name, "libreal.so.123");
+    assert_int_equal(hardware_cdi_soname(&file, name, 14), -ENOENT);
+    while (bytes.n-- != 0) {
+        assert_int_equal(hardware_cdi_soname(&file, name, sizeof name), -ENOENT);
     }
 }
 

@@ -136,6 +136,26 @@ TEST_BETWEEN(devices_take_turns_and_holds_outlive_an_inventory, begin, end)
     assert_string_equal(lack("j", 0), "has no v.com/gpu=c");
 }
 
+TEST_BETWEEN(a_held_card_is_taken_under_its_other_kind_even_when_its_own_is_gone, begin, end)
+{
+    static const char both[] =
+        "{\"devices\":[{\"kind\":\"v.com/gpu\",\"names\":[\"a\"],\"overlaps\":[\"w.com/x=0\"]},"
+        "{\"kind\":\"w.com/x\",\"names\":[\"0\"],\"overlaps\":[\"v.com/gpu=a\"]}]}";
+
+    set(both);
+    assert_true(stock_devices_overlap(stock, STR("v.com/gpu=b,v.com/gpu=a"), STR("w.com/x=0")));
+    assert_false(stock_devices_overlap(stock, STR("v.com/gpu=b"), STR("w.com/x=0")));
+    want_devices(1, "");
+    stock_hold(stock, 0, STR("w.com/x=0"));
+    for (int i = 0; i < 3; i++) { /* Units before the held one are forgotten meanwhile. */
+        assert_string_equal(lack("j", 0), "has no free v.com/gpu");
+        chooses("");
+        set("{\"devices\":[{\"kind\":\"v.com/gpu\",\"names\":[\"a\"]}]}");
+    }
+    stock_give_back(stock, 0, STR("w.com/x=0"));
+    chooses("v.com/gpu=a");
+}
+
 TEST_BETWEEN(a_device_rests_ten_minutes_after_three_jobs_failed_in_a_row, begin, end)
 {
     static const char *const ends[] = { "-x", "-y", "+z", "-x", "-x", "-y", "-z" };
