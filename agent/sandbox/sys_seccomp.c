@@ -1,10 +1,11 @@
 /*
  * The job's system calls: an allow-list from moby's default profile, without what its capability
- * groups add but chroot, and without io_uring and the keyring calls. Strict nodes, and what unpacks
- * layers, do without chroot, ptrace and process_vm_*, too. What is known and refused gives EPERM;
- * what nobody knew gives ENOSYS, so that C libraries fall back, and so does io_setup: one call can
- * take all that fs.aio-max-nr gives the whole machine. Another architecture (int 0x80, x32) kills
- * the process: its calls would pass the argument checks.
+ * groups add but chroot and a process's own memory policy (mbind moves shared pages only with a
+ * capability on the host), and without io_uring and the keyring calls. Strict nodes, and what
+ * unpacks layers, do without chroot, ptrace and process_vm_*, too. What is known and refused gives
+ * EPERM; what nobody knew gives ENOSYS, so that C libraries fall back, and so does io_setup: one
+ * call can take all that fs.aio-max-nr gives the whole machine. Another architecture (int 0x80,
+ * x32) kills the process: its calls would pass the argument checks.
  *
  * Built once: compares by halves over ranges of numbers with one answer, a fifth of the
  * instructions that libseccomp makes of them. A slot's filter ends in two gates (sys_gate.h).
@@ -95,6 +96,7 @@ static const char *const allowed[] = {
     "futex_waitv",
     "futex_wake",
     "futimesat",
+    "get_mempolicy",
     "get_robust_list",
     "get_thread_area",
     "getcpu",
@@ -150,6 +152,7 @@ static const char *const allowed[] = {
     "lstat",
     "madvise",
     "map_shadow_stack",
+    "mbind",
     "membarrier",
     "memfd_create",
     "memfd_secret",
@@ -253,6 +256,7 @@ static const char *const allowed[] = {
     "sendmmsg",
     "sendmsg",
     "sendto",
+    "set_mempolicy",
     "set_robust_list",
     "set_thread_area",
     "set_tid_address",
@@ -340,7 +344,6 @@ static const char *const refused[] = {
     "fsopen",
     "fspick",
     "get_kernel_syms",
-    "get_mempolicy",
     "init_module",
     "io_uring_enter",
     "io_uring_register",
@@ -355,7 +358,6 @@ static const char *const refused[] = {
     "lsm_get_self_attr",
     "lsm_list_modules",
     "lsm_set_self_attr",
-    "mbind",
     "migrate_pages",
     "modify_ldt",
     "mount",
@@ -378,7 +380,6 @@ static const char *const refused[] = {
     "quotactl_fd",
     "reboot",
     "request_key",
-    "set_mempolicy",
     "set_mempolicy_home_node",
     "setdomainname",
     "sethostname",
