@@ -4,7 +4,8 @@
  * namespace, so it reads what the job could read and nothing changes under it.
  *
  * It keeps regular files, directories, and links that stay below their own directory: whoever
- * unpacks the file gets nothing outside of the place where they do.
+ * unpacks the file gets nothing outside of the place where they do. An absolute link to such a
+ * place becomes a relative one. The run's detail counts what is left out.
  */
 #include <dirent.h>
 #include <errno.h>
@@ -36,6 +37,9 @@ struct pack {
     int out;
     uint64_t bytes, bytes_max;
     uint64_t count;
+    const char *folder;
+    uint64_t left_out;
+    char first_left_out[100];
     char path[NAME_BYTES_MAX + NAME_MAX + 2];
     struct level levels[DEPTH_MAX];
     size_t depth;
@@ -98,14 +102,36 @@ static int put_file(struct pack *p, int dir, const char *name, const struct stat
     return rc < 0 ? rc : put(p, zeroes, ustar_padding((uint64_t)st->st_size));
 }
 
+static int leave_out(struct pack *p)
+{
+    if (p->left_out++ == 0) {
+        const struct str path = str_slice(str_of(p->path), 0, sizeof(p->first_left_out) - 1);
+        (void)str_copy(p->first_left_out, sizeof(p->first_left_out),
+                       str_slice(path, 0, str_utf8_span(path)));
+    }
+    return 0;
+}
+
+/* Takes the link's own directory off the front of an absolute target. */
+static struct str relative_target(const struct pack *p, struct str target)
+{
+    const size_t n = strlen(p->folder);
+    const struct str dir = { p->path, p->levels[p->depth - 1].path_len };
+    const bool within = str_starts(target, p->folder) && target.n > n && target.p[n] == '/' &&
+                        str_eq(str_slice(target, n + 1, dir.n), dir);
+
+    return within ? str_slice(target, n + 1 + dir.n, SIZE_MAX) : target;
+}
+
 static int put_link(struct pack *p, int dir, const char *name, const struct stat *st)
 {
     char target[PATH_MAX];
     const ssize_t n = readlinkat(dir, name, target, sizeof(target));
-    struct str link = { target, n > 0 && n < NAME_BYTES_MAX ? (size_t)n : 0 };
+    const struct str link =
+        relative_target(p, (struct str){ target, n > 0 && n < NAME_BYTES_MAX ? (size_t)n : 0 });
     const struct str below = str_starts(link, "./") ? str_slice(link, 2, SIZE_MAX) : link;
 
-    return needs_is_below(below) ? put_head(p, USTAR_LINK, st, link) : 0;
+    return needs_is_below(below) ? put_head(p, USTAR_LINK, st, link) : leave_out(p);
 }
 
 static int by_name(const struct dirent **a, const struct dirent **b)
@@ -170,7 +196,19 @@ static int put_next(struct pack *p)
     return S_ISREG(st.st_mode)   ? put_file(p, l->dir, name, &st)
            : S_ISLNK(st.st_mode) ? put_link(p, l->dir, name, &st)
            : S_ISDIR(st.st_mode) ? put_directory(p, l->dir, name, &st)
-                                 : 0;
+                                 : leave_out(p);
+}
+
+/* A signal, or a limit that the run reached, says more about its end. */
+static void say_left_out(const struct pack *p, struct sandbox_result *r)
+{
+    if (p->left_out != 0 && r->text[0] == '\0' && r->reason == SANDBOX_EXIT &&
+        (r->exit_code == 0 || (r->hits == 0 && r->exit_code < 128))) {
+        (void)snprintf(r->text, sizeof(r->text),
+                       "left out %llu of its results, beginning with '%s': only files, directories "
+                       "and links that do not lead upwards are kept",
+                       (unsigned long long)p->left_out, p->first_left_out);
+    }
 }
 
 int sandbox_results_pack(const char *folder, int out, uint64_t bytes_max, struct sandbox_result *r,
@@ -189,7 +227,7 @@ int sandbox_results_pack(const char *folder, int out, uint64_t bytes_max, struct
         fd_close(dir);
         return err_say(e, -EPERM, "made its folder of results a link into /proc or /sys");
     }
-    p = (struct pack){ .out = out, .bytes_max = bytes_max, .e = e };
+    p = (struct pack){ .out = out, .bytes_max = bytes_max, .folder = folder, .e = e };
     int rc = level_enter(&p, dir);
     while (rc == 0 && p.depth > 0) {
         rc = put_next(&p);
@@ -204,5 +242,6 @@ int sandbox_results_pack(const char *folder, int out, uint64_t bytes_max, struct
     }
     r->files_bytes = p.bytes;
     r->files_count = p.count;
+    say_left_out(&p, r);
     return 0;
 }

@@ -167,6 +167,16 @@ def test_links_that_lead_out_are_left_out(node):
                     "mkfifo pipe")["id"]
     assert list(listed(node, run)) == ["o", "x"]
     assert refusal(get(node, run, "/o")) == (404, "unknown_file")
+    assert "left out 3 of its results, beginning with 'abs'" in node.run(run)["detail"]
+
+
+def test_an_absolute_link_to_a_result_is_kept(node):
+    run = ran(node, "mkdir -p /out/d/e /outer; cd /out; echo x > d/e/x; ln -s $PWD/d/e/x latest; "
+                    "ln -s $PWD/d/e/x d/near; ln -s /outer other; ln -s /out/../etc up")
+    assert {p: f["target"] for p, f in listed(node, run["id"]).items() if f["type"] == "link"} == {
+        "latest": "d/e/x", "d/near": "e/x"}
+    assert run["state"] == "succeeded" and "left out 2 of" in run["detail"]
+    assert b"left out 2 of" in node.cli("inspect", run["id"]).stdout
 
 
 def test_each_attempt_has_its_own(node):
