@@ -97,23 +97,23 @@ static int nodes_open(struct err *e)
     return fd < 0 ? err_set(e, fd, "mount a tmpfs for loop devices") : fd;
 }
 
-static int node_open(int nodes, mode_t type, dev_t device)
+static int node_open(int nodes, mode_t type, dev_t device, int access)
 {
     (void)unlinkat(nodes, device_name, 0);
     int fd = mknodat(nodes, device_name, type | 0600, device) < 0
                  ? -1
-                 : openat(nodes, device_name, O_RDWR | O_CLOEXEC);
+                 : openat(nodes, device_name, access | O_CLOEXEC);
     return fd < 0 ? -errno : fd;
 }
 
 static int control_open(int nodes, struct err *e)
 {
-    int fd = node_open(nodes, S_IFCHR, makedev(MISC_MAJOR, LOOP_CONTROL_MINOR));
+    int fd = node_open(nodes, S_IFCHR, makedev(MISC_MAJOR, LOOP_CONTROL_MINOR), O_RDWR);
     return fd < 0 ? err_set(e, fd, "open /dev/loop-control") : fd;
 }
 
 /* A loop device has several minor numbers where the module was given max_part. */
-static int loop_open(int nodes, int sys_dir, const char *name)
+static int loop_open(int nodes, int sys_dir, const char *name, int access)
 {
     char path[NAME_MAX + 16];
     char text[32];
@@ -125,10 +125,13 @@ static int loop_open(int nodes, int sys_dir, const char *name)
     if (!str_split(&rest, ':', &major_text) || str_u64(rest, &minor_number) < 0) {
         return -ENXIO;
     }
-    return node_open(nodes, S_IFBLK, makedev(LOOP_MAJOR, (unsigned)minor_number));
+    return node_open(nodes, S_IFBLK, makedev(LOOP_MAJOR, (unsigned)minor_number), access);
 }
 
-/* Another process may take the free device before we do: then there is a next one. */
+/* Another process may take the free device before we do: then there is a next one.
+ *
+ * Setting a device up needs it open for writing, but kernels without CONFIG_BLK_DEV_WRITE_MOUNTED
+ * mount no such device. So the descriptor that keeps it from clearing itself is a second one. */
 static int loop_take(int nodes, int file, struct err *e)
 {
     const struct loop_config config = {
@@ -149,10 +152,11 @@ static int loop_take(int nodes, int file, struct err *e)
             return err_set(e, -errno, "find a free loop device");
         }
         snprintf(name, sizeof(name), "loop%d", number);
-        AUTO_FD int loop = loop_open(nodes, sys_dir, name);
+        AUTO_FD int loop = loop_open(nodes, sys_dir, name, O_RDWR);
         rc = loop < 0 ? loop : ioctl(loop, LOOP_CONFIGURE, &config) < 0 ? -errno : 0;
         if (rc == 0) {
-            return fd_take(&loop);
+            const int held = openat(nodes, device_name, O_RDONLY | O_CLOEXEC);
+            return held < 0 ? err_set(e, -errno, "hold a loop device") : held;
         }
     }
     return err_set(e, rc, "set up a loop device");
@@ -215,7 +219,8 @@ int sandbox_disk_mount_again(int file, const char *name, struct err *e)
     int rc = -ENXIO;
     for (const char *device; rc == -ENXIO && (device = loop_next(d, path)) != NULL;) {
         struct loop_info64 info;
-        AUTO_FD int loop = str_ends(str_of(path), name) ? loop_open(nodes, dirfd(d), device) : -1;
+        AUTO_FD int loop =
+            str_ends(str_of(path), name) ? loop_open(nodes, dirfd(d), device, O_RDONLY) : -1;
         if (loop >= 0 && ioctl(loop, LOOP_GET_STATUS64, &info) == 0 && info.lo_inode == st.st_ino &&
             info.lo_device == st.st_dev) {
             rc = ext4_mount(nodes, true, e);

@@ -1,6 +1,8 @@
 """A run's own disk: its limits, what the record says of it, and that it goes with the run."""
 import contextlib
 import os
+import re
+import shutil
 import subprocess
 
 import pytest
@@ -174,3 +176,29 @@ def test_a_disk_that_no_node_has_is_refused(node_with_image):
     node = node_with_image(node__disk="3GiB")
     r = node.http("POST", "/v1/runs", faults.shell("true", disk="4GiB"))
     assert r.status == 422 and "no node has 4 GiB of disk" in r.json()["detail"], r.body
+
+
+@needs_loop
+def test_no_loop_device_is_open_for_writing_when_it_is_mounted(make_node, image_tar, tmp_path):
+    """Kernels without CONFIG_BLK_DEV_WRITE_MOUNTED refuse that. This one may not: strace looks."""
+    if not shutil.which("strace") or subprocess.run(["strace", "-o/dev/null", "true"]).returncode:
+        pytest.skip("strace does not work here")
+    node = make_node(start=False)
+    node.inside = lambda *command: ("strace", "-D", "-ff", "-qq", "-o", tmp_path / "trace", "-e",
+                                    "trace=openat,close,fsconfig", *command)
+    node.start()
+    del node.inside
+    node.cli("push", image_tar)
+    fields = {"disk": {"on": "disk"}, "mounts": [{"cache": "c", "at": "/c", "size": "16MiB"}]}
+    runs = [start(node, f"{PAUSE}; true", **fields) for _ in range(2)]  # one mounts the cache again
+    wait_until("both runs are there", lambda: len(faults.pausing([node])) == 2)
+    faults.go_on([node], 2)
+    assert [finish(node, run)["state"] for run in runs] == ["succeeded"] * 2
+    writers_at_mounts = []
+    for trace in tmp_path.glob("trace.*"):
+        writers = set()
+        for line in trace.read_text().splitlines():
+            writers |= set(re.findall(r'^openat\(\d+, "disk", O_RDWR.* = (\d+)$', line))
+            writers -= set(re.findall(r"^close\((\d+)", line))
+            writers_at_mounts += [len(writers)] * ('"source", "disk"' in line)
+    assert writers_at_mounts == [0] * 4
