@@ -430,7 +430,8 @@ static const struct conf_key keys[] = {
           "read-only: no job writes there. owner=UID:GID: the job's user is this one on disk; without\n"
           "it a writable volume keeps all ids, from sandbox.uid_base on, and must begin empty.\n"
           "jobs=render-* backup: only jobs of these names. ids=server: no ids are mapped, as the NFS\n"
-          "server gives all writers one." },
+          "server gives all writers one. ids=host, with read-only: owners 0 to 65535 show as they are,\n"
+          "and root in a job reads all their files." },
 
     /* --- caches --- */
     { AT(caches, max_bytes), .key = "max_bytes", .type = CONF_SIZE, .def = "20GiB", .max = TIB(15),

@@ -30,6 +30,8 @@ static const char *word_take(struct str word, struct volume *v)
         v->read_only = true;
     } else if (str_eqs(word, "ids=server")) {
         v->server_ids = true;
+    } else if (str_eqs(word, "ids=host")) {
+        v->host_ids = true;
     } else if (str_starts(word, "owner=")) {
         return owner_parse(value, v) ? NULL : "takes two numbers, as in owner=5000:5000";
     } else if (str_starts(word, "jobs=")) {
@@ -39,7 +41,7 @@ static const char *word_take(struct str word, struct volume *v)
                    ? NULL
                    : "stands once, with up to 127 bytes of names and blanks between them";
     } else {
-        return "is not known: write read-only, owner=UID:GID, jobs=NAME NAME* or ids=server";
+        return "is not known: write read-only, owner=UID:GID, jobs=NAME NAME*, ids=host or ids=server";
     }
     return NULL;
 }
@@ -68,6 +70,12 @@ int volume_parse(struct str line, struct volume *ret, struct err *e)
     if (v.has_owner && v.server_ids) {
         return err_say(e, -EINVAL,
                        "volumes.%.*s: owner= maps ids and ids=server does not: keep one",
+                       STR_ARG(v.name));
+    }
+    if (v.host_ids && (!v.read_only || v.has_owner || v.server_ids)) {
+        return err_say(e, -EINVAL,
+                       "volumes.%.*s: ids=host needs read-only, and goes with neither owner= nor "
+                       "ids=server",
                        STR_ARG(v.name));
     }
     if (v.has_owner && !v.read_only && (v.uid == 0 || v.gid == 0)) {

@@ -21,6 +21,7 @@ struct volume {
     struct str jobs; /* patterns for str_matches(); empty: all jobs, and one-offs */
     bool read_only;
     bool server_ids; /* no ids are mapped */
+    bool host_ids;   /* jobs see the ids 0 to 65535 as they are on the host; needs read_only */
     bool has_owner;
     uint32_t uid, gid;
 };

@@ -145,8 +145,9 @@ static int map_of(const struct attach *a, const struct outfit_part *p, int *ret,
     if (p->ids == MOUNT_IDS_ONE) {
         return sandbox_userns_make(&one, 0, ret, NULL, e);
     }
-    if (p->ids == MOUNT_IDS_ALL && a->box->root_id != a->box->storage_id) {
-        *ret = fd_dup(a->box->idmap, 3);
+    if (p->ids == MOUNT_IDS_HOST ||
+        (p->ids == MOUNT_IDS_ALL && a->box->root_id != a->box->storage_id)) {
+        *ret = fd_dup(p->ids == MOUNT_IDS_HOST ? a->box->userns : a->box->idmap, 3);
         return *ret < 0 ? err_set(e, *ret, "map its owners") : 0;
     }
     return 0;

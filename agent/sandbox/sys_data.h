@@ -81,8 +81,9 @@ enum mount_ids {
     MOUNT_IDS_PLAIN, /* as they are on disk */
     MOUNT_IDS_ALL,   /* the storage range is the slot's */
     MOUNT_IDS_ONE,   /* one user and one group on disk are the job's */
+    MOUNT_IDS_HOST,  /* 0 to 65535 on disk are the same numbers inside */
 };
-extern const char *const sandbox_mount_ids_names[MOUNT_IDS_ONE + 1];
+extern const char *const sandbox_mount_ids_names[MOUNT_IDS_HOST + 1];
 
 struct volume_host {
     const char *data_dir;
@@ -108,6 +109,8 @@ struct walk_rights {
 /* The same with these rights in place of the caller's, which are root's. -EACCES: they do not
  * suffice. */
 int sandbox_walk_dir_as(const struct walk_rights *rights, int root, const char *path, bool make);
+/* The same for a volume with ids=host, where a job can be any user up to 65535. Makes nothing. */
+int sandbox_walk_dir_of_host(int root, const char *path);
 /* sandbox_walk_dir() for the directory above the last part, which *ret_name points to. */
 int sandbox_walk_above(int root, const char *path, const char **ret_name);
 /* Gives the directory to this owner when nothing is in it. True: it did. */

@@ -223,6 +223,9 @@ static bool is_of_jobs(int dir, uint32_t first_id)
  * any user. */
 static int open_below(const struct sandbox_job *job, struct outfit_part *p, int top)
 {
+    if (p->ids == MOUNT_IDS_HOST) {
+        return sandbox_walk_dir_of_host(top, p->below);
+    }
     const bool all = p->ids == MOUNT_IDS_ALL;
     const struct walk_rights rights = { .userns = p->ids == MOUNT_IDS_ONE ? -1
                                                   : all ? job->fd[SPAWN_FD_STORAGE_USERNS]

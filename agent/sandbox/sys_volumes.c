@@ -14,7 +14,7 @@
 
 enum { LOOK_ENTRIES_MAX = 20000 }; /* in the search for sockets */
 
-const char *const sandbox_mount_ids_names[] = { "plain", "all", "one" };
+const char *const sandbox_mount_ids_names[] = { "plain", "all", "one", "host" };
 
 struct found {
     struct volume v;
@@ -97,6 +97,12 @@ static int choose_ids(struct found *f, int dir, const struct volume_host *host)
     struct stat st;
     if (fstat(dir, &st) < 0) {
         return err_set(&f->out, -errno, "look at '%s'", f->path);
+    }
+    if (f->v.host_ids) {
+        f->ids = MOUNT_IDS_HOST;
+        return maps_ids(dir, host) ? 0
+                                   : err_say(&f->out, -ENOTSUP,
+                                             "its file system maps no ids, which ids=host needs");
     }
     const bool all_ids = !f->v.has_owner && (!f->v.read_only || is_storage(host, st.st_uid));
     f->ids = all_ids ? MOUNT_IDS_ALL : MOUNT_IDS_ONE;

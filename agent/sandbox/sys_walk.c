@@ -114,6 +114,37 @@ int sandbox_walk_dir_as(const struct walk_rights *rights, int root, const char *
     return w.result;
 }
 
+/* Rights of the job's root do not reach a directory with an id that no job can have. */
+static bool some_user_enters(const struct stat *st)
+{
+    return (st->st_mode & S_IXOTH) != 0 ||
+           (st->st_uid < IDS_PER_SLOT &&
+            (st->st_gid < IDS_PER_SLOT || (st->st_mode & S_IXUSR) != 0)) ||
+           (st->st_gid < IDS_PER_SLOT && (st->st_mode & S_IXGRP) != 0);
+}
+
+/* Walks as the host's root, and then checks each directory on the way back up. */
+int sandbox_walk_dir_of_host(int root, const char *path)
+{
+    AUTO_FD int dir = open_dir(root, path);
+    AUTO_FD int at = dir < 0 ? dir : fd_dup(dir, 3);
+    struct stat top;
+    struct stat st;
+
+    if (at < 0 || fstat(root, &top) < 0) {
+        return at < 0 ? at : -errno;
+    }
+    for (int depth = 0; depth < PATH_MAX && fstat(at, &st) == 0 && some_user_enters(&st); depth++) {
+        if (st.st_dev == top.st_dev && st.st_ino == top.st_ino) {
+            return fd_take(&dir);
+        }
+        const int above = openat(at, "..", O_PATH | O_DIRECTORY | O_CLOEXEC);
+        fd_close(at);
+        at = above;
+    }
+    return -EACCES;
+}
+
 int sandbox_walk_above(int root, const char *path, const char **ret_name)
 {
     char above[PATH_MAX];

@@ -16,6 +16,7 @@ from data_jobs import (await_log, await_placement, directory, finish, ids_are_ma
                        start)
 from faults import PAUSE
 from lab_image import entry
+from program_images import push_programs
 from test_cluster import own_cluster  # noqa: F401
 from test_old_kernel import OLD
 
@@ -39,7 +40,8 @@ def top(tmp_path_factory):
     if not ids_are_mapped(top):
         pytest.skip(f"the file system of {top} maps no ids")
     for name, owner in (("all", 0), ("shared", 5000), ("data/part", 0), ("foreign", 1234),
-                        ("sockets/deep", 0), ("private", 0), ("outer", 0), ("outside", 0)):
+                        ("sockets/deep", 0), ("private", 0), ("outer", 0), ("outside", 0),
+                        ("host", 0)):
         directory(top / name, owner)
     (top / "data/part/file").write_text("hello\n")
     (top / "outside/secret").write_text("secret\n")
@@ -61,6 +63,7 @@ def node(top, image_tar):
              volumes__sockets=f"{top}/sockets, read-only", volumes__gone=top / "gone",
              volumes__private=f"{top}/private, jobs=render-* backup",
              volumes__outer=f"{top}/outer, read-only", volumes__inner=f"{top}/to-inner, read-only",
+             volumes__host=f"{top}/host, read-only, ids=host",
              volumes__etc=f"{top}/to-etc, read-only").start()
     try:
         n.cli("push", image_tar)
@@ -107,6 +110,34 @@ def test_two_users_in_two_slots_share_a_volume_with_an_owner(node, top):
     faults.go_on([node])
     assert finish(node, first)["said"] == "one\ntwo\n"
     assert (top / "shared/f").stat().st_uid == 5000
+
+
+def test_restic_backs_up_the_files_of_all_users_with_their_ids(node, top):
+    database = directory(directory(top / "host/srv") / "database", 999, 0o700)
+    (database / "table").write_text("rows\n")
+    (database / "table").chmod(0o600)
+    os.chown(database / "table", 999, 65535)
+    out = said(node, "restic -q init && restic -q backup /v && restic ls --json latest && "
+               "restic dump latest /v/database/table",
+               image=push_programs(node, "lab/restic:1", "restic"),
+               env={"RESTIC_REPOSITORY": "/tmp/repository", "RESTIC_PASSWORD": "test"},
+               mounts=mount("host", path="srv")).splitlines()
+    nodes = [json.loads(line) for line in out if '"struct_type":"node"' in line]
+    assert {n["path"]: (n["uid"], n["gid"]) for n in nodes} == {
+        "/v": (0, 0), "/v/database": (999, 999), "/v/database/table": (999, 65535)}
+    assert out[-1] == "rows"
+
+
+def test_the_ids_of_the_host_give_no_writing_and_nothing_of_higher_ids(node, top):
+    for name, owner in (("low", 999), ("high", 70000)):
+        (directory(directory(top / "host" / name, owner, 0o700) / "inner") / "file").touch()
+    r = ran(node, "ls /v/low /v/high; touch /v/low/new", mounts=mount("host"))
+    assert [line.split(": ")[-1] for line in r["log"].splitlines()] == [
+        "Permission denied", "Read-only file system"] and "inner" in r["said"], r
+    assert "denied" in ran(node, "ls /v/low", mounts=mount("host"), user="1000")["log"]
+    assert said(node, "ls /v", mounts=mount("host", path="low/inner")) == "file\n"
+    r = ran(node, "ls /v", mounts=mount("host", path="high/inner"))
+    assert "open 'high/inner' in the volume 'host': Permission denied" in r["detail"], r
 
 
 def test_a_lock_in_a_volume_holds_against_the_host(node, top):
@@ -233,7 +264,9 @@ def test_a_wrong_mount_is_refused(node, mounts, words):
     *(([f"a={path}"], "would show jobs") for path in
       ("/", "/dev", "/proc/1", "/sys", "/run", "/etc", "/boot", "/var/lib", "/var/lib/agent/db")),
     (["a=/srv/a", "b=/srv/a/b"], "volumes.b lies below volumes.a"), (["a=srv"], "absolute"),
-    (["a=/srv/a, writable"], "'writable' is not known"), (["a=/srv/a, owner=0:0"], "set-uid")])
+    (["a=/srv/a, writable"], "'writable' is not known"), (["a=/srv/a, owner=0:0"], "set-uid"),
+    (["a=/srv/a, ids=host"], "needs read-only"),
+    (["a=/srv/a, ro, ids=host, owner=1:1"], "neither")])
 def test_a_wrong_volume_stops_the_start(lines, words):
     p = subprocess.run([AGENT, "config", "check", os.devnull,
                         *(f"--volumes.{line}" for line in lines)],
