@@ -87,9 +87,13 @@ void spec_data_make(const struct spec_input *in, struct sandbox_spec *s);
 void spec_data_env(const struct spec_input *in, struct buf *out);
 /* Are these the limits of a document that says nothing of its disk? */
 bool spec_disk_is_unsaid(const struct run_limits *l, const struct settings *s);
-/* Where files were why it failed, r->detail says so, in dst. in_memory_max: sandbox.disk_bytes;
- * shared_bytes: of its memory that no process of it held any more. */
-void spec_data_explain(const struct run_limits *l, uint64_t in_memory_max, uint64_t shared_bytes,
+struct spec_data_end {
+    uint64_t in_memory_max; /* the largest disk that is a tmpfs */
+    uint64_t shared_bytes;  /* what the kernel counted in the run's tmpfs and shared memory */
+    bool job_learns_disk;   /* after a kill for files, the job's next runs get a disk */
+};
+/* Where the run's files explain its end, r->detail becomes dst and says so. */
+void spec_data_explain(const struct run_limits *l, const struct spec_data_end *end,
                        struct job_result *r, char dst[ERR_TEXT_MAX]);
 
 #endif

@@ -116,28 +116,39 @@ static bool is_full(uint64_t used, uint64_t size)
     return used > size / 2 && used + PIECE > size;
 }
 
-void spec_data_explain(const struct run_limits *l, uint64_t in_memory_max, uint64_t shared_bytes,
-                       struct job_result *r, char dst[ERR_TEXT_MAX])
+/* Programs that spill fill most of their memory first: DuckDB four fifths, sort its whole buffer.
+ * So a small part in files is enough to blame them. */
+static uint64_t files_to_blame(const struct run_limits *l, const struct spec_data_end *end,
+                               const struct job_result *r, uint64_t memory)
 {
     const uint64_t seen = r->usage.counts[RUN_DISK_PEAK_BYTES];
     /* An init that was killed with its job has seen nothing; the kernel's count stands in. */
-    const uint64_t files = seen != 0 ? seen : shared_bytes;
+    const uint64_t files = seen != 0 ? seen : end->shared_bytes;
+
+    return r->reason == RUN_REASON_OOM && !l->on_disk && files >= memory / 16 ? files : 0;
+}
+
+void spec_data_explain(const struct run_limits *l, const struct spec_data_end *end,
+                       struct job_result *r, char dst[ERR_TEXT_MAX])
+{
     const bool failed =
         r->reason == RUN_REASON_SIGNAL || (r->reason == RUN_REASON_EXIT && r->exit_code != 0);
     const uint64_t memory = r->memory_bytes != 0 ? r->memory_bytes : l->memory_bytes;
+    const uint64_t files = files_to_blame(l, end, r, memory);
     char limit[24];
     char part[24];
 
-    if (r->reason == RUN_REASON_OOM && !l->on_disk && files >= memory / 4) {
+    if (files != 0) {
         (void)snprintf(dst, ERR_TEXT_MAX,
                        "used more memory than its limit (%s), %s of it files that it wrote: "
-                       "\"disk\": \"%" PRIu64 "GiB\" puts them on disk",
+                       "\"disk\": \"%" PRIu64 "GiB\" puts them on disk%s",
                        str_fmt_size(limit, sizeof limit, memory),
-                       str_fmt_size(part, sizeof part, files), (in_memory_max >> 30) + 1);
+                       str_fmt_size(part, sizeof part, files), (end->in_memory_max >> 30) + 1,
+                       end->job_learns_disk ? "; the job's next runs get a disk without that" : "");
         r->files_killed = true;
         r->detail = dst;
     } else if (failed && l->on_disk && (r->usage.hits & RUN_HIT_FILES) == 0 &&
-               is_full(seen, l->disk_bytes)) {
+               is_full(r->usage.counts[RUN_DISK_PEAK_BYTES], l->disk_bytes)) {
         r->usage.hits |= RUN_HIT_DISK;
         (void)snprintf(dst, ERR_TEXT_MAX, "its disk was full (%s)",
                        str_fmt_size(limit, sizeof limit, l->disk_bytes));

@@ -162,14 +162,19 @@ void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t
     const struct str devices = str_of(room_devices_of(n->executor->room, a->run.id));
     const bool good = r->reason == RUN_REASON_EXIT && r->exit_code == 0;
     const bool failed = !good && (r->reason == RUN_REASON_EXIT || r->reason == RUN_REASON_SIGNAL);
-    const uint64_t shared = s->usage.end.mem_shmem;
+    struct stock_counts stock;
     bool changed = false;
 
-    spec_data_explain(&a->run.limits, n->settings.sandbox.disk_bytes, shared, r, detail);
-    struct stock_counts stock;
     stock_count(stock_of(n), &stock);
-    r->disk_learned =
-        a->run.limits.disk_learned || (r->files_killed && may_have_disk(a, stock.disk_bytes));
+    const bool may_learn = may_have_disk(a, stock.disk_bytes);
+    const struct spec_data_end end = {
+        .in_memory_max = n->settings.sandbox.disk_bytes,
+        .shared_bytes = s->usage.end.mem_shmem,
+        .job_learns_disk = may_learn && a->run.job[0] != '\0' &&
+                           n->settings.routing.policy == SETTINGS_POLICY_LEARNED,
+    };
+    spec_data_explain(&a->run.limits, &end, r, detail);
+    r->disk_learned = a->run.limits.disk_learned || (r->files_killed && may_learn);
     r->had_disk = a->run.limits.on_disk;
     memcpy(r->usage.devices, a->run.usage.devices, sizeof r->usage.devices);
     if (devices.n != 0 && (good || failed) &&

@@ -86,13 +86,15 @@ static uint64_t grow_after(const struct runs_core *c, const struct job_event *ev
             : run.limits.memory_bytes;
     const uint64_t killed =
         r->memory_reserve_bytes > room_reserve_of(&run.limits) ? r->memory_reserve_bytes : limit;
+    if (r->disk_learned && !run.limits.disk_learned) {
+        return killed; /* With its files on a disk, the same memory may do. */
+    }
     const uint64_t here = route_size_grow(killed, room_size_of(c->room)->memory_bytes);
     uint64_t more = here != 0 ? here : route_size_grow(killed, runs_core_largest(c));
     if (ev->memory_max_bytes != 0 && more > ev->memory_max_bytes) {
         more = killed < ev->memory_max_bytes ? ev->memory_max_bytes : 0;
     }
-    /* With its files on a disk, the same memory may do. */
-    return more == 0 && r->disk_learned && !run.limits.disk_learned ? killed : more;
+    return more;
 }
 
 static void job_event(struct runs_core *c, const struct job_event *ev, struct runs_effects *fx)

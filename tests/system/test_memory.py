@@ -16,6 +16,7 @@ from data_jobs import MIB, finish, needs_loop, ran, start
 from debian_image import Unavailable
 from faults import PAUSE, go_on, put_job, shell, trigger
 from members import cluster
+from program_images import push_programs
 
 ONCE = {"retries": {"max": 0}}
 
@@ -221,6 +222,45 @@ def test_a_job_with_memory_gets_the_disk_for_its_next_run(shared):
     first, second = (ran(shared, FILES, "scratch", memory="64MiB") for _ in range(2))
     assert (first["reason"], first["attempt"]) == ("oom", 1)
     assert (*end_of(second), disk_of(second)) == ("succeeded", 1, "disk"), second
+
+
+@needs_loop
+def test_sort_spills_to_a_disk_after_one_kill(shared):
+    """Its buffer takes most of the memory, so the files are a small part when it is killed."""
+    image = push_programs(shared, "lab/sort:1", "sort")
+    script = "yes $(seq -s '' 200) | head -n 250000 | /usr/bin/sort -S 56M | wc -l"
+    fields = {"image": image, "memory": "64MiB", "retries": {"max": 1, "delay": "0s"}}
+    first, second = (ran(shared, script, "sort", **fields) for _ in range(2))
+    assert (*end_of(first), disk_of(first), first["said"]) == ("succeeded", 2, "disk", "250000\n")
+    killed = next(a for a in first["attempts"] if a["attempt"] == 1)
+    assert "of it files that it wrote" in killed["detail"], killed
+    assert "the job's next runs get a disk" in killed["detail"], killed
+    assert (*end_of(second), disk_of(second)) == ("succeeded", 1, "disk"), second
+    assert second["limits"]["memory_bytes"] == 64 * MIB
+
+
+@needs_loop
+@pytest.mark.parametrize("path, mib", [("/tmp/a", 1), ("/dev/shm/a", 40)])
+def test_a_job_that_writes_little_to_its_file_system_keeps_the_tmpfs(shared, path, mib):
+    for _ in range(2):
+        record = ran(shared, f"head -c {mib}m /dev/zero >{path}; {takes(80)}", f"little-{mib}",
+                     memory="64MiB")
+        assert (record["reason"], disk_of(record)) == ("oom", "memory"), record
+
+
+@needs_loop
+def test_a_run_that_gets_a_disk_does_not_get_twice_the_memory_too(small):
+    node = small()
+    other = start(node, holds(230), "other", memory="250MiB")
+    await_pauses([node], 1)
+    run = start(node, f"head -c 200m /dev/zero >/a; [ $AGENT_ATTEMPT = 2 ] || {PAUSE}")
+    wait_until("the run is killed", lambda: node.run(run)["attempt"] == 2)
+    go_on([node])
+    record = finish(node, run)
+    assert (*end_of(record), disk_of(record)) == ("succeeded", 2, "disk"), record
+    limits = record["limits"]
+    assert limits.get("memory_reserved_bytes", limits["memory_bytes"]) < 250 * MIB
+    node.wait_run(other)
 
 
 @pytest.mark.parametrize("settings, fields", [
