@@ -250,8 +250,9 @@ static void plan_overlay(struct sandbox_plan *p, const struct sandbox_spec *s,
         keep(p, ":l/%u", f->layers[i - 1]);
     }
     p->text_len -= p->error == 0 ? 1 : 0;
-    /* "volatile" spares a disk the syncs; a tmpfs has none, and would only get three more files. */
-    keep(p, ",upperdir=u/d,workdir=u/w,%sindex=off,xino=off,metacopy=off",
+    /* "volatile" spares a disk the syncs; a tmpfs has none, and would only get three more files.
+     * Without redirect_dir no directory of the image could be renamed. */
+    keep(p, ",upperdir=u/d,workdir=u/w,%sindex=off,xino=off,metacopy=off,redirect_dir=on",
          s->limits.on_disk ? "volatile," : "");
     if (p->text_len - start > PLAN_OPTIONS_MAX) {
         p->error = -E2BIG;

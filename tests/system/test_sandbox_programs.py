@@ -3,7 +3,9 @@ import pathlib
 
 import pytest
 
-from data_jobs import ran
+import lab_image
+from data_jobs import MIB, needs_loop, ran
+from lab_image import entry
 from program_images import push_programs
 
 
@@ -31,6 +33,15 @@ def test_a_process_sets_its_own_memory_policy_and_moves_no_others_pages(node):
 def test_x265_encodes_without_complaints(node):
     image = push_programs(node, "lab/ffmpeg:1", "ffmpeg")
     r = ran(node, "ffmpeg -v error -f lavfi -i testsrc=d=0.1:s=64x64 -c:v libx265 -x265-params "
-            "log-level=error -movflags frag_keyframe+empty_moov -f mp4 - | head -c 8 | tail -c 4",
-            image=image)
+            "log-level=error -movflags frag_keyframe+empty_moov -f mp4 - | cat >/a;"
+            "head -c 8 /a | tail -c 4", image=image)
     assert (r["said"], r["log"]) == ("ftyp", ""), r
+
+
+@pytest.mark.parametrize("disk", ["1GiB", pytest.param({"on": "disk"}, marks=needs_loop)])
+def test_a_directory_of_the_image_is_renamed_and_not_copied(node, disk):
+    lab_image.push(node, "lab/app:1", [lab_image.base_layer(), lab_image.layer(
+        entry("dir", "app"), entry("file", "app/big", bytes(4 * MIB)))])
+    r = ran(node, "mv /app /tmp/old && ls /tmp/old && [ ! -e /app ]", image="lab/app:1", disk=disk)
+    assert (r["state"], r["said"]) == ("succeeded", "big\n"), r
+    assert r["resources"]["disk_peak_bytes"] < MIB  # mv copies when rename() fails
