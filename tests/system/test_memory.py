@@ -327,6 +327,17 @@ def test_a_java_job_of_constant_need_goes_on_working(shared_node, runtime):
         assert record["limits"]["memory_bytes"] >= 512 * MIB
 
 
+def test_small_payloads_do_not_shrink_what_a_lambda_worker_is_told(shared):
+    """AWS's images give Node.js a heap of 90 % of this variable."""
+    job = worker_jobs.Job(shared, memory=None, retries={"max": 0})
+    for _ in range(30):
+        job.call()
+    old = job.call(exit=1).worker
+    large = job.call(allocate=150)
+    assert end_of(large) == ("succeeded", 1) and large.worker != old
+    assert int(large.answer["env"]["AWS_LAMBDA_FUNCTION_MEMORY_SIZE"]) >= 512
+
+
 def test_a_full_heap_is_explained(shared_node, runtime):
     java = runtime("java")
     program, *words = java["command"]
