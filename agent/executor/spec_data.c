@@ -3,7 +3,7 @@
 #include <stdio.h>
 
 #include "agent/executor/spec.h"
-#include "agent/sandbox/sandbox_driver.h"
+#include "agent/sandbox/sandbox_libraries.h"
 
 enum { BYTES_A_FILE = 16384 };
 

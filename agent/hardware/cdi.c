@@ -220,8 +220,8 @@ static void check_names(struct report *r)
     }
 }
 
-/* Returns the name by which a list means the device, or NULL. */
-static const char *listed_as(const struct report *r, struct str list, char separator)
+/* Returns the name by which a list means the device, or an empty one. */
+static struct str listed_as(const struct report *r, struct str list, char separator)
 {
     struct str item;
     while (str_split(&list, separator, &item)) {
@@ -232,11 +232,11 @@ static const char *listed_as(const struct report *r, struct str list, char separ
         }
         for (size_t i = 0; i < r->called_len; i++) {
             if (str_eqs(name, r->called[i]->name)) {
-                return r->called[i]->name;
+                return name;
             }
         }
     }
-    return NULL;
+    return STR("");
 }
 
 /* The first pass only notes which hardware each device is. */
@@ -246,24 +246,25 @@ static void note_card(struct report *r, size_t first)
     struct cdi_card *card = hardware_cdi_cards_add(&r->cards, r->kind, source, &r->looks);
 
     memcpy(card->name, r->called[0]->name, sizeof card->name);
-    card->listed_in = listed_as(r, r->kept, ',') != NULL         ? "devices.not"
-                      : listed_as(r, r->unhealthy, '\n') != NULL ? "devices.unhealthy"
-                                                                 : NULL;
+    card->listed_in = listed_as(r, r->kept, ',').n != 0         ? "devices.not"
+                      : listed_as(r, r->unhealthy, '\n').n != 0 ? "devices.unhealthy"
+                                                                : NULL;
 }
 
 /* What the operator says goes before what the files and the host say. */
 static void decide_out(struct report *r, const struct cdi_card *card)
 {
     struct err *out = &r->edits.out;
-    const char *kept = listed_as(r, r->kept, ',');
-    const char *unhealthy = listed_as(r, r->unhealthy, '\n');
+    const struct str kept = listed_as(r, r->kept, ',');
+    const struct str unhealthy = listed_as(r, r->unhealthy, '\n');
 
-    if (kept != NULL) {
-        (void)err_say(out, -EBUSY, "devices.not lists the device as '%s'", kept);
+    if (kept.n != 0) {
+        (void)err_say(out, -EBUSY, "devices.not lists the device as '%.*s'", STR_ARG(kept));
         return;
     }
-    if (unhealthy != NULL) {
-        (void)err_say(out, -EIO, "devices.unhealthy lists the device as '%s'", unhealthy);
+    if (unhealthy.n != 0) {
+        (void)err_say(out, -EIO, "devices.unhealthy lists the device as '%.*s'",
+                      STR_ARG(unhealthy));
         return;
     }
     for (const struct cdi_card *c = r->cards.v; c < r->cards.v + r->cards.len; c++) {

@@ -7,8 +7,8 @@
  */
 #include <errno.h>
 
-#include "agent/sandbox/sandbox_driver.h"
 #include "agent/sandbox/sandbox_internal.h"
+#include "agent/sandbox/sandbox_libraries.h"
 
 #define MAGIC "glibc-ld.so.cache1.1"
 #define OLD_MAGIC "ld.so-1.7.0"

@@ -13,7 +13,7 @@
 #include <sys/sysmacros.h>
 #include <unistd.h>
 
-#include "agent/sandbox/sandbox_driver.h"
+#include "agent/sandbox/sandbox_libraries.h"
 #include "agent/sandbox/sys_data.h"
 
 enum { PATHS_BYTES_MAX = 1 << 20, FOLDER_ENTRIES_MAX = 4096 };

@@ -2,7 +2,7 @@
  * entries. */
 #include <errno.h>
 
-#include "agent/sandbox/sandbox_driver.h"
+#include "agent/sandbox/sandbox_libraries.h"
 #include "common/insist.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t n);

@@ -1,9 +1,9 @@
 /*
- * sandbox_driver - how a run finds the libraries of its devices' driver. sys_driver.c makes these
- * paths in the sandbox, and the executor puts them on LD_LIBRARY_PATH.
+ * sandbox_libraries - how a run finds the libraries of its devices' driver. sys_driver.c makes
+ * these paths in the sandbox, and the executor puts them on LD_LIBRARY_PATH.
  */
-#ifndef AGENT_SANDBOX_SANDBOX_DRIVER_H
-#define AGENT_SANDBOX_SANDBOX_DRIVER_H
+#ifndef AGENT_SANDBOX_SANDBOX_LIBRARIES_H
+#define AGENT_SANDBOX_SANDBOX_LIBRARIES_H
 
 #include "common/buf.h"
 
