@@ -28,10 +28,73 @@ static bool every_plain(struct str cron, char text[DURATION_CAP])
                                                          text + LEN, DURATION_CAP - LEN) == 0;
 }
 
+bool document_env_text(const struct json *v, struct buf *scratch, struct str *ret)
+{
+    struct json_w w;
+
+    if (v->type != JSON_BOOL && v->type != JSON_INT && v->type != JSON_REAL) {
+        return json_str(v, ret);
+    }
+    json_w_init(&w, scratch, false);
+    json_w_value(&w, v);
+    *ret = buf_str(scratch);
+    return true;
+}
+
+bool document_cpus_parse(struct str text, uint64_t *ret_milli)
+{
+    const ptrdiff_t point = str_find(text, '.');
+    const struct str whole = str_slice(text, 0, point >= 0 ? (size_t)point : text.n);
+    const struct str decimals = str_slice(text, whole.n + 1, SIZE_MAX);
+    uint64_t units = 0;
+    uint64_t part = 0;
+
+    if (str_ends(text, "m")) {
+        return str_u64_in(str_slice(text, 0, text.n - 1), 0, UINT32_MAX, ret_milli) == 0;
+    }
+    if (((whole.n != 0 || point < 0) && str_u64_in(whole, 0, UINT32_MAX, &units) != 0) ||
+        (point >= 0 && (decimals.n > 15 || str_u64(decimals, &part) != 0))) {
+        return false;
+    }
+    uint64_t scale = 1;
+    for (size_t i = 0; i < decimals.n; i++) {
+        scale *= 10;
+    }
+    /* Rounded up, since 0 would mean no limit. */
+    *ret_milli = units * 1000 + (part * 1000 + scale - 1) / scale;
+    return true;
+}
+
+void document_cpus_write(struct json_w *w, uint64_t milli)
+{
+    if (milli % 1000 == 0) {
+        json_w_u64(w, milli / 1000);
+    } else {
+        json_w_real(w, (double)milli / 1000, milli % 100 == 0 ? 1 : milli % 10 == 0 ? 2 : 3);
+    }
+}
+
+static void write_env(struct json_w *w, const struct json *env)
+{
+    json_w_obj(w);
+    JSON_EACH (m, env) {
+        AUTO_BUF struct buf scratch = BUF_INIT(w->out->max);
+        struct str text;
+        json_w_keystr(w, m->key);
+        if (document_env_text(m, &scratch, &text) && buf_error(&scratch) == 0) {
+            json_w_str(w, text);
+        } else {
+            json_w_value(w, m);
+        }
+    }
+    json_w_end(w);
+}
+
 /* names: those of durations; NULL: the document's own. */
 static void write_value(struct json_w *w, const struct json *v, const char *names)
 {
     char text[DURATION_CAP];
+    uint64_t milli;
     struct str s;
     bool plain = json_str(v, &s) &&
                  (str_eqs(v->key, "cron") ? every_plain(s, text)
@@ -39,6 +102,10 @@ static void write_value(struct json_w *w, const struct json *v, const char *name
                                                 str_duration_plain(s, text, sizeof text) == 0);
     if (plain) {
         json_w_cstr(w, text);
+    } else if (str_eqs(v->key, "env") && v->type == JSON_OBJECT) {
+        write_env(w, v);
+    } else if (str_eqs(v->key, "cpus") && json_str(v, &s) && document_cpus_parse(s, &milli)) {
+        document_cpus_write(w, milli);
     } else {
         json_w_value(w, v);
     }
@@ -90,6 +157,22 @@ void document_write_triggers(struct json_w *w, const struct json *triggers)
     json_w_end(w);
 }
 
+void document_write_trigger_options(struct json_w *w, const struct json *options)
+{
+    json_w_obj(w);
+    JSON_EACH (trigger, options) {
+        json_w_keystr(w, trigger->key);
+        if (trigger->type == JSON_OBJECT) {
+            json_w_obj(w);
+            write_members(w, trigger, "");
+            json_w_end(w);
+        } else {
+            json_w_value(w, trigger);
+        }
+    }
+    json_w_end(w);
+}
+
 void document_write(struct json_w *w, const struct json *document)
 {
     if (document->type != JSON_OBJECT) {
@@ -101,6 +184,8 @@ void document_write(struct json_w *w, const struct json *document)
         json_w_keystr(w, m->key);
         if (str_eqs(m->key, "triggers")) {
             document_write_triggers(w, m);
+        } else if (str_eqs(m->key, "trigger_options") && m->type == JSON_OBJECT) {
+            document_write_trigger_options(w, m);
         } else if (str_eqs(m->key, "retries") && m->type == JSON_OBJECT) {
             json_w_obj(w);
             write_members(w, m, OF_RETRIES);

@@ -31,10 +31,11 @@ struct anchor {
 
 struct level {
     bool map;
-    bool value;  /* of a map: a value comes next, not a key */
-    bool begun;  /* something stands in it */
-    size_t keys; /* so many keys of others are open */
-    int anchor;  /* its place in yaml.anchors, or -1 */
+    bool value;    /* of a map: a value comes next, not a key */
+    bool begun;    /* something stands in it */
+    bool of_texts; /* a map whose plain values are strings */
+    size_t keys;   /* so many keys of others are open */
+    int anchor;    /* its place in yaml.anchors, or -1 */
 };
 
 struct key {
@@ -46,6 +47,7 @@ struct key {
 struct yaml {
     struct str text;
     const char *wanted;
+    bool of_job;
     struct buf *out;
     struct err *e;
     struct buf key_text;
@@ -301,6 +303,10 @@ static int put_plain(struct yaml *y, struct str s, yaml_mark_t mark)
     if (s.n == 0 || str_among(s, "~ null Null NULL")) {
         return buf_adds(y->out, "null");
     }
+    if (y->levels[y->depth - 1].of_texts) {
+        put_text(y, s);
+        return 0;
+    }
     if (str_among(s, "true True TRUE")) {
         return buf_adds(y->out, "true");
     }
@@ -355,6 +361,29 @@ static int scalar(struct yaml *y, const yaml_event_t *ev)
 
 /* ---- what holds others ---- */
 
+/* The latest key of the open map at this depth; empty if that level is a list. */
+static struct str key_at(const struct yaml *y, size_t depth)
+{
+    const struct key *keys = (const void *)y->keys.data;
+    const size_t end =
+        depth + 1 < y->depth ? y->levels[depth + 1].keys : y->keys.len / sizeof *keys;
+
+    if (end == y->levels[depth].keys) {
+        return STR("");
+    }
+    return str_slice(buf_str(&y->key_text), keys[end - 1].at, keys[end - 1].len);
+}
+
+/* Is the value that begins now the "env" of a job, or of one of its trigger_options? */
+static bool is_env(const struct yaml *y)
+{
+    const size_t top = y->levels[0].map ? 0 : 1; /* a file may hold a list of documents */
+
+    return y->of_job && y->depth > top && str_eqs(key_at(y, y->depth - 1), "env") &&
+           (y->depth == top + 1 ||
+            (y->depth == top + 3 && str_eqs(key_at(y, top), "trigger_options")));
+}
+
 static int open_level(struct yaml *y, bool map, const yaml_char_t *tag, const yaml_char_t *name,
                       yaml_mark_t mark)
 {
@@ -369,8 +398,10 @@ static int open_level(struct yaml *y, bool map, const yaml_char_t *tag, const ya
         return refuse(y, mark, "a key is a text: has '{' or '[' to stand in quotes?");
     }
     int rc = open_anchor(y, name, mark, &anchor);
-    y->levels[y->depth++] =
-        (struct level){ .map = map, .keys = y->keys.len / sizeof(struct key), .anchor = anchor };
+    const bool of_texts = map && is_env(y);
+    y->levels[y->depth++] = (struct level){
+        .map = map, .of_texts = of_texts, .keys = y->keys.len / sizeof(struct key), .anchor = anchor
+    };
     (void)buf_addc(y->out, map ? '{' : '[');
     return rc;
 }
@@ -478,7 +509,8 @@ static int convert(struct yaml *y, yaml_parser_t *p)
     }
 }
 
-int json_from_yaml(struct str text, const char *wanted, struct buf *out, struct err *e)
+static int from_yaml(struct str text, const char *wanted, bool of_job, struct buf *out,
+                     struct err *e)
 {
     yaml_parser_t parser;
     struct yaml *y = mem_zalloc(sizeof *y);
@@ -488,6 +520,7 @@ int json_from_yaml(struct str text, const char *wanted, struct buf *out, struct 
     }
     y->text = text;
     y->wanted = wanted;
+    y->of_job = of_job;
     y->out = out;
     y->e = e;
     buf_init(&y->key_text, TEXT_MAX);
@@ -500,4 +533,14 @@ int json_from_yaml(struct str text, const char *wanted, struct buf *out, struct 
     buf_release(&y->keys);
     mem_free(y);
     return rc;
+}
+
+int json_from_yaml(struct str text, const char *wanted, struct buf *out, struct err *e)
+{
+    return from_yaml(text, wanted, false, out, e);
+}
+
+int json_from_job_yaml(struct str text, const char *wanted, struct buf *out, struct err *e)
+{
+    return from_yaml(text, wanted, true, out, e);
 }

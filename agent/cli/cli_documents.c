@@ -142,7 +142,7 @@ int cli_documents_next(struct str *rest, struct str *ret_doc, struct err *e)
 
 int cli_yaml_to_json(struct str text, struct buf *out, struct err *e)
 {
-    return json_from_yaml(text, "a job's document is wanted, such as 'name: NAME'", out, e);
+    return json_from_job_yaml(text, "a job's document is wanted, such as 'name: NAME'", out, e);
 }
 
 static int add_yaml(const struct json *root, struct buf *out)

@@ -4,6 +4,7 @@
 
 #include "agent/cli/cli_internal.h"
 #include "agent/image/image.h"
+#include "common/document.h"
 #include "common/http1.h"
 #include "common/insist.h"
 #include "common/limits.h"
@@ -128,6 +129,12 @@ static int write_member(struct json_w *w, const struct cli_args *a, const char *
     char duration[CLI_DURATION_CAP];
     const char *value = cli_args_value(a, option);
     if (value == NULL) {
+        return 0;
+    }
+    uint64_t milli;
+    if (kind == LIMITS_MILLI && !is_number(value) && document_cpus_parse(str_of(value), &milli)) {
+        json_w_key(w, option);
+        document_cpus_write(w, milli);
         return 0;
     }
     if (kind == LIMITS_COUNT || kind == LIMITS_MILLI) {

@@ -191,7 +191,8 @@ void job_parse_triggers(struct job_parse *p, const struct json *v)
 
 void job_parse_trigger_options(struct job_parse *p, const struct json *v)
 {
-    get_raw(p, "trigger_options", v, JSON_OBJECT, json_w_value, &p->j->trigger_options);
+    get_raw(p, "trigger_options", v, JSON_OBJECT, document_write_trigger_options,
+            &p->j->trigger_options);
 }
 
 void job_parse_callbacks(struct job_parse *p, const struct json *v)
@@ -256,6 +257,10 @@ static void unknown_field(struct job_parse *p, struct str name, const struct job
 
     run_set_text(shown, sizeof shown, name);
     const char *hint = p->within[0] == '\0' ? docker_hint(name) : NULL;
+    if (p->within[0] == '\0' && str_eqs(name, "code")) {
+        hint = "is handled by 'agent apply', which pushes that folder and sends \"image\" instead; "
+               "a node cannot read your files";
+    }
     if (hint != NULL) {
         job_parse_bad(p, shown, "%s", hint);
         return;
@@ -489,6 +494,7 @@ int job_parse(struct str text, enum job_mode mode, struct str name, const struct
     struct job_parse p = { .problems = problems,
                            .mode = mode,
                            .name = name,
+                           .text = text,
                            .host_network = settings->sandbox.allow_host_network,
                            .nat = settings->sandbox.allow_nat,
                            .memory_default = settings->sandbox.memory,

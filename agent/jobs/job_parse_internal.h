@@ -18,6 +18,7 @@ struct job_parse {
     struct job *j; /* what the document is read into */
     enum job_mode mode;
     struct str name; /* of the path */
+    struct str text; /* the document as it came; empty for a stored one */
     struct job_problems *problems;
     const char *within; /* "retries." or "" */
     int r;              /* 0 or -ENOMEM */

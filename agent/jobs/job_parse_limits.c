@@ -4,15 +4,27 @@
 
 #include "agent/jobs/job_parse_internal.h"
 #include "agent/jobs/jobs_internal.h"
+#include "common/document.h"
 #include "common/egress.h"
 
 /* 0 is no limit; else there is a least one. */
 static void parse_cpus(struct job_parse *p, const struct limits_row *row, const struct json *v,
                        uint64_t *ret)
 {
+    struct json number = *v;
     uint64_t milli = *ret;
+    uint64_t said = 0;
+    struct str text;
 
-    job_parse_milli(p, row->document, v, 0, row->max, &milli);
+    if (json_str(v, &text)) {
+        if (!document_cpus_parse(text, &said)) {
+            job_parse_bad(p, row->document, "must be a number such as 1.5 or \"500m\", not '%.*s'",
+                          SHORT_ARG(text));
+            return;
+        }
+        number = (struct json){ .type = JSON_REAL, .u.d = (double)said / 1e3 };
+    }
+    job_parse_milli(p, row->document, &number, 0, row->max, &milli);
     if (milli != 0 && milli < row->min) {
         job_parse_bad(p, row->document, "must be 0 (no limit) or at least %g",
                       (double)row->min / 1e3);

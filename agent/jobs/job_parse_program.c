@@ -4,6 +4,7 @@
 
 #include "agent/jobs/job_parse_internal.h"
 #include "agent/jobs/jobs_internal.h"
+#include "common/document.h"
 
 enum { JOB_PATH_MAX = 4095, JOB_USER_MAX = 255, JOB_ENV_NAME_MAX = 256 };
 
@@ -78,8 +79,31 @@ static struct job_list *env_list(struct job_parse *p, const char *where, struct 
     return NULL;
 }
 
+/* A variable of 1.10 is not "1.1". All other real numbers are stored in their shortest form, so the
+ * document is parsed a second time for these. */
+static const struct json *env_as_written(struct job_parse *p, const struct json *env,
+                                         struct json_doc **doc)
+{
+    const struct json_limits limits = { .keep_numbers = true };
+    bool has_real = false;
+
+    JSON_EACH (item, env) {
+        has_real = has_real || item->type == JSON_REAL;
+    }
+    if (!has_real || p->text.n == 0) {
+        return env;
+    }
+    if (json_parse(p->text.p, p->text.n, &limits, doc, NULL) != 0) {
+        p->r = -ENOMEM;
+        return env;
+    }
+    return json_get(json_root(*doc), "env");
+}
+
 void job_parse_env(struct job_parse *p, const struct json *v)
 {
+    AUTO_JSON struct json_doc *written = NULL;
+
     if (v->type != JSON_OBJECT) {
         job_parse_bad(p, "env", "must be an object of strings, not %s", json_type_name(v->type));
         return;
@@ -89,7 +113,9 @@ void job_parse_env(struct job_parse *p, const struct json *v)
                       JOB_ENV_MAX);
         return;
     }
+    v = env_as_written(p, v, &written);
     JSON_EACH (item, v) {
+        AUTO_BUF struct buf scratch = BUF_INIT(JOB_DOCUMENT_MAX);
         char where[64];
         struct str s;
         (void)snprintf(where, sizeof where, "env.%.*s", STR_ARG(str_slice(item->key, 0, 50)));
@@ -98,12 +124,13 @@ void job_parse_env(struct job_parse *p, const struct json *v)
         if (list == NULL) {
             continue;
         }
-        if (!json_str(item, &s)) {
-            job_parse_bad(p, where, "must be a string, not %s", json_type_name(item->type));
+        if (!document_env_text(item, &scratch, &s)) {
+            job_parse_bad(p, where, "must be a string, a number or a boolean, not %s",
+                          json_type_name(item->type));
         } else if (s.n + item->key.n + 1 > JOB_ARG_BYTES_MAX) {
             job_parse_bad(p, where, "has %zu bytes; name and value may have %d", s.n,
                           JOB_ARG_BYTES_MAX);
-        } else if (job_env_set(list, item->key, s) != 0) {
+        } else if (buf_error(&scratch) != 0 || job_env_set(list, item->key, s) != 0) {
             p->r = -ENOMEM;
             return;
         }

@@ -257,7 +257,19 @@ static void plain_line(struct str s, const struct trigger_zone *z, struct buf *o
     }
 }
 
-void trigger_plain_cron(struct str text, const struct trigger_zone *z, struct buf *out)
+/* Lines that are copied from web pages and documents have no-break spaces. */
+static void with_plain_spaces(struct str s, struct buf *out)
+{
+    while (s.n != 0) {
+        const size_t space = str_starts(s, "\xc2\xa0")                                        ? 2
+                             : str_starts(s, "\xe2\x80\xaf") || str_starts(s, "\xe2\x80\x87") ? 3
+                                                                                              : 0;
+        (void)buf_addstr(out, space != 0 ? STR(" ") : str_slice(s, 0, 1));
+        s = str_slice(s, space != 0 ? space : 1, SIZE_MAX);
+    }
+}
+
+static void plain_cron(struct str text, const struct trigger_zone *z, struct buf *out)
 {
     AUTO_BUF struct buf before = BUF_INIT(SIZE_MAX / 2);
     AUTO_BUF struct buf after = BUF_INIT(SIZE_MAX / 2);
@@ -280,6 +292,17 @@ void trigger_plain_cron(struct str text, const struct trigger_zone *z, struct bu
     (void)buf_addstr(out, same ? text : buf_str(&after));
     if (out->error == 0) {
         out->error = buf_error(&before) != 0 ? buf_error(&before) : buf_error(&after);
+    }
+}
+
+void trigger_plain_cron(struct str text, const struct trigger_zone *z, struct buf *out)
+{
+    AUTO_BUF struct buf spaced = BUF_INIT(SIZE_MAX / 2);
+
+    with_plain_spaces(text, &spaced);
+    plain_cron(buf_str(&spaced), z, out);
+    if (out->error == 0) {
+        out->error = buf_error(&spaced);
     }
 }
 

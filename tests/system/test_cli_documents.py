@@ -1,5 +1,6 @@
 """Files as people save them: documents, settings, secrets; and what a node then gets."""
 import json
+import urllib.parse
 import re
 
 import pytest
@@ -182,9 +183,51 @@ def test_values_as_other_tools_take_them(make_node):
         assert str(json.loads(apply(memory=written).stdout)[0]["memory"]) == kept
     for field, value, said in (("memory", "1,5GB", 'such as "512MiB"'),
                                ("command", "a b", "must be an array of strings"),
-                               ("cpus", "0.5", "must be a number")):
+                               ("cpus", "0,5", "must be a number")):
         p = apply(**{field: value})
         assert p.returncode == 1 and said in p.stderr.decode(), p
+
+
+def test_variables_and_cpus_as_compose_and_kubernetes_have_them(shared_node, image):
+    yaml = f"""name: spelt\nimage: {image}\ncommand: [env]\ncpus: 500m
+env: {{A: 1.10, B: 010, C: True, D: 0x1F, E: 123456789012345678901234567890, F: 8080}}
+priority: 010
+triggers: {{schedules: [{{name: s, cron: "30\u00a02 *\u202f* *\u00a0"}}]}}
+trigger_options: {{schedule/s: {{env: {{G: 2.50}}, cpus: "1.5"}}}}"""
+    applied = shared_node.cli("apply", "-f", "-", "-o", "json", stdin=yaml.encode())
+    (job,) = json.loads(applied.stdout)
+    assert job["env"] == {"A": "1.10", "B": "010", "C": "True", "D": "0x1F", "F": "8080",
+                          "E": "123456789012345678901234567890"}
+    assert (job["cpus"], job["priority"]) == (0.5, 10)
+    assert job["trigger_options"] == {"schedule/s": {"env": {"G": "2.50"}, "cpus": 1.5}}
+    assert job["triggers"]["schedules"][0]["cron"].split(" ")[:5] == ["30", "2", "*", "*", "*"]
+    assert job["triggers"]["schedules"][0]["cron"].isascii()
+
+    def put(more):
+        return shared_node.http("PUT", "/v1/jobs/spelt", f'{{"image": "{image}", {more}}}',
+                                {"Content-Type": "application/json"})
+    job = put("""
+        "command": ["env"], "env": {"A": 1.10, "B": false, "C": -3}, "cpus": "1.5",
+        "triggers": {"hooks": [{"name": "h", "verify": "none"}]},
+        "trigger_options": {"hook/h": {"env": {"N": 4}, "cpus": "250m"}}""").json()
+    assert (job["env"], job["cpus"]) == ({"A": "1.10", "B": "false", "C": "-3"}, 1.5)
+    assert job["trigger_options"] == {"hook/h": {"env": {"N": "4"}, "cpus": 0.25}}
+    for bad in "m", "1.5m", "-1", "1.", "", "1e3", "0.0001", "2000":
+        assert put(f'"cpus": "{bad}"').status == 422, bad
+
+    spec = urllib.parse.quote('{"cpus":"250m","env":{"V":3.10}}')
+    by_api = shared_node.http("POST", f"/v1/jobs/spelt/runs?spec={spec}").json()["id"]
+    for run in by_api, shared_node.submit("spelt", "--cpus", "250m"):
+        assert shared_node.wait_run(run)["limits"]["cpus"] == 0.25
+    assert b"V=3.10\n" in shared_node.cli("output", by_api).stdout
+    shared_node.cli("jobs", "rm", "spelt")
+
+
+def test_older_nodes_get_variables_as_strings(node):
+    agent(node, "apply", "-f", "-", check=True,
+          input=b'{"name": "a", "image": "x:1", "env": {"A": 1.10, "B": true}, "cpus": "500m"}')
+    (sent,) = (json.loads(r[3]) for r in node.requests if r[0] == "PUT")
+    assert (sent["env"], sent["cpus"]) == ({"A": "1.10", "B": "true"}, 0.5)
 
 
 def test_a_job_goes_out_as_yaml_and_comes_back_as_it_was(node_with_image):

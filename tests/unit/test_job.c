@@ -182,7 +182,7 @@ static const struct {
     { "\"entrypoint\":[\"a\",null]", "entrypoint[1]", "must be a string" },
     { "\"env\":{\"\":\"x\"}", "env.", "1 to 256" },
     { "\"env\":{\"A=B\":\"x\"}", "env.A=B", "no '='" },
-    { "\"env\":{\"A\":1}", "env.A", "must be a string" },
+    { "\"env\":{\"A\":[1]}", "env.A", "must be a string" },
     { "\"env\":{\"AGENT_NODE\":\"x\"}", "env.AGENT_NODE", "set by the agent" },
     { "\"env\":{\"TASK_ID\":\"x\"}", "env.TASK_ID", "set by the agent" },
     { "\"workdir\":\"tmp\"", "workdir", "absolute" },
