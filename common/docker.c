@@ -20,7 +20,8 @@ static const struct {
     { "exec attach cp",
       "nobody gets into a run; its payload goes in, 'agent output', 'agent logs' and 'agent "
       "files' show what comes out" },
-    { "build", "images are built elsewhere: docker build, then docker save IMAGE | agent push -" },
+    { "build", "images are built elsewhere: docker build, then docker save IMAGE | agent push -; "
+               "a folder needs no build: agent push DIR NAME --from BASE" },
     { "pull", "images come by 'agent push', and by themselves from registries "
               "(registry.upstreams)" },
     { "tag rmi", "'agent push' names an image, 'agent images rm' removes one" },

@@ -122,6 +122,7 @@
     ROUTE("GET", "/v1/images", api_image_list, TOKEN_READ, ALL, FILTERED) \
     ROUTE("POST", "/v1/images/prune", api_image_prune, TOKEN_ADMIN, ALL, REFUSED) \
     ROUTE("POST", "/v1/images/fetch", api_image_fetch, TOKEN_ADMIN, ALL, REFUSED) \
+    ROUTE("POST", "/v1/images/base/{name...}", api_image_base, TOKEN_PUSH, IMAGE, NAMED) \
     ROUTE("GET", "/v1/backup/{kind}", api_backup_page, TOKEN_ADMIN, ALL, REFUSED, DATA) \
     ROUTE("POST", "/v1/restore/{kind}", api_backup_restore, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
     ROUTE("GET", "/v1/quotas", api_quota_list, TOKEN_READ, ALL, FILTERED) \

@@ -317,13 +317,16 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                     EXAMPLES(apply_examples) },
     [CLI_PUSH] = { .name = "push",
                    .usage = "FILE [REPOSITORY:TAG]",
-                   .summary = "push an image archive to the node",
+                   .summary = "push an image archive, or a folder of code, to the node",
                    .text =
                        "FILE is what 'docker save' wrote, an OCI archive, or an OCI layout "
                        "directory; '-' is stdin. Any other tar file becomes the root file system of a "
                        "new image, as with 'docker import'. Archives may be compressed by gzip or "
                        "zstd. Only blobs that the node does not hold travel. Without REPOSITORY:TAG "
-                       "the name in the archive is used.",
+                       "the name in the archive is used.\n"
+                       "With --from, FILE is a folder that goes on top of the image BASE and becomes "
+                       "its working directory. What .dockerignore, or else .gitignore, names is left "
+                       "out. A job's document does the same with \"code\": {\"from\": BASE}.",
                    OPTIONS(push_options),
                    .groups = CLI_HAS_NODE | CLI_HAS_QUIET,
                    .args_min = 1,

@@ -252,9 +252,12 @@ static const struct cli_example apply_examples[] = {
 
 static const struct cli_option push_options[] = {
     { "all", 'a', NULL, false, "push every image of the archive under its own name" },
+    { "from", 0, "BASE", false, "FILE is a folder: put it on top of this image" },
+    { "at", 0, "PATH", false, "with --from: the folder's place in the image (default: /app)" },
     { "progress", 0, "WHEN", false, "auto (default: on a terminal), always, or never" },
 };
 static const struct cli_example push_examples[] = {
+    { "agent push . report:1 --from python:3", "this folder on top of an image" },
     { "docker save team/encrypt:1 | agent push -", "from Docker" },
     { "agent push ./layout team/encrypt:1", "an OCI layout, named here" },
     { "tar -C rootfs -c . | agent push - team/tools:1", "any directory as a root file system" },

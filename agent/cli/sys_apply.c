@@ -3,7 +3,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "agent/cli/sys_cli.h"
+#include "agent/cli/sys_push_folder.h"
 #include "common/docker.h"
 #include "common/document.h"
 #include "common/text.h"
@@ -16,6 +16,7 @@ struct document {
     size_t at;
     size_t name_len;
     size_t len;
+    struct cli_code code;
 };
 
 struct apply {
@@ -67,6 +68,11 @@ static int add(struct apply *a, const char *file, const struct json *document, s
         return err_say(e, -EINVAL, "a job's document is an object with a \"name\"%s%s",
                        hint != NULL ? "; " : "", hint != NULL ? hint : "");
     }
+    AUTO_JSON struct json_doc *with_image = NULL;
+    if (cli_code_push(a->ctx, file, document, &d.code, &with_image, e) != 0) {
+        return err_prefix(e, "job '%.*s'", STR_ARG(name));
+    }
+    document = with_image != NULL ? json_root(with_image) : document;
     (void)buf_addstr(&a->text, name);
     json_w_init(&w, &a->text, false);
     document_write(&w, document);
@@ -81,7 +87,7 @@ static int parse(const struct buf *text, struct str value, struct json_doc **ret
 {
     struct json_doc *none = NULL;
     /* An array of documents may fill the file; a node has the limit for each of them. */
-    const struct json_limits limits = { .nodes_max = DOCUMENTS_MAX / 16 };
+    const struct json_limits limits = { .nodes_max = DOCUMENTS_MAX / 16, .keep_numbers = true };
     int rc = json_parse(value.p, value.n, &limits, ret, e);
     if (rc == -EINVAL) {
         for (char *p = text->data; p < value.p; p++) {
@@ -275,6 +281,9 @@ static int apply_all(struct apply *a, struct err *e)
     for (size_t i = 0; rc == 0 && (d = document_at(a, i)) != NULL; i++) {
         rc = apply_one(a, d, e);
         a->done += rc == 0 ? 1 : 0;
+        if (rc == 0) {
+            cli_code_applied(a->ctx, &d->code);
+        }
     }
     return rc;
 }

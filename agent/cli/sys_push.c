@@ -7,196 +7,57 @@
  */
 #include <errno.h>
 #include <string.h>
-#include <sys/mman.h>
 #include <unistd.h>
 
 #include "agent/cli/sys_archive.h"
-#include "agent/cli/sys_cli.h"
+#include "agent/cli/sys_push_folder.h"
 #include "agent/image/image.h"
 #include "common/digest.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { TARGET_MAX = 4096, PIECE = 256 * 1024, INDEX_MAX = 4096 * 1024 };
+enum { PIECE = 256 * 1024, INDEX_MAX = 4096 * 1024 };
 
 struct push {
-    struct cli_ctx *ctx;
+    struct cli_upload to;
     struct cli_archive *archive;
-    struct cli_progress progress;
-    struct image_ref ref; /* where to */
-    unsigned blobs, blobs_new;
-    uint64_t bytes_new;
-    uint64_t done, total; /* of the blob that travels */
-    struct cli_member member;
     bool of_backup; /* parts that the registry does not require may be missing */
 };
 
-/* ---- requests ---- */
-
-/* Is it there already? */
-static int head_blob(struct push *p, const struct digest *d, bool *ret_there, struct err *e)
-{
-    AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
-    AUTO_BUF struct buf answer = BUF_INIT(64 * 1024);
-    char text[DIGEST_TEXT_CAP];
-    int status = 0;
-    (void)buf_addf(&target, "/v2/%s/blobs/%s", p->ref.repository, digest_format(d, text));
-    const struct cli_request req = { .method = "HEAD", .target = buf_cstr(&target) };
-    int rc = cli_http_call(p->ctx->http, &req, &answer, &status, e);
-    /* An answer to HEAD has no words: who may not push hears why when the upload begins. */
-    if (rc == 0 && status != 200 && status != 404 && status != 403) {
-        return cli_problem(status, buf_str(&answer), NULL, e);
-    }
-    *ret_there = status == 200;
-    return rc;
-}
-
-/* Opens an upload: *ret_mounted when the node had the blob in another repository, else where to
- * send it. */
-static int open_upload(struct push *p, const struct digest *d, struct buf *location,
-                       bool *ret_mounted, struct err *e)
-{
-    AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
-    AUTO_BUF struct buf answer = BUF_INIT(64 * 1024);
-    char text[DIGEST_TEXT_CAP];
-    int status = 0;
-    (void)buf_addf(&target, "/v2/%s/blobs/uploads/?mount=%s", p->ref.repository,
-                   digest_format(d, text));
-    const struct cli_request req = { .method = "POST", .target = buf_cstr(&target) };
-    int rc = cli_http_call(p->ctx->http, &req, &answer, &status, e);
-    if (rc != 0) {
-        return rc;
-    }
-    if (status != 201 && status != 202) {
-        return cli_problem(status, buf_str(&answer), NULL, e);
-    }
-    *ret_mounted = status == 201;
-    struct str where = cli_http_location(p->ctx->http);
-    /* Absolute, or relative to this node. */
-    if (str_starts(where, "http://")) {
-        struct str rest = str_slice(where, 7, where.n);
-        ptrdiff_t slash = str_find(rest, '/');
-        where = slash >= 0 ? str_slice(rest, (size_t)slash, rest.n) : STR("/");
-    }
-    if (status == 202 && !str_starts(where, "/")) {
-        return err_say(e, -EPROTO, "the node does not say where to upload to");
-    }
-    (void)buf_addstr(location, where);
-    (void)buf_addf(location, "%cdigest=%s", str_find(where, '?') >= 0 ? '&' : '?', text);
-    return buf_error(location) == 0 ? 0 : err_say(e, -E2BIG, "the node's answer is too long");
-}
+/* ---- members of the archive ---- */
 
 static ssize_t member_source(void *arg, void *data, size_t n, struct err *e)
 {
-    struct push *p = arg;
-    uint64_t left = p->total - p->done;
-    size_t want = left < n ? (size_t)left : n;
-    ssize_t got = sys_pread_full(p->member.fd, data, want, p->member.offset + p->done);
+    struct cli_member *rest = arg;
+    ssize_t got = sys_pread_full(rest->fd, data, rest->size < n ? rest->size : n, rest->offset);
     if (got < 0) {
         return err_set(e, (int)got, "read the archive");
     }
-    p->done += (uint64_t)got;
-    if (cli_progress_due(&p->progress)) {
-        AUTO_BUF struct buf b = BUF_INIT(512);
-        (void)buf_adds(&b, "pushing ");
-        cli_progress_bar(&b, p->done, p->total);
-        (void)buf_addc(&b, ' ');
-        cli_text_bytes(&b, (double)p->done);
-        (void)buf_adds(&b, " of ");
-        cli_text_bytes(&b, (double)p->total);
-        (void)buf_addf(&b, ", blob %u", p->blobs);
-        cli_progress_show(&p->progress, buf_cstr(&b));
-    }
+    rest->offset += (uint64_t)got;
+    rest->size -= (uint64_t)got;
     return got;
-}
-
-/* Sends p->member, and closes it. */
-static int upload(struct push *p, const struct digest *d, struct err *e)
-{
-    AUTO_BUF struct buf location = BUF_INIT(TARGET_MAX);
-    AUTO_BUF struct buf answer = BUF_INIT(64 * 1024);
-    bool mounted = false;
-    int status = 0;
-    int rc = open_upload(p, d, &location, &mounted, e);
-    if (rc != 0 || mounted) {
-        p->member.fd = fd_close(p->member.fd);
-        return rc;
-    }
-    p->done = 0;
-    p->total = p->member.size;
-    const struct cli_request req = { .method = "PUT",
-                                     .target = buf_cstr(&location),
-                                     .type = "application/octet-stream",
-                                     .source = member_source,
-                                     .source_arg = p,
-                                     .has_length = true,
-                                     .length = p->member.size };
-    rc = cli_http_call(p->ctx->http, &req, &answer, &status, e);
-    p->member.fd = fd_close(p->member.fd);
-    if (rc == 0 && status != 201) {
-        rc = cli_problem(status, buf_str(&answer), NULL, e);
-    }
-    if (rc == 0) {
-        p->blobs_new++;
-        p->bytes_new += p->total;
-    }
-    return rc;
 }
 
 static int push_blob(struct push *p, const char *member, const struct digest *d, struct err *e)
 {
+    struct cli_member m = { .fd = -1 };
     bool there = false;
     char text[DIGEST_TEXT_CAP];
-    p->blobs++;
-    int rc = head_blob(p, d, &there, e);
+    int rc = cli_upload_has(&p->to, d, &there, e);
     if (rc == 0 && !there) {
-        rc = cli_archive_member(p->archive, member, &p->member, e);
-        rc = rc == 0 ? upload(p, d, e) : rc;
+        rc = cli_archive_member(p->archive, member, &m, e);
+        rc = rc == 0 ? cli_upload_blob(&p->to, d, m.size, member_source, &m, e) : rc;
+        fd_close(m.fd);
     }
     return rc == 0 ? 0 : err_prefix(e, "blob %s", digest_format(d, text));
-}
-
-static int put_manifest(struct push *p, struct str document, const char *type,
-                        const char *reference, struct err *e)
-{
-    AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
-    AUTO_BUF struct buf answer = BUF_INIT(64 * 1024);
-    int status = 0;
-    (void)buf_addf(&target, "/v2/%s/manifests/%s", p->ref.repository, reference);
-    const struct cli_request req = {
-        .method = "PUT", .target = buf_cstr(&target), .type = type, .body = document
-    };
-    int rc = cli_http_call(p->ctx->http, &req, &answer, &status, e);
-    if (rc == 0 && status != 201) {
-        rc = cli_problem(status, buf_str(&answer), NULL, e);
-    }
-    return rc == 0 ? 0 : err_prefix(e, "manifest %s", reference);
 }
 
 /* The tag, or the digest when the name has none. */
 static const char *reference_of(const struct push *p, const struct digest *d,
                                 char text[DIGEST_TEXT_CAP])
 {
-    return p->ref.tag[0] != '\0' ? p->ref.tag : digest_format(d, text);
-}
-
-static void say_pushed(struct push *p, const struct digest *d)
-{
-    char text[DIGEST_TEXT_CAP];
-    struct buf *out = &p->ctx->out;
-    cli_progress_clear(&p->progress);
-    if (p->ctx->view.format == CLI_FORMAT_QUIET) {
-        (void)buf_addf(out, "%s\n", digest_format(d, text));
-    } else {
-        char name[IMAGE_REF_CAP];
-        (void)buf_addf(out, "%s %s, %u of %u blobs were new, ", image_ref_format(&p->ref, name),
-                       digest_format(d, text), p->blobs_new, p->blobs);
-        cli_text_bytes(out, (double)p->bytes_new);
-        (void)buf_adds(out, " sent\n");
-    }
-    p->blobs = p->blobs_new = 0;
-    p->bytes_new = 0;
+    return p->to.ref.tag[0] != '\0' ? p->to.ref.tag : digest_format(d, text);
 }
 
 /* ---- what the node finds in it ---- */
@@ -224,15 +85,15 @@ static int facts_say(struct push *p, const struct json *facts, struct err *e)
     struct str arch = cli_json_str(facts, "arch");
     double owners = cli_json_num(facts, "owners_replaced");
 
-    image_ref_format(&p->ref, name);
+    image_ref_format(&p->to.ref, name);
     if (str_eqs(arch, "386") || str_eqs(arch, "arm")) {
         return err_say(e, -ENOTSUP,
                        "the program that %s starts is a 32-bit one, which no sandbox runs: build "
                        "the image for 64 bits",
                        name);
     }
-    if (owners > 0 && p->ctx->view.format != CLI_FORMAT_QUIET) {
-        (void)buf_addf(&p->ctx->out,
+    if (owners > 0 && p->to.ctx->view.format != CLI_FORMAT_QUIET) {
+        (void)buf_addf(&p->to.ctx->out,
                        "%s: %.0f files belong to ids above 65535, and to nobody (65534) in a run\n",
                        name, owners);
     }
@@ -248,17 +109,17 @@ static int await_look(struct push *p, const struct digest *d, struct err *e)
     uint64_t begun = sys_mono_ms();
 
     digest_format(d, text);
-    for (uint64_t pause = 5; p->ref.tag[0] != '\0' && sys_mono_ms() - begun < MOST_MS;
+    for (uint64_t pause = 5; p->to.ref.tag[0] != '\0' && sys_mono_ms() - begun < MOST_MS;
          pause = pause < PAUSE_MAX_MS ? 2 * pause : pause) {
         AUTO_JSON struct json_doc *doc = NULL;
-        int rc = cli_get(p->ctx, "/v1/images", &doc, NULL);
+        int rc = cli_get(p->to.ctx, "/v1/images", &doc, NULL);
         const struct json *image = rc == 0 ? image_of(json_root(doc), text) : NULL;
         const struct json *facts = json_get(image, "programs");
         if (image == NULL || facts != NULL) {
             return facts != NULL ? facts_say(p, facts, e) : 0;
         }
-        if (cli_progress_due(&p->progress)) {
-            cli_progress_show(&p->progress, "the node unpacks it");
+        if (cli_progress_due(&p->to.progress)) {
+            cli_progress_show(&p->to.progress, "the node unpacks it");
         }
         sys_sleep_ms(pause);
     }
@@ -316,7 +177,7 @@ static int push_document(struct push *p, const struct image_descriptor *d, unsig
     }
     rc = push_children(p, &m, depth, e);
     if (rc == 0) {
-        rc = put_manifest(p, buf_str(&document), m.media_type, reference, e);
+        rc = cli_upload_manifest(&p->to, buf_str(&document), m.media_type, reference, e);
     }
     image_manifest_release(&m);
     return rc;
@@ -325,9 +186,7 @@ static int push_document(struct push *p, const struct image_descriptor *d, unsig
 int cli_push_stored(struct cli_ctx *ctx, struct cli_archive *archive, const struct image_ref *ref,
                     struct err *e)
 {
-    struct push p = {
-        .ctx = ctx, .archive = archive, .ref = *ref, .member = { .fd = -1 }, .of_backup = true
-    };
+    struct push p = { .to = { .ctx = ctx, .ref = *ref }, .archive = archive, .of_backup = true };
     const struct image_descriptor d = { .digest = ref->digest };
     char text[DIGEST_TEXT_CAP];
     return push_document(&p, &d, 0, reference_of(&p, &d.digest, text), e);
@@ -382,7 +241,7 @@ static int push_entry(struct push *p, const struct image_descriptor *entry, stru
         rc = push_document(p, &d, 0, reference_of(p, &d.digest, text), e);
     }
     if (rc == 0) {
-        say_pushed(p, &d.digest);
+        cli_upload_report(&p->to, &d.digest);
         rc = await_look(p, &d.digest, e);
     }
     return rc;
@@ -420,10 +279,10 @@ static const struct image_descriptor *choose(const struct push *p,
     for (size_t i = 0; i < index->entries_len; i++) {
         const char *name = index->entries[i].ref_name;
         struct image_ref ref;
-        if (name != NULL &&
-            (strcmp(name, p->ref.tag) == 0 || (image_ref_parse(str_of(name), &ref, NULL) == 0 &&
-                                               strcmp(ref.repository, p->ref.repository) == 0 &&
-                                               strcmp(ref.tag, p->ref.tag) == 0))) {
+        if (name != NULL && (strcmp(name, p->to.ref.tag) == 0 ||
+                             (image_ref_parse(str_of(name), &ref, NULL) == 0 &&
+                              strcmp(ref.repository, p->to.ref.repository) == 0 &&
+                              strcmp(ref.tag, p->to.ref.tag) == 0))) {
             return &index->entries[i];
         }
     }
@@ -437,7 +296,7 @@ static int push_index(struct push *p, const struct image_manifest *index, const 
         const struct image_descriptor *d = choose(p, index);
         return d != NULL ? push_entry(p, d, e) : which(index, e);
     }
-    if (index->entries_len > 1 && !cli_args_has(&p->ctx->args, "all")) {
+    if (index->entries_len > 1 && !cli_args_has(&p->to.ctx->args, "all")) {
         return which(index, e);
     }
     int rc = 0;
@@ -446,7 +305,7 @@ static int push_index(struct push *p, const struct image_manifest *index, const 
         if (!is_full_name(d->ref_name)) {
             return err_say(e, -EINVAL, "the archive does not name its image; say REPOSITORY:TAG");
         }
-        rc = image_ref_parse(cli_image_strip(str_of(d->ref_name)), &p->ref, e);
+        rc = image_ref_parse(cli_image_strip(str_of(d->ref_name)), &p->to.ref, e);
         if (rc == 0) {
             rc = push_entry(p, d, e);
         }
@@ -539,9 +398,10 @@ static int push_made(struct push *p, const struct image_descriptor *config,
     if (rc != 0) {
         return err_set(e, rc, "make the manifest");
     }
-    rc = put_manifest(p, buf_str(&manifest), IMAGE_TYPE_OCI_MANIFEST, reference_of(p, &d, text), e);
+    rc = cli_upload_manifest(&p->to, buf_str(&manifest), IMAGE_TYPE_OCI_MANIFEST,
+                             reference_of(p, &d, text), e);
     if (rc == 0) {
-        say_pushed(p, &d);
+        cli_upload_report(&p->to, &d);
         rc = await_look(p, &d, e);
     }
     return rc;
@@ -570,7 +430,7 @@ static int push_saved_one(struct push *p, const struct image_saved *image, struc
 static int push_saved_list(struct push *p, const struct image_saved_list *list, const char *name,
                            struct err *e)
 {
-    bool all = cli_args_has(&p->ctx->args, "all");
+    bool all = cli_args_has(&p->to.ctx->args, "all");
     if (list->n == 0) {
         return err_say(e, -EINVAL, "manifest.json names no image");
     }
@@ -584,11 +444,11 @@ static int push_saved_list(struct push *p, const struct image_saved_list *list, 
             struct image_ref ref;
             rc = image_ref_parse(cli_image_strip(str_of(list->v[i].tags.v[t])), &ref, e);
             bool meant = name == NULL ? all || list->n == 1
-                                      : strcmp(ref.repository, p->ref.repository) == 0 &&
-                                            strcmp(ref.tag, p->ref.tag) == 0;
+                                      : strcmp(ref.repository, p->to.ref.repository) == 0 &&
+                                            strcmp(ref.tag, p->to.ref.tag) == 0;
             if (rc == 0 && meant) {
                 found = true;
-                p->ref = ref;
+                p->to.ref = ref;
                 rc = push_saved_one(p, &list->v[i], e);
             }
         }
@@ -627,23 +487,15 @@ static int push_config(struct push *p, const struct digest *layer, struct image_
                        struct err *e)
 {
     AUTO_BUF struct buf text = BUF_INIT(IMAGE_CONFIG_MAX);
-    bool there = false;
     int rc = image_config_write(layer, 1, &text);
     memset(ret, 0, sizeof(*ret));
     INSIST(str_copy(ret->media_type, sizeof(ret->media_type), STR(IMAGE_TYPE_OCI_CONFIG)) == 0);
     ret->size = text.len;
     rc = rc == 0 ? digest_of(DIGEST_SHA256, text.data, text.len, &ret->digest) : rc;
-    AUTO_FD int fd = rc == 0 ? memfd_create("config", MFD_CLOEXEC) : rc;
-    if (fd < 0 || (rc = sys_write_full(fd, text.data, text.len)) != 0) {
-        return err_set(e, rc != 0 ? rc : -errno, "make the image's configuration");
+    if (rc != 0) {
+        return err_set(e, rc, "make the image's configuration");
     }
-    p->blobs++;
-    rc = head_blob(p, &ret->digest, &there, e);
-    if (rc == 0 && !there) {
-        p->member = (struct cli_member){ .fd = fd_take(&fd), .size = text.len };
-        rc = upload(p, &ret->digest, e);
-    }
-    return rc;
+    return cli_upload_text(&p->to, &ret->digest, buf_str(&text), e);
 }
 
 static int push_root(struct push *p, const char *file, const char *name, struct err *e)
@@ -651,10 +503,11 @@ static int push_root(struct push *p, const char *file, const char *name, struct 
     struct image_descriptor layer;
     struct image_descriptor config;
     if (cli_archive_is_dir(p->archive)) {
-        return err_say(e, -EINVAL,
-                       "'%s' is no OCI layout; if it is a root file system: tar -C '%s' -c . | "
-                       "agent push - REPOSITORY:TAG",
-                       file, file);
+        return err_say(
+            e, -EINVAL,
+            "'%s' is no OCI layout; to put it on top of an image, add --from BASE; if it is a root file system: tar -C '%s' -c . | "
+            "agent push - REPOSITORY:TAG",
+            file, file);
     }
     if (cli_archive_is_empty(p->archive)) {
         return err_say(e, -EINVAL, "'%s' holds no file%s", file,
@@ -681,9 +534,9 @@ static int push_root(struct push *p, const char *file, const char *name, struct 
 static int push(struct push *p, const char *file, const char *name, struct err *e)
 {
     bool shown = false;
-    int rc = cli_wants_progress(p->ctx, &shown, e);
+    int rc = cli_wants_progress(p->to.ctx, &shown, e);
     if (rc == 0 && name != NULL) {
-        rc = image_ref_parse(str_of(name), &p->ref, e);
+        rc = image_ref_parse(str_of(name), &p->to.ref, e);
     }
     if (rc == 0) {
         rc = cli_archive_open(file, &p->archive, e);
@@ -696,7 +549,7 @@ static int push(struct push *p, const char *file, const char *name, struct err *
     if (rc != 0) {
         return rc;
     }
-    cli_progress_init(&p->progress, shown);
+    cli_progress_init(&p->to.progress, shown);
     if (cli_archive_has(p->archive, "oci-layout") && cli_archive_has(p->archive, "index.json")) {
         rc = push_layout(p, name, e);
     } else if (cli_archive_has(p->archive, "manifest.json")) {
@@ -704,7 +557,7 @@ static int push(struct push *p, const char *file, const char *name, struct err *
     } else {
         rc = push_root(p, file, name, e);
     }
-    cli_progress_clear(&p->progress);
+    cli_progress_clear(&p->to.progress);
     return rc;
 }
 
@@ -712,7 +565,10 @@ int cli_cmd_push(struct cli_ctx *ctx)
 {
     struct err e = { .code = 0 };
     const struct cli_args *a = &ctx->args;
-    struct push p = { .ctx = ctx, .member = { .fd = -1 } };
+    struct push p = { .to = { .ctx = ctx } };
+    if (cli_args_has(a, "from") || cli_args_has(a, "at")) {
+        return cli_cmd_push_folder(ctx);
+    }
     int rc = push(&p, a->pos[0], a->pos_len > 1 ? a->pos[1] : NULL, &e);
     p.archive = cli_archive_free(p.archive);
     int code = cli_print(ctx, CLI_EXIT_OK);

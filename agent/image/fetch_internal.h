@@ -84,6 +84,8 @@ struct image_ask *image_ask_start(struct image_fetcher *f, struct image_origins 
                                   uint64_t body_max, const struct image_ask_events *ev);
 /* For the answer to begin: so many times the client's own patience. Before the loop turns. */
 void image_ask_patience(struct image_ask *a, unsigned times);
+/* Asks with HEAD instead of GET. Before the loop turns. */
+void image_ask_head(struct image_ask *a);
 void image_ask_pause(struct image_ask *a);
 void image_ask_resume(struct image_ask *a);
 /* No event comes any more. NULL is fine; returns NULL. */

@@ -80,6 +80,7 @@ struct image_fetch_request {
     struct scope *caller; /* when it ends the fetch goes on, but fn is not called; may be NULL */
     struct image_layer_hook on_layer;
     bool index_alone; /* if it is an index, none of its manifests is fetched */
+    bool digest_only; /* nothing is stored: the fetch ends when it knows the digest of the tag */
 };
 
 struct image_fetched {

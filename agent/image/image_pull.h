@@ -59,6 +59,10 @@ bool image_puller_has_login_use(const struct image_puller *p, const struct image
 int image_pull_start(struct image_puller *p, const struct image_ref *ref,
                      const struct image_layer_hook *on_layer, image_fetch_fn *fn, void *arg,
                      struct image_pull **ret, struct err *e);
+/* Asks only which digest ref's tag names at the upstream; fn finds it in got->digest. Errors are
+ * those of image_pull_start(). */
+int image_pull_digest_of(struct image_puller *p, const struct image_ref *ref, image_fetch_fn *fn,
+                         void *arg, struct err *e);
 /* Does somebody else wait for the same? */
 bool image_pull_shared(const struct image_pull *pull);
 /* fn is not called any more. The pull ends when nobody waits for it. NULL is fine. */

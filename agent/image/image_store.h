@@ -87,6 +87,22 @@ int image_store_resolve(struct image_store *s, struct scope *scope, const struct
  * thread. */
 int image_store_known(struct image_store *s, const struct image_ref *ref, struct digest *ret);
 
+enum { IMAGE_BASE_PLATFORMS_MAX = 8 };
+struct image_base_request {
+    struct digest digest;                /* of a manifest or an index */
+    char repository[IMAGE_NAME_MAX + 1]; /* gets the layers; "": nothing is changed */
+    struct image_platform platforms[IMAGE_BASE_PLATFORMS_MAX]; /* what is chosen of an index */
+    size_t platforms_len;
+};
+/* text: {"digest","images":[{"platform","manifest","config"}]}, with both documents as strings.
+ * -ENOENT: the manifest or index *missing, or a blob of it, is not here. */
+typedef void image_base_fn(void *arg, int status, struct str text, const struct digest *missing,
+                           const struct err *e);
+/* Prepares an image as the base of another one (extend.h): reads its documents, and mounts its
+ * layers into the other one's repository. */
+int image_store_base(struct image_store *s, struct scope *scope,
+                     const struct image_base_request *request, image_base_fn *fn, void *arg);
+
 /* A blob for reading: the descriptor or -Exxx (-ENOENT). One openat(): fine on the loop. Stays
  * readable when the blob is removed meanwhile. Any thread. */
 int image_store_blob_open(struct image_store *s, const struct digest *d, uint64_t *ret_size);

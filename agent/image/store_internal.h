@@ -253,4 +253,9 @@ int image_config_load(struct image_store *s, const struct image_manifest *m,
 int image_store_resolve_now(struct image_store *s, const struct image_ref *ref,
                             struct image_resolved **ret, struct err *e);
 
+/* -- sys_store_base.c -- */
+
+int image_store_base_now(struct image_store *s, const struct image_base_request *request,
+                         struct buf *out, struct digest *ret_missing, struct err *e);
+
 #endif

@@ -100,6 +100,8 @@ struct image_fetch {
     size_t wants_len, pending;
     struct image_layer_hook on_layer;
     bool index_alone;
+    bool digest_only;
+    bool by_head;              /* with digest_only: registries do not count a HEAD as a pull */
     struct config_job *config; /* NULL: not read (yet) */
 
     struct err error;
@@ -430,6 +432,9 @@ static void check_done(void *arg)
         source_failed(t, -EBADMSG, 0);
     } else if (rc < 0) {
         fetch_end(t, rc);
+    } else if (t->digest_only) {
+        t->got.digest = doc_of(t->job)->digest;
+        fetch_end(t, 0);
     } else if (doc_of(t->job)->m.index && t->index_alone) {
         transferred(t);
     } else if (doc_of(t->job)->m.index) {
@@ -501,6 +506,17 @@ static void answer_done(void *arg, int rc, const char *why, uint64_t wait_ms)
 {
     struct image_fetch *t = arg;
     t->ask = NULL;
+    if (t->by_head && rc == 0 && t->job->said.algo != DIGEST_NONE) {
+        t->got.digest = t->job->said;
+        fetch_end(t, 0);
+        return;
+    }
+    if (t->by_head && (rc == 0 || rc == -EOPNOTSUPP)) { /* this source needs a GET */
+        t->by_head = false;
+        fetch_move(t, FETCH_RESTING);
+        ask_document(t);
+        return;
+    }
     if (rc == 0 && buf_error(&doc_of(t->job)->text) < 0) {
         rc = buf_error(&doc_of(t->job)->text) == -ENOMEM ? -ENOMEM : -EFBIG;
         why = "the manifest does not fit";
@@ -532,6 +548,9 @@ static void ask_document(struct image_fetch *t)
     if (t->ask == NULL) {
         fetch_fail(t, -ENOMEM, "out of memory");
         return;
+    }
+    if (t->by_head) {
+        image_ask_head(t->ask);
     }
     /* A registry may be pulling the image itself before it answers: each round waits twice as long
      * as the one before. One that hangs costs the first sources little. */
@@ -622,6 +641,7 @@ static struct image_fetch *fetch_new(struct image_fetcher *f, const struct image
     job->docs[0].digest = req->digest;
     buf_init(&job->docs[0].text, IMAGE_MANIFEST_MAX);
     t->index_alone = req->index_alone;
+    t->digest_only = t->by_head = req->digest_only;
     f->fetches_len++;
     scope_hook_add(scope_of(t), &t->ended, fetch_ended, t);
     if (req->caller != NULL) {

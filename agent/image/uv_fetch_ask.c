@@ -35,6 +35,7 @@ struct image_ask {
     char *accept;
     uint64_t from, body_max;
     unsigned patience;
+    bool head;
 
     int status;  /* of the answer that is coming; 0: none yet */
     int refused; /* on_head's word */
@@ -315,7 +316,8 @@ static void send_question(struct image_ask *a)
     buf_reset(&a->refusal);
     a->status = 0;
     a->taking = false;
-    a->call = http_call_new(a->fetcher->client, &to, "GET", a->place.path, a->body_max, &ev);
+    a->call = http_call_new(a->fetcher->client, &to, a->head ? "HEAD" : "GET", a->place.path,
+                            a->body_max, &ev);
     if (a->call == NULL) {
         ask_end(a, -ENOMEM, "out of memory");
         return;
@@ -364,6 +366,11 @@ struct image_ask *image_ask_start(struct image_fetcher *f, struct image_origins 
 void image_ask_patience(struct image_ask *a, unsigned times)
 {
     a->patience = times;
+}
+
+void image_ask_head(struct image_ask *a)
+{
+    a->head = true;
 }
 
 void image_ask_pause(struct image_ask *a)

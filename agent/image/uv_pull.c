@@ -45,6 +45,7 @@ struct pull_job {
     struct image_puller *puller;
     struct image_fetch *fetch;
     struct image_ref ref;
+    bool digest_only;
     struct image_layer_hook on_layer;
     struct list waiters; /* struct image_pull */
 };
@@ -221,11 +222,12 @@ static bool same_ref(const struct image_ref *a, const struct image_ref *b)
            digest_eq(&a->digest, &b->digest);
 }
 
-static struct pull_job *find_job(struct image_puller *p, const struct image_ref *ref)
+static struct pull_job *find_job(struct image_puller *p, const struct image_ref *ref,
+                                 bool digest_only)
 {
     LIST_EACH (pos, &p->jobs) {
         struct pull_job *job = LIST_ITEM(pos, struct pull_job, link);
-        if (same_ref(&job->ref, ref)) {
+        if (same_ref(&job->ref, ref) && job->digest_only == digest_only) {
             return job;
         }
     }
@@ -293,6 +295,7 @@ static int begin_fetch(struct image_puller *p, struct pull_job *job, struct err 
         .sources_len = n,
         .deadline_ms = p->setup.deadline_ms,
         .on_layer = job->on_layer,
+        .digest_only = job->digest_only,
     };
     r = r == 0 ? image_fetch_start(p->fetcher, &req, fetched, job, &job->fetch, e) : r;
     for (size_t i = 0; i < u->mirrors_len; i++) {
@@ -301,7 +304,7 @@ static int begin_fetch(struct image_puller *p, struct pull_job *job, struct err 
     return r;
 }
 
-static int new_job(struct image_puller *p, const struct image_ref *ref,
+static int new_job(struct image_puller *p, const struct image_ref *ref, bool digest_only,
                    const struct image_layer_hook *on_layer, struct pull_job **ret, struct err *e)
 {
     struct pull_job *job = scope_open(scope_of(p), sizeof(*job), NULL);
@@ -310,6 +313,7 @@ static int new_job(struct image_puller *p, const struct image_ref *ref,
     }
     job->puller = p;
     job->ref = *ref;
+    job->digest_only = digest_only;
     if (on_layer != NULL) {
         job->on_layer = *on_layer;
     }
@@ -324,9 +328,9 @@ static int new_job(struct image_puller *p, const struct image_ref *ref,
     return 0;
 }
 
-int image_pull_start(struct image_puller *p, const struct image_ref *ref,
-                     const struct image_layer_hook *on_layer, image_fetch_fn *fn, void *arg,
-                     struct image_pull **ret, struct err *e)
+static int pull_start(struct image_puller *p, const struct image_ref *ref, bool digest_only,
+                      const struct image_layer_hook *on_layer, image_fetch_fn *fn, void *arg,
+                      struct image_pull **ret, struct err *e)
 {
     if (!image_puller_knows(p, ref->repository)) {
         return err_say(e, -ENOENT, "no upstream is configured for '%s'", ref->repository);
@@ -334,9 +338,9 @@ int image_pull_start(struct image_puller *p, const struct image_ref *ref,
     if (p->waiters >= WAITERS_MAX) {
         return err_say(e, -EAGAIN, "too many wait for images");
     }
-    struct pull_job *job = find_job(p, ref);
+    struct pull_job *job = find_job(p, ref, digest_only);
     if (job == NULL) {
-        int r = new_job(p, ref, on_layer, &job, e);
+        int r = new_job(p, ref, digest_only, on_layer, &job, e);
         if (r < 0) {
             return r;
         }
@@ -355,6 +359,19 @@ int image_pull_start(struct image_puller *p, const struct image_ref *ref,
         *ret = w;
     }
     return 0;
+}
+
+int image_pull_start(struct image_puller *p, const struct image_ref *ref,
+                     const struct image_layer_hook *on_layer, image_fetch_fn *fn, void *arg,
+                     struct image_pull **ret, struct err *e)
+{
+    return pull_start(p, ref, false, on_layer, fn, arg, ret, e);
+}
+
+int image_pull_digest_of(struct image_puller *p, const struct image_ref *ref, image_fetch_fn *fn,
+                         void *arg, struct err *e)
+{
+    return pull_start(p, ref, true, NULL, fn, arg, NULL, e);
 }
 
 bool image_pull_shared(const struct image_pull *pull)

@@ -21,7 +21,9 @@ struct store_op {
     bool all; /* tags */
     struct image_tag_change *changes;
     size_t changes_len;
+    struct image_base_request base;
     /* results */
+    struct digest missing;
     struct image_resolved *image;
     struct image_pruned pruned;
     struct buf text;
@@ -34,6 +36,7 @@ struct store_call {
     void (*done)(const struct store_call *call, struct store_op *op);
     union {
         image_resolve_fn *resolve;
+        image_base_fn *base;
         image_text_fn *text;
         image_pruned_fn *pruned;
         image_diff_ids_fn *diff_ids;
@@ -113,6 +116,25 @@ int image_store_resolve(struct image_store *s, struct scope *scope, const struct
 {
     return start(s, scope, (struct store_op){ .run = resolve_run, .ref = *ref },
                  (struct store_call){ .done = resolve_done, .fn.resolve = fn, .arg = arg });
+}
+
+/* ---- base ---- */
+
+static void base_run(struct store_op *op)
+{
+    op->status = image_store_base_now(op->store, &op->base, &op->text, &op->missing, &op->error);
+}
+
+static void base_done(const struct store_call *call, struct store_op *op)
+{
+    call->fn.base(call->arg, op->status, buf_str(&op->text), &op->missing, &op->error);
+}
+
+int image_store_base(struct image_store *s, struct scope *scope,
+                     const struct image_base_request *request, image_base_fn *fn, void *arg)
+{
+    return start(s, scope, (struct store_op){ .run = base_run, .base = *request },
+                 (struct store_call){ .done = base_done, .fn.base = fn, .arg = arg });
 }
 
 /* ---- list ---- */

@@ -8,6 +8,7 @@
 #ifndef AGENT_IRON_IRON_H
 #define AGENT_IRON_IRON_H
 
+#include "agent/image/extend.h"
 #include "agent/jobs/job_iron.h"
 #include "common/token.h"
 
@@ -82,18 +83,12 @@ int iron_code_write(struct json_w *w, const struct iron_project *p, const struct
 
 enum { IRON_LAYERS = 2 }; /* on top of its base: the files, and the zip itself */
 
-struct iron_blob {
-    struct digest digest;
-    uint64_t size;
-};
-
 /* The image under it: the upload's own, or the one that stacks (iron.stacks) has for it. */
 int iron_package_base(const struct json *data, const char *stacks, struct str *ret, struct err *e);
-/* These append the new image's documents, which are made of the base's. */
-void iron_package_config(const struct json *base, const struct json *data,
-                         const struct iron_blob layers[IRON_LAYERS], struct buf *out);
-void iron_package_manifest(const struct json *base, const struct iron_blob *config,
-                           const struct iron_blob layers[IRON_LAYERS], struct buf *out);
+/* image_extend() with what the upload's data says. */
+int iron_package_image(const struct json *base_manifest, const struct json *base_config,
+                       const struct json *data, const struct image_blob layers[IRON_LAYERS],
+                       struct image_extended *ret, struct err *e);
 
 /* ---- iron_task.c ---- */
 
@@ -131,6 +126,7 @@ struct iron_schedule {
     uint64_t times;              /* 0: no end */
     int64_t created_us, updated_us;
     bool cancelled;
+    char deleted_code[IRON_NAME_CAP]; /* its code's name, once that code is deleted; else "" */
 };
 
 /* How far a schedule is. */

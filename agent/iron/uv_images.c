@@ -87,8 +87,7 @@ void iron_image_get(struct iron_call *c, const char *name, iron_step_fn *then)
 struct iron_pushing {
     struct iron_package_job *package;
     iron_step_fn *then;
-    struct buf config, manifest;
-    struct iron_blob config_blob;
+    struct image_extended image;
     struct image_ref ref;
     size_t step;
 };
@@ -121,7 +120,7 @@ static void push_next(struct iron_call *c)
         iron_ask(c, IRON_AS_PUSHER, "POST", pushed, "/v2/%s/blobs/uploads/?mount=%s",
                  x->ref.repository, digest_format(&c->image->layers[step].digest, digest));
     } else if (own <= IRON_LAYERS) {
-        const struct iron_blob *blob = own < IRON_LAYERS ? &p->layers[own] : &x->config_blob;
+        const struct image_blob *blob = own < IRON_LAYERS ? &p->layers[own] : &x->image.config.blob;
         (void)snprintf(target, sizeof target, "/v2/%s/blobs/uploads/?digest=%s", x->ref.repository,
                        digest_format(&blob->digest, digest));
         if (iron_ask_new(c, IRON_AS_PUSHER, "POST", target, pushed, NULL) == NULL) {
@@ -130,14 +129,14 @@ static void push_next(struct iron_call *c)
         if (own < IRON_LAYERS) {
             http_call_body_file(c->up, fd_take(&p->fds[own]), 0, blob->size);
         } else {
-            http_call_body(c->up, x->config.data, x->config.len);
+            http_call_body(c->up, x->image.config.text.data, x->image.config.text.len);
         }
         http_call_send(c->up);
     } else if (own == IRON_LAYERS + 1) {
         (void)snprintf(target, sizeof target, "/v2/%s/manifests/%s", x->ref.repository, x->ref.tag);
         if (iron_ask_new(c, IRON_AS_PUSHER, "PUT", target, pushed, NULL) != NULL) {
             http_call_header(c->up, "Content-Type", IMAGE_TYPE_OCI_MANIFEST);
-            http_call_body(c->up, x->manifest.data, x->manifest.len);
+            http_call_body(c->up, x->image.manifest.text.data, x->image.manifest.text.len);
             http_call_send(c->up);
         }
     } else {
@@ -153,18 +152,14 @@ static int make_documents(struct iron_call *c, const char *job, char dst[RUN_IMA
     struct iron_pushing *x = c->pushing;
     const struct iron_package_job *p = x->package;
     char hex[DIGEST_TEXT_CAP];
-    struct digest digest;
+    const int rc = iron_package_image(json_root(p->base_manifest), json_root(p->base_config),
+                                      json_root(c->body), p->layers, &x->image, e);
 
-    iron_package_config(json_root(p->base_config), json_root(c->body), p->layers, &x->config);
-    x->config_blob.size = x->config.len;
-    int rc = digest_of(DIGEST_SHA256, x->config.data, x->config.len, &x->config_blob.digest);
-    iron_package_manifest(json_root(p->base_manifest), &x->config_blob, p->layers, &x->manifest);
-    rc = rc != 0 ? rc : digest_of(DIGEST_SHA256, x->manifest.data, x->manifest.len, &digest);
-    if (rc != 0 || buf_error(&x->config) != 0 || buf_error(&x->manifest) != 0) {
-        return -ENOMEM;
+    if (rc != 0) {
+        return rc == -E2BIG ? -EINVAL : rc;
     }
     (void)snprintf(dst, RUN_IMAGE_CAP, "%.64siron-packages:%.64s-%.16s", c->project.prefix, job,
-                   digest_hex(&digest, hex));
+                   digest_hex(&x->image.manifest.blob.digest, hex));
     return image_ref_parse(str_of(dst), &x->ref, e) != 0
                ? err_prefix(e, "no repository can begin with the token's prefix")
                : 0;
@@ -174,8 +169,7 @@ static void pushing_release(void *arg)
 {
     struct iron_pushing *x = arg;
 
-    buf_release(&x->config);
-    buf_release(&x->manifest);
+    image_extended_release(&x->image);
 }
 
 void iron_image_push(struct iron_call *c, struct iron_package *p, const char *job,
@@ -187,8 +181,6 @@ void iron_image_push(struct iron_call *c, struct iron_package *p, const char *jo
     c->pushing = x;
     x->package = p->job;
     x->then = then;
-    buf_init(&x->config, (size_t)2 * IMAGE_CONFIG_MAX);
-    buf_init(&x->manifest, (size_t)2 * IMAGE_MANIFEST_MAX);
     if (iron_ok(c, make_documents(c, job, dst, &e), &e)) {
         push_next(c);
     }

@@ -59,7 +59,7 @@ struct writing {
 static int write_tar(void *arg, struct str bytes)
 {
     const struct writing *x = arg;
-    struct iron_blob *layer = &x->package->layers[FILES_LAYER];
+    struct image_blob *layer = &x->package->layers[FILES_LAYER];
 
     digest_ctx_update(x->hash, bytes.p, bytes.n);
     layer->size += bytes.n;

@@ -20,7 +20,7 @@ struct iron_package_job {
     uint64_t zip_bytes, bytes_max, min_free;
     int spool;
     int fds[IRON_LAYERS];
-    struct iron_blob layers[IRON_LAYERS];
+    struct image_blob layers[IRON_LAYERS];
     bool for_all; /* the base image runs as another user than root */
     int blob;     /* the base's manifest, then its configuration */
     uint64_t blob_bytes;

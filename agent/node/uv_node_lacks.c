@@ -137,6 +137,16 @@ static void on_image(void *arg, int status, struct image_resolved *image, const 
     answer(x->query);
 }
 
+static void on_refreshed(void *arg, const char *warning)
+{
+    struct looked *x = arg;
+
+    if (warning[0] != '\0') {
+        lack(x->query, "image '%s': %s", x->image, warning);
+    }
+    answer(x->query);
+}
+
 /* Here, at another member, or to be had from a registry: then a run finds it. */
 static void look_at_image(struct query *q, const struct job *job)
 {
@@ -147,9 +157,11 @@ static void look_at_image(struct query *q, const struct job *job)
 
     x->query = q;
     (void)snprintf(x->image, sizeof x->image, "%s", job->image);
-    if (image_ref_parse(str_of(job->image), &ref, NULL) != 0 ||
-        supply_has_upstream(n, ref.repository) || supply_in_cluster(n, &ref, &theirs) ||
-        supply_lookup(n, scope_of(q), &ref, on_image, x) != 0) {
+    const bool is_name = image_ref_parse(str_of(job->image), &ref, NULL) == 0;
+    if (is_name && supply_has_upstream(n, ref.repository)) {
+        supply_refresh_wait(n, scope_of(q), &ref, on_refreshed, x);
+    } else if (!is_name || supply_in_cluster(n, &ref, &theirs) ||
+               supply_lookup(n, scope_of(q), &ref, on_image, x) != 0) {
         answer(q);
     }
 }

@@ -8,6 +8,7 @@ static const struct fields_row state_fields[] = {
     FIELD(tag_state, digest, "digest", DIGEST, .flags = FIELDS_OMIT | FIELDS_STRICT),
     FIELD(tag_state, since_us, "since_us", UINT, .max = INT64_MAX / 2, .flags = FIELDS_REQUIRED),
     FIELD(tag_state, pushed, "pushed", BOOL, .flags = FIELDS_OMIT),
+    FIELD(tag_state, pulled, "pulled", BOOL, .flags = FIELDS_OMIT),
     FIELDS_END,
 };
 

@@ -22,6 +22,7 @@ struct tag_state {
     struct digest digest; /* DIGEST_NONE: the tag was deleted */
     int64_t since_us;     /* Unix time */
     bool pushed; /* set only in a repository that has an upstream: it was not pulled from there */
+    bool pulled; /* it is known to have come from an upstream, and so may follow that registry */
 };
 
 void supply_tag_state_write(struct buf *out, const struct tag_state *s);

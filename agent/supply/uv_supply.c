@@ -23,6 +23,7 @@ static int start(struct node *n, struct err *e)
     n->supply = s;
     list_init(&s->images);
     list_init(&s->wants);
+    list_init(&s->refreshes);
     s->kept = supply_kept_new(n);
     s->replicas = supply_replicas_new(n);
     s->repair = supply_repair_new(n);

@@ -69,11 +69,29 @@ bool supply_known(struct node *n, const struct image_ref *ref, struct digest *re
 bool supply_in_cluster(struct node *n, const struct image_ref *ref, struct digest *ret);
 /* The digest that the cluster's tag names; false: there is no such tag. */
 bool supply_tag(const struct node *n, const char *repository, const char *tag, struct digest *ret);
+uint64_t supply_tag_count(const struct node *n); /* of the whole cluster */
 /* For the registry, with the node as their arg: pushes and deletions become the cluster's. */
 extern const struct image_tag_hooks supply_tag_hooks;
 /* Can it be had from an upstream registry? */
 bool supply_has_upstream(const struct node *n, const char *repository);
 struct image_puller *supply_puller(struct node *n); /* what pulls from upstreams; lives as long */
+
+/* ---- uv_refresh.c: tags that may have moved at their upstream ---- */
+
+/* warning: why runs may get an outdated image; "": they do not. */
+typedef void supply_refreshed_fn(void *arg, const char *warning);
+/* Applying a job has the upstream asked for its tag again. This waits for the outcome, at most
+ * until half a second after the question. fn comes from the loop, unless the scope ends first. */
+void supply_refresh_wait(struct node *n, struct scope *scope, const struct image_ref *ref,
+                         supply_refreshed_fn *fn, void *arg);
+
+/* ---- uv_base_image.c ---- */
+
+/* Brings a base image to this node, for the platforms of all members, and answers with the text of
+ * image_store_base(). Its layers are mounted into the repository; "": into none, and no tag moves.
+ */
+void supply_base_image(struct node *n, const struct image_ref *base, const char *repository,
+                       answer_text_fn *fn, void *arg);
 
 /* ---- uv_programs.c: what the programs of images need of a processor ---- */
 

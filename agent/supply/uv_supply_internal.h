@@ -56,6 +56,8 @@ struct supply {
     struct supply_repair *repair;     /* uv_repair.c */
     struct supply_retags *retags;     /* uv_retag.c */
     struct supply_told *told;         /* uv_told.c */
+    struct list refreshes;            /* uv_refresh.c */
+    size_t refreshes_len;
     bool replicas_due; /* named images, stores or members changed since the last walk */
 };
 
@@ -125,6 +127,11 @@ struct supply_tag {
 void supply_kept_look(struct node *n, const struct map *tags);
 void supply_kept_pushed(struct node *n, const struct supply_tag *tag); /* the same for one tag */
 
+/* -- uv_refresh.c -- */
+/* If ref's tag was pulled from an upstream, asks that registry whether the tag has moved, and then
+ * pulls the new image. This happens in the background. */
+void supply_refresh(struct node *n, const struct image_ref *ref);
+
 /* -- uv_named.c: the images that the cluster has to keep -- */
 int supply_named_start(struct node *n);
 
@@ -176,6 +183,8 @@ bool supply_tag_latest(const struct node *n, struct str key, struct tag_state *r
 /* Does that node's own row say that it has the image under this tag? */
 bool supply_tag_held(const struct node *n, const char *member, struct str key,
                      const struct digest *d);
+/* The image d has come from an upstream for ref's tag. A tag that was pushed stays as it is. */
+void supply_tag_pulled(struct node *n, const struct image_ref *ref, const struct digest *d);
 /* The store has this tag: the cluster's row or the store's tag follows, whichever is older. */
 void supply_tag_stored(struct node *n, const struct supply_tag *tag, int64_t pushed_us);
 /* After a look at all tags of the store. here: from their keys to their struct supply_tag. */

@@ -117,6 +117,19 @@ bool supply_tag(const struct node *n, const char *repository, const char *tag, s
     return true;
 }
 
+uint64_t supply_tag_count(const struct node *n)
+{
+    struct table_walk walk = { .type = TABLE_TAG };
+    struct table_row_view row;
+    uint64_t count = 0;
+
+    while (table_next(table_core(n->table), &walk, &row)) {
+        /* A deletion has no digest. Parsing each row would make every status slow. */
+        count += memmem(row.value.p, row.value.n, "\"digest\"", 8) != NULL ? 1 : 0;
+    }
+    return count;
+}
+
 /* ---- writing ---- */
 
 /* True: written, and done comes. */
@@ -173,8 +186,22 @@ static void pushed(void *arg, const struct image_ref *ref)
     char key[TABLE_KEY_MAX + 1];
 
     if (supply_tag_key(ref, key)) {
-        const struct tag_state now = { ref->digest, next_us(n, str_of(key)),
-                                       supply_has_upstream(n, ref->repository) };
+        const struct tag_state now = { .digest = ref->digest,
+                                       .since_us = next_us(n, str_of(key)),
+                                       .pushed = supply_has_upstream(n, ref->repository) };
+        (void)row_write(n, str_of(key), &now, NULL, NULL);
+    }
+}
+
+void supply_tag_pulled(struct node *n, const struct image_ref *ref, const struct digest *d)
+{
+    char key[TABLE_KEY_MAX + 1];
+    struct tag_state known;
+
+    if (supply_tag_key(ref, key) && !(row_read(n, str_of(key), &known) && known.pushed)) {
+        const struct tag_state now = { .digest = *d,
+                                       .since_us = next_us(n, str_of(key)),
+                                       .pulled = true };
         (void)row_write(n, str_of(key), &now, NULL, NULL);
     }
 }

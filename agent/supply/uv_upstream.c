@@ -183,6 +183,9 @@ static void on_pulled(void *arg, int rc, const struct image_fetched *got, const 
     if (rc == 0) {
         log_info("pulled %s: %u blobs, %llu bytes", image_ref_format(&x->ref, ref), got->blobs,
                  (unsigned long long)got->bytes);
+        if (x->ref.digest.algo == DIGEST_NONE) {
+            supply_tag_pulled(x->node, &x->ref, &got->digest);
+        }
         rc = image_store_resolve(x->node->images, scope_of(x), &x->ref, on_pulled_resolved, x);
         why = "out of memory";
     } else {

@@ -154,7 +154,12 @@ void supply_keep_first(struct node *n, const struct job *job)
 
 void supply_kept_job(struct node *n, const struct job_news *news)
 {
+    struct image_ref ref;
+
     keep(n, news->job, news->here);
+    if (news->here && image_ref_parse(str_of(news->job->image), &ref, NULL) == 0) {
+        supply_refresh(n, &ref);
+    }
 }
 
 void supply_kept_job_gone(struct node *n, const char *job)

@@ -9,6 +9,7 @@
 #   make bench-floor [QUICK=1] [AGENT=program]    of that, only a warm call beside its floor
 #   make bench-peers [QUICK=1] [NOMAD=program] [SLURM=dir]   jobs beside Nomad, Slurm, podman, BullMQ
 #   make bench-bullmq [TASKS=n] [AGENT=program]   of that, only a batch beside BullMQ
+#   make bench-edit [QUICK=1] [AGENT=program]     from saving a Python file to its result
 #   make bench-cluster                membership, beside memberlist
 #   make bench-isolation              what a job can reach, beside docker, podman, runc, bwrap
 #   make check-interop                mixed clusters with Debian's Go memberlist
@@ -47,13 +48,16 @@ bench_floor = $(call bench_part,floor,$1) --out $(B)/bench/floor.json
 bench_bullmq = $(call bench_part,bullmq,$1) $(TASKS:%=--tasks %) --out $(B)/bench/bullmq.json
 bench_queued = $(call bench_part,queued,$1) $(RUNS:%=--runs %)
 
-.PHONY: bench-floor bench-bullmq bench-queued bench-limits
+.PHONY: bench-edit bench-floor bench-bullmq bench-queued bench-limits
 bench-floor: $(MEASURED) $(B)/bench/submit $(B)/bench/floor $(B)/bench/echo
 	$(call bench_floor,$<)
 
 bench-bullmq: $(MEASURED) $(B)/bench/echo
 	packaging/deps bench
 	$(call bench_bullmq,$<)
+
+bench-edit: $(MEASURED)
+	$(PYTHON) tests/bench/edit.py $(abspath $<) $(if $(QUICK),--quick)
 
 bench-limits: $(MEASURED) $(B)/bench/submit $(B)/bench/noop
 	$(call bench_part,limits,$<) --out $(B)/bench/limits.json

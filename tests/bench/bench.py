@@ -484,6 +484,8 @@ def main():
     result["compare"] = compare.compare(args.agent, args.quick)
     import disks
     result["disks"] = disks.bench_disks(args.agent, args.quick)
+    import edit
+    result["edit"] = edit.bench_edit(args.agent, args.quick)
     import pages
     pages.bench_pages(args.agent, args.quick, result)
     import workers

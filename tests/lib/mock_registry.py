@@ -7,6 +7,7 @@
                                             "joe:secret" or "identity X"
     r.realm = url                           names another token service than its own
     r.refusal = 429, {headers}, body        is every answer, but to /v2/
+    r.names_digests = True                  sends Docker-Content-Digest with manifests
     s = Store(r)                            hands the same blobs out, at /store/DIGEST
     r.redirect = s.signed                   answers for .../blobs/DIGEST with a Location, a function
                                             of the digest; .../layers/DIGEST has it anyway
@@ -153,7 +154,8 @@ class RegistryHandler(Handler):
                 self.answer(307, Location=r.redirect(what))
         elif kind == "manifests" and (name[len("/v2/"):], what) in r.manifests:
             kind, body = r.manifests[name[len("/v2/"):], what]
-            self.answer(200, body, Content_Type=kind)
+            digest = {"Docker_Content_Digest": "sha256:" + hashlib.sha256(body).hexdigest()}
+            self.answer(200, body, Content_Type=kind, **(digest if r.names_digests else {}))
         else:
             self.answer(404)
 
@@ -162,6 +164,7 @@ class Registry(Server):
     def __init__(self, host="127.0.0.1", port=0, namespace=None, certificate=None, tls12=None):
         self.blobs, self.manifests, self.redirect, self.login = {}, {}, None, None
         self.may = self.refusal = None
+        self.names_digests = False
         super().__init__(host, port, RegistryHandler, namespace, certificate, tls12)
         self.realm = f"http://{self.addr}/moved/token"
 
@@ -169,6 +172,9 @@ class Registry(Server):
         """What lab_image.push() asks of a node, without a network."""
         del timeout
         what = path.rpartition("/")[2]
+        if method == "GET":
+            return types.SimpleNamespace(
+                body=self.manifests[path[len("/v2/"):].partition("/manifests/")[0], what][1])
         if method == "POST":
             self.blobs[what.partition("digest=")[2]] = body
         elif method == "PUT":

@@ -175,6 +175,12 @@ int image_store_retag(struct image_store *s, struct scope *scope,
     return -ESHUTDOWN; /* it has no tags, so the table has none either */
 }
 
+int image_store_base(struct image_store *s, struct scope *scope,
+                     const struct image_base_request *request, image_base_fn *fn, void *arg)
+{
+    return -ESHUTDOWN; /* no virtual client pushes a folder */
+}
+
 int image_store_delete(struct image_store *s, struct scope *scope, const struct image_ref *ref,
                        image_pruned_fn *fn, void *arg)
 {
@@ -261,6 +267,12 @@ int image_puller_alias(const struct image_puller *p, struct str host, uint16_t p
 int image_pull_start(struct image_puller *p, const struct image_ref *ref,
                      const struct image_layer_hook *on_layer, image_fetch_fn *fn, void *arg,
                      struct image_pull **ret, struct err *e)
+{
+    return err_say(e, -ENOENT, "no upstream has it");
+}
+
+int image_pull_digest_of(struct image_puller *p, const struct image_ref *ref, image_fetch_fn *fn,
+                         void *arg, struct err *e)
 {
     return err_say(e, -ENOENT, "no upstream has it");
 }

@@ -53,8 +53,25 @@ def test_the_readme_can_be_pasted(node, paste, tmp_path):
     assert p.returncode == 0 and p.stderr == b"", p
     digest = hashlib.sha256((tmp_path / "README.md").read_bytes()).hexdigest()
     assert out.count(digest + "  -") == 2, out  # by --wait, and by 'agent output'
-    assert "job/sum created" in out and "revision 2" in out and '"accepted":true' in out, out
+    assert out.count(digest + "  -\ndone\n") == 1, out  # after the edit
+    assert "job/sum created" in out and "revision 3" in out and '"accepted":true' in out, out
     assert re.search(r"^sum +schedule .*Europe/Berlin", out, re.M), out
+
+
+def test_the_login_timer_of_the_manual_sets_the_secret(node, paste, tmp_path):
+    """The clouds' programs are stand-ins that print a password."""
+    scripts = [b for b in blocks("packaging/manual/images.md") if b.startswith("#!/bin/sh")]
+    assert len(scripts) == 2
+    for script, program in zip(scripts, ("aws", "gcloud")):
+        stand_in = tmp_path / "bin" / program
+        stand_in.write_text("#!/bin/sh\nexit 1\n")
+        stand_in.chmod(0o755)
+        before = node.cli("secret", "ls", "-q").stdout.split()
+        assert paste(script, AGENT_ADDR=node.addr).returncode != 0
+        assert node.cli("secret", "ls", "-q").stdout.split() == before
+        stand_in.write_text("#!/bin/sh\necho password\n")
+        assert paste(script, AGENT_ADDR=node.addr).returncode == 0
+        assert len(node.cli("secret", "ls", "-q").stdout.split()) == len(before) + 1
 
 
 def test_the_documents_of_the_manual_are_taken(node, tmp_path):

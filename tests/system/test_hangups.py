@@ -180,6 +180,7 @@ class Scene:
             "iron change": with_json("POST", pick(below(task, "cancel", "retry", "progress")), {}),
             "pull": bare("GET", *below("/v2/t-img", "manifests/1", "tags/list",
                                        "blobs/" + self.manifest.json()["layers"][0]["digest"])),
+            "base image": bare("POST", "/v1/images/base/t-code?from=t-img:1"),
             "push a blob": ("POST", "/v2/t-img/blobs/uploads/?digest=sha256:"
                             + hashlib.sha256(blob).hexdigest(), {}, blob),
             "push a manifest": ("PUT", "/v2/t-img/manifests/" + pick("12"),

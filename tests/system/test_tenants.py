@@ -97,6 +97,8 @@ def request(route, t):
         path += "?hub.challenge=x&hub.verify_token=x"
     if route == "DELETE /v1/images/{name}":
         path += "?tag=1"
+    if route == "POST /v1/images/base/{name}":
+        path += f"?from={t.name}-image:1"
     body = {"count": 1} if path.endswith("/batches") else "{}"
     return method, path, body if method in ("POST", "PUT") else None
 

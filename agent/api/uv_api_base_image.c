@@ -1,0 +1,49 @@
+/* POST /v1/images/base/{name}: what `agent push --from` needs to put layers on a base image. */
+#include "agent/api/api_internal.h"
+
+/* The layers become readable in the caller's repository, so a token with a prefix gets only the
+ * images that a tenant may run. False: answered. */
+static bool base_allowed(struct api_call *c, const struct image_ref *base)
+{
+    const struct api_tenant t = api_tenant_of(c);
+
+    if (c->caller.prefix[0] == '\0') {
+        return true;
+    }
+    if (base->digest.algo != DIGEST_NONE) { /* a digest is found in any repository */
+        api_fail(c, 403, "forbidden_scope",
+                 "a token with a prefix names the base image by its tag, not its digest");
+        return false;
+    }
+    if (!api_tenant_has_image(&t, str_of(base->repository))) {
+        api_fail(c, 403, "forbidden_scope",
+                 "the base image's repository must begin with '%s', or be one of registry.shared",
+                 c->caller.prefix);
+        return false;
+    }
+    return true;
+}
+
+void api_image_base(struct api_call *c)
+{
+    static const char *const names[] = { "from", "dry_run", NULL };
+    char said[RUN_IMAGE_CAP];
+    char name[RUN_IMAGE_CAP];
+    struct err e = { .code = 0 };
+    struct image_ref base;
+    bool dry = false;
+
+    if (!api_query_known(c, names) || !api_query_text(c, "from", "an image", said, sizeof said)) {
+        return;
+    }
+    if (api_query_flag(c->head->query, "dry_run", &dry, &e) != 0) {
+        api_fail(c, 400, "bad_request", "%s", err_text(&e));
+    } else if (!image_name_ok(str_of(c->param))) {
+        api_fail(c, 400, "bad_request", "the path must end with a repository such as team/report");
+    } else if (supply_name(c->api->node, str_of(said), name, &e) != 0 ||
+               image_ref_parse(str_of(name), &base, &e) != 0) {
+        api_fail(c, 400, "bad_request", "query parameter 'from': %s", err_text(&e));
+    } else if (base_allowed(c, &base)) {
+        supply_base_image(c->api->node, &base, dry ? "" : c->param, api_answer_text, c);
+    }
+}

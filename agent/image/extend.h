@@ -1,0 +1,47 @@
+/*
+ * extend - the configuration and the manifest of an image that adds layers to a base image. Pure.
+ *
+ * `agent push --from` and the zip uploads of /2 both use it. The result depends only on the
+ * arguments: it has no time and no history, so equal input gives an equal digest.
+ */
+#ifndef AGENT_IMAGE_EXTEND_H
+#define AGENT_IMAGE_EXTEND_H
+
+#include "agent/image/image.h"
+#include "common/json.h"
+
+struct image_blob {
+    struct digest digest;
+    uint64_t size;
+};
+
+struct image_extend_args {
+    const struct json *base_manifest, *base_config;
+    const struct image_blob *layers; /* uncompressed tar files, the lowest first */
+    size_t layers_len;
+    struct str workdir;
+    const char *env; /* "NAME=value", which replaces the base's variable of that name; or NULL */
+    const char *const *command; /* ends with NULL; replaces entrypoint and cmd. NULL: they stay */
+};
+
+/* A manifest, an index or a configuration, with its digest. */
+struct image_document {
+    struct buf text;
+    struct image_blob blob;
+};
+
+struct image_extended {
+    struct image_document config, manifest;
+};
+
+/* The caller releases *ret, also after a failure. -E2BIG: too many layers, or a document that is
+ * too long; -ENOMEM. */
+int image_extend(const struct image_extend_args *args, struct image_extended *ret, struct err *e);
+void image_extended_release(struct image_extended *x); /* a zeroed one is fine */
+
+/* Writes an index of n images. platforms: a JSON array whose n elements have the member "platform"
+ * of each image, or none. The caller releases ret->text. -ENOMEM. */
+int image_extend_index(const struct image_extended *images, const struct json *platforms, size_t n,
+                       struct image_document *ret, struct err *e);
+
+#endif

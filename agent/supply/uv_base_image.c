@@ -1,0 +1,180 @@
+/*
+ * The base image of `agent push --from`: brought to this node, and shown to the client.
+ *
+ *   its upstream is asked whether the tag has moved -> the name becomes a digest
+ *     -> the store reads its documents and mounts its layers -> the answer
+ *               |        ^
+ *               v        |
+ *        a missing manifest is fetched, from a member or from the upstream
+ */
+#include <errno.h>
+#include <string.h>
+
+#include "agent/cluster/facts.h"
+#include "agent/supply/uv_supply_internal.h"
+#include "common/mem.h"
+
+struct base_image {
+    struct query *query;
+    struct image_ref ref;
+    struct image_base_request request;
+    struct digest fetched; /* what was fetched last */
+    unsigned fetches;
+};
+
+static void fail(struct base_image *x, int rc, const char *why)
+{
+    char name[IMAGE_REF_CAP];
+
+    query_refuse(x->query, rc == -ENOSPC ? ANSWER_DISK_FULL : ANSWER_UNKNOWN_IMAGE,
+                 "base image '%s': %s", image_ref_format(&x->ref, name), why);
+}
+
+/* ---- the platforms of the cluster ---- */
+
+static void platform_add(struct image_base_request *r, struct str arch, unsigned level)
+{
+    struct image_platform p = { .os = "linux" };
+
+    (void)str_copy(p.architecture, sizeof p.architecture, arch);
+    image_platform_level(&p, level);
+    for (size_t i = 0; i < r->platforms_len; i++) {
+        if (strcmp(r->platforms[i].architecture, p.architecture) == 0 &&
+            strcmp(r->platforms[i].variant, p.variant) == 0) {
+            return;
+        }
+    }
+    if (r->platforms_len < IMAGE_BASE_PLATFORMS_MAX) { /* nodes have five at most */
+        r->platforms[r->platforms_len++] = p;
+    }
+}
+
+static void platforms_find(struct node *n, struct image_base_request *r)
+{
+    struct table_walk walk = { .type = TABLE_CAPABILITY };
+    struct table_row_view row;
+    struct image_platform host;
+
+    image_platform_host(&host);
+    platform_add(r, str_of(host.architecture), n->facts.microarch_level);
+    while (table_next(table_core(n->table), &walk, &row)) {
+        AUTO_MEM struct row_capability *is = base_new(sizeof *is, "a node's capabilities");
+        struct facts_class class;
+        if (row.key.n == 0 && row_capability_parse(row.value, is, NULL) == 0) {
+            facts_class_of(is->facts, is->facts_len, &class);
+            platform_add(r, class.arch, class.isa);
+            row_capability_release(is);
+        }
+    }
+}
+
+/* ---- reading, and fetching what is missing ---- */
+
+static void read_base(struct base_image *x);
+
+static void on_fetched(void *arg, int rc, const struct image_fetched *got, const char *why)
+{
+    struct base_image *x = arg;
+
+    if (rc != 0) {
+        fail(x, rc, why);
+    } else {
+        read_base(x);
+    }
+}
+
+/* No member says which platforms of an upstream's index it has, so the upstream gives those. */
+static void fetch(struct base_image *x, const struct digest *d)
+{
+    struct node *n = x->query->node;
+    struct image_ref part = { .digest = *d };
+    struct err e = { .code = 0 };
+    struct digest theirs;
+    int rc;
+
+    memcpy(part.repository, x->ref.repository, sizeof part.repository);
+    x->fetched = *d;
+    x->fetches++;
+    if (!digest_eq(d, &x->request.digest) && supply_has_upstream(n, part.repository) &&
+        !supply_in_cluster(n, &part, &theirs)) {
+        rc = image_pull_start(n->supply->puller, &part, NULL, on_fetched, x, NULL, &e);
+    } else {
+        rc = supply_pull_digest(n, scope_of(x->query), part.repository, d, "", SUPPLY_PULL_UNPACK,
+                                on_fetched, x, &e);
+    }
+    if (rc != 0) {
+        fail(x, rc, err_text(&e));
+    }
+}
+
+static void on_read(void *arg, int status, struct str text, const struct digest *missing,
+                    const struct err *e)
+{
+    struct base_image *x = arg;
+
+    if (status == 0) {
+        (void)buf_addstr(&x->query->text, text);
+        query_text(x->query);
+    } else if (status == -ENOENT && !digest_eq(missing, &x->fetched) &&
+               x->fetches <= IMAGE_BASE_PLATFORMS_MAX) {
+        fetch(x, missing);
+    } else {
+        fail(x, status, err_text(e));
+    }
+}
+
+static void read_base(struct base_image *x)
+{
+    base_asked(
+        image_store_base(x->query->node->images, scope_of(x->query), &x->request, on_read, x));
+}
+
+/* ---- from the name to the digest ---- */
+
+/* A tag is known everywhere before the member that holds its image has said so. */
+static bool is_elsewhere(struct base_image *x)
+{
+    struct node *n = x->query->node;
+
+    return x->ref.digest.algo == DIGEST_NONE
+               ? supply_tag(n, x->ref.repository, x->ref.tag, &x->request.digest)
+               : supply_in_cluster(n, &x->ref, &x->request.digest);
+}
+
+static void on_resolved(void *arg, int status, struct image_resolved *image, const struct err *e)
+{
+    struct base_image *x = arg;
+    const bool here = image != NULL; /* also if it is only for other nodes' processors */
+
+    if (here) {
+        x->request.digest = image->digest;
+    }
+    image_resolved_free(image);
+    if (here || (status == -ENOENT && is_elsewhere(x))) {
+        read_base(x);
+    } else {
+        fail(x, status, err_text(e));
+    }
+}
+
+static void on_refreshed(void *arg, const char *warning)
+{
+    struct base_image *x = arg;
+
+    base_asked(supply_resolve(x->query->node, scope_of(x->query), &x->ref, on_resolved, x));
+}
+
+void supply_base_image(struct node *n, const struct image_ref *base, const char *repository,
+                       answer_text_fn *fn, void *arg)
+{
+    struct query *q = query_new(n, fn, arg);
+    struct base_image *x = base_alloc(scope_of(q), sizeof *x, NULL);
+
+    *x = (struct base_image){ .query = q, .ref = *base };
+    (void)str_copy(x->request.repository, sizeof x->request.repository, str_of(repository));
+    platforms_find(n, &x->request);
+    if (repository[0] != '\0') {
+        supply_refresh(n, base);
+    }
+    supply_refresh_wait(n, scope_of(q), base, on_refreshed, x);
+}

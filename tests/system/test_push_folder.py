@@ -1,0 +1,390 @@
+"""A folder on top of an image: `agent push --from`, and "code" in a job's document."""
+import io
+import json
+import os
+import py_compile
+import random
+import re
+import shutil
+import subprocess
+import tarfile
+import time
+
+import pytest
+
+import lab_image
+import lambda_images
+import members
+from conftest import AGENT, IMAGE, wait_until
+from lab_image import entry, layer
+from mock_registry import Registry
+from tenants import Cluster
+
+KIB = 1024
+
+
+@pytest.fixture(autouse=True)
+def own_cache(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+
+
+@pytest.fixture
+def app(tmp_path):
+    return fill(tmp_path / "app", {"main.sh": "echo one"})
+
+
+@pytest.fixture
+def real(shared_node, image):
+    return shared_node
+
+
+def fill(folder, files):
+    for name, content in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_bytes(content.encode() if isinstance(content, str) else content)
+    return folder
+
+
+def push(node, folder, *more, name="folder:1", base=IMAGE):
+    return node.cli("push", "-q", folder, name, "--from", base, *more).stdout.decode().strip()
+
+
+def manifest(node, reference, repository="folder"):
+    return node.http("GET", f"/v2/{repository}/manifests/{reference}").json()
+
+
+def entries(node, digest):
+    """{path below /app: TarInfo} of the layers above the base's one."""
+    found = {}
+    for d in manifest(node, digest)["layers"][1:]:
+        with tarfile.open(fileobj=io.BytesIO(
+                node.http("GET", f"/v2/folder/blobs/{d['digest']}").body)) as tar:
+            found |= {x.name.removeprefix("app/"): x for x in tar if x.name != "app"}
+    return found
+
+
+def files_sent(node, folder):
+    return {name for name, x in entries(node, push(node, folder)).items() if not x.isdir()}
+
+
+def uploaded(node):
+    return members.metric(node, "agent_image_upload_bytes_total")
+
+
+def tags(node, repository):
+    return node.http("GET", f"/v2/{repository}/tags/list").json().get("tags", [])
+
+
+def document(folder, name, base=IMAGE, **more):
+    path = folder / "job.json"
+    path.write_text(json.dumps(
+        {"name": name, "code": {"from": base}, "command": ["sh", "main.sh"], **more}))
+    return path
+
+
+# ---- what arrives
+
+
+def test_files_arrive_for_any_user(real, app):
+    long = "d" * 120 + "/ä b\n" + "f" * 120
+    fill(app, {"private/key": "secret\n", "tool": "#!/bin/sh\necho tool\n", long: "long\n",
+               "read-only": "", ".git/config": "", "sub/.git": "", os.fsdecode(b"\xff" * 120): ""})
+    for name, mode in ("private/key", 0o600), ("private", 0o700), ("tool", 0o4700), (".", 0o700), \
+            ("read-only", 0o444):
+        (app / name).chmod(mode)
+    (app / "empty").mkdir()
+    (app / "link").symlink_to("private/key")
+    (app / "outside").symlink_to("/etc")
+    os.mkfifo(app / "fifo")
+    p = real.cli("push", app, "folder:1", "--from", IMAGE, "--at", "/srv//my app/")
+    assert b"'fifo' is left out" in p.stderr and b"2 of 2 blobs were new" in p.stdout
+    script = "pwd; ./tool; cat link d*/*; readlink outside; ls -d empty; find . -name .git; " \
+             "stat -c %a . tool private private/key read-only"
+    out = real.cli("submit", "--wait", "--user", "nobody", "folder:1", "--", "sh", "-c", script)
+    assert out.stdout.decode().split("\n") == [
+        "/srv/my app", "tool", "secret", "long", "/etc", "empty", "755", "755", "755", "644", "444",
+        ""]
+    push(real, app, "--at", "/")
+    assert real.cli("submit", "--wait", "folder:1", "--", "sh", "main.sh").stdout == b"one\n"
+
+
+def test_equal_folders_give_equal_images(real, tmp_path):
+    files = {f"d{i % 3}/f{i}.py": f"x = {i}\n" * 5000 for i in range(30)}
+    first = fill(tmp_path / "first", files)
+    second = fill(tmp_path / "second", dict(reversed(files.items())))
+    for path in second.rglob("*"):
+        os.utime(path, (1e9, 1e9))
+        os.chown(path, 1234, 1234)
+    assert push(real, first) == push(real, second)
+
+
+@pytest.mark.parametrize("files, more, said", [
+    ({}, ["--from", "no/such:1"], "base image 'no/such:1'"),
+    ({}, ["--from", "folder:1"], "would replace its base"),
+    ({}, ["--from", IMAGE, "--at", "app"], "is not an absolute path"),
+    ({}, ["--from", IMAGE, "--at", "/a/../.."], "is not an absolute path"),
+    ({}, ["--at", "/app"], "--from BASE"),
+    ({}, [], "add --from BASE"),
+    ({"d/.wh.bin": ""}, ["--from", IMAGE], "'d/.wh.bin'"),
+    ({".dockerignore": "a\n[\n"}, ["--from", IMAGE], ".dockerignore: line 2"),
+    ({".gitignore": "*"}, ["--from", IMAGE], "leaves out all of its files")])
+def test_mistakes_are_named(real, app, files, more, said):
+    p = real.cli("push", fill(app, files), "folder:1", *more, check=False)
+    assert p.returncode != 0 and said in p.stderr.decode(), p
+
+
+# ---- ignore files
+
+
+def test_dockerignore_comes_before_gitignore(real, app):
+    fill(app, {".dockerignore": "*.log\ndocs\n!docs/**/keep.md\n.*ignore\n!.git\n",
+               ".gitignore": "main.sh\n", "sub/.dockerignore": "*", "a.log": "", "sub/a.log": "",
+               "docs/x/keep.md": "", "docs/y/drop.md": "", ".git/HEAD": ""})
+    assert set(entries(real, push(real, app))) == {
+        "main.sh", "sub", "sub/.dockerignore", "sub/a.log", "docs", "docs/x", "docs/x/keep.md"}
+
+
+def test_a_folder_that_git_ignores_can_be_named(real, tmp_path):
+    fill(tmp_path, {".git/HEAD": "", ".gitignore": "dist/\n*.js\n", "dist/a.js": ""})
+    assert files_sent(real, tmp_path / "dist") == {"a.js"}
+
+
+NAMES = ["a", "b", "ab", "a.py", "b.log", "A1", "a b", "c ", "#c", "!d", "[a]", "ä", ".e", "a*"]
+PARTS = ["a", "b", "ab", "*", "**", "?", "??", "*.py", "*.l?g", "a*", "*b*", "[ab]", "[!a]*",
+         "[^b]", "[a-b]?", "[]a[]*", "[[:upper:]][[:digit:]]", "[[:bad:]]", "[a", "a b", "c\\ ",
+         "c ", "\\#c", "#c", "\\!d", "\\[a]", "ä", ".*", "a\\*", "a\\", "**b", "***", "."]
+
+
+def random_tree(rng, folder, depth=0):
+    folder.mkdir()
+    for name in rng.sample(NAMES, 5):
+        if depth < 3 and rng.random() < 0.4:
+            random_tree(rng, folder / name, depth + 1)
+        else:
+            (folder / name).touch()
+    if rng.random() < 0.6:
+        lines = [rng.choice(["", "", "!"]) + rng.choice(["", "", "/"])
+                 + "/".join(rng.choices(PARTS, k=rng.choice([1, 1, 1, 2, 2, 3])))
+                 + rng.choice(["", "", "", "/", " "]) for _ in range(rng.randint(1, 5))]
+        fill(folder, {".gitignore": rng.choice(["\n", "\r\n"]).join(lines)})
+
+
+@pytest.mark.skipif(not shutil.which("git"), reason="git is not installed")
+def test_gitignore_means_what_it_means_to_git(real, tmp_path):
+    seed = int(os.environ.get("IGNORE_SEED", random.randrange(1 << 32)))
+    print(f"IGNORE_SEED={seed}")
+    rng = random.Random(seed)
+    top = fill(tmp_path / "repository", {".gitignore": "b.log\n/jobs/code/t0/a\njobs/**/ab/\n",
+                                         "jobs/.gitignore": "!code/t1/b.log\n"})
+    code = fill(top / "jobs/code", {"kept": ""})
+    for i in range(int(os.environ.get("IGNORE_ROUNDS", 60))):
+        random_tree(rng, code / f"t{i}")
+    env = {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "GIT_CONFIG_NOSYSTEM": "1"}
+    subprocess.run(["git", "init", "-q", top], check=True, env=env)
+    listed = subprocess.check_output(["git", "ls-files", "-z", "--others", "--exclude-standard"],
+                                     cwd=code, env=env).decode().split("\0")[:-1]
+    assert 100 < len(listed) < sum(1 for p in code.rglob("*") if p.is_file()) - 100
+    assert files_sent(real, code) == set(listed)
+
+
+# ---- edits
+
+
+@pytest.mark.parametrize("script, large", [
+    ("main.sh", {"model.bin": 2048}),
+    ("main.sh", {f"node_modules/p{i}/index.js": 20 for i in range(100)}),
+    ("main.sh", {f"picture{i}.jpg": 20 for i in range(100)}),
+    ("main.sh", {f"package{i}/x.py": 20 for i in range(100)}),
+    ("src/main.sh", {f"shard{i}.bin": 300 for i in range(40)}),
+    ("a/b/main.sh", {"a/b/weights.bin": 1024, "a/data/x.csv": 1024})])
+def test_an_edit_sends_only_the_script(real, tmp_path, script, large):
+    app = fill(tmp_path / "app", {name: os.urandom(kib * KIB) for name, kib in large.items()})
+    fill(app, {script: "echo 0"})
+    layers = len(manifest(real, push(real, app))["layers"])
+    for i in range(1, 4):
+        before = uploaded(real)
+        digest = push(real, fill(app, {script: f"echo {i}; find . -type f | wc -l"}))
+        assert 0 < uploaded(real) - before < 8 * KIB
+        assert len(manifest(real, digest)["layers"]) == layers <= 25
+    assert real.cli("submit", "--wait", "folder:1", "--", "sh", script).stdout.split() == \
+        [b"3", b"%d" % (len(large) + 1)]
+
+
+def test_a_folder_with_more_large_parts_than_layers(real, tmp_path):
+    files = {f"d{i}/e{k}/big": os.urandom(260 * KIB) for i in range(6) for k in range(6)}
+    digest = push(real, fill(tmp_path / "app", files))
+    assert len(manifest(real, digest)["layers"]) <= 25
+    assert {name for name, x in entries(real, digest).items() if x.isfile()} == set(files)
+
+
+def test_a_large_file_is_read_again_only_when_it_has_changed(real, app, tmp_path):
+    def bytes_read():
+        out = subprocess.check_output(
+            ["sh", "-c", '"$0" push -q "$1" folder:1 --from "$2" && cat /proc/$$/io', AGENT, app,
+             IMAGE], env={**os.environ, "AGENT_ADDR": real.addr}).decode()
+        return out.split()[0], int(re.search(r"rchar: (\d+)", out)[1])
+    model = fill(app, {"model": b"a" * 4096 * KIB}) / "model"
+    first, read = bytes_read()
+    assert read > 4096 * KIB
+    wait_until("the digest is remembered", lambda: bytes_read()[1] < 1024 * KIB)
+    cache = tmp_path / "cache/agent/layers"
+    cache.write_bytes(bytes(b ^ (i % 80 == 40) for i, b in enumerate(cache.read_bytes())))
+    assert bytes_read()[0] == first  # a damaged entry is not believed
+    times = model.stat()
+    model.write_bytes(b"b" * 4096 * KIB)
+    os.utime(model, ns=(times.st_atime_ns, times.st_mtime_ns))
+    assert bytes_read()[0] != first
+
+
+def test_python_never_runs_stale_bytecode(real, app):
+    """The bytecode of one image is in the base of the next, as it could be in a cache."""
+    python = lambda_images.python_layer()
+    lab_image.push(real, "folder-python:3", [python])
+    fill(app, {"lib.py": "print(1)\n", "main.py": "import lib, sys\n"
+               "sys.stderr.write(lib.__cached__ + ' ' + open(lib.__cached__, 'rb').read().hex())"})
+
+    def run():
+        push(real, app, base="folder-python:3")
+        return real.cli("submit", "--wait", "folder:1", "--", lambda_images.PYTHON, "-S", "main.py")
+    first = run()
+    assert first.stdout == b"1\n"
+    path, code = first.stderr.decode().split()
+    lab_image.push(real, "folder-python:3",
+                   [python, layer(entry("file", path[1:], bytes.fromhex(code)))])
+    fill(app, {"lib.py": "print(2)\n"})
+    assert run().stdout == b"2\n"
+
+
+def test_only_bytecode_that_checks_its_source_is_sent(real, app):
+    fill(app, {"lib.py": "x = 1\n"})
+    before = push(real, app)
+    for mode in py_compile.PycInvalidationMode:
+        py_compile.compile(app / "lib.py", app / f"__pycache__/{mode.name}.pyc",
+                           invalidation_mode=mode)
+        assert mode.name != "TIMESTAMP" or push(real, app) == before
+    assert files_sent(real, app) == {"main.sh", "lib.py", "__pycache__/CHECKED_HASH.pyc"}
+
+
+# ---- "code" in a document
+
+
+def test_apply_pushes_the_code(real, app, tmp_path):
+    path = fill(tmp_path, {"jobs/a.yaml": f"name: Coded\ncode: {{dir: ../app, from: '{IMAGE}', "
+                                          "at: /w}\ncommand: [sh, /w/main.sh]\n"}) / "jobs/a.yaml"
+
+    def apply(*more):
+        p = real.cli("apply", "-f", path, *more)
+        assert p.stderr == b""
+        return p.stdout.decode()
+    before = uploaded(real)
+    assert apply("--dry-run") == "job/Coded would be created\n"
+    assert uploaded(real) == before and b"coded" not in real.http("GET", "/v2/_catalog").body
+    assert apply() == "job/Coded created\n"
+    assert real.cli("submit", "--wait", "Coded").stdout == b"one\n"
+
+    before = uploaded(real)
+    os.utime(app / "main.sh", (time.time() + 5,) * 2)
+    assert apply("--dry-run") == "job/Coded would stay as it is\n"
+    assert apply() == "job/Coded unchanged\n"
+    fill(app, {"main.sh": "echo two"})
+    planned = re.search(r"\+ image: \"?([\w:.-]+)", apply("--dry-run"))[1]
+    assert uploaded(real) == before and len(tags(real, "coded")) == 1
+    assert apply() == "job/Coded changed (revision 2)\n"
+    assert real.http("GET", "/v1/jobs/Coded").json()["image"] == planned
+    assert real.cli("submit", "--wait", "Coded").stdout == b"two\n"
+
+
+def test_old_tags_go_and_waiting_runs_keep_their_code(real, app):
+    path = document(app, "edited", image="team/edited:dev")
+    real.cli("apply", "-f", document(app.parent, "edited-too", image="team/edited"))
+    real.cli("apply", "-f", path)
+    real.cli("pause", "edited")
+    waiting = real.submit("edited")
+    for i in range(12):
+        fill(app, {"main.sh": f"echo {i}"})
+        real.cli("apply", "-f", path)
+    stems = [tag.partition(".")[0] for tag in tags(real, "team/edited")]
+    assert sorted(stems) == ["dev", *["edited"] * 10, "edited-too"]
+    assert real.cli("submit", "--wait", "team/edited:dev", "--", "sh", "main.sh").stdout == b"11\n"
+    real.cli("resume", "edited")
+    assert real.cli("output", "-f", waiting).stdout == b"one\n"
+
+
+@pytest.mark.parametrize("more, said", [
+    ({"code": "."}, "code: must be an object"),
+    ({"code": {}}, "code.from: is missing"),
+    ({"code": {"from": IMAGE, "path": "."}}, "code.path: is not known"),
+    ({"code": {"from": IMAGE, "dir": "nowhere"}}, "app/nowhere"),
+    ({"image": IMAGE}, "would replace its base"),
+    ({"memory": "much"}, "memory")])
+def test_a_mistake_changes_no_job_and_moves_no_tag(real, app, more, said):
+    path = document(app, "refused", **{"image": "refused:1", **more})
+    p = real.cli("apply", "-f", path, check=False)
+    assert p.returncode == 1 and said in p.stderr.decode(), p
+    assert real.http("GET", "/v1/jobs/refused").status == 404 and "1" not in tags(real, "refused")
+
+
+def test_a_node_says_who_handles_code(real):
+    r = real.http("PUT", "/v1/jobs/raw", {"code": {"from": IMAGE}})
+    assert r.status == 422 and "code: is handled by 'agent apply'" in r.json()["detail"]
+
+
+# ---- where the base comes from
+
+
+def test_a_base_in_dockers_format_gives_an_oci_image(real, app):
+    kind = "application/vnd.docker.distribution.manifest.v2+json"
+    base = manifest(real, lab_image.push(real, "folder:", [lab_image.base_layer()],
+                                         {"Entrypoint": ["sh"], "Env": ["PATH=/bin", "A=kept"]}))
+    base["mediaType"] = kind
+    base["config"]["mediaType"] = "application/vnd.docker.container.image.v1+json"
+    base["layers"][0]["mediaType"] = "application/vnd.docker.image.rootfs.diff.tar.gzip"
+    r = real.http("PUT", "/v2/folder/manifests/docker", base, {"Content-Type": kind})
+    assert r.status == 201, r.body
+    digest = push(real, fill(app, {"main.sh": "echo $A"}), base="folder:docker")
+    assert [d["mediaType"] for d in manifest(real, digest)["layers"]] == \
+        [lab_image.LAYER + "+gzip", lab_image.LAYER]
+    assert real.cli("submit", "--wait", "folder:1", "--", "main.sh").stdout == b"kept\n"
+
+
+def test_a_tenant_builds_on_a_base_of_another_node(tmp_path, app):
+    with Cluster(fill(tmp_path / "cluster", {"x": ""}), 2, store__replicas=1) as cluster:
+        for name in "public/base:1", "blue-base:1":
+            cluster.admin.push(tmp_path, name)
+        red = cluster.tenant("red-")
+        at = {"require": ["node.name=n1"]}
+        red.cli("apply", "-f", document(app, "red-job", "public/base:1", **at), at=1)
+        assert red.cli("submit", "--wait", "red-job", at=1).stdout == b"one\n"
+        digest = cluster.admin.http("HEAD", "/v2/blue-base/manifests/1").headers[
+            "Docker-Content-Digest"]
+        for name, base in (("red-x:1", "blue-base:1"), ("red-x:1", f"public/base@{digest}"),
+                           ("blue-x:1", "public/base:1")):
+            p = red.cli("push", app, name, "--from", base, check=False)
+            assert p.returncode == 1 and b"403" in p.stderr, p
+
+
+def test_a_base_for_several_processors_at_an_upstream(make_node, app):
+    upstream = Registry()
+    platforms = {"v1": {"architecture": "amd64"}, "v3": {"architecture": "amd64", "variant": "v3"},
+                 "s390x": {"architecture": "s390x"}}
+    lab_image.push_index(upstream, "base:1", [
+        ({"os": "linux", **p}, lab_image.push(
+            upstream, "base:", [lab_image.base_layer(), layer(entry("file", "for", name))]))
+        for name, p in platforms.items()])
+    both = {"registry__upstreams": f"up=http://{upstream.addr}"}
+    try:
+        (high,) = members.cluster(make_node, 1, **both)
+        if "cpu-cpuid.AVX2" not in high.http("GET", "/v1/nodes/n0").body.decode():
+            pytest.skip("this processor is below x86-64-v3")
+        make_node(node__name="n1", node__capabilities_mask="cpu-cpuid.AVX2",
+                  gossip__join=high.settings["gossip.listen"], **both)
+        wait_until("n0 knows n1's processor", lambda: high.http(
+            "GET", "/v1/status").json()["cluster"].get("answered") == 2)
+        digest = push(high, fill(app, {"main.sh": "cat /for"}), base="up/base:1")
+    finally:
+        upstream.close()
+    assert [m["platform"] for m in manifest(high, digest)["manifests"]] == \
+        [{"os": "linux", **platforms[name]} for name in ("v1", "v3")]
+    for node, said in ("n0", b"v3"), ("n1", b"v1"):
+        assert high.cli("submit", "--wait", "--require", f"node.name={node}", "folder:1", "--",
+                        "sh", "main.sh").stdout == said
