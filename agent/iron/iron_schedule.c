@@ -68,6 +68,9 @@ void iron_schedule_row(const struct iron_schedule *s, struct str payload, struct
     json_kv_int(&w, "created_us", s->created_us);
     json_kv_int(&w, "updated_us", s->updated_us);
     json_kv_bool(&w, "cancelled", s->cancelled);
+    if (s->deleted_code[0] != '\0') {
+        json_kv_cstr(&w, "deleted_code", s->deleted_code);
+    }
     json_kv_str(&w, "payload", payload);
     json_w_end(&w);
 }
@@ -95,6 +98,7 @@ int iron_schedule_parse(struct str id, const struct json *row, struct iron_sched
         str_copy(s.job, sizeof s.job, str_of(json_text(row, "job"))) != 0 ||
         str_copy(s.project, sizeof s.project, str_of(json_text(row, "project"))) != 0 ||
         str_copy(s.name, sizeof s.name, str_of(json_text(row, "name"))) != 0 ||
+        str_copy(s.deleted_code, sizeof s.deleted_code, json_slice(row, "deleted_code")) != 0 ||
         iron_options_read(row, &s.options, NULL) != 0 || s.start_us == 0 ||
         s.every_s > EVERY_MAX_S) {
         return -EINVAL;
@@ -110,9 +114,15 @@ void iron_schedule_write(struct json_w *w, const struct iron_project *p,
     const struct iron_options *o = &s->options;
     const uint64_t times = s->every_s != 0 ? s->times : 1;
     const bool complete = !s->cancelled && firings->next_us == 0;
+    const uint64_t code_timeout_s = job != NULL ? job->limits.timeout_ms / 1000 : 0;
+    const int code_priority = job != NULL ? (int)(job->policy.priority / PRIORITY_STEP) : 0;
     char name[IRON_NAME_CAP];
 
-    iron_code_name(p, s->job, job, name);
+    if (s->deleted_code[0] != '\0') {
+        memcpy(name, s->deleted_code, sizeof name);
+    } else {
+        iron_code_name(p, s->job, job, name);
+    }
     json_w_obj(w);
     json_kv_cstr(w, "id", s->id);
     json_kv_cstr(w, "project_id", p->id);
@@ -131,9 +141,8 @@ void iron_schedule_write(struct json_w *w, const struct iron_project *p,
     json_kv_u64(w, "run_every", s->every_s);
     json_kv_u64(w, "run_times", times);
     json_kv_u64(w, "run_count", firings->count);
-    json_kv_u64(w, "timeout", o->timeout_s != 0 ? o->timeout_s : job->limits.timeout_ms / 1000);
-    json_kv_int(w, "priority",
-                o->priority >= 0 ? o->priority : (int)(job->policy.priority / PRIORITY_STEP));
+    json_kv_u64(w, "timeout", o->timeout_s != 0 ? o->timeout_s : code_timeout_s);
+    json_kv_int(w, "priority", o->priority >= 0 ? o->priority : code_priority);
     json_kv_cstr(w, "cluster", o->cluster[0] != '\0' ? o->cluster : "default");
     json_kv_cstr(w, "label", o->label);
     iron_write_time(w, "created_at", s->created_us);

@@ -9,6 +9,7 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include "agent/cluster/rows.h"
 #include "agent/iron/uv_iron_internal.h"
 #include "agent/triggers/plan.h"
 
@@ -320,7 +321,7 @@ static void last_came(void *arg, const struct table_row_view *row, const struct 
 
 /* ---- schedules that go ---- */
 
-/* Has it ended longer ago than runs are kept, or did it come after its code's deletion? */
+/* Has it ended longer ago than runs are kept, or did its row come after its code's deletion? */
 static bool is_over(const struct iron *x, const struct iron_schedule *s)
 {
     const int64_t kept_us = (int64_t)x->node->settings.store.retention_ms * 1000;
@@ -328,8 +329,8 @@ static bool is_over(const struct iron *x, const struct iron_schedule *s)
     struct iron_firings firings;
     int64_t deleted_ms = 0;
 
-    if (table_deleted(table_core(x->node->table), TABLE_JOB, STR(""), str_of(s->job),
-                      &deleted_ms)) {
+    if (s->deleted_code[0] == '\0' && table_deleted(table_core(x->node->table), TABLE_JOB, STR(""),
+                                                    str_of(s->job), &deleted_ms)) {
         return true;
     }
     if (s->updated_us >= before_us ||
@@ -340,37 +341,73 @@ static bool is_over(const struct iron *x, const struct iron_schedule *s)
     return firings.last_us < before_us;
 }
 
-/* Those of this job; with an empty name, those that are over. */
-static void remove_some(struct iron *x, struct str job)
+static void schedule_remove(struct iron *x, const char *id)
 {
-    AUTO_BUF struct buf ids = BUF_INIT((size_t)SCHEDULES_MAX * IRON_ID_CAP);
     char key[sizeof LAST + IRON_ID_LEN];
+
+    (void)table_remove(x->node->table, TABLE_IRON, str_of(id), NULL, NULL, NULL);
+    (void)table_remove(x->node->table, TABLE_SCHEDULE, last_key(key, id), NULL, NULL, NULL);
+}
+
+/* Clients ask for the schedule of a deleted code, and expect "cancelled". Its payload goes. */
+static void schedule_cancel(struct iron *x, const char *id, const struct job *deleted)
+{
+    AUTO_JOB_IRON struct job_iron iron = { 0 };
+    AUTO_BUF struct buf row = BUF_INIT(IRON_SCHEDULE_PAYLOAD_MAX);
+    struct iron_schedule s = *iron_plan_find(x, str_of(id));
+    const bool has_name =
+        deleted != NULL && deleted->iron != NULL && job_iron_read(deleted, &iron) == 0;
+
+    (void)str_copy(s.deleted_code, sizeof s.deleted_code, str_of(has_name ? iron.name : s.job));
+    s.cancelled = true;
+    s.updated_us = iron_plan_now_us(x->node);
+    iron_schedule_row(&s, STR(""), &row);
+    if (buf_error(&row) != 0 ||
+        table_write(x->node->table, TABLE_IRON, str_of(id), buf_str(&row), NULL, NULL, NULL) != 0) {
+        schedule_remove(x, id); /* it must not fire for a new code of that name */
+    }
+}
+
+/* Appends the ids of this job's schedules; with an empty name, of those that are over. */
+static void ids_find(const struct iron *x, struct str job, struct buf *ids)
+{
     const struct entry *e;
 
     for (size_t pos = 0; (e = map_next(&x->plan->entries, &pos)) != NULL;) {
-        if (job.n != 0 ? str_eqs(job, e->s.job) : is_over(x, &e->s)) {
-            (void)buf_add(&ids, e->s.id, IRON_ID_CAP);
+        if (job.n != 0 ? str_eqs(job, e->s.job) && e->s.deleted_code[0] == '\0'
+                       : is_over(x, &e->s)) {
+            (void)buf_add(ids, e->s.id, IRON_ID_CAP);
         }
-    }
-    for (size_t at = 0; at < ids.len; at += IRON_ID_CAP) {
-        const char *id = ids.data + at;
-        (void)table_remove(x->node->table, TABLE_IRON, str_of(id), NULL, NULL, NULL);
-        (void)table_remove(x->node->table, TABLE_SCHEDULE, last_key(key, id), NULL, NULL, NULL);
     }
 }
 
 static void job_came(void *arg, const struct table_row_view *row, const struct table_row_view *old)
 {
+    AUTO_BUF struct buf ids = BUF_INIT((size_t)SCHEDULES_MAX * IRON_ID_CAP);
     struct iron *x = arg;
+    struct job *job = NULL;
 
-    if (!x->stopped && row == NULL && old != NULL && old->key.n != 0) {
-        remove_some(x, old->key);
+    if (x->stopped || row != NULL || old == NULL || old->key.n == 0) {
+        return;
     }
+    ids_find(x, old->key, &ids);
+    if (ids.len != 0) {
+        (void)row_job_parse(old->key, old->value, &job, NULL);
+    }
+    for (size_t at = 0; at < ids.len; at += IRON_ID_CAP) {
+        schedule_cancel(x, ids.data + at, job);
+    }
+    job_free(job);
 }
 
 static void on_sweep(void *arg)
 {
-    remove_some(arg, STR(""));
+    AUTO_BUF struct buf ids = BUF_INIT((size_t)SCHEDULES_MAX * IRON_ID_CAP);
+
+    ids_find(arg, STR(""), &ids);
+    for (size_t at = 0; at < ids.len; at += IRON_ID_CAP) {
+        schedule_remove(arg, ids.data + at);
+    }
 }
 
 /* ---- start and end ---- */

@@ -17,6 +17,10 @@ static bool is_ours(struct iron_call *c, const struct iron_schedule *s)
     if (!str_starts(str_of(s->job), c->project.prefix) || strcmp(s->project, c->project.id) != 0) {
         return false;
     }
+    if (s->deleted_code[0] != '\0') { /* a new code of that name is not its code */
+        c->job = job_free(c->job);
+        return iron_project_has(&c->project, s->job, NULL);
+    }
     if (c->job == NULL || strcmp(c->job->name, s->job) != 0) {
         job_free(c->job);
         c->job = iron_job(c->node, str_of(s->job));
@@ -79,7 +83,7 @@ void iron_schedule_list(struct iron_call *c)
     }
     struct item *all = base_alloc(scope_of(c), (cap + 1) * sizeof *all, NULL);
     for (size_t pos = 0; n < cap && (s = iron_plan_next(c->iron, &pos, &bytes)) != NULL;) {
-        if (str_starts(str_of(s->job), c->project.prefix)) {
+        if (str_starts(str_of(s->job), c->project.prefix) && s->deleted_code[0] == '\0') {
             all[n++].schedule = s;
         }
     }
@@ -112,7 +116,7 @@ static bool has_room(struct iron_call *c, size_t more)
         !share_admits(table_type_info(TABLE_IRON)->rows_bytes, used, held + more, more)) {
         iron_say(c, 403,
                  "the project has its share of the room for schedules; those that have ended count "
-                 "until store.retention is over or their code is deleted");
+                 "until store.retention is over; deleting their code frees their payloads");
         return false;
     }
     return true;

@@ -169,30 +169,31 @@ void iron_task_cancel(struct iron_call *c)
     }
 }
 
-/* ---- progress: the node that runs the task has it ---- */
+/* ---- progress: it goes to the node that runs the task, or else to the run's owner ---- */
 
 static void progress_passed(struct iron_call *c)
 {
     const char *msg = json_text(iron_reply(c), "msg");
 
     if (msg[0] == '\0') {
-        iron_say(c, 503, "node '%s', which runs the task, did not answer", c->run.node);
+        iron_say(c, 503, "the node that has the task did not answer");
     } else {
         iron_say(c, c->status, "%s", msg);
     }
 }
 
 /* False: that node cannot be asked. */
-static bool pass_progress(struct iron_call *c, const struct run_progress *progress)
+static bool pass_progress(struct iron_call *c, struct str node)
 {
+    const struct run_progress *progress = c->state;
+    const struct str hop = http1_header(c->head, "Agent-Hop");
     const struct http_call_events events = {
         .on_data = iron_ask_data, .on_done = iron_ask_done, .arg = c, .scope = scope_of(c)
     };
     char target[IRON_TARGET_MAX];
     struct http_target to;
 
-    if (http1_header(c->head, "Agent-Hop").p != NULL || c->run.state != RUN_RUNNING ||
-        !peer_target(c->node, str_of(c->run.node), &to) ||
+    if ((hop.p != NULL && !str_eqs(hop, "1")) || !peer_target(c->node, node, &to) ||
         str_copy(target, sizeof target, c->head->path) != 0) {
         return false;
     }
@@ -207,11 +208,42 @@ static bool pass_progress(struct iron_call *c, const struct run_progress *progre
         return false;
     }
     http_call_headerf(c->up, "Authorization", "OAuth %s", c->token_text);
-    http_call_header(c->up, "Agent-Hop", "1");
+    http_call_header(c->up, "Agent-Hop", hop.p != NULL ? "2" : "1");
     http_call_body(c->up, c->out.data, c->out.len);
     http_call_deadline(c->up, 10000);
     http_call_send(c->up);
     return true;
+}
+
+static void progress_kept(void *arg, const struct answer_error *error, struct str text)
+{
+    if (error != NULL) {
+        iron_say(arg, 503, "the progress was not kept: %s", error->detail);
+    } else {
+        iron_say(arg, 200, "Progress set");
+    }
+}
+
+static void owner_found(void *arg, const struct answer_error *error, struct str owner)
+{
+    struct iron_call *c = arg;
+
+    if (error != NULL || owner.n == 0 || !pass_progress(c, owner)) {
+        runs_set_progress(c->node, c->run.id, c->state, progress_kept, c);
+    }
+}
+
+static void progress_forward(struct iron_call *c, const struct run_progress *progress)
+{
+    const bool runs_elsewhere = c->run.state == RUN_RUNNING &&
+                                !base_is_self(c->node, str_of(c->run.node)) &&
+                                http1_header(c->head, "Agent-Hop").p == NULL;
+
+    c->state = base_alloc(scope_of(c), sizeof *progress, NULL);
+    memcpy(c->state, progress, sizeof *progress);
+    if (!runs_elsewhere || !pass_progress(c, str_of(c->run.node))) {
+        runs_where(c->node, c->run.id, true, owner_found, c);
+    }
 }
 
 void iron_task_progress(struct iron_call *c)
@@ -232,8 +264,10 @@ void iron_task_progress(struct iron_call *c)
         iron_say(c, 403, "a task sets only its own progress");
     } else if (executor_set_progress(c->node, c->run.id, &progress)) {
         iron_say(c, 200, "Progress set");
-    } else if (!pass_progress(c, &progress)) {
-        /* No error: whoever reports for a task cannot know when that ends. */
+    } else if (c->project.of_task) {
+        /* Its token is good at this node only. No error: the task cannot know when it ends. */
         iron_say(c, 200, "Progress not set: the task is not running");
+    } else {
+        progress_forward(c, &progress);
     }
 }

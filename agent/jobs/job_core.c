@@ -770,6 +770,7 @@ static void on_event(struct job_core *c, const struct job_event *ev)
     case JOB_EV_TAKE:
     case JOB_EV_FENCED:
     case JOB_EV_HOLDERS:
+    case JOB_EV_PROGRESS:
         job_core_owner(c, ev);
         break;
     case JOB_EV_TICK:

@@ -93,7 +93,8 @@ static void on_fence(struct job_core *c, const struct job_event *ev)
     job_core_forget(c, e);
 }
 
-static void on_holders(struct job_core *c, const struct job_event *ev)
+/* HOLDERS and PROGRESS change one part of a record, and not the run's state. */
+static void on_amend(struct job_core *c, const struct job_event *ev)
 {
     struct job_entry *e = job_core_find(c, &ev->id);
 
@@ -101,7 +102,11 @@ static void on_holders(struct job_core *c, const struct job_event *ev)
         return;
     }
     struct run *r = job_core_unpack(c, e);
-    run_set_holders(r, ev->run->holders, ev->run->holders_len);
+    if (ev->type == JOB_EV_HOLDERS) {
+        run_set_holders(r, ev->run->holders, ev->run->holders_len);
+    } else if (job_core_unfold(e, r)) { /* a waiting run's record has no room for the text */
+        r->progress = ev->run->progress;
+    }
     job_core_pack(e, r);
     if (e->phase != JOB_PH_STORING && e->phase < JOB_PH_ENDING) {
         (void)job_core_store(c, e, r, false);
@@ -115,6 +120,6 @@ void job_core_owner(struct job_core *c, const struct job_event *ev)
     } else if (ev->type == JOB_EV_FENCED) {
         on_fence(c, ev);
     } else {
-        on_holders(c, ev);
+        on_amend(c, ev);
     }
 }

@@ -42,6 +42,8 @@ void job_run_end(struct run *r, enum run_reason why, const struct job_result *re
         r->limits.on_disk = res->had_disk;
     }
     r->start = ulid_is_zero(res->usage.worker.id) ? r->start : RUN_START_WORKER;
-    r->progress = res->progress;
+    if (res->progress.at_us >= r->progress.at_us) {
+        r->progress = res->progress;
+    }
     run_set_text(r->detail, sizeof r->detail, str_of(res->detail));
 }

@@ -103,6 +103,7 @@ enum job_event_type {
     JOB_EV_FENCED,    /* id: somebody else speaks for it: whatever is here of it is stopped and
                          forgotten (STOP, ANSWER -ESTALE, DROP) */
     JOB_EV_HOLDERS,   /* id, run: only its holders count */
+    JOB_EV_PROGRESS,  /* id, run: only its progress counts */
     JOB_EV_TICK,      /* only time has passed */
 };
 
@@ -177,7 +178,7 @@ struct job_event {
     enum run_waits waits_for;
     const char *job;
     const char *node;
-    const struct run *run;           /* SUBMIT, RETRY, RECOVER, TAKE, HOLDERS */
+    const struct run *run;           /* SUBMIT, RETRY, RECOVER, TAKE, HOLDERS, PROGRESS */
     const struct job_result *result; /* REFUSED, ENDED */
     uint64_t memory_max_bytes; /* ENDED: the most that a retry after a kill may get; 0: no bound */
 };

@@ -128,9 +128,11 @@ static void run_forget_attempt(struct run *r)
     run_forget_end(r);
     r->placed_us = 0;
     r->preparing_us = 0;
+    if (r->started_us != 0) { /* else a client reported it while the run waited */
+        memset(&r->progress, 0, sizeof r->progress);
+    }
     r->started_us = 0;
     r->start = RUN_START_NONE;
-    memset(&r->progress, 0, sizeof r->progress);
     r->node[0] = '\0';
 }
 

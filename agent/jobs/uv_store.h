@@ -130,6 +130,10 @@ int job_store_change_outbox(struct job_store *s, struct scope *scope, struct uli
                             enum job_outbox_change how, const struct run_outbox_entry *entries,
                             size_t n, job_store_run_fn *fn, void *arg);
 
+/* Changes only the progress of an ended run of this node's. -ENOENT; -EBUSY: it has not ended. */
+int job_store_set_progress(struct job_store *s, struct scope *scope, struct ulid id,
+                           const struct run_progress *progress, job_store_done_fn *fn, void *arg);
+
 /* Who is alive, by the ids that records have. */
 struct job_store_members {
     uint32_t self;

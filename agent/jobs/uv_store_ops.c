@@ -214,6 +214,39 @@ int job_store_change_outbox(struct job_store *s, struct scope *scope, struct uli
     return send_write(s, q);
 }
 
+static int set_progress_work(struct job_db *db, struct store_request *q)
+{
+    struct run *run = &q->runs[0];
+    const struct run_progress progress = run->progress;
+    const int r = job_db_read_one(db, JOB_ST_RUN_GET, &q->id, run);
+
+    if (r != 0 || !run_is_ended(run)) {
+        return r != 0 ? r : -EBUSY;
+    }
+    run->progress = progress;
+    return job_db_put(db, run, NULL);
+}
+
+static void set_progress_done(struct job_store *s, struct store_request *q)
+{
+    q->fn.done(q->arg, q->status);
+}
+
+int job_store_set_progress(struct job_store *s, struct scope *scope, struct ulid id,
+                           const struct run_progress *progress, job_store_done_fn *fn, void *arg)
+{
+    struct store_request *q =
+        job_store_request_new(scope, set_progress_work, set_progress_done, arg);
+
+    if (q == NULL || with_runs(q, 1) != 0) {
+        return no_memory(q);
+    }
+    q->id = id;
+    q->runs[0].progress = *progress;
+    q->fn.done = fn;
+    return send_write(s, q);
+}
+
 static int outboxes_work(struct job_db *db, struct store_request *q)
 {
     return job_db_outboxes(db, q->level, q->now_us, &q->id, q->limit, q->runs, &q->n, &q->more);

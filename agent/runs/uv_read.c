@@ -20,10 +20,14 @@ struct doc *runs_doc(struct node *n, struct ulid id)
 static void say_more(const struct node *n, struct run *run)
 {
     const struct runs_remote *remote = runs_remote_find(n, run->id);
+    const struct run_progress recorded = run->progress; /* by runs_set_progress() */
 
     executor_say_progress(n, run);
     if (remote != NULL && remote->attempt == run->attempt) {
         run->progress = remote->progress;
+    }
+    if (recorded.at_us > run->progress.at_us) {
+        run->progress = recorded;
     }
     runs_pause_say(n, run);
     runs_batch_say(n, run);

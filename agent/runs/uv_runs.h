@@ -103,6 +103,13 @@ bool runs_level_reached(const struct node *n, enum protocol_level level);
 void runs_cancel_job(struct node *n, struct str job, bool only_queued, answer_text_fn *fn,
                      void *arg);
 
+/* ---- uv_progress.c ---- */
+
+/* Writes the progress into the record of a run that this node owns, whatever its state. A later
+ * report of the job itself replaces it. The answer has no text. */
+void runs_set_progress(struct node *n, struct ulid id, const struct run_progress *progress,
+                       answer_text_fn *fn, void *arg);
+
 /* ---- uv_read.c ---- */
 
 void runs_get(struct node *n, struct ulid id, answer_run_fn *fn, void *arg);

@@ -283,8 +283,36 @@ def test_schedules(iron):
     iron.node.start()
     assert iron.ok("GET", "schedules")["schedules"] == before
     iron.ok("DELETE", f"codes/{code}")
+    orphan = iron.ok("GET", f"schedules/{far}")
+    assert [orphan[k] for k in ("status", "code_name", "next_start")] == \
+        ["cancelled", "timed", NEVER]
+    assert iron.ok("POST", f"schedules/{far}/cancel") == {"msg": "Cancelled"}
+    Iron(iron.node, iron.token, "other").refused(404, "not found", "GET", f"schedules/{far}")
     iron.register("timed")
     assert iron.ok("GET", "schedules") == {"schedules": []}
+    assert iron.ok("GET", f"schedules/{far}")["status"] == "cancelled"
+
+
+def test_progress_is_kept_in_every_state(iron):
+    def report(percent):
+        answer = iron.ok("POST", f"tasks/{task}/progress", {"percent": percent, "msg": "m" * 200})
+        assert answer == {"msg": "Progress set"}
+
+    def shown():
+        return [iron.task(task)[k] for k in ("status", "percent", "msg")]
+    code = iron.register("reported", "true")
+    iron.ok("POST", f"codes/{code}/pause_task_queue")
+    task = iron.queue("reported")
+    report(25)
+    assert shown() == ["queued", 25, "m" * 200]
+    iron.node.stop()
+    iron.node.start()
+    assert shown() == ["queued", 25, "m" * 200]
+    iron.ok("POST", f"codes/{code}/resume_task_queue")
+    iron.wait(task)
+    assert shown() == ["complete", 25, "m" * 200]
+    report(60)
+    assert shown() == ["complete", 60, "m" * 200]
 
 
 def test_the_scope_call_only_queues_and_is_audited(iron):

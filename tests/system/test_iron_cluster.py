@@ -91,6 +91,18 @@ def test_a_task_reaches_what_other_nodes_have(three):
     assert three.ask("beta", "/v1/jobs", headers={"Authorization": "Inner read me"})[0] == 401
 
 
+def test_any_node_takes_the_progress_of_a_task_that_does_not_run(three):
+    a, b, c = irons = clients(three, "waits")
+    ready(irons, a.register("later"))
+    task = a.queue("later", delay=3600)
+    for state in "queued", "cancelled":
+        for percent, iron in enumerate(irons, 10 if state == "queued" else 20):
+            answer = iron.ok("POST", f"tasks/{task}/progress", {"percent": percent})
+            assert answer == {"msg": "Progress set"}
+            assert [b.task(task)[k] for k in ("status", "percent")] == [state, percent]
+        c.ok("POST", f"tasks/{task}/cancel")
+
+
 def test_a_client_hangs_up_while_its_progress_goes_to_another_node(three):
     a, *_ = irons = clients(three, "hangs")
     ready(irons, a.register("long", "sleep 600"))

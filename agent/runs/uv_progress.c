@@ -1,0 +1,70 @@
+/* Progress that a client reports for a run while no attempt can take it: it goes into the record.
+ */
+#include <errno.h>
+
+#include "agent/runs/uv_runs_internal.h"
+
+enum { AGAIN_MS = 10 };
+
+struct reporting {
+    struct query *query;
+    struct run_progress progress;
+    struct scope_timer again;
+};
+
+static void report(void *arg);
+
+static void report_later(struct reporting *x)
+{
+    scope_timer_start(scope_of(x->query), &x->again, AGAIN_MS, 0, report, x);
+}
+
+static void on_stored(void *arg, int status)
+{
+    struct reporting *x = arg;
+    struct query *q = x->query;
+
+    if (status == -EBUSY) {
+        report_later(x);
+        return;
+    }
+    if (status != 0) {
+        q->error = answer_of_store(status, ANSWER_UNKNOWN_RUN, "run");
+    }
+    query_text(q);
+}
+
+/* A run that is on its way between the queue and the store gets the progress when it has arrived.
+ */
+static void report(void *arg)
+{
+    struct reporting *x = arg;
+    struct query *q = x->query;
+    struct node *n = q->node;
+    struct run run;
+
+    if (q->forgotten) {
+        query_free(q);
+    } else if (!job_core_run(queue_of(n), q->id, &run)) {
+        base_asked(
+            job_store_set_progress(n->store, scope_of(q), q->id, &x->progress, on_stored, x));
+    } else if (run_is_ended(&run)) {
+        report_later(x);
+    } else {
+        struct job_event ev = { .type = JOB_EV_PROGRESS, .id = q->id, .run = &run };
+        run.progress = x->progress;
+        runs_step_job(n, &ev);
+        query_text(q);
+    }
+}
+
+void runs_set_progress(struct node *n, struct ulid id, const struct run_progress *progress,
+                       answer_text_fn *fn, void *arg)
+{
+    struct query *q = query_new(n, fn, arg);
+    struct reporting *x = base_alloc(scope_of(q), sizeof *x, NULL);
+
+    q->id = id;
+    *x = (struct reporting){ .query = q, .progress = *progress };
+    report(x);
+}
