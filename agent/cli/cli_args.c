@@ -214,6 +214,12 @@ static int unknown_command(const char *word, struct err *e)
     if (hint != NULL && cli_command_synonym(str_of(word)) == NULL) {
         return err_say(e, -EINVAL, "there is no command '%s': %s", word, hint);
     }
+    if (str_among(str_of(word), "delete rm remove")) {
+        return err_say(e, -EINVAL,
+                       "there is no command '%s'; 'agent jobs rm JOB' deletes a job, and 'agent "
+                       "images rm IMAGE' an image",
+                       word);
+    }
     if (guess != NULL) {
         return err_say(e, -EINVAL, "there is no command '%s'; did you mean 'agent %s'?", word,
                        guess->name);

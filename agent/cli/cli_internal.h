@@ -221,6 +221,9 @@ void cli_text_safe(struct buf *out, struct str s);
 struct cli_terminal_text {
     char held[64]; /* the beginning of a sequence */
     size_t len;
+    bool keeps_lines;  /* a carriage return ends its line, which the next one would overwrite */
+    bool in_line;      /* with keeps_lines: the present line has text */
+    bool after_return; /* and that line has ended so */
 };
 void cli_terminal_text_add(struct cli_terminal_text *t, struct str piece, struct buf *out);
 /* The same for JSON that was written to out from `from` on: \u009b, which means what it was. */
@@ -264,6 +267,9 @@ void cli_table_cellf(struct cli_table *t, enum cli_colour colour, const char *fm
  * of a buffer. */
 struct cli_view;
 int cli_table_render(const struct cli_table *t, const struct cli_view *v);
+/* For rows in the order of their "name": the element of the array that comes after `last`. NULL
+ * stands for the beginning and the end. */
+const struct json *cli_next_by_name(const struct json *array, const struct json *last);
 /* Escape sequences, "" when off. */
 const char *cli_colour_on(enum cli_colour c, bool on);
 const char *cli_colour_off(bool on);

@@ -171,3 +171,20 @@ int cli_table_render(const struct cli_table *t, const struct cli_view *v)
     }
     return buf_error(v->out);
 }
+
+const struct json *cli_next_by_name(const struct json *array, const struct json *last)
+{
+    const struct json *best = NULL;
+    bool behind_last = false; /* equal names keep their order */
+
+    JSON_EACH (v, array) {
+        const struct str name = json_slice(v, "name");
+        const int order = last != NULL ? str_cmp(name, json_slice(last, "name")) : 1;
+        if ((order > 0 || (order == 0 && behind_last)) &&
+            (best == NULL || str_cmp(name, json_slice(best, "name")) < 0)) {
+            best = v;
+        }
+        behind_last = behind_last || v == last;
+    }
+    return best;
+}

@@ -39,6 +39,22 @@ static bool go_on(struct cli_terminal_text *t, unsigned char byte, struct buf *o
     return true;
 }
 
+/* True: the byte is dealt with. "\r\n" is one line break, and "\r" on an empty line is none. */
+static bool line_end(struct cli_terminal_text *t, unsigned char byte, struct buf *out)
+{
+    const bool was_after_return = t->after_return;
+
+    if (byte == '\r') {
+        (void)buf_adds(out, t->in_line ? "\n" : "");
+        t->after_return = t->after_return || t->in_line;
+        t->in_line = false;
+        return true;
+    }
+    t->after_return = false;
+    t->in_line = byte != '\n';
+    return byte == '\n' && was_after_return;
+}
+
 void cli_terminal_text_add(struct cli_terminal_text *t, struct str piece, struct buf *out)
 {
     for (size_t i = 0; i < piece.n; i++) {
@@ -47,6 +63,9 @@ void cli_terminal_text_add(struct cli_terminal_text *t, struct str piece, struct
             continue;
         }
         give_up(t, out);
+        if (t->keeps_lines && line_end(t, byte, out)) {
+            continue;
+        }
         if (byte == ESCAPE || byte == C1_LEAD) {
             t->held[t->len++] = (char)byte;
         } else if (byte >= ' ' || (byte != 0 && strchr("\n\r\t\b", byte) != NULL)) {

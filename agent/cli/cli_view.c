@@ -436,7 +436,7 @@ static void nodes_table(struct cli_view *v, const struct json *nodes)
         heads[ARRAY_LEN(heads) - 3] = NULL;
     }
     cli_table_init(&t, heads);
-    JSON_EACH (node, nodes) {
+    for (const struct json *node = NULL; (node = cli_next_by_name(nodes, node)) != NULL;) {
         struct str state = cli_json_str(node, "state");
         double load = 0;
         const struct json *loads = json_get(node, "load");
@@ -931,9 +931,11 @@ static void status_line(struct cli_view *v, const struct json *status)
         (void)buf_adds(v->out, " of the tenant ");
         cli_text_safe(v->out, cli_json_str(cluster, "tenant"));
     } else {
-        (void)buf_addf(v->out, "; %.0f image%s, ", cli_json_num(images, "count"),
-                       cli_json_num(images, "count") == 1 ? "" : "s");
+        const double count = cli_json_null(cluster, "images") ? cli_json_num(images, "count")
+                                                              : cli_json_num(cluster, "images");
+        (void)buf_addf(v->out, "; %.0f image%s, ", count, count == 1 ? "" : "s");
         cli_text_bytes(v->out, cli_json_num(images, "bytes"));
+        (void)buf_adds(v->out, nodes > 1 ? " on all nodes" : "");
     }
     (void)buf_addc(v->out, '\n');
 }

@@ -93,6 +93,22 @@ static void features_cell(struct cli_table *t, const struct json *class_)
     cli_table_cell(t, CLI_PLAIN, b.len > 0 ? buf_str(&b) : STR("-"));
 }
 
+/* Appends the name of the class's processor. Its id is added where two classes have one name, and
+ * stands alone where no node of the class is left to tell the name. The text is not yet safe. */
+static void class_name(struct buf *out, const struct json *root, const struct json *class_)
+{
+    const struct str brand = cli_json_str(class_, "brand");
+    bool ambiguous = false;
+
+    JSON_EACH (other, list_of(root, "classes")) {
+        ambiguous = ambiguous || (other != class_ && str_eq(cli_json_str(other, "brand"), brand));
+    }
+    (void)buf_addstr(out, brand.n != 0 ? brand : cli_json_str(class_, "class"));
+    if (brand.n != 0 && ambiguous) {
+        (void)buf_addf(out, " (%.*s)", STR_ARG(cli_json_str(class_, "class")));
+    }
+}
+
 /* Below the classes: on which of them the job fails. */
 static void failures(struct cli_view *v, const struct json *root)
 {
@@ -102,8 +118,10 @@ static void failures(struct cli_view *v, const struct json *root)
         if (illegal == 0 && failed < 0.5) {
             continue;
         }
+        AUTO_BUF struct buf name = BUF_INIT(512);
+        class_name(&name, root, c);
         (void)buf_adds(v->out, "failed  on ");
-        cli_text_safe(v->out, cli_json_str(c, "class"));
+        cli_text_safe(v->out, buf_str(&name));
         (void)buf_addf(v->out, ": %.0f of the recent attempts", failed);
         if (illegal != 0) {
             (void)buf_addf(v->out, "; %.0f illegal instruction%s", illegal,
@@ -138,7 +156,9 @@ static void classes(struct cli_view *v, const struct json *root)
 
     cli_table_init(&t, heads);
     JSON_EACH (c, list_of(root, "classes")) {
-        cli_table_cell(&t, CLI_PLAIN, cli_json_str(c, "class"));
+        AUTO_BUF struct buf name = BUF_INIT(512);
+        class_name(&name, root, c);
+        cli_table_cell(&t, CLI_PLAIN, buf_str(&name));
         cli_table_cellf(&t, CLI_PLAIN, "%.0f", cli_json_num(c, "runs"));
         seconds_cell(&t, c, "seconds");
         if (cli_json_null(c, "spread")) {

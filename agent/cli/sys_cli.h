@@ -66,6 +66,8 @@ ssize_t cli_read(int fd, void *p, size_t n);
 int cli_write(int fd, const void *p, size_t n);
 /* For what a job wrote or got, on stdout or stderr: a terminal gets no commands from it. */
 int cli_write_foreign(int fd, struct str piece);
+/* The same for a log, output or payload on stdout: on a terminal no line overwrites another. */
+int cli_write_stored(struct str piece);
 /* A file that the user named; "-" is stdin. */
 int cli_open_input(const char *file, int *ret_fd, struct err *e);
 /* All of it, as far as out's cap allows. */

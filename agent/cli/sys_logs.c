@@ -26,7 +26,7 @@ static int to_stdout(void *arg, struct str data, struct err *e)
     }
     data = str_slice(data, (size_t)s->skip, data.n);
     s->skip = 0;
-    int rc = cli_write_foreign(STDOUT_FILENO, data);
+    int rc = cli_write_stored(data);
     if (rc != 0) {
         s->closed = true;
         return err_set(e, rc, "write to stdout");

@@ -132,14 +132,25 @@ void cli_progress_bar(struct buf *out, uint64_t done, uint64_t total)
     (void)buf_addc(out, ']');
 }
 
-int cli_write_foreign(int fd, struct str piece)
+static int write_foreign(struct cli_terminal_text *stream, int fd, struct str piece)
 {
-    static struct cli_terminal_text streams[2];
     AUTO_BUF struct buf shown = BUF_INIT(4 * piece.n + 256);
 
     if (!cli_is_tty(fd)) {
         return cli_write(fd, piece.p, piece.n);
     }
-    cli_terminal_text_add(&streams[fd == STDOUT_FILENO ? 0 : 1], piece, &shown);
+    cli_terminal_text_add(stream, piece, &shown);
     return buf_error(&shown) != 0 ? buf_error(&shown) : cli_write(fd, buf_cstr(&shown), shown.len);
+}
+
+int cli_write_foreign(int fd, struct str piece)
+{
+    static struct cli_terminal_text streams[2];
+    return write_foreign(&streams[fd == STDOUT_FILENO ? 0 : 1], fd, piece);
+}
+
+int cli_write_stored(struct str piece)
+{
+    static struct cli_terminal_text stream = { .keeps_lines = true };
+    return write_foreign(&stream, STDOUT_FILENO, piece);
 }

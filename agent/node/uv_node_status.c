@@ -212,6 +212,16 @@ struct counts {
     struct job_store_job_stats v[STATUS_JOBS_MAX];
 };
 
+/* The cluster's tags. This node's store has a tag a moment before the table does. */
+static uint64_t images_count(struct node *n)
+{
+    const uint64_t tags = member_count(n) != 0 ? supply_tag_count(n) : 0;
+    struct image_store_stats here;
+
+    image_store_stats(n->images, &here);
+    return tags > here.images ? tags : here.images;
+}
+
 static void finish(struct query *q)
 {
     const struct counts *c = q->state;
@@ -348,6 +358,7 @@ void node_tenant_status(struct node *n, const char *prefix, answer_text_fn *fn, 
     json_kv_cstr(&q->json, "revision", version_revision);
     json_kv_bool(&q->json, "insecure", n->settings.auth.insecure);
     if (prefix[0] == '\0') {
+        json_kv_u64(&q->json, "images", images_count(n));
         learn_savings(n, &savings);
         json_w_key(&q->json, "savings");
         route_savings_to_json(&savings, &q->json);

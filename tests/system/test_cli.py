@@ -91,6 +91,7 @@ def test_wrong_command_suggests(word, meant):
     (["status", "--node", "host:99999"], "1 to 65535"),
     (["status", "--node", "ftp://a"], "a port is"),
     (["submit", "job", "--pids", "7"], "is for images"),
+    (["delete", "job"], "'agent jobs rm JOB' deletes a job"),
     (["submit", "job", "--cpus", "x"], "a number is wanted"),
     (["submit", "a/b:1", "--cpus", "x"], "a number is wanted"),
     (["submit", "a/b:1", "--env", "x"], "KEY=VALUE"),

@@ -92,6 +92,16 @@ def test_a_table_fits_the_terminal(job):
     assert max(len(line) for line in narrow.splitlines()) <= 70
 
 
+def test_carriage_returns_in_a_log_overwrite_nothing(shared_node, image):
+    """AWS's Python client joins the lines of a traceback with them."""
+    log = b"[ERROR] KeyError\rTraceback:\r  File x\r\n\rdos\r\n\nend\n"
+    run = shared_node.submit(image, "--", "sh", "-c", 'printf %s "$0" >&2', log.decode())
+    shared_node.wait_run(run)
+    assert shared_node.cli("logs", run).stdout == log
+    assert on_terminal(shared_node, 80, "logs", run) == \
+        "[ERROR] KeyError\nTraceback:\n  File x\ndos\n\nend\n"
+
+
 def test_logs_say_why_a_run_ended(job):
     """One that never started has written nothing: its log alone would say nothing."""
     run = ended(job, "failed", "sandbox", None, None, "no room")

@@ -77,6 +77,16 @@ export async function a_long_log({ api, ask, page, sees, signIn, until }) {
   assert.equal((await readFile(await file.path(), "utf8")).split("\n").length, 5401);
 }
 
+export async function an_empty_log({ api, open, page, sees, signIn }) {
+  const silent = await api("POST", "jobs/echo/runs");
+  await signIn(`/runs/${silent.id}`, "echo");
+  await sees("The log is empty.");
+  const loud = await api("POST", "jobs/fails/runs");
+  await open(`/runs/${loud.id}`, "fails");
+  await page.locator("#log").getByText(MARKUP).waitFor();
+  assert.equal(await page.locator("#log p.quiet").count(), 0);
+}
+
 // A node without a block I/O controller: the page says nothing of the disk, instead of 0 B.
 export async function figures_that_were_not_measured({ api, context, page, sees, signIn, until }) {
   const { id } = await api("POST", "jobs/echo/runs");
