@@ -9,7 +9,19 @@
 
 bool api_invoke_is_path(struct str path)
 {
-    return str_starts(path, "/2015-03-31/");
+    static const char form[] = "/dddd-dd-dd/";
+    bool fits = path.n >= sizeof form - 1;
+
+    for (size_t i = 0; fits && i < sizeof form - 1; i++) {
+        fits = form[i] == 'd' ? path.p[i] >= '0' && path.p[i] <= '9' : path.p[i] == form[i];
+    }
+    return fits;
+}
+
+bool api_invoke_may_be_json(struct str begin)
+{
+    begin = str_trim(begin);
+    return begin.n == 0 || str_find(STR("{[\""), begin.p[0]) >= 0;
 }
 
 /* -- requests -- */
@@ -93,6 +105,16 @@ int api_invoke_revision(struct str qualifier, struct str query, uint32_t *ret, s
 
 /* -- errors -- */
 
+static const char what_exists[] =
+    "of Lambda's API only Invoke exists here (POST /2015-03-31/functions/NAME/invocations), "
+    "without response streaming; create and list jobs with 'agent apply' and 'agent jobs', or "
+    "through /v1/jobs";
+
+static bool is_unknown_operation(const char *code)
+{
+    return str_among(str_of(code), "not_found method_not_allowed");
+}
+
 static struct api_invoke_error error_of(int status, const char *code)
 {
     static const struct api_invoke_error by_status[] = {
@@ -106,7 +128,7 @@ static struct api_invoke_error error_of(int status, const char *code)
     if (str_among(str_of(code), "queue_full idempotency_in_flight")) {
         status = 429;
     }
-    if (str_among(str_of(code), "not_found method_not_allowed")) {
+    if (is_unknown_operation(code)) {
         return (struct api_invoke_error){ status, "UnknownOperationException" };
     }
     for (size_t i = 0; i < ARRAY_LEN(by_status); i++) {
@@ -126,7 +148,7 @@ struct api_invoke_error api_invoke_error(struct buf *out, int status, const char
 
     json_w_begin(&w, out);
     json_kv_cstr(&w, "Type", error.status >= 500 ? "Service" : "User");
-    json_kv_cstr(&w, "message", detail);
+    json_kv_cstr(&w, "message", is_unknown_operation(code) ? what_exists : detail);
     json_w_end(&w);
     return error;
 }

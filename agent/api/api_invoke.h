@@ -12,8 +12,13 @@
 #include "common/err.h"
 #include "common/http1.h"
 
-/* Is the path one of Lambda's? There the token and the errors have AWS's form. */
+/* Does the path begin with a date, as each of Lambda's operations does? There the token and the
+ * errors have AWS's form. */
 bool api_invoke_is_path(struct str path);
+
+/* Lambda's payloads are JSON, although SDKs name no type. False: this beginning of one shows that
+ * it is something else. */
+bool api_invoke_may_be_json(struct str begin);
 
 /* Splits a function's name: JOB, ACCOUNT:function:JOB or a whole ARN, each with or without
  * ":QUALIFIER". Both results are slices of name. False: it has none of these forms. */
