@@ -10,6 +10,7 @@
 #include <stdio.h>
 
 #include "agent/api/api_internal.h"
+#include "agent/api/api_invoke.h"
 #include "common/digest.h"
 
 enum {
@@ -132,6 +133,28 @@ int api_request_keyed(const uint8_t hash[32], struct str key, uint8_t ret[32])
     return rc;
 }
 
+/* What the request's headers say about the caller's trace and about the payload. */
+static void cause_read(const struct submit *s, const struct api_payload *p, struct run_cause *ret)
+{
+    const struct http1_head *head = s->call->head;
+    const bool is_invoke = api_invoke_is_path(head->path);
+
+    run_trace_read(http1_header(head, "traceparent"), http1_header(head, "tracestate"),
+                   &ret->trace);
+    if (is_invoke && ret->trace.parent[0] == '\0') {
+        run_trace_read_xray(http1_header(head, "X-Amzn-Trace-Id"), &ret->trace);
+    }
+    if (s->is_batch || (s->one_off && s->spec == NULL)) {
+        return; /* the body is a list of runs, or a document */
+    }
+    run_payload_read(http1_header(head, "Content-Type"), http1_header(head, "Content-Disposition"),
+                     &ret->payload);
+    if (is_invoke && ret->payload.content_type[0] == '\0' && p->bytes != 0 &&
+        api_invoke_may_be_json(p->memory)) {
+        (void)str_copy(ret->payload.content_type, RUN_CONTENT_TYPE_CAP, STR("application/json"));
+    }
+}
+
 static void submit_go(struct submit *s, struct str document, const struct api_payload *p)
 {
     const uint8_t *hash = p->hash;
@@ -151,8 +174,7 @@ static void submit_go(struct submit *s, struct str document, const struct api_pa
         .headers = headers,
         .headers_len = s->one_off ? 0 : api_headers_of(c->head, headers),
     };
-    run_trace_read(http1_header(c->head, "traceparent"), http1_header(c->head, "tracestate"),
-                   &n.cause.trace);
+    cause_read(s, p, &n.cause);
     memcpy(n.request_hash, hash, sizeof(n.request_hash));
     memcpy(s->hash, hash, sizeof(s->hash));
     if (s->on_accepted != NULL && s->key.p != NULL) {

@@ -46,6 +46,8 @@ enum {
     RUN_CAUSE_CAP = 1024, /* a JSON object */
     RUN_TRACEPARENT_CAP = 56,
     RUN_TRACESTATE_CAP = 513,
+    RUN_CONTENT_TYPE_CAP = 256,
+    RUN_FILE_NAME_CAP = 129,
     RUN_WILDCARDS_MAX = 8,
     RUN_HOLDERS_MAX = 6, /* other nodes that have copies */
     RUN_DEVICES_CAP = 512,
@@ -379,6 +381,28 @@ void run_trace_of(const struct run *r, struct run_trace *ret);
 void run_trace_given(const struct run *r, struct run_trace *ret);
 enum { RUN_SPAN_BYTES = 8 };
 void run_trace_span(const struct run *r, uint8_t ret[RUN_SPAN_BYTES]);
+/* The id of the trace of a run that no caller has given one. It is computed from the run's id, so a
+ * plain call stores nothing. -ENOMEM. */
+enum { RUN_TRACE_ID_CAP = 33 };
+int run_trace_own_id(const struct run *r, char ret_hex[RUN_TRACE_ID_CAP]);
+/* For the runs that come after r: as run_trace_of(), or else the run's own trace. */
+void run_trace_onward(const struct run *r, struct run_trace *ret);
+/* AWS X-Ray's form of a trace, "Root=1-…-…;Parent=…;Sampled=1", and back. "": there is none. */
+enum { RUN_XRAY_CAP = 80 };
+void run_trace_read_xray(struct str header, struct run_trace *ret);
+void run_trace_write_xray(const struct run_trace *trace, char dst[RUN_XRAY_CAP]);
+
+/* What the sender said about a run's payload; "": nothing. */
+struct run_payload {
+    char content_type[RUN_CONTENT_TYPE_CAP]; /* printable ASCII */
+    char file_name[RUN_FILE_NAME_CAP];       /* UTF-8; no slash, control character, "." or ".." */
+};
+/* From the values of the headers Content-Type and Content-Disposition, which anybody may have
+ * written. application/octet-stream names no type. A type that is too long loses its parameters,
+ * and a name that is too long loses the end of its stem. */
+void run_payload_read(struct str content_type, struct str disposition, struct run_payload *ret);
+/* From a run's record, checked in the same way. */
+void run_payload_of(const struct run *r, struct run_payload *ret);
 
 /* What set a run off, for whoever makes one. All may be empty. */
 struct run_cause {
@@ -392,12 +416,11 @@ struct run_cause {
     const struct run *end;
     struct str token; /* the name of the caller's */
     struct run_trace trace;
+    struct run_payload payload;
 };
-/* As the record has it: members that say something, "" without any. A topic or a tracestate that
- * has no room is left out. */
+/* As the record has it: members that say something, "" without any. When there is no room, first
+ * the tracestate and then the topic is left out; the other members always fit. */
 void run_cause_text(const struct run_cause *c, char dst[RUN_CAUSE_CAP]);
-/* Adds a member to such a text, unless there is no room for it. */
-void run_cause_add(char cause[RUN_CAUSE_CAP], const char *key, struct str value);
 
 /* A queued run of this image, with attempt 1, epoch 1, exit_code -1 and everything else empty. */
 void run_init(struct run *r, struct ulid id, int64_t now_us);

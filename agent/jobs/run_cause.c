@@ -8,9 +8,11 @@ static void w_text(struct json_w *w, const char *key, struct str text)
     }
 }
 
-static void w_cause(struct buf *out, const struct run_cause *c, bool whole)
+enum without { WITHOUT_NOTHING, WITHOUT_TRACESTATE, WITHOUT_TOPIC };
+
+static void w_cause(struct buf *out, const struct run_cause *c, enum without without)
 {
-    const struct str topic = whole ? c->topic : STR("");
+    const struct str topic = without < WITHOUT_TOPIC ? c->topic : STR("");
     struct json_w w;
 
     json_w_begin(&w, out);
@@ -26,8 +28,10 @@ static void w_cause(struct buf *out, const struct run_cause *c, bool whole)
         }
     }
     w_text(&w, "token", c->token);
+    w_text(&w, "content_type", str_of(c->payload.content_type));
+    w_text(&w, "file_name", str_of(c->payload.file_name));
     w_text(&w, "traceparent", str_of(c->trace.parent));
-    w_text(&w, "tracestate", whole ? str_of(c->trace.state) : STR(""));
+    w_text(&w, "tracestate", without < WITHOUT_TRACESTATE ? str_of(c->trace.state) : STR(""));
     w_text(&w, "topic", topic);
     if (topic.n != 0 && c->wildcards_len != 0) {
         json_kv_arr(&w, "wildcards");
@@ -43,26 +47,12 @@ void run_cause_text(const struct run_cause *c, char dst[RUN_CAUSE_CAP])
 {
     AUTO_BUF struct buf text = BUF_INIT(RUN_CAUSE_CAP - 1);
 
-    w_cause(&text, c, true);
-    if (buf_error(&text) != 0) { /* half a topic would be another one */
+    w_cause(&text, c, WITHOUT_NOTHING);
+    /* Half a topic would be another topic. */
+    for (enum without w = WITHOUT_TRACESTATE; buf_error(&text) != 0 && w <= WITHOUT_TOPIC; w++) {
         buf_reset(&text);
-        w_cause(&text, c, false);
+        w_cause(&text, c, w);
     }
     const bool none = buf_error(&text) != 0 || buf_str(&text).n <= 2;
     (void)str_copy(dst, RUN_CAUSE_CAP, none ? STR("") : buf_str(&text));
-}
-
-void run_cause_add(char cause[RUN_CAUSE_CAP], const char *key, struct str value)
-{
-    AUTO_BUF struct buf text = BUF_INIT(RUN_CAUSE_CAP - 1);
-    const size_t len = strlen(cause);
-    struct json_w w;
-
-    (void)buf_add(&text, cause, len != 0 ? len - 1 : 0); /* without its closing brace */
-    (void)buf_addf(&text, "%c\"%s\":", len != 0 ? ',' : '{', key);
-    json_w_init(&w, &text, false);
-    json_w_str(&w, value);
-    if (buf_addc(&text, '}') == 0) {
-        (void)str_copy(cause, RUN_CAUSE_CAP, buf_str(&text));
-    }
 }

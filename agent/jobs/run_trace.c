@@ -1,4 +1,6 @@
 /* W3C Trace Context: each attempt of a run is a span in the trace of whoever set the run off. */
+#include <stdio.h>
+
 #include "agent/jobs/run.h"
 
 /* 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01 */
@@ -64,5 +66,69 @@ void run_trace_of(const struct run *r, struct run_trace *ret)
         run_trace_span(r, span);
         str_hex(ret->parent + SPAN_AT, span, sizeof span);
         ret->parent[FLAGS_AT - 1] = '-';
+    }
+}
+
+/* Samplers want ids that look random, and a run's id has the time and the node in it. */
+int run_trace_own_id(const struct run *r, char ret_hex[RUN_TRACE_ID_CAP])
+{
+    char id[ULID_TEXT_CAP];
+    struct digest d;
+
+    ulid_format(r->id, id);
+    const int rc = digest_of(DIGEST_SHA256, id, strlen(id), &d);
+    if (rc == 0) {
+        str_hex(ret_hex, d.b, TRACE_LEN / 2);
+    }
+    return rc;
+}
+
+void run_trace_onward(const struct run *r, struct run_trace *ret)
+{
+    uint8_t span[RUN_SPAN_BYTES];
+    char span_hex[SPAN_LEN + 1];
+    char trace[RUN_TRACE_ID_CAP];
+
+    run_trace_of(r, ret);
+    if (ret->parent[0] == '\0' && run_trace_own_id(r, trace) == 0) {
+        run_trace_span(r, span);
+        str_hex(span_hex, span, sizeof span);
+        (void)snprintf(ret->parent, sizeof ret->parent, "00-%s-%s-01", trace, span_hex);
+    }
+}
+
+/* ---- AWS X-Ray: the same ids, with a dash behind the trace's eighth digit ---- */
+
+enum { XRAY_EPOCH_LEN = 8 };
+
+void run_trace_read_xray(struct str header, struct run_trace *ret)
+{
+    struct str root = STR("");
+    struct str span = STR("");
+    bool sampled = true;
+    char parent[2 * RUN_TRACEPARENT_CAP] = "";
+
+    for (struct str field; str_split(&header, ';', &field);) {
+        field = str_trim(field);
+        root = str_starts(field, "Root=1-") ? str_slice(field, strlen("Root=1-"), SIZE_MAX) : root;
+        span = str_starts(field, "Parent=") ? str_slice(field, strlen("Parent="), SIZE_MAX) : span;
+        sampled = sampled && !str_eqs(field, "Sampled=0");
+    }
+    if (root.n == TRACE_LEN + 1 && root.p[XRAY_EPOCH_LEN] == '-' && span.n == SPAN_LEN) {
+        (void)snprintf(parent, sizeof parent, "00-%.8s%.24s-%.16s-0%d", root.p,
+                       root.p + XRAY_EPOCH_LEN + 1, span.p, sampled);
+    }
+    run_trace_read(str_of(parent), STR(""), ret);
+}
+
+void run_trace_write_xray(const struct run_trace *trace, char dst[RUN_XRAY_CAP])
+{
+    const char *p = trace->parent;
+    uint8_t flags = 0;
+
+    dst[0] = '\0';
+    if (p[0] != '\0' && str_unhex(str_of(p + FLAGS_AT), &flags, 1) == 0) {
+        (void)snprintf(dst, RUN_XRAY_CAP, "Root=1-%.8s-%.24s;Parent=%.16s;Sampled=%d", p + TRACE_AT,
+                       p + TRACE_AT + XRAY_EPOCH_LEN, p + SPAN_AT, flags & 1);
     }
 }

@@ -13,42 +13,32 @@ enum { KIND_INTERNAL = 1, KIND_CONSUMER = 5, STATUS_ERROR = 2, FLAG_SAMPLED = 1 
 
 /* ---- ids ---- */
 
-/* The first n bytes of a text's SHA-256. Samplers want ids that look random, and a run's id does
- * not: it has the time and the node in it. */
-static int hashed(const char *text, size_t n, char *ret_hex)
-{
-    struct digest d;
-    int rc = digest_of(DIGEST_SHA256, text, strlen(text), &d);
-
-    if (rc == 0) {
-        str_hex(ret_hex, d.b, n);
-    }
-    return rc;
-}
-
 /* The id of a span that nobody else has to know. */
 static int span_id(const struct run *r, const char *what, uint32_t number, char *ret_hex)
 {
     char id[ULID_TEXT_CAP];
     char text[ULID_TEXT_CAP + 32];
+    struct digest d;
 
     ulid_format(r->id, id);
     (void)snprintf(text, sizeof text, "%s %s %" PRIu32, id, what, number);
-    return hashed(text, RUN_SPAN_BYTES, ret_hex);
+    int rc = digest_of(DIGEST_SHA256, text, strlen(text), &d);
+    if (rc == 0) {
+        str_hex(ret_hex, d.b, RUN_SPAN_BYTES);
+    }
+    return rc;
 }
 
 /* The caller's trace and span; without one, a trace of the run's own and no span. */
 static int caller_ids(const struct run *r, struct run_trace *given, struct otlp_ids *ret)
 {
-    char id[ULID_TEXT_CAP];
     struct str fields[4];
     uint8_t flags = 0;
 
     run_trace_given(r, given);
     *ret = (struct otlp_ids){ .sampled = true };
     if (given->parent[0] == '\0') {
-        ulid_format(r->id, id);
-        return hashed(id, sizeof ret->trace / 2, ret->trace);
+        return run_trace_own_id(r, ret->trace);
     }
     struct str rest = str_of(given->parent); /* version-trace-span-flags */
     for (size_t i = 0; i < ARRAY_LEN(fields); i++) {

@@ -40,6 +40,15 @@ void otlp_add(struct otlp *o, enum otlp_signal signal, struct str text, uint64_t
 
 /* ---- requests ---- */
 
+static const char *advice(int status)
+{
+    if (status == 415) {
+        return "; the node sends OTLP as JSON, and this receiver seems to take only protobuf: put "
+               "an OpenTelemetry Collector between them";
+    }
+    return status == 401 || status == 403 ? "; check otlp.headers_file" : "";
+}
+
 /* why: what happened instead of an answer. The answer's text is not logged: it may repeat a key. */
 static void answered(struct otlp_lane *l, int status, const char *why)
 {
@@ -65,7 +74,7 @@ static void answered(struct otlp_lane *l, int status, const char *why)
     } else if (verdict == OTLP_REFUSED && may_warn(o)) {
         l->troubled = true;
         log_warn("the collector (otlp.endpoint) has refused %s, which are dropped: %s%s", signal,
-                 text, status == 401 || status == 403 ? "; check otlp.headers_file" : "");
+                 text, advice(status));
     }
 }
 

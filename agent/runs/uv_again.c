@@ -82,6 +82,7 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
                                                  .job = str_of(run->job),
                                                  .end = run_is_ended(run) ? run : NULL } };
         (void)body_bytes(&payload, &s.payload);
+        run_payload_of(run, &s.cause.payload);
         runs_submit_document(n, job, str_of(run->profile), &s, q->fn.run, q->arg);
     }
     query_free(q);

@@ -205,7 +205,7 @@ static void over(struct runs_batch *b)
         .cause = { .trigger = str_of(b->run.job), .run = b->run.id, .job = str_of(b->run.job) },
         .idempotency_key = str_of(key)
     };
-    run_trace_of(&b->run, &s.cause.trace);
+    run_trace_onward(&b->run, &s.cause.trace);
     runs_submit(b->node, &s, on_then, b);
 }
 

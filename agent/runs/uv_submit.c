@@ -373,12 +373,10 @@ static void choose_profile(struct request *r)
     learn_profile(n, r->doc->job, payload, str_of(r->profile), &r->run);
 }
 
-/* Keeps in r what the job needs of the request's headers: the one that its
- * profile_key names, and the payload's type for a worker that is an HTTP server. */
+/* Keeps in r the header that the job's profile_key names. */
 static void take_headers(struct request *r, const struct job *job, const struct runs_submit_args *s)
 {
     const struct http1_head head = { .headers = s->headers, .headers_len = s->headers_len };
-    const struct str type = http1_header(&head, "Content-Type");
     char folded[JOB_PROFILE_KEY_MAX + 1];
     struct str name;
 
@@ -387,10 +385,6 @@ static void take_headers(struct request *r, const struct job *job, const struct 
         if (value.p != NULL) {
             job_profile_text(value, r->profile);
         }
-    }
-    if (job->worker.speaks == JOB_SPEAKS_HTTP && s->trigger == RUN_TRIGGER_API && type.n != 0 &&
-        type.n < JOB_TYPE_CAP && !str_ieqs(type, "application/octet-stream")) {
-        run_cause_add(r->cause, "content_type", type);
     }
 }
 

@@ -372,7 +372,10 @@ static void submit(struct following *f, const struct run *prior)
                                   .idempotency_key = str_of(f->what.key) };
 
     if (prior != NULL) {
-        run_trace_of(prior, &s.cause.trace);
+        run_trace_onward(prior, &s.cause.trace);
+    }
+    if (job != NULL) {
+        s.cause.payload = job->said;
     }
     triggers_hash(s.idempotency_key, s.request_hash);
     runs_submit(f->node, &s, on_followed, f);
@@ -404,13 +407,29 @@ static void ask_prior(struct following *f)
     base_asked(job_store_get_record(f->node->store, scope_of(f), f->what.run, on_prior, f));
 }
 
+/* The outputs of a batch, one behind the other, are not of the type that each of them has. */
+static void on_document(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct following *f = arg;
+
+    if (status == 0 && spec != NULL && !run_is_batch(run)) {
+        run_payload_read(str_of(spec->output_type), STR(""), &f->payload->said);
+    }
+    ask_prior(f);
+}
+
 static void output_read(void *arg)
 {
     struct following *f = arg;
     struct node *n = f->node;
 
-    if (f->payload->rc == 0) {
+    if (f->payload->rc == 0 && f->payload->files) {
+        f->payload->said = (struct run_payload){ "application/x-tar", "files.tar" };
         ask_prior(f);
+        return;
+    }
+    if (f->payload->rc == 0) {
+        base_asked(job_store_get_run(n->store, scope_of(f), f->what.run, on_document, f));
         return;
     }
     landed(f);

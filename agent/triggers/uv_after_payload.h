@@ -15,9 +15,10 @@ struct triggers_payload {
     char spool[32];     /* the payload in spool/; "": there is none, or it is handed over */
     uint32_t *attempts; /* it follows a batch: the last of each of its runs; 0: none */
     uint32_t attempts_len;
-    bool files;           /* its payload is the other's results, not its output */
-    uint64_t files_bytes; /* of those; 0: it left none */
-    uint64_t bytes;       /* of its payload */
+    bool files;              /* its payload is the other's results, not its output */
+    uint64_t files_bytes;    /* of those; 0: it left none */
+    uint64_t bytes;          /* of its payload */
+    struct run_payload said; /* its type and name, for the record */
     int rc;
     struct err error;
 };

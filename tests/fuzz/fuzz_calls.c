@@ -1,4 +1,5 @@
-/* Small texts from callers, jobs and peers: filters, traces, progress, responses, history rows. */
+/* Small texts from callers, jobs and peers: filters, traces, file names, progress, responses,
+ * history rows. */
 #include "agent/api/api_request.h"
 #include "agent/jobs/run_filter.h"
 #include "agent/runs/history.h"
@@ -16,6 +17,24 @@ static void as_history(struct str row)
         INSIST(history_day_read(buf_str(&one), &again) == 0);
         INSIST(memcmp(day.quarters, again.quarters, sizeof day.quarters) == 0);
     }
+}
+
+/* A name is one harmless component, and comes back out of a record as it went in. */
+static void as_payload(struct str text)
+{
+    static struct run run;
+    struct run_cause cause = { .end = NULL };
+    struct run_payload back;
+
+    run_payload_read(text, text, &cause.payload);
+    const struct str name = str_of(cause.payload.file_name);
+    INSIST(str_is_utf8(name) && strpbrk(name.n != 0 ? name.p : "", "/\\\r\n") == NULL);
+    INSIST(!str_eqs(name, ".") && !str_eqs(name, ".."));
+    run_trace_read_xray(text, &cause.trace);
+    run_cause_text(&cause, run.cause);
+    run_payload_of(&run, &back);
+    INSIST(str_eqs(name, back.file_name) &&
+           strcmp(back.content_type, cause.payload.content_type) == 0);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -43,5 +62,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         INSIST(strpbrk(headers[i], "\r\n") == NULL);
     }
     as_history(text);
+    as_payload(text);
     return 0;
 }

@@ -153,6 +153,20 @@ def test_the_owner_tells_of_an_attempt_elsewhere(make_node, image_tar, receiver)
     assert lines(of_run(collector, "logs", run, 1)) == ["from afar"]
 
 
+def test_a_pipeline_without_a_callers_trace_is_one_trace(node_with_image, receiver):
+    """The collector refuses the first run's spans, as one does that takes only protobuf."""
+    collector = receiver(415)
+    node = node_with_image(otlp__endpoint=collector.url(""))
+    put(node, "first", "true")
+    call(node, "first")
+    wait_for(lambda: "it answered 415; the node sends OTLP as JSON" in node.log())
+    put(node, "second", "true", triggers={"after": [{"job": "first"}]})
+    before = of_run(collector, "traces", call(node, "first"), 4)
+    after = of_run(collector, "traces", only_run(node, "second"), 4)
+    assert len({span["traceId"] for span in before + after}) == 1
+    assert after[0]["parentSpanId"] in {span["spanId"] for span in before}
+
+
 def test_a_collector_in_trouble(node_with_image, receiver):
     partly = (200, {}, json.dumps({"partialSuccess": {"rejectedSpans": "1"}}).encode())
     collector = receiver(503, partly, 400, "hang")
