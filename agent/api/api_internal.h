@@ -293,6 +293,9 @@ bool api_runs_filter(struct api_call *c, struct run_filter *f);
  * a stream; after wait_ms with its record. type NULL: of a web hook, whose sender asked for none.
  */
 void api_result(struct api_call *c, const struct run *run, uint64_t wait_ms, const char *type);
+/* uv_api_function_url.c: the same for a web hook whose run writes the result of a function URL. */
+void api_function_url_result(struct api_call *c, const struct run *run, uint64_t wait_ms,
+                             struct str hook);
 /* uv_api_batches.c */
 void api_batch_send(struct api_call *c, int status, const struct run *batch);
 /* uv_api_batch_output.c */

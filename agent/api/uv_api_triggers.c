@@ -77,6 +77,11 @@ void api_answer_hook(void *arg, const struct answer_error *error, const struct r
     api_send_json(c, 202, &b);
 }
 
+static void refuse_path(struct api_call *c)
+{
+    api_fail(c, 404, "not_found", "a hook's path is /v1/hooks/JOB/HOOK");
+}
+
 /* "job/hook"; false: answered. */
 static bool hook_names(struct api_call *c, struct str *ret_job, struct str *ret_hook)
 {
@@ -84,12 +89,51 @@ static bool hook_names(struct api_call *c, struct str *ret_job, struct str *ret_
     ptrdiff_t slash = str_find(path, '/');
 
     if (slash < 1 || str_find(str_slice(path, (size_t)slash + 1, path.n), '/') >= 0) {
-        api_fail(c, 404, "not_found", "a hook's path is /v1/hooks/JOB/HOOK");
+        refuse_path(c);
         return false;
     }
     *ret_job = str_slice(path, 0, (size_t)slash);
     *ret_hook = str_slice(path, (size_t)slash + 1, path.n);
     return true;
+}
+
+/* Which hook is called and how, without headers and body. */
+static struct triggers_hook_call call_of(const struct api_call *c)
+{
+    struct triggers_hook_call call = { .method = c->head->method,
+                                       .query = c->head->query,
+                                       .from = http_req_peer(c->req) };
+    struct str names = str_of(c->param);
+    size_t at = 0;
+
+    (void)str_split(&names, '/', &call.job);
+    (void)str_split(&names, '/', &call.hook);
+    for (int slashes = 0; at < c->head->path.n; at++) { /* behind /v1/hooks/JOB/HOOK */
+        if (c->head->path.p[at] == '/' && ++slashes == 5) {
+            break;
+        }
+    }
+    call.path = str_slice(c->head->path, at, SIZE_MAX);
+    return call;
+}
+
+/* Only a hook that asks for it takes a GET, or a longer path. A caller that the hook does not
+ * accept gets the same answer as for a hook that does not exist. False: the call is a plain POST.
+ */
+static bool refuse_unusual(struct api_call *c, const struct triggers_hook_call *call)
+{
+    if (call->hook.n == 0 || call->path.n != 0) {
+        refuse_path(c);
+        return true;
+    }
+    if (!str_eqs(call->method, "POST")) {
+        http_res_header(c->req, "Allow", "POST, OPTIONS");
+        api_fail(c, 405, "method_not_allowed",
+                 "a web hook is a POST; a GET needs \"methods\" in the hook's trigger_options, and "
+                 "is verified as a POST is");
+        return true;
+    }
+    return false;
 }
 
 /* Sends back a parameter of the query, as text. False: there is none. */
@@ -108,18 +152,23 @@ static void hook_answered(void *arg, const struct answer_error *error, const str
                           bool replayed)
 {
     struct api_call *c = arg;
-    struct str hook = str_of(c->param);
-    struct str job = { 0 };
+    const struct triggers_hook_call call = call_of(c);
+    const struct triggers_reply reply = triggers_hook_reply(c->api->node, call.job, call.hook);
 
-    (void)str_split(&hook, '/', &job);
-    uint64_t ms = error == NULL ? triggers_hook_reply_ms(c->api->node, job, hook) : 0;
-    if (ms != 0 && !c->api->closing) {
-        api_audit_accepted(c, run, 202);
-        (void)str_copy(c->hook_tenant, sizeof c->hook_tenant,
-                       str_of(base_tenant_of(c->api->node, job)));
-        api_result(c, run, ms, NULL);
-    } else {
+    if (error != NULL && error->code == ANSWER_UNAUTHORIZED && refuse_unusual(c, &call)) {
+        return;
+    }
+    if (error != NULL || reply.wait_ms == 0 || c->api->closing) {
         api_answer_hook(c, error, run, replayed);
+        return;
+    }
+    api_audit_accepted(c, run, 202);
+    (void)str_copy(c->hook_tenant, sizeof c->hook_tenant,
+                   str_of(base_tenant_of(c->api->node, call.job)));
+    if (reply.is_function_url) {
+        api_function_url_result(c, run, reply.wait_ms, call.hook);
+    } else {
+        api_result(c, run, reply.wait_ms, NULL);
     }
 }
 
@@ -127,13 +176,10 @@ static void hook_body(void *arg, struct http_req *req, int status, struct str bo
 {
     struct api_call *c = arg;
     struct http1_header headers[HTTP1_HEADERS_MAX];
-    struct triggers_hook_call call = {
-        .headers = headers, .query = c->head->query, .body = body, .from = http_req_peer(req)
-    };
+    struct triggers_hook_call call = call_of(c);
 
-    if (!hook_names(c, &call.job, &call.hook)) {
-        return;
-    }
+    call.body = body;
+    call.headers = headers;
     call.headers_len = api_headers_of(c->head, headers);
     if (status == -EFBIG) {
         triggers_hook_too_large(c->api->node, &call);
@@ -143,45 +189,51 @@ static void hook_body(void *arg, struct http_req *req, int status, struct str bo
     }
     /* Microsoft Graph and SharePoint ask so whether their events may come. It is answered for any
      * name: it says nothing of which hooks there are. */
-    if (body.n == 0 && (echo(c, "validationToken") || echo(c, "validationtoken"))) {
+    if (body.n == 0 && str_eqs(call.method, "POST") && call.path.n == 0 &&
+        (echo(c, "validationToken") || echo(c, "validationtoken"))) {
         return;
     }
     triggers_hook(c->api->node, &call, hook_answered, c);
 }
 
-void api_hook(struct api_call *c)
+/* A page in somebody's browser could call a hook that verifies nothing. False: answered. */
+static bool page_may(struct api_call *c, const struct triggers_hook_call *call)
 {
-    struct str job;
-    struct str hook;
-
-    if (!hook_names(c, &job, &hook) ||
-        (triggers_hook_unsigned(c->api->node, job, hook) && !api_page_may(c))) {
-        return;
-    }
-    http_req_read_all(c->req, c->api->node->settings.http.max_event_bytes, hook_body, c);
+    return !triggers_hook_unsigned(c->api->node, call->job, call->hook) || api_page_may(c);
 }
 
-/* WebSub's and Meta's question whether their events may come: with the secret, or a line of it. */
+void api_hook(struct api_call *c)
+{
+    const struct triggers_hook_call call = call_of(c);
+
+    if ((triggers_hook_serves(c->api->node, &call) || !refuse_unusual(c, &call)) &&
+        page_may(c, &call)) {
+        http_req_read_all(c->req, c->api->node->settings.http.max_event_bytes, hook_body, c);
+    }
+}
+
+/* A GET is a sender's question whether its events may come, or a call of a hook that takes GET.
+ * WebSub and Meta ask with the secret, or a line of it. */
 void api_hook_greet(struct api_call *c)
 {
+    const struct triggers_hook_call call = call_of(c);
+    const bool may_ask = call.hook.n != 0 && call.path.n == 0;
     char token[ECHO_MAX + 1] = "";
-    struct str job;
-    struct str hook;
 
-    if (!hook_names(c, &job, &hook) ||
-        (triggers_hook_unsigned(c->api->node, job, hook) && !api_page_may(c))) {
+    if (!page_may(c, &call)) {
         return;
     }
-    if (http1_query(c->head->query, "hub.challenge", 0, token, sizeof token) == -ENOENT) {
-        if (echo(c, "challenge")) { /* Dropbox; as validationToken, it says nothing of hooks */
-            return;
+    if (!may_ask ||
+        http1_query(c->head->query, "hub.challenge", 0, token, sizeof token) == -ENOENT) {
+        /* Dropbox's question; as validationToken, it says nothing of hooks. */
+        if (!may_ask || !echo(c, "challenge")) {
+            api_hook(c);
         }
-        http_res_header(c->req, "Allow", "POST, OPTIONS");
-        api_fail(c, 405, "method_not_allowed", "a web hook is a POST");
         return;
     }
     (void)http1_query(c->head->query, "hub.verify_token", 0, token, sizeof token);
-    if (!triggers_hook_token(c->api->node, job, hook, str_of(token)) || !echo(c, "hub.challenge")) {
+    if (!triggers_hook_token(c->api->node, call.job, call.hook, str_of(token)) ||
+        !echo(c, "hub.challenge")) {
         api_fail(c, 401, "unauthorized",
                  "there is no such hook, or hub.verify_token is not its secret");
     }

@@ -264,7 +264,7 @@ static int member(struct trigger_cloudevent *ev, const struct json *m, struct er
         }
         json_w_init(&w, &ev->data, false);
         json_w_value(&w, m);
-        ev->data_is_json = true;
+        ev->data_is_json = ev->data_is_typed_json = true;
         return buf_error(&ev->data);
     }
     if (str_eqs(m->key, "data_base64")) {

@@ -42,6 +42,7 @@ struct trigger_cloudevent {
     size_t text_len; /* of all names and values */
     struct buf data; /* what the run gets as its payload */
     bool data_is_json;
+    bool data_is_typed_json; /* it was a JSON value in a structured event, and not only may be */
 };
 
 /* For the JSON of structured events: their data goes on with all digits and levels. */

@@ -12,8 +12,7 @@ bool trigger_form_is(struct str content_type)
     return str_ieqs(str_trim(type), "application/x-www-form-urlencoded");
 }
 
-/* The next "name=value", still encoded. */
-static bool next_field(struct str *rest, struct str *ret_name, struct str *ret_value)
+bool trigger_form_next(struct str *rest, struct str *ret_name, struct str *ret_value)
 {
     struct str pair;
 
@@ -29,7 +28,7 @@ static bool next_field(struct str *rest, struct str *ret_name, struct str *ret_v
 }
 
 /* What is no escape stays as it is, as browsers have it. */
-static void decode(struct str s, struct buf *out)
+void trigger_form_decode(struct str s, struct buf *out)
 {
     for (size_t i = 0; i < s.n; i++) {
         uint8_t byte = 0;
@@ -47,9 +46,9 @@ int trigger_form_field(struct str form, const char *name, struct buf *out)
     struct str key;
     struct str value;
 
-    while (next_field(&form, &key, &value)) {
+    while (trigger_form_next(&form, &key, &value)) {
         if (str_eqs(key, name)) {
-            decode(value, out);
+            trigger_form_decode(value, out);
             return buf_error(out);
         }
     }
@@ -64,7 +63,7 @@ void trigger_form_to_json(struct str form, struct json_w *w)
     size_t n = 0;
 
     json_w_obj(w);
-    while (n < TRIGGER_FORM_FIELDS_MAX && next_field(&form, &names[n], &value)) {
+    while (n < TRIGGER_FORM_FIELDS_MAX && trigger_form_next(&form, &names[n], &value)) {
         bool again = false;
         for (size_t i = 0; i < n; i++) {
             again = again || str_eq(names[i], names[n]);
@@ -73,10 +72,10 @@ void trigger_form_to_json(struct str form, struct json_w *w)
             continue;
         }
         buf_reset(&text);
-        decode(names[n++], &text);
+        trigger_form_decode(names[n++], &text);
         json_w_keystr(w, buf_str(&text));
         buf_reset(&text);
-        decode(value, &text);
+        trigger_form_decode(value, &text);
         json_w_str(w, buf_str(&text));
     }
     json_w_end(w);

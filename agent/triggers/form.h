@@ -18,6 +18,10 @@ enum { TRIGGER_FORM_FIELDS_MAX = 256 }; /* further ones are passed over */
 
 /* Does a Content-Type name such a form? Parameters (charset) do not count. */
 bool trigger_form_is(struct str content_type);
+/* Takes the next "name=value" off *rest; both stay encoded. */
+bool trigger_form_next(struct str *rest, struct str *ret_name, struct str *ret_value);
+/* Appends the bytes that an encoded name or value stands for. */
+void trigger_form_decode(struct str s, struct buf *out);
 /* Appends the decoded bytes of the first field of that name; -ENOENT, or the buf's error. */
 int trigger_form_field(struct str form, const char *name, struct buf *out);
 /* Writes the fields as one object; of several with one name the first counts. */

@@ -121,8 +121,11 @@ struct trigger_hook_known trigger_hook_known(const struct trigger_hook_rule *r,
 /* Writes the headers as an object with names in small letters; of several with one name the first
  * counts. all: with those that hold a secret. */
 void trigger_hook_headers(const struct trigger_hook_request *req, bool all, struct json_w *w);
-/* Appends the query without parameters that hold a secret. */
-void trigger_hook_query(struct str query, struct buf *out);
+/* Appends the query without parameters that hold a secret: by their name, or because they contain
+ * a line of the hook's own secret. */
+void trigger_hook_query(struct str query, struct str secret, struct buf *out);
+/* By its name: does a header hold a secret? */
+bool trigger_hook_is_secret(struct str name);
 /* Only a trial of the connection, which no run is wanted for? */
 bool trigger_hook_is_ping(const struct trigger_hook_request *req);
 

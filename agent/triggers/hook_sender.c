@@ -1,4 +1,5 @@
 /* What a genuine delivery says of itself: which one it is, and whether it is an event at all. */
+#include "agent/triggers/form.h"
 #include "agent/triggers/hook.h"
 #include "common/insist.h"
 
@@ -74,8 +75,7 @@ static bool holds(struct str name, const char *part)
     return false;
 }
 
-/* By its name: does a header or a parameter hold a secret? */
-static bool is_secret(struct str name)
+bool trigger_hook_is_secret(struct str name)
 {
     static const char *const parts[] = { "auth",    "token",  "secret", "passw",     "credential",
                                          "api-key", "apikey", "cookie", "access-key" };
@@ -101,20 +101,55 @@ void trigger_hook_headers(const struct trigger_hook_request *req, bool all, stru
         for (size_t k = 0; k < i; k++) {
             again = again || str_ieqs(req->headers[k].name, low);
         }
-        if (!again && (all || !is_secret(name))) {
+        if (!again && (all || !trigger_hook_is_secret(name))) {
             json_kv_str(w, low, req->headers[i].value);
         }
     }
     json_w_end(w);
 }
 
-void trigger_hook_query(struct str query, struct buf *out)
+/* Headers such as Idempotency-Key and X-Hub-Signature are harmless; such parameters are not. */
+static bool is_secret_parameter(struct str name)
 {
+    static const char *const whole[] = { "pass", "pwd", "pw", "pin", "jwt", "otp" };
+    static const char *const parts[] = { "_key",      "-key",       "accesskey", "privatekey",
+                                         "signature", "passphrase", "hmac" };
+    bool is = trigger_hook_is_secret(name);
+
+    for (size_t i = 0; i < ARRAY_LEN(whole); i++) {
+        is = is || str_ieqs(name, whole[i]);
+    }
+    for (size_t i = 0; i < ARRAY_LEN(parts); i++) {
+        is = is || holds(name, parts[i]);
+    }
+    return is;
+}
+
+static bool contains_a_line(struct str text, struct str secret)
+{
+    bool found = false;
+
+    for (struct str line; text.n != 0 && str_split(&secret, '\n', &line);) {
+        line = str_trim(line);
+        found = (line.n != 0 && memmem(text.p, text.n, line.p, line.n) != NULL) || found;
+    }
+    return found;
+}
+
+void trigger_hook_query(struct str query, struct str secret, struct buf *out)
+{
+    AUTO_BUF struct buf plain = BUF_INIT(query.n + 1);
     struct str pair;
 
     while (str_split(&query, '&', &pair)) {
-        ptrdiff_t eq = str_find(pair, '=');
-        if (pair.n != 0 && !is_secret(str_slice(pair, 0, eq < 0 ? pair.n : (size_t)eq))) {
+        const ptrdiff_t eq = str_find(pair, '=');
+        const size_t name_len = eq < 0 ? pair.n : (size_t)eq;
+        buf_reset(&plain);
+        trigger_form_decode(str_slice(pair, 0, name_len), &plain);
+        const bool by_name = is_secret_parameter(buf_str(&plain));
+        trigger_form_decode(str_slice(pair, name_len, SIZE_MAX), &plain);
+        if (pair.n != 0 && !by_name && buf_error(&plain) == 0 && !contains_a_line(pair, secret) &&
+            !contains_a_line(buf_str(&plain), secret)) {
             (void)buf_adds(out, out->len != 0 ? "&" : "");
             (void)buf_addstr(out, pair);
         }

@@ -26,6 +26,7 @@ static void read_reply(struct trigger_doc *d, const struct json *v, struct trigg
 {
     struct str s = { 0 };
 
+    o->says_reply = true;
     o->replies = json_str(v, &s) && str_eqs(s, "output");
     if (!o->replies && !str_eqs(s, "id")) {
         trigger_doc_problem(d, "reply", "is \"id\", or \"output\": the run's own");
@@ -35,6 +36,35 @@ static void read_reply(struct trigger_doc *d, const struct json *v, struct trigg
 static void read_wait(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
 {
     trigger_doc_duration(d, v, "wait", 1000, REPLY_MAX_MS, &o->wait_ms);
+}
+
+static void read_methods(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
+{
+    bool sound = v->type == JSON_ARRAY && v->count != 0;
+
+    o->refuses_post = true;
+    for (const struct json *m = sound ? v->child : NULL; m != NULL; m = m->next) {
+        struct str s = { 0 };
+        sound = json_str(m, &s) && str_among(s, "GET POST") && sound;
+        o->takes_get = o->takes_get || str_eqs(s, "GET");
+        o->refuses_post = o->refuses_post && !str_eqs(s, "POST");
+    }
+    if (!sound) {
+        o->takes_get = o->refuses_post = false;
+        trigger_doc_problem(d, "methods", "must be a list with \"GET\", \"POST\" or both");
+    }
+    o->new_in_0_4 = "methods";
+}
+
+static void read_format(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
+{
+    struct str s = { 0 };
+
+    o->is_function_url = json_str(v, &s) && str_eqs(s, "function_url");
+    if (!o->is_function_url && !str_eqs(s, "body")) {
+        trigger_doc_problem(d, "format", "must be \"body\" or \"function_url\"");
+    }
+    o->new_in_0_4 = "format";
 }
 
 /* The headers that a hook hands on have such names. */
@@ -67,6 +97,8 @@ static const struct {
     { "require", CALLED, true, NULL },
     { "reply", BIT(TRIGGER_HOOKS), false, read_reply },
     { "wait", BIT(TRIGGER_HOOKS), false, read_wait },
+    { "methods", BIT(TRIGGER_HOOKS), false, read_methods },
+    { "format", BIT(TRIGGER_HOOKS), false, read_format },
     { "delay", BIT(TRIGGER_HOOKS), true, NULL }, /* a schedule has times of its own */
 };
 
@@ -213,7 +245,23 @@ uint64_t trigger_reply_ms(const struct trigger *t)
 {
     const struct trigger_options *o = t->options;
 
-    return o == NULL || !o->replies ? 0 : o->wait_ms != 0 ? o->wait_ms : REPLY_MS;
+    if (o == NULL || !(o->says_reply ? o->replies : o->is_function_url)) {
+        return 0;
+    }
+    return o->wait_ms != 0 ? o->wait_ms : o->is_function_url ? REPLY_MAX_MS : REPLY_MS;
+}
+
+bool trigger_takes_method(const struct trigger *t, struct str method)
+{
+    const struct trigger_options *o = t->options;
+
+    return str_eqs(method, "POST") ? o == NULL || !o->refuses_post
+                                   : str_eqs(method, "GET") && o != NULL && o->takes_get;
+}
+
+bool trigger_is_function_url(const struct trigger *t)
+{
+    return t->options != NULL && t->options->is_function_url;
 }
 
 struct str trigger_run_options(const struct trigger *t)

@@ -15,11 +15,15 @@
 
 /* Of one trigger. */
 struct trigger_options {
-    char where[96];   /* "trigger_options.schedule/nightly" */
-    char *text;       /* as the document has them: a JSON object */
-    char *payload;    /* of the runs that it sets off; NULL: none */
-    bool replies;     /* a web hook's sender gets the run's output */
+    char where[96]; /* "trigger_options.schedule/nightly" */
+    char *text;     /* as the document has them: a JSON object */
+    char *payload;  /* of the runs that it sets off; NULL: none */
+    bool replies;   /* a web hook's sender gets the run's output */
+    bool says_reply;
     uint64_t wait_ms; /* for so long; 0: not said */
+    bool takes_get, refuses_post;
+    bool is_function_url;   /* function_url.h */
+    const char *new_in_0_4; /* an option that earlier releases pass over; NULL: none */
     /* What else it says of these runs, as a call may: a JSON object, which agent/jobs reads
      * (JOB_OVERRIDE). NULL: nothing. */
     char *run;
@@ -39,6 +43,10 @@ void trigger_run_env(const struct trigger *t, struct json_w *w);
 
 /* How long a web hook's sender waits for the run's output as its answer; 0: it gets none. */
 uint64_t trigger_reply_ms(const struct trigger *t);
+
+/* Does a web hook start runs for requests of this method? */
+bool trigger_takes_method(const struct trigger *t, struct str method);
+bool trigger_is_function_url(const struct trigger *t);
 
 /* The payload that its options give to a trigger's runs; empty: none. */
 struct str trigger_payload(const struct trigger *t);

@@ -36,6 +36,7 @@ struct arrival {
     bool automatic;      /* sent again by a program: a failed run is its run, too */
     unsigned runs;
     char *document;
+    char *event; /* the payload in place of the delivery's body; NULL: none */
     struct http1_header *headers;
     size_t headers_len;
     struct delivery *delivery; /* its body is the run's payload */
@@ -50,6 +51,7 @@ static void arrival_release(void *p)
     share_give(&a->claim);
     buf_release(&a->known);
     mem_free(a->document);
+    mem_free(a->event);
     triggers_delivery_free(a->delivery);
     mem_free(a->headers);
 }
@@ -88,17 +90,22 @@ static void submit(struct arrival *a)
     char key[JOB_STORE_KEY_MAX + 1];
     const struct trigger_hook_request req = { .headers = a->headers,
                                               .headers_len = a->headers_len };
-    struct runs_submit_args s = { .job = str_of(a->delivery->job),
-                                  .document = str_of(a->document),
-                                  .payload = a->delivery->row.body,
-                                  .headers = a->headers,
-                                  .headers_len = a->headers_len,
-                                  .trigger = RUN_TRIGGER_HOOK,
-                                  .cause = { .trigger = str_of(a->delivery->hook),
-                                             .token = str_of(a->delivery->asked_by) } };
+    struct runs_submit_args s = {
+        .job = str_of(a->delivery->job),
+        .document = str_of(a->document),
+        .payload = a->event != NULL ? str_of(a->event) : a->delivery->row.body,
+        .headers = a->headers,
+        .headers_len = a->headers_len,
+        .trigger = RUN_TRIGGER_HOOK,
+        .cause = { .trigger = str_of(a->delivery->hook), .token = str_of(a->delivery->asked_by) }
+    };
 
     run_trace_read(trigger_hook_header(&req, "traceparent"),
                    trigger_hook_header(&req, "tracestate"), &s.cause.trace);
+    run_payload_read(a->event != NULL ? STR("application/json")
+                                      : trigger_hook_header(&req, "Content-Type"),
+                     a->event != NULL ? STR("") : trigger_hook_header(&req, "Content-Disposition"),
+                     &s.cause.payload);
     a->runs++;
     if (buf_error(&a->known) != 0) {
         base_out_of_memory("a hook");
@@ -108,7 +115,7 @@ static void submit(struct arrival *a)
             triggers_known_by(key, "hook", s.job, a->delivery->hook, buf_str(&a->known));
     }
     triggers_hash(buf_str(&a->known), s.request_hash);
-    triggers_delivery_for_run(a->delivery, &delivery);
+    triggers_delivery_for_run(a->delivery, a->event != NULL, &delivery);
     s.delivery = buf_error(&delivery) == 0 ? buf_str(&delivery) : STR("");
     runs_submit(a->query->node, &s, on_run, a);
 }
@@ -121,7 +128,7 @@ void triggers_arrive(struct node *n, const struct triggers_arrival *in, answer_r
     struct share_claim claim = { .pool = NULL };
 
     if (!share_take(&all->bytes, TRIGGERS_ARRIVALS_BYTES_MAX, &claim, tenant,
-                    in->delivery->row.body.n)) {
+                    in->event.n != 0 ? in->event.n : in->delivery->row.body.n)) {
         static const char why[] = "too many long web hooks are on their way already";
         triggers_deliveries_add(triggers_hooks_deliveries(n), in->delivery, DELIVERY_FAILED, NULL,
                                 why);
@@ -138,7 +145,8 @@ void triggers_arrive(struct node *n, const struct triggers_arrival *in, answer_r
     a->delivery = in->delivery;
     a->document = mem_strndup(in->document.n != 0 ? in->document.p : "", in->document.n);
     a->headers = http1_headers_dup(in->headers, in->headers_len);
-    if (a->document == NULL || a->headers == NULL) {
+    a->event = in->event.n != 0 ? mem_strndup(in->event.p, in->event.n) : NULL;
+    if (a->document == NULL || a->headers == NULL || (in->event.n != 0 && a->event == NULL)) {
         base_out_of_memory("a hook");
     }
     buf_init(&a->known, in->known.id.n + in->known.beside.n + 1024);

@@ -92,6 +92,25 @@ static void point(struct delivery *d, size_t body_len)
     d->row.body = (struct str){ d->body, body_len };
 }
 
+static void headers_keep(const struct triggers_hook_call *call, struct buf *out)
+{
+    struct http1_header all[2 + HTTP1_HEADERS_MAX];
+    struct trigger_hook_request req = { .headers = all };
+    struct json_w w;
+
+    if (!str_eqs(call->method, "POST")) {
+        all[req.headers_len++] = (struct http1_header){ STR(DELIVERY_METHOD), call->method };
+    }
+    if (call->path.n != 0) {
+        all[req.headers_len++] = (struct http1_header){ STR(DELIVERY_PATH), call->path };
+    }
+    for (size_t i = 0; i < call->headers_len && i < HTTP1_HEADERS_MAX; i++) {
+        all[req.headers_len++] = call->headers[i];
+    }
+    json_w_init(&w, out, false);
+    trigger_hook_headers(&req, false, &w);
+}
+
 struct delivery *triggers_delivery_new(struct node *n, const struct triggers_hook_call *call,
                                        bool whole)
 {
@@ -99,7 +118,6 @@ struct delivery *triggers_delivery_new(struct node *n, const struct triggers_hoo
                                               .headers_len = call->headers_len };
     struct str behind = str_slice(trigger_hook_header(&req, "X-Forwarded-For"), 0, 60);
     struct delivery *d = base_new(sizeof *d, "a web hook");
-    struct json_w w;
 
     list_init(&d->link);
     buf_init(&d->headers, HEADERS_MAX);
@@ -111,9 +129,8 @@ struct delivery *triggers_delivery_new(struct node *n, const struct triggers_hoo
     (void)snprintf(d->sender, sizeof d->sender, "%s%s%.*s", call->from,
                    behind.n != 0 ? " for " : "", STR_ARG(behind));
     if (whole) {
-        json_w_init(&w, &d->headers, false);
-        trigger_hook_headers(&req, false, &w);
-        trigger_hook_query(call->query, &d->query);
+        headers_keep(call, &d->headers);
+        (void)buf_addstr(&d->query, call->query);
     }
     if (buf_error(&d->headers) != 0) {
         buf_reset(&d->headers);

@@ -19,6 +19,10 @@ enum {
     DELIVERIES_SHOWN_MAX = 1024 * 1024, /* bytes of a body in an answer */
 };
 
+/* Kept among a delivery's headers, as HTTP/2 has them, when they are not POST and empty. */
+#define DELIVERY_METHOD ":method"
+#define DELIVERY_PATH ":path"
+
 struct deliveries;
 
 struct delivery {
@@ -40,7 +44,8 @@ struct delivery {
  * and writes what is left. */
 struct deliveries *triggers_deliveries_start(struct node *n);
 
-/* whole: with headers (but for secrets), query and body. */
+/* whole: with headers (but for secrets), query and body; the caller has taken the secrets out of
+ * the query. */
 struct delivery *triggers_delivery_new(struct node *n, const struct triggers_hook_call *call,
                                        bool whole);
 /* It comes once more: with an id and a time of its own. */
@@ -58,8 +63,9 @@ void triggers_deliveries_again(struct deliveries *x, const struct caller *caller
 
 /* -- uv_deliveries_run.c -- */
 
-/* What the run's document keeps of it, as a JSON object. */
-void triggers_delivery_for_run(const struct delivery *d, struct buf *out);
+/* What the run's document keeps of it, as a JSON object. is_wrapped: the run's payload is the event
+ * of a function URL, with the body in it. */
+void triggers_delivery_for_run(const struct delivery *d, bool is_wrapped, struct buf *out);
 /* This node has adopted the run: the delivery that started it, if any, is listed here soon. */
 void triggers_deliveries_adopted(struct node *n, const struct run *run);
 

@@ -6,13 +6,14 @@
 #include <errno.h>
 
 #include "agent/base/uv_bodies.h"
+#include "agent/triggers/function_url.h"
 #include "agent/triggers/uv_deliveries.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/mem.h"
 
 enum { HEADERS_MAX = 16 * 1024, QUERY_MAX = 4096 }; /* longer ones stay on their node */
 
-void triggers_delivery_for_run(const struct delivery *d, struct buf *out)
+void triggers_delivery_for_run(const struct delivery *d, bool is_wrapped, struct buf *out)
 {
     const bool has_headers = d->row.headers.n <= HEADERS_MAX;
     const bool has_query = d->row.query.n <= QUERY_MAX;
@@ -26,6 +27,9 @@ void triggers_delivery_for_run(const struct delivery *d, struct buf *out)
                                          : STR("its headers or query were too long for a replica"));
     json_kv_str(&w, "headers", has_headers ? d->row.headers : STR(""));
     json_kv_str(&w, "query", has_query ? d->row.query : STR(""));
+    if (is_wrapped) {
+        json_kv_bool(&w, "wrapped", true);
+    }
     json_w_end(&w);
 }
 
@@ -35,6 +39,7 @@ struct payload_job {
     struct ulid id;
     struct buf bytes;
     struct delivery *delivery; /* so far without its body */
+    bool is_wrapped;
     int rc;
 };
 
@@ -63,6 +68,12 @@ static void payload_work(void *p)
         job->rc = bodies_open_payload(&job->dirs, job->id, &payload);
         job->rc = job->rc != 0 ? job->rc : body_read(&payload, DELIVERIES_BYTES_MAX, &job->bytes);
     }
+    if (job->rc == 0 && job->is_wrapped) {
+        AUTO_BUF struct buf event = job->bytes;
+        buf_init(&job->bytes, DELIVERIES_BYTES_MAX + 1);
+        job->rc = trigger_url_event_body(buf_str(&event), &job->bytes);
+        job->delivery->row.bytes = job->bytes.len;
+    }
 }
 
 static void read_next(struct deliveries_adopting *a);
@@ -87,7 +98,7 @@ static void on_payload(void *arg)
 }
 
 /* NULL: the text is not one of triggers_delivery_for_run(). */
-static struct delivery *delivery_parse(const struct run *run, const char *text)
+static struct delivery *delivery_parse(const struct run *run, const char *text, bool *ret_wrapped)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     AUTO_JSON struct json_doc *headers = NULL;
@@ -110,14 +121,16 @@ static struct delivery *delivery_parse(const struct run *run, const char *text)
         json_root(headers)->type != JSON_OBJECT) {
         row.headers = STR("");
     }
+    *ret_wrapped = json_flag(o, "wrapped");
     return triggers_delivery_of(&row);
 }
 
 static void on_run(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct deliveries_adopting *a = arg;
+    bool is_wrapped = false;
     struct delivery *d = status == 0 && spec != NULL && spec->delivery != NULL
-                             ? delivery_parse(run, spec->delivery)
+                             ? delivery_parse(run, spec->delivery, &is_wrapped)
                              : NULL;
 
     if (status != 0 && status != -ENOENT && base_may_warn(a->node)) {
@@ -128,7 +141,9 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
         return;
     }
     a->job = base_alloc(scope_of(a), sizeof *a->job, job_release);
-    *a->job = (struct payload_job){ .dirs = a->node->dirs, .id = run->id, .delivery = d };
+    *a->job = (struct payload_job){
+        .dirs = a->node->dirs, .id = run->id, .delivery = d, .is_wrapped = is_wrapped
+    };
     buf_init(&a->job->bytes, DELIVERIES_BYTES_MAX + 1);
     SCOPE_WORK(&a->job, payload_work, on_payload, a);
 }

@@ -4,79 +4,23 @@
 
 #include "agent/triggers/cloudevent.h"
 #include "agent/triggers/form.h"
+#include "agent/triggers/function_url.h"
 #include "agent/triggers/payload.h"
 #include "agent/triggers/uv_deliveries.h"
 #include "agent/triggers/uv_triggers_internal.h"
+#include "agent/triggers/variables.h"
 #include "common/insist.h"
 #include "common/log.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
 enum {
-    DOCUMENT_MAX = 192 * 1024,
-    ENV_NAME_CAP = 80,
+    DOCUMENT_MAX = TRIGGER_VARIABLES_TEXT_MAX,
     EVENT_RUNS_MAX = 1000,
     EVENT_IGNORED_MAX = 100,
     PART_SHOWN_MAX = 200,
     REFUSAL_KEY_CAP = RUN_JOB_CAP + TRIGGER_NAME_MAX + 8,
 };
-
-/* In JSON a character of an attribute becomes two at most. */
-_Static_assert(2 * TRIGGER_EVENT_TEXT_MAX + TRIGGER_EVENT_ATTRIBUTES_MAX * ENV_NAME_CAP <
-                   DOCUMENT_MAX,
-               "an event's attributes fit");
-
-/* ---- what a run is told ---- */
-
-/* "X-GitHub-Event" becomes "HOOK_X_GITHUB_EVENT". */
-static void env_name(char dst[ENV_NAME_CAP], const char *prefix, struct str name)
-{
-    size_t n = strlen(prefix);
-
-    memcpy(dst, prefix, n);
-    for (size_t i = 0; i < name.n && n + 1 < ENV_NAME_CAP; i++) {
-        char c = name.p[i];
-        bool low = c >= 'a' && c <= 'z';
-        bool word = low || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9');
-        dst[n++] = low ? (char)(c - 0x20) : word ? c : '_';
-    }
-    dst[n] = '\0';
-}
-
-static void env_begin(struct json_w *w, const struct trigger *t, struct buf *out)
-{
-    json_w_init(w, out, false);
-    trigger_run_env(t, w);
-}
-
-static void env_end(struct json_w *w)
-{
-    json_w_end(w);
-    json_w_end(w);
-}
-
-/* What the job says of this hook's runs, and the headers that it hands on; empty when there are
- * none. */
-static void hook_document(const struct trigger_hook *h, const struct trigger_hook_request *req,
-                          struct buf *out)
-{
-    struct json_w w;
-
-    if (h->headers_len == 0) {
-        (void)buf_addstr(out, trigger_run_options(&h->common));
-        return;
-    }
-    env_begin(&w, &h->common, out);
-    for (size_t i = 0; i < h->headers_len; i++) {
-        char name[ENV_NAME_CAP];
-        struct str value = trigger_hook_header(req, h->headers[i]);
-        if (value.p != NULL) {
-            env_name(name, "HOOK_", str_of(h->headers[i]));
-            json_kv_str(&w, name, value);
-        }
-    }
-    env_end(&w);
-}
 
 /* ---- conditions ---- */
 
@@ -251,11 +195,21 @@ bool triggers_hook_unsigned(const struct node *n, struct str job, struct str hoo
     return h != NULL && h->rule.kind == TRIGGER_HOOK_NONE;
 }
 
-uint64_t triggers_hook_reply_ms(const struct node *n, struct str job, struct str hook)
+struct triggers_reply triggers_hook_reply(const struct node *n, struct str job, struct str hook)
 {
     const struct trigger_hook *h = hook_find(n, job, hook);
 
-    return h != NULL ? trigger_reply_ms(&h->common) : 0;
+    return h != NULL ? (struct triggers_reply){ trigger_reply_ms(&h->common),
+                                                trigger_is_function_url(&h->common) }
+                     : (struct triggers_reply){ 0, false };
+}
+
+bool triggers_hook_serves(const struct node *n, const struct triggers_hook_call *call)
+{
+    const struct trigger_hook *h = hook_find(n, call->job, call->hook);
+
+    return h != NULL && trigger_takes_method(&h->common, call->method) &&
+           (call->path.n == 0 || trigger_is_function_url(&h->common));
 }
 
 /* The text of the hook's secret; the caller wipes it. */
@@ -347,17 +301,22 @@ static void hook_changed(struct node *n, const struct trigger_entry *before,
     }
 }
 
-/* 0, or the code to answer with. */
+/* 0, or the code to answer with. Of a genuine delivery ret_query gets the query without secrets. */
 static enum answer_code hook_check(struct node *n, const struct trigger_hook *h,
                                    const struct triggers_hook_call *call,
-                                   const struct trigger_hook_request *req)
+                                   const struct trigger_hook_request *req, struct buf *ret_query)
 {
     AUTO_BUF struct buf secret = BUF_INIT(CLUSTER_SECRET_MAX);
     struct err e = { 0 };
-    int rc =
-        h != NULL ? hook_secret(n, h, &secret, &e) : err_say(&e, -ENOENT, "there is no such hook");
+    int rc = h == NULL ? err_say(&e, -ENOENT, "there is no such hook")
+             : !trigger_takes_method(&h->common, call->method)
+                 ? err_say(&e, -EACCES, "its \"methods\" do not name %.*s", STR_ARG(call->method))
+                 : hook_secret(n, h, &secret, &e);
 
     rc = rc == 0 ? trigger_hook_verify(&h->rule, buf_str(&secret), req, &e) : rc;
+    if (rc == 0) {
+        trigger_hook_query(call->query, buf_str(&secret), ret_query);
+    }
     wipe(&secret);
     if (rc == 0) {
         return ANSWER_OK;
@@ -426,6 +385,23 @@ static enum answer_code hook_judge(const struct trigger_hook *h, const struct js
     return wanted ? ANSWER_OK : budget < 0 ? ANSWER_TOO_COSTLY : ANSWER_IGNORED;
 }
 
+/* A hook that verifies nothing leaves that to its handler, which needs the headers for it. */
+static void hook_event(const struct trigger_hook *h, const struct triggers_hook_call *call,
+                       const struct trigger_hook_request *req, const struct delivery *d,
+                       struct buf *out)
+{
+    const struct trigger_url_args args = { .req = req,
+                                           .with_secrets = h->rule.kind == TRIGGER_HOOK_NONE,
+                                           .method = call->method,
+                                           .path = call->path,
+                                           .query = d->row.query,
+                                           .from = d->row.sender,
+                                           .id = d->row.id,
+                                           .at_us = d->row.at_us };
+
+    trigger_url_event(&args, out);
+}
+
 /* A genuine delivery, taken over. known: may it be one that came before? */
 static void hook_take(struct node *n, const struct trigger_hook *h,
                       const struct triggers_hook_call *call, struct delivery *d, bool known,
@@ -441,6 +417,7 @@ static void hook_take(struct node *n, const struct trigger_hook *h,
                                        .headers_len = call->headers_len };
     AUTO_JSON struct json_doc *doc = NULL;
     AUTO_BUF struct buf document = BUF_INIT(DOCUMENT_MAX);
+    AUTO_BUF struct buf event = BUF_INIT(SIZE_MAX / 2);
     struct err e = { 0 };
     char detail[ERR_TEXT_MAX];
     char seen[ERR_TEXT_MAX];
@@ -461,13 +438,17 @@ static void hook_take(struct node *n, const struct trigger_hook *h,
         triggers_refuse(n, code, detail, fn, arg);
         return;
     }
-    hook_document(h, &req, &document);
-    if (buf_error(&document) == -ENOMEM) {
+    trigger_variables_of_hook(h, &req, d->row.query, &document);
+    if (trigger_is_function_url(&h->common)) {
+        hook_event(h, call, &req, d, &event);
+    }
+    if (buf_error(&document) == -ENOMEM || buf_error(&event) != 0) {
         base_out_of_memory("a hook");
     }
     struct triggers_arrival arrival = {
         .delivery = d,
         .document = buf_str(&document),
+        .event = buf_str(&event),
         .headers = call->headers,
         .headers_len = call->headers_len,
         .automatic = trigger_hook_header(&req, "X-Slack-Retry-Num").n != 0,
@@ -486,15 +467,18 @@ void triggers_hook(struct node *n, const struct triggers_hook_call *call, answer
                                               .headers_len = call->headers_len,
                                               .body = call->body,
                                               .now_s = sys_wall_us() / 1000000 };
+    AUTO_BUF struct buf query = BUF_INIT(call->query.n + 1);
     enum answer_code code = ANSWER_OK;
 
     if (!n->triggers->loaded) { /* its hook may be in a document that was not read yet */
         triggers_refuse(n, ANSWER_STARTING, "this node is starting", fn, arg);
         return;
     }
-    code = hook_check(n, h, call, &req);
+    code = hook_check(n, h, call, &req, &query);
     if (code == ANSWER_OK) {
-        hook_take(n, h, call, triggers_delivery_new(n, call, true), true, fn, arg);
+        struct triggers_hook_call kept = *call;
+        kept.query = buf_str(&query);
+        hook_take(n, h, call, triggers_delivery_new(n, &kept, true), true, fn, arg);
         return;
     }
     triggers_refuse(n, code,
@@ -533,6 +517,11 @@ static void again(struct node *n, struct delivery *d, answer_run_fn *fn, void *a
             }
         }
     }
+    const struct trigger_hook_request kept = { .headers = headers,
+                                               .headers_len = call.headers_len };
+    call.method = trigger_hook_header(&kept, DELIVERY_METHOD);
+    call.method = call.method.n != 0 ? call.method : STR("POST");
+    call.path = trigger_hook_header(&kept, DELIVERY_PATH);
     triggers_delivery_renew(n, d);
     hook_take(n, h, &call, d, false, fn, arg);
 }
@@ -784,16 +773,10 @@ static void event_submit(struct events *x, struct str job, const struct trigger_
 {
     AUTO_BUF struct buf document = BUF_INIT(DOCUMENT_MAX);
     AUTO_BUF struct buf name = BUF_INIT(TRIGGER_EVENT_TEXT_MAX + 1);
-    struct json_w w;
+    const char *type = trigger_event_get(ev, "datacontenttype");
     char key[JOB_STORE_KEY_MAX + 1];
 
-    env_begin(&w, &t->common, &document);
-    for (size_t i = 0; i < ev->attributes_len; i++) {
-        char env[ENV_NAME_CAP];
-        env_name(env, "CE_", str_of(ev->attributes[i].name));
-        json_kv_cstr(&w, env, ev->attributes[i].value);
-    }
-    env_end(&w);
+    trigger_variables_of_event(t, ev, &document);
     /* An event is known by its source and its id (CloudEvents 1.0, 3.1). */
     (void)buf_adds(&name, trigger_event_get(ev, "source"));
     (void)buf_addc(&name, '\n');
@@ -811,6 +794,8 @@ static void event_submit(struct events *x, struct str job, const struct trigger_
                                                                        buf_str(&name)) };
     run_trace_read(str_of(trigger_event_get(ev, "traceparent")),
                    str_of(trigger_event_get(ev, "tracestate")), &s.cause.trace);
+    run_payload_read(str_of(type[0] == '\0' && ev->data_is_typed_json ? "application/json" : type),
+                     STR(""), &s.cause.payload);
     triggers_hash(s.payload, s.request_hash);
     x->waiting++;
     x->runs++;

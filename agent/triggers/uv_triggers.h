@@ -27,7 +27,7 @@ void triggers_free(struct node *n);
 
 /* Are the document's triggers sound, its zones known, its chain of jobs without a
  * circle? Schedules are then in the form that every release reads. 0, -EINVAL with a problem for
- * each (as far as they fit) and the first in e, -ENOMEM. */
+ * each (as far as they fit) and the first in e, -EBUSY (a member is too old for them), -ENOMEM. */
 int triggers_check(struct node *n, struct job *job, struct job_problems *problems, struct err *e);
 /* The triggers of a document, with one reference; NULL: it has none. -EINVAL, -ENOMEM. */
 int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *e);
@@ -72,6 +72,8 @@ void triggers_schedule_trap(struct node *n, struct str job, size_t i, struct buf
 struct triggers_hook_call {
     struct str job;
     struct str hook;
+    struct str method;
+    struct str path; /* what follows the hook's name, still percent-encoded; empty as a rule */
     const struct http1_header *headers;
     size_t headers_len;
     struct str query; /* still percent-encoded */
@@ -85,8 +87,13 @@ void triggers_hook(struct node *n, const struct triggers_hook_call *call, answer
                    void *arg);
 /* Does this hook take calls from anybody ("verify": "none")? False for one that does not exist. */
 bool triggers_hook_unsigned(const struct node *n, struct str job, struct str hook);
-/* How long its sender waits for the run's output as its answer; 0: it gets the run's id. */
-uint64_t triggers_hook_reply_ms(const struct node *n, struct str job, struct str hook);
+/* Is there such a hook, and does it take the call's method and path? */
+bool triggers_hook_serves(const struct node *n, const struct triggers_hook_call *call);
+struct triggers_reply {
+    uint64_t wait_ms;     /* how long the sender waits for the output; 0: it gets the run's id */
+    bool is_function_url; /* the output is a result for trigger_url_response() */
+};
+struct triggers_reply triggers_hook_reply(const struct node *n, struct str job, struct str hook);
 /* One whose body was not read. */
 void triggers_hook_too_large(struct node *n, const struct triggers_hook_call *call);
 /* Is there such a hook, and is the token its secret? For handshakes that have no signature. */

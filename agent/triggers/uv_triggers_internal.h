@@ -157,6 +157,7 @@ struct deliveries;
 struct triggers_arrival {
     struct delivery *delivery; /* taken over */
     struct str document;       /* overrides */
+    struct str event;          /* of a function URL: the payload in place of the body; else empty */
     const struct http1_header *headers;
     size_t headers_len;
     struct trigger_hook_known known;

@@ -1,7 +1,7 @@
 /* Web hooks: the first line is a rule ("verify" of a document), the second the secret, then
  * headers, an empty line, the body. A rule that is accepted reads again from its normal form; what
  * came is judged twice the same; what we sign ourselves is genuine, and is not with another body;
- * the body is read as a form, too.
+ * the body is read as a form, as a query and as the result of a function URL, too.
  */
 #include <errno.h>
 #include <stddef.h>
@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include "agent/triggers/form.h"
+#include "agent/triggers/function_url.h"
 #include "agent/triggers/hook.h"
 #include "agent/triggers/payload.h"
 #include "common/buf.h"
@@ -116,6 +117,36 @@ static void said(const struct trigger_hook_rule *r, struct str secret,
     INSIST(!trigger_hook_handshake(r, secret, req, &answer) || answer.len != 0);
 }
 
+/* An event is JSON and gives its body back; no header of a response has a line break. */
+static void as_function_url(struct str secret, const struct trigger_hook_request *req)
+{
+    AUTO_BUF struct buf query = BUF_INIT(req->body.n + 1);
+    AUTO_BUF struct buf event = BUF_INIT(SIZE_MAX / 2);
+    AUTO_BUF struct buf body = BUF_INIT(SIZE_MAX / 2);
+    struct trigger_url_response response;
+    bool are_names = true; /* as the HTTP server lets them through */
+
+    for (size_t i = 0; i < req->headers_len; i++) {
+        are_names = are_names && str_is_printable(req->headers[i].name) &&
+                    memchr(req->headers[i].value.p, 0, req->headers[i].value.n) == NULL;
+    }
+    trigger_hook_query(str_is_printable(req->body) ? req->body : STR(""), secret, &query);
+    const struct trigger_url_args args = { .req = req,
+                                           .with_secrets = true,
+                                           .method = STR("POST"),
+                                           .query = buf_str(&query),
+                                           .at_us = 1 };
+    trigger_url_event(&args, &event);
+    INSIST(!are_names || (trigger_url_event_body(buf_str(&event), &body) == 0 &&
+                          str_eq(buf_str(&body), req->body)));
+    if (trigger_url_response(req->body, STR("/"), &response, NULL) == 0) {
+        const struct str all = buf_str(&response.headers);
+        INSIST(response.status >= 200 && response.status <= 599);
+        INSIST(str_find(all, '\r') < 0 && str_find(all, '\n') < 0);
+    }
+    trigger_url_response_release(&response);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct http1_header headers[HEADERS_MAX];
@@ -140,5 +171,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     INSIST(trigger_hook_verify(&r, secret, &req, &e) == rc);
     said(&r, secret, &req);
     own(&r, secret, in);
+    as_function_url(secret, &req);
     return 0;
 }

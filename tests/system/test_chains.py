@@ -39,7 +39,8 @@ def test_a_trace_goes_to_job_callback_and_next_job(node_with_image, receiver):
     second = only_run(node, "second")
     assert second["cause"]["traceparent"] == span
     node.http("POST", "/v1/hooks/second/h", {}, {"traceparent": PARENT})
-    assert runs_of(node, "second")[0]["cause"] == {"trigger": "h", "traceparent": PARENT}
+    assert runs_of(node, "second")[0]["cause"] == {"trigger": "h", "traceparent": PARENT,
+                                                   "content_type": "application/json"}
     many = ended(node, batch(node, "second", [{}, {}], traceparent=PARENT))
     spans = {PARENT, span, *output(node, many).decode().split(),
              faults.output(node, second["id"]).decode().split()[0],

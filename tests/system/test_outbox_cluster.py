@@ -98,6 +98,9 @@ def test_callbacks_and_deliveries_move_when_their_node_leaves(cluster):
     a, b, g = c
     apply(c, "hooked", "echo $HOOK_X_KIND; cat", callbacks=[{"url": receiver.url()}],
           triggers={"hooks": [{"name": "open", "verify": "none", "headers": ["X-Kind"]}]})
+    apply(c, "url", "true", triggers={"hooks": [{"name": "in", "verify": "none"}]},
+          trigger_options={"hook/in": {"format": "function_url"}})
+    assert g.http("POST", "/v1/hooks/url/in/below", b"in an event").status == 200
     bodies = [b"", b"small", b"x" * 100_000, b"last"]
     for body in bodies:
         r = g.http("POST", "/v1/hooks/hooked/open?a=1&token=xyzzy", body, {"X-Kind": "push"})
@@ -108,7 +111,7 @@ def test_callbacks_and_deliveries_move_when_their_node_leaves(cluster):
         found = node.http("GET", "/v1/deliveries").json()["deliveries"]
         return [{**node.http("GET", f"/v1/deliveries/{d['id']}").json(), "at": None} for d in found]
     before, waiting = deliveries(a), listed(a)
-    assert [d["body"].encode() for d in before] == bodies[::-1]
+    assert [d["body"].encode() for d in before] == [*bodies[::-1], b"in an event"]
     assert (before[0]["query"], before[0]["headers"]["x-kind"]) == ("a=1", "push")
     a.cli("leave", "gamma", "--wait")
     assert g.process.wait(30) == 0

@@ -196,6 +196,7 @@ def test_a_job_after_another_gets_its_output(busy):
     assert runs_of(busy, "alarm") == []
     failed = trigger(busy, "extract", b"3")
     (run,) = ended_runs(busy, "alarm", 1)
+    assert run["cause"].pop("traceparent")[3:35] == hashlib.sha256(failed.encode()).hexdigest()[:32]
     assert run["cause"] == {"trigger": "extract", "run": failed, "job": "extract",
                             "state": "failed", "exit_code": 3}
     assert busy.http("GET", f"/v1/runs/{run['id']}/output").body.decode().split() == [
@@ -418,7 +419,8 @@ def test_events_find_their_jobs(busy):
     r = busy.http("POST", "/v1/events", json.dumps(event(data={"celsius": 81})), structured)
     assert r.status == 202 and r.json()["matched"] == 2, r.body
     (run,) = ended_runs(busy, "cool", 1)
-    assert run["trigger"] == "event" and run["cause"] == {"trigger": "0"}
+    assert run["trigger"] == "event"
+    assert run["cause"] == {"trigger": "0", "content_type": "application/json"}
     out = busy.http("GET", f"/v1/runs/{run['id']}/output").body
     assert out == b'org.example.hot /plant/7 1\n{"celsius":81}'
     # The same event again: the same runs.

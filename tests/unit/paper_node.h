@@ -500,26 +500,7 @@ enum answer_code runs_admits(struct node *node, uint64_t payload_bytes, struct a
 
 /* ---- what sets a job off, and secrets: kept as asked, answered by name ---- */
 
-void triggers_hook(struct node *node, const struct triggers_hook_call *call, answer_run_fn *fn,
-                   void *arg)
-{
-    struct paper *n = paper_of(node);
-    struct pending *p = pend(n, KIND_RUN, arg);
-    keep(n->name, sizeof(n->name), call->job);
-    keep(n->document, sizeof(n->document), call->body);
-    p->fn.run = fn;
-}
-
-uint64_t triggers_hook_reply_ms(const struct node *n, struct str job, struct str hook)
-{
-    return 0;
-}
-
-bool triggers_hook_unsigned(const struct node *node, struct str job, struct str hook)
-{
-    struct paper *n = paper_of(node);
-    return n != NULL && job.n > 0 && str_eqs(hook, "open");
-}
+#include "tests/unit/paper_hooks.h"
 
 void triggers_hook_too_large(struct node *node, const struct triggers_hook_call *call)
 {

@@ -8,6 +8,7 @@
 #include "agent/jobs/job_fields.h"
 #include "agent/runs/uv_copy.h"
 #include "agent/runs/uv_runs_internal.h"
+#include "agent/triggers/uv_triggers_internal.h"
 #include "common/mem.h"
 #include "tests/lib/cases.h"
 
@@ -200,6 +201,43 @@ TEST(old_members_are_named)
     p.state = GOSSIP_LEFT;
     member_set(s.n, &p);
     assert_int_equal(level_check(s.n, &sized, NULL, &e), 0);
+    some_free(&s);
+}
+
+static int hook_check(struct node *n, const char *options, struct err *e)
+{
+    static struct job_problems problems;
+    AUTO_BUF struct buf text = BUF_INIT(1024);
+    struct job *job = NULL;
+
+    (void)buf_addf(&text,
+                   "{\"name\":\"j\",\"image\":\"i:1\",\"trigger_options\":{\"hook/h\":%s},"
+                   "\"triggers\":{\"hooks\":[{\"name\":\"h\",\"verify\":\"none\"}]}}",
+                   options);
+    assert_int_equal(job_parse_stored(buf_str(&text), &job, NULL), 0);
+    const int rc = triggers_check(n, job, &problems, e);
+    job_free(job);
+    return rc;
+}
+
+TEST(new_options_of_a_hook_wait_for_old_members)
+{
+    static struct triggers triggers;
+    struct member p = { .name = "old", .state = GOSSIP_DEAD, .level = PROTOCOL_0_3 };
+    struct err e = { 0 };
+    struct some s;
+
+    some_new(&s);
+    s.n->triggers = &triggers;
+    member_set(s.n, &p);
+    assert_int_equal(hook_check(s.n, "{\"reply\":\"output\"}", &e), 0);
+    assert_int_equal(hook_check(s.n, "{\"format\":\"function_url\"}", &e), -EBUSY);
+    assert_int_equal(hook_check(s.n, "{\"methods\":[\"GET\"]}", &e), -EBUSY);
+    assert_string_equal(err_text(&e),
+                        "nodes of an earlier release do not know \"methods\": upgrade old");
+    p.level = PROTOCOL_0_4;
+    member_set(s.n, &p);
+    assert_int_equal(hook_check(s.n, "{\"methods\":[\"GET\"]}", &e), 0);
     some_free(&s);
 }
 

@@ -591,6 +591,10 @@ TEST(headers_and_queries_without_secrets)
     trigger_hook_headers(&req, true, &w);
     assert_non_null(strstr(buf_cstr(&out), "\"x-gitlab-token\":\"x\""));
     buf_reset(&out);
-    trigger_hook_query(STR("a=1&access_token=x&&key=y&b&monkey=2"), &out);
+    trigger_hook_query(STR("a=1&access_token=x&&key=y&b&monkey=2"), STR(""), &out);
     assert_string_equal(buf_cstr(&out), "a=1&b&monkey=2");
+    buf_reset(&out);
+    trigger_hook_query(STR("%74oken=x&API_KEY=y&pwd=z&k=o%6Cd&n=1&x=a+b&y=a%2Bb&old"),
+                       STR("a+b\nold\n"), &out);
+    assert_string_equal(buf_cstr(&out), "n=1");
 }
