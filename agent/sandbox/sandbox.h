@@ -202,6 +202,13 @@ enum sandbox_hit {
     SANDBOX_HIT_ROOM = 16,
 };
 
+/* How near a live sandbox is to the limits of its file systems. */
+enum { SANDBOX_FILL_DISK, SANDBOX_FILL_FILES, SANDBOX_FILL_SHM, SANDBOX_FILLS };
+struct sandbox_fullness {
+    uint8_t hits; /* enum sandbox_hit: what is full now; processes were refused since its start */
+    uint8_t percent[SANDBOX_FILLS];
+};
+
 /* How a run found its caches; of several, the highest. Pinned: on disk. */
 enum sandbox_caches {
     SANDBOX_CACHES_NONE,
@@ -391,6 +398,17 @@ int sandbox_scribe_add(struct sandbox_scribe *s, enum sandbox_stream stream, str
                        int64_t wall_us);
 /* Fills in the result's counts of both streams, and writes the exit record. */
 int sandbox_scribe_end(struct sandbox_scribe *s, struct sandbox_answer *a);
+
+/* ---- Lambda's extensions (sys_extensions.c) ---- */
+
+/* A sandbox whose door listens, and whose environment has this variable, starts the programs in
+ * that folder before its command. It posts their names to the door, with slashes between them. */
+#define SANDBOX_EXTENSIONS_VARIABLE "AGENT_EXTENSIONS_DIR"
+#define SANDBOX_EXTENSIONS_PATH "/agent/extensions"
+#define SANDBOX_EXTENSIONS_HEADER "Lambda-Extension-Name"
+/* The result's text begins so when the end of an extension has ended the sandbox. */
+#define SANDBOX_EXTENSION_ENDED "its extension "
+enum { SANDBOX_EXTENSIONS_MAX = 10, SANDBOX_EXTENSION_NAME_CAP = 64 };
 
 /* ---- a door that dials (sys_door.c) ---- */
 

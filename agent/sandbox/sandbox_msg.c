@@ -40,6 +40,7 @@ static const struct {
     [SANDBOX_MSG_FORGET_CACHES] = { HAS_TEXT, 1, 0, 0 },
     [SANDBOX_MSG_MEMORY] = { HAS_NUMBER, 1, 0, 0 },
     [SANDBOX_MSG_KILL_FOR_MEMORY] = { HAS_RUN, 1, 0, 0 },
+    [SANDBOX_MSG_ASK_FULLNESS] = { HAS_RUN | HAS_NUMBER, 1, 0, 0 },
     [SANDBOX_MSG_HELLO] = { HAS_NUMBER, 2, 0, 0 },
     [SANDBOX_MSG_STARTED] = { HAS_RUN | HAS_NUMBER | HAS_BASE, 2, 0, 48 },
     [SANDBOX_MSG_ENDED] = { HAS_RUN | HAS_VALUE | HAS_NUMBER | HAS_RECORD | HAS_BASE | HAS_END, 2,
@@ -51,6 +52,7 @@ static const struct {
     [SANDBOX_MSG_ADOPTED] = { 0, 2, 0, 0 },
     [SANDBOX_MSG_EGRESS_SET] = { HAS_RUN | HAS_RC | HAS_TEXT, 2, 0, 0 },
     [SANDBOX_MSG_INVENTORY] = { 0, 2, 0, 1 },
+    [SANDBOX_MSG_FULLNESS] = { HAS_RUN | HAS_NUMBER, 2, 0, 0 },
 };
 
 void sandbox_reading_to_words(const struct telemetry_reading *r, uint64_t *w)

@@ -29,6 +29,7 @@ enum sandbox_msg_type {
     SANDBOX_MSG_FORGET_CACHES = 12,   /* text: "JOB" or "JOB/NAME" */
     SANDBOX_MSG_MEMORY = 13,          /* number: SANDBOX_M_… */
     SANDBOX_MSG_KILL_FOR_MEMORY = 14, /* run, attempt */
+    SANDBOX_MSG_ASK_FULLNESS = 20,    /* run, attempt, number: 1 if its files are on disk */
     SANDBOX_MSG_HELLO = 32,           /* number: SANDBOX_H_… */
     SANDBOX_MSG_STARTED = 33,         /* run, attempt, number, base; fds: telemetry */
     SANDBOX_MSG_ENDED = 34,           /* run, attempt, value: adopted, record, number, base, end */
@@ -39,6 +40,7 @@ enum sandbox_msg_type {
     SANDBOX_MSG_ADOPTED = 39,
     SANDBOX_MSG_EGRESS_SET = 40, /* run, attempt, rc, text */
     SANDBOX_MSG_INVENTORY = 41,  /* fd: a sealed memory file */
+    SANDBOX_MSG_FULLNESS = 48,   /* run, attempt, number: SANDBOX_FILL_… in percent, then hits */
 };
 
 enum sandbox_msg_side { SANDBOX_FROM_AGENT, SANDBOX_FROM_LAUNCHER };

@@ -502,6 +502,24 @@ static void on_kill_for_memory(struct launcher *l, const struct sandbox_msg *m)
     }
 }
 
+static void on_ask_fullness(struct launcher *l, const struct sandbox_msg *m)
+{
+    const struct slot *s = sandbox_slot_find(l, m->run, m->attempt);
+    struct sandbox_msg answer = { .type = SANDBOX_MSG_FULLNESS,
+                                  .run = m->run,
+                                  .attempt = m->attempt };
+    struct sandbox_fullness f = { 0 };
+    if (s != NULL && s->init.fd >= 0 && s->door >= 0) {
+        sandbox_hits_from_outside(s->file.pid, m->number[0] != 0, &f);
+        f.hits |= sandbox_groups_hits(&s->file, &s->dirs);
+    }
+    for (size_t i = 0; i < SANDBOX_FILLS; i++) {
+        answer.number[i] = f.percent[i];
+    }
+    answer.number[SANDBOX_FILLS] = f.hits;
+    sandbox_agent_send(l, &answer, NULL, 0);
+}
+
 /* The answer to one of the run's own questions: addresses of a name of its list. */
 static void on_egress(struct launcher *l, const struct sandbox_msg *m)
 {
@@ -529,6 +547,19 @@ static void tell_ready(const char *status)
     (void)sys_sd_notify(text);
 }
 
+static void on_ping(struct launcher *l)
+{
+    /* While runs get their grace, which may be longer than systemd's patience, it waits on. */
+    (void)sys_sd_notify(l->stopping ? "WATCHDOG=1\nEXTEND_TIMEOUT_USEC=60000000" : "WATCHDOG=1");
+    sandbox_slot_trim(l);
+    sandbox_nat_keep(l);
+    if (l->unfinished && l->errands_len == 0) {
+        sandbox_errands_sweep(l);
+    }
+    sandbox_launcher_refresh(l, false);
+    sandbox_survey_look(l);
+}
+
 static void agent_request(struct launcher *l, const struct sandbox_msg *m, int *fd)
 {
     switch ((enum sandbox_msg_type)m->type) {
@@ -544,16 +575,7 @@ static void agent_request(struct launcher *l, const struct sandbox_msg *m, int *
         }
         break;
     case SANDBOX_MSG_PING:
-        /* While runs get their grace, which may be longer than systemd's patience, it waits on. */
-        (void)sys_sd_notify(l->stopping ? "WATCHDOG=1\nEXTEND_TIMEOUT_USEC=60000000"
-                                        : "WATCHDOG=1");
-        sandbox_slot_trim(l);
-        sandbox_nat_keep(l);
-        if (l->unfinished && l->errands_len == 0) {
-            sandbox_errands_sweep(l);
-        }
-        sandbox_launcher_refresh(l, false);
-        sandbox_survey_look(l);
+        on_ping(l);
         break;
     case SANDBOX_MSG_RUN:
         on_run(l, m, fd);
@@ -566,6 +588,9 @@ static void agent_request(struct launcher *l, const struct sandbox_msg *m, int *
         break;
     case SANDBOX_MSG_KILL_FOR_MEMORY:
         on_kill_for_memory(l, m);
+        break;
+    case SANDBOX_MSG_ASK_FULLNESS:
+        on_ask_fullness(l, m);
         break;
     case SANDBOX_MSG_EGRESS:
         on_egress(l, m);
@@ -586,6 +611,7 @@ static void agent_request(struct launcher *l, const struct sandbox_msg *m, int *
         sandbox_cache_forget(l->disks, m->text);
         sandbox_survey_ask(l);
         break;
+    case SANDBOX_MSG_FULLNESS:
     case SANDBOX_MSG_INVENTORY:
     case SANDBOX_MSG_HELLO:
     case SANDBOX_MSG_STARTED:

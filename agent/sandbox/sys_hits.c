@@ -3,6 +3,8 @@
  * A file system without room fails a write, and what the program makes of that is its own. It may
  * also tidy up before it ends, so init looks whenever something is written to stderr, too: that is
  * where programs complain. */
+#include <fcntl.h>
+#include <stdio.h>
 #include <sys/vfs.h>
 
 #include "agent/sandbox/sys_sandbox.h"
@@ -29,5 +31,34 @@ void sandbox_hits_look(struct sandbox_result *r, bool hits)
     }
     if (hits && statfs("/dev/shm", &s) == 0) {
         r->hits |= hits_of(&s, SANDBOX_HIT_SHM);
+    }
+}
+
+static uint8_t percent_used(uint64_t all, uint64_t left)
+{
+    return (uint8_t)(all != 0 && left <= all ? (all - left) * 100 / all : 0);
+}
+
+void sandbox_hits_from_outside(int64_t init_pid, bool on_disk, struct sandbox_fullness *ret)
+{
+    enum { PIECE = 2 << 20 }; /* ext4 refuses a write when so much finds no room */
+    char path[48];
+    struct statfs s;
+
+    (void)snprintf(path, sizeof(path), "/proc/%lld/root", (long long)init_pid);
+    AUTO_FD int root = open(path, O_PATH | O_DIRECTORY | O_CLOEXEC);
+    if (root < 0 || fstatfs(root, &s) < 0) {
+        return;
+    }
+    ret->hits |= hits_of(&s, SANDBOX_HIT_DISK);
+    ret->percent[SANDBOX_FILL_DISK] = percent_used(s.f_blocks, s.f_bavail);
+    if (on_disk && s.f_bavail < s.f_blocks / 2 && s.f_bavail * (uint64_t)s.f_bsize < PIECE) {
+        ret->hits |= SANDBOX_HIT_DISK;
+    }
+    ret->percent[SANDBOX_FILL_FILES] = percent_used(s.f_files, s.f_ffree);
+    AUTO_FD int shm = sys_open_beneath(root, "dev/shm", O_PATH | O_DIRECTORY, 0, SYS_IN_ROOT);
+    if (shm >= 0 && fstatfs(shm, &s) == 0) {
+        ret->hits |= hits_of(&s, SANDBOX_HIT_SHM);
+        ret->percent[SANDBOX_FILL_SHM] = percent_used(s.f_blocks, s.f_bavail);
     }
 }

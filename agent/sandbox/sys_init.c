@@ -337,10 +337,12 @@ static void init_stop(struct init *in, enum sandbox_reason why)
     }
 }
 
+/* Extensions hear of the end from the agent, and have the whole grace for their last work. */
 static void init_stop_all(struct init *in)
 {
+    const struct sandbox_extensions *x = &in->job->extensions;
     in->all_us = 0;
-    (void)kill(-1, in->job->spec.stop_signal);
+    (void)kill(x->len != 0 ? -x->command_group : -1, in->job->spec.stop_signal);
     (void)kill(-1, SIGCONT);
 }
 
@@ -386,6 +388,9 @@ static void init_reap(struct init *in)
             in->child = 0;
             in->status = status;
             ended = true;
+        } else if (in->why == 0 && in->child > 0 &&
+                   sandbox_extensions_ended(&in->job->extensions, pid, status)) {
+            init_stop(in, SANDBOX_EXIT);
         }
     }
     in->alone = pid < 0 && errno == ECHILD;
@@ -534,6 +539,11 @@ static void result_status(struct init *in, struct sandbox_result *r)
         r->reason = SANDBOX_LOST;
         r->signal = SIGTERM; /* as sys_adopt.c says it */
         sandbox_text(r->text, "the machine was shut down");
+    }
+    if (in->why == SANDBOX_EXIT) { /* an extension has ended, and the command was stopped for it */
+        r->exit_code = 1;
+        r->signal = 0;
+        sandbox_text(r->text, in->job->extensions.ended);
     }
     if (in->why != 0) {
         r->reason = in->why;
@@ -684,6 +694,7 @@ void sandbox_init_main(struct sandbox_job *job)
     struct err e = { 0 };
     in.job = job;
     in.mounts = job->uts = job->dial_fd = -1;
+    job->extensions.len = 0;
     fd_close(job->box->sock); /* the spawner's */
     if (init_prepare(&in, &e) < 0) {
         init_fail(&in, 125, e.text);

@@ -463,6 +463,9 @@ static void job_start(struct sandbox_job *job, const struct sandbox_user *u)
     sandbox_rlimits_apply(&job->spec.limits, job->box->limit_nproc);
     sigemptyset(&none);
     sigprocmask(SIG_SETMASK, &none, NULL);
+    if (sandbox_extensions_start(job, env, JOB_FD_HOSTS, &e) < 0) {
+        job_fail(126, &e);
+    }
     job->exec_mono_us = sys_mono_us();
     job->exec_wall_us = sys_wall_us();
     rc = exec_program(&job->spec, env);

@@ -117,6 +117,15 @@ struct slot_report {
 };
 
 /* One sandbox, in the spawner and below. */
+/* The extensions that are init's children. The job's process fills this in before its exec. */
+struct sandbox_extensions {
+    size_t len;
+    pid_t pids[SANDBOX_EXTENSIONS_MAX];
+    char names[SANDBOX_EXTENSIONS_MAX][SANDBOX_EXTENSION_NAME_CAP];
+    pid_t command_group;
+    char ended[SANDBOX_TEXT_MAX]; /* init's sentence about the first that ended too early; "" */
+};
+
 struct sandbox_job {
     const struct slot_box *box;
     struct spawn_request request;
@@ -140,6 +149,7 @@ struct sandbox_job {
     void *secret_env; /* pages with the job's secret variables until its exec; NULL: none */
     int retry_fd;     /* init's: what the job may say of its next attempt */
     int dial_fd;      /* init's end of a door that dials; -1 */
+    struct sandbox_extensions extensions;
     /* When the job's process went to its exec: init may wake much later. */
     uint64_t exec_mono_us;
     int64_t exec_wall_us;
@@ -187,6 +197,11 @@ enum { INIT_FD_DOOR = 200, INIT_FD_LOG = 201 };
  */
 int sandbox_door_open(struct sandbox_job *job, struct err *e);
 void sandbox_door_serve(int dial_fd); /* answers what the agent has asked for */
+
+/* sys_extensions.c: in the job's process, right before its exec. hosts: /etc/hosts, to write to. */
+int sandbox_extensions_start(struct sandbox_job *job, char **env, int hosts, struct err *e);
+/* In init, of a child that it has reaped. True: that was an extension, and x->ended says so. */
+bool sandbox_extensions_ended(struct sandbox_extensions *x, pid_t pid, int status);
 
 /* sys_results.c: writes what is in the folder to `out` as a tar file, and says in *r how much that
  * is. -E2BIG: it is too much; `out` is empty after any failure. */
@@ -322,6 +337,8 @@ void sandbox_pump_init(struct pump *p, const struct sandbox_job *job);
 /* In the sandbox: takes what its file system holds now into the peaks; with `hits` also the enum
  * sandbox_hit bits of file systems that have no room. */
 void sandbox_hits_look(struct sandbox_result *r, bool hits);
+/* In the launcher: the same of the live sandbox whose init this is. What cannot be seen stays 0. */
+void sandbox_hits_from_outside(int64_t init_pid, bool on_disk, struct sandbox_fullness *ret);
 /* Copies what the job's file says now, when that is news; in the sandbox. */
 void sandbox_note_take(int exit_fd, enum sandbox_note_kind kind);
 /* Moves what is there, at most a few MiB. 1: moved something, 0: nothing there, and pipe is -1 at

@@ -243,6 +243,15 @@ static void tell_inventory(struct sandbox_client *c, int fd)
     c->events->inventory(c->arg, doc);
 }
 
+static void tell_fullness(struct sandbox_client *c, const struct sandbox_msg *m)
+{
+    struct sandbox_fullness f = { .hits = (uint8_t)m->number[SANDBOX_FILLS] };
+    for (size_t i = 0; i < SANDBOX_FILLS; i++) {
+        f.percent[i] = (uint8_t)m->number[i];
+    }
+    c->events->fullness(c->arg, m->run, &f);
+}
+
 static void client_tell(struct sandbox_client *c, const struct sandbox_msg *m, int *fds, size_t n)
 {
     const struct sandbox_client_events *ev = c->events;
@@ -278,6 +287,10 @@ static void client_tell(struct sandbox_client *c, const struct sandbox_msg *m, i
     case SANDBOX_MSG_INVENTORY:
         tell_inventory(c, n == 1 ? fds[0] : -1);
         break;
+    case SANDBOX_MSG_FULLNESS:
+        tell_fullness(c, m);
+        break;
+    case SANDBOX_MSG_ASK_FULLNESS:
     case SANDBOX_MSG_MEMORY:
     case SANDBOX_MSG_KILL_FOR_MEMORY:
     case SANDBOX_MSG_FORGET_CACHES:
@@ -486,6 +499,15 @@ int sandbox_client_memory(struct sandbox_client *c, uint64_t room_bytes, uint64_
 int sandbox_client_kill_for_memory(struct sandbox_client *c, struct ulid run, uint32_t attempt)
 {
     return client_ask_run(c, SANDBOX_MSG_KILL_FOR_MEMORY, run, attempt);
+}
+
+int sandbox_client_ask_fullness(struct sandbox_client *c, struct ulid run, uint32_t attempt,
+                                bool on_disk)
+{
+    const struct sandbox_msg m = {
+        .type = SANDBOX_MSG_ASK_FULLNESS, .run = run, .attempt = attempt, .number = { on_disk }
+    };
+    return client_send(c, &m, -1);
 }
 
 int sandbox_client_egress(struct sandbox_client *c, struct ulid run, uint32_t attempt,

@@ -87,6 +87,8 @@ struct sandbox_client_events {
     /* What the node has for jobs with data: before hello as a rule, and whenever the launcher has
      * looked again. The document is the callee's. May be NULL. */
     void (*inventory)(void *arg, struct json_doc *inventory);
+    /* The answer to sandbox_client_ask_fullness(); all 0 for a sandbox that is over. */
+    void (*fullness)(void *arg, struct ulid run, const struct sandbox_fullness *f);
     /* Every live and every ended run that has a directory was told. */
     void (*adopted)(void *arg);
     /* The launcher is gone. */
@@ -115,6 +117,9 @@ int sandbox_client_stop(struct sandbox_client *c, struct ulid run, uint32_t atte
 int sandbox_client_memory(struct sandbox_client *c, uint64_t room_bytes, uint64_t idle_bytes);
 /* SIGKILL at once; the end comes as ended, reason OOM with SANDBOX_HIT_ROOM. */
 int sandbox_client_kill_for_memory(struct sandbox_client *c, struct ulid run, uint32_t attempt);
+/* Of a worker: one `fullness`. on_disk: as in its limits. */
+int sandbox_client_ask_fullness(struct sandbox_client *c, struct ulid run, uint32_t attempt,
+                                bool on_disk);
 /* Single addresses (n of 1 to SANDBOX_MSG_NETS) that a live run may reach too: one egress_set. */
 int sandbox_client_egress(struct sandbox_client *c, struct ulid run, uint32_t attempt,
                           const struct egress_net *nets, size_t n);

@@ -436,6 +436,13 @@ int sandbox_client_kill_for_memory(struct sandbox_client *c, struct ulid run, ui
     return 0;
 }
 
+/* Virtual sandboxes have no file systems. */
+int sandbox_client_ask_fullness(struct sandbox_client *c, struct ulid run, uint32_t attempt,
+                                bool on_disk)
+{
+    return -ENOTSUP;
+}
+
 int sandbox_client_ready(struct sandbox_client *c, const char *status)
 {
     return 0;
