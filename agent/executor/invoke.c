@@ -2,38 +2,41 @@
 
 #include <errno.h>
 #include <inttypes.h>
-#include <stdio.h>
 
 #include "agent/executor/spec.h"
 #include "common/base64.h"
 #include "common/mem.h"
 
-/* Takes the next "NAME=value" off a list in which each ends with a NUL. */
-static bool next_variable(struct str *rest, struct str *ret_name, struct str *ret_value)
+bool invoke_next_variable(struct str *rest, struct str *ret_name, struct str *ret_value)
 {
     return str_split(rest, '\0', ret_value) && str_split(ret_value, '=', ret_name);
 }
 
-/* ---- Lambda's Runtime API ---- */
-
 enum invoke_route invoke_route_of(struct str method, struct str path, struct str *ret_id)
 {
-    static const char prefix[] = "/2018-06-01/runtime/";
+    static const struct {
+        const char *method, *path;
+        enum invoke_route route;
+    } fixed[] = {
+        { "GET", "/2018-06-01/runtime/invocation/next", INVOKE_NEXT },
+        { "POST", "/2018-06-01/runtime/init/error", INVOKE_INIT_ERROR },
+        { "POST", SANDBOX_EXTENSIONS_PATH, INVOKE_EXTENSIONS_STARTED },
+        { "POST", "/2020-01-01/extension/register", INVOKE_EXTENSION_REGISTER },
+        { "GET", "/2020-01-01/extension/event/next", INVOKE_EXTENSION_NEXT },
+        { "POST", "/2020-01-01/extension/init/error", INVOKE_EXTENSION_INIT_ERROR },
+        { "POST", "/2020-01-01/extension/exit/error", INVOKE_EXTENSION_EXIT_ERROR },
+        { "PUT", "/2020-08-15/logs", INVOKE_EXTENSION_SUBSCRIBE },
+        { "PUT", "/2022-07-01/telemetry", INVOKE_EXTENSION_SUBSCRIBE },
+    };
+    static const char prefix[] = "/2018-06-01/runtime/invocation/";
     struct str rest = str_slice(path, sizeof prefix - 1, SIZE_MAX);
-    struct str first = { NULL, 0 };
 
-    if (!str_starts(path, prefix)) {
-        return INVOKE_UNKNOWN;
+    for (size_t i = 0; i < ARRAY_LEN(fixed); i++) {
+        if (str_eqs(path, fixed[i].path) && str_eqs(method, fixed[i].method)) {
+            return fixed[i].route;
+        }
     }
-    if (!str_eqs(method, "POST")) {
-        return str_eqs(method, "GET") && str_eqs(rest, "invocation/next") ? INVOKE_NEXT
-                                                                          : INVOKE_UNKNOWN;
-    }
-    if (str_eqs(rest, "init/error")) {
-        return INVOKE_INIT_ERROR;
-    }
-    if (!str_split(&rest, '/', &first) || !str_eqs(first, "invocation") ||
-        !str_split(&rest, '/', ret_id)) {
+    if (!str_eqs(method, "POST") || !str_starts(path, prefix) || !str_split(&rest, '/', ret_id)) {
         return INVOKE_UNKNOWN;
     }
     return str_eqs(rest, "response") ? INVOKE_RESPONSE
@@ -41,13 +44,43 @@ enum invoke_route invoke_route_of(struct str method, struct str path, struct str
                                      : INVOKE_UNKNOWN;
 }
 
+/* Appends a JSON string in which all but printable ASCII is escaped: Rust's client takes nothing
+ * else in a header. */
+static void add_ascii_string(struct buf *out, struct str text)
+{
+    AUTO_BUF struct buf json = BUF_INIT(SIZE_MAX / 2);
+    struct json_w w;
+
+    json_w_init(&w, &json, false);
+    json_w_str(&w, text); /* valid UTF-8 from here on */
+    out->error = out->error != 0 ? out->error : buf_error(&json);
+    for (size_t i = 0; i < json.len && buf_error(out) == 0;) {
+        uint32_t c = (unsigned char)json.data[i++];
+        const unsigned more = c >= 0xf0 ? 3 : c >= 0xe0 ? 2 : c >= 0xc0 ? 1 : 0;
+        c &= more != 0 ? 0x3fU >> more : 0x7fU;
+        for (unsigned k = 0; k < more && i < json.len; k++) {
+            c = c << 6 | ((unsigned char)json.data[i++] & 0x3fU);
+        }
+        if (c < 0x7f) {
+            (void)buf_addc(out, (char)c);
+        } else if (c < 0x10000) {
+            (void)buf_addf(out, "\\u%04" PRIx32, c);
+        } else {
+            (void)buf_addf(out, "\\u%04" PRIx32 "\\u%04" PRIx32, 0xd800 + ((c - 0x10000) >> 10),
+                           0xdc00 + (c & 0x3ff));
+        }
+    }
+}
+
 int invoke_client_context(const struct run *run, const struct job *job, struct buf *out)
 {
-    enum { ESCAPED = 6 }; /* bytes that one may become */
+    static const char truncated[] = ",\"AGENT_CONTEXT_TRUNCATED\":\"1\"";
     AUTO_BUF struct buf variables = BUF_INIT(SIZE_MAX / 2);
+    AUTO_BUF struct buf member = BUF_INIT(INVOKE_CONTEXT_MAX);
+    const char *comma = "";
+    bool whole = true;
     struct str name;
     struct str value;
-    struct json_w w;
 
     if (job->context.n == 0 && run->cause[0] == '\0' && run->attempt == 1 && run->batch_len == 0 &&
         run->scheduled_us == 0) {
@@ -56,18 +89,39 @@ int invoke_client_context(const struct run *run, const struct job *job, struct b
     if (spec_context(run, job, &variables) != 0) {
         return -ENOMEM;
     }
-    json_w_begin(&w, out);
-    json_kv_obj(&w, "custom");
-    for (struct str rest = buf_str(&variables); next_variable(&rest, &name, &value);) {
-        const size_t most = (name.n + value.n) * (str_is_printable(value) ? 2 : ESCAPED) + 16;
-        if (out->len + most < INVOKE_CONTEXT_MAX) {
-            json_w_keystr(&w, name);
-            json_w_str(&w, value);
-        }
+    (void)buf_adds(out, "{\"custom\":{");
+    for (struct str rest = buf_str(&variables); invoke_next_variable(&rest, &name, &value);) {
+        buf_reset(&member);
+        (void)buf_adds(&member, comma);
+        add_ascii_string(&member, name);
+        (void)buf_addc(&member, ':');
+        add_ascii_string(&member, value);
+        const bool fits = buf_error(&member) == 0 &&
+                          out->len + member.len + sizeof truncated + 2 < INVOKE_CONTEXT_MAX;
+        (void)buf_addstr(out, fits ? buf_str(&member) : STR(""));
+        comma = fits ? "," : comma;
+        whole = whole && fits;
     }
-    json_w_end(&w);
-    json_w_end(&w);
-    return buf_error(out);
+    return buf_addf(out, "%s}}", whole ? "" : truncated + (comma[0] == '\0'));
+}
+
+int invoke_extension_events(struct str body, uint8_t *ret)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    uint8_t events = 0;
+
+    if (json_parse(body.p, body.n, NULL, &doc, NULL) != 0 || json_root(doc)->type != JSON_OBJECT) {
+        return -EINVAL;
+    }
+    for (const struct json *v = json_first(json_root(doc), "events"); v != NULL; v = v->next) {
+        struct str name = STR("");
+        if (!json_str(v, &name) || !str_among(name, "INVOKE SHUTDOWN")) {
+            return -EINVAL;
+        }
+        events |= str_eqs(name, "INVOKE") ? INVOKE_ON_INVOKE : INVOKE_ON_SHUTDOWN;
+    }
+    *ret = events;
+    return 0;
 }
 
 int invoke_error(struct str body, struct str type, char *detail, size_t cap)
@@ -105,71 +159,4 @@ int invoke_trailer_error(struct str body, struct str type, char *detail, size_t 
     const int exit_code = invoke_error((struct str){ bytes, n }, type, detail, cap);
     mem_free(bytes);
     return exit_code;
-}
-
-/* ---- HTTP ---- */
-
-/* CE_TYPE is Ce-Type, AGENT_RUN_ID is X-Agent-Run-Id, and HOOK_X_GITHUB_EVENT is X-Github-Event
- * again. False: a caller does not get to set a header of that name. */
-static bool header_name(struct str variable, char *dst, size_t cap)
-{
-    const bool is_hook = str_starts(variable, "HOOK_");
-    const struct str words = str_slice(variable, is_hook ? 5 : 0, SIZE_MAX);
-    const int n =
-        snprintf(dst, cap, "%s%.*s", str_starts(variable, "AGENT_") ? "X_" : "", STR_ARG(words));
-
-    for (int i = 0; i < n && (size_t)n < cap; i++) {
-        const char c = dst[i];
-        const bool letter = (c | 0x20) >= 'a' && (c | 0x20) <= 'z';
-        dst[i] = !letter                       ? (c >= '0' && c <= '9' ? c : '-')
-                 : i == 0 || dst[i - 1] == '-' ? (char)(c & ~0x20)
-                                               : (char)(c | 0x20);
-    }
-    return n > 0 && (size_t)n < cap &&
-           (!is_hook ||
-            !str_matches(str_of(dst), STR("Host Connection Content-Length Expect Te "
-                                          "Trailer Transfer-Encoding Upgrade X-Agent-*")));
-}
-
-int invoke_request_head(const struct run *run, const struct job *job, int64_t now_us,
-                        struct str begin, struct buf *out)
-{
-    AUTO_BUF struct buf variables = BUF_INIT(SIZE_MAX / 2);
-    const bool is_json = str_starts(str_trim(begin), "{") || str_starts(str_trim(begin), "[");
-    bool has_type = false;
-    struct str name;
-    struct str value;
-    char text[128];
-
-    if (spec_context(run, job, &variables) != 0) {
-        return -ENOMEM;
-    }
-    (void)buf_addf(out,
-                   "POST %s HTTP/1.1\r\nHost: 127.0.0.1:%" PRIu32 "\r\nConnection: close\r\n"
-                   "Content-Length: %" PRIu64 "\r\n",
-                   job->worker.path, job->worker.port, run->payload_bytes);
-    if (run->limits.timeout_ms != 0) {
-        (void)buf_addf(out, "X-Agent-Deadline: %s\r\n",
-                       time_format(now_us + (int64_t)run->limits.timeout_ms * 1000, text));
-    }
-    for (struct str rest = buf_str(&variables); next_variable(&rest, &name, &value);) {
-        if (header_name(name, text, sizeof text) && str_is_printable(value) &&
-            !(has_type && strcmp(text, "Content-Type") == 0)) {
-            (void)buf_addf(out, "%s: %.*s\r\n", text, STR_ARG(value));
-            has_type = has_type || strcmp(text, "Content-Type") == 0;
-        }
-    }
-    if (!has_type) {
-        (void)buf_addf(out, "Content-Type: application/%s\r\n", is_json ? "json" : "octet-stream");
-    }
-    return buf_adds(out, "\r\n");
-}
-
-int invoke_status(int status, char *detail, size_t cap)
-{
-    const bool good = status >= 200 && status < 300;
-
-    (void)snprintf(detail, cap, "HTTP %d", status);
-    detail[0] = good ? '\0' : detail[0];
-    return good ? 0 : status == 429 || status == 503 ? INVOKE_AGAIN : 1;
 }

@@ -56,6 +56,9 @@ int spec_context(const struct run *run, const struct job *job, struct buf *out);
 /* ---- spec_worker.c: for a job with a worker spec_make() makes the worker's sandbox; in->run has
  * the worker's id then ---- */
 
+/* Room is given to others a second after a worker was told to end. */
+enum { SPEC_WORKER_GRACE_MAX_MS = 1000 };
+
 /* Runs with the same key can share a worker. secrets: a number that changes with them. -ENOMEM. */
 int spec_worker_key(const struct run *run, const struct job *job, uint64_t secrets,
                     struct str devices, struct digest *ret);

@@ -3,10 +3,8 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "agent/executor/invoke.h"
 #include "agent/executor/spec.h"
-
-/* Room is given to others a second after a worker was told to end. */
-enum { GRACE_MAX_MS = 1000 };
 
 int spec_worker_key(const struct run *run, const struct job *job, uint64_t secrets,
                     struct str devices, struct digest *ret)
@@ -28,50 +26,64 @@ int spec_worker_key(const struct run *run, const struct job *job, uint64_t secre
     return buf_error(&text) != 0 ? -ENOMEM : digest_of(DIGEST_SHA256, text.data, text.len, ret);
 }
 
-static bool has_variable(char *const *v, size_t n, struct str name)
+static bool is_ours_to_set(const struct spec_input *in, const struct invoke_lambda_row *row)
 {
-    for (size_t i = 0; i < n; i++) {
-        if (strncmp(v[i], name.p, name.n) == 0 && v[i][name.n] == '=') {
-            return true;
-        }
+    const char *of_job = invoke_variable(in->job->env.v, in->job->env.n, row->name);
+
+    switch (row->kind) {
+    case INVOKE_VARIABLE:
+        return of_job == NULL &&
+               invoke_variable(in->config->env.v, in->config->env.n, row->name) == NULL;
+    case INVOKE_VARIABLE_REGION:
+        return of_job == NULL || of_job[0] == '\0';
+    case INVOKE_VARIABLE_FIXED:
+        return true;
+    case INVOKE_HEADER:
+        break;
     }
     return false;
 }
 
-/* The image and the document may say otherwise. */
-static void suggest(const struct spec_input *in, struct buf *out, const char *name,
-                    const char *value)
+static void lambda_env(const struct spec_input *in, const struct image_strv *argv, struct buf *out)
 {
-    if (!has_variable(in->config->env.v, in->config->env.n, str_of(name)) &&
-        !has_variable(in->job->env.v, in->job->env.n, str_of(name))) {
-        (void)buf_addf(out, "%s=%s%c", name, value, '\0');
+    const struct run_limits *l = &in->run->limits;
+    AUTO_BUF struct buf scratch = BUF_INIT(SANDBOX_SPEC_MAX);
+    struct invoke_function function;
+    const struct invoke_lambda_args args = {
+        .run = in->run,
+        .job = in->job,
+        .function = &function,
+        .handler = argv->v[argv->n - 1],
+        /* Without `memory` the worker may grow up to the ceiling. */
+        .memory_bytes = l->memory_learned && in->memory_ceiling_bytes != 0
+                            ? in->memory_ceiling_bytes
+                            : l->memory_bytes,
+    };
+
+    invoke_function_of(in->job, in->config->env.v, in->config->env.n, args.handler, &function);
+    for (const struct invoke_lambda_row *row = invoke_lambda_rows; row->name != NULL; row++) {
+        const char *value =
+            is_ours_to_set(in, row) ? invoke_lambda_value(row, &args, &scratch) : "";
+        if (value[0] != '\0') {
+            (void)buf_addf(out, "%s=%s%c", row->name, value, '\0');
+        }
+    }
+    if (in->job->worker.extensions) {
+        (void)buf_addf(out, SANDBOX_EXTENSIONS_VARIABLE "=/opt/extensions%c", '\0');
     }
 }
 
 void spec_worker_env(const struct spec_input *in, const struct image_strv *argv, struct buf *out)
 {
     char id[ULID_TEXT_CAP];
-    char text[RUN_JOB_CAP + 16];
 
     ulid_format(in->run->id, id);
     (void)buf_addf(out, "AGENT_WORKER_ID=%s%c", id, '\0');
     if (in->job->worker.speaks == JOB_SPEAKS_HTTP) {
         (void)buf_addf(out, "PORT=%" PRIu32 "%c", in->job->worker.port, '\0');
-        return;
+    } else {
+        lambda_env(in, argv, out);
     }
-    (void)buf_addf(out, "AWS_LAMBDA_RUNTIME_API=127.0.0.1:%d%c", SANDBOX_DOOR_PORT, '\0');
-    suggest(in, out, "AWS_LAMBDA_FUNCTION_NAME", in->run->job);
-    (void)snprintf(text, sizeof text, "%" PRIu32, in->run->revision);
-    suggest(in, out, "AWS_LAMBDA_FUNCTION_VERSION", text);
-    (void)snprintf(text, sizeof text, "%" PRIu64, in->run->limits.memory_bytes >> 20);
-    suggest(in, out, "AWS_LAMBDA_FUNCTION_MEMORY_SIZE", text);
-    (void)snprintf(text, sizeof text, "/aws/lambda/%s", in->run->job);
-    suggest(in, out, "AWS_LAMBDA_LOG_GROUP_NAME", text);
-    suggest(in, out, "AWS_LAMBDA_LOG_STREAM_NAME", id);
-    suggest(in, out, "AWS_LAMBDA_INITIALIZATION_TYPE", "on-demand");
-    suggest(in, out, "AWS_REGION", "us-east-1");
-    suggest(in, out, "AWS_EC2_METADATA_DISABLED", "true"); /* or SDKs ask that address for keys */
-    suggest(in, out, "_HANDLER", argv->v[argv->n - 1]);
 }
 
 void spec_worker_make(const struct spec_input *in, struct sandbox_spec *s)
@@ -80,7 +92,8 @@ void spec_worker_make(const struct spec_input *in, struct sandbox_spec *s)
         in->job->worker.speaks == JOB_SPEAKS_LAMBDA ? SANDBOX_DOOR_LISTENS : SANDBOX_DOOR_DIALS;
     s->payload = false;
     s->limits.timeout_ms = 0; /* that is one run's */
-    s->limits.grace_ms = s->limits.grace_ms < GRACE_MAX_MS ? s->limits.grace_ms : GRACE_MAX_MS;
+    s->limits.grace_ms = s->limits.grace_ms < SPEC_WORKER_GRACE_MAX_MS ? s->limits.grace_ms
+                                                                       : SPEC_WORKER_GRACE_MAX_MS;
 }
 
 void spec_worker_failure(const struct sandbox_result *r, const char *said,

@@ -134,7 +134,7 @@ static void answer_end(struct dial *d)
                    exit_code == INVOKE_AGAIN ? http1_header(head, "Retry-After") : STR(""));
     dial_free(d);
     invocation_answered(v, SANDBOX_EXIT, exit_code, detail, 0);
-    if (!v->stopped) {
+    if (!v->stopped && v->due_after_limits_us == 0) {
         invocation_end(v);
         executor_workers_settle(n);
     }

@@ -102,6 +102,7 @@ struct executor_workers_hooks {
     bool (*started)(struct node *n, struct sandbox_started *s);
     bool (*ended)(struct node *n, const struct sandbox_ended *s);
     bool (*failed)(struct node *n, struct ulid id, int rc, const char *text);
+    void (*fullness)(struct node *n, struct ulid id, const struct sandbox_fullness *f);
     /* Are the devices that it holds free of workers that are not for it? If not, these end. */
     bool (*clear)(struct attempt *a);
     /* Its image is ready: it waits for a worker instead of a sandbox, and gets an invocation. */

@@ -15,7 +15,6 @@
 
 enum {
     SMALL_PAYLOAD = 64 * 1024,
-    FULL_PERCENT = 80,
     LESSON_EVERY = 200, /* runs of a worker, of which one tells what memory it needs */
 };
 
@@ -254,6 +253,9 @@ void invocation_answered(struct invocation *v, enum sandbox_reason reason, int e
     if (!v->stopped) { /* else it stays timed out or cancelled, whatever its worker still says */
         set_outcome(v, reason, exit_code, detail);
         v->due_us = v->result.ended_mono_us + wait_us;
+        if (reason == SANDBOX_EXIT && exit_code != 0) {
+            invocation_ask_limits(v);
+        }
         executor_workers_poke(v->node);
     }
     v->stage = INVOCATION_ANSWERED;
@@ -345,13 +347,14 @@ static void memory_look(struct invocation *v, struct executor_worker *w)
     if (w->peak_bytes > w->peak_told_bytes + w->peak_told_bytes / 8 ||
         v->told.number % LESSON_EVERY == 0) {
         w->peak_told_bytes = w->peak_bytes;
-        v->memory_lesson_bytes = w->peak_bytes * 100 / FULL_PERCENT;
+        v->memory_lesson_bytes = w->peak_bytes * 100 / WORKER_FULL_PERCENT;
     }
     if ((r->has & TELEMETRY_HAS_MEMORY_STAT) == 0) {
         return; /* a brief reading: the worker has not grown */
     }
     executor_worker_uses(w, resting);
-    if (resting > executor_memory_ceiling(v->node, w->facts.job, &w->limits) / 100 * FULL_PERCENT) {
+    if (resting >
+        executor_memory_ceiling(v->node, w->facts.job, &w->limits) / 100 * WORKER_FULL_PERCENT) {
         worker_retire(&w->rules, WORKER_FULL);
     }
 }
@@ -370,6 +373,9 @@ void invocation_end(struct invocation *v)
     share_advance(w, now);
     share_out(v, w, now);
     memory_look(v, w);
+    if ((v->end.has & TELEMETRY_HAS_MEMORY_STAT) != 0 || v->reads_whole) {
+        executor_worker_check_limits(w, &v->end);
+    }
     v->is_only = worker_wishes(w)->max_runs == 1;
     leave(v, timed ? v->result.ended_mono_us - v->result.started_mono_us : 0);
     executor_note_update(w);
@@ -388,12 +394,16 @@ void invocation_worker_ended(struct invocation *v, const struct sandbox_ended *s
         v->result.exit_code = v->result.reason == SANDBOX_TIMEOUT ? 124 : r->exit_code;
     } else if (!answered && r->reason == SANDBOX_STOPPED) {
         invocation_lost(v, "its worker was ended");
+    } else if (!answered && v->resumed && str_starts(str_of(r->text), SANDBOX_EXTENSION_ENDED)) {
+        invocation_lost(v, "the agent was restarted, and an extension of its worker ended");
     } else if (!answered && r->reason == SANDBOX_EXIT && r->exit_code == 0) {
         set_outcome(v, SANDBOX_EXIT, 1, "its worker ended without an answer");
     } else if (!answered) {
         set_outcome(v, r->reason, r->exit_code, r->text);
         v->result.signal = r->signal;
         v->result.hits = r->hits;
+    } else if (v->due_after_limits_us != 0) {
+        v->result.hits |= r->hits;
     }
     invocation_end(v);
 }
@@ -447,7 +457,9 @@ void invocation_due(struct invocation *v)
     char detail[SANDBOX_TEXT_MAX];
 
     if (v->stage == INVOCATION_ANSWERED || v->stopped) {
+        struct executor_worker *w = v->worker;
         invocation_end(v);
+        lambda_look(w); /* its `next` may have come while the run waited for the launcher */
         return;
     }
     (void)snprintf(detail, sizeof detail, "ran longer than %.10g s",

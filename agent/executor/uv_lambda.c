@@ -1,6 +1,6 @@
 /*
  * AWS Lambda's Runtime API, served to one worker through its door. The bytes that come are the
- * job's: this server knows four routes, no token, and nothing but that worker's present run.
+ * job's: this server knows a few routes, no token, and nothing but that worker's present run.
  */
 #include <errno.h>
 #include <inttypes.h>
@@ -13,7 +13,7 @@
 #include "common/sys/sys.h"
 
 enum {
-    CONNECTIONS_MAX = 8,
+    CONNECTIONS_MAX = HTTP_SERVER_SMALL, /* each extension holds one */
     CLEAN_UP_US = 50 * 1000, /* from an answer to the end of its run, unless `next` comes first */
     INIT_ERROR_US = 1000 * 1000, /* a worker that has posted its failure exits by itself */
     FENCE_CAP = 24,
@@ -21,7 +21,7 @@ enum {
 
 static const char json_type[] = "application/json";
 
-static void refuse(struct http_req *req, int status, const char *type, const char *message)
+void lambda_refuse(struct http_req *req, int status, const char *type, const char *message)
 {
     char body[192];
     const int n = snprintf(body, sizeof body, "{\"errorType\":\"%s\",\"errorMessage\":\"%s\"}",
@@ -30,7 +30,7 @@ static void refuse(struct http_req *req, int status, const char *type, const cha
     http_res_send(req, status, json_type, body, (size_t)n);
 }
 
-static void accept_post(struct http_req *req)
+void lambda_accept(struct http_req *req)
 {
     static const char body[] = "{\"status\":\"OK\"}";
 
@@ -58,13 +58,13 @@ static void on_next_done(void *arg, bool aborted)
     }
 }
 
-/* An invocation's work ends with the next `next`. */
-static void turn_over(struct executor_worker *w)
+/* An invocation's work ends with the next `next`. False: nothing has changed. */
+static bool end_and_open(struct executor_worker *w)
 {
     struct invocation *v = invocation_of(w);
 
     if (w->next == NULL || (v != NULL && (v->stopped || v->answer != NULL))) {
-        return;
+        return false;
     }
     if (v != NULL && v->stage != INVOCATION_ANSWERED && v->resumed) {
         invocation_lost(v, "the agent was restarted, and its answer did not arrive");
@@ -76,17 +76,35 @@ static void turn_over(struct executor_worker *w)
                 : "no answer: it broke off, and its worker asked for the next payload",
             0);
     }
+    if (v != NULL && v->due_after_limits_us != 0) {
+        return false;
+    }
     if (v != NULL) {
         invocation_end(v);
     }
-    executor_worker_open(w, 1);
-    executor_workers_settle(w->pool->node);
+    executor_worker_open(w, lambda_extensions_ready(w) ? 1 : 0);
+    return true;
+}
+
+static void turn_over(struct executor_worker *w)
+{
+    if (end_and_open(w)) {
+        executor_workers_settle(w->pool->node);
+    }
+}
+
+void lambda_look(struct executor_worker *w)
+{
+    if (!w->gone && end_and_open(w)) {
+        executor_workers_poke(w->pool->node);
+    }
 }
 
 static void on_next(struct executor_worker *w, struct http_req *req)
 {
     if (w->next != NULL) {
-        refuse(req, 403, "InvalidStateTransition", "this worker waits for a payload already");
+        lambda_refuse(req, 403, "InvalidStateTransition",
+                      "this worker waits for a payload already");
         return;
     }
     w->next = req;
@@ -100,20 +118,24 @@ static void say_invocation(struct http_req *req, const struct invocation *v)
     const struct attempt *a = v->attempt;
     const uint64_t timeout_ms =
         a->run.limits.timeout_ms != 0 ? a->run.limits.timeout_ms : UINT64_C(1000) * NO_DEADLINE_MS;
-    AUTO_BUF struct buf context = BUF_INIT(INVOKE_CONTEXT_MAX);
-    char id[UUID_TEXT_CAP];
+    AUTO_BUF struct buf scratch = BUF_INIT(INVOKE_CONTEXT_MAX);
     char fence[FENCE_CAP];
+    const struct invoke_lambda_args args = {
+        .run = &a->run,
+        .job = a->doc->job,
+        .function = &v->worker->function,
+        .fence = fence_of(v, fence),
+        .deadline_ms = (uint64_t)v->result.started_wall_us / 1000 + timeout_ms,
+    };
 
-    ulid_format_uuid(v->id, id);
-    http_res_header(req, "Lambda-Runtime-Aws-Request-Id", id);
-    http_res_header(req, "Lambda-Runtime-Invocation-Id", fence_of(v, fence));
-    http_res_headerf(req, "Lambda-Runtime-Deadline-Ms", "%" PRIu64,
-                     (uint64_t)v->result.started_wall_us / 1000 + timeout_ms);
-    http_res_headerf(req, "Lambda-Runtime-Invoked-Function-Arn",
-                     "arn:aws:lambda:us-east-1:000000000000:function:%s", a->run.job);
-    if (invoke_client_context(&a->run, a->doc->job, &context) == 0 && context.len != 0) {
-        http_res_header(req, "Lambda-Runtime-Client-Context", buf_cstr(&context));
+    for (const struct invoke_lambda_row *row = invoke_lambda_rows; row->name != NULL; row++) {
+        const char *value =
+            row->kind == INVOKE_HEADER ? invoke_lambda_value(row, &args, &scratch) : "";
+        if (value[0] != '\0') {
+            http_res_header(req, row->name, value);
+        }
     }
+    lambda_extensions_invoke(v->worker, &args);
 }
 
 void lambda_hand(struct invocation *v)
@@ -131,10 +153,10 @@ void lambda_hand(struct invocation *v)
     http_req_set_arg(req, NULL, NULL);
     say_invocation(req, v);
     if (fd >= 0) {
-        http_res_send_file(req, 200, json_type, fd, 0, v->attempt->run.payload_bytes);
+        http_res_send_file(req, 200, NULL, fd, 0, v->attempt->run.payload_bytes);
     } else { /* clients parse what they get */
         const struct str body = bytes.len != 0 ? buf_str(&bytes) : STR("{}");
-        http_res_send(req, 200, json_type, body.p, body.n);
+        http_res_send(req, 200, NULL, body.p, body.n);
     }
 }
 
@@ -214,19 +236,19 @@ static void on_answer_end(void *arg, struct http_req *req, int status)
     struct invocation *v = answered_by(w, req);
 
     if (v == NULL) {
-        refuse(req, 410, "InvocationEnded", "this run is over");
+        lambda_refuse(req, 410, "InvocationEnded", "this run is over");
         return;
     }
     v->answer = NULL;
     http_req_set_arg(req, NULL, NULL);
     if (status == -EFBIG) {
         invocation_too_long(v, CLEAN_UP_US);
-        refuse(req, 413, "RequestEntityTooLarge", "the answer is over sandbox.output_bytes");
+        lambda_refuse(req, 413, "RequestEntityTooLarge", "the answer is over sandbox.output_bytes");
     } else if (status != 0) {
-        refuse(req, 400, "InvalidRequest", "the answer did not arrive whole");
+        lambda_refuse(req, 400, "InvalidRequest", "the answer did not arrive whole");
     } else {
         answer_outcome(v, req);
-        accept_post(req);
+        lambda_accept(req);
     }
     turn_over(w);
 }
@@ -244,11 +266,11 @@ static void on_answer(struct executor_worker *w, struct http_req *req, struct st
     const bool is_ours =
         v != NULL && ulid_eq(id, v->id) && (said.n == 0 || str_eqs(said, fence_of(v, fence)));
     if (!is_ours && said.n != 0) {
-        refuse(req, 410, "InvocationEnded", "this run is over, or was never this worker's");
+        lambda_refuse(req, 410, "InvocationEnded", "this run is over, or was never this worker's");
     } else if (!is_ours) {
-        refuse(req, 400, "InvalidRequestID", "this worker has no run of that id");
+        lambda_refuse(req, 400, "InvalidRequestID", "this worker has no run of that id");
     } else if (v->stage != INVOCATION_HANDED) {
-        refuse(req, 403, "InvalidStateTransition", "this run has its answer already");
+        lambda_refuse(req, 403, "InvalidStateTransition", "this run has its answer already");
     } else {
         v->stage = INVOCATION_ANSWERING;
         v->answer = req;
@@ -267,18 +289,25 @@ static void on_init_error(void *arg, struct http_req *req, int status, struct st
     struct sandbox_result *r = &w->starting.result;
 
     if (w->gone || w->rules.state == WORKER_READY) {
-        refuse(req, 403, "InvalidStateTransition", "this worker has started already");
+        lambda_refuse(req, 403, "InvalidStateTransition", "this worker has started already");
         return;
     }
     body = status == 0 ? body : STR("");
-    (void)invoke_error(body, http1_header(http_req_head(req), "Lambda-Runtime-Function-Error-Type"),
-                       r->text, sizeof r->text);
+    const struct http1_head *head = http_req_head(req);
+    struct str type = http1_header(head, "Lambda-Runtime-Function-Error-Type");
+    type = type.n != 0 ? type : http1_header(head, "Lambda-Extension-Function-Error-Type");
+    (void)invoke_error(body, type, r->text, sizeof r->text);
     buf_reset(&w->starting.output);
     (void)buf_addstr(&w->starting.output, body);
     const uint64_t due = sys_mono_us() + INIT_ERROR_US;
     w->rules.patience_us = due < w->rules.patience_us ? due : w->rules.patience_us;
-    accept_post(req);
+    lambda_accept(req);
     executor_workers_poke(w->pool->node);
+}
+
+void lambda_init_error(struct executor_worker *w, struct http_req *req)
+{
+    http_req_read_all(req, INVOCATION_ERROR_MAX, on_init_error, w);
 }
 
 /* ---- the server ---- */
@@ -300,10 +329,19 @@ static void on_request(void *arg, struct http_req *req)
         on_answer(w, req, id, route == INVOKE_ERROR);
         return;
     case INVOKE_INIT_ERROR:
-        http_req_read_all(req, INVOCATION_ERROR_MAX, on_init_error, w);
+        lambda_init_error(w, req);
+        return;
+    case INVOKE_EXTENSIONS_STARTED:
+    case INVOKE_EXTENSION_REGISTER:
+    case INVOKE_EXTENSION_NEXT:
+    case INVOKE_EXTENSION_INIT_ERROR:
+    case INVOKE_EXTENSION_EXIT_ERROR:
+    case INVOKE_EXTENSION_SUBSCRIBE:
+        lambda_extensions_request(w, req, route);
         return;
     case INVOKE_UNKNOWN:
-        refuse(req, 404, "NotFound", "this is Lambda's Runtime API 2018-06-01, without extensions");
+        lambda_refuse(req, 404, "NotFound",
+                      "this is Lambda's Runtime API 2018-06-01 and Extensions API 2020-01-01");
         return;
     }
 }

@@ -257,6 +257,13 @@ static void on_adopted(void *arg)
     n->executor->owner->adopted(n);
 }
 
+static void on_fullness(void *arg, struct ulid run, const struct sandbox_fullness *f)
+{
+    struct node *n = arg;
+
+    n->executor->hooks->fullness(n, run, f);
+}
+
 static void on_lost(void *arg, const char *why)
 {
     struct node *n = arg;
@@ -273,6 +280,7 @@ const struct sandbox_client_events executor_launcher_events = {
     .unpacked = on_unpacked,
     .run_removed = executor_on_removed,
     .layer_removed = on_layer_removed,
+    .fullness = on_fullness,
     .adopted = on_adopted,
     .inventory = executor_on_inventory,
     .lost = on_lost,

@@ -211,6 +211,7 @@ static void on_closed(struct loop_owner *o)
 
     fd_close(w->log_fd);
     fd_close(w->door_fd);
+    lambda_extensions_free(w);
     buf_release(&w->starting.output);
     buf_release(&w->starting.log);
     mem_free(w);
@@ -338,6 +339,8 @@ static int ask_launcher(struct executor_worker *w, struct str secrets, struct er
     in.layers = supply_layers(w->image, &in.layers_len);
     int rc = spec_make(&in, &spec, e);
     if (rc == 0) {
+        invoke_function_of(in.job, in.config->env.v, in.config->env.n,
+                           invoke_variable(spec.env.v, spec.env.n, "_HANDLER"), &w->function);
         executor_note_write(w);
         rc = sandbox_client_run(n->launcher, &spec.spec, secrets, NULL, e);
         spec_release(&spec);
@@ -408,6 +411,7 @@ void executor_worker_end(struct executor_worker *w, enum worker_reason reason)
     w->probe_us = 0;
     if (w->asked) {
         (void)sandbox_client_stop(w->pool->node->launcher, w->facts.id, ATTEMPT);
+        lambda_extensions_stop(w);
     } else {
         executor_worker_gone(w, "");
     }
@@ -498,7 +502,9 @@ bool executor_worker_ended(struct node *n, const struct sandbox_ended *s)
         failure_keep(w, &s->result);
     }
     spec_worker_end_text(failed ? &p->failure.result : &s->result, detail);
-    executor_worker_gone(w, detail);
+    const bool is_news =
+        !lambda_extensions_stopping(w) || !str_starts(str_of(detail), SANDBOX_EXTENSION_ENDED);
+    executor_worker_gone(w, is_news ? detail : "");
     executor_remove_sandbox(n, s->run, ATTEMPT);
     if (failed) {
         executor_pool_fail(p);

@@ -3,8 +3,11 @@
  * learns what it is for and which run it has. Notes are never synced: no worker outlives the
  * machine.
  *
- *   "AWN1", init time, runs, its run and attempt, when that was handed out   (rewritten in place)
+ *   "AWN2", init time, runs, its run and attempt, when that was handed out   (rewritten in place)
+ *   what its extensions have registered for (rewritten in place); its region and its handler
  *   the stamp of its secrets; a run and its document, as an offer has them
+ *
+ * A note that begins with "AWN1" lacks the second line.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -19,10 +22,12 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-static const char magic[4] = { 'A', 'W', 'N', '1' };
+static const char magic[4] = { 'A', 'W', 'N', '2' };
+static const char old_magic[4] = { 'A', 'W', 'N', '1' };
 enum { HEAD = sizeof magic + 8 + 4 + sizeof(struct ulid) + 4 + 8 };
 
 struct head {
+    bool is_old;
     uint64_t init_us; /* 0: it is starting */
     uint32_t runs;
     struct ulid run; /* zero: it has none */
@@ -35,7 +40,7 @@ static void head_write(const struct executor_worker *w, struct buf *out)
     const struct invocation *v = invocation_of(w);
     const struct ulid run = v != NULL ? v->id : (struct ulid){ { 0 } };
 
-    (void)buf_add(out, magic, sizeof magic);
+    (void)buf_add(out, w->note_is_old ? old_magic : magic, sizeof magic);
     (void)buf_add_le64(out, w->facts.init_us);
     (void)buf_add_le32(out, w->rules.runs);
     (void)buf_add(out, run.b, sizeof run.b);
@@ -45,14 +50,15 @@ static void head_write(const struct executor_worker *w, struct buf *out)
 
 static bool head_read(struct cur *c, struct head *ret)
 {
-    const bool ours = str_eq(cur_bytes(c, sizeof magic), (struct str){ magic, sizeof magic });
+    const struct str begin = cur_bytes(c, sizeof magic);
 
+    ret->is_old = str_eq(begin, (struct str){ old_magic, sizeof old_magic });
     ret->init_us = cur_le64(c);
     ret->runs = cur_le32(c);
     cur_copy(c, ret->run.b, sizeof ret->run.b);
     ret->attempt = cur_le32(c);
     ret->handed_us = (int64_t)cur_le64(c);
-    return ours && cur_ok(c);
+    return (ret->is_old || str_eq(begin, (struct str){ magic, sizeof magic })) && cur_ok(c);
 }
 
 static int note_open(const struct executor_worker *w, int flags)
@@ -68,6 +74,7 @@ void executor_note_write(struct executor_worker *w)
 {
     AUTO_BUF struct buf offer = BUF_INIT(PEER_MSG_MAX);
     AUTO_BUF struct buf note = BUF_INIT(2 * PEER_MSG_MAX);
+    const uint8_t no_extensions[SANDBOX_EXTENSIONS_MAX] = { 0 };
     struct run run = w->pool->run;
 
     run.state = RUN_QUEUED;
@@ -75,6 +82,9 @@ void executor_note_write(struct executor_worker *w)
     run.limits = w->limits;
     peer_offer_write(&offer, &run, w->pool->doc->job, (struct str){ NULL, 0 });
     head_write(w, &note);
+    (void)buf_add(&note, no_extensions, sizeof no_extensions);
+    (void)buf_add(&note, w->function.region, sizeof w->function.region);
+    (void)buf_add(&note, w->function.handler, sizeof w->function.handler);
     (void)buf_add_le64(&note, w->pool->secrets);
     (void)buf_addstr(&note, buf_str(&offer));
     w->note = note_open(w, O_CREAT | O_TRUNC);
@@ -91,6 +101,16 @@ void executor_note_update(const struct executor_worker *w)
     head_write(w, &head);
     if (w->note >= 0 && buf_error(&head) == 0) {
         (void)sys_pwrite_full(w->note, head.data, head.len, 0);
+    }
+}
+
+void executor_note_extensions(const struct executor_worker *w)
+{
+    uint8_t saved[SANDBOX_EXTENSIONS_MAX];
+
+    lambda_extensions_save(w, saved);
+    if (w->note >= 0 && !w->note_is_old) {
+        (void)sys_pwrite_full(w->note, saved, sizeof saved, HEAD);
     }
 }
 
@@ -122,9 +142,18 @@ static void load_one(void *arg, const char *name, struct str text)
     struct head head;
     struct ulid id;
     struct cur c;
+    uint8_t extensions[SANDBOX_EXTENSIONS_MAX] = { 0 };
+    struct invoke_function function = { .region = "" };
 
     cur_init(&c, text.p, text.n);
     const bool whole = head_read(&c, &head);
+    if (!head.is_old) {
+        cur_copy(&c, extensions, sizeof extensions);
+        cur_copy(&c, function.region, sizeof function.region);
+        cur_copy(&c, function.handler, sizeof function.handler);
+        function.region[sizeof function.region - 1] = '\0';
+        function.handler[sizeof function.handler - 1] = '\0';
+    }
     const uint64_t secrets = cur_le64(&c);
     if (!whole || ulid_parse(str_of(name), &id) != 0 ||
         peer_offer_parse(cur_bytes(&c, cur_left(&c)), &o, NULL) != 0) {
@@ -139,6 +168,12 @@ static void load_one(void *arg, const char *name, struct str text)
     struct executor_worker *w =
         executor_worker_new(executor_pool_of(n, &o.run, doc, secrets, buf_str(&devices)), id);
     w->asked = w->inherited = true;
+    w->note_is_old = head.is_old;
+    w->function = function;
+    if (!str_is_name(str_of(function.region))) {
+        invoke_function_of(doc->job, NULL, 0, "", &w->function);
+    }
+    lambda_extensions_load(w, extensions);
     w->note = note_open(w, 0);
     w->facts.init_us = head.init_us;
     w->facts.runs = head.runs;

@@ -5,6 +5,7 @@
 #ifndef AGENT_EXECUTOR_UV_WORKERS_INTERNAL_H
 #define AGENT_EXECUTOR_UV_WORKERS_INTERNAL_H
 
+#include "agent/executor/invoke.h"
 #include "agent/executor/uv_executor_internal.h"
 #include "agent/executor/uv_journal.h"
 #include "agent/workers/workers.h"
@@ -57,6 +58,16 @@ struct executor_worker_meter {
     bool skipped; /* a run has ended since `whole` */
 };
 
+/* What uv_worker_limits.c has been told. */
+struct executor_worker_fill {
+    uint32_t asked;         /* questions that the launcher has not answered yet */
+    bool known, pids_known; /* the figures are those of an earlier look */
+    uint8_t percent[SANDBOX_FILLS];
+    uint8_t pids_percent;
+};
+
+struct lambda_extensions;
+
 struct executor_worker {
     struct worker rules;
     struct list link; /* executor_workers.live */
@@ -72,6 +83,7 @@ struct executor_worker {
     bool yields_devices;
     bool gone;        /* it has left its pool, and is closing */
     int note;         /* uv_worker_notes.c; -1 */
+    bool note_is_old; /* an earlier release wrote it */
     uint64_t exec_us; /* of the monotonic clock */
     struct list runs; /* struct invocation that it has, the oldest first */
     /* Its log. */
@@ -90,11 +102,14 @@ struct executor_worker {
     uint64_t peak_bytes, peak_told_bytes;
     struct executor_worker_meter meter;
     struct executor_memory memory;
+    struct executor_worker_fill fill;
     /* Advances by the time that passes, divided by the runs that the worker has then. */
     uint64_t share_us, shared_at_us;
     /* Its door: uv_lambda.c, or uv_dial.c. */
     struct http_server *server;
     struct http_req *next; /* the request that waits for a payload */
+    struct invoke_function function;
+    struct lambda_extensions *extensions; /* NULL: it has none */
     int door_fd;
     uv_poll_t door_poll;
     struct list dials; /* those that wait for a socket first */
@@ -127,8 +142,11 @@ struct invocation {
     bool is_only;         /* its worker takes no other run */
     bool reads_whole;     /* all counters were read at its hand-out */
     bool output_truncate; /* of its limits */
-    uint64_t due_us;      /* its timeout, or the end of its time to clean up; 0: none */
-    uint64_t share_us;    /* the worker's at the hand-out */
+    /* It has failed, and stays until the launcher has said which limits its worker is at. Then
+     * due_us becomes this; 0: it does not wait for that. */
+    uint64_t due_after_limits_us;
+    uint64_t due_us;   /* its timeout, or the end of its time to clean up; 0: none */
+    uint64_t share_us; /* the worker's at the hand-out */
     struct journal *journal;
     uint64_t output_bytes;
     struct sandbox_result result; /* what is known so far */
@@ -233,6 +251,14 @@ bool executor_worker_measure_begin(struct executor_worker *w, struct telemetry_r
 void executor_worker_measure_end(struct executor_worker *w, bool whole, uint64_t took_us,
                                  struct telemetry_reading *ret);
 
+/* -- uv_worker_limits.c -- */
+
+/* The run has failed: it waits for a moment, to learn whether its worker is at a limit. */
+void invocation_ask_limits(struct invocation *v);
+/* A run has left the worker, and this is a reading of all its counters. */
+void executor_worker_check_limits(struct executor_worker *w, const struct telemetry_reading *r);
+void executor_worker_on_fullness(struct node *n, struct ulid id, const struct sandbox_fullness *f);
+
 /* -- uv_worker_notes.c: what the next life of the agent needs -- */
 int executor_workers_load(struct node *n);
 void executor_workers_recovered(struct node *n, const struct run *run);
@@ -240,6 +266,8 @@ void executor_workers_adopted(struct node *n);
 void executor_note_write(struct executor_worker *w);
 /* Says again whether it is ready and which run it has. */
 void executor_note_update(const struct executor_worker *w);
+/* Says again what its extensions have registered for. */
+void executor_note_extensions(const struct executor_worker *w);
 void executor_note_remove(struct executor_worker *w);
 /* The launcher has said that a worker of an earlier life lives: takes up the run that it has. */
 void executor_note_resume(struct executor_worker *w);
@@ -294,5 +322,27 @@ void lambda_let_go(struct invocation *v);
 void dial_let_go(struct invocation *v);
 /* Tries whether the worker's port is open. */
 void dial_probe(struct executor_worker *w);
+/* Something other than the runtime's request has changed that a run's end or the next payload may
+ * have waited for. */
+void lambda_look(struct executor_worker *w);
+void lambda_refuse(struct http_req *req, int status, const char *type, const char *message);
+void lambda_accept(struct http_req *req);
+/* Reads the error that a runtime or an extension posts while the worker starts. */
+void lambda_init_error(struct executor_worker *w, struct http_req *req);
+
+/* -- uv_lambda_extensions.c -- */
+void lambda_extensions_request(struct executor_worker *w, struct http_req *req,
+                               enum invoke_route route);
+/* May the worker get a payload, as far as its extensions are concerned? */
+bool lambda_extensions_ready(const struct executor_worker *w);
+void lambda_extensions_invoke(struct executor_worker *w, const struct invoke_lambda_args *a);
+/* The worker is about to be stopped, for w->rules.reason. */
+void lambda_extensions_stop(struct executor_worker *w);
+/* Were they told so? The end of an extension is no news then. */
+bool lambda_extensions_stopping(const struct executor_worker *w);
+/* For the worker's note: one byte for each. */
+void lambda_extensions_save(const struct executor_worker *w, uint8_t ret[SANDBOX_EXTENSIONS_MAX]);
+void lambda_extensions_load(struct executor_worker *w, const uint8_t saved[SANDBOX_EXTENSIONS_MAX]);
+void lambda_extensions_free(struct executor_worker *w);
 
 #endif

@@ -94,6 +94,7 @@ static const struct executor_workers_hooks hooks = {
     .started = executor_worker_started,
     .ended = executor_worker_ended,
     .failed = executor_worker_failed,
+    .fullness = executor_worker_on_fullness,
     .join = attempt_join_pool,
     .clear = attempt_clear_devices,
     .stop = invocation_stop,

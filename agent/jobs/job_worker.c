@@ -46,6 +46,14 @@ static bool speaks_http(const void *s)
     return ((const struct job *)s)->worker.speaks == JOB_SPEAKS_HTTP;
 }
 
+/* The default is not written, so that documents of earlier releases keep their text. */
+static bool is_without_extensions(const void *s)
+{
+    const struct job_worker *w = &((const struct job *)s)->worker;
+
+    return w->speaks != JOB_NO_WORKER && !w->extensions;
+}
+
 #define WORKER(member, ...) FIELD(job, worker.member, __VA_ARGS__), .modes = M_JOB
 #define HTTP_ONLY .flags = FIELDS_OMIT, .has = speaks_http
 
@@ -57,6 +65,7 @@ const struct job_field job_worker_fields[] = {
     { WORKER(init_timeout_ms, "init_timeout", MILLI, .min = 1, .max = JOB_DAY_MS),
       .is_duration = true },
     { WORKER(per_key, "per_key", BOOL) },
+    { WORKER(extensions, "extensions", BOOL, .flags = FIELDS_OMIT, .has = is_without_extensions) },
     { WORKER(concurrency, "concurrency", UINT, .min = 1, .max = JOB_WORKER_CONCURRENCY_MAX) },
     { WORKER(port, "port", UINT, .min = 1, .max = UINT16_MAX, HTTP_ONLY) },
     { WORKER(path, "path", TEXT, HTTP_ONLY), .read = f_path },
@@ -101,9 +110,9 @@ void job_parse_worker(struct job_parse *p, const struct json *v)
 {
     struct job_worker *w = &p->j->worker;
 
-    *w = (struct job_worker){ .concurrency = 1,
-                              .idle_timeout_ms = IDLE_MS,
-                              .init_timeout_ms = INIT_MS };
+    *w = (struct job_worker){
+        .concurrency = 1, .extensions = true, .idle_timeout_ms = IDLE_MS, .init_timeout_ms = INIT_MS
+    };
     if (v->type == JSON_OBJECT) {
         read_members(p, v);
     } else {

@@ -70,6 +70,7 @@ enum { JOB_WORKER_PATH_CAP = 256, JOB_WORKER_CONCURRENCY_MAX = 1000 };
 struct job_worker {
     enum job_speaks speaks;
     bool per_key;         /* a worker serves one value of the profile_key */
+    bool extensions;      /* a Lambda worker's /opt/extensions are started */
     uint32_t max_runs;    /* 0: any number */
     uint32_t concurrency; /* payloads at a time */
     uint64_t idle_timeout_ms, init_timeout_ms;

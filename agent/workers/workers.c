@@ -155,6 +155,12 @@ void worker_retire(struct worker *w, enum worker_reason reason)
     }
 }
 
+bool worker_is_filling(unsigned before_percent, unsigned now_percent)
+{
+    return now_percent > before_percent &&
+           (now_percent > WORKER_FULL_PERCENT || 2 * now_percent - before_percent >= 100);
+}
+
 void worker_stop(struct worker *w, enum worker_reason reason)
 {
     if (w->state != WORKER_ENDING) {

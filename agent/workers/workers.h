@@ -20,6 +20,8 @@
 
 #include "common/list.h"
 
+enum { WORKER_FULL_PERCENT = 80 }; /* of a limit: a worker needs the rest for its next run */
+
 enum worker_state { WORKER_STARTING, WORKER_READY, WORKER_ENDING };
 
 /* Why a worker ends. */
@@ -28,7 +30,7 @@ enum worker_reason {
     WORKER_IDLE,
     WORKER_ROOM,   /* a run or another worker needs its memory, disk or slot */
     WORKER_MEMORY, /* the machine is short of memory */
-    WORKER_FULL,
+    WORKER_FULL,   /* it has reached one of its limits, or is about to */
     WORKER_MAX_RUNS,
     WORKER_REVISION, /* its job, image or secrets have changed */
     WORKER_DRAIN,
@@ -128,6 +130,9 @@ void worker_open(struct worker *w, uint32_t open, uint64_t init_us, uint64_t now
 void worker_done(struct worker *w, uint64_t took_us, uint64_t now_us);
 /* It gets no more payloads, and ends when it has no run. The first reason stays. */
 void worker_retire(struct worker *w, enum worker_reason reason);
+/* A worker rests at now_percent of one of its limits, and did at before_percent when it was last
+ * looked at. Is it about to reach the limit? What it has held since its first run is no reason. */
+bool worker_is_filling(unsigned before_percent, unsigned now_percent);
 /* The caller ends it now, with its runs. */
 void worker_stop(struct worker *w, enum worker_reason reason);
 /* It is gone, and w->reason says why. After WORKER_FAILED the pool starts no other for a while. */

@@ -14,7 +14,9 @@ static void as_answer(struct str text)
 {
     char detail[RUN_DETAIL_CAP];
     struct str id;
+    uint8_t events;
 
+    (void)invoke_extension_events(text, &events);
     (void)invoke_route_of(STR("POST"), text, &id);
     (void)invoke_trailer_error(text, STR("E"), detail, sizeof detail);
     (void)invoke_error(text, str_slice(text, 0, text.n % 8), detail, sizeof detail);
@@ -47,15 +49,14 @@ static void as_variable(struct str text)
     if (buf_adds(&variable, "HOOK_") != 0 || buf_addstr(&variable, text) != 0) {
         return;
     }
-    const struct job job = { .worker = { .speaks = JOB_SPEAKS_HTTP, .port = 80, .path = "/" },
+    const struct job job = { .worker = { .speaks = JOB_SPEAKS_HTTP, .port = 80, .path = "/?a=1" },
                              .context = { &variable.data, 1 } };
     run_init(&run, (struct ulid){ { 1 } }, 1);
     run.payload_bytes = 3;
     if (invoke_request_head(&run, &job, 1, text, &head) == 0) {
         head_check(buf_str(&head), run.payload_bytes);
     }
-    if (invoke_client_context(&run, &job, &context) == 0 &&
-        strpbrk(buf_cstr(&context), "\r\n") != NULL) {
+    if (invoke_client_context(&run, &job, &context) == 0 && !str_is_printable(buf_str(&context))) {
         abort();
     }
 }

@@ -4,6 +4,8 @@ handlers from tests/system/workers.
     cpp     AWS's C++ client                   python  a programmable worker that speaks by hand
     node    AWS's Node.js client               loop    the ten lines of Python
     shell   a loop around curl                 http    a web server on $PORT
+    boto3   makes a client of SQS at its top   adapter a web server behind the Lambda Web Adapter
+    extended  `python` with a programmable extension
 
 AWS's clients come out of its npm package. They are built once, into lambda-clients/ of the build
 directory. Where something cannot be had, Unavailable says why."""
@@ -141,15 +143,9 @@ def task(*names):
     return layer_of({f"/var/task/{name}": HANDLERS / name for name in names})
 
 
-@functools.cache
-def python_layer():
-    """It holds only the modules that our workers import, compiled where this machine has them so.
-    They do without TLS."""
-    modules = json.loads(run(PYTHON, "-I", "-S", "-c", """
-import sys
-sys.modules["ssl"] = None
-import encodings.idna, encodings.latin_1, http.client, http.server, json, signal, site, threading
-import traceback
+def modules_layer(script, *more_files):
+    """Python with the modules that the script loads, compiled where this machine has them so."""
+    modules = json.loads(run(PYTHON, "-I", "-S", "-c", "import json, sys\n" + script + """
 print(json.dumps([(m.__file__, getattr(m, "__cached__", None)) for m in list(sys.modules.values())
                   if getattr(m, "__file__", None)]))"""))
     files = {PYTHON: PYTHON, **libraries(PYTHON, *(f for f, _ in modules if f.endswith(".so")))}
@@ -158,7 +154,29 @@ print(json.dumps([(m.__file__, getattr(m, "__cached__", None)) for m in list(sys
             files[source + "c"] = compiled
         else:
             files[source] = source
-    return layer_of(files)
+    return layer_of(files | {f: f for f in more_files})
+
+
+@functools.cache
+def python_layer():
+    """What our workers import. They do without TLS."""
+    return modules_layer("""
+sys.modules["ssl"] = None
+import encodings.idna, encodings.latin_1, http.client, http.server, signal, site, threading
+import traceback""")
+
+
+def boto3_layer():
+    """A client that is given keys looks for no others, and making one sends nothing."""
+    data = pathlib.Path("/usr/lib/python3/dist-packages/botocore/data")
+    if not data.exists():
+        raise Unavailable("boto3 is not installed (Debian: python3-boto3)")
+    return modules_layer(f"""
+sys.path.append("{data.parents[1]}")
+sys.modules["awscrt"] = sys.modules["OpenSSL"] = None  # optional; they load more than ldd names
+import boto3, encodings.idna, encodings.latin_1, signal, site
+boto3.client("sqs", "us-east-1", aws_access_key_id="none", aws_secret_access_key="none")""",
+                         *data.glob("*.json"), *data.glob("sqs/*/*"))
 
 
 def node_layer(build):
@@ -191,6 +209,18 @@ def image(kind, build):
     elif kind == "shell":
         layers = [program_layer("/bin/curl", need("curl")), task("loop.sh")]
         config["Cmd"] = ["/var/task/loop.sh"]
+    elif kind == "boto3":
+        layers = [boto3_layer(), task("sqs.py")]
+        config["Cmd"] = ["python3", "sqs.py"]
+    elif kind == "extended":
+        layers = [python_layer(), task("orders.py", "handler.py"),
+                  layer_of({"/opt/extensions/watcher": HANDLERS / "extension.py"})]
+        config["Cmd"] = ["python3", "handler.py"]
+    elif kind == "adapter":
+        layers = [python_layer(), task("orders.py", "server.py"),
+                  layer_of({"/opt/extensions/lambda-adapter": HANDLERS / "adapter.py"})]
+        config["Cmd"] = ["python3", "server.py"]
+        config["Env"] += ["PORT=8000", "AWS_DEFAULT_REGION=ap-south-1"]
     else:
         script = {"python": "handler.py", "loop": "loop.py", "http": "server.py"}[kind]
         layers = [python_layer(), task("orders.py", script)]

@@ -71,7 +71,7 @@ REGISTERED = {
 }
 # A worker needs a program of another kind, so it has a test of its own.
 WORKER = {"speaks": "http", "max_runs": 9, "idle_timeout": 77, "init_timeout": 33, "per_key": True,
-          "concurrency": 2, "port": 8081, "path": "/invoke"}
+          "concurrency": 2, "port": 8081, "path": "/invoke", "extensions": False}
 SUBMITTED = {"payload": "words", "payload_base64": "d29yZHM="}
 # Options of one run; tests/system/test_run_options.py has more.
 WHEN = {"delay": "3s", "at": "2027-01-01T08:00:00Z", "size": "3GiB"}

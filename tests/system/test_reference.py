@@ -92,12 +92,23 @@ def test_a_default_in_the_table_changes_nothing(node):
     assert len(tried) > 20, tried
 
 
+def lambda_variables():
+    """The rows of Lambda's table that have a value."""
+    return re.findall(r'{ "(\w+)", INVOKE_VARIABLE\w*,\s+\.(?:text|write)',
+                      (TOP / "agent/executor/invoke_lambda.c").read_text())
+
+
+def test_lambdas_variables_have_their_rows():
+    assert set(lambda_variables()) == set(rows(page("from-lambda").split("\n## ")[2]))
+
+
 def test_every_variable_has_its_row():
     sources = "".join(p.read_text() for p in (*TOP.glob("agent/executor/spec*.c"),
                                               TOP / "agent/sandbox/sys_job.c"))
     # The triggers add the last two. CONTENT_TYPE only ever becomes a header for a worker.
     given = set(re.findall(r'"([A-Z_]{3}[A-Za-z_0-9]*?_?)(?:=|%zu=|"[,) ])', sources))
     given = given - {"CONTENT_TYPE"} | {"HOOK_", "CE_"}
+    given |= {"AGENT_EXTENSIONS_DIR", *lambda_variables()}
     assert {"AWS_" if name.startswith("AWS_") else name for name in given} == {
         name.rstrip("…") for name in rows(page("variables"))}
 

@@ -148,10 +148,11 @@ def test_what_set_a_run_off_is_in_the_client_context(job):
     assert answer["n"] == 1 and "CE_ID" not in answer["env"]
     assert [told["custom"][k] for k in ("CE_ID", "CE_SUBJECT", "AGENT_TRIGGER")] == \
         ["e1", event["subject"], "event"]
-    assert j.node.http("POST", f"/v1/hooks/{j.name}/in", {"n": 2}, {"X-Kind": "push"}).status == 202
+    assert j.node.http("POST", f"/v1/hooks/{j.name}/in?a=b", {"n": 2},
+                       {"X-Kind": "push"}).status == 202
     answer = j.result(j.runs()[0]["id"]).answer
     assert (answer["n"], answer["count"], custom(answer)["HOOK_X_KIND"]) == (2, 2, "push")
-    assert "CE_ID" not in custom(answer)
+    assert "CE_ID" not in custom(answer) and custom(answer)["HOOK_QUERY_A"] == "b"
 
 
 def test_who_waits_gets_the_answer(job):

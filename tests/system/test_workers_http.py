@@ -61,6 +61,33 @@ def test_an_events_attributes_are_headers(job):
     assert "ce-id" not in j.call().answer["headers"]
 
 
+def test_an_event_follows_the_http_binding(job):
+    j = job("http", triggers={"events": [{"type": "org.example.binding"}]})
+    event = {"specversion": "1.0", "id": "e1", "source": "/", "type": "org.example.binding",
+             "subject": 'Euro € "100%"', "datacontenttype": "text/plain; charset=utf-8",
+             "data": "{not JSON"}
+    r = j.node.http("POST", "/v1/events", json.dumps(event),
+                    {"Content-Type": "application/cloudevents+json"})
+    headers = j.result(r.json()["runs"][0]["id"]).answer["headers"]
+    assert headers["ce-subject"] == "Euro%20%E2%82%AC%20%22100%25%22"
+    assert headers["content-type"] == event["datacontenttype"]
+    assert "ce-datacontenttype" not in headers
+
+
+def test_a_hooks_form_arrives_with_its_type_and_query(job):
+    j = job("http", worker={"path": "/run?a=1"},
+            triggers={"hooks": [{"name": "in", "verify": "none", "headers": ["X-Who"]}]})
+    r = j.node.http("POST", f"/v1/hooks/{j.name}/in?%61=2&b=x%20y&token=t", b"text=hi", {
+        "Content-Type": "application/x-www-form-urlencoded", "X-Who": "Zoë".encode(),
+        "Content-Disposition": 'attachment; filename="a b.txt"'})
+    answer = j.result(r.json()["id"]).answer
+    headers = answer["headers"]
+    assert (answer["path"], headers["content-type"]) == \
+        ("/run?a=1&b=x%20y", "application/x-www-form-urlencoded")
+    assert headers["content-disposition"] == "attachment; filename*=UTF-8''a%20b.txt"
+    assert headers["x-who"].encode("latin-1").decode() == "Zoë" and "query" not in headers
+
+
 def test_payloads_go_as_they_are(job):
     j = job("http", env={"ECHO": "1"})
     for payload in (b"", b"\0\xff no JSON", os.urandom(8_000_000)):

@@ -21,7 +21,7 @@ static struct job *job_of(const char *worker, const char *more)
     return job;
 }
 
-TEST(the_runtime_api_has_four_routes)
+TEST(the_door_has_few_routes)
 {
     static const struct {
         const char *method, *path;
@@ -36,6 +36,10 @@ TEST(the_runtime_api_has_four_routes)
         { "GET", "/2018-06-01/runtime/restore/next", INVOKE_UNKNOWN },
         { "POST", "/2018-06-01/runtime/invocation/x/y/error", INVOKE_UNKNOWN },
         { "GET", "/v1/runs", INVOKE_UNKNOWN },
+        { "POST", "/2020-01-01/extension/register", INVOKE_EXTENSION_REGISTER },
+        { "GET", "/2020-01-01/extension/event/next", INVOKE_EXTENSION_NEXT },
+        { "PUT", "/2022-07-01/telemetry", INVOKE_EXTENSION_SUBSCRIBE },
+        { "GET", "/2020-01-01/extension/register", INVOKE_UNKNOWN },
     };
 
     for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
@@ -43,6 +47,71 @@ TEST(the_runtime_api_has_four_routes)
         assert_int_equal(invoke_route_of(str_of(cases[i].method), str_of(cases[i].path), &id),
                          cases[i].route);
         assert_true(cases[i].route == INVOKE_UNKNOWN || str_eqs(id, "x"));
+    }
+}
+
+static const struct invoke_lambda_row *row_named(struct str name)
+{
+    const struct invoke_lambda_row *row = invoke_lambda_rows;
+
+    while (row->name != NULL && !str_eqs(name, row->name)) {
+        row++;
+    }
+    return row;
+}
+
+/* The names in github.com/aws/aws-lambda-runtime-interface-emulator, at commit 4fa2157. */
+TEST(the_table_has_every_name_of_the_emulator)
+{
+    /* internal/lambda/rapidcore/env/constants.go */
+    struct str variables = STR(
+        "_LAMBDA_SB_ID _LAMBDA_LOG_FD _LAMBDA_SHARED_MEM_FD _LAMBDA_CONTROL_SOCKET "
+        "_LAMBDA_DIRECT_INVOKE_SOCKET _LAMBDA_RUNTIME_LOAD_TIME _LAMBDA_CONSOLE_SOCKET "
+        "_X_AMZN_TRACE_ID _LAMBDA_TELEMETRY_API_PASSPHRASE AWS_REGION AWS_DEFAULT_REGION "
+        "AWS_LAMBDA_FUNCTION_NAME AWS_LAMBDA_FUNCTION_MEMORY_SIZE AWS_LAMBDA_FUNCTION_VERSION "
+        "AWS_LAMBDA_RUNTIME_API TZ _HANDLER AWS_EXECUTION_ENV AWS_LAMBDA_LOG_GROUP_NAME "
+        "AWS_LAMBDA_LOG_STREAM_NAME LAMBDA_TASK_ROOT LAMBDA_RUNTIME_DIR AWS_XRAY_DAEMON_ADDRESS "
+        "AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_SESSION_TOKEN AWS_XRAY_CONTEXT_MISSING "
+        "_AWS_XRAY_DAEMON_ADDRESS _AWS_XRAY_DAEMON_PORT _LAMBDA_TELEMETRY_LOG_FD");
+    /* internal/lambda/rapi/rendering/rendering.go */
+    struct str headers =
+        STR("Lambda-Runtime-Aws-Request-Id Lambda-Runtime-Trace-Id Lambda-Runtime-Client-Context "
+            "Lambda-Runtime-Cognito-Identity Lambda-Runtime-Invoked-Function-Arn "
+            "Lambda-Runtime-Deadline-Ms Lambda-Runtime-Aws-Tenant-Id Content-Type");
+
+    for (const struct invoke_lambda_row *row = invoke_lambda_rows; row->name != NULL; row++) {
+        assert_int_equal((row->text != NULL) + (row->write != NULL) + (row->why_not != NULL), 1);
+        assert_ptr_equal(row_named(str_of(row->name)), row);
+    }
+    for (struct str name; str_split(&variables, ' ', &name);) {
+        assert_true(row_named(name)->name != NULL && row_named(name)->kind != INVOKE_HEADER);
+    }
+    for (struct str name; str_split(&headers, ' ', &name);) {
+        assert_true(row_named(name)->name != NULL && row_named(name)->kind == INVOKE_HEADER);
+    }
+}
+
+TEST(the_documents_region_goes_before_the_images)
+{
+    static const struct {
+        const char *env, *region;
+    } cases[] = {
+        { "{}", "of-image" },
+        { "{\"AWS_DEFAULT_REGION\":\"b\"}", "b" },
+        { "{\"AWS_DEFAULT_REGION\":\"b\",\"AWS_REGION\":\"a\"}", "a" },
+        { "{\"AWS_DEFAULT_REGION\":\"\",\"AWS_REGION\":\"a\\r\\nb: c\"}", "of-image" },
+    };
+    char variable[] = "AWS_REGION=of-image";
+    char *const image[] = { variable };
+
+    for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
+        AUTO_BUF struct buf more = BUF_INIT(256);
+        struct invoke_function f;
+        (void)buf_addf(&more, ",\"env\":%s", cases[i].env);
+        struct job *job = job_of("\"lambda\"", buf_cstr(&more));
+        invoke_function_of(job, image, 1, "app.handler", &f);
+        assert_string_equal(f.region, cases[i].region);
+        job_free(job);
     }
 }
 
@@ -91,6 +160,7 @@ TEST(a_callers_text_never_frames_the_request_to_a_worker)
                         "POST / HTTP/1.1\r\nHost: 127.0.0.1:8080\r\nConnection: close\r\n"
                         "Content-Length: 5\r\nX-Agent-Run-Id: 00000000000000000000000000\r\n"
                         "X-Agent-Attempt: 1\r\nX-Agent-Trigger: api\r\nCe-Type: a.b\r\n"
+                        "Ce-X: 1%0D%0AEvil:%201\r\n"
                         "A--B: c\r\nContent-Type: text/csv\r\n\r\n");
     job_free(job);
 }

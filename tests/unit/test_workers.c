@@ -485,3 +485,12 @@ TEST(every_run_ends_and_every_worker_goes)
         assert_int_equal(x.all.len, 0);
     }
 }
+
+TEST(a_worker_is_filling_when_it_grows_towards_a_limit)
+{
+    assert_true(worker_is_filling(80, 81));
+    assert_true(worker_is_filling(35, 70)); /* the next run would not fit */
+    assert_false(worker_is_filling(30, 60));
+    assert_false(worker_is_filling(95, 95)); /* a model that it has loaded, for one */
+    assert_false(worker_is_filling(95, 90));
+}

@@ -10,6 +10,8 @@
     later            a thread pauses and then follows these orders, while the worker is idle
     read             its answer has the text of this file
     leave            it leaves this name in /tmp
+    fill, files      it leaves so many MiB in the folder `into` (/tmp), or so many empty files
+    threads          it leaves so many threads; these three fail as `throw` does at a limit
     deaf             it ignores SIGTERM from now on
 
 Without bytes and echo the answer says what the worker knows. handler.js and handler.cpp follow the
@@ -44,6 +46,21 @@ def pause():
     os.system("exec sleep 86399")
 
 
+def use_up(orders):
+    name = f"{orders.get('into', '/tmp')}/left-{state['count']}"
+    try:
+        for _ in range(orders.get("fill", 0)):
+            with open(name, "ab", buffering=0) as f:
+                f.write(b"f" * (1 << 19))
+                f.write(b"f" * (1 << 19))
+        for n in range(orders.get("files", 0)):
+            os.close(os.open(f"{name}-{n}", os.O_CREAT))
+        for _ in range(orders.get("threads", 0)):
+            threading.Thread(target=threading.Event().wait, daemon=True).start()
+    except (OSError, RuntimeError) as e:
+        raise Failure(type(e).__name__, str(e)) from None
+
+
 def follow(orders):
     stream = getattr(sys, orders.get("to", "stdout"))
     for n in range(orders.get("lines", 0)):
@@ -59,6 +76,7 @@ def follow(orders):
         pass
     kept.append(b"k" * (orders.get("allocate", 0) << 20))
     len(b"b" * (orders.get("borrow", 0) << 20))
+    use_up(orders)
     if orders.get("crash"):
         os.kill(os.getpid(), signal.SIGSEGV)
     if "exit" in orders:

@@ -21,12 +21,12 @@ class Handler(http.server.BaseHTTPRequestHandler):
         pass
 
     def do_POST(self):
-        payload = self.rfile.read(int(self.headers["Content-Length"]))
+        payload = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         told = orders.parse(payload)
         again = told.get("once") and self.headers["X-Agent-Attempt"] != "1"
         status = 200 if again else told.get("status", 200)
         try:
-            body = orders.answer(payload, path=self.path,
+            body = orders.answer(payload, path=self.path, method=self.command,
                                  headers={k.lower(): v for k, v in self.headers.items()})
         except orders.Failure as e:
             status, body = 500, e.document()
@@ -43,6 +43,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
             self.send_header("Content-Length", len(body) + (told.get("hang_up") == "midway"))
         self.end_headers()
         self.wfile.write(b"" if status == 204 else body)
+
+    do_GET = do_POST
 
     def send_chunks(self, pieces):
         self.send_header("Transfer-Encoding", "chunked")
