@@ -20,6 +20,14 @@ void buf_release(struct buf *b)
     *b = BUF_INIT(b->max);
 }
 
+void buf_wipe(struct buf *b)
+{
+    if (b->data != NULL) {
+        explicit_bzero(b->data, b->cap);
+    }
+    buf_release(b);
+}
+
 void buf_reset(struct buf *b)
 {
     b->len = 0;

@@ -26,7 +26,10 @@ struct buf {
 
 void buf_init(struct buf *b, size_t max);
 void buf_release(struct buf *b); /* frees; the buf can be used again with the same max */
-void buf_reset(struct buf *b);   /* empties, keeps the memory, clears the error */
+/* The same for secrets: first overwrites the memory. Reserve the room at the start, because a buf
+ * that grows leaves copies behind. */
+void buf_wipe(struct buf *b);
+void buf_reset(struct buf *b); /* empties, keeps the memory, clears the error */
 int buf_error(const struct buf *b);
 
 int buf_add(struct buf *b, const void *p, size_t n);
@@ -57,5 +60,6 @@ struct str buf_str(const struct buf *b);
 char *buf_take(struct buf *b);
 
 #define AUTO_BUF __attribute__((cleanup(buf_release)))
+#define AUTO_WIPED __attribute__((cleanup(buf_wipe)))
 
 #endif

@@ -13,13 +13,13 @@ static const struct {
     { "-P --publish --publish-all --expose ports port expose",
       "jobs have no ports; a submit, a schedule or a web hook starts one, with its payload on "
       "stdin" },
-    { "--name --hostname hostname container_name",
+    { "--name container_name",
       "a run has an id; a name belongs to a job, whose document 'agent apply' takes" },
     { "-i -it -ti --interactive --tty tty stdin_open",
-      "runs have no terminal; with --wait stdin goes to the run, and stdout comes back" },
+      "runs have no terminal, but 'agent debug RUN' has; with --wait stdin goes to the run, and stdout comes back" },
     { "exec attach cp",
-      "nobody gets into a run; its payload goes in, 'agent output', 'agent logs' and 'agent "
-      "files' show what comes out" },
+      "nobody gets into a run; 'agent debug RUN' opens a shell in a new sandbox like it, and 'agent "
+      "output', 'agent logs' and 'agent files' show what it made" },
     { "build", "images are built elsewhere: docker build, then docker save IMAGE | agent push -; "
                "a folder needs no build: agent push DIR NAME --from BASE" },
     { "pull", "images come by 'agent push', and by themselves from registries "

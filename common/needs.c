@@ -57,6 +57,16 @@ const char *needs_place_problem(struct str at)
     return NULL;
 }
 
+const char *needs_secret_place_problem(struct str at)
+{
+    if (!str_starts(at, "~/")) {
+        return needs_place_problem(at);
+    }
+    return at.n < NEEDS_PATH_CAP && needs_is_below(str_slice(at, 2, SIZE_MAX))
+               ? NULL
+               : "must be a path of at most 255 bytes, without '.' and '..'";
+}
+
 bool needs_is_kind(struct str s)
 {
     struct str vendor;

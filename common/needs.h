@@ -17,10 +17,15 @@ enum {
     NEEDS_MOUNTS_MAX = 16,
     NEEDS_KINDS_MAX = 8,    /* kinds of devices: of one job, and of one node */
     NEEDS_DEVICES_MAX = 64, /* of one kind that a job may ask for */
+    NEEDS_SERVICES_MAX = 8, /* of one job */
+    NEEDS_API_PORT = 61002, /* of a run's own loopback; above the ports that clients get */
     NEEDS_NAME_CAP = STR_NAME_MAX + 1,
     NEEDS_PATH_CAP = 256,
     NEEDS_NAMES_CAP = 512,
 };
+
+/* A node that offers the service NAME has the capability "service.NAME". */
+#define NEEDS_SERVICE "service."
 
 /* The largest disk or cache: what an ext4 with 32-bit block numbers holds beside its tables. */
 #define NEEDS_DISK_MAX (UINT64_C(15) << 40)
@@ -57,6 +62,8 @@ bool needs_is_below(struct str path);
 bool needs_path_within(struct str path, struct str dir);
 /* Why no mount, and no folder of results, can be at this place of a sandbox; NULL: it can. */
 const char *needs_place_problem(struct str at);
+/* The same for the link to a secret, whose place may also begin with "~/". */
+const char *needs_secret_place_problem(struct str at);
 /* "vendor.example/class", and a device's name, as CDI spells them. */
 bool needs_is_kind(struct str s);
 bool needs_is_device(struct str s);

@@ -6,6 +6,7 @@
 #include "common/insist.h"
 #include "common/log.h"
 #include "common/mem.h"
+#include "common/service.h"
 #include "common/settings_join.h"
 #include "common/volume.h"
 
@@ -271,6 +272,16 @@ static int check_network(const struct settings_sandbox *b, struct err *e)
     return r;
 }
 
+static int check_services(const struct settings *s, struct err *e)
+{
+    char host[SETTINGS_TEXT_MAX];
+    uint16_t own[2] = { 0, 0 };
+
+    (void)settings_addr_split(s->http.listen, host, sizeof host, &own[0]);
+    (void)settings_addr_split(s->gossip.listen, host, sizeof host, &own[1]);
+    return service_check_all(s->services.lines, own, ARRAY_LEN(own), e);
+}
+
 int settings_check(const struct settings *s, struct err *e)
 {
     int r = check_node(&s->node, e);
@@ -291,6 +302,9 @@ int settings_check(const struct settings *s, struct err *e)
     }
     if (r == 0) {
         r = volume_check_all(s->volumes.lines, s->node.data_dir, e);
+    }
+    if (r == 0) {
+        r = check_services(s, e);
     }
     return r == 0 ? check_limits(s, e) : r;
 }
@@ -405,8 +419,26 @@ const char *settings_obstacle_text(enum settings_obstacle o)
     return texts[o];
 }
 
+static bool opens_loopback(const struct settings_sandbox *b)
+{
+    struct egress_rule rule;
+
+    for (struct str rest = str_of(b->nat_open), piece; str_split(&rest, ',', &piece);) {
+        if (egress_parse(piece, &rule, NULL) == 0 &&
+            ((rule.net.kind == EGRESS_IP4 && rule.net.addr[0] == 127) ||
+             (rule.net.kind == EGRESS_IP6 && str_starts(piece, "[::1]")))) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void settings_obstacles_each(const struct settings *s, void (*fn)(const char *sentence))
 {
+    if (opens_loopback(&s->sandbox)) {
+        fn("sandbox.nat_open names a loopback address, which has no effect because each run has its "
+           "own loopback: name the server under [services]");
+    }
     for (unsigned o = 0; o < SETTINGS_OBSTACLES; o++) {
         if (settings_has_obstacle(s, (enum settings_obstacle)o, false)) {
             fn(settings_obstacle_text((enum settings_obstacle)o));

@@ -176,6 +176,10 @@ struct settings_sandbox {
     uint64_t idle_workers; /* 0: four for each slot */
 };
 
+struct settings_services {
+    char lines[2 * SETTINGS_LIST_MAX]; /* common/service.h reads them */
+};
+
 struct settings_volumes {
     char lines[2 * SETTINGS_LIST_MAX]; /* common/volume.h reads them */
 };
@@ -245,6 +249,7 @@ struct settings {
     struct settings_registry registry;
     struct settings_routing routing;
     struct settings_sandbox sandbox;
+    struct settings_services services;
     struct settings_volumes volumes;
     struct settings_caches caches;
     struct settings_devices devices;

@@ -39,6 +39,7 @@ static const struct conf_section sections[] = {
     { "routing", "How the processor for a run is chosen." },
     { "sandbox", "What a run may use. A job's own limits stand within these." },
     { "volumes", "Directories of this machine that jobs may mount, by name." },
+    { "services", "TCP servers that jobs may reach on their own loopback, by name." },
     { "caches", "What is kept for a job from run to run on this node." },
     { "devices", "GPUs and other devices that jobs may ask for, described by CDI files." },
     { "telemetry", "What is measured while runs run." },
@@ -432,6 +433,15 @@ static const struct conf_key keys[] = {
           "jobs=render-* backup: only jobs of these names. ids=server: no ids are mapped, as the NFS\n"
           "server gives all writers one. ids=host, with read-only: owners 0 to 65535 show as they are,\n"
           "and root in a job reads all their files." },
+
+    /* --- services --- */
+    { AT(services, lines), .key = "NAME", .type = CONF_NAMED, .def = "", .reloadable = true,
+      .unit = "ADDRESS:PORT, then words behind commas",
+      .help =
+          "One line for each service, under a name of your choice: postgres = 127.0.0.1:5432\n"
+          "A job that lists it in \"services\" finds it at the same port of its own 127.0.0.1, or at\n"
+          "port=NUMBER. The server sees connections of this machine. jobs=render-* backup: only jobs\n"
+          "of these names." },
 
     /* --- caches --- */
     { AT(caches, max_bytes), .key = "max_bytes", .type = CONF_SIZE, .def = "20GiB", .max = TIB(15),

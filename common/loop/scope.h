@@ -114,6 +114,24 @@ struct scope_defer {
 void scope_defer_post(struct scope *s, struct scope_defer *d, scope_fn *fn, void *arg);
 void scope_defer_cancel(struct scope_defer *d);
 
+/* --- descriptors: in memory of s, zeroed at first --- */
+
+struct scope_poll {
+    struct scope *scope; /* NULL: never started */
+    struct scope_hook hook;
+    uv_poll_t uv;
+    int fd; /* for the owner's reads and writes */
+    int wanted;
+    scope_fn *fn;
+    void *arg;
+};
+/* Takes fd over in every case, makes it non-blocking, and closes it when s ends. 0, or libuv's
+ * error. */
+int scope_poll_start(struct scope *s, struct scope_poll *p, int fd, scope_fn *fn, void *arg);
+/* fn(arg) is called for as long as fd is ready in one of these ways. After an error of fd it is
+ * called once, and then not before the next scope_poll_want(). */
+void scope_poll_want(struct scope_poll *p, bool readable, bool writable);
+
 /* --- pool jobs --- */
 
 /* Jobs that run one at a time, in the order of their starts; the next one begins when done() of

@@ -13,15 +13,6 @@
 
 enum { AUTHORITY_DAYS = 20 * 365 };
 
-static void text_wipe(struct buf *b)
-{
-    if (b->data != NULL) {
-        mem_wipe(b->data, b->cap);
-    }
-    buf_release(b);
-}
-#define AUTO_WIPED __attribute__((cleanup(text_wipe)))
-
 int sys_keyring_authority(struct keyring_authority *ret, struct err *e)
 {
     AUTO_BUF struct buf cert = BUF_INIT(KEYRING_PEM_CAP - 1);
