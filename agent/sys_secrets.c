@@ -66,10 +66,7 @@ void daemon_secrets_init(struct daemon_secrets *s)
 void daemon_secrets_release(struct daemon_secrets *s)
 {
     for (size_t i = 0; i < DAEMON_SECRETS; i++) {
-        if (s->items[i].data != NULL) {
-            mem_wipe(s->items[i].data, s->items[i].cap);
-        }
-        buf_release(&s->items[i]);
+        buf_wipe(&s->items[i]);
     }
 }
 
@@ -160,10 +157,7 @@ static int memory_write(int fd, const struct daemon_secrets *s, struct err *e)
     }
     rc = rc == 0 ? sys_write_full(fd, &sum, MEMORY_HEAD) : rc;
     rc = rc == 0 ? sys_write_full(fd, body.data, body.len) : rc;
-    if (body.data != NULL) {
-        mem_wipe(body.data, body.cap);
-    }
-    buf_release(&body);
+    buf_wipe(&body);
     return rc == 0 ? 0 : err_set(e, rc, "hand certificates and keys over");
 }
 

@@ -423,11 +423,11 @@ static void to_registry(void *arg, struct http_req *req, bool sees_all)
     image_registry_handle(d->registry, req, sees_all);
 }
 
-static void to_iron(void *arg, struct http_req *req)
+static void to_iron(void *arg, struct http_req *req, const struct api_run_caller *task)
 {
     struct daemon *d = arg;
 
-    iron_handle(d->iron, req);
+    iron_handle(d->iron, req, task);
 }
 
 /* The members, for GET /v1/members. */
@@ -589,10 +589,7 @@ static int gossip_start(struct daemon *d, struct err *e)
     if (rc == 0) {
         cluster_set_gossip(d->node, gossip_shell_core(d->gossip));
     }
-    if (d->gossip_keys.data != NULL) {
-        mem_wipe(d->gossip_keys.data, d->gossip_keys.cap);
-    }
-    buf_release(&d->gossip_keys);
+    buf_wipe(&d->gossip_keys);
     return rc;
 }
 

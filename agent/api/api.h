@@ -8,6 +8,7 @@
 #ifndef AGENT_API_API_H
 #define AGENT_API_API_H
 
+#include "agent/jobs/job_iron.h"
 #include "agent/node/node.h"
 #include "common/err.h"
 #include "common/json.h"
@@ -15,6 +16,14 @@
 #include "common/token.h"
 
 struct api;
+
+/* A run that calls on its own loopback. */
+struct api_run_caller {
+    struct ulid run; /* or a worker's id */
+    char token[TOKEN_TEXT_CAP];
+    char project[JOB_IRON_PROJECT_MAX + 1]; /* of its job's "iron"; "": it has none */
+    char prefix[TOKEN_PREFIX_CAP];          /* of the same */
+};
 
 struct api_options {
     struct node *node; /* outlives the api */
@@ -27,8 +36,8 @@ struct api_options {
      * anywhere else. */
     void (*registry_error)(struct http_req *req, int status, const char *code, const char *message);
     /* Serves IronWorker's paths, with `arg`: owns the request from then on, and asks for its token
-     * itself. Host and Origin are checked. NULL: 404. */
-    void (*iron)(void *arg, struct http_req *req);
+     * itself. task: NULL at the node's port, where Host and Origin are checked. NULL: 404. */
+    void (*iron)(void *arg, struct http_req *req, const struct api_run_caller *task);
     /* Writes an array: the members of the cluster as gossip sees them. NULL: an empty one. */
     void (*members)(void *arg, struct json_w *w);
     /* The document of GET /v1/table: rows of this type ("" all) behind the cursor `after` ("": from

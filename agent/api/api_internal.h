@@ -37,6 +37,9 @@ struct api {
     struct loop *loop;
     struct node *node;
     struct http_server *server;
+    unsigned servers;      /* that have not closed yet: the node's own, and those of sockets */
+    struct list sockets;   /* struct api_socket */
+    struct list terminals; /* uv_api_terminals.c */
     struct api_options opt;
     struct api_hosts hosts;
     struct list calls;
@@ -62,6 +65,18 @@ struct api {
     bool closing; /* open requests may finish, but none may begin to wait */
 };
 
+/* The API on the loopback of one sandbox. It outlives its calls. */
+struct api_socket {
+    struct list link;
+    struct api *api;
+    struct api_run_caller caller;
+    bool is_worker;
+    char job[RUN_JOB_CAP];
+    char submits[JOB_SUBMITS_MAX * (JOB_NAME_MAX + 1)]; /* patterns for str_matches() */
+    int fd;                                             /* until the server has it */
+    struct http_server *server;
+};
+
 struct api_call;
 typedef void api_change_fn(struct api_call *c, const struct run *run);
 
@@ -69,7 +84,8 @@ struct api_call {
     struct api *api;
     struct http_req *req;
     const struct http1_head *head;
-    const struct api_route *route; /* NULL: the path is none, or the registry's */
+    const struct api_route *route;   /* NULL: the path is none, or the registry's */
+    const struct api_socket *socket; /* NULL: it came to the node's own port */
     struct list link;
     struct scope_timer due;
     struct scope_defer due_now;
@@ -163,6 +179,20 @@ void api_answer_accepted(void *arg, const struct answer_error *error, struct str
 bool api_is_registry(const struct api_call *c);
 /* Runs the operation of the route. */
 void api_call_go(struct api_call *c);
+/* Serves a request of the node's port (socket NULL) or of a sandbox's. */
+void api_request(struct api *a, struct http_req *req, const struct api_socket *socket);
+void api_server_gone(void *arg); /* arg: the api */
+
+/* -- uv_api_sockets.c, uv_api_terminals.c: the sockets of sandboxes -- */
+
+void api_sockets_start(struct api *a);
+void api_sockets_stop(struct api *a, unsigned grace_ms);
+/* Is this the token of c->socket? Then c->caller is its run. */
+bool api_socket_admit(struct api_call *c, struct str token);
+/* Runs the route's operation if the run may ask for it. */
+void api_socket_go(struct api_call *c);
+void api_terminal_began(void *arg, const struct run *run, int fd);
+void api_terminal_ended(struct api *a, struct ulid run, int exit_code);
 
 /* -- uv_api_auth.c: who may -- */
 
@@ -209,7 +239,8 @@ void api_self_write(const struct api_call *c, struct buf *out);
 
 /* -- uv_api_iron.c: what /2 needs of this API -- */
 
-bool api_is_iron(const struct api_call *c); /* by its path */
+bool api_path_is_iron(struct str path);
+bool api_is_iron(const struct api_call *c);
 void api_iron_fail(struct api_call *c, int status, const char *detail);
 /* Does the request name rights in place of a token? */
 bool api_is_inner(const struct api_call *c);

@@ -46,11 +46,12 @@ struct api_route {
     enum api_tenant_rule tenant;
     enum api_merge merge;
     const char *merge_key;
-    unsigned wait_ms; /* how long other nodes may take to answer; 0: the default */
-    bool is_hook;     /* the handler checks the signature or the Host header itself */
-    bool is_call;     /* it only starts a registered job: the scope call is enough */
-    bool shows_data;  /* of a run, or of the whole cluster: the audit records the read */
-    bool is_write;    /* the members confirm it; a success names the nodes that have not */
+    unsigned wait_ms;   /* how long other nodes may take to answer; 0: the default */
+    bool is_hook;       /* the handler checks the signature or the Host header itself */
+    bool is_call;       /* it only starts a registered job: the scope call is enough */
+    bool shows_data;    /* of a run, or of the whole cluster: the audit records the read */
+    bool is_keystrokes; /* input for a terminal: the audit records the session, not each key */
+    bool is_write;      /* the members confirm it; a success names the nodes that have not */
 };
 extern const struct api_route api_routes[];
 extern const size_t api_routes_len;

@@ -216,6 +216,9 @@ static void check_host(const struct checking *c, const struct job *job)
     if (job->limits.network == RUN_NETWORK_HOST) {
         job_problem_add(c->problems, "network", "a tenant cannot have the host's network");
     }
+    for (size_t i = 0; i < job->services.n; i++) {
+        must_own(c, "services", "service", job_service_name(job->services.v[i]));
+    }
     if (job->needs != NULL && job->needs->devices_len != 0) {
         job_problem_add(c->problems, "devices", "only the operator can give a job devices");
     }

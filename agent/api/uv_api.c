@@ -332,7 +332,9 @@ void api_call_go(struct api_call *c)
 
 static void call_dispatch(struct api_call *c, enum api_found found, const struct api_match *m)
 {
-    if (found == API_FOUND) {
+    if (found == API_FOUND && c->socket != NULL) {
+        api_socket_go(c);
+    } else if (found == API_FOUND) {
         if (!api_proxy_run(c)) {
             api_auth_go(c);
         }
@@ -369,9 +371,8 @@ static bool request_admit(struct api_call *c)
     return false;
 }
 
-static void on_request(void *arg, struct http_req *req)
+void api_request(struct api *a, struct http_req *req, const struct api_socket *socket)
 {
-    struct api *a = arg;
     struct api_match m;
     struct api_call *c = call_new(a, req);
     if (c == NULL) {
@@ -379,16 +380,17 @@ static void on_request(void *arg, struct http_req *req)
         http_res_send(req, 503, NULL, NULL, 0);
         return;
     }
-    if (api_is_peer(c)) {
+    c->socket = socket;
+    if (socket == NULL && api_is_peer(c)) {
         api_peer(c);
         return;
     }
-    if (api_is_iron(c) && a->opt.iron != NULL) {
+    if (socket == NULL && api_is_iron(c) && a->opt.iron != NULL) {
         api_audit_begin(c);
         if (a->tokens != NULL ? api_origin_may(c) : api_page_may(c)) {
             http_req_set_arg(req, NULL, NULL);
             call_done(c, false);
-            a->opt.iron(a->opt.arg, req);
+            a->opt.iron(a->opt.arg, req, NULL);
         }
         return;
     }
@@ -402,10 +404,10 @@ static void on_request(void *arg, struct http_req *req)
         }
     }
     api_audit_begin(c);
-    if (api_handshake(c) || !api_auth_may(c) || !request_admit(c)) {
+    if ((socket == NULL && api_handshake(c)) || !api_auth_may(c) || !request_admit(c)) {
         return;
     }
-    if (api_is_registry(c) && a->opt.registry != NULL) {
+    if (socket == NULL && api_is_registry(c) && a->opt.registry != NULL) {
         if (!api_tenant_may_tag(c)) {
             return;
         }
@@ -417,6 +419,11 @@ static void on_request(void *arg, struct http_req *req)
         return;
     }
     call_dispatch(c, found, &m);
+}
+
+static void on_request(void *arg, struct http_req *req)
+{
+    api_request(arg, req, NULL);
 }
 
 /* -- start and end -- */
@@ -436,9 +443,12 @@ static void api_gone(struct loop_owner *o)
     }
 }
 
-static void server_gone(void *arg)
+void api_server_gone(void *arg)
 {
     struct api *a = arg;
+    if (--a->servers != 0) {
+        return;
+    }
     INSIST(list_empty(&a->calls));
     a->server = NULL;
     (void)scope_end(&a->scope);
@@ -470,6 +480,9 @@ int api_start(const struct api_options *opt, struct api **ret, struct err *e)
     a->node = opt->node;
     a->loop = opt->node->loop;
     list_init(&a->calls);
+    list_init(&a->sockets);
+    list_init(&a->terminals);
+    a->servers = 1;
     api_hosts_init(&a->hosts, http->listen, http->advertise);
     sys_random(&salt, sizeof(salt));
     (void)snprintf(a->spool_salt, sizeof(a->spool_salt), "%016llx", (unsigned long long)salt);
@@ -493,9 +506,10 @@ int api_start(const struct api_options *opt, struct api **ret, struct err *e)
     }
     if (rc != 0) {
         api_tokens_stop(a);
-        server_gone(a);
+        api_server_gone(a);
         return rc;
     }
+    api_sockets_start(a);
     *ret = a;
     return 0;
 }
@@ -520,5 +534,6 @@ void api_close(struct api *a, unsigned grace_ms, void (*on_closed)(void *arg), v
             c->on_stop(c);
         }
     }
-    http_server_close(a->server, grace_ms, server_gone, a);
+    api_sockets_stop(a, grace_ms);
+    http_server_close(a->server, grace_ms, api_server_gone, a);
 }

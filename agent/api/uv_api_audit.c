@@ -57,6 +57,9 @@ static bool is_audited(const struct api_call *c)
         return str_eqs(c->head->method, "GET") &&
                (c->route != NULL ? c->route->shows_data : api_is_iron(c) && has(path, "/tasks/"));
     }
+    if (c->route != NULL && c->route->is_keystrokes) {
+        return false;
+    }
     /* Pieces of an image show nowhere before its manifest comes. */
     return !api_is_registry(c) || str_eqs(c->head->method, "DELETE") || has(path, "/manifests/");
 }

@@ -169,6 +169,25 @@ static const struct token *token_of(struct api_call *c)
     return t;
 }
 
+/* A sandbox's socket takes one token, also where the node asks for none. */
+static bool socket_may(struct api_call *c)
+{
+    char text[TOKEN_TEXT_CAP] = "";
+    struct str value;
+    bool is_session = false;
+    if (!token_header(c, &value, &is_session)) {
+        return false;
+    }
+    const int rc =
+        is_session ? str_copy(text, sizeof(text), value) : token_from_header(value, false, text);
+    const bool may = rc == 0 && api_socket_admit(c, str_of(text));
+    mem_wipe(text, sizeof(text));
+    if (!may) {
+        refuse_token(c, true, "this port takes only the token that the run has as AGENT_TOKEN");
+    }
+    return may;
+}
+
 /* Of several scopes the registry wants any, everything else all. */
 static bool scope_may(struct api_call *c, const struct token *t, unsigned needs)
 {
@@ -235,6 +254,9 @@ bool api_auth_may(struct api_call *c)
 {
     struct api *a = c->api;
     bool open = c->route != NULL && c->route->scopes == 0;
+    if (c->socket != NULL) {
+        return socket_may(c);
+    }
     if (!api_origin_may(c)) {
         return false;
     }

@@ -155,7 +155,7 @@ void api_batch_retry(struct api_call *c)
         api_fail(c, 400, "bad_request",
                  "this takes no body: all runs that did not succeed begin again");
     } else if (api_param_run(c, &id)) {
-        runs_retry(c->api->node, &c->caller, id, batch_came, c);
+        runs_retry(c->api->node, &c->caller, id, false, batch_came, c);
     }
 }
 

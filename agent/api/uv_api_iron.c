@@ -13,7 +13,11 @@
 
 bool api_is_iron(const struct api_call *c)
 {
-    const struct str path = c->head->path;
+    return api_path_is_iron(c->head->path);
+}
+
+bool api_path_is_iron(struct str path)
+{
     /* IronCache and IronMQ have the other two. */
     return str_starts(path, "/2/") || str_starts(path, "/1/") || str_starts(path, "/3/");
 }

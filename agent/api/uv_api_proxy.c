@@ -171,9 +171,14 @@ static void send_up(struct proxy *p, const struct http_target *to, const char *c
     }
     for (size_t i = 0; i < ARRAY_LEN(request_headers); i++) {
         const char *v = text_of(http1_header(c->head, request_headers[i]), text, sizeof(text));
-        if (v != NULL) {
+        if (v != NULL && (c->socket == NULL || !str_among(str_of(request_headers[i]),
+                                                          "Authorization X-Amz-Security-Token"))) {
             http_call_header(p->up, request_headers[i], v);
         }
+    }
+    if (c->socket != NULL) { /* only this node knows a run's token, and has judged the request */
+        http_call_headerf(p->up, "Authorization", API_INNER_SCHEME "read,submit %s %s",
+                          c->caller.name, c->caller.prefix);
     }
     for (size_t i = 0; instead != NULL && instead[i] != NULL; i += 2) {
         http_call_header(p->up, instead[i], instead[i + 1]);

@@ -1,4 +1,4 @@
-/* Runs: list, read, cancel, retry, samples, placement, and the stream of their events. */
+/* Runs: list, read, cancel, payload, samples, placement, and the stream of their events. */
 #include <errno.h>
 
 #include "agent/api/api_internal.h"
@@ -207,29 +207,6 @@ void api_run_cancel(struct api_call *c)
     }
 }
 
-static void retry_came(void *arg, const struct answer_error *error, const struct run *run,
-                       bool replayed)
-{
-    struct api_call *c = arg;
-    if (error != NULL) {
-        api_fail_node(c, error);
-    } else {
-        api_send_run(c, 202, run);
-    }
-}
-
-void api_run_again(struct api_call *c)
-{
-    struct ulid id;
-    uint64_t delay_s = 0;
-    struct err e;
-    if (api_query_u64(c->head->query, "delay", 0, RUN_DELAY_MAX_MS / 1000, 0, &delay_s, &e) != 0) {
-        api_fail(c, 400, "bad_request", "%s", e.text);
-    } else if (api_param_run(c, &id)) {
-        runs_again(c->api->node, &c->caller, id, delay_s * 1000, retry_came, c);
-    }
-}
-
 static void payload_came(void *arg, const struct answer_error *error, const struct run *run,
                          bool replayed)
 {
@@ -252,13 +229,5 @@ void api_run_payload(struct api_call *c)
     struct ulid id;
     if (api_param_run(c, &id)) {
         runs_get(c->api->node, id, payload_came, c);
-    }
-}
-
-void api_run_retry(struct api_call *c)
-{
-    struct ulid id;
-    if (api_param_run(c, &id)) {
-        runs_retry(c->api->node, &c->caller, id, retry_came, c);
     }
 }

@@ -171,6 +171,7 @@ static void submit_go(struct submit *s, struct str document, const struct api_pa
         .callback_url = http1_header(c->head, "X-Callback-Url"),
         .callback_secret = http1_header(c->head, "X-Callback-Secret"),
         .cause = { .run = s->parent, .job = str_of(s->parent_job) },
+        .then_only = str_of(c->socket != NULL ? c->socket->submits : ""),
         .headers = headers,
         .headers_len = s->one_off ? 0 : api_headers_of(c->head, headers),
     };
@@ -349,8 +350,13 @@ static void parent_came(void *arg, const struct answer_error *error, const struc
 /* Agent-Parent is a hint: a run that nobody knows, or that is not the token's, is passed over. */
 static void parent_find(struct submit *s)
 {
+    const struct api_socket *socket = s->call->socket;
     struct ulid parent;
-    if (ulid_parse_any(http1_header(s->call->head, "Agent-Parent"), &parent) == 0) {
+    if (socket != NULL) {
+        s->parent = socket->is_worker ? s->parent : socket->caller.run;
+        memcpy(s->parent_job, socket->job, sizeof(s->parent_job));
+        submit_read(s);
+    } else if (ulid_parse_any(http1_header(s->call->head, "Agent-Parent"), &parent) == 0) {
         runs_get_anywhere(s->call->api->node, parent, parent_came, s->call);
     } else {
         submit_read(s);

@@ -53,18 +53,25 @@ static bool has_device(const struct needs *n, const struct needs_device *d)
     return false;
 }
 
-static bool has_egress(const struct job *now, const struct job *old)
+/* The first entry of `old` that `now` lacks, or NULL. */
+static const char *first_missing(const struct job_list *now, const struct job_list *old)
 {
-    size_t kept = 0;
-
-    for (size_t i = 0; i < old->egress.n; i++) {
+    for (size_t i = 0; i < old->n; i++) {
         size_t k = 0;
-        while (k < now->egress.n && strcmp(now->egress.v[k], old->egress.v[i]) != 0) {
+        while (k < now->n && strcmp(now->v[k], old->v[i]) != 0) {
             k++;
         }
-        kept += k < now->egress.n ? 1 : 0;
+        if (k == now->n) {
+            return old->v[i];
+        }
     }
-    return !now->has_egress || (old->has_egress && kept == old->egress.n);
+    return NULL;
+}
+
+static bool has_egress(const struct job *now, const struct job *old)
+{
+    return !now->has_egress ||
+           (old->has_egress && first_missing(&now->egress, &old->egress) == NULL);
 }
 
 static bool has_network(const struct job *now, const struct job *old)
@@ -98,6 +105,14 @@ bool caller_grants_hold(const struct job *old, const struct job *now, struct err
             (void)err_say(e, -EPERM, "its devices of the kind '%s'", needs->devices[i].kind);
             return false;
         }
+    }
+    const char *service = first_missing(&now->services, &old->services);
+    const char *submit = first_missing(&now->submits, &old->submits);
+    if (service != NULL || submit != NULL) {
+        (void)err_say(e, -EPERM, "%s '%.*s'",
+                      service != NULL ? "the service" : "the right to submit",
+                      STR_ARG(service != NULL ? job_service_name(service) : str_of(submit)));
+        return false;
     }
     if (!has_network(now, old)) {
         (void)err_say(e, -EPERM, "its network");

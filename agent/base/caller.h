@@ -23,8 +23,8 @@ static inline bool caller_has(const struct caller *c, enum token_scope scope)
     return (c->lacks & scope) == 0;
 }
 
-/* Does `now` give a run every secret, volume, device and network that `old` gave? now NULL: the job
- * is deleted. False: e names the first one that was withdrawn. */
+/* Does `now` give a run every secret, volume, device, service, job to submit and network that `old`
+ * gave? now NULL: the job is deleted. False: e names the first one that was withdrawn. */
 bool caller_grants_hold(const struct job *old, const struct job *now, struct err *e);
 
 #endif

@@ -1,8 +1,10 @@
 #include "agent/base/uv_tenants.h"
 
 #include <errno.h>
+#include <stdio.h>
 #include <string.h>
 
+#include "agent/jobs/job_iron.h"
 #include "agent/table/uv_table.h"
 #include "common/share.h"
 
@@ -39,17 +41,45 @@ void base_tenants_write(const struct node *n, struct buf *out)
     }
 }
 
+/* No caller gives a job's runs the right to start jobs that the caller could not start itself. */
+static int check_reach(const char *prefix, const struct job *job, struct job_problems *problems,
+                       struct err *e)
+{
+    AUTO_JOB_IRON struct job_iron iron = { 0 };
+    char detail[32 + TOKEN_PREFIX_CAP];
+    char field[32];
+
+    (void)snprintf(detail, sizeof detail, "must begin with '%s'", prefix);
+    for (size_t i = 0; i < job->submits.n; i++) {
+        if (!str_starts(str_of(job->submits.v[i]), prefix)) {
+            (void)snprintf(field, sizeof field, "submits[%zu]", i);
+            job_problem_add(problems, field, detail);
+        }
+    }
+    if (job_iron_read(job, &iron) != 0) {
+        return err_set(e, -ENOMEM, "check the document");
+    }
+    if (job->iron != NULL && !str_starts(str_of(iron.prefix), prefix)) {
+        job_problem_add(problems, "iron.prefix", detail);
+    }
+    return job_problems_say(problems, e);
+}
+
 bool base_tenant_fits(const struct node *n, const struct caller *caller, const struct job *job,
                       struct job_problems *problems, struct answer_error *ret)
 {
     struct err e = { .code = 0 };
 
-    if (!caller->tenant) {
+    if (caller->prefix[0] == '\0') {
         return true;
     }
     problems->n = problems->more = 0;
-    const int rc = n->tokens != NULL ? n->tenant_check(n, caller->prefix, job, problems, &e)
-                                     : err_say(&e, -ESHUTDOWN, "the node is stopping");
+    int rc = 0;
+    if (caller->tenant) {
+        rc = n->tokens != NULL ? n->tenant_check(n, caller->prefix, job, problems, &e)
+                               : err_say(&e, -ESHUTDOWN, "the node is stopping");
+    }
+    rc = rc == 0 ? check_reach(caller->prefix, job, problems, &e) : rc;
     if (rc != 0) {
         *ret = (struct answer_error){ .code = rc == -EINVAL ? ANSWER_FORBIDDEN : ANSWER_INTERNAL,
                                       .problems = rc == -EINVAL ? problems : NULL };

@@ -10,8 +10,8 @@ const char *base_tenant_of(const struct node *n, struct str name);
 /* Appends the tenants' prefixes, each once and with a comma behind it. */
 void base_tenants_write(const struct node *n, struct buf *out);
 
-/* Does the document keep to the rules for tenants, if the caller is one? False: *ret says why not,
- * and points to problems. */
+/* Does the document keep to the caller's prefix, and to the rules for tenants if the caller is one?
+ * False: *ret says why not, and points to problems. */
 bool base_tenant_fits(const struct node *n, const struct caller *caller, const struct job *job,
                       struct job_problems *problems, struct answer_error *ret);
 /* Could the caller have applied the document? */

@@ -255,17 +255,32 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                      .words = CLI_WORD_RUN,
                      EXAMPLES(cancel_examples) },
     [CLI_RETRY] = { .name = "retry",
-                    .usage = "[--new] RUN ...",
+                    .usage = "[--current] [--new] RUN ...",
                     .summary = "run ended runs again",
-                    .text = "Only a run that has ended can be tried again, and none that "
-                            "succeeded. --new makes a new run of any, with the same payload and "
-                            "document.",
+                    .text =
+                        "Only a run that has ended can be tried again, and none that "
+                        "succeeded. --new makes a new run of any, with the same payload and "
+                        "document.\n"
+                        "A retry keeps the run's revision and image. With --current it gets the job as it is now, and keeps its payload and its own options.",
                     OPTIONS(retry_options),
                     .groups = LISTING,
                     .args_min = 1,
                     .args_max = CLI_POS_MAX,
                     .words = CLI_WORD_RUN,
                     EXAMPLES(retry_examples) },
+    [CLI_DEBUG] = { .name = "debug",
+                    .usage = "[--current] RUN [-- COMMAND ...]",
+                    .summary = "open a shell in a new sandbox of a run",
+                    .text =
+                        "The sandbox has the run's image, payload, variables, secrets, mounts and limits. Nobody enters the run itself. Mounts and the network are real.\n"
+                        "On a terminal the command gets a terminal; otherwise stdin, stdout and stderr are passed on. The exit code is the command's. It needs the scope apply, and is audited. It starts no job that comes after, and no call-back.",
+                    OPTIONS(debug_options),
+                    .groups = CLI_HAS_NODE,
+                    .args_min = 1,
+                    .args_max = 1,
+                    .rest = true,
+                    .words = CLI_WORD_RUN,
+                    EXAMPLES(debug_examples) },
     [CLI_PAUSE] = { .name = "pause",
                     .usage = "JOB|BATCH ... [--triggers]",
                     .summary = "hold a job's queue: its runs are taken in and wait",
@@ -288,7 +303,7 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                      .words = CLI_WORD_JOB,
                      EXAMPLES(resume_examples) },
     [CLI_FAILED] = { .name = "failed",
-                     .usage = "[ls] [-j JOB] [-n N] | retry RUN ... | retry --all [-j JOB]",
+                     .usage = "[ls] [-j JOB] [-n N] | retry [--current] (RUN ... | --all [-j JOB])",
                      .summary = "list runs that failed for good, and retry them",
                      .text =
                          "Runs that have used up their retries: failed, timed_out or lost. They "
@@ -522,8 +537,8 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                      .usage = "set NAME | ls | rm NAME ...",
                      .summary = "set, list or delete secrets",
                      .text =
-                         "'set' reads the secret from stdin (a newline at its end is not part "
-                         "of it). It is sealed under the cluster's key before it goes anywhere, "
+                         "'set' reads the secret from stdin and keeps its bytes; only a single "
+                         "line of text loses its line break. It is sealed under the cluster's key before it goes anywhere, "
                          "and nobody can read it back. Several lines: the new one and those "
                          "that are being replaced; web hooks accept each.",
                      .groups = LISTING,

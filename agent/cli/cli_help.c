@@ -20,6 +20,7 @@ static const struct {
     { NULL, CLI_INSPECT },
     { NULL, CLI_CANCEL },
     { NULL, CLI_RETRY },
+    { NULL, CLI_DEBUG },
     { NULL, CLI_BATCHES },
     { NULL, CLI_WORKERS },
     { NULL, CLI_FAILED },

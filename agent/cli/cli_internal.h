@@ -38,6 +38,7 @@ enum cli_id {
     CLI_HISTORY,
     CLI_CANCEL,
     CLI_RETRY,
+    CLI_DEBUG,
     CLI_PAUSE,
     CLI_RESUME,
     CLI_FAILED,

@@ -33,6 +33,8 @@ static const struct cli_option submit_options[] = {
     { "detach", 0, NULL, false, "print the run's id at once (the default)" },
     { "payload", 'p', "FILE", false, "send FILE as the payload ('-': stdin)" },
     { "data", 'd', "TEXT|@FILE", false, "send TEXT, or FILE's content, as the payload" },
+    { "payload-name", 0, "NAME", false, "the payload's file name (default: that of FILE)" },
+    { "payload-type", 0, "TYPE", false, "the payload's Content-Type: text/csv" },
     { "each", 0, NULL, false, "a run for each line of stdin, or of --payload" },
     { "count", 0, "N", false, "N runs, which find their number in AGENT_INDEX" },
     { "concurrency", 'j', "N", false, "with --each or --count: so many at a time" },
@@ -57,6 +59,7 @@ static const struct cli_option submit_options[] = {
     { "entrypoint", 0, "PROGRAM", false, "image: run this instead of the image's entrypoint" },
     { "workdir", 'C', "DIR", false, "image: working directory" },
     { "user", 'u', "USER[:GROUP]", false, "image: user, by name or number" },
+    { "hostname", 0, "NAME", false, "image: its host name, the same for each run" },
     { "files", 0, "DIR", false, "image: keep what it leaves in this folder ('agent files')" },
 };
 static const struct cli_example submit_examples[] = {
@@ -116,11 +119,12 @@ static const struct cli_example runs_examples[] = {
 static const struct cli_option failed_options[] = {
     { "job", 'j', "JOB", false, "only runs of this job" },
     { "all", 0, NULL, false, "retry: all of them" },
+    { "current", 0, NULL, false, "retry: with the job's current revision and image" },
     { "limit", 'n', "N", false, "ls: at most N, newest first (default 20; 0: all)" },
 };
 static const struct cli_example failed_examples[] = {
     { "agent failed", "what failed for good" },
-    { "agent failed retry --all -j encrypt", "once the cause is mended" },
+    { "agent failed retry --all --current -j encrypt", "after a fix to the job" },
 };
 
 static const struct cli_option workers_options[] = {
@@ -214,7 +218,15 @@ static const struct cli_example top_examples[] = {
 };
 
 static const struct cli_option retry_options[] = {
+    { "current", 0, NULL, false, "with the job's current revision and image" },
     { "new", 0, NULL, false, "as a new run; one that succeeded, too" },
+};
+static const struct cli_option debug_options[] = {
+    { "current", 0, NULL, false, "with the job's current revision and image" },
+};
+static const struct cli_example debug_examples[] = {
+    { "agent debug 7QK2", "a shell with that run's payload in $PAYLOAD_FILE" },
+    { "agent debug --current report -- python3 -m pdb main.py", "try a fix on the last input" },
 };
 static const struct cli_option pause_options[] = {
     { "triggers", 0, NULL, false, "its triggers, too: nothing sets it off meanwhile" },
@@ -237,6 +249,7 @@ static const struct cli_example cancel_examples[] = {
 };
 static const struct cli_example retry_examples[] = {
     { "agent retry 7QK2", "run it again with the same payload" },
+    { "agent retry --current 7QK2", "the same, after a fix to the job or its image" },
 };
 
 static const struct cli_option apply_options[] = {

@@ -61,8 +61,9 @@ int cli_problem(int status, struct str body, char *code, struct err *e)
 /* ---- one-off documents ---- */
 
 /* Beside the limits of common/limits.h, whose options have the names of their fields. */
-static const char *const image_flags[] = { "workdir",    "user",   "retries", "retry-delay",
-                                           "entrypoint", "egress", "no-init", "files" };
+static const char *const image_flags[] = { "workdir",     "user",       "retries",
+                                           "retry-delay", "entrypoint", "egress",
+                                           "no-init",     "files",      "hostname" };
 /* Of those limits the ones that one run of a job may have otherwise. */
 static const char *const run_limits[] = { "memory", "cpus", "timeout" };
 
@@ -160,6 +161,7 @@ static int write_members(struct json_w *w, const struct cli_args *a, struct err 
     rc = rc == 0 ? write_member(w, a, "workdir", LIMITS_WORD, e) : rc;
     rc = rc == 0 ? write_member(w, a, "user", LIMITS_WORD, e) : rc;
     rc = rc == 0 ? write_member(w, a, "files", LIMITS_WORD, e) : rc;
+    rc = rc == 0 ? write_member(w, a, "hostname", LIMITS_WORD, e) : rc;
     for (const struct limits_row *r = limits_table; rc == 0 && r->size != 0; r++) {
         if (r->kind == LIMITS_SWITCH && cli_args_has(a, r->document)) {
             json_kv_bool(w, r->document, true);

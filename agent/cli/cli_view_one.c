@@ -342,6 +342,21 @@ static void run_hits(struct cli_view *v, const struct json *list)
     row_if(v, "limits hit", buf_str(&b));
 }
 
+static void run_refused(struct cli_view *v, const struct json *refused)
+{
+    AUTO_BUF struct buf b = BUF_INIT(1024);
+
+    if (refused != NULL) {
+        const double count = cli_json_num(refused, "count");
+        (void)buf_addf(&b, "%.0f connection%s, first to ", count, count == 1 ? "" : "s");
+        cli_text_safe(&b, cli_json_str(refused, "first"));
+        (void)buf_adds(&b, " (");
+        cli_text_safe(&b, cli_json_str(refused, "reason"));
+        (void)buf_addc(&b, ')');
+        row(v, "refused", buf_str(&b));
+    }
+}
+
 /* "read 6 GiB in 5120 operations"; the operations only where they were counted. */
 static void add_io(struct buf *b, const char *what, double bytes, double operations)
 {
@@ -384,6 +399,7 @@ static void run_resources(struct cli_view *v, const struct json *run)
         cli_text_seconds(&b, cli_json_num(r, "cpu_throttled_seconds"));
     }
     run_hits(v, json_get(r, "limits_hit"));
+    run_refused(v, json_get(r, "refused"));
     row(v, "cpu", buf_str(&b));
 
     buf_reset(&b);

@@ -11,31 +11,55 @@
 #include "common/sys/sys.h"
 #include "common/sys/sys_settings.h"
 
+void cli_warn_of_outdated(struct cli_ctx *ctx, const struct json *run)
+{
+    AUTO_BUF struct buf why = BUF_INIT(2 * ERR_TEXT_MAX);
+
+    cli_text_safe(&why, cli_json_str(run, "outdated"));
+    if (why.len != 0 && !ctx->warned_of_outdated) {
+        ctx->warned_of_outdated = true;
+        (void)cli_fail(0, "warning: %s; --current takes the job as it is now", buf_cstr(&why));
+    }
+}
+
+bool cli_run_post(struct cli_ctx *ctx, const char *run, const char *shown, const char *verb)
+{
+    const bool is_cancel = strcmp(verb, "cancel") == 0;
+    const bool current = !is_cancel && cli_args_has(&ctx->args, "current");
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct err e;
+
+    cli_target(&target, "/v1/runs/", str_of(run), "/");
+    (void)buf_addf(&target, "%s%s", verb, current ? "/current" : "");
+    if (cli_call(ctx, "POST", buf_cstr(&target), STR(""), &doc, NULL, &e) != 0) {
+        (void)cli_fail(CLI_EXIT_FAILED, "%s: %s", shown, e.text);
+        return false;
+    }
+    const struct json *root = json_root(doc);
+    cli_warn_of_outdated(ctx, root);
+    if (ctx->view.format == CLI_FORMAT_TABLE) {
+        cli_text_safe(&ctx->out, cli_json_str(root, "id"));
+        (void)buf_addc(&ctx->out, ' ');
+        cli_text_safe(&ctx->out, cli_json_str(root, "state"));
+        (void)buf_adds(&ctx->out,
+                       is_cancel && !cli_run_ended(root) ? ", is being cancelled\n" : "\n");
+    } else {
+        cli_view_run(&ctx->view, root);
+    }
+    return true;
+}
+
 static int each_run(struct cli_ctx *ctx, const char *verb)
 {
     struct err e;
     int code = CLI_EXIT_OK;
     for (size_t i = 0; i < ctx->args.pos_len; i++) {
         char run[64];
-        AUTO_JSON struct json_doc *doc = NULL;
-        int rc = cli_resolve_run(ctx, ctx->args.pos[i], run, sizeof(run), &e);
-        if (rc == 0) {
-            AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-            (void)buf_addf(&target, "/v1/runs/%s/%s", run, verb);
-            rc = cli_call(ctx, "POST", buf_cstr(&target), STR(""), &doc, NULL, &e);
-        }
-        if (rc != 0) {
+        if (cli_resolve_run(ctx, ctx->args.pos[i], run, sizeof(run), &e) != 0) {
             code = cli_fail(CLI_EXIT_FAILED, "%s: %s", ctx->args.pos[i], e.text);
-        } else if (ctx->view.format == CLI_FORMAT_TABLE) {
-            struct str state = cli_json_str(json_root(doc), "state");
-            cli_text_safe(&ctx->out, cli_json_str(json_root(doc), "id"));
-            (void)buf_addc(&ctx->out, ' ');
-            cli_text_safe(&ctx->out, state);
-            (void)buf_adds(&ctx->out, strcmp(verb, "cancel") == 0 && !cli_run_ended(json_root(doc))
-                                          ? ", is being cancelled\n"
-                                          : "\n");
-        } else {
-            cli_view_run(&ctx->view, json_root(doc));
+        } else if (!cli_run_post(ctx, run, ctx->args.pos[i], verb)) {
+            code = CLI_EXIT_FAILED;
         }
     }
     return cli_print(ctx, code);

@@ -241,6 +241,27 @@ static int check_all(struct apply *a, bool dry, struct err *e)
     return 0;
 }
 
+/* A waiting run keeps the revision that it was submitted with. */
+static void say_waiting(struct apply *a, const struct json *job)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct err e;
+
+    cli_target(&target, "/v1/runs?state=queued&limit=1&counts=true&job=", cli_json_str(job, "name"),
+               "");
+    cli_target_add(&target, "until", json_text(job, "updated_at"));
+    const double waiting = cli_get(a->ctx, buf_cstr(&target), &doc, &e) == 0
+                               ? cli_json_num(json_get(json_root(doc), "counts"), "queued")
+                               : 0;
+    if (waiting > 0) {
+        (void)cli_fail(0,
+                       "warning: job '%s': %.0f waiting run%s an older revision; cancel and "
+                       "'agent retry --current' moves a run to the new one",
+                       json_text(job, "name"), waiting, waiting == 1 ? " keeps" : "s keep");
+    }
+}
+
 static int apply_one(struct apply *a, const struct document *d, struct err *e)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
@@ -261,6 +282,9 @@ static int apply_one(struct apply *a, const struct document *d, struct err *e)
         return refused(a, d, e);
     }
     (void)json_int(json_get(json_root(answer), "revision"), &now);
+    if (status != 201 && now != before) {
+        say_waiting(a, json_root(answer));
+    }
     if (a->ctx->view.format == CLI_FORMAT_JSON) {
         json_w_value(&a->w, json_root(answer));
         return 0;

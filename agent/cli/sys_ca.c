@@ -37,19 +37,11 @@ struct ca {
     struct cli_ca_list list;
 };
 
-static void secret_release(struct buf *b)
-{
-    if (b->data != NULL) {
-        mem_wipe(b->data, b->cap);
-    }
-    buf_release(b);
-}
-
 static void ca_release(struct ca *ca)
 {
     buf_release(&ca->cert);
-    secret_release(&ca->key);
-    secret_release(&ca->old_key);
+    buf_wipe(&ca->key);
+    buf_wipe(&ca->old_key);
     cli_ca_release(&ca->list);
     ca->dir = fd_close(ca->dir);
 }
@@ -264,7 +256,7 @@ static int ca_issue(struct ca *ca, struct err *e)
     /* First known, then given away: so that it can be revoked whatever happens. */
     rc = rc == 0 ? list_write(ca, e) : rc;
     rc = rc == 0 ? issued_write(ca, out_dir != NULL ? out_dir : ".", &r, &cert, &key, e) : rc;
-    secret_release(&key);
+    buf_wipe(&key);
     return rc;
 }
 
@@ -334,7 +326,7 @@ static int rotate_begin(struct ca *ca, struct err *e)
     rc = rc == 0 ? sys_write_file_atomic(ca->dir, "ca.key", key.data, key.len, 0600, e) : rc;
     rc = rc == 0 ? sys_write_file_atomic(ca->dir, "ca.pem", both.data, both.len, 0644, e) : rc;
     if (rc == 0) {
-        secret_release(&ca->old_key);
+        buf_wipe(&ca->old_key);
         ca->old_key = ca->key;
         ca->key = key;
         ca->old = ca->own;
@@ -343,7 +335,7 @@ static int rotate_begin(struct ca *ca, struct err *e)
         rc = rc == 0 ? sys_cert_read(buf_str(&ca->cert), 0, &ca->own, e) : rc;
         rc = rc == 0 ? crl_write(ca, e) : rc;
     } else {
-        secret_release(&key);
+        buf_wipe(&key);
     }
     if (rc == 0) {
         (void)buf_addf(&ca->ctx->out,

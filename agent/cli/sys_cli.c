@@ -355,6 +355,7 @@ static int (*const handlers[CLI_COMMANDS])(struct cli_ctx *) = {
     [CLI_INSPECT] = cli_cmd_inspect,
     [CLI_CANCEL] = cli_cmd_cancel,
     [CLI_RETRY] = cli_cmd_retry,
+    [CLI_DEBUG] = cli_cmd_debug,
     [CLI_BATCHES] = cli_cmd_batches,
     [CLI_HISTORY] = cli_cmd_history,
     [CLI_FAILED] = cli_cmd_failed,

@@ -49,6 +49,7 @@ struct cli_ctx {
     bool yaml;                  /* the JSON in out is printed as YAML */
     size_t yaml_documents;      /* so many have been printed */
     bool tty_err;
+    bool warned_of_outdated;
     bool closed; /* stdout takes no more: whatever goes on and on has to end */
 };
 
@@ -278,6 +279,12 @@ int cli_show_list(struct cli_ctx *ctx, const char *target,
                   void (*view)(struct cli_view *v, const struct json *root), const char *advice);
 void cli_warn_of_partial(const struct json *root);
 
+/* POSTs to /v1/runs/RUN/VERB, with /current behind it for --current, and prints the run. False: it
+ * was refused, and stderr says why under the name `shown`. */
+bool cli_run_post(struct cli_ctx *ctx, const char *run, const char *shown, const char *verb);
+/* Says once that a run keeps an older revision or image, if the answer has "outdated". */
+void cli_warn_of_outdated(struct cli_ctx *ctx, const struct json *run);
+
 /* POSTs to /v1/nodes/NODE + what and says in what state the node is. Returns the exit code. */
 int cli_node_post(struct cli_ctx *ctx, struct str node, const char *what, struct str body);
 
@@ -301,6 +308,7 @@ int cli_cmd_advise(struct cli_ctx *ctx);
 int cli_cmd_top(struct cli_ctx *ctx);
 int cli_cmd_cancel(struct cli_ctx *ctx);
 int cli_cmd_retry(struct cli_ctx *ctx);
+int cli_cmd_debug(struct cli_ctx *ctx);
 int cli_cmd_apply(struct cli_ctx *ctx);
 int cli_cmd_push(struct cli_ctx *ctx);
 int cli_cmd_images(struct cli_ctx *ctx);

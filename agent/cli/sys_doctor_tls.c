@@ -16,11 +16,8 @@ struct files {
 
 static void files_release(struct files *f)
 {
-    if (f->key.data != NULL) {
-        mem_wipe(f->key.data, f->key.cap);
-    }
+    buf_wipe(&f->key);
     buf_release(&f->cert);
-    buf_release(&f->key);
     buf_release(&f->ca);
 }
 

@@ -245,9 +245,7 @@ static int enrol(const struct settings *s, struct str token, unsigned seconds,
     (void)buf_reserve(&answer, answer.max); /* it never moves, so one wipe is enough */
     int rc = ask_patiently(&a, seconds, &answer, e);
     rc = rc == 0 ? keyring_file_parse(buf_str(&answer), &files[1], e) : rc;
-    if (answer.data != NULL) {
-        mem_wipe(answer.data, answer.cap);
-    }
+    buf_wipe(&answer);
     if (rc == 0 && a.is_again &&
         !keyring_has_had(&files[1].ring, str_of(files[0].ring.authorities[0].pin))) {
         return err_say(

@@ -179,27 +179,6 @@ static void failed_pages(const struct cli_ctx *ctx, struct buf *target, struct c
     *p = (struct cli_pages){ .target = buf_cstr(target), .key = "runs", .view = cli_view_runs };
 }
 
-/* False: it was not queued again; why is on stderr. */
-static bool retry_one(struct cli_ctx *ctx, const char *run)
-{
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-    AUTO_JSON struct json_doc *doc = NULL;
-    struct err e;
-
-    cli_target(&target, "/v1/runs/", str_of(run), "/retry");
-    if (cli_call(ctx, "POST", buf_cstr(&target), STR(""), &doc, NULL, &e) != 0) {
-        (void)cli_fail(CLI_EXIT_FAILED, "%s: %s", run, e.text);
-        return false;
-    }
-    if (ctx->view.format == CLI_FORMAT_TABLE) {
-        cli_text_safe(&ctx->out, str_of(run));
-        (void)buf_adds(&ctx->out, " queued\n");
-    } else {
-        cli_view_run(&ctx->view, json_root(doc)); /* as 'agent retry' has it */
-    }
-    return true;
-}
-
 /* arg: a buffer for the ids, each with its NUL. */
 static int keep_ids(struct cli_ctx *ctx, const struct json *root, void *arg, struct err *e)
 {
@@ -226,7 +205,8 @@ static int retry_all(struct cli_ctx *ctx)
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
     for (size_t at = 0; at < ids.len && !ctx->closed; at += strlen(ids.data + at) + 1) {
-        code = cli_print(ctx, retry_one(ctx, ids.data + at) ? code : CLI_EXIT_FAILED);
+        code = cli_print(
+            ctx, cli_run_post(ctx, ids.data + at, ids.data + at, "retry") ? code : CLI_EXIT_FAILED);
     }
     return code;
 }
@@ -255,7 +235,7 @@ int cli_cmd_failed(struct cli_ctx *ctx)
         char run[64];
         if (cli_resolve_run(ctx, a->pos[i], run, sizeof run, &e) != 0) {
             code = cli_fail(CLI_EXIT_FAILED, "%s: %s", a->pos[i], e.text);
-        } else if (!retry_one(ctx, run)) {
+        } else if (!cli_run_post(ctx, run, run, "retry")) {
             code = CLI_EXIT_FAILED;
         }
     }

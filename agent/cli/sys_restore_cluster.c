@@ -34,9 +34,7 @@ static int old_key_read(struct restoring *r, const char *path, struct err *e)
     if (rc == 0 && seal_keys_parse(buf_str(&text), &r->old_keys) != 0) {
         rc = err_say(e, -EBADMSG, "'%s' is not a key: 32 bytes in base64", path);
     }
-    if (text.data != NULL) {
-        mem_wipe(text.data, text.cap);
-    }
+    buf_wipe(&text);
     r->has_old_key = rc == 0;
     return rc == 0 ? 0 : err_prefix(e, "--secrets-key");
 }
@@ -63,9 +61,7 @@ static int secret_set(struct restoring *r, const struct json *record, struct err
                                          .body = buf_str(&plain) };
         rc = cli_call_as(r->ctx, &req, NULL, NULL, e);
     }
-    if (plain.data != NULL) {
-        mem_wipe(plain.data, plain.cap);
-    }
+    buf_wipe(&plain);
     return rc;
 }
 

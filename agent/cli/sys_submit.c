@@ -16,6 +16,7 @@ struct payload {
     int fd;        /* -1: none, or text */
     bool in_place; /* read from `sent` on, without moving the place that others share */
     struct str text;
+    const char *name; /* of its file; NULL: none */
     bool has_length;
     uint64_t length;
     uint64_t sent;
@@ -88,6 +89,11 @@ static int open_payload(const struct cli_ctx *ctx, bool wait, struct payload *lo
     }
     if (file == NULL) {
         return 0;
+    }
+    struct stat st;
+    if (strcmp(file, "-") != 0 && !str_starts(str_of(file), "/dev/") && stat(file, &st) == 0 &&
+        S_ISREG(st.st_mode)) {
+        load->name = file + (str_rfind(str_of(file), '/') + 1);
     }
     int rc = cli_open_input(file, &load->fd, e);
     if (rc == -ENOENT && docker_is_ports(str_of(file))) {
@@ -185,6 +191,19 @@ int cli_submit_headers(const struct cli_ctx *ctx, unsigned nth, struct buf *head
     return 0;
 }
 
+/* The form of RFC 8187 carries any name. */
+static void add_payload_name(const struct cli_args *a, const char *of_file, struct buf *headers)
+{
+    const char *name =
+        cli_args_has(a, "payload-name") ? cli_args_value(a, "payload-name") : of_file;
+
+    if (name != NULL && name[0] != '\0') {
+        (void)buf_adds(headers, "Content-Disposition: attachment; filename*=UTF-8''");
+        cli_escape_url(headers, str_slice(str_of(name), 0, NAME_MAX), false);
+        (void)buf_adds(headers, "\r\n");
+    }
+}
+
 static int post(struct cli_ctx *ctx, struct payload *load, const char *target,
                 const struct buf *document, struct json_doc **ret_doc, struct err *e)
 {
@@ -193,7 +212,11 @@ static int post(struct cli_ctx *ctx, struct payload *load, const char *target,
     AUTO_BUF struct buf headers = BUF_INIT(8 * 1024);
     AUTO_BUF struct buf answer = BUF_INIT(CLI_ANSWER_MAX);
     bool has_payload = load->fd >= 0 || load->text.p != NULL;
+    const char *type = cli_args_value(&ctx->args, "payload-type");
     int rc = cli_submit_headers(ctx, 0, &headers, e);
+    if (has_payload) {
+        add_payload_name(&ctx->args, load->name, &headers);
+    }
     if (rc == 0) {
         rc = cli_http_new(ctx, &h, e);
     }
@@ -204,7 +227,7 @@ static int post(struct cli_ctx *ctx, struct payload *load, const char *target,
         .method = "POST",
         .target = target,
         .headers = buf_cstr(&headers),
-        .type = has_payload         ? "application/octet-stream"
+        .type = has_payload         ? type != NULL ? type : "application/octet-stream"
                 : document->len > 0 ? "application/json"
                                     : NULL,
         .body = has_payload ? load->text : buf_str(document),
@@ -271,6 +294,9 @@ int cli_cmd_submit(struct cli_ctx *ctx)
     }
     cli_progress_init(&progress, shown);
     if (cli_args_has(&ctx->args, "each") || cli_args_has(&ctx->args, "count")) {
+        if (cli_args_has(&ctx->args, "payload-name") || cli_args_has(&ctx->args, "payload-type")) {
+            return cli_fail(CLI_EXIT_USAGE, "the runs of a batch have no payload name or type");
+        }
         return cli_submit_batch(ctx, wait, &progress);
     }
     for (size_t i = 0; i < ctx->args.given_len; i++) {

@@ -191,11 +191,28 @@ static int secret_change(struct cli_ctx *ctx, const char *method, const char *na
                           : cli_fail(code, "warning: secret '%s': %.*s", name, STR_ARG(warning));
 }
 
+/* One line of text, as echo or an editor leaves it, becomes UTF-8 without its line break. All else
+ * keeps its bytes: ssh refuses a key without its last line break. */
+static struct str secret_value(struct str raw, struct buf *text)
+{
+    if (text_to_utf8(raw, text, NULL) != 0) {
+        return raw;
+    }
+    struct str line = buf_str(text);
+    line.n -= str_ends(line, "\r\n") ? 2 : str_ends(line, "\n") ? 1 : 0;
+    for (size_t i = 0; i < line.n; i++) {
+        if (((unsigned char)line.p[i] < ' ' && line.p[i] != '\t') || line.p[i] == 0x7f) {
+            return raw;
+        }
+    }
+    return str_is_utf8(line) ? line : raw;
+}
+
 static int secret_set(struct cli_ctx *ctx)
 {
     struct err e = { 0 };
     AUTO_BUF struct buf raw = BUF_INIT(BODY_MAX);
-    AUTO_BUF struct buf value = BUF_INIT(BODY_MAX);
+    AUTO_BUF struct buf text = BUF_INIT(BODY_MAX);
 
     if (ctx->args.pos_len != 2) {
         return cli_fail(CLI_EXIT_USAGE, "usage: agent secret set NAME < FILE");
@@ -204,16 +221,14 @@ static int secret_set(struct cli_ctx *ctx)
         return cli_fail(CLI_EXIT_USAGE, "the secret comes from stdin: agent secret set %s < FILE",
                         ctx->args.pos[1]);
     }
-    if (cli_read_input("-", &raw, &e) != 0 || text_to_utf8(buf_str(&raw), &value, &e) != 0) {
+    if (cli_read_input("-", &raw, &e) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
-    if (value.len != 0 && value.data[value.len - 1] == '\n') {
-        value.len--;
-    }
-    if (value.len == 0) {
+    const struct str value = secret_value(buf_str(&raw), &text);
+    if (value.n == 0) {
         return cli_fail(CLI_EXIT_USAGE, "the secret is empty");
     }
-    return secret_change(ctx, "PUT", ctx->args.pos[1], buf_str(&value));
+    return secret_change(ctx, "PUT", ctx->args.pos[1], value);
 }
 
 int cli_cmd_secret(struct cli_ctx *ctx)

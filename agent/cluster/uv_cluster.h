@@ -159,6 +159,9 @@ void cluster_secret_delete(struct node *n, struct str name, answer_text_fn *fn, 
 void cluster_secret_list(struct node *n, answer_text_fn *fn, void *arg);
 /* Appends the secret's bytes; the caller wipes them. -ENOENT, -EBADMSG (another key), -ENOMEM. */
 int cluster_secret_get(struct node *n, struct str name, struct buf *out, struct err *e);
+/* The same for a use as text: ASCII that an editor saved with a byte-order mark, or as UTF-16, is
+ * recoded. */
+int cluster_secret_text(struct node *n, struct str name, struct buf *out, struct err *e);
 /* Was this sealed under that name, with this node's key? */
 bool cluster_secret_opens(const struct node *n, struct str name, struct str sealed);
 /* What sandbox_client_run() takes for a run of this job; nothing when it has no secrets. The caller

@@ -14,6 +14,7 @@
 #include "common/mem.h"
 #include "common/seal.h"
 #include "common/sys/sys.h"
+#include "common/text.h"
 
 enum { KEY_TEXT_MAX = 4096, RESEAL_MAX = 64 };
 
@@ -64,9 +65,7 @@ int cluster_secrets_start(struct node *n, struct err *e)
     }
     cluster_secrets_set_keys(n, &keys, &keys);
     mem_wipe(&keys, sizeof keys);
-    if (text.data != NULL) {
-        mem_wipe(text.data, text.cap);
-    }
+    buf_wipe(&text);
     return rc;
 }
 
@@ -85,14 +84,39 @@ int cluster_secret_get(struct node *n, struct str name, struct buf *out, struct 
     return rc < 0 ? err_set(e, rc, "secret '%.*s'", STR_ARG(name)) : 0;
 }
 
+static bool is_ascii_text(struct str s)
+{
+    for (size_t i = 0; i < s.n; i++) {
+        if ((s.p[i] < ' ' || s.p[i] > '~') && s.p[i] != '\t' && s.p[i] != '\n' && s.p[i] != '\r') {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* A key of random bytes may begin like a byte-order mark, but does not go on like ASCII. */
+int cluster_secret_text(struct node *n, struct str name, struct buf *out, struct err *e)
+{
+    AUTO_WIPED struct buf text = BUF_INIT(2 * CLUSTER_SECRET_MAX);
+    const size_t from = out->len;
+    const int rc = cluster_secret_get(n, name, out, e);
+    const struct str bytes = str_slice(buf_str(out), from, SIZE_MAX);
+
+    if (rc == 0 && (text_is_utf16(bytes) || text_unmarked(bytes).n != bytes.n) &&
+        buf_reserve(&text, bytes.n * 3 / 2) != NULL && text_to_utf8(bytes, &text, NULL) == 0 &&
+        is_ascii_text(buf_str(&text))) {
+        out->len = from;
+        (void)buf_addstr(out, buf_str(&text));
+    }
+    return rc;
+}
+
 int cluster_secret_key_of(const struct node *n, struct str name, struct str sealed)
 {
     AUTO_BUF struct buf plain = BUF_INIT(CLUSTER_SECRET_MAX + SEAL_OVERHEAD);
     const int key = seal_keys_open(&n->cluster->secrets_keys, name, sealed, &plain);
 
-    if (plain.data != NULL) {
-        mem_wipe(plain.data, plain.cap);
-    }
+    buf_wipe(&plain);
     return key;
 }
 
@@ -133,9 +157,7 @@ static void reseal(struct node *n, struct str name)
         base_may_warn(n)) {
         log_warn("secret '%.*s' stays sealed with an old key: %s", STR_ARG(name), err_text(&e));
     }
-    if (plain.data != NULL) {
-        mem_wipe(plain.data, plain.cap);
-    }
+    buf_wipe(&plain);
 }
 
 void cluster_secrets_reseal(struct node *n)
@@ -185,9 +207,15 @@ uint64_t cluster_secrets_stamp(struct node *n, const struct job *job)
     return stamp;
 }
 
-/* People make secrets of files and with echo: the end of the last line is none of a variable. */
-static int check_variable(struct str name, struct str *bytes, struct err *e)
+/* A variable is text: UTF-8 without a byte-order mark or a last line break. Appends that text to
+ * `texts`, which has room for it, and points *bytes there. */
+static int make_variable(struct str name, struct str *bytes, struct buf *texts, struct err *e)
 {
+    const size_t from = texts->len;
+
+    if (text_to_utf8(*bytes, texts, NULL) == 0) {
+        *bytes = str_slice(buf_str(texts), from, SIZE_MAX);
+    }
     bytes->n -= str_ends(*bytes, "\n") ? 1 : 0;
     bytes->n -= str_ends(*bytes, "\r") ? 1 : 0;
     return str_find(*bytes, '\0') < 0
@@ -199,7 +227,8 @@ static int check_variable(struct str name, struct str *bytes, struct err *e)
 int cluster_secrets_of(struct node *n, const struct job *job, const struct sandbox_secret *more,
                        size_t more_len, struct buf *out, struct err *e)
 {
-    AUTO_BUF struct buf plain = BUF_INIT(JOB_SECRETS_MAX * (CLUSTER_SECRET_MAX + SEAL_OVERHEAD));
+    AUTO_BUF struct buf plain =
+        BUF_INIT(3 * JOB_SECRETS_MAX * (CLUSTER_SECRET_MAX + SEAL_OVERHEAD));
     struct sandbox_secret v[JOB_SECRETS_MAX];
     char variables[JOB_SECRETS_MAX][sizeof SANDBOX_SECRET_ENV + JOB_NAME_MAX];
     size_t from[JOB_SECRETS_MAX + 1] = { 0 };
@@ -216,13 +245,15 @@ int cluster_secrets_of(struct node *n, const struct job *job, const struct sandb
     }
     /* As large as it will be from the start: what grows leaves copies behind that nobody wipes. */
     size_t room = sealed_size(n, job);
-    if (buf_reserve(&plain, room) == NULL ||
-        buf_reserve(out, SANDBOX_SECRETS_HEAD + room + more_bytes) == NULL) {
+    const size_t recoded = room * 3 / 2; /* UTF-16 grows by so much at most */
+    if (buf_reserve(&plain, room + recoded) == NULL ||
+        buf_reserve(out, SANDBOX_SECRETS_HEAD + recoded + more_bytes) == NULL) {
         return err_set(e, -ENOMEM, "the run's secrets");
     }
     for (size_t i = 0; rc == 0 && i < job->secrets.n && i < JOB_SECRETS_MAX; i++) {
         struct str name;
         v[i].file = job_secret_file(job->secrets.v[i], &name);
+        v[i].mode = job_secret_mode(job, job->secrets.v[i]);
         rc = cluster_secret_get(n, name, &plain, e);
         from[i + 1] = plain.len;
     }
@@ -235,13 +266,13 @@ int cluster_secrets_of(struct node *n, const struct job *job, const struct sandb
             (void)snprintf(variables[i], sizeof variables[i], SANDBOX_SECRET_ENV "%.*s",
                            STR_ARG(env));
             v[i].file = str_of(variables[i]);
-            rc = check_variable(name, &v[i].bytes, e);
+            rc = make_variable(name, &v[i].bytes, &plain, e);
         }
     }
     rc = rc == 0 ? sandbox_secrets_encode(v, len, out, e) : rc;
-    mem_wipe(plain.data, plain.cap);
-    if (rc != 0 && out->data != NULL) {
-        mem_wipe(out->data, out->cap);
+    buf_wipe(&plain);
+    if (rc != 0) {
+        buf_wipe(out);
     }
     return rc;
 }

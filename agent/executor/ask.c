@@ -13,7 +13,7 @@ void room_request_of(const struct run *run, const struct job *job, struct str te
                                    .cpu_milli = (uint32_t)run->limits.cpus_milli,
                                    .cores_milli = run->limits.cores_milli,
                                    .require = texts,
-                                   .prefer = texts + JOB_REQUIRE_MAX + 1,
+                                   .prefer = texts + ROOM_REQUIRE_MAX,
                                    .pollutes = run->limits.cache == RUN_CACHE_POLLUTER,
                                    .profile_key = str_of(run->profile),
                                    .job = str_of(run->job),
@@ -23,11 +23,14 @@ void room_request_of(const struct run *run, const struct job *job, struct str te
         texts[i] = str_of(job->require.v[i]);
         ret->require_len = i + 1;
     }
+    for (size_t i = 0; i < job->services.n && i < NEEDS_SERVICES_MAX; i++) {
+        texts[ret->require_len++] = str_of(job->services.v[i]);
+    }
     if (run->limits.isolate) {
         texts[ret->require_len++] = str_of(hardware_cap_name(HARDWARE_CAP_SCHED_CORE));
     }
     for (size_t i = 0; i < job->prefer.n && i < JOB_REQUIRE_MAX; i++) {
-        texts[JOB_REQUIRE_MAX + 1 + i] = str_of(job->prefer.v[i]);
+        texts[ROOM_REQUIRE_MAX + i] = str_of(job->prefer.v[i]);
         ret->prefer_len = i + 1;
     }
 }

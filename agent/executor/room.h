@@ -31,7 +31,10 @@ void room_set(struct room *r, const struct facts_size *size, const struct route_
 
 struct stock *room_stock(const struct room *r); /* its disk and devices; lives as long */
 
-enum { ROOM_TEXTS_MAX = 2 * JOB_REQUIRE_MAX + 1 }; /* one is of `isolate` */
+enum {
+    ROOM_REQUIRE_MAX = JOB_REQUIRE_MAX + NEEDS_SERVICES_MAX + 1, /* the last one is for `isolate` */
+    ROOM_TEXTS_MAX = ROOM_REQUIRE_MAX + JOB_REQUIRE_MAX,
+};
 /* What placement needs to know of a run. texts holds the texts that *ret points to. */
 void room_request_of(const struct run *run, const struct job *job, struct str texts[ROOM_TEXTS_MAX],
                      struct route_request *ret);

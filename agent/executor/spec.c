@@ -12,7 +12,7 @@
 #include "common/mem.h"
 
 /* What the agent itself puts into a run's environment. */
-enum { OWN_ENV_MAX = 32 + RUN_WILDCARDS_MAX, OWN_ENV_TEXT_MAX = 1024 };
+enum { OWN_ENV_MAX = 40 + RUN_WILDCARDS_MAX, OWN_ENV_TEXT_MAX = 1024 };
 
 struct own_env {
     char text[OWN_ENV_MAX][OWN_ENV_TEXT_MAX];
@@ -39,11 +39,12 @@ static int own_env_cause(const struct run *r, struct own_env *o)
     } rows[] = {
         { "trigger", "AGENT_TRIGGER_NAME" }, { "run", "AGENT_CAUSE_RUN" },
         { "job", "AGENT_CAUSE_JOB" },        { "state", "AGENT_CAUSE_STATE" },
-        { "topic", "AGENT_TOPIC" },          { "content_type", "CONTENT_TYPE" },
+        { "topic", "AGENT_TOPIC" },
     };
     AUTO_JSON struct json_doc *doc = NULL;
     struct str text;
     struct run_trace trace;
+    struct run_payload payload;
     int64_t code;
 
     if (r->cause[0] == '\0') {
@@ -64,12 +65,40 @@ static int own_env_cause(const struct run *r, struct own_env *o)
     if (json_int(json_get(json_root(doc), "exit_code"), &code)) {
         own(o, "AGENT_CAUSE_EXIT_CODE=%" PRId64, code);
     }
+    run_payload_of(r, &payload);
+    if (payload.content_type[0] != '\0') {
+        own(o, "AGENT_PAYLOAD_TYPE=%s", payload.content_type);
+    }
+    if (payload.file_name[0] != '\0') {
+        own(o, "AGENT_PAYLOAD_NAME=%s", payload.file_name);
+    }
     run_trace_of(r, &trace);
     if (trace.parent[0] != '\0') {
         own(o, "TRACEPARENT=%s", trace.parent);
     }
     if (trace.state[0] != '\0') {
         own(o, "TRACESTATE=%s", trace.state);
+    }
+    return 0;
+}
+
+/* A debug run sees the trigger and the batch of the run that it was made from. */
+static int own_env_debug(const struct run *r, struct own_env *o)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    int64_t index;
+    int64_t count;
+
+    if (json_parse(r->cause, strlen(r->cause), NULL, &doc, NULL) != 0) {
+        return -ENOMEM;
+    }
+    const struct json *of = json_get(json_root(doc), "debug_of");
+    own(o, "AGENT_DEBUG_OF=%s", json_text(of, "run"));
+    own(o, "AGENT_TRIGGER=%s", json_text(of, "trigger"));
+    if (json_int(json_get(of, "index"), &index) && json_int(json_get(of, "count"), &count)) {
+        own(o, "AGENT_BATCH_ID=%s", json_text(of, "batch"));
+        own(o, "AGENT_INDEX=%" PRId64, index);
+        own(o, "AGENT_COUNT=%" PRId64, count);
     }
     return 0;
 }
@@ -94,13 +123,14 @@ static int own_env_run(const struct run *r, struct own_env *o)
     if (r->scheduled_us != 0) {
         own(o, "AGENT_SCHEDULED_AT=%s", time_format(r->scheduled_us, when));
     }
-    return rc;
+    return rc == 0 && r->debug != RUN_DEBUG_NONE ? own_env_debug(r, o) : rc;
 }
 
 /* For a run that has its sandbox to itself. */
 static int own_env_alone(const struct spec_input *in, struct own_env *o)
 {
     const struct run *r = in->run;
+    struct run_payload payload;
     char id[ULID_TEXT_CAP];
     char when[TIME_TEXT_CAP];
 
@@ -110,8 +140,14 @@ static int own_env_alone(const struct spec_input *in, struct own_env *o)
         ulid_format(r->id, id);
     }
     own(o, "TASK_ID=%s", id);
-    own(o, "PAYLOAD_FILE=/run/agent/%s",
-        in->decrypted ? "secrets/" JOB_IRON_PAYLOAD_FILE : "payload");
+    run_payload_of(r, &payload);
+    if (in->decrypted) {
+        own(o, "PAYLOAD_FILE=/run/agent/secrets/" JOB_IRON_PAYLOAD_FILE);
+    } else if (payload.file_name[0] != '\0') {
+        own(o, "PAYLOAD_FILE=" SANDBOX_PAYLOAD_DIR "%s", payload.file_name);
+    } else {
+        own(o, "PAYLOAD_FILE=/run/agent/payload");
+    }
     own(o, "AGENT_RETRY_AFTER_FILE=/run/agent/retry-after");
     own(o, "AGENT_PROGRESS_FILE=/run/agent/progress");
     own(o, "AGENT_RESPONSE_FILE=/run/agent/response");
@@ -120,6 +156,29 @@ static int own_env_alone(const struct spec_input *in, struct own_env *o)
         own(o, "AGENT_DEADLINE=%s", time_format(deadline, when));
     }
     return own_env_run(r, o);
+}
+
+static bool sets_openmp(char *const *env, size_t n)
+{
+    for (size_t i = 0; i < n; i++) {
+        if (str_starts(str_of(env[i]), "OMP_")) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* OpenMP and OpenBLAS count the machine's processors, not the run's share of them. More threads
+ * than that share would spend it on waiting for each other. */
+static void own_env_threads(const struct spec_input *in, struct own_env *o)
+{
+    const uint64_t threads = (in->run->limits.cpus_milli + 999) / 1000;
+
+    if (threads != 0 && !sets_openmp(in->config->env.v, in->config->env.n) &&
+        !sets_openmp(in->job->env.v, in->job->env.n)) {
+        own(o, "OMP_NUM_THREADS=%" PRIu64, threads);
+        own(o, "OMP_THREAD_LIMIT=%" PRIu64, threads);
+    }
 }
 
 /* For every sandbox. */
@@ -136,6 +195,7 @@ static void own_env_fill(const struct spec_input *in, struct own_env *o)
         own(o, "AGENT_CPUS=%" PRIu64 ".%03" PRIu64, r->limits.cpus_milli / 1000,
             r->limits.cpus_milli % 1000);
     }
+    own_env_threads(in, o);
     if (in->job->secrets.n != 0) {
         own(o, "AGENT_SECRETS_DIR=/run/agent/secrets");
     }
@@ -174,6 +234,7 @@ static int env_make(const struct spec_input *in, const struct image_strv *argv,
 {
     AUTO_BUF struct buf data = BUF_INIT(SANDBOX_SPEC_MAX);
     spec_data_env(in, &data);
+    spec_loopback_env(in, &data);
     const bool is_worker = in->job->worker.speaks != JOB_NO_WORKER;
     if (is_worker) {
         spec_worker_env(in, argv, &data);
@@ -302,11 +363,32 @@ static void hostname_make(struct ulid id, char dst[32])
     (void)snprintf(dst, 32, "run-%s", text + ULID_TEXT_LEN - 12);
 }
 
+static int secret_links_make(const struct job *job, struct spec *s, struct err *e)
+{
+    char link[JOB_NAME_MAX + 2 + NEEDS_PATH_CAP];
+    struct str name;
+
+    for (size_t i = 0; i < job->secrets.n; i++) {
+        const struct str at = job_secret_place(job, job->secrets.v[i]);
+        const struct str file = job_secret_file(job->secrets.v[i], &name);
+        (void)snprintf(link, sizeof link, "%.*s=%.*s", STR_ARG(file), STR_ARG(at));
+        if (at.n != 0 && job_list_add(&s->secret_links, str_of(link)) != 0) {
+            return err_set(e, -ENOMEM, "the places of the run's secrets");
+        }
+    }
+    s->spec.secret_links = (const char *const *)s->secret_links.v;
+    s->spec.secret_links_len = s->secret_links.n;
+    return 0;
+}
+
 int spec_make(const struct spec_input *in, struct spec *ret, struct err *e)
 {
     struct spec s = { 0 };
     int rc;
 
+    if (in->run->debug != RUN_DEBUG_NONE && in->run->attempt > 1) {
+        return err_say(e, -EINVAL, "the node of the debug session was lost");
+    }
     if (in->layers_len == 0) {
         return err_say(e, -EINVAL, "the image has no layers: there is nothing to run in it");
     }
@@ -335,13 +417,14 @@ int spec_make(const struct spec_input *in, struct spec *ret, struct err *e)
         .volumes = (const char *const *)in->config->volumes.v,
         .volumes_len = in->config->volumes.n,
         .user = in->job->user != NULL ? in->job->user : in->config->user,
-        .hostname = ret->hostname,
+        .hostname = in->job->hostname[0] != '\0' ? in->job->hostname : ret->hostname,
         .stop_signal = stop_signal(in),
         .layers = ret->layers,
         .layers_len = in->layers_len,
         .payload = in->run->payload_bytes != 0 && !in->decrypted,
         .secrets = in->job->secrets.n != 0 || job_iron_has_config(in->job) || in->decrypted,
-        .door = spec_task_has_door(in) ? SANDBOX_DOOR_TASK : SANDBOX_NO_DOOR,
+        .door = in->run->debug != RUN_DEBUG_NONE ? SANDBOX_DOOR_TERMINAL : SANDBOX_NO_DOOR,
+        .pty = in->run->debug == RUN_DEBUG_TERMINAL,
         .process_one = process_one(in, &ret->argv),
     };
     limits_make(in, &ret->spec.limits);
@@ -350,6 +433,8 @@ int spec_make(const struct spec_input *in, struct spec *ret, struct err *e)
         spec_worker_make(in, &ret->spec);
     }
     rc = egress_make(in, ret, e);
+    rc = rc != 0 ? rc : secret_links_make(in->job, ret, e);
+    rc = rc != 0 ? rc : spec_loopback_ports(in, &ret->spec, e);
     rc = rc != 0 ? rc : sandbox_spec_check(&ret->spec, e);
     if (rc != 0) {
         spec_release(ret);
@@ -361,6 +446,7 @@ void spec_release(struct spec *s)
 {
     image_strv_release(&s->argv);
     image_strv_release(&s->env);
+    job_list_release(&s->secret_links);
     s->layers = mem_free(s->layers);
     s->egress = mem_free(s->egress);
 }

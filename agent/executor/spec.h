@@ -22,6 +22,7 @@ struct spec {
     struct digest *layers;
     struct egress_net *egress;
     char hostname[32];
+    struct job_list secret_links;
 };
 
 struct spec_input {
@@ -36,7 +37,7 @@ struct spec_input {
     uint64_t memory_ceiling_bytes;    /* how far a learned limit may grow */
     const char *devices;              /* that the room holds for it; NULL: none */
     const struct json_doc *inventory; /* which describes them */
-    const char *task_token;           /* for the socket of a task; NULL: it gets none */
+    const char *token;                /* for the API on its loopback; NULL: it gets no API */
     bool decrypted;                   /* a task's payload comes with its secrets */
 };
 
@@ -74,13 +75,29 @@ void spec_worker_end_text(const struct sandbox_result *r, char dst[ERR_TEXT_MAX]
 
 /* ---- spec_task.c: for a job with "iron" ---- */
 
-bool spec_task_has_door(const struct spec_input *in);
+/* Does the task get /2 on its own loopback? */
+bool spec_task_has_socket(const struct spec_input *in);
 /* Appends its variables, each with its NUL. -ENOMEM. */
 int spec_task_env(const struct spec_input *in, struct buf *out);
 
 /* spec_cipher.c: appends the plain text of an encrypted payload. pem: the private key. -EINVAL:
  * that is none. -EBADMSG: the payload does not open, for whatever reason. -ENOMEM. */
 int spec_task_decrypt(struct str pem, struct str payload, struct buf *out);
+
+/* ---- spec_loopback.c: "submits" and "services" ---- */
+
+/* -EINVAL: this node does not offer one of the services to the job. */
+int spec_loopback_ports(const struct spec_input *in, struct sandbox_spec *s, struct err *e);
+/* Appends the variables that name those ports, each with its NUL. */
+void spec_loopback_env(const struct spec_input *in, struct buf *out);
+
+/* ---- spec_explain.c: r->detail may point into dst afterwards ---- */
+
+void spec_refused_add(struct run_refused *to, const struct sandbox_refused *more);
+/* A failure without a detail gets a sentence about the first refused connection. */
+void spec_refused_explain(struct job_result *r, char dst[ERR_TEXT_MAX]);
+/* A debug run whose command has run counts as a success, so that no alarm counts its exit code. */
+void spec_debug_result(struct job_result *r, char dst[ERR_TEXT_MAX]);
 
 /* ---- spec_data.c ---- */
 

@@ -35,10 +35,11 @@ static void suggest(const struct job *job, struct buf *out, const char *name, co
 }
 
 /* On the host's network the socket would be everybody's. A job that names a host talks to that. */
-bool spec_task_has_door(const struct spec_input *in)
+bool spec_task_has_socket(const struct spec_input *in)
 {
-    return in->task_token != NULL && in->job->worker.speaks == JOB_NO_WORKER &&
-           in->run->limits.network != RUN_NETWORK_HOST && !job_sets(in->job, "IRON_HOST");
+    return in->token != NULL && in->job->iron != NULL && in->settings->iron.task_socket &&
+           in->job->worker.speaks == JOB_NO_WORKER && in->run->limits.network != RUN_NETWORK_HOST &&
+           !job_sets(in->job, "IRON_HOST");
 }
 
 int spec_task_env(const struct spec_input *in, struct buf *out)
@@ -61,14 +62,14 @@ int spec_task_env(const struct spec_input *in, struct buf *out)
     if (job_iron_has_config(in->job)) {
         suggest(in->job, out, "CONFIG_FILE", "/run/agent/secrets/" JOB_IRON_CONFIG_FILE);
     }
-    if (spec_task_has_door(in)) {
-        (void)snprintf(port, sizeof port, "%d", SANDBOX_TASK_PORT);
+    if (spec_task_has_socket(in)) {
+        (void)snprintf(port, sizeof port, "%d", NEEDS_API_PORT);
         suggest(in->job, out, "IRON_HOST", "127.0.0.1");
         suggest(in->job, out, "IRON_PORT", port);
         suggest(in->job, out, "IRON_SCHEME", "http");
         suggest(in->job, out, "IRON_PROTOCOL", "http");
         suggest(in->job, out, "IRON_PROJECT_ID", iron.project);
-        suggest(in->job, out, "IRON_TOKEN", in->task_token);
+        suggest(in->job, out, "IRON_TOKEN", in->token);
     }
     return 0;
 }

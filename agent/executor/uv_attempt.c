@@ -211,9 +211,9 @@ static int ask_launcher(struct attempt *a, struct str secrets, struct err *e)
     };
 
     char token[TOKEN_TEXT_CAP];
-    if (a->doc->job->iron != NULL && n->settings.iron.task_socket) {
-        executor_task_token(n, a->run.id, a->run.attempt, token);
-        in.task_token = token;
+    if (a->doc->job->iron != NULL || a->doc->job->submits.n != 0) {
+        executor_run_token(n, a->run.id, a->run.attempt, token);
+        in.token = token;
     }
     a->run.usage.devices[0] = '\0';
     run_add_devices(&a->run.usage, str_of(in.devices));
@@ -300,9 +300,7 @@ static void launch(struct attempt *a)
     }
     const bool has_worker = a->doc->job->worker.speaks != JOB_NO_WORKER;
     rc = has_worker ? 0 : ask_launcher(a, buf_str(&secrets), &e);
-    if (secrets.data != NULL) {
-        mem_wipe(secrets.data, secrets.cap);
-    }
+    buf_wipe(&secrets);
     if (has_worker) {
         a->node->executor->hooks->join(a);
     } else if (rc != 0) {

@@ -156,6 +156,7 @@ void executor_tell_room(struct node *n)
         n->settings.sandbox.memory = size.memory_bytes;
     }
     n->executor->facts.len = n->executor->own_facts;
+    executor_services_facts(n);
     stock_facts(room_stock(n->executor->room), &n->executor->facts);
     room_set(n->executor->room, &size, n->executor->facts.v, n->executor->facts.len);
     tell_cluster(n, &size);
@@ -189,6 +190,7 @@ static int start(struct node *n, struct err *e)
     x->node = n;
     x->began_us = sys_mono_us();
     list_init(&x->attempts);
+    list_init(&x->services);
     executor_removals_init(n);
     job_store_on_body_kept(n->store, executor_on_body_kept, n);
     buf_init(&x->strays, SANDBOX_KEEP_MAX);

@@ -120,21 +120,31 @@ int executor_forget_caches(struct node *n, struct str job, struct str name);
  * launcher's, unless a worker had the attempt. For any thread. */
 int executor_dir_of(const struct node_dirs *dirs, const char *name);
 
-/* ---- uv_tasks.c: runs of jobs with "iron" ---- */
+/* ---- uv_sockets.c: the sockets of sandboxes that a higher part serves ---- */
 
-/* Who serves the sockets in their sandboxes. */
-struct executor_tasks {
-    /* fd listens, and is taken over. job: NULL for an attempt of an earlier life. */
-    void (*began)(void *arg, const struct run *run, const struct job *job, int fd);
-    void (*ended)(void *arg, struct ulid run);
+struct executor_sandbox {
+    struct ulid id; /* of the run, or of the worker */
+    uint32_t attempt;
+    const struct run *run; /* for a worker: a run of its job and revision */
+    const struct job *job; /* NULL: the sandbox was started by an earlier process */
+};
+
+/* Each fd is taken over. */
+struct executor_sockets {
+    /* A socket that listens on the sandbox's own loopback, for calls of the API. */
+    void (*api)(void *arg, const struct executor_sandbox *sandbox, int fd);
+    /* The SANDBOX_DOOR_TERMINAL of a debug run. */
+    void (*terminal)(void *arg, const struct run *run, int fd);
+    /* Called for every sandbox. exit_code: as a shell would report it. */
+    void (*ended)(void *arg, struct ulid sandbox, int exit_code);
     void *arg;
 };
 
-/* Copied. NULL: nobody does. */
-void executor_set_tasks(struct node *n, const struct executor_tasks *tasks);
-/* The token that such an attempt is given; the same in every life of the agent. "": no memory. */
-void executor_task_token(const struct node *n, struct ulid run, uint32_t attempt,
-                         char dst[TOKEN_TEXT_CAP]);
+/* Copied. NULL: such sockets are closed. */
+void executor_set_sockets(struct node *n, const struct executor_sockets *sockets);
+/* The token that a sandbox gets for its API; a restart does not change it. "": no memory. */
+void executor_run_token(const struct node *n, struct ulid run, uint32_t attempt,
+                        char dst[TOKEN_TEXT_CAP]);
 /* As if the job had written it to its progress file. False: the run does not run here. */
 bool executor_set_progress(struct node *n, struct ulid run, const struct run_progress *progress);
 

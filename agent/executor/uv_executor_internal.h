@@ -11,6 +11,8 @@
 #include "agent/sandbox/uv_sandbox_dns.h"
 #include "agent/supply/uv_supply.h"
 #include "common/map.h"
+#include "common/service.h"
+#include "common/share.h"
 
 /*
  *   a peer's ─> NOTING ─> FETCHING ─> ┐               ┌─> (this node's: gone)
@@ -127,7 +129,10 @@ struct executor {
     struct learn *learn;
     struct executor_workers *workers;
     const struct executor_workers_hooks *hooks;
-    struct executor_tasks tasks;
+    struct executor_sockets sockets;
+    struct list services;     /* uv_services.c: the listeners of each sandbox that has some */
+    struct share_pool relays; /* their open connections */
+    char service_facts[SERVICE_COUNT_MAX][sizeof NEEDS_SERVICE + NEEDS_NAME_CAP];
     bool said_hello;
     struct sandbox_hello hello;
     struct sandbox_dns *dns; /* NULL once it is closed */
@@ -262,9 +267,25 @@ void executor_progress_look(struct node *n);
 
 /* As cluster_secrets_of(), with a task's config and its decrypted payload. */
 int attempt_secrets(struct attempt *a, struct buf *out, struct err *e);
-/* Takes the door over, when there is one. a may be NULL. */
-void executor_task_started(struct node *n, const struct attempt *a, struct sandbox_started *s);
-void executor_task_ended(struct node *n, struct ulid run);
+
+/* -- uv_sockets.c -- */
+
+/* These take the sockets out of *s. run: the attempt's, or one of the worker's job; with NULL the
+ * sockets are closed. job may be NULL. */
+void executor_ports_started(struct node *n, const struct run *run, const struct job *job,
+                            struct sandbox_started *s);
+void executor_terminal_started(struct node *n, const struct run *run, struct sandbox_started *s);
+/* Returns the connections to services that were refused. */
+struct run_refused executor_sockets_ended(struct node *n, const struct sandbox_ended *s);
+
+/* -- uv_services.c -- */
+
+/* Relays the connections to a port of a sandbox's loopback. Takes the listening socket over. */
+void executor_service_listen(struct node *n, struct ulid sandbox, const char *job, uint16_t port,
+                             int fd);
+struct run_refused executor_services_end(struct node *n, struct ulid sandbox);
+/* Appends "service.NAME" to this node's facts for each of its services. */
+void executor_services_facts(struct node *n);
 
 /* -- uv_report.c -- */
 void report_started(struct attempt *a);

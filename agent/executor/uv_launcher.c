@@ -94,8 +94,11 @@ static void on_started(void *arg, struct sandbox_started *s)
         return;
     }
     struct attempt *a = attempt_of(n, s->run, s->attempt, s->adopted);
-    executor_task_started(n, a, s);
-    executor_dns_started(n, a != NULL, a != NULL && a->doc != NULL ? a->doc->job : NULL, s);
+    const struct job *job = a != NULL && a->doc != NULL ? a->doc->job : NULL;
+    const struct run *starting = a != NULL && a->stage < ATTEMPT_RUNNING ? &a->run : NULL;
+    executor_ports_started(n, starting, job, s);
+    executor_terminal_started(n, starting, s);
+    executor_dns_started(n, a != NULL, job, s);
     if (a == NULL || a->stage >= ATTEMPT_RUNNING) {
         telemetry_fds_close(&s->fds);
     } else {
@@ -152,6 +155,10 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
         attempt_adopt_data(a);
     }
     const uint64_t used = attempt_end_memory(a, &s->usage.end, r->hits, ret, detail);
+    if (a->run.debug != RUN_DEBUG_NONE) {
+        spec_debug_result(ret, detail);
+        return;
+    }
     attempt_end_data(a, s, elapsed, ret, detail);
     if (ret->started_us != 0 && elapsed != 0) {
         room_learn(n->executor->room, elapsed);
@@ -162,6 +169,20 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
                                                                    ? ret->memory_reserve_bytes
                                                                    : ret->memory_bytes };
     learn_ended(n, &a->run, ret, &totals, used != 0 ? &lesson : NULL);
+}
+
+/* The connections that the firewall, the resolver and the relays of services have refused. */
+static void add_refusals(const struct attempt *a, const struct sandbox_ended *s,
+                         const struct run_refused *of_services, struct job_result *r)
+{
+    struct sandbox_dns *dns = a->node->executor->dns;
+
+    r->usage.refused = *of_services;
+    spec_refused_add(&r->usage.refused, &s->usage.refused);
+    if (dns != NULL) {
+        const struct sandbox_refused names = sandbox_dns_refused(dns, s->run, s->attempt);
+        spec_refused_add(&r->usage.refused, &names);
+    }
 }
 
 /* Ended in an earlier life, or nobody's, or given up to another owner. */
@@ -203,7 +224,7 @@ static void on_ended(void *arg, const struct sandbox_ended *s)
     struct job_result result;
 
     show_groups(n, s->rdt_free);
-    executor_task_ended(n, s->run);
+    const struct run_refused of_services = executor_sockets_ended(n, s);
     if (n->executor->hooks->ended(n, s)) {
         return;
     }
@@ -214,6 +235,8 @@ static void on_ended(void *arg, const struct sandbox_ended *s)
         return;
     }
     result_of(a, s, &result, detail);
+    add_refusals(a, s, &of_services, &result);
+    spec_refused_explain(&result, detail);
     attempt_finish(a, &result);
 }
 

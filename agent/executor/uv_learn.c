@@ -236,7 +236,7 @@ void learn_not_started(struct node *n, const struct run *run, enum run_reason re
     struct route_observation o;
 
     learn_observation_of(run, &result, NULL, &o);
-    if (o.outcome == ROUTE_OUTCOME_FAILED && !n->closing) {
+    if (o.outcome == ROUTE_OUTCOME_FAILED && !n->closing && run->debug == RUN_DEBUG_NONE) {
         observe_run(n, run, &o);
     }
 }

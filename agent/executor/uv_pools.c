@@ -144,21 +144,6 @@ static struct executor_pool *pool_for(const struct attempt *a)
                             str_of(room_devices_of(n->executor->room, a->run.id)));
 }
 
-static bool share_one(struct str devices, struct str others)
-{
-    struct str one;
-    struct str other;
-
-    while (str_split(&devices, ',', &one)) {
-        for (struct str rest = others; str_split(&rest, ',', &other);) {
-            if (str_eq(one, other)) {
-                return true;
-            }
-        }
-    }
-    return false;
-}
-
 /* Memory can be overdrawn for a second, a device cannot: the run waits until the worker has gone.
  */
 bool attempt_clear_devices(struct attempt *a)
@@ -174,7 +159,8 @@ bool attempt_clear_devices(struct attempt *a)
         a->doc->job->worker.speaks != JOB_NO_WORKER ? pool_for(a) : NULL;
     LIST_EACH (pos, &workers_of(n)->live) {
         struct executor_worker *w = LIST_ITEM(pos, struct executor_worker, link);
-        if (share_one(devices, str_of(w->pool->devices)) &&
+        if (stock_devices_overlap(room_stock(n->executor->room), devices,
+                                  str_of(w->pool->devices)) &&
             (w->pool != own || w->rules.reason != WORKER_LIVES)) {
             worker_retire(&w->rules, WORKER_ROOM);
             executor_worker_yield_devices(w);

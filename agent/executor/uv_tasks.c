@@ -1,5 +1,4 @@
-/* IronWorker's tasks: the files that they get, and the sockets in their sandboxes, which go to
- * whoever serves /2. */
+/* The files that IronWorker's tasks get: their config, and their decrypted payload. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -8,31 +7,21 @@
 #include "agent/jobs/job_iron.h"
 #include "common/sys/sys.h"
 
-/* ---- files ---- */
-
 #define KEY_SECRET "iron-decryption-key"
 
 enum { ENCRYPTED_MAX = 1024 * 1024 };
 
-static void wipe(struct buf *b)
-{
-    if (b->data != NULL) {
-        mem_wipe(b->data, b->cap);
-    }
-    buf_release(b);
-}
-
 /* Only this node ever has the plain text, and only in memory. */
 static int decrypt(struct attempt *a, const char *prefix, struct buf *plain, struct err *e)
 {
-    __attribute__((cleanup(wipe))) struct buf key = BUF_INIT(2 * CLUSTER_SECRET_MAX);
+    AUTO_WIPED struct buf key = BUF_INIT(2 * CLUSTER_SECRET_MAX);
     AUTO_BUF struct buf sealed = BUF_INIT(ENCRYPTED_MAX);
     struct node *n = a->node;
     char name[RUN_JOB_CAP + sizeof KEY_SECRET];
     AUTO_BODY struct body payload = { .form = BODY_NONE };
 
     (void)snprintf(name, sizeof name, "%s" KEY_SECRET, prefix);
-    int rc = cluster_secret_get(n, str_of(name), &key, e);
+    int rc = cluster_secret_text(n, str_of(name), &key, e);
     if (rc != 0) {
         return rc == -ENOENT ? 0 : rc;
     }
@@ -55,7 +44,7 @@ static int decrypt(struct attempt *a, const char *prefix, struct buf *plain, str
 
 int attempt_secrets(struct attempt *a, struct buf *out, struct err *e)
 {
-    __attribute__((cleanup(wipe))) struct buf plain = BUF_INIT(ENCRYPTED_MAX + 1);
+    AUTO_WIPED struct buf plain = BUF_INIT(ENCRYPTED_MAX + 1);
     AUTO_JOB_IRON struct job_iron iron = { 0 };
     const struct job *job = a->doc->job;
     struct sandbox_secret more[2];
@@ -68,52 +57,10 @@ int attempt_secrets(struct attempt *a, struct buf *out, struct err *e)
                                             : decrypt(a, iron.prefix, &plain, e);
     }
     if (job_iron_has_config(job)) {
-        more[len++] = (struct sandbox_secret){ STR(JOB_IRON_CONFIG_FILE), iron.config };
+        more[len++] = (struct sandbox_secret){ STR(JOB_IRON_CONFIG_FILE), iron.config, 0 };
     }
     if (a->decrypted) {
-        more[len++] = (struct sandbox_secret){ STR(JOB_IRON_PAYLOAD_FILE), buf_str(&plain) };
+        more[len++] = (struct sandbox_secret){ STR(JOB_IRON_PAYLOAD_FILE), buf_str(&plain), 0 };
     }
     return rc != 0 ? rc : cluster_secrets_of(a->node, job, more, len, out, e);
-}
-
-/* ---- sockets ---- */
-
-void executor_set_tasks(struct node *n, const struct executor_tasks *tasks)
-{
-    n->executor->tasks = tasks != NULL ? *tasks : (struct executor_tasks){ 0 };
-}
-
-void executor_task_token(const struct node *n, struct ulid run, uint32_t attempt,
-                         char dst[TOKEN_TEXT_CAP])
-{
-    char dir[SANDBOX_DIR_CAP];
-    char purpose[SANDBOX_DIR_CAP + 16];
-    uint8_t secret[HMAC_BYTES_MAX];
-
-    sandbox_dir_name(run, attempt, dir);
-    (void)snprintf(purpose, sizeof purpose, "task token %s", dir);
-    dst[0] = '\0';
-    if (cluster_secret_derive(n, str_of(purpose), secret) == 0) {
-        (void)token_format(secret, dst);
-    }
-    mem_wipe(secret, sizeof secret);
-}
-
-void executor_task_started(struct node *n, const struct attempt *a, struct sandbox_started *s)
-{
-    const struct executor_tasks *tasks = &n->executor->tasks;
-    const int fd = fd_take(&s->door_fd);
-
-    if (fd >= 0 && a != NULL && a->stage < ATTEMPT_RUNNING && tasks->began != NULL) {
-        tasks->began(tasks->arg, &a->run, a->doc != NULL ? a->doc->job : NULL, fd);
-    } else {
-        fd_close(fd);
-    }
-}
-
-void executor_task_ended(struct node *n, struct ulid run)
-{
-    if (n->executor->tasks.ended != NULL) {
-        n->executor->tasks.ended(n->executor->tasks.arg, run);
-    }
 }

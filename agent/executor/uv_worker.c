@@ -336,6 +336,11 @@ static int ask_launcher(struct executor_worker *w, struct str secrets, struct er
     run.id = w->facts.id;
     run.attempt = ATTEMPT;
     run.limits = w->limits;
+    char token[TOKEN_TEXT_CAP];
+    if (in.job->submits.n != 0) {
+        executor_run_token(n, run.id, ATTEMPT, token);
+        in.token = token;
+    }
     in.layers = supply_layers(w->image, &in.layers_len);
     int rc = spec_make(&in, &spec, e);
     if (rc == 0) {
@@ -361,9 +366,7 @@ static void on_image(void *arg, int rc, const char *why)
     rc = cluster_secrets_of(w->pool->node, w->pool->doc->job, NULL, 0, &secrets, &e) != 0
              ? -ENOKEY
              : ask_launcher(w, buf_str(&secrets), &e);
-    if (secrets.data != NULL) {
-        mem_wipe(secrets.data, secrets.cap);
-    }
+    buf_wipe(&secrets);
     w->asked = rc == 0;
     if (rc != 0) {
         refused(w, rc, err_text(&e));
@@ -455,6 +458,7 @@ bool executor_worker_started(struct node *n, struct sandbox_started *s)
             s->door_fd = fd_close(s->door_fd);
             telemetry_fds_close(&s->fds);
             executor_dns_started(n, false, NULL, s);
+            executor_ports_started(n, NULL, NULL, s);
         }
         return w != NULL;
     }
@@ -464,6 +468,7 @@ bool executor_worker_started(struct node *n, struct sandbox_started *s)
     w->cache = (uint8_t)s->cache;
     w->exec_us = executor_mono_of(s->started_wall_us);
     executor_dns_started(n, true, w->pool->doc->job, s);
+    executor_ports_started(n, &w->pool->run, w->pool->doc->job, s);
     int rc = s->door_fd < 0 ? -ENOENT : log_start(w, s->log_fd);
     if (rc == 0) {
         rc = w->facts.speaks == JOB_SPEAKS_LAMBDA ? lambda_start(w, s->door_fd)

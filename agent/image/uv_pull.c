@@ -190,7 +190,7 @@ static int secret_login(const struct image_puller *p, const struct image_url *ur
     (void)str_split(&password, ':', &user);
     ret->user = mem_strndup(user.p, user.n);
     ret->password = mem_strndup(password.n != 0 ? password.p : "", password.n);
-    mem_wipe(text.data, text.cap);
+    buf_wipe(&text);
     return ret->user == NULL || ret->password == NULL ? -ENOMEM : 0;
 }
 

@@ -240,7 +240,5 @@ void iron_credentials(struct iron_call *c)
             http_call_send(c->up);
         }
     }
-    if (login.data != NULL) {
-        mem_wipe(login.data, login.cap);
-    }
+    buf_wipe(&login);
 }

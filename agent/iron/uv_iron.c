@@ -33,22 +33,15 @@ int iron_start(struct node *n, struct api *api, struct iron **ret, struct err *e
     x->api = api;
     loop_owner_init(&x->owner, n->loop, all_closed);
     scope_init(&x->scope, &x->owner);
-    iron_sockets_start(x);
     *ret = x; /* after a failure the process ends */
     const int rc = http_client_start(n->loop, &inner, &x->inner, e);
     return rc == 0 ? iron_plan_start(x, e) : rc;
-}
-
-void iron_handle(struct iron *x, struct http_req *req)
-{
-    iron_serve(x, req, NULL);
 }
 
 void iron_stop(struct iron *x)
 {
     x->stopped = true;
     iron_plan_stop(x);
-    iron_sockets_stop(x);
 }
 
 static void inner_closed(void *arg)

@@ -14,9 +14,9 @@ struct iron;
 
 /* Before the loop runs. -ENOMEM, -ENOBUFS. */
 int iron_start(struct node *n, struct api *api, struct iron **ret, struct err *e);
-/* Owns the request from then on. */
-void iron_handle(struct iron *x, struct http_req *req);
-/* The end has three steps. Before api_close(): no more firings, and the tasks' sockets close. */
+/* Owns the request from then on. caller: NULL at the node's own port. */
+void iron_handle(struct iron *x, struct http_req *req, const struct api_run_caller *caller);
+/* The end has three steps. Before api_close(): no more firings. */
 void iron_stop(struct iron *x);
 /* When the API has gone; on_closed fires from the loop. */
 void iron_close(struct iron *x, void (*on_closed)(void *arg), void *arg);

@@ -27,7 +27,6 @@ struct iron {
     struct loop_owner owner;
     struct scope scope;        /* the parent of all requests */
     struct http_client *inner; /* to /v1 */
-    struct list sockets;       /* of tasks */
     struct iron_plan *plan;
     bool stopped;
     unsigned packages;
@@ -39,13 +38,6 @@ struct iron {
 
 struct iron_call;
 typedef void iron_step_fn(struct iron_call *c);
-
-/* The task at the other end of a socket. */
-struct iron_caller {
-    struct ulid run;
-    struct iron_project project;
-    char token[TOKEN_TEXT_CAP];
-};
 
 struct iron_call {
     struct iron *iron;
@@ -79,11 +71,6 @@ struct iron_call {
     size_t done;         /* steps of an operation that has several */
     void *state;         /* the operation's own, in the request's scope */
 };
-
-/* ---- uv_routes.c: who asks for what ---- */
-
-/* caller: NULL on the node's port. */
-void iron_serve(struct iron *x, struct http_req *req, const struct iron_caller *caller);
 
 /* ---- uv_call.c: answers, and questions to /v1 ---- */
 
@@ -196,10 +183,5 @@ int iron_plan_payload(const struct iron *x, const char *id, struct buf *out);
 
 iron_step_fn iron_cluster_list, iron_cluster_get, iron_cluster_stats, iron_cluster_change;
 iron_step_fn iron_stack_list, iron_credentials;
-
-/* ---- uv_sockets.c ---- */
-
-void iron_sockets_start(struct iron *x);
-void iron_sockets_stop(struct iron *x);
 
 #endif

@@ -156,7 +156,7 @@ static void token_text(const struct http1_head *head, char *dst, size_t cap)
     }
 }
 
-static int task_token(struct iron_call *c, struct str text, const struct iron_caller *caller,
+static int task_token(struct iron_call *c, struct str text, const struct api_run_caller *caller,
                       struct err *e)
 {
     if (text.n != TOKEN_TEXT_LEN || !mem_equal_ct(text.p, caller->token, TOKEN_TEXT_LEN)) {
@@ -165,13 +165,15 @@ static int task_token(struct iron_call *c, struct str text, const struct iron_ca
                        "remove IRON_TOKEN from the code's env_vars, or set IRON_HOST there, too");
     }
     c->token = (struct token){ .name = "task", .scopes = TOKEN_READ | TOKEN_SUBMIT };
-    c->project = caller->project;
+    c->project.of_task = true;
+    memcpy(c->project.id, caller->project, sizeof c->project.id);
+    memcpy(c->project.prefix, caller->prefix, sizeof c->project.prefix);
     c->caller = caller->run;
     return 0;
 }
 
 /* False: answered. */
-static bool find_token(struct iron_call *c, const struct iron_caller *caller)
+static bool find_token(struct iron_call *c, const struct api_run_caller *caller)
 {
     char text[256];
     struct err e = { 0 };
@@ -235,7 +237,7 @@ static void body_came(void *arg, struct http_req *req, int status, struct str bo
     }
 }
 
-void iron_serve(struct iron *x, struct http_req *req, const struct iron_caller *caller)
+void iron_handle(struct iron *x, struct http_req *req, const struct api_run_caller *caller)
 {
     struct iron_call *c = iron_call_new(x, req);
 

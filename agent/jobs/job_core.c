@@ -291,7 +291,7 @@ static void on_retry(struct job_core *c, const struct job_event *ev)
     }
     struct run *former = job_core_scratch(c);
     struct run *r = job_core_scratch(c);
-    *former = *ev->run;
+    *former = ev->former != NULL ? *ev->former : *ev->run;
     *r = *ev->run;
     run_move(r, RUN_QUEUED, c->now_us);
     r->epoch++; /* in one epoch an end stays an end, wherever copies are */

@@ -44,7 +44,7 @@ static void w_init(struct json_w *w, const struct fields_row *f, const void *s)
 
 static void w_secrets(struct json_w *w, const struct fields_row *f, const void *s)
 {
-    job_w_secrets(w, member_of(f, s), (f->flags & FIELDS_EXTERNAL) != 0);
+    job_w_secrets(w, s, (f->flags & FIELDS_EXTERNAL) != 0);
 }
 
 static void w_rates(struct json_w *w, const struct fields_row *f, const void *s)
@@ -122,6 +122,8 @@ const struct job_field job_fields[] = {
     { LIST(env, "env", .write = job_w_env), M_ALL, .read = job_parse_env },
     { STRING(workdir, "workdir"), M_DEFINES, .read = job_parse_workdir },
     { STRING(user, "user"), M_DEFINES, .read = job_parse_user },
+    { JOB(hostname, "hostname", TEXT, .flags = FIELDS_OMIT), M_DEFINES, .read = job_parse_hostname,
+      .since = PROTOCOL_0_4 },
     { JOB(stop_signal, "stop_signal", CUSTOM, .flags = FIELDS_OMIT, .write = job_w_signal),
       M_DEFINES, .read = job_parse_stop_signal },
     { JOB(init, "init", CUSTOM, .flags = FIELDS_OMIT, .write = w_init), M_DEFINES,
@@ -144,6 +146,16 @@ const struct job_field job_fields[] = {
       .read = job_parse_secrets },
     { JOB(secrets, "secrets", CUSTOM, .flags = FIELDS_OMIT | FIELDS_EXTERNAL, .write = w_secrets),
       .modes = 0 },
+    /* Stored documents have these two beside "secrets"; people write them inside it. */
+    { LIST(secret_modes, "secrets.mode", .flags = FIELDS_OMIT | FIELDS_INTERNAL,
+           .write = job_w_env),
+      .modes = 0, .read = job_parse_secret_modes, .since = PROTOCOL_0_4 },
+    { LIST(secret_places, "secrets.at", .flags = FIELDS_OMIT | FIELDS_INTERNAL, .write = job_w_env),
+      .modes = 0, .read = job_parse_secret_places, .since = PROTOCOL_0_4 },
+    { LIST(submits, "submits", .flags = FIELDS_OMIT, .write = w_list), M_JOB,
+      .read = job_parse_submits, .since = PROTOCOL_0_4 },
+    { LIST(services, "services", .flags = FIELDS_OMIT, .write = job_w_services), M_JOB,
+      .read = job_parse_services, .since = PROTOCOL_0_4 },
     { FIELD_KEY("retries", CUSTOM), M_DEFINES, .read = job_parse_retries,
       .members = job_retries_fields },
     { JOB(policy.queue_timeout_ms, "queue_timeout", MILLI, .max = 30 * JOB_DAY_MS,
@@ -368,7 +380,8 @@ static const char *next_requirement(const struct job_list *require, const char *
     return next;
 }
 
-/* `require` in sorted order, then the kinds of devices, with commas between; cut when too long. */
+/* `require` in sorted order, then services and kinds of devices, with commas between; cut to fit.
+ */
 static void make_requirement(const struct job *j, char dst[RUN_REQUIREMENT_CAP])
 {
     char text[2 * RUN_REQUIREMENT_CAP] = ""; /* longer, so that dst ends at a whole character */
@@ -377,6 +390,10 @@ static void make_requirement(const struct job *j, char dst[RUN_REQUIREMENT_CAP])
     for (const char *r = next_requirement(&j->require, ""); r != NULL;
          r = next_requirement(&j->require, r)) {
         (void)snprintf(text + n, sizeof text - n, "%s%s", n != 0 ? "," : "", r);
+        n = strlen(text);
+    }
+    for (size_t i = 0; i < j->services.n; i++) {
+        (void)snprintf(text + n, sizeof text - n, "%s%s", n != 0 ? "," : "", j->services.v[i]);
         n = strlen(text);
     }
     for (size_t i = 0; j->needs != NULL && i < j->needs->devices_len; i++) {

@@ -396,6 +396,7 @@ static int parse_tree(struct job_parse *p, const struct json *root, struct err *
         job_parse_check_data(p);
         job_parse_check_worker(p, root);
         job_parse_check_iron(p);
+        job_parse_check_loopback(p);
         check_whole(p);
     }
     if (p->r != 0) {

@@ -114,6 +114,11 @@ void job_parse_check_worker(struct job_parse *p, const struct json *root);
 job_parse_fn job_parse_retries, job_parse_require, job_parse_prefer;
 /* What comes with it (job_parse_secrets.c, job_parse_payload.c). */
 job_parse_fn job_parse_secrets, job_parse_payload, job_parse_payload_base64;
+job_parse_fn job_parse_secret_modes, job_parse_secret_places;
+/* What it finds on its own loopback, and its name there (job_parse_loopback.c). The check comes
+ * once all fields are read. */
+job_parse_fn job_parse_submits, job_parse_services, job_parse_hostname;
+void job_parse_check_loopback(struct job_parse *p);
 /* Of one run (job_parse_options.c). */
 job_parse_fn job_parse_args, job_parse_delay, job_parse_at, job_parse_input_size;
 job_parse_fn job_parse_callers;                      /* job_callers.c */

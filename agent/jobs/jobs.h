@@ -40,6 +40,7 @@ enum {
     JOB_TRIGGERS_MAX = 64 * 1024, /* bytes of "triggers", of "callbacks", as compact JSON */
     JOB_PROBLEMS_MAX = 32,
     JOB_SECRETS_MAX = 16,
+    JOB_SUBMITS_MAX = 16,
 };
 
 /* Strings that the job owns; each NUL-terminated. */
@@ -47,6 +48,8 @@ struct job_list {
     char **v;
     size_t n;
 };
+int job_list_add(struct job_list *l, struct str s); /* a copy; -ENOMEM */
+void job_list_release(struct job_list *l);
 
 /* At most so many starts in any time of that length. */
 struct job_rate {
@@ -104,11 +107,16 @@ struct job {
     bool has_egress;         /* false: whatever the node does not close */
     struct job_list egress;  /* with network nat: what may be reached (common/egress.h) */
     struct job_list secrets; /* "name=file", sorted by name: job_secret_file(), job_secret_env() */
-    struct needs *needs;     /* mounts and devices; NULL: none */
-    char *files;             /* the folder whose content is kept with a run; NULL: none */
-    char *workdir;           /* absolute; NULL: the image's */
-    char *user;              /* NULL: the image's */
-    int stop_signal;         /* 0: the image's, else SIGTERM */
+    /* Of some of those secrets: "name=0600", and "name=/path" or "name=~/path". */
+    struct job_list secret_modes, secret_places;
+    struct job_list submits;  /* patterns for str_matches(): the jobs that its runs may start */
+    struct job_list services; /* "service.NAME", which is also the requirement of a node */
+    char hostname[64];        /* "": each run has another one */
+    struct needs *needs;      /* mounts and devices; NULL: none */
+    char *files;              /* the folder whose content is kept with a run; NULL: none */
+    char *workdir;            /* absolute; NULL: the image's */
+    char *user;               /* NULL: the image's */
+    int stop_signal;          /* 0: the image's, else SIGTERM */
     enum job_init init;
     char labels[RUN_LABELS_CAP]; /* JSON object, sorted by name; "": none */
     struct run_limits limits;
@@ -199,6 +207,14 @@ struct str job_secret_file(const char *entry, struct str *ret_name);
 /* The variable that it is; empty: it is a file. */
 struct str job_secret_env(const char *entry);
 
+/* The place of that entry's link; empty: it has none. */
+struct str job_secret_place(const struct job *j, const char *entry);
+/* The mode of that entry's file; 0: the sandbox's default. */
+uint16_t job_secret_mode(const struct job *j, const char *entry);
+
+/* The name in an entry of services. */
+struct str job_service_name(const char *entry);
+
 const char *job_speaks_name(enum job_speaks speaks); /* "lambda" */
 
 /* A run of this job, as run_init() and with image, command, labels, limits and policy filled in.
@@ -214,6 +230,33 @@ void job_take_rates(struct job *j, const struct json *row); /* an object that ma
  * which one not, and what he may set. What is wrong with the text is for job_parse() to say.
  * -ENOMEM. */
 int job_callers_check(const struct job *j, struct str text, struct err *e);
+
+/* ---- the options of a run, recovered from its document (job_options.c) ---- */
+
+/* Appends a JOB_OVERRIDE that makes `run` of `base`. Without with_event it leaves out the variables
+ * that a web hook or an event has added. The buf's sticky error tells of no memory. */
+void job_options_between(const struct job *base, const struct job *run, bool with_event,
+                         struct buf *out);
+/* Appends the JOB_OVERRIDE that the job's trigger_options give to the trigger of this run. */
+void job_options_of_trigger(const struct job *j, const struct run *r, struct buf *out);
+/* Gives `to` what `run` has beside `base` and its options: the submit's call-back, the delivery of
+ * a web hook. -ENOMEM. */
+int job_options_copy_rest(const struct job *base, const struct job *run, struct job *to);
+
+/* Turns a run's document into that of a debug run: `command` (a JSON array, or NULL for `shell`)
+ * runs once in a sandbox of its own, preferably on `node`, and nobody is called back. term: the
+ * value of TERM, or empty. -EINVAL with a sentence, -ENOMEM. */
+struct job_debug_args {
+    const struct json *command;
+    const char *shell;
+    struct str term;
+    const char *node;
+    uint64_t timeout_ms;
+};
+int job_make_debug(struct job *j, const struct job_debug_args *d, struct err *e);
+/* The cause of a debug run: that of the run `of`, so that the job gets the same variables, with the
+ * name of the caller's token, and with "debug_of": what else of that run its variables tell. */
+void job_debug_cause(const struct run *of, const char *token, char dst[RUN_CAUSE_CAP]);
 
 /* ---- rates (job_rate.c) ---- */
 

@@ -166,6 +166,7 @@ struct job_event {
     uint64_t seq;
     int status; /* 0 or -Exxx */
     uint64_t drain_ms;
+    const struct run *former; /* RETRY: the ended attempt, if `run` has another document; or NULL */
     bool forward;
     bool elsewhere; /* PLACED: node is another one; NO_ROOM: it waits for another one's room */
     bool here;

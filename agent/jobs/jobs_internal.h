@@ -18,8 +18,6 @@ void job_w_limit(struct json_w *w, const char *key, const struct limits_row *row
                  const struct run_limits *l);
 
 /* Copies s. -ENOMEM. */
-int job_list_add(struct job_list *l, struct str s);
-void job_list_release(struct job_list *l);
 /* Adds or replaces; keeps the list sorted by name. -ENOMEM. */
 int job_env_set(struct job_list *env, struct str name, struct str value);
 
@@ -34,7 +32,8 @@ int job_problem_say(struct job_problem *ret, const char *field, const char *fmt,
  * -ENOMEM. */
 int job_parse_profile_key(const struct json *v, struct job *j, struct job_problem *ret);
 /* shown: as people write them, which earlier releases do not read. */
-void job_w_secrets(struct json_w *w, const struct job_list *secrets, bool shown);
+void job_w_secrets(struct json_w *w, const struct job *j, bool shown);
+void job_w_services(struct json_w *w, const struct fields_row *f, const void *s);
 
 /* "disk" (job_data.c). */
 void job_w_disk(struct json_w *w, const struct run_limits *l);

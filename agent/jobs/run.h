@@ -199,6 +199,26 @@ enum run_count {
 /* Limits that it reached without being ended for it. */
 enum run_hit { RUN_HIT_PIDS = 1, RUN_HIT_DISK = 2, RUN_HIT_FILES = 4, RUN_HIT_SHM = 8 };
 
+/* Connections that the node refused to an attempt, and why it refused the first of them. */
+enum run_refusal {
+    RUN_REFUSED_NONE,
+    RUN_REFUSED_NODE,    /* the address is the node's own */
+    RUN_REFUSED_CLOSED,  /* the address is closed to all jobs */
+    RUN_REFUSED_EGRESS,  /* the job's egress list lacks the address or the name */
+    RUN_REFUSED_SERVICE, /* the service does not answer, was withdrawn, or has too many connections
+                          */
+    RUN_REFUSAL_COUNT
+};
+struct run_refused {
+    uint32_t count;
+    uint8_t why;    /* enum run_refusal */
+    char first[67]; /* "ADDRESS:PORT", a host's name, or a service's */
+};
+
+/* A debug run has its standard streams connected to a client (`agent debug`). It teaches nothing,
+ * and its end triggers nothing. */
+enum run_debug { RUN_DEBUG_NONE, RUN_DEBUG_PIPES, RUN_DEBUG_TERMINAL };
+
 /* How an attempt found its job's caches; of several, the worst. */
 enum run_caches {
     RUN_CACHES_NONE,
@@ -248,6 +268,7 @@ struct run_usage {
     uint64_t bandwidth_bytes;               /* to and from memory, with RUN_KNOWS_BANDWIDTH */
     uint64_t counts[RUN_COUNTS];
     struct run_worker worker;
+    struct run_refused refused;
     char devices[RUN_DEVICES_CAP]; /* "kind=name", with commas between; as many as fit */
 };
 
@@ -323,6 +344,7 @@ struct run {
     uint8_t log_truncated;
     uint8_t cancel_asked; /* somebody asked for the end; it comes */
     uint8_t holders_len;
+    uint8_t debug;      /* enum run_debug */
     uint8_t waits_for;  /* enum run_waits; only in answers to clients */
     int16_t exit_code;  /* -1: none */
     int16_t signal;     /* 0: none */

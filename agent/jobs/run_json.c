@@ -74,6 +74,21 @@ static bool has_cache_class(const void *s)
     return u->knows != 0 || u->cache_class != RUN_CACHE_DEFAULT;
 }
 
+static const char *const refusal_names[] = { "none", "node", "closed", "egress", "service", NULL };
+_Static_assert(ARRAY_LEN(refusal_names) == RUN_REFUSAL_COUNT + 1, "a word for each reason");
+
+static const struct fields_row refused_fields[] = {
+    FIELD(run_refused, count, "count", UINT),
+    FIELD(run_refused, first, "first", TEXT),
+    FIELD(run_refused, why, "reason", ENUM, .words = refusal_names, .flags = FIELDS_LENIENT),
+    FIELDS_END,
+};
+
+static bool has_refused(const void *s)
+{
+    return ((const struct run_usage *)s)->refused.count != 0;
+}
+
 #define USAGE(...) FIELD(run_usage, __VA_ARGS__)
 #define MEASURED(member, key, type, what) \
     USAGE(member, key, type, FIELDS_UNLESS(run_usage, lacks, RUN_LACKS_##what))
@@ -118,6 +133,8 @@ static const struct fields_row usage_fields[] = {
     COUNT(RUN_DISK_PEAK_FILES, "disk_peak_files"),
     COUNT(RUN_DELAYED_US, "delayed_us"),
     USAGE(hits, "limits_hit", BITS, .words = hit_names, .flags = FIELDS_OMIT | FIELDS_LENIENT),
+    USAGE(refused, "refused", OBJECT, .rows = refused_fields, .flags = FIELDS_OMIT,
+          .has = has_refused),
     MEASURED(oom_kills, "oom_kills", UINT, OOM_KILLS),
     USAGE(samples, "samples", UINT),
     FIELDS_END,
@@ -387,6 +404,8 @@ static int r_devices(struct fields_reader *r, const struct json *v, void *s)
     return 0;
 }
 
+static const char *const debug_names[] = { "none", "pipes", "terminal", NULL };
+
 /* The rows that the short form of an attempt has, too. */
 #define ATTEMPT \
     RUN(attempt, "attempt", UINT, .min = 1, .max = RUN_ATTEMPT_MAX, .flags = FIELDS_REQUIRED)
@@ -413,6 +432,7 @@ const struct fields_row run_fields[] = {
     FIELD_KEY("event", CUSTOM, .flags = FIELDS_INTERNAL, .write = w_stored_trigger),
     /* A newer node's cause may be too long for this one: the run does without it. */
     RUN(cause, "cause", JSON_OBJECT, .flags = FIELDS_OMIT | FIELDS_LENIENT),
+    RUN(debug, "debug", ENUM, .words = debug_names, .flags = FIELDS_OMIT),
     FIELD_KEY("batch", OBJECT, .rows = batch_fields, .flags = FIELDS_OMIT, .has = in_batch),
     STATE,
     REASON,

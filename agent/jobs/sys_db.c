@@ -97,6 +97,7 @@ static const char *const statements[JOB_ST_COUNT_] = {
                         " FROM run WHERE id = ?",
     [JOB_ST_RUN_PUT] = "UPDATE run SET state = ?, epoch = ?, attempt = ?, ended = ?, bytes = ?,"
                        " record = ?, outbox = ? WHERE id = ?",
+    [JOB_ST_RUN_REVISE] = "UPDATE run SET revision = ?, spec = ? WHERE id = ?",
     [JOB_ST_RUN_GET] = "SELECT record, spec FROM run WHERE id = ?",
     [JOB_ST_RUN_LIVE] = "SELECT record FROM run WHERE ended = 0 AND id > ? ORDER BY id LIMIT ?",
     [JOB_ST_RUN_CARDLESS] = "SELECT record, rowid, 0 FROM run WHERE rowid <= ? ORDER BY rowid DESC",

@@ -41,6 +41,7 @@ enum job_db_statement {
     JOB_ST_RUN_ADD,
     JOB_ST_RUN_HEAD,
     JOB_ST_RUN_PUT,
+    JOB_ST_RUN_REVISE,
     JOB_ST_RUN_GET,
     JOB_ST_RUN_LIVE,
     JOB_ST_RUN_BATCHED,
@@ -217,6 +218,8 @@ uint64_t job_db_changes(const struct job_db *db);
 int job_db_accept(struct job_db *db, const struct run *run, struct str spec, struct str key,
                   bool *ret_replayed, struct run *ret_known);
 int job_db_put(struct job_db *db, const struct run *run, const struct run *former);
+/* Gives a stored run the revision of this record, and spec as its own document. */
+int job_db_revise(struct job_db *db, const struct run *run, struct str spec);
 /* *ret_spec is the caller's, NULL when there is none; ret_spec NULL: it is not read. */
 int job_db_get(struct job_db *db, const struct ulid *id, struct run *ret, struct job **ret_spec);
 int job_db_live(struct job_db *db, const struct ulid *after, size_t limit, struct run *runs,

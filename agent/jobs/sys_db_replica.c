@@ -82,6 +82,10 @@ static int copy_add(struct job_db *db, const struct job_replica *v, struct str s
 
 static int copy_put(struct job_db *db, const struct run *have, const struct job_replica *v)
 {
+    if (have->revision != v->run.revision) {
+        const int r = copy_delete(db, have);
+        return r != 0 ? r : copy_add(db, v, v->spec);
+    }
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_COPY_PUT);
     sys_sqlite_bind_i64(&u, run_owner(&v->run));
     sys_sqlite_bind_i64(&u, run_is_ended(&v->run) ? v->run.ended_us : 0);
@@ -154,6 +158,10 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
         v->said = JOB_REPLICA_REFUSED;
         break;
     case JOB_REPLICA_TAKE:
+        if (have->revision != v->run.revision && !v->full) { /* a retry has changed its document */
+            v->said = JOB_REPLICA_WANTED;
+            return 0;
+        }
         v->said = own ? JOB_REPLICA_DEMOTED : JOB_REPLICA_KEPT;
         stands = &v->run;
         v->former = !own && run_owner(have) != run_owner(&v->run) ? run_owner(have) : 0;

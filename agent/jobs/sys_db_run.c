@@ -255,6 +255,24 @@ int job_db_put(struct job_db *db, const struct run *run, const struct run *forme
                                       : run_put(db, run);
 }
 
+int job_db_revise(struct job_db *db, const struct run *run, struct str spec)
+{
+    const bool is_batch = run_is_batch(run);
+    struct head h;
+    int r = head_get(db, &run->id, &h);
+
+    r = r != 0 ? r : job_db_count(db, h.job, h.revision, h.state, is_batch, -1, 0);
+    r = r != 0 ? r : job_db_count(db, h.job, run->revision, h.state, is_batch, 1, h.created_us);
+    if (r != 0) {
+        return r;
+    }
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_RUN_REVISE);
+    sys_sqlite_bind_i64(&u, run->revision);
+    sys_sqlite_bind_text(&u, spec);
+    job_db_bind_id(&u, &run->id);
+    return sys_sqlite_run(&u);
+}
+
 int job_db_delete_run(struct job_db *db, const struct ulid *id)
 {
     static const enum job_db_statement deletes[] = { JOB_ST_ATTEMPTS_DELETE, JOB_ST_RUN_DELETE };

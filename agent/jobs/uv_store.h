@@ -111,6 +111,12 @@ typedef void job_store_whole_fn(void *arg, int status, const struct run *run,
 int job_store_get_whole(struct job_store *s, struct scope *scope, struct ulid id,
                         job_store_whole_fn *fn, void *arg);
 
+/* As job_store_put_run() of a retried run that moves to another revision of its job. spec becomes
+ * its document in the same transaction. */
+int job_store_revise_run(struct job_store *s, struct scope *scope, const struct run *run,
+                         const struct run *former, const struct job *spec, job_store_done_fn *fn,
+                         void *arg);
+
 /* The column `outbox` of runs and copies. The numbers are stored. */
 enum job_outbox_level {
     JOB_OUTBOX_NONE = 0,

@@ -132,6 +132,30 @@ int job_store_put_run(struct job_store *s, struct scope *scope, const struct run
     return 0;
 }
 
+static int revise_work(struct job_db *db, struct store_request *q)
+{
+    const int r = put_work(db, q);
+
+    return r != 0 ? r : job_db_revise(db, &q->runs[0], buf_str(&q->text));
+}
+
+int job_store_revise_run(struct job_store *s, struct scope *scope, const struct run *run,
+                         const struct run *former, const struct job *spec, job_store_done_fn *fn,
+                         void *arg)
+{
+    (void)job_store_lazy_replace(s, run, false);
+    struct store_request *q = job_store_request_new(scope, revise_work, simple_done, arg);
+    if (q == NULL || with_runs(q, 2) != 0) {
+        return no_memory(q);
+    }
+    q->runs[0] = *run;
+    q->runs[1] = *former;
+    q->has_former = true;
+    q->fn.done = fn;
+    job_to_text(spec, &q->text);
+    return send_write(s, q);
+}
+
 /* --- ends, and their outboxes --- */
 
 static void get_done(struct job_store *s, struct store_request *q)

@@ -55,7 +55,7 @@ static void on_run_ended(struct node *n, const struct run *run)
     struct success *s = map_get(&n->successes->by_job, str_of(run->job));
 
     if (s != NULL && run->state == RUN_SUCCEEDED && !run_is_batch(run) &&
-        run->ended_us > s->ended_us) {
+        run->debug == RUN_DEBUG_NONE && run->ended_us > s->ended_us) {
         s->ended_us = run->ended_us;
     }
 }

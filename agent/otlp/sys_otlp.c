@@ -13,9 +13,7 @@ int otlp_headers_load(const struct settings_otlp *s, struct otlp_headers *ret, s
                  : 0;
 
     rc = rc == 0 ? otlp_headers_parse(buf_str(&text), ret, e) : rc;
-    if (text.data != NULL) {
-        mem_wipe(text.data, text.cap);
-    }
+    buf_wipe(&text);
     return rc == 0 ? 0 : err_prefix(e, "otlp.headers_file");
 }
 

@@ -1,16 +1,38 @@
-/* A run once more, whatever became of it: a new run with the old one's payload and document, whose
- * cause is the old one. */
+/* A new run with the payload and the document of an earlier run, whatever became of that: the same
+ * once more, or a debug run. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
 #include <unistd.h>
 
-#include "agent/base/files.h"
 #include "agent/base/uv_bodies.h"
+#include "agent/base/uv_tenants.h"
+#include "agent/jobs/job_fields.h"
 #include "agent/runs/uv_request.h"
-#include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
+
+enum { DEBUG_TIMEOUT_MS = 60 * 60 * 1000 };
+
+struct again {
+    struct query *query;
+    struct runs_again_args args;
+    struct run run; /* the earlier one */
+    struct answer_error error;
+};
+
+static void refuse(struct again *x, enum answer_code code, const char *fmt, ...)
+    __attribute__((format(printf, 3, 4)));
+
+static void refuse(struct again *x, enum answer_code code, const char *fmt, ...)
+{
+    va_list ap;
+
+    va_start(ap, fmt);
+    (void)vsnprintf(x->error.detail, sizeof x->error.detail, fmt, ap);
+    va_end(ap);
+    x->error.code = code;
+}
 
 /* A row's bytes go into *row. A file gets a second name: nobody writes into it, and it stays until
  * both runs are forgotten. */
@@ -27,75 +49,124 @@ static int payload_share(struct node *n, struct ulid from, struct body *row, cha
     return linkat(n->dirs.spool, base_id_text(from, old), n->dirs.spool, name, 0) == 0 ? 0 : -errno;
 }
 
-struct again {
-    struct caller caller;
-    uint64_t delay_ms;
-};
-
-static void on_run(void *arg, int status, const struct run *run, const struct job *spec)
+/* A shell shows all that the document gives, so the caller has to be able to apply it. */
+static void make_debug(struct again *x, struct job *job)
 {
-    struct query *q = arg;
-    struct node *n = q->node;
-    const struct again *x = q->state;
-    struct answer_error e = { 0 };
-    struct job *job = status == 0 && spec != NULL ? job_dup(spec) : NULL;
+    const struct job_level needed = { .level = PROTOCOL_0_4, .field = "debug" };
+    struct node *n = x->query->node;
+    const uint64_t most_ms = n->settings.sandbox.timeout_max_ms;
+    const struct job_debug_args debug = {
+        .command = x->args.command,
+        .shell = SANDBOX_ANY_SHELL,
+        .term = x->args.term,
+        .node = x->run.node,
+        .timeout_ms = most_ms != 0 && most_ms < DEBUG_TIMEOUT_MS ? most_ms : DEBUG_TIMEOUT_MS,
+    };
+    struct err e = { .code = 0 };
+
+    if (!base_caller_could_apply(n, &x->args.caller, job)) {
+        refuse(x, ANSWER_FORBIDDEN, "the run's document has more than this token could apply");
+    } else if (run_is_batch(&x->run)) {
+        refuse(x, ANSWER_CONFLICT, "this is a batch: debug one of its runs");
+    } else if (runs_level_check(n, &needed, &e) != 0) {
+        refuse(x, ANSWER_CONFLICT, "%s", err_text(&e));
+    } else if (job_make_debug(job, &debug, &e) != 0) {
+        refuse(x, e.code == -ENOMEM ? ANSWER_INTERNAL : ANSWER_INVALID_OPTIONS, "%s", err_text(&e));
+    }
+}
+
+/* Takes job over, which is NULL with an error. Ends the query. */
+static void submit(struct again *x, struct job *job)
+{
+    struct query *q = x->query;
+    const struct run *run = &x->run;
+    const bool is_debug = x->args.debug != RUN_DEBUG_NONE;
     AUTO_BODY struct body payload = { .form = BODY_NONE };
     char name[64] = "";
+    int rc = 0;
 
-    if (q->forgotten) {
+    if (!q->forgotten && job != NULL && is_debug) {
+        make_debug(x, job);
+    }
+    if (!q->forgotten && x->error.code == ANSWER_OK && run->payload_bytes != 0 &&
+        (rc = payload_share(q->node, run->id, &payload, name)) != 0) {
+        refuse(x, ANSWER_CONFLICT, "the run's payload is not here any more: %s", err_name(rc));
+    }
+    if (q->forgotten || job == NULL || x->error.code != ANSWER_OK) {
         job_free(job);
+        if (!q->forgotten) {
+            runs_refuse(q->node, &x->error, q->fn.run, q->arg);
+        }
         query_free(q);
         return;
     }
-    if (job != NULL) {
-        job->delay_ms = x->delay_ms;
-        job->size = run->size;
-        job->delivery = mem_free(job->delivery);
-    }
-    if (status != 0) {
-        e = answer_of_store(status, ANSWER_UNKNOWN_RUN, "run");
-    } else if (spec == NULL) {
-        e.code = ANSWER_CONFLICT;
-        (void)snprintf(e.detail, sizeof e.detail,
-                       "the job's document is not in the store any more");
-    } else if (job == NULL) {
-        base_out_of_memory("a job document");
-    } else if (!runs_may_repeat(n, &x->caller, run->job, spec, &e)) {
-        INSIST(e.code != ANSWER_OK);
-    } else if (run->payload_bytes != 0 &&
-               (status = payload_share(n, run->id, &payload, name)) != 0) {
-        e.code = ANSWER_CONFLICT;
-        (void)snprintf(e.detail, sizeof e.detail, "the run's payload is not here any more: %s",
-                       err_name(status));
-    }
-    if (e.code != ANSWER_OK) {
-        job_free(job);
-        runs_refuse(n, &e, q->fn.run, q->arg);
-    } else {
-        struct runs_submit_args s = { .caller = x->caller,
-                                      .spool_name = str_of(name),
-                                      .payload_bytes = run->payload_bytes,
-                                      .trigger = RUN_TRIGGER_API,
-                                      .batch_len = run_is_batch(run) ? run->batch_len : 0,
-                                      .batch_concurrency = run->policy.concurrency,
-                                      .cause = { .run = run->id,
-                                                 .job = str_of(run->job),
-                                                 .end = run_is_ended(run) ? run : NULL } };
-        (void)body_bytes(&payload, &s.payload);
-        run_payload_of(run, &s.cause.payload);
-        runs_submit_document(n, job, str_of(run->profile), &s, q->fn.run, q->arg);
-    }
+    struct runs_submit_args s = {
+        .caller = x->args.caller,
+        .spool_name = str_of(name),
+        .payload_bytes = run->payload_bytes,
+        .trigger = RUN_TRIGGER_API,
+        .batch_len = run_is_batch(run) ? run->batch_len : 0,
+        .batch_concurrency = run->policy.concurrency,
+        .cause = { .run = run->id, .job = str_of(run->job), .end = run_is_ended(run) ? run : NULL },
+        .debug = x->args.debug,
+        .scheduled_us = is_debug ? run->scheduled_us : 0,
+    };
+    s.image = is_debug && !x->args.current ? run->image_digest : s.image;
+    job->delay_ms = x->args.delay_ms;
+    job->size = run->size;
+    job->delivery = mem_free(job->delivery);
+    (void)body_bytes(&payload, &s.payload);
+    run_payload_of(run, &s.cause.payload);
+    runs_submit_document(q->node, job, run, &s, q->fn.run, q->arg);
     query_free(q);
 }
 
-void runs_again(struct node *n, const struct caller *caller, struct ulid id, uint64_t delay_ms,
+static void on_revised(void *arg, const struct answer_error *error, struct job *job)
+{
+    struct again *x = arg;
+
+    if (error != NULL) {
+        refuse(x, error->code, "%s", error->detail);
+    }
+    submit(x, job);
+}
+
+static void on_run(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct again *x = arg;
+    struct node *n = x->query->node;
+    struct job *job = NULL;
+
+    if (status != 0) {
+        x->error = answer_of_store(status, ANSWER_UNKNOWN_RUN, "run");
+        submit(x, NULL);
+        return;
+    }
+    x->run = *run;
+    if (spec == NULL) {
+        refuse(x, ANSWER_CONFLICT, "the job's document is not in the store any more");
+    } else if (run->debug != RUN_DEBUG_NONE) {
+        refuse(x, ANSWER_CONFLICT, "this is a debug run: name the run that it was made from");
+    } else if (x->args.current) {
+        const struct runs_revise_args args = { &x->args.caller, run, spec, 0 };
+        runs_revise(n, scope_of(x), &args, on_revised, x);
+        return;
+    } else if (runs_may_repeat(n, &x->args.caller, run->job, spec, &x->error) &&
+               (job = job_dup(spec)) == NULL) {
+        base_out_of_memory("a job document");
+    }
+    submit(x, job);
+}
+
+void runs_again(struct node *n, struct ulid id, const struct runs_again_args *args,
                 answer_run_fn *fn, void *arg)
 {
     struct query *q = query_new(n, NULL, arg);
+    struct again *x = base_alloc(scope_of(q), sizeof *x, NULL);
 
     q->id = id;
     q->fn.run = fn;
-    q->state = base_new(sizeof(struct again), "a run once more");
-    *(struct again *)q->state = (struct again){ *caller, delay_ms };
-    base_asked(job_store_get_run(n->store, scope_of(q), id, on_run, q));
+    x->query = q;
+    x->args = *args;
+    base_asked(job_store_get_run(n->store, scope_of(q), id, on_run, x));
 }

@@ -326,7 +326,7 @@ static void make(struct runs_batch *b, uint32_t index, const struct line_run *li
     b->making++;
     scope_hook_add(scope_of(b), &a->forget, asked_forget, a);
     if (a->otherwise == PROGRESS_AGAIN) {
-        runs_retry(b->node, CALLER_NODE, ulid_plus(b->run.id, (int64_t)index + 1), on_made, a);
+        runs_retry_batched(b->node, &b->run, index, on_made, a);
     } else {
         INSIST(line != NULL);
         uint32_t attempt = index < b->anew && b->tried < RUN_ATTEMPT_MAX ? b->tried + 1 : 1;

@@ -250,6 +250,11 @@ static void on_taken(void *arg)
         t->status = err_say(&t->why, -EPERM, "batch.then: the job '%s' must begin with '%s'",
                             t->rules.then, s->caller.prefix);
     }
+    if (t->status == 0 && t->rules.then[0] != '\0' && s->then_only.n != 0 &&
+        !str_matches(str_of(t->rules.then), s->then_only)) {
+        t->status = err_say(&t->why, -EPERM, "batch.then: the job '%s' is not in \"submits\"",
+                            t->rules.then);
+    }
     t->status = t->status == 0 ? runs_level_check(b->query->node, &t->level, &t->why) : t->status;
     if (t->status != 0) {
         bool large = t->status == -EFBIG;

@@ -1,4 +1,4 @@
-/* Requests about runs: their answers, and those that only the queue decides: cancel and retry. */
+/* Requests about runs: their answers, their admission, and cancel. */
 #include <errno.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -328,7 +328,7 @@ void runs_fx_answer(struct node *n, const struct job_effect *fx)
     }
 }
 
-/* ---- cancel and retry: look at the record first ---- */
+/* ---- cancel: look at the record first ---- */
 
 static void on_orphan_record(void *arg, int status, const struct run *run, bool own)
 {
@@ -372,56 +372,16 @@ static void on_replica_to_cancel(void *arg, int status, const struct run *run, b
     }
 }
 
-/* A copy can be read, but only its owner can change the run. */
-static void on_copy_to_change(void *arg, int status, const struct run *run, const struct job *spec,
-                              struct str payload)
+static void on_run_to_cancel(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct request *r = arg;
-    char id[ULID_TEXT_CAP];
+    struct job_event ev = { .type = JOB_EV_CANCEL, .id = r->id, .token = r->token };
 
-    ulid_format(r->id, id);
-    if (status != 0) {
-        request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL, "there is no run %s", id);
-    } else if (!run_is_ended(run)) {
-        request_fail(r, ANSWER_CONFLICT, 0, NULL, "the run has not ended");
-    } else if (run_is_of_batch(run)) { /* its batch makes it anew when it hears this */
-        request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL,
-                     "the node that owned run %s is not there: retry its batch", id);
+    if (status == -ENOENT) {
+        base_asked(
+            job_store_get_known(r->node->store, scope_of(r), r->id, on_replica_to_cancel, r));
     } else {
-        const char *owner = member_name(r->node, run_owner(run));
-        request_fail(r, ANSWER_CONFLICT, 0, NULL,
-                     "only the node that owns run %s can retry it, and that node%s%s%s is not "
-                     "there: start it again, or submit the job anew",
-                     id, owner != NULL ? " (" : "", owner != NULL ? owner : "",
-                     owner != NULL ? ")" : "");
-    }
-}
-
-static void on_run_to_change(void *arg, int status, const struct run *run, const struct job *spec)
-{
-    struct request *r = arg;
-    struct node *n = r->node;
-    struct job_event ev = { .id = r->id, .token = r->token };
-    struct answer_error refusal;
-
-    if (status == -ENOENT && r->op == REQUEST_RETRY) {
-        base_asked(job_store_get_copy(n->store, scope_of(r), r->id, on_copy_to_change, r));
-    } else if (status == -ENOENT) {
-        base_asked(job_store_get_known(n->store, scope_of(r), r->id, on_replica_to_cancel, r));
-    } else if (r->op == REQUEST_CANCEL) { /* also when its document cannot be read */
-        ev.type = JOB_EV_CANCEL;
-        runs_step_job(n, &ev);
-    } else if (status != 0) {
-        request_fail_store(r, status);
-    } else if (spec == NULL) {
-        request_fail(r, ANSWER_CONFLICT, 0, NULL,
-                     "the job's document is not in the store any more");
-    } else if (!runs_may_repeat(n, &r->caller, run->job, spec, &refusal)) {
-        request_fail(r, refusal.code, 0, NULL, "%s", refusal.detail);
-    } else if (!run_is_ended(run) || request_may_wait(r, run->job)) {
-        ev.type = JOB_EV_RETRY;
-        ev.run = run;
-        runs_step_job(n, &ev);
+        runs_step_job(r->node, &ev);
     }
 }
 
@@ -431,22 +391,7 @@ void runs_cancel(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
 
     r->id = id;
     r->confirm = fn != NULL;
-    base_asked(job_store_get_run(n->store, scope_of(r), id, on_run_to_change, r));
-}
-
-void runs_retry(struct node *n, const struct caller *caller, struct ulid id, answer_run_fn *fn,
-                void *arg)
-{
-    struct request *r = request_new(n, REQUEST_RETRY, fn, arg);
-    struct answer_error error;
-
-    r->id = id;
-    r->caller = *caller;
-    if (runs_admits(n, 0, &error) != ANSWER_OK) {
-        request_refuse(r, &error);
-        return;
-    }
-    base_asked(job_store_get_run(n->store, scope_of(r), id, on_run_to_change, r));
+    base_asked(job_store_get_record(n->store, scope_of(r), id, on_run_to_cancel, r));
 }
 
 /* ---- start and end ---- */

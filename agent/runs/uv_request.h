@@ -1,6 +1,6 @@
 /*
  * uv_request - calls of the API that change runs, until they are answered (uv_submit.c,
- * uv_request.c).
+ * uv_retry.c, uv_request.c).
  */
 #ifndef AGENT_RUNS_UV_REQUEST_H
 #define AGENT_RUNS_UV_REQUEST_H
@@ -46,6 +46,10 @@ struct request {
     struct payload_job *keeping;
     struct scope_defer later;
     struct run *known;
+    /* A retry that changes the run's document: to the job's current revision, or to its batch's. */
+    bool current, follows_batch;
+    uint32_t batch_revision;
+    struct digest batch_image;
 };
 
 struct request *request_new(struct node *n, enum request_op op, answer_run_fn *fn, void *arg);
@@ -63,14 +67,36 @@ void request_refuse(struct request *r, const struct answer_error *error);
  * and freed. */
 bool request_may_wait(struct request *r, const char *job);
 
-/* A run with this document, which is taken over, in its job's or as a one-off; profile: the part of
- * the job's profile that a header named. The submit's own document and key are not looked at. */
-void runs_submit_document(struct node *n, struct job *job, struct str profile,
+/* Resolves the image of r->run, sizes the run, and checks that a node could take it. A submit then
+ * goes on to its key, a retry to runs_retry_placeable(). */
+void request_find_image(struct request *r);
+void runs_retry_placeable(struct request *r);
+/* The retry of a batch's run, with the revision and the image that the batch has. */
+void runs_retry_batched(struct node *n, const struct run *batch, uint32_t index, answer_run_fn *fn,
+                        void *arg);
+
+/* A new run after `earlier`, with this document, which is taken over. The submit's own document and
+ * key are not looked at. */
+void runs_submit_document(struct node *n, struct job *job, const struct run *earlier,
                           const struct runs_submit_args *s, answer_run_fn *fn, void *arg);
 /* A run of a batch, whose job, image and place in the cluster are known. doc: the run's; differs:
  * from the job's. fn may be called at once. */
 void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index, uint32_t attempt,
                          struct doc *doc, bool differs, answer_run_fn *fn, void *arg);
+
+/* -- uv_revise.c -- */
+
+struct runs_revise_args {
+    const struct caller *caller;
+    const struct run *run;
+    const struct job *document; /* the run's */
+    uint32_t revision;          /* 0: the current one */
+};
+/* Makes the document that the run would have had at that revision; the callee owns it. A one-off
+ * keeps its document. *args is copied, and fn is called from the loop. */
+typedef void runs_revised_fn(void *arg, const struct answer_error *error, struct job *document);
+void runs_revise(struct node *n, struct scope *scope, const struct runs_revise_args *args,
+                 runs_revised_fn *fn, void *arg);
 
 /* -- uv_rights.c -- */
 

@@ -57,6 +57,9 @@ struct runs_submit_args {
     size_t headers_len;
     uint32_t batch_len;         /* its payload is that of a batch of so many runs; 0: it is none */
     uint32_t batch_concurrency; /* of those at a time; 0: as many as the job may have */
+    struct str then_only;       /* patterns that a batch's `then` has to match; empty: any job */
+    enum run_debug debug;
+    struct digest image;      /* instead of what the document's tag names now; all zero: none */
     uint8_t request_hash[32]; /* SHA-256 over method, target and body: tells a repeated request from
                                another one with the same key */
 };
@@ -71,14 +74,25 @@ void runs_refuse(struct node *n, const struct answer_error *error, answer_run_fn
 struct ulid runs_new_id(struct node *n, int64_t now_us);
 /* Answers with the run as it is after the request; a run that has ended: ANSWER_CONFLICT. */
 void runs_cancel(struct node *n, struct ulid id, answer_run_fn *fn, void *arg);
-/* A new attempt of a run that ended without success. This and runs_again() answer ANSWER_CONFLICT
- * when the run had something that was withdrawn since, and that the caller could not give back. */
-void runs_retry(struct node *n, const struct caller *caller, struct ulid id, answer_run_fn *fn,
-                void *arg);
-/* A new run with the payload and the document of this one, in whatever state that is. It begins
- * delay_ms later. */
-void runs_again(struct node *n, const struct caller *caller, struct ulid id, uint64_t delay_ms,
+/* A new attempt of a run that ended without success. current: with the job's current revision and
+ * the image that its tag names now. Without it, this and runs_again() answer ANSWER_CONFLICT when
+ * the run had something that was withdrawn since, and that the caller could not give back. */
+void runs_retry(struct node *n, const struct caller *caller, struct ulid id, bool current,
                 answer_run_fn *fn, void *arg);
+struct runs_again_args {
+    struct caller caller;
+    uint64_t delay_ms;
+    bool current;
+    /* For a debug run. What these point to is valid until the answer, or until query_forget(). */
+    enum run_debug debug;
+    const struct json *command; /* NULL: a shell */
+    struct str term;
+};
+/* A new run with the payload and the document of this one, in whatever state that is. */
+void runs_again(struct node *n, struct ulid id, const struct runs_again_args *args,
+                answer_run_fn *fn, void *arg);
+/* Would a new submit get another revision or another image than this run has? why says which. */
+bool runs_is_outdated(struct node *n, const struct run *run, char why[ERR_TEXT_MAX]);
 /* May a payload of this size be taken (disk, queue, draining)? Asked before a body is read.
  * ANSWER_OK or the reason in *ret (may be NULL). */
 enum answer_code runs_admits(struct node *n, uint64_t payload_bytes, struct answer_error *ret);

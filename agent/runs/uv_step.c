@@ -97,6 +97,19 @@ static bool wrote_files(const struct node *n, const struct run *run)
            base_is_self(n, str_of(run->node)) && job_bodies_peek(n->dirs.rows, row, NULL) != 0;
 }
 
+/* uv_retry.c has just put the run's new document into the cache. */
+static void store_revised(struct writing *w, const struct job_effect *fx)
+{
+    struct doc *doc = runs_doc(w->node, w->id);
+
+    if (doc == NULL) {
+        base_out_of_memory("a job document");
+    }
+    base_asked(job_store_revise_run(w->node->store, scope_of(w), fx->run, fx->former, doc->job,
+                                    on_written, w));
+    doc_unref(doc);
+}
+
 static void store(struct node *n, const struct job_effect *fx)
 {
     /* Holders keep an end, and a new epoch, whatever this node says later: they hear of one when it
@@ -126,6 +139,8 @@ static void store(struct node *n, const struct job_effect *fx)
         SCOPE_WORK(&w->sync, sync_work, store_end, w);
     } else if (run_is_ended(fx->run)) {
         store_end(w);
+    } else if (fx->former != NULL && fx->former->revision != fx->run->revision) {
+        store_revised(w, fx);
     } else {
         base_asked(job_store_put_run(n->store, scope_of(w), fx->run, fx->former, on_written, w));
     }
@@ -138,7 +153,9 @@ static void ended(struct node *n, const struct run *run)
     char id[ULID_TEXT_CAP];
 
     runs_remote_ended(n, run);
-    BASE_TELL(n, run_ended, n, run);
+    if (run->debug == RUN_DEBUG_NONE) {
+        BASE_TELL(n, run_ended, n, run);
+    }
     log_debug("run %s of '%s' ended: %s (%s)", base_id_text(run->id, id), run->job,
               run_state_name((enum run_state)run->state),
               run_reason_name((enum run_reason)run->reason));

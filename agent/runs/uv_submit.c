@@ -242,7 +242,7 @@ static void placeable(struct request *r)
         r->programs.fn = on_programs;
         supply_programs_wait(r->node, &r->programs);
     } else if (possible(r)) {
-        claim(r);
+        (r->op == REQUEST_RETRY ? runs_retry_placeable : claim)(r);
     }
 }
 
@@ -305,6 +305,26 @@ static void find_image(struct request *r)
     int rc = image_ref_parse(str_of(r->run.image), &ref, NULL);
 
     rc = rc == 0 ? supply_lookup(r->node, scope_of(r), &ref, on_image, r) : rc;
+    if (rc != 0) {
+        request_fail_store(r, rc);
+    }
+}
+
+void request_find_image(struct request *r)
+{
+    struct node *n = r->node;
+    struct image_ref ref;
+    struct err e = { 0 };
+
+    if (image_ref_parse(str_of(r->run.image), &ref, &e) != 0) {
+        request_fail(r, ANSWER_UNKNOWN_IMAGE, 0, NULL, "%s", err_text(&e));
+        return;
+    }
+    if (supply_known(n, &ref, &r->run.image_digest)) {
+        image_found(r);
+        return;
+    }
+    int rc = supply_resolve(n, scope_of(r), &ref, on_image, r);
     if (rc != 0) {
         request_fail_store(r, rc);
     }
@@ -423,8 +443,6 @@ static void as_batch(struct run *run, const struct runs_submit_args *s)
 static void with_document(struct request *r, const struct runs_submit_args *s)
 {
     struct node *n = r->node;
-    struct image_ref ref;
-    struct err e = { 0 };
     int64_t now_us = sys_wall_us();
 
     r->id = ulid_block(&n->runs->ids, (uint64_t)(now_us / 1000), sys_random_u64(), s->batch_len);
@@ -465,17 +483,12 @@ static void with_document(struct request *r, const struct runs_submit_args *s)
     if (r->callback_url != NULL && !add_callback(r)) {
         return;
     }
-    if (image_ref_parse(str_of(r->run.image), &ref, &e) != 0) {
-        request_fail(r, ANSWER_UNKNOWN_IMAGE, 0, NULL, "%s", err_text(&e));
-        return;
-    }
-    if (supply_known(n, &ref, &r->run.image_digest)) {
+    r->run.debug = (uint8_t)s->debug;
+    r->run.image_digest = s->image;
+    if (digest_eq(&s->image, &(const struct digest){ 0 })) {
+        request_find_image(r);
+    } else {
         image_found(r);
-        return;
-    }
-    int rc = supply_resolve(n, scope_of(r), &ref, on_image, r);
-    if (rc != 0) {
-        request_fail_store(r, rc);
     }
 }
 
@@ -680,7 +693,7 @@ void runs_submit(struct node *n, const struct runs_submit_args *s, answer_run_fn
     }
 }
 
-void runs_submit_document(struct node *n, struct job *job, struct str profile,
+void runs_submit_document(struct node *n, struct job *job, const struct run *earlier,
                           const struct runs_submit_args *s, answer_run_fn *fn, void *arg)
 {
     struct request *r = request_new(n, REQUEST_SUBMIT, fn, arg);
@@ -691,9 +704,13 @@ void runs_submit_document(struct node *n, struct job *job, struct str profile,
         base_out_of_memory("a job document");
     }
     r->has_spec = true;
-    (void)str_copy(r->profile, sizeof r->profile, profile);
+    memcpy(r->profile, earlier->profile, sizeof r->profile);
     REQUIRE(str_copy(r->spool_name, sizeof r->spool_name, s->spool_name) == 0);
-    cause_write(r, s);
+    if (s->debug != RUN_DEBUG_NONE) {
+        job_debug_cause(earlier, s->caller.name, r->cause);
+    } else {
+        cause_write(r, s);
+    }
     payload_copy(r, s->payload);
     if (runs_admits(n, s->payload_bytes, &error) == ANSWER_OK) {
         soon(r, s, doc);

@@ -55,15 +55,31 @@ enum {
 /* Pinned: in specs and in the launcher's files. */
 enum sandbox_network { SANDBOX_NETWORK_NONE, SANDBOX_NETWORK_HOST, SANDBOX_NETWORK_NAT };
 
-/* The sandbox of a worker, and that of a task of /2, has a door: a socket of the agent's on its
- * loopback. */
+/* The sandbox of a worker, and that of a debug run, has a door: a socket that the agent gets. */
 enum sandbox_door {
     SANDBOX_NO_DOOR,
-    SANDBOX_DOOR_LISTENS, /* a TCP socket that listens at 127.0.0.1:SANDBOX_DOOR_PORT in there */
-    SANDBOX_DOOR_DIALS,   /* sandbox_door_ask() gets TCP sockets of that network from it */
-    SANDBOX_DOOR_TASK,    /* listens at SANDBOX_TASK_PORT; all else is as for any run */
+    SANDBOX_DOOR_LISTENS,  /* a TCP socket that listens at 127.0.0.1:SANDBOX_DOOR_PORT in there */
+    SANDBOX_DOOR_DIALS,    /* sandbox_door_ask() gets TCP sockets of that network from it */
+    SANDBOX_DOOR_TERMINAL, /* carries stdin, stdout and stderr, of which nothing is stored */
 };
-enum { SANDBOX_DOOR_PORT = 9001, SANDBOX_TASK_PORT = 61002 /* above those of clients */ };
+enum { SANDBOX_DOOR_PORT = 9001, SANDBOX_PORTS_MAX = 1 + NEEDS_SERVICES_MAX };
+
+/* A message on a SANDBOX_DOOR_TERMINAL, which is a SOCK_SEQPACKET socket: one of these bytes, then
+ * up to SANDBOX_TERMINAL_DATA_MAX bytes of data. Shutting the socket down hangs the job up. */
+enum sandbox_terminal_message {
+    SANDBOX_TERMINAL_INPUT = 'i',
+    SANDBOX_TERMINAL_INPUT_END = 'z',
+    SANDBOX_TERMINAL_SIZE = 'w', /* rows and columns, 16 bits each, little-endian */
+    SANDBOX_TERMINAL_STDOUT = 'o',
+    SANDBOX_TERMINAL_STDERR = 'e',
+};
+enum { SANDBOX_TERMINAL_DATA_MAX = 32 * 1024 };
+/* As the whole command of such a sandbox: the first of bash, sh and busybox's sh that it has. */
+#define SANDBOX_ANY_SHELL "(shell)"
+
+/* When PAYLOAD_FILE names a file in this directory, that file has the payload, too. It is no
+ * symbolic link, because Chromium judges a file by the name that a link leads to. */
+#define SANDBOX_PAYLOAD_DIR "/run/agent/in/"
 
 static inline bool sandbox_door_is_workers(enum sandbox_door door)
 {
@@ -121,10 +137,13 @@ struct sandbox_spec {
      * or else spool/<run>. */
     bool payload;
     /* Files come along (sandbox_client_run) for /run/agent/secrets: a tmpfs, read-only before the
-     * job starts, the files its user's own, mode 0444 (sandbox.strict: 0400). Such a run leaves no
+     * job starts; struct sandbox_secret says who may read them. Such a run leaves no
      * core dump, neither in a file nor to a program of the host's: RLIMIT_CORE is 1, which the
      * kernel takes as neither. */
     bool secrets;
+    /* "FILE=PATH": a link to that secret's file. PATH is absolute, or begins with "~/". */
+    const char *const *secret_links;
+    size_t secret_links_len; /* at most SANDBOX_SECRETS_MAX */
     /* The job's first process is process 1 of a pid namespace of its own, and takes care of its
      * orphans; init is not seen there. The kernel keeps signals from it that it does not handle. */
     bool process_one;
@@ -132,6 +151,10 @@ struct sandbox_spec {
      * are one pipe that the agent reads. init keeps only what is left in there at the end, as
      * stderr. */
     enum sandbox_door door;
+    bool pty; /* SANDBOX_DOOR_TERMINAL: the job gets a pseudo-terminal instead of three pipes */
+    /* TCP ports of the sandbox's 127.0.0.1. The agent gets a listening socket for each. */
+    uint16_t ports[SANDBOX_PORTS_MAX];
+    size_t ports_len;
     struct sandbox_limits limits;
     struct sandbox_egress egress; /* all zero unless limits.network is NAT */
     /* Its data (DATA.md). Volumes and devices are names of the node's inventory. */
@@ -148,12 +171,18 @@ struct sandbox_spec {
 struct sandbox_secret {
     struct str file;
     struct str bytes;
+    /* Up to 0777, and the job's user owns the file. With 0 the mode is 0400, unless that user is
+     * root and may become others: then it is 0444, and the file belongs to nobody (65534). */
+    uint16_t mode;
 };
 /* Appends n of them, file names all different, as sandbox_client_run() takes them; the caller wipes
  * out. -EINVAL (none, too many, a bad name), -E2BIG (over SANDBOX_SECRETS_BYTES), -ENOMEM. */
 enum { SANDBOX_SECRETS_HEAD = 4096, SANDBOX_SECRETS_FILE_MAX = 4096 + SANDBOX_SECRETS_BYTES };
 int sandbox_secrets_encode(const struct sandbox_secret *v, size_t n, struct buf *out,
                            struct err *e);
+
+/* The path in PAYLOAD_FILE if that is one of SANDBOX_PAYLOAD_DIR itself; else NULL. */
+const char *sandbox_spec_named_payload(const struct sandbox_spec *s);
 
 /* Does it need a disk, a mount or a device? Its sandbox is built when the run comes, never ahead.
  */
@@ -257,13 +286,22 @@ int sandbox_record_decode(const void *p, size_t n, struct sandbox_result *ret);
 /* The result of a run whose launcher died before it let the job begin. */
 struct sandbox_result sandbox_result_not_begun(int64_t wall_us);
 
+/* Connections of a run on network nat that the node's rules refused. */
+enum sandbox_refusal { SANDBOX_REFUSED_NODE = 1, SANDBOX_REFUSED_CLOSED, SANDBOX_REFUSED_EGRESS };
+struct sandbox_refused {
+    uint32_t count; /* a lower bound, since the kernel limits the rate of ICMP errors */
+    enum sandbox_refusal why;
+    char first[64]; /* "ADDRESS:PORT" */
+};
+
 /* What the kernel counted, as the launcher read it before the slot was used again. Give base and
  * end to telemetry_meter_init() and telemetry_meter_end(). has == 0: nothing was read. */
 struct sandbox_usage {
     struct telemetry_reading base;
     struct telemetry_reading end;
     bool peak_was_reset;
-    uint8_t hits; /* enum sandbox_hit: what only the kernel's counters tell */
+    uint8_t hits;                   /* enum sandbox_hit: what only the kernel's counters tell */
+    struct sandbox_refused refused; /* not in the file `usage` */
 };
 
 /* ---- outputs, as the agent reads them ---- */

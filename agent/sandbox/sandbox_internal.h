@@ -29,6 +29,7 @@ struct sandbox_secret_at {
     char file[SANDBOX_SECRET_NAME_MAX + 1];
     uint64_t at; /* in the memory file */
     uint32_t len;
+    uint16_t mode;
 };
 /* What sandbox_secrets_encode() wrote, from its head and its size. -EBADMSG. */
 int sandbox_secrets_decode(const uint8_t head[SANDBOX_SECRETS_HEAD], uint64_t size,
@@ -132,10 +133,10 @@ enum {
     POOL_BAD_MS = 10000 /* no more of a kind that cannot be built */
 };
 
-/* Could its sandbox be built ahead? Not one with an outfit, nor a worker's. */
+/* Could its sandbox be built ahead? Not one with an outfit, a door or ports. */
 bool sandbox_pool_has_kind(const struct sandbox_spec *s);
 /* Layers, user, working directory, network, the sizes of its file systems, whether there is one for
- * secrets, the folder of results and who is process 1 are the same. */
+ * secrets and the links to them, the folder of results and who is process 1 are the same. */
 bool sandbox_pool_same(const struct sandbox_spec *a, const struct sandbox_spec *b);
 
 /* How much one kind of run is in use. Zero it to begin. */
@@ -163,6 +164,7 @@ struct sandbox_user {
     uint32_t groups[SANDBOX_GROUPS_MAX];
     size_t groups_len;
     char home[256]; /* "/" when unknown */
+    bool homeless;  /* passwd does not have this user, who is not root */
     bool unnamed;   /* passwd has other users, but not this one */
 };
 /* user: as in an image's config. passwd, group: the image's files ("" when there are none).

@@ -42,9 +42,10 @@ static const struct {
     [SANDBOX_MSG_KILL_FOR_MEMORY] = { HAS_RUN, 1, 0, 0 },
     [SANDBOX_MSG_ASK_FULLNESS] = { HAS_RUN | HAS_NUMBER, 1, 0, 0 },
     [SANDBOX_MSG_HELLO] = { HAS_NUMBER, 2, 0, 0 },
-    [SANDBOX_MSG_STARTED] = { HAS_RUN | HAS_NUMBER | HAS_BASE, 2, 0, 48 },
-    [SANDBOX_MSG_ENDED] = { HAS_RUN | HAS_VALUE | HAS_NUMBER | HAS_RECORD | HAS_BASE | HAS_END, 2,
-                            0, 0 },
+    [SANDBOX_MSG_STARTED] = { HAS_RUN | HAS_NUMBER | HAS_BASE, 2, 0, 64 },
+    [SANDBOX_MSG_ENDED] = { HAS_RUN | HAS_VALUE | HAS_NUMBER | HAS_RECORD | HAS_BASE | HAS_END |
+                                HAS_TEXT,
+                            2, 0, 0 },
     [SANDBOX_MSG_FAILED] = { HAS_RUN | HAS_RC | HAS_TEXT, 2, 0, 0 },
     [SANDBOX_MSG_UNPACKED] = { HAS_DIGEST | HAS_RC | HAS_TEXT | HAS_NUMBER, 2, 0, 1 },
     [SANDBOX_MSG_RUN_REMOVED] = { HAS_RUN | HAS_RC | HAS_TEXT, 2, 0, 0 },

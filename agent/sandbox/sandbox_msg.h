@@ -59,6 +59,9 @@ enum {
     SANDBOX_N_RDT,        /* also of ENDED: 1 and the free monitoring groups; 0: no resctrl */
     SANDBOX_N_CACHE,      /* enum sandbox_cache_class that the run is in */
     SANDBOX_N_DOOR,       /* 1: a worker's door and its log are the last two descriptors */
+    SANDBOX_N_PORTS,      /* how many listening sockets stand before the door */
+    SANDBOX_N_REFUSED,    /* of ENDED: struct sandbox_refused, whose address is the text */
+    SANDBOX_N_REFUSED_WHY,
 };
 
 /* Numbers of MEMORY: see sandbox_client_memory(). */

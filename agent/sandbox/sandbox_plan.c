@@ -137,6 +137,7 @@ static void plan_base(struct sandbox_plan *p, const char *at, const char *resolv
     add(p, PLAN_LINK, keep(p, "%s/etc/mtab", at), "/proc/mounts");
     add_dir(p, keep(p, "%s/run", at), 0755);
     add_dir(p, keep(p, "%s/run/agent", at), 0755);
+    add_dir(p, keep(p, "%s" SANDBOX_PAYLOAD_DIR, at), 0777);     /* sys_job.c */
     add_file(p, keep(p, "%s/run/agent/progress", at), "", 0666); /* sys_notes.c */
     add_file(p, keep(p, "%s/run/agent/response", at), "", 0666);
 }

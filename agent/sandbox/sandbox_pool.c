@@ -13,7 +13,7 @@ static bool text_same(const char *a, const char *b)
 
 bool sandbox_pool_has_kind(const struct sandbox_spec *s)
 {
-    return !sandbox_spec_has_outfit(s) && s->door == SANDBOX_NO_DOOR;
+    return !sandbox_spec_has_outfit(s) && s->door == SANDBOX_NO_DOOR && s->ports_len == 0;
 }
 
 bool sandbox_pool_same(const struct sandbox_spec *a, const struct sandbox_spec *b)
@@ -24,8 +24,14 @@ bool sandbox_pool_same(const struct sandbox_spec *a, const struct sandbox_spec *
         x->disk_inodes != y->disk_inodes || x->shm_bytes != y->shm_bytes ||
         x->network != y->network || a->secrets != b->secrets || a->process_one != b->process_one ||
         !text_same(a->user, b->user) || !text_same(a->workdir, b->workdir) ||
-        !text_same(a->files, b->files) || a->volumes_len != b->volumes_len) {
+        !text_same(a->files, b->files) || a->volumes_len != b->volumes_len ||
+        a->secret_links_len != b->secret_links_len) {
         return false;
+    }
+    for (size_t i = 0; i < a->secret_links_len; i++) {
+        if (!text_same(a->secret_links[i], b->secret_links[i])) {
+            return false;
+        }
     }
     for (size_t i = 0; i < a->volumes_len; i++) {
         if (!text_same(a->volumes[i], b->volumes[i])) {

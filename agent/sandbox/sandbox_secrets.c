@@ -1,6 +1,6 @@
 /*
  * What a run's secrets travel in: a memory file that begins with SANDBOX_SECRETS_HEAD bytes which
- * say what follows ("AGSE", count; of each the lengths of its name and of its bytes, the name), and
+ * say what follows ("AGSE", count; of each its name's length, its mode, its length, its name), and
  * has the bytes one after the other behind them. So the launcher reads names and lengths alone: the
  * contents go from file to file. Pure.
  */
@@ -50,7 +50,7 @@ int sandbox_secrets_encode(const struct sandbox_secret *v, size_t n, struct buf 
             return err_say(e, -E2BIG, "the secrets of a run take more than %d KiB together",
                            SANDBOX_SECRETS_BYTES / 1024);
         }
-        buf_add_le32(&head, (uint32_t)v[i].file.n);
+        buf_add_le32(&head, (uint32_t)v[i].file.n | (uint32_t)v[i].mode << 16);
         buf_add_le32(&head, (uint32_t)v[i].bytes.n);
         buf_addstr(&head, v[i].file);
     }
@@ -78,10 +78,12 @@ int sandbox_secrets_decode(const uint8_t head[SANDBOX_SECRETS_HEAD], uint64_t si
         return -EBADMSG;
     }
     for (uint32_t i = 0; i < n; i++) {
-        uint32_t name_len = cur_le32(&c);
+        uint32_t word = cur_le32(&c);
         uint32_t len = cur_le32(&c);
-        struct str name = cur_bytes(&c, name_len);
-        if (!cur_ok(&c) || !sandbox_secret_name_ok(name) || len > SANDBOX_SECRETS_BYTES) {
+        struct str name = cur_bytes(&c, word & UINT16_MAX);
+        v[i].mode = (uint16_t)(word >> 16);
+        if (!cur_ok(&c) || !sandbox_secret_name_ok(name) || len > SANDBOX_SECRETS_BYTES ||
+            v[i].mode > 0777) {
             return -EBADMSG;
         }
         (void)str_copy(v[i].file, sizeof(v[i].file), name);

@@ -26,8 +26,12 @@ enum {
     SPEC_PROCESS_ONE = 16,
     SPEC_NEWER_LIMITS = 32,
     SPEC_DATA = 64,
-    SPEC_DOOR = 128, /* times its enum sandbox_door */
-    SPEC_GROWS = 512 /* memory_learned: the reservation is the spec's last word */
+    SPEC_DOOR = 128,  /* times its enum sandbox_door */
+    SPEC_GROWS = 512, /* memory_learned: the reservation follows the data */
+    SPEC_LINKS = 4096,
+    SPEC_PORTS = 8192,
+    SPEC_PTY = 16384,
+    SPEC_KNOWN = (2 * SPEC_GROWS - 1) | SPEC_LINKS | SPEC_PORTS | SPEC_PTY,
 };
 
 static const char *text_of(const char *s)
@@ -158,11 +162,54 @@ static int data_check(const struct sandbox_spec *s, struct err *e)
     return 0;
 }
 
-int sandbox_spec_check(const struct sandbox_spec *s, struct err *e)
+const char *sandbox_spec_named_payload(const struct sandbox_spec *s)
 {
-    if (s->door != SANDBOX_NO_DOOR && s->limits.network == SANDBOX_NETWORK_HOST) {
+    static const char start[] = "PAYLOAD_FILE=" SANDBOX_PAYLOAD_DIR;
+
+    for (size_t i = 0; i < s->env_len; i++) {
+        const struct str entry = str_of(s->env[i]);
+        const struct str name = str_slice(entry, strlen(start), SIZE_MAX);
+        if (str_starts(entry, start) && str_find(name, '/') < 0 && needs_is_below(name)) {
+            return strchr(entry.p, '/');
+        }
+    }
+    return NULL;
+}
+
+static int links_check(const struct sandbox_spec *s, struct err *e)
+{
+    if (s->secret_links_len > (s->secrets ? SANDBOX_SECRETS_MAX : 0)) {
+        return err_say(e, -EINVAL, "the sandbox has more links than secrets");
+    }
+    for (size_t i = 0; i < s->secret_links_len; i++) {
+        struct str path = str_of(s->secret_links[i]);
+        struct str file = STR("");
+        (void)str_split(&path, '=', &file);
+        if (!str_is_name(file) || needs_secret_place_problem(path) != NULL) {
+            return err_say(e, -EINVAL, "the link to secret %zu has a wrong name or place", i + 1);
+        }
+    }
+    return 0;
+}
+
+/* On the host's network a sandbox has no loopback of its own. */
+static int sockets_check(const struct sandbox_spec *s, struct err *e)
+{
+    const bool on_host = s->limits.network == SANDBOX_NETWORK_HOST;
+
+    if (sandbox_door_is_workers(s->door) && on_host) {
         return err_say(e, -EINVAL, "a worker cannot have the host's network");
     }
+    if (s->ports_len > (on_host ? 0 : SANDBOX_PORTS_MAX)) {
+        return err_say(e, -EINVAL, "the sandbox has too many ports, or the host's network");
+    }
+    return s->pty && s->door != SANDBOX_DOOR_TERMINAL
+               ? err_say(e, -EINVAL, "only a debug run has a pseudo-terminal")
+               : 0;
+}
+
+int sandbox_spec_check(const struct sandbox_spec *s, struct err *e)
+{
     if (ulid_is_zero(s->run) || s->attempt < 1 || s->attempt > SANDBOX_ATTEMPT_MAX) {
         return err_say(e, -EINVAL, "the sandbox's run or attempt is out of range");
     }
@@ -206,6 +253,8 @@ int sandbox_spec_check(const struct sandbox_spec *s, struct err *e)
     }
     int rc = env_check(s, e);
     rc = rc < 0 ? rc : data_check(s, e);
+    rc = rc < 0 ? rc : links_check(s, e);
+    rc = rc < 0 ? rc : sockets_check(s, e);
     rc = rc < 0 ? rc : limits_check(words, &s->limits, e);
     rc = rc < 0 ? rc : limits_check(newer_limits(), &s->limits, e);
     if (rc == 0 && s->limits.network != SANDBOX_NETWORK_NAT &&
@@ -245,6 +294,34 @@ static void add_data(struct buf *out, const struct sandbox_spec *s)
     }
 }
 
+/* Both lists stand at the end, and only if they are not empty. */
+static void add_links_and_ports(struct buf *out, const struct sandbox_spec *s)
+{
+    if (s->secret_links_len != 0) {
+        buf_add_le32(out, (uint32_t)s->secret_links_len);
+    }
+    for (size_t i = 0; i < s->secret_links_len; i++) {
+        add_text(out, s->secret_links[i]);
+    }
+    if (s->ports_len != 0) {
+        buf_add_le32(out, (uint32_t)s->ports_len);
+    }
+    for (size_t i = 0; i < s->ports_len; i++) {
+        buf_add_le32(out, s->ports[i]);
+    }
+}
+
+static uint32_t flags_of(const struct sandbox_spec *s)
+{
+    return (s->payload ? SPEC_PAYLOAD : 0u) | (s->secrets ? SPEC_SECRETS : 0u) |
+           (s->limits.isolate ? SPEC_ISOLATE : 0u) | (s->volumes_len != 0 ? SPEC_VOLUMES : 0u) |
+           (s->process_one ? SPEC_PROCESS_ONE : 0u) |
+           (has_newer(&s->limits) ? SPEC_NEWER_LIMITS : 0u) |
+           (s->limits.memory_learned ? SPEC_GROWS : 0u) | (has_data(s) ? SPEC_DATA : 0u) |
+           (s->secret_links_len != 0 ? SPEC_LINKS : 0u) | (s->ports_len != 0 ? SPEC_PORTS : 0u) |
+           (s->pty ? SPEC_PTY : 0u) | SPEC_DOOR * (unsigned)s->door;
+}
+
 int sandbox_spec_encode(const struct sandbox_spec *s, struct buf *out, struct err *e)
 {
     int rc = sandbox_spec_check(s, e);
@@ -260,13 +337,7 @@ int sandbox_spec_encode(const struct sandbox_spec *s, struct buf *out, struct er
     buf_add_le32(out, (uint32_t)s->env_len);
     buf_add_le32(out, (uint32_t)s->layers_len);
     buf_add_le32(out, (uint32_t)s->stop_signal);
-    buf_add_le32(out, (s->payload ? SPEC_PAYLOAD : 0u) | (s->secrets ? SPEC_SECRETS : 0u) |
-                          (s->limits.isolate ? SPEC_ISOLATE : 0u) |
-                          (s->volumes_len != 0 ? SPEC_VOLUMES : 0u) |
-                          (s->process_one ? SPEC_PROCESS_ONE : 0u) |
-                          (has_newer(&s->limits) ? SPEC_NEWER_LIMITS : 0u) |
-                          (s->limits.memory_learned ? SPEC_GROWS : 0u) |
-                          (has_data(s) ? SPEC_DATA : 0u) | SPEC_DOOR * (unsigned)s->door);
+    buf_add_le32(out, flags_of(s));
     add_limits(out, words, &s->limits);
     for (size_t i = 0; i < s->layers_len; i++) {
         buf_add_le32(out, (uint32_t)s->layers[i].algo);
@@ -297,6 +368,7 @@ int sandbox_spec_encode(const struct sandbox_spec *s, struct buf *out, struct er
     if (s->limits.memory_learned) {
         buf_add_le64(out, s->limits.memory_reserve_bytes);
     }
+    add_links_and_ports(out, s);
     if (buf_error(out) == -ENOMEM) {
         return err_set(e, -ENOMEM, "encode the sandbox's spec");
     }
@@ -371,7 +443,9 @@ void sandbox_spec_release(struct sandbox_spec *s)
         const void *in;
         void *out;
     } argv = { .in = s->argv }, env = { .in = s->env }, layers = { .in = s->layers },
-      nets = { .in = s->egress.nets }, volumes = { .in = s->volumes }, mounts = { .in = s->mounts };
+      nets = { .in = s->egress.nets }, volumes = { .in = s->volumes }, mounts = { .in = s->mounts },
+      links = { .in = s->secret_links };
+    mem_free(links.out);
     mem_free(argv.out);
     mem_free(env.out);
     mem_free(layers.out);
@@ -381,15 +455,32 @@ void sandbox_spec_release(struct sandbox_spec *s)
     *s = (struct sandbox_spec){ 0 };
 }
 
+/* The length of a list that is not empty; 0, and c fails, when it is out of range. */
+static size_t get_length(struct cur *c, size_t max)
+{
+    const uint32_t n = cur_le32(c);
+    c->failed = c->failed || n < 1 || n > max;
+    return cur_ok(c) ? n : 0;
+}
+
 static int get_volumes(struct cur *c, struct sandbox_spec *s)
 {
-    s->volumes_len = cur_le32(c);
-    if (s->volumes_len < 1 || s->volumes_len > SANDBOX_VOLUMES_MAX) {
-        c->failed = true;
-        s->volumes_len = 0;
-        return 0;
-    }
+    s->volumes_len = get_length(c, SANDBOX_VOLUMES_MAX);
     return get_strings(c, s->volumes_len, &s->volumes);
+}
+
+static int get_links_and_ports(struct cur *c, uint32_t flags, struct sandbox_spec *s)
+{
+    int rc = 0;
+    if ((flags & SPEC_LINKS) != 0) {
+        s->secret_links_len = get_length(c, SANDBOX_SECRETS_MAX);
+        rc = get_strings(c, s->secret_links_len, &s->secret_links);
+    }
+    s->ports_len = (flags & SPEC_PORTS) != 0 ? get_length(c, SANDBOX_PORTS_MAX) : 0;
+    for (size_t i = 0; i < s->ports_len; i++) {
+        s->ports[i] = (uint16_t)get_length(c, UINT16_MAX);
+    }
+    return rc;
 }
 
 static void get_text_into(struct cur *c, char *dst, size_t cap)
@@ -445,7 +536,7 @@ static int decode_body(struct cur *c, uint32_t flags, struct sandbox_spec *s)
         s->limits.memory_learned = 1;
         s->limits.memory_reserve_bytes = cur_le64(c);
     }
-    return rc;
+    return rc == 0 ? get_links_and_ports(c, flags, s) : rc;
 }
 
 int sandbox_spec_decode(const void *p, size_t n, struct sandbox_spec *ret, struct err *e)
@@ -466,10 +557,12 @@ int sandbox_spec_decode(const void *p, size_t n, struct sandbox_spec *ret, struc
     s.payload = (flags & SPEC_PAYLOAD) != 0;
     s.secrets = (flags & SPEC_SECRETS) != 0;
     s.process_one = (flags & SPEC_PROCESS_ONE) != 0;
+    s.pty = (flags & SPEC_PTY) != 0;
     get_limits(&c, words, &s.limits);
     s.limits.isolate = (flags & SPEC_ISOLATE) != 0;
-    if (!cur_ok(&c) || flags >= 2 * SPEC_GROWS || s.argv_len < 1 || s.argv_len > SANDBOX_ARGS_MAX ||
-        s.env_len > SANDBOX_ENV_MAX || s.layers_len < 1 || s.layers_len > SANDBOX_LAYERS_MAX) {
+    if (!cur_ok(&c) || (flags & ~(uint32_t)SPEC_KNOWN) != 0 || s.argv_len < 1 ||
+        s.argv_len > SANDBOX_ARGS_MAX || s.env_len > SANDBOX_ENV_MAX || s.layers_len < 1 ||
+        s.layers_len > SANDBOX_LAYERS_MAX) {
         return err_say(e, -EINVAL, "the sandbox's spec is broken");
     }
     s.door = (enum sandbox_door)(flags % SPEC_GROWS / SPEC_DOOR);

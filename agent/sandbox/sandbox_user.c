@@ -137,6 +137,7 @@ int sandbox_user_find(const char *user, struct str passwd, struct str group,
         u.uid = id;
         if (!passwd_find(passwd, name, &id, &u)) {
             u.gid = 0;
+            u.homeless = id != 0;
             u.unnamed = id != 0 && passwd.n > 0;
             if (id == 0) {
                 memcpy(u.home, "/root", 6);

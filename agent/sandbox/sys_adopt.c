@@ -87,6 +87,9 @@ static void tell_ended(struct launcher *l, struct ulid run, uint32_t attempt,
                              .end = usage->end };
     m.number[SANDBOX_N_PEAK_RESET] = usage->peak_was_reset ? 1 : 0;
     m.number[SANDBOX_N_RDT] = sandbox_resctrl_free(l);
+    m.number[SANDBOX_N_REFUSED] = usage->refused.count;
+    m.number[SANDBOX_N_REFUSED_WHY] = usage->refused.why;
+    sandbox_text(m.text, usage->refused.first);
     sandbox_record_encode(r, m.record);
     sandbox_agent_send(l, &m, NULL, 0);
 }
@@ -202,8 +205,9 @@ static bool adopt_live(struct launcher *l, int dir, const struct sandbox_state *
     if (worker) {
         sandbox_door_adopt(s);
     } else {
-        sandbox_door_adopt_task(s);
+        sandbox_door_adopt_of_run(s);
     }
+    sandbox_ports_adopt(s);
     adopt_oom(s);
     return true;
 }

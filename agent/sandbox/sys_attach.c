@@ -193,6 +193,17 @@ static int attach_part(const struct attach *a, const struct outfit_part *p, stru
     return attach_mount(a, p, place, e);
 }
 
+/* A mount below a missing working directory would make that directory root's. */
+static void make_workdir(const struct attach *a, const char *workdir)
+{
+    AUTO_FD int there = sandbox_walk_dir(a->root, workdir, false);
+    AUTO_FD int made = there == -ENOENT ? sandbox_walk_dir(a->root, workdir, true) : -1;
+
+    if (made >= 0) {
+        (void)sandbox_walk_give_empty(made, a->uid, a->gid);
+    }
+}
+
 int sandbox_outfit_attach(const struct sandbox_job *job, struct err *e)
 {
     const struct outfit *o = job->outfit;
@@ -206,6 +217,7 @@ int sandbox_outfit_attach(const struct sandbox_job *job, struct err *e)
         const struct answer user = ask_child(job, find_user);
         a.uid = job->box->root_id + user.uid % IDS_PER_SLOT;
         a.gid = job->box->root_id + user.gid % IDS_PER_SLOT;
+        make_workdir(&a, job->spec.workdir);
     }
     for (size_t i = 0; rc == 0 && i < o->len; i++) {
         rc = attach_part(&a, &o->parts[i], e);

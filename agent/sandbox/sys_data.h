@@ -113,6 +113,8 @@ int sandbox_walk_dir_as(const struct walk_rights *rights, int root, const char *
 int sandbox_walk_dir_of_host(int root, const char *path);
 /* sandbox_walk_dir() for the directory above the last part, which *ret_name points to. */
 int sandbox_walk_above(int root, const char *path, const char **ret_name);
+/* Does the directory hold another whose name begins with a dot? */
+bool sandbox_walk_has_dot_dir(const char *path);
 /* Gives the directory to this owner when nothing is in it. True: it did. */
 bool sandbox_walk_give_empty(int dir, uint32_t uid, uint32_t gid);
 

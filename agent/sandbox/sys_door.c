@@ -1,8 +1,9 @@
 /*
- * A worker's door: the one way between the agent and a sandbox's loopback. A socket belongs to the
- * network namespace that it was made in, whoever uses it. So init makes sockets in there, and the
- * agent listens or connects with them. init keeps a copy of the door, and of the pipe that the
- * worker logs to: both stay open while agent and launcher are replaced.
+ * The sockets between the agent and a sandbox: the door of a worker or of a debug run, and the
+ * listening sockets of the spec's ports. A socket belongs to the network namespace that it was made
+ * in, whoever uses it. So init makes sockets in there, and the agent listens or connects with them.
+ * init keeps a copy of each, and of the pipe that a worker logs to: they stay open while agent and
+ * launcher are replaced.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -25,7 +26,7 @@ static int tcp_socket(void)
 /* It listens before the program starts: Lambda's clients give up after a second. */
 static int door_listen(uint16_t port)
 {
-    enum { BACKLOG = 16 };
+    enum { BACKLOG = 128 };
     const int on = 1;
     const struct sockaddr_in at = { .sin_family = AF_INET,
                                     .sin_port = htons(port),
@@ -55,17 +56,16 @@ static int door_pair(int *ret_own)
 int sandbox_door_open(struct sandbox_job *job, struct err *e)
 {
     const struct slot_report report = { .kind = REPORT_DOOR };
-    const bool task = job->spec.door == SANDBOX_DOOR_TASK;
-    /* init pumps a task's log itself: the door fills that place of the messages, too. */
-    const int fds[] = { INIT_FD_DOOR, task ? INIT_FD_DOOR : INIT_FD_LOG };
-    AUTO_FD int door = job->spec.door == SANDBOX_DOOR_DIALS
-                           ? door_pair(&job->dial_fd)
-                           : door_listen(task ? SANDBOX_TASK_PORT : SANDBOX_DOOR_PORT);
+    const bool has_log = sandbox_door_is_workers(job->spec.door);
+    /* Without a log the door fills that place of the messages, too. */
+    const int fds[] = { INIT_FD_DOOR, has_log ? INIT_FD_LOG : INIT_FD_DOOR };
+    AUTO_FD int door = job->spec.door == SANDBOX_DOOR_LISTENS ? door_listen(SANDBOX_DOOR_PORT)
+                                                              : door_pair(&job->dial_fd);
     if (door < 0) {
         return err_set(e, door, "make the worker's socket");
     }
     if (dup3(door, INIT_FD_DOOR, O_CLOEXEC) < 0 ||
-        (!task && dup3(job->err_pipe[0], INIT_FD_LOG, O_CLOEXEC) < 0)) {
+        (has_log && dup3(job->err_pipe[0], INIT_FD_LOG, O_CLOEXEC) < 0)) {
         return err_set(e, -errno, "keep the worker's socket");
     }
     const int rc = sys_send_fds(job->fd[SPAWN_FD_SOCK], &report, sizeof(report), fds, 2);
@@ -78,6 +78,35 @@ void sandbox_door_serve(int dial_fd)
     while (recv(dial_fd, &asked, 1, 0) == 1) {
         AUTO_FD int fd = tcp_socket();
         (void)sys_send_fds(dial_fd, &asked, 1, &fd, fd >= 0 ? 1 : 0);
+    }
+}
+
+int sandbox_ports_open(const struct sandbox_job *job, struct err *e)
+{
+    const struct slot_report report = { .kind = REPORT_PORT };
+
+    for (size_t i = 0; i < job->spec.ports_len; i++) {
+        AUTO_FD int fd = door_listen(job->spec.ports[i]);
+        int rc = fd < 0 ? fd : dup3(fd, INIT_FD_PORTS + (int)i, O_CLOEXEC) < 0 ? -errno : 0;
+        rc = rc < 0 ? rc : sys_send_fds(job->fd[SPAWN_FD_SOCK], &report, sizeof(report), &fd, 1);
+        if (rc < 0) {
+            return err_set(e, rc, "listen at port %u of the run's loopback", job->spec.ports[i]);
+        }
+    }
+    return 0;
+}
+
+void sandbox_ports_drain(const struct sandbox_job *job)
+{
+    enum { LOOKS = 1000 };
+    struct pollfd p[SANDBOX_PORTS_MAX];
+
+    for (size_t i = 0; i < job->spec.ports_len; i++) {
+        p[i] = (struct pollfd){ .fd = INIT_FD_PORTS + (int)i, .events = POLLIN };
+    }
+    for (int i = 0; i < LOOKS && job->spec.ports_len != 0 && poll(p, job->spec.ports_len, 0) > 0;
+         i++) {
+        (void)poll(NULL, 0, 1);
     }
 }
 
@@ -94,19 +123,46 @@ void sandbox_door_adopt(struct slot *s)
     }
 }
 
-void sandbox_door_adopt_task(struct slot *s)
+/* A copy of one of init's sockets, or -1. */
+static int socket_of_init(const struct slot *s, int number, bool *ret_listens)
 {
-    AUTO_FD int door = (int)syscall(SYS_pidfd_getfd, s->init.fd, INIT_FD_DOOR, 0);
+    AUTO_FD int fd = (int)syscall(SYS_pidfd_getfd, s->init.fd, number, 0);
     int listens = 0;
     socklen_t size = sizeof(listens);
 
-    if (door >= 0 && getsockopt(door, SOL_SOCKET, SO_ACCEPTCONN, &listens, &size) == 0 &&
-        listens != 0 && (s->log = fd_dup(door, 3)) >= 0) {
-        s->door = fd_take(&door);
+    if (fd < 0 || getsockopt(fd, SOL_SOCKET, SO_ACCEPTCONN, &listens, &size) < 0) {
+        return -1;
+    }
+    *ret_listens = listens != 0;
+    return fd_take(&fd);
+}
+
+/* An init of release 0.3.0 keeps the port of an IronWorker task in the door's place. */
+void sandbox_door_adopt_of_run(struct slot *s)
+{
+    bool listens = false;
+    AUTO_FD int fd = socket_of_init(s, INIT_FD_DOOR, &listens);
+
+    if (fd >= 0 && listens) {
+        s->ports[s->ports_len++] = fd_take(&fd);
+    } else if (fd >= 0 && (s->log = fd_dup(fd, 3)) >= 0) {
+        s->door = fd_take(&fd);
     }
 }
 
-/* The agent may still hold its copy when the slot's next worker wants the port. */
+void sandbox_ports_adopt(struct slot *s)
+{
+    for (int i = 0; s->ports_len < SANDBOX_PORTS_MAX; i++) {
+        bool listens = false;
+        AUTO_FD int fd = socket_of_init(s, INIT_FD_PORTS + i, &listens);
+        if (!listens) {
+            return;
+        }
+        s->ports[s->ports_len++] = fd_take(&fd);
+    }
+}
+
+/* The agent may still hold its copies when the slot's next sandbox wants the same ports. */
 void sandbox_door_shut(struct slot *s)
 {
     if (s->door >= 0) {
@@ -114,6 +170,10 @@ void sandbox_door_shut(struct slot *s)
     }
     s->door = fd_close(s->door);
     s->log = fd_close(s->log);
+    while (s->ports_len > 0) {
+        (void)shutdown(s->ports[--s->ports_len], SHUT_RDWR);
+        fd_close(s->ports[s->ports_len]);
+    }
 }
 
 /* ---- in the agent ---- */

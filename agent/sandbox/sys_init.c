@@ -175,6 +175,10 @@ static int init_build(struct init *in, struct err *e)
     if (rc == 0 && (rc = fd_pipe(job->exec_pipe)) < 0) {
         err_set(e, rc, "make a pipe");
     }
+    if (rc == 0 && job->spec.door == SANDBOX_DOOR_TERMINAL) {
+        rc = sandbox_terminal_open(job, e);
+    }
+    rc = rc == 0 ? sandbox_ports_open(job, e) : rc;
     return rc == 0 && job->spec.door != SANDBOX_NO_DOOR ? sandbox_door_open(job, e) : rc;
 }
 
@@ -261,7 +265,8 @@ static int init_clone(struct init *in, struct err *e)
     }
     int *const theirs[] = { &job->out_pipe[1], &job->err_pipe[1], &job->exec_pipe[1],
                             &job->hostname_fd, &job->hosts_fd,    &job->payload_in,
-                            &job->payload_out, &job->uts,         &job->secrets_fd };
+                            &job->payload_out, &job->uts,         &job->secrets_fd,
+                            &job->in_pipe[0] };
     if (!has_results(in)) {
         (void)close(job->box->userns);
     }
@@ -477,6 +482,22 @@ static void init_pump(struct init *in, short out_events)
     }
 }
 
+/* A hang-up ends the job as a stop does, but the record says how the job itself ended. */
+static void init_serve_terminal(struct init *in)
+{
+    in->pump.out.pipe = in->pump.err.pipe = -1;
+    while (in->child > 0 || in->rest) {
+        struct pollfd p[1 + TERMINAL_POLLS] = { { .fd = in->signals, .events = POLLIN } };
+        sandbox_terminal_polls(in->job, p + 1);
+        (void)poll(p, ARRAY_LEN(p), init_timers(in));
+        if (!sandbox_terminal_step(in->job, p + 1)) {
+            init_stop(in, in->why);
+        }
+        init_take_signals(in);
+        init_reap(in);
+    }
+}
+
 static void init_serve(struct init *in)
 {
     const bool pumps =
@@ -522,6 +543,20 @@ static void init_drain(struct init *in)
     } else if (in->why == 0 && out->total > out->cap && !in->job->spec.limits.output_truncate) {
         in->why = SANDBOX_OUTPUT;
     }
+}
+
+/* The launcher shuts the sandbox's sockets down at the end. Before that the agent must have got
+ * them, and what the job has sent. */
+static void init_drain_sockets(struct init *in)
+{
+    const bool has_terminal = in->job->spec.door == SANDBOX_DOOR_TERMINAL;
+    if ((has_terminal || in->job->spec.ports_len != 0) && in->tell_us != 0) {
+        init_tell_started(in);
+    }
+    if (has_terminal) {
+        sandbox_terminal_drain(in->job);
+    }
+    sandbox_ports_drain(in->job);
 }
 
 static void result_status(struct init *in, struct sandbox_result *r)
@@ -617,6 +652,7 @@ static void init_finish(struct init *in)
     struct slot_report ended = { .kind = REPORT_ENDED };
     struct rusage u;
     init_drain(in);
+    init_drain_sockets(in);
     r->ended_wall_us = sys_wall_us();
     r->ended_mono_us = sys_mono_us();
     r->stdout_bytes = in->pump.out.total;
@@ -693,7 +729,7 @@ void sandbox_init_main(struct sandbox_job *job)
     static struct init in;
     struct err e = { 0 };
     in.job = job;
-    in.mounts = job->uts = job->dial_fd = -1;
+    in.mounts = job->uts = job->dial_fd = job->in_pipe[0] = job->in_pipe[1] = -1;
     job->extensions.len = 0;
     fd_close(job->box->sock); /* the spawner's */
     if (init_prepare(&in, &e) < 0) {
@@ -702,7 +738,11 @@ void sandbox_init_main(struct sandbox_job *job)
     init_await_exec(&in);
     init_started(&in);
     sandbox_pump_init(&in.pump, job);
-    init_serve(&in);
+    if (job->spec.door == SANDBOX_DOOR_TERMINAL) {
+        init_serve_terminal(&in);
+    } else {
+        init_serve(&in);
+    }
     init_finish(&in);
     _exit(0);
 }

@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/ioctl.h>
 #include <sys/prctl.h>
 #include <sys/resource.h>
 #include <sys/sendfile.h>
@@ -20,6 +21,7 @@
 
 #include "agent/sandbox/sys_data.h"
 #include "agent/sandbox/sys_gate.h"
+#include "common/insist.h"
 #include "common/mem.h"
 
 static const char default_path[] = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -95,7 +97,7 @@ static int become_user(const struct sandbox_user *u, struct err *e)
     return 0;
 }
 
-/* Makes what is missing of the working directory or a volume (root, 0755, as Docker), through the
+/* Makes what is missing of a directory of the job (root, 0755, as Docker), through the
  * rules of the sandbox's root: links stay inside, no magic links (CVE-2024-21626). */
 static int make_dir(const char *path, struct err *e)
 {
@@ -116,6 +118,28 @@ static int make_dir(const char *path, struct err *e)
         }
     }
     return 0;
+}
+
+/* A directory that the image lacks is made for the job's user. */
+static int make_users_dir(const char *path, const struct sandbox_user *u, struct err *e)
+{
+    AUTO_FD int there = sys_open_beneath(AT_FDCWD, path, O_PATH | O_DIRECTORY, 0, SYS_IN_ROOT);
+    const int rc = there >= 0 ? 0 : make_dir(path, e);
+    if (there < 0 && rc == 0) {
+        (void)!chown(path, u->uid, u->gid);
+    }
+    return rc;
+}
+
+/* A user whom the image does not know gets a home to write to. The home stays "/", as under Docker,
+ * for an image that has prepared it so, with /.cache or the like. */
+static void make_home(struct sandbox_user *u)
+{
+    char home[32];
+    snprintf(home, sizeof(home), "/home/%u", u->uid);
+    if (!sandbox_walk_has_dot_dir("/") && make_users_dir(home, u, NULL) == 0) {
+        (void)str_copy(u->home, sizeof(u->home), str_of(home));
+    }
 }
 
 static int enter_workdir(const char *path, struct err *e)
@@ -168,13 +192,13 @@ static char **make_env(const struct sandbox_spec *s, const struct sandbox_user *
 }
 
 /* execve(), as a shell looks programs up. The error that says most: EACCES beats ENOENT. */
-static int exec_program(const struct sandbox_spec *s, char **env)
+static int exec_program(const char *const *words, char **env)
 {
     union {
         const char *const *in;
         char *const *out;
-    } argv = { .in = s->argv };
-    const char *name = s->argv[0];
+    } argv = { .in = words };
+    const char *name = words[0];
     if (strchr(name, '/') != NULL) {
         execve(name, argv.out, env);
         return -errno;
@@ -203,6 +227,17 @@ static int exec_program(const struct sandbox_spec *s, char **env)
         }
     }
     return rc;
+}
+
+static int exec_any_shell(char **env, struct err *e)
+{
+    static const char *const shells[][3] = {
+        { "bash" }, { "sh" }, { "/bin/sh" }, { "busybox", "sh" }
+    };
+    for (size_t i = 0; i < ARRAY_LEN(shells); i++) {
+        (void)exec_program(shells[i], env);
+    }
+    return err_say(e, -ENOENT, "the image has no shell: name a command behind '--'");
 }
 
 /* Of a program that is there, "not found" means what it is to be run by: the interpreter in its
@@ -252,7 +287,7 @@ static void job_fail(int exit_code, const struct err *e)
 static int job_descriptors(struct sandbox_job *job, struct err *e)
 {
     const int out = sandbox_door_is_workers(job->spec.door) ? job->err_pipe[1] : job->out_pipe[1];
-    const int from[JOB_FDS] = { job->null_fd,
+    const int from[JOB_FDS] = { job->in_pipe[0] >= 0 ? job->in_pipe[0] : job->null_fd,
                                 out,
                                 job->err_pipe[1],
                                 job->exec_pipe[1],
@@ -309,17 +344,26 @@ static int job_confine(struct sandbox_job *job, struct sandbox_user *u, struct e
     const char *workdir = job->spec.workdir[0] != '\0' ? job->spec.workdir : "/";
     const uint64_t caps = sandbox_caps_of_job(job->box->strict);
     int rc = sandbox_job_user(&job->spec, u, e);
+    if (rc == 0 && u->homeless) {
+        make_home(u);
+    }
     if (rc == 0 && u->unnamed) {
         name_user(u);
     }
     if (rc == 0) {
-        rc = make_dir(workdir, e);
+        rc = make_users_dir(workdir, u, e);
     }
     for (size_t i = 0; rc == 0 && i < job->spec.volumes_len; i++) {
         (void)make_dir(job->spec.volumes[i], NULL); /* the image has a file there: it stays */
     }
     if (rc == 0 && str_of(job->spec.files).n != 0) {
         rc = make_results(job->spec.files, u, e);
+    }
+    if (rc == 0) {
+        rc = sandbox_links_to_secrets(&job->spec, u, e);
+    }
+    if (rc == 0 && job->spec.pty && ioctl(STDIN_FILENO, TIOCSCTTY, 0) < 0) {
+        rc = err_set(e, -errno, "give the job its terminal");
     }
     if (rc == 0) { /* as root inside: the job's user need not have the right to enter it */
         rc = enter_workdir(workdir, e);
@@ -404,21 +448,43 @@ static int job_take_spec(struct sandbox_job *job, int fd, struct err *e)
     return rc;
 }
 
-/* The payload: into its file, unless that is a layer; and on stdin. */
-static int job_take_payload(struct sandbox_job *job, int fd, struct err *e)
+static int copy_payload(int from, int to, uint64_t bytes, struct err *e)
 {
-    uint64_t left = job->start.payload_bytes;
-    while (left > 0) {
-        ssize_t n = sendfile(JOB_FD_PAYLOAD_OUT, fd, NULL, (size_t)left);
+    for (off_t at = 0; (uint64_t)at < bytes;) {
+        const ssize_t n = sendfile(to, from, &at, (size_t)(bytes - (uint64_t)at));
         if (n <= 0) {
             return err_set(e, n < 0 ? -errno : -EIO, "copy the payload");
         }
-        left -= (uint64_t)n;
-    }
-    if (job->start.has_payload != 0 && dup3(JOB_FD_PAYLOAD_IN, 0, 0) < 0) {
-        return err_set(e, -errno, "open the payload");
     }
     return 0;
+}
+
+/* The name comes with the run, and a prepared sandbox has become the job's user before that. So
+ * the directory is writable for all. */
+static int name_payload(const struct sandbox_job *job, int fd, struct err *e)
+{
+    const char *path = sandbox_spec_named_payload(&job->spec);
+    if (path == NULL || job->request.payload_layer != 0) {
+        return 0;
+    }
+    (void)unlink(path); /* of the image */
+    AUTO_FD int named = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0444);
+    return named < 0 ? err_set(e, -errno, "give the payload its file name")
+                     : copy_payload(fd, named, job->start.payload_bytes, e);
+}
+
+/* The payload: into its files, unless those are a layer; and on stdin. */
+static int job_take_payload(struct sandbox_job *job, int fd, struct err *e)
+{
+    const int rc = copy_payload(fd, JOB_FD_PAYLOAD_OUT, job->start.payload_bytes, e);
+    if (rc < 0) {
+        return rc;
+    }
+    if (job->start.has_payload != 0 && job->spec.door != SANDBOX_DOOR_TERMINAL &&
+        dup3(JOB_FD_PAYLOAD_IN, 0, 0) < 0) {
+        return err_set(e, -errno, "open the payload");
+    }
+    return name_payload(job, fd, e);
 }
 
 /* Its children inherit both. Without the limit only a right on the host would take it lower. */
@@ -468,8 +534,13 @@ static void job_start(struct sandbox_job *job, const struct sandbox_user *u)
     }
     job->exec_mono_us = sys_mono_us();
     job->exec_wall_us = sys_wall_us();
-    rc = exec_program(&job->spec, env);
-    err_set(&e, rc, "run '%.100s'", job->spec.argv[0]);
+    if (job->spec.door == SANDBOX_DOOR_TERMINAL &&
+        strcmp(job->spec.argv[0], SANDBOX_ANY_SHELL) == 0) {
+        rc = exec_any_shell(env, &e);
+    } else {
+        rc = exec_program(job->spec.argv, env);
+        err_set(&e, rc, "run '%.100s'", job->spec.argv[0]);
+    }
     if (rc == -ENOENT && strchr(job->spec.argv[0], '/') != NULL) {
         say_missing(job->spec.argv[0], &e);
     }

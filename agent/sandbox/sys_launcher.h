@@ -198,8 +198,10 @@ struct slot {
     uint32_t attempt;
     struct sandbox_state file; /* as in the run's directory */
     int run_dir;
-    int mounts;           /* the sandbox's mount namespace; -1 */
-    int door, log;        /* a worker's; -1 */
+    int mounts;                   /* the sandbox's mount namespace; -1 */
+    int door, log;                /* of a worker or a debug run; -1 */
+    int ports[SANDBOX_PORTS_MAX]; /* listening sockets on the sandbox's loopback */
+    size_t ports_len;
     unsigned resolv_seen; /* of the launcher's resolv_changes, by its spawner */
     bool stop_asked;
     bool out_of_room;       /* sandbox_memory_kill() has killed it */
@@ -273,9 +275,10 @@ void sandbox_slot_order_over(struct slot *s);
 
 /* ---- a worker's door (sys_door.c) ---- */
 
-#define SANDBOX_DOOR_FILE "door"              /* in the directory of a worker; empty */
-void sandbox_door_adopt(struct slot *s);      /* takes copies of its init's */
-void sandbox_door_adopt_task(struct slot *s); /* of a run, if it has one */
+#define SANDBOX_DOOR_FILE "door"                /* in the directory of a worker; empty */
+void sandbox_door_adopt(struct slot *s);        /* takes copies of its init's */
+void sandbox_door_adopt_of_run(struct slot *s); /* if the run has one */
+void sandbox_ports_adopt(struct slot *s);
 void sandbox_door_shut(struct slot *s);
 
 /* ---- groups of a slot (sys_slot_groups.c) ---- */
@@ -329,7 +332,7 @@ int sandbox_secrets_check(int fd, struct sandbox_secret_at v[SANDBOX_SECRETS_MAX
 struct sandbox_secrets_owner {
     uint32_t uid;
     uint32_t gid;
-    bool alone; /* nobody but uid; else every user of the job */
+    uint32_t nobody; /* owns the files that every user of the job may read; 0: there are none */
 };
 /* Its files into dir (an empty tmpfs); then the file system is read-only. */
 int sandbox_secrets_put(int dir, int fd, const struct sandbox_secrets_owner *owner, struct err *e);
@@ -398,8 +401,9 @@ void sandbox_rundir_drop_spares(struct launcher *l);
 int sandbox_rundir_payload_open(struct launcher *l, struct ulid run, int given, uint64_t *ret_bytes,
                                 struct err *e);
 /* The payload becomes the one file of a layer of its own, dir/in, the topmost: readable inside as
- * /run/agent/payload, without a mount that would tell a host path. */
-int sandbox_rundir_payload_link(int dir, int payload, struct err *e);
+ * /run/agent/payload, without a mount that would tell a host path. named: a second path for it, or
+ * NULL. */
+int sandbox_rundir_payload_link(int dir, int payload, const char *named, struct err *e);
 /* The files that only some runs have: `files` for its results, whose descriptor goes to home->fds,
  * `devices` with their names, for an agent that comes later, and a worker's `door`. */
 int sandbox_rundir_add_data(struct spare *home, const struct sandbox_spec *spec, struct err *e);

@@ -285,6 +285,8 @@ static void slot_nat_free(struct slot *s)
     fd_close(sn->route);
     fd_close(sn->dns);
     fd_close(sn->dns_tcp);
+    fd_close(sn->icmp[0]);
+    fd_close(sn->icmp[1]);
     sandbox_tcp_close(&sn->tcp);
     for (size_t i = 0; i < NET_FILES; i++) {
         fd_close(sn->files[i]);
@@ -298,7 +300,7 @@ static struct slot_nat *slot_nat_new(void)
 {
     struct slot_nat *sn = mem_zalloc(sizeof(*sn));
     if (sn != NULL) {
-        sn->netns = sn->route = sn->dns = sn->dns_tcp = -1;
+        sn->netns = sn->route = sn->dns = sn->dns_tcp = sn->icmp[0] = sn->icmp[1] = -1;
         sn->tcp = SLOT_TCP_NONE;
         for (size_t i = 0; i < NET_FILES; i++) {
             sn->files[i] = -1;
@@ -335,6 +337,7 @@ static int slot_sockets(struct nat *n, struct slot_nat *sn)
         sn->dns = dns_open(SOCK_DGRAM);
         sn->dns_tcp = dns_open(SOCK_STREAM);
         sandbox_tcp_open(&sn->tcp);
+        sandbox_nat_icmp_open(sn);
         rc = sn->route < 0 ? sn->route : 0;
         int back = setns(n->own, CLONE_NEWNET);
         INSIST(back == 0); /* in the wrong namespace nothing that follows would be right */
@@ -457,6 +460,7 @@ int sandbox_nat_run(struct slot *s, const struct sandbox_spec *spec, struct err 
         sandbox_nat_slot_drop(s);
         return err_prefix(e, "set the run's network rules");
     }
+    sandbox_nat_icmp_discard(sn);
     sn->rules = true;
     sn->live = true;
     sn->added = 0;

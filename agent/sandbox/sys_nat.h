@@ -43,6 +43,8 @@ int sandbox_nat_egress(struct slot *s, const struct egress_net *nets, size_t n, 
  * they stay this module's. */
 int sandbox_nat_dns(const struct slot *s);
 int sandbox_nat_dns_tcp(const struct slot *s);
+/* Adds the connections that the node has refused to the slot's live run. */
+void sandbox_nat_refused(const struct slot *s, struct sandbox_refused *ret);
 /* The run is over and everything in it dead. What its sockets still have to say, they may say until
  * the next run. */
 void sandbox_nat_run_over(struct slot *s);

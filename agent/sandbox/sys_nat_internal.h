@@ -37,6 +37,7 @@ struct slot_nat {
     uint32_t added; /* destinations, since the run began */
     int dns;        /* where its resolver asks */
     int dns_tcp;    /* the same over TCP; it listens */
+    int icmp[2];    /* raw sockets for IPv4 and IPv6 that see the node's refusals */
     int files[NET_FILES];
     /* What the table has of the live run, should somebody remove it: its list with what was added,
      * or, of an adopted run, the messages that make its rules again. */
@@ -67,6 +68,11 @@ void sandbox_nat_table_keep(struct launcher *l, struct nat *n);
 void sandbox_nat_look(struct launcher *l);
 /* At start: what an earlier launcher switched on. */
 void sandbox_nat_forward_known(struct nat *n);
+
+/* ---- sys_nat_refused.c ---- */
+
+void sandbox_nat_icmp_open(struct slot_nat *sn);          /* in the slot's network namespace */
+void sandbox_nat_icmp_discard(const struct slot_nat *sn); /* what came for earlier runs */
 
 /* ---- sys_nat_gate.c ---- */
 

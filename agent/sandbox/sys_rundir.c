@@ -2,6 +2,7 @@
  */
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -62,14 +63,20 @@ int sandbox_rundir_payload_open(struct launcher *l, struct ulid run, int given, 
     return fd_take(&fd);
 }
 
-int sandbox_rundir_payload_link(int dir, int payload, struct err *e)
+int sandbox_rundir_payload_link(int dir, int payload, const char *named, struct err *e)
 {
+    char second[sizeof SANDBOX_PAYLOAD_DIR + NAME_MAX + 8];
     char file[32]; /* by its descriptor: its name is the agent's to give to another */
     snprintf(file, sizeof(file), "/proc/self/fd/%d", payload);
     if (fchmod(payload, 0444) < 0 || mkdirat(dir, "in", 0755) < 0 ||
         mkdirat(dir, "in/run", 0755) < 0 || mkdirat(dir, "in/run/agent", 0755) < 0 ||
         linkat(AT_FDCWD, file, dir, "in/run/agent/payload", AT_SYMLINK_FOLLOW) < 0) {
         return err_set(e, -errno, "link the run's payload");
+    }
+    snprintf(second, sizeof(second), "in%s", named != NULL ? named : "");
+    if (named != NULL && (mkdirat(dir, "in" SANDBOX_PAYLOAD_DIR, 0755) < 0 ||
+                          linkat(AT_FDCWD, file, dir, second, AT_SYMLINK_FOLLOW) < 0)) {
+        return err_set(e, -errno, "give the payload its file name");
     }
     return 0;
 }

@@ -10,6 +10,7 @@
 #define AGENT_SANDBOX_SYS_SANDBOX_H
 
 #include <linux/filter.h>
+#include <poll.h>
 #include <signal.h>
 #include <sys/types.h>
 
@@ -101,6 +102,7 @@ enum report_kind {
     REPORT_ENDED = 7,    /* the record is written, and init is alone: record; of what was over at
                             once, also all that STARTED says */
     REPORT_DOOR = 8,     /* a worker's, before all others; with its door and the pipe of its log */
+    REPORT_PORT = 9,     /* before PREPARED; with the listening socket of one of the spec's ports */
 };
 struct slot_report {
     uint32_t kind;
@@ -136,7 +138,8 @@ struct sandbox_job {
     struct outfit *outfit; /* sys_data.h; NULL: it needs none */
     /* In the set-up process: */
     int null_fd;
-    int uts; /* its UTS namespace; -1 */
+    int uts;        /* its UTS namespace; -1 */
+    int in_pipe[2]; /* only with SANDBOX_DOOR_TERMINAL; else -1 */
     int out_pipe[2];
     int err_pipe[2];
     int exec_pipe[2]; /* errors of the job process before exec; closed by exec */
@@ -148,7 +151,7 @@ struct sandbox_job {
     int secrets_fd;   /* the directory for secrets; -1: it has none */
     void *secret_env; /* pages with the job's secret variables until its exec; NULL: none */
     int retry_fd;     /* init's: what the job may say of its next attempt */
-    int dial_fd;      /* init's end of a door that dials; -1 */
+    int dial_fd;      /* init's end of a door that dials, or of a terminal's; -1 */
     struct sandbox_extensions extensions;
     /* When the job's process went to its exec: init may wake much later. */
     uint64_t exec_mono_us;
@@ -191,12 +194,31 @@ int sandbox_job_enter(int userns, struct err *e);
 /* As that root: who the spec's user is in the image. */
 int sandbox_job_user(const struct sandbox_spec *s, struct sandbox_user *ret, struct err *e);
 
-/* sys_door.c: init keeps a worker's door and log under these numbers, for a later launcher. */
-enum { INIT_FD_DOOR = 200, INIT_FD_LOG = 201 };
+/* sys_door.c: init keeps the door, a worker's log and the ports' sockets under these numbers, for a
+ * later launcher. */
+enum { INIT_FD_DOOR = 200, INIT_FD_LOG = 201, INIT_FD_PORTS = 202 };
 /* In the sandbox's network, once its pipes are there: makes the door and gives it to the launcher.
  */
 int sandbox_door_open(struct sandbox_job *job, struct err *e);
 void sandbox_door_serve(int dial_fd); /* answers what the agent has asked for */
+/* In the sandbox's network: listens at the spec's ports, and gives the sockets to the launcher. */
+int sandbox_ports_open(const struct sandbox_job *job, struct err *e);
+/* Waits up to a second until the agent has accepted all connections that the job made. */
+void sandbox_ports_drain(const struct sandbox_job *job);
+
+/* sys_terminal.c: init relays between a debug run's standard streams and its door. */
+enum { TERMINAL_POLLS = 4 };
+/* Before the door is made: the job's stdin, and with spec.pty a terminal in place of its pipes. */
+int sandbox_terminal_open(struct sandbox_job *job, struct err *e);
+void sandbox_terminal_polls(const struct sandbox_job *job, struct pollfd p[TERMINAL_POLLS]);
+/* Moves what poll() has found. False: the agent has just hung up. */
+bool sandbox_terminal_step(struct sandbox_job *job, const struct pollfd p[TERMINAL_POLLS]);
+/* The job has ended: sends the rest of its output, unless the agent takes none for ten seconds. */
+void sandbox_terminal_drain(struct sandbox_job *job);
+
+/* sys_links.c: in the job's process, while that is root inside. */
+int sandbox_links_to_secrets(const struct sandbox_spec *s, const struct sandbox_user *u,
+                             struct err *e);
 
 /* sys_extensions.c: in the job's process, right before its exec. hosts: /etc/hosts, to write to. */
 int sandbox_extensions_start(struct sandbox_job *job, char **env, int hosts, struct err *e);

@@ -31,12 +31,14 @@ int sandbox_secrets_check(int fd, struct sandbox_secret_at v[SANDBOX_SECRETS_MAX
     return 0;
 }
 
-/* A job that begins as root and steps down reads its secrets before or after that: nobody else is
- * in there. */
+/* ssh refuses a key that its user owns and others can read. A job that begins as root may read its
+ * secrets after it has become another user, so there the files are readable and belong to nobody.
+ */
 static int put_one(int dir, int fd, const struct sandbox_secret_at *s,
                    const struct sandbox_secrets_owner *owner)
 {
-    const mode_t mode = owner->alone ? 0400 : 0444;
+    const bool shared = s->mode == 0 && owner->nobody != 0;
+    const mode_t mode = s->mode != 0 ? s->mode : shared ? 0444 : 0400;
     off_t at = (off_t)s->at;
     size_t left = s->len;
     AUTO_FD int to =
@@ -51,7 +53,9 @@ static int put_one(int dir, int fd, const struct sandbox_secret_at *s,
         }
         left -= (size_t)n;
     }
-    return fchmod(to, mode) < 0 || fchown(to, owner->uid, owner->gid) < 0 ? -errno : 0;
+    return fchmod(to, mode) < 0 || fchown(to, shared ? owner->nobody : owner->uid, owner->gid) < 0
+               ? -errno
+               : 0;
 }
 
 /* The superblock, not the mount: that is another namespace's. */

@@ -214,9 +214,13 @@ static int slot_send_start(struct slot *s, const char *hostname, int spec_fd, in
     sandbox_resctrl_enter(s); /* init and the job's process are there, and wait */
     s->start.isolated = s->start.isolated > 0 ? slot_isolate(s) : 0;
     if (rc == 0 && *secrets >= 0) {
+        enum { NOBODY = 65534 };
+        const bool may_step_down = s->job_uid == 0 && !s->box.strict;
         const struct sandbox_secrets_owner owner = { .uid = s->box.root_id + s->job_uid,
                                                      .gid = s->box.root_id + s->job_gid,
-                                                     .alone = s->box.strict };
+                                                     .nobody = may_step_down
+                                                                   ? s->box.root_id + NOBODY
+                                                                   : 0 };
         rc = sandbox_secrets_put(s->secrets, *secrets, &owner, &e);
         if (rc < 0) {
             log_error("slot %u: %s", s->box.slot, e.text);
@@ -369,6 +373,10 @@ void sandbox_slot_tell_started(struct slot *s, bool adopted)
     if (m.number[SANDBOX_N_DNS] == 1 && sandbox_nat_dns_tcp(s) >= 0 && n < SYS_FDS_MAX) {
         m.number[SANDBOX_N_DNS] = 2;
         fds[n++] = sandbox_nat_dns_tcp(s);
+    }
+    for (size_t i = 0; i < s->ports_len && n < SYS_FDS_MAX && !over; i++) {
+        m.number[SANDBOX_N_PORTS]++;
+        fds[n++] = s->ports[i];
     }
     if (s->door >= 0 && n + 2 <= SYS_FDS_MAX && !over) {
         m.number[SANDBOX_N_DOOR] = 1;
@@ -578,6 +586,7 @@ static void slot_tell_end(struct slot *s, const struct slot_report *report)
     struct sandbox_result r;
     struct sandbox_usage usage = { .base = s->file.base, .peak_was_reset = s->file.peak_was_reset };
     usage.hits = s->out_of_room ? SANDBOX_HIT_ROOM : 0;
+    sandbox_nat_refused(s, &usage.refused);
     sandbox_groups_open(s);
     sandbox_groups_read(s, &usage.end);
     sandbox_groups_rest(s);
@@ -640,6 +649,9 @@ static bool box_take_report(struct slot *s)
     } else if (r.kind == REPORT_DOOR && s->state == SLOT_SETUP && fds == 2 && s->door < 0) {
         s->door = fd_take(&fd[0]);
         s->log = fd_take(&fd[1]);
+    } else if (r.kind == REPORT_PORT && s->state == SLOT_SETUP && fds == 1 &&
+               s->ports_len < SANDBOX_PORTS_MAX) {
+        s->ports[s->ports_len++] = fd_take(&fd[0]);
     } else if ((r.kind == REPORT_STARTED || r.kind == REPORT_ENDED) && s->state == SLOT_SETUP &&
                s->cloned) {
         fd_close(s->mounts);

@@ -25,8 +25,12 @@ static void slot_state_file(struct slot *s, const struct sandbox_spec *spec)
 bool sandbox_slot_layered(const struct run_order *o)
 {
     enum { COPY_MAX = 256 * 1024 };
-    return o != NULL && o->payload >= 0 &&
-           (o->payload_bytes > COPY_MAX || o->payload_bytes > o->spec->limits.disk_bytes / 2);
+    if (o == NULL || o->payload < 0) {
+        return false;
+    }
+    const uint64_t copies = sandbox_spec_named_payload(o->spec) != NULL ? 2 : 1;
+    return o->payload_bytes > COPY_MAX ||
+           copies * o->payload_bytes > o->spec->limits.disk_bytes / 2;
 }
 
 /* The sandbox's directory; for a run, under the run's name and with its note. */
@@ -48,7 +52,8 @@ static int build_directory(struct slot *s, const struct sandbox_spec *spec,
         return rc;
     }
     if (sandbox_slot_layered(o)) {
-        rc = sandbox_rundir_payload_link(s->home.dir, o->payload, e);
+        rc = sandbox_rundir_payload_link(s->home.dir, o->payload, sandbox_spec_named_payload(spec),
+                                         e);
     }
     return rc == 0 ? sandbox_rundir_add_data(&s->home, spec, e) : rc;
 }

@@ -204,11 +204,10 @@ static void spawner_let_go(struct spawner *s)
     sandbox_ipc_renew(&s->queues);
 }
 
-/* A sandbox with an outfit or a door was built from its own spec, of which no later one shall know.
- */
+/* A sandbox without a kind was built from its run's spec, of which no later run shall know. */
 static void spawner_built(struct spawner *s, struct sandbox_job *job)
 {
-    if (job->outfit != NULL || job->spec.door != SANDBOX_NO_DOOR) {
+    if (!sandbox_pool_has_kind(&job->spec)) {
         mem_wipe(s->spec, s->spec_len);
     }
     if (job->outfit != NULL) {
@@ -239,7 +238,7 @@ static void spawner_build(struct spawner *s, struct sandbox_job *job)
             sandbox_init_main(job);
         }
         s->tcp_empty = false;
-        s->had_door = job->spec.door != SANDBOX_NO_DOOR;
+        s->had_door = job->spec.door != SANDBOX_NO_DOOR || job->spec.ports_len != 0;
         r.pid = pid;
         rc = pid < 0 ? err_set(&e, (int)pid, "clone the sandbox's first process") : 0;
     }

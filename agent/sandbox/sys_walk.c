@@ -155,6 +155,22 @@ int sandbox_walk_above(int root, const char *path, const char **ret_name)
     return rc < 0 ? rc : sandbox_walk_dir(root, above, true);
 }
 
+bool sandbox_walk_has_dot_dir(const char *path)
+{
+    DIR *d = opendir(path);
+    bool found = false;
+    struct stat st;
+
+    for (const struct dirent *entry; d != NULL && !found && (entry = readdir(d)) != NULL;) {
+        found = entry->d_name[0] == '.' && !str_among(str_of(entry->d_name), ". ..") &&
+                fstatat(dirfd(d), entry->d_name, &st, 0) == 0 && S_ISDIR(st.st_mode);
+    }
+    if (d != NULL) {
+        (void)closedir(d);
+    }
+    return found;
+}
+
 bool sandbox_walk_give_empty(int dir, uint32_t uid, uint32_t gid)
 {
     int fd = openat(dir, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);

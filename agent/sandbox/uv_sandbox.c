@@ -200,6 +200,9 @@ static void tell_started(struct sandbox_client *c, const struct sandbox_msg *m, 
     const bool door = m->number[SANDBOX_N_DOOR] == 1 && n >= 2;
     s.log_fd = door ? fd_take(&fds[--n]) : -1;
     s.door_fd = door ? fd_take(&fds[--n]) : -1;
+    while (s.ports_len < m->number[SANDBOX_N_PORTS] && s.ports_len < SANDBOX_PORTS_MAX && n > 0) {
+        s.port_fds[s.ports_len++] = fd_take(&fds[--n]);
+    }
     size_t next = 0;
     for (size_t i = 0; i < TELEMETRY_FILE_COUNT; i++) {
         bool there = (m->number[SANDBOX_N_FILES] & (UINT64_C(1) << i)) != 0 && next < n;
@@ -226,6 +229,9 @@ static void tell_ended(struct sandbox_client *c, const struct sandbox_msg *m)
         client_hang_up(c, "the launcher sent a broken record");
         return;
     }
+    s.usage.refused.count = (uint32_t)m->number[SANDBOX_N_REFUSED];
+    s.usage.refused.why = (enum sandbox_refusal)(m->number[SANDBOX_N_REFUSED_WHY] & 3);
+    (void)str_copy(s.usage.refused.first, sizeof(s.usage.refused.first), str_of(m->text));
     c->events->ended(c->arg, &s);
 }
 

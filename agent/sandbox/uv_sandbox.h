@@ -55,6 +55,9 @@ struct sandbox_started {
     int dns_fd, dns_tcp_fd;
     /* The callee's, too: a worker's door and the pipe of its log; -1. */
     int door_fd, log_fd;
+    /* The callee's, too: the listening sockets of the spec's ports. */
+    int port_fds[SANDBOX_PORTS_MAX];
+    size_t ports_len;
 };
 
 struct sandbox_ended {

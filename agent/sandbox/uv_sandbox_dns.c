@@ -371,7 +371,13 @@ bool sandbox_dns_ask(struct dns_run *r, const void *p, size_t n, const struct so
     if (conn != NULL) {
         conn->query = q;
     }
-    if (d->resolvers_len == 0 || !may_know(r, question.name)) {
+    const bool is_listed = may_know(r, question.name);
+    if (!is_listed && r->refused.count++ == 0) {
+        r->refused.why = SANDBOX_REFUSED_EGRESS;
+        (void)str_copy(r->refused.first, sizeof(r->refused.first),
+                       str_slice(str_of(question.name), 0, sizeof(r->refused.first) - 1));
+    }
+    if (d->resolvers_len == 0 || !is_listed) {
         query_fail(q, d->resolvers_len == 0 ? DNS_SERVFAIL : DNS_NXDOMAIN);
         return true;
     }
@@ -491,6 +497,12 @@ void sandbox_dns_serve_tcp(struct sandbox_dns *d, struct ulid run, uint32_t atte
     } else {
         sandbox_dns_listen(r, fd);
     }
+}
+
+struct sandbox_refused sandbox_dns_refused(struct sandbox_dns *d, struct ulid run, uint32_t attempt)
+{
+    const struct dns_run *r = find_run(d, run, attempt);
+    return r != NULL ? r->refused : (struct sandbox_refused){ .count = 0 };
 }
 
 void sandbox_dns_end(struct sandbox_dns *d, struct ulid run, uint32_t attempt)

@@ -39,6 +39,9 @@ int sandbox_dns_serve(struct sandbox_dns *d, struct ulid run, uint32_t attempt, 
                       const struct egress_rule *rules, size_t n);
 /* The same run over TCP, at a socket that is bound; it is taken over. fd -1: nothing to do. */
 void sandbox_dns_serve_tcp(struct sandbox_dns *d, struct ulid run, uint32_t attempt, int fd);
+/* The run's questions for names that its egress list lacks. */
+struct sandbox_refused sandbox_dns_refused(struct sandbox_dns *d, struct ulid run,
+                                           uint32_t attempt);
 void sandbox_dns_end(struct sandbox_dns *d, struct ulid run, uint32_t attempt);
 /* The client's egress_set. */
 void sandbox_dns_egress_set(struct sandbox_dns *d, struct ulid run, uint32_t attempt, int rc);

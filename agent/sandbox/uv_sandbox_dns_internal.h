@@ -39,6 +39,7 @@ struct dns_run {
     size_t open_len;
     struct dns_kept *kept; /* KEPT_MAX; NULL: there is room for more addresses */
     size_t kept_len;
+    struct sandbox_refused refused; /* questions for names that the run's egress list lacks */
 };
 
 /* One question: from a run to a resolver, its answer to the launcher, and back. */

@@ -154,13 +154,11 @@ static int sign(struct callbacks_flight *f, int64_t now_s, struct buf *out, stru
     if (f->d->secret[0] == '\0') {
         return 0;
     }
-    rc = cluster_secret_get(f->c->node, str_of(f->d->secret), &secret, e);
+    rc = cluster_secret_text(f->c->node, str_of(f->d->secret), &secret, e);
     rc = rc == 0 ? trigger_callback_sign(buf_str(&secret), str_of(f->d->id), now_s,
                                          buf_str(&f->body->text), out, e)
                  : rc;
-    if (secret.data != NULL) {
-        mem_wipe(secret.data, secret.cap);
-    }
+    buf_wipe(&secret);
     return rc;
 }
 

@@ -215,14 +215,7 @@ bool triggers_hook_serves(const struct node *n, const struct triggers_hook_call 
 /* The text of the hook's secret; the caller wipes it. */
 static int hook_secret(struct node *n, const struct trigger_hook *h, struct buf *out, struct err *e)
 {
-    return h->secret[0] != '\0' ? cluster_secret_get(n, str_of(h->secret), out, e) : 0;
-}
-
-static void wipe(struct buf *secret)
-{
-    if (secret->data != NULL) {
-        mem_wipe(secret->data, secret->cap);
-    }
+    return h->secret[0] != '\0' ? cluster_secret_text(n, str_of(h->secret), out, e) : 0;
 }
 
 /* ---- refusals: told to the job's people, never to the sender ---- */
@@ -317,7 +310,7 @@ static enum answer_code hook_check(struct node *n, const struct trigger_hook *h,
     if (rc == 0) {
         trigger_hook_query(call->query, buf_str(&secret), ret_query);
     }
-    wipe(&secret);
+    buf_wipe(&secret);
     if (rc == 0) {
         return ANSWER_OK;
     }
@@ -332,7 +325,7 @@ bool triggers_hook_token(struct node *n, struct str job, struct str hook, struct
 
     bool ok = h != NULL && hook_secret(n, h, &secret, NULL) == 0 &&
               trigger_hook_token(&h->rule, buf_str(&secret), token, NULL) == 0;
-    wipe(&secret);
+    buf_wipe(&secret);
     return ok;
 }
 
@@ -346,7 +339,7 @@ static bool hook_greeted(struct node *n, const struct trigger_hook *h,
     bool is = req->body.n <= TRIGGER_HOOK_HANDSHAKE_MAX && hook_secret(n, h, &secret, NULL) == 0 &&
               trigger_hook_handshake(&h->rule, buf_str(&secret), req, &out) &&
               str_copy(detail, ERR_TEXT_MAX, buf_str(&out)) == 0;
-    wipe(&secret);
+    buf_wipe(&secret);
     return is;
 }
 
@@ -561,7 +554,7 @@ int triggers_hook_sign(struct node *n, struct str job, struct str hook, struct s
     rc = rc == 0 ? trigger_hook_sign(&h->rule, buf_str(&secret), str_of(id), now / 1000000, body,
                                      ret_headers, e)
                  : rc;
-    wipe(&secret);
+    buf_wipe(&secret);
     return rc;
 }
 

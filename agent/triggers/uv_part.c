@@ -41,7 +41,7 @@ static void store_end(struct node *n, struct scope *scope, const struct run *run
 
     _Static_assert(ARRAY_LEN(entries) <= RUN_OUTBOX_MAX, "an outbox has room for a whole end");
     *x = (struct ending){ .node = n, .fn = fn, .arg = arg };
-    if (!run_is_of_batch(run)) { /* a batch is one end */
+    if (!run_is_of_batch(run) && run->debug == RUN_DEBUG_NONE) { /* a batch is one end */
         len = triggers_after_entries(n, run, entries);
         len += callbacks_entries(n, run, entries + len);
     }

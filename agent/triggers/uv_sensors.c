@@ -741,7 +741,7 @@ static int mqtt_read(struct triggers_sensors *s, struct err *e)
         struct str first = STR("");
         (void)str_split(&rest, '\n', &first);
         (void)str_copy(s->password, sizeof s->password, str_trim(first));
-        mem_wipe(password.data, password.cap);
+        buf_wipe(&password);
     }
     if (m->ca_file[0] != '\0') {
         struct tls_context *unused = NULL;

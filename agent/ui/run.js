@@ -19,7 +19,7 @@ function head(run, below, more) {
 			ask: `Cancel ${n ? count(n, 'run') : 'this run'} of ${nameOf(run)}?`, run: () => send(`${pathOf(run)}/cancel`)})
 		: run.state !== 'succeeded' ? retry([run], {kind: 'main', key: 'r'})
 		: !run.batch?.counts && action('again', 'Run again',
-			{right: 'submit', run: () => send(`runs/${run.id}/again`).then(openRun)})],
+			{right: 'submit', run: () => send(`runs/${run.id}/again/current`).then(openRun)})],
 	[link('runs', 'Runs'), ' / ', run.job && [jobLink(run.job), ' / '], h('code', run.id)]);
 }
 

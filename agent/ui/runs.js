@@ -13,7 +13,7 @@ export function retry(runs, options) {
 	return action(`retry ${runs[0].id}`, label, {...options, right: 'submit', busy: 'Retrying',
 		ask: n > 1 && `${label} of ${nameOf(runs[0])}?`, async run() {
 			const refused = [];
-			for (const run of runs) await send(`${pathOf(run)}/retry`).catch(e => refused.push(e.message));
+			for (const run of runs) await send(`runs/${run.id}/retry/current`).catch(e => refused.push(e.message));
 			return refused[0] && (runs[1] ? `${refused.length} not retried: ` : '') + refused[0];
 		}});
 }

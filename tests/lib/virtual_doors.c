@@ -28,3 +28,33 @@ void lambda_let_go(struct invocation *v)
 {
     abort();
 }
+
+void lambda_look(struct executor_worker *w)
+{
+    abort();
+}
+
+void lambda_extensions_stop(struct executor_worker *w)
+{
+    abort();
+}
+
+bool lambda_extensions_stopping(const struct executor_worker *w)
+{
+    abort();
+}
+
+void lambda_extensions_save(const struct executor_worker *w, uint8_t ret[SANDBOX_EXTENSIONS_MAX])
+{
+    abort();
+}
+
+void lambda_extensions_load(struct executor_worker *w, const uint8_t saved[SANDBOX_EXTENSIONS_MAX])
+{
+    abort();
+}
+
+void lambda_extensions_free(struct executor_worker *w)
+{
+    abort();
+}

@@ -469,3 +469,9 @@ int loop_work_start(struct loop_work *w, struct loop_owner *o, loop_work_fn *wor
     virtual_in(event_in(&w->req), h, virtual_disk_us(h), work_runs);
     return 0;
 }
+
+/* No simulated node has a socket. */
+void loop_close_fd(uv_loop_t *uv, int fd)
+{
+    abort();
+}

@@ -245,7 +245,7 @@ static void change_one(void)
     } else if (c->at->node != NULL && virtual_node_is_ready(c->at)) {
         struct virtual_host *was = virtual_be(c->at);
         virtual_run_retried(c->id);
-        runs_retry(c->at->node, CALLER_NODE, c->id, on_retried, c->at);
+        runs_retry(c->at->node, CALLER_NODE, c->id, false, on_retried, c->at);
         (void)virtual_be(was);
     }
 }

@@ -477,6 +477,11 @@ void sandbox_dns_serve_tcp(struct sandbox_dns *d, struct ulid run, uint32_t atte
 {
 }
 
+struct sandbox_refused sandbox_dns_refused(struct sandbox_dns *d, struct ulid run, uint32_t attempt)
+{
+    return (struct sandbox_refused){ .count = 0 };
+}
+
 void sandbox_dns_end(struct sandbox_dns *d, struct ulid run, uint32_t attempt)
 {
 }

@@ -268,13 +268,18 @@ void runs_cancel(struct node *node, struct ulid id, answer_run_fn *fn, void *arg
     runs_get(node, id, fn, arg);
 }
 
-void runs_retry(struct node *node, const struct caller *caller, struct ulid id, answer_run_fn *fn,
-                void *arg)
+void runs_retry(struct node *node, const struct caller *caller, struct ulid id, bool current,
+                answer_run_fn *fn, void *arg)
 {
     runs_get(node, id, fn, arg);
 }
 
-void runs_again(struct node *node, const struct caller *caller, struct ulid id, uint64_t delay_ms,
+bool runs_is_outdated(struct node *n, const struct run *run, char why[ERR_TEXT_MAX])
+{
+    return false;
+}
+
+void runs_again(struct node *node, struct ulid id, const struct runs_again_args *args,
                 answer_run_fn *fn, void *arg)
 {
     runs_get(node, id, fn, arg);
@@ -384,6 +389,27 @@ void executor_samples(struct node *node, struct ulid id, uint32_t attempt, answe
 {
     struct paper *n = paper_of(node);
     text_pend(n, "{\"samples\":[]}", fn, arg);
+}
+
+void executor_set_sockets(struct node *n, const struct executor_sockets *sockets)
+{
+}
+
+void executor_run_token(const struct node *n, struct ulid run, uint32_t attempt,
+                        char dst[TOKEN_TEXT_CAP])
+{
+    dst[0] = '\0';
+}
+
+int supply_name(const struct node *n, struct str said, char dst[RUN_IMAGE_CAP], struct err *e)
+{
+    return str_copy(dst, RUN_IMAGE_CAP, said);
+}
+
+void supply_base_image(struct node *n, const struct image_ref *base, const char *repository,
+                       answer_text_fn *fn, void *arg)
+{
+    fn(arg, NULL, STR("{}"));
 }
 
 bool executor_guest(struct node *n, struct ulid run, struct run *ret)

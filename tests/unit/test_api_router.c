@@ -189,6 +189,10 @@ TEST(scopes)
             assert_int_equal(r->scopes, TOKEN_ADMIN);
             continue;
         }
+        if (strcmp(r->pattern, "/v1/nodes/{node}/terminals/{id}") == 0) {
+            assert_int_equal(r->scopes, TOKEN_APPLY);
+            continue;
+        }
         assert_int_equal(
             v1 && (strcmp(r->method, "GET") != 0 || strcmp(r->pattern, "/v1/tokens") == 0),
             r->scopes != 0 && (r->scopes & TOKEN_READ) == 0);

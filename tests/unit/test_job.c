@@ -308,7 +308,7 @@ TEST(words_of_docker_teach)
     bad(JOB_REGISTERED, "{\"image\":\"a:1\",\"restart\":\"always\"}", "restart", "\"retries\"");
     bad(JOB_REGISTERED, "{\"image\":\"a:1\",\"cmd\":[\"x\"]}", "cmd", "\"command\"");
     bad(JOB_ONE_OFF, "{\"image\":\"a:1\",\"environment\":{}}", "environment", "\"env\"");
-    bad(JOB_ONE_OFF, "{\"image\":\"a:1\",\"services\":{}}", "services", "one job");
+    bad(JOB_REGISTERED, "{\"image\":\"a:1\",\"services\":{}}", "services", "one job");
     for (const struct limits_row *r = limits_table; r->size != 0; r++) {
         assert_true(r->document == NULL || docker_hint(str_of(r->document)) == NULL);
     }

@@ -565,9 +565,9 @@ TEST(secrets_travel)
     struct sandbox_secret_at got[SANDBOX_SECRETS_MAX];
     struct buf AUTO_BUF out = BUF_INIT(SANDBOX_SECRETS_FILE_MAX);
     struct err e;
-    const struct sandbox_secret v[] = { { STR("db"), STR("pass") },
-                                        { STR("empty"), STR("") },
-                                        { STR("k.pem"), STR("two\nlines") } };
+    const struct sandbox_secret v[] = { { STR("db"), STR("pass"), 0 },
+                                        { STR("empty"), STR(""), 0 },
+                                        { STR("k.pem"), STR("two\nlines"), 0 } };
     size_t n = 0;
     assert_int_equal(sandbox_secrets_encode(v, 3, &out, &e), 0);
     assert_int_equal(out.len, SANDBOX_SECRETS_HEAD + 4 + 9);
@@ -584,24 +584,24 @@ TEST(secrets_travel)
         size_t at;
         uint8_t to;
     } bad[] = { { 0, 'X' }, { 4, 0 },  { 4, 17 }, { 4, 4 },    { 8, 0 },
-                { 8, 200 }, { 11, 1 }, { 15, 1 }, { 16, '/' }, { 16, 0 } };
+                { 8, 200 }, { 11, 2 }, { 15, 1 }, { 16, '/' }, { 16, 0 } };
     for (size_t i = 0; i < ARRAY_LEN(bad); i++) {
         uint8_t was = head[bad[i].at];
         head[bad[i].at] = bad[i].to;
         assert_int_equal(sandbox_secrets_decode(head, out.len, got, &n), -EBADMSG);
         head[bad[i].at] = was;
     }
-    const struct sandbox_secret twice[] = { { STR("a"), STR("1") }, { STR("a"), STR("2") } };
+    const struct sandbox_secret twice[] = { { STR("a"), STR("1"), 0 }, { STR("a"), STR("2"), 0 } };
     buf_reset(&out);
     assert_int_equal(sandbox_secrets_encode(twice, 2, &out, &e), 0);
     memcpy(head, out.data, sizeof(head));
     assert_int_equal(sandbox_secrets_decode(head, out.len, got, &n), -EBADMSG);
-    const struct sandbox_secret up[] = { { STR(".."), STR("1") } };
+    const struct sandbox_secret up[] = { { STR(".."), STR("1"), 0 } };
     assert_int_equal(sandbox_secrets_encode(up, 1, &out, &e), -EINVAL);
     assert_int_equal(sandbox_secrets_encode(up, 0, &out, &e), -EINVAL);
     static char much[(1 << 20) + 1];
-    const struct sandbox_secret large[] = { { STR("a"), { much, 1 << 20 } },
-                                            { STR("b"), { much, 1 } } };
+    const struct sandbox_secret large[] = { { STR("a"), { much, 1 << 20 }, 0 },
+                                            { STR("b"), { much, 1 }, 0 } };
     assert_int_equal(sandbox_secrets_encode(large, 2, &out, &e), -E2BIG);
 }
 

@@ -1,0 +1,239 @@
+/*
+ * The API on a sandbox's own loopback: /v1 for a job with "submits", /2 for a task of IronWorker.
+ *
+ * The socket says which run calls. The token shows that the call comes from the run's program, and
+ * not from a URL that somebody has handed to that program. No other socket and no node's port knows
+ * the token, so it ends with the sandbox.
+ */
+#include <errno.h>
+#include <stdio.h>
+
+#include "agent/api/api_internal.h"
+#include "agent/base/uv_tenants.h"
+#include "common/mem.h"
+#include "common/sys/sys_fd.h"
+
+enum { CONNECTIONS_MAX = 256, BUFFERED_MAX = 16 * 1024 * 1024 };
+
+#define RUN_CALLER "run:" /* before the run's id; no token's name has a colon */
+
+static void socket_gone(void *arg)
+{
+    struct api_socket *s = arg;
+    struct api *a = s->api;
+
+    fd_close(s->fd);
+    mem_wipe(s->caller.token, sizeof s->caller.token);
+    mem_free(s);
+    api_server_gone(a);
+}
+
+static void socket_close(struct api_socket *s, unsigned grace_ms)
+{
+    list_remove(&s->link);
+    query_forget(s->api->node, s);
+    if (s->server != NULL) {
+        http_server_close(s->server, grace_ms, socket_gone, s);
+    } else {
+        socket_gone(s);
+    }
+}
+
+/* ---- what a run may do ---- */
+
+bool api_socket_admit(struct api_call *c, struct str token)
+{
+    const struct api_socket *s = c->socket;
+    char id[ULID_TEXT_CAP];
+
+    if (token.n != TOKEN_TEXT_LEN || !mem_equal_ct(token.p, s->caller.token, TOKEN_TEXT_LEN)) {
+        return false;
+    }
+    c->caller = (struct caller){ .lacks = TOKEN_ALL & ~(unsigned)(TOKEN_CALL | TOKEN_READ) };
+    (void)snprintf(c->caller.name, sizeof c->caller.name, RUN_CALLER "%s",
+                   base_id_text(s->caller.run, id));
+    (void)str_copy(c->caller.prefix, sizeof c->caller.prefix,
+                   str_of(base_tenant_of(c->api->node, str_of(s->job))));
+    c->caller.tenant = c->caller.prefix[0] != '\0';
+    http_req_set_user(c->req, c->caller.name);
+    http_req_set_group(c->req, c->caller.prefix);
+    return true;
+}
+
+/* The operator may have let a tenant's job start a job that is not the tenant's. */
+static void aim_at(struct api_call *c, const char *job)
+{
+    if (!str_starts(str_of(job), c->caller.prefix)) {
+        c->caller.prefix[0] = '\0';
+        c->caller.tenant = false;
+    }
+}
+
+/* Any run of the job counts, so that a retry finds what the earlier attempt has started. */
+static bool was_started_by(const struct run *run, const char *job)
+{
+    AUTO_JSON struct json_doc *cause = NULL;
+
+    return json_parse(run->cause, strlen(run->cause), NULL, &cause, NULL) == 0 &&
+           str_starts(json_slice(json_root(cause), "token"), RUN_CALLER) &&
+           str_eqs(json_slice(json_root(cause), "job"), job) && run->debug == RUN_DEBUG_NONE;
+}
+
+static void run_came(void *arg, const struct answer_error *error, const struct run *run,
+                     bool replayed)
+{
+    struct api_call *c = arg;
+
+    if (error != NULL && error->code != ANSWER_UNKNOWN_RUN) {
+        api_fail_node(c, error);
+    } else if (error != NULL || !was_started_by(run, c->socket->job)) {
+        api_fail(c, 404, "unknown_run", "no run '%.64s' that job '%s' has started", c->param,
+                 c->socket->job);
+    } else {
+        aim_at(c, run->job);
+        if (!api_proxy_run(c)) {
+            api_call_go(c);
+        }
+    }
+}
+
+void api_socket_go(struct api_call *c)
+{
+    const struct api_route *route = c->route;
+    const bool starts = route->is_call && route->reach == API_REACH_JOB;
+    const bool follows =
+        route->reach == API_REACH_RUN &&
+        (strcmp(route->method, "GET") == 0 || str_ends(str_of(route->pattern), "/cancel"));
+    struct ulid id;
+
+    if (starts && !str_matches(str_of(c->param), str_of(c->socket->submits))) {
+        api_fail(c, 403, "forbidden", "job '%s' does not list '%.64s' in \"submits\"",
+                 c->socket->job, c->param);
+    } else if (starts && http1_header(c->head, "X-Callback-Url").p != NULL) {
+        api_fail(c, 403, "forbidden", "a run cannot ask for a call-back: the node would send it");
+    } else if (starts) {
+        aim_at(c, c->param);
+        api_call_go(c);
+    } else if (!follows) {
+        api_fail(c, 403, "forbidden",
+                 "a run can start the jobs in its \"submits\", and read or cancel their runs");
+    } else if (api_param_run(c, &id)) {
+        runs_get_anywhere(c->api->node, id, run_came, c);
+    }
+}
+
+/* ---- the server of one sandbox ---- */
+
+static void on_request(void *arg, struct http_req *req)
+{
+    struct api_socket *s = arg;
+    const struct api_options *opt = &s->api->opt;
+
+    if (s->caller.project[0] != '\0' && opt->iron != NULL &&
+        (s->submits[0] == '\0' || api_path_is_iron(http_req_head(req)->path))) {
+        opt->iron(opt->arg, req, &s->caller);
+    } else {
+        api_request(s->api, req, s);
+    }
+}
+
+static void on_answer(void *arg, const struct http_req *req, int status)
+{
+    api_audit(((struct api_socket *)arg)->api, req, status);
+}
+
+static bool take_rights(struct api_socket *s, const struct job *job)
+{
+    AUTO_JOB_IRON struct job_iron iron = { 0 };
+    struct api_run_caller *caller = &s->caller;
+
+    for (size_t i = 0; i < job->submits.n; i++) {
+        const size_t at = strlen(s->submits);
+        (void)snprintf(s->submits + at, sizeof s->submits - at, "%s%s", at != 0 ? " " : "",
+                       job->submits.v[i]);
+    }
+    return job->iron == NULL || (job->submits.n != 0 && !s->api->node->settings.iron.task_socket) ||
+           (job_iron_read(job, &iron) == 0 &&
+            str_copy(caller->project, sizeof caller->project, str_of(iron.project)) == 0 &&
+            str_copy(caller->prefix, sizeof caller->prefix, str_of(iron.prefix)) == 0);
+}
+
+/* The rights are those of the revision that runs, whatever was applied since. */
+static void job_came(void *arg, const struct answer_error *error, const struct job *job,
+                     bool created, bool changed)
+{
+    struct api_socket *s = arg;
+    const struct http_server_options options = {
+        .connections_max =
+            error == NULL && job->submits.n != 0 ? CONNECTIONS_MAX : HTTP_SERVER_SMALL,
+        .partial_max = BUFFERED_MAX,
+        .answers_max = BUFFERED_MAX,
+    };
+    const struct http_server_handler handler = { .on_request = on_request,
+                                                 .on_answer = on_answer,
+                                                 .arg = s };
+    char id[ULID_TEXT_CAP];
+
+    if (error != NULL || s->caller.token[0] == '\0' || !take_rights(s, job) ||
+        http_server_start(s->api->loop->uv, fd_take(&s->fd), &options, &handler, &s->server,
+                          NULL) != 0) {
+        log_warn("run %s gets no answers on its socket", base_id_text(s->caller.run, id));
+        socket_close(s, 0);
+    }
+}
+
+static void began(void *arg, const struct executor_sandbox *sandbox, int fd)
+{
+    struct api *a = arg;
+    struct api_socket *s = mem_zalloc(sizeof *s);
+
+    if (s == NULL) {
+        log_warn("a run gets no answers on its socket: out of memory");
+        fd_close(fd);
+        return;
+    }
+    s->api = a;
+    s->fd = fd;
+    s->caller.run = sandbox->id;
+    s->is_worker = sandbox->job != NULL && sandbox->job->worker.speaks != JOB_NO_WORKER;
+    memcpy(s->job, sandbox->run->job, sizeof s->job);
+    executor_run_token(a->node, sandbox->id, sandbox->attempt, s->caller.token);
+    list_push_back(&a->sockets, &s->link);
+    a->servers++;
+    if (sandbox->job != NULL) {
+        job_came(s, NULL, sandbox->job, false, false);
+    } else {
+        node_job_get(a->node, str_of(s->job), sandbox->run->revision, job_came, s);
+    }
+}
+
+static void ended(void *arg, struct ulid sandbox, int exit_code)
+{
+    struct api *a = arg;
+
+    api_terminal_ended(a, sandbox, exit_code);
+    LIST_EACH_SAFE (l, &a->sockets) {
+        struct api_socket *s = LIST_ITEM(l, struct api_socket, link);
+        if (ulid_eq(s->caller.run, sandbox)) {
+            socket_close(s, 0);
+        }
+    }
+}
+
+void api_sockets_start(struct api *a)
+{
+    const struct executor_sockets sockets = {
+        .api = began, .terminal = api_terminal_began, .ended = ended, .arg = a
+    };
+
+    executor_set_sockets(a->node, &sockets);
+}
+
+/* The sandboxes keep their sockets: calls wait there for the next agent process. */
+void api_sockets_stop(struct api *a, unsigned grace_ms)
+{
+    executor_set_sockets(a->node, NULL);
+    LIST_EACH_SAFE (l, &a->sockets) {
+        socket_close(LIST_ITEM(l, struct api_socket, link), grace_ms);
+    }
+}

@@ -1,0 +1,211 @@
+/*
+ * Another attempt of a run that has ended.
+ *
+ *   its record ─┬─ as it was ───────────────────────────────────────────────────────┬─> the queue
+ *               └─ another revision ─> its image, as for a submit ─> its record again ┘
+ *
+ * The record is read again because a pull may take minutes, in which others may retry the run.
+ */
+#include <errno.h>
+#include <string.h>
+
+#include "agent/jobs/job_fields.h"
+#include "agent/runs/uv_request.h"
+
+static void begin(struct request *r);
+
+/* former: the ended attempt, when `run` has another document. */
+static void enqueue(struct request *r, const struct run *run, const struct run *former)
+{
+    struct job_event ev = {
+        .type = JOB_EV_RETRY, .id = r->id, .token = r->token, .run = run, .former = former
+    };
+
+    runs_step_job(r->node, &ev);
+}
+
+/* What a record has from its document and its image. */
+static void take_document(struct run *to, const struct run *from)
+{
+    const struct run_policy of_batch = { .concurrency = to->policy.concurrency,
+                                         .priority = from->policy.priority };
+
+    to->revision = from->revision;
+    to->variant = from->variant;
+    to->limits = from->limits;
+    to->limits.timeout_ms = run_is_batch(to) ? 0 : from->limits.timeout_ms;
+    to->policy = run_is_batch(to) ? of_batch : from->policy;
+    to->image_digest = from->image_digest;
+    memcpy(to->image, from->image, sizeof to->image);
+    memcpy(to->command, from->command, sizeof to->command);
+    memcpy(to->labels, from->labels, sizeof to->labels);
+    memcpy(to->requirement, from->requirement, sizeof to->requirement);
+}
+
+static void on_record_again(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct request *r = arg;
+    struct node *n = r->node;
+    const struct ulid id = r->id;
+    char key[ULID_TEXT_CAP];
+    struct run now;
+
+    if (status != 0) {
+        request_fail_store(r, status == -ENOENT ? -ESTALE : status);
+    } else if (!run_is_ended(run) || job_core_run(queue_of(n), id, &now)) {
+        request_fail(r, ANSWER_CONFLICT, 0, NULL, "the run has not ended");
+    } else if (request_may_wait(r, run->job)) {
+        now = *run;
+        take_document(&now, &r->run);
+        docs_put(&n->runs->docs, str_of(base_id_text(id, key)), r->doc);
+        enqueue(r, &now, run);
+        if (!job_core_run(queue_of(n), id, &now)) { /* the queue has refused it */
+            docs_drop(&n->runs->docs, str_of(key));
+        }
+    }
+}
+
+void runs_retry_placeable(struct request *r)
+{
+    base_asked(job_store_get_record(r->node->store, scope_of(r), r->id, on_record_again, r));
+}
+
+static void on_revised(void *arg, const struct answer_error *error, struct job *job)
+{
+    struct request *r = arg;
+    struct run made;
+
+    if (error != NULL && !r->follows_batch) {
+        request_fail(r, error->code, 0, error->problems, "%s", error->detail);
+        return;
+    }
+    if (error != NULL) {
+        log_warn("a run of a batch of '%s' keeps its revision: %s", r->run.job, error->detail);
+        r->follows_batch = r->current = false;
+        begin(r);
+        return;
+    }
+    if ((r->doc = doc_new(job)) == NULL) {
+        base_out_of_memory("a job document");
+    }
+    job_make_run(job, r->id, r->run.created_us, &made);
+    take_document(&r->run, &made);
+    if (r->follows_batch) {
+        r->run.image_digest = r->batch_image;
+        learn_size(r->node, &r->run);
+        runs_quota_size(r->node, &r->run);
+        runs_retry_placeable(r);
+    } else {
+        request_find_image(r);
+    }
+}
+
+/* A replica of an earlier release would keep the run's old document. */
+static void revise(struct request *r, const struct run *run, const struct job *spec)
+{
+    const struct job_level needed = { .level = PROTOCOL_0_4, .field = "retry --current" };
+    const struct runs_revise_args args = { &r->caller, run, spec, r->batch_revision };
+    struct err e = { .code = 0 };
+
+    if (!r->follows_batch && runs_level_check(r->node, &needed, &e) != 0) {
+        request_fail(r, ANSWER_CONFLICT, 0, NULL, "%s", err_text(&e));
+        return;
+    }
+    r->run = *run;
+    runs_revise(r->node, scope_of(r), &args, on_revised, r);
+}
+
+/* A replica can be read, but only the owner can change the run. */
+static void on_replica(void *arg, int status, const struct run *run, const struct job *spec,
+                       struct str payload)
+{
+    struct request *r = arg;
+    char id[ULID_TEXT_CAP];
+
+    ulid_format(r->id, id);
+    if (status != 0) {
+        request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL, "there is no run %s", id);
+    } else if (!run_is_ended(run)) {
+        request_fail(r, ANSWER_CONFLICT, 0, NULL, "the run has not ended");
+    } else if (run_is_of_batch(run)) { /* its batch makes it anew when it hears this */
+        request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL,
+                     "the node that owned run %s is not there: retry its batch", id);
+    } else {
+        const char *owner = member_name(r->node, run_owner(run));
+        request_fail(r, ANSWER_CONFLICT, 0, NULL,
+                     "only the node that owns run %s can retry it, and that node%s%s%s is not "
+                     "there: start it again, or submit the job anew",
+                     id, owner != NULL ? " (" : "", owner != NULL ? owner : "",
+                     owner != NULL ? ")" : "");
+    }
+}
+
+/* A run that the queue will refuse is left as it is. A run of a batch follows its batch, unless the
+ * run was moved to a later revision by itself. */
+static bool wants_other_document(const struct request *r, const struct run *run)
+{
+    if (!run_is_ended(run) || run->state == RUN_SUCCEEDED) {
+        return false;
+    }
+    return r->follows_batch ? r->batch_revision > run->revision ||
+                                  (r->batch_revision == run->revision &&
+                                   !digest_eq(&r->batch_image, &run->image_digest))
+                            : r->current;
+}
+
+static void on_run(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct request *r = arg;
+    struct answer_error refusal;
+
+    if (status == -ENOENT) {
+        base_asked(job_store_get_copy(r->node->store, scope_of(r), r->id, on_replica, r));
+    } else if (status != 0) {
+        request_fail_store(r, status);
+    } else if (spec == NULL) {
+        request_fail(r, ANSWER_CONFLICT, 0, NULL,
+                     "the job's document is not in the store any more");
+    } else if (run->debug != RUN_DEBUG_NONE) {
+        request_fail(r, ANSWER_CONFLICT, 0, NULL, "a debug run cannot be retried");
+    } else if (wants_other_document(r, run)) {
+        revise(r, run, spec);
+    } else if (!runs_may_repeat(r->node, &r->caller, run->job, spec, &refusal)) {
+        request_fail(r, refusal.code, 0, NULL, "%s", refusal.detail);
+    } else if (!run_is_ended(run) || request_may_wait(r, run->job)) {
+        enqueue(r, run, NULL);
+    }
+}
+
+static void begin(struct request *r)
+{
+    struct answer_error error;
+
+    if (runs_admits(r->node, 0, &error) != ANSWER_OK) {
+        request_refuse(r, &error);
+    } else {
+        base_asked(job_store_get_run(r->node->store, scope_of(r), r->id, on_run, r));
+    }
+}
+
+void runs_retry(struct node *n, const struct caller *caller, struct ulid id, bool current,
+                answer_run_fn *fn, void *arg)
+{
+    struct request *r = request_new(n, REQUEST_RETRY, fn, arg);
+
+    r->id = id;
+    r->caller = *caller;
+    r->current = current;
+    begin(r);
+}
+
+void runs_retry_batched(struct node *n, const struct run *batch, uint32_t index, answer_run_fn *fn,
+                        void *arg)
+{
+    struct request *r = request_new(n, REQUEST_RETRY, fn, arg);
+
+    r->id = ulid_plus(batch->id, (int64_t)index + 1);
+    r->follows_batch = true;
+    r->batch_revision = batch->revision;
+    r->batch_image = batch->image_digest;
+    begin(r);
+}

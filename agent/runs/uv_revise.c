@@ -1,0 +1,192 @@
+/*
+ * The document of an earlier run, moved to another revision of its job.
+ *
+ *   the run's document − (old revision + its trigger's options) = the options of the call
+ *   new revision + its trigger's options + the options of the call = the new document
+ *
+ * The new document is checked as that of a new submit is.
+ */
+#include <errno.h>
+#include <stdio.h>
+
+#include "agent/base/uv_tenants.h"
+#include "agent/cluster/rows.h"
+#include "agent/runs/uv_request.h"
+#include "common/mem.h"
+
+struct revising {
+    struct node *node;
+    struct scope_defer later;
+    struct caller caller;
+    struct run run;
+    uint32_t revision;
+    struct job *document; /* the run's */
+    struct job *old;      /* the job at the run's revision */
+    struct job_problems problems;
+    struct answer_error error;
+    runs_revised_fn *fn;
+    void *arg;
+};
+
+static void revising_release(void *p)
+{
+    struct revising *x = p;
+
+    job_free(x->document);
+    job_free(x->old);
+}
+
+static struct job *copy_of(const struct job *job)
+{
+    struct job *copy = job_dup(job);
+
+    if (copy == NULL) {
+        base_out_of_memory("a job document");
+    }
+    return copy;
+}
+
+/* NULL: x->error says why. */
+static struct job *with_options(struct revising *x, const struct job *base,
+                                const struct buf *options)
+{
+    if (buf_error(options) != 0) {
+        base_out_of_memory("the options of a run");
+    }
+    return runs_job_parse(x->node, buf_str(options), JOB_OVERRIDE, STR(""), base, &x->problems,
+                          &x->error);
+}
+
+static struct job *with_trigger(struct revising *x, const struct job *job)
+{
+    AUTO_BUF struct buf options = BUF_INIT(JOB_TEXT_MAX);
+
+    job_options_of_trigger(job, &x->run, &options);
+    return with_options(x, job, &options);
+}
+
+static bool caller_may_keep(struct revising *x, const struct job *old_base, const struct job *job)
+{
+    AUTO_BUF struct buf options = BUF_INIT(JOB_TEXT_MAX);
+    struct err e = { .code = 0 };
+
+    job_options_between(old_base, x->document, false, &options);
+    if (base_caller_could_apply(x->node, &x->caller, job) ||
+        job_callers_check(job, buf_str(&options), &e) == 0) {
+        return true;
+    }
+    x->error.code = ANSWER_FORBIDDEN;
+    (void)snprintf(x->error.detail, sizeof x->error.detail, "%s", err_text(&e));
+    return false;
+}
+
+static struct job *revise(struct revising *x, const struct job *job)
+{
+    AUTO_BUF struct buf options = BUF_INIT(JOB_TEXT_MAX);
+    struct job *old_base = with_trigger(x, x->old);
+    struct job *base = old_base != NULL ? with_trigger(x, job) : NULL;
+    struct job *revised = NULL;
+
+    if (base != NULL && caller_may_keep(x, old_base, job)) {
+        job_options_between(old_base, x->document, true, &options);
+        revised = with_options(x, base, &options);
+    }
+    if (revised != NULL && job_options_copy_rest(x->old, x->document, revised) != 0) {
+        base_out_of_memory("a job document");
+    }
+    job_free(base);
+    job_free(old_base);
+    return revised;
+}
+
+static void finish(struct revising *x, struct job *revised)
+{
+    (void)scope_end(scope_of(x));
+    x->fn(x->arg, revised == NULL ? &x->error : NULL, revised);
+}
+
+static void keep_document(void *arg)
+{
+    struct revising *x = arg;
+
+    finish(x, TAKE(x->document));
+}
+
+static void refuse(struct revising *x, int status, const char *what)
+{
+    x->error = answer_of_store(status, ANSWER_CONFLICT, "job");
+    if (status == -ENOENT) {
+        (void)snprintf(x->error.detail, sizeof x->error.detail, "job '%s' %s", x->run.job, what);
+    }
+    finish(x, NULL);
+}
+
+static void on_new(void *arg, int status, const struct job *job, bool created, bool changed)
+{
+    struct revising *x = arg;
+
+    if (status != 0) {
+        refuse(x, status, "is deleted");
+    } else if (job->revision == x->run.revision) {
+        keep_document(x);
+    } else {
+        finish(x, revise(x, job));
+    }
+}
+
+static void on_old(void *arg, int status, const struct job *job, bool created, bool changed)
+{
+    struct revising *x = arg;
+
+    if (status != 0) {
+        refuse(x, status, "has no record of the run's revision on this node: submit the job anew");
+        return;
+    }
+    x->old = copy_of(job);
+    base_asked(
+        job_store_get_job(x->node->store, scope_of(x), str_of(x->run.job), x->revision, on_new, x));
+}
+
+void runs_revise(struct node *n, struct scope *scope, const struct runs_revise_args *a,
+                 runs_revised_fn *fn, void *arg)
+{
+    struct revising *x = base_open(scope, sizeof *x, revising_release);
+
+    x->node = n;
+    x->caller = *a->caller;
+    x->run = *a->run;
+    x->revision = a->revision;
+    x->document = copy_of(a->document);
+    x->fn = fn;
+    x->arg = arg;
+    if (x->run.job[0] == '\0') {
+        scope_defer_post(scope_of(x), &x->later, keep_document, x);
+    } else {
+        base_asked(job_store_get_job(n->store, scope_of(x), str_of(x->run.job), x->run.revision,
+                                     on_old, x));
+    }
+}
+
+bool runs_is_outdated(struct node *n, const struct run *run, char why[ERR_TEXT_MAX])
+{
+    struct table_row_view row;
+    struct job *now = NULL;
+    struct image_ref ref;
+    struct digest digest;
+
+    why[0] = '\0';
+    if (n->table != NULL &&
+        table_get(table_core(n->table), TABLE_JOB, STR(""), str_of(run->job), &row) &&
+        row_job_parse(row.key, row.value, &now, NULL) == 0 && now->revision != run->revision) {
+        (void)snprintf(why, ERR_TEXT_MAX,
+                       "the run keeps revision %u, and job '%s' is at revision %u", run->revision,
+                       run->job, now->revision);
+    } else if (image_ref_parse(str_of(run->image), &ref, NULL) == 0 &&
+               ref.digest.algo == DIGEST_NONE && supply_tag(n, ref.repository, ref.tag, &digest) &&
+               !digest_eq(&digest, &run->image_digest)) {
+        (void)snprintf(why, ERR_TEXT_MAX, "the run keeps its image, and '%.300s' has changed since",
+                       run->image);
+    }
+    job_free(now);
+    return why[0] != '\0';
+}
