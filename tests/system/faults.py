@@ -143,6 +143,17 @@ def await_copied_ends(*holders):
                 "SELECT 1 FROM copy WHERE ended = 0").fetchall())
 
 
+def replica_revisions(run, *nodes):
+    """The revision in each replica of the run at these nodes."""
+    found = []
+    for node in nodes:
+        path = f"file:{node.data}/db/agent.db?mode=ro"
+        with contextlib.closing(sqlite3.connect(path, uri=True)) as db:
+            records = [json.loads(record) for record, in db.execute("SELECT record FROM copy")]
+        found += [r["revision"] for r in records if r["id"] == run]
+    return found
+
+
 def open_outboxes(node, table="run"):
     """The ids of the node's runs, or of its copies, whose outbox has a waiting entry."""
     with sqlite3.connect(f"file:{node.data}/db/agent.db?mode=ro", uri=True) as db:

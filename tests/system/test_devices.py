@@ -10,6 +10,7 @@ import pytest
 
 import faults
 import lab_image
+import worker_jobs
 from conftest import let_in, wait_until
 from data_jobs import (await_log, await_metric, await_placement, directory, finish, ran, said,
                        start)
@@ -263,10 +264,25 @@ def test_a_run_with_devices_may_lock_all_its_memory(node):
     assert said(node, "ulimit -l", memory="7MiB") == kib(8 << 10)
 
 
-def test_a_card_that_two_kinds_describe_is_one_card(node_with_image, vendor):
+@pytest.fixture
+def other(vendor):
+    """A second kind, whose one device is the first card."""
     other = "example.com/video"
     (vendor.file.parent / "video.json").write_text(json.dumps({
         "cdiVersion": "0.6.0", "kind": other, "devices": [vendor.device("only", 0)]}))
+    return other
+
+
+def test_an_idle_worker_gives_up_a_card_that_a_run_needs_under_another_kind(
+        node_with_image, vendor, other):
+    node = node_with_image(**vendor.settings)
+    job = worker_jobs.Job(node, devices={other: 1})
+    worker = job.call().worker
+    said(node, "true", devices={KIND: ["0"]})
+    assert job.why_ended(worker) == "room"
+
+
+def test_a_card_that_two_kinds_describe_is_one_card(node_with_image, vendor, other):
     node = node_with_image(**vendor.settings)
     first = start(node, f"{PAUSE}; true", "first", devices={other: 1})
     wait_until("the first run is there", lambda: faults.pausing([node]))

@@ -29,7 +29,10 @@ REGISTERED = {
     "init": (False, {}),
     "network": ("nat", {}),
     "egress": (["127.0.0.1:9"], {"network": "nat"}),
-    "secrets": ({"fields-secret": "secret"}, {}),
+    "secrets": ({"fields-secret": {"at": "~/secret", "mode": "0640"}}, {}),
+    "hostname": ("fixed", {}),
+    "submits": (["plain"], {}),
+    "services": (["db"], {}),
     "timeout": ("77s", {}),
     "grace": ("3s", {}),
     "queue_timeout": ("1h", {}),
@@ -77,7 +80,7 @@ SUBMITTED = {"payload": "words", "payload_base64": "d29yZHM="}
 WHEN = {"delay": "3s", "at": "2027-01-01T08:00:00Z", "size": "3GiB"}
 PAYLOAD = b'{"who": "a"}'
 NODE = {"node__slots": 8, "gossip__profile": "local", "callbacks__allow_private": "yes",
-        "sandbox__allow_nat": "yes"}
+        "sandbox__allow_nat": "yes", "services__db": "127.0.0.1:9"}
 
 
 def known(table):

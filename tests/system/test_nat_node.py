@@ -84,6 +84,17 @@ def test_an_egress_list_of_names(node):
     assert got == [f"{OPEN4} 80 from {NODE4}", "no", f"{OPEN4} 80 from {NODE4}", "no"]
 
 
+@pytest.mark.parametrize("address, flags, first, reason", [
+    (NODE4, (), f"{NODE4}:80", "node"), (OTHER4, ("--egress", OPEN4), f"{OTHER4}:80", "egress"),
+    ("other.test", ("--egress", "four.test"), "other.test", "egress"), (OPEN4, (), None, None)])
+def test_a_refused_connection_is_in_the_record(node, address, flags, first, reason):
+    node.sh(f"{dial(address)}; exit 1", "--retries", "0", *flags)
+    record = json.loads(node.cli("inspect", "last", "-o", "json").stdout)
+    refused = record["resources"].get("refused", {})
+    assert (refused.get("first"), refused.get("reason")) == (first, reason)
+    assert first is None or f"refused a connection to {first}" in record["detail"]
+
+
 def test_a_task_of_ironworker_has_its_network_and_its_socket(node):
     job = {"name": "task", "image": IMAGE, "network": "nat", "iron": {"project": "p"},
            "command": ["sh", "-c", f"{CALL}api schedules; echo; {dial('four.test')}"]}

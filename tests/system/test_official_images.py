@@ -52,6 +52,18 @@ def test_postgres(official):
     assert got.split() == ["42|t", "postgres:700"]
 
 
+def test_libpq_takes_its_password_from_a_secret(official):
+    """Without the file, or with one that others may read, psql asks for a password."""
+    official.cli("secret", "set", "pgpass", stdin=b"*:*:*:postgres:secret\n")
+    job = {"name": "psql", "image": "official/base:postgres", "entrypoint": ["ask"],
+           "command": ["INT", "psql -w -h 127.0.0.1 -U postgres -Atc 'select 6*7'",
+                       "postgres-entrypoint", "postgres"], "memory": "1GiB", "timeout": "1m",
+           "env": {"POSTGRES_PASSWORD": "secret"}, "secrets": {"pgpass": {"at": "~/.pgpass"}}}
+    assert official.http("PUT", "/v1/jobs/psql", job).status in (200, 201)
+    p = official.cli("submit", "psql", "--wait")
+    assert p.stdout.split() == [b"42"] and b"password file" not in p.stderr
+
+
 def test_mariadb(official):
     got = ask(official, "mariadb", "TERM",
               "mariadb -u root -N -e 'select 6*7' && ps -o user= -C mariadbd",

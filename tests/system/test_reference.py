@@ -55,7 +55,8 @@ def described(schema, path=""):
 def test_every_field_has_its_row():
     api = dict(described(SCHEMAS["JobDocument"]))
     assert all(f"`{name}`" in page("fields") for name in IGNORED)
-    assert set(documented()) == set(api) - IGNORED - {"secrets.*.env"}  # see "Secrets"
+    assert set(documented()) == set(api) - IGNORED - {  # see "Secrets"
+        "secrets.*.env", "secrets.*.at", "secrets.*.mode"}
     parsed = {name for name, modes in known("job_fields").items()
               if modes not in ("M_OVER", "M_RUN")}
     parsed |= {row["document"] for row in limits() if row["document"]}
@@ -105,9 +106,9 @@ def test_lambdas_variables_have_their_rows():
 def test_every_variable_has_its_row():
     sources = "".join(p.read_text() for p in (*TOP.glob("agent/executor/spec*.c"),
                                               TOP / "agent/sandbox/sys_job.c"))
-    # The triggers add the last two. CONTENT_TYPE only ever becomes a header for a worker.
+    # The triggers add the last two. OMP_ is only looked for.
     given = set(re.findall(r'"([A-Z_]{3}[A-Za-z_0-9]*?_?)(?:=|%zu=|"[,) ])', sources))
-    given = given - {"CONTENT_TYPE"} | {"HOOK_", "CE_"}
+    given = given - {"OMP_"} | {"HOOK_", "CE_"}
     given |= {"AGENT_EXTENSIONS_DIR", *lambda_variables()}
     assert {"AWS_" if name.startswith("AWS_") else name for name in given} == {
         name.rstrip("…") for name in rows(page("variables"))}

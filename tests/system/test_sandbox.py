@@ -262,9 +262,9 @@ def test_users(box):
     assert ids("") == ["0", "0", "0", "/root"]
     assert ids("app") == ["1000", "1001", "1001 1002", "/home/app"]
     assert ids("1000") == ["1000", "1001", "1001", "/home/app"]
-    assert ids("4242") == ["4242", "0", "0", "/"]
+    assert ids("4242") == ["4242", "0", "0", "/home/4242"]
     assert ids("app:extra") == ["1000", "1002", "1002", "/home/app"]
-    assert ids("7:8") == ["7", "8", "8", "/"]
+    assert ids("7:8") == ["7", "8", "8", "/home/7"]
     assert "unable to find user 'ghost'" in ids("ghost")
     assert "unable to find group 'ghosts'" in ids("app:ghosts")
     assert "user 65536 is an id that no job can have" in ids("65536")

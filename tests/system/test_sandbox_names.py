@@ -25,7 +25,7 @@ def test_a_user_that_the_image_does_not_know_has_a_name():
         box.image = [box.layer(busybox_layer)]
         assert output(box, "whoami; id -u", user="12345").split() == ["12345", "12345"]
         assert output(box, "tail -n 1 /etc/passwd", user="12345:7") == \
-            "12345:*:12345:7:container user:/:/bin/sh\n"
+            "12345:*:12345:7:container user:/home/12345:/bin/sh\n"
         assert "container user" not in output(box, "cat /etc/passwd", user="0")
     finally:
         box.close()

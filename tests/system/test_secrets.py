@@ -62,15 +62,15 @@ def seen(request, node_with_image):
 @pytest.mark.parametrize("user", ["0", "1000:1001"])
 def test_a_run_reads_its_secrets(seen, user):
     put(seen, "reads", LOOK, secrets={"db": "db", "tls-key": "key.pem"}, user=user)
-    uid, gid = user.split(":") if ":" in user else (user, "0")
+    mode = "444 65534:65534" if user == "0" else f"400 {user}"
     starts = set()
     for _ in range(30 if seen.prepares else 2):
         run = run_of(seen, "reads")
         assert run["state"] == "succeeded", run
         out = seen.http("GET", f"/v1/runs/{run['id']}/output").body.decode().splitlines()
-        assert out[0] == f"/run/agent/secrets/db 444 {uid}:{gid}"
+        assert out[0] == f"/run/agent/secrets/db {mode}"
         assert out[1] == MARK
-        assert out[2] == f"/run/agent/secrets/key.pem 444 {uid}:{gid}"
+        assert out[2] == f"/run/agent/secrets/key.pem {mode}"
         assert out[3] == "line 1" and len(out[4]) == 50000
         mount = out[5].split()
         assert mount[1:3] == ["/run/agent/secrets", "tmpfs"]
@@ -118,7 +118,7 @@ def test_a_run_without_secrets_has_no_directory(seen):
     put(seen, "none", 'echo "[$AGENT_SECRETS_DIR]"; ls /run/agent')
     run = run_of(seen, "none")
     assert seen.http("GET", f"/v1/runs/{run['id']}/output").body.split() == [
-        b"[]", b"payload", b"progress", b"response", b"retry-after"]
+        b"[]", b"in", b"payload", b"progress", b"response", b"retry-after"]
 
 
 def test_a_secret_that_is_not_there(seen):
