@@ -65,6 +65,8 @@ struct api {
     bool closing; /* open requests may finish, but none may begin to wait */
 };
 
+#define API_RUN_CALLER "run:" /* before the id of a run that calls; no token's name has a colon */
+
 /* The API on the loopback of one sandbox. It outlives its calls. */
 struct api_socket {
     struct list link;
@@ -130,7 +132,7 @@ void api_due_clear(struct api_call *c);
 /* on_stop of a stream: an answer that is not whole must not look whole. */
 void api_abort(struct api_call *c);
 
-/* -- uv_api.c: answers -- */
+/* -- uv_api_answer.c -- */
 
 /* Sends and releases body; a body that found no memory becomes a 500. */
 void api_send_json(struct api_call *c, int status, struct buf *body);
@@ -177,6 +179,13 @@ void api_answer_accepted(void *arg, const struct answer_error *error, struct str
 
 /* Is the path /v2 or under it? */
 bool api_is_registry(const struct api_call *c);
+bool api_path_is_iron(struct str path);
+bool api_is_iron(const struct api_call *c);
+
+/* -- uv_api.c: the dispatcher, which no handler calls -- */
+
+/* Passes the request on when another node owns the path's run. False: it is answered here. */
+bool api_proxy_run(struct api_call *c);
 /* Runs the operation of the route. */
 void api_call_go(struct api_call *c);
 /* Serves a request of the node's port (socket NULL) or of a sandbox's. */
@@ -187,8 +196,6 @@ void api_server_gone(void *arg); /* arg: the api */
 
 void api_sockets_start(struct api *a);
 void api_sockets_stop(struct api *a, unsigned grace_ms);
-/* Is this the token of c->socket? Then c->caller is its run. */
-bool api_socket_admit(struct api_call *c, struct str token);
 /* Runs the route's operation if the run may ask for it. */
 void api_socket_go(struct api_call *c);
 void api_terminal_began(void *arg, const struct run *run, int fd);
@@ -201,8 +208,6 @@ bool api_auth_may(struct api_call *c);
 /* Host and Origin alone, where no token is asked for. False: answered. */
 bool api_page_may(struct api_call *c);
 bool api_origin_may(struct api_call *c); /* Origin alone */
-/* What can be checked only by asking the node, then api_call_go(). */
-void api_auth_go(struct api_call *c);
 
 /* -- uv_api_audit.c -- */
 
@@ -239,9 +244,6 @@ void api_self_write(const struct api_call *c, struct buf *out);
 
 /* -- uv_api_iron.c: what /2 needs of this API -- */
 
-bool api_path_is_iron(struct str path);
-bool api_is_iron(const struct api_call *c);
-void api_iron_fail(struct api_call *c, int status, const char *detail);
 /* Does the request name rights in place of a token? */
 bool api_is_inner(const struct api_call *c);
 /* These rights; valid until the next call. NULL: it may not name any, and is answered. */
@@ -268,9 +270,7 @@ void api_proxy(struct api_call *c, const char *node);
 /* The request goes there without its body, which has been read here, and with more headers: name,
  * value, name, value, NULL. The answer may take weeks. */
 void api_proxy_instead(struct api_call *c, const char *node, const char *const *headers);
-/* The same as api_proxy(), when the path's run was accepted by another node; when its node is
- * another one. */
-bool api_proxy_run(struct api_call *c);
+/* api_proxy(), when the path's node is another one. */
 bool api_proxy_node(struct api_call *c);
 
 /* -- uv_api_cluster.c: what all nodes answer together -- */
@@ -316,8 +316,6 @@ int api_request_keyed(const uint8_t hash[32], struct str key, uint8_t ret[32]);
 /* Turns c->param from a function's name or ARN into the job's name, before a token's prefix is held
  * against it. c->second becomes the qualifier. */
 void api_invoke_aim(struct api_call *c);
-/* Sends a problem in AWS's form. */
-void api_invoke_fail(struct api_call *c, int status, const char *code, const char *detail);
 /* Reads the filter of a list from the query. False: answered. */
 bool api_runs_filter(struct api_call *c, struct run_filter *f);
 /* uv_api_result.c: answers with the output of a run that was just accepted, once it has ended or in

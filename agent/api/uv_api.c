@@ -1,284 +1,12 @@
-/* The door: who asks, which route, how answers look. */
+/* The dispatcher: who asks, and which handler answers. The start and the end of the server. */
 #include <errno.h>
 #include <stdio.h>
-#include <string.h>
 
 #include "agent/api/api_internal.h"
 #include "agent/api/api_invoke.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 #include "common/version.h"
-
-/* -- answers -- */
-
-void api_headers(struct api_call *c)
-{
-    char names[ROSTER_UNCONFIRMED_CAP];
-
-    api_headers_cached(c, "no-store");
-    if (c->route != NULL && c->route->is_write && !c->failed &&
-        roster_unconfirmed(c->api->node, names)[0] != '\0') {
-        http_res_header(c->req, "Agent-Missing", names);
-    }
-}
-
-void api_headers_cached(struct api_call *c, const char *cache_control)
-{
-    http_res_header(c->req, "Cache-Control", cache_control);
-    http_res_header(c->req, "X-Content-Type-Options", "nosniff");
-    http_res_header(c->req, "X-Request-Id", c->request_id);
-}
-
-void api_send_text(struct api_call *c, int status, const char *type, struct str text)
-{
-    c->on_stop = NULL; /* it has its answer */
-    c->failed = status >= 400;
-    api_headers(c);
-    http_res_send(c->req, status, type, text.p, text.n);
-}
-
-void api_send_json(struct api_call *c, int status, struct buf *body)
-{
-    if (buf_error(body) != 0) {
-        buf_release(body);
-        api_fail(c, 500, "internal", "the answer did not fit into memory");
-        return;
-    }
-    (void)buf_addc(body, '\n');
-    api_send_text(c, status, "application/json", buf_str(body));
-    buf_release(body);
-}
-
-void api_send_body(struct api_call *c, const struct body *body, const char *what)
-{
-    const uint64_t total = body_size(body);
-    const int fd = total != 0 ? body_open(body) : -1;
-
-    if (total != 0 && fd < 0) {
-        api_fail(c, 500, "internal", "%s could not be read: %s", what, err_name(fd));
-    } else {
-        api_send_slice(c, fd, 0, total, what);
-    }
-}
-
-/* The file itself: known length, ranges, nothing in memory. */
-void api_send_slice(struct api_call *c, int file, uint64_t at, uint64_t total, const char *what)
-{
-    static const char type[] = "application/octet-stream";
-    AUTO_FD int fd = file;
-    uint64_t from = 0;
-    uint64_t len = total;
-    enum api_range range = API_RANGE_WHOLE;
-    struct str header = http1_header(c->head, "Range");
-    if (header.p != NULL && str_eqs(c->head->method, "GET")) {
-        range = api_range_parse(header, total, &from, &len);
-    }
-    http_res_header(c->req, "Accept-Ranges", "bytes");
-    if (range == API_RANGE_BAD) {
-        http_res_headerf(c->req, "Content-Range", "bytes */%llu", (unsigned long long)total);
-        api_fail(c, 416, "range_not_satisfiable", "%s has %llu bytes", what,
-                 (unsigned long long)total);
-        return;
-    }
-    api_headers(c);
-    if (range == API_RANGE_PART) {
-        http_res_headerf(c->req, "Content-Range", "bytes %llu-%llu/%llu", (unsigned long long)from,
-                         (unsigned long long)(from + len - 1), (unsigned long long)total);
-    }
-    int status = range == API_RANGE_PART ? 206 : 200;
-    if (fd < 0) {
-        http_res_send(c->req, status, type, NULL, 0);
-    } else {
-        http_res_send_file(c->req, status, type, fd_take(&fd), at + from, len);
-    }
-}
-
-static void send_problem(struct api_call *c, int status, const char *code, const char *detail,
-                         const struct job_problems *problems)
-{
-    struct api_field fields[JOB_PROBLEMS_MAX];
-    struct buf body = BUF_INIT(256 * 1024);
-    char path[512] = "";
-    size_t n = 0;
-    if (api_is_iron(c)) {
-        api_iron_fail(c, status, detail);
-        return;
-    }
-    if (api_invoke_is_path(c->head->path)) {
-        api_invoke_fail(c, status, code, detail);
-        return;
-    }
-    for (size_t i = 0; problems != NULL && i < problems->n && i < JOB_PROBLEMS_MAX; i++) {
-        fields[n++] = (struct api_field){ problems->items[i].field, problems->items[i].detail };
-    }
-    struct str instance = str_slice(c->head->path, 0, sizeof(path) - 1);
-    (void)str_copy(path, sizeof(path), instance);
-    api_problem_write(&body, status, code, detail, path, c->request_id, fields, n);
-    api_send_text(c, status, "application/problem+json", buf_str(&body));
-    buf_release(&body);
-}
-
-void api_fail(struct api_call *c, int status, const char *code, const char *fmt, ...)
-{
-    char detail[1024];
-    va_list ap;
-    va_start(ap, fmt);
-    (void)vsnprintf(detail, sizeof(detail), fmt, ap);
-    va_end(ap);
-    if (status == 503) {
-        http_res_header(c->req, "Retry-After", "1");
-    }
-    send_problem(c, status, code, detail, NULL);
-}
-
-void api_fail_node(struct api_call *c, const struct answer_error *error)
-{
-    int status = answer_code_status(error->code);
-    if (error->retry_after_s > 0 || status == 503) {
-        http_res_headerf(c->req, "Retry-After", "%u",
-                         error->retry_after_s > 0 ? error->retry_after_s : 1);
-    }
-    send_problem(c, status, answer_code_name(error->code), error->detail, error->problems);
-}
-
-enum { RUN_USUAL = 2000 }; /* bytes of a run's JSON */
-
-void api_send_run(struct api_call *c, int status, const struct run *run)
-{
-    struct buf body = BUF_INIT(64 * 1024);
-    struct json_w w;
-    (void)buf_reserve(&body, RUN_USUAL);
-    json_w_init(&w, &body, false);
-    run_to_json(&w, run);
-    api_send_json(c, status, &body);
-}
-
-void api_answer_run(void *arg, const struct answer_error *error, const struct run *run,
-                    bool replayed)
-{
-    struct api_call *c = arg;
-    if (error != NULL) {
-        api_fail_node(c, error);
-        return;
-    }
-    api_send_run(c, 200, run);
-}
-
-void api_answer_text(void *arg, const struct answer_error *error, struct str text)
-{
-    struct api_call *c = arg;
-    if (error != NULL) {
-        api_fail_node(c, error);
-        return;
-    }
-    api_send_text(c, 200, "application/json", text);
-}
-
-void api_answer_without(struct api_call *c, const struct answer_error *error, struct str text,
-                        const char *words)
-{
-    AUTO_JSON struct json_doc *doc = NULL;
-    struct buf b = BUF_INIT(API_JSON_MAX);
-    struct json_w w;
-    if (error != NULL || words[0] == '\0') {
-        api_answer_text(c, error, text);
-        return;
-    }
-    if (json_parse(text.p, text.n, NULL, &doc, NULL) != 0) {
-        api_fail(c, 500, "internal", "the answer did not fit into memory");
-        return;
-    }
-    json_w_begin(&w, &b);
-    JSON_EACH (m, json_root(doc)) {
-        if (!str_among(m->key, words)) {
-            json_w_keystr(&w, m->key);
-            json_w_value(&w, m);
-        }
-    }
-    json_w_end(&w);
-    api_send_json(c, 200, &b);
-}
-
-void api_answer_accepted(void *arg, const struct answer_error *error, struct str text)
-{
-    struct api_call *c = arg;
-    if (error != NULL) {
-        api_fail_node(c, error);
-        return;
-    }
-    struct buf b = BUF_INIT(API_JSON_MAX);
-    (void)buf_addstr(&b, text);
-    api_send_json(c, 202, &b);
-}
-
-/* -- what operations ask of requests -- */
-
-bool api_param_run(struct api_call *c, struct ulid *ret)
-{
-    if (ulid_parse_any(str_of(c->param), ret) != 0) {
-        api_fail(c, 404, "unknown_run", "no run '%.64s'", c->param);
-        return false;
-    }
-    return true;
-}
-
-bool api_param_second(struct api_call *c, char *dst, size_t cap)
-{
-    size_t n = 0;
-    dst[0] = '\0';
-    if (c->second.n != 0 && http1_unescape(c->second, dst, cap, &n) != 0) {
-        api_fail(c, 400, "bad_request",
-                 "the path is not valid: a bad escape, or a name of more than %zu bytes", cap - 1);
-        return false;
-    }
-    return true;
-}
-
-bool api_query_known(struct api_call *c, const char *const *names)
-{
-    struct err e;
-    if (api_query_check(c->head->query, names, &e) != 0) {
-        api_fail(c, 400, "bad_request", "%s", e.text);
-        return false;
-    }
-    return true;
-}
-
-bool api_query_text(struct api_call *c, const char *name, const char *what, char *dst, size_t cap)
-{
-    int rc = http1_query(c->head->query, name, 0, dst, cap);
-    if (rc == -ENOENT) {
-        dst[0] = '\0';
-        return true;
-    }
-    if (rc != 0) {
-        api_fail(c, 400, "bad_request", "query parameter '%s' is not %s", name, what);
-    }
-    return rc == 0;
-}
-
-bool api_body_ok(struct api_call *c, int status, uint64_t max)
-{
-    if (status == -EFBIG) {
-        api_fail(c, 413, "body_too_large", "the body is larger than %llu bytes",
-                 (unsigned long long)max);
-    } else if (status != 0) {
-        api_fail(c, 500, "internal", "the body could not be read: %s", err_name(status));
-    }
-    return status == 0;
-}
-
-void api_read_json(struct api_call *c,
-                   void (*on_body)(void *arg, struct http_req *req, int status, struct str body))
-{
-    struct str type = http1_header(c->head, "Content-Type");
-    /* What curl -d says when it is told nothing is let through, too. */
-    if (!api_type_is_json(type) && !str_ieqs(type, "application/x-www-form-urlencoded")) {
-        api_fail(c, 415, "unsupported_media_type", "the body must be application/json");
-        return;
-    }
-    http_req_read_all(c->req, JOB_DOCUMENT_MAX, on_body, c);
-}
 
 /* -- requests -- */
 
@@ -316,12 +44,6 @@ static struct api_call *call_new(struct api *a, struct http_req *req)
     return c;
 }
 
-bool api_is_registry(const struct api_call *c)
-{
-    struct str path = c->head->path;
-    return str_eqs(path, "/v2") || str_starts(path, "/v2/");
-}
-
 void api_call_go(struct api_call *c)
 {
 #define HANDLER(method, path, handler, ...) handler,
@@ -330,13 +52,71 @@ void api_call_go(struct api_call *c)
     handlers[c->route - api_routes](c);
 }
 
+static void run_seen(void *arg, const struct answer_error *error, const struct run *run,
+                     bool replayed)
+{
+    struct api_call *c = arg;
+    bool hidden =
+        error == NULL && (run->job[0] == '\0' || !str_starts(str_of(run->job), c->caller.prefix));
+    if (error != NULL && error->code != ANSWER_UNKNOWN_RUN) {
+        api_fail_node(c, error);
+    } else if (error != NULL || hidden) {
+        /* One answer for what is not there and what is not theirs. */
+        api_fail(c, 404, "unknown_run", "no run '%.64s'", c->param);
+    } else {
+        api_call_go(c);
+    }
+}
+
+/* A token with a prefix reaches only the runs of its own jobs. */
+static void go_if_visible(struct api_call *c)
+{
+    struct ulid id;
+    if (c->caller.prefix[0] == '\0' || c->route->reach != API_REACH_RUN) {
+        api_call_go(c);
+    } else if (api_param_run(c, &id)) {
+        runs_get(c->api->node, id, run_seen, c);
+    }
+}
+
+static void located(void *arg, const struct answer_error *error, struct str name)
+{
+    struct api_call *c = arg;
+    char node[RUN_NODE_CAP];
+    if (error == NULL && name.n != 0 && str_copy(node, sizeof(node), name) == 0) {
+        api_proxy(c, node);
+    } else {
+        go_if_visible(c);
+    }
+}
+
+/* The entry node answers while it is there. It, and everybody once it is gone, looks for whoever
+ * has taken the run over: so it may be two hops, never a third. */
+bool api_proxy_run(struct api_call *c)
+{
+    struct node *n = c->api->node;
+    char owner[RUN_NODE_CAP];
+    struct str hop = http1_header(c->head, "Agent-Hop");
+    struct ulid id;
+    if (c->route->reach != API_REACH_RUN || (hop.p != NULL && !str_eqs(hop, "1")) ||
+        ulid_parse_any(str_of(c->param), &id) != 0 || runs_is_mine(n, id)) {
+        return false;
+    }
+    if (hop.p == NULL && runs_entry_node(n, id, owner)) {
+        api_proxy(c, owner);
+    } else {
+        runs_where(n, id, true, located, c);
+    }
+    return true;
+}
+
 static void call_dispatch(struct api_call *c, enum api_found found, const struct api_match *m)
 {
     if (found == API_FOUND && c->socket != NULL) {
         api_socket_go(c);
     } else if (found == API_FOUND) {
         if (!api_proxy_run(c)) {
-            api_auth_go(c);
+            go_if_visible(c);
         }
     } else if (found == API_NO_METHOD) {
         http_res_header(c->req, "Allow", m->allow);

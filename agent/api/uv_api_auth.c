@@ -22,6 +22,7 @@
 
 #include "agent/api/api_internal.h"
 #include "agent/api/api_invoke.h"
+#include "agent/base/uv_tenants.h"
 #include "common/digest.h"
 #include "common/log.h"
 #include "common/sys/sys.h"
@@ -169,6 +170,26 @@ static const struct token *token_of(struct api_call *c)
     return t;
 }
 
+/* Is this the token of c->socket? Then c->caller is its run. */
+static bool socket_admit(struct api_call *c, struct str token)
+{
+    const struct api_socket *s = c->socket;
+    char id[ULID_TEXT_CAP];
+
+    if (token.n != TOKEN_TEXT_LEN || !mem_equal_ct(token.p, s->caller.token, TOKEN_TEXT_LEN)) {
+        return false;
+    }
+    c->caller = (struct caller){ .lacks = TOKEN_ALL & ~(unsigned)(TOKEN_CALL | TOKEN_READ) };
+    (void)snprintf(c->caller.name, sizeof c->caller.name, API_RUN_CALLER "%s",
+                   base_id_text(s->caller.run, id));
+    (void)str_copy(c->caller.prefix, sizeof c->caller.prefix,
+                   str_of(base_tenant_of(c->api->node, str_of(s->job))));
+    c->caller.tenant = c->caller.prefix[0] != '\0';
+    http_req_set_user(c->req, c->caller.name);
+    http_req_set_group(c->req, c->caller.prefix);
+    return true;
+}
+
 /* A sandbox's socket takes one token, also where the node asks for none. */
 static bool socket_may(struct api_call *c)
 {
@@ -180,7 +201,7 @@ static bool socket_may(struct api_call *c)
     }
     const int rc =
         is_session ? str_copy(text, sizeof(text), value) : token_from_header(value, false, text);
-    const bool may = rc == 0 && api_socket_admit(c, str_of(text));
+    const bool may = rc == 0 && socket_admit(c, str_of(text));
     mem_wipe(text, sizeof(text));
     if (!may) {
         refuse_token(c, true, "this port takes only the token that the run has as AGENT_TOKEN");
@@ -298,30 +319,4 @@ bool api_auth_may(struct api_call *c)
         needs |= TOKEN_READ; /* the answer shows the run's log */
     }
     return scope_may(c, t, needs) && prefix_may(c, t);
-}
-
-static void run_seen(void *arg, const struct answer_error *error, const struct run *run,
-                     bool replayed)
-{
-    struct api_call *c = arg;
-    bool hidden =
-        error == NULL && (run->job[0] == '\0' || !str_starts(str_of(run->job), c->caller.prefix));
-    if (error != NULL && error->code != ANSWER_UNKNOWN_RUN) {
-        api_fail_node(c, error);
-    } else if (error != NULL || hidden) {
-        /* One answer for what is not there and what is not theirs. */
-        api_fail(c, 404, "unknown_run", "no run '%.64s'", c->param);
-    } else {
-        api_call_go(c);
-    }
-}
-
-void api_auth_go(struct api_call *c)
-{
-    struct ulid id;
-    if (c->caller.prefix[0] == '\0' || c->route->reach != API_REACH_RUN) {
-        api_call_go(c);
-    } else if (api_param_run(c, &id)) {
-        runs_get(c->api->node, id, run_seen, c);
-    }
 }

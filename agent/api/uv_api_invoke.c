@@ -174,16 +174,6 @@ static void work_read(void *job)
 
 /* ---- answers ---- */
 
-void api_invoke_fail(struct api_call *c, int status, const char *code, const char *detail)
-{
-    AUTO_BUF struct buf body = BUF_INIT(16 * 1024);
-    struct api_invoke_error error = api_invoke_error(&body, status, code, detail);
-
-    http_res_header(c->req, "X-Amzn-ErrorType", error.type);
-    http_res_header(c->req, "x-amzn-RequestId", c->request_id);
-    api_send_text(c, error.status, "application/json", buf_str(&body));
-}
-
 static void run_headers(struct api_call *c, const struct run *run)
 {
     char id[ULID_TEXT_CAP];

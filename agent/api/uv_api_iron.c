@@ -11,29 +11,6 @@
 #include "agent/api/api_internal.h"
 #include "common/sys/sys.h"
 
-bool api_is_iron(const struct api_call *c)
-{
-    return api_path_is_iron(c->head->path);
-}
-
-bool api_path_is_iron(struct str path)
-{
-    /* IronCache and IronMQ have the other two. */
-    return str_starts(path, "/2/") || str_starts(path, "/1/") || str_starts(path, "/3/");
-}
-
-void api_iron_fail(struct api_call *c, int status, const char *detail)
-{
-    struct buf body = BUF_INIT(8192);
-    struct json_w w;
-
-    json_w_begin(&w, &body);
-    json_kv_cstr(&w, "msg", detail);
-    json_w_end(&w);
-    api_send_text(c, status, "application/json", buf_str(&body));
-    buf_release(&body);
-}
-
 int api_token_find(struct api *a, struct http_req *req, struct str text, struct token *ret,
                    struct err *e)
 {

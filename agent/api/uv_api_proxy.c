@@ -222,37 +222,6 @@ void api_proxy_instead(struct api_call *c, const char *node, const char *const *
     send_up(p, &to, headers);
 }
 
-static void located(void *arg, const struct answer_error *error, struct str name)
-{
-    struct api_call *c = arg;
-    char node[RUN_NODE_CAP];
-    if (error == NULL && name.n != 0 && str_copy(node, sizeof(node), name) == 0) {
-        api_proxy(c, node);
-    } else {
-        api_auth_go(c);
-    }
-}
-
-/* The entry node answers while it is there. It, and everybody once it is gone, looks for whoever
- * has taken the run over: so it may be two hops, never a third. */
-bool api_proxy_run(struct api_call *c)
-{
-    struct node *n = c->api->node;
-    char owner[RUN_NODE_CAP];
-    struct str hop = http1_header(c->head, "Agent-Hop");
-    struct ulid id;
-    if (c->route->reach != API_REACH_RUN || (hop.p != NULL && !str_eqs(hop, "1")) ||
-        ulid_parse_any(str_of(c->param), &id) != 0 || runs_is_mine(n, id)) {
-        return false;
-    }
-    if (hop.p == NULL && runs_entry_node(n, id, owner)) {
-        api_proxy(c, owner);
-    } else {
-        runs_where(n, id, true, located, c);
-    }
-    return true;
-}
-
 bool api_proxy_node(struct api_call *c)
 {
     struct http_target to;

@@ -9,13 +9,10 @@
 #include <stdio.h>
 
 #include "agent/api/api_internal.h"
-#include "agent/base/uv_tenants.h"
 #include "common/mem.h"
 #include "common/sys/sys_fd.h"
 
 enum { CONNECTIONS_MAX = 256, BUFFERED_MAX = 16 * 1024 * 1024 };
-
-#define RUN_CALLER "run:" /* before the run's id; no token's name has a colon */
 
 static void socket_gone(void *arg)
 {
@@ -41,25 +38,6 @@ static void socket_close(struct api_socket *s, unsigned grace_ms)
 
 /* ---- what a run may do ---- */
 
-bool api_socket_admit(struct api_call *c, struct str token)
-{
-    const struct api_socket *s = c->socket;
-    char id[ULID_TEXT_CAP];
-
-    if (token.n != TOKEN_TEXT_LEN || !mem_equal_ct(token.p, s->caller.token, TOKEN_TEXT_LEN)) {
-        return false;
-    }
-    c->caller = (struct caller){ .lacks = TOKEN_ALL & ~(unsigned)(TOKEN_CALL | TOKEN_READ) };
-    (void)snprintf(c->caller.name, sizeof c->caller.name, RUN_CALLER "%s",
-                   base_id_text(s->caller.run, id));
-    (void)str_copy(c->caller.prefix, sizeof c->caller.prefix,
-                   str_of(base_tenant_of(c->api->node, str_of(s->job))));
-    c->caller.tenant = c->caller.prefix[0] != '\0';
-    http_req_set_user(c->req, c->caller.name);
-    http_req_set_group(c->req, c->caller.prefix);
-    return true;
-}
-
 /* The operator may have let a tenant's job start a job that is not the tenant's. */
 static void aim_at(struct api_call *c, const char *job)
 {
@@ -75,7 +53,7 @@ static bool was_started_by(const struct run *run, const char *job)
     AUTO_JSON struct json_doc *cause = NULL;
 
     return json_parse(run->cause, strlen(run->cause), NULL, &cause, NULL) == 0 &&
-           str_starts(json_slice(json_root(cause), "token"), RUN_CALLER) &&
+           str_starts(json_slice(json_root(cause), "token"), API_RUN_CALLER) &&
            str_eqs(json_slice(json_root(cause), "job"), job) && run->debug == RUN_DEBUG_NONE;
 }
 

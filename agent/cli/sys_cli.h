@@ -53,7 +53,7 @@ struct cli_ctx {
     bool closed; /* stdout takes no more: whatever goes on and on has to end */
 };
 
-/* ---- the context (sys_cli.c) ---- */
+/* ---- the context (sys_io.c, sys_connect.c) ---- */
 
 /* Prints "agent: TEXT" to stderr. Returns code. */
 int cli_fail(int code, const char *fmt, ...) __attribute__((format(printf, 2, 3)));

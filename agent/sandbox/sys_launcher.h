@@ -622,6 +622,8 @@ int sandbox_launcher_watch(struct launcher *l, struct watch *w, enum watch_kind 
 void sandbox_launcher_unwatch(struct launcher *l, struct watch *w); /* closes */
 /* Lets slots_len grow to `len`, which is slots_max at most. The new slots are EMPTY. */
 void sandbox_launcher_add_slots(struct launcher *l, uint32_t len);
+/* Decides how many slots there are, and allocates them. -EINVAL, -ENOMEM. */
+int sandbox_launcher_make_slots(struct launcher *l, struct err *e);
 bool sandbox_launcher_is_worker_slot(const struct launcher *l, uint32_t slot);
 uint64_t sandbox_launcher_memory(
     const struct launcher *l); /* the machine's, or our group's limit */

@@ -40,19 +40,6 @@ struct supply_want {
 
 /* ---- the images that are remembered ---- */
 
-struct supply_image *supply_find(struct node *n, const struct digest *d)
-{
-    LIST_EACH (pos, &n->supply->images) {
-        struct supply_image *img = LIST_ITEM(pos, struct supply_image, link);
-        if (digest_eq(&img->resolved->digest, d)) {
-            list_remove(&img->link);
-            list_push_back(&n->supply->images, &img->link);
-            return img;
-        }
-    }
-    return NULL;
-}
-
 void supply_forget(struct node *n, struct supply_image *img)
 {
     list_remove(&img->link);

@@ -3,8 +3,6 @@
 A reader has to hold all files of a knot in mind at once, so a knot may have KNOT_MAX files.
 """
 KNOT_MAX = 12
-# In these folders one file hands requests to many handlers, and each handler answers through it.
-DISPATCHERS = ("agent/api/", "agent/cli/", "agent/sandbox/")
 
 
 def reached_from(start, uses):
@@ -23,7 +21,6 @@ def problems(symbols):
     uses = {source: {home[name] for kind, name in table if kind == "U" and name in home}
             for source, table in symbols.items()}
     reach = {source: reached_from(source, uses) for source in uses}
-    knots = {tuple(sorted(b for b in reach[a] if a in reach[b]))
-             for a in uses if not a.startswith(DISPATCHERS)}
+    knots = {tuple(sorted(b for b in reach[a] if a in reach[b])) for a in uses}
     return [f"{knot[0]}: {len(knot)} files call each other in a circle, {KNOT_MAX} may: "
             + " ".join(knot) for knot in sorted(knots) if len(knot) > KNOT_MAX]
