@@ -66,8 +66,8 @@ LIBS := -l:libuv_a.a -l:libhttp_parser.a -lyajl_s -lseccomp -lzstd -lz -lsqlite3
 
 # ---------------------------------------------------------------- sources
 
-SRC := $(filter-out agent/main.c,$(wildcard agent/*.c agent/*/*.c common/*.c common/*/*.c))
-HDR := $(wildcard agent/*.h agent/*/*.h common/*.h common/*/*.h)
+SRC := $(filter-out agent/main.c,$(wildcard agent/*.c agent/*/*.c agent/*/*/*.c common/*.c common/*/*.c))
+HDR := $(wildcard agent/*.h agent/*/*.h agent/*/*/*.h common/*.h common/*/*.h)
 UI := $(sort $(wildcard agent/ui/*.html agent/ui/*.css agent/ui/*.js agent/ui/*.svg)) \
 	$(wildcard agent/api/openapi.json)
 

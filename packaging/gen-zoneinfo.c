@@ -1,6 +1,7 @@
 /*
  * gen-zoneinfo DIRECTORY OUTPUT - packs a zoneinfo directory into one compressed file, which the
- * build embeds: the time zones of hosts that have none (agent/triggers/sys_zone.c reads it).
+ * build embeds: the time zones of hosts that have none (agent/triggers/schedules/sys_zone.c reads
+ * it).
  *
  * Format, before zstd: the version's line; then for each zone "NAME SIZE\n" and SIZE bytes. A link
  * is packed as its target; zstd sees to it that the same bytes cost nothing. posix/ and right/ are

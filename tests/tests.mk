@@ -29,7 +29,7 @@ SANITIZE := -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-fra
 # banned.h comes first in two of them only: it includes much, and would hide a missing #include.
 FIRST := -include common/banned.h
 # Whose headers have members of banned names: these include banned.h themselves, behind them.
-BANNED_LATER := agent/triggers/uv_mqtt.c agent/cli/sys_dependencies.c
+BANNED_LATER := agent/triggers/sensors/uv_mqtt.c agent/cli/sys_dependencies.c
 CC_san := gcc
 CFLAGS_san := $(filter-out -Wnull-dereference,$(BASE)) -fPIE -O1 $(SANITIZE)
 FIRST_san := $(FIRST)

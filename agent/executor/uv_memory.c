@@ -1,6 +1,7 @@
 /*
  * What attempts hold of the node's room and of their quota follows what they use. The launcher
- * enforces the node's memory by itself (../sandbox/sys_memory.c), also while this process is away.
+ * enforces the node's memory by itself (../sandbox/launcher/sys_memory.c), also while this process
+ * is away.
  */
 #include <stdio.h>
 

@@ -1,6 +1,6 @@
 /*
  * Finds the SONAME of a library with four small reads. A driver's libraries have hundreds of
- * megabytes, and agent/image/elf.c needs a whole file in memory and scans its code.
+ * megabytes, and agent/image/formats/elf.c needs a whole file in memory and scans its code.
  */
 #include <elf.h>
 #include <errno.h>

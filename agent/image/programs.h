@@ -22,7 +22,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include "agent/image/elf.h"
+#include "agent/image/formats/elf.h"
 #include "agent/image/image.h"
 #include "common/buf.h"
 #include "common/err.h"

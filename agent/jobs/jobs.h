@@ -69,7 +69,7 @@ enum job_init {
 enum job_speaks { JOB_NO_WORKER, JOB_SPEAKS_LAMBDA, JOB_SPEAKS_HTTP };
 enum { JOB_WORKER_PATH_CAP = 256, JOB_WORKER_CONCURRENCY_MAX = 1000 };
 
-/* A program that is started once and takes one payload after another (agent/workers). */
+/* A program that is started once and takes one payload after another (agent/executor/workers). */
 struct job_worker {
     enum job_speaks speaks;
     bool per_key;         /* a worker serves one value of the profile_key */

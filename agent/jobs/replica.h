@@ -2,14 +2,14 @@
  * replica - the rules of replicated runs: who has copies, who takes over, and which of two records
  * stands. Pure; what nodes do about it is in agent/runs.
  *
- *   holders   the nodes that agent/runs/uv_replicas.h names, the owner not among them. They are
- *             written into the record: whoever has a copy knows the others.
- *   heir      when the owner is dead: the first live one of these. It takes over with epoch + 1.
- *   merge     of two records of a run, in this order: more retries by a user stand; then a cancel;
- *             then any other end but `lost`; then the higher epoch; an end beats no end; the
- *             earlier end beats the later; then the later attempt, the greater id of the owner,
- *             the newer outbox and, so that no order of arrival decides anything, the bytes of the
- *             rest. A total order: merging is commutative, associative and idempotent.
+ *   holders   the nodes that agent/runs/replicas/uv_replicas.h names, the owner not among them.
+ * They are written into the record: whoever has a copy knows the others. heir      when the owner
+ * is dead: the first live one of these. It takes over with epoch + 1. merge     of two records of a
+ * run, in this order: more retries by a user stand; then a cancel; then any other end but `lost`;
+ * then the higher epoch; an end beats no end; the earlier end beats the later; then the later
+ * attempt, the greater id of the owner, the newer outbox and, so that no order of arrival decides
+ * anything, the bytes of the rest. A total order: merging is commutative, associative and
+ * idempotent.
  *
  * Members of release 0.3.0 begin with the epoch, and all nodes have to agree. So a run that was
  * accepted beside such a member lacks `ends_stand`, and is merged in that way for good.

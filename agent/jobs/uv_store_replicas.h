@@ -1,7 +1,7 @@
 /*
  * uv_store_replicas - which nodes have the replicas of ended runs, as the store records it. For the
- * replica loop (agent/runs/uv_repair.c). The rules of uv_store.h apply; arguments stay the caller's
- * and valid until fn comes.
+ * replica loop (agent/runs/replicas/uv_repair.c). The rules of uv_store.h apply; arguments stay the
+ * caller's and valid until fn comes.
  */
 #ifndef AGENT_JOBS_UV_STORE_REPLICAS_H
 #define AGENT_JOBS_UV_STORE_REPLICAS_H

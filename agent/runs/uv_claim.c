@@ -19,7 +19,7 @@
 #include <string.h>
 
 #include "agent/cluster/uv_roster.h"
-#include "agent/runs/uv_copy.h"
+#include "agent/runs/replicas/uv_copy.h"
 #include "common/fields.h"
 #include "common/insist.h"
 #include "common/mem.h"

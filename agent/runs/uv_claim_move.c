@@ -9,8 +9,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "agent/runs/replicas/uv_replicas.h"
 #include "agent/runs/uv_claim.h"
-#include "agent/runs/uv_replicas.h"
 #include "common/rendezvous.h"
 #include "common/sys/sys.h"
 

@@ -5,7 +5,7 @@
 
 #include "agent/base/files.h"
 #include "agent/base/uv_bodies.h"
-#include "agent/runs/uv_copy.h"
+#include "agent/runs/replicas/uv_copy.h"
 #include "common/insist.h"
 #include "common/sys/sys.h"
 

@@ -14,7 +14,7 @@
 #include "agent/base/files.h"
 #include "agent/base/uv_bodies.h"
 #include "agent/base/uv_feed.h"
-#include "agent/runs/uv_limits.h"
+#include "agent/runs/leases/uv_limits.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"

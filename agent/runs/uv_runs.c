@@ -1,14 +1,14 @@
 /* The start and the end of what owns runs; what members, documents and executors tell it. */
 #include "agent/runs/uv_runs.h"
-#include "agent/runs/uv_replicas.h"
+#include "agent/runs/replicas/uv_replicas.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <unistd.h>
 
 #include "agent/cluster/uv_roster.h"
-#include "agent/runs/uv_copy.h"
-#include "agent/runs/uv_limits.h"
+#include "agent/runs/leases/uv_limits.h"
+#include "agent/runs/replicas/uv_copy.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 

@@ -8,8 +8,8 @@
 #include <errno.h>
 
 #include "agent/base/files.h"
-#include "agent/runs/uv_copy.h"
-#include "agent/runs/uv_limits.h"
+#include "agent/runs/leases/uv_limits.h"
+#include "agent/runs/replicas/uv_copy.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"

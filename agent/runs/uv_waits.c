@@ -2,7 +2,7 @@
 #include <stdio.h>
 
 #include "agent/cluster/uv_roster.h"
-#include "agent/runs/uv_limits.h"
+#include "agent/runs/leases/uv_limits.h"
 #include "common/sys/sys.h"
 
 enum { TIME_CAP = 32, LACK_CAP = 128 };

@@ -5,7 +5,7 @@
 #ifndef AGENT_SANDBOX_SYS_DATA_H
 #define AGENT_SANDBOX_SYS_DATA_H
 
-#include "agent/sandbox/sandbox_ext4.h"
+#include "agent/sandbox/data/sandbox_ext4.h"
 #include "agent/sandbox/sys_sandbox.h"
 #include "common/json.h"
 

@@ -12,7 +12,7 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-#include "agent/sandbox/sys_launcher.h"
+#include "agent/sandbox/launcher/sys_launcher.h"
 #include "common/log.h"
 
 static int tcp_socket(void)

@@ -9,7 +9,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-#include "agent/triggers/hook.h"
+#include "agent/triggers/hooks/hook.h"
 #include "agent/triggers/triggers.h"
 #include "common/buf.h"
 #include "common/err.h"

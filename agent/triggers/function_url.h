@@ -5,7 +5,7 @@
 #ifndef AGENT_TRIGGERS_FUNCTION_URL_H
 #define AGENT_TRIGGERS_FUNCTION_URL_H
 
-#include "agent/triggers/hook.h"
+#include "agent/triggers/hooks/hook.h"
 
 enum {
     TRIGGER_URL_RESULT_MAX = 8 * 1024 * 1024, /* bytes of a result; Lambda takes 6 MiB */

@@ -27,8 +27,8 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "agent/triggers/schedules/zone.h"
 #include "agent/triggers/triggers.h"
-#include "agent/triggers/zone.h"
 
 enum {
     TRIGGER_PLAN_LATE_MS = 60 * 1000, /* later than this is missed, unless start_deadline says so */

@@ -13,10 +13,10 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include "agent/triggers/cron.h"
-#include "agent/triggers/hook.h"
-#include "agent/triggers/sensor.h"
-#include "agent/triggers/when.h"
+#include "agent/triggers/conditions/when.h"
+#include "agent/triggers/hooks/hook.h"
+#include "agent/triggers/schedules/cron.h"
+#include "agent/triggers/sensors/sensor.h"
 #include "common/err.h"
 #include "common/json.h"
 

@@ -1,7 +1,7 @@
 /* What sets jobs off, and who is told of an end, as parts of the node. */
 #include "agent/runs/uv_runs.h"
+#include "agent/triggers/hooks/uv_deliveries.h"
 #include "agent/triggers/uv_callbacks.h"
-#include "agent/triggers/uv_deliveries.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/sys/sys.h"
 

@@ -11,7 +11,7 @@
 #include "agent/base/uv_base.h"
 #include "agent/jobs/uv_store.h"
 #include "agent/triggers/cloudevent.h"
-#include "agent/triggers/hook.h"
+#include "agent/triggers/hooks/hook.h"
 #include "agent/triggers/triggers.h"
 #include "common/err.h"
 

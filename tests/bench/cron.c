@@ -4,8 +4,8 @@
  */
 #include <stdio.h>
 
-#include "agent/triggers/cron.h"
-#include "agent/triggers/sys_zone.h"
+#include "agent/triggers/schedules/cron.h"
+#include "agent/triggers/schedules/sys_zone.h"
 #include "common/insist.h"
 #include "common/rng.h"
 #include "common/str.h"

@@ -30,7 +30,6 @@ TESTS = {
     "agent/telemetry": "telemetry metrics unmeasured rdt",
     "agent/triggers": "trigger* deliveries hooks callbacks events chains sensors outbox*",
     "agent/ui": "dashboard",
-    "agent/workers": "workers*",
     "common": "api",
     "common/loop": "loop http* tls",
     "common/sys": "sys sqlite cert api",
@@ -57,6 +56,7 @@ def patterns_of(path):
         return ["docs", "reference"]
     if folder.startswith("common"):
         return [stem.split("_")[0] + "*", *TESTS.get(folder, "").split()]
+    folder = "/".join(folder.split("/")[:2])
     return [stem, *TESTS[folder].split()] if folder in TESTS else []
 
 

@@ -5,7 +5,7 @@ import re
 import subprocess
 
 # Folder of agent/ -> the folders whose public headers it may include (its own and common/ always).
-CORES = ["gossip", "table", "hardware", "image", "routing", "jobs", "lease", "workers"]
+CORES = ["gossip", "table", "hardware", "image", "routing", "jobs", "lease"]
 MAY_SEE = {core: [] for core in CORES}
 MAY_SEE["telemetry"] = ["hardware"]
 MAY_SEE["sandbox"] = ["hardware", "telemetry"]
@@ -27,8 +27,8 @@ PREFIX["base"] = ["base_", "answer_", "bodies_", "caller_", "doc_", "docs_", "ev
                   "files_", "query_", "watch_"]
 PREFIX["cluster"] = ["cluster_", "facts_", "member_", "peer_", "roster_", "row_"]
 PREFIX["executor"] = ["executor_", "attempt_", "guest_", "guests_", "learn_", "report_", "room_",
-                      "spec_", "stock_", "invocation_", "invoke_", "journal_", "lambda_", "dial_"]
-PREFIX["workers"] = ["worker_", "workers_"]
+                      "spec_", "stock_", "invocation_", "invoke_", "journal_", "lambda_", "dial_",
+                      "worker_", "workers_"]
 PREFIX["runs"] = ["runs_", "history_", "progress_", "quota_", "request_"]
 PREFIX["triggers"] = ["trigger_", "triggers_", "callback_", "callbacks_"]
 PREFIX["node"] = ["node_", "jobs_part", "status_part"]

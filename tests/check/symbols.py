@@ -7,7 +7,7 @@
 * a pure object has no writable data;
 * no large group of objects calls each other in a circle (knots.py);
 * no object calls what common/banned.h cannot forbid because its name is an ordinary word;
-* code that a spawner may run builds sandboxes only through agent/sandbox/sys_gate.h.
+* code that a spawner may run builds sandboxes only through agent/sandbox/init/sys_gate.h.
 """
 import argparse
 import fnmatch
@@ -26,7 +26,7 @@ BUT = {("common/sys/sys_proc.c", "mallopt")}
 # A spawner's seccomp filter refuses these, unless they are made through the gate.
 GATED = {"chroot", "fsconfig", "fsmount", "fsopen", "mount", "mount_setattr", "move_mount",
          "open_tree", "sethostname", "setns", "umount", "umount2", "unshare"}
-NEVER_IN_A_SPAWNER = {f"agent/sandbox/sys_{name}.c" for name in (
+NEVER_IN_A_SPAWNER = {f"sys_{name}.c" for name in (
     "agent", "idmap", "launcher", "nat", "nat_try", "secrets", "slot", "slot_make", "survey",
     "unpack")}
 
@@ -121,7 +121,7 @@ def main():
             if kind in "Uw" and name in BANNED and (source, name) not in BUT:
                 problems.append(f"{source}: calls {name}")
             if kind in "Uw" and name in GATED and source.startswith("agent/sandbox/") \
-                    and source not in NEVER_IN_A_SPAWNER:
+                    and os.path.basename(source) not in NEVER_IN_A_SPAWNER:
                 problems.append(f"{source}: calls {name}, not sandbox_gate_{name}")
         if rules.layer(source) != "pure":
             continue

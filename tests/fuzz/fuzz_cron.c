@@ -3,8 +3,8 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include "agent/triggers/cron.h"
-#include "agent/triggers/plain.h"
+#include "agent/triggers/schedules/cron.h"
+#include "agent/triggers/schedules/plain.h"
 #include "common/insist.h"
 #include "tests/lib/zone_rule.h"
 

@@ -5,8 +5,8 @@
 #include <stdint.h>
 #include <string.h>
 
+#include "agent/image/formats/programs_internal.h"
 #include "agent/image/programs.h"
-#include "agent/image/programs_internal.h"
 #include "common/insist.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

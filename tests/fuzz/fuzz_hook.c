@@ -8,10 +8,10 @@
 #include <stdint.h>
 #include <string.h>
 
-#include "agent/triggers/form.h"
 #include "agent/triggers/function_url.h"
-#include "agent/triggers/hook.h"
-#include "agent/triggers/payload.h"
+#include "agent/triggers/hooks/form.h"
+#include "agent/triggers/hooks/hook.h"
+#include "agent/triggers/hooks/payload.h"
 #include "common/buf.h"
 #include "common/insist.h"
 

@@ -4,7 +4,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include "agent/cli/cli_ignore.h"
+#include "agent/cli/push/cli_ignore.h"
 #include "common/insist.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

@@ -5,7 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "agent/executor/invoke.h"
+#include "agent/executor/workers/invoke.h"
 #include "common/http1.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t n);

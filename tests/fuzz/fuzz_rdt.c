@@ -4,7 +4,7 @@
 #include <stdint.h>
 #include <string.h>
 
-#include "agent/sandbox/sandbox_rdt.h"
+#include "agent/sandbox/launcher/sandbox_rdt.h"
 #include "common/insist.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

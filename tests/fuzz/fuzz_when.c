@@ -2,7 +2,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include "agent/triggers/when.h"
+#include "agent/triggers/conditions/when.h"
 #include "common/insist.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

@@ -6,11 +6,11 @@
  * archive's own members for them stay out of the program:
  *
  *   virtual_loop.c     common/loop/loop.h, clocks, entropy: everything happens at its virtual time
- *   virtual_store.c    agent/jobs/uv_store.c, with steps of the loop in place of its two threads
- *   virtual_wire.c     common/loop/http_client.h: calls arrive at the other node's node_peer_…(),
- *                      or at the receiver of call-backs
- *   virtual_sandbox.c  the launcher's client: runs take a time, and outlive the agent process
- *   virtual_images.c   images (one, which every node has), hardware, MQTT
+ *   virtual_store.c    agent/jobs/store/uv_store.c, with steps of the loop in place of its two
+ * threads virtual_wire.c     common/loop/http_client.h: calls arrive at the other node's
+ * node_peer_…(), or at the receiver of call-backs virtual_sandbox.c  the launcher's client: runs
+ * take a time, and outlive the agent process virtual_images.c   images (one, which every node has),
+ * hardware, MQTT
  *
  * virtual_cluster.h makes nodes of these machines. One world at a time. Nothing asks the machine
  * below for time or chance, and whatever happens on the network goes into a hash: the trace.

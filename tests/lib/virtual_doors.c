@@ -2,7 +2,7 @@
  * need a real loop. */
 #include <stdlib.h>
 
-#include "agent/executor/uv_workers_internal.h"
+#include "agent/executor/workers/uv_workers_internal.h"
 
 int lambda_start(struct executor_worker *w, int door)
 {

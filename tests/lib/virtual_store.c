@@ -18,7 +18,7 @@ static int lane_begin(uv_async_t *async);
 #define uv_async_init(loop, async, fn) ((void)(loop), (void)(fn), lane_begin(async))
 #define uv_async_send(async) ((void)(async), 0)
 
-#include "agent/jobs/uv_store.c"
+#include "agent/jobs/store/uv_store.c"
 
 enum { WAKE_US = 10, TOLD_US = 20 };
 

@@ -2,7 +2,7 @@
 #ifndef TESTS_LIB_ZONE_RULE_H
 #define TESTS_LIB_ZONE_RULE_H
 
-#include "agent/triggers/zone.h"
+#include "agent/triggers/schedules/zone.h"
 #include "common/buf.h"
 
 /* Parses a TZif file that has no transitions, and the rule as its footer. */

@@ -8,7 +8,7 @@
 #include <errno.h>
 #include <fcntl.h>
 
-#include "agent/sandbox/sys_launcher.h"
+#include "agent/sandbox/launcher/sys_launcher.h"
 
 int __real_sandbox_agent_fork(struct launcher *l, struct err *e);
 int __wrap_sandbox_agent_fork(struct launcher *l, struct err *e);

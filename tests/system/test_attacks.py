@@ -266,7 +266,7 @@ def test_secrets_are_compared_without_a_shortcut():
     assert jumps("mem_equal_ct") == (1, ["CRYPTO_memcmp"])
     own, calls = jumps("CRYPTO_memcmp")
     assert own <= 3 and calls == []
-    for path, calls in ("common/token.c", 1), ("agent/triggers/hook.c", 1):
+    for path, calls in ("common/token.c", 1), ("agent/triggers/hooks/hook.c", 1):
         assert (TOP / path).read_text().count("mem_equal_ct(") >= calls, path
 
 

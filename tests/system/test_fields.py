@@ -85,7 +85,7 @@ NODE = {"node__slots": 8, "gossip__profile": "local", "callbacks__allow_private"
 
 def known(table):
     """{field: modes} of a table of the parser."""
-    sources = "".join(p.read_text() for p in sorted((TOP / "agent/jobs").glob("job_*.c")))
+    sources = "".join(p.read_text() for p in sorted((TOP / "agent/jobs").rglob("job_*.c")))
     body = re.search(rf"struct job_field {table}\[\] = {{\n(.*?)\n}};", sources, re.S)
     assert body, f"agent/jobs/job_*.c has no table {table}"
     rows = re.findall(r'^    { (\w+)\([^"]*"(\w+)"(.*?) },$', body[1], re.S | re.M)
@@ -137,7 +137,7 @@ def test_openapi_has_every_member_of_a_trigger():
     """Those that the parser knows, and no others."""
     schemas = json.loads((TOP / "agent/api/openapi.json").read_text())["components"]["schemas"]
     source = (TOP / "agent/triggers/triggers.c").read_text()
-    rules = (TOP / "agent/triggers/hook_rule.c").read_text()
+    rules = (TOP / "agent/triggers/hooks/hook_rule.c").read_text()
     for name, text, function in (("ScheduleTrigger", source, "schedule_member"),
                                  ("HookTrigger", source, "trigger_read_hook"),
                                  ("SensorTrigger", source, "trigger_read_sensor"),

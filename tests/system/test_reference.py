@@ -96,7 +96,7 @@ def test_a_default_in_the_table_changes_nothing(node):
 def lambda_variables():
     """The rows of Lambda's table that have a value."""
     return re.findall(r'{ "(\w+)", INVOKE_VARIABLE\w*,\s+\.(?:text|write)',
-                      (TOP / "agent/executor/invoke_lambda.c").read_text())
+                      (TOP / "agent/executor/workers/invoke_lambda.c").read_text())
 
 
 def test_lambdas_variables_have_their_rows():
@@ -104,8 +104,8 @@ def test_lambdas_variables_have_their_rows():
 
 
 def test_every_variable_has_its_row():
-    sources = "".join(p.read_text() for p in (*TOP.glob("agent/executor/spec*.c"),
-                                              TOP / "agent/sandbox/sys_job.c"))
+    sources = "".join(p.read_text() for p in (*TOP.glob("agent/executor/**/spec*.c"),
+                                              TOP / "agent/sandbox/init/sys_job.c"))
     # The triggers add the last two. OMP_ is only looked for.
     given = set(re.findall(r'"([A-Z_]{3}[A-Za-z_0-9]*?_?)(?:=|%zu=|"[,) ])', sources))
     given = given - {"OMP_"} | {"HOOK_", "CE_"}

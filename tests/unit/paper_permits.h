@@ -1,4 +1,5 @@
-/* Joins a queue with the lease core of a node that is alone, as agent/runs/uv_lease.c does. */
+/* Joins a queue with the lease core of a node that is alone, as agent/runs/leases/uv_lease.c does.
+ */
 #ifndef TESTS_UNIT_PAPER_PERMITS_H
 #define TESTS_UNIT_PAPER_PERMITS_H
 

@@ -1,9 +1,10 @@
-/* Batches: what their lines say (agent/jobs/batch.h), and how far they are (runs/progress.h). */
+/* Batches: what their lines say (agent/jobs/batch.h), and how far they are
+ * (runs/batches/progress.h). */
 #include <errno.h>
 #include <string.h>
 
 #include "agent/jobs/batch.h"
-#include "agent/runs/progress.h"
+#include "agent/runs/batches/progress.h"
 #include "common/rng.h"
 #include "tests/lib/cases.h"
 

@@ -1,7 +1,7 @@
 /* Numbers of system calls: the library's, and those that it is too old for. */
 #include <sys/syscall.h>
 
-#include "agent/sandbox/sys_calls.h"
+#include "agent/sandbox/init/sys_calls.h"
 #include "tests/lib/cases.h"
 
 TEST(old_and_new_calls_have_numbers)

@@ -5,7 +5,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "agent/sandbox/sys_launcher.h"
+#include "agent/sandbox/launcher/sys_launcher.h"
 #include "common/insist.h"
 #include "tests/lib/cases.h"
 

@@ -2,7 +2,7 @@
 #include <errno.h>
 #include <string.h>
 
-#include "agent/cli/cli_ca.h"
+#include "agent/cli/admin/cli_ca.h"
 #include "common/mem.h"
 #include "tests/lib/cases.h"
 

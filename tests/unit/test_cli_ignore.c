@@ -2,7 +2,7 @@
 #include <errno.h>
 #include <string.h>
 
-#include "agent/cli/cli_ignore.h"
+#include "agent/cli/push/cli_ignore.h"
 #include "common/insist.h"
 #include "tests/lib/cases.h"
 

@@ -4,7 +4,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "agent/triggers/sys_deliveries.h"
+#include "agent/triggers/hooks/sys_deliveries.h"
 #include "common/buf.h"
 #include "common/insist.h"
 #include "common/sys/sys.h"

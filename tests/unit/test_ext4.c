@@ -5,7 +5,7 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-#include "agent/sandbox/sandbox_ext4.h"
+#include "agent/sandbox/data/sandbox_ext4.h"
 #include "common/insist.h"
 #include "common/needs.h"
 #include "common/sys/sys.h"

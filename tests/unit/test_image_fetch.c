@@ -11,7 +11,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "agent/image/fetch_internal.h"
+#include "agent/image/fetch/fetch_internal.h"
 #include "common/insist.h"
 #include "common/loop/http_client_internal.h"
 #include "common/loop/http_server.h"

@@ -6,8 +6,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "agent/image/formats/programs_internal.h"
 #include "agent/image/programs.h"
-#include "agent/image/programs_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/rng.h"

@@ -9,7 +9,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "agent/image/store_internal.h"
+#include "agent/image/store/store_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"

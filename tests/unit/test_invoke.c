@@ -6,8 +6,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "agent/executor/invoke.h"
 #include "agent/executor/spec.h"
+#include "agent/executor/workers/invoke.h"
 #include "common/sys/sys.h"
 #include "tests/lib/cases.h"
 

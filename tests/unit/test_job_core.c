@@ -2,8 +2,8 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "agent/jobs/job_core_internal.h"
 #include "agent/jobs/jobs_core.h"
+#include "agent/jobs/queue/job_core_internal.h"
 #include "common/mem.h"
 #include "tests/lib/cases.h"
 

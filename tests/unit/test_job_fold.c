@@ -4,7 +4,7 @@
  */
 #include <string.h>
 
-#include "agent/jobs/job_core_internal.h"
+#include "agent/jobs/queue/job_core_internal.h"
 #include "common/mem.h"
 #include "tests/lib/cases.h"
 

@@ -6,7 +6,7 @@
 #include "agent/base/uv_feed.h"
 #include "agent/cluster/uv_cluster_internal.h"
 #include "agent/jobs/job_fields.h"
-#include "agent/runs/uv_copy.h"
+#include "agent/runs/replicas/uv_copy.h"
 #include "agent/runs/uv_runs_internal.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/mem.h"

@@ -7,7 +7,7 @@
 #include <linux/netlink.h>
 #include <string.h>
 
-#include "agent/sandbox/sandbox_nft.h"
+#include "agent/sandbox/network/sandbox_nft.h"
 #include "tests/lib/cases.h"
 
 static struct nat_plan plan_of(const char *pool6)

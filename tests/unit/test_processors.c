@@ -4,7 +4,7 @@
 #include "agent/cluster/peer_msg.h"
 #include "agent/cluster/rows.h"
 #include "agent/runs/core.h"
-#include "agent/sandbox/sandbox_nft.h"
+#include "agent/sandbox/network/sandbox_nft.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/runs_case.h"
 

@@ -2,7 +2,7 @@
 #include <errno.h>
 #include <string.h>
 
-#include "agent/sandbox/sandbox_rdt.h"
+#include "agent/sandbox/launcher/sandbox_rdt.h"
 #include "common/insist.h"
 #include "common/rng.h"
 #include "tests/lib/cases.h"

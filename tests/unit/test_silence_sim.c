@@ -4,9 +4,9 @@
 
 #include "agent/gossip/gossip.h"
 #include "agent/node/uv_node.h"
-#include "agent/runs/uv_copy.h"
-#include "agent/runs/uv_limits.h"
-#include "agent/runs/uv_replicas.h"
+#include "agent/runs/leases/uv_limits.h"
+#include "agent/runs/replicas/uv_copy.h"
+#include "agent/runs/replicas/uv_replicas.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_cluster.h"

@@ -1,6 +1,6 @@
 #include <string.h>
 
-#include "agent/triggers/after.h"
+#include "agent/triggers/after/after.h"
 #include "common/str.h"
 #include "tests/lib/cases.h"
 

@@ -7,7 +7,7 @@
 #include "agent/base/event.h"
 #include "agent/triggers/callback.h"
 #include "agent/triggers/cloudevent.h"
-#include "agent/triggers/hook.h"
+#include "agent/triggers/hooks/hook.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/rng.h"

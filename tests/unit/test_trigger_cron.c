@@ -1,9 +1,9 @@
 #include <errno.h>
 #include <stdio.h>
 
-#include "agent/triggers/cron.h"
 #include "agent/triggers/habits.h"
-#include "agent/triggers/plain.h"
+#include "agent/triggers/schedules/cron.h"
+#include "agent/triggers/schedules/plain.h"
 #include "common/ids.h"
 #include "common/insist.h"
 #include "common/rng.h"

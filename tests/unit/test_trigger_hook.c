@@ -1,8 +1,8 @@
 #include <errno.h>
 #include <stdio.h>
 
-#include "agent/triggers/form.h"
-#include "agent/triggers/hook.h"
+#include "agent/triggers/hooks/form.h"
+#include "agent/triggers/hooks/hook.h"
 #include "common/base64.h"
 #include "common/buf.h"
 #include "common/insist.h"

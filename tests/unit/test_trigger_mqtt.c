@@ -7,7 +7,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#include "agent/triggers/uv_mqtt.h"
+#include "agent/triggers/sensors/uv_mqtt.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/peer.h"
 

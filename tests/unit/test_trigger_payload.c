@@ -1,7 +1,7 @@
 /* Bodies as people save them and as senders send them. */
 #include <errno.h>
 
-#include "agent/triggers/payload.h"
+#include "agent/triggers/hooks/payload.h"
 #include "common/insist.h"
 #include "tests/lib/cases.h"
 

@@ -1,9 +1,9 @@
 #include <errno.h>
 #include <string.h>
 
-#include "agent/triggers/sensor.h"
+#include "agent/triggers/conditions/when.h"
+#include "agent/triggers/sensors/sensor.h"
 #include "agent/triggers/triggers.h"
-#include "agent/triggers/when.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "tests/lib/cases.h"

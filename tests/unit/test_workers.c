@@ -2,7 +2,7 @@
  * for each payload, and runs that come as a test says or as a seed does. */
 #include <string.h>
 
-#include "agent/workers/workers.h"
+#include "agent/executor/workers/workers.h"
 #include "common/rng.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/seed.h"

@@ -1,0 +1,290 @@
+#include "agent/cli/admin/sys_enrol.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <netdb.h>
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "agent/cli/cli.h"
+#include "agent/cli/sys_cli.h"
+#include "common/log.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+#include "common/sys/sys_child.h"
+#include "common/sys/sys_keyring.h"
+#include "common/sys/sys_settings.h"
+
+enum { PAUSE_MAX_S = 10, ANSWER_S = 30 };
+
+/* ---- the node's files ---- */
+
+struct file_job {
+    char data_dir[SETTINGS_PATH_MAX];
+    struct keyring_file file;
+};
+
+static int read_as_user(void *arg, struct buf *out, struct err *e)
+{
+    struct file_job *job = arg;
+    const int rc = sys_keyring_read(job->data_dir, &job->file, e);
+
+    return rc == 0 ? keyring_file_write(out, &job->file) : rc;
+}
+
+int cli_keyring_read(const struct settings *s, struct keyring_file *ret, struct err *e)
+{
+    AUTO_BUF struct buf text = BUF_INIT(KEYRING_TEXT_MAX);
+    struct file_job job = { .file.peers_len = 0 };
+    char path[SETTINGS_PATH_MAX + 16];
+
+    (void)snprintf(path, sizeof path, "%s/db/keyring", s->node.data_dir);
+    if (access(path, F_OK) != 0) {
+        return err_set(e, -errno, "open '%s'", path);
+    }
+    memcpy(job.data_dir, s->node.data_dir, sizeof job.data_dir);
+    const int rc = sys_child_call(s->node.user, read_as_user, &job, &text, e);
+    return rc == 0 ? keyring_file_parse(buf_str(&text), ret, e) : rc;
+}
+
+static bool has_file(const char *data_dir, const char *name, struct buf *out)
+{
+    char path[SETTINGS_PATH_MAX + 32];
+
+    (void)snprintf(path, sizeof path, "%s/db/%s", data_dir, name);
+    return sys_read_file(AT_FDCWD, path, out->max, out, NULL) == 0;
+}
+
+static int store_as_user(void *arg, struct buf *out, struct err *e)
+{
+    AUTO_BUF struct buf text = BUF_INIT(SEAL_KEYS_TEXT_CAP);
+    struct file_job *job = arg;
+    struct seal_keys own;
+
+    if (has_file(job->data_dir, "secrets.key", &text) &&
+        seal_keys_parse(buf_str(&text), &own) == 0) {
+        keyring_keep_secrets_key(&job->file.ring, own.v[0]);
+    }
+    return sys_keyring_write(job->data_dir, &job->file, e);
+}
+
+int cli_keyring_store(const struct settings *s, const struct keyring_file *f, struct err *e)
+{
+    AUTO_BUF struct buf none = BUF_INIT(1);
+    struct file_job job = { .file = *f };
+
+    memcpy(job.data_dir, s->node.data_dir, sizeof job.data_dir);
+    int rc = sys_settings_db_dir(s, e);
+    rc = rc == 0 ? sys_child_call(s->node.user, store_as_user, &job, &none, e) : rc;
+    mem_wipe(&job, sizeof job);
+    return rc;
+}
+
+/* ---- asking members ---- */
+
+struct attempt {
+    const struct settings *settings;
+    struct str token, pin;
+    bool is_again;    /* the node has been a member under this name */
+    struct err worst; /* the failure that says most */
+};
+
+/* A refusal (-EINVAL) says more than a foreign authority, and that more than silence. */
+static void note_failure(struct attempt *a, const struct err *e)
+{
+    if (a->worst.code != -EINVAL && (a->worst.code != -EACCES || e->code == -EINVAL)) {
+        a->worst = *e;
+    }
+}
+
+static int judge(const struct cli_ctx *ctx, int rc, int status, struct str answer, struct err *e)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+
+    if (rc == -EACCES) {
+        return err_say(e, rc,
+                       "the node at %s does not belong to the cluster that this join token is for",
+                       ctx->addr);
+    }
+    if (rc != 0) {
+        return err_say(e, -EHOSTUNREACH, "no member of a managed cluster answers at %s (%s)",
+                       ctx->addr, strerrordesc_np(-rc));
+    }
+    if (status == 200) {
+        return 0;
+    }
+    (void)json_parse(answer.p, answer.n, NULL, &doc, NULL);
+    return err_say(e, status == 429 || status >= 500 ? -EAGAIN : -EINVAL,
+                   "the node at %s refuses the join: %.200s", ctx->addr,
+                   doc != NULL ? json_text(json_root(doc), "detail") : "its answer is not JSON");
+}
+
+static int ask_address(const struct attempt *a, struct cli_ctx *ctx, struct buf *out, struct err *e)
+{
+    AUTO_BUF struct buf body = BUF_INIT(1024);
+    const struct tls_config tls = { .pin = a->pin };
+    struct json_w w;
+    int status = 0;
+
+    json_w_begin(&w, &body);
+    json_kv_cstr(&w, "name", a->settings->node.name);
+    json_kv_bool(&w, "again", a->is_again);
+    json_w_end(&w);
+    const struct cli_request request = {
+        .method = "POST", .target = "/v1/join", .type = "application/json", .body = buf_str(&body)
+    };
+    cli_addr_format(ctx->host, ctx->port, ctx->addr, sizeof ctx->addr);
+    (void)str_copy(ctx->token, sizeof ctx->token, a->token);
+    ctx->tls_name = KEYRING_TLS_NAME;
+    ctx->answer_ms = ANSWER_S * 1000;
+    buf_reset(out);
+    int rc = tls_context_new(&tls, &ctx->tls, e);
+    rc = rc == 0 ? cli_http_new(ctx, &ctx->http, e) : rc;
+    rc = rc == 0 ? cli_http_call(ctx->http, &request, out, &status, e) : rc;
+    ctx->http = cli_http_free(ctx->http);
+    ctx->tls = tls_context_unref(ctx->tls);
+    return judge(ctx, rc, status, buf_str(out), e);
+}
+
+/* Asks every address of the place. True: a member has answered with the keys. */
+static bool ask_place(struct attempt *a, struct str place, struct buf *out)
+{
+    const struct addrinfo hints = { .ai_socktype = SOCK_STREAM };
+    AUTO_MEM struct cli_ctx *ctx = mem_zalloc(sizeof *ctx);
+    struct addrinfo *found = NULL;
+    struct err e = { .code = 0 };
+    bool has_keys = false;
+
+    if (ctx == NULL ||
+        outbound_host_parse(place, SETTINGS_HTTP_PORT, ctx->host, sizeof ctx->host, &ctx->port) !=
+            0 ||
+        getaddrinfo(ctx->host, NULL, &hints, &found) != 0) {
+        (void)err_say(&e, -EHOSTUNREACH, "no address is known for '%.*s'",
+                      STR_ARG(str_slice(place, 0, 100)));
+        note_failure(a, &e);
+        return false;
+    }
+    for (const struct addrinfo *ai = found; ai != NULL && !has_keys; ai = ai->ai_next) {
+        (void)getnameinfo(ai->ai_addr, ai->ai_addrlen, ctx->host, sizeof ctx->host, NULL, 0,
+                          NI_NUMERICHOST);
+        has_keys = ask_address(a, ctx, out, &e) == 0;
+        if (!has_keys) {
+            note_failure(a, &e);
+        }
+    }
+    freeaddrinfo(found);
+    return has_keys;
+}
+
+static bool ask_program(struct attempt *a, const char *program, struct buf *out)
+{
+    AUTO_BUF struct buf printed = BUF_INIT(SETTINGS_FOUND_MAX);
+    struct err e = { .code = 0 };
+
+    if (sys_child_output(program, SETTINGS_FIND_S, &printed, &e) != 0) {
+        note_failure(a, &e);
+        return false;
+    }
+    for (struct str rest = buf_str(&printed), place; settings_place_next(&rest, &place);) {
+        if (ask_place(a, place, out)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static int ask_as_user(void *arg, struct buf *out, struct err *e)
+{
+    struct attempt *a = arg;
+    char program[SETTINGS_PATH_MAX];
+
+    (void)err_say(&a->worst, -EHOSTUNREACH, "cluster.join leads to no address");
+    for (struct str rest = str_of(a->settings->cluster.join), place;
+         str_split(&rest, ',', &place);) {
+        if (settings_place_program(place, program) ? ask_program(a, program, out)
+                                                   : ask_place(a, place, out)) {
+            return 0;
+        }
+    }
+    buf_reset(out);
+    *e = a->worst;
+    return e->code;
+}
+
+static int ask_patiently(struct attempt *a, unsigned seconds, struct buf *out, struct err *e)
+{
+    const uint64_t until_ms = sys_mono_ms() + seconds * UINT64_C(1000);
+
+    for (unsigned pause_s = 1;; pause_s += pause_s < PAUSE_MAX_S ? 1 : 0) {
+        const int rc = sys_child_call(a->settings->node.user, ask_as_user, a, out, e);
+        if (rc == -EINVAL || rc == -EACCES) {
+            return e->code = -EINVAL;
+        }
+        if (rc == 0 || (seconds != 0 && sys_mono_ms() >= until_ms)) {
+            return rc;
+        }
+        if (seconds == 0 && pause_s == 1) {
+            log_warn("this node has not joined yet: %s; trying on", err_text(e));
+        }
+        sys_sleep_ms(pause_s * 1000);
+    }
+}
+
+/* files: what the node has, and what it gets. */
+static int enrol(const struct settings *s, struct str token, unsigned seconds,
+                 struct keyring_file files[2], struct err *e)
+{
+    AUTO_BUF struct buf answer = BUF_INIT(KEYRING_TEXT_MAX);
+    struct attempt a = { .settings = s };
+
+    if (keyring_join_token_split(token, &a.token, &a.pin, e) != 0) {
+        return e->code = -EINVAL;
+    }
+    a.is_again = cli_keyring_read(s, &files[0], NULL) == 0;
+    (void)buf_reserve(&answer, answer.max); /* it never moves, so one wipe is enough */
+    int rc = ask_patiently(&a, seconds, &answer, e);
+    rc = rc == 0 ? keyring_file_parse(buf_str(&answer), &files[1], e) : rc;
+    buf_wipe(&answer);
+    if (rc == 0 && a.is_again &&
+        !keyring_has_had(&files[1].ring, str_of(files[0].ring.authorities[0].pin))) {
+        return err_say(
+            e, -EINVAL,
+            "this node belongs to another cluster: let it leave that one, and empty '%s' first",
+            s->node.data_dir);
+    }
+    return rc == 0 ? cli_keyring_store(s, &files[1], e) : rc;
+}
+
+int cli_enrol(const struct settings *s, struct str token, unsigned seconds, struct err *e)
+{
+    struct keyring_file files[2] = { { .peers_len = 0 } };
+    const int rc = enrol(s, token, seconds, files, e);
+
+    mem_wipe(files, sizeof files);
+    return rc;
+}
+
+int cli_enrol_if_needed(const struct settings *s, const char *token, struct err *e)
+{
+    struct keyring_file own = { .peers_len = 0 };
+    struct str secret;
+    struct str pin;
+    const int rc = cli_keyring_read(s, &own, e);
+    /* A token for an authority that the node does not know is the operator's way to let it in
+     * again. */
+    const bool is_needed =
+        rc == -ENOENT ||
+        (rc == 0 && keyring_join_token_split(str_of(token), &secret, &pin, NULL) == 0 &&
+         !keyring_has_had(&own.ring, pin));
+
+    mem_wipe(&own, sizeof own);
+    if (is_needed && token[0] != '\0' && s->cluster.join[0] != '\0') {
+        return cli_enrol(s, str_of(token), 0, e);
+    }
+    return rc == -ENOENT
+               ? err_say(
+                     e, -EINVAL,
+                     "this node has no keys of a cluster yet: set cluster.join and cluster.token, or run 'agent join' or 'agent init'")
+               : rc;
+}

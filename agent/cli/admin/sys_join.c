@@ -1,0 +1,354 @@
+/* init and join: the two commands that make a managed cluster. */
+#include <errno.h>
+#include <fcntl.h>
+#include <netdb.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/socket.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "agent/cli/admin/sys_enrol.h"
+#include "agent/cli/sys_cli.h"
+#include "common/insist.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+#include "common/sys/sys_keyring.h"
+#include "common/sys/sys_settings.h"
+
+#define CONFIG_DEFAULT "/etc/agent/agent.conf"
+#define OWN_FILE "conf.d/cluster.conf"
+#define OWN_MARK "# Written by 'agent init' or 'agent join'.\n"
+enum { JOIN_S = 5, TOKEN_HOURS = 24, WORD_CAP = SETTINGS_LIST_MAX + 32 };
+
+/* What the command will write, and the settings that result. */
+struct setup {
+    const char *config;
+    char dir[PATH_MAX]; /* of config */
+    char first[WORD_CAP];
+    const char *overrides[CLI_POS_MAX + 1];
+    size_t overrides_len;
+    struct settings settings;
+    struct keyring_file keys;
+};
+
+static void setup_free(struct setup **s)
+{
+    if (*s != NULL) {
+        mem_wipe(&(*s)->keys, sizeof(*s)->keys);
+    }
+    mem_free(*s);
+}
+#define AUTO_SETUP __attribute__((cleanup(setup_free)))
+
+/* s->first is filled in. Nothing is written. */
+static int setup_read(const struct cli_args *a, struct setup *s, struct err *e)
+{
+    AUTO_BUF struct buf had = BUF_INIT(1 << 20);
+    char path[PATH_MAX + 32];
+
+    s->config = cli_args_has(a, "config") ? cli_args_value(a, "config") : CONFIG_DEFAULT;
+    if (!str_ends(str_of(s->config), "/agent/agent.conf") || strlen(s->config) >= sizeof s->dir) {
+        return err_say(
+            e, -EINVAL,
+            "--config: the path has to end in /agent/agent.conf, as only that file has a conf.d");
+    }
+    if (geteuid() != 0) {
+        return err_say(e, -EPERM,
+                       "this command needs root: it writes the node's settings and keys");
+    }
+    (void)str_copy(s->dir, sizeof s->dir,
+                   str_slice(str_of(s->config), 0, strlen(s->config) - strlen("/agent.conf")));
+    (void)snprintf(path, sizeof path, "%s/" OWN_FILE, s->dir);
+    if (sys_read_file(AT_FDCWD, path, had.max, &had, NULL) == 0 &&
+        !str_starts(buf_str(&had), OWN_MARK)) {
+        return err_say(e, -EEXIST,
+                       "'%s' was written by hand and would be replaced: rename it first", path);
+    }
+    s->overrides[s->overrides_len++] = s->first;
+    for (size_t i = 0; i < a->pos_len; i++) {
+        if (conf_is_override(a->pos[i])) {
+            s->overrides[s->overrides_len++] = a->pos[i];
+        }
+    }
+    return sys_settings_load(access(s->config, F_OK) == 0 ? s->config : NULL, s->overrides,
+                             s->overrides_len, &s->settings, e);
+}
+
+/* ---- the settings ---- */
+
+static bool is_replaced(const struct setup *s, size_t from, struct str section, struct str key)
+{
+    char word[WORD_CAP];
+
+    (void)snprintf(word, sizeof word, "--%.*s.%.*s=", STR_ARG(section), STR_ARG(key));
+    for (size_t i = from; i < s->overrides_len; i++) {
+        if (str_starts(str_of(s->overrides[i]), word)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Keeps the lines of an earlier `agent join` that this one does not replace. */
+static void keep_lines(const struct setup *s, struct str had, struct buf *out)
+{
+    struct str section = STR("");
+
+    for (struct str line; str_split(&had, '\n', &line);) {
+        const ptrdiff_t equals = str_find(line, '=');
+        if (str_starts(line, "[")) {
+            section = str_slice(line, 1, str_trim(line).n - 2);
+        } else if (equals > 0 && line.p[0] != '#' &&
+                   !is_replaced(s, 0, section, str_trim(str_slice(line, 0, (size_t)equals)))) {
+            (void)buf_addf(out, "[%.*s]\n%.*s\n", STR_ARG(section), STR_ARG(line));
+        }
+    }
+}
+
+static int settings_write(const struct setup *s, struct err *e)
+{
+    AUTO_BUF struct buf had = BUF_INIT(1 << 20);
+    AUTO_BUF struct buf text = BUF_INIT(1 << 21);
+    char path[PATH_MAX + 32];
+
+    (void)snprintf(path, sizeof path, "%s/conf.d", s->dir);
+    int rc = sys_mkdirs(AT_FDCWD, path, 0755, e);
+    if (rc == 0 && access(s->config, F_OK) != 0) {
+        rc = sys_write_file_atomic(AT_FDCWD, s->config, "", 0, 0644, e);
+    }
+    (void)snprintf(path, sizeof path, "%s/" OWN_FILE, s->dir);
+    (void)sys_read_file(AT_FDCWD, path, had.max, &had, NULL);
+    (void)buf_adds(&text, OWN_MARK);
+    keep_lines(s, buf_str(&had), &text);
+    for (size_t i = 0; i < s->overrides_len; i++) {
+        struct str value = str_of(s->overrides[i] + 2);
+        struct str section = STR("");
+        struct str key = STR("");
+        (void)(str_split(&value, '.', &section) && str_split(&value, '=', &key));
+        if (!is_replaced(s, i + 1, section, key)) {
+            (void)buf_addf(&text, "[%.*s]\n%.*s = %.*s\n", STR_ARG(section), STR_ARG(key),
+                           STR_ARG(value));
+        }
+    }
+    return rc == 0 ? sys_write_file_atomic(AT_FDCWD, path, text.data, text.len, 0644, e) : rc;
+}
+
+/* ---- the service ---- */
+
+static bool has_service(const struct setup *s)
+{
+    static const char *const units[] = { "/etc/systemd/system/agent.service",
+                                         "/lib/systemd/system/agent.service",
+                                         "/usr/lib/systemd/system/agent.service",
+                                         "/usr/local/lib/systemd/system/agent.service" };
+    bool has = false;
+
+    for (size_t i = 0; i < ARRAY_LEN(units); i++) {
+        has = has || access(units[i], F_OK) == 0;
+    }
+    return has && strcmp(s->config, CONFIG_DEFAULT) == 0 &&
+           access("/run/systemd/system", F_OK) == 0;
+}
+
+static int start_node(struct cli_ctx *ctx, const struct setup *s)
+{
+    int status = 0;
+
+    if (!has_service(s)) {
+        (void)buf_addf(
+            &ctx->out,
+            "\nNow start this node, or restart it:\n\n    sudo agent serve --config %s\n",
+            s->config);
+        return CLI_EXIT_OK;
+    }
+    const pid_t pid = fork();
+    if (pid == 0) {
+        (void)execlp("systemctl", "systemctl", "restart", "agent.service", (char *)NULL);
+        _exit(CLI_EXIT_FAILED);
+    }
+    return pid > 0 && waitpid(pid, &status, 0) == pid && status == 0
+               ? CLI_EXIT_OK
+               : cli_fail(
+                     CLI_EXIT_FAILED,
+                     "the node is set up, but 'systemctl restart agent' failed: see 'journalctl -u agent'");
+}
+
+/* ---- join ---- */
+
+int cli_cmd_join(struct cli_ctx *ctx)
+{
+    AUTO_SETUP struct setup *s = mem_zalloc(sizeof *s);
+    AUTO_BUF struct buf file = BUF_INIT(1024);
+    const struct cli_args *a = &ctx->args;
+    const char *token = cli_args_has(a, "token") ? cli_args_value(a, "token")
+                                                 : cli_variable(SETTINGS_TOKEN_VARIABLE);
+    struct err e = { .code = 0 };
+    size_t places = 0;
+
+    for (size_t i = 0; s != NULL && i < a->pos_len; i++) {
+        if (!conf_is_override(a->pos[i]) && ++places == 1) {
+            (void)snprintf(s->first, sizeof s->first, "--cluster.join=%s", a->pos[i]);
+        }
+    }
+    if (cli_args_has(a, "token-file")) {
+        if (cli_read_input(cli_args_value(a, "token-file"), &file, &e) != 0) {
+            return cli_fail(CLI_EXIT_USAGE, "--token-file: %s", e.text);
+        }
+        token = buf_cstr(&file);
+    }
+    if (places != 1 || token == NULL) {
+        return cli_fail(
+            CLI_EXIT_USAGE,
+            "'agent join' needs one address and --token: 'agent init' has printed both");
+    }
+    if (setup_read(a, s, &e) != 0 || cli_enrol(&s->settings, str_of(token), JOIN_S, &e) != 0 ||
+        settings_write(s, &e) != 0) {
+        return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
+    }
+    (void)buf_addf(&ctx->out, "Node '%s' has joined the cluster.\n", s->settings.node.name);
+    return cli_print(ctx, start_node(ctx, s));
+}
+
+/* ---- init ---- */
+
+/* The address that the machine has on its default route. Nothing is sent. */
+static void own_host(char *dst, size_t cap)
+{
+    static const char *const far[] = { "192.0.2.1", "2001:db8::1" };
+    const struct addrinfo hints = { .ai_socktype = SOCK_DGRAM, .ai_flags = AI_NUMERICHOST };
+    bool is_found = false;
+
+    for (size_t i = 0; i < ARRAY_LEN(far) && !is_found; i++) {
+        struct sockaddr_storage own;
+        socklen_t len = sizeof own;
+        struct addrinfo *to = NULL;
+        if (getaddrinfo(far[i], "9", &hints, &to) != 0) {
+            continue;
+        }
+        AUTO_FD int fd = socket(to->ai_family, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+        is_found = fd >= 0 && connect(fd, to->ai_addr, to->ai_addrlen) == 0 &&
+                   getsockname(fd, (struct sockaddr *)&own, &len) == 0 &&
+                   getnameinfo((struct sockaddr *)&own, len, dst, (socklen_t)cap, NULL, 0,
+                               NI_NUMERICHOST) == 0;
+        freeaddrinfo(to);
+    }
+    if (!is_found) {
+        dst[0] = '\0';
+    }
+}
+
+static bool is_any(const char *host)
+{
+    return host[0] == '\0' || strcmp(host, "0.0.0.0") == 0 || strcmp(host, "::") == 0;
+}
+
+/* Where others reach this node's API, into ctx->host and ctx->port. */
+static int own_address(struct cli_ctx *ctx, const struct settings *s, struct err *e)
+{
+    const char *const others[] = { s->gossip.advertise, s->gossip.listen };
+    uint16_t unused = 0;
+
+    (void)settings_addr_split(s->http.advertise[0] != '\0' ? s->http.advertise : s->http.listen,
+                              ctx->host, sizeof ctx->host, &ctx->port);
+    for (size_t i = 0; i < ARRAY_LEN(others) && is_any(ctx->host); i++) {
+        (void)settings_addr_split(others[i], ctx->host, sizeof ctx->host, &unused);
+    }
+    if (is_any(ctx->host)) {
+        own_host(ctx->host, sizeof ctx->host);
+    }
+    cli_addr_format(ctx->host, ctx->port, ctx->addr, sizeof ctx->addr);
+    return is_any(ctx->host)
+               ? err_say(
+                     e, -EINVAL,
+                     "this machine has no default route: name its address with --gossip.advertise=ADDRESS:7946")
+               : 0;
+}
+
+static int token_add(struct keyring_file *f, struct token t, char text[TOKEN_TEXT_CAP])
+{
+    AUTO_BUF struct buf lines = BUF_INIT(sizeof f->tokens);
+    const int rc = cli_token_make(&t, text);
+
+    t.created_us = sys_wall_us();
+    (void)buf_adds(&lines, f->tokens);
+    token_line_write(&lines, &t);
+    return rc != 0 || buf_error(&lines) != 0
+               ? -ENOMEM
+               : str_copy(f->tokens, sizeof f->tokens, buf_str(&lines));
+}
+
+static void init_print(struct cli_ctx *ctx, const char *join, const char *pin, int64_t expires_us)
+{
+    const char *place =
+        ctx->port == SETTINGS_HTTP_PORT && strchr(ctx->host, ':') == NULL ? ctx->host : ctx->addr;
+    struct json_w w;
+    char token[TOKEN_TEXT_CAP + KEYRING_PIN_CAP];
+
+    (void)snprintf(token, sizeof token, "%s.%s", join, pin);
+    if (ctx->view.format == CLI_FORMAT_JSON) {
+        json_w_init(&w, &ctx->out, true);
+        json_w_obj(&w);
+        json_kv_cstr(&w, "address", place);
+        json_kv_cstr(&w, "join_token", token);
+        json_kv_time(&w, "join_token_expires_at", expires_us);
+        json_kv_cstr(&w, "admin_token", ctx->token);
+        json_kv_cstr(&w, "pin", pin);
+        json_w_end(&w);
+        (void)buf_addc(&ctx->out, '\n');
+        return;
+    }
+    (void)buf_addf(
+        &ctx->out,
+        "The cluster is made. On each other machine, within %d hours:\n\n    sudo agent join %s --token %s\n\n"
+        "Root is logged in here. Anywhere else, log in with the admin token, which is shown this once:\n\n"
+        "    agent login %s --tls-pin %s\n    %s\n",
+        TOKEN_HOURS, place, token, place, pin, ctx->token);
+}
+
+static int init(struct cli_ctx *ctx, struct setup *s, struct err *e)
+{
+    const int64_t expires_us = sys_wall_us() + TOKEN_HOURS * INT64_C(3600000000);
+    char join[TOKEN_TEXT_CAP];
+
+    (void)snprintf(s->first, sizeof s->first, "--cluster.managed=yes");
+    int rc = setup_read(&ctx->args, s, e);
+    if (rc == 0 && cli_keyring_read(&s->settings, &s->keys, NULL) != -ENOENT) {
+        return err_say(
+            e, -EEXIST,
+            "this node is in a cluster already; 'agent token create --name NAME --scope join --expires 1d' makes a token for more nodes");
+    }
+    rc = rc == 0 ? own_address(ctx, &s->settings, e) : rc;
+    rc = rc == 0 ? sys_keyring_new(&s->keys.ring, e) : rc;
+    if (rc == 0 &&
+        (token_add(&s->keys, (struct token){ .name = "root", .scopes = TOKEN_ADMIN }, ctx->token) !=
+             0 ||
+         token_add(&s->keys,
+                   (struct token){ .name = "join", .scopes = TOKEN_JOIN, .expires_us = expires_us },
+                   join) != 0)) {
+        rc = err_set(e, -ENOMEM, "make the first tokens");
+    }
+    rc = rc == 0 ? cli_keyring_store(&s->settings, &s->keys, e) : rc;
+    if (rc == 0) { /* from here on the tokens count, so they are shown whatever fails */
+        init_print(ctx, join, s->keys.ring.authorities[0].pin, expires_us);
+    }
+    return rc == 0 ? settings_write(s, e) : rc;
+}
+
+int cli_cmd_init(struct cli_ctx *ctx)
+{
+    AUTO_SETUP struct setup *s = mem_zalloc(sizeof *s);
+    struct err e = { .code = 0 };
+
+    if (s == NULL || init(ctx, s, &e) != 0) {
+        return cli_print(ctx,
+                         cli_fail(CLI_EXIT_FAILED, "%s", s != NULL ? e.text : "out of memory"));
+    }
+    if (cli_context_save(ctx, "cluster", str_of(s->keys.ring.authorities[0].cert), &e) != 0) {
+        (void)cli_fail(0, "warning: root's login is not saved: %s", e.text);
+    }
+    const size_t shown = ctx->out.len;
+    const int code = start_node(ctx, s);
+    ctx->out.len = ctx->view.format == CLI_FORMAT_JSON ? shown : ctx->out.len;
+    return cli_print(ctx, code);
+}

@@ -1,0 +1,245 @@
+/* `agent restore` of a cluster's backup. The node first checks every record; only then are the
+ * images pushed and the records written. */
+#include <errno.h>
+#include <fcntl.h>
+#include <string.h>
+
+#include "agent/cli/admin/sys_backup.h"
+#include "agent/cli/push/sys_archive.h"
+#include "agent/cli/sys_cli.h"
+#include "agent/image/image.h"
+#include "common/base64.h"
+#include "common/mem.h"
+#include "common/seal.h"
+#include "common/sys/sys.h"
+
+enum { KEY_TEXT_MAX = 4096 };
+
+struct restoring {
+    struct cli_ctx *ctx;
+    struct cli_archive *archive;
+    bool check_only;
+    bool has_old_key;
+    struct seal_keys old_keys;
+    size_t counts[BACKUP_KINDS];
+    size_t refused_tokens; /* by a node that asks nobody for a token */
+    struct buf paused;     /* the schedules, one to a line */
+};
+
+static int old_key_read(struct restoring *r, const char *path, struct err *e)
+{
+    AUTO_BUF struct buf text = BUF_INIT(KEY_TEXT_MAX);
+    int rc = sys_read_file(AT_FDCWD, path, KEY_TEXT_MAX, &text, e);
+
+    if (rc == 0 && seal_keys_parse(buf_str(&text), &r->old_keys) != 0) {
+        rc = err_say(e, -EBADMSG, "'%s' is not a key: 32 bytes in base64", path);
+    }
+    buf_wipe(&text);
+    r->has_old_key = rc == 0;
+    return rc == 0 ? 0 : err_prefix(e, "--secrets-key");
+}
+
+/* The old key stays on this machine: a secret is opened here, and set as `agent secret set` does.
+ * -ENOKEY: the old key does not open it. */
+static int secret_set(struct restoring *r, const struct json *record, struct err *e)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_BUF struct buf plain = BUF_INIT(CLI_ANSWER_MAX);
+    AUTO_MEM char *sealed = NULL;
+    const struct str name = cli_json_str(record, "name");
+    size_t len = 0;
+    int rc = 0;
+
+    if (base64_decode(cli_json_str(record, "value"), &sealed, &len) != 0 ||
+        seal_keys_open(&r->old_keys, name, (struct str){ sealed, len }, &plain) < 0) {
+        rc = -ENOKEY;
+    } else if (!r->check_only) {
+        cli_target(&target, "/v1/secrets/", name, "");
+        const struct cli_request req = { .method = "PUT",
+                                         .target = buf_cstr(&target),
+                                         .type = "application/octet-stream",
+                                         .body = buf_str(&plain) };
+        rc = cli_call_as(r->ctx, &req, NULL, NULL, e);
+    }
+    buf_wipe(&plain);
+    return rc;
+}
+
+/* 1: restored; 0: left out; or -Exxx. So are the next functions. */
+static int image_push(struct restoring *r, const struct json *record, struct err *e)
+{
+    char path[IMAGE_BLOB_PATH_CAP];
+    char name[IMAGE_REF_CAP];
+    struct image_ref ref;
+    int rc = image_ref_parse(cli_json_str(record, "name"), &ref, e);
+
+    if (rc != 0 || r->check_only) {
+        return rc;
+    }
+    if (!cli_archive_has(r->archive, image_layout_blob(&ref.digest, path))) {
+        (void)cli_fail(0, "warning: image %s was left out of this backup",
+                       image_ref_format(&ref, name));
+        return 0;
+    }
+    rc = cli_push_stored(r->ctx, r->archive, &ref, e);
+    return rc == 0 ? 1 : rc;
+}
+
+static int answer_note(struct restoring *r, const struct json *record, struct str answer,
+                       struct err *e)
+{
+    AUTO_BUF struct buf name = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct str schedule;
+    const int rc = json_parse(answer.p, answer.n, NULL, &doc, e);
+
+    if (rc != 0) {
+        return rc;
+    }
+    for (const struct json *v = json_first(json_root(doc), "paused"); json_str(v, &schedule);
+         v = v->next) {
+        cli_text_safe(&r->paused, schedule);
+        (void)buf_addc(&r->paused, '\n');
+    }
+    if (json_flag(json_root(doc), "name_taken")) {
+        cli_text_safe(&name, cli_json_str(record, "name"));
+        (void)cli_fail(0, "warning: token '%s' is left out: another token has its name or its hash",
+                       buf_cstr(&name));
+        return 0;
+    }
+    return 1;
+}
+
+static int record_post(struct restoring *r, const char *kind, const struct json *record,
+                       struct err *e)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_BUF struct buf body = BUF_INIT(CLI_ANSWER_MAX);
+    AUTO_BUF struct buf answer = BUF_INIT(CLI_ANSWER_MAX);
+    struct json_w w;
+    char code[64];
+    int status = 0;
+
+    cli_target(&target, "/v1/restore/", str_of(kind), r->check_only ? "?check=true" : "");
+    json_w_init(&w, &body, false);
+    json_w_value(&w, record);
+    const struct cli_request req = { .method = "POST",
+                                     .target = buf_cstr(&target),
+                                     .type = "application/json",
+                                     .body = buf_str(&body) };
+    int rc = cli_http_call(r->ctx->http, &req, &answer, &status, e);
+    if (rc != 0) {
+        return rc;
+    }
+    if (status == 200) {
+        return r->check_only ? 0 : answer_note(r, record, buf_str(&answer), e);
+    }
+    rc = cli_problem(status, buf_str(&answer), code, e);
+    if (strcmp(code, "no_tokens") == 0) {
+        r->refused_tokens += r->check_only ? 0 : 1;
+        return 0;
+    }
+    return status != 404 ? rc
+                         : err_say(e, -ENOTSUP, "the node at %s restores no backup: upgrade it",
+                                   r->ctx->addr);
+}
+
+static int record_restore(struct restoring *r, size_t kind, const struct json *record,
+                          struct err *e)
+{
+    if (kind == BACKUP_IMAGES) {
+        return image_push(r, record, e);
+    }
+    if (kind == BACKUP_SECRETS && r->has_old_key) {
+        const int rc = secret_set(r, record, e);
+        if (rc != -ENOKEY) {
+            return rc == 0 ? 1 : rc;
+        }
+        return err_say(e, rc, "the key of --secrets-key does not open it");
+    }
+    return record_post(r, cli_backup_kinds[kind], record, e);
+}
+
+static int page_restore(struct restoring *r, size_t kind, const char *member, struct err *e)
+{
+    AUTO_BUF struct buf text = BUF_INIT(CLI_ANSWER_MAX);
+    AUTO_BUF struct buf name = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_JSON struct json_doc *doc = NULL;
+    int rc = cli_archive_read(r->archive, member, CLI_ANSWER_MAX, &text, e);
+
+    rc = rc == 0 ? cli_backup_page_parse(buf_str(&text), &doc, e) : rc;
+    if (rc != 0) {
+        return err_prefix(e, "%s", member);
+    }
+    for (const struct json *v = json_first(json_root(doc), "records"); v != NULL; v = v->next) {
+        rc = record_restore(r, kind, v, e);
+        if (rc < 0) {
+            cli_text_safe(&name, cli_json_str(v, "name"));
+            return err_prefix(e, "%s, '%.100s'", cli_backup_kinds[kind], buf_cstr(&name));
+        }
+        r->counts[kind] += r->check_only ? 0 : (size_t)rc;
+    }
+    return 0;
+}
+
+/* Every kind has its page 0. */
+static int all_restore(struct restoring *r, bool check_only, struct err *e)
+{
+    char member[BACKUP_NAME_CAP];
+    int rc = 0;
+
+    r->check_only = check_only;
+    for (size_t kind = 0; rc == 0 && kind < BACKUP_KINDS; kind++) {
+        for (unsigned page = 0; rc == 0; page++) {
+            cli_backup_page_name(member, cli_backup_kinds[kind], page);
+            if (page > 0 && !cli_archive_has(r->archive, member)) {
+                break;
+            }
+            rc = page_restore(r, kind, member, e);
+        }
+    }
+    return rc;
+}
+
+static void report(struct restoring *r)
+{
+    struct buf *out = &r->ctx->out;
+
+    if (r->refused_tokens != 0) {
+        (void)cli_fail(0, "warning: %zu tokens are left out: the node has no auth.tokens_file",
+                       r->refused_tokens);
+    }
+    if (r->ctx->view.format != CLI_FORMAT_QUIET) {
+        (void)buf_adds(out, "restored ");
+        cli_backup_summary(out, r->counts);
+        (void)buf_adds(out,
+                       r->paused.len == 0
+                           ? "\n"
+                           : "\nthese schedules are paused; 'agent trigger resume NAME' starts "
+                             "one:\n");
+    }
+    (void)buf_addstr(out, buf_str(&r->paused));
+}
+
+int cli_restore_cluster(struct cli_ctx *ctx, const char *file, struct err *e)
+{
+    struct restoring r = { .ctx = ctx, .paused = BUF_INIT(CLI_ANSWER_MAX) };
+    const char *key_file = cli_args_value(&ctx->args, "secrets-key");
+    int rc = key_file != NULL ? old_key_read(&r, key_file, e) : 0;
+
+    rc = rc == 0 ? cli_archive_open(file, &r.archive, e) : rc;
+    rc = rc == 0 ? cli_use_node(ctx, e) : rc;
+    if (rc == 0 && (rc = all_restore(&r, true, e)) != 0) {
+        (void)err_prefix(e, "nothing was restored");
+    }
+    if (rc == 0 && (rc = all_restore(&r, false, e)) != 0) {
+        (void)err_prefix(e, "only a part was restored, and the command can be repeated");
+    }
+    if (rc == 0) {
+        report(&r);
+    }
+    mem_wipe(&r.old_keys, sizeof r.old_keys);
+    buf_release(&r.paused);
+    r.archive = cli_archive_free(r.archive);
+    return rc;
+}

@@ -1,0 +1,374 @@
+/* apply: all documents are read and checked before the first is put in force. */
+#include <errno.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "agent/cli/push/sys_push_folder.h"
+#include "common/docker.h"
+#include "common/document.h"
+#include "common/text.h"
+
+enum { DOCUMENTS_MAX = 64 * 1024 * 1024 };
+
+/* One job, in apply.text: its name, then its document as every release of the agent reads it. */
+struct document {
+    const char *file;
+    size_t at;
+    size_t name_len;
+    size_t len;
+    struct cli_code code;
+};
+
+struct apply {
+    struct cli_ctx *ctx;
+    struct json_w w; /* -o json: an array of the answers */
+    struct buf text; /* what struct document points into */
+    struct buf list; /* struct document each */
+    size_t done;     /* the first so many are in force */
+};
+
+static const struct document *document_at(const struct apply *a, size_t i)
+{
+    return i < a->list.len / sizeof(struct document)
+               ? (const void *)(a->list.data + i * sizeof(struct document))
+               : NULL;
+}
+
+static struct str name_of(const struct apply *a, const struct document *d)
+{
+    return (struct str){ a->text.data + d->at, d->name_len };
+}
+
+static struct str body_of(const struct apply *a, const struct document *d)
+{
+    return (struct str){ a->text.data + d->at + d->name_len, d->len };
+}
+
+/* ---- reading ---- */
+
+/* What somebody has to know whose document is not one of ours: Compose's, Kubernetes'. */
+static const char *foreign(const struct json *document)
+{
+    const char *hint = NULL;
+
+    for (const struct json *m = document->type == JSON_OBJECT ? document->child : NULL;
+         m != NULL && hint == NULL; m = m->next) {
+        hint = docker_hint(m->key);
+    }
+    return hint;
+}
+
+static int add(struct apply *a, const char *file, const struct json *document, struct err *e)
+{
+    struct str name = cli_json_str(document, "name");
+    struct document d = { .file = file, .at = a->text.len, .name_len = name.n };
+    struct json_w w;
+    if (document->type != JSON_OBJECT || name.n == 0) {
+        const char *hint = foreign(document);
+        return err_say(e, -EINVAL, "a job's document is an object with a \"name\"%s%s",
+                       hint != NULL ? "; " : "", hint != NULL ? hint : "");
+    }
+    AUTO_JSON struct json_doc *with_image = NULL;
+    if (cli_code_push(a->ctx, file, document, &d.code, &with_image, e) != 0) {
+        return err_prefix(e, "job '%.*s'", STR_ARG(name));
+    }
+    document = with_image != NULL ? json_root(with_image) : document;
+    (void)buf_addstr(&a->text, name);
+    json_w_init(&w, &a->text, false);
+    document_write(&w, document);
+    d.len = a->text.len - d.at - d.name_len;
+    (void)buf_add(&a->list, &d, sizeof(d));
+    int rc = buf_error(&a->text) != 0 ? buf_error(&a->text) : buf_error(&a->list);
+    return rc == 0 ? 0 : err_say(e, rc, "the documents are too long");
+}
+
+/* One JSON value of the text. What is wrong with it is told by its place in the file. */
+static int parse(const struct buf *text, struct str value, struct json_doc **ret, struct err *e)
+{
+    struct json_doc *none = NULL;
+    /* An array of documents may fill the file; a node has the limit for each of them. */
+    const struct json_limits limits = { .nodes_max = DOCUMENTS_MAX / 16, .keep_numbers = true };
+    int rc = json_parse(value.p, value.n, &limits, ret, e);
+    if (rc == -EINVAL) {
+        for (char *p = text->data; p < value.p; p++) {
+            *p = *p == '\n' ? '\n' : ' ';
+        }
+        (void)json_parse(text->data, (size_t)(value.p - text->data) + value.n, &limits, &none, e);
+        none = json_free(none);
+    }
+    return rc;
+}
+
+static int read_text(struct apply *a, const char *file, struct buf *text, struct err *e)
+{
+    struct str rest = buf_str(text);
+    struct str value;
+    int more;
+    while ((more = cli_documents_next(&rest, &value, e)) > 0) {
+        AUTO_JSON struct json_doc *doc = NULL;
+        int rc = parse(text, value, &doc, e);
+        const struct json *root = rc == 0 ? json_root(doc) : NULL;
+        if (root != NULL && root->type != JSON_ARRAY) {
+            rc = add(a, file, root, e);
+        } else if (root != NULL) {
+            JSON_EACH (item, root) {
+                rc = rc == 0 ? add(a, file, item, e) : rc;
+            }
+        }
+        if (rc != 0) {
+            return rc;
+        }
+    }
+    return more;
+}
+
+/* What a file holds, as JSON. */
+static int read_json(const char *file, struct buf *ret, struct err *e)
+{
+    AUTO_BUF struct buf raw = BUF_INIT(DOCUMENTS_MAX);
+    AUTO_BUF struct buf text = BUF_INIT(DOCUMENTS_MAX);
+    struct str name = str_of(file);
+    int rc = cli_read_input(file, &raw, e);
+    rc = rc == 0 ? text_to_utf8(buf_str(&raw), &text, e) : rc;
+    if (rc != 0) {
+        return rc;
+    }
+    if (str_ends(name, ".yaml") || str_ends(name, ".yml") ||
+        !cli_documents_are_json(buf_str(&text))) {
+        return cli_yaml_to_json(buf_str(&text), ret, e);
+    }
+    *ret = text;
+    buf_init(&text, 0); /* it is ret's now */
+    if (ret->len > 0) {
+        cli_documents_relax(ret->data, ret->len);
+    }
+    return 0;
+}
+
+static int read_file(struct apply *a, const char *file, struct err *e)
+{
+    AUTO_BUF struct buf text = BUF_INIT(DOCUMENTS_MAX);
+    size_t before = a->list.len;
+    const char *shown = strcmp(file, "-") == 0 ? "stdin" : file;
+    int rc = read_json(file, &text, e);
+    rc = rc == 0 ? read_text(a, shown, &text, e) : rc;
+    if (rc == 0 && a->list.len == before) {
+        rc = err_say(e, -EINVAL, "there is no document in it");
+    }
+    return rc == 0 ? 0 : err_prefix(e, "%s", shown);
+}
+
+static int read_all(struct apply *a, struct err *e)
+{
+    const struct cli_args *args = &a->ctx->args;
+    size_t i = 0;
+    const char *file;
+    int rc = 0;
+    while (rc == 0 && (file = cli_args_next(args, "file", &i)) != NULL) {
+        rc = read_file(a, file, e);
+    }
+    for (i = 0; rc == 0 && i < args->pos_len; i++) {
+        rc = read_file(a, args->pos[i], e);
+    }
+    return rc;
+}
+
+/* ---- asking the node ---- */
+
+static int refused(const struct apply *a, const struct document *d, struct err *e)
+{
+    return err_prefix(e, "%s: job '%.*s'", d->file, STR_ARG(name_of(a, d)));
+}
+
+/* What is in force, or *ret_doc NULL. */
+static int current(struct apply *a, const char *target, struct json_doc **ret_doc, struct err *e)
+{
+    int status = 0;
+    int rc = cli_call(a->ctx, "GET", target, STR(""), ret_doc, &status, e);
+    return rc != 0 && status == 404 ? 0 : rc;
+}
+
+static void say(struct apply *a, struct str name, const char *what)
+{
+    struct buf *out = &a->ctx->out;
+    (void)buf_adds(out, "job/");
+    cli_text_safe(out, name);
+    (void)buf_adds(out, a->ctx->view.format == CLI_FORMAT_NAME ? "" : what);
+    (void)buf_addc(out, '\n');
+}
+
+static int say_dry(struct apply *a, const struct document *d, const struct json *checked,
+                   struct err *e)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_JSON struct json_doc *doc = NULL;
+    cli_target(&target, "/v1/jobs/", name_of(a, d), "");
+    int rc = current(a, buf_cstr(&target), &doc, e);
+    if (rc == 0 && a->ctx->view.format == CLI_FORMAT_JSON) {
+        json_w_value(&a->w, checked);
+    } else if (rc == 0) {
+        say(a, name_of(a, d),
+            doc == NULL                                   ? " would be created"
+            : cli_documents_same(json_root(doc), checked) ? " would stay as it is"
+                                                          : " would change");
+        if (doc != NULL && a->ctx->view.format == CLI_FORMAT_TABLE) {
+            cli_documents_diff(&a->ctx->view, json_root(doc), checked);
+        }
+    }
+    return rc;
+}
+
+/* Would the node take them all? An older one cannot say. */
+static int check_all(struct apply *a, bool dry, struct err *e)
+{
+    const struct document *d;
+    for (size_t i = 0; (d = document_at(a, i)) != NULL; i++) {
+        AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+        AUTO_JSON struct json_doc *doc = NULL;
+        int status = 0;
+        cli_target(&target, "/v1/jobs/", name_of(a, d), "/check");
+        int rc = cli_call(a->ctx, "POST", buf_cstr(&target), body_of(a, d), &doc, &status, e);
+        if (rc != 0 && (status == 404 || status == 405)) {
+            return dry ? err_say(e, rc, "the node at %s is of a release that checks nothing",
+                                 a->ctx->addr)
+                       : 0;
+        }
+        rc = rc == 0 && dry ? say_dry(a, d, json_root(doc), e) : rc;
+        if (rc != 0) {
+            return refused(a, d, e);
+        }
+    }
+    return 0;
+}
+
+/* A waiting run keeps the revision that it was submitted with. */
+static void say_waiting(struct apply *a, const struct json *job)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct err e;
+
+    cli_target(&target, "/v1/runs?state=queued&limit=1&counts=true&job=", cli_json_str(job, "name"),
+               "");
+    cli_target_add(&target, "until", json_text(job, "updated_at"));
+    const double waiting = cli_get(a->ctx, buf_cstr(&target), &doc, &e) == 0
+                               ? cli_json_num(json_get(json_root(doc), "counts"), "queued")
+                               : 0;
+    if (waiting > 0) {
+        (void)cli_fail(0,
+                       "warning: job '%s': %.0f waiting run%s an older revision; cancel and "
+                       "'agent retry --current' moves a run to the new one",
+                       json_text(job, "name"), waiting, waiting == 1 ? " keeps" : "s keep");
+    }
+}
+
+static int apply_one(struct apply *a, const struct document *d, struct err *e)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_JSON struct json_doc *old = NULL;
+    AUTO_JSON struct json_doc *answer = NULL;
+    int status = 0;
+    int64_t before = 0;
+    int64_t now = 0;
+    cli_target(&target, "/v1/jobs/", name_of(a, d), "");
+    int rc = current(a, buf_cstr(&target), &old, e);
+    if (rc == 0 && old != NULL && !json_int(json_get(json_root(old), "revision"), &before)) {
+        rc = err_say(e, -EPROTO, "the node's answer has no revision");
+    }
+    if (rc == 0) {
+        rc = cli_call(a->ctx, "PUT", buf_cstr(&target), body_of(a, d), &answer, &status, e);
+    }
+    if (rc != 0) {
+        return refused(a, d, e);
+    }
+    (void)json_int(json_get(json_root(answer), "revision"), &now);
+    if (status != 201 && now != before) {
+        say_waiting(a, json_root(answer));
+    }
+    if (a->ctx->view.format == CLI_FORMAT_JSON) {
+        json_w_value(&a->w, json_root(answer));
+        return 0;
+    }
+    char changed[48];
+    (void)snprintf(changed, sizeof(changed), " changed (revision %lld)", (long long)now);
+    say(a, cli_json_str(json_root(answer), "name"),
+        status == 201   ? " created"
+        : now != before ? changed
+                        : " unchanged");
+    return 0;
+}
+
+static int apply_all(struct apply *a, struct err *e)
+{
+    const struct document *d;
+    int rc = 0;
+    for (size_t i = 0; rc == 0 && (d = document_at(a, i)) != NULL; i++) {
+        rc = apply_one(a, d, e);
+        a->done += rc == 0 ? 1 : 0;
+        if (rc == 0) {
+            cli_code_applied(a->ctx, &d->code);
+        }
+    }
+    return rc;
+}
+
+/* What would keep the jobs from running, once all are there: one may come after another. A node
+ * that cannot say it is no mistake. */
+static void say_lacks(struct apply *a)
+{
+    const struct document *d;
+    for (size_t i = 0; i < a->done && (d = document_at(a, i)) != NULL; i++) {
+        struct str name = name_of(a, d);
+        AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+        AUTO_JSON struct json_doc *doc = NULL;
+        struct err e;
+        cli_target(&target, "/v1/jobs/", name, "/lacks");
+        const struct json *lacks = cli_get(a->ctx, buf_cstr(&target), &doc, &e) == 0
+                                       ? json_get(json_root(doc), "lacks")
+                                       : NULL;
+        if (lacks == NULL || lacks->type != JSON_ARRAY) {
+            continue;
+        }
+        JSON_EACH (item, lacks) {
+            struct str text = { NULL, 0 };
+            (void)json_str(item, &text);
+            (void)cli_fail(0, "warning: job '%.*s': %.*s", STR_ARG(name), STR_ARG(text));
+        }
+    }
+}
+
+int cli_cmd_apply(struct cli_ctx *ctx)
+{
+    struct err e;
+    bool as_json = ctx->view.format == CLI_FORMAT_JSON;
+    bool dry = cli_args_has(&ctx->args, "dry-run");
+    if (ctx->args.pos_len == 0 && !cli_args_has(&ctx->args, "file")) {
+        return cli_fail(CLI_EXIT_USAGE, "which file? agent apply -f FILE");
+    }
+    struct apply a = { .ctx = ctx,
+                       .text = BUF_INIT(DOCUMENTS_MAX),
+                       .list = BUF_INIT(DOCUMENTS_MAX) };
+    json_w_init(&a.w, &ctx->out, true);
+    if (as_json) {
+        json_w_arr(&a.w);
+    }
+    int rc = read_all(&a, &e);
+    /* The answer to a single one is check enough. */
+    bool several = document_at(&a, 1) != NULL;
+    if (rc == 0 && (several || dry)) {
+        rc = check_all(&a, dry, &e);
+    }
+    bool none = rc != 0 && several;
+    rc = rc == 0 && !dry ? apply_all(&a, &e) : rc;
+    if (as_json) {
+        json_w_end(&a.w);
+        cli_text_json(&ctx->out, 0);
+        (void)buf_addc(&ctx->out, '\n');
+    }
+    int code = cli_print(ctx, CLI_EXIT_OK);
+    say_lacks(&a);
+    buf_release(&a.text);
+    buf_release(&a.list);
+    return rc == 0 ? code
+                   : cli_fail(CLI_EXIT_FAILED, "%s%s", e.text, none ? "; no job was changed" : "");
+}

@@ -1,0 +1,217 @@
+/*
+ * A directory's small entries stay in its layer. These parts move to layers of their own:
+ *
+ *   - each large file and each large directory, which is then divided in the same way;
+ *   - small entries of one kind (one file extension, or directories) that are large together.
+ *
+ * Directories nearer to the top are divided first, as long as layers are left.
+ */
+#include "agent/cli/push/cli_folder.h"
+
+#include "common/insist.h"
+#include "common/map.h"
+
+enum {
+    LARGE_BYTES = 256 * 1024,
+    SHARED_LAYERS = 8, /* more large files, or directories, in one place share so many layers */
+    KINDS_MAX = 64,
+    TEXT_MAX = 512 * 1024 * 1024,
+};
+
+/* Package managers fill these. They change as a whole, so dividing them would only use up layers.
+ */
+#define PACKAGES "node_modules site-packages .venv venv vendor"
+
+void cli_folder_init(struct cli_folder *f)
+{
+    buf_init(&f->entries, CLI_FOLDER_ENTRIES_MAX * sizeof(struct cli_entry));
+    buf_init(&f->text, TEXT_MAX);
+}
+
+void cli_folder_release(struct cli_folder *f)
+{
+    buf_release(&f->entries);
+    buf_release(&f->text);
+}
+
+size_t cli_folder_len(const struct cli_folder *f)
+{
+    return f->entries.len / sizeof(struct cli_entry);
+}
+
+struct cli_entry *cli_folder_at(const struct cli_folder *f, size_t i)
+{
+    REQUIRE(i < cli_folder_len(f));
+    return (void *)(f->entries.data + i * sizeof(struct cli_entry));
+}
+
+struct str cli_folder_path(const struct cli_folder *f, const struct cli_entry *x)
+{
+    return (struct str){ f->text.data + x->path_at, x->path_len };
+}
+
+struct str cli_folder_link(const struct cli_folder *f, const struct cli_entry *x)
+{
+    return (struct str){ f->text.data + x->path_at + x->path_len + 1, x->link_len };
+}
+
+int cli_folder_add(struct cli_folder *f, const struct cli_entry *x, struct str path,
+                   struct str link)
+{
+    struct cli_entry added = *x;
+
+    added.path_at = f->text.len;
+    added.path_len = path.n;
+    added.link_len = link.n;
+    added.end = cli_folder_len(f) + 1;
+    (void)buf_addstr(&f->text, path);
+    (void)buf_addc(&f->text, '\0');
+    (void)buf_addstr(&f->text, link);
+    return buf_error(&f->text) != 0 ? buf_error(&f->text)
+                                    : buf_add(&f->entries, &added, sizeof added);
+}
+
+/* ---- dividing ---- */
+
+#define EACH_CHILD(i, f, dir) \
+    for (size_t i = (dir) + 1; (i) < cli_folder_at(f, dir)->end; (i) = cli_folder_at(f, i)->end)
+
+struct division {
+    struct cli_folder *folder;
+    unsigned layers;                     /* how many are given away */
+    size_t queue[CLI_FOLDER_LAYERS_MAX]; /* the directories that have a layer of their own */
+    size_t queue_len;
+};
+
+/* Entries of one directory that go into the same layer. */
+struct group {
+    struct str kind;
+    uint64_t bytes;
+    uint32_t layer; /* its bit; 0: it has none yet */
+};
+
+/* The bit of a new layer. 0: none is left. */
+static uint32_t layer_new(struct division *d)
+{
+    return d->layers < CLI_FOLDER_LAYERS_MAX ? UINT32_C(1) << d->layers++ : 0;
+}
+
+static struct str name_of(const struct cli_folder *f, const struct cli_entry *x)
+{
+    const struct str path = cli_folder_path(f, x);
+    return str_slice(path, (size_t)(str_rfind(path, '/') + 1), SIZE_MAX);
+}
+
+/* The group of a small entry. NULL: the directory has too many kinds. */
+static struct group *group_of(const struct cli_folder *f, const struct cli_entry *x,
+                              struct group groups[KINDS_MAX])
+{
+    const struct str name = name_of(f, x);
+    const ptrdiff_t dot = str_rfind(name, '.');
+    const struct str kind = x->type == USTAR_DIR ? STR("/")
+                            : dot > 0            ? str_slice(name, (size_t)dot, SIZE_MAX)
+                                                 : STR(".");
+
+    for (size_t i = 0; i < KINDS_MAX; i++) {
+        if (groups[i].kind.n == 0 || str_eq(groups[i].kind, kind)) {
+            groups[i].kind = kind;
+            return &groups[i];
+        }
+    }
+    return NULL;
+}
+
+static void divide_small(struct division *d, size_t dir)
+{
+    const struct cli_folder *f = d->folder;
+    struct group groups[KINDS_MAX] = { { .bytes = 0 } };
+
+    EACH_CHILD (i, f, dir) {
+        const struct cli_entry *x = cli_folder_at(f, i);
+        struct group *g = x->bytes < LARGE_BYTES ? group_of(f, x, groups) : NULL;
+        if (g != NULL) {
+            g->bytes += x->bytes;
+        }
+    }
+    EACH_CHILD (i, f, dir) {
+        struct cli_entry *x = cli_folder_at(f, i);
+        struct group *g = x->bytes < LARGE_BYTES ? group_of(f, x, groups) : NULL;
+        if (g != NULL && g->bytes >= LARGE_BYTES) {
+            g->layer = g->layer != 0 ? g->layer : layer_new(d);
+            x->layers = g->layer;
+        }
+    }
+}
+
+static void divide_large(struct division *d, size_t dir, enum ustar_type type)
+{
+    const struct cli_folder *f = d->folder;
+    uint32_t shared[SHARED_LAYERS] = { 0 };
+    size_t count = 0;
+
+    EACH_CHILD (i, f, dir) {
+        const struct cli_entry *x = cli_folder_at(f, i);
+        count += x->type == type && x->bytes >= LARGE_BYTES ? 1 : 0;
+    }
+    EACH_CHILD (i, f, dir) {
+        struct cli_entry *x = cli_folder_at(f, i);
+        const struct str name = name_of(f, x);
+        if (x->type != type || x->bytes < LARGE_BYTES) {
+            continue;
+        }
+        if (str_among(name, PACKAGES)) {
+            x->layers = layer_new(d);
+        } else if (count > SHARED_LAYERS) {
+            uint32_t *layer = &shared[map_hash(0, 0, name.p, name.n) % SHARED_LAYERS];
+            *layer = *layer != 0 ? *layer : layer_new(d);
+            x->layers = *layer;
+        } else {
+            x->layers = layer_new(d);
+            if (x->layers != 0 && type == USTAR_DIR) {
+                d->queue[d->queue_len++] = i;
+            }
+        }
+    }
+}
+
+/* Entries without a layer get their directory's. Then a directory that is not empty is in exactly
+ * the layers of its entries. */
+static void inherit(const struct cli_folder *f)
+{
+    for (size_t dir = 0; dir < cli_folder_len(f); dir++) {
+        EACH_CHILD (i, f, dir) {
+            struct cli_entry *x = cli_folder_at(f, i);
+            x->layers = x->layers != 0 ? x->layers : cli_folder_at(f, dir)->layers;
+        }
+    }
+    for (size_t dir = cli_folder_len(f); dir-- > 0;) {
+        uint32_t layers = 0;
+        EACH_CHILD (i, f, dir) {
+            layers |= cli_folder_at(f, i)->layers;
+        }
+        if (layers != 0) {
+            cli_folder_at(f, dir)->layers = layers;
+        }
+    }
+}
+
+void cli_folder_divide(struct cli_folder *f)
+{
+    struct division d = { .folder = f, .queue = { 0 }, .queue_len = 1 };
+
+    for (size_t at = cli_folder_len(f); at-- > 0;) {
+        struct cli_entry *x = cli_folder_at(f, at);
+        x->layers = 0;
+        x->bytes = USTAR_BLOCK + x->stamp.size + ustar_padding(x->stamp.size);
+        EACH_CHILD (i, f, at) {
+            x->bytes += cli_folder_at(f, i)->bytes;
+        }
+    }
+    cli_folder_at(f, 0)->layers = layer_new(&d);
+    for (size_t next = 0; next < d.queue_len; next++) {
+        divide_large(&d, d.queue[next], USTAR_DIR);
+        divide_large(&d, d.queue[next], USTAR_FILE);
+        divide_small(&d, d.queue[next]);
+    }
+    inherit(f);
+}

@@ -1,0 +1,42 @@
+/*
+ * cli_ignore - the rules of .gitignore and .dockerignore files. Pure.
+ *
+ * In both, the last rule that matches decides, and "!" includes a path again. They differ in this:
+ *
+ *                                     .gitignore                 .dockerignore
+ *   a pattern without "/"             matches at any depth       matches at the top only
+ *   a "/" at the end                  matches directories only   means nothing
+ *   "!" below an ignored directory    has no effect              includes the path
+ *   a malformed pattern               matches nothing            is an error
+ *
+ * Matching takes time in proportion to the pattern's length times the path's.
+ */
+#ifndef AGENT_CLI_PUSH_CLI_IGNORE_H
+#define AGENT_CLI_PUSH_CLI_IGNORE_H
+
+#include <stdbool.h>
+
+#include "common/buf.h"
+#include "common/err.h"
+
+enum { CLI_IGNORE_BYTES_MAX = 1024 * 1024, CLI_IGNORE_PATH_MAX = 4095 };
+
+/* The rules of the directories on the way to a path, the outermost first. */
+struct cli_ignore {
+    bool docker;
+    struct buf patterns, rules;
+};
+
+void cli_ignore_init(struct cli_ignore *ig, bool docker);
+void cli_ignore_release(struct cli_ignore *ig);
+/* Adds the rules of a file. dir_len: the length of its directory, with the last "/", in the paths
+ * that will be matched. -EINVAL: e names the line; -E2BIG; -ENOMEM. */
+int cli_ignore_add(struct cli_ignore *ig, size_t dir_len, struct str file, struct err *e);
+/* Drops the rules of directories whose dir_len is at least this. */
+void cli_ignore_leave(struct cli_ignore *ig, size_t dir_len);
+/* Is the path ignored? By git's rules the caller must not ask below an ignored directory. */
+bool cli_ignore_matches(const struct cli_ignore *ig, struct str path, bool is_dir);
+/* Could a rule include something below this ignored directory? */
+bool cli_ignore_may_include(const struct cli_ignore *ig, struct str dir);
+
+#endif

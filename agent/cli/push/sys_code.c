@@ -1,0 +1,240 @@
+/*
+ * "code" in a job's document. The folder is pushed under a tag that comes from the image's digest,
+ * and the node gets a document with that image. So changed code is a new revision, unchanged code
+ * is none, and the push alone changes no job.
+ */
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#include "agent/cli/push/sys_push_folder.h"
+#include "common/mem.h"
+
+enum { TAGS_KEPT = 10 }; /* as many as the revisions that a node keeps */
+
+/* ---- before the document is applied ---- */
+
+static int code_check(const struct json *code, struct err *e)
+{
+    if (code->type != JSON_OBJECT) {
+        return err_say(e, -EINVAL,
+                       "code: must be an object such as {\"dir\": \".\", \"from\": \"python:3\"}");
+    }
+    JSON_EACH (m, code) {
+        if (!str_among(m->key, "dir from at")) {
+            return err_say(e, -EINVAL, "code.%.*s: is not known; code has dir, from and at",
+                           STR_ARG(str_slice(m->key, 0, 50)));
+        }
+        if (m->type != JSON_NULL && (m->type != JSON_STRING || m->u.s.n == 0)) {
+            return err_say(e, -EINVAL, "code.%.*s: must be a string that is not empty",
+                           STR_ARG(m->key));
+        }
+    }
+    return json_given(code, "from") != NULL
+               ? 0
+               : err_say(e, -EINVAL,
+                         "code.from: is missing; name the base image, such as python:3");
+}
+
+/* The repository is that of "image", or else the job's name in lower case. */
+static int names_read(const struct json *document, struct cli_code *ret, struct err *e)
+{
+    const struct json *image = json_given(document, "image");
+    const struct str name = json_slice(document, "name");
+    struct str said;
+
+    if (!str_is_name(name)) {
+        return err_say(e, -EINVAL, "name: a job's name has " STR_NAME_RULE);
+    }
+    if (image == NULL) {
+        for (size_t i = 0; i < name.n; i++) {
+            const char c = name.p[i];
+            ret->image.repository[i] = (char)(c >= 'A' && c <= 'Z' ? c - 'A' + 'a' : c);
+        }
+        return image_name_ok(str_of(ret->image.repository))
+                   ? 0
+                   : err_say(e, -EINVAL,
+                             "image: is needed, as no repository can have the job's name");
+    }
+    if (!json_str(image, &said)) {
+        return err_say(e, -EINVAL, "image: must be a string, not %s", json_type_name(image->type));
+    }
+    if (image_ref_parse(said, &ret->image, e) != 0) {
+        return err_prefix(e, "image");
+    }
+    if (str_rfind(said, ':') < str_rfind(said, '/') || str_find(said, ':') < 0) {
+        ret->image.tag[0] = '\0'; /* "latest" was not asked for */
+    }
+    memcpy(ret->named_tag, ret->image.tag, sizeof ret->named_tag);
+    return 0;
+}
+
+/* dir counts from the document's file, or from the working directory if the document came through
+ * stdin or a pipe. */
+static void dir_write(const char *file, const char *dir, struct buf *out)
+{
+    const struct str path = str_of(file);
+
+    if (dir[0] != '/' && !str_starts(path, "/dev/fd/") && !str_starts(path, "/proc/self/fd/") &&
+        !str_eqs(path, "/dev/stdin")) {
+        (void)buf_addstr(out, str_slice(path, 0, (size_t)(str_rfind(path, '/') + 1)));
+    }
+    (void)buf_adds(out, dir[0] != '\0' ? dir : ".");
+}
+
+static int with_image(const struct json *document, const struct image_ref *image,
+                      struct json_doc **ret, struct err *e)
+{
+    const struct json_limits limits = { .keep_numbers = true };
+    AUTO_BUF struct buf text = BUF_INIT(CLI_ANSWER_MAX);
+    char name[IMAGE_REF_CAP];
+    struct json_w w;
+
+    json_w_begin(&w, &text);
+    JSON_EACH (m, document) {
+        if (!str_among(m->key, "code image")) {
+            json_w_keystr(&w, m->key);
+            json_w_value(&w, m);
+        }
+    }
+    json_kv_cstr(&w, "image", image_ref_format(image, name));
+    json_w_end(&w);
+    return buf_error(&text) != 0 ? err_set(e, buf_error(&text), "write the document")
+                                 : json_parse(text.data, text.len, &limits, ret, e);
+}
+
+int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *document,
+                  struct cli_code *ret, struct json_doc **ret_doc, struct err *e)
+{
+    const struct json *code = json_get(document, "code");
+    const char *name = json_text(document, "name");
+    AUTO_BUF struct buf dir = BUF_INIT((size_t)2 * PATH_MAX);
+    char prefix[STR_NAME_MAX + 2];
+    struct cli_pushed pushed;
+
+    *ret = (struct cli_code){ .is_index = false };
+    if (code == NULL) {
+        return 0;
+    }
+    int rc = code_check(code, e);
+    rc = rc != 0 ? rc : names_read(document, ret, e);
+    rc = rc != 0 ? rc : cli_push_base_check(json_text(code, "from"), &ret->image, e);
+    if (rc != 0) {
+        return rc;
+    }
+    /* Jobs that share a repository must not remove each other's tags. */
+    const bool is_own = strcmp(name, ret->image.repository) == 0;
+    (void)snprintf(prefix, sizeof prefix, "%.63s%c", is_own ? "code" : name, is_own ? '-' : '.');
+    dir_write(file, json_text(code, "dir"), &dir);
+    const struct cli_push_folder_args args = {
+        .dir = buf_error(&dir) == 0 ? buf_cstr(&dir) : "",
+        .from = json_text(code, "from"),
+        .at = json_given(code, "at") != NULL ? json_text(code, "at") : NULL,
+        .tag_prefix = prefix,
+        .dry = cli_args_has(&ctx->args, "dry-run"),
+    };
+    struct cli_upload to = { .ctx = ctx, .ref = ret->image };
+    cli_progress_init(&to.progress, cli_can_redraw(STDERR_FILENO));
+    if (cli_push_folder(&to, &args, &pushed, e) != 0) {
+        return err_prefix(e, "code");
+    }
+    ret->image = to.ref;
+    ret->is_index = pushed.is_index;
+    return with_image(document, &ret->image, ret_doc, e);
+}
+
+/* ---- afterwards ---- */
+
+static int named_tag_set(struct cli_ctx *ctx, const struct cli_code *code, struct err *e)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_BUF struct buf manifest = BUF_INIT(IMAGE_MANIFEST_MAX);
+    struct cli_upload to = { .ctx = ctx, .ref = code->image };
+    int status = 0;
+
+    (void)buf_addf(&target, "/v2/%s/manifests/%s", code->image.repository, code->image.tag);
+    const struct cli_request req = { .method = "GET", .target = buf_cstr(&target) };
+    const int rc = cli_http_call(ctx->http, &req, &manifest, &status, e);
+    if (rc != 0 || status != 200) {
+        return rc != 0 ? rc : cli_problem(status, buf_str(&manifest), NULL, e);
+    }
+    return cli_upload_manifest(&to, buf_str(&manifest),
+                               code->is_index ? IMAGE_TYPE_OCI_INDEX : IMAGE_TYPE_OCI_MANIFEST,
+                               code->named_tag, e);
+}
+
+struct earlier {
+    const char *tag;
+    int64_t pushed_us;
+};
+
+/* Is this entry of the node's list another version of the same job's code? */
+static bool is_earlier(const struct image_ref *now, const struct json *image)
+{
+    const struct str tag = json_slice(image, "tag");
+    const size_t prefix = strlen(now->tag) - CLI_TAG_DIGITS;
+    const struct str digits = str_slice(tag, prefix, SIZE_MAX);
+
+    return strcmp(json_text(image, "repository"), now->repository) == 0 &&
+           tag.n == strlen(now->tag) && !str_eqs(tag, now->tag) &&
+           memcmp(tag.p, now->tag, prefix) == 0 &&
+           str_eq(digits, str_slice(json_slice(image, "digest"), strlen("sha256:"), digits.n));
+}
+
+static int newest_first(const void *a, const void *b)
+{
+    const struct earlier *x = a;
+    const struct earlier *y = b;
+
+    if (x->pushed_us != y->pushed_us) {
+        return x->pushed_us > y->pushed_us ? -1 : 1;
+    }
+    return strcmp(x->tag, y->tag);
+}
+
+/* The registry removes only the tag. The image stays for runs that wait, as after a tag's move. */
+static int old_tags_remove(struct cli_ctx *ctx, const struct image_ref *now, struct err *e)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    int rc = cli_get(ctx, "/v1/images", &doc, e);
+    const struct json *first = rc == 0 ? json_first(json_root(doc), "images") : NULL;
+    size_t n = 0;
+
+    if (first == NULL) {
+        return rc;
+    }
+    AUTO_MEM struct earlier *all =
+        mem_calloc(json_get(json_root(doc), "images")->count, sizeof *all);
+    if (all == NULL) {
+        return err_set(e, -ENOMEM, "list the tags");
+    }
+    for (const struct json *v = first; v != NULL; v = v->next) {
+        if (is_earlier(now, v)) {
+            all[n++] = (struct earlier){ json_text(v, "tag"), cli_json_time(v, "pushed_at") };
+        }
+    }
+    qsort(all, n, sizeof *all, newest_first);
+    for (size_t i = TAGS_KEPT - 1; rc == 0 && i < n; i++) {
+        AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+        int status = 0;
+        (void)buf_addf(&target, "/v2/%s/manifests/%s", now->repository, all[i].tag);
+        rc = cli_call(ctx, "DELETE", buf_cstr(&target), STR(""), NULL, &status, e);
+        rc = status == 404 ? 0 : rc;
+    }
+    return rc;
+}
+
+void cli_code_applied(struct cli_ctx *ctx, const struct cli_code *code)
+{
+    const char *repository = code->image.repository;
+    struct err e = { .code = 0 };
+
+    if (code->named_tag[0] != '\0' && named_tag_set(ctx, code, &e) != 0) {
+        (void)cli_fail(0, "warning: the tag %s:%s was not set: %s", repository, code->named_tag,
+                       e.text);
+    }
+    if (repository[0] != '\0' && old_tags_remove(ctx, &code->image, &e) != 0) {
+        (void)cli_fail(0, "warning: old tags of %s were not removed: %s", repository, e.text);
+    }
+}

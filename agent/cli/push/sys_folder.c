@@ -1,0 +1,296 @@
+/* The walk through a folder that is to be pushed. */
+#include "agent/cli/push/sys_folder.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#include "agent/cli/push/cli_ignore.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum { DEPTH_MAX = 200, NAMES_MAX = 256 * 1024 * 1024 };
+
+struct scan {
+    struct cli_folder *folder;
+    struct cli_ignore ignore;
+    /* Of the present entry. It begins at the top of the git work tree, if there is one. */
+    char path[CLI_IGNORE_PATH_MAX + 2];
+    size_t top_len; /* where the folder's own part of path begins */
+};
+
+struct cli_file_stamp cli_file_stamp_of(const struct stat *st)
+{
+    const uint64_t second = 1000000000;
+
+    return (struct cli_file_stamp){
+        .size = (uint64_t)st->st_size,
+        .device = st->st_dev,
+        .inode = st->st_ino,
+        .mtime_ns =
+            (int64_t)((uint64_t)st->st_mtim.tv_sec * second + (uint64_t)st->st_mtim.tv_nsec),
+        .ctime_ns =
+            (int64_t)((uint64_t)st->st_ctim.tv_sec * second + (uint64_t)st->st_ctim.tv_nsec),
+    };
+}
+
+/* ---- rules ---- */
+
+/* Adds the rules of the directory that the first dir_len bytes of s->path name. */
+static int rules_read(struct scan *s, int dir, size_t dir_len, struct err *e)
+{
+    AUTO_BUF struct buf text = BUF_INIT(CLI_IGNORE_BYTES_MAX + 1);
+    const char *name = s->ignore.docker ? ".dockerignore" : ".gitignore";
+    struct stat st;
+
+    /* Git follows no link here. */
+    if (!s->ignore.docker &&
+        (fstatat(dir, name, &st, AT_SYMLINK_NOFOLLOW) != 0 || !S_ISREG(st.st_mode))) {
+        return 0;
+    }
+    int rc = sys_read_file(dir, name, CLI_IGNORE_BYTES_MAX, &text, e);
+    rc = rc != 0 ? rc : cli_ignore_add(&s->ignore, dir_len, buf_str(&text), e);
+    return rc == 0 ? 0 : err_prefix(e, "%.*s%s", (int)dir_len, s->path, name);
+}
+
+/* Opens the directory that the first n bytes of an absolute path name. */
+static int open_above(const char *path, size_t n)
+{
+    char above[PATH_MAX];
+
+    (void)str_copy(above, sizeof above, n != 0 ? (struct str){ path, n } : STR("/"));
+    return open(above, O_PATH | O_DIRECTORY | O_CLOEXEC);
+}
+
+/* The length of the beginning of this absolute path that names a git work tree; -1: none does. */
+static ptrdiff_t work_tree_of(struct str path)
+{
+    for (ptrdiff_t n = (ptrdiff_t)path.n; n >= 0;
+         n = str_rfind(str_slice(path, 0, (size_t)n), '/')) {
+        AUTO_FD int fd = open_above(path.p, (size_t)n);
+        if (fd >= 0 && faccessat(fd, ".git", F_OK, 0) == 0) {
+            return n;
+        }
+    }
+    return -1;
+}
+
+/* In a git work tree the .gitignore files above the folder count too. If they ignore the folder
+ * itself, such as dist/, the user has overruled them by naming it. */
+static int rules_above_read(struct scan *s, const char *dir, struct err *e)
+{
+    char real[PATH_MAX];
+
+    if (realpath(dir, real) == NULL) {
+        return err_set(e, -errno, "find the folder's path");
+    }
+    const ptrdiff_t top = work_tree_of(str_of(real));
+    struct str rest = top >= 0 ? str_slice(str_of(real), (size_t)top + 1, SIZE_MAX) : STR("");
+    struct str name;
+    while (str_split(&rest, '/', &name)) {
+        AUTO_FD int fd = open_above(real, (size_t)top + s->top_len);
+        const int rc = fd >= 0 ? rules_read(s, fd, s->top_len, e) : 0;
+        if (rc != 0) {
+            return rc;
+        }
+        memcpy(s->path + s->top_len, name.p, name.n);
+        s->top_len += name.n;
+        if (cli_ignore_matches(&s->ignore, (struct str){ s->path, s->top_len }, true)) {
+            cli_ignore_leave(&s->ignore, 0);
+        }
+        s->path[s->top_len++] = '/';
+    }
+    return 0;
+}
+
+/* Python uses a .pyc file without a look at the source if the source's time and size fit, or if it
+ * was compiled as "unchecked". Only those that check the source's hash are safe and of use. */
+static bool is_checked_pyc(int dir, const char *name)
+{
+    enum { FLAGS_AT = 4, CHECKED_HASH = 3 }; /* PEP 552 */
+    unsigned char head[FLAGS_AT + 1];
+    AUTO_FD int fd = openat(dir, name, O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
+
+    return fd >= 0 && sys_read_full(fd, head, sizeof head) == sizeof head &&
+           head[FLAGS_AT] == CHECKED_HASH;
+}
+
+/* ---- the walk ---- */
+
+/* Files belong to root in the image, and the job may run as any user: so all may read, and all may
+ * execute what the owner may. Set-id bits would give root's rights, and go. */
+static struct cli_entry entry_of(const struct stat *st)
+{
+    const uint32_t mode = (st->st_mode & 01777) | 0444;
+
+    if (S_ISLNK(st->st_mode)) {
+        return (struct cli_entry){ .type = USTAR_LINK, .mode = 0777 };
+    }
+    if (S_ISDIR(st->st_mode)) {
+        return (struct cli_entry){ .type = USTAR_DIR, .mode = mode | 0111 };
+    }
+    return (struct cli_entry){ .type = USTAR_FILE,
+                               .mode = (mode & 0100) != 0 ? mode | 0111 : mode,
+                               .stamp = cli_file_stamp_of(st) };
+}
+
+static int add(struct scan *s, int dir, const char *name, const struct stat *st, struct err *e)
+{
+    const struct cli_entry x = entry_of(st);
+    const char *path = s->path + s->top_len;
+    char link[PATH_MAX];
+    const ssize_t len = x.type == USTAR_LINK ? readlinkat(dir, name, link, sizeof link) : 0;
+
+    if (len < 0) {
+        return err_set(e, -errno, "read the link '%s'", path);
+    }
+    if (str_starts(str_of(name), ".wh.")) {
+        return err_say(e, -EINVAL,
+                       "'%s': in an image a name that begins with '.wh.' deletes a file; rename or "
+                       "ignore it",
+                       path);
+    }
+    const int rc = cli_folder_add(s->folder, &x, str_of(path), (struct str){ link, (size_t)len });
+    if (rc == -ENOBUFS) {
+        return err_say(e, -E2BIG, "it has over %d files; leave some out with .dockerignore",
+                       CLI_FOLDER_ENTRIES_MAX);
+    }
+    return rc == 0 ? 0 : err_set(e, rc, "list the files");
+}
+
+static int scan_dir(struct scan *s, int dir, size_t dir_len, unsigned depth, struct err *e);
+
+/* only_if_filled: the directory is kept only for the sake of entries in it. */
+static int scan_subdir(struct scan *s, int dir, const char *name, bool only_if_filled,
+                       unsigned depth, struct err *e)
+{
+    const size_t index = cli_folder_len(s->folder) - 1;
+    const size_t len = strlen(s->path);
+    AUTO_FD int fd = openat(dir, name, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
+    int rc = 0;
+
+    if (fd < 0 && !(only_if_filled && errno == EACCES)) {
+        return err_set(e, -errno, "open '%s'", s->path + s->top_len);
+    }
+    if (depth == DEPTH_MAX) {
+        return err_say(e, -E2BIG, "directories are nested more than %d deep", DEPTH_MAX);
+    }
+    if (fd >= 0) {
+        s->path[len] = '/';
+        rc = scan_dir(s, fd, len + 1, depth + 1, e);
+    }
+    cli_folder_at(s->folder, index)->end = cli_folder_len(s->folder);
+    if (only_if_filled && cli_folder_len(s->folder) == index + 1) {
+        s->folder->entries.len -= sizeof(struct cli_entry);
+    }
+    return rc;
+}
+
+static int scan_entry(struct scan *s, int dir, size_t dir_len, const char *name, unsigned depth,
+                      struct err *e)
+{
+    const struct str parent = { s->path, dir_len };
+    const bool in_pycache = str_ends(parent, "/__pycache__/") || str_eqs(parent, "__pycache__/");
+    struct stat st;
+
+    if (dir_len + strlen(name) > CLI_IGNORE_PATH_MAX) {
+        return err_say(e, -ENAMETOOLONG, "the path of '%s' has over %d bytes", name,
+                       CLI_IGNORE_PATH_MAX);
+    }
+    memcpy(s->path + dir_len, name, strlen(name) + 1);
+    if (fstatat(dir, name, &st, AT_SYMLINK_NOFOLLOW) != 0) {
+        /* Editors have files that come and go. */
+        return errno == ENOENT ? 0 : err_set(e, -errno, "look at '%s'", s->path + s->top_len);
+    }
+    const bool is_dir = S_ISDIR(st.st_mode);
+    const bool ignored = cli_ignore_matches(&s->ignore, str_of(s->path), is_dir);
+    if ((ignored && !(is_dir && cli_ignore_may_include(&s->ignore, str_of(s->path)))) ||
+        (in_pycache && !(S_ISREG(st.st_mode) && is_checked_pyc(dir, name)))) {
+        return 0;
+    }
+    if (!is_dir && !S_ISREG(st.st_mode) && !S_ISLNK(st.st_mode)) {
+        return cli_fail(0, "warning: '%s' is left out: it is a socket, a FIFO or a device",
+                        s->path + s->top_len);
+    }
+    const int rc = add(s, dir, name, &st, e);
+    return rc != 0 || !is_dir
+               ? rc
+               : scan_subdir(s, dir, name, ignored || strcmp(name, "__pycache__") == 0, depth, e);
+}
+
+/* Appends each name with its NUL. Returns how many, or -Exxx. */
+static ptrdiff_t names_read(int dir, struct buf *names)
+{
+    AUTO_FD int own = fd_dup(dir, 3);
+    DIR *d = own >= 0 ? fdopendir(own) : NULL;
+    const struct dirent *x;
+    ptrdiff_t n = 0;
+
+    if (d == NULL) {
+        return own < 0 ? own : -ENOMEM;
+    }
+    (void)fd_take(&own);
+    for (errno = 0; (x = readdir(d)) != NULL; errno = 0) {
+        if (!str_among(str_of(x->d_name), ". .. .git")) {
+            (void)buf_add(names, x->d_name, strlen(x->d_name) + 1);
+            n++;
+        }
+    }
+    const int rc = errno != 0 ? -errno : buf_error(names);
+    (void)closedir(d);
+    return rc != 0 ? rc : n;
+}
+
+static int name_order(const void *a, const void *b)
+{
+    return strcmp(*(const char *const *)a, *(const char *const *)b);
+}
+
+static int scan_dir(struct scan *s, int dir, size_t dir_len, unsigned depth, struct err *e)
+{
+    AUTO_BUF struct buf names = BUF_INIT(NAMES_MAX);
+    const ptrdiff_t n = names_read(dir, &names);
+    AUTO_MEM const char **sorted = n >= 0 ? mem_calloc((size_t)n + 1, sizeof *sorted) : NULL;
+
+    if (sorted == NULL) {
+        return err_set(e, n < 0 ? (int)n : -ENOMEM, "list './%.*s'", (int)(dir_len - s->top_len),
+                       s->path + s->top_len);
+    }
+    for (size_t i = 0, at = 0; i < (size_t)n; i++) {
+        sorted[i] = names.data + at;
+        at += strlen(sorted[i]) + 1;
+    }
+    qsort(sorted, (size_t)n, sizeof *sorted, name_order);
+    int rc = !s->ignore.docker || depth == 0 ? rules_read(s, dir, dir_len, e) : 0;
+    for (size_t i = 0; rc == 0 && i < (size_t)n; i++) {
+        rc = scan_entry(s, dir, dir_len, sorted[i], depth, e);
+    }
+    cli_ignore_leave(&s->ignore, dir_len);
+    return rc;
+}
+
+int cli_folder_scan(int fd, const char *dir, struct cli_folder *f, struct err *e)
+{
+    struct scan s = { .folder = f };
+    struct stat st;
+
+    if (fstat(fd, &st) != 0) {
+        return err_set(e, -errno, "look at the folder");
+    }
+    cli_ignore_init(&s.ignore, faccessat(fd, ".dockerignore", F_OK, 0) == 0);
+    int rc = add(&s, fd, ".", &st, e);
+    rc = rc != 0 || s.ignore.docker ? rc : rules_above_read(&s, dir, e);
+    rc = rc != 0 ? rc : scan_dir(&s, fd, s.top_len, 0, e);
+    cli_ignore_release(&s.ignore);
+    if (rc != 0) {
+        return rc;
+    }
+    cli_folder_at(f, 0)->end = cli_folder_len(f);
+    if (cli_folder_len(f) == 1) {
+        return err_say(e, -ENOENT, "it is empty, or %s leaves out all of its files",
+                       s.ignore.docker ? ".dockerignore" : "a .gitignore");
+    }
+    return 0;
+}

@@ -1,0 +1,311 @@
+/* The tar file of one layer of a folder, and the cache of the digests of such files. */
+#include <errno.h>
+#include <fcntl.h>
+#include <unistd.h>
+
+#include "agent/cli/push/sys_folder.h"
+#include "agent/cli/push/sys_upload.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum {
+    PIECE = 256 * 1024,
+    MTIME_S = 315619200, /* 2 January 1980: a zip file can hold this time in any time zone */
+    MTIME_BITS = 30,     /* so many bits of a hash keep a time before 2015 */
+    CACHED_BYTES_MIN = 256 * 1024,
+    CACHE_SLOTS = 16384,
+};
+
+/* Has to change whenever equal files would give another tar file. */
+#define FORMAT "agent layer 1"
+
+/* ---- the tar file ---- */
+
+struct reader {
+    struct cli_layer layer;
+    size_t next;    /* the entry */
+    struct buf due; /* headers and padding, which come before more content */
+    int fd;         /* of entry next - 1; -1: no file is being read */
+    uint64_t left;  /* of that file */
+    bool ended;
+};
+
+static struct reader reader_of(const struct cli_layer *layer)
+{
+    return (struct reader){ .layer = *layer, .due = BUF_INIT((size_t)8 * PATH_MAX), .fd = -1 };
+}
+
+static void reader_release(struct reader *r)
+{
+    buf_release(&r->due);
+    r->fd = fd_close(r->fd);
+}
+
+static int changed(struct str path, struct err *e)
+{
+    return err_say(e, -EAGAIN, "'%s' changed while it was being pushed; try again, or ignore it",
+                   path.p);
+}
+
+static bool is_unchanged(int fd, const struct cli_entry *x)
+{
+    struct stat st;
+
+    if (fstat(fd, &st) != 0) {
+        return false;
+    }
+    const struct cli_file_stamp now = cli_file_stamp_of(&st);
+    return memcmp(&now, &x->stamp, sizeof now) == 0;
+}
+
+/* Python takes a compiled file as valid while its source has the same time and size. With one time
+ * for all files, an edit that keeps the size would run the old code wherever compiled files outlive
+ * a run. So the time of a Python file comes from its content. */
+static int python_mtime(int fd, uint64_t *ret_s)
+{
+    AUTO_DIGEST_CTX struct digest_ctx *hash = NULL;
+    char piece[16 * 1024];
+    struct digest d;
+    ssize_t n = digest_ctx_new(DIGEST_SHA256, &hash);
+
+    for (uint64_t at = 0; n >= 0 && (n = sys_pread_full(fd, piece, sizeof piece, at)) > 0;
+         at += (uint64_t)n) {
+        digest_ctx_update(hash, piece, (size_t)n);
+    }
+    if (n < 0) {
+        return (int)n;
+    }
+    digest_ctx_final(hash, &d);
+    const uint32_t bits =
+        (uint32_t)d.b[0] << 24 | (uint32_t)d.b[1] << 16 | (uint32_t)d.b[2] << 8 | d.b[3];
+    *ret_s = MTIME_S + (uint64_t)(bits >> (32 - MTIME_BITS));
+    return 0;
+}
+
+static int entry_begin(struct reader *r, const struct cli_entry *x, struct err *e)
+{
+    AUTO_BUF struct buf name = BUF_INIT((size_t)2 * PATH_MAX);
+    const struct str path = cli_folder_path(r->layer.folder, x);
+    struct ustar_entry head = { .type = x->type,
+                                .link = cli_folder_link(r->layer.folder, x),
+                                .mode = x->mode,
+                                .size = x->stamp.size,
+                                .mtime_s = MTIME_S };
+
+    if (x->type == USTAR_FILE) {
+        r->fd = openat(r->layer.fd, path.p, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
+        r->left = x->stamp.size;
+        const int rc = r->fd < 0               ? -errno
+                       : str_ends(path, ".py") ? python_mtime(r->fd, &head.mtime_s)
+                                               : 0;
+        if (rc != 0) {
+            return err_set(e, rc, "read '%s'", path.p);
+        }
+    }
+    (void)buf_addstr(&name, r->layer.at);
+    (void)buf_adds(&name, r->layer.at.n != 0 && path.n != 0 ? "/" : "");
+    (void)buf_addstr(&name, path);
+    head.name = buf_str(&name);
+    if (name.len != 0) { /* the image's root keeps its own mode */
+        ustar_head(&head, &r->due);
+    }
+    return buf_error(&name) == 0 ? 0 : err_set(e, buf_error(&name), "pack '%s'", path.p);
+}
+
+/* Goes on behind a file's content or a header, to the next thing that is due. */
+static int advance(struct reader *r, struct err *e)
+{
+    static const char zeroes[USTAR_END];
+    const struct cli_folder *f = r->layer.folder;
+
+    if (r->fd >= 0) {
+        const struct cli_entry *x = cli_folder_at(f, r->next - 1);
+        if (!is_unchanged(r->fd, x)) {
+            return changed(cli_folder_path(f, x), e);
+        }
+        r->fd = fd_close(r->fd);
+        (void)buf_add(&r->due, zeroes, ustar_padding(x->stamp.size));
+    }
+    while (r->next < cli_folder_len(f) &&
+           (cli_folder_at(f, r->next)->layers & r->layer.layer) == 0) {
+        r->next = cli_folder_at(f, r->next)->end;
+    }
+    if (r->next == cli_folder_len(f)) {
+        r->ended = true;
+        (void)buf_add(&r->due, zeroes, sizeof zeroes);
+        return 0;
+    }
+    return entry_begin(r, cli_folder_at(f, r->next++), e);
+}
+
+static ssize_t content_read(struct reader *r, void *p, size_t n, struct err *e)
+{
+    const struct cli_folder *f = r->layer.folder;
+    const struct str path = cli_folder_path(f, cli_folder_at(f, r->next - 1));
+    const ssize_t got = sys_read(r->fd, p, r->left < n ? (size_t)r->left : n);
+
+    if (got <= 0) {
+        return got == 0 ? changed(path, e) : err_set(e, (int)got, "read '%s'", path.p);
+    }
+    r->left -= (uint64_t)got;
+    return got;
+}
+
+/* A cli_source_fn. */
+static ssize_t reader_read(void *arg, void *p, size_t n, struct err *e)
+{
+    struct reader *r = arg;
+    size_t done = 0;
+
+    while (done < n && (r->due.len != 0 || !r->ended)) {
+        ssize_t got;
+        if (r->due.len != 0) {
+            got = (ssize_t)(r->due.len < n - done ? r->due.len : n - done);
+            memcpy((char *)p + done, r->due.data, (size_t)got);
+            buf_consume(&r->due, (size_t)got);
+        } else {
+            got = r->left != 0 ? content_read(r, (char *)p + done, n - done, e) : advance(r, e);
+        }
+        if (got < 0 || buf_error(&r->due) != 0) {
+            return got < 0 ? got : err_set(e, buf_error(&r->due), "pack the files");
+        }
+        done += (size_t)got;
+    }
+    return (ssize_t)done;
+}
+
+int cli_layer_upload(const struct cli_layer *layer, const struct image_blob *blob,
+                     struct cli_upload *to, struct err *e)
+{
+    struct reader r = reader_of(layer);
+    bool there = false;
+    int rc = cli_upload_has(to, &blob->digest, &there, e);
+
+    if (rc == 0 && !there) {
+        rc = cli_upload_blob(to, &blob->digest, blob->size, reader_read, &r, e);
+    }
+    reader_release(&r);
+    return rc;
+}
+
+static int hash_layer(const struct cli_layer *layer, struct digest_ctx *hash,
+                      struct image_blob *ret, struct err *e)
+{
+    AUTO_MEM char *piece = mem_alloc(PIECE);
+    struct reader r = reader_of(layer);
+    ssize_t n;
+
+    if (piece == NULL) {
+        return err_set(e, -ENOMEM, "pack the files");
+    }
+    for (ret->size = 0; (n = reader_read(&r, piece, PIECE, e)) > 0; ret->size += (uint64_t)n) {
+        digest_ctx_update(hash, piece, (size_t)n);
+    }
+    digest_ctx_final(hash, &ret->digest);
+    reader_release(&r);
+    return (int)n;
+}
+
+/* ---- the cache: one file of CACHE_SLOTS slots, in which a newer layer replaces an older ---- */
+
+struct slot {
+    uint8_t key[32], digest[32];
+    uint64_t size;
+    uint8_t check[8]; /* of the other members: a write may have been torn */
+};
+
+/* A file that was written a moment ago could be written again without getting another time. */
+static bool has_settled(const struct cli_file_stamp *stamp, int64_t now_us)
+{
+    const int64_t tick_us = stamp->ctime_ns % 1000000000 != 0 ? 50000 : 2000000;
+    return stamp->ctime_ns / 1000 < now_us - tick_us;
+}
+
+/* Hashes all that the layer depends on, with stamps in place of contents. False: the cache is not
+ * to be used for this layer. */
+static bool key_make(const struct cli_layer *layer, struct digest_ctx *hash, struct digest *ret)
+{
+    const struct cli_folder *f = layer->folder;
+    const int64_t now_us = sys_wall_us();
+    uint64_t bytes = 0;
+    bool settled = true;
+
+    digest_ctx_update(hash, FORMAT, sizeof FORMAT);
+    digest_ctx_update(hash, layer->at.p, layer->at.n);
+    for (size_t i = 0; i < cli_folder_len(f); i++) {
+        const struct cli_entry *x = cli_folder_at(f, i);
+        const uint64_t numbers[] = { 0, x->type, x->mode, x->path_len, x->link_len };
+        if ((x->layers & layer->layer) != 0) {
+            digest_ctx_update(hash, numbers, sizeof numbers);
+            digest_ctx_update(hash, &x->stamp, sizeof x->stamp);
+            digest_ctx_update(hash, cli_folder_path(f, x).p, x->path_len + 1 + x->link_len);
+            bytes += USTAR_BLOCK + x->stamp.size;
+            settled = settled && has_settled(&x->stamp, now_us);
+        }
+    }
+    digest_ctx_final(hash, ret);
+    return settled && bytes >= CACHED_BYTES_MIN;
+}
+
+/* Below 0: there is no cache, which only costs time. */
+static int cache_open(void)
+{
+    AUTO_BUF struct buf path = BUF_INIT(PATH_MAX);
+    const char *base = cli_variable("XDG_CACHE_HOME");
+    const char *home = cli_variable("HOME");
+    struct stat st;
+
+    if (base == NULL && home == NULL) {
+        return -1;
+    }
+    (void)buf_addf(&path, base != NULL ? "%s/agent" : "%s/.cache/agent",
+                   base != NULL ? base : home);
+    if (buf_error(&path) != 0 || sys_mkdirs(AT_FDCWD, buf_cstr(&path), 0700, NULL) != 0 ||
+        buf_adds(&path, "/layers") != 0) {
+        return -1;
+    }
+    AUTO_FD int fd = open(buf_cstr(&path), O_RDWR | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0600);
+    /* Another user's cache could name any blob as the layer. */
+    return fd >= 0 && fstat(fd, &st) == 0 && st.st_uid == geteuid() ? fd_take(&fd) : -1;
+}
+
+static struct slot slot_of(const struct digest *key, const struct image_blob *blob,
+                           struct digest_ctx *hash)
+{
+    struct slot s = { .size = blob->size };
+    struct digest check;
+
+    memcpy(s.key, key->b, sizeof s.key);
+    memcpy(s.digest, blob->digest.b, sizeof s.digest);
+    digest_ctx_update(hash, &s, sizeof s);
+    digest_ctx_final(hash, &check);
+    memcpy(s.check, check.b, sizeof s.check);
+    return s;
+}
+
+int cli_layer_measure(const struct cli_layer *layer, struct image_blob *ret, struct err *e)
+{
+    AUTO_DIGEST_CTX struct digest_ctx *hash = NULL;
+    struct digest key;
+    struct slot found;
+
+    if (digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
+        return err_set(e, -ENOMEM, "pack the files");
+    }
+    AUTO_FD int cache = key_make(layer, hash, &key) ? cache_open() : -1;
+    const uint64_t at = ((uint64_t)key.b[0] << 8 | key.b[1]) % CACHE_SLOTS * sizeof found;
+    if (cache >= 0 && sys_pread_full(cache, &found, sizeof found, at) == sizeof found) {
+        *ret = (struct image_blob){ .digest = { .algo = DIGEST_SHA256 }, .size = found.size };
+        memcpy(ret->digest.b, found.digest, sizeof found.digest);
+        const struct slot valid = slot_of(&key, ret, hash);
+        if (memcmp(&found, &valid, sizeof found) == 0) {
+            return 0;
+        }
+    }
+    const int rc = hash_layer(layer, hash, ret, e);
+    if (rc == 0 && cache >= 0) {
+        found = slot_of(&key, ret, hash);
+        (void)sys_pwrite_full(cache, &found, sizeof found, at);
+    }
+    return rc;
+}

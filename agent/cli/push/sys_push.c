@@ -1,0 +1,576 @@
+/*
+ * push: images out of an archive to a node's registry, only what it does not hold.
+ *
+ * An OCI layout names its manifests; what `docker save` wrote has none, so that an OCI manifest is
+ * made here, over the layers as they lie in the archive. Any other tar file is a root file system:
+ * the one layer of an image whose configuration is made here, too.
+ */
+#include <errno.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "agent/cli/push/sys_archive.h"
+#include "agent/cli/push/sys_push_folder.h"
+#include "agent/image/image.h"
+#include "common/digest.h"
+#include "common/insist.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum { PIECE = 256 * 1024, INDEX_MAX = 4096 * 1024 };
+
+struct push {
+    struct cli_upload to;
+    struct cli_archive *archive;
+    bool of_backup; /* parts that the registry does not require may be missing */
+};
+
+/* ---- members of the archive ---- */
+
+static ssize_t member_source(void *arg, void *data, size_t n, struct err *e)
+{
+    struct cli_member *rest = arg;
+    ssize_t got = sys_pread_full(rest->fd, data, rest->size < n ? rest->size : n, rest->offset);
+    if (got < 0) {
+        return err_set(e, (int)got, "read the archive");
+    }
+    rest->offset += (uint64_t)got;
+    rest->size -= (uint64_t)got;
+    return got;
+}
+
+static int push_blob(struct push *p, const char *member, const struct digest *d, struct err *e)
+{
+    struct cli_member m = { .fd = -1 };
+    bool there = false;
+    char text[DIGEST_TEXT_CAP];
+    int rc = cli_upload_has(&p->to, d, &there, e);
+    if (rc == 0 && !there) {
+        rc = cli_archive_member(p->archive, member, &m, e);
+        rc = rc == 0 ? cli_upload_blob(&p->to, d, m.size, member_source, &m, e) : rc;
+        fd_close(m.fd);
+    }
+    return rc == 0 ? 0 : err_prefix(e, "blob %s", digest_format(d, text));
+}
+
+/* The tag, or the digest when the name has none. */
+static const char *reference_of(const struct push *p, const struct digest *d,
+                                char text[DIGEST_TEXT_CAP])
+{
+    return p->to.ref.tag[0] != '\0' ? p->to.ref.tag : digest_format(d, text);
+}
+
+/* ---- what the node finds in it ---- */
+
+/* The image of that digest in the node's list; NULL: it is not there any more. */
+static const struct json *image_of(const struct json *list, const char *digest)
+{
+    const struct json *images = json_get(list, "images");
+    if (images == NULL || images->type != JSON_ARRAY) {
+        return NULL;
+    }
+    JSON_EACH (image, images) {
+        if (str_eqs(cli_json_str(image, "digest"), digest)) {
+            return image;
+        }
+    }
+    return NULL;
+}
+
+/* An entrypoint of 32 bits ends the push, as nobody could run the image; owners that became
+ * nobody's are worth a line. */
+static int facts_say(struct push *p, const struct json *facts, struct err *e)
+{
+    char name[IMAGE_REF_CAP];
+    struct str arch = cli_json_str(facts, "arch");
+    double owners = cli_json_num(facts, "owners_replaced");
+
+    image_ref_format(&p->to.ref, name);
+    if (str_eqs(arch, "386") || str_eqs(arch, "arm")) {
+        return err_say(e, -ENOTSUP,
+                       "the program that %s starts is a 32-bit one, which no sandbox runs: build "
+                       "the image for 64 bits",
+                       name);
+    }
+    if (owners > 0 && p->to.ctx->view.format != CLI_FORMAT_QUIET) {
+        (void)buf_addf(&p->to.ctx->out,
+                       "%s: %.0f files belong to ids above 65535, and to nobody (65534) in a run\n",
+                       name, owners);
+    }
+    return 0;
+}
+
+/* A node looks at a tag's image at once, unpacking it for its first run. Who may push only, or asks
+ * a node that is busy for long, hears nothing of it. */
+static int await_look(struct push *p, const struct digest *d, struct err *e)
+{
+    enum { MOST_MS = 20000, PAUSE_MAX_MS = 500 };
+    char text[DIGEST_TEXT_CAP];
+    uint64_t begun = sys_mono_ms();
+
+    digest_format(d, text);
+    for (uint64_t pause = 5; p->to.ref.tag[0] != '\0' && sys_mono_ms() - begun < MOST_MS;
+         pause = pause < PAUSE_MAX_MS ? 2 * pause : pause) {
+        AUTO_JSON struct json_doc *doc = NULL;
+        int rc = cli_get(p->to.ctx, "/v1/images", &doc, NULL);
+        const struct json *image = rc == 0 ? image_of(json_root(doc), text) : NULL;
+        const struct json *facts = json_get(image, "programs");
+        if (image == NULL || facts != NULL) {
+            return facts != NULL ? facts_say(p, facts, e) : 0;
+        }
+        if (cli_progress_due(&p->to.progress)) {
+            cli_progress_show(&p->to.progress, "the node unpacks it");
+        }
+        sys_sleep_ms(pause);
+    }
+    return 0;
+}
+
+/* ---- OCI layouts ---- */
+
+static int push_document(struct push *p, const struct image_descriptor *d, unsigned depth,
+                         const char *reference, struct err *e);
+
+static int push_children(struct push *p, const struct image_manifest *m, unsigned depth,
+                         struct err *e)
+{
+    char path[IMAGE_BLOB_PATH_CAP];
+    char text[DIGEST_TEXT_CAP];
+    int rc = 0;
+    if (!m->index) {
+        rc = push_blob(p, image_layout_blob(&m->config.digest, path), &m->config.digest, e);
+    }
+    for (size_t i = 0; i < m->entries_len && rc == 0; i++) {
+        const struct image_descriptor *d = &m->entries[i];
+        if (p->of_backup && (m->index || d->has_urls) &&
+            !cli_archive_has(p->archive, image_layout_blob(&d->digest, path))) {
+            continue;
+        }
+        if (m->index) {
+            rc = push_document(p, d, depth + 1, digest_format(&d->digest, text), e);
+        } else if (!image_layer_is_foreign(d) ||
+                   cli_archive_has(p->archive, image_layout_blob(&d->digest, path))) {
+            rc = push_blob(p, image_layout_blob(&d->digest, path), &d->digest, e);
+        }
+    }
+    return rc;
+}
+
+/* A manifest or index of the layout with all that it names. */
+static int push_document(struct push *p, const struct image_descriptor *d, unsigned depth,
+                         const char *reference, struct err *e)
+{
+    AUTO_BUF struct buf document = BUF_INIT(IMAGE_MANIFEST_MAX);
+    char path[IMAGE_BLOB_PATH_CAP];
+    if (depth > IMAGE_INDEX_DEPTH_MAX) {
+        return err_say(e, -E2BIG, "indexes are nested too deeply");
+    }
+    int rc = cli_archive_read(p->archive, image_layout_blob(&d->digest, path), IMAGE_MANIFEST_MAX,
+                              &document, e);
+    if (rc != 0) {
+        return rc;
+    }
+    struct image_manifest m;
+    rc = image_manifest_parse(buf_str(&document), str_of(d->media_type), &m, e);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = push_children(p, &m, depth, e);
+    if (rc == 0) {
+        rc = cli_upload_manifest(&p->to, buf_str(&document), m.media_type, reference, e);
+    }
+    image_manifest_release(&m);
+    return rc;
+}
+
+int cli_push_stored(struct cli_ctx *ctx, struct cli_archive *archive, const struct image_ref *ref,
+                    struct err *e)
+{
+    struct push p = { .to = { .ctx = ctx, .ref = *ref }, .archive = archive, .of_backup = true };
+    const struct image_descriptor d = { .digest = ref->digest };
+    char text[DIGEST_TEXT_CAP];
+    return push_document(&p, &d, 0, reference_of(&p, &d.digest, text), e);
+}
+
+/* An index some of whose platforms did not come along (docker save does this): true. */
+static bool is_partial(struct push *p, const struct image_manifest *index)
+{
+    char path[IMAGE_BLOB_PATH_CAP];
+    for (size_t i = 0; i < index->entries_len; i++) {
+        if (!cli_archive_has(p->archive, image_layout_blob(&index->entries[i].digest, path))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Goes from a partial index to the one manifest for this platform. */
+static int narrow(struct push *p, struct image_descriptor *d, struct err *e)
+{
+    AUTO_BUF struct buf document = BUF_INIT(IMAGE_MANIFEST_MAX);
+    char path[IMAGE_BLOB_PATH_CAP];
+    struct image_manifest m;
+    int rc = cli_archive_read(p->archive, image_layout_blob(&d->digest, path), IMAGE_MANIFEST_MAX,
+                              &document, e);
+    if (rc == 0) {
+        rc = image_manifest_parse(buf_str(&document), str_of(d->media_type), &m, e);
+    }
+    if (rc != 0) {
+        return rc;
+    }
+    if (m.index && is_partial(p, &m)) {
+        struct image_platform host;
+        size_t i = 0;
+        image_platform_host(&host);
+        rc = image_index_select(&m, &host, &i, e);
+        if (rc == 0) {
+            *d = m.entries[i];
+            d->ref_name = NULL;
+        }
+    }
+    image_manifest_release(&m);
+    return rc;
+}
+
+static int push_entry(struct push *p, const struct image_descriptor *entry, struct err *e)
+{
+    struct image_descriptor d = *entry;
+    char text[DIGEST_TEXT_CAP];
+    int rc = narrow(p, &d, e);
+    if (rc == 0) {
+        rc = push_document(p, &d, 0, reference_of(p, &d.digest, text), e);
+    }
+    if (rc == 0) {
+        cli_upload_report(&p->to, &d.digest);
+        rc = await_look(p, &d.digest, e);
+    }
+    return rc;
+}
+
+/* Does a name in the archive say a repository, or only a tag? */
+static bool is_full_name(const char *name)
+{
+    return name != NULL && cli_is_image(str_of(name));
+}
+
+/* Which names there are, for the message. */
+static int which(const struct image_manifest *index, struct err *e)
+{
+    AUTO_BUF struct buf names = BUF_INIT(400);
+    for (size_t i = 0; index->entries != NULL && i < index->entries_len; i++) {
+        const char *name = index->entries[i].ref_name;
+        if (name != NULL) {
+            (void)buf_adds(&names, names.len > 0 ? ", " : ": ");
+            cli_text_safe(&names, str_of(name));
+        }
+    }
+    return err_say(e, -EINVAL,
+                   "the archive has %zu images%s; say REPOSITORY:TAG of one of them, or --all",
+                   index->entries_len, buf_cstr(&names));
+}
+
+/* The entry that is meant by REPOSITORY:TAG among several: by its whole name, or by its tag. */
+static const struct image_descriptor *choose(const struct push *p,
+                                             const struct image_manifest *index)
+{
+    if (index->entries_len == 1) {
+        return &index->entries[0];
+    }
+    for (size_t i = 0; i < index->entries_len; i++) {
+        const char *name = index->entries[i].ref_name;
+        struct image_ref ref;
+        if (name != NULL && (strcmp(name, p->to.ref.tag) == 0 ||
+                             (image_ref_parse(str_of(name), &ref, NULL) == 0 &&
+                              strcmp(ref.repository, p->to.ref.repository) == 0 &&
+                              strcmp(ref.tag, p->to.ref.tag) == 0))) {
+            return &index->entries[i];
+        }
+    }
+    return NULL;
+}
+
+static int push_index(struct push *p, const struct image_manifest *index, const char *name,
+                      struct err *e)
+{
+    if (name != NULL) {
+        const struct image_descriptor *d = choose(p, index);
+        return d != NULL ? push_entry(p, d, e) : which(index, e);
+    }
+    if (index->entries_len > 1 && !cli_args_has(&p->to.ctx->args, "all")) {
+        return which(index, e);
+    }
+    int rc = 0;
+    for (size_t i = 0; i < index->entries_len && rc == 0; i++) {
+        const struct image_descriptor *d = &index->entries[i];
+        if (!is_full_name(d->ref_name)) {
+            return err_say(e, -EINVAL, "the archive does not name its image; say REPOSITORY:TAG");
+        }
+        rc = image_ref_parse(cli_image_strip(str_of(d->ref_name)), &p->to.ref, e);
+        if (rc == 0) {
+            rc = push_entry(p, d, e);
+        }
+    }
+    return rc;
+}
+
+static int push_layout(struct push *p, const char *name, struct err *e)
+{
+    AUTO_BUF struct buf text = BUF_INIT(INDEX_MAX);
+    struct image_manifest index;
+    int rc = cli_archive_read(p->archive, "oci-layout", 4096, &text, e);
+    if (rc == 0) {
+        rc = image_layout_check(buf_str(&text), e);
+    }
+    buf_reset(&text);
+    if (rc == 0) {
+        rc = cli_archive_read(p->archive, "index.json", INDEX_MAX, &text, e);
+    }
+    if (rc == 0) {
+        rc = image_manifest_parse(buf_str(&text), (struct str){ NULL, 0 }, &index, e);
+    }
+    if (rc != 0) {
+        return rc;
+    }
+    if (!index.index || index.entries == NULL || index.entries_len == 0) {
+        rc = err_say(e, -EINVAL, "index.json names no image");
+    } else {
+        rc = push_index(p, &index, name, e);
+    }
+    image_manifest_release(&index);
+    return rc;
+}
+
+/* ---- docker save ---- */
+
+/* Digest, size and kind of a member, by reading it. */
+static int measure(struct push *p, const char *member, bool is_layer, struct image_descriptor *ret,
+                   struct err *e)
+{
+    AUTO_DIGEST_CTX struct digest_ctx *hash = NULL;
+    AUTO_MEM unsigned char *piece = mem_alloc(PIECE);
+    struct cli_member m = { .fd = -1 };
+    if (piece == NULL || digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
+        return err_set(e, -ENOMEM, "read the archive");
+    }
+    int rc = cli_archive_member(p->archive, member, &m, e);
+    if (rc != 0) {
+        return rc;
+    }
+    memset(ret, 0, sizeof(*ret));
+    ret->size = m.size;
+    const char *kind = "";
+    uint64_t at = 0;
+    while (at < m.size && rc == 0) {
+        size_t want = m.size - at < PIECE ? (size_t)(m.size - at) : PIECE;
+        ssize_t n = sys_pread_full(m.fd, piece, want, m.offset + at);
+        if (n != (ssize_t)want) {
+            rc = err_say(e, -EIO, "'%s' could not be read", member);
+            break;
+        }
+        if (at == 0 && want > 4) {
+            kind = memcmp(piece, "\x1f\x8b", 2) == 0           ? "+gzip"
+                   : memcmp(piece, "\x28\xb5\x2f\xfd", 4) == 0 ? "+zstd"
+                                                               : "";
+        }
+        digest_ctx_update(hash, piece, want);
+        at += want;
+    }
+    fd_close(m.fd);
+    digest_ctx_final(hash, &ret->digest);
+    AUTO_BUF struct buf type = BUF_INIT(IMAGE_MEDIA_TYPE_MAX);
+    (void)buf_adds(&type, is_layer ? IMAGE_TYPE_OCI_LAYER : IMAGE_TYPE_OCI_CONFIG);
+    (void)buf_adds(&type, is_layer ? kind : "");
+    INSIST(str_copy(ret->media_type, sizeof(ret->media_type), buf_str(&type)) == 0);
+    return rc;
+}
+
+/* The manifest over blobs that are there now. */
+static int push_made(struct push *p, const struct image_descriptor *config,
+                     const struct image_descriptor *layers, size_t layers_len, struct err *e)
+{
+    AUTO_BUF struct buf manifest = BUF_INIT(IMAGE_MANIFEST_MAX);
+    char text[DIGEST_TEXT_CAP];
+    struct digest d;
+    int rc = image_manifest_write(config, layers, layers_len, &manifest);
+    if (rc == 0) {
+        rc = digest_of(DIGEST_SHA256, manifest.data, manifest.len, &d);
+    }
+    if (rc != 0) {
+        return err_set(e, rc, "make the manifest");
+    }
+    rc = cli_upload_manifest(&p->to, buf_str(&manifest), IMAGE_TYPE_OCI_MANIFEST,
+                             reference_of(p, &d, text), e);
+    if (rc == 0) {
+        cli_upload_report(&p->to, &d);
+        rc = await_look(p, &d, e);
+    }
+    return rc;
+}
+
+static int push_saved_one(struct push *p, const struct image_saved *image, struct err *e)
+{
+    struct image_descriptor config;
+    AUTO_MEM struct image_descriptor *layers = mem_calloc(image->layers.n + 1, sizeof(*layers));
+    if (layers == NULL) {
+        return err_set(e, -ENOMEM, "push");
+    }
+    int rc = measure(p, image->config, false, &config, e);
+    for (size_t i = 0; i < image->layers.n && rc == 0; i++) {
+        rc = measure(p, image->layers.v[i], true, &layers[i], e);
+        if (rc == 0) {
+            rc = push_blob(p, image->layers.v[i], &layers[i].digest, e);
+        }
+    }
+    if (rc == 0) {
+        rc = push_blob(p, image->config, &config.digest, e);
+    }
+    return rc == 0 ? push_made(p, &config, layers, image->layers.n, e) : rc;
+}
+
+static int push_saved_list(struct push *p, const struct image_saved_list *list, const char *name,
+                           struct err *e)
+{
+    bool all = cli_args_has(&p->to.ctx->args, "all");
+    if (list->n == 0) {
+        return err_say(e, -EINVAL, "manifest.json names no image");
+    }
+    if (name != NULL && list->n == 1) {
+        return push_saved_one(p, &list->v[0], e);
+    }
+    bool found = false;
+    int rc = 0;
+    for (size_t i = 0; i < list->n && rc == 0; i++) {
+        for (size_t t = 0; t < list->v[i].tags.n && rc == 0; t++) {
+            struct image_ref ref;
+            rc = image_ref_parse(cli_image_strip(str_of(list->v[i].tags.v[t])), &ref, e);
+            bool meant = name == NULL ? all || list->n == 1
+                                      : strcmp(ref.repository, p->to.ref.repository) == 0 &&
+                                            strcmp(ref.tag, p->to.ref.tag) == 0;
+            if (rc == 0 && meant) {
+                found = true;
+                p->to.ref = ref;
+                rc = push_saved_one(p, &list->v[i], e);
+            }
+        }
+    }
+    if (rc == 0 && !found) {
+        return list->n > 1
+                   ? err_say(e, -EINVAL,
+                             "the archive has %zu images; say REPOSITORY:TAG of one of "
+                             "them, or --all",
+                             list->n)
+                   : err_say(e, -EINVAL, "the archive does not name its image; say REPOSITORY:TAG");
+    }
+    return rc;
+}
+
+static int push_saved(struct push *p, const char *name, struct err *e)
+{
+    AUTO_BUF struct buf text = BUF_INIT(INDEX_MAX);
+    struct image_saved_list list;
+    int rc = cli_archive_read(p->archive, "manifest.json", INDEX_MAX, &text, e);
+    if (rc == 0) {
+        rc = image_saved_parse(buf_str(&text), &list, e);
+    }
+    if (rc != 0) {
+        return rc;
+    }
+    rc = push_saved_list(p, &list, name, e);
+    image_saved_release(&list);
+    return rc;
+}
+
+/* ---- root file systems ---- */
+
+/* Made, not read: small, and the same for the same layer. */
+static int push_config(struct push *p, const struct digest *layer, struct image_descriptor *ret,
+                       struct err *e)
+{
+    AUTO_BUF struct buf text = BUF_INIT(IMAGE_CONFIG_MAX);
+    int rc = image_config_write(layer, 1, &text);
+    memset(ret, 0, sizeof(*ret));
+    INSIST(str_copy(ret->media_type, sizeof(ret->media_type), STR(IMAGE_TYPE_OCI_CONFIG)) == 0);
+    ret->size = text.len;
+    rc = rc == 0 ? digest_of(DIGEST_SHA256, text.data, text.len, &ret->digest) : rc;
+    if (rc != 0) {
+        return err_set(e, rc, "make the image's configuration");
+    }
+    return cli_upload_text(&p->to, &ret->digest, buf_str(&text), e);
+}
+
+static int push_root(struct push *p, const char *file, const char *name, struct err *e)
+{
+    struct image_descriptor layer;
+    struct image_descriptor config;
+    if (cli_archive_is_dir(p->archive)) {
+        return err_say(
+            e, -EINVAL,
+            "'%s' is no OCI layout; to put it on top of an image, add --from BASE; if it is a root file system: tar -C '%s' -c . | "
+            "agent push - REPOSITORY:TAG",
+            file, file);
+    }
+    if (cli_archive_is_empty(p->archive)) {
+        return err_say(e, -EINVAL, "'%s' holds no file%s", file,
+                       strcmp(file, "-") == 0 ? "; did the command before it fail?" : "");
+    }
+    if (name == NULL) {
+        return err_say(e, -EINVAL,
+                       "'%s' is neither an OCI layout nor from docker save; to make it the root "
+                       "file system of an image, say REPOSITORY:TAG",
+                       file);
+    }
+    int rc = measure(p, CLI_ARCHIVE_WHOLE, true, &layer, e);
+    if (rc == 0) {
+        rc = push_blob(p, CLI_ARCHIVE_WHOLE, &layer.digest, e);
+    }
+    if (rc == 0) {
+        rc = push_config(p, &layer.digest, &config, e);
+    }
+    return rc == 0 ? push_made(p, &config, &layer, 1, e) : rc;
+}
+
+/* ---- the command ---- */
+
+static int push(struct push *p, const char *file, const char *name, struct err *e)
+{
+    bool shown = false;
+    int rc = cli_wants_progress(p->to.ctx, &shown, e);
+    if (rc == 0 && name != NULL) {
+        rc = image_ref_parse(str_of(name), &p->to.ref, e);
+    }
+    if (rc == 0) {
+        rc = cli_archive_open(file, &p->archive, e);
+    }
+    if (rc == -ENOENT && name == NULL && cli_is_image(str_of(file))) {
+        return err_say(
+            e, rc, "there is no file '%s'; an image comes as one: docker save %s | agent push -",
+            file, file);
+    }
+    if (rc != 0) {
+        return rc;
+    }
+    cli_progress_init(&p->to.progress, shown);
+    if (cli_archive_has(p->archive, "oci-layout") && cli_archive_has(p->archive, "index.json")) {
+        rc = push_layout(p, name, e);
+    } else if (cli_archive_has(p->archive, "manifest.json")) {
+        rc = push_saved(p, name, e);
+    } else {
+        rc = push_root(p, file, name, e);
+    }
+    cli_progress_clear(&p->to.progress);
+    return rc;
+}
+
+int cli_cmd_push(struct cli_ctx *ctx)
+{
+    struct err e = { .code = 0 };
+    const struct cli_args *a = &ctx->args;
+    struct push p = { .to = { .ctx = ctx } };
+    if (cli_args_has(a, "from") || cli_args_has(a, "at")) {
+        return cli_cmd_push_folder(ctx);
+    }
+    int rc = push(&p, a->pos[0], a->pos_len > 1 ? a->pos[1] : NULL, &e);
+    p.archive = cli_archive_free(p.archive);
+    int code = cli_print(ctx, CLI_EXIT_OK);
+    return rc == 0 ? code : cli_fail(CLI_EXIT_FAILED, "%s", e.text);
+}

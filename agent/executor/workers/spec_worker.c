@@ -1,0 +1,140 @@
+/* What is different in a worker's sandbox, and how the end of one reads. */
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "agent/executor/spec.h"
+#include "agent/executor/workers/invoke.h"
+
+int spec_worker_key(const struct run *run, const struct job *job, uint64_t secrets,
+                    struct str devices, struct digest *ret)
+{
+    AUTO_BUF struct buf text = BUF_INIT(2 * JOB_TEXT_MAX);
+    char image[DIGEST_TEXT_CAP];
+    struct job words = *job;
+
+    /* Without what a call may say for its one run, and what other nodes are not told. */
+    words.context = words.require = (struct job_list){ NULL, 0 };
+    words.labels[0] = '\0';
+    words.limits.timeout_ms = 0;
+    words.policy = (struct run_policy){ .priority = 0 };
+    words.callbacks = words.delivery = words.triggers = NULL;
+    job_to_wire(&words, &text);
+    (void)buf_addf(&text, " %" PRIu32 " %s %" PRIu64 " %s %.*s", run->revision,
+                   digest_format(&run->image_digest, image), secrets,
+                   job->worker.per_key ? run->profile : "", STR_ARG(devices));
+    return buf_error(&text) != 0 ? -ENOMEM : digest_of(DIGEST_SHA256, text.data, text.len, ret);
+}
+
+static bool is_ours_to_set(const struct spec_input *in, const struct invoke_lambda_row *row)
+{
+    const char *of_job = invoke_variable(in->job->env.v, in->job->env.n, row->name);
+
+    switch (row->kind) {
+    case INVOKE_VARIABLE:
+        return of_job == NULL &&
+               invoke_variable(in->config->env.v, in->config->env.n, row->name) == NULL;
+    case INVOKE_VARIABLE_REGION:
+        return of_job == NULL || of_job[0] == '\0';
+    case INVOKE_VARIABLE_FIXED:
+        return true;
+    case INVOKE_HEADER:
+        break;
+    }
+    return false;
+}
+
+static void lambda_env(const struct spec_input *in, const struct image_strv *argv, struct buf *out)
+{
+    const struct run_limits *l = &in->run->limits;
+    AUTO_BUF struct buf scratch = BUF_INIT(SANDBOX_SPEC_MAX);
+    struct invoke_function function;
+    const struct invoke_lambda_args args = {
+        .run = in->run,
+        .job = in->job,
+        .function = &function,
+        .handler = argv->v[argv->n - 1],
+        /* Without `memory` the worker may grow up to the ceiling. */
+        .memory_bytes = l->memory_learned && in->memory_ceiling_bytes != 0
+                            ? in->memory_ceiling_bytes
+                            : l->memory_bytes,
+    };
+
+    invoke_function_of(in->job, in->config->env.v, in->config->env.n, args.handler, &function);
+    for (const struct invoke_lambda_row *row = invoke_lambda_rows; row->name != NULL; row++) {
+        const char *value =
+            is_ours_to_set(in, row) ? invoke_lambda_value(row, &args, &scratch) : "";
+        if (value[0] != '\0') {
+            (void)buf_addf(out, "%s=%s%c", row->name, value, '\0');
+        }
+    }
+    if (in->job->worker.extensions) {
+        (void)buf_addf(out, SANDBOX_EXTENSIONS_VARIABLE "=/opt/extensions%c", '\0');
+    }
+}
+
+void spec_worker_env(const struct spec_input *in, const struct image_strv *argv, struct buf *out)
+{
+    char id[ULID_TEXT_CAP];
+
+    ulid_format(in->run->id, id);
+    (void)buf_addf(out, "AGENT_WORKER_ID=%s%c", id, '\0');
+    if (in->job->worker.speaks == JOB_SPEAKS_HTTP) {
+        (void)buf_addf(out, "PORT=%" PRIu32 "%c", in->job->worker.port, '\0');
+    } else {
+        lambda_env(in, argv, out);
+    }
+}
+
+void spec_worker_make(const struct spec_input *in, struct sandbox_spec *s)
+{
+    s->door =
+        in->job->worker.speaks == JOB_SPEAKS_LAMBDA ? SANDBOX_DOOR_LISTENS : SANDBOX_DOOR_DIALS;
+    s->payload = false;
+    s->limits.timeout_ms = 0; /* that is one run's */
+    s->limits.grace_ms = s->limits.grace_ms < SPEC_WORKER_GRACE_MAX_MS ? s->limits.grace_ms
+                                                                       : SPEC_WORKER_GRACE_MAX_MS;
+}
+
+void spec_worker_failure(const struct sandbox_result *r, const char *said,
+                         const struct job_worker *wishes, struct sandbox_result *ret)
+{
+    const bool lambda = wishes->speaks == JOB_SPEAKS_LAMBDA;
+    const bool stopped = r->reason == SANDBOX_STOPPED;
+    struct sandbox_result f = {
+        .reason = r->reason, .exit_code = r->exit_code, .signal = r->signal, .hits = r->hits
+    };
+    char time[32];
+    char goal[48];
+
+    (void)snprintf(goal, sizeof goal, "open port %" PRIu32, wishes->port);
+    if (stopped && said[0] == '\0') {
+        f = (struct sandbox_result){ .reason = SANDBOX_TIMEOUT, .exit_code = 124 };
+        (void)snprintf(f.text, sizeof f.text, "its worker did not %s within its init_timeout of %s",
+                       lambda ? "ask for a payload" : goal,
+                       str_put_duration(time, sizeof time, wishes->init_timeout_ms));
+        *ret = f;
+        return;
+    }
+    if (stopped || (r->reason == SANDBOX_EXIT && r->exit_code == 0)) {
+        f = (struct sandbox_result){ .reason = SANDBOX_EXIT, .exit_code = 1 };
+    }
+    if (said[0] != '\0' || r->text[0] != '\0') {
+        run_set_text(f.text, sizeof f.text, str_of(said[0] != '\0' ? said : r->text));
+    } else {
+        (void)snprintf(f.text, sizeof f.text, "its worker ended before it could %s",
+                       lambda ? "ask for a payload" : goal);
+    }
+    *ret = f;
+}
+
+void spec_worker_end_text(const struct sandbox_result *r, char dst[ERR_TEXT_MAX])
+{
+    if (r->text[0] != '\0' || r->reason == SANDBOX_STOPPED) {
+        run_set_text(dst, ERR_TEXT_MAX, str_of(r->text));
+    } else if (r->reason == SANDBOX_SIGNAL) {
+        (void)snprintf(dst, ERR_TEXT_MAX, "killed by signal %d", r->signal);
+    } else {
+        (void)snprintf(dst, ERR_TEXT_MAX, "exit code %d", r->exit_code);
+    }
+}

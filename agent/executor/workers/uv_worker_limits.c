@@ -1,0 +1,77 @@
+/*
+ * A worker's limits beside memory: its disk, its files, /dev/shm and its processes. Only the
+ * launcher can see into a sandbox, so it is asked: after each run that failed, and after the runs
+ * that get a whole reading (uv_worker_meter.c). A worker that is at a limit, or about to be,
+ * retires.
+ */
+#include "agent/executor/workers/uv_workers_internal.h"
+#include "common/sys/sys.h"
+
+enum { ANSWER_US = 1000 * 1000 }; /* a failed run waits no longer for the launcher */
+
+static bool ask(struct executor_worker *w)
+{
+    const bool asked = w->rules.state == WORKER_READY &&
+                       sandbox_client_ask_fullness(w->pool->node->launcher, w->facts.id, 1,
+                                                   w->limits.on_disk) == 0;
+
+    w->fill.asked += asked;
+    return asked;
+}
+
+void invocation_ask_limits(struct invocation *v)
+{
+    if (ask(v->worker)) {
+        v->due_after_limits_us = v->due_us;
+        v->due_us = sys_mono_us() + ANSWER_US;
+    }
+}
+
+void executor_worker_check_limits(struct executor_worker *w, const struct telemetry_reading *r)
+{
+    if ((r->has & TELEMETRY_HAS_PIDS) != 0 && w->limits.pids != 0 && w->rules.busy == 1) {
+        const uint8_t now =
+            (uint8_t)(r->pids < w->limits.pids ? r->pids * 100 / w->limits.pids : 100);
+        if (w->fill.pids_known && worker_is_filling(w->fill.pids_percent, now)) {
+            worker_retire(&w->rules, WORKER_FULL);
+        }
+        w->fill.pids_percent = now;
+        w->fill.pids_known = true;
+    }
+    if (w->rules.reason == WORKER_LIVES && w->rules.busy == 1) {
+        (void)ask(w);
+    }
+}
+
+void executor_worker_on_fullness(struct node *n, struct ulid id, const struct sandbox_fullness *f)
+{
+    struct executor_worker *w = executor_worker_find(n, id);
+    bool full = f->hits != 0;
+
+    if (w == NULL) {
+        return;
+    }
+    for (size_t i = 0; i < SANDBOX_FILLS; i++) {
+        full = full || (w->fill.known && worker_is_filling(w->fill.percent[i], f->percent[i]));
+        w->fill.percent[i] = f->percent[i];
+    }
+    w->fill.known = true;
+    w->fill.asked -= w->fill.asked != 0;
+    if (full) {
+        worker_retire(&w->rules, WORKER_FULL);
+    }
+    LIST_EACH (pos, &w->runs) {
+        struct invocation *v = LIST_ITEM(pos, struct invocation, link);
+        v->result.hits |= v->due_after_limits_us != 0 ? f->hits : 0;
+        /* An answer to an earlier question may be from before the failure. With several runs at a
+         * time questions need not ever stop. */
+        if (v->due_after_limits_us != 0 && (w->fill.asked == 0 || v->told.shared)) {
+            v->due_us = v->due_after_limits_us;
+            v->due_after_limits_us = 0;
+        }
+    }
+    if (w->facts.speaks == JOB_SPEAKS_LAMBDA) {
+        lambda_look(w);
+    }
+    executor_workers_poke(n);
+}

@@ -1,0 +1,193 @@
+/* Workers as people, Prometheus and placement see them. */
+#include <errno.h>
+
+#include "agent/executor/workers/uv_workers_internal.h"
+#include "agent/jobs/run_filter.h"
+#include "agent/routing/data.h"
+#include "common/sys/sys.h"
+
+/* ---- those that have ended ---- */
+
+void executor_worker_remember(const struct executor_worker *w)
+{
+    struct node *n = w->pool->node;
+    struct executor_workers *all = workers_of(n);
+
+    if (all->ended == NULL) {
+        all->ended = base_new(WORKERS_ENDED_MAX * sizeof all->ended[0], "ended workers");
+    }
+    struct executor_worker_facts *f = &all->ended[all->ended_len++ % WORKERS_ENDED_MAX];
+    if (!ulid_is_zero(f->id)) {
+        executor_remove_answer(n, f->id, 1); /* its log */
+    }
+    *f = w->facts;
+    f->ended_us = sys_wall_us();
+    f->reason = w->rules.reason;
+    telemetry_count(n->metrics, TELEMETRY_WORKER_ENDS_TOTAL,
+                    TELEMETRY_LABELS(worker_reason_name(f->reason)), 1);
+}
+
+/* The oldest is the first; NULL: there are no more. */
+static const struct executor_worker_facts *ended_at(const struct executor_workers *all, size_t i)
+{
+    const size_t len = all->ended_len < WORKERS_ENDED_MAX ? all->ended_len : WORKERS_ENDED_MAX;
+
+    return i < len ? &all->ended[(all->ended_len - len + i) % WORKERS_ENDED_MAX] : NULL;
+}
+
+static const struct executor_worker_facts *ended_find(const struct node *n, struct ulid id)
+{
+    const struct executor_worker_facts *f;
+
+    for (size_t i = 0; (f = ended_at(workers_of(n), i)) != NULL && !ulid_eq(f->id, id); i++) {
+    }
+    return f;
+}
+
+bool executor_worker_is_known(const struct node *n, struct ulid id)
+{
+    return executor_worker_find(n, id) != NULL || ended_find(n, id) != NULL;
+}
+
+/* ---- as JSON ---- */
+
+static const char *state_of(const struct executor_worker *w)
+{
+    return w == NULL                           ? "ended"
+           : w->rules.state == WORKER_STARTING ? "starting"
+           : w->rules.state == WORKER_ENDING   ? "ending"
+           : w->rules.busy != 0                ? "busy"
+                                               : "idle";
+}
+
+static void w_text(struct json_w *out, const char *key, const char *text)
+{
+    json_w_key(out, key);
+    if (text[0] != '\0') {
+        json_w_cstr(out, text);
+    } else {
+        json_w_null(out);
+    }
+}
+
+/* w: NULL when it has ended. */
+static void w_worker(struct node *n, struct executor_worker *w,
+                     const struct executor_worker_facts *f, struct json_w *out)
+{
+    const struct invocation *v = w != NULL ? invocation_of(w) : NULL;
+    int64_t idle_since_us = 0;
+    struct telemetry_reading unused;
+    char id[ULID_TEXT_CAP];
+
+    if (w != NULL) {
+        (void)executor_worker_measure(w, &unused);
+        if (w->rules.state == WORKER_READY && v == NULL) {
+            idle_since_us = sys_wall_us() - (int64_t)(sys_mono_us() - w->rules.used_us);
+        }
+    }
+    json_w_obj(out);
+    json_kv_cstr(out, "id", base_id_text(f->id, id));
+    json_kv_cstr(out, "job", f->job);
+    json_kv_u64(out, "revision", f->revision);
+    json_kv_cstr(out, "node", n->settings.node.name);
+    json_kv_cstr(out, "speaks", job_speaks_name(f->speaks));
+    json_kv_cstr(out, "state", state_of(w));
+    if (f->key[0] != '\0') {
+        json_kv_cstr(out, "key", f->key);
+    }
+    json_kv_u64(out, "runs", f->runs);
+    w_text(out, "run", v != NULL ? base_id_text(v->id, id) : "");
+    json_kv_time(out, "started_at", f->started_us);
+    json_kv_time(out, "idle_since", idle_since_us);
+    json_w_key(out, "init_seconds");
+    if (f->init_us != 0) {
+        json_w_real(out, (double)f->init_us / 1e6, 6);
+    } else {
+        json_w_null(out);
+    }
+    json_kv_u64(out, "memory_bytes", f->memory_bytes);
+    json_kv_u64(out, "memory_limit_bytes", f->memory_limit_bytes);
+    json_kv_real(out, "idle_cpu_seconds", (double)f->idle_cpu_us / 1e6, 6);
+    json_kv_time(out, "ended_at", f->ended_us);
+    w_text(out, "reason", w == NULL ? worker_reason_name(f->reason) : "");
+    w_text(out, "detail", f->detail);
+    json_w_end(out);
+}
+
+void executor_workers_json(struct node *n, struct str job, bool ended, struct json_w *w)
+{
+    const struct executor_worker_facts *f;
+
+    for (size_t i = 0; ended && (f = ended_at(workers_of(n), i)) != NULL; i++) {
+        if (run_filter_has_job(job, str_of(f->job))) {
+            w_worker(n, NULL, f, w);
+        }
+    }
+    LIST_EACH (pos, &workers_of(n)->live) {
+        struct executor_worker *one = LIST_ITEM(pos, struct executor_worker, link);
+        if (run_filter_has_job(job, str_of(one->facts.job))) {
+            w_worker(n, one, &one->facts, w);
+        }
+    }
+}
+
+bool executor_worker_json(struct node *n, struct ulid id, struct json_w *w)
+{
+    struct executor_worker *one = executor_worker_find(n, id);
+    const struct executor_worker_facts *f = one != NULL ? &one->facts : ended_find(n, id);
+
+    if (f != NULL) {
+        w_worker(n, one, f, w);
+    }
+    return f != NULL;
+}
+
+int executor_worker_log(struct node *n, struct ulid id, struct sandbox_output **ret, struct err *e)
+{
+    return sandbox_output_open(n->dirs.answers, id, 1, ret, e);
+}
+
+/* ---- for Prometheus ---- */
+
+void executor_workers_metrics(struct node *n)
+{
+    struct telemetry_reading unused;
+
+    telemetry_gauge_clear(n->metrics, TELEMETRY_WORKERS);
+    LIST_EACH (pos, &workers_of(n)->live) {
+        struct executor_worker *w = LIST_ITEM(pos, struct executor_worker, link);
+        const char *job = telemetry_job_label(n->metrics, w->facts.job);
+        const struct telemetry_labels *labels = TELEMETRY_LABELS(job, state_of(w));
+        (void)executor_worker_measure(w, &unused); /* counts its idle CPU time */
+        telemetry_gauge(n->metrics, TELEMETRY_WORKERS, labels,
+                        telemetry_value(n->metrics, TELEMETRY_WORKERS, labels) + 1);
+    }
+}
+
+/* ---- for placement ---- */
+
+static uint32_t ms_of(uint64_t us)
+{
+    return us / 1000 < UINT32_MAX ? (uint32_t)((us + 999) / 1000) : UINT32_MAX;
+}
+
+/* Of a job's pools the one that was used last speaks. */
+void executor_workers_tell(struct node *n, struct route_workers *ret)
+{
+    const uint64_t now = sys_mono_us();
+
+    ret->len = 0;
+    LIST_EACH (pos, &workers_of(n)->rules.pools) {
+        const struct executor_pool *p = LIST_ITEM(pos, struct executor_pool, rules.link);
+        const uint32_t job = route_kind_hash(str_of(p->run.job));
+        size_t at = 0;
+        while (at < ret->len && ret->v[at].job != job) {
+            at++;
+        }
+        if (at == ret->len && at < ROUTE_WORKERS_MAX && p->rules.init_us != 0 && !p->rules.stale) {
+            ret->v[ret->len++] =
+                (struct route_worker){ job, ms_of(p->rules.init_us),
+                                       ms_of(worker_pool_wait_us(&p->rules, now)) };
+        }
+    }
+}

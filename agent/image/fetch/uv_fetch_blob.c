@@ -1,0 +1,459 @@
+/*
+ * A blob on its way here. What comes gathers in `fill`; a pool job writes and hashes the file's
+ * chunk; the two change places when it is done, and while `fill` is full the source is paused.
+ *
+ *   WAITING ─► OPENING ─► ASKING ─► FINISHING ─► ENDED
+ *                          │  ▲        │ another digest: from the beginning, elsewhere
+ *                          ▼  └────────┘
+ *                        RESTING (a source broke off: later, or the next one)
+ *
+ * It waits in WAITING (for a place among blobs_max), OPENING and FINISHING (for the disk), ASKING
+ * (for the source and the disk) and RESTING (for time).
+ *
+ * Which source is to blame when the digest is wrong? When only one gave bytes, that one. Otherwise
+ * the blob is alone with one source at a time from then on.
+ */
+#include <errno.h>
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "agent/image/fetch/fetch_internal.h"
+#include "agent/image/store/uv_blob_file.h"
+#include "common/insist.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum {
+    PROGRESS_BYTES = 4096,
+    KEY_CAP = DIGEST_TEXT_CAP + 24,
+};
+
+enum blob_state {
+    BLOB_WAITING,
+    BLOB_OPENING,
+    BLOB_ASKING,
+    BLOB_RESTING,
+    BLOB_FINISHING,
+    BLOB_ENDED,
+};
+
+static const unsigned blob_next[] = {
+    [BLOB_WAITING] = BIT(BLOB_OPENING) | BIT(BLOB_ENDED),
+    [BLOB_OPENING] = BIT(BLOB_ASKING) | BIT(BLOB_RESTING) | BIT(BLOB_ENDED),
+    [BLOB_ASKING] = BIT(BLOB_ASKING) | BIT(BLOB_RESTING) | BIT(BLOB_FINISHING) | BIT(BLOB_ENDED),
+    [BLOB_RESTING] = BIT(BLOB_ASKING) | BIT(BLOB_ENDED),
+    [BLOB_FINISHING] = BIT(BLOB_RESTING) | BIT(BLOB_ENDED),
+    [BLOB_ENDED] = 0,
+};
+
+struct image_fetch_blob {
+    struct image_fetcher *fetcher;
+    struct list wants;
+    struct list place; /* in fetcher->waiting */
+    struct scope_timer rest;
+    struct scope_hook ended;
+    struct image_blob_file *file; /* NULL while the pool has it */
+    enum blob_state state;
+    bool placed;       /* counts in fetcher->active */
+    char key[KEY_CAP]; /* in fetcher->blobs: a document may be wrong about a size */
+    char text[DIGEST_TEXT_CAP];
+    uint64_t size;
+    struct image_origins *origins;
+    size_t current;
+
+    struct image_ask *ask;
+    bool over; /* the ask has ended with these: */
+    int over_rc;
+    uint64_t over_wait_ms;
+    bool paused;
+    uint64_t skip;     /* bytes of the answer that we have already */
+    uint64_t asked_at; /* offset when the ask began */
+
+    struct buf fill;
+    bool restart; /* the file is to begin again */
+
+    uint32_t excluded; /* sources that do not have it, or not the right one */
+    uint32_t given;    /* sources of the bytes so far */
+    bool solo;
+    unsigned attempts; /* without progress */
+    bool wrong;        /* some source gave other bytes */
+    uint64_t bytes;    /* that came */
+    struct err error;  /* the last that a source said */
+};
+
+static void blob_pump(struct image_fetch_blob *b);
+static void ask_source(void *arg);
+
+static void blob_move(struct image_fetch_blob *b, enum blob_state to)
+{
+    INSIST(blob_next[b->state] & BIT(to));
+    b->state = to;
+}
+
+/* ---- the end ---- */
+
+static void kick(void *arg);
+
+static void blob_release(void *p)
+{
+    struct image_fetch_blob *b = p;
+    image_origins_unref(b->origins);
+    buf_release(&b->fill);
+}
+
+static void blob_ended(void *arg)
+{
+    struct image_fetch_blob *b = arg;
+    struct image_fetcher *f = b->fetcher;
+    blob_move(b, BLOB_ENDED);
+    b->ask = image_ask_cancel(b->ask);
+    list_remove(&b->place);
+    map_remove(&f->blobs, str_of(b->key));
+    f->active -= b->placed ? 1 : 0;
+    scope_defer_post(scope_of(f), &f->kick, kick, f);
+}
+
+static void blob_end(struct image_fetch_blob *b, int rc)
+{
+    scope_end(scope_of(b));
+    while (!list_empty(&b->wants)) {
+        struct image_fetch_want *w = LIST_ITEM(b->wants.next, struct image_fetch_want, link);
+        list_remove(&w->link);
+        w->blob = NULL;
+        w->done(w, rc, rc == 0 ? b->bytes : 0, rc == 0 ? "" : err_text(&b->error));
+    }
+}
+
+/* ---- choosing a source ---- */
+
+static bool is_excluded(const struct image_fetch_blob *b, size_t i)
+{
+    return (b->excluded & (1U << i)) != 0;
+}
+
+static bool next_source(struct image_fetch_blob *b)
+{
+    for (size_t k = 1; k <= b->origins->n; k++) {
+        size_t i = (b->current + k) % b->origins->n;
+        if (!is_excluded(b, i)) {
+            if (b->solo && i != b->current && b->file->size > 0) {
+                b->restart = true;
+            }
+            b->current = i;
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Every source gets its turn before there is any waiting; then longer and longer. */
+static void rest(struct image_fetch_blob *b, uint64_t wait_ms)
+{
+    unsigned round = b->attempts / (unsigned)b->origins->n;
+    uint64_t ms = round == 0 ? 0 : IMAGE_FETCH_BACKOFF_MS;
+    for (unsigned i = 1; i < round && ms < IMAGE_FETCH_BACKOFF_MAX_MS; i++) {
+        ms *= 2;
+    }
+    if (round > 0 && ms < wait_ms) {
+        ms = wait_ms;
+    }
+    blob_move(b, BLOB_RESTING);
+    scope_timer_start(scope_of(b), &b->rest, ms, 0, ask_source, b);
+}
+
+static bool may_go_on(struct image_fetch_blob *b)
+{
+    return b->attempts < b->fetcher->opt.attempts_max + b->origins->n - 1 && next_source(b);
+}
+
+/* An attempt that brings next to nothing brings nothing, or a source could feed us for ever. */
+static bool made_progress(const struct image_fetch_blob *b)
+{
+    uint64_t came = b->file->size - b->asked_at;
+    return came >= PROGRESS_BYTES || came >= (b->size - b->asked_at + 3) / 4;
+}
+
+/* The source that was asked is done with, and the blob is not whole. */
+static void source_failed(struct image_fetch_blob *b, int rc, uint64_t wait_ms)
+{
+    if (rc == -ENOMEM || rc == -ENOSPC || rc == -EDQUOT) {
+        blob_end(b, rc);
+        return;
+    }
+    if (image_ask_is_final(rc)) {
+        b->excluded |= 1U << b->current;
+    } else if (made_progress(b)) {
+        b->attempts = 0;
+    } else {
+        b->attempts++;
+    }
+    if (!may_go_on(b)) {
+        blob_end(b, b->wrong ? -EBADMSG : rc);
+        return;
+    }
+    rest(b, wait_ms);
+}
+
+/* ---- pool jobs ---- */
+
+/* True when the job has failed, and the blob with it. */
+static bool job_failed(struct image_fetch_blob *b)
+{
+    const int rc = b->file->rc;
+    if (rc < 0) {
+        b->error = b->file->error;
+        blob_end(b, rc);
+    }
+    return rc < 0;
+}
+
+static void write_done(void *b)
+{
+    if (!job_failed(b)) {
+        blob_pump(b);
+    }
+}
+
+static void finish_done(void *arg)
+{
+    struct image_fetch_blob *b = arg;
+    char text[DIGEST_TEXT_CAP];
+    if (digest_eq(&b->file->got, &b->file->want)) {
+        if (!job_failed(b)) {
+            blob_end(b, 0);
+        }
+        return;
+    }
+    err_say(&b->error, -EBADMSG, "what came as %s is %s", b->text,
+            digest_format(&b->file->got, text));
+    b->wrong = true;
+    b->restart = true;
+    if ((b->given & (b->given - 1)) == 0) {
+        b->excluded |= b->given; /* one source gave all of it */
+    }
+    b->solo = true;
+    b->attempts++;
+    if (!may_go_on(b)) {
+        blob_end(b, -EBADMSG);
+        return;
+    }
+    rest(b, 0);
+}
+
+/* ---- asking ---- */
+
+/* 206 must begin where we are; 200 is the whole, of which we pass over what we have. */
+static int answer_head(void *arg, const struct http1_head *head)
+{
+    struct image_fetch_blob *b = arg;
+    uint64_t from = 0;
+    uint64_t total = 0;
+    struct str range = http1_header(head, "Content-Range");
+    b->skip = 0;
+    if (head->status == 206) {
+        ptrdiff_t dash = str_find(range, '-');
+        ptrdiff_t slash = str_find(range, '/');
+        if (!str_starts(range, "bytes ") || dash < 6 || slash < dash ||
+            str_u64(str_slice(range, 6, (size_t)dash - 6), &from) < 0 || from != b->asked_at ||
+            (str_u64(str_slice(range, (size_t)slash + 1, range.n), &total) == 0 &&
+             total != b->size)) {
+            return -EOPNOTSUPP;
+        }
+    } else if (head->status == 200) {
+        b->skip = b->asked_at;
+    } else {
+        return -EOPNOTSUPP;
+    }
+    uint64_t want = b->size - (head->status == 206 ? b->asked_at : 0);
+    return head->has_length && head->length != want ? -EFBIG : 0;
+}
+
+static void answer_data(void *arg, struct str data)
+{
+    struct image_fetch_blob *b = arg;
+    size_t over = data.n < b->skip ? data.n : (size_t)b->skip;
+    b->skip -= over;
+    data = str_slice(data, over, data.n);
+    b->bytes += data.n;
+    b->given |= data.n > 0 ? 1U << b->current : 0;
+    (void)buf_addstr(&b->fill, data); /* a failure stays, and shows at the end */
+    if (b->fill.len >= IMAGE_FILL_MAX && b->file == NULL) {
+        b->paused = true;
+        image_ask_pause(b->ask);
+    }
+    if (b->fill.len >= IMAGE_FILL_MAX / 2 && b->file != NULL && buf_error(&b->fill) == 0) {
+        blob_pump(b);
+    }
+}
+
+static void answer_done(void *arg, int rc, const char *why, uint64_t wait_ms)
+{
+    struct image_fetch_blob *b = arg;
+    b->ask = NULL;
+    b->over = true;
+    b->over_rc = rc;
+    b->over_wait_ms = wait_ms;
+    if (rc < 0) {
+        err_say(&b->error, rc, "%s", why);
+    }
+    blob_pump(b);
+}
+
+static void ask_source(void *arg)
+{
+    struct image_fetch_blob *b = arg;
+    char target[IMAGE_NAME_MAX + DIGEST_TEXT_CAP + 32];
+    const struct image_ask_events ev = {
+        .on_head = answer_head, .on_data = answer_data, .on_done = answer_done, .arg = b
+    };
+    snprintf(target, sizeof(target), "/v2/%s/blobs/%s", b->origins->v[b->current].repository,
+             b->text);
+    if (b->restart) {
+        b->restart = false;
+        b->file->size = 0;
+        b->given = 0;
+        digest_ctx_reset(b->file->hash);
+    }
+    b->over = false;
+    b->over_rc = 0;
+    b->paused = false;
+    b->asked_at = b->file->size;
+    /* A source may ignore the range and send all of it. */
+    b->ask = image_ask_start(b->fetcher, b->origins, b->current, target, NULL, b->file->size,
+                             b->size, &ev);
+    blob_move(b, BLOB_ASKING);
+    if (b->ask == NULL) {
+        err_say(&b->error, -ENOMEM, "out of memory");
+        blob_end(b, -ENOMEM);
+    }
+}
+
+/* Bytes to the disk; then what the ask came to. */
+static void blob_pump(struct image_fetch_blob *b)
+{
+    if (b->file == NULL || b->state != BLOB_ASKING) {
+        return;
+    }
+    if (b->fill.len > 0) {
+        struct buf empty = b->file->chunk;
+        b->file->chunk = b->fill;
+        b->fill = empty;
+        SCOPE_WORK(&b->file, image_blob_file_write, write_done, b);
+        if (b->paused && b->ask != NULL) {
+            b->paused = false;
+            image_ask_resume(b->ask);
+        }
+        return;
+    }
+    if (!b->over) {
+        return;
+    }
+    int rc = buf_error(&b->fill) < 0 ? -ENOMEM : b->over_rc;
+    bool whole = b->file->size == b->size && rc != -EFBIG && rc != -ENOMEM;
+    if (rc < 0 && !whole) {
+        source_failed(b, rc, b->over_wait_ms);
+    } else if (b->file->size < b->size) {
+        err_say(&b->error, -EPROTO, "%s sent %llu bytes of %llu", b->origins->v[b->current].host,
+                (unsigned long long)b->file->size, (unsigned long long)b->size);
+        source_failed(b, -EPROTO, 0);
+    } else if (b->file->size > b->size) {
+        err_say(&b->error, -EBADMSG, "%s sent more than %llu bytes", b->origins->v[b->current].host,
+                (unsigned long long)b->size);
+        b->wrong = true;
+        b->restart = true;
+        source_failed(b, -EBADMSG, 0);
+    } else {
+        blob_move(b, BLOB_FINISHING);
+        SCOPE_WORK(&b->file, image_blob_file_commit, finish_done, b);
+    }
+}
+
+/* ---- beginning ---- */
+
+static void open_done(void *b)
+{
+    if (!job_failed(b)) {
+        ask_source(b);
+    }
+}
+
+/* Gives places to blobs that wait. */
+static void kick(void *arg)
+{
+    struct image_fetcher *f = arg;
+    while (f->active < f->opt.blobs_max && !list_empty(&f->waiting)) {
+        struct image_fetch_blob *b = LIST_ITEM(f->waiting.next, struct image_fetch_blob, place);
+        list_remove(&b->place);
+        b->placed = true;
+        f->active++;
+        blob_move(b, BLOB_OPENING);
+        SCOPE_WORK(&b->file, image_blob_file_open, open_done, b);
+    }
+}
+
+static void blob_key(const struct image_descriptor *d, char dst[KEY_CAP])
+{
+    char text[DIGEST_TEXT_CAP];
+    snprintf(dst, KEY_CAP, "%s/%llu", digest_format(&d->digest, text), (unsigned long long)d->size);
+}
+
+static struct image_fetch_blob *blob_new(struct image_fetcher *f, const struct image_descriptor *d,
+                                         const char *repository, struct image_origins *origins,
+                                         size_t first)
+{
+    struct image_fetch_blob *b = scope_open(scope_of(f), sizeof(*b), blob_release);
+    if (b == NULL) {
+        return NULL;
+    }
+    b->fetcher = f;
+    b->size = d->size;
+    b->file = image_blob_file_new(scope_of(b), f->store, repository, d->digest.algo);
+    digest_format(&d->digest, b->text);
+    blob_key(d, b->key);
+    if (b->file == NULL || map_add(&f->blobs, str_of(b->key), b) < 0) {
+        scope_end(scope_of(b));
+        return NULL;
+    }
+    b->file->want = d->digest;
+    b->file->need = d->size;
+    list_init(&b->wants);
+    buf_init(&b->fill, IMAGE_FILL_CAP);
+    b->origins = image_origins_ref(origins);
+    b->current = first % origins->n;
+    scope_hook_add(scope_of(b), &b->ended, blob_ended, b);
+    list_push_back(&f->waiting, &b->place);
+    return b;
+}
+
+int image_fetch_blob_want(struct image_fetcher *f, struct image_fetch_want *w,
+                          const struct image_descriptor *d, const char *repository,
+                          struct image_origins *origins, size_t first)
+{
+    char key[KEY_CAP];
+    blob_key(d, key);
+    struct image_fetch_blob *b = map_get(&f->blobs, str_of(key));
+    w->joined = b != NULL && b->origins != origins;
+    if (b == NULL) {
+        b = blob_new(f, d, repository, origins, first);
+    }
+    if (b == NULL) {
+        return -ENOMEM;
+    }
+    list_push_back(&b->wants, &w->link);
+    w->blob = b;
+    scope_defer_post(scope_of(f), &f->kick, kick, f);
+    return 0;
+}
+
+void image_fetch_blob_leave(struct image_fetch_want *w)
+{
+    struct image_fetch_blob *b = TAKE(w->blob);
+    if (b == NULL) {
+        return;
+    }
+    list_remove(&w->link);
+    if (list_empty(&b->wants)) {
+        scope_end(scope_of(b));
+    }
+}

@@ -1,0 +1,455 @@
+/*
+ * Configuration to sources, and one fetch for all who wait for the same name.
+ */
+#include "agent/image/image_pull.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "agent/image/fetch/sys_logins.h"
+#include "agent/image/origin.h"
+#include "common/insist.h"
+#include "common/list.h"
+#include "common/log.h"
+#include "common/loop/loop.h"
+#include "common/loop/tls.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum { PULLS_MAX = 256, WAITERS_MAX = 65536 };
+
+/* What the configuration came to. */
+struct setup {
+    struct image_upstreams upstreams;
+    struct image_logins logins;
+    struct tls_context *tls; /* NULL: no upstream, or only plain ones and no authorities */
+    uint64_t deadline_ms;
+};
+
+struct image_puller {
+    struct http_client *client;
+    struct image_fetcher *fetcher;
+    struct setup setup;
+    image_secret_fn *secret; /* NULL: there are none */
+    void *secret_arg;
+    struct list jobs; /* struct pull_job */
+    unsigned waiters;
+    struct scope_hook ended;
+};
+
+/* One fetch. */
+struct pull_job {
+    struct list link;
+    struct image_puller *puller;
+    struct image_fetch *fetch;
+    struct image_ref ref;
+    bool digest_only;
+    struct image_layer_hook on_layer;
+    struct list waiters; /* struct image_pull */
+};
+
+struct image_pull {
+    struct list link;
+    struct pull_job *job;
+    image_fetch_fn *fn;
+    void *arg;
+};
+
+/* ---- configuration ---- */
+
+static void setup_release(struct setup *s)
+{
+    image_logins_release(&s->logins);
+    image_upstreams_release(&s->upstreams);
+    s->tls = tls_context_unref(s->tls);
+}
+
+/* Says which upstreams are asked as nobody although there is a file with logins. */
+static void tell_logins(const struct setup *s)
+{
+    for (size_t i = 0; s->logins.file != NULL && i < s->upstreams.n; i++) {
+        for (size_t k = 0; k < s->upstreams.v[i].mirrors_len; k++) {
+            struct image_login login;
+            struct err why = { 0 };
+            (void)image_logins_find(&s->logins, &s->upstreams.v[i].mirrors[k], NULL, &login, &why);
+            image_login_release(&login);
+            if (why.code != 0) {
+                log_write(why.code == -ENOENT ? LOG_INFO : LOG_WARN,
+                          "%s: images are pulled without a login", err_text(&why));
+            }
+        }
+    }
+}
+
+static bool wants_tls(const struct setup *s)
+{
+    for (size_t i = 0; i < s->upstreams.n; i++) {
+        for (size_t k = 0; k < s->upstreams.v[i].mirrors_len; k++) {
+            if (s->upstreams.v[i].mirrors[k].https) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+static int take_authorities(struct setup *s, const char *file, struct err *e)
+{
+    const int r = tls_context_of_file(file, &s->tls, e);
+    return r < 0 ? (err_prefix(e, "registry.ca_file '%s'", file), r) : 0;
+}
+
+static int setup_read(struct setup *s, const struct image_puller_options *opt, struct err *e)
+{
+    memset(s, 0, sizeof(*s));
+    s->deadline_ms = opt->deadline_ms;
+    int r = image_upstreams_parse(str_of(opt->upstreams), &s->upstreams, e);
+    if (r < 0) {
+        return err_prefix(e, "registry.upstreams"), r;
+    }
+    r = image_logins_open(&s->logins, opt->credentials_file, e);
+    if (r == 0 && s->upstreams.n > 0) {
+        r = take_authorities(s, outbound_authorities(opt->outbound, opt->ca_file), e);
+        /* A plain registry may lead to a store with TLS: that fails when it comes to it. */
+        r = r == -ENOMEM || wants_tls(s) ? r : 0;
+    }
+    if (r < 0) {
+        setup_release(s);
+    } else {
+        tell_logins(s);
+    }
+    return r;
+}
+
+/* ---- pulls ---- */
+
+bool image_puller_knows(const struct image_puller *p, const char *repository)
+{
+    return p != NULL && repository[0] != '\0' &&
+           image_upstreams_find(&p->setup.upstreams, repository) != NULL;
+}
+
+int image_puller_alias(const struct image_puller *p, struct str host, uint16_t port,
+                       char dst[IMAGE_NAME_MAX + 1])
+{
+    char alias[IMAGE_HOST_MAX + 8];
+    int r = p == NULL ? -ENOENT : image_upstreams_alias(&p->setup.upstreams, host, port, alias);
+    return r == 0 ? str_copy(dst, IMAGE_NAME_MAX + 1, str_of(alias)) : r;
+}
+
+bool image_login_name(const struct image_url *url, char dst[IMAGE_LOGIN_NAME_CAP])
+{
+    const bool hub = image_host_is_hub(str_of(url->host)); /* it has several names */
+    char name[IMAGE_HOST_MAX + 32];
+
+    if (url->port == (url->https ? 443 : 80)) {
+        (void)snprintf(name, sizeof(name), "registry-%s", hub ? "docker.io" : url->host);
+    } else {
+        (void)snprintf(name, sizeof(name), "registry-%s_%u", url->host, url->port);
+    }
+    return str_is_name(str_of(name)) && str_copy(dst, IMAGE_LOGIN_NAME_CAP, str_of(name)) == 0;
+}
+
+void image_puller_set_secrets(struct image_puller *p, image_secret_fn *fn, void *arg)
+{
+    p->secret = fn;
+    p->secret_arg = arg;
+}
+
+bool image_puller_has_login_use(const struct image_puller *p, const struct image_url *url)
+{
+    char wanted[IMAGE_LOGIN_NAME_CAP];
+    char name[IMAGE_LOGIN_NAME_CAP];
+
+    for (size_t i = 0; i < p->setup.upstreams.n && image_login_name(url, wanted); i++) {
+        const struct image_upstream *u = &p->setup.upstreams.v[i];
+        for (size_t k = 0; k < u->mirrors_len; k++) {
+            if (image_login_name(&u->mirrors[k], name) && strcmp(name, wanted) == 0) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+/* Fills in *ret when there is such a secret. -ENOMEM. */
+static int secret_login(const struct image_puller *p, const struct image_url *url,
+                        struct image_login *ret)
+{
+    AUTO_BUF struct buf text = BUF_INIT(2 * IMAGE_SECRET_MAX);
+    char name[IMAGE_LOGIN_NAME_CAP];
+    struct str user = STR("");
+
+    if (p->secret == NULL || !image_login_name(url, name) ||
+        p->secret(p->secret_arg, str_of(name), &text) != 0 || str_find(buf_str(&text), ':') <= 0) {
+        return 0;
+    }
+    struct str password = str_trim(buf_str(&text));
+    (void)str_split(&password, ':', &user);
+    ret->user = mem_strndup(user.p, user.n);
+    ret->password = mem_strndup(password.n != 0 ? password.p : "", password.n);
+    buf_wipe(&text);
+    return ret->user == NULL || ret->password == NULL ? -ENOMEM : 0;
+}
+
+static void job_free(struct pull_job *job)
+{
+    list_remove(&job->link);
+    scope_end(scope_of(job));
+}
+
+static void fetched(void *arg, int rc, const struct image_fetched *got, const char *why)
+{
+    struct pull_job *job = arg;
+    struct image_puller *p = job->puller;
+    job->fetch = NULL;
+    /* Whoever asks from here on begins anew. */
+    list_remove(&job->link);
+    while (!list_empty(&job->waiters)) {
+        struct image_pull *w = LIST_ITEM(job->waiters.next, struct image_pull, link);
+        list_remove(&w->link);
+        p->waiters--;
+        w->fn(w->arg, rc, got, why);
+    }
+    job_free(job);
+}
+
+static bool same_ref(const struct image_ref *a, const struct image_ref *b)
+{
+    return strcmp(a->repository, b->repository) == 0 && strcmp(a->tag, b->tag) == 0 &&
+           digest_eq(&a->digest, &b->digest);
+}
+
+static struct pull_job *find_job(struct image_puller *p, const struct image_ref *ref,
+                                 bool digest_only)
+{
+    LIST_EACH (pos, &p->jobs) {
+        struct pull_job *job = LIST_ITEM(pos, struct pull_job, link);
+        if (same_ref(&job->ref, ref) && job->digest_only == digest_only) {
+            return job;
+        }
+    }
+    return NULL;
+}
+
+/* Where an image is to be had: a mirror, and whom to be there. */
+struct place {
+    char name[IMAGE_NAME_MAX + 1];
+    struct image_login login;
+    struct err nobody; /* why there is no login */
+};
+
+/* -ENOENT: the mirror does not have it. */
+static int find_place(const struct image_puller *p, const struct image_upstream *u, size_t mirror,
+                      const char *repository, struct place *place, struct image_source *ret,
+                      struct err *e)
+{
+    const struct setup *s = &p->setup;
+    const struct image_url *url = &u->mirrors[mirror];
+    int r = image_upstream_name(u, mirror, repository, place->name);
+    if (r < 0) {
+        return r == -ENOENT ? r
+                            : err_say(e, -EINVAL, "'%s' has no name at its upstream", repository);
+    }
+    r = image_logins_find(&s->logins, url, place->name, &place->login, &place->nobody);
+    if (r == 0 && place->login.user == NULL && place->login.identity == NULL) {
+        r = secret_login(p, url, &place->login);
+        place->nobody.code = place->login.user != NULL ? 0 : place->nobody.code;
+    }
+    *ret = (struct image_source){
+        .target = { .host = url->host, .port = url->port, .tls = url->https ? s->tls : NULL },
+        .tls = s->tls,
+        .repository = place->name,
+        .user = place->login.user,
+        .password = place->login.password,
+        .identity = place->login.identity,
+        .nobody = place->nobody.code != 0 ? err_text(&place->nobody) : NULL,
+    };
+    return r < 0 ? err_set(e, r, "pull an image") : 0;
+}
+
+static int begin_fetch(struct image_puller *p, struct pull_job *job, struct err *e)
+{
+    const char *repository = job->ref.repository;
+    const struct image_upstream *u = image_upstreams_find(&p->setup.upstreams, repository);
+    struct place places[IMAGE_MIRRORS_MAX] = { 0 };
+    struct image_source sources[IMAGE_MIRRORS_MAX];
+    size_t n = 0;
+    int r = 0;
+    INSIST(u != NULL);
+    if (image_logins_refresh(&p->setup.logins)) {
+        tell_logins(&p->setup);
+    }
+    for (size_t i = 0; r == 0 && i < u->mirrors_len; i++) {
+        r = find_place(p, u, i, repository, &places[i], &sources[n], e);
+        n += r == 0 ? 1 : 0;
+        r = r == -ENOENT ? 0 : r;
+    }
+    const struct image_fetch_request req = {
+        .repository = repository,
+        .digest = job->ref.digest,
+        .tag = job->ref.tag[0] != '\0' ? job->ref.tag : NULL,
+        .sources = sources,
+        .sources_len = n,
+        .deadline_ms = p->setup.deadline_ms,
+        .on_layer = job->on_layer,
+        .digest_only = job->digest_only,
+    };
+    r = r == 0 ? image_fetch_start(p->fetcher, &req, fetched, job, &job->fetch, e) : r;
+    for (size_t i = 0; i < u->mirrors_len; i++) {
+        image_login_release(&places[i].login);
+    }
+    return r;
+}
+
+static int new_job(struct image_puller *p, const struct image_ref *ref, bool digest_only,
+                   const struct image_layer_hook *on_layer, struct pull_job **ret, struct err *e)
+{
+    struct pull_job *job = scope_open(scope_of(p), sizeof(*job), NULL);
+    if (job == NULL) {
+        return err_set(e, -ENOMEM, "pull an image");
+    }
+    job->puller = p;
+    job->ref = *ref;
+    job->digest_only = digest_only;
+    if (on_layer != NULL) {
+        job->on_layer = *on_layer;
+    }
+    list_init(&job->waiters);
+    list_push_back(&p->jobs, &job->link);
+    int r = begin_fetch(p, job, e);
+    if (r < 0) {
+        job_free(job);
+        return r;
+    }
+    *ret = job;
+    return 0;
+}
+
+static int pull_start(struct image_puller *p, const struct image_ref *ref, bool digest_only,
+                      const struct image_layer_hook *on_layer, image_fetch_fn *fn, void *arg,
+                      struct image_pull **ret, struct err *e)
+{
+    if (!image_puller_knows(p, ref->repository)) {
+        return err_say(e, -ENOENT, "no upstream is configured for '%s'", ref->repository);
+    }
+    if (p->waiters >= WAITERS_MAX) {
+        return err_say(e, -EAGAIN, "too many wait for images");
+    }
+    struct pull_job *job = find_job(p, ref, digest_only);
+    if (job == NULL) {
+        int r = new_job(p, ref, digest_only, on_layer, &job, e);
+        if (r < 0) {
+            return r;
+        }
+    }
+    INSIST(job != NULL);
+    struct image_pull *w = scope_alloc(scope_of(job), sizeof(*w), NULL);
+    if (w == NULL) {
+        return err_set(e, -ENOMEM, "pull an image"); /* the fetch goes on for the next try */
+    }
+    w->job = job;
+    w->fn = fn;
+    w->arg = arg;
+    list_push_back(&job->waiters, &w->link);
+    p->waiters++;
+    if (ret != NULL) {
+        *ret = w;
+    }
+    return 0;
+}
+
+int image_pull_start(struct image_puller *p, const struct image_ref *ref,
+                     const struct image_layer_hook *on_layer, image_fetch_fn *fn, void *arg,
+                     struct image_pull **ret, struct err *e)
+{
+    return pull_start(p, ref, false, on_layer, fn, arg, ret, e);
+}
+
+int image_pull_digest_of(struct image_puller *p, const struct image_ref *ref, image_fetch_fn *fn,
+                         void *arg, struct err *e)
+{
+    return pull_start(p, ref, true, NULL, fn, arg, NULL, e);
+}
+
+bool image_pull_shared(const struct image_pull *pull)
+{
+    return pull->job->waiters.next != pull->job->waiters.prev;
+}
+
+void image_pull_cancel(struct image_pull *pull)
+{
+    if (pull == NULL) {
+        return;
+    }
+    struct pull_job *job = pull->job;
+    list_remove(&pull->link);
+    job->puller->waiters--;
+    scope_free(pull);
+    /* fetch NULL: its end is being told right now. */
+    if (list_empty(&job->waiters) && job->fetch != NULL) {
+        image_fetch_cancel(job->fetch);
+        job_free(job);
+    }
+}
+
+/* ---- beginning and end ---- */
+
+static void puller_release(void *p)
+{
+    setup_release(&((struct image_puller *)p)->setup);
+}
+
+static void client_closed(void *p)
+{
+    scope_drop(scope_of(p));
+}
+
+static void puller_ended(void *arg)
+{
+    struct image_puller *p = arg;
+    scope_hold(scope_of(p));
+    http_client_close(p->client, client_closed, p);
+}
+
+int image_puller_new(struct loop *l, struct image_store *store,
+                     const struct image_puller_options *opt, struct image_puller **ret,
+                     struct err *e)
+{
+    const struct http_client_options client = { .user_agent = opt->user_agent,
+                                                .outbound = opt->outbound };
+    const struct image_fetcher_options fetcher = { .fetches_max = PULLS_MAX };
+    struct image_puller *p = scope_open(scope_of(store), sizeof(*p), puller_release);
+    if (p == NULL) {
+        return err_set(e, -ENOMEM, "start pulling");
+    }
+    list_init(&p->jobs);
+    int r = setup_read(&p->setup, opt, e);
+    if (r == 0) {
+        r = http_client_start(l, &client, &p->client, e);
+    }
+    if (r == 0) {
+        scope_hook_add(scope_of(p), &p->ended, puller_ended, p);
+        r = image_fetcher_new(l, store, p->client, &fetcher, &p->fetcher, e);
+    }
+    if (r < 0) {
+        scope_end(scope_of(p));
+        return r;
+    }
+    *ret = p;
+    return 0;
+}
+
+int image_puller_reload(struct image_puller *p, const struct image_puller_options *opt,
+                        struct err *e)
+{
+    struct setup next;
+    int r = setup_read(&next, opt, e);
+    if (r == 0) {
+        setup_release(&p->setup);
+        p->setup = next;
+    }
+    return r;
+}

@@ -1,0 +1,851 @@
+/*
+ * Routes, answers, and every request that is one question to the store.
+ *
+ * A request that waits for the pool is known to its operation only; when the client goes away the
+ * operation runs to its end and answers nobody.
+ */
+#include "agent/image/uv_registry.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "agent/image/origin.h"
+#include "agent/image/registry/registry_internal.h"
+#include "agent/image/store/uv_blob_file.h"
+#include "common/insist.h"
+#include "common/json.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum { NAMES_DEFAULT = 1000, NAMES_MAX = 10000, REFERRERS_MAX = 1000, LIST_BYTES_MAX = 8 << 20 };
+
+/* ---- answers ---- */
+
+void image_reg_headers(struct http_req *req)
+{
+    http_res_header(req, "Docker-Distribution-API-Version", "registry/2.0");
+}
+
+void image_registry_error(struct http_req *req, int status, const char *code, const char *message)
+{
+    AUTO_BUF struct buf body = BUF_INIT(4096);
+    struct json_w w;
+    json_w_init(&w, &body, false);
+    json_w_obj(&w);
+    json_kv_arr(&w, "errors");
+    json_w_obj(&w);
+    json_kv_cstr(&w, "code", code);
+    json_kv_cstr(&w, "message", message);
+    json_w_end(&w);
+    json_w_end(&w);
+    json_w_end(&w);
+    image_reg_headers(req);
+    http_res_send(req, status, "application/json", body.data, body.len);
+}
+
+static const char *unknown_code(enum image_route_kind kind, bool no_repo)
+{
+    if (kind == IMAGE_ROUTE_SESSION) {
+        return "BLOB_UPLOAD_UNKNOWN";
+    }
+    if (kind == IMAGE_ROUTE_BLOB) {
+        return "BLOB_UNKNOWN";
+    }
+    return kind == IMAGE_ROUTE_MANIFEST && !no_repo ? "MANIFEST_UNKNOWN" : "NAME_UNKNOWN";
+}
+
+void image_reg_answer_failure(struct http_req *req, int error, const char *text)
+{
+    switch (error) {
+    case -E2BIG:
+    case -EFBIG:
+        image_registry_error(req, 413, "SIZE_INVALID", text);
+        break;
+    case -ENOSPC:
+    case -EDQUOT:
+        image_registry_error(req, 507, "DENIED", text);
+        break;
+    default:
+        image_registry_error(req, 500, "UNKNOWN", text);
+        break;
+    }
+}
+
+void image_reg_answer_error(struct http_req *req, const struct image_route *route, int error,
+                            bool no_repo, const char *text)
+{
+    switch (error) {
+    case -ENOENT:
+        image_registry_error(req, 404, unknown_code(route->kind, no_repo), text);
+        break;
+    case -ENXIO:
+        image_registry_error(req, 404, "MANIFEST_BLOB_UNKNOWN", text);
+        break;
+    case -EINVAL:
+    case -ENOTSUP:
+        image_registry_error(req, 400, "MANIFEST_INVALID", text);
+        break;
+    case -EREMOTEIO: /* an upstream's fault */
+        image_registry_error(req, 502, "UNKNOWN", text);
+        break;
+    default:
+        image_reg_answer_failure(req, error, text);
+        break;
+    }
+}
+
+static void answer_list(struct http_req *req, const char *type, const struct buf *body)
+{
+    if (buf_error(body) < 0) {
+        image_registry_error(req, 500, "UNKNOWN", "the list is too long");
+        return;
+    }
+    image_reg_headers(req);
+    http_res_send(req, 200, type, body->data, body->len);
+}
+
+bool image_reg_query(struct http_req *req, const char *name, char *dst, size_t cap)
+{
+    int r = http1_query(http_req_head(req)->query, name, 0, dst, cap);
+    if (r == -ENOENT) {
+        dst[0] = '\0';
+        return true;
+    }
+    if (r < 0) {
+        image_registry_error(req, 400, "UNSUPPORTED", "a malformed query");
+    }
+    return r == 0;
+}
+
+/* ---- operations ---- */
+
+static void client_gone(void *arg, bool aborted)
+{
+    struct image_reg_op *op = arg;
+    op->req = NULL;
+    /* What is being pulled is pulled to its end, for the client's next question; one who waits for
+     * it is enough, however often a client comes and goes. */
+    if (op->pull != NULL && image_pull_shared(op->pull)) {
+        image_pull_cancel(op->pull);
+        image_reg_op_free(op);
+    }
+}
+
+static void job_release(void *p)
+{
+    struct image_reg_job *job = p;
+    if (job->fd >= 0 && job->upload[0] != '\0') { /* no session has taken it */
+        image_blob_file_discard(job->store, job->upload, fd_take(&job->fd));
+    }
+    fd_close(job->fd);
+    buf_release(&job->body);
+}
+
+struct image_reg_op *image_reg_op_new(struct image_registry *r, struct http_req *req,
+                                      const struct image_route *route)
+{
+    struct image_reg_op *op = scope_open(scope_of(r), sizeof(*op), NULL);
+    if (op == NULL ||
+        (op->job = scope_alloc(scope_of(op), sizeof(*op->job), job_release)) == NULL) {
+        scope_end(op != NULL ? scope_of(op) : NULL);
+        image_registry_error(req, 500, "UNKNOWN", "out of memory");
+        return NULL;
+    }
+    op->registry = r;
+    op->req = req;
+    op->job->route = *route;
+    op->head = str_eqs(http_req_head(req)->method, "HEAD");
+    op->job->fd = -1;
+    op->job->store = r->store;
+    buf_init(&op->job->body, LIST_BYTES_MAX);
+    http_req_set_arg(req, op, client_gone);
+    return op;
+}
+
+void image_reg_op_free(struct image_reg_op *op)
+{
+    if (op->req != NULL) {
+        http_req_set_arg(op->req, NULL, NULL);
+    }
+    share_give(&op->place);
+    scope_end(scope_of(op));
+}
+
+static void op_work(void *p)
+{
+    struct image_reg_job *job = p;
+    job->run(job);
+}
+
+static void manifest_run(struct image_reg_job *job);
+
+static void op_answer(struct image_reg_op *op)
+{
+    op->answer(op);
+    image_reg_op_free(op);
+}
+
+/* ---- what is not here but elsewhere ---- */
+
+static void pull_came(void *arg, int rc, const struct image_fetched *got, const char *why)
+{
+    struct image_reg_op *op = arg;
+    op->pull = NULL;
+    op->job->error = (struct err){ 0 };
+    if (rc == 0) {
+        image_reg_op_start(op);
+    } else {
+        op->job->status = err_say(&op->job->error, rc == -ENOENT ? rc : -EREMOTEIO, "%s", why);
+        op_answer(op);
+    }
+}
+
+/* The manifest is not here: true when it is being pulled. */
+static bool pull_instead(struct image_reg_op *op)
+{
+    struct image_registry *r = op->registry;
+    if (op->job->status != -ENOENT || op->job->route.kind != IMAGE_ROUTE_MANIFEST || op->pulled ||
+        op->job->run != manifest_run || op->req == NULL ||
+        !image_puller_knows(r->puller, op->job->route.ref.repository)) {
+        return false;
+    }
+    op->pulled = true;
+    return image_pull_start(r->puller, &op->job->route.ref, NULL, pull_came, op, &op->pull, NULL) ==
+           0;
+}
+
+static void tags_confirmed(void *arg, const char *missing)
+{
+    struct image_reg_op *op = arg;
+    if (op->req != NULL && missing[0] != '\0') {
+        http_res_header(op->req, "Agent-Missing", missing);
+    }
+    op_answer(op);
+}
+
+static void op_done(void *arg)
+{
+    struct image_reg_op *op = arg;
+    const struct image_registry *r = op->registry;
+    if (r->hooks != NULL && op->tell != NULL && op->tell(op)) {
+        r->hooks->confirm(r->hooks_arg, scope_of(op), tags_confirmed, op);
+    } else if (!pull_instead(op)) {
+        op_answer(op);
+    }
+}
+
+void image_registry_proxy(struct image_registry *r, struct image_puller *puller)
+{
+    r->puller = puller;
+}
+
+void image_registry_hook(struct image_registry *r, const struct image_tag_hooks *hooks, void *arg)
+{
+    r->hooks = hooks;
+    r->hooks_arg = arg;
+}
+
+void image_reg_op_start(struct image_reg_op *op)
+{
+    SCOPE_WORK(&op->job, op_work, op_done, op);
+}
+
+static void start(struct image_registry *r, struct http_req *req, const struct image_route *route,
+                  void (*run)(struct image_reg_job *), void (*answer)(struct image_reg_op *))
+{
+    struct image_reg_op *op = image_reg_op_new(r, req, route);
+    if (op != NULL) {
+        op->job->run = run;
+        op->answer = answer;
+        image_reg_op_start(op);
+    }
+}
+
+/* True when there is nobody to answer, or only an error. */
+static bool answered(struct image_reg_op *op)
+{
+    if (op->req != NULL && op->job->status < 0) {
+        image_reg_answer_error(op->req, &op->job->route, op->job->status, op->job->no_repo,
+                               err_text(&op->job->error));
+    }
+    return op->req == NULL || op->job->status < 0;
+}
+
+/* ---- blobs ---- */
+
+static int open_blob(struct image_reg_job *job, const struct digest *d)
+{
+    int fd = image_store_blob_open(job->store, d, &job->size);
+    if (fd < 0) {
+        return err_say(&job->error, fd, "its blob is not here");
+    }
+    job->fd = fd;
+    return 0;
+}
+
+static void blob_run(struct image_reg_job *job)
+{
+    uint64_t size = 0;
+    job->status = image_blob_stat(job->store, job->route.ref.repository, &job->route.ref.digest,
+                                  &size, &job->error);
+    if (job->status == 0) {
+        job->status = open_blob(job, &job->route.ref.digest);
+    }
+}
+
+static void blob_headers(struct http_req *req, const struct digest *d)
+{
+    char text[DIGEST_TEXT_CAP];
+    digest_format(d, text);
+    image_reg_headers(req);
+    http_res_header(req, "Docker-Content-Digest", text);
+    http_res_headerf(req, "ETag", "\"%s\"", text);
+}
+
+static void blob_answer(struct image_reg_op *op)
+{
+    static const char type[] = "application/octet-stream";
+    struct http_req *req = op->req;
+    uint64_t from = 0;
+    uint64_t len = op->job->size;
+    int status = 200;
+    if (answered(op)) {
+        return;
+    }
+    struct str range = http1_header(http_req_head(req), "Range");
+    int r = range.p != NULL && !op->head ? image_range_parse(range, op->job->size, &from, &len)
+                                         : -ENOENT;
+    blob_headers(req, &op->job->route.ref.digest);
+    http_res_header(req, "Accept-Ranges", "bytes");
+    http_res_header(req, "Cache-Control", "max-age=31536000, immutable");
+    if (r == -ERANGE) {
+        http_res_headerf(req, "Content-Range", "bytes */%llu", (unsigned long long)op->job->size);
+        http_res_send(req, 416, NULL, NULL, 0);
+        return;
+    }
+    if (r == 0) {
+        status = 206;
+        http_res_headerf(req, "Content-Range", "bytes %llu-%llu/%llu", (unsigned long long)from,
+                         (unsigned long long)(from + len - 1), (unsigned long long)op->job->size);
+    }
+    if (op->head) {
+        http_res_send_length(req, 200, type, op->job->size);
+        return;
+    }
+    image_store_note_download(op->registry->store, len);
+    http_res_send_file(req, status, type, fd_take(&op->job->fd), from, len);
+}
+
+static void blob_delete_run(struct image_reg_job *job)
+{
+    job->status = image_blob_delete(job->store, job->route.ref.repository, &job->route.ref.digest,
+                                    &job->error);
+}
+
+static void accepted_answer(struct image_reg_op *op)
+{
+    if (!answered(op)) {
+        image_reg_headers(op->req);
+        http_res_send(op->req, 202, NULL, NULL, 0);
+    }
+}
+
+void image_reg_created_blob(struct http_req *req, const char *repo, const struct digest *d)
+{
+    char text[DIGEST_TEXT_CAP];
+    digest_format(d, text);
+    image_reg_headers(req);
+    http_res_headerf(req, "Location", "/v2/%s/blobs/%s", repo, text);
+    http_res_header(req, "Docker-Content-Digest", text);
+    http_res_send(req, 201, NULL, NULL, 0);
+}
+
+/* ---- manifests ---- */
+
+static void manifest_run(struct image_reg_job *job)
+{
+    job->status =
+        image_manifest_find(job->store, &job->route.ref, &job->info, &job->no_repo, &job->error);
+    if (job->status == 0) {
+        job->status = open_blob(job, &job->info.digest);
+    }
+}
+
+static void manifest_answer(struct image_reg_op *op)
+{
+    if (answered(op)) {
+        return;
+    }
+    blob_headers(op->req, &op->job->info.digest);
+    if (op->head) {
+        http_res_send_length(op->req, 200, op->job->info.media_type, op->job->size);
+        return;
+    }
+    image_store_note_download(op->registry->store, op->job->size);
+    http_res_send_file(op->req, 200, op->job->info.media_type, fd_take(&op->job->fd), 0,
+                       op->job->size);
+}
+
+static void manifest_delete_run(struct image_reg_job *job)
+{
+    job->status = image_manifest_delete(job->store, &job->route.ref, &job->no_repo, &job->error);
+}
+
+static bool manifest_delete_tell(struct image_reg_op *op)
+{
+    const struct image_registry *r = op->registry;
+    if ((op->job->status != 0 && op->job->status != -ENOENT) ||
+        r->hooks->deleted(r->hooks_arg, &op->job->route.ref) == 0) {
+        return false;
+    }
+    op->job->status = 0;
+    return true;
+}
+
+static void manifest_delete(struct image_registry *r, struct http_req *req,
+                            const struct image_route *route)
+{
+    struct image_reg_op *op = image_reg_op_new(r, req, route);
+    if (op != NULL) {
+        op->job->run = manifest_delete_run;
+        op->tell = manifest_delete_tell;
+        op->answer = accepted_answer;
+        image_reg_op_start(op);
+    }
+}
+
+/* The i-th tag of a push, with the digest once that is known. */
+static struct image_ref pushed_tag(const struct image_reg_op *op, size_t i)
+{
+    struct image_ref ref = op->job->route.ref;
+    memcpy(ref.tag, op->job->tags[i], sizeof(ref.tag));
+    ref.digest = op->job->info.digest;
+    return ref;
+}
+
+/* False: answered. */
+static bool tags_have_room(struct image_reg_op *op)
+{
+    const struct image_registry *r = op->registry;
+    for (size_t i = 0; r->hooks != NULL && i < op->job->tags_len; i++) {
+        const struct image_ref ref = pushed_tag(op, i);
+        int rc = r->hooks->check(r->hooks_arg, &ref, op->job->tags_len, &op->job->error);
+        if (rc != 0) {
+            image_reg_answer_failure(op->req, rc, err_text(&op->job->error));
+            return false;
+        }
+    }
+    return true;
+}
+
+/* The digest is the client's when it names one (in its algorithm), otherwise SHA-256. */
+static int check_digest(struct image_reg_job *job)
+{
+    struct str text = buf_str(&job->body);
+    const struct digest *want = &job->route.ref.digest;
+    enum digest_algo algo = want->algo != DIGEST_NONE ? want->algo : DIGEST_SHA256;
+    int r = digest_of(algo, text.p, text.n, &job->info.digest);
+    if (r == 0 && want->algo != DIGEST_NONE && !digest_eq(want, &job->info.digest)) {
+        r = err_say(&job->error, -EBADMSG, "the manifest has another digest");
+    }
+    return r;
+}
+
+static int put_manifest(struct image_reg_job *job, const struct image_manifest *m)
+{
+    const char *tags[IMAGE_TAGS_PER_PUT];
+    /* Without a tag it may be a part of an index, which has others, too. */
+    int r = job->tags_len == 0 ? 0 : image_manifest_runs(job->store, m, &job->error);
+    if (r < 0) {
+        return r;
+    }
+    for (size_t i = 0; i < job->tags_len; i++) {
+        tags[i] = job->tags[i];
+    }
+    return image_manifest_put(job->store, job->route.ref.repository, &job->info.digest,
+                              buf_str(&job->body), m, tags, job->tags_len, &job->error);
+}
+
+static void manifest_put_run(struct image_reg_job *job)
+{
+    struct image_manifest m;
+    job->status = image_store_room(job->store, 0, job->body.len, &job->error);
+    if (job->status == 0) {
+        job->status = check_digest(job);
+    }
+    if (job->status < 0) {
+        return;
+    }
+    job->status = image_manifest_parse(buf_str(&job->body), str_of(job->type), &m, &job->error);
+    if (job->status == 0) {
+        job->has_subject = m.has_subject;
+        job->subject = m.subject;
+        job->status = put_manifest(job, &m);
+        image_manifest_release(&m);
+    } else if (job->status == -E2BIG) {
+        job->status = -EINVAL; /* of acceptable size, but nested too deeply or of too many parts */
+    }
+}
+
+static bool manifest_put_tell(struct image_reg_op *op)
+{
+    const struct image_registry *r = op->registry;
+    const size_t pushed = op->job->status == 0 ? op->job->tags_len : 0;
+    for (size_t i = 0; i < pushed; i++) {
+        const struct image_ref ref = pushed_tag(op, i);
+        r->hooks->pushed(r->hooks_arg, &ref);
+    }
+    return pushed != 0;
+}
+
+static void manifest_put_answer(struct image_reg_op *op)
+{
+    char text[DIGEST_TEXT_CAP];
+    if (op->req != NULL && op->job->status == -EBADMSG) {
+        image_registry_error(op->req, 400, "DIGEST_INVALID", err_text(&op->job->error));
+        return;
+    }
+    if (answered(op)) {
+        return;
+    }
+    struct http_req *req = op->req;
+    image_reg_headers(req);
+    if (op->job->has_subject) {
+        http_res_header(req, "OCI-Subject", digest_format(&op->job->subject, text));
+    }
+    digest_format(&op->job->info.digest, text);
+    http_res_headerf(req, "Location", "/v2/%s/manifests/%s", op->job->route.ref.repository, text);
+    http_res_header(req, "Docker-Content-Digest", text);
+    if (op->job->route.ref.tag[0] == '\0' && op->job->tags_len > 0) {
+        AUTO_BUF struct buf list = BUF_INIT(IMAGE_TAGS_PER_PUT * (IMAGE_TAG_MAX + 2));
+        for (size_t i = 0; i < op->job->tags_len; i++) {
+            buf_addf(&list, "%s%s", i > 0 ? ", " : "", op->job->tags[i]);
+        }
+        http_res_header(req, "OCI-Tag", buf_cstr(&list));
+    }
+    http_res_send(req, 201, NULL, NULL, 0);
+}
+
+static void manifest_body(void *arg, struct http_req *req, int status, struct str body)
+{
+    struct image_reg_op *op = arg;
+    if (status == 0) {
+        status = buf_addstr(&op->job->body, body);
+    }
+    if (status < 0) {
+        char text[64];
+        snprintf(text, sizeof(text), "at most %llu bytes",
+                 (unsigned long long)op->registry->store->opt.manifest_bytes_max);
+        image_registry_error(req, status == -EFBIG ? 413 : 500,
+                             status == -EFBIG ? "SIZE_INVALID" : "UNKNOWN",
+                             status == -EFBIG ? text : "out of memory");
+        image_reg_op_free(op);
+        return;
+    }
+    image_reg_op_start(op);
+}
+
+/* The tag of the path, or ?tag=a&tag=b beside a digest. False: answered. */
+static bool take_tags(struct image_reg_op *op)
+{
+    struct str query = http_req_head(op->req)->query;
+    if (op->job->route.ref.tag[0] != '\0') {
+        memcpy(op->job->tags[0], op->job->route.ref.tag, sizeof(op->job->tags[0]));
+        op->job->tags_len = 1;
+        return true;
+    }
+    for (;;) {
+        char tag[IMAGE_TAG_MAX + 1];
+        int r = http1_query(query, "tag", op->job->tags_len, tag, sizeof(tag));
+        if (r == -ENOENT) {
+            return true;
+        }
+        if (r < 0 || !image_tag_ok(str_of(tag))) {
+            image_registry_error(op->req, 400, "MANIFEST_INVALID", "a malformed tag");
+            return false;
+        }
+        if (op->job->tags_len == IMAGE_TAGS_PER_PUT) {
+            image_registry_error(op->req, 414, "MANIFEST_INVALID", "too many tags");
+            return false;
+        }
+        memcpy(op->job->tags[op->job->tags_len++], tag, sizeof(tag));
+    }
+}
+
+/* A client that vanishes while its manifest still comes: nothing runs yet, so nothing frees it
+ * later. */
+static void putter_gone(void *arg, bool aborted)
+{
+    struct image_reg_op *op = arg;
+    op->req = NULL;
+    if (op->job != NULL) {
+        image_reg_op_free(op);
+    }
+}
+
+static void put_manifest_request(struct image_registry *r, struct http_req *req,
+                                 const struct image_route *route)
+{
+    struct image_reg_op *op = image_reg_op_new(r, req, route);
+    if (op == NULL) {
+        return;
+    }
+    http_req_set_arg(req, op, putter_gone);
+    struct str type = http1_header(http_req_head(req), "Content-Type");
+    if (str_copy(op->job->type, sizeof(op->job->type), type) < 0) {
+        image_registry_error(req, 400, "MANIFEST_INVALID", "the Content-Type is too long");
+        image_reg_op_free(op);
+        return;
+    }
+    if (!take_tags(op) || !tags_have_room(op)) {
+        image_reg_op_free(op);
+        return;
+    }
+    op->job->run = manifest_put_run;
+    op->tell = manifest_put_tell;
+    op->answer = manifest_put_answer;
+    http_req_read_all(req, (size_t)r->store->opt.manifest_bytes_max, manifest_body, op);
+}
+
+/* ---- lists ---- */
+
+static void names_run(struct image_reg_job *job)
+{
+    bool tags = job->route.kind == IMAGE_ROUTE_TAGS;
+    struct json_w w;
+    json_w_init(&w, &job->body, false);
+    json_w_obj(&w);
+    if (tags) {
+        json_kv_cstr(&w, "name", job->route.ref.repository);
+    }
+    json_kv_arr(&w, tags ? "tags" : "repositories");
+    job->status = image_store_names(job->store, tags ? job->route.ref.repository : NULL, job->last,
+                                    job->n, &w, job->next, &job->error);
+    job->no_repo = true;
+    json_w_end(&w);
+    json_w_end(&w);
+}
+
+static void names_answer(struct image_reg_op *op)
+{
+    if (answered(op)) {
+        return;
+    }
+    /* n=0 asks for nothing, and there is nothing next to it. */
+    if (op->job->next[0] != '\0' && op->job->n > 0) {
+        bool tags = op->job->route.kind == IMAGE_ROUTE_TAGS;
+        http_res_headerf(op->req, "Link", "</v2/%s%s?n=%llu&last=%s>; rel=\"next\"",
+                         op->job->route.ref.repository, tags ? "/tags/list" : "_catalog",
+                         (unsigned long long)op->job->n, op->job->next);
+    }
+    answer_list(op->req, "application/json", &op->job->body);
+}
+
+static void list_names(struct image_registry *r, struct http_req *req,
+                       const struct image_route *route)
+{
+    char n[24];
+    struct image_reg_op *op = image_reg_op_new(r, req, route);
+    if (op == NULL) {
+        return;
+    }
+    op->job->n = NAMES_DEFAULT;
+    if (!image_reg_query(req, "n", n, sizeof(n)) ||
+        !image_reg_query(req, "last", op->job->last, sizeof(op->job->last))) {
+        image_reg_op_free(op);
+        return;
+    }
+    if (n[0] != '\0' && str_u64(str_of(n), &op->job->n) < 0) {
+        image_registry_error(req, 400, "UNSUPPORTED", "n is not a number");
+        image_reg_op_free(op);
+        return;
+    }
+    op->job->n = op->job->n < NAMES_MAX ? op->job->n : NAMES_MAX;
+    op->job->run = names_run;
+    op->answer = names_answer;
+    image_reg_op_start(op);
+}
+
+static void referrers_run(struct image_reg_job *job)
+{
+    struct json_w w;
+    json_w_init(&w, &job->body, false);
+    json_w_obj(&w);
+    json_kv_int(&w, "schemaVersion", 2);
+    json_kv_cstr(&w, "mediaType", IMAGE_TYPE_OCI_INDEX);
+    json_kv_arr(&w, "manifests");
+    job->status =
+        image_store_referrers(job->store, job->route.ref.repository, &job->route.ref.digest,
+                              job->type, job->last, REFERRERS_MAX, &w, job->next, &job->error);
+    json_w_end(&w);
+    json_w_end(&w);
+}
+
+static void referrers_answer(struct image_reg_op *op)
+{
+    char text[DIGEST_TEXT_CAP];
+    if (answered(op)) {
+        return;
+    }
+    if (op->job->type[0] != '\0') {
+        http_res_header(op->req, "OCI-Filters-Applied", "artifactType");
+    }
+    if (op->job->next[0] != '\0') {
+        AUTO_BUF struct buf type = BUF_INIT(3 * IMAGE_MEDIA_TYPE_MAX);
+        image_url_escape(&type, str_of(op->job->type));
+        http_res_headerf(op->req, "Link", "</v2/%s/referrers/%s?last=%s%s%s>; rel=\"next\"",
+                         op->job->route.ref.repository,
+                         digest_format(&op->job->route.ref.digest, text), op->job->next,
+                         type.len > 0 ? "&artifactType=" : "", buf_cstr(&type));
+    }
+    answer_list(op->req, IMAGE_TYPE_OCI_INDEX, &op->job->body);
+}
+
+static void list_referrers(struct image_registry *r, struct http_req *req,
+                           const struct image_route *route)
+{
+    struct image_reg_op *op = image_reg_op_new(r, req, route);
+    if (op == NULL) {
+        return;
+    }
+    if (!image_reg_query(req, "artifactType", op->job->type, sizeof(op->job->type)) ||
+        !image_reg_query(req, "last", op->job->last, sizeof(op->job->last))) {
+        image_reg_op_free(op);
+        return;
+    }
+    op->job->run = referrers_run;
+    op->answer = referrers_answer;
+    image_reg_op_start(op);
+}
+
+/* ---- routes ---- */
+
+static void method_not_allowed(struct http_req *req, const char *allow)
+{
+    http_res_header(req, "Allow", allow);
+    image_registry_error(req, 405, "UNSUPPORTED", "this method is not supported here");
+}
+
+static void route_error(struct http_req *req, int error, const struct err *e)
+{
+    bool put = str_eqs(http_req_head(req)->method, "PUT");
+    switch (error) {
+    case -EINVAL:
+        image_registry_error(req, 400, "NAME_INVALID", err_text(e));
+        break;
+    case -ENOMSG: /* a tag that can not be there is not there */
+        image_registry_error(req, put ? 400 : 404, put ? "MANIFEST_INVALID" : "MANIFEST_UNKNOWN",
+                             err_text(e));
+        break;
+    case -EBADMSG:
+        image_registry_error(req, 400, "DIGEST_INVALID", err_text(e));
+        break;
+    case -ESRCH:
+        image_registry_error(req, 404, "BLOB_UPLOAD_UNKNOWN", err_text(e));
+        break;
+    default:
+        image_registry_error(req, 404, "NAME_UNKNOWN", err_text(e));
+        break;
+    }
+}
+
+static void base(struct http_req *req)
+{
+    image_reg_headers(req);
+    http_res_send(req, 200, "application/json", "{}", 2);
+}
+
+static void blob_request(struct image_registry *r, struct http_req *req,
+                         const struct image_route *route, bool get, bool delete)
+{
+    if (get) {
+        start(r, req, route, blob_run, blob_answer);
+    } else if (delete) {
+        start(r, req, route, blob_delete_run, accepted_answer);
+    } else {
+        method_not_allowed(req, "GET, HEAD, DELETE");
+    }
+}
+
+static void manifest_request(struct image_registry *r, struct http_req *req,
+                             const struct image_route *route, bool get, bool delete)
+{
+    if (get) {
+        start(r, req, route, manifest_run, manifest_answer);
+    } else if (delete) {
+        manifest_delete(r, req, route);
+    } else if (str_eqs(http_req_head(req)->method, "PUT")) {
+        put_manifest_request(r, req, route);
+    } else {
+        method_not_allowed(req, "GET, HEAD, PUT, DELETE");
+    }
+}
+
+void image_registry_handle(struct image_registry *r, struct http_req *req, bool sees_all)
+{
+    struct image_route route;
+    struct err e = { 0 };
+    const struct http1_head *head = http_req_head(req);
+    int error = image_route_parse(head->path, &route, &e);
+    if (error < 0) {
+        route_error(req, error, &e);
+        return;
+    }
+    bool get = str_eqs(head->method, "GET") || str_eqs(head->method, "HEAD");
+    bool delete = str_eqs(head->method, "DELETE");
+    switch (route.kind) {
+    case IMAGE_ROUTE_BLOB:
+        blob_request(r, req, &route, get, delete);
+        break;
+    case IMAGE_ROUTE_MANIFEST:
+        manifest_request(r, req, &route, get, delete);
+        break;
+    case IMAGE_ROUTE_UPLOADS:
+        if (str_eqs(head->method, "POST")) {
+            image_reg_post_upload(r, req, &route, sees_all);
+        } else {
+            method_not_allowed(req, "POST");
+        }
+        break;
+    case IMAGE_ROUTE_SESSION:
+        image_reg_session(r, req, &route);
+        break;
+    case IMAGE_ROUTE_BASE:
+    case IMAGE_ROUTE_CATALOG:
+    case IMAGE_ROUTE_TAGS:
+    case IMAGE_ROUTE_REFERRERS:
+    default:
+        if (!get) {
+            method_not_allowed(req, "GET, HEAD");
+        } else if (route.kind == IMAGE_ROUTE_BASE) {
+            base(req);
+        } else if (route.kind == IMAGE_ROUTE_REFERRERS) {
+            list_referrers(r, req, &route);
+        } else {
+            list_names(r, req, &route);
+        }
+        break;
+    }
+}
+
+/* ---- beginning and end ---- */
+
+static void registry_release(void *p)
+{
+    map_release(&((struct image_registry *)p)->sessions);
+}
+
+int image_registry_new(struct loop *l, struct image_store *store, struct image_registry **ret,
+                       struct err *e)
+{
+    struct image_registry *r = scope_open(scope_of(store), sizeof(*r), registry_release);
+    if (r == NULL) {
+        return err_set(e, -ENOMEM, "start the registry");
+    }
+    r->store = store;
+    r->loop = l;
+    image_reg_uploads_init(r);
+    *ret = r;
+    return 0;
+}

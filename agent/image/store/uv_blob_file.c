@@ -1,0 +1,137 @@
+#include "agent/image/store/uv_blob_file.h"
+
+#include <errno.h>
+
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum { REHASH_BYTES = 256 * 1024 };
+
+struct discard {
+    struct image_store *store;
+    char name[IMAGE_UPLOAD_NAME_CAP];
+    int fd;
+};
+
+static void discard_work(void *job)
+{
+    const struct discard *d = job;
+    image_upload_remove(d->store, d->name);
+    fd_close(d->fd);
+}
+
+void image_blob_file_discard(struct image_store *store, const char *name, int fd)
+{
+    struct discard here = { .store = store, .fd = fd };
+    struct discard *job = scope_open(scope_of(store), sizeof(*job), NULL);
+    str_copy(here.name, sizeof(here.name), str_of(name));
+    if (job == NULL) {
+        discard_work(&here);
+        return;
+    }
+    *job = here;
+    scope_end(scope_of(job)); /* nobody waits for it */
+    SCOPE_WORK(&job, discard_work, NULL, NULL);
+}
+
+static void file_release(void *file)
+{
+    struct image_blob_file *f = file;
+    if (f->fd >= 0 && !f->committed) {
+        image_blob_file_discard(f->store, f->name, fd_take(&f->fd));
+    }
+    fd_close(f->fd);
+    digest_ctx_free(f->hash);
+    buf_release(&f->chunk);
+}
+
+struct image_blob_file *image_blob_file_new(struct scope *scope, struct image_store *store,
+                                            const char *repository, enum digest_algo algo)
+{
+    struct image_blob_file *f = scope_alloc(scope, sizeof(*f), file_release);
+    if (f == NULL) {
+        return NULL;
+    }
+    f->store = store;
+    f->fd = -1;
+    f->algo = algo;
+    str_copy(f->repository, sizeof(f->repository), str_of(repository));
+    buf_init(&f->chunk, IMAGE_FILL_CAP);
+    return digest_ctx_new(algo, &f->hash) == 0 ? f : NULL;
+}
+
+static int find_room(struct image_blob_file *f)
+{
+    /* Others write, too, and how long a body is may not have been said. */
+    const uint64_t more = f->need > f->chunk.len ? f->need : f->chunk.len;
+    f->need = 0;
+    const bool is_checked = f->size >> 24 == (f->size + more) >> 24; /* once in 16 MiB */
+    const int r =
+        is_checked ? 0 : image_store_share(f->store, f->prefix, f->size + more, &f->error);
+    return r < 0 ? r : image_store_room(f->store, f->size, more, &f->error);
+}
+
+void image_blob_file_open(void *file)
+{
+    struct image_blob_file *f = file;
+    f->rc = find_room(f);
+    if (f->rc == 0) {
+        f->rc = image_upload_create(f->store, f->name, &f->fd, &f->error);
+    }
+}
+
+void image_blob_file_write(void *file)
+{
+    struct image_blob_file *f = file;
+    f->rc = find_room(f);
+    if (f->rc == 0 && f->chunk.len > 0) {
+        f->rc = sys_pwrite_full(f->fd, f->chunk.data, f->chunk.len, f->size);
+        if (f->rc < 0) {
+            err_set(&f->error, f->rc, "write a blob");
+            return;
+        }
+        digest_ctx_update(f->hash, f->chunk.data, f->chunk.len);
+        f->size += f->chunk.len;
+    }
+    buf_reset(&f->chunk);
+}
+
+/* The wanted digest is of another algorithm than the one that ran along. */
+static int rehash(struct image_blob_file *f)
+{
+    struct digest_ctx AUTO_DIGEST_CTX *ctx = NULL;
+    char AUTO_MEM *bytes = mem_alloc(REHASH_BYTES);
+    if (bytes == NULL || digest_ctx_new(f->want.algo, &ctx) < 0) {
+        return err_set(&f->error, -ENOMEM, "hash an upload");
+    }
+    for (uint64_t at = 0; at < f->size;) {
+        ssize_t n = sys_pread_full(f->fd, bytes, REHASH_BYTES, at);
+        if (n <= 0) {
+            return err_set(&f->error, n < 0 ? (int)n : -EIO, "read an upload back");
+        }
+        digest_ctx_update(ctx, bytes, (size_t)n);
+        at += (uint64_t)n;
+    }
+    digest_ctx_final(ctx, &f->got);
+    return 0;
+}
+
+void image_blob_file_commit(void *file)
+{
+    struct image_blob_file *f = file;
+    char text[DIGEST_TEXT_CAP];
+    f->rc = image_store_share(f->store, f->prefix, f->size, &f->error);
+    if (f->rc < 0) {
+        return;
+    }
+    if (f->want.algo == f->algo) {
+        digest_ctx_final(f->hash, &f->got);
+    } else if ((f->rc = rehash(f)) < 0) {
+        return;
+    }
+    f->rc = digest_eq(&f->got, &f->want)
+                ? image_upload_commit(f->store, f->name, f->fd, &f->want, f->size, f->repository,
+                                      &f->error)
+                : err_say(&f->error, -EBADMSG, "the content is %s", digest_format(&f->got, text));
+    f->committed = f->rc == 0;
+}

@@ -1,0 +1,532 @@
+/* Reads a job document as a whole, by the table of job_fields.c. */
+#include <errno.h>
+#include <stdio.h>
+
+#include "agent/jobs/document/job_parse_internal.h"
+#include "agent/jobs/jobs_internal.h"
+#include "common/docker.h"
+#include "common/document.h"
+#include "common/map.h"
+#include "common/mem.h"
+
+enum { JOB_RETRIES_ASKED = 3 }; /* for exit code 75, when the document does not speak of retries */
+
+/* --- what it is called --- */
+
+void job_parse_name(struct job_parse *p, const struct json *v)
+{
+    struct str s;
+
+    if (!job_parse_text(p, "name", v, JOB_NAME_MAX, &s)) {
+        return;
+    }
+    if (p->mode == JOB_ONE_OFF) {
+        job_parse_bad(p, "name", "a one-off has no name: PUT /v1/jobs/{job} registers a job");
+    } else if (!str_eq(s, p->name)) {
+        job_parse_bad(p, "name", "is '%.*s', but the request is about '%.*s'", SHORT_ARG(s),
+                      SHORT_ARG(p->name));
+    }
+}
+
+static bool label_ok(struct job_parse *p, const struct json *item)
+{
+    static const char letters[] =
+        "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._/";
+    char where[80];
+    struct str s;
+    bool ok = item->key.n != 0 && item->key.n <= JOB_LABEL_TEXT_MAX;
+
+    (void)snprintf(where, sizeof where, "labels.%.*s", STR_ARG(str_slice(item->key, 0, 50)));
+    for (size_t i = 0; ok && i < item->key.n; i++) {
+        ok = strchr(letters, item->key.p[i]) != NULL;
+    }
+    if (!ok) {
+        job_parse_bad(p, where, "a label's name has 1 to %d letters, digits, '-', '.', '_', '/'",
+                      JOB_LABEL_TEXT_MAX);
+    }
+    if (!json_str(item, &s)) {
+        job_parse_bad(p, where, "must be a string, not %s", json_type_name(item->type));
+        return false;
+    }
+    if (s.n > JOB_LABEL_TEXT_MAX) {
+        job_parse_bad(p, where, "has %zu bytes; %d are the most", s.n, JOB_LABEL_TEXT_MAX);
+        return false;
+    }
+    return ok;
+}
+
+struct labels {
+    const struct json *v[2 * JOB_LABELS_MAX]; /* sorted by name */
+    size_t n;
+};
+
+static void add_label(struct labels *l, const struct json *item)
+{
+    size_t at = l->n++;
+
+    for (; at > 0 && str_cmp(item->key, l->v[at - 1]->key) < 0; at--) {
+        l->v[at] = l->v[at - 1];
+    }
+    l->v[at] = item;
+}
+
+static bool has_member(const struct json *o, struct str name)
+{
+    bool found = false;
+
+    JSON_EACH (item, o) {
+        found = found || str_eq(item->key, name);
+    }
+    return found;
+}
+
+/* Those of the job stay beside the ones of its run, but for those with the same name. */
+static void add_job_labels(struct job_parse *p, const struct json *v, struct labels *l,
+                           struct json_doc **ret)
+{
+    const char *text = p->j->labels;
+
+    if (p->mode != JOB_OVERRIDE || text[0] == '\0') {
+        return;
+    }
+    if (json_parse(text, strlen(text), NULL, ret, NULL) != 0) {
+        p->r = -ENOMEM;
+        return;
+    }
+    JSON_EACH (item, json_root(*ret)) {
+        if (!has_member(v, item->key) && l->n < ARRAY_LEN(l->v)) {
+            add_label(l, item);
+        }
+    }
+}
+
+void job_parse_labels(struct job_parse *p, const struct json *v)
+{
+    AUTO_BUF struct buf b = BUF_INIT(sizeof p->j->labels - 1);
+    AUTO_JSON struct json_doc *of_job = NULL;
+    struct labels l = { .n = 0 };
+    struct json_w w;
+    bool ok = true;
+
+    if (v->type != JSON_OBJECT) {
+        job_parse_bad(p, "labels", "must be an object of strings, not %s", json_type_name(v->type));
+        return;
+    }
+    if (v->count > JOB_LABELS_MAX) {
+        job_parse_bad(p, "labels", "has %zu labels; %d are the most", v->count, JOB_LABELS_MAX);
+        return;
+    }
+    JSON_EACH (item, v) {
+        ok = label_ok(p, item) && ok;
+        add_label(&l, item);
+    }
+    if (!ok) {
+        return;
+    }
+    add_job_labels(p, v, &l, &of_job);
+    if (l.n > JOB_LABELS_MAX) {
+        job_parse_bad(p, "labels", "with the job's there are %zu labels; %d are the most", l.n,
+                      JOB_LABELS_MAX);
+        return;
+    }
+    json_w_begin(&w, &b);
+    for (size_t i = 0; i < l.n; i++) {
+        json_w_keystr(&w, l.v[i]->key);
+        json_w_str(&w, l.v[i]->u.s);
+    }
+    json_w_end(&w);
+    if (buf_error(&b) == -ENOMEM) {
+        p->r = -ENOMEM;
+    } else if (buf_error(&b) != 0) {
+        job_parse_bad(p, "labels", "are longer than %zu bytes of JSON together",
+                      sizeof p->j->labels - 1);
+    } else {
+        (void)str_copy(p->j->labels, sizeof p->j->labels, l.n != 0 ? buf_str(&b) : STR(""));
+    }
+}
+
+void job_parse_profile(struct job_parse *p, const struct json *v)
+{
+    struct job_problem bad;
+    int r = job_parse_profile_key(v, p->j, &bad);
+
+    if (r == -EINVAL) {
+        job_parse_bad(p, bad.field, "%s", bad.detail);
+    } else if (r != 0) {
+        p->r = r;
+    }
+}
+
+/* --- what sets it off, and who is told --- */
+
+/* As compact JSON, which `write` writes; agent/triggers reads what is in it. */
+static void get_raw(struct job_parse *p, const char *field, const struct json *v,
+                    enum json_type type, void (*write)(struct json_w *w, const struct json *v),
+                    char **dst)
+{
+    AUTO_BUF struct buf b = BUF_INIT(JOB_TRIGGERS_MAX);
+    struct json_w w;
+
+    if (v->type != type) {
+        job_parse_bad(p, field, "must be %s, not %s", json_type_name(type),
+                      json_type_name(v->type));
+        return;
+    }
+    json_w_init(&w, &b, false);
+    write(&w, v);
+    if (buf_error(&b) == -ENOBUFS) {
+        job_parse_bad(p, field, "is longer than %d bytes", JOB_TRIGGERS_MAX);
+    } else if (buf_error(&b) != 0) {
+        p->r = -ENOMEM;
+    } else {
+        mem_free(*dst);
+        *dst = v->count != 0 ? buf_take(&b) : NULL;
+    }
+}
+
+void job_parse_triggers(struct job_parse *p, const struct json *v)
+{
+    get_raw(p, "triggers", v, JSON_OBJECT, document_write_triggers, &p->j->triggers);
+}
+
+void job_parse_trigger_options(struct job_parse *p, const struct json *v)
+{
+    get_raw(p, "trigger_options", v, JSON_OBJECT, document_write_trigger_options,
+            &p->j->trigger_options);
+}
+
+void job_parse_callbacks(struct job_parse *p, const struct json *v)
+{
+    get_raw(p, "callbacks", v, JSON_ARRAY, json_w_value, &p->j->callbacks);
+}
+
+void job_parse_delivery(struct job_parse *p, const struct json *v)
+{
+    get_raw(p, "delivery", v, JSON_OBJECT, json_w_value, &p->j->delivery);
+}
+
+/* --- the document --- */
+
+/* For the limits of common/limits.h that have no row of their own. */
+static const struct job_field limit_field = { .modes = M_DEFINES, .read = job_parse_limit };
+
+static const struct job_field *find_field(const struct job_parse *p, struct str name,
+                                          const struct job_field *table)
+{
+    JOB_FIELDS_EACH (f, table) {
+        if ((f->modes != 0 || (p->stored && f->read != NULL)) && str_eq(name, f->row.name)) {
+            return f;
+        }
+    }
+    return p->within[0] == '\0' && limits_find(name) != NULL ? &limit_field : NULL;
+}
+
+/* Reads a field that has no reader of its own. */
+static void read_by_type(struct job_parse *p, const struct job_field *f, const struct json *v)
+{
+    const struct fields_row *row = &f->row;
+    void *at = (char *)p->j + row->at;
+    struct str text;
+
+    if (row->type == FIELDS_TEXT) {
+        if (job_parse_text(p, row->name.p, v, row->size - 1, &text)) {
+            (void)str_copy(at, row->size, text);
+        }
+        return;
+    }
+    if (row->type == FIELDS_BOOL) {
+        job_parse_bool(p, row->name.p, v, at);
+        return;
+    }
+    uint64_t value = fields_get(row, p->j);
+    if (row->type == FIELDS_UINT) {
+        job_parse_count(p, row->name.p, v, row->min, row->max, &value);
+    } else if (f->is_duration) {
+        job_parse_duration(p, row->name.p, v, row->min, row->max, &value);
+    } else {
+        INSIST(row->type == FIELDS_MILLI);
+        job_parse_milli(p, row->name.p, v, row->min, row->max, &value);
+    }
+    fields_set(row, p->j, value);
+}
+
+static void unknown_field(struct job_parse *p, struct str name, const struct job_field *table)
+{
+    const char *best = NULL;
+    char shown[64];
+
+    run_set_text(shown, sizeof shown, name);
+    const char *hint = p->within[0] == '\0' ? docker_hint(name) : NULL;
+    if (p->within[0] == '\0' && str_eqs(name, "code")) {
+        hint = "is handled by 'agent apply', which pushes that folder and sends \"image\" instead; "
+               "a node cannot read your files";
+    }
+    if (hint != NULL) {
+        job_parse_bad(p, shown, "%s", hint);
+        return;
+    }
+    JOB_FIELDS_EACH (f, table) {
+        best = (f->modes & BIT(p->mode)) != 0 ? str_nearer(name, best, f->row.name.p) : best;
+    }
+    for (const struct limits_row *r = limits_table; r->size != 0 && p->within[0] == '\0'; r++) {
+        best = r->document != NULL ? str_nearer(name, best, r->document) : best;
+    }
+    if (best != NULL) {
+        job_parse_bad(p, shown, "is not known; did you mean \"%s\"?", best);
+    } else {
+        job_parse_bad(p, shown, "is not known");
+    }
+}
+
+/* Does an answer say this beside a registered document? It is not read, so that what was read can
+ * be changed and put back. */
+static bool is_told(struct str member)
+{
+    return str_eqs(member, "revision") || str_eqs(member, "created_at") ||
+           str_eqs(member, "updated_at") || str_eqs(member, "queue_paused") ||
+           str_eqs(member, "applied_by");
+}
+
+void job_parse_fields(struct job_parse *p, const struct json *o, const struct job_field *table)
+{
+    JSON_EACH (v, o) {
+        const struct job_field *f = find_field(p, v->key, table);
+        if (f == NULL && (p->stored || (p->mode == JOB_REGISTERED && is_told(v->key)))) {
+            continue; /* of a newer agent, or of an answer that is put back */
+        } else if (f == NULL) {
+            unknown_field(p, v->key, table);
+        } else if (f->modes != 0 && (f->modes & BIT(p->mode)) == 0) {
+            char name[64];
+            run_set_text(name, sizeof name, v->key);
+            job_parse_bad(p, name, "%s",
+                          p->mode == JOB_OVERRIDE
+                              ? "cannot be changed for one run of a registered job"
+                          : p->mode == JOB_ONE_OFF ? "means nothing for a one-off"
+                                                   : "belongs to a submit, not to the job");
+        } else if (v->type == JSON_NULL || p->r != 0) {
+            continue; /* null is as if it were not there */
+        } else if (f->read != NULL) {
+            f->read(p, v);
+        } else {
+            read_by_type(p, f, v);
+        }
+    }
+}
+
+static void defaults(struct job *j, const struct settings_sandbox *s)
+{
+    j->limits = (struct run_limits){
+        .memory_bytes = s->memory,
+        .cpus_milli = s->cpus_milli,
+        .pids = s->pids,
+        .disk_bytes = s->disk_bytes,
+        .timeout_ms = s->timeout_ms,
+        .grace_ms = s->grace_ms,
+    };
+    if (s->network == SETTINGS_NETWORK_HOST && s->allow_host_network) {
+        j->limits.network = RUN_NETWORK_HOST;
+    } else if (s->network == SETTINGS_NETWORK_NAT && s->allow_nat) {
+        j->limits.network = RUN_NETWORK_NAT;
+    }
+}
+
+/* The most that a document may ask for here. */
+static struct run_limits most_of(const struct settings *s)
+{
+    return (struct run_limits){
+        .memory_bytes = s->sandbox.memory_max != 0 ? s->sandbox.memory_max : s->node.memory,
+        .disk_bytes = s->sandbox.disk_bytes,
+        .shm_bytes = s->sandbox.disk_bytes,
+        .timeout_ms = s->sandbox.timeout_max_ms,
+    };
+}
+
+static void check_whole(struct job_parse *p)
+{
+    if (p->mode == JOB_REGISTERED && !job_name_ok(p->name)) {
+        job_parse_bad(
+            p, "name",
+            "a job's name has 1 to %d letters, digits, '.', '_', '-' and begins with a letter "
+            "or digit",
+            JOB_NAME_MAX);
+    }
+    bool image_named = false;
+    for (size_t i = 0; i < p->problems->n; i++) {
+        image_named = image_named || strcmp(p->problems->items[i].field, "image") == 0;
+    }
+    if (p->j->image[0] == '\0' && !image_named) {
+        job_parse_bad(p, "image", "is missing");
+    }
+    if (p->j->has_egress && p->j->limits.network != RUN_NETWORK_NAT && p->problems->n == 0) {
+        job_parse_bad(p, "egress", "is only for \"network\": \"nat\"");
+    }
+    if (!p->stored && p->j->policy.concurrency_per_key != 0 && p->j->profile_key == NULL &&
+        p->problems->n == 0) { /* release 0.2.0 left the key out of what it told other nodes */
+        job_parse_bad(p, "concurrency_per_key", "needs a profile_key: what tells the runs apart");
+    }
+    if (p->j->rate_per_key.starts != 0 && p->j->profile_key == NULL && p->problems->n == 0) {
+        job_parse_bad(p, "rate_per_key", "needs a profile_key: what tells the runs apart");
+    }
+    if (p->j->has_entrypoint && p->j->entrypoint.n == 0 && p->j->has_command &&
+        p->j->command.n == 0) {
+        job_parse_bad(p, "command", "is empty, and so is entrypoint: nothing would run");
+    }
+}
+
+/* Does its normal form leave room in JOB_TEXT_MAX? */
+static int check_length(const struct job *j, struct err *e)
+{
+    AUTO_BUF struct buf text = BUF_INIT(JOB_TEXT_MAX / 2);
+
+    job_to_text(j, &text);
+    if (buf_error(&text) == -ENOBUFS) {
+        return err_say(e, -E2BIG, "the job document has over %d bytes when all is written out",
+                       JOB_TEXT_MAX / 2);
+    }
+    return buf_error(&text) == 0 ? 0 : err_set(e, buf_error(&text), "job document");
+}
+
+static int parse_tree(struct job_parse *p, const struct json *root, struct err *e)
+{
+    if (root->type != JSON_OBJECT) {
+        job_parse_bad(p, "", "a job document is an object, not %s", json_type_name(root->type));
+    } else {
+        job_parse_fields(p, root, job_fields);
+        job_parse_add_args(p);
+        job_parse_check_data(p);
+        job_parse_check_worker(p, root);
+        job_parse_check_iron(p);
+        job_parse_check_loopback(p);
+        check_whole(p);
+    }
+    if (p->r != 0) {
+        return err_set(e, p->r, "job document");
+    }
+    int r = job_problems_say(p->problems, e);
+    return r != 0 || p->stored ? r : check_length(p->j, e);
+}
+
+/* j is the parser's from here on: *ret_job or freed. */
+static uint32_t variant_of(const struct job *j)
+{
+    const struct job_list *const lists[] = { &j->entrypoint, &j->command, &j->env };
+    uint64_t hash = j->limits.cpus_milli;
+
+    for (size_t i = 0; i < ARRAY_LEN(lists); i++) {
+        for (size_t k = 0; k < lists[i]->n; k++) {
+            hash = map_hash(hash, i, lists[i]->v[k], strlen(lists[i]->v[k]));
+        }
+    }
+    return (uint32_t)hash | 1;
+}
+
+static int parse_into(struct job *j, struct job_parse *p, const struct json *root,
+                      struct job **ret_job, struct err *e)
+{
+    p->j = j;
+    p->within = "";
+    if (p->mode != JOB_OVERRIDE) {
+        j->policy = (struct run_policy){
+            .retries_asked_max = JOB_RETRIES_ASKED,
+            .retry_backoff_milli = 2000,
+            .retry_jitter_milli = 200,
+            .retry_delay_ms = 5000,
+            .retry_max_delay_ms = 300000,
+        };
+    }
+    if (p->mode == JOB_REGISTERED) {
+        run_set_text(j->name, sizeof j->name, p->name);
+    }
+    int r = parse_tree(p, root, e);
+    if (r != 0) {
+        job_free(j);
+        return r;
+    }
+    if (p->mode == JOB_REGISTERED) {
+        j->variant = variant_of(j);
+    }
+    *ret_job = j;
+    return 0;
+}
+
+int job_json_parse(struct str text, struct json_doc **ret, struct err *e)
+{
+    struct json_limits limits = { .depth_max = 8, .nodes_max = 8192 };
+    int r = json_parse(text.p, text.n, &limits, ret, e);
+
+    if (r == -EINVAL) {
+        r = -EBADMSG;
+        if (e != NULL) {
+            e->code = r;
+        }
+    }
+    return r;
+}
+
+int job_parse(struct str text, enum job_mode mode, struct str name, const struct job *base,
+              const struct settings *settings, struct job **ret_job, struct job_problems *problems,
+              struct err *e)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+
+    REQUIRE((mode == JOB_OVERRIDE) == (base != NULL));
+    problems->n = problems->more = 0;
+    problems->for_worker = false;
+    if (text.n > JOB_DOCUMENT_MAX) {
+        return err_say(e, -E2BIG, "a job document has at most %d bytes", JOB_DOCUMENT_MAX);
+    }
+    int r = job_json_parse(text, &doc, e);
+    if (r != 0) {
+        return r;
+    }
+    struct job *j = base != NULL ? job_dup(base) : mem_zalloc(sizeof *j);
+    if (j == NULL) {
+        return err_set(e, -ENOMEM, "job document");
+    }
+    if (base == NULL) {
+        defaults(j, &settings->sandbox);
+    } else {
+        name = str_of(base->name);
+        j->triggers = mem_free(j->triggers); /* the job's, not the run's */
+        j->trigger_options = mem_free(j->trigger_options);
+        job_list_release(&j->callers);
+        j->has_callers = false;
+    }
+    struct job_parse p = { .problems = problems,
+                           .mode = mode,
+                           .name = name,
+                           .text = text,
+                           .host_network = settings->sandbox.allow_host_network,
+                           .nat = settings->sandbox.allow_nat,
+                           .memory_default = settings->sandbox.memory,
+                           .disk_max = settings->sandbox.disk_max,
+                           .cache_max = settings->caches.max_bytes,
+                           .most = most_of(settings) };
+    return parse_into(j, &p, json_root(doc), ret_job, e);
+}
+
+int job_parse_stored(struct str text, struct job **ret_job, struct err *e)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct job_problems problems = { 0 };
+    struct str name = { 0 };
+    int r = job_json_parse(text, &doc, e);
+
+    if (r != 0) {
+        return r;
+    }
+    bool named = json_str(json_get(json_root(doc), "name"), &name);
+    struct job *j = mem_zalloc(sizeof *j);
+    if (j == NULL) {
+        return err_set(e, -ENOMEM, "job document");
+    }
+    struct job_parse p = {
+        .stored = true,
+        .host_network = true,
+        .nat = true,
+        .problems = &problems,
+        .mode = named ? JOB_REGISTERED : JOB_ONE_OFF,
+        .name = name,
+    };
+    return parse_into(j, &p, json_root(doc), ret_job, e);
+}

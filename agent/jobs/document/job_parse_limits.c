@@ -1,0 +1,121 @@
+/* What a job's runs may use, by the table of common/limits.h, and what they may reach. */
+#include <errno.h>
+#include <stdio.h>
+
+#include "agent/jobs/document/job_parse_internal.h"
+#include "agent/jobs/jobs_internal.h"
+#include "common/document.h"
+#include "common/egress.h"
+
+/* 0 is no limit; else there is a least one. */
+static void parse_cpus(struct job_parse *p, const struct limits_row *row, const struct json *v,
+                       uint64_t *ret)
+{
+    struct json number = *v;
+    uint64_t milli = *ret;
+    uint64_t said = 0;
+    struct str text;
+
+    if (json_str(v, &text)) {
+        if (!document_cpus_parse(text, &said)) {
+            job_parse_bad(p, row->document, "must be a number such as 1.5 or \"500m\", not '%.*s'",
+                          SHORT_ARG(text));
+            return;
+        }
+        number = (struct json){ .type = JSON_REAL, .u.d = (double)said / 1e3 };
+    }
+    job_parse_milli(p, row->document, &number, 0, row->max, &milli);
+    if (milli != 0 && milli < row->min) {
+        job_parse_bad(p, row->document, "must be 0 (no limit) or at least %g",
+                      (double)row->min / 1e3);
+    } else {
+        *ret = milli;
+    }
+}
+
+void job_parse_limit(struct job_parse *p, const struct json *v)
+{
+    const struct limits_row *row = limits_find(v->key);
+    uint64_t value = limits_get(&p->j->limits, row);
+    uint64_t most = limits_get(&p->most, row);
+    uint64_t max = most != 0 ? most : row->max;
+    uint64_t min = row->min < max ? row->min : max;
+    bool on = value != 0;
+    int64_t i;
+
+    switch (row->kind) {
+    case LIMITS_COUNT:
+        job_parse_count(p, row->document, v, min, max, &value);
+        break;
+    case LIMITS_BYTES:
+        job_parse_size(p, row->document, v, min, max, &value);
+        break;
+    case LIMITS_MILLI:
+        parse_cpus(p, row, v, &value);
+        break;
+    case LIMITS_TIME:
+        if (most == 0 && json_int(v, &i) && i == 0) {
+            value = 0; /* no limit, as the node has none either */
+        } else {
+            job_parse_duration(p, row->document, v, min, max, &value);
+        }
+        break;
+    case LIMITS_WORD:
+        job_parse_word(p, row->document, v, row->words, &value);
+        break;
+    case LIMITS_SWITCH:
+        job_parse_bool(p, row->document, v, &on);
+        value = on;
+        break;
+    }
+    limits_set(&p->j->limits, row, value);
+}
+
+/* Normal forms have the default as a number: only as a text was it asked for. What a call says of
+ * its run is always asked for. */
+void job_parse_memory(struct job_parse *p, const struct json *v)
+{
+    struct run_limits *l = &p->j->limits;
+
+    job_parse_limit(p, v);
+    l->memory_said =
+        p->mode == JOB_OVERRIDE ||
+        (v->type == JSON_STRING && (p->stored || l->memory_bytes == p->memory_default));
+}
+
+void job_parse_network(struct job_parse *p, const struct json *v)
+{
+    const struct run_limits *l = &p->j->limits;
+
+    job_parse_limit(p, v);
+    if (l->network == RUN_NETWORK_HOST && !p->host_network) {
+        job_parse_bad(p, "network", "\"host\" is switched off here (sandbox.allow_host_network)");
+    } else if (l->network == RUN_NETWORK_NAT && !p->nat) {
+        job_parse_bad(p, "network", "\"nat\" is switched off here (sandbox.allow_nat)");
+    }
+}
+
+void job_parse_egress(struct job_parse *p, const struct json *v)
+{
+    struct job_list *l = &p->j->egress;
+
+    p->j->has_egress = true;
+    if (v->type != JSON_ARRAY) {
+        job_parse_bad(p, "egress", "must be a list of rules such as \"example.org:443\", not %s",
+                      json_type_name(v->type));
+        return;
+    }
+    if (!job_parse_list(p, "egress", v, EGRESS_RULES_MAX, JOB_ARG_BYTES_MAX, l)) {
+        return;
+    }
+    for (size_t i = 0; i < l->n; i++) {
+        char field[32];
+        struct egress_rule rule;
+        struct err why = { .code = 0 };
+
+        if (egress_parse(str_of(l->v[i]), &rule, &why) != 0) {
+            (void)snprintf(field, sizeof field, "egress[%zu]", i);
+            job_parse_bad(p, field, "%s", err_text(&why));
+        }
+    }
+}

@@ -1,0 +1,191 @@
+/* The sums behind job_demand.h. Each queue has two for each requirement: of all its entries in the
+ * phase WAITING, and of those among them that have a permit. So a pause, or a change of the job's
+ * limits, only changes which sum is read. */
+#include <errno.h>
+#include <string.h>
+
+#include "agent/jobs/queue/job_core_internal.h"
+#include "common/mem.h"
+
+/* job_entry.demand_group */
+enum { GROUP_NONE, GROUP_PLAIN, GROUP_OTHER, GROUP_FIRST };
+
+/* What a node holds for so many runs like r. Keep it in step with agent/executor/room.c. */
+static struct job_demand_sum sum_of(const struct run *r, uint64_t runs)
+{
+    const struct run_limits *l = &r->limits;
+    const uint64_t cores = l->cores_milli != 0 ? l->cores_milli : 1000;
+    const bool reserves_less =
+        l->memory_reserve_bytes != 0 && l->memory_reserve_bytes < l->memory_bytes;
+
+    return (struct job_demand_sum){
+        .runs = runs,
+        .cpu_milli = runs * cores,
+        .memory_bytes = runs * (reserves_less ? l->memory_reserve_bytes : l->memory_bytes),
+    };
+}
+
+static void add(struct job_demand_sum *to, struct job_demand_sum s)
+{
+    to->runs += s.runs;
+    to->cpu_milli += s.cpu_milli;
+    to->memory_bytes += s.memory_bytes;
+}
+
+static uint64_t less(uint64_t a, uint64_t b)
+{
+    return a > b ? a - b : 0;
+}
+
+static void subtract(struct job_demand_sum *from, struct job_demand_sum s)
+{
+    from->runs = less(from->runs, s.runs);
+    from->cpu_milli = less(from->cpu_milli, s.cpu_milli);
+    from->memory_bytes = less(from->memory_bytes, s.memory_bytes);
+}
+
+/* ---- a queue's sums ---- */
+
+static struct job_demand_pair *pair_of(struct job_queue_demand *d, unsigned group)
+{
+    return group == GROUP_PLAIN   ? &d->plain
+           : group == GROUP_OTHER ? &d->other
+                                  : &d->groups[group - GROUP_FIRST].sums;
+}
+
+/* A group without runs is used again. Without memory or a free group the run counts as other. */
+static uint8_t group_for(struct job_queue_demand *d, const char *requirement)
+{
+    size_t unused = d->len;
+
+    if (requirement[0] == '\0') {
+        return GROUP_PLAIN;
+    }
+    for (size_t i = 0; i < d->len; i++) {
+        if (strcmp(d->groups[i].requirement, requirement) == 0) {
+            return (uint8_t)(GROUP_FIRST + i);
+        }
+        unused = d->groups[i].sums.waiting.runs == 0 ? i : unused;
+    }
+    if (unused == d->len) {
+        struct job_demand_group *more = d->len < JOB_DEMAND_ROWS_MAX
+                                            ? mem_realloc(d->groups, (d->len + 1) * sizeof *more)
+                                            : NULL;
+        if (more == NULL) {
+            return GROUP_OTHER;
+        }
+        d->groups = more;
+        memset(&more[d->len++], 0, sizeof *more);
+    }
+    (void)str_copy(d->groups[unused].requirement, RUN_REQUIREMENT_CAP, str_of(requirement));
+    return (uint8_t)(GROUP_FIRST + unused);
+}
+
+void job_core_demand_enter(struct job_entry *e, const struct run *r)
+{
+    REQUIRE(e->demand_group == GROUP_NONE);
+    e->demand_group = group_for(&e->queue->demand, r->requirement);
+    e->demand_granted = e->permit == JOB_GRANTED;
+    struct job_demand_pair *p = pair_of(&e->queue->demand, e->demand_group);
+    add(&p->waiting, sum_of(r, 1));
+    add(&p->granted, sum_of(r, e->demand_granted));
+}
+
+bool job_core_demand_leave(struct job_entry *e)
+{
+    struct run r;
+
+    if (e->demand_group == GROUP_NONE) {
+        return false;
+    }
+    job_core_read(e, &r);
+    struct job_demand_pair *p = pair_of(&e->queue->demand, e->demand_group);
+    subtract(&p->waiting, sum_of(&r, 1));
+    subtract(&p->granted, sum_of(&r, e->demand_granted));
+    e->demand_group = GROUP_NONE;
+    return true;
+}
+
+void job_core_demand_permit(struct job_entry *e)
+{
+    struct run r;
+
+    if (e->demand_granted != (e->permit == JOB_GRANTED) && job_core_demand_leave(e)) {
+        job_core_read(e, &r);
+        job_core_demand_enter(e, &r);
+    }
+}
+
+/* ---- reading ---- */
+
+static struct job_demand_sum *row_for(struct job_demand *d, const char *requirement)
+{
+    if (requirement[0] == '\0') {
+        return &d->plain;
+    }
+    for (size_t i = 0; i < d->len; i++) {
+        if (strcmp(d->rows[i].requirement, requirement) == 0) {
+            return &d->rows[i].sum;
+        }
+    }
+    if (d->len == JOB_DEMAND_ROWS_MAX) {
+        return &d->other;
+    }
+    struct job_demand_row *row = &d->rows[d->len++];
+    (void)str_copy(row->requirement, sizeof row->requirement, str_of(requirement));
+    return &row->sum;
+}
+
+void job_demand_add(struct job_demand *d, const struct run *r, uint64_t runs)
+{
+    add(row_for(d, r->requirement), sum_of(r, runs));
+}
+
+void job_demand_subtract(struct job_demand *d, const struct run *r)
+{
+    subtract(row_for(d, r->requirement), sum_of(r, 1));
+}
+
+/* A batch needs no room itself. */
+static bool counts(const struct job_queue *q)
+{
+    return !q->paused && strcmp(q->name, JOB_QUEUE_BATCHES) != 0;
+}
+
+static struct job_demand_sum counted(const struct job_queue *q, const struct job_demand_pair *p)
+{
+    return q->limits != 0 ? p->granted : p->waiting;
+}
+
+void job_core_demand(const struct job_core *c, struct job_demand *d)
+{
+    LIST_EACH (l, &c->queues) {
+        const struct job_queue *q = LIST_ITEM(l, struct job_queue, link);
+        if (!counts(q)) {
+            continue;
+        }
+        add(&d->plain, counted(q, &q->demand.plain));
+        add(&d->other, counted(q, &q->demand.other));
+        for (size_t i = 0; i < q->demand.len; i++) {
+            const struct job_demand_sum s = counted(q, &q->demand.groups[i].sums);
+            if (s.runs != 0) {
+                add(row_for(d, q->demand.groups[i].requirement), s);
+            }
+        }
+    }
+}
+
+int job_core_demand_has(const struct job_core *c, struct ulid id, struct run *ret)
+{
+    const struct job_entry *e = job_core_find(c, &id);
+
+    if (e == NULL || (e->phase != JOB_PH_WAITING && e->phase != JOB_PH_DELAYED)) {
+        return -ENOENT;
+    }
+    if (e->demand_group == GROUP_NONE || !counts(e->queue) ||
+        (e->queue->limits != 0 && !e->demand_granted)) {
+        return 0;
+    }
+    job_core_read(e, ret);
+    return 1;
+}

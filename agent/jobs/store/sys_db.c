@@ -1,0 +1,364 @@
+#include <errno.h>
+#include <stdio.h>
+#include <sys/stat.h>
+
+#include "agent/jobs/store/sys_db_internal.h"
+#include "common/insist.h"
+#include "common/mem.h"
+
+enum {
+    DB_APPLICATION_ID = 0x61676e74, /* "agnt" */
+    DB_TEXT_MAX = 4 * 1024 * 1024,  /* of one value; the largest of ours is a document */
+};
+
+/* Version n is what the first n of these make. Never change one that was released: add the next.
+ * Counts per (job, revision, state) and the sum of kept bytes are written along, so that asking for
+ * them costs nothing; a job's row outlives its deletion, so that its revisions only grow. */
+static const char *const migrations[JOB_STORE_VERSION] = {
+    "CREATE TABLE run("
+    " id BLOB NOT NULL PRIMARY KEY,"
+    " job TEXT NOT NULL, revision INTEGER NOT NULL, state TEXT NOT NULL,"
+    " epoch INTEGER NOT NULL, attempt INTEGER NOT NULL,"
+    " created INTEGER NOT NULL, ended INTEGER NOT NULL, bytes INTEGER NOT NULL,"
+    " record TEXT NOT NULL, spec TEXT);"
+    "CREATE INDEX run_by_state ON run(state, id);"
+    "CREATE INDEX run_by_job ON run(job, state, id);"
+    "CREATE INDEX run_live ON run(id) WHERE ended = 0;"
+    "CREATE INDEX run_ended ON run(ended) WHERE ended > 0;"
+    "CREATE TABLE run_count("
+    " job TEXT NOT NULL, revision INTEGER NOT NULL, state TEXT NOT NULL,"
+    " n INTEGER NOT NULL, last INTEGER NOT NULL,"
+    " PRIMARY KEY(job, revision, state)) WITHOUT ROWID;"
+    "CREATE TABLE total(name TEXT NOT NULL PRIMARY KEY, value INTEGER NOT NULL) WITHOUT ROWID;"
+    "CREATE TABLE job("
+    " name TEXT NOT NULL PRIMARY KEY, revision INTEGER NOT NULL, created INTEGER NOT NULL,"
+    " updated INTEGER NOT NULL, deleted INTEGER NOT NULL) WITHOUT ROWID;"
+    "CREATE TABLE job_revision("
+    " name TEXT NOT NULL, revision INTEGER NOT NULL, created INTEGER NOT NULL,"
+    " document TEXT NOT NULL, PRIMARY KEY(name, revision));"
+    "CREATE TABLE request_key("
+    " key TEXT NOT NULL PRIMARY KEY, hash BLOB NOT NULL, run BLOB NOT NULL,"
+    " created INTEGER NOT NULL) WITHOUT ROWID;"
+    "CREATE INDEX request_key_age ON request_key(created);",
+    /* 2: what became of a run's earlier attempts. */
+    "CREATE TABLE run_attempt("
+    " id BLOB NOT NULL, attempt INTEGER NOT NULL, record TEXT NOT NULL,"
+    " PRIMARY KEY(id, attempt));",
+    /* 3: copies of other nodes' runs, records that did not stand, claims. */
+    "CREATE TABLE copy("
+    " id BLOB NOT NULL PRIMARY KEY, owner INTEGER NOT NULL, ended INTEGER NOT NULL,"
+    " bytes INTEGER NOT NULL, record TEXT NOT NULL, spec TEXT NOT NULL, payload BLOB);"
+    "CREATE INDEX copy_live ON copy(owner, id) WHERE ended = 0;"
+    "CREATE INDEX copy_ended ON copy(ended) WHERE ended > 0;"
+    "CREATE TABLE run_merged("
+    " id BLOB NOT NULL, epoch INTEGER NOT NULL, owner INTEGER NOT NULL, record TEXT NOT NULL,"
+    " PRIMARY KEY(id, epoch, owner));"
+    "CREATE TABLE claim("
+    " key TEXT NOT NULL PRIMARY KEY, hash BLOB NOT NULL, run BLOB NOT NULL,"
+    " created INTEGER NOT NULL) WITHOUT ROWID;"
+    "CREATE INDEX claim_age ON claim(created);",
+    /* 4: small payloads, outputs and samples (sys_db_body.c); copy.payload stays empty. */
+    "CREATE TABLE body("
+    " id BLOB NOT NULL, kind INTEGER NOT NULL, attempt INTEGER NOT NULL, alone INTEGER NOT NULL,"
+    " bytes BLOB NOT NULL, PRIMARY KEY(id, kind, attempt));"
+    "CREATE INDEX body_alone ON body(alone) WHERE alone > 0;"
+    "INSERT INTO body SELECT id, 0, 0, 0, payload FROM copy WHERE payload IS NOT NULL;"
+    "UPDATE copy SET payload = NULL WHERE payload IS NOT NULL;",
+    /* 5: how far the outbox in a record is (enum job_outbox_level). */
+    "ALTER TABLE run ADD COLUMN outbox INTEGER NOT NULL DEFAULT 0;"
+    "ALTER TABLE copy ADD COLUMN outbox INTEGER NOT NULL DEFAULT 0;"
+    /* Release 0.3.0 has kept the records of upgraded owners as they came. */
+    "UPDATE copy SET outbox = 2 WHERE record GLOB '*\"outbox\":{\"version\":*\"state\":\"waiting\"*';"
+    "CREATE INDEX run_outbox ON run(outbox, ended, id) WHERE outbox > 0;"
+    "CREATE INDEX copy_outbox ON copy(owner, id) WHERE outbox = 2;",
+    /* 6: who applied a revision. */
+    "ALTER TABLE job_revision ADD COLUMN applied_by TEXT NOT NULL DEFAULT '';",
+};
+
+/* What a binary that does not know it passes over: it needs no version, and the release before this
+ * one still takes the file. card: sys_db_card.c. */
+static const char beside[] =
+    "CREATE TABLE IF NOT EXISTS card("
+    " owner INTEGER NOT NULL, id BLOB NOT NULL, state TEXT, batch BLOB, job TEXT, node TEXT,"
+    " reason TEXT, kind TEXT, name TEXT, parent BLOB, holders BLOB, labels TEXT,"
+    " PRIMARY KEY(owner, id)) WITHOUT ROWID;"
+    "CREATE INDEX IF NOT EXISTS card_by_parent ON card(owner, parent, id) WHERE parent IS NOT NULL;"
+    "CREATE INDEX IF NOT EXISTS card_of_batch ON card(owner, id) WHERE batch = id;"
+    "CREATE TABLE IF NOT EXISTS disk("
+    " node INTEGER NOT NULL UNIQUE, disk INTEGER NOT NULL, adopted INTEGER NOT NULL);";
+
+static const char *const statements[JOB_ST_COUNT_] = {
+    [JOB_ST_READ_BEGIN] = "BEGIN",
+    [JOB_ST_WRITE_BEGIN] = "BEGIN IMMEDIATE",
+    [JOB_ST_COMMIT] = "COMMIT",
+    [JOB_ST_RUN_ADD] = "INSERT INTO run(id, job, revision, state, epoch, attempt, created, ended,"
+                       " bytes, record, spec, outbox) VALUES(?,?,?,?,?,?,?,?,?,?,nullif(?,''),?)",
+    [JOB_ST_RUN_HEAD] = "SELECT job, revision, state, epoch, attempt, ended, bytes, created"
+                        " FROM run WHERE id = ?",
+    [JOB_ST_RUN_PUT] = "UPDATE run SET state = ?, epoch = ?, attempt = ?, ended = ?, bytes = ?,"
+                       " record = ?, outbox = ? WHERE id = ?",
+    [JOB_ST_RUN_REVISE] = "UPDATE run SET revision = ?, spec = ? WHERE id = ?",
+    [JOB_ST_RUN_GET] = "SELECT record, spec FROM run WHERE id = ?",
+    [JOB_ST_RUN_LIVE] = "SELECT record FROM run WHERE ended = 0 AND id > ? ORDER BY id LIMIT ?",
+    [JOB_ST_RUN_CARDLESS] = "SELECT record, rowid, 0 FROM run WHERE rowid <= ? ORDER BY rowid DESC",
+    [JOB_ST_COPY_CARDLESS] =
+        "SELECT record, rowid, owner FROM copy WHERE rowid <= ? ORDER BY rowid DESC",
+    [JOB_ST_CARD_PUT] = "INSERT INTO card VALUES(?,?,?,nullif(?,x''),?,?,?,?,?,nullif(?,x''),?,?)"
+                        " ON CONFLICT DO UPDATE SET state = ?3, node = ?6, reason = ?7,"
+                        " holders = ?11",
+    [JOB_ST_CARD_DELETE] = "DELETE FROM card WHERE owner = ? AND id = ?",
+    [JOB_ST_CARD_IS_BATCH] = "SELECT 1 FROM card WHERE owner = ? AND id = ? AND batch = id",
+    [JOB_ST_CARD_OWNER] = "SELECT owner FROM card WHERE owner > ? ORDER BY owner LIMIT 1",
+    [JOB_ST_RUN_BATCHED] =
+        "SELECT id, attempt, state, ended FROM run WHERE id > ? AND id <= ? ORDER BY id",
+    [JOB_ST_COPY_BATCHED] = "SELECT record FROM copy WHERE id > ? AND id <= ? ORDER BY id",
+    [JOB_ST_RUN_DELETE] = "DELETE FROM run WHERE id = ?",
+    [JOB_ST_RUN_OLD] = "SELECT id, ended, bytes, attempt FROM run WHERE ended > 0 AND ended <= ?"
+                       " AND outbox != 2 ORDER BY ended LIMIT ?",
+    [JOB_ST_RUN_OLD_GOOD] = "SELECT id, ended, bytes, attempt FROM run WHERE ended > 0"
+                            " AND ended > ? AND ended <= ?"
+                            " AND state NOT IN ('failed','timed_out','lost') AND outbox != 2"
+                            " ORDER BY ended LIMIT ?",
+    [JOB_ST_ATTEMPT_PUT] = "INSERT OR REPLACE INTO run_attempt(id, attempt, record) VALUES(?,?,?)",
+    [JOB_ST_ATTEMPTS] = "SELECT record FROM run_attempt WHERE id = ? ORDER BY attempt LIMIT ?",
+    [JOB_ST_ATTEMPTS_DELETE] = "DELETE FROM run_attempt WHERE id = ?",
+    [JOB_ST_COUNT_ADD] =
+        "INSERT INTO run_count(job, revision, state, n, last) VALUES(?1,?2,?3,max(?4,0),?5)"
+        " ON CONFLICT DO UPDATE SET n = n + ?4, last = max(last, ?5)",
+    [JOB_ST_TOTAL_GET] = "SELECT value FROM total WHERE name = ?",
+    [JOB_ST_TOTAL_ADD] = "INSERT INTO total(name, value) VALUES(?,?) ON CONFLICT DO"
+                         " UPDATE SET value = value + excluded.value",
+    [JOB_ST_KEY_GET] = "SELECT k.hash, r.record FROM request_key k JOIN run r ON r.id = k.run"
+                       " WHERE k.key = ? AND k.created > ?",
+    [JOB_ST_KEY_PUT] =
+        "INSERT OR REPLACE INTO request_key(key, hash, run, created) VALUES(?,?,?,?)",
+    [JOB_ST_KEY_OLD] = "DELETE FROM request_key WHERE key IN (SELECT key FROM request_key"
+                       " WHERE created <= ? LIMIT ?)",
+    [JOB_ST_JOB_HEAD] = "SELECT revision, created, updated, deleted FROM job WHERE name = ?",
+    [JOB_ST_JOB_PUT] = "INSERT OR REPLACE INTO job(name, revision, created, updated, deleted)"
+                       " VALUES(?,?,?,?,0)",
+    [JOB_ST_JOB_DELETE] = "UPDATE job SET deleted = ? WHERE name = ?",
+    [JOB_ST_JOB_GET] =
+        "SELECT j.revision, j.created, j.updated, d.document, d.applied_by"
+        " FROM job j JOIN job_revision d ON d.name = j.name AND d.revision = j.revision"
+        " WHERE j.name = ? AND j.deleted = 0",
+    [JOB_ST_JOB_LIST] =
+        "SELECT j.revision, j.created, j.updated, d.document, d.applied_by, j.name FROM job j JOIN"
+        " job_revision d ON d.name = j.name AND d.revision = j.revision"
+        " WHERE j.name > ? AND j.deleted = 0 ORDER BY j.name",
+    [JOB_ST_REVISION_PUT] =
+        "INSERT OR REPLACE INTO job_revision(name, revision, created, document, applied_by)"
+        " VALUES(?,?,?,?,?)",
+    [JOB_ST_REVISION_GET] =
+        "SELECT d.revision, j.created, d.created, d.document, d.applied_by FROM job_revision d"
+        " JOIN job j ON j.name = d.name WHERE d.name = ? AND d.revision = ?",
+    [JOB_ST_REVISION_OLD] =
+        "DELETE FROM job_revision WHERE rowid IN (SELECT d.rowid FROM job_revision d JOIN job j ON"
+        " j.name = d.name WHERE (j.revision - d.revision NOT BETWEEN 0 AND ? OR j.deleted > 0)"
+        " AND NOT EXISTS"
+        " (SELECT 1 FROM run_count c WHERE c.job = d.name AND c.revision = d.revision AND c.n > 0)"
+        " LIMIT 1000)",
+    [JOB_ST_JOB_OLD] = "DELETE FROM job WHERE deleted > 0 AND deleted < ? AND NOT EXISTS"
+                       " (SELECT 1 FROM job_revision d WHERE d.name = job.name)",
+    [JOB_ST_STATS_ALL] = "SELECT state, sum(n) FROM run_count GROUP BY state",
+    [JOB_ST_STATS_JOBS] = "SELECT job, max(last) AS newest FROM run_count WHERE job GLOB ?"
+                          " GROUP BY job HAVING sum(n) > 0 ORDER BY newest DESC, job LIMIT ?",
+    [JOB_ST_STATS_JOB] = "SELECT state, sum(n) FROM run_count WHERE job = ? GROUP BY state",
+    [JOB_ST_COUNT_EMPTY] = "DELETE FROM run_count WHERE n = 0",
+    [JOB_ST_COPY_ADD] = "INSERT INTO copy(id, owner, ended, bytes, record, spec, outbox)"
+                        " VALUES(?,?,?,?,?,?,?)",
+    [JOB_ST_COPY_PUT] = "UPDATE copy SET owner = ?, ended = ?, bytes = ?, record = ?, outbox = ?"
+                        " WHERE id = ?",
+    [JOB_ST_COPY_GET] = "SELECT record, spec FROM copy WHERE id = ?",
+    [JOB_ST_COPY_DELETE] = "DELETE FROM copy WHERE id = ?",
+    [JOB_ST_COPY_OLD] = "SELECT id, ended, bytes FROM copy WHERE ended > 0 AND outbox != 2"
+                        " ORDER BY ended LIMIT ?",
+    [JOB_ST_RUN_ENDED] = "SELECT id, ended, bytes, attempt, job, outbox != 2 FROM run"
+                         " WHERE ended > 0 AND ended > ? ORDER BY ended",
+    [JOB_ST_COPY_ENDED] = "SELECT c.id, c.ended, c.bytes, 0, k.job, c.outbox != 2 FROM copy c"
+                          " LEFT JOIN card k ON k.owner = c.owner AND k.id = c.id"
+                          " WHERE c.ended > 0 AND c.ended > ? ORDER BY c.ended",
+    [JOB_ST_COPIES] =
+        "SELECT record FROM copy WHERE ended = 0 AND owner = ? AND id > ? ORDER BY id LIMIT ?",
+    [JOB_ST_COPIES_ALL] = "SELECT record FROM copy WHERE ended = 0 AND (owner, id) > (?, ?)"
+                          " ORDER BY owner, id LIMIT ?",
+    [JOB_ST_PLACEMENTS] =
+        "SELECT owner, id, state, batch, holders, owner != 0 AND EXISTS (SELECT 1 FROM copy"
+        " INDEXED BY copy_outbox WHERE outbox = 2 AND owner = c.owner AND id = c.id) FROM card c"
+        " WHERE (owner, id) > (?, ?) ORDER BY owner, id",
+    [JOB_ST_HOLDER_FORGET] = "UPDATE card SET holders = x'' WHERE owner = 0 AND instr(holders, ?)",
+    [JOB_ST_OWNER_LOST_DISK] = "UPDATE card SET holders = x'00' WHERE owner = ?",
+    [JOB_ST_DISK_GET] = "SELECT disk, adopted FROM disk WHERE node = ?",
+    [JOB_ST_DISK_PUT] = "INSERT OR REPLACE INTO disk VALUES(?,?,0)",
+    [JOB_ST_DISK_ADOPTED] = "INSERT INTO disk VALUES(?,0,1) ON CONFLICT DO UPDATE SET adopted = 1",
+    [JOB_ST_DISK_OLD] = "DELETE FROM disk WHERE rowid <= (SELECT max(rowid) FROM disk) - ?",
+    [JOB_ST_MERGED_PUT] =
+        "INSERT OR IGNORE INTO run_merged(id, epoch, owner, record) VALUES(?,?,?,?)",
+    [JOB_ST_MERGED_COUNT] = "SELECT count(*) FROM run_merged WHERE id = ?",
+    [JOB_ST_MERGED_DELETE] = "DELETE FROM run_merged WHERE id = ?",
+    [JOB_ST_CLAIM_GET] = "SELECT hash, run, created FROM claim WHERE key = ?1 AND created > ?2"
+                         " UNION ALL SELECT k.hash, k.run, k.created FROM request_key k"
+                         " JOIN run r ON r.id = k.run WHERE k.key = ?1 AND k.created > ?2 LIMIT 1",
+    [JOB_ST_CLAIMS] = "SELECT key, hash, run, created FROM claim"
+                      " WHERE key > ? AND +created > ? ORDER BY key LIMIT ?",
+    [JOB_ST_RUN_KEYS] = "SELECT k.key, k.hash, k.run, k.created FROM request_key k"
+                        " CROSS JOIN run r ON r.id = k.run"
+                        " WHERE k.key > ? AND +k.created > ? ORDER BY k.key LIMIT ?",
+    [JOB_ST_CLAIM_PUT] = "INSERT OR REPLACE INTO claim(key, hash, run, created) VALUES(?,?,?,?)",
+    [JOB_ST_CLAIM_DROP] = "DELETE FROM claim WHERE key = ? AND run = ?",
+    [JOB_ST_CLAIM_OLD] = "DELETE FROM claim WHERE key IN (SELECT key FROM claim"
+                         " WHERE created <= ? LIMIT ?)",
+    [JOB_ST_OUTBOX_GET] =
+        "SELECT record FROM run WHERE id = ? AND instr(record, '\"outbox\":') > 0",
+    [JOB_ST_OUTBOX_OPEN] = "SELECT record FROM run WHERE outbox > 0 AND outbox = 2"
+                           " AND (ended, id) > (?, ?) ORDER BY ended, id LIMIT ?",
+    [JOB_ST_OUTBOX_CALLED] = "SELECT record FROM run WHERE outbox > 0 AND outbox = 1"
+                             " AND (ended, id) < (?, ?) ORDER BY ended DESC, id DESC LIMIT ?",
+    [JOB_ST_OUTBOX_COPIES] =
+        "SELECT record FROM copy WHERE outbox = 2 AND owner = ? AND id > ? ORDER BY id LIMIT ?",
+    [JOB_ST_BODY_PUT] = "INSERT INTO body VALUES(?1,?2,?3,0,?4)"
+                        " ON CONFLICT DO UPDATE SET alone = 0, bytes = ?4",
+    [JOB_ST_BODY_PUT_ALONE] =
+        "INSERT INTO body VALUES(?1,?2,?3,iif(EXISTS(SELECT 1 FROM run WHERE id = ?1),0,?5),?4)"
+        " ON CONFLICT DO UPDATE SET bytes = ?4",
+    [JOB_ST_BODY_GET] = "SELECT bytes FROM body WHERE id = ? AND kind = ? AND attempt = ?",
+    [JOB_ST_BODY_HAS] = "SELECT 1 FROM body WHERE id = ? AND kind = ? AND attempt = ?",
+    [JOB_ST_BODY_DROP_ALONE] =
+        "DELETE FROM body WHERE id = ? AND kind = ? AND attempt = ? AND alone > 0",
+    [JOB_ST_BODIES_DROP_FROM] =
+        "DELETE FROM body WHERE id = ? AND kind > 0 AND attempt >= ? AND alone = 0",
+    [JOB_ST_BODIES_DELETE] =
+        "DELETE FROM body WHERE id = ?1 AND NOT EXISTS (SELECT 1 FROM run WHERE id = ?1)"
+        " AND NOT EXISTS (SELECT 1 FROM copy WHERE id = ?1)",
+    [JOB_ST_BODIES_OLD] = "DELETE FROM body WHERE alone > 0 AND alone <= ?"
+                          " AND NOT EXISTS (SELECT 1 FROM run WHERE run.id = body.id)",
+#define AMONG(job) " instr(?1, ' ' || " job " || ' ')"
+    [JOB_ST_STARTS_LIVE] =
+        "SELECT record FROM run WHERE state = 'running' AND ended < ?2 AND" AMONG("job"),
+    [JOB_ST_STARTS_ENDED] = "SELECT record FROM run WHERE ended > 0 AND ended >= ?2"
+                            " AND" AMONG("job") " ORDER BY ended DESC",
+    [JOB_ST_STARTS_BEFORE] =
+        "SELECT a.record FROM run r JOIN run_attempt a ON a.id = r.id"
+        " WHERE r.ended = 0 AND r.attempt > 1 AND" AMONG(
+            "r.job") " UNION ALL SELECT a.record FROM run r JOIN run_attempt a ON a.id = r.id"
+                     " WHERE r.ended > 0 AND r.ended >= ?2 AND r.attempt > 1 AND" AMONG("r.job"),
+    [JOB_ST_STARTS_COPIES] =
+        "SELECT y.record FROM copy y CROSS JOIN card c ON c.owner = y.owner AND c.id = y.id"
+        " WHERE y.ended = 0 AND c.state = 'running' AND" AMONG(
+            "c.job") " UNION ALL SELECT y.record FROM copy y CROSS JOIN card c ON c.owner = y.owner AND c.id = y.id"
+                     " WHERE y.ended > 0 AND y.ended >= ?2 AND" AMONG("c.job"),
+};
+
+int job_db_begin_write(struct job_db *db)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_WRITE_BEGIN);
+
+    job_db_unsettle(db);
+    return sys_sqlite_run(&u);
+}
+
+int job_db_commit(struct job_db *db)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_COMMIT);
+    const int r = sys_sqlite_run(&u);
+
+    if (r == 0 && db->has_shrunk) { /* an idle node would not reach its next checkpoint */
+        db->has_shrunk = false;
+        (void)sqlite3_wal_checkpoint(db->sql.c, NULL);
+    }
+    return r;
+}
+
+int job_db_begin_read(struct job_db *db)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_READ_BEGIN);
+
+    return sys_sqlite_run(&u);
+}
+
+void job_db_end_read(struct job_db *db)
+{
+    if (job_db_in_transaction(db)) {
+        struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_COMMIT);
+        (void)sys_sqlite_run(&u);
+    }
+}
+
+bool job_db_in_transaction(const struct job_db *db)
+{
+    return sqlite3_get_autocommit(db->sql.c) == 0;
+}
+
+/* --- opening --- */
+
+int job_db_open(const char *dir, bool writer, uint64_t max_pages, struct job_db **ret,
+                struct err *e)
+{
+    static const struct sys_sqlite_file file = {
+        .name = "agent.db",
+        .application_id = DB_APPLICATION_ID,
+        .migrations = migrations,
+        .version = JOB_STORE_VERSION,
+        .remedy = "restore a backup",
+        .first = "PRAGMA auto_vacuum=INCREMENTAL;",
+        .pragmas = "PRAGMA journal_size_limit=16777216; PRAGMA cache_size=-2048;",
+        .beside = beside,
+        .value_max = DB_TEXT_MAX,
+    };
+    struct job_db *db = mem_zalloc(sizeof *db);
+
+    if (db == NULL) {
+        return err_set(e, -ENOMEM, "open the store");
+    }
+    db->sql = (struct sys_sqlite){
+        .name = "store", .sql = statements, .st = db->st, .len = JOB_ST_COUNT_
+    };
+    db->bad_log = (struct log_limit){ .period_ms = 60000, .burst = 5 };
+    int r = sys_sqlite_open(dir, &file, writer, &db->sql.c, e);
+    if (r != 0) {
+        job_db_close(db);
+        return r;
+    }
+    r = writer ? job_db_cards_check(db) : 0;
+    r = r == 0 && writer ? job_db_count_jobs(db) : r;
+    r = r == 0 && writer ? job_db_outbox_import(db, dir) : r;
+    if (r == 0 && max_pages != 0) {
+        char sql[64];
+        (void)snprintf(sql, sizeof sql, "PRAGMA max_page_count=%llu",
+                       (unsigned long long)max_pages);
+        r = sys_sqlite_exec(&db->sql, sql);
+    }
+    if (r != 0) {
+        (void)err_say(e, r, "%s", err_text(&db->sql.error));
+        job_db_close(db);
+        return r;
+    }
+    *ret = db;
+    return 0;
+}
+
+struct job_db *job_db_close(struct job_db *db)
+{
+    if (db != NULL) {
+        sys_sqlite_close(&db->sql);
+        job_db_shares_forget(db, JOB_DB_KEPT);
+        job_db_shares_forget(db, JOB_DB_COPIES);
+        mem_free(db);
+    }
+    return NULL;
+}
+
+uint64_t job_db_file_bytes(struct job_db *db)
+{
+    int64_t pages = 0;
+    int64_t size = 0;
+
+    if (sys_sqlite_i64(db->sql.c, "PRAGMA page_count", &pages) != 0 ||
+        sys_sqlite_i64(db->sql.c, "PRAGMA page_size", &size) != 0) {
+        return 0;
+    }
+    struct stat st;
+    const char *wal = sqlite3_filename_wal(sqlite3_db_filename(db->sql.c, "main"));
+    uint64_t log = wal != NULL && stat(wal, &st) == 0 ? (uint64_t)st.st_size : 0;
+    return (uint64_t)pages * (uint64_t)size + log;
+}

@@ -1,0 +1,193 @@
+/*
+ * Which ended runs go when they take more than store.retention_bytes, on a node with tenants: the
+ * oldest of the prefix that holds most. Jobs of no tenant count as one prefix.
+ *
+ * The bytes of each prefix are counted once, when they are first needed or the tenants have
+ * changed, and follow the writes from then on. Own runs and replicas are two pools.
+ */
+#include <errno.h>
+#include <string.h>
+
+#include "agent/jobs/store/sys_db_internal.h"
+#include "common/mem.h"
+
+struct share {
+    struct str prefix;
+    int64_t bytes;
+    int64_t passed_us; /* its runs that ended up to then are gone, or have to stay */
+    bool is_stuck;     /* in this round it has nothing to give */
+};
+
+struct job_db_shares {
+    char *tenants; /* what the prefixes point into */
+    int64_t total;
+    size_t len;
+    struct share v[]; /* the first one has the empty prefix */
+};
+
+static struct share *share_of(struct job_db_shares *s, struct str job)
+{
+    struct share *longest = &s->v[0];
+
+    for (size_t i = 1; i < s->len; i++) {
+        const struct str prefix = s->v[i].prefix;
+        if (prefix.n > longest->prefix.n && str_eq(str_slice(job, 0, prefix.n), prefix)) {
+            longest = &s->v[i];
+        }
+    }
+    return longest;
+}
+
+void job_db_add_bytes(struct job_db *db, enum job_db_total_name pool, const char *job,
+                      int64_t bytes)
+{
+    struct job_db_shares *s = db->shares[pool];
+
+    job_db_add_total(db, pool, bytes);
+    if (s != NULL && bytes != 0) {
+        share_of(s, str_of(job))->bytes += bytes;
+        s->total += bytes;
+    }
+}
+
+void job_db_shares_forget(struct job_db *db, enum job_db_total_name pool)
+{
+    if (db->shares[pool] != NULL) {
+        mem_free(db->shares[pool]->tenants);
+        db->shares[pool] = mem_free(db->shares[pool]);
+    }
+}
+
+void job_db_shares_rewind(struct job_db *db)
+{
+    for (size_t pool = 0; pool < JOB_DB_TOTALS; pool++) {
+        for (size_t i = 0; db->shares[pool] != NULL && i < db->shares[pool]->len; i++) {
+            db->shares[pool]->v[i].passed_us = 0;
+        }
+    }
+}
+
+enum { ID, ENDED, BYTES, ATTEMPTS, JOB, MAY_GO };
+
+static struct sys_sqlite_use ended_after(struct job_db *db, enum job_db_total_name pool, int64_t us)
+{
+    struct sys_sqlite_use u =
+        sys_sqlite_use(&db->sql, pool == JOB_DB_KEPT ? JOB_ST_RUN_ENDED : JOB_ST_COPY_ENDED);
+
+    sys_sqlite_bind_i64(&u, us);
+    return u;
+}
+
+static int count(struct job_db *db, enum job_db_total_name pool, struct str tenants, int64_t total)
+{
+    size_t len = 1;
+
+    for (size_t i = 0; i < tenants.n; i++) {
+        len += tenants.p[i] == ',' ? 1 : 0;
+    }
+    job_db_shares_forget(db, pool);
+    struct job_db_shares *s = db->shares[pool] = mem_zalloc(sizeof *s + len * sizeof s->v[0]);
+    if (s == NULL || (s->tenants = mem_strndup(tenants.p, tenants.n)) == NULL) {
+        job_db_shares_forget(db, pool);
+        return -ENOMEM;
+    }
+    s->total = total;
+    s->len = len;
+    tenants = str_of(s->tenants);
+    for (size_t i = 1; i < len; i++) {
+        (void)str_split(&tenants, ',', &s->v[i].prefix);
+    }
+    struct sys_sqlite_use u = ended_after(db, pool, 0);
+    while (sys_sqlite_row(&u)) {
+        share_of(s, sys_sqlite_column(&u, JOB))->bytes += sqlite3_column_int64(u.st, BYTES);
+    }
+    const int r = sys_sqlite_end(&u);
+    if (r != 0) {
+        job_db_shares_forget(db, pool);
+    }
+    return r;
+}
+
+/* One round. What is chosen stays in the table, and in the shares, until the round has ended. */
+struct choice {
+    struct job_store_gone *gone;
+    size_t len, limit;
+    int64_t over;
+};
+
+/* Chooses the prefix's oldest runs, until it has given `bytes`. Returns what it has given. */
+static int64_t choose(struct sys_sqlite_use *u, struct job_db_shares *s, struct share *of,
+                      int64_t bytes, struct choice *c)
+{
+    int64_t given = 0;
+
+    while (given < bytes && c->len < c->limit && sys_sqlite_row(u)) {
+        const struct str id = sys_sqlite_column(u, ID);
+        of->passed_us = sqlite3_column_int64(u->st, ENDED);
+        if (id.n == sizeof c->gone->id.b && sqlite3_column_int64(u->st, MAY_GO) != 0 &&
+            share_of(s, sys_sqlite_column(u, JOB)) == of) {
+            memcpy(c->gone[c->len].id.b, id.p, id.n);
+            c->gone[c->len++].attempts = (uint32_t)sqlite3_column_int64(u->st, ATTEMPTS);
+            given += sqlite3_column_int64(u->st, BYTES);
+        }
+    }
+    return given;
+}
+
+/* *ret_lead: by how many bytes it holds more than the next one. NULL: all are stuck. */
+static struct share *largest(struct job_db_shares *s, int64_t *ret_lead)
+{
+    struct share *first = NULL;
+    int64_t second = 0;
+
+    for (struct share *v = s->v; v < s->v + s->len; v++) {
+        if (v->is_stuck) {
+            continue;
+        }
+        const bool is_first = first == NULL || v->bytes > first->bytes;
+        const int64_t other = !is_first ? v->bytes : first != NULL ? first->bytes : 0;
+        second = other > second ? other : second;
+        first = is_first ? v : first;
+    }
+    *ret_lead = first != NULL ? first->bytes - second : 0;
+    return first;
+}
+
+int job_db_evict(struct job_db *db, enum job_db_total_name pool, struct str tenants, int64_t total,
+                 int64_t most, struct job_store_gone *gone, size_t limit, size_t *ret_n)
+{
+    struct job_db_shares *s = db->shares[pool];
+    struct choice c = { .gone = gone, .limit = limit, .over = total - most };
+    /* A transaction that was rolled back has changed the shares, but not the total. */
+    const bool is_right = s != NULL && str_eqs(tenants, s->tenants) &&
+                          s->total - total <= most / 16 && total - s->total <= most / 16;
+    int r = is_right ? 0 : count(db, pool, tenants, total);
+    int64_t lead = 0;
+
+    *ret_n = 0;
+    if (r != 0) {
+        return r;
+    }
+    s = db->shares[pool];
+    AUTO_MEM struct share *before = mem_dup(s->v, s->len * sizeof s->v[0]);
+    if (before == NULL) {
+        return -ENOMEM;
+    }
+    for (struct share *of;
+         r == 0 && c.over > 0 && c.len < limit && (of = largest(s, &lead)) != NULL;) {
+        const size_t len = c.len;
+        struct sys_sqlite_use u = ended_after(db, pool, of->passed_us);
+        const int64_t given = choose(&u, s, of, lead < c.over ? lead + 1 : c.over, &c);
+        r = sys_sqlite_end(&u);
+        /* Runs whose call-backs wait have to stay, and cost the other prefixes nothing. */
+        of->is_stuck = c.len == len;
+        c.over -= of->is_stuck ? of->bytes : given;
+        of->bytes -= given;
+    }
+    for (size_t i = 0; i < s->len; i++) {
+        s->v[i].bytes = before[i].bytes;
+        s->v[i].is_stuck = false;
+    }
+    *ret_n = c.len;
+    return r;
+}

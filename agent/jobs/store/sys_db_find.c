@@ -1,0 +1,306 @@
+/*
+ * Lists and counts of runs. A list by job and state goes by the indexes of the records; every other
+ * question reads the cards (sys_db_card.c).
+ */
+#include <errno.h>
+
+#include "agent/jobs/store/sys_db_internal.h"
+#include "common/cur.h"
+
+enum { SQL_MAX = 8192, TERMS_MAX = 8 + RUN_FILTER_LABELS_MAX };
+
+struct search {
+    struct job_db *db;
+    const struct run_filter *f;
+    const struct job_store_members *members;
+    struct ulid before;
+    struct job_store_found *found; /* its runs are the newest so far, in order */
+};
+
+static struct sys_sqlite_use prepare(struct job_db *db, const struct buf *sql)
+{
+    struct sys_sqlite_use u = { .db = &db->sql, .rc = SQLITE_NOMEM };
+
+    if (buf_error(sql) == 0) {
+        u.rc = sqlite3_prepare_v3(db->sql.c, buf_cstr(sql), -1, 0, &u.st, NULL);
+    }
+    return u;
+}
+
+static int finalize(struct sys_sqlite_use *u, int r)
+{
+    int end = sys_sqlite_end(u);
+
+    (void)sqlite3_finalize(u->st);
+    return end != 0 ? end : r;
+}
+
+/* Is the page full of newer runs than this one? Then there are more. */
+static bool is_beyond(const struct search *s, struct ulid id)
+{
+    struct job_store_found *x = s->found;
+
+    x->more = x->more || x->n == s->f->limit;
+    return x->n == s->f->limit && ulid_cmp(id, x->runs[x->n - 1].id) < 0;
+}
+
+static void insert(const struct search *s, const struct run *run)
+{
+    struct job_store_found *x = s->found;
+    size_t at = x->n < s->f->limit ? x->n++ : x->n - 1;
+
+    for (; at > 0 && ulid_cmp(x->runs[at - 1].id, run->id) < 0; at--) {
+        x->runs[at] = x->runs[at - 1];
+    }
+    x->runs[at] = *run;
+}
+
+/* ---- by the records' indexes ---- */
+
+static bool is_by_prefix(const struct run_filter *f)
+{
+    return str_ends(str_of(f->job), "*");
+}
+
+static bool needs_cards(const struct run_filter *f)
+{
+    return f->node[0] != '\0' || f->reason[0] != '\0' || f->trigger[0] != '\0' ||
+           f->labels_len != 0 || !ulid_is_zero(f->parent) || f->batched == RUN_FILTER_BATCHES ||
+           is_by_prefix(f);
+}
+
+/* One index scan per state, merged as they are read: SQLite walks no row that does not match. */
+static void records_sql(const struct run_filter *f, struct buf *sql)
+{
+    static const char select[] = "SELECT record, id FROM run WHERE id < ?1 AND id >= ?2";
+
+    if (f->job[0] == '\0' && f->states == 0) {
+        buf_adds(sql, select);
+    } else {
+        for (unsigned s = 0; s < RUN_STATE_COUNT; s++) {
+            if (f->states == 0 || (f->states & BIT(s)) != 0) {
+                buf_addf(sql, "%s%s AND state = '%s'%s", sql->len != 0 ? " UNION ALL " : "", select,
+                         run_state_name((enum run_state)s),
+                         f->job[0] != '\0' ? " AND job = ?3" : "");
+            }
+        }
+    }
+    buf_adds(sql, " ORDER BY id DESC");
+}
+
+static void records_from(struct sys_sqlite_use *u, const struct run_filter *f,
+                         const struct ulid *before)
+{
+    job_db_bind_id(u, before);
+    job_db_bind_id(u, &f->from);
+    if (f->job[0] != '\0') {
+        sys_sqlite_bind_text(u, str_of(f->job));
+    }
+}
+
+static int list_records(const struct search *s)
+{
+    AUTO_BUF struct buf sql = BUF_INIT(SQL_MAX);
+    const struct run_filter *f = s->f;
+    struct ulid before = s->before;
+    struct run one;
+    int r = 0;
+
+    records_sql(f, &sql);
+    struct sys_sqlite_use u = prepare(s->db, &sql);
+    records_from(&u, f, &before);
+    while (sys_sqlite_row(&u) && (r = job_db_read_run(&u, 0, &one)) == 0) {
+        bool other = f->batched == RUN_FILTER_ONE_BATCH && !ulid_eq(run_batch(&one), f->batch);
+        if (run_is_of_batch(&one) && (other || f->batched == RUN_FILTER_NO_BATCHED)) {
+            /* The ids of a batch's runs stand together: the list goes on below all of them. */
+            u = (struct sys_sqlite_use){ .db = u.db, .st = u.st, .rc = sqlite3_reset(u.st) };
+            before = ulid_plus(run_batch(&one), 1);
+            records_from(&u, f, &before);
+        } else if (!other) {
+            if (is_beyond(s, one.id)) {
+                break;
+            }
+            insert(s, &one);
+        }
+    }
+    return finalize(&u, r);
+}
+
+/* ---- by the cards ---- */
+
+struct terms {
+    struct buf *sql;
+    size_t n;
+    struct {
+        struct str value;
+        bool is_id;
+    } v[TERMS_MAX];
+};
+
+static void text_term(struct terms *t, const char *sql, const char *value)
+{
+    if (value[0] != '\0') {
+        buf_addf(t->sql, " AND %s", sql);
+        t->v[t->n++].value = str_of(value);
+    }
+}
+
+static void id_term(struct terms *t, const char *sql, const struct ulid *id)
+{
+    if (!ulid_is_zero(*id)) {
+        buf_addf(t->sql, " AND %s", sql);
+        t->v[t->n].is_id = true;
+        t->v[t->n++].value = ulid_key(id);
+    }
+}
+
+/* Rows: state, id, holders; the newest first. */
+static struct sys_sqlite_use cards_of(const struct search *s, uint32_t owner,
+                                      const struct ulid *before)
+{
+    AUTO_BUF struct buf sql = BUF_INIT(SQL_MAX);
+    const struct run_filter *f = s->f;
+    struct terms t = { .sql = &sql };
+
+    buf_addf(&sql, "SELECT state, id, holders FROM card%s WHERE owner = ?",
+             !ulid_is_zero(f->parent)           ? " INDEXED BY card_by_parent"
+             : f->batched == RUN_FILTER_BATCHES ? " INDEXED BY card_of_batch"
+                                                : "");
+    id_term(&t, "id < ?", before);
+    id_term(&t, "id >= ?", &f->from);
+    id_term(&t, "parent = ?", &f->parent);
+    id_term(&t, "batch = ?", &f->batch);
+    text_term(&t, is_by_prefix(f) ? "job GLOB ?" : "job = ?", f->job);
+    text_term(&t, "node = ?", f->node);
+    text_term(&t, "reason = ?", f->reason);
+    text_term(&t, "? IN (kind, name)", f->trigger);
+    for (size_t i = 0; i < f->labels_len; i++) {
+        text_term(&t, "instr(labels, ?)", f->labels[i]);
+    }
+    buf_adds(&sql, f->batched == RUN_FILTER_BATCHES      ? " AND batch = id"
+                   : f->batched == RUN_FILTER_NO_BATCHED ? " AND (batch IS NULL OR batch = id)"
+                                                         : "");
+    buf_adds(&sql, " ORDER BY id DESC");
+    struct sys_sqlite_use u = prepare(s->db, &sql);
+    sys_sqlite_bind_i64(&u, owner);
+    for (size_t i = 0; i < t.n; i++) {
+        (t.v[i].is_id ? sys_sqlite_bind_blob : sys_sqlite_bind_text)(&u, t.v[i].value);
+    }
+    return u;
+}
+
+static bool is_alive(const struct job_store_members *m, uint32_t id)
+{
+    for (size_t i = 0; i < m->others_len; i++) {
+        if (m->others[i] == id) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Of all holders of a copy the first that lives answers for it. */
+static bool answers_for(const struct job_store_members *m, struct str holders)
+{
+    struct cur c;
+
+    for (cur_init(&c, holders.p, holders.n); cur_left(&c) >= 4;) {
+        uint32_t id = cur_le32(&c);
+        if (id == m->self || is_alive(m, id)) {
+            return id == m->self;
+        }
+    }
+    return true;
+}
+
+static bool next_card(const struct search *s, uint32_t owner, struct sys_sqlite_use *u,
+                      enum run_state *ret)
+{
+    while (sys_sqlite_row(u)) {
+        if (run_state_parse(sys_sqlite_column(u, 0), ret) == 0 &&
+            (s->f->states == 0 || (s->f->states & BIT(*ret)) != 0) &&
+            (owner == JOB_DB_OWN || answers_for(s->members, sys_sqlite_column(u, 2)))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static int list_cards(const struct search *s, uint32_t owner)
+{
+    struct sys_sqlite_use u = cards_of(s, owner, &s->before);
+    enum run_state state;
+    int r = 0;
+
+    while (r == 0 && next_card(s, owner, &u, &state)) {
+        struct str key = sys_sqlite_column(&u, 1);
+        struct ulid id;
+        struct run one;
+        if (key.n != sizeof id.b) {
+            continue;
+        }
+        memcpy(id.b, key.p, key.n);
+        if (is_beyond(s, id)) {
+            break;
+        }
+        r = job_db_read_one(s->db, owner == JOB_DB_OWN ? JOB_ST_RUN_GET : JOB_ST_COPY_GET, &id,
+                            &one);
+        if (r == 0) {
+            insert(s, &one);
+        }
+        r = r == -ENOENT ? 0 : r;
+    }
+    return finalize(&u, r);
+}
+
+static int count_cards(const struct search *s, uint32_t owner)
+{
+    struct sys_sqlite_use u = cards_of(s, owner, &s->f->before);
+    enum run_state state;
+
+    while (next_card(s, owner, &u, &state)) {
+        s->found->counts[state]++;
+    }
+    return finalize(&u, 0);
+}
+
+/* ---- this node's runs, then those of each owner that is gone ---- */
+
+static int search_of(const struct search *s, uint32_t owner)
+{
+    int r = owner == JOB_DB_OWN && !needs_cards(s->f) ? list_records(s) : list_cards(s, owner);
+
+    return r != 0 || !s->f->counts ? r : count_cards(s, owner);
+}
+
+/* Moves *owner to the next one that has cards here; JOB_DB_OWN: there is none. */
+static int next_owner(struct job_db *db, uint32_t *owner)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_CARD_OWNER);
+
+    sys_sqlite_bind_i64(&u, *owner);
+    *owner = sys_sqlite_row(&u) ? (uint32_t)sqlite3_column_int64(u.st, 0) : JOB_DB_OWN;
+    return sys_sqlite_end(&u);
+}
+
+int job_db_find(struct job_db *db, const struct run_filter *f,
+                const struct job_store_members *members, struct job_store_found *ret)
+{
+    struct search s = { .db = db, .f = f, .members = members, .before = f->before, .found = ret };
+    uint32_t owner = JOB_DB_OWN;
+    int64_t cardless = 0;
+
+    if (ulid_is_zero(s.before)) {
+        memset(s.before.b, 0xff, sizeof s.before.b);
+    }
+    if (!ulid_is_zero(f->after) && ulid_cmp(f->after, s.before) < 0) {
+        s.before = f->after;
+    }
+    int r = needs_cards(f) || f->counts ? job_db_total(db, JOB_DB_CARDLESS_RUNS, &cardless) : 0;
+    *ret = (struct job_store_found){ .runs = ret->runs, .incomplete = cardless != 0 };
+    r = r != 0 ? r : search_of(&s, JOB_DB_OWN);
+    while (r == 0 && members != NULL && (r = next_owner(db, &owner)) == 0 && owner != JOB_DB_OWN) {
+        r = is_alive(members, owner) ? 0 : search_of(&s, owner);
+    }
+    return r;
+}

@@ -1,0 +1,350 @@
+/*
+ * sys_db_internal - the store's database, one connection at a time, synchronously. For the store's
+ * own threads: a connection belongs to one thread.
+ *
+ *   sys_db.c       schema, statements, opening, transactions
+ *   sys_db_tally.c what is counted: runs by state, bytes that are kept
+ *   sys_db_run.c   runs and idempotency keys
+ *   sys_db_body.c  small payloads, outputs and samples
+ *   sys_db_job.c   job documents, statistics, retention
+ *   sys_db_replica.c  copies of other nodes' runs, claims of keys
+ *   sys_db_outbox.c, sys_db_outbox_import.c  the outboxes of runs; those of release 0.3.0
+ *   sys_db_keys.c  pages of claims and keys
+ *   sys_db_card.c  a narrow row for each run, to search by
+ *   sys_db_placement.c  which nodes keep each ended run
+ *   sys_db_find.c  lists and counts
+ *   sys_db_batch.c the runs of a batch
+ *   sys_db_start.c when runs of a job have started
+ *
+ * Everything returns 0 or -Exxx: -ENOSPC, -ENOMEM, -EBADMSG (damaged), -EROFS, -EBUSY, -EIO.
+ */
+#ifndef AGENT_JOBS_STORE_SYS_DB_INTERNAL_H
+#define AGENT_JOBS_STORE_SYS_DB_INTERNAL_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include "agent/jobs/jobs.h"
+#include "agent/jobs/run.h"
+#include "agent/jobs/uv_store.h"
+#include "agent/jobs/uv_store_replicas.h"
+#include "common/err.h"
+#include "common/log.h"
+#include "common/str.h"
+#include "common/sys/sys_sqlite.h"
+
+enum job_db_statement {
+    JOB_ST_READ_BEGIN,
+    JOB_ST_WRITE_BEGIN,
+    JOB_ST_COMMIT,
+    JOB_ST_RUN_ADD,
+    JOB_ST_RUN_HEAD,
+    JOB_ST_RUN_PUT,
+    JOB_ST_RUN_REVISE,
+    JOB_ST_RUN_GET,
+    JOB_ST_RUN_LIVE,
+    JOB_ST_RUN_BATCHED,
+    JOB_ST_RUN_CARDLESS,
+    JOB_ST_COPY_CARDLESS,
+    JOB_ST_CARD_PUT,
+    JOB_ST_CARD_DELETE,
+    JOB_ST_CARD_IS_BATCH,
+    JOB_ST_CARD_OWNER,
+    JOB_ST_RUN_DELETE,
+    JOB_ST_RUN_OLD,
+    JOB_ST_RUN_OLD_GOOD,
+    JOB_ST_ATTEMPT_PUT,
+    JOB_ST_ATTEMPTS,
+    JOB_ST_ATTEMPTS_DELETE,
+    JOB_ST_COUNT_ADD,
+    JOB_ST_TOTAL_GET,
+    JOB_ST_TOTAL_ADD,
+    JOB_ST_KEY_GET,
+    JOB_ST_KEY_PUT,
+    JOB_ST_KEY_OLD,
+    JOB_ST_JOB_HEAD,
+    JOB_ST_JOB_PUT,
+    JOB_ST_JOB_DELETE,
+    JOB_ST_JOB_GET,
+    JOB_ST_JOB_LIST,
+    JOB_ST_JOB_OLD,
+    JOB_ST_REVISION_PUT,
+    JOB_ST_REVISION_GET,
+    JOB_ST_REVISION_OLD,
+    JOB_ST_STATS_ALL,
+    JOB_ST_STATS_JOBS,
+    JOB_ST_STATS_JOB,
+    JOB_ST_COUNT_EMPTY,
+    JOB_ST_COPY_ADD,
+    JOB_ST_COPY_PUT,
+    JOB_ST_COPY_GET,
+    JOB_ST_COPY_DELETE,
+    JOB_ST_COPY_OLD,
+    JOB_ST_RUN_ENDED,
+    JOB_ST_COPY_ENDED,
+    JOB_ST_COPIES,
+    JOB_ST_COPY_BATCHED,
+    JOB_ST_COPIES_ALL,
+    JOB_ST_PLACEMENTS,
+    JOB_ST_HOLDER_FORGET,
+    JOB_ST_OWNER_LOST_DISK,
+    JOB_ST_DISK_GET,
+    JOB_ST_DISK_PUT,
+    JOB_ST_DISK_ADOPTED,
+    JOB_ST_DISK_OLD,
+    JOB_ST_MERGED_PUT,
+    JOB_ST_MERGED_COUNT,
+    JOB_ST_MERGED_DELETE,
+    JOB_ST_CLAIM_GET,
+    JOB_ST_CLAIMS,
+    JOB_ST_RUN_KEYS,
+    JOB_ST_CLAIM_PUT,
+    JOB_ST_CLAIM_DROP,
+    JOB_ST_CLAIM_OLD,
+    JOB_ST_OUTBOX_GET,
+    JOB_ST_OUTBOX_OPEN,
+    JOB_ST_OUTBOX_CALLED,
+    JOB_ST_OUTBOX_COPIES,
+    JOB_ST_STARTS_LIVE,
+    JOB_ST_STARTS_ENDED,
+    JOB_ST_STARTS_BEFORE,
+    JOB_ST_STARTS_COPIES,
+    JOB_ST_BODY_PUT,
+    JOB_ST_BODY_PUT_ALONE,
+    JOB_ST_BODY_GET,
+    JOB_ST_BODY_HAS,
+    JOB_ST_BODY_DROP_ALONE,
+    JOB_ST_BODIES_DROP_FROM,
+    JOB_ST_BODIES_DELETE,
+    JOB_ST_BODIES_OLD,
+    JOB_ST_COUNT_
+};
+
+enum { JOB_DB_TALLIES = 64 };
+
+/* The record of a batch counts twice: as any record, and with this before the state's name. Release
+ * 0.2.0 passes over such a line. */
+#define JOB_DB_BATCHES "batch:"
+
+/* What a transaction has moved so far of one line of run_count. */
+struct job_db_tally {
+    char job[RUN_JOB_CAP];
+    uint32_t revision;
+    enum run_state state;
+    bool batches; /* the line with JOB_DB_BATCHES before its state */
+    int64_t n;
+    int64_t newest_us; /* created, of those that came */
+};
+
+enum job_db_total_name {
+    JOB_DB_KEPT,
+    JOB_DB_COPIES,
+    JOB_DB_CARDLESS_RUNS,
+    JOB_DB_CARDLESS_COPIES,
+    JOB_DB_JOBS, /* documents that are not deleted */
+    JOB_DB_TOTALS
+};
+
+struct job_db {
+    struct sys_sqlite sql;
+    sqlite3_stmt *st[JOB_ST_COUNT_];
+    struct log_limit bad_log;
+    /* sys_db_tally.c */
+    struct job_db_tally tallies[JOB_DB_TALLIES];
+    size_t tallies_n;
+    int64_t totals[JOB_DB_TOTALS];
+    uint64_t counted; /* how often, ever */
+    /* retention, sys_db_job.c */
+    int64_t rest_us;   /* when what is not about single runs was last looked at */
+    int64_t passed_us; /* what ended before and is still there has failed */
+    bool has_shrunk;   /* the file becomes shorter with the next checkpoint */
+    struct job_db_shares *shares[JOB_DB_TOTALS]; /* sys_db_evict.c; NULL: not counted */
+};
+
+/* --- sys_db.c --- */
+
+/* writer: creates, migrates. The others are query-only. max_pages: 0: no bound. */
+int job_db_open(const char *dir, bool writer, uint64_t max_pages, struct job_db **ret,
+                struct err *e);
+struct job_db *job_db_close(struct job_db *db); /* NULL is fine; returns NULL */
+/* A transaction that writes; nothing is counted yet. */
+int job_db_begin_write(struct job_db *db);
+int job_db_commit(struct job_db *db);
+/* The statements between these two see one state of the database, whatever is written meanwhile. */
+int job_db_begin_read(struct job_db *db);
+void job_db_end_read(struct job_db *db);
+/* Is a transaction open? SQLite ends one by itself after some failures. */
+bool job_db_in_transaction(const struct job_db *db);
+uint64_t job_db_file_bytes(struct job_db *db);
+
+static inline void job_db_bind_id(struct sys_sqlite_use *u, const struct ulid *id)
+{
+    sys_sqlite_bind_blob(u, (struct str){ (const char *)id->b, sizeof id->b });
+}
+
+/* --- sys_db_evict.c: pool is JOB_DB_KEPT or JOB_DB_COPIES --- */
+
+/* job_db_add_total() for the bytes of a job's ended run. */
+void job_db_add_bytes(struct job_db *db, enum job_db_total_name pool, const char *job,
+                      int64_t bytes);
+/* Chooses runs whose deletion brings the pool from `total` bytes to `most`. tenants: as for
+ * job_store_retain(). The attempts of a replica are not filled in. */
+int job_db_evict(struct job_db *db, enum job_db_total_name pool, struct str tenants, int64_t total,
+                 int64_t most, struct job_store_gone *gone, size_t limit, size_t *ret_n);
+/* The next choice looks again at runs that had to stay. */
+void job_db_shares_rewind(struct job_db *db);
+void job_db_shares_forget(struct job_db *db, enum job_db_total_name pool);
+
+/* --- sys_db_tally.c --- */
+
+/* Adds n runs (or takes -n away) to what is counted of a job's revision in this state. created_us:
+ * of a run that comes. */
+int job_db_count(struct job_db *db, const char *job, uint32_t revision, enum run_state state,
+                 bool is_batch, int n, int64_t created_us);
+/* Sets JOB_DB_JOBS when the file is opened: release 0.2.0 does not keep it. */
+int job_db_count_jobs(struct job_db *db);
+void job_db_add_total(struct job_db *db, enum job_db_total_name which, int64_t bytes);
+int job_db_total(struct job_db *db, enum job_db_total_name which, int64_t *ret);
+/* Writes what was counted: before the COMMIT, and before anything that reads run_count. */
+int job_db_settle(struct job_db *db);
+/* Forgets it: what it was counted for is undone. */
+void job_db_unsettle(struct job_db *db);
+/* Grows with each row that is written and with all that is counted. */
+uint64_t job_db_changes(const struct job_db *db);
+
+/* --- sys_db_run.c --- */
+
+int job_db_accept(struct job_db *db, const struct run *run, struct str spec, struct str key,
+                  bool *ret_replayed, struct run *ret_known);
+int job_db_put(struct job_db *db, const struct run *run, const struct run *former);
+/* Gives a stored run the revision of this record, and spec as its own document. */
+int job_db_revise(struct job_db *db, const struct run *run, struct str spec);
+/* *ret_spec is the caller's, NULL when there is none; ret_spec NULL: it is not read. */
+int job_db_get(struct job_db *db, const struct ulid *id, struct run *ret, struct job **ret_spec);
+int job_db_live(struct job_db *db, const struct ulid *after, size_t limit, struct run *runs,
+                size_t *ret_n, bool *ret_more);
+/* All attempts of the job that started since then; not in order. */
+struct job_starts {
+    struct job_start *v;
+    size_t n, cap;
+};
+int job_db_starts(struct job_db *db, struct str jobs, int64_t since_us, struct job_starts *ret);
+int job_db_attempts(struct job_db *db, const struct ulid *id, size_t limit, struct run *runs,
+                    size_t *ret_n);
+int job_db_delete_run(struct job_db *db, const struct ulid *id);
+/* Replaces *outbox by the stored one, if that is newer. */
+int job_db_outbox_get(struct job_db *db, const struct ulid *id, struct run_outbox *outbox);
+enum job_outbox_level job_db_outbox_level(const struct run *r);
+enum { JOB_DB_RECORD_MAX = 64 * 1024 };
+/* As it is stored, into out. */
+int job_db_record(const struct run *r, struct buf *out);
+/* Parses the record in this column of a row. -EBADMSG. */
+int job_db_read_run(struct sys_sqlite_use *u, int column, struct run *ret);
+/* The records in the first column of up to `limit` rows, and the end of the use. *ret_more (may be
+ * NULL): there was a row more. */
+int job_db_read_runs(struct sys_sqlite_use *u, size_t limit, struct run *runs, size_t *ret_n,
+                     bool *ret_more);
+
+/* --- sys_db_body.c --- */
+
+/* alone_us not 0: no record is written with it. Unless the run is this node's or a copy has brought
+ * the same body, the row is then marked with this time, and goes by the next two functions. */
+int job_db_body_put(struct job_db *db, const struct job_body_key *key, struct str bytes,
+                    int64_t alone_us);
+int job_db_body_drop_alone(struct job_db *db, const struct job_body_key *key);
+int job_db_bodies_retain(struct job_db *db, int64_t cutoff_us);
+/* ret NULL: is there such a row? -ENOENT. */
+int job_db_body_get(struct job_db *db, const struct job_body_key *key, struct body *ret);
+/* Outputs and samples from this attempt on, which came with a record that does not stand. */
+int job_db_bodies_drop_from(struct job_db *db, const struct ulid *id, uint32_t attempt);
+/* All of a run, unless the run or a copy of it is still here. */
+int job_db_bodies_delete(struct job_db *db, const struct ulid *id);
+
+/* --- sys_db_card.c, sys_db_find.c --- */
+
+enum { JOB_DB_OWN = 0 }; /* as the owner on a card: the run is this node's, not a copy */
+int job_db_card_put(struct job_db *db, uint32_t owner, const struct run *run);
+int job_db_card_is_batch(struct job_db *db, const struct ulid *id, bool *ret); /* of an own run */
+int job_db_card_delete(struct job_db *db, uint32_t owner, const struct ulid *id);
+/* When the writer has opened the file: drops all cards if somebody wrote without them. */
+int job_db_cards_check(struct job_db *db);
+/* Makes some of the missing cards; sets *ret_more when others are missing still. */
+int job_db_cards_fill(struct job_db *db, bool *ret_more);
+/* ret->runs has room for f->limit. */
+int job_db_find(struct job_db *db, const struct run_filter *f,
+                const struct job_store_members *members, struct job_store_found *ret);
+
+/* --- sys_db_replica.c --- */
+
+/* The record in the first column of a statement that takes an id. -ENOENT. */
+int job_db_read_one(struct job_db *db, enum job_db_statement which, const struct ulid *id,
+                    struct run *ret);
+
+/* Fills in what came of it. */
+int job_db_replicate(struct job_db *db, struct job_replica *v);
+int job_db_copy(struct job_db *db, const struct ulid *id, struct run *ret, struct job **ret_spec);
+int job_db_copies(struct job_db *db, enum job_db_statement which, uint32_t owner,
+                  const struct ulid *after, size_t limit, struct run *runs, size_t *ret_n,
+                  bool *ret_more);
+int job_db_adopt(struct job_db *db, const struct run *run);
+/* Forgets the copy of this run, if there is one: the run is made anew here. */
+int job_db_drop_copy(struct job_db *db, const struct ulid *id);
+/* How many records of this run did not stand. */
+int job_db_merged(struct job_db *db, const struct ulid *id, uint32_t *ret);
+int job_db_claim(struct job_db *db, struct str key, struct job_claim *c);
+/* Appends a page of struct job_store_key. which: JOB_ST_CLAIMS or JOB_ST_RUN_KEYS. */
+int job_db_keys(struct job_db *db, enum job_db_statement which, struct str after, int64_t now_us,
+                struct buf *out);
+int job_db_retain_copies(struct job_db *db, int64_t cutoff_us, uint64_t bytes, struct str tenants,
+                         struct job_store_gone *gone, size_t limit, size_t *ret_n);
+
+/* --- sys_db_placement.c: as in uv_store_replicas.h --- */
+
+int job_db_placements(struct job_db *db, struct job_placements *page);
+int job_db_set_holders(struct job_db *db, const struct run *run);
+int job_db_forget_holder(struct job_db *db, uint32_t node);
+int job_db_note_disk(struct job_db *db, struct job_disk *disk);
+int job_db_note_adoption(struct job_db *db, uint32_t former_owner);
+
+/* --- sys_db_batch.c --- */
+
+/* v has room for len. */
+int job_db_batched(struct job_db *db, const struct ulid *batch, uint32_t len,
+                   struct job_store_batched *v, size_t *ret_n);
+
+/* --- sys_db_outbox.c, sys_db_outbox_import.c --- */
+
+/* *ret: the record as it is stored afterwards. */
+int job_db_outbox_change(struct job_db *db, const struct ulid *id, enum job_outbox_change how,
+                         const struct run_outbox_entry *entries, size_t n, struct run *ret);
+int job_db_outboxes(struct job_db *db, enum job_outbox_level level, int64_t ended_us,
+                    const struct ulid *id, size_t limit, struct run *runs, size_t *ret_n,
+                    bool *ret_more);
+int job_db_open_copies(struct job_db *db, uint32_t owner, const struct ulid *after, size_t limit,
+                       struct run *runs, size_t *ret_n, bool *ret_more);
+/* When the writer has opened the file in dir. After a failure the caller closes db. */
+int job_db_outbox_import(struct job_db *db, const char *dir);
+
+/* --- sys_db_job.c --- */
+
+int job_db_last_revision(struct job_db *db, struct str name, uint32_t *ret);
+/* A revision as the shared table has it: it is the newest here from then on. */
+struct job_db_version {
+    uint32_t revision;
+    int64_t created_us, updated_us;
+    char applied_by[JOB_APPLIED_BY_CAP];
+};
+int job_db_take_job(struct job_db *db, struct str key, const struct job_db_version *v,
+                    struct str document, bool *ret_created, bool *ret_changed, struct job **ret);
+int job_db_get_job(struct job_db *db, struct str name, uint32_t revision, struct job **ret);
+int job_db_list_jobs(struct job_db *db, struct str after, size_t limit, struct job **jobs,
+                     size_t *ret_n, bool *ret_more);
+int job_db_delete_job(struct job_db *db, struct str name);
+int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention *keep,
+                  struct str tenants, struct job_store_gone *gone, size_t limit, size_t *ret_n,
+                  bool *ret_more);
+int job_db_stats(struct job_db *db, struct str wanted, size_t jobs_max,
+                 struct job_store_stats *stats, struct job_store_job_stats *jobs, size_t *ret_n);
+
+#endif

@@ -1,0 +1,449 @@
+#include <errno.h>
+
+#include "agent/jobs/jobs_internal.h"
+#include "agent/jobs/store/sys_db_internal.h"
+#include "common/mem.h"
+#include "common/sys/sys_clock.h"
+
+/* How long a deleted job's last revision is remembered, so that an old ETag does not fit a new job.
+ */
+#define TOMBSTONE_US ((int64_t)30 * 24 * 3600 * 1000000)
+
+struct job_head {
+    bool known; /* there is a row, though perhaps a deleted one's */
+    bool deleted;
+    int64_t revision;
+    int64_t created_us;
+    int64_t updated_us;
+};
+
+static int head_get(struct job_db *db, struct str name, struct job_head *ret)
+{
+    *ret = (struct job_head){ 0 };
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_JOB_HEAD);
+    sys_sqlite_bind_text(&u, name);
+    if (sys_sqlite_row(&u)) {
+        ret->known = true;
+        ret->revision = sqlite3_column_int64(u.st, 0);
+        ret->created_us = sqlite3_column_int64(u.st, 1);
+        ret->updated_us = sqlite3_column_int64(u.st, 2);
+        ret->deleted = sqlite3_column_int64(u.st, 3) != 0;
+    }
+    return sys_sqlite_end(&u);
+}
+
+/* Columns: revision, created, updated, document, applied_by. */
+static int read_job(struct sys_sqlite_use *u, struct job **ret)
+{
+    struct job *j = NULL;
+    int r = job_parse_stored(sys_sqlite_column(u, 3), &j, &u->db->error);
+
+    if (r != 0) {
+        return r == -ENOMEM ? r : -EBADMSG;
+    }
+    j->revision = (uint32_t)sqlite3_column_int64(u->st, 0);
+    j->created_us = sqlite3_column_int64(u->st, 1);
+    j->updated_us = sqlite3_column_int64(u->st, 2);
+    run_set_text(j->applied_by, sizeof j->applied_by, sys_sqlite_column(u, 4));
+    *ret = j;
+    return 0;
+}
+
+int job_db_get_job(struct job_db *db, struct str name, uint32_t revision, struct job **ret)
+{
+    struct job *j = NULL;
+    int r = -ENOENT;
+
+    struct sys_sqlite_use u =
+        sys_sqlite_use(&db->sql, revision == 0 ? JOB_ST_JOB_GET : JOB_ST_REVISION_GET);
+    sys_sqlite_bind_text(&u, name);
+    if (revision != 0) {
+        sys_sqlite_bind_i64(&u, revision);
+    }
+    if (sys_sqlite_row(&u)) {
+        r = read_job(&u, &j);
+    }
+    int end = sys_sqlite_end(&u);
+    if (end != 0 || r != 0) {
+        job_free(j);
+        return end != 0 ? end : r;
+    }
+    *ret = j;
+    return 0;
+}
+
+static int job_put(struct job_db *db, struct str name, const struct job_head *h)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_JOB_PUT);
+    sys_sqlite_bind_text(&u, name);
+    sys_sqlite_bind_i64(&u, h->revision);
+    sys_sqlite_bind_i64(&u, h->created_us);
+    sys_sqlite_bind_i64(&u, h->updated_us);
+    job_db_add_total(db, JOB_DB_JOBS, h->known && !h->deleted ? 0 : 1);
+    return sys_sqlite_run(&u);
+}
+
+static int revision_put(struct job_db *db, struct str name, const struct job_db_version *v,
+                        struct str document)
+{
+    enum { LARGE = 16 * 1024 };
+
+    if (document.n > LARGE) {
+        db->rest_us = 0; /* a minute of such revisions could fill the disk */
+    }
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_REVISION_PUT);
+    sys_sqlite_bind_text(&u, name);
+    sys_sqlite_bind_i64(&u, v->revision);
+    sys_sqlite_bind_i64(&u, v->updated_us);
+    sys_sqlite_bind_text(&u, document);
+    sys_sqlite_bind_text(&u, str_of(v->applied_by));
+    return sys_sqlite_run(&u);
+}
+
+/* Is this the document of the newest revision? */
+static int same_document(struct job_db *db, struct str name, struct str document, bool *ret)
+{
+    *ret = false;
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_JOB_GET);
+    sys_sqlite_bind_text(&u, name);
+    if (sys_sqlite_row(&u)) {
+        *ret = str_eq(sys_sqlite_column(&u, 3), document);
+    }
+    return sys_sqlite_end(&u);
+}
+
+int job_db_last_revision(struct job_db *db, struct str name, uint32_t *ret)
+{
+    struct job_head h;
+    const int r = head_get(db, name, &h);
+
+    if (r == 0) {
+        *ret = (uint32_t)h.revision;
+    }
+    return r;
+}
+
+int job_db_take_job(struct job_db *db, struct str key, const struct job_db_version *v,
+                    struct str document, bool *ret_created, bool *ret_changed, struct job **ret)
+{
+    struct job_head h;
+    bool same = false;
+    int r = head_get(db, key, &h);
+
+    r = r != 0 ? r : same_document(db, key, document, &same);
+    if (r != 0) {
+        return r;
+    }
+    bool exists = h.known && !h.deleted;
+    *ret_created = !exists;
+    *ret_changed = !same || !exists || h.revision != v->revision;
+    if (*ret_changed) {
+        h.revision = v->revision;
+        h.created_us = v->created_us;
+        h.updated_us = v->updated_us;
+        r = job_put(db, key, &h);
+        r = r != 0 ? r : revision_put(db, key, v, document);
+    }
+    return r != 0 ? r : job_db_get_job(db, key, 0, ret);
+}
+
+/* A job that a newer version wrote, say, leaves the others in the list. */
+static void skip_job(struct job_db *db, const struct sys_sqlite_use *u)
+{
+    unsigned dropped;
+
+    if (log_limit_ok(&db->bad_log, sys_mono_ms(), &dropped)) {
+        log_error("job '%.*s' is left out, its document cannot be read: %s",
+                  STR_ARG(sys_sqlite_column(u, 5)), err_text(&db->sql.error));
+    }
+}
+
+int job_db_list_jobs(struct job_db *db, struct str after, size_t limit, struct job **jobs,
+                     size_t *ret_n, bool *ret_more)
+{
+    size_t n = 0;
+    int r = 0;
+
+    *ret_more = false;
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_JOB_LIST);
+    sys_sqlite_bind_text(&u, after);
+    while (r == 0 && !*ret_more && sys_sqlite_row(&u)) {
+        if (n == limit) {
+            *ret_more = true;
+        } else if ((r = read_job(&u, &jobs[n])) == -EBADMSG) {
+            skip_job(db, &u);
+            r = 0;
+        } else {
+            n += r == 0;
+        }
+    }
+    int end = sys_sqlite_end(&u);
+    *ret_n = n; /* the caller frees them in any case */
+    return end != 0 ? end : r;
+}
+
+int job_db_delete_job(struct job_db *db, struct str name)
+{
+    struct job_head h;
+    int r = head_get(db, name, &h);
+
+    if (r != 0 || !h.known || h.deleted) {
+        return r != 0 ? r : -ENOENT;
+    }
+    job_db_add_total(db, JOB_DB_JOBS, -1);
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_JOB_DELETE);
+    sys_sqlite_bind_i64(&u, sys_wall_us());
+    sys_sqlite_bind_text(&u, name);
+    return sys_sqlite_run(&u);
+}
+
+/* --- retention --- */
+
+/* What is not about single runs is looked at this often, and at once again after so many rows. */
+#define REST_US ((int64_t)60 * 1000000)
+enum { REST_MANY = 1000 };
+
+struct old {
+    int64_t over;   /* bytes that are too much: the oldest runs go, whatever became of them */
+    int64_t cutoff; /* older ones go, but for what failed; */
+    int64_t failed; /* that goes when it is older than this, which is never later */
+};
+
+/* Rows: id, ended, bytes, attempts. Until one is neither too old nor too much. */
+static int take_old(struct sys_sqlite_use *u, int64_t until_us, int64_t over,
+                    struct job_store_gone *gone, size_t limit, size_t *ret_n)
+{
+    size_t n = 0;
+
+    while (n < limit && sys_sqlite_row(u)) {
+        struct str id = sys_sqlite_column(u, 0);
+        if (id.n != sizeof gone[n].id.b ||
+            (over <= 0 && sqlite3_column_int64(u->st, 1) > until_us)) {
+            break;
+        }
+        memcpy(gone[n].id.b, id.p, id.n);
+        gone[n].attempts = (uint32_t)sqlite3_column_int64(u->st, 3);
+        over -= sqlite3_column_int64(u->st, 2);
+        n++;
+    }
+    *ret_n = n;
+    return sys_sqlite_end(u);
+}
+
+/* The oldest runs, then those between them that did not fail. What failed and stays is walked over
+ * once a minute only: there may be a lot of it. */
+static int find_old(struct job_db *db, const struct old *o, struct job_store_gone *gone,
+                    size_t limit, size_t *ret_n, bool *ret_more)
+{
+    int64_t from = o->failed > db->passed_us ? o->failed : db->passed_us;
+
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_RUN_OLD);
+    sys_sqlite_bind_i64(&u, o->over > 0 ? INT64_MAX : o->failed);
+    sys_sqlite_bind_i64(&u, (int64_t)limit);
+    int r = take_old(&u, o->failed, o->over, gone, limit, ret_n);
+    *ret_more = *ret_n != 0;
+    if (r != 0 || *ret_n != 0 || from >= o->cutoff) {
+        return r;
+    }
+    u = sys_sqlite_use(&db->sql, JOB_ST_RUN_OLD_GOOD);
+    sys_sqlite_bind_i64(&u, from);
+    sys_sqlite_bind_i64(&u, o->cutoff);
+    sys_sqlite_bind_i64(&u, (int64_t)limit);
+    r = take_old(&u, o->cutoff, 0, gone, limit, ret_n);
+    *ret_more = *ret_n == limit;
+    if (r == 0 && !*ret_more) {
+        db->passed_us = o->cutoff;
+    }
+    return r;
+}
+
+static int delete_rest(struct job_db *db, int64_t now_us)
+{
+    struct sys_sqlite_use u;
+    int r = job_db_settle(db);
+
+    if (r == 0) {
+        u = sys_sqlite_use(&db->sql, JOB_ST_COUNT_EMPTY);
+        r = sys_sqlite_run(&u);
+    }
+    if (r == 0) {
+        u = sys_sqlite_use(&db->sql, JOB_ST_REVISION_OLD);
+        sys_sqlite_bind_i64(&u, JOB_STORE_REVISIONS - 1);
+        r = sys_sqlite_run(&u);
+        db->rest_us = r == 0 && sqlite3_changes(db->sql.c) < REST_MANY ? now_us : 0;
+    }
+    if (r == 0) {
+        u = sys_sqlite_use(&db->sql, JOB_ST_JOB_OLD);
+        sys_sqlite_bind_i64(&u, now_us - TOMBSTONE_US);
+        r = sys_sqlite_run(&u);
+    }
+    db->passed_us = 0;
+    job_db_shares_rewind(db);
+    return r;
+}
+
+/* Some free pages stay for the next runs: giving a page back may move another one. */
+static int give_pages_back(struct job_db *db, bool *ret_more)
+{
+    enum { SPARE_PAGES = 256, SPARE_PART = 32 };
+    int64_t pages = 0;
+    int64_t unused = 0;
+
+    if (sys_sqlite_i64(db->sql.c, "PRAGMA freelist_count", &unused) != 0 || unused <= SPARE_PAGES ||
+        sys_sqlite_i64(db->sql.c, "PRAGMA page_count", &pages) != 0 ||
+        unused <= pages / SPARE_PART) {
+        return 0;
+    }
+    int64_t left = 0;
+    const int r = sys_sqlite_exec(&db->sql, "PRAGMA incremental_vacuum(512)");
+    if (r == 0 && sys_sqlite_i64(db->sql.c, "PRAGMA freelist_count", &left) == 0 && left < unused) {
+        db->has_shrunk = true;
+        *ret_more = *ret_more || left > SPARE_PAGES;
+    }
+    return r;
+}
+
+/* Idempotency keys, or claims. */
+static int delete_keys(struct job_db *db, enum job_db_statement which, int64_t now_us, size_t limit,
+                       bool *ret_more)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, which);
+    sys_sqlite_bind_i64(&u, now_us - (int64_t)JOB_STORE_KEY_HOURS * 3600 * 1000000);
+    sys_sqlite_bind_i64(&u, (int64_t)limit);
+    int r = sys_sqlite_run(&u);
+    *ret_more = *ret_more || (r == 0 && (size_t)sqlite3_changes(db->sql.c) == limit);
+    return r;
+}
+
+static int64_t before(int64_t now_us, uint64_t age_ms)
+{
+    return age_ms != 0 && age_ms < (uint64_t)now_us / 1000 ? now_us - (int64_t)(age_ms * 1000) : 0;
+}
+
+static int delete_runs(struct job_db *db, const struct job_store_gone *gone, size_t n)
+{
+    int r = 0;
+
+    for (size_t i = 0; r == 0 && i < n; i++) {
+        r = job_db_delete_run(db, &gone[i].id);
+    }
+    return r;
+}
+
+static int delete_belongings(struct job_db *db, const struct job_store_gone *gone, size_t n)
+{
+    int r = 0;
+
+    for (size_t i = 0; r == 0 && i < n; i++) {
+        struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_MERGED_DELETE);
+        job_db_bind_id(&u, &gone[i].id);
+        r = sys_sqlite_run(&u);
+        r = r != 0 ? r : job_db_bodies_delete(db, &gone[i].id);
+    }
+    return r;
+}
+
+int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention *keep,
+                  struct str tenants, struct job_store_gone *gone, size_t limit, size_t *ret_n,
+                  bool *ret_more)
+{
+    struct old old = { .cutoff = before(now_us, keep->age_ms) };
+    int64_t kept = 0;
+    size_t n = 0;
+    size_t copies = 0;
+    bool more = false;
+
+    old.failed = keep->failed_ms > keep->age_ms ? before(now_us, keep->failed_ms) : old.cutoff;
+    int r = job_db_total(db, JOB_DB_KEPT, &kept);
+    const bool is_over = keep->bytes != 0 && kept > 0 && keep->bytes < (uint64_t)kept;
+    old.over = is_over && tenants.n == 0 ? kept - (int64_t)keep->bytes : 0;
+    r = r != 0 ? r : find_old(db, &old, gone, limit, &n, &more);
+    if (r == 0 && n == 0 && is_over && tenants.n != 0) {
+        r = job_db_evict(db, JOB_DB_KEPT, tenants, kept, (int64_t)keep->bytes, gone, limit, &n);
+    }
+    r = r != 0 ? r : delete_runs(db, gone, n);
+    r = r != 0 ? r
+               : job_db_retain_copies(db, old.cutoff, keep->bytes, tenants, gone + n, limit - n,
+                                      &copies);
+    r = r != 0 ? r : delete_belongings(db, gone, n + copies);
+    r = r != 0 ? r : delete_keys(db, JOB_ST_KEY_OLD, now_us, limit, &more);
+    r = r != 0 ? r : delete_keys(db, JOB_ST_CLAIM_OLD, now_us, limit, &more);
+    if (r == 0 && (now_us < db->rest_us || now_us - db->rest_us >= REST_US)) {
+        r = job_db_bodies_retain(db, old.failed);
+        r = r != 0 ? r : delete_rest(db, now_us);
+    }
+    r = r != 0 ? r : give_pages_back(db, &more);
+    if (r == 0) {
+        *ret_n = n + copies;
+        *ret_more = more || n + copies == limit;
+    }
+    return r;
+}
+
+/* --- statistics --- */
+
+/* Rows of (state, count). The records of batches are taken out of by_state: their runs count. */
+static void read_states(struct sys_sqlite_use *u, uint64_t by_state[RUN_STATE_COUNT],
+                        uint64_t batches[RUN_STATE_COUNT])
+{
+    while (sys_sqlite_row(u)) {
+        struct str name = sys_sqlite_column(u, 0);
+        int64_t n = sqlite3_column_int64(u->st, 1);
+        size_t skip = str_starts(name, JOB_DB_BATCHES) ? sizeof(JOB_DB_BATCHES) - 1 : 0;
+        enum run_state s;
+        if (n > 0 && run_state_parse(str_slice(name, skip, name.n - skip), &s) == 0) {
+            (skip != 0 ? batches : by_state)[s] = (uint64_t)n;
+        }
+    }
+    for (size_t s = 0; s < RUN_STATE_COUNT; s++) {
+        batches[s] = batches[s] < by_state[s] ? batches[s] : by_state[s];
+        by_state[s] -= batches[s];
+    }
+}
+
+static int stats_jobs(struct job_db *db, struct str wanted, size_t jobs_max,
+                      struct job_store_job_stats *jobs, size_t *ret_n)
+{
+    size_t n = 0;
+
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_STATS_JOBS);
+    sys_sqlite_bind_text(&u, wanted.n != 0 ? wanted : STR("*"));
+    sys_sqlite_bind_i64(&u, (int64_t)jobs_max);
+    while (n < jobs_max && sys_sqlite_row(&u)) {
+        memset(&jobs[n], 0, sizeof jobs[n]);
+        run_set_text(jobs[n].job, sizeof jobs[n].job, sys_sqlite_column(&u, 0));
+        jobs[n].last_us = sqlite3_column_int64(u.st, 1);
+        n++;
+    }
+    int r = sys_sqlite_end(&u);
+    for (size_t i = 0; r == 0 && i < n; i++) {
+        uint64_t batches[RUN_STATE_COUNT] = { 0 };
+        u = sys_sqlite_use(&db->sql, JOB_ST_STATS_JOB);
+        sys_sqlite_bind_text(&u, str_of(jobs[i].job));
+        read_states(&u, jobs[i].by_state, batches);
+        r = sys_sqlite_end(&u);
+    }
+    *ret_n = n;
+    return r;
+}
+
+int job_db_stats(struct job_db *db, struct str wanted, size_t jobs_max,
+                 struct job_store_stats *stats, struct job_store_job_stats *jobs, size_t *ret_n)
+{
+    int64_t kept = 0;
+    int64_t documents = 0;
+
+    memset(stats, 0, sizeof *stats);
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_STATS_ALL);
+    read_states(&u, stats->by_state, stats->batches);
+    int r = sys_sqlite_end(&u);
+    for (size_t i = 0; i < RUN_STATE_COUNT; i++) {
+        stats->runs += stats->by_state[i] + stats->batches[i];
+    }
+    r = r != 0 ? r : job_db_total(db, JOB_DB_KEPT, &kept);
+    stats->kept_bytes = kept > 0 ? (uint64_t)kept : 0;
+    r = r != 0 ? r : job_db_total(db, JOB_DB_JOBS, &documents);
+    stats->jobs = documents > 0 ? (uint64_t)documents : 0;
+    stats->file_bytes = job_db_file_bytes(db);
+    return r != 0 ? r : stats_jobs(db, wanted, jobs_max, jobs, ret_n);
+}

@@ -1,0 +1,419 @@
+/* Copies of other nodes' runs, the records that did not stand, and claims of keys. */
+#include <errno.h>
+#include <string.h>
+
+#include "agent/jobs/jobs_internal.h"
+#include "agent/jobs/replica.h"
+#include "agent/jobs/store/sys_db_internal.h"
+#include "common/mem.h"
+
+static int64_t bytes_of(const struct run *r)
+{
+    return (int64_t)((r->payload_bytes + r->output_bytes + r->log_bytes + r->files_bytes) &
+                     INT64_MAX);
+}
+
+/* ---- what is here ---- */
+
+int job_db_read_one(struct job_db *db, enum job_db_statement which, const struct ulid *id,
+                    struct run *ret)
+{
+    int r = 0;
+
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, which);
+    job_db_bind_id(&u, id);
+    bool found = sys_sqlite_row(&u);
+    if (found) {
+        r = job_db_read_run(&u, 0, ret);
+    }
+    int end = sys_sqlite_end(&u);
+    return end != 0 ? end : !found ? -ENOENT : r;
+}
+
+static int card_delete(struct job_db *db, const struct run *copy)
+{
+    return run_is_ended(copy) ? job_db_card_delete(db, run_owner(copy), &copy->id) : 0;
+}
+
+static int copy_delete(struct job_db *db, const struct run *have)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_COPY_DELETE);
+    job_db_bind_id(&u, &have->id);
+    int r = sys_sqlite_run(&u);
+    if (r == 0) {
+        job_db_add_bytes(db, JOB_DB_COPIES, have->job, -bytes_of(have));
+    }
+    return r != 0 ? r : card_delete(db, have);
+}
+
+/* The other record of a run, once per owner and epoch. */
+static int merged_put(struct job_db *db, const struct run *other)
+{
+    AUTO_BUF struct buf text = BUF_INIT(JOB_DB_RECORD_MAX);
+    int r = job_db_record(other, &text);
+
+    if (r != 0) {
+        return r;
+    }
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_MERGED_PUT);
+    job_db_bind_id(&u, &other->id);
+    sys_sqlite_bind_i64(&u, other->epoch);
+    sys_sqlite_bind_i64(&u, run_owner(other));
+    sys_sqlite_bind_text(&u, buf_str(&text));
+    return sys_sqlite_run(&u);
+}
+
+static int copy_add(struct job_db *db, const struct job_replica *v, struct str spec)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_COPY_ADD);
+    job_db_bind_id(&u, &v->run.id);
+    sys_sqlite_bind_i64(&u, run_owner(&v->run));
+    sys_sqlite_bind_i64(&u, run_is_ended(&v->run) ? v->run.ended_us : 0);
+    sys_sqlite_bind_i64(&u, bytes_of(&v->run));
+    sys_sqlite_bind_text(&u, v->record);
+    sys_sqlite_bind_text(&u, spec);
+    sys_sqlite_bind_i64(&u, job_db_outbox_level(&v->run));
+    int r = sys_sqlite_run(&u);
+    if (r == 0) {
+        job_db_add_bytes(db, JOB_DB_COPIES, v->run.job, bytes_of(&v->run));
+    }
+    return r != 0 ? r : job_db_card_put(db, run_owner(&v->run), &v->run);
+}
+
+static int copy_put(struct job_db *db, const struct run *have, const struct job_replica *v)
+{
+    if (have->revision != v->run.revision) {
+        const int r = copy_delete(db, have);
+        return r != 0 ? r : copy_add(db, v, v->spec);
+    }
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_COPY_PUT);
+    sys_sqlite_bind_i64(&u, run_owner(&v->run));
+    sys_sqlite_bind_i64(&u, run_is_ended(&v->run) ? v->run.ended_us : 0);
+    sys_sqlite_bind_i64(&u, bytes_of(&v->run));
+    sys_sqlite_bind_text(&u, v->record);
+    sys_sqlite_bind_i64(&u, job_db_outbox_level(&v->run));
+    job_db_bind_id(&u, &v->run.id);
+    int r = sys_sqlite_run(&u);
+    if (r == 0) {
+        job_db_add_bytes(db, JOB_DB_COPIES, v->run.job, bytes_of(&v->run) - bytes_of(have));
+        r = card_delete(db, have);
+    }
+    return r != 0 ? r : job_db_card_put(db, run_owner(&v->run), &v->run);
+}
+
+/* What came with a record that stands. */
+static int bodies_put(struct job_db *db, const struct job_replica *v)
+{
+    const struct job_body_key payload = { v->run.id, JOB_BODY_PAYLOAD, 0 };
+    const struct job_body_key output = { v->run.id, JOB_BODY_OUTPUT, v->run.attempt };
+    const int r = v->payload.n != 0 ? job_db_body_put(db, &payload, v->payload, 0) : 0;
+
+    return r != 0 || v->output.n == 0 ? r : job_db_body_put(db, &output, v->output, 0);
+}
+
+/* ---- taking copies in ---- */
+
+/* Our own record does not stand: it becomes a copy of the newcomer's. */
+static int demote(struct job_db *db, const struct run *own, const struct job_replica *v)
+{
+    AUTO_BUF struct buf spec = BUF_INIT(JOB_TEXT_MAX);
+    struct job *job = NULL;
+    struct run same;
+    int r = job_db_get(db, &own->id, &same, &job);
+
+    if (r == 0 && job != NULL) {
+        job_to_text(job, &spec);
+        r = buf_error(&spec);
+    }
+    job_free(job);
+    r = r != 0 ? r : job_db_delete_run(db, &own->id);
+    r = r != 0 || job_replica_is_same_end(own, &v->run) ? r
+                                                        : job_db_bodies_drop_from(db, &own->id, 1);
+    return r != 0 ? r : copy_add(db, v, v->full ? v->spec : buf_str(&spec));
+}
+
+/* The owner repeats an end when the run has other holders. */
+static int renew_holders(struct job_db *db, const struct run *have, const struct job_replica *v)
+{
+    AUTO_BUF struct buf text = BUF_INIT(JOB_DB_RECORD_MAX);
+    struct job_replica next = { .run = *have };
+
+    run_set_holders(&next.run, v->run.holders, v->run.holders_len);
+    const int r = job_db_record(&next.run, &text);
+    next.record = buf_str(&text);
+    return r != 0 ? r : copy_put(db, have, &next);
+}
+
+static int judge(struct job_db *db, struct job_replica *v, const struct run *have, bool own)
+{
+    const struct run *stands = have;
+    int r = 0;
+
+    switch (job_replica_judge(have, &v->run)) {
+    case JOB_REPLICA_SAME:
+        v->said = JOB_REPLICA_KEPT;
+        r = !own && job_replica_is_same_end(have, &v->run) ? renew_holders(db, have, v) : 0;
+        break;
+    case JOB_REPLICA_STALE:
+        v->said = JOB_REPLICA_REFUSED;
+        break;
+    case JOB_REPLICA_TAKE:
+        if (have->revision != v->run.revision && !v->full) { /* a retry has changed its document */
+            v->said = JOB_REPLICA_WANTED;
+            return 0;
+        }
+        v->said = own ? JOB_REPLICA_DEMOTED : JOB_REPLICA_KEPT;
+        stands = &v->run;
+        v->former = !own && run_owner(have) != run_owner(&v->run) ? run_owner(have) : 0;
+        r = own ? demote(db, have, v) : copy_put(db, have, v);
+        r = r != 0 || v->former == 0 || job_replica_is_same_end(have, &v->run)
+                ? r
+                : job_db_bodies_drop_from(db, &have->id, v->run.attempt);
+        break;
+    }
+    const struct run *other = stands == have ? &v->run : have;
+    v->doubled = job_replica_doubled(stands, other);
+    r = r != 0 || !v->doubled ? r : merged_put(db, other);
+    if (v->said != JOB_REPLICA_KEPT) {
+        v->stands = *have;
+    }
+    const bool is_other = v->said == JOB_REPLICA_REFUSED && !job_replica_is_same_end(have, &v->run);
+    return r != 0 || is_other ? r : bodies_put(db, v);
+}
+
+/* A holder gives back an end that this node told before its disk was restored from a backup. */
+static int restore_end(struct job_db *db, struct job_replica *v)
+{
+    struct run have;
+    int r = job_db_read_one(db, JOB_ST_RUN_GET, &v->run.id, &have);
+
+    if (r == 0 && job_replica_judge(&have, &v->run) == JOB_REPLICA_TAKE) {
+        r = job_db_put(db, &v->run, NULL);
+        v->restored = r == 0;
+    } else if (r == 0) { /* the end is stored already; this message may add its output */
+        v->restored = have.epoch == v->run.epoch && have.ended_us == v->run.ended_us;
+    }
+    return v->restored ? bodies_put(db, v) : r == -ENOENT || r == -ESTALE ? 0 : r;
+}
+
+int job_db_replicate(struct job_db *db, struct job_replica *v)
+{
+    struct run have;
+    int r = job_db_read_one(db, JOB_ST_COPY_GET, &v->run.id, &have);
+
+    v->doubled = false;
+    v->restored = false;
+    v->dropped = false;
+    v->former = 0;
+    if (v->own && (r != 0 || !run_is_ended(&v->run))) {
+        v->said = JOB_REPLICA_KEPT;
+        return r != -ENOENT ? r : run_is_ended(&v->run) && !v->gone ? restore_end(db, v) : 0;
+    }
+    if (v->gone && run_is_ended(&v->run) &&
+        (r != 0 || have.epoch > v->run.epoch ||
+         (have.epoch == v->run.epoch && run_owner(&have) != run_owner(&v->run)))) {
+        /* What is here is not the surplus replica that the sender means. If the run has been
+         * adopted, this may be the sender's only chance to hear of it. */
+        r = r == -ENOENT ? job_db_read_one(db, JOB_ST_RUN_GET, &v->run.id, &have) : r;
+        const bool stands = r == 0 && job_replica_judge(&have, &v->run) == JOB_REPLICA_STALE;
+        v->said = stands ? JOB_REPLICA_REFUSED : JOB_REPLICA_KEPT;
+        if (stands) {
+            v->stands = have;
+        }
+        return r == -ENOENT ? 0 : r;
+    }
+    /* A former owner's order to drop the replica does not apply after a failover. An order without
+     * a record has epoch 0, and always applies. */
+    if (v->gone && r == 0 && v->run.epoch != 0 && have.epoch > v->run.epoch) {
+        v->said = JOB_REPLICA_KEPT;
+        return 0;
+    }
+    if (v->gone) {
+        v->said = JOB_REPLICA_KEPT;
+        v->dropped = true;
+        r = r == -ENOENT ? 0 : r != 0 ? r : copy_delete(db, &have);
+        return r != 0 ? r : job_db_bodies_delete(db, &v->run.id);
+    }
+    if (r == 0) {
+        return judge(db, v, &have, false);
+    }
+    r = r == -ENOENT ? job_db_read_one(db, JOB_ST_RUN_GET, &v->run.id, &have) : r;
+    if (r == 0) {
+        return judge(db, v, &have, true);
+    }
+    if (r != -ENOENT) {
+        return r;
+    }
+    v->said = v->full ? JOB_REPLICA_KEPT : JOB_REPLICA_WANTED;
+    r = v->full ? copy_add(db, v, v->spec) : 0;
+    return r != 0 || !v->full ? r : bodies_put(db, v);
+}
+
+/* ---- reading and taking over ---- */
+
+int job_db_copy(struct job_db *db, const struct ulid *id, struct run *ret, struct job **ret_spec)
+{
+    struct job *spec = NULL;
+    int r = 0;
+
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_COPY_GET);
+    job_db_bind_id(&u, id);
+    bool found = sys_sqlite_row(&u);
+    if (found) {
+        struct str text = sys_sqlite_column(&u, 1);
+        r = job_db_read_run(&u, 0, ret);
+        r = r == 0 && text.n != 0 ? job_parse_stored(text, &spec, &db->sql.error) : r;
+    }
+    int end = sys_sqlite_end(&u);
+    r = end != 0 ? end : !found ? -ENOENT : r;
+    if (r == 0 && spec != NULL) {
+        spec->revision = ret->revision;
+    }
+    if (r != 0) {
+        spec = job_free(spec);
+    }
+    *ret_spec = spec;
+    return r;
+}
+
+int job_db_copies(struct job_db *db, enum job_db_statement which, uint32_t owner,
+                  const struct ulid *after, size_t limit, struct run *runs, size_t *ret_n,
+                  bool *ret_more)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, which);
+
+    sys_sqlite_bind_i64(&u, owner);
+    job_db_bind_id(&u, after);
+    sys_sqlite_bind_i64(&u, (int64_t)limit + 1);
+    return job_db_read_runs(&u, limit, runs, ret_n, ret_more);
+}
+
+int job_db_adopt(struct job_db *db, const struct run *run)
+{
+    AUTO_BUF struct buf spec = BUF_INIT(JOB_TEXT_MAX);
+    struct run have = { .epoch = 0 };
+    int r = 0;
+
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_COPY_GET);
+    job_db_bind_id(&u, &run->id);
+    bool found = sys_sqlite_row(&u);
+    if (found) {
+        r = job_db_read_run(&u, 0, &have);
+        r = r == 0 ? buf_addstr(&spec, sys_sqlite_column(&u, 1)) : r;
+    }
+    int end = sys_sqlite_end(&u);
+    r = end != 0 ? end : !found ? -ENOENT : r;
+    if (r == 0 && (have.epoch >= run->epoch || ((run_is_ended(&have) || run_is_ended(run)) &&
+                                                !job_replica_is_same_end(&have, run)))) {
+        return -ESTALE; /* somebody else spoke meanwhile, or its owner told its end */
+    }
+    bool replayed = false;
+    r = r != 0 || !run_is_ended(run) ? r : job_db_note_adoption(db, run_owner(&have));
+    r = r != 0 ? r : copy_delete(db, &have);
+    return r != 0 ? r : job_db_accept(db, run, buf_str(&spec), STR(""), &replayed, &have);
+}
+
+int job_db_drop_copy(struct job_db *db, const struct ulid *id)
+{
+    struct run have;
+    int r = job_db_read_one(db, JOB_ST_COPY_GET, id, &have);
+
+    return r == -ENOENT ? 0 : r != 0 ? r : copy_delete(db, &have);
+}
+
+int job_db_merged(struct job_db *db, const struct ulid *id, uint32_t *ret)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_MERGED_COUNT);
+    job_db_bind_id(&u, id);
+    if (sys_sqlite_row(&u)) {
+        *ret = (uint32_t)sqlite3_column_int64(u.st, 0);
+    }
+    return sys_sqlite_end(&u);
+}
+
+/* ---- claims ---- */
+
+int job_db_claim(struct job_db *db, struct str key, struct job_claim *c)
+{
+    const int64_t day_us = (int64_t)JOB_STORE_KEY_HOURS * 3600 * 1000000;
+    bool known;
+
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_CLAIM_GET);
+    sys_sqlite_bind_text(&u, key);
+    sys_sqlite_bind_i64(&u, c->at_us - day_us);
+    known = sys_sqlite_row(&u);
+    if (known) {
+        struct str hash = sys_sqlite_column(&u, 0);
+        struct str run = sys_sqlite_column(&u, 1);
+        known = run.n == sizeof c->known.b && hash.n == sizeof c->known_hash;
+        if (known) {
+            memcpy(c->known.b, run.p, run.n);
+            memcpy(c->known_hash, hash.p, hash.n);
+            c->known_us = sqlite3_column_int64(u.st, 2);
+        }
+    }
+    int r = sys_sqlite_end(&u);
+    c->granted = !known || ulid_eq(c->known, c->run) || ulid_eq(c->known, c->instead_of) ||
+                 c->how == JOB_CLAIM_SET;
+    if (r != 0 || c->how == JOB_CLAIM_LOOK || !c->granted) {
+        c->granted = c->granted && c->how != JOB_CLAIM_LOOK;
+        c->is_known = known;
+        return r;
+    }
+    c->is_known = known;
+    u = sys_sqlite_use(&db->sql, c->how == JOB_CLAIM_DROP ? JOB_ST_CLAIM_DROP : JOB_ST_CLAIM_PUT);
+    sys_sqlite_bind_text(&u, key);
+    if (c->how == JOB_CLAIM_DROP) {
+        job_db_bind_id(&u, &c->run);
+    } else {
+        sys_sqlite_bind_blob(&u, (struct str){ (const char *)c->hash, sizeof c->hash });
+        job_db_bind_id(&u, &c->run);
+        sys_sqlite_bind_i64(&u, c->at_us);
+    }
+    return sys_sqlite_run(&u);
+}
+
+/* ---- retention ---- */
+
+static int find_old(struct job_db *db, int64_t cutoff_us, int64_t over, struct job_store_gone *gone,
+                    size_t limit, size_t *ret_n)
+{
+    size_t n = 0;
+
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_COPY_OLD);
+    sys_sqlite_bind_i64(&u, (int64_t)limit);
+    while (n < limit && sys_sqlite_row(&u)) {
+        struct str id = sys_sqlite_column(&u, 0);
+        if (id.n != sizeof gone[n].id.b ||
+            (sqlite3_column_int64(u.st, 1) > cutoff_us && over <= 0)) {
+            break;
+        }
+        memcpy(gone[n].id.b, id.p, id.n);
+        over -= sqlite3_column_int64(u.st, 2);
+        n++;
+    }
+    *ret_n = n;
+    return sys_sqlite_end(&u);
+}
+
+int job_db_retain_copies(struct job_db *db, int64_t cutoff_us, uint64_t bytes, struct str tenants,
+                         struct job_store_gone *gone, size_t limit, size_t *ret_n)
+{
+    int64_t kept = 0;
+    size_t n = 0;
+    int r = job_db_total(db, JOB_DB_COPIES, &kept);
+    int64_t over = bytes != 0 && kept > 0 && bytes < (uint64_t)kept ? kept - (int64_t)bytes : 0;
+
+    r = r != 0 ? r : find_old(db, cutoff_us, tenants.n == 0 ? over : 0, gone, limit, &n);
+    if (r == 0 && n == 0 && over > 0 && tenants.n != 0) {
+        r = job_db_evict(db, JOB_DB_COPIES, tenants, kept, (int64_t)bytes, gone, limit, &n);
+    }
+    for (size_t i = 0; r == 0 && i < n; i++) {
+        struct run have;
+        r = job_db_read_one(db, JOB_ST_COPY_GET, &gone[i].id, &have);
+        gone[i].attempts = r == 0 ? have.attempt : 0;
+        r = r == 0 ? copy_delete(db, &have) : r;
+    }
+    *ret_n = n;
+    return r;
+}

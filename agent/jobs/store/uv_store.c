@@ -1,0 +1,674 @@
+#include "agent/jobs/uv_store.h"
+
+#include <errno.h>
+#include <fcntl.h>
+
+#include "agent/jobs/jobs_internal.h"
+#include "agent/jobs/store/sys_db_internal.h"
+#include "agent/jobs/store/uv_store_internal.h"
+#include "common/insist.h"
+#include "common/mem.h"
+#include "common/sys/sys_clock.h"
+#include "common/sys/sys_fd.h"
+#include "common/sys/sys_file.h"
+#include "common/sys/sys_random.h"
+
+/*
+ * A lane is a thread with its connection, the requests that wait for it and those that it has done.
+ * The loop's side of a request is q->done(), the thread's side q->work().
+ */
+
+/* --- on the threads --- */
+
+static void free_request(struct store_request *q)
+{
+    job_free(q->job);
+    for (size_t i = 0; i < q->jobs_n; i++) {
+        job_free(q->jobs[i]);
+    }
+    mem_free(q->jobs);
+    mem_free(q->runs);
+    mem_free(q->gone);
+    mem_free(q->search);
+    mem_free(q->batched);
+    mem_free(q->starts.v);
+    mem_free(q->entries);
+    mem_free(q->job_stats);
+    buf_release(&q->text);
+    body_release(&q->payload);
+    if (q->scope != NULL) {
+        scope_drop(q->scope);
+    }
+    mem_free(q);
+}
+
+/* A second run of work() starts from nothing. */
+static void forget_results(struct store_request *q)
+{
+    q->job = job_free(q->job);
+    for (size_t i = 0; i < q->jobs_n; i++) {
+        q->jobs[i] = job_free(q->jobs[i]);
+    }
+    q->jobs_n = 0;
+    q->n = 0;
+}
+
+/* One request inside the open transaction: all of it or nothing. */
+static int work_in_savepoint(struct job_db *db, struct store_request *q)
+{
+    int r = sys_sqlite_exec(&db->sql, "SAVEPOINT request");
+
+    if (r != 0) {
+        return r;
+    }
+    forget_results(q);
+    r = q->work(db, q);
+    r = r != 0 ? r : job_db_settle(db);
+    if (r != 0 && job_db_in_transaction(db)) {
+        job_db_unsettle(db);
+        int undo = sys_sqlite_exec(&db->sql, "ROLLBACK TO request");
+        return undo != 0 ? undo : sys_sqlite_exec(&db->sql, "RELEASE request") != 0 ? -EIO : r;
+    }
+    return r != 0 ? r : sys_sqlite_exec(&db->sql, "RELEASE request");
+}
+
+/* The same without a savepoint, which would copy every page that the request writes. One that
+ * fails has written nothing, as a rule; *ret_undo: it has. */
+static int work_at_once(struct job_db *db, struct store_request *q, bool *ret_undo)
+{
+    uint64_t before = job_db_changes(db);
+
+    forget_results(q);
+    int r = q->work(db, q);
+    *ret_undo = r != 0 && job_db_changes(db) != before;
+    return r;
+}
+
+static bool refused_by_floor(const struct store_lane *l, const struct store_request *q)
+{
+    return q->takes_work && atomic_load(&l->store->is_full);
+}
+
+enum { REDO = 1 }; /* besides 0 and -Exxx: a request left something behind that must be undone */
+
+/* The requests of a transaction that is open. */
+static int work_each(struct store_lane *l, struct list *batch, bool savepoints)
+{
+    struct job_db *db = l->db;
+
+    LIST_EACH (i, batch) {
+        struct store_request *q = LIST_ITEM(i, struct store_request, link);
+        bool undo = false;
+        if (refused_by_floor(l, q)) {
+            q->status = -ENOSPC;
+        } else if (savepoints) {
+            q->status = work_in_savepoint(db, q);
+        } else {
+            q->status = work_at_once(db, q, &undo);
+        }
+        if (!job_db_in_transaction(db)) {
+            return q->status != 0 ? q->status : -EIO; /* SQLite rolled everything back */
+        }
+        if (undo) {
+            return REDO;
+        }
+    }
+    return job_db_settle(db);
+}
+
+/* All of them in one transaction. 0, or what made the transaction as a whole fail. */
+static int work_together(struct store_lane *l, struct list *batch, bool savepoints)
+{
+    struct job_db *db = l->db;
+    int r = job_db_begin_write(db);
+
+    if (r != 0) {
+        return r;
+    }
+    r = work_each(l, batch, savepoints);
+    uint64_t before = sys_mono_us();
+    r = r != 0 ? r : job_db_commit(db);
+    uint64_t took = sys_mono_us() - before;
+    if (r != 0 && job_db_in_transaction(db)) {
+        (void)sys_sqlite_exec(&db->sql, "ROLLBACK");
+    }
+    if (r == REDO) {
+        return work_together(l, batch, true);
+    }
+    uv_mutex_lock(&l->mutex);
+    l->counters.commits++;
+    l->counters.commit_us += took;
+    if (took > l->counters.commit_max_us) {
+        l->counters.commit_max_us = took;
+    }
+    uv_mutex_unlock(&l->mutex);
+    return r;
+}
+
+/* A transaction that failed as a whole says little about its requests: each gets one of its own. */
+static void work_apart(struct store_lane *l, struct list *batch)
+{
+    LIST_EACH_SAFE (i, batch) {
+        struct store_request *q = LIST_ITEM(i, struct store_request, link);
+        struct list alone;
+        struct list *after = i->next;
+        list_init(&alone);
+        list_remove(i);
+        list_push_back(&alone, i);
+        int r = work_together(l, &alone, false);
+        if (r != 0) {
+            q->status = r;
+        }
+        list_remove(i);
+        list_insert_before(after, i);
+    }
+}
+
+static void look_at_space(struct store_lane *l)
+{
+    struct job_store *s = l->store;
+    uint64_t now = sys_mono_ms();
+    struct sys_space space;
+
+    if (now >= l->space_ms) {
+        l->space_ms = now + STORE_SPACE_MS;
+        if (sys_space(s->dirfd, &space) == 0) {
+            atomic_store(&s->is_full, space.free_bytes < atomic_load(&s->min_free_bytes));
+        }
+    }
+}
+
+static void write_batch(struct store_lane *l, struct list *batch)
+{
+    look_at_space(l);
+    if (work_together(l, batch, false) != 0) {
+        work_apart(l, batch);
+    }
+}
+
+/* Each request in a transaction: a run that moves between two tables is found in exactly one. */
+static void read_batch(struct store_lane *l, struct list *batch)
+{
+    LIST_EACH (i, batch) {
+        struct store_request *q = LIST_ITEM(i, struct store_request, link);
+        const int r = job_db_begin_read(l->db);
+        q->status = r != 0 ? r : q->work(l->db, q);
+        job_db_end_read(l->db);
+    }
+}
+
+/* Waits for work; false: closing, and nothing is left. The mutex is held. */
+static bool await_work(struct store_lane *l)
+{
+    while (list_empty(&l->in) && !l->closing) {
+        uv_cond_wait(&l->cond, &l->mutex);
+    }
+    return !list_empty(&l->in);
+}
+
+/* Waits a moment when the last transaction was a large one, and for as long as all requests have
+ * patience. With more requests in a transaction there are fewer commits, and pages that several of
+ * them write are written once. The mutex is held. */
+static void gather(struct store_lane *l)
+{
+    const uint64_t least = l->crowded ? sys_mono_us() + STORE_GATHER_US : 0;
+
+    while (!l->closing && (l->crowded || l->patience_us != 0)) {
+        const uint64_t patient = l->done_us + l->patience_us;
+        const uint64_t until = patient > least ? patient : least;
+        const uint64_t now = sys_mono_us();
+        if (now >= until) {
+            return;
+        }
+        (void)uv_cond_timedwait(&l->cond, &l->mutex, (until - now) * 1000);
+    }
+}
+
+static void take_batch(struct store_lane *l, struct list *batch)
+{
+    size_t n = 0;
+
+    while (n < STORE_BATCH_MAX && !list_empty(&l->in)) {
+        struct list *i = l->in.next;
+        list_remove(i);
+        list_push_back(batch, i);
+        n++;
+    }
+    l->crowded = l->writes && n >= STORE_CROWD;
+    l->patience_us = 0; /* of those that are left */
+}
+
+static void lane_main(void *arg)
+{
+    struct store_lane *l = arg;
+
+    uv_mutex_lock(&l->mutex);
+    while (await_work(l)) {
+        struct list batch;
+        list_init(&batch);
+        gather(l);
+        take_batch(l, &batch);
+        bool cancel = l->closing && !l->writes;
+        uv_mutex_unlock(&l->mutex);
+        if (cancel) {
+            LIST_EACH (i, &batch) {
+                LIST_ITEM(i, struct store_request, link)->status = -ECANCELED;
+            }
+        } else if (l->writes) {
+            write_batch(l, &batch);
+        } else {
+            read_batch(l, &batch);
+        }
+        uv_mutex_lock(&l->mutex);
+        l->done_us = sys_mono_us();
+        LIST_EACH_SAFE (i, &batch) {
+            list_remove(i);
+            list_push_back(&l->out, i);
+        }
+        uv_mutex_unlock(&l->mutex);
+        (void)uv_async_send(&l->async);
+        uv_mutex_lock(&l->mutex);
+    }
+    l->ended = true;
+    (void)uv_async_send(&l->async);
+    uv_mutex_unlock(&l->mutex);
+}
+
+/* --- on the loop: requests --- */
+
+struct store_request *job_store_request_new(struct scope *scope, store_work_fn *work,
+                                            store_done_fn *done, void *arg)
+{
+    struct store_request *q = mem_zalloc(sizeof *q);
+
+    if (q != NULL) {
+        list_init(&q->link);
+        list_init(&q->bodies);
+        buf_init(&q->text, JOB_TEXT_MAX);
+        q->scope = scope;
+        q->work = work;
+        q->done = done;
+        q->arg = arg;
+    }
+    return q;
+}
+
+/* A request that never reached its thread is answered from the loop, in the order of failure. */
+static void fail_soon(struct job_store *s, struct store_request *q, int status)
+{
+    q->status = status;
+    list_push_back(&s->failed, &q->link);
+    loop_defer_post(s->owner.loop, &s->fail_defer);
+}
+
+static int take_request(struct job_store *s, const struct store_request *q)
+{
+    if (s->closing) {
+        return -ECANCELED;
+    }
+    if (buf_error(&q->text) != 0) {
+        return buf_error(&q->text);
+    }
+    return s->pending >= s->max_pending ? -ENOBUFS : 0;
+}
+
+/* Undone by answer() and free_request(). */
+static void count_pending(struct job_store *s, const struct store_request *q)
+{
+    s->pending++;
+    if (q->scope != NULL) {
+        scope_hold(q->scope);
+    }
+}
+
+/* These, in their order, to the thread. */
+static void hand_over(struct store_lane *l, struct list *requests)
+{
+    uv_mutex_lock(&l->mutex);
+    bool wake = false;
+    while (!list_empty(requests)) {
+        struct list *i = requests->next;
+        const uint32_t patience_us = LIST_ITEM(i, struct store_request, link)->patience_us;
+        if (list_empty(&l->in) || patience_us < l->patience_us) {
+            l->patience_us = patience_us;
+            wake = true;
+        }
+        list_remove(i);
+        list_push_back(&l->in, i);
+    }
+    uv_mutex_unlock(&l->mutex);
+    if (wake) { /* after the unlock, or the thread would wake only to wait for the mutex */
+        uv_cond_signal(&l->cond);
+    }
+}
+
+void job_store_send(struct job_store *s, struct store_lane *l, struct store_request *q)
+{
+    int err = take_request(s, q);
+    struct list alone;
+
+    count_pending(s, q);
+    if (err != 0) {
+        fail_soon(s, q, err);
+        return;
+    }
+    list_init(&alone);
+    list_push_back(&alone, &q->link);
+    hand_over(l, &alone);
+}
+
+/* --- on the loop: writes that nobody waits for --- */
+
+static void lazy_flush(struct job_store *s)
+{
+    struct list all;
+
+    loop_timer_stop(&s->lazy_timer);
+    list_init(&all);
+    while (!list_empty(&s->lazy)) {
+        struct list *i = s->lazy.next;
+        (void)map_remove(&s->lazy_of,
+                         ulid_key(&LIST_ITEM(i, struct store_request, link)->runs[0].id));
+        list_remove(i);
+        list_push_back(&all, i);
+    }
+    if (!list_empty(&all)) {
+        hand_over(&s->lanes[STORE_WRITER], &all);
+    }
+}
+
+static void lazy_due(struct loop_timer *t)
+{
+    lazy_flush(CONTAINER_OF(t, struct job_store, lazy_timer));
+}
+
+void job_store_send_lazily(struct job_store *s, struct store_request *q)
+{
+    int err = take_request(s, q);
+
+    if (err == 0 && map_add(&s->lazy_of, ulid_key(&q->runs[0].id), q) != 0) {
+        job_store_send(s, &s->lanes[STORE_WRITER], q); /* no memory to let it wait */
+        return;
+    }
+    count_pending(s, q);
+    if (err != 0) {
+        fail_soon(s, q, err);
+        return;
+    }
+    if (list_empty(&s->lazy)) {
+        loop_timer_start(&s->lazy_timer, STORE_LAZY_MS, 0);
+    }
+    list_push_back(&s->lazy, &q->link);
+}
+
+void job_store_lazy_first(struct job_store *s, const struct ulid *id)
+{
+    struct store_request *q = map_remove(&s->lazy_of, ulid_key(id));
+    struct list alone;
+
+    if (q != NULL) {
+        list_init(&alone);
+        list_remove(&q->link);
+        list_push_back(&alone, &q->link);
+        hand_over(&s->lanes[STORE_WRITER], &alone);
+    }
+}
+
+bool job_store_lazy_replace(struct job_store *s, const struct run *run, bool lazily)
+{
+    struct store_request *q = map_get(&s->lazy_of, ulid_key(&run->id));
+    const struct run *had = q != NULL ? &q->runs[0] : NULL;
+
+    if (q == NULL) {
+        return false;
+    }
+    bool newer =
+        run->epoch > had->epoch || (run->epoch == had->epoch && run->attempt >= had->attempt);
+    if (q->has_former || !newer || run_is_ended(had)) {
+        job_store_lazy_first(s, &run->id);
+        return false;
+    }
+    if (lazily) {
+        q->runs[0] = *run; /* its turn stays */
+        return true;
+    }
+    (void)map_remove(&s->lazy_of, ulid_key(&run->id));
+    list_remove(&q->link);
+    s->pending--;
+    free_request(q);
+    return false;
+}
+
+static void answer(struct job_store *s, struct store_request *q)
+{
+    s->pending--;
+    if (q->status == 0) {
+        s->counters.requests++;
+    }
+    job_store_bodies_written(s, q);
+    if (q->scope == NULL || !scope_ended(q->scope)) {
+        q->done(s, q);
+    }
+    free_request(q);
+}
+
+static void failed_run(struct loop_defer *d)
+{
+    struct job_store *s = CONTAINER_OF(d, struct job_store, fail_defer);
+    struct list now;
+
+    list_init(&now);
+    list_move_all(&now, &s->failed);
+    while (!list_empty(&now)) {
+        struct list *i = now.next;
+        list_remove(i);
+        answer(s, LIST_ITEM(i, struct store_request, link));
+    }
+}
+
+static void lane_closed(struct store_lane *l)
+{
+    uv_thread_join(&l->thread);
+    l->joined = true;
+    loop_handle_close(&l->store->owner, (uv_handle_t *)&l->async);
+}
+
+static void lane_wakes(uv_async_t *a)
+{
+    struct store_lane *l = CONTAINER_OF(a, struct store_lane, async);
+    struct list out;
+
+    list_init(&out);
+    uv_mutex_lock(&l->mutex);
+    list_move_all(&out, &l->out);
+    bool ended = l->ended;
+    l->store->lane_counters[l->writes] = l->counters;
+    uv_mutex_unlock(&l->mutex);
+    while (!list_empty(&out)) {
+        struct list *i = out.next;
+        list_remove(i);
+        answer(l->store, LIST_ITEM(i, struct store_request, link));
+    }
+    if (ended && !l->joined) {
+        lane_closed(l);
+    }
+}
+
+/* --- opening and closing --- */
+
+static void store_closed(struct loop_owner *o)
+{
+    struct job_store *s = CONTAINER_OF(o, struct job_store, owner);
+    void (*on_closed)(void *) = s->on_closed;
+    void *arg = s->closed_arg;
+
+    while (!list_empty(&s->failed)) {
+        failed_run(&s->fail_defer);
+    }
+    loop_defer_cancel(&s->fail_defer);
+    map_release(&s->lazy_of);
+    job_store_bodies_close(s->bodies);
+    for (size_t i = 0; i < ARRAY_LEN(s->lanes); i++) {
+        job_db_close(s->lanes[i].db);
+        uv_cond_destroy(&s->lanes[i].cond);
+        uv_mutex_destroy(&s->lanes[i].mutex);
+    }
+    (void)fd_close(s->dirfd);
+    mem_free(s);
+    if (on_closed != NULL) {
+        on_closed(arg);
+    }
+}
+
+static int lane_init(struct job_store *s, struct store_lane *l, bool writes, struct err *e)
+{
+    l->store = s;
+    l->writes = writes;
+    list_init(&l->in);
+    list_init(&l->out);
+    int r = job_db_open(s->cfg.dir, writes, writes ? s->cfg.max_pages : 0, &l->db, e);
+    if (r != 0) {
+        return r;
+    }
+    r = uv_mutex_init(&l->mutex);
+    if (r != 0) {
+        l->db = job_db_close(l->db);
+        return err_set(e, r, "open the store");
+    }
+    r = uv_cond_init(&l->cond);
+    if (r != 0) {
+        uv_mutex_destroy(&l->mutex);
+        l->db = job_db_close(l->db);
+        return err_set(e, r, "open the store");
+    }
+    return 0;
+}
+
+static void lane_release(struct store_lane *l)
+{
+    if (l->db != NULL) {
+        uv_cond_destroy(&l->cond);
+        uv_mutex_destroy(&l->mutex);
+        l->db = job_db_close(l->db);
+    }
+}
+
+static void lane_stop(struct store_lane *l)
+{
+    uv_mutex_lock(&l->mutex);
+    l->closing = true;
+    uv_cond_signal(&l->cond);
+    uv_mutex_unlock(&l->mutex);
+}
+
+/* The handle and the thread; from here on only the loop can undo it. */
+static int lane_start(struct store_lane *l, struct err *e)
+{
+    struct loop_owner *o = &l->store->owner;
+    int r = uv_async_init(o->loop->uv, &l->async, lane_wakes);
+
+    if (r != 0) {
+        l->joined = true;
+        return err_set(e, r, "start the store");
+    }
+    loop_hold(o);
+    r = uv_thread_create(&l->thread, lane_main, l);
+    if (r != 0) {
+        l->joined = true;
+        loop_handle_close(o, (uv_handle_t *)&l->async);
+        return err_set(e, r, "start the store's thread");
+    }
+    return 0;
+}
+
+int job_store_open(struct loop *loop, const struct job_store_config *cfg, struct job_store **ret,
+                   struct err *e)
+{
+    struct job_store *s = mem_zalloc(sizeof *s);
+
+    if (s == NULL) {
+        return err_set(e, -ENOMEM, "open the store");
+    }
+    s->cfg = *cfg;
+    atomic_init(&s->min_free_bytes, cfg->min_free_bytes);
+    s->max_pending = cfg->max_pending != 0 ? cfg->max_pending : 65536;
+    list_init(&s->failed);
+    list_init(&s->lazy);
+    map_init(&s->lazy_of, s->max_pending, sys_random_u64(), sys_random_u64());
+    loop_defer_init(&s->fail_defer, failed_run);
+    s->dirfd = sys_open_dir(AT_FDCWD, cfg->dir, false);
+    int r = s->dirfd < 0 ? err_set(e, s->dirfd, "open '%s'", cfg->dir) : 0;
+    r = r != 0 ? r : lane_init(s, &s->lanes[STORE_WRITER], true, e);
+    r = r != 0 ? r : lane_init(s, &s->lanes[STORE_READER], false, e);
+    r = r != 0 ? r : job_store_bodies_open(cfg->dir, &s->bodies, e);
+    if (r != 0) {
+        lane_release(&s->lanes[STORE_WRITER]);
+        lane_release(&s->lanes[STORE_READER]);
+        s->dirfd = s->dirfd >= 0 ? fd_close(s->dirfd) : -1;
+        mem_free(s);
+        return r;
+    }
+    s->cfg.dir = NULL; /* the caller's */
+    look_at_space(&s->lanes[STORE_WRITER]);
+    loop_owner_init(&s->owner, loop, store_closed);
+    loop_timer_init(&s->lazy_timer, &s->owner, lazy_due);
+    loop_timer_init(&s->bodies_timer, &s->owner, job_store_bodies_due);
+    r = lane_start(&s->lanes[STORE_WRITER], e);
+    s->lanes[STORE_READER].joined = r != 0; /* not started */
+    r = r != 0 ? r : lane_start(&s->lanes[STORE_READER], e);
+    if (r != 0) {
+        job_store_close(s, NULL, NULL);
+        return r;
+    }
+    *ret = s;
+    return 0;
+}
+
+void job_store_close(struct job_store *s, void (*on_closed)(void *arg), void *arg)
+{
+    REQUIRE(!s->closing);
+    lazy_flush(s);
+    job_store_flush_bodies(s, UINT64_MAX);
+    s->closing = true;
+    s->on_closed = on_closed;
+    s->closed_arg = arg;
+    loop_owner_close(&s->owner);
+    loop_timer_close(&s->lazy_timer);
+    loop_timer_close(&s->bodies_timer);
+    for (size_t i = 0; i < ARRAY_LEN(s->lanes); i++) {
+        if (!s->lanes[i].joined) {
+            lane_stop(&s->lanes[i]);
+        }
+    }
+}
+
+/* --- looking in --- */
+
+void job_store_set_retention(struct job_store *s, const struct job_retention *keep)
+{
+    s->cfg.retention = *keep;
+}
+
+void job_store_set_min_free(struct job_store *s, uint64_t bytes)
+{
+    atomic_store(&s->min_free_bytes, bytes);
+}
+
+void job_store_counters(const struct job_store *s, struct job_store_counters *ret)
+{
+    *ret = s->lane_counters[true];
+    ret->requests = s->counters.requests;
+    ret->lazy_failed = s->counters.lazy_failed;
+    ret->pending = s->pending;
+}
+
+bool job_store_is_full(struct job_store *s)
+{
+    struct sys_space space;
+
+    /* The writer looks when it has work, and whoever asks here may be about to refuse all work. */
+    if (atomic_load(&s->is_full) && sys_space(s->dirfd, &space) == 0) {
+        atomic_store(&s->is_full, space.free_bytes < atomic_load(&s->min_free_bytes));
+    }
+    return atomic_load(&s->is_full);
+}

@@ -1,0 +1,38 @@
+#include "agent/jobs/uv_store_claims.h"
+
+#include <errno.h>
+#include <string.h>
+
+#include "agent/jobs/store/uv_store_internal.h"
+#include "common/insist.h"
+
+static int keys_work(struct job_db *db, struct store_request *q)
+{
+    buf_reset(&q->text);
+    return job_db_keys(db, q->own ? JOB_ST_RUN_KEYS : JOB_ST_CLAIMS,
+                       (struct str){ q->name, q->name_n }, q->now_us, &q->text);
+}
+
+static void keys_done(struct job_store *s, struct store_request *q)
+{
+    q->fn.keys(q->arg, q->status, (const void *)q->text.data,
+               q->status == 0 ? q->text.len / sizeof(struct job_store_key) : 0);
+}
+
+int job_store_keys(struct job_store *s, struct scope *scope, enum job_store_keys which,
+                   struct str after, int64_t now_us, job_store_keys_fn *fn, void *arg)
+{
+    struct store_request *q = job_store_request_new(scope, keys_work, keys_done, arg);
+
+    REQUIRE(after.n <= JOB_STORE_KEY_MAX);
+    if (q == NULL) {
+        return -ENOMEM;
+    }
+    memcpy(q->name, after.p, after.n);
+    q->name_n = (uint32_t)after.n;
+    q->own = which == JOB_STORE_RUN_KEYS;
+    q->now_us = now_us;
+    q->fn.keys = fn;
+    job_store_send(s, &s->lanes[STORE_READER], q);
+    return 0;
+}

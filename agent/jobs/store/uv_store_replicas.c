@@ -1,0 +1,105 @@
+#include "agent/jobs/uv_store_replicas.h"
+
+#include <errno.h>
+
+#include "agent/jobs/store/uv_store_internal.h"
+
+static void done(struct job_store *s, struct store_request *q)
+{
+    q->fn.done(q->arg, q->status);
+}
+
+/* NULL: no memory. */
+static struct store_request *request(struct scope *scope, store_work_fn *work, size_t len,
+                                     job_store_done_fn *fn, void *arg)
+{
+    struct store_request *q = job_store_request_new(scope, work, done, arg);
+
+    if (q != NULL) {
+        q->limit = len;
+        q->fn.done = fn;
+    }
+    return q;
+}
+
+static int placements_work(struct job_db *db, struct store_request *q)
+{
+    return job_db_placements(db, q->replicas.page);
+}
+
+int job_store_placements(struct job_store *s, struct scope *scope, struct job_placements *page,
+                         job_store_done_fn *fn, void *arg)
+{
+    struct store_request *q = request(scope, placements_work, 0, fn, arg);
+
+    if (q == NULL) {
+        return -ENOMEM;
+    }
+    q->replicas.page = page;
+    job_store_send(s, &s->lanes[STORE_READER], q);
+    return 0;
+}
+
+static int holders_work(struct job_db *db, struct store_request *q)
+{
+    int r = 0;
+
+    for (size_t i = 0; r == 0 && i < q->limit; i++) {
+        r = job_db_set_holders(db, &q->replicas.runs[i]);
+    }
+    return r;
+}
+
+int job_store_set_holders(struct job_store *s, struct scope *scope, const struct run *runs,
+                          size_t len, job_store_done_fn *fn, void *arg)
+{
+    struct store_request *q = request(scope, holders_work, len, fn, arg);
+
+    if (q == NULL) {
+        return -ENOMEM;
+    }
+    q->replicas.runs = runs;
+    job_store_send(s, &s->lanes[STORE_WRITER], q);
+    return 0;
+}
+
+static int disks_work(struct job_db *db, struct store_request *q)
+{
+    int r = 0;
+
+    for (size_t i = 0; r == 0 && i < q->limit; i++) {
+        r = job_db_note_disk(db, &q->replicas.disks[i]);
+    }
+    return r;
+}
+
+int job_store_note_disks(struct job_store *s, struct scope *scope, struct job_disk *disks,
+                         size_t len, job_store_done_fn *fn, void *arg)
+{
+    struct store_request *q = request(scope, disks_work, len, fn, arg);
+
+    if (q == NULL) {
+        return -ENOMEM;
+    }
+    q->replicas.disks = disks;
+    job_store_send(s, &s->lanes[STORE_WRITER], q);
+    return 0;
+}
+
+static int forget_work(struct job_db *db, struct store_request *q)
+{
+    return job_db_forget_holder(db, q->owner);
+}
+
+int job_store_forget_holder(struct job_store *s, struct scope *scope, uint32_t node,
+                            job_store_done_fn *fn, void *arg)
+{
+    struct store_request *q = request(scope, forget_work, 0, fn, arg);
+
+    if (q == NULL) {
+        return -ENOMEM;
+    }
+    q->owner = node;
+    job_store_send(s, &s->lanes[STORE_WRITER], q);
+    return 0;
+}

@@ -1,0 +1,114 @@
+#include "agent/runs/batches/progress.h"
+
+#include <errno.h>
+#include <string.h>
+
+#include "common/insist.h"
+#include "common/mem.h"
+
+int progress_init(struct progress *p, uint32_t len, const struct batch_rules *rules)
+{
+    *p = (struct progress){ .rules = *rules, .len = len, .states = mem_alloc(len) };
+    if (p->states == NULL) {
+        return -ENOMEM;
+    }
+    memset(p->states, PROGRESS_MISSING, len);
+    p->counts[PROGRESS_MISSING] = len;
+    return 0;
+}
+
+void progress_release(struct progress *p)
+{
+    p->states = mem_free(p->states);
+}
+
+void progress_set(struct progress *p, uint32_t index, uint8_t state)
+{
+    REQUIRE(index < p->len && state <= PROGRESS_AGAIN);
+    p->counts[p->states[index]]--;
+    p->counts[state]++;
+    p->states[index] = state;
+    if (state >= PROGRESS_MISSING && index < p->next) {
+        p->next = index;
+    }
+}
+
+uint32_t progress_live(const struct progress *p)
+{
+    uint32_t n = 0;
+
+    for (unsigned s = 0; s < RUN_STATE_COUNT; s++) {
+        n += (RUN_STATES_LIVE & BIT(s)) != 0 ? p->counts[s] : 0;
+    }
+    return n;
+}
+
+uint32_t progress_failed(const struct progress *p)
+{
+    return p->counts[RUN_FAILED] + p->counts[RUN_TIMED_OUT] + p->counts[RUN_LOST];
+}
+
+uint32_t progress_room(const struct progress *p)
+{
+    uint32_t live = progress_live(p);
+    uint32_t most = p->rules.concurrency != 0 ? p->rules.concurrency : UINT32_MAX;
+    uint32_t waiting = p->counts[RUN_QUEUED];
+
+    if (p->stopped || live >= most || waiting >= PROGRESS_WAITING_MAX) {
+        return 0;
+    }
+    uint32_t room = PROGRESS_WAITING_MAX - waiting;
+    return room < most - live ? room : most - live;
+}
+
+uint32_t progress_ahead(const struct progress *p)
+{
+    const uint32_t to_come = p->counts[PROGRESS_MISSING] + p->counts[PROGRESS_AGAIN];
+    const uint32_t live = progress_live(p);
+    const uint32_t most = p->rules.concurrency != 0 ? p->rules.concurrency : UINT32_MAX;
+
+    if (p->stopped || live >= most) {
+        return 0;
+    }
+    return to_come < most - live ? to_come : most - live;
+}
+
+uint32_t progress_next(struct progress *p)
+{
+    while (p->next < p->len && p->states[p->next] < PROGRESS_MISSING) {
+        p->next++;
+    }
+    return p->next;
+}
+
+bool progress_is_enough(const struct progress *p)
+{
+    const struct batch_rules *r = &p->rules;
+
+    return (r->stop_failed != 0 && progress_failed(p) >= r->stop_failed) ||
+           (r->stop_succeeded != 0 && p->counts[RUN_SUCCEEDED] >= r->stop_succeeded);
+}
+
+bool progress_is_over(const struct progress *p)
+{
+    uint32_t to_come = p->counts[PROGRESS_MISSING] + p->counts[PROGRESS_AGAIN];
+
+    return progress_live(p) == 0 && (p->stopped || to_come == 0);
+}
+
+bool progress_is_good(const struct progress *p)
+{
+    uint32_t wanted = p->rules.stop_succeeded;
+
+    return p->counts[RUN_SUCCEEDED] >= (wanted != 0 && wanted < p->len ? wanted : p->len);
+}
+
+void progress_tell(const struct progress *p, struct run *batch)
+{
+    uint32_t to_come = p->counts[PROGRESS_MISSING] + p->counts[PROGRESS_AGAIN];
+
+    for (unsigned s = 0; s < RUN_STATE_COUNT; s++) {
+        *run_batch_count(batch, (enum run_state)s) = p->counts[s];
+    }
+    *run_batch_count(batch, progress_is_over(p) ? RUN_CANCELLED : RUN_QUEUED) += to_come;
+}

@@ -1,0 +1,694 @@
+/*
+ * Batches at work. A batch is a run whose program is this file: it makes the runs of its lines, few
+ * ahead of those that are at work, and ends when they have. They are runs as all others: placed,
+ * copied, tried again. So nothing is kept of a batch but its record and its lines, and whoever
+ * takes it over finds in its own store which runs there are.
+ *
+ *   PLACE ─> document, rules, the runs there are ─> feed ─┬─ a line ─> SUBMIT ─> CHANGED ─> feed
+ *                                                        └─ all have ended ─> ENDED
+ */
+#include <errno.h>
+#include <stdio.h>
+
+#include "agent/base/uv_bodies.h"
+#include "agent/jobs/job_demand.h"
+#include "agent/runs/batches/progress.h"
+#include "agent/runs/uv_request.h"
+#include "common/insist.h"
+#include "common/mem.h"
+#include "common/sys/sys_lines.h"
+
+enum {
+    PIECE = 64,       /* lines that are read at a time */
+    REFUSED_MS = 250, /* after a refusal the queue is left alone for so long */
+    CHECK_MS = 1000,
+};
+
+struct line_run {
+    struct doc *doc;
+    bool differs; /* from the job's document */
+};
+
+/* The pool job that reads the batch's file: first its rules, then a piece of its lines at a time.
+ */
+struct reading {
+    struct node_dirs dirs;
+    struct ulid id;
+    struct doc *doc; /* a reference of its own to the job's document, which nobody changes */
+    struct settings settings;
+    struct sys_lines lines;
+    struct batch_rules rules;
+    uint32_t wanted; /* the first line that is to be read */
+    uint32_t len;
+    struct job *jobs[PIECE];
+    bool differs[PIECE];
+    int status;
+    struct err why;
+};
+
+struct runs_batch {
+    struct list link;
+    struct scope_hook unlink;
+    struct node *node;
+    struct run run;
+    struct scope_defer go;
+    unsigned making; /* runs that it has asked for, without an answer yet */
+    bool placed;     /* the queue knows that it is at work */
+    bool asked;      /* for what it needs to begin */
+    bool ready;      /* it has all of that */
+    bool cancelled;  /* its runs have to end */
+    bool swept;      /* those that there were are told so */
+    bool ended;      /* all its runs have */
+    bool followed;   /* by what its rule `then` says */
+    uint32_t tried;  /* the highest attempt among its runs that are to begin again */
+    uint32_t anew;   /* a missing run below this index is such a one, and is made anew */
+    uint64_t pause_ms;
+    uint64_t check_ms; /* the next look at runs that the queue does not know */
+    bool checking;
+    struct progress progress;
+    struct doc *doc; /* of its runs, unless their lines say more */
+    bool differs;    /* doc does, from the job's */
+    uint32_t first;  /* index of the first in v */
+    uint32_t len;
+    struct line_run v[PIECE];
+    struct batch_rules rules;
+    struct reading *reading;
+};
+
+static struct runs_batch *find(const struct node *n, struct ulid id)
+{
+    LIST_EACH (l, &n->runs->batches.list) {
+        struct runs_batch *b = LIST_ITEM(l, struct runs_batch, link);
+        if (ulid_eq(b->run.id, id)) {
+            return b;
+        }
+    }
+    return NULL;
+}
+
+static void lines_forget(struct runs_batch *b)
+{
+    for (uint32_t i = 0; i < b->len; i++) {
+        b->v[i].doc = doc_unref(b->v[i].doc);
+    }
+    b->len = 0;
+}
+
+static void reading_release(void *p)
+{
+    struct reading *r = p;
+
+    for (uint32_t i = 0; i < r->len; i++) {
+        job_free(r->jobs[i]);
+    }
+    doc_unref(r->doc);
+    sys_lines_close(&r->lines);
+}
+
+static void batch_release(void *p)
+{
+    struct runs_batch *b = p;
+
+    lines_forget(b);
+    doc_unref(b->doc);
+    progress_release(&b->progress);
+}
+
+static void batch_unlink(void *arg)
+{
+    struct runs_batch *b = arg;
+    struct node *n = b->node;
+
+    list_remove(&b->link);
+    if (b->ended && !b->followed) {
+        runs_requests_forget(n, b); /* the submit of its rule `then` */
+    }
+    if (list_empty(&n->runs->batches.list)) {
+        n->runs->batches.watch = watch_end(n->runs->batches.watch);
+    }
+}
+
+static void go(void *arg);
+
+static void soon(struct runs_batch *b)
+{
+    scope_defer_post(scope_of(b), &b->go, go, b);
+}
+
+/* ---- the end ---- */
+
+static void report(struct runs_batch *b, enum run_reason why, const char *detail)
+{
+    struct node *n = b->node;
+    struct run told = b->run;
+    struct job_result result = { .reason = why, .exit_code = -1, .detail = detail };
+    struct job_event ev = {
+        .type = JOB_EV_ENDED, .id = b->run.id, .attempt = b->run.attempt, .result = &result
+    };
+
+    if (why == RUN_REASON_EXIT) {
+        result.exit_code = progress_is_good(&b->progress) ? 0 : 1;
+    }
+    if (b->ready) {
+        progress_tell(&b->progress, &told);
+        result.usage = told.usage;
+    }
+    (void)scope_end(scope_of(b));
+    runs_step_job(n, &ev);
+}
+
+static void finish(struct runs_batch *b)
+{
+    char detail[ERR_TEXT_MAX] = "";
+    const struct progress *p = &b->progress;
+
+    if (!progress_is_good(p)) {
+        (void)snprintf(detail, sizeof detail, "%u of %u runs did not succeed",
+                       p->len - p->counts[RUN_SUCCEEDED], p->len);
+    }
+    report(b, b->cancelled ? RUN_REASON_CANCELLED : RUN_REASON_EXIT, detail);
+}
+
+/* Then its rule `then` has its turn; with a key, since this may have been so in an earlier life. */
+static void on_then(void *arg, const struct answer_error *error, const struct run *run,
+                    bool replayed)
+{
+    struct runs_batch *b = arg;
+
+    bool again = error != NULL && error->retry_after_s != 0;
+    if (error != NULL && !again) {
+        log_warn("job '%s' is not started after a batch of '%s': %s", b->rules.then, b->run.job,
+                 error->detail);
+    }
+    b->ended = !again;
+    b->followed = !again;
+    if (!again) {
+        soon(b); /* the queue is at work: it hears of the end later */
+    }
+}
+
+static void over(struct runs_batch *b)
+{
+    char id[ULID_TEXT_CAP];
+    char key[JOB_STORE_KEY_MAX + 1];
+
+    b->ended = true;
+    if (b->rules.then[0] == '\0' || b->cancelled || !progress_is_good(&b->progress)) {
+        finish(b);
+        return;
+    }
+    (void)snprintf(key, sizeof key, "then:%s:%u", base_id_text(b->run.id, id),
+                   b->run.user_retries + 1U);
+    struct runs_submit_args s = {
+        .job = str_of(b->rules.then),
+        .trigger = RUN_TRIGGER_AFTER,
+        .cause = { .trigger = str_of(b->run.job), .run = b->run.id, .job = str_of(b->run.job) },
+        .idempotency_key = str_of(key)
+    };
+    run_trace_onward(&b->run, &s.cause.trace);
+    runs_submit(b->node, &s, on_then, b);
+}
+
+/* ---- its lines ---- */
+
+static void lines_read(void *p)
+{
+    struct reading *r = p;
+    struct str line;
+    bool one = r->rules.count != 0;
+    size_t before = (one ? 0 : r->wanted) + 1; /* the rules, and the lines of earlier runs */
+
+    r->status = r->lines.line > before ? sys_lines_rewind(&r->lines) : 0;
+    while (r->status == 0 && r->lines.line < before) {
+        int rc = sys_lines_next(&r->lines, &line);
+        r->status = rc == 1 ? 0 : rc == 0 ? -ENODATA : rc;
+    }
+    while (r->status == 0 && r->len < (one ? 1 : PIECE)) {
+        int rc = sys_lines_next(&r->lines, &line);
+        if (rc != 1) {
+            r->status = r->len == 0 ? rc == 0 ? -ENODATA : rc : 0;
+            break;
+        }
+        r->status = batch_run(line, r->doc->job, &r->settings, &r->jobs[r->len],
+                              &r->differs[r->len], &r->why);
+        r->len += r->status == 0 ? 1 : 0;
+    }
+}
+
+static void on_lines(void *arg)
+{
+    struct runs_batch *b = arg;
+    struct reading *r = b->reading;
+    char detail[ERR_TEXT_MAX];
+
+    for (b->len = 0; b->len < r->len; b->len++) {
+        b->v[b->len] =
+            (struct line_run){ doc_new(r->jobs[b->len]), r->differs[b->len] || b->differs };
+        if (b->v[b->len].doc == NULL) {
+            base_out_of_memory("the lines of a batch");
+        }
+    }
+    r->len = 0;
+    b->first = b->rules.count != 0 ? 0 : r->wanted;
+    if (b->len == 0) {
+        (void)snprintf(detail, sizeof detail, "line %u cannot be read: %.300s", r->wanted + 1,
+                       r->status == -ENODATA ? "it is missing" : err_text(&r->why));
+        report(b, RUN_REASON_SANDBOX, detail);
+        return;
+    }
+    soon(b);
+}
+
+/* NULL: it is being read. */
+static const struct line_run *line_of(struct runs_batch *b, uint32_t index)
+{
+    if (b->rules.count != 0 && b->len != 0) {
+        return &b->v[0];
+    }
+    if (index >= b->first && index - b->first < b->len) {
+        return &b->v[index - b->first];
+    }
+    if (b->reading != NULL) {
+        lines_forget(b);
+        b->reading->wanted = index;
+        SCOPE_WORK(&b->reading, lines_read, on_lines, b);
+    }
+    return NULL;
+}
+
+/* ---- its runs ---- */
+
+struct asked {
+    struct scope_hook forget;
+    struct runs_batch *batch;
+    uint32_t index;
+    uint8_t otherwise; /* its state when this is refused */
+};
+
+static void cancel(struct runs_batch *b, uint32_t index)
+{
+    runs_cancel(b->node, ulid_plus(b->run.id, (int64_t)index + 1), NULL, NULL);
+}
+
+static void on_made(void *arg, const struct answer_error *error, const struct run *run,
+                    bool replayed)
+{
+    struct asked a = *(struct asked *)arg;
+    struct runs_batch *b = a.batch;
+
+    scope_hook_remove(&((struct asked *)arg)->forget);
+    (void)scope_free(arg);
+    b->making--;
+    if (error != NULL && error->code == ANSWER_UNKNOWN_RUN && a.otherwise == PROGRESS_AGAIN) {
+        /* It ended under an earlier owner. Our copy has no payload any more, but its line has. */
+        progress_set(&b->progress, a.index, PROGRESS_MISSING);
+        b->anew = a.index < b->anew ? b->anew : a.index + 1;
+    } else if (error != NULL) {
+        progress_set(&b->progress, a.index, a.otherwise);
+        b->pause_ms = loop_now_ms(b->node->loop) + REFUSED_MS;
+    } else if (b->swept) {
+        cancel(b, a.index);
+    }
+    soon(b);
+}
+
+static void asked_forget(void *arg)
+{
+    runs_requests_forget(((struct asked *)arg)->batch->node, arg);
+}
+
+static void make(struct runs_batch *b, uint32_t index, const struct line_run *line)
+{
+    struct asked *a = base_alloc(scope_of(b), sizeof *a, NULL);
+
+    *a = (struct asked){ .batch = b, .index = index, .otherwise = b->progress.states[index] };
+    progress_set(&b->progress, index, RUN_QUEUED);
+    b->making++;
+    scope_hook_add(scope_of(b), &a->forget, asked_forget, a);
+    if (a->otherwise == PROGRESS_AGAIN) {
+        runs_retry_batched(b->node, &b->run, index, on_made, a);
+    } else {
+        INSIST(line != NULL);
+        uint32_t attempt = index < b->anew && b->tried < RUN_ATTEMPT_MAX ? b->tried + 1 : 1;
+        runs_submit_batched(b->node, &b->run, index, attempt, line->doc, line->differs, on_made, a);
+    }
+}
+
+static void sweep(struct runs_batch *b)
+{
+    b->swept = true;
+    for (uint32_t i = 0; i < b->progress.len; i++) {
+        if (b->progress.states[i] < RUN_STATE_COUNT &&
+            (BIT(b->progress.states[i]) & RUN_STATES_LIVE) != 0) {
+            cancel(b, i);
+        }
+    }
+}
+
+/* A refused line comes again under its id, so its payload must be removed before the new one is
+ * written. */
+static bool is_paused(const struct runs_batch *b)
+{
+    return loop_now_ms(b->node->loop) < b->pause_ms || b->node->runs->batches.forgetting != 0;
+}
+
+static void feed(struct runs_batch *b)
+{
+    struct progress *p = &b->progress;
+    bool enough = progress_is_enough(p);
+
+    p->stopped = p->stopped || enough || b->cancelled;
+    if (!b->swept && (b->cancelled || (enough && p->rules.stop_now))) {
+        sweep(b);
+    }
+    for (uint32_t room = progress_room(p); room > 0 && !is_paused(b); room--) {
+        uint32_t i = progress_next(p);
+        const struct line_run *line = NULL;
+        if (i == p->len || (p->states[i] == PROGRESS_MISSING && (line = line_of(b, i)) == NULL)) {
+            break;
+        }
+        make(b, i, line);
+    }
+    if (b->followed) {
+        finish(b);
+    } else if (progress_is_over(p) && !b->ended) {
+        over(b);
+    }
+}
+
+static void on_changed(void *arg, const struct run *run)
+{
+    struct node *n = arg;
+    struct runs_batch *b = run_is_of_batch(run) ? find(n, run_batch(run)) : NULL;
+
+    if (b != NULL && b->ready && run->batch_index <= b->progress.len) {
+        progress_set(&b->progress, run->batch_index - 1, run->state);
+        soon(b);
+    }
+}
+
+/* ---- runs that ended while nobody looked ---- */
+
+/* Between two looks into the store, or at another node that had taken them over first. A run that
+ * is being made again is not in the queue yet, and the store has its former end. */
+static bool is_lost(const struct runs_batch *b, uint32_t index)
+{
+    uint8_t state = b->progress.states[index];
+    struct run now;
+
+    return b->making == 0 && state < RUN_STATE_COUNT && (BIT(state) & RUN_STATES_LIVE) != 0 &&
+           !job_core_run(queue_of(b->node), ulid_plus(b->run.id, (int64_t)index + 1), &now);
+}
+
+static void on_checked(void *arg, int status, const struct job_store_batched *v, size_t len)
+{
+    struct runs_batch *b = arg;
+
+    b->checking = false;
+    for (size_t i = 0; status == 0 && i < len; i++) {
+        if ((BIT(v[i].state) & RUN_STATES_ENDED) != 0 && is_lost(b, v[i].index)) {
+            progress_set(&b->progress, v[i].index, (uint8_t)v[i].state);
+        }
+    }
+    soon(b);
+}
+
+static void check(struct runs_batch *b)
+{
+    uint64_t now = loop_now_ms(b->node->loop);
+
+    if (!b->ready || b->checking || now < b->check_ms || progress_live(&b->progress) == 0) {
+        return;
+    }
+    b->check_ms = now + CHECK_MS;
+    for (uint32_t i = 0; i < b->progress.len && !b->checking; i++) {
+        b->checking = is_lost(b, i);
+    }
+    if (b->checking) {
+        base_asked(job_store_batched(b->node->store, scope_of(b), b->run.id, b->run.batch_len,
+                                     on_checked, b));
+    }
+}
+
+/* ---- the beginning: document, rules, and the runs that there are ---- */
+
+static void on_batched(void *arg, int status, const struct job_store_batched *v, size_t len)
+{
+    struct runs_batch *b = arg;
+
+    if (status != 0 || progress_init(&b->progress, b->run.batch_len, &b->rules) != 0) {
+        b->asked = false; /* again with the next look */
+        return;
+    }
+    for (size_t i = 0; i < len; i++) {
+        bool failed = (BIT(v[i].state) & RUN_STATES_ENDED) != 0 && v[i].state != RUN_SUCCEEDED;
+        b->tried = failed && v[i].attempt > b->tried ? v[i].attempt : b->tried;
+        progress_set(&b->progress, v[i].index,
+                     failed && v[i].ended_us < b->run.queued_us ? PROGRESS_AGAIN
+                                                                : (uint8_t)v[i].state);
+    }
+    b->ready = true;
+    soon(b);
+}
+
+static void rules_read(void *p)
+{
+    struct reading *r = p;
+    AUTO_BODY struct body lines = { .form = BODY_NONE };
+    struct str line;
+    int rc = bodies_open_payload(&r->dirs, r->id, &lines);
+    const int fd = rc == 0 ? body_open(&lines) : rc;
+
+    if (fd < 0) {
+        r->status = err_set(&r->why, fd, "its lines");
+        return;
+    }
+    sys_lines_open(&r->lines, fd, BATCH_LINE_MAX);
+    rc = sys_lines_next(&r->lines, &line);
+    rc = rc == 1 ? batch_rules_are(line, &r->rules, &r->why) : rc;
+    r->status = rc == 1 ? 0 : rc == 0 ? err_say(&r->why, -EBADMSG, "it has no rules") : rc;
+}
+
+static void on_rules(void *arg)
+{
+    struct runs_batch *b = arg;
+
+    if (b->reading->status != 0) {
+        report(b, RUN_REASON_SANDBOX, err_text(&b->reading->why));
+        return;
+    }
+    b->rules = b->reading->rules;
+    base_asked(
+        job_store_batched(b->node->store, scope_of(b), b->run.id, b->run.batch_len, on_batched, b));
+}
+
+static void on_job(void *arg, int status, const struct job *job, bool created, bool changed)
+{
+    AUTO_BUF struct buf own = BUF_INIT(JOB_TEXT_MAX);
+    AUTO_BUF struct buf jobs = BUF_INIT(JOB_TEXT_MAX);
+    struct runs_batch *b = arg;
+
+    job_to_text(b->doc->job, &own);
+    if (status == 0) {
+        job_to_text(job, &jobs);
+    }
+    b->differs = !str_eq(buf_str(&own), buf_str(&jobs));
+    (void)scope_free(b->reading); /* of an earlier try */
+    b->reading = base_alloc(scope_of(b), sizeof *b->reading, reading_release);
+    b->reading->dirs = b->node->dirs;
+    b->reading->id = b->run.id;
+    b->reading->doc = doc_ref(b->doc);
+    b->reading->settings = b->node->settings;
+    b->reading->lines.fd = -1;
+    SCOPE_WORK(&b->reading, rules_read, on_rules, b);
+}
+
+static void on_document(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct runs_batch *b = arg;
+
+    if (status != 0 || spec == NULL) {
+        report(b, RUN_REASON_SANDBOX, "the job's document is not in the store any more");
+        return;
+    }
+    struct job *copy = job_dup(spec);
+    doc_unref(b->doc);
+    b->doc = copy != NULL ? doc_new(copy) : NULL;
+    if (b->doc == NULL) {
+        base_out_of_memory("a job document");
+    }
+    base_asked(
+        job_store_get_job(b->node->store, scope_of(b), str_of(run->job), run->revision, on_job, b));
+}
+
+/* It takes no place anywhere: for the queue it is at work on another node. */
+static bool place(struct runs_batch *b)
+{
+    struct node *n = b->node;
+    struct job_event ev = { .type = JOB_EV_PLACED,
+                            .id = b->run.id,
+                            .attempt = b->run.attempt,
+                            .elsewhere = true,
+                            .node = n->settings.node.name };
+    struct run now;
+
+    runs_step_job(n, &ev);
+    ev.type = JOB_EV_STARTED;
+    runs_step_job(n, &ev);
+    b->placed = job_core_run(queue_of(n), b->run.id, &now) && now.state == RUN_RUNNING;
+    return b->placed;
+}
+
+static void go(void *arg)
+{
+    struct runs_batch *b = arg;
+
+    if (!b->node->ready) {
+        return;
+    }
+    if (!b->placed && !place(b)) {
+        (void)scope_end(scope_of(b)); /* it was cancelled */
+    } else if (b->ready) {
+        feed(b);
+    } else if (!b->asked) {
+        b->asked = true;
+        base_asked(job_store_get_run(b->node->store, scope_of(b), b->run.id, on_document, b));
+    }
+}
+
+static struct runs_batch *batch_new(struct node *n, const struct run *run)
+{
+    struct runs_batch *b = base_open(&n->scope, sizeof *b, batch_release);
+
+    b->node = n;
+    b->run = *run;
+    b->cancelled = run->cancel_asked != 0;
+    scope_hook_add(scope_of(b), &b->unlink, batch_unlink, b);
+    list_push_back(&n->runs->batches.list, &b->link);
+    if (n->runs->batches.watch == NULL) {
+        n->runs->batches.watch = watch_run(n, NULL, on_changed, n);
+    }
+    if (n->runs->batches.watch == NULL) {
+        base_out_of_memory("the watch of batches");
+    }
+    return b;
+}
+
+/* ---- what others say ---- */
+
+void runs_batch_place(struct node *n, const struct run *run)
+{
+    soon(batch_new(n, run));
+}
+
+void runs_batch_recover(struct node *n, const struct run *run)
+{
+    struct job_event ev = { .type = JOB_EV_HELD, .id = run->id, .attempt = run->attempt };
+
+    if (!run_is_batch(run) || (run->state != RUN_PREPARING && run->state != RUN_RUNNING) ||
+        find(n, run->id) != NULL) {
+        return;
+    }
+    if (!n->ready) {
+        runs_step_job(n, &ev);
+    }
+    struct runs_batch *b = batch_new(n, run);
+    b->placed = run->state == RUN_RUNNING;
+    soon(b);
+}
+
+bool runs_batch_stop(struct node *n, struct ulid id)
+{
+    struct runs_batch *b = find(n, id);
+
+    if (b != NULL) {
+        b->cancelled = true;
+        soon(b);
+    }
+    return b != NULL;
+}
+
+void runs_batch_let_go(struct node *n, struct ulid id)
+{
+    struct runs_batch *b = find(n, id);
+
+    if (b != NULL) {
+        (void)scope_end(scope_of(b));
+    }
+}
+
+void runs_batch_say(const struct node *n, struct run *run)
+{
+    const struct runs_batch *b = run_is_batch(run) ? find(n, run->id) : NULL;
+
+    if (b != NULL && b->ready) {
+        progress_tell(&b->progress, run);
+    } else if (run_is_batch(run) && !run_is_ended(run)) {
+        *run_batch_count(run, RUN_QUEUED) = run->batch_len;
+    }
+}
+
+/* ---- what its lines could use ---- */
+
+static int demand_has(const struct runs_batch *b, uint32_t index, struct run *ret)
+{
+    return b->progress.states[index] != RUN_QUEUED
+               ? -ENOENT
+               : job_core_demand_has(queue_of(b->node), ulid_plus(b->run.id, (int64_t)index + 1),
+                                     ret);
+}
+
+/* The lines that are not read yet count as the newest waiting run does: with its size and its
+ * requirement, and not at all if a delay or a limit holds that run. */
+static void demand_add_lines(struct runs_batch *b, struct job_demand *d)
+{
+    const uint32_t ahead = b->progress.counts[RUN_QUEUED] != 0 ? progress_ahead(&b->progress) : 0;
+    struct run run;
+    int has = -ENOENT;
+
+    for (uint32_t i = ahead != 0 ? progress_next(&b->progress) : 0; i > 0 && has < 0; i--) {
+        has = demand_has(b, i - 1, &run);
+    }
+    if (has == 1) {
+        job_demand_add(d, &run, ahead);
+    }
+}
+
+/* The queue learns that a batch is paused only when one of its runs has its turn. */
+static void demand_subtract_runs(const struct runs_batch *b, struct job_demand *d)
+{
+    struct run run;
+
+    for (uint32_t i = 0; i < b->progress.len; i++) {
+        if (demand_has(b, i, &run) == 1) {
+            job_demand_subtract(d, &run);
+        }
+    }
+}
+
+void runs_batches_demand(struct node *n, struct job_demand *d)
+{
+    LIST_EACH (l, &n->runs->batches.list) {
+        struct runs_batch *b = LIST_ITEM(l, struct runs_batch, link);
+        if (b->ready && runs_batch_paused(n, &b->run)) {
+            demand_subtract_runs(b, d);
+        } else if (b->ready) {
+            demand_add_lines(b, d);
+        }
+    }
+}
+
+/* ---- start and end ---- */
+
+void runs_batches_init(struct node *n)
+{
+    list_init(&n->runs->batches.list);
+}
+
+void runs_batches_look(struct node *n)
+{
+    LIST_EACH (l, &n->runs->batches.list) {
+        check(LIST_ITEM(l, struct runs_batch, link));
+        soon(LIST_ITEM(l, struct runs_batch, link));
+    }
+}

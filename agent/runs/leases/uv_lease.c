@@ -1,0 +1,377 @@
+/*
+ * Drives the lease core: tells it the members, the queue's permits and the attempts on this
+ * machine, carries its reports to their coordinators (POST /v1/peer/lease), and gives verdicts to
+ * the queue.
+ */
+#include <errno.h>
+
+#include "agent/cluster/uv_roster.h"
+#include "agent/runs/leases/uv_limits.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum {
+    ANSWER_MS = 3000,
+    MEET_MS = 5000, /* after a start, nodes of the roster that gossip has not met are waited for */
+    STOP_MS = 1000, /* a process that ends waits so long for its last reports */
+    RECENT_MS = 5000, /* a start of less than this ago counts from now */
+};
+
+static void pump(void *arg);
+
+struct lease *runs_lease(struct node *n)
+{
+    struct runs_leases *x = n->runs->leases;
+
+    lease_tick(x->core, loop_now_ms(n->loop));
+    scope_defer_post(&n->scope, &x->soon, pump, x);
+    return x->core;
+}
+
+/* ---- the queue and the executor ---- */
+
+unsigned runs_lease_use(const struct node *n, const struct run *run, struct lease_job *job,
+                        struct lease_use *ret)
+{
+    const struct job_amount a = job_amount_of(run);
+
+    *ret = (struct lease_use){ .id = { run->id, run->attempt },
+                               .job = job,
+                               .key = run->profile,
+                               .amount = { a.runs, a.memory_bytes, a.disk_bytes },
+                               .schedule = runs_limits_schedule(n, run) };
+    return runs_limits_of(n, run->job, run, job);
+}
+
+void runs_lease_started(struct node *n, const struct run *run)
+{
+    /* started_us is by the executor's clock, so a start on another node counts from now. */
+    const bool is_here = base_is_self(n, str_of(run->node));
+    const int64_t ago_ms =
+        is_here && run->started_us != 0 ? (sys_wall_us() - run->started_us) / 1000 : 0;
+    struct lease_job job;
+    struct lease_use use;
+
+    if (runs_lease_use(n, run, &job, &use) != 0) {
+        runs_lease_asked((is_here ? lease_started_here : lease_started)(
+            runs_lease(n), &use, ago_ms >= RECENT_MS ? (uint64_t)ago_ms : 0));
+    }
+}
+
+void runs_lease_hold(struct node *n, const struct run *run, bool started)
+{
+    struct lease_job job;
+    struct lease_use use;
+
+    (void)runs_lease_use(n, run, &job, &use);
+    runs_lease_asked(lease_hold(runs_lease(n), &use));
+    if (started) {
+        runs_lease_started(n, run);
+    }
+}
+
+void runs_lease_doubt(struct node *n, const struct run *run, const char *where)
+{
+    struct lease_job job;
+    struct lease_use use;
+
+    if (runs_lease_use(n, run, &job, &use) != 0 && job.exclusive) {
+        runs_lease_asked(lease_doubt(runs_lease(n), &use, cluster_id_of(str_of(where)), 0));
+    }
+}
+
+void runs_lease_taken_over(struct node *n, const struct run *replica, bool is_lost)
+{
+    const int64_t ago_ms = (sys_wall_us() - replica->queued_us) / 1000;
+    struct lease_job job;
+    struct lease_use use;
+
+    if (run_is_batch(replica) || runs_lease_use(n, replica, &job, &use) == 0) {
+        return;
+    }
+    if (is_lost && replica->state == RUN_PREPARING) {
+        runs_lease_asked(lease_started(runs_lease(n), &use, 0));
+    }
+    /* A replica does not have earlier attempts. The last of them began before this was queued. */
+    if (--use.id.attempt != 0) {
+        runs_lease_asked(lease_started(runs_lease(n), &use, ago_ms > 0 ? (uint64_t)ago_ms : 0));
+    }
+}
+
+/* The core at the present time, for a question that changes no ticket. */
+static const struct lease *ticked(struct node *n)
+{
+    lease_tick(n->runs->leases->core, loop_now_ms(n->loop));
+    return n->runs->leases->core;
+}
+
+bool runs_lease_has_lapsed(struct node *n, struct ulid run, uint32_t attempt)
+{
+    return lease_has_lapsed(ticked(n), (struct lease_id){ run, attempt });
+}
+
+bool runs_lease_permits(struct node *n, const struct run *run, uint64_t taken_ms)
+{
+    struct lease_job job;
+
+    return taken_ms >= lease_resumed_ms(ticked(n)) || runs_limits_of(n, run->job, run, &job) == 0;
+}
+
+void runs_lease_permit(struct node *n, const struct job_effect *fx)
+{
+    struct lease_job job;
+    struct lease_use use;
+
+    switch (fx->permit) {
+    case JOB_PERMIT_ASK:
+        if ((runs_lease_use(n, fx->run, &job, &use) & JOB_LIMITED_BY_QUOTA) != 0) {
+            n->runs->leases->observe = true; /* attempts here may have grown */
+        }
+        runs_lease_asked(lease_ask(runs_lease(n), &use, fx->rank, fx->yields ? LEASE_YIELDS : 0));
+        return;
+    case JOB_PERMIT_HOLD:
+    case JOB_PERMIT_STARTED:
+        runs_lease_hold(n, fx->run, fx->permit == JOB_PERMIT_STARTED);
+        return;
+    case JOB_PERMIT_RETURN:
+        n->runs->leases->observe = true;
+        lease_release(runs_lease(n), (struct lease_id){ fx->id, fx->attempt }, false);
+        return;
+    case JOB_PERMIT_ENDED:
+        lease_release(runs_lease(n), (struct lease_id){ fx->id, fx->attempt }, true);
+        return;
+    }
+}
+
+static void observe(struct runs_leases *x)
+{
+    struct executor_attempt here;
+    const void *pos = NULL;
+    struct lease_job job;
+    struct lease_use use;
+
+    while (executor_each_attempt(x->node, &pos, &here)) {
+        /* To a rate an attempt matters until it has started. */
+        if (runs_lease_use(x->node, here.run, &job, &use) == 0 ||
+            (here.running && !job.exclusive)) {
+            continue;
+        }
+        use.amount.memory_bytes += here.grown_bytes;
+        runs_lease_asked(lease_observe(x->core, &use, here.running));
+        if (here.running) { /* it may have begun before its job had limits */
+            runs_lease_asked(lease_started(x->core, &use, LEASE_LONG_AGO_MS));
+        }
+    }
+    runs_limits_old_observe(x->node, x->core);
+    lease_observed_all(x->core);
+    x->observe = false;
+}
+
+static void tell_verdicts(struct runs_leases *x)
+{
+    static const enum run_waits waits[LEASE_VERDICTS] = {
+        [LEASE_PENDING] = RUN_WAITS_COORDINATOR,
+        [LEASE_GRANTED] = RUN_WAITS_NOTHING,
+        [LEASE_UNCONFIRMED] = RUN_WAITS_COORDINATOR,
+        [LEASE_EARLIER_ATTEMPT] = RUN_WAITS_LEASE,
+        [LEASE_KEY_CONCURRENCY] = RUN_WAITS_KEY_CONCURRENCY,
+        [LEASE_KEY_RATE] = RUN_WAITS_KEY_RATE,
+        [LEASE_CONCURRENCY] = RUN_WAITS_CONCURRENCY,
+        [LEASE_RATE] = RUN_WAITS_RATE,
+        [LEASE_QUOTA] = RUN_WAITS_QUOTA,
+        [LEASE_REPLACED] = RUN_WAITS_COORDINATOR,
+        [LEASE_EARLIER_COORDINATOR] = RUN_WAITS_LEASE,
+        [LEASE_OVERLAP] = RUN_WAITS_OVERLAP,
+    };
+    enum lease_verdict verdict;
+    struct lease_id id;
+
+    while (lease_next_news(x->core, &id, &verdict)) {
+        struct job_event ev = {
+            .type = JOB_EV_PERMIT, .id = id.run, .attempt = id.attempt, .waits_for = waits[verdict]
+        };
+        if (id.attempt != 0) {
+            x->on_event(x->node, &ev);
+        } else {
+            x->overlap_news(x->node, id, verdict);
+        }
+    }
+}
+
+/* ---- messages ---- */
+
+struct call {
+    struct node *node;
+    uint32_t to;
+};
+
+static void on_answer(void *arg, const struct peer_call_end *end)
+{
+    const struct call *c = arg;
+
+    lease_answered(runs_lease(c->node), c->to, end->rc == 0 ? end->text : STR(""));
+    tell_verdicts(c->node->runs->leases);
+    (void)scope_end(scope_of(arg));
+}
+
+static void send_report(struct runs_leases *x, uint32_t to, const struct buf *report)
+{
+    AUTO_BUF struct buf answer = BUF_INIT(LEASE_MESSAGE_MAX);
+    struct node *n = x->node;
+    const struct member *m = member_by_id(n, to);
+
+    if (m != NULL) {
+        struct call *c = base_open(&n->scope, sizeof *c, NULL);
+        *c = (struct call){ n, to };
+        peer_post(n, scope_of(c), m->name, "/v1/peer/lease", report, ANSWER_MS, on_answer, c);
+        return;
+    }
+    const bool ok = to == n->id32 && lease_receive(x->core, to, buf_str(report), &answer) == 0;
+    lease_answered(x->core, to, ok ? buf_str(&answer) : STR(""));
+}
+
+void runs_asked_for_permits(struct node *n, struct query *q, struct str from, struct str body)
+{
+    const int rc = lease_receive(runs_lease(n), cluster_id_of(from), body, &q->text);
+
+    if (rc != 0) {
+        query_refuse(q, rc == -EINVAL ? ANSWER_BAD_JSON : ANSWER_INTERNAL,
+                     "the report of permits cannot be taken: %s", err_name(rc));
+    } else {
+        query_text(q);
+    }
+}
+
+/* Does this node know all members, and has it a ticket for all that it has started? */
+static bool is_ready(struct node *n)
+{
+    const uint64_t age_ms = loop_now_ms(n->loop) - n->started_ms;
+
+    return n->ready && !n->loading && n->runs->leases->knows_members &&
+           runs_limits_are_settled(n) && !roster_is_catching_up(n) &&
+           (age_ms >= MEET_MS || roster_doubt(n) != ROSTER_NOT_JOINED) &&
+           (age_ms >= n->settings.cluster.lease_ms || !executor_has_strays(n));
+}
+
+static void pump(void *arg)
+{
+    struct runs_leases *x = arg;
+    struct node *n = x->node;
+    AUTO_BUF struct buf report = BUF_INIT(LEASE_MESSAGE_MAX);
+    const uint64_t now = loop_now_ms(n->loop);
+    uint32_t to;
+
+    lease_tick(x->core, now);
+    lease_set_ready(x->core, is_ready(n));
+    for (bool is_fresh = false;; buf_reset(&report)) {
+        if (!is_fresh && (x->observe || lease_wants_observations(x->core))) {
+            observe(x);
+            is_fresh = true;
+        }
+        if (!lease_next_report(x->core, &to, &report)) {
+            break;
+        }
+        send_report(x, to, &report);
+    }
+    tell_verdicts(x);
+    const uint64_t at = lease_deadline_ms(x->core);
+    if (at == UINT64_MAX) {
+        scope_timer_stop(&x->timer);
+    } else {
+        scope_timer_start(&n->scope, &x->timer, at > now ? at - now : 0, 0, pump, x);
+    }
+}
+
+bool runs_lease_may_stop(struct node *n)
+{
+    struct runs_leases *x = n->runs->leases;
+    const uint64_t now = loop_now_ms(n->loop);
+
+    if (x->stop_ms == 0) {
+        x->stop_ms = now;
+        observe(x);
+        (void)runs_lease(n);
+    }
+    return lease_is_flushed(x->core) || list_empty(member_list(n)) || now >= x->stop_ms + STOP_MS;
+}
+
+/* ---- members ---- */
+
+static struct lease_member member_of(struct node *n, const struct member *m)
+{
+    return (struct lease_member){
+        .id = m->id,
+        .present = m->level >= PROTOCOL_0_4 && !m->hidden &&
+                   (m->alive || !n->runs->leases->has_failed_over(n, m)),
+        .draining = m->draining,
+        .said_goodbye = m->state == GOSSIP_LEFT || m->level < PROTOCOL_0_4 ||
+                        roster_state_of(n, m->id) == ROSTER_REMOVED,
+    };
+}
+
+static void tell_members(struct runs_leases *x)
+{
+    struct node *n = x->node;
+    struct lease_member v[MEMBER_IDS_MAX];
+    struct roster_absent absent;
+    size_t len = 0;
+
+    v[len++] = (struct lease_member){ .id = n->id32, .present = true, .draining = n->draining };
+    LIST_EACH (pos, member_list(n)) {
+        v[len++] = member_of(n, LIST_ITEM(pos, struct member, link));
+    }
+    for (size_t pos = 0; len < ARRAY_LEN(v) && roster_next_absent(n, &pos, &absent);) {
+        if (member_find(n, str_of(absent.name)) == NULL) {
+            const bool is_unmet = loop_now_ms(n->loop) - n->started_ms < MEET_MS;
+            v[len++] = (struct lease_member){ .id = cluster_id_of(str_of(absent.name)),
+                                              .present = is_unmet && absent.counts,
+                                              .said_goodbye = is_unmet || !absent.is_missing };
+        }
+    }
+    const int lost = lease_set_members(runs_lease(n), v, len);
+    runs_lease_asked(lost < 0 ? lost : 0);
+    if (lost != 0) {
+        x->read_starts(n);
+    }
+    x->knows_members = true;
+}
+
+void runs_lease_look(struct node *n)
+{
+    struct runs_leases *x = n->runs->leases;
+    const uint64_t dropped = lease_take_dropped(x->core);
+
+    if (dropped != 0) {
+        telemetry_count(n->metrics, TELEMETRY_DROPPED_TOTAL, TELEMETRY_LABELS("rate_starts"),
+                        dropped);
+    }
+    if (dropped != 0 && base_may_warn(n)) {
+        log_warn("rates can be exceeded: this node remembers %d starts already", LEASE_STARTS_MAX);
+    }
+    lease_set_length(x->core, n->settings.cluster.lease_ms);
+    tell_members(x);
+    x->observe = true;
+}
+
+/* ---- start and end ---- */
+
+void runs_lease_init(struct node *n)
+{
+    struct runs_leases *x = base_new(sizeof *x, "the permits");
+    const struct lease_config cfg = { .self = n->id32,
+                                      .lease_ms = n->settings.cluster.lease_ms,
+                                      .boot = sys_random_u64(),
+                                      .k0 = sys_random_u64(),
+                                      .k1 = sys_random_u64() };
+
+    n->runs->leases = x;
+    x->node = n;
+    list_init(&x->firings);
+    runs_lease_asked(lease_new(&cfg, &x->core));
+}
+
+void runs_lease_free(struct node *n)
+{
+    lease_free(n->runs->leases->core);
+    n->runs->leases = mem_free(n->runs->leases);
+}

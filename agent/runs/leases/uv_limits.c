@@ -1,0 +1,399 @@
+/*
+ * The limits in force for each job: those of its document in the shared table, and of its quota. A
+ * run's record only stands in when the document is not there.
+ */
+#include "agent/runs/leases/uv_limits.h"
+
+#include <string.h>
+
+#include "agent/cluster/rows.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+/* After a change, other members get the row and recent starts reach the store within this. */
+enum { SETTLE_MS = 100 };
+
+/* A job whose document has a limit. */
+struct limited {
+    char name[RUN_JOB_CAP];
+    struct lease_limit limits[LEASE_SCOPES];
+    struct buf schedules; /* names of those with an `overlap`, each with a NUL behind it */
+    struct list unread;   /* in runs_limits.unread */
+    struct list deleted;  /* in runs_limits.deleted: its last runs keep to its limits */
+};
+
+struct runs_limits {
+    struct node *node;
+    struct map jobs;
+    struct list unread; /* jobs with a rate whose starts are still to be read from the store */
+    struct list deleted;
+    bool reading;
+    uint64_t settled_ms;
+    struct scope_timer timer;
+};
+
+static struct limited *find(const struct node *n, struct str name)
+{
+    return map_get(&n->runs->limits->jobs, name);
+}
+
+unsigned runs_limits_of(const struct node *n, const char *job, const struct run *run,
+                        struct lease_job *ret)
+{
+    const struct limited *x = find(n, str_of(job));
+    struct lease_limit *key = &ret->limits[LEASE_PER_KEY];
+    struct lease_limit *whole = &ret->limits[LEASE_PER_JOB];
+    struct quota most;
+
+    memset(ret, 0, sizeof *ret);
+    if (job[0] == '\0') {
+        return 0;
+    }
+    (void)str_copy(ret->name, sizeof ret->name, str_of(job));
+    if (x != NULL) {
+        memcpy(ret->limits, x->limits, sizeof ret->limits);
+    } else if (run != NULL && (run->policy.concurrency | run->policy.concurrency_per_key) != 0 &&
+               !table_get(table_core(n->table), TABLE_JOB, STR(""), str_of(job), NULL)) {
+        whole->concurrency = run->policy.concurrency;
+        key->concurrency = run->policy.concurrency_per_key;
+    }
+    const char *prefix = runs_quota_of(n, job, &most);
+    if (prefix != NULL) {
+        (void)str_copy(ret->quota_prefix, sizeof ret->quota_prefix, str_of(prefix));
+        ret->quota = (struct lease_amount){ most.active.runs, most.active.memory_bytes,
+                                            most.active.disk_bytes };
+    }
+    ret->exclusive = prefix != NULL || (whole->concurrency | key->concurrency) != 0 ||
+                     (x != NULL && x->schedules.len != 0);
+    return (ret->exclusive || (whole->starts | key->starts) != 0 ? JOB_LIMITED : 0U) |
+           ((key->concurrency | key->starts) != 0 ? JOB_LIMITED_BY_KEY : 0U) |
+           (prefix != NULL ? JOB_LIMITED_BY_QUOTA : 0U);
+}
+
+const char *runs_limits_schedule(const struct node *n, const struct run *run)
+{
+    const struct limited *x =
+        run->trigger == RUN_TRIGGER_SCHEDULE ? find(n, str_of(run->job)) : NULL;
+    AUTO_JSON struct json_doc *cause = NULL;
+
+    if (x == NULL || x->schedules.len == 0 ||
+        json_parse(run->cause, strlen(run->cause), NULL, &cause, NULL) != 0) {
+        return "";
+    }
+    for (struct str rest = buf_str(&x->schedules), name; str_split(&rest, '\0', &name);) {
+        if (name.n != 0 && str_eqs(name, json_text(json_root(cause), "trigger"))) {
+            return name.p;
+        }
+    }
+    return "";
+}
+
+/* ---- starts that the store knows ---- */
+
+static uint32_t longest_period_ms(const struct limited *x)
+{
+    const uint32_t key = x->limits[LEASE_PER_KEY].period_ms;
+    const uint32_t whole = x->limits[LEASE_PER_JOB].period_ms;
+
+    return key > whole ? key : whole;
+}
+
+static void read_next(void *arg);
+
+/* A member that is there reports its own starts. */
+static void on_starts(void *arg, int status, const struct job_start *v, size_t len)
+{
+    struct runs_limits *all = arg;
+    struct node *n = all->node;
+    const int64_t now_us = sys_wall_us();
+    struct lease_job job;
+
+    if (status != 0) {
+        log_error("rates count only new starts, as the earlier ones could not be read: %s",
+                  err_name(status));
+    }
+    for (size_t i = 0; i < len; i++) {
+        const struct lease_use use = { .id = { v[i].run, v[i].attempt },
+                                       .job = &job,
+                                       .key = v[i].profile };
+        const uint64_t ago_ms = now_us > v[i].at_us ? (uint64_t)(now_us - v[i].at_us) / 1000 : 0;
+        if (member_by_id(n, v[i].owner) == NULL && runs_limits_of(n, v[i].job, NULL, &job) != 0) {
+            runs_lease_asked(lease_started(runs_lease(n), &use, ago_ms));
+        }
+    }
+    all->reading = false;
+    read_next(all);
+}
+
+/* One pass over the store serves all jobs with the same period. */
+static void read_next(void *arg)
+{
+    struct runs_limits *all = arg;
+    struct node *n = all->node;
+    AUTO_BUF struct buf names = BUF_INIT(SIZE_MAX / 2);
+    const uint64_t now = loop_now_ms(n->loop);
+
+    if (now < all->settled_ms) {
+        scope_timer_start(&n->scope, &all->timer, all->settled_ms - now, 0, read_next, all);
+        return;
+    }
+    if (all->reading || list_empty(&all->unread) || !n->ready) {
+        (void)runs_lease(n); /* it may be ready now */
+        return;
+    }
+    const uint32_t period_ms =
+        longest_period_ms(LIST_ITEM(all->unread.next, struct limited, unread));
+    (void)buf_addc(&names, ' ');
+    LIST_EACH_SAFE (pos, &all->unread) {
+        struct limited *x = LIST_ITEM(pos, struct limited, unread);
+        if (longest_period_ms(x) == period_ms) {
+            (void)buf_addf(&names, "%s ", x->name);
+            list_remove(&x->unread);
+        }
+    }
+    all->reading = true;
+    base_asked(buf_error(&names));
+    base_asked(job_store_starts(n->store, &n->scope, buf_str(&names),
+                                sys_wall_us() - (int64_t)period_ms * 1000, on_starts, all));
+}
+
+static void read_later(struct runs_limits *all, struct limited *x)
+{
+    if (longest_period_ms(x) != 0 && list_empty(&x->unread)) {
+        list_push_back(&all->unread, &x->unread);
+    }
+}
+
+void runs_limits_read_starts(struct node *n)
+{
+    struct runs_limits *all = n->runs->limits;
+    struct limited *x;
+
+    for (size_t i = 0; (x = map_next(&all->jobs, &i)) != NULL;) {
+        read_later(all, x);
+    }
+    read_next(all);
+}
+
+bool runs_limits_are_settled(const struct node *n)
+{
+    const struct runs_limits *all = n->runs->limits;
+
+    return !all->reading && list_empty(&all->unread) && loop_now_ms(n->loop) >= all->settled_ms;
+}
+
+/* ---- changes ---- */
+
+/* Tells the queue and the lease core that the job's document or quota is another. */
+static void changed(struct node *n, const char *job)
+{
+    struct runs_limits *all = n->runs->limits;
+    struct lease_job spec;
+    struct job_event ev = { .type = JOB_EV_LIMITS,
+                            .job = spec.name,
+                            .limits = runs_limits_of(n, job, NULL, &spec) };
+    const void *pos = NULL;
+    struct run run;
+
+    if (ev.limits == 0) {
+        lease_job_drop(runs_lease(n), job);
+    }
+    lease_job_changed(runs_lease(n), &spec, true); /* a schedule's runs stay, and may move */
+    if (ev.limits != 0) {
+        while (job_core_each_active(queue_of(n), job, &pos, &run)) {
+            runs_lease_hold(n, &run, run.state == RUN_RUNNING);
+        }
+        runs_replaced_recount(n, &spec);
+        all->settled_ms = loop_now_ms(n->loop) + SETTLE_MS;
+        read_next(all);
+    }
+    n->runs->leases->on_event(n, &ev);
+}
+
+static void quota_changed(struct node *n, const char *prefix)
+{
+    AUTO_BUF struct buf names = BUF_INIT(SIZE_MAX / 2);
+    struct job_job_counts queued;
+    const char *job;
+
+    /* The prefix itself stands for the jobs that only other members have runs of. */
+    (void)buf_add(&names, prefix, strlen(prefix) + 1);
+    for (const void *pos = NULL; job_core_each(queue_of(n), &pos, &queued);) {
+        (void)buf_add(&names, queued.job, strlen(queued.job) + 1);
+    }
+    for (size_t pos = 0; (job = lease_next_job(runs_lease(n), &pos)) != NULL;) {
+        if (!job_core_has_job(queue_of(n), job)) {
+            (void)buf_add(&names, job, strlen(job) + 1);
+        }
+    }
+    base_asked(buf_error(&names));
+    for (struct str rest = buf_str(&names), name; str_split(&rest, '\0', &name);) {
+        if (str_starts(name, prefix)) {
+            changed(n, name.p);
+        }
+    }
+}
+
+static struct limited *find_or_add(struct node *n, struct str name)
+{
+    struct limited *x = find(n, name);
+
+    if (x == NULL) {
+        x = base_new(sizeof *x, "a job's limits");
+        (void)str_copy(x->name, sizeof x->name, name);
+        buf_init(&x->schedules, 0);
+        list_init(&x->unread);
+        list_init(&x->deleted);
+        base_asked(map_add(&n->runs->limits->jobs, str_of(x->name), x));
+    }
+    return x;
+}
+
+static void forget(struct node *n, struct limited *x)
+{
+    (void)map_remove(&n->runs->limits->jobs, str_of(x->name));
+    list_remove(&x->unread);
+    list_remove(&x->deleted);
+    buf_release(&x->schedules);
+    mem_free(x);
+}
+
+static const struct lease_limit none[LEASE_SCOPES];
+
+static void forget_if_unlimited(struct node *n, struct limited *x)
+{
+    if (x->schedules.len == 0 && memcmp(x->limits, none, sizeof none) == 0) {
+        forget(n, x);
+    }
+}
+
+/* The row is read here, not by agent/triggers: runs are recovered before the triggers are loaded.
+ * A schedule without a name is called by its index. */
+static void write_schedules(const struct job *job, struct buf *out)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    size_t index = 0;
+
+    if (job->triggers == NULL ||
+        json_parse(job->triggers, strlen(job->triggers), NULL, &doc, NULL) != 0) {
+        return;
+    }
+    for (const struct json *s = json_first(json_root(doc), "schedules"); s != NULL;
+         s = s->next, index++) {
+        const char *overlap = json_text(s, "overlap");
+        const char *name = json_text(s, "name");
+        if (overlap[0] != '\0' && strcmp(overlap, "allow") != 0) {
+            (void)(name[0] != '\0' ? buf_adds(out, name) : buf_addf(out, "%zu", index));
+            (void)buf_addc(out, '\0');
+        }
+    }
+    base_asked(buf_error(out));
+}
+
+/* True: the job's limits are others now, and may have to count runs that began before. */
+static bool take_row(struct node *n, const struct table_row_view *row)
+{
+    const bool may_have = memmem(row->value.p, row->value.n, "\"concurrency", 12) != NULL ||
+                          memmem(row->value.p, row->value.n, "\"rate", 5) != NULL ||
+                          memmem(row->value.p, row->value.n, "\"overlap", 8) != NULL;
+    struct buf schedules = BUF_INIT(SIZE_MAX / 2);
+    struct job *job = NULL;
+
+    if ((!may_have && find(n, row->key) == NULL) ||
+        row_job_parse(row->key, row->value, &job, NULL) != 0) {
+        return false;
+    }
+    const struct lease_limit limits[LEASE_SCOPES] = {
+        [LEASE_PER_KEY] = { job->policy.concurrency_per_key, job->rate_per_key.starts,
+                            (uint32_t)job->rate_per_key.period_ms },
+        [LEASE_PER_JOB] = { job->policy.concurrency, job->rate.starts,
+                            (uint32_t)job->rate.period_ms },
+    };
+    const bool has_past =
+        job->revision > 1 || !n->ready || job_core_has_job(queue_of(n), job->name);
+    struct limited *x = find_or_add(n, row->key);
+    write_schedules(job, &schedules);
+    const bool differs = memcmp(x->limits, limits, sizeof limits) != 0 ||
+                         !str_eq(buf_str(&x->schedules), buf_str(&schedules));
+
+    job_free(job);
+    buf_release(&x->schedules);
+    x->schedules = schedules;
+    memcpy(x->limits, limits, sizeof limits);
+    list_remove(&x->deleted);
+    if (differs && has_past) {
+        read_later(n->runs->limits, x);
+    }
+    forget_if_unlimited(n, x);
+    if (differs && !has_past) { /* a job that was deleted may have left tickets of this name */
+        struct lease_job spec;
+        char name[RUN_JOB_CAP];
+        (void)str_copy(name, sizeof name, row->key);
+        (void)runs_limits_of(n, name, NULL, &spec);
+        lease_job_changed(runs_lease(n), &spec, false);
+    }
+    return differs && has_past;
+}
+
+static void on_row(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+{
+    struct node *n = arg;
+    struct limited *x = row == NULL && old != NULL ? find(n, old->key) : NULL;
+    char name[RUN_JOB_CAP];
+
+    if (x != NULL && list_empty(&x->deleted)) {
+        list_push_back(&n->runs->limits->deleted, &x->deleted);
+    }
+    if (row != NULL && str_copy(name, sizeof name, row->key) == 0 && take_row(n, row)) {
+        changed(n, name);
+    }
+}
+
+void runs_limits_look(struct node *n)
+{
+    struct runs_limits *all = n->runs->limits;
+
+    LIST_EACH_SAFE (pos, &all->deleted) {
+        struct limited *x = LIST_ITEM(pos, struct limited, deleted);
+        if (!job_core_has_job(queue_of(n), x->name)) {
+            forget(n, x);
+        }
+    }
+    if (!list_empty(&all->unread)) {
+        read_next(all);
+    }
+}
+
+/* ---- start and end ---- */
+
+int runs_limits_start(struct node *n)
+{
+    struct runs_limits *all = base_new(sizeof *all, "the limits");
+    struct table_walk walk = { .type = TABLE_JOB };
+    struct table_row_view row;
+
+    n->runs->limits = all;
+    all->node = n;
+    map_init(&all->jobs, SIZE_MAX, sys_random_u64(), sys_random_u64()); /* the table bounds them */
+    list_init(&all->unread);
+    list_init(&all->deleted);
+    while (table_next(table_core(n->table), &walk, &row)) {
+        (void)(job_name_ok(row.key) && take_row(n, &row));
+    }
+    const int rc = table_watch(n->table, &n->scope, TABLE_JOB, on_row, n);
+    return rc == 0 ? runs_quota_start(n, quota_changed) : rc;
+}
+
+void runs_limits_free(struct node *n)
+{
+    struct runs_limits *all = n->runs->limits;
+    struct limited *x;
+
+    for (size_t i = 0; (x = map_next(&all->jobs, &i)) != NULL;) {
+        buf_release(&x->schedules);
+        mem_free(x);
+    }
+    map_release(&all->jobs);
+    n->runs->limits = mem_free(all);
+    runs_quota_free(n);
+}

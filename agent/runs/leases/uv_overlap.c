@@ -1,0 +1,105 @@
+/*
+ * A schedule's `overlap`. Each unfinished run of the schedule has a ticket of attempt 0 at its
+ * owner, and the node that fires asks the job's coordinator for such a ticket first. The answer
+ * says whether there is such a run anywhere; for `replace` the coordinator has their owners cancel
+ * them. The attempts of such runs take turns (lease_use.schedule), so the new run starts when the
+ * cancelled run has ended.
+ */
+#include <errno.h>
+
+#include "agent/runs/leases/uv_limits.h"
+#include "common/sys/sys.h"
+
+enum { ANSWER_MS = 5000 }; /* then the firing is tried again */
+
+struct firing {
+    struct list link;
+    struct scope_hook leave;
+    struct scope_timer timer;
+    struct node *node;
+    struct lease_id id;
+    runs_overlap_fn *fn;
+    void *arg;
+};
+
+static struct lease_use use_of(const struct node *n, struct ulid run, const char *job,
+                               const char *schedule, struct lease_job *spec)
+{
+    (void)runs_limits_of(n, job, NULL, spec);
+    return (struct lease_use){ .id = { run, 0 }, .job = spec, .key = schedule, .amount.runs = 1 };
+}
+
+static void on_leave(void *arg)
+{
+    struct firing *f = arg;
+
+    list_remove(&f->link);
+    lease_release(runs_lease(f->node), f->id, true);
+}
+
+static void answer(struct firing *f, int status)
+{
+    list_remove(&f->link);
+    scope_timer_stop(&f->timer);
+    f->fn(f->arg, status);
+}
+
+static void on_late(void *arg)
+{
+    answer(arg, -ETIMEDOUT);
+}
+
+void runs_overlap_ask(struct node *n, struct scope *scope, const char *job, const char *schedule,
+                      bool replace, runs_overlap_fn *fn, void *arg)
+{
+    struct firing *f = base_alloc(scope, sizeof *f, NULL);
+    struct lease_job spec;
+    const struct lease_use use = use_of(n, runs_new_id(n, sys_wall_us()), job, schedule, &spec);
+
+    *f = (struct firing){ .node = n, .id = use.id, .fn = fn, .arg = arg };
+    list_push_back(&n->runs->leases->firings, &f->link);
+    scope_hook_add(scope, &f->leave, on_leave, f);
+    scope_timer_start(scope, &f->timer, ANSWER_MS, 0, on_late, f);
+    runs_lease_asked(lease_ask(runs_lease(n), &use, 0, replace ? LEASE_REPLACES : 0));
+}
+
+void runs_overlap_hold(struct node *n, struct ulid run, const char *job, const char *schedule)
+{
+    struct lease_job spec;
+    const struct lease_use use = use_of(n, run, job, schedule, &spec);
+
+    runs_lease_asked(lease_hold(runs_lease(n), &use));
+}
+
+void runs_overlap_release(struct node *n, struct ulid run, const struct run *end)
+{
+    const struct lease_id id = { run, 0 };
+
+    if (end != NULL && end->reason == RUN_REASON_NODE_LOST) {
+        lease_doubt_like(runs_lease(n), id, (struct lease_id){ run, end->attempt });
+    }
+    lease_release(runs_lease(n), id, end != NULL);
+}
+
+static void on_cancelled(void *arg, const struct answer_error *error, const struct run *run,
+                         bool replayed)
+{
+}
+
+void runs_overlap_news(struct node *n, struct lease_id id, enum lease_verdict verdict)
+{
+    if (verdict == LEASE_REPLACED) {
+        runs_cancel(n, id.run, on_cancelled, n->runs->leases);
+        return;
+    }
+    if (verdict != LEASE_GRANTED && verdict != LEASE_KEY_CONCURRENCY) {
+        return;
+    }
+    LIST_EACH (pos, &n->runs->leases->firings) {
+        struct firing *f = LIST_ITEM(pos, struct firing, link);
+        if (ulid_eq(f->id.run, id.run)) {
+            answer(f, verdict == LEASE_GRANTED ? 0 : -EBUSY);
+            return;
+        }
+    }
+}

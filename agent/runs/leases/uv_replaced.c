@@ -1,0 +1,107 @@
+/*
+ * Attempts that this node has given up while their executor was silent. They may still be running
+ * there, so they keep their permits for the lease, and are cancelled when that node answers again.
+ * If this process ends first, the executor asks the run's owner as soon as it hears of the new
+ * start.
+ */
+#include <string.h>
+
+#include "agent/runs/leases/uv_limits.h"
+
+enum { REPLACED_MAX = 65536, ANSWER_MS = 3000, KEEP_MS = 24 * 3600 * 1000 };
+
+struct replaced {
+    struct list link;
+    struct node *node;
+    struct peer_about about;
+    char where[RUN_NODE_CAP];
+    char job[RUN_JOB_CAP], key[RUN_PROFILE_CAP];
+    char schedule[LEASE_NAME_CAP];
+    struct job_amount amount;
+    uint64_t since_ms;
+    bool is_told; /* the answer is still to come */
+};
+
+void runs_replaced_init(struct node *n)
+{
+    list_init(&n->runs->replaced.list);
+}
+
+static void forget(struct replaced *x)
+{
+    list_remove(&x->link);
+    x->node->runs->replaced.len--;
+    (void)scope_end(scope_of(x));
+}
+
+void runs_replaced_add(struct node *n, const struct run *run, const char *where)
+{
+    runs_lease_doubt(n, run, where);
+    if (n->runs->replaced.len == REPLACED_MAX) {
+        telemetry_count(n->metrics, TELEMETRY_DROPPED_TOTAL, TELEMETRY_LABELS("replaced_attempts"),
+                        1);
+        forget(LIST_ITEM(n->runs->replaced.list.next, struct replaced, link));
+    }
+    struct replaced *x = base_open(&n->scope, sizeof *x, NULL);
+    *x =
+        (struct replaced){ .node = n,
+                           .about = { .id = run->id, .epoch = run->epoch, .attempt = run->attempt },
+                           .amount = job_amount_of(run),
+                           .since_ms = loop_now_ms(n->loop) };
+    (void)str_copy(x->where, sizeof x->where, str_of(where));
+    memcpy(x->job, run->job, sizeof x->job);
+    (void)str_copy(x->schedule, sizeof x->schedule, str_of(runs_limits_schedule(n, run)));
+    memcpy(x->key, run->profile, sizeof x->key);
+    list_push_back(&n->runs->replaced.list, &x->link);
+    n->runs->replaced.len++;
+}
+
+void runs_replaced_recount(struct node *n, const struct lease_job *job)
+{
+    const struct list *all = &n->runs->replaced.list;
+
+    for (struct list *pos = all->prev; pos != all && job->exclusive; pos = pos->prev) {
+        const struct replaced *x = LIST_ITEM(pos, struct replaced, link);
+        const uint64_t ago_ms = loop_now_ms(n->loop) - x->since_ms;
+        const struct lease_use use = {
+            .id = { x->about.id, x->about.attempt },
+            .job = job,
+            .key = x->key,
+            .amount = { x->amount.runs, x->amount.memory_bytes, x->amount.disk_bytes },
+            .schedule = x->schedule,
+        };
+        if (ago_ms >= n->settings.cluster.lease_ms) {
+            return;
+        }
+        if (strcmp(x->job, job->name) == 0) {
+            runs_lease_asked(
+                lease_doubt(runs_lease(n), &use, cluster_id_of(str_of(x->where)), ago_ms));
+        }
+    }
+}
+
+static void on_answer(void *arg, const struct peer_call_end *end)
+{
+    struct replaced *x = arg;
+
+    x->is_told = false;
+    if (end->rc == 0) {
+        forget(x);
+    }
+}
+
+void runs_replaced_look(struct node *n)
+{
+    LIST_EACH_SAFE (pos, &n->runs->replaced.list) {
+        struct replaced *x = LIST_ITEM(pos, struct replaced, link);
+        const struct member *m = member_find(n, str_of(x->where));
+        if (loop_now_ms(n->loop) - x->since_ms > KEEP_MS) {
+            forget(x);
+        } else if (m != NULL && m->alive && !m->hidden && !x->is_told) {
+            AUTO_BUF struct buf body = BUF_INIT(4096);
+            peer_about_write(&body, &x->about, 1);
+            x->is_told = true;
+            peer_post(n, scope_of(x), x->where, "/v1/peer/cancel", &body, ANSWER_MS, on_answer, x);
+        }
+    }
+}

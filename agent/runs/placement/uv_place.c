@@ -1,0 +1,444 @@
+/*
+ * Runs that are being placed: from JOB_FX_PLACE until an executor has the attempt, or none does.
+ *
+ *   document ─> what its image's programs need ─> how busy the best peers are ─> decision
+ *        └─ each may have to be waited for             ─┬─ here: the room is held, LAUNCH follows
+ *                                                       ├─ a peer: offered (uv_remote.c); refused,
+ *                                                       │          it is decided again
+ *                                                       └─ nowhere: it waits in the queue
+ *
+ * Probes: what the table says of a peer's load is up to seconds old, so before a run goes to a
+ * peer, the best few (routing.probes) are asked how busy they are now. They have 5 ms; an answer
+ * that comes later still counts for the next runs.
+ */
+#include <errno.h>
+
+#include "agent/cluster/rows.h"
+#include "agent/cluster/uv_roster.h"
+#include "agent/jobs/job_demand.h"
+#include "agent/runs/leases/uv_limits.h"
+#include "common/insist.h"
+#include "common/mem.h"
+
+enum {
+    PROGRAMS_MS = 30 * 1000, /* a run waits so long for what its image needs */
+    CATCH_UP_LOOK_MS = 10,
+    PROBE_WAIT_MS = 5,
+    PROBE_ANSWER_MS = 500,
+};
+
+struct runs_placing {
+    struct list link; /* runs.placing */
+    struct scope_hook unlink;
+    struct node *node;
+    struct run run; /* as the effect gave it */
+    struct doc *doc;
+    struct body payload; /* when it is a row of the store */
+    bool is_reading;     /* the store is asked for those two */
+    uint64_t number;     /* told apart from another one in the same memory */
+    unsigned tries;      /* offers so far */
+    struct scope_defer later;
+    struct scope_timer catch_up;
+    struct supply_wait programs; /* its fn is set while it waits */
+    uint64_t programs_until_ms;  /* it is placed without then; 0: it has not waited */
+    unsigned probe_rounds, probes_out;
+    struct scope_timer probes_late; /* runs while it waits for answers */
+};
+
+static struct runs_placing *find(const struct node *n, struct ulid id)
+{
+    LIST_EACH (pos, &n->runs->placing) {
+        struct runs_placing *p = LIST_ITEM(pos, struct runs_placing, link);
+        if (ulid_eq(p->run.id, id)) {
+            return p;
+        }
+    }
+    return NULL;
+}
+
+static struct str payload_of(const struct runs_placing *p)
+{
+    struct str bytes = { NULL, 0 };
+
+    (void)body_bytes(&p->payload, &bytes);
+    return bytes;
+}
+
+void runs_place_launch(struct node *n, const struct run *run)
+{
+    const struct runs_placing *p = find(n, run->id);
+
+    INSIST(p != NULL && p->doc != NULL);
+    executor_begin(n, run, p->doc, payload_of(p));
+}
+
+static void placing_release(void *arg)
+{
+    struct runs_placing *p = arg;
+
+    doc_unref(p->doc);
+    body_release(&p->payload);
+}
+
+static void reading_over(struct runs_placing *p)
+{
+    p->node->runs->placings_reading -= p->is_reading ? 1 : 0;
+    p->is_reading = false;
+}
+
+static void placing_unlink(void *arg)
+{
+    struct runs_placing *p = arg;
+
+    reading_over(p);
+    if (p->programs.fn != NULL) {
+        list_remove(&p->programs.link);
+    }
+    list_remove(&p->link);
+}
+
+static void give_up_for(struct runs_placing *p, enum job_event_type type, enum run_reason reason,
+                        const char *why)
+{
+    struct node *n = p->node;
+    const struct job_result result = { .reason = reason, .exit_code = -1, .detail = why };
+    struct job_event ev = { .type = type,
+                            .id = p->run.id,
+                            .attempt = p->run.attempt,
+                            .elsewhere = type == JOB_EV_NO_ROOM, /* it is no room here that it
+                                                                    waits for */
+                            .result = &result };
+
+    (void)scope_end(scope_of(p));
+    runs_step_job(n, &ev);
+}
+
+/* Nobody takes it now, or ever (REFUSED). */
+static void give_up(struct runs_placing *p, enum job_event_type type, const char *why)
+{
+    give_up_for(p, type, RUN_REASON_SANDBOX, why);
+}
+
+/* The run waits again, for the reason that `ev` has. */
+static void give_back(struct runs_placing *p, struct job_event ev)
+{
+    struct node *n = p->node;
+
+    ev.type = JOB_EV_NO_ROOM;
+    ev.id = p->run.id;
+    ev.attempt = p->run.attempt;
+    (void)scope_end(scope_of(p));
+    runs_step_job(n, &ev);
+}
+
+/* ---- what its image's programs need ---- */
+
+/* Who waits keeps others from being placed: one run does for each image, and never so many that no
+ * other run gets its turn. The rest waits in the queue. */
+static bool may_wait(const struct runs_placing *p)
+{
+    unsigned others = 0;
+
+    LIST_EACH (pos, &p->node->runs->placing) {
+        const struct runs_placing *o = LIST_ITEM(pos, struct runs_placing, link);
+        if (o->programs.fn != NULL) {
+            if (digest_eq(&o->run.image_digest, &p->run.image_digest)) {
+                return false;
+            }
+            others++;
+        }
+    }
+    return others < JOB_PLACING_MAX / 2;
+}
+
+static void place(struct runs_placing *p);
+
+static void on_programs(struct supply_wait *w)
+{
+    struct runs_placing *p = CONTAINER_OF(w, struct runs_placing, programs);
+    struct node *n = p->node;
+
+    w->fn = NULL;
+    place(p);
+    runs_room_freed(n); /* others of its image wait in the queue */
+}
+
+/* After one run has waited long enough for it, no other does. */
+static bool programs_pending(struct runs_placing *p)
+{
+    struct node *n = p->node;
+    const struct digest *image = &p->run.image_digest;
+
+    if (digest_eq(&n->runs->slow_image, image)) {
+        return false;
+    }
+    if (supply_programs_pending(n, image, PROGRAMS_MS, &p->programs_until_ms)) {
+        return true;
+    }
+    if (p->programs_until_ms != 0 && supply_programs_get(n, image) == NULL) {
+        n->runs->slow_image = *image;
+    }
+    return false;
+}
+
+/* ---- how busy peers are ---- */
+
+/* It outlives the placement that asked: a late answer counts for the next runs. */
+struct probe {
+    struct node *node;
+    struct ulid run;
+    uint64_t number; /* of who waits for it */
+    unsigned round;
+    char peer[RUN_NODE_CAP];
+};
+
+static void place_now(void *arg);
+
+static void probes_over(void *arg)
+{
+    struct runs_placing *p = arg;
+
+    scope_timer_stop(&p->probes_late);
+    scope_defer_post(scope_of(p), &p->later, place_now, p);
+}
+
+static void on_probed(void *arg, const struct peer_call_end *end)
+{
+    struct probe *x = arg;
+    struct node *n = x->node;
+    struct peer_answer a;
+
+    if (end->rc == 0 && peer_answer_parse(end->text, &a, NULL) == 0) {
+        struct runs_event ev = { .type = RUNS_EV_PROBED,
+                                 .peer = { .name = x->peer,
+                                           .slots_free = a.slots_free,
+                                           .cpu = a.cpu,
+                                           .memory_free_bytes = a.memory_free_bytes,
+                                           .wait_us = a.wait_us,
+                                           .workers = &a.workers } };
+        (void)runs_step(n, &ev);
+    }
+    struct runs_placing *p = find(n, x->run);
+    if (p != NULL && p->number == x->number && p->probe_rounds == x->round &&
+        scope_timer_active(&p->probes_late) && --p->probes_out == 0) {
+        probes_over(p);
+    }
+    (void)scope_end(scope_of(x));
+}
+
+static void probe(struct runs_placing *p, const char *peer)
+{
+    AUTO_BUF struct buf body = BUF_INIT(16);
+    struct probe *x = base_open(&p->node->scope, sizeof *x, NULL);
+
+    *x = (struct probe){
+        .node = p->node, .run = p->run.id, .number = p->number, .round = p->probe_rounds
+    };
+    (void)str_copy(x->peer, sizeof x->peer, str_of(peer));
+    (void)buf_adds(&body, "{}");
+    p->probes_out++;
+    peer_post(p->node, scope_of(x), peer, "/v1/peer/probe", &body, PROBE_ANSWER_MS, on_probed, x);
+}
+
+/* True: peers are asked, and p is placed when they have answered or time is up. */
+static bool probes_pending(struct runs_placing *p, const struct runs_event *ev)
+{
+    struct runs *r = p->node->runs;
+    const char *peers[RUNS_PROBES_MAX];
+    size_t max = (size_t)p->node->settings.routing.probes;
+    size_t len = p->probe_rounds < ROUTE_PROBE_ROUNDS
+                     ? runs_core_to_probe(r->core, &p->run, ev, max, peers)
+                     : 0;
+
+    if (len == 0) {
+        return false;
+    }
+    p->probe_rounds++;
+    p->probes_out = 0;
+    scope_timer_start(scope_of(p), &p->probes_late, PROBE_WAIT_MS, 0, probes_over, p);
+    for (size_t i = 0; i < len; i++) {
+        probe(p, peers[i]);
+    }
+    return true;
+}
+
+/* ---- deciding ---- */
+
+static void decide(struct runs_placing *p)
+{
+    struct node *n = p->node;
+    const struct digest *image = &p->run.image_digest;
+    struct str texts[ROOM_TEXTS_MAX];
+    struct runs_event ev = { .type = RUNS_EV_PLACE,
+                             .job = { .id = p->run.id, .attempt = p->run.attempt },
+                             .tries = p->tries,
+                             .absent = p->doc->job->wait_for_node ? RUNS_ABSENT_FITS
+                                                                  : RUNS_ABSENT_UNKNOWN };
+
+    room_request_of(&p->run, p->doc->job, texts, &ev.request);
+    supply_programs_request(n, &p->run, p->doc->job, &ev.request);
+    runs_workers_request(n, p->doc->job, &ev.request);
+    ev.request.image_bytes = supply_bytes(n, image);
+    ev.image.hash = row_image_hash(image);
+    ev.image.warm = supply_is_warm(n, image);
+    ev.image.here = ev.image.warm || supply_has(n, image);
+    ev.image.cold = supply_cold(n, ev.image.here ? ROUTE_COLD_HERE : ROUTE_COLD_AWAY);
+    if (probes_pending(p, &ev)) {
+        return;
+    }
+    struct runs_outcome said = runs_step(n, &ev);
+    if (said.ask_absent) {
+        ev.absent = runs_absent_fit(n, &ev.request) != NULL ? RUNS_ABSENT_FITS : RUNS_ABSENT_NONE;
+        said = runs_step(n, &ev);
+    }
+    if (said.offer[0] != '\0') {
+        runs_remote_offer(n, p, &p->run, p->doc->job, payload_of(p), said.offer);
+    } else {
+        (void)scope_end(scope_of(p)); /* it was launched, waits, or has ended */
+    }
+}
+
+static void place(struct runs_placing *p)
+{
+    bool has_waited = p->tries != 0 || p->programs_until_ms != 0 || p->probe_rounds != 0;
+    struct run now;
+
+    if (has_waited && job_core_run(queue_of(p->node), p->run.id, &now) && now.cancel_asked) {
+        give_up(p, JOB_EV_NO_ROOM, ""); /* it ends then */
+    } else if (runs_lease_has_lapsed(p->node, p->run.id, p->run.attempt)) {
+        give_back(p, (struct job_event){ .lapsed = true });
+    } else if (!programs_pending(p)) {
+        decide(p);
+    } else if (may_wait(p)) {
+        p->programs.fn = on_programs;
+        supply_programs_wait(p->node, &p->programs);
+    } else {
+        give_up(p, JOB_EV_NO_ROOM, "");
+    }
+}
+
+/* The queue let the run go by limits and pauses that may be outdated, so the queue decides anew. */
+static void await_catch_up(void *arg)
+{
+    struct runs_placing *p = arg;
+
+    if (roster_is_catching_up(p->node)) {
+        scope_timer_start(scope_of(p), &p->catch_up, CATCH_UP_LOOK_MS, 0, await_catch_up, p);
+    } else {
+        give_back(p, (struct job_event){ .lapsed = true });
+    }
+}
+
+static void place_now(void *arg)
+{
+    struct runs_placing *p = arg;
+    struct node *n = p->node;
+    char why[RUN_DETAIL_CAP];
+
+    if (p->run.job[0] != '\0' && roster_is_catching_up(n)) {
+        await_catch_up(p);
+    } else if (runs_quota_exceeded(n, &p->run, why)) {
+        give_up_for(p, JOB_EV_REFUSED, RUN_REASON_QUOTA, why);
+    } else if (runs_batch_paused(n, &p->run)) {
+        give_back(p, (struct job_event){ .paused = true });
+    } else {
+        place(p);
+    }
+}
+
+void runs_place_again(struct runs_placing *p)
+{
+    p->tries++;
+    scope_defer_post(scope_of(p), &p->later, place_now, p);
+}
+
+void runs_placed(struct runs_placing *p)
+{
+    (void)scope_end(scope_of(p));
+}
+
+/* ---- the document, and a small payload ---- */
+
+static void on_document(void *arg, int status, const struct run *run, const struct job *spec,
+                        struct str payload)
+{
+    struct runs_placing *p = arg;
+    char id[ULID_TEXT_CAP];
+
+    reading_over(p);
+    if (status == 0 && (spec != NULL || p->doc != NULL)) {
+        struct job *copy = p->doc == NULL ? job_dup(spec) : NULL;
+        p->doc = copy != NULL ? doc_new(copy) : p->doc;
+        if (p->doc == NULL || (payload.n != 0 && body_of_bytes(payload, &p->payload) != 0)) {
+            base_out_of_memory("a job document");
+        }
+        place_now(p);
+    } else if (status == 0 || status == -ENOENT) {
+        give_up(p, JOB_EV_REFUSED, "the job's document is not in the store any more");
+    } else {
+        /* A newer version may have written it. */
+        if (base_may_warn(p->node)) {
+            log_warn("run %s waits, its document cannot be read: %s", base_id_text(p->run.id, id),
+                     err_name(status));
+        }
+        give_up(p, JOB_EV_NO_ROOM, "");
+    }
+}
+
+static bool payload_is_at_hand(struct runs_placing *p)
+{
+    const struct job_body_key key = { p->run.id, JOB_BODY_PAYLOAD, 0 };
+
+    return p->run.payload_bytes == 0 || p->run.payload_bytes > JOB_BODY_MAX ||
+           job_bodies_peek(p->node->dirs.rows, key, &p->payload) == 0;
+}
+
+void runs_place(struct node *n, const struct run *run)
+{
+    if (run_is_batch(run)) {
+        runs_batch_place(n, run);
+        return;
+    }
+    struct runs_placing *p = base_open(&n->scope, sizeof *p, placing_release);
+
+    p->node = n;
+    p->run = *run;
+    p->number = ++n->runs->placings;
+    scope_hook_add(scope_of(p), &p->unlink, placing_unlink, p);
+    list_push_back(&n->runs->placing, &p->link);
+    p->doc = runs_doc(n, run->id);
+    /* The store answers in order, so a run that is in memory passes none that is being read. */
+    if (p->doc != NULL && n->runs->placings_reading == 0 && payload_is_at_hand(p)) {
+        scope_defer_post(scope_of(p), &p->later, place_now, p);
+        return;
+    }
+    p->is_reading = true;
+    n->runs->placings_reading++;
+    base_asked(job_store_get_whole(n->store, scope_of(p), run->id, on_document, p));
+}
+
+void runs_place_demand(const struct node *n, struct job_demand *d)
+{
+    LIST_EACH (pos, &n->runs->placing) {
+        const struct run *run = &LIST_ITEM(pos, struct runs_placing, link)->run;
+        if (!runs_paused(n, run->job) && !runs_batch_paused(n, run)) {
+            job_demand_add(d, run, 1);
+        }
+    }
+}
+
+/* ---- start and end ---- */
+
+void runs_place_init(struct node *n)
+{
+    list_init(&n->runs->placing);
+}
+
+void runs_place_let_go(struct node *n, struct ulid id)
+{
+    struct runs_placing *p = find(n, id);
+
+    if (p != NULL) {
+        (void)scope_end(scope_of(p));
+    }
+}

@@ -1,0 +1,202 @@
+/*
+ * Changes of a run's owner that are no failover.
+ *
+ *   POST /v1/peer/adopt   a leaving owner asks the node that has its replicas to adopt them
+ *   POST /v1/peer/copies  before a node adopts the runs of an owner that has been gone for a while,
+ *                         it asks all members for later records: its replica may be a stale one
+ */
+#include <string.h>
+
+#include "agent/runs/replicas/uv_copy.h"
+#include "agent/runs/replicas/uv_replicas.h"
+#include "common/insist.h"
+
+enum { ANSWER_MS = 30 * 1000, CHECK_MS = 3000 };
+
+struct adopting {
+    struct node *node;
+    runs_adopted_fn *fn;
+    void *arg;
+    size_t pending, adopted;
+    bool unanswered; /* by some member */
+    size_t len;
+    struct peer_about v[PEER_MSG_CHECK_MAX];
+    uint32_t owners[PEER_MSG_CHECK_MAX];
+    bool ended[PEER_MSG_CHECK_MAX];
+    /* The member that better_holder() names for each run; 0: none. */
+    uint32_t defers_to[PEER_MSG_CHECK_MAX];
+};
+
+static struct adopting *adopting_new(struct node *n, runs_adopted_fn *fn, void *arg)
+{
+    struct adopting *a = base_open(&n->scope, sizeof *a, NULL);
+
+    a->node = n;
+    a->fn = fn;
+    a->arg = arg;
+    a->pending = 1;
+    return a;
+}
+
+static void one_adopted(void *arg, bool adopted)
+{
+    struct adopting *a = arg;
+    runs_adopted_fn *fn = a->fn;
+
+    a->adopted += adopted ? 1 : 0;
+    if (--a->pending == 0) {
+        const size_t len = a->adopted;
+        arg = a->arg;
+        (void)scope_end(scope_of(a));
+        if (fn != NULL) {
+            fn(arg, len);
+        }
+    }
+}
+
+/* An ended run can wait until every member answers. An unfinished run cannot. */
+static void adopt_unknown(struct adopting *a)
+{
+    a->pending = 1;
+    for (size_t i = 0; i < a->len; i++) {
+        if (!a->v[i].known && !(a->unanswered && a->ended[i]) &&
+            runs_heir_adopt(a->node, a->v[i].id, a->owners[i], one_adopted, a)) {
+            a->pending++;
+        }
+    }
+    one_adopted(a, false);
+}
+
+/* ---- runs of an absent owner ---- */
+
+static void on_checked(void *arg, const struct peer_call_end *end)
+{
+    struct adopting *a = arg;
+    struct peer_about said[PEER_MSG_CHECK_MAX];
+    size_t len = 0;
+
+    if (end->rc != 0 || peer_about_parse(end->text, said, PEER_MSG_CHECK_MAX, &len, NULL) != 0 ||
+        len != a->len) {
+        a->unanswered = true;
+        len = 0;
+    }
+    for (size_t i = 0; i < len; i++) {
+        a->v[i].known = a->v[i].known || (said[i].known && ulid_eq(said[i].id, a->v[i].id));
+    }
+    if (--a->pending == 0) {
+        adopt_unknown(a);
+    }
+}
+
+/* A member knows a run if its record has at least the epoch that it is asked about. */
+static void check_with(struct adopting *a, const struct member *m)
+{
+    AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
+    struct peer_about asked[PEER_MSG_CHECK_MAX];
+
+    for (size_t i = 0; i < a->len; i++) {
+        asked[i] = a->v[i];
+        asked[i].epoch += m->id == a->owners[i] || m->id == a->defers_to[i] ? 0 : 1;
+    }
+    peer_about_write(&body, asked, a->len);
+    a->pending++;
+    peer_post(a->node, scope_of(a), m->name, "/v1/peer/copies", &body, CHECK_MS, on_checked, a);
+}
+
+static void check_with_all(struct adopting *a)
+{
+    LIST_EACH (pos, member_list(a->node)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (m->alive && !m->hidden) {
+            check_with(a, m);
+        }
+    }
+    if (--a->pending == 0) {
+        adopt_unknown(a);
+    }
+}
+
+/* The live holder that should adopt an ended run instead of this node; 0: none. This node's surplus
+ * replica may lack the run's output, and may show call-backs as unsent that were sent. A leaving
+ * node cannot wait: the holder adopts only when the absent owner no longer counts. */
+static uint32_t better_holder(const struct node *n, const struct run *run)
+{
+    if (!run_is_ended(run) || runs_is_leaving(n) ||
+        runs_ids_have(run->holders, run->holders_len, n->id32)) {
+        return 0;
+    }
+    for (size_t i = 0; i < run->holders_len; i++) {
+        if (member_by_id(n, run->holders[i]) != NULL) {
+            return run->holders[i];
+        }
+    }
+    return 0;
+}
+
+void runs_adopt_unless_known(struct node *n, const struct run *runs, size_t len,
+                             runs_adopted_fn *fn, void *arg)
+{
+    struct adopting *a = adopting_new(n, fn, arg);
+
+    REQUIRE(len >= 1 && len <= PEER_MSG_CHECK_MAX);
+    a->len = len;
+    for (size_t i = 0; i < len; i++) {
+        a->v[i] = (struct peer_about){ runs[i].id, runs[i].epoch, runs[i].attempt, false };
+        a->owners[i] = run_owner(&runs[i]);
+        a->ended[i] = run_is_ended(&runs[i]);
+        a->defers_to[i] = better_holder(n, &runs[i]);
+    }
+    check_with_all(a);
+}
+
+void runs_adopt_disowned(struct node *n, const struct peer_about *runs, size_t len)
+{
+    struct adopting *a = adopting_new(n, NULL, NULL);
+
+    REQUIRE(len >= 1 && len <= PEER_MSG_CHECK_MAX);
+    a->len = len;
+    memcpy(a->v, runs, len * sizeof *runs);
+    check_with_all(a);
+}
+
+/* ---- runs of a leaving owner ---- */
+
+void runs_adopt_ask(struct node *n, struct scope *scope, uint32_t member,
+                    const struct peer_about *runs, size_t len, peer_call_fn *fn, void *arg)
+{
+    AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
+    const char *name = member_name(n, member);
+
+    peer_about_write(&body, runs, len);
+    peer_post(n, scope, name != NULL ? name : "", "/v1/peer/adopt", &body, ANSWER_MS, fn, arg);
+}
+
+static void answer_adopted(void *arg, size_t adopted)
+{
+    struct query *q = arg;
+
+    (void)buf_adds(&q->text, "{}");
+    query_text(q);
+}
+
+void runs_asked_to_adopt(struct node *n, struct query *q, struct str from, struct str body)
+{
+    struct peer_about asked[PEER_MSG_CHECK_MAX];
+    struct err e = { .code = 0 };
+    size_t len = 0;
+
+    if (peer_about_parse(body, asked, PEER_MSG_CHECK_MAX, &len, &e) != 0) {
+        query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
+        return;
+    }
+    if (runs_is_leaving(n)) {
+        query_refuse(q, ANSWER_DRAINING, "this node is leaving, too");
+        return;
+    }
+    struct adopting *a = adopting_new(n, answer_adopted, q);
+    for (a->len = 0; a->len < len; a->len++) {
+        a->v[a->len].id = asked[a->len].id;
+        a->owners[a->len] = cluster_id_of(from);
+    }
+    adopt_unknown(a);
+}

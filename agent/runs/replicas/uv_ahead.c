@@ -1,0 +1,163 @@
+/*
+ * Large payloads that came ahead of their records.
+ *
+ *   PUT /v1/peer/copy ─> db/ahead/ID ─> its record ─> db/copies/ID, too ─> stored: a copy
+ *                            │                                              └─ not stored ┐
+ *                            └─ no record for a minute, or another start ─────────────────┴─> of a
+ *                               run that the store does not know both are removed
+ *
+ * A record does not come, or is not stored, when its sender or this node is killed, when the sender
+ * had given this node up before it got the payload, and when the disk is full.
+ */
+#include <errno.h>
+#include <fcntl.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "agent/base/files.h"
+#include "agent/runs/replicas/uv_copy.h"
+
+enum {
+    WAIT_MS = 60 * 1000,
+    AHEAD_MAX = 4096, /* more: the oldest is looked at before its time */
+};
+
+struct ahead {
+    struct list link; /* runs.ahead, those that came last at the end */
+    struct node *node;
+    struct ulid id;
+    unsigned storing; /* records that are on their way into the store */
+    uint64_t since_ms;
+};
+
+static struct ahead *find(const struct node *n, struct ulid id)
+{
+    LIST_EACH (pos, &n->runs->ahead.list) {
+        struct ahead *a = LIST_ITEM(pos, struct ahead, link);
+        if (ulid_eq(a->id, id)) {
+            return a;
+        }
+    }
+    return NULL;
+}
+
+static struct ahead *now_of(struct node *n, struct ulid id)
+{
+    struct ahead *a = find(n, id);
+
+    if (a == NULL) {
+        a = base_open(&n->scope, sizeof(*a), NULL);
+        *a = (struct ahead){ .node = n, .id = id };
+        list_init(&a->link);
+        n->runs->ahead.len++;
+    }
+    list_remove(&a->link);
+    list_push_back(&n->runs->ahead.list, &a->link);
+    a->since_ms = loop_now_ms(n->loop);
+    return a;
+}
+
+static void take_out(struct ahead *a)
+{
+    list_remove(&a->link);
+    a->node->runs->ahead.len--;
+}
+
+/* ---- nobody has spoken of it for a while ---- */
+
+/* Where the store knows the run, the payload in db/copies is its copy's. */
+static void looked_up(void *arg, int status, const struct run *run, bool own)
+{
+    struct ahead *a = arg;
+    struct node *n = a->node;
+    char id[ULID_TEXT_CAP];
+
+    if (find(n, a->id) == NULL) { /* else it has come again */
+        files_remove(n->dirs.ahead, base_id_text(a->id, id));
+        if (status == -ENOENT) {
+            files_remove(n->dirs.copies, id);
+        }
+    }
+    (void)scope_end(scope_of(a));
+}
+
+static bool is_due(const struct node *n, const struct ahead *a)
+{
+    return a->storing == 0 &&
+           (n->runs->ahead.len > AHEAD_MAX || loop_now_ms(n->loop) - a->since_ms >= WAIT_MS);
+}
+
+void runs_ahead_look(struct node *n)
+{
+    LIST_EACH_SAFE (pos, &n->runs->ahead.list) {
+        struct ahead *a = LIST_ITEM(pos, struct ahead, link);
+        if (is_due(n, a)) {
+            take_out(a);
+            base_asked(job_store_get_known(n->store, scope_of(a), a->id, looked_up, a));
+        }
+    }
+}
+
+/* ---- what comes ---- */
+
+int runs_ahead_put(struct node *n, struct ulid id, const char *spool_name)
+{
+    char name[ULID_TEXT_CAP];
+
+    (void)now_of(n, id);
+    return renameat(n->dirs.spool, spool_name, n->dirs.ahead, base_id_text(id, name)) == 0 ? 0
+                                                                                           : -errno;
+}
+
+void runs_ahead_storing(struct node *n, struct ulid id)
+{
+    now_of(n, id)->storing++;
+}
+
+bool runs_ahead_link(const struct node_dirs *dirs, struct ulid id, uint64_t bytes)
+{
+    char name[ULID_TEXT_CAP];
+    struct stat st;
+
+    (void)base_id_text(id, name);
+    if ((linkat(dirs->ahead, name, dirs->copies, name, 0) != 0 && errno != EEXIST &&
+         errno != ENOENT) || /* it is there of an earlier message, or not at all */
+        fstatat(dirs->copies, name, &st, AT_SYMLINK_NOFOLLOW) != 0) {
+        return false;
+    }
+    if ((uint64_t)st.st_size != bytes) {
+        files_remove(dirs->copies, name); /* cut short by a power cut: it is wanted again */
+        return false;
+    }
+    return true;
+}
+
+void runs_ahead_stored(struct node *n, struct ulid id, bool good)
+{
+    struct ahead *a = find(n, id);
+    char name[ULID_TEXT_CAP];
+
+    if (a == NULL || --a->storing != 0 || !good) {
+        return; /* it may come again */
+    }
+    files_remove(n->dirs.ahead, base_id_text(id, name));
+    take_out(a);
+    (void)scope_end(scope_of(a));
+}
+
+/* ---- start and end ---- */
+
+static void left_over(void *arg, const char *name)
+{
+    struct ulid id;
+
+    if (ulid_parse(str_of(name), &id) == 0) {
+        now_of(arg, id)->since_ms = 0; /* at the first look */
+    }
+}
+
+void runs_ahead_init(struct node *n)
+{
+    list_init(&n->runs->ahead.list);
+    files_names(n->dirs.ahead, left_over, n);
+}

@@ -1,0 +1,356 @@
+/*
+ * A node that leaves hands everything over before it ends.
+ *
+ *   roster: leaving ─┬─ attempts here end, or are stopped after the grace
+ *                    ├─ unfinished runs: a successor gets the replica, then adopts (batches last)
+ *                    ├─ ended runs: the replica loop hands them over
+ *                    └─ images: agent/supply
+ *   nothing is left ─> POST /v1/peer/lacking: has each member replaced the replicas that lay here,
+ *                      and has one of them all jobs, tags, secrets and tokens?
+ */
+#include "agent/runs/replicas/uv_copy.h"
+#include "agent/runs/replicas/uv_replicas.h"
+#include "common/rendezvous.h"
+
+enum {
+    HAND_OVERS_MAX = 1024, /* unfinished runs in one round */
+    ASK_MS = 3000,
+    SAY_MS = 10 * 1000, /* between two lines in the log */
+};
+
+struct runs_leave {
+    struct node *node;
+    void (*fn)(void *arg);
+    void *arg;
+    bool drained;
+    bool ended, safe;
+    size_t calls;       /* hand-overs and questions that are not answered yet */
+    uint64_t asked;     /* the roster's version when the members were asked; 0: ask again */
+    uint64_t elsewhere; /* runs of other members that lack a replica, as they said */
+    uint64_t adding;    /* the same of the answers so far */
+    bool unconfirmed;   /* some member did not say 0 */
+    bool has_rows;      /* some member had the same jobs, tags, secrets and tokens as this node */
+    uint64_t say_ms;
+};
+
+/* ---- unfinished runs ---- */
+
+struct hand_over {
+    struct runs_leave *leave;
+    uint32_t successor;
+    size_t len;
+    struct peer_about v[PEER_MSG_CHECK_MAX];
+};
+
+/* Without an answer the successor may have adopted them: the runs stay held, and are asked for
+ * again. */
+static void on_handed_over(void *arg, const struct peer_call_end *end)
+{
+    struct hand_over *h = arg;
+
+    h->leave->calls--;
+    (void)scope_end(scope_of(h));
+}
+
+static bool has_unfinished_lines(const struct node *n)
+{
+    LIST_EACH (pos, &n->runs->copies.list) {
+        const struct runs_copy *c = LIST_ITEM(pos, struct runs_copy, link);
+        if (!c->ended && c->batch_index != 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* A run stays while its attempt is on this node or is being placed. A batch stays until its runs
+ * have gone: its next owner would make the missing ones anew. */
+static bool may_go(struct node *n, const struct run *run, bool batches)
+{
+    const struct runs_remote *remote = runs_remote_find(n, run->id);
+
+    if (run_is_ended(run)) {
+        return false;
+    }
+    if (run_is_batch(run)) {
+        return batches;
+    }
+    return remote != NULL ? remote->state == REMOTE_TAKEN && !remote->ending
+                          : run->state == RUN_QUEUED;
+}
+
+/* A holder that has the replica is preferred. 0: the replica is still on its way. */
+static uint32_t successor_of(struct node *n, const struct run *run, const uint32_t *successors,
+                             size_t len)
+{
+    uint32_t id = 0;
+
+    for (size_t i = 0; i < run->holders_len && id == 0; i++) {
+        id = runs_ids_have(successors, len, run->holders[i]) ? run->holders[i] : 0;
+    }
+    if (id == 0 && runs_replicas_of(n, run->id, run_batch(run), successors, len, &id, 1) == 1) {
+        runs_copy_add_holder(n, run->id, id);
+    }
+    return id != 0 && runs_copy_is_confirmed(n, run->id, id) ? id : 0;
+}
+
+static void ask_successors(struct runs_leave *l, const struct peer_about *runs, uint32_t *to,
+                           size_t len)
+{
+    for (size_t first = 0; first < len; first++) {
+        if (to[first] == 0) {
+            continue;
+        }
+        struct hand_over *h = base_open(&l->node->scope, sizeof *h, NULL);
+        h->leave = l;
+        h->successor = to[first];
+        for (size_t i = first; i < len && h->len < PEER_MSG_CHECK_MAX; i++) {
+            if (to[i] == h->successor) {
+                h->v[h->len++] = runs[i];
+                to[i] = 0;
+            }
+        }
+        l->calls++;
+        runs_adopt_ask(l->node, scope_of(h), h->successor, h->v, h->len, on_handed_over, h);
+    }
+}
+
+static void hand_over_unfinished(struct runs_leave *l, const uint32_t *successors, size_t count)
+{
+    struct node *n = l->node;
+    const bool batches = runs_repair_lacking(n) == 0 && !has_unfinished_lines(n);
+    struct peer_about runs[HAND_OVERS_MAX];
+    uint32_t to[HAND_OVERS_MAX];
+    struct run run;
+    size_t len = 0;
+
+    LIST_EACH (pos, &n->runs->copies.list) {
+        const struct runs_copy *c = LIST_ITEM(pos, struct runs_copy, link);
+        if (len < HAND_OVERS_MAX && !c->ended && c->run == NULL &&
+            job_core_run(queue_of(n), c->id, &run) && may_go(n, &run, batches)) {
+            runs[len++] = (struct peer_about){ run.id, run.epoch, run.attempt, false };
+        }
+    }
+    for (size_t i = 0; i < len; i++) {
+        to[i] = job_core_run(queue_of(n), runs[i].id, &run)
+                    ? successor_of(n, &run, successors, count)
+                    : 0;
+        struct runs_remote *remote = to[i] != 0 ? runs_remote_find(n, runs[i].id) : NULL;
+        if (remote != NULL) {
+            remote->held = true;
+        }
+    }
+    ask_successors(l, runs, to, len);
+}
+
+/* ---- what depends on this node elsewhere ---- */
+
+/* A hash of the shared table's confirmed rows (jobs, tags, secrets, tokens and so on). A leaving
+ * node compares it with a member's, to know that the member has these rows. */
+static int64_t hash_of_writes(const struct node *n)
+{
+    struct table_row_view row;
+    uint64_t sum = 0;
+
+    for (unsigned type = 0; type < TABLE_TYPES; type++) {
+        const struct table_type_info *info = table_type_info(type);
+        struct table_walk walk = { .type = type };
+        while (info != NULL && info->is_confirmed &&
+               table_next(table_core(n->table), &walk, &row)) {
+            sum += rendezvous_weight(row.clock ^ rendezvous_key(row.key), type);
+        }
+    }
+    return (int64_t)(sum >> 12); /* a number that JSON keeps exact */
+}
+
+static void on_lacking(void *arg, const struct peer_call_end *end)
+{
+    struct runs_leave *l = arg;
+    AUTO_JSON struct json_doc *doc = NULL;
+    int64_t runs = -1;
+    int64_t writes = -1;
+
+    if (end->rc == 0 && json_parse(end->text.p, end->text.n, NULL, &doc, NULL) == 0) {
+        (void)json_int(json_get(json_root(doc), "runs"), &runs);
+        (void)json_int(json_get(json_root(doc), "writes"), &writes);
+    }
+    l->adding += runs > 0 ? (uint64_t)runs : 0;
+    l->unconfirmed = l->unconfirmed || runs != 0;
+    l->has_rows = l->has_rows || (writes >= 0 && writes == hash_of_writes(l->node));
+    l->elsewhere = --l->calls == 0 ? l->adding : l->elsewhere;
+}
+
+static void ask_members(struct runs_leave *l)
+{
+    AUTO_BUF struct buf body = BUF_INIT(16);
+    struct node *n = l->node;
+
+    (void)buf_adds(&body, "{}");
+    l->asked = roster_version(n);
+    l->adding = 0;
+    l->unconfirmed = false;
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (m->alive && !m->hidden && m->level >= PROTOCOL_0_4 && roster_counts(n, m->id)) {
+            l->calls++;
+            peer_post(n, &n->scope, m->name, "/v1/peer/lacking", &body, ASK_MS, on_lacking, l);
+        }
+    }
+}
+
+/* The count is of use only if it was made knowing that the asking node leaves. */
+void runs_asked_what_lacks(struct node *n, struct query *q, struct str from, struct str body)
+{
+    const uint64_t lacking = runs_repair_lacking(n);
+    struct json_w w;
+
+    if (lacking == UINT64_MAX || roster_counts(n, cluster_id_of(from))) {
+        query_refuse(q, ANSWER_STARTING, "the replicas are being counted");
+        return;
+    }
+    json_w_begin(&w, &q->text);
+    json_kv_u64(&w, "runs", lacking + runs_copy_untold(n));
+    json_kv_u64(&w, "writes", (uint64_t)hash_of_writes(n));
+    json_w_end(&w);
+    query_text(q);
+}
+
+/* ---- the course ---- */
+
+static size_t unfinished(const struct node *n)
+{
+    struct job_counts counts;
+
+    job_core_counts(queue_of(n), &counts);
+    return counts.live;
+}
+
+/* A member of release 0.3.0 adopts nothing, and does not say what it lacks. */
+static bool has_older_member(const struct node *n)
+{
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (m->alive && m->level < PROTOCOL_0_4 && roster_counts(n, m->id)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Does a node count that is missing now, and could take everything when it is back? */
+static bool awaits_member(const struct node *n)
+{
+    uint32_t ids[MEMBER_IDS_MAX];
+    const size_t len = roster_replicas(n, 0, n->id32, ids, MEMBER_IDS_MAX);
+
+    for (size_t i = 0; i < len; i++) {
+        if (member_by_id(n, ids[i]) == NULL) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void runs_leave_progress(const struct node *n, struct runs_leave_progress *ret)
+{
+    const struct runs_leave *l = n->runs->leave;
+    const uint64_t images = roster_lacking(n, ROSTER_IMAGES);
+
+    *ret = (struct runs_leave_progress){ .leaving = l != NULL };
+    if (l != NULL) {
+        ret->ended = l->ended;
+        ret->safe = l->safe;
+        ret->unfinished_runs = unfinished(n);
+        ret->ended_runs = runs_repair_progress(n);
+        ret->replicas = l->elsewhere;
+        ret->images = images != UINT64_MAX ? images : 0;
+    }
+}
+
+static void say_left(struct runs_leave *l, const char *what)
+{
+    struct runs_leave_progress p;
+
+    runs_leave_progress(l->node, &p);
+    l->say_ms = loop_now_ms(l->node->loop) + SAY_MS;
+    log_warn("%s: %llu unfinished runs, %llu ended runs, %llu replicas and %llu images depend on "
+             "this node",
+             what, (unsigned long long)p.unfinished_runs, (unsigned long long)p.ended_runs,
+             (unsigned long long)p.replicas, (unsigned long long)p.images);
+}
+
+static void end(struct runs_leave *l, bool safe)
+{
+    l->ended = true;
+    l->safe = safe;
+    if (safe) {
+        log_info("everything is handed over: nothing depends on this node");
+    } else {
+        say_left(l, "no member can take everything over");
+    }
+    l->fn(l->arg);
+}
+
+static const char *why_waiting(const struct runs_leave *l, size_t successors)
+{
+    struct node *n = l->node;
+
+    return successors == 0              ? "the leave waits for a missing member"
+           : !l->drained                ? "the leave waits for what runs here"
+           : !runs_heir_is_clear(n)     ? "the leave waits for the runs of an absent owner"
+           : !runs_claims_are_placed(n) ? "the leave waits for the claims of keys"
+           : l->asked == 0              ? "the leave waits for the hand-over"
+           : l->unconfirmed             ? "the leave waits for the members' repair"
+                                        : "the leave waits for a member to have the shared table";
+}
+
+void runs_leave_look(struct node *n)
+{
+    struct runs_leave *l = n->runs->leave;
+    uint32_t successors[MEMBER_IDS_MAX];
+
+    if (l == NULL || l->ended || l->calls != 0) {
+        return;
+    }
+    const size_t count = runs_replicas_successors(n, successors);
+    const uint64_t ended = runs_repair_lacking(n);
+    const uint64_t images = roster_lacking(n, ROSTER_IMAGES);
+    const bool is_empty = l->drained && unfinished(n) == 0 && ended == 0 && images == 0 &&
+                          runs_heir_is_clear(n) && runs_claims_are_placed(n);
+
+    if (loop_now_ms(n->loop) >= l->say_ms) {
+        say_left(l, why_waiting(l, count));
+    }
+    if (count == 0 && !awaits_member(n)) {
+        if (l->drained && ended != UINT64_MAX && images != UINT64_MAX) {
+            end(l, false); /* jobs and secrets stay here, even if nothing else does */
+        }
+    } else if (!is_empty) {
+        l->asked = 0;
+        hand_over_unfinished(l, successors, count);
+    } else if (l->asked != roster_version(n) || l->unconfirmed || !l->has_rows) {
+        ask_members(l);
+    } else {
+        end(l, !has_older_member(n));
+    }
+}
+
+static void on_drained(void *arg)
+{
+    ((struct runs_leave *)arg)->drained = true;
+}
+
+void runs_leave(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *arg)
+{
+    struct runs_leave *l = n->runs->leave;
+
+    if (l == NULL) {
+        l = n->runs->leave = base_alloc(&n->scope, sizeof *l, NULL);
+        *l = (struct runs_leave){ .node = n, .fn = fn, .arg = arg };
+        l->say_ms = loop_now_ms(n->loop) + SAY_MS;
+        roster_set_state(n, ROSTER_LEAVING);
+    }
+    if (!l->drained) {
+        runs_drain(n, grace_ms, on_drained, l);
+    }
+}

@@ -1,0 +1,234 @@
+/*
+ * Who has a run? Here, or a copy of it; else all members are asked, AT_ONCE at a time.
+ */
+#include <errno.h>
+
+#include "agent/runs/replicas/uv_copy.h"
+
+enum { AT_ONCE = 64, WHERE_MS = 2000 };
+
+struct locating {
+    struct node *node;
+    struct ulid id;
+    bool far; /* others may be asked */
+    runs_locate_fn *fn;
+    void *arg;
+    struct asked *members; /* those that were alive at the beginning */
+    size_t len, asked, answered;
+    bool found, owned;
+    char name[RUN_NODE_CAP];
+    struct run run;
+};
+
+struct asked {
+    struct locating *all;
+    char name[RUN_NODE_CAP];
+};
+
+static void say(struct locating *x, const char *name, const struct run *run)
+{
+    (void)scope_end(scope_of(x));
+    x->fn(x->arg, name, run);
+}
+
+static void ask_more(struct locating *x);
+
+static void on_where(void *arg, const struct peer_call_end *end)
+{
+    struct asked a = *(struct asked *)arg;
+    struct locating *x = a.all;
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct run run;
+    struct str have;
+
+    if (end->rc == 0 && json_parse(end->text.p, end->text.n, NULL, &doc, NULL) == 0 &&
+        json_str(json_get(json_root(doc), "have"), &have) && !str_eqs(have, "none") &&
+        run_from_json(json_get(json_root(doc), "run"), &run, NULL) == 0) {
+        bool owned = str_eqs(have, "run");
+        /* The record that stands; of one owner and epoch, the owner's own. */
+        const bool is_same = run.epoch == x->run.epoch && run_owner(&run) == run_owner(&x->run);
+        if (ulid_eq(run.id, x->id) &&
+            (!x->found || (is_same ? owned && !x->owned : job_replica_cmp(&run, &x->run) > 0))) {
+            x->found = true;
+            x->owned = owned;
+            x->run = run;
+            (void)str_copy(x->name, sizeof(x->name), str_of(a.name));
+        }
+    }
+    x->answered++;
+    ask_more(x);
+}
+
+static void ask_one(struct node *n, struct scope *scope, const char *name, struct ulid id,
+                    peer_call_fn *fn, void *arg)
+{
+    const struct peer_about about = { .id = id };
+    AUTO_BUF struct buf body = BUF_INIT(4096);
+
+    peer_about_write(&body, &about, 1);
+    peer_post(n, scope, name, "/v1/peer/where", &body, WHERE_MS, fn, arg);
+}
+
+static void ask_more(struct locating *x)
+{
+    if (x->answered == x->len) {
+        say(x, x->found ? x->name : NULL, x->found ? &x->run : NULL);
+        return;
+    }
+    while (x->asked < x->len && x->asked - x->answered < AT_ONCE) {
+        struct asked *a = &x->members[x->asked++];
+        ask_one(x->node, scope_of(x), a->name, x->id, on_where, a);
+    }
+}
+
+static void ask_all(struct locating *x)
+{
+    x->members = base_alloc(scope_of(x), (member_count(x->node) + 1) * sizeof *x->members, NULL);
+    LIST_EACH (pos, member_list(x->node)) {
+        const struct member *p = LIST_ITEM(pos, struct member, link);
+        if (p->alive && !p->hidden) {
+            struct asked *a = &x->members[x->len++];
+            a->all = x;
+            (void)str_copy(a->name, sizeof(a->name), str_of(p->name));
+        }
+    }
+    ask_more(x);
+}
+
+static void on_known(void *arg, int status, const struct run *run, bool own)
+{
+    struct locating *x = arg;
+    struct node *n = x->node;
+
+    if (status == 0) {
+        const struct member *p = own ? NULL : member_by_id(n, run_owner(run));
+        say(x, p != NULL ? p->name : "", run);
+    } else if (status == -ENOENT && x->far) {
+        ask_all(x);
+    } else {
+        say(x, NULL, NULL);
+    }
+}
+
+void runs_locate(struct node *n, struct scope *scope, struct ulid id, bool far, runs_locate_fn *fn,
+                 void *arg)
+{
+    struct locating *x = base_open(scope, sizeof(*x), NULL);
+
+    *x = (struct locating){ .node = n, .id = id, .far = far, .fn = fn, .arg = arg };
+    base_asked(job_store_get_known(n->store, scope_of(x), id, on_known, x));
+}
+
+/* ---- for whoever has the same idempotency key ---- */
+
+struct settling {
+    struct node *node;
+    char name[RUN_NODE_CAP];
+    struct run run;
+    runs_locate_fn *fn;
+    void *arg;
+};
+
+static void settled(struct settling *x, bool accepted)
+{
+    (void)scope_end(scope_of(x));
+    x->fn(x->arg, x->name, accepted ? &x->run : NULL);
+}
+
+/* An owner that knows nothing of it has just refused it, or has lost its disk: then the run is a
+ * holder's soon. One that does not answer may have refused it too: it is asked again, until it
+ * answers or a holder has taken the run over. */
+static void on_owner(void *arg, const struct peer_call_end *end)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct str have;
+
+    if (end->rc != 0) {
+        settled(arg, false);
+        return;
+    }
+    settled(arg, json_parse(end->text.p, end->text.n, NULL, &doc, NULL) != 0 ||
+                     !json_str(json_get(json_root(doc), "have"), &have) ||
+                     (!str_eqs(have, "none") && !str_eqs(have, RUNS_ACCEPTING)));
+}
+
+/* An owner that gossip calls dead may be alive, and may still refuse the run. If the owner is
+ * really dead, the run fails over in a moment. */
+static bool is_taken_for_dead(const struct node *n, uint32_t owner)
+{
+    const char *name = member_name(n, owner);
+    const struct member *m = name != NULL ? member_find(n, str_of(name)) : NULL;
+
+    return m != NULL && m->state == GOSSIP_DEAD;
+}
+
+/* Records and copies are there before a run is accepted, and go when it is not: only its owner
+ * knows. One that was ever placed has been accepted. */
+static void on_located(void *arg, const char *name, const struct run *run)
+{
+    struct settling *x = arg;
+    struct node *n = x->node;
+
+    if (run == NULL) {
+        (void)scope_end(scope_of(x));
+        x->fn(x->arg, NULL, NULL);
+        return;
+    }
+    (void)str_copy(x->name, sizeof(x->name), str_of(name));
+    x->run = *run;
+    const struct member *owner = member_by_id(n, run_owner(run));
+    bool may_go = run->state == RUN_QUEUED && run->placed_us == 0 && run->epoch == 1;
+    if (may_go && owner != NULL) {
+        ask_one(n, scope_of(x), owner->name, run->id, on_owner, x);
+    } else if (may_go && run_owner(run) == n->id32) {
+        /* With a name only others have it: this node has just refused it. */
+        settled(x, name[0] == '\0' && !runs_copy_is_accepting(n, run->id));
+    } else {
+        settled(x, !may_go || !is_taken_for_dead(n, run_owner(run)));
+    }
+}
+
+void runs_locate_accepted(struct node *n, struct scope *scope, struct ulid id, runs_locate_fn *fn,
+                          void *arg)
+{
+    struct settling *x = base_open(scope, sizeof(*x), NULL);
+
+    *x = (struct settling){ .node = n, .fn = fn, .arg = arg };
+    runs_locate(n, scope_of(x), id, true, on_located, x);
+}
+
+/* ---- for the API ---- */
+
+static void located(void *arg, const char *name, const struct run *run)
+{
+    struct query *q = arg;
+
+    (void)buf_adds(&q->text, name != NULL ? name : "");
+    query_text(q);
+}
+
+void runs_where(struct node *n, struct ulid id, bool far, answer_text_fn *fn, void *arg)
+{
+    struct query *q = query_new(n, fn, arg);
+
+    runs_locate(n, scope_of(q), id, far, located, q);
+}
+
+static void located_record(void *arg, const char *name, const struct run *run)
+{
+    const struct answer_error e = answer_of_store(-ENOENT, ANSWER_UNKNOWN_RUN, "run");
+    struct query *q = arg;
+
+    if (!q->forgotten) {
+        q->fn.run(q->arg, run == NULL ? &e : NULL, run, false);
+    }
+    query_free(q);
+}
+
+void runs_get_anywhere(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
+{
+    struct query *q = query_new(n, NULL, arg);
+
+    q->fn.run = fn;
+    runs_locate(n, scope_of(q), id, true, located_record, q);
+}

@@ -1,0 +1,289 @@
+/*
+ * Moves of ended runs, as the replica loop asks for them.
+ *
+ *   read the records ─┬─ replicate: send ─> confirmed ─> store the holders ─> drop surplus replicas
+ *                     ├─ hand over: send, large outputs too ─> confirmed ─> the successor adopts
+ *                     └─ adopt: uv_adopt.c
+ *
+ * The store names a holder only after that node has confirmed its replica. So a crash at any point
+ * leaves the move to the next walk.
+ */
+#include "agent/jobs/uv_store_replicas.h"
+#include "agent/runs/replicas/uv_copy.h"
+#include "agent/runs/replicas/uv_replicas.h"
+#include "common/insist.h"
+
+enum {
+    POLL_MS = 10,
+    PATIENCE_MS = 10 * 1000,     /* for a confirmation, */
+    SLOWEST_BYTES_PER_MS = 1000, /* and as long as the bytes take at this rate */
+    RECORD_BYTES = 4096,         /* with its document, about */
+};
+
+struct item {
+    struct moving *all;
+    struct runs_move move;
+    bool active; /* read, and not given up */
+    struct run run;
+};
+
+struct moving {
+    struct node *node;
+    runs_moved_fn *fn;
+    void *arg;
+    struct runs_moved result;
+    size_t pending; /* answers that are still to come */
+    uint64_t deadline_ms;
+    struct scope_timer poll;
+    struct run *runs; /* room for the arguments of a request */
+    size_t len;
+    struct item v[];
+};
+
+static void one_answered(void *arg)
+{
+    struct moving *m = arg;
+    const struct runs_moved result = m->result;
+    runs_moved_fn *fn = m->fn;
+
+    if (--m->pending == 0) {
+        arg = m->arg;
+        (void)scope_end(scope_of(m));
+        fn(arg, &result);
+    }
+}
+
+static void with_holders(const struct item *x, struct run *ret)
+{
+    *ret = x->run;
+    run_set_holders(ret, x->move.to, x->move.to_len);
+}
+
+/* ---- after the confirmations ---- */
+
+/* The entry node keeps its replica, since clients' requests for the run go there first. A holder
+ * that is missing is told when it is back: it may have adopted the run. */
+static void drop_surplus(struct node *n, const struct item *x)
+{
+    struct run now;
+
+    with_holders(x, &now);
+    for (size_t i = 0; i < x->run.holders_len; i++) {
+        const uint32_t id = x->run.holders[i];
+        const struct member *m = member_by_id(n, id);
+        const bool may_return = roster_counts(n, id) && !runs_is_mine(n, run_batch(&now));
+        if ((m == NULL && !may_return) || runs_ids_have(now.holders, now.holders_len, id)) {
+            continue;
+        }
+        if (m != NULL && m->level >= PROTOCOL_0_4 && id != ulid_node(now.id)) {
+            runs_copy_drop(n, &now, id);
+        } else {
+            runs_copy_tell(n, &now, id); /* it is a holder no more */
+        }
+    }
+}
+
+static void on_holders_stored(void *arg, int status)
+{
+    struct moving *m = arg;
+
+    for (size_t i = 0; i < m->len; i++) {
+        const struct item *x = &m->v[i];
+        if (x->active && x->move.kind == RUNS_MOVE_REPLICATE) {
+            runs_copy_move_end(m->node, x->run.id);
+            if (status == 0) {
+                drop_surplus(m->node, x);
+                m->result.done++;
+            }
+        }
+    }
+    one_answered(m);
+}
+
+static void store_holders(struct moving *m)
+{
+    size_t len = 0;
+
+    for (size_t i = 0; i < m->len; i++) {
+        if (m->v[i].active && m->v[i].move.kind == RUNS_MOVE_REPLICATE) {
+            with_holders(&m->v[i], &m->runs[len++]);
+        }
+    }
+    if (len != 0) {
+        m->pending++;
+        base_asked(
+            job_store_set_holders(m->node->store, scope_of(m), m->runs, len, on_holders_stored, m));
+    }
+}
+
+struct hand_over {
+    struct moving *all;
+    uint32_t successor;
+    size_t len;
+};
+
+static void on_handed_over(void *arg, const struct peer_call_end *end)
+{
+    const struct hand_over *h = arg;
+
+    if (end->rc == 0) {
+        h->all->result.done += h->len;
+    } else {
+        h->all->result.refused = h->successor;
+    }
+    one_answered(h->all);
+}
+
+/* One request for all runs that go to this item's successor. */
+static void hand_over(struct moving *m, size_t first)
+{
+    struct peer_about about[RUNS_MOVES_MAX];
+    struct hand_over *h = base_alloc(scope_of(m), sizeof *h, NULL);
+
+    *h = (struct hand_over){ .all = m, .successor = m->v[first].move.to[0] };
+    for (size_t i = first; i < m->len; i++) {
+        struct item *x = &m->v[i];
+        if (x->active && x->move.kind == RUNS_MOVE_HAND_OVER && x->move.to[0] == h->successor) {
+            about[h->len++] = (struct peer_about){ x->run.id, x->run.epoch, x->run.attempt, false };
+            runs_copy_move_end(m->node, x->run.id);
+            x->active = false;
+        }
+    }
+    m->pending++;
+    runs_adopt_ask(m->node, scope_of(m), h->successor, about, h->len, on_handed_over, h);
+}
+
+/* ---- waiting for the confirmations ---- */
+
+/* The first live node that has not confirmed yet; 0: all have. A holder that is missing had the
+ * run before. */
+static uint32_t unconfirmed(struct node *n, struct item *x)
+{
+    for (size_t i = 0; i < x->move.to_len; i++) {
+        const uint32_t id = x->move.to[i];
+        if (runs_copy_is_confirmed(n, x->run.id, id)) {
+            continue;
+        }
+        if (member_by_id(n, id) != NULL) {
+            return id;
+        }
+        x->active = x->active && x->move.kind == RUNS_MOVE_REPLICATE &&
+                    runs_ids_have(x->run.holders, x->run.holders_len, id);
+    }
+    return 0;
+}
+
+static void poll_confirmations(void *arg)
+{
+    struct moving *m = arg;
+    const bool is_late = loop_now_ms(m->node->loop) >= m->deadline_ms;
+    bool waits = false;
+
+    for (size_t i = 0; i < m->len; i++) {
+        struct item *x = &m->v[i];
+        if (!x->active) {
+            continue;
+        }
+        const uint32_t slow = unconfirmed(m->node, x);
+        if (slow != 0 && is_late) {
+            m->result.refused = slow;
+            x->active = false;
+        }
+        if (!x->active) {
+            runs_copy_move_end(m->node, x->run.id);
+        }
+        waits = waits || (x->active && slow != 0);
+    }
+    if (waits) {
+        return;
+    }
+    scope_timer_stop(&m->poll);
+    store_holders(m);
+    for (size_t i = 0; i < m->len; i++) {
+        if (m->v[i].active && m->v[i].move.kind == RUNS_MOVE_HAND_OVER) {
+            hand_over(m, i);
+        }
+    }
+    one_answered(m);
+}
+
+/* ---- sending ---- */
+
+static uint64_t bytes_of(const struct node *n, const struct item *x)
+{
+    const struct run *r = &x->run;
+    const uint64_t output = r->output_bytes + r->log_bytes + r->files_bytes;
+    const uint64_t most =
+        x->move.kind == RUNS_MOVE_HAND_OVER ? UINT64_MAX : n->settings.store.replicate_output_bytes;
+
+    return (RECORD_BYTES + r->payload_bytes + (output < most ? output : most)) * x->move.to_len;
+}
+
+static void send_one(struct moving *m, struct item *x)
+{
+    x->active = runs_copy_move(m->node, &x->run, x->move.to, x->move.to_len,
+                               x->move.kind == RUNS_MOVE_HAND_OVER);
+    m->result.bytes += x->active ? bytes_of(m->node, x) : 0;
+}
+
+static void on_adopted(void *arg, size_t adopted)
+{
+    ((struct moving *)arg)->result.done += adopted;
+    one_answered(arg);
+}
+
+static void send_all(struct moving *m)
+{
+    struct run *adopt = NULL;
+    size_t adopt_len = 0;
+
+    for (size_t i = 0; i < m->len; i++) {
+        struct item *x = &m->v[i];
+        if (x->active && x->move.kind != RUNS_MOVE_ADOPT) {
+            send_one(m, x);
+        } else if (x->active) {
+            adopt = adopt != NULL ? adopt : base_alloc(scope_of(m), m->len * sizeof *adopt, NULL);
+            adopt[adopt_len++] = x->run;
+            x->active = false;
+        }
+    }
+    m->pending = 1;
+    if (adopt_len != 0) {
+        m->pending++;
+        runs_adopt_unless_known(m->node, adopt, adopt_len, on_adopted, m);
+    }
+    m->deadline_ms =
+        loop_now_ms(m->node->loop) + PATIENCE_MS + m->result.bytes / SLOWEST_BYTES_PER_MS;
+    scope_timer_start(scope_of(m), &m->poll, POLL_MS, POLL_MS, poll_confirmations, m);
+}
+
+static void on_record(void *arg, int status, const struct run *run, bool own)
+{
+    struct item *x = arg;
+
+    x->active = status == 0 && run_is_ended(run) && own == (x->move.kind != RUNS_MOVE_ADOPT);
+    if (x->active) {
+        x->run = *run;
+    }
+    if (--x->all->pending == 0) {
+        send_all(x->all);
+    }
+}
+
+void runs_move(struct node *n, const struct runs_move *moves, size_t len, runs_moved_fn *fn,
+               void *arg)
+{
+    struct moving *m = base_open(&n->scope, sizeof *m + len * sizeof m->v[0], NULL);
+
+    REQUIRE(len >= 1 && len <= RUNS_MOVES_MAX);
+    m->node = n;
+    m->fn = fn;
+    m->arg = arg;
+    m->len = m->pending = len;
+    m->runs = base_alloc(scope_of(m), len * sizeof *m->runs, NULL);
+    for (size_t i = 0; i < len; i++) {
+        m->v[i].all = m;
+        m->v[i].move = moves[i];
+        base_asked(job_store_get_known(n->store, scope_of(m), moves[i].id, on_record, &m->v[i]));
+    }
+}

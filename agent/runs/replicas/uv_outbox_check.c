@@ -1,0 +1,105 @@
+/*
+ * A replica can miss the mark of an outbox entry: it was away, and the owner has restarted since,
+ * or it was of release 0.3.0. After a failover it would repeat that entry. So it asks the owner
+ * about the entries that are overdue, and the owner sends its record.
+ */
+#include "agent/runs/replicas/uv_copy.h"
+#include "common/sys/sys.h"
+
+enum { ANSWER_MS = 30 * 1000 };
+#define OVERDUE_US (INT64_C(60) * 1000000)
+/* No call-back is tried for so long. */
+#define GIVE_UP_US (INT64_C(10) * 86400 * 1000000)
+
+struct check {
+    struct node *node;
+    uint32_t owner;
+    struct ulid last;
+    bool more;
+    size_t len;
+    struct peer_about v[PEER_MSG_CHECK_MAX];
+    bool is_old[PEER_MSG_CHECK_MAX]; /* retention would remove the replica, but for its outbox */
+};
+
+static bool is_overdue(const struct run *run, int64_t now_us)
+{
+    for (size_t i = 0; i < run->outbox.len; i++) {
+        const struct run_outbox_entry *e = &run->outbox.entries[i];
+        if (e->state == RUN_OUTBOX_WAITING &&
+            (e->at_us != 0 ? e->at_us : e->ended_us) < now_us - OVERDUE_US) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void on_page(void *arg, int status, const struct run *runs, size_t len, bool more);
+
+static void read_page(struct check *x)
+{
+    if (!x->more) {
+        (void)scope_end(scope_of(x));
+        return;
+    }
+    base_asked(job_store_open_copies(x->node->store, scope_of(x), x->owner, x->last,
+                                     PEER_MSG_CHECK_MAX, on_page, x));
+}
+
+/* An owner that does not know an old run has finished its outbox, and removed it. */
+static void on_answer(void *arg, const struct peer_call_end *end)
+{
+    struct check *x = arg;
+    struct peer_about said[PEER_MSG_CHECK_MAX];
+    size_t len = 0;
+
+    if (end->rc != 0 || peer_about_parse(end->text, said, PEER_MSG_CHECK_MAX, &len, NULL) != 0 ||
+        len != x->len) {
+        (void)scope_end(scope_of(x));
+        return;
+    }
+    for (size_t i = 0; i < len; i++) {
+        if (!said[i].known && x->is_old[i] && ulid_eq(said[i].id, x->v[i].id)) {
+            runs_heir_forget(x->node, x->v[i].id);
+        }
+    }
+    read_page(x);
+}
+
+static void on_page(void *arg, int status, const struct run *runs, size_t len, bool more)
+{
+    AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
+    struct check *x = arg;
+    const struct settings_store *keep = &x->node->settings.store;
+    const uint64_t keep_ms = keep->retention_ms > keep->retention_failed_ms
+                                 ? keep->retention_ms
+                                 : keep->retention_failed_ms;
+    const char *owner = member_name(x->node, x->owner);
+    const int64_t now_us = sys_wall_us();
+
+    x->more = more && owner != NULL;
+    x->len = 0;
+    for (size_t i = 0; i < len && owner != NULL; i++) {
+        const struct run *run = &runs[i];
+        x->last = run->id;
+        if (run_is_ended(run) && is_overdue(run, now_us)) {
+            x->is_old[x->len] = run->ended_us < now_us - GIVE_UP_US - (int64_t)keep_ms * 1000;
+            x->v[x->len++] = (struct peer_about){ run->id, run->epoch, run->attempt, false };
+        }
+    }
+    if (x->len == 0) {
+        read_page(x);
+        return;
+    }
+    peer_about_write(&body, x->v, x->len);
+    peer_post(x->node, scope_of(x), owner, "/v1/peer/copies", &body, ANSWER_MS, on_answer, x);
+}
+
+void runs_outbox_check(struct node *n, uint32_t owner)
+{
+    struct check *x = base_open(&n->scope, sizeof *x, NULL);
+
+    x->node = n;
+    x->owner = owner;
+    x->more = true;
+    read_page(x);
+}

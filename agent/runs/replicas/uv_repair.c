@@ -1,0 +1,424 @@
+/*
+ * The replica loop. Unfinished runs are in memory, and are looked at four times a second. Ended
+ * runs are walked in the store after a change of the roster:
+ *
+ *   note disks ─> count ─ nothing to do ─> report, idle
+ *                   └─ some ─> move them (uv_move.c), a piece at a time ─> count again
+ *
+ * A walk reads one narrow row for each run. Records and bytes are read only for runs that move.
+ */
+#include <string.h>
+
+#include "agent/jobs/uv_store_replicas.h"
+#include "agent/runs/replicas/uv_copy.h"
+#include "agent/runs/replicas/uv_replicas.h"
+
+enum {
+    UNFINISHED_MAX = 1024, /* runs that get a new holder in one look */
+    AGAIN_MS = 1000,       /* between two walks */
+    STUCK_MS = 5000,       /* the same when the last one achieved nothing */
+    AVOID_MS = 60 * 1000,  /* a node that refused replicas gets none for so long */
+    AVOID_MAX = 8,
+    RECHECK_MS = 30 * 1000,
+    /* After this time without an owner, any replica node may adopt a run, not only the first. */
+    SECOND_CHOICE_MS = 10 * 1000,
+};
+
+struct runs_repair {
+    struct walk *walk; /* NULL: idle */
+    uint64_t version;  /* of the roster, when the last walk began */
+    uint64_t not_before_ms;
+    uint64_t orphans_ms; /* since when walks have found runs without an owner; 0: they do not */
+    uint64_t ended, unfinished; /* runs that lack replicas */
+    bool counted;               /* `ended` is the result of a whole count */
+    bool unsettled;             /* the last walk left something to do */
+    struct {
+        uint32_t id;
+        uint64_t until_ms;
+    } avoid[AVOID_MAX];
+    size_t avoid_next;
+};
+
+struct walk {
+    struct node *node;
+    bool moving;  /* else it only counts */
+    bool waiting; /* some run is left for later */
+    uint64_t lacking, todo, orphans, moved;
+    size_t at; /* in the page */
+    struct scope_timer pause;
+    struct job_disk *disks;
+    size_t disks_len;
+    struct job_placements page;
+};
+
+/* The members that a page of runs is judged against. */
+struct view {
+    bool leaving;
+    bool may_adopt;
+    size_t len;
+    uint32_t ids[MEMBER_IDS_MAX + RUN_HOLDERS_MAX]; /* takers, or successors when leaving */
+};
+
+/* ---- unfinished runs ---- */
+
+static void add_holder(struct node *n, struct ulid id)
+{
+    struct runs_copy *c = runs_copy_find(n, id);
+    const uint32_t next = c != NULL ? runs_copy_next_holder(c, 0) : 0;
+
+    if (next != 0) {
+        runs_copy_add_holder(n, id, next);
+    }
+}
+
+/* An unfinished run does not wait for a missing holder: it could not fail over meanwhile. */
+static void repair_unfinished(struct node *n)
+{
+    uint32_t good[MEMBER_IDS_MAX];
+    struct ulid ids[UNFINISHED_MAX];
+    const size_t takers = runs_replicas_takers(n, good);
+    const size_t replicas = (size_t)n->settings.store.replicas - 1;
+    const size_t want = takers < replicas ? takers : replicas;
+    size_t good_len = takers;
+    size_t len = 0;
+
+    if (want == 0 || runs_is_leaving(n)) {
+        return; /* a million runs may wait on a node that is alone */
+    }
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (m->alive && !m->hidden && m->draining && roster_counts(n, m->id) &&
+            !runs_ids_have(good, takers, m->id)) {
+            good[good_len++] = m->id;
+        }
+    }
+    const size_t zones = runs_replicas_zones(n, good, takers);
+    LIST_EACH (pos, &n->runs->copies.list) {
+        const struct runs_copy *c = LIST_ITEM(pos, struct runs_copy, link);
+        uint32_t holders[RUN_HOLDERS_MAX];
+        size_t chosen = 0;
+        size_t confirmed = 0;
+        if (c->ended) {
+            continue;
+        }
+        for (unsigned i = 0; i < c->n; i++) {
+            if (!c->to[i].drop && runs_ids_have(good, good_len, c->to[i].id)) {
+                holders[chosen++] = c->to[i].id;
+                confirmed += c->to[i].has || c->run != NULL ? 1 : 0;
+            }
+        }
+        n->runs->repair->unfinished += confirmed < want ? 1 : 0;
+        if (c->run == NULL && len < UNFINISHED_MAX &&
+            (chosen < want || (zones > 1 && runs_replicas_zones(n, holders, chosen) < zones))) {
+            ids[len++] = c->id;
+        }
+    }
+    for (size_t i = 0; i < len; i++) {
+        add_holder(n, ids[i]);
+    }
+}
+
+/* ---- what an ended run needs ---- */
+
+static void view_make(struct node *n, struct view *v)
+{
+    const struct runs_repair *r = n->runs->repair;
+    const uint64_t now = loop_now_ms(n->loop);
+
+    v->leaving = runs_is_leaving(n);
+    v->may_adopt = runs_heir_knows_members(n);
+    v->len = v->leaving ? runs_replicas_successors(n, v->ids) : runs_replicas_takers(n, v->ids);
+    for (size_t k = 0; k < AVOID_MAX; k++) {
+        for (size_t i = 0; i < v->len && v->len > 1 && now < r->avoid[k].until_ms; i++) {
+            if (v->ids[i] == r->avoid[k].id) {
+                v->ids[i] = v->ids[--v->len];
+            }
+        }
+    }
+}
+
+/* A holder keeps its place while it counts, also when it is missing or draining. A run with enough
+ * holders moves only when all of them answer: a missing holder could not be told, and may have
+ * adopted the run. */
+static bool judge_own(struct walk *w, struct view *v, const struct job_placement *p,
+                      struct runs_move *ret)
+{
+    struct node *n = w->node;
+    size_t len = v->len;
+    size_t have = 0;
+    bool differs = false;
+    bool all_answer = true;
+
+    for (size_t i = 0; i < p->holders_len; i++) {
+        const uint32_t id = p->holders[i];
+        const bool counts = id != n->id32 && roster_counts(n, id);
+        have += counts ? 1 : 0;
+        all_answer = all_answer && (!counts || member_by_id(n, id) != NULL);
+        if (counts && !runs_ids_have(v->ids, len, id)) {
+            v->ids[len++] = id;
+        }
+    }
+    ret->kind = RUNS_MOVE_REPLICATE;
+    ret->to_len = (uint8_t)runs_replicas_of(n, p->id, p->batch, v->ids, len, ret->to,
+                                            (size_t)n->settings.store.replicas - 1);
+    for (size_t i = 0; i < ret->to_len; i++) {
+        differs = differs || !runs_ids_have(p->holders, p->holders_len, ret->to[i]);
+    }
+    w->lacking += have < ret->to_len ? 1 : 0;
+    return differs && (all_answer || have < ret->to_len || runs_is_mine(n, p->batch));
+}
+
+static bool is_first_holder(const struct node *n, const struct job_placement *p)
+{
+    for (size_t i = 0; i < p->holders_len; i++) {
+        const uint32_t id = p->holders[i];
+        if (id == n->id32 || (member_by_id(n, id) != NULL && roster_counts(n, id))) {
+            return id == n->id32;
+        }
+    }
+    return true;
+}
+
+/* A missing owner keeps its ended runs while it counts, unless their outbox is open or their
+ * unfinished batch has failed over to this node. */
+static bool judge_replica(struct walk *w, const struct view *v, const struct job_placement *p)
+{
+    struct node *n = w->node;
+    const struct runs_repair *r = n->runs->repair;
+    const bool is_away = !runs_heir_is_alive(n, p->owner);
+    const bool has_batch = is_away && !ulid_eq(p->id, p->batch) && runs_is_mine(n, p->batch);
+    const bool is_gone = has_batch || (is_away && (v->leaving || !roster_counts(n, p->owner)));
+
+    if (!is_gone && !p->owner_lost_disk && !(is_away && p->open_outbox)) {
+        return false;
+    }
+    const bool is_first = has_batch || is_first_holder(n, p);
+    const bool is_late =
+        r->orphans_ms != 0 && loop_now_ms(n->loop) - r->orphans_ms >= SECOND_CHOICE_MS;
+    const bool adopts = v->may_adopt && (is_first || is_late || v->leaving) &&
+                        (is_gone || !runs_heir_may_restart(n, p->owner));
+    w->orphans++;
+    w->lacking++; /* at every replica: the first holder may have lost its own */
+    w->waiting = w->waiting || !adopts;
+    return adopts;
+}
+
+/* True: *ret is to be done. */
+static bool judge(struct walk *w, struct view *v, const struct job_placement *p,
+                  struct runs_move *ret)
+{
+    *ret = (struct runs_move){ .id = p->id, .kind = RUNS_MOVE_ADOPT };
+    if (p->owner != 0) {
+        return judge_replica(w, v, p);
+    }
+    if (!v->leaving) {
+        return judge_own(w, v, p, ret);
+    }
+    w->lacking++;
+    w->waiting = w->waiting || v->len == 0;
+    ret->kind = RUNS_MOVE_HAND_OVER;
+    ret->to_len = (uint8_t)runs_replicas_of(w->node, p->id, p->batch, v->ids, v->len, ret->to, 1);
+    return ret->to_len != 0;
+}
+
+/* ---- the walk ---- */
+
+static void walk_on(void *arg);
+
+static void walk_end(struct walk *w, uint64_t pause_ms)
+{
+    struct runs_repair *r = w->node->runs->repair;
+
+    r->not_before_ms = loop_now_ms(w->node->loop) + pause_ms;
+    r->walk = NULL;
+    (void)scope_end(scope_of(w));
+}
+
+static void on_page(void *arg, int status)
+{
+    struct walk *w = arg;
+
+    if (status != 0) {
+        if (base_may_warn(w->node)) {
+            log_warn("the replicas of ended runs cannot be checked: %s", err_name(status));
+        }
+        walk_end(w, STUCK_MS);
+        return;
+    }
+    w->at = 0;
+    w->waiting = w->waiting || w->page.incomplete;
+    walk_on(w);
+}
+
+static void read_page(struct walk *w)
+{
+    base_asked(job_store_placements(w->node->store, scope_of(w), &w->page, on_page, w));
+}
+
+static void counted(struct walk *w)
+{
+    struct node *n = w->node;
+    struct runs_repair *r = n->runs->repair;
+
+    log_debug("ended runs: %llu lack replicas, %llu are to move", (unsigned long long)w->lacking,
+              (unsigned long long)w->todo);
+    r->ended = w->lacking;
+    r->counted = !w->page.incomplete;
+    r->unsettled = w->todo != 0 || w->waiting;
+    r->orphans_ms = w->orphans == 0 ? 0 : r->orphans_ms != 0 ? r->orphans_ms : loop_now_ms(n->loop);
+    if (w->todo == 0) {
+        walk_end(w, w->waiting && !runs_is_leaving(n) ? STUCK_MS : AGAIN_MS);
+        return;
+    }
+    w->moving = true;
+    w->page.after_owner = 0;
+    w->page.after_id = (struct ulid){ { 0 } };
+    read_page(w);
+}
+
+static void on_moved(void *arg, const struct runs_moved *result)
+{
+    struct walk *w = arg;
+    struct node *n = w->node;
+    struct runs_repair *r = n->runs->repair;
+    const uint64_t per_s = runs_is_leaving(n) ? 0 : n->settings.cluster.repair_bytes_per_s;
+
+    w->moved += result->done;
+    r->ended -= r->ended > result->done ? result->done : 0; /* only a count says 0 */
+    if (result->refused != 0) {
+        r->avoid[r->avoid_next].id = result->refused;
+        r->avoid[r->avoid_next].until_ms = loop_now_ms(n->loop) + AVOID_MS;
+        r->avoid_next = (r->avoid_next + 1) % AVOID_MAX;
+    }
+    scope_timer_start(scope_of(w), &w->pause, per_s != 0 ? result->bytes * 1000 / per_s : 0, 0,
+                      walk_on, w);
+}
+
+static void walk_on(void *arg)
+{
+    struct walk *w = arg;
+    struct runs_move moves[RUNS_MOVES_MAX];
+    struct view view;
+    size_t len = 0;
+
+    view_make(w->node, &view);
+    for (; w->at < w->page.len && len < RUNS_MOVES_MAX; w->at++) {
+        if (judge(w, &view, &w->page.v[w->at], &moves[len])) {
+            w->todo++;
+            len += w->moving ? 1 : 0;
+        }
+    }
+    if (len != 0) {
+        runs_move(w->node, moves, len, on_moved, w);
+    } else if (w->page.more) {
+        read_page(w);
+    } else if (!w->moving) {
+        counted(w);
+    } else {
+        walk_end(w, w->moved != 0 ? 0 : STUCK_MS);
+    }
+}
+
+/* A member that is back does not know that this node has adopted ended runs of its. */
+static void on_disks(void *arg, int status)
+{
+    AUTO_BUF struct buf body = BUF_INIT(16);
+    struct walk *w = arg;
+    struct node *n = w->node;
+
+    if (status != 0) {
+        on_page(w, status);
+        return;
+    }
+    (void)buf_adds(&body, "{}");
+    for (size_t i = 0; i < w->disks_len; i++) {
+        const char *name = member_name(n, w->disks[i].node);
+        if (w->disks[i].adopted_from && name != NULL) {
+            peer_post(n, &n->scope, name, "/v1/peer/recheck", &body, RECHECK_MS, NULL, NULL);
+        }
+    }
+    read_page(w);
+}
+
+static void on_forgotten(void *arg, int status)
+{
+    struct query *q = arg;
+
+    q->node->runs->copies.changed = true;
+    query_written(q, status);
+}
+
+/* The next walk sends that member the records that it is a holder of, and it refuses those of
+ * runs that it has adopted. */
+void runs_asked_to_recheck(struct node *n, struct query *q, struct str from, struct str body)
+{
+    base_asked(
+        job_store_forget_holder(n->store, scope_of(q), cluster_id_of(from), on_forgotten, q));
+}
+
+static void walk_begin(struct node *n)
+{
+    struct runs_repair *r = n->runs->repair;
+    struct walk *w = base_open(&n->scope, sizeof *w, NULL);
+    struct job_disk *disks = base_alloc(scope_of(w), (member_count(n) + 1) * sizeof *disks, NULL);
+    size_t len = 0;
+
+    w->node = n;
+    w->disks = disks;
+    r->walk = w;
+    r->counted = r->counted && r->version == roster_version(n) && !n->runs->copies.changed;
+    r->version = roster_version(n);
+    r->unsettled = true;
+    n->runs->copies.changed = false;
+    LIST_EACH (pos, member_list(n)) {
+        const uint32_t id = LIST_ITEM(pos, struct member, link)->id;
+        disks[len] = (struct job_disk){ .node = id, .disk = roster_disk(n, id) };
+        len += disks[len].disk != 0 && member_by_id(n, id) != NULL && roster_counts(n, id) ? 1 : 0;
+    }
+    w->disks_len = len;
+    if (len == 0) {
+        read_page(w);
+    } else {
+        base_asked(job_store_note_disks(n->store, scope_of(w), disks, len, on_disks, w));
+    }
+}
+
+/* ---- for the other files ---- */
+
+static bool is_current(const struct node *n)
+{
+    return n->runs->repair->version == roster_version(n) && !n->runs->copies.changed;
+}
+
+uint64_t runs_repair_progress(const struct node *n)
+{
+    return n->runs->repair->ended + n->runs->repair->unfinished;
+}
+
+uint64_t runs_repair_lacking(const struct node *n)
+{
+    return n->runs->repair->counted && is_current(n) ? runs_repair_progress(n) : UINT64_MAX;
+}
+
+void runs_repair_look(struct node *n)
+{
+    struct runs_repair *r = n->runs->repair;
+    const bool is_urgent = runs_is_leaving(n) && !is_current(n);
+
+    r->unfinished = 0;
+    if (!list_empty(&n->runs->copies.list)) {
+        repair_unfinished(n);
+    }
+    if (r->counted) {
+        roster_report(n, ROSTER_RUNS, r->version, runs_repair_progress(n));
+    }
+    if (r->walk == NULL && (r->unsettled || !is_current(n)) &&
+        (is_urgent || loop_now_ms(n->loop) >= r->not_before_ms)) {
+        walk_begin(n);
+    }
+}
+
+void runs_repair_init(struct node *n)
+{
+    n->runs->repair = base_alloc(&n->scope, sizeof *n->runs->repair, NULL);
+}

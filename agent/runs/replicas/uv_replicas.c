@@ -1,0 +1,129 @@
+/* The rule for replicas of runs: the roster's order, without the nodes that cannot take one now. */
+#include "agent/runs/replicas/uv_replicas.h"
+
+#include <string.h>
+
+#include "common/rendezvous.h"
+
+static bool is_usable(const struct node *n, const struct member *m)
+{
+    return m->alive && !m->hidden && roster_counts(n, m->id);
+}
+
+size_t runs_replicas_takers(const struct node *n, uint32_t ret[MEMBER_IDS_MAX])
+{
+    size_t len = 0;
+
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (!m->draining && is_usable(n, m)) {
+            ret[len++] = m->id;
+        }
+    }
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (len + 1 >= n->settings.store.replicas) {
+            break;
+        }
+        if (m->draining && is_usable(n, m)) {
+            ret[len++] = m->id;
+        }
+    }
+    return len;
+}
+
+size_t runs_replicas_successors(const struct node *n, uint32_t ret[MEMBER_IDS_MAX])
+{
+    size_t len = 0;
+
+    for (int draining = 0; draining <= 1 && len == 0; draining++) {
+        LIST_EACH (pos, member_list(n)) {
+            const struct member *m = LIST_ITEM(pos, struct member, link);
+            if (m->draining == (draining != 0) && m->level >= PROTOCOL_0_4 && is_usable(n, m)) {
+                ret[len++] = m->id;
+            }
+        }
+    }
+    return len;
+}
+
+/* Has the owner, or a node that was picked before, this node's zone? */
+static bool is_zone_taken(const struct node *n, uint32_t id, const uint32_t *picked, size_t len)
+{
+    const char *zone = roster_zone(n, id);
+    bool taken = !runs_is_leaving(n) && strcmp(zone, roster_zone(n, n->id32)) == 0;
+
+    for (size_t i = 0; i < len && !taken; i++) {
+        taken = strcmp(zone, roster_zone(n, picked[i])) == 0;
+    }
+    return taken && zone[0] != '\0';
+}
+
+size_t runs_replicas_zones(const struct node *n, const uint32_t *ids, size_t len)
+{
+    uint32_t firsts[RUN_HOLDERS_MAX];
+    size_t have = 0;
+
+    for (size_t i = 0; i < len && have + 1 < n->settings.store.replicas; i++) {
+        if (roster_zone(n, ids[i])[0] != '\0' && !is_zone_taken(n, ids[i], firsts, have)) {
+            firsts[have++] = ids[i];
+        }
+    }
+    return have + 1;
+}
+
+size_t runs_replicas_pick(const struct node *n, struct ulid key, const uint32_t *candidates,
+                          size_t len, uint32_t *ret, size_t want)
+{
+    const uint64_t hash = rendezvous_key(ulid_key(&key));
+    uint32_t order[MEMBER_IDS_MAX];
+    size_t have = 0;
+
+    want = want < len ? want : len;
+    if (want == 0) {
+        return 0;
+    }
+    const size_t first = roster_replicas(n, hash, n->id32, ret, want);
+    while (have < first && runs_ids_have(candidates, len, ret[have])) {
+        have++;
+    }
+    if (have == want) {
+        return have;
+    }
+    /* A node of the first choice is absent: its stand-in comes from a free zone, too. */
+    const size_t all = roster_replicas(n, hash, n->id32, order, MEMBER_IDS_MAX);
+    for (int any_zone = 0; any_zone <= 1; any_zone++) {
+        for (size_t i = 0; i < all && have < want; i++) {
+            if (runs_ids_have(candidates, len, order[i]) && !runs_ids_have(ret, have, order[i]) &&
+                (any_zone != 0 || !is_zone_taken(n, order[i], ret, have))) {
+                ret[have++] = order[i];
+            }
+        }
+    }
+    return have;
+}
+
+size_t runs_replicas_of(const struct node *n, struct ulid id, struct ulid batch,
+                        const uint32_t *candidates, size_t len, uint32_t *ret, size_t want)
+{
+    uint32_t picked[RUN_HOLDERS_MAX];
+    struct run run;
+    size_t have = 0;
+
+    want = want < RUN_HOLDERS_MAX ? want : RUN_HOLDERS_MAX;
+    if (!ulid_eq(id, batch) && job_core_run(queue_of(n), batch, &run)) {
+        for (size_t i = 0; i < run.holders_len && have < want; i++) {
+            if (runs_ids_have(candidates, len, run.holders[i])) {
+                ret[have++] = run.holders[i];
+            }
+        }
+    }
+    const size_t more =
+        have < want ? runs_replicas_pick(n, batch, candidates, len, picked, want) : 0;
+    for (size_t i = 0; i < more && have < want; i++) {
+        if (!runs_ids_have(ret, have, picked[i])) {
+            ret[have++] = picked[i];
+        }
+    }
+    return have;
+}

@@ -1,0 +1,534 @@
+/*
+ * One sender per holder. What is to be told waits in its queue while a message is under way, and
+ * goes as one: the busier, the larger the messages (group commit, as the store's).
+ *
+ *   marked ─> queue ─┬─ large files ahead (PUT /v1/peer/copy), one after the other ─> queue
+ *                    └─ POST /v1/peer/replicate ─> kept │ wanted: again, whole │ refused │ later
+ */
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <sys/stat.h>
+
+#include "agent/base/uv_bodies.h"
+#include "agent/runs/replicas/uv_copy.h"
+#include "common/insist.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum {
+    LATE_MS = 20,            /* that a run was placed, or runs, waits so long for company */
+    AGAIN_MS = 250,          /* after a failure */
+    SWEEP_MS = 10 * 1000,    /* between two searches for senders that can be freed */
+    SLOW_FOR_MS = 60 * 1000, /* who was slow is tried again after this time */
+};
+
+struct sender {
+    struct list link;
+    struct node *node;
+    uint32_t id;
+    struct list queue; /* struct runs_copy_at */
+    struct peer_call *call;
+    struct http_call *put;
+    struct ulid putting; /* the run whose file is under way */
+    unsigned put_bit;
+    uint64_t not_before_ms;
+    uint64_t asked_ms;         /* the last message went then */
+    uint64_t took_ms, slow_ms; /* so slow it was, and counts as such until then */
+    size_t batch_len;
+    struct ulid batch[PEER_COPY_BATCH_MAX];
+};
+
+static struct sender *sender_of(struct node *n, uint32_t id)
+{
+    LIST_EACH (pos, &n->runs->senders.list) {
+        struct sender *s = LIST_ITEM(pos, struct sender, link);
+        if (s->id == id) {
+            return s;
+        }
+    }
+    struct sender *s = base_new(sizeof(*s), "a sender of copies");
+    s->node = n;
+    s->id = id;
+    list_init(&s->queue);
+    list_push_back(&n->runs->senders.list, &s->link);
+    return s;
+}
+
+static void send_soon(void *arg);
+
+void runs_send_took(struct node *n, uint32_t holder, uint64_t since_ms)
+{
+    uint64_t now = loop_now_ms(n->loop);
+
+    if (now - since_ms > RUNS_SLOW_MS) {
+        struct sender *s = sender_of(n, holder);
+        s->took_ms = now - since_ms;
+        s->slow_ms = now + SLOW_FOR_MS;
+    }
+}
+
+size_t runs_send_quick(const struct node *n, uint32_t *ids, size_t len, uint64_t most_ms)
+{
+    uint64_t now = loop_now_ms(n->loop);
+
+    LIST_EACH (pos, &n->runs->senders.list) {
+        const struct sender *s = LIST_ITEM(pos, struct sender, link);
+        bool slow = (now < s->slow_ms && s->took_ms > most_ms) ||
+                    (s->call != NULL && now - s->asked_ms > most_ms);
+        for (size_t i = 0; slow && i < len; i++) {
+            if (ids[i] == s->id) {
+                ids[i] = ids[--len];
+                ids[len] = s->id;
+            }
+        }
+    }
+    return len;
+}
+
+void runs_send_mark(struct runs_copy_at *h, bool soon)
+{
+    struct node *n = h->copy->node;
+
+    h->dirty = true;
+    if (!h->sending && list_empty(&h->link)) {
+        list_push_back(&sender_of(n, h->id)->queue, &h->link);
+    }
+    if (soon) {
+        send_soon(n);
+    } else if (!scope_timer_active(&n->runs->senders.late)) {
+        scope_timer_start(&n->scope, &n->runs->senders.late, LATE_MS, 0, send_soon, n);
+    }
+}
+
+void runs_send_unmark(struct runs_copy_at *h)
+{
+    list_remove(&h->link);
+    h->dirty = false;
+    h->sending = false;
+}
+
+static struct runs_copy_at *held_of(struct sender *s, struct ulid id)
+{
+    struct runs_copy *c = runs_copy_find(s->node, id);
+
+    return c != NULL ? runs_copy_at_holder(c, s->id) : NULL;
+}
+
+/* ---- large files, ahead of the record ---- */
+
+static uint64_t output_max(const struct runs_copy_at *h)
+{
+    return h->whole ? UINT64_MAX : h->copy->node->settings.store.replicate_output_bytes;
+}
+
+/* Results get the room that the output leaves. */
+static bool takes_results(const struct runs_copy_at *h)
+{
+    const struct runs_copy *c = h->copy;
+    const uint64_t most = output_max(h);
+    const uint64_t out = c->output_bytes + c->log_bytes;
+
+    return c->ended && c->files_bytes != 0 && c->files_bytes <= (out <= most ? most - out : most);
+}
+
+/* The files that do not fit inside: a bit each, as in runs_copy_at. */
+static unsigned ahead_of(const struct runs_copy_at *h)
+{
+    const struct runs_copy *c = h->copy;
+    uint64_t out = c->output_bytes + c->log_bytes;
+    unsigned bits = 0;
+
+    if (c->gone || h->drop) {
+        return 0;
+    }
+    if (!h->has && c->payload_bytes > PEER_COPY_PAYLOAD_MAX) {
+        bits |= 1;
+    }
+    if (c->ended && out > JOB_BODY_MAX && out <= output_max(h)) {
+        bits |= ((1u << OUTPUT_INSIDE) - 1) << 1;
+    }
+    if (takes_results(h)) {
+        bits |= 2u << OUTPUT_RESULTS;
+    }
+    return bits & ~h->files;
+}
+
+static int open_ahead(struct sender *s, const struct runs_copy *c, unsigned bit, uint64_t *ret)
+{
+    struct node *n = s->node;
+    char dir[SANDBOX_DIR_CAP];
+    char id[ULID_TEXT_CAP];
+    struct stat st;
+
+    if (bit != 0) {
+        sandbox_dir_name(c->id, c->attempt, dir);
+        int fd = files_output_open(executor_dir_of(&n->dirs, dir), dir, files_output_names[bit - 1],
+                                   ret);
+        return fd == -ENOENT
+                   ? files_output_open(n->dirs.outputs, dir, files_output_names[bit - 1], ret)
+                   : fd;
+    }
+    AUTO_FD int fd =
+        openat(n->dirs.spool, base_id_text(c->id, id), O_RDONLY | O_CLOEXEC | O_NOFOLLOW);
+    if (fd < 0 || fstat(fd, &st) != 0) {
+        return -errno;
+    }
+    *ret = (uint64_t)st.st_size;
+    return fd_take(&fd);
+}
+
+static void on_put(void *arg, struct http_call *call, int rc, int status, const char *why)
+{
+    struct sender *s = arg;
+    struct node *n = s->node;
+
+    s->put = NULL;
+    struct runs_copy_at *h = held_of(s, s->putting);
+    bool done = rc == 0 && status == 200;
+    if (!done) {
+        s->not_before_ms = loop_now_ms(n->loop) + AGAIN_MS;
+        log_debug("a run's file does not reach its holder: %s (status %d)",
+                  why != NULL ? why : "refused", status);
+    }
+    if (h != NULL && h->sending) {
+        h->sending = false;
+        h->files |= done ? 1u << s->put_bit : 0;
+        if (done) {
+            runs_send_mark(h, true);
+        } else {
+            runs_copy_failed(h);
+        }
+    }
+    send_soon(n);
+}
+
+static void put(struct sender *s, struct runs_copy_at *h, unsigned bits)
+{
+    struct node *n = s->node;
+    char id[ULID_TEXT_CAP];
+    char target[128];
+    uint64_t bytes = 0;
+    unsigned bit = 0;
+
+    while ((bits & 1u << bit) == 0) {
+        bit++;
+    }
+    AUTO_FD int fd = open_ahead(s, h->copy, bit, &bytes);
+    const char *name = member_name(n, s->id);
+    if (fd < 0 || bytes == 0 || name == NULL) {
+        h->files |= 1u << bit; /* there is no such file: nothing to be sent */
+        runs_send_mark(h, true);
+        return;
+    }
+    (void)snprintf(target, sizeof(target), "/v1/peer/copy/%s?attempt=%u&file=%s",
+                   base_id_text(h->copy->id, id), h->copy->attempt,
+                   bit == 0 ? "payload" : files_output_names[bit - 1]);
+    const struct http_call_events events = { .on_done = on_put, .arg = s, .scope = &n->scope };
+    s->putting = h->copy->id;
+    s->put_bit = bit;
+    h->sending = true;
+    s->put = peer_put_file(n, name, target, fd_take(&fd), bytes, &events);
+}
+
+/* ---- what goes into a message ---- */
+
+struct asking {
+    struct node *node;
+    struct ulid id;
+};
+
+/* This node only passed on another owner's record. A node without the run has no use for it. */
+static void skip_strangers(struct node *n, struct ulid id)
+{
+    struct runs_copy *c;
+
+    for (unsigned i = 0; (c = runs_copy_find(n, id)) != NULL && i < c->n; i++) {
+        if (!c->to[i].has) {
+            runs_send_unmark(&c->to[i]);
+            runs_copy_acked(&c->to[i]); /* the last one frees c */
+        }
+    }
+}
+
+static void on_document(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct asking a = *(struct asking *)arg;
+    struct node *n = a.node;
+    struct runs_copy *c = runs_copy_find(n, a.id);
+    char key[ULID_TEXT_CAP];
+
+    (void)scope_end(scope_of(arg));
+    if (c == NULL) {
+        return;
+    }
+    c->asking = false;
+    struct job *copy = status == 0 && spec != NULL ? job_dup(spec) : NULL;
+    struct doc *doc = copy != NULL ? doc_new(copy) : NULL;
+    if (doc != NULL) {
+        docs_put(&n->runs->docs, str_of(base_id_text(a.id, key)), doc);
+        doc_unref(doc);
+    } else if (status == -ENOENT && c->ended) {
+        skip_strangers(n, a.id);
+        return;
+    } else if (c->run == NULL) {
+        log_warn("a run's document is not at hand for its holders: %s", err_name(status));
+        return;
+    }
+    /* Of a run that is just being accepted the store may know nothing yet: it is asked again. */
+    for (unsigned i = 0; i < c->n; i++) {
+        if (c->to[i].dirty) {
+            runs_send_mark(&c->to[i], doc != NULL);
+        }
+    }
+}
+
+static void ask_document(struct runs_copy *c)
+{
+    struct asking *a = base_open(&c->node->scope, sizeof(*a), NULL);
+
+    *a = (struct asking){ .node = c->node, .id = c->id };
+    c->asking = true;
+    base_asked(job_store_get_run(c->node->store, scope_of(a), c->id, on_document, a));
+}
+
+/* A small output goes in the same entry as the end: a holder that had the end alone could adopt the
+ * run without its output. */
+static void add_entry(struct runs_copy_at *h, unsigned flags, struct str spec, struct str payload,
+                      struct buf *out)
+{
+    struct runs_copy *c = h->copy;
+    struct bytes files[OUTPUT_FILES] = { { NULL, 0 } };
+    bool sent[OUTPUT_FILES];
+    struct sandbox_output *o = NULL;
+    uint64_t bytes = c->output_bytes + c->log_bytes;
+    bool inside = c->ended && bytes != 0 && bytes <= JOB_BODY_MAX && bytes <= output_max(h);
+
+    inside = inside && bodies_open_output(&c->node->dirs, c->id, c->attempt, &o, NULL) == 0 &&
+             files_output_gather(o, files, sent) == 0;
+    sandbox_output_free(o);
+    peer_copy_add(out, c->id, flags, buf_str(&c->record), spec, payload, inside ? files : NULL);
+    for (size_t i = 0; i < OUTPUT_FILES; i++) {
+        mem_free(files[i].p);
+    }
+}
+
+/* Record, document, payload, output. False: the document is being read. */
+static bool add_whole(struct runs_copy_at *h, struct buf *out)
+{
+    struct runs_copy *c = h->copy;
+    struct node *n = c->node;
+    AUTO_BUF struct buf spec = BUF_INIT(JOB_TEXT_MAX);
+    AUTO_BUF struct buf payload = BUF_INIT(PEER_COPY_PAYLOAD_MAX);
+    AUTO_BODY struct body kept = { .form = BODY_NONE };
+    char id[ULID_TEXT_CAP];
+
+    struct doc *doc = docs_get(&n->runs->docs, str_of(base_id_text(c->id, id)));
+    if (doc == NULL) {
+        if (!c->asking) {
+            ask_document(c);
+        }
+        return false;
+    }
+    job_to_wire(doc->job, &spec);
+    doc_unref(doc);
+    _Static_assert((int)JOB_BODY_MAX == PEER_COPY_PAYLOAD_MAX, "larger payloads are files");
+    if (c->payload_bytes != 0 && c->payload_bytes <= JOB_BODY_MAX &&
+        bodies_open_payload(&n->dirs, c->id, &kept) == 0) {
+        (void)body_read(&kept, JOB_BODY_MAX, &payload);
+    }
+    add_entry(h, PEER_COPY_FULL, buf_str(&spec), buf_str(&payload), out);
+    return true;
+}
+
+/* False: it waits for its document. */
+static bool add(struct runs_copy_at *h, struct buf *out)
+{
+    struct runs_copy *c = h->copy;
+
+    if (c->gone || h->drop) {
+        peer_copy_add(out, c->id, PEER_COPY_GONE, buf_str(&c->record), STR(""), STR(""), NULL);
+    } else if (!h->has) {
+        return add_whole(h, out);
+    } else {
+        add_entry(h, 0, STR(""), STR(""), out);
+    }
+    return true;
+}
+
+/* ---- sending ---- */
+
+static void go(struct sender *s);
+
+static void answered(struct sender *s, struct runs_copy_at *h, const struct peer_copy_answer *a)
+{
+    struct node *n = s->node;
+
+    h->sending = false;
+    if (a != NULL && a->said == JOB_REPLICA_WANTED && !h->copy->gone) {
+        if (!h->has) { /* it was sent all, but its payload is not there: perhaps not here either */
+            s->not_before_ms = loop_now_ms(n->loop) + AGAIN_MS;
+        }
+        h->has = false;
+        h->files = 0;
+        runs_send_mark(h, true);
+        return;
+    }
+    if (a != NULL && a->said == JOB_REPLICA_REFUSED) {
+        struct run stands = a->stands;
+        bool ours = run_owner(&stands) == n->id32;
+        h->has = true;
+        if (!ours || runs_copy_lacks_end(n, &stands)) {
+            n->runs->copies.on_refused(n, &stands);
+            h = held_of(s, stands.id); /* it may be forgotten now */
+        }
+        if (h == NULL) {
+            return;
+        }
+    }
+    if (h->dirty) {
+        h->has = true;
+        runs_send_mark(h, true);
+        if (h->copy->run == NULL) {
+            return;
+        }
+    }
+    runs_copy_acked(h);
+}
+
+static void on_replied(void *arg, const struct peer_call_end *end)
+{
+    struct sender *s = arg;
+    struct node *n = s->node;
+    struct peer_copy_answer *v = NULL;
+    struct err e = { .code = 0 };
+    size_t len = 0;
+    int rc = end->rc;
+
+    s->call = NULL;
+    runs_send_took(n, s->id, s->asked_ms);
+    rc = rc == 0 ? peer_copy_answer_parse(end->text, PEER_COPY_BATCH_MAX, &v, &len, &e) : rc;
+    if (rc != 0) {
+        s->not_before_ms = loop_now_ms(n->loop) + AGAIN_MS;
+        log_debug("a holder did not take %zu records: %s", s->batch_len,
+                  end->rc != 0 ? end->why : err_text(&e));
+    }
+    for (size_t i = 0; i < s->batch_len; i++) {
+        struct runs_copy_at *h = held_of(s, s->batch[i]);
+        const struct peer_copy_answer *a = NULL;
+        for (size_t k = 0; k < len && a == NULL; k++) {
+            a = ulid_eq(v[k].id, s->batch[i]) ? &v[k] : NULL;
+        }
+        if (h == NULL || !h->sending) {
+            continue;
+        }
+        if (rc != 0) {
+            h->sending = false;
+            runs_copy_failed(h);
+        } else {
+            answered(s, h, a);
+        }
+    }
+    s->batch_len = 0;
+    mem_free(v);
+    go(s);
+}
+
+static void go(struct sender *s)
+{
+    struct node *n = s->node;
+    const struct member *p = member_by_id(n, s->id);
+    uint64_t now = loop_now_ms(n->loop);
+    AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
+
+    if (s->call != NULL || list_empty(&s->queue) || p == NULL) {
+        return;
+    }
+    if (now < s->not_before_ms) {
+        if (!scope_timer_active(&n->runs->senders.late)) {
+            scope_timer_start(&n->scope, &n->runs->senders.late, s->not_before_ms - now, 0,
+                              send_soon, n);
+        }
+        return;
+    }
+    peer_copy_begin(&body);
+    struct list later;
+    list_init(&later);
+    while (!list_empty(&s->queue) && s->batch_len < PEER_COPY_BATCH_MAX &&
+           body.len < PEER_COPY_BYTES_MAX) {
+        struct runs_copy_at *h = LIST_ITEM(s->queue.next, struct runs_copy_at, link);
+        unsigned ahead = ahead_of(h);
+        list_remove(&h->link);
+        if (ahead != 0 && s->put != NULL) {
+            list_push_back(&later, &h->link);
+        } else if (ahead != 0) {
+            put(s, h, ahead);
+        } else if (add(h, &body)) {
+            h->dirty = false;
+            h->sending = true;
+            s->batch[s->batch_len++] = h->copy->id;
+        }
+    }
+    while (!list_empty(&later)) {
+        struct list *l = later.prev;
+        list_remove(l);
+        list_push_front(&s->queue, l);
+    }
+    if (s->batch_len != 0) {
+        s->asked_ms = now;
+        s->call = peer_post(n, &n->scope, p->name, "/v1/peer/replicate", &body, RUNS_COPY_ANSWER_MS,
+                            on_replied, s);
+    }
+}
+
+static void send_all(void *arg)
+{
+    struct node *n = arg;
+
+    LIST_EACH (pos, &n->runs->senders.list) {
+        go(LIST_ITEM(pos, struct sender, link));
+    }
+}
+
+static void send_soon(void *arg)
+{
+    struct node *n = arg;
+
+    scope_defer_post(&n->scope, &n->runs->senders.now, send_all, n);
+}
+
+void runs_senders_init(struct node *n)
+{
+    list_init(&n->runs->senders.list);
+}
+
+void runs_send_kick(struct node *n, uint32_t holder)
+{
+    sender_of(n, holder)->not_before_ms = 0;
+    send_soon(n);
+}
+
+void runs_senders_look(struct node *n)
+{
+    if (loop_now_ms(n->loop) < n->runs->senders.sweep_ms) {
+        return;
+    }
+    n->runs->senders.sweep_ms = loop_now_ms(n->loop) + SWEEP_MS;
+    LIST_EACH_SAFE (pos, &n->runs->senders.list) {
+        struct sender *s = LIST_ITEM(pos, struct sender, link);
+        if (list_empty(&s->queue) && s->call == NULL && s->put == NULL &&
+            member_name(n, s->id) == NULL) {
+            list_remove(&s->link);
+            mem_free(s);
+        }
+    }
+}
+
+void runs_senders_free(struct node *n)
+{
+    while (!list_empty(&n->runs->senders.list)) {
+        struct sender *s = LIST_ITEM(n->runs->senders.list.next, struct sender, link);
+        list_remove(&s->link);
+        mem_free(s);
+    }
+}

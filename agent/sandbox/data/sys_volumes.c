@@ -1,0 +1,242 @@
+/* Which of the configuration's volumes can be given to jobs now, and with whose files. */
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <sys/mount.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
+
+#include "agent/sandbox/init/sys_gate.h"
+#include "agent/sandbox/sys_data.h"
+#include "common/mem.h"
+#include "common/volume.h"
+
+enum { LOOK_ENTRIES_MAX = 20000 }; /* in the search for sockets */
+
+const char *const sandbox_mount_ids_names[] = { "plain", "all", "one", "host" };
+
+struct found {
+    struct volume v;
+    char path[PATH_MAX]; /* without links; "": it is not there */
+    enum mount_ids ids;
+    struct err out;  /* code 0: jobs can have it */
+    bool is_exposed; /* the host's users could run a set-uid file that a job has left */
+};
+
+static bool is_storage(const struct volume_host *host, uint32_t id)
+{
+    return id - host->storage_id < IDS_PER_SLOT;
+}
+
+static bool maps_ids(int dir, const struct volume_host *host)
+{
+    struct mount_attr a = { .attr_set = MOUNT_ATTR_IDMAP, .userns_fd = (unsigned)host->userns };
+    AUTO_FD int tree =
+        sandbox_gate_open_tree(dir, "", OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | AT_EMPTY_PATH);
+    return tree >= 0 && sandbox_gate_mount_setattr(tree, "", AT_EMPTY_PATH, &a, sizeof(a)) == 0;
+}
+
+/* Takes fd over. */
+static DIR *list_of(int fd)
+{
+    DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
+    if (d == NULL) {
+        fd_close(fd);
+    }
+    return d;
+}
+
+/* A read-only mount does not keep anybody from connecting to a socket: Docker's would be root on
+ * the host. Looks at the top two levels; sockets that jobs have made do not count. */
+static int find_socket(int dir, const struct volume_host *host, struct err *e)
+{
+    const int flags = O_RDONLY | O_DIRECTORY;
+    DIR *level[2] = { list_of(sys_open_beneath(dir, ".", flags, 0, 0)), NULL };
+    int rc = 0;
+
+    for (unsigned seen = 0; level[0] != NULL && rc == 0 && seen < LOOK_ENTRIES_MAX; seen++) {
+        const size_t at = level[1] != NULL ? 1 : 0;
+        const struct dirent *entry = readdir(level[at]);
+        struct stat st;
+        if (entry == NULL) {
+            (void)closedir(TAKE(level[at]));
+        } else if (str_among(str_of(entry->d_name), ". ..") || entry->d_type == DT_REG ||
+                   fstatat(dirfd(level[at]), entry->d_name, &st, AT_SYMLINK_NOFOLLOW) < 0) {
+            continue;
+        } else if (S_ISSOCK(st.st_mode) && !is_storage(host, st.st_uid)) {
+            rc = err_say(e, -EPERM, "it holds the socket '%.60s', which jobs could connect to",
+                         entry->d_name);
+        } else if (S_ISDIR(st.st_mode) && at == 0) {
+            level[1] = list_of(sys_open_beneath(dirfd(level[0]), entry->d_name, flags, 0,
+                                                SYS_NO_SYMLINKS | SYS_NO_XDEV));
+        }
+    }
+    for (size_t i = 0; i < 2; i++) {
+        if (level[i] != NULL) {
+            (void)closedir(level[i]);
+        }
+    }
+    return rc;
+}
+
+/* Where the file system maps no ids, files keep those of the host. */
+static int choose_plain(struct found *f, const struct volume_host *host, bool all_ids)
+{
+    f->ids = MOUNT_IDS_PLAIN;
+    if (f->v.read_only || f->v.server_ids || (all_ids && host->shared_ids)) {
+        return 0;
+    }
+    return err_say(&f->out, -ENOTSUP,
+                   "its file system maps no ids: add read-only, or ids=server for an NFS export "
+                   "that gives all writers one id");
+}
+
+static int choose_ids(struct found *f, int dir, const struct volume_host *host)
+{
+    struct stat st;
+    if (fstat(dir, &st) < 0) {
+        return err_set(&f->out, -errno, "look at '%s'", f->path);
+    }
+    if (f->v.host_ids) {
+        f->ids = MOUNT_IDS_HOST;
+        return maps_ids(dir, host) ? 0
+                                   : err_say(&f->out, -ENOTSUP,
+                                             "its file system maps no ids, which ids=host needs");
+    }
+    const bool all_ids = !f->v.has_owner && (!f->v.read_only || is_storage(host, st.st_uid));
+    f->ids = all_ids ? MOUNT_IDS_ALL : MOUNT_IDS_ONE;
+    if (!f->v.has_owner) {
+        f->v.uid = st.st_uid;
+        f->v.gid = st.st_gid;
+    }
+    if ((f->v.server_ids || !maps_ids(dir, host)) && choose_plain(f, host, all_ids) < 0) {
+        return f->out.code;
+    }
+    if (all_ids && !f->v.server_ids && !is_storage(host, st.st_uid) &&
+        (st.st_uid != 0 || !sandbox_walk_give_empty(dir, host->storage_id, host->storage_id))) {
+        return err_say(&f->out, -EPERM,
+                       "it holds files of user %u, which jobs could not change: add owner=UID:GID "
+                       "(not root) to share them, or read-only",
+                       st.st_uid);
+    }
+    return 0;
+}
+
+static bool is_exposed(const char *path)
+{
+    char above[PATH_MAX];
+    struct statvfs fs;
+    struct stat st;
+
+    if (statvfs(path, &fs) == 0 && (fs.f_flag & (ST_NOSUID | ST_NOEXEC)) != 0) {
+        return false;
+    }
+    /* The volume's own folder does not count: a job may change its mode. */
+    (void)str_copy(above, sizeof(above), str_of(path));
+    for (char *slash; (slash = strrchr(above, '/')) != NULL && slash != above;) {
+        *slash = '\0';
+        if (stat(above, &st) == 0 && (st.st_mode & S_IXOTH) == 0) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static void examine(struct found *all, size_t n, struct found *f, const struct volume_host *host)
+{
+    const struct str path = str_of(f->path);
+    const char *closed = volume_forbidden_by(path, host->data_dir);
+    if (closed != NULL) {
+        err_say(&f->out, -EPERM, "'%.100s' would show jobs '%.100s', or a part of it", f->path,
+                closed);
+        return;
+    }
+    for (size_t i = 0; i < n; i++) {
+        const struct str other = str_of(all[i].path);
+        if (other.n != 0 && other.n < path.n && needs_path_within(path, other)) {
+            err_say(&f->out, -EPERM, "it lies below the volume '%.*s'", STR_ARG(all[i].v.name));
+            return;
+        }
+    }
+    AUTO_FD int dir = sys_open_dir(AT_FDCWD, f->path, true);
+    if (dir < 0) {
+        err_set(&f->out, dir, "open '%.200s'", f->path);
+    } else if (choose_ids(f, dir, host) == 0 && (f->ids == MOUNT_IDS_PLAIN || f->v.read_only)) {
+        (void)find_socket(dir, host, &f->out);
+    }
+    f->is_exposed = f->out.code == 0 && !f->v.read_only && is_exposed(f->path);
+}
+
+static void resolve(struct found *f)
+{
+    char said[PATH_MAX];
+    (void)str_copy(said, sizeof(said), f->v.path);
+    if (realpath(said, f->path) == NULL) {
+        err_set(&f->out, -errno, "find '%.200s'", said);
+        f->path[0] = '\0';
+    }
+}
+
+static void write_volume(struct json_w *w, const struct found *f)
+{
+    json_w_obj(w);
+    json_kv_str(w, "name", f->v.name);
+    json_kv_str(w, "path", f->path[0] != '\0' ? str_of(f->path) : f->v.path);
+    json_kv_bool(w, "read_only", f->v.read_only);
+    if (f->v.jobs.n != 0) {
+        json_kv_str(w, "jobs", f->v.jobs);
+    }
+    if (f->out.code != 0) {
+        json_kv_cstr(w, "out", f->out.text);
+    } else {
+        json_kv_cstr(w, "ids", sandbox_mount_ids_names[f->ids]);
+    }
+    if (f->is_exposed) {
+        json_kv_cstr(
+            w, "warning",
+            "local users can run set-uid files that jobs leave in it: mount it nosuid, or close a folder above it to others");
+    }
+    if (f->out.code == 0 && f->ids == MOUNT_IDS_ONE) {
+        json_kv_u64(w, "uid", f->v.uid);
+        json_kv_u64(w, "gid", f->v.gid);
+    }
+    json_w_end(w);
+}
+
+void sandbox_volume_survey(const char *lines, const struct volume_host *host, struct json_w *w)
+{
+    AUTO_MEM struct found *all = mem_calloc(VOLUME_COUNT_MAX, sizeof(*all));
+    struct str rest = str_of(lines);
+    struct str line;
+    size_t n = 0;
+
+    while (all != NULL && n < VOLUME_COUNT_MAX && str_split(&rest, '\n', &line)) {
+        if (volume_parse(line, &all[n].v, NULL) == 0) {
+            resolve(&all[n++]);
+        }
+    }
+    json_kv_arr(w, "volumes");
+    for (size_t i = 0; i < n; i++) {
+        if (all[i].out.code == 0) {
+            examine(all, n, &all[i], host);
+        }
+        write_volume(w, &all[i]);
+    }
+    json_w_end(w);
+}
+
+int sandbox_volume_check_exposed(const char *lines, struct err *e)
+{
+    for (struct str rest = str_of(lines), line; str_split(&rest, '\n', &line);) {
+        struct found f = { .ids = MOUNT_IDS_PLAIN };
+        if (volume_parse(line, &f.v, NULL) == 0 && !f.v.read_only) {
+            resolve(&f);
+            if (f.out.code == 0 && is_exposed(f.path)) {
+                return err_say(e, -EPERM, "local users reach '%.*s', which is not mounted nosuid",
+                               STR_ARG(f.v.name));
+            }
+        }
+    }
+    return 0;
+}

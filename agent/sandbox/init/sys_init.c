@@ -1,0 +1,748 @@
+/*
+ * Set-up process, then pid 1. It builds the sandbox with root's rights, gives them up, clones the
+ * job's first process (sys_job.c), and from there on only pumps, reaps, keeps the deadline and
+ * writes the exit record. Once the job runs it needs nobody: launcher and agent may be killed and
+ * replaced. Before that it follows its launcher: the job's process reads the end of the socket.
+ */
+#include <errno.h>
+#include <fcntl.h>
+#include <grp.h>
+#include <poll.h>
+#include <sched.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/prctl.h>
+#include <sys/resource.h>
+#include <sys/signalfd.h>
+#include <sys/socket.h>
+#include <sys/stat.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "agent/sandbox/init/sys_gate.h"
+#include "agent/sandbox/sys_data.h"
+#include "common/insist.h"
+
+enum { PIPE_BYTES = 1 << 20, OOM_GRACE_US = 50000, JOB_STACK = 128 * 1024 };
+
+/* What ends so soon after the SIGTERM that a shutdown sends to all processes ends because of it. */
+enum { SHUTDOWN_US = 90 * 1000000 };
+
+/* A start is told so long after it: what is over by then is told in one message. */
+enum { TELL_AFTER_US = 1000 };
+
+enum { PROGRESS_US = 1000000 };
+
+struct init {
+    struct sandbox_job *job;
+    struct pump pump;
+    struct sandbox_result result;
+    int signals;             /* signalfd */
+    int mounts;              /* this mount namespace, for the launcher to hold; -1 */
+    pid_t child;             /* the job's first process; 0: reaped */
+    bool alone;              /* and there is no other process in the sandbox */
+    bool rest;               /* others may still end by themselves, within the grace */
+    int status;              /* its wait status */
+    uint64_t tell_us;        /* when STARTED is to be told; 0: it was */
+    uint64_t progress_us;    /* the next look at what the job says of it; 0: never */
+    uint64_t deadline_us;    /* 0: none */
+    uint64_t kill_us;        /* when SIGKILL follows the stop signal; 0: not asked */
+    uint64_t all_us;         /* when everybody left gets the stop signal; 0: they had it */
+    uint64_t shutdown_us;    /* when somebody outside sent us SIGTERM; 0: nobody did */
+    enum sandbox_reason why; /* we ended it; 0: it ended by itself */
+    uint64_t filter_key;     /* kept only to read the job's results at the end */
+};
+
+/* The first report of the two brings the mount namespace. */
+static void init_report(struct init *in, struct slot_report *r)
+{
+    r->setup_us = in->result.setup_us;
+    r->wall_us = in->result.started_wall_us;
+    (void)sys_send_fds(in->job->fd[SPAWN_FD_SOCK], r, sizeof(*r), &in->mounts,
+                       in->mounts >= 0 ? 1 : 0);
+    in->mounts = fd_close(in->mounts);
+    in->tell_us = 0;
+}
+
+static void init_tell_started(struct init *in)
+{
+    struct slot_report r = { .kind = REPORT_STARTED };
+    init_report(in, &r);
+}
+
+static void write_record(const struct init *in, uint8_t record[SANDBOX_RECORD_SIZE])
+{
+    int fd = in->job->fd[SPAWN_FD_EXIT];
+    sandbox_record_encode(&in->result, record);
+    (void)sys_pwrite_full(fd, record, SANDBOX_RECORD_SIZE, 0); /* synced off the path, if at all */
+}
+
+/* Nothing was started, or the program could not be: the record says so. */
+static void init_fail(struct init *in, int exit_code, const char *text)
+{
+    uint8_t record[SANDBOX_RECORD_SIZE];
+    in->result.reason = SANDBOX_SETUP;
+    in->result.exit_code = exit_code;
+    in->result.ended_wall_us = sys_wall_us();
+    in->result.ended_mono_us = sys_mono_us();
+    sandbox_text(in->result.text, text);
+    write_record(in, record);
+    _exit(0);
+}
+
+/* ---- set-up ---- */
+
+/* What the job's process fills in or reads once the run is known. All of it lies in directories
+ * that we made: nothing of the image can be in the way. */
+static int open_own_files(struct sandbox_job *job, struct err *e)
+{
+    const int flags = O_CLOEXEC | O_NOFOLLOW | O_NOCTTY;
+    struct {
+        const char *path;
+        int flags;
+        int *fd;
+    } files[] = {
+        { "/dev/null", O_RDWR, &job->null_fd },
+        { "/etc/hostname", O_WRONLY, &job->hostname_fd },
+        { "/etc/hosts", O_WRONLY, &job->hosts_fd },
+        { "/run/agent/retry-after", O_RDONLY, &job->retry_fd },
+        { "/run/agent/payload", O_RDONLY, &job->payload_in },
+        { "/run/agent/payload", O_WRONLY, &job->payload_out },
+    };
+    size_t n = ARRAY_LEN(files) - (job->request.payload_layer != 0 ? 1 : 0);
+    job->payload_out = job->secrets_fd = -1;
+    if (job->spec.secrets) {
+        job->secrets_fd = open("/run/agent/secrets", O_RDONLY | O_DIRECTORY | flags);
+        if (job->secrets_fd < 0) {
+            return err_set(e, -errno, "open the sandbox's directory for secrets");
+        }
+    }
+    for (size_t i = 0; i < n; i++) {
+        *files[i].fd = open(files[i].path, files[i].flags | flags);
+        if (*files[i].fd < 0) {
+            return err_set(e, -errno, "open '%s' in the sandbox", files[i].path);
+        }
+    }
+    return 0;
+}
+
+/* Anyone inside may open /dev/stdout again: the pipe is the sandbox's own. */
+static int open_pipe(int fds[2], struct err *e)
+{
+    int rc = fd_pipe(fds);
+    if (rc < 0 || fchmod(fds[1], 0666) < 0) {
+        return err_set(e, rc < 0 ? rc : -errno, "make a pipe");
+    }
+    (void)fcntl(fds[1], F_SETPIPE_SZ, PIPE_BYTES); /* smaller is slower, not wrong */
+    return fd_set_nonblock(fds[0], 1);
+}
+
+static int init_build(struct init *in, struct err *e)
+{
+    struct sandbox_job *job = in->job;
+    if (sandbox_gate_unshare(CLONE_NEWCGROUP) < 0) {
+        return err_set(e, -errno, "make a cgroup namespace");
+    }
+    if (job->spec.limits.network == SANDBOX_NETWORK_HOST &&
+        (job->box->host_netns < 0 || sandbox_gate_setns(job->box->host_netns, CLONE_NEWNET) < 0)) {
+        return err_say(e, -EPERM, "this node does not allow the host's network to jobs");
+    }
+    if (job->spec.limits.network == SANDBOX_NETWORK_NAT &&
+        (job->fd[SPAWN_FD_NET] < 0 ||
+         sandbox_gate_setns(job->fd[SPAWN_FD_NET], CLONE_NEWNET) < 0)) {
+        return err_set(e, -errno, "enter the run's network namespace");
+    }
+    job->empty_fd = job->spec.process_one ? sandbox_mount_empty() : -1;
+    if (job->spec.process_one && job->empty_fd < 0) {
+        return err_set(e, job->empty_fd, "open the sandbox's empty directory");
+    }
+    int rc = job->outfit != NULL && job->outfit->has_dev ? sandbox_mount_own_dev(job->box, e) : 0;
+    rc = rc == 0 ? sandbox_mount_apply(job->box, &job->plan, e) : rc;
+    if (rc == 0) {
+        rc = open_own_files(job, e);
+    }
+    if (rc == 0 && job->outfit != NULL) {
+        rc = sandbox_outfit_attach(job, e);
+        in->result.caches = (uint8_t)job->outfit->caches;
+        job->outfit = sandbox_outfit_free(job->outfit);
+    }
+    if (rc == 0) {
+        rc = open_pipe(job->out_pipe, e);
+    }
+    if (rc == 0) {
+        rc = open_pipe(job->err_pipe, e);
+    }
+    if (rc == 0 && (rc = fd_pipe(job->exec_pipe)) < 0) {
+        err_set(e, rc, "make a pipe");
+    }
+    if (rc == 0 && job->spec.door == SANDBOX_DOOR_TERMINAL) {
+        rc = sandbox_terminal_open(job, e);
+    }
+    rc = rc == 0 ? sandbox_ports_open(job, e) : rc;
+    return rc == 0 && job->spec.door != SANDBOX_NO_DOOR ? sandbox_door_open(job, e) : rc;
+}
+
+/* What the job's process gets from us, as it has no right to it any more: the score that the kernel
+ * goes by when memory runs out (the launcher lowers our own again), a session keyring, the
+ * limit of locked memory. */
+static void init_bequeath(const struct init *in)
+{
+    char score[16];
+    snprintf(score, sizeof(score), "%d", in->job->box->job_oom_score);
+    (void)sys_write_text(AT_FDCWD, "/proc/self/oom_score_adj", score);
+    (void)sandbox_gate_new_keyring();
+    sandbox_rlimit_memlock(&in->job->spec);
+}
+
+/* From root to an id that no job has, without a capability, outside of the job's user namespace:
+ * nobody in there has a right over us. That id made the namespace, so it may do everything to what
+ * is inside. */
+int sandbox_init_confine(uint32_t id, struct err *e)
+{
+    if (setgroups(0, NULL) < 0 || setresgid(id, id, id) < 0 || setresuid(id, id, id) < 0 ||
+        prctl(PR_SET_DUMPABLE, 0, 0, 0, 0) < 0) {
+        return err_set(e, -errno, "become init's user");
+    }
+    return sandbox_caps_drop_all(e);
+}
+
+static bool has_results(const struct init *in)
+{
+    return in->job->fd[SPAWN_FD_FILES] >= 0;
+}
+
+/* A job that is process 1 itself was cloned with root's rights, and mounts its /proc with them.
+ * Only one of us uses the memory at a time: it gives them up, then we do, then it goes on. */
+static int init_take_turns(struct init *in, struct err *e)
+{
+    struct sandbox_job *job = in->job;
+    char c = 0;
+    (void)close(job->turn[1]); /* the numbers are in its memory, too: they stay */
+    (void)close(job->empty_fd);
+    (void)!read(job->turn[0], &c, 1); /* nothing: it failed, and says so in the exec pipe */
+    int rc = sandbox_init_confine(job->box->init_id, e);
+    if (rc == 0) {
+        (void)send(job->turn[0], &c, 1, MSG_NOSIGNAL);
+    }
+    (void)close(job->turn[0]);
+    return rc;
+}
+
+/* A sandbox that is built ahead looks for the job's notes once now. At the end of its run, when
+ * somebody waits, the overlay then knows both names, and this code is mapped. */
+static void init_rehearse(const struct init *in)
+{
+    sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_PROGRESS);
+    sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_RESPONSE);
+}
+
+/* The job's process, in our memory until its exec. */
+static int init_clone(struct init *in, struct err *e)
+{
+    static char stack[JOB_STACK] __attribute__((aligned(64)));
+    struct sandbox_job *job = in->job;
+    const bool one = job->spec.process_one;
+    if (one && socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, job->turn) < 0) {
+        return err_set(e, -errno, "make a socket pair");
+    }
+    if (one && sandbox_gate_unshare(CLONE_NEWPID) < 0) {
+        return err_set(e, -errno, "make the job's pid namespace");
+    }
+    int rc = one ? 0 : sandbox_init_confine(job->box->init_id, e);
+    if (rc < 0) {
+        return rc;
+    }
+    if (!one && job->request.ahead != 0) {
+        init_rehearse(in);
+    }
+    in->filter_key = has_results(in) ? sandbox_gate_key() : 0;
+    in->child = clone(sandbox_job_main, stack + sizeof(stack), CLONE_VM | SIGCHLD, job);
+    if (in->child < 0) {
+        return err_set(e, -errno, "clone the job's process");
+    }
+    if (one && (rc = init_take_turns(in, e)) < 0) {
+        return rc;
+    }
+    int *const theirs[] = { &job->out_pipe[1], &job->err_pipe[1], &job->exec_pipe[1],
+                            &job->hostname_fd, &job->hosts_fd,    &job->payload_in,
+                            &job->payload_out, &job->uts,         &job->secrets_fd,
+                            &job->in_pipe[0] };
+    if (!has_results(in)) {
+        (void)close(job->box->userns);
+    }
+    for (size_t i = 0; i < ARRAY_LEN(theirs); i++) {
+        if (*theirs[i] >= 0) {
+            (void)close(*theirs[i]); /* the numbers stay, as above */
+        }
+    }
+    return prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) < 0 ? err_set(e, -errno, "prctl") : 0;
+}
+
+/* Waits for exec's verdict: nothing (it runs), or the error. Until then the memory is the job's
+ * process's to use, and nothing else is done here. */
+static void init_await_exec(struct init *in)
+{
+    struct job_error report;
+    ssize_t n = sys_read_full(in->job->exec_pipe[0], &report, sizeof(report));
+    fd_close(in->job->exec_pipe[0]);
+    if (n == 0) {
+        sandbox_secrets_forget(&in->job->secret_env);
+        return;
+    }
+    if (n != (ssize_t)sizeof(report)) {
+        init_fail(in, 125, "the set-up was cut off");
+    }
+    if (report.exit_code == 0) { /* the directory may have become a run's by now */
+        uint8_t record[SANDBOX_RECORD_SIZE];
+        in->result = sandbox_result_not_begun(sys_wall_us());
+        write_record(in, record);
+        _exit(0);
+    }
+    report.text[sizeof(report.text) - 1] = '\0';
+    init_fail(in, report.exit_code, report.text);
+}
+
+static void init_started(struct init *in)
+{
+    uint64_t at = in->job->exec_mono_us;
+    in->result.started_mono_us = at;
+    in->result.started_wall_us = in->job->exec_wall_us;
+    in->result.setup_us = at - in->job->start.arrival_us;
+    in->tell_us = at + TELL_AFTER_US;
+    /* Nothing wakes the init of an idle worker. */
+    in->progress_us = !sandbox_door_is_workers(in->job->spec.door) ? at + PROGRESS_US / 4 : 0;
+    if (in->job->spec.limits.timeout_ms != 0) {
+        in->deadline_us = at + in->job->spec.limits.timeout_ms * 1000;
+    }
+}
+
+/* ---- pid 1 ---- */
+
+static void job_signal(const struct init *in, int sig)
+{
+    if (in->child > 0) {
+        (void)kill(in->child, sig);
+    }
+}
+
+/* The job's process gets the stop signal now, and SIGKILL all after the grace. A shell waits for
+ * its child, or ends at once and leaves it: so those who are left get the signal, too, when the
+ * job's process ends of it, and all at half of the grace. A stopped job must wake to notice. */
+static void init_stop(struct init *in, enum sandbox_reason why)
+{
+    if (in->why == 0) {
+        in->why = why;
+    }
+    if (in->kill_us == 0) {
+        const uint64_t now = sys_mono_us();
+        in->kill_us = now + in->job->spec.limits.grace_ms * 1000;
+        in->all_us = now + in->job->spec.limits.grace_ms * 500;
+        job_signal(in, in->job->spec.stop_signal);
+        job_signal(in, SIGCONT);
+    }
+}
+
+/* Extensions hear of the end from the agent, and have the whole grace for their last work. */
+static void init_stop_all(struct init *in)
+{
+    const struct sandbox_extensions *x = &in->job->extensions;
+    in->all_us = 0;
+    (void)kill(x->len != 0 ? -x->command_group : -1, in->job->spec.stop_signal);
+    (void)kill(-1, SIGCONT);
+}
+
+static void init_kill(struct init *in, enum sandbox_reason why)
+{
+    if (in->why == 0) {
+        in->why = why;
+    }
+    in->rest = false;
+    (void)kill(-1, SIGKILL);
+}
+
+/* The kernel is about to kill one process (and to count that: it comes first); soon after, the rest
+ * goes as well. */
+static void init_out_of_memory(struct init *in)
+{
+    uint64_t at = sys_mono_us() + OOM_GRACE_US;
+    in->why = SANDBOX_OOM;
+    in->all_us = 0;
+    if (in->kill_us == 0 || in->kill_us > at) {
+        in->kill_us = at;
+    }
+}
+
+/* The job's process is over. Of a stop: those who are left have the rest of the grace. */
+static void init_child_ended(struct init *in)
+{
+    const bool stopping = in->kill_us != 0 && sys_mono_us() < in->kill_us;
+    in->rest = stopping && !in->alone && in->why != SANDBOX_OOM && in->why != SANDBOX_OUTPUT;
+    if (in->rest && in->all_us != 0) {
+        init_stop_all(in);
+    }
+}
+
+/* Every process in here is ours, or the descendant of one that is. */
+static void init_reap(struct init *in)
+{
+    int status;
+    pid_t pid;
+    bool ended = false;
+    while ((pid = waitpid(-1, &status, WNOHANG | __WALL)) > 0) {
+        if (pid == in->child) {
+            in->child = 0;
+            in->status = status;
+            ended = true;
+        } else if (in->why == 0 && in->child > 0 &&
+                   sandbox_extensions_ended(&in->job->extensions, pid, status)) {
+            init_stop(in, SANDBOX_EXIT);
+        }
+    }
+    in->alone = pid < 0 && errno == ECHILD;
+    if (ended) {
+        init_child_ended(in);
+    }
+    in->rest = in->rest && !in->alone;
+}
+
+static void init_take_signals(struct init *in)
+{
+    struct signalfd_siginfo si;
+    while (read(in->signals, &si, sizeof(si)) == (ssize_t)sizeof(si)) {
+        if (si.ssi_signo == SIGTERM && si.ssi_pid == 0) { /* of no process in here */
+            in->shutdown_us = sys_mono_us();
+        }
+        if ((int)si.ssi_signo != INIT_SIGNAL) {
+            continue;
+        }
+        switch (si.ssi_int) {
+        case INIT_STOP:
+            init_stop(in, SANDBOX_STOPPED);
+            break;
+        case INIT_OOM:
+            init_out_of_memory(in);
+            break;
+        default:
+            break;
+        }
+    }
+}
+
+/* Of two moments of which either may not be set (0). */
+static uint64_t earlier(uint64_t a, uint64_t b)
+{
+    return a == 0 || (b != 0 && b < a) ? b : a;
+}
+
+/* Milliseconds until something is due; -1: nothing is. */
+static int init_timers(struct init *in)
+{
+    uint64_t now = sys_mono_us();
+    if (in->tell_us != 0 && now >= in->tell_us) {
+        init_tell_started(in);
+    }
+    if (in->deadline_us != 0 && now >= in->deadline_us) {
+        in->deadline_us = 0;
+        init_stop(in, SANDBOX_TIMEOUT);
+    }
+    if (in->all_us != 0 && now >= in->all_us) {
+        init_stop_all(in);
+    }
+    if (in->kill_us != 0 && now >= in->kill_us) {
+        init_kill(in, in->why);
+        in->kill_us = now + 1000000; /* once more, should a fork have slipped through */
+    }
+    if (in->progress_us != 0 && now >= in->progress_us) {
+        sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_PROGRESS);
+        in->progress_us = now + PROGRESS_US;
+        sandbox_hits_look(&in->result, false);
+    }
+    uint64_t next =
+        earlier(earlier(in->kill_us, in->all_us), earlier(in->deadline_us, in->tell_us));
+    next = earlier(next, in->progress_us);
+    return next == 0 ? -1 : (int)((next - now + 999) / 1000);
+}
+
+/* Whoever sees the first output finds the response that the job wrote before it. */
+static void init_pump(struct init *in, short out_events)
+{
+    struct pump_stream *out = &in->pump.out;
+    if (out->total == 0 && (out_events & POLLIN) != 0) {
+        sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_RESPONSE);
+    }
+    if (out_events != 0) {
+        (void)sandbox_pump_step(&in->pump, out);
+    }
+    if (sandbox_pump_step(&in->pump, &in->pump.err) > 0) {
+        sandbox_hits_look(&in->result, true);
+    }
+    if (out->total > out->cap && !in->job->spec.limits.output_truncate &&
+        in->why != SANDBOX_OUTPUT) {
+        init_kill(in, SANDBOX_OUTPUT);
+    }
+}
+
+/* A hang-up ends the job as a stop does, but the record says how the job itself ended. */
+static void init_serve_terminal(struct init *in)
+{
+    in->pump.out.pipe = in->pump.err.pipe = -1;
+    while (in->child > 0 || in->rest) {
+        struct pollfd p[1 + TERMINAL_POLLS] = { { .fd = in->signals, .events = POLLIN } };
+        sandbox_terminal_polls(in->job, p + 1);
+        (void)poll(p, ARRAY_LEN(p), init_timers(in));
+        if (!sandbox_terminal_step(in->job, p + 1)) {
+            init_stop(in, in->why);
+        }
+        init_take_signals(in);
+        init_reap(in);
+    }
+}
+
+static void init_serve(struct init *in)
+{
+    const bool pumps =
+        !sandbox_door_is_workers(in->job->spec.door); /* the agent reads a worker's log */
+    while (in->child > 0 || in->rest) {
+        struct pollfd p[] = {
+            { .fd = in->signals, .events = POLLIN },
+            { .fd = pumps ? in->pump.out.pipe : -1, .events = POLLIN },
+            { .fd = pumps ? in->pump.err.pipe : -1, .events = POLLIN },
+            { .fd = in->job->dial_fd, .events = POLLIN },
+        };
+        (void)poll(p, ARRAY_LEN(p), init_timers(in));
+        if (pumps) {
+            init_pump(in, p[1].revents);
+        } else if ((p[3].revents & POLLIN) != 0) {
+            sandbox_door_serve(in->job->dial_fd);
+        }
+        init_take_signals(in);
+        init_reap(in);
+    }
+}
+
+/* The job is over: the rest of the sandbox dies, and what is left in the pipes is taken without
+ * waiting for anyone who might still hold them. */
+static void init_drain(struct init *in)
+{
+    /* A job that succeeds made do with what there was. */
+    sandbox_hits_look(&in->result, in->status != 0);
+    if (!in->alone) {
+        (void)kill(-1, SIGKILL);
+    }
+    sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_PROGRESS);
+    sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_RESPONSE);
+    while (sandbox_pump_step(&in->pump, &in->pump.out) > 0) {
+    }
+    while (sandbox_pump_step(&in->pump, &in->pump.err) > 0) {
+    }
+    /* Success is said of a whole output only. What the disk refused is the node's fault: there, or
+     * elsewhere, the job is tried again. */
+    const struct pump_stream *out = &in->pump.out;
+    if (in->why == 0 && out->error != 0) {
+        in->why = SANDBOX_LOST;
+    } else if (in->why == 0 && out->total > out->cap && !in->job->spec.limits.output_truncate) {
+        in->why = SANDBOX_OUTPUT;
+    }
+}
+
+/* The launcher shuts the sandbox's sockets down at the end. Before that the agent must have got
+ * them, and what the job has sent. */
+static void init_drain_sockets(struct init *in)
+{
+    const bool has_terminal = in->job->spec.door == SANDBOX_DOOR_TERMINAL;
+    if ((has_terminal || in->job->spec.ports_len != 0) && in->tell_us != 0) {
+        init_tell_started(in);
+    }
+    if (has_terminal) {
+        sandbox_terminal_drain(in->job);
+    }
+    sandbox_ports_drain(in->job);
+}
+
+static void result_status(struct init *in, struct sandbox_result *r)
+{
+    if (WIFSIGNALED(in->status)) {
+        r->signal = WTERMSIG(in->status);
+        r->exit_code = 128 + r->signal;
+        r->reason = SANDBOX_SIGNAL;
+    } else {
+        r->exit_code = WEXITSTATUS(in->status);
+        r->reason = SANDBOX_EXIT;
+    }
+    if (in->why == 0 && r->exit_code != 0 && in->shutdown_us != 0 &&
+        r->ended_mono_us - in->shutdown_us < SHUTDOWN_US) {
+        r->reason = SANDBOX_LOST;
+        r->signal = SIGTERM; /* as sys_adopt.c says it */
+        sandbox_text(r->text, "the machine was shut down");
+    }
+    if (in->why == SANDBOX_EXIT) { /* an extension has ended, and the command was stopped for it */
+        r->exit_code = 1;
+        r->signal = 0;
+        sandbox_text(r->text, in->job->extensions.ended);
+    }
+    if (in->why != 0) {
+        r->reason = in->why;
+        r->exit_code = in->why == SANDBOX_TIMEOUT ? 124 : r->exit_code;
+    }
+}
+
+static void result_text(const struct init *in, struct sandbox_result *r)
+{
+    const struct sandbox_limits *l = &in->job->spec.limits;
+    int error = in->pump.out.error != 0 ? in->pump.out.error : in->pump.err.error;
+    struct err e = { 0 };
+    if (r->reason == SANDBOX_TIMEOUT) {
+        snprintf(r->text, sizeof(r->text), "ran longer than %.10g s", (double)l->timeout_ms / 1000);
+    } else if (error != 0) {
+        err_set(&e, error, "its output could not be kept");
+        sandbox_text(r->text, e.text);
+    } else if (r->reason == SANDBOX_OUTPUT) {
+        snprintf(r->text, sizeof(r->text), "wrote more than %llu bytes to stdout",
+                 (unsigned long long)l->output_bytes);
+    }
+}
+
+/* The file that was there before the job: another of its name is not looked at. */
+static void result_retry(const struct init *in, struct sandbox_result *r)
+{
+    char text[SANDBOX_RETRY_MAX - 1];
+    ssize_t n = sys_pread_full(in->job->retry_fd, text, sizeof(text), 0);
+    for (ssize_t i = 0; i < n && text[i] >= ' ' && text[i] <= '~'; i++) {
+        r->retry_after[i] = text[i];
+    }
+}
+
+/* Nobody of the job is left when init enters its user namespace, where they would have rights over
+ * it. A run whose results cannot be kept has not succeeded. */
+static void result_files(struct init *in, struct sandbox_result *r)
+{
+    const struct sandbox_job *job = in->job;
+    struct err e = { 0 };
+    while (waitpid(-1, NULL, __WALL) > 0) {
+        (void)kill(-1, SIGKILL); /* a fork may have slipped through */
+    }
+    in->alone = true;
+    sandbox_gate_set_key(in->filter_key);
+    in->filter_key = 0;
+    int rc = sandbox_job_enter(job->box->userns, &e);
+    (void)prctl(PR_SET_DUMPABLE, 0, 0, 0, 0);
+    if (rc == 0) {
+        rc = sandbox_results_pack(job->spec.files, job->fd[SPAWN_FD_FILES],
+                                  job->spec.limits.output_bytes, r, &e);
+    }
+    if (rc < 0 && r->reason == SANDBOX_EXIT && r->exit_code == 0) {
+        r->reason = rc == -ENOSPC || rc == -EDQUOT || rc == -EIO ? SANDBOX_LOST : SANDBOX_OUTPUT;
+    }
+    if (rc < 0 && r->text[0] == '\0') {
+        sandbox_text(r->text, e.text);
+    }
+}
+
+/* Our death takes the kernel a while, on the processor that the next run may be waiting for: the
+ * launcher says when. Without one it is now. */
+static void init_await_leave(const struct init *in)
+{
+    char byte;
+    (void)!read(in->job->fd[SPAWN_FD_SOCK], &byte, sizeof(byte));
+}
+
+static void init_finish(struct init *in)
+{
+    struct sandbox_result *r = &in->result;
+    struct slot_report ended = { .kind = REPORT_ENDED };
+    struct rusage u;
+    init_drain(in);
+    init_drain_sockets(in);
+    r->ended_wall_us = sys_wall_us();
+    r->ended_mono_us = sys_mono_us();
+    r->stdout_bytes = in->pump.out.total;
+    r->stdout_kept = in->pump.out.kept;
+    r->stderr_bytes = in->pump.err.total;
+    r->stderr_kept = in->pump.err.kept;
+    r->stdout_truncated = in->pump.out.truncated;
+    r->stderr_truncated = in->pump.err.truncated;
+    if (getrusage(RUSAGE_CHILDREN, &u) == 0) {
+        r->cpu_user_us = (uint64_t)u.ru_utime.tv_sec * 1000000 + (uint64_t)u.ru_utime.tv_usec;
+        r->cpu_system_us = (uint64_t)u.ru_stime.tv_sec * 1000000 + (uint64_t)u.ru_stime.tv_usec;
+        r->maxrss_bytes = (uint64_t)u.ru_maxrss * 1024;
+        r->switches_voluntary = (uint64_t)u.ru_nvcsw;
+        r->switches_involuntary = (uint64_t)u.ru_nivcsw;
+        r->read_bytes = (uint64_t)u.ru_inblock * 512;
+        r->written_bytes = (uint64_t)u.ru_oublock * 512;
+    }
+    result_status(in, r);
+    result_text(in, r);
+    result_retry(in, r);
+    if (has_results(in)) {
+        result_files(in, r);
+    }
+    write_record(in, ended.record);
+    /* Nobody else may have been left: then the end is told before the kernel takes us down. */
+    if (in->alone || (kill(-1, 0) < 0 && errno == ESRCH)) {
+        init_report(in, &ended);
+        init_await_leave(in);
+    } else if (in->tell_us != 0) {
+        init_tell_started(in);
+    }
+    _exit(0);
+}
+
+static int init_open_signals(struct init *in, struct err *e)
+{
+    sigset_t all;
+    sigset_t wanted;
+    sigfillset(&all);
+    sigemptyset(&wanted);
+    sigaddset(&wanted, SIGCHLD);
+    sigaddset(&wanted, SIGTERM);
+    sigaddset(&wanted, INIT_SIGNAL);
+    sigprocmask(SIG_SETMASK, &all, NULL);
+    in->signals = signalfd(-1, &wanted, SFD_CLOEXEC | SFD_NONBLOCK);
+    return in->signals < 0 ? err_set(e, -errno, "make a signal descriptor") : 0;
+}
+
+/* Up to the clone: with root's rights, then without. */
+static int init_prepare(struct init *in, struct err *e)
+{
+    struct sandbox_job *job = in->job;
+    int rc = init_open_signals(in, e);
+    if (rc == 0) {
+        rc = init_build(in, e);
+    }
+    if (rc == 0) {
+        /* Whoever closes a disk's last mount waits until it is freed: never the launcher. */
+        in->mounts = sandbox_spec_has_outfit(&job->spec)
+                         ? -1
+                         : open("/proc/self/ns/mnt", O_RDONLY | O_CLOEXEC);
+        job->uts = job->request.ahead != 0 ? open("/proc/self/ns/uts", O_RDONLY | O_CLOEXEC) : -1;
+        for (int fd = 0; fd <= 2; fd++) {
+            (void)dup2(job->null_fd,
+                       fd); /* whoever reads the launcher's log must not wait for us */
+        }
+        init_bequeath(in);
+    }
+    return rc == 0 ? init_clone(in, e) : rc;
+}
+
+void sandbox_init_main(struct sandbox_job *job)
+{
+    static struct init in;
+    struct err e = { 0 };
+    in.job = job;
+    in.mounts = job->uts = job->dial_fd = job->in_pipe[0] = job->in_pipe[1] = -1;
+    job->extensions.len = 0;
+    fd_close(job->box->sock); /* the spawner's */
+    if (init_prepare(&in, &e) < 0) {
+        init_fail(&in, 125, e.text);
+    }
+    init_await_exec(&in);
+    init_started(&in);
+    sandbox_pump_init(&in.pump, job);
+    if (job->spec.door == SANDBOX_DOOR_TERMINAL) {
+        init_serve_terminal(&in);
+    } else {
+        init_serve(&in);
+    }
+    init_finish(&in);
+    _exit(0);
+}

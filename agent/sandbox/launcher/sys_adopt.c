@@ -1,0 +1,335 @@
+/*
+ * Taking runs up again. A run's directory says everything: `sandbox` who it is, `exit` how it
+ * ended. A live one is watched by pidfd for its death (it is no child of ours: waitid would say
+ * ECHILD) and then read from its record, like any other.
+ */
+#include <errno.h>
+#include <fcntl.h>
+#include <signal.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/epoll.h>
+#include <unistd.h>
+
+#include "agent/sandbox/launcher/sys_launcher.h"
+#include "agent/sandbox/network/sys_nat.h"
+#include "common/log.h"
+
+/* Did a signal end it that others send, and that nobody here asked for? Some programs, Java's
+ * among them, answer SIGTERM with the exit code that a shell has for it. */
+static bool ended_from_outside(const struct sandbox_result *r)
+{
+    switch (r->reason == SANDBOX_SIGNAL ? r->signal : 0) {
+    case SIGTERM:
+    case SIGKILL:
+    case SIGHUP:
+    case SIGINT:
+    case SIGQUIT:
+    case SIGPWR:
+        return true;
+    default:
+        return r->reason == SANDBOX_EXIT && r->exit_code == 128 + SIGTERM;
+    }
+}
+
+/* The record as init wrote it, or what can be said without one; the kernel's OOM counter has the
+ * last word on a SIGKILL that nobody here sent. shutdown: the machine was going down, which sends
+ * SIGTERM and then SIGKILL to all that is left. */
+static bool complete(struct sandbox_result *r, int rc, const struct sandbox_usage *usage,
+                     const struct sandbox_state *state, bool shutdown)
+{
+    uint64_t base = usage->base.oom_kills;
+    bool oom = ((usage->end.has & TELEMETRY_HAS_OOM) != 0 && usage->end.oom_kills > base) ||
+               (usage->hits & SANDBOX_HIT_ROOM) != 0;
+    bool changed = false;
+    if (rc < 0) {
+        *r = (struct sandbox_result){ .reason = SANDBOX_LOST,
+                                      .exit_code = 137,
+                                      .signal = 9,
+                                      .started_wall_us = state->started_wall_us,
+                                      .ended_wall_us = sys_wall_us(),
+                                      .setup_us = state->setup_us };
+        snprintf(r->text, sizeof(r->text), "the sandbox's init ended without a record");
+        changed = true;
+    }
+    bool killed = r->reason == SANDBOX_LOST || (r->reason == SANDBOX_SIGNAL && r->signal == 9) ||
+                  r->reason == SANDBOX_OOM || (r->reason == SANDBOX_EXIT && r->exit_code == 137);
+    if (oom && killed && r->reason != SANDBOX_OOM) {
+        r->reason = SANDBOX_OOM;
+        changed = true;
+    }
+    if (r->reason == SANDBOX_OOM && (changed || r->text[0] == '\0')) {
+        r->exit_code = 137;
+        r->signal = 9;
+        snprintf(r->text, sizeof(r->text), "used more memory than its limit");
+        changed = true;
+    }
+    if (shutdown && ended_from_outside(r)) {
+        r->reason = SANDBOX_LOST;
+        r->signal = SIGTERM; /* so the agent knows: it is tried again at no charge */
+        snprintf(r->text, sizeof(r->text), "the machine was shut down");
+        changed = true;
+    }
+    r->hits |= usage->hits;
+    sandbox_hits_say(r); /* said again, should it be told again */
+    return changed;
+}
+
+static void tell_ended(struct launcher *l, struct ulid run, uint32_t attempt,
+                       const struct sandbox_result *r, const struct sandbox_usage *usage,
+                       bool adopted)
+{
+    struct sandbox_msg m = { .type = SANDBOX_MSG_ENDED,
+                             .run = run,
+                             .attempt = attempt,
+                             .value = adopted ? 1 : 0,
+                             .base = usage->base,
+                             .end = usage->end };
+    m.number[SANDBOX_N_PEAK_RESET] = usage->peak_was_reset ? 1 : 0;
+    m.number[SANDBOX_N_RDT] = sandbox_resctrl_free(l);
+    m.number[SANDBOX_N_REFUSED] = usage->refused.count;
+    m.number[SANDBOX_N_REFUSED_WHY] = usage->refused.why;
+    sandbox_text(m.text, usage->refused.first);
+    sandbox_record_encode(r, m.record);
+    sandbox_agent_send(l, &m, NULL, 0);
+}
+
+/* Of a run whose groups no later one has used. */
+static uint8_t hits_of(const struct launcher *l, const struct sandbox_state *state)
+{
+    struct cgroup_dirs groups;
+
+    if (strcmp(state->boot_id, l->boot_id) != 0 || state->slot >= SANDBOX_SLOTS_MAX) {
+        return 0;
+    }
+    sandbox_cgroup_open_existing(&l->cg, state->slot, &groups);
+    uint8_t hits = sandbox_groups_hits(state, &groups);
+    sandbox_cgroup_close(&groups);
+    return hits;
+}
+
+void sandbox_adopt_end(struct launcher *l, int run_dir, struct ulid run, uint32_t attempt,
+                       const struct sandbox_usage *usage, bool adopted)
+{
+    struct sandbox_result r;
+    struct sandbox_state state = { .pid = 0 };
+    struct sandbox_usage kept = *usage;
+    (void)sandbox_rundir_state_read(run_dir, &state);
+    int rc = sandbox_rundir_record_read(run_dir, &r);
+    /* No job begins before its note has a pid. A note of an earlier boot may be out of date. */
+    if (rc < 0 && adopted && state.pid == 0 && strcmp(state.boot_id, l->boot_id) == 0) {
+        r = sandbox_result_not_begun(sys_wall_us());
+        (void)sandbox_rundir_record_write(run_dir, &r);
+        rc = 0;
+    }
+    /* What was written at the end stands; an end that nobody saw is read now. When it is of an
+     * earlier boot there was no launcher any more, as at a planned reboot. */
+    bool unseen = sandbox_rundir_usage_read(run_dir, &kept) < 0;
+    bool shutdown = unseen && (l->stopping || strcmp(state.boot_id, l->boot_id) != 0);
+    if (unseen) {
+        kept = *usage;
+        kept.hits |= hits_of(l, &state);
+        (void)sandbox_rundir_usage_write(run_dir, &kept);
+    }
+    if (complete(&r, rc, &kept, &state, shutdown)) {
+        (void)sandbox_rundir_record_write(run_dir, &r);
+    }
+    tell_ended(l, run, attempt, &r, &kept, adopted);
+}
+
+void sandbox_adopt_end_told(struct launcher *l, const struct slot *s, struct sandbox_result *r,
+                            const struct sandbox_usage *usage)
+{
+    struct sandbox_usage kept = *usage;
+    kept.hits |= r->exit_code != 0 ? sandbox_groups_hits(&s->file, &s->dirs) : 0;
+    if (complete(r, 0, &kept, &s->file, s->l->stopping)) {
+        (void)sandbox_rundir_record_write(s->run_dir, r);
+    }
+    tell_ended(l, s->run, s->attempt, r, &kept, false);
+    (void)sandbox_rundir_usage_write(s->run_dir, &kept); /* for an agent that comes later */
+}
+
+/* ---- at start ---- */
+
+/* v1: the kernel takes one process at the limit. What it took while there was no launcher, it has
+ * counted. */
+static void adopt_oom(struct slot *s)
+{
+    struct telemetry_reading now;
+    sandbox_slot_watch_oom(s);
+    if (s->oom.fd >= 0 && telemetry_read(&s->fds, TELEMETRY_ALL, &now) == 0 &&
+        now.oom_kills > s->file.base.oom_kills) {
+        (void)sandbox_slot_order(s, INIT_OOM);
+    }
+}
+
+/* Of a run that may live: takes its slot. False: it does not live. */
+static bool adopt_live(struct launcher *l, int dir, const struct sandbox_state *state,
+                       struct ulid run, uint32_t attempt)
+{
+    if (state->pid == 0 || strcmp(state->boot_id, l->boot_id) != 0) {
+        return false;
+    }
+    int pidfd = sys_pidfd_open_started((pid_t)state->pid, state->start_ticks);
+    if (pidfd < 0) {
+        return false;
+    }
+    const bool worker = faccessat(dir, SANDBOX_DOOR_FILE, F_OK, AT_SYMLINK_NOFOLLOW) == 0;
+    if (state->slot < l->slots_max) {
+        sandbox_launcher_add_slots(l, state->slot + 1);
+    }
+    if (state->slot >= l->slots_len || worker != sandbox_launcher_is_worker_slot(l, state->slot) ||
+        l->slots[state->slot].state != SLOT_EMPTY) {
+        log_warn("slot %u is no more (node.slots): its run ends", state->slot);
+        (void)sys_pidfd_signal(pidfd, SIGKILL);
+        fd_close(pidfd);
+        return false;
+    }
+    struct slot *s = &l->slots[state->slot];
+    struct telemetry_dirs dirs;
+    s->run_dir = fd_dup(dir, 3);
+    s->run = run;
+    s->attempt = attempt;
+    s->file = *state;
+    sandbox_cgroup_open_existing(&l->cg, state->slot, &s->dirs);
+    sandbox_cgroup_telemetry(&s->dirs, &dirs);
+    (void)telemetry_open(&dirs, &s->fds, NULL);
+    sandbox_resctrl_adopt(s);
+    if (state->nat) {
+        sandbox_nat_adopt(s);
+    }
+    s->state = SLOT_ADOPTED;
+    if (sandbox_launcher_watch(l, &s->init, WATCH_SLOT_INIT, pidfd, s, EPOLLIN) < 0) {
+        log_error("slot %u: cannot watch its sandbox", s->box.slot);
+    }
+    if (worker) {
+        sandbox_door_adopt(s);
+    } else {
+        sandbox_door_adopt_of_run(s);
+    }
+    sandbox_ports_adopt(s);
+    adopt_oom(s);
+    return true;
+}
+
+/* An ended run whose totals nobody read: its groups still have them. */
+static void adopt_totals(struct launcher *l, int dir, const struct sandbox_state *state)
+{
+    struct sandbox_usage usage = { .base = state->base, .peak_was_reset = state->peak_was_reset };
+    struct cgroup_dirs groups;
+    struct telemetry_dirs dirs;
+    struct telemetry_fds fds;
+    if (strcmp(state->boot_id, l->boot_id) != 0 || state->slot >= SANDBOX_SLOTS_MAX) {
+        return;
+    }
+    telemetry_fds_init(&fds);
+    sandbox_cgroup_open_existing(&l->cg, state->slot, &groups);
+    sandbox_cgroup_telemetry(&groups, &dirs);
+    bool any = telemetry_open(&dirs, &fds, NULL) == 0;
+    sandbox_resctrl_open(l, state, &fds);
+    usage.hits = sandbox_groups_hits(state, &groups);
+    if (any && telemetry_read(&fds, TELEMETRY_ALL, &usage.end) == 0) {
+        (void)sandbox_rundir_usage_write(dir, &usage);
+    }
+    telemetry_fds_close(&fds);
+    sandbox_cgroup_close(&groups);
+}
+
+static void adopt_one(struct launcher *l, const char *name)
+{
+    struct ulid run;
+    uint32_t attempt;
+    struct sandbox_state state;
+    struct sandbox_usage usage;
+    AUTO_FD int dir = openat(l->runs, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC | O_NOFOLLOW);
+    if (dir < 0 || sandbox_dir_parse(str_of(name), &run, &attempt) < 0 ||
+        sandbox_slot_find(l, run, attempt) != NULL || sandbox_rundir_state_read(dir, &state) < 0) {
+        return;
+    }
+    if (adopt_live(l, dir, &state, run, attempt)) {
+        log_info("run '%s' lives on in slot %u", name, state.slot);
+    } else if (sandbox_rundir_usage_read(dir, &usage) < 0) {
+        adopt_totals(l, dir, &state);
+    }
+}
+
+/* Sandboxes that no directory tells of (a launcher that died between clone and its note), and what
+ * is left in the groups of the dead. */
+static void sweep_groups(struct launcher *l)
+{
+    for (uint32_t i = 0; i < l->slots_max; i++) {
+        struct cgroup_dirs groups;
+        if (i < l->slots_len && l->slots[i].state == SLOT_ADOPTED) {
+            continue;
+        }
+        sandbox_cgroup_open_existing(&l->cg, i, &groups);
+        unsigned n = sandbox_cgroup_kill(&l->cg, &groups, 0);
+        if (n > 0) {
+            log_warn("slot %u: ended %u processes that an earlier launcher left", i, n);
+        }
+        sandbox_cgroup_close(&groups);
+    }
+    sandbox_cgroup_sweep(&l->cg, l->slots_max);
+}
+
+void sandbox_adopt_at_start(struct launcher *l)
+{
+    sandbox_recent_each(l, adopt_one);
+    sweep_groups(l);
+}
+
+/* ---- for the agent ---- */
+
+/* The name is the agent's text. */
+static void tell_named(struct launcher *l, const char *name)
+{
+    struct ulid run;
+    uint32_t attempt;
+    struct sandbox_usage usage = { .peak_was_reset = false };
+    if (sandbox_dir_parse(str_of(name), &run, &attempt) < 0 ||
+        sandbox_slot_find(l, run, attempt) != NULL) {
+        return;
+    }
+    AUTO_FD int dir = openat(l->runs, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC | O_NOFOLLOW);
+    if (dir >= 0) {
+        sandbox_adopt_end(l, dir, run, attempt, &usage, true);
+    }
+}
+
+void sandbox_adopt_stop(struct launcher *l)
+{
+    if (l->adopt.asked) {
+        fd_close(l->adopt.names);
+    }
+    memset(&l->adopt, 0, sizeof(l->adopt));
+}
+
+void sandbox_adopt_begin(struct launcher *l, int names)
+{
+    sandbox_adopt_stop(l);
+    l->adopt.asked = true;
+    l->adopt.names = names;
+    sandbox_adopt_continue(l);
+}
+
+/* What lives first: an attempt that has ended may have a later one. */
+void sandbox_adopt_continue(struct launcher *l)
+{
+    char name[SANDBOX_DIR_CAP + 1] = "";
+    while (l->adopt.asked && sandbox_agent_send_room(l)) {
+        if (l->adopt.slot < l->slots_len) {
+            struct slot *s = &l->slots[l->adopt.slot++];
+            if (s->state != SLOT_SETUP && sandbox_slot_find(l, s->run, s->attempt) == s) {
+                sandbox_slot_tell_started(s, true);
+            }
+        } else if (l->adopt.at < SANDBOX_KEEP_MAX &&
+                   sys_pread_full(l->adopt.names, name, SANDBOX_DIR_CAP, l->adopt.at) > 0) {
+            l->adopt.at += SANDBOX_DIR_CAP;
+            tell_named(l, name);
+        } else {
+            struct sandbox_msg m = { .type = SANDBOX_MSG_ADOPTED };
+            sandbox_adopt_stop(l);
+            sandbox_agent_send(l, &m, NULL, 0);
+        }
+    }
+}

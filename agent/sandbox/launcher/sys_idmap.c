@@ -1,0 +1,82 @@
+/* Finds out whether layers can be mapped, by mounting one overlay as a run does. */
+#include <errno.h>
+#include <fcntl.h>
+#include <sys/mount.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "agent/sandbox/init/sys_mount_attr.h"
+#include "agent/sandbox/launcher/sys_idmap.h"
+#include "common/log.h"
+
+/* An overlay over layers/, read-only, with its owners as userns has them (-1: as they are). */
+static int try_overlay(int userns, struct err *e)
+{
+    static const char *const dirs[] = { "slot/l", "slot/u", "slot/w", "slot/m" };
+    static const char options[] = "lowerdir=slot/l,upperdir=slot/u,workdir=slot/w,volatile,"
+                                  "index=off,xino=off,metacopy=off";
+    if (mount("tmpfs", "slot", "tmpfs", MS_NOSUID | MS_NODEV, "size=64k,nr_inodes=32") < 0) {
+        return err_set(e, -errno, "mount a tmpfs");
+    }
+    int rc = 0;
+    for (size_t i = 0; rc == 0 && i < ARRAY_LEN(dirs); i++) {
+        rc = mkdir(dirs[i], 0755) < 0 ? err_set(e, -errno, "make '%s'", dirs[i]) : 0;
+    }
+    rc = rc == 0 ? sandbox_mount_attach("layers", userns, "slot/l", e) : rc;
+    if (rc == 0 && mount("overlay", "slot/m", "overlay", MS_NOSUID | MS_NODEV, options) < 0) {
+        rc = err_set(e, -errno,
+                     "mount an overlay over the file system of node.data_dir (ext4, xfs "
+                     "and btrfs can be used)");
+    }
+    (void)umount2("slot", MNT_DETACH | UMOUNT_NOFOLLOW);
+    return rc;
+}
+
+/* Files of images belong to many; a share of another machine's may refuse that. */
+static int try_owner(const struct launcher *l, uint32_t id, struct err *e)
+{
+    static const char name[] = SANDBOX_UNPACKING "owner";
+    int rc = 0;
+    (void)unlinkat(l->layers, name, AT_REMOVEDIR);
+    if (mkdirat(l->layers, name, 0700) < 0 ||
+        fchownat(l->layers, name, id, id, AT_SYMLINK_NOFOLLOW) < 0) {
+        rc = err_set(e, -errno, "give a file in node.data_dir to another user");
+    }
+    (void)unlinkat(l->layers, name, AT_REMOVEDIR);
+    return rc;
+}
+
+/* Every job gets the storage ids. What must be out of its reach, its init and the maker of its
+ * namespaces, gets one of the slot's own range, which nobody has then. */
+void sandbox_idmap_share(struct slot_box *b)
+{
+    b->init_id = b->root_id + IDS_PER_SLOT - 1;
+    b->root_id = b->storage_id;
+}
+
+bool sandbox_idmap_shared(const struct launcher *l)
+{
+    return l->slots[0].box.root_id == l->slots[0].box.storage_id;
+}
+
+int sandbox_idmap_find(struct launcher *l, struct err *e)
+{
+    struct err why = { 0 };
+    int rc = try_overlay(l->storage_userns, &why);
+    if (rc == 0) {
+        return 0;
+    }
+    rc = try_overlay(-1, e);
+    rc = rc == 0 ? try_owner(l, (uint32_t)l->settings->sandbox.uid_base, e) : rc;
+    if (rc < 0) {
+        return err_prefix(e, "no run can start");
+    }
+    for (uint32_t i = 0; i < l->slots_len; i++) {
+        sandbox_idmap_share(&l->slots[i].box);
+    }
+    log_warn(
+        "all jobs run under the same user ids, parted by their namespaces alone: layers "
+        "cannot be mapped to ids of each job's own (%s; Linux 5.19 can, on ext4, xfs and btrfs)",
+        why.text);
+    return 0;
+}

@@ -1,0 +1,92 @@
+/*
+ * Orders to a sandbox's init are queued signals, so that any launcher can give them. Where its
+ * queue has no room the order is tried again for as long as the job might have had to end; then
+ * init is killed, and everything in the sandbox with it.
+ */
+#include <errno.h>
+#include <signal.h>
+#include <stdio.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+#include "agent/sandbox/launcher/sys_launcher.h"
+#include "common/log.h"
+
+enum { AGAIN_MS = 50, OOM_WAIT_MS = 50 };
+
+static int order_send(const struct slot *s, enum init_order order)
+{
+    siginfo_t si = { 0 };
+    si.si_signo = INIT_SIGNAL;
+    si.si_code = SI_QUEUE;
+    si.si_pid = getpid();
+    si.si_value.sival_int = (int)order;
+    if (s->init.fd < 0) {
+        return -ESRCH;
+    }
+    return syscall(SYS_pidfd_send_signal, s->init.fd, INIT_SIGNAL, &si, 0) < 0 ? -errno : 0;
+}
+
+int sandbox_slot_order(struct slot *s, enum init_order order)
+{
+    int rc = order_send(s, order);
+    if (rc != -EAGAIN) {
+        return rc;
+    }
+    const uint64_t grace = s->grace_ms != 0 ? s->grace_ms : s->l->settings->sandbox.grace_ms;
+    const uint64_t until = sys_mono_ms() + (order == INIT_OOM ? OOM_WAIT_MS : grace);
+    if (s->owed == 0 || until < s->owed_until_ms) {
+        s->l->orders += s->owed == 0 ? 1 : 0;
+        s->owed = order;
+        s->owed_until_ms = until;
+    }
+    return 0;
+}
+
+void sandbox_slot_order_over(struct slot *s)
+{
+    s->l->orders -= s->owed != 0 ? 1 : 0;
+    s->owed = 0;
+}
+
+static void order_again(struct slot *s, uint64_t now)
+{
+    if (s->owed_until_ms == 0) {
+        return; /* it is dying */
+    }
+    if (order_send(s, s->owed) != -EAGAIN) {
+        sandbox_slot_order_over(s);
+    } else if (now >= s->owed_until_ms) {
+        log_warn("slot %u: no order reaches its init: it is killed", s->box.slot);
+        s->owed_until_ms = 0;
+        (void)sys_pidfd_signal(s->init.fd, SIGKILL);
+    }
+}
+
+int sandbox_slot_orders(struct launcher *l, int ms)
+{
+    const uint64_t now = sys_mono_ms();
+    for (uint32_t i = 0; i < l->slots_len && l->orders > 0; i++) {
+        if (l->slots[i].owed != 0) {
+            order_again(&l->slots[i], now);
+        }
+    }
+    return l->orders > 0 && (ms < 0 || ms > AGAIN_MS) ? AGAIN_MS : ms;
+}
+
+void sandbox_slot_order_record(struct slot *s)
+{
+    struct sandbox_result r;
+    if (s->owed != INIT_STOP || s->owed_until_ms != 0 ||
+        sandbox_rundir_record_read(s->run_dir, &r) == 0) {
+        return;
+    }
+    r = (struct sandbox_result){ .reason = SANDBOX_STOPPED,
+                                 .exit_code = 128 + SIGKILL,
+                                 .signal = SIGKILL,
+                                 .started_wall_us = s->file.started_wall_us,
+                                 .ended_wall_us = sys_wall_us(),
+                                 .setup_us = s->file.setup_us };
+    snprintf(r.text, sizeof(r.text), "killed at once: its sandbox took no order to stop it");
+    (void)sandbox_rundir_record_write(s->run_dir, &r);
+}

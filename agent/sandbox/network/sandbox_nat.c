@@ -1,0 +1,242 @@
+/* Names and addresses of the slots' interfaces: all follow from the tag and the slot's number. */
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "agent/sandbox/network/sandbox_nft.h"
+#include "agent/sandbox/sandbox_internal.h"
+#include "common/insist.h"
+
+enum { PER_SLOT4 = 2, PER_SLOT6 = 4, POOL6_BITS_MAX = 112 };
+
+static int pool_parse(const char *text, uint8_t kind, const char *key, struct egress_net *ret,
+                      struct err *e)
+{
+    struct err why = { 0 };
+    int rc = egress_net_parse(str_of(text), ret, &why);
+    if (rc < 0) {
+        return err_say(e, rc, "%s = %s: %s", key, text, why.text);
+    }
+    if (ret->kind != kind) {
+        return err_say(e, -EINVAL, "%s = %s is not IPv%d", key, text, kind == EGRESS_IP4 ? 4 : 6);
+    }
+    return 0;
+}
+
+/* RFC 4193: fd and 40 bits that no other site has; here the same after every start. */
+static void pool6_auto(uint32_t tag, struct str machine_id, struct nat_plan *p)
+{
+    char text[64];
+    int n = snprintf(text, sizeof(text), "%08" PRIx32 "%.*s", tag,
+                     (int)(machine_id.n < 48 ? machine_id.n : 48), machine_id.p);
+    uint64_t sum = sandbox_checksum(text, (size_t)n);
+    memset(p->pool6, 0, sizeof(p->pool6));
+    p->pool6[0] = 0xfd;
+    for (size_t i = 0; i < 5; i++) {
+        p->pool6[1 + i] = (uint8_t)(sum >> (8 * i));
+    }
+    p->pool6_bits = 48;
+}
+
+/* base + n, in the last four bytes; pools are aligned and large enough. */
+static void add(uint8_t *dst, const uint8_t *base, size_t len, uint32_t n)
+{
+    memcpy(dst, base, len);
+    for (size_t i = 0; i < 4; i++) {
+        dst[len - 1 - i] = (uint8_t)(dst[len - 1 - i] | (n >> (8 * i)));
+    }
+}
+
+static unsigned bits_for(uint32_t slots)
+{
+    unsigned bits = 1;
+    while (((uint64_t)1 << bits) < (uint64_t)slots * PER_SLOT4) {
+        bits++;
+    }
+    return bits;
+}
+
+/* The pool in parts that hold all slots: the tag says which one is ours. */
+static void bases(uint32_t tag, uint32_t slots, struct nat_plan *p)
+{
+    const unsigned bits = bits_for(slots);
+    p->slots = slots;
+    uint64_t parts = (uint64_t)1 << (32 - p->pool4_bits - bits);
+    add(p->base4, p->pool4, 4, (uint32_t)((tag % parts) << bits));
+    memcpy(p->base6, p->pool6, 16);
+    if (p->has6 && p->pool6_bits <= 64) {
+        add(p->base6, p->pool6, 12, tag);
+    }
+}
+
+int sandbox_nat_plan(uint32_t tag, struct str machine_id, const char *pool4_text,
+                     const char *pool6_text, uint32_t slots, struct nat_plan *ret, struct err *e)
+{
+    struct nat_plan p = { .has6 = true };
+    struct egress_net pool;
+    int rc = pool_parse(pool4_text, EGRESS_IP4, "sandbox.nat_pool4", &pool, e);
+    if (rc < 0) {
+        return rc;
+    }
+    if (pool.prefix < 8 || ((uint64_t)1 << (32 - pool.prefix)) < (uint64_t)slots * PER_SLOT4) {
+        return err_say(e, -EINVAL,
+                       "sandbox.nat_pool4 = %s: %u slots need a prefix of 8 or more with %u "
+                       "addresses",
+                       pool4_text, slots, slots * PER_SLOT4);
+    }
+    memcpy(p.pool4, pool.addr, sizeof(p.pool4));
+    p.pool4_bits = pool.prefix;
+    if (strcmp(pool6_text, "auto") == 0) {
+        pool6_auto(tag, machine_id, &p);
+    } else if (strcmp(pool6_text, "none") == 0) {
+        p.has6 = false;
+    } else {
+        rc = pool_parse(pool6_text, EGRESS_IP6, "sandbox.nat_pool6", &pool, e);
+        if (rc == 0 && (pool.prefix < 16 || pool.prefix > POOL6_BITS_MAX)) {
+            rc = err_say(e, -EINVAL, "sandbox.nat_pool6 = %s: the prefix is not 16 to %d",
+                         pool6_text, POOL6_BITS_MAX);
+        }
+        if (rc < 0) {
+            return rc;
+        }
+        memcpy(p.pool6, pool.addr, sizeof(p.pool6));
+        p.pool6_bits = pool.prefix;
+    }
+    bases(tag, slots, &p);
+    snprintf(p.table, sizeof(p.table), "agent_%08" PRIx32, tag);
+    snprintf(p.anchor, sizeof(p.anchor), "anchor_%08" PRIx32, tag);
+    snprintf(p.prefix, sizeof(p.prefix), "ag%06" PRIx32 "-", tag & 0xffffff);
+    *ret = p;
+    return 0;
+}
+
+bool sandbox_nat_plan_workers(struct nat_plan *p, uint32_t tag, uint32_t slots)
+{
+    const unsigned own_bits = bits_for(p->slots);
+    const unsigned bits = bits_for(slots > p->slots ? slots : p->slots);
+    const unsigned pool_bits = 32 - p->pool4_bits;
+    if (bits >= pool_bits) {
+        return false;
+    }
+    /* Its neighbour among the parts of this size, beside the one in which the runs' part lies. */
+    const uint32_t own = (tag % (UINT32_C(1) << (pool_bits - own_bits))) << own_bits;
+    add(p->workers4, p->pool4, 4, ((own >> bits) ^ 1) << bits);
+    return true;
+}
+
+/* The third part is no smaller than the block that holds the two other parts. */
+static unsigned extra_bits(uint32_t runs, uint32_t workers, uint32_t extra)
+{
+    const unsigned block = bits_for(workers > runs ? workers : runs) + 1;
+    return bits_for(extra) > block ? bits_for(extra) : block;
+}
+
+uint32_t sandbox_nat_extra_fit(const char *pool4_text, uint32_t runs, uint32_t workers,
+                               uint32_t wanted)
+{
+    struct egress_net pool;
+    if (pool_parse(pool4_text, EGRESS_IP4, "sandbox.nat_pool4", &pool, NULL) < 0) {
+        return wanted;
+    }
+    const unsigned pool_bits = 32U - pool.prefix;
+    if (extra_bits(runs, workers, 0) >= pool_bits) {
+        return 0;
+    }
+    const uint64_t fit = (UINT64_C(1) << (pool_bits - 1)) / PER_SLOT4;
+    return wanted < fit ? wanted : (uint32_t)fit;
+}
+
+void sandbox_nat_plan_extra(struct nat_plan *p, uint32_t tag, uint32_t workers, uint32_t extra)
+{
+    const unsigned own_bits = bits_for(p->slots);
+    const unsigned bits = extra_bits(p->slots, workers, extra);
+    const unsigned pool_bits = 32 - p->pool4_bits;
+    if (extra == 0 || bits >= pool_bits) {
+        return;
+    }
+    const uint32_t own = (tag % (UINT32_C(1) << (pool_bits - own_bits))) << own_bits;
+    add(p->extra4, p->pool4, 4, ((own >> bits) ^ 1) << bits);
+    p->extra_at = p->slots + workers;
+}
+
+void sandbox_nat_addrs(const struct nat_plan *p, uint32_t slot, struct nat_addrs *ret)
+{
+    *ret = (struct nat_addrs){ .link = "" };
+    snprintf(ret->link, sizeof(ret->link), "%s%u", p->prefix, slot % SANDBOX_SLOTS_MAX);
+    const bool extra = p->extra_at != 0 && slot >= p->extra_at;
+    const uint8_t *base4 = extra ? p->extra4 : slot < p->slots ? p->base4 : p->workers4;
+    const uint32_t at = (slot - (extra ? p->extra_at : slot < p->slots ? 0 : p->slots)) * PER_SLOT4;
+    add(ret->host4, base4, 4, at);
+    add(ret->slot4, base4, 4, at + 1);
+    if (p->has6) {
+        add(ret->host6, p->base6, 16, slot * PER_SLOT6 + 1);
+        add(ret->slot6, p->base6, 16, slot * PER_SLOT6 + 2);
+    }
+}
+
+/* ---- networks that are closed ---- */
+
+size_t sandbox_nft_closed(struct egress_net *dst, size_t cap)
+{
+    static const char *const texts[] = {
+        "0.0.0.0/8",           /* this network */
+        "127.0.0.0/8",         /* loopback */
+        "169.254.0.0/16",      /* link-local, and most clouds' metadata */
+        "192.0.0.192/32",      /* metadata: Oracle */
+        "100.100.100.200/32",  /* metadata: Alibaba */
+        "168.63.129.16/32",    /* the host's agent: Azure */
+        "224.0.0.0/4",         /* multicast */
+        "240.0.0.0/4",         /* reserved, broadcast */
+        "::/32",               /* unspecified, loopback, IPv4 in IPv6 */
+        "64:ff9b::7f00:0/104", /* through NAT64: loopback, link-local */
+        "64:ff9b::a9fe:0/112",
+        "fe80::/10",         /* link-local */
+        "fec0::/10",         /* site-local */
+        "ff00::/8",          /* multicast */
+        "fd00:ec2::254/128", /* metadata: EC2 */
+        "fd20:ce::254/128",  /* metadata: GCE */
+        "fd00:42::42/128",   /* metadata: Scaleway */
+    };
+    size_t n = 0;
+    for (size_t i = 0; i < ARRAY_LEN(texts) && n < cap; i++) {
+        struct err e = { 0 };
+        struct egress_net net;
+        int rc = egress_net_parse(str_of(texts[i]), &net, &e);
+        INSIST(rc == 0);
+        dst[n++] = net;
+    }
+    return n;
+}
+
+/* Networks are nested or apart, never half in each other. */
+size_t sandbox_nft_nets(const struct nft_common *c, const struct egress_net *pool, uint8_t kind,
+                        struct egress_net dst[NFT_CLOSED_MAX + 1])
+{
+    size_t n = 0;
+    for (size_t i = 0; i <= c->closed_len; i++) {
+        const struct egress_net *one = i < c->closed_len ? &c->closed[i] : pool;
+        bool covered = one->kind != kind || one->prefix == 0;
+        for (size_t k = 0; k < n && !covered; k++) {
+            covered = egress_net_holds(&dst[k], kind, one->addr) && dst[k].prefix <= one->prefix;
+        }
+        if (covered) {
+            continue;
+        }
+        size_t kept = 0;
+        for (size_t k = 0; k < n; k++) {
+            if (!egress_net_holds(one, kind, dst[k].addr)) {
+                dst[kept++] = dst[k];
+            }
+        }
+        n = kept;
+        size_t at = n;
+        while (at > 0 && memcmp(dst[at - 1].addr, one->addr, 16) > 0) {
+            dst[at] = dst[at - 1];
+            at--;
+        }
+        dst[at] = *one;
+        n++;
+    }
+    return n;
+}

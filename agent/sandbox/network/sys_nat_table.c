@@ -1,0 +1,421 @@
+/*
+ * The one table of rules that all slots share, and forwarding. Rules are changed in batches: a
+ * packet meets the old ones or the new.
+ *
+ * Other programs remove tables that are not theirs ("flush ruleset", with which Debian's
+ * /etc/nftables.conf begins). Where the kernel knows owners of tables that outlive their sockets
+ * (Linux 6.9), ours is left alone while a launcher is there. Elsewhere the launcher hears of its
+ * end and makes it again with the rules of all live runs; until then nothing that the node itself
+ * answers reaches a job (sys_nat_gate.c).
+ *
+ * The kernel stops translating addresses when the last nat chain goes. The node would then take a
+ * peer's next packet for its own and answer with a reset. So a second table, the anchor, keeps an
+ * empty nat chain, and drops what jobs send while no rule judges it. It goes with the launcher's
+ * socket, and so it can have an owner from Linux 5.12 on.
+ */
+#include <errno.h>
+#include <fcntl.h>
+#include <linux/netfilter/nf_tables.h>
+#include <linux/netfilter/nfnetlink.h>
+#include <linux/rtnetlink.h>
+#include <string.h>
+#include <sys/epoll.h>
+#include <sys/socket.h>
+
+#include "agent/sandbox/network/sys_nat_internal.h"
+#include "common/log.h"
+#include "common/sys/sys_netlink.h"
+
+/* ---- the machine ---- */
+
+static bool sysctl_on(const char *path)
+{
+    char text[8];
+    return sys_read_text(AT_FDCWD, path, text, sizeof(text)) > 0 && text[0] != '0';
+}
+
+/* Switching IPv6 forwarding on makes the kernel forget the routes that it has from router
+ * advertisements: never where there are any. */
+static void has_ra_route(void *arg, const struct nlmsghdr *h)
+{
+    struct rtmsg r;
+    if (h->nlmsg_type == RTM_NEWROUTE && h->nlmsg_len >= NLMSG_LENGTH(sizeof(r))) {
+        memcpy(&r, (const char *)h + NLMSG_HDRLEN, sizeof(r));
+        *(bool *)arg = *(bool *)arg || r.rtm_protocol == RTPROT_RA;
+    }
+}
+
+static bool routes_by_ra(struct nat *n)
+{
+    const struct rtmsg r = { .rtm_family = AF_INET6 };
+    bool found = false;
+    struct netlink m;
+    sandbox_nat_message(n, &m);
+    netlink_begin(&m, RTM_GETROUTE, NLM_F_DUMP, &r, sizeof(r));
+    netlink_end(&m);
+    n->seq = m.seq;
+    return sys_netlink_dump(n->route, &n->out, has_ra_route, &found) < 0 || found;
+}
+
+static const char ip4_forward[] = "/proc/sys/net/ipv4/ip_forward";
+static const char ip6_forward[] = "/proc/sys/net/ipv6/conf/all/forwarding";
+
+/* Which agents here live on forwarding that an agent switched on: marks in their tables. */
+struct marks {
+    const char *own;
+    bool ours[NFT_MARKS], others[NFT_MARKS];
+};
+
+static void take_mark(void *arg, const struct nlmsghdr *h)
+{
+    struct marks *w = arg;
+    size_t at = NLMSG_LENGTH(sizeof(struct nfgenmsg));
+    size_t len = 0;
+    if (h->nlmsg_len < at) {
+        return;
+    }
+    const char *attrs = (const char *)h + at;
+    const char *table = netlink_attr(attrs, h->nlmsg_len - at, NFTA_CHAIN_TABLE, &len);
+    const char *chain = netlink_attr(attrs, h->nlmsg_len - at, NFTA_CHAIN_NAME, &len);
+    for (size_t i = 0; i < NFT_MARKS && table != NULL && chain != NULL; i++) {
+        if (strcmp(chain, sandbox_nft_marks[i]) == 0 && str_starts(str_of(table), "agent_")) {
+            *(strcmp(table, w->own) == 0 ? &w->ours[i] : &w->others[i]) = true;
+        }
+    }
+}
+
+static struct marks find_marks(struct nat *n)
+{
+    struct marks w = { .own = n->plan.table };
+    struct netlink m;
+    sandbox_nat_message(n, &m);
+    sandbox_nft_chains(&m);
+    n->seq = m.seq;
+    (void)sys_netlink_dump(n->nft, &n->out, take_mark, &w);
+    return w;
+}
+
+/* What the table must know before anything is switched on: the machine then still routes nothing
+ * but our slots. *ret_on: something is to be switched on. */
+static int nat_forwarding(const struct settings *s, struct nat *n, bool *ret_on, struct err *e)
+{
+    struct nft_common *c = &n->common;
+    bool on = sysctl_on(ip4_forward);
+    *ret_on = false;
+    if (!on && !s->sandbox.nat_forwarding) {
+        return err_say(e, -EPERM,
+                       "this machine does not forward packets, which network \"nat\" needs: set "
+                       "net.ipv4.ip_forward = 1 (sysctl), or sandbox.nat_forwarding = yes");
+    }
+    if (!on) {
+        c->forward4_ours = *ret_on = true;
+    }
+    if (!n->table) { /* what another agent switched on is ours, too: the last one ends it */
+        struct marks w = find_marks(n);
+        c->forward4_ours = c->forward4_ours || w.others[NFT_MARK_FORWARD4];
+        c->forward6_ours = c->forward6_ours ||
+                           (n->plan.has6 && w.others[NFT_MARK_FORWARD6] && sysctl_on(ip6_forward));
+    }
+    if (s->sandbox.nat_forwarding && n->plan.has6 && !sysctl_on(ip6_forward) && !c->forward6_ours) {
+        c->forward6_ours = !routes_by_ra(n);
+        *ret_on = *ret_on || c->forward6_ours;
+    }
+    return 0;
+}
+
+static int nat_forward_on(struct nat *n, struct err *e)
+{
+    int rc = n->common.forward4_ours ? sys_write_text(AT_FDCWD, ip4_forward, "1") : 0;
+    if (rc < 0) {
+        return err_set(e, rc, "switch net.ipv4.ip_forward on (sandbox.nat_forwarding)");
+    }
+    if (n->common.forward6_ours && sys_write_text(AT_FDCWD, ip6_forward, "1") < 0) {
+        log_warn("cannot switch net.ipv6.conf.all.forwarding on: runs have IPv4 only");
+    }
+    log_info("forwarding is on, for runs with a network only (sandbox.nat_forwarding)");
+    return 0;
+}
+
+static void nat_forward_off(struct nat *n)
+{
+    struct marks w = find_marks(n);
+    if (n->common.forward4_ours && !w.others[NFT_MARK_FORWARD4]) {
+        (void)sys_write_text(AT_FDCWD, ip4_forward, "0");
+    }
+    if (n->common.forward6_ours && !w.others[NFT_MARK_FORWARD6]) {
+        (void)sys_write_text(AT_FDCWD, ip6_forward, "0");
+    }
+}
+
+void sandbox_nat_forward_known(struct nat *n)
+{
+    struct marks w = find_marks(n);
+    n->common.forward4_ours = w.ours[NFT_MARK_FORWARD4];
+    n->common.forward6_ours = w.ours[NFT_MARK_FORWARD6];
+}
+
+/* ---- the table ---- */
+
+static int table_make(struct nat *n, uint32_t tracked_max, struct err *e)
+{
+    struct netlink m;
+    n->common.tracked_max = tracked_max;
+    sandbox_nat_message(n, &m);
+    sandbox_nft_begin(&m);
+    sandbox_nft_table(&m, &n->plan, &n->common);
+    sandbox_nft_commit(&m, &n->plan);
+    return sandbox_nat_call(n, &m, n->nft, e);
+}
+
+/* Its socket's own, where the kernel can: then no "flush ruleset" takes it away. Not where an
+ * earlier release made it, which live runs still use. */
+static int table_first(struct nat *n, struct err *e)
+{
+    n->common.owned = true;
+    int rc = table_make(n, 0, NULL);
+    if (rc < 0) {
+        n->common.owned = false;
+        rc = table_make(n, 0, e);
+    }
+    return rc < 0 ? err_prefix(e, "make the table '%s' (nf_tables)", n->plan.table) : 0;
+}
+
+/* One slot's share of the connections that the machine can track, which a job would else use up for
+ * everybody. Known, and the rule to be had, only once a table of ours has brought the modules. */
+static void table_limit(struct nat *n)
+{
+    enum { SHARE = 8 };
+    struct err e = { 0 };
+    char text[24];
+    uint64_t max = 0;
+    ssize_t len =
+        sys_read_text(AT_FDCWD, "/proc/sys/net/netfilter/nf_conntrack_max", text, sizeof(text));
+    if (len > 0) {
+        (void)str_u64((struct str){ text, (size_t)len }, &max);
+    }
+    if (max / SHARE >= 8 && table_make(n, (uint32_t)(max / SHARE), &e) < 0) {
+        log_warn("the connections of runs are not limited (nft_connlimit, nft_limit): %s", e.text);
+    }
+}
+
+/* ---- when somebody removes it ---- */
+
+static void take_kept(void *arg, const struct nlmsghdr *h)
+{
+    struct netlink *m = arg;
+    size_t at = NLMSG_LENGTH(sizeof(struct nfgenmsg));
+    if (h->nlmsg_len > at) {
+        sandbox_nft_rule_again(m, (const char *)h + at, h->nlmsg_len - at);
+    }
+}
+
+/* Only the kernel knows the rules of a run that an earlier launcher started. */
+static void keep_adopted(struct nat *n, struct slot *s)
+{
+    struct slot_nat *sn = s->nat;
+    struct netlink kept;
+    buf_reset(&sn->adopted);
+    netlink_init(&kept, &sn->adopted, 0);
+    for (unsigned i = 0; i < NFT_SLOT_CHAINS; i++) {
+        struct netlink m;
+        sandbox_nat_message(n, &m);
+        sandbox_nft_rules_of_slot(&m, &n->plan, s->box.slot, i);
+        n->seq = m.seq;
+        if (sys_netlink_dump(n->nft, &n->out, take_kept, &kept) < 0) {
+            buf_reset(&sn->adopted);
+            return;
+        }
+    }
+}
+
+void sandbox_nat_table_keep(struct launcher *l, struct nat *n)
+{
+    for (uint32_t i = 0; i < l->slots_len && !n->common.owned; i++) {
+        struct slot *s = &l->slots[i];
+        if (s->nat != NULL && s->nat->live && s->state == SLOT_ADOPTED) {
+            keep_adopted(n, s);
+        }
+    }
+}
+
+static void table_anchor(struct nat *n)
+{
+    struct netlink m;
+    if (n->common.owned || n->anchored) {
+        return;
+    }
+    sandbox_nat_message(n, &m);
+    sandbox_nft_anchor(&m, &n->plan);
+    const int rc = sandbox_nat_call(n, &m, n->nft, NULL);
+    n->anchored = rc == 0;
+    if (rc < 0) {
+        log_info("open connections of jobs can break when another program removes our nf_tables "
+                 "rules (needs Linux 5.12): %s",
+                 err_name(rc));
+    }
+}
+
+/* A table of nobody's is watched. */
+static void table_watch(struct launcher *l, struct nat *n)
+{
+    const int group = NFNLGRP_NFTABLES;
+    if (n->common.owned || n->news.fd >= 0) {
+        return;
+    }
+    AUTO_FD int fd = sys_netlink_open(NETLINK_NETFILTER);
+    int rc = fd < 0 ? fd
+             : setsockopt(fd, SOL_NETLINK, NETLINK_ADD_MEMBERSHIP, &group, sizeof(group)) < 0
+                 ? -errno
+                 : sandbox_launcher_watch(l, &n->news, WATCH_NAT, fd_take(&fd), l, EPOLLIN);
+    if (rc < 0) {
+        log_warn("a removed table of network rules is noticed late: %s", err_name(rc));
+    }
+}
+
+static bool table_gone(struct nat *n)
+{
+    struct netlink m;
+    sandbox_nat_message(n, &m);
+    sandbox_nft_get_table(&m, &n->plan);
+    return n->table && sandbox_nat_call(n, &m, n->nft, NULL) == -ENOENT;
+}
+
+/* Appends what the table has of a slot's live run. */
+static void slot_again(struct nat *n, struct netlink *m, struct slot *s)
+{
+    struct slot_nat *sn = s->nat;
+    const struct sandbox_egress g = { .limited = sn->limited,
+                                      .nets = sn->nets,
+                                      .nets_len = sn->nets_len };
+    sn->rules = sn->live && (s->state != SLOT_ADOPTED || sn->adopted.len != 0);
+    if (sn->rules && s->state == SLOT_ADOPTED) {
+        sandbox_nft_slot_again(m, &n->plan, s->box.slot, &sn->adopted);
+    } else if (sn->rules) {
+        sandbox_nft_slot(m, &n->plan, s->box.slot, true, sn->zone, &g);
+    }
+}
+
+int sandbox_nat_table_again(struct launcher *l, struct nat *n, struct err *e)
+{
+    enum { PIECE = NFT_BATCH_MAX / 4 };
+    struct netlink m;
+    int rc = 0;
+    sandbox_nat_message(n, &m);
+    sandbox_nft_begin(&m);
+    sandbox_nft_table(&m, &n->plan, &n->common);
+    for (uint32_t i = 0; i < l->slots_len && rc == 0; i++) {
+        if (l->slots[i].nat != NULL) {
+            slot_again(n, &m, &l->slots[i]);
+        }
+        if (n->out.len > PIECE) { /* what has no rules yet is closed */
+            sandbox_nft_commit(&m, &n->plan);
+            rc = sandbox_nat_call(n, &m, n->nft, e);
+            sandbox_nat_message(n, &m);
+            sandbox_nft_begin(&m);
+        }
+    }
+    sandbox_nft_commit(&m, &n->plan);
+    rc = rc == 0 ? sandbox_nat_call(n, &m, n->nft, e) : rc;
+    n->table = rc == 0;
+    return rc < 0 ? err_prefix(e, "make the table '%s' (nf_tables) again", n->plan.table) : 0;
+}
+
+void sandbox_nat_look(struct launcher *l)
+{
+    struct err e = { 0 };
+    struct nat *n = l->nat;
+    if (n == NULL || n->common.owned || !table_gone(n)) {
+        return;
+    }
+    if (sandbox_nat_table_again(l, n, &e) < 0) {
+        log_error("the network of live runs: %s", e.text);
+        return;
+    }
+    sandbox_nat_forward(n->nft, &n->plan, true);
+    log_warn("somebody removed the table '%s' (nft flush ruleset?): it is there again",
+             n->plan.table);
+}
+
+/* Does the datagram, n bytes, tell of a table's end? */
+static bool tells_of_end(const char *p, size_t n)
+{
+    while (n >= sizeof(struct nlmsghdr)) {
+        struct nlmsghdr h;
+        memcpy(&h, p, sizeof(h));
+        if (h.nlmsg_len < sizeof(h) || h.nlmsg_len > n) {
+            return true; /* cannot be read: better look */
+        }
+        if (h.nlmsg_type == (NFNL_SUBSYS_NFTABLES << 8 | NFT_MSG_DELTABLE)) {
+            return true;
+        }
+        size_t step = NLMSG_ALIGN(h.nlmsg_len);
+        p += step < n ? step : n;
+        n -= step < n ? step : n;
+    }
+    return false;
+}
+
+void sandbox_nat_on_news(struct launcher *l)
+{
+    _Alignas(8) char text[32768];
+    struct nat *n = l->nat;
+    bool look = false;
+    for (unsigned i = 0; i < 1024; i++) {
+        ssize_t len = recv(n->news.fd, text, sizeof(text), MSG_DONTWAIT);
+        if (len < 0 && errno == EINTR) {
+            continue;
+        }
+        if (len < 0 && errno != ENOBUFS) { /* that one says that messages were lost */
+            break;
+        }
+        look = look || len < 0 || tells_of_end(text, (size_t)len);
+    }
+    if (look) {
+        sandbox_nat_look(l);
+    }
+}
+
+void sandbox_nat_forked(const struct launcher *l)
+{
+    if (l->nat != NULL) {
+        fd_close(l->nat->nft);
+    }
+}
+
+/* ---- up and down ---- */
+
+int sandbox_nat_table_up(struct launcher *l, struct nat *n, struct err *e)
+{
+    bool switch_on = false;
+    int rc = nat_forwarding(l->settings, n, &switch_on, e);
+    if (rc < 0) {
+        return rc;
+    }
+    if (n->table && !switch_on) {
+        return 0;
+    }
+    rc = table_first(n, e);
+    if (rc < 0) {
+        return rc;
+    }
+    table_limit(n);
+    n->table = true;
+    table_watch(l, n);
+    table_anchor(n);
+    rc = switch_on ? nat_forward_on(n, e) : 0;
+    n->forward6 = n->plan.has6 && sysctl_on(ip6_forward);
+    return rc;
+}
+
+void sandbox_nat_table_down(struct nat *n)
+{
+    struct netlink m;
+    nat_forward_off(n);
+    sandbox_nat_forward(n->nft, &n->plan, false);
+    sandbox_nat_message(n, &m);
+    sandbox_nft_drop(&m, &n->plan);
+    (void)sandbox_nat_call(n, &m, n->nft, NULL);
+    n->table = false;
+    nat_forward_off(n); /* two that end at once saw each other's mark */
+    n->common.forward4_ours = n->common.forward6_ours = false;
+}

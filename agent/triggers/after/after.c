@@ -1,0 +1,58 @@
+#include "agent/triggers/after/after.h"
+
+#include <string.h>
+
+_Static_assert(TRIGGER_AFTER_JOBS_MAX < 64, "one bit for each job of a fan-in");
+
+/* The job's bits: a document may name it twice. */
+static uint64_t bits_of(const struct trigger_after *a, const char *job)
+{
+    uint64_t bits = 0;
+
+    for (size_t k = 0; k < a->jobs_len; k++) {
+        if (strcmp(a->jobs[k], job) == 0) {
+            bits |= UINT64_C(1) << k;
+        }
+    }
+    return bits;
+}
+
+bool trigger_after_wants(const struct trigger_after *a, const char *job, bool succeeded)
+{
+    return (a->on == TRIGGER_AFTER_ENDED || (a->on == TRIGGER_AFTER_SUCCEEDED) == succeeded) &&
+           bits_of(a, job) != 0;
+}
+
+enum trigger_after_came trigger_after_end(const struct trigger_after *a, const char *job,
+                                          struct ulid run, struct trigger_after_count *c)
+{
+    const uint64_t bits = bits_of(a, job);
+    enum trigger_after_came came = TRIGGER_AFTER_COUNTED;
+
+    for (size_t k = 0; k < a->jobs_len; k++) {
+        if ((bits & UINT64_C(1) << k) == 0) {
+            continue;
+        }
+        if ((c->seen & UINT64_C(1) << k) == 0) {
+            c->runs[k] = run;
+        } else if (!ulid_eq(c->runs[k], run)) {
+            came = TRIGGER_AFTER_AGAIN;
+        }
+    }
+    c->seen |= bits;
+    if (c->seen == (UINT64_C(1) << a->jobs_len) - 1) {
+        c->seen = 0;
+        came = TRIGGER_AFTER_ALL;
+    }
+    return came;
+}
+
+bool trigger_after_same(const struct trigger_after *a, const struct trigger_after *b)
+{
+    bool same = a->on == b->on && a->jobs_len == b->jobs_len;
+
+    for (size_t k = 0; same && k < a->jobs_len; k++) {
+        same = strcmp(a->jobs[k], b->jobs[k]) == 0;
+    }
+    return same;
+}

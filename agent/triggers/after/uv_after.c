@@ -1,0 +1,969 @@
+/*
+ * Jobs after jobs. The outbox of an end (uv_outbox.h) has an entry for each job that comes after
+ * it. The entry is marked when that job's run is accepted; the run's key keeps it from coming
+ * twice.
+ *
+ *   run ends, is adopted, or is found at a start ─> entry ─┬─ alone: the job is submitted ─> mark
+ *                                                          └─ fan-in: counted (uv_fan.c)
+ *
+ * One entry RUN_OUTBOX_AFTER stands for all jobs without an entry of their own: when there are too
+ * many, or when the run ends before the documents are read.
+ */
+#include <errno.h>
+#include <stdio.h>
+
+#include "agent/cluster/uv_roster.h"
+#include "agent/triggers/after/after.h"
+#include "agent/triggers/after/uv_after_payload.h"
+#include "agent/triggers/uv_outbox.h"
+#include "agent/triggers/uv_triggers_internal.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum {
+    FLYING_MAX = 64,       /* submitted at a time */
+    WAITING_MAX = 100000,  /* more stay in the store until the next start */
+    AGAIN_MS = 2000,       /* after a refusal */
+    AGAIN_AT_ONCE = 1000,  /* that many of those that were refused */
+    RETURN_MS = 20 * 1000, /* after a start: a node hears by then which runs others have adopted */
+    HELD_MS = 250,         /* between two looks at the ends that are held */
+    PATIENCE = 15,         /* tries while no node is known that has the image, or could run it */
+};
+
+/* Jobs that have to start after others. */
+struct triggers_after {
+    struct node *node;
+    struct list held;    /* struct following: ends of fan-ins, until the table has caught up */
+    struct list counted; /* struct following: ends of fan-ins whose other ends are missing */
+    struct list waiting; /* struct following */
+    struct list late;    /* refused: again when the timer says */
+    struct map *entries; /* struct open_entry by its key */
+    size_t flying_len;   /* being submitted */
+    uint64_t files;      /* payloads made so far */
+    uint64_t rows_written, rows_durable; /* of fan-ins */
+    struct scope_timer timer;
+    struct scope_timer caught_up; /* runs while ends are held */
+    struct scope_timer returned;  /* runs while old entries are left for a second search */
+    bool has_returned;
+    bool is_checking; /* the store is asked whether the first held end is still this node's */
+    struct log_limit limit;
+};
+
+static struct triggers_after *own(const struct node *n)
+{
+    return n->triggers->own[TRIGGER_AFTER];
+}
+
+/* A waiting entry of an outbox, in a scope of its own, until it is marked. */
+struct open_entry {
+    struct node *node;
+    struct {
+        struct ulid run;
+        uint32_t attempt, place, kind;
+    } key;
+    struct run_outbox_entry entry;
+    size_t users; /* its followings, and writes under way; the last one marks the entry */
+    bool earlier;
+};
+
+/* A run that follows another, in a scope of its own. */
+struct following {
+    struct list link; /* after.held, .counted, .waiting or .late */
+    struct node *node;
+    struct triggers_follower what;
+    struct open_entry *entry; /* NULL: only the rows of a fan-in know of the end */
+    bool fan_in;
+    uint64_t rows; /* it waits until so many rows are durable, and the members have them */
+    unsigned tries;
+    unsigned lacks;                   /* those that ended for want of the image, or of a node */
+    struct triggers_payload *payload; /* of this try; NULL: it wants none */
+};
+
+/* ---- entries of outboxes ---- */
+
+static struct str entry_key(const struct open_entry *x)
+{
+    return (struct str){ (const char *)&x->key, sizeof x->key };
+}
+
+static void on_marked(void *arg, const struct run *run)
+{
+    struct open_entry *x = arg;
+
+    (void)map_remove(own(x->node)->entries, entry_key(x));
+    (void)scope_end(scope_of(x));
+}
+
+static void entry_release(struct open_entry *x)
+{
+    if (x != NULL && --x->users == 0) {
+        x->entry.state = RUN_OUTBOX_DELIVERED;
+        triggers_outbox_change(x->node, scope_of(x), x->key.run, JOB_OUTBOX_MARK, &x->entry, 1,
+                               on_marked, x);
+    }
+}
+
+static void on_noted(void *arg, const struct run *run)
+{
+    entry_release(arg);
+}
+
+/* The start of a fan-in has to wait, and later rounds may replace the rows that tell of it. So the
+ * entry itself says from now on that its end has completed a round. */
+static void note_completed(struct open_entry *x)
+{
+    if (x != NULL && x->entry.kind == RUN_OUTBOX_FOLLOWER && x->entry.tries == 0) {
+        x->entry.tries = 1;
+        x->users++;
+        triggers_outbox_change(x->node, scope_of(x), x->key.run, JOB_OUTBOX_MARK, &x->entry, 1,
+                               on_noted, x);
+    }
+}
+
+/* ---- circles ---- */
+
+/* Is `start` the job? If not, what it comes after is to be looked at, unless this walk was there.
+ */
+static bool look_behind(struct triggers *t, const char *job, const char *start, struct list *behind)
+{
+    struct trigger_entry *x = map_get(&t->jobs, str_of(job));
+
+    if (x != NULL && x->walk != t->walks) {
+        x->walk = t->walks;
+        list_push_back(behind, &x->behind);
+    }
+    return strcmp(job, start) == 0;
+}
+
+/* Does any chain of jobs after jobs lead from `job` back to `start`? A walk looks at each job once,
+ * however many chains lead there. */
+static bool leads_back(struct triggers *t, const char *job, const char *start)
+{
+    struct list behind;
+
+    list_init(&behind);
+    bool found = look_behind(t, job, start, &behind);
+    while (!list_empty(&behind)) {
+        struct trigger_entry *x = LIST_ITEM(behind.next, struct trigger_entry, behind);
+        list_remove(&x->behind);
+        for (size_t i = 0; !found && i < x->set->after_len; i++) {
+            const struct trigger_after *a = &x->set->after[i];
+            for (size_t k = 0; !found && k < a->jobs_len; k++) {
+                found = look_behind(t, a->jobs[k], start, &behind);
+            }
+        }
+    }
+    return found;
+}
+
+static void check(struct node *n, const char *job, const struct trigger_set *set,
+                  struct job_problems *problems)
+{
+    n->triggers->walks++;
+    for (size_t i = 0; i < set->after_len; i++) {
+        for (size_t k = 0; k < set->after[i].jobs_len; k++) {
+            if (leads_back(n->triggers, set->after[i].jobs[k], job)) {
+                char field[64];
+                char detail[160];
+                (void)snprintf(field, sizeof field, "triggers.after[%zu].job", i);
+                (void)snprintf(detail, sizeof detail,
+                               "'%.60s' runs after this job, in the end: a circle",
+                               set->after[i].jobs[k]);
+                job_problem_add(problems, field, detail);
+                return;
+            }
+        }
+    }
+}
+
+/* It would go on for ever. Such a document is refused, but two can be applied at once. */
+static bool in_circle(struct node *n, const char *prior, const char *job)
+{
+    unsigned hidden = 0;
+
+    n->triggers->walks++;
+    if (!leads_back(n->triggers, prior, job)) {
+        return false;
+    }
+    if (log_limit_ok(&own(n)->limit, loop_now_ms(n->loop), &hidden)) {
+        log_error("job '%s' is not started after '%s': they come after each other, in a circle",
+                  job, prior);
+    }
+    return true;
+}
+
+/* Does that trigger start its job after such an end, as the documents stand? */
+static bool follows(struct node *n, const struct trigger_ref *r, const char *prior,
+                    const struct run_outbox_entry *end)
+{
+    const struct trigger_after *a = &r->entry->set->after[r->i];
+
+    return !a->common.paused && trigger_after_wants(a, prior, end->end == RUN_SUCCEEDED) &&
+           !in_circle(n, prior, r->entry->name);
+}
+
+static uint32_t follower_of(const struct trigger_ref *r)
+{
+    return run_outbox_follower(str_of(r->entry->name), (uint32_t)r->i);
+}
+
+/* rest: the end's entry RUN_OUTBOX_AFTER. Fan-ins come first, since they may wait for weeks: the
+ * jobs that share an entry with one would be started again when their keys are forgotten. */
+static size_t entries_for(struct node *n, const char *prior, const struct run_outbox_entry *rest,
+                          struct run_outbox_entry ret[RUN_OUTBOX_FOLLOWERS_MAX + 1])
+{
+    const struct trigger_group *g = triggers_group(n, TRIGGER_AFTER, false, prior);
+    size_t len = 0;
+
+    for (int pass = 0; g != NULL && pass < 2; pass++) {
+        LIST_EACH (l, &g->refs) {
+            const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
+            if ((r->entry->set->after[r->i].jobs_len > 1) != (pass == 0) ||
+                !follows(n, r, prior, rest)) {
+                continue;
+            }
+            ret[len] = *rest;
+            if (len == RUN_OUTBOX_FOLLOWERS_MAX) {
+                return len + 1;
+            }
+            ret[len].kind = RUN_OUTBOX_FOLLOWER;
+            ret[len++].place = follower_of(r);
+        }
+    }
+    return len;
+}
+
+size_t triggers_after_entries(struct node *n, const struct run *run,
+                              struct run_outbox_entry ret[RUN_OUTBOX_FOLLOWERS_MAX + 1])
+{
+    const struct run_outbox_entry rest = run_outbox_entry_of(run, RUN_OUTBOX_AFTER, 0);
+
+    if (run->job[0] == '\0') {
+        return 0;
+    }
+    ret[0] = rest;
+    return n->triggers->loaded ? entries_for(n, run->job, &rest, ret) : 1;
+}
+
+/* ---- starting jobs ---- */
+
+static void pump(struct node *n);
+
+static void on_time(void *arg);
+
+static void following_end(struct following *f)
+{
+    entry_release(f->entry);
+    list_remove(&f->link);
+    (void)scope_end(scope_of(f));
+}
+
+/* Ends the counted ends of a fan-in that do not count any more. x NULL: all of them. */
+static void fan_sweep(struct node *n, const struct trigger_entry *x, const char *job, size_t place)
+{
+    LIST_EACH_SAFE (l, &own(n)->counted) {
+        struct following *f = LIST_ITEM(l, struct following, link);
+        if (f->what.place == place && strcmp(f->what.job, job) == 0 &&
+            (x == NULL || !triggers_fan_counts(n, x, &f->what))) {
+            following_end(f);
+        }
+    }
+}
+
+/* The job has started, or never will. */
+static void settled(struct following *f)
+{
+    const struct trigger_entry *x = triggers_entry(f->node, str_of(f->what.job));
+
+    following_end(f);
+    if (f->fan_in && x != NULL) {
+        fan_sweep(f->node, x, f->what.job, f->what.place);
+    }
+}
+
+/* Its submit was answered, or did not begin. */
+static void landed(struct following *f)
+{
+    own(f->node)->flying_len--;
+}
+
+static void give_up(struct following *f, const char *why)
+{
+    log_warn("job '%s' is not started after a run of '%s': %s", f->what.job, f->what.prior, why);
+    settled(f);
+}
+
+/* Does it help to wait? */
+static bool may_pass(struct following *f, enum answer_code code)
+{
+    if (code == ANSWER_UNKNOWN_IMAGE || code == ANSWER_NO_MATCH) {
+        return f->lacks++ < PATIENCE;
+    }
+    return code != ANSWER_UNKNOWN_JOB && code != ANSWER_BAD_JSON &&
+           code != ANSWER_INVALID_DOCUMENT && code != ANSWER_INVALID_OPTIONS &&
+           code != ANSWER_KEY_REUSED;
+}
+
+static void try_again(struct following *f, const char *why)
+{
+    struct triggers_after *a = own(f->node);
+
+    if (f->tries++ == 0) {
+        unsigned hidden = 0;
+        if (log_limit_ok(&a->limit, loop_now_ms(f->node->loop), &hidden)) {
+            log_warn("job '%s' waits to be started after a run of '%s': %s", f->what.job,
+                     f->what.prior, why);
+        }
+    }
+    if (f->fan_in) {
+        note_completed(f->entry);
+    }
+    f->payload = scope_free(f->payload);
+    list_push_back(&a->late, &f->link);
+    if (!scope_timer_active(&a->timer)) {
+        scope_timer_start(&a->node->scope, &a->timer, AGAIN_MS, 0, on_time, a);
+    }
+}
+
+static void on_followed(void *arg, const struct answer_error *error, const struct run *run,
+                        bool replayed)
+{
+    struct following *f = arg;
+    struct node *n = f->node;
+
+    if (scope_ended(scope_of(f))) {
+        return; /* the next start finds it in the store */
+    }
+    landed(f);
+    if (error == NULL) {
+        settled(f);
+    } else if (may_pass(f, error->code)) {
+        try_again(f, error->detail);
+    } else {
+        give_up(f, error->detail);
+    }
+    pump(n);
+}
+
+/* The follower's `after`, as the documents stand now; NULL: there is none any more. */
+static const struct trigger_after *after_of(const struct node *n, const struct triggers_follower *o)
+{
+    const struct trigger_entry *x = triggers_entry(n, str_of(o->job));
+    const struct trigger_after *a =
+        x != NULL && o->place < x->set->after_len ? &x->set->after[o->place] : NULL;
+
+    return a != NULL && trigger_after_wants(a, o->prior, o->succeeded) ? a : NULL;
+}
+
+/* prior: the record of the run that it follows; NULL: that has gone on, or is gone. */
+static void submit(struct following *f, const struct run *prior)
+{
+    const struct trigger_after *a = after_of(f->node, &f->what);
+    struct triggers_payload *job = f->payload;
+    struct runs_submit_args s = { .job = str_of(f->what.job),
+                                  .trigger = RUN_TRIGGER_AFTER,
+                                  .cause = { .trigger =
+                                                 str_of(a != NULL ? a->common.name : f->what.prior),
+                                             .run = f->what.run,
+                                             .job = str_of(f->what.prior),
+                                             .end = prior },
+                                  .spool_name = str_of(job != NULL ? job->spool : ""),
+                                  .payload_bytes = job != NULL ? job->bytes : 0,
+                                  .idempotency_key = str_of(f->what.key) };
+
+    if (prior != NULL) {
+        run_trace_onward(prior, &s.cause.trace);
+    }
+    if (job != NULL) {
+        s.cause.payload = job->said;
+    }
+    triggers_hash(s.idempotency_key, s.request_hash);
+    runs_submit(f->node, &s, on_followed, f);
+    if (job != NULL) {
+        job->spool[0] = '\0'; /* runs_submit() has it, whatever it answers */
+    }
+}
+
+static void on_prior(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct following *f = arg;
+
+    if (status == -ENOENT && f->entry != NULL) { /* another node has adopted the run */
+        struct node *n = f->node;
+        landed(f);
+        settled(f);
+        pump(n);
+        return;
+    }
+    /* Several that were waited for together are known without their attempts. */
+    bool same = status == 0 && run_is_ended(run) &&
+                (f->what.attempt == 0 || f->what.attempt == run->attempt);
+    submit(f, same ? run : NULL);
+}
+
+/* How the run ended that it follows: the new one is told. */
+static void ask_prior(struct following *f)
+{
+    base_asked(job_store_get_record(f->node->store, scope_of(f), f->what.run, on_prior, f));
+}
+
+/* The outputs of a batch, one behind the other, are not of the type that each of them has. */
+static void on_document(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct following *f = arg;
+
+    if (status == 0 && spec != NULL && !run_is_batch(run)) {
+        run_payload_read(str_of(spec->output_type), STR(""), &f->payload->said);
+    }
+    ask_prior(f);
+}
+
+static void output_read(void *arg)
+{
+    struct following *f = arg;
+    struct node *n = f->node;
+
+    if (f->payload->rc == 0 && f->payload->files) {
+        f->payload->said = (struct run_payload){ "application/x-tar", "files.tar" };
+        ask_prior(f);
+        return;
+    }
+    if (f->payload->rc == 0) {
+        base_asked(job_store_get_run(n->store, scope_of(f), f->what.run, on_document, f));
+        return;
+    }
+    landed(f);
+    if (f->payload->rc == -ENOENT || f->payload->rc == -EFBIG) {
+        give_up(f, err_text(&f->payload->error));
+    } else {
+        try_again(f, err_text(&f->payload->error)); /* a full disk, for one */
+    }
+    pump(n);
+}
+
+static void begin_reading(struct following *f)
+{
+    struct triggers_after *a = own(f->node);
+
+    (void)snprintf(f->payload->spool, sizeof f->payload->spool, "after-%llu",
+                   (unsigned long long)++a->files);
+    SCOPE_WORK(&f->payload, triggers_payload_work, output_read, f);
+}
+
+static void on_batched(void *arg, int status, const struct job_store_batched *v, size_t n)
+{
+    struct following *f = arg;
+
+    for (size_t i = 0; status == 0 && i < n; i++) {
+        f->payload->attempts[v[i].index] = v[i].attempt;
+    }
+    begin_reading(f);
+}
+
+/* attempt: the record of the one that the job follows; NULL: there is none any more. */
+static void begin_results(struct following *f, const struct run *attempt)
+{
+    struct node *n = f->node;
+    const char *why = attempt == NULL ? "its record is gone, and its files with it"
+                      : run_is_batch(attempt)
+                          ? "a batch has no files to hand on; \"payload\": \"output\" works for one"
+                      : attempt->files_bytes > n->settings.http.max_body_bytes
+                          ? "its files are more than a payload may be (http.max_body_bytes)"
+                          : NULL;
+
+    if (why != NULL) {
+        landed(f);
+        give_up(f, why);
+        pump(n);
+        return;
+    }
+    f->payload->files_bytes = attempt->files_bytes;
+    begin_reading(f);
+}
+
+static void on_attempts(void *arg, int status, const struct run *runs, size_t len, bool more)
+{
+    struct following *f = arg;
+    const struct run *attempt = NULL;
+
+    for (size_t i = 0; status == 0 && i < len; i++) {
+        attempt = runs[i].attempt == f->what.attempt ? &runs[i] : attempt;
+    }
+    begin_results(f, attempt);
+}
+
+static void on_source(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct following *f = arg;
+
+    if (status == -ENOENT && f->entry != NULL) {
+        on_prior(f, status, NULL, NULL);
+        return;
+    }
+    if (f->payload->files && status == 0 &&
+        run->attempt != f->what.attempt) { /* it was retried since */
+        base_asked(job_store_attempts(f->node->store, scope_of(f), run->id, on_attempts, f));
+        return;
+    }
+    if (f->payload->files && status != 0 && status != -ENOENT) {
+        landed(f);
+        try_again(f, err_name(status));
+        return;
+    }
+    if (f->payload->files) {
+        begin_results(f, status == 0 ? run : NULL);
+        return;
+    }
+    if (status != 0 || !run_is_batch(run)) {
+        begin_reading(f);
+        return;
+    }
+    f->payload->attempts = mem_calloc(run->batch_len, sizeof f->payload->attempts[0]);
+    f->payload->attempts_len = run->batch_len;
+    if (f->payload->attempts == NULL) {
+        base_out_of_memory("a run after a batch");
+    }
+    base_asked(
+        job_store_batched(f->node->store, scope_of(f), run->id, run->batch_len, on_batched, f));
+}
+
+static void fly(struct following *f, bool wants_output, bool files)
+{
+    struct node *n = f->node;
+    struct triggers_after *a = own(n);
+    struct answer_error error;
+
+    list_remove(&f->link);
+    if (wants_output && runs_admits(n, 0, &error) != ANSWER_OK) {
+        try_again(f, error.detail); /* the output is copied when there is room for the run */
+        return;
+    }
+    a->flying_len++;
+    if (!wants_output) {
+        ask_prior(f);
+        return;
+    }
+    f->payload = base_alloc(scope_of(f), sizeof *f->payload, triggers_payload_release);
+    *f->payload = (struct triggers_payload){
+        .dirs = n->dirs, .run = f->what.run, .attempt = f->what.attempt, .files = files
+    };
+    base_asked(job_store_get_record(n->store, scope_of(f), f->what.run, on_source, f));
+}
+
+/* Starts what waits, as far as there is room. */
+static void pump(struct node *n)
+{
+    struct triggers_after *a = own(n);
+
+    while (a->flying_len < FLYING_MAX && !list_empty(&a->waiting)) {
+        struct following *f = LIST_ITEM(a->waiting.next, struct following, link);
+        if (f->rows > a->rows_durable) {
+            return;
+        }
+        const struct trigger_after *now = after_of(n, &f->what);
+        if (now == NULL || now->common.paused) {
+            settled(f); /* paused, or gone, while it waited */
+        } else {
+            fly(f, now->payload, now->files);
+        }
+    }
+}
+
+/* The members have the row: if this node dies after the start, they know that the round is over.
+ * A disk that refuses the row holds no job back. */
+static void on_row_durable(void *arg, int status)
+{
+    struct node *n = arg;
+
+    if (!n->closing) {
+        own(n)->rows_durable++;
+        pump(n);
+    }
+}
+
+int triggers_after_write(struct node *n, struct str key, struct str value, struct err *e)
+{
+    int rc = table_write(n->table, TABLE_SCHEDULE, key, value, on_row_durable, n, e);
+
+    own(n)->rows_written += rc == 0 ? 1 : 0;
+    return rc;
+}
+
+static void on_time(void *arg)
+{
+    struct triggers_after *a = arg;
+    struct node *n = a->node;
+
+    for (size_t i = 0; i < AGAIN_AT_ONCE && !list_empty(&a->late); i++) {
+        struct list *l = a->late.next;
+        list_remove(l);
+        list_push_back(&a->waiting, l);
+    }
+    if (!list_empty(&a->late)) {
+        scope_timer_start(&a->node->scope, &a->timer, AGAIN_MS, 0, on_time, a);
+    }
+    pump(n);
+}
+
+/* ---- taking entries up ---- */
+
+static struct following *following_new(struct node *n, const struct triggers_follower *what,
+                                       struct open_entry *entry)
+{
+    struct following *f = base_open(&n->scope, sizeof *f, NULL);
+
+    f->node = n;
+    f->what = *what;
+    f->entry = entry;
+    list_init(&f->link);
+    if (entry != NULL) {
+        entry->users++;
+    }
+    return f;
+}
+
+static void follow(struct following *f)
+{
+    struct triggers_after *a = own(f->node);
+
+    f->rows = f->fan_in ? a->rows_written : 0;
+    list_remove(&f->link);
+    list_push_back(&a->waiting, &f->link);
+}
+
+static void fan_count(struct following *f, const struct trigger_entry *job)
+{
+    enum triggers_fan_verdict verdict = TRIGGERS_FAN_START;
+
+    if (f->entry->entry.tries != 0) {
+        triggers_fan_completed(f->node, job, &f->what);
+    } else {
+        verdict = triggers_fan_came(f->node, job, &f->what, f->entry->earlier);
+    }
+    if (verdict == TRIGGERS_FAN_SURPLUS) {
+        following_end(f);
+    } else if (verdict == TRIGGERS_FAN_START) {
+        follow(f);
+    } else {
+        list_push_back(&own(f->node)->counted, &f->link);
+    }
+}
+
+static void count_held(void *arg);
+
+static void on_held_record(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct following *f = arg;
+    struct triggers_after *a = own(f->node);
+    const struct trigger_after *after = after_of(f->node, &f->what);
+
+    a->is_checking = false;
+    if (roster_may_be_behind(a->node)) {
+        return;
+    }
+    list_remove(&f->link);
+    if (status != -ENOENT && after != NULL && after->jobs_len > 1) {
+        fan_count(f, triggers_entry(a->node, str_of(f->what.job)));
+    } else {
+        following_end(f); /* another node has the run now, or the document has changed */
+    }
+    count_held(a);
+    pump(a->node);
+}
+
+/* One end at a time, in order. A run that has failed over meanwhile is counted by its new owner. */
+static void count_held(void *arg)
+{
+    struct triggers_after *a = arg;
+
+    if (list_empty(&a->held)) {
+        scope_timer_stop(&a->caught_up);
+    } else if (!a->is_checking && !roster_may_be_behind(a->node)) {
+        struct following *f = LIST_ITEM(a->held.next, struct following, link);
+        a->is_checking = true;
+        base_asked(
+            job_store_get_record(a->node->store, scope_of(f), f->what.run, on_held_record, f));
+    }
+}
+
+/* The end of an entry, and one job that comes after it. With old rows a fan-in's end would be
+ * counted for a round that is over. */
+static void came(struct open_entry *x, const char *prior, const struct trigger_ref *r)
+{
+    struct node *n = x->node;
+    struct triggers_after *a = own(n);
+    struct triggers_follower what = { .run = x->key.run,
+                                      .attempt = x->entry.attempt,
+                                      .user_retries = x->entry.user_retries,
+                                      .succeeded = x->entry.end == RUN_SUCCEEDED };
+
+    triggers_follower_name(r->entry, r->i, prior, &what);
+    struct following *f = following_new(n, &what, x);
+    f->fan_in = r->entry->set->after[r->i].jobs_len > 1;
+    if (!f->fan_in) {
+        follow(f);
+    } else if (!list_empty(&a->held)) {
+        list_push_back(&a->held, &f->link);
+    } else if (roster_may_be_behind(n)) {
+        list_push_back(&a->held, &f->link);
+        scope_timer_start(&n->scope, &a->caught_up, HELD_MS, HELD_MS, count_held, a);
+    } else {
+        fan_count(f, r->entry);
+    }
+}
+
+/* Has the end of that attempt an entry for this follower? r NULL: for any. */
+static bool has_own_entry(const struct run *run, uint32_t attempt, const struct trigger_ref *r)
+{
+    for (size_t i = 0; i < run->outbox.len; i++) {
+        const struct run_outbox_entry *e = &run->outbox.entries[i];
+        if (e->kind == RUN_OUTBOX_FOLLOWER && e->attempt == attempt &&
+            (r == NULL || e->place == follower_of(r))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void entry_work(struct open_entry *x, const struct run *run)
+{
+    const struct trigger_group *g = triggers_group(x->node, TRIGGER_AFTER, false, run->job);
+
+    if (g == NULL) {
+        return;
+    }
+    LIST_EACH (l, &g->refs) {
+        const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
+        const bool is_meant = x->entry.kind == RUN_OUTBOX_FOLLOWER
+                                  ? x->entry.place == follower_of(r)
+                                  : !has_own_entry(run, x->entry.attempt, r);
+        if (is_meant && follows(x->node, r, run->job, &x->entry)) {
+            came(x, run->job, r);
+        }
+    }
+}
+
+static void on_named(void *arg, const struct run *run)
+{
+    struct open_entry *x = arg;
+
+    if (run != NULL) {
+        entry_work(x, run);
+        triggers_after_take(x->node, run, x->earlier);
+    }
+    entry_release(x);
+}
+
+static void entry_take(struct node *n, const struct run *run, const struct run_outbox_entry *entry,
+                       bool earlier)
+{
+    struct triggers_after *a = own(n);
+    struct run_outbox_entry named[RUN_OUTBOX_FOLLOWERS_MAX + 1];
+    struct open_entry *x = base_open(&n->scope, sizeof *x, NULL);
+    unsigned hidden = 0;
+
+    *x = (struct open_entry){ .node = n,
+                              .key = { run->id, entry->attempt, entry->place, entry->kind },
+                              .entry = *entry,
+                              .users = 1,
+                              .earlier = earlier };
+    const bool is_taken = map_get(a->entries, entry_key(x)) != NULL;
+    if (is_taken || map_add(a->entries, entry_key(x), x) != 0) {
+        if (!is_taken && log_limit_ok(&a->limit, loop_now_ms(n->loop), &hidden)) {
+            log_error("the jobs after a run of '%s' are started when this node starts again: %d "
+                      "others wait already",
+                      run->job, WAITING_MAX);
+        }
+        (void)scope_end(scope_of(x));
+        return;
+    }
+    /* An end from before the documents were read gets its entries now. */
+    const size_t len = entry->kind == RUN_OUTBOX_AFTER && !has_own_entry(run, entry->attempt, NULL)
+                           ? entries_for(n, run->job, entry, named)
+                           : 0;
+    if (len != 0) {
+        triggers_outbox_change(n, scope_of(x), run->id, JOB_OUTBOX_ADD, named, len, on_named, x);
+        return;
+    }
+    entry_work(x, run);
+    entry_release(x);
+}
+
+void triggers_after_take(struct node *n, const struct run *run, bool earlier)
+{
+    if (!n->triggers->loaded || n->closing) {
+        return; /* take_up() finds it in the store */
+    }
+    for (size_t i = 0; i < run->outbox.len; i++) {
+        const struct run_outbox_entry *entry = &run->outbox.entries[i];
+        if (entry->state == RUN_OUTBOX_WAITING &&
+            (entry->kind == RUN_OUTBOX_AFTER || entry->kind == RUN_OUTBOX_FOLLOWER)) {
+            entry_take(n, run, entry, earlier);
+        }
+    }
+    pump(n);
+}
+
+/* Another node's row has completed a round, and this node has the latest end of it. */
+static void fan_start(struct node *n, const struct triggers_follower *start)
+{
+    struct following *f = NULL;
+
+    LIST_EACH (l, &own(n)->counted) {
+        struct following *counted = LIST_ITEM(l, struct following, link);
+        if (ulid_eq(counted->what.run, start->run) && counted->what.place == start->place &&
+            strcmp(counted->what.job, start->job) == 0) {
+            f = counted;
+        }
+    }
+    f = f != NULL ? f : following_new(n, start, NULL);
+    f->fan_in = true;
+    memcpy(f->what.key, start->key, sizeof f->what.key);
+    follow(f);
+    pump(n);
+}
+
+void triggers_after_row(void *arg, const struct table_row_view *row,
+                        const struct table_row_view *old)
+{
+    struct node *n = arg;
+    struct triggers_follower start;
+    size_t place = 0;
+    const struct trigger_entry *x = row != NULL && n->triggers->loaded && !n->triggers->recording
+                                        ? triggers_fan_of_row(n, row->key, &place)
+                                        : NULL;
+
+    if (x != NULL && triggers_fan_all_came(n, x, place, &start)) {
+        fan_start(n, &start);
+    } else if (x != NULL) {
+        fan_sweep(n, x, x->name, place);
+    }
+}
+
+/* ---- documents ---- */
+
+/* What was counted for a fan-in goes on counting as long as it waits for the same. */
+static void changed(struct node *n, const struct trigger_entry *before,
+                    const struct trigger_entry *now, const int64_t *resumed_us)
+{
+    for (size_t i = 0; before != NULL && i < before->set->after_len; i++) {
+        const struct trigger_after *a = &before->set->after[i];
+        if (a->jobs_len > 1 && (now == NULL || i >= now->set->after_len ||
+                                !trigger_after_same(a, &now->set->after[i]))) {
+            triggers_fan_drop(n, before, i);
+            fan_sweep(n, NULL, before->name, i);
+        }
+    }
+}
+
+static const char *text(const void *item, size_t k, bool *ret_pattern)
+{
+    const struct trigger_after *a = item;
+
+    *ret_pattern = false;
+    return k < a->jobs_len ? a->jobs[k] : NULL;
+}
+
+/* ---- for the API ---- */
+
+static void list(const struct triggers_one *t, struct json_w *w)
+{
+    const struct trigger_after *a = t->item;
+
+    json_kv_cstr(w, "on", trigger_after_on_name(a->on));
+    json_kv_bool(w, "paused", a->common.paused);
+}
+
+static void test(const struct triggers_one *t, const struct triggers_input *in, struct json_w *w)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    const struct trigger_after *a = t->item;
+    struct str state = { 0 };
+    struct str job = { 0 };
+    bool named = false;
+
+    if (json_parse(in->body.p, in->body.n, NULL, &doc, NULL) == 0) {
+        (void)json_str(json_get(json_root(doc), "state"), &state);
+        (void)json_str(json_get(json_root(doc), "job"), &job);
+    }
+    for (size_t i = 0; i < a->jobs_len; i++) {
+        named = named || job.n == 0 || str_eqs(job, a->jobs[i]);
+    }
+    bool end = a->on == TRIGGER_AFTER_ENDED ||
+               (a->on == TRIGGER_AFTER_SUCCEEDED) == str_eqs(state, "succeeded");
+    triggers_verdict(w, t, named && end && state.n != 0,
+                     state.n == 0      ? "say how the other job ended: {\"state\": \"succeeded\"}"
+                     : !named          ? "it does not come after that job"
+                     : !end            ? "it does not come after such an end"
+                     : a->jobs_len > 1 ? "it comes when all of its jobs have ended so"
+                                       : "it comes after such an end");
+}
+
+/* ---- start and end ---- */
+
+static void take_up(struct node *n);
+
+static void on_returned(void *arg)
+{
+    own(arg)->has_returned = true;
+    take_up(arg);
+}
+
+/* While this node was away, a replica may have adopted the run and started the jobs. Their keys
+ * keep them from starting again, unless that was long ago: then this node first waits to be told.
+ */
+static bool on_open(struct node *n, const struct run *run)
+{
+    struct triggers_after *a = own(n);
+    const int64_t half_us = INT64_C(1800) * JOB_STORE_KEY_HOURS * 1000000;
+
+    if (a->has_returned || run->holders_len == 0 ||
+        run->outbox.entries[0].ended_us > sys_wall_us() - half_us) {
+        triggers_after_take(n, run, true);
+    } else if (!scope_timer_active(&a->returned)) {
+        scope_timer_start(&n->scope, &a->returned, RETURN_MS, 0, on_returned, n);
+    }
+    return true;
+}
+
+static void take_up(struct node *n)
+{
+    triggers_outbox_scan(n, JOB_OUTBOX_OPEN, on_open, NULL);
+}
+
+static void entries_release(void *p)
+{
+    map_release(p);
+}
+
+static int start(struct node *n, void *arg, struct err *e)
+{
+    struct triggers_after *a = arg;
+
+    a->node = n;
+    a->entries = base_alloc(&n->scope, sizeof *a->entries, entries_release);
+    map_init(a->entries, WAITING_MAX, sys_random_u64(), sys_random_u64());
+    list_init(&a->held);
+    list_init(&a->counted);
+    list_init(&a->waiting);
+    list_init(&a->late);
+    a->limit = (struct log_limit){ .period_ms = 60000, .burst = 5 };
+    return 0;
+}
+
+const struct trigger_kind triggers_kind_after = {
+    .name = "after",
+    .size = sizeof(struct trigger_after),
+    .name_at = offsetof(struct trigger_after, jobs),
+    .unnamed = true,
+    .run = RUN_TRIGGER_AFTER,
+    .read = trigger_read_after,
+    .check = check,
+    .own_size = sizeof(struct triggers_after),
+    .start = start,
+    .loaded = take_up,
+    .changed = changed,
+    .text = text,
+    .list = list,
+    .test = test,
+};

@@ -1,0 +1,294 @@
+/*
+ * Jobs that come after several others. Which of those have ended stands in the shared table, a row
+ * for each: whoever owns the runs, and whoever of them is gone by then, the last end finds the
+ * rest.
+ *
+ *   "JOB/after:PLACE:K"    " RUN NODE": the end of the K-th job that counts, and the run's owner
+ *   "JOB/after:PLACE:16"   those that the last start was for, the latest first: they are over
+ *   "JOB/after:PLACE:17"   the rounds before that one, the newest first, each behind a ';'
+ *
+ * The node of the latest end starts the job. The outbox entry of each end waits until its round is
+ * over: a power cut may take its row, and a node may die before it has seen the other rows.
+ */
+#include <stdio.h>
+
+#include "agent/triggers/after/after.h"
+#include "agent/triggers/uv_triggers_internal.h"
+
+enum {
+    OVER = TRIGGER_AFTER_JOBS_MAX,
+    PAST,
+    END_CAP = ULID_TEXT_CAP + 1,
+    OVER_CAP = TRIGGER_AFTER_JOBS_MAX * END_CAP,
+    PAST_CAP = 512, /* nine rounds of two jobs */
+};
+_Static_assert(OVER == 16, "a row's key");
+_Static_assert(PAST_CAP > OVER_CAP, "the row of past rounds has room for a whole round");
+
+/* What the rows of one `after` say. */
+struct ends {
+    struct trigger_after_count count; /* those that are not over */
+    struct triggers_follower v[TRIGGER_AFTER_JOBS_MAX];
+    bool ours[PAST + 1];            /* told by this node */
+    size_t last;                    /* the latest */
+    char over[OVER_CAP + PAST_CAP]; /* the last round, then the past rounds */
+};
+
+static char *end_text(struct ulid run, char dst[END_CAP])
+{
+    dst[0] = ' ';
+    ulid_format(run, dst + 1);
+    return dst;
+}
+
+/* NULL: it is not over. A run counts once, however often it is tried again. */
+static const char *over_at(const struct ends *e, struct ulid run)
+{
+    char text[END_CAP];
+
+    return strstr(e->over, end_text(run, text));
+}
+
+/* The round of an end that is over. at: from over_at(). */
+static struct str round_at(const struct ends *e, const char *at)
+{
+    while (at != e->over && at[-1] != ';') {
+        at--;
+    }
+    return (struct str){ at, strcspn(at, ";") };
+}
+
+void triggers_follower_name(const struct trigger_entry *x, size_t place, const char *prior,
+                            struct triggers_follower *f)
+{
+    char id[ULID_TEXT_CAP];
+    char retries[16] = "";
+
+    (void)str_copy(f->job, sizeof f->job, str_of(x->name));
+    (void)str_copy(f->prior, sizeof f->prior, str_of(prior));
+    f->place = (uint32_t)place;
+    if (f->user_retries != 0) {
+        (void)snprintf(retries, sizeof retries, ":%u", f->user_retries % 100000);
+    }
+    (void)snprintf(f->key, sizeof f->key, "after:%s:%u:%s%s", x->name, f->place,
+                   base_id_text(f->run, id), retries);
+}
+
+static struct str row_key(char dst[TRIGGERS_KEY_CAP], const struct trigger_entry *x, size_t place,
+                          size_t k)
+{
+    (void)snprintf(dst, TRIGGERS_KEY_CAP, "%s/after:%zu:%zu", x->name, place, k);
+    return str_of(dst);
+}
+
+static bool row_get(const struct node *n, const struct trigger_entry *x, size_t place, size_t k,
+                    struct ends *e, struct table_row_view *row)
+{
+    char key[TRIGGERS_KEY_CAP];
+
+    if (!table_get(table_core(n->table), TABLE_SCHEDULE, STR(""), row_key(key, x, place, k), row)) {
+        return false;
+    }
+    e->ours[k] = str_eqs(row->writer, n->settings.node.name);
+    return true;
+}
+
+static void row_put(struct node *n, const struct trigger_entry *x, size_t place, size_t k,
+                    const char *value)
+{
+    char key[TRIGGERS_KEY_CAP];
+    struct err err = { 0 };
+
+    n->triggers->recording = true;
+    if (triggers_after_write(n, row_key(key, x, place, k), str_of(value), &err) != 0) {
+        log_warn("what job '%s' waits for is not kept: %s", x->name, err_text(&err));
+    }
+    n->triggers->recording = false;
+}
+
+static void ends_read(const struct node *n, const struct trigger_entry *x, size_t place,
+                      struct ends *e)
+{
+    const struct trigger_after *a = &x->set->after[place];
+    struct table_row_view row;
+    uint64_t latest = 0;
+
+    memset(e, 0, sizeof *e);
+    if (row_get(n, x, place, OVER, e, &row)) {
+        (void)str_copy(e->over, OVER_CAP, row.value);
+    }
+    if (row_get(n, x, place, PAST, e, &row)) {
+        (void)str_copy(e->over + strlen(e->over), PAST_CAP, row.value);
+    }
+    for (size_t k = 0; k < a->jobs_len; k++) {
+        struct triggers_follower *o = &e->v[k];
+        if (!row_get(n, x, place, k, e, &row) ||
+            ulid_parse(str_slice(row.value, 1, ULID_TEXT_LEN), &o->run) != 0 ||
+            over_at(e, o->run) != NULL) {
+            continue;
+        }
+        o->succeeded = a->on != TRIGGER_AFTER_FAILED;
+        triggers_follower_name(x, place, a->jobs[k], o);
+        e->count.seen |= UINT64_C(1) << k;
+        e->count.runs[k] = o->run;
+        if (row.clock >= latest) {
+            latest = row.clock;
+            e->last = k;
+        }
+    }
+}
+
+/* over: the ends of the round. Two nodes may each take theirs for the latest, when one of them was
+ * away: both know the run by the same end, the one with the lowest id, so that it comes once. */
+static void name_start(struct str over, struct triggers_follower *f)
+{
+    struct str lowest = { 0 };
+    struct str id;
+
+    while (str_split(&over, ' ', &id)) {
+        if (id.n == ULID_TEXT_LEN && (lowest.n == 0 || memcmp(id.p, lowest.p, ULID_TEXT_LEN) < 0)) {
+            lowest = id;
+        }
+    }
+    (void)snprintf(f->key, sizeof f->key, "after:%s:%u:%.*s", f->job, f->place, STR_ARG(lowest));
+}
+
+/* An end can come again after its round: its node died before it marked the outbox entry, or two
+ * nodes have each ended the run. The oldest rounds are forgotten when the row is full. */
+static void past_put(struct node *n, const struct trigger_entry *x, size_t place,
+                     const struct ends *e)
+{
+    struct str rest = str_of(e->over);
+    struct str round;
+    char past[PAST_CAP];
+    size_t len = 0;
+
+    while (str_split(&rest, ';', &round) && len + 1 + round.n < sizeof past) {
+        if (round.n != 0) {
+            len += (size_t)snprintf(past + len, sizeof past - len, ";%.*s", STR_ARG(round));
+        }
+    }
+    if (len != 0) {
+        row_put(n, x, place, PAST, past);
+    }
+}
+
+bool triggers_fan_all_came(struct node *n, const struct trigger_entry *x, size_t place,
+                           struct triggers_follower *ret)
+{
+    AUTO_BUF struct buf over = BUF_INIT(OVER_CAP);
+    const size_t len = x->set->after[place].jobs_len;
+    char text[END_CAP];
+    struct ends e;
+
+    ends_read(n, x, place, &e);
+    if (e.count.seen != (UINT64_C(1) << len) - 1 || !e.ours[e.last]) {
+        return false;
+    }
+    for (size_t i = 0; i < len; i++) {
+        (void)buf_adds(&over, end_text(e.v[(e.last + i) % len].run, text));
+    }
+    *ret = e.v[e.last];
+    name_start(buf_str(&over), ret);
+    past_put(n, x, place, &e);
+    row_put(n, x, place, OVER, buf_cstr(&over));
+    return true;
+}
+
+/* When the rows have forgotten its round, the run is known by this end. */
+void triggers_fan_completed(struct node *n, const struct trigger_entry *x,
+                            struct triggers_follower *f)
+{
+    struct triggers_follower start;
+    struct ends e;
+
+    ends_read(n, x, f->place, &e);
+    const char *over = over_at(&e, f->run);
+    if (over != NULL) {
+        name_start(round_at(&e, over), f);
+    } else if (triggers_fan_counts(n, x, f) && triggers_fan_all_came(n, x, f->place, &start)) {
+        memcpy(f->key, start.key, sizeof f->key);
+    }
+}
+
+bool triggers_fan_counts(const struct node *n, const struct trigger_entry *x,
+                         const struct triggers_follower *f)
+{
+    struct ends e;
+
+    ends_read(n, x, f->place, &e);
+    for (size_t k = 0; k < x->set->after[f->place].jobs_len; k++) {
+        if ((e.count.seen >> k & 1) != 0 && ulid_eq(e.v[k].run, f->run)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+enum triggers_fan_verdict triggers_fan_came(struct node *n, const struct trigger_entry *x,
+                                            struct triggers_follower *f, bool earlier)
+{
+    const struct trigger_after *a = &x->set->after[f->place];
+    struct triggers_follower start;
+    char text[END_CAP];
+    char value[END_CAP + sizeof n->settings.node.name];
+    struct ends e;
+
+    ends_read(n, x, f->place, &e);
+    const char *over = over_at(&e, f->run);
+    /* The last end of a round comes again: its node may have died between the row and the start. */
+    if (over != NULL && round_at(&e, over).p == over && (earlier || f->user_retries == 0)) {
+        name_start(round_at(&e, over), f);
+        return TRIGGERS_FAN_START;
+    }
+    bool is_late = over != NULL;
+    for (size_t k = 0; k < a->jobs_len; k++) {
+        /* The others went on with later runs while this node was away. */
+        is_late = is_late || (earlier && strcmp(a->jobs[k], f->prior) == 0 &&
+                              memcmp(e.v[k].run.b, f->run.b, sizeof f->run.b) > 0);
+    }
+    if (is_late || trigger_after_end(a, f->prior, f->run, &e.count) == TRIGGER_AFTER_AGAIN) {
+        return TRIGGERS_FAN_SURPLUS;
+    }
+    /* The table ignores a write of the same value. With the name, a node that has adopted the run
+     * becomes the row's writer, and so starts the job in place of the former owner. */
+    (void)snprintf(value, sizeof value, "%s %s", end_text(f->run, text), n->settings.node.name);
+    for (size_t k = 0; k < a->jobs_len; k++) {
+        if (strcmp(a->jobs[k], f->prior) == 0) {
+            row_put(n, x, f->place, k, value);
+        }
+    }
+    if (!triggers_fan_all_came(n, x, f->place, &start)) {
+        return TRIGGERS_FAN_COUNTED;
+    }
+    memcpy(f->key, start.key, sizeof f->key);
+    return TRIGGERS_FAN_START;
+}
+
+const struct trigger_entry *triggers_fan_of_row(const struct node *n, struct str key,
+                                                size_t *ret_place)
+{
+    struct str job;
+    struct str text;
+    uint64_t place;
+
+    if (!str_split(&key, '/', &job) || !str_split(&key, ':', &text) || !str_eqs(text, "after") ||
+        !str_split(&key, ':', &text) || str_u64(text, &place) != 0) {
+        return NULL;
+    }
+    const struct trigger_entry *x = triggers_entry(n, job);
+    if (x == NULL || place >= x->set->after_len || x->set->after[place].jobs_len == 1) {
+        return NULL;
+    }
+    *ret_place = (size_t)place;
+    return x;
+}
+
+void triggers_fan_drop(struct node *n, const struct trigger_entry *x, size_t place)
+{
+    char key[TRIGGERS_KEY_CAP];
+
+    for (size_t k = 0; k <= PAST; k++) {
+        (void)table_remove(n->table, TABLE_SCHEDULE, row_key(key, x, place, k), NULL, NULL, NULL);
+    }
+}

@@ -1,0 +1,334 @@
+/* Call-backs out: from the entries of outboxes to deliveries in memory. An entry names its receiver
+ * by a place in the run's document, so that document is read. */
+#include <errno.h>
+#include <stdlib.h>
+
+#include "agent/triggers/callbacks/uv_callbacks_internal.h"
+#include "common/mem.h"
+
+enum { READS_MAX = 16, READ_AGAIN_MS = 5000 };
+
+/* A run whose document is to be read. */
+struct reading {
+    struct list link; /* callbacks.unread, until the read begins */
+    struct callbacks *c;
+    struct ulid id;
+    struct scope_timer again;
+};
+
+/* The caller frees the list. It is empty when the document is gone, or cannot be read. */
+static struct trigger_callbacks *receivers_of(const struct run *run, const struct job *job)
+{
+    struct trigger_callbacks *list = base_new(sizeof *list, "a call-back");
+    char field[64];
+    struct err e = { 0 };
+
+    list->n = 0;
+    if (job != NULL && job->callbacks != NULL &&
+        callbacks_parse(job->callbacks, list, field, &e) != 0) {
+        log_error("job '%s': %s: %s: nobody is told of its run", run->job, field, err_text(&e));
+        list->n = 0;
+    }
+    return list;
+}
+
+/* An entry for each receiver that wants to hear of the end that `end` is an entry of. */
+static size_t entries_for(const struct trigger_callbacks *list, const struct run_outbox_entry *end,
+                          struct run_outbox_entry ret[TRIGGER_CALLBACKS_MAX])
+{
+    const unsigned bit =
+        end->end == RUN_SUCCEEDED ? TRIGGER_CALLBACK_SUCCEEDED : TRIGGER_CALLBACK_FAILED;
+    size_t len = 0;
+
+    for (size_t i = 0; i < list->n; i++) {
+        if ((list->items[i].on & bit) != 0) {
+            ret[len] = *end;
+            ret[len].kind = RUN_OUTBOX_CALLBACK;
+            ret[len++].place = (uint32_t)i;
+        }
+    }
+    return len;
+}
+
+size_t callbacks_entries(struct node *n, const struct run *run,
+                         struct run_outbox_entry ret[TRIGGER_CALLBACKS_MAX])
+{
+    const struct run_outbox_entry unread = run_outbox_entry_of(run, RUN_OUTBOX_RECEIVERS, 0);
+    struct doc *doc = runs_doc(n, run->id);
+    size_t len = 0;
+
+    if (doc == NULL) {
+        ret[len++] = unread;
+    } else if (doc->job->callbacks != NULL) {
+        struct trigger_callbacks *list = receivers_of(run, doc->job);
+        len = entries_for(list, &unread, ret);
+        mem_free(list);
+    }
+    doc_unref(doc);
+    return len;
+}
+
+/* ---- a run whose document is at hand ---- */
+
+static void mark(struct callbacks *c, struct ulid id, struct run_outbox_entry entry,
+                 enum run_outbox_state state)
+{
+    entry.state = (uint8_t)state;
+    entry.at_us = sys_wall_us();
+    triggers_outbox_change(c->node, &c->node->scope, id, JOB_OUTBOX_MARK, &entry, 1, NULL, NULL);
+}
+
+/* An entry RUN_OUTBOX_RECEIVERS whose call-backs are being added. */
+struct adding {
+    struct callbacks *c;
+    struct run_outbox_entry entry;
+};
+
+static void on_added(void *arg, const struct run *run);
+
+static void add_receivers(struct callbacks *c, struct ulid id, const struct run_outbox_entry *entry,
+                          const struct trigger_callbacks *list)
+{
+    struct run_outbox_entry entries[TRIGGER_CALLBACKS_MAX];
+    const size_t len = entries_for(list, entry, entries);
+
+    if (len == 0) {
+        mark(c, id, *entry, RUN_OUTBOX_DELIVERED);
+        return;
+    }
+    struct adding *x = base_open(&c->node->scope, sizeof *x, NULL);
+    *x = (struct adding){ .c = c, .entry = *entry };
+    triggers_outbox_change(c->node, scope_of(x), id, JOB_OUTBOX_ADD, entries, len, on_added, x);
+}
+
+static void take_entry(struct callbacks *c, const struct run *run,
+                       const struct run_outbox_entry *entry, const struct trigger_callbacks *list)
+{
+    const bool waits = entry->state == RUN_OUTBOX_WAITING;
+    char id[CALLBACKS_DELIVERY_ID_CAP];
+    unsigned hidden = 0;
+
+    if (callbacks_delivery_find(c, run->id, entry, id) != NULL) {
+        return;
+    }
+    const bool is_named = entry->place < list->n;
+    if ((is_named && callbacks_delivery_new(c, run, entry, &list->items[entry->place]) != NULL) ||
+        !waits) {
+        return;
+    }
+    c->dropped_total++;
+    mark(c, run->id, *entry, RUN_OUTBOX_FAILED);
+    if (!log_limit_ok(&c->limit, loop_now_ms(c->node->loop), &hidden)) {
+        return;
+    }
+    if (is_named) {
+        log_error("call-back %s is dropped: %llu others wait already%s", id,
+                  (unsigned long long)c->waiting.used,
+                  c->waiting.used < CALLBACKS_MAX ? ", and its tenant has its share" : "");
+    } else {
+        log_error("call-back %s is dropped: its run's document is gone, or cannot be read", id);
+    }
+}
+
+static void take(struct callbacks *c, const struct run *run, const struct job *job)
+{
+    struct trigger_callbacks *list = receivers_of(run, job);
+
+    for (size_t i = 0; i < run->outbox.len; i++) {
+        const struct run_outbox_entry *entry = &run->outbox.entries[i];
+        if (entry->kind == RUN_OUTBOX_CALLBACK) {
+            take_entry(c, run, entry, list);
+        } else if (entry->kind == RUN_OUTBOX_RECEIVERS && entry->state == RUN_OUTBOX_WAITING) {
+            add_receivers(c, run->id, entry, list);
+        }
+    }
+    mem_free(list);
+    callbacks_pump_soon(c);
+}
+
+/* ---- after a start ---- */
+
+static int by_end(const void *a, const void *b)
+{
+    const struct callbacks_delivery *const *x = a;
+    const struct callbacks_delivery *const *y = b;
+
+    if ((*x)->entry.at_us != (*y)->entry.at_us) {
+        return (*x)->entry.at_us < (*y)->entry.at_us ? -1 : 1;
+    }
+    return strcmp((*x)->id, (*y)->id);
+}
+
+/* Replays finished deliveries, the oldest first: a receiver whose latest answer was 410 Gone stays
+ * switched off. */
+static void replay(struct callbacks *c)
+{
+    struct callbacks_delivery **all =
+        mem_calloc(c->ids.len + 1, sizeof(struct callbacks_delivery *));
+    size_t n = 0;
+
+    if (all == NULL) {
+        base_out_of_memory("the call-backs");
+    }
+    LIST_EACH_SAFE (l, &c->over) {
+        all[n++] = LIST_ITEM(l, struct callbacks_delivery, link);
+        list_remove(l);
+    }
+    qsort(all, n, sizeof(struct callbacks_delivery *), by_end);
+    for (size_t i = 0; i < n; i++) {
+        list_push_back(&c->over, &all[i]->link);
+        if (all[i]->entry.state == RUN_OUTBOX_GONE) {
+            callbacks_off_set(c, all[i]);
+        } else if (all[i]->entry.state == RUN_OUTBOX_DELIVERED) {
+            callbacks_off_free(c, callbacks_off_find(c, all[i]->job, all[i]->url));
+        }
+    }
+    mem_free(all);
+}
+
+/* ---- reading documents ---- */
+
+static void ask_document(void *arg);
+
+static void read_more(struct callbacks *c)
+{
+    while (c->reads < READS_MAX && !list_empty(&c->unread)) {
+        struct reading *x = LIST_ITEM(c->unread.next, struct reading, link);
+        list_remove(&x->link);
+        c->reads++;
+        ask_document(x);
+    }
+    if (c->reads == 0 && c->scanned && !c->loaded) {
+        c->loaded = true;
+        replay(c);
+        callbacks_pump_soon(c);
+    }
+}
+
+static void on_document(void *arg, int status, const struct run *run, const struct job *spec);
+
+static void ask_document(void *arg)
+{
+    struct reading *x = arg;
+
+    base_asked(job_store_get_run(x->c->node->store, scope_of(x), x->id, on_document, x));
+}
+
+static void on_record(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct reading *x = arg;
+
+    (void)scope_end(scope_of(x));
+    if (status == 0) {
+        take(x->c, run, spec);
+    }
+    x->c->reads--;
+    read_more(x->c);
+}
+
+static void on_document(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct reading *x = arg;
+    struct callbacks *c = x->c;
+    unsigned hidden = 0;
+
+    if (status == 0 || status == -ENOENT) {
+        on_record(x, status, run, spec);
+        return;
+    }
+    if (log_limit_ok(&c->limit, loop_now_ms(c->node->loop), &hidden)) {
+        log_error("a call-back's document could not be read: %s%s", err_name(status),
+                  status == -EBADMSG ? "" : "; trying again");
+    }
+    if (status == -EBADMSG) { /* its entries are marked as failed */
+        base_asked(job_store_get_record(c->node->store, scope_of(x), x->id, on_record, x));
+    } else {
+        scope_timer_start(scope_of(x), &x->again, READ_AGAIN_MS, 0, ask_document, x);
+    }
+}
+
+static void read_document(struct callbacks *c, struct ulid id)
+{
+    struct reading *x = base_open(&c->node->scope, sizeof *x, NULL);
+
+    x->c = c;
+    x->id = id;
+    list_push_back(&c->unread, &x->link);
+    read_more(c);
+}
+
+static void on_receivers_marked(void *arg, const struct run *run)
+{
+    if (run != NULL) {
+        read_document(arg, run->id);
+    }
+}
+
+static void on_added(void *arg, const struct run *run)
+{
+    struct adding *x = arg;
+    struct node *n = x->c->node;
+
+    (void)scope_end(scope_of(x));
+    if (run != NULL) {
+        x->entry.state = RUN_OUTBOX_DELIVERED;
+        triggers_outbox_change(n, &n->scope, run->id, JOB_OUTBOX_MARK, &x->entry, 1,
+                               on_receivers_marked, x->c);
+    }
+}
+
+/* A finished call-back is only for lists: it takes no other one's room. */
+static bool is_wanted(const struct callbacks *c, const struct run_outbox_entry *entry)
+{
+    if (entry->state == RUN_OUTBOX_WAITING) {
+        return entry->kind == RUN_OUTBOX_CALLBACK || entry->kind == RUN_OUTBOX_RECEIVERS;
+    }
+    return entry->kind == RUN_OUTBOX_CALLBACK && c->ids.len < CALLBACKS_MAX;
+}
+
+void callbacks_take(struct node *n, const struct run *run)
+{
+    struct callbacks *c = n->callbacks;
+    bool wanted = false;
+
+    for (size_t i = 0; i < run->outbox.len; i++) {
+        wanted = wanted || is_wanted(c, &run->outbox.entries[i]);
+    }
+    struct doc *doc = wanted ? runs_doc(n, run->id) : NULL;
+    if (doc != NULL) {
+        take(c, run, doc->job);
+    } else if (wanted) {
+        read_document(c, run->id);
+    }
+    doc_unref(doc);
+}
+
+static bool on_called(struct node *n, const struct run *run)
+{
+    callbacks_take(n, run);
+    return ++n->callbacks->called < CALLBACKS_MAX;
+}
+
+static void on_all_scanned(struct node *n)
+{
+    n->callbacks->scanned = true;
+    read_more(n->callbacks);
+}
+
+static bool on_open(struct node *n, const struct run *run)
+{
+    /* The last process may have ended before the replicas had it. */
+    runs_outbox_changed(n, run, true);
+    callbacks_take(n, run);
+    return true;
+}
+
+static void on_open_scanned(struct node *n)
+{
+    triggers_outbox_scan(n, JOB_OUTBOX_CALLED, on_called, on_all_scanned);
+}
+
+void callbacks_load(struct node *n)
+{
+    triggers_outbox_scan(n, JOB_OUTBOX_OPEN, on_open, on_open_scanned);
+}

@@ -1,0 +1,415 @@
+/* Call-backs out: sending. */
+#include <errno.h>
+#include <fcntl.h>
+#include <netinet/in.h>
+#include <stdio.h>
+
+#include "agent/base/event.h"
+#include "agent/triggers/callbacks/uv_callbacks_internal.h"
+#include "agent/triggers/cloudevent.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum {
+    LOOK_MS = 60 * 1000, /* the longest wait of the timer: the wall clock may be set */
+};
+
+static void pump(struct callbacks *c);
+
+/* A host has room again: the next delivery to it may go. */
+static void unblock(struct callbacks *c, uint64_t place)
+{
+    LIST_EACH (l, &c->blocked) {
+        struct callbacks_delivery *d = LIST_ITEM(l, struct callbacks_delivery, link);
+        if (d->place == place) {
+            callbacks_delivery_wait(c, d, d->entry.at_us);
+            return;
+        }
+    }
+}
+
+static void judged(struct callbacks *c, struct callbacks_delivery *d,
+                   const struct callbacks_flight *f, bool final)
+{
+    enum trigger_callback_verdict verdict = trigger_callback_judge(f->status);
+    uint64_t wait_ms = 0;
+
+    if (verdict == TRIGGER_CALLBACK_DELIVERED) {
+        d->detail[0] = '\0';
+        callbacks_off_free(c, callbacks_off_find(c, d->job, d->url));
+        callbacks_delivery_over(c, d, RUN_OUTBOX_DELIVERED);
+    } else if (verdict == TRIGGER_CALLBACK_GONE) {
+        callbacks_off_set(c, d);
+        callbacks_delivery_over(c, d, RUN_OUTBOX_GONE);
+        log_warn("call-back %s: %s answers 410: it is told of no more runs of '%s' until the job "
+                 "is applied anew",
+                 d->id, d->url, d->job);
+    } else if (final || !trigger_callback_next(d->entry.tries, sys_random_u64(), f->retry_after_s,
+                                               &wait_ms)) {
+        callbacks_delivery_over(c, d, RUN_OUTBOX_FAILED);
+        log_warn("call-back %s to %s has failed: %s", d->id, d->url, d->detail);
+    } else {
+        callbacks_delivery_wait(c, d, sys_wall_us() + (int64_t)wait_ms * 1000);
+    }
+}
+
+static void flight_end(struct callbacks_flight *f)
+{
+    f->d->flight = NULL;
+    f->c->flying--;
+    list_remove(&f->link);
+    (void)scope_end(scope_of(f));
+    unblock(f->c, f->d->place);
+}
+
+void callbacks_let_go(struct node *n, struct ulid run)
+{
+    struct callbacks *c = n->callbacks;
+    struct callbacks_delivery *d;
+
+    while ((d = map_get(&c->runs, ulid_key(&run))) != NULL) {
+        if (d->flight != NULL) {
+            flight_end(d->flight);
+        }
+        unblock(c, d->place); /* d may have been the next one to its host */
+        callbacks_delivery_forget(d);
+        callbacks_pump_soon(c);
+    }
+}
+
+/* One try is over. detail: why it did not succeed. */
+static void landed(struct callbacks_flight *f, bool final, const char *detail)
+{
+    struct callbacks *c = f->c;
+    struct callbacks_delivery *d = f->d;
+
+    d->entry.tries++;
+    d->entry.status = (uint16_t)f->status;
+    c->answers_total[f->status >= 100 && f->status < 600 ? f->status / 100 : 0]++;
+    (void)str_copy(d->detail, sizeof d->detail,
+                   str_slice(str_of(detail), 0, CALLBACKS_DELIVERY_DETAIL_CAP - 1));
+    judged(c, d, f, final);
+    log_debug("call-back %s, try %u: %d %s", d->id, d->entry.tries, d->entry.status, d->detail);
+    callbacks_delivery_save(d);
+    flight_end(f);
+    pump(c);
+}
+
+static void on_head(void *arg, struct http_call *call, const struct http1_head *head)
+{
+    struct callbacks_flight *f = arg;
+
+    f->status = head->status;
+    f->retry_after_s =
+        (http1_retry_after_ms(http1_header(head, "Retry-After"), sys_wall_us()) + 999) / 1000;
+}
+
+static void on_done(void *arg, struct http_call *call, int rc, int status, const char *why)
+{
+    struct callbacks_flight *f = arg;
+    char detail[CALLBACKS_DELIVERY_DETAIL_CAP];
+
+    f->status = status; /* of an answer that is too long, too */
+    if (f->status >= 300 && f->status < 400) {
+        (void)snprintf(detail, sizeof detail, "it answered %d: redirects are not followed",
+                       f->status);
+    } else if (f->status != 0) {
+        (void)snprintf(detail, sizeof detail, "it answered %d", f->status);
+    } else if (rc == -EPERM) {
+        (void)snprintf(detail, sizeof detail,
+                       "'%.100s' has no public address (callbacks.allow_private)", f->url.host);
+    } else {
+        (void)snprintf(detail, sizeof detail, "%s", why != NULL ? why : err_name(rc));
+    }
+    /* An address that is closed stays closed: no schedule changes that. */
+    landed(f, f->status == 0 && rc == -EPERM, detail);
+}
+
+/* What OpenFaaS' receivers read, and the run's trace. */
+static void headers_of_run(const struct callbacks_flight *f, struct http_call *call)
+{
+    const struct run *run = &f->body->run;
+    struct run_trace trace;
+    uint64_t us;
+
+    http_call_headerf(call, "X-Call-Id", "%.26s", f->d->id);
+    http_call_header(call, "X-Function-Status", run->state == RUN_SUCCEEDED ? "200" : "500");
+    if (run_time_us(run, &us)) {
+        http_call_headerf(call, "X-Duration-Seconds", "%.6f", (double)us / 1e6);
+    }
+    run_trace_of(run, &trace);
+    if (trace.parent[0] != '\0') {
+        http_call_header(call, "traceparent", trace.parent);
+    }
+    if (trace.state[0] != '\0') {
+        http_call_header(call, "tracestate", trace.state);
+    }
+}
+
+static int sign(struct callbacks_flight *f, int64_t now_s, struct buf *out, struct err *e)
+{
+    AUTO_BUF struct buf secret = BUF_INIT(CLUSTER_SECRET_MAX);
+    int rc;
+
+    if (f->d->secret[0] == '\0') {
+        return 0;
+    }
+    rc = cluster_secret_text(f->c->node, str_of(f->d->secret), &secret, e);
+    rc = rc == 0 ? trigger_callback_sign(buf_str(&secret), str_of(f->d->id), now_s,
+                                         buf_str(&f->body->text), out, e)
+                 : rc;
+    buf_wipe(&secret);
+    return rc;
+}
+
+/* Its body is at hand: sent, or the try is over. */
+static void flight_go(void *arg)
+{
+    struct callbacks_flight *f = arg;
+    struct callbacks *c = f->c;
+    struct http_call_events events = {
+        .on_head = on_head, .on_done = on_done, .arg = f, .scope = scope_of(f)
+    };
+    struct http_target to = { .host = f->url.host, .port = f->url.port };
+    AUTO_BUF struct buf signature = BUF_INIT(4096);
+    char target[TRIGGER_URL_MAX + 2];
+    struct err e = { 0 };
+    int64_t now_s = sys_wall_us() / 1000000;
+    int rc = buf_error(&f->body->text);
+
+    if (f->url.tls && c->tls == NULL) {
+        rc = err_say(&e, -ENOENT, "no authorities for https: %s", err_text(&c->tls_error));
+    }
+    rc = rc == 0 ? sign(f, now_s, &signature, &e) : rc;
+    if (rc != 0) {
+        landed(f, false, e.code != 0 ? err_text(&e) : err_name(rc));
+        return;
+    }
+    (void)snprintf(target, sizeof target, "%s%.*s",
+                   f->url.target.n == 0 || f->url.target.p[0] != '/' ? "/" : "",
+                   STR_ARG(f->url.target));
+    to.tls = f->url.tls ? c->tls : NULL;
+    struct http_call *call =
+        http_call_new(c->http, &to, "POST", target, CALLBACKS_ANSWER_MAX, &events);
+    if (call == NULL) {
+        base_out_of_memory("a call-back");
+    }
+    http_call_header(call, "Content-Type", "application/cloudevents+json");
+    http_call_header(call, "Idempotency-Key", f->d->id);
+    http_call_header(call, "webhook-id", f->d->id);
+    http_call_headerf(call, "webhook-timestamp", "%lld", (long long)now_s);
+    if (signature.len != 0) {
+        http_call_header(call, "webhook-signature", buf_cstr(&signature));
+    }
+    headers_of_run(f, call);
+    http_call_body(call, f->body->text.data, f->body->text.len);
+    http_call_deadline(call, c->node->settings.callbacks.timeout_ms);
+    http_call_send(call);
+}
+
+/* ---- the body ---- */
+
+static void trust_work(void *p)
+{
+    struct callbacks_trust *job = p;
+
+    (void)tls_context_of_file(job->path, &job->tls, &job->error);
+}
+
+static void trust_read(void *arg)
+{
+    struct callbacks *c = arg;
+
+    c->tls = TAKE(c->trust->tls);
+    c->tls_error = c->trust->error;
+}
+
+/* Receivers know an event by source and id, so the source is the same at every node that sends. */
+static void body_work(void *p)
+{
+    struct callbacks_body *job = p;
+    char source[RUN_NODE_CAP + 16];
+    char type[32];
+    char id[ULID_TEXT_CAP];
+    struct json_w w;
+    const struct event_head head = { .id = job->id,
+                                     .source = source,
+                                     .type = type,
+                                     .subject = id,
+                                     .job = job->run.job,
+                                     .time_us = job->run.ended_us };
+
+    ulid_format(job->run.id, id);
+    (void)snprintf(source, sizeof source, "/v1/nodes/%s", job->run.entry_node);
+    (void)snprintf(type, sizeof type, "agent.run.%s",
+                   run_state_name((enum run_state)job->run.state));
+    json_w_init(&w, &job->text, false);
+    event_open(&w, &head);
+    run_to_json(&w, &job->run);
+    json_w_end(&w);
+}
+
+static void body_job_release(void *p)
+{
+    buf_release(&((struct callbacks_body *)p)->text);
+}
+
+static void body_make(struct callbacks_flight *f)
+{
+    struct callbacks *c = f->c;
+
+    if (f->url.tls && c->tls == NULL && c->trust != NULL) {
+        SCOPE_WORK_IN(&c->queue, &c->trust, trust_work, trust_read, c);
+    }
+    SCOPE_WORK_IN(&c->queue, &f->body, body_work, flight_go, f);
+}
+
+/* Earlier attempts are not replicated: after a failover only the entry tells of such an end. */
+static void on_attempts(void *arg, int status, const struct run *runs, size_t len, bool more)
+{
+    struct callbacks_flight *f = arg;
+    const struct run_outbox_entry *entry = &f->d->entry;
+    struct run *run = &f->body->run;
+
+    if (run_is_ended(run)) {
+        run_before_end(run);
+    }
+    run->attempt = entry->attempt;
+    run->state = entry->end;
+    run->ended_us = entry->ended_us;
+    run->placed_us = run->preparing_us = run->started_us = 0;
+    for (size_t i = 0; i < len; i++) {
+        if (runs[i].attempt == entry->attempt) {
+            *run = runs[i];
+        }
+    }
+    body_make(f);
+}
+
+static void on_record(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct callbacks_flight *f = arg;
+
+    if (status == -ENOENT) {
+        callbacks_let_go(f->c->node, f->d->run);
+        return;
+    }
+    if (status != 0) {
+        landed(f, false, "its run could not be read from the store");
+        return;
+    }
+    f->body = base_alloc(scope_of(f), sizeof *f->body, body_job_release);
+    f->body->run = *run;
+    memcpy(f->body->id, f->d->id, sizeof f->body->id);
+    buf_init(&f->body->text, CALLBACKS_BODY_MAX);
+    if (run->attempt == f->d->entry.attempt) {
+        body_make(f);
+    } else { /* a user has retried the run since */
+        base_asked(job_store_attempts(f->c->node->store, scope_of(f), run->id, on_attempts, f));
+    }
+}
+
+/* ---- what is due ---- */
+
+static unsigned flying_to(const struct callbacks *c, uint64_t place)
+{
+    unsigned n = 0;
+
+    LIST_EACH (l, &c->flights) {
+        n += LIST_ITEM(l, struct callbacks_flight, link)->d->place == place;
+    }
+    return n;
+}
+
+static void flight_begin(struct callbacks *c, struct callbacks_delivery *d)
+{
+    struct callbacks_flight *f = base_open(&c->node->scope, sizeof *f, NULL);
+
+    f->c = c;
+    f->d = d;
+    d->flight = f;
+    list_push_back(&c->flights, &f->link);
+    c->flying++;
+    (void)trigger_callback_url(str_of(d->url), &f->url, NULL); /* the document's parser took it */
+    base_asked(job_store_get_record(c->node->store, scope_of(f), d->run, on_record, f));
+}
+
+/* Has its receiver answered 410 to this revision of the job, or to a later one? */
+static bool is_off(const struct callbacks *c, const struct callbacks_delivery *d)
+{
+    const struct callbacks_off *o =
+        d->entry.tries == 0 ? callbacks_off_find(c, d->job, d->url) : NULL;
+
+    return o != NULL && o->revision >= d->revision;
+}
+
+static void on_timer(void *arg)
+{
+    callbacks_deliveries_retain(arg);
+    pump(arg);
+}
+
+void callbacks_pump_soon(struct callbacks *c)
+{
+    scope_timer_start(&c->node->scope, &c->timer, 0, 0, on_timer, c);
+}
+
+static void timer_set(struct callbacks *c, int64_t now_us)
+{
+    const struct heap_node *first = heap_min(&c->due);
+    uint64_t ms = LOOK_MS;
+
+    if (first != NULL && c->flying < CALLBACKS_FLYING) {
+        int64_t left = (int64_t)first->key - now_us;
+        ms = left <= 0 ? 0 : left / 1000 + 1 < LOOK_MS ? (uint64_t)left / 1000 + 1 : LOOK_MS;
+    }
+    scope_timer_start(&c->node->scope, &c->timer, ms, 0, on_timer, c);
+}
+
+/* Later than any wait is long: the clock has been set back since. */
+static bool is_due(int64_t due_us, int64_t now_us)
+{
+    return due_us <= now_us || due_us - now_us > INT64_C(2) * TRIGGER_CALLBACK_WAIT_MAX_S * 1000000;
+}
+
+/* Sends what is due, as far as there is room. */
+static void pump(struct callbacks *c)
+{
+    int64_t now_us = sys_wall_us();
+
+    if (!c->loaded) {
+        return; /* it is not known yet which receivers are switched off */
+    }
+    while (c->flying < CALLBACKS_FLYING) {
+        struct heap_node *first = heap_min(&c->due);
+        if (first == NULL || !is_due((int64_t)first->key, now_us)) {
+            break;
+        }
+        struct callbacks_delivery *d = CONTAINER_OF(first, struct callbacks_delivery, due);
+        heap_remove(&c->due, first);
+        if (is_off(c, d)) {
+            callbacks_delivery_over(c, d, RUN_OUTBOX_OFF);
+            callbacks_delivery_save(d);
+            unblock(c, d->place);
+        } else if (flying_to(c, d->place) >= CALLBACKS_TO_ONE) {
+            list_push_back(&c->blocked, &d->link);
+        } else {
+            flight_begin(c, d);
+        }
+    }
+    timer_set(c, now_us);
+}
+
+bool callbacks_may_connect(void *arg, const struct sockaddr *to)
+{
+    const struct node *n = arg;
+    const struct sockaddr_in *four = (const struct sockaddr_in *)(const void *)to;
+    const struct sockaddr_in6 *six = (const struct sockaddr_in6 *)(const void *)to;
+
+    if (n->settings.callbacks.allow_private) {
+        return true;
+    }
+    return to->sa_family == AF_INET6
+               ? trigger_callback_public(EGRESS_IP6, six->sin6_addr.s6_addr)
+               : trigger_callback_public(EGRESS_IP4, (const uint8_t *)&four->sin_addr.s_addr);
+}

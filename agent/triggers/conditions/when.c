@@ -1,0 +1,525 @@
+#include "agent/triggers/conditions/when.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "agent/triggers/conditions/when_internal.h"
+#include "agent/triggers/habits.h"
+#include "common/insist.h"
+#include "common/mem.h"
+
+struct parse {
+    struct trigger_when *w;
+    const char *const *names;
+    const char *p; /* position in w->text */
+    const char *end;
+    char *out; /* where texts without their quotes go, behind the condition */
+    unsigned depth;
+    int rc;
+    struct err *e;
+    struct trigger_when_node none; /* written after a failure only, never read */
+};
+
+/* ---- compiling ---- */
+
+static uint16_t fail(struct parse *p, const char *what)
+{
+    if (p->rc == 0) {
+        p->rc =
+            err_say(p->e, -EINVAL, "condition, column %d: %s", (int)(p->p - p->w->text) + 1, what);
+    }
+    return NONE;
+}
+
+static uint16_t too_deep(struct parse *p)
+{
+    _Static_assert(TRIGGER_WHEN_DEPTH_MAX == 16, "the sentence");
+    return fail(p, "too deep (at most 16 levels)");
+}
+
+static struct str take_name(struct parse *p);
+
+/* What stands here is a word or sign of another language, perhaps. */
+static uint16_t fail_foreign(struct parse *p, const char *expected)
+{
+    struct parse at = *p;
+    const char sign = p->p < p->end ? *p->p : '\0';
+    const char *hint = sign == '='   ? "; write == for equal"
+                       : sign == '$' ? "; the body is `payload`"
+                       : sign == '(' ? "; write payload.ref starts_with 'refs/'"
+                                     : trigger_habit_condition(take_name(&at));
+    char text[160];
+
+    (void)snprintf(text, sizeof text, "%s%s", expected, hint);
+    return fail(p, text);
+}
+
+static uint16_t node_new(struct parse *p, enum op op, uint16_t a, uint16_t b)
+{
+    if (p->rc != 0) {
+        return NONE;
+    }
+    if (p->w->n == TRIGGER_WHEN_NODES_MAX) {
+        return fail(p, "too long");
+    }
+    struct trigger_when_node *n = &p->w->nodes[p->w->n];
+    *n = (struct trigger_when_node){ .op = (uint8_t)op, .a = a, .b = b, .next = NONE };
+    return p->w->n++;
+}
+
+static struct trigger_when_node *at(struct parse *p, uint16_t i)
+{
+    return i == NONE ? &p->none : &p->w->nodes[i];
+}
+
+static void skip_blanks(struct parse *p)
+{
+    while (p->p < p->end && (*p->p == ' ' || *p->p == '\t' || *p->p == '\n' || *p->p == '\r')) {
+        p->p++;
+    }
+}
+
+static bool name_char(char c)
+{
+    return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '_' ||
+           c == '-';
+}
+
+/* A sign: any run of these characters. */
+static bool take_sign(struct parse *p, const char *sign)
+{
+    size_t n = strlen(sign);
+
+    skip_blanks(p);
+    if ((size_t)(p->end - p->p) < n || memcmp(p->p, sign, n) != 0) {
+        return false;
+    }
+    p->p += n;
+    return true;
+}
+
+/* A word, not the front of a longer one. */
+static bool take_word(struct parse *p, const char *word)
+{
+    const char *from = p->p;
+
+    if (!take_sign(p, word)) {
+        return false;
+    }
+    if (p->p < p->end && name_char(*p->p)) {
+        p->p = from;
+        return false;
+    }
+    return true;
+}
+
+/* A quoted text, without its quotes and backslashes. */
+static bool take_text(struct parse *p, struct str *ret)
+{
+    skip_blanks(p);
+    char quote = p->p < p->end ? *p->p : '\0';
+    if (quote != '\'' && quote != '"') {
+        return false;
+    }
+    char *from = p->out;
+    p->p++;
+    while (p->p < p->end && *p->p != quote) {
+        if (*p->p == '\\' && p->p + 1 < p->end) {
+            p->p++;
+        }
+        *p->out++ = *p->p++;
+    }
+    if (p->p == p->end) {
+        (void)fail(p, "a text without its closing quote");
+        return false;
+    }
+    p->p++;
+    *ret = (struct str){ from, (size_t)(p->out - from) };
+    return true;
+}
+
+static struct str take_name(struct parse *p)
+{
+    const char *from = p->p;
+
+    while (p->p < p->end && name_char(*p->p)) {
+        p->p++;
+    }
+    return (struct str){ from, (size_t)(p->p - from) };
+}
+
+static uint16_t literal(struct parse *p, struct json value)
+{
+    uint16_t i = node_new(p, OP_LITERAL, NONE, NONE);
+
+    at(p, i)->value = value;
+    return i;
+}
+
+static uint16_t number(struct parse *p)
+{
+    char text[64];
+    size_t n = 0;
+    char *stop;
+
+    while (p->p < p->end && n + 1 < sizeof text &&
+           (name_char(*p->p) || *p->p == '.' || *p->p == '+')) {
+        text[n++] = *p->p++;
+    }
+    text[n] = '\0';
+    struct str digits = { text, n };
+    struct json value = { .type = JSON_INT };
+    uint64_t whole;
+    if (str_i64(digits, &value.u.i) == 0) {
+        return literal(p, value);
+    }
+    double d = strtod(text, &stop);
+    if (*stop != '\0' || n == 0 || !(d - d == 0)) {
+        return fail(p, "not a number");
+    }
+    value = (struct json){ .type = JSON_REAL, .u.d = d };
+    if (str_u64(digits, &whole) == 0) { /* a double would lose its last digits */
+        value.u.text = memcpy(p->out, text, n + 1);
+        p->out += n + 1;
+    }
+    return literal(p, value);
+}
+
+static void step_add(struct parse *p, uint16_t *last, enum op op, struct str text, uint16_t index)
+{
+    uint16_t i = node_new(p, op, index, NONE);
+
+    at(p, i)->text = text;
+    at(p, *last)->next = i;
+    *last = i;
+}
+
+/* Does a value stand here, behind a comparison? */
+static bool is_compared(const struct parse *p, const char *at)
+{
+    while (at > p->w->text && at[-1] == ' ') {
+        at--;
+    }
+    return at > p->w->text && strchr("=<>,[", at[-1]) != NULL;
+}
+
+/* "payload, headers and query are known", under the position of what is not. */
+static uint16_t unknown_name(struct parse *p, struct str name)
+{
+    const char *hint = trigger_habit_condition(name);
+    char known[128] = "";
+    size_t n = 0;
+
+    if (hint[0] == '\0' && is_compared(p, name.p)) {
+        hint = "; text stands in quotes";
+    }
+
+    for (size_t i = 0; p->names[i] != NULL && n < sizeof known; i++) {
+        const char *between = i == 0 ? "" : p->names[i + 1] == NULL ? " and " : ", ";
+        n += (size_t)snprintf(known + n, sizeof known - n, "%s%s", between, p->names[i]);
+    }
+    if (p->rc == 0) {
+        p->rc = err_say(p->e, -EINVAL, "condition, column %d: '%.*s' is not known here; %s %s%s",
+                        (int)(name.p - p->w->text) + 1, STR_ARG(name), known,
+                        p->names[1] == NULL ? "is" : "are", hint);
+    }
+    return NONE;
+}
+
+/* name, .member, ['member'], [0] */
+static uint16_t path(struct parse *p)
+{
+    struct str name = take_name(p);
+    uint16_t which = 0;
+
+    while (p->names[which] != NULL && !str_eqs(name, p->names[which])) {
+        which++;
+    }
+    if (p->names[which] == NULL) {
+        return unknown_name(p, name);
+    }
+    uint16_t first = node_new(p, OP_PATH, which, NONE);
+    uint16_t last = first;
+    while (p->rc == 0 && p->p < p->end) {
+        struct str text;
+        uint64_t index;
+        if (*p->p == '.') {
+            p->p++;
+            text = take_name(p);
+            if (text.n == 0) {
+                return fail(p, "a member's name is missing behind the dot");
+            }
+            step_add(p, &last, OP_MEMBER, text, 0);
+        } else if (*p->p == '[') {
+            p->p++;
+            if (take_text(p, &text)) {
+                step_add(p, &last, OP_MEMBER, text, 0);
+            } else if (str_u64_in(take_name(p), 0, 65534, &index) == 0) {
+                step_add(p, &last, OP_INDEX, (struct str){ 0 }, (uint16_t)index);
+            } else {
+                return fail(p, "inside [ ] stands a quoted name or an index");
+            }
+            if (!take_sign(p, "]")) {
+                return fail(p, "] is missing");
+            }
+        } else {
+            break;
+        }
+    }
+    return first;
+}
+
+/* /member/0: in a token ~1 is /, and ~0 is ~. */
+static uint16_t pointer(struct parse *p)
+{
+    uint16_t first = node_new(p, OP_PATH, 0, NONE);
+    uint16_t last = first;
+
+    while (p->rc == 0 && p->p < p->end && *p->p == '/') {
+        char *from = p->out;
+        p->p++;
+        while (p->p < p->end && strchr("/ \t\r\n()[],=!<>&|'\"", *p->p) == NULL) {
+            char c = *p->p++;
+            if (c == '~' && p->p < p->end && (*p->p == '0' || *p->p == '1')) {
+                c = *p->p++ == '1' ? '/' : '~';
+            }
+            *p->out++ = c;
+        }
+        step_add(p, &last, OP_TOKEN, (struct str){ from, (size_t)(p->out - from) }, 0);
+    }
+    return first;
+}
+
+static uint16_t operand(struct parse *p);
+
+/* exists(operand), size(operand) */
+static uint16_t function(struct parse *p, enum op op)
+{
+    if (p->depth == TRIGGER_WHEN_DEPTH_MAX) {
+        return too_deep(p);
+    }
+    p->depth++;
+    uint16_t inner = operand(p);
+    p->depth--;
+    if (p->rc == 0 && !take_sign(p, ")")) {
+        return fail(p, ") is missing");
+    }
+    return node_new(p, op, inner, NONE);
+}
+
+static uint16_t operand_read(struct parse *p)
+{
+    struct str text = { 0 };
+
+    if (p->p == p->end) {
+        return fail(p, "a value is missing at the end");
+    }
+    if (take_text(p, &text)) {
+        return literal(p, (struct json){ .type = JSON_STRING, .u.s = text });
+    }
+    if ((*p->p >= '0' && *p->p <= '9') || *p->p == '-' || *p->p == '+') {
+        return number(p);
+    }
+    if (*p->p == '/') {
+        return pointer(p);
+    }
+    if (take_word(p, "true")) {
+        return literal(p, (struct json){ .type = JSON_BOOL, .u.b = true });
+    }
+    if (take_word(p, "false")) {
+        return literal(p, (struct json){ .type = JSON_BOOL });
+    }
+    if (take_word(p, "null")) {
+        return literal(p, (struct json){ .type = JSON_NULL });
+    }
+    if (take_sign(p, "exists(")) {
+        return function(p, OP_EXISTS);
+    }
+    if (take_sign(p, "size(")) {
+        return function(p, OP_SIZE);
+    }
+    return name_char(*p->p) ? path(p) : fail_foreign(p, "a value or a name is expected");
+}
+
+static uint16_t operand(struct parse *p)
+{
+    skip_blanks(p);
+    const char *from = p->p;
+    uint16_t i = operand_read(p);
+
+    at(p, i)->text = (struct str){ from, (size_t)(p->p - from) };
+    return i;
+}
+
+/* [a, b] */
+static uint16_t list(struct parse *p)
+{
+    uint16_t l = node_new(p, OP_LIST, NONE, NONE);
+    uint16_t last = NONE;
+
+    if (!take_sign(p, "[")) {
+        return fail(p, "`in` needs a list: ['a', 'b']");
+    }
+    do {
+        uint16_t item = operand(p);
+        /* An element that is a path uses `next` for its steps: it is wrapped. */
+        uint16_t wrap = node_new(p, OP_LIST, item, NONE);
+        if (last == NONE) {
+            at(p, l)->a = wrap;
+        } else {
+            at(p, last)->next = wrap;
+        }
+        last = wrap;
+    } while (p->rc == 0 && take_sign(p, ","));
+    return p->rc == 0 && !take_sign(p, "]") ? fail(p, "] is missing") : l;
+}
+
+static uint16_t comparison_read(struct parse *p, const char **ret_end)
+{
+    static const struct {
+        const char *text;
+        enum op op;
+        bool word;
+    } ops[] = {
+        { "==", OP_EQ, false },
+        { "!=", OP_NE, false },
+        { "<=", OP_LE, false },
+        { ">=", OP_GE, false },
+        { "<", OP_LT, false },
+        { ">", OP_GT, false },
+        { "contains", OP_CONTAINS, true },
+        { "starts_with", OP_STARTS, true },
+        { "ends_with", OP_ENDS, true },
+    };
+    uint16_t left = operand(p);
+
+    *ret_end = p->p;
+    if (p->rc == 0 && take_word(p, "in")) {
+        uint16_t l = list(p);
+        *ret_end = p->p;
+        return node_new(p, OP_IN, left, l);
+    }
+    for (size_t i = 0; p->rc == 0 && i < ARRAY_LEN(ops); i++) {
+        if (ops[i].word ? take_word(p, ops[i].text) : take_sign(p, ops[i].text)) {
+            uint16_t right = operand(p);
+            *ret_end = p->p;
+            return node_new(p, ops[i].op, left, right);
+        }
+    }
+    if (p->rc == 0 && take_sign(p, "=~")) {
+        return fail(p, "there are no patterns: contains, starts_with, ends_with");
+    }
+    if (p->rc == 0 && take_sign(p, "=")) {
+        return fail(p, "write == for equal");
+    }
+    return node_new(p, OP_TRUTH, left, NONE);
+}
+
+static uint16_t comparison(struct parse *p)
+{
+    skip_blanks(p);
+    const char *from = p->p;
+    const char *end = from;
+    uint16_t i = comparison_read(p, &end);
+
+    at(p, i)->text = (struct str){ from, (size_t)(end - from) };
+    return i;
+}
+
+static uint16_t either(struct parse *p);
+
+static uint16_t unary(struct parse *p)
+{
+    uint16_t i;
+    bool negated;
+
+    if (p->depth == TRIGGER_WHEN_DEPTH_MAX) {
+        return too_deep(p);
+    }
+    skip_blanks(p);
+    negated = take_word(p, "not") || (p->p < p->end && *p->p == '!' &&
+                                      (p->p + 1 == p->end || p->p[1] != '=') && take_sign(p, "!"));
+    p->depth++;
+    if (negated) {
+        uint16_t inner = unary(p);
+        i = node_new(p, OP_NOT, inner, NONE);
+    } else if (take_sign(p, "(")) {
+        i = either(p);
+        if (p->rc == 0 && !take_sign(p, ")")) {
+            (void)fail(p, ") is missing");
+        }
+    } else {
+        i = comparison(p);
+    }
+    p->depth--;
+    return i;
+}
+
+static uint16_t both(struct parse *p)
+{
+    uint16_t left = unary(p);
+
+    while (p->rc == 0 && (take_word(p, "and") || take_sign(p, "&&"))) {
+        uint16_t right = unary(p);
+        left = node_new(p, OP_AND, left, right);
+    }
+    return left;
+}
+
+static uint16_t either(struct parse *p)
+{
+    uint16_t left = both(p);
+
+    while (p->rc == 0 && (take_word(p, "or") || take_sign(p, "||"))) {
+        uint16_t right = both(p);
+        left = node_new(p, OP_OR, left, right);
+    }
+    return left;
+}
+
+int trigger_when_new(struct str text, const char *const *names, struct trigger_when **ret,
+                     struct err *e)
+{
+    if (text.n == 0 || text.n > TRIGGER_WHEN_TEXT_MAX || !str_is_utf8(text)) {
+        return err_say(e, -EINVAL, "a condition has 1 to %d bytes of UTF-8", TRIGGER_WHEN_TEXT_MAX);
+    }
+    struct trigger_when *w = mem_zalloc(sizeof *w + TRIGGER_WHEN_NODES_MAX * sizeof w->nodes[0]);
+    /* Without their quotes, and with a NUL behind numbers, texts are no longer than before. */
+    char *copy = mem_zalloc(2 * (text.n + 1));
+    if (w == NULL || copy == NULL) {
+        mem_free(w);
+        mem_free(copy);
+        return err_say(e, -ENOMEM, "no memory for a condition");
+    }
+    memcpy(copy, text.p, text.n);
+    w->text = copy;
+    w->headers = NONE;
+    for (uint16_t i = 0; names[i] != NULL; i++) {
+        w->headers = strcmp(names[i], "headers") == 0 ? i : w->headers;
+    }
+    struct parse p = {
+        .w = w, .names = names, .p = copy, .end = copy + text.n, .out = copy + text.n + 1, .e = e
+    };
+    w->root = either(&p);
+    skip_blanks(&p);
+    if (p.rc == 0 && p.p != p.end) {
+        (void)fail_foreign(&p, "`and`, `or` or the end is expected");
+    }
+    if (p.rc != 0) {
+        trigger_when_free(w);
+        return p.rc;
+    }
+    /* Only what is used is kept: conditions are many and short. */
+    struct trigger_when *fit = mem_realloc(w, sizeof *w + w->n * sizeof w->nodes[0]);
+    *ret = fit != NULL ? fit : w;
+    return 0;
+}
+
+struct trigger_when *trigger_when_free(struct trigger_when *w)
+{
+    if (w != NULL) {
+        mem_free(w->text);
+    }
+    return mem_free(w);
+}

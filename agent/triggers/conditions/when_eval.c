@@ -1,0 +1,278 @@
+/* Conditions: evaluated on what has arrived. */
+#include "agent/triggers/conditions/when_internal.h"
+#include "common/insist.h"
+
+/* False: the budget is used up. */
+static bool spend(struct trigger_when_eval *ev, size_t bytes)
+{
+    ev->budget -= ev->budget >= 0 ? (int64_t)(bytes + TRIGGER_WHEN_STEP) : 0;
+    return ev->budget >= 0;
+}
+
+/* Pays for comparing two values. A text is read as a number only beside something else. */
+static bool spend_on(struct trigger_when_eval *ev, const struct json *a, const struct json *b)
+{
+    const size_t x = a->type == JSON_STRING ? a->u.s.n : 0;
+    const size_t y = b->type == JSON_STRING ? b->u.s.n : 0;
+
+    return spend(ev, a->type != b->type ? x + y : x < y ? x : y);
+}
+
+/* Names of HTTP headers are the same in any case; their keys come out of a parser, so they end with
+ * a NUL. */
+static const struct json *member(struct trigger_when_eval *ev, const struct json *v, struct str key)
+{
+    bool any_case = ev->w->headers != NONE && v == ev->values[ev->w->headers];
+
+    if (v->type != JSON_OBJECT) {
+        return NULL;
+    }
+    JSON_EACH (m, v) {
+        if (!spend(ev, m->key.n == key.n ? key.n : 0)) {
+            break;
+        }
+        if (any_case ? str_ieqs(key, m->key.p) : str_eq(m->key, key)) {
+            return m;
+        }
+    }
+    return NULL;
+}
+
+static const struct json *element(struct trigger_when_eval *ev, const struct json *v, uint64_t i)
+{
+    return v->type == JSON_ARRAY && i < v->count && spend(ev, (size_t)i * TRIGGER_WHEN_STEP)
+               ? json_at(v, (size_t)i)
+               : NULL;
+}
+
+static const struct json *follow(struct trigger_when_eval *ev, const struct trigger_when_node *n)
+{
+    const struct json *v = ev->values[n->a];
+
+    for (uint16_t i = n->next; v != NULL && i != NONE; i = ev->w->nodes[i].next) {
+        const struct trigger_when_node *step = &ev->w->nodes[i];
+        uint64_t index;
+        if (step->op == OP_INDEX) {
+            v = element(ev, v, step->a);
+        } else if (step->op == OP_TOKEN && v->type == JSON_ARRAY) {
+            v = str_u64(step->text, &index) == 0 ? element(ev, v, index) : NULL;
+        } else {
+            v = member(ev, v, step->text);
+        }
+    }
+    return v;
+}
+
+static bool truth(const struct json *v)
+{
+    double d;
+
+    switch (v->type) {
+    case JSON_NULL:
+        return false;
+    case JSON_BOOL:
+        return v->u.b;
+    case JSON_STRING:
+        return v->u.s.n != 0;
+    case JSON_ARRAY:
+    case JSON_OBJECT:
+        return v->count != 0;
+    case JSON_INT:
+    case JSON_REAL:
+        break;
+    }
+    return json_real(v, &d) && d != 0;
+}
+
+const struct json *trigger_when_operand(struct trigger_when_eval *ev, uint16_t i, struct json *made)
+{
+    const struct trigger_when_node *n = &ev->w->nodes[i];
+    struct json inner_made;
+    const struct json *v;
+
+    switch ((enum op)n->op) {
+    case OP_LITERAL:
+        return &n->value;
+    case OP_PATH:
+        v = follow(ev, n);
+        ev->missing = ev->missing || v == NULL;
+        return v;
+    case OP_EXISTS: {
+        bool missing = ev->missing;
+        v = trigger_when_operand(ev, n->a, &inner_made);
+        ev->missing = missing; /* to ask is not to miss */
+        *made = (struct json){ .type = JSON_BOOL, .u.b = v != NULL };
+        return made;
+    }
+    case OP_SIZE:
+        v = trigger_when_operand(ev, n->a, &inner_made);
+        if (v == NULL ||
+            (v->type != JSON_STRING && v->type != JSON_ARRAY && v->type != JSON_OBJECT)) {
+            return NULL;
+        }
+        *made = (struct json){ .type = JSON_INT,
+                               .u.i = (int64_t)(v->type == JSON_STRING ? v->u.s.n : v->count) };
+        return made;
+    case OP_OR:
+    case OP_AND:
+    case OP_NOT:
+    case OP_TRUTH:
+    case OP_EQ:
+    case OP_NE:
+    case OP_LT:
+    case OP_LE:
+    case OP_GT:
+    case OP_GE:
+    case OP_IN:
+    case OP_CONTAINS:
+    case OP_STARTS:
+    case OP_ENDS:
+    case OP_MEMBER:
+    case OP_INDEX:
+    case OP_TOKEN:
+    case OP_LIST:
+        break;
+    }
+    INSIST(false); /* the compiler puts no other here */
+    return NULL;
+}
+
+static bool contains(struct trigger_when_eval *ev, const struct json *a, const struct json *b)
+{
+    if (a->type == JSON_STRING && b->type == JSON_STRING) {
+        return b->u.s.n == 0 ||
+               (spend(ev, a->u.s.n) && memmem(a->u.s.p, a->u.s.n, b->u.s.p, b->u.s.n) != NULL);
+    }
+    if (a->type == JSON_OBJECT && b->type == JSON_STRING) {
+        return member(ev, a, b->u.s) != NULL;
+    }
+    if (a->type == JSON_ARRAY) {
+        JSON_EACH (item, a) {
+            if (!spend_on(ev, item, b)) {
+                break;
+            }
+            if (trigger_value_equal(item, b)) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+static bool affix(const struct json *a, const struct json *b, bool end)
+{
+    if (a->type != JSON_STRING || b->type != JSON_STRING || b->u.s.n > a->u.s.n) {
+        return false;
+    }
+    return str_eq(str_slice(a->u.s, end ? a->u.s.n - b->u.s.n : 0, b->u.s.n), b->u.s);
+}
+
+static bool in_list(struct trigger_when_eval *ev, const struct json *v, uint16_t list_at)
+{
+    for (uint16_t i = ev->w->nodes[list_at].a; i != NONE; i = ev->w->nodes[i].next) {
+        struct json made;
+        const struct json *item = trigger_when_operand(ev, ev->w->nodes[i].a, &made);
+        if (item != NULL && spend_on(ev, v, item) && trigger_value_equal(v, item)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool compare(struct trigger_when_eval *ev, enum op op, const struct json *a,
+                    const struct json *b)
+{
+    int o = 0;
+
+    switch (op) {
+    case OP_EQ:
+        return trigger_value_equal(a, b);
+    case OP_NE:
+        return !trigger_value_equal(a, b);
+    case OP_LT:
+        return trigger_value_order(a, b, &o) && o < 0;
+    case OP_LE:
+        return trigger_value_order(a, b, &o) && o <= 0;
+    case OP_GT:
+        return trigger_value_order(a, b, &o) && o > 0;
+    case OP_GE:
+        return trigger_value_order(a, b, &o) && o >= 0;
+    case OP_CONTAINS:
+        return contains(ev, a, b);
+    case OP_STARTS:
+        return affix(a, b, false);
+    case OP_ENDS:
+        return affix(a, b, true);
+    case OP_OR:
+    case OP_AND:
+    case OP_NOT:
+    case OP_TRUTH:
+    case OP_IN:
+    case OP_LITERAL:
+    case OP_PATH:
+    case OP_MEMBER:
+    case OP_INDEX:
+    case OP_TOKEN:
+    case OP_LIST:
+    case OP_EXISTS:
+    case OP_SIZE:
+        break;
+    }
+    INSIST(false);
+    return false;
+}
+
+/* `or` and `and`. The left side is responsible for the result unless the right side changes it. */
+static bool join(struct trigger_when_eval *ev, const struct trigger_when_node *n)
+{
+    const bool left = trigger_when_node(ev, n->a);
+    const uint16_t left_decider = ev->decider;
+
+    if (left == (n->op == OP_OR)) {
+        return left;
+    }
+    const bool right = trigger_when_node(ev, n->b);
+    if (right == left) {
+        ev->decider = left_decider;
+    }
+    return right;
+}
+
+bool trigger_when_node(struct trigger_when_eval *ev, uint16_t i)
+{
+    const struct trigger_when_node *n = &ev->w->nodes[i];
+    struct json made_a;
+    struct json made_b;
+
+    if (n->op == OP_OR || n->op == OP_AND) {
+        return join(ev, n);
+    }
+    if (n->op == OP_NOT) {
+        return !trigger_when_node(ev, n->a);
+    }
+    ev->decider = i;
+    const struct json *a = trigger_when_operand(ev, n->a, &made_a);
+    if (!spend(ev, 0) || a == NULL) {
+        return false;
+    }
+    if (n->op == OP_TRUTH) {
+        return truth(a);
+    }
+    if (n->op == OP_IN) {
+        return in_list(ev, a, n->b);
+    }
+    const struct json *b = trigger_when_operand(ev, n->b, &made_b);
+    return b != NULL && spend_on(ev, a, b) && compare(ev, (enum op)n->op, a, b);
+}
+
+bool trigger_when_holds(const struct trigger_when *w, const struct json *const *values,
+                        bool *missing)
+{
+    struct trigger_when_eval ev = { .w = w, .values = values, .budget = TRIGGER_WHEN_BUDGET };
+    bool r = trigger_when_node(&ev, w->root);
+
+    if (missing != NULL) {
+        *missing = ev.missing || ev.budget < 0;
+    }
+    return r && ev.budget >= 0;
+}

@@ -1,0 +1,137 @@
+/* Conditions: which part held, and what it met. */
+#include "agent/triggers/conditions/when_internal.h"
+#include "common/buf.h"
+
+enum { VALUE_SHOWN_MAX = 120 }; /* bytes of a text */
+
+static bool is_comparison(enum op op)
+{
+    return op >= OP_TRUTH && op <= OP_ENDS;
+}
+
+static bool is_looked_up(enum op op)
+{
+    return op == OP_PATH || op == OP_EXISTS || op == OP_SIZE;
+}
+
+/* As a condition would have it: 'refs/heads/dev', 12, an array of 3. */
+static void value_text(const struct json *v, struct buf *out)
+{
+    struct json_w w;
+
+    if (v->type == JSON_ARRAY || v->type == JSON_OBJECT) {
+        (void)buf_addf(out, "%s of %zu", json_type_name(v->type), v->count);
+    } else if (v->type == JSON_STRING) {
+        struct str shown = str_slice(v->u.s, 0, VALUE_SHOWN_MAX);
+        shown.n = str_utf8_span(shown); /* no half of a character */
+        (void)buf_addf(out, "'%.*s%s'", STR_ARG(shown), shown.n < v->u.s.n ? "…" : "");
+    } else {
+        json_w_init(&w, out, false);
+        json_w_value(&w, v);
+    }
+}
+
+/* What one operand is, behind what was said of the other one. alone: the part's text says which. */
+static void operand_text(struct trigger_when_eval *ev, uint16_t i, bool alone, struct buf *out)
+{
+    const struct trigger_when_node *n = &ev->w->nodes[i];
+    struct json made;
+    const struct json *v = trigger_when_operand(ev, i, &made);
+
+    (void)buf_adds(out, out->len != 0 ? ", " : "");
+    if (v != NULL) {
+        (void)buf_addf(out, "%.*s is ", STR_ARG(n->text));
+        value_text(v, out);
+        return;
+    }
+    if (!alone) {
+        (void)buf_addf(out, "%.*s: ", STR_ARG(n->text));
+    }
+    (void)buf_adds(out, n->op == OP_SIZE           ? "it has no size"
+                        : ev->values[n->a] == NULL ? "there is none"
+                                                   : "there is no such member");
+}
+
+bool trigger_when_part(const struct trigger_when *w, const struct json *const *values,
+                       int64_t *budget, size_t *at, struct trigger_when_part *ret)
+{
+    struct trigger_when_eval ev = { .w = w, .values = values, .budget = *budget };
+    AUTO_BUF struct buf found = BUF_INIT(4096);
+
+    while (*at < w->n && !is_comparison((enum op)w->nodes[*at].op)) {
+        (*at)++;
+    }
+    if (*at == w->n) {
+        return false;
+    }
+    const struct trigger_when_node *n = &w->nodes[*at];
+    bool left = is_looked_up((enum op)w->nodes[n->a].op);
+    bool right = n->b != NONE && is_looked_up((enum op)w->nodes[n->b].op);
+    if (left) {
+        operand_text(&ev, n->a, !right, &found);
+    }
+    if (right) {
+        operand_text(&ev, n->b, !left, &found);
+    }
+    *ret = (struct trigger_when_part){ .text = n->text,
+                                       .holds = trigger_when_node(&ev, (uint16_t)*at) };
+    (void)str_copy(ret->found, sizeof ret->found,
+                   str_slice(buf_str(&found), 0, TRIGGER_WHEN_FOUND_MAX));
+    (*at)++;
+    *budget = ev.budget;
+    return ev.budget >= 0;
+}
+
+/* Are these of kinds that compare in this way? */
+static bool comparable(enum op op, const struct json *a, const struct json *b)
+{
+    bool lists = a->type == JSON_ARRAY || a->type == JSON_OBJECT;
+    int order;
+
+    if (op >= OP_LT && op <= OP_GE) {
+        return trigger_value_order(a, b, &order);
+    }
+    return op == OP_CONTAINS                  ? lists || a->type == JSON_STRING
+           : op == OP_STARTS || op == OP_ENDS ? a->type == JSON_STRING
+                                              : !lists;
+}
+
+bool trigger_when_judges(const struct trigger_when *w, const struct json *const *values,
+                         struct trigger_when_part *ret)
+{
+    struct trigger_when_eval ev = { .w = w, .values = values, .budget = TRIGGER_WHEN_BUDGET };
+    int64_t budget = TRIGGER_WHEN_BUDGET;
+    struct json made_a;
+    struct json made_b;
+    size_t first = 0;
+
+    for (uint16_t i = 0; i < w->n; i++) {
+        const struct trigger_when_node *n = &w->nodes[i];
+        enum op op = (enum op)n->op;
+        if (!is_comparison(op)) {
+            continue;
+        }
+        const struct json *a = trigger_when_operand(&ev, n->a, &made_a);
+        const struct json *b =
+            op == OP_TRUTH || op == OP_IN ? a : trigger_when_operand(&ev, n->b, &made_b);
+        if (op == OP_TRUTH || (a != NULL && b != NULL && comparable(op, a, b))) {
+            return true;
+        }
+    }
+    (void)trigger_when_part(w, values, &budget, &first, ret);
+    return false;
+}
+
+bool trigger_when_decide(const struct trigger_when *w, const struct json *const *values,
+                         int64_t *budget, struct str *ret_blame)
+{
+    struct trigger_when_eval ev = { .w = w, .values = values, .budget = *budget };
+    const bool holds = trigger_when_node(&ev, w->root);
+    const struct trigger_when_node *n = &w->nodes[ev.decider];
+
+    *ret_blame = is_looked_up((enum op)w->nodes[n->a].op)                   ? w->nodes[n->a].text
+                 : n->b != NONE && is_looked_up((enum op)w->nodes[n->b].op) ? w->nodes[n->b].text
+                                                                            : (struct str){ 0 };
+    *budget = ev.budget;
+    return holds && ev.budget >= 0;
+}

@@ -1,0 +1,112 @@
+/* How the values of conditions compare. */
+#include <math.h>
+#include <stdlib.h>
+
+#include "agent/triggers/conditions/when_internal.h"
+
+enum { NUMBER_MAX = 128 }; /* characters of a text that can be a number */
+
+/* Whole numbers of up to 64 bits keep all of their digits, which a double does not. */
+struct number {
+    double d;
+    bool whole;
+    uint64_t size; /* of a whole one, without its sign */
+};
+
+static struct number number_of(double d)
+{
+    double size = fabs(d);
+    bool whole = size < 0x1p64 && size - floor(size) <= 0;
+
+    return (struct number){ .d = d, .whole = whole, .size = whole ? (uint64_t)size : 0 };
+}
+
+/* "19.99", "+85", "085", " 7 ", "-1.5e3": is the text wholly a decimal number? */
+static bool number_read(struct str s, struct number *ret)
+{
+    char text[NUMBER_MAX + 1];
+    char *end;
+    uint64_t size;
+
+    s = str_trim(s);
+    if (s.n == 0 || str_copy(text, sizeof text, s) != 0 ||
+        strspn(text, "0123456789.eE+-") != s.n) { /* strtod() also takes "inf" and "0x1f" */
+        return false;
+    }
+    double d = strtod(text, &end); /* the process never leaves the "C" locale */
+    if (*end != '\0' || !isfinite(d)) {
+        return false;
+    }
+    *ret = number_of(d);
+    if (str_u64(str_slice(s, text[0] == '-' || text[0] == '+', s.n), &size) == 0) {
+        ret->whole = true;
+        ret->size = size;
+    }
+    return true;
+}
+
+/* False: it is neither a number nor the text of one. */
+static bool number_from(const struct json *v, struct number *ret)
+{
+    if (v->type == JSON_INT) {
+        uint64_t size = v->u.i < 0 ? 0 - (uint64_t)v->u.i : (uint64_t)v->u.i;
+        *ret = (struct number){ .d = (double)v->u.i, .whole = true, .size = size };
+        return true;
+    }
+    if (v->type == JSON_REAL) {
+        if (v->u.text == NULL || !number_read(str_of(v->u.text), ret)) {
+            *ret = number_of(v->u.d);
+        }
+        return true;
+    }
+    return v->type == JSON_STRING && number_read(v->u.s, ret);
+}
+
+static int number_order(struct number a, struct number b)
+{
+    if (a.whole && b.whole && (a.d < 0) == (b.d < 0)) {
+        int larger = a.size < b.size ? -1 : a.size > b.size;
+        return a.d < 0 ? -larger : larger;
+    }
+    return a.d < b.d ? -1 : a.d > b.d;
+}
+
+/* Two texts are texts, whatever is in them: "1e3" is not "1000". */
+static bool numbers(const struct json *a, const struct json *b, int *ret_order)
+{
+    struct number x;
+    struct number y;
+
+    if ((a->type == JSON_STRING && b->type == JSON_STRING) || !number_from(a, &x) ||
+        !number_from(b, &y)) {
+        return false;
+    }
+    *ret_order = number_order(x, y);
+    return true;
+}
+
+bool trigger_value_equal(const struct json *a, const struct json *b)
+{
+    int order;
+
+    if (numbers(a, b, &order)) {
+        return order == 0;
+    }
+    if (a->type != b->type) {
+        return false;
+    }
+    return a->type == JSON_NULL || (a->type == JSON_BOOL && a->u.b == b->u.b) ||
+           (a->type == JSON_STRING && str_eq(a->u.s, b->u.s));
+}
+
+bool trigger_value_order(const struct json *a, const struct json *b, int *ret)
+{
+    if (numbers(a, b, ret)) {
+        return true;
+    }
+    if (a->type != JSON_STRING || b->type != JSON_STRING) {
+        return false;
+    }
+    *ret = str_cmp(a->u.s, b->u.s);
+    return true;
+}

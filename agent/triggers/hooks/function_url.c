@@ -1,0 +1,380 @@
+#include "agent/triggers/function_url.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "agent/triggers/hooks/form.h"
+#include "common/base64.h"
+#include "common/ids.h"
+#include "common/insist.h"
+
+static char lower(char c)
+{
+    return c >= 'A' && c <= 'Z' ? (char)(c | 0x20) : c;
+}
+
+static struct str lowered(struct str name, struct buf *out)
+{
+    buf_reset(out);
+    for (size_t i = 0; i < name.n; i++) {
+        (void)buf_addc(out, lower(name.p[i]));
+    }
+    return buf_str(out);
+}
+
+/* ---- the request ---- */
+
+static bool is_given(const struct trigger_url_args *a, struct str name)
+{
+    return !str_starts(name, ":") && (a->with_secrets || !trigger_hook_is_secret(name));
+}
+
+/* Headers of one name are joined with commas. */
+static void w_headers(struct json_w *w, const struct trigger_url_args *a)
+{
+    AUTO_BUF struct buf name = BUF_INIT(HTTP1_HEAD_MAX);
+    AUTO_BUF struct buf value = BUF_INIT(3 * HTTP1_HEAD_MAX);
+    const struct http1_header *all = a->req->headers;
+
+    json_kv_obj(w, "headers");
+    for (size_t i = 0; i < a->req->headers_len; i++) {
+        bool skip = !is_given(a, all[i].name) ||
+                    str_among(lowered(all[i].name, &name), "connection cookie expect keep-alive te "
+                                                           "trailer transfer-encoding upgrade");
+        buf_reset(&value);
+        for (size_t k = 0; !skip && k < a->req->headers_len; k++) {
+            if (str_ieqs(all[k].name, buf_cstr(&name))) {
+                skip = k < i;
+                (void)buf_addf(&value, "%s%.*s", k > i ? "," : "", STR_ARG(all[k].value));
+            }
+        }
+        if (!skip) {
+            json_kv_str(w, buf_cstr(&name), buf_str(&value));
+        }
+    }
+    json_w_end(w);
+}
+
+static void w_cookies(struct json_w *w, const struct trigger_url_args *a)
+{
+    struct str rest = trigger_hook_header(a->req, "Cookie");
+
+    if (a->with_secrets && rest.n != 0) {
+        json_kv_arr(w, "cookies");
+        for (struct str one; str_split(&rest, ';', &one);) {
+            json_w_str(w, str_trim(one));
+        }
+        json_w_end(w);
+    }
+}
+
+/* Appends the values of all parameters of this name, joined with commas. False: one of them stands
+ * before `at`, so the name has been written. */
+static bool parameter_values(struct str query, struct str at, struct buf *out)
+{
+    AUTO_BUF struct buf wanted = BUF_INIT(at.n + 1);
+    AUTO_BUF struct buf other = BUF_INIT(query.n + 1);
+    struct str name;
+    struct str value;
+
+    trigger_form_decode(at, &wanted);
+    for (size_t i = 0; i < TRIGGER_FORM_FIELDS_MAX && trigger_form_next(&query, &name, &value);
+         i++) {
+        buf_reset(&other);
+        trigger_form_decode(name, &other);
+        if (str_eq(buf_str(&other), buf_str(&wanted))) {
+            if (name.p < at.p) {
+                return false;
+            }
+            (void)buf_adds(out, name.p > at.p ? "," : "");
+            trigger_form_decode(value, out);
+        }
+    }
+    return true;
+}
+
+/* What is no text, or beyond TRIGGER_FORM_FIELDS_MAX, is only in rawQueryString. */
+static void w_parameters(struct json_w *w, struct str query)
+{
+    AUTO_BUF struct buf key = BUF_INIT(query.n + 1);
+    AUTO_BUF struct buf values = BUF_INIT(query.n + 1);
+    struct str rest = query;
+    struct str name;
+    struct str unused;
+
+    json_kv_obj(w, "queryStringParameters");
+    for (size_t i = 0; i < TRIGGER_FORM_FIELDS_MAX && trigger_form_next(&rest, &name, &unused);
+         i++) {
+        buf_reset(&key);
+        buf_reset(&values);
+        trigger_form_decode(name, &key);
+        if (parameter_values(query, name, &values) && str_is_utf8(buf_str(&key)) &&
+            str_is_utf8(buf_str(&values))) {
+            json_kv_str(w, buf_cstr(&key), buf_str(&values));
+        }
+    }
+    json_w_end(w);
+}
+
+/* Of "192.0.2.1:40312" or "[2001:db8::1]:40312", which may go on with " for …". */
+static struct str address_of(struct str from)
+{
+    struct str peer = STR("");
+
+    (void)str_split(&from, ' ', &peer);
+    const ptrdiff_t colon = str_rfind(peer, ':');
+    peer = str_slice(peer, 0, colon < 0 ? peer.n : (size_t)colon);
+    return str_starts(peer, "[") ? str_slice(peer, 1, peer.n - 2) : peer;
+}
+
+/* "12/Mar/2020:19:03:58 +0000" */
+static void w_time(struct json_w *w, int64_t at_us)
+{
+    static const char months[] = "JanFebMarAprMayJunJulAugSepOctNovDec";
+    char iso[TIME_TEXT_CAP];
+    char text[32];
+    uint64_t month = 1;
+
+    (void)str_u64_in(str_slice(str_of(time_format(at_us, iso)), 5, 2), 1, 12, &month);
+    (void)snprintf(text, sizeof text, "%.2s/%.3s/%.4s:%.8s +0000", iso + 8,
+                   months + 3 * (month - 1), iso, iso + 11);
+    json_kv_cstr(w, "time", text);
+    json_kv_int(w, "timeEpoch", at_us / 1000);
+}
+
+static void w_context(struct json_w *w, const struct trigger_url_args *a, struct str path)
+{
+    const struct str host = trigger_hook_header(a->req, "Host");
+    struct str rest = host;
+    struct str label = STR("");
+
+    (void)str_split(&rest, '.', &label);
+    json_kv_obj(w, "requestContext");
+    json_kv_cstr(w, "accountId", "anonymous");
+    json_kv_str(w, "apiId", label);
+    json_kv_str(w, "domainName", host);
+    json_kv_str(w, "domainPrefix", label);
+    json_kv_obj(w, "http");
+    json_kv_str(w, "method", a->method);
+    json_kv_str(w, "path", path);
+    json_kv_cstr(w, "protocol", "HTTP/1.1");
+    json_kv_str(w, "sourceIp", address_of(a->from));
+    json_kv_str(w, "userAgent", trigger_hook_header(a->req, "User-Agent"));
+    json_w_end(w);
+    json_kv_str(w, "requestId", a->id);
+    json_kv_cstr(w, "routeKey", "$default");
+    json_kv_cstr(w, "stage", "$default");
+    w_time(w, a->at_us);
+    json_w_end(w);
+}
+
+/* Lambda goes by the type, and encodes forms too. */
+static void w_body(struct json_w *w, const struct trigger_hook_request *req)
+{
+    AUTO_BUF struct buf text = BUF_INIT(SIZE_MAX / 2);
+    struct str rest = lowered(trigger_hook_header(req, "Content-Type"), &text);
+    struct str type = STR("");
+
+    (void)str_split(&rest, ';', &type);
+    const bool is_text =
+        str_matches(str_trim(type), STR("text/* */json *+json */xml *+xml */javascript")) &&
+        str_is_utf8(req->body);
+    buf_reset(&text);
+    if (!is_text && base64_encode(&text, req->body.p, req->body.n) != 0) {
+        w->out->error = buf_error(&text);
+    }
+    if (req->body.n != 0) {
+        json_kv_str(w, "body", is_text ? req->body : buf_str(&text));
+    }
+    json_kv_bool(w, "isBase64Encoded", req->body.n != 0 && !is_text);
+}
+
+void trigger_url_event(const struct trigger_url_args *a, struct buf *out)
+{
+    const struct str path = a->path.n != 0 ? a->path : STR("/");
+    struct json_w w;
+
+    json_w_begin(&w, out);
+    json_kv_cstr(&w, "version", "2.0");
+    json_kv_cstr(&w, "routeKey", "$default");
+    json_kv_str(&w, "rawPath", path);
+    json_kv_str(&w, "rawQueryString", a->query);
+    w_cookies(&w, a);
+    w_headers(&w, a);
+    if (a->query.n != 0) {
+        w_parameters(&w, a->query);
+    }
+    w_context(&w, a, path);
+    w_body(&w, a->req);
+    json_w_end(&w);
+}
+
+/* Events and results have their body in the same two members. */
+static int body_read(const struct json *o, struct buf *out, struct err *e)
+{
+    const struct json *body = json_given(o, "body");
+    struct str text = STR("");
+    size_t n = 0;
+
+    if (body != NULL && !json_str(body, &text)) {
+        struct json_w w;
+        json_w_init(&w, out, false);
+        json_w_value(&w, body);
+        return buf_error(out);
+    }
+    if (text.n == 0 || !json_flag(o, "isBase64Encoded")) {
+        return buf_addstr(out, text);
+    }
+    void *room = buf_reserve(out, text.n);
+    if (room == NULL) {
+        return buf_error(out);
+    }
+    if (base64_read(text, room, text.n, &n) != 0) {
+        return err_say(e, -EINVAL, "isBase64Encoded is true, but body is not base64");
+    }
+    buf_grow(out, n);
+    return 0;
+}
+
+int trigger_url_event_body(struct str event, struct buf *out)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+
+    return json_parse(event.p, event.n, NULL, &doc, NULL) != 0
+               ? -EINVAL
+               : body_read(json_root(doc), out, NULL);
+}
+
+/* ---- the response ---- */
+
+static bool is_token(struct str name)
+{
+    bool is = name.n != 0;
+
+    for (size_t i = 0; i < name.n; i++) {
+        is = is && name.p[i] > ' ' && name.p[i] <= '~' &&
+             str_find(STR("\"(),/:;<=>?@[\\]{}"), name.p[i]) < 0;
+    }
+    return is;
+}
+
+static bool is_header_value(struct str value)
+{
+    bool is = true;
+
+    for (size_t i = 0; i < value.n; i++) {
+        is = is && (value.p[i] == '\t' || ((unsigned char)value.p[i] >= ' ' && value.p[i] != 0x7f));
+    }
+    return is;
+}
+
+/* v: a text, a number or a boolean. */
+static int header_add(struct trigger_url_response *r, struct str name, const struct json *v,
+                      struct str cookie_path, struct err *e)
+{
+    const struct str left_out =
+        STR("connection content-length date keep-alive proxy-* server te trailer "
+            "transfer-encoding upgrade agent-* x-request-id x-content-type-options x-accel-* "
+            "x-sendfile alt-svc clear-site-data nel report-to service-worker-allowed "
+            "strict-transport-security");
+    AUTO_BUF struct buf low = BUF_INIT(name.n + 1);
+    AUTO_BUF struct buf text = BUF_INIT(64);
+    struct str value = STR("");
+
+    if (!json_str(v, &value) && v->type != JSON_ARRAY && v->type != JSON_OBJECT) {
+        struct json_w w;
+        json_w_init(&w, &text, false);
+        json_w_value(&w, v);
+        value = buf_str(&text);
+    }
+    if (!is_token(name) || !is_header_value(value) || v->type == JSON_OBJECT ||
+        v->type == JSON_ARRAY) {
+        return err_say(e, -EINVAL, "the header '%.*s' has no valid name or value",
+                       STR_ARG(is_token(name) ? str_slice(name, 0, 60) : STR("?")));
+    }
+    if (v->type == JSON_NULL || str_matches(lowered(name, &low), left_out)) {
+        return buf_error(&low);
+    }
+    (void)buf_addf(&r->headers, "%.*s%c%.*s", STR_ARG(name), '\0', STR_ARG(value));
+    if (str_ieqs(name, "Set-Cookie")) { /* the last Path counts: other hooks never get it */
+        (void)buf_addf(&r->headers, "; Path=%.*s", STR_ARG(cookie_path));
+    }
+    return buf_addc(&r->headers, '\0') == -ENOBUFS
+               ? err_say(e, -EINVAL, "the headers have over %d bytes", TRIGGER_URL_HEADERS_MAX)
+               : buf_error(&r->headers);
+}
+
+/* A member of "headers" may be a list, as Rust's streams have it. */
+static int head_read(const struct json *o, struct str cookie_path, struct trigger_url_response *r,
+                     struct err *e)
+{
+    const struct json *status = json_given(o, "statusCode");
+    const struct json *headers = json_given(o, "headers");
+    const struct json *cookies = json_given(o, "cookies");
+    uint64_t code = 200;
+    struct str text;
+    int rc = 0;
+
+    if (status != NULL &&
+        ((json_str(status, &text) ? str_u64(text, &code) != 0 : !json_uint(status, 599, &code)) ||
+         code < 200 || code > 599)) {
+        return err_say(e, -EINVAL, "statusCode is not from 200 to 599");
+    }
+    if ((headers != NULL && headers->type != JSON_OBJECT) ||
+        (cookies != NULL && cookies->type != JSON_ARRAY)) {
+        return err_say(e, -EINVAL, "headers must be an object, and cookies a list");
+    }
+    r->status = (int)code;
+    for (const struct json *m = headers != NULL ? headers->child : NULL; m != NULL; m = m->next) {
+        const bool is_list = m->type == JSON_ARRAY;
+        for (const struct json *v = is_list ? m->child : m; rc == 0 && v != NULL;
+             v = is_list ? v->next : NULL) {
+            rc = header_add(r, m->key, v, cookie_path, e);
+        }
+    }
+    for (const struct json *v = json_first(o, "cookies"); rc == 0 && v != NULL; v = v->next) {
+        rc = header_add(r, STR("Set-Cookie"), v, cookie_path, e);
+    }
+    return rc;
+}
+
+void trigger_url_response_release(struct trigger_url_response *r)
+{
+    buf_release(&r->headers);
+    buf_release(&r->body);
+}
+
+/* A handler that streams writes its head as JSON, eight NULs, and the body's bytes. A result
+ * without statusCode is the body itself. */
+int trigger_url_response(struct str result, struct str cookie_path,
+                         struct trigger_url_response *ret, struct err *e)
+{
+    static const char gap[8] = { 0 };
+    const struct json_limits limits = { .big_numbers = true, .keep_numbers = true };
+    AUTO_JSON struct json_doc *doc = NULL;
+    const char *found = result.n != 0 ? memmem(result.p, result.n, gap, sizeof gap) : NULL;
+    const size_t head_len = found != NULL ? (size_t)(found - result.p) : result.n;
+    const int parsed = json_parse(result.p, head_len, &limits, &doc, NULL);
+
+    *ret = (struct trigger_url_response){ .status = 200,
+                                          .headers = BUF_INIT(TRIGGER_URL_HEADERS_MAX),
+                                          .body = BUF_INIT(SIZE_MAX / 2) };
+    if (parsed == -ENOMEM) {
+        return parsed;
+    }
+    const struct json *o = parsed == 0 ? json_root(doc) : NULL;
+    if (o != NULL && o->type == JSON_OBJECT && found != NULL) {
+        const int rc = head_read(o, cookie_path, ret, e);
+        return rc != 0 ? rc
+                       : buf_addstr(&ret->body, str_slice(result, head_len + sizeof gap, SIZE_MAX));
+    }
+    if (json_given(o, "statusCode") != NULL) {
+        const int rc = head_read(o, cookie_path, ret, e);
+        return rc != 0 ? rc : body_read(o, &ret->body, e);
+    }
+    if (o != NULL && found == NULL) {
+        (void)json_str(o, &result); /* a text goes without its quotes */
+    }
+    return buf_addstr(&ret->body, result);
+}

@@ -1,0 +1,113 @@
+/*
+ * Senders that ask first whether their events may come, each in its own words. What they want back
+ * is in the body or made with the secret; who could not sign never gets here.
+ */
+#include "agent/triggers/hooks/hook.h"
+#include "common/insist.h"
+
+/* {"type":"url_verification","challenge":"3eZb"}: 3eZb */
+static void slack(const struct json *root, struct buf *out)
+{
+    if (str_eqs(json_slice(root, "type"), "url_verification")) {
+        (void)buf_addstr(out, json_slice(root, "challenge"));
+    }
+}
+
+/* {"challenge":"pogo","subscription":{…}}, marked by a header: pogo */
+static void twitch(const struct trigger_hook_request *req, const struct json *root, struct buf *out)
+{
+    if (str_eqs(trigger_hook_header(req, "Twitch-Eventsub-Message-Type"),
+                "webhook_callback_verification")) {
+        (void)buf_addstr(out, json_slice(root, "challenge"));
+    }
+}
+
+/* The line of the secret that signed the request; the first one when its time is over. */
+static struct str line_of(const struct trigger_hook_rule *r, struct str secret,
+                          const struct trigger_hook_request *req)
+{
+    struct str first = { 0 };
+    struct str line;
+
+    while (str_split(&secret, '\n', &line)) {
+        line = str_trim(line);
+        if (line.n != 0 && trigger_hook_verify(r, line, req, NULL) == 0) {
+            return line;
+        }
+        first = first.n != 0 ? first : line;
+    }
+    return first;
+}
+
+/* {"event":"endpoint.url_validation","payload":{"plainToken":"q"}}: q, and q signed */
+static void zoom(const struct trigger_hook_rule *r, struct str secret,
+                 const struct trigger_hook_request *req, const struct json *root, struct buf *out)
+{
+    struct str token = json_slice(json_get(root, "payload"), "plainToken");
+    uint8_t mac[HMAC_BYTES_MAX];
+    char hex[2 * HMAC_SHA256_BYTES + 1];
+    struct json_w w;
+
+    if (token.n == 0 || !str_eqs(json_slice(root, "event"), "endpoint.url_validation") ||
+        hmac_of(HMAC_SHA256, line_of(r, secret, req), &token, 1, mac) != 0) {
+        return;
+    }
+    str_hex(hex, mac, HMAC_SHA256_BYTES);
+    json_w_begin(&w, out);
+    json_kv_str(&w, "plainToken", token);
+    json_kv_cstr(&w, "encryptedToken", hex);
+    json_w_end(&w);
+}
+
+/* [{"eventType":"Microsoft.EventGrid.SubscriptionValidationEvent","data":{"validationCode":"5"}}]
+ */
+static void event_grid(const struct json *root, struct buf *out)
+{
+    const struct json *one = root->type == JSON_ARRAY ? root->child : NULL;
+    struct str code = json_slice(json_get(one, "data"), "validationCode");
+    struct json_w w;
+
+    if (code.n == 0 ||
+        !str_eqs(json_slice(one, "eventType"), "Microsoft.EventGrid.SubscriptionValidationEvent")) {
+        return;
+    }
+    json_w_begin(&w, out);
+    json_kv_str(&w, "validationResponse", code);
+    json_w_end(&w);
+}
+
+bool trigger_hook_handshake(const struct trigger_hook_rule *r, struct str secret,
+                            const struct trigger_hook_request *req, struct buf *out)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+
+    if (req->body.n > TRIGGER_HOOK_HANDSHAKE_MAX ||
+        json_parse(req->body.p, req->body.n, NULL, &doc, NULL) != 0) {
+        return false;
+    }
+    const struct json *root = json_root(doc);
+    switch (r->kind) {
+    case TRIGGER_HOOK_SLACK:
+        slack(root, out);
+        break;
+    case TRIGGER_HOOK_HMAC:
+        twitch(req, root, out);
+        if (out->len == 0) {
+            zoom(r, secret, req, root, out);
+        }
+        break;
+    case TRIGGER_HOOK_NONE:
+    case TRIGGER_HOOK_BASIC:
+    case TRIGGER_HOOK_BEARER:
+        event_grid(root, out);
+        break;
+    case TRIGGER_HOOK_GITHUB:
+    case TRIGGER_HOOK_GITLAB:
+    case TRIGGER_HOOK_STRIPE:
+    case TRIGGER_HOOK_STANDARD:
+    case TRIGGER_HOOK_SHOPIFY:
+    case TRIGGER_HOOK_GRAPH:
+        break;
+    }
+    return buf_error(out) == 0 && out->len != 0;
+}

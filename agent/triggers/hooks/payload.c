@@ -1,0 +1,83 @@
+#include "agent/triggers/hooks/payload.h"
+
+#include <errno.h>
+#include <limits.h>
+
+#include "agent/triggers/hooks/form.h"
+#include "common/multipart.h"
+
+/* With a byte order mark, or a character of ASCII at the front. */
+static bool is_utf16(struct str s)
+{
+    return s.n >= 2 && (memcmp(s.p, "\xff\xfe", 2) == 0 || memcmp(s.p, "\xfe\xff", 2) == 0 ||
+                        (s.p[0] == '\0') != (s.p[1] == '\0'));
+}
+
+static void add_encoded(struct str s, struct buf *out)
+{
+    for (size_t i = 0; i < s.n; i++) {
+        char c = s.p[i];
+        if ((c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9')) {
+            (void)buf_addc(out, c);
+        } else {
+            (void)buf_addf(out, "%%%02x", (unsigned char)c);
+        }
+    }
+}
+
+/* Reads the parts that are no files as the fields of a URL-encoded form. */
+static int parse_multipart(struct str body, struct multipart *parts,
+                           const struct json_limits *limits, struct json_doc **ret)
+{
+    AUTO_BUF struct buf form = BUF_INIT(3 * body.n + 1);
+    struct str got = STR("");
+    bool wanted = false;
+
+    for (int event = 0; event >= 0 && body.n != 0;) {
+        event = multipart_feed(parts, &body, &got, NULL);
+        if (event == MULTIPART_PART || event == MULTIPART_END) {
+            (void)buf_adds(&form, wanted ? "&" : "");
+            wanted = event == MULTIPART_PART && got.n != 0 && !parts->is_file;
+        }
+        if (wanted && (event == MULTIPART_PART || event == MULTIPART_BYTES)) {
+            add_encoded(got, &form);
+            (void)buf_adds(&form, event == MULTIPART_PART ? "=" : "");
+        }
+    }
+    const int rc = multipart_is_whole(parts) ? buf_error(&form) : -EBADMSG;
+    return rc == 0 ? trigger_form_parse(buf_str(&form), limits, ret) : rc;
+}
+
+int trigger_payload_parse(struct str body, struct str type, struct json_doc **ret, struct err *e)
+{
+    /* As many values as a long body may have: few take less than 16 bytes. */
+    const struct json_limits limits = { .depth_max = 128,
+                                        .big_numbers = true,
+                                        .keep_numbers = true,
+                                        .nodes_max = 65536 + body.n / 16 };
+    size_t mark = str_starts(body, "\xef\xbb\xbf") ? 3 : 0;
+
+    if (body.n == 0) {
+        return err_say(e, -EINVAL, "the payload is empty");
+    }
+    if (is_utf16(body)) {
+        return err_say(e, -EINVAL, "the payload is UTF-16: JSON is UTF-8");
+    }
+    /* JSON under a wrong type is JSON. */
+    struct multipart parts;
+    const bool multipart = multipart_init(&parts, type, UINT_MAX, NULL) == 0;
+    bool form = trigger_form_is(type);
+    int rc = json_parse(body.p + mark, body.n - mark, &limits, ret, form || multipart ? NULL : e);
+    if (rc == 0) {
+        return 0;
+    }
+    if (form) {
+        return trigger_form_parse(body, &limits, ret);
+    }
+    if (multipart) {
+        rc = parse_multipart(body, &parts, &limits, ret);
+        return rc == 0 ? 0 : err_say(e, rc, "the payload is no form with the boundary of its type");
+    }
+    (void)err_prefix(e, "the payload is not JSON");
+    return rc;
+}

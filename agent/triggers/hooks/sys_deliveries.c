@@ -1,0 +1,190 @@
+#include "agent/triggers/hooks/sys_deliveries.h"
+
+#include <errno.h>
+#include <sqlite3.h>
+
+#include "common/mem.h"
+#include "common/sys/sys_sqlite.h"
+
+enum {
+    APPLICATION_ID = 0x61676468,  /* "agdh" */
+    VALUE_MAX = 80 * 1024 * 1024, /* of one row; http.max_event_bytes is 64 MiB at most */
+};
+
+/* Version n is what the first n of these make. Never change one that was released: add the next.
+ * The body comes last, so that lists need not read through it. */
+static const char *const migrations[DELIVERIES_DB_VERSION] = {
+    "CREATE TABLE delivery("
+    " id TEXT NOT NULL PRIMARY KEY, job TEXT NOT NULL, hook TEXT NOT NULL, sender TEXT NOT NULL,"
+    " at INTEGER NOT NULL, result INTEGER NOT NULL, run TEXT NOT NULL, detail TEXT NOT NULL,"
+    " bytes INTEGER NOT NULL, headers TEXT NOT NULL, query TEXT NOT NULL, body BLOB NOT NULL);",
+};
+
+#define HEAD "id, job, hook, sender, at, result, run, detail, bytes"
+
+enum statement { ST_ADD, ST_OLD, ST_MANY, ST_REFUSED, ST_LARGE, ST_LIST, ST_GET, ST_COUNT_ };
+
+static const char *const statements[ST_COUNT_] = {
+    [ST_ADD] = "INSERT OR REPLACE INTO delivery(" HEAD ", headers, query, body)"
+               " VALUES(?,?,?,?,?,?,?,?,?,?,?,?)",
+    [ST_OLD] = "DELETE FROM delivery WHERE at < ?",
+    [ST_MANY] = "DELETE FROM delivery WHERE result <> 4 AND id <="
+                " (SELECT id FROM delivery WHERE result <> 4 ORDER BY id DESC LIMIT 1 OFFSET ?)",
+    [ST_REFUSED] = "DELETE FROM delivery WHERE result = 4 AND id <="
+                   " (SELECT id FROM delivery WHERE result = 4 ORDER BY id DESC LIMIT 1 OFFSET ?)",
+    [ST_LARGE] = "DELETE FROM delivery WHERE id <= (SELECT max(id) FROM (SELECT id,"
+                 " sum(bytes) OVER (ORDER BY id DESC) AS sum FROM delivery) WHERE sum > ?)",
+    [ST_LIST] = "SELECT " HEAD " FROM delivery WHERE (?1 = '' OR job GLOB ?1)"
+                " AND (?2 = '' OR hook = ?2) ORDER BY id DESC LIMIT ?3",
+    [ST_GET] = "SELECT " HEAD ", headers, query, body FROM delivery WHERE id = ?",
+};
+_Static_assert(DELIVERY_REFUSED == 4, "as the statements say");
+
+struct deliveries_db {
+    struct sys_sqlite db;
+    sqlite3_stmt *st[ST_COUNT_];
+};
+
+int trigger_deliveries_open(const char *dir, struct deliveries_db **ret, struct err *e)
+{
+    static const struct sys_sqlite_file file = {
+        .name = "deliveries.db",
+        .application_id = APPLICATION_ID,
+        .migrations = migrations,
+        .version = DELIVERIES_DB_VERSION,
+        .remedy = "remove the file",
+        .pragmas = "PRAGMA journal_size_limit=16777216; PRAGMA cache_size=-1024;",
+        .value_max = VALUE_MAX,
+    };
+    struct deliveries_db *db = mem_zalloc(sizeof *db);
+
+    if (db == NULL) {
+        return err_set(e, -ENOMEM, "open the deliveries");
+    }
+    db->db = (struct sys_sqlite){
+        .name = "deliveries.db", .sql = statements, .st = db->st, .len = ST_COUNT_
+    };
+    int rc = sys_sqlite_open(dir, &file, true, &db->db.c, e);
+    /* A record of what came is not worth a sync for each. */
+    if (rc == 0 && (rc = sys_sqlite_exec(&db->db, "PRAGMA synchronous=NORMAL")) != 0) {
+        (void)err_say(e, rc, "%s", trigger_deliveries_error(db));
+    }
+    if (rc != 0) {
+        trigger_deliveries_close(db);
+        return rc;
+    }
+    *ret = db;
+    return 0;
+}
+
+struct deliveries_db *trigger_deliveries_close(struct deliveries_db *db)
+{
+    if (db != NULL) {
+        sys_sqlite_close(&db->db);
+        mem_free(db);
+    }
+    return NULL;
+}
+
+const char *trigger_deliveries_error(const struct deliveries_db *db)
+{
+    return err_text(&db->db.error);
+}
+
+/* --- writing --- */
+
+static int add(struct deliveries_db *db, const struct delivery_row *r)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->db, ST_ADD);
+
+    sys_sqlite_bind_text(&u, r->id);
+    sys_sqlite_bind_text(&u, r->job);
+    sys_sqlite_bind_text(&u, r->hook);
+    sys_sqlite_bind_text(&u, r->sender);
+    sys_sqlite_bind_i64(&u, r->at_us);
+    sys_sqlite_bind_i64(&u, r->result);
+    sys_sqlite_bind_text(&u, r->run);
+    sys_sqlite_bind_text(&u, r->detail);
+    sys_sqlite_bind_i64(&u, (int64_t)r->bytes);
+    sys_sqlite_bind_text(&u, r->headers);
+    sys_sqlite_bind_text(&u, r->query);
+    sys_sqlite_bind_blob(&u, r->body);
+    return sys_sqlite_run(&u);
+}
+
+static int trim(struct deliveries_db *db, enum statement which, int64_t limit)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->db, which);
+
+    sys_sqlite_bind_i64(&u, limit);
+    return sys_sqlite_run(&u);
+}
+
+int trigger_deliveries_add(struct deliveries_db *db, const struct delivery_row *rows, size_t n,
+                           const struct delivery_limits *limits)
+{
+    int rc = sys_sqlite_exec(&db->db, "BEGIN IMMEDIATE");
+
+    for (size_t i = 0; rc == 0 && i < n; i++) {
+        rc = add(db, &rows[i]);
+    }
+    rc = rc == 0 ? trim(db, ST_OLD, limits->after_us) : rc;
+    rc = rc == 0 ? trim(db, ST_MANY, (int64_t)limits->count) : rc;
+    rc = rc == 0 ? trim(db, ST_REFUSED, (int64_t)limits->refused) : rc;
+    rc = rc == 0 ? trim(db, ST_LARGE, (int64_t)limits->bytes) : rc;
+    rc = rc == 0 ? sys_sqlite_exec(&db->db, "COMMIT") : rc;
+    if (rc != 0 && sqlite3_get_autocommit(db->db.c) == 0) {
+        (void)sqlite3_exec(db->db.c, "ROLLBACK", NULL, NULL, NULL);
+    }
+    return rc;
+}
+
+/* --- reading --- */
+
+static struct delivery_row head_of(const struct sys_sqlite_use *u)
+{
+    return (struct delivery_row){
+        .id = sys_sqlite_column(u, 0),
+        .job = sys_sqlite_column(u, 1),
+        .hook = sys_sqlite_column(u, 2),
+        .sender = sys_sqlite_column(u, 3),
+        .at_us = sqlite3_column_int64(u->st, 4),
+        .result = (unsigned)sqlite3_column_int(u->st, 5),
+        .run = sys_sqlite_column(u, 6),
+        .detail = sys_sqlite_column(u, 7),
+        .bytes = (uint64_t)sqlite3_column_int64(u->st, 8),
+    };
+}
+
+int trigger_deliveries_list(struct deliveries_db *db, struct str job, struct str hook, size_t limit,
+                            deliveries_each_fn *each, void *arg)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->db, ST_LIST);
+
+    sys_sqlite_bind_text(&u, job);
+    sys_sqlite_bind_text(&u, hook);
+    sys_sqlite_bind_i64(&u, (int64_t)limit);
+    while (sys_sqlite_row(&u)) {
+        const struct delivery_row r = head_of(&u);
+        each(arg, &r);
+    }
+    return sys_sqlite_end(&u);
+}
+
+int trigger_deliveries_get(struct deliveries_db *db, struct str id, deliveries_each_fn *each,
+                           void *arg)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->db, ST_GET);
+
+    sys_sqlite_bind_text(&u, id);
+    bool found = sys_sqlite_row(&u);
+    if (found) {
+        struct delivery_row r = head_of(&u);
+        r.headers = sys_sqlite_column(&u, 9);
+        r.query = sys_sqlite_column(&u, 10);
+        r.body = sys_sqlite_column(&u, 11);
+        each(arg, &r);
+    }
+    int rc = sys_sqlite_end(&u);
+    return rc != 0 ? rc : found ? 0 : -ENOENT;
+}

@@ -1,0 +1,166 @@
+/*
+ * A web hook that is genuine and wanted becomes a run, unless its run is there already.
+ *
+ *   new ───────────────────────> a run
+ *   came before ──> its run goes on, or has succeeded ──> that run, "replayed"
+ *               └─> its run has failed: who sends it again wants another one, which is known by the
+ *                   failed one's id, and so on
+ */
+#include <stdio.h>
+
+#include "agent/triggers/hooks/uv_deliveries.h"
+#include "agent/triggers/uv_triggers_internal.h"
+#include "common/mem.h"
+
+/* Runs of one delivery. Each repetition asks for all of them, one after the other. */
+enum { RUNS_MAX = 16 };
+
+struct str triggers_known_by(char dst[JOB_STORE_KEY_MAX + 1], const char *kind, struct str job,
+                             const char *name, struct str id)
+{
+    char hex[DIGEST_TEXT_CAP];
+    struct digest d;
+
+    if (digest_of(DIGEST_SHA256, id.p, id.n, &d) != 0) {
+        base_out_of_memory("a hook");
+    }
+    digest_hex(&d, hex);
+    (void)snprintf(dst, JOB_STORE_KEY_MAX + 1, "%s:%.*s:%s:%.32s", kind, STR_ARG(job), name, hex);
+    return str_of(dst);
+}
+
+/* In the scope of its query. */
+struct arrival {
+    struct query *query; /* who is answered */
+    struct buf known;    /* by which it is known; empty: by nothing */
+    bool automatic;      /* sent again by a program: a failed run is its run, too */
+    unsigned runs;
+    char *document;
+    char *event; /* the payload in place of the delivery's body; NULL: none */
+    struct http1_header *headers;
+    size_t headers_len;
+    struct delivery *delivery; /* its body is the run's payload */
+    struct share_claim claim;
+    char tenant[TOKEN_PREFIX_CAP];
+};
+
+static void arrival_release(void *p)
+{
+    struct arrival *a = p;
+
+    share_give(&a->claim);
+    buf_release(&a->known);
+    mem_free(a->document);
+    mem_free(a->event);
+    triggers_delivery_free(a->delivery);
+    mem_free(a->headers);
+}
+
+static void submit(struct arrival *a);
+
+static void on_run(void *arg, const struct answer_error *error, const struct run *run,
+                   bool replayed)
+{
+    struct arrival *a = arg;
+    struct query *q = a->query;
+    struct node *n = q->node;
+    char id[ULID_TEXT_CAP];
+
+    if (error == NULL && replayed && run_is_ended(run) && run->state != RUN_SUCCEEDED &&
+        !a->automatic && a->runs < RUNS_MAX) {
+        (void)buf_addf(&a->known, "\n%s", base_id_text(run->id, id));
+        submit(a);
+        return;
+    }
+    share_give(&a->claim);
+    triggers_deliveries_add(triggers_hooks_deliveries(n), TAKE(a->delivery),
+                            error != NULL ? DELIVERY_FAILED
+                            : replayed    ? DELIVERY_REPLAYED
+                                          : DELIVERY_ACCEPTED,
+                            error == NULL ? &run->id : NULL, error != NULL ? error->detail : "");
+    if (!q->forgotten && q->fn.run != NULL) {
+        q->fn.run(q->arg, error, run, replayed);
+    }
+    query_free(q);
+}
+
+static void submit(struct arrival *a)
+{
+    AUTO_BUF struct buf delivery = BUF_INIT(JOB_TRIGGERS_MAX);
+    char key[JOB_STORE_KEY_MAX + 1];
+    const struct trigger_hook_request req = { .headers = a->headers,
+                                              .headers_len = a->headers_len };
+    struct runs_submit_args s = {
+        .job = str_of(a->delivery->job),
+        .document = str_of(a->document),
+        .payload = a->event != NULL ? str_of(a->event) : a->delivery->row.body,
+        .headers = a->headers,
+        .headers_len = a->headers_len,
+        .trigger = RUN_TRIGGER_HOOK,
+        .cause = { .trigger = str_of(a->delivery->hook), .token = str_of(a->delivery->asked_by) }
+    };
+
+    run_trace_read(trigger_hook_header(&req, "traceparent"),
+                   trigger_hook_header(&req, "tracestate"), &s.cause.trace);
+    run_payload_read(a->event != NULL ? STR("application/json")
+                                      : trigger_hook_header(&req, "Content-Type"),
+                     a->event != NULL ? STR("") : trigger_hook_header(&req, "Content-Disposition"),
+                     &s.cause.payload);
+    a->runs++;
+    if (buf_error(&a->known) != 0) {
+        base_out_of_memory("a hook");
+    }
+    if (a->known.len != 0) {
+        s.idempotency_key =
+            triggers_known_by(key, "hook", s.job, a->delivery->hook, buf_str(&a->known));
+    }
+    triggers_hash(buf_str(&a->known), s.request_hash);
+    triggers_delivery_for_run(a->delivery, a->event != NULL, &delivery);
+    s.delivery = buf_error(&delivery) == 0 ? buf_str(&delivery) : STR("");
+    runs_submit(a->query->node, &s, on_run, a);
+}
+
+void triggers_arrive(struct node *n, const struct triggers_arrival *in, answer_run_fn *fn,
+                     void *arg)
+{
+    struct triggers_arrivals *all = triggers_hooks_arrivals(n);
+    const char *tenant = base_tenant_of(n, str_of(in->delivery->job));
+    struct share_claim claim = { .pool = NULL };
+
+    if (!share_take(&all->bytes, TRIGGERS_ARRIVALS_BYTES_MAX, &claim, tenant,
+                    in->event.n != 0 ? in->event.n : in->delivery->row.body.n)) {
+        static const char why[] = "too many long web hooks are on their way already";
+        triggers_deliveries_add(triggers_hooks_deliveries(n), in->delivery, DELIVERY_FAILED, NULL,
+                                why);
+        triggers_refuse(n, ANSWER_QUEUE_FULL, why, fn, arg);
+        return;
+    }
+    struct query *q = query_new(n, NULL, arg);
+    struct arrival *a = base_alloc(scope_of(q), sizeof *a, arrival_release);
+    uint8_t hash[32];
+
+    a->query = q;
+    a->query->fn.run = fn;
+    a->automatic = in->automatic;
+    a->delivery = in->delivery;
+    a->document = mem_strndup(in->document.n != 0 ? in->document.p : "", in->document.n);
+    a->headers = http1_headers_dup(in->headers, in->headers_len);
+    a->event = in->event.n != 0 ? mem_strndup(in->event.p, in->event.n) : NULL;
+    if (a->document == NULL || a->headers == NULL || (in->event.n != 0 && a->event == NULL)) {
+        base_out_of_memory("a hook");
+    }
+    buf_init(&a->known, in->known.id.n + in->known.beside.n + 1024);
+    if (in->known.id.n != 0) {
+        (void)buf_addstr(&a->known, in->known.id);
+        (void)buf_addc(&a->known, '\n');
+        (void)buf_addstr(&a->known, in->known.beside);
+        if (!in->known.alone) {
+            triggers_hash(in->delivery->row.body, hash);
+            (void)buf_add(&a->known, hash, sizeof hash);
+        }
+    }
+    a->headers_len = in->headers_len;
+    (void)str_copy(a->tenant, sizeof a->tenant, str_of(tenant));
+    share_move(&claim, &a->claim, a->tenant);
+    submit(a);
+}

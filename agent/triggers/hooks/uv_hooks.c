@@ -1,0 +1,931 @@
+/* Web hooks and events: who is it from, does it concern a job, then a run like any other. */
+#include <errno.h>
+#include <stdio.h>
+
+#include "agent/triggers/cloudevent.h"
+#include "agent/triggers/function_url.h"
+#include "agent/triggers/hooks/form.h"
+#include "agent/triggers/hooks/payload.h"
+#include "agent/triggers/hooks/uv_deliveries.h"
+#include "agent/triggers/hooks/variables.h"
+#include "agent/triggers/uv_triggers_internal.h"
+#include "common/insist.h"
+#include "common/log.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum {
+    DOCUMENT_MAX = TRIGGER_VARIABLES_TEXT_MAX,
+    EVENT_RUNS_MAX = 1000,
+    EVENT_IGNORED_MAX = 100,
+    PART_SHOWN_MAX = 200,
+    REFUSAL_KEY_CAP = RUN_JOB_CAP + TRIGGER_NAME_MAX + 8,
+};
+
+/* ---- conditions ---- */
+
+static struct json_doc *parsed(const struct buf *text)
+{
+    struct json_doc *doc = NULL;
+
+    return json_parse(buf_cstr(text), text->len, NULL, &doc, NULL) == 0 ? doc : NULL;
+}
+
+/* The body as conditions see it; NULL: e says why there is none. */
+static struct json_doc *input_doc(const struct triggers_input *in, struct err *e)
+{
+    const struct trigger_hook_request req = { .headers = in->headers,
+                                              .headers_len = in->headers_len };
+    struct json_doc *doc = NULL;
+
+    (void)trigger_payload_parse(in->body, trigger_hook_header(&req, "Content-Type"), &doc, e);
+    return doc;
+}
+
+static struct json_doc *headers_doc(const struct triggers_input *call)
+{
+    AUTO_BUF struct buf text = BUF_INIT(DOCUMENT_MAX);
+    const struct trigger_hook_request req = { .headers = call->headers,
+                                              .headers_len = call->headers_len };
+    struct json_w w;
+
+    json_w_init(&w, &text, false);
+    trigger_hook_headers(&req, true, &w);
+    return parsed(&text);
+}
+
+static struct json_doc *query_doc(struct str query)
+{
+    AUTO_BUF struct buf text = BUF_INIT(DOCUMENT_MAX);
+    struct json_w w;
+
+    json_w_init(&w, &text, false);
+    trigger_form_to_json(query, &w);
+    return parsed(&text);
+}
+
+/* What a condition looks into. */
+struct sight {
+    struct json_doc *docs[2];
+    const struct json *values[3]; /* in the order of the kind's names */
+};
+
+static const struct json *root_of(const struct json_doc *doc)
+{
+    return doc != NULL ? json_root(doc) : NULL;
+}
+
+/* payload stays the caller's. */
+static struct sight sight_of_hook(const struct json *payload, const struct triggers_input *in)
+{
+    struct sight s = { .docs = { headers_doc(in), query_doc(in->query) } };
+
+    s.values[0] = payload;
+    s.values[1] = root_of(s.docs[0]);
+    s.values[2] = root_of(s.docs[1]);
+    return s;
+}
+
+static struct sight sight_of_event(const struct trigger_cloudevent *ev, struct err *e)
+{
+    AUTO_BUF struct buf text = BUF_INIT(DOCUMENT_MAX);
+    struct sight s = { 0 };
+    struct json_w w;
+
+    json_w_init(&w, &text, false);
+    trigger_event_to_json(ev, &w);
+    if (ev->data_is_json) {
+        (void)trigger_payload_parse(buf_str(&ev->data), STR(""), &s.docs[0], e);
+    }
+    s.docs[1] = parsed(&text);
+    s.values[0] = root_of(s.docs[0]);
+    s.values[1] = root_of(s.docs[1]);
+    return s;
+}
+
+static void sight_release(struct sight *s)
+{
+    for (size_t i = 0; i < ARRAY_LEN(s->docs); i++) {
+        s->docs[i] = json_free(s->docs[i]);
+    }
+}
+
+/* NULL: no condition, which always holds. */
+static bool holds(const struct trigger_when *when, const struct sight *s)
+{
+    return when == NULL || trigger_when_holds(when, s->values, NULL);
+}
+
+/* What a sender may know of a condition that does not hold: which part, but no value; and what is
+ * wrong with its own payload. blame: from trigger_when_decide(). */
+static void refusal(struct str blame, const struct err *payload, char dst[ERR_TEXT_MAX])
+{
+    struct str part = str_slice(blame, 0, PART_SHOWN_MAX);
+    bool of_payload =
+        !str_starts(part, "headers") && !str_starts(part, "query") && !str_starts(part, "event");
+
+    if (of_payload && err_text(payload)[0] != '\0') {
+        (void)snprintf(dst, ERR_TEXT_MAX, "the condition does not hold: %.300s", err_text(payload));
+        return;
+    }
+    part.n = str_utf8_span(part); /* no half of a character */
+    (void)snprintf(dst, ERR_TEXT_MAX, "the condition does not hold%s%.*s%s",
+                   part.n != 0 ? ": " : "", STR_ARG(part),
+                   part.n != 0 ? " is not what it asks for" : "");
+}
+
+/* The same for the job's people: all parts that do not hold, with what they met. payload: what is
+ * wrong with it. */
+static void refusal_seen(const struct trigger_when *when, const struct sight *s,
+                         const struct err *payload, char dst[ERR_TEXT_MAX])
+{
+    AUTO_BUF struct buf text = BUF_INIT(TRIGGER_WHEN_NODES_MAX * (TRIGGER_WHEN_FOUND_MAX + 2));
+    struct trigger_when_part part;
+    int64_t budget = TRIGGER_WHEN_BUDGET;
+    size_t next = 0;
+
+    const bool unread = s->values[0] == NULL && err_text(payload)[0] != '\0';
+    (void)buf_adds(&text, "the condition does not hold");
+    if (unread) {
+        (void)buf_addf(&text, ": %s", err_text(payload));
+    }
+    while (trigger_when_part(when, s->values, &budget, &next, &part)) {
+        bool said = unread && str_ends(str_of(part.found), "there is none");
+        if (!part.holds && !said && part.found[0] != '\0') {
+            (void)buf_addf(&text, ": %s", part.found);
+        }
+    }
+    struct str cut = str_slice(buf_str(&text), 0, ERR_TEXT_MAX - 1);
+    cut.n = str_utf8_span(cut);
+    (void)str_copy(dst, ERR_TEXT_MAX, cut);
+}
+
+/* ---- hooks ---- */
+
+struct hooks {
+    struct log_limit refusals; /* in the log */
+    struct triggers_arrivals arrivals;
+    struct deliveries *deliveries;
+};
+
+static struct hooks *own(const struct node *n)
+{
+    return n->triggers->own[TRIGGER_HOOKS];
+}
+
+struct deliveries *triggers_hooks_deliveries(const struct node *n)
+{
+    return own(n)->deliveries;
+}
+
+struct triggers_arrivals *triggers_hooks_arrivals(const struct node *n)
+{
+    return &own(n)->arrivals;
+}
+
+static const struct trigger_hook *hook_find(const struct node *n, struct str job, struct str hook)
+{
+    return (const struct trigger_hook *)trigger_find(triggers_find(n, job), TRIGGER_HOOKS, hook);
+}
+
+bool triggers_hook_unsigned(const struct node *n, struct str job, struct str hook)
+{
+    const struct trigger_hook *h = hook_find(n, job, hook);
+
+    return h != NULL && h->rule.kind == TRIGGER_HOOK_NONE;
+}
+
+struct triggers_reply triggers_hook_reply(const struct node *n, struct str job, struct str hook)
+{
+    const struct trigger_hook *h = hook_find(n, job, hook);
+
+    return h != NULL ? (struct triggers_reply){ trigger_reply_ms(&h->common),
+                                                trigger_is_function_url(&h->common) }
+                     : (struct triggers_reply){ 0, false };
+}
+
+bool triggers_hook_serves(const struct node *n, const struct triggers_hook_call *call)
+{
+    const struct trigger_hook *h = hook_find(n, call->job, call->hook);
+
+    return h != NULL && trigger_takes_method(&h->common, call->method) &&
+           (call->path.n == 0 || trigger_is_function_url(&h->common));
+}
+
+/* The text of the hook's secret; the caller wipes it. */
+static int hook_secret(struct node *n, const struct trigger_hook *h, struct buf *out, struct err *e)
+{
+    return h->secret[0] != '\0' ? cluster_secret_text(n, str_of(h->secret), out, e) : 0;
+}
+
+/* ---- refusals: told to the job's people, never to the sender ---- */
+
+static struct str refusal_key(char dst[REFUSAL_KEY_CAP], const char *job, const char *hook)
+{
+    (void)snprintf(dst, REFUSAL_KEY_CAP, "%s/hook:%s", job, hook);
+    return str_of(dst);
+}
+
+/* In the log, among what came, and for hooks that there are in the shared table, so that every node
+ * can tell the last one. Whoever knocks without end is passed over. */
+static void refused(struct node *n, const struct trigger_hook *h,
+                    const struct triggers_hook_call *call, const char *why)
+{
+    AUTO_BUF struct buf value = BUF_INIT(4096);
+    char key[REFUSAL_KEY_CAP];
+    unsigned dropped = 0;
+    struct json_w w;
+
+    if (!log_limit_ok(&own(n)->refusals, loop_now_ms(n->loop), &dropped)) {
+        return;
+    }
+    struct delivery *d = triggers_delivery_new(n, call, false);
+    if (h != NULL) {
+        log_warn("hook '%s' of job '%.*s' is refused: %s (%u more were not logged)", h->name,
+                 STR_ARG(call->job), why, dropped);
+        json_w_init(&w, &value, false);
+        json_w_obj(&w);
+        json_kv_int(&w, "at_us", d->row.at_us);
+        json_kv_cstr(&w, "from", d->sender);
+        json_kv_cstr(&w, "detail", why);
+        json_w_end(&w);
+        (void)table_write(n->table, TABLE_SCHEDULE, refusal_key(key, d->job, h->name),
+                          buf_str(&value), NULL, NULL, NULL);
+    }
+    triggers_deliveries_add(own(n)->deliveries, d, DELIVERY_REFUSED, NULL, why);
+}
+
+static void refusal_json(const struct triggers_one *t, struct json_w *w)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct table_row_view row;
+    char key[REFUSAL_KEY_CAP];
+    struct str from = { 0 };
+    struct str detail = { 0 };
+    int64_t at_us = 0;
+
+    if (!table_get(table_core(t->node->table), TABLE_SCHEDULE, STR(""),
+                   refusal_key(key, t->job->name, t->common->name), &row) ||
+        json_parse(row.value.p, row.value.n, NULL, &doc, NULL) != 0 ||
+        !json_int(json_get(json_root(doc), "at_us"), &at_us) ||
+        !json_str(json_get(json_root(doc), "from"), &from) ||
+        !json_str(json_get(json_root(doc), "detail"), &detail)) {
+        return; /* there was none */
+    }
+    json_kv_obj(w, "refused");
+    json_kv_time(w, "at", at_us);
+    json_kv_str(w, "from", from);
+    json_kv_str(w, "detail", detail);
+    json_w_end(w);
+}
+
+/* Hooks that are gone have no last refusal. */
+static void hook_changed(struct node *n, const struct trigger_entry *before,
+                         const struct trigger_entry *now, const int64_t *resumed_us)
+{
+    char key[REFUSAL_KEY_CAP];
+
+    for (size_t i = 0; before != NULL && i < before->set->hooks_len; i++) {
+        const char *name = before->set->hooks[i].name;
+        if (now == NULL || trigger_find(now->set, TRIGGER_HOOKS, str_of(name)) == NULL) {
+            (void)table_remove(n->table, TABLE_SCHEDULE, refusal_key(key, before->name, name), NULL,
+                               NULL, NULL);
+        }
+    }
+}
+
+/* 0, or the code to answer with. Of a genuine delivery ret_query gets the query without secrets. */
+static enum answer_code hook_check(struct node *n, const struct trigger_hook *h,
+                                   const struct triggers_hook_call *call,
+                                   const struct trigger_hook_request *req, struct buf *ret_query)
+{
+    AUTO_BUF struct buf secret = BUF_INIT(CLUSTER_SECRET_MAX);
+    struct err e = { 0 };
+    int rc = h == NULL ? err_say(&e, -ENOENT, "there is no such hook")
+             : !trigger_takes_method(&h->common, call->method)
+                 ? err_say(&e, -EACCES, "its \"methods\" do not name %.*s", STR_ARG(call->method))
+                 : hook_secret(n, h, &secret, &e);
+
+    rc = rc == 0 ? trigger_hook_verify(&h->rule, buf_str(&secret), req, &e) : rc;
+    if (rc == 0) {
+        trigger_hook_query(call->query, buf_str(&secret), ret_query);
+    }
+    buf_wipe(&secret);
+    if (rc == 0) {
+        return ANSWER_OK;
+    }
+    refused(n, h, call, err_text(&e));
+    return rc == -ESTALE ? ANSWER_REPLAYED : ANSWER_UNAUTHORIZED;
+}
+
+bool triggers_hook_token(struct node *n, struct str job, struct str hook, struct str token)
+{
+    const struct trigger_hook *h = hook_find(n, job, hook);
+    AUTO_BUF struct buf secret = BUF_INIT(CLUSTER_SECRET_MAX);
+
+    bool ok = h != NULL && hook_secret(n, h, &secret, NULL) == 0 &&
+              trigger_hook_token(&h->rule, buf_str(&secret), token, NULL) == 0;
+    buf_wipe(&secret);
+    return ok;
+}
+
+/* What a sender wants back that only asks whether its events may come. */
+static bool hook_greeted(struct node *n, const struct trigger_hook *h,
+                         const struct trigger_hook_request *req, char *detail)
+{
+    AUTO_BUF struct buf secret = BUF_INIT(CLUSTER_SECRET_MAX);
+    AUTO_BUF struct buf out = BUF_INIT(ERR_TEXT_MAX);
+
+    bool is = req->body.n <= TRIGGER_HOOK_HANDSHAKE_MAX && hook_secret(n, h, &secret, NULL) == 0 &&
+              trigger_hook_handshake(&h->rule, buf_str(&secret), req, &out) &&
+              str_copy(detail, ERR_TEXT_MAX, buf_str(&out)) == 0;
+    buf_wipe(&secret);
+    return is;
+}
+
+/* Does a genuine delivery start a run? ANSWER_OK; else detail[ERR_TEXT_MAX] is the answer, and
+ * seen[ERR_TEXT_MAX] what the job's people are told. problem: what is wrong with its payload. */
+static enum answer_code hook_judge(const struct trigger_hook *h, const struct json *payload,
+                                   const struct err *problem,
+                                   const struct trigger_hook_request *req,
+                                   const struct triggers_input *in, char *detail, char *seen)
+{
+    const char *why = NULL;
+    struct sight s;
+
+    if (trigger_hook_is_ping(req)) {
+        why = "a ping: the connection works, and no run is started for it";
+    } else if (h->common.paused) {
+        why = "the hook is paused";
+    }
+    if (why != NULL || h->when == NULL) {
+        (void)str_copy(detail, ERR_TEXT_MAX, str_of(why));
+        (void)str_copy(seen, ERR_TEXT_MAX, str_of(why));
+        return why != NULL ? ANSWER_IGNORED : ANSWER_OK;
+    }
+    s = sight_of_hook(payload, in);
+    struct str blame;
+    int64_t budget = TRIGGER_WHEN_BUDGET;
+    bool wanted = trigger_when_decide(h->when, s.values, &budget, &blame);
+    if (budget < 0) {
+        (void)str_copy(detail, ERR_TEXT_MAX, STR(TRIGGER_WHEN_SPENT));
+        (void)str_copy(seen, ERR_TEXT_MAX, STR(TRIGGER_WHEN_SPENT));
+    } else if (!wanted) {
+        refusal(blame, problem, detail);
+        refusal_seen(h->when, &s, problem, seen);
+    }
+    sight_release(&s);
+    return wanted ? ANSWER_OK : budget < 0 ? ANSWER_TOO_COSTLY : ANSWER_IGNORED;
+}
+
+/* A hook that verifies nothing leaves that to its handler, which needs the headers for it. */
+static void hook_event(const struct trigger_hook *h, const struct triggers_hook_call *call,
+                       const struct trigger_hook_request *req, const struct delivery *d,
+                       struct buf *out)
+{
+    const struct trigger_url_args args = { .req = req,
+                                           .with_secrets = h->rule.kind == TRIGGER_HOOK_NONE,
+                                           .method = call->method,
+                                           .path = call->path,
+                                           .query = d->row.query,
+                                           .from = d->row.sender,
+                                           .id = d->row.id,
+                                           .at_us = d->row.at_us };
+
+    trigger_url_event(&args, out);
+}
+
+/* A genuine delivery, taken over. known: may it be one that came before? */
+static void hook_take(struct node *n, const struct trigger_hook *h,
+                      const struct triggers_hook_call *call, struct delivery *d, bool known,
+                      answer_run_fn *fn, void *arg)
+{
+    const struct trigger_hook_request req = { .headers = call->headers,
+                                              .headers_len = call->headers_len,
+                                              .body = call->body,
+                                              .now_s = sys_wall_us() / 1000000 };
+    const struct triggers_input in = { .body = call->body,
+                                       .query = call->query,
+                                       .headers = call->headers,
+                                       .headers_len = call->headers_len };
+    AUTO_JSON struct json_doc *doc = NULL;
+    AUTO_BUF struct buf document = BUF_INIT(DOCUMENT_MAX);
+    AUTO_BUF struct buf event = BUF_INIT(SIZE_MAX / 2);
+    struct err e = { 0 };
+    char detail[ERR_TEXT_MAX];
+    char seen[ERR_TEXT_MAX];
+
+    if (hook_greeted(n, h, &req, detail)) {
+        triggers_deliveries_add(own(n)->deliveries, d, DELIVERY_IGNORED, NULL,
+                                "a handshake, which was answered");
+        triggers_refuse(n, ANSWER_ECHO, detail, fn, arg);
+        return;
+    }
+    if (h->when != NULL || trigger_hook_reads(&h->rule)) {
+        doc = input_doc(&in, &e);
+    }
+    const struct json *payload = root_of(doc);
+    enum answer_code code = hook_judge(h, payload, &e, &req, &in, detail, seen);
+    if (code != ANSWER_OK) {
+        triggers_deliveries_add(own(n)->deliveries, d, DELIVERY_IGNORED, NULL, seen);
+        triggers_refuse(n, code, detail, fn, arg);
+        return;
+    }
+    trigger_variables_of_hook(h, &req, d->row.query, &document);
+    if (trigger_is_function_url(&h->common)) {
+        hook_event(h, call, &req, d, &event);
+    }
+    if (buf_error(&document) == -ENOMEM || buf_error(&event) != 0) {
+        base_out_of_memory("a hook");
+    }
+    struct triggers_arrival arrival = {
+        .delivery = d,
+        .document = buf_str(&document),
+        .event = buf_str(&event),
+        .headers = call->headers,
+        .headers_len = call->headers_len,
+        .automatic = trigger_hook_header(&req, "X-Slack-Retry-Num").n != 0,
+    };
+    if (known) {
+        arrival.known = trigger_hook_known(&h->rule, &req, payload);
+    }
+    triggers_arrive(n, &arrival, fn, arg);
+}
+
+void triggers_hook(struct node *n, const struct triggers_hook_call *call, answer_run_fn *fn,
+                   void *arg)
+{
+    const struct trigger_hook *h = hook_find(n, call->job, call->hook);
+    const struct trigger_hook_request req = { .headers = call->headers,
+                                              .headers_len = call->headers_len,
+                                              .body = call->body,
+                                              .now_s = sys_wall_us() / 1000000 };
+    AUTO_BUF struct buf query = BUF_INIT(call->query.n + 1);
+    enum answer_code code = ANSWER_OK;
+
+    if (!n->triggers->loaded) { /* its hook may be in a document that was not read yet */
+        triggers_refuse(n, ANSWER_STARTING, "this node is starting", fn, arg);
+        return;
+    }
+    code = hook_check(n, h, call, &req, &query);
+    if (code == ANSWER_OK) {
+        struct triggers_hook_call kept = *call;
+        kept.query = buf_str(&query);
+        hook_take(n, h, call, triggers_delivery_new(n, &kept, true), true, fn, arg);
+        return;
+    }
+    triggers_refuse(n, code,
+                    code == ANSWER_REPLAYED
+                        ? "its time is not now: sent again, or a clock is wrong"
+                        : "there is no such hook, or it is not from who it says",
+                    fn, arg);
+}
+
+/* What was kept of a delivery, as it came. */
+static void again(struct node *n, struct delivery *d, answer_run_fn *fn, void *arg)
+{
+    const struct trigger_hook *h = hook_find(n, d->row.job, d->row.hook);
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct http1_header headers[HTTP1_HEADERS_MAX];
+    struct triggers_hook_call call = { .job = d->row.job,
+                                       .hook = d->row.hook,
+                                       .headers = headers,
+                                       .query = d->row.query,
+                                       .body = d->row.body,
+                                       .from = d->sender };
+
+    if (h == NULL || d->row.result == DELIVERY_REFUSED) {
+        triggers_refuse(n, h == NULL ? ANSWER_UNKNOWN_TRIGGER : ANSWER_CONFLICT,
+                        h == NULL ? "the job has no such hook any more"
+                                  : "it was not genuine, and its body was not kept",
+                        fn, arg);
+        triggers_delivery_free(d);
+        return;
+    }
+    if (json_parse(d->headers.data, d->headers.len, NULL, &doc, NULL) == 0) {
+        JSON_EACH (m, json_root(doc)) {
+            if (call.headers_len < HTTP1_HEADERS_MAX &&
+                json_str(m, &headers[call.headers_len].value)) {
+                headers[call.headers_len++].name = m->key;
+            }
+        }
+    }
+    const struct trigger_hook_request kept = { .headers = headers,
+                                               .headers_len = call.headers_len };
+    call.method = trigger_hook_header(&kept, DELIVERY_METHOD);
+    call.method = call.method.n != 0 ? call.method : STR("POST");
+    call.path = trigger_hook_header(&kept, DELIVERY_PATH);
+    triggers_delivery_renew(n, d);
+    hook_take(n, h, &call, d, false, fn, arg);
+}
+
+void triggers_hook_too_large(struct node *n, const struct triggers_hook_call *call)
+{
+    refused(n, hook_find(n, call->job, call->hook), call,
+            "it is larger than http.max_event_bytes says");
+}
+
+void triggers_redeliver(struct node *n, const struct caller *caller, struct str id,
+                        answer_run_fn *fn, void *arg)
+{
+    triggers_deliveries_again(own(n)->deliveries, caller, id, again, fn, arg);
+}
+
+const char *triggers_hook_secret(const struct node *n, struct str job, struct str hook)
+{
+    const struct trigger_hook *h = hook_find(n, job, hook);
+
+    return h != NULL ? h->secret : "";
+}
+
+int triggers_hook_sign(struct node *n, struct str job, struct str hook, struct str body,
+                       struct buf *ret_headers, struct err *e)
+{
+    const struct trigger_hook *h = hook_find(n, job, hook);
+    AUTO_BUF struct buf secret = BUF_INIT(CLUSTER_SECRET_MAX);
+    char id[ULID_TEXT_CAP];
+    int64_t now = sys_wall_us();
+
+    if (h == NULL) {
+        return err_say(e, -ENOENT, "job '%.*s' has no hook '%.*s'", STR_ARG(job), STR_ARG(hook));
+    }
+    int rc = hook_secret(n, h, &secret, e);
+    ulid_format(runs_new_id(n, now), id);
+    rc = rc == 0 ? trigger_hook_sign(&h->rule, buf_str(&secret), str_of(id), now / 1000000, body,
+                                     ret_headers, e)
+                 : rc;
+    buf_wipe(&secret);
+    return rc;
+}
+
+static void hook_list(const struct triggers_one *t, struct json_w *w)
+{
+    const struct trigger_hook *h = t->item;
+
+    json_kv_cstr(w, "verify", trigger_hook_kind_name(h->rule.kind));
+    json_w_key(w, "rule");
+    trigger_hook_rule_to_json(w, &h->rule);
+    json_kv_bool(w, "paused", h->common.paused);
+    refusal_json(t, w);
+}
+
+static void hook_test(const struct triggers_one *t, const struct triggers_input *in,
+                      struct json_w *w)
+{
+    const struct trigger_hook *h = t->item;
+    const struct trigger_hook_request req = { .headers = in->headers,
+                                              .headers_len = in->headers_len };
+    struct err e = { 0 };
+    AUTO_JSON struct json_doc *doc = input_doc(in, &e);
+    struct sight s = sight_of_hook(root_of(doc), in);
+    bool ping = trigger_hook_is_ping(&req);
+    bool wanted = !ping && holds(h->when, &s);
+
+    triggers_verdict(w, t, wanted,
+                     wanted ? "its condition holds (the signature was not checked)"
+                     : ping ? "a ping sets nothing off"
+                            : "its condition does not hold");
+    triggers_parts(w, h->when, s.values, wanted ? NULL : &e);
+    sight_release(&s);
+}
+
+static int hook_start(struct node *n, void *state, struct err *e)
+{
+    struct hooks *x = state;
+
+    x->refusals = (struct log_limit){ .period_ms = 10000, .burst = 20 };
+    x->deliveries = triggers_deliveries_start(n);
+    return 0;
+}
+
+const struct trigger_kind triggers_kind_hooks = {
+    .name = "hook",
+    .size = sizeof(struct trigger_hook),
+    .name_at = offsetof(struct trigger_hook, name),
+    .run = RUN_TRIGGER_HOOK,
+    .read = trigger_read_hook,
+    .forget = trigger_forget_hook,
+    .own_size = sizeof(struct hooks),
+    .start = hook_start,
+    .changed = hook_changed,
+    .list = hook_list,
+    .test = hook_test,
+};
+
+/* ---- events ---- */
+
+struct spending {
+    const char *prefix;
+    int64_t bytes;
+    bool is_named; /* the answer says that it has used up its share */
+};
+
+/* Events on their way: answered when every run that they set off is durable. */
+struct events {
+    struct query *query;
+    struct node *node;
+    size_t waiting;
+    size_t matched; /* those beyond EVENT_RUNS_MAX, too */
+    size_t runs;
+    const struct trigger_cloudevent *now; /* while it is matched */
+    struct str wanted;                    /* the jobs that may hear of it, for as long */
+    const struct caller *caller;
+    bool is_seen; /* sight and problem are those of `now` */
+    struct sight sight;
+    struct err problem;
+    int64_t budget;   /* of all conditions */
+    struct buf spent; /* struct spending, for each tenant whose conditions were evaluated */
+    const char *last_job;
+    size_t last_spending; /* of that job's tenant */
+    struct json_w w;
+    struct buf ignored; /* an array of those whose condition did not hold, in JSON */
+    struct json_w ignored_w;
+    size_t ignored_len;
+};
+
+static void events_release(void *p)
+{
+    buf_release(&((struct events *)p)->ignored);
+    buf_release(&((struct events *)p)->spent);
+}
+
+static void events_over(struct events *x)
+{
+    struct query *q = x->query;
+
+    json_w_end(&x->w);
+    json_kv_u64(&x->w, "matched", x->matched);
+    json_w_end(&x->ignored_w);
+    if (x->ignored_len != 0 && buf_error(&x->ignored) == 0) {
+        json_w_key(&x->w, "ignored");
+        json_w_raw(&x->w, buf_str(&x->ignored));
+    }
+    json_w_end(&x->w);
+    query_text(q);
+}
+
+static void on_event_run(void *arg, const struct answer_error *error, const struct run *run,
+                         bool replayed)
+{
+    struct events *x = arg;
+    char id[ULID_TEXT_CAP];
+
+    json_w_obj(&x->w);
+    if (error != NULL) {
+        json_kv_cstr(&x->w, "code", answer_code_name(error->code));
+        json_kv_cstr(&x->w, "detail", error->detail);
+    } else {
+        ulid_format(run->id, id);
+        json_kv_cstr(&x->w, "id", id);
+        json_kv_cstr(&x->w, "job", run->job);
+        json_kv_bool(&x->w, "replayed", replayed);
+    }
+    json_w_end(&x->w);
+    if (--x->waiting == 0) {
+        events_over(x);
+    }
+}
+
+static struct spending *spending_of(struct events *x, const char *job)
+{
+    const size_t len = x->spent.len / sizeof(struct spending);
+
+    if (job != x->last_job) {
+        const struct spending first = { .prefix = base_tenant_of(x->node, str_of(job)) };
+        const struct spending *all = (const void *)x->spent.data;
+        x->last_job = job;
+        x->last_spending = 0;
+        while (x->last_spending < len && strcmp(all[x->last_spending].prefix, first.prefix) != 0) {
+            x->last_spending++;
+        }
+        if (x->last_spending == len && buf_add(&x->spent, &first, sizeof first) != 0) {
+            base_out_of_memory("an event");
+        }
+    }
+    return (struct spending *)(void *)x->spent.data + x->last_spending;
+}
+
+/* Evaluates the condition within what its job's tenant may still spend. */
+static bool event_decide(struct events *x, const char *job, const struct trigger_event *t,
+                         struct str *ret_blame, bool *ret_is_spent)
+{
+    struct spending *own = spending_of(x, job);
+    const int64_t left =
+        own->prefix[0] == '\0'
+            ? x->budget
+            : (int64_t)share_left(TRIGGER_WHEN_BUDGET, (uint64_t)(TRIGGER_WHEN_BUDGET - x->budget),
+                                  (uint64_t)own->bytes);
+    int64_t budget = left;
+
+    if (!x->is_seen) {
+        x->is_seen = true;
+        x->sight = sight_of_event(x->now, &x->problem);
+    }
+    const bool holds = trigger_when_decide(t->when, x->sight.values, &budget, ret_blame);
+    own->bytes += left - (budget > 0 ? budget : 0);
+    x->budget -= left - (budget > 0 ? budget : 0);
+    *ret_is_spent = budget < 0;
+    if (budget < 0 && !own->is_named) {
+        own->is_named = true;
+        json_w_obj(&x->w);
+        json_kv_cstr(&x->w, "code", answer_code_name(ANSWER_TOO_COSTLY));
+        json_kv_cstr(&x->w, "job", job);
+        json_kv_cstr(&x->w, "detail", TRIGGER_WHEN_SPENT);
+        json_w_end(&x->w);
+        if (base_may_warn(x->node)) {
+            log_warn("job '%s' and further ones missed an event: " TRIGGER_WHEN_SPENT, job);
+        }
+    }
+    return holds;
+}
+
+/* Does the trigger's condition hold? What the sender may know of one that does not is answered. */
+static bool event_wanted(struct events *x, const char *job, const struct trigger_event *t)
+{
+    char detail[ERR_TEXT_MAX];
+    struct str blame;
+    bool is_spent = false;
+
+    if (t->when == NULL || event_decide(x, job, t, &blame, &is_spent)) {
+        return true;
+    }
+    if (!is_spent && x->ignored_len < EVENT_IGNORED_MAX) {
+        x->ignored_len++;
+        refusal(blame, &x->problem, detail);
+        json_w_obj(&x->ignored_w);
+        json_kv_cstr(&x->ignored_w, "job", job);
+        json_kv_cstr(&x->ignored_w, "name", t->name);
+        json_kv_cstr(&x->ignored_w, "detail", detail);
+        json_w_end(&x->ignored_w);
+    }
+    return false;
+}
+
+static void event_submit(struct events *x, struct str job, const struct trigger_event *t,
+                         const struct trigger_cloudevent *ev)
+{
+    AUTO_BUF struct buf document = BUF_INIT(DOCUMENT_MAX);
+    AUTO_BUF struct buf name = BUF_INIT(TRIGGER_EVENT_TEXT_MAX + 1);
+    const char *type = trigger_event_get(ev, "datacontenttype");
+    char key[JOB_STORE_KEY_MAX + 1];
+
+    trigger_variables_of_event(t, ev, &document);
+    /* An event is known by its source and its id (CloudEvents 1.0, 3.1). */
+    (void)buf_adds(&name, trigger_event_get(ev, "source"));
+    (void)buf_addc(&name, '\n');
+    (void)buf_adds(&name, trigger_event_get(ev, "id"));
+    if (buf_error(&document) != 0) {
+        base_out_of_memory("an event");
+    }
+    struct runs_submit_args s = { .job = job,
+                                  .caller = *x->caller,
+                                  .document = buf_str(&document),
+                                  .payload = buf_str(&ev->data),
+                                  .trigger = RUN_TRIGGER_EVENT,
+                                  .cause = { .trigger = str_of(t->name) },
+                                  .idempotency_key = triggers_known_by(key, "event", job, t->name,
+                                                                       buf_str(&name)) };
+    run_trace_read(str_of(trigger_event_get(ev, "traceparent")),
+                   str_of(trigger_event_get(ev, "tracestate")), &s.cause.trace);
+    run_payload_read(str_of(type[0] == '\0' && ev->data_is_typed_json ? "application/json" : type),
+                     STR(""), &s.cause.payload);
+    triggers_hash(s.payload, s.request_hash);
+    x->waiting++;
+    x->runs++;
+    runs_submit(x->node, &s, on_event_run, x);
+}
+
+/* The event that is matched now, and all triggers that have the same text for its type. */
+static void event_meets(struct events *x, const struct trigger_group *g)
+{
+    LIST_EACH (l, &g->refs) {
+        const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
+        const struct trigger_event *t = &r->entry->set->events[r->i];
+        if (t->common.paused || !run_filter_has_job(x->wanted, str_of(r->entry->name)) ||
+            !trigger_event_matches(t, x->now) || !event_wanted(x, r->entry->name, t)) {
+            continue;
+        }
+        x->matched++;
+        if (x->runs < EVENT_RUNS_MAX) {
+            event_submit(x, str_of(r->entry->name), t, x->now);
+        }
+    }
+}
+
+static void event_look(struct events *x)
+{
+    const char *type = trigger_event_get(x->now, "type");
+    const struct trigger_group *same = triggers_group(x->node, TRIGGER_EVENTS, false, type);
+
+    if (same != NULL) {
+        event_meets(x, same);
+    }
+    LIST_EACH (l, &x->node->triggers->texts[TRIGGER_EVENTS][true].all) {
+        const struct trigger_group *g = LIST_ITEM(l, struct trigger_group, link);
+        size_t len = strlen(g->text);
+        if (len == 0 || strncmp(g->text, type, len - 1) == 0) {
+            event_meets(x, g);
+        }
+    }
+}
+
+void triggers_event(struct node *n, const struct caller *caller, struct str wanted,
+                    const struct trigger_cloudevent *events, size_t events_len, answer_text_fn *fn,
+                    void *arg)
+{
+    struct query *q = query_new(n, fn, arg);
+
+    if (!n->triggers->loaded) {
+        query_refuse(q, ANSWER_STARTING, "this node is starting");
+        return;
+    }
+    struct events *x = base_alloc(scope_of(q), sizeof *x, events_release);
+    x->node = n;
+    x->query = q;
+    x->wanted = wanted;
+    x->caller = caller;
+    x->budget = TRIGGER_WHEN_BUDGET;
+    buf_init(&x->spent, (TOKEN_ENTRIES_MAX + 2) * sizeof(struct spending));
+    json_w_init(&x->w, &q->text, false);
+    json_w_obj(&x->w);
+    json_kv_arr(&x->w, "runs");
+    buf_init(&x->ignored, EVENT_IGNORED_MAX * 8 * ERR_TEXT_MAX);
+    json_w_init(&x->ignored_w, &x->ignored, false);
+    json_w_arr(&x->ignored_w);
+    x->waiting = 1; /* nothing is answered before all were looked at */
+    for (size_t k = 0; k < events_len; k++) {
+        x->now = &events[k];
+        x->is_seen = false;
+        x->problem = (struct err){ .code = 0 };
+        event_look(x);
+        sight_release(&x->sight);
+    }
+    if (x->matched > x->runs) {
+        log_warn("events set off %zu runs: %zu of them are not made", x->matched,
+                 x->matched - x->runs);
+    }
+    x->waiting--;
+    if (x->waiting == 0) {
+        events_over(x);
+    }
+}
+
+static const char *event_text(const void *item, size_t k, bool *ret_pattern)
+{
+    const char *type = ((const struct trigger_event *)item)->type;
+    size_t len = strlen(type);
+
+    *ret_pattern = len == 0 || type[len - 1] == '*';
+    return k == 0 ? type : NULL;
+}
+
+static void event_list(const struct triggers_one *t, struct json_w *w)
+{
+    json_kv_cstr(w, "type", ((const struct trigger_event *)t->item)->type);
+    json_kv_bool(w, "paused", t->common->paused);
+}
+
+static void event_test(const struct triggers_one *t, const struct triggers_input *in,
+                       struct json_w *w)
+{
+    const struct trigger_hook_request req = { .headers = in->headers,
+                                              .headers_len = in->headers_len };
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct trigger_cloudevent ev = { 0 };
+    struct err e = { 0 };
+    int rc;
+
+    if (trigger_hook_header(&req, "ce-type").p != NULL) {
+        rc = trigger_event_from_headers(in->headers, in->headers_len, in->body, &ev, &e);
+    } else {
+        rc = trigger_payload_parse(in->body, STR(""), &doc, &e);
+        rc = rc == 0 ? trigger_event_from_json(json_root(doc), &ev, &e) : rc;
+    }
+    if (rc != 0) {
+        triggers_verdict(w, t, false, err_text(&e));
+        return;
+    }
+    const struct trigger_event *own = t->item;
+    struct sight s = sight_of_event(&ev, &e);
+    bool fits = trigger_event_matches(own, &ev);
+    bool wanted = fits && holds(own->when, &s);
+    triggers_verdict(w, t, wanted,
+                     wanted ? "its filters and its condition hold"
+                     : fits ? "its condition does not hold"
+                            : "its type, source or subject does not match");
+    triggers_parts(w, own->when, s.values, wanted ? NULL : &e);
+    sight_release(&s);
+    trigger_event_release(&ev);
+}
+
+const struct trigger_kind triggers_kind_events = {
+    .name = "event",
+    .size = sizeof(struct trigger_event),
+    .name_at = offsetof(struct trigger_event, name),
+    .run = RUN_TRIGGER_EVENT,
+    .read = trigger_read_event,
+    .forget = trigger_forget_event,
+    .text = event_text,
+    .list = event_list,
+    .test = event_test,
+};

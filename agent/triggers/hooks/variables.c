@@ -1,0 +1,108 @@
+#include "agent/triggers/hooks/variables.h"
+
+#include "agent/triggers/hooks/form.h"
+#include "agent/triggers/options.h"
+
+enum { NAME_CAP = 80 };
+
+/* In JSON a character of an attribute becomes two at most. */
+_Static_assert(2 * TRIGGER_EVENT_TEXT_MAX + TRIGGER_EVENT_ATTRIBUTES_MAX * NAME_CAP <
+                   TRIGGER_VARIABLES_TEXT_MAX,
+               "an event's attributes fit");
+
+struct variables {
+    struct json_w w;
+    char names[TRIGGER_HEADERS_MAX + 1 + TRIGGER_PARAMETERS_MAX][NAME_CAP];
+    size_t len;
+};
+_Static_assert((int)TRIGGER_EVENT_ATTRIBUTES_MAX <= (int)TRIGGER_PARAMETERS_MAX, "their names fit");
+
+static void begin(struct variables *v, const struct trigger *t, struct buf *out)
+{
+    v->len = 0;
+    json_w_init(&v->w, out, false);
+    trigger_run_env(t, &v->w);
+}
+
+static void end(struct variables *v)
+{
+    json_w_end(&v->w);
+    json_w_end(&v->w);
+}
+
+/* "X-GitHub-Event" becomes "HOOK_X_GITHUB_EVENT". Of two with the same result the first counts. */
+static void add(struct variables *v, const char *prefix, struct str name, struct str value)
+{
+    char *dst = v->names[v->len];
+    size_t n = strlen(prefix);
+
+    memcpy(dst, prefix, n);
+    for (size_t i = 0; i < name.n && n + 1 < NAME_CAP; i++) {
+        const char c = name.p[i];
+        const bool low = c >= 'a' && c <= 'z';
+        const bool word = low || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9');
+        dst[n++] = low ? (char)(c - 0x20) : word ? c : '_';
+    }
+    dst[n] = '\0';
+    for (size_t i = 0; i < v->len; i++) {
+        if (strcmp(v->names[i], dst) == 0) {
+            return;
+        }
+    }
+    v->len++;
+    json_kv_str(&v->w, dst, value);
+}
+
+static void add_parameters(struct variables *v, struct str query)
+{
+    AUTO_BUF struct buf text = BUF_INIT(query.n + 1);
+    struct str name;
+    struct str value;
+
+    for (size_t i = 0; i < TRIGGER_PARAMETERS_MAX && trigger_form_next(&query, &name, &value);
+         i++) {
+        buf_reset(&text);
+        trigger_form_decode(name, &text);
+        const size_t name_len = text.len;
+        trigger_form_decode(value, &text);
+        if (name_len != 0 && str_is_utf8(buf_str(&text))) { /* a variable cannot hold a NUL */
+            add(v, "HOOK_QUERY_", str_slice(buf_str(&text), 0, name_len),
+                str_slice(buf_str(&text), name_len, SIZE_MAX));
+        }
+    }
+}
+
+void trigger_variables_of_hook(const struct trigger_hook *h, const struct trigger_hook_request *req,
+                               struct str query, struct buf *out)
+{
+    struct variables v;
+
+    if (h->headers_len == 0 && query.n == 0) {
+        (void)buf_addstr(out, trigger_run_options(&h->common));
+        return;
+    }
+    begin(&v, &h->common, out);
+    for (size_t i = 0; i < h->headers_len; i++) {
+        const struct str value = trigger_hook_header(req, h->headers[i]);
+        if (value.p != NULL) {
+            add(&v, "HOOK_", str_of(h->headers[i]), value);
+        }
+    }
+    if (query.n != 0) {
+        add(&v, "HOOK_QUERY", STR(""), query);
+        add_parameters(&v, query);
+    }
+    end(&v);
+}
+
+void trigger_variables_of_event(const struct trigger_event *t, const struct trigger_cloudevent *ev,
+                                struct buf *out)
+{
+    struct variables v;
+
+    begin(&v, &t->common, out);
+    for (size_t i = 0; i < ev->attributes_len; i++) {
+        add(&v, "CE_", str_of(ev->attributes[i].name), str_of(ev->attributes[i].value));
+    }
+    end(&v);
+}

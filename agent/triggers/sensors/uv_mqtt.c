@@ -1,0 +1,664 @@
+#include "agent/triggers/sensors/uv_mqtt.h"
+
+#include <MQTTAsync.h>
+#include <errno.h>
+#include <pthread.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "common/banned.h"
+#include "common/insist.h"
+#include "common/list.h"
+#include "common/log.h"
+#include "common/map.h"
+#include "common/mem.h"
+
+enum {
+    URL_CAP = 1024,
+    KEEP_ALIVE_S = 30,
+    AGAIN_MIN_MS = 1000,
+    AGAIN_MAX_MS = 30 * 1000,
+    STEADY_MS = 10 * 1000, /* a connection that has lasted so long stays */
+    SHORT_MAX = 3,         /* after so many that did not, somebody is ending them */
+    DISCONNECT_MS = 200,
+    PATIENCE_MS = 100,
+    SUBACK_FAILURE = 0x80, /* MQTT 3.1.1, 3.9.3 */
+    PACKETS_MAX = 256,     /* that a broker may send again; it has 20 on their way as a rule */
+};
+
+/* A message at QoS 1, known by its packet. */
+struct packet {
+    int id;
+    uint64_t hash;
+};
+
+/* Why there is no connection, when the broker has not said so itself. */
+enum fault { FAULT_NONE, FAULT_TLS, FAULT_CERTIFICATE, FAULT_CLIENT };
+
+struct message {
+    struct list link;
+    bool retained;
+    size_t topic_n, payload_n;
+    char bytes[]; /* topic, then payload */
+};
+
+struct topic {
+    struct list link;
+    unsigned qos;
+    char filter[];
+};
+
+struct trigger_mqtt {
+    struct loop_owner owner;
+    struct trigger_mqtt_options opt;
+    uv_async_t wake;
+    struct loop_timer again; /* the next try to connect */
+    uint64_t again_ms;
+    struct loop_timer steady; /* this connection will have lasted */
+    unsigned shorts;          /* connections in a row that were lost before that */
+    uv_getaddrinfo_t lookup;
+    bool looking, tls;
+    char *host;       /* that is connected to: the broker or the proxy */
+    struct buf proxy; /* as paho reads it; empty: none */
+    MQTTAsync client;
+    MQTTAsync_SSLOptions ssl;
+    struct list topics; /* of the loop */
+    size_t topics_len;
+    unsigned asked; /* subscriptions since the session at the broker began, or we did */
+    bool renewed;   /* all topics were subscribed to before, and the broker had forgotten it */
+    bool said, said_connected;
+    const char *said_why;
+    void (*on_closed)(void *arg);
+    void *closed_arg;
+
+    pthread_mutex_t lock; /* the rest is shared with paho's threads */
+    struct list queue;
+    size_t queue_len, queue_bytes;
+    unsigned patience_ms; /* for so long a full queue may hold paho up until the loop's next turn */
+    bool connected, fresh, over; /* fresh: just connected; over: connect again */
+    bool session;                /* the broker still had ours at the last connection */
+    unsigned granted;            /* of those that were asked */
+    bool denied;                 /* one of them was refused */
+    int refusal;                 /* CONNACK's return code, or paho's */
+    enum fault fault;            /* of the last try to connect */
+    struct trigger_mqtt_counters counters;
+    struct packet packets[PACKETS_MAX]; /* the latest */
+    size_t packets_len;                 /* in all */
+};
+
+/* ---- on paho's threads ---- */
+
+/* Under the lock. A message that paho keeps comes back only with the next one, and all later ones
+ * behind it: so the loop gets a moment to make room, once in each turn. */
+static bool has_room(struct trigger_mqtt *m, size_t payload_n)
+{
+    while (m->queue_len >= TRIGGER_MQTT_QUEUE_MAX ||
+           m->queue_bytes + payload_n > TRIGGER_MQTT_QUEUE_BYTES) {
+        if (m->patience_ms == 0) {
+            return false;
+        }
+        m->patience_ms--;
+        (void)pthread_mutex_unlock(&m->lock);
+        uv_sleep(1);
+        (void)pthread_mutex_lock(&m->lock);
+    }
+    return true;
+}
+
+/* Under the lock. Has it come before? A broker that has not heard that it did sends it again, with
+ * DUP (MQTT 3.1.1, 4.4). */
+static bool is_repeated(struct trigger_mqtt *m, const MQTTAsync_message *msg, const char *topic,
+                        size_t topic_n, size_t payload_n)
+{
+    struct packet p = { .id = msg->msgid };
+
+    if (msg->qos == 0) {
+        return false;
+    }
+    p.hash = map_hash(map_hash(0, 0, topic, topic_n), 0, msg->payload, payload_n);
+    for (size_t i = 0; msg->dup && i < m->packets_len && i < PACKETS_MAX; i++) {
+        if (m->packets[i].id == p.id && m->packets[i].hash == p.hash) {
+            return true;
+        }
+    }
+    m->packets[m->packets_len++ % PACKETS_MAX] = p;
+    return false;
+}
+
+static int arrived(void *arg, char *topic, int topic_len, MQTTAsync_message *msg)
+{
+    struct trigger_mqtt *m = arg;
+    size_t topic_n = topic_len > 0 ? (size_t)topic_len : strlen(topic);
+    size_t payload_n = msg->payloadlen > 0 ? (size_t)msg->payloadlen : 0;
+    bool take = payload_n <= TRIGGER_MQTT_MESSAGE_MAX;
+    struct message *copy = take ? mem_alloc(sizeof *copy + topic_n + payload_n) : NULL;
+
+    if (copy != NULL) {
+        copy->retained = msg->retained != 0;
+        copy->topic_n = topic_n;
+        copy->payload_n = payload_n;
+        memcpy(copy->bytes, topic, topic_n);
+        if (payload_n != 0) {
+            memcpy(copy->bytes + topic_n, msg->payload, payload_n);
+        }
+    }
+    (void)pthread_mutex_lock(&m->lock);
+    if (copy != NULL && is_repeated(m, msg, topic, topic_n, payload_n)) {
+        /* The sensors have seen it. */
+    } else if (copy != NULL && has_room(m, payload_n)) {
+        list_push_back(&m->queue, &copy->link);
+        m->queue_len++;
+        m->queue_bytes += payload_n;
+        m->counters.received++;
+        copy = NULL;
+    } else if (take) {
+        m->counters.refused++;
+    } else {
+        m->counters.dropped++;
+    }
+    (void)pthread_mutex_unlock(&m->lock);
+    mem_free(copy);
+    (void)uv_async_send(&m->wake);
+    MQTTAsync_freeMessage(&msg);
+    MQTTAsync_free(topic);
+    return 1;
+}
+
+static void state(struct trigger_mqtt *m, bool connected)
+{
+    (void)pthread_mutex_lock(&m->lock);
+    m->connected = connected;
+    m->fresh = m->fresh || connected;
+    m->over = !connected;
+    (void)pthread_mutex_unlock(&m->lock);
+    (void)uv_async_send(&m->wake);
+}
+
+static void connected(void *arg, MQTTAsync_successData *how)
+{
+    struct trigger_mqtt *m = arg;
+
+    (void)pthread_mutex_lock(&m->lock);
+    m->session = how != NULL && how->alt.connect.sessionPresent != 0;
+    m->denied = false;
+    m->refusal = 0;
+    (void)pthread_mutex_unlock(&m->lock);
+    state(m, true);
+}
+
+static void granted(void *arg, MQTTAsync_successData *how)
+{
+    struct trigger_mqtt *m = arg;
+
+    (void)pthread_mutex_lock(&m->lock);
+    m->granted++;
+    (void)pthread_mutex_unlock(&m->lock);
+    (void)uv_async_send(&m->wake);
+}
+
+static void denied(void *arg, MQTTAsync_failureData *why)
+{
+    struct trigger_mqtt *m = arg;
+
+    (void)pthread_mutex_lock(&m->lock);
+    m->denied = m->denied || (why != NULL && why->code == SUBACK_FAILURE);
+    (void)pthread_mutex_unlock(&m->lock);
+    (void)uv_async_send(&m->wake);
+}
+
+/* OpenSSL's lines about a try that has failed. */
+static int tls_failed(const char *text, size_t len, void *arg)
+{
+    static const char untrusted[] = "certificate verify failed";
+    struct trigger_mqtt *m = arg;
+
+    (void)pthread_mutex_lock(&m->lock);
+    if (memmem(text, len, untrusted, sizeof untrusted - 1) != NULL) {
+        m->fault = FAULT_CERTIFICATE;
+    } else if (memmem(text, len, "alert certificate", 17) != NULL ||
+               memmem(text, len, "alert unknown ca", 16) != NULL) {
+        m->fault = FAULT_CLIENT;
+    } else if (m->fault == FAULT_NONE) {
+        m->fault = FAULT_TLS;
+    }
+    (void)pthread_mutex_unlock(&m->lock);
+    return 1;
+}
+
+static void lost(void *arg, char *cause)
+{
+    state(arg, false);
+}
+
+static void failed(void *arg, MQTTAsync_failureData *why)
+{
+    struct trigger_mqtt *m = arg;
+
+    (void)pthread_mutex_lock(&m->lock);
+    m->refusal = why != NULL ? why->code : 0;
+    (void)pthread_mutex_unlock(&m->lock);
+    state(m, false);
+}
+
+/* ---- on the loop ---- */
+
+static void subscribe(struct trigger_mqtt *m, const struct topic *t)
+{
+    MQTTAsync_responseOptions opt = MQTTAsync_responseOptions_initializer;
+
+    opt.onSuccess = granted;
+    opt.onFailure = denied;
+    opt.context = m;
+    m->asked++;
+    /* While there is no connection it is done by the next one. */
+    (void)MQTTAsync_subscribe(m->client, t->filter, (int)t->qos, &opt);
+}
+
+/* To subscribe again makes a broker send all retained messages again (MQTT 3.1.1, 3.8.4). So that
+ * is left alone while it has the session, and in it all that this process has asked for. */
+static void subscribe_all(struct trigger_mqtt *m, bool session, unsigned granted_len)
+{
+    bool whole = granted_len >= m->asked;
+
+    if (session && whole) {
+        return;
+    }
+    m->renewed = whole && m->asked != 0;
+    m->asked = 0;
+    (void)pthread_mutex_lock(&m->lock);
+    m->granted = 0;
+    (void)pthread_mutex_unlock(&m->lock);
+    LIST_EACH (l, &m->topics) {
+        subscribe(m, LIST_ITEM(l, struct topic, link));
+    }
+}
+
+static bool awaits_suback(struct trigger_mqtt *m)
+{
+    (void)pthread_mutex_lock(&m->lock);
+    bool awaits = m->granted < m->asked;
+    (void)pthread_mutex_unlock(&m->lock);
+    return awaits;
+}
+
+/* Why there is nothing to hear. A broker's word counts more than that we hear nothing. */
+static const char *why_not(const struct trigger_mqtt *m, bool is_denied, int refusal,
+                           enum fault fault)
+{
+    static const char *const faults[] = {
+        [FAULT_TLS] = "it does not speak TLS as we do (mqtts://)",
+        [FAULT_CERTIFICATE] = "its certificate is not trusted (mqtt.ca_file), or for another name",
+        [FAULT_CLIENT] = "it wants a client certificate that it trusts (mqtt.cert_file)",
+    };
+    static const char *const refusals[] = {
+        [1] = "it does not speak MQTT 3.1.1", [2] = "it refuses the client id (mqtt.session)",
+        [3] = "it is not available",          [4] = "it refuses the user name or the password",
+        [5] = "it does not let this user in",
+    };
+
+    if (is_denied) {
+        return "it refuses the subscription";
+    }
+    if (refusal > 0 && refusal < (int)ARRAY_LEN(refusals)) {
+        return refusals[refusal];
+    }
+    if (fault != FAULT_NONE) {
+        return faults[fault];
+    }
+    if (m->shorts >= SHORT_MAX) {
+        return "it ends each connection soon: another cluster may have the same mqtt.session";
+    }
+    return m->said && m->said_connected ? "the connection was lost"
+           : m->said_why != NULL        ? m->said_why
+                                        : "it is not reached";
+}
+
+static void say_state(struct trigger_mqtt *m, bool is_connected, const char *why)
+{
+    if (!m->said || m->said_connected != is_connected || (!is_connected && m->said_why != why)) {
+        m->said = true;
+        m->said_connected = is_connected;
+        m->said_why = is_connected ? NULL : why;
+        m->opt.on_state(m->opt.arg, is_connected, is_connected ? "" : why);
+    }
+}
+
+/* Two clients with one id end each other's connections, for ever. Such a connection is not said to
+ * be there before it has lasted, and both try more and more seldom. */
+static void count_shorts(struct trigger_mqtt *m, bool fresh, bool over)
+{
+    if (fresh) {
+        m->again_ms = m->shorts < SHORT_MAX ? AGAIN_MIN_MS : m->again_ms;
+        loop_timer_start(&m->steady, STEADY_MS, 0);
+    }
+    if (over && loop_timer_active(&m->steady)) {
+        loop_timer_stop(&m->steady);
+        m->shorts++;
+    }
+}
+
+static void on_steady(struct loop_timer *t)
+{
+    struct trigger_mqtt *m = CONTAINER_OF(t, struct trigger_mqtt, steady);
+
+    m->shorts = 0;
+    m->again_ms = AGAIN_MIN_MS;
+    (void)uv_async_send(&m->wake);
+}
+
+static void woken(uv_async_t *h)
+{
+    struct trigger_mqtt *m = CONTAINER_OF(h, struct trigger_mqtt, wake);
+    struct list taken;
+
+    list_init(&taken);
+    (void)pthread_mutex_lock(&m->lock);
+    list_move_all(&taken, &m->queue);
+    m->queue_len = 0;
+    m->queue_bytes = 0;
+    m->patience_ms = PATIENCE_MS;
+    bool is_denied = m->denied && m->connected;
+    bool is_connected = m->connected && !is_denied;
+    int refusal = m->refusal;
+    enum fault fault = m->fault;
+    bool fresh = m->fresh;
+    bool over = m->over;
+    bool session = m->session;
+    unsigned granted_len = m->granted;
+    m->fresh = false;
+    m->over = false;
+    (void)pthread_mutex_unlock(&m->lock);
+    if (!m->owner.closing) {
+        count_shorts(m, fresh, over);
+        is_connected = is_connected && m->shorts < SHORT_MAX;
+    }
+    if (over && !m->owner.closing) {
+        loop_timer_start(&m->again, m->again_ms, 0);
+        m->again_ms = m->again_ms * 2 < AGAIN_MAX_MS ? m->again_ms * 2 : AGAIN_MAX_MS;
+    }
+    if (fresh && !m->owner.closing) {
+        subscribe_all(m, session, granted_len);
+    }
+    if (!m->owner.closing && !(is_connected && awaits_suback(m))) {
+        say_state(m, is_connected, why_not(m, is_denied, refusal, fault));
+    }
+    if (is_denied && !m->owner.closing && !loop_timer_active(&m->again)) {
+        loop_timer_start(&m->again, AGAIN_MAX_MS, 0);
+    }
+    LIST_EACH_SAFE (l, &taken) {
+        struct message *x = LIST_ITEM(l, struct message, link);
+        if (!m->owner.closing) {
+            m->opt.on_message(m->opt.arg, (struct str){ x->bytes, x->topic_n },
+                              (struct str){ x->bytes + x->topic_n, x->payload_n },
+                              x->retained && !m->renewed);
+        }
+        mem_free(x);
+    }
+}
+
+static void closed(struct loop_owner *o)
+{
+    struct trigger_mqtt *m = CONTAINER_OF(o, struct trigger_mqtt, owner);
+    void (*fn)(void *arg) = m->on_closed;
+    void *arg = m->closed_arg;
+
+    LIST_EACH_SAFE (l, &m->queue) {
+        mem_free(LIST_ITEM(l, struct message, link));
+    }
+    LIST_EACH_SAFE (l, &m->topics) {
+        mem_free(LIST_ITEM(l, struct topic, link));
+    }
+    (void)pthread_mutex_destroy(&m->lock);
+    buf_release(&m->proxy);
+    mem_free(m->host);
+    mem_free(m);
+    fn(arg);
+}
+
+static void begin(struct trigger_mqtt *m)
+{
+    MQTTAsync_connectOptions c = MQTTAsync_connectOptions_initializer;
+
+    (void)pthread_mutex_lock(&m->lock);
+    m->fault = FAULT_NONE;
+    (void)pthread_mutex_unlock(&m->lock);
+    c.keepAliveInterval = KEEP_ALIVE_S;
+    c.cleansession = 0;
+    c.MQTTVersion = MQTTVERSION_3_1_1;
+    c.onSuccess = connected;
+    c.onFailure = failed;
+    c.context = m;
+    if (m->opt.username != NULL && m->opt.username[0] != '\0') {
+        c.username = m->opt.username;
+        c.password = m->opt.password;
+    }
+    if (m->tls) {
+        m->ssl = (MQTTAsync_SSLOptions)MQTTAsync_SSLOptions_initializer;
+        m->ssl.trustStore = outbound_authorities(m->opt.outbound, m->opt.ca_file);
+        m->ssl.keyStore = m->opt.cert_file[0] != '\0' ? m->opt.cert_file : NULL;
+        m->ssl.privateKey = m->opt.key_file[0] != '\0' ? m->opt.key_file : NULL;
+        m->ssl.verify = 1;
+        m->ssl.ssl_error_cb = tls_failed;
+        m->ssl.ssl_error_context = m;
+        c.ssl = &m->ssl;
+    }
+    *(m->tls ? &c.httpsProxy : &c.httpProxy) = m->proxy.len != 0 ? buf_cstr(&m->proxy) : NULL;
+    if (MQTTAsync_connect(m->client, &c) != MQTTASYNC_SUCCESS) {
+        state(m, false);
+    }
+}
+
+static void looked_up(uv_getaddrinfo_t *req, int status, struct addrinfo *res)
+{
+    struct trigger_mqtt *m = CONTAINER_OF(req, struct trigger_mqtt, lookup);
+
+    uv_freeaddrinfo(res);
+    m->looking = false;
+    if (m->owner.closing) {
+        /* Nobody waits for it. */
+    } else if (status != 0) {
+        state(m, false);
+    } else {
+        begin(m);
+    }
+    loop_drop(&m->owner);
+}
+
+/* paho looks the name up under the lock that all its calls take, and would hold up the loop for as
+ * long as no name server answers: so it is not asked to connect before the name is known. */
+static void look_up(struct loop_timer *t)
+{
+    struct trigger_mqtt *m = CONTAINER_OF(t, struct trigger_mqtt, again);
+
+    if (m->looking || m->owner.closing) {
+        return;
+    }
+    (void)pthread_mutex_lock(&m->lock);
+    bool is_denied = m->denied && m->connected;
+    m->denied = false;
+    (void)pthread_mutex_unlock(&m->lock);
+    if (is_denied) { /* the broker may have been told otherwise */
+        subscribe_all(m, false, 0);
+        return;
+    }
+    if (uv_getaddrinfo(m->owner.loop->uv, &m->lookup, looked_up, m->host, NULL, NULL) != 0) {
+        state(m, false);
+        return;
+    }
+    m->looking = true;
+    loop_hold(&m->owner);
+}
+
+/* paho's word for the schemes, and the port when there is none. */
+static int broker_url(const char *url, char dst[URL_CAP], struct err *e)
+{
+    bool tls = strncmp(url, "mqtts://", 8) == 0;
+    const char *at = tls ? url + 8 : strncmp(url, "mqtt://", 7) == 0 ? url + 7 : NULL;
+
+    if (at == NULL || at[0] == '\0') {
+        return err_say(e, -EINVAL, "mqtt.url '%s' is not mqtt://HOST:PORT or mqtts://HOST:PORT",
+                       url);
+    }
+    const char *bracket = strrchr(at, ']');
+    bool port = strchr(bracket != NULL ? bracket : at, ':') != NULL;
+    int n = snprintf(dst, URL_CAP, "%s%s%s", tls ? "ssl://" : "tcp://", at,
+                     port  ? ""
+                     : tls ? ":8883"
+                           : ":1883");
+    return n < URL_CAP ? 0 : err_say(e, -EINVAL, "mqtt.url is longer than %d bytes", URL_CAP);
+}
+
+int trigger_mqtt_check(const char *url, struct err *e)
+{
+    char text[URL_CAP];
+
+    return broker_url(url, text, e);
+}
+
+/* paho takes "USER:PASSWORD@HOST:PORT", and decodes the percent signs of the account. */
+static void choose_proxy(struct trigger_mqtt *m, const char *url)
+{
+    uint64_t port = 0;
+
+    buf_init(&m->proxy, 4 * sizeof(struct outbound_proxy));
+    (void)str_u64_in(str_of(strrchr(url, ':') + 1), 0, UINT16_MAX, &port);
+    const struct outbound_proxy *p =
+        m->host != NULL ? outbound_proxy_for(m->opt.outbound, m->tls, m->host, (uint16_t)port)
+                        : NULL;
+    if (p == NULL) {
+        return;
+    }
+    for (const char *c = p->account; *c != '\0'; c++) {
+        (void)(*c == '@' || *c == '%' ? buf_addf(&m->proxy, "%%%02X", (unsigned)*c)
+                                      : buf_addc(&m->proxy, *c));
+    }
+    (void)buf_adds(&m->proxy, p->account[0] != '\0' ? "@" : "");
+    outbound_address_write(&m->proxy, p->host, p->port);
+    mem_free(m->host);
+    m->host = mem_strdup(p->host);
+}
+
+int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mqtt **ret,
+                       struct err *e)
+{
+    char url[URL_CAP];
+    struct trigger_mqtt *m;
+    int rc = broker_url(opt->url, url, e);
+
+    if (rc != 0) {
+        return rc;
+    }
+    m = mem_zalloc(sizeof *m);
+    if (m == NULL) {
+        return err_set(e, -ENOMEM, "mqtt");
+    }
+    m->opt = *opt;
+    m->again_ms = AGAIN_MIN_MS;
+    m->patience_ms = PATIENCE_MS;
+    list_init(&m->queue);
+    list_init(&m->topics);
+    (void)pthread_mutex_init(&m->lock, NULL);
+    const char *host = strstr(url, "://") + 3;
+    m->tls = strncmp(url, "ssl://", 6) == 0;
+    m->host = host[0] == '[' ? mem_strndup(host + 1, strcspn(host + 1, "]"))
+                             : mem_strndup(host, strcspn(host, ":"));
+    choose_proxy(m, url);
+    rc = MQTTAsync_create(&m->client, url, opt->client_id, MQTTCLIENT_PERSISTENCE_NONE, NULL);
+    if (rc == MQTTASYNC_SUCCESS) {
+        rc = MQTTAsync_setCallbacks(m->client, m, lost, arrived, NULL);
+    }
+    if (rc != MQTTASYNC_SUCCESS || m->host == NULL || buf_error(&m->proxy) != 0) {
+        MQTTAsync_destroy(&m->client);
+        (void)pthread_mutex_destroy(&m->lock);
+        buf_release(&m->proxy);
+        mem_free(m->host);
+        mem_free(m);
+        return err_say(e, -EIO, "mqtt: %s: paho says %d", opt->url, rc);
+    }
+    loop_owner_init(&m->owner, opt->loop, closed);
+    INSIST(uv_async_init(opt->loop->uv, &m->wake, woken) == 0);
+    loop_hold(&m->owner);
+    loop_timer_init(&m->again, &m->owner, look_up);
+    loop_timer_start(&m->again, 0, 0);
+    loop_timer_init(&m->steady, &m->owner, on_steady);
+    *ret = m;
+    return 0;
+}
+
+void trigger_mqtt_close(struct trigger_mqtt *m, void (*on_closed)(void *arg), void *arg)
+{
+    MQTTAsync_disconnectOptions d = MQTTAsync_disconnectOptions_initializer;
+
+    m->on_closed = on_closed;
+    m->closed_arg = arg;
+    d.timeout = DISCONNECT_MS;
+    (void)MQTTAsync_disconnect(m->client, &d);
+    /* No callback runs after this. */
+    MQTTAsync_destroy(&m->client);
+    loop_owner_close(&m->owner);
+    if (m->looking) {
+        (void)uv_cancel((uv_req_t *)&m->lookup);
+    }
+    loop_timer_close(&m->again);
+    loop_timer_close(&m->steady);
+    loop_handle_close(&m->owner, (uv_handle_t *)&m->wake);
+}
+
+static struct topic *topic_find(struct trigger_mqtt *m, const char *filter)
+{
+    LIST_EACH (l, &m->topics) {
+        struct topic *t = LIST_ITEM(l, struct topic, link);
+        if (strcmp(t->filter, filter) == 0) {
+            return t;
+        }
+    }
+    return NULL;
+}
+
+int trigger_mqtt_subscribe(struct trigger_mqtt *m, const char *filter, unsigned qos)
+{
+    size_t n = strlen(filter) + 1;
+    struct topic *t = topic_find(m, filter);
+
+    if (t != NULL && t->qos >= qos) {
+        return 0;
+    }
+    if (t == NULL) {
+        if (m->topics_len == TRIGGER_MQTT_TOPICS_MAX) {
+            return -ENOBUFS;
+        }
+        t = mem_zalloc(sizeof *t + n);
+        if (t == NULL) {
+            return -ENOMEM;
+        }
+        memcpy(t->filter, filter, n);
+        list_init(&t->link);
+        list_push_back(&m->topics, &t->link);
+        m->topics_len++;
+    }
+    t->qos = qos;
+    m->renewed = false;
+    subscribe(m, t);
+    return 0;
+}
+
+void trigger_mqtt_unsubscribe(struct trigger_mqtt *m, const char *filter)
+{
+    MQTTAsync_responseOptions opt = MQTTAsync_responseOptions_initializer;
+    struct topic *t = topic_find(m, filter);
+
+    if (t != NULL) {
+        (void)MQTTAsync_unsubscribe(m->client, filter, &opt);
+        list_remove(&t->link);
+        m->topics_len--;
+        mem_free(t);
+    }
+}
+
+void trigger_mqtt_counters(struct trigger_mqtt *m, struct trigger_mqtt_counters *ret)
+{
+    (void)pthread_mutex_lock(&m->lock);
+    *ret = m->counters;
+    ret->connected = m->connected && !m->denied;
+    (void)pthread_mutex_unlock(&m->lock);
+}

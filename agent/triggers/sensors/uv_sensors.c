@@ -1,0 +1,917 @@
+/* Sensors: messages of an MQTT broker, and this node's own readings, against the conditions of
+ * jobs.
+ *
+ * A topic filter belongs to one node of the cluster, the first live one in rendezvous order of the
+ * filter; a node's own readings are looked at by that node. Each filter is a session of its own at
+ * the broker, whose client id is made of the filter alone: whoever is the owner connects with it,
+ * so what the broker kept since the last owner died comes to the next one, and a session that two
+ * nodes hold for a moment gives each message to one of them. A message belongs to the session that
+ * it comes by: filters that overlap do not double. */
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+
+#include "agent/triggers/sensors/sys_reading.h"
+#include "agent/triggers/sensors/uv_mqtt.h"
+#include "agent/triggers/sensors/uv_streams.h"
+#include "agent/triggers/uv_callbacks.h"
+#include "agent/triggers/uv_triggers_internal.h"
+#include "common/insist.h"
+#include "common/log.h"
+#include "common/mem.h"
+#include "common/rendezvous.h"
+#include "common/sys/sys.h"
+#include "common/sys/sys_cert.h"
+#include "common/text.h"
+
+enum {
+    LOOK_MS = 1000,  /* own readings, `for`, and whose filters are whose */
+    TOLD_MAX = 2000, /* states that one look tells */
+    OLD_DAYS = 7,    /* so long the state of a sensor stays that no job has any more */
+    OLD_BYTES = 1024 * 1024,
+    PASSWORD_MAX = 4096,
+    SESSIONS_MAX = 1024, /* filters of this node */
+    CLIENT_ID_CAP = SETTINGS_TEXT_MAX + 24,
+    LATE_BYTES_MAX = 16 * 1024 * 1024, /* of runs that wait to be started */
+    ALONE_LOOKS =
+        4, /* a node that is to join others looks so often before it believes to be alone */
+};
+
+/* A run on its way through runs_submit(). */
+struct going {
+    struct list link; /* triggers_sensors.going */
+    struct triggers_sensors *s;
+    char job[RUN_JOB_CAP];
+    char sensor[TRIGGER_NAME_MAX + 1];
+    bool late;         /* there was no room for it: again at the next look */
+    struct str topic;  /* of the message, in bytes; empty: it was this node's own reading */
+    struct str filter; /* the sensor's */
+    struct str payload;
+    size_t size;
+    char bytes[];
+};
+
+struct triggers_sensors {
+    struct node *node;
+    struct scope_timer timer;
+    struct trigger_streams streams;
+    struct list going;   /* struct going */
+    size_t late_bytes;   /* of those that are late */
+    struct list filters; /* struct filter */
+    size_t filters_len;
+    struct trigger_mqtt_counters past; /* of sessions that were closed */
+    struct map mine;                   /* struct filter by text, but those that are leaving */
+    struct map strange;                /* uv_strange.c */
+    struct log_limit limit;
+    unsigned looks;
+    bool newly; /* filters became ours: others may have told their sensors' states */
+    char password[PASSWORD_MAX];
+};
+
+/* A topic filter that is ours, and its session. */
+struct filter {
+    struct list link;
+    struct triggers_sensors *s;
+    struct trigger_mqtt *mqtt; /* NULL: closing */
+    bool ours, used;           /* used: some job has it, whoever's it is */
+    bool leaving;              /* unsubscribed: closed at the next look */
+    const char *why;           /* nothing is heard; NULL: no reason is known */
+    char text[TRIGGER_TOPIC_MAX + 1];
+};
+
+/* Logs now and then that this node has no room for more of them. */
+static void over_cap(struct triggers_sensors *s, const char *what, const char *name, size_t max)
+{
+    unsigned hidden = 0;
+
+    if (log_limit_ok(&s->limit, loop_now_ms(s->node->loop), &hidden)) {
+        log_warn("%s '%s' is not looked at: this node has %zu already", what, name, max);
+    }
+}
+
+/* ---- going off ---- */
+
+static const struct trigger_sensor_def *def_of(const struct triggers_sensors *s, const char *job,
+                                               const char *sensor)
+{
+    const struct trigger_set *set = triggers_find(s->node, str_of(job));
+
+    return (const struct trigger_sensor_def *)trigger_find(set, TRIGGER_SENSORS, str_of(sensor));
+}
+
+static void going_free(struct going *g)
+{
+    list_remove(&g->link);
+    (void)scope_end(scope_of(g));
+}
+
+/* A sensor goes off once per crossing: a run that the queue has no room for is kept, and submitted
+ * later. */
+static void on_submitted(void *arg, const struct answer_error *error, const struct run *run,
+                         bool replayed)
+{
+    struct going *g = arg;
+    struct triggers_sensors *s = g->s;
+    unsigned hidden = 0;
+
+    if (error == NULL) {
+        log_debug("a sensor has set off '%s'", run->job);
+        going_free(g);
+        return;
+    }
+    g->late = (error->retry_after_s != 0 || error->code == ANSWER_DISK_FULL) &&
+              s->late_bytes + g->size <= LATE_BYTES_MAX;
+    if (log_limit_ok(&s->limit, loop_now_ms(s->node->loop), &hidden)) {
+        log_warn("a run of '%s' that a sensor has set off %s: %s", g->job,
+                 g->late ? "waits to be started" : "could not be started", error->detail);
+    }
+    if (g->late) {
+        s->late_bytes += g->size;
+    } else {
+        going_free(g);
+    }
+}
+
+static void going_submit(struct going *g)
+{
+    struct runs_submit_args submit = { .job = str_of(g->job),
+                                       .payload = g->payload,
+                                       .trigger = RUN_TRIGGER_SENSOR,
+                                       .cause = { .trigger = str_of(g->sensor),
+                                                  .topic = g->topic } };
+
+    submit.cause.wildcards_len = trigger_topic_wildcards(
+        g->filter, g->topic, submit.cause.wildcards, ARRAY_LEN(submit.cause.wildcards));
+    triggers_hash(submit.payload, submit.request_hash);
+    runs_submit(g->s->node, &submit, on_submitted, g);
+}
+
+static struct str keep_text(char **at, struct str s)
+{
+    struct str kept = { *at, s.n };
+
+    if (s.n != 0) {
+        memcpy(*at, s.p, s.n);
+    }
+    *at += s.n;
+    return kept;
+}
+
+static void go_off(struct triggers_sensors *s, const struct trigger_stream *x,
+                   const struct trigger_sensor_def *def, struct str payload)
+{
+    struct str filter = str_of(def->mqtt);
+    struct str topic = filter.n != 0 ? x->place : STR("");
+    size_t size = sizeof(struct going) + payload.n + topic.n + filter.n;
+    struct going *g = base_open(&s->node->scope, size, NULL);
+    char *at = g->bytes;
+
+    g->s = s;
+    g->size = size;
+    (void)str_copy(g->job, sizeof g->job, str_of(x->job));
+    (void)str_copy(g->sensor, sizeof g->sensor, str_of(x->sensor));
+    g->payload = keep_text(&at, payload);
+    g->topic = keep_text(&at, topic);
+    g->filter = keep_text(&at, filter);
+    list_init(&g->link);
+    list_push_back(&s->going, &g->link);
+    log_info("sensor '%s' of job '%s' has gone off", x->sensor, x->job);
+    going_submit(g);
+}
+
+/* Submits the runs that the queue had no room for, as long as it has some now. */
+static void late_again(struct triggers_sensors *s)
+{
+    LIST_EACH_SAFE (l, &s->going) {
+        struct going *g = LIST_ITEM(l, struct going, link);
+        if (!g->late) {
+            continue;
+        }
+        if (runs_admits(s->node, g->payload.n, NULL) != ANSWER_OK) {
+            return;
+        }
+        const struct trigger_sensor_def *def = def_of(s, g->job, g->sensor);
+        g->late = false;
+        s->late_bytes -= g->size;
+        if (def == NULL || def->common.paused) {
+            going_free(g); /* paused, or gone, while it waited */
+        } else {
+            going_submit(g);
+        }
+    }
+}
+
+/* One message, or one own reading, on its way through the sensors that it concerns. */
+struct passing {
+    struct triggers_sensors *s;
+    struct str place;
+    struct str payload;
+    const struct json *const *values; /* payload, value, topic, node */
+    bool old;                         /* a state from before anybody here listened */
+};
+
+static void reading(struct str job, const struct trigger_sensor_def *def, const struct passing *p)
+{
+    struct triggers_sensors *s = p->s;
+    struct trigger_stream *x = trigger_stream_get(&s->streams, job, str_of(def->name), p->place);
+    bool missing = false;
+    bool unused = false;
+
+    if (x == NULL) {
+        return;
+    }
+    bool holds = trigger_when_holds(def->when, p->values, &missing);
+    bool rearm = def->rearm != NULL && trigger_when_holds(def->rearm, p->values, &unused);
+    x->heard = true;
+    if (p->old) {
+        trigger_sensor_learn(&x->state, &def->rule, holds, rearm, missing);
+    } else if (trigger_sensor_reading(&x->state, &def->rule, trigger_streams_now_ms(&s->streams),
+                                      holds, rearm, missing)) {
+        go_off(s, x, def, p->payload);
+        (void)trigger_stream_tell(&s->streams, x, &def->rule);
+    }
+    if (x->state.state != TRIGGER_SENSOR_PENDING) {
+        buf_release(&x->last);
+    } else if (holds) {
+        buf_reset(&x->last);
+        if (buf_addstr(&x->last, p->payload) != 0) {
+            base_out_of_memory("a sensor's reading");
+        }
+    }
+}
+
+/* Are these readings looked at by this node? */
+static bool is_ours(const struct triggers_sensors *s, const struct trigger_sensor_def *def,
+                    struct str place)
+{
+    return def->mqtt[0] != '\0' ? map_get(&s->mine, str_of(def->mqtt)) != NULL
+                                : str_eqs(place, s->node->settings.node.name);
+}
+
+/* A sensor whose `for` is over goes off without another reading. Streams are forgotten when their
+ * sensor is gone or another node's, or when they know no more than a new one. False: nothing was
+ * told. */
+static bool look_at_stream(struct triggers_sensors *s, struct trigger_stream *x)
+{
+    const struct trigger_sensor_def *def = def_of(s, x->job, x->sensor);
+    uint64_t now = trigger_streams_now_ms(&s->streams);
+    bool told = false;
+
+    if (def != NULL && !is_ours(s, def, x->place)) {
+        trigger_stream_free(&s->streams, x);
+    } else if (def == NULL || trigger_sensor_is_new(&x->state, &def->rule, now)) {
+        told = trigger_stream_tell(&s->streams, x, NULL);
+        trigger_stream_free(&s->streams, x);
+    } else {
+        if (!def->common.paused && trigger_sensor_tick(&x->state, &def->rule, now)) {
+            go_off(s, x, def, buf_str(&x->last));
+            buf_release(&x->last);
+        }
+        told = trigger_stream_tell(&s->streams, x, &def->rule);
+    }
+    return told;
+}
+
+/* Those that are left when there is much to tell come first in a second. */
+static void look_at_streams(struct triggers_sensors *s)
+{
+    size_t told = 0;
+
+    for (size_t left = s->streams.map.len; left != 0 && told < TOLD_MAX; left--) {
+        struct list *first = s->streams.all.next;
+        list_remove(first);
+        list_push_back(&s->streams.all, first);
+        told += look_at_stream(s, LIST_ITEM(first, struct trigger_stream, link));
+    }
+}
+
+/* ---- what other processes have told ---- */
+
+static void learn(struct triggers_sensors *s, struct str key, const struct table_row_view *row)
+{
+    struct trigger_stream_name name;
+    struct trigger_stream *x;
+
+    if (!trigger_stream_name(key, &name)) {
+        return;
+    }
+    const struct trigger_set *set = triggers_find(s->node, name.job);
+    const struct trigger_sensor_def *def =
+        (const struct trigger_sensor_def *)trigger_find(set, TRIGGER_SENSORS, name.sensor);
+    if (def == NULL || !is_ours(s, def, name.place)) {
+        return;
+    }
+    x = trigger_stream_get(&s->streams, name.job, name.sensor, name.place);
+    if (x != NULL && !x->heard) {
+        trigger_stream_learn(&s->streams, x, row);
+    }
+}
+
+/* The last owner of a topic filter may tell its last changes when this node has it already. */
+static void on_row(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+{
+    struct node *n = arg;
+    struct triggers_sensors *s = n->triggers->own[TRIGGER_SENSORS];
+    const struct table_row_view *any = row != NULL ? row : old;
+
+    if (any != NULL && !str_eqs(any->writer, n->settings.node.name)) {
+        learn(s, any->key, row);
+    }
+}
+
+/* Goes on with the states of all sensors that are this node's now. Rows that nobody has removed
+ * with their sensor go after some days. */
+static void learn_all(struct triggers_sensors *s)
+{
+    struct table_shell *table = s->node->table;
+    AUTO_BUF struct buf old = BUF_INIT(OLD_BYTES);
+    struct table_walk walk = { .type = TABLE_SENSOR };
+    int64_t old_ms = sys_wall_us() / 1000 - OLD_DAYS * INT64_C(86400000);
+    struct trigger_stream_name name;
+    struct table_row_view row;
+    struct str key;
+
+    s->newly = false;
+    while (table_next(table_core(table), &walk, &row)) {
+        learn(s, row.key, &row);
+        if (row.written_ms < old_ms && trigger_stream_name(row.key, &name) &&
+            trigger_find(triggers_find(s->node, name.job), TRIGGER_SENSORS, name.sensor) == NULL) {
+            (void)buf_addstr(&old, row.key);
+            (void)buf_addc(&old, '\0');
+        }
+    }
+    for (struct str rest = buf_str(&old); str_split(&rest, '\0', &key);) {
+        (void)table_remove(table, TABLE_SENSOR, key, NULL, NULL, NULL);
+    }
+}
+
+/* ---- messages ---- */
+
+static struct json text_value(struct str s)
+{
+    return (struct json){ .type = JSON_STRING, .u.s = s };
+}
+
+static void pass(const struct trigger_group *g, const struct passing *p)
+{
+    LIST_EACH (l, &g->refs) {
+        const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
+        const struct trigger_sensor_def *def = &r->entry->set->sensors[r->i];
+        if (!def->common.paused) {
+            reading(str_of(r->entry->name), def, p);
+            if (def->mqtt[0] != '\0') {
+                triggers_strange_heard(&p->s->strange, p->s->node, r->entry->name, def, p->place,
+                                       p->values);
+            }
+        }
+    }
+}
+
+/* A message, as conditions see it. */
+struct heard {
+    struct json_doc *doc;
+    struct json text, topic, node;
+    const struct json *values[4]; /* payload, value, topic, node */
+};
+
+/* payload: a number, a JSON document, or a text. json_free(h->doc) ends it. */
+static void heard_make(struct heard *h, const struct node *n, struct str topic, struct str payload)
+{
+    static const struct json_limits limits = { .big_numbers = true, .keep_numbers = true };
+
+    *h = (struct heard){ .text = text_value(payload),
+                         .topic = text_value(topic),
+                         .node = text_value(str_of(n->settings.node.name)) };
+    if (json_parse(payload.p, payload.n, &limits, &h->doc, NULL) == 0) {
+        h->values[0] = h->values[1] = json_root(h->doc);
+    } else if (str_is_utf8(payload)) {
+        h->values[0] = h->values[1] = &h->text;
+    }
+    h->values[2] = topic.n != 0 ? &h->topic : NULL;
+    h->values[3] = &h->node;
+}
+
+static void on_message(void *arg, struct str topic, struct str payload, bool old)
+{
+    struct filter *f = arg;
+    struct node *n = f->s->node;
+    const struct trigger_group *g = triggers_group(n, TRIGGER_SENSORS, true, f->text);
+    struct heard h;
+
+    if (g != NULL) {
+        heard_make(&h, n, topic, payload);
+        const struct passing p = {
+            .s = f->s, .place = topic, .payload = payload, .values = h.values, .old = old
+        };
+        pass(g, &p);
+        json_free(h.doc);
+    }
+}
+
+static void on_state(void *arg, bool connected, const char *why)
+{
+    struct filter *f = arg;
+    const char *url = f->s->node->settings.mqtt.url;
+
+    f->why = connected ? NULL : why;
+    if (connected) {
+        log_info("connected to the broker %s for '%s'", url, f->text);
+    } else {
+        log_warn("broker %s, '%s': %s; trying again", url, f->text, why);
+    }
+}
+
+/* ---- whose filter is it? ---- */
+
+static void filter_closed(void *arg)
+{
+    struct filter *f = arg;
+    struct node *n = f->s->node;
+
+    list_remove(&f->link);
+    f->s->filters_len--;
+    mem_free(f);
+    loop_drop(&n->owner);
+}
+
+static void filter_close(struct filter *f)
+{
+    struct trigger_mqtt *mqtt = f->mqtt;
+    struct trigger_mqtt_counters c;
+
+    trigger_mqtt_counters(mqtt, &c);
+    f->s->past.received += c.received;
+    f->s->past.dropped += c.dropped;
+    f->s->past.refused += c.refused;
+    f->mqtt = NULL;
+    trigger_mqtt_close(mqtt, filter_closed, f);
+}
+
+static bool ours(const char *filter, const struct node *n, const uint32_t *ids, size_t len)
+{
+    uint32_t first = 0;
+
+    return rendezvous_pick(rendezvous_key(str_of(filter)), ids, len, &first, 1) == 1 &&
+           first == n->id32;
+}
+
+static void filter_open(struct triggers_sensors *s, const char *text, unsigned qos)
+{
+    const struct settings_mqtt *m = &s->node->settings.mqtt;
+    char client_id[CLIENT_ID_CAP];
+    struct filter *f = s->filters_len < SESSIONS_MAX ? mem_zalloc(sizeof *f) : NULL;
+    struct err e = { 0 };
+
+    if (f == NULL) {
+        over_cap(s, "topic filter", text, s->filters_len);
+        return; /* looked at again in a second */
+    }
+    (void)snprintf(client_id, sizeof client_id, "%s-%016llx", m->session,
+                   (unsigned long long)rendezvous_key(str_of(text)));
+    (void)str_copy(f->text, sizeof f->text, str_of(text));
+    f->s = s;
+    struct trigger_mqtt_options opt = { .loop = s->node->loop,
+                                        .url = m->url,
+                                        .client_id = client_id,
+                                        .username = m->username,
+                                        .password = s->password,
+                                        .ca_file = m->ca_file,
+                                        .cert_file = m->cert_file,
+                                        .key_file = m->key_file,
+                                        .outbound = &s->node->settings.outbound,
+                                        .on_message = on_message,
+                                        .on_state = on_state,
+                                        .arg = f };
+    int rc = trigger_mqtt_start(&opt, &f->mqtt, &e);
+    if (rc != 0) {
+        log_error("not subscribed to '%s': %s", text, err_text(&e));
+        mem_free(f);
+        return;
+    }
+    if (trigger_mqtt_subscribe(f->mqtt, text, qos) != 0) {
+        base_out_of_memory("a subscription");
+    }
+    if (map_add(&s->mine, str_of(f->text), f) != 0) {
+        base_out_of_memory("a subscription");
+    }
+    f->ours = f->used = s->newly = true;
+    loop_hold(&s->node->owner);
+    list_init(&f->link);
+    list_push_back(&s->filters, &f->link);
+    s->filters_len++;
+    log_info("subscribed to '%s'", text);
+}
+
+bool triggers_sensors_deaf(const struct node *n)
+{
+    const struct triggers_sensors *s = n->triggers->own[TRIGGER_SENSORS];
+
+    LIST_EACH (l, &s->filters) {
+        const struct filter *f = LIST_ITEM(l, struct filter, link);
+        if (f->mqtt != NULL && f->why != NULL) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool triggers_sensors_heard(const struct node *n)
+{
+    bool heard = n->settings.mqtt.url[0] != '\0';
+
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        heard = heard || str_eqs(runs_member_fact(n, m->name, FACT_MQTT), "true");
+    }
+    return heard;
+}
+
+/* Keeps the members that have a broker: another one would own a filter and hear nothing. */
+static size_t with_broker(const struct node *n, uint32_t *ids, size_t len)
+{
+    size_t kept = 0;
+
+    for (size_t i = 0; i < len; i++) {
+        const char *name = member_name(n, ids[i]);
+        if (name == NULL || !str_eqs(runs_member_fact(n, name, FACT_MQTT), "false")) {
+            ids[kept++] = ids[i];
+        }
+    }
+    return kept;
+}
+
+/* A topic filter that sensors have; ids: the members that could listen to it. */
+static void look_at(struct triggers_sensors *s, const struct trigger_group *g, const uint32_t *ids,
+                    size_t len)
+{
+    bool own = ours(g->text, s->node, ids, len);
+    struct filter *f = map_get(&s->mine, str_of(g->text));
+    unsigned qos = 0; /* the highest that any asks for */
+
+    LIST_EACH (l, &g->refs) {
+        const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
+        unsigned one = r->entry->set->sensors[r->i].qos;
+        qos = one > qos ? one : qos;
+    }
+    if (f != NULL) {
+        f->ours = own;
+        f->used = true;
+        (void)trigger_mqtt_subscribe(f->mqtt, g->text, qos);
+    } else if (own) {
+        filter_open(s, g->text, qos);
+    }
+}
+
+static void subscriptions(struct triggers_sensors *s)
+{
+    uint32_t ids[MEMBERS_MAX];
+    size_t len = member_ids(s->node, ids, MEMBERS_MAX);
+
+    if (len == 1 && s->node->settings.gossip.join[0] != '\0' && s->looks < ALONE_LOOKS) {
+        s->looks++; /* others may not be known yet: it would take their sessions from them */
+        return;
+    }
+    s->looks = ALONE_LOOKS;
+    len = with_broker(s->node, ids, len);
+    LIST_EACH (l, &s->filters) {
+        LIST_ITEM(l, struct filter, link)->used = false;
+    }
+    LIST_EACH (l, &s->node->triggers->texts[TRIGGER_SENSORS][true].all) {
+        look_at(s, LIST_ITEM(l, struct trigger_group, link), ids, len);
+    }
+    LIST_EACH_SAFE (l, &s->filters) {
+        struct filter *f = LIST_ITEM(l, struct filter, link);
+        if (f->mqtt == NULL || (f->used && f->ours && !f->leaving)) {
+            continue;
+        }
+        if (!f->leaving) {
+            (void)map_remove(&s->mine, str_of(f->text));
+        }
+        if (!f->used && !f->leaving) {
+            /* No job has it any more: the broker shall keep nothing for it. */
+            trigger_mqtt_unsubscribe(f->mqtt, f->text);
+            f->leaving = true;
+            log_info("no longer subscribed to '%s'", f->text);
+            continue;
+        }
+        if (!f->leaving) {
+            log_info("no longer subscribed to '%s': another node is", f->text);
+        }
+        filter_close(f);
+    }
+}
+
+static bool has_session(const struct triggers_sensors *s, const char *text)
+{
+    LIST_EACH (l, &s->filters) {
+        if (strcmp(LIST_ITEM(l, struct filter, link)->text, text) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* New filters are subscribed to at once: whoever applies a job may publish in the next moment. All
+ * else can wait for the next look. */
+static void changed(struct node *n, const struct trigger_entry *before,
+                    const struct trigger_entry *now, const int64_t *resumed_us)
+{
+    struct triggers_sensors *s = n->triggers->own[TRIGGER_SENSORS];
+    uint32_t ids[MEMBERS_MAX];
+
+    (void)resumed_us;
+    if (before != NULL) {
+        triggers_strange_forget(&s->strange, n, before);
+    }
+    if (now == NULL || now->set->sensors_len == 0 || n->closing || !n->triggers->loaded ||
+        s->looks < ALONE_LOOKS || n->settings.mqtt.url[0] == '\0') {
+        return;
+    }
+    size_t len = with_broker(n, ids, member_ids(n, ids, MEMBERS_MAX));
+    for (size_t i = 0; i < now->set->sensors_len; i++) {
+        const char *filter = now->set->sensors[i].mqtt;
+        if (filter[0] != '\0' && !has_session(s, filter)) {
+            look_at(s, triggers_group(n, TRIGGER_SENSORS, true, filter), ids, len);
+        }
+    }
+    if (s->newly) {
+        learn_all(s);
+    }
+}
+
+/* ---- this node's own readings ---- */
+
+/* False: there is no such reading here. */
+static bool own_reading(struct node *n, const char *name, double *ret)
+{
+    struct job_counts counts;
+
+    if (strcmp(name, "runs.queued") == 0 || strcmp(name, "runs.running") == 0) {
+        job_core_counts(runs_queue(n), &counts);
+        *ret = (double)(strcmp(name, "runs.queued") == 0 ? counts.queued : counts.running);
+        return true;
+    }
+    return trigger_reading(name, ret);
+}
+
+bool triggers_sensors_reads(struct node *n, const char *name)
+{
+    double value;
+
+    return own_reading(n, name, &value);
+}
+
+/* One of this node's readings, and the sensors that look at it. */
+static void own_look(struct triggers_sensors *s, const struct trigger_group *g)
+{
+    const char *name = g->text;
+    AUTO_BUF struct buf text = BUF_INIT(1024);
+    struct json_w w;
+    double value = 0;
+
+    if (!own_reading(s->node, name, &value)) {
+        return;
+    }
+    struct json number = { .type = JSON_REAL, .u.d = value };
+    struct str node = str_of(s->node->settings.node.name);
+    struct json place = text_value(node);
+    const struct json *values[] = { &number, &number, NULL, &place };
+    json_w_init(&w, &text, false);
+    json_w_obj(&w);
+    json_kv_str(&w, "node", node);
+    json_kv_cstr(&w, "reading", name);
+    json_kv_real(&w, "value", value, 6);
+    json_w_end(&w);
+    const struct passing p = { .s = s, .place = node, .payload = buf_str(&text), .values = values };
+    pass(g, &p);
+}
+
+static void on_look(void *arg)
+{
+    struct triggers_sensors *s = arg;
+
+    if (!s->node->triggers->loaded) {
+        return;
+    }
+    LIST_EACH (l, &s->node->triggers->texts[TRIGGER_SENSORS][false].all) {
+        own_look(s, LIST_ITEM(l, struct trigger_group, link));
+    }
+    look_at_streams(s);
+    late_again(s);
+    if (s->node->settings.mqtt.url[0] != '\0') {
+        subscriptions(s);
+    }
+    if (s->newly) {
+        learn_all(s);
+    }
+}
+
+/* ---- start and end ---- */
+
+static int client_certificate_check(const struct settings_mqtt *m, struct err *e)
+{
+    AUTO_BUF struct buf cert = BUF_INIT(SYS_CERT_PEM_MAX);
+    AUTO_BUF struct buf key = BUF_INIT(SYS_CERT_PEM_MAX);
+    const char *key_file = m->key_file[0] != '\0' ? m->key_file : m->cert_file;
+    int rc = sys_read_file(AT_FDCWD, m->cert_file, SYS_CERT_PEM_MAX, &cert, e);
+
+    rc = rc == 0 ? sys_read_file(AT_FDCWD, key_file, SYS_CERT_PEM_MAX, &key, e) : rc;
+    if (rc == 0 && !sys_cert_matches(buf_str(&cert), buf_str(&key))) {
+        rc = err_say(e, -EINVAL, "'%s' does not hold its key (PEM, without a pass phrase)",
+                     key_file);
+    }
+    return rc != 0 ? err_prefix(e, "mqtt.cert_file '%s'", m->cert_file) : 0;
+}
+
+/* The broker's address and the account's password. */
+static int mqtt_read(struct triggers_sensors *s, struct err *e)
+{
+    const struct settings_mqtt *m = &s->node->settings.mqtt;
+    AUTO_BUF struct buf password = BUF_INIT(PASSWORD_MAX - 1);
+
+    if (m->url[0] == '\0') {
+        return 0;
+    }
+    if (m->password_file[0] != '\0') {
+        int rc = sys_read_file(AT_FDCWD, m->password_file, PASSWORD_MAX - 1, &password, e);
+        if (rc != 0) {
+            return err_prefix(e, "mqtt.password_file");
+        }
+        struct str rest = text_unmarked(buf_str(&password));
+        struct str first = STR("");
+        (void)str_split(&rest, '\n', &first);
+        (void)str_copy(s->password, sizeof s->password, str_trim(first));
+        buf_wipe(&password);
+    }
+    if (m->ca_file[0] != '\0') {
+        struct tls_context *unused = NULL;
+        int rc = tls_context_of_file(m->ca_file, &unused, e);
+        tls_context_unref(unused);
+        if (rc != 0) {
+            return err_prefix(e, "mqtt.ca_file '%s'", m->ca_file);
+        }
+    }
+    const int rc = m->cert_file[0] != '\0' ? client_certificate_check(m, e) : 0;
+    return rc == 0 ? trigger_mqtt_check(m->url, e) : rc;
+}
+
+static int start(struct node *n, void *own, struct err *e)
+{
+    struct triggers_sensors *s = own;
+    uint64_t k0 = sys_random_u64();
+    uint64_t k1 = sys_random_u64();
+
+    s->node = n;
+    trigger_streams_init(&s->streams, n, k0, k1);
+    map_init(&s->mine, SESSIONS_MAX, k0, k1);
+    triggers_strange_init(&s->strange, k0, k1);
+    s->limit = (struct log_limit){ .period_ms = 60000, .burst = 5 };
+    list_init(&s->going);
+    list_init(&s->filters);
+    int rc = mqtt_read(s, e);
+    if (rc == 0) {
+        scope_timer_start(&n->scope, &s->timer, LOOK_MS, LOOK_MS, on_look, s);
+    }
+    return rc;
+}
+
+static void loaded(struct node *n)
+{
+    if (table_watch(n->table, &n->scope, TABLE_SENSOR, on_row, n) != 0) {
+        base_out_of_memory("a watch of the table");
+    }
+    learn_all(n->triggers->own[TRIGGER_SENSORS]);
+}
+
+void triggers_sensors_metrics(struct node *n, struct buf *out)
+{
+    struct trigger_mqtt_counters c;
+
+    if (n->settings.mqtt.url[0] == '\0') {
+        return;
+    }
+    const struct triggers_sensors *s = n->triggers->own[TRIGGER_SENSORS];
+    c = s->past;
+    c.connected = true;
+    LIST_EACH (l, &s->filters) {
+        struct trigger_mqtt_counters one = { .connected = true };
+        const struct filter *f = LIST_ITEM(l, struct filter, link);
+        if (f->mqtt != NULL) {
+            trigger_mqtt_counters(f->mqtt, &one);
+        }
+        c.connected = c.connected && one.connected;
+        c.received += one.received;
+        c.dropped += one.dropped;
+        c.refused += one.refused;
+    }
+    (void)buf_addf(
+        out,
+        "# HELP agent_mqtt_connected Is the broker reached for all topic filters of this node?\n"
+        "# TYPE agent_mqtt_connected gauge\nagent_mqtt_connected %d\n"
+        "# HELP agent_mqtt_messages_total Messages of the broker. dropped: too long; "
+        "refused: they came faster than they were looked at.\n"
+        "# TYPE agent_mqtt_messages_total counter\n"
+        "agent_mqtt_messages_total{result=\"received\"} %llu\n"
+        "agent_mqtt_messages_total{result=\"dropped\"} %llu\n"
+        "agent_mqtt_messages_total{result=\"refused\"} %llu\n",
+        c.connected, (unsigned long long)c.received, (unsigned long long)c.dropped,
+        (unsigned long long)c.refused);
+}
+
+static void close_sessions(void *own)
+{
+    struct triggers_sensors *s = own;
+
+    LIST_EACH (l, &s->streams.all) {
+        struct trigger_stream *x = LIST_ITEM(l, struct trigger_stream, link);
+        const struct trigger_sensor_def *def = def_of(s, x->job, x->sensor);
+        if (def != NULL && is_ours(s, def, x->place)) {
+            (void)trigger_stream_tell(&s->streams, x, &def->rule);
+        }
+    }
+    LIST_EACH (l, &s->filters) {
+        struct filter *f = LIST_ITEM(l, struct filter, link);
+        if (f->mqtt != NULL) {
+            filter_close(f);
+        }
+    }
+}
+
+static void release(void *own)
+{
+    struct triggers_sensors *s = own;
+
+    trigger_streams_release(&s->streams);
+    map_release(&s->mine);
+    triggers_strange_release(&s->strange);
+    mem_wipe(s->password, sizeof s->password);
+}
+
+/* ---- documents, and the API ---- */
+
+static const char *text(const void *item, size_t k, bool *ret_pattern)
+{
+    const struct trigger_sensor_def *def = item;
+
+    *ret_pattern = def->mqtt[0] != '\0';
+    return k != 0 ? NULL : *ret_pattern ? def->mqtt : def->node;
+}
+
+static void list(const struct triggers_one *t, struct json_w *w)
+{
+    const struct triggers_sensors *s = t->node->triggers->own[TRIGGER_SENSORS];
+    const struct trigger_sensor_def *def = t->item;
+    const struct filter *f = map_get(&s->mine, str_of(def->mqtt));
+    bool mqtt = def->mqtt[0] != '\0';
+
+    json_kv_cstr(w, mqtt ? "mqtt" : "node", mqtt ? def->mqtt : def->node);
+    json_kv_bool(w, "paused", def->common.paused);
+    if (f != NULL && f->why != NULL) {
+        json_kv_cstr(w, "problem", f->why);
+    } else if (mqtt) {
+        (void)triggers_strange_list(t, w);
+    }
+}
+
+static void test(const struct triggers_one *t, const struct triggers_input *in, struct json_w *w)
+{
+    const struct trigger_sensor_def *def = t->item;
+    struct heard h;
+    bool missing = false;
+    bool unused = false;
+
+    if (def->mqtt[0] != '\0' && in->topic.n != 0 &&
+        !trigger_topic_matches(str_of(def->mqtt), in->topic)) {
+        triggers_verdict(w, t, false, "its topic filter does not match");
+        return;
+    }
+    heard_make(&h, t->node, in->topic, in->body);
+    bool holds = trigger_when_holds(def->when, h.values, &missing);
+    triggers_verdict(w, t, holds,
+                     missing ? "its condition asks for something that is not there"
+                     : holds ? "its condition holds (for, rearm and every were not checked)"
+                             : "its condition does not hold");
+    json_kv_bool(w, "rearms",
+                 def->rearm != NULL ? trigger_when_holds(def->rearm, h.values, &unused)
+                                    : !holds && !missing);
+    triggers_parts(w, def->when, h.values, NULL);
+    json_free(h.doc);
+}
+
+const struct trigger_kind triggers_kind_sensors = {
+    .name = "sensor",
+    .size = sizeof(struct trigger_sensor_def),
+    .name_at = offsetof(struct trigger_sensor_def, name),
+    .run = RUN_TRIGGER_SENSOR,
+    .read = trigger_read_sensor,
+    .forget = trigger_forget_sensor,
+    .own_size = sizeof(struct triggers_sensors),
+    .start = start,
+    .close = close_sessions,
+    .release = release,
+    .loaded = loaded,
+    .changed = changed,
+    .text = text,
+    .list = list,
+    .test = test,
+};
