@@ -8,7 +8,6 @@
 #ifndef AGENT_API_API_H
 #define AGENT_API_API_H
 
-#include "agent/jobs/job_iron.h"
 #include "agent/node/node.h"
 #include "common/err.h"
 #include "common/json.h"
@@ -17,12 +16,14 @@
 
 struct api;
 
+enum { API_PROJECT_CAP = 65 };
+
 /* A run that calls on its own loopback. */
 struct api_run_caller {
     struct ulid run; /* or a worker's id */
     char token[TOKEN_TEXT_CAP];
-    char project[JOB_IRON_PROJECT_MAX + 1]; /* of its job's "iron"; "": it has none */
-    char prefix[TOKEN_PREFIX_CAP];          /* of the same */
+    char project[API_PROJECT_CAP]; /* of its job's "iron"; "": it has none */
+    char prefix[TOKEN_PREFIX_CAP]; /* of the same */
 };
 
 struct api_options {

@@ -122,7 +122,7 @@ static void on_answer(void *arg, const struct http_req *req, int status)
 
 static bool take_rights(struct api_socket *s, const struct job *job)
 {
-    AUTO_JOB_IRON struct job_iron iron = { 0 };
+    AUTO_JSON struct json_doc *iron = NULL;
     struct api_run_caller *caller = &s->caller;
 
     for (size_t i = 0; i < job->submits.n; i++) {
@@ -131,9 +131,11 @@ static bool take_rights(struct api_socket *s, const struct job *job)
                        job->submits.v[i]);
     }
     return job->iron == NULL || (job->submits.n != 0 && !s->api->node->settings.iron.task_socket) ||
-           (job_iron_read(job, &iron) == 0 &&
-            str_copy(caller->project, sizeof caller->project, str_of(iron.project)) == 0 &&
-            str_copy(caller->prefix, sizeof caller->prefix, str_of(iron.prefix)) == 0);
+           (json_parse(job->iron, strlen(job->iron), NULL, &iron, NULL) == 0 &&
+            str_copy(caller->project, sizeof caller->project,
+                     json_slice(json_root(iron), "project")) == 0 &&
+            str_copy(caller->prefix, sizeof caller->prefix,
+                     json_slice(json_root(iron), "prefix")) == 0);
 }
 
 /* The rights are those of the revision that runs, whatever was applied since. */

@@ -165,6 +165,7 @@ static int task_token(struct iron_call *c, struct str text, const struct api_run
                        "remove IRON_TOKEN from the code's env_vars, or set IRON_HOST there, too");
     }
     c->token = (struct token){ .name = "task", .scopes = TOKEN_READ | TOKEN_SUBMIT };
+    _Static_assert(sizeof c->project.id == sizeof caller->project, "the same ids");
     c->project.of_task = true;
     memcpy(c->project.id, caller->project, sizeof c->project.id);
     memcpy(c->project.prefix, caller->prefix, sizeof c->project.prefix);

@@ -274,11 +274,6 @@ void runs_retry(struct node *node, const struct caller *caller, struct ulid id, 
     runs_get(node, id, fn, arg);
 }
 
-bool runs_is_outdated(struct node *n, const struct run *run, char why[ERR_TEXT_MAX])
-{
-    return false;
-}
-
 void runs_again(struct node *node, struct ulid id, const struct runs_again_args *args,
                 answer_run_fn *fn, void *arg)
 {
@@ -389,16 +384,6 @@ void executor_samples(struct node *node, struct ulid id, uint32_t attempt, answe
 {
     struct paper *n = paper_of(node);
     text_pend(n, "{\"samples\":[]}", fn, arg);
-}
-
-void executor_set_sockets(struct node *n, const struct executor_sockets *sockets)
-{
-}
-
-void executor_run_token(const struct node *n, struct ulid run, uint32_t attempt,
-                        char dst[TOKEN_TEXT_CAP])
-{
-    dst[0] = '\0';
 }
 
 int supply_name(const struct node *n, struct str said, char dst[RUN_IMAGE_CAP], struct err *e)

@@ -58,4 +58,19 @@ int executor_worker_log(struct node *n, struct ulid id, struct sandbox_output **
     return bodies_open_output(&n->dirs, id, 1, ret, e);
 }
 
+void executor_set_sockets(struct node *n, const struct executor_sockets *sockets)
+{
+}
+
+void executor_run_token(const struct node *n, struct ulid run, uint32_t attempt,
+                        char dst[TOKEN_TEXT_CAP])
+{
+    dst[0] = '\0';
+}
+
+bool runs_is_outdated(struct node *n, const struct run *run, char why[ERR_TEXT_MAX])
+{
+    return false;
+}
+
 #endif
