@@ -33,8 +33,8 @@ static int serve(int argc, char **argv)
     return code;
 }
 
-/* A cli_survey_fn: the client knows nothing of sandboxes. */
-static int survey(const struct settings *s, const char *dir, struct json_w *w, struct err *e)
+/* A cli_scan_fn: the client knows nothing of sandboxes. */
+static int scan(const struct settings *s, const char *dir, struct json_w *w, struct err *e)
 {
     AUTO_BUF struct buf unhealthy = BUF_INIT(64 * 1024);
     AUTO_FD int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
@@ -77,5 +77,5 @@ int main(int argc, char **argv)
         return sandbox_nat_try(argv[2]);
     }
     return cli_is_serve(argc, argv) ? serve(argc, argv)
-                                    : cli_main(argc, argv, daemon_files_check, survey);
+                                    : cli_main(argc, argv, daemon_files_check, scan);
 }

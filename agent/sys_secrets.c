@@ -26,7 +26,7 @@
 
 enum {
     FILE_MAX = 1 << 20,
-    LOOK_MS = 1000,
+    TICK_MS = 1000,
     /* The memory file: the sum of what follows, then each file's length (u32) and its bytes. */
     MEMORY_HEAD = sizeof(uint64_t),
     MEMORY_MAX = MEMORY_HEAD + DAEMON_SECRETS * (FILE_MAX + 8),
@@ -415,7 +415,7 @@ bool daemon_vault_refresh(void *vault, int root, bool asked)
     struct stamp now[DAEMON_SECRETS];
     struct err e = { .code = 0 };
     daemon_secrets_init(&next);
-    if (!asked && sys_mono_ms() - v->looked_ms < LOOK_MS) {
+    if (!asked && sys_mono_ms() - v->looked_ms < TICK_MS) {
         return false;
     }
     v->looked_ms = sys_mono_ms();

@@ -36,7 +36,7 @@ enum {
     GOSSIP_UDP_FD = SANDBOX_LISTEN_FD + DAEMON_FD_GOSSIP_UDP,
     GOSSIP_TCP_FD = SANDBOX_LISTEN_FD + DAEMON_FD_GOSSIP_TCP,
     CERT_SOON_S = 30 * 86400,
-    RENEWAL_LOOK_MS = 1000,
+    RENEWAL_TICK_MS = 1000,
     LINGER_MS = 1000,      /* after a leave, so that a client that polls reads its result */
     CLOSE_GRACE_MS = 1000, /* for open requests once nothing runs any more */
 };
@@ -621,7 +621,7 @@ static int start(struct daemon *d, struct err *e)
     if (d->settings.cluster.managed) {
         renew(d); /* gossip has found this node's address */
         cluster_keyring_watch(d->node, renew, d);
-        scope_timer_start(&d->node->scope, &d->renewal, RENEWAL_LOOK_MS, RENEWAL_LOOK_MS,
+        scope_timer_start(&d->node->scope, &d->renewal, RENEWAL_TICK_MS, RENEWAL_TICK_MS,
                           renew_if_due, d);
     }
     rc = tokens_load(d, &d->settings, &tokens, e);

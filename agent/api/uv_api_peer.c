@@ -156,9 +156,10 @@ static void put_done(struct api_call *c, int rc, const struct api_payload *file)
     if (rc == 0) {
         const char *name = file->name;
         rc = name[0] == '\0' ? 0
-             : p->copy ? runs_peer_copy_put(c->api->node, p->id, p->attempt, str_of(p->file), name)
-                       : runs_peer_put(c->api->node, str_of(p->from), p->id, p->attempt,
-                                       str_of(p->file), name);
+             : p->copy
+                 ? runs_peer_replica_put(c->api->node, p->id, p->attempt, str_of(p->file), name)
+                 : runs_peer_put(c->api->node, str_of(p->from), p->id, p->attempt, str_of(p->file),
+                                 name);
     }
     if (rc == -ESTALE) {
         api_fail(c, 409, "conflict", "this attempt is not yours any more");
@@ -193,7 +194,7 @@ static void file_take(struct api_call *c, struct str from, bool copy)
     p->attempt = (uint32_t)attempt;
     p->copy = copy;
     enum answer_code may =
-        copy ? runs_peer_may_copy(c->api->node, str_of(p->file), c->head->length, &error)
+        copy ? runs_peer_may_replicate(c->api->node, str_of(p->file), c->head->length, &error)
              : runs_peer_may_put(c->api->node, from, p->id, p->attempt, str_of(p->file),
                                  c->head->length, &error);
     if (may != ANSWER_OK) {

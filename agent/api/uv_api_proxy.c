@@ -184,7 +184,7 @@ static void send_up(struct proxy *p, const struct http_target *to, const char *c
         http_call_header(p->up, instead[i], instead[i + 1]);
     }
     if (instead != NULL) {
-        http_call_patience(p->up, UINT16_MAX); /* the answer comes when a run has ended */
+        http_call_wait_limit(p->up, UINT16_MAX); /* the answer comes when a run has ended */
     }
     http_call_header(p->up, "X-Request-Id", c->request_id);
     http_call_header(p->up, "Agent-Hop", api_is_hop(c) ? "2" : "1");

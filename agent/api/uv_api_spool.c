@@ -22,7 +22,7 @@
 
 /* A piece is written when it is this long; one read of the socket may come on top. Clients that
  * send a little and wait must not fill the memory: when there are many, pieces are small. */
-enum { SPOOL_PIECE = 256 * 1024, SPOOL_MANY = 64, SPOOL_SMALL = JOB_BODY_MAX, SPOOL_FIRST = 4096 };
+enum { SPOOL_CHUNK = 256 * 1024, SPOOL_MANY = 64, SPOOL_SMALL = JOB_BODY_MAX, SPOOL_FIRST = 4096 };
 
 struct piece {
     char *data;
@@ -139,7 +139,7 @@ static void spool_release(void *arg)
 
 static bool spool_full(const struct spool *s)
 {
-    return s->fill.len > (s->call->api->spools > SPOOL_MANY ? SPOOL_SMALL : SPOOL_PIECE);
+    return s->fill.len > (s->call->api->spools > SPOOL_MANY ? SPOOL_SMALL : SPOOL_CHUNK);
 }
 
 static void flushed(void *arg);
@@ -190,7 +190,7 @@ void api_request_hash(struct digest_ctx *hash, const struct http1_head *head)
     digest_ctx_update(hash, "\n", 1);
 }
 
-static bool piece_add(struct piece *p, struct str data)
+static bool chunk_add(struct piece *p, struct str data)
 {
     size_t need = p->len + data.n;
     size_t cap = p->cap > 0 ? p->cap : SPOOL_FIRST;
@@ -218,7 +218,7 @@ static void body_data(void *arg, struct http_req *req, struct str data)
         return;
     }
     s->bytes += data.n;
-    s->starved = !piece_add(&s->fill, data);
+    s->starved = !chunk_add(&s->fill, data);
     if (!s->starved && !spool_full(s)) {
         return;
     }

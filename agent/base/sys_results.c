@@ -7,7 +7,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { PIECE = 64 * 1024, LINKS_MAX = 8, SHOWN_MAX = 150 };
+enum { CHUNK = 64 * 1024, LINKS_MAX = 8, SHOWN_MAX = 150 };
 
 /* Gets an entry and the place of its content. 0 goes on, anything else ends the walk. */
 typedef int entry_fn(void *arg, const struct image_tar_entry *entry, uint64_t at);
@@ -22,7 +22,7 @@ static int walk_with(struct image_tar *t, int fd, char *piece, entry_fn *fn, voi
     for (;;) {
         if (rest.n == 0) {
             /* The reader only counts content, so it may get any bytes in its place. */
-            ssize_t n = content_end >= at + PIECE ? PIECE : sys_pread_full(fd, piece, PIECE, at);
+            ssize_t n = content_end >= at + CHUNK ? CHUNK : sys_pread_full(fd, piece, CHUNK, at);
             if (n <= 0) {
                 return n < 0 ? err_set(e, (int)n, "read the results") : image_tar_finish(t, e);
             }
@@ -48,7 +48,7 @@ static int walk_with(struct image_tar *t, int fd, char *piece, entry_fn *fn, voi
 static int walk(int fd, entry_fn *fn, void *arg, struct err *e)
 {
     AUTO_IMAGE_TAR struct image_tar *t = NULL;
-    char *piece = mem_alloc(PIECE);
+    char *piece = mem_alloc(CHUNK);
     int rc = piece == NULL || image_tar_new(&t) != 0 ? err_set(e, -ENOMEM, "read the results")
                                                      : walk_with(t, fd, piece, fn, arg, e);
 

@@ -49,7 +49,7 @@ struct node_part {
     /* Earlier runs are taken up; new ones are accepted from here on. */
     void (*ready)(struct node *n);
     /* Four times a second from then on. */
-    void (*look)(struct node *n);
+    void (*tick)(struct node *n);
     void (*reload)(struct node *n); /* n->settings are others */
     void (*member)(struct node *n, const struct member_news *news);
     void (*job)(struct node *n, const struct job_news *news);
@@ -72,7 +72,7 @@ struct node_part {
 };
 
 /* Calls `hook` of each part that has one, the lowest part first. */
-#define BASE_TELL(n, hook, ...) \
+#define BASE_NOTIFY(n, hook, ...) \
     do { \
         for (const struct node_part *const *part_ = (n)->parts; *part_ != NULL; part_++) { \
             if ((*part_)->hook != NULL) { \
@@ -87,7 +87,7 @@ struct node_dirs {
     int runs;                /* the launcher's: what attempts on this node wrote */
     int spool;               /* large payloads, by run */
     int samples;             /* of ended attempts */
-    int guests;              /* notes about other nodes' attempts here */
+    int remote_attempts;     /* notes about other nodes' attempts here */
     int outputs;             /* what attempts elsewhere wrote */
     int answers;             /* what workers here answered and logged, by attempt; their own logs */
     int workers;             /* notes about the workers that live here */
@@ -235,6 +235,6 @@ struct watch;
 typedef void watch_fn(void *arg, const struct run *run);
 struct watch *watch_run(struct node *n, const struct ulid *id, watch_fn *fn, void *arg);
 struct watch *watch_end(struct watch *w); /* NULL is fine; returns NULL */
-void watch_tell(struct node *n, const struct run *run);
+void watch_notify(struct node *n, const struct run *run);
 
 #endif

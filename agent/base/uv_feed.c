@@ -25,7 +25,7 @@ struct feed_reader {
     struct node *node;
     void (*fn)(void *arg);
     void *arg;
-    bool told; /* of what there is: since the last tell */
+    bool reported; /* of what there is: since the last tell */
 };
 
 struct feed {
@@ -37,7 +37,7 @@ struct feed {
     struct list readers;
     unsigned readers_len;
     uint64_t warm_until_ms; /* while nobody reads */
-    struct loop_defer tell;
+    struct loop_defer report;
     struct buf text; /* of the one that is being made */
     struct json_w w;
     struct event *open;
@@ -125,7 +125,7 @@ void feed_event_end(struct node *n)
     while (v->bytes > FEED_BYTES) {
         forget_first(v);
     }
-    loop_defer_post(n->loop, &v->tell);
+    loop_defer_post(n->loop, &v->report);
 }
 
 static void feed_record(struct node *n, const char *type, const struct run *run)
@@ -209,21 +209,21 @@ void feed_profile(struct node *n, const char *job, uint32_t revision)
 
 /* ---- reading ---- */
 
-static void tell(struct loop_defer *d)
+static void report(struct loop_defer *d)
 {
-    struct feed *v = CONTAINER_OF(d, struct feed, tell);
+    struct feed *v = CONTAINER_OF(d, struct feed, report);
     bool again = true;
 
     LIST_EACH (l, &v->readers) {
-        LIST_ITEM(l, struct feed_reader, link)->told = false;
+        LIST_ITEM(l, struct feed_reader, link)->reported = false;
     }
     /* A reader may close itself, or another one, meanwhile. */
     while (again) {
         again = false;
         LIST_EACH (l, &v->readers) {
             struct feed_reader *r = LIST_ITEM(l, struct feed_reader, link);
-            if (!r->told) {
-                r->told = true;
+            if (!r->reported) {
+                r->reported = true;
                 r->fn(r->arg);
                 again = true;
                 break;
@@ -239,7 +239,7 @@ struct feed_reader *feed_open(struct node *n, void (*fn)(void *arg), void *arg)
 
     if (r != NULL) {
         (void)warm(v); /* what was remembered for nobody is forgotten first */
-        *r = (struct feed_reader){ .node = n, .fn = fn, .arg = arg, .told = true };
+        *r = (struct feed_reader){ .node = n, .fn = fn, .arg = arg, .reported = true };
         list_push_back(&v->readers, &r->link);
         v->readers_len++;
     }
@@ -306,7 +306,7 @@ struct feed *feed_new(struct node *n)
     v->first = v->next = 1;
     list_init(&v->readers);
     buf_init(&v->text, EVENT_MAX);
-    loop_defer_init(&v->tell, tell);
+    loop_defer_init(&v->report, report);
     return v;
 }
 
@@ -319,7 +319,7 @@ struct feed *feed_free(struct feed *v)
     LIST_EACH_SAFE (l, &v->readers) {
         mem_free(LIST_ITEM(l, struct feed_reader, link));
     }
-    loop_defer_cancel(&v->tell);
+    loop_defer_cancel(&v->report);
     buf_release(&v->text);
     return mem_free(v);
 }

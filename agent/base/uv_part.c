@@ -37,7 +37,7 @@ static int dirs_open(struct node *n, struct err *e)
         bool make; /* else it is the launcher's */
     } dirs[] = {
         { "runs", &n->dirs.runs, false },         { "spool", &n->dirs.spool, false },
-        { "db/samples", &n->dirs.samples, true }, { "db/guests", &n->dirs.guests, true },
+        { "db/samples", &n->dirs.samples, true }, { "db/guests", &n->dirs.remote_attempts, true },
         { "db/outputs", &n->dirs.outputs, true }, { "db/copies", &n->dirs.copies, true },
         { "db/ahead", &n->dirs.ahead, true },     { "db/programs", &n->dirs.programs, true },
         { "db/answers", &n->dirs.answers, true }, { "db/workers", &n->dirs.workers, true },
@@ -106,8 +106,10 @@ static void close_store(struct node *n, void (*done)(struct node *n))
 
 static void release(struct node *n)
 {
-    int *const fds[] = { &n->dirs.runs,    &n->dirs.spool,  &n->dirs.samples, &n->dirs.guests,
-                         &n->dirs.outputs, &n->dirs.copies, &n->dirs.ahead,   &n->dirs.programs,
+    int *const fds[] = { &n->dirs.runs,    &n->dirs.spool,
+                         &n->dirs.samples, &n->dirs.remote_attempts,
+                         &n->dirs.outputs, &n->dirs.copies,
+                         &n->dirs.ahead,   &n->dirs.programs,
                          &n->dirs.answers, &n->dirs.workers };
 
     n->watches = watch_free_all(n->watches);

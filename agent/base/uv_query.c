@@ -84,7 +84,7 @@ void query_forget(struct node *n, const void *arg)
         struct query *q = LIST_ITEM(pos, struct query, link);
         q->forgotten = q->forgotten || q->arg == arg;
     }
-    BASE_TELL(n, forget, n, arg);
+    BASE_NOTIFY(n, forget, n, arg);
 }
 
 void query_not_durable(struct query *q, int status)

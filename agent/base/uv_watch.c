@@ -80,7 +80,7 @@ struct watch *watch_end(struct watch *w)
     return NULL;
 }
 
-static void tell_each(struct list *watches, const struct run *run)
+static void notify_each(struct list *watches, const struct run *run)
 {
     LIST_EACH (pos, watches) {
         struct watch *w = LIST_ITEM(pos, struct watch, link);
@@ -90,14 +90,14 @@ static void tell_each(struct list *watches, const struct run *run)
     }
 }
 
-void watch_tell(struct node *n, const struct run *run)
+void watch_notify(struct node *n, const struct run *run)
 {
     struct watches *v = n->watches;
 
     feed_run(n, run);
     v->calling++;
-    tell_each(list_of(v, &run->id), run);
-    tell_each(&v->all, run);
+    notify_each(list_of(v, &run->id), run);
+    notify_each(&v->all, run);
     if (--v->calling > 0) {
         return;
     }

@@ -57,11 +57,10 @@ typedef int cli_files_fn(const struct settings *s, struct err *e);
  * "no_limits" when the node would not start for want of cgroups. dir is on the data directory's
  * file system. -Exxx: the devices could not be looked at. */
 struct json_w;
-typedef int cli_survey_fn(const struct settings *s, const char *dir, struct json_w *w,
-                          struct err *e);
+typedef int cli_scan_fn(const struct settings *s, const char *dir, struct json_w *w, struct err *e);
 
 /* Runs any other command; returns the exit code. Uses stdin, stdout, stderr and the environment
  * (AGENT_ADDR, AGENT_CA, AGENT_TOKEN, NO_COLOR, TERM, TMPDIR). */
-int cli_main(int argc, char **argv, cli_files_fn *files, cli_survey_fn *survey);
+int cli_main(int argc, char **argv, cli_files_fn *files, cli_scan_fn *scan);
 
 #endif

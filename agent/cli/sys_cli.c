@@ -197,7 +197,7 @@ static int run(struct cli_ctx *ctx, int argc, char **argv)
     return handlers[c - cli_commands](ctx);
 }
 
-int cli_main(int argc, char **argv, cli_files_fn *files, cli_survey_fn *survey)
+int cli_main(int argc, char **argv, cli_files_fn *files, cli_scan_fn *scan)
 {
     struct cli_ctx *ctx = mem_zalloc(sizeof(*ctx));
     if (ctx == NULL) {
@@ -205,7 +205,7 @@ int cli_main(int argc, char **argv, cli_files_fn *files, cli_survey_fn *survey)
     }
     buf_init(&ctx->out, CLI_TABLE_MAX);
     ctx->files = files;
-    ctx->survey = survey;
+    ctx->scan = scan;
     int code = run(ctx, argc, argv);
     buf_release(&ctx->out);
     ctx->http = cli_http_free(ctx->http);

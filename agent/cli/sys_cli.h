@@ -45,7 +45,7 @@ struct cli_ctx {
     struct buf out;             /* what goes to stdout at the end */
     struct cli_view view;       /* writes to out */
     cli_files_fn *files;        /* for `agent config check` */
-    cli_survey_fn *survey;      /* for `agent doctor` */
+    cli_scan_fn *scan;          /* for `agent doctor` */
     bool yaml;                  /* the JSON in out is printed as YAML */
     size_t yaml_documents;      /* so many have been printed */
     bool tty_err;

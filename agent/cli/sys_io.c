@@ -114,18 +114,18 @@ int cli_open_input(const char *file, int *ret_fd, struct err *e)
 
 int cli_read_input(const char *file, struct buf *out, struct err *e)
 {
-    enum { PIECE = 64 * 1024 };
+    enum { CHUNK = 64 * 1024 };
     AUTO_FD int fd = -1;
     int rc = cli_open_input(file, &fd, e);
     if (rc != 0) {
         return rc;
     }
     for (;;) {
-        char *p = buf_reserve(out, PIECE);
+        char *p = buf_reserve(out, CHUNK);
         if (p == NULL) {
             return err_say(e, buf_error(out), "it is too long");
         }
-        ssize_t n = cli_read(fd, p, PIECE);
+        ssize_t n = cli_read(fd, p, CHUNK);
         if (n < 0) {
             return err_set(e, (int)n, "read '%s'", file);
         }

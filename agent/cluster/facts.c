@@ -55,7 +55,7 @@ void facts_class_of(const struct route_fact *facts, size_t n, struct facts_class
     *ret = c;
 }
 
-void facts_class_tell(const struct facts_class *from, struct route_candidate *to)
+void facts_class_publish(const struct facts_class *from, struct route_candidate *to)
 {
     to->class_id = from->class_id;
     to->features = from->features;

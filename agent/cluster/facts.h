@@ -34,7 +34,8 @@ unsigned facts_slots(const struct facts_size *size, unsigned used, uint32_t cpu_
 
 /* How much of a node's processors is held, as its load row and its answers tell it. */
 struct facts_cpu {
-    bool told; /* false: a member of release 0.3.0, where each used slot counts as a processor */
+    bool
+        reported; /* false: a member of release 0.3.0, where each used slot counts as a processor */
     uint32_t held_milli;
     /* Of the free slots, those for which no whole processor is left: only runs that mostly wait can
      * use them. Members of release 0.3.0 are not told of these slots. */
@@ -66,6 +67,6 @@ struct facts_class {
 };
 void facts_class_of(const struct route_fact *facts, size_t n, struct facts_class *ret);
 /* Fills in what placement wants to know of a node's class. */
-void facts_class_tell(const struct facts_class *from, struct route_candidate *to);
+void facts_class_publish(const struct facts_class *from, struct route_candidate *to);
 
 #endif

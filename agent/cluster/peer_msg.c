@@ -112,8 +112,8 @@ static const struct fields_row answer_fields[] = {
     ANSWER(says, "answer", ENUM, FIELDS_NAMES(peer_says_name, PEER_SAYS_COUNT),
            .flags = FIELDS_REQUIRED),
     ANSWER(slots_free, "slots_free", UINT, WITH_ROOM),
-    ANSWER(cpu.held_milli, "cpu_held_milli", UINT, FIELDS_IF(peer_answer, cpu.told, 1)),
-    ANSWER(cpu.light_slots, "light_slots", UINT, FIELDS_IF(peer_answer, cpu.told, 1)),
+    ANSWER(cpu.held_milli, "cpu_held_milli", UINT, FIELDS_IF(peer_answer, cpu.reported, 1)),
+    ANSWER(cpu.light_slots, "light_slots", UINT, FIELDS_IF(peer_answer, cpu.reported, 1)),
     ANSWER(memory_free_bytes, "memory_free_bytes", UINT, WITH_ROOM),
     ANSWER(wait_us, "wait_us", UINT, WITH_ROOM),
     ANSWER(workers.len, "workers", CUSTOM, .flags = FIELDS_OMIT, .write = workers_write,
@@ -126,7 +126,7 @@ void peer_answer_write(struct buf *out, const struct peer_answer *a)
     struct peer_answer sent = *a;
 
     sent.slots_free -= a->cpu.light_slots;
-    sent.cpu.told = a->cpu.told && tells_room(a);
+    sent.cpu.reported = a->cpu.reported && tells_room(a);
     fields_format(out, answer_fields, &sent);
 }
 
@@ -136,7 +136,7 @@ int peer_answer_parse(struct str text, struct peer_answer *ret, struct err *e)
     int rc = fields_parse(text, answer_fields, &a, NULL, "the answer", e);
 
     if (a.cpu.held_milli == UINT32_MAX || a.cpu.light_slots >= UINT32_MAX - a.slots_free) {
-        a.cpu = (struct facts_cpu){ .told = false }; /* a part of it is missing, or too large */
+        a.cpu = (struct facts_cpu){ .reported = false }; /* a part of it is missing, or too large */
     }
     a.slots_free += a.cpu.light_slots;
     if (rc == 0) {
@@ -238,7 +238,7 @@ void peer_report_write(struct buf *out, const struct peer_report *r)
     json_w_begin(&w, out);
     json_w_key(&w, "run");
     run_to_record(&w, &r->run);
-    json_kv_bool(&w, "innocent", r->innocent);
+    json_kv_bool(&w, "innocent", r->uncharged);
     if (r->samples.p != NULL) {
         json_kv_str(&w, "samples", (struct str){ r->samples.p, r->samples.n });
     }
@@ -275,7 +275,7 @@ static int samples_of(const struct json *root, struct bytes *ret, struct err *e)
 int peer_report_parse(struct str text, struct peer_report *ret, struct err *e)
 {
     AUTO_JSON struct json_doc *doc = NULL;
-    struct peer_report r = { .innocent = false };
+    struct peer_report r = { .uncharged = false };
     int rc = open_object(text, &doc, e);
 
     if (rc != 0 || (rc = run_of(json_root(doc), &r.run, e)) != 0) {
@@ -285,7 +285,7 @@ int peer_report_parse(struct str text, struct peer_report *ret, struct err *e)
         return err_say(e, -EINVAL, "the reported run neither runs nor has it ended");
     }
     const struct json *root = json_root(doc);
-    r.innocent = json_flag(root, "innocent");
+    r.uncharged = json_flag(root, "innocent");
     rc = samples_of(root, &r.samples, e);
     for (size_t i = 0; rc == 0 && i < OUTPUT_INSIDE; i++) {
         rc = bytes_of(root, files_output_names[i], FILES_GATHER_MAX, &r.files[i], e);
@@ -316,7 +316,7 @@ void peer_report_result(const struct peer_report *r, struct job_result *ret)
         .signal = run->signal,
         .output_truncated = run->output_truncated != 0,
         .log_truncated = run->log_truncated != 0,
-        .innocent = r->innocent,
+        .uncharged = r->uncharged,
         .output_bytes = run->output_bytes,
         .log_bytes = run->log_bytes,
         .files_bytes = run->files_bytes,
@@ -352,25 +352,25 @@ static const struct fields_row device_fields[] = {
 };
 
 static const struct fields_row room_fields[] = {
-    NEEDED(peer_room, id, ULID),
-    NEEDED(peer_room, since_us, INT),
-    NEEDED(peer_room, lease_ms, UINT, .max = PEER_ROOM_LEASE_MAX_MS),
-    NEEDED(peer_room, memory_bytes, UINT),
-    NEEDED(peer_room, disk_bytes, UINT),
-    NEEDED(peer_room, cores_milli, UINT),
-    FIELD(peer_room, devices, "devices", LIST, FIELDS_LEN(peer_room, devices, devices_len),
+    NEEDED(peer_capacity, id, ULID),
+    NEEDED(peer_capacity, since_us, INT),
+    NEEDED(peer_capacity, lease_ms, UINT, .max = PEER_CAPACITY_LEASE_MAX_MS),
+    NEEDED(peer_capacity, memory_bytes, UINT),
+    NEEDED(peer_capacity, disk_bytes, UINT),
+    NEEDED(peer_capacity, cores_milli, UINT),
+    FIELD(peer_capacity, devices, "devices", LIST, FIELDS_LEN(peer_capacity, devices, devices_len),
           .rows = device_fields, .flags = FIELDS_STRICT),
     FIELDS_END,
 };
 
-void peer_room_write(struct buf *out, const struct peer_room *r)
+void peer_capacity_write(struct buf *out, const struct peer_capacity *r)
 {
     fields_format(out, room_fields, r);
 }
 
-int peer_room_parse(struct str text, struct peer_room *ret, struct err *e)
+int peer_capacity_parse(struct str text, struct peer_capacity *ret, struct err *e)
 {
-    struct peer_room r = { .devices_len = 0 };
+    struct peer_capacity r = { .devices_len = 0 };
     int rc = fields_parse(text, room_fields, &r, NULL, "the claim", e);
 
     for (size_t i = 0; rc == 0 && i < r.devices_len; i++) {

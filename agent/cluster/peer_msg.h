@@ -82,7 +82,7 @@ void peer_offer_release(struct peer_offer *o);
 
 struct peer_report {
     struct run run;
-    bool innocent;        /* as job_result.innocent */
+    bool uncharged;       /* as job_result.innocent */
     struct bytes samples; /* JSON */
     struct bytes files[OUTPUT_FILES];
 };
@@ -96,9 +96,9 @@ void peer_report_result(const struct peer_report *r, struct job_result *ret);
 
 /* ---- room ---- */
 
-/* What a run that has waited long claims of a node (agent/executor/room_claims.h). */
-enum { PEER_ROOM_LEASE_MAX_MS = 10000 };
-struct peer_room {
+/* What a run that has waited long claims of a node (agent/executor/capacity_claims.h). */
+enum { PEER_CAPACITY_LEASE_MAX_MS = 10000 };
+struct peer_capacity {
     struct ulid id;
     int64_t since_us;  /* wall clock: when the claim became due. The oldest is served first */
     uint64_t lease_ms; /* the claim lapses unless it is said again within this time; 0: it ends */
@@ -107,8 +107,9 @@ struct peer_room {
     size_t devices_len;
     struct needs_device devices[NEEDS_KINDS_MAX];
 };
-void peer_room_write(struct buf *out, const struct peer_room *r);
-int peer_room_parse(struct str text, struct peer_room *ret, struct err *e); /* -EINVAL, -ENOMEM */
+void peer_capacity_write(struct buf *out, const struct peer_capacity *r);
+int peer_capacity_parse(struct str text, struct peer_capacity *ret,
+                        struct err *e); /* -EINVAL, -ENOMEM */
 
 /* ---- about ---- */
 

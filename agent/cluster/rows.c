@@ -84,7 +84,7 @@ static int workers_read(struct fields_reader *r, const struct json *v, void *s)
 
 static const struct fields_row load_fields[] = {
     LOAD(slots_free, "free", UINT, .max = SANDBOX_SLOTS_MAX, .flags = FIELDS_REQUIRED),
-    LOAD(cpu.held_milli, "cpu", UINT, FIELDS_IF(row_load, cpu.told, 1)),
+    LOAD(cpu.held_milli, "cpu", UINT, FIELDS_IF(row_load, cpu.reported, 1)),
     LOAD(cpu.light_slots, "light", UINT, .max = SANDBOX_SLOTS_MAX, .flags = FIELDS_OMIT),
     LOAD(memory_free_bytes, "mem", UINT, .flags = FIELDS_REQUIRED),
     LOAD(wait_us, "wait", UINT, .flags = FIELDS_REQUIRED),
@@ -246,36 +246,37 @@ void row_warnings_write(struct json_w *w, unsigned bits)
     }
 }
 
-#define TOLD(...) FIELD(row_told, __VA_ARGS__)
+#define REPORTED(...) FIELD(row_published, __VA_ARGS__)
 
 static const struct fields_row store_fields[] = {
-    TOLD(store_bytes, "bytes", UINT),
-    TOLD(kept_bytes, "kept_bytes", UINT),
-    TOLD(runs, "runs", UINT),
-    TOLD(jobs, "jobs", UINT),
+    REPORTED(store_bytes, "bytes", UINT),
+    REPORTED(kept_bytes, "kept_bytes", UINT),
+    REPORTED(runs, "runs", UINT),
+    REPORTED(jobs, "jobs", UINT),
     FIELDS_END,
 };
 
 static const struct fields_row images_fields[] = {
-    TOLD(images, "count", UINT),
-    TOLD(image_bytes, "bytes", UINT),
-    TOLD(image_limit_bytes, "limit_bytes", UINT),
+    REPORTED(images, "count", UINT),
+    REPORTED(image_bytes, "bytes", UINT),
+    REPORTED(image_limit_bytes, "limit_bytes", UINT),
     FIELDS_END,
 };
 
-static const struct fields_row told_fields[] = {
-    TOLD(by_state, "states", LIST, FIELDS_ITEMS(row_told, by_state), .flags = FIELDS_REQUIRED),
-    TOLD(started_us, "start", INT),
-    TOLD(load_centi, "load", LIST, FIELDS_ITEMS(row_told, load_centi)),
+static const struct fields_row published_fields[] = {
+    REPORTED(by_state, "states", LIST, FIELDS_ITEMS(row_published, by_state),
+             .flags = FIELDS_REQUIRED),
+    REPORTED(started_us, "start", INT),
+    REPORTED(load_centi, "load", LIST, FIELDS_ITEMS(row_published, load_centi)),
     FIELD_KEY("store", TUPLE, .rows = store_fields),
     FIELD_KEY("images", TUPLE, .rows = images_fields),
-    TOLD(warnings, "warn", UINT, .flags = FIELDS_OMIT),
-    TOLD(lacking, "lacking", LIST, FIELDS_ITEMS(row_told, lacking)),
-    TOLD(jobs_left_out, "left_out", UINT, .flags = FIELDS_OMIT),
+    REPORTED(warnings, "warn", UINT, .flags = FIELDS_OMIT),
+    REPORTED(lacking, "lacking", LIST, FIELDS_ITEMS(row_published, lacking)),
+    REPORTED(jobs_left_out, "left_out", UINT, .flags = FIELDS_OMIT),
     FIELDS_END,
 };
 
-void row_told_show_runs(struct json_w *w, const struct row_told *t)
+void row_published_show_runs(struct json_w *w, const struct row_published *t)
 {
     json_kv_obj(w, "runs");
     counts_write(w, t->by_state);
@@ -284,21 +285,21 @@ void row_told_show_runs(struct json_w *w, const struct row_told *t)
     fields_write_object(w, store_fields, t, FIELDS_EXTERNAL);
 }
 
-void row_told_show_images(struct json_w *w, const struct row_told *t)
+void row_published_show_images(struct json_w *w, const struct row_published *t)
 {
     json_w_key(w, "images");
     fields_write_object(w, images_fields, t, FIELDS_EXTERNAL);
 }
 
-void row_told_write(struct buf *out, const struct row_told *t)
+void row_published_write(struct buf *out, const struct row_published *t)
 {
-    fields_format(out, told_fields, t);
+    fields_format(out, published_fields, t);
 }
 
-int row_told_parse(struct str text, struct row_told *ret, struct err *e)
+int row_published_parse(struct str text, struct row_published *ret, struct err *e)
 {
-    struct row_told t = { 0 };
-    int rc = fields_parse(text, told_fields, &t, NULL, "the row of runs", e);
+    struct row_published t = { 0 };
+    int rc = fields_parse(text, published_fields, &t, NULL, "the row of runs", e);
 
     if (rc == 0) {
         *ret = t;
@@ -306,22 +307,22 @@ int row_told_parse(struct str text, struct row_told *ret, struct err *e)
     return rc;
 }
 
-static const struct fields_row job_told_fields[] = {
-    FIELD(row_job_told, by_state, "states", LIST, FIELDS_ITEMS(row_job_told, by_state),
+static const struct fields_row job_published_fields[] = {
+    FIELD(row_job_published, by_state, "states", LIST, FIELDS_ITEMS(row_job_published, by_state),
           .flags = FIELDS_REQUIRED),
-    FIELD(row_job_told, last_us, "last", INT),
+    FIELD(row_job_published, last_us, "last", INT),
     FIELDS_END,
 };
 
-void row_job_told_write(struct buf *out, const struct row_job_told *t)
+void row_job_published_write(struct buf *out, const struct row_job_published *t)
 {
-    fields_format(out, job_told_fields, t);
+    fields_format(out, job_published_fields, t);
 }
 
-int row_job_told_parse(struct str text, struct row_job_told *ret, struct err *e)
+int row_job_published_parse(struct str text, struct row_job_published *ret, struct err *e)
 {
-    struct row_job_told t = { 0 };
-    int rc = fields_parse(text, job_told_fields, &t, NULL, "the row of a job's runs", e);
+    struct row_job_published t = { 0 };
+    int rc = fields_parse(text, job_published_fields, &t, NULL, "the row of a job's runs", e);
 
     if (rc == 0) {
         *ret = t;
@@ -366,21 +367,21 @@ static void failure_write(struct json_w *w, const struct run *r, bool sizes)
 /* How many found room. */
 static size_t failures_write(struct buf *out, const struct run *runs, size_t n, bool sizes)
 {
-    size_t told = 0;
+    size_t reported = 0;
 
     (void)buf_addc(out, '[');
-    for (size_t i = 0; i < n && told < ROW_FAILURES_MAX; i++) {
+    for (size_t i = 0; i < n && reported < ROW_FAILURES_MAX; i++) {
         AUTO_BUF struct buf one = BUF_INIT(ROW_FAILURES_BYTES);
         struct json_w w;
         json_w_init(&w, &one, false);
         failure_write(&w, &runs[i], sizes);
         if (buf_error(&one) == 0 && out->len + one.len + 2 <= ROW_FAILURES_BYTES) {
-            (void)buf_addf(out, "%s", told++ != 0 ? "," : "");
+            (void)buf_addf(out, "%s", reported++ != 0 ? "," : "");
             (void)buf_addstr(out, buf_str(&one));
         }
     }
     (void)buf_addc(out, ']');
-    return told;
+    return reported;
 }
 
 void row_failures_write(struct buf *out, const struct run *runs, size_t n)

@@ -88,7 +88,7 @@ unsigned row_warnings_of_settings(const struct settings *s, bool has_members);
 /* The sentences of the bits that are set, into an array that is open. */
 void row_warnings_write(struct json_w *w, unsigned bits);
 
-struct row_told {
+struct row_published {
     uint64_t by_state[RUN_STATE_COUNT];
     int64_t started_us;     /* Unix time of the node's start */
     uint32_t load_centi[3]; /* the machine's load averages, in hundredths */
@@ -98,15 +98,16 @@ struct row_told {
     uint64_t lacking[ROSTER_ITEMS]; /* its items that are short of replicas */
     unsigned jobs_left_out;         /* jobs whose counts found no room in the rows */
 };
-void row_told_write(struct buf *out, const struct row_told *t);
-int row_told_parse(struct str text, struct row_told *ret, struct err *e); /* -EINVAL */
+void row_published_write(struct buf *out, const struct row_published *t);
+int row_published_parse(struct str text, struct row_published *ret, struct err *e); /* -EINVAL */
 
-struct row_job_told {
+struct row_job_published {
     uint64_t by_state[RUN_STATE_COUNT];
     int64_t last_us; /* the newest run was created */
 };
-void row_job_told_write(struct buf *out, const struct row_job_told *t);
-int row_job_told_parse(struct str text, struct row_job_told *ret, struct err *e); /* -EINVAL */
+void row_job_published_write(struct buf *out, const struct row_job_published *t);
+int row_job_published_parse(struct str text, struct row_job_published *ret,
+                            struct err *e); /* -EINVAL */
 
 /* Into an empty buffer: the first of them, at most ROW_FAILURES_MAX, as many as fit. */
 void row_failures_write(struct buf *out, const struct run *runs, size_t n);
@@ -115,8 +116,8 @@ void row_failures_write(struct buf *out, const struct run *runs, size_t n);
 void row_failures_show(struct json_w *w, struct str text);
 
 /* Of a Status, into an object that is open: "runs" and "store"; "images". */
-void row_told_show_runs(struct json_w *w, const struct row_told *t);
-void row_told_show_images(struct json_w *w, const struct row_told *t);
+void row_published_show_runs(struct json_w *w, const struct row_published *t);
+void row_published_show_images(struct json_w *w, const struct row_published *t);
 /* A job with its counts, into an array that is open. job NULL: it is not registered, or nobody
  * said how. */
 void row_job_show(struct json_w *w, struct str name, const struct job *job,

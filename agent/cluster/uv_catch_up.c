@@ -2,29 +2,29 @@
 #include "agent/cluster/uv_roster_internal.h"
 
 enum {
-    LOOK_GAP_MAX_MS = 2000, /* a longer time between two looks: this process did not run */
+    TICK_GAP_MAX_MS = 2000, /* a longer time between two looks: this process did not run */
     CATCH_UP_MS = 5000,
     ASK_MS = 100,
     BACKLOG_MS = 250,
 };
 
-static bool is_look_overdue(const struct node *n)
+static bool is_tick_overdue(const struct node *n)
 {
-    return loop_now_ms(n->loop) - n->cluster->roster->looked_ms >= LOOK_GAP_MAX_MS;
+    return loop_now_ms(n->loop) - n->cluster->roster->looked_ms >= TICK_GAP_MAX_MS;
 }
 
 bool roster_may_be_behind(const struct node *n)
 {
     const struct roster *r = n->cluster->roster;
 
-    return r->len > 1 && (is_look_overdue(n) || loop_now_ms(n->loop) - r->resumed_ms < CATCH_UP_MS);
+    return r->len > 1 && (is_tick_overdue(n) || loop_now_ms(n->loop) - r->resumed_ms < CATCH_UP_MS);
 }
 
 bool roster_has_stalled(const struct node *n)
 {
     const struct roster *r = n->cluster->roster;
 
-    return (r->looked_ms != 0 && is_look_overdue(n)) ||
+    return (r->looked_ms != 0 && is_tick_overdue(n)) ||
            (r->stalled_ms != 0 && loop_now_ms(n->loop) - r->stalled_ms < BACKLOG_MS);
 }
 
@@ -47,7 +47,7 @@ bool roster_is_catching_up(const struct node *n)
 {
     const struct roster *r = n->cluster->roster;
 
-    return (is_look_overdue(n) || (table_caught_up_ms(table_core(n->table)) < r->away_until_ms &&
+    return (is_tick_overdue(n) || (table_caught_up_ms(table_core(n->table)) < r->away_until_ms &&
                                    loop_now_ms(n->loop) - r->away_until_ms < CATCH_UP_MS)) &&
            has_witnesses(n);
 }
@@ -73,13 +73,13 @@ void roster_catch_up_member(struct node *n)
     scope_timer_start(&n->scope, &r->ask, 0, 0, ask, n);
 }
 
-uint64_t roster_catch_up_look(struct node *n)
+uint64_t roster_catch_up_tick(struct node *n)
 {
     struct roster *r = n->cluster->roster;
     const uint64_t now = loop_now_ms(n->loop);
-    const uint64_t passed_ms = is_look_overdue(n) ? 0 : now - r->looked_ms;
+    const uint64_t passed_ms = is_tick_overdue(n) ? 0 : now - r->looked_ms;
 
-    if (is_look_overdue(n)) {
+    if (is_tick_overdue(n)) {
         r->resumed_ms = r->away_until_ms = now;
         r->stalled_ms = r->looked_ms != 0 ? now : 0;
         scope_timer_start(&n->scope, &r->ask, 0, 0, ask, n);

@@ -97,7 +97,7 @@ static bool is_there(const struct member *m)
     return m->alive && !m->hidden;
 }
 
-static void tell(struct node *n, const struct member *m, const struct member *was)
+static void report(struct node *n, const struct member *m, const struct member *was)
 {
     bool before = was != NULL && is_there(was);
     /* Who was started again may have lost its disk meanwhile, however short that took. */
@@ -111,7 +111,7 @@ static void tell(struct node *n, const struct member *m, const struct member *wa
     if (m->alive != (was != NULL && was->alive)) {
         feed_member(n, m->alive ? "joined" : m->state == GOSSIP_LEFT ? "left" : "failed", m->name);
     }
-    BASE_TELL(n, member, n, &news);
+    BASE_NOTIFY(n, member, n, &news);
 }
 
 static void forget(struct node *n, struct member *m)
@@ -123,7 +123,7 @@ static void forget(struct node *n, struct member *m)
     if (m->alive) {
         m->alive = false;
         m->state = GOSSIP_DEAD;
-        tell(n, m, &was);
+        report(n, m, &was);
     }
     mem_free(m);
 }
@@ -179,7 +179,7 @@ void member_set(struct node *n, const struct member *from)
     m->gone_ms = from->alive                     ? 0
                  : was.alive || was.gone_ms == 0 ? loop_now_ms(n->loop)
                                                  : was.gone_ms;
-    tell(n, m, is_new ? NULL : &was);
+    report(n, m, is_new ? NULL : &was);
 }
 
 /* Whoever it is, runs and keys must not wait for it. Found out again after a while: certificates
@@ -196,10 +196,10 @@ void member_refused(struct node *n, struct str name, const char *why)
     m->refused_ms = loop_now_ms(n->loop) + REFUSED_MS;
     log_warn("member '%s' gets no runs, copies or questions for %d s: %s", m->name,
              REFUSED_MS / 1000, why);
-    tell(n, m, &was);
+    report(n, m, &was);
 }
 
-static void look(struct node *n)
+static void tick(struct node *n)
 {
     uint64_t now = loop_now_ms(n->loop);
 
@@ -209,10 +209,10 @@ static void look(struct node *n)
             const struct member was = *m;
             m->refused_ms = 0;
             m->hidden = false; /* it was not before that */
-            tell(n, m, &was);
+            report(n, m, &was);
         }
     }
-    cluster_mismatch_look(n);
+    cluster_mismatch_tick(n);
 }
 
 /* ---- from the gossip ---- */
@@ -434,7 +434,7 @@ static void release(struct node *n)
 
 const struct node_part cluster_part = {
     .start = start,
-    .look = look,
+    .tick = tick,
     .reload = reload,
     .forget = forget_caller,
     .close = close_calls,

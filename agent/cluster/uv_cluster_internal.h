@@ -32,7 +32,7 @@ void member_refused(struct node *n, struct str name, const char *why);
 
 int peer_calls_start(struct node *n, struct err *e);
 int cluster_mismatch_start(struct node *n);
-void cluster_mismatch_look(struct node *n);
+void cluster_mismatch_tick(struct node *n);
 int cluster_tokens_start(struct node *n);
 int cluster_secrets_start(struct node *n, struct err *e);
 /* The first of `derive` is for cluster_secret_derive(). */

@@ -127,7 +127,7 @@ static bool is_found(const struct node *n, const char *address)
            (is_alone || sizes.has_matched || loop_now_ms(n->loop) - n->started_ms > SEARCH_MS);
 }
 
-void roster_identity_look(struct node *n)
+void roster_identity_tick(struct node *n)
 {
     struct roster *r = n->cluster->roster;
     char address[GOSSIP_ADDR_TEXT_CAP];
@@ -184,6 +184,6 @@ bool roster_may_resume(struct node *n)
 {
     const struct roster *r = n->cluster->roster;
 
-    roster_identity_look(n);
+    roster_identity_tick(n);
     return !is_misplaced(n) && (r->found || (r->self->row.address[0] == '\0' && !is_renamed(r)));
 }

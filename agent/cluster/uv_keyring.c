@@ -400,7 +400,7 @@ static void reseal_in_turn(struct node *n)
     cluster_secrets_reseal(n);
 }
 
-static void look(struct node *n)
+static void tick(struct node *n)
 {
     struct cluster_keyring *k = n->cluster->keyring;
     const uint64_t now = loop_now_ms(n->loop);
@@ -457,4 +457,4 @@ static void release(struct node *n)
     }
 }
 
-const struct node_part cluster_keyring_part = { .start = start, .look = look, .release = release };
+const struct node_part cluster_keyring_part = { .start = start, .tick = tick, .release = release };

@@ -42,7 +42,7 @@ int cluster_mismatch_start(struct node *n)
     return table_watch(n->table, &n->scope, TABLE_SECRET, on_secret, n);
 }
 
-void cluster_mismatch_look(struct node *n)
+void cluster_mismatch_tick(struct node *n)
 {
     struct cluster *c = n->cluster;
     struct table_walk walk = { .type = TABLE_SECRET };

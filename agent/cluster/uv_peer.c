@@ -13,7 +13,7 @@
 enum {
     STREAMS_PER_HOST = 256,
     ANSWER_MAX = 256 * 1024,
-    FETCH_PIECE = 256 * 1024,
+    FETCH_CHUNK = 256 * 1024,
 };
 
 bool peer_target(const struct node *n, struct str name, struct http_target *ret)
@@ -223,7 +223,7 @@ static void fetch_flushed(void *arg)
         fetch_over(f, f->job->rc, why);
     } else if (f->job->last) {
         fetch_over(f, 0, "");
-    } else if (f->http == NULL || f->fill.len >= FETCH_PIECE) {
+    } else if (f->http == NULL || f->fill.len >= FETCH_CHUNK) {
         fetch_flush(f);
     } else if (f->paused) {
         f->paused = false;
@@ -240,7 +240,7 @@ static void fetch_data(void *arg, struct http_call *call, struct str data)
         return;
     }
     f->left -= data.n;
-    if (f->fill.len < FETCH_PIECE) {
+    if (f->fill.len < FETCH_CHUNK) {
         return;
     }
     if (f->job == NULL) {

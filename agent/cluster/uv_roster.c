@@ -194,16 +194,16 @@ void roster_lacking_here(const struct node *n, uint64_t ret[ROSTER_ITEMS])
 void roster_lacking_in_cluster(const struct node *n, uint64_t ret[ROSTER_ITEMS])
 {
     struct table_row_view row;
-    struct row_told told;
+    struct row_published reported;
 
     roster_lacking_here(n, ret);
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         if (m->alive &&
             table_get(table_core(n->table), TABLE_RUNS, str_of(m->name), STR(""), &row) &&
-            row_told_parse(row.value, &told, NULL) == 0) {
-            ret[ROSTER_RUNS] += told.lacking[ROSTER_RUNS];
-            ret[ROSTER_IMAGES] += told.lacking[ROSTER_IMAGES];
+            row_published_parse(row.value, &reported, NULL) == 0) {
+            ret[ROSTER_RUNS] += reported.lacking[ROSTER_RUNS];
+            ret[ROSTER_IMAGES] += reported.lacking[ROSTER_IMAGES];
         }
     }
 }
@@ -333,10 +333,10 @@ static void on_member(struct node *n, const struct member_news *news)
     roster_update(n, node);
 }
 
-static void look(struct node *n)
+static void tick(struct node *n)
 {
     struct roster *r = roster_of(n);
-    const uint64_t passed = roster_catch_up_look(n);
+    const uint64_t passed = roster_catch_up_tick(n);
 
     for (size_t i = r->len; i-- > 0;) {
         struct roster_node *node = r->nodes[i];
@@ -349,8 +349,8 @@ static void look(struct node *n)
             forget(r, node);
         }
     }
-    roster_identity_look(n);
-    roster_write_look(n);
+    roster_identity_tick(n);
+    roster_write_tick(n);
 }
 
 /* ---- start and end ---- */
@@ -408,7 +408,7 @@ static void release(struct node *n)
 
 const struct node_part roster_part = {
     .start = start,
-    .look = look,
+    .tick = tick,
     .member = on_member,
     .release = release,
 };

@@ -45,12 +45,12 @@ void roster_update(struct node *n, struct roster_node *node);
 
 /* uv_catch_up.c */
 /* Returns the milliseconds since the last look; 0 after a start or a stall. */
-uint64_t roster_catch_up_look(struct node *n);
+uint64_t roster_catch_up_tick(struct node *n);
 /* Call it for a live member, before the roster has that member. */
 void roster_catch_up_member(struct node *n);
 
 /* uv_roster_write.c */
-void roster_write_look(struct node *n);
+void roster_write_tick(struct node *n);
 int roster_remove_rows(struct node *n, const char *name, table_done_fn *done, void *arg,
                        struct err *e);
 /* The value of the label `zone` in a list of labels. */
@@ -59,6 +59,6 @@ void roster_zone_of_labels(const char *labels, char ret[ROSTER_TEXT_CAP]);
 /* uv_identity.c: reads db/identity, or makes it. */
 int roster_identity_start(struct node *n, struct roster_identity *ret, struct err *e);
 /* Sets roster.found when its time has come. */
-void roster_identity_look(struct node *n);
+void roster_identity_tick(struct node *n);
 
 #endif

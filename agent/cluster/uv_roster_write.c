@@ -212,7 +212,7 @@ static void write_for_absent(struct node *n, const struct roster_node *node)
     put_row(n, node->name, &row, NULL);
 }
 
-void roster_write_look(struct node *n)
+void roster_write_tick(struct node *n)
 {
     struct roster *r = n->cluster->roster;
     const uint64_t now = loop_now_ms(n->loop);

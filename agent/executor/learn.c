@@ -53,7 +53,7 @@ static enum route_outcome outcome_of(const struct run *run, const struct job_res
         return r->exit_code == 0 ? ROUTE_OUTCOME_OK : ROUTE_OUTCOME_FAILED;
     }
     if (r->reason == RUN_REASON_SIGNAL || r->reason == RUN_REASON_IMAGE ||
-        r->reason == RUN_REASON_SANDBOX || (r->reason == RUN_REASON_QUOTA && r->innocent)) {
+        r->reason == RUN_REASON_SANDBOX || (r->reason == RUN_REASON_QUOTA && r->uncharged)) {
         return ROUTE_OUTCOME_FAILED;
     }
     return r->reason == RUN_REASON_TIMEOUT ? ROUTE_OUTCOME_TIMEOUT

@@ -2,7 +2,7 @@
 
 #include <string.h>
 
-#include "agent/executor/room.h"
+#include "agent/executor/capacity.h"
 
 static uint64_t greater(uint64_t a, uint64_t b)
 {
@@ -45,7 +45,7 @@ void executor_memory_result(const struct run_limits *l, const struct executor_me
     const uint64_t ceiling = end->ceiling_bytes;
     const uint64_t nearly = ceiling - ceiling / 16;
     uint64_t used = lesser(end->peak_bytes, ceiling);
-    uint64_t reserve = room_reserve_of(l);
+    uint64_t reserve = capacity_reserve_of(l);
 
     if (r->reason == RUN_REASON_OOM) {
         /* The kernel drops page cache before it kills, so its own peak tells of the ceiling. */

@@ -4,7 +4,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "agent/executor/room.h"
+#include "agent/executor/capacity.h"
 #include "agent/executor/spec.h"
 #include "agent/jobs/job_iron.h"
 #include "agent/jobs/job_retry.h"
@@ -311,7 +311,7 @@ static void limits_make(const struct spec_input *in, struct sandbox_limits *l)
     if (l->memory_learned && in->memory_ceiling_bytes != 0) {
         l->memory_bytes = in->memory_ceiling_bytes;
     }
-    l->memory_reserve_bytes = room_reserve_of(&in->run->limits);
+    l->memory_reserve_bytes = capacity_reserve_of(&in->run->limits);
     if (l->shm_bytes == 0) {
         l->shm_bytes = in->settings->sandbox.shm_bytes;
     }
@@ -628,7 +628,7 @@ void spec_result_of(const struct sandbox_result *r, const struct telemetry_total
         .exit_code = r->reason == SANDBOX_LOST ? -1 : r->exit_code,
         .signal = r->signal,
         /* The machine's shutdown, or the agent's restart under a worker. */
-        .innocent = r->reason == SANDBOX_LOST && r->signal == SIGTERM,
+        .uncharged = r->reason == SANDBOX_LOST && r->signal == SIGTERM,
         .output_truncated = r->stdout_truncated,
         .log_truncated = r->stderr_truncated,
         .output_bytes = r->stdout_kept,

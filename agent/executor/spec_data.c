@@ -111,9 +111,9 @@ void spec_data_env(const struct spec_input *in, struct buf *out)
 /* ext4 refuses a write when the page cache's largest piece finds no room, not its last block. */
 static bool is_full(uint64_t used, uint64_t size)
 {
-    enum { PIECE = 2 << 20 };
+    enum { CHUNK = 2 << 20 };
 
-    return used > size / 2 && used + PIECE > size;
+    return used > size / 2 && used + CHUNK > size;
 }
 
 /* Programs that spill fill most of their memory first: DuckDB four fifths, sort its whole buffer.

@@ -76,8 +76,8 @@ struct attempt *attempt_new(struct node *n, const struct run *run, struct doc *d
     if (map_add(&x->by_run, ulid_key(&a->run.id), a) != 0) {
         base_out_of_memory("an attempt");
     }
-    x->guests += attempt_is_own(a) ? 0 : 1;
-    x->guests_live += attempt_is_own(a) ? 0 : 1;
+    x->remote_attempts += attempt_is_own(a) ? 0 : 1;
+    x->remote_attempts_live += attempt_is_own(a) ? 0 : 1;
     executor_memory_follow(n);
     return a;
 }
@@ -93,32 +93,32 @@ void attempt_free(struct attempt *a)
     if (x->dns != NULL) {
         sandbox_dns_end(x->dns, a->run.id, a->run.attempt);
     }
-    a->image = supply_want_free(a->image);
+    a->image = supply_reference_free(a->image);
     if (attempt_find(a->node, a->run.id) == a) {
         (void)map_remove(&x->by_run, ulid_key(&a->run.id));
     }
     list_remove(&a->link);
-    x->guests -= attempt_is_own(a) ? 0 : 1;
+    x->remote_attempts -= attempt_is_own(a) ? 0 : 1;
     telemetry_fds_close(&a->fds);
     (void)scope_end(scope_of(a));
 }
 
-void attempt_give_room_back(struct attempt *a)
+void attempt_release_reservation(struct attempt *a)
 {
     struct node *n = a->node;
 
-    if (room_give_back(n->executor->room, a->run.id, a->run.attempt) && !a->slotless) {
-        n->executor->owner->room(n);
+    if (capacity_release(n->executor->capacity, a->run.id, a->run.attempt) && !a->slotless) {
+        n->executor->owner->capacity(n);
     }
 }
 
 /* ---- what the queue of this node hears later ---- */
 
 /* Its run was another node's, and is the queue's now: it runs, or has ended meanwhile. */
-static void tell_new_owner(struct attempt *a)
+static void notify_new_owner(struct attempt *a)
 {
     const struct executor_owner *owner = a->node->executor->owner;
-    const struct peer_report end = { .run = a->run, .innocent = a->report.innocent };
+    const struct peer_report end = { .run = a->run, .uncharged = a->report.uncharged };
     struct node *n = a->node;
     struct job_result result;
 
@@ -134,13 +134,13 @@ static void tell_new_owner(struct attempt *a)
     }
 }
 
-static void tell_queue(void *arg)
+static void notify_queue(void *arg)
 {
     struct attempt *a = arg;
     struct node *n = a->node;
 
     if (a->stage >= ATTEMPT_RUNNING) {
-        tell_new_owner(a);
+        notify_new_owner(a);
         return;
     }
     struct ulid id = a->run.id;
@@ -150,12 +150,12 @@ static void tell_queue(void *arg)
         .reason = a->reason,
         .exit_code = -1,
         /* Nothing has run, and the next attempt may fare better. */
-        .innocent = a->reason == RUN_REASON_QUOTA || a->reason == RUN_REASON_NODE_LOST,
+        .uncharged = a->reason == RUN_REASON_QUOTA || a->reason == RUN_REASON_NODE_LOST,
         .detail = why,
     };
 
     memcpy(why, a->why, sizeof why);
-    attempt_give_room_back(a);
+    attempt_release_reservation(a);
     attempt_free(a);
     if (result.reason == RUN_REASON_NONE) {
         n->executor->owner->returned(n, id, attempt);
@@ -164,22 +164,22 @@ static void tell_queue(void *arg)
     }
 }
 
-void attempt_tell_queue(struct attempt *a)
+void attempt_notify_queue(struct attempt *a)
 {
-    scope_defer_post(scope_of(a), &a->later, tell_queue, a);
+    scope_defer_post(scope_of(a), &a->later, notify_queue, a);
 }
 
 void attempt_not_started(struct attempt *a, enum run_reason reason, const char *why)
 {
-    a->image = supply_want_free(a->image);
+    a->image = supply_reference_free(a->image);
     learn_not_started(a->node, &a->run, reason);
     if (!attempt_is_own(a)) {
-        guest_not_started(a, reason, why);
+        remote_attempt_not_started(a, reason, why);
         return;
     }
     a->reason = reason;
     (void)snprintf(a->why, sizeof a->why, "%s", why);
-    attempt_tell_queue(a);
+    attempt_notify_queue(a);
 }
 
 /* ---- launching ---- */
@@ -206,8 +206,8 @@ static int ask_launcher(struct attempt *a, struct str secrets, struct err *e)
         .now_us = sys_wall_us(),
         .memory_ceiling_bytes = executor_memory_ceiling(n, a->run.job, &a->run.limits),
         .decrypted = a->decrypted,
-        .devices = room_devices_of(n->executor->room, a->run.id),
-        .inventory = stock_inventory(room_stock(n->executor->room)),
+        .devices = capacity_devices_of(n->executor->capacity, a->run.id),
+        .inventory = inventory_document(capacity_inventory(n->executor->capacity)),
     };
 
     char token[TOKEN_TEXT_CAP];
@@ -234,7 +234,7 @@ static bool may_begin(struct attempt *a)
     struct node *n = a->node;
     struct err e = { .code = 0 };
     char id[ULID_TEXT_CAP];
-    bool stopping = attempt_is_own(a) ? n->draining : n->executor->guests_stop_ms != 0;
+    bool stopping = attempt_is_own(a) ? n->draining : n->executor->remote_attempts_stop_ms != 0;
 
     if (a->stop || stopping) {
         attempt_not_started(a, attempt_is_own(a) ? RUN_REASON_NONE : RUN_REASON_CANCELLED, "");
@@ -247,8 +247,8 @@ static bool may_begin(struct attempt *a)
     }
     attempt_choose_disk(a);
     /* An attempt of an earlier life that had not begun holds none so far. */
-    if (room_equip(n->executor->room, a->run.id, room_disk_of(&a->run.limits), a->doc->job->needs,
-                   str_of(a->run.job)) != 0) {
+    if (capacity_equip(n->executor->capacity, a->run.id, capacity_disk_of(&a->run.limits),
+                       a->doc->job->needs, str_of(a->run.job)) != 0) {
         attempt_not_started(a, RUN_REASON_NONE, "");
         return false;
     }
@@ -329,7 +329,7 @@ void attempt_prepare(struct attempt *a)
     bool ready;
 
     attempt_move(a, ATTEMPT_PREPARING);
-    a->image = supply_want_new(a->node, &a->run, a->owner, on_image, a, &ready);
+    a->image = supply_reference_new(a->node, &a->run, a->owner, on_image, a, &ready);
     if (ready) {
         launch(a);
     }
@@ -353,7 +353,7 @@ void executor_begin(struct node *n, const struct run *run, struct doc *doc, stru
     /* An earlier attempt, of an owner that did not take its end: the run is this node's now. */
     if (old != NULL) {
         INSIST(!attempt_is_own(old));
-        guest_let_go(old);
+        remote_attempt_let_go(old);
     }
     if (attempt_find(n, run->id) != NULL) { /* work for it is still under way */
         (void)map_remove(&n->executor->by_run, ulid_key(&run->id));
@@ -384,7 +384,7 @@ void executor_let_go(struct node *n, struct ulid run)
     if (a != NULL && attempt_is_own(a) &&
         (a->stage < ATTEMPT_LAUNCHING ||
          (a->stage == ATTEMPT_LAUNCHING && a->invocation != NULL))) {
-        attempt_give_room_back(a);
+        attempt_release_reservation(a);
         attempt_free(a);
     }
 }

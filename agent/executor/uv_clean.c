@@ -19,7 +19,7 @@ struct executor_removal {
     uint32_t attempt;
 };
 
-void executor_removals_look(struct node *n)
+void executor_removals_tick(struct node *n)
 {
     while (n->executor->removing < REMOVING_MAX && !list_empty(&n->executor->removals) &&
            !n->closing) {
@@ -43,7 +43,7 @@ void executor_remove_sandbox(struct node *n, struct ulid run, uint32_t attempt)
     r->attempt = attempt;
     list_push_back(&n->executor->removals, &r->link);
     n->executor->removals_len++;
-    executor_removals_look(n);
+    executor_removals_tick(n);
 }
 
 void executor_on_removed(void *arg, struct ulid run, uint32_t attempt, int rc, const char *text)
@@ -58,7 +58,7 @@ void executor_on_removed(void *arg, struct ulid run, uint32_t attempt, int rc, c
         ulid_format(run, id);
         log_warn("the directory of run %s, attempt %u, was not removed: %s", id, attempt, text);
     }
-    executor_removals_look(n);
+    executor_removals_tick(n);
     if (!executor_is_removing(n)) {
         n->executor->owner->removed(n);
     }
@@ -90,19 +90,19 @@ static void answers_work(void *p)
     buf_release(&job->names);
 }
 
-static void answers_look(struct node *n);
+static void answers_tick(struct node *n);
 
 static void answers_done(void *arg)
 {
     struct node *n = arg;
 
-    answers_look(n);
+    answers_tick(n);
     if (!executor_is_removing(n)) {
         n->executor->owner->removed(n);
     }
 }
 
-static void answers_look(struct node *n)
+static void answers_tick(struct node *n)
 {
     struct executor *x = n->executor;
 
@@ -121,7 +121,7 @@ void executor_remove_answer(struct node *n, struct ulid run, uint32_t attempt)
     if (buf_add(&n->executor->answers_gone, name, sizeof name) != 0) {
         base_out_of_memory("a removal");
     }
-    answers_look(n);
+    answers_tick(n);
 }
 
 void executor_remove(struct node *n, struct ulid run, uint32_t attempt)
@@ -209,7 +209,7 @@ void executor_orphan_check(struct node *n, struct ulid id, uint32_t attempt)
     base_asked(job_store_get_record(n->store, scope_of(o), id, on_looked_up, o));
 }
 
-void executor_orphans_look(struct node *n)
+void executor_orphans_tick(struct node *n)
 {
     struct executor *x = n->executor;
     struct ulid run;

@@ -10,16 +10,16 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-static struct stock *stock_of(const struct node *n)
+static struct inventory *inventory_of(const struct node *n)
 {
-    return room_stock(n->executor->room);
+    return capacity_inventory(n->executor->capacity);
 }
 
 static void facts_changed(struct node *n)
 {
     if (n->executor->said_hello) {
-        executor_tell_room(n);
-        n->executor->owner->room(n);
+        executor_publish_capacity(n);
+        n->executor->owner->capacity(n);
     }
 }
 
@@ -72,10 +72,10 @@ static void say_news(struct node *n, const struct json *before, const struct jso
 void executor_on_inventory(void *arg, struct json_doc *inventory)
 {
     struct node *n = arg;
-    const struct json_doc *before = stock_inventory(stock_of(n));
+    const struct json_doc *before = inventory_document(inventory_of(n));
 
     say_news(n, before != NULL ? json_root(before) : NULL, json_root(inventory));
-    stock_set(stock_of(n), inventory);
+    inventory_set(inventory_of(n), inventory);
     facts_changed(n);
 }
 
@@ -89,7 +89,7 @@ void executor_data_start(struct node *n)
                   &row) &&
         row_capability_parse(row.value, c, NULL) == 0) {
         for (size_t i = 0; i < c->facts_len; i++) {
-            stock_recall(stock_of(n), &c->facts[i]);
+            inventory_recall(inventory_of(n), &c->facts[i]);
         }
         row_capability_release(c);
     }
@@ -122,24 +122,24 @@ static bool may_have_disk(const struct attempt *a, uint64_t free_bytes)
 
 void attempt_choose_disk(struct attempt *a)
 {
-    struct room *room = a->node->executor->room;
+    struct capacity *capacity = a->node->executor->capacity;
     struct run_limits *l = &a->run.limits;
     AUTO_BUF struct buf devices = BUF_INIT(SANDBOX_DEVICES_MAX);
 
     if (!l->disk_learned || l->on_disk ||
-        !may_have_disk(a, stock_free_now(stock_of(a->node))->disk_bytes)) {
+        !may_have_disk(a, inventory_free_now(inventory_of(a->node))->disk_bytes)) {
         return;
     }
-    /* room_equip() passes over an attempt that has its devices already. */
-    (void)buf_addstr(&devices, str_of(room_devices_of(room, a->run.id)));
+    /* capacity_equip() passes over an attempt that has its devices already. */
+    (void)buf_addstr(&devices, str_of(capacity_devices_of(capacity, a->run.id)));
     l->on_disk = buf_error(&devices) == 0 &&
-                 room_adopt_data(room, a->run.id, l->disk_bytes, buf_str(&devices)) == 0;
+                 capacity_adopt_data(capacity, a->run.id, l->disk_bytes, buf_str(&devices)) == 0;
 }
 
 void attempt_hold_data(struct attempt *a, struct str devices)
 {
-    if (room_adopt_data(a->node->executor->room, a->run.id, room_disk_of(&a->run.limits),
-                        devices) == -ENOMEM) {
+    if (capacity_adopt_data(a->node->executor->capacity, a->run.id,
+                            capacity_disk_of(&a->run.limits), devices) == -ENOMEM) {
         base_out_of_memory("the devices of a run");
     }
     a->run.usage.devices[0] = '\0';
@@ -159,13 +159,13 @@ void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t
 {
     struct node *n = a->node;
     AUTO_BUF struct buf resting = BUF_INIT(ERR_TEXT_MAX);
-    const struct str devices = str_of(room_devices_of(n->executor->room, a->run.id));
+    const struct str devices = str_of(capacity_devices_of(n->executor->capacity, a->run.id));
     const bool good = r->reason == RUN_REASON_EXIT && r->exit_code == 0;
     const bool failed = !good && (r->reason == RUN_REASON_EXIT || r->reason == RUN_REASON_SIGNAL);
-    struct stock_counts stock;
+    struct inventory_counts stock;
     bool changed = false;
 
-    stock_count(stock_of(n), &stock);
+    inventory_count(inventory_of(n), &stock);
     const bool may_learn = may_have_disk(a, stock.disk_bytes);
     const struct spec_data_end end = {
         .in_memory_max = n->settings.sandbox.disk_bytes,
@@ -178,8 +178,8 @@ void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t
     r->had_disk = a->run.limits.on_disk;
     memcpy(r->usage.devices, a->run.usage.devices, sizeof r->usage.devices);
     if (devices.n != 0 && (good || failed) &&
-        stock_learn_devices(stock_of(n), devices, a->run.job, failed, loop_now_ms(n->loop),
-                            &resting)) {
+        inventory_learn_devices(inventory_of(n), devices, a->run.job, failed, loop_now_ms(n->loop),
+                                &resting)) {
         log_warn("runs of three jobs failed in a row on %s: no run gets it for ten minutes",
                  buf_cstr(&resting));
         changed = true;
@@ -189,12 +189,13 @@ void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t
                         TELEMETRY_LABELS(r->usage.caches == RUN_CACHES_FOUND ? "yes" : "no"), 1);
     }
     if (r->usage.caches == RUN_CACHES_FOUND || r->usage.caches == RUN_CACHES_MADE) {
-        changed = stock_learn_caches(stock_of(n), str_of(a->run.job),
-                                     r->usage.caches == RUN_CACHES_MADE, good ? elapsed_us : 0) ||
-                  changed;
+        changed =
+            inventory_learn_caches(inventory_of(n), str_of(a->run.job),
+                                   r->usage.caches == RUN_CACHES_MADE, good ? elapsed_us : 0) ||
+            changed;
     }
     if (changed) {
-        executor_tell_room(n);
+        executor_publish_capacity(n);
     }
 }
 
@@ -202,10 +203,10 @@ void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t
 
 /* Of /sys/dev/block/M:m/stat: sectors that were read and written, and the time with requests under
  * way. False: the data directory is on no such disk (btrfs, a share). */
-static bool disk_counters(const struct node *n, struct disk_look *ret)
+static bool disk_counters(const struct node *n, struct disk_reading *ret)
 {
     enum { SECTORS_READ = 2, SECTORS_WRITTEN = 6, BUSY_MS = 9 };
-    const struct json *disk = json_get(json_root(stock_inventory(stock_of(n))), "disk");
+    const struct json *disk = json_get(json_root(inventory_document(inventory_of(n))), "disk");
     uint64_t v[BUSY_MS + 1];
     char path[64];
     char text[512];
@@ -218,32 +219,34 @@ static bool disk_counters(const struct node *n, struct disk_look *ret)
         len += str_u64(word, &v[len]) == 0 ? 1 : 0;
     }
     if (len > BUSY_MS) {
-        *ret = (struct disk_look){ (v[SECTORS_READ] + v[SECTORS_WRITTEN]) * 512, v[BUSY_MS] };
+        *ret = (struct disk_reading){ (v[SECTORS_READ] + v[SECTORS_WRITTEN]) * 512, v[BUSY_MS] };
     }
     return len > BUSY_MS;
 }
 
 /* The disk is watched only while runs use it. */
-static bool look_at_disk(struct node *n, const struct stock_counts *c)
+static bool check_disk(struct node *n, const struct inventory_counts *c)
 {
-    const struct disk_look before = n->executor->disk;
-    struct disk_look *now = &n->executor->disk;
+    const struct disk_reading before = n->executor->disk;
+    struct disk_reading *now = &n->executor->disk;
 
-    if (c->disk_held_bytes == 0 || stock_inventory(stock_of(n)) == NULL || !disk_counters(n, now)) {
-        *now = (struct disk_look){ 0, 0 };
+    if (c->disk_held_bytes == 0 || inventory_document(inventory_of(n)) == NULL ||
+        !disk_counters(n, now)) {
+        *now = (struct disk_reading){ 0, 0 };
         return false;
     }
     return before.bytes != 0 && now->bytes > before.bytes && now->busy_ms > before.busy_ms &&
-           stock_learn_disk(stock_of(n), now->bytes - before.bytes, now->busy_ms - before.busy_ms);
+           inventory_learn_disk(inventory_of(n), now->bytes - before.bytes,
+                                now->busy_ms - before.busy_ms);
 }
 
-void executor_data_look(struct node *n)
+void executor_data_tick(struct node *n)
 {
-    struct stock_counts c;
+    struct inventory_counts c;
 
-    stock_count(stock_of(n), &c);
-    const bool faster = look_at_disk(n, &c);
-    if (stock_wake(stock_of(n), loop_now_ms(n->loop)) || faster) {
+    inventory_count(inventory_of(n), &c);
+    const bool faster = check_disk(n, &c);
+    if (inventory_wake(inventory_of(n), loop_now_ms(n->loop)) || faster) {
         facts_changed(n);
     }
 }
@@ -254,16 +257,16 @@ void executor_data_metrics(struct node *n)
 {
     static const enum telemetry_metric by_kind[] = { TELEMETRY_DEVICES, TELEMETRY_DEVICES_FREE,
                                                      TELEMETRY_DEVICES_UNHEALTHY };
-    struct stock_counts c;
+    struct inventory_counts c;
 
-    stock_count(stock_of(n), &c);
+    inventory_count(inventory_of(n), &c);
     telemetry_gauge(n->metrics, TELEMETRY_DISK_LIMIT_BYTES, TELEMETRY_NO_LABELS, c.disk_bytes);
     telemetry_gauge(n->metrics, TELEMETRY_DISK_RESERVED_BYTES, TELEMETRY_NO_LABELS,
                     c.disk_held_bytes);
     telemetry_gauge(n->metrics, TELEMETRY_CACHE_BYTES, TELEMETRY_NO_LABELS, c.cache_bytes);
     for (size_t m = 0; m < ARRAY_LEN(by_kind); m++) {
         telemetry_gauge_clear(n->metrics, by_kind[m]);
-        for (const struct stock_kind *k = c.kinds; k < c.kinds + c.kinds_len; k++) {
+        for (const struct inventory_kind *k = c.kinds; k < c.kinds + c.kinds_len; k++) {
             const unsigned values[] = { k->all, k->free, k->all - k->usable };
             char kind[NEEDS_NAME_CAP];
             (void)str_copy(kind, sizeof kind, k->name);
@@ -274,12 +277,12 @@ void executor_data_metrics(struct node *n)
 
 void executor_data_json(const struct node *n, struct json_w *w)
 {
-    stock_to_json(stock_of(n), w);
+    inventory_to_json(inventory_of(n), w);
 }
 
 int executor_forget_caches(struct node *n, struct str job, struct str name)
 {
-    const struct json_doc *inventory = stock_inventory(stock_of(n));
+    const struct json_doc *inventory = inventory_document(inventory_of(n));
     const struct json *c =
         inventory != NULL ? json_first(json_get(json_root(inventory), "caches"), "list") : NULL;
     char which[2 * NEEDS_NAME_CAP];

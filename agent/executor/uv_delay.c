@@ -46,7 +46,8 @@ static void read_all(void *arg)
                 continue;
             }
             now = sys_mono_us();
-            telemetry_delay_add(&a->delay, &reading, now - a->started_us, room_cpu_held(x->room));
+            telemetry_delay_add(&a->delay, &reading, now - a->started_us,
+                                capacity_cpu_held(x->capacity));
             fastest = now - before < fastest ? now - before : fastest;
             readings++;
         }
@@ -63,5 +64,5 @@ static void read_all(void *arg)
 void executor_delay_end(const struct attempt *a, const struct telemetry_reading *end,
                         struct telemetry_totals *totals)
 {
-    telemetry_delay_end(&a->delay, end, room_cpu_held(a->node->executor->room), totals);
+    telemetry_delay_end(&a->delay, end, capacity_cpu_held(a->node->executor->capacity), totals);
 }

@@ -19,9 +19,9 @@ void executor_set_owner(struct node *n, const struct executor_owner *owner)
     n->executor->owner = owner;
 }
 
-struct room *executor_room(const struct node *n)
+struct capacity *executor_capacity(const struct node *n)
 {
-    return n->executor->room;
+    return n->executor->capacity;
 }
 
 const struct sandbox_hello *executor_hello(const struct node *n)
@@ -117,7 +117,7 @@ void executor_adopt(struct node *n)
 
 /* ---- this machine ---- */
 
-static void tell_cluster(struct node *n, const struct facts_size *size)
+static void publish_capabilities(struct node *n, const struct facts_size *size)
 {
     const struct facts *f = &n->executor->facts;
     AUTO_BUF struct buf out = BUF_INIT(16 * 1024);
@@ -139,7 +139,7 @@ static void tell_cluster(struct node *n, const struct facts_size *size)
 
 /* Runs may have nine tenths of the memory that there is, unless the configuration says otherwise.
  */
-void executor_tell_room(struct node *n)
+void executor_publish_capacity(struct node *n)
 {
     const struct sandbox_hello *h = &n->executor->hello;
     const struct facts_size size = {
@@ -157,10 +157,10 @@ void executor_tell_room(struct node *n)
     }
     n->executor->facts.len = n->executor->own_facts;
     executor_services_facts(n);
-    stock_facts(room_stock(n->executor->room), &n->executor->facts);
-    room_set(n->executor->room, &size, n->executor->facts.v, n->executor->facts.len);
-    tell_cluster(n, &size);
-    executor_memory_tell(n);
+    inventory_facts(capacity_inventory(n->executor->capacity), &n->executor->facts);
+    capacity_set(n->executor->capacity, &size, n->executor->facts.v, n->executor->facts.len);
+    publish_capabilities(n, &size);
+    executor_memory_publish(n);
 }
 
 /* ---- start and end ---- */
@@ -170,8 +170,8 @@ static void on_ping(void *arg)
     struct node *n = arg;
 
     (void)sandbox_client_ping(n->launcher);
-    executor_progress_look(n);
-    executor_data_look(n);
+    executor_progress_tick(n);
+    executor_data_tick(n);
 }
 
 static void sample_from_now(struct node *n)
@@ -198,7 +198,7 @@ static int start(struct node *n, struct err *e)
     map_init(&x->by_run, SIZE_MAX, sys_random_u64(), sys_random_u64());
     facts_make(&n->settings, &n->facts, n->class_id, &x->facts);
     x->own_facts = x->facts.len;
-    int rc = room_new(n->settings.node.name, sys_random_u64(), sys_random_u64(), &x->room);
+    int rc = capacity_new(n->settings.node.name, sys_random_u64(), sys_random_u64(), &x->capacity);
     rc = rc == 0 ? learn_start(n, e) : err_set(e, rc, "the room for runs");
     rc = rc == 0 ? sandbox_client_start(n->loop, n->launcher_fd, &executor_launcher_events, n,
                                         &n->launcher, e)
@@ -214,18 +214,18 @@ static int start(struct node *n, struct err *e)
     return rc;
 }
 
-static void look(struct node *n)
+static void tick(struct node *n)
 {
-    guests_look(n);
-    executor_orphans_look(n);
-    executor_removals_look(n);
+    remote_attempts_tick(n);
+    executor_orphans_tick(n);
+    executor_removals_tick(n);
 }
 
 static void ready(struct node *n)
 {
-    guests_adopted(n);
+    remote_attempts_adopted(n);
     n->executor->walk = files_walk_new(n->dirs.runs);
-    executor_orphans_look(n);
+    executor_orphans_tick(n);
 }
 
 void executor_announce_ready(struct node *n)
@@ -238,8 +238,8 @@ static void reload(struct node *n)
 {
     sample_from_now(n);
     if (n->executor->said_hello) {
-        executor_tell_room(n); /* node.memory */
-        n->executor->owner->room(n);
+        executor_publish_capacity(n); /* node.memory */
+        n->executor->owner->capacity(n);
     }
 }
 
@@ -284,16 +284,16 @@ static void release(struct node *n)
     buf_release(&x->strays);
     learn_release(n);
     map_release(&x->by_run);
-    room_free(x->room);
+    capacity_free(x->capacity);
     n->executor = mem_free(x);
 }
 
 const struct node_part executor_part = {
     .start = start,
     .ready = ready,
-    .look = look,
+    .tick = tick,
     .reload = reload,
-    .member = guests_member,
+    .member = remote_attempts_member,
     .job_gone = job_gone,
     .run_recovered = name_unfinished,
     .close = close_all,

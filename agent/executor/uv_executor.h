@@ -11,7 +11,7 @@
 #include "agent/base/doc.h"
 #include "agent/base/uv_base.h"
 #include "agent/cluster/peer_msg.h"
-#include "agent/executor/room.h"
+#include "agent/executor/capacity.h"
 #include "agent/jobs/jobs_core.h"
 #include "agent/sandbox/uv_sandbox.h"
 #include "common/token.h"
@@ -31,7 +31,7 @@ struct executor_owner {
     /* Nothing of it has run: it waits again, as the same attempt. */
     void (*returned)(struct node *n, struct ulid run, uint32_t attempt);
     /* Room became free. */
-    void (*room)(struct node *n);
+    void (*capacity)(struct node *n);
     /* Directories have gone, and few are left that have to. */
     void (*removed)(struct node *n);
     /* A copy of the record of a run that is the queue's. */
@@ -42,7 +42,7 @@ struct executor_owner {
      * limits of its job go? */
     bool (*permits)(struct node *n, const struct run *run, uint64_t taken_ms);
     /* An attempt of another node's run has begun here. */
-    void (*guest_began)(struct node *n, const struct run *run);
+    void (*remote_attempt_began)(struct node *n, const struct run *run);
     /* The whole quota that a job is under; UINT64_MAX where there is no limit. */
     struct job_amount (*quota)(const struct node *n, const char *job);
 };
@@ -51,7 +51,7 @@ void executor_set_owner(struct node *n, const struct executor_owner *owner);
 /* ---- for the queue of this node ---- */
 
 /* This machine as a place for runs. */
-struct room *executor_room(const struct node *n);
+struct capacity *executor_capacity(const struct node *n);
 /* The most that a run of this job may grow to on any node: sandbox.memory_max and its quota. */
 uint64_t executor_memory_max(const struct node *n, const char *job);
 struct executor_attempt {
@@ -89,7 +89,7 @@ void executor_say(struct query *q, enum peer_says says);
 /* ---- looking in ---- */
 
 /* The record of an attempt that another node owns, as it is here. False: there is none. */
-bool executor_guest(struct node *n, struct ulid run, struct run *ret);
+bool executor_remote_attempt(struct node *n, struct ulid run, struct run *ret);
 /* Adds how far the run is and which devices or worker it has, when its attempt is here. */
 void executor_say_progress(const struct node *n, struct run *run);
 size_t executor_running(const struct node *n);
@@ -164,7 +164,7 @@ bool executor_worker_stop(struct node *n, struct ulid id);
 int executor_worker_log(struct node *n, struct ulid id, struct sandbox_output **ret, struct err *e);
 void executor_workers_metrics(struct node *n); /* sets their gauges */
 /* What placement is told of them. */
-void executor_workers_tell(struct node *n, struct route_workers *ret);
+void executor_workers_publish(struct node *n, struct route_workers *ret);
 
 /* ---- the end of a life, and what it leaves ---- */
 

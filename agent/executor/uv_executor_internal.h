@@ -34,7 +34,7 @@ enum attempt_stage {
 
 /* What an owner at another node is still to have of an attempt. */
 struct report {
-    bool innocent;
+    bool uncharged;
     struct bytes samples;
     struct bytes files[OUTPUT_FILES];
     bool gathered;           /* files has those that are small */
@@ -55,7 +55,7 @@ struct attempt {
     enum attempt_stage stage;
     bool stop;      /* its owner wants its end */
     bool decrypted; /* its payload goes to the sandbox with its secrets */
-    struct supply_want *image;
+    struct supply_reference *image;
     struct invocation *invocation; /* of a job with a worker, from LAUNCHING on; NULL */
     /* Why it did not start, for a queue that is told later; NONE: it waits again. */
     enum run_reason reason;
@@ -76,13 +76,13 @@ struct attempt {
     /* Of another node. */
     char owner[RUN_NODE_CAP]; /* "": the queue of this one */
     bool unwanted;            /* the owner does not want to hear of it */
-    bool told;                /* the owner knows that it runs */
+    bool reported;            /* the owner knows that it runs */
     unsigned tries;
     uint64_t due_ms;   /* the next try at whatever waits; 0: nothing does */
     uint64_t ended_ms; /* when it ended here */
     struct report report;
     bool working;                 /* one of these two jobs is with a pool thread: */
-    struct note_job *noting;      /* uv_guest.c */
+    struct note_job *noting;      /* uv_remote_attempt.c */
     struct gather_job *gathering; /* uv_report.c */
     struct peer_fetch *fetch;
     struct peer_call *call; /* `started` or `end` */
@@ -91,7 +91,7 @@ struct attempt {
 };
 
 /* The counters of the data directory's disk; all 0: it was not looked at a second ago. */
-struct disk_look {
+struct disk_reading {
     uint64_t bytes, busy_ms;
 };
 
@@ -122,10 +122,10 @@ struct executor_workers_hooks {
 struct executor {
     struct node *node;
     const struct executor_owner *owner;
-    struct room *room;
+    struct capacity *capacity;
     struct facts facts;
     size_t own_facts; /* of these; the stock's stand behind them */
-    struct disk_look disk;
+    struct disk_reading disk;
     struct learn *learn;
     struct executor_workers *workers;
     const struct executor_workers_hooks *hooks;
@@ -138,11 +138,12 @@ struct executor {
     struct sandbox_dns *dns; /* NULL once it is closed */
     struct list attempts;
     struct map by_run;
-    struct buf strays;                       /* executor_has_strays(): a struct ulid for each */
-    size_t guests, guests_live;              /* other nodes'; of these, not ended */
-    uint64_t guests_stop_ms, guests_wait_ms; /* a drain: stop them then; wait for reports so long */
-    uint64_t began_us;                       /* monotonic: the start of this process */
-    uint64_t busy_us;                        /* of attempts that have ended since */
+    struct buf strays; /* executor_has_strays(): a struct ulid for each */
+    size_t remote_attempts, remote_attempts_live; /* other nodes'; of these, not ended */
+    uint64_t remote_attempts_stop_ms,
+        remote_attempts_wait_ms; /* a drain: stop them then; wait for reports so long */
+    uint64_t began_us;           /* monotonic: the start of this process */
+    uint64_t busy_us;            /* of attempts that have ended since */
     struct scope_timer sample, ping;
     struct {
         struct scope_timer timer;
@@ -171,7 +172,7 @@ static inline bool attempt_is_own(const struct attempt *a)
 
 /* -- uv_executor.c -- */
 /* What there is for runs has changed. */
-void executor_tell_room(struct node *n);
+void executor_publish_capacity(struct node *n);
 /* How much of the time between two moments of the monotonic clock falls into this life. */
 uint64_t executor_share_us(const struct executor *x, uint64_t from_us, uint64_t to_us);
 /* The monotonic time of a moment just gone, or for a run that is taken up long gone. */
@@ -185,14 +186,14 @@ struct attempt *attempt_new(struct node *n, const struct run *run, struct doc *d
 void attempt_free(struct attempt *a);
 void attempt_move(struct attempt *a, enum attempt_stage to);
 /* The queue of this node hears soon what has become of the attempt. */
-void attempt_tell_queue(struct attempt *a);
+void attempt_notify_queue(struct attempt *a);
 /* The image, then the launcher. */
 void attempt_prepare(struct attempt *a);
 /* It will not run, or not now (RUN_REASON_NONE). */
 void attempt_not_started(struct attempt *a, enum run_reason reason, const char *why);
 void attempt_refused(struct attempt *a, int rc, const char *why); /* by the launcher, with -Exxx */
 /* Its room is free again. */
-void attempt_give_room_back(struct attempt *a);
+void attempt_release_reservation(struct attempt *a);
 /* Stops what runs of it; its end comes as that of any other. */
 void attempt_stop(struct attempt *a);
 
@@ -203,7 +204,7 @@ extern const struct sandbox_client_events executor_launcher_events;
  * attempt. */
 struct attempt *attempt_of(struct node *n, struct ulid id, uint32_t attempt, bool adopted);
 /* Runs that were alive before this process hold room, though nobody asked whether there is any. */
-void attempt_hold_room(const struct attempt *a);
+void attempt_hold_reservation(const struct attempt *a);
 /* Its owner hears that it runs; how it has ended. The attempt may be gone after either. */
 void attempt_started(struct attempt *a, enum run_start how, int64_t at_us);
 void attempt_finish(struct attempt *a, const struct job_result *result);
@@ -217,21 +218,21 @@ void executor_on_body_kept(void *arg, struct job_body_key key);
 void attempt_set_payload(struct attempt *a, struct str bytes); /* empty: it is a file, or none */
 int attempt_open_payload(const struct attempt *a, struct body *ret);
 
-/* -- uv_guest.c -- */
-int guests_load(struct node *n);     /* at the start */
-void guests_adopted(struct node *n); /* the launcher has told all */
-void guests_look(struct node *n);
-void guests_member(struct node *n, const struct member_news *news);
-void guest_started(struct attempt *a, int64_t at_us, enum run_start how);
-void guest_not_started(struct attempt *a, enum run_reason reason, const char *why);
-void guest_ended(struct attempt *a, const struct job_result *result);
-void guest_over(struct attempt *a); /* nobody needs to hear of it any more */
-void guest_let_go(struct attempt *a);
+/* -- uv_remote_attempt.c -- */
+int remote_attempts_load(struct node *n);     /* at the start */
+void remote_attempts_adopted(struct node *n); /* the launcher has told all */
+void remote_attempts_tick(struct node *n);
+void remote_attempts_member(struct node *n, const struct member_news *news);
+void remote_attempt_started(struct attempt *a, int64_t at_us, enum run_start how);
+void remote_attempt_not_started(struct attempt *a, enum run_reason reason, const char *why);
+void remote_attempt_ended(struct attempt *a, const struct job_result *result);
+void remote_attempt_over(struct attempt *a); /* nobody needs to hear of it any more */
+void remote_attempt_let_go(struct attempt *a);
 
 /* -- uv_data.c -- */
 void executor_data_start(struct node *n);
 void executor_on_inventory(void *arg, struct json_doc *inventory);
-void executor_data_look(struct node *n); /* once a second */
+void executor_data_tick(struct node *n); /* once a second */
 /* Before it is equipped: an attempt with disk_learned gets a disk, if one is free. */
 void attempt_choose_disk(struct attempt *a);
 /* An attempt of an earlier life holds the disk and the devices that it has. */
@@ -246,8 +247,8 @@ void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t
 /* -- uv_memory.c -- */
 /* The limit that the kernel enforces for a sandbox of this job. */
 uint64_t executor_memory_ceiling(const struct node *n, const char *job, const struct run_limits *l);
-void executor_memory_tell(struct node *n);   /* the launcher hears what there is for runs */
-void executor_memory_follow(struct node *n); /* there is an attempt: the timer runs */
+void executor_memory_publish(struct node *n); /* the launcher hears what there is for runs */
+void executor_memory_follow(struct node *n);  /* there is an attempt: the timer runs */
 /* One look at a sandbox. Its use is only worked out while it may be above reserved_bytes. */
 void executor_memory_read(const struct node *n, const struct telemetry_fds *fds,
                           uint64_t reserved_bytes, struct executor_memory *m);
@@ -261,7 +262,7 @@ uint64_t attempt_end_memory(struct attempt *a, const struct telemetry_reading *l
 /* -- uv_progress.c -- */
 /* The last that its job has said. True: the attempt's record does not have that yet. */
 bool attempt_progress_read(const struct attempt *a, struct run_progress *ret);
-void executor_progress_look(struct node *n);
+void executor_progress_tick(struct node *n);
 
 /* -- uv_tasks.c -- */
 
@@ -319,11 +320,11 @@ void executor_dns_egress_set(void *arg, struct ulid run, uint32_t attempt, int r
 void executor_remove_sandbox(struct node *n, struct ulid run, uint32_t attempt);
 void executor_remove_answer(struct node *n, struct ulid run, uint32_t attempt);
 void executor_removals_init(struct node *n);
-void executor_removals_look(struct node *n);
+void executor_removals_tick(struct node *n);
 void executor_on_removed(void *arg, struct ulid run, uint32_t attempt, int rc, const char *text);
 /* An ended attempt has a directory: does anybody know its run? If not, the directory goes. */
 void executor_orphan_check(struct node *n, struct ulid id, uint32_t attempt);
-void executor_orphans_look(struct node *n);
+void executor_orphans_tick(struct node *n);
 void executor_removals_free(struct node *n);
 
 #endif

@@ -13,8 +13,8 @@ static void on_hello(void *arg, const struct sandbox_hello *h)
     n->executor->hello = *h;
     if (!n->executor->said_hello) {
         n->executor->said_hello = true;
-        executor_tell_room(n);
-        if (guests_load(n) != 0 || n->executor->hooks->load(n) != 0) {
+        executor_publish_capacity(n);
+        if (remote_attempts_load(n) != 0 || n->executor->hooks->load(n) != 0) {
             n->on_broken(n->arg, "the notes about workers and other nodes' runs could not be read");
         } else {
             n->executor->owner->hello(n);
@@ -31,14 +31,14 @@ static void show_groups(struct node *n, uint32_t free_and_1)
     }
 }
 
-void attempt_hold_room(const struct attempt *a)
+void attempt_hold_reservation(const struct attempt *a)
 {
     const struct run *run = &a->run;
     enum run_cache cache =
         run->limits.cache < RUN_CACHE_COUNT ? (enum run_cache)run->limits.cache : RUN_CACHE_DEFAULT;
 
-    (void)room_hold(a->node->executor->room, run->id, run->attempt, room_reserve_of(&run->limits),
-                    room_cores_of(&run->limits), cache);
+    (void)capacity_hold(a->node->executor->capacity, run->id, run->attempt,
+                        capacity_reserve_of(&run->limits), capacity_cores_of(&run->limits), cache);
 }
 
 struct attempt *attempt_of(struct node *n, struct ulid id, uint32_t attempt, bool adopted)
@@ -60,7 +60,7 @@ void attempt_started(struct attempt *a, enum run_start how, int64_t at_us)
         a->run.start = (uint8_t)how;
         a->node->executor->owner->started(a->node, a->run.id, a->run.attempt, how, at_us);
     } else {
-        guest_started(a, at_us, how);
+        remote_attempt_started(a, at_us, how);
     }
 }
 
@@ -104,14 +104,14 @@ static void on_started(void *arg, struct sandbox_started *s)
     } else {
         attempt_move(a, ATTEMPT_RUNNING);
         if (a->image != NULL) {
-            supply_want_started(a->image);
+            supply_reference_started(a->image);
         }
         a->fds = s->fds;
         a->started_us = executor_mono_of(s->started_wall_us);
         a->cache = (uint8_t)s->cache;
         telemetry_meter_init(&a->meter, &s->base, s->started_wall_us, s->peak_was_reset);
         executor_used_begin(a, s->adopted);
-        attempt_hold_room(a);
+        attempt_hold_reservation(a);
         if (s->adopted) {
             attempt_adopt_data(a);
         }
@@ -161,7 +161,7 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
     }
     attempt_end_data(a, s, elapsed, ret, detail);
     if (ret->started_us != 0 && elapsed != 0) {
-        room_learn(n->executor->room, elapsed);
+        capacity_learn(n->executor->capacity, elapsed);
     }
     /* The kernel's peak has page cache in it, which no limit bounds for a run that may grow. */
     const struct learn_lesson lesson = { .memory_need_bytes = used,
@@ -188,8 +188,8 @@ static void add_refusals(const struct attempt *a, const struct sandbox_ended *s,
 /* Ended in an earlier life, or nobody's, or given up to another owner. */
 static void ended_for_nobody(struct node *n, struct ulid id, uint32_t attempt)
 {
-    if (room_give_back(n->executor->room, id, attempt)) {
-        n->executor->owner->room(n);
+    if (capacity_release(n->executor->capacity, id, attempt)) {
+        n->executor->owner->capacity(n);
     }
     executor_orphan_check(n, id, attempt);
 }
@@ -203,7 +203,7 @@ void attempt_finish(struct attempt *a, const struct job_result *result)
 
     if (!attempt_is_own(a)) {
         executor_samples_text(a, &a->report.samples);
-        guest_ended(a, result);
+        remote_attempt_ended(a, result);
     } else if (!n->executor->owner->knows(n, id, &known)) {
         attempt_drop_output(a);
         attempt_free(a);
@@ -211,7 +211,7 @@ void attempt_finish(struct attempt *a, const struct job_result *result)
     } else {
         attempt_keep_output(a, result);
         executor_samples_keep(a);
-        attempt_give_room_back(a);
+        attempt_release_reservation(a);
         attempt_free(a);
         n->executor->owner->ended(n, id, attempt, result);
     }
@@ -250,7 +250,7 @@ static void on_failed(void *arg, struct ulid run, uint32_t attempt, int rc, cons
         return;
     }
     if (rc == -ESTALE) {
-        supply_want_lost(a->image);
+        supply_reference_lost(a->image);
     }
     /* SHUTDOWN: the next life starts it. NODEV: the next inventory says what has gone. */
     a->slotless = rc == -EAGAIN || rc == -ESHUTDOWN || rc == -ENODEV;

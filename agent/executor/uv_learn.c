@@ -24,9 +24,9 @@ _Static_assert((int)ROUTE_LEARNED == (int)SETTINGS_POLICY_LEARNED &&
                "the same policies in the same order");
 struct learn {
     struct route_learn *model;
-    int health_told;     /* thousandths of ln(time) */
-    bool said;           /* that a row was odd */
-    uint64_t most_bytes; /* learn_set_cluster() */
+    int health_published; /* thousandths of ln(time) */
+    bool said;            /* that a row was odd */
+    uint64_t most_bytes;  /* learn_set_cluster() */
 };
 
 struct route_learn *learn_model(const struct node *n)
@@ -56,8 +56,8 @@ static void publish_health(struct node *n)
     const int milli = (int)(route_learn_health_self(learn_model(n)) * 1000);
     char health[16];
 
-    if (abs(milli - n->executor->learn->health_told) >= HEALTH_STEP_MILLI) {
-        n->executor->learn->health_told = milli;
+    if (abs(milli - n->executor->learn->health_published) >= HEALTH_STEP_MILLI) {
+        n->executor->learn->health_published = milli;
         (void)snprintf(health, sizeof health, "%d", milli);
         write_row(n, str_of(health_key), str_of(health));
     }
@@ -99,8 +99,8 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
         publish_health(n); /* it fades with the runs of other nodes */
     } else if (old != NULL && str_eqs(old->key, health_key)) {
         /* Our own made room for profiles: it is said again. */
-        n->executor->learn->health_told =
-            str_eqs(old->owner, n->settings.node.name) ? 0 : n->executor->learn->health_told;
+        n->executor->learn->health_published =
+            str_eqs(old->owner, n->settings.node.name) ? 0 : n->executor->learn->health_published;
         route_learn_health_put(learn_model(n), old->owner, 0);
     } else if (old != NULL) {
         route_learn_remove(learn_model(n), old->key);
@@ -132,7 +132,7 @@ int learn_start(struct node *n, struct err *e)
     while (table_next(table_core(n->table), &walk, &row)) {
         row_take(n, &row);
     }
-    n->executor->learn->health_told = (int)(route_learn_health_self(learn_model(n)) * 1000);
+    n->executor->learn->health_published = (int)(route_learn_health_self(learn_model(n)) * 1000);
     return table_watch(n->table, &n->scope, TABLE_PROFILE, row_came, n);
 }
 
@@ -232,7 +232,7 @@ void learn_ended(struct node *n, const struct run *run, const struct job_result 
 
 void learn_not_started(struct node *n, const struct run *run, enum run_reason reason)
 {
-    const struct job_result result = { .reason = reason, .exit_code = -1, .innocent = true };
+    const struct job_result result = { .reason = reason, .exit_code = -1, .uncharged = true };
     struct route_observation o;
 
     learn_observation_of(run, &result, NULL, &o);
@@ -247,7 +247,8 @@ struct route_size_ask learn_ask(const struct node *n, const struct run_limits *l
 {
     struct route_size_ask ask = { .first_bytes = n->settings.sandbox.memory,
                                   .one_off = one_off,
-                                  .node_max_bytes = room_size_of(n->executor->room)->memory_bytes,
+                                  .node_max_bytes =
+                                      capacity_size_of(n->executor->capacity)->memory_bytes,
                                   .largest_bytes = n->executor->learn->most_bytes };
 
     if (limits != NULL && (limits->memory_said || limits->memory_bytes != ask.first_bytes)) {

@@ -35,7 +35,7 @@ uint64_t executor_memory_ceiling(const struct node *n, const char *job, const st
         return l->memory_bytes;
     }
     const uint64_t most =
-        lesser(executor_memory_max(n, job), room_size_of(n->executor->room)->memory_bytes);
+        lesser(executor_memory_max(n, job), capacity_size_of(n->executor->capacity)->memory_bytes);
     return most > l->memory_bytes ? most : l->memory_bytes;
 }
 
@@ -58,17 +58,17 @@ void executor_memory_read(const struct node *n, const struct telemetry_fds *fds,
 
 uint64_t attempt_memory_held(const struct attempt *a)
 {
-    const uint64_t reserved = room_reserve_of(&a->run.limits);
+    const uint64_t reserved = capacity_reserve_of(&a->run.limits);
 
     return a->memory.used_bytes > reserved ? a->memory.used_bytes / MIB * MIB + MIB : reserved;
 }
 
-void executor_memory_tell(struct node *n)
+void executor_memory_publish(struct node *n)
 {
     const struct executor *x = n->executor;
 
     if (x->said_hello && !n->closing) {
-        (void)sandbox_client_memory(n->launcher, room_size_of(x->room)->memory_bytes,
+        (void)sandbox_client_memory(n->launcher, capacity_size_of(x->capacity)->memory_bytes,
                                     x->memory.idle_bytes);
     }
 }
@@ -77,27 +77,27 @@ static void on_timer(void *arg)
 {
     struct executor *x = arg;
     struct node *n = x->node;
-    const uint64_t before = room_memory_used(x->room);
+    const uint64_t before = capacity_memory_used(x->capacity);
 
     x->memory.looks++;
     const uint64_t idle = x->hooks->memory(n);
     LIST_EACH (pos, &x->attempts) {
         struct attempt *a = LIST_ITEM(pos, struct attempt, link);
         if (a->stage == ATTEMPT_RUNNING && a->invocation == NULL) {
-            executor_memory_read(n, &a->fds, room_reserve_of(&a->run.limits), &a->memory);
+            executor_memory_read(n, &a->fds, capacity_reserve_of(&a->run.limits), &a->memory);
         }
         if (a->stage == ATTEMPT_RUNNING) {
-            room_set_memory(x->room, a->run.id, a->run.attempt, attempt_memory_held(a));
+            capacity_set_memory(x->capacity, a->run.id, a->run.attempt, attempt_memory_held(a));
         }
     }
     if (idle != x->memory.idle_bytes) {
         x->memory.idle_bytes = idle;
-        executor_memory_tell(n);
+        executor_memory_publish(n);
     }
-    if (room_memory_used(x->room) > before) {
+    if (capacity_memory_used(x->capacity) > before) {
         x->hooks->poke(n); /* idle workers may have to make room */
-    } else if (room_memory_used(x->room) < before) {
-        x->owner->room(n);
+    } else if (capacity_memory_used(x->capacity) < before) {
+        x->owner->capacity(n);
     }
     if (list_empty(&x->attempts)) {
         scope_timer_stop(&x->memory.timer);
@@ -200,7 +200,7 @@ static void explain(const struct attempt *a, const struct executor_memory_end *e
                        a->over_quota ? "quota" : "node", a->over_quota ? "limit" : "reservation",
                        str_fmt_size(size, sizeof size,
                                     a->over_quota ? a->run.limits.memory_bytes
-                                                  : room_reserve_of(&a->run.limits)));
+                                                  : capacity_reserve_of(&a->run.limits)));
         r->detail = detail;
     } else if (failed && str_of(r->detail).n == 0 && heap_was_full(a, r)) {
         (void)snprintf(detail, ERR_TEXT_MAX,

@@ -47,7 +47,7 @@ static void look_at(struct attempt *a)
     }
 }
 
-void executor_progress_look(struct node *n)
+void executor_progress_tick(struct node *n)
 {
     LIST_EACH (pos, &n->executor->attempts) {
         look_at(LIST_ITEM(pos, struct attempt, link));
@@ -56,14 +56,14 @@ void executor_progress_look(struct node *n)
 
 bool executor_set_progress(struct node *n, struct ulid run, const struct run_progress *progress)
 {
-    enum { TELL_US = 1000000 }; /* what comes faster waits for the next look */
+    enum { REPORT_US = 1000000 }; /* what comes faster waits for the next look */
     struct attempt *a = attempt_find(n, run);
 
     if (a == NULL || a->stage != ATTEMPT_RUNNING || a->invocation != NULL) {
         return false;
     }
     a->said = *progress;
-    if (progress->at_us - a->run.progress.at_us >= TELL_US) {
+    if (progress->at_us - a->run.progress.at_us >= REPORT_US) {
         look_at(a);
     }
     return true;

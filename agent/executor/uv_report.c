@@ -37,7 +37,7 @@ static void again(struct attempt *a, const char *why)
         now - a->ended_ms > keep) {
         log_warn("run %s is forgotten: '%s' did not come back", base_id_text(a->run.id, id),
                  a->owner);
-        guest_over(a);
+        remote_attempt_over(a);
         return;
     }
     a->due_ms = now + (wait < AGAIN_MAX_MS ? wait : AGAIN_MAX_MS);
@@ -45,7 +45,7 @@ static void again(struct attempt *a, const char *why)
 
 /* ---- started ---- */
 
-static void on_told(void *arg, const struct peer_call_end *end)
+static void on_reported(void *arg, const struct peer_call_end *end)
 {
     struct attempt *a = arg;
     struct peer_answer answer = { .says = PEER_SAYS_KEPT };
@@ -57,13 +57,13 @@ static void on_told(void *arg, const struct peer_call_end *end)
         }
         return;
     }
-    a->told = true;
+    a->reported = true;
     if (answer.says != PEER_SAYS_KEPT) {
-        guest_let_go(a); /* somebody else has it, or it is over */
+        remote_attempt_let_go(a); /* somebody else has it, or it is over */
     }
 }
 
-static void tell_running(struct attempt *a, peer_call_fn *fn)
+static void report_running(struct attempt *a, peer_call_fn *fn)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
     struct peer_report r = { .run = a->run };
@@ -77,13 +77,13 @@ static void tell_running(struct attempt *a, peer_call_fn *fn)
 
 void report_started(struct attempt *a)
 {
-    if (!a->told) {
-        tell_running(a, on_told);
+    if (!a->reported) {
+        report_running(a, on_reported);
     }
 }
 
 /* Nothing depends on the answer. What did not arrive is read and told again. */
-static void on_progress_told(void *arg, const struct peer_call_end *end)
+static void on_progress_reported(void *arg, const struct peer_call_end *end)
 {
     struct attempt *a = arg;
 
@@ -95,8 +95,8 @@ static void on_progress_told(void *arg, const struct peer_call_end *end)
 
 void report_progress(struct attempt *a)
 {
-    if (a->told) {
-        tell_running(a, on_progress_told);
+    if (a->reported) {
+        report_running(a, on_progress_reported);
     }
 }
 
@@ -160,11 +160,11 @@ static void gather_done(void *arg)
     a->gathering = scope_free(a->gathering);
     a->working = false;
     if (attempt_is_own(a)) {
-        attempt_tell_queue(a); /* taken over meanwhile */
+        attempt_notify_queue(a); /* taken over meanwhile */
         return;
     }
     if (a->stage == ATTEMPT_OVER) {
-        guest_over(a);
+        remote_attempt_over(a);
         return;
     }
     if (rc != 0) {
@@ -231,7 +231,7 @@ static void on_end(void *arg, const struct peer_call_end *end)
         again(a, end->why);
         return;
     }
-    guest_over(a);
+    remote_attempt_over(a);
 }
 
 void report_end(struct attempt *a)
@@ -259,7 +259,7 @@ void report_end(struct attempt *a)
         }
     }
     struct peer_report r = { .run = a->run,
-                             .innocent = a->report.innocent,
+                             .uncharged = a->report.uncharged,
                              .samples = a->report.samples };
     memcpy(r.files, a->report.files, sizeof(r.files));
     peer_report_write(&body, &r);

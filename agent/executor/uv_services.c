@@ -21,7 +21,7 @@
 enum {
     RELAYS_MAX = 1024, /* of the node */
     RELAYS_PER_SANDBOX = 64,
-    PIECE = 16 * 1024,
+    CHUNK = 16 * 1024,
     LINGER_MS = 5000, /* for what a job wrote just before its end */
     ACCEPT_AGAIN_MS = 100,
 };
@@ -53,7 +53,7 @@ struct side {
     struct scope_poll poll;
     size_t at, len;
     bool ended; /* nothing more is read */
-    char bytes[PIECE];
+    char bytes[CHUNK];
 };
 
 struct relay {

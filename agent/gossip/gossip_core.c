@@ -464,8 +464,8 @@ static void on_leave(struct gossip *g)
 
 static void leave_due(struct gossip *g)
 {
-    bool told = g->m[GOSSIP_SELF].cast == 0 || gossip_live(g) == 0;
-    if (g->leaving && !g->left && (told || g->now >= g->left_at)) {
+    bool reported = g->m[GOSSIP_SELF].cast == 0 || gossip_live(g) == 0;
+    if (g->leaving && !g->left && (reported || g->now >= g->left_at)) {
         g->left = gossip_fx(g, GOSSIP_FX_LEFT) != NULL;
     }
 }

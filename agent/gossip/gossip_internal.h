@@ -160,8 +160,8 @@ struct gossip_lost {
 /* What was heard of one sender of user messages. */
 struct gossip_peer {
     uint64_t boot;
-    uint64_t told;   /* the boot that its metadata named last */
-    uint64_t window; /* bit i: high - i was seen */
+    uint64_t reported; /* the boot that its metadata named last */
+    uint64_t window;   /* bit i: high - i was seen */
     uint32_t high;
 };
 

@@ -82,10 +82,12 @@ int gossip_user_send(struct gossip *g, const struct gossip_event *ev)
 static bool fresh(struct gossip_peer *p, uint64_t boot, uint32_t number)
 {
     if (boot != p->boot) {
-        if (p->told != 0 || boot < p->boot) {
+        if (p->reported != 0 || boot < p->boot) {
             return false;
         }
-        *p = (struct gossip_peer){ .boot = boot, .told = p->told, .window = 1, .high = number };
+        *p = (struct gossip_peer){
+            .boot = boot, .reported = p->reported, .window = 1, .high = number
+        };
         return true;
     }
     if (number > p->high) {
@@ -117,8 +119,8 @@ static struct gossip_peer *peer_of(struct gossip *g, uint32_t slot)
      * set back does not silence it. */
     struct gossip_peer *p = g->peers[slot];
     if (gossip_meta_read(gossip_str_of(g->m[slot].meta), &meta) && meta.boot != 0 &&
-        meta.boot != p->told) {
-        p->told = meta.boot;
+        meta.boot != p->reported) {
+        p->reported = meta.boot;
         if (p->boot != meta.boot) {
             p->boot = meta.boot;
             p->high = 0;
@@ -152,7 +154,7 @@ void gossip_on_user(struct gossip *g, struct str bytes)
         return;
     }
     struct gossip_peer *p = peer_of(g, slot);
-    if (p != NULL && p->told != 0 && p->told != boot) {
+    if (p != NULL && p->reported != 0 && p->reported != boot) {
         gossip_boot_differs(g, slot);
     }
     if (p == NULL || !fresh(p, boot, number)) {

@@ -15,7 +15,7 @@ enum {
     BACKLOG = 512,
     RECEIVE_BYTES = 2 * 1024 * 1024,
     RECEIVE_LEAST = 64 * 1024,
-    PATIENCE = 20, /* times 50 ms */
+    WAIT_LIMIT = 20, /* times 50 ms */
     PORT_TRIES = 16,
 };
 
@@ -113,7 +113,7 @@ static int bind_patiently(int fd, const struct sockaddr *sa, socklen_t n)
     const struct timespec pause = { .tv_nsec = 50 * 1000 * 1000 };
     int rc = bind(fd, sa, n);
 
-    for (int i = 0; rc != 0 && errno == EADDRINUSE && i < PATIENCE; i++) {
+    for (int i = 0; rc != 0 && errno == EADDRINUSE && i < WAIT_LIMIT; i++) {
         (void)nanosleep(&pause, NULL);
         rc = bind(fd, sa, n);
     }

@@ -20,25 +20,25 @@ enum {
 
 /* --- callbacks, outside of steps --- */
 
-static void told_free(struct gossip_shell *s, struct gossip_told *t)
+static void published_free(struct gossip_shell *s, struct gossip_published *t)
 {
     list_remove(&t->link);
-    s->told_len--;
+    s->reported_len--;
     mem_free(t);
 }
 
-static void tell_all(struct loop_defer *d)
+static void notify_all(struct loop_defer *d)
 {
-    struct gossip_shell *s = CONTAINER_OF(d, struct gossip_shell, tell);
+    struct gossip_shell *s = CONTAINER_OF(d, struct gossip_shell, report);
 
-    while (!list_empty(&s->told) && !s->closing) {
-        struct gossip_told *t = LIST_ITEM(s->told.next, struct gossip_told, link);
+    while (!list_empty(&s->reported) && !s->closing) {
+        struct gossip_published *t = LIST_ITEM(s->reported.next, struct gossip_published, link);
         if (t->message && s->on_message != NULL) {
             s->on_message(s->arg, t->view.name, t->channel, t->bytes);
         } else if (!t->message && s->on_member != NULL) {
             s->on_member(s->arg, t->change, &t->view);
         }
-        told_free(s, t);
+        published_free(s, t);
     }
     if (s->left && s->on_left != NULL && !s->closing) {
         void (*on_left)(void *arg) = s->on_left;
@@ -47,20 +47,20 @@ static void tell_all(struct loop_defer *d)
     }
 }
 
-static void tell(struct gossip_shell *s, const struct gossip_effect *fx)
+static void report(struct gossip_shell *s, const struct gossip_effect *fx)
 {
     bool message = fx->type == GOSSIP_FX_MESSAGE;
     const struct gossip_view *v = &fx->member;
-    struct gossip_told *t = NULL;
+    struct gossip_published *t = NULL;
 
-    if (s->told_len < GOSSIP_TOLD_MAX) {
+    if (s->reported_len < GOSSIP_PUBLISHED_MAX) {
         t = mem_alloc(sizeof(*t) + v->name.n + v->meta.n + fx->bytes.n + 1);
     }
     if (t == NULL) {
-        s->told_drops++;
+        s->reported_drops++;
         return;
     }
-    *t = (struct gossip_told){
+    *t = (struct gossip_published){
         .message = message, .change = fx->change, .channel = fx->channel, .view = *v
     };
     char *at = t->data;
@@ -76,9 +76,9 @@ static void tell(struct gossip_shell *s, const struct gossip_effect *fx)
         memcpy(at, fx->bytes.p, fx->bytes.n);
     }
     t->bytes = (struct str){ at, message ? fx->bytes.n : 0 };
-    list_push_back(&s->told, &t->link);
-    s->told_len++;
-    loop_defer_post(s->loop, &s->tell);
+    list_push_back(&s->reported, &t->link);
+    s->reported_len++;
+    loop_defer_post(s->loop, &s->report);
 }
 
 static void log_member(const struct gossip_effect *fx)
@@ -92,7 +92,7 @@ static void log_member(const struct gossip_effect *fx)
               gossip_addr_format(&v->addr, addr), gossip_change_name(fx->change));
 }
 
-static void tell_mismatch(const struct gossip_shell *s, enum gossip_mismatch why)
+static void report_mismatch(const struct gossip_shell *s, enum gossip_mismatch why)
 {
     if (s->on_mismatch != NULL && !s->closing) {
         s->on_mismatch(s->arg, why);
@@ -218,25 +218,25 @@ static void carry_out(struct gossip_shell *s, const struct gossip_effect *fx)
         break;
     case GOSSIP_FX_MEMBER:
         log_member(fx);
-        tell(s, fx);
+        report(s, fx);
         if (fx->change == GOSSIP_WENT) {
             gossip_join_member_left(s);
         }
         break;
     case GOSSIP_FX_MESSAGE:
-        tell(s, fx);
+        report(s, fx);
         break;
     case GOSSIP_FX_REMEMBER:
         remember(s, fx->bytes);
         break;
     case GOSSIP_FX_LEFT:
         s->left = true;
-        loop_defer_post(s->loop, &s->tell);
+        loop_defer_post(s->loop, &s->report);
         break;
     case GOSSIP_FX_NOTE:
         log_note(fx);
         if (fx->note == GOSSIP_NOTE_MERGE_REFUSED) {
-            tell_mismatch(s, GOSSIP_MISMATCH_VSN);
+            report_mismatch(s, GOSSIP_MISMATCH_VSN);
         }
         break;
     }
@@ -276,7 +276,7 @@ static void on_tick(struct loop_timer *t)
 
     s->tick_at = 0;
     (void)gossip_shell_step(s, &ev);
-    if (s->accept_owed) {
+    if (s->accept_pending) {
         gossip_stream_accept(s);
     }
 }
@@ -289,7 +289,7 @@ void gossip_shell_dropped(struct gossip_shell *s, enum gossip_peel why,
 
     s->peel_drops[why]++;
     if (why == GOSSIP_PEEL_CRYPT || why == GOSSIP_PEEL_LABEL) {
-        tell_mismatch(s, why == GOSSIP_PEEL_CRYPT ? GOSSIP_MISMATCH_KEY : GOSSIP_MISMATCH_LABEL);
+        report_mismatch(s, why == GOSSIP_PEEL_CRYPT ? GOSSIP_MISMATCH_KEY : GOSSIP_MISMATCH_LABEL);
     }
     if (log_limit_ok(&s->drop_log, loop_now_ms(s->loop), &more)) {
         log_warn("gossip: bytes from %s were dropped: %s (and %u more)",
@@ -356,8 +356,8 @@ static int advertised(const struct gossip_shell *s, const struct gossip_addr *bo
 
 static void shell_free(struct gossip_shell *s)
 {
-    while (!list_empty(&s->told)) {
-        told_free(s, LIST_ITEM(s->told.next, struct gossip_told, link));
+    while (!list_empty(&s->reported)) {
+        published_free(s, LIST_ITEM(s->reported.next, struct gossip_published, link));
     }
     gossip_free(s->core);
     gossip_pool_free(s->pool);
@@ -405,7 +405,7 @@ static int shell_new(const struct gossip_options *opt, struct gossip_shell **ret
     if (s == NULL) {
         return err_set(e, -ENOMEM, "start gossip");
     }
-    list_init(&s->told);
+    list_init(&s->reported);
     list_init(&s->streams);
     s->loop = opt->loop;
     s->settings = *opt->settings;
@@ -472,7 +472,7 @@ int gossip_shell_start(const struct gossip_options *opt, struct gossip_shell **r
     scope_init(&s->scope, &s->owner);
     loop_timer_init(&s->tick, &s->owner, on_tick);
     loop_timer_init(&s->join_timer, &s->owner, gossip_join_fire);
-    loop_defer_init(&s->tell, tell_all);
+    loop_defer_init(&s->report, notify_all);
     rc = gossip_net_start(s, opt->udp_fd, opt->tcp_fd, e);
     if (rc != 0) {
         s->closing = true;
@@ -502,7 +502,7 @@ void gossip_shell_close(struct gossip_shell *s, void (*on_closed)(void *arg), vo
     s->closing = true;
     s->on_closed = on_closed;
     s->closed_arg = arg;
-    loop_defer_cancel(&s->tell);
+    loop_defer_cancel(&s->report);
     loop_timer_close(&s->tick);
     loop_timer_close(&s->join_timer);
     for (unsigned i = 0; i < s->joins_len; i++) {
@@ -528,7 +528,7 @@ void gossip_shell_leave(struct gossip_shell *s, void (*on_left)(void *arg), void
     s->left_arg = arg;
     (void)gossip_shell_step(s, &ev);
     if (s->left) {
-        loop_defer_post(s->loop, &s->tell);
+        loop_defer_post(s->loop, &s->report);
     }
 }
 

@@ -15,11 +15,11 @@ enum {
     GOSSIP_ASKED_MAX = 16, /* of one name's or program's addresses in one round; the next goes on */
     GOSSIP_IN_BYTES_MAX = 64 * 1024 * 1024, /* of all streams that others began */
     GOSSIP_OUT_STREAMS_MAX = 256,
-    GOSSIP_TOLD_MAX = 65536, /* callbacks that wait */
+    GOSSIP_PUBLISHED_MAX = 65536, /* callbacks that wait */
 };
 
 /* A callback that waits until no step is under way. */
-struct gossip_told {
+struct gossip_published {
     struct list link;
     bool message;
     enum gossip_change change;
@@ -72,13 +72,13 @@ struct gossip_shell {
     unsigned joins_len;
     bool closing, leaving, left;
 
-    struct loop_defer tell;
-    struct list told;
-    unsigned told_len;
+    struct loop_defer report;
+    struct list reported;
+    unsigned reported_len;
 
     struct list streams;
     uint32_t next_in;
-    bool accept_owed; /* there was no memory for a connection */
+    bool accept_pending; /* there was no memory for a connection */
     unsigned in_len, out_len;
     size_t in_bytes; /* held by streams of others */
 
@@ -91,7 +91,7 @@ struct gossip_shell {
     struct buf packet; /* wrapped */
     struct log_limit drop_log;
     uint64_t peel_drops[GOSSIP_PEELS];
-    uint64_t send_drops, stream_drops, told_drops;
+    uint64_t send_drops, stream_drops, reported_drops;
     char datagrams[GOSSIP_DGRAM_CAP * GOSSIP_DGRAMS];
 };
 

@@ -137,5 +137,6 @@ void gossip_shell_metrics(const struct gossip_shell *s, struct buf *out)
     metric(out, "send_dropped_total", "counter", "Datagrams that the kernel did not take.",
            s->send_drops);
     metric(out, "streams_dropped_total", "counter", "Streams refused or cut off.", s->stream_drops);
-    metric(out, "callbacks_dropped_total", "counter", "News that found no memory.", s->told_drops);
+    metric(out, "callbacks_dropped_total", "counter", "News that found no memory.",
+           s->reported_drops);
 }

@@ -25,7 +25,7 @@ struct stream {
     bool ours;
     bool reply;     /* ours: an answer is wanted */
     bool connected; /* ours: evidence that somebody listens */
-    bool told;      /* the core knows how it ended */
+    bool reported;  /* the core knows how it ended */
     int early;      /* ours: could not even be begun; libuv's error */
     uint32_t id;
     struct gossip_addr peer;
@@ -60,16 +60,16 @@ static void stream_end(struct stream *st)
 }
 
 /* The core hears it once, and not of what it has no interest in. */
-static void tell_failed(struct stream *st, enum gossip_failure why)
+static void report_failed(struct stream *st, enum gossip_failure why)
 {
     struct gossip_event ev = {
         .type = GOSSIP_EV_FAILED, .stream = st->id, .failure = why, .from = st->peer
     };
-    bool tell = st->ours && !st->told;
+    bool report = st->ours && !st->reported;
 
-    st->told = true;
+    st->reported = true;
     stream_end(st);
-    if (tell && !st->shell->closing) {
+    if (report && !st->shell->closing) {
         (void)gossip_shell_step(st->shell, &ev);
     }
 }
@@ -97,7 +97,7 @@ static void stream_late(struct loop_timer *t)
     if (!st->ours) {
         st->shell->stream_drops++;
     }
-    tell_failed(st, failure_of(st, st->early != 0 ? st->early : UV_ETIMEDOUT));
+    report_failed(st, failure_of(st, st->early != 0 ? st->early : UV_ETIMEDOUT));
 }
 
 static struct stream *stream_new(struct gossip_shell *s, bool ours)
@@ -145,7 +145,7 @@ static void message_whole(struct stream *st, struct str msg)
                                .bytes = msg };
 
     (void)uv_read_stop((uv_stream_t *)&st->tcp);
-    st->told = true;
+    st->reported = true;
     if (st->ours) {
         stream_end(st);
     }
@@ -155,7 +155,7 @@ static void message_whole(struct stream *st, struct str msg)
 static void stream_bad(struct stream *st, enum gossip_peel why)
 {
     gossip_shell_dropped(st->shell, why, &st->peer);
-    tell_failed(st, GOSSIP_FAIL_SILENT);
+    report_failed(st, GOSSIP_FAIL_SILENT);
 }
 
 static void chunk_read(uv_stream_t *tcp, ssize_t n, const uv_buf_t *buf)
@@ -171,7 +171,7 @@ static void chunk_read(uv_stream_t *tcp, ssize_t n, const uv_buf_t *buf)
         if (!st->ours && st->in.len > 0) {
             gossip_shell_dropped(s, GOSSIP_PEEL_MALFORMED, &st->peer);
         }
-        tell_failed(st, GOSSIP_FAIL_SILENT);
+        report_failed(st, GOSSIP_FAIL_SILENT);
         return;
     }
     if (st->ours && !st->reply) {
@@ -198,7 +198,7 @@ static void read_on(struct stream *st)
 {
     int rc = uv_read_start((uv_stream_t *)&st->tcp, chunk_alloc, chunk_read);
     if (rc != 0) {
-        tell_failed(st, failure_of(st, rc));
+        report_failed(st, failure_of(st, rc));
     }
 }
 
@@ -216,7 +216,7 @@ static void written(uv_write_t *req, int status)
         return;
     }
     if (status != 0) {
-        tell_failed(st, failure_of(st, status));
+        report_failed(st, failure_of(st, status));
         return;
     }
     if (!st->ours) {
@@ -236,7 +236,7 @@ static void write_out(struct stream *st)
     st->write.data = st;
     int rc = uv_write(&st->write, (uv_stream_t *)&st->tcp, &b, 1, written);
     if (rc != 0) {
-        tell_failed(st, failure_of(st, rc));
+        report_failed(st, failure_of(st, rc));
     }
 }
 
@@ -248,7 +248,7 @@ void gossip_stream_accept(struct gossip_shell *s)
     struct sockaddr_storage sa;
     int n = sizeof(sa);
 
-    s->accept_owed = st == NULL; /* libuv waits until this one is taken: the next tick tries */
+    s->accept_pending = st == NULL; /* libuv waits until this one is taken: the next tick tries */
     if (st == NULL) {
         return;
     }
@@ -310,7 +310,7 @@ static void connected(uv_connect_t *req, int status)
         return;
     }
     if (status != 0) {
-        tell_failed(st, failure_of(st, status));
+        report_failed(st, failure_of(st, status));
         return;
     }
     st->connected = true;

@@ -17,7 +17,7 @@ struct report {
     const struct hardware_cdi *c;
     struct str unhealthy, kept;
     struct json_w *w;
-    struct cdi_looks looks;
+    struct cdi_lookups looks;
     struct json_doc *docs[CDI_TEXTS_MAX]; /* NULL: that file is out */
     size_t devices_len, all_names_len, problems_len;
     struct problem problems[HARDWARE_CDI_PROBLEMS_MAX];
@@ -494,14 +494,14 @@ int hardware_cdi_report(const struct hardware_cdi *c, const struct hardware_cdi_
     r->unhealthy = unhealthy;
     r->kept = str_of(kept);
     r->w = w;
-    hardware_cdi_looks_init(&r->looks, host);
+    hardware_cdi_lookups_init(&r->looks, host);
     int rc = parse_files(r);
     rc = rc != 0 ? rc : write_devices(r);
     if (rc == 0) {
         write_problems(r);
         rc = buf_error(w->out);
     }
-    hardware_cdi_looks_release(&r->looks);
+    hardware_cdi_lookups_release(&r->looks);
     for (size_t i = 0; i < c->len; i++) {
         json_free(r->docs[i]);
     }

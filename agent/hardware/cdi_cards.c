@@ -27,7 +27,7 @@ static void add(struct cdi_card *c, uint64_t node)
 
 /* The common nodes of a file are the driver's, unless a device has no others. */
 struct cdi_card *hardware_cdi_cards_add(struct cdi_cards *c, struct str kind,
-                                        const struct cdi_name *source, struct cdi_looks *looks)
+                                        const struct cdi_name *source, struct cdi_lookups *looks)
 {
     REQUIRE(c->len < ARRAY_LEN(c->v));
     struct cdi_card *card = &c->v[c->len++];

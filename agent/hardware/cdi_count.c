@@ -12,14 +12,14 @@
 
 #define NODE_VALUE (CDI_NODE_OF_SLICE - 1)
 
-uint64_t hardware_cdi_node_id(const struct json *node, struct cdi_looks *looks)
+uint64_t hardware_cdi_node_id(const struct json *node, struct cdi_lookups *looks)
 {
     char clean[CDI_PATH_CAP];
     struct str path = hardware_cdi_node_host(node);
     uint64_t mark = 0;
 
     if (hardware_cdi_path(path, clean) == NULL) {
-        const struct cdi_look *look = hardware_cdi_look(looks, clean);
+        const struct cdi_lookup *look = hardware_cdi_lookup(looks, clean);
         path = str_of(clean);
         mark = strstr(clean, "/nvidia-caps/") != NULL ? CDI_NODE_OF_SLICE : 0;
         if (look->error == 0 && S_ISCHR(look->mode)) {
@@ -44,7 +44,7 @@ static bool has(const struct cdi_name *set, uint64_t id)
 
 /* Gives `set` the nodes of the edits that `without` does not have. */
 static int collect(struct cdi_name *set, const struct json *edits, const struct cdi_name *without,
-                   struct cdi_looks *looks)
+                   struct cdi_lookups *looks)
 {
     const struct json *list = hardware_cdi_list(edits, "deviceNodes");
     size_t len = 0;
@@ -71,7 +71,7 @@ static int collect(struct cdi_name *set, const struct json *edits, const struct 
     return 0;
 }
 
-static int collect_all(struct cdi_name *names, size_t len, struct cdi_looks *looks)
+static int collect_all(struct cdi_name *names, size_t len, struct cdi_lookups *looks)
 {
     struct cdi_name common = { .nodes = NULL };
     int rc = 0;
@@ -136,7 +136,7 @@ static void mark_divided(struct cdi_name *names, size_t len)
     }
 }
 
-int hardware_cdi_count(struct cdi_name *names, size_t len, struct cdi_looks *looks)
+int hardware_cdi_count(struct cdi_name *names, size_t len, struct cdi_lookups *looks)
 {
     int rc = collect_all(names, len, looks);
     if (rc != 0) {

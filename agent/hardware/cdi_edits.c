@@ -62,7 +62,7 @@ void hardware_cdi_put(struct cdi_edits *d, struct cdi_pair *pairs, size_t *len, 
     }
 }
 
-static void take_out_missing(struct cdi_edits *d, const char *what, const struct cdi_look *look)
+static void take_out_missing(struct cdi_edits *d, const char *what, const struct cdi_lookup *look)
 {
     if (look->error == -ENOENT || look->error == -ENOTDIR) {
         hardware_cdi_out(d, "the %s %s is missing on the host", what, look->path);
@@ -83,7 +83,7 @@ static void put_node(struct cdi_edits *d, const struct cdi_pair *p)
     }
 }
 
-static void add_node(struct cdi_edits *d, const struct json *node, struct cdi_looks *looks)
+static void add_node(struct cdi_edits *d, const struct json *node, struct cdi_lookups *looks)
 {
     struct str type = hardware_cdi_text(node, "type");
     struct str rights = hardware_cdi_text(node, "permissions");
@@ -97,7 +97,7 @@ static void add_node(struct cdi_edits *d, const struct json *node, struct cdi_lo
         !hardware_cdi_clean(d, "node", hardware_cdi_node_host(node), p.from)) {
         return;
     }
-    const struct cdi_look *look = hardware_cdi_look(looks, p.from);
+    const struct cdi_lookup *look = hardware_cdi_lookup(looks, p.from);
     if (look->error != 0) {
         take_out_missing(d, "node", look);
     } else if (!S_ISCHR(look->mode) || (type.n != 0 && !str_among(type, "c u"))) {
@@ -135,14 +135,14 @@ static void read_mount_options(struct cdi_edits *d, const struct json *mount, st
 }
 
 /* A socket is there only while its daemon runs, so the name has to tell what a missing file was. */
-static bool is_missing_socket(const struct cdi_look *look)
+static bool is_missing_socket(const struct cdi_lookup *look)
 {
     struct str name = hardware_cdi_base_name(str_of(look->path));
     return look->error == -ENOENT &&
            (str_eqs(name, "socket") || str_ends(name, ".sock") || str_ends(name, ".socket"));
 }
 
-static void add_mount(struct cdi_edits *d, const struct json *mount, struct cdi_looks *looks)
+static void add_mount(struct cdi_edits *d, const struct json *mount, struct cdi_lookups *looks)
 {
     struct cdi_pair p = { .no_write = false };
 
@@ -157,7 +157,7 @@ static void add_mount(struct cdi_edits *d, const struct json *mount, struct cdi_
     if (!hardware_cdi_clean(d, "mount", hardware_cdi_text(mount, "hostPath"), p.from)) {
         return;
     }
-    const struct cdi_look *look = hardware_cdi_look(looks, p.from);
+    const struct cdi_lookup *look = hardware_cdi_lookup(looks, p.from);
     if (is_missing_socket(look)) {
         d->warning = "a socket that its CDI file mounts is missing: start the daemon that makes it";
         return;
@@ -202,7 +202,7 @@ static void add_variable(struct cdi_edits *d, struct str variable)
 
 /* The sandbox makes a place only in the image's file system and in /dev, and never covers its own
  * files. */
-static void check_place(struct cdi_edits *d, const char *at, struct cdi_looks *looks)
+static void check_place(struct cdi_edits *d, const char *at, struct cdi_lookups *looks)
 {
     static const char *const closed[] = { "/proc", "/sys", "/dev/pts", "/dev/shm", "/run/agent" };
     bool ours = str_among(str_of(at), "/dev /etc /run");
@@ -215,21 +215,21 @@ static void check_place(struct cdi_edits *d, const char *at, struct cdi_looks *l
     }
     for (const struct cdi_pair *m = d->mounts; m < d->mounts + d->mounts_len; m++) {
         if (m->at != at && needs_path_within(str_of(at), str_of(m->at)) &&
-            S_ISDIR(hardware_cdi_look(looks, m->from)->mode)) {
+            S_ISDIR(hardware_cdi_lookup(looks, m->from)->mode)) {
             hardware_cdi_out(d, "the place %s lies in the mount at %s", at, m->at);
         }
     }
 }
 
 static void check_places(struct cdi_edits *d, const struct cdi_pair *pairs, size_t len,
-                         struct cdi_looks *looks)
+                         struct cdi_lookups *looks)
 {
     for (size_t i = 0; i < len; i++) {
         check_place(d, pairs[i].at, looks);
     }
 }
 
-void hardware_cdi_edits(const struct cdi_name *name, struct cdi_looks *looks, struct cdi_edits *d)
+void hardware_cdi_edits(const struct cdi_name *name, struct cdi_lookups *looks, struct cdi_edits *d)
 {
     const struct json *const both[] = { name->common, name->own };
 

@@ -208,10 +208,10 @@ static void add_library(struct cdi_edits *d, struct str name, const char *path)
 
 /* Lists a mounted library that has a SONAME, and makes the link that ldconfig would make. */
 static void add_by_soname(struct cdi_edits *d, const struct cdi_pair *mount,
-                          struct cdi_looks *looks)
+                          struct cdi_lookups *looks)
 {
     const struct str name = hardware_cdi_base_name(str_of(mount->at));
-    const struct str soname = str_of(hardware_cdi_look_soname(looks, mount->from));
+    const struct str soname = str_of(hardware_cdi_lookup_soname(looks, mount->from));
     struct cdi_pair p = { .no_write = false };
 
     if (soname.n == 0 || str_find(soname, '/') >= 0 || str_among(soname, ". ..") ||
@@ -244,7 +244,7 @@ static void add_by_link(struct cdi_edits *d, const struct cdi_pair *link)
 }
 
 /* Those with a SONAME come first: a 32-bit library has the name of its 64-bit twin. */
-static void list_libraries(struct cdi_edits *d, struct cdi_looks *looks)
+static void list_libraries(struct cdi_edits *d, struct cdi_lookups *looks)
 {
     const struct cdi_pair *const end = d->mounts + d->mounts_len;
 
@@ -254,7 +254,7 @@ static void list_libraries(struct cdi_edits *d, struct cdi_looks *looks)
         }
     }
     for (const struct cdi_pair *m = d->mounts; m < end; m++) {
-        if (is_library(d, m) && S_ISREG(hardware_cdi_look(looks, m->from)->mode)) {
+        if (is_library(d, m) && S_ISREG(hardware_cdi_lookup(looks, m->from)->mode)) {
             add_library(d, hardware_cdi_base_name(str_of(m->at)), m->at);
         }
     }
@@ -282,7 +282,7 @@ static void keep_mounted_folders(struct cdi_edits *d)
     d->folders_len = kept;
 }
 
-void hardware_cdi_hooks(const struct json *const edits[2], struct cdi_looks *looks,
+void hardware_cdi_hooks(const struct json *const edits[2], struct cdi_lookups *looks,
                         struct cdi_edits *d)
 {
     for (size_t i = 0; i < 2; i++) {

@@ -50,9 +50,9 @@ const char *hardware_cdi_path(struct str path, char dst[CDI_PATH_CAP]);
 struct str hardware_cdi_node_host(const struct json *node);
 bool hardware_cdi_has_control(struct str s);
 
-/* ---- looks at the host (cdi_look.c) ---- */
+/* ---- looks at the host (cdi_lookup.c) ---- */
 
-struct cdi_look {
+struct cdi_lookup {
     char path[CDI_PATH_CAP];
     int error; /* of stat */
     uint32_t mode;
@@ -62,18 +62,18 @@ struct cdi_look {
 };
 
 /* Remembers each answer, so that all names of a device see the same host. */
-struct cdi_looks {
+struct cdi_lookups {
     const struct hardware_cdi_host *host;
-    struct map seen;       /* from a path to its struct cdi_look */
-    struct cdi_look spare; /* holds the answer that could not be remembered */
-    int error;             /* -ENOMEM once an allocation has failed */
+    struct map seen;         /* from a path to its struct cdi_lookup */
+    struct cdi_lookup spare; /* holds the answer that could not be remembered */
+    int error;               /* -ENOMEM once an allocation has failed */
 };
 
-void hardware_cdi_looks_init(struct cdi_looks *l, const struct hardware_cdi_host *host);
-void hardware_cdi_looks_release(struct cdi_looks *l);
+void hardware_cdi_lookups_init(struct cdi_lookups *l, const struct hardware_cdi_host *host);
+void hardware_cdi_lookups_release(struct cdi_lookups *l);
 /* Both take a clean path and never return NULL. The answer is valid until the next call. */
-struct cdi_look *hardware_cdi_look(struct cdi_looks *l, const char *path);
-const char *hardware_cdi_look_soname(struct cdi_looks *l, const char *path);
+struct cdi_lookup *hardware_cdi_lookup(struct cdi_lookups *l, const char *path);
+const char *hardware_cdi_lookup_soname(struct cdi_lookups *l, const char *path);
 
 /* ---- ELF (cdi_soname.c) ---- */
 
@@ -108,10 +108,10 @@ struct cdi_name {
 /* A node in a set is its device number, or a hash of its path when it has none, and these marks. */
 #define CDI_NODE_BY_PATH (UINT64_C(1) << 63)
 #define CDI_NODE_OF_SLICE (UINT64_C(1) << 62)
-uint64_t hardware_cdi_node_id(const struct json *node, struct cdi_looks *looks);
+uint64_t hardware_cdi_node_id(const struct json *node, struct cdi_lookups *looks);
 
 /* Decides which names of one kind are the same device, and which are sums. -ENOMEM. */
-int hardware_cdi_count(struct cdi_name *names, size_t len, struct cdi_looks *looks);
+int hardware_cdi_count(struct cdi_name *names, size_t len, struct cdi_lookups *looks);
 bool hardware_cdi_sum_has(const struct cdi_name *sum, const struct cdi_name *device);
 
 /* Returns the member of containerEdits ("env") in which the name has an element that none of the
@@ -138,7 +138,7 @@ struct cdi_cards {
 
 /* Appends the device whose edits are those of `source`. The caller fills in `name`. */
 struct cdi_card *hardware_cdi_cards_add(struct cdi_cards *c, struct str kind,
-                                        const struct cdi_name *source, struct cdi_looks *looks);
+                                        const struct cdi_name *source, struct cdi_lookups *looks);
 /* After the last device: removes the nodes that belong to a driver and not to a card. */
 void hardware_cdi_cards_settle(struct cdi_cards *c);
 /* Would two runs use the same hardware if one had each of the two devices? */
@@ -174,9 +174,10 @@ struct cdi_edits {
 };
 
 /* Fills *d with the common edits of the name's file, and then with its own. */
-void hardware_cdi_edits(const struct cdi_name *name, struct cdi_looks *looks, struct cdi_edits *d);
+void hardware_cdi_edits(const struct cdi_name *name, struct cdi_lookups *looks,
+                        struct cdi_edits *d);
 /* Adds what the hooks of both lists of edits would do. Nodes and mounts are there already. */
-void hardware_cdi_hooks(const struct json *const edits[2], struct cdi_looks *looks,
+void hardware_cdi_hooks(const struct json *const edits[2], struct cdi_lookups *looks,
                         struct cdi_edits *d);
 
 /* Takes the device out. The first reason stays. */

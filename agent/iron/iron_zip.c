@@ -21,7 +21,7 @@ enum {
     MADE_ON_UNIX = 3,
     EXTRA_ZIP64 = 1,
     NAME_BYTES_MAX = 1024,
-    PIECE = 32 * 1024,
+    CHUNK = 32 * 1024,
     MTIME_S = 315532800, /* 1980: equal zips give equal layers, and a zip can hold this time */
 };
 
@@ -163,7 +163,7 @@ static int write_head(const struct iron_zip_options *opt, struct ustar_entry ent
 static int write_inflated(const struct entry *x, struct str data,
                           const struct iron_zip_options *opt)
 {
-    unsigned char out[PIECE];
+    unsigned char out[CHUNK];
     z_stream z = { .next_in = (const unsigned char *)data.p, .avail_in = (uInt)data.n };
     uLong crc = 0;
     int said = Z_OK;

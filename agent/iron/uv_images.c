@@ -11,8 +11,8 @@ struct iron_wanted {
     struct iron_call *call;
     iron_step_fn *then;
     struct image_ref ref;
-    struct run run;           /* only its image */
-    struct supply_want *want; /* holds the image while the request lasts */
+    struct run run;                /* only its image */
+    struct supply_reference *want; /* holds the image while the request lasts */
     struct scope_hook end;
 };
 
@@ -38,7 +38,7 @@ static void resolved(void *arg, int status, struct image_resolved *image, const 
     if (x->want == NULL && status == -ENOENT &&
         supply_in_cluster(c->node, &x->ref, &x->run.image_digest)) {
         x->ref.digest = x->run.image_digest; /* a member has it */
-        x->want = supply_want_new(c->node, &x->run, "", fetched, x, &ready);
+        x->want = supply_reference_new(c->node, &x->run, "", fetched, x, &ready);
         if (ready) {
             resolve(x);
         }
@@ -64,7 +64,7 @@ static void wanted_ended(void *arg)
 {
     struct iron_wanted *x = arg;
 
-    x->want = supply_want_free(x->want);
+    x->want = supply_reference_free(x->want);
 }
 
 void iron_image_get(struct iron_call *c, const char *name, iron_step_fn *then)

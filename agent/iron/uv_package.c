@@ -9,7 +9,7 @@
 #include "agent/iron/iron_zip.h"
 #include "common/ustar.h"
 
-enum { PIECE = 256 * 1024, PIECE_MAX = 4 * PIECE, FILES_LAYER = 0, ZIP_LAYER = 1 };
+enum { CHUNK = 256 * 1024, CHUNK_MAX = 4 * CHUNK, FILES_LAYER = 0, ZIP_LAYER = 1 };
 #define UNPACKED_MAX (UINT64_C(2) << 30)
 
 /* ---- on a pool thread ---- */
@@ -29,7 +29,7 @@ static int write_at(const struct iron_package_job *p, size_t i, struct str bytes
 {
     struct sys_space space;
 
-    if ((at + bytes.n) / PIECE != at / PIECE && sys_space(p->spool, &space) == 0 &&
+    if ((at + bytes.n) / CHUNK != at / CHUNK && sys_space(p->spool, &space) == 0 &&
         space.free_bytes < p->min_free + bytes.n) {
         return -ENOSPC;
     }
@@ -37,7 +37,7 @@ static int write_at(const struct iron_package_job *p, size_t i, struct str bytes
 }
 
 /* The zip lies where the content of a tar file's first entry does. */
-static void write_piece(void *job)
+static void write_chunk(void *job)
 {
     struct iron_package_job *p = job;
     int rc = p->fds[ZIP_LAYER] < 0 ? open_layer(p, ZIP_LAYER) : 0;
@@ -135,11 +135,11 @@ static void note_error(struct iron_package_job *p, int rc)
     }
 }
 
-static void write_last_piece(void *job)
+static void write_last_chunk(void *job)
 {
     struct iron_package_job *p = job;
 
-    write_piece(p);
+    write_chunk(p);
     note_error(p, read_document(p, &p->base_manifest));
 }
 
@@ -227,7 +227,7 @@ static void written(void *arg)
     const struct str user = str_of(p->call->image->config.user);
     p->job->for_all = user.n != 0 && !str_among(user, "0 0:0 root root:root");
     blob_open(p, &p->call->image->manifest_digest);
-    write_start(p, write_last_piece, last_written);
+    write_start(p, write_last_chunk, last_written);
 }
 
 struct iron_package *iron_package_new(struct iron_call *c)
@@ -238,10 +238,10 @@ struct iron_package *iron_package_new(struct iron_call *c)
         return NULL;
     }
     struct iron_package *p = base_alloc(scope_of(c), sizeof *p, package_release);
-    *p = (struct iron_package){ .call = c, .fill = BUF_INIT(PIECE_MAX) };
+    *p = (struct iron_package){ .call = c, .fill = BUF_INIT(CHUNK_MAX) };
     p->job = base_alloc(scope_of(c), sizeof *p->job, job_release);
     *p->job = (struct iron_package_job){
-        .flush = BUF_INIT(PIECE_MAX),
+        .flush = BUF_INIT(CHUNK_MAX),
         .bytes_max = s->image.layer_bytes < UNPACKED_MAX ? s->image.layer_bytes : UNPACKED_MAX,
         .min_free = s->store.min_free_bytes,
         .spool = c->node->dirs.spool,
@@ -261,9 +261,9 @@ void iron_package_add(struct iron_package *p, struct str bytes)
 
 void iron_package_flush(struct iron_package *p)
 {
-    if (p->job != NULL && p->job->e.code == 0 && p->fill.len >= PIECE) {
+    if (p->job != NULL && p->job->e.code == 0 && p->fill.len >= CHUNK) {
         http_req_pause(p->call->req);
-        write_start(p, write_piece, written);
+        write_start(p, write_chunk, written);
     }
 }
 

@@ -18,7 +18,7 @@
 
 enum {
     SCHEDULES_MAX = 200000, /* more than the table's budget holds */
-    LOOK_MAX_MS = 10 * 1000,
+    TICK_MAX_MS = 10 * 1000,
     SWEEP_MS = 60 * 1000,
     STEPS_AT_ONCE = 8,
     SECOND_US = 1000000,
@@ -216,7 +216,7 @@ static void step(struct iron *x, struct trigger_plan_event *ev)
     const int64_t at_us = trigger_plan_deadline_us(x->plan->plan);
     const uint64_t ms = at_us <= ev->now_us ? 0 : (uint64_t)(at_us - ev->now_us) / 1000 + 1;
     if (at_us != INT64_MAX) { /* the clock may be set meanwhile */
-        tick_after(x, ms < LOOK_MAX_MS ? ms : LOOK_MAX_MS);
+        tick_after(x, ms < TICK_MAX_MS ? ms : TICK_MAX_MS);
     }
 }
 

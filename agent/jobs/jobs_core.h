@@ -102,9 +102,9 @@ enum job_event_type {
                          attempt is lost */
     JOB_EV_FENCED,    /* id: somebody else speaks for it: whatever is here of it is stopped and
                          forgotten (STOP, ANSWER -ESTALE, DROP) */
-    JOB_EV_HOLDERS,   /* id, run: only its holders count */
-    JOB_EV_PROGRESS,  /* id, run: only its progress counts */
-    JOB_EV_TICK,      /* only time has passed */
+    JOB_EV_REPLICA_NODES, /* id, run: only its holders count */
+    JOB_EV_PROGRESS,      /* id, run: only its progress counts */
+    JOB_EV_TICK,          /* only time has passed */
 };
 
 /* The first is set whenever another is. */
@@ -128,7 +128,7 @@ struct job_result {
     bool log_truncated;
     /* NODE_LOST, and not by what it did: tried again without using up a retry. QUOTA: of the node's
      * disk, before it began: tried again as when a node is lost. */
-    bool innocent;
+    bool uncharged;
     /* OOM: tried again at once with this reservation, and a limit of at least as much, which uses
      * up no retry; 0: an end like any other */
     uint64_t grow_bytes;

@@ -14,11 +14,11 @@ static bool has(const uint32_t *ids, size_t n, uint32_t id)
     return false;
 }
 
-uint32_t job_replica_heir(const struct run *r, const uint32_t *live, size_t n)
+uint32_t job_replica_successor(const struct run *r, const uint32_t *live, size_t n)
 {
-    for (size_t i = 0; i < r->holders_len; i++) {
-        if (has(live, n, r->holders[i])) {
-            return r->holders[i];
+    for (size_t i = 0; i < r->replica_nodes_len; i++) {
+        if (has(live, n, r->replica_nodes[i])) {
+            return r->replica_nodes[i];
         }
     }
     return 0;
@@ -50,8 +50,8 @@ static int cmp_rest(const struct run *a, const struct run *b)
     c = c != 0 ? c : order(a->retries, b->retries);
     c = c != 0 ? c : order(a->output_bytes, b->output_bytes);
     c = c != 0 ? c : strcmp(a->node, b->node);
-    c = c != 0 ? c : order(a->holders_len, b->holders_len);
-    return c != 0 ? c : memcmp(a->holders, b->holders, sizeof a->holders);
+    c = c != 0 ? c : order(a->replica_nodes_len, b->replica_nodes_len);
+    return c != 0 ? c : memcmp(a->replica_nodes, b->replica_nodes, sizeof a->replica_nodes);
 }
 
 /* Release 0.3.0 cannot tell a retry from a failover: for its runs each epoch counts as a retry. */
@@ -117,28 +117,29 @@ bool job_replica_doubled(const struct run *stands, const struct run *other)
            (stands->epoch != other->epoch || run_owner(stands) != run_owner(other));
 }
 
-void job_replica_take_over(struct run *r, uint32_t heir, const uint32_t *holders, size_t n)
+void job_replica_take_over(struct run *r, uint32_t successor, const uint32_t *replica_nodes,
+                           size_t n)
 {
-    REQUIRE(n <= RUN_HOLDERS_MAX && !run_is_ended(r));
+    REQUIRE(n <= RUN_REPLICA_NODES_MAX && !run_is_ended(r));
     r->epoch++;
-    r->owner = heir;
-    run_set_holders(r, holders, n);
+    r->owner = successor;
+    run_set_replica_nodes(r, replica_nodes, n);
 }
 
-bool job_replica_add_holder(struct run *r, uint32_t holder, const uint32_t *live, size_t n)
+bool job_replica_add_node(struct run *r, uint32_t replica_node, const uint32_t *live, size_t n)
 {
-    if (has(r->holders, r->holders_len, holder)) {
+    if (has(r->replica_nodes, r->replica_nodes_len, replica_node)) {
         return false;
     }
-    for (size_t i = 0; i < r->holders_len; i++) {
-        if (!has(live, n, r->holders[i])) {
-            r->holders[i] = holder;
+    for (size_t i = 0; i < r->replica_nodes_len; i++) {
+        if (!has(live, n, r->replica_nodes[i])) {
+            r->replica_nodes[i] = replica_node;
             return true;
         }
     }
-    if (r->holders_len == RUN_HOLDERS_MAX) {
+    if (r->replica_nodes_len == RUN_REPLICA_NODES_MAX) {
         return false;
     }
-    r->holders[r->holders_len++] = holder;
+    r->replica_nodes[r->replica_nodes_len++] = replica_node;
     return true;
 }

@@ -28,7 +28,7 @@
 #include "common/str.h"
 
 /* Who takes the run over when its owner is gone: its first live holder, or 0. */
-uint32_t job_replica_heir(const struct run *r, const uint32_t *live, size_t n);
+uint32_t job_replica_successor(const struct run *r, const uint32_t *live, size_t n);
 /* Do both records have one and the same end, perhaps under different owners? */
 bool job_replica_is_same_end(const struct run *a, const struct run *b);
 /* Are there copies enough to accept a run? alive: members that could hold one, the owner not
@@ -51,9 +51,10 @@ enum job_replica_verdict job_replica_judge(const struct run *have, const struct 
 bool job_replica_doubled(const struct run *stands, const struct run *other);
 
 /* *r as its heir goes on with it: owner `heir` with the next epoch, copies at `holders`. */
-void job_replica_take_over(struct run *r, uint32_t heir, const uint32_t *holders, size_t n);
+void job_replica_take_over(struct run *r, uint32_t successor, const uint32_t *replica_nodes,
+                           size_t n);
 /* Adds a holder, or puts it in the place of one that is not alive. False: it is one already. */
-bool job_replica_add_holder(struct run *r, uint32_t holder, const uint32_t *live, size_t n);
+bool job_replica_add_node(struct run *r, uint32_t replica_node, const uint32_t *live, size_t n);
 
 /* ---- a record on its way in ---- */
 

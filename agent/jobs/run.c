@@ -96,13 +96,13 @@ uint32_t run_owner(const struct run *r)
     return r->owner != 0 ? r->owner : ulid_node(r->id);
 }
 
-void run_set_holders(struct run *r, const uint32_t *holders, size_t len)
+void run_set_replica_nodes(struct run *r, const uint32_t *replica_nodes, size_t len)
 {
-    REQUIRE(len <= RUN_HOLDERS_MAX);
-    for (size_t i = 0; i < RUN_HOLDERS_MAX; i++) {
-        r->holders[i] = i < len ? holders[i] : 0;
+    REQUIRE(len <= RUN_REPLICA_NODES_MAX);
+    for (size_t i = 0; i < RUN_REPLICA_NODES_MAX; i++) {
+        r->replica_nodes[i] = i < len ? replica_nodes[i] : 0;
     }
-    r->holders_len = (uint8_t)len;
+    r->replica_nodes_len = (uint8_t)len;
 }
 
 /* What its end said. */

@@ -49,7 +49,7 @@ enum {
     RUN_CONTENT_TYPE_CAP = 256,
     RUN_FILE_NAME_CAP = 129,
     RUN_WILDCARDS_MAX = 8,
-    RUN_HOLDERS_MAX = 6, /* other nodes that have copies */
+    RUN_REPLICA_NODES_MAX = 6, /* other nodes that have copies */
     RUN_DEVICES_CAP = 512,
     RUN_REQUIREMENT_CAP = 192,
 };
@@ -343,7 +343,7 @@ struct run {
     uint8_t output_truncated;
     uint8_t log_truncated;
     uint8_t cancel_asked; /* somebody asked for the end; it comes */
-    uint8_t holders_len;
+    uint8_t replica_nodes_len;
     uint8_t debug;      /* enum run_debug */
     uint8_t waits_for;  /* enum run_waits; only in answers to clients */
     int16_t exit_code;  /* -1: none */
@@ -365,7 +365,7 @@ struct run {
     uint64_t files_count; /* entries in it */
     /* Who has the run's record and payload beside its owner, the first heir first; 32 bits of each
      * node's id, as in the run's id. */
-    uint32_t holders[RUN_HOLDERS_MAX];
+    uint32_t replica_nodes[RUN_REPLICA_NODES_MAX];
     uint32_t owner;  /* who speaks for it; 0: the entry node, as its id says */
     uint32_t merged; /* records of other owners that did not stand; read by the store, not kept */
     struct digest image_digest;
@@ -505,8 +505,8 @@ const char *run_outbox_state_name(enum run_outbox_state s); /* "waiting" */
 
 /* Who speaks for the run: 32 bits of a node's id. */
 uint32_t run_owner(const struct run *r);
-/* Names the nodes that keep its replicas, RUN_HOLDERS_MAX at most. */
-void run_set_holders(struct run *r, const uint32_t *holders, size_t len);
+/* Names the nodes that keep its replicas, RUN_REPLICA_NODES_MAX at most. */
+void run_set_replica_nodes(struct run *r, const uint32_t *replica_nodes, size_t len);
 
 /* The Run object of the API, without request_hash. */
 void run_to_json(struct json_w *w, const struct run *r);

@@ -204,8 +204,8 @@ int job_store_load_unfinished(struct job_store *s, struct scope *scope, job_stor
 int job_store_replicate(struct job_store *s, struct scope *scope, struct job_replica *v, size_t n,
                         job_store_done_fn *fn, void *arg);
 /* As job_store_get_whole(). -ENOENT: no copy of it. */
-int job_store_get_copy(struct job_store *s, struct scope *scope, struct ulid id,
-                       job_store_whole_fn *fn, void *arg);
+int job_store_get_replica(struct job_store *s, struct scope *scope, struct ulid id,
+                          job_store_whole_fn *fn, void *arg);
 /* The record of a run of this node's, or else of its copy. It is one read: two would miss a run
  * that is taken over between them. own: status and run are not about a copy. -ENOENT: there is
  * neither. */
@@ -213,14 +213,14 @@ typedef void job_store_known_fn(void *arg, int status, const struct run *run, bo
 int job_store_get_known(struct job_store *s, struct scope *scope, struct ulid id,
                         job_store_known_fn *fn, void *arg);
 /* Copies of unfinished runs of one owner, from the first id after `after`. */
-int job_store_copies(struct job_store *s, struct scope *scope, uint32_t owner, struct ulid after,
-                     size_t limit, job_store_runs_fn *fn, void *arg);
+int job_store_replicas(struct job_store *s, struct scope *scope, uint32_t owner, struct ulid after,
+                       size_t limit, job_store_runs_fn *fn, void *arg);
 /* The same of all owners, ordered by owner and id, from the first copy after these two. */
-int job_store_all_copies(struct job_store *s, struct scope *scope, uint32_t after_owner,
-                         struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg);
+int job_store_all_replicas(struct job_store *s, struct scope *scope, uint32_t after_owner,
+                           struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg);
 /* The same for the copies of one owner, ended or not, whose outbox is open. */
-int job_store_open_copies(struct job_store *s, struct scope *scope, uint32_t owner,
-                          struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg);
+int job_store_open_replicas(struct job_store *s, struct scope *scope, uint32_t owner,
+                            struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg);
 /* The copy becomes a run of this node's, with this record. -ENOENT; -ESTALE: the copy has another
  * end than this record, or is not of an earlier epoch any more. */
 int job_store_adopt(struct job_store *s, struct scope *scope, const struct run *run,

@@ -36,7 +36,8 @@ struct job_store;
  * body in its own transaction. A payload whose acceptance fails is dropped. tell: the function of
  * job_store_on_body_kept() is called after that commit.
  * -ENOBUFS: 64 MiB of outputs wait for the disk already. -ECANCELED: the store closes. -ENOMEM. */
-int job_store_stage_body(struct job_store *s, struct job_body_key key, struct str bytes, bool tell);
+int job_store_stage_body(struct job_store *s, struct job_body_key key, struct str bytes,
+                         bool report);
 /* Forgets a body for which no record will be written on this node. */
 void job_store_drop_body(struct job_store *s, struct job_body_key key);
 void job_store_on_body_kept(struct job_store *s, void (*fn)(void *arg, struct job_body_key key),

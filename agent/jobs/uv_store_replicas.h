@@ -15,8 +15,8 @@ struct job_placement {
     struct ulid id;
     struct ulid batch; /* the run's own id unless it belongs to a batch */
     uint32_t owner;    /* 0: this node */
-    uint32_t holders[RUN_HOLDERS_MAX];
-    uint8_t holders_len;
+    uint32_t replica_nodes[RUN_REPLICA_NODES_MAX];
+    uint8_t replica_nodes_len;
     bool owner_lost_disk; /* a replica whose owner may not have the run any more */
     bool open_outbox;     /* a replica whose end has not set everything off yet */
 };
@@ -36,8 +36,8 @@ int job_store_placements(struct job_store *s, struct scope *scope, struct job_pl
 
 /* Records the holders of these ended runs of this node, and nothing else of them. A run that is
  * gone or has another epoch by now is passed over. */
-int job_store_set_holders(struct job_store *s, struct scope *scope, const struct run *runs,
-                          size_t len, job_store_done_fn *fn, void *arg);
+int job_store_set_replica_nodes(struct job_store *s, struct scope *scope, const struct run *runs,
+                                size_t len, job_store_done_fn *fn, void *arg);
 
 struct job_disk {
     uint32_t node;
@@ -50,7 +50,7 @@ struct job_disk {
 int job_store_note_disks(struct job_store *s, struct scope *scope, struct job_disk *disks,
                          size_t len, job_store_done_fn *fn, void *arg);
 /* Forgets that the node has confirmed replicas of this node's ended runs. */
-int job_store_forget_holder(struct job_store *s, struct scope *scope, uint32_t node,
-                            job_store_done_fn *fn, void *arg);
+int job_store_forget_replica_node(struct job_store *s, struct scope *scope, uint32_t node,
+                                  job_store_done_fn *fn, void *arg);
 
 #endif

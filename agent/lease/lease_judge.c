@@ -50,7 +50,7 @@ void lease_judge_leave(struct lease *l, struct lease_entry *e)
     }
 }
 
-static void tell(struct lease_entry *e, struct lease_why why)
+static void report(struct lease_entry *e, struct lease_why why)
 {
     const bool is_news = why.verdict != e->why.verdict || why.node != e->why.node ||
                          why.until_ms > e->why.until_ms + SAME_TIME_MS;
@@ -179,7 +179,7 @@ static bool park(struct lease *l, struct lease_entry *e, struct lease_counter *c
         c->timer.key = why.until_ms;
         pq_add(&l->wakeups, &c->timer);
     }
-    tell(e, c->why);
+    report(e, c->why);
     return true;
 }
 
@@ -195,7 +195,7 @@ static void replace_others(const struct lease_permit *own)
         LIST_EACH (pos, &p->entries) {
             struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, of_permit);
             if ((e->state & LEASE_LINE_HOLDS) != 0 && e->why.verdict != LEASE_GRANTED) {
-                tell(e, verdict(LEASE_REPLACED));
+                report(e, verdict(LEASE_REPLACED));
             }
         }
     }
@@ -223,7 +223,7 @@ static void judge(struct lease *l, struct lease_entry *e)
     e->state = (uint8_t)((e->state & ~LEASE_LINE_WANTS) | LEASE_LINE_HOLDS);
     e->permit->ended = false;
     lease_book_count(l, e->permit);
-    tell(e, verdict(LEASE_GRANTED));
+    report(e, verdict(LEASE_GRANTED));
 }
 
 void lease_judge(struct lease *l)

@@ -60,7 +60,7 @@ enum node_ask {
     NODE_ASK_STARTED,   /* it runs */
     NODE_ASK_END,       /* it has ended */
     NODE_ASK_PROBE,     /* how busy are you? */
-    NODE_ASK_REPLICATE, /* keep copies of these (agent/cluster/peer_copy.h) */
+    NODE_ASK_REPLICATE, /* keep copies of these (agent/cluster/peer_replica.h) */
     NODE_ASK_COPIES,    /* we have copies of these: what became of them? */
     NODE_ASK_WHERE,     /* who has this run? */
     NODE_ASK_ADOPT,     /* we are leaving: own these from now on */

@@ -11,7 +11,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { LOOK_MS = 250 };
+enum { TICK_MS = 250 };
 
 /* A part sees those above it in this list, and tells those below it through its struct node_part.
  */
@@ -25,7 +25,7 @@ static const struct node_part *const parts[] = {
 
 struct whole {
     struct node node;
-    struct scope_timer look;
+    struct scope_timer tick;
     size_t closing; /* the parts that are still to be closed */
     void (*on_closed)(void *arg);
     void *closed_arg;
@@ -38,7 +38,7 @@ static void on_look(void *arg)
     struct node *n = arg;
 
     if (n->ready) {
-        BASE_TELL(n, look, n);
+        BASE_NOTIFY(n, tick, n);
     }
 }
 
@@ -68,7 +68,7 @@ int node_start(const struct node_options *opt, struct node **ret, struct err *e)
         rc = parts[i]->start != NULL ? parts[i]->start(n, e) : 0;
     }
     if (rc == 0) { /* else the process ends: what was opened goes with it */
-        scope_timer_start(&n->scope, &w->look, LOOK_MS, LOOK_MS, on_look, n);
+        scope_timer_start(&n->scope, &w->tick, TICK_MS, TICK_MS, on_look, n);
         *ret = n;
     }
     return rc;
@@ -77,7 +77,7 @@ int node_start(const struct node_options *opt, struct node **ret, struct err *e)
 void node_reload(struct node *n, const struct settings *next)
 {
     n->settings = *next;
-    BASE_TELL(n, reload, n);
+    BASE_NOTIFY(n, reload, n);
 }
 
 /* ---- end ---- */
@@ -150,7 +150,7 @@ static const struct {
     [NODE_ASK_PLACES] = { runs_asked_for_places, true },
     [NODE_ASK_RATE] = { runs_asked_for_starts, true },
     [NODE_ASK_QUOTA] = { runs_asked_for_quota, false },
-    [NODE_ASK_ROOM] = { runs_asked_for_room, false },
+    [NODE_ASK_ROOM] = { runs_asked_for_capacity, false },
 };
 
 void node_peer_asks(struct node *n, enum node_ask ask, struct str from, struct str body,

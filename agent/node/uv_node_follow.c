@@ -19,7 +19,7 @@ void node_job_in_force(struct node *n, const struct job *job, bool here, bool ch
 {
     const struct job_news news = { .job = job, .here = here, .changed = changed };
 
-    BASE_TELL(n, job, n, &news);
+    BASE_NOTIFY(n, job, n, &news);
     if (changed) {
         feed_job(n, "applied", job->name, job->revision);
         log_info("job '%s' is at revision %u", job->name, job->revision);
@@ -28,7 +28,7 @@ void node_job_in_force(struct node *n, const struct job *job, bool here, bool ch
 
 void node_job_deleted(struct node *n, const char *name, uint32_t revision)
 {
-    BASE_TELL(n, job_gone, n, name);
+    BASE_NOTIFY(n, job_gone, n, name);
     telemetry_forget_job(n->metrics, name);
     feed_job(n, "deleted", name, revision);
     log_info("job '%s' is deleted", name);

@@ -24,19 +24,19 @@ static bool table_lacks(const struct node *n, const struct job *job)
 {
     const struct table *t = table_core(n->table);
     struct table_row_view row;
-    struct job *told = NULL;
+    struct job *reported = NULL;
     int64_t deleted_ms = 0;
 
     if (!table_get(t, TABLE_JOB, STR(""), str_of(job->name), &row)) {
         return !table_deleted(t, TABLE_JOB, STR(""), str_of(job->name), &deleted_ms) ||
                deleted_ms < job->updated_us / 1000;
     }
-    if (row_job_parse(row.key, row.value, &told, NULL) != 0) {
+    if (row_job_parse(row.key, row.value, &reported, NULL) != 0) {
         return false;
     }
-    const bool later = job->revision > told->revision && job->updated_us > told->updated_us;
-    const bool halved = job->revision == told->revision && row_job_halved(row.value);
-    job_free(told);
+    const bool later = job->revision > reported->revision && job->updated_us > reported->updated_us;
+    const bool halved = job->revision == reported->revision && row_job_halved(row.value);
+    job_free(reported);
     return later || halved;
 }
 

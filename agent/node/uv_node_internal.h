@@ -6,7 +6,7 @@
 #include "agent/node/node.h"
 
 extern const struct node_part jobs_part;         /* uv_node_follow.c */
-extern const struct node_part status_part;       /* uv_node_status.c, uv_node_told.c */
+extern const struct node_part status_part;       /* uv_node_status.c, uv_node_publish.c */
 extern const struct node_part node_success_part; /* uv_node_success.c */
 
 struct status;
@@ -65,11 +65,11 @@ void node_success_metrics(const struct node *n, struct buf *out);
 /* -- uv_node_status.c -- */
 unsigned node_warnings(const struct node *n); /* enum row_warning bits */
 
-/* -- uv_node_told.c: what this node tells of its runs -- */
-struct status *node_told_new(struct node *n);
-void node_told_look(struct node *n); /* has it changed? */
-void node_told_set_store(struct row_told *t, const struct job_store_stats *stats);
-void node_told_set_images(struct row_told *t, struct node *n);
+/* -- uv_node_publish.c: what this node tells of its runs -- */
+struct status *node_published_new(struct node *n);
+void node_published_tick(struct node *n); /* has it changed? */
+void node_published_set_store(struct row_published *t, const struct job_store_stats *stats);
+void node_published_set_images(struct row_published *t, struct node *n);
 
 /* -- uv_node_risks.c -- */
 

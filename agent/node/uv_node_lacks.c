@@ -27,30 +27,30 @@ static bool has(const struct node *n, unsigned type, struct str name)
     return table_get(table_core(n->table), type, STR(""), name, NULL);
 }
 
-static void look_at_secret(struct query *q, struct str name)
+static void check_secret(struct query *q, struct str name)
 {
     if (name.n > 0 && !has(q->node, TABLE_SECRET, name)) {
         lack(q, "there is no secret '%.*s' yet (agent secret set)", STR_ARG(name));
     }
 }
 
-static void look_at_secrets(struct query *q, const struct job *job, const struct trigger_set *set)
+static void check_secrets(struct query *q, const struct job *job, const struct trigger_set *set)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct str name;
 
     for (size_t i = 0; i < job->secrets.n; i++) {
         (void)job_secret_file(job->secrets.v[i], &name);
-        look_at_secret(q, name);
+        check_secret(q, name);
     }
     for (size_t i = 0; set != NULL && i < set->hooks_len; i++) {
-        look_at_secret(q, str_of(set->hooks[i].secret));
+        check_secret(q, str_of(set->hooks[i].secret));
     }
     if (job->callbacks != NULL &&
         json_parse(job->callbacks, strlen(job->callbacks), NULL, &doc, NULL) == 0) {
         for (size_t i = 0; json_at(json_root(doc), i) != NULL; i++) {
             if (json_str(json_get(json_at(json_root(doc), i), "secret"), &name)) {
-                look_at_secret(q, name);
+                check_secret(q, name);
             }
         }
     }
@@ -67,7 +67,7 @@ static bool keeps_no_files(const struct node *n, const char *name)
     return none;
 }
 
-static void look_at_jobs(struct query *q, const struct trigger_set *set)
+static void check_jobs(struct query *q, const struct trigger_set *set)
 {
     for (size_t i = 0; set != NULL && i < set->after_len; i++) {
         for (size_t j = 0; j < set->after[i].jobs_len; j++) {
@@ -81,7 +81,7 @@ static void look_at_jobs(struct query *q, const struct trigger_set *set)
     }
 }
 
-static void look_at_schedules(struct query *q, const struct job *job, const struct trigger_set *set)
+static void check_schedules(struct query *q, const struct job *job, const struct trigger_set *set)
 {
     for (size_t i = 0; set != NULL && i < set->schedules_len; i++) {
         AUTO_BUF struct buf trap = BUF_INIT(ERR_TEXT_MAX);
@@ -92,7 +92,7 @@ static void look_at_schedules(struct query *q, const struct job *job, const stru
     }
 }
 
-static void look_at_sensors(struct query *q, const struct trigger_set *set)
+static void check_sensors(struct query *q, const struct trigger_set *set)
 {
     for (size_t i = 0; set != NULL && i < set->sensors_len; i++) {
         const struct trigger_sensor_def *s = &set->sensors[i];
@@ -104,7 +104,7 @@ static void look_at_sensors(struct query *q, const struct trigger_set *set)
     }
 }
 
-static void look_at_nodes(struct query *q, const struct job *job)
+static void check_nodes(struct query *q, const struct job *job)
 {
     char why[ERR_TEXT_MAX];
 
@@ -148,7 +148,7 @@ static void on_refreshed(void *arg, const char *warning)
 }
 
 /* Here, at another member, or to be had from a registry: then a run finds it. */
-static void look_at_image(struct query *q, const struct job *job)
+static void check_image(struct query *q, const struct job *job)
 {
     struct node *n = q->node;
     struct looked *x = base_alloc(scope_of(q), sizeof *x, NULL);
@@ -181,12 +181,12 @@ static void on_job(void *arg, const struct answer_error *error, const struct job
     json_w_init(&q->json, &q->text, false);
     json_w_obj(&q->json);
     json_kv_arr(&q->json, "lacks");
-    look_at_secrets(q, job, set);
-    look_at_jobs(q, set);
-    look_at_schedules(q, job, set);
-    look_at_sensors(q, set);
-    look_at_nodes(q, job);
-    look_at_image(q, job);
+    check_secrets(q, job, set);
+    check_jobs(q, set);
+    check_schedules(q, job, set);
+    check_sensors(q, set);
+    check_nodes(q, job);
+    check_image(q, job);
 }
 
 void node_job_lacks(struct node *n, struct str name, answer_text_fn *fn, void *arg)

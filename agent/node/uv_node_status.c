@@ -18,7 +18,7 @@ enum {
     STATUS_JOBS_MAX = 200,
     STATUS_FAILURES_MAX = 10,
     CERTIFICATE_SOON_S = 14 * 86400,
-    JOIN_PATIENCE_MS = 10 * 1000, /* a new node may take so long to join without a warning */
+    JOIN_WAIT_LIMIT_MS = 10 * 1000, /* a new node may take so long to join without a warning */
 };
 
 /* ---- Node ---- */
@@ -59,7 +59,7 @@ static const char *state_of(const struct node *n)
 
 static void brief_write(struct node *n, struct json_w *w)
 {
-    const struct facts_size *room = room_size_of(executor_room(n));
+    const struct facts_size *capacity = capacity_size_of(executor_capacity(n));
     struct job_counts counts;
     char address[SETTINGS_TEXT_MAX];
     char id[17];
@@ -77,13 +77,13 @@ static void brief_write(struct node *n, struct json_w *w)
     json_kv_cstr(w, "class", n->class_id);
     json_kv_cstr(w, "brand", n->facts.brand);
     json_kv_u64(w, "cpus", n->facts.cpus_usable);
-    json_kv_u64(w, "memory_bytes", room->memory_bytes);
-    json_kv_u64(w, "memory_reserved_bytes", room_memory_used(executor_room(n)));
-    json_kv_real(w, "cpus_reserved", room_cpu_held(executor_room(n)) / 1000.0, 3);
-    json_kv_u64(w, "slots", room_slots(executor_room(n)));
-    json_kv_u64(w, "slots_max", room->slots);
+    json_kv_u64(w, "memory_bytes", capacity->memory_bytes);
+    json_kv_u64(w, "memory_reserved_bytes", capacity_memory_used(executor_capacity(n)));
+    json_kv_real(w, "cpus_reserved", capacity_cpu_held(executor_capacity(n)) / 1000.0, 3);
+    json_kv_u64(w, "slots", capacity_slots(executor_capacity(n)));
+    json_kv_u64(w, "slots_max", capacity->slots);
     json_kv_u64(w, "running", executor_running(n));
-    json_kv_u64(w, "active", room_slots_used(executor_room(n)));
+    json_kv_u64(w, "active", capacity_slots_used(executor_capacity(n)));
     json_kv_u64(w, "queued", counts.queued);
     load_write(w);
     json_kv_u64(w, "age_seconds", 0);
@@ -130,7 +130,7 @@ unsigned node_warnings(const struct node *n)
 static void warnings_write(struct node *n, struct json_w *w)
 {
     const enum roster_doubt doubt = roster_doubt(n);
-    const bool is_early = loop_now_ms(n->loop) - n->started_ms < JOIN_PATIENCE_MS;
+    const bool is_early = loop_now_ms(n->loop) - n->started_ms < JOIN_WAIT_LIMIT_MS;
 
     json_kv_arr(w, "warnings");
     row_warnings_write(w, node_warnings(n));
@@ -227,11 +227,11 @@ static void finish(struct query *q)
     const struct counts *c = q->state;
     struct node *n = q->node;
     struct json_w *w = &q->json;
-    struct row_told t = { .images = 0 };
+    struct row_published t = { .images = 0 };
 
     if (c->wanted[0] == '\0') {
-        node_told_set_images(&t, n);
-        row_told_show_images(w, &t);
+        node_published_set_images(&t, n);
+        row_published_show_images(w, &t);
         warnings_write(n, w);
     } else {
         json_kv_arr(w, "warnings");
@@ -316,7 +316,7 @@ static void on_stats(void *arg, int status, const struct job_store_stats *stats,
     struct query *q = arg;
     struct json_w *w = &q->json;
     struct counts *c = q->state;
-    struct row_told t = { .runs = 0 };
+    struct row_published t = { .runs = 0 };
     char before[RUN_JOB_CAP + 1];
     static const struct job_store_stats none;
 
@@ -328,8 +328,8 @@ static void on_stats(void *arg, int status, const struct job_store_stats *stats,
         c->v[c->n] = jobs[c->n];
     }
     if (c->wanted[0] == '\0') {
-        node_told_set_store(&t, stats);
-        row_told_show_runs(w, &t);
+        node_published_set_store(&t, stats);
+        row_published_show_runs(w, &t);
     } else {
         tenant_runs_write(w, jobs, jobs_n);
     }
@@ -492,10 +492,10 @@ void node_metrics(struct node *n, struct buf *out)
     gauge(out, "machine_memory_bytes", "Memory of this machine.", n->facts.memory_bytes);
     gauge(out, "agent_slots",
           "Slots in use, and those that are free for runs that keep a processor busy.",
-          room_slots(executor_room(n)));
-    gauge(out, "agent_slots_used", "Slots in use.", room_slots_used(executor_room(n)));
+          capacity_slots(executor_capacity(n)));
+    gauge(out, "agent_slots_used", "Slots in use.", capacity_slots_used(executor_capacity(n)));
     gauge(out, "agent_memory_reserved_bytes", "Memory promised to live runs.",
-          room_memory_used(executor_room(n)));
+          capacity_memory_used(executor_capacity(n)));
     job_store_counters(n->store, &store);
     counter(out, "agent_store_commits_total", "Transactions of the store.", store.commits);
     counter(out, "agent_store_requests_total", "Writes that these transactions held.",
@@ -522,7 +522,7 @@ void node_metrics(struct node *n, struct buf *out)
 
 static int start(struct node *n, struct err *e)
 {
-    n->status = node_told_new(n);
+    n->status = node_published_new(n);
     return 0;
 }
 
@@ -533,7 +533,7 @@ static void release(struct node *n)
 
 const struct node_part status_part = {
     .start = start,
-    .look = node_told_look,
+    .tick = node_published_tick,
     .run_ended = on_run_ended,
     .release = release,
 };

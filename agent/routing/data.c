@@ -24,7 +24,7 @@ uint32_t route_kind_hash(struct str kind)
     return h;
 }
 
-static uint32_t stock_free(const struct route_stock *s, uint32_t kind)
+static uint32_t inventory_free(const struct route_stock *s, uint32_t kind)
 {
     for (size_t i = 0; i < s->kinds_len; i++) {
         if (s->kinds[i].hash == kind) {
@@ -39,7 +39,7 @@ bool route_stock_grew(const struct route_stock *before, const struct route_stock
     bool grew = now->disk_bytes > before->disk_bytes;
 
     for (size_t i = 0; i < now->kinds_len; i++) {
-        grew = grew || now->kinds[i].free > stock_free(before, now->kinds[i].hash);
+        grew = grew || now->kinds[i].free > inventory_free(before, now->kinds[i].hash);
     }
     return grew;
 }
@@ -112,7 +112,8 @@ void route_data_judge(const struct route_request *req, const struct route_candid
         const uint64_t taken = devices_taken(c, &n->devices[i]);
         const uint32_t kind = route_kind_hash(str_of(n->devices[i].kind));
         missing = taken == 0 ? i + 1 : missing;
-        if (c->devices_taken == i + 1 || (c->stock != NULL && taken > stock_free(c->stock, kind))) {
+        if (c->devices_taken == i + 1 ||
+            (c->stock != NULL && taken > inventory_free(c->stock, kind))) {
             lacks(v, ROUTE_DEVICE_TAKEN, i);
         }
     }

@@ -25,7 +25,7 @@ struct tally {
     unsigned nodes_failed; /* with a failure as their last attempt */
 };
 
-static void tally_add(struct tally *t, const struct route_row *r, uint64_t tick, int sign)
+static void counters_add(struct tally *t, const struct route_row *r, uint64_t tick, int sign)
 {
     const double f = sign * route_row_decay(r, tick);
 
@@ -52,9 +52,9 @@ static struct evidence evidence_of(const struct route_profile *p)
 
     for (size_t i = 0; i < p->len; i++) {
         const struct route_row *r = &p->rows[i]->row;
-        tally_add(&e.all, r, p->tick, 1);
+        counters_add(&e.all, r, p->tick, 1);
         if (r->streak < STREAK_MIN) {
-            tally_add(&e.sound, r, p->tick, 1);
+            counters_add(&e.sound, r, p->tick, 1);
         }
     }
     return e;
@@ -102,13 +102,13 @@ static enum route_fails judge_node(const struct evidence *e, const struct route_
         return ROUTE_FAILS_NONE;
     }
     if (r->streak < STREAK_MIN) {
-        tally_add(&elsewhere, r, e->profile->tick, -1);
+        counters_add(&elsewhere, r, e->profile->tick, -1);
     }
     const double chance = streak_chance(r, &elsewhere);
     if (r->streak >= STREAK_MIN && (elsewhere.fails < 0.5 || chance < impossible)) {
         return ROUTE_FAILS_ALL;
     }
-    tally_add(&here, r, e->profile->tick, 1);
+    counters_add(&here, r, e->profile->tick, 1);
     return chance < improbable || share_chance(&here, &elsewhere) < improbable ? ROUTE_FAILS_SOME
                                                                                : ROUTE_FAILS_NONE;
 }
@@ -145,8 +145,8 @@ static enum route_fails judge_class(const struct evidence *e, size_t from, size_
 
     for (size_t i = from; i < to; i++) {
         const struct route_row *r = &p->rows[i]->row;
-        tally_add(&here, r, p->tick, 1);
-        tally_add(&elsewhere, r, p->tick, -1);
+        counters_add(&here, r, p->tick, 1);
+        counters_add(&elsewhere, r, p->tick, -1);
         illegal = illegal || r->illegal != 0;
         latest = r->failed_us > latest->failed_us ? r : latest;
     }

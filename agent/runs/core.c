@@ -29,7 +29,7 @@ int runs_core_new(const struct runs_core_config *cfg, struct runs_core **ret)
         mem_free(c);
         return rc;
     }
-    c->room = cfg->room;
+    c->capacity = cfg->capacity;
     rng_init(&c->rng, cfg->jobs.seed ^ 0x726f757465);
     c->settle_ms = cfg->settle_ms;
     *ret = c;
@@ -54,16 +54,16 @@ static void elsewhere_over(struct runs_core *c, const struct job_event *ev, stru
     struct run run;
 
     if (p != NULL && job_core_run(c->jobs, ev->id, &run) && run.attempt == ev->attempt) {
-        runs_core_peer_give(p, room_reserve_of(&run.limits), room_cores_of(&run.limits));
+        runs_core_peer_give(p, capacity_reserve_of(&run.limits), capacity_cores_of(&run.limits));
         runs_core_heard(c, &run, p, ev->result);
         p->blocked_ms = 0; /* whatever it refused, there is a slot now */
-        p->stock_stale =
-            p->stock_stale || run.limits.on_disk || ev->result->usage.devices[0] != '\0';
+        p->inventory_stale =
+            p->inventory_stale || run.limits.on_disk || ev->result->usage.devices[0] != '\0';
         if (!ulid_is_zero(ev->result->usage.worker.id) && ev->result->reason == RUN_REASON_EXIT &&
             ev->result->exit_code == 0) {
             runs_core_peer_idle(c, p, str_of(run.job));
         }
-        fx->capacity = true;
+        fx->capacity_freed = true;
     }
 }
 
@@ -84,12 +84,13 @@ static uint64_t grow_after(const struct runs_core *c, const struct job_event *ev
         !ulid_is_zero(r->usage.worker.id) && r->usage.memory_peak_bytes > run.limits.memory_bytes
             ? r->usage.memory_peak_bytes
             : run.limits.memory_bytes;
-    const uint64_t killed =
-        r->memory_reserve_bytes > room_reserve_of(&run.limits) ? r->memory_reserve_bytes : limit;
+    const uint64_t killed = r->memory_reserve_bytes > capacity_reserve_of(&run.limits)
+                                ? r->memory_reserve_bytes
+                                : limit;
     if (r->disk_learned && !run.limits.disk_learned) {
         return killed; /* With its files on a disk, the same memory may do. */
     }
-    const uint64_t here = route_size_grow(killed, room_size_of(c->room)->memory_bytes);
+    const uint64_t here = route_size_grow(killed, capacity_size_of(c->capacity)->memory_bytes);
     uint64_t more = here != 0 ? here : route_size_grow(killed, runs_core_largest(c));
     if (ev->memory_max_bytes != 0 && more > ev->memory_max_bytes) {
         more = killed < ev->memory_max_bytes ? ev->memory_max_bytes : 0;
@@ -120,13 +121,13 @@ static void decide(struct runs_core *c, const struct run *run, const struct rout
 {
     struct route_candidate *self = &c->candidates[0];
     struct route_request req = *request;
-    struct room_load load;
+    struct capacity_load load;
 
-    room_load_of(c->room, c->now_ms, &load);
+    capacity_load_of(c->capacity, c->now_ms, &load);
     if (run != NULL && run->queued_us != 0 && c->now_us > run_waits_since(run)) {
         req.waited_us = (uint64_t)(c->now_us - run_waits_since(run));
     }
-    *self = room_candidate_for(c->room, run != NULL ? &run->id : NULL, request);
+    *self = capacity_candidate_for(c->capacity, run != NULL ? &run->id : NULL, request);
     self->queued = load.queued;
     self->workers = &c->workers;
     self->image_warm = image->warm;
@@ -336,7 +337,7 @@ static void place(struct runs_core *c, const struct runs_event *ev, struct runs_
         c->wanted_ms = c->now_ms + WANTED_MS;
     }
     if (fx->decision.chosen == 0 &&
-        room_hold_for(c->room, answer.id, answer.attempt, &ev->request) == 0) {
+        capacity_hold_for(c->capacity, answer.id, answer.attempt, &ev->request) == 0) {
         answer.type = JOB_EV_PLACED;
         answer.elsewhere = false;
         answer.node = c->candidates[0].node.p;
@@ -350,7 +351,7 @@ static void place(struct runs_core *c, const struct runs_event *ev, struct runs_
         runs_core_claim_missed(c, &run, &ev->request, fx);
     }
     if (answer.type == JOB_EV_PLACED && !still_placed(c, &answer)) {
-        fx->capacity = room_give_back(c->room, answer.id, answer.attempt);
+        fx->capacity_freed = capacity_release(c->capacity, answer.id, answer.attempt);
     }
 }
 
@@ -382,7 +383,7 @@ static void offered(struct runs_core *c, const struct runs_event *ev, struct run
         wait_ms = wait_ms < RUNS_REFUSED_MIN_MS ? RUNS_REFUSED_MIN_MS : wait_ms;
         p->blocked_ms = c->now_ms + (wait_ms < RUNS_REFUSED_MS ? wait_ms : RUNS_REFUSED_MS);
         p->p.wait_us = ev->peer.wait_us;
-        p->stock_stale = false;
+        p->inventory_stale = false;
     } else {
         p->blocked_ms = c->now_ms + RUNS_UNREACHED_MS;
     }
@@ -397,12 +398,12 @@ static void handle(struct runs_core *c, const struct runs_event *ev, struct runs
     case RUNS_EV_PLACE:
         place(c, ev, fx);
         return;
-    case RUNS_EV_ROOM:
+    case RUNS_EV_CAPACITY:
         c->settled_ms = c->settled_ms != 0 ? c->settled_ms : c->now_ms + c->settle_ms;
-        fx->capacity = true;
+        fx->capacity_freed = true;
         return;
     case RUNS_EV_PEER:
-        fx->capacity = runs_core_peer_set(c, &ev->peer);
+        fx->capacity_freed = runs_core_peer_set(c, &ev->peer);
         return;
     case RUNS_EV_PROBED:
         runs_core_peer_probed(c, &ev->peer);
@@ -411,8 +412,8 @@ static void handle(struct runs_core *c, const struct runs_event *ev, struct runs
         offered(c, ev, fx);
         return;
     case RUNS_EV_CLAIM:
-        fx->capacity = ev->claim->lease_ms == 0;
-        fx->claim_lost = room_claim(c->room, ev->claim, false, c->now_ms) != 0;
+        fx->capacity_freed = ev->claim->lease_ms == 0;
+        fx->claim_lost = capacity_claim(c->capacity, ev->claim, false, c->now_ms) != 0;
         return;
     case RUNS_EV_CLAIMED:
         runs_core_claim_answered(c, ev->job.id, ev->peer.name, ev->ready);
@@ -423,24 +424,24 @@ static void handle(struct runs_core *c, const struct runs_event *ev, struct runs
 
 /* Who asks for room here has to know whether runs of this queue want it. One that only another
  * node can take does not count: nodes whose runs wait for each other would wait for ever. */
-static void tell_room(const struct runs_core *c)
+static void report_room(const struct runs_core *c)
 {
     struct job_counts counts;
 
     job_core_counts(c->jobs, &counts);
-    const struct room_queue queue = {
+    const struct capacity_queue queue = {
         .waiting = counts.queued,
         .draining = job_core_draining(c->jobs),
         .wants = job_core_wants_room(c->jobs),
         .until_ms = c->wanted_ms,
     };
-    room_set_queue(c->room, &queue);
+    capacity_set_queue(c->capacity, &queue);
 }
 
 void runs_core_step(struct runs_core *c, const struct runs_event *ev, struct runs_effects *fx)
 {
     fx->jobs.n = 0;
-    fx->capacity = false;
+    fx->capacity_freed = false;
     fx->decided = false;
     fx->candidates_len = 0;
     fx->offer = NULL;
@@ -451,10 +452,10 @@ void runs_core_step(struct runs_core *c, const struct runs_event *ev, struct run
         c->now_ms = ev->job.now_ms;
     }
     c->now_us = ev->job.now_us;
-    const bool freed = runs_core_claims_look(c);
+    const bool freed = runs_core_claims_tick(c);
     handle(c, ev, fx);
-    fx->capacity = runs_core_claims_look(c) || freed || fx->capacity;
-    tell_room(c);
+    fx->capacity_freed = runs_core_claims_tick(c) || freed || fx->capacity_freed;
+    report_room(c);
 }
 
 uint64_t runs_core_deadline_ms(const struct runs_core *c)

@@ -3,7 +3,8 @@
  * as one.
  *
  * The queue's PLACE is an effect that the shell answers with RUNS_EV_PLACE once it has the run's
- * document at hand; the core then decides over this machine (agent/executor/room.h) and the peers.
+ * document at hand; the core then decides over this machine (agent/executor/capacity.h) and the
+ * peers.
  *
  *   this machine  its room is held, and the queue hears so: JOB_FX_LAUNCH follows
  *   a peer        effect `offer`; the shell asks that peer and answers with RUNS_EV_OFFERED:
@@ -12,14 +13,14 @@
  *   nobody        NO_ROOM: the run waits here. Room that becomes free here, or at a peer, wakes the
  *                 queue (`capacity`)
  *
- * A run that has found no room for RUNS_CLAIM_MS claims it on one node (core_room.c).
+ * A run that has found no room for RUNS_CLAIM_MS claims it on one node (core_capacity.c).
  *
  * Everything else passes through to the queue.
  */
 #ifndef AGENT_RUNS_CORE_H
 #define AGENT_RUNS_CORE_H
 
-#include "agent/executor/room.h"
+#include "agent/executor/capacity.h"
 #include "agent/jobs/jobs_core.h"
 #include "agent/routing/cold.h"
 #include "agent/routing/learn.h"
@@ -48,7 +49,7 @@ struct runs_core;
 
 struct runs_core_config {
     struct job_core_config jobs;
-    struct room *room;  /* this machine; stays the caller's */
+    struct capacity *capacity; /* this machine; stays the caller's */
     uint64_t settle_ms; /* after the first ROOM, and after a peer went: not all are known that may
                            be there soon, so no run is refused for good */
 };
@@ -86,15 +87,15 @@ enum runs_offer_end {
 };
 
 enum runs_event_type {
-    RUNS_EV_JOB,     /* job: an event of the queue, as it is; for a run elsewhere with node and
-                        elsewhere set */
-    RUNS_EV_ROOM,    /* the launcher has said what there is, or something became free here */
-    RUNS_EV_PLACE,   /* job.id, job.attempt, request, image: answers a PLACE */
-    RUNS_EV_PEER,    /* peer */
-    RUNS_EV_PROBED,  /* peer.name and its load: its own word, of just now */
-    RUNS_EV_OFFERED, /* job.id, job.attempt, request, peer.name, offered: answers an offer */
-    RUNS_EV_CLAIM,   /* claim: a peer's run claims room here */
-    RUNS_EV_CLAIMED, /* job.id, peer.name, ready: a peer's answer to a claim of ours */
+    RUNS_EV_JOB,      /* job: an event of the queue, as it is; for a run elsewhere with node and
+                         elsewhere set */
+    RUNS_EV_CAPACITY, /* the launcher has said what there is, or something became free here */
+    RUNS_EV_PLACE,    /* job.id, job.attempt, request, image: answers a PLACE */
+    RUNS_EV_PEER,     /* peer */
+    RUNS_EV_PROBED,   /* peer.name and its load: its own word, of just now */
+    RUNS_EV_OFFERED,  /* job.id, job.attempt, request, peer.name, offered: answers an offer */
+    RUNS_EV_CLAIM,    /* claim: a peer's run claims room here */
+    RUNS_EV_CLAIMED,  /* job.id, peer.name, ready: a peer's answer to a claim of ours */
 };
 
 /* An image, and what this node has of it. */
@@ -118,13 +119,13 @@ struct runs_event {
     enum runs_absent absent; /* PLACE */
     struct runs_peer peer;
     enum runs_offer_end offered;
-    const struct peer_room *claim;
+    const struct peer_capacity *claim;
     bool ready; /* the claimed room is free */
 };
 
 struct runs_effects {
     struct job_effects jobs;
-    bool capacity; /* room became free: send JOB_EV_CAPACITY next */
+    bool capacity_freed; /* room became free: send JOB_EV_CAPACITY next */
     /* After RUNS_EV_PLACE: what was decided, with its inputs. The first candidate is this node. */
     bool decided;
     const struct route_candidate *candidates;
@@ -167,7 +168,7 @@ size_t runs_core_to_probe(struct runs_core *c, const struct run *run,
 void runs_core_why_not(const struct route_verdict *v, const struct route_request *req, char *dst);
 
 /* After a step: the next claim that a peer is to be told, made, renewed or ended. False: none. */
-bool runs_core_claim_next(struct runs_core *c, char peer[RUN_NODE_CAP], struct peer_room *ret);
+bool runs_core_claim_next(struct runs_core *c, char peer[RUN_NODE_CAP], struct peer_capacity *ret);
 
 /* -- learning (core_learn.c) -- */
 

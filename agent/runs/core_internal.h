@@ -16,7 +16,7 @@ struct runs_core_peer {
     struct facts_cpu probe_cpu;
     uint64_t probe_memory_free, probe_wait_us;
     uint64_t blocked_ms;          /* not offered anything before this time */
-    bool stock_stale;             /* a run of ours has given some back since p.stock was said */
+    bool inventory_stale;         /* a run of ours has given some back since p.stock was said */
     struct route_workers workers; /* of its row */
     /* What its answer to a probe, or the end of a run there, has shown since that row. */
     struct route_workers fresh_workers;
@@ -29,11 +29,11 @@ struct runs_core_peer {
     struct facts_class class_of; /* of the facts */
 };
 
-struct runs_room_claim; /* core_room.c */
+struct runs_capacity_claim; /* core_capacity.c */
 
 struct runs_core {
     struct job_core *jobs;
-    struct room *room; /* not ours */
+    struct capacity *capacity; /* not ours */
     uint64_t now_ms;
     uint64_t settle_ms;            /* as configured */
     uint64_t settled_ms;           /* when that is over; 0: there was no ROOM yet */
@@ -43,9 +43,9 @@ struct runs_core {
     size_t peers_len, peers_cap;
     struct route_learn *learn; /* not ours; may be NULL */
     enum route_policy policy;
-    struct route_workers workers;                    /* of this node */
-    struct rng rng;                                  /* draws and ties of placement */
-    struct runs_room_claim *claims[RUNS_CLAIMS_MAX]; /* of our runs */
+    struct route_workers workers;                        /* of this node */
+    struct rng rng;                                      /* draws and ties of placement */
+    struct runs_capacity_claim *claims[RUNS_CLAIMS_MAX]; /* of our runs */
     size_t claims_len;
     struct ulid claim_first; /* the run that the queue was told to ask for first */
     struct {
@@ -65,14 +65,14 @@ size_t runs_core_candidates(struct runs_core *c, uint64_t image, uint64_t image_
  * no job in particular. */
 void runs_core_learned(struct runs_core *c, const struct run *run, struct route_request *req,
                        size_t len);
-/* core_room.c. The run has found no room among candidates[0 … len - 1]. */
+/* core_capacity.c. The run has found no room among candidates[0 … len - 1]. */
 void runs_core_claim_missed(struct runs_core *c, const struct run *run,
                             const struct route_request *req, struct runs_effects *fx);
 /* Shows the run the room that a peer keeps ready for it, which that peer tells nobody else of. */
 void runs_core_claim_show(struct runs_core *c, struct ulid run, size_t len);
 void runs_core_claim_answered(struct runs_core *c, struct ulid run, const char *peer, bool ready);
 /* Ends and renews claims. True: the queue should try again. */
-bool runs_core_claims_look(struct runs_core *c);
+bool runs_core_claims_tick(struct runs_core *c);
 uint64_t runs_core_claims_deadline_ms(const struct runs_core *c);
 void runs_core_claims_release(struct runs_core *c);
 /* The last decision, over `len` candidates, is carried out: the run goes to candidates[chosen]. */

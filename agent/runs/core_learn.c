@@ -40,7 +40,7 @@ void runs_core_learned(struct runs_core *c, const struct run *run, struct route_
     req->policy = c->policy;
     req->rng = &c->rng;
     for (size_t i = 1; i < len; i++) {
-        facts_class_tell(&c->peers[i - 1]->class_of, &c->candidates[i]);
+        facts_class_publish(&c->peers[i - 1]->class_of, &c->candidates[i]);
     }
     if (run == NULL || c->learn == NULL) {
         return;
@@ -87,10 +87,10 @@ void runs_core_heard(struct runs_core *c, const struct run *run, const struct ru
 
     learn_observation_of(run, result, NULL, &o);
     /* A member of release 0.3.0 publishes the end under another key, where it would count again. */
-    if (c->learn == NULL || o.outcome == ROUTE_OUTCOME_CUT || !peer->p.cpu.told) {
+    if (c->learn == NULL || o.outcome == ROUTE_OUTCOME_CUT || !peer->p.cpu.reported) {
         return;
     }
-    facts_class_tell(&peer->class_of, &at);
+    facts_class_publish(&peer->class_of, &at);
     o.ended_us = o.ended_us != 0 ? o.ended_us : c->now_us;
     if (learn_has_part(c->learn, run)) {
         route_learn_heard(c->learn, learn_name(run, true, name), learn_variant(run), &at, &o);

@@ -239,7 +239,7 @@ bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p)
                p->memory_free_bytes > peer->p.memory_free_bytes ||
                route_stock_grew(&peer->p.stock, &p->stock);
         peer->p.stock = p->stock;
-        peer->stock_stale = false;
+        peer->inventory_stale = false;
         workers_take(&peer->workers, p);
         peer->p.slots_free = p->slots_free;
         peer->p.cpu = p->cpu;
@@ -327,7 +327,7 @@ static uint64_t age_ms(const struct runs_core *c, uint64_t since_ms)
 static uint32_t cpu_held(const struct runs_core_peer *p, const struct facts_cpu *cpu,
                          unsigned slots_free)
 {
-    if (cpu->told) {
+    if (cpu->reported) {
         return cpu->held_milli;
     }
     return p->p.size.slots > slots_free ? (p->p.size.slots - slots_free) * 1000 : 0;
@@ -362,7 +362,7 @@ size_t runs_core_candidates(struct runs_core *c, uint64_t image, uint64_t image_
             .cold_us = route_cold_us(p->p.cold.runs != 0 ? &p->p.cold : &guess, image_bytes),
             .cold_runs = p->p.cold.runs,
             .age_us = age_ms(c, probed ? p->probed_ms : p->seen_ms) * 1000,
-            .stock = p->stock_stale ? NULL : &p->p.stock,
+            .stock = p->inventory_stale ? NULL : &p->p.stock,
             .workers = workers_of(c, p),
             .facts = p->p.facts,
             .facts_len = p->p.facts_len,
@@ -392,7 +392,7 @@ bool runs_core_peer(const struct runs_core *c, struct str name, struct runs_peer
 
 uint64_t runs_core_largest(const struct runs_core *c)
 {
-    uint64_t most = room_size_of(c->room)->memory_bytes;
+    uint64_t most = capacity_size_of(c->capacity)->memory_bytes;
 
     for (size_t i = 0; i < c->peers_len; i++) {
         uint64_t there = c->peers[i]->p.size.memory_bytes;

@@ -7,7 +7,7 @@
 
 #include "agent/runs/uv_request.h"
 
-enum { PIECE = 512, LOOKS_MAX = 8 * PIECE, REPLICAS_PAGE = 128 };
+enum { CHUNK = 512, LOOKS_MAX = 8 * CHUNK, REPLICAS_PAGE = 128 };
 
 /* Batches go first, or they would make new runs. What is at work goes last, or what waits would
  * take its place. */
@@ -25,8 +25,8 @@ struct cancelling {
     size_t out;  /* answers that are still to come */
     uint64_t runs, batches;
     bool unconfirmed; /* replicas have not answered in time, and are not waited for again */
-    size_t piece_len;
-    struct ulid piece[PIECE]; /* cancelled, and perhaps not at a replica yet */
+    size_t chunk_len;
+    struct ulid piece[CHUNK]; /* cancelled, and perhaps not at a replica yet */
     struct ulid replica;      /* the last one that was looked at, */
     uint32_t replica_owner;   /* and its owner */
     bool more_replicas;
@@ -59,7 +59,7 @@ static void on_confirmed(void *arg, bool in_time)
     struct cancelling *x = arg;
 
     x->unconfirmed = x->unconfirmed || !in_time;
-    x->piece_len = 0;
+    x->chunk_len = 0;
     scope_defer_post(scope_of(x), &x->go, go, x);
 }
 
@@ -71,7 +71,7 @@ static void on_cancelled(void *arg, const struct answer_error *error, const stru
 
     if (error == NULL) {
         *(run_is_batch(run) ? &x->batches : &x->runs) += 1;
-        x->piece[x->piece_len++] = run->id;
+        x->piece[x->chunk_len++] = run->id;
     } else if (error->code != ANSWER_CONFLICT) {
         x->query->error = *error;
     }
@@ -115,9 +115,9 @@ static void go(void *arg)
     if (x->out != 0) {
         return;
     }
-    if (x->piece_len != 0) {
+    if (x->chunk_len != 0) {
         runs_cancel_confirm(x->query->node, scope_of(x), x->piece,
-                            x->unconfirmed ? 0 : x->piece_len, on_confirmed, x);
+                            x->unconfirmed ? 0 : x->chunk_len, on_confirmed, x);
         return;
     }
     if (x->at == x->len) {
@@ -129,7 +129,7 @@ static void go(void *arg)
         finish(x);
         return;
     }
-    for (size_t looks = 0; looks < LOOKS_MAX && x->out + x->piece_len < PIECE && x->at < x->len;
+    for (size_t looks = 0; looks < LOOKS_MAX && x->out + x->chunk_len < CHUNK && x->at < x->len;
          looks++) {
         struct ulid id = x->ids[x->at++];
         enum round its = round_of(x, id);
@@ -212,8 +212,8 @@ static void on_replicas(void *arg, int status, const struct run *runs, size_t le
 
 static void read_replicas(struct cancelling *x)
 {
-    base_asked(job_store_all_copies(x->query->node->store, scope_of(x), x->replica_owner,
-                                    x->replica, REPLICAS_PAGE, on_replicas, x));
+    base_asked(job_store_all_replicas(x->query->node->store, scope_of(x), x->replica_owner,
+                                      x->replica, REPLICAS_PAGE, on_replicas, x));
 }
 
 static bool is_any_absent(const struct node *n)

@@ -19,7 +19,7 @@
 #include <string.h>
 
 #include "agent/cluster/uv_roster.h"
-#include "agent/runs/replicas/uv_copy.h"
+#include "agent/runs/replicas/uv_replication.h"
 #include "common/fields.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -290,14 +290,14 @@ static void choose_nodes(struct claiming *x)
 
 /* ---- telling without waiting ---- */
 
-static void told_self(void *arg, int status, const struct job_claim *claim)
+static void reported_self(void *arg, int status, const struct job_claim *claim)
 {
 }
 
-static void tell(struct node *n, uint32_t to, const char *key, const struct job_claim *c)
+static void report(struct node *n, uint32_t to, const char *key, const struct job_claim *c)
 {
     if (to == n->id32) {
-        store(n, &n->scope, key, c, told_self, n);
+        store(n, &n->scope, key, c, reported_self, n);
     } else {
         post(n, &n->scope, to, key, c, NULL, NULL);
     }
@@ -311,7 +311,7 @@ void runs_claim_drop(struct node *n, struct str key, struct ulid run)
 
     if (str_copy(name, sizeof(name), key) == 0) {
         for (size_t i = voters_of(n, key, voters); i-- > 0;) {
-            tell(n, voters[i], name, &c);
+            report(n, voters[i], name, &c);
         }
     }
 }
@@ -387,7 +387,7 @@ static void win(void *arg)
     end_round(x);
     for (size_t i = 0; i < x->voters; i++) {
         if (x->questions[i].reply == REPLY_PENDING) {
-            tell(x->node, x->questions[i].node, x->key, &x->claim);
+            report(x->node, x->questions[i].node, x->key, &x->claim);
         }
     }
     claim_end(x, ANSWER_OK, NULL);
@@ -402,7 +402,7 @@ static void lose(struct claiming *x)
     end_round(x);
     for (size_t i = 0; i < x->voters; i++) {
         if (x->questions[i].reply == REPLY_GRANTED || x->questions[i].reply == REPLY_PENDING) {
-            tell(x->node, x->questions[i].node, x->key, &drop);
+            report(x->node, x->questions[i].node, x->key, &drop);
         }
     }
     find_their_run(x);

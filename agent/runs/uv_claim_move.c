@@ -302,7 +302,7 @@ static void read_page(struct runs_claims_walk *w, struct str after)
 
 /* ---- the part's hooks ---- */
 
-void runs_claims_look(struct node *n)
+void runs_claims_tick(struct node *n)
 {
     struct runs_claims *c = n->runs->claims;
     char text[TEXT_CAP];

@@ -5,7 +5,7 @@
 
 #include "agent/base/files.h"
 #include "agent/base/uv_bodies.h"
-#include "agent/runs/replicas/uv_copy.h"
+#include "agent/runs/replicas/uv_replication.h"
 #include "common/insist.h"
 #include "common/sys/sys.h"
 
@@ -54,8 +54,8 @@ static bool is_file(struct str file)
     return false;
 }
 
-enum answer_code runs_peer_may_copy(struct node *n, struct str file, uint64_t bytes,
-                                    struct answer_error *ret)
+enum answer_code runs_peer_may_replicate(struct node *n, struct str file, uint64_t bytes,
+                                         struct answer_error *ret)
 {
     const struct settings *s = &n->settings;
     bool payload = str_eqs(file, "payload");
@@ -120,8 +120,8 @@ int runs_peer_put(struct node *n, struct str from, struct ulid id, uint32_t atte
     return rc;
 }
 
-int runs_peer_copy_put(struct node *n, struct ulid id, uint32_t attempt, struct str file,
-                       const char *spool_name)
+int runs_peer_replica_put(struct node *n, struct ulid id, uint32_t attempt, struct str file,
+                          const char *spool_name)
 {
     char dir[SANDBOX_DIR_CAP];
     int rc = str_eqs(file, "payload") ? runs_ahead_put(n, id, spool_name) : -EINVAL;

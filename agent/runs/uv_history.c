@@ -127,7 +127,7 @@ static void count(struct node *n)
 {
     struct history *h = n->history;
     const uint64_t busy_ms = executor_busy_us(n) / 1000;
-    struct history_quarter now = { .v[HISTORY_SLOTS] = room_slots(executor_room(n)) };
+    struct history_quarter now = { .v[HISTORY_SLOTS] = capacity_slots(executor_capacity(n)) };
     struct job_counts counts;
 
     job_core_counts(queue_of(n), &counts);
@@ -156,7 +156,7 @@ static void write_own(struct node *n)
     n->history->unwritten = (struct history_quarter){ { 0 } };
 }
 
-static void look(struct node *n)
+static void tick(struct node *n)
 {
     struct history *h = n->history;
     const uint64_t now = loop_now_ms(n->loop);
@@ -254,7 +254,7 @@ static void release(struct node *n)
 
 const struct node_part history_part = {
     .start = start,
-    .look = look,
+    .tick = tick,
     .run_ended = on_ended,
     .close = close_all,
     .release = release,

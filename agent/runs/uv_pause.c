@@ -114,7 +114,7 @@ void runs_pause_drop(struct node *n, const char *job)
 static uint64_t queued(const struct node *n, const char *job)
 {
     struct job_job_counts here;
-    struct row_job_told told;
+    struct row_job_published reported;
     struct table_row_view row;
     const void *pos = NULL;
     uint64_t sum = 0;
@@ -128,8 +128,8 @@ static uint64_t queued(const struct node *n, const char *job)
         const struct member *m = LIST_ITEM(l, struct member, link);
         if (m->alive &&
             table_get(table_core(n->table), TABLE_RUNS, str_of(m->name), str_of(key), &row) &&
-            row_job_told_parse(row.value, &told, NULL) == 0) {
-            sum += told.by_state[RUN_QUEUED];
+            row_job_published_parse(row.value, &reported, NULL) == 0) {
+            sum += reported.by_state[RUN_QUEUED];
         }
     }
     return sum;

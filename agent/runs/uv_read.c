@@ -62,7 +62,7 @@ static void on_run(void *arg, int status, const struct run *run, bool own)
     struct query *q = arg;
     struct run here;
 
-    if (own || !executor_guest(q->node, q->id, &here) ||
+    if (own || !executor_remote_attempt(q->node, q->id, &here) ||
         (status == 0 && run_is_ended(run) &&
          (run->epoch >= here.epoch || job_replica_cmp(run, &here) > 0))) {
         answer_run(q, status, run);
@@ -199,7 +199,7 @@ struct job *runs_job_parse(struct node *n, struct str text, enum job_mode mode, 
     }
     if (rc == 0 &&
         ((rc = name_image(n, job, base, problems, &e)) != 0 ||
-         (rc = room_document_check(job, problems, &e)) != 0 ||
+         (rc = capacity_document_check(job, problems, &e)) != 0 ||
          (rc = check(n, job, problems, &e)) != 0 || (rc = runs_level_check(n, &level, &e)) != 0)) {
         job = job_free(job);
     }

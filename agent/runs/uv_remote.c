@@ -50,7 +50,7 @@ static struct runs_remote *remote_new(struct node *n, const struct run *run, con
         .epoch = run->epoch,
         .attempt = run->attempt,
         .heard_ms = loop_now_ms(n->loop),
-        .memory_bytes = room_reserve_of(&run->limits),
+        .memory_bytes = capacity_reserve_of(&run->limits),
         .cores_milli = run->limits.cores_milli,
     };
     (void)str_copy(r->peer, sizeof(r->peer), str_of(peer));
@@ -88,7 +88,7 @@ bool runs_is_elsewhere(struct node *n, struct ulid id, uint32_t attempt, char ds
 
 /* ---- cancelling ---- */
 
-static void remote_lost(struct runs_remote *r, bool innocent, const char *why);
+static void remote_lost(struct runs_remote *r, bool uncharged, const char *why);
 
 struct recall {
     struct node *node;
@@ -159,14 +159,14 @@ static void remote_over(struct runs_remote *r, const struct job_result *result)
     runs_step_job(n, &ev);
 }
 
-static void remote_lost(struct runs_remote *r, bool innocent, const char *why)
+static void remote_lost(struct runs_remote *r, bool uncharged, const char *why)
 {
     char detail[ERR_TEXT_MAX];
     char id[ULID_TEXT_CAP];
     const struct job_result lost = {
         .reason = RUN_REASON_NODE_LOST,
         .exit_code = -1,
-        .innocent = innocent && !r->started,
+        .uncharged = uncharged && !r->started,
         .detail = detail,
     };
 
@@ -475,7 +475,7 @@ static void end_done(void *arg)
             /* An earlier owner had heard nothing of its offer, took the attempt for lost and called
              * it off. Nobody has asked for the end of the run. */
             result.reason = RUN_REASON_NODE_LOST;
-            result.innocent = true;
+            result.uncharged = true;
         }
         remote_over(r, &result);
         answer_when_durable(n, x->query, id);
@@ -641,7 +641,7 @@ static void check(struct node *n, const char *peer)
     mem_free(v);
 }
 
-void runs_remote_look(struct node *n)
+void runs_remote_tick(struct node *n)
 {
     uint64_t now = loop_now_ms(n->loop);
 

@@ -241,7 +241,7 @@ enum answer_code runs_admits(struct node *n, uint64_t payload_bytes, struct answ
         e.retry_after_s = RETRY_AFTER_S;
         (void)snprintf(e.detail, sizeof e.detail, "%zu runs wait already (store.max_queued)",
                        waiting);
-    } else if (!runs_copy_enough(n)) {
+    } else if (!runs_replication_enough(n)) {
         e.code = ANSWER_TOO_FEW;
         e.retry_after_s = RETRY_AFTER_S;
         (void)snprintf(e.detail, sizeof e.detail,
@@ -266,11 +266,11 @@ static void answer_submit(struct request *r, const struct job_effect *fx)
 
     ulid_format(r->id, id);
     if (fx->status == 0) {
-        struct run told = *fx->run;
+        struct run reported = *fx->run;
         r->claimed = false; /* the key is the run's now */
-        runs_pause_say(r->node, &told);
-        runs_batch_say(r->node, &told);
-        request_succeed(r, &told);
+        runs_pause_say(r->node, &reported);
+        runs_batch_say(r->node, &reported);
+        request_succeed(r, &reported);
         return;
     }
     docs_drop(&r->node->runs->docs, str_of(id));

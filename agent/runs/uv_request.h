@@ -5,7 +5,7 @@
 #ifndef AGENT_RUNS_UV_REQUEST_H
 #define AGENT_RUNS_UV_REQUEST_H
 
-#include "agent/runs/replicas/uv_copy.h"
+#include "agent/runs/replicas/uv_replication.h"
 
 enum { RETRY_AFTER_S = 1, RETRY_AFTER_DRAIN_S = 10 };
 

@@ -67,11 +67,11 @@ static void outputs_remove(struct node *n, const struct job_store_gone *gone, si
 static void directory_remove(struct node *n, struct ulid run, uint32_t attempt)
 {
     char name[SANDBOX_DIR_CAP];
-    struct run guest;
+    struct run remote_attempt;
 
     /* The executor removes its guest's directory. Without one, a guest that is just being taken up
      * after a restart would begin anew. */
-    if (executor_guest(n, run, &guest) && guest.attempt == attempt) {
+    if (executor_remote_attempt(n, run, &remote_attempt) && remote_attempt.attempt == attempt) {
         return;
     }
     sandbox_dir_name(run, attempt, name);

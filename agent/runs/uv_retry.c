@@ -159,7 +159,7 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
     struct answer_error refusal;
 
     if (status == -ENOENT) {
-        base_asked(job_store_get_copy(r->node->store, scope_of(r), r->id, on_replica, r));
+        base_asked(job_store_get_replica(r->node->store, scope_of(r), r->id, on_replica, r));
     } else if (status != 0) {
         request_fail_store(r, status);
     } else if (spec == NULL) {

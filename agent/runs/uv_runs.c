@@ -8,7 +8,7 @@
 
 #include "agent/cluster/uv_roster.h"
 #include "agent/runs/leases/uv_limits.h"
-#include "agent/runs/replicas/uv_copy.h"
+#include "agent/runs/replicas/uv_replication.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
@@ -67,8 +67,8 @@ static void on_loaded_some(void *arg, int status, const struct run *runs, size_t
         } else {
             runs_remote_recover(n, &runs[i]);
         }
-        runs_copy_recovered(n, &runs[i]);
-        BASE_TELL(n, run_recovered, n, &runs[i]);
+        runs_replication_recovered(n, &runs[i]);
+        BASE_NOTIFY(n, run_recovered, n, &runs[i]);
     }
 }
 
@@ -80,7 +80,7 @@ static void on_loaded(void *arg, int status)
         log_error("the unfinished runs could not be read: %s", err_name(status));
         n->on_broken(n->arg, "the store could not be read");
     } else {
-        runs_heir_return(n);
+        runs_failover_return(n);
     }
 }
 
@@ -101,7 +101,7 @@ static void resume(void *arg)
 
 static void exec_hello(struct node *n)
 {
-    struct runs_event ev = { .type = RUNS_EV_ROOM };
+    struct runs_event ev = { .type = RUNS_EV_CAPACITY };
 
     (void)runs_step(n, &ev);
     learn_set_cluster(n, runs_core_peers_len(n->runs->core) + 1, runs_core_largest(n->runs->core));
@@ -120,9 +120,9 @@ static void exec_adopted(struct node *n)
     runs_step_job(n, &ev);
     if (!n->ready) {
         n->ready = true;
-        BASE_TELL(n, ready, n);
-        runs_limits_look(n);
-        runs_lease_look(n);
+        BASE_NOTIFY(n, ready, n);
+        runs_limits_tick(n);
+        runs_lease_tick(n);
         if (!n->loading) {
             executor_announce_ready(n);
         }
@@ -173,7 +173,7 @@ static bool exec_has(struct node *n, struct ulid run)
 {
     struct run now;
 
-    return job_core_run(queue_of(n), run, &now) || runs_heir_takes(n, run);
+    return job_core_run(queue_of(n), run, &now) || runs_failover_takes(n, run);
 }
 
 static const struct executor_owner as_owner = {
@@ -182,12 +182,12 @@ static const struct executor_owner as_owner = {
     .started = exec_started,
     .ended = exec_ended,
     .returned = exec_returned,
-    .room = runs_room_freed,
+    .capacity = runs_capacity_freed,
     .removed = runs_retention_go_on,
     .knows = exec_knows,
     .has = exec_has,
     .permits = runs_lease_permits,
-    .guest_began = runs_lease_started,
+    .remote_attempt_began = runs_lease_started,
     .quota = runs_quota_most,
 };
 
@@ -233,7 +233,7 @@ static int start(struct node *n, struct err *e)
                   .seed = sys_random_u64(),
                   .k0 = k0,
                   .k1 = k1 },
-        .room = executor_room(n),
+        .capacity = executor_capacity(n),
         .settle_ms = SETTLE_MS,
     };
 
@@ -247,20 +247,20 @@ static int start(struct node *n, struct err *e)
     list_init(&r->remotes.end_waits);
     list_init(&r->copies.list);
     r->copies.on_event = runs_step_job;
-    r->copies.on_refused = runs_heir_refused;
-    r->copies.take_over = runs_heir_take_id;
-    r->copies.is_taking_over = runs_heir_takes;
-    r->tell_claims = runs_room_tell;
+    r->copies.on_refused = runs_failover_refused;
+    r->copies.take_over = runs_failover_take_id;
+    r->copies.is_taking_over = runs_failover_takes;
+    r->report_claims = runs_capacity_publish;
     runs_place_init(n);
     runs_requests_init(n);
     runs_senders_init(n);
-    runs_heirs_init(n);
+    runs_failover_init(n);
     runs_repair_init(n);
     runs_ahead_init(n);
     runs_claims_init(n);
     runs_lease_init(n);
     r->leases->on_event = runs_step_job;
-    r->leases->has_failed_over = runs_heir_has_failed_over;
+    r->leases->has_failed_over = runs_failover_has_failed_over;
     r->leases->overlap_news = runs_overlap_news;
     r->leases->read_starts = runs_limits_read_starts;
     runs_replaced_init(n);
@@ -279,24 +279,24 @@ static int start(struct node *n, struct err *e)
     return rc == 0 ? runs_rows_start(n) : rc;
 }
 
-static void look(struct node *n)
+static void tick(struct node *n)
 {
-    runs_heir_look(n);
-    runs_copy_look(n);
-    runs_senders_look(n);
-    runs_repair_look(n);
-    runs_leave_look(n);
-    runs_ahead_look(n);
-    runs_remote_look(n);
-    runs_submits_look(n);
-    runs_rows_look(n);
-    runs_claims_look(n);
-    runs_batches_look(n);
-    runs_replaced_look(n);
-    runs_limits_look(n);
-    runs_limits_old_look(n);
-    runs_lease_look(n);
-    runs_quota_look(n);
+    runs_failover_tick(n);
+    runs_replication_tick(n);
+    runs_senders_tick(n);
+    runs_repair_tick(n);
+    runs_leave_tick(n);
+    runs_ahead_tick(n);
+    runs_remote_tick(n);
+    runs_submits_tick(n);
+    runs_rows_tick(n);
+    runs_claims_tick(n);
+    runs_batches_tick(n);
+    runs_replaced_tick(n);
+    runs_limits_tick(n);
+    runs_limits_old_tick(n);
+    runs_lease_tick(n);
+    runs_quota_tick(n);
     if (n->runs->drained) {
         runs_settle_later(n);
     }
@@ -322,21 +322,21 @@ static void on_member(struct node *n, const struct member_news *news)
         runs_remote_peer_gone(n, m->name);
     }
     if (news->went) {
-        runs_copy_member(n, m->id, false);
+        runs_replication_member(n, m->id, false);
     }
     n->runs->copies.changed = n->runs->copies.changed || news->came || news->went;
     if (news->died) {
-        runs_heir_gone(n, m->id);
+        runs_failover_gone(n, m->id);
     }
     if (news->came) {
         runs_rows_replay(n, str_of(m->name));
         runs_claims_member_came(n);
-        runs_copy_member(n, m->id, true);
-        runs_holder_check(n, m);
+        runs_replication_member(n, m->id, true);
+        runs_replica_node_check(n, m);
     }
     if (n->ready) {
-        runs_replaced_look(n);
-        runs_lease_look(n);
+        runs_replaced_tick(n);
+        runs_lease_tick(n);
     }
 }
 
@@ -362,9 +362,9 @@ static void release(struct node *n)
     struct runs *r = n->runs;
 
     runs_requests_free(n);
-    runs_copies_free(n);
+    runs_replications_free(n);
     runs_senders_free(n);
-    runs_heirs_free(n);
+    runs_failover_free(n);
     runs_limits_free(n);
     runs_lease_free(n);
     runs_decisions_free(n);
@@ -376,7 +376,7 @@ static void release(struct node *n)
 
 const struct node_part runs_part = {
     .start = start,
-    .look = look,
+    .tick = tick,
     .reload = reload,
     .member = on_member,
     .job = on_job,

@@ -225,7 +225,7 @@ void runs_get_anywhere(struct node *n, struct ulid id, answer_run_fn *fn, void *
 
 void runs_said_started(struct node *n, struct query *q, struct str from, struct str body);
 void runs_said_ended(struct node *n, struct query *q, struct str from, struct str body);
-void runs_asked_for_room(struct node *n, struct query *q, struct str from, struct str body);
+void runs_asked_for_capacity(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_for_load(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_to_keep(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_what_became(struct node *n, struct query *q, struct str from, struct str body);
@@ -250,10 +250,10 @@ enum answer_code runs_peer_may_put(struct node *n, struct str from, struct ulid 
 int runs_peer_put(struct node *n, struct str from, struct ulid id, uint32_t attempt,
                   struct str file, const char *spool_name);
 /* The same for a file that comes ahead of its copy's record: a payload, or "stdout", …. */
-enum answer_code runs_peer_may_copy(struct node *n, struct str file, uint64_t bytes,
-                                    struct answer_error *ret);
-int runs_peer_copy_put(struct node *n, struct ulid id, uint32_t attempt, struct str file,
-                       const char *spool_name);
+enum answer_code runs_peer_may_replicate(struct node *n, struct str file, uint64_t bytes,
+                                         struct answer_error *ret);
+int runs_peer_replica_put(struct node *n, struct ulid id, uint32_t attempt, struct str file,
+                          const char *spool_name);
 
 /* ---- the queue as a whole ---- */
 

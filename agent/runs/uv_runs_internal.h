@@ -40,7 +40,8 @@ struct runs {
     bool drained;
     void (*on_drained)(void *arg);
     void *drained_arg;
-    void (*tell_claims)(struct node *n); /* after each step; uv_room.c steps the core itself */
+    void (*report_claims)(
+        struct node *n); /* after each step; uv_capacity.c steps the core itself */
 
     struct list placing;      /* uv_place.c: runs that wait for what placement has to know */
     uint64_t placings;        /* so many were there */
@@ -61,11 +62,11 @@ struct runs {
         struct list end_waits; /* struct query: answered when that run's end is durable */
         uint64_t check_ms;     /* the next look at what peers have of ours */
     } remotes;
-    struct { /* uv_copy.c: what others have to know of our runs */
+    struct { /* uv_replication.c: what others have to know of our runs */
         struct list list;
         struct map by_run;
-        size_t owed;  /* of ended runs */
-        bool changed; /* the replica loop has to walk the store again */
+        size_t pending; /* of ended runs */
+        bool changed;   /* the replica loop has to walk the store again */
         /* Copying knows neither the queue's effects nor take-overs. It reports to these: */
         void (*on_event)(struct node *n, struct job_event *ev);       /* STORED, HOLDERS */
         void (*on_refused)(struct node *n, const struct run *stands); /* another record stands */
@@ -83,7 +84,7 @@ struct runs {
         struct scope_timer late;
         uint64_t sweep_ms; /* when idle senders are freed next */
     } senders;
-    struct runs_heirs *heirs;         /* uv_heir.c */
+    struct runs_failovers *failovers; /* uv_failover.c */
     struct runs_repair *repair;       /* uv_repair.c */
     struct runs_leave *leave;         /* uv_leave.c; NULL: the node is not leaving */
     struct runs_decisions *decisions; /* uv_explain.c */
@@ -117,14 +118,14 @@ struct runs_outcome {
 struct runs_outcome runs_step(struct node *n, struct runs_event *ev); /* sets the times */
 void runs_step_job(struct node *n, struct job_event *ev);
 void runs_settle_later(struct node *n);
-void runs_room_freed(struct node *n);
+void runs_capacity_freed(struct node *n);
 
 /* -- uv_absent.c -- */
 /* The name of a missing or departed node that could take such a run; NULL: there is none. */
 const char *runs_absent_fit(const struct node *n, const struct route_request *request);
 
-/* -- uv_room.c -- */
-void runs_room_tell(struct node *n);
+/* -- uv_capacity.c -- */
+void runs_capacity_publish(struct node *n);
 
 /* -- uv_pause.c -- */
 int runs_pause_start(struct node *n);
@@ -134,7 +135,7 @@ void runs_pause_drop(struct node *n, const char *job);      /* there is no such 
 
 /* -- uv_batch.c -- */
 void runs_batches_init(struct node *n);
-void runs_batches_look(struct node *n);
+void runs_batches_tick(struct node *n);
 void runs_batch_place(struct node *n, const struct run *run);   /* JOB_FX_PLACE */
 void runs_batch_recover(struct node *n, const struct run *run); /* of an earlier life or owner */
 bool runs_batch_stop(struct node *n, struct ulid id);           /* False: there is no such batch */
@@ -164,7 +165,7 @@ void runs_requests_free(struct node *n);
 void runs_requests_forget(struct node *n, const void *arg);
 void runs_fx_accept(struct node *n, const struct job_effect *fx);
 void runs_fx_answer(struct node *n, const struct job_effect *fx);
-void runs_submits_look(struct node *n); /* tries the submits again that wait for gossip */
+void runs_submits_tick(struct node *n); /* tries the submits again that wait for gossip */
 /* There is another revision of the job, or none any more: what is known of it is forgotten. */
 void runs_job_changed(struct node *n, struct str name);
 
@@ -200,7 +201,7 @@ bool runs_remote_stop(struct node *n, struct ulid id, uint32_t attempt);
 void runs_remote_recover(struct node *n, const struct run *run);
 void runs_remote_ended(struct node *n, const struct run *run); /* JOB_FX_ENDED */
 void runs_remote_peer_gone(struct node *n, const char *peer);
-void runs_remote_look(struct node *n);
+void runs_remote_tick(struct node *n);
 void runs_remote_forget(struct node *n, const void *arg);
 /* The attempt is at run->node, under its new epoch: it is asked at once. */
 void runs_remote_adopt(struct node *n, const struct run *run);
@@ -234,7 +235,7 @@ void runs_claim_drop(struct node *n, struct str key, struct ulid run);
 
 /* -- uv_claim_move.c -- */
 void runs_claims_init(struct node *n);
-void runs_claims_look(struct node *n);
+void runs_claims_tick(struct node *n);
 void runs_claims_member_came(struct node *n);
 /* Do the arbiters of the present roster have every key that this node knows? */
 bool runs_claims_are_placed(struct node *n);
@@ -268,7 +269,7 @@ void runs_retention_drop_replica(struct node *n, const struct run *run);
 /* -- uv_rows.c: what peers say of themselves, and this node of its load -- */
 int runs_rows_start(struct node *n);
 void runs_rows_replay(struct node *n, struct str name);
-void runs_rows_look(struct node *n);
+void runs_rows_tick(struct node *n);
 
 /* -- uv_probe.c -- */
 /* Says in the request whether the job has a worker, and if so tells the core of this node's. */

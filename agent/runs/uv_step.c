@@ -9,7 +9,7 @@
 
 #include "agent/base/files.h"
 #include "agent/runs/leases/uv_limits.h"
-#include "agent/runs/replicas/uv_copy.h"
+#include "agent/runs/replicas/uv_replication.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -39,7 +39,7 @@ static void on_written(void *arg, int status)
     if (status != 0) {
         log_error("a run's record could not be written: %s", err_name(status));
     } else if (w->run != NULL) {
-        runs_copy_stored(w->node, w->run);
+        runs_replication_stored(w->node, w->run);
     }
     (void)scope_end(scope_of(w));
     runs_step_job(w->node, &ev);
@@ -59,7 +59,7 @@ static void on_end_written(void *arg, int status, const struct run *run, const s
 void runs_outbox_changed(struct node *n, const struct run *run, bool with_output)
 {
     if (run_is_ended(run)) {
-        (with_output ? runs_copy_stored : runs_copy_marked)(n, run);
+        (with_output ? runs_replication_stored : runs_replication_marked)(n, run);
     }
 }
 
@@ -121,7 +121,7 @@ static void store(struct node *n, const struct job_effect *fx)
         return;
     }
     if (!is_final) {
-        runs_copy_stored(n, fx->run);
+        runs_replication_stored(n, fx->run);
     }
     if (fx->seq == 0) {
         base_asked(job_store_put_run(n->store, NULL, fx->run, fx->former, NULL, NULL));
@@ -154,7 +154,7 @@ static void ended(struct node *n, const struct run *run)
 
     runs_remote_ended(n, run);
     if (run->debug == RUN_DEBUG_NONE) {
-        BASE_TELL(n, run_ended, n, run);
+        BASE_NOTIFY(n, run_ended, n, run);
     }
     log_debug("run %s of '%s' ended: %s (%s)", base_id_text(run->id, id), run->job,
               run_state_name((enum run_state)run->state),
@@ -184,7 +184,7 @@ static void carry_out(struct node *n, const struct job_effect *fx)
         }
         return;
     case JOB_FX_CHANGED:
-        watch_tell(n, fx->run);
+        watch_notify(n, fx->run);
         return;
     case JOB_FX_ENDED:
         ended(n, fx->run);
@@ -252,13 +252,13 @@ struct runs_outcome runs_step(struct node *n, struct runs_event *ev)
         carry_out(n, &fx.jobs.v[i]);
     }
     r->stepping = false;
-    if (fx.capacity) {
-        runs_room_freed(n);
+    if (fx.capacity_freed) {
+        runs_capacity_freed(n);
     }
     if (fx.claim_lost) {
         telemetry_count(n->metrics, TELEMETRY_DROPPED_TOTAL, TELEMETRY_LABELS("room_claims"), 1);
     }
-    r->tell_claims(n);
+    r->report_claims(n);
     tick_at(r);
     return said;
 }
@@ -285,11 +285,11 @@ static void settle(void *arg)
 {
     struct node *n = arg;
     struct runs *r = n->runs;
-    struct job_event capacity = { .type = JOB_EV_CAPACITY };
+    struct job_event freed = { .type = JOB_EV_CAPACITY };
 
     if (r->capacity_freed) {
         r->capacity_freed = false;
-        runs_step_job(n, &capacity);
+        runs_step_job(n, &freed);
     }
     if (r->drained && r->on_drained != NULL && executor_is_drained(n) && runs_lease_may_stop(n)) {
         TAKE(r->on_drained)(r->drained_arg);
@@ -301,7 +301,7 @@ void runs_settle_later(struct node *n)
     scope_defer_post(&n->scope, &n->runs->settle, settle, n);
 }
 
-void runs_room_freed(struct node *n)
+void runs_capacity_freed(struct node *n)
 {
     n->runs->capacity_freed = true;
     runs_settle_later(n);

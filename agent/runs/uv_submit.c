@@ -178,7 +178,7 @@ static bool await_gossip(struct request *r, void (*step)(struct request *r), uns
     return true;
 }
 
-void runs_submits_look(struct node *n)
+void runs_submits_tick(struct node *n)
 {
     struct list now;
 
@@ -195,7 +195,7 @@ static void placeable(struct request *r);
 
 static bool possible(struct request *r)
 {
-    struct str texts[ROOM_TEXTS_MAX];
+    struct str texts[CAPACITY_TEXTS_MAX];
     struct route_request req;
     struct route_verdict verdict;
     char why[ERR_TEXT_MAX];
@@ -210,7 +210,7 @@ static bool possible(struct request *r)
                      r->run.image);
         return false;
     }
-    room_request_of(&r->run, r->doc->job, texts, &req);
+    capacity_request_of(&r->run, r->doc->job, texts, &req);
     supply_programs_request(r->node, &r->run, r->doc->job, &req);
     if (r->doc->job->wait_for_node || runs_core_possible(r->node->runs->core, &req, &verdict) ||
         runs_absent_fit(r->node, &req) != NULL) {
@@ -451,7 +451,7 @@ static void with_document(struct request *r, const struct runs_submit_args *s)
         as_batch(&r->run, s);
     }
     r->run.ends_stand = runs_level_reached(n, PROTOCOL_0_4);
-    runs_copy_choose(n, &r->run);
+    runs_replication_choose(n, &r->run);
     run_set_text(r->run.entry_node, sizeof r->run.entry_node, str_of(n->settings.node.name));
     r->run.trigger = (uint8_t)s->trigger;
     memcpy(r->run.cause, r->cause, sizeof r->run.cause);
@@ -742,7 +742,7 @@ void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index
     r->run.image_digest = batch->image_digest;
     memcpy(r->run.cause, batch->cause, sizeof r->run.cause);
     memcpy(r->run.entry_node, batch->entry_node, sizeof r->run.entry_node);
-    runs_copy_choose(n, &r->run);
+    runs_replication_choose(n, &r->run);
     payload_copy(r, (struct str){ job->payload, job->payload_len });
     r->run.payload_bytes = job->payload_len;
     choose_profile(r);
@@ -776,7 +776,7 @@ static void on_accepted(void *arg, int status, bool replayed, const struct run *
     }
     /* Replayed: nothing was written, and the queue forgets this one. STORED follows when its
      * holders have it, too. */
-    runs_copy_accepted(a.node, a.id, replayed ? -EEXIST : status);
+    runs_replication_accepted(a.node, a.id, replayed ? -EEXIST : status);
 }
 
 void runs_fx_accept(struct node *n, const struct job_effect *fx)
@@ -786,7 +786,7 @@ void runs_fx_accept(struct node *n, const struct job_effect *fx)
 
     INSIST(r != NULL);
     /* The payload stays as long as the record may be in the store, whatever becomes of the request:
-     * runs_copy gives both up, or none. */
+     * runs_replication gives both up, or none. */
     r->spool_name[0] = '\0';
     *a = (struct accepting){ .node = n, .token = r->token, .seq = fx->seq, .id = fx->run->id };
     if (r->inline_payload != NULL && r->inline_payload_len != 0) {
@@ -795,7 +795,7 @@ void runs_fx_accept(struct node *n, const struct job_effect *fx)
             n->store, key, (struct str){ r->inline_payload, r->inline_payload_len }, false));
         r->inline_payload = mem_free(r->inline_payload);
     }
-    runs_copy_accept(n, fx->run, fx->seq);
+    runs_replication_accept(n, fx->run, fx->seq);
     base_asked(job_store_accept_run(n->store, scope_of(a), fx->run,
                                     r->has_spec ? r->doc->job : NULL, str_of(r->key), on_accepted,
                                     a));

@@ -192,12 +192,12 @@ int sandbox_log_header_decode(const uint8_t src[LOG_HEADER], struct log_shape *r
 
 /* Where the byte at position pos of a stream of total bytes is. */
 enum log_where { LOG_HEAD, LOG_GAP, LOG_RING, LOG_END };
-struct log_piece {
+struct log_chunk {
     enum log_where where;
     uint64_t offset; /* in the file (LOG_RING: counted behind the header) */
     uint64_t n;      /* bytes in one go; of LOG_GAP: how many are lost */
 };
-struct log_piece sandbox_log_locate(const struct log_shape *s, uint64_t total, uint64_t pos,
+struct log_chunk sandbox_log_locate(const struct log_shape *s, uint64_t total, uint64_t pos,
                                     bool live);
 /* The visible mark; returns its length (< LOG_MARK_MAX). */
 size_t sandbox_log_mark(uint64_t lost, char dst[LOG_MARK_MAX]);

@@ -45,29 +45,29 @@ int sandbox_log_header_decode(const uint8_t src[LOG_HEADER], struct log_shape *r
     return 0;
 }
 
-struct log_piece sandbox_log_locate(const struct log_shape *s, uint64_t total, uint64_t pos,
+struct log_chunk sandbox_log_locate(const struct log_shape *s, uint64_t total, uint64_t pos,
                                     bool live)
 {
     if (pos >= total) {
-        return (struct log_piece){ .where = LOG_END };
+        return (struct log_chunk){ .where = LOG_END };
     }
     if (pos < s->head) {
         uint64_t end = total < s->head ? total : s->head;
-        return (struct log_piece){ .where = LOG_HEAD, .offset = pos, .n = end - pos };
+        return (struct log_chunk){ .where = LOG_HEAD, .offset = pos, .n = end - pos };
     }
     uint64_t first = s->head; /* the oldest position that the ring still has */
     if (total - s->head > s->ring) {
         first = total - s->ring + (live ? sandbox_log_margin(s) : 0);
     }
     if (pos < first) {
-        return (struct log_piece){ .where = LOG_GAP, .n = first - pos };
+        return (struct log_chunk){ .where = LOG_GAP, .n = first - pos };
     }
     uint64_t at = (pos - s->head) % s->ring;
     uint64_t n = s->ring - at;
     if (n > total - pos) {
         n = total - pos;
     }
-    return (struct log_piece){ .where = LOG_RING, .offset = at, .n = n };
+    return (struct log_chunk){ .where = LOG_RING, .offset = at, .n = n };
 }
 
 size_t sandbox_log_mark(uint64_t lost, char dst[LOG_MARK_MAX])

@@ -60,7 +60,7 @@ int sandbox_cache_open(int dir, const struct cache_order *o, struct cache_holds 
 void sandbox_cache_rest(struct cache_holds *h);
 /* Lets go of caches whose minute is over or that were dropped. Returns the milliseconds until the
  * next look, or -1. */
-int sandbox_cache_look(struct cache_holds *h);
+int sandbox_cache_check(struct cache_holds *h);
 /* Drops caches that no run uses, the longest unused first, until all take at most room_bytes.
  * Returns how many went. */
 unsigned sandbox_cache_trim(int dir, uint64_t room_bytes);
@@ -69,7 +69,7 @@ bool sandbox_cache_drop_one(int dir);
 /* Bytes of all caches. */
 uint64_t sandbox_cache_bytes(int dir);
 /* Drops what is too old, too much or forgotten; then writes the inventory's member "caches". */
-void sandbox_cache_survey(int dir, uint64_t room_bytes, uint64_t age_ms, struct json_w *w);
+void sandbox_cache_scan(int dir, uint64_t room_bytes, uint64_t age_ms, struct json_w *w);
 /* For the launcher: from here on no run finds "JOB/NAME", or any cache of "JOB". It only renames;
  * the next survey removes the files. */
 void sandbox_cache_forget(int dir, const char *which);
@@ -92,7 +92,7 @@ struct volume_host {
     bool shared_ids; /* all jobs have the storage ids themselves */
 };
 /* Writes the inventory's member "volumes". */
-void sandbox_volume_survey(const char *lines, const struct volume_host *host, struct json_w *w);
+void sandbox_volume_scan(const char *lines, const struct volume_host *host, struct json_w *w);
 
 /* ---- paths that a job or an image has made (sys_walk.c) ---- */
 
@@ -118,10 +118,10 @@ bool sandbox_walk_has_dot_dir(const char *path);
 /* Gives the directory to this owner when nothing is in it. True: it did. */
 bool sandbox_walk_give_empty(int dir, uint32_t uid, uint32_t gid);
 
-/* ---- a run's outfit: gathered by the spawner (sys_outfit.c), attached by the set-up process
+/* ---- a run's outfit: gathered by the spawner (sys_attachments.c), attached by the set-up process
  * (sys_attach.c) ---- */
 
-enum { OUTFIT_PARTS_MAX = 2048 };
+enum { ATTACHMENTS_PARTS_MAX = 2048 };
 
 enum part_kind {
     PART_DATA,      /* a volume or a cache: fd */
@@ -131,7 +131,7 @@ enum part_kind {
     PART_LINK, /* to `source` */
 };
 
-struct outfit_part {
+struct attachments_part {
     enum part_kind kind;
     const char *at;
     const char *source; /* on the host; NULL: of a cache */
@@ -149,27 +149,27 @@ struct outfit_part {
 };
 
 /* Its texts point into the spec and into the inventory, which it owns. */
-struct outfit {
+struct attachments {
     struct json_doc *inventory;
     int disk; /* a detached mount; -1: the writable layer is memory */
     enum sandbox_caches caches;
     bool has_dev; /* it needs a /dev of its own */
     size_t len;
-    struct outfit_part parts[OUTFIT_PARTS_MAX];
+    struct attachments_part parts[ATTACHMENTS_PARTS_MAX];
 };
 
 /* Gathers what job->spec needs into a new job->outfit. -ENOSPC: there is no room for its disk;
  * -ENODEV: a volume or device is not here (any more). */
-int sandbox_outfit_gather(struct sandbox_job *job, struct cache_holds *caches, struct err *e);
+int sandbox_attachments_gather(struct sandbox_job *job, struct cache_holds *caches, struct err *e);
 /* Closes all that it holds, a disk too unless that was taken out. NULL is fine; returns NULL. */
-struct outfit *sandbox_outfit_free(struct outfit *o);
+struct attachments *sandbox_attachments_free(struct attachments *o);
 /* In the set-up process, as root in the sandbox's root: puts each part at its place. */
-int sandbox_outfit_attach(const struct sandbox_job *job, struct err *e);
+int sandbox_attachments_attach(const struct sandbox_job *job, struct err *e);
 /* After that, as root of the job's user namespace: does what the devices' hooks would do
  * (sys_driver.c). */
 int sandbox_driver_install(const struct sandbox_job *job, struct err *e);
 /* The MOUNT_ATTR_… flags of a part's mount. */
-uint64_t sandbox_outfit_flags(const struct outfit_part *p);
+uint64_t sandbox_attachments_flags(const struct attachments_part *p);
 
 /* Could the host's users run a set-uid file that a job has left in one of these volumes (the lines
  * of [volumes])? -EPERM: e names the first such volume. */

@@ -135,7 +135,7 @@ struct sandbox_job {
     struct sandbox_spec spec; /* what it was built from, then the run's */
     struct sandbox_plan plan;
     int fd[SPAWN_FDS_MAX];
-    struct outfit *outfit; /* sys_data.h; NULL: it needs none */
+    struct attachments *attachments; /* sys_data.h; NULL: it needs none */
     /* In the set-up process: */
     int null_fd;
     int uts;        /* its UTS namespace; -1 */
@@ -285,12 +285,12 @@ int sandbox_caps_keep_only(uint64_t caps, struct err *e); /* permitted and effec
 /* sys_seccomp.c: built once by the launcher. */
 enum filter_kind {
     FILTER_STRICT = 1, /* without the calls that root in a job has, and debuggers */
-    FILTER_GATED = 2,  /* a slot's: who knows its key may build sandboxes (sys_gate.h) */
+    FILTER_GATED = 2,  /* a slot's: who knows its key may build sandboxes (sys_keyed.h) */
 };
 int sandbox_filter_build(unsigned kind, struct sock_fprog *ret, struct err *e);
 /* Of one without gates. Needs no_new_privs, or root's rights. */
 int sandbox_filter_load(const struct sock_fprog *filter, struct err *e);
-/* Of one with gates: draws the key, which only sandbox_gate_key() keeps. */
+/* Of one with gates: draws the key, which only sandbox_seccomp_key() keeps. */
 int sandbox_filter_load_gated(const struct sock_fprog *filter, struct err *e);
 
 /* sys_ipc.c: moves the caller into a new IPC namespace, unless its own is empty; no process of a
@@ -358,7 +358,7 @@ struct pump {
 void sandbox_pump_init(struct pump *p, const struct sandbox_job *job);
 /* In the sandbox: takes what its file system holds now into the peaks; with `hits` also the enum
  * sandbox_hit bits of file systems that have no room. */
-void sandbox_hits_look(struct sandbox_result *r, bool hits);
+void sandbox_hits_check(struct sandbox_result *r, bool hits);
 /* In the launcher: the same of the live sandbox whose init this is. What cannot be seen stays 0. */
 void sandbox_hits_from_outside(int64_t init_pid, bool on_disk, struct sandbox_fullness *ret);
 /* Copies what the job's file says now, when that is news; in the sandbox. */

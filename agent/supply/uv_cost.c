@@ -17,7 +17,7 @@ bool supply_is_warm(struct node *n, const struct digest *d)
 }
 
 /* As members' rows have it; 0: none says it. */
-static uint64_t told_bytes(const struct node *n, const struct digest *d)
+static uint64_t published_bytes(const struct node *n, const struct digest *d)
 {
     struct table_walk walk = { .type = TABLE_IMAGE };
     struct table_row_view row;
@@ -47,7 +47,7 @@ uint64_t supply_bytes(struct node *n, const struct digest *d)
     }
     if (!digest_eq(&known->digest, d) || (known->bytes == 0 && now >= known->again_ms)) {
         *known = (struct supply_size){ .digest = *d,
-                                       .bytes = told_bytes(n, d),
+                                       .bytes = published_bytes(n, d),
                                        .again_ms = now + SIZE_AGAIN_MS };
     }
     return known->bytes;

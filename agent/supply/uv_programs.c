@@ -181,7 +181,7 @@ static void put_found(struct node *n, const struct digest *d, const struct image
                       bool own)
 {
     if (known(n, d) != NULL) {
-        supply_told_again(n);
+        supply_published_again(n);
     }
     put(n, d, facts, own);
 }
@@ -235,7 +235,7 @@ bool supply_programs_pending(struct node *n, const struct digest *d, uint64_t mo
 static void scan_over(struct node *n)
 {
     n->supply->programs->busy = false;
-    supply_programs_look(n);
+    supply_programs_tick(n);
 }
 
 /* It can not be told: nobody waits for it any more. Not written down: the next start tries again.
@@ -369,11 +369,11 @@ static void reading_release(void *p)
 
 static int index_read(int fd, struct buf *to)
 {
-    enum { PIECE = 64 * 1024 };
+    enum { CHUNK = 64 * 1024 };
 
     for (uint64_t at = 0; fd >= 0;) {
-        char *p = buf_reserve(to, PIECE);
-        ssize_t got = p != NULL ? sys_pread_full(fd, p, PIECE, at) : -ENOBUFS;
+        char *p = buf_reserve(to, CHUNK);
+        ssize_t got = p != NULL ? sys_pread_full(fd, p, CHUNK, at) : -ENOBUFS;
         if (got <= 0) {
             return (int)got;
         }
@@ -442,7 +442,7 @@ static void read_done(void *arg)
     if (digest_eq(&n->supply->programs->scanning, &r->digest)) {
         n->supply->programs->busy = false;
     }
-    supply_programs_look(n);
+    supply_programs_tick(n);
     (void)scope_end(scope_of(scan));
 }
 
@@ -521,7 +521,7 @@ void supply_programs_wait(struct node *n, struct supply_wait *w)
     list_push_back(&n->supply->programs->waits, &w->link);
 }
 
-void supply_programs_look(struct node *n)
+void supply_programs_tick(struct node *n)
 {
     struct list *waits = &n->supply->programs->waits;
     struct list now;

@@ -163,7 +163,7 @@ void supply_fetched(struct node *n, const struct image_ref *ref)
 
     if (ref->tag[0] != '\0' && supply_tag_key(ref, key)) {
         supply_retag(n, str_of(key));
-        supply_retags_look(n);
+        supply_retags_tick(n);
     }
 }
 

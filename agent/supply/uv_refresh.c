@@ -12,8 +12,8 @@
 
 enum {
     REFRESHES_MAX = 256,
-    PATIENCE_MS = 500, /* how long after its start anybody waits for a refresh */
-    LOOK_MS = 5,
+    WAIT_LIMIT_MS = 500, /* how long after its start anybody waits for a refresh */
+    TICK_MS = 5,
     FAILURE_KEPT_MS = 10000,
 };
 
@@ -72,7 +72,7 @@ static void on_pulled(void *arg, int rc, const struct image_fetched *got, const 
         log_info("%s has moved upstream, and names %s now", r->key, digest_format(&r->new, text));
         supply_tag_pulled(r->node, &r->ref, &r->new);
         supply_retag(r->node, str_of(r->key));
-        supply_retags_look(r->node);
+        supply_retags_tick(r->node);
     }
     refresh_end(r);
 }
@@ -145,7 +145,7 @@ struct waiting {
     void *arg;
 };
 
-static void look(void *arg)
+static void tick(void *arg)
 {
     struct waiting *w = arg;
     const struct refresh *r = find(w->node, w->key);
@@ -156,7 +156,7 @@ static void look(void *arg)
             warning, sizeof warning,
             "runs use the copy that was pulled earlier, since its upstream failed: %.400s",
             err_text(&r->failure));
-    } else if (r != NULL && loop_now_ms(w->node->loop) < r->started_ms + PATIENCE_MS) {
+    } else if (r != NULL && loop_now_ms(w->node->loop) < r->started_ms + WAIT_LIMIT_MS) {
         return;
     } else if (r != NULL) {
         (void)snprintf(warning, sizeof warning,
@@ -177,5 +177,5 @@ void supply_refresh_wait(struct node *n, struct scope *scope, const struct image
     if (ref->digest.algo == DIGEST_NONE) {
         (void)supply_tag_key(ref, w->key);
     }
-    scope_timer_start(scope, &w->timer, 0, LOOK_MS, look, w);
+    scope_timer_start(scope, &w->timer, 0, TICK_MS, tick, w);
 }

@@ -87,7 +87,7 @@ void supply_repair_end(struct node *n)
             wanted_free(n->supply->repair, x);
         }
     }
-    supply_repair_look(n);
+    supply_repair_tick(n);
 }
 
 /* ---- fetching ---- */
@@ -145,7 +145,7 @@ static void on_fetched(void *arg, int rc, const struct image_fetched *got, const
         x->index_alone = rc == -ENOTSUP || rc == -ENOENT;
         failed(n, x, why);
     }
-    supply_repair_look(n);
+    supply_repair_tick(n);
 }
 
 /* Runs need the disk more than a replica does. An optional copy also evicts nothing. */
@@ -189,7 +189,7 @@ static void fetch(struct node *n, struct wanted *x)
     r->fetching.source = NULL;
 }
 
-void supply_repair_look(struct node *n)
+void supply_repair_tick(struct node *n)
 {
     enum { TRIES_MAX = 16 }; /* that fail at once, in one look */
     struct supply_repair *r = n->supply->repair;

@@ -21,7 +21,7 @@
 #include "common/sys/sys.h"
 
 enum {
-    REPLICAS_MAX = RUN_HOLDERS_MAX + 1,
+    REPLICAS_MAX = RUN_REPLICA_NODES_MAX + 1,
     NAMES_PER_MS = 10, /* the pause after a walk grows with the number of tags and jobs */
 };
 
@@ -131,7 +131,7 @@ static bool member_holds(const struct node *n, const struct member *m, const str
            supply_tag_held(n, m->name, str_of(key), &x->index->ref.digest);
 }
 
-struct holders {
+struct replica_nodes {
     size_t counted;              /* those whose copy counts, with this node */
     size_t live;                 /* of these, the ones that answer */
     uint32_t first;              /* the lowest id among the live ones of these; 0: none */
@@ -139,10 +139,10 @@ struct holders {
     const struct member *source; /* any live member that holds the image; NULL: none */
 };
 
-static struct holders holders_find(const struct node *n, const struct item *x)
+static struct replica_nodes holders_find(const struct node *n, const struct item *x)
 {
     const bool self = x->here && roster_counts(n, n->id32);
-    struct holders h = { .counted = self, .live = self, .first = self ? n->id32 : 0 };
+    struct replica_nodes h = { .counted = self, .live = self, .first = self ? n->id32 : 0 };
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
@@ -167,7 +167,8 @@ struct verdict {
     bool lacks;      /* some replica lacks the image */
 };
 
-static struct verdict judge(const struct node *n, const struct item *x, const struct holders *h)
+static struct verdict judge(const struct node *n, const struct item *x,
+                            const struct replica_nodes *h)
 {
     const size_t wanted = n->settings.store.replicas;
     uint32_t ids[REPLICAS_MAX];
@@ -196,7 +197,7 @@ static struct verdict judge(const struct node *n, const struct item *x, const st
 
 /* The figures of all nodes are added up, so one node counts an image; but a node that is leaving
  * counts all that depends on it. */
-static bool counts_here(const struct node *n, const struct item *x, const struct holders *h,
+static bool counts_here(const struct node *n, const struct item *x, const struct replica_nodes *h,
                         const struct verdict *v)
 {
     if (!x->here) { /* a tag whose image no node has */
@@ -214,7 +215,7 @@ static bool counts_here(const struct node *n, const struct item *x, const struct
 static bool visit(struct walk *w, const struct item *x)
 {
     struct node *n = w->node;
-    const struct holders h = holders_find(n, x);
+    const struct replica_nodes h = holders_find(n, x);
     const struct verdict v = judge(n, x, &h);
 
     w->lacking += counts_here(n, x, &h, &v);
@@ -318,7 +319,7 @@ static void walk_if_due(struct node *n)
     r->next_ms = loop_now_ms(n->loop) + r->pause_ms;
 }
 
-void supply_replicas_look(struct node *n)
+void supply_replicas_tick(struct node *n)
 {
     const struct supply_replicas *r = n->supply->replicas;
     const bool may_walk = loop_now_ms(n->loop) >= r->next_ms;
@@ -332,7 +333,7 @@ void supply_replicas_look(struct node *n)
     /* A node that is leaving must not end on a figure from before the last push. */
     const bool outdated = (!current || n->supply->replicas_due) && !roster_counts(n, n->id32);
     roster_report(n, ROSTER_IMAGES, outdated ? 0 : r->version, r->lacking);
-    supply_repair_look(n);
+    supply_repair_tick(n);
 }
 
 static void replicas_release(void *p)

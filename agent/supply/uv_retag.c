@@ -36,10 +36,10 @@ static void on_retagged(void *arg, int status, const struct err *e)
     if (status != 0 && base_may_warn(n)) {
         log_warn("tags of this node's registry are out of date: %s", err_text(e));
     }
-    supply_retags_look(n);
+    supply_retags_tick(n);
 }
 
-void supply_retags_look(struct node *n)
+void supply_retags_tick(struct node *n)
 {
     struct supply_retags *r = n->supply->retags;
     size_t len = 0;

@@ -28,7 +28,7 @@ static int start(struct node *n, struct err *e)
     s->replicas = supply_replicas_new(n);
     s->repair = supply_repair_new(n);
     s->sweep = supply_sweep_new(n);
-    s->told = supply_told_new();
+    s->reported = supply_published_new();
     s->retags = supply_retags_new();
     /* Of an index what suits this node best: by what its jobs see, so with the mask. */
     image_platform_host(&opt.platform);
@@ -42,12 +42,12 @@ static int start(struct node *n, struct err *e)
     return rc == 0 ? supply_pull_start(n, e) : rc;
 }
 
-static void look(struct node *n)
+static void tick(struct node *n)
 {
-    supply_programs_look(n);
-    supply_retags_look(n);
-    supply_told_look(n);
-    supply_replicas_look(n);
+    supply_programs_tick(n);
+    supply_retags_tick(n);
+    supply_published_tick(n);
+    supply_replicas_tick(n);
 }
 
 static void reload(struct node *n)
@@ -72,14 +72,14 @@ static void release(struct node *n)
         supply_forget(n, img);
     }
     supply_programs_free(n);
-    supply_told_free(n);
+    supply_published_free(n);
     supply_retags_free(n);
     n->supply = mem_free(n->supply);
 }
 
 const struct node_part supply_part = {
     .start = start,
-    .look = look,
+    .tick = tick,
     .reload = reload,
     .member = on_member,
     .job = supply_kept_job,

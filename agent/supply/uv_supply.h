@@ -18,25 +18,27 @@
 
 extern const struct node_part supply_part;
 
-/* ---- uv_want.c: an image for an attempt ---- */
+/* ---- uv_reference.c: an image for an attempt ---- */
 
-struct supply_want;
+struct supply_reference;
 /* 0: it can be started. -EAGAIN: too much is under way, try again. -ENOSPC, -EDQUOT: this node's
- * disk is full. Else the image is at fault, and why says how. Never inside supply_want_new(). */
-typedef void supply_want_fn(void *arg, int rc, const char *why);
+ * disk is full. Else the image is at fault, and why says how. Never inside supply_reference_new().
+ */
+typedef void supply_reference_fn(void *arg, int rc, const char *why);
 /* The image of this run, by its digest; `first` is asked first when it is not here and that member
  * has it ("": nobody). *ret_ready: it can be started at once, and fn does not come. */
-struct supply_want *supply_want_new(struct node *n, const struct run *run, const char *first,
-                                    supply_want_fn *fn, void *arg, bool *ret_ready);
+struct supply_reference *supply_reference_new(struct node *n, const struct run *run,
+                                              const char *first, supply_reference_fn *fn, void *arg,
+                                              bool *ret_ready);
 /* Nobody needs it for this any more; fn does not come. NULL is fine; returns NULL. */
-struct supply_want *supply_want_free(struct supply_want *w);
+struct supply_reference *supply_reference_free(struct supply_reference *w);
 /* While it can be started: */
-const struct image_config *supply_config(const struct supply_want *w);
-const struct digest *supply_layers(const struct supply_want *w, size_t *ret_len); /* DiffIDs */
+const struct image_config *supply_config(const struct supply_reference *w);
+const struct digest *supply_layers(const struct supply_reference *w, size_t *ret_len); /* DiffIDs */
 /* What was wanted runs: what its image has cost is learned. */
-void supply_want_started(struct supply_want *w);
+void supply_reference_started(struct supply_reference *w);
 /* The launcher says that a layer is gone: it is unpacked again. */
-void supply_want_lost(struct supply_want *w);
+void supply_reference_lost(struct supply_reference *w);
 /* The launcher's word about a layer; takes index_fd over. */
 void supply_unpacked(struct node *n, const struct digest *diff_id, int rc, const char *text,
                      int index_fd);

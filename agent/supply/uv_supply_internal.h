@@ -45,23 +45,23 @@ struct supply {
     struct image_fetcher *fetcher; /* from members */
     struct list images;            /* struct supply_image */
     size_t images_len;
-    struct list wants; /* struct supply_want: those whose image is being unpacked */
+    struct list wants; /* struct supply_reference: those whose image is being unpacked */
     struct route_cold cold[ROUTE_COLD_KINDS]; /* what cold starts cost here */
     struct supply_size sizes[SUPPLY_SIZES_MAX];
-    struct supply_sweep *sweep;       /* uv_sweep.c */
-    struct supply_kept *kept;         /* uv_warm.c */
-    struct supply_programs *programs; /* uv_programs.c */
-    struct supply_held *held;         /* uv_held.c */
-    struct supply_replicas *replicas; /* uv_replicas.c */
-    struct supply_repair *repair;     /* uv_repair.c */
-    struct supply_retags *retags;     /* uv_retag.c */
-    struct supply_told *told;         /* uv_told.c */
-    struct list refreshes;            /* uv_refresh.c */
+    struct supply_sweep *sweep;        /* uv_sweep.c */
+    struct supply_kept *kept;          /* uv_warm.c */
+    struct supply_programs *programs;  /* uv_programs.c */
+    struct supply_held *held;          /* uv_held.c */
+    struct supply_replicas *replicas;  /* uv_replicas.c */
+    struct supply_repair *repair;      /* uv_repair.c */
+    struct supply_retags *retags;      /* uv_retag.c */
+    struct supply_published *reported; /* uv_publish.c */
+    struct list refreshes;             /* uv_refresh.c */
     size_t refreshes_len;
     bool replicas_due; /* named images, stores or members changed since the last walk */
 };
 
-/* -- uv_want.c -- */
+/* -- uv_reference.c -- */
 /* The resolved image of that digest that is remembered, or NULL. */
 struct supply_image *supply_find(struct node *n, const struct digest *d);
 struct supply_image *supply_add(struct node *n, struct image_resolved *resolved); /* takes it */
@@ -107,7 +107,7 @@ void supply_programs_want(struct node *n, const struct digest *d);
 void supply_programs_read(struct node *n, struct supply_image *img);
 /* An image could not be unpacked: whoever waits only for what it needs waits no longer. */
 void supply_programs_unpack_failed(struct node *n, const struct digest *d);
-void supply_programs_look(struct node *n);
+void supply_programs_tick(struct node *n);
 /* GET /v1/images: the list with what is known of each. */
 void supply_programs_list(struct node *n, struct str list, struct buf *out);
 
@@ -124,7 +124,7 @@ struct supply_tag {
     struct digest digest;
 };
 /* Jobs keep what their tags mean now. tags: from the key to the struct supply_tag. */
-void supply_kept_look(struct node *n, const struct map *tags);
+void supply_kept_tick(struct node *n, const struct map *tags);
 void supply_kept_pushed(struct node *n, const struct supply_tag *tag); /* the same for one tag */
 
 /* -- uv_refresh.c -- */
@@ -153,7 +153,7 @@ void supply_held_publish(struct node *n, uint64_t *hashes, size_t len); /* sorts
 
 /* -- uv_replicas.c: which images this node fetches, keeps and counts as lacking replicas -- */
 struct supply_replicas *supply_replicas_new(struct node *n); /* in the node's scope */
-void supply_replicas_look(struct node *n);
+void supply_replicas_tick(struct node *n);
 /* Had the image of this supply_held_hash() a pushed tag at the last walk? */
 bool supply_replicas_has_tagged(const struct node *n, uint64_t hash);
 
@@ -171,7 +171,7 @@ struct supply_repair *supply_repair_new(struct node *n); /* in the node's scope 
 void supply_repair_begin(struct node *n);
 void supply_repair_want(struct node *n, const struct supply_repair_wish *wish);
 void supply_repair_end(struct node *n);
-void supply_repair_look(struct node *n);
+void supply_repair_tick(struct node *n);
 
 /* -- uv_tags.c: the cluster's tags. A key is "repository:tag" -- */
 int supply_tags_start(struct node *n);
@@ -188,7 +188,7 @@ void supply_tag_pulled(struct node *n, const struct image_ref *ref, const struct
 /* The store has this tag: the cluster's row or the store's tag follows, whichever is older. */
 void supply_tag_stored(struct node *n, const struct supply_tag *tag, int64_t pushed_us);
 /* After a look at all tags of the store. here: from their keys to their struct supply_tag. */
-void supply_tags_look(struct node *n, const struct map *here);
+void supply_tags_tick(struct node *n, const struct map *here);
 /* Deletes a tag, a digest's tags, or with neither all of the repository. Returns how many. If
  * *ret_waits is set, done comes when that is durable. done and ret_waits may be NULL. */
 size_t supply_tags_delete(struct node *n, const struct image_ref *ref, table_done_fn *done,
@@ -198,13 +198,13 @@ size_t supply_tags_delete(struct node *n, const struct image_ref *ref, table_don
 struct supply_retags *supply_retags_new(void);
 void supply_retags_free(struct node *n);
 void supply_retag(struct node *n, struct str key); /* soon */
-void supply_retags_look(struct node *n);
+void supply_retags_tick(struct node *n);
 
-/* -- uv_told.c: this node's rows about its images -- */
-struct supply_told *supply_told_new(void);
-void supply_told_look(struct node *n);
-void supply_told_again(struct node *n); /* what its rows say of programs has changed */
-void supply_told_free(struct node *n);
+/* -- uv_publish.c: this node's rows about its images -- */
+struct supply_published *supply_published_new(void);
+void supply_published_tick(struct node *n);
+void supply_published_again(struct node *n); /* what its rows say of programs has changed */
+void supply_published_free(struct node *n);
 /* What image_store_list() gives, which may be long. */
 int supply_list_parse(struct str list, struct json_doc **ret, struct err *e);
 

@@ -7,7 +7,7 @@
  * this happen writes the later row again.
  *
  * Members of release 0.3.0 write no such rows. Their pushes and deletions are read from their own
- * TABLE_IMAGE rows, and they read ours (uv_told.c).
+ * TABLE_IMAGE rows, and they read ours (uv_publish.c).
  */
 #include <errno.h>
 #include <stdio.h>
@@ -351,7 +351,7 @@ static bool has_expired(const struct node *n, const struct table_row_view *row,
     return true;
 }
 
-void supply_tags_look(struct node *n, const struct map *here)
+void supply_tags_tick(struct node *n, const struct map *here)
 {
     struct table_walk walk = { .type = TABLE_TAG };
     AUTO_BUF struct buf expired = KEYS_INIT;

@@ -199,7 +199,7 @@ void supply_kept_deleted(struct node *n, const struct image_ref *ref)
     }
 }
 
-void supply_kept_look(struct node *n, const struct map *tags)
+void supply_kept_tick(struct node *n, const struct map *tags)
 {
     LIST_EACH (pos, &n->supply->kept->jobs) {
         struct kept *w = LIST_ITEM(pos, struct kept, link);

@@ -30,8 +30,8 @@ enum statement {
     ST_STREAM_DROP,
     ST_ROW_PUT,
     ST_ROW_DROP,
-    ST_LIFE_PUT,
-    ST_LIFE_GET,
+    ST_INCARNATION_PUT,
+    ST_INCARNATION_GET,
     ST_STREAMS,
     ST_ROWS,
     ST_COUNT_
@@ -44,8 +44,8 @@ static const char *const statements[ST_COUNT_] = {
     [ST_ROW_PUT] = "INSERT OR REPLACE INTO row(type, owner, key, stream, version, clock, deleted,"
                    " value) VALUES(?,?,?,?,?,?,?,?)",
     [ST_ROW_DROP] = "DELETE FROM row WHERE type = ? AND owner = ? AND key = ?",
-    [ST_LIFE_PUT] = "INSERT OR REPLACE INTO life(name, value) VALUES(?,?)",
-    [ST_LIFE_GET] = "SELECT value FROM life WHERE name = ?",
+    [ST_INCARNATION_PUT] = "INSERT OR REPLACE INTO life(name, value) VALUES(?,?)",
+    [ST_INCARNATION_GET] = "SELECT value FROM life WHERE name = ?",
     [ST_STREAMS] = "SELECT id, version, kind, own, writer FROM stream ORDER BY id",
     [ST_ROWS] = "SELECT type, owner, key, stream, version, clock, deleted, value FROM row"
                 " ORDER BY version, stream",
@@ -148,9 +148,9 @@ int table_db_load(struct table_db *db, table_db_each_fn *each, void *arg)
     return rc != 0 ? rc : ended;
 }
 
-static int get_life(struct table_db *db, const char *name, int64_t *ret)
+static int get_incarnation(struct table_db *db, const char *name, int64_t *ret)
 {
-    struct sys_sqlite_use u = sys_sqlite_use(&db->db, ST_LIFE_GET);
+    struct sys_sqlite_use u = sys_sqlite_use(&db->db, ST_INCARNATION_GET);
 
     sys_sqlite_bind_text(&u, str_of(name));
     if (sys_sqlite_row(&u)) {
@@ -159,15 +159,15 @@ static int get_life(struct table_db *db, const char *name, int64_t *ret)
     return sys_sqlite_end(&u);
 }
 
-int table_db_life(struct table_db *db, struct table_db_life *ret)
+int table_db_incarnation(struct table_db *db, struct table_db_incarnation *ret)
 {
     int64_t alone = 0;
     int64_t has_documents = 0;
-    int rc = get_life(db, "alive_ms", &ret->alive_ms);
+    int rc = get_incarnation(db, "alive_ms", &ret->alive_ms);
 
-    rc = rc != 0 ? rc : get_life(db, "created_ms", &ret->created_ms);
-    rc = rc != 0 ? rc : get_life(db, "alone", &alone);
-    rc = rc != 0 ? rc : get_life(db, "has_documents", &has_documents);
+    rc = rc != 0 ? rc : get_incarnation(db, "created_ms", &ret->created_ms);
+    rc = rc != 0 ? rc : get_incarnation(db, "alone", &alone);
+    rc = rc != 0 ? rc : get_incarnation(db, "has_documents", &has_documents);
     ret->alone = alone != 0;
     ret->has_documents = has_documents != 0;
     if (rc == 0 && ret->alive_ms == 0 && ret->created_ms == 0) {
@@ -230,9 +230,9 @@ static int apply_one(struct table_db *db, const struct table_record *r)
     }
 }
 
-static int put_life(struct table_db *db, const char *name, int64_t value)
+static int put_incarnation(struct table_db *db, const char *name, int64_t value)
 {
-    struct sys_sqlite_use u = sys_sqlite_use(&db->db, ST_LIFE_PUT);
+    struct sys_sqlite_use u = sys_sqlite_use(&db->db, ST_INCARNATION_PUT);
 
     sys_sqlite_bind_text(&u, str_of(name));
     sys_sqlite_bind_i64(&u, value);
@@ -240,7 +240,7 @@ static int put_life(struct table_db *db, const char *name, int64_t value)
 }
 
 int table_db_apply(struct table_db *db, const struct table_record *const *records, size_t n,
-                   const struct table_db_life *life)
+                   const struct table_db_incarnation *life)
 {
     int rc = sys_sqlite_exec(&db->db, "BEGIN IMMEDIATE");
 
@@ -248,14 +248,14 @@ int table_db_apply(struct table_db *db, const struct table_record *const *record
         rc = apply_one(db, records[i]);
     }
     if (rc == 0 && life != NULL && (life->created_ms != 0 || life->alive_ms != 0)) {
-        rc = put_life(db, "created_ms", life->created_ms);
+        rc = put_incarnation(db, "created_ms", life->created_ms);
     }
     if (rc == 0 && life != NULL && life->alive_ms != 0) {
-        rc = put_life(db, "alive_ms", life->alive_ms);
-        rc = rc != 0 ? rc : put_life(db, "alone", life->alone);
+        rc = put_incarnation(db, "alive_ms", life->alive_ms);
+        rc = rc != 0 ? rc : put_incarnation(db, "alone", life->alone);
     }
     if (rc == 0 && life != NULL && life->has_documents) {
-        rc = put_life(db, "has_documents", 1);
+        rc = put_incarnation(db, "has_documents", 1);
     }
     rc = rc != 0 ? rc : sys_sqlite_exec(&db->db, "COMMIT");
     if (rc != 0 && sqlite3_get_autocommit(db->db.c) == 0) {

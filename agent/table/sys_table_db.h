@@ -19,7 +19,7 @@ enum { TABLE_DB_VERSION = 1 };
 struct table_db;
 
 /* What the database says of the node's last life. */
-struct table_db_life {
+struct table_db_incarnation {
     int64_t alive_ms;   /* Unix time when it last knew the cluster; 0: never */
     int64_t created_ms; /* when the file began; with alive_ms, the cluster's table. 0: long ago */
     bool alone;         /* it had no other member at alive_ms */
@@ -34,12 +34,12 @@ struct table_db *table_db_close(struct table_db *db); /* NULL is fine; returns N
 /* All streams, then all rows in the order of their versions. each() returns 0 or what ends it. */
 typedef int table_db_each_fn(void *arg, const struct table_record *record);
 int table_db_load(struct table_db *db, table_db_each_fn *each, void *arg);
-int table_db_life(struct table_db *db, struct table_db_life *ret);
+int table_db_incarnation(struct table_db *db, struct table_db_incarnation *ret);
 
 /* All of them in one transaction, durable when it returns 0; nothing otherwise. life may be NULL;
  * with both of its times 0 it is not written either. */
 int table_db_apply(struct table_db *db, const struct table_record *const *records, size_t n,
-                   const struct table_db_life *life);
+                   const struct table_db_incarnation *life);
 const char *table_db_error(const struct table_db *db);
 
 #endif

@@ -126,7 +126,7 @@ void table_begin(struct table *t, uint64_t now_ms, int64_t wall_ms)
         mem_free(t->garbage[i]);
     }
     t->garbage_len = 0;
-    table_begin_life(t);
+    table_begin_incarnation(t);
     table_bucket_refill(&t->small, t->now_ms);
     table_bucket_refill(&t->bulk, t->now_ms);
 }

@@ -147,7 +147,7 @@ static enum took take_row(struct table *t, struct table_stream *s, const struct 
 
 /* The member tells of a former life of a node: it hears that there is a newer one, even when that
  * has not written anything yet. */
-static void tell_of_life(struct table *t, struct table_peer *to, const struct table_stream *s)
+static void report_incarnation(struct table *t, struct table_peer *to, const struct table_stream *s)
 {
     AUTO_BUF struct buf body = BUF_INIT(TABLE_DIRECT_MAX);
     struct buf message;
@@ -173,7 +173,7 @@ static struct table_stream *new_node_stream(struct table *t, struct table_peer *
             table_epoch_jump(t, sec->epoch);
         }
         refuse(t, sec->id);
-        tell_of_life(t, from, t->own[of]);
+        report_incarnation(t, from, t->own[of]);
         return NULL;
     }
     if (p == NULL) {
@@ -184,7 +184,7 @@ static struct table_stream *new_node_stream(struct table *t, struct table_peer *
     struct table_stream *old = p->streams[of];
     if (old != NULL && old->epoch >= sec->epoch) {
         refuse(t, sec->id);
-        tell_of_life(t, from, old);
+        report_incarnation(t, from, old);
         return NULL;
     }
     struct table_stream *s = table_stream_new(t, sec->id, sec->kind, sec->name);
@@ -289,7 +289,7 @@ static void settle(struct table *t, struct table_stream *s, const struct table_s
             table_fx_stream(t, s, false);
         }
     }
-    s->tell = s->version;
+    s->report = s->version;
     t->progress += s->version > known || k->news != 0;
     table_stream_rehash(t, s);
     if (!k->stopped) {

@@ -70,11 +70,11 @@ void table_confirm_begin(struct table *t)
     struct table_round *r = &t->round;
 
     REQUIRE(r->awaited == 0);
-    if (s == NULL || s->tell == 0) {
+    if (s == NULL || s->report == 0) {
         return;
     }
     r->base = r->mark.id == s->id ? r->mark.version : 0;
-    r->mark = (struct table_entry){ .id = s->id, .version = s->tell };
+    r->mark = (struct table_entry){ .id = s->id, .version = s->report };
     r->repeat_ms = t->now_ms + REPEAT_MS;
     r->window = TABLE_CONFIRM_WINDOW;
     for (size_t i = 0; i < t->up_len; i++) {

@@ -11,7 +11,7 @@
  *   table_catch_up.c  checking with members that no confirmed write is missing here
  *   table_apply.c   taking rows in
  *   table_write.c   this node's own writes
- *   table_life.c    restarts, old disks, wrong clocks, absence; what expires; loading
+ *   table_incarnation.c    restarts, old disks, wrong clocks, absence; what expires; loading
  *   table.c         making, stepping, reading, effects
  */
 #ifndef AGENT_TABLE_TABLE_INTERNAL_H
@@ -76,7 +76,7 @@ _Static_assert(sizeof(struct table_row) <= 64, "200,000 of them fit");
 struct table_stream {
     uint64_t id;
     uint64_t version;      /* known without a gap up to here; own: the last one written */
-    uint64_t tell;         /* what others are told: own: the durable part; else version */
+    uint64_t report;       /* what others are told: own: the durable part; else version */
     uint64_t boot_version; /* own: where this life began */
     uint64_t epoch;        /* of node-owned ones: the owner's */
     uint64_t content;      /* of its rows, tombstones too: the sum of their hashes */
@@ -257,7 +257,7 @@ static inline struct str table_row_owner(const struct table_row *r)
     return (r->flags & TABLE_ROW_OWNED) != 0 ? table_stream_name(r->stream) : (struct str){ "", 0 };
 }
 /* The content that nodes compare: without what nobody may know yet. */
-static inline uint32_t table_stream_told(const struct table_stream *s)
+static inline uint32_t table_stream_reported(const struct table_stream *s)
 {
     return (uint32_t)(s->content - s->held);
 }
@@ -426,7 +426,7 @@ struct table_stream *table_own_stream(struct table *t, unsigned kind);
 bool table_durable_room(struct table *t);
 /* The last write is told when it is durable. Room is there. */
 void table_await_disk(struct table *t, struct table_stream *s, const struct table_durable *change);
-void table_tell_up_to(struct table *t, struct table_stream *s, uint64_t version);
+void table_notify_up_to(struct table *t, struct table_stream *s, uint64_t version);
 void table_clock_seen(struct table *t, uint64_t clock);
 int table_own_nodes(struct table *t); /* makes the streams of node-owned rows */
 /* The row's value, as if written now: in the own stream, whichever it was in. */
@@ -435,7 +435,7 @@ void table_staged_tick(struct table *t);
 void table_staged_free(struct table *t);
 void table_on_persisted(struct table *t, uint64_t seq);
 
-/* --- table_life.c --- */
+/* --- table_incarnation.c --- */
 /* The old stream of this kind is somebody else's from now on; what this life wrote moves to a new
  * one. */
 void table_restream(struct table *t, unsigned kind);
@@ -445,7 +445,7 @@ void table_check_clock(struct table *t);
 void table_sweep(struct table *t);
 /* Is it over, at this clock, with a row that has these flags? Deletions, and what forgets. */
 bool table_expired(const struct table *t, unsigned type, unsigned flags, uint64_t clock);
-void table_begin_life(struct table *t); /* loading is over */
+void table_begin_incarnation(struct table *t); /* loading is over */
 /* A member that was not away has the same stable rows. Its table began at created_ms. */
 void table_in_step(struct table *t, uint64_t created_ms);
 void table_heard(struct table *t, bool is_stale);

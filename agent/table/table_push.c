@@ -177,7 +177,7 @@ struct table_peer *table_partner(struct table *t)
 
 /* --- news --- */
 
-static unsigned told_enough(const struct table *t, unsigned kind)
+static unsigned reported_enough(const struct table *t, unsigned kind)
 {
     size_t n = t->up_len + 1;
     unsigned log2 = 0;
@@ -238,7 +238,7 @@ void table_hot(struct table *t, struct table_stream *s, uint64_t base)
     } else if (base < s->hot_base) {
         s->hot_base = base;
     }
-    s->hot_left = told_enough(t, s->kind);
+    s->hot_left = reported_enough(t, s->kind);
 }
 
 void table_cold(struct table_stream *s)
@@ -257,7 +257,7 @@ bool table_put_news(struct buf *b, const struct table_stream *s, uint64_t above,
     for (struct list *at = s->rows.prev; at != &s->rows; at = at->prev) {
         const struct table_row *r = CONTAINER_OF(at, struct table_row, link);
         size_t cost = table_row_wire_max(r);
-        if (r->version > s->tell) {
+        if (r->version > s->report) {
             continue;
         }
         if (r->version <= above || cost > left) {
@@ -273,8 +273,8 @@ bool table_put_news(struct buf *b, const struct table_stream *s, uint64_t above,
     }
     /* With the name when who hears it may never have heard of the writer. Of what changes all the
      * time seldom: who needs it asks. */
-    bool named = base == 0 && ((s->kind & TABLE_KIND_VOLATILE) == 0 || s->tell % 8 < 2);
-    table_put_section(b, s, named, base, s->tell, n);
+    bool named = base == 0 && ((s->kind & TABLE_KIND_VOLATILE) == 0 || s->report % 8 < 2);
+    table_put_section(b, s, named, base, s->report, n);
     uint64_t before = base;
     for (struct list *at = from; n > 0; at = at->next, n--) {
         const struct table_row *r = CONTAINER_OF(at, struct table_row, link);
@@ -288,8 +288,8 @@ bool table_put_news(struct buf *b, const struct table_stream *s, uint64_t above,
 static void put_hint(struct buf *b, const struct table_stream *s)
 {
     (void)buf_add_le64(b, s->id);
-    table_put_varint(b, s->tell);
-    (void)buf_add_le32(b, table_stream_told(s));
+    table_put_varint(b, s->report);
+    (void)buf_add_le32(b, table_stream_reported(s));
 }
 
 struct news {
@@ -308,7 +308,7 @@ static bool gather_one(struct news *w, struct table_stream *s)
     size_t before = w->sections.len + w->hints.len;
     if (table_put_news(&w->sections, s, s->hot_base, w->room)) {
         w->sections_n++;
-    } else if (s->tell > s->hot_base && !list_empty(&s->rows)) {
+    } else if (s->report > s->hot_base && !list_empty(&s->rows)) {
         put_hint(&w->hints, s);
         w->hints_n++;
     } else {
@@ -339,7 +339,7 @@ static void gather(struct table *t, struct news *w)
     list_move_all(hot, &later);
 }
 
-static void tell(struct table *t, struct news *w)
+static void report(struct table *t, struct news *w)
 {
     AUTO_BUF struct buf body = BUF_INIT(TABLE_MESSAGE_MAX);
     struct buf message;
@@ -377,7 +377,7 @@ static void push_plane(struct table *t, unsigned plane)
 
     gather(t, &w);
     if (w.sections_n + w.hints_n != 0) {
-        tell(t, &w);
+        report(t, &w);
     }
     buf_release(&w.sections);
     buf_release(&w.hints);

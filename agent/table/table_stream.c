@@ -66,11 +66,11 @@ void table_stream_changed(struct table *t, struct table_stream *s)
 void table_stream_rehash(struct table *t, struct table_stream *s)
 {
     struct table_plane *p = &t->planes[s->kind & TABLE_KIND_VOLATILE];
-    uint64_t all[3] = { s->id, s->tell, s->content - s->held };
+    uint64_t all[3] = { s->id, s->report, s->content - s->held };
     uint64_t now = 0;
 
     /* Without rows there is nothing that anybody could lack. */
-    if ((!list_empty(&s->rows) || s->held != 0) && s->tell != 0 && !s->doubtful) {
+    if ((!list_empty(&s->rows) || s->held != 0) && s->report != 0 && !s->doubtful) {
         now = map_hash(WIRE_K0, WIRE_K1, all, sizeof all) | 1;
     }
     if (now != s->hashed) {

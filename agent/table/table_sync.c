@@ -56,8 +56,8 @@ void table_put_buckets(struct table *t, struct buf *message, unsigned plane)
 static void put_entry(struct buf *b, const struct table_stream *s)
 {
     (void)buf_add_le64(b, s->id);
-    table_put_varint(b, s->tell);
-    (void)buf_add_le32(b, table_stream_told(s));
+    table_put_varint(b, s->report);
+    (void)buf_add_le32(b, table_stream_reported(s));
 }
 
 /* The streams that changed last: who missed that asks at once. */
@@ -416,11 +416,11 @@ static void compare_entry(struct table *t, const struct table_entry *e, struct w
         }
         return;
     }
-    if (e->version < s->tell) {
+    if (e->version < s->report) {
         want_add(give, s->id, e->version);
-    } else if (e->version > s->tell && !s->own) {
+    } else if (e->version > s->report && !s->own) {
         want_add(take, s->id, s->version);
-    } else if (e->content != table_stream_told(s)) {
+    } else if (e->content != table_stream_reported(s)) {
         odd(t, s, take);
     } else {
         s->odd = 0;
@@ -433,7 +433,7 @@ static uint64_t behind(const struct table *t, const struct table_entry *e)
 {
     const struct table_stream *s = table_stream_find(t, e->id);
 
-    return s != NULL && s->tell > e->version ? s->tell - e->version : 0;
+    return s != NULL && s->report > e->version ? s->report - e->version : 0;
 }
 
 /* Bytes that the member lacks, at least up to FAR_BYTES. */
@@ -485,7 +485,7 @@ static bool put_rows(struct buf *b, struct table_stream *s, uint64_t from, size_
     for (struct list *i = at; i != &s->rows; i = i->next) {
         const struct table_row *r = CONTAINER_OF(i, struct table_row, link);
         size_t cost = table_row_wire_max(r);
-        if (r->version > s->tell) {
+        if (r->version > s->report) {
             break;
         }
         if (cost > left && (n != 0 || !any)) {
@@ -499,7 +499,7 @@ static bool put_rows(struct buf *b, struct table_stream *s, uint64_t from, size_
     if (!whole && n == 0) {
         return false;
     }
-    table_put_section(b, s, true, from, whole ? s->tell : to, n);
+    table_put_section(b, s, true, from, whole ? s->report : to, n);
     uint64_t before = from;
     for (struct list *i = at; n > 0; i = i->next, n--) {
         const struct table_row *r = CONTAINER_OF(i, struct table_row, link);
@@ -526,7 +526,7 @@ static size_t put_sections(struct table *t, struct buf *b, struct order *o, size
     *ret_whole = true;
     for (size_t i = 0; i < n; i++) {
         struct table_stream *s = table_stream_find(t, o[i].entry.id);
-        if (s == NULL || s->tell <= o[i].entry.version) {
+        if (s == NULL || s->report <= o[i].entry.version) {
             continue;
         }
         size_t used = b->len;

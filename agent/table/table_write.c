@@ -79,12 +79,12 @@ bool table_durable_room(struct table *t)
     return true;
 }
 
-void table_tell_up_to(struct table *t, struct table_stream *s, uint64_t version)
+void table_notify_up_to(struct table *t, struct table_stream *s, uint64_t version)
 {
-    uint64_t known = s->tell;
+    uint64_t known = s->report;
 
     if (version > known) {
-        s->tell = version;
+        s->report = version;
         table_stream_changed(t, s);
         table_stream_rehash(t, s);
         table_differs(t);
@@ -118,7 +118,7 @@ void table_on_persisted(struct table *t, uint64_t seq)
         struct table_stream *s = table_stream_find(t, d->stream);
         hold_back(t, d, -1);
         if (s != NULL && s->own) {
-            table_tell_up_to(t, s, d->version);
+            table_notify_up_to(t, s, d->version);
         }
     }
     t->durable_len -= done;
@@ -138,7 +138,7 @@ void table_await_disk(struct table *t, struct table_stream *s, const struct tabl
         d->version = s->version;
         hold_back(t, d, 1);
     } else {
-        table_tell_up_to(t, s, s->version);
+        table_notify_up_to(t, s, s->version);
     }
 }
 

@@ -21,7 +21,7 @@ static void begin_batch(struct table_shell *s);
 struct table_batch {
     struct table_db *db;
     uint64_t seq;
-    struct table_db_life life;
+    struct table_db_incarnation life;
     int status;
     size_t len;
     const struct table_record *records[];
@@ -160,18 +160,18 @@ static void batch_done(void *arg)
 /* What the next start needs to know: how long this node was away. Said only while it knows what the
  * cluster deleted, or when there is nobody else who could have. A node that was away long and hears
  * nobody yet must not look, after another start, as if it had been there. */
-static struct table_db_life life_now(const struct table_shell *s)
+static struct table_db_incarnation life_now(const struct table_shell *s)
 {
     const bool alone = s->was_alone && !s->had_peer;
     struct table_sizes sizes;
 
     table_sizes(s->core, &sizes);
     if (!s->life_due || (!sizes.settled && !alone)) {
-        return (struct table_db_life){ .created_ms = s->created_ms };
+        return (struct table_db_incarnation){ .created_ms = s->created_ms };
     }
-    return (struct table_db_life){ .alive_ms = wall_ms(),
-                                   .created_ms = (int64_t)sizes.created_ms,
-                                   .alone = alone };
+    return (struct table_db_incarnation){ .alive_ms = wall_ms(),
+                                          .created_ms = (int64_t)sizes.created_ms,
+                                          .alone = alone };
 }
 
 static void begin_batch(struct table_shell *s)
@@ -205,7 +205,7 @@ static void on_retry(struct loop_timer *t)
     begin_batch(CONTAINER_OF(t, struct table_shell, retry));
 }
 
-static void on_life(struct loop_timer *t)
+static void on_incarnation(struct loop_timer *t)
 {
     struct table_shell *s = CONTAINER_OF(t, struct table_shell, life);
 
@@ -240,7 +240,7 @@ static void keep(struct table_shell *s, const struct table_record *r, uint64_t s
 
 /* --- effects --- */
 
-static void tell_watches(struct table_shell *s, const struct table_effect *fx)
+static void notify_watches(struct table_shell *s, const struct table_effect *fx)
 {
     const struct table_row_view *row = fx->has_row ? &fx->row : NULL;
     const struct table_row_view *old = fx->has_old ? &fx->old : NULL;
@@ -304,7 +304,7 @@ static void carry_out(struct table_shell *s, const struct table_effects *fx)
             break;
         case TABLE_FX_CHANGED:
         default:
-            tell_watches(s, &fx->v[i]);
+            notify_watches(s, &fx->v[i]);
             break;
         }
     }
@@ -318,7 +318,7 @@ static void carry_out(struct table_shell *s, const struct table_effects *fx)
     table_rounds_run(s);
 }
 
-static void look_at_clock(struct table_shell *s)
+static void check_clock(struct table_shell *s)
 {
     int64_t off = table_clock_off_ms(s->core) / 1000;
 
@@ -344,7 +344,7 @@ void table_shell_step(struct table_shell *s, struct table_event *ev)
     ev->now_ms = loop_now_ms(s->loop);
     ev->wall_ms = wall_ms();
     table_step(s->core, ev, &fx);
-    look_at_clock(s);
+    check_clock(s);
     carry_out(s, &fx);
 }
 
@@ -597,7 +597,7 @@ static int load_one(void *arg, const struct table_record *record)
 }
 
 static int make_core(struct table_shell *s, const struct table_options *opt,
-                     const struct table_db_life *life, struct err *e)
+                     const struct table_db_incarnation *life, struct err *e)
 {
     const bool is_new = s->db != NULL && life->alive_ms == 0;
     const int64_t away = wall_ms() - (is_new ? life->created_ms : life->alive_ms);
@@ -626,13 +626,13 @@ static int make_core(struct table_shell *s, const struct table_options *opt,
 
 static int load_all(struct table_shell *s, const struct table_options *opt, struct err *e)
 {
-    struct table_db_life life = { .alive_ms = 0 };
+    struct table_db_incarnation life = { .alive_ms = 0 };
     struct loading l = { .s = s };
     bool kept = opt->dir != NULL && opt->dir[0] != '\0';
     int rc = kept ? table_db_open(opt->dir, &s->db, e) : 0;
 
     if (rc == 0 && s->db != NULL) {
-        rc = table_db_life(s->db, &life);
+        rc = table_db_incarnation(s->db, &life);
         rc = rc != 0 ? err_say(e, rc, "%s", table_db_error(s->db)) : 0;
     }
     if (life.is_empty) {
@@ -698,7 +698,7 @@ int table_start(const struct table_options *opt, struct table_shell **ret, struc
     scope_init(&s->scope, &s->owner);
     loop_timer_init(&s->tick, &s->owner, on_tick);
     loop_timer_init(&s->retry, &s->owner, on_retry);
-    loop_timer_init(&s->life, &s->owner, on_life);
+    loop_timer_init(&s->life, &s->owner, on_incarnation);
     loop_timer_start(&s->tick, 1, 0);
     loop_timer_start(&s->life, 1000, TABLE_LIFE_MS);
     *ret = s;

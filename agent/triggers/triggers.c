@@ -4,7 +4,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-#include "agent/triggers/habits.h"
+#include "agent/triggers/hints.h"
 #include "agent/triggers/kind.h"
 #include "agent/triggers/options.h"
 #include "agent/triggers/triggers_internal.h"
@@ -210,10 +210,10 @@ static void schedule_member(struct trigger_doc *d, const struct json *m, struct 
     } else if (str_eqs(m->key, "time_zone")) {
         trigger_doc_text(d, m, "time_zone", x->zone, sizeof x->zone);
         if (!trigger_zone_name_ok(str_of(x->zone))) {
-            AUTO_BUF struct buf habit = BUF_INIT(256);
-            bool is = trigger_habit_zone(str_of(x->zone), &habit);
+            AUTO_BUF struct buf hint = BUF_INIT(256);
+            bool is = trigger_hint_zone(str_of(x->zone), &hint);
             trigger_doc_problem(d, "time_zone", "is not a time zone's name%s",
-                                is ? buf_cstr(&habit) : ", such as Europe/Berlin");
+                                is ? buf_cstr(&hint) : ", such as Europe/Berlin");
         }
     } else if (str_eqs(m->key, "overlap")) {
         s->overlap = (enum trigger_overlap)get_choice(d, m, "overlap", overlap_names,
@@ -772,7 +772,7 @@ static void read_triggers(struct trigger_doc *d, const struct json *v)
             read_list(d, m, kind, lists[kind]);
         } else {
             (void)str_copy(d->where, sizeof d->where, STR("triggers"));
-            trigger_doc_stranger(d, m, best != NULL ? best : trigger_habit_list(m->key));
+            trigger_doc_stranger(d, m, best != NULL ? best : trigger_hint_list(m->key));
         }
     }
 }

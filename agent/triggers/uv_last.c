@@ -104,7 +104,7 @@ static void write_some(struct node *n, size_t most)
     }
 }
 
-static void look(struct node *n)
+static void tick(struct node *n)
 {
     if (loop_now_ms(n->loop) >= n->firings->write_ms) {
         n->firings->write_ms = loop_now_ms(n->loop) + WRITE_MS;
@@ -163,7 +163,7 @@ static void release(struct node *n)
 
 const struct node_part triggers_last_part = {
     .start = start,
-    .look = look,
+    .tick = tick,
     .job_gone = on_job_gone,
     .close = close_all,
     .release = release,

@@ -110,7 +110,7 @@ static void on_adopted(struct node *n, const struct run *run)
 const struct node_part triggers_part = {
     .start = start,
     .ready = triggers_load,
-    .reload = triggers_zones_look,
+    .reload = triggers_zones_tick,
     .job = on_job,
     .job_gone = on_job_gone,
     .check = triggers_check,

@@ -5,7 +5,7 @@
  *   uv_plain.c                   schedules as every release reads them
  *   uv_pause.c                   which of them are paused
  *   uv_ask.c                     list, test, fire
- *   uv_strange.c                 sensors that can make nothing of what comes
+ *   uv_unparsable.c                 sensors that can make nothing of what comes
  *   uv_deliveries.c              web hooks that came, and what became of them
  *   uv_arrivals.c                web hooks that become runs, once
  *   uv_schedules.c, uv_hooks.c (hooks and events), uv_sensors.c, uv_after.c, uv_fan.c
@@ -133,18 +133,18 @@ void triggers_verdict(struct json_w *w, const struct triggers_one *t, bool would
 void triggers_parts(struct json_w *w, const struct trigger_when *when,
                     const struct json *const *values, const struct err *payload);
 
-/* -- uv_strange.c: known is the sensors' -- */
+/* -- uv_unparsable.c: known is the sensors' -- */
 
-void triggers_strange_init(struct map *known, uint64_t k0, uint64_t k1);
-void triggers_strange_release(struct map *known);
+void triggers_unparsable_init(struct map *known, uint64_t k0, uint64_t k1);
+void triggers_unparsable_release(struct map *known);
 /* A message has come for a sensor. */
-void triggers_strange_heard(struct map *known, struct node *n, const char *job,
-                            const struct trigger_sensor_def *def, struct str topic,
-                            const struct json *const *values);
+void triggers_unparsable_heard(struct map *known, struct node *n, const char *job,
+                               const struct trigger_sensor_def *def, struct str topic,
+                               const struct json *const *values);
 /* The job has other sensors now. */
-void triggers_strange_forget(struct map *known, struct node *n, const struct trigger_entry *job);
+void triggers_unparsable_forget(struct map *known, struct node *n, const struct trigger_entry *job);
 /* Writes the problem of a sensor that has one. */
-bool triggers_strange_list(const struct triggers_one *t, struct json_w *w);
+bool triggers_unparsable_list(const struct triggers_one *t, struct json_w *w);
 
 /* -- uv_arrivals.c -- */
 
@@ -180,7 +180,7 @@ struct triggers_arrivals *triggers_hooks_arrivals(const struct node *n);
 /* -- uv_schedules.c, uv_after.c -- */
 
 /* Has the host other time zones now? Then all schedules are planned by them. */
-void triggers_zones_look(struct node *n);
+void triggers_zones_tick(struct node *n);
 
 /* Watches of TABLE_SCHEDULE, for n: last firings, "JOB/SCHEDULE"; ends that are counted,
  * "JOB/after:…". */

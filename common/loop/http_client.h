@@ -104,7 +104,7 @@ void http_call_body_stream(struct http_call *call, uint64_t length);
 /* Deadline for the whole call from now on, in ms; 0: none (the default). */
 void http_call_deadline(struct http_call *call, uint64_t ms);
 /* Waits so many times response_timeout_ms for the answer's head: the other side may have work. */
-void http_call_patience(struct http_call *call, unsigned times);
+void http_call_wait_limit(struct http_call *call, unsigned times);
 /* Sends, or queues for a connection. Failures, too, come through on_done. */
 void http_call_send(struct http_call *call);
 

@@ -143,7 +143,7 @@ struct http_call {
     uint64_t file_offset, file_len;
     uint64_t file_sent;
     enum http_call_body body;
-    unsigned patience; /* response timeouts to wait for; 0: one */
+    unsigned wait_limit; /* response timeouts to wait for; 0: one */
     int rc;
     int status;
     bool is_head;    /* HEAD: the answer has no body */

@@ -181,8 +181,8 @@ static uint64_t wait_ms(const struct http_link *l, enum http_link_wait w)
     case HTTP_LINK_WAIT_IDLE:
         return c->opt.idle_timeout_ms;
     case HTTP_LINK_WAIT_ANSWER:
-        if (c->opt.response_timeout_ms != UINT_MAX && l->call->patience > 1) {
-            return (uint64_t)c->opt.response_timeout_ms * l->call->patience;
+        if (c->opt.response_timeout_ms != UINT_MAX && l->call->wait_limit > 1) {
+            return (uint64_t)c->opt.response_timeout_ms * l->call->wait_limit;
         }
         return c->opt.response_timeout_ms;
     case HTTP_LINK_WAIT_OUT:

@@ -210,9 +210,9 @@ void http_call_deadline(struct http_call *call, uint64_t ms)
     }
 }
 
-void http_call_patience(struct http_call *call, unsigned times)
+void http_call_wait_limit(struct http_call *call, unsigned times)
 {
-    call->patience = times;
+    call->wait_limit = times;
 }
 
 /* -- the end -- */

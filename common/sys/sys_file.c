@@ -54,7 +54,7 @@ static int open_file(int dirfd, const char *name, int flags, mode_t mode)
 
 int sys_read_file(int dirfd, const char *name, size_t max, struct buf *out, struct err *e)
 {
-    enum { PIECE = 16 * 1024 };
+    enum { CHUNK = 16 * 1024 };
     AUTO_FD int fd = open_file(dirfd, name, O_RDONLY, 0);
     if (fd < 0) {
         return err_set(e, fd, "open '%s'", name);
@@ -63,8 +63,8 @@ int sys_read_file(int dirfd, const char *name, size_t max, struct buf *out, stru
     for (;;) {
         /* One byte more than allowed tells whether there is more. Sizes of kernel files mean
          * nothing. */
-        size_t want = max - total < PIECE ? max - total + 1 : PIECE;
-        char piece[PIECE];
+        size_t want = max - total < CHUNK ? max - total + 1 : CHUNK;
+        char piece[CHUNK];
         ssize_t got = sys_read(fd, piece, want);
         if (got < 0) {
             return err_set(e, (int)got, "read '%s'", name);

@@ -6,12 +6,12 @@
 
 #include "common/sys/sys.h"
 
-enum { PIECE = 64 * 1024 };
+enum { CHUNK = 64 * 1024 };
 
 void sys_lines_open(struct sys_lines *l, int fd, size_t longest)
 {
     *l = (struct sys_lines){ .fd = fd };
-    buf_init(&l->text, longest + 2 * PIECE);
+    buf_init(&l->text, longest + 2 * CHUNK);
 }
 
 void sys_lines_close(struct sys_lines *l)
@@ -38,16 +38,16 @@ int sys_lines_next(struct sys_lines *l, struct str *ret)
         buf_consume(&l->text, l->at);
         l->at = 0;
         seen = l->text.len;
-        void *room = buf_reserve(&l->text, PIECE);
+        void *room = buf_reserve(&l->text, CHUNK);
         if (room == NULL) {
             return buf_error(&l->text) == -ENOBUFS ? -E2BIG : buf_error(&l->text);
         }
-        ssize_t n = sys_read_full(l->fd, room, PIECE);
+        ssize_t n = sys_read_full(l->fd, room, CHUNK);
         if (n < 0) {
             return (int)n;
         }
         buf_grow(&l->text, (size_t)n);
-        l->ended = n < PIECE;
+        l->ended = n < CHUNK;
     }
 }
 

@@ -7,7 +7,7 @@
 * a pure object has no writable data;
 * no large group of objects calls each other in a circle (knots.py);
 * no object calls what common/banned.h cannot forbid because its name is an ordinary word;
-* code that a spawner may run builds sandboxes only through agent/sandbox/init/sys_gate.h.
+* code that a spawner may run builds sandboxes only through agent/sandbox/init/sys_keyed.h.
 """
 import argparse
 import fnmatch
@@ -23,11 +23,11 @@ import rules
 BANNED = {"rand", "random", "system", "alarm", "sleep", "mallopt", "putenv"}
 # How the allocator behaves is said in one place.
 BUT = {("common/sys/sys_proc.c", "mallopt")}
-# A spawner's seccomp filter refuses these, unless they are made through the gate.
+# A spawner's seccomp filter refuses these, unless they are made with its key.
 GATED = {"chroot", "fsconfig", "fsmount", "fsopen", "mount", "mount_setattr", "move_mount",
          "open_tree", "sethostname", "setns", "umount", "umount2", "unshare"}
 NEVER_IN_A_SPAWNER = {f"sys_{name}.c" for name in (
-    "agent", "idmap", "launcher", "nat", "nat_try", "secrets", "slot", "slot_make", "survey",
+    "agent", "idmap", "launcher", "nat", "nat_try", "secrets", "slot", "slot_make", "scan",
     "unpack")}
 
 
@@ -122,7 +122,7 @@ def main():
                 problems.append(f"{source}: calls {name}")
             if kind in "Uw" and name in GATED and source.startswith("agent/sandbox/") \
                     and os.path.basename(source) not in NEVER_IN_A_SPAWNER:
-                problems.append(f"{source}: calls {name}, not sandbox_gate_{name}")
+                problems.append(f"{source}: calls {name}, not sandbox_keyed_{name}")
         if rules.layer(source) != "pure":
             continue
         patterns = names_for(allowed, source)

@@ -61,7 +61,7 @@ static void as_log(const uint8_t *data, size_t n)
     }
     uint64_t pos = 0;
     for (int i = 0; i < 64; i++) {
-        struct log_piece p = sandbox_log_locate(&s, total, pos, (n & 1) != 0);
+        struct log_chunk p = sandbox_log_locate(&s, total, pos, (n & 1) != 0);
         if (p.where == LOG_END) {
             break;
         }

@@ -3,8 +3,8 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include "agent/cluster/peer_copy.h"
 #include "agent/cluster/peer_msg.h"
+#include "agent/cluster/peer_replica.h"
 #include "agent/cluster/rows.h"
 #include "agent/supply/tag_state.h"
 #include "common/insist.h"
@@ -12,15 +12,15 @@
 
 static void copies(struct str s)
 {
-    struct peer_copies c;
-    struct peer_copy_answer *answers = NULL;
+    struct peer_replicas c;
+    struct peer_replica_answer *answers = NULL;
     size_t n = 0;
 
-    if (peer_copy_parse(s, 64, &c, NULL) == 0) {
+    if (peer_replica_parse(s, 64, &c, NULL) == 0) {
         INSIST(c.n <= 64);
-        peer_copies_release(&c);
+        peer_replicas_release(&c);
     }
-    if (peer_copy_answer_parse(s, 64, &answers, &n, NULL) == 0) {
+    if (peer_replica_answer_parse(s, 64, &answers, &n, NULL) == 0) {
         INSIST(n <= 64);
         mem_free(answers);
     }
@@ -56,7 +56,7 @@ static void report(struct str s)
     }
     peer_report_write(&out, &r);
     INSIST(buf_error(&out) == 0 && peer_report_parse(buf_str(&out), &again, NULL) == 0);
-    INSIST(again.files[0].n == r.files[0].n && again.innocent == r.innocent);
+    INSIST(again.files[0].n == r.files[0].n && again.uncharged == r.uncharged);
     peer_report_release(&again);
     peer_report_release(&r);
 }

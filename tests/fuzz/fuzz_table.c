@@ -41,7 +41,7 @@ static void check_streams(const struct table *t)
             n++;
         }
         INSIST(n == s->rows_len && content == s->content);
-        INSIST(s->tell <= s->version);
+        INSIST(s->report <= s->version);
         root[s->kind & TABLE_KIND_VOLATILE] ^= s->hashed;
         rows += n;
     }

@@ -15,17 +15,17 @@ struct runs_case *runs_case_new(unsigned slots, uint64_t settle_ms)
 
     assert_non_null(c);
     c->now_ms = 5000;
-    assert_int_equal(room_new("n1", 2, 3, &c->room), 0);
+    assert_int_equal(capacity_new("n1", 2, 3, &c->room), 0);
     const struct runs_core_config cfg = {
         .jobs = { .max_queued = 1000, .seed = 1, .k0 = 2, .k1 = 3 },
-        .room = c->room,
+        .capacity = c->room,
         .settle_ms = settle_ms,
     };
     assert_int_equal(runs_core_new(&cfg, &c->core), 0);
-    room_set(c->room,
-             &(struct facts_size){ .slots = slots, .memory_bytes = 1000, .cpu_milli = 2000 }, &own,
-             1);
-    runs_case_step(c, (struct runs_event){ .type = RUNS_EV_ROOM });
+    capacity_set(c->room,
+                 &(struct facts_size){ .slots = slots, .memory_bytes = 1000, .cpu_milli = 2000 },
+                 &own, 1);
+    runs_case_step(c, (struct runs_event){ .type = RUNS_EV_CAPACITY });
     runs_case_job(c, (struct job_event){ .type = JOB_EV_RECOVERED });
     return c;
 }
@@ -33,7 +33,7 @@ struct runs_case *runs_case_new(unsigned slots, uint64_t settle_ms)
 void runs_case_free(struct runs_case *c)
 {
     runs_core_free(c->core);
-    room_free(c->room);
+    capacity_free(c->room);
     mem_free(c);
 }
 
@@ -99,6 +99,6 @@ void runs_case_end(struct runs_case *c, struct ulid id, enum job_event_type type
 {
     const struct job_result result = { .reason = RUN_REASON_EXIT, .exit_code = exit_code };
 
-    (void)room_give_back(c->room, id, 1);
+    (void)capacity_release(c->room, id, 1);
     runs_case_job(c, (struct job_event){ .type = type, .id = id, .attempt = 1, .result = &result });
 }

@@ -8,7 +8,7 @@
 #include "agent/runs/core.h"
 
 struct runs_case {
-    struct room *room; /* 1,000 bytes of memory, 2 processors; a fact: own=true */
+    struct capacity *room; /* 1,000 bytes of memory, 2 processors; a fact: own=true */
     struct runs_core *core;
     struct runs_effects fx; /* of the last step */
     uint64_t now_ms;

@@ -29,7 +29,7 @@ void lambda_let_go(struct invocation *v)
     abort();
 }
 
-void lambda_look(struct executor_worker *w)
+void lambda_tick(struct executor_worker *w)
 {
     abort();
 }

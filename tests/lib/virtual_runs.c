@@ -155,7 +155,7 @@ static void on_began(const struct virtual_host *h, struct ulid run, uint32_t att
                         .life = virtual_node_life(h) };
     struct begun *mine = NULL;
     struct run guest;
-    bool is_guest = h->node != NULL && executor_guest(h->node, run, &guest);
+    bool is_guest = h->node != NULL && executor_remote_attempt(h->node, run, &guest);
     /* An heir may still be the executor of what another heir had offered it. */
     bool own = !is_guest && virtual_node_is_ready(h) && runs_is_mine(h->node, run);
 

@@ -252,7 +252,7 @@ enum { CHANGES = 20 };
 
 enum { BUSY = 4 }; /* one of so many nodes has runs */
 
-/* What a node tells of its runs, as long as uv_node_told.c makes it. */
+/* What a node tells of its runs, as long as uv_node_publish.c makes it. */
 static void tell_runs(struct world *w, size_t node, struct rng *rng)
 {
     char text[160];

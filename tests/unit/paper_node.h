@@ -397,7 +397,7 @@ void supply_base_image(struct node *n, const struct image_ref *base, const char 
     fn(arg, NULL, STR("{}"));
 }
 
-bool executor_guest(struct node *n, struct ulid run, struct run *ret)
+bool executor_remote_attempt(struct node *n, struct ulid run, struct run *ret)
 {
     return false; /* it executes no other node's runs */
 }
@@ -903,15 +903,15 @@ bool runs_is_elsewhere(struct node *node, struct ulid id, uint32_t attempt, char
     return n->elsewhere;
 }
 
-enum answer_code runs_peer_may_copy(struct node *node, struct str file, uint64_t bytes,
-                                    struct answer_error *ret)
+enum answer_code runs_peer_may_replicate(struct node *node, struct str file, uint64_t bytes,
+                                         struct answer_error *ret)
 {
     *ret = (struct answer_error){ .code = str_eqs(file, "payload") ? ANSWER_OK : ANSWER_CONFLICT };
     return ret->code;
 }
 
-int runs_peer_copy_put(struct node *node, struct ulid id, uint32_t attempt, struct str file,
-                       const char *spool_name)
+int runs_peer_replica_put(struct node *node, struct ulid id, uint32_t attempt, struct str file,
+                          const char *spool_name)
 {
     return 0;
 }

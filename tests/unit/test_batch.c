@@ -114,7 +114,7 @@ TEST(as_many_as_may)
             }
         }
         struct run batch = { .batch_len = len };
-        progress_tell(&p, &batch);
+        progress_report(&p, &batch);
         uint64_t sum = 0;
         for (uint32_t i = 0; i < len; i++) {
             assert_true(begun[i] == 1 || (begun[i] == 0 && p.stopped));

@@ -836,7 +836,7 @@ TEST(a_run_elsewhere_is_only_watched)
 TEST(a_lost_node_costs_a_retry_only_when_it_ran)
 {
     const struct job_result lost = { .reason = RUN_REASON_NODE_LOST };
-    const struct job_result innocent = { .reason = RUN_REASON_NODE_LOST, .innocent = true };
+    const struct job_result innocent = { .reason = RUN_REASON_NODE_LOST, .uncharged = true };
     struct bench *b = bench_new(20);
     struct run r = run_of(b, "", 0);
 

@@ -136,20 +136,20 @@ TEST(what_waits_changes_without_memory)
     step(&w, (struct job_event){ .type = JOB_EV_DRAIN, .drain_ms = 1 });
     step(&w, (struct job_event){ .type = JOB_EV_RECOVERED });
     struct run held = r;
-    held.holders_len = RUN_HOLDERS_MAX;
-    for (uint32_t i = 0; i < RUN_HOLDERS_MAX; i++) {
-        held.holders[i] = 7 + i;
+    held.replica_nodes_len = RUN_REPLICA_NODES_MAX;
+    for (uint32_t i = 0; i < RUN_REPLICA_NODES_MAX; i++) {
+        held.replica_nodes[i] = 7 + i;
     }
     mem_fail_after(0, 1);
-    step(&w, (struct job_event){ .type = JOB_EV_HOLDERS, .id = r.id, .run = &held });
+    step(&w, (struct job_event){ .type = JOB_EV_REPLICA_NODES, .id = r.id, .run = &held });
     same(&w, &r);
     step(&w, (struct job_event){ .type = JOB_EV_CANCEL, .id = r.id, .token = 9 });
     mem_fail_after(-1, 0);
     struct run now;
     assert_true(job_core_run(w.c, r.id, &now));
     assert_int_equal(now.state, RUN_CANCELLED);
-    assert_int_equal(now.holders_len, RUN_HOLDERS_MAX);
-    assert_memory_equal(now.holders, held.holders, sizeof held.holders);
+    assert_int_equal(now.replica_nodes_len, RUN_REPLICA_NODES_MAX);
+    assert_memory_equal(now.replica_nodes, held.replica_nodes, sizeof held.replica_nodes);
     assert_true(now.ended_us != 0);
     assert_string_equal(now.labels, r.labels);
     job_core_free(w.c);

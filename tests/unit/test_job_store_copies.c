@@ -137,7 +137,8 @@ TEST(unfinished_copies_are_listed_without_reading_the_ended_ones)
         assert_int_equal(replicate(f, &r, "x").said, JOB_REPLICA_KEPT);
     }
     for (size_t left = 3; left != 0; left--) {
-        assert_int_equal(job_store_all_copies(f->s, NULL, last.owner, last.id, 10, on_runs, f), 0);
+        assert_int_equal(job_store_all_replicas(f->s, NULL, last.owner, last.id, 10, on_runs, f),
+                         0);
         await(f, 1);
         assert_int_equal(f->n, left);
         last = f->runs[0];
@@ -184,7 +185,7 @@ TEST(who_gave_a_run_up_gets_its_payload)
     r.epoch = 2;
     assert_int_equal(replicate(f, &r, NULL).said, JOB_REPLICA_DEMOTED);
     assert_int_equal(replicate(f, &r, "payload").said, JOB_REPLICA_KEPT);
-    assert_int_equal(job_store_get_copy(f->s, NULL, r.id, on_copy, f), 0);
+    assert_int_equal(job_store_get_replica(f->s, NULL, r.id, on_copy, f), 0);
     await(f, 1);
     assert_int_equal(f->status, 0);
     assert_string_equal(f->names[0], "payload");

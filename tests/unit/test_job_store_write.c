@@ -134,7 +134,7 @@ TEST(a_request_that_failed_halfway_leaves_nothing)
     assert_int_equal(f->status, 0);
     assert_int_equal(replicated, -EBADMSG);
     struct ulid none = { { 0 } };
-    (void)job_store_all_copies(f->s, NULL, 0, none, 10, on_runs, f);
+    (void)job_store_all_replicas(f->s, NULL, 0, none, 10, on_runs, f);
     await(f, 1);
     assert_int_equal(f->status, 0);
     assert_int_equal(f->n, 0);

@@ -6,7 +6,7 @@
 #include "agent/base/uv_feed.h"
 #include "agent/cluster/uv_cluster_internal.h"
 #include "agent/jobs/job_fields.h"
-#include "agent/runs/replicas/uv_copy.h"
+#include "agent/runs/replicas/uv_replication.h"
 #include "agent/runs/uv_runs_internal.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/mem.h"
@@ -253,7 +253,7 @@ static void count_refusal(struct node *n, struct job_event *ev)
 TEST(a_refused_run_comes_again_before_its_holder_answers)
 {
     const struct member slow = { .name = "slow", .state = GOSSIP_ALIVE, .alive = true };
-    struct run run = { .id = { { 1 } }, .batch_len = 2, .batch_index = 1, .holders_len = 1 };
+    struct run run = { .id = { { 1 } }, .batch_len = 2, .batch_index = 1, .replica_nodes_len = 1 };
     struct some s = { .n = NULL };
 
     some_new(&s);
@@ -262,18 +262,18 @@ TEST(a_refused_run_comes_again_before_its_holder_answers)
     list_init(&s.runs.copies.list);
     map_init(&s.runs.copies.by_run, 16, 1, 2);
     member_set(s.n, &slow);
-    run.holders[0] = member_find(s.n, STR("slow"))->id;
+    run.replica_nodes[0] = member_find(s.n, STR("slow"))->id;
     for (unsigned i = 1; i <= 3; i++) {
-        runs_copy_accept(s.n, &run, i);
-        assert_true(runs_copy_is_accepting(s.n, run.id));
-        assert_int_equal(s.runs.copies.owed, 0);
-        runs_copy_accepted(s.n, run.id, -ENOSPC);
+        runs_replication_accept(s.n, &run, i);
+        assert_true(runs_replication_is_accepting(s.n, run.id));
+        assert_int_equal(s.runs.copies.pending, 0);
+        runs_replication_accepted(s.n, run.id, -ENOSPC);
         assert_int_equal(refusals, i);
-        assert_true(runs_copy_find(s.n, run.id)->gone);
-        assert_int_equal(s.runs.copies.owed, 1);
+        assert_true(runs_replication_find(s.n, run.id)->gone);
+        assert_int_equal(s.runs.copies.pending, 1);
         assert_int_equal(s.runs.batches.forgetting, 0);
     }
     scope_defer_cancel(&s.runs.senders.now); /* the loop has not run: nothing was sent */
-    runs_copies_free(s.n);
+    runs_replications_free(s.n);
     some_free(&s);
 }

@@ -114,7 +114,7 @@ TEST(a_report_comes_through)
     AUTO_BUF struct buf text = BUF_INIT(PEER_MSG_MAX);
     char out[] = "output\0\xfe";
     char samples[] = "{\"samples\":[]}";
-    struct peer_report r = { .run = a_run(), .innocent = true };
+    struct peer_report r = { .run = a_run(), .uncharged = true };
     struct peer_report got;
     struct job_result result;
     struct err e = { .code = 0 };
@@ -140,7 +140,7 @@ TEST(a_report_comes_through)
     peer_report_result(&got, &result);
     assert_int_equal(result.exit_code, 42);
     assert_int_equal(result.reason, RUN_REASON_EXIT);
-    assert_true(result.innocent);
+    assert_true(result.uncharged);
     assert_string_equal(result.detail, "why");
     assert_int_equal(result.started_us, 3);
     peer_report_release(&got);

@@ -16,7 +16,7 @@ static int setup(void **state)
 {
     struct runs_case *f = runs_case_new(1, 0);
 
-    room_set(f->room, &two_cpus, NULL, 0);
+    capacity_set(f->room, &two_cpus, NULL, 0);
     *state = f;
     return 0;
 }
@@ -35,12 +35,12 @@ static struct ulid guest(unsigned i)
 }
 
 /* How many runs of so many cores the room takes. */
-static unsigned fill(struct room *room, unsigned first, uint32_t cores_milli)
+static unsigned fill(struct capacity *room, unsigned first, uint32_t cores_milli)
 {
     const struct route_request req = { .memory_bytes = 1, .cores_milli = cores_milli };
     unsigned n = 0;
 
-    while (room_ask(room, guest(first + n), 1, &req, 0) == ROOM_TAKEN) {
+    while (capacity_ask(room, guest(first + n), 1, &req, 0) == CAPACITY_TAKEN) {
         n++;
     }
     return n;
@@ -57,15 +57,16 @@ TEST_WITH_FIXTURE(a_node_takes_as_many_runs_as_their_cores_allow)
 
     for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
         assert_int_equal(fill(f->room, 0, cases[i].cores_milli), cases[i].runs);
-        assert_int_equal(room_slots(f->room), cases[i].slots);
+        assert_int_equal(capacity_slots(f->room), cases[i].slots);
         for (unsigned k = 0; k < cases[i].runs; k++) {
-            assert_true(room_give_back(f->room, guest(k), 1));
+            assert_true(capacity_release(f->room, guest(k), 1));
         }
-        assert_int_equal(room_cpu_held(f->room), 0);
-        assert_int_equal(room_slots(f->room), 8);
+        assert_int_equal(capacity_cpu_held(f->room), 0);
+        assert_int_equal(capacity_slots(f->room), 8);
     }
-    room_set(f->room, &(struct facts_size){ .slots = 20, .memory_bytes = 1000, .cpu_milli = 2000 },
-             NULL, 0);
+    capacity_set(f->room,
+                 &(struct facts_size){ .slots = 20, .memory_bytes = 1000, .cpu_milli = 2000 }, NULL,
+                 0);
     assert_int_equal(fill(f->room, 0, 2000), 20); /* node.slots is the only bound */
 }
 
@@ -74,23 +75,23 @@ TEST_WITH_FIXTURE(the_previous_release_is_told_only_of_slots_with_a_processor)
     struct runs_case *f = *state;
     AUTO_BUF struct buf out = BUF_INIT(ROW_LOAD_BYTES);
     static struct row_capability is;
-    struct room_load load;
+    struct capacity_load load;
     struct row_load row;
     struct peer_answer answer;
 
-    assert_int_equal(room_hold(f->room, guest(1), 1, 1, 5500, RUN_CACHE_DEFAULT), 0);
-    room_load_of(f->room, 0, &load);
+    assert_int_equal(capacity_hold(f->room, guest(1), 1, 1, 5500, RUN_CACHE_DEFAULT), 0);
+    capacity_load_of(f->room, 0, &load);
     row_load_write(&out, &(struct row_load){ .slots_free = load.slots_free, .cpu = load.cpu });
     assert_non_null(strstr(buf_cstr(&out), "\"free\":2,"));
     assert_int_equal(row_load_parse(buf_str(&out), &row, NULL), 0);
-    assert_true(row.slots_free == 63 && row.cpu.told && row.cpu.held_milli == 5500);
+    assert_true(row.slots_free == 63 && row.cpu.reported && row.cpu.held_milli == 5500);
 
     buf_reset(&out);
     peer_answer_write(&out,
                       &(struct peer_answer){ .slots_free = load.slots_free, .cpu = load.cpu });
     assert_non_null(strstr(buf_cstr(&out), "\"slots_free\":2,"));
     assert_int_equal(peer_answer_parse(buf_str(&out), &answer, NULL), 0);
-    assert_true(answer.slots_free == 63 && answer.cpu.told && answer.cpu.held_milli == 5500);
+    assert_true(answer.slots_free == 63 && answer.cpu.reported && answer.cpu.held_milli == 5500);
 
     buf_reset(&out);
     is.size = two_cpus;
@@ -101,7 +102,7 @@ TEST_WITH_FIXTURE(the_previous_release_is_told_only_of_slots_with_a_processor)
     row_capability_release(&is);
 
     assert_int_equal(row_load_parse(STR("{\"free\":3,\"mem\":1,\"wait\":0}"), &row, NULL), 0);
-    assert_true(row.slots_free == 3 && !row.cpu.told);
+    assert_true(row.slots_free == 3 && !row.cpu.reported);
 }
 
 static void peer(struct runs_case *f, const char *name, struct facts_size size, unsigned slots_free,
@@ -139,7 +140,7 @@ TEST_WITH_FIXTURE(the_owner_counts_the_cores_that_it_sends_to_a_peer)
     const struct job_result done = { .reason = RUN_REASON_EXIT };
 
     assert_int_equal(fill(f->room, 0, 0), 8);
-    peer(f, "n2", two_cpus, 60, (struct facts_cpu){ .told = true, .held_milli = 4000 });
+    peer(f, "n2", two_cpus, 60, (struct facts_cpu){ .reported = true, .held_milli = 4000 });
     const struct ulid id = place(f, 3000);
     assert_string_equal(f->fx.offer, "n2");
     runs_case_step(f, (struct runs_event){ .type = RUNS_EV_OFFERED,
@@ -166,7 +167,7 @@ TEST_WITH_FIXTURE(a_member_of_the_previous_release_holds_a_processor_for_each_sl
 
     assert_int_equal(fill(f->room, 0, 0), 8);
     peer(f, "n2", (struct facts_size){ .slots = 8, .memory_bytes = 1000, .cpu_milli = 2000 }, 5,
-         (struct facts_cpu){ .told = false });
+         (struct facts_cpu){ .reported = false });
     (void)place(f, 10);
     assert_int_equal(f->fx.candidates[1].cpu_held_milli, 3000);
     (void)place(f, 10);
@@ -178,9 +179,9 @@ TEST_WITH_FIXTURE(least_loaded_compares_processors_with_slots)
     struct runs_case *f = *state;
 
     runs_core_set_policy(f->core, ROUTE_LEAST_LOADED);
-    assert_int_equal(room_hold(f->room, guest(1), 1, 1, 6000, RUN_CACHE_DEFAULT), 0);
+    assert_int_equal(capacity_hold(f->room, guest(1), 1, 1, 6000, RUN_CACHE_DEFAULT), 0);
     peer(f, "n2", (struct facts_size){ .slots = 8, .memory_bytes = 1000, .cpu_milli = 2000 }, 4,
-         (struct facts_cpu){ .told = false });
+         (struct facts_cpu){ .reported = false });
     (void)place(f, 0);
     assert_string_equal(f->fx.offer, "n2");
 }

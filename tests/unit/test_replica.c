@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "agent/cluster/peer_copy.h"
+#include "agent/cluster/peer_replica.h"
 #include "agent/jobs/replica.h"
 #include "common/buf.h"
 #include "common/mem.h"
@@ -38,9 +38,9 @@ static void random_run(struct rng *r, struct run *ret)
         ret->started_us = 1500 + (int64_t)below(r, 2);
     }
     run_set_text(ret->node, sizeof ret->node, below(r, 2) ? STR("a") : STR("b"));
-    ret->holders_len = (uint8_t)below(r, 3);
-    for (size_t i = 0; i < ret->holders_len; i++) {
-        ret->holders[i] = (uint32_t)below(r, 2);
+    ret->replica_nodes_len = (uint8_t)below(r, 3);
+    for (size_t i = 0; i < ret->replica_nodes_len; i++) {
+        ret->replica_nodes[i] = (uint32_t)below(r, 2);
     }
 }
 
@@ -213,10 +213,10 @@ TEST(the_first_live_holder_takes_over)
     struct run run;
 
     run_init(&run, (struct ulid){ { 1 } }, 1);
-    run_set_holders(&run, holders, 2);
-    assert_int_equal(job_replica_heir(&run, live, 4), 40);
-    assert_int_equal(job_replica_heir(&run, live, 3), 20);
-    assert_int_equal(job_replica_heir(&run, live, 0), 0);
+    run_set_replica_nodes(&run, holders, 2);
+    assert_int_equal(job_replica_successor(&run, live, 4), 40);
+    assert_int_equal(job_replica_successor(&run, live, 3), 20);
+    assert_int_equal(job_replica_successor(&run, live, 0), 0);
     assert_true(job_replica_enough(0, 1) && !job_replica_enough(0, 2) && job_replica_enough(1, 2));
 }
 
@@ -233,12 +233,12 @@ TEST(an_heir_speaks_with_the_next_epoch)
     assert_int_equal(r.epoch, 2);
     assert_int_equal(run_owner(&r), 5);
     assert_true(job_replica_cmp(&r, &before) > 0);
-    assert_false(job_replica_add_holder(&r, 7, live, 2));
-    assert_true(job_replica_add_holder(&r, 9, live, 2)); /* in the place of 8, which is gone */
-    assert_int_equal(r.holders_len, 2);
-    assert_int_equal(r.holders[1], 9);
-    assert_true(job_replica_add_holder(&r, 11, live, 2));
-    assert_int_equal(r.holders_len, 3);
+    assert_false(job_replica_add_node(&r, 7, live, 2));
+    assert_true(job_replica_add_node(&r, 9, live, 2)); /* in the place of 8, which is gone */
+    assert_int_equal(r.replica_nodes_len, 2);
+    assert_int_equal(r.replica_nodes[1], 9);
+    assert_true(job_replica_add_node(&r, 11, live, 2));
+    assert_int_equal(r.replica_nodes_len, 3);
 }
 
 /* ---- messages ---- */
@@ -259,44 +259,44 @@ static void message(struct buf *out, struct run *r)
 
     run_init(r, (struct ulid){ { 1, 2, 3 } }, 1000000);
     r->owner = 77;
-    r->holders_len = 2;
-    r->holders[0] = 5;
-    r->holders[1] = UINT32_MAX;
+    r->replica_nodes_len = 2;
+    r->replica_nodes[0] = 5;
+    r->replica_nodes[1] = UINT32_MAX;
     record(&text, r);
-    peer_copy_begin(out);
-    peer_copy_add(out, r->id, PEER_COPY_FULL, buf_str(&text), STR("{}"), STR("pay"), NULL);
-    peer_copy_add(out, r->id, 0, buf_str(&text), STR(""), STR(""), files);
-    peer_copy_add(out, r->id, PEER_COPY_GONE, buf_str(&text), STR(""), STR(""), NULL);
+    peer_replica_begin(out);
+    peer_replica_add(out, r->id, PEER_REPLICA_FULL, buf_str(&text), STR("{}"), STR("pay"), NULL);
+    peer_replica_add(out, r->id, 0, buf_str(&text), STR(""), STR(""), files);
+    peer_replica_add(out, r->id, PEER_REPLICA_GONE, buf_str(&text), STR(""), STR(""), NULL);
 }
 
 TEST(records_survive_the_way)
 {
     AUTO_BUF struct buf body = BUF_INIT(1 << 20);
-    struct peer_copies c;
+    struct peer_replicas c;
     struct run r;
     struct err e = { 0 };
 
     message(&body, &r);
-    assert_int_equal(peer_copy_parse(buf_str(&body), 3, &c, &e), 0);
+    assert_int_equal(peer_replica_parse(buf_str(&body), 3, &c, &e), 0);
     assert_int_equal(c.n, 3);
     for (size_t i = 0; i < 3; i++) {
         assert_int_equal(job_replica_cmp(&c.v[i].run, &r), 0);
         assert_int_equal(c.v[i].run.owner, 77);
-        assert_memory_equal(c.v[i].run.holders, r.holders, sizeof r.holders);
+        assert_memory_equal(c.v[i].run.replica_nodes, r.replica_nodes, sizeof r.replica_nodes);
     }
     assert_true(c.v[0].full && str_eqs(c.v[0].payload, "pay") && str_eqs(c.v[0].spec, "{}"));
     assert_true(!c.v[1].full && c.files[1].has && c.files[1].v[0].n == 3);
     assert_null(c.files[1].v[1].p);
     assert_true(c.v[2].gone);
-    peer_copies_release(&c);
-    assert_int_equal(peer_copy_parse(buf_str(&body), 2, &c, &e), -E2BIG);
+    peer_replicas_release(&c);
+    assert_int_equal(peer_replica_parse(buf_str(&body), 2, &c, &e), -E2BIG);
 }
 
 /* Every cut and every flipped byte is refused or read; nothing is read beyond the end. */
 TEST(broken_messages_are_refused)
 {
     AUTO_BUF struct buf body = BUF_INIT(1 << 20);
-    struct peer_copies c;
+    struct peer_replicas c;
     struct run r;
     struct err e = { 0 };
     unsigned refused = 0;
@@ -304,9 +304,9 @@ TEST(broken_messages_are_refused)
     message(&body, &r);
     for (size_t n = 0; n < body.len; n++) {
         char *part = n == 0 ? NULL : mem_dup(body.data, n); /* exact: sanitizers see the end */
-        int rc = peer_copy_parse((struct str){ part, n }, 8, &c, &e);
+        int rc = peer_replica_parse((struct str){ part, n }, 8, &c, &e);
         if (rc == 0) {
-            peer_copies_release(&c);
+            peer_replicas_release(&c);
         } else {
             assert_true(rc == -EINVAL || rc == -EBADMSG);
             refused++;
@@ -316,8 +316,8 @@ TEST(broken_messages_are_refused)
     assert_true(refused >= body.len - 3);
     for (size_t at = 0; at < body.len; at++) {
         body.data[at] = (char)(body.data[at] ^ 0x80);
-        if (peer_copy_parse(buf_str(&body), 8, &c, &e) == 0) {
-            peer_copies_release(&c);
+        if (peer_replica_parse(buf_str(&body), 8, &c, &e) == 0) {
+            peer_replicas_release(&c);
         }
         body.data[at] = (char)(body.data[at] ^ 0x80);
     }
@@ -329,7 +329,7 @@ TEST(answers_survive_the_way)
     struct job_replica v[3] = { { .said = JOB_REPLICA_KEPT },
                                 { .said = JOB_REPLICA_WANTED },
                                 { .said = JOB_REPLICA_REFUSED } };
-    struct peer_copy_answer *got = NULL;
+    struct peer_replica_answer *got = NULL;
     struct err e = { 0 };
     size_t n = 0;
 
@@ -338,13 +338,13 @@ TEST(answers_survive_the_way)
     }
     v[2].stands = v[2].run;
     v[2].stands.epoch = 9;
-    peer_copy_answer_write(&text, v, 3);
-    assert_int_equal(peer_copy_answer_parse(buf_str(&text), 3, &got, &n, &e), 0);
+    peer_replica_answer_write(&text, v, 3);
+    assert_int_equal(peer_replica_answer_parse(buf_str(&text), 3, &got, &n, &e), 0);
     assert_int_equal(n, 2);
     assert_true(ulid_eq(got[0].id, v[1].run.id) && got[0].said == JOB_REPLICA_WANTED);
     assert_true(got[1].said == JOB_REPLICA_REFUSED && got[1].stands.epoch == 9);
     mem_free(got);
-    assert_int_equal(peer_copy_answer_parse(buf_str(&text), 1, &got, &n, &e), -EINVAL);
-    assert_int_equal(peer_copy_answer_parse(STR("{\"v\":2,\"others\":[]}"), 3, &got, &n, &e),
+    assert_int_equal(peer_replica_answer_parse(buf_str(&text), 1, &got, &n, &e), -EINVAL);
+    assert_int_equal(peer_replica_answer_parse(STR("{\"v\":2,\"others\":[]}"), 3, &got, &n, &e),
                      -EINVAL);
 }

@@ -39,8 +39,8 @@ static int setup(void **state)
     static struct world w;
 
     w = (struct world){ .node = { runs_case_new(1, 0), runs_case_new(1, 0) } };
-    room_set(w.node[0]->room, &size, NULL, 0);
-    room_set(w.node[1]->room, &size, &is_b, 1);
+    capacity_set(w.node[0]->room, &size, NULL, 0);
+    capacity_set(w.node[1]->room, &size, &is_b, 1);
     w.node[0]->next = 200; /* other ids than b's */
     *state = &w;
     return 0;
@@ -61,7 +61,7 @@ static void note(struct world *w, unsigned n)
 {
     const struct runs_effects *fx = &w->node[n]->fx;
 
-    w->capacity[n] = w->capacity[n] || fx->capacity;
+    w->capacity[n] = w->capacity[n] || fx->capacity_freed;
     for (size_t i = 0; i < fx->jobs.n; i++) {
         if (fx->jobs.v[i].type == JOB_FX_PLACE) {
             assert_true(w->asked_len < ASKED_MAX);
@@ -96,7 +96,7 @@ static void place(struct world *w, unsigned n, struct ulid id)
     bool started = runs_case_effect(f, JOB_FX_LAUNCH) != NULL;
     while (f->fx.offer != NULL) {
         struct runs_event answer = ev;
-        started = room_ask(w->node[1]->room, id, 1, &ev.request, f->now_ms) == ROOM_TAKEN;
+        started = capacity_ask(w->node[1]->room, id, 1, &ev.request, f->now_ms) == CAPACITY_TAKEN;
         answer.type = RUNS_EV_OFFERED;
         answer.offered = started ? RUNS_OFFER_ACCEPTED : RUNS_OFFER_REFUSED;
         step(w, n, answer);
@@ -119,20 +119,20 @@ static void place(struct world *w, unsigned n, struct ulid id)
 static void send_claims(struct world *w)
 {
     char peer[RUN_NODE_CAP];
-    struct peer_room claim;
+    struct peer_capacity claim;
 
     while (runs_core_claim_next(w->node[0]->core, peer, &claim)) {
         AUTO_BUF struct buf text = BUF_INIT(PEER_MSG_MAX);
         w->messages++;
-        peer_room_write(&text, &claim);
-        assert_int_equal(peer_room_parse(buf_str(&text), &claim, NULL), 0);
+        peer_capacity_write(&text, &claim);
+        assert_int_equal(peer_capacity_parse(buf_str(&text), &claim, NULL), 0);
         if (!w->cut) {
             step(w, 1, (struct runs_event){ .type = RUNS_EV_CLAIM, .claim = &claim });
             step(w, 0,
                  (struct runs_event){ .type = RUNS_EV_CLAIMED,
                                       .job = { .id = claim.id },
                                       .peer = { .name = peer },
-                                      .ready = room_claim_ready(w->node[1]->room, claim.id) });
+                                      .ready = capacity_claim_ready(w->node[1]->room, claim.id) });
         }
     }
 }
@@ -178,7 +178,7 @@ static void pass(struct world *w, uint64_t ms)
 {
     for (; ms >= STEP_MS; ms -= STEP_MS) {
         const uint64_t now = w->node[1]->now_ms = w->node[0]->now_ms += STEP_MS;
-        struct room_load load;
+        struct capacity_load load;
         for (size_t i = 0; i < LIVE_MAX; i++) {
             if (w->live[i].until_ms != 0 && w->live[i].until_ms <= now) {
                 w->live[i].until_ms = 0;
@@ -195,8 +195,8 @@ static void pass(struct world *w, uint64_t ms)
         if (now % 700 == 0) {
             (void)submit(w, 1, "small", 200, 1000, 0);
         }
-        room_load_of(w->node[1]->room, now, &load);
-        load.cpu.told = !w->old;
+        capacity_load_of(w->node[1]->room, now, &load);
+        load.cpu.reported = !w->old;
         step(w, 0,
              (struct runs_event){ .type = RUNS_EV_PEER,
                                   .peer = { .name = "b",
@@ -213,7 +213,7 @@ static void pass(struct world *w, uint64_t ms)
 
 static size_t claims_at_b(const struct world *w)
 {
-    return room_claims(w->node[1]->room)->len;
+    return capacity_claims(w->node[1]->room)->len;
 }
 
 TEST(a_large_run_claims_room_after_its_wait_wherever_it_comes_in)
@@ -238,14 +238,14 @@ TEST(a_large_run_claims_room_after_its_wait_wherever_it_comes_in)
 /* A long run at b leaves no room for 900 bytes. */
 static struct ulid claim_in_vain(struct world *w, unsigned n)
 {
-    assert_int_equal(
-        room_hold(w->node[1]->room, (struct ulid){ .b = { 9 } }, 1, 200, 1000, RUN_CACHE_DEFAULT),
-        0);
+    assert_int_equal(capacity_hold(w->node[1]->room, (struct ulid){ .b = { 9 } }, 1, 200, 1000,
+                                   RUN_CACHE_DEFAULT),
+                     0);
     pass(w, 1000);
     const struct ulid id = submit(w, n, "large", 900, 1000, 100);
     pass(w, 6000);
     assert_int_equal(claims_at_b(w), w->old ? 0 : 1);
-    assert_true(w->old || room_slots_used(w->node[1]->room) == 1);
+    assert_true(w->old || capacity_slots_used(w->node[1]->room) == 1);
     return id;
 }
 
@@ -261,7 +261,7 @@ TEST(a_claim_ends_with_a_cancel_or_a_pause)
         step(w, i & 1, (struct runs_event){ .job = (i & 2) != 0 ? cancel : pause });
         settle(w);
         assert_int_equal(claims_at_b(w), 0);
-        assert_true(room_slots_used(w->node[1]->room) > 1);
+        assert_true(capacity_slots_used(w->node[1]->room) > 1);
         (void)teardown(&world);
     }
 }
@@ -273,7 +273,7 @@ TEST_WITH_FIXTURE(a_claim_lapses_without_its_owner_and_comes_back_with_it)
     (void)claim_in_vain(w, 0);
     w->cut = true;
     pass(w, RUNS_CLAIM_LEASE_MS);
-    assert_true(claims_at_b(w) == 0 && room_slots_used(w->node[1]->room) > 1);
+    assert_true(claims_at_b(w) == 0 && capacity_slots_used(w->node[1]->room) > 1);
     w->cut = false;
     pass(w, RUNS_CLAIM_RENEW_MS);
     assert_int_equal(claims_at_b(w), 1);
@@ -295,10 +295,10 @@ TEST_WITH_FIXTURE(the_older_of_two_claims_is_served_first)
 
     (void)submit(w, 1, "larger", 950, 1000, 100);
     pass(w, 3000);
-    assert_true(room_give_back(w->node[1]->room, (struct ulid){ .b = { 9 } }, 1));
+    assert_true(capacity_release(w->node[1]->room, (struct ulid){ .b = { 9 } }, 1));
     pass(w, 1000);
     assert_int_equal(w->large_started, 1);
-    assert_true(room_give_back(w->node[1]->room, older, 1));
+    assert_true(capacity_release(w->node[1]->room, older, 1));
     pass(w, 1000);
     assert_int_equal(w->large_started, 2);
 }
@@ -313,7 +313,7 @@ static void tell(struct runs_case *f, const char *name, uint64_t memory_free)
                                                   .facts = &is_b,
                                                   .facts_len = 1,
                                                   .slots_free = 60,
-                                                  .cpu = { .told = true },
+                                                  .cpu = { .reported = true },
                                                   .memory_free_bytes = memory_free } });
 }
 
@@ -322,7 +322,7 @@ TEST_WITH_FIXTURE(a_claim_goes_where_least_is_missing_and_moves_on_when_it_is_no
     struct runs_case *f = ((struct world *)*state)->node[0];
     char peer[RUN_NODE_CAP];
     char seen[8] = "";
-    struct peer_room claim;
+    struct peer_capacity claim;
 
     tell(f, "x", 100);
     tell(f, "y", 800);
@@ -347,9 +347,9 @@ static struct ulid id_of(unsigned i)
     return (struct ulid){ .b = { 7, [14] = (uint8_t)(i >> 8), [15] = (uint8_t)i } };
 }
 
-static enum room_answer ask(struct room *room, unsigned i, struct route_request req)
+static enum capacity_answer ask(struct capacity *room, unsigned i, struct route_request req)
 {
-    return room_ask(room, id_of(i), 1, &req, 0);
+    return capacity_ask(room, id_of(i), 1, &req, 0);
 }
 
 TEST_WITH_FIXTURE(a_claim_that_waits_for_devices_keeps_only_devices)
@@ -358,57 +358,58 @@ TEST_WITH_FIXTURE(a_claim_that_waits_for_devices_keeps_only_devices)
         "{\"disk\":{\"bytes\":1000},\"devices\":[{\"kind\":\"v.com/gpu\",\"names\":[\"a\"]},"
         "{\"kind\":\"v.com/gpu\",\"names\":[\"b\"]}]}";
     static const struct needs one = { .devices_len = 1, .devices = { { "v.com/gpu", 1, "" } } };
-    static const struct peer_room both = { .id = { .b = { 7, [15] = 9 } },
-                                           .lease_ms = 1,
-                                           .memory_bytes = 900,
-                                           .disk_bytes = 900,
-                                           .devices_len = 1,
-                                           .devices = { { "v.com/gpu", 2, "" } } };
+    static const struct peer_capacity both = { .id = { .b = { 7, [15] = 9 } },
+                                               .lease_ms = 1,
+                                               .memory_bytes = 900,
+                                               .disk_bytes = 900,
+                                               .devices_len = 1,
+                                               .devices = { { "v.com/gpu", 2, "" } } };
     static struct facts facts;
-    struct room *room = ((struct world *)*state)->node[1]->room;
+    struct capacity *room = ((struct world *)*state)->node[1]->room;
     struct json_doc *doc = NULL;
 
     assert_int_equal(json_parse(inventory, strlen(inventory), NULL, &doc, NULL), 0);
-    stock_set(room_stock(room), doc);
-    stock_facts(room_stock(room), &facts);
-    room_set(room, &size, facts.v, facts.len);
-    assert_int_equal(ask(room, 1, (struct route_request){ .needs = &one }), ROOM_TAKEN);
-    assert_int_equal(room_claim(room, &both, false, 0), 0);
-    assert_int_equal(ask(room, 2, (struct route_request){ .needs = &one }), ROOM_BUSY);
+    inventory_set(capacity_inventory(room), doc);
+    inventory_facts(capacity_inventory(room), &facts);
+    capacity_set(room, &size, facts.v, facts.len);
+    assert_int_equal(ask(room, 1, (struct route_request){ .needs = &one }), CAPACITY_TAKEN);
+    assert_int_equal(capacity_claim(room, &both, false, 0), 0);
+    assert_int_equal(ask(room, 2, (struct route_request){ .needs = &one }), CAPACITY_BUSY);
     assert_int_equal(ask(room, 3, (struct route_request){ .disk_bytes = 200, .memory_bytes = 50 }),
-                     ROOM_TAKEN);
-    assert_true(room_give_back(room, id_of(1), 1));
-    assert_false(room_claim_ready(room, both.id));
-    assert_int_equal(ask(room, 4, (struct route_request){ .memory_bytes = 100 }), ROOM_BUSY);
-    assert_int_equal(ask(room, 4, (struct route_request){ .disk_bytes = 10 }), ROOM_BUSY);
-    assert_int_equal(ask(room, 4, (struct route_request){ .memory_bytes = 50 }), ROOM_TAKEN);
-    assert_true(room_give_back(room, id_of(3), 1));
-    assert_true(room_claim_ready(room, both.id));
+                     CAPACITY_TAKEN);
+    assert_true(capacity_release(room, id_of(1), 1));
+    assert_false(capacity_claim_ready(room, both.id));
+    assert_int_equal(ask(room, 4, (struct route_request){ .memory_bytes = 100 }), CAPACITY_BUSY);
+    assert_int_equal(ask(room, 4, (struct route_request){ .disk_bytes = 10 }), CAPACITY_BUSY);
+    assert_int_equal(ask(room, 4, (struct route_request){ .memory_bytes = 50 }), CAPACITY_TAKEN);
+    assert_true(capacity_release(room, id_of(3), 1));
+    assert_true(capacity_claim_ready(room, both.id));
 }
 
 TEST_WITH_FIXTURE(among_own_runs_of_one_size_a_claim_changes_nothing)
 {
-    struct room *room = ((struct world *)*state)->node[1]->room;
-    const struct peer_room claim = { .id = id_of(9), .lease_ms = 1, .memory_bytes = 600 };
+    struct capacity *room = ((struct world *)*state)->node[1]->room;
+    const struct peer_capacity claim = { .id = id_of(9), .lease_ms = 1, .memory_bytes = 600 };
 
-    assert_int_equal(ask(room, 1, (struct route_request){ .memory_bytes = 600 }), ROOM_TAKEN);
-    assert_int_equal(room_claim(room, &claim, true, 0), 0);
-    assert_true(room_give_back(room, id_of(1), 1));
-    assert_int_equal(ask(room, 2, (struct route_request){ .memory_bytes = 600 }), ROOM_TAKEN);
+    assert_int_equal(ask(room, 1, (struct route_request){ .memory_bytes = 600 }), CAPACITY_TAKEN);
+    assert_int_equal(capacity_claim(room, &claim, true, 0), 0);
+    assert_true(capacity_release(room, id_of(1), 1));
+    assert_int_equal(ask(room, 2, (struct route_request){ .memory_bytes = 600 }), CAPACITY_TAKEN);
 }
 
 TEST_WITH_FIXTURE(a_full_table_keeps_the_oldest_claims)
 {
-    struct room *room = ((struct world *)*state)->node[1]->room;
-    struct peer_room claim = { .lease_ms = 1 };
+    struct capacity *room = ((struct world *)*state)->node[1]->room;
+    struct peer_capacity claim = { .lease_ms = 1 };
 
-    for (unsigned i = 0; i <= ROOM_CLAIMS_MAX + 1; i++) {
+    for (unsigned i = 0; i <= CAPACITY_CLAIMS_MAX + 1; i++) {
         claim.id = id_of(i);
-        claim.since_us = i <= ROOM_CLAIMS_MAX ? (int64_t)i : -1;
-        assert_int_equal(room_claim(room, &claim, false, 0), i < ROOM_CLAIMS_MAX ? 0 : -ENOBUFS);
+        claim.since_us = i <= CAPACITY_CLAIMS_MAX ? (int64_t)i : -1;
+        assert_int_equal(capacity_claim(room, &claim, false, 0),
+                         i < CAPACITY_CLAIMS_MAX ? 0 : -ENOBUFS);
     }
-    assert_true(room_claims_counts(room_claims(room), id_of(ROOM_CLAIMS_MAX + 1)));
-    assert_false(room_claims_counts(room_claims(room), id_of(ROOM_CLAIMS_MAX - 1)));
+    assert_true(capacity_claims_counts(capacity_claims(room), id_of(CAPACITY_CLAIMS_MAX + 1)));
+    assert_false(capacity_claims_counts(capacity_claims(room), id_of(CAPACITY_CLAIMS_MAX - 1)));
 }
 
 TEST(a_malformed_claim_is_refused)
@@ -424,11 +425,11 @@ TEST(a_malformed_claim_is_refused)
         HEAD
         "\"lease_ms\":1,\"memory_bytes\":1,\"devices\":[{\"kind\":\"x\",\"count\":1,\"names\":\"\"}]}",
     };
-    struct peer_room claim;
+    struct peer_capacity claim;
 
-    assert_int_equal(peer_room_parse(STR(HEAD "\"lease_ms\":1,\"memory_bytes\":1}"), &claim, NULL),
-                     0);
+    assert_int_equal(
+        peer_capacity_parse(STR(HEAD "\"lease_ms\":1,\"memory_bytes\":1}"), &claim, NULL), 0);
     for (size_t i = 0; i < ARRAY_LEN(bad); i++) {
-        assert_int_equal(peer_room_parse(str_of(bad[i]), &claim, NULL), -EINVAL);
+        assert_int_equal(peer_capacity_parse(str_of(bad[i]), &claim, NULL), -EINVAL);
     }
 }

@@ -9,9 +9,9 @@
 #include "common/insist.h"
 #include "tests/lib/cases.h"
 
-static struct row_told largest(void)
+static struct row_published largest(void)
 {
-    struct row_told t = { .started_us = INT64_MAX };
+    struct row_published t = { .started_us = INT64_MAX };
 
     for (size_t i = 0; i < RUN_STATE_COUNT; i++) {
         t.by_state[i] = INT64_MAX;
@@ -26,25 +26,26 @@ static struct row_told largest(void)
 TEST(what_was_told_is_read)
 {
     struct buf out = BUF_INIT(4096);
-    struct row_told t = largest();
-    struct row_told r;
+    struct row_published t = largest();
+    struct row_published r;
 
     memset(&r, 0, sizeof(r));
-    row_told_write(&out, &t);
+    row_published_write(&out, &t);
     assert_int_equal(buf_error(&out), 0);
     /* The largest numbers fit into a row. */
     assert_in_range(out.len, 1, table_type_info(TABLE_RUNS)->value_max);
-    assert_int_equal(row_told_parse(buf_str(&out), &r, NULL), 0);
+    assert_int_equal(row_published_parse(buf_str(&out), &r, NULL), 0);
     assert_memory_equal(r.by_state, t.by_state, sizeof(t.by_state));
     assert_memory_equal(r.load_centi, t.load_centi, sizeof(t.load_centi));
     assert_true(r.started_us == t.started_us && r.jobs == t.jobs && r.kept_bytes == t.kept_bytes &&
                 r.image_limit_bytes == t.image_limit_bytes && r.images == t.images);
     assert_true(r.warnings == UINT32_MAX && r.jobs_left_out == UINT32_MAX);
     buf_reset(&out);
-    const struct row_job_told job = { .by_state = { 1, 2, 3, 4, 5, 6, 7, 8, 9 }, .last_us = 77 };
-    struct row_job_told read;
-    row_job_told_write(&out, &job);
-    assert_int_equal(row_job_told_parse(buf_str(&out), &read, NULL), 0);
+    const struct row_job_published job = { .by_state = { 1, 2, 3, 4, 5, 6, 7, 8, 9 },
+                                           .last_us = 77 };
+    struct row_job_published read;
+    row_job_published_write(&out, &job);
+    assert_int_equal(row_job_published_parse(buf_str(&out), &read, NULL), 0);
     assert_memory_equal(read.by_state, job.by_state, sizeof(job.by_state));
     assert_int_equal(read.last_us, 77);
     buf_release(&out);
@@ -77,20 +78,21 @@ TEST(the_budget_holds)
 TEST(other_versions_are_read)
 {
     static const char *const bad[] = { "", "{", "[]", "null", "{}", "{\"free\":1}", "\"states\"" };
-    struct row_told t;
-    struct row_job_told job;
+    struct row_published t;
+    struct row_job_published job;
     struct row_load load;
 
     assert_int_equal(
-        row_told_parse(STR("{\"states\":[1,2,3,4,5,6,7,8,9,10,11],\"x\":{}}"), &t, NULL), 0);
+        row_published_parse(STR("{\"states\":[1,2,3,4,5,6,7,8,9,10,11],\"x\":{}}"), &t, NULL), 0);
     assert_int_equal(t.by_state[RUN_STATE_COUNT - 1], 9);
     assert_int_equal(t.started_us, 0);
     assert_int_equal(
-        row_told_parse(STR("{\"states\":[1,\"a\",-3],\"load\":7,\"store\":[null]}"), &t, NULL), 0);
+        row_published_parse(STR("{\"states\":[1,\"a\",-3],\"load\":7,\"store\":[null]}"), &t, NULL),
+        0);
     assert_true(t.by_state[0] == 1 && t.by_state[1] == 0 && t.by_state[2] == 0 && t.runs == 0);
     for (size_t i = 0; i < ARRAY_LEN(bad); i++) {
-        assert_int_equal(row_told_parse(str_of(bad[i]), &t, NULL), -EINVAL);
-        assert_int_equal(row_job_told_parse(str_of(bad[i]), &job, NULL), -EINVAL);
+        assert_int_equal(row_published_parse(str_of(bad[i]), &t, NULL), -EINVAL);
+        assert_int_equal(row_job_published_parse(str_of(bad[i]), &job, NULL), -EINVAL);
     }
     /* The load row of release 0.1.0. */
     assert_int_equal(row_load_parse(STR("{\"free\":3,\"mem\":4096,\"wait\":5,\"run\":1,\"act\":2,"

@@ -166,9 +166,9 @@ static void some_holders(struct rng *g, struct run *r)
     r->owner = (uint32_t)some(g, 1000);
     r->variant = (uint32_t)some(g, UINT32_MAX);
     r->size = some(g, INT64_MAX);
-    r->holders_len = (uint8_t)some(g, RUN_HOLDERS_MAX);
-    for (size_t i = 0; i < r->holders_len; i++) {
-        r->holders[i] = (uint32_t)rng_u64(g);
+    r->replica_nodes_len = (uint8_t)some(g, RUN_REPLICA_NODES_MAX);
+    for (size_t i = 0; i < r->replica_nodes_len; i++) {
+        r->replica_nodes[i] = (uint32_t)rng_u64(g);
     }
 }
 
@@ -318,8 +318,8 @@ TEST(records_round_trip)
         }
         assert_int_equal(a.created_us, b.created_us);
         assert_int_equal(a.owner, b.owner);
-        assert_int_equal(a.holders_len, b.holders_len);
-        assert_memory_equal(a.holders, b.holders, sizeof a.holders);
+        assert_int_equal(a.replica_nodes_len, b.replica_nodes_len);
+        assert_memory_equal(a.replica_nodes, b.replica_nodes, sizeof a.replica_nodes);
         assert_memory_equal(a.request_hash, b.request_hash, sizeof a.request_hash);
         assert_string_equal(a.detail, b.detail);
         assert_string_equal(a.cause, b.cause);

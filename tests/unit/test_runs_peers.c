@@ -164,7 +164,7 @@ TEST_WITH_FIXTURE(what_finds_no_room_here_goes_to_a_peer)
     assert_false(f->fx.recall);
     assert_string_equal(runs_case_effect(f, JOB_FX_CHANGED)->run->node, "n2");
     assert_null(runs_case_effect(f, JOB_FX_LAUNCH));
-    assert_int_equal(room_slots_used(f->room), 1); /* not here */
+    assert_int_equal(capacity_slots_used(f->room), 1); /* not here */
     const struct job_result done = { .reason = RUN_REASON_EXIT };
     runs_case_job(f, (struct job_event){ .type = JOB_EV_ENDED,
                                          .id = id,
@@ -172,7 +172,7 @@ TEST_WITH_FIXTURE(what_finds_no_room_here_goes_to_a_peer)
                                          .node = "n2",
                                          .elsewhere = true,
                                          .result = &done });
-    assert_true(f->fx.capacity);
+    assert_true(f->fx.capacity_freed);
     assert_true(runs_core_peer(f->core, STR("n2"), &p));
     assert_int_equal(p.slots_free, 2);
 }
@@ -198,7 +198,7 @@ TEST_WITH_FIXTURE(a_refusal_leads_to_the_next_and_then_to_waiting)
     assert_null(runs_case_effect(f, JOB_FX_STORE)); /* it waits here */
     /* Newer word of a peer wakes the queue. */
     peer(f, "n2", 3);
-    assert_true(f->fx.capacity);
+    assert_true(f->fx.capacity_freed);
     runs_case_job(f, (struct job_event){ .type = JOB_EV_CAPACITY });
     assert_non_null(runs_case_effect(f, JOB_FX_PLACE));
     runs_case_place(f, id, 100, NULL);
@@ -390,13 +390,13 @@ TEST_WITH_FIXTURE(polluters_are_counted_in_the_load)
     struct runs_case *f = *state;
     const struct ulid id = { .b = { 9 } };
     const struct route_request dirty = { .memory_bytes = 10, .pollutes = true };
-    struct room_load load;
+    struct capacity_load load;
 
-    assert_int_equal(room_ask(f->room, id, 1, &dirty, f->now_ms), ROOM_TAKEN);
-    room_load_of(f->room, f->now_ms, &load);
+    assert_int_equal(capacity_ask(f->room, id, 1, &dirty, f->now_ms), CAPACITY_TAKEN);
+    capacity_load_of(f->room, f->now_ms, &load);
     assert_int_equal(load.polluters, 1);
-    assert_true(room_give_back(f->room, id, 1));
-    room_load_of(f->room, f->now_ms, &load);
+    assert_true(capacity_release(f->room, id, 1));
+    capacity_load_of(f->room, f->now_ms, &load);
     assert_int_equal(load.polluters, 0);
 }
 
@@ -426,7 +426,7 @@ TEST_WITH_FIXTURE(a_payload_moves_only_when_that_pays)
     const struct route_fact fast = { STR("node.class"), STR("fast") };
     const uint64_t image = 77;
 
-    room_set(f->room, &(struct facts_size){ .slots = 2, .memory_bytes = 1000 }, &own, 1);
+    capacity_set(f->room, &(struct facts_size){ .slots = 2, .memory_bytes = 1000 }, &own, 1);
     teach(l, "n3", "own", 30000);
     teach(l, "n2", "fast", 10000);
     runs_core_set_learn(f->core, l);
@@ -506,8 +506,9 @@ TEST_WITH_FIXTURE(kept_room_holds_up_nobody_who_goes_elsewhere)
 {
     struct runs_case *f = *state;
 
-    room_set(f->room, &(struct facts_size){ .slots = 3, .memory_bytes = 1000, .cpu_milli = 2000 },
-             &(struct route_fact){ STR("own"), STR("true") }, 1);
+    capacity_set(f->room,
+                 &(struct facts_size){ .slots = 3, .memory_bytes = 1000, .cpu_milli = 2000 },
+                 &(struct route_fact){ STR("own"), STR("true") }, 1);
     peer(f, "n2", 2);
     struct ulid first = runs_case_submit(f, 600);
     runs_case_place(f, first, 600, "own");

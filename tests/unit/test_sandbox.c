@@ -791,7 +791,7 @@ TEST(log_layout)
         uint64_t pos = 0;
         uint64_t lost = 0;
         for (;;) {
-            struct log_piece p = sandbox_log_locate(&s, total, pos, live);
+            struct log_chunk p = sandbox_log_locate(&s, total, pos, live);
             if (p.where == LOG_END) {
                 break;
             }

@@ -5,8 +5,8 @@
 #include "agent/gossip/gossip.h"
 #include "agent/node/uv_node.h"
 #include "agent/runs/leases/uv_limits.h"
-#include "agent/runs/replicas/uv_copy.h"
 #include "agent/runs/replicas/uv_replicas.h"
+#include "agent/runs/replicas/uv_replication.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_cluster.h"
@@ -273,7 +273,8 @@ TEST(a_start_counts_that_began_and_ended_while_its_owner_was_down)
         virtual_run(virtual_now_us() + STEP_US);
     }
     virtual_node_kill(owner, false);
-    for (unsigned ms = 0; !has_run(host_of(seen.accepted.holders[0]), seen.accepted.id); ms++) {
+    for (unsigned ms = 0; !has_run(host_of(seen.accepted.replica_nodes[0]), seen.accepted.id);
+         ms++) {
         assert_true(ms < 30000);
         virtual_run(virtual_now_us() + 1000);
     }
@@ -291,8 +292,8 @@ TEST(an_ended_run_lacks_replicas_until_a_holder_has_adopted_it)
     begin(3, "");
     submit(&virtual_hosts[0], "job", "");
     pass_seconds(10);
-    struct virtual_host *first = host_of(seen.accepted.holders[0]);
-    const struct virtual_host *second = host_of(seen.accepted.holders[1]);
+    struct virtual_host *first = host_of(seen.accepted.replica_nodes[0]);
+    const struct virtual_host *second = host_of(seen.accepted.replica_nodes[1]);
     virtual_node_kill(&virtual_hosts[0], true);
     virtual_node_kill(first, true);
     pass_seconds(1);
@@ -336,7 +337,7 @@ TEST(a_repeated_key_is_not_answered_with_a_run_that_its_owner_may_still_refuse)
         assert_true(i < 100000);
         virtual_run(virtual_now_us() + 1);
     }
-    const struct runs_copy *c = LIST_ITEM(accepting->next, struct runs_copy, link);
+    const struct runs_replication *c = LIST_ITEM(accepting->next, struct runs_replication, link);
     struct virtual_host *holder = host_of(c->to[0].id);
     struct virtual_host *third = &virtual_hosts[NODES - holder->i];
     holder->cut_to = owner->i + 1; /* so the owner waits for the holder's answer */
@@ -344,7 +345,7 @@ TEST(a_repeated_key_is_not_answered_with_a_run_that_its_owner_may_still_refuse)
     tell_first_is_dead(third);
     submit(third, "job", "key");
     virtual_run(virtual_now_us() + SECOND_US / 2);
-    assert_true(runs_copy_is_accepting(owner->node, c->id));
+    assert_true(runs_replication_is_accepting(owner->node, c->id));
     assert_int_equal(seen.answers, 0);
     virtual_cluster_stop();
 }

@@ -4,7 +4,7 @@
 #include <stdlib.h>
 
 #include "agent/base/answer.h"
-#include "agent/executor/room.h"
+#include "agent/executor/capacity.h"
 #include "agent/executor/spec.h"
 #include "common/mem.h"
 #include "tests/lib/cases.h"
@@ -203,7 +203,7 @@ TEST(requirements_of_a_document_are_checked)
 
     spec_begin(&c, "{\"image\":\"team/x:1\",\"require\":[\"zone=a\",\"cpus>=many\",\"zone=\"]}");
     memset(&c.spec, 0, sizeof(c.spec));
-    assert_int_equal(room_document_check(c.job, &problems, &e), -EINVAL);
+    assert_int_equal(capacity_document_check(c.job, &problems, &e), -EINVAL);
     assert_int_equal(problems.n, 2);
     assert_string_equal(problems.items[0].field, "require[1]");
     assert_string_equal(problems.items[1].field, "require[2]");

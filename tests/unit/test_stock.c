@@ -2,7 +2,7 @@
  */
 #include <string.h>
 
-#include "agent/executor/stock.h"
+#include "agent/executor/inventory.h"
 #include "common/insist.h"
 #include "tests/lib/cases.h"
 
@@ -17,7 +17,7 @@ static const char inventory[] =
     "{\"kind\":\"v.com/gpu\",\"names\":[\"b\",\"1\"]},"
     "{\"kind\":\"v.com/gpu\",\"names\":[\"c\"],\"out\":\"unhealthy\"}]}";
 
-static struct stock *stock;
+static struct inventory *stock;
 static struct facts facts;
 static struct needs needs;
 
@@ -26,12 +26,12 @@ static void set(const char *text)
     struct json_doc *doc = NULL;
 
     assert_int_equal(json_parse(text, strlen(text), NULL, &doc, NULL), 0);
-    stock_set(stock, doc);
+    inventory_set(stock, doc);
 }
 
 static int begin(void **state)
 {
-    stock = stock_new();
+    stock = inventory_new();
     memset(&needs, 0, sizeof needs);
     set(inventory);
     return 0;
@@ -39,18 +39,18 @@ static int begin(void **state)
 
 static int end(void **state)
 {
-    stock = stock_free(stock);
+    stock = inventory_free(stock);
     return 0;
 }
 
 static struct route_candidate candidate(void)
 {
     facts.len = 0;
-    stock_facts(stock, &facts);
+    inventory_facts(stock, &facts);
     return (struct route_candidate){ .facts = facts.v,
                                      .facts_len = facts.len,
                                      .disk_bytes = 10 * GIB,
-                                     .stock = stock_free_now(stock) };
+                                     .stock = inventory_free_now(stock) };
 }
 
 /* What the node lacks for a run of this job; "": nothing. */
@@ -78,7 +78,7 @@ static void chooses(const char *want)
 {
     AUTO_BUF struct buf names = BUF_INIT(256);
 
-    assert_int_equal(stock_choose(stock, &needs, STR("j"), &names), want[0] == '\0');
+    assert_int_equal(inventory_choose(stock, &needs, STR("j"), &names), want[0] == '\0');
     assert_string_equal(buf_cstr(&names), want);
 }
 
@@ -86,10 +86,10 @@ TEST_BETWEEN(a_disk_is_there_free_or_taken, begin, end)
 {
     assert_string_equal(lack("j", 10 * GIB), "");
     assert_string_equal(lack("j", 11 * GIB), "has no 11 GiB of disk for runs");
-    stock_hold(stock, 6 * GIB, STR(""));
+    inventory_hold(stock, 6 * GIB, STR(""));
     assert_string_equal(lack("j", 4 * GIB), "");
     assert_string_equal(lack("j", 5 * GIB), "has no 5 GiB of disk free");
-    stock_give_back(stock, 6 * GIB, STR(""));
+    inventory_release(stock, 6 * GIB, STR(""));
     assert_string_equal(lack("j", 5 * GIB), "");
 }
 
@@ -117,7 +117,7 @@ TEST_BETWEEN(devices_take_turns_and_holds_outlive_an_inventory, begin, end)
 {
     want_devices(1, "");
     chooses("v.com/gpu=a");
-    stock_hold(stock, 0, STR("v.com/gpu=a"));
+    inventory_hold(stock, 0, STR("v.com/gpu=a"));
     set("{}");
     assert_string_equal(lack("j", 0), "has no v.com/gpu");
     set(inventory);
@@ -126,7 +126,7 @@ TEST_BETWEEN(devices_take_turns_and_holds_outlive_an_inventory, begin, end)
     chooses("");
     want_devices(0, "all");
     assert_string_equal(lack("j", 0), "has no free v.com/gpu=all");
-    stock_give_back(stock, 0, STR("v.com/gpu=a"));
+    inventory_release(stock, 0, STR("v.com/gpu=a"));
     chooses("v.com/gpu=a,v.com/gpu=b");
     want_devices(1, "");
     chooses("v.com/gpu=b");
@@ -143,16 +143,16 @@ TEST_BETWEEN(a_held_card_is_taken_under_its_other_kind_even_when_its_own_is_gone
         "{\"kind\":\"w.com/x\",\"names\":[\"0\"],\"overlaps\":[\"v.com/gpu=a\"]}]}";
 
     set(both);
-    assert_true(stock_devices_overlap(stock, STR("v.com/gpu=b,v.com/gpu=a"), STR("w.com/x=0")));
-    assert_false(stock_devices_overlap(stock, STR("v.com/gpu=b"), STR("w.com/x=0")));
+    assert_true(inventory_devices_overlap(stock, STR("v.com/gpu=b,v.com/gpu=a"), STR("w.com/x=0")));
+    assert_false(inventory_devices_overlap(stock, STR("v.com/gpu=b"), STR("w.com/x=0")));
     want_devices(1, "");
-    stock_hold(stock, 0, STR("w.com/x=0"));
+    inventory_hold(stock, 0, STR("w.com/x=0"));
     for (int i = 0; i < 3; i++) { /* Units before the held one are forgotten meanwhile. */
         assert_string_equal(lack("j", 0), "has no free v.com/gpu");
         chooses("");
         set("{\"devices\":[{\"kind\":\"v.com/gpu\",\"names\":[\"a\"]}]}");
     }
-    stock_give_back(stock, 0, STR("w.com/x=0"));
+    inventory_release(stock, 0, STR("w.com/x=0"));
     chooses("v.com/gpu=a");
 }
 
@@ -162,14 +162,14 @@ TEST_BETWEEN(a_device_rests_ten_minutes_after_three_jobs_failed_in_a_row, begin,
     AUTO_BUF struct buf resting = BUF_INIT(256);
 
     for (size_t i = 0; i < ARRAY_LEN(ends); i++) {
-        assert_int_equal(stock_learn_devices(stock, STR("v.com/gpu=a"), ends[i] + 1,
-                                             ends[i][0] == '-', 1000, &resting),
+        assert_int_equal(inventory_learn_devices(stock, STR("v.com/gpu=a"), ends[i] + 1,
+                                                 ends[i][0] == '-', 1000, &resting),
                          i == ARRAY_LEN(ends) - 1);
     }
     want_devices(0, "a");
-    assert_false(stock_wake(stock, 600999));
+    assert_false(inventory_wake(stock, 600999));
     chooses("");
-    assert_true(stock_wake(stock, 601000));
+    assert_true(inventory_wake(stock, 601000));
     chooses("v.com/gpu=a");
 }
 
@@ -193,12 +193,13 @@ TEST_BETWEEN(a_warm_cache_is_worth_what_it_has_saved, begin, end)
     needs.mounts_len = 1;
     needs.mounts[0] = (struct needs_mount){ .name = "cc", .cache_bytes = 1 << 20 };
     assert_true(elsewhere_costs_us(req, 0, 0) > 0); /* a guess, until it is measured */
-    assert_false(stock_learn_caches(stock, req.job, true, 50000000));
-    assert_true(stock_learn_caches(stock, req.job, false, 8000000));
+    assert_false(inventory_learn_caches(stock, req.job, true, 50000000));
+    assert_true(inventory_learn_caches(stock, req.job, false, 8000000));
     assert_int_equal(elsewhere_costs_us(req, 0, 0), 42000000);
-    assert_false(stock_learn_caches(stock, req.job, false, 9000000)); /* too little to tell all */
+    assert_false(
+        inventory_learn_caches(stock, req.job, false, 9000000)); /* too little to tell all */
     for (int i = 0; i < 80; i++) {
-        (void)stock_learn_caches(stock, req.job, false, 51000000);
+        (void)inventory_learn_caches(stock, req.job, false, 51000000);
     }
     assert_int_equal(elsewhere_costs_us(req, 0, 0), 0);
 }
@@ -211,7 +212,7 @@ TEST_BETWEEN(only_a_job_that_moves_much_minds_a_slow_disk, begin, end)
     assert_int_equal(elsewhere_costs_us(req, 1000, 0), 0); /* an unknown disk gets its chance */
     req.io_bytes = 1 << 20;
     assert_int_equal(elsewhere_costs_us(req, 1000, 100), 0);
-    assert_false(stock_learn_disk(stock, 1 << 20, 1000));
-    assert_true(stock_learn_disk(stock, 400 << 20, 1000));
-    assert_false(stock_learn_disk(stock, 420 << 20, 1000));
+    assert_false(inventory_learn_disk(stock, 1 << 20, 1000));
+    assert_true(inventory_learn_disk(stock, 400 << 20, 1000));
+    assert_false(inventory_learn_disk(stock, 420 << 20, 1000));
 }

@@ -517,10 +517,10 @@ static bool settled(struct fixture *f, size_t i)
 static int64_t life(const char *dir, bool *ret_alone)
 {
     struct table_db *db = NULL;
-    struct table_db_life l = { .alive_ms = 0 };
+    struct table_db_incarnation l = { .alive_ms = 0 };
 
     assert_int_equal(table_db_open(dir, &db, NULL), 0);
-    assert_int_equal(table_db_life(db, &l), 0);
+    assert_int_equal(table_db_incarnation(db, &l), 0);
     table_db_close(db);
     *ret_alone = l.alone;
     return l.alive_ms;

@@ -17,7 +17,7 @@
 
 enum { KEYS = 12, MINUTE = 60 * 1000 };
 
-struct told { /* what a node that others heard from holds about a key at least */
+struct reported { /* what a node that others heard from holds about a key at least */
     uint64_t clock;
     char writer[32]; /* two writers can have the same clock: then the streams' ids decide */
     char value[32];
@@ -26,7 +26,7 @@ struct told { /* what a node that others heard from holds about a key at least *
 
 struct model {
     struct rng rng;
-    struct told keys[KEYS];
+    struct reported keys[KEYS];
     unsigned written;
     bool disks_fail; /* then a write may be lost with the only disk that had it */
     struct world_disk *backup;

@@ -1,7 +1,7 @@
 #include <errno.h>
 #include <stdio.h>
 
-#include "agent/triggers/habits.h"
+#include "agent/triggers/hints.h"
 #include "agent/triggers/schedules/cron.h"
 #include "agent/triggers/schedules/plain.h"
 #include "common/ids.h"
@@ -372,7 +372,7 @@ TEST(zones_that_are_none)
 
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
         AUTO_BUF struct buf out = BUF_INIT(256);
-        bool is = trigger_habit_zone(str_of(rows[i][0]), &out);
+        bool is = trigger_hint_zone(str_of(rows[i][0]), &out);
         if (is != (rows[i][1] != NULL) || (is && strstr(buf_cstr(&out), rows[i][1]) == NULL)) {
             fail_msg("'%s': %s", rows[i][0], buf_cstr(&out));
         }

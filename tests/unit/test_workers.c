@@ -46,7 +46,7 @@ static int world_begin(void **state)
     workers_init(&x.all);
     x.all.max = PROGRAMS;
     x.all.idle_max = PROGRAMS / 2;
-    x.all.room.memory_bytes = UINT64_C(100000) * MIB;
+    x.all.capacity.memory_bytes = UINT64_C(100000) * MIB;
     x.now = S(1000);
     return 0;
 }
@@ -336,7 +336,7 @@ WORLD(a_broken_program_is_started_ever_more_seldom_and_no_run_waits_long)
 
 WORLD(the_worker_that_was_idle_longest_yields)
 {
-    x.all.room.memory_bytes = 250 * MIB;
+    x.all.capacity.memory_bytes = 250 * MIB;
     for (size_t i = 0; i < 3; i++) {
         submit(job_new(i, MS(10), MS(1)), 1);
         pass(S(1));
@@ -344,7 +344,7 @@ WORLD(the_worker_that_was_idle_longest_yields)
     assert_int_equal(x.ends[WORKER_ROOM], 1);
     assert_true(worker_pool_is_empty(&x.jobs[0].pool));
 
-    x.all.room.memory_bytes = 150 * MIB; /* a run without a worker has come */
+    x.all.capacity.memory_bytes = 150 * MIB; /* a run without a worker has come */
     settle();
     pass(S(1));
     assert_true(worker_pool_is_empty(&x.jobs[1].pool) && worker_pool_serves(&x.jobs[2].pool));
@@ -354,7 +354,7 @@ WORLD(no_worker_starts_ahead_at_the_cost_of_another)
 {
     struct job *j = job_new(0, MS(10), S(5));
 
-    x.all.room.memory_bytes = 250 * MIB;
+    x.all.capacity.memory_bytes = 250 * MIB;
     submit(job_new(1, MS(10), MS(1)), 1);
     pass(S(1));
     j->pool.max_runs = 1;
@@ -431,7 +431,7 @@ static void disturb(struct rng *rng)
         x.all.pressed = !x.all.pressed;
         break;
     case 2:
-        x.all.room.memory_bytes = rng_below(rng, 1000) * MIB;
+        x.all.capacity.memory_bytes = rng_below(rng, 1000) * MIB;
         break;
     case 3:
         j->broken = !j->broken;

@@ -15,9 +15,9 @@
 #include "common/base64.h"
 
 enum {
-    PIECE = 64 * 1024,
+    CHUNK = 64 * 1024,
     LINE_STREAM_MAX = 1024 * 1024, /* longer ones are named, not shown, in a line of JSON */
-    LOOK_MS = 1000,
+    TICK_MS = 1000,
 };
 
 enum mark { MARK_ASK, MARK_WAITS, MARK_DONE };
@@ -80,9 +80,9 @@ static bool read_up_to(struct reading *o, enum sandbox_stream s, size_t max, str
         o->rc = bodies_open_output(&o->dirs, o->run.id, o->run.attempt, &o->out, NULL);
     }
     while (o->rc == 0 && n != 0 && to->len <= max) {
-        void *room = buf_reserve(to, PIECE);
+        void *room = buf_reserve(to, CHUNK);
         o->rc =
-            room != NULL ? sandbox_output_read(o->out, s, &o->pos, room, PIECE, &n, NULL) : -ENOMEM;
+            room != NULL ? sandbox_output_read(o->out, s, &o->pos, room, CHUNK, &n, NULL) : -ENOMEM;
         if (o->rc == 0) {
             buf_grow(to, n);
         }
@@ -150,7 +150,7 @@ static void work_read(void *job)
     if (o->lines) {
         line_write(o);
     } else {
-        o->more = read_up_to(o, o->wish.stream, PIECE, &o->text);
+        o->more = read_up_to(o, o->wish.stream, CHUNK, &o->text);
     }
     if (!o->more) {
         o->out = sandbox_output_free(o->out);
@@ -234,7 +234,7 @@ static void next(struct outputs *o)
         runs_get(c->api->node, ulid_plus(o->batch, (int64_t)o->job->index + 1), run_came, c);
     } else {
         o->idle = true;
-        api_due_set(c, LOOK_MS, ask_batch);
+        api_due_set(c, TICK_MS, ask_batch);
     }
 }
 

@@ -12,7 +12,7 @@
 #include "agent/api/api_internal.h"
 #include "agent/triggers/function_url.h"
 
-enum { PIECE = 32 * 1024, PATH_CAP = RUN_JOB_CAP + TRIGGER_NAME_MAX + 16 };
+enum { CHUNK = 32 * 1024, PATH_CAP = RUN_JOB_CAP + TRIGGER_NAME_MAX + 16 };
 
 /* The state while the run's end is waited for. */
 struct waiting {
@@ -43,12 +43,12 @@ static void work_read(void *job)
 {
     struct reading *r = job;
     AUTO_BUF struct buf result = BUF_INIT(TRIGGER_URL_RESULT_MAX);
-    char piece[PIECE];
+    char piece[CHUNK];
     uint64_t pos = 0;
 
     r->rc = r->is_empty ? 0 : r->from.rc;
     for (size_t n = r->is_empty ? 0 : 1; r->rc == 0 && n != 0;) {
-        r->rc = sandbox_output_read(r->from.out, SANDBOX_STDOUT, &pos, piece, PIECE, &n, NULL);
+        r->rc = sandbox_output_read(r->from.out, SANDBOX_STDOUT, &pos, piece, CHUNK, &n, NULL);
         r->rc = r->rc == 0 ? buf_add(&result, piece, n) : r->rc;
     }
     if (r->rc == -ENOBUFS) {

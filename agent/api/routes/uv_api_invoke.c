@@ -26,8 +26,8 @@
 enum {
     TAIL_BYTES = 4096,
     ERROR_MAX = 1024 * 1024, /* of a handler's error; the record speaks for a longer one */
-    PIECE = 8192,
-    LOOK_MS = 10000, /* a watch does not tell when another node takes a run over */
+    CHUNK = 8192,
+    TICK_MS = 10000, /* a watch does not tell when another node takes a run over */
 };
 
 /* The state while the run's end is waited for. */
@@ -124,9 +124,9 @@ static int stream_read(struct sandbox_output *out, enum sandbox_stream stream, u
     size_t n = 1;
 
     while (n != 0 && to->len < most) {
-        void *room = buf_reserve(to, PIECE);
+        void *room = buf_reserve(to, CHUNK);
         int rc =
-            room == NULL ? -ENOMEM : sandbox_output_read(out, stream, &pos, room, PIECE, &n, NULL);
+            room == NULL ? -ENOMEM : sandbox_output_read(out, stream, &pos, room, CHUNK, &n, NULL);
         if (rc != 0) {
             return rc;
         }
@@ -137,12 +137,12 @@ static int stream_read(struct sandbox_output *out, enum sandbox_stream stream, u
 
 static int tail_read(struct outcome *v, struct sandbox_output *out)
 {
-    AUTO_BUF struct buf text = BUF_INIT((size_t)2 * PIECE);
+    AUTO_BUF struct buf text = BUF_INIT((size_t)2 * CHUNK);
     struct sandbox_output_stat stat = { 0 };
 
     int rc = sandbox_output_stat(out, SANDBOX_STDERR, &stat, NULL);
     uint64_t from = stat.total > TAIL_BYTES ? stat.total - TAIL_BYTES : 0;
-    rc = rc == 0 ? stream_read(out, SANDBOX_STDERR, from, PIECE, &text) : rc;
+    rc = rc == 0 ? stream_read(out, SANDBOX_STDERR, from, CHUNK, &text) : rc;
     /* The mark for bytes that the log left out can make it longer. */
     size_t over = text.len > TAIL_BYTES ? text.len - TAIL_BYTES : 0;
     return rc == 0 ? base64_encode(&v->tail, buf_cstr(&text) + over, text.len - over) : rc;
@@ -151,7 +151,7 @@ static int tail_read(struct outcome *v, struct sandbox_output *out)
 static void work_read(void *job)
 {
     struct outcome *v = job;
-    AUTO_BUF struct buf error = BUF_INIT(ERROR_MAX + PIECE);
+    AUTO_BUF struct buf error = BUF_INIT(ERROR_MAX + CHUNK);
     struct sandbox_output *out = v->from.out;
     bool succeeded = v->run.state == RUN_SUCCEEDED;
 
@@ -259,7 +259,7 @@ static void on_changed(struct api_call *c, const struct run *run)
         };
         o->run = *run;
         o->wants_tail = v->wishes.tail;
-        buf_init(&o->failure, ERROR_MAX + PIECE);
+        buf_init(&o->failure, ERROR_MAX + CHUNK);
         buf_init(&o->tail, (size_t)2 * TAIL_BYTES);
         api_output_read(&c->state, was_read, c);
     }
@@ -310,7 +310,7 @@ static void look(struct api_call *c)
 {
     struct invoke *v = c->state;
 
-    api_due_set(c, LOOK_MS, look);
+    api_due_set(c, TICK_MS, look);
     runs_where(c->api->node, v->id, true, located, c);
 }
 
@@ -325,7 +325,7 @@ static void wait_begin(struct api_call *c, const struct run *run, bool replayed,
     v->id = run->id;
     memcpy(v->hash, hash, sizeof v->hash);
     INSIST(api_invoke_wishes(c->head, &v->wishes, NULL) == 0); /* api_invoke() has checked them */
-    api_due_set(c, LOOK_MS, look);
+    api_due_set(c, TICK_MS, look);
     if (c->api->closing ||
         !api_wait(c, run, &(const struct api_waiter){ on_changed, on_stop, look })) {
         give_up(c, c->api->closing ? "the node is stopping" : "too many clients wait");

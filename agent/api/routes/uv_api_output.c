@@ -18,7 +18,7 @@
 #include "common/sys/sys.h"
 
 enum {
-    PIECE = 32 * 1024,
+    CHUNK = 32 * 1024,
     WAIT_MS = 250, /* for an attempt that has no files yet */
     TAIL_MAX = 1000000,
 };
@@ -45,9 +45,9 @@ struct source {
     uint64_t skip_lines;
     uint64_t left; /* bytes that a reader who does not follow gets at most */
     size_t n;
-    int64_t piece_us; /* when it was written */
+    int64_t chunk_us; /* when it was written */
     int rc;
-    char piece[PIECE];
+    char piece[CHUNK];
 };
 
 struct follow {
@@ -70,7 +70,7 @@ struct follow {
     bool opens;           /* waits for the attempt to have files */
     bool reads;           /* waits for more to read */
     bool blocked;         /* waits for the client to read */
-    bool guest;           /* the run's owner asks, for a run that is here as a guest */
+    bool remote_attempt;  /* the run's owner asks, for a run that is here as a guest */
 };
 
 static void source_release(void *job)
@@ -100,17 +100,17 @@ static int source_read(struct source *f, uint64_t *pos, struct sandbox_merge *m,
     int rc = 0;
     if (!f->sel.both && f->sel.times) {
         m->pos[f->sel.stream] = *pos;
-        rc = sandbox_output_timed(f->out, f->sel.stream, m, f->piece, PIECE, ret_n, &f->piece_us,
+        rc = sandbox_output_timed(f->out, f->sel.stream, m, f->piece, CHUNK, ret_n, &f->chunk_us,
                                   NULL);
         *pos = m->pos[f->sel.stream];
         return rc;
     }
     if (!f->sel.both) {
-        return sandbox_output_read(f->out, f->sel.stream, pos, f->piece, PIECE, ret_n, NULL);
+        return sandbox_output_read(f->out, f->sel.stream, pos, f->piece, CHUNK, ret_n, NULL);
     }
     do {
-        rc = sandbox_output_merge(f->out, m, f->piece, PIECE, ret_n, &stream, &f->piece_us, NULL);
-    } while (rc == 0 && *ret_n > 0 && f->piece_us < f->sel.since_us);
+        rc = sandbox_output_merge(f->out, m, f->piece, CHUNK, ret_n, &stream, &f->chunk_us, NULL);
+    } while (rc == 0 && *ret_n > 0 && f->chunk_us < f->sel.since_us);
     return rc;
 }
 
@@ -141,7 +141,7 @@ static int lines_count(struct source *f, uint64_t pos, uint64_t *ret)
 static int tail_find(struct source *f)
 {
     uint64_t floor = f->pos;
-    uint64_t back = PIECE;
+    uint64_t back = CHUNK;
     uint64_t lines = 0;
     for (;;) {
         uint64_t from = !f->sel.both && f->stat.total > back ? f->stat.total - back : 0;
@@ -420,7 +420,7 @@ static bool peer_ask(struct follow *f)
     char since[TIME_TEXT_CAP];
     struct http_target to;
     AUTO_BUF struct buf target = BUF_INIT(1024);
-    if (f->guest || !runs_is_elsewhere(c->api->node, f->sel.id, f->sel.attempt, peer) ||
+    if (f->remote_attempt || !runs_is_elsewhere(c->api->node, f->sel.id, f->sel.attempt, peer) ||
         !peer_target(c->api->node, str_of(peer), &to)) {
         return false;
     }
@@ -472,13 +472,13 @@ static void opened(void *arg)
     if (rc == -ENOENT && !str_eqs(f->call->head->method, "HEAD") && peer_ask(f)) {
         return;
     }
-    if (rc == -ENOENT && f->follow && f->latest > f->sel.attempt && !f->guest) {
+    if (rc == -ENOENT && f->follow && f->latest > f->sel.attempt && !f->remote_attempt) {
         follow_begin(f);
         follow_next(f); /* it never came so far as to write anything, but a later one may */
     } else if (rc == -ENOENT && f->follow && !f->run_ended) {
         follow_begin(f); /* the client sees at once that it waits for something that is */
         open_later(f);
-    } else if (rc == -ENOENT && (f->guest || f->skip > 0)) {
+    } else if (rc == -ENOENT && (f->remote_attempt || f->skip > 0)) {
         follow_fail(f, rc); /* handed over and gone: the owner has it; or its end is lost */
     } else if (rc == -ENOENT && f->wrote && !http_res_started(f->call->req)) {
         f->call->on_stop = NULL;
@@ -502,7 +502,7 @@ static void opened(void *arg)
 static struct str with_times(struct follow *f, struct str data, struct buf *out)
 {
     char when[TIME_TEXT_CAP];
-    (void)time_format(f->source->piece_us, when);
+    (void)time_format(f->source->chunk_us, when);
     while (data.n > 0) {
         ptrdiff_t end = str_find(data, '\n');
         size_t n = end < 0 ? data.n : (size_t)end + 1;
@@ -518,7 +518,7 @@ static struct str with_times(struct follow *f, struct str data, struct buf *out)
 
 static void was_read(void *arg)
 {
-    AUTO_BUF struct buf timed = BUF_INIT((size_t)PIECE * (TIME_TEXT_CAP + 1));
+    AUTO_BUF struct buf timed = BUF_INIT((size_t)CHUNK * (TIME_TEXT_CAP + 1));
     struct follow *f = arg;
     const int rc = f->source->rc;
     if (rc != 0) {
@@ -588,8 +588,9 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
     if (!f->changed) {
         struct run here; /* the owner asks for one attempt, whose end only this node may know */
         f->latest = run->attempt;
-        f->run_ended =
-            run_is_ended(f->guest && executor_guest(c->api->node, f->sel.id, &here) ? &here : run);
+        f->run_ended = run_is_ended(
+            f->remote_attempt && executor_remote_attempt(c->api->node, f->sel.id, &here) ? &here
+                                                                                         : run);
     }
     f->sel.attempt = f->attempt_given ? f->sel.attempt : run->attempt;
     f->wrote = run_is_ended(run) && f->sel.attempt == run->attempt &&
@@ -623,7 +624,7 @@ static struct follow *follow_new(struct api_call *c)
     }
     f->source->dirs = c->api->node->dirs;
     f->call = c;
-    f->guest = str_eqs(http1_header(c->head, "Agent-Hop"), "guest");
+    f->remote_attempt = str_eqs(http1_header(c->head, "Agent-Hop"), "guest");
     f->sel.tail = UINT64_MAX;
     return f;
 }

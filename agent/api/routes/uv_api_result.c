@@ -13,7 +13,7 @@
 #include "agent/api/api_internal.h"
 #include "agent/base/doc.h"
 
-enum { PIECE = 32 * 1024, HELD_MAX = 64 * 1024 };
+enum { CHUNK = 32 * 1024, HELD_MAX = 64 * 1024 };
 
 /* The pool job. */
 struct reading {
@@ -55,9 +55,9 @@ static void work_read(void *job)
 
     r->rc = r->from.rc;
     while (r->rc == 0 && r->held.len <= HELD_MAX) {
-        char piece[PIECE]; /* not room in `held`: a small answer would map 64 KiB */
+        char piece[CHUNK]; /* not room in `held`: a small answer would map 64 KiB */
         size_t n = 0;
-        r->rc = sandbox_output_read(r->from.out, SANDBOX_STDOUT, &r->pos, piece, PIECE, &n, NULL);
+        r->rc = sandbox_output_read(r->from.out, SANDBOX_STDOUT, &r->pos, piece, CHUNK, &n, NULL);
         if (r->rc != 0 || n == 0) {
             break;
         }
@@ -275,7 +275,7 @@ void api_result(struct api_call *c, const struct run *run, uint64_t wait_ms, con
                                        .id = run->id,
                                        .attempt = run->attempt,
                                        .read = work_read },
-                             .held = BUF_INIT(HELD_MAX + 2 * PIECE) };
+                             .held = BUF_INIT(HELD_MAX + 2 * CHUNK) };
     *r = (struct result){ .call = c,
                           .job = job,
                           .run = *run,

@@ -8,7 +8,7 @@
 
 #include "agent/api/api_internal.h"
 
-enum { WORKER_JSON_MAX = 64 * 1024, PIECE = 32 * 1024 };
+enum { WORKER_JSON_MAX = 64 * 1024, CHUNK = 32 * 1024 };
 
 void api_worker_list(struct api_call *c)
 {
@@ -115,7 +115,7 @@ struct reader {
     uint64_t end; /* of the log when reading began: a worker may write faster than a client reads */
     size_t n;
     int rc;
-    char piece[PIECE];
+    char piece[CHUNK];
 };
 
 static void reader_release(void *arg)
@@ -137,7 +137,7 @@ static void work_read(void *job)
         r->begun = true;
     }
     if (r->rc == 0) {
-        r->rc = sandbox_output_read(r->out, SANDBOX_STDERR, &r->pos, r->piece, PIECE, &r->n, NULL);
+        r->rc = sandbox_output_read(r->out, SANDBOX_STDERR, &r->pos, r->piece, CHUNK, &r->n, NULL);
     }
 }
 

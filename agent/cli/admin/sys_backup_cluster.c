@@ -47,7 +47,7 @@ static int blob_note(struct saving *s, const char *path, struct err *e)
     return 0;
 }
 
-static int blob_piece(void *arg, struct str data, struct err *e)
+static int blob_chunk(void *arg, struct str data, struct err *e)
 {
     struct saving *s = arg;
 
@@ -68,7 +68,7 @@ static int blob_copy(struct saving *s, const char head[BACKUP_BLOCK],
 
     s->left = d->size;
     digest_ctx_reset(s->hash);
-    rc = rc == 0 ? cli_http_drain(s->ctx->http, blob_piece, s, e) : rc;
+    rc = rc == 0 ? cli_http_drain(s->ctx->http, blob_chunk, s, e) : rc;
     digest_ctx_final(s->hash, &got);
     if (rc == 0 && (s->left != 0 || !digest_eq(&got, &d->digest))) {
         rc = err_say(e, -EBADMSG, "the node's copy does not match its digest");

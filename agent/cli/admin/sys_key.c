@@ -6,7 +6,7 @@
 #include "agent/cli/sys_cli.h"
 #include "common/sys/sys.h"
 
-enum { LOOK_MS = 250, SAY_MS = 15000, WAIT_MS = 10 * 60 * 1000 };
+enum { TICK_MS = 250, SAY_MS = 15000, WAIT_MS = 10 * 60 * 1000 };
 
 static void names_write(struct buf *out, const struct json *keys)
 {
@@ -62,7 +62,7 @@ static int await_end(struct cli_ctx *ctx, struct json_doc **keys, struct err *e)
 {
     int rc = 0;
 
-    for (unsigned ms = LOOK_MS; rc == 0 && !is_done(json_root(*keys)); ms += LOOK_MS) {
+    for (unsigned ms = TICK_MS; rc == 0 && !is_done(json_root(*keys)); ms += TICK_MS) {
         if (ms % SAY_MS == 0 && json_first(json_root(*keys), "waits_for") != NULL) {
             AUTO_BUF struct buf names = BUF_INIT(CLI_TARGET_MAX);
             names_write(&names, json_root(*keys));
@@ -76,7 +76,7 @@ static int await_end(struct cli_ctx *ctx, struct json_doc **keys, struct err *e)
                            "the rotation has not ended within %d minutes, and goes on",
                            WAIT_MS / 60000);
         }
-        sys_sleep_ms(LOOK_MS);
+        sys_sleep_ms(TICK_MS);
         *keys = json_free(*keys);
         rc = cli_get(ctx, "/v1/keys", keys, e);
     }

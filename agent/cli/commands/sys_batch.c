@@ -15,7 +15,7 @@
 #include "common/sys/sys.h"
 
 enum {
-    PIECE = 64 * 1024,
+    CHUNK = 64 * 1024,
     INPUT_MAX = 512 * 1024 * 1024, /* bytes of one batch's lines */
 };
 
@@ -117,11 +117,11 @@ static int read_lines(struct batch *b, size_t *ret_n, struct err *e)
             *ret_n = lines == CLI_BATCH_MAX ? at : b->input.len;
             return 0;
         }
-        void *room = buf_reserve(&b->input, PIECE);
+        void *room = buf_reserve(&b->input, CHUNK);
         if (room == NULL) {
             return err_say(e, -E2BIG, "the input has too long lines");
         }
-        ssize_t n = cli_read(b->fd, room, PIECE);
+        ssize_t n = cli_read(b->fd, room, CHUNK);
         if (n < 0) {
             return err_set(e, (int)n, "read the input");
         }

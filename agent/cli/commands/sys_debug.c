@@ -19,7 +19,7 @@
 #include "common/sys/sys.h"
 
 enum {
-    LOOK_MS = 20,
+    TICK_MS = 20,
     QUIET_LOOKS = 100, /* before the user hears that the run waits */
     END_LOOKS = 250,
     INPUT_MAX = 16 * 1024,
@@ -125,7 +125,7 @@ static int wait_for_node(struct session *s, struct err *e)
             (void)cli_fail(0, "the debug run has not begun yet; 'agent inspect %s' says why",
                            s->id);
         }
-        take_signals(s, looks < QUIET_LOOKS ? LOOK_MS : 10 * LOOK_MS);
+        take_signals(s, looks < QUIET_LOOKS ? TICK_MS : 10 * TICK_MS);
     }
     return 0;
 }
@@ -207,7 +207,7 @@ static int exchange(struct session *s, struct cli_http *output, struct err *e)
                               { .fd = cli_http_fd(output), .events = POLLIN },
                               { .fd = s->signals, .events = POLLIN } };
         const bool has_work = cli_http_pending(output) || (s->size_changed && s->input_len == 0);
-        (void)poll(p, ARRAY_LEN(p), has_work ? 0 : s->input_len != 0 ? LOOK_MS : -1);
+        (void)poll(p, ARRAY_LEN(p), has_work ? 0 : s->input_len != 0 ? TICK_MS : -1);
         take_signals(s, 0);
         if (s->input_len == 0) {
             next_input(s, p[0].revents != 0);
@@ -263,7 +263,7 @@ static void say_how_it_ended(struct session *s)
             }
             return;
         }
-        take_signals(s, LOOK_MS);
+        take_signals(s, TICK_MS);
     }
 }
 

@@ -92,7 +92,7 @@ static void data_rows(struct cli_ctx *ctx, struct cli_doctor *d, const struct se
     struct err e;
 
     json_w_begin(&w, &text);
-    int rc = ctx->survey(s, path, &w, &e);
+    int rc = ctx->scan(s, path, &w, &e);
     if (rc == 0) {
         json_w_end(&w);
         rc = json_parse(text.data, text.len, NULL, &doc, &e);

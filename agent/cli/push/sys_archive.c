@@ -15,7 +15,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { MEMBERS_MAX = 65536, LINKS_MAX = 8, PIECE = 256 * 1024 };
+enum { MEMBERS_MAX = 65536, LINKS_MAX = 8, CHUNK = 256 * 1024 };
 
 struct entry {
     uint64_t offset, size;
@@ -100,13 +100,13 @@ static int take_entry(struct cli_archive *a, const struct image_tar_entry *t, ui
 static int scan(struct cli_archive *a, struct err *e)
 {
     AUTO_IMAGE_TAR struct image_tar *tar = NULL;
-    AUTO_MEM char *piece = mem_alloc(PIECE);
+    AUTO_MEM char *piece = mem_alloc(CHUNK);
     if (piece == NULL || image_tar_new(&tar) != 0) {
         return err_set(e, -ENOMEM, "read the archive");
     }
     uint64_t at = 0; /* of what is fed next */
     for (;;) {
-        ssize_t got = sys_pread_full(a->fd, piece, PIECE, at);
+        ssize_t got = sys_pread_full(a->fd, piece, CHUNK, at);
         if (got < 0) {
             return err_set(e, (int)got, "read the archive");
         }
@@ -149,12 +149,12 @@ static int open_scratch(struct err *e)
 static int spool(struct cli_archive *a, struct err *e)
 {
     AUTO_FD int scratch = open_scratch(e);
-    AUTO_MEM char *piece = mem_alloc(PIECE);
+    AUTO_MEM char *piece = mem_alloc(CHUNK);
     if (scratch < 0 || piece == NULL) {
         return scratch < 0 ? scratch : err_set(e, -ENOMEM, "read the archive");
     }
     ssize_t n;
-    while ((n = cli_read(a->fd, piece, PIECE)) > 0) {
+    while ((n = cli_read(a->fd, piece, CHUNK)) > 0) {
         int rc = sys_write_full(scratch, piece, (size_t)n);
         if (rc != 0) {
             return err_set(e, rc, "write the archive to TMPDIR");

@@ -9,7 +9,7 @@
 #include "common/sys/sys.h"
 
 enum {
-    PIECE = 256 * 1024,
+    CHUNK = 256 * 1024,
     MTIME_S = 315619200, /* 2 January 1980: a zip file can hold this time in any time zone */
     MTIME_BITS = 30,     /* so many bits of a hash keep a time before 2015 */
     CACHED_BYTES_MIN = 256 * 1024,
@@ -191,14 +191,14 @@ int cli_layer_upload(const struct cli_layer *layer, const struct image_blob *blo
 static int hash_layer(const struct cli_layer *layer, struct digest_ctx *hash,
                       struct image_blob *ret, struct err *e)
 {
-    AUTO_MEM char *piece = mem_alloc(PIECE);
+    AUTO_MEM char *piece = mem_alloc(CHUNK);
     struct reader r = reader_of(layer);
     ssize_t n;
 
     if (piece == NULL) {
         return err_set(e, -ENOMEM, "pack the files");
     }
-    for (ret->size = 0; (n = reader_read(&r, piece, PIECE, e)) > 0; ret->size += (uint64_t)n) {
+    for (ret->size = 0; (n = reader_read(&r, piece, CHUNK, e)) > 0; ret->size += (uint64_t)n) {
         digest_ctx_update(hash, piece, (size_t)n);
     }
     digest_ctx_final(hash, &ret->digest);

@@ -17,7 +17,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { PIECE = 256 * 1024, INDEX_MAX = 4096 * 1024 };
+enum { CHUNK = 256 * 1024, INDEX_MAX = 4096 * 1024 };
 
 struct push {
     struct cli_upload to;
@@ -347,7 +347,7 @@ static int measure(struct push *p, const char *member, bool is_layer, struct ima
                    struct err *e)
 {
     AUTO_DIGEST_CTX struct digest_ctx *hash = NULL;
-    AUTO_MEM unsigned char *piece = mem_alloc(PIECE);
+    AUTO_MEM unsigned char *piece = mem_alloc(CHUNK);
     struct cli_member m = { .fd = -1 };
     if (piece == NULL || digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
         return err_set(e, -ENOMEM, "read the archive");
@@ -361,7 +361,7 @@ static int measure(struct push *p, const char *member, bool is_layer, struct ima
     const char *kind = "";
     uint64_t at = 0;
     while (at < m.size && rc == 0) {
-        size_t want = m.size - at < PIECE ? (size_t)(m.size - at) : PIECE;
+        size_t want = m.size - at < CHUNK ? (size_t)(m.size - at) : CHUNK;
         ssize_t n = sys_pread_full(m.fd, piece, want, m.offset + at);
         if (n != (ssize_t)want) {
             rc = err_say(e, -EIO, "'%s' could not be read", member);

@@ -9,13 +9,13 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { PIECE = 256 * 1024, WINDOW_LOG_MAX = 27 /* 128 MiB, what zstd itself takes by default */ };
+enum { CHUNK = 256 * 1024, WINDOW_LOG_MAX = 27 /* 128 MiB, what zstd itself takes by default */ };
 
 struct unzip {
     int in_fd, out_fd;
     size_t len; /* bytes in `in` */
-    unsigned char in[PIECE];
-    unsigned char out[PIECE];
+    unsigned char in[CHUNK];
+    unsigned char out[CHUNK];
 };
 
 static int bad(struct err *e, const char *why)

@@ -191,7 +191,7 @@ static void run_disk(struct cli_view *v, const struct json *run)
 }
 
 /* Its results, and the caches and devices that it was given. */
-static void run_outfit(struct cli_view *v, const struct json *run)
+static void run_attachments(struct cli_view *v, const struct json *run)
 {
     AUTO_BUF struct buf b = BUF_INIT(1024);
     const struct str caches = cli_json_str(run, "caches");
@@ -550,7 +550,7 @@ void cli_view_run(struct cli_view *v, const struct json *run)
     add_times(run, &b);
     row_if(v, "times", buf_str(&b));
     run_data(v, run);
-    run_outfit(v, run);
+    run_attachments(v, run);
     run_limits(v, json_get(run, "limits"));
     run_resources(v, run);
     row_words(v, "labels", json_get(run, "labels"), ", ");

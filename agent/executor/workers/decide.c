@@ -151,7 +151,7 @@ static uint64_t end_at(const struct worker *w, uint64_t now_us, enum worker_reas
     }
     if (w->open == 0) {
         *ret = w->state == WORKER_STARTING ? WORKER_FAILED : WORKER_LOST;
-        return w->patience_us;
+        return w->wait_limit_us;
     }
     *ret = WORKER_IDLE;
     const uint64_t at = max_of(w->used_us + p->idle_timeout_us, w->keep_until_us);
@@ -202,10 +202,11 @@ static struct usage usage_of(const struct workers *all)
 static struct worker *yielder(const struct workers *all, const struct usage *u,
                               struct worker_size more)
 {
-    if (u->size.disk_bytes + more.disk_bytes > all->room.disk_bytes && u->idlest_on_disk != NULL) {
+    if (u->size.disk_bytes + more.disk_bytes > all->capacity.disk_bytes &&
+        u->idlest_on_disk != NULL) {
         return u->idlest_on_disk;
     }
-    return u->size.memory_bytes + more.memory_bytes > all->room.memory_bytes ||
+    return u->size.memory_bytes + more.memory_bytes > all->capacity.memory_bytes ||
                    u->idle > all->idle_max
                ? u->idlest
                : NULL;
@@ -217,9 +218,9 @@ static bool fits_ahead(const struct worker_pool *p, const struct usage *u)
     const struct workers *all = p->all;
 
     return all->len < all->max && u->idle < all->idle_max &&
-           u->size.memory_bytes + p->size.memory_bytes <= all->room.memory_bytes &&
+           u->size.memory_bytes + p->size.memory_bytes <= all->capacity.memory_bytes &&
            (p->size.disk_bytes == 0 ||
-            u->size.disk_bytes + p->size.disk_bytes <= all->room.disk_bytes);
+            u->size.disk_bytes + p->size.disk_bytes <= all->capacity.disk_bytes);
 }
 
 /* ---- effects ---- */

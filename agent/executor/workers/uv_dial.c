@@ -19,7 +19,7 @@
 #include "common/sys/sys.h"
 
 enum {
-    PIECE = 64 * 1024,
+    CHUNK = 64 * 1024,
     PROBE_MIN_US = 1000,
     PROBE_MAX_US = 50 * 1000,
     EXIT_US = 200 * 1000, /* a connection that breaks is often the first sign of a worker's end */
@@ -112,7 +112,7 @@ static void dial_failed(struct dial *d, const char *what, int rc)
         worker_retire(&w->rules, WORKER_LOST);
     }
     /* Nothing has seen the payload. A worker that never took one may be broken for good. */
-    if (!connected && v->told.number > 1) {
+    if (!connected && v->reported.number > 1) {
         invocation_lost(v, detail);
     } else {
         invocation_answered(v, SANDBOX_EXIT, 1, detail, EXIT_US);
@@ -174,7 +174,7 @@ static bool answer_take(struct dial *d, struct str bytes)
 /* False: d is gone. */
 static bool answer_read(struct dial *d)
 {
-    char piece[PIECE];
+    char piece[CHUNK];
     const ssize_t n = sys_read(d->fd, piece, sizeof piece);
 
     if (n > 0) {
@@ -205,7 +205,7 @@ static void request_send(struct dial *d)
         n = send(d->fd, d->request.data, d->request.len, MSG_NOSIGNAL);
         buf_consume(&d->request, n > 0 ? (size_t)n : 0);
     } else {
-        n = sendfile(d->fd, d->payload, &d->payload_at, PIECE);
+        n = sendfile(d->fd, d->payload, &d->payload_at, CHUNK);
     }
     if ((n < 0 && errno != EAGAIN && errno != EINTR) || n == 0) {
         buf_release(&d->request);

@@ -114,17 +114,17 @@ static void join(struct invocation *v, struct executor_worker *w, int64_t handed
     v->stage = INVOCATION_HANDED;
     v->worker = w;
     v->journal = journal_new(v->node, v->id, v->number, on_room, v);
-    v->told = (struct run_worker){ .id = w->facts.id, .number = w->rules.runs };
+    v->reported = (struct run_worker){ .id = w->facts.id, .number = w->rules.runs };
     v->memory_limit_bytes = w->limits.memory_bytes;
     v->output_truncate = a->run.limits.output_truncate;
     share_advance(w, sys_mono_us());
     v->share_us = w->share_us;
     LIST_EACH (pos, &w->runs) {
-        v->told.shared = LIST_ITEM(pos, struct invocation, link)->told.shared = 1;
+        v->reported.shared = LIST_ITEM(pos, struct invocation, link)->reported.shared = 1;
     }
     list_push_back(&w->runs, &v->link);
     w->facts.runs = w->rules.runs;
-    a->run.usage.worker = v->told;
+    a->run.usage.worker = v->reported;
     attempt_move(a, ATTEMPT_RUNNING);
 }
 
@@ -227,8 +227,8 @@ int invocation_payload(const struct invocation *v, struct buf *ret_bytes, int *r
 bool invocation_output(struct invocation *v, struct str bytes)
 {
     const uint64_t most = v->node->settings.sandbox.output_bytes;
-    const uint64_t room = most > v->output_bytes ? most - v->output_bytes : 0;
-    const struct str kept = str_slice(bytes, 0, bytes.n < room ? bytes.n : (size_t)room);
+    const uint64_t capacity = most > v->output_bytes ? most - v->output_bytes : 0;
+    const struct str kept = str_slice(bytes, 0, bytes.n < capacity ? bytes.n : (size_t)capacity);
 
     journal_add(v->journal, SANDBOX_STDOUT, kept);
     executor_workers_flush_soon(v->node);
@@ -305,16 +305,16 @@ static void on_written(void *arg, const struct sandbox_result *r, bool is_row)
     spec_result_of(r, &totals, &result);
     (void)attempt_end_memory(a, &v->end, r->hits, &result, detail);
     result.usage.cache_class = a->cache;
-    result.usage.worker = v->told;
+    result.usage.worker = v->reported;
     memcpy(result.usage.devices, a->run.usage.devices, sizeof result.usage.devices);
     if (r->started_wall_us != 0) {
         n->executor->busy_us +=
             executor_share_us(n->executor, a->started_us, a->started_us + elapsed);
-        room_learn(n->executor->room, elapsed);
+        capacity_learn(n->executor->capacity, elapsed);
     }
     /* A worker's first run pays for imports and compilers. */
     const struct learn_lesson lesson = {
-        .untimed = (v->told.number == 1 && !v->is_only) || v->resumed,
+        .untimed = (v->reported.number == 1 && !v->is_only) || v->resumed,
         .memory_need_bytes = v->memory_lesson_bytes,
         .memory_limit_bytes = result.reason == RUN_REASON_OOM && result.memory_reserve_bytes != 0
                                   ? result.memory_reserve_bytes
@@ -330,7 +330,7 @@ static void share_out(struct invocation *v, const struct executor_worker *w, uin
 {
     const uint64_t all = now - v->result.started_mono_us;
 
-    if (v->told.shared && v->attempt != NULL && all != 0) {
+    if (v->reported.shared && v->attempt != NULL && all != 0) {
         telemetry_reading_share(&v->attempt->meter.base, &v->end,
                                 (double)(w->share_us - v->share_us) / (double)all);
     }
@@ -338,15 +338,15 @@ static void share_out(struct invocation *v, const struct executor_worker *w, uin
 
 /* Thousands of equal values would drown all others: a worker tells its peak when that has grown,
  * and now and then. It needs a fifth of its limit free, or it counts as full. */
-static void memory_look(struct invocation *v, struct executor_worker *w)
+static void memory_tick(struct invocation *v, struct executor_worker *w)
 {
     const struct telemetry_reading *r = &v->end;
     const uint64_t resting = r->mem_anon + r->mem_shmem + r->mem_kernel;
 
     w->peak_bytes = resting > w->peak_bytes ? resting : w->peak_bytes;
-    if (w->peak_bytes > w->peak_told_bytes + w->peak_told_bytes / 8 ||
-        v->told.number % LESSON_EVERY == 0) {
-        w->peak_told_bytes = w->peak_bytes;
+    if (w->peak_bytes > w->peak_reported_bytes + w->peak_reported_bytes / 8 ||
+        v->reported.number % LESSON_EVERY == 0) {
+        w->peak_reported_bytes = w->peak_bytes;
         v->memory_lesson_bytes = w->peak_bytes * 100 / WORKER_FULL_PERCENT;
     }
     if ((r->has & TELEMETRY_HAS_MEMORY_STAT) == 0) {
@@ -372,7 +372,7 @@ void invocation_end(struct invocation *v)
     }
     share_advance(w, now);
     share_out(v, w, now);
-    memory_look(v, w);
+    memory_tick(v, w);
     if ((v->end.has & TELEMETRY_HAS_MEMORY_STAT) != 0 || v->reads_whole) {
         executor_worker_check_limits(w, &v->end);
     }
@@ -380,7 +380,7 @@ void invocation_end(struct invocation *v)
     leave(v, timed ? v->result.ended_mono_us - v->result.started_mono_us : 0);
     executor_note_update(w);
     v->stage = INVOCATION_WRITING;
-    journal_end(v->journal, &v->result, v->told, on_written);
+    journal_end(v->journal, &v->result, v->reported, on_written);
 }
 
 void invocation_worker_ended(struct invocation *v, const struct sandbox_ended *s)
@@ -416,7 +416,7 @@ void invocation_fail(struct invocation *v, const struct executor_failure *f)
     v->stage = INVOCATION_WRITING;
     v->memory_limit_bytes = v->attempt->run.limits.memory_bytes;
     telemetry_meter_init(&v->attempt->meter, &v->end, 0, false);
-    journal_end(v->journal, &f->result, v->told, on_written);
+    journal_end(v->journal, &f->result, v->reported, on_written);
 }
 
 /* ---- ending it by force ---- */
@@ -459,7 +459,7 @@ void invocation_due(struct invocation *v)
     if (v->stage == INVOCATION_ANSWERED || v->stopped) {
         struct executor_worker *w = v->worker;
         invocation_end(v);
-        lambda_look(w); /* its `next` may have come while the run waited for the launcher */
+        lambda_tick(w); /* its `next` may have come while the run waited for the launcher */
         return;
     }
     (void)snprintf(detail, sizeof detail, "ran longer than %.10g s",

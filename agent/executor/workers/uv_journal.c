@@ -224,7 +224,7 @@ bool journal_is_full(const struct journal *j)
     return j->gathered.len >= FULL_BYTES;
 }
 
-static void tell_staged(void *arg)
+static void report_staged(void *arg)
 {
     struct journal *j = arg;
 
@@ -232,7 +232,8 @@ static void tell_staged(void *arg)
     j->on_end(j->arg, &j->answer.result, true);
 }
 
-/* At once: if the node closes before tell_staged(), the store keeps the row for the next start. */
+/* At once: if the node closes before report_staged(), the store keeps the row for the next start.
+ */
 static bool stage_row(struct journal *j)
 {
     AUTO_BUF struct buf row = BUF_INIT(SANDBOX_ROW_MAX);
@@ -254,7 +255,7 @@ void journal_end(struct journal *j, const struct sandbox_result *result, struct 
     j->on_end = fn;
     j->answer = (struct sandbox_answer){ *result, worker.id, worker.number };
     if (stage_row(j)) {
-        scope_defer_post(scope_of(j), &j->staged, tell_staged, j);
+        scope_defer_post(scope_of(j), &j->staged, report_staged, j);
     } else {
         journal_flush(j);
     }

@@ -41,7 +41,7 @@ void lambda_accept(struct http_req *req)
  * attempt twice, and the epoch of a run that it has may change. */
 static const char *fence_of(const struct invocation *v, char dst[FENCE_CAP])
 {
-    (void)snprintf(dst, FENCE_CAP, "%" PRIu32 ".%" PRIu32, v->told.number, v->number);
+    (void)snprintf(dst, FENCE_CAP, "%" PRIu32 ".%" PRIu32, v->reported.number, v->number);
     return dst;
 }
 
@@ -93,7 +93,7 @@ static void turn_over(struct executor_worker *w)
     }
 }
 
-void lambda_look(struct executor_worker *w)
+void lambda_tick(struct executor_worker *w)
 {
     if (!w->gone && end_and_open(w)) {
         executor_workers_poke(w->pool->node);
@@ -300,7 +300,7 @@ static void on_init_error(void *arg, struct http_req *req, int status, struct st
     buf_reset(&w->starting.output);
     (void)buf_addstr(&w->starting.output, body);
     const uint64_t due = sys_mono_us() + INIT_ERROR_US;
-    w->rules.patience_us = due < w->rules.patience_us ? due : w->rules.patience_us;
+    w->rules.wait_limit_us = due < w->rules.wait_limit_us ? due : w->rules.wait_limit_us;
     lambda_accept(req);
     executor_workers_poke(w->pool->node);
 }

@@ -127,7 +127,7 @@ static void deliver(struct extension *x)
 }
 
 /* The oldest events make room. */
-static void tell(struct executor_worker *w, uint8_t wanted, struct str event)
+static void report(struct executor_worker *w, uint8_t wanted, struct str event)
 {
     for (size_t i = 0; i < count_of(w); i++) {
         struct extension *x = &w->extensions->v[i];
@@ -167,7 +167,7 @@ void lambda_extensions_invoke(struct executor_worker *w, const struct invoke_lam
 
     if (count_of(w) != 0) {
         invoke_event_invoke(a, &event);
-        tell(w, INVOKE_ON_INVOKE, buf_str(&event));
+        report(w, INVOKE_ON_INVOKE, buf_str(&event));
     }
 }
 
@@ -202,7 +202,7 @@ void lambda_extensions_stop(struct executor_worker *w)
                               : reason == WORKER_LOST || reason == WORKER_EXITED ? "failure"
                                                                                  : "spindown",
                               (uint64_t)sys_wall_us() / 1000 + grace_ms, &event);
-        tell(w, INVOKE_ON_SHUTDOWN, buf_str(&event));
+        report(w, INVOKE_ON_SHUTDOWN, buf_str(&event));
     }
 }
 
@@ -275,7 +275,7 @@ static void on_register(void *arg, struct http_req *req, int status, struct str 
         x->flags = (uint8_t)(REGISTERED | events);
         executor_note_extensions(w);
         send_registered(x, req);
-        lambda_look(w);
+        lambda_tick(w);
     }
 }
 
@@ -284,7 +284,7 @@ static void on_next_done(void *arg, bool aborted)
     struct extension *x = arg;
 
     x->next = NULL;
-    lambda_look(x->worker);
+    lambda_tick(x->worker);
 }
 
 static void on_next(struct extension *x, struct http_req *req)
@@ -298,7 +298,7 @@ static void on_next(struct extension *x, struct http_req *req)
     x->has_asked = true;
     http_req_set_arg(req, x, on_next_done);
     deliver(x);
-    lambda_look(x->worker);
+    lambda_tick(x->worker);
 }
 
 static void on_subscribe(void *arg, struct http_req *req, int status, struct str body)

@@ -80,14 +80,15 @@ struct executor_pool *executor_pool_of(struct node *n, const struct run *run, st
     struct executor_pool *p = known != NULL ? known : pool_new(n, &key, doc);
     const struct run_limits before = p->run.limits;
     p->run = *run;
-    if (p->rules.waiting != 0 && (before.memory_bytes > run->limits.memory_bytes ||
-                                  room_reserve_of(&before) > room_reserve_of(&run->limits))) {
+    if (p->rules.waiting != 0 &&
+        (before.memory_bytes > run->limits.memory_bytes ||
+         capacity_reserve_of(&before) > capacity_reserve_of(&run->limits))) {
         p->run.limits = before; /* a run that still waits may need that much */
     }
     p->secrets = secrets;
     p->scheduled = p->scheduled || run->trigger == RUN_TRIGGER_SCHEDULE;
-    p->rules.size =
-        (struct worker_size){ room_reserve_of(&p->run.limits), room_disk_of(&p->run.limits) };
+    p->rules.size = (struct worker_size){ capacity_reserve_of(&p->run.limits),
+                                          capacity_disk_of(&p->run.limits) };
     if (known == NULL && devices.n != 0) {
         p->rules.has_devices = true;
         p->devices = base_new(devices.n + 1, "a pool of workers");
@@ -141,7 +142,7 @@ static struct executor_pool *pool_for(const struct attempt *a)
     struct node *n = a->node;
 
     return executor_pool_of(n, &a->run, a->doc, cluster_secrets_stamp(n, a->doc->job),
-                            str_of(room_devices_of(n->executor->room, a->run.id)));
+                            str_of(capacity_devices_of(n->executor->capacity, a->run.id)));
 }
 
 /* Memory can be overdrawn for a second, a device cannot: the run waits until the worker has gone.
@@ -149,7 +150,7 @@ static struct executor_pool *pool_for(const struct attempt *a)
 bool attempt_clear_devices(struct attempt *a)
 {
     struct node *n = a->node;
-    const struct str devices = str_of(room_devices_of(n->executor->room, a->run.id));
+    const struct str devices = str_of(capacity_devices_of(n->executor->capacity, a->run.id));
     bool clear = true;
 
     if (devices.n == 0 || n->closing) {
@@ -159,8 +160,8 @@ bool attempt_clear_devices(struct attempt *a)
         a->doc->job->worker.speaks != JOB_NO_WORKER ? pool_for(a) : NULL;
     LIST_EACH (pos, &workers_of(n)->live) {
         struct executor_worker *w = LIST_ITEM(pos, struct executor_worker, link);
-        if (stock_devices_overlap(room_stock(n->executor->room), devices,
-                                  str_of(w->pool->devices)) &&
+        if (inventory_devices_overlap(capacity_inventory(n->executor->capacity), devices,
+                                      str_of(w->pool->devices)) &&
             (w->pool != own || w->rules.reason != WORKER_LIVES)) {
             worker_retire(&w->rules, WORKER_ROOM);
             executor_worker_yield_devices(w);
@@ -177,7 +178,7 @@ static void retire_smaller(const struct executor_pool *p, const struct run *run)
     LIST_EACH (pos, &p->rules.workers) {
         struct executor_worker *w = LIST_ITEM(pos, struct executor_worker, rules.link);
         if (run->attempt > 1 && run->limits.memory_learned &&
-            room_reserve_of(&w->limits) <= room_reserve_of(&run->limits) / 2) {
+            capacity_reserve_of(&w->limits) <= capacity_reserve_of(&run->limits) / 2) {
             worker_retire(&w->rules, WORKER_FULL);
         }
     }
@@ -203,13 +204,13 @@ void attempt_join_pool(struct attempt *a)
     }
     struct executor_pool *p = pool_for(a);
     if (p->failure.result.reason == SANDBOX_OOM &&
-        room_reserve_of(&a->run.limits) > p->failure.memory_bytes) {
+        capacity_reserve_of(&a->run.limits) > p->failure.memory_bytes) {
         p->rules.paused_until_us = 0; /* the last start failed for a reason that is gone */
     }
     retire_smaller(p, &a->run);
     a->run.usage.devices[0] = '\0';
     run_add_devices(&a->run.usage, str_of(p->devices));
-    supply_want_started(a->image);
+    supply_reference_started(a->image);
     worker_wait_begin(&invocation_new(a)->wait, &p->rules, sys_mono_us());
     executor_workers_poke(n);
 }
@@ -217,12 +218,12 @@ void attempt_join_pool(struct attempt *a)
 /* ---- carrying out ---- */
 
 /* Workers get what attempts without a worker leave. */
-static void tell_room(struct node *n)
+static void report_room(struct node *n)
 {
     struct workers *rules = &workers_of(n)->rules;
     const struct sandbox_hello *h = &n->executor->hello;
     struct worker_size held = { 0, 0 };
-    struct stock_counts stock;
+    struct inventory_counts stock;
 
     LIST_EACH (pos, &n->executor->attempts) {
         const struct attempt *a = LIST_ITEM(pos, struct attempt, link);
@@ -230,13 +231,13 @@ static void tell_room(struct node *n)
                                 (a->doc != NULL && a->doc->job->worker.speaks != JOB_NO_WORKER);
         if (a->stage < ATTEMPT_ENDED && !has_worker) {
             held.memory_bytes += attempt_memory_held(a);
-            held.disk_bytes += room_disk_of(&a->run.limits);
+            held.disk_bytes += capacity_disk_of(&a->run.limits);
         }
     }
-    stock_count(room_stock(n->executor->room), &stock);
-    const uint64_t memory = room_size_of(n->executor->room)->memory_bytes;
-    rules->room.memory_bytes = memory > held.memory_bytes ? memory - held.memory_bytes : 0;
-    rules->room.disk_bytes =
+    inventory_count(capacity_inventory(n->executor->capacity), &stock);
+    const uint64_t memory = capacity_size_of(n->executor->capacity)->memory_bytes;
+    rules->capacity.memory_bytes = memory > held.memory_bytes ? memory - held.memory_bytes : 0;
+    rules->capacity.disk_bytes =
         stock.disk_bytes > held.disk_bytes ? stock.disk_bytes - held.disk_bytes : 0;
     rules->max = h->worker_slots + h->extra_slots;
     rules->idle_max = (uint32_t)settings_idle_workers(&n->settings, h->slots);
@@ -300,7 +301,7 @@ void executor_workers_settle(struct node *n)
     if (n->closing || !n->ready) { /* those of an earlier life are not all known yet */
         return;
     }
-    tell_room(n);
+    report_room(n);
     while (workers_next(&all->rules, now = sys_mono_us(), &fx)) {
         carry_out(&fx);
     }

@@ -9,7 +9,7 @@
 
 enum {
     ATTEMPT = 1,              /* for the launcher a worker is a run with one attempt */
-    LOG_PIECE = 64 * 1024,    /* read at a time */
+    LOG_CHUNK = 64 * 1024,    /* read at a time */
     LOG_PIPE_MAX = 1 << 20,   /* what its pipe holds */
     START_LOG_MAX = 32 * 1024 /* of a worker that fails to start, for the logs of its runs */
 };
@@ -51,12 +51,12 @@ static void log_take(struct executor_worker *w, struct str bytes)
 /* Reads about `most` bytes, or what there is. */
 static void log_read(struct executor_worker *w, size_t most)
 {
-    char piece[LOG_PIECE];
-    ssize_t n = LOG_PIECE;
+    char piece[LOG_CHUNK];
+    ssize_t n = LOG_CHUNK;
     size_t got = 0;
 
     (void)journal_stop_pulling(invocation_of(w) != NULL ? invocation_of(w)->journal : w->journal);
-    while (w->log_fd >= 0 && !w->log_ended && got < most && n == LOG_PIECE) {
+    while (w->log_fd >= 0 && !w->log_ended && got < most && n == LOG_CHUNK) {
         n = sys_read(w->log_fd, piece, sizeof piece);
         if (n > 0) {
             log_take(w, (struct str){ piece, (size_t)n });
@@ -80,7 +80,7 @@ static void on_log(uv_poll_t *poll, int status, int events)
     struct executor_worker *w = CONTAINER_OF(poll, struct executor_worker, log_poll);
 
     if (w->log_floods) {
-        log_read(w, LOG_PIECE);
+        log_read(w, LOG_CHUNK);
     }
     if (!w->log_floods || journal_is_full(journal_of(w))) {
         w->log_paused = true;
@@ -104,7 +104,7 @@ void executor_worker_flush(struct executor_worker *w)
     if (journal_is_writing(j) || journal_is_young(j)) {
         executor_workers_flush_soon(w->pool->node);
     } else {
-        w->log_floods = w->log_bytes + journal_stop_pulling(j) >= LOG_PIECE / 2;
+        w->log_floods = w->log_bytes + journal_stop_pulling(j) >= LOG_CHUNK / 2;
         w->log_bytes = 0;
         if (w->log_paused && j != w->journal && !w->log_floods) {
             journal_pull(j, w->log_fd); /* its run may outlive this process */
@@ -147,7 +147,7 @@ static int log_start(struct executor_worker *w, int fd)
 static void log_take_rest(struct executor_worker *w)
 {
     struct sandbox_output *o = NULL;
-    char piece[LOG_PIECE];
+    char piece[LOG_CHUNK];
     uint64_t pos = 0;
     size_t n = 0;
 
@@ -166,7 +166,7 @@ static void log_take_rest(struct executor_worker *w)
 
 void executor_worker_uses(struct executor_worker *w, uint64_t used_bytes)
 {
-    const uint64_t reserved = room_reserve_of(&w->limits);
+    const uint64_t reserved = capacity_reserve_of(&w->limits);
     const uint64_t ceiling = executor_memory_ceiling(w->pool->node, w->facts.job, &w->limits);
     uint64_t *limit = &w->facts.memory_limit_bytes;
 
@@ -181,7 +181,7 @@ uint64_t executor_workers_memory(struct node *n)
     LIST_EACH (at, &workers_of(n)->live) {
         struct executor_worker *w = LIST_ITEM(at, struct executor_worker, link);
         if (w->started) {
-            executor_memory_read(n, &w->fds, room_reserve_of(&w->limits), &w->memory);
+            executor_memory_read(n, &w->fds, capacity_reserve_of(&w->limits), &w->memory);
             executor_worker_uses(w, w->memory.used_bytes);
         }
         idle += w->facts.init_us != 0 && w->rules.busy == 0 ? w->rules.size.memory_bytes : 0;
@@ -240,7 +240,8 @@ struct executor_worker *executor_worker_new(struct executor_pool *p, struct ulid
         memcpy(w->facts.key, p->run.profile, sizeof w->facts.key);
     }
     w->note = w->log_fd = w->door_fd = -1;
-    stock_worker(room_stock(n->executor->room), str_of(p->devices), str_of(p->run.job), true);
+    inventory_worker(capacity_inventory(n->executor->capacity), str_of(p->devices),
+                     str_of(p->run.job), true);
     w->journal = journal_new(n, id, ATTEMPT, on_room, w);
     journal_use_files(w->journal);
     list_init(&w->runs);
@@ -255,8 +256,8 @@ void executor_worker_yield_devices(struct executor_worker *w)
 {
     if (!w->yields_devices) {
         w->yields_devices = true;
-        stock_worker(room_stock(w->pool->node->executor->room), str_of(w->pool->devices),
-                     str_of(w->facts.job), false);
+        inventory_worker(capacity_inventory(w->pool->node->executor->capacity),
+                         str_of(w->pool->devices), str_of(w->facts.job), false);
     }
 }
 
@@ -277,9 +278,9 @@ void executor_worker_close(struct executor_worker *w)
     list_remove(&w->link);
     executor_worker_yield_devices(w);
     if (!x->node->closing && (x->node->draining || w->pool->devices != NULL)) {
-        x->owner->room(x->node); /* a drain or a run may have waited for this one */
+        x->owner->capacity(x->node); /* a drain or a run may have waited for this one */
     }
-    w->image = supply_want_free(w->image);
+    w->image = supply_reference_free(w->image);
     w->journal = journal_close(w->journal);
     w->note = fd_close(w->note);
     telemetry_fds_close(&w->fds);
@@ -308,7 +309,7 @@ static void refused(struct executor_worker *w, int rc, const char *why)
     struct executor_pool *p = w->pool;
 
     if (rc == -ESTALE) {
-        supply_want_lost(w->image);
+        supply_reference_lost(w->image);
     }
     worker_stop(&w->rules, WORKER_ROOM);
     executor_note_remove(w);
@@ -330,7 +331,7 @@ static int ask_launcher(struct executor_worker *w, struct str secrets, struct er
         .mask = &n->facts.masked,
         .memory_ceiling_bytes = executor_memory_ceiling(n, run.job, &w->limits),
         .devices = w->pool->devices,
-        .inventory = stock_inventory(room_stock(n->executor->room)),
+        .inventory = inventory_document(capacity_inventory(n->executor->capacity)),
     };
 
     run.id = w->facts.id;
@@ -381,7 +382,7 @@ void executor_worker_start(struct executor_pool *p)
         executor_worker_new(p, ulid_next(&workers_of(n)->ids, now_ms, sys_random_u64()));
     bool ready;
 
-    w->image = supply_want_new(n, &p->run, "", on_image, w, &ready);
+    w->image = supply_reference_new(n, &p->run, "", on_image, w, &ready);
     if (ready) {
         on_image(w, 0, "");
     }
@@ -439,7 +440,7 @@ static void failure_keep(struct executor_worker *w, const struct sandbox_result 
     buf_release(&f->output);
     buf_release(&f->log);
     *f = w->starting;
-    f->memory_bytes = room_reserve_of(&w->limits);
+    f->memory_bytes = capacity_reserve_of(&w->limits);
     spec_worker_failure(r, w->starting.result.text, worker_wishes(w), &f->result);
     w->starting.output = w->starting.log = BUF_INIT(0);
     telemetry_count(w->pool->node->metrics, TELEMETRY_WORKER_STARTS_TOTAL,

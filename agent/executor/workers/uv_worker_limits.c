@@ -65,13 +65,13 @@ void executor_worker_on_fullness(struct node *n, struct ulid id, const struct sa
         v->result.hits |= v->due_after_limits_us != 0 ? f->hits : 0;
         /* An answer to an earlier question may be from before the failure. With several runs at a
          * time questions need not ever stop. */
-        if (v->due_after_limits_us != 0 && (w->fill.asked == 0 || v->told.shared)) {
+        if (v->due_after_limits_us != 0 && (w->fill.asked == 0 || v->reported.shared)) {
             v->due_us = v->due_after_limits_us;
             v->due_after_limits_us = 0;
         }
     }
     if (w->facts.speaks == JOB_SPEAKS_LAMBDA) {
-        lambda_look(w);
+        lambda_tick(w);
     }
     executor_workers_poke(n);
 }

@@ -209,7 +209,7 @@ void executor_note_resume(struct executor_worker *w)
     worker_resume(&w->rules, head.runs, goes_on ? 1 : 0, sys_mono_us());
     w->pool->rules.init_us = head.init_us;
     if (goes_on) {
-        attempt_hold_room(a);
+        attempt_hold_reservation(a);
         attempt_hold_data(a, str_of(w->pool->devices));
         invocation_resume(invocation_new(a), w, head.handed_us);
     } else if (busy) {

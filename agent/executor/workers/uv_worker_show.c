@@ -172,7 +172,7 @@ static uint32_t ms_of(uint64_t us)
 }
 
 /* Of a job's pools the one that was used last speaks. */
-void executor_workers_tell(struct node *n, struct route_workers *ret)
+void executor_workers_publish(struct node *n, struct route_workers *ret)
 {
     const uint64_t now = sys_mono_us();
 

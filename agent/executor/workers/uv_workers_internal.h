@@ -76,7 +76,7 @@ struct executor_worker {
     struct executor_pool *pool;
     struct executor_worker_facts facts;
     struct run_limits limits;
-    struct supply_want *image;
+    struct supply_reference *image;
     bool inherited; /* an earlier life of the agent started it */
     bool asked;     /* the launcher has it */
     bool started;   /* and has said that its program runs */
@@ -99,7 +99,7 @@ struct executor_worker {
     struct telemetry_reading base; /* of its sandbox */
     uint8_t cache;                 /* enum run_cache */
     uint64_t cpu_us;               /* the counter when it last had no run and was looked at */
-    uint64_t peak_bytes, peak_told_bytes;
+    uint64_t peak_bytes, peak_reported_bytes;
     struct executor_worker_meter meter;
     struct executor_memory memory;
     struct executor_worker_fill fill;
@@ -151,7 +151,7 @@ struct invocation {
     uint64_t output_bytes;
     struct sandbox_result result; /* what is known so far */
     struct telemetry_reading end;
-    struct run_worker told; /* for the record */
+    struct run_worker reported; /* for the record */
     uint64_t memory_lesson_bytes, memory_limit_bytes;
     struct http_req *answer; /* Lambda: the request that brings it */
     bool is_error;           /* Lambda: the answer is an error, and this is its beginning */
@@ -324,7 +324,7 @@ void dial_let_go(struct invocation *v);
 void dial_probe(struct executor_worker *w);
 /* Something other than the runtime's request has changed that a run's end or the next payload may
  * have waited for. */
-void lambda_look(struct executor_worker *w);
+void lambda_tick(struct executor_worker *w);
 void lambda_refuse(struct http_req *req, int status, const char *type, const char *message);
 void lambda_accept(struct http_req *req);
 /* Reads the error that a runtime or an extension posts while the worker starts. */

@@ -6,13 +6,13 @@
 #include "common/sys/sys.h"
 
 enum {
-    LOOK_MS = 500,
+    TICK_MS = 500,
     EMPTY_POOLS_MAX = 256, /* are kept for their init time, and for their schedules */
 };
 
 /* ---- secrets, schedules, memory ---- */
 
-static void pool_look(struct executor_pool *p)
+static void pool_tick(struct executor_pool *p)
 {
     struct node *n = p->node;
     int64_t at_us = INT64_MAX;
@@ -21,7 +21,7 @@ static void pool_look(struct executor_pool *p)
         worker_pool_outdate(&p->rules);
     }
     if (p->scheduled && !p->rules.stale) {
-        BASE_TELL(n, next_firing, n, p->run.job, &at_us);
+        BASE_NOTIFY(n, next_firing, n, p->run.job, &at_us);
         const int64_t now_us = sys_wall_us();
         p->rules.due_us =
             at_us == INT64_MAX || at_us <= now_us ? 0 : sys_mono_us() + (uint64_t)(at_us - now_us);
@@ -36,12 +36,12 @@ static bool memory_is_short(void)
            sandbox_pool_pressed(buf_str(&text));
 }
 
-static void look(struct node *n)
+static void tick(struct node *n)
 {
     struct executor_workers *all = workers_of(n);
     size_t empty = 0;
 
-    if (loop_now_ms(n->loop) - all->looked_ms < LOOK_MS) {
+    if (loop_now_ms(n->loop) - all->looked_ms < TICK_MS) {
         return;
     }
     all->looked_ms = loop_now_ms(n->loop);
@@ -50,7 +50,7 @@ static void look(struct node *n)
         if (worker_pool_is_empty(&p->rules) && (p->rules.stale || ++empty > EMPTY_POOLS_MAX)) {
             executor_pool_free(p);
         } else {
-            pool_look(p);
+            pool_tick(p);
         }
     }
     all->rules.pressed = all->rules.len != 0 && memory_is_short();
@@ -152,7 +152,7 @@ static void release(struct node *n)
 const struct node_part executor_workers_part = {
     .start = start,
     .ready = executor_workers_poke,
-    .look = look,
+    .tick = tick,
     .job = on_job,
     .job_gone = on_job_gone,
     .run_recovered = executor_workers_recovered,

@@ -100,7 +100,7 @@ void worker_add(struct worker *w, struct worker_pool *p, uint64_t now_us)
                           .size = p->size,
                           .started_us = now_us,
                           .used_us = now_us,
-                          .patience_us = now_us + p->init_timeout_us };
+                          .wait_limit_us = now_us + p->init_timeout_us };
     list_push_back(&p->workers, &w->link);
     p->all->len++;
     p->spare = false;
@@ -113,7 +113,7 @@ void worker_resume(struct worker *w, uint32_t runs, uint32_t busy, uint64_t now_
     w->started_us = 0; /* some clients exit when the agent does: that is no early exit */
     w->runs = runs;
     w->busy = busy;
-    w->patience_us = now_us + RESUME_US;
+    w->wait_limit_us = now_us + RESUME_US;
     if (w->pool->max_runs != 0 && runs >= w->pool->max_runs) {
         w->reason = WORKER_MAX_RUNS;
     }
@@ -130,7 +130,7 @@ void worker_open(struct worker *w, uint32_t open, uint64_t init_us, uint64_t now
         learn(&p->init_us, init_us != 0 ? init_us : 1);
     }
     if (w->open != 0 && open == 0) {
-        w->patience_us = now_us + p->init_timeout_us;
+        w->wait_limit_us = now_us + p->init_timeout_us;
     }
     w->open = open;
 }
@@ -140,7 +140,7 @@ void worker_done(struct worker *w, uint64_t took_us, uint64_t now_us)
     REQUIRE(w->busy > 0);
     w->busy--;
     w->used_us = now_us;
-    w->patience_us = now_us + w->pool->init_timeout_us;
+    w->wait_limit_us = now_us + w->pool->init_timeout_us;
     w->pool->early_exits = 0;
     if (took_us != 0) {
         learn(&w->pool->run_us, took_us);

@@ -52,9 +52,9 @@ struct workers {
     struct list pools; /* the one that was used last is first */
     uint32_t len;
     /* The caller sets these at any time. */
-    uint32_t max;            /* workers, with those that are ending */
-    uint32_t idle_max;       /* of them, without a run */
-    struct worker_size room; /* what runs without workers leave */
+    uint32_t max;                /* workers, with those that are ending */
+    uint32_t idle_max;           /* of them, without a run */
+    struct worker_size capacity; /* what runs without workers leave */
     bool draining, pressed;
 };
 
@@ -95,8 +95,8 @@ struct worker {
     uint64_t started_us;
     uint64_t used_us;       /* it became ready, was handed a run, or finished one */
     uint64_t keep_until_us; /* it was started for a schedule: its idle_timeout waits */
-    uint64_t patience_us;   /* it ends then, unless it has a run or asks for one; the caller may
-                               lower it */
+    uint64_t wait_limit_us; /* it ends then, unless it has a run or asks for one; the caller may
+                             lower it */
 };
 
 /* A run that waits for a worker. */

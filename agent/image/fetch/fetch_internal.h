@@ -83,7 +83,7 @@ struct image_ask *image_ask_start(struct image_fetcher *f, struct image_origins 
                                   const char *target, const char *accept, uint64_t from,
                                   uint64_t body_max, const struct image_ask_events *ev);
 /* For the answer to begin: so many times the client's own patience. Before the loop turns. */
-void image_ask_patience(struct image_ask *a, unsigned times);
+void image_ask_wait_limit(struct image_ask *a, unsigned times);
 /* Asks with HEAD instead of GET. Before the loop turns. */
 void image_ask_head(struct image_ask *a);
 void image_ask_pause(struct image_ask *a);

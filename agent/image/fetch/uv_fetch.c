@@ -171,7 +171,7 @@ static int job_result(struct image_fetch *t)
 
 /* ---- layers that are here before the whole image ---- */
 
-static void tell_layer(const struct image_fetch *t, size_t i)
+static void report_layer(const struct image_fetch *t, size_t i)
 {
     const struct config_job *c = t->config;
     if (t->pending > 0 && c != NULL && c->rc == 0 && t->job->here[i]) {
@@ -189,7 +189,7 @@ static void config_done(void *arg)
 {
     const struct image_fetch *t = arg;
     for (size_t i = 0; i < t->config->m.entries_len; i++) {
-        tell_layer(t, i);
+        report_layer(t, i);
     }
 }
 
@@ -275,7 +275,7 @@ static void want_done(struct image_fetch_want *want, int rc, uint64_t bytes, con
     t->pending--;
     t->job->here[w->i] = true;
     if (w->i < doc_of(t->job)->m.entries_len) {
-        tell_layer(t, w->i);
+        report_layer(t, w->i);
     } else {
         read_config(t);
     }
@@ -554,7 +554,7 @@ static void ask_document(struct image_fetch *t)
     }
     /* A registry may be pulling the image itself before it answers: each round waits twice as long
      * as the one before. One that hangs costs the first sources little. */
-    image_ask_patience(t->ask, 1U << (t->attempts / t->origins->n));
+    image_ask_wait_limit(t->ask, 1U << (t->attempts / t->origins->n));
 }
 
 static bool next_source(struct image_fetch *t)

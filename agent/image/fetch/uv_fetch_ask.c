@@ -34,7 +34,7 @@ struct image_ask {
     bool elsewhere; /* redirected to another host */
     char *accept;
     uint64_t from, body_max;
-    unsigned patience;
+    unsigned wait_limit;
     bool head;
 
     int status;  /* of the answer that is coming; 0: none yet */
@@ -323,7 +323,7 @@ static void send_question(struct image_ask *a)
         return;
     }
     add_headers(a);
-    http_call_patience(a->call, a->patience);
+    http_call_wait_limit(a->call, a->wait_limit);
     http_call_send(a->call);
 }
 
@@ -363,9 +363,9 @@ struct image_ask *image_ask_start(struct image_fetcher *f, struct image_origins 
     return a;
 }
 
-void image_ask_patience(struct image_ask *a, unsigned times)
+void image_ask_wait_limit(struct image_ask *a, unsigned times)
 {
-    a->patience = times;
+    a->wait_limit = times;
 }
 
 void image_ask_head(struct image_ask *a)

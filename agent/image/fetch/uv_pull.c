@@ -67,7 +67,7 @@ static void setup_release(struct setup *s)
 }
 
 /* Says which upstreams are asked as nobody although there is a file with logins. */
-static void tell_logins(const struct setup *s)
+static void report_logins(const struct setup *s)
 {
     for (size_t i = 0; s->logins.file != NULL && i < s->upstreams.n; i++) {
         for (size_t k = 0; k < s->upstreams.v[i].mirrors_len; k++) {
@@ -118,7 +118,7 @@ static int setup_read(struct setup *s, const struct image_puller_options *opt, s
     if (r < 0) {
         setup_release(s);
     } else {
-        tell_logins(s);
+        report_logins(s);
     }
     return r;
 }
@@ -280,7 +280,7 @@ static int begin_fetch(struct image_puller *p, struct pull_job *job, struct err 
     int r = 0;
     INSIST(u != NULL);
     if (image_logins_refresh(&p->setup.logins)) {
-        tell_logins(&p->setup);
+        report_logins(&p->setup);
     }
     for (size_t i = 0; r == 0 && i < u->mirrors_len; i++) {
         r = find_place(p, u, i, repository, &places[i], &sources[n], e);

@@ -61,7 +61,7 @@ struct image_reg_op {
     struct http_req *req; /* NULL: the client went away */
     struct image_reg_job *job;
     /* May be NULL. Tells the hooks; true: tags have changed, and answer() waits for confirm(). */
-    bool (*tell)(struct image_reg_op *op);
+    bool (*report)(struct image_reg_op *op);
     void (*answer)(struct image_reg_op *op);
     bool head;
     struct image_pull *pull;

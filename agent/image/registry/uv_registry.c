@@ -228,7 +228,7 @@ static void op_done(void *arg)
 {
     struct image_reg_op *op = arg;
     const struct image_registry *r = op->registry;
-    if (r->hooks != NULL && op->tell != NULL && op->tell(op)) {
+    if (r->hooks != NULL && op->report != NULL && op->report(op)) {
         r->hooks->confirm(r->hooks_arg, scope_of(op), tags_confirmed, op);
     } else if (!pull_instead(op)) {
         op_answer(op);
@@ -392,7 +392,7 @@ static void manifest_delete_run(struct image_reg_job *job)
     job->status = image_manifest_delete(job->store, &job->route.ref, &job->no_repo, &job->error);
 }
 
-static bool manifest_delete_tell(struct image_reg_op *op)
+static bool manifest_delete_notify(struct image_reg_op *op)
 {
     const struct image_registry *r = op->registry;
     if ((op->job->status != 0 && op->job->status != -ENOENT) ||
@@ -409,7 +409,7 @@ static void manifest_delete(struct image_registry *r, struct http_req *req,
     struct image_reg_op *op = image_reg_op_new(r, req, route);
     if (op != NULL) {
         op->job->run = manifest_delete_run;
-        op->tell = manifest_delete_tell;
+        op->report = manifest_delete_notify;
         op->answer = accepted_answer;
         image_reg_op_start(op);
     }
@@ -488,7 +488,7 @@ static void manifest_put_run(struct image_reg_job *job)
     }
 }
 
-static bool manifest_put_tell(struct image_reg_op *op)
+static bool manifest_put_notify(struct image_reg_op *op)
 {
     const struct image_registry *r = op->registry;
     const size_t pushed = op->job->status == 0 ? op->job->tags_len : 0;
@@ -603,7 +603,7 @@ static void put_manifest_request(struct image_registry *r, struct http_req *req,
         return;
     }
     op->job->run = manifest_put_run;
-    op->tell = manifest_put_tell;
+    op->report = manifest_put_notify;
     op->answer = manifest_put_answer;
     http_req_read_all(req, (size_t)r->store->opt.manifest_bytes_max, manifest_body, op);
 }

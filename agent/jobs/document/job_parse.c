@@ -280,7 +280,7 @@ static void unknown_field(struct job_parse *p, struct str name, const struct job
 
 /* Does an answer say this beside a registered document? It is not read, so that what was read can
  * be changed and put back. */
-static bool is_told(struct str member)
+static bool is_reported(struct str member)
 {
     return str_eqs(member, "revision") || str_eqs(member, "created_at") ||
            str_eqs(member, "updated_at") || str_eqs(member, "queue_paused") ||
@@ -291,7 +291,7 @@ void job_parse_fields(struct job_parse *p, const struct json *o, const struct jo
 {
     JSON_EACH (v, o) {
         const struct job_field *f = find_field(p, v->key, table);
-        if (f == NULL && (p->stored || (p->mode == JOB_REGISTERED && is_told(v->key)))) {
+        if (f == NULL && (p->stored || (p->mode == JOB_REGISTERED && is_reported(v->key)))) {
             continue; /* of a newer agent, or of an answer that is put back */
         } else if (f == NULL) {
             unknown_field(p, v->key, table);

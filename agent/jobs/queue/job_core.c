@@ -179,10 +179,10 @@ void job_core_attempt_over(struct job_core *c, struct job_entry *e, struct run *
 
     if (!is_phase(e, JOB_PH_RUNNING) &&
         (res->started_us != 0 || (is_phase(e, JOB_PH_LAUNCHING) && why == RUN_REASON_NODE_LOST))) {
-        job_core_permit_tell(c, e, JOB_PERMIT_STARTED); /* it began, or may have */
+        job_core_permit_notify(c, e, JOB_PERMIT_STARTED); /* it began, or may have */
     }
     job_core_leave_active(c, e);
-    job_core_permit_tell(c, e, JOB_PERMIT_ENDED);
+    job_core_permit_notify(c, e, JOB_PERMIT_ENDED);
     job_run_end(r, why, res, c->now_us);
     enum job_again again = job_core_again(c, e, r, res);
     if (again == JOB_AGAIN_NO) {
@@ -456,7 +456,7 @@ static void on_placed(struct job_core *c, const struct job_event *ev)
     e->queue->yielded = false;
     job_core_ready(c, e->queue);
     if (e->permit == JOB_NO_PERMIT) {
-        job_core_permit_tell(c, e, JOB_PERMIT_HOLD); /* if the limits came while it was placed */
+        job_core_permit_notify(c, e, JOB_PERMIT_HOLD); /* if the limits came while it was placed */
     }
     run_set_text(r->node, sizeof r->node, str_of(ev->node));
     run_move(r, RUN_PLACED, c->now_us);
@@ -501,7 +501,7 @@ void job_core_held(struct job_core *c, const struct job_event *ev)
         return;
     }
     enter_active(c, e);
-    job_core_permit_tell(c, e, r->state == RUN_RUNNING ? JOB_PERMIT_STARTED : JOB_PERMIT_HOLD);
+    job_core_permit_notify(c, e, r->state == RUN_RUNNING ? JOB_PERMIT_STARTED : JOB_PERMIT_HOLD);
     e->elsewhere = !ev->here;
     c->n_elsewhere += ev->here ? 0 : 1;
     e->phase = JOB_PH_LAUNCHING;
@@ -523,7 +523,7 @@ static void on_no_room(struct job_core *c, const struct job_event *ev)
         return;
     }
     if (ev->lapsed) {
-        job_core_permit_tell(c, e, JOB_PERMIT_RETURN);
+        job_core_permit_notify(c, e, JOB_PERMIT_RETURN);
     }
     back_to_queue(c, e, job_core_unpack(c, e));
     if (is_phase(e, JOB_PH_WAITING) && ev->paused) {
@@ -573,7 +573,7 @@ static void run_started(struct job_core *c, struct job_entry *e, const struct jo
         (void)job_core_store(c, e, r, false);
         changed(c, e, r);
     }
-    job_core_permit_tell(c, e, JOB_PERMIT_STARTED);
+    job_core_permit_notify(c, e, JOB_PERMIT_STARTED);
     e->phase = JOB_PH_RUNNING;
     c->n_running++;
     watch_overtime(c, e, r);
@@ -769,7 +769,7 @@ static void on_event(struct job_core *c, const struct job_event *ev)
         break;
     case JOB_EV_TAKE:
     case JOB_EV_FENCED:
-    case JOB_EV_HOLDERS:
+    case JOB_EV_REPLICA_NODES:
     case JOB_EV_PROGRESS:
         job_core_owner(c, ev);
         break;

@@ -55,7 +55,8 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
     case RUN_REASON_SANDBOX:
         break;
     case RUN_REASON_NODE_LOST:
-        if (res->innocent || res->reason == RUN_REASON_CANCELLED || (c->draining && e->stop_sent)) {
+        if (res->uncharged || res->reason == RUN_REASON_CANCELLED ||
+            (c->draining && e->stop_sent)) {
             return JOB_AGAIN_FREE; /* we stopped it: not its fault */
         }
         /* A cluster goes on when a node dies: unless the document speaks of retries. */
@@ -64,7 +65,7 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
         }
         break;
     case RUN_REASON_QUOTA:
-        if (!res->innocent) {
+        if (!res->uncharged) {
             return JOB_AGAIN_NO;
         }
         most = r->policy.retries_asked_max; /* never less than the other */

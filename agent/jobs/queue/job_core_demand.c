@@ -10,7 +10,7 @@
 /* job_entry.demand_group */
 enum { GROUP_NONE, GROUP_PLAIN, GROUP_OTHER, GROUP_FIRST };
 
-/* What a node holds for so many runs like r. Keep it in step with agent/executor/room.c. */
+/* What a node holds for so many runs like r. Keep it in step with agent/executor/capacity.c. */
 static struct job_demand_sum sum_of(const struct run *r, uint64_t runs)
 {
     const struct run_limits *l = &r->limits;

@@ -14,7 +14,7 @@ enum {
     PACKED_BITS = (PACKED_WORDS + 7) / 8, /* bytes of them */
     PACKED_SPARE = RUN_NODE_CAP,
     /* What may become more of a run that waits: its state, its end's time, its holders. */
-    PACKED_WAIT_SPARE = (2 + (RUN_HOLDERS_MAX + 1) / 2 + 1) * PACKED_WORD,
+    PACKED_WAIT_SPARE = (2 + (RUN_REPLICA_NODES_MAX + 1) / 2 + 1) * PACKED_WORD,
 };
 
 _Static_assert(PACKED_HEAD % PACKED_WORD == 0, "whole words");

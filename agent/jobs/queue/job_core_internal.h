@@ -228,8 +228,8 @@ void job_core_permit_early(struct job_core *c, struct job_entry *e);
 void job_core_permit_wait(struct job_core *c, struct job_entry *e);
 void job_core_permit_unwait(struct job_core *c, struct job_entry *e, bool keeps);
 /* Of an entry that is in no heap; nothing for a job without limits. */
-void job_core_permit_tell(struct job_core *c, struct job_entry *e, enum job_permit_op op);
-void job_core_permit_look(struct job_core *c, struct job_queue *q); /* it may have more to ask */
+void job_core_permit_notify(struct job_core *c, struct job_entry *e, enum job_permit_op op);
+void job_core_permit_tick(struct job_core *c, struct job_queue *q); /* it may have more to ask */
 void job_core_permit_ask(struct job_core *c);
 void job_core_permit_answered(struct job_core *c, const struct job_event *ev);
 /* Gives back all permits that are not in use, and sets the queue's limits. */

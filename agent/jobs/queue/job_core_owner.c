@@ -12,7 +12,7 @@ static void attempt_lost(struct job_core *c, struct job_entry *e, bool handed_ov
     const struct job_result lost = {
         .reason = RUN_REASON_NODE_LOST,
         .exit_code = -1,
-        .innocent = r->state != RUN_RUNNING,
+        .uncharged = r->state != RUN_RUNNING,
         .started_us = r->started_us,
         .detail = "its owner went down, and the attempt with it",
     };
@@ -79,7 +79,7 @@ static void on_fence(struct job_core *c, const struct job_event *ev)
             (void)job_core_fx(c, JOB_FX_STOP, e, job_core_unpack(c, e));
         }
         job_core_leave_active(c, e);
-        job_core_permit_tell(c, e, JOB_PERMIT_RETURN);
+        job_core_permit_notify(c, e, JOB_PERMIT_RETURN);
         break;
     case JOB_PH_ENDING:
         c->n_ending--;
@@ -102,8 +102,8 @@ static void on_amend(struct job_core *c, const struct job_event *ev)
         return;
     }
     struct run *r = job_core_unpack(c, e);
-    if (ev->type == JOB_EV_HOLDERS) {
-        run_set_holders(r, ev->run->holders, ev->run->holders_len);
+    if (ev->type == JOB_EV_REPLICA_NODES) {
+        run_set_replica_nodes(r, ev->run->replica_nodes, ev->run->replica_nodes_len);
     } else if (job_core_unfold(e, r)) { /* a waiting run's record has no room for the text */
         r->progress = ev->run->progress;
     }

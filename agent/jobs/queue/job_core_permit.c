@@ -140,7 +140,8 @@ static void put_in(struct job_core *c, struct job_entry *e, struct job_key *k)
     pq_add(heap_of(c, e), &e->wait);
 }
 
-static struct job_effect *tell(struct job_core *c, const struct job_entry *e, enum job_permit_op op)
+static struct job_effect *report(struct job_core *c, const struct job_entry *e,
+                                 enum job_permit_op op)
 {
     const bool needs_run = op != JOB_PERMIT_RETURN && op != JOB_PERMIT_ENDED;
     struct job_effect *fx =
@@ -150,12 +151,12 @@ static struct job_effect *tell(struct job_core *c, const struct job_entry *e, en
     return fx;
 }
 
-void job_core_permit_tell(struct job_core *c, struct job_entry *e, enum job_permit_op op)
+void job_core_permit_notify(struct job_core *c, struct job_entry *e, enum job_permit_op op)
 {
     const bool is_over = op == JOB_PERMIT_RETURN || op == JOB_PERMIT_ENDED;
 
     if (is_over ? e->permit != JOB_NO_PERMIT || e->queue->limits != 0 : e->queue->limits != 0) {
-        (void)tell(c, e, op);
+        (void)report(c, e, op);
     }
     e->permit = is_over || e->queue->limits == 0 ? JOB_NO_PERMIT : JOB_GRANTED;
 }
@@ -168,7 +169,7 @@ void job_core_permit_wait(struct job_core *c, struct job_entry *e)
         return;
     }
     if (e->permit == JOB_GRANTED && (e->queue->paused || e->queue->limits == 0)) {
-        job_core_permit_tell(c, e, JOB_PERMIT_RETURN);
+        job_core_permit_notify(c, e, JOB_PERMIT_RETURN);
     }
     put_in(c, e, NULL);
 }
@@ -178,7 +179,7 @@ void job_core_permit_unwait(struct job_core *c, struct job_entry *e, bool keeps)
     take_out(c, e);
     key_next(c, key_find(c, e));
     if (!keeps && e->permit != JOB_NO_PERMIT) {
-        job_core_permit_tell(c, e, JOB_PERMIT_RETURN);
+        job_core_permit_notify(c, e, JOB_PERMIT_RETURN);
     }
 }
 
@@ -204,7 +205,7 @@ static void ask(struct job_core *c, struct job_entry *e, struct job_key *k)
     e->permit = JOB_ASKED;
     e->waits_for = RUN_WAITS_COORDINATOR;
     put_in(c, e, k);
-    struct job_effect *fx = tell(c, e, JOB_PERMIT_ASK);
+    struct job_effect *fx = report(c, e, JOB_PERMIT_ASK);
     fx->rank = e->wait.key;
     fx->yields = q->yields;
     q->yields = false;
@@ -225,7 +226,7 @@ void job_core_permit_early(struct job_core *c, struct job_entry *e)
     }
 }
 
-void job_core_permit_look(struct job_core *c, struct job_queue *q)
+void job_core_permit_tick(struct job_core *c, struct job_queue *q)
 {
     if (q->line.root != NULL && list_empty(&q->asking) && is_in_window(q, first_of(&q->line))) {
         list_push_back(&c->asking, &q->asking);
@@ -256,7 +257,7 @@ void job_core_permit_ask(struct job_core *c)
         if (!list_empty(&c->returning)) {
             struct job_entry *e = LIST_ITEM(c->returning.next, struct job_entry, link);
             list_remove(&e->link);
-            job_core_permit_tell(c, e, JOB_PERMIT_RETURN);
+            job_core_permit_notify(c, e, JOB_PERMIT_RETURN);
             continue;
         }
         struct job_queue *q = LIST_ITEM(c->asking.next, struct job_queue, asking);

@@ -78,7 +78,7 @@ void job_core_ready(struct job_core *c, struct job_queue *q)
 {
     const bool may = q->wait.root != NULL && !q->resting && !q->paused;
 
-    job_core_permit_look(c, q);
+    job_core_permit_tick(c, q);
     if (may == q->ready.in) {
         return;
     }

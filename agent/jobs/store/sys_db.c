@@ -76,7 +76,7 @@ static const char *const migrations[JOB_STORE_VERSION] = {
 };
 
 /* What a binary that does not know it passes over: it needs no version, and the release before this
- * one still takes the file. card: sys_db_card.c. */
+ * one still takes the file. card: sys_db_index.c. */
 static const char beside[] =
     "CREATE TABLE IF NOT EXISTS card("
     " owner INTEGER NOT NULL, id BLOB NOT NULL, state TEXT, batch BLOB, job TEXT, node TEXT,"
@@ -100,18 +100,20 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_RUN_REVISE] = "UPDATE run SET revision = ?, spec = ? WHERE id = ?",
     [JOB_ST_RUN_GET] = "SELECT record, spec FROM run WHERE id = ?",
     [JOB_ST_RUN_LIVE] = "SELECT record FROM run WHERE ended = 0 AND id > ? ORDER BY id LIMIT ?",
-    [JOB_ST_RUN_CARDLESS] = "SELECT record, rowid, 0 FROM run WHERE rowid <= ? ORDER BY rowid DESC",
-    [JOB_ST_COPY_CARDLESS] =
+    [JOB_ST_RUN_UNINDEXED] =
+        "SELECT record, rowid, 0 FROM run WHERE rowid <= ? ORDER BY rowid DESC",
+    [JOB_ST_REPLICA_UNINDEXED] =
         "SELECT record, rowid, owner FROM copy WHERE rowid <= ? ORDER BY rowid DESC",
-    [JOB_ST_CARD_PUT] = "INSERT INTO card VALUES(?,?,?,nullif(?,x''),?,?,?,?,?,nullif(?,x''),?,?)"
-                        " ON CONFLICT DO UPDATE SET state = ?3, node = ?6, reason = ?7,"
-                        " holders = ?11",
-    [JOB_ST_CARD_DELETE] = "DELETE FROM card WHERE owner = ? AND id = ?",
-    [JOB_ST_CARD_IS_BATCH] = "SELECT 1 FROM card WHERE owner = ? AND id = ? AND batch = id",
-    [JOB_ST_CARD_OWNER] = "SELECT owner FROM card WHERE owner > ? ORDER BY owner LIMIT 1",
+    [JOB_ST_INDEX_ROW_PUT] =
+        "INSERT INTO card VALUES(?,?,?,nullif(?,x''),?,?,?,?,?,nullif(?,x''),?,?)"
+        " ON CONFLICT DO UPDATE SET state = ?3, node = ?6, reason = ?7,"
+        " holders = ?11",
+    [JOB_ST_INDEX_ROW_DELETE] = "DELETE FROM card WHERE owner = ? AND id = ?",
+    [JOB_ST_INDEX_ROW_IS_BATCH] = "SELECT 1 FROM card WHERE owner = ? AND id = ? AND batch = id",
+    [JOB_ST_INDEX_ROW_OWNER] = "SELECT owner FROM card WHERE owner > ? ORDER BY owner LIMIT 1",
     [JOB_ST_RUN_BATCHED] =
         "SELECT id, attempt, state, ended FROM run WHERE id > ? AND id <= ? ORDER BY id",
-    [JOB_ST_COPY_BATCHED] = "SELECT record FROM copy WHERE id > ? AND id <= ? ORDER BY id",
+    [JOB_ST_REPLICA_BATCHED] = "SELECT record FROM copy WHERE id > ? AND id <= ? ORDER BY id",
     [JOB_ST_RUN_DELETE] = "DELETE FROM run WHERE id = ?",
     [JOB_ST_RUN_OLD] = "SELECT id, ended, bytes, attempt FROM run WHERE ended > 0 AND ended <= ?"
                        " AND outbox != 2 ORDER BY ended LIMIT ?",
@@ -165,28 +167,29 @@ static const char *const statements[JOB_ST_COUNT_] = {
                           " GROUP BY job HAVING sum(n) > 0 ORDER BY newest DESC, job LIMIT ?",
     [JOB_ST_STATS_JOB] = "SELECT state, sum(n) FROM run_count WHERE job = ? GROUP BY state",
     [JOB_ST_COUNT_EMPTY] = "DELETE FROM run_count WHERE n = 0",
-    [JOB_ST_COPY_ADD] = "INSERT INTO copy(id, owner, ended, bytes, record, spec, outbox)"
-                        " VALUES(?,?,?,?,?,?,?)",
-    [JOB_ST_COPY_PUT] = "UPDATE copy SET owner = ?, ended = ?, bytes = ?, record = ?, outbox = ?"
-                        " WHERE id = ?",
-    [JOB_ST_COPY_GET] = "SELECT record, spec FROM copy WHERE id = ?",
-    [JOB_ST_COPY_DELETE] = "DELETE FROM copy WHERE id = ?",
-    [JOB_ST_COPY_OLD] = "SELECT id, ended, bytes FROM copy WHERE ended > 0 AND outbox != 2"
-                        " ORDER BY ended LIMIT ?",
+    [JOB_ST_REPLICA_ADD] = "INSERT INTO copy(id, owner, ended, bytes, record, spec, outbox)"
+                           " VALUES(?,?,?,?,?,?,?)",
+    [JOB_ST_REPLICA_PUT] = "UPDATE copy SET owner = ?, ended = ?, bytes = ?, record = ?, outbox = ?"
+                           " WHERE id = ?",
+    [JOB_ST_REPLICA_GET] = "SELECT record, spec FROM copy WHERE id = ?",
+    [JOB_ST_REPLICA_DELETE] = "DELETE FROM copy WHERE id = ?",
+    [JOB_ST_REPLICA_OLD] = "SELECT id, ended, bytes FROM copy WHERE ended > 0 AND outbox != 2"
+                           " ORDER BY ended LIMIT ?",
     [JOB_ST_RUN_ENDED] = "SELECT id, ended, bytes, attempt, job, outbox != 2 FROM run"
                          " WHERE ended > 0 AND ended > ? ORDER BY ended",
-    [JOB_ST_COPY_ENDED] = "SELECT c.id, c.ended, c.bytes, 0, k.job, c.outbox != 2 FROM copy c"
-                          " LEFT JOIN card k ON k.owner = c.owner AND k.id = c.id"
-                          " WHERE c.ended > 0 AND c.ended > ? ORDER BY c.ended",
-    [JOB_ST_COPIES] =
+    [JOB_ST_REPLICA_ENDED] = "SELECT c.id, c.ended, c.bytes, 0, k.job, c.outbox != 2 FROM copy c"
+                             " LEFT JOIN card k ON k.owner = c.owner AND k.id = c.id"
+                             " WHERE c.ended > 0 AND c.ended > ? ORDER BY c.ended",
+    [JOB_ST_REPLICAS] =
         "SELECT record FROM copy WHERE ended = 0 AND owner = ? AND id > ? ORDER BY id LIMIT ?",
-    [JOB_ST_COPIES_ALL] = "SELECT record FROM copy WHERE ended = 0 AND (owner, id) > (?, ?)"
-                          " ORDER BY owner, id LIMIT ?",
+    [JOB_ST_REPLICAS_ALL] = "SELECT record FROM copy WHERE ended = 0 AND (owner, id) > (?, ?)"
+                            " ORDER BY owner, id LIMIT ?",
     [JOB_ST_PLACEMENTS] =
         "SELECT owner, id, state, batch, holders, owner != 0 AND EXISTS (SELECT 1 FROM copy"
         " INDEXED BY copy_outbox WHERE outbox = 2 AND owner = c.owner AND id = c.id) FROM card c"
         " WHERE (owner, id) > (?, ?) ORDER BY owner, id",
-    [JOB_ST_HOLDER_FORGET] = "UPDATE card SET holders = x'' WHERE owner = 0 AND instr(holders, ?)",
+    [JOB_ST_REPLICA_NODE_FORGET] =
+        "UPDATE card SET holders = x'' WHERE owner = 0 AND instr(holders, ?)",
     [JOB_ST_OWNER_LOST_DISK] = "UPDATE card SET holders = x'00' WHERE owner = ?",
     [JOB_ST_DISK_GET] = "SELECT disk, adopted FROM disk WHERE node = ?",
     [JOB_ST_DISK_PUT] = "INSERT OR REPLACE INTO disk VALUES(?,?,0)",
@@ -214,7 +217,7 @@ static const char *const statements[JOB_ST_COUNT_] = {
                            " AND (ended, id) > (?, ?) ORDER BY ended, id LIMIT ?",
     [JOB_ST_OUTBOX_CALLED] = "SELECT record FROM run WHERE outbox > 0 AND outbox = 1"
                              " AND (ended, id) < (?, ?) ORDER BY ended DESC, id DESC LIMIT ?",
-    [JOB_ST_OUTBOX_COPIES] =
+    [JOB_ST_OUTBOX_REPLICAS] =
         "SELECT record FROM copy WHERE outbox = 2 AND owner = ? AND id > ? ORDER BY id LIMIT ?",
     [JOB_ST_BODY_PUT] = "INSERT INTO body VALUES(?1,?2,?3,0,?4)"
                         " ON CONFLICT DO UPDATE SET alone = 0, bytes = ?4",
@@ -242,7 +245,7 @@ static const char *const statements[JOB_ST_COUNT_] = {
         " WHERE r.ended = 0 AND r.attempt > 1 AND" AMONG(
             "r.job") " UNION ALL SELECT a.record FROM run r JOIN run_attempt a ON a.id = r.id"
                      " WHERE r.ended > 0 AND r.ended >= ?2 AND r.attempt > 1 AND" AMONG("r.job"),
-    [JOB_ST_STARTS_COPIES] =
+    [JOB_ST_STARTS_REPLICAS] =
         "SELECT y.record FROM copy y CROSS JOIN card c ON c.owner = y.owner AND c.id = y.id"
         " WHERE y.ended = 0 AND c.state = 'running' AND" AMONG(
             "c.job") " UNION ALL SELECT y.record FROM copy y CROSS JOIN card c ON c.owner = y.owner AND c.id = y.id"
@@ -319,7 +322,7 @@ int job_db_open(const char *dir, bool writer, uint64_t max_pages, struct job_db 
         job_db_close(db);
         return r;
     }
-    r = writer ? job_db_cards_check(db) : 0;
+    r = writer ? job_db_index_rows_check(db) : 0;
     r = r == 0 && writer ? job_db_count_jobs(db) : r;
     r = r == 0 && writer ? job_db_outbox_import(db, dir) : r;
     if (r == 0 && max_pages != 0) {
@@ -342,7 +345,7 @@ struct job_db *job_db_close(struct job_db *db)
     if (db != NULL) {
         sys_sqlite_close(&db->sql);
         job_db_shares_forget(db, JOB_DB_KEPT);
-        job_db_shares_forget(db, JOB_DB_COPIES);
+        job_db_shares_forget(db, JOB_DB_REPLICAS);
         mem_free(db);
     }
     return NULL;

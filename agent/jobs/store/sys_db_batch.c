@@ -48,7 +48,7 @@ static int own(struct job_db *db, const struct ulid *batch, const struct ulid *l
 static int copies(struct job_db *db, const struct ulid *batch, const struct ulid *last,
                   uint32_t len, struct job_store_batched *v, size_t *n)
 {
-    struct sys_sqlite_use u = use(db, JOB_ST_COPY_BATCHED, batch, last);
+    struct sys_sqlite_use u = use(db, JOB_ST_REPLICA_BATCHED, batch, last);
     int r = 0;
 
     while (r == 0 && *n < len && sys_sqlite_row(&u)) {

@@ -72,7 +72,7 @@ enum { ID, ENDED, BYTES, ATTEMPTS, JOB, MAY_GO };
 static struct sys_sqlite_use ended_after(struct job_db *db, enum job_db_total_name pool, int64_t us)
 {
     struct sys_sqlite_use u =
-        sys_sqlite_use(&db->sql, pool == JOB_DB_KEPT ? JOB_ST_RUN_ENDED : JOB_ST_COPY_ENDED);
+        sys_sqlite_use(&db->sql, pool == JOB_DB_KEPT ? JOB_ST_RUN_ENDED : JOB_ST_REPLICA_ENDED);
 
     sys_sqlite_bind_i64(&u, us);
     return u;

@@ -1,6 +1,6 @@
 /*
  * Lists and counts of runs. A list by job and state goes by the indexes of the records; every other
- * question reads the cards (sys_db_card.c).
+ * question reads the cards (sys_db_index.c).
  */
 #include <errno.h>
 
@@ -62,7 +62,7 @@ static bool is_by_prefix(const struct run_filter *f)
     return str_ends(str_of(f->job), "*");
 }
 
-static bool needs_cards(const struct run_filter *f)
+static bool needs_index_rows(const struct run_filter *f)
 {
     return f->node[0] != '\0' || f->reason[0] != '\0' || f->trigger[0] != '\0' ||
            f->labels_len != 0 || !ulid_is_zero(f->parent) || f->batched == RUN_FILTER_BATCHES ||
@@ -155,8 +155,8 @@ static void id_term(struct terms *t, const char *sql, const struct ulid *id)
 }
 
 /* Rows: state, id, holders; the newest first. */
-static struct sys_sqlite_use cards_of(const struct search *s, uint32_t owner,
-                                      const struct ulid *before)
+static struct sys_sqlite_use index_rows_of(const struct search *s, uint32_t owner,
+                                           const struct ulid *before)
 {
     AUTO_BUF struct buf sql = BUF_INIT(SQL_MAX);
     const struct run_filter *f = s->f;
@@ -200,11 +200,11 @@ static bool is_alive(const struct job_store_members *m, uint32_t id)
 }
 
 /* Of all holders of a copy the first that lives answers for it. */
-static bool answers_for(const struct job_store_members *m, struct str holders)
+static bool answers_for(const struct job_store_members *m, struct str replica_nodes)
 {
     struct cur c;
 
-    for (cur_init(&c, holders.p, holders.n); cur_left(&c) >= 4;) {
+    for (cur_init(&c, replica_nodes.p, replica_nodes.n); cur_left(&c) >= 4;) {
         uint32_t id = cur_le32(&c);
         if (id == m->self || is_alive(m, id)) {
             return id == m->self;
@@ -213,8 +213,8 @@ static bool answers_for(const struct job_store_members *m, struct str holders)
     return true;
 }
 
-static bool next_card(const struct search *s, uint32_t owner, struct sys_sqlite_use *u,
-                      enum run_state *ret)
+static bool next_index_row(const struct search *s, uint32_t owner, struct sys_sqlite_use *u,
+                           enum run_state *ret)
 {
     while (sys_sqlite_row(u)) {
         if (run_state_parse(sys_sqlite_column(u, 0), ret) == 0 &&
@@ -226,13 +226,13 @@ static bool next_card(const struct search *s, uint32_t owner, struct sys_sqlite_
     return false;
 }
 
-static int list_cards(const struct search *s, uint32_t owner)
+static int list_index_rows(const struct search *s, uint32_t owner)
 {
-    struct sys_sqlite_use u = cards_of(s, owner, &s->before);
+    struct sys_sqlite_use u = index_rows_of(s, owner, &s->before);
     enum run_state state;
     int r = 0;
 
-    while (r == 0 && next_card(s, owner, &u, &state)) {
+    while (r == 0 && next_index_row(s, owner, &u, &state)) {
         struct str key = sys_sqlite_column(&u, 1);
         struct ulid id;
         struct run one;
@@ -243,7 +243,7 @@ static int list_cards(const struct search *s, uint32_t owner)
         if (is_beyond(s, id)) {
             break;
         }
-        r = job_db_read_one(s->db, owner == JOB_DB_OWN ? JOB_ST_RUN_GET : JOB_ST_COPY_GET, &id,
+        r = job_db_read_one(s->db, owner == JOB_DB_OWN ? JOB_ST_RUN_GET : JOB_ST_REPLICA_GET, &id,
                             &one);
         if (r == 0) {
             insert(s, &one);
@@ -253,12 +253,12 @@ static int list_cards(const struct search *s, uint32_t owner)
     return finalize(&u, r);
 }
 
-static int count_cards(const struct search *s, uint32_t owner)
+static int count_index_rows(const struct search *s, uint32_t owner)
 {
-    struct sys_sqlite_use u = cards_of(s, owner, &s->f->before);
+    struct sys_sqlite_use u = index_rows_of(s, owner, &s->f->before);
     enum run_state state;
 
-    while (next_card(s, owner, &u, &state)) {
+    while (next_index_row(s, owner, &u, &state)) {
         s->found->counts[state]++;
     }
     return finalize(&u, 0);
@@ -268,15 +268,16 @@ static int count_cards(const struct search *s, uint32_t owner)
 
 static int search_of(const struct search *s, uint32_t owner)
 {
-    int r = owner == JOB_DB_OWN && !needs_cards(s->f) ? list_records(s) : list_cards(s, owner);
+    int r = owner == JOB_DB_OWN && !needs_index_rows(s->f) ? list_records(s)
+                                                           : list_index_rows(s, owner);
 
-    return r != 0 || !s->f->counts ? r : count_cards(s, owner);
+    return r != 0 || !s->f->counts ? r : count_index_rows(s, owner);
 }
 
 /* Moves *owner to the next one that has cards here; JOB_DB_OWN: there is none. */
 static int next_owner(struct job_db *db, uint32_t *owner)
 {
-    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_CARD_OWNER);
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_INDEX_ROW_OWNER);
 
     sys_sqlite_bind_i64(&u, *owner);
     *owner = sys_sqlite_row(&u) ? (uint32_t)sqlite3_column_int64(u.st, 0) : JOB_DB_OWN;
@@ -288,7 +289,7 @@ int job_db_find(struct job_db *db, const struct run_filter *f,
 {
     struct search s = { .db = db, .f = f, .members = members, .before = f->before, .found = ret };
     uint32_t owner = JOB_DB_OWN;
-    int64_t cardless = 0;
+    int64_t unindexed = 0;
 
     if (ulid_is_zero(s.before)) {
         memset(s.before.b, 0xff, sizeof s.before.b);
@@ -296,8 +297,9 @@ int job_db_find(struct job_db *db, const struct run_filter *f,
     if (!ulid_is_zero(f->after) && ulid_cmp(f->after, s.before) < 0) {
         s.before = f->after;
     }
-    int r = needs_cards(f) || f->counts ? job_db_total(db, JOB_DB_CARDLESS_RUNS, &cardless) : 0;
-    *ret = (struct job_store_found){ .runs = ret->runs, .incomplete = cardless != 0 };
+    int r =
+        needs_index_rows(f) || f->counts ? job_db_total(db, JOB_DB_UNINDEXED_RUNS, &unindexed) : 0;
+    *ret = (struct job_store_found){ .runs = ret->runs, .incomplete = unindexed != 0 };
     r = r != 0 ? r : search_of(&s, JOB_DB_OWN);
     while (r == 0 && members != NULL && (r = next_owner(db, &owner)) == 0 && owner != JOB_DB_OWN) {
         r = is_alive(members, owner) ? 0 : search_of(&s, owner);

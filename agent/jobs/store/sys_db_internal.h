@@ -3,14 +3,14 @@
  * own threads: a connection belongs to one thread.
  *
  *   sys_db.c       schema, statements, opening, transactions
- *   sys_db_tally.c what is counted: runs by state, bytes that are kept
+ *   sys_db_counters.c what is counted: runs by state, bytes that are kept
  *   sys_db_run.c   runs and idempotency keys
  *   sys_db_body.c  small payloads, outputs and samples
  *   sys_db_job.c   job documents, statistics, retention
  *   sys_db_replica.c  copies of other nodes' runs, claims of keys
  *   sys_db_outbox.c, sys_db_outbox_import.c  the outboxes of runs; those of release 0.3.0
  *   sys_db_keys.c  pages of claims and keys
- *   sys_db_card.c  a narrow row for each run, to search by
+ *   sys_db_index.c  a narrow row for each run, to search by
  *   sys_db_placement.c  which nodes keep each ended run
  *   sys_db_find.c  lists and counts
  *   sys_db_batch.c the runs of a batch
@@ -45,12 +45,12 @@ enum job_db_statement {
     JOB_ST_RUN_GET,
     JOB_ST_RUN_LIVE,
     JOB_ST_RUN_BATCHED,
-    JOB_ST_RUN_CARDLESS,
-    JOB_ST_COPY_CARDLESS,
-    JOB_ST_CARD_PUT,
-    JOB_ST_CARD_DELETE,
-    JOB_ST_CARD_IS_BATCH,
-    JOB_ST_CARD_OWNER,
+    JOB_ST_RUN_UNINDEXED,
+    JOB_ST_REPLICA_UNINDEXED,
+    JOB_ST_INDEX_ROW_PUT,
+    JOB_ST_INDEX_ROW_DELETE,
+    JOB_ST_INDEX_ROW_IS_BATCH,
+    JOB_ST_INDEX_ROW_OWNER,
     JOB_ST_RUN_DELETE,
     JOB_ST_RUN_OLD,
     JOB_ST_RUN_OLD_GOOD,
@@ -76,18 +76,18 @@ enum job_db_statement {
     JOB_ST_STATS_JOBS,
     JOB_ST_STATS_JOB,
     JOB_ST_COUNT_EMPTY,
-    JOB_ST_COPY_ADD,
-    JOB_ST_COPY_PUT,
-    JOB_ST_COPY_GET,
-    JOB_ST_COPY_DELETE,
-    JOB_ST_COPY_OLD,
+    JOB_ST_REPLICA_ADD,
+    JOB_ST_REPLICA_PUT,
+    JOB_ST_REPLICA_GET,
+    JOB_ST_REPLICA_DELETE,
+    JOB_ST_REPLICA_OLD,
     JOB_ST_RUN_ENDED,
-    JOB_ST_COPY_ENDED,
-    JOB_ST_COPIES,
-    JOB_ST_COPY_BATCHED,
-    JOB_ST_COPIES_ALL,
+    JOB_ST_REPLICA_ENDED,
+    JOB_ST_REPLICAS,
+    JOB_ST_REPLICA_BATCHED,
+    JOB_ST_REPLICAS_ALL,
     JOB_ST_PLACEMENTS,
-    JOB_ST_HOLDER_FORGET,
+    JOB_ST_REPLICA_NODE_FORGET,
     JOB_ST_OWNER_LOST_DISK,
     JOB_ST_DISK_GET,
     JOB_ST_DISK_PUT,
@@ -105,11 +105,11 @@ enum job_db_statement {
     JOB_ST_OUTBOX_GET,
     JOB_ST_OUTBOX_OPEN,
     JOB_ST_OUTBOX_CALLED,
-    JOB_ST_OUTBOX_COPIES,
+    JOB_ST_OUTBOX_REPLICAS,
     JOB_ST_STARTS_LIVE,
     JOB_ST_STARTS_ENDED,
     JOB_ST_STARTS_BEFORE,
-    JOB_ST_STARTS_COPIES,
+    JOB_ST_STARTS_REPLICAS,
     JOB_ST_BODY_PUT,
     JOB_ST_BODY_PUT_ALONE,
     JOB_ST_BODY_GET,
@@ -128,7 +128,7 @@ enum { JOB_DB_TALLIES = 64 };
 #define JOB_DB_BATCHES "batch:"
 
 /* What a transaction has moved so far of one line of run_count. */
-struct job_db_tally {
+struct job_db_counters {
     char job[RUN_JOB_CAP];
     uint32_t revision;
     enum run_state state;
@@ -139,9 +139,9 @@ struct job_db_tally {
 
 enum job_db_total_name {
     JOB_DB_KEPT,
-    JOB_DB_COPIES,
-    JOB_DB_CARDLESS_RUNS,
-    JOB_DB_CARDLESS_COPIES,
+    JOB_DB_REPLICAS,
+    JOB_DB_UNINDEXED_RUNS,
+    JOB_DB_UNINDEXED_REPLICAS,
     JOB_DB_JOBS, /* documents that are not deleted */
     JOB_DB_TOTALS
 };
@@ -150,8 +150,8 @@ struct job_db {
     struct sys_sqlite sql;
     sqlite3_stmt *st[JOB_ST_COUNT_];
     struct log_limit bad_log;
-    /* sys_db_tally.c */
-    struct job_db_tally tallies[JOB_DB_TALLIES];
+    /* sys_db_counters.c */
+    struct job_db_counters tallies[JOB_DB_TALLIES];
     size_t tallies_n;
     int64_t totals[JOB_DB_TOTALS];
     uint64_t counted; /* how often, ever */
@@ -183,7 +183,7 @@ static inline void job_db_bind_id(struct sys_sqlite_use *u, const struct ulid *i
     sys_sqlite_bind_blob(u, (struct str){ (const char *)id->b, sizeof id->b });
 }
 
-/* --- sys_db_evict.c: pool is JOB_DB_KEPT or JOB_DB_COPIES --- */
+/* --- sys_db_evict.c: pool is JOB_DB_KEPT or JOB_DB_REPLICAS --- */
 
 /* job_db_add_total() for the bytes of a job's ended run. */
 void job_db_add_bytes(struct job_db *db, enum job_db_total_name pool, const char *job,
@@ -196,7 +196,7 @@ int job_db_evict(struct job_db *db, enum job_db_total_name pool, struct str tena
 void job_db_shares_rewind(struct job_db *db);
 void job_db_shares_forget(struct job_db *db, enum job_db_total_name pool);
 
-/* --- sys_db_tally.c --- */
+/* --- sys_db_counters.c --- */
 
 /* Adds n runs (or takes -n away) to what is counted of a job's revision in this state. created_us:
  * of a run that comes. */
@@ -261,16 +261,17 @@ int job_db_bodies_drop_from(struct job_db *db, const struct ulid *id, uint32_t a
 /* All of a run, unless the run or a copy of it is still here. */
 int job_db_bodies_delete(struct job_db *db, const struct ulid *id);
 
-/* --- sys_db_card.c, sys_db_find.c --- */
+/* --- sys_db_index.c, sys_db_find.c --- */
 
 enum { JOB_DB_OWN = 0 }; /* as the owner on a card: the run is this node's, not a copy */
-int job_db_card_put(struct job_db *db, uint32_t owner, const struct run *run);
-int job_db_card_is_batch(struct job_db *db, const struct ulid *id, bool *ret); /* of an own run */
-int job_db_card_delete(struct job_db *db, uint32_t owner, const struct ulid *id);
+int job_db_index_row_put(struct job_db *db, uint32_t owner, const struct run *run);
+int job_db_index_row_is_batch(struct job_db *db, const struct ulid *id,
+                              bool *ret); /* of an own run */
+int job_db_index_row_delete(struct job_db *db, uint32_t owner, const struct ulid *id);
 /* When the writer has opened the file: drops all cards if somebody wrote without them. */
-int job_db_cards_check(struct job_db *db);
+int job_db_index_rows_check(struct job_db *db);
 /* Makes some of the missing cards; sets *ret_more when others are missing still. */
-int job_db_cards_fill(struct job_db *db, bool *ret_more);
+int job_db_index_rows_fill(struct job_db *db, bool *ret_more);
 /* ret->runs has room for f->limit. */
 int job_db_find(struct job_db *db, const struct run_filter *f,
                 const struct job_store_members *members, struct job_store_found *ret);
@@ -283,27 +284,28 @@ int job_db_read_one(struct job_db *db, enum job_db_statement which, const struct
 
 /* Fills in what came of it. */
 int job_db_replicate(struct job_db *db, struct job_replica *v);
-int job_db_copy(struct job_db *db, const struct ulid *id, struct run *ret, struct job **ret_spec);
-int job_db_copies(struct job_db *db, enum job_db_statement which, uint32_t owner,
-                  const struct ulid *after, size_t limit, struct run *runs, size_t *ret_n,
-                  bool *ret_more);
+int job_db_replica(struct job_db *db, const struct ulid *id, struct run *ret,
+                   struct job **ret_spec);
+int job_db_replicas(struct job_db *db, enum job_db_statement which, uint32_t owner,
+                    const struct ulid *after, size_t limit, struct run *runs, size_t *ret_n,
+                    bool *ret_more);
 int job_db_adopt(struct job_db *db, const struct run *run);
 /* Forgets the copy of this run, if there is one: the run is made anew here. */
-int job_db_drop_copy(struct job_db *db, const struct ulid *id);
+int job_db_drop_replica(struct job_db *db, const struct ulid *id);
 /* How many records of this run did not stand. */
 int job_db_merged(struct job_db *db, const struct ulid *id, uint32_t *ret);
 int job_db_claim(struct job_db *db, struct str key, struct job_claim *c);
 /* Appends a page of struct job_store_key. which: JOB_ST_CLAIMS or JOB_ST_RUN_KEYS. */
 int job_db_keys(struct job_db *db, enum job_db_statement which, struct str after, int64_t now_us,
                 struct buf *out);
-int job_db_retain_copies(struct job_db *db, int64_t cutoff_us, uint64_t bytes, struct str tenants,
-                         struct job_store_gone *gone, size_t limit, size_t *ret_n);
+int job_db_retain_replicas(struct job_db *db, int64_t cutoff_us, uint64_t bytes, struct str tenants,
+                           struct job_store_gone *gone, size_t limit, size_t *ret_n);
 
 /* --- sys_db_placement.c: as in uv_store_replicas.h --- */
 
 int job_db_placements(struct job_db *db, struct job_placements *page);
-int job_db_set_holders(struct job_db *db, const struct run *run);
-int job_db_forget_holder(struct job_db *db, uint32_t node);
+int job_db_set_replica_nodes(struct job_db *db, const struct run *run);
+int job_db_forget_replica_node(struct job_db *db, uint32_t node);
 int job_db_note_disk(struct job_db *db, struct job_disk *disk);
 int job_db_note_adoption(struct job_db *db, uint32_t former_owner);
 
@@ -321,8 +323,8 @@ int job_db_outbox_change(struct job_db *db, const struct ulid *id, enum job_outb
 int job_db_outboxes(struct job_db *db, enum job_outbox_level level, int64_t ended_us,
                     const struct ulid *id, size_t limit, struct run *runs, size_t *ret_n,
                     bool *ret_more);
-int job_db_open_copies(struct job_db *db, uint32_t owner, const struct ulid *after, size_t limit,
-                       struct run *runs, size_t *ret_n, bool *ret_more);
+int job_db_open_replicas(struct job_db *db, uint32_t owner, const struct ulid *after, size_t limit,
+                         struct run *runs, size_t *ret_n, bool *ret_more);
 /* When the writer has opened the file in dir. After a failure the caller closes db. */
 int job_db_outbox_import(struct job_db *db, const char *dir);
 

@@ -363,8 +363,8 @@ int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention 
     }
     r = r != 0 ? r : delete_runs(db, gone, n);
     r = r != 0 ? r
-               : job_db_retain_copies(db, old.cutoff, keep->bytes, tenants, gone + n, limit - n,
-                                      &copies);
+               : job_db_retain_replicas(db, old.cutoff, keep->bytes, tenants, gone + n, limit - n,
+                                        &copies);
     r = r != 0 ? r : delete_belongings(db, gone, n + copies);
     r = r != 0 ? r : delete_keys(db, JOB_ST_KEY_OLD, now_us, limit, &more);
     r = r != 0 ? r : delete_keys(db, JOB_ST_CLAIM_OLD, now_us, limit, &more);

@@ -28,10 +28,10 @@ int job_db_outboxes(struct job_db *db, enum job_outbox_level level, int64_t ende
     return job_db_read_runs(&u, limit, runs, ret_n, ret_more);
 }
 
-int job_db_open_copies(struct job_db *db, uint32_t owner, const struct ulid *after, size_t limit,
-                       struct run *runs, size_t *ret_n, bool *ret_more)
+int job_db_open_replicas(struct job_db *db, uint32_t owner, const struct ulid *after, size_t limit,
+                         struct run *runs, size_t *ret_n, bool *ret_more)
 {
-    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_OUTBOX_COPIES);
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_OUTBOX_REPLICAS);
 
     sys_sqlite_bind_i64(&u, owner);
     job_db_bind_id(&u, after);

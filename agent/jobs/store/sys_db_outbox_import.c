@@ -134,7 +134,7 @@ static int restore_run(struct import *x, struct str run_id, struct ulid id, stru
     struct json_w w;
     bool replayed = false;
 
-    if (job_db_read_one(x->db, JOB_ST_COPY_GET, &id, &known) == 0 ||
+    if (job_db_read_one(x->db, JOB_ST_REPLICA_GET, &id, &known) == 0 ||
         json_parse(body.p, body.n, NULL, &doc, NULL) != 0 ||
         run_from_json(json_get(json_root(doc), "data"), &run, NULL) != 0 || !ulid_eq(run.id, id) ||
         !run_is_ended(&run)) {

@@ -24,16 +24,16 @@ static bool read_id(struct sys_sqlite_use *u, int column, struct ulid *ret)
 /* False: the run has not ended, or the card is damaged. */
 static bool read_placement(struct sys_sqlite_use *u, struct job_placement *ret)
 {
-    const struct str holders = sys_sqlite_column(u, 4);
+    const struct str replica_nodes = sys_sqlite_column(u, 4);
     enum run_state state = RUN_QUEUED;
     struct cur c;
 
     *ret = (struct job_placement){ .owner = (uint32_t)sqlite3_column_int64(u->st, 0),
-                                   .owner_lost_disk = holders.n == 1,
+                                   .owner_lost_disk = replica_nodes.n == 1,
                                    .open_outbox = sqlite3_column_int64(u->st, 5) != 0 };
-    cur_init(&c, holders.p, holders.n);
-    while (cur_left(&c) >= 4 && ret->holders_len < RUN_HOLDERS_MAX) {
-        ret->holders[ret->holders_len++] = cur_le32(&c);
+    cur_init(&c, replica_nodes.p, replica_nodes.n);
+    while (cur_left(&c) >= 4 && ret->replica_nodes_len < RUN_REPLICA_NODES_MAX) {
+        ret->replica_nodes[ret->replica_nodes_len++] = cur_le32(&c);
     }
     const bool has_id = read_id(u, 1, &ret->id);
     if (!read_id(u, 3, &ret->batch)) {
@@ -49,9 +49,9 @@ int job_db_placements(struct job_db *db, struct job_placements *page)
     int64_t copies = 0;
     size_t rows = 0;
     struct job_placement last = { .owner = page->after_owner, .id = page->after_id };
-    int r = job_db_total(db, JOB_DB_CARDLESS_RUNS, &runs);
+    int r = job_db_total(db, JOB_DB_UNINDEXED_RUNS, &runs);
 
-    r = r != 0 ? r : job_db_total(db, JOB_DB_CARDLESS_COPIES, &copies);
+    r = r != 0 ? r : job_db_total(db, JOB_DB_UNINDEXED_REPLICAS, &copies);
     if (r != 0) {
         return r;
     }
@@ -74,7 +74,7 @@ int job_db_placements(struct job_db *db, struct job_placements *page)
     return r;
 }
 
-int job_db_set_holders(struct job_db *db, const struct run *run)
+int job_db_set_replica_nodes(struct job_db *db, const struct run *run)
 {
     struct run stored;
     const int r = job_db_read_one(db, JOB_ST_RUN_GET, &run->id, &stored);
@@ -82,15 +82,15 @@ int job_db_set_holders(struct job_db *db, const struct run *run)
     if (r != 0 || !run_is_ended(&stored) || stored.epoch != run->epoch) {
         return r == -ENOENT ? 0 : r;
     }
-    run_set_holders(&stored, run->holders, run->holders_len);
+    run_set_replica_nodes(&stored, run->replica_nodes, run->replica_nodes_len);
     return job_db_put(db, &stored, NULL);
 }
 
-int job_db_forget_holder(struct job_db *db, uint32_t node)
+int job_db_forget_replica_node(struct job_db *db, uint32_t node)
 {
     const uint8_t id[4] = { (uint8_t)node, (uint8_t)(node >> 8), (uint8_t)(node >> 16),
                             (uint8_t)(node >> 24) };
-    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_HOLDER_FORGET);
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_REPLICA_NODE_FORGET);
 
     sys_sqlite_bind_blob(&u, (struct str){ (const char *)id, sizeof id });
     return sys_sqlite_run(&u);
@@ -135,7 +135,7 @@ int job_db_note_disk(struct job_db *db, struct job_disk *disk)
     disk->adopted_from = known && sqlite3_column_int64(u.st, 1) != 0;
     int r = sys_sqlite_end(&u);
     if (r == 0 && before != 0 && before != now) {
-        r = job_db_forget_holder(db, disk->node);
+        r = job_db_forget_replica_node(db, disk->node);
         r = r != 0 ? r : run_for_node(db, JOB_ST_OWNER_LOST_DISK, disk->node);
     }
     return r != 0 || (before == now && !disk->adopted_from) ? r : disk_put(db, disk->node, now);

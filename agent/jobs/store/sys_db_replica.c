@@ -30,20 +30,20 @@ int job_db_read_one(struct job_db *db, enum job_db_statement which, const struct
     return end != 0 ? end : !found ? -ENOENT : r;
 }
 
-static int card_delete(struct job_db *db, const struct run *copy)
+static int index_row_delete(struct job_db *db, const struct run *copy)
 {
-    return run_is_ended(copy) ? job_db_card_delete(db, run_owner(copy), &copy->id) : 0;
+    return run_is_ended(copy) ? job_db_index_row_delete(db, run_owner(copy), &copy->id) : 0;
 }
 
-static int copy_delete(struct job_db *db, const struct run *have)
+static int replica_delete(struct job_db *db, const struct run *have)
 {
-    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_COPY_DELETE);
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_REPLICA_DELETE);
     job_db_bind_id(&u, &have->id);
     int r = sys_sqlite_run(&u);
     if (r == 0) {
-        job_db_add_bytes(db, JOB_DB_COPIES, have->job, -bytes_of(have));
+        job_db_add_bytes(db, JOB_DB_REPLICAS, have->job, -bytes_of(have));
     }
-    return r != 0 ? r : card_delete(db, have);
+    return r != 0 ? r : index_row_delete(db, have);
 }
 
 /* The other record of a run, once per owner and epoch. */
@@ -63,9 +63,9 @@ static int merged_put(struct job_db *db, const struct run *other)
     return sys_sqlite_run(&u);
 }
 
-static int copy_add(struct job_db *db, const struct job_replica *v, struct str spec)
+static int replica_add(struct job_db *db, const struct job_replica *v, struct str spec)
 {
-    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_COPY_ADD);
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_REPLICA_ADD);
     job_db_bind_id(&u, &v->run.id);
     sys_sqlite_bind_i64(&u, run_owner(&v->run));
     sys_sqlite_bind_i64(&u, run_is_ended(&v->run) ? v->run.ended_us : 0);
@@ -75,18 +75,18 @@ static int copy_add(struct job_db *db, const struct job_replica *v, struct str s
     sys_sqlite_bind_i64(&u, job_db_outbox_level(&v->run));
     int r = sys_sqlite_run(&u);
     if (r == 0) {
-        job_db_add_bytes(db, JOB_DB_COPIES, v->run.job, bytes_of(&v->run));
+        job_db_add_bytes(db, JOB_DB_REPLICAS, v->run.job, bytes_of(&v->run));
     }
-    return r != 0 ? r : job_db_card_put(db, run_owner(&v->run), &v->run);
+    return r != 0 ? r : job_db_index_row_put(db, run_owner(&v->run), &v->run);
 }
 
-static int copy_put(struct job_db *db, const struct run *have, const struct job_replica *v)
+static int replica_put(struct job_db *db, const struct run *have, const struct job_replica *v)
 {
     if (have->revision != v->run.revision) {
-        const int r = copy_delete(db, have);
-        return r != 0 ? r : copy_add(db, v, v->spec);
+        const int r = replica_delete(db, have);
+        return r != 0 ? r : replica_add(db, v, v->spec);
     }
-    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_COPY_PUT);
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_REPLICA_PUT);
     sys_sqlite_bind_i64(&u, run_owner(&v->run));
     sys_sqlite_bind_i64(&u, run_is_ended(&v->run) ? v->run.ended_us : 0);
     sys_sqlite_bind_i64(&u, bytes_of(&v->run));
@@ -95,10 +95,10 @@ static int copy_put(struct job_db *db, const struct run *have, const struct job_
     job_db_bind_id(&u, &v->run.id);
     int r = sys_sqlite_run(&u);
     if (r == 0) {
-        job_db_add_bytes(db, JOB_DB_COPIES, v->run.job, bytes_of(&v->run) - bytes_of(have));
-        r = card_delete(db, have);
+        job_db_add_bytes(db, JOB_DB_REPLICAS, v->run.job, bytes_of(&v->run) - bytes_of(have));
+        r = index_row_delete(db, have);
     }
-    return r != 0 ? r : job_db_card_put(db, run_owner(&v->run), &v->run);
+    return r != 0 ? r : job_db_index_row_put(db, run_owner(&v->run), &v->run);
 }
 
 /* What came with a record that stands. */
@@ -129,19 +129,20 @@ static int demote(struct job_db *db, const struct run *own, const struct job_rep
     r = r != 0 ? r : job_db_delete_run(db, &own->id);
     r = r != 0 || job_replica_is_same_end(own, &v->run) ? r
                                                         : job_db_bodies_drop_from(db, &own->id, 1);
-    return r != 0 ? r : copy_add(db, v, v->full ? v->spec : buf_str(&spec));
+    return r != 0 ? r : replica_add(db, v, v->full ? v->spec : buf_str(&spec));
 }
 
 /* The owner repeats an end when the run has other holders. */
-static int renew_holders(struct job_db *db, const struct run *have, const struct job_replica *v)
+static int renew_replica_nodes(struct job_db *db, const struct run *have,
+                               const struct job_replica *v)
 {
     AUTO_BUF struct buf text = BUF_INIT(JOB_DB_RECORD_MAX);
     struct job_replica next = { .run = *have };
 
-    run_set_holders(&next.run, v->run.holders, v->run.holders_len);
+    run_set_replica_nodes(&next.run, v->run.replica_nodes, v->run.replica_nodes_len);
     const int r = job_db_record(&next.run, &text);
     next.record = buf_str(&text);
-    return r != 0 ? r : copy_put(db, have, &next);
+    return r != 0 ? r : replica_put(db, have, &next);
 }
 
 static int judge(struct job_db *db, struct job_replica *v, const struct run *have, bool own)
@@ -152,7 +153,7 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
     switch (job_replica_judge(have, &v->run)) {
     case JOB_REPLICA_SAME:
         v->said = JOB_REPLICA_KEPT;
-        r = !own && job_replica_is_same_end(have, &v->run) ? renew_holders(db, have, v) : 0;
+        r = !own && job_replica_is_same_end(have, &v->run) ? renew_replica_nodes(db, have, v) : 0;
         break;
     case JOB_REPLICA_STALE:
         v->said = JOB_REPLICA_REFUSED;
@@ -165,7 +166,7 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
         v->said = own ? JOB_REPLICA_DEMOTED : JOB_REPLICA_KEPT;
         stands = &v->run;
         v->former = !own && run_owner(have) != run_owner(&v->run) ? run_owner(have) : 0;
-        r = own ? demote(db, have, v) : copy_put(db, have, v);
+        r = own ? demote(db, have, v) : replica_put(db, have, v);
         r = r != 0 || v->former == 0 || job_replica_is_same_end(have, &v->run)
                 ? r
                 : job_db_bodies_drop_from(db, &have->id, v->run.attempt);
@@ -199,7 +200,7 @@ static int restore_end(struct job_db *db, struct job_replica *v)
 int job_db_replicate(struct job_db *db, struct job_replica *v)
 {
     struct run have;
-    int r = job_db_read_one(db, JOB_ST_COPY_GET, &v->run.id, &have);
+    int r = job_db_read_one(db, JOB_ST_REPLICA_GET, &v->run.id, &have);
 
     v->doubled = false;
     v->restored = false;
@@ -231,7 +232,7 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
     if (v->gone) {
         v->said = JOB_REPLICA_KEPT;
         v->dropped = true;
-        r = r == -ENOENT ? 0 : r != 0 ? r : copy_delete(db, &have);
+        r = r == -ENOENT ? 0 : r != 0 ? r : replica_delete(db, &have);
         return r != 0 ? r : job_db_bodies_delete(db, &v->run.id);
     }
     if (r == 0) {
@@ -245,18 +246,18 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
         return r;
     }
     v->said = v->full ? JOB_REPLICA_KEPT : JOB_REPLICA_WANTED;
-    r = v->full ? copy_add(db, v, v->spec) : 0;
+    r = v->full ? replica_add(db, v, v->spec) : 0;
     return r != 0 || !v->full ? r : bodies_put(db, v);
 }
 
 /* ---- reading and taking over ---- */
 
-int job_db_copy(struct job_db *db, const struct ulid *id, struct run *ret, struct job **ret_spec)
+int job_db_replica(struct job_db *db, const struct ulid *id, struct run *ret, struct job **ret_spec)
 {
     struct job *spec = NULL;
     int r = 0;
 
-    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_COPY_GET);
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_REPLICA_GET);
     job_db_bind_id(&u, id);
     bool found = sys_sqlite_row(&u);
     if (found) {
@@ -276,9 +277,9 @@ int job_db_copy(struct job_db *db, const struct ulid *id, struct run *ret, struc
     return r;
 }
 
-int job_db_copies(struct job_db *db, enum job_db_statement which, uint32_t owner,
-                  const struct ulid *after, size_t limit, struct run *runs, size_t *ret_n,
-                  bool *ret_more)
+int job_db_replicas(struct job_db *db, enum job_db_statement which, uint32_t owner,
+                    const struct ulid *after, size_t limit, struct run *runs, size_t *ret_n,
+                    bool *ret_more)
 {
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, which);
 
@@ -294,7 +295,7 @@ int job_db_adopt(struct job_db *db, const struct run *run)
     struct run have = { .epoch = 0 };
     int r = 0;
 
-    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_COPY_GET);
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_REPLICA_GET);
     job_db_bind_id(&u, &run->id);
     bool found = sys_sqlite_row(&u);
     if (found) {
@@ -309,16 +310,16 @@ int job_db_adopt(struct job_db *db, const struct run *run)
     }
     bool replayed = false;
     r = r != 0 || !run_is_ended(run) ? r : job_db_note_adoption(db, run_owner(&have));
-    r = r != 0 ? r : copy_delete(db, &have);
+    r = r != 0 ? r : replica_delete(db, &have);
     return r != 0 ? r : job_db_accept(db, run, buf_str(&spec), STR(""), &replayed, &have);
 }
 
-int job_db_drop_copy(struct job_db *db, const struct ulid *id)
+int job_db_drop_replica(struct job_db *db, const struct ulid *id)
 {
     struct run have;
-    int r = job_db_read_one(db, JOB_ST_COPY_GET, id, &have);
+    int r = job_db_read_one(db, JOB_ST_REPLICA_GET, id, &have);
 
-    return r == -ENOENT ? 0 : r != 0 ? r : copy_delete(db, &have);
+    return r == -ENOENT ? 0 : r != 0 ? r : replica_delete(db, &have);
 }
 
 int job_db_merged(struct job_db *db, const struct ulid *id, uint32_t *ret)
@@ -380,7 +381,7 @@ static int find_old(struct job_db *db, int64_t cutoff_us, int64_t over, struct j
 {
     size_t n = 0;
 
-    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_COPY_OLD);
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_REPLICA_OLD);
     sys_sqlite_bind_i64(&u, (int64_t)limit);
     while (n < limit && sys_sqlite_row(&u)) {
         struct str id = sys_sqlite_column(&u, 0);
@@ -396,23 +397,23 @@ static int find_old(struct job_db *db, int64_t cutoff_us, int64_t over, struct j
     return sys_sqlite_end(&u);
 }
 
-int job_db_retain_copies(struct job_db *db, int64_t cutoff_us, uint64_t bytes, struct str tenants,
-                         struct job_store_gone *gone, size_t limit, size_t *ret_n)
+int job_db_retain_replicas(struct job_db *db, int64_t cutoff_us, uint64_t bytes, struct str tenants,
+                           struct job_store_gone *gone, size_t limit, size_t *ret_n)
 {
     int64_t kept = 0;
     size_t n = 0;
-    int r = job_db_total(db, JOB_DB_COPIES, &kept);
+    int r = job_db_total(db, JOB_DB_REPLICAS, &kept);
     int64_t over = bytes != 0 && kept > 0 && bytes < (uint64_t)kept ? kept - (int64_t)bytes : 0;
 
     r = r != 0 ? r : find_old(db, cutoff_us, tenants.n == 0 ? over : 0, gone, limit, &n);
     if (r == 0 && n == 0 && over > 0 && tenants.n != 0) {
-        r = job_db_evict(db, JOB_DB_COPIES, tenants, kept, (int64_t)bytes, gone, limit, &n);
+        r = job_db_evict(db, JOB_DB_REPLICAS, tenants, kept, (int64_t)bytes, gone, limit, &n);
     }
     for (size_t i = 0; r == 0 && i < n; i++) {
         struct run have;
-        r = job_db_read_one(db, JOB_ST_COPY_GET, &gone[i].id, &have);
+        r = job_db_read_one(db, JOB_ST_REPLICA_GET, &gone[i].id, &have);
         gone[i].attempts = r == 0 ? have.attempt : 0;
-        r = r == 0 ? copy_delete(db, &have) : r;
+        r = r == 0 ? replica_delete(db, &have) : r;
     }
     *ret_n = n;
     return r;

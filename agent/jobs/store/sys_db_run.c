@@ -148,7 +148,7 @@ static int run_add(struct job_db *db, const struct run *run, struct str spec)
     (void)sys_sqlite_row(&u);
     bool taken = (u.rc & 0xff) == SQLITE_CONSTRAINT;
     r = sys_sqlite_end(&u);
-    return taken ? -EALREADY : r != 0 ? r : job_db_card_put(db, JOB_DB_OWN, run);
+    return taken ? -EALREADY : r != 0 ? r : job_db_index_row_put(db, JOB_DB_OWN, run);
 }
 
 int job_db_accept(struct job_db *db, const struct run *run, struct str spec, struct str key,
@@ -162,7 +162,7 @@ int job_db_accept(struct job_db *db, const struct run *run, struct str spec, str
     if (r != 0 || known) {
         return r != 0 ? r : same ? 0 : -EEXIST;
     }
-    r = run_is_of_batch(run) && run->attempt > 1 ? job_db_drop_copy(db, &run->id) : 0;
+    r = run_is_of_batch(run) && run->attempt > 1 ? job_db_drop_replica(db, &run->id) : 0;
     r = r != 0 ? r : run_add(db, run, spec);
     r = r != 0 ? r
                : job_db_count(db, run->job, run->revision, (enum run_state)run->state,
@@ -249,7 +249,7 @@ int job_db_put(struct job_db *db, const struct run *run, const struct run *forme
     }
     job_db_add_bytes(db, JOB_DB_KEPT, run->job, kept_bytes(run) - h.bytes);
     r = r != 0 || former == NULL ? r : attempt_put(db, former);
-    r = r != 0 ? r : job_db_card_put(db, JOB_DB_OWN, run);
+    r = r != 0 ? r : job_db_index_row_put(db, JOB_DB_OWN, run);
     return r != 0                     ? r
            : h.ended || h.attempt > 1 ? run_put_keeping_outbox(db, run)
                                       : run_put(db, run);
@@ -280,12 +280,12 @@ int job_db_delete_run(struct job_db *db, const struct ulid *id)
     bool is_batch = false;
     int r = head_get(db, id, &h);
 
-    r = r != 0 ? r : job_db_card_is_batch(db, id, &is_batch);
+    r = r != 0 ? r : job_db_index_row_is_batch(db, id, &is_batch);
     r = r != 0 ? r : job_db_count(db, h.job, h.revision, h.state, is_batch, -1, 0);
     if (r == 0) {
         job_db_add_bytes(db, JOB_DB_KEPT, h.job, -h.bytes);
     }
-    r = r != 0 ? r : job_db_card_delete(db, JOB_DB_OWN, id);
+    r = r != 0 ? r : job_db_index_row_delete(db, JOB_DB_OWN, id);
     for (size_t i = 0; r == 0 && i < ARRAY_LEN(deletes); i++) {
         struct sys_sqlite_use u = sys_sqlite_use(&db->sql, deletes[i]);
         job_db_bind_id(&u, id);

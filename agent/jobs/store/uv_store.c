@@ -164,7 +164,7 @@ static void work_apart(struct store_lane *l, struct list *batch)
     }
 }
 
-static void look_at_space(struct store_lane *l)
+static void check_space(struct store_lane *l)
 {
     struct job_store *s = l->store;
     uint64_t now = sys_mono_ms();
@@ -180,7 +180,7 @@ static void look_at_space(struct store_lane *l)
 
 static void write_batch(struct store_lane *l, struct list *batch)
 {
-    look_at_space(l);
+    check_space(l);
     if (work_together(l, batch, false) != 0) {
         work_apart(l, batch);
     }
@@ -213,8 +213,8 @@ static void gather(struct store_lane *l)
 {
     const uint64_t least = l->crowded ? sys_mono_us() + STORE_GATHER_US : 0;
 
-    while (!l->closing && (l->crowded || l->patience_us != 0)) {
-        const uint64_t patient = l->done_us + l->patience_us;
+    while (!l->closing && (l->crowded || l->wait_limit_us != 0)) {
+        const uint64_t patient = l->done_us + l->wait_limit_us;
         const uint64_t until = patient > least ? patient : least;
         const uint64_t now = sys_mono_us();
         if (now >= until) {
@@ -235,7 +235,7 @@ static void take_batch(struct store_lane *l, struct list *batch)
         n++;
     }
     l->crowded = l->writes && n >= STORE_CROWD;
-    l->patience_us = 0; /* of those that are left */
+    l->wait_limit_us = 0; /* of those that are left */
 }
 
 static void lane_main(void *arg)
@@ -328,9 +328,9 @@ static void hand_over(struct store_lane *l, struct list *requests)
     bool wake = false;
     while (!list_empty(requests)) {
         struct list *i = requests->next;
-        const uint32_t patience_us = LIST_ITEM(i, struct store_request, link)->patience_us;
-        if (list_empty(&l->in) || patience_us < l->patience_us) {
-            l->patience_us = patience_us;
+        const uint32_t wait_limit_us = LIST_ITEM(i, struct store_request, link)->wait_limit_us;
+        if (list_empty(&l->in) || wait_limit_us < l->wait_limit_us) {
+            l->wait_limit_us = wait_limit_us;
             wake = true;
         }
         list_remove(i);
@@ -609,7 +609,7 @@ int job_store_open(struct loop *loop, const struct job_store_config *cfg, struct
         return r;
     }
     s->cfg.dir = NULL; /* the caller's */
-    look_at_space(&s->lanes[STORE_WRITER]);
+    check_space(&s->lanes[STORE_WRITER]);
     loop_owner_init(&s->owner, loop, store_closed);
     loop_timer_init(&s->lazy_timer, &s->owner, lazy_due);
     loop_timer_init(&s->bodies_timer, &s->owner, job_store_bodies_due);

@@ -25,7 +25,7 @@ struct entry {
     struct list link; /* in `staged`, in a request's `bodies`, or in `cached` */
     struct job_body_key key;
     enum entry_state state;
-    bool tell;
+    bool report;
     bool dropped;    /* while it was being written: the map does not have it any more */
     uint64_t due_ms; /* staged: it is written alone then */
     size_t len;
@@ -137,7 +137,8 @@ static void to_cached(struct job_bodies *b, struct entry *x)
     list_push_back(&b->cached, &x->link);
 }
 
-int job_store_stage_body(struct job_store *s, struct job_body_key key, struct str bytes, bool tell)
+int job_store_stage_body(struct job_store *s, struct job_body_key key, struct str bytes,
+                         bool report)
 {
     struct job_bodies *b = s->bodies;
 
@@ -151,7 +152,7 @@ int job_store_stage_body(struct job_store *s, struct job_body_key key, struct st
     if (x == NULL) {
         return -ENOMEM;
     }
-    *x = (struct entry){ .key = key, .tell = tell, .len = bytes.n };
+    *x = (struct entry){ .key = key, .report = report, .len = bytes.n };
     list_init(&x->link);
     memcpy(x->bytes, bytes.n != 0 ? bytes.p : "", bytes.n);
     (void)forget(b, key);
@@ -233,7 +234,7 @@ void job_store_bodies_written(struct job_store *s, struct store_request *q)
             to_staged(s, x, AGAIN_MS);
         } else {
             to_cached(b, x);
-            if (x->tell && q->alone_us == 0 && b->on_kept != NULL) {
+            if (x->report && q->alone_us == 0 && b->on_kept != NULL) {
                 b->on_kept(b->kept_arg, x->key);
             }
         }

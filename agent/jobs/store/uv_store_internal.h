@@ -25,13 +25,13 @@ enum {
     STORE_LAZY_MS = 50, /* a lazy write waits no longer */
     STORE_CROWD = 4,    /* requests of a transaction, from which on the next one gathers */
     STORE_GATHER_US = 2000,
-    STORE_PATIENCE_US = 10000, /* an end waits no longer for others, */
-    STORE_PATIENCE_PART = 16,  /* nor for more than this part of its run's age */
-    STORE_BATCH_MAX = 1024,    /* requests of one transaction */
-    STORE_SPACE_MS = 1000,     /* between looks at the free space */
-    STORE_PIECE = 256,         /* runs per call of load_unfinished's each() */
-    STORE_OUTBOXES = 64,       /* runs of a page of job_store_outboxes() */
-    STORE_RETAIN_MAX = 128,    /* runs: some milliseconds */
+    STORE_WAIT_LIMIT_US = 10000, /* an end waits no longer for others, */
+    STORE_WAIT_LIMIT_PART = 16,  /* nor for more than this part of its run's age */
+    STORE_BATCH_MAX = 1024,      /* requests of one transaction */
+    STORE_SPACE_MS = 1000,       /* between looks at the free space */
+    STORE_CHUNK = 256,           /* runs per call of load_unfinished's each() */
+    STORE_OUTBOXES = 64,         /* runs of a page of job_store_outboxes() */
+    STORE_RETAIN_MAX = 128,      /* runs: some milliseconds */
     STORE_ATTEMPTS_MAX = 1000,
     STORE_STATS_JOBS_MAX = 1000,
 };
@@ -47,8 +47,8 @@ struct store_request {
     struct scope *scope; /* NULL: none */
     store_work_fn *work;
     store_done_fn *done;
-    bool takes_work;      /* refused while the disk is too full */
-    uint32_t patience_us; /* its transaction may begin so long after the last one ended */
+    bool takes_work;        /* refused while the disk is too full */
+    uint32_t wait_limit_us; /* its transaction may begin so long after the last one ended */
     int status;
     void *arg;
     union {
@@ -130,9 +130,9 @@ struct store_lane {
     struct list in;
     struct list out;
     bool closing;
-    uint32_t patience_us; /* the least of those in `in` */
-    uint64_t done_us;     /* when the last transaction ended */
-    bool crowded;         /* the last transaction had many requests */
+    uint32_t wait_limit_us; /* the least of those in `in` */
+    uint64_t done_us;       /* when the last transaction ended */
+    bool crowded;           /* the last transaction had many requests */
     bool ended;
     struct job_store_counters counters;
 };

@@ -191,13 +191,13 @@ static int end_work(struct job_db *db, struct store_request *q)
 
 /* Nobody notices a delay that is small beside what the run has taken already, and its slot is free
  * for the next one meanwhile. */
-static uint32_t patience_of(const struct run *run)
+static uint32_t wait_limit_of(const struct run *run)
 {
     const int64_t part = run->ended_us > run->created_us && run->created_us > 0
-                             ? (run->ended_us - run->created_us) / STORE_PATIENCE_PART
+                             ? (run->ended_us - run->created_us) / STORE_WAIT_LIMIT_PART
                              : 0;
 
-    return part < STORE_PATIENCE_US ? (uint32_t)part : STORE_PATIENCE_US;
+    return part < STORE_WAIT_LIMIT_US ? (uint32_t)part : STORE_WAIT_LIMIT_US;
 }
 
 int job_store_end_run(struct job_store *s, struct scope *scope, const struct run *run,
@@ -212,7 +212,7 @@ int job_store_end_run(struct job_store *s, struct scope *scope, const struct run
     }
     q->runs[0] = *run;
     q->fn.run = fn;
-    q->patience_us = patience_of(run);
+    q->wait_limit_us = wait_limit_of(run);
     job_store_take_staged(s, q);
     return send_write(s, q);
 }
@@ -234,7 +234,7 @@ int job_store_change_outbox(struct job_store *s, struct scope *scope, struct uli
     q->id = id;
     q->change = how;
     q->fn.run = fn;
-    q->patience_us = STORE_PATIENCE_US; /* no client waits for it */
+    q->wait_limit_us = STORE_WAIT_LIMIT_US; /* no client waits for it */
     return send_write(s, q);
 }
 
@@ -291,16 +291,16 @@ int job_store_outboxes(struct job_store *s, struct scope *scope, enum job_outbox
     return level == JOB_OUTBOX_OPEN ? send_write(s, q) : send_read(s, q);
 }
 
-static int open_copies_work(struct job_db *db, struct store_request *q)
+static int open_replicas_work(struct job_db *db, struct store_request *q)
 {
-    return job_db_open_copies(db, q->owner, &q->id, q->limit, q->runs, &q->n, &q->more);
+    return job_db_open_replicas(db, q->owner, &q->id, q->limit, q->runs, &q->n, &q->more);
 }
 
-int job_store_open_copies(struct job_store *s, struct scope *scope, uint32_t owner,
-                          struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg)
+int job_store_open_replicas(struct job_store *s, struct scope *scope, uint32_t owner,
+                            struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg)
 {
     REQUIRE(limit >= 1 && limit <= JOB_STORE_LIST_MAX);
-    struct store_request *q = job_store_request_new(scope, open_copies_work, runs_done, arg);
+    struct store_request *q = job_store_request_new(scope, open_replicas_work, runs_done, arg);
 
     if (q == NULL || with_runs(q, limit) != 0) {
         return no_memory(q);
@@ -447,7 +447,7 @@ static int load_from(struct job_store *s, struct scope *scope, struct ulid after
 {
     struct store_request *q = job_store_request_new(scope, live_work, live_done, arg);
 
-    if (q == NULL || with_runs(q, STORE_PIECE) != 0) {
+    if (q == NULL || with_runs(q, STORE_CHUNK) != 0) {
         return no_memory(q);
     }
     q->id = after;
@@ -591,7 +591,7 @@ static int retain_work(struct job_db *db, struct store_request *q)
     int r = job_db_retain(db, q->now_us, &q->keep, buf_str(&q->text), q->gone, q->limit, &q->n,
                           &q->more);
 
-    return r != 0 ? r : job_db_cards_fill(db, &q->more);
+    return r != 0 ? r : job_db_index_rows_fill(db, &q->more);
 }
 
 static void retain_done(struct job_store *s, struct store_request *q)

@@ -40,20 +40,20 @@ int job_store_placements(struct job_store *s, struct scope *scope, struct job_pl
     return 0;
 }
 
-static int holders_work(struct job_db *db, struct store_request *q)
+static int replica_nodes_work(struct job_db *db, struct store_request *q)
 {
     int r = 0;
 
     for (size_t i = 0; r == 0 && i < q->limit; i++) {
-        r = job_db_set_holders(db, &q->replicas.runs[i]);
+        r = job_db_set_replica_nodes(db, &q->replicas.runs[i]);
     }
     return r;
 }
 
-int job_store_set_holders(struct job_store *s, struct scope *scope, const struct run *runs,
-                          size_t len, job_store_done_fn *fn, void *arg)
+int job_store_set_replica_nodes(struct job_store *s, struct scope *scope, const struct run *runs,
+                                size_t len, job_store_done_fn *fn, void *arg)
 {
-    struct store_request *q = request(scope, holders_work, len, fn, arg);
+    struct store_request *q = request(scope, replica_nodes_work, len, fn, arg);
 
     if (q == NULL) {
         return -ENOMEM;
@@ -88,11 +88,11 @@ int job_store_note_disks(struct job_store *s, struct scope *scope, struct job_di
 
 static int forget_work(struct job_db *db, struct store_request *q)
 {
-    return job_db_forget_holder(db, q->owner);
+    return job_db_forget_replica_node(db, q->owner);
 }
 
-int job_store_forget_holder(struct job_store *s, struct scope *scope, uint32_t node,
-                            job_store_done_fn *fn, void *arg)
+int job_store_forget_replica_node(struct job_store *s, struct scope *scope, uint32_t node,
+                                  job_store_done_fn *fn, void *arg)
 {
     struct store_request *q = request(scope, forget_work, 0, fn, arg);
 

@@ -57,8 +57,8 @@ uint32_t progress_room(const struct progress *p)
     if (p->stopped || live >= most || waiting >= PROGRESS_WAITING_MAX) {
         return 0;
     }
-    uint32_t room = PROGRESS_WAITING_MAX - waiting;
-    return room < most - live ? room : most - live;
+    uint32_t capacity = PROGRESS_WAITING_MAX - waiting;
+    return capacity < most - live ? capacity : most - live;
 }
 
 uint32_t progress_ahead(const struct progress *p)
@@ -103,7 +103,7 @@ bool progress_is_good(const struct progress *p)
     return p->counts[RUN_SUCCEEDED] >= (wanted != 0 && wanted < p->len ? wanted : p->len);
 }
 
-void progress_tell(const struct progress *p, struct run *batch)
+void progress_report(const struct progress *p, struct run *batch)
 {
     uint32_t to_come = p->counts[PROGRESS_MISSING] + p->counts[PROGRESS_AGAIN];
 

@@ -41,6 +41,6 @@ bool progress_is_over(const struct progress *p);
 /* All that were to succeed did. */
 bool progress_is_good(const struct progress *p);
 /* In the record of the batch. Those that are not made wait, or are cancelled once it is over. */
-void progress_tell(const struct progress *p, struct run *batch);
+void progress_report(const struct progress *p, struct run *batch);
 
 #endif

@@ -19,7 +19,7 @@
 #include "common/sys/sys_lines.h"
 
 enum {
-    PIECE = 64,       /* lines that are read at a time */
+    CHUNK = 64,       /* lines that are read at a time */
     REFUSED_MS = 250, /* after a refusal the queue is left alone for so long */
     CHECK_MS = 1000,
 };
@@ -40,8 +40,8 @@ struct reading {
     struct batch_rules rules;
     uint32_t wanted; /* the first line that is to be read */
     uint32_t len;
-    struct job *jobs[PIECE];
-    bool differs[PIECE];
+    struct job *jobs[CHUNK];
+    bool differs[CHUNK];
     int status;
     struct err why;
 };
@@ -70,7 +70,7 @@ struct runs_batch {
     bool differs;    /* doc does, from the job's */
     uint32_t first;  /* index of the first in v */
     uint32_t len;
-    struct line_run v[PIECE];
+    struct line_run v[CHUNK];
     struct batch_rules rules;
     struct reading *reading;
 };
@@ -140,7 +140,7 @@ static void soon(struct runs_batch *b)
 static void report(struct runs_batch *b, enum run_reason why, const char *detail)
 {
     struct node *n = b->node;
-    struct run told = b->run;
+    struct run reported = b->run;
     struct job_result result = { .reason = why, .exit_code = -1, .detail = detail };
     struct job_event ev = {
         .type = JOB_EV_ENDED, .id = b->run.id, .attempt = b->run.attempt, .result = &result
@@ -150,8 +150,8 @@ static void report(struct runs_batch *b, enum run_reason why, const char *detail
         result.exit_code = progress_is_good(&b->progress) ? 0 : 1;
     }
     if (b->ready) {
-        progress_tell(&b->progress, &told);
-        result.usage = told.usage;
+        progress_report(&b->progress, &reported);
+        result.usage = reported.usage;
     }
     (void)scope_end(scope_of(b));
     runs_step_job(n, &ev);
@@ -223,7 +223,7 @@ static void lines_read(void *p)
         int rc = sys_lines_next(&r->lines, &line);
         r->status = rc == 1 ? 0 : rc == 0 ? -ENODATA : rc;
     }
-    while (r->status == 0 && r->len < (one ? 1 : PIECE)) {
+    while (r->status == 0 && r->len < (one ? 1 : CHUNK)) {
         int rc = sys_lines_next(&r->lines, &line);
         if (rc != 1) {
             r->status = r->len == 0 ? rc == 0 ? -ENODATA : rc : 0;
@@ -361,7 +361,7 @@ static void feed(struct runs_batch *b)
     if (!b->swept && (b->cancelled || (enough && p->rules.stop_now))) {
         sweep(b);
     }
-    for (uint32_t room = progress_room(p); room > 0 && !is_paused(b); room--) {
+    for (uint32_t capacity = progress_room(p); capacity > 0 && !is_paused(b); capacity--) {
         uint32_t i = progress_next(p);
         const struct line_run *line = NULL;
         if (i == p->len || (p->states[i] == PROGRESS_MISSING && (line = line_of(b, i)) == NULL)) {
@@ -622,7 +622,7 @@ void runs_batch_say(const struct node *n, struct run *run)
     const struct runs_batch *b = run_is_batch(run) ? find(n, run->id) : NULL;
 
     if (b != NULL && b->ready) {
-        progress_tell(&b->progress, run);
+        progress_report(&b->progress, run);
     } else if (run_is_batch(run) && !run_is_ended(run)) {
         *run_batch_count(run, RUN_QUEUED) = run->batch_len;
     }
@@ -685,7 +685,7 @@ void runs_batches_init(struct node *n)
     list_init(&n->runs->batches.list);
 }
 
-void runs_batches_look(struct node *n)
+void runs_batches_tick(struct node *n)
 {
     LIST_EACH (l, &n->runs->batches.list) {
         check(LIST_ITEM(l, struct runs_batch, link));

@@ -167,7 +167,7 @@ static void observe(struct runs_leases *x)
     x->observe = false;
 }
 
-static void tell_verdicts(struct runs_leases *x)
+static void report_verdicts(struct runs_leases *x)
 {
     static const enum run_waits waits[LEASE_VERDICTS] = {
         [LEASE_PENDING] = RUN_WAITS_COORDINATOR,
@@ -210,7 +210,7 @@ static void on_answer(void *arg, const struct peer_call_end *end)
     const struct call *c = arg;
 
     lease_answered(runs_lease(c->node), c->to, end->rc == 0 ? end->text : STR(""));
-    tell_verdicts(c->node->runs->leases);
+    report_verdicts(c->node->runs->leases);
     (void)scope_end(scope_of(arg));
 }
 
@@ -273,7 +273,7 @@ static void pump(void *arg)
         }
         send_report(x, to, &report);
     }
-    tell_verdicts(x);
+    report_verdicts(x);
     const uint64_t at = lease_deadline_ms(x->core);
     if (at == UINT64_MAX) {
         scope_timer_stop(&x->timer);
@@ -309,7 +309,7 @@ static struct lease_member member_of(struct node *n, const struct member *m)
     };
 }
 
-static void tell_members(struct runs_leases *x)
+static void notify_members(struct runs_leases *x)
 {
     struct node *n = x->node;
     struct lease_member v[MEMBER_IDS_MAX];
@@ -336,7 +336,7 @@ static void tell_members(struct runs_leases *x)
     x->knows_members = true;
 }
 
-void runs_lease_look(struct node *n)
+void runs_lease_tick(struct node *n)
 {
     struct runs_leases *x = n->runs->leases;
     const uint64_t dropped = lease_take_dropped(x->core);
@@ -349,7 +349,7 @@ void runs_lease_look(struct node *n)
         log_warn("rates can be exceeded: this node remembers %d starts already", LEASE_STARTS_MAX);
     }
     lease_set_length(x->core, n->settings.cluster.lease_ms);
-    tell_members(x);
+    notify_members(x);
     x->observe = true;
 }
 

@@ -349,7 +349,7 @@ static void on_row(void *arg, const struct table_row_view *row, const struct tab
     }
 }
 
-void runs_limits_look(struct node *n)
+void runs_limits_tick(struct node *n)
 {
     struct runs_limits *all = n->runs->limits;
 

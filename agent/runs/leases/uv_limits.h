@@ -19,7 +19,7 @@
 /* -- uv_limits.c -- */
 int runs_limits_start(struct node *n);
 void runs_limits_free(struct node *n);
-void runs_limits_look(struct node *n);
+void runs_limits_tick(struct node *n);
 /* Returns JOB_LIMITED, ...; *ret is filled in any case. run may be NULL; its record stands in for a
  * document that this node does not have. */
 unsigned runs_limits_of(const struct node *n, const char *job, const struct run *run,
@@ -35,7 +35,7 @@ bool runs_limits_are_settled(const struct node *n);
 /* -- uv_quota.c -- */
 int runs_quota_start(struct node *n, void (*changed)(struct node *n, const char *prefix));
 void runs_quota_free(struct node *n);
-void runs_quota_look(struct node *n);
+void runs_quota_tick(struct node *n);
 /* The prefix of the job's quota, and its limits. NULL: it is under none. */
 const char *runs_quota_of(const struct node *n, const char *job, struct quota *ret_most);
 struct quota runs_quota_used(const struct node *n, const char *job); /* as the members' rows say */
@@ -58,7 +58,7 @@ struct runs_leases {
 };
 void runs_lease_init(struct node *n);
 void runs_lease_free(struct node *n);
-void runs_lease_look(struct node *n); /* also when a member has changed */
+void runs_lease_tick(struct node *n); /* also when a member has changed */
 /* The core, at the present time. What the caller changes in it is reported soon. */
 struct lease *runs_lease(struct node *n);
 /* What an attempt counts for. job is filled in, and has to outlive *ret. Returns as
@@ -93,7 +93,7 @@ void runs_overlap_news(struct node *n, struct lease_id id, enum lease_verdict ve
 
 /* -- uv_replaced.c -- */
 void runs_replaced_init(struct node *n);
-void runs_replaced_look(struct node *n);
+void runs_replaced_tick(struct node *n);
 /* Call when the job's limits have changed. Attempts that were given up on a silent node count in
  * the new limits until their leases end. */
 void runs_replaced_recount(struct node *n, const struct lease_job *job);
@@ -104,6 +104,6 @@ void runs_replaced_add(struct node *n, const struct run *run, const char *where)
 /* -- uv_limits_old.c -- */
 /* Counts what members of release 0.3.0 hold, by lease_observe(). */
 void runs_limits_old_observe(struct node *n, struct lease *l);
-void runs_limits_old_look(struct node *n);
+void runs_limits_old_tick(struct node *n);
 
 #endif

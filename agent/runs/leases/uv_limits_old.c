@@ -120,7 +120,7 @@ static void places_write(struct node *n, const struct str *job, struct buf *out)
     json_w_end(&w);
 }
 
-void runs_limits_old_look(struct node *n)
+void runs_limits_old_tick(struct node *n)
 {
     AUTO_BUF struct buf out = BUF_INIT(ROW_BYTES);
 

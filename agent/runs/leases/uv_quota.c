@@ -205,7 +205,7 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
     }
 }
 
-static void use_tell(struct node *n, struct runs_quota *x)
+static void use_notify(struct node *n, struct runs_quota *x)
 {
     AUTO_BUF struct buf out = BUF_INIT(QUOTA_TEXT_MAX);
     const bool has_row = table_get(table_core(n->table), TABLE_QUOTA_USE,
@@ -239,7 +239,7 @@ static void enforce_memory(struct node *n, struct runs_quota *x)
     }
 }
 
-void runs_quota_look(struct node *n)
+void runs_quota_tick(struct node *n)
 {
     struct runs_quotas *all = n->runs->quotas;
     struct table_walk walk = { .type = TABLE_QUOTA_USE };
@@ -252,7 +252,7 @@ void runs_quota_look(struct node *n)
     quota_gather(n);
     LIST_EACH (l, &all->list) {
         struct runs_quota *x = LIST_ITEM(l, struct runs_quota, link);
-        use_tell(n, x);
+        use_notify(n, x);
         x->elsewhere = (struct quota){ .queued = 0 };
     }
     while (table_next(table_core(n->table), &walk, &row)) {
@@ -296,7 +296,7 @@ void runs_quotas_json(const struct node *n, const char *prefix, struct json_w *w
 }
 
 /* -EBUSY: e says what stands against a quota with this prefix. */
-static int room_check(const struct node *n, const char *prefix, struct err *e)
+static int capacity_check(const struct node *n, const char *prefix, struct err *e)
 {
     const struct runs_quotas *all = n->runs->quotas;
 
@@ -326,7 +326,7 @@ void runs_quota_put(struct node *n, const char *prefix, struct str document, ans
             : err_say(&e, -EINVAL, "a prefix is the beginning of a job's name, at most %d bytes",
                       QUOTA_PREFIX_MAX);
 
-    rc = rc == 0 ? room_check(n, prefix, &e) : rc;
+    rc = rc == 0 ? capacity_check(n, prefix, &e) : rc;
     if (rc == 0) {
         quota_row_write(&row, &most);
         rc = buf_error(&row);

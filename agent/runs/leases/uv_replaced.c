@@ -19,7 +19,7 @@ struct replaced {
     char schedule[LEASE_NAME_CAP];
     struct job_amount amount;
     uint64_t since_ms;
-    bool is_told; /* the answer is still to come */
+    bool is_reported; /* the answer is still to come */
 };
 
 void runs_replaced_init(struct node *n)
@@ -84,23 +84,23 @@ static void on_answer(void *arg, const struct peer_call_end *end)
 {
     struct replaced *x = arg;
 
-    x->is_told = false;
+    x->is_reported = false;
     if (end->rc == 0) {
         forget(x);
     }
 }
 
-void runs_replaced_look(struct node *n)
+void runs_replaced_tick(struct node *n)
 {
     LIST_EACH_SAFE (pos, &n->runs->replaced.list) {
         struct replaced *x = LIST_ITEM(pos, struct replaced, link);
         const struct member *m = member_find(n, str_of(x->where));
         if (loop_now_ms(n->loop) - x->since_ms > KEEP_MS) {
             forget(x);
-        } else if (m != NULL && m->alive && !m->hidden && !x->is_told) {
+        } else if (m != NULL && m->alive && !m->hidden && !x->is_reported) {
             AUTO_BUF struct buf body = BUF_INIT(4096);
             peer_about_write(&body, &x->about, 1);
-            x->is_told = true;
+            x->is_reported = true;
             peer_post(n, scope_of(x), x->where, "/v1/peer/cancel", &body, ANSWER_MS, on_answer, x);
         }
     }

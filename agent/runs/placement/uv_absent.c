@@ -16,7 +16,7 @@ static bool fits(const struct route_request *request, const char *name,
     struct facts_class class_of;
 
     facts_class_of(offer->facts, offer->facts_len, &class_of);
-    facts_class_tell(&class_of, &candidate);
+    facts_class_publish(&class_of, &candidate);
     return route_could_take(request, &candidate);
 }
 

@@ -42,12 +42,12 @@ static void image_find(struct node *n, struct run *run)
 
 static void what_if(struct node *n, const struct run *run, const struct job *job, struct buf *out)
 {
-    struct str texts[ROOM_TEXTS_MAX];
+    struct str texts[CAPACITY_TEXTS_MAX];
     struct runs_effects fx = { .decided = false };
     struct route_request request;
     struct json_w w;
 
-    room_request_of(run, job, texts, &request);
+    capacity_request_of(run, job, texts, &request);
     supply_programs_request(n, run, job, &request);
     runs_workers_request(n, job, &request);
     /* As if this node had the image: the question is for the times. A peer is charged a cold start
@@ -131,11 +131,11 @@ static void waits_write(struct buf *out, const char *basis, const char *detail)
 static bool absent_why(struct node *n, const struct run *run, const struct job *job,
                        char why[RUN_DETAIL_CAP])
 {
-    struct str texts[ROOM_TEXTS_MAX];
+    struct str texts[CAPACITY_TEXTS_MAX];
     struct route_request request;
     struct route_verdict verdict;
 
-    room_request_of(run, job, texts, &request);
+    capacity_request_of(run, job, texts, &request);
     supply_programs_request(n, run, job, &request);
     if (runs_core_possible(n->runs->core, &request, &verdict)) {
         return false;
@@ -262,7 +262,7 @@ void runs_job_placement(struct node *n, struct str name, answer_text_fn *fn, voi
 
 bool runs_job_possible(struct node *n, const struct job *job, char *why)
 {
-    struct str texts[ROOM_TEXTS_MAX];
+    struct str texts[CAPACITY_TEXTS_MAX];
     struct route_request request;
     struct route_verdict verdict;
     struct ulid id = { { 0 } };
@@ -270,7 +270,7 @@ bool runs_job_possible(struct node *n, const struct job *job, char *why)
 
     job_make_run(job, id, sys_wall_us(), run);
     learn_size(n, run);
-    room_request_of(run, job, texts, &request);
+    capacity_request_of(run, job, texts, &request);
     bool possible = (runs_core_possible(n->runs->core, &request, &verdict) &&
                      verdict.kind != ROUTE_NO_VOLUME && verdict.kind != ROUTE_NO_DEVICE) ||
                     job->wait_for_node || runs_await_nodes(n);

@@ -22,7 +22,7 @@
 
 enum {
     PROGRAMS_MS = 30 * 1000, /* a run waits so long for what its image needs */
-    CATCH_UP_LOOK_MS = 10,
+    CATCH_UP_TICK_MS = 10,
     PROBE_WAIT_MS = 5,
     PROBE_ANSWER_MS = 500,
 };
@@ -160,7 +160,7 @@ static void on_programs(struct supply_wait *w)
 
     w->fn = NULL;
     place(p);
-    runs_room_freed(n); /* others of its image wait in the queue */
+    runs_capacity_freed(n); /* others of its image wait in the queue */
 }
 
 /* After one run has waited long enough for it, no other does. */
@@ -268,14 +268,14 @@ static void decide(struct runs_placing *p)
 {
     struct node *n = p->node;
     const struct digest *image = &p->run.image_digest;
-    struct str texts[ROOM_TEXTS_MAX];
+    struct str texts[CAPACITY_TEXTS_MAX];
     struct runs_event ev = { .type = RUNS_EV_PLACE,
                              .job = { .id = p->run.id, .attempt = p->run.attempt },
                              .tries = p->tries,
                              .absent = p->doc->job->wait_for_node ? RUNS_ABSENT_FITS
                                                                   : RUNS_ABSENT_UNKNOWN };
 
-    room_request_of(&p->run, p->doc->job, texts, &ev.request);
+    capacity_request_of(&p->run, p->doc->job, texts, &ev.request);
     supply_programs_request(n, &p->run, p->doc->job, &ev.request);
     runs_workers_request(n, p->doc->job, &ev.request);
     ev.request.image_bytes = supply_bytes(n, image);
@@ -323,7 +323,7 @@ static void await_catch_up(void *arg)
     struct runs_placing *p = arg;
 
     if (roster_is_catching_up(p->node)) {
-        scope_timer_start(scope_of(p), &p->catch_up, CATCH_UP_LOOK_MS, 0, await_catch_up, p);
+        scope_timer_start(scope_of(p), &p->catch_up, CATCH_UP_TICK_MS, 0, await_catch_up, p);
     } else {
         give_back(p, (struct job_event){ .lapsed = true });
     }

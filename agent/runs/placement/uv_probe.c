@@ -3,9 +3,9 @@
 
 void runs_asked_for_load(struct node *n, struct query *q, struct str from, struct str body)
 {
-    struct room_load load;
+    struct capacity_load load;
 
-    room_load_of(executor_room(n), loop_now_ms(n->loop), &load);
+    capacity_load_of(executor_capacity(n), loop_now_ms(n->loop), &load);
     struct peer_answer a = { .says = load.draining          ? PEER_SAYS_DRAINING
                                      : load.slots_free == 0 ? PEER_SAYS_BUSY
                                                             : PEER_SAYS_TAKEN,
@@ -13,7 +13,7 @@ void runs_asked_for_load(struct node *n, struct query *q, struct str from, struc
                              .cpu = load.cpu,
                              .memory_free_bytes = load.memory_free_bytes,
                              .wait_us = load.wait_us };
-    executor_workers_tell(n, &a.workers);
+    executor_workers_publish(n, &a.workers);
     peer_answer_write(&q->text, &a);
     query_text(q);
 }
@@ -24,7 +24,7 @@ void runs_workers_request(struct node *n, const struct job *job, struct route_re
 
     request->has_worker = job->worker.speaks != JOB_NO_WORKER;
     if (request->has_worker) {
-        executor_workers_tell(n, &own);
+        executor_workers_publish(n, &own);
         runs_core_set_workers(n->runs->core, &own);
     }
 }

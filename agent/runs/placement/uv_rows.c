@@ -103,15 +103,15 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
 
 /* What members say of themselves, each in a row without a key (TABLE_IMAGE has others beside it).
  */
-static const unsigned told[] = { TABLE_CAPABILITY, TABLE_LOAD, TABLE_IMAGE };
+static const unsigned reported[] = { TABLE_CAPABILITY, TABLE_LOAD, TABLE_IMAGE };
 
 /* A member that came (again): what the table has of it. */
 void runs_rows_replay(struct node *n, struct str name)
 {
     struct table_row_view row;
 
-    for (size_t i = 0; i < ARRAY_LEN(told); i++) {
-        if (table_get(table_core(n->table), told[i], name, STR(""), &row)) {
+    for (size_t i = 0; i < ARRAY_LEN(reported); i++) {
+        if (table_get(table_core(n->table), reported[i], name, STR(""), &row)) {
             row_came(n, &row, NULL);
         }
     }
@@ -132,13 +132,13 @@ struct str runs_member_fact(const struct node *n, const char *member, const char
 
 /* ---- this node's load ---- */
 
-void runs_rows_look(struct node *n)
+void runs_rows_tick(struct node *n)
 {
     AUTO_BUF struct buf out = BUF_INIT(ROW_LOAD_BYTES);
     struct table_row_view before;
-    struct room_load load;
+    struct capacity_load load;
 
-    room_load_of(executor_room(n), loop_now_ms(n->loop), &load);
+    capacity_load_of(executor_capacity(n), loop_now_ms(n->loop), &load);
     struct row_load l = {
         .slots_free = load.slots_free,
         .cpu = load.cpu,
@@ -147,13 +147,13 @@ void runs_rows_look(struct node *n)
         .polluters = load.polluters,
         .cold = supply_cold(n, ROUTE_COLD_AWAY),
         .running = (unsigned)executor_running(n),
-        .active = room_slots_used(executor_room(n)),
+        .active = capacity_slots_used(executor_capacity(n)),
         .queued = load.queued,
-        .stock = *stock_free_now(room_stock(executor_room(n))),
+        .stock = *inventory_free_now(capacity_inventory(executor_capacity(n))),
         .draining = load.draining,
     };
     learn_set_cluster(n, runs_core_peers_len(n->runs->core) + 1, runs_core_largest(n->runs->core));
-    executor_workers_tell(n, &l.workers);
+    executor_workers_publish(n, &l.workers);
     const bool has_row = table_get(table_core(n->table), TABLE_LOAD, str_of(n->settings.node.name),
                                    STR(""), &before);
     row_load_write_after(&out, &l, has_row ? before.value : STR(""));
@@ -164,8 +164,8 @@ int runs_rows_start(struct node *n)
 {
     int rc = 0;
 
-    for (size_t i = 0; rc == 0 && i < ARRAY_LEN(told); i++) {
-        rc = table_watch(n->table, &n->scope, told[i], row_came, n);
+    for (size_t i = 0; rc == 0 && i < ARRAY_LEN(reported); i++) {
+        rc = table_watch(n->table, &n->scope, reported[i], row_came, n);
     }
     return rc;
 }

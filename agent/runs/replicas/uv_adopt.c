@@ -7,8 +7,8 @@
  */
 #include <string.h>
 
-#include "agent/runs/replicas/uv_copy.h"
 #include "agent/runs/replicas/uv_replicas.h"
+#include "agent/runs/replicas/uv_replication.h"
 #include "common/insist.h"
 
 enum { ANSWER_MS = 30 * 1000, CHECK_MS = 3000 };
@@ -23,7 +23,7 @@ struct adopting {
     struct peer_about v[PEER_MSG_CHECK_MAX];
     uint32_t owners[PEER_MSG_CHECK_MAX];
     bool ended[PEER_MSG_CHECK_MAX];
-    /* The member that better_holder() names for each run; 0: none. */
+    /* The member that better_replica_node() names for each run; 0: none. */
     uint32_t defers_to[PEER_MSG_CHECK_MAX];
 };
 
@@ -60,7 +60,7 @@ static void adopt_unknown(struct adopting *a)
     a->pending = 1;
     for (size_t i = 0; i < a->len; i++) {
         if (!a->v[i].known && !(a->unanswered && a->ended[i]) &&
-            runs_heir_adopt(a->node, a->v[i].id, a->owners[i], one_adopted, a)) {
+            runs_failover_adopt(a->node, a->v[i].id, a->owners[i], one_adopted, a)) {
             a->pending++;
         }
     }
@@ -119,15 +119,15 @@ static void check_with_all(struct adopting *a)
 /* The live holder that should adopt an ended run instead of this node; 0: none. This node's surplus
  * replica may lack the run's output, and may show call-backs as unsent that were sent. A leaving
  * node cannot wait: the holder adopts only when the absent owner no longer counts. */
-static uint32_t better_holder(const struct node *n, const struct run *run)
+static uint32_t better_replica_node(const struct node *n, const struct run *run)
 {
     if (!run_is_ended(run) || runs_is_leaving(n) ||
-        runs_ids_have(run->holders, run->holders_len, n->id32)) {
+        runs_ids_have(run->replica_nodes, run->replica_nodes_len, n->id32)) {
         return 0;
     }
-    for (size_t i = 0; i < run->holders_len; i++) {
-        if (member_by_id(n, run->holders[i]) != NULL) {
-            return run->holders[i];
+    for (size_t i = 0; i < run->replica_nodes_len; i++) {
+        if (member_by_id(n, run->replica_nodes[i]) != NULL) {
+            return run->replica_nodes[i];
         }
     }
     return 0;
@@ -144,7 +144,7 @@ void runs_adopt_unless_known(struct node *n, const struct run *runs, size_t len,
         a->v[i] = (struct peer_about){ runs[i].id, runs[i].epoch, runs[i].attempt, false };
         a->owners[i] = run_owner(&runs[i]);
         a->ended[i] = run_is_ended(&runs[i]);
-        a->defers_to[i] = better_holder(n, &runs[i]);
+        a->defers_to[i] = better_replica_node(n, &runs[i]);
     }
     check_with_all(a);
 }

@@ -15,7 +15,7 @@
 #include <unistd.h>
 
 #include "agent/base/files.h"
-#include "agent/runs/replicas/uv_copy.h"
+#include "agent/runs/replicas/uv_replication.h"
 
 enum {
     WAIT_MS = 60 * 1000,
@@ -87,7 +87,7 @@ static bool is_due(const struct node *n, const struct ahead *a)
            (n->runs->ahead.len > AHEAD_MAX || loop_now_ms(n->loop) - a->since_ms >= WAIT_MS);
 }
 
-void runs_ahead_look(struct node *n)
+void runs_ahead_tick(struct node *n)
 {
     LIST_EACH_SAFE (pos, &n->runs->ahead.list) {
         struct ahead *a = LIST_ITEM(pos, struct ahead, link);

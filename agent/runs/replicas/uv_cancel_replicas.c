@@ -7,7 +7,7 @@
  */
 #include "agent/runs/uv_request.h"
 
-enum { LOOK_MS = 2, LOOK_MAX_MS = 64, CONFIRM_MS = 1000, STORE_MS = 5000, RECORD_MAX = 64 * 1024 };
+enum { TICK_MS = 2, TICK_MAX_MS = 64, CONFIRM_MS = 1000, STORE_MS = 5000, RECORD_MAX = 64 * 1024 };
 
 /* ---- the owner is here ---- */
 
@@ -23,7 +23,7 @@ struct confirming {
 
 static bool is_confirmed(const struct node *n, struct ulid id)
 {
-    const struct runs_copy *c = runs_copy_find(n, id);
+    const struct runs_replication *c = runs_replication_find(n, id);
     bool awaited = false;
 
     for (unsigned i = 0; c != NULL && i < c->n; i++) {
@@ -47,7 +47,7 @@ static void confirm(void *arg)
     }
     if (x->len != 0 && loop_now_ms(x->node->loop) < x->until_ms) {
         scope_timer_start(scope_of(x), &x->timer, x->wait_ms, 0, confirm, x);
-        x->wait_ms = x->wait_ms < LOOK_MAX_MS ? 2 * x->wait_ms : x->wait_ms;
+        x->wait_ms = x->wait_ms < TICK_MAX_MS ? 2 * x->wait_ms : x->wait_ms;
         return;
     }
     (void)scope_end(scope_of(x));
@@ -62,7 +62,7 @@ void runs_cancel_confirm(struct node *n, struct scope *scope, const struct ulid 
     *x = (struct confirming){ .node = n,
                               .fn = fn,
                               .arg = arg,
-                              .wait_ms = LOOK_MS,
+                              .wait_ms = TICK_MS,
                               .until_ms = loop_now_ms(n->loop) + CONFIRM_MS,
                               .len = len };
     memcpy(x->ids, ids, len * sizeof ids[0]);
@@ -106,7 +106,7 @@ static void await_failovers(void *arg)
         if (x->node->runs->copies.is_taking_over(x->node, id) ||
             (job_core_run(queue_of(x->node), id, &now) && run_is_ended(&now) &&
              loop_now_ms(x->node->loop) < x->until_ms)) {
-            scope_timer_start(scope_of(x), &x->timer, LOOK_MS, 0, await_failovers, x);
+            scope_timer_start(scope_of(x), &x->timer, TICK_MS, 0, await_failovers, x);
             return;
         }
     }
@@ -135,7 +135,7 @@ static void on_noted(void *arg, int status)
         return;
     }
     for (size_t i = 0; i < x->len; i++) {
-        const uint32_t first = job_replica_heir(&x->v[i].run, live, live_len);
+        const uint32_t first = job_replica_successor(&x->v[i].run, live, live_len);
         if (x->v[i].said == JOB_REPLICA_KEPT &&
             (x->any_replica || first == n->id32 || first == 0)) {
             n->runs->copies.take_over(n, x->v[i].run.id);

@@ -8,8 +8,8 @@
  *   nothing is left ─> POST /v1/peer/lacking: has each member replaced the replicas that lay here,
  *                      and has one of them all jobs, tags, secrets and tokens?
  */
-#include "agent/runs/replicas/uv_copy.h"
 #include "agent/runs/replicas/uv_replicas.h"
+#include "agent/runs/replicas/uv_replication.h"
 #include "common/rendezvous.h"
 
 enum {
@@ -55,7 +55,7 @@ static void on_handed_over(void *arg, const struct peer_call_end *end)
 static bool has_unfinished_lines(const struct node *n)
 {
     LIST_EACH (pos, &n->runs->copies.list) {
-        const struct runs_copy *c = LIST_ITEM(pos, struct runs_copy, link);
+        const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         if (!c->ended && c->batch_index != 0) {
             return true;
         }
@@ -85,13 +85,13 @@ static uint32_t successor_of(struct node *n, const struct run *run, const uint32
 {
     uint32_t id = 0;
 
-    for (size_t i = 0; i < run->holders_len && id == 0; i++) {
-        id = runs_ids_have(successors, len, run->holders[i]) ? run->holders[i] : 0;
+    for (size_t i = 0; i < run->replica_nodes_len && id == 0; i++) {
+        id = runs_ids_have(successors, len, run->replica_nodes[i]) ? run->replica_nodes[i] : 0;
     }
     if (id == 0 && runs_replicas_of(n, run->id, run_batch(run), successors, len, &id, 1) == 1) {
-        runs_copy_add_holder(n, run->id, id);
+        runs_replication_add_node(n, run->id, id);
     }
-    return id != 0 && runs_copy_is_confirmed(n, run->id, id) ? id : 0;
+    return id != 0 && runs_replication_is_confirmed(n, run->id, id) ? id : 0;
 }
 
 static void ask_successors(struct runs_leave *l, const struct peer_about *runs, uint32_t *to,
@@ -125,7 +125,7 @@ static void hand_over_unfinished(struct runs_leave *l, const uint32_t *successor
     size_t len = 0;
 
     LIST_EACH (pos, &n->runs->copies.list) {
-        const struct runs_copy *c = LIST_ITEM(pos, struct runs_copy, link);
+        const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         if (len < HAND_OVERS_MAX && !c->ended && c->run == NULL &&
             job_core_run(queue_of(n), c->id, &run) && may_go(n, &run, batches)) {
             runs[len++] = (struct peer_about){ run.id, run.epoch, run.attempt, false };
@@ -209,7 +209,7 @@ void runs_asked_what_lacks(struct node *n, struct query *q, struct str from, str
         return;
     }
     json_w_begin(&w, &q->text);
-    json_kv_u64(&w, "runs", lacking + runs_copy_untold(n));
+    json_kv_u64(&w, "runs", lacking + runs_replication_unsent(n));
     json_kv_u64(&w, "writes", (uint64_t)hash_of_writes(n));
     json_w_end(&w);
     query_text(q);
@@ -297,14 +297,14 @@ static const char *why_waiting(const struct runs_leave *l, size_t successors)
 
     return successors == 0              ? "the leave waits for a missing member"
            : !l->drained                ? "the leave waits for what runs here"
-           : !runs_heir_is_clear(n)     ? "the leave waits for the runs of an absent owner"
+           : !runs_failover_is_clear(n) ? "the leave waits for the runs of an absent owner"
            : !runs_claims_are_placed(n) ? "the leave waits for the claims of keys"
            : l->asked == 0              ? "the leave waits for the hand-over"
            : l->unconfirmed             ? "the leave waits for the members' repair"
                                         : "the leave waits for a member to have the shared table";
 }
 
-void runs_leave_look(struct node *n)
+void runs_leave_tick(struct node *n)
 {
     struct runs_leave *l = n->runs->leave;
     uint32_t successors[MEMBER_IDS_MAX];
@@ -316,7 +316,7 @@ void runs_leave_look(struct node *n)
     const uint64_t ended = runs_repair_lacking(n);
     const uint64_t images = roster_lacking(n, ROSTER_IMAGES);
     const bool is_empty = l->drained && unfinished(n) == 0 && ended == 0 && images == 0 &&
-                          runs_heir_is_clear(n) && runs_claims_are_placed(n);
+                          runs_failover_is_clear(n) && runs_claims_are_placed(n);
 
     if (loop_now_ms(n->loop) >= l->say_ms) {
         say_left(l, why_waiting(l, count));

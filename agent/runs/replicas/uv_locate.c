@@ -3,7 +3,7 @@
  */
 #include <errno.h>
 
-#include "agent/runs/replicas/uv_copy.h"
+#include "agent/runs/replicas/uv_replication.h"
 
 enum { AT_ONCE = 64, WHERE_MS = 2000 };
 
@@ -182,7 +182,7 @@ static void on_located(void *arg, const char *name, const struct run *run)
         ask_one(n, scope_of(x), owner->name, run->id, on_owner, x);
     } else if (may_go && run_owner(run) == n->id32) {
         /* With a name only others have it: this node has just refused it. */
-        settled(x, name[0] == '\0' && !runs_copy_is_accepting(n, run->id));
+        settled(x, name[0] == '\0' && !runs_replication_is_accepting(n, run->id));
     } else {
         settled(x, !may_go || !is_taken_for_dead(n, run_owner(run)));
     }

@@ -9,13 +9,13 @@
  * leaves the move to the next walk.
  */
 #include "agent/jobs/uv_store_replicas.h"
-#include "agent/runs/replicas/uv_copy.h"
 #include "agent/runs/replicas/uv_replicas.h"
+#include "agent/runs/replicas/uv_replication.h"
 #include "common/insist.h"
 
 enum {
     POLL_MS = 10,
-    PATIENCE_MS = 10 * 1000,     /* for a confirmation, */
+    WAIT_LIMIT_MS = 10 * 1000,   /* for a confirmation, */
     SLOWEST_BYTES_PER_MS = 1000, /* and as long as the bytes take at this rate */
     RECORD_BYTES = 4096,         /* with its document, about */
 };
@@ -53,10 +53,10 @@ static void one_answered(void *arg)
     }
 }
 
-static void with_holders(const struct item *x, struct run *ret)
+static void with_replica_nodes(const struct item *x, struct run *ret)
 {
     *ret = x->run;
-    run_set_holders(ret, x->move.to, x->move.to_len);
+    run_set_replica_nodes(ret, x->move.to, x->move.to_len);
 }
 
 /* ---- after the confirmations ---- */
@@ -67,30 +67,31 @@ static void drop_surplus(struct node *n, const struct item *x)
 {
     struct run now;
 
-    with_holders(x, &now);
-    for (size_t i = 0; i < x->run.holders_len; i++) {
-        const uint32_t id = x->run.holders[i];
+    with_replica_nodes(x, &now);
+    for (size_t i = 0; i < x->run.replica_nodes_len; i++) {
+        const uint32_t id = x->run.replica_nodes[i];
         const struct member *m = member_by_id(n, id);
         const bool may_return = roster_counts(n, id) && !runs_is_mine(n, run_batch(&now));
-        if ((m == NULL && !may_return) || runs_ids_have(now.holders, now.holders_len, id)) {
+        if ((m == NULL && !may_return) ||
+            runs_ids_have(now.replica_nodes, now.replica_nodes_len, id)) {
             continue;
         }
         if (m != NULL && m->level >= PROTOCOL_0_4 && id != ulid_node(now.id)) {
-            runs_copy_drop(n, &now, id);
+            runs_replication_drop(n, &now, id);
         } else {
-            runs_copy_tell(n, &now, id); /* it is a holder no more */
+            runs_replication_send(n, &now, id); /* it is a holder no more */
         }
     }
 }
 
-static void on_holders_stored(void *arg, int status)
+static void on_replica_nodes_stored(void *arg, int status)
 {
     struct moving *m = arg;
 
     for (size_t i = 0; i < m->len; i++) {
         const struct item *x = &m->v[i];
         if (x->active && x->move.kind == RUNS_MOVE_REPLICATE) {
-            runs_copy_move_end(m->node, x->run.id);
+            runs_replication_move_end(m->node, x->run.id);
             if (status == 0) {
                 drop_surplus(m->node, x);
                 m->result.done++;
@@ -100,19 +101,19 @@ static void on_holders_stored(void *arg, int status)
     one_answered(m);
 }
 
-static void store_holders(struct moving *m)
+static void store_replica_nodes(struct moving *m)
 {
     size_t len = 0;
 
     for (size_t i = 0; i < m->len; i++) {
         if (m->v[i].active && m->v[i].move.kind == RUNS_MOVE_REPLICATE) {
-            with_holders(&m->v[i], &m->runs[len++]);
+            with_replica_nodes(&m->v[i], &m->runs[len++]);
         }
     }
     if (len != 0) {
         m->pending++;
-        base_asked(
-            job_store_set_holders(m->node->store, scope_of(m), m->runs, len, on_holders_stored, m));
+        base_asked(job_store_set_replica_nodes(m->node->store, scope_of(m), m->runs, len,
+                                               on_replica_nodes_stored, m));
     }
 }
 
@@ -145,7 +146,7 @@ static void hand_over(struct moving *m, size_t first)
         struct item *x = &m->v[i];
         if (x->active && x->move.kind == RUNS_MOVE_HAND_OVER && x->move.to[0] == h->successor) {
             about[h->len++] = (struct peer_about){ x->run.id, x->run.epoch, x->run.attempt, false };
-            runs_copy_move_end(m->node, x->run.id);
+            runs_replication_move_end(m->node, x->run.id);
             x->active = false;
         }
     }
@@ -161,14 +162,14 @@ static uint32_t unconfirmed(struct node *n, struct item *x)
 {
     for (size_t i = 0; i < x->move.to_len; i++) {
         const uint32_t id = x->move.to[i];
-        if (runs_copy_is_confirmed(n, x->run.id, id)) {
+        if (runs_replication_is_confirmed(n, x->run.id, id)) {
             continue;
         }
         if (member_by_id(n, id) != NULL) {
             return id;
         }
         x->active = x->active && x->move.kind == RUNS_MOVE_REPLICATE &&
-                    runs_ids_have(x->run.holders, x->run.holders_len, id);
+                    runs_ids_have(x->run.replica_nodes, x->run.replica_nodes_len, id);
     }
     return 0;
 }
@@ -190,7 +191,7 @@ static void poll_confirmations(void *arg)
             x->active = false;
         }
         if (!x->active) {
-            runs_copy_move_end(m->node, x->run.id);
+            runs_replication_move_end(m->node, x->run.id);
         }
         waits = waits || (x->active && slow != 0);
     }
@@ -198,7 +199,7 @@ static void poll_confirmations(void *arg)
         return;
     }
     scope_timer_stop(&m->poll);
-    store_holders(m);
+    store_replica_nodes(m);
     for (size_t i = 0; i < m->len; i++) {
         if (m->v[i].active && m->v[i].move.kind == RUNS_MOVE_HAND_OVER) {
             hand_over(m, i);
@@ -221,8 +222,8 @@ static uint64_t bytes_of(const struct node *n, const struct item *x)
 
 static void send_one(struct moving *m, struct item *x)
 {
-    x->active = runs_copy_move(m->node, &x->run, x->move.to, x->move.to_len,
-                               x->move.kind == RUNS_MOVE_HAND_OVER);
+    x->active = runs_replication_move(m->node, &x->run, x->move.to, x->move.to_len,
+                                      x->move.kind == RUNS_MOVE_HAND_OVER);
     m->result.bytes += x->active ? bytes_of(m->node, x) : 0;
 }
 
@@ -253,7 +254,7 @@ static void send_all(struct moving *m)
         runs_adopt_unless_known(m->node, adopt, adopt_len, on_adopted, m);
     }
     m->deadline_ms =
-        loop_now_ms(m->node->loop) + PATIENCE_MS + m->result.bytes / SLOWEST_BYTES_PER_MS;
+        loop_now_ms(m->node->loop) + WAIT_LIMIT_MS + m->result.bytes / SLOWEST_BYTES_PER_MS;
     scope_timer_start(scope_of(m), &m->poll, POLL_MS, POLL_MS, poll_confirmations, m);
 }
 

@@ -3,7 +3,7 @@
  * or it was of release 0.3.0. After a failover it would repeat that entry. So it asks the owner
  * about the entries that are overdue, and the owner sends its record.
  */
-#include "agent/runs/replicas/uv_copy.h"
+#include "agent/runs/replicas/uv_replication.h"
 #include "common/sys/sys.h"
 
 enum { ANSWER_MS = 30 * 1000 };
@@ -41,8 +41,8 @@ static void read_page(struct check *x)
         (void)scope_end(scope_of(x));
         return;
     }
-    base_asked(job_store_open_copies(x->node->store, scope_of(x), x->owner, x->last,
-                                     PEER_MSG_CHECK_MAX, on_page, x));
+    base_asked(job_store_open_replicas(x->node->store, scope_of(x), x->owner, x->last,
+                                       PEER_MSG_CHECK_MAX, on_page, x));
 }
 
 /* An owner that does not know an old run has finished its outbox, and removed it. */
@@ -59,7 +59,7 @@ static void on_answer(void *arg, const struct peer_call_end *end)
     }
     for (size_t i = 0; i < len; i++) {
         if (!said[i].known && x->is_old[i] && ulid_eq(said[i].id, x->v[i].id)) {
-            runs_heir_forget(x->node, x->v[i].id);
+            runs_failover_forget(x->node, x->v[i].id);
         }
     }
     read_page(x);

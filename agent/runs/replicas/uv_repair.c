@@ -10,8 +10,8 @@
 #include <string.h>
 
 #include "agent/jobs/uv_store_replicas.h"
-#include "agent/runs/replicas/uv_copy.h"
 #include "agent/runs/replicas/uv_replicas.h"
+#include "agent/runs/replicas/uv_replication.h"
 
 enum {
     UNFINISHED_MAX = 1024, /* runs that get a new holder in one look */
@@ -56,18 +56,18 @@ struct view {
     bool leaving;
     bool may_adopt;
     size_t len;
-    uint32_t ids[MEMBER_IDS_MAX + RUN_HOLDERS_MAX]; /* takers, or successors when leaving */
+    uint32_t ids[MEMBER_IDS_MAX + RUN_REPLICA_NODES_MAX]; /* takers, or successors when leaving */
 };
 
 /* ---- unfinished runs ---- */
 
-static void add_holder(struct node *n, struct ulid id)
+static void add_replica_node(struct node *n, struct ulid id)
 {
-    struct runs_copy *c = runs_copy_find(n, id);
-    const uint32_t next = c != NULL ? runs_copy_next_holder(c, 0) : 0;
+    struct runs_replication *c = runs_replication_find(n, id);
+    const uint32_t next = c != NULL ? runs_replication_next_node(c, 0) : 0;
 
     if (next != 0) {
-        runs_copy_add_holder(n, id, next);
+        runs_replication_add_node(n, id, next);
     }
 }
 
@@ -94,8 +94,8 @@ static void repair_unfinished(struct node *n)
     }
     const size_t zones = runs_replicas_zones(n, good, takers);
     LIST_EACH (pos, &n->runs->copies.list) {
-        const struct runs_copy *c = LIST_ITEM(pos, struct runs_copy, link);
-        uint32_t holders[RUN_HOLDERS_MAX];
+        const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
+        uint32_t replica_nodes[RUN_REPLICA_NODES_MAX];
         size_t chosen = 0;
         size_t confirmed = 0;
         if (c->ended) {
@@ -103,18 +103,19 @@ static void repair_unfinished(struct node *n)
         }
         for (unsigned i = 0; i < c->n; i++) {
             if (!c->to[i].drop && runs_ids_have(good, good_len, c->to[i].id)) {
-                holders[chosen++] = c->to[i].id;
+                replica_nodes[chosen++] = c->to[i].id;
                 confirmed += c->to[i].has || c->run != NULL ? 1 : 0;
             }
         }
         n->runs->repair->unfinished += confirmed < want ? 1 : 0;
         if (c->run == NULL && len < UNFINISHED_MAX &&
-            (chosen < want || (zones > 1 && runs_replicas_zones(n, holders, chosen) < zones))) {
+            (chosen < want ||
+             (zones > 1 && runs_replicas_zones(n, replica_nodes, chosen) < zones))) {
             ids[len++] = c->id;
         }
     }
     for (size_t i = 0; i < len; i++) {
-        add_holder(n, ids[i]);
+        add_replica_node(n, ids[i]);
     }
 }
 
@@ -126,7 +127,7 @@ static void view_make(struct node *n, struct view *v)
     const uint64_t now = loop_now_ms(n->loop);
 
     v->leaving = runs_is_leaving(n);
-    v->may_adopt = runs_heir_knows_members(n);
+    v->may_adopt = runs_failover_knows_members(n);
     v->len = v->leaving ? runs_replicas_successors(n, v->ids) : runs_replicas_takers(n, v->ids);
     for (size_t k = 0; k < AVOID_MAX; k++) {
         for (size_t i = 0; i < v->len && v->len > 1 && now < r->avoid[k].until_ms; i++) {
@@ -149,8 +150,8 @@ static bool judge_own(struct walk *w, struct view *v, const struct job_placement
     bool differs = false;
     bool all_answer = true;
 
-    for (size_t i = 0; i < p->holders_len; i++) {
-        const uint32_t id = p->holders[i];
+    for (size_t i = 0; i < p->replica_nodes_len; i++) {
+        const uint32_t id = p->replica_nodes[i];
         const bool counts = id != n->id32 && roster_counts(n, id);
         have += counts ? 1 : 0;
         all_answer = all_answer && (!counts || member_by_id(n, id) != NULL);
@@ -162,16 +163,16 @@ static bool judge_own(struct walk *w, struct view *v, const struct job_placement
     ret->to_len = (uint8_t)runs_replicas_of(n, p->id, p->batch, v->ids, len, ret->to,
                                             (size_t)n->settings.store.replicas - 1);
     for (size_t i = 0; i < ret->to_len; i++) {
-        differs = differs || !runs_ids_have(p->holders, p->holders_len, ret->to[i]);
+        differs = differs || !runs_ids_have(p->replica_nodes, p->replica_nodes_len, ret->to[i]);
     }
     w->lacking += have < ret->to_len ? 1 : 0;
     return differs && (all_answer || have < ret->to_len || runs_is_mine(n, p->batch));
 }
 
-static bool is_first_holder(const struct node *n, const struct job_placement *p)
+static bool is_first_replica_node(const struct node *n, const struct job_placement *p)
 {
-    for (size_t i = 0; i < p->holders_len; i++) {
-        const uint32_t id = p->holders[i];
+    for (size_t i = 0; i < p->replica_nodes_len; i++) {
+        const uint32_t id = p->replica_nodes[i];
         if (id == n->id32 || (member_by_id(n, id) != NULL && roster_counts(n, id))) {
             return id == n->id32;
         }
@@ -185,18 +186,18 @@ static bool judge_replica(struct walk *w, const struct view *v, const struct job
 {
     struct node *n = w->node;
     const struct runs_repair *r = n->runs->repair;
-    const bool is_away = !runs_heir_is_alive(n, p->owner);
+    const bool is_away = !runs_failover_is_alive(n, p->owner);
     const bool has_batch = is_away && !ulid_eq(p->id, p->batch) && runs_is_mine(n, p->batch);
     const bool is_gone = has_batch || (is_away && (v->leaving || !roster_counts(n, p->owner)));
 
     if (!is_gone && !p->owner_lost_disk && !(is_away && p->open_outbox)) {
         return false;
     }
-    const bool is_first = has_batch || is_first_holder(n, p);
+    const bool is_first = has_batch || is_first_replica_node(n, p);
     const bool is_late =
         r->orphans_ms != 0 && loop_now_ms(n->loop) - r->orphans_ms >= SECOND_CHOICE_MS;
     const bool adopts = v->may_adopt && (is_first || is_late || v->leaving) &&
-                        (is_gone || !runs_heir_may_restart(n, p->owner));
+                        (is_gone || !runs_failover_may_restart(n, p->owner));
     w->orphans++;
     w->lacking++; /* at every replica: the first holder may have lost its own */
     w->waiting = w->waiting || !adopts;
@@ -353,7 +354,7 @@ static void on_forgotten(void *arg, int status)
 void runs_asked_to_recheck(struct node *n, struct query *q, struct str from, struct str body)
 {
     base_asked(
-        job_store_forget_holder(n->store, scope_of(q), cluster_id_of(from), on_forgotten, q));
+        job_store_forget_replica_node(n->store, scope_of(q), cluster_id_of(from), on_forgotten, q));
 }
 
 static void walk_begin(struct node *n)
@@ -400,7 +401,7 @@ uint64_t runs_repair_lacking(const struct node *n)
     return n->runs->repair->counted && is_current(n) ? runs_repair_progress(n) : UINT64_MAX;
 }
 
-void runs_repair_look(struct node *n)
+void runs_repair_tick(struct node *n)
 {
     struct runs_repair *r = n->runs->repair;
     const bool is_urgent = runs_is_leaving(n) && !is_current(n);

@@ -61,7 +61,7 @@ static bool is_zone_taken(const struct node *n, uint32_t id, const uint32_t *pic
 
 size_t runs_replicas_zones(const struct node *n, const uint32_t *ids, size_t len)
 {
-    uint32_t firsts[RUN_HOLDERS_MAX];
+    uint32_t firsts[RUN_REPLICA_NODES_MAX];
     size_t have = 0;
 
     for (size_t i = 0; i < len && have + 1 < n->settings.store.replicas; i++) {
@@ -106,15 +106,15 @@ size_t runs_replicas_pick(const struct node *n, struct ulid key, const uint32_t 
 size_t runs_replicas_of(const struct node *n, struct ulid id, struct ulid batch,
                         const uint32_t *candidates, size_t len, uint32_t *ret, size_t want)
 {
-    uint32_t picked[RUN_HOLDERS_MAX];
+    uint32_t picked[RUN_REPLICA_NODES_MAX];
     struct run run;
     size_t have = 0;
 
-    want = want < RUN_HOLDERS_MAX ? want : RUN_HOLDERS_MAX;
+    want = want < RUN_REPLICA_NODES_MAX ? want : RUN_REPLICA_NODES_MAX;
     if (!ulid_eq(id, batch) && job_core_run(queue_of(n), batch, &run)) {
-        for (size_t i = 0; i < run.holders_len && have < want; i++) {
-            if (runs_ids_have(candidates, len, run.holders[i])) {
-                ret[have++] = run.holders[i];
+        for (size_t i = 0; i < run.replica_nodes_len && have < want; i++) {
+            if (runs_ids_have(candidates, len, run.replica_nodes[i])) {
+                ret[have++] = run.replica_nodes[i];
             }
         }
     }

@@ -49,7 +49,7 @@ static inline bool runs_is_leaving(const struct node *n)
 /* -- uv_repair.c -- */
 
 void runs_repair_init(struct node *n);
-void runs_repair_look(struct node *n);
+void runs_repair_tick(struct node *n);
 /* Runs that lack replicas or an owner; on a leaving node all that it still owns. UINT64_MAX: they
  * have not been counted since the last change. */
 uint64_t runs_repair_lacking(const struct node *n);
@@ -66,7 +66,7 @@ enum runs_move_kind {
 };
 struct runs_move {
     struct ulid id;
-    uint32_t to[RUN_HOLDERS_MAX];
+    uint32_t to[RUN_REPLICA_NODES_MAX];
     uint8_t to_len;
     uint8_t kind; /* enum runs_move_kind */
 };
@@ -95,6 +95,6 @@ void runs_adopt_ask(struct node *n, struct scope *scope, uint32_t member,
 
 /* -- uv_leave.c -- */
 
-void runs_leave_look(struct node *n);
+void runs_leave_tick(struct node *n);
 
 #endif

@@ -11,7 +11,7 @@
 #include <sys/stat.h>
 
 #include "agent/base/uv_bodies.h"
-#include "agent/runs/replicas/uv_copy.h"
+#include "agent/runs/replicas/uv_replication.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -27,7 +27,7 @@ struct sender {
     struct list link;
     struct node *node;
     uint32_t id;
-    struct list queue; /* struct runs_copy_at */
+    struct list queue; /* struct runs_replication_at */
     struct peer_call *call;
     struct http_call *put;
     struct ulid putting; /* the run whose file is under way */
@@ -36,7 +36,7 @@ struct sender {
     uint64_t asked_ms;         /* the last message went then */
     uint64_t took_ms, slow_ms; /* so slow it was, and counts as such until then */
     size_t batch_len;
-    struct ulid batch[PEER_COPY_BATCH_MAX];
+    struct ulid batch[PEER_REPLICA_BATCH_MAX];
 };
 
 static struct sender *sender_of(struct node *n, uint32_t id)
@@ -57,12 +57,12 @@ static struct sender *sender_of(struct node *n, uint32_t id)
 
 static void send_soon(void *arg);
 
-void runs_send_took(struct node *n, uint32_t holder, uint64_t since_ms)
+void runs_send_took(struct node *n, uint32_t replica_node, uint64_t since_ms)
 {
     uint64_t now = loop_now_ms(n->loop);
 
     if (now - since_ms > RUNS_SLOW_MS) {
-        struct sender *s = sender_of(n, holder);
+        struct sender *s = sender_of(n, replica_node);
         s->took_ms = now - since_ms;
         s->slow_ms = now + SLOW_FOR_MS;
     }
@@ -86,7 +86,7 @@ size_t runs_send_quick(const struct node *n, uint32_t *ids, size_t len, uint64_t
     return len;
 }
 
-void runs_send_mark(struct runs_copy_at *h, bool soon)
+void runs_send_mark(struct runs_replication_at *h, bool soon)
 {
     struct node *n = h->copy->node;
 
@@ -101,48 +101,48 @@ void runs_send_mark(struct runs_copy_at *h, bool soon)
     }
 }
 
-void runs_send_unmark(struct runs_copy_at *h)
+void runs_send_unmark(struct runs_replication_at *h)
 {
     list_remove(&h->link);
     h->dirty = false;
     h->sending = false;
 }
 
-static struct runs_copy_at *held_of(struct sender *s, struct ulid id)
+static struct runs_replication_at *held_of(struct sender *s, struct ulid id)
 {
-    struct runs_copy *c = runs_copy_find(s->node, id);
+    struct runs_replication *c = runs_replication_find(s->node, id);
 
-    return c != NULL ? runs_copy_at_holder(c, s->id) : NULL;
+    return c != NULL ? runs_replication_at_node(c, s->id) : NULL;
 }
 
 /* ---- large files, ahead of the record ---- */
 
-static uint64_t output_max(const struct runs_copy_at *h)
+static uint64_t output_max(const struct runs_replication_at *h)
 {
     return h->whole ? UINT64_MAX : h->copy->node->settings.store.replicate_output_bytes;
 }
 
 /* Results get the room that the output leaves. */
-static bool takes_results(const struct runs_copy_at *h)
+static bool takes_results(const struct runs_replication_at *h)
 {
-    const struct runs_copy *c = h->copy;
+    const struct runs_replication *c = h->copy;
     const uint64_t most = output_max(h);
     const uint64_t out = c->output_bytes + c->log_bytes;
 
     return c->ended && c->files_bytes != 0 && c->files_bytes <= (out <= most ? most - out : most);
 }
 
-/* The files that do not fit inside: a bit each, as in runs_copy_at. */
-static unsigned ahead_of(const struct runs_copy_at *h)
+/* The files that do not fit inside: a bit each, as in runs_replication_at. */
+static unsigned ahead_of(const struct runs_replication_at *h)
 {
-    const struct runs_copy *c = h->copy;
+    const struct runs_replication *c = h->copy;
     uint64_t out = c->output_bytes + c->log_bytes;
     unsigned bits = 0;
 
     if (c->gone || h->drop) {
         return 0;
     }
-    if (!h->has && c->payload_bytes > PEER_COPY_PAYLOAD_MAX) {
+    if (!h->has && c->payload_bytes > PEER_REPLICA_PAYLOAD_MAX) {
         bits |= 1;
     }
     if (c->ended && out > JOB_BODY_MAX && out <= output_max(h)) {
@@ -154,7 +154,8 @@ static unsigned ahead_of(const struct runs_copy_at *h)
     return bits & ~h->files;
 }
 
-static int open_ahead(struct sender *s, const struct runs_copy *c, unsigned bit, uint64_t *ret)
+static int open_ahead(struct sender *s, const struct runs_replication *c, unsigned bit,
+                      uint64_t *ret)
 {
     struct node *n = s->node;
     char dir[SANDBOX_DIR_CAP];
@@ -184,7 +185,7 @@ static void on_put(void *arg, struct http_call *call, int rc, int status, const 
     struct node *n = s->node;
 
     s->put = NULL;
-    struct runs_copy_at *h = held_of(s, s->putting);
+    struct runs_replication_at *h = held_of(s, s->putting);
     bool done = rc == 0 && status == 200;
     if (!done) {
         s->not_before_ms = loop_now_ms(n->loop) + AGAIN_MS;
@@ -197,13 +198,13 @@ static void on_put(void *arg, struct http_call *call, int rc, int status, const 
         if (done) {
             runs_send_mark(h, true);
         } else {
-            runs_copy_failed(h);
+            runs_replication_failed(h);
         }
     }
     send_soon(n);
 }
 
-static void put(struct sender *s, struct runs_copy_at *h, unsigned bits)
+static void put(struct sender *s, struct runs_replication_at *h, unsigned bits)
 {
     struct node *n = s->node;
     char id[ULID_TEXT_CAP];
@@ -241,12 +242,12 @@ struct asking {
 /* This node only passed on another owner's record. A node without the run has no use for it. */
 static void skip_strangers(struct node *n, struct ulid id)
 {
-    struct runs_copy *c;
+    struct runs_replication *c;
 
-    for (unsigned i = 0; (c = runs_copy_find(n, id)) != NULL && i < c->n; i++) {
+    for (unsigned i = 0; (c = runs_replication_find(n, id)) != NULL && i < c->n; i++) {
         if (!c->to[i].has) {
             runs_send_unmark(&c->to[i]);
-            runs_copy_acked(&c->to[i]); /* the last one frees c */
+            runs_replication_acked(&c->to[i]); /* the last one frees c */
         }
     }
 }
@@ -255,7 +256,7 @@ static void on_document(void *arg, int status, const struct run *run, const stru
 {
     struct asking a = *(struct asking *)arg;
     struct node *n = a.node;
-    struct runs_copy *c = runs_copy_find(n, a.id);
+    struct runs_replication *c = runs_replication_find(n, a.id);
     char key[ULID_TEXT_CAP];
 
     (void)scope_end(scope_of(arg));
@@ -283,7 +284,7 @@ static void on_document(void *arg, int status, const struct run *run, const stru
     }
 }
 
-static void ask_document(struct runs_copy *c)
+static void ask_document(struct runs_replication *c)
 {
     struct asking *a = base_open(&c->node->scope, sizeof(*a), NULL);
 
@@ -294,10 +295,10 @@ static void ask_document(struct runs_copy *c)
 
 /* A small output goes in the same entry as the end: a holder that had the end alone could adopt the
  * run without its output. */
-static void add_entry(struct runs_copy_at *h, unsigned flags, struct str spec, struct str payload,
-                      struct buf *out)
+static void add_entry(struct runs_replication_at *h, unsigned flags, struct str spec,
+                      struct str payload, struct buf *out)
 {
-    struct runs_copy *c = h->copy;
+    struct runs_replication *c = h->copy;
     struct bytes files[OUTPUT_FILES] = { { NULL, 0 } };
     bool sent[OUTPUT_FILES];
     struct sandbox_output *o = NULL;
@@ -307,19 +308,19 @@ static void add_entry(struct runs_copy_at *h, unsigned flags, struct str spec, s
     inside = inside && bodies_open_output(&c->node->dirs, c->id, c->attempt, &o, NULL) == 0 &&
              files_output_gather(o, files, sent) == 0;
     sandbox_output_free(o);
-    peer_copy_add(out, c->id, flags, buf_str(&c->record), spec, payload, inside ? files : NULL);
+    peer_replica_add(out, c->id, flags, buf_str(&c->record), spec, payload, inside ? files : NULL);
     for (size_t i = 0; i < OUTPUT_FILES; i++) {
         mem_free(files[i].p);
     }
 }
 
 /* Record, document, payload, output. False: the document is being read. */
-static bool add_whole(struct runs_copy_at *h, struct buf *out)
+static bool add_whole(struct runs_replication_at *h, struct buf *out)
 {
-    struct runs_copy *c = h->copy;
+    struct runs_replication *c = h->copy;
     struct node *n = c->node;
     AUTO_BUF struct buf spec = BUF_INIT(JOB_TEXT_MAX);
-    AUTO_BUF struct buf payload = BUF_INIT(PEER_COPY_PAYLOAD_MAX);
+    AUTO_BUF struct buf payload = BUF_INIT(PEER_REPLICA_PAYLOAD_MAX);
     AUTO_BODY struct body kept = { .form = BODY_NONE };
     char id[ULID_TEXT_CAP];
 
@@ -332,22 +333,23 @@ static bool add_whole(struct runs_copy_at *h, struct buf *out)
     }
     job_to_wire(doc->job, &spec);
     doc_unref(doc);
-    _Static_assert((int)JOB_BODY_MAX == PEER_COPY_PAYLOAD_MAX, "larger payloads are files");
+    _Static_assert((int)JOB_BODY_MAX == PEER_REPLICA_PAYLOAD_MAX, "larger payloads are files");
     if (c->payload_bytes != 0 && c->payload_bytes <= JOB_BODY_MAX &&
         bodies_open_payload(&n->dirs, c->id, &kept) == 0) {
         (void)body_read(&kept, JOB_BODY_MAX, &payload);
     }
-    add_entry(h, PEER_COPY_FULL, buf_str(&spec), buf_str(&payload), out);
+    add_entry(h, PEER_REPLICA_FULL, buf_str(&spec), buf_str(&payload), out);
     return true;
 }
 
 /* False: it waits for its document. */
-static bool add(struct runs_copy_at *h, struct buf *out)
+static bool add(struct runs_replication_at *h, struct buf *out)
 {
-    struct runs_copy *c = h->copy;
+    struct runs_replication *c = h->copy;
 
     if (c->gone || h->drop) {
-        peer_copy_add(out, c->id, PEER_COPY_GONE, buf_str(&c->record), STR(""), STR(""), NULL);
+        peer_replica_add(out, c->id, PEER_REPLICA_GONE, buf_str(&c->record), STR(""), STR(""),
+                         NULL);
     } else if (!h->has) {
         return add_whole(h, out);
     } else {
@@ -360,7 +362,8 @@ static bool add(struct runs_copy_at *h, struct buf *out)
 
 static void go(struct sender *s);
 
-static void answered(struct sender *s, struct runs_copy_at *h, const struct peer_copy_answer *a)
+static void answered(struct sender *s, struct runs_replication_at *h,
+                     const struct peer_replica_answer *a)
 {
     struct node *n = s->node;
 
@@ -378,7 +381,7 @@ static void answered(struct sender *s, struct runs_copy_at *h, const struct peer
         struct run stands = a->stands;
         bool ours = run_owner(&stands) == n->id32;
         h->has = true;
-        if (!ours || runs_copy_lacks_end(n, &stands)) {
+        if (!ours || runs_replication_lacks_end(n, &stands)) {
             n->runs->copies.on_refused(n, &stands);
             h = held_of(s, stands.id); /* it may be forgotten now */
         }
@@ -393,29 +396,29 @@ static void answered(struct sender *s, struct runs_copy_at *h, const struct peer
             return;
         }
     }
-    runs_copy_acked(h);
+    runs_replication_acked(h);
 }
 
 static void on_replied(void *arg, const struct peer_call_end *end)
 {
     struct sender *s = arg;
     struct node *n = s->node;
-    struct peer_copy_answer *v = NULL;
+    struct peer_replica_answer *v = NULL;
     struct err e = { .code = 0 };
     size_t len = 0;
     int rc = end->rc;
 
     s->call = NULL;
     runs_send_took(n, s->id, s->asked_ms);
-    rc = rc == 0 ? peer_copy_answer_parse(end->text, PEER_COPY_BATCH_MAX, &v, &len, &e) : rc;
+    rc = rc == 0 ? peer_replica_answer_parse(end->text, PEER_REPLICA_BATCH_MAX, &v, &len, &e) : rc;
     if (rc != 0) {
         s->not_before_ms = loop_now_ms(n->loop) + AGAIN_MS;
         log_debug("a holder did not take %zu records: %s", s->batch_len,
                   end->rc != 0 ? end->why : err_text(&e));
     }
     for (size_t i = 0; i < s->batch_len; i++) {
-        struct runs_copy_at *h = held_of(s, s->batch[i]);
-        const struct peer_copy_answer *a = NULL;
+        struct runs_replication_at *h = held_of(s, s->batch[i]);
+        const struct peer_replica_answer *a = NULL;
         for (size_t k = 0; k < len && a == NULL; k++) {
             a = ulid_eq(v[k].id, s->batch[i]) ? &v[k] : NULL;
         }
@@ -424,7 +427,7 @@ static void on_replied(void *arg, const struct peer_call_end *end)
         }
         if (rc != 0) {
             h->sending = false;
-            runs_copy_failed(h);
+            runs_replication_failed(h);
         } else {
             answered(s, h, a);
         }
@@ -451,12 +454,12 @@ static void go(struct sender *s)
         }
         return;
     }
-    peer_copy_begin(&body);
+    peer_replica_begin(&body);
     struct list later;
     list_init(&later);
-    while (!list_empty(&s->queue) && s->batch_len < PEER_COPY_BATCH_MAX &&
-           body.len < PEER_COPY_BYTES_MAX) {
-        struct runs_copy_at *h = LIST_ITEM(s->queue.next, struct runs_copy_at, link);
+    while (!list_empty(&s->queue) && s->batch_len < PEER_REPLICA_BATCH_MAX &&
+           body.len < PEER_REPLICA_BYTES_MAX) {
+        struct runs_replication_at *h = LIST_ITEM(s->queue.next, struct runs_replication_at, link);
         unsigned ahead = ahead_of(h);
         list_remove(&h->link);
         if (ahead != 0 && s->put != NULL) {
@@ -476,8 +479,8 @@ static void go(struct sender *s)
     }
     if (s->batch_len != 0) {
         s->asked_ms = now;
-        s->call = peer_post(n, &n->scope, p->name, "/v1/peer/replicate", &body, RUNS_COPY_ANSWER_MS,
-                            on_replied, s);
+        s->call = peer_post(n, &n->scope, p->name, "/v1/peer/replicate", &body,
+                            RUNS_REPLICATION_ANSWER_MS, on_replied, s);
     }
 }
 
@@ -502,13 +505,13 @@ void runs_senders_init(struct node *n)
     list_init(&n->runs->senders.list);
 }
 
-void runs_send_kick(struct node *n, uint32_t holder)
+void runs_send_kick(struct node *n, uint32_t replica_node)
 {
-    sender_of(n, holder)->not_before_ms = 0;
+    sender_of(n, replica_node)->not_before_ms = 0;
     send_soon(n);
 }
 
-void runs_senders_look(struct node *n)
+void runs_senders_tick(struct node *n)
 {
     if (loop_now_ms(n->loop) < n->runs->senders.sweep_ms) {
         return;

@@ -210,7 +210,7 @@ int sandbox_output_stat(struct sandbox_output *o, enum sandbox_stream s,
         ret->total = r.stdout_bytes;
     }
     if (s == SANDBOX_STDERR) {
-        struct log_piece p = sandbox_log_locate(&st.shape, st.total, st.shape.head, !ret->ended);
+        struct log_chunk p = sandbox_log_locate(&st.shape, st.total, st.shape.head, !ret->ended);
         if (p.where == LOG_GAP) {
             ret->readable = st.total - p.n + sandbox_log_mark(p.n, mark);
         }
@@ -225,7 +225,7 @@ static int read_log(struct sandbox_output *o, uint64_t *pos, void *dst, size_t n
 {
     for (int tries = 0; tries < 8; tries++) {
         struct log_state st = log_state(o, SANDBOX_STDERR);
-        struct log_piece p = sandbox_log_locate(&st.shape, st.total, *pos, st.live);
+        struct log_chunk p = sandbox_log_locate(&st.shape, st.total, *pos, st.live);
         if (p.where == LOG_END) {
             *ret_n = 0;
             return 0;

@@ -156,7 +156,7 @@ static void client_flush(struct sandbox_client *c)
 
 /* ---- receiving ---- */
 
-static void tell_hello(struct sandbox_client *c, const struct sandbox_msg *m)
+static void report_hello(struct sandbox_client *c, const struct sandbox_msg *m)
 {
     uint64_t flags = m->number[SANDBOX_H_FLAGS];
     const struct sandbox_hello h = {
@@ -214,7 +214,7 @@ static void tell_started(struct sandbox_client *c, const struct sandbox_msg *m, 
     c->events->started(c->arg, &s);
 }
 
-static void tell_ended(struct sandbox_client *c, const struct sandbox_msg *m)
+static void report_ended(struct sandbox_client *c, const struct sandbox_msg *m)
 {
     struct sandbox_ended s = {
         .run = m->run,
@@ -235,7 +235,7 @@ static void tell_ended(struct sandbox_client *c, const struct sandbox_msg *m)
     c->events->ended(c->arg, &s);
 }
 
-static void tell_inventory(struct sandbox_client *c, int fd)
+static void report_inventory(struct sandbox_client *c, int fd)
 {
     struct json_doc *doc = NULL;
     struct err e = { 0 };
@@ -249,7 +249,7 @@ static void tell_inventory(struct sandbox_client *c, int fd)
     c->events->inventory(c->arg, doc);
 }
 
-static void tell_fullness(struct sandbox_client *c, const struct sandbox_msg *m)
+static void report_fullness(struct sandbox_client *c, const struct sandbox_msg *m)
 {
     struct sandbox_fullness f = { .hits = (uint8_t)m->number[SANDBOX_FILLS] };
     for (size_t i = 0; i < SANDBOX_FILLS; i++) {
@@ -258,18 +258,18 @@ static void tell_fullness(struct sandbox_client *c, const struct sandbox_msg *m)
     c->events->fullness(c->arg, m->run, &f);
 }
 
-static void client_tell(struct sandbox_client *c, const struct sandbox_msg *m, int *fds, size_t n)
+static void client_notify(struct sandbox_client *c, const struct sandbox_msg *m, int *fds, size_t n)
 {
     const struct sandbox_client_events *ev = c->events;
     switch ((enum sandbox_msg_type)m->type) {
     case SANDBOX_MSG_HELLO:
-        tell_hello(c, m);
+        report_hello(c, m);
         break;
     case SANDBOX_MSG_STARTED:
         tell_started(c, m, fds, n);
         break;
     case SANDBOX_MSG_ENDED:
-        tell_ended(c, m);
+        report_ended(c, m);
         break;
     case SANDBOX_MSG_FAILED:
         ev->failed(c->arg, m->run, m->attempt, m->rc, m->text);
@@ -291,10 +291,10 @@ static void client_tell(struct sandbox_client *c, const struct sandbox_msg *m, i
         ev->egress_set(c->arg, m->run, m->attempt, m->rc, m->text);
         break;
     case SANDBOX_MSG_INVENTORY:
-        tell_inventory(c, n == 1 ? fds[0] : -1);
+        report_inventory(c, n == 1 ? fds[0] : -1);
         break;
     case SANDBOX_MSG_FULLNESS:
-        tell_fullness(c, m);
+        report_fullness(c, m);
         break;
     case SANDBOX_MSG_ASK_FULLNESS:
     case SANDBOX_MSG_MEMORY:
@@ -332,7 +332,7 @@ static bool client_receive(struct sandbox_client *c)
     if (sandbox_msg_decode(bytes, (size_t)len, n, SANDBOX_FROM_LAUNCHER, &m) < 0) {
         client_hang_up(c, "the launcher sent a message that is none");
     } else {
-        client_tell(c, &m, fds, n);
+        client_notify(c, &m, fds, n);
     }
     for (size_t i = 0; i < n; i++) {
         fd_close(fds[i]);

@@ -13,7 +13,7 @@
 #include "common/sys/sys.h"
 #include "common/sys/sys_random.h"
 
-enum { TRY_MS = 1600, LOOK_MS = 5000, KEPT_MAX = 8 };
+enum { TRY_MS = 1600, TICK_MS = 5000, KEPT_MAX = 8 };
 
 /* ---- the node's resolvers ---- */
 
@@ -49,7 +49,7 @@ static void look_for_resolvers(struct sandbox_dns *d)
     struct str line;
     struct str rest = str_of(d->configured);
 
-    if (d->looked_ms != 0 && (d->configured[0] != '\0' || now - d->looked_ms < LOOK_MS)) {
+    if (d->looked_ms != 0 && (d->configured[0] != '\0' || now - d->looked_ms < TICK_MS)) {
         return;
     }
     d->looked_ms = now != 0 ? now : 1;

@@ -107,7 +107,7 @@ static int place_of_directory(const struct attach *a, const char *at)
 
 /* Makes a node, a link, or an empty file to mount over, in the place of what the image has there. A
  * file's descriptor, else 0; or -Exxx. */
-static int make_entry(const struct attach *a, const struct outfit_part *p)
+static int make_entry(const struct attach *a, const struct attachments_part *p)
 {
     const char *path;
     const char *name;
@@ -133,7 +133,7 @@ static int make_entry(const struct attach *a, const struct outfit_part *p)
 /* ---- mounts ---- */
 
 /* A user namespace that maps the part's owners; *ret stays as it is when they need none. */
-static int map_of(const struct attach *a, const struct outfit_part *p, int *ret, struct err *e)
+static int map_of(const struct attach *a, const struct attachments_part *p, int *ret, struct err *e)
 {
     const struct userns_ids one = { .inside = p->uid,
                                     .outside = a->uid,
@@ -153,13 +153,14 @@ static int map_of(const struct attach *a, const struct outfit_part *p, int *ret,
     return 0;
 }
 
-static int attach_mount(const struct attach *a, const struct outfit_part *p, int place,
+static int attach_mount(const struct attach *a, const struct attachments_part *p, int place,
                         struct err *e)
 {
     AUTO_FD int map = -1;
     int rc = map_of(a, p, &map, e);
 
-    if (rc == 0 && (rc = sandbox_mount_place(p->fd, sandbox_outfit_flags(p), map, place)) < 0) {
+    if (rc == 0 &&
+        (rc = sandbox_mount_place(p->fd, sandbox_attachments_flags(p), map, place)) < 0) {
         err_set(e, rc, "mount");
     }
     if (rc == 0 && p->gives_top) {
@@ -168,7 +169,7 @@ static int attach_mount(const struct attach *a, const struct outfit_part *p, int
     return rc;
 }
 
-static int attach_part(const struct attach *a, const struct outfit_part *p, struct err *e)
+static int attach_part(const struct attach *a, const struct attachments_part *p, struct err *e)
 {
     struct stat st = { .st_mode = S_IFDIR };
 
@@ -204,9 +205,9 @@ static void make_workdir(const struct attach *a, const char *workdir)
     }
 }
 
-int sandbox_outfit_attach(const struct sandbox_job *job, struct err *e)
+int sandbox_attachments_attach(const struct sandbox_job *job, struct err *e)
 {
-    const struct outfit *o = job->outfit;
+    const struct attachments *o = job->attachments;
     AUTO_FD int root = sys_open_dir(AT_FDCWD, "/", true);
     AUTO_FD int dev = sys_open_dir(AT_FDCWD, "/dev", true);
     struct attach a = { .box = job->box, .root = root, .dev = dev };

@@ -26,7 +26,7 @@
 enum {
     CACHES_MAX = 1024, /* of a node */
     REST_MS = 60000,
-    LOOK_MS = 500, /* how soon a spawner notices that a cache which it holds was dropped */
+    TICK_MS = 500, /* how soon a spawner notices that a cache which it holds was dropped */
     BYTES_A_FILE = 8192,
     FILES_LEAST = 8192,
     AGAIN_TRIES = 3000, /* 10 ms apart: a mount that is just ending writes what is dirty */
@@ -221,7 +221,7 @@ static void write_cache(struct json_w *w, const struct cache *c)
     json_w_end(w);
 }
 
-void sandbox_cache_survey(int dir, uint64_t room_bytes, uint64_t age_ms, struct json_w *w)
+void sandbox_cache_scan(int dir, uint64_t room_bytes, uint64_t age_ms, struct json_w *w)
 {
     AUTO_FD int lock = lock_directory(dir);
     AUTO_MEM struct caches *all = lock < 0 ? NULL : list_read(dir);
@@ -382,7 +382,7 @@ void sandbox_cache_rest(struct cache_holds *h)
     }
 }
 
-int sandbox_cache_look(struct cache_holds *h)
+int sandbox_cache_check(struct cache_holds *h)
 {
     const uint64_t now = sys_mono_ms();
     bool resting = false;
@@ -398,5 +398,5 @@ int sandbox_cache_look(struct cache_holds *h)
             resting = true;
         }
     }
-    return resting ? LOOK_MS : -1;
+    return resting ? TICK_MS : -1;
 }

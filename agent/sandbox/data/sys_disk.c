@@ -15,7 +15,7 @@
 #include <sys/sysmacros.h>
 #include <unistd.h>
 
-#include "agent/sandbox/init/sys_gate.h"
+#include "agent/sandbox/init/sys_keyed.h"
 #include "agent/sandbox/init/sys_mount_attr.h"
 #include "agent/sandbox/sys_data.h"
 
@@ -184,15 +184,15 @@ static const char *loop_next(DIR *d, char path[PATH_MAX])
 static int ext4_mount(int nodes, bool durable, struct err *e)
 {
     AUTO_FD int here = sys_open_dir(AT_FDCWD, ".", true);
-    AUTO_FD int fs = sandbox_gate_fsopen("ext4", FSOPEN_CLOEXEC);
+    AUTO_FD int fs = sandbox_keyed_fsopen("ext4", FSOPEN_CLOEXEC);
     const bool made =
         fs >= 0 && here >= 0 && fchdir(nodes) == 0 &&
-        sandbox_gate_fsconfig(fs, FSCONFIG_SET_STRING, "source", device_name, 0) == 0 &&
-        sandbox_gate_fsconfig(fs, FSCONFIG_SET_FLAG, "noinit_itable", NULL, 0) == 0 &&
-        (durable || sandbox_gate_fsconfig(fs, FSCONFIG_SET_FLAG, "nobarrier", NULL, 0) == 0) &&
-        sandbox_gate_fsconfig(fs, FSCONFIG_CMD_CREATE, NULL, NULL, 0) == 0;
+        sandbox_keyed_fsconfig(fs, FSCONFIG_SET_STRING, "source", device_name, 0) == 0 &&
+        sandbox_keyed_fsconfig(fs, FSCONFIG_SET_FLAG, "noinit_itable", NULL, 0) == 0 &&
+        (durable || sandbox_keyed_fsconfig(fs, FSCONFIG_SET_FLAG, "nobarrier", NULL, 0) == 0) &&
+        sandbox_keyed_fsconfig(fs, FSCONFIG_CMD_CREATE, NULL, NULL, 0) == 0;
     const unsigned flags = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | MOUNT_ATTR_NOATIME;
-    int fd = made ? sandbox_gate_fsmount(fs, FSMOUNT_CLOEXEC, flags) : -1;
+    int fd = made ? sandbox_keyed_fsmount(fs, FSMOUNT_CLOEXEC, flags) : -1;
     fd = fd < 0 ? err_set(e, -errno, "mount an ext4 file system") : fd;
     (void)!fchdir(here);
     return fd;
@@ -260,7 +260,7 @@ int sandbox_disk_try(int dir, struct err *e)
     if (control < 0) {
         return control;
     }
-    AUTO_FD int fs = sandbox_gate_fsopen("ext4", FSOPEN_CLOEXEC);
+    AUTO_FD int fs = sandbox_keyed_fsopen("ext4", FSOPEN_CLOEXEC);
     if (fs < 0) {
         return err_set(e, -errno, "find ext4 in the kernel");
     }

@@ -156,13 +156,13 @@ static int update_cache(struct driver *d, struct err *e)
 /* ---- the application profile ---- */
 
 /* Tells EGL and Vulkan which of the machine's cards the run has, by a bit for each minor number. */
-static int write_profile(const struct driver *d, const struct outfit *o, struct err *e)
+static int write_profile(const struct driver *d, const struct attachments *o, struct err *e)
 {
     static const char path[] = "/etc/nvidia/nvidia-application-profiles-rc.d/10-container.conf";
     unsigned long long cards = 0;
     char text[200];
 
-    for (const struct outfit_part *p = o->parts; p < o->parts + o->len; p++) {
+    for (const struct attachments_part *p = o->parts; p < o->parts + o->len; p++) {
         const struct str at = str_of(p->at);
         uint64_t number;
         if (p->kind == PART_NODE && str_starts(at, "/dev/nvidia") && minor(p->device) < 64 &&
@@ -180,7 +180,7 @@ static int write_profile(const struct driver *d, const struct outfit *o, struct 
 
 int sandbox_driver_install(const struct sandbox_job *job, struct err *e)
 {
-    const struct json_doc *inventory = job->outfit->inventory;
+    const struct json_doc *inventory = job->attachments->inventory;
     const struct str devices = str_of(job->spec.devices);
     AUTO_FD int root = sys_open_dir(AT_FDCWD, "/", true);
     struct driver d = { .root = root,
@@ -202,7 +202,7 @@ int sandbox_driver_install(const struct sandbox_job *job, struct err *e)
         d.has_profile = d.has_profile || json_flag(device, "egl_profile");
     }
     rc = rc == 0 ? update_cache(&d, e) : rc;
-    rc = rc == 0 && d.has_profile ? write_profile(&d, job->outfit, e) : rc;
+    rc = rc == 0 && d.has_profile ? write_profile(&d, job->attachments, e) : rc;
     buf_release(&d.paths);
     buf_release(&d.folders);
     return rc;

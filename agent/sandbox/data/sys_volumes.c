@@ -7,7 +7,7 @@
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 
-#include "agent/sandbox/init/sys_gate.h"
+#include "agent/sandbox/init/sys_keyed.h"
 #include "agent/sandbox/sys_data.h"
 #include "common/mem.h"
 #include "common/volume.h"
@@ -33,8 +33,8 @@ static bool maps_ids(int dir, const struct volume_host *host)
 {
     struct mount_attr a = { .attr_set = MOUNT_ATTR_IDMAP, .userns_fd = (unsigned)host->userns };
     AUTO_FD int tree =
-        sandbox_gate_open_tree(dir, "", OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | AT_EMPTY_PATH);
-    return tree >= 0 && sandbox_gate_mount_setattr(tree, "", AT_EMPTY_PATH, &a, sizeof(a)) == 0;
+        sandbox_keyed_open_tree(dir, "", OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | AT_EMPTY_PATH);
+    return tree >= 0 && sandbox_keyed_mount_setattr(tree, "", AT_EMPTY_PATH, &a, sizeof(a)) == 0;
 }
 
 /* Takes fd over. */
@@ -204,7 +204,7 @@ static void write_volume(struct json_w *w, const struct found *f)
     json_w_end(w);
 }
 
-void sandbox_volume_survey(const char *lines, const struct volume_host *host, struct json_w *w)
+void sandbox_volume_scan(const char *lines, const struct volume_host *host, struct json_w *w)
 {
     AUTO_MEM struct found *all = mem_calloc(VOLUME_COUNT_MAX, sizeof(*all));
     struct str rest = str_of(lines);

@@ -11,7 +11,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "agent/sandbox/init/sys_gate.h"
+#include "agent/sandbox/init/sys_keyed.h"
 #include "agent/sandbox/sys_data.h"
 
 static int open_dir(int root, const char *path)
@@ -68,7 +68,7 @@ static int take_rights(const struct walk_rights *rights)
     const long gid = as_root ? 0 : rights->gid;
 
     if (syscall(SYS_setgroups, 0, NULL) < 0 ||
-        (as_root && sandbox_gate_setns(rights->userns, CLONE_NEWUSER) < 0)) {
+        (as_root && sandbox_keyed_setns(rights->userns, CLONE_NEWUSER) < 0)) {
         return -errno;
     }
     /* These two report no error, but return the id that held before. */

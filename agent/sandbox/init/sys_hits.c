@@ -18,7 +18,7 @@ static uint8_t hits_of(const struct statfs *s, uint8_t full)
 }
 
 /* An overlay answers for its upper layer. */
-void sandbox_hits_look(struct sandbox_result *r, bool hits)
+void sandbox_hits_check(struct sandbox_result *r, bool hits)
 {
     struct statfs s;
 
@@ -41,7 +41,7 @@ static uint8_t percent_used(uint64_t all, uint64_t left)
 
 void sandbox_hits_from_outside(int64_t init_pid, bool on_disk, struct sandbox_fullness *ret)
 {
-    enum { PIECE = 2 << 20 }; /* ext4 refuses a write when so much finds no room */
+    enum { CHUNK = 2 << 20 }; /* ext4 refuses a write when so much finds no room */
     char path[48];
     struct statfs s;
 
@@ -52,7 +52,7 @@ void sandbox_hits_from_outside(int64_t init_pid, bool on_disk, struct sandbox_fu
     }
     ret->hits |= hits_of(&s, SANDBOX_HIT_DISK);
     ret->percent[SANDBOX_FILL_DISK] = percent_used(s.f_blocks, s.f_bavail);
-    if (on_disk && s.f_bavail < s.f_blocks / 2 && s.f_bavail * (uint64_t)s.f_bsize < PIECE) {
+    if (on_disk && s.f_bavail < s.f_blocks / 2 && s.f_bavail * (uint64_t)s.f_bsize < CHUNK) {
         ret->hits |= SANDBOX_HIT_DISK;
     }
     ret->percent[SANDBOX_FILL_FILES] = percent_used(s.f_files, s.f_ffree);

@@ -19,7 +19,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "agent/sandbox/init/sys_gate.h"
+#include "agent/sandbox/init/sys_keyed.h"
 #include "agent/sandbox/sys_data.h"
 #include "common/insist.h"
 
@@ -29,7 +29,7 @@ enum { PIPE_BYTES = 1 << 20, OOM_GRACE_US = 50000, JOB_STACK = 128 * 1024 };
 enum { SHUTDOWN_US = 90 * 1000000 };
 
 /* A start is told so long after it: what is over by then is told in one message. */
-enum { TELL_AFTER_US = 1000 };
+enum { REPORT_AFTER_US = 1000 };
 
 enum { PROGRESS_US = 1000000 };
 
@@ -43,7 +43,7 @@ struct init {
     bool alone;              /* and there is no other process in the sandbox */
     bool rest;               /* others may still end by themselves, within the grace */
     int status;              /* its wait status */
-    uint64_t tell_us;        /* when STARTED is to be told; 0: it was */
+    uint64_t report_us;      /* when STARTED is to be told; 0: it was */
     uint64_t progress_us;    /* the next look at what the job says of it; 0: never */
     uint64_t deadline_us;    /* 0: none */
     uint64_t kill_us;        /* when SIGKILL follows the stop signal; 0: not asked */
@@ -61,10 +61,10 @@ static void init_report(struct init *in, struct slot_report *r)
     (void)sys_send_fds(in->job->fd[SPAWN_FD_SOCK], r, sizeof(*r), &in->mounts,
                        in->mounts >= 0 ? 1 : 0);
     in->mounts = fd_close(in->mounts);
-    in->tell_us = 0;
+    in->report_us = 0;
 }
 
-static void init_tell_started(struct init *in)
+static void init_report_started(struct init *in)
 {
     struct slot_report r = { .kind = REPORT_STARTED };
     init_report(in, &r);
@@ -140,31 +140,33 @@ static int open_pipe(int fds[2], struct err *e)
 static int init_build(struct init *in, struct err *e)
 {
     struct sandbox_job *job = in->job;
-    if (sandbox_gate_unshare(CLONE_NEWCGROUP) < 0) {
+    if (sandbox_keyed_unshare(CLONE_NEWCGROUP) < 0) {
         return err_set(e, -errno, "make a cgroup namespace");
     }
     if (job->spec.limits.network == SANDBOX_NETWORK_HOST &&
-        (job->box->host_netns < 0 || sandbox_gate_setns(job->box->host_netns, CLONE_NEWNET) < 0)) {
+        (job->box->host_netns < 0 || sandbox_keyed_setns(job->box->host_netns, CLONE_NEWNET) < 0)) {
         return err_say(e, -EPERM, "this node does not allow the host's network to jobs");
     }
     if (job->spec.limits.network == SANDBOX_NETWORK_NAT &&
         (job->fd[SPAWN_FD_NET] < 0 ||
-         sandbox_gate_setns(job->fd[SPAWN_FD_NET], CLONE_NEWNET) < 0)) {
+         sandbox_keyed_setns(job->fd[SPAWN_FD_NET], CLONE_NEWNET) < 0)) {
         return err_set(e, -errno, "enter the run's network namespace");
     }
     job->empty_fd = job->spec.process_one ? sandbox_mount_empty() : -1;
     if (job->spec.process_one && job->empty_fd < 0) {
         return err_set(e, job->empty_fd, "open the sandbox's empty directory");
     }
-    int rc = job->outfit != NULL && job->outfit->has_dev ? sandbox_mount_own_dev(job->box, e) : 0;
+    int rc = job->attachments != NULL && job->attachments->has_dev
+                 ? sandbox_mount_own_dev(job->box, e)
+                 : 0;
     rc = rc == 0 ? sandbox_mount_apply(job->box, &job->plan, e) : rc;
     if (rc == 0) {
         rc = open_own_files(job, e);
     }
-    if (rc == 0 && job->outfit != NULL) {
-        rc = sandbox_outfit_attach(job, e);
-        in->result.caches = (uint8_t)job->outfit->caches;
-        job->outfit = sandbox_outfit_free(job->outfit);
+    if (rc == 0 && job->attachments != NULL) {
+        rc = sandbox_attachments_attach(job, e);
+        in->result.caches = (uint8_t)job->attachments->caches;
+        job->attachments = sandbox_attachments_free(job->attachments);
     }
     if (rc == 0) {
         rc = open_pipe(job->out_pipe, e);
@@ -190,7 +192,7 @@ static void init_bequeath(const struct init *in)
     char score[16];
     snprintf(score, sizeof(score), "%d", in->job->box->job_oom_score);
     (void)sys_write_text(AT_FDCWD, "/proc/self/oom_score_adj", score);
-    (void)sandbox_gate_new_keyring();
+    (void)sandbox_keyed_new_keyring();
     sandbox_rlimit_memlock(&in->job->spec);
 }
 
@@ -245,7 +247,7 @@ static int init_clone(struct init *in, struct err *e)
     if (one && socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, job->turn) < 0) {
         return err_set(e, -errno, "make a socket pair");
     }
-    if (one && sandbox_gate_unshare(CLONE_NEWPID) < 0) {
+    if (one && sandbox_keyed_unshare(CLONE_NEWPID) < 0) {
         return err_set(e, -errno, "make the job's pid namespace");
     }
     int rc = one ? 0 : sandbox_init_confine(job->box->init_id, e);
@@ -255,7 +257,7 @@ static int init_clone(struct init *in, struct err *e)
     if (!one && job->request.ahead != 0) {
         init_rehearse(in);
     }
-    in->filter_key = has_results(in) ? sandbox_gate_key() : 0;
+    in->filter_key = has_results(in) ? sandbox_seccomp_key() : 0;
     in->child = clone(sandbox_job_main, stack + sizeof(stack), CLONE_VM | SIGCHLD, job);
     if (in->child < 0) {
         return err_set(e, -errno, "clone the job's process");
@@ -308,7 +310,7 @@ static void init_started(struct init *in)
     in->result.started_mono_us = at;
     in->result.started_wall_us = in->job->exec_wall_us;
     in->result.setup_us = at - in->job->start.arrival_us;
-    in->tell_us = at + TELL_AFTER_US;
+    in->report_us = at + REPORT_AFTER_US;
     /* Nothing wakes the init of an idle worker. */
     in->progress_us = !sandbox_door_is_workers(in->job->spec.door) ? at + PROGRESS_US / 4 : 0;
     if (in->job->spec.limits.timeout_ms != 0) {
@@ -438,8 +440,8 @@ static uint64_t earlier(uint64_t a, uint64_t b)
 static int init_timers(struct init *in)
 {
     uint64_t now = sys_mono_us();
-    if (in->tell_us != 0 && now >= in->tell_us) {
-        init_tell_started(in);
+    if (in->report_us != 0 && now >= in->report_us) {
+        init_report_started(in);
     }
     if (in->deadline_us != 0 && now >= in->deadline_us) {
         in->deadline_us = 0;
@@ -455,10 +457,10 @@ static int init_timers(struct init *in)
     if (in->progress_us != 0 && now >= in->progress_us) {
         sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_PROGRESS);
         in->progress_us = now + PROGRESS_US;
-        sandbox_hits_look(&in->result, false);
+        sandbox_hits_check(&in->result, false);
     }
     uint64_t next =
-        earlier(earlier(in->kill_us, in->all_us), earlier(in->deadline_us, in->tell_us));
+        earlier(earlier(in->kill_us, in->all_us), earlier(in->deadline_us, in->report_us));
     next = earlier(next, in->progress_us);
     return next == 0 ? -1 : (int)((next - now + 999) / 1000);
 }
@@ -474,7 +476,7 @@ static void init_pump(struct init *in, short out_events)
         (void)sandbox_pump_step(&in->pump, out);
     }
     if (sandbox_pump_step(&in->pump, &in->pump.err) > 0) {
-        sandbox_hits_look(&in->result, true);
+        sandbox_hits_check(&in->result, true);
     }
     if (out->total > out->cap && !in->job->spec.limits.output_truncate &&
         in->why != SANDBOX_OUTPUT) {
@@ -525,7 +527,7 @@ static void init_serve(struct init *in)
 static void init_drain(struct init *in)
 {
     /* A job that succeeds made do with what there was. */
-    sandbox_hits_look(&in->result, in->status != 0);
+    sandbox_hits_check(&in->result, in->status != 0);
     if (!in->alone) {
         (void)kill(-1, SIGKILL);
     }
@@ -550,8 +552,8 @@ static void init_drain(struct init *in)
 static void init_drain_sockets(struct init *in)
 {
     const bool has_terminal = in->job->spec.door == SANDBOX_DOOR_TERMINAL;
-    if ((has_terminal || in->job->spec.ports_len != 0) && in->tell_us != 0) {
-        init_tell_started(in);
+    if ((has_terminal || in->job->spec.ports_len != 0) && in->report_us != 0) {
+        init_report_started(in);
     }
     if (has_terminal) {
         sandbox_terminal_drain(in->job);
@@ -622,7 +624,7 @@ static void result_files(struct init *in, struct sandbox_result *r)
         (void)kill(-1, SIGKILL); /* a fork may have slipped through */
     }
     in->alone = true;
-    sandbox_gate_set_key(in->filter_key);
+    sandbox_seccomp_set_key(in->filter_key);
     in->filter_key = 0;
     int rc = sandbox_job_enter(job->box->userns, &e);
     (void)prctl(PR_SET_DUMPABLE, 0, 0, 0, 0);
@@ -681,8 +683,8 @@ static void init_finish(struct init *in)
     if (in->alone || (kill(-1, 0) < 0 && errno == ESRCH)) {
         init_report(in, &ended);
         init_await_leave(in);
-    } else if (in->tell_us != 0) {
-        init_tell_started(in);
+    } else if (in->report_us != 0) {
+        init_report_started(in);
     }
     _exit(0);
 }

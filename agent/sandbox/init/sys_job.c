@@ -19,7 +19,7 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-#include "agent/sandbox/init/sys_gate.h"
+#include "agent/sandbox/init/sys_keyed.h"
 #include "agent/sandbox/sys_data.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -317,8 +317,8 @@ static int job_descriptors(struct sandbox_job *job, struct err *e)
 
 int sandbox_job_enter(int userns, struct err *e)
 {
-    int rc = sandbox_gate_setns(userns, CLONE_NEWUSER) < 0 ? -errno : 0;
-    sandbox_gate_set_key(0);
+    int rc = sandbox_keyed_setns(userns, CLONE_NEWUSER) < 0 ? -errno : 0;
+    sandbox_seccomp_set_key(0);
     (void)close(userns);
     if (rc < 0) {
         return err_set(e, rc, "enter the user namespace");
@@ -399,10 +399,10 @@ static void job_await_run(struct sandbox_job *job, const struct sandbox_user *u,
 {
     size_t n = 0;
     struct slot_report r = { .kind = REPORT_PREPARED, .uid = u->uid, .gid = u->gid };
-    const int told[] = { JOB_FD_UTS, JOB_FD_SECRETS };
+    const int reported[] = { JOB_FD_UTS, JOB_FD_SECRETS };
     fds[START_FD_SPEC] = fds[START_FD_PAYLOAD] = -1;
     if (job->request.ahead != 0) {
-        (void)sys_send_fds(JOB_FD_SOCK, &r, sizeof(r), told, job->spec.secrets ? 2 : 1);
+        (void)sys_send_fds(JOB_FD_SOCK, &r, sizeof(r), reported, job->spec.secrets ? 2 : 1);
         (void)close(JOB_FD_UTS);
         (void)close(JOB_FD_SECRETS);
         job_be_batch(true);

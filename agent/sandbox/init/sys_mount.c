@@ -13,7 +13,7 @@
 #include <sys/sysmacros.h>
 #include <unistd.h>
 
-#include "agent/sandbox/init/sys_gate.h"
+#include "agent/sandbox/init/sys_keyed.h"
 #include "agent/sandbox/init/sys_mount_attr.h"
 #include "agent/sandbox/sys_sandbox.h"
 #include "common/insist.h"
@@ -21,7 +21,7 @@
 static int mount_at(const char *type, const char *path, unsigned long flags, const char *options,
                     struct err *e)
 {
-    if (sandbox_gate_mount(type, path, type, flags, options) < 0) {
+    if (sandbox_keyed_mount(type, path, type, flags, options) < 0) {
         return err_set(e, -errno, "mount %s at '%s'", type, path);
     }
     return 0;
@@ -30,7 +30,7 @@ static int mount_at(const char *type, const char *path, unsigned long flags, con
 /* The mount at `from` on top of `to`, with the flags that it has. */
 static int mount_bind(const char *from, const char *to)
 {
-    return sandbox_gate_mount(from, to, NULL, MS_BIND, NULL) < 0 ? -errno : 0;
+    return sandbox_keyed_mount(from, to, NULL, MS_BIND, NULL) < 0 ? -errno : 0;
 }
 
 /* A file that only the host's root may open is closed to everybody inside as it is: no id of a
@@ -176,12 +176,12 @@ int sandbox_mount_prepare_slot(const struct slot_box *box, const struct sandbox_
 {
     static const char *const not_ours[] = { "proc", "exe" };
     static const char *const dirs[] = { "l", "u", "r", "b", "dev", "sys", "m" };
-    if (sandbox_gate_unshare(CLONE_NEWNS | (sandbox_plan_has_groups(base) ? CLONE_NEWCGROUP : 0)) <
+    if (sandbox_keyed_unshare(CLONE_NEWNS | (sandbox_plan_has_groups(base) ? CLONE_NEWCGROUP : 0)) <
         0) {
         return err_set(e, -errno, "make a mount namespace");
     }
     for (size_t i = 0; i < ARRAY_LEN(not_ours); i++) {
-        (void)sandbox_gate_umount2(not_ours[i], MNT_DETACH | UMOUNT_NOFOLLOW);
+        (void)sandbox_keyed_umount2(not_ours[i], MNT_DETACH | UMOUNT_NOFOLLOW);
     }
     /* A root of the slot's own: the launcher's is shared with it otherwise. */
     int rc = mount_at("tmpfs", "slot", MS_NOSUID | MS_NODEV, "size=64k,nr_inodes=512,mode=755", e);
@@ -192,12 +192,12 @@ int sandbox_mount_prepare_slot(const struct slot_box *box, const struct sandbox_
     for (size_t i = 0; i < ARRAY_LEN(moved); i++) {
         char to[32];
         snprintf(to, sizeof(to), "slot/%s", moved[i]);
-        if (mkdir(to, 0755) < 0 || sandbox_gate_mount(moved[i], to, NULL, MS_MOVE, NULL) < 0) {
+        if (mkdir(to, 0755) < 0 || sandbox_keyed_mount(moved[i], to, NULL, MS_MOVE, NULL) < 0) {
             return err_set(e, -errno, "move '%s'", moved[i]);
         }
     }
-    if (chdir("slot") < 0 || sandbox_gate_mount(".", "/", NULL, MS_MOVE, NULL) < 0 ||
-        sandbox_gate_chroot(".") < 0 || chdir("/") < 0) {
+    if (chdir("slot") < 0 || sandbox_keyed_mount(".", "/", NULL, MS_MOVE, NULL) < 0 ||
+        sandbox_keyed_chroot(".") < 0 || chdir("/") < 0) {
         return err_set(e, -errno, "enter the slot's root");
     }
     for (size_t i = 0; i < ARRAY_LEN(dirs); i++) {
@@ -205,7 +205,7 @@ int sandbox_mount_prepare_slot(const struct slot_box *box, const struct sandbox_
             return err_set(e, -errno, "make '%s'", dirs[i]);
         }
     }
-    if (sandbox_gate_setns(box->netns, CLONE_NEWNET) < 0) {
+    if (sandbox_keyed_setns(box->netns, CLONE_NEWNET) < 0) {
         return err_set(e, -errno, "enter the slot's network namespace");
     }
     rc = prepare_dev(box, e);
@@ -231,7 +231,7 @@ int sandbox_mount_detach_layer(unsigned n)
 {
     char path[32];
     snprintf(path, sizeof(path), "l/%u", n);
-    return sandbox_gate_umount2(path, MNT_DETACH | UMOUNT_NOFOLLOW) < 0 ? -errno : 0;
+    return sandbox_keyed_umount2(path, MNT_DETACH | UMOUNT_NOFOLLOW) < 0 ? -errno : 0;
 }
 
 /* ---- the plan's steps ---- */
@@ -254,7 +254,7 @@ static int step_secrets(const struct slot_box *box, const struct plan_step *s, s
                      (unsigned long long)s->size, (unsigned long long)s->inodes, s->mode,
                      box->root_id, box->root_id);
     snprintf(options + n, sizeof(options) - (size_t)n, ",noswap");
-    if (sandbox_gate_mount("tmpfs", s->path, "tmpfs", flags, options) == 0) {
+    if (sandbox_keyed_mount("tmpfs", s->path, "tmpfs", flags, options) == 0) {
         return 0;
     }
     options[n] = '\0';
@@ -294,8 +294,8 @@ static void step_cgroup(const struct plan_step *s)
 {
     const unsigned long flags = MS_NOSUID | MS_NODEV | MS_NOEXEC | MS_RDONLY;
     const bool v2 = s->text[0] == '\0';
-    (void)sandbox_gate_mount("cgroup", s->path, v2 ? "cgroup2" : "cgroup", flags,
-                             v2 ? NULL : s->text);
+    (void)sandbox_keyed_mount("cgroup", s->path, v2 ? "cgroup2" : "cgroup", flags,
+                              v2 ? NULL : s->text);
 }
 
 void sandbox_mount_group_again(const char *controllers)
@@ -303,8 +303,8 @@ void sandbox_mount_group_again(const char *controllers)
     char path[PLAN_GROUP_CAP + sizeof(PLAN_GROUPS)];
     snprintf(path, sizeof(path), PLAN_GROUPS "/%s", controllers);
     const struct plan_step step = { .op = PLAN_CGROUP, .path = path, .text = controllers };
-    if (controllers[0] != '\0' && sandbox_gate_unshare(CLONE_NEWCGROUP) == 0) {
-        (void)sandbox_gate_umount2(path, MNT_DETACH | UMOUNT_NOFOLLOW);
+    if (controllers[0] != '\0' && sandbox_keyed_unshare(CLONE_NEWCGROUP) == 0) {
+        (void)sandbox_keyed_umount2(path, MNT_DETACH | UMOUNT_NOFOLLOW);
         step_cgroup(&step);
     }
 }
@@ -359,8 +359,8 @@ static int step_seal(const struct plan_step *s, struct err *e)
  * climb out of a mere chroot, and would find the slot's directories there. */
 static int step_root(const struct plan_step *s, struct err *e)
 {
-    if (chdir(s->path) < 0 || sandbox_gate_mount(".", "/", NULL, MS_MOVE, NULL) < 0 ||
-        sandbox_gate_chroot(".") < 0) {
+    if (chdir(s->path) < 0 || sandbox_keyed_mount(".", "/", NULL, MS_MOVE, NULL) < 0 ||
+        sandbox_keyed_chroot(".") < 0) {
         return err_set(e, -errno, "enter the sandbox's root");
     }
     return 0;
@@ -372,7 +372,7 @@ static int step_apply(const struct slot_box *box, const struct plan_step *s, str
     case PLAN_TMPFS:
         return step_tmpfs(box, s, e);
     case PLAN_DISK:
-        return sandbox_gate_move_mount(s->fd, "", AT_FDCWD, s->path, MOVE_MOUNT_F_EMPTY_PATH) < 0
+        return sandbox_keyed_move_mount(s->fd, "", AT_FDCWD, s->path, MOVE_MOUNT_F_EMPTY_PATH) < 0
                    ? err_set(e, -errno, "attach the run's disk")
                    : 0;
     case PLAN_SECRETS:
@@ -386,7 +386,7 @@ static int step_apply(const struct slot_box *box, const struct plan_step *s, str
     case PLAN_OVERLAY:
         return mount_at("overlay", s->path, MS_NODEV | (s->nosuid ? MS_NOSUID : 0), s->text, e);
     case PLAN_MOVE:
-        return sandbox_gate_mount(s->text, s->path, NULL, MS_MOVE, NULL) < 0
+        return sandbox_keyed_mount(s->text, s->path, NULL, MS_MOVE, NULL) < 0
                    ? err_set(e, -errno, "move '%s' to '%s'", s->text, s->path)
                    : 0;
     case PLAN_PROC:
@@ -401,7 +401,7 @@ static int step_apply(const struct slot_box *box, const struct plan_step *s, str
     case PLAN_READONLY:
         return mount_readonly(s->path, e);
     case PLAN_HOSTNAME:
-        return sandbox_gate_sethostname(s->text, strlen(s->text)) < 0
+        return sandbox_keyed_sethostname(s->text, strlen(s->text)) < 0
                    ? err_set(e, -errno, "set the host name")
                    : 0;
     case PLAN_ROOT:

@@ -8,7 +8,7 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 
-#include "agent/sandbox/init/sys_gate.h"
+#include "agent/sandbox/init/sys_keyed.h"
 #include "agent/sandbox/init/sys_mount_attr.h"
 #include "common/insist.h"
 #include "common/sys/sys.h"
@@ -36,13 +36,13 @@ static int add_by_remount(const char *path, uint64_t flags)
             all |= known[i].flag;
         }
     }
-    return sandbox_gate_mount(NULL, path, NULL, all, NULL) < 0 ? -errno : 0;
+    return sandbox_keyed_mount(NULL, path, NULL, all, NULL) < 0 ? -errno : 0;
 }
 
 int sandbox_mount_add(const char *path, uint64_t flags)
 {
     struct mount_attr a = { .attr_set = flags };
-    if (sandbox_gate_mount_setattr(AT_FDCWD, path, AT_SYMLINK_NOFOLLOW, &a, sizeof(a)) == 0) {
+    if (sandbox_keyed_mount_setattr(AT_FDCWD, path, AT_SYMLINK_NOFOLLOW, &a, sizeof(a)) == 0) {
         return 0;
     }
     return errno == ENOSYS ? add_by_remount(path, flags) : -errno;
@@ -52,7 +52,7 @@ int sandbox_mount_attach(const char *from, int userns, const char *to, struct er
 {
     const uint64_t flags = MOUNT_ATTR_RDONLY | MOUNT_ATTR_NODEV | MOUNT_ATTR_NOSUID;
     struct mount_attr a = { .attr_set = flags };
-    AUTO_FD int fd = sandbox_gate_open_tree(
+    AUTO_FD int fd = sandbox_keyed_open_tree(
         AT_FDCWD, from, OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | AT_SYMLINK_NOFOLLOW);
     if (fd < 0) {
         return err_set(e, errno == ENOENT ? -ESTALE : -errno, "clone '%.19s'", from);
@@ -61,16 +61,16 @@ int sandbox_mount_attach(const char *from, int userns, const char *to, struct er
         a.attr_set |= MOUNT_ATTR_IDMAP;
         a.userns_fd = (unsigned)userns;
     }
-    const bool set = sandbox_gate_mount_setattr(fd, "", AT_EMPTY_PATH, &a, sizeof(a)) == 0;
+    const bool set = sandbox_keyed_mount_setattr(fd, "", AT_EMPTY_PATH, &a, sizeof(a)) == 0;
     if (!set && (userns >= 0 || errno != ENOSYS)) {
         return err_set(e, -errno, "map the owners of files in '%.19s'", from);
     }
-    if (sandbox_gate_move_mount(fd, "", AT_FDCWD, to, MOVE_MOUNT_F_EMPTY_PATH) < 0) {
+    if (sandbox_keyed_move_mount(fd, "", AT_FDCWD, to, MOVE_MOUNT_F_EMPTY_PATH) < 0) {
         return err_set(e, -errno, "attach '%.19s'", from);
     }
     int rc = set ? 0 : add_by_remount(to, flags);
     if (rc < 0) {
-        (void)sandbox_gate_umount2(to, MNT_DETACH | UMOUNT_NOFOLLOW);
+        (void)sandbox_keyed_umount2(to, MNT_DETACH | UMOUNT_NOFOLLOW);
         return err_set(e, rc, "make '%.19s' read-only", from);
     }
     return 0;
@@ -82,15 +82,15 @@ int sandbox_mount_place(int tree, uint64_t flags, int userns, int place)
                             .propagation = MS_PRIVATE,
                             .userns_fd = userns >= 0 ? (unsigned)userns : 0 };
     char path[32];
-    const bool set = sandbox_gate_mount_setattr(tree, "", AT_EMPTY_PATH, &a, sizeof(a)) == 0;
+    const bool set = sandbox_keyed_mount_setattr(tree, "", AT_EMPTY_PATH, &a, sizeof(a)) == 0;
     if ((!set && (userns >= 0 || errno != ENOSYS)) ||
-        sandbox_gate_move_mount(tree, "", place, "",
-                                MOVE_MOUNT_F_EMPTY_PATH | MOVE_MOUNT_T_EMPTY_PATH) < 0) {
+        sandbox_keyed_move_mount(tree, "", place, "",
+                                 MOVE_MOUNT_F_EMPTY_PATH | MOVE_MOUNT_T_EMPTY_PATH) < 0) {
         return -errno;
     }
     snprintf(path, sizeof(path), "/proc/self/fd/%d", tree);
     return set ? 0
-           : sandbox_gate_mount(NULL, path, NULL, MS_PRIVATE, NULL) < 0
+           : sandbox_keyed_mount(NULL, path, NULL, MS_PRIVATE, NULL) < 0
                ? -errno
                : add_by_remount(path, flags);
 }
@@ -98,18 +98,18 @@ int sandbox_mount_place(int tree, uint64_t flags, int userns, int place)
 /* A mount keeps its flags after it was detached again. */
 static int forbid_by_remount(int fd, const char *spare)
 {
-    if (sandbox_gate_unshare(CLONE_NEWNS) < 0 ||
-        sandbox_gate_move_mount(fd, "", AT_FDCWD, spare, MOVE_MOUNT_F_EMPTY_PATH) < 0) {
+    if (sandbox_keyed_unshare(CLONE_NEWNS) < 0 ||
+        sandbox_keyed_move_mount(fd, "", AT_FDCWD, spare, MOVE_MOUNT_F_EMPTY_PATH) < 0) {
         return -errno;
     }
     int rc = add_by_remount(spare, MOUNT_ATTR_NOEXEC | MOUNT_ATTR_RDONLY);
-    return sandbox_gate_umount2(spare, MNT_DETACH | UMOUNT_NOFOLLOW) < 0 && rc == 0 ? -errno : rc;
+    return sandbox_keyed_umount2(spare, MNT_DETACH | UMOUNT_NOFOLLOW) < 0 && rc == 0 ? -errno : rc;
 }
 
 int sandbox_mount_forbid_exec(int fd, const char *spare)
 {
     struct mount_attr a = { .attr_set = MOUNT_ATTR_NOEXEC | MOUNT_ATTR_RDONLY };
-    if (sandbox_gate_mount_setattr(fd, "", AT_EMPTY_PATH, &a, sizeof(a)) == 0) {
+    if (sandbox_keyed_mount_setattr(fd, "", AT_EMPTY_PATH, &a, sizeof(a)) == 0) {
         return 0;
     }
     return errno == ENOSYS ? forbid_by_remount(fd, spare) : -errno;
@@ -117,9 +117,9 @@ int sandbox_mount_forbid_exec(int fd, const char *spare)
 
 int sandbox_mount_detached(const char *type, unsigned flags)
 {
-    AUTO_FD int fs = sandbox_gate_fsopen(type, FSOPEN_CLOEXEC);
-    int fd = fs < 0 || sandbox_gate_fsconfig(fs, FSCONFIG_CMD_CREATE, NULL, NULL, 0) < 0
+    AUTO_FD int fs = sandbox_keyed_fsopen(type, FSOPEN_CLOEXEC);
+    int fd = fs < 0 || sandbox_keyed_fsconfig(fs, FSCONFIG_CMD_CREATE, NULL, NULL, 0) < 0
                  ? -1
-                 : sandbox_gate_fsmount(fs, FSMOUNT_CLOEXEC, flags);
+                 : sandbox_keyed_fsmount(fs, FSMOUNT_CLOEXEC, flags);
     return fd < 0 ? -errno : fd;
 }

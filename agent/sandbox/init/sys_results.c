@@ -22,7 +22,7 @@
 #include "agent/sandbox/sys_sandbox.h"
 #include "common/ustar.h"
 
-enum { DEPTH_MAX = 64, NAME_BYTES_MAX = 2048, PIECE = 8 << 20 };
+enum { DEPTH_MAX = 64, NAME_BYTES_MAX = 2048, CHUNK = 8 << 20 };
 
 static const char zeroes[USTAR_END];
 
@@ -87,13 +87,13 @@ static int put_file(struct pack *p, int dir, const char *name, const struct stat
                     : put_head(p, USTAR_FILE, st, STR(""));
 
     while (rc == 0 && left > 0) {
-        const ssize_t n = sendfile(p->out, fd, NULL, left < PIECE ? (size_t)left : PIECE);
+        const ssize_t n = sendfile(p->out, fd, NULL, left < CHUNK ? (size_t)left : CHUNK);
         if (n <= 0) {
             return err_set(p->e, n < 0 ? -errno : -EIO, "its result '%.150s' could not be kept",
                            p->path);
         }
         left -= (uint64_t)n;
-        if ((p->bytes + (uint64_t)n) / PIECE != p->bytes / PIECE) {
+        if ((p->bytes + (uint64_t)n) / CHUNK != p->bytes / CHUNK) {
             (void)sync_file_range(p->out, 0, 0,
                                   SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE);
         }

@@ -8,7 +8,7 @@
  * x32) kills the process: its calls would pass the argument checks.
  *
  * Built once: compares by halves over ranges of numbers with one answer, a fifth of the
- * instructions that libseccomp makes of them. A slot's filter ends in two gates (sys_gate.h).
+ * instructions that libseccomp makes of them. A slot's filter ends in two gates (sys_keyed.h).
  */
 #include <errno.h>
 #include <linux/audit.h>
@@ -24,7 +24,7 @@
 #include <unistd.h>
 
 #include "agent/sandbox/init/sys_calls.h"
-#include "agent/sandbox/init/sys_gate.h"
+#include "agent/sandbox/init/sys_keyed.h"
 #include "agent/sandbox/sys_sandbox.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -509,7 +509,7 @@ static const struct sock_filter prologue[] = {
 enum { CALLS_MAX = 1024, RANGES_MAX = 256 };
 /* These stand for an answer until put_gates() makes jumps of them. clone3 is unknown to a job, so
  * that C libraries fall back to clone, whose flags are not in memory. */
-enum { TO_GATE_EPERM = 1, TO_GATE_ENOSYS = 2 };
+enum { NEEDS_KEY_EPERM = 1, NEEDS_KEY_ENOSYS = 2 };
 struct range {
     uint32_t from;
     uint32_t action;
@@ -537,8 +537,8 @@ static int find_ranges(unsigned kind, struct range ret[RANGES_MAX], size_t *ret_
     name_calls(allowed, ARRAY_LEN(allowed), SECCOMP_RET_ALLOW, actions);
     name_calls(refused, ARRAY_LEN(refused), SECCOMP_RET_ERRNO | EPERM, actions);
     if ((kind & FILTER_GATED) != 0) {
-        name_calls(gated, ARRAY_LEN(gated), TO_GATE_EPERM, actions);
-        actions[SYS_clone3] = TO_GATE_ENOSYS;
+        name_calls(gated, ARRAY_LEN(gated), NEEDS_KEY_EPERM, actions);
+        actions[SYS_clone3] = NEEDS_KEY_ENOSYS;
     }
     if ((kind & FILTER_STRICT) == 0) {
         name_calls(usual, ARRAY_LEN(usual), SECCOMP_RET_ALLOW, actions);
@@ -596,8 +596,8 @@ static size_t put_gates(struct sock_filter *code, size_t len)
 {
     for (size_t i = 0; i < len; i++) {
         if (code[i].code == (BPF_RET | BPF_K) &&
-            (code[i].k == TO_GATE_EPERM || code[i].k == TO_GATE_ENOSYS)) {
-            const size_t gate = len + (code[i].k == TO_GATE_EPERM ? 0 : GATE);
+            (code[i].k == NEEDS_KEY_EPERM || code[i].k == NEEDS_KEY_ENOSYS)) {
+            const size_t gate = len + (code[i].k == NEEDS_KEY_EPERM ? 0 : GATE);
             code[i] = (struct sock_filter)BPF_STMT(BPF_JMP | BPF_JA, (uint32_t)(gate - i - 1));
         }
     }
@@ -645,8 +645,8 @@ static void put_key(const struct sock_fprog *filter, uint64_t key)
 
 int sandbox_filter_load_gated(const struct sock_fprog *filter, struct err *e)
 {
-    sandbox_gate_set_key(sys_random_u64());
-    put_key(filter, sandbox_gate_key());
+    sandbox_seccomp_set_key(sys_random_u64());
+    put_key(filter, sandbox_seccomp_key());
     int rc = sandbox_filter_load(filter, e);
     put_key(filter, 0);
     return rc;

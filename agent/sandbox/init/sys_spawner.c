@@ -3,7 +3,7 @@
  * namespace that holds the slot's templates and id-mapped layers. For each run it clones a set-up
  * process into new namespaces, as the launcher's child (CLONE_PARENT), so that no cgroup.procs is
  * written on the path of a run. While a run lives it holds that run's disk and caches; nothing else
- * of a run is left in it. It lives under the jobs' seccomp filter (sys_gate.h).
+ * of a run is left in it. It lives under the jobs' seccomp filter (sys_keyed.h).
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -19,7 +19,7 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-#include "agent/sandbox/init/sys_gate.h"
+#include "agent/sandbox/init/sys_keyed.h"
 #include "agent/sandbox/init/sys_mount_attr.h"
 #include "agent/sandbox/sys_data.h"
 #include "common/insist.h"
@@ -132,7 +132,7 @@ static int spawner_plan(struct spawner *s, struct sandbox_job *job, uint32_t *at
         .strict = s->box->strict,
         .proc_needless = job->request.proc_needless,
         .groups_v2 = job->fd[SPAWN_FD_CGROUP] >= 0,
-        .disk = job->outfit != NULL ? job->outfit->disk : -1,
+        .disk = job->attachments != NULL ? job->attachments->disk : -1,
     };
     return sandbox_plan_make(&spec, &facts, &job->plan, e);
 }
@@ -167,7 +167,7 @@ static pid_t spawner_clone(const struct spawner *s, struct sandbox_job *job, int
         a.flags |= CLONE_INTO_CGROUP;
         a.cgroup = (unsigned)job->fd[SPAWN_FD_CGROUP];
     }
-    const pid_t pid = sandbox_gate_clone3(&a, sizeof(a));
+    const pid_t pid = sandbox_keyed_clone3(&a, sizeof(a));
     return pid < 0 ? -errno : pid;
 }
 
@@ -210,9 +210,9 @@ static void spawner_built(struct spawner *s, struct sandbox_job *job)
     if (!sandbox_pool_has_kind(&job->spec)) {
         mem_wipe(s->spec, s->spec_len);
     }
-    if (job->outfit != NULL) {
-        s->disk = fd_take(&job->outfit->disk);
-        job->outfit = sandbox_outfit_free(job->outfit);
+    if (job->attachments != NULL) {
+        s->disk = fd_take(&job->attachments->disk);
+        job->attachments = sandbox_attachments_free(job->attachments);
     }
     sandbox_spec_release(&job->spec);
 }
@@ -226,7 +226,7 @@ static void spawner_build(struct spawner *s, struct sandbox_job *job)
     spawner_let_go(s);
     spawner_free_ports(s);
     if (rc == 0 && sandbox_spec_has_outfit(&job->spec)) {
-        rc = sandbox_outfit_gather(job, &s->caches, &e);
+        rc = sandbox_attachments_gather(job, &s->caches, &e);
     }
     if (rc == 0) {
         rc = spawner_plan(s, job, &r.attached, &e);
@@ -290,7 +290,7 @@ static void spawner_clean(struct spawner *s)
 static void spawner_await(struct spawner *s)
 {
     struct pollfd p = { .fd = s->box->sock, .events = POLLIN };
-    for (int ms; (ms = sandbox_cache_look(&s->caches)) >= 0 && poll(&p, 1, ms) == 0;) {
+    for (int ms; (ms = sandbox_cache_check(&s->caches)) >= 0 && poll(&p, 1, ms) == 0;) {
     }
 }
 
@@ -479,7 +479,7 @@ static void spawner_main(const struct slot_box *box)
     s->box = box;
     s->disk = s->mounts = s->queues = -1;
     job->box = box;
-    (void)sandbox_gate_new_keyring();
+    (void)sandbox_keyed_new_keyring();
     /* init must outlive the memory limit, to say what happened. Refused without CAP_SYS_RESOURCE:
      * then the launcher writes the record. */
     (void)sys_write_text(AT_FDCWD, "/proc/self/oom_score_adj", "-1000");

@@ -75,9 +75,9 @@ static bool complete(struct sandbox_result *r, int rc, const struct sandbox_usag
     return changed;
 }
 
-static void tell_ended(struct launcher *l, struct ulid run, uint32_t attempt,
-                       const struct sandbox_result *r, const struct sandbox_usage *usage,
-                       bool adopted)
+static void report_ended(struct launcher *l, struct ulid run, uint32_t attempt,
+                         const struct sandbox_result *r, const struct sandbox_usage *usage,
+                         bool adopted)
 {
     struct sandbox_msg m = { .type = SANDBOX_MSG_ENDED,
                              .run = run,
@@ -134,18 +134,18 @@ void sandbox_adopt_end(struct launcher *l, int run_dir, struct ulid run, uint32_
     if (complete(&r, rc, &kept, &state, shutdown)) {
         (void)sandbox_rundir_record_write(run_dir, &r);
     }
-    tell_ended(l, run, attempt, &r, &kept, adopted);
+    report_ended(l, run, attempt, &r, &kept, adopted);
 }
 
-void sandbox_adopt_end_told(struct launcher *l, const struct slot *s, struct sandbox_result *r,
-                            const struct sandbox_usage *usage)
+void sandbox_adopt_end_reported(struct launcher *l, const struct slot *s, struct sandbox_result *r,
+                                const struct sandbox_usage *usage)
 {
     struct sandbox_usage kept = *usage;
     kept.hits |= r->exit_code != 0 ? sandbox_groups_hits(&s->file, &s->dirs) : 0;
     if (complete(r, 0, &kept, &s->file, s->l->stopping)) {
         (void)sandbox_rundir_record_write(s->run_dir, r);
     }
-    tell_ended(l, s->run, s->attempt, r, &kept, false);
+    report_ended(l, s->run, s->attempt, r, &kept, false);
     (void)sandbox_rundir_usage_write(s->run_dir, &kept); /* for an agent that comes later */
 }
 
@@ -281,7 +281,7 @@ void sandbox_adopt_at_start(struct launcher *l)
 /* ---- for the agent ---- */
 
 /* The name is the agent's text. */
-static void tell_named(struct launcher *l, const char *name)
+static void report_named(struct launcher *l, const char *name)
 {
     struct ulid run;
     uint32_t attempt;
@@ -320,12 +320,12 @@ void sandbox_adopt_continue(struct launcher *l)
         if (l->adopt.slot < l->slots_len) {
             struct slot *s = &l->slots[l->adopt.slot++];
             if (s->state != SLOT_SETUP && sandbox_slot_find(l, s->run, s->attempt) == s) {
-                sandbox_slot_tell_started(s, true);
+                sandbox_slot_report_started(s, true);
             }
         } else if (l->adopt.at < SANDBOX_KEEP_MAX &&
                    sys_pread_full(l->adopt.names, name, SANDBOX_DIR_CAP, l->adopt.at) > 0) {
             l->adopt.at += SANDBOX_DIR_CAP;
-            tell_named(l, name);
+            report_named(l, name);
         } else {
             struct sandbox_msg m = { .type = SANDBOX_MSG_ADOPTED };
             sandbox_adopt_stop(l);

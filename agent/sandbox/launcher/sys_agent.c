@@ -194,7 +194,7 @@ int sandbox_agent_start(struct launcher *l, struct err *e)
     l->agent_ready = false;
     l->agent_started_ms = sys_mono_ms();
     l->agent_restart_ms = 0;
-    sandbox_survey_tell(l);
+    sandbox_scan_report(l);
     agent_hello(l);
     return 0;
 }
@@ -540,7 +540,7 @@ static void on_egress(struct launcher *l, const struct sandbox_msg *m)
 }
 
 /* The status is the agent's text: one line of it, or it could say more to systemd than a status. */
-static void tell_ready(const char *status)
+static void report_ready(const char *status)
 {
     char text[SANDBOX_TEXT_MAX + 32];
     snprintf(text, sizeof(text), "READY=1\nSTATUS=%.*s", (int)strcspn(status, "\r\n"), status);
@@ -553,11 +553,11 @@ static void on_ping(struct launcher *l)
     (void)sys_sd_notify(l->stopping ? "WATCHDOG=1\nEXTEND_TIMEOUT_USEC=60000000" : "WATCHDOG=1");
     sandbox_slot_trim(l);
     sandbox_nat_keep(l);
-    if (l->unfinished && l->errands_len == 0) {
-        sandbox_errands_sweep(l);
+    if (l->unfinished && l->helpers_len == 0) {
+        sandbox_helpers_sweep(l);
     }
     sandbox_launcher_refresh(l, false);
-    sandbox_survey_look(l);
+    sandbox_scan_tick(l);
 }
 
 static void agent_request(struct launcher *l, const struct sandbox_msg *m, int *fd)
@@ -567,7 +567,7 @@ static void agent_request(struct launcher *l, const struct sandbox_msg *m, int *
         if (!l->agent_ready) {
             l->agent_ready = true;
             l->agent_backoff_ms = 0;
-            tell_ready(m->text);
+            report_ready(m->text);
             if (l->hup) {
                 (void)kill(l->agent, SIGHUP);
             }
@@ -596,20 +596,20 @@ static void agent_request(struct launcher *l, const struct sandbox_msg *m, int *
         on_egress(l, m);
         break;
     case SANDBOX_MSG_UNPACK:
-        sandbox_errand_layer(l, ERRAND_UNPACK, &m->digest, fd_take(&fd[0]));
+        sandbox_helper_layer(l, HELPER_UNPACK, &m->digest, fd_take(&fd[0]));
         break;
     case SANDBOX_MSG_REMOVE_RUN:
-        sandbox_errand_remove_run(l, m->run, m->attempt);
+        sandbox_helper_remove_run(l, m->run, m->attempt);
         break;
     case SANDBOX_MSG_ADOPT:
         sandbox_adopt_begin(l, fd_take(&fd[0]));
         break;
     case SANDBOX_MSG_KEEP_LAYERS:
-        sandbox_errand_keep_layers(l, fd[0]);
+        sandbox_helper_keep_layers(l, fd[0]);
         break;
     case SANDBOX_MSG_FORGET_CACHES:
         sandbox_cache_forget(l->disks, m->text);
-        sandbox_survey_ask(l);
+        sandbox_scan_ask(l);
         break;
     case SANDBOX_MSG_FULLNESS:
     case SANDBOX_MSG_INVENTORY:

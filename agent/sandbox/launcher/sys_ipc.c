@@ -13,7 +13,7 @@
 #include <sys/shm.h>
 #include <unistd.h>
 
-#include "agent/sandbox/init/sys_gate.h"
+#include "agent/sandbox/init/sys_keyed.h"
 #include "agent/sandbox/init/sys_mount_attr.h"
 #include "agent/sandbox/sys_sandbox.h"
 
@@ -61,6 +61,6 @@ void sandbox_ipc_renew(int *queues)
 {
     if (*queues < 0 || !has_no_queue(*queues) || !has_no_system_v()) {
         fd_close(*queues);
-        *queues = sandbox_gate_unshare(CLONE_NEWIPC) == 0 ? open_queues() : -1;
+        *queues = sandbox_keyed_unshare(CLONE_NEWIPC) == 0 ? open_queues() : -1;
     }
 }

@@ -292,9 +292,9 @@ static int launcher_start(struct launcher *l, struct err *e)
     umask(0022);
     sandbox_rlimit_raise_nofile();
     prctl(PR_SET_DUMPABLE, 0, 0, 0, 0);
-    int told = sys_sd_notify_open();
-    if (told < 0) {
-        log_warn("$NOTIFY_SOCKET: %s", err_name(told));
+    int reported = sys_sd_notify_open();
+    if (reported < 0) {
+        log_warn("$NOTIFY_SOCKET: %s", err_name(reported));
     }
     int rc = sandbox_agent_user_find(l, l->settings->node.user, e);
     rc = rc == 0 ? host_descriptors(l, e) : rc;
@@ -317,7 +317,7 @@ static int launcher_start(struct launcher *l, struct err *e)
     }
     /* A node on which every run fails looks idle, and would draw all runs of the cluster. */
     rc = rc == 0 ? sandbox_idmap_find(l, e) : rc;
-    rc = rc == 0 ? sandbox_survey_start(l, e) : rc;
+    rc = rc == 0 ? sandbox_scan_start(l, e) : rc;
     if (rc < 0) {
         return rc;
     }
@@ -326,10 +326,10 @@ static int launcher_start(struct launcher *l, struct err *e)
     sandbox_adopt_at_start(l);
     sandbox_resctrl_sweep(l);
     sandbox_nat_start(l);
-    sandbox_survey_await(l);
+    sandbox_scan_await(l);
     rc = sandbox_agent_start(l, e);
     if (rc == 0) {
-        sandbox_errands_sweep(l);
+        sandbox_helpers_sweep(l);
     }
     return rc;
 }
@@ -354,7 +354,7 @@ static void on_signals(struct launcher *l)
             if (l->agent > 0) {
                 (void)sys_sd_notify("RELOADING=1");
                 sandbox_launcher_refresh(l, true);
-                sandbox_survey_reload(l);
+                sandbox_scan_reload(l);
                 if (l->agent_ready) {
                     (void)kill(l->agent, SIGHUP);
                 } else {
@@ -405,14 +405,14 @@ static void on_event(struct launcher *l, struct watch *w, uint32_t events)
     case WATCH_COMMON_OOM:
         (void)sandbox_memory_common_oom(l);
         break;
-    case WATCH_ERRAND:
-        sandbox_errand_on_exit(w->owner);
+    case WATCH_HELPER:
+        sandbox_helper_on_exit(w->owner);
         break;
     case WATCH_NAT:
         sandbox_nat_on_news(l);
         break;
-    case WATCH_SURVEY:
-        sandbox_survey_on_exit(l);
+    case WATCH_SCAN:
+        sandbox_scan_on_exit(l);
         break;
     case WATCH_NONE:
     default:
@@ -433,7 +433,7 @@ static bool do_chore(struct launcher *l, bool busy)
     if (sandbox_slot_is_going(l)) {
         return false; /* its init has the files of a run open that may be removed next */
     }
-    return sandbox_errand_chore(l) || sandbox_pool_refill(l, false) || sandbox_slot_chore_base(l) ||
+    return sandbox_helper_chore(l) || sandbox_pool_refill(l, false) || sandbox_slot_chore_base(l) ||
            sandbox_rundir_refill(l);
 }
 
@@ -466,7 +466,7 @@ static void launcher_serve(struct launcher *l)
 {
     while (!l->stopping || l->agent > 0) {
         struct epoll_event events[32];
-        int timeout = sandbox_slot_orders(l, do_chores(l, sandbox_survey_due(l, next_timeout(l))));
+        int timeout = sandbox_slot_orders(l, do_chores(l, sandbox_scan_due(l, next_timeout(l))));
         int n = epoll_wait(l->epoll, events, ARRAY_LEN(events), sandbox_memory_due(l, timeout));
         for (int i = 0; i < n; i++) {
             struct watch *w = events[i].data.ptr;
@@ -531,13 +531,13 @@ int sandbox_launcher_main(const struct sandbox_launcher_config *config)
     l.exe = l.exe_tree = l.host_mnt = l.host_root = l.host_net = l.host_uts = l.layers = l.runs =
         l.spool = l.storage_userns = -1;
     l.agent_sock.fd = l.agent_pid.fd = l.signals.fd = l.memory.oom.fd = -1;
-    l.disks = l.survey.watch.fd = l.survey.making = l.survey.inventory = -1;
+    l.disks = l.scan.watch.fd = l.scan.making = l.scan.inventory = -1;
     for (size_t i = 0; i < BOX_KEYS_MAX; i++) {
         l.keys[i].fd = -1;
     }
     list_init(&l.queue);
     list_init(&l.waiting);
-    list_init(&l.errands);
+    list_init(&l.helpers);
     if (launcher_start(&l, &e) < 0) {
         log_error("%s", e.text);
         return 1;

@@ -14,7 +14,7 @@
 enum {
     RESOLV_MAX = 8192,
     QUEUE_MAX = 4096,
-    ERRANDS_MAX = 4,
+    HELPERS_MAX = 4,
     JOBS_MAX = 1024,
     SPARES_MAX = 16,
     REMOVALS_MAX = 64
@@ -35,9 +35,9 @@ enum watch_kind {
     WATCH_SLOT_BOX,
     WATCH_SLOT_OOM,
     WATCH_COMMON_OOM,
-    WATCH_ERRAND,
+    WATCH_HELPER,
     WATCH_NAT,
-    WATCH_SURVEY,
+    WATCH_SCAN,
 };
 struct watch {
     enum watch_kind kind;
@@ -204,10 +204,10 @@ struct slot {
     size_t ports_len;
     unsigned resolv_seen; /* of the launcher's resolv_changes, by its spawner */
     bool stop_asked;
-    bool out_of_room;       /* sandbox_memory_kill() has killed it */
-    uint64_t grace_ms;      /* of the run; 0: taken over, and not known */
-    enum init_order owed;   /* did not fit into init's queue; 0: none */
-    uint64_t owed_until_ms; /* then init is killed; the monotonic clock. 0: it was */
+    bool out_of_room;          /* sandbox_memory_kill() has killed it */
+    uint64_t grace_ms;         /* of the run; 0: taken over, and not known */
+    enum init_order pending;   /* did not fit into init's queue; 0: none */
+    uint64_t pending_until_ms; /* then init is killed; the monotonic clock. 0: it was */
     /* Its run's words wait for PREPARED: it is built ahead, gets secrets, or both its processes
      * must be there to be put into groups. */
     bool tells_prepared;
@@ -258,7 +258,7 @@ void sandbox_slot_on_box(struct slot *s);
 void sandbox_slot_watch_oom(struct slot *s); /* v1: until the slot is made again */
 void sandbox_slot_on_oom(struct slot *s);
 struct slot *sandbox_slot_find(struct launcher *l, struct ulid run, uint32_t attempt);
-void sandbox_slot_tell_started(struct slot *s, bool adopted);
+void sandbox_slot_report_started(struct slot *s, bool adopted);
 bool sandbox_slot_uses_layer(const struct slot *s, const struct digest *id);
 void sandbox_slot_forget_layer(struct slot *s, const struct digest *id);
 
@@ -425,19 +425,19 @@ void sandbox_adopt_stop(struct launcher *l);
 /* ADOPT: goes on with telling as long as the agent's socket takes messages. */
 void sandbox_adopt_continue(struct launcher *l);
 /* Completes and tells the end of a slot's run: *r is its record, as its init told it. */
-void sandbox_adopt_end_told(struct launcher *l, const struct slot *s, struct sandbox_result *r,
-                            const struct sandbox_usage *usage);
+void sandbox_adopt_end_reported(struct launcher *l, const struct slot *s, struct sandbox_result *r,
+                                const struct sandbox_usage *usage);
 /* Reads, completes and tells the end of a run whose init is gone. */
 void sandbox_adopt_end(struct launcher *l, int run_dir, struct ulid run, uint32_t attempt,
                        const struct sandbox_usage *usage, bool adopted);
 
-/* ---- errands (sys_errand.c): what takes long, in processes of their own ---- */
+/* ---- errands (sys_helper.c): what takes long, in processes of their own ---- */
 
-enum errand_kind { ERRAND_UNPACK, ERRAND_REMOVE_RUN, ERRAND_REMOVE_LAYER, ERRAND_SYNC_LAYERS };
-struct errand {
+enum helper_kind { HELPER_UNPACK, HELPER_REMOVE_RUN, HELPER_REMOVE_LAYER, HELPER_SYNC_LAYERS };
+struct helper {
     struct list link;
     struct launcher *l;
-    enum errand_kind kind;
+    enum helper_kind kind;
     struct digest layer;
     struct ulid run;
     uint32_t attempt;
@@ -451,22 +451,22 @@ struct removal {
     struct ulid run;
     uint32_t attempt;
 };
-struct errand_answer {
+struct helper_answer {
     int32_t rc;
     char text[SANDBOX_TEXT_MAX];
     uint64_t bytes, entries;
     bool made; /* UNPACK: the layer is new */
 };
-void sandbox_errand_remove_run(struct launcher *l, struct ulid run, uint32_t attempt);
+void sandbox_helper_remove_run(struct launcher *l, struct ulid run, uint32_t attempt);
 /* Unpacks a layer out of blob (taken over), or removes one (-1). */
-void sandbox_errand_layer(struct launcher *l, enum errand_kind kind, const struct digest *layer,
+void sandbox_helper_layer(struct launcher *l, enum helper_kind kind, const struct digest *layer,
                           int blob);
 /* Removes one of the runs that wait for that; false: none waits. */
-bool sandbox_errand_chore(struct launcher *l);
+bool sandbox_helper_chore(struct launcher *l);
 /* Removes every layer whose digest is not in list_fd's text. */
-void sandbox_errand_keep_layers(struct launcher *l, int list_fd);
-void sandbox_errand_on_exit(struct errand *w);
-void sandbox_errands_sweep(struct launcher *l); /* left-overs; none may be at work */
+void sandbox_helper_keep_layers(struct launcher *l, int list_fd);
+void sandbox_helper_on_exit(struct helper *w);
+void sandbox_helpers_sweep(struct launcher *l); /* left-overs; none may be at work */
 /* Names in layers/ of what is being unpacked begin so. */
 #define SANDBOX_UNPACKING "tmp-"
 /* What is kept of a layer's content, beside it in layers/. */
@@ -474,7 +474,7 @@ enum { SANDBOX_INDEX_NAME_CAP = DIGEST_TEXT_CAP + 8 };
 void sandbox_index_name(const struct digest *layer, char dst[SANDBOX_INDEX_NAME_CAP]);
 /* sys_unpack.c: the whole of an unpack, in the errand process. */
 void sandbox_unpack_layer(struct launcher *l, const struct digest *diff_id, int blob,
-                          struct errand_answer *ret);
+                          struct helper_answer *ret);
 /* sys_layer_sync.c: a layer is used before it is on the disk, and has a mark until then. */
 enum layer_sync { LAYER_SYNCED, LAYER_UNSYNCED, LAYER_SYNC_FAILED };
 int sandbox_layer_mark_unsynced(int root); /* durably. -ENOTSUP: no marks on this file system */
@@ -483,11 +483,11 @@ enum layer_sync sandbox_layer_next_marked(DIR *layers, struct digest *ret);
 int sandbox_layers_sync(int layers, struct err *e); /* in the errand process */
 bool sandbox_layer_of_name(struct str name, struct digest *ret);
 
-/* ---- the survey of disks, volumes, caches and devices (sys_survey.c) ---- */
+/* ---- the survey of disks, volumes, caches and devices (sys_scan.c) ---- */
 
 #define SANDBOX_DISKS "disks" /* in data_dir: runs' disks without a name, and caches */
 
-struct survey {
+struct scan {
     struct settings *settings; /* as the last SIGHUP left them */
     struct watch watch;        /* pidfd; fd -1: none is at work */
     pid_t pid;
@@ -497,15 +497,15 @@ struct survey {
     uint64_t stamp; /* of the devices' files, when it began */
 };
 /* Begins the first; then waits a short time for its end. */
-int sandbox_survey_start(struct launcher *l, struct err *e);
-void sandbox_survey_await(struct launcher *l);
-void sandbox_survey_on_exit(struct launcher *l);
-void sandbox_survey_tell(struct launcher *l);   /* the agent process gets the inventory */
-void sandbox_survey_ask(struct launcher *l);    /* something has changed: another one soon */
-void sandbox_survey_look(struct launcher *l);   /* asks when the devices' files have changed */
-void sandbox_survey_reload(struct launcher *l); /* SIGHUP */
+int sandbox_scan_start(struct launcher *l, struct err *e);
+void sandbox_scan_await(struct launcher *l);
+void sandbox_scan_on_exit(struct launcher *l);
+void sandbox_scan_report(struct launcher *l); /* the agent process gets the inventory */
+void sandbox_scan_ask(struct launcher *l);    /* something has changed: another one soon */
+void sandbox_scan_tick(struct launcher *l);   /* asks when the devices' files have changed */
+void sandbox_scan_reload(struct launcher *l); /* SIGHUP */
 /* Begins one when it is time. Returns how long the loop may sleep, at most `ms` (-1: no limit). */
-int sandbox_survey_due(struct launcher *l, int ms);
+int sandbox_scan_due(struct launcher *l, int ms);
 
 /* ---- the agent process (sys_agent.c) ---- */
 
@@ -563,7 +563,7 @@ struct launcher {
     bool stopping;
     int exe, exe_tree, host_mnt, host_root, host_net, host_uts;
     int layers, runs, spool, disks; /* directories */
-    struct survey survey;
+    struct scan scan;
     int storage_userns;
     char boot_id[37];
     uint32_t tag; /* in the names of our control groups, interfaces and rules */
@@ -592,8 +592,8 @@ struct launcher {
     bool cannot_spare;   /* the host does not let us lower a score for the OOM killer */
     struct list waiting; /* struct waiting_run, the oldest first */
     uint32_t waiting_len;
-    struct list errands; /* struct errand, the oldest first */
-    size_t errands_len, errands_running;
+    struct list helpers; /* struct errand, the oldest first */
+    size_t helpers_len, helpers_running;
     bool unfinished; /* one of them failed, and may have left something */
     struct removal removals[REMOVALS_MAX];
     size_t removals_len;

@@ -2,7 +2,7 @@
  * A layer gets its name, and runs use it, before its files are on the disk. Until they are, its
  * directory has a mark, which is on the disk before the name is. So a layer without the mark is
  * whole. A layer with the mark is whole only while its file system has stayed mounted, which a live
- * sandbox in that layer proves; sandbox_errands_sweep() removes the others.
+ * sandbox in that layer proves; sandbox_helpers_sweep() removes the others.
  */
 #include <errno.h>
 #include <stdio.h>

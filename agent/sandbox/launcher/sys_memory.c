@@ -14,8 +14,8 @@
 #include "common/log.h"
 
 enum {
-    LOOK_MIN_MS = 10,
-    LOOK_MAX_MS = 1000,
+    TICK_MIN_MS = 10,
+    TICK_MAX_MS = 1000,
     FILL_BYTES_PER_MS = 4 << 20, /* more than one processor can allocate */
     COMMON_OOM_MS = 1000,        /* the kernel has counted its kill by then */
     MIB_SHIFT = 20,
@@ -80,7 +80,7 @@ void sandbox_memory_start(struct launcher *l)
 
 static void look_soon(struct launcher *l)
 {
-    const uint64_t soon = sys_mono_ms() + LOOK_MIN_MS;
+    const uint64_t soon = sys_mono_ms() + TICK_MIN_MS;
 
     if (l->memory.due_ms == 0 || l->memory.due_ms > soon) {
         l->memory.due_ms = soon;
@@ -202,12 +202,12 @@ static uint64_t look(struct launcher *l, uint64_t now)
             make_room(l);
         }
         wait = (m->room_bytes - lesser(used, m->room_bytes)) / m->fill_bytes_per_ms;
-        wait = wait < LOOK_MIN_MS ? LOOK_MIN_MS : lesser(wait, LOOK_MAX_MS);
+        wait = wait < TICK_MIN_MS ? TICK_MIN_MS : lesser(wait, TICK_MAX_MS);
     }
     if (m->oom_until_ms != 0) {
         end_killed(l);
         m->oom_until_ms = now < m->oom_until_ms ? m->oom_until_ms : 0;
-        wait = LOOK_MIN_MS;
+        wait = TICK_MIN_MS;
     }
     return wait;
 }

@@ -21,7 +21,7 @@
 #include "common/log.h"
 #include "common/mem.h"
 
-enum { LOOK_AGAIN_MS = 30000, TASKS_MAX = 16, PATH_CAP = 512, MAGIC = 0x7655821 };
+enum { TICK_AGAIN_MS = 30000, TASKS_MAX = 16, PATH_CAP = 512, MAGIC = 0x7655821 };
 
 /* What is said once in a life of the file system. */
 enum said {
@@ -44,7 +44,7 @@ struct resctrl {
     char prefix[32];
     bool on;
     uint32_t life; /* counts the mounts that were seen */
-    uint64_t look_ms;
+    uint64_t tick_ms;
     unsigned said;
     struct hardware_rdt info;
     struct rdt_schemata root;
@@ -132,7 +132,7 @@ static void gone(struct resctrl *r, int rc)
                  r->path, err_name(rc));
     }
     r->on = false;
-    r->look_ms = sys_mono_ms() + LOOK_AGAIN_MS;
+    r->tick_ms = sys_mono_ms() + TICK_AGAIN_MS;
 }
 
 /* ---- start ---- */
@@ -313,7 +313,7 @@ bool sandbox_resctrl_start(struct launcher *l)
         log_info("no resctrl at '%s' (%s): cache use and memory bandwidth of runs are not measured",
                  path, err_name(rc));
         r->said |= SAID_ABSENT;
-        r->look_ms = sys_mono_ms() + LOOK_AGAIN_MS;
+        r->tick_ms = sys_mono_ms() + TICK_AGAIN_MS;
     }
     return rc == 0;
 }
@@ -724,8 +724,8 @@ static void enter_group(struct slot *s, const pid_t *pids, size_t n)
 bool sandbox_resctrl_on(struct launcher *l)
 {
     struct resctrl *r = l->resctrl;
-    if (r != NULL && !r->on && sys_mono_ms() >= r->look_ms) {
-        r->look_ms = sys_mono_ms() + LOOK_AGAIN_MS;
+    if (r != NULL && !r->on && sys_mono_ms() >= r->tick_ms) {
+        r->tick_ms = sys_mono_ms() + TICK_AGAIN_MS;
         if (begin(l, r) == 0) {
             sandbox_resctrl_sweep(l);
         }

@@ -260,7 +260,7 @@ bool sandbox_rundir_recycle(struct launcher *l, const char *name, int dir)
 int sandbox_rundir_spare_take(struct launcher *l, struct spare *ret, struct err *e)
 {
     if (l->spares_len == 0) {
-        (void)sandbox_errand_chore(l); /* using one again takes less than making one */
+        (void)sandbox_helper_chore(l); /* using one again takes less than making one */
     }
     if (l->spares_len > 0) {
         *ret = l->spares[--l->spares_len];

@@ -62,7 +62,7 @@ static void slot_set_free(struct slot *s)
 {
     s->state = SLOT_FREE;
     if (s->outfitted) {
-        sandbox_survey_ask(s->l); /* its caches rest; or it has not found what it needs */
+        sandbox_scan_ask(s->l); /* its caches rest; or it has not found what it needs */
     }
     s->outfitted = false;
     s->free_since_ms = sys_mono_ms();
@@ -338,7 +338,7 @@ int sandbox_slot_start(struct slot *s, const struct run_order *o, struct err *e)
     return 0;
 }
 
-void sandbox_slot_tell_started(struct slot *s, bool adopted)
+void sandbox_slot_report_started(struct slot *s, bool adopted)
 {
     struct sandbox_msg m = { .type = SANDBOX_MSG_STARTED, .run = s->run, .attempt = s->attempt };
     int fds[SYS_FDS_MAX];
@@ -387,7 +387,7 @@ void sandbox_slot_tell_started(struct slot *s, bool adopted)
     sandbox_groups_rest(s);
 }
 
-static void slot_tell_failed(struct slot *s, int rc, const char *text)
+static void slot_report_failed(struct slot *s, int rc, const char *text)
 {
     struct sandbox_msg m = {
         .type = SANDBOX_MSG_FAILED, .run = s->run, .attempt = s->attempt, .rc = rc < 0 ? rc : -EIO
@@ -406,7 +406,7 @@ static void slot_cloned(struct slot *s, const struct slot_report *r, int pidfd)
 {
     s->cloned = true;
     if (s->outfitted) {
-        sandbox_survey_ask(s->l); /* it may have made or dropped a cache */
+        sandbox_scan_ask(s->l); /* it may have made or dropped a cache */
     }
     s->file.pid = r->pid;
     if (s->file.kind != SLOT_KIND_WARM) {
@@ -443,7 +443,7 @@ static bool waits_for_clone(const struct slot *s)
 static void slot_build_failed(struct slot *s, const struct slot_report *r)
 {
     if (s->state == SLOT_SETUP) {
-        slot_tell_failed(s, r->rc, r->text);
+        slot_report_failed(s, r->rc, r->text);
     } else {
         log_warn("slot %u: build a sandbox ahead: %s", s->box.slot, r->text);
         if (s->key != NULL) {
@@ -506,7 +506,7 @@ void sandbox_slot_on_spawner(struct slot *s)
     slot_close_spawner(s);
     bool alive = s->cloned; /* init follows its own socket, or its run */
     if (s->state == SLOT_SETUP && !alive) {
-        slot_tell_failed(s, -EIO, "the slot's spawner ended");
+        slot_report_failed(s, -EIO, "the slot's spawner ended");
         s->state = SLOT_EMPTY;
     } else if (s->state == SLOT_PREPARING || s->state == SLOT_READY) {
         sandbox_slot_drop(s);
@@ -557,7 +557,7 @@ static void slot_started(struct slot *s, const struct slot_report *r)
 {
     s->file.started_wall_us = r->wall_us;
     s->file.setup_us = r->setup_us;
-    sandbox_slot_tell_started(s, false);
+    sandbox_slot_report_started(s, false);
     if (s->state == SLOT_RUNNING) {
         (void)sandbox_rundir_state_write(s->run_dir, &s->file);
         slot_spare_init(s);
@@ -581,7 +581,7 @@ static void slot_prepared(struct slot *s, const struct slot_report *r, int fds[2
 
 /* Totals, record, answer; the run is over for the agent. report: of init, with the record; NULL:
  * that is to be read. */
-static void slot_tell_end(struct slot *s, const struct slot_report *report)
+static void slot_report_end(struct slot *s, const struct slot_report *report)
 {
     struct sandbox_result r;
     struct sandbox_usage usage = { .base = s->file.base, .peak_was_reset = s->file.peak_was_reset };
@@ -593,7 +593,7 @@ static void slot_tell_end(struct slot *s, const struct slot_report *report)
     s->left_little =
         (usage.end.has & TELEMETRY_HAS_MEMORY) != 0 && usage.end.mem_bytes <= SLOT_LITTLE_BYTES;
     if (report != NULL && sandbox_record_decode(report->record, SANDBOX_RECORD_SIZE, &r) == 0) {
-        sandbox_adopt_end_told(s->l, s, &r, &usage);
+        sandbox_adopt_end_reported(s->l, s, &r, &usage);
     } else {
         sandbox_adopt_end(s->l, s->run_dir, s->run, s->attempt, &usage, false);
     }
@@ -617,7 +617,7 @@ static bool another_waits_ready(const struct slot *s)
 /* init told its end, and waits. In a burst of runs that find a sandbox ready it is in their way. */
 static void slot_ended(struct slot *s, const struct slot_report *report)
 {
-    slot_tell_end(s, report);
+    slot_report_end(s, report);
     if (!s->outfitted && another_waits_ready(s)) {
         s->l->chores = true;
     } else {
@@ -804,7 +804,7 @@ void sandbox_slot_on_init(struct slot *s)
     }
     if (s->state != SLOT_ENDED) {
         sandbox_slot_order_record(s);
-        slot_tell_end(s, NULL);
+        slot_report_end(s, NULL);
     }
     slot_forget_init(s);
     sandbox_groups_done(s);

@@ -59,8 +59,8 @@ static int build_directory(struct slot *s, const struct sandbox_spec *spec,
 }
 
 /* The spawner gathers the outfit: it may wait, and the launcher may not. */
-static void build_outfit(struct slot *s, const struct sandbox_limits *limits,
-                         struct spawn_request *r, int fds[SPAWN_FDS_MAX])
+static void build_attachments(struct slot *s, const struct sandbox_limits *limits,
+                              struct spawn_request *r, int fds[SPAWN_FDS_MAX])
 {
     const struct launcher *l = s->l;
     s->disk_bytes = limits->on_disk ? limits->disk_bytes : 0;
@@ -74,7 +74,7 @@ static void build_outfit(struct slot *s, const struct sandbox_limits *limits,
         }
     }
     s->outfitted = true;
-    fds[SPAWN_FD_INVENTORY] = l->survey.inventory;
+    fds[SPAWN_FD_INVENTORY] = l->scan.inventory;
     fds[SPAWN_FD_DISKS] = l->disks;
     fds[SPAWN_FD_HOST_MOUNTS] = l->host_mnt;
     fds[SPAWN_FD_HOST_ROOT] = l->host_root;
@@ -83,11 +83,11 @@ static void build_outfit(struct slot *s, const struct sandbox_limits *limits,
 
 static uint32_t proc_needless(struct launcher *l)
 {
-    enum { LOOK_MS = 1000 };
+    enum { TICK_MS = 1000 };
     const uint64_t now = sys_mono_ms();
     if (now >= l->proc_due_ms) {
         l->proc_needless = sandbox_mount_proc_needless();
-        l->proc_due_ms = now + LOOK_MS;
+        l->proc_due_ms = now + TICK_MS;
     }
     return l->proc_needless;
 }
@@ -114,7 +114,7 @@ static int build_send(struct slot *s, const struct run_order *o, struct err *e)
     fds[SPAWN_FD_CGROUP] = s->l->cg.version == 2 ? s->dirs.fd[CG_V2] : -1;
     fds[SPAWN_FD_NET] = s->file.nat ? sandbox_nat_netns(s) : -1;
     if (o != NULL && sandbox_spec_has_outfit(o->spec)) {
-        build_outfit(s, &o->spec->limits, &r, fds);
+        build_attachments(s, &o->spec->limits, &r, fds);
     }
     size_t n = 0;
     for (size_t i = 0; i < SPAWN_FDS_MAX; i++) {

@@ -35,30 +35,30 @@ int sandbox_slot_order(struct slot *s, enum init_order order)
     }
     const uint64_t grace = s->grace_ms != 0 ? s->grace_ms : s->l->settings->sandbox.grace_ms;
     const uint64_t until = sys_mono_ms() + (order == INIT_OOM ? OOM_WAIT_MS : grace);
-    if (s->owed == 0 || until < s->owed_until_ms) {
-        s->l->orders += s->owed == 0 ? 1 : 0;
-        s->owed = order;
-        s->owed_until_ms = until;
+    if (s->pending == 0 || until < s->pending_until_ms) {
+        s->l->orders += s->pending == 0 ? 1 : 0;
+        s->pending = order;
+        s->pending_until_ms = until;
     }
     return 0;
 }
 
 void sandbox_slot_order_over(struct slot *s)
 {
-    s->l->orders -= s->owed != 0 ? 1 : 0;
-    s->owed = 0;
+    s->l->orders -= s->pending != 0 ? 1 : 0;
+    s->pending = 0;
 }
 
 static void order_again(struct slot *s, uint64_t now)
 {
-    if (s->owed_until_ms == 0) {
+    if (s->pending_until_ms == 0) {
         return; /* it is dying */
     }
-    if (order_send(s, s->owed) != -EAGAIN) {
+    if (order_send(s, s->pending) != -EAGAIN) {
         sandbox_slot_order_over(s);
-    } else if (now >= s->owed_until_ms) {
+    } else if (now >= s->pending_until_ms) {
         log_warn("slot %u: no order reaches its init: it is killed", s->box.slot);
-        s->owed_until_ms = 0;
+        s->pending_until_ms = 0;
         (void)sys_pidfd_signal(s->init.fd, SIGKILL);
     }
 }
@@ -67,7 +67,7 @@ int sandbox_slot_orders(struct launcher *l, int ms)
 {
     const uint64_t now = sys_mono_ms();
     for (uint32_t i = 0; i < l->slots_len && l->orders > 0; i++) {
-        if (l->slots[i].owed != 0) {
+        if (l->slots[i].pending != 0) {
             order_again(&l->slots[i], now);
         }
     }
@@ -77,7 +77,7 @@ int sandbox_slot_orders(struct launcher *l, int ms)
 void sandbox_slot_order_record(struct slot *s)
 {
     struct sandbox_result r;
-    if (s->owed != INIT_STOP || s->owed_until_ms != 0 ||
+    if (s->pending != INIT_STOP || s->pending_until_ms != 0 ||
         sandbox_rundir_record_read(s->run_dir, &r) == 0) {
         return;
     }

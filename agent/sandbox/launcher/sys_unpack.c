@@ -397,7 +397,7 @@ void sandbox_index_name(const struct digest *layer, char dst[SANDBOX_INDEX_NAME_
 }
 
 void sandbox_unpack_layer(struct launcher *l, const struct digest *diff_id, int blob,
-                          struct errand_answer *ret)
+                          struct helper_answer *ret)
 {
     struct unpack u = { .l = l, .diff_id = *diff_id, .blob = blob };
     struct child_answer a[2];

@@ -15,7 +15,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "agent/sandbox/init/sys_gate.h"
+#include "agent/sandbox/init/sys_keyed.h"
 #include "agent/sandbox/sys_sandbox.h"
 
 static int loopback_up(void)
@@ -47,7 +47,7 @@ static int userns_enter(uint32_t maker, uint64_t pids_max)
     sandbox_rlimits_of_namespace(pids_max);
     int rc = seteuid(maker) < 0 ? -errno : 0;
     rc = rc == 0 ? sandbox_caps_keep_only(UINT64_C(1) << CAP_SYS_ADMIN, NULL) : rc;
-    return rc == 0 && sandbox_gate_unshare(CLONE_NEWUSER) < 0 ? -errno : rc;
+    return rc == 0 && sandbox_keyed_unshare(CLONE_NEWUSER) < 0 ? -errno : rc;
 }
 
 /* In the child: says 'u' when it is in the user namespace, waits, says 'n' (or an error). */
@@ -61,7 +61,7 @@ static void userns_child(int sock, uint32_t maker, uint64_t pids_max, bool with_
     if (rc == 0 && with_net) {
         /* Nothing inside may ever make namespaces of its own, seccomp or not. */
         if (sys_write_text(AT_FDCWD, "/proc/sys/user/max_user_namespaces", "0") < 0 ||
-            sandbox_gate_unshare(CLONE_NEWNET) < 0) {
+            sandbox_keyed_unshare(CLONE_NEWNET) < 0) {
             rc = errno != 0 ? -errno : -EIO;
         } else {
             rc = loopback_up();
@@ -166,9 +166,10 @@ int sandbox_userns_make(const struct userns_ids *ids, uint64_t pids_max, int *re
 /* In the child: says 'n' when the namespace is there, and waits until it was opened. */
 static void netns_child(int sock, int userns)
 {
-    int rc = sandbox_gate_setns(userns, CLONE_NEWUSER) < 0 || sandbox_gate_unshare(CLONE_NEWNET) < 0
-                 ? -errno
-                 : 0;
+    int rc =
+        sandbox_keyed_setns(userns, CLONE_NEWUSER) < 0 || sandbox_keyed_unshare(CLONE_NEWNET) < 0
+            ? -errno
+            : 0;
     if (rc == 0) {
         rc = loopback_up();
         net_sysctls_nat();

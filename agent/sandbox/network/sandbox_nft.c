@@ -48,7 +48,7 @@
  *
  * Both ends of a connection are told the MTU of the way between them, because the kernel's ICMP
  * does not come through everywhere. The mark says that these rules were there when a packet passed:
- * an interface of ours takes no other (sys_nat_gate.c).
+ * an interface of ours takes no other (sys_nat_filter.c).
  *
  * Where other programs can remove that table, a second one stays (sys_nat_table.c says why):
  *

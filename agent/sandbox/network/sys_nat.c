@@ -170,7 +170,7 @@ static int outside_setup(struct nat *n, const struct nat_addrs *a, struct err *e
     (void)sys_write_text(AT_FDCWD, path, "0");
     snprintf(path, sizeof(path), "/proc/sys/net/ipv6/conf/%s/accept_dad", a->link);
     (void)sys_write_text(AT_FDCWD, path, "0");
-    sandbox_nat_gate(n, index);
+    sandbox_nat_filter(n, index);
     sandbox_nat_message(n, &m);
     add_addr(&m, index, a->host4, 4, 31);
     if (n->plan.has6 && n->forward6) {
@@ -686,7 +686,7 @@ void sandbox_nat_start(struct launcher *l)
 
 void sandbox_nat_keep(struct launcher *l)
 {
-    sandbox_nat_look(l);
+    sandbox_nat_check(l);
     for (uint32_t i = 0; i < l->slots_len; i++) {
         if (l->slots[i].nat != NULL) {
             sandbox_nat_forward(l->nat->nft, &l->nat->plan, true);

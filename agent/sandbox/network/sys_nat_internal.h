@@ -19,7 +19,7 @@ struct nat {
     int route, nft;    /* netlink, in our own network namespace */
     int own;           /* that namespace */
     int sysfs;         /* an instance of it that shows our namespace's interfaces; -1 */
-    int gate;          /* the program of sys_nat_gate.c; -1: not loaded */
+    int gate;          /* the program of sys_nat_filter.c; -1: not loaded */
     struct watch news; /* of tables that were removed, where ours is not protected */
     struct buf out;    /* what is sent next */
     uint32_t seq;
@@ -65,7 +65,7 @@ int sandbox_nat_table_again(struct launcher *l, struct nat *n, struct err *e);
  * more destinations. */
 void sandbox_nat_table_keep(struct launcher *l, struct nat *n);
 /* Is the table still there, where it is not protected? Else it is made again. */
-void sandbox_nat_look(struct launcher *l);
+void sandbox_nat_check(struct launcher *l);
 /* At start: what an earlier launcher switched on. */
 void sandbox_nat_forward_known(struct nat *n);
 
@@ -74,10 +74,10 @@ void sandbox_nat_forward_known(struct nat *n);
 void sandbox_nat_icmp_open(struct slot_nat *sn);          /* in the slot's network namespace */
 void sandbox_nat_icmp_discard(const struct slot_nat *sn); /* what came for earlier runs */
 
-/* ---- sys_nat_gate.c ---- */
+/* ---- sys_nat_filter.c ---- */
 
 /* The interface takes nothing from this node that did not pass our table. Where the kernel cannot
  * do that, it is left out. */
-void sandbox_nat_gate(struct nat *n, unsigned index);
+void sandbox_nat_filter(struct nat *n, unsigned index);
 
 #endif

@@ -6,7 +6,7 @@
  * /etc/nftables.conf begins). Where the kernel knows owners of tables that outlive their sockets
  * (Linux 6.9), ours is left alone while a launcher is there. Elsewhere the launcher hears of its
  * end and makes it again with the rules of all live runs; until then nothing that the node itself
- * answers reaches a job (sys_nat_gate.c).
+ * answers reaches a job (sys_nat_filter.c).
  *
  * The kernel stops translating addresses when the last nat chain goes. The node would then take a
  * peer's next packet for its own and answer with a reset. So a second table, the anchor, keeps an
@@ -297,7 +297,7 @@ static void slot_again(struct nat *n, struct netlink *m, struct slot *s)
 
 int sandbox_nat_table_again(struct launcher *l, struct nat *n, struct err *e)
 {
-    enum { PIECE = NFT_BATCH_MAX / 4 };
+    enum { CHUNK = NFT_BATCH_MAX / 4 };
     struct netlink m;
     int rc = 0;
     sandbox_nat_message(n, &m);
@@ -307,7 +307,7 @@ int sandbox_nat_table_again(struct launcher *l, struct nat *n, struct err *e)
         if (l->slots[i].nat != NULL) {
             slot_again(n, &m, &l->slots[i]);
         }
-        if (n->out.len > PIECE) { /* what has no rules yet is closed */
+        if (n->out.len > CHUNK) { /* what has no rules yet is closed */
             sandbox_nft_commit(&m, &n->plan);
             rc = sandbox_nat_call(n, &m, n->nft, e);
             sandbox_nat_message(n, &m);
@@ -320,7 +320,7 @@ int sandbox_nat_table_again(struct launcher *l, struct nat *n, struct err *e)
     return rc < 0 ? err_prefix(e, "make the table '%s' (nf_tables) again", n->plan.table) : 0;
 }
 
-void sandbox_nat_look(struct launcher *l)
+void sandbox_nat_check(struct launcher *l)
 {
     struct err e = { 0 };
     struct nat *n = l->nat;
@@ -371,7 +371,7 @@ void sandbox_nat_on_news(struct launcher *l)
         look = look || len < 0 || tells_of_end(text, (size_t)len);
     }
     if (look) {
-        sandbox_nat_look(l);
+        sandbox_nat_check(l);
     }
 }
 

@@ -27,7 +27,7 @@ enum {
     AGAIN_AT_ONCE = 1000,  /* that many of those that were refused */
     RETURN_MS = 20 * 1000, /* after a start: a node hears by then which runs others have adopted */
     HELD_MS = 250,         /* between two looks at the ends that are held */
-    PATIENCE = 15,         /* tries while no node is known that has the image, or could run it */
+    WAIT_LIMIT = 15,       /* tries while no node is known that has the image, or could run it */
 };
 
 /* Jobs that have to start after others. */
@@ -297,7 +297,7 @@ static void give_up(struct following *f, const char *why)
 static bool may_pass(struct following *f, enum answer_code code)
 {
     if (code == ANSWER_UNKNOWN_IMAGE || code == ANSWER_NO_MATCH) {
-        return f->lacks++ < PATIENCE;
+        return f->lacks++ < WAIT_LIMIT;
     }
     return code != ANSWER_UNKNOWN_JOB && code != ANSWER_BAD_JSON &&
            code != ANSWER_INVALID_DOCUMENT && code != ANSWER_INVALID_OPTIONS &&
@@ -917,7 +917,7 @@ static bool on_open(struct node *n, const struct run *run)
     struct triggers_after *a = own(n);
     const int64_t half_us = INT64_C(1800) * JOB_STORE_KEY_HOURS * 1000000;
 
-    if (a->has_returned || run->holders_len == 0 ||
+    if (a->has_returned || run->replica_nodes_len == 0 ||
         run->outbox.entries[0].ended_us > sys_wall_us() - half_us) {
         triggers_after_take(n, run, true);
     } else if (!scope_timer_active(&a->returned)) {

@@ -11,7 +11,7 @@
 
 enum {
     OUTPUT_MAX = 64 * 1024 * 1024, /* bytes of an output that becomes a payload */
-    OUTPUT_PIECE = 64 * 1024,
+    OUTPUT_CHUNK = 64 * 1024,
 };
 
 void triggers_payload_release(void *p)
@@ -28,13 +28,13 @@ void triggers_payload_release(void *p)
 static int copy_output(struct triggers_payload *job, struct sandbox_output *o, int fd,
                        struct err *e)
 {
-    char *piece = mem_alloc(OUTPUT_PIECE);
+    char *piece = mem_alloc(OUTPUT_CHUNK);
     int rc = piece == NULL ? err_set(e, -ENOMEM, "read its output") : 0;
     uint64_t pos = 0;
     size_t n = 1;
 
     while (rc == 0 && n != 0) {
-        rc = sandbox_output_read(o, SANDBOX_STDOUT, &pos, piece, OUTPUT_PIECE, &n, e);
+        rc = sandbox_output_read(o, SANDBOX_STDOUT, &pos, piece, OUTPUT_CHUNK, &n, e);
         job->bytes += rc == 0 ? n : 0;
         if (job->bytes > OUTPUT_MAX) {
             rc = err_say(e, -EFBIG, "its output is over %d bytes", OUTPUT_MAX);
@@ -80,10 +80,10 @@ static int copy_results(struct triggers_payload *job, int fd, struct err *e)
         (tar = runs_results_open(&job->dirs, job->run, job->attempt, job->files_bytes)) < 0) {
         return err_set(e, tar, "open its files");
     }
-    char *piece = mem_zalloc(OUTPUT_PIECE);
+    char *piece = mem_zalloc(OUTPUT_CHUNK);
     int rc = piece == NULL ? -ENOMEM : 0;
     while (rc == 0 && job->bytes < (tar >= 0 ? job->files_bytes : USTAR_END)) {
-        ssize_t n = tar >= 0 ? sys_pread_full(tar, piece, OUTPUT_PIECE, job->bytes) : USTAR_END;
+        ssize_t n = tar >= 0 ? sys_pread_full(tar, piece, OUTPUT_CHUNK, job->bytes) : USTAR_END;
         rc = n < 0 ? (int)n : n == 0 ? -EIO : sys_write_full(fd, piece, (size_t)n);
         job->bytes += rc == 0 ? (uint64_t)n : 0;
     }

@@ -28,7 +28,7 @@ struct callbacks_delivery {
     struct list link;     /* callbacks.over, or callbacks.blocked */
     struct list siblings; /* a ring of the deliveries of one run */
     struct callbacks *c;
-    struct callbacks_flight *flight; /* while it is being sent */
+    struct callbacks_request *flight; /* while it is being sent */
     struct ulid run;
     struct run_outbox_entry entry;
     char id[CALLBACKS_DELIVERY_ID_CAP];
@@ -52,7 +52,7 @@ struct callbacks_body {
 };
 
 /* One that is being sent, in a scope of its own. */
-struct callbacks_flight {
+struct callbacks_request {
     struct list link; /* callbacks.flights */
     struct callbacks *c;
     struct callbacks_delivery *d;

@@ -11,7 +11,7 @@
 #include "common/sys/sys.h"
 
 enum {
-    LOOK_MS = 60 * 1000, /* the longest wait of the timer: the wall clock may be set */
+    TICK_MS = 60 * 1000, /* the longest wait of the timer: the wall clock may be set */
 };
 
 static void pump(struct callbacks *c);
@@ -29,7 +29,7 @@ static void unblock(struct callbacks *c, uint64_t place)
 }
 
 static void judged(struct callbacks *c, struct callbacks_delivery *d,
-                   const struct callbacks_flight *f, bool final)
+                   const struct callbacks_request *f, bool final)
 {
     enum trigger_callback_verdict verdict = trigger_callback_judge(f->status);
     uint64_t wait_ms = 0;
@@ -53,7 +53,7 @@ static void judged(struct callbacks *c, struct callbacks_delivery *d,
     }
 }
 
-static void flight_end(struct callbacks_flight *f)
+static void request_end(struct callbacks_request *f)
 {
     f->d->flight = NULL;
     f->c->flying--;
@@ -69,7 +69,7 @@ void callbacks_let_go(struct node *n, struct ulid run)
 
     while ((d = map_get(&c->runs, ulid_key(&run))) != NULL) {
         if (d->flight != NULL) {
-            flight_end(d->flight);
+            request_end(d->flight);
         }
         unblock(c, d->place); /* d may have been the next one to its host */
         callbacks_delivery_forget(d);
@@ -78,7 +78,7 @@ void callbacks_let_go(struct node *n, struct ulid run)
 }
 
 /* One try is over. detail: why it did not succeed. */
-static void landed(struct callbacks_flight *f, bool final, const char *detail)
+static void landed(struct callbacks_request *f, bool final, const char *detail)
 {
     struct callbacks *c = f->c;
     struct callbacks_delivery *d = f->d;
@@ -91,13 +91,13 @@ static void landed(struct callbacks_flight *f, bool final, const char *detail)
     judged(c, d, f, final);
     log_debug("call-back %s, try %u: %d %s", d->id, d->entry.tries, d->entry.status, d->detail);
     callbacks_delivery_save(d);
-    flight_end(f);
+    request_end(f);
     pump(c);
 }
 
 static void on_head(void *arg, struct http_call *call, const struct http1_head *head)
 {
-    struct callbacks_flight *f = arg;
+    struct callbacks_request *f = arg;
 
     f->status = head->status;
     f->retry_after_s =
@@ -106,7 +106,7 @@ static void on_head(void *arg, struct http_call *call, const struct http1_head *
 
 static void on_done(void *arg, struct http_call *call, int rc, int status, const char *why)
 {
-    struct callbacks_flight *f = arg;
+    struct callbacks_request *f = arg;
     char detail[CALLBACKS_DELIVERY_DETAIL_CAP];
 
     f->status = status; /* of an answer that is too long, too */
@@ -126,7 +126,7 @@ static void on_done(void *arg, struct http_call *call, int rc, int status, const
 }
 
 /* What OpenFaaS' receivers read, and the run's trace. */
-static void headers_of_run(const struct callbacks_flight *f, struct http_call *call)
+static void headers_of_run(const struct callbacks_request *f, struct http_call *call)
 {
     const struct run *run = &f->body->run;
     struct run_trace trace;
@@ -146,7 +146,7 @@ static void headers_of_run(const struct callbacks_flight *f, struct http_call *c
     }
 }
 
-static int sign(struct callbacks_flight *f, int64_t now_s, struct buf *out, struct err *e)
+static int sign(struct callbacks_request *f, int64_t now_s, struct buf *out, struct err *e)
 {
     AUTO_BUF struct buf secret = BUF_INIT(CLUSTER_SECRET_MAX);
     int rc;
@@ -163,9 +163,9 @@ static int sign(struct callbacks_flight *f, int64_t now_s, struct buf *out, stru
 }
 
 /* Its body is at hand: sent, or the try is over. */
-static void flight_go(void *arg)
+static void request_go(void *arg)
 {
-    struct callbacks_flight *f = arg;
+    struct callbacks_request *f = arg;
     struct callbacks *c = f->c;
     struct http_call_events events = {
         .on_head = on_head, .on_done = on_done, .arg = f, .scope = scope_of(f)
@@ -254,20 +254,20 @@ static void body_job_release(void *p)
     buf_release(&((struct callbacks_body *)p)->text);
 }
 
-static void body_make(struct callbacks_flight *f)
+static void body_make(struct callbacks_request *f)
 {
     struct callbacks *c = f->c;
 
     if (f->url.tls && c->tls == NULL && c->trust != NULL) {
         SCOPE_WORK_IN(&c->queue, &c->trust, trust_work, trust_read, c);
     }
-    SCOPE_WORK_IN(&c->queue, &f->body, body_work, flight_go, f);
+    SCOPE_WORK_IN(&c->queue, &f->body, body_work, request_go, f);
 }
 
 /* Earlier attempts are not replicated: after a failover only the entry tells of such an end. */
 static void on_attempts(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
-    struct callbacks_flight *f = arg;
+    struct callbacks_request *f = arg;
     const struct run_outbox_entry *entry = &f->d->entry;
     struct run *run = &f->body->run;
 
@@ -288,7 +288,7 @@ static void on_attempts(void *arg, int status, const struct run *runs, size_t le
 
 static void on_record(void *arg, int status, const struct run *run, const struct job *spec)
 {
-    struct callbacks_flight *f = arg;
+    struct callbacks_request *f = arg;
 
     if (status == -ENOENT) {
         callbacks_let_go(f->c->node, f->d->run);
@@ -316,14 +316,14 @@ static unsigned flying_to(const struct callbacks *c, uint64_t place)
     unsigned n = 0;
 
     LIST_EACH (l, &c->flights) {
-        n += LIST_ITEM(l, struct callbacks_flight, link)->d->place == place;
+        n += LIST_ITEM(l, struct callbacks_request, link)->d->place == place;
     }
     return n;
 }
 
-static void flight_begin(struct callbacks *c, struct callbacks_delivery *d)
+static void request_begin(struct callbacks *c, struct callbacks_delivery *d)
 {
-    struct callbacks_flight *f = base_open(&c->node->scope, sizeof *f, NULL);
+    struct callbacks_request *f = base_open(&c->node->scope, sizeof *f, NULL);
 
     f->c = c;
     f->d = d;
@@ -357,11 +357,11 @@ void callbacks_pump_soon(struct callbacks *c)
 static void timer_set(struct callbacks *c, int64_t now_us)
 {
     const struct heap_node *first = heap_min(&c->due);
-    uint64_t ms = LOOK_MS;
+    uint64_t ms = TICK_MS;
 
     if (first != NULL && c->flying < CALLBACKS_FLYING) {
         int64_t left = (int64_t)first->key - now_us;
-        ms = left <= 0 ? 0 : left / 1000 + 1 < LOOK_MS ? (uint64_t)left / 1000 + 1 : LOOK_MS;
+        ms = left <= 0 ? 0 : left / 1000 + 1 < TICK_MS ? (uint64_t)left / 1000 + 1 : TICK_MS;
     }
     scope_timer_start(&c->node->scope, &c->timer, ms, 0, on_timer, c);
 }
@@ -394,7 +394,7 @@ static void pump(struct callbacks *c)
         } else if (flying_to(c, d->place) >= CALLBACKS_TO_ONE) {
             list_push_back(&c->blocked, &d->link);
         } else {
-            flight_begin(c, d);
+            request_begin(c, d);
         }
     }
     timer_set(c, now_us);

@@ -5,7 +5,7 @@
 #include <stdlib.h>
 
 #include "agent/triggers/conditions/when_internal.h"
-#include "agent/triggers/habits.h"
+#include "agent/triggers/hints.h"
 #include "common/insist.h"
 #include "common/mem.h"
 
@@ -48,7 +48,7 @@ static uint16_t fail_foreign(struct parse *p, const char *expected)
     const char *hint = sign == '='   ? "; write == for equal"
                        : sign == '$' ? "; the body is `payload`"
                        : sign == '(' ? "; write payload.ref starts_with 'refs/'"
-                                     : trigger_habit_condition(take_name(&at));
+                                     : trigger_hint_condition(take_name(&at));
     char text[160];
 
     (void)snprintf(text, sizeof text, "%s%s", expected, hint);
@@ -207,7 +207,7 @@ static bool is_compared(const struct parse *p, const char *at)
 /* "payload, headers and query are known", under the position of what is not. */
 static uint16_t unknown_name(struct parse *p, struct str name)
 {
-    const char *hint = trigger_habit_condition(name);
+    const char *hint = trigger_hint_condition(name);
     char known[128] = "";
     size_t n = 0;
 

@@ -11,7 +11,7 @@
 
 enum {
     SECRET_BYTES_MAX = 512,
-    PIECES_MAX = TRIGGER_HOOK_PARTS_MAX,
+    CHUNKS_MAX = TRIGGER_HOOK_PARTS_MAX,
     SIGNATURES_MAX = 2 * TRIGGER_HOOK_SECRETS_MAX, /* in one header */
     ED25519_MAX = 4,
 };
@@ -22,8 +22,8 @@ struct scheme {
     bool base64;
     bool standard; /* the secret is one of Standard Webhooks: keys_of() */
     struct str prefix;
-    struct str pieces[PIECES_MAX];
-    size_t pieces_len;
+    struct str pieces[CHUNKS_MAX];
+    size_t chunks_len;
 };
 
 static int refuse(struct err *e, const char *why)
@@ -117,7 +117,7 @@ static int mac_matches(const struct scheme *s, struct str secret, const struct s
         }
         rc = keys_of(s, line, &keys);
         for (size_t i = 0; rc == 0 && i < keys.len; i++) {
-            rc = hmac_of(s->algo, keys.v[i], s->pieces, s->pieces_len, own);
+            rc = hmac_of(s->algo, keys.v[i], s->pieces, s->chunks_len, own);
             for (size_t k = 0; rc == 0 && k < sent->n; k++) {
                 *ret = mem_equal_ct(own, sent->macs[k], hmac_len(s->algo)) || *ret;
             }
@@ -212,7 +212,7 @@ static int check_form(struct scheme *s, struct str secret, struct str value,
 static int verify_github(struct str secret, const struct trigger_hook_request *req, struct err *e)
 {
     struct scheme s = {
-        .algo = HMAC_SHA256, .prefix = STR("sha256="), .pieces = { req->body }, .pieces_len = 1
+        .algo = HMAC_SHA256, .prefix = STR("sha256="), .pieces = { req->body }, .chunks_len = 1
     };
     struct str value = trigger_hook_header(req, "X-Hub-Signature-256");
 
@@ -228,7 +228,7 @@ static int verify_github(struct str secret, const struct trigger_hook_request *r
 static int verify_shopify(struct str secret, const struct trigger_hook_request *req, struct err *e)
 {
     const struct scheme s = {
-        .algo = HMAC_SHA256, .base64 = true, .pieces = { req->body }, .pieces_len = 1
+        .algo = HMAC_SHA256, .base64 = true, .pieces = { req->body }, .chunks_len = 1
     };
 
     return check_mac(&s, secret, trigger_hook_header(req, "X-Shopify-Hmac-Sha256"), e);
@@ -241,7 +241,7 @@ static int verify_slack(const struct trigger_hook_rule *r, struct str secret,
     struct scheme s = { .algo = HMAC_SHA256,
                         .prefix = STR("v0="),
                         .pieces = { STR("v0:"), t, STR(":"), req->body },
-                        .pieces_len = 4 };
+                        .chunks_len = 4 };
     int rc = check_mac(&s, secret, trigger_hook_header(req, "X-Slack-Signature"), e);
 
     return rc != 0 ? rc : check_time(r, req, t, e);
@@ -255,7 +255,7 @@ static int verify_stripe(const struct trigger_hook_rule *r, struct str secret, s
     struct scheme s = { .algo = HMAC_SHA256,
                         .prefix = STR("v1="),
                         .pieces = { { 0 }, STR("."), req->body },
-                        .pieces_len = 3 };
+                        .chunks_len = 3 };
     struct sent sent = { .n = 0 };
     struct str one;
 
@@ -304,7 +304,7 @@ static int check_ed25519(const struct scheme *s, struct str secret, struct str h
         if (!str_starts(one, "v1a,")) {
             continue;
         }
-        for (size_t i = 0; tried == 0 && i < s->pieces_len; i++) {
+        for (size_t i = 0; tried == 0 && i < s->chunks_len; i++) {
             buf_addstr(&content, s->pieces[i]);
         }
         if (buf_error(&content) != 0) {
@@ -329,7 +329,7 @@ static int verify_standard(const struct trigger_hook_rule *r, struct str secret,
                         .standard = true,
                         .prefix = STR("v1,"),
                         .pieces = { id, STR("."), t, STR("."), req->body },
-                        .pieces_len = 5 };
+                        .chunks_len = 5 };
     struct sent sent = { .n = 0 };
     struct str rest = header;
     struct str one;
@@ -353,13 +353,13 @@ static void hmac_scheme(const struct trigger_hook_rule *r, const struct trigger_
     *s = (struct scheme){ .algo = r->algo, .base64 = r->base64, .prefix = str_of(r->prefix) };
     for (size_t i = 0; i < r->parts_len; i++) {
         const struct trigger_hook_part *p = &r->parts[i];
-        s->pieces[s->pieces_len++] = p->kind == TRIGGER_PART_BODY ? req->body
+        s->pieces[s->chunks_len++] = p->kind == TRIGGER_PART_BODY ? req->body
                                      : p->kind == TRIGGER_PART_HEADER
                                          ? trigger_hook_header(req, p->text)
                                          : str_of(p->text);
     }
-    if (s->pieces_len == 0) {
-        s->pieces[s->pieces_len++] = req->body;
+    if (s->chunks_len == 0) {
+        s->pieces[s->chunks_len++] = req->body;
     }
 }
 
@@ -531,7 +531,7 @@ static int sign_mac(const struct scheme *s, struct str secret, struct buf *out, 
     }
     int rc = keys_of(s, line, &keys);
     for (size_t i = 0; rc == 0 && i < keys.len; i++) {
-        rc = hmac_of(s->algo, keys.v[i], s->pieces, s->pieces_len, mac);
+        rc = hmac_of(s->algo, keys.v[i], s->pieces, s->chunks_len, mac);
         buf_adds(out, i != 0 ? " " : "");
         buf_addstr(out, s->prefix);
         if (s->base64) {
@@ -555,13 +555,13 @@ static int sign_timed(const struct trigger_hook_rule *r, struct str secret, stru
         s = (struct scheme){ .algo = HMAC_SHA256,
                              .prefix = STR("v0="),
                              .pieces = { STR("v0:"), t, STR(":"), body },
-                             .pieces_len = 4 };
+                             .chunks_len = 4 };
         buf_addf(out, "X-Slack-Request-Timestamp: %.*s\r\nX-Slack-Signature: ", STR_ARG(t));
     } else if (r->kind == TRIGGER_HOOK_STRIPE || sends_secret(r)) {
         s = (struct scheme){ .algo = HMAC_SHA256,
                              .prefix = STR("v1="),
                              .pieces = { t, STR("."), body },
-                             .pieces_len = 3 };
+                             .chunks_len = 3 };
         buf_addf(out, "%s: t=%.*s,", sends_secret(r) ? TEST_HEADER : "Stripe-Signature",
                  STR_ARG(t));
     } else {
@@ -570,7 +570,7 @@ static int sign_timed(const struct trigger_hook_rule *r, struct str secret, stru
                              .standard = true,
                              .prefix = STR("v1,"),
                              .pieces = { id, STR("."), t, STR("."), body },
-                             .pieces_len = 5 };
+                             .chunks_len = 5 };
         buf_addf(out,
                  "webhook-id: %.*s\r\nwebhook-timestamp: %.*s\r\nwebhook-signature: ", STR_ARG(id),
                  STR_ARG(t));
@@ -612,14 +612,14 @@ int trigger_hook_sign(const struct trigger_hook_rule *r, struct str secret, stru
         return 0;
     case TRIGGER_HOOK_GITHUB: {
         struct scheme s = {
-            .algo = HMAC_SHA256, .prefix = STR("sha256="), .pieces = { body }, .pieces_len = 1
+            .algo = HMAC_SHA256, .prefix = STR("sha256="), .pieces = { body }, .chunks_len = 1
         };
         buf_addf(out, "X-GitHub-Delivery: %.*s\r\nX-Hub-Signature-256: ", STR_ARG(id));
         return sign_mac(&s, secret, out, e);
     }
     case TRIGGER_HOOK_SHOPIFY: {
         const struct scheme s = {
-            .algo = HMAC_SHA256, .base64 = true, .pieces = { body }, .pieces_len = 1
+            .algo = HMAC_SHA256, .base64 = true, .pieces = { body }, .chunks_len = 1
         };
         buf_addf(out, "X-Shopify-Event-Id: %.*s\r\nX-Shopify-Hmac-Sha256: ", STR_ARG(id));
         return sign_mac(&s, secret, out, e);

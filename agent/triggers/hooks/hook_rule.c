@@ -1,6 +1,6 @@
 #include <errno.h>
 
-#include "agent/triggers/habits.h"
+#include "agent/triggers/hints.h"
 #include "agent/triggers/hooks/hook.h"
 #include "agent/triggers/triggers_internal.h"
 #include "common/insist.h"
@@ -143,7 +143,7 @@ int trigger_hook_rule_parse(const struct json *v, struct trigger_hook_rule *ret,
     rc = trigger_get_choice(kind, "kind", kinds, ARRAY_LEN(kinds), &i, e);
     if (rc == -EINVAL && json_str(kind, &written)) {
         const struct err said = e != NULL ? *e : (struct err){ 0 };
-        rc = err_say(e, rc, "%s%s", err_text(&said), trigger_habit_sender(written));
+        rc = err_say(e, rc, "%s%s", err_text(&said), trigger_hint_sender(written));
     }
     r.kind = (enum trigger_hook_kind)i;
     for (const struct json *m = v->type == JSON_OBJECT ? v->child : NULL; rc == 0 && m != NULL;

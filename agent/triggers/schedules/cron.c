@@ -2,7 +2,7 @@
 
 #include <errno.h>
 
-#include "agent/triggers/habits.h"
+#include "agent/triggers/hints.h"
 #include "agent/triggers/schedules/cron_internal.h"
 #include "common/ids.h"
 #include "common/insist.h"
@@ -313,7 +313,7 @@ static int fields_read(struct str text, uint64_t hash, struct trigger_cron *ret,
                        "'%.*s' has %zu%s field%s: minute, hour, day of month, month, day of week, "
                        "with seconds before them if wanted%s",
                        STR_ARG(text), n, n > TRIGGER_FIELDS ? " or more" : "", n == 1 ? "" : "s",
-                       n != 0 ? trigger_habit_cron(words[0]) : "");
+                       n != 0 ? trigger_hint_cron(words[0]) : "");
     }
     size_t skip = TRIGGER_FIELDS - n;
     for (size_t i = skip; i < TRIGGER_FIELDS; i++) {

@@ -7,7 +7,7 @@
 #include <unistd.h>
 #include <zstd.h>
 
-#include "agent/triggers/habits.h"
+#include "agent/triggers/hints.h"
 #include "common/insist.h"
 #include "common/map.h"
 #include "common/mem.h"
@@ -138,10 +138,10 @@ static int from_pack(struct str name, struct trigger_zone **ret, struct err *e)
             return trigger_zone_parse(name, bytes.p, bytes.n, ret, e);
         }
     }
-    AUTO_BUF struct buf habit = BUF_INIT(256);
-    if (trigger_habit_zone(name, &habit)) {
+    AUTO_BUF struct buf hint = BUF_INIT(256);
+    if (trigger_hint_zone(name, &hint)) {
         return err_say(e, -ENOENT, "there is no time zone '%.*s'%s", STR_ARG(name),
-                       buf_cstr(&habit));
+                       buf_cstr(&hint));
     }
     near_names(name, rest, e);
     return -ENOENT;

@@ -17,7 +17,7 @@ enum {
     SCHEDULES_MAX = 1000000,
     ROW_KEY_CAP = RUN_JOB_CAP + TRIGGER_NAME_MAX + 2,
     ZONES_MS = 3600 * 1000,  /* so often the host's time zones are looked at */
-    LOOK_MAX_MS = 10 * 1000, /* the clock may be set: looked at so often at least */
+    TICK_MAX_MS = 10 * 1000, /* the clock may be set: looked at so often at least */
     TICK_US = 10 * 1000,     /* firings go on for so long before others have a turn */
     NEXT_SHOWN = 5,
     METRICS_MAX = 1000, /* further schedules have no series */
@@ -61,7 +61,7 @@ static void look_later(struct triggers_schedules *t)
 {
     int64_t at = trigger_plan_deadline_us(t->plan);
     int64_t now = wall_us(t);
-    uint64_t ms = LOOK_MAX_MS;
+    uint64_t ms = TICK_MAX_MS;
 
     if (!t->node->triggers->loaded || at == INT64_MAX) {
         scope_timer_stop(&t->timer);
@@ -69,7 +69,7 @@ static void look_later(struct triggers_schedules *t)
     }
     if (at <= now) {
         ms = 0;
-    } else if ((uint64_t)(at - now) / 1000 < LOOK_MAX_MS) {
+    } else if ((uint64_t)(at - now) / 1000 < TICK_MAX_MS) {
         ms = (uint64_t)(at - now) / 1000 + 1;
     }
     scope_timer_start(&t->node->scope, &t->timer, ms, 0, on_time, t);
@@ -90,7 +90,7 @@ static int step(struct triggers_schedules *t, struct trigger_plan_event *ev)
 }
 
 /* Who is alive decides whose turn it is to fire. */
-static void members_tell(struct triggers_schedules *t)
+static void members_notify(struct triggers_schedules *t)
 {
     uint32_t ids[MEMBERS_MAX];
     struct trigger_plan_event ev = { .type = TRIGGER_PLAN_MEMBERS, .members = ids };
@@ -115,7 +115,7 @@ static void on_time(void *arg)
     struct trigger_plan_event ev = { .type = TRIGGER_PLAN_TICK };
     uint64_t until_us = sys_mono_us() + TICK_US;
 
-    members_tell(t);
+    members_notify(t);
     /* Thousands may be due at a full minute; each step takes some. */
     do {
         (void)step(t, &ev);
@@ -245,7 +245,7 @@ static enum trigger_overlap overlap_of(const struct trigger_set *set, const char
 }
 
 /* Lets the job's coordinator know of the run, if its schedule has an `overlap`. */
-static void active_tell(struct node *n, struct active *a, const struct trigger_set *set)
+static void active_notify(struct node *n, struct active *a, const struct trigger_set *set)
 {
     if (set != NULL) {
         active_find(n, a, set);
@@ -268,7 +268,7 @@ void triggers_recovered(struct node *n, const struct run *run)
     (void)str_copy(a->job, sizeof a->job, str_of(run->job));
     base_asked(map_add(&t->active, ulid_key(&a->id), a));
     list_push_back(&t->actives, &a->link);
-    active_tell(n, a, triggers_find(n, str_of(a->job)));
+    active_notify(n, a, triggers_find(n, str_of(a->job)));
 }
 
 static void fired(struct firing *f, int status)
@@ -401,7 +401,7 @@ static void overlap_changed(struct node *n, const char *job, const struct trigge
     LIST_EACH (l, &own(n)->actives) {
         struct active *a = LIST_ITEM(l, struct active, link);
         if (strcmp(a->job, job) == 0) {
-            active_tell(n, a, set);
+            active_notify(n, a, set);
         }
     }
 }
@@ -412,7 +412,7 @@ static void check(struct node *n, const char *job, const struct trigger_set *set
                   struct job_problems *problems)
 {
     if (set->schedules_len != 0) {
-        triggers_zones_look(n);
+        triggers_zones_tick(n);
     }
     for (size_t i = 0; i < set->schedules_len; i++) {
         const struct trigger_zone *zone;
@@ -472,7 +472,7 @@ static void plan_job(struct triggers_schedules *t, const struct trigger_entry *x
 }
 
 /* The distribution has brought other rules: they hold from now on. */
-void triggers_zones_look(struct node *n)
+void triggers_zones_tick(struct node *n)
 {
     const struct trigger_entry *x;
     size_t pos = 0;
@@ -490,9 +490,9 @@ void triggers_zones_look(struct node *n)
     log_info("%zu time zones have other rules; time zones: %s", changed, trigger_zone_version());
 }
 
-static void look_at_zones(void *n)
+static void check_zones(void *n)
 {
-    triggers_zones_look(n);
+    triggers_zones_tick(n);
 }
 
 /* Plans the job anew, and removes the last firings of schedules that it has no longer. */
@@ -685,7 +685,7 @@ static int start(struct node *n, void *arg, struct err *e)
     t->node = n;
     map_init(&t->active, SIZE_MAX, k0, k1); /* the queue bounds them */
     list_init(&t->actives);
-    scope_timer_start(&n->scope, &t->zones_timer, ZONES_MS, ZONES_MS, look_at_zones, n);
+    scope_timer_start(&n->scope, &t->zones_timer, ZONES_MS, ZONES_MS, check_zones, n);
     return 0;
 }
 

@@ -21,7 +21,7 @@ enum {
     STEADY_MS = 10 * 1000, /* a connection that has lasted so long stays */
     SHORT_MAX = 3,         /* after so many that did not, somebody is ending them */
     DISCONNECT_MS = 200,
-    PATIENCE_MS = 100,
+    WAIT_LIMIT_MS = 100,
     SUBACK_FAILURE = 0x80, /* MQTT 3.1.1, 3.9.3 */
     PACKETS_MAX = 256,     /* that a broker may send again; it has 20 on their way as a rule */
 };
@@ -74,7 +74,8 @@ struct trigger_mqtt {
     pthread_mutex_t lock; /* the rest is shared with paho's threads */
     struct list queue;
     size_t queue_len, queue_bytes;
-    unsigned patience_ms; /* for so long a full queue may hold paho up until the loop's next turn */
+    unsigned
+        wait_limit_ms; /* for so long a full queue may hold paho up until the loop's next turn */
     bool connected, fresh, over; /* fresh: just connected; over: connect again */
     bool session;                /* the broker still had ours at the last connection */
     unsigned granted;            /* of those that were asked */
@@ -94,10 +95,10 @@ static bool has_room(struct trigger_mqtt *m, size_t payload_n)
 {
     while (m->queue_len >= TRIGGER_MQTT_QUEUE_MAX ||
            m->queue_bytes + payload_n > TRIGGER_MQTT_QUEUE_BYTES) {
-        if (m->patience_ms == 0) {
+        if (m->wait_limit_ms == 0) {
             return false;
         }
-        m->patience_ms--;
+        m->wait_limit_ms--;
         (void)pthread_mutex_unlock(&m->lock);
         uv_sleep(1);
         (void)pthread_mutex_lock(&m->lock);
@@ -356,7 +357,7 @@ static void woken(uv_async_t *h)
     list_move_all(&taken, &m->queue);
     m->queue_len = 0;
     m->queue_bytes = 0;
-    m->patience_ms = PATIENCE_MS;
+    m->wait_limit_ms = WAIT_LIMIT_MS;
     bool is_denied = m->denied && m->connected;
     bool is_connected = m->connected && !is_denied;
     int refusal = m->refusal;
@@ -554,7 +555,7 @@ int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mq
     }
     m->opt = *opt;
     m->again_ms = AGAIN_MIN_MS;
-    m->patience_ms = PATIENCE_MS;
+    m->wait_limit_ms = WAIT_LIMIT_MS;
     list_init(&m->queue);
     list_init(&m->topics);
     (void)pthread_mutex_init(&m->lock, NULL);

@@ -25,9 +25,9 @@
 #include "common/text.h"
 
 enum {
-    LOOK_MS = 1000,  /* own readings, `for`, and whose filters are whose */
-    TOLD_MAX = 2000, /* states that one look tells */
-    OLD_DAYS = 7,    /* so long the state of a sensor stays that no job has any more */
+    TICK_MS = 1000,      /* own readings, `for`, and whose filters are whose */
+    REPORTED_MAX = 2000, /* states that one look tells */
+    OLD_DAYS = 7,        /* so long the state of a sensor stays that no job has any more */
     OLD_BYTES = 1024 * 1024,
     PASSWORD_MAX = 4096,
     SESSIONS_MAX = 1024, /* filters of this node */
@@ -61,7 +61,7 @@ struct triggers_sensors {
     size_t filters_len;
     struct trigger_mqtt_counters past; /* of sessions that were closed */
     struct map mine;                   /* struct filter by text, but those that are leaving */
-    struct map strange;                /* uv_strange.c */
+    struct map unparsable;             /* uv_unparsable.c */
     struct log_limit limit;
     unsigned looks;
     bool newly; /* filters became ours: others may have told their sensors' states */
@@ -228,7 +228,7 @@ static void reading(struct str job, const struct trigger_sensor_def *def, const 
     } else if (trigger_sensor_reading(&x->state, &def->rule, trigger_streams_now_ms(&s->streams),
                                       holds, rearm, missing)) {
         go_off(s, x, def, p->payload);
-        (void)trigger_stream_tell(&s->streams, x, &def->rule);
+        (void)trigger_stream_publish(&s->streams, x, &def->rule);
     }
     if (x->state.state != TRIGGER_SENSOR_PENDING) {
         buf_release(&x->last);
@@ -251,37 +251,37 @@ static bool is_ours(const struct triggers_sensors *s, const struct trigger_senso
 /* A sensor whose `for` is over goes off without another reading. Streams are forgotten when their
  * sensor is gone or another node's, or when they know no more than a new one. False: nothing was
  * told. */
-static bool look_at_stream(struct triggers_sensors *s, struct trigger_stream *x)
+static bool check_stream(struct triggers_sensors *s, struct trigger_stream *x)
 {
     const struct trigger_sensor_def *def = def_of(s, x->job, x->sensor);
     uint64_t now = trigger_streams_now_ms(&s->streams);
-    bool told = false;
+    bool reported = false;
 
     if (def != NULL && !is_ours(s, def, x->place)) {
         trigger_stream_free(&s->streams, x);
     } else if (def == NULL || trigger_sensor_is_new(&x->state, &def->rule, now)) {
-        told = trigger_stream_tell(&s->streams, x, NULL);
+        reported = trigger_stream_publish(&s->streams, x, NULL);
         trigger_stream_free(&s->streams, x);
     } else {
         if (!def->common.paused && trigger_sensor_tick(&x->state, &def->rule, now)) {
             go_off(s, x, def, buf_str(&x->last));
             buf_release(&x->last);
         }
-        told = trigger_stream_tell(&s->streams, x, &def->rule);
+        reported = trigger_stream_publish(&s->streams, x, &def->rule);
     }
-    return told;
+    return reported;
 }
 
 /* Those that are left when there is much to tell come first in a second. */
-static void look_at_streams(struct triggers_sensors *s)
+static void check_streams(struct triggers_sensors *s)
 {
-    size_t told = 0;
+    size_t reported = 0;
 
-    for (size_t left = s->streams.map.len; left != 0 && told < TOLD_MAX; left--) {
+    for (size_t left = s->streams.map.len; left != 0 && reported < REPORTED_MAX; left--) {
         struct list *first = s->streams.all.next;
         list_remove(first);
         list_push_back(&s->streams.all, first);
-        told += look_at_stream(s, LIST_ITEM(first, struct trigger_stream, link));
+        reported += check_stream(s, LIST_ITEM(first, struct trigger_stream, link));
     }
 }
 
@@ -360,8 +360,8 @@ static void pass(const struct trigger_group *g, const struct passing *p)
         if (!def->common.paused) {
             reading(str_of(r->entry->name), def, p);
             if (def->mqtt[0] != '\0') {
-                triggers_strange_heard(&p->s->strange, p->s->node, r->entry->name, def, p->place,
-                                       p->values);
+                triggers_unparsable_heard(&p->s->unparsable, p->s->node, r->entry->name, def,
+                                          p->place, p->values);
             }
         }
     }
@@ -621,7 +621,7 @@ static void changed(struct node *n, const struct trigger_entry *before,
 
     (void)resumed_us;
     if (before != NULL) {
-        triggers_strange_forget(&s->strange, n, before);
+        triggers_unparsable_forget(&s->unparsable, n, before);
     }
     if (now == NULL || now->set->sensors_len == 0 || n->closing || !n->triggers->loaded ||
         s->looks < ALONE_LOOKS || n->settings.mqtt.url[0] == '\0') {
@@ -696,7 +696,7 @@ static void on_look(void *arg)
     LIST_EACH (l, &s->node->triggers->texts[TRIGGER_SENSORS][false].all) {
         own_look(s, LIST_ITEM(l, struct trigger_group, link));
     }
-    look_at_streams(s);
+    check_streams(s);
     late_again(s);
     if (s->node->settings.mqtt.url[0] != '\0') {
         subscriptions(s);
@@ -764,13 +764,13 @@ static int start(struct node *n, void *own, struct err *e)
     s->node = n;
     trigger_streams_init(&s->streams, n, k0, k1);
     map_init(&s->mine, SESSIONS_MAX, k0, k1);
-    triggers_strange_init(&s->strange, k0, k1);
+    triggers_unparsable_init(&s->unparsable, k0, k1);
     s->limit = (struct log_limit){ .period_ms = 60000, .burst = 5 };
     list_init(&s->going);
     list_init(&s->filters);
     int rc = mqtt_read(s, e);
     if (rc == 0) {
-        scope_timer_start(&n->scope, &s->timer, LOOK_MS, LOOK_MS, on_look, s);
+        scope_timer_start(&n->scope, &s->timer, TICK_MS, TICK_MS, on_look, s);
     }
     return rc;
 }
@@ -826,7 +826,7 @@ static void close_sessions(void *own)
         struct trigger_stream *x = LIST_ITEM(l, struct trigger_stream, link);
         const struct trigger_sensor_def *def = def_of(s, x->job, x->sensor);
         if (def != NULL && is_ours(s, def, x->place)) {
-            (void)trigger_stream_tell(&s->streams, x, &def->rule);
+            (void)trigger_stream_publish(&s->streams, x, &def->rule);
         }
     }
     LIST_EACH (l, &s->filters) {
@@ -843,7 +843,7 @@ static void release(void *own)
 
     trigger_streams_release(&s->streams);
     map_release(&s->mine);
-    triggers_strange_release(&s->strange);
+    triggers_unparsable_release(&s->unparsable);
     mem_wipe(s->password, sizeof s->password);
 }
 
@@ -869,7 +869,7 @@ static void list(const struct triggers_one *t, struct json_w *w)
     if (f != NULL && f->why != NULL) {
         json_kv_cstr(w, "problem", f->why);
     } else if (mqtt) {
-        (void)triggers_strange_list(t, w);
+        (void)triggers_unparsable_list(t, w);
     }
 }
 

@@ -125,28 +125,28 @@ static void row_write(const struct trigger_streams *ss, const struct trigger_str
     json_w_end(&w);
 }
 
-static bool is_told(const struct trigger_stream *x, const struct trigger_sensor_rule *rule)
+static bool is_reported(const struct trigger_stream *x, const struct trigger_sensor_rule *rule)
 {
     const struct trigger_sensor *a = &x->state;
-    const struct trigger_sensor *b = &x->told;
+    const struct trigger_sensor *b = &x->reported;
 
     return a->state == b->state &&
            (a->state != TRIGGER_SENSOR_PENDING || a->pending_ms == b->pending_ms) &&
            (rule->every_ms == 0 || (a->fired == b->fired && a->fired_ms == b->fired_ms));
 }
 
-bool trigger_stream_tell(struct trigger_streams *ss, struct trigger_stream *x,
-                         const struct trigger_sensor_rule *rule)
+bool trigger_stream_publish(struct trigger_streams *ss, struct trigger_stream *x,
+                            const struct trigger_sensor_rule *rule)
 {
     AUTO_BUF struct buf value = BUF_INIT(ROW_MAX);
     bool is_new = rule == NULL || (x->state.state == TRIGGER_SENSOR_IDLE &&
                                    (rule->every_ms == 0 || !x->state.fired));
     struct err e = { 0 };
 
-    if (is_new ? !x->has_row : is_told(x, rule)) {
+    if (is_new ? !x->has_row : is_reported(x, rule)) {
         return false;
     }
-    x->told = x->state;
+    x->reported = x->state;
     if (is_new) {
         (void)table_remove(ss->node->table, TABLE_SENSOR, str_of(x->key), NULL, NULL, NULL);
         x->has_row = false;
@@ -194,5 +194,5 @@ void trigger_stream_learn(struct trigger_streams *ss, struct trigger_stream *x,
             base_out_of_memory("a sensor's reading");
         }
     }
-    x->told = *s;
+    x->reported = *s;
 }

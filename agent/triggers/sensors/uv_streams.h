@@ -35,7 +35,7 @@ struct trigger_stream {
     char job[TRIGGER_NAME_MAX + 1];
     char sensor[TRIGGER_NAME_MAX + 1];
     struct trigger_sensor state;
-    struct trigger_sensor told; /* what its row says */
+    struct trigger_sensor reported; /* what its row says */
     bool has_row;
     bool heard;      /* this node had a reading of it: others' rows count no more */
     struct buf last; /* while it is pending: the reading that it would go off with */
@@ -53,8 +53,8 @@ struct trigger_stream *trigger_stream_get(struct trigger_streams *ss, struct str
 void trigger_stream_free(struct trigger_streams *ss, struct trigger_stream *x);
 /* Tells its state when the row says another one. rule NULL: its sensor is gone, and the row goes.
  * False: there was nothing to tell. */
-bool trigger_stream_tell(struct trigger_streams *ss, struct trigger_stream *x,
-                         const struct trigger_sensor_rule *rule);
+bool trigger_stream_publish(struct trigger_streams *ss, struct trigger_stream *x,
+                            const struct trigger_sensor_rule *rule);
 
 /* What a row's key names. False: nothing of ours. */
 struct trigger_stream_name {

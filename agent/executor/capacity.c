@@ -1,0 +1,375 @@
+#include "agent/executor/capacity.h"
+
+#include <errno.h>
+#include <string.h>
+
+#include "agent/sandbox/sandbox.h"
+#include "common/insist.h"
+#include "common/map.h"
+#include "common/mem.h"
+
+struct hold {
+    struct ulid run; /* the map's key */
+    uint32_t attempt;
+    uint64_t memory_bytes;
+    uint32_t cores_milli;
+    enum run_cache cache;
+    uint64_t disk_bytes;
+    char *devices; /* NULL: none */
+};
+
+struct capacity {
+    char name[RUN_NODE_CAP];
+    struct facts_size size;
+    struct map holds; /* struct hold */
+    unsigned slots_used;
+    uint64_t memory_used;
+    uint64_t cpu_held_milli;
+    unsigned cache_used[RUN_CACHE_COUNT]; /* of slots_used, by their class of cache */
+    struct capacity_queue queue;
+    struct inventory *stock;
+    struct capacity_claims claims;
+    uint64_t run_us; /* how long attempts take: a moving mean; 0: none has ended */
+    struct facts_class class_of;
+    struct route_fact facts[FACTS_MAX];
+    size_t facts_len;
+};
+
+int capacity_new(const char *name, uint64_t k0, uint64_t k1, struct capacity **ret)
+{
+    struct capacity *r = mem_zalloc(sizeof *r);
+
+    if (r == NULL || (r->stock = inventory_new()) == NULL) {
+        mem_free(r);
+        return -ENOMEM;
+    }
+    run_set_text(r->name, sizeof r->name, str_of(name));
+    map_init(&r->holds, SANDBOX_SLOTS_MAX, k0, k1);
+    *ret = r;
+    return 0;
+}
+
+struct capacity *capacity_free(struct capacity *r)
+{
+    struct hold *h;
+
+    for (size_t i = 0; r != NULL && (h = map_next(&r->holds, &i)) != NULL;) {
+        mem_free(h->devices);
+        mem_free(h);
+    }
+    if (r != NULL) {
+        map_release(&r->holds);
+        capacity_claims_release(&r->claims);
+        inventory_free(r->stock);
+    }
+    return mem_free(r);
+}
+
+void capacity_set(struct capacity *r, const struct facts_size *size, const struct route_fact *facts,
+                  size_t facts_len)
+{
+    r->size = *size;
+    r->facts_len = facts_len < FACTS_MAX ? facts_len : FACTS_MAX;
+    if (r->facts_len != 0) {
+        memcpy(r->facts, facts, r->facts_len * sizeof r->facts[0]);
+    }
+    facts_class_of(r->facts, r->facts_len, &r->class_of);
+}
+
+uint64_t capacity_reserve_of(const struct run_limits *l)
+{
+    return l->memory_reserve_bytes != 0 && l->memory_reserve_bytes < l->memory_bytes
+               ? l->memory_reserve_bytes
+               : l->memory_bytes;
+}
+
+uint64_t capacity_disk_of(const struct run_limits *l)
+{
+    return l->on_disk ? l->disk_bytes : 0;
+}
+
+uint32_t capacity_cores_of(const struct run_limits *l)
+{
+    return route_cores_of(&(struct route_request){ .cores_milli = l->cores_milli });
+}
+
+struct inventory *capacity_inventory(const struct capacity *r)
+{
+    return r->stock;
+}
+
+static void note_large_claims(struct capacity *r)
+{
+    if (r->claims.len != 0) {
+        const struct route_candidate self = capacity_candidate(r, NULL);
+        capacity_claims_note_large(&r->claims, r->stock, &self);
+    }
+}
+
+int capacity_hold(struct capacity *r, struct ulid run, uint32_t attempt, uint64_t memory_bytes,
+                  uint32_t cores_milli, enum run_cache cache)
+{
+    struct hold *h = mem_zalloc(sizeof *h);
+
+    if (h == NULL) {
+        return -ENOMEM;
+    }
+    *h = (struct hold){ .run = run,
+                        .attempt = attempt,
+                        .memory_bytes = memory_bytes,
+                        .cores_milli = cores_milli,
+                        .cache = cache };
+    int rc = map_add(&r->holds, ulid_key(&h->run), h);
+    if (rc != 0) {
+        mem_free(h);
+        return rc;
+    }
+    (void)capacity_claims_drop(&r->claims, run);
+    note_large_claims(r);
+    r->slots_used++;
+    r->memory_used += memory_bytes;
+    r->cpu_held_milli += cores_milli;
+    r->cache_used[cache]++;
+    return 0;
+}
+
+static void hold_unequip(struct capacity *r, struct hold *h)
+{
+    if (h->disk_bytes != 0 || h->devices != NULL) {
+        inventory_release(r->stock, h->disk_bytes, str_of(h->devices));
+    }
+    h->disk_bytes = 0;
+    h->devices = mem_free(h->devices);
+}
+
+int capacity_adopt_data(struct capacity *r, struct ulid run, uint64_t disk_bytes,
+                        struct str devices)
+{
+    struct hold *h = map_get(&r->holds, ulid_key(&run));
+
+    if (h == NULL || (disk_bytes == 0 && devices.n == 0)) {
+        return 0;
+    }
+    hold_unequip(r, h);
+    if (devices.n != 0 && (h->devices = mem_strndup(devices.p, devices.n)) == NULL) {
+        return -ENOMEM;
+    }
+    h->disk_bytes = disk_bytes;
+    inventory_hold(r->stock, disk_bytes, devices);
+    return 0;
+}
+
+int capacity_equip(struct capacity *r, struct ulid run, uint64_t disk_bytes,
+                   const struct needs *needs, struct str job)
+{
+    AUTO_BUF struct buf devices = BUF_INIT(SANDBOX_DEVICES_MAX);
+
+    if (capacity_devices_of(r, run) != NULL || (disk_bytes == 0 && needs == NULL)) {
+        return 0;
+    }
+    if (inventory_choose(r->stock, needs, job, &devices) != 0) {
+        return -EBUSY;
+    }
+    return buf_error(&devices) != 0 ? -ENOMEM
+                                    : capacity_adopt_data(r, run, disk_bytes, buf_str(&devices));
+}
+
+int capacity_hold_for(struct capacity *r, struct ulid run, uint32_t attempt,
+                      const struct route_request *req)
+{
+    int rc = capacity_hold(r, run, attempt, req->memory_bytes, route_cores_of(req),
+                           capacity_cache_of(req));
+
+    if (rc == 0 && (rc = capacity_equip(r, run, req->disk_bytes, req->needs, req->job)) != 0) {
+        (void)capacity_release(r, run, attempt);
+    }
+    return rc;
+}
+
+const char *capacity_devices_of(const struct capacity *r, struct ulid run)
+{
+    const struct hold *h = map_get(&r->holds, ulid_key(&run));
+
+    return h != NULL ? h->devices : NULL;
+}
+
+void capacity_set_memory(struct capacity *r, struct ulid run, uint32_t attempt,
+                         uint64_t memory_bytes)
+{
+    struct hold *h = map_get(&r->holds, ulid_key(&run));
+
+    if (h != NULL && h->attempt == attempt) {
+        r->memory_used = r->memory_used - h->memory_bytes + memory_bytes;
+        h->memory_bytes = memory_bytes;
+    }
+}
+
+bool capacity_release(struct capacity *r, struct ulid run, uint32_t attempt)
+{
+    struct hold *h = map_get(&r->holds, ulid_key(&run));
+
+    if (h == NULL || h->attempt != attempt) {
+        return false;
+    }
+    (void)map_remove(&r->holds, ulid_key(&run));
+    INSIST(r->slots_used > 0 && r->memory_used >= h->memory_bytes);
+    r->slots_used--;
+    r->memory_used -= h->memory_bytes;
+    r->cpu_held_milli -= h->cores_milli;
+    r->cache_used[h->cache]--;
+    hold_unequip(r, h);
+    mem_free(h);
+    note_large_claims(r);
+    return true;
+}
+
+/* One that only another node can take does not count as waiting: nodes whose runs wait for each
+ * other would wait for ever. */
+static bool is_wanted(const struct capacity *r, uint64_t now_ms)
+{
+    return r->queue.wants && now_ms < r->queue.until_ms;
+}
+
+enum capacity_answer capacity_ask(struct capacity *r, struct ulid run, uint32_t attempt,
+                                  const struct route_request *req, uint64_t now_ms)
+{
+    const struct hold *h = map_get(&r->holds, ulid_key(&run));
+    const struct route_candidate self = capacity_candidate_for(r, &run, req);
+    struct route_verdict verdict;
+    struct route_decision decision;
+
+    if (h != NULL) {
+        return h->attempt == attempt ? CAPACITY_TAKEN : CAPACITY_BUSY;
+    }
+    route_decide(req, &self, 1, &verdict, &decision);
+    if (verdict.kind == ROUTE_DRAINING) {
+        return CAPACITY_DRAINING;
+    }
+    if (!decision.possible) {
+        return CAPACITY_IMPOSSIBLE;
+    }
+    const bool its_turn = !is_wanted(r, now_ms) || capacity_claims_counts(&r->claims, run);
+    return decision.chosen == 0 && its_turn && capacity_hold_for(r, run, attempt, req) == 0
+               ? CAPACITY_TAKEN
+               : CAPACITY_BUSY;
+}
+
+enum run_cache capacity_cache_of(const struct route_request *req)
+{
+    return req->pollutes ? RUN_CACHE_POLLUTER : RUN_CACHE_DEFAULT;
+}
+
+void capacity_set_queue(struct capacity *r, const struct capacity_queue *q)
+{
+    r->queue = *q;
+}
+
+void capacity_learn(struct capacity *r, uint64_t run_us)
+{
+    /* The last ones weigh most. */
+    r->run_us = r->run_us == 0 ? run_us : r->run_us - r->run_us / 8 + run_us / 8;
+}
+
+struct route_candidate capacity_candidate(const struct capacity *r, const struct route_request *req)
+{
+    uint64_t memory = r->size.memory_bytes;
+    struct route_candidate c = {
+        .node = str_of(r->name),
+        .local = true,
+        .draining = r->queue.draining,
+        .memory_bytes = memory,
+        .memory_free_bytes = memory > r->memory_used ? memory - r->memory_used : 0,
+        .cpu_milli = r->size.cpu_milli,
+        .cpu_held_milli = capacity_cpu_held(r),
+        .cpu_room_milli = r->size.cpu_room_milli,
+        .slots = r->size.slots,
+        .slots_free = r->size.slots > r->slots_used ? r->size.slots - r->slots_used : 0,
+        .polluters = r->cache_used[RUN_CACHE_POLLUTER],
+        .stock = inventory_free_now(r->stock),
+        .facts = r->facts,
+        .facts_len = r->facts_len,
+    };
+
+    if (req != NULL && req->needs != NULL) {
+        c.devices_taken = (uint8_t)inventory_choose(r->stock, req->needs, req->job, NULL);
+    }
+    facts_class_publish(&r->class_of, &c);
+    return c;
+}
+
+struct route_candidate capacity_candidate_for(const struct capacity *r, const struct ulid *run,
+                                              const struct route_request *req)
+{
+    struct route_candidate c = capacity_candidate(r, req);
+
+    capacity_claims_deduct(&r->claims, r->stock, run, req, &c);
+    return c;
+}
+
+struct capacity_claims *capacity_claims(struct capacity *r)
+{
+    return &r->claims;
+}
+
+int capacity_claim(struct capacity *r, const struct peer_capacity *claim, bool own, uint64_t now_ms)
+{
+    return map_get(&r->holds, ulid_key(&claim->id)) == NULL
+               ? capacity_claims_set(&r->claims, claim, own, now_ms)
+               : 0;
+}
+
+bool capacity_claim_ready(const struct capacity *r, struct ulid run)
+{
+    const struct route_candidate self = capacity_candidate(r, NULL);
+
+    return !self.draining && capacity_claims_ready(&r->claims, r->stock, run, &self);
+}
+
+void capacity_load_of(const struct capacity *r, uint64_t now_ms, struct capacity_load *ret)
+{
+    const struct route_candidate self = capacity_candidate_for(r, NULL, NULL);
+    const unsigned used = self.slots - self.slots_free;
+    const unsigned slots = facts_slots(&r->size, used, self.cpu_held_milli);
+    const bool wanted = is_wanted(r, now_ms);
+    const unsigned slots_free = wanted ? 0 : self.slots_free;
+    const unsigned with_cpu = wanted ? 0 : slots - used;
+
+    *ret = (struct capacity_load){
+        .slots_free = slots_free,
+        .cpu = { .reported = true,
+                 .held_milli = self.cpu_held_milli,
+                 .light_slots = slots_free - with_cpu },
+        .memory_free_bytes = self.memory_free_bytes,
+        .queued = (unsigned)r->queue.waiting,
+        .polluters = self.polluters,
+        .draining = self.draining,
+    };
+    if (with_cpu == 0 && slots != 0) {
+        ret->wait_us = r->run_us * (r->queue.waiting + 1) / slots;
+    }
+}
+
+const struct facts_size *capacity_size_of(const struct capacity *r)
+{
+    return &r->size;
+}
+
+unsigned capacity_slots(const struct capacity *r)
+{
+    return facts_slots(&r->size, r->slots_used, capacity_cpu_held(r));
+}
+
+uint32_t capacity_cpu_held(const struct capacity *r)
+{
+    return r->cpu_held_milli < UINT32_MAX ? (uint32_t)r->cpu_held_milli : UINT32_MAX;
+}
+
+unsigned capacity_slots_used(const struct capacity *r)
+{
+    return r->slots_used;
+}
+
+uint64_t capacity_memory_used(const struct capacity *r)
+{
+    return r->memory_used;
+}

@@ -1,0 +1,60 @@
+/* What a run asks of a node. */
+#include <stdio.h>
+
+#include "agent/executor/capacity.h"
+#include "agent/image/image.h"
+#include "common/insist.h"
+
+void capacity_request_of(const struct run *run, const struct job *job,
+                         struct str texts[CAPACITY_TEXTS_MAX], struct route_request *ret)
+{
+    *ret = (struct route_request){ .memory_bytes = capacity_reserve_of(&run->limits),
+                                   .memory_limit_bytes = run->limits.memory_bytes,
+                                   .cpu_milli = (uint32_t)run->limits.cpus_milli,
+                                   .cores_milli = run->limits.cores_milli,
+                                   .require = texts,
+                                   .prefer = texts + CAPACITY_REQUIRE_MAX,
+                                   .pollutes = run->limits.cache == RUN_CACHE_POLLUTER,
+                                   .profile_key = str_of(run->profile),
+                                   .job = str_of(run->job),
+                                   .needs = job->needs,
+                                   .disk_bytes = capacity_disk_of(&run->limits) };
+    for (size_t i = 0; i < job->require.n && i < JOB_REQUIRE_MAX; i++) {
+        texts[i] = str_of(job->require.v[i]);
+        ret->require_len = i + 1;
+    }
+    for (size_t i = 0; i < job->services.n && i < NEEDS_SERVICES_MAX; i++) {
+        texts[ret->require_len++] = str_of(job->services.v[i]);
+    }
+    if (run->limits.isolate) {
+        texts[ret->require_len++] = str_of(hardware_cap_name(HARDWARE_CAP_SCHED_CORE));
+    }
+    for (size_t i = 0; i < job->prefer.n && i < JOB_REQUIRE_MAX; i++) {
+        texts[CAPACITY_REQUIRE_MAX + i] = str_of(job->prefer.v[i]);
+        ret->prefer_len = i + 1;
+    }
+}
+
+static void requirements_check(const char *key, const struct job_list *list,
+                               struct job_problems *problems)
+{
+    for (size_t i = 0; i < list->n; i++) {
+        struct err e = { .code = 0 };
+        char field[32];
+        if (route_require_check(str_of(list->v[i]), &e) != 0) {
+            (void)snprintf(field, sizeof field, "%s[%zu]", key, i);
+            job_problem_add(problems, field, err_text(&e));
+        }
+    }
+}
+
+int capacity_document_check(const struct job *job, struct job_problems *problems, struct err *e)
+{
+    requirements_check("require", &job->require, problems);
+    requirements_check("prefer", &job->prefer, problems);
+    struct err bad = { .code = 0 };
+    if (job->user != NULL && image_user_check(str_of(job->user), &bad) != 0) {
+        job_problem_add(problems, "user", err_text(&bad));
+    }
+    return job_problems_say(problems, e);
+}

@@ -1,0 +1,706 @@
+/*
+ * Attempts of runs that other nodes own.
+ *
+ *   offered ─ room? ─ note on disk ─> "taken" ─ payload ─ image ─ launcher ─> running ─> ended
+ *                └─ no: "busy"                                                           │
+ *                         the owner has it all, durably ─> note, files, directory go <───┘
+ *
+ * Such an attempt outlives this process: its note says whose it is, its directory how far it came.
+ * It is never offered on, and is in no list of runs but its owner's.
+ */
+#include <errno.h>
+#include <stdio.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "agent/base/files.h"
+#include "agent/cluster/uv_roster.h"
+#include "agent/executor/uv_executor_internal.h"
+#include "agent/jobs/uv_store.h"
+#include "common/insist.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum {
+    AGAIN_MS = 250,      /* until the next try of what waits */
+    AGAIN_MAX_MS = 5000, /* of what waits for the owner */
+    SLOT_TRIES = 40,
+    FETCH_TRIES = 5,
+    REMOTE_ATTEMPTS_MAX = 65536, /* with those whose end is not taken yet */
+};
+
+static bool has_ended(const struct attempt *a)
+{
+    return a->stage >= ATTEMPT_ENDED;
+}
+
+static void due_in(struct attempt *a, uint64_t ms)
+{
+    a->due_ms = loop_now_ms(a->node->loop) + ms;
+}
+
+/* The attempt that this owner speaks of. */
+static struct attempt *remote_attempt_match(struct node *n, struct str from,
+                                            const struct peer_about *about)
+{
+    struct attempt *a = attempt_match(n, about->id, about->attempt);
+
+    return a != NULL && str_eqs(from, a->owner) && a->run.epoch == about->epoch ? a : NULL;
+}
+
+bool executor_remote_attempt(struct node *n, struct ulid run, struct run *ret)
+{
+    const struct attempt *a = attempt_find(n, run);
+
+    if (a == NULL || attempt_is_own(a)) {
+        return false;
+    }
+    *ret = a->run;
+    return true;
+}
+
+void executor_say(struct query *q, enum peer_says says)
+{
+    struct capacity_load load;
+
+    capacity_load_of(q->node->executor->capacity, loop_now_ms(q->node->loop), &load);
+    const struct peer_answer a = { .says = says,
+                                   .slots_free = load.slots_free,
+                                   .cpu = load.cpu,
+                                   .memory_free_bytes = load.memory_free_bytes,
+                                   .wait_us = load.wait_us };
+    peer_answer_write(&q->text, &a);
+    query_text(q);
+}
+
+/* ---- notes ---- */
+
+/* The owner's name, then the offer as it was, with a small payload. */
+static void note_write(const struct attempt *a, struct buf *out)
+{
+    AUTO_BUF struct buf offer = BUF_INIT(PEER_MSG_MAX);
+    struct run run = a->run;
+    struct str payload = { NULL, 0 };
+
+    if (run.state != RUN_QUEUED) {
+        run.state = RUN_QUEUED;
+        run.reason = RUN_REASON_NONE;
+    }
+    (void)body_bytes(&a->payload, &payload);
+    peer_offer_write(&offer, &run, a->doc->job, payload);
+    (void)buf_addf(out, "%s\n", a->owner);
+    (void)buf_addstr(out, buf_str(&offer));
+    if (buf_error(&offer) != 0 || buf_error(out) != 0) {
+        base_out_of_memory("a note about a run");
+    }
+}
+
+static void note_remove(const struct attempt *a)
+{
+    char name[SANDBOX_DIR_CAP];
+
+    sandbox_dir_name(a->run.id, a->run.attempt, name);
+    files_remove(a->node->dirs.remote_attempts, name);
+}
+
+/* ---- owners change ---- */
+
+/* Another node speaks for the run now, under a higher epoch. */
+static bool adopt(struct node *n, const struct peer_about *about, struct str owner)
+{
+    struct attempt *a = attempt_match(n, about->id, about->attempt);
+    AUTO_BUF struct buf note = BUF_INIT(2 * PEER_MSG_MAX);
+    char name[SANDBOX_DIR_CAP];
+    char text[ULID_TEXT_CAP];
+
+    if (a == NULL || attempt_is_own(a) || a->unwanted || a->run.epoch >= about->epoch ||
+        owner.n >= sizeof a->owner) {
+        return false;
+    }
+    (void)str_copy(a->owner, sizeof a->owner, owner);
+    log_info("run %s here is '%s's now (epoch %u)", base_id_text(a->run.id, text), a->owner,
+             about->epoch);
+    a->run.epoch = about->epoch;
+    a->reported = false;
+    a->report.gathered = false; /* what the former owner has of its files does not count */
+    a->tries = 0;
+    sandbox_dir_name(a->run.id, a->run.attempt, name);
+    if (a->stage != ATTEMPT_NOTING) {
+        note_write(a, &note);
+        (void)files_write(n->dirs.remote_attempts, name, note.data, note.len);
+    }
+    a->call = peer_cancel(a->call);
+    a->put = http_call_cancel(a->put);
+    if (a->stage == ATTEMPT_RUNNING || a->stage == ATTEMPT_ENDED) {
+        a->due_ms = 1; /* the new owner hears of it with the next look */
+    }
+    return true;
+}
+
+/* The queue of this node goes on with it, once the launcher was asked for it; anything earlier
+ * begins anew. The store has the run already, so its note is not needed any more. */
+bool executor_take_over(struct node *n, const struct run *run)
+{
+    struct attempt *a = attempt_match(n, run->id, run->attempt);
+
+    if (a == NULL || attempt_is_own(a) || a->unwanted) {
+        return false;
+    }
+    if (a->stage < ATTEMPT_LAUNCHING) {
+        remote_attempt_let_go(a);
+        return false;
+    }
+    a->call = peer_cancel(a->call);
+    a->put = http_call_cancel(a->put);
+    note_remove(a);
+    n->executor->remote_attempts--;
+    n->executor->remote_attempts_live -= has_ended(a) ? 0 : 1;
+    a->owner[0] = '\0';
+    a->run.epoch = run->epoch;
+    a->due_ms = 0;
+    if (a->stage != ATTEMPT_LAUNCHING) {
+        attempt_notify_queue(a); /* it runs, or has ended */
+    }
+    return true;
+}
+
+/* ---- ends ---- */
+
+/* The note goes before the directory: what has none begins anew. */
+void remote_attempt_over(struct attempt *a)
+{
+    struct node *n = a->node;
+    char id[ULID_TEXT_CAP];
+
+    if (!has_ended(a)) {
+        n->executor->remote_attempts_live--;
+        attempt_release_reservation(a);
+    }
+    a->stage = ATTEMPT_OVER;
+    a->due_ms = 0;
+    if (a->working) {
+        return; /* its end comes back here */
+    }
+    note_remove(a);
+    if (!n->executor->owner->has(n, a->run.id)) { /* else the payload is the queue's now */
+        files_remove(n->dirs.spool, base_id_text(a->run.id, id));
+    }
+    attempt_drop_output(a);
+    if (!a->output_is_row) {
+        executor_remove(n, a->run.id, a->run.attempt);
+    }
+    attempt_free(a);
+}
+
+void remote_attempt_ended(struct attempt *a, const struct job_result *res)
+{
+    struct run *r = &a->run;
+    enum run_reason why = res->reason;
+
+    if (has_ended(a)) {
+        return;
+    }
+    if (why == RUN_REASON_CANCELLED && !a->stop) {
+        why = RUN_REASON_NODE_LOST; /* this node stopped it: a drain */
+        a->report.uncharged = true;
+    }
+    a->report.uncharged = a->report.uncharged || res->uncharged;
+    job_run_end(r, why, res, sys_wall_us());
+    /* For the owner, who alone decides whether there is a next attempt. */
+    r->retry_at_us =
+        res->retry_after_ms != 0 ? r->ended_us + (int64_t)res->retry_after_ms * 1000 : 0;
+    a->image = supply_reference_free(a->image);
+    attempt_move(a, ATTEMPT_ENDED);
+    a->node->executor->remote_attempts_live--;
+    a->tries = 0;
+    a->ended_ms = loop_now_ms(a->node->loop);
+    attempt_release_reservation(a);
+    watch_notify(a->node, r);
+    if (a->unwanted) {
+        remote_attempt_over(a);
+    } else {
+        report_end(a);
+    }
+}
+
+static void end_as(struct attempt *a, enum run_reason why, bool uncharged, const char *detail)
+{
+    const struct job_result res = {
+        .reason = why, .exit_code = -1, .uncharged = uncharged, .detail = detail
+    };
+
+    remote_attempt_ended(a, &res);
+}
+
+void remote_attempt_not_started(struct attempt *a, enum run_reason reason, const char *why)
+{
+    char detail[ERR_TEXT_MAX];
+
+    (void)snprintf(detail, sizeof detail, "%s", why);
+    if (reason != RUN_REASON_NONE) {
+        end_as(a, reason, reason == RUN_REASON_QUOTA || reason == RUN_REASON_NODE_LOST, detail);
+    } else if (++a->tries < SLOT_TRIES) {
+        attempt_move(a, ATTEMPT_WAITING);
+        due_in(a, AGAIN_MS);
+    } else {
+        end_as(a, RUN_REASON_NODE_LOST, true, "there was no slot for it after all");
+    }
+}
+
+/* ---- towards its start ---- */
+
+static void prepare(struct attempt *a)
+{
+    int64_t now_us = sys_wall_us();
+
+    if (a->stop) {
+        end_as(a, RUN_REASON_CANCELLED, false, "");
+        return;
+    }
+    if (a->run.state == RUN_QUEUED) {
+        run_move(&a->run, RUN_PLACED, now_us);
+        run_move(&a->run, RUN_PREPARING, now_us);
+    }
+    attempt_prepare(a);
+}
+
+static void on_payload(void *arg, int rc, const char *why)
+{
+    struct attempt *a = arg;
+    int spool = a->node->dirs.spool;
+    char id[ULID_TEXT_CAP];
+    char temporary[ULID_TEXT_CAP + 8];
+
+    a->fetch = NULL;
+    (void)snprintf(temporary, sizeof temporary, "fetch-%s", base_id_text(a->run.id, id));
+    if (rc == 0 && renameat(spool, temporary, spool, id) == 0) {
+        a->tries = 0;
+        prepare(a);
+        return;
+    }
+    files_remove(spool, temporary);
+    log_warn("the payload of run %s did not come from '%s': %s", id, a->owner,
+             rc != 0 ? why : err_name(-errno));
+    if (++a->tries >= FETCH_TRIES) {
+        end_as(a, RUN_REASON_NODE_LOST, true, "the payload could not be had from its node");
+        return;
+    }
+    attempt_move(a, ATTEMPT_WAITING);
+    due_in(a, (uint64_t)AGAIN_MS << a->tries);
+}
+
+/* This node often holds the run's copy, too: then the payload has come already. */
+static bool link_copy(const struct attempt *a, const char *id)
+{
+    const struct node_dirs *dirs = &a->node->dirs;
+    struct stat st;
+
+    return fstatat(dirs->copies, id, &st, AT_SYMLINK_NOFOLLOW) == 0 &&
+           (uint64_t)st.st_size == a->run.payload_bytes &&
+           linkat(dirs->copies, id, dirs->spool, id, 0) == 0;
+}
+
+/* The payload, if it is not here; then the image. */
+static void go_on(struct attempt *a)
+{
+    struct node *n = a->node;
+    char id[ULID_TEXT_CAP];
+    char target[64];
+    char temporary[ULID_TEXT_CAP + 8];
+
+    (void)base_id_text(a->run.id, id);
+    if (a->run.payload_bytes == 0 || body_exists(&a->payload) ||
+        faccessat(n->dirs.spool, id, F_OK, 0) == 0 || link_copy(a, id)) {
+        prepare(a);
+        return;
+    }
+    (void)snprintf(temporary, sizeof temporary, "fetch-%s", id);
+    (void)snprintf(target, sizeof target, "/v1/peer/payload/%s", id);
+    attempt_move(a, ATTEMPT_FETCHING);
+    a->fetch = peer_fetch_start(n, scope_of(a), a->owner, target, n->dirs.spool, temporary,
+                                a->run.payload_bytes, on_payload, a);
+}
+
+/* ---- offers ---- */
+
+/* Writes an offer's note. */
+struct note_job {
+    int dir;
+    char name[SANDBOX_DIR_CAP];
+    struct buf note;
+    int rc;
+};
+
+static void note_release(void *p)
+{
+    buf_release(&((struct note_job *)p)->note);
+}
+
+static void note_work(void *p)
+{
+    struct note_job *job = p;
+
+    job->rc = files_write(job->dir, job->name, job->note.data, job->note.len);
+}
+
+/* If the node closes first, the note goes with the next start. */
+static void note_done(void *arg)
+{
+    struct attempt *a = arg;
+    struct query *q = TAKE(a->asks);
+    const int rc = a->noting->rc;
+
+    a->working = false;
+    a->noting = scope_free(a->noting);
+    if (rc != 0 || a->unwanted || a->stage == ATTEMPT_OVER) {
+        if (rc != 0) {
+            log_warn("a run of '%s' is not taken: %s", a->owner, err_name(rc));
+        }
+        executor_say(q, PEER_SAYS_BUSY);
+        remote_attempt_over(a);
+        return;
+    }
+    executor_say(q, PEER_SAYS_TAKEN);
+    go_on(a);
+}
+
+/* The offer, whose document is taken over. */
+static struct attempt *remote_attempt_new(struct node *n, struct peer_offer *o, const char *owner,
+                                          enum attempt_stage stage)
+{
+    struct doc *doc = doc_new(TAKE(o->job));
+
+    if (doc == NULL) {
+        base_out_of_memory("a run of another node");
+    }
+    struct attempt *a = attempt_new(n, &o->run, doc, owner, stage);
+    attempt_set_payload(a, (struct str){ o->payload, o->payload_len });
+    run_set_text(a->run.node, sizeof a->run.node, str_of(n->settings.node.name));
+    return a;
+}
+
+static void take(struct node *n, struct query *q, struct peer_offer *o, const char *owner)
+{
+    struct attempt *a = remote_attempt_new(n, o, owner, ATTEMPT_NOTING);
+
+    a->noting = base_alloc(scope_of(a), sizeof *a->noting, note_release);
+    a->noting->dir = n->dirs.remote_attempts;
+    sandbox_dir_name(a->run.id, a->run.attempt, a->noting->name);
+    buf_init(&a->noting->note, 2 * PEER_MSG_MAX);
+    note_write(a, &a->noting->note);
+    a->asks = q;
+    a->working = true;
+    SCOPE_WORK(&a->noting, note_work, note_done, a);
+}
+
+/* What this node does not do for anybody. */
+static bool allowed(const struct node *n, const struct run *r)
+{
+    return r->limits.network != RUN_NETWORK_HOST || n->settings.sandbox.allow_host_network;
+}
+
+static bool is_newer(const struct run *a, const struct run *b)
+{
+    return a->epoch != b->epoch ? a->epoch > b->epoch : a->attempt > b->attempt;
+}
+
+/* There is an attempt of this run already. */
+static void offered_again(struct attempt *a, struct query *q, const struct run *run,
+                          const char *from)
+{
+    bool same = a->run.epoch == run->epoch && a->run.attempt == run->attempt &&
+                strcmp(from, a->owner) == 0 && a->stage != ATTEMPT_OVER;
+
+    if (same) {
+        executor_say(q, PEER_SAYS_TAKEN);
+    } else if (is_newer(run, &a->run)) {
+        if (!attempt_is_own(a)) {
+            remote_attempt_let_go(a);
+        }
+        executor_say(q, PEER_SAYS_BUSY); /* until the old one is gone */
+    } else {
+        executor_say(q, PEER_SAYS_STALE);
+    }
+}
+
+/* Is this attempt, or its directory, one of this node's own? So it is when the offer comes from an
+ * owner that does not know yet that this node has taken the run over. */
+static bool is_own(struct node *n, const struct run *run)
+{
+    char name[SANDBOX_DIR_CAP];
+
+    sandbox_dir_name(run->id, run->attempt, name);
+    return n->executor->owner->has(n, run->id) ||
+           faccessat(executor_dir_of(&n->dirs, name), name, F_OK, 0) == 0;
+}
+
+static enum peer_says room_for(struct node *n, const struct peer_offer *o)
+{
+    static const enum peer_says words[] = {
+        [CAPACITY_TAKEN] = PEER_SAYS_TAKEN,
+        [CAPACITY_BUSY] = PEER_SAYS_BUSY,
+        [CAPACITY_DRAINING] = PEER_SAYS_DRAINING,
+        [CAPACITY_IMPOSSIBLE] = PEER_SAYS_IMPOSSIBLE,
+    };
+    struct str texts[CAPACITY_TEXTS_MAX];
+    struct route_request request;
+
+    if (!allowed(n, &o->run)) {
+        return PEER_SAYS_IMPOSSIBLE;
+    }
+    /* An offer that waited out a stall of this process may have been given up by its owner. */
+    if (roster_has_stalled(n) || n->executor->remote_attempts >= REMOTE_ATTEMPTS_MAX ||
+        job_store_is_full(n->store) || is_own(n, &o->run)) {
+        return PEER_SAYS_BUSY;
+    }
+    capacity_request_of(&o->run, o->job, texts, &request);
+    supply_programs_request(n, &o->run, o->job, &request);
+    return words[capacity_ask(n->executor->capacity, o->run.id, o->run.attempt, &request,
+                              loop_now_ms(n->loop))];
+}
+
+void executor_offered(struct node *n, struct query *q, struct str from, struct str body)
+{
+    struct peer_offer o;
+    struct err e = { .code = 0 };
+    char owner[RUN_NODE_CAP];
+
+    if (peer_offer_parse(body, &o, &e) != 0 || str_copy(owner, sizeof owner, from) != 0) {
+        query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
+        return;
+    }
+    struct attempt *a = attempt_find(n, o.run.id);
+    if (a != NULL) {
+        offered_again(a, q, &o.run, owner);
+    } else {
+        enum peer_says says = room_for(n, &o);
+        if (says == PEER_SAYS_TAKEN) {
+            take(n, q, &o, owner);
+        } else {
+            executor_say(q, says);
+        }
+    }
+    peer_offer_release(&o);
+}
+
+/* ---- what the owner wants else ---- */
+
+static void act_on_stop(struct attempt *a)
+{
+    switch (a->stage) {
+    case ATTEMPT_NOTING: /* seen when that is done */
+    case ATTEMPT_ENDED:
+    case ATTEMPT_OVER:
+        return;
+    case ATTEMPT_FETCHING:
+    case ATTEMPT_WAITING:
+    case ATTEMPT_PREPARING:
+        a->fetch = peer_fetch_cancel(a->fetch);
+        end_as(a, RUN_REASON_CANCELLED, false, "");
+        return;
+    case ATTEMPT_BACK:
+    case ATTEMPT_LAUNCHING:
+    case ATTEMPT_RUNNING:
+        attempt_stop(a);
+        return;
+    }
+}
+
+void remote_attempt_let_go(struct attempt *a)
+{
+    a->unwanted = true;
+    a->stop = true;
+    if (a->stage == ATTEMPT_ENDED) {
+        remote_attempt_over(a);
+    } else {
+        act_on_stop(a);
+    }
+}
+
+void executor_cancelled(struct node *n, struct query *q, struct str from, struct str body)
+{
+    struct peer_about about;
+    struct err e = { .code = 0 };
+    size_t len = 0;
+
+    if (peer_about_parse(body, &about, 1, &len, &e) != 0 || len != 1) {
+        query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
+        return;
+    }
+    struct attempt *a = remote_attempt_match(n, from, &about);
+    struct attempt *replaced = a == NULL ? attempt_match(n, about.id, about.attempt) : NULL;
+    executor_say(q, a != NULL ? PEER_SAYS_KEPT : PEER_SAYS_UNKNOWN);
+    if (a != NULL && !a->stop) {
+        a->stop = true;
+        act_on_stop(a);
+    } else if (replaced != NULL && !attempt_is_own(replaced) && !replaced->unwanted &&
+               replaced->run.epoch < about.epoch) {
+        remote_attempt_let_go(replaced); /* the run's new owner has given this attempt up */
+    }
+}
+
+void executor_checked(struct node *n, struct query *q, struct str from, struct str body)
+{
+    struct peer_about *v = base_new(PEER_MSG_CHECK_MAX * sizeof *v, "a question about runs");
+    struct err e = { .code = 0 };
+    size_t len = 0;
+
+    if (peer_about_parse(body, v, PEER_MSG_CHECK_MAX, &len, &e) != 0) {
+        query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
+    } else {
+        for (size_t i = 0; i < len; i++) {
+            const struct attempt *a = attempt_find(n, v[i].id);
+            v[i].known = remote_attempt_match(n, from, &v[i]) != NULL || adopt(n, &v[i], from);
+            if (!v[i].known && a != NULL && a->run.epoch > v[i].epoch) {
+                v[i].epoch = a->run.epoch; /* somebody newer speaks for it */
+            }
+        }
+        peer_about_write(&q->text, v, len);
+        query_text(q);
+    }
+    mem_free(v);
+}
+
+void remote_attempt_started(struct attempt *a, int64_t at_us, enum run_start how)
+{
+    struct run *r = &a->run;
+
+    if (has_ended(a)) {
+        attempt_stop(a);
+        return;
+    }
+    a->tries = 0;
+    at_us = at_us != 0 ? at_us : sys_wall_us();
+    job_run_advance(r, RUN_RUNNING, at_us);
+    if (r->state != RUN_RUNNING) {
+        run_move(r, RUN_RUNNING, at_us);
+    }
+    r->start = (uint8_t)how;
+    a->node->executor->owner->remote_attempt_began(a->node, r);
+    watch_notify(a->node, r);
+    if (a->stop) {
+        attempt_stop(a);
+    }
+    report_started(a);
+}
+
+/* ---- an earlier life ---- */
+
+static void load_one(void *arg, const char *name, struct str text)
+{
+    struct node *n = arg;
+    struct str owner;
+    struct peer_offer o;
+    struct str texts[CAPACITY_TEXTS_MAX];
+    struct route_request req;
+    char from[RUN_NODE_CAP];
+    struct err e = { .code = 0 };
+
+    if (!str_split(&text, '\n', &owner) || owner.n == 0 ||
+        str_copy(from, sizeof from, owner) != 0 || base_is_self(n, owner) ||
+        peer_offer_parse(text, &o, &e) != 0) {
+        /* Cut short by a crash: nobody was told that it is taken. Or this node's own by now. */
+        files_remove(n->dirs.remote_attempts, name);
+        return;
+    }
+    if (attempt_find(n, o.run.id) == NULL && n->executor->remote_attempts < REMOTE_ATTEMPTS_MAX) {
+        capacity_request_of(&o.run, o.job, texts, &req);
+        (void)capacity_hold(n->executor->capacity, o.run.id, o.run.attempt, req.memory_bytes,
+                            route_cores_of(&req), capacity_cache_of(&req));
+        remote_attempt_new(n, &o, from, ATTEMPT_BACK)->taken_ms = 0;
+    }
+    peer_offer_release(&o);
+}
+
+int remote_attempts_load(struct node *n)
+{
+    return files_each(n->dirs.remote_attempts, load_one, n);
+}
+
+void remote_attempts_adopted(struct node *n)
+{
+    LIST_EACH_SAFE (pos, &n->executor->attempts) {
+        struct attempt *a = LIST_ITEM(pos, struct attempt, link);
+        if (a->stage == ATTEMPT_BACK && !attempt_is_own(a)) {
+            go_on(a); /* nothing of it ran */
+        }
+    }
+}
+
+/* ---- time ---- */
+
+static void look_at(struct attempt *a, uint64_t now)
+{
+    if (a->due_ms == 0 || a->due_ms > now) {
+        return;
+    }
+    a->due_ms = 0;
+    if (a->stage == ATTEMPT_WAITING) {
+        go_on(a);
+    } else if (a->stage == ATTEMPT_RUNNING) {
+        report_started(a);
+    } else if (a->stage == ATTEMPT_ENDED) {
+        report_end(a);
+    }
+}
+
+void remote_attempts_tick(struct node *n)
+{
+    struct executor *x = n->executor;
+    uint64_t now = loop_now_ms(n->loop);
+    bool stop = x->remote_attempts_stop_ms != 0 && now >= x->remote_attempts_stop_ms;
+
+    if (x->remote_attempts == 0) {
+        return;
+    }
+    x->remote_attempts_stop_ms = stop ? UINT64_MAX : x->remote_attempts_stop_ms;
+    LIST_EACH_SAFE (pos, &x->attempts) {
+        struct attempt *a = LIST_ITEM(pos, struct attempt, link);
+        if (attempt_is_own(a)) {
+            continue;
+        }
+        if (stop) {
+            act_on_stop(a);
+        } else {
+            look_at(a, now);
+        }
+    }
+}
+
+/* An owner that is back is told at once, also of what runs: it may have replaced that. */
+void remote_attempts_member(struct node *n, const struct member_news *news)
+{
+    LIST_EACH (pos, &n->executor->attempts) {
+        struct attempt *a = LIST_ITEM(pos, struct attempt, link);
+        if (news->came && (a->due_ms != 0 || a->stage == ATTEMPT_RUNNING) &&
+            strcmp(a->owner, news->member->name) == 0) {
+            a->reported = false;
+            a->due_ms = 1;
+        }
+    }
+}
+
+void executor_drain(struct node *n, uint64_t grace_ms)
+{
+    n->executor->remote_attempts_stop_ms =
+        grace_ms > UINT64_MAX / 2 ? UINT64_MAX : loop_now_ms(n->loop) + grace_ms + 1;
+}
+
+bool executor_is_drained(struct node *n)
+{
+    struct executor *x = n->executor;
+    uint64_t now = loop_now_ms(n->loop);
+
+    x->hooks->poke(n); /* idle workers end now */
+    if (x->remote_attempts_live != 0 || x->hooks->any(n)) {
+        return false;
+    }
+    if (x->remote_attempts == 0) {
+        return true;
+    }
+    /* What was not taken by its owner in time is kept for the next start. */
+    if (x->remote_attempts_wait_ms == 0) {
+        x->remote_attempts_wait_ms = now + AGAIN_MAX_MS;
+    }
+    return now >= x->remote_attempts_wait_ms;
+}

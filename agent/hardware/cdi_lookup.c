@@ -1,0 +1,55 @@
+/* Asks the host once about each path that the CDI files name. */
+#include <errno.h>
+
+#include "agent/hardware/cdi_internal.h"
+#include "common/mem.h"
+
+enum { LOOKS_MAX = 8192 };
+
+void hardware_cdi_lookups_init(struct cdi_lookups *l, const struct hardware_cdi_host *host)
+{
+    *l = (struct cdi_lookups){ .host = host };
+    /* Only root chooses the paths, so the hash needs no secret key. */
+    map_init(&l->seen, LOOKS_MAX, 0, 0);
+}
+
+void hardware_cdi_lookups_release(struct cdi_lookups *l)
+{
+    struct cdi_lookup *look;
+    for (size_t i = 0; (look = map_next(&l->seen, &i)) != NULL;) {
+        mem_free(look);
+    }
+    map_release(&l->seen);
+}
+
+struct cdi_lookup *hardware_cdi_lookup(struct cdi_lookups *l, const char *path)
+{
+    struct cdi_lookup *look = map_get(&l->seen, str_of(path));
+    if (look != NULL) {
+        return look;
+    }
+    l->spare = (struct cdi_lookup){ .error = 0 };
+    (void)str_copy(l->spare.path, sizeof l->spare.path, str_of(path));
+    l->spare.error = l->host->stat(l->host->arg, path, &l->spare.mode, &l->spare.number);
+    if (l->seen.len == LOOKS_MAX) {
+        return &l->spare;
+    }
+    look = mem_dup(&l->spare, sizeof *look);
+    if (look == NULL || map_add(&l->seen, str_of(look->path), look) != 0) {
+        mem_free(look);
+        l->error = -ENOMEM;
+        return &l->spare;
+    }
+    return look;
+}
+
+const char *hardware_cdi_lookup_soname(struct cdi_lookups *l, const char *path)
+{
+    struct cdi_lookup *look = hardware_cdi_lookup(l, path);
+    if (!look->soname_asked &&
+        l->host->soname(l->host->arg, path, look->soname, sizeof look->soname) != 0) {
+        look->soname[0] = '\0';
+    }
+    look->soname_asked = true;
+    return look->soname;
+}

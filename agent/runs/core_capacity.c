@@ -1,0 +1,349 @@
+/*
+ * Claims of this node's runs: a run that smaller runs keep passing claims room on one node.
+ *
+ *   no room for RUNS_CLAIM_MS ─> claim here, or at a peer ─> renewed ─> ready ─> asked for first
+ *                                  └─ ends when the run does not wait for room any more
+ *
+ * The node's side is agent/executor/capacity_claims.h. Meanwhile the run still takes room wherever
+ * it finds some.
+ */
+#include <string.h>
+
+#include "agent/runs/core_internal.h"
+#include "common/insist.h"
+#include "common/mem.h"
+
+enum {
+    /* A run that found no room gives its rate's or quota's grant back, and asks for it again. When
+     * it has not been placed again after this time, the limit is what holds it. */
+    GRANT_MS = 2 * JOB_NO_ROOM_MS + 500,
+    PRIORITY_MAX = 100, /* of a run_policy */
+    MOVES_MAX = 16,     /* times that RUNS_CLAIM_MOVE_MS is doubled */
+    PEER_MARGIN = 100,  /* thousandths by which a peer has to be nearer to it than this node */
+};
+
+struct runs_capacity_claim {
+    struct peer_capacity capacity;
+    char peer[RUN_NODE_CAP]; /* "": this node */
+    bool ready;              /* by the peer's last answer */
+    unsigned moves;
+    uint64_t missed_ms; /* the run's last try */
+    uint64_t renew_ms, move_ms;
+};
+
+static struct runs_capacity_claim *claim_of(const struct runs_core *c, struct ulid run)
+{
+    for (size_t i = 0; i < c->claims_len; i++) {
+        if (ulid_eq(c->claims[i]->capacity.id, run)) {
+            return c->claims[i];
+        }
+    }
+    return NULL;
+}
+
+/* Gives up the claim's node. True: room of this node is free for others again. */
+static bool leave_node(struct runs_core *c, struct runs_capacity_claim *claim)
+{
+    claim->ready = false;
+    if (claim->peer[0] == '\0') {
+        return capacity_claims_drop(capacity_claims(c->capacity), claim->capacity.id);
+    }
+    if (c->ended_len < RUNS_CLAIMS_MAX) {
+        c->ended[c->ended_len].run = claim->capacity.id;
+        memcpy(c->ended[c->ended_len++].peer, claim->peer, RUN_NODE_CAP);
+    }
+    return false;
+}
+
+static bool claim_end(struct runs_core *c, struct runs_capacity_claim *claim)
+{
+    const bool freed = leave_node(c, claim);
+    size_t i = 0;
+
+    while (c->claims[i] != claim) {
+        i++;
+    }
+    c->claims_len--;
+    memmove(&c->claims[i], &c->claims[i + 1],
+            (c->claims_len - i) * sizeof(struct runs_capacity_claim *));
+    mem_free(claim);
+    return freed;
+}
+
+/* Keeps c->claims in order of age. NULL: all others are older, or there is no memory. */
+static struct runs_capacity_claim *claim_add(struct runs_core *c, struct ulid run, int64_t since_us,
+                                             struct runs_effects *fx)
+{
+    if (c->claims_len == RUNS_CLAIMS_MAX) {
+        fx->claim_lost = true;
+        if (c->claims[c->claims_len - 1]->capacity.since_us <= since_us) {
+            return NULL;
+        }
+        fx->capacity_freed = claim_end(c, c->claims[c->claims_len - 1]) || fx->capacity_freed;
+    }
+    struct runs_capacity_claim *claim = mem_zalloc(sizeof *claim);
+    if (claim == NULL) {
+        return NULL;
+    }
+    claim->capacity.id = run;
+    claim->capacity.since_us = since_us;
+    claim->capacity.lease_ms = RUNS_CLAIM_LEASE_MS;
+    size_t at = c->claims_len++;
+    for (; at > 0 && c->claims[at - 1]->capacity.since_us > since_us; at--) {
+        c->claims[at] = c->claims[at - 1];
+    }
+    c->claims[at] = claim;
+    return claim;
+}
+
+/* ---- where ---- */
+
+static bool is_at(const struct runs_core *c, const struct runs_capacity_claim *claim, size_t i)
+{
+    return i == 0 ? claim->peer[0] == '\0' : strcmp(c->peers[i - 1]->name, claim->peer) == 0;
+}
+
+/* Could the candidate take the run once others have ended? A member of release 0.3.0, which tells
+ * nothing of its processors, knows no claims. */
+static bool may_claim(const struct runs_core *c, size_t i)
+{
+    const enum route_verdict_kind kind = c->verdicts[i].kind;
+
+    return (route_is_scored(&c->verdicts[i]) || kind == ROUTE_DISK_TAKEN ||
+            kind == ROUTE_DEVICE_TAKEN) &&
+           (i == 0 || c->peers[i - 1]->p.cpu.reported);
+}
+
+/* Thousandths of what is held of `all` that have to become free for `wanted`. */
+static uint64_t lack_of(uint64_t wanted, uint64_t free, uint64_t all)
+{
+    if (wanted <= free) {
+        return 0;
+    }
+    return wanted >= all ? 1000 : (uint64_t)(1000 * (double)(wanted - free) / (double)(all - free));
+}
+
+/* Nobody knows when runs will end: the node where the smallest share has to end is the soonest. */
+static uint64_t distance(const struct runs_core *c, const struct route_request *req, size_t i)
+{
+    const struct route_candidate *n = &c->candidates[i];
+    const uint32_t capacity = n->cpu_room_milli;
+    const uint64_t lacks[] = {
+        lack_of(req->memory_bytes, n->memory_free_bytes, n->memory_bytes),
+        capacity == 0
+            ? 0
+            : lack_of(route_cores_of(req),
+                      capacity > n->cpu_held_milli ? capacity - n->cpu_held_milli : 0, capacity),
+        lack_of(1, n->slots_free, n->slots),
+        n->stock == NULL ? 0 : lack_of(req->disk_bytes, n->stock->disk_bytes, n->disk_bytes),
+        c->verdicts[i].kind == ROUTE_DEVICE_TAKEN ? 1000 : 0,
+    };
+    uint64_t most = 0;
+
+    for (size_t k = 0; k < ARRAY_LEN(lacks); k++) {
+        most = lacks[k] > most ? lacks[k] : most;
+    }
+    return most + (i == 0 ? 0 : PEER_MARGIN);
+}
+
+/* The best candidate other than `except`; len: there is none. */
+static size_t soonest(const struct runs_core *c, const struct route_request *req, size_t len,
+                      size_t except)
+{
+    size_t best = len;
+
+    for (size_t i = 0; i < len; i++) {
+        if (i == except || !may_claim(c, i)) {
+            continue;
+        }
+        if (best == len || c->candidates[i].fails < c->candidates[best].fails ||
+            (c->candidates[i].fails == c->candidates[best].fails &&
+             distance(c, req, i) < distance(c, req, best))) {
+            best = i;
+        }
+    }
+    return best;
+}
+
+static void claim_fill(struct peer_capacity *capacity, const struct route_request *req)
+{
+    capacity->memory_bytes = req->memory_bytes;
+    capacity->disk_bytes = req->disk_bytes;
+    capacity->cores_milli = route_cores_of(req);
+    capacity->devices_len = req->needs != NULL ? req->needs->devices_len : 0;
+    if (capacity->devices_len != 0) {
+        memcpy(capacity->devices, req->needs->devices, sizeof capacity->devices);
+    }
+}
+
+/* Where the claim is to be from now on. It stays where it is for a while: there the room drains. */
+static size_t choose(struct runs_core *c, struct runs_capacity_claim *claim,
+                     const struct route_request *req, size_t len)
+{
+    size_t at = 0;
+
+    while (at < len && !is_at(c, claim, at)) {
+        at++;
+    }
+    if (at == len || !may_claim(c, at)) {
+        return soonest(c, req, len, len);
+    }
+    if (c->now_ms < claim->move_ms) {
+        return at;
+    }
+    const size_t other = soonest(c, req, len, at);
+    if (other == len || c->candidates[other].fails > c->candidates[at].fails) {
+        return at;
+    }
+    claim->moves += claim->moves < MOVES_MAX ? 1 : 0;
+    return other;
+}
+
+void runs_core_claim_missed(struct runs_core *c, const struct run *run,
+                            const struct route_request *req, struct runs_effects *fx)
+{
+    const uint32_t priority =
+        run->policy.priority < PRIORITY_MAX ? run->policy.priority : PRIORITY_MAX;
+    const uint64_t due_ms =
+        RUNS_CLAIM_MS - (uint64_t)RUNS_CLAIM_MS * 9 / 10 * priority / PRIORITY_MAX;
+    const uint64_t waited_ms = job_core_missed_ms(c->jobs, run->id, c->now_ms);
+    const size_t len = fx->candidates_len;
+    struct runs_capacity_claim *claim = claim_of(c, run->id);
+    const bool is_new = claim == NULL;
+
+    if (waited_ms < due_ms || job_core_waits(c->jobs, run->id) == JOB_WAITS_NOT) {
+        return;
+    }
+    /* A run that lets free room go by, for a better node, claims that node. */
+    const ptrdiff_t hold = fx->decision.hold;
+    const size_t at = hold >= 0 ? (may_claim(c, (size_t)hold) ? (size_t)hold : len)
+                      : is_new  ? soonest(c, req, len, len)
+                                : choose(c, claim, req, len);
+    if (at == len) {
+        fx->capacity_freed = (!is_new && claim_end(c, claim)) || fx->capacity_freed;
+        return;
+    }
+    if (is_new && (claim = claim_add(c, run->id, c->now_us - (int64_t)(waited_ms - due_ms) * 1000,
+                                     fx)) == NULL) {
+        return;
+    }
+    claim_fill(&claim->capacity, req);
+    claim->missed_ms = c->now_ms;
+    if (is_new || !is_at(c, claim, at)) {
+        fx->capacity_freed = (!is_new && leave_node(c, claim)) || fx->capacity_freed;
+        run_set_text(claim->peer, sizeof claim->peer, at == 0 ? STR("") : c->candidates[at].node);
+        claim->renew_ms = c->now_ms;
+        claim->move_ms = c->now_ms + ((uint64_t)RUNS_CLAIM_MOVE_MS << claim->moves);
+    }
+}
+
+/* ---- while it stands ---- */
+
+void runs_core_claim_show(struct runs_core *c, struct ulid run, size_t len)
+{
+    const struct runs_capacity_claim *claim = claim_of(c, run);
+
+    for (size_t i = 1; claim != NULL && claim->ready && i < len; i++) {
+        struct route_candidate *peer = &c->candidates[i];
+        if (is_at(c, claim, i)) {
+            const uint32_t cores = claim->capacity.cores_milli;
+            const uint32_t most = peer->cpu_room_milli > cores ? peer->cpu_room_milli - cores : 0;
+            peer->slots_free = peer->slots_free != 0 ? peer->slots_free : 1;
+            peer->memory_free_bytes = peer->memory_free_bytes > claim->capacity.memory_bytes
+                                          ? peer->memory_free_bytes
+                                          : claim->capacity.memory_bytes;
+            peer->cpu_held_milli = peer->cpu_room_milli == 0 || peer->cpu_held_milli < most
+                                       ? peer->cpu_held_milli
+                                       : most;
+            peer->stock = NULL;
+            peer->wait_us = 0;
+            peer->probed = true;
+        }
+    }
+}
+
+void runs_core_claim_answered(struct runs_core *c, struct ulid run, const char *peer, bool ready)
+{
+    struct runs_capacity_claim *claim = claim_of(c, run);
+
+    if (claim != NULL && strcmp(claim->peer, peer) == 0) {
+        claim->ready = ready;
+    }
+}
+
+static bool is_over(const struct runs_core *c, const struct runs_capacity_claim *claim)
+{
+    const enum job_waits waits = job_core_waits(c->jobs, claim->capacity.id);
+
+    return waits == JOB_WAITS_NOT ||
+           (waits == JOB_WAITS_GRANT && c->now_ms >= claim->missed_ms + GRANT_MS) ||
+           (claim->peer[0] != '\0' && runs_core_peer_find(c, str_of(claim->peer)) == NULL);
+}
+
+bool runs_core_claims_tick(struct runs_core *c)
+{
+    struct ulid first = { .b = { 0 } };
+    bool again = false;
+
+    for (size_t i = c->claims_len; i-- > 0;) {
+        struct runs_capacity_claim *claim = c->claims[i];
+        if (is_over(c, claim)) {
+            again = claim_end(c, claim) || again;
+        } else if (claim->peer[0] == '\0' && c->now_ms >= claim->renew_ms) {
+            (void)capacity_claim(c->capacity, &claim->capacity, true,
+                                 c->now_ms); /* else with the next renewal */
+            claim->renew_ms = c->now_ms + RUNS_CLAIM_RENEW_MS;
+        }
+    }
+    again = capacity_claims_lapse(capacity_claims(c->capacity), c->now_ms) || again;
+    for (size_t i = 0; i < c->claims_len && ulid_is_zero(first); i++) {
+        const struct runs_capacity_claim *claim = c->claims[i];
+        if (claim->peer[0] == '\0' ? capacity_claim_ready(c->capacity, claim->capacity.id)
+                                   : claim->ready) {
+            first = claim->capacity.id;
+        }
+    }
+    if (!ulid_eq(first, c->claim_first)) {
+        c->claim_first = first;
+        job_core_put_first(c->jobs, first);
+        again = again || !ulid_is_zero(first);
+    }
+    return again;
+}
+
+bool runs_core_claim_next(struct runs_core *c, char peer[RUN_NODE_CAP], struct peer_capacity *ret)
+{
+    if (c->ended_len != 0) {
+        c->ended_len--;
+        memcpy(peer, c->ended[c->ended_len].peer, RUN_NODE_CAP);
+        *ret = (struct peer_capacity){ .id = c->ended[c->ended_len].run };
+        return true;
+    }
+    for (size_t i = 0; i < c->claims_len; i++) {
+        struct runs_capacity_claim *claim = c->claims[i];
+        if (claim->peer[0] != '\0' && c->now_ms >= claim->renew_ms) {
+            claim->renew_ms = c->now_ms + RUNS_CLAIM_RENEW_MS;
+            memcpy(peer, claim->peer, RUN_NODE_CAP);
+            *ret = claim->capacity;
+            return true;
+        }
+    }
+    return false;
+}
+
+uint64_t runs_core_claims_deadline_ms(const struct runs_core *c)
+{
+    uint64_t first = capacity_claims_deadline_ms(capacity_claims(c->capacity));
+
+    for (size_t i = 0; i < c->claims_len; i++) {
+        first = c->claims[i]->renew_ms < first ? c->claims[i]->renew_ms : first;
+    }
+    return first;
+}
+
+void runs_core_claims_release(struct runs_core *c)
+{
+    while (c->claims_len != 0) {
+        mem_free(c->claims[--c->claims_len]);
+    }
+}

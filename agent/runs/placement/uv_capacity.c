@@ -1,0 +1,53 @@
+/* Claims of room between nodes (core_capacity.c): ours are sent and renewed, a peer's are answered.
+ */
+#include "agent/runs/uv_runs_internal.h"
+
+struct asked {
+    struct node *node;
+    struct ulid run;
+    char peer[RUN_NODE_CAP];
+};
+
+static void on_answer(void *arg, const struct peer_call_end *end)
+{
+    struct asked *x = arg;
+    struct peer_answer a;
+    struct runs_event ev = { .type = RUNS_EV_CLAIMED,
+                             .job = { .id = x->run },
+                             .peer = { .name = x->peer } };
+
+    ev.ready =
+        end->rc == 0 && peer_answer_parse(end->text, &a, NULL) == 0 && a.says == PEER_SAYS_TAKEN;
+    (void)runs_step(x->node, &ev);
+    (void)scope_end(scope_of(x));
+}
+
+void runs_capacity_publish(struct node *n)
+{
+    struct peer_capacity claim;
+    struct asked next = { .node = n };
+
+    while (runs_core_claim_next(n->runs->core, next.peer, &claim)) {
+        AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
+        struct asked *x = base_open(&n->scope, sizeof *x, NULL);
+        next.run = claim.id;
+        *x = next;
+        peer_capacity_write(&body, &claim);
+        peer_post(n, scope_of(x), x->peer, "/v1/peer/room", &body, RUNS_CLAIM_LEASE_MS, on_answer,
+                  x);
+    }
+}
+
+void runs_asked_for_capacity(struct node *n, struct query *q, struct str from, struct str body)
+{
+    struct peer_capacity claim;
+    struct err e = { .code = 0 };
+
+    if (peer_capacity_parse(body, &claim, &e) != 0) {
+        query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
+        return;
+    }
+    (void)runs_step(n, &(struct runs_event){ .type = RUNS_EV_CLAIM, .claim = &claim });
+    executor_say(q, capacity_claim_ready(executor_capacity(n), claim.id) ? PEER_SAYS_TAKEN
+                                                                         : PEER_SAYS_BUSY);
+}

@@ -1,0 +1,783 @@
+/*
+ * Owners that die, and come back.
+ *
+ *   gossip: dead ─> copies of its unfinished runs ─ are we the first live holder? ─> payload to
+ *   spool/ ─> the copy becomes a run of ours, with the next epoch ─> queue: its attempt is taken up
+ *   where it runs, or is lost and placed again ─> holders
+ *
+ *   started again ─> the holders of every unfinished run are told it ─ kept ─> it is still ours
+ *                                                                    └ refused ─> fenced
+ *   a split heals ─> both sides tell each other what they own: the record that does not stand is
+ *   given up, and kept aside when it had come to an end
+ */
+#include <errno.h>
+#include <fcntl.h>
+#include <unistd.h>
+
+#include "agent/base/files.h"
+#include "agent/runs/leases/uv_limits.h"
+#include "agent/runs/replicas/uv_replicas.h"
+#include "agent/runs/replicas/uv_replication.h"
+#include "common/insist.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum {
+    FAILOVERS_MAX = 128,      /* taken over at a time */
+    TICK_MS = 1000,           /* between two looks for dead owners */
+    LEFT_MS = 10 * 1000,      /* a node that left may only have been started again */
+    HEARD_MS = 5000,          /* gossip has this long to confirm that a sender of records is back */
+    STRANGERS_MS = 60 * 1000, /* between two looks for owners that nobody knows of */
+    ALONE_MS = 45 * 1000,     /* after a start: others look for who knows nobody every 30 s */
+    RETURN_MS = 3000,         /* after a start: the holders' word is waited for */
+    FAILOVER_MS = 5000,       /* limits wait so long for the failover of a member's runs */
+    RETURN_TICK_MS = 250,
+    GIVE_UP_MS = 86400000, /* an owner that is away for longer is not waited for */
+};
+
+/* Links the large payload of a run that is taken over from db/copies into spool/. */
+struct payload_job {
+    struct node_dirs dirs;
+    char id[ULID_TEXT_CAP];
+    int rc;
+};
+
+struct successor {
+    struct list link;
+    struct node *node;
+    struct run run; /* as it will be */
+    struct run before;
+    uint32_t owner; /* only a run of this owner is adopted; 0: any unfinished run */
+    bool adopted;
+    runs_failover_fn *fn;
+    void *arg;
+    struct doc *doc;
+    struct payload_job *payload;
+};
+
+/* What this node has to do with another one as an owner of runs. */
+struct runs_owner {
+    struct list link;
+    uint32_t id;
+    uint64_t asked_ms, reported_ms; /* what became of its runs that we have copies of; it said so */
+    uint64_t scanned_ms;            /* our copies of its runs were looked at */
+    uint64_t failed_over_ms;        /* the member's gone_ms, once its runs have failed over */
+    uint64_t heard_ms;              /* it last sent records to this node */
+};
+
+struct runs_failovers {
+    struct node *node;
+    struct list list; /* struct heir: being taken over */
+    unsigned len;
+    bool scanning, more;   /* a piece of a dead owner's copies is being read; there are more */
+    uint32_t owner;        /* whose copies are scanned; 0: everybody's */
+    uint32_t after_owner;  /* of the last copy that was scanned, */
+    struct ulid after;     /* and its id */
+    bool checking;         /* the members are asked about a piece */
+    size_t orphans;        /* that the present scan has found */
+    uint64_t scan_version; /* the roster's when that scan began; 0: a member has died since */
+    uint64_t clear; /* that version if a leaving node's last whole scan found no orphan; or 0 */
+    uint64_t tick_ms, strangers_ms; /* the next looks */
+    struct list owners;             /* struct runs_owner, the newest last */
+    struct map owners_by_id;
+    unsigned pending_writes; /* replicas' records that replace ours and are not stored yet */
+    uint64_t return_ms;      /* until then an earlier life's runs wait for their holders' word */
+    struct scope_timer back;
+};
+
+static void scan_next(struct node *n);
+
+static void failover_release(void *p)
+{
+    doc_unref(((struct successor *)p)->doc);
+}
+
+static void failover_over(struct successor *x)
+{
+    struct node *n = x->node;
+
+    list_remove(&x->link);
+    n->runs->failovers->len--;
+    if (x->fn != NULL) {
+        x->fn(x->arg, x->adopted);
+    }
+    (void)scope_end(scope_of(x));
+    if (n->runs->failovers->len == 0) {
+        scan_next(n);
+    }
+}
+
+/* ---- going on with a run ---- */
+
+static void on_adopted(void *arg, int status)
+{
+    struct successor *x = arg;
+    struct node *n = x->node;
+    struct job_event ev = {
+        .type = JOB_EV_TAKE, .id = x->run.id, .attempt = x->run.attempt, .run = &x->run
+    };
+    char id[ULID_TEXT_CAP];
+
+    if (status != 0) {
+        if (status != -ESTALE && status != -ENOENT) {
+            log_error("run %s could not be taken over: %s", base_id_text(x->run.id, id),
+                      err_name(status));
+        }
+        failover_over(x);
+        return;
+    }
+    x->adopted = true;
+    if (run_is_ended(&x->run)) {
+        log_debug("ended run %s is adopted (epoch %u)", base_id_text(x->run.id, id), x->run.epoch);
+        runs_replication_adopted(n, &x->run, &x->before);
+        BASE_NOTIFY(n, adopted, n, &x->run);
+        failover_over(x);
+        return;
+    }
+    telemetry_count(n->metrics, TELEMETRY_RUNS_TAKEN_OVER_TOTAL, TELEMETRY_NO_LABELS, 1);
+    ev.handed_over =
+        member_by_id(n, x->owner) != NULL && roster_state_of(n, x->owner) == ROSTER_LEAVING;
+    log_info("run %s is this node's now (epoch %u): its owner is %s", base_id_text(x->run.id, id),
+             x->run.epoch, ev.handed_over ? "leaving" : "gone");
+    if (x->doc != NULL) {
+        docs_put(&n->runs->docs, str_of(id), x->doc);
+    }
+    runs_replication_own(n, &x->run);
+    runs_replication_adopted(n, &x->run, &x->before);
+    const struct member *there = member_find(n, str_of(x->run.node));
+    if (run_is_batch(&x->run)) {
+        ev.elsewhere = true; /* it goes on, and takes no place here */
+    } else if (x->run.state == RUN_PREPARING || x->run.state == RUN_RUNNING) {
+        ev.here = executor_take_over(n, &x->run);
+        ev.elsewhere = !ev.here && there != NULL && there->alive;
+        if (!ev.here && !ev.elsewhere && !base_is_self(n, str_of(x->run.node))) {
+            runs_replaced_add(n, &x->run, x->run.node);
+        }
+    }
+    runs_lease_taken_over(n, &x->before, !ev.here && !ev.elsewhere);
+    ev.node = x->run.node;
+    if (ev.elsewhere && !run_is_batch(&x->run)) {
+        runs_remote_adopt(n, &x->run);
+    }
+    runs_step_job(n, &ev);
+    runs_batch_recover(n, &x->run);
+    BASE_NOTIFY(n, adopted, n, &x->run);
+    failover_over(x);
+}
+
+static void payload_work(void *p)
+{
+    struct payload_job *x = p;
+    const bool there =
+        faccessat(x->dirs.spool, x->id, F_OK, 0) == 0; /* this node owned it before */
+
+    x->rc = there || linkat(x->dirs.copies, x->id, x->dirs.spool, x->id, 0) == 0 ? 0 : -errno;
+    x->rc = x->rc == 0 ? sys_fsync_dir(x->dirs.spool) : x->rc;
+}
+
+static void adopt(struct successor *x)
+{
+    base_asked(job_store_adopt(x->node->store, scope_of(x), &x->run, on_adopted, x));
+}
+
+static void payload_done(void *arg)
+{
+    struct successor *x = arg;
+
+    if (x->payload->rc != 0 && !(x->payload->rc == -ENOENT && run_is_ended(&x->run))) {
+        log_error("run %s is not taken over: its payload: %s", x->payload->id,
+                  err_name(x->payload->rc));
+        failover_over(x);
+        return;
+    }
+    adopt(x);
+}
+
+/* The record of an ended run names only holders that have confirmed: the replica loop adds others.
+ */
+static void take_ended(const struct node *n, struct run *run)
+{
+    const struct run before = *run;
+
+    run->epoch++;
+    run->owner = n->id32;
+    run->replica_nodes_len = 0;
+    memset(run->replica_nodes, 0, sizeof run->replica_nodes);
+    for (size_t i = 0; i < before.replica_nodes_len; i++) {
+        if (before.replica_nodes[i] != n->id32 && roster_counts(n, before.replica_nodes[i])) {
+            run->replica_nodes[run->replica_nodes_len++] = before.replica_nodes[i];
+        }
+    }
+}
+
+static void take_unfinished(const struct node *n, struct run *run)
+{
+    struct run chosen = *run;
+
+    runs_replication_choose(n, &chosen);
+    if (chosen.replica_nodes_len < RUN_REPLICA_NODES_MAX &&
+        !runs_ids_have(chosen.replica_nodes, chosen.replica_nodes_len, run_owner(run))) {
+        chosen.replica_nodes[chosen.replica_nodes_len++] =
+            run_owner(run); /* it hears of this when it is back */
+    }
+    job_replica_take_over(run, n->id32, chosen.replica_nodes, chosen.replica_nodes_len);
+}
+
+static void on_replica(void *arg, int status, const struct run *run, const struct job *spec,
+                       struct str payload)
+{
+    struct successor *x = arg;
+    struct node *n = x->node;
+
+    if (status != 0 || (x->owner != 0 ? run_owner(run) != x->owner : run_is_ended(run))) {
+        failover_over(x);
+        return;
+    }
+    x->run = x->before = *run;
+    if (run_is_ended(run)) {
+        take_ended(n, &x->run);
+    } else {
+        struct job *copy = spec != NULL ? job_dup(spec) : NULL;
+        x->doc = copy != NULL ? doc_new(copy) : NULL;
+        take_unfinished(n, &x->run);
+    }
+    if (run->payload_bytes == payload.n) { /* it has none, or a row that serves the run as well */
+        adopt(x);
+        return;
+    }
+    x->payload = base_alloc(scope_of(x), sizeof(*x->payload), NULL);
+    x->payload->dirs = n->dirs;
+    ulid_format(run->id, x->payload->id);
+    SCOPE_WORK(&x->payload, payload_work, payload_done, x);
+}
+
+bool runs_failover_takes(const struct node *n, struct ulid id)
+{
+    LIST_EACH (pos, &n->runs->failovers->list) {
+        if (ulid_eq(LIST_ITEM(pos, struct successor, link)->run.id, id)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool runs_failover_adopt(struct node *n, struct ulid id, uint32_t owner, runs_failover_fn *fn,
+                         void *arg)
+{
+    if (runs_failover_takes(n, id)) {
+        return false;
+    }
+    struct successor *x = base_open(&n->scope, sizeof(*x), failover_release);
+    x->node = n;
+    x->run.id = id;
+    x->owner = owner;
+    x->fn = fn;
+    x->arg = arg;
+    list_push_back(&n->runs->failovers->list, &x->link);
+    n->runs->failovers->len++;
+    base_asked(job_store_get_replica(n->store, scope_of(x), id, on_replica, x));
+    return true;
+}
+
+void runs_failover_take_id(struct node *n, struct ulid id)
+{
+    (void)runs_failover_adopt(n, id, 0, NULL, NULL);
+}
+
+/* ---- whose runs? ---- */
+
+static struct str id_key(const uint32_t *id)
+{
+    return (struct str){ (const char *)id, sizeof *id };
+}
+
+static struct runs_owner *owner_of(struct node *n, uint32_t id)
+{
+    struct runs_failovers *h = n->runs->failovers;
+    struct runs_owner *o = map_get(&h->owners_by_id, id_key(&id));
+
+    if (o != NULL) {
+        return o;
+    }
+    if (h->owners_by_id.len < MEMBER_IDS_MAX) {
+        o = base_new(sizeof *o, "an owner of runs");
+    } else {
+        o = LIST_ITEM(h->owners.next, struct runs_owner, link);
+        (void)map_remove(&h->owners_by_id, id_key(&o->id));
+        list_remove(&o->link);
+    }
+    *o = (struct runs_owner){ .id = id };
+    list_push_back(&h->owners, &o->link);
+    if (map_add(&h->owners_by_id, id_key(&o->id), o) != 0) {
+        base_out_of_memory("an owner of runs");
+    }
+    return o;
+}
+
+void runs_owner_asked(struct node *n, uint32_t id, uint64_t at_ms)
+{
+    owner_of(n, id)->asked_ms = at_ms;
+}
+
+void runs_owner_reported(struct node *n, uint32_t id)
+{
+    owner_of(n, id)->reported_ms = loop_now_ms(n->loop);
+}
+
+void runs_owner_heard(struct node *n, uint32_t id)
+{
+    owner_of(n, id)->heard_ms = loop_now_ms(n->loop);
+}
+
+static const struct member *member_of(const struct node *n, uint32_t id)
+{
+    const char *name = member_name(n, id);
+
+    return name != NULL ? member_find(n, str_of(name)) : NULL;
+}
+
+/* It lives; perhaps only its certificate is refused for now, or its release. */
+static bool is_alive(const struct member *p)
+{
+    return p != NULL && p->alive && (!p->hidden || p->refused_ms != 0 || p->outdated);
+}
+
+bool runs_failover_is_alive(const struct node *n, uint32_t owner)
+{
+    return is_alive(member_of(n, owner));
+}
+
+/* A node that starts again accepts runs before gossip has told every member that it is back. */
+static bool seems_back(const struct node *n, uint32_t owner)
+{
+    const struct runs_owner *o = map_get(&n->runs->failovers->owners_by_id, id_key(&owner));
+    const struct member *m = member_of(n, owner);
+
+    return o != NULL && (m == NULL || !m->alive) && o->heard_ms > (m != NULL ? m->gone_ms : 0) &&
+           loop_now_ms(n->loop) - o->heard_ms < HEARD_MS;
+}
+
+bool runs_failover_may_restart(const struct node *n, uint32_t owner)
+{
+    const struct member *m = member_of(n, owner);
+
+    return seems_back(n, owner) ||
+           (m != NULL && m->state == GOSSIP_LEFT && loop_now_ms(n->loop) < m->gone_ms + LEFT_MS);
+}
+
+bool runs_failover_knows_members(const struct node *n)
+{
+    const uint64_t now = loop_now_ms(n->loop);
+    const bool alone = list_empty(member_list(n)) && now - n->started_ms < ALONE_MS;
+
+    return !alone && runs_core_settled(n->runs->core, now);
+}
+
+bool runs_failover_is_late(struct node *n, uint32_t owner, struct ulid id)
+{
+    uint64_t now = loop_now_ms(n->loop);
+    uint64_t keep = n->settings.store.retention_ms;
+    int64_t age_ms = sys_wall_us() / 1000 - (int64_t)ulid_ms(id);
+    uint64_t reported_ms = owner_of(n, owner)->reported_ms;
+
+    return age_ms > (int64_t)keep &&
+           (reported_ms == 0 || now - reported_ms > keep + 2 * (uint64_t)RUNS_ASK_MS);
+}
+
+/* As runs_failover_is_late(); a run that was put off has no end before its time. */
+static bool is_late(struct node *n, const struct run *run)
+{
+    int64_t keep_us = (int64_t)n->settings.store.retention_ms * 1000;
+
+    return (!run_is_put_off(run) || sys_wall_us() - run->retry_at_us > keep_us) &&
+           runs_failover_is_late(n, run_owner(run), run->id);
+}
+
+/* Id of the node that takes this run over; 0 while its owner lives, or when the run is too old. */
+static uint32_t successor_of(struct node *n, const struct run *run)
+{
+    uint32_t live[MEMBER_IDS_MAX];
+
+    if (is_alive(member_of(n, run_owner(run))) || run_owner(run) == n->id32 ||
+        (n->runs->stopping && !runs_is_leaving(n)) || is_late(n, run)) {
+        return 0;
+    }
+    size_t len = member_ids(n, live, MEMBER_IDS_MAX);
+    uint32_t successor = job_replica_successor(run, live, len);
+    /* No holder serves: of several that drain, only the first takes the run over. */
+    for (size_t i = 0;
+         n->draining && !runs_is_leaving(n) && successor == 0 && i < run->replica_nodes_len; i++) {
+        const uint32_t id = run->replica_nodes[i];
+        successor = id == n->id32 || member_by_id(n, id) != NULL ? id : 0;
+    }
+    return successor != 0 ? successor : n->id32;
+}
+
+/* Its end may be forgotten, and nobody comes who could tell: it would be running for ever. */
+static bool is_given_up(struct node *n, const struct run *run)
+{
+    const struct member *p = member_of(n, run_owner(run));
+    uint64_t since = p != NULL && p->gone_ms != 0 ? p->gone_ms : n->started_ms;
+    uint64_t keep = n->settings.store.retention_ms;
+
+    return !is_alive(p) && run_owner(run) != n->id32 && is_late(n, run) &&
+           loop_now_ms(n->loop) - since > (keep < GIVE_UP_MS ? keep : GIVE_UP_MS);
+}
+
+static void on_checked(void *arg, size_t adopted)
+{
+    struct node *n = arg;
+
+    n->runs->failovers->checking = false;
+    scan_next(n);
+}
+
+/* Has the owner just died, after it has kept this process's replicas up to date? */
+static bool has_just_died(struct node *n, uint32_t owner)
+{
+    const struct runs_owner *o = owner_of(n, owner);
+
+    return roster_counts(n, owner) && (o->reported_ms != 0 || o->heard_ms != 0);
+}
+
+/* The runs of an owner that has just died fail over at once. Any other owner's runs may have ended
+ * or moved without this node: the members are asked first. */
+static void on_some(void *arg, int status, const struct run *runs, size_t len, bool more)
+{
+    struct node *n = arg;
+    struct runs_failovers *h = n->runs->failovers;
+    AUTO_MEM struct run *doubtful = NULL;
+    size_t doubtful_len = 0;
+    uint32_t failovers[FAILOVERS_MAX];
+
+    h->scanning = false;
+    h->more = status == 0 && more;
+    if (status != 0) {
+        return;
+    }
+    for (size_t i = 0; i < len; i++) {
+        h->after = runs[i].id;
+        h->after_owner = run_owner(&runs[i]);
+        failovers[i] = successor_of(n, &runs[i]);
+        h->orphans += failovers[i] != 0 ? 1 : 0;
+        if (seems_back(n, run_owner(&runs[i]))) {
+            failovers[i] = 0; /* a later scan decides */
+        } else if (failovers[i] == n->id32 && has_just_died(n, run_owner(&runs[i]))) {
+            runs_failover_take_id(n, runs[i].id);
+        } else if (failovers[i] == n->id32) {
+            doubtful = doubtful != NULL ? doubtful : base_new(len * sizeof *doubtful, "replicas");
+            doubtful[doubtful_len++] = runs[i];
+        } else if (is_given_up(n, &runs[i])) {
+            runs_failover_forget(n, runs[i].id);
+        }
+    }
+    if (h->owner == 0) {
+        runs_replica_node_ask_successors(n, runs, failovers, len);
+    }
+    /* The last result stands during a scan: with many copies the next scan begins at once. */
+    if (h->orphans != 0) {
+        h->clear = 0;
+    } else if (h->owner == 0 && !more && runs_is_leaving(n)) {
+        h->clear = h->scan_version;
+    }
+    if (doubtful_len != 0) {
+        h->checking = true;
+        runs_adopt_unless_known(n, doubtful, doubtful_len, on_checked, n);
+    } else if (h->len == 0) {
+        scan_next(n);
+    }
+}
+
+bool runs_failover_is_clear(const struct node *n)
+{
+    return n->runs->failovers->clear == roster_version(n) && n->runs->failovers->len == 0;
+}
+
+static void scan_chunk(struct node *n)
+{
+    struct runs_failovers *h = n->runs->failovers;
+
+    h->scanning = true;
+    h->more = false;
+    base_asked(h->owner != 0 ? job_store_replicas(n->store, &n->scope, h->owner, h->after,
+                                                  FAILOVERS_MAX, on_some, n)
+                             : job_store_all_replicas(n->store, &n->scope, h->after_owner, h->after,
+                                                      FAILOVERS_MAX, on_some, n));
+}
+
+static void scan(struct node *n, uint32_t owner)
+{
+    struct runs_failovers *h = n->runs->failovers;
+
+    h->owner = owner;
+    h->after_owner = 0;
+    h->after = (struct ulid){ { 0 } };
+    h->orphans = 0;
+    h->scan_version = roster_version(n);
+    scan_chunk(n);
+}
+
+static void scan_next(struct node *n)
+{
+    if (!n->runs->failovers->scanning && !n->runs->failovers->checking &&
+        n->runs->failovers->more) {
+        scan_chunk(n);
+    }
+}
+
+static bool is_scanning(const struct node *n)
+{
+    const struct runs_failovers *h = n->runs->failovers;
+
+    return h->scanning || h->checking || h->more || h->len != 0;
+}
+
+void runs_failover_gone(struct node *n, uint32_t owner)
+{
+    n->runs->failovers->clear = n->runs->failovers->scan_version = 0;
+    if (n->ready && !is_scanning(n)) {
+        owner_of(n, owner)->scanned_ms = loop_now_ms(n->loop);
+        scan(n, owner);
+    }
+}
+
+/* When the failover of a member that is not alive may begin. */
+static uint64_t failover_ms(const struct member *m)
+{
+    return m->gone_ms + (m->state == GOSSIP_LEFT ? LEFT_MS : 0);
+}
+
+bool runs_failover_has_failed_over(struct node *n, const struct member *m)
+{
+    struct runs_owner *o = owner_of(n, m->id);
+    const bool is_done = !seems_back(n, m->id) && o->scanned_ms >= failover_ms(m) &&
+                         !(is_scanning(n) && n->runs->failovers->owner == m->id);
+
+    if (is_done || roster_state_of(n, m->id) == ROSTER_REMOVED ||
+        loop_now_ms(n->loop) >= failover_ms(m) + FAILOVER_MS) {
+        o->failed_over_ms = m->gone_ms; /* later scans do not undo it */
+    }
+    return o->failed_over_ms == m->gone_ms;
+}
+
+/* Who is no holder of a run any more still has a copy: it hears of its end like this, before its
+ * owner dies and the copy is all that it knows. One owner at a time, the one that was asked longest
+ * ago. */
+static void ask_owners(struct node *n, uint64_t now)
+{
+    const struct member *next = NULL;
+    uint64_t oldest_ms = now;
+
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        uint64_t asked_ms = owner_of(n, m->id)->asked_ms;
+        if (m->alive && !m->hidden && now - asked_ms >= RUNS_ASK_MS && asked_ms < oldest_ms) {
+            oldest_ms = asked_ms;
+            next = m;
+        }
+    }
+    if (next != NULL) {
+        runs_replica_node_check(n, next);
+    }
+}
+
+/* The dead ones in turn; sometimes whoever is in no list of members any more. */
+void runs_failover_tick(struct node *n)
+{
+    uint64_t now = loop_now_ms(n->loop);
+
+    if (is_scanning(n) || now < n->runs->failovers->tick_ms) {
+        return;
+    }
+    n->runs->failovers->tick_ms = now + TICK_MS;
+    ask_owners(n, now);
+    if ((now >= n->runs->failovers->strangers_ms && runs_failover_knows_members(n)) ||
+        (runs_is_leaving(n) && !list_empty(member_list(n)))) {
+        n->runs->failovers->strangers_ms = now + STRANGERS_MS;
+        scan(n, 0);
+        return;
+    }
+    struct runs_owner *next = NULL;
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        struct runs_owner *o = owner_of(n, m->id);
+        if (!m->alive && !m->hidden && now >= failover_ms(m) &&
+            (next == NULL || o->scanned_ms < next->scanned_ms)) {
+            next = o;
+        }
+    }
+    if (next != NULL) {
+        next->scanned_ms = now;
+        scan(n, next->id);
+    }
+}
+
+/* ---- somebody else's ---- */
+
+/* Directories of attempts that had ended. One that is still here goes with its end. */
+static void dirs_remove(struct node *n, const struct run *own)
+{
+    for (uint32_t a = 1; a <= own->attempt; a++) {
+        executor_remove_ended(n, own->id, a);
+    }
+}
+
+void runs_failover_fenced(struct node *n, const struct job_replica *v)
+{
+    const struct run *stands = &v->run;
+    struct job_event ev = { .type = JOB_EV_FENCED, .id = stands->id };
+    struct runs_replication *c = runs_replication_find(n, stands->id);
+    const char *name = member_name(n, run_owner(stands));
+    const bool is_same_end =
+        v->said == JOB_REPLICA_DEMOTED && job_replica_is_same_end(stands, &v->stands);
+    char id[ULID_TEXT_CAP];
+    struct run now;
+
+    if (v->restored) {
+        log_warn(
+            "run %s had ended after this node's store was written: its end is taken from a copy",
+            base_id_text(stands->id, id));
+    } else if (!runs_is_leaving(n) && job_core_run(queue_of(n), stands->id, &now)) {
+        log_warn("run %s is '%s's now (epoch %u): this node lets it go",
+                 base_id_text(stands->id, id), name != NULL ? name : "another node", stands->epoch);
+    }
+    if (job_core_run(queue_of(n), stands->id, &now)) {
+        const struct runs_remote *r = runs_remote_find(n, stands->id);
+        if (r != NULL && !runs_is_leaving(n)) {
+            runs_lease_doubt(n, &now, r->peer); /* the new owner may not know this attempt */
+        }
+        if (!n->ready && executor_has_launched(n, now.id, now.attempt)) {
+            runs_lease_started(n, &now); /* it may have begun and ended while this node was down */
+        }
+        if (run_is_ended(stands)) {
+            (void)runs_remote_stop(n, stands->id, now.attempt); /* no other owner takes it up */
+        }
+    }
+    runs_remote_drop(n, stands->id);
+    runs_step_job(n, &ev);
+    runs_place_let_go(n, stands->id);
+    executor_let_go(n, stands->id);
+    runs_batch_let_go(n, stands->id);
+    BASE_NOTIFY(n, run_let_go, n, stands->id);
+    if (v->said == JOB_REPLICA_DEMOTED) {
+        dirs_remove(n, &v->stands);
+    }
+    if (c != NULL && (c->run == NULL || c->stored)) { /* its client has heard of it, too */
+        runs_replication_free(c);
+    }
+    /* This node's replicas have a later epoch, and the owner of the end may not know them. */
+    for (size_t i = 0; v->said == JOB_REPLICA_DEMOTED && stands->epoch < v->stands.epoch &&
+                       i < v->stands.replica_nodes_len;
+         i++) {
+        if (v->stands.replica_nodes[i] != run_owner(stands)) {
+            runs_replication_send(n, stands, v->stands.replica_nodes[i]);
+        }
+    }
+    n->runs->copies.changed = n->runs->copies.changed || (is_same_end && runs_is_leaving(n));
+    if (!is_same_end) {
+        watch_notify(n, stands);
+    }
+}
+
+struct yielding {
+    struct node *node;
+    struct buf record;
+    struct job_replica v;
+};
+
+static void yielding_release(void *p)
+{
+    buf_release(&((struct yielding *)p)->record);
+}
+
+static void on_yielded(void *arg, int status)
+{
+    struct yielding *y = arg;
+    struct node *n = y->node;
+
+    if (status == 0 && y->v.doubled) {
+        telemetry_count(n->metrics, TELEMETRY_RUNS_MERGED_TOTAL, TELEMETRY_NO_LABELS, 1);
+    }
+    const bool stands = y->v.own
+                            ? y->v.restored && runs_replication_lacks_end(n, &y->v.run)
+                            : y->v.said == JOB_REPLICA_DEMOTED || y->v.said == JOB_REPLICA_KEPT;
+    if (status == 0 && !y->v.gone && stands) {
+        runs_failover_fenced(n, &y->v);
+    }
+    n->runs->failovers->pending_writes -= !y->v.gone;
+    (void)scope_end(scope_of(y));
+}
+
+void runs_failover_refused(struct node *n, const struct run *stands)
+{
+    struct yielding *y = base_open(&n->scope, sizeof(*y), yielding_release);
+    struct json_w w;
+
+    y->node = n;
+    y->v.run = *stands;
+    y->v.own = run_owner(stands) == n->id32;
+    n->runs->failovers->pending_writes++;
+    buf_init(&y->record, 64 * 1024);
+    json_w_init(&w, &y->record, false);
+    run_to_record(&w, stands);
+    y->v.record = buf_str(&y->record);
+    base_asked(job_store_replicate(n->store, scope_of(y), &y->v, 1, on_yielded, y));
+}
+
+void runs_failover_forget(struct node *n, struct ulid id)
+{
+    struct yielding *y = base_open(&n->scope, sizeof(*y), yielding_release);
+    char name[ULID_TEXT_CAP];
+
+    y->node = n;
+    y->v.run.id = id;
+    y->v.gone = true;
+    files_remove(n->dirs.copies, base_id_text(id, name));
+    base_asked(job_store_replicate(n->store, scope_of(y), &y->v, 1, on_yielded, y));
+}
+
+/* ---- after a start ---- */
+
+static void on_back(void *n)
+{
+    runs_failover_return(n);
+}
+
+void runs_failover_return(struct node *n)
+{
+    struct runs_failovers *h = n->runs->failovers;
+    uint64_t now = loop_now_ms(n->loop);
+
+    h->return_ms = h->return_ms == 0 ? now + RETURN_MS : h->return_ms;
+    if ((runs_replication_is_settled(n) && h->pending_writes == 0) || now >= h->return_ms) {
+        executor_adopt(n);
+    } else {
+        scope_timer_start(&n->scope, &h->back, RETURN_TICK_MS, 0, on_back, n);
+    }
+}
+
+/* ---- start and end ---- */
+
+void runs_failover_init(struct node *n)
+{
+    struct runs_failovers *h = base_new(sizeof *h, "the heirs");
+
+    n->runs->failovers = h;
+    h->node = n;
+    list_init(&h->list);
+    list_init(&h->owners);
+    map_init(&h->owners_by_id, MEMBER_IDS_MAX, sys_random_u64(), sys_random_u64());
+}
+
+void runs_failover_free(struct node *n)
+{
+    struct runs_failovers *h = n->runs->failovers;
+
+    while (!list_empty(&h->owners)) {
+        struct runs_owner *o = LIST_ITEM(h->owners.next, struct runs_owner, link);
+        list_remove(&o->link);
+        mem_free(o);
+    }
+    map_release(&h->owners_by_id);
+    n->runs->failovers = mem_free(h);
+}

@@ -1,0 +1,471 @@
+/*
+ * Copies that this node keeps: taken in, asked about, read.
+ *
+ *   POST /v1/peer/replicate   records, small payloads and outputs: all in one transaction
+ *   PUT  /v1/peer/copy        a large payload (uv_ahead.c) or file, ahead of its record
+ *   POST /v1/peer/copies      a holder asks an owner that came back: what became of these?
+ *   POST /v1/peer/where       who has this run? "run": it is ours; "copy", "none", "accepting"
+ */
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "agent/runs/replicas/uv_replicas.h"
+#include "agent/runs/replicas/uv_replication.h"
+#include "common/insist.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum { ASK_ANSWER_MS = 30000 };
+
+/* ---- records ---- */
+
+/* The records of one message; a pool thread links the payloads that came ahead of them. */
+struct replicas_job {
+    struct node_dirs dirs;
+    char *body; /* what the records point into */
+    struct peer_replicas copies;
+    struct buf rows; /* their outputs */
+    int rc;
+};
+
+struct holding {
+    struct query *query;
+    struct replicas_job *job;
+    uint32_t from;
+};
+
+static void replicas_release(void *p)
+{
+    struct replicas_job *job = p;
+
+    peer_replicas_release(&job->copies);
+    buf_release(&job->rows);
+    mem_free(job->body);
+}
+
+/* Somebody asked a former owner to cancel the run, and was told that it would: that holds for the
+ * present one, too. Not after a retry, which began another epoch. */
+static void take_over_cancel(struct node *n, const struct job_replica *v)
+{
+    struct job_event ev = { .type = JOB_EV_CANCEL, .id = v->run.id };
+    struct run now;
+
+    if (v->run.cancel_asked && job_core_run(queue_of(n), v->run.id, &now) && !now.cancel_asked &&
+        now.epoch <= v->run.epoch + 1) {
+        runs_step_job(n, &ev);
+    }
+}
+
+/* A refusal carries only the record. An owner that lacks the end needs the output, too: its disk is
+ * from a backup, or it took the run over without having heard of the end. A sender that has only a
+ * replica would go on saying that it knows better. */
+static void give_end_back(struct node *n, const struct job_replica *v, uint32_t sender)
+{
+    const uint32_t owner = run_owner(&v->run);
+
+    if (!run_is_ended(&v->stands) || job_replica_is_same_end(&v->stands, &v->run)) {
+        return;
+    }
+    if (owner != n->id32) {
+        runs_replication_send(n, &v->stands, owner);
+    }
+    if (sender != owner) {
+        runs_replication_send(n, &v->stands, sender);
+    }
+}
+
+/* The payload is too large for the message, and came ahead of it. */
+static bool is_ahead(const struct job_replica *v)
+{
+    return v->spec.n != 0 && v->run.payload_bytes > v->payload.n && !v->own;
+}
+
+static void on_stored(void *arg, int status)
+{
+    struct holding *x = arg;
+    struct node *n = x->query->node;
+    char id[ULID_TEXT_CAP];
+
+    if (status == -ENOSPC || status == -EDQUOT) {
+        query_refuse(x->query, ANSWER_DISK_FULL, "the disk of this node is full");
+    } else if (status != 0) {
+        query_refuse(x->query, ANSWER_STARTING, "the copies could not be stored: %s",
+                     err_name(status));
+    } else {
+        peer_replica_answer_write(&x->query->text, x->job->copies.v, x->job->copies.n);
+        query_text(x->query);
+    }
+    for (size_t i = 0; i < x->job->copies.n; i++) {
+        const struct job_replica *v = &x->job->copies.v[i];
+        if (is_ahead(v)) {
+            runs_ahead_stored(n, v->run.id, status == 0 && v->said != JOB_REPLICA_WANTED);
+        }
+    }
+    for (size_t i = 0; status == 0 && i < x->job->copies.n; i++) {
+        const struct job_replica *v = &x->job->copies.v[i];
+        if (v->doubled) {
+            telemetry_count(n->metrics, TELEMETRY_RUNS_MERGED_TOTAL, TELEMETRY_NO_LABELS, 1);
+        }
+        if (v->former != 0 && v->former != n->id32) {
+            runs_replication_send(n, &v->run, v->former); /* it was overruled, and may not know */
+        }
+        if (v->said == JOB_REPLICA_DEMOTED ||
+            (v->restored && runs_replication_lacks_end(n, &v->run))) {
+            runs_failover_fenced(n, v);
+        } else if (v->said == JOB_REPLICA_REFUSED) {
+            take_over_cancel(n, v);
+            give_end_back(n, v, x->from);
+        }
+        if (v->dropped && run_is_ended(&v->run)) {
+            log_debug("the surplus replica of run %s is dropped", base_id_text(v->run.id, id));
+            runs_retention_drop_replica(n, &v->run);
+        } else if (v->dropped) {
+            files_remove(n->dirs.copies, base_id_text(v->run.id, id)); /* its payload */
+        }
+    }
+}
+
+static void files_work(void *p)
+{
+    struct replicas_job *x = p;
+
+    for (size_t i = 0; i < x->copies.n; i++) {
+        struct job_replica *v = &x->copies.v[i];
+        if (is_ahead(v)) {
+            /* When it did not come ahead of its record both are wanted again. */
+            v->full = runs_ahead_link(&x->dirs, v->run.id, v->run.payload_bytes);
+        }
+    }
+    x->rc = sys_fsync_dir(x->dirs.copies);
+}
+
+/* The files that came inside the message, as rows. -EFBIG, -ENOMEM. */
+static int rows_make(struct replicas_job *x)
+{
+    for (size_t i = 0; i < x->copies.n; i++) {
+        const size_t before = x->rows.len;
+        const int rc =
+            x->copies.files[i].has ? sandbox_row_encode(x->copies.files[i].v, &x->rows) : 0;
+        if (rc != 0) {
+            return rc;
+        }
+        x->copies.v[i].output.n = x->rows.len - before;
+    }
+    const char *at = buf_cstr(&x->rows); /* the buffer moves no more */
+    for (size_t i = 0; i < x->copies.n; i++) {
+        x->copies.v[i].output.p = at;
+        at += x->copies.v[i].output.n;
+    }
+    return 0;
+}
+
+static void store_replicas(void *arg)
+{
+    struct holding *x = arg;
+    const struct peer_replicas *copies = &x->job->copies;
+
+    if (x->job->rc != 0) {
+        on_stored(x, x->job->rc);
+        return;
+    }
+    base_asked(job_store_replicate(x->query->node->store, scope_of(x), copies->v, copies->n,
+                                   on_stored, x));
+}
+
+void runs_asked_to_keep(struct node *n, struct query *q, struct str from, struct str body)
+{
+    struct holding *x = base_alloc(scope_of(q), sizeof(*x), NULL);
+    struct replicas_job *job = base_alloc(scope_of(q), sizeof(*job), replicas_release);
+    struct err e = { .code = 0 };
+    bool files = false;
+
+    *x = (struct holding){ .query = q, .job = job, .from = cluster_id_of(from) };
+    job->dirs = n->dirs;
+    buf_init(&job->rows, 2 * PEER_MSG_MAX);
+    job->body = mem_dup(body.n != 0 ? body.p : "", body.n + 1);
+    if (job->body == NULL) {
+        base_out_of_memory("copies");
+    }
+    int rc = peer_replica_parse((struct str){ job->body, body.n }, PEER_REPLICA_BATCH_MAX,
+                                &job->copies, &e);
+    if (rc == 0 && (rc = rows_make(job)) != 0) {
+        (void)err_set(&e, rc, "a record's output");
+    }
+    if (rc != 0 || job->copies.n == 0) {
+        query_refuse(q, ANSWER_BAD_JSON, "%s", rc != 0 ? err_text(&e) : "no records");
+        return;
+    }
+    runs_owner_heard(n, cluster_id_of(from));
+    for (size_t i = 0; i < job->copies.n; i++) {
+        struct job_replica *v = &job->copies.v[i];
+        v->own = run_owner(&v->run) == n->id32;
+        files = files || is_ahead(v);
+        if (is_ahead(v)) {
+            runs_ahead_storing(n, v->run.id);
+        }
+    }
+    if (files) {
+        SCOPE_WORK(&x->job, files_work, store_replicas, x);
+    } else {
+        store_replicas(x);
+    }
+}
+
+/* ---- what became of these? ---- */
+
+struct checking {
+    struct node *node;
+    struct query *query;
+    uint32_t replica_node;
+    size_t n, pending;
+    struct peer_about v[PEER_MSG_CHECK_MAX];
+};
+struct check_one {
+    struct checking *all;
+    size_t at;
+};
+
+static void check_answered(struct checking *x)
+{
+    if (--x->pending == 0) {
+        peer_about_write(&x->query->text, x->v, x->n);
+        query_text(x->query);
+    }
+}
+
+static void check_said(void *arg, int status, const struct run *run, bool own)
+{
+    struct check_one *one = arg;
+    struct checking *x = one->all;
+
+    /* A failure to read is no "nobody knows it", nor is a record that is just on its way to the
+     * disk. But with a lost or an older disk this node may not know what it said itself: then the
+     * holder goes on. */
+    bool older = status == 0 && run->epoch < x->v[one->at].epoch;
+    /* Two owners of one epoch can each give way to the other. Then the asker has to go on. */
+    older = older || (status == 0 && !own && !run_is_ended(run) &&
+                      run_owner(run) == x->replica_node && run->epoch == x->v[one->at].epoch);
+    /* This node owned the run on a disk that it has lost, and has only been told of the run since.
+     */
+    older = older || (status == 0 && !own && run_owner(run) == x->node->id32);
+    const struct runs_replication *c = runs_replication_find(x->node, x->v[one->at].id);
+    bool known = status != -ENOENT || (c != NULL && (!c->ended || c->gone));
+    x->v[one->at].known = known && !older;
+    if (status == 0 && !older) {
+        runs_replication_send(x->node, run, x->replica_node);
+    }
+    check_answered(x);
+}
+
+void runs_asked_what_became(struct node *n, struct query *q, struct str from, struct str body)
+{
+    struct checking *x = base_alloc(scope_of(q), sizeof(*x), NULL);
+    struct err e = { .code = 0 };
+
+    if (peer_about_parse(body, x->v, PEER_MSG_CHECK_MAX, &x->n, &e) != 0) {
+        query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
+        return;
+    }
+    x->node = n;
+    x->query = q;
+    x->replica_node = cluster_id_of(from);
+    x->pending = 1;
+    for (size_t i = 0; i < x->n; i++) {
+        struct run now;
+        x->v[i].known = job_core_run(queue_of(n), x->v[i].id, &now) && !run_is_ended(&now) &&
+                        now.epoch >= x->v[i].epoch;
+        if (x->v[i].known) {
+            runs_replication_send(n, &now, x->replica_node);
+            continue;
+        }
+        struct check_one *one = base_alloc(scope_of(q), sizeof(*one), NULL);
+        *one = (struct check_one){ .all = x, .at = i };
+        x->pending++;
+        base_asked(job_store_get_known(n->store, scope_of(q), x->v[i].id, check_said, one));
+    }
+    check_answered(x);
+}
+
+struct asked {
+    struct node *node;
+    char owner[RUN_NODE_CAP];
+    struct ulid last;
+    bool more;
+    bool successor; /* it is not their owner */
+};
+
+static void ask_some(struct node *n, const char *owner, struct ulid after);
+
+static void reported_all(struct node *n, const struct asked *a)
+{
+    if (!a->successor) {
+        runs_owner_reported(n, cluster_id_of(str_of(a->owner)));
+    }
+}
+
+static void on_checked(void *arg, const struct peer_call_end *end)
+{
+    struct asked a = *(struct asked *)arg;
+    struct node *n = a.node;
+    struct peer_about *v = mem_calloc(PEER_MSG_CHECK_MAX, sizeof(*v));
+    size_t len = 0;
+
+    (void)scope_end(scope_of(arg));
+    if (v != NULL && end->rc == 0 &&
+        peer_about_parse(end->text, v, PEER_MSG_CHECK_MAX, &len, NULL) == 0) {
+        size_t disowned = 0;
+        for (size_t i = 0; i < len; i++) {
+            if (v[i].known) {
+                continue;
+            }
+            if (!a.successor && runs_failover_is_late(n, cluster_id_of(str_of(a.owner)), v[i].id)) {
+                runs_failover_forget(n, v[i].id);
+            } else {
+                v[disowned++] = v[i];
+            }
+        }
+        if (disowned != 0) {
+            runs_adopt_disowned(n, v, disowned);
+        }
+        if (a.more) {
+            ask_some(n, a.owner, a.last);
+        } else {
+            reported_all(n, &a);
+        }
+    } else if (!a.successor) {
+        runs_owner_asked(n, cluster_id_of(str_of(a.owner)),
+                         loop_now_ms(n->loop) - RUNS_ASK_MS + RUNS_ASK_AGAIN_MS);
+    }
+    mem_free(v);
+}
+
+/* heirs NULL: about all of the runs; else about those whose heir is `heir`. */
+static void ask_about(struct asked *a, const struct run *runs, size_t len,
+                      const uint32_t *failovers, uint32_t successor)
+{
+    AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
+    struct peer_about *v = mem_calloc(len, sizeof(*v));
+    size_t n = 0;
+
+    if (v == NULL) {
+        base_out_of_memory("a question about copies");
+    }
+    a->successor = failovers != NULL;
+    for (size_t i = 0; i < len; i++) {
+        if (failovers == NULL || failovers[i] == successor) {
+            v[n++] = (struct peer_about){ runs[i].id, runs[i].epoch, runs[i].attempt, false };
+        }
+    }
+    peer_about_write(&body, v, n);
+    peer_post(a->node, scope_of(a), a->owner, "/v1/peer/copies", &body, ASK_ANSWER_MS, on_checked,
+              a);
+    mem_free(v);
+}
+
+static struct asked *asked_new(struct node *n, const char *name)
+{
+    struct asked *a = base_open(&n->scope, sizeof(*a), NULL);
+
+    a->node = n;
+    (void)str_copy(a->owner, sizeof(a->owner), str_of(name));
+    return a;
+}
+
+static void on_replicas(void *arg, int status, const struct run *runs, size_t len, bool more)
+{
+    struct asked *a = arg;
+
+    if (status != 0 || len == 0) {
+        if (status == 0) {
+            reported_all(a->node, a); /* there is nothing to be told */
+        }
+        (void)scope_end(scope_of(a));
+        return;
+    }
+    a->last = runs[len - 1].id;
+    a->more = more;
+    ask_about(a, runs, len, NULL, 0);
+}
+
+static void ask_some(struct node *n, const char *owner, struct ulid after)
+{
+    struct asked *a = asked_new(n, owner);
+
+    base_asked(job_store_replicas(n->store, scope_of(a), cluster_id_of(str_of(owner)), after,
+                                  PEER_MSG_CHECK_MAX, on_replicas, a));
+}
+
+void runs_replica_node_check(struct node *n, const struct member *owner)
+{
+    runs_owner_asked(n, owner->id, loop_now_ms(n->loop));
+    ask_some(n, owner->name, (struct ulid){ { 0 } });
+    runs_outbox_check(n, owner->id);
+}
+
+void runs_replica_node_ask_successors(struct node *n, const struct run *runs,
+                                      const uint32_t *failovers, size_t len)
+{
+    for (size_t i = 0; i < len; i++) {
+        const struct member *p = member_by_id(n, failovers[i]);
+        bool asked = p == NULL;
+        for (size_t k = 0; k < i && !asked; k++) {
+            asked = failovers[k] == failovers[i];
+        }
+        if (!asked) {
+            ask_about(asked_new(n, p->name), runs, len, failovers, failovers[i]);
+        }
+    }
+}
+
+/* ---- who has it? ---- */
+
+struct where {
+    struct node *node;
+    struct query *query;
+    struct ulid id;
+};
+
+static void where_say(struct where *x, const char *have, const struct run *run)
+{
+    struct json_w w;
+
+    json_w_begin(&w, &x->query->text);
+    json_kv_u64(&w, "v", 1);
+    json_kv_cstr(&w, "have", have);
+    if (run != NULL) {
+        json_w_key(&w, "run");
+        run_to_record(&w, run);
+    }
+    json_w_end(&w);
+    query_text(x->query);
+}
+
+static void where_run(void *arg, int status, const struct run *run, bool own)
+{
+    struct where *x = arg;
+
+    if (runs_replication_is_accepting(x->node, x->id)) {
+        where_say(x, RUNS_ACCEPTING, NULL);
+    } else {
+        where_say(x, status != 0 ? "none" : own ? "run" : "copy", run);
+    }
+}
+
+void runs_asked_where(struct node *n, struct query *q, struct str from, struct str body)
+{
+    struct where *x = base_alloc(scope_of(q), sizeof(*x), NULL);
+    struct peer_about about;
+    struct err e = { .code = 0 };
+    size_t len = 0;
+
+    if (peer_about_parse(body, &about, 1, &len, &e) != 0 || len != 1) {
+        query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
+        return;
+    }
+    *x = (struct where){ .node = n, .query = q, .id = about.id };
+    base_asked(job_store_get_known(n->store, scope_of(q), x->id, where_run, x));
+}

@@ -1,0 +1,793 @@
+/*
+ * Copies of this node's runs.
+ *
+ *   accepted ─┬─ store ──────────────────────┬─> both have it: the client is answered
+ *             └─ holders, all at once ───────┘
+ *                  └─ one is not there ─> the next in the run's order ─> none left: fewer copies,
+ *                                         or, below store.replicas_min, refused and forgotten
+ *   changed ──> holders, soon ── end stored ──> holders, at once ──> all know it: forgotten
+ *   the replica loop names another holder ──> it gets record, document, payload, output
+ */
+#include <errno.h>
+#include <string.h>
+
+#include "agent/runs/replicas/uv_replicas.h"
+#include "agent/runs/replicas/uv_replication.h"
+#include "common/insist.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum { RECORD_MAX = 64 * 1024 };
+
+struct runs_replication *runs_replication_find(const struct node *n, struct ulid id)
+{
+    return map_get(&n->runs->copies.by_run, ulid_key(&id));
+}
+
+struct runs_replication_at *runs_replication_at_node(struct runs_replication *c,
+                                                     uint32_t replica_node)
+{
+    for (unsigned i = 0; i < c->n; i++) {
+        if (c->to[i].id == replica_node) {
+            return &c->to[i];
+        }
+    }
+    return NULL;
+}
+
+/* ---- the list ---- */
+
+static void add_replica_node(struct runs_replication *c, uint32_t replica_node, bool has)
+{
+    /* Most runs of a node that is alone never have one, and a million of them may wait. */
+    if (c->to == NULL && (c->to = mem_calloc(RUN_REPLICA_NODES_MAX, sizeof(*c->to))) == NULL) {
+        base_out_of_memory("a run's copies");
+    }
+    struct runs_replication_at *h = &c->to[c->n++];
+
+    *h = (struct runs_replication_at){ .copy = c, .id = replica_node, .has = has };
+    list_init(&h->link);
+}
+
+/* Adds a node to those that are told. When there is no room, it replaces an absent node, or else
+ * any that is not among `keep`. NULL: there is no such node. */
+static struct runs_replication_at *replica_node_at(struct runs_replication *c,
+                                                   uint32_t replica_node, bool has,
+                                                   const uint32_t *keep, size_t keep_len)
+{
+    struct runs_replication_at *h = runs_replication_at_node(c, replica_node);
+
+    if (h != NULL && !h->drop) {
+        return h;
+    }
+    if (h == NULL && c->n < RUN_REPLICA_NODES_MAX) {
+        add_replica_node(c, replica_node, has);
+        return &c->to[c->n - 1];
+    }
+    has = has && h == NULL; /* it may have dropped its replica already */
+    for (int alive = 0; alive <= 1; alive++) {
+        for (unsigned k = 0; k < c->n && h == NULL; k++) {
+            const bool is_alive = member_by_id(c->node, c->to[k].id) != NULL;
+            if (is_alive == (alive != 0) && !runs_ids_have(keep, keep_len, c->to[k].id)) {
+                h = &c->to[k];
+            }
+        }
+    }
+    if (h != NULL) {
+        runs_send_unmark(h);
+        *h = (struct runs_replication_at){ .copy = c, .id = replica_node, .has = has };
+        list_init(&h->link);
+    }
+    return h;
+}
+
+/* Who shall have it, as the record says. */
+static void sync_replica_nodes(struct runs_replication *c, const struct run *run, bool has)
+{
+    for (size_t i = 0; i < run->replica_nodes_len; i++) {
+        (void)replica_node_at(c, run->replica_nodes[i], has, run->replica_nodes,
+                              run->replica_nodes_len);
+    }
+}
+
+static struct runs_replication *runs_replication_new(struct node *n, const struct run *run,
+                                                     bool has)
+{
+    struct runs_replication *c = base_new(sizeof(*c), "a run's copies");
+
+    c->node = n;
+    c->id = run->id;
+    c->batch_index = run->batch_index;
+    buf_init(&c->record, RECORD_MAX);
+    sync_replica_nodes(c, run, has);
+    list_push_back(&n->runs->copies.list, &c->link);
+    if (map_add(&n->runs->copies.by_run, ulid_key(&c->id), c) != 0) {
+        base_out_of_memory("a run's copies");
+    }
+    return c;
+}
+
+void runs_replication_free(struct runs_replication *c)
+{
+    struct node *n = c->node;
+
+    for (unsigned i = 0; i < c->n; i++) {
+        runs_send_unmark(&c->to[i]);
+    }
+    if (c->ended) {
+        n->runs->copies.pending--;
+    }
+    (void)map_remove(&n->runs->copies.by_run, ulid_key(&c->id));
+    list_remove(&c->link);
+    buf_release(&c->record);
+    mem_free(c->run);
+    mem_free(c->to);
+    mem_free(c);
+}
+
+static void render(struct runs_replication *c, const struct run *run)
+{
+    struct json_w w;
+
+    buf_reset(&c->record);
+    json_w_init(&w, &c->record, false);
+    run_to_record(&w, run);
+    if (buf_error(&c->record) != 0) {
+        base_out_of_memory("a run's record");
+    }
+    c->payload_bytes = run->payload_bytes;
+    c->output_bytes = run->output_bytes;
+    c->log_bytes = run->log_bytes;
+    c->files_bytes = run->files_bytes;
+    c->epoch = run->epoch;
+    c->attempt = run->attempt;
+}
+
+static void mark_all(struct runs_replication *c, bool soon)
+{
+    for (unsigned i = 0; i < c->n; i++) {
+        runs_send_mark(&c->to[i], soon);
+    }
+}
+
+static bool all_reported(const struct runs_replication *c)
+{
+    for (unsigned i = 0; i < c->n; i++) {
+        if (c->to[i].dirty || c->to[i].sending) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* ---- accepting ---- */
+
+/* The run's order: who could have a copy of it, slow ones behind all others. */
+static size_t order_of(const struct node *n, struct ulid id, uint32_t batch_index, uint32_t *ret,
+                       size_t want)
+{
+    const struct ulid batch = ulid_plus(id, -(int64_t)batch_index);
+    uint32_t live[MEMBER_IDS_MAX];
+    size_t all = runs_replicas_takers(n, live);
+    size_t quick = runs_send_quick(n, live, all, RUNS_SLOW_MS);
+    size_t len = runs_replicas_of(n, id, batch, live, quick, ret, want);
+
+    return len + runs_replicas_of(n, id, batch, live + quick, all - quick, ret + len, want - len);
+}
+
+static bool is_replica_node(struct runs_replication *c, uint32_t id)
+{
+    const struct runs_replication_at *h = runs_replication_at_node(c, id);
+
+    return h != NULL && !h->drop;
+}
+
+uint32_t runs_replication_next_node(struct runs_replication *c, uint32_t failed)
+{
+    struct node *n = c->node;
+    uint32_t order[RUN_REPLICA_NODES_MAX];
+    size_t have = order_of(n, c->id, c->batch_index, order, RUN_REPLICA_NODES_MAX);
+    uint32_t next = 0;
+
+    for (size_t i = 0; i < have; i++) {
+        if (order[i] == failed) {
+            next = 0;
+        } else if (next == 0 && !is_replica_node(c, order[i])) {
+            next = order[i];
+        }
+    }
+    return next;
+}
+
+static void write_replica_nodes(const struct runs_replication *c, struct run *run)
+{
+    memset(run->replica_nodes, 0, sizeof(run->replica_nodes));
+    run->replica_nodes_len = (uint8_t)c->n;
+    for (unsigned i = 0; i < c->n; i++) {
+        run->replica_nodes[i] = c->to[i].id;
+    }
+}
+
+struct forgetting {
+    struct node *node;
+    struct ulid id;
+    bool of_batch;
+};
+
+/* The payload goes when no record of the run is left: a record without one could never end. */
+static void forgotten(void *arg, int status)
+{
+    struct forgetting f = *(struct forgetting *)arg;
+    char id[ULID_TEXT_CAP];
+
+    (void)scope_end(scope_of(arg));
+    f.node->runs->batches.forgetting -= f.of_batch ? 1 : 0;
+    if (status != 0) {
+        log_error("a run that was not accepted is still in the store: %s", err_name(status));
+    } else {
+        files_remove(f.node->dirs.spool, base_id_text(f.id, id));
+    }
+}
+
+static void forget(struct runs_replication *c)
+{
+    struct node *n = c->node;
+    struct forgetting *f = base_open(&n->scope, sizeof(*f), NULL);
+
+    *f = (struct forgetting){ .node = n, .id = c->id, .of_batch = c->batch_index != 0 };
+    n->runs->batches.forgetting += f->of_batch ? 1 : 0;
+    if (c->status == 0) {
+        base_asked(job_store_forget(n->store, scope_of(f), c->id, forgotten, f));
+    } else {
+        forgotten(f, 0); /* it never got there */
+    }
+}
+
+/* Nobody was told that it is accepted. */
+static void give_up(struct runs_replication *c, int status)
+{
+    struct node *n = c->node;
+    struct job_event ev = { .type = JOB_EV_STORED, .id = c->id, .seq = c->seq, .status = status };
+
+    forget(c);
+    c->run = mem_free(c->run);
+    c->gone = c->ended = true;
+    n->runs->copies.pending++;
+    mark_all(c, true);
+    if (c->n == 0) {
+        runs_replication_free(c);
+    }
+    n->runs->copies.on_event(n, &ev);
+}
+
+/* Store and holders: has everybody answered? */
+static void accept_settle(struct runs_replication *c)
+{
+    struct node *n = c->node;
+    size_t have = 0;
+
+    for (unsigned i = 0; i < c->n; i++) {
+        if (!c->to[i].has && (c->status == 0 || !c->stored)) {
+            return;
+        }
+        have += c->to[i].has ? 1 : 0;
+    }
+    if (!c->stored) {
+        return;
+    }
+    if (c->status != 0) {
+        give_up(c, c->status);
+        return;
+    }
+    if (!job_replica_enough(have, n->settings.store.replicas_min)) {
+        give_up(c, -EHOSTUNREACH);
+        return;
+    }
+    struct job_event ev = { .type = JOB_EV_STORED, .id = c->id, .seq = c->seq };
+    struct job_event replica_nodes = { .type = JOB_EV_REPLICA_NODES, .id = c->id };
+    struct run run = *c->run;
+    bool moved = c->moved;
+    write_replica_nodes(c, &run);
+    c->run = mem_free(c->run);
+    c->moved = false;
+    if (all_reported(c)) {
+        buf_release(&c->record);
+    }
+    replica_nodes.run = &run;
+    n->runs->copies.on_event(n, &ev);
+    if (moved) {
+        n->runs->copies.on_event(n, &replica_nodes);
+    }
+    c = runs_replication_find(n, run.id);
+    if (c != NULL && !job_core_run(queue_of(n), run.id, &run)) {
+        runs_replication_free(c); /* another node took the run over meanwhile, and speaks for it */
+    }
+}
+
+void runs_replication_accept(struct node *n, const struct run *run, uint64_t seq)
+{
+    struct runs_replication *c = runs_replication_find(n, run->id);
+
+    /* A refused line of a batch comes again under its id, perhaps before a slow holder has heard of
+     * the refusal. The new record replaces that news. */
+    if (c != NULL) {
+        INSIST(c->run == NULL);
+        runs_replication_free(c);
+    }
+    c = runs_replication_new(n, run, false);
+    c->run = mem_dup(run, sizeof(*run));
+    if (c->run == NULL) {
+        base_out_of_memory("a run's copies");
+    }
+    c->seq = seq;
+    if (c->n != 0) {
+        render(c, run);
+        mark_all(c, true);
+    }
+    /* Chosen before the key was claimed: nobody says again who has died since. */
+    for (unsigned i = 0; i < c->n;) {
+        if (member_by_id(n, c->to[i].id) == NULL) {
+            runs_replication_failed(&c->to[i]);
+        } else {
+            i++;
+        }
+    }
+}
+
+void runs_replication_accepted(struct node *n, struct ulid id, int status)
+{
+    struct runs_replication *c = runs_replication_find(n, id);
+
+    INSIST(c != NULL && c->run != NULL);
+    c->stored = true;
+    c->status = status;
+    accept_settle(c);
+}
+
+bool runs_replication_is_accepting(const struct node *n, struct ulid id)
+{
+    const struct runs_replication *c = runs_replication_find(n, id);
+
+    return c != NULL && c->run != NULL;
+}
+
+void runs_replication_acked(struct runs_replication_at *h)
+{
+    struct runs_replication *c = h->copy;
+
+    h->has = true;
+    if (c->run != NULL) {
+        accept_settle(c);
+    } else if (all_reported(c)) {
+        c->adopted = false;
+        if (c->ended) {
+            runs_replication_free(c);
+        } else {
+            buf_release(&c->record);
+        }
+    }
+}
+
+void runs_replication_failed(struct runs_replication_at *h)
+{
+    struct runs_replication *c = h->copy;
+
+    if (c->run == NULL) {
+        runs_send_mark(h, false); /* it is told when it is back */
+        return;
+    }
+    runs_send_unmark(h);
+    uint32_t next = runs_replication_next_node(c, h->id);
+    if (next != 0) {
+        *h = (struct runs_replication_at){ .copy = c, .id = next };
+        list_init(&h->link);
+    } else {
+        unsigned at = (unsigned)(h - c->to);
+        for (unsigned i = at; i + 1 < c->n; i++) {
+            struct runs_replication_at moved =
+                c->to[i + 1]; /* with its answer, if that is still to come */
+            runs_send_unmark(&c->to[i + 1]);
+            c->to[i] = moved;
+            list_init(&c->to[i].link);
+            if (moved.dirty) {
+                runs_send_mark(&c->to[i], true);
+            }
+        }
+        c->n--;
+    }
+    c->moved = true;
+    write_replica_nodes(c, c->run);
+    render(c, c->run);
+    if (next != 0) {
+        runs_send_mark(h, true);
+    } else {
+        accept_settle(c);
+    }
+}
+
+void runs_replication_choose(const struct node *n, struct run *run)
+{
+    run->replica_nodes_len = (uint8_t)order_of(n, run->id, run->batch_index, run->replica_nodes,
+                                               (size_t)n->settings.store.replicas - 1);
+}
+
+bool runs_replication_enough(const struct node *n)
+{
+    uint32_t takers[MEMBER_IDS_MAX];
+
+    return n->settings.store.replicas_min <= 1 ||
+           job_replica_enough(runs_replicas_takers(n, takers), n->settings.store.replicas_min);
+}
+
+/* ---- changes ---- */
+
+/* The run as others may know it. */
+static bool run_now(const struct node *n, struct ulid id, struct run *ret)
+{
+    if (!job_core_run(queue_of(n), id, ret)) {
+        return false;
+    }
+    if (run_is_ended(ret)) {
+        run_before_end(ret); /* what is not durable here is not told */
+    }
+    return true;
+}
+
+/* Could it have more holders that count than it has, or holders in more zones? */
+static bool lacks_replica_nodes(const struct node *n, const struct run *run)
+{
+    uint32_t takers[MEMBER_IDS_MAX];
+    uint32_t good[RUN_REPLICA_NODES_MAX];
+    const size_t len = runs_replicas_takers(n, takers);
+    size_t have = 0;
+
+    for (size_t i = 0; i < run->replica_nodes_len; i++) {
+        if (roster_counts(n, run->replica_nodes[i])) {
+            good[have++] = run->replica_nodes[i];
+        }
+    }
+    return (have + 1 < n->settings.store.replicas && have < len) ||
+           runs_replicas_zones(n, good, have) < runs_replicas_zones(n, takers, len);
+}
+
+void runs_replication_stored(struct node *n, const struct run *run)
+{
+    struct runs_replication *c = runs_replication_find(n, run->id);
+    bool ended = run_is_ended(run);
+
+    if (ended && (n->runs->leave != NULL || lacks_replica_nodes(n, run))) {
+        n->runs->copies.changed = true;
+    }
+    if (c == NULL && (run->replica_nodes_len != 0 || !ended)) {
+        c = runs_replication_new(n, run, true);
+    }
+    if (c == NULL || c->run != NULL) {
+        return;
+    }
+    sync_replica_nodes(c, run, false);
+    if (ended != c->ended) {
+        n->runs->copies.pending += ended ? 1 : (size_t)-1;
+        c->ended = ended;
+    }
+    for (unsigned i = 0; i < c->n; i++) {
+        c->to[i].files &= 1; /* of another attempt */
+        c->to[i].whole = c->to[i].whole && ended;
+    }
+    if (c->n != 0) {
+        render(c, run);
+        mark_all(c, ended);
+    } else if (ended) {
+        runs_replication_free(c);
+    }
+}
+
+/* An entry without holders, which is freed as soon as the nodes that are added have been told. */
+static struct runs_replication *message_new(struct node *n, const struct run *run)
+{
+    struct run only = *run;
+
+    only.replica_nodes_len = 0;
+    struct runs_replication *c = runs_replication_new(n, &only, true);
+    c->ended = true;
+    n->runs->copies.pending++;
+    return c;
+}
+
+void runs_replication_marked(struct node *n, const struct run *run)
+{
+    struct runs_replication *c = runs_replication_find(n, run->id);
+
+    if (c == NULL && run->replica_nodes_len != 0) {
+        c = message_new(n, run);
+        sync_replica_nodes(c, run, true);
+        for (unsigned i = 0; i < c->n; i++) {
+            c->to[i].files = ~0U;
+        }
+    }
+    if (c != NULL && c->ended && !c->gone && c->epoch <= run->epoch) {
+        struct run reported = *run;
+        if (c->moving) { /* the holders that the replica loop has just named */
+            write_replica_nodes(c, &reported);
+        }
+        sync_replica_nodes(c, run, false);
+        render(c, &reported);
+        mark_all(c, true);
+    }
+}
+
+bool runs_replication_lacks_end(const struct node *n, const struct run *end)
+{
+    struct run now;
+
+    return run_is_ended(end) && !runs_replication_is_accepting(n, end->id) &&
+           job_core_run(queue_of(n), end->id, &now) && !run_is_ended(&now) &&
+           now.epoch <= end->epoch;
+}
+
+void runs_replication_recovered(struct node *n, const struct run *run)
+{
+    struct runs_replication *c =
+        runs_replication_find(n, run->id) == NULL ? runs_replication_new(n, run, true) : NULL;
+
+    if (c != NULL && c->n != 0) {
+        render(c, run);
+        mark_all(c, true); /* they know whether it is still ours */
+    }
+}
+
+void runs_replication_own(struct node *n, const struct run *run)
+{
+    struct runs_replication *c = runs_replication_find(n, run->id);
+
+    c = c != NULL ? c : runs_replication_new(n, run, false);
+    if (c->ended) { /* somebody was just told of the copy: that would have been all */
+        c->ended = false;
+        n->runs->copies.pending--;
+    }
+    sync_replica_nodes(c, run, false);
+    if (c->n != 0) {
+        render(c, run);
+        mark_all(c, true);
+    }
+}
+
+void runs_replication_send(struct node *n, const struct run *run, uint32_t replica_node)
+{
+    struct runs_replication *c = runs_replication_find(n, run->id);
+
+    c = c != NULL ? c : message_new(n, run);
+    if (c->ended && !c->gone) {
+        render(c, run);
+    }
+    struct runs_replication_at *h = runs_replication_at_node(c, replica_node);
+    if (h == NULL && c->n < RUN_REPLICA_NODES_MAX) {
+        add_replica_node(c, replica_node, true);
+        h = &c->to[c->n - 1];
+    }
+    if (h != NULL && c->run == NULL && (c->record.len != 0 || !c->ended)) {
+        struct run now;
+        if (!c->ended && run_now(n, c->id, &now)) {
+            render(c, &now);
+        }
+        if (c->record.len != 0) {
+            runs_send_mark(h, true);
+        }
+    }
+}
+
+void runs_replication_adopted(struct node *n, const struct run *run, const struct run *before)
+{
+    for (size_t i = 0; i <= before->replica_nodes_len; i++) {
+        const uint32_t id =
+            i < before->replica_nodes_len ? before->replica_nodes[i] : run_owner(before);
+        if (member_by_id(n, id) == NULL) {
+            continue;
+        }
+        runs_replication_send(n, run, id);
+        struct runs_replication *c = runs_replication_find(n, run->id);
+        struct runs_replication_at *h = runs_replication_at_node(c, id);
+        c->adopted = true;
+        if (h != NULL && run_is_ended(run)) {
+            h->files = ~0U; /* it has had them */
+        }
+    }
+    n->runs->copies.changed = n->runs->copies.changed || run_is_ended(run) || run_is_batch(run);
+}
+
+size_t runs_replication_unsent(const struct node *n)
+{
+    size_t len = 0;
+
+    LIST_EACH (pos, &n->runs->copies.list) {
+        const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
+        bool untold = false;
+        for (unsigned i = 0; i < c->n && c->run == NULL && !c->gone && !untold; i++) {
+            const struct runs_replication_at *h = &c->to[i];
+            untold = (h->dirty || h->sending) && (c->adopted || !h->has) &&
+                     member_by_id(n, h->id) != NULL;
+        }
+        len += untold ? 1 : 0;
+    }
+    return len;
+}
+
+/* ---- other holders ---- */
+
+void runs_replication_add_node(struct node *n, struct ulid id, uint32_t replica_node)
+{
+    uint32_t good[RUN_REPLICA_NODES_MAX];
+    struct run run;
+    struct job_event ev = { .type = JOB_EV_REPLICA_NODES, .id = id, .run = &run };
+    size_t len = 0;
+
+    if (!job_core_run(queue_of(n), id, &run) || run_is_ended(&run)) {
+        return;
+    }
+    for (size_t i = 0; i < run.replica_nodes_len; i++) {
+        const struct member *m = member_by_id(n, run.replica_nodes[i]);
+        if (m != NULL && roster_counts(n, m->id)) {
+            good[len++] = m->id;
+        }
+    }
+    if (job_replica_add_node(&run, replica_node, good, len)) {
+        n->runs->copies.changed = n->runs->copies.changed || run_is_batch(&run);
+        n->runs->copies.on_event(n, &ev);
+    }
+}
+
+/* NULL: the run has been retried since this record. */
+static struct runs_replication *entry_of_end(struct node *n, const struct run *run)
+{
+    struct runs_replication *c = runs_replication_find(n, run->id);
+    struct run now;
+
+    if (job_core_run(queue_of(n), run->id, &now) ||
+        (c != NULL && (!c->ended || c->gone || c->epoch > run->epoch))) {
+        return NULL;
+    }
+    return c != NULL ? c : message_new(n, run);
+}
+
+bool runs_replication_move(struct node *n, const struct run *run, const uint32_t *to, size_t len,
+                           bool whole)
+{
+    struct runs_replication *c = entry_of_end(n, run);
+    struct run next = *run;
+
+    if (c == NULL) {
+        return false;
+    }
+    if (!whole) {
+        run_set_replica_nodes(&next, to, len);
+    }
+    render(c, &next);
+    c->moving = true;
+    for (size_t i = 0; i < len; i++) {
+        const bool has = runs_ids_have(run->replica_nodes, run->replica_nodes_len, to[i]);
+        struct runs_replication_at *h = replica_node_at(c, to[i], has, to, len);
+        INSIST(h != NULL);
+        h->whole = whole;
+        h->files = whole ? h->files & 1 : h->files;
+        runs_send_mark(h, true);
+    }
+    return true;
+}
+
+void runs_replication_move_end(struct node *n, struct ulid id)
+{
+    struct runs_replication *c = runs_replication_find(n, id);
+    char key[ULID_TEXT_CAP];
+
+    if (c != NULL) {
+        c->moving = false;
+    } else {
+        docs_drop(&n->runs->docs, str_of(base_id_text(id, key)));
+    }
+}
+
+bool runs_replication_is_confirmed(const struct node *n, struct ulid id, uint32_t replica_node)
+{
+    struct runs_replication *c = runs_replication_find(n, id);
+    const struct runs_replication_at *h =
+        c != NULL ? runs_replication_at_node(c, replica_node) : NULL;
+
+    return c == NULL || (h != NULL && h->has && !h->dirty && !h->sending && !h->drop);
+}
+
+void runs_replication_drop(struct node *n, const struct run *run, uint32_t replica_node)
+{
+    struct runs_replication *c = entry_of_end(n, run);
+
+    if (c == NULL) {
+        return;
+    }
+    if (c->record.len == 0) {
+        render(c, run);
+    }
+    struct runs_replication_at *h =
+        replica_node_at(c, replica_node, true, run->replica_nodes, run->replica_nodes_len);
+    if (h != NULL) {
+        h->has = h->drop = true;
+        runs_send_mark(h, true);
+    }
+}
+
+/* ---- members ---- */
+
+void runs_replication_tick(struct node *n)
+{
+    LIST_EACH_SAFE (pos, &n->runs->copies.list) {
+        struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
+        if (n->runs->copies.pending <= RUNS_REPLICATION_PENDING_MAX) {
+            return;
+        }
+        if (c->ended && !c->moving) {
+            telemetry_count(n->metrics, TELEMETRY_DROPPED_TOTAL, TELEMETRY_LABELS("copies"), 1);
+            runs_replication_free(c);
+        }
+    }
+}
+
+/* A new run's holder is gone: another one is asked. */
+static void replace_gone(struct node *n, uint32_t id)
+{
+    for (struct list *pos = n->runs->copies.list.prev;
+         pos != &n->runs->copies.list;) { /* the new ones are the last */
+        struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
+        struct runs_replication_at *h = runs_replication_at_node(c, id);
+        pos = pos->prev;
+        if (h != NULL && c->run != NULL && !h->has) {
+            runs_replication_failed(h);
+            pos = n->runs->copies.list.prev; /* whatever was next may be gone */
+        }
+    }
+}
+
+void runs_replication_member(struct node *n, uint32_t id, bool came)
+{
+    if (!came) {
+        replace_gone(n, id);
+        return;
+    }
+    LIST_EACH (pos, &n->runs->copies.list) {
+        struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
+        struct runs_replication_at *h = runs_replication_at_node(c, id);
+        struct run now;
+        bool entry = ulid_node(c->id) == id; /* it has to hear that it is not the owner any more */
+        if (h == NULL && !entry) {
+            continue;
+        }
+        if (c->record.len == 0 && run_now(n, c->id, &now)) {
+            render(c, &now);
+        }
+        if (h == NULL && c->n < RUN_REPLICA_NODES_MAX) {
+            add_replica_node(c, id, true);
+            h = &c->to[c->n - 1];
+        }
+        if (h != NULL && c->record.len != 0) {
+            runs_send_mark(h, true);
+        }
+    }
+    runs_send_kick(n, id);
+}
+
+bool runs_replication_is_settled(const struct node *n)
+{
+    LIST_EACH (pos, &n->runs->copies.list) {
+        const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
+        for (unsigned i = 0; i < c->n; i++) {
+            if (c->to[i].dirty || c->to[i].sending) {
+                return false;
+            }
+        }
+    }
+    return true;
+}
+
+void runs_replications_free(struct node *n)
+{
+    while (!list_empty(&n->runs->copies.list)) {
+        runs_replication_free(LIST_ITEM(n->runs->copies.list.next, struct runs_replication, link));
+    }
+    map_release(&n->runs->copies.by_run);
+}

@@ -1,0 +1,41 @@
+/*
+ * sys_keyed - the system calls that build a sandbox, made under the jobs' own seccomp filter.
+ *
+ * The kernel compiles a filter whenever one is loaded, which takes longer than the job's exec. So a
+ * spawner loads it once, and its sandboxes inherit it. The filter refuses the calls below unless
+ * their unused sixth argument is a key, which the spawner drew. Code that runs in a spawner or a
+ * sandbox makes them through these functions; they behave as the C library's, also without a
+ * filter.
+ */
+#ifndef AGENT_SANDBOX_INIT_SYS_KEYED_H
+#define AGENT_SANDBOX_INIT_SYS_KEYED_H
+
+#include <stddef.h>
+#include <stdint.h>
+#include <sys/types.h>
+
+struct clone_args;
+struct mount_attr;
+
+uint64_t sandbox_seccomp_key(void);
+void sandbox_seccomp_set_key(uint64_t key); /* 0 forgets it */
+
+int sandbox_keyed_mount(const char *from, const char *to, const char *type, unsigned long flags,
+                        const char *options);
+int sandbox_keyed_umount2(const char *path, int flags);
+int sandbox_keyed_open_tree(int dir, const char *path, unsigned flags);
+int sandbox_keyed_move_mount(int from_dir, const char *from, int to_dir, const char *to,
+                             unsigned flags);
+int sandbox_keyed_mount_setattr(int dir, const char *path, unsigned flags,
+                                const struct mount_attr *a, size_t size);
+int sandbox_keyed_fsopen(const char *type, unsigned flags);
+int sandbox_keyed_fsconfig(int fs, unsigned command, const char *name, const char *value, int more);
+int sandbox_keyed_fsmount(int fs, unsigned flags, unsigned attributes);
+int sandbox_keyed_chroot(const char *path);
+int sandbox_keyed_unshare(int flags);
+int sandbox_keyed_setns(int fd, int type);
+int sandbox_keyed_sethostname(const char *name, size_t len);
+int sandbox_keyed_new_keyring(void); /* the caller gets a session keyring of its own */
+pid_t sandbox_keyed_clone3(struct clone_args *a, size_t size);
+
+#endif

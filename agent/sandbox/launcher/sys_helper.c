@@ -1,0 +1,524 @@
+/*
+ * Errands: one process for each tree to remove, each layer to unpack and each sync of unpacked
+ * layers, so that the launcher never waits. A few at a time, in the order asked; two requests for
+ * one layer are joined.
+ */
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <signal.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/epoll.h>
+#include <sys/prctl.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "agent/sandbox/launcher/sys_launcher.h"
+#include "agent/sandbox/network/sys_nat.h"
+#include "common/insist.h"
+#include "common/log.h"
+#include "common/map.h"
+#include "common/mem.h"
+
+static const char removing[] = "rm-";
+
+static void helper_notify(struct launcher *l, const struct helper *w, const struct helper_answer *a)
+{
+    struct sandbox_msg m = { .rc = a->rc };
+    if (w->kind == HELPER_SYNC_LAYERS) { /* the agent has not asked for it */
+        if (a->rc < 0) {
+            log_warn("%s: new layers will be unpacked again", a->text);
+        }
+        return;
+    }
+    if (w->kind == HELPER_REMOVE_RUN) {
+        m.type = SANDBOX_MSG_RUN_REMOVED;
+        m.run = w->run;
+        m.attempt = w->attempt;
+    } else {
+        m.type = w->kind == HELPER_UNPACK ? SANDBOX_MSG_UNPACKED : SANDBOX_MSG_LAYER_REMOVED;
+        m.digest = w->layer;
+    }
+    if (w->kind == HELPER_UNPACK) {
+        m.number[0] = a->bytes;
+        m.number[1] = a->entries;
+    }
+    snprintf(m.text, sizeof(m.text), "%s", a->text);
+    AUTO_FD int index = -1;
+    if (w->kind == HELPER_UNPACK && a->rc == 0) {
+        char name[SANDBOX_INDEX_NAME_CAP];
+        sandbox_index_name(&w->layer, name);
+        index = openat(l->layers, name, O_RDONLY | O_NOFOLLOW | O_CLOEXEC);
+    }
+    sandbox_agent_send(l, &m, &index, index >= 0 ? 1 : 0);
+}
+
+static void helper_free(struct helper *w)
+{
+    sandbox_launcher_unwatch(w->l, &w->watch);
+    fd_close(w->blob);
+    fd_close(w->report);
+    list_remove(&w->link);
+    w->l->helpers_len--;
+    mem_free(w);
+}
+
+/* What an errand removes: its name, and the one that it has while it goes. */
+enum { MOVED_CAP = sizeof(removing) + SANDBOX_DIR_CAP + DIGEST_TEXT_CAP };
+static int moved_name(const struct helper *w, char name[DIGEST_TEXT_CAP + SANDBOX_DIR_CAP],
+                      char moved[MOVED_CAP])
+{
+    if (w->kind == HELPER_REMOVE_RUN) {
+        sandbox_dir_name(w->run, w->attempt, name);
+    } else {
+        (void)digest_hex(&w->layer, name);
+    }
+    snprintf(moved, MOVED_CAP, "%s%s", removing, name);
+    return w->kind == HELPER_REMOVE_RUN ? w->l->runs : w->l->layers;
+}
+
+/* In the launcher, before it looks at another request: from here on it is gone for everyone, and no
+ * run begins in a layer that is being emptied. A removal that is cut off is finished by the next
+ * start's sweep. */
+static int move_away(const struct helper *w)
+{
+    char name[DIGEST_TEXT_CAP + SANDBOX_DIR_CAP];
+    char moved[MOVED_CAP];
+    int dir = moved_name(w, name, moved);
+    return renameat(dir, name, dir, moved) < 0 && errno != ENOENT ? -errno : 0;
+}
+
+/* Spawners and sandboxes read the end of the launcher's sockets: an errand may live long after it.
+ */
+static void close_sockets(struct launcher *l)
+{
+    fd_close(l->agent_sock.fd);
+    sandbox_nat_forked(l);
+    for (uint32_t i = 0; i < l->slots_len; i++) {
+        fd_close(l->slots[i].sock.fd);
+        fd_close(l->slots[i].job.fd);
+    }
+}
+
+/* A sync cannot be interrupted, and may outlive its launcher: it keeps none of the launcher's
+ * sockets and files open. */
+static void close_all_but(int one, int other)
+{
+    const unsigned low = (unsigned)(one < other ? one : other);
+    const unsigned high = (unsigned)(one < other ? other : one);
+    (void)syscall(SYS_close_range, 3, low - 1, 0);
+    (void)syscall(SYS_close_range, low + 1, high - 1, 0);
+    (void)syscall(SYS_close_range, high + 1, ~0u, 0);
+}
+
+static void helper_child(struct helper *w, int report)
+{
+    struct helper_answer a = { .rc = 0 };
+    struct err e = { 0 };
+    sigset_t none;
+    prctl(PR_SET_PDEATHSIG, w->kind == HELPER_SYNC_LAYERS ? 0 : SIGKILL, 0, 0, 0);
+    sigemptyset(&none);
+    sigprocmask(SIG_SETMASK, &none, NULL);
+    close_sockets(w->l);
+    if (w->kind == HELPER_UNPACK) {
+        sandbox_unpack_layer(w->l, &w->layer, w->blob, &a);
+    } else if (w->kind == HELPER_SYNC_LAYERS) {
+        close_all_but(w->l->layers, report);
+        a.rc = sandbox_layers_sync(w->l->layers, &e);
+    } else {
+        char name[DIGEST_TEXT_CAP + SANDBOX_DIR_CAP];
+        char moved[MOVED_CAP];
+        int dir = moved_name(w, name, moved);
+        if (w->kind == HELPER_REMOVE_LAYER) {
+            char index[SANDBOX_INDEX_NAME_CAP];
+            sandbox_index_name(&w->layer, index);
+            (void)unlinkat(dir, index, 0);
+        }
+        a.rc = sys_remove_tree(dir, moved, &e);
+    }
+    if (e.code != 0) {
+        sandbox_text(a.text, e.text);
+    }
+    (void)sys_write_full(report, &a, sizeof(a));
+    _exit(0);
+}
+
+static int helper_start(struct helper *w)
+{
+    int report[2];
+    int rc = w->kind == HELPER_UNPACK || w->kind == HELPER_SYNC_LAYERS ? 0 : move_away(w);
+    if (rc < 0 || (rc = fd_pipe(report)) < 0) {
+        return rc;
+    }
+    pid_t pid = fork();
+    if (pid == 0) {
+        helper_child(w, report[1]);
+    }
+    fd_close(report[1]);
+    w->report = report[0];
+    w->pid = pid;
+    int pidfd = pid < 0 ? -errno : sys_pidfd_open(pid);
+    rc = pidfd < 0 ? pidfd
+                   : sandbox_launcher_watch(w->l, &w->watch, WATCH_HELPER, pidfd, w, EPOLLIN);
+    if (rc == 0) {
+        w->l->helpers_running++;
+    } else if (pid > 0) { /* another will be at the same layer */
+        (void)kill(pid, SIGKILL);
+        (void)waitpid(pid, NULL, 0);
+    }
+    return rc;
+}
+
+/* May it begin? A layer in a live sandbox may not go; nor may a run that lives. */
+static int helper_allowed(const struct helper *w)
+{
+    struct launcher *l = w->l;
+    if (w->kind == HELPER_REMOVE_RUN) {
+        return sandbox_slot_find(l, w->run, w->attempt) != NULL ? -EBUSY : 0;
+    }
+    if (w->kind != HELPER_REMOVE_LAYER) {
+        return 0;
+    }
+    for (uint32_t i = 0; i < l->slots_len; i++) {
+        if (sandbox_slot_uses_layer(&l->slots[i], &w->layer)) {
+            return -EBUSY;
+        }
+    }
+    sandbox_pool_forget_layer(l, &w->layer);
+    for (uint32_t i = 0; i < l->slots_len; i++) {
+        sandbox_slot_forget_layer(&l->slots[i], &w->layer);
+    }
+    return 0;
+}
+
+/* Another errand is at the same layer, or both are syncs (their digests are empty). */
+static bool helper_must_wait(const struct helper *w)
+{
+    LIST_EACH (pos, &w->l->helpers) {
+        const struct helper *o = LIST_ITEM(pos, struct helper, link);
+        if (o == w) {
+            return false;
+        }
+        if (o->kind != HELPER_REMOVE_RUN && w->kind != HELPER_REMOVE_RUN &&
+            digest_eq(&o->layer, &w->layer)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void helpers_next(struct launcher *l)
+{
+    LIST_EACH_SAFE (pos, &l->helpers) {
+        struct helper *w = LIST_ITEM(pos, struct helper, link);
+        if (l->helpers_running >= HELPERS_MAX) {
+            return;
+        }
+        if (w->watch.fd >= 0 || helper_must_wait(w)) {
+            continue;
+        }
+        struct helper_answer a = { .rc = helper_allowed(w) };
+        if (a.rc == 0) {
+            a.rc = helper_start(w);
+        }
+        if (a.rc < 0) {
+            struct err e;
+            l->unfinished = l->unfinished || a.rc != -EBUSY;
+            err_set(&e, a.rc, a.rc == -EBUSY ? "a live sandbox uses it" : "start an errand");
+            sandbox_text(a.text, e.text);
+            helper_notify(l, w, &a);
+            helper_free(w);
+        }
+    }
+}
+
+/* A run's directory with the few small files that most have goes at once, or is used again: a
+ * process for it would cost more. False: it is left to an errand. */
+static bool remove_small_run(struct launcher *l, const struct removal *r)
+{
+    enum { SMALL = 1 << 20 };
+    static const char *const names[] = { "stdout", "stderr", "stderr.tail", "index",
+                                         "exit",   "usage",  "sandbox" };
+    struct helper done = {
+        .l = l, .kind = HELPER_REMOVE_RUN, .run = r->run, .attempt = r->attempt
+    };
+    const struct helper_answer a = { .rc = 0 };
+    char name[SANDBOX_DIR_CAP];
+    struct stat st;
+    if (sandbox_slot_find(l, r->run, r->attempt) != NULL) {
+        return false;
+    }
+    sandbox_dir_name(r->run, r->attempt, name);
+    AUTO_FD int dir = openat(l->runs, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC | O_NOFOLLOW);
+    for (size_t i = 0; i < 2; i++) {
+        if (dir < 0 ||
+            (fstatat(dir, names[i], &st, AT_SYMLINK_NOFOLLOW) == 0 && st.st_size > SMALL)) {
+            return false;
+        }
+    }
+    if (!sandbox_rundir_recycle(l, name, dir)) {
+        for (size_t i = 0; i < ARRAY_LEN(names); i++) {
+            (void)unlinkat(dir, names[i], 0);
+        }
+        if (unlinkat(l->runs, name, AT_REMOVEDIR) < 0) {
+            return false; /* there is more in it, a payload's layer perhaps */
+        }
+    }
+    helper_notify(l, &done, &a);
+    return true;
+}
+
+static void helper_add(struct launcher *l, const struct helper *wanted)
+{
+    struct helper *w = l->helpers_len < JOBS_MAX ? mem_zalloc(sizeof(*w)) : NULL;
+    if (w == NULL) {
+        struct helper_answer a = { .rc = -EAGAIN, .text = "too many requests wait" };
+        helper_notify(l, wanted, &a);
+        fd_close(wanted->blob);
+        return;
+    }
+    *w = *wanted;
+    list_push_back(&l->helpers, &w->link);
+    l->helpers_len++;
+    helpers_next(l);
+}
+
+static void remove_run(struct launcher *l, const struct removal *r)
+{
+    if (!remove_small_run(l, r)) {
+        const struct helper w = { .l = l,
+                                  .kind = HELPER_REMOVE_RUN,
+                                  .run = r->run,
+                                  .attempt = r->attempt,
+                                  .blob = -1,
+                                  .report = -1,
+                                  .watch = { .fd = -1 } };
+        helper_add(l, &w);
+    }
+}
+
+bool sandbox_helper_chore(struct launcher *l)
+{
+    if (l->removals_len == 0) {
+        return false;
+    }
+    /* The oldest: nobody has its files open any more. */
+    const struct removal r = l->removals[0];
+    l->removals_len--;
+    memmove(l->removals, l->removals + 1, l->removals_len * sizeof(l->removals[0]));
+    remove_run(l, &r);
+    return true;
+}
+
+void sandbox_helper_remove_run(struct launcher *l, struct ulid run, uint32_t attempt)
+{
+    const struct removal r = { .run = run, .attempt = attempt };
+    if (l->removals_len < REMOVALS_MAX) {
+        l->removals[l->removals_len++] = r;
+        l->chores = true;
+    } else {
+        remove_run(l, &r);
+    }
+}
+
+void sandbox_helper_layer(struct launcher *l, enum helper_kind kind, const struct digest *layer,
+                          int blob)
+{
+    const struct helper w = {
+        .l = l, .kind = kind, .layer = *layer, .blob = blob, .report = -1, .watch = { .fd = -1 }
+    };
+    helper_add(l, &w);
+}
+
+static int keep_list(int fd, struct buf *text, struct map *keep)
+{
+    char *p = buf_reserve(text, SANDBOX_KEEP_MAX);
+    ssize_t n = p == NULL ? -ENOMEM : sys_pread_full(fd, p, SANDBOX_KEEP_MAX, 0);
+    if (n < 0) {
+        return (int)n;
+    }
+    buf_grow(text, (size_t)n);
+    struct str rest = buf_str(text);
+    struct str line;
+    while (str_split(&rest, '\n', &line)) {
+        int rc = line.n == 0 ? 0 : map_add(keep, line, text);
+        if (rc < 0 && rc != -EEXIST) {
+            return rc;
+        }
+    }
+    return 0;
+}
+
+void sandbox_helper_keep_layers(struct launcher *l, int list_fd)
+{
+    enum { LAYERS_KNOWN_MAX = 65536 };
+    AUTO_BUF struct buf text = BUF_INIT(SANDBOX_KEEP_MAX);
+    struct map keep;
+    char id[DIGEST_TEXT_CAP];
+    struct digest layer;
+    map_init(&keep, LAYERS_KNOWN_MAX, sys_random_u64(), sys_random_u64());
+    int rc = keep_list(list_fd, &text, &keep);
+    int fd = rc == 0 ? openat(l->layers, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC) : -1;
+    DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
+    struct dirent *entry;
+    /* Half of the places stay for runs' requests; the next list removes the rest. */
+    while (d != NULL && l->helpers_len < JOBS_MAX / 2 && (entry = readdir(d)) != NULL) {
+        if (sandbox_layer_of_name(str_of(entry->d_name), &layer) &&
+            map_get(&keep, str_of(digest_format(&layer, id))) == NULL) {
+            sandbox_helper_layer(l, HELPER_REMOVE_LAYER, &layer, -1);
+        }
+    }
+    if (d != NULL) {
+        (void)closedir(d);
+    }
+    map_release(&keep);
+}
+
+/* One sync is at work and one waits, at most: a sync serves all layers that it finds. */
+static void sync_layers(struct launcher *l)
+{
+    LIST_EACH (pos, &l->helpers) {
+        const struct helper *w = LIST_ITEM(pos, struct helper, link);
+        if (w->kind == HELPER_SYNC_LAYERS && w->watch.fd < 0) {
+            return;
+        }
+    }
+    sandbox_helper_layer(l, HELPER_SYNC_LAYERS, &(const struct digest){ .algo = DIGEST_NONE }, -1);
+}
+
+void sandbox_helper_on_exit(struct helper *w)
+{
+    struct launcher *l = w->l;
+    struct helper_answer a;
+    ssize_t n = sys_read_full(w->report, &a, sizeof(a));
+    if (n != (ssize_t)sizeof(a)) {
+        a = (struct helper_answer){ .rc = -EIO, .text = "the errand was killed" };
+    }
+    a.text[sizeof(a.text) - 1] = '\0';
+    a.rc = a.rc > 0 || a.rc < -4095 ? -EIO : a.rc;
+    (void)waitpid(w->pid, NULL, 0); /* it has ended: this does not wait */
+    l->helpers_running--;
+    l->unfinished = l->unfinished || a.rc < 0;
+    const bool unpacked = w->kind == HELPER_UNPACK && a.made;
+    helper_notify(l, w, &a);
+    helper_free(w);
+    if (unpacked) {
+        sync_layers(l);
+    }
+    helpers_next(l);
+}
+
+/* The sweep may outlive its launcher: the next one must be able to listen. */
+static void let_go(struct launcher *l)
+{
+    for (size_t i = 0; i < l->config->listen_fds_len; i++) {
+        fd_close(l->config->listen_fds[i]);
+    }
+}
+
+/* Half-unpacked layers of an earlier launcher get a name that is swept: under theirs, one of ours
+ * may soon be unpacked. */
+static void move_unfinished(struct launcher *l)
+{
+    int fd = openat(l->layers, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
+    struct dirent *entry;
+    while (d != NULL && (entry = readdir(d)) != NULL) {
+        char moved[sizeof(entry->d_name) + sizeof(removing)];
+        snprintf(moved, sizeof(moved), "%s%s", removing, entry->d_name);
+        if (str_starts(str_of(entry->d_name), SANDBOX_UNPACKING)) {
+            (void)renameat(l->layers, entry->d_name, l->layers, moved);
+        }
+    }
+    if (d != NULL) {
+        (void)closedir(d);
+    }
+}
+
+/* Takes a layer's name and index away at once. The rest is swept. */
+static void discard_layer(struct launcher *l, const struct digest *layer)
+{
+    char name[DIGEST_TEXT_CAP];
+    char index[SANDBOX_INDEX_NAME_CAP];
+    char moved[MOVED_CAP];
+    struct err e = { 0 };
+    snprintf(moved, sizeof(moved), "%s%s-%llx", removing, digest_hex(layer, name),
+             (unsigned long long)sys_random_u64());
+    sandbox_index_name(layer, index);
+    (void)unlinkat(l->layers, index, 0);
+    /* A full disk may have no room for the new name. */
+    if (renameat(l->layers, name, l->layers, moved) < 0 &&
+        sys_remove_tree(l->layers, name, &e) < 0) {
+        log_error("layer %s may be damaged and cannot be removed: %s", name, e.text);
+    }
+}
+
+/* Layers that are not known to be on the disk go, unless a live sandbox uses them. Those are
+ * synced; after a failed sync they stay until a later sweep, and the result is true. */
+static bool discard_unsynced(struct launcher *l)
+{
+    int fd = openat(l->layers, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
+    struct helper removal = { .l = l, .kind = HELPER_REMOVE_LAYER };
+    enum layer_sync mark;
+    bool unsynced = false;
+    bool failed = false;
+    if (d == NULL) {
+        fd_close(fd);
+        return true;
+    }
+    while ((mark = sandbox_layer_next_marked(d, &removal.layer)) != LAYER_SYNCED) {
+        if (helper_allowed(&removal) == 0) {
+            discard_layer(l, &removal.layer);
+        } else {
+            unsynced = unsynced || mark == LAYER_UNSYNCED;
+            failed = failed || mark == LAYER_SYNC_FAILED;
+        }
+    }
+    (void)closedir(d);
+    if (unsynced) {
+        sync_layers(l);
+    }
+    return failed;
+}
+
+/* What errands left half-done, an earlier launcher's or ours that were killed: none is at work. In
+ * a process of its own, like them. */
+void sandbox_helpers_sweep(struct launcher *l)
+{
+    const int dirs[] = { l->layers, l->runs };
+    char own[32];
+    move_unfinished(l);
+    const bool left = discard_unsynced(l);
+    snprintf(own, sizeof(own), "%s%d-", SANDBOX_SPARE, (int)getpid());
+    pid_t pid = fork();
+    l->unfinished = left || pid < 0;
+    if (pid < 0) {
+        return;
+    }
+    if (pid > 0) {
+        (void)waitpid(pid, NULL, 0); /* it only forks: the sweep is nobody's to wait for */
+        return;
+    }
+    if (fork() != 0) {
+        _exit(0);
+    }
+    let_go(l);
+    close_sockets(l);
+    for (size_t i = 0; i < 2; i++) {
+        int fd = openat(dirs[i], ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+        DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
+        struct dirent *entry;
+        while (d != NULL && (entry = readdir(d)) != NULL) {
+            struct str name = str_of(entry->d_name);
+            if (str_starts(name, removing) ||
+                (str_starts(name, SANDBOX_SPARE) && !str_starts(name, own))) {
+                (void)sys_remove_tree(dirs[i], entry->d_name, NULL);
+            }
+        }
+    }
+    _exit(0);
+}

@@ -1,0 +1,267 @@
+/*
+ * The survey: a process of the launcher's looks at the host's disk, volumes, caches and devices,
+ * and writes the inventory into a memory file. The launcher reads none of it: it hands that file to
+ * the agent process and to spawners. A share that hangs stops the survey and nothing else.
+ */
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <poll.h>
+#include <sched.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/epoll.h>
+#include <sys/mman.h>
+#include <sys/prctl.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <sys/sysmacros.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "agent/hardware/sys_cdi.h"
+#include "agent/sandbox/launcher/sys_idmap.h"
+#include "agent/sandbox/launcher/sys_launcher.h"
+#include "agent/sandbox/sys_data.h"
+#include "common/insist.h"
+#include "common/log.h"
+#include "common/mem.h"
+
+enum {
+    EVERY_MS = 30000,
+    APART_MS = 100,       /* however often one is asked for */
+    FIRST_WAIT_MS = 2000, /* the node starts without an inventory after that */
+    UNHEALTHY_MAX = 65536,
+    CACHES_PART = 5, /* of the disk, at most */
+};
+
+/* ---- in the survey's process ---- */
+
+static uint64_t least(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+/* The disk's size changes with every file that somebody writes; other nodes hear of two digits. */
+static uint64_t roughly(uint64_t bytes)
+{
+    uint64_t unit = 1 << 20;
+    while (bytes / unit >= 128) {
+        unit *= 2;
+    }
+    return bytes / unit * unit;
+}
+
+/* What is free, or taken by runs and caches, can be theirs. */
+static void scan_disk(const struct launcher *l, int dir, struct json_w *w)
+{
+    const struct settings *s = l->scan.settings;
+    struct sys_space space = { 0 };
+    struct err why = { 0 };
+    struct stat st = { 0 };
+    char said[SETTINGS_PATH_MAX + 8];
+    char path[PATH_MAX];
+    uint64_t bytes = s->node.disk;
+
+    snprintf(said, sizeof(said), "%s/" SANDBOX_DISKS, l->settings->node.data_dir);
+    (void)sys_space(dir, &space);
+    (void)fstat(dir, &st);
+    if (bytes == 0) {
+        err_say(&why, -EPERM, "node.disk is 0");
+    } else if (sandbox_disk_try(dir, &why) < 0) {
+        bytes = 0;
+    } else if (bytes == UINT64_MAX) {
+        bytes = space.free_bytes + sandbox_cache_bytes(dir) +
+                (realpath(said, path) != NULL ? sandbox_disk_live_bytes(path) : 0);
+        bytes = roughly((bytes - least(bytes, s->store.min_free_bytes)) / 10 * 9);
+    }
+    json_kv_obj(w, "disk");
+    json_kv_u64(w, "bytes", bytes);
+    snprintf(said, sizeof(said), "%u:%u", major(st.st_dev), minor(st.st_dev));
+    json_kv_cstr(w, "device", said);
+    if (why.code != 0) {
+        json_kv_cstr(w, "out", why.text);
+    }
+    json_w_end(w);
+    sandbox_cache_scan(dir,
+                       least(least(s->caches.max_bytes, space.total_bytes / CACHES_PART), bytes),
+                       s->caches.age_ms, w);
+}
+
+/* CDI files are parsed without a right, under the filter of strict jobs. */
+static int scan_devices(const struct launcher *l, struct json_w *w, struct err *e)
+{
+    const struct settings_devices *s = &l->scan.settings->devices;
+    const uint32_t nobody = (uint32_t)l->settings->sandbox.uid_base + IDS_PER_SLOT - 1;
+    struct buf AUTO_BUF unhealthy = BUF_INIT(UNHEALTHY_MAX);
+    struct hardware_cdi *files = NULL;
+
+    (void)sys_read_file(AT_FDCWD, s->unhealthy, UNHEALTHY_MAX, &unhealthy, NULL);
+    int rc = hardware_cdi_read(s->dirs, &files, e);
+    rc = rc == 0 ? sandbox_filter_load(&l->filter, e) : rc;
+    rc = rc == 0 ? sandbox_init_confine(nobody, e) : rc;
+    rc = rc == 0 ? hardware_cdi_write(files, buf_str(&unhealthy), s->left_out, w, e) : rc;
+    hardware_cdi_free(files);
+    return rc;
+}
+
+/* Keeps the descriptors at v as 3, 4, …, and no other: what a survey that hangs held open, sockets
+ * or the files of runs, would seem alive to everybody. */
+static void keep_only(int *v, size_t n)
+{
+    for (size_t i = 0; i < n; i++) {
+        v[i] = fd_dup(v[i], 3 + (int)n);
+    }
+    for (size_t i = 0; i < n; i++) {
+        v[i] = dup2(v[i], 3 + (int)i);
+    }
+    (void)syscall(SYS_close_range, 3 + n, ~0u, 0);
+}
+
+static int scan_main(const struct launcher *l, int file, struct err *e)
+{
+    enum { FILE_FD, DISKS, USERNS, HOST_MOUNTS, HOST_ROOT };
+    int fds[] = { file, l->disks, l->storage_userns, l->host_mnt, l->host_root };
+    struct buf AUTO_BUF text = BUF_INIT(SANDBOX_INVENTORY_MAX);
+    struct json_w w;
+
+    prctl(PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0);
+    keep_only(fds, ARRAY_LEN(fds));
+    if (setns(fds[HOST_MOUNTS], CLONE_NEWNS) < 0 || fchdir(fds[HOST_ROOT]) < 0 || chroot(".") < 0) {
+        return err_set(e, -errno, "enter the host's mounts");
+    }
+    const struct volume_host host = { .data_dir = l->settings->node.data_dir,
+                                      .storage_id = (uint32_t)l->settings->sandbox.uid_base,
+                                      .userns = fds[USERNS],
+                                      .shared_ids = sandbox_idmap_shared(l) };
+    json_w_begin(&w, &text);
+    scan_disk(l, fds[DISKS], &w);
+    sandbox_volume_scan(l->scan.settings->volumes.lines, &host, &w);
+    (void)syscall(SYS_close_range, fds[DISKS], ~0u, 0);
+    int rc = scan_devices(l, &w, e);
+    if (rc < 0) {
+        return rc;
+    }
+    json_w_end(&w);
+    rc =
+        buf_error(&text) < 0 ? buf_error(&text) : sys_write_full(fds[FILE_FD], text.data, text.len);
+    return rc < 0 ? err_set(e, rc, "write the inventory") : 0;
+}
+
+/* ---- in the launcher ---- */
+
+/* Another number when a CDI file or the list of unhealthy devices has changed. */
+static uint64_t stamp_of(const struct launcher *l)
+{
+    const struct settings_devices *s = &l->scan.settings->devices;
+    struct stat st = { 0 };
+    AUTO_FD int fd = sys_open_beneath(l->host_root, s->unhealthy, O_PATH, 0, SYS_IN_ROOT);
+    if (fd >= 0) {
+        (void)fstat(fd, &st);
+    }
+    const uint64_t words[] = { hardware_cdi_stamp(l->host_root, s->dirs), st.st_ino,
+                               (uint64_t)st.st_size, (uint64_t)st.st_ctim.tv_sec,
+                               (uint64_t)st.st_ctim.tv_nsec };
+    return sandbox_checksum(words, sizeof(words));
+}
+
+static void scan_begin(struct launcher *l)
+{
+    struct scan *s = &l->scan;
+    s->began_ms = sys_mono_ms();
+    s->due_ms = s->began_ms + EVERY_MS;
+    s->stamp = stamp_of(l);
+    s->making = memfd_create("inventory", MFD_CLOEXEC | MFD_ALLOW_SEALING);
+    s->pid = s->making < 0 ? -1 : fork();
+    if (s->pid == 0) {
+        struct err e = { 0 };
+        if (scan_main(l, s->making, &e) < 0) {
+            log_warn("look at disks, volumes and devices: %s", e.text);
+            _exit(1);
+        }
+        _exit(0);
+    }
+    const int pidfd = s->pid < 0 ? -1 : sys_pidfd_open(s->pid);
+    if (pidfd >= 0 && sandbox_launcher_watch(l, &s->watch, WATCH_SCAN, pidfd, l, EPOLLIN) == 0) {
+        return;
+    }
+    if (s->pid > 0) {
+        (void)kill(s->pid, SIGKILL);
+        (void)waitpid(s->pid, NULL, 0);
+    }
+    s->making = fd_close(s->making);
+}
+
+void sandbox_scan_report(struct launcher *l)
+{
+    const struct sandbox_msg m = { .type = SANDBOX_MSG_INVENTORY };
+    if (l->scan.inventory >= 0) {
+        sandbox_agent_send(l, &m, &l->scan.inventory, 1);
+    }
+}
+
+void sandbox_scan_on_exit(struct launcher *l)
+{
+    const int seals = F_SEAL_SEAL | F_SEAL_SHRINK | F_SEAL_GROW | F_SEAL_WRITE;
+    struct scan *s = &l->scan;
+    int status = -1;
+
+    (void)waitpid(s->pid, &status, 0); /* it has ended: this does not wait */
+    sandbox_launcher_unwatch(l, &s->watch);
+    if (status == 0 && fcntl(s->making, F_ADD_SEALS, seals) == 0) {
+        fd_close(s->inventory);
+        s->inventory = fd_take(&s->making);
+        sandbox_scan_report(l);
+    }
+    s->making = fd_close(s->making);
+}
+
+int sandbox_scan_start(struct launcher *l, struct err *e)
+{
+    l->scan.settings = mem_dup(l->settings, sizeof(*l->settings));
+    if (l->scan.settings == NULL) {
+        return err_set(e, -ENOMEM, "keep the settings");
+    }
+    scan_begin(l);
+    return 0;
+}
+
+void sandbox_scan_await(struct launcher *l)
+{
+    struct pollfd p = { .fd = l->scan.watch.fd, .events = POLLIN };
+    if (p.fd >= 0 && poll(&p, 1, FIRST_WAIT_MS) == 1) {
+        sandbox_scan_on_exit(l);
+    }
+}
+
+void sandbox_scan_ask(struct launcher *l)
+{
+    const uint64_t soon = l->scan.began_ms + APART_MS;
+    l->scan.due_ms = least(l->scan.due_ms, soon);
+}
+
+void sandbox_scan_tick(struct launcher *l)
+{
+    if (stamp_of(l) != l->scan.stamp) {
+        sandbox_scan_ask(l);
+    }
+}
+
+void sandbox_scan_reload(struct launcher *l)
+{
+    if (l->config->reload != NULL) {
+        l->config->reload(l->config->reload_arg, l->host_root, l->scan.settings);
+    }
+    sandbox_scan_ask(l);
+}
+
+int sandbox_scan_due(struct launcher *l, int ms)
+{
+    struct scan *s = &l->scan;
+    const uint64_t now = sys_mono_ms();
+    if (s->watch.fd < 0 && !l->stopping && now >= s->due_ms) {
+        scan_begin(l);
+    }
+    const int left = s->watch.fd >= 0 || now >= s->due_ms ? -1 : (int)(s->due_ms - now);
+    return left >= 0 && (ms < 0 || left < ms) ? left : ms;
+}

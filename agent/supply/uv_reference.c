@@ -1,0 +1,422 @@
+/*
+ * Images for attempts: what is wanted is looked up, fetched, unpacked, read, in this order, as far
+ * as that is needed.
+ *
+ *   want ─ remembered? ─ in the store? ─┬─────────────────────> layers unpacked ─> read ─> ready
+ *                                       └─ no: from a member ──────^
+ *
+ * A layer that comes before the rest of its image is unpacked at once.
+ *
+ * Many can want the same image: the launcher joins what is asked for twice. Who only waits for
+ * another one's fetch or unpacking teaches nothing of what a cold start costs.
+ */
+#include <errno.h>
+#include <stdio.h>
+
+#include "agent/supply/uv_supply_internal.h"
+#include "common/insist.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+struct supply_reference {
+    struct list link; /* supply.wants while its image is being unpacked */
+    struct node *node;
+    supply_reference_fn *fn;
+    void *arg;
+    char name[RUN_IMAGE_CAP];
+    struct digest digest;
+    char first[RUN_NODE_CAP];
+    struct supply_image *image;
+    struct scope *scope; /* of its look-ups and its fetch; NULL: there are none, or the node ends */
+    struct scope_hook ended;
+    bool fetched; /* what is missing now stays missing */
+    bool is_new;  /* supply_reference_new() has not returned: the answer comes later */
+    int rc;
+    char why[ERR_TEXT_MAX];
+    struct loop_defer later;
+    uint64_t since_us;
+    uint64_t cold_bytes; /* of the image that it has fetched or unpacked; 0: it has not */
+};
+
+/* ---- the images that are remembered ---- */
+
+void supply_forget(struct node *n, struct supply_image *img)
+{
+    list_remove(&img->link);
+    n->supply->images_len--;
+    if (img->pinned) {
+        image_store_unpin(n->images, &img->resolved->digest);
+    }
+    for (size_t i = 0; i < img->resolved->layers_len; i++) {
+        fd_close(img->index[i]);
+    }
+    mem_free(img->index);
+    image_resolved_free(img->resolved);
+    mem_free(img->layers);
+    mem_free(img->done);
+    mem_free(img);
+}
+
+static bool is_busy(const struct supply_image *img)
+{
+    return img->state == SUPPLY_UNPACKING || img->state == SUPPLY_READING;
+}
+
+static void trim(struct node *n)
+{
+    LIST_EACH_SAFE (pos, &n->supply->images) {
+        struct supply_image *img = LIST_ITEM(pos, struct supply_image, link);
+        if (n->supply->images_len < SUPPLY_IMAGES_MAX) {
+            return;
+        }
+        if (img->refs == 0 && !is_busy(img)) {
+            supply_forget(n, img);
+        }
+    }
+}
+
+struct supply_image *supply_add(struct node *n, struct image_resolved *resolved)
+{
+    struct supply_image *img = base_new(sizeof *img, "an image");
+    size_t layers = resolved->layers_len == 0 ? 1 : resolved->layers_len;
+
+    img->resolved = resolved;
+    img->layers = base_new(layers * sizeof *img->layers, "an image");
+    img->done = base_new(layers * sizeof *img->done, "an image");
+    img->index = base_new(layers * sizeof *img->index, "an image");
+    for (size_t i = 0; i < resolved->layers_len; i++) {
+        img->layers[i] = resolved->layers[i].diff_id;
+        img->index[i] = -1;
+    }
+    trim(n);
+    list_push_back(&n->supply->images, &img->link);
+    n->supply->images_len++;
+    return img;
+}
+
+/* ---- answers ---- */
+
+static void let_image_go(struct supply_reference *w)
+{
+    if (w->image != NULL) {
+        INSIST(w->image->refs > 0);
+        w->image->refs--;
+        w->image = NULL;
+    }
+}
+
+struct supply_reference *supply_reference_free(struct supply_reference *w)
+{
+    if (w != NULL) {
+        loop_defer_cancel(&w->later);
+        list_remove(&w->link);
+        let_image_go(w);
+        (void)scope_end(w->scope);
+        scope_hook_remove(&w->ended);
+        mem_free(w);
+    }
+    return NULL;
+}
+
+static void scope_gone(void *arg)
+{
+    ((struct supply_reference *)arg)->scope = NULL;
+}
+
+static void say(struct supply_reference *w, int rc, const char *why)
+{
+    if (!w->is_new) {
+        w->fn(w->arg, rc, why); /* w may be gone */
+        return;
+    }
+    w->rc = rc;
+    (void)snprintf(w->why, sizeof w->why, "%s", why);
+    loop_defer_post(w->node->loop, &w->later);
+}
+
+static void say_later(struct loop_defer *d)
+{
+    struct supply_reference *w = CONTAINER_OF(d, struct supply_reference, later);
+
+    w->fn(w->arg, w->rc, w->why);
+}
+
+/* Those that wait for this image, which is ready (rc 0) or can not be unpacked. */
+static void report(struct node *n, const struct supply_image *img, int rc, const char *why)
+{
+    struct list now;
+
+    list_init(&now);
+    LIST_EACH_SAFE (pos, &n->supply->wants) {
+        struct supply_reference *w = LIST_ITEM(pos, struct supply_reference, link);
+        if (w->image == img) {
+            list_remove(&w->link);
+            list_push_back(&now, &w->link);
+        }
+    }
+    while (!list_empty(&now)) {
+        struct supply_reference *w = LIST_ITEM(now.next, struct supply_reference, link);
+        list_remove(&w->link);
+        say(w, rc, why);
+    }
+}
+
+/* ---- unpacking ---- */
+
+void supply_ready(struct node *n, struct supply_image *img)
+{
+    img->state = SUPPLY_READY;
+    report(n, img, 0, "");
+}
+
+/* Nobody waits for the answer: supply_unpack() asks for the layer again, and hears of failures. */
+void supply_unpack_early(void *node, const struct digest *blob, const struct digest *diff_id)
+{
+    struct node *n = node;
+    AUTO_FD int fd = image_store_blob_open(n->images, blob, NULL);
+
+    if (fd >= 0) {
+        supply_sweep_spare(n, diff_id, SUPPLY_PULL_MS);
+        (void)sandbox_client_unpack(n->launcher, diff_id, fd);
+    }
+}
+
+void supply_unpack(struct node *n, struct supply_image *img)
+{
+    char text[DIGEST_TEXT_CAP];
+    char why[ERR_TEXT_MAX];
+
+    img->state = SUPPLY_UNPACKING;
+    for (size_t i = 0; i < img->resolved->layers_len; i++) {
+        const struct image_resolved_layer *layer = &img->resolved->layers[i];
+        img->done[i] = false;
+        supply_sweep_spare(n, &layer->diff_id, 0); /* the store has its image */
+        AUTO_FD int fd = image_store_blob_open(n->images, &layer->digest, NULL);
+        int rc = fd < 0 ? fd : sandbox_client_unpack(n->launcher, &layer->diff_id, fd);
+        if (rc != 0) {
+            img->state = SUPPLY_COLD;
+            (void)snprintf(why, sizeof why, "layer %s of the image: %s",
+                           digest_format(&layer->digest, text), err_name(rc));
+            report(n, img, rc, why);
+            return;
+        }
+    }
+}
+
+static bool all_done(const struct supply_image *img)
+{
+    for (size_t i = 0; i < img->resolved->layers_len; i++) {
+        if (!img->done[i]) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Is the layer one of this image's? Notes what came of it. */
+static bool layer_done(struct supply_image *img, const struct digest *diff_id, bool good, int index)
+{
+    bool here = false;
+
+    for (size_t i = 0; i < img->resolved->layers_len; i++) {
+        if (digest_eq(&img->layers[i], diff_id)) {
+            here = true;
+            img->done[i] = good;
+            if (index >= 0 && img->state == SUPPLY_UNPACKING) {
+                fd_close(img->index[i]);
+                img->index[i] = fd_dup(index, 3);
+            }
+        }
+    }
+    return here;
+}
+
+void supply_unpacked(struct node *n, const struct digest *diff_id, int rc, const char *text,
+                     int index_fd)
+{
+    AUTO_FD int index = index_fd;
+
+    LIST_EACH_SAFE (pos, &n->supply->images) {
+        struct supply_image *img = LIST_ITEM(pos, struct supply_image, link);
+        if (!layer_done(img, diff_id, rc == 0, index) || img->state != SUPPLY_UNPACKING) {
+            continue;
+        }
+        if (rc != 0) {
+            struct digest d = img->resolved->digest;
+            img->state = SUPPLY_COLD;
+            report(n, img, rc, text);
+            supply_programs_unpack_failed(n, &d);
+        } else if (all_done(img)) {
+            img->state = SUPPLY_READING;
+            supply_programs_read(n, img);
+        }
+    }
+}
+
+/* ---- from the name to the image ---- */
+
+/* 1: it can be started. 0: the answer comes. */
+static int use(struct supply_reference *w, struct supply_image *img)
+{
+    struct node *n = w->node;
+
+    if (!img->pinned && image_store_pin(n->images, &img->resolved->digest) != 0) {
+        base_out_of_memory("an image");
+    }
+    img->pinned = true;
+    let_image_go(w);
+    w->image = img;
+    img->refs++;
+    if (img->state == SUPPLY_READY) {
+        return 1;
+    }
+    if (img->state == SUPPLY_COLD) {
+        w->cold_bytes = img->resolved->size != 0 ? img->resolved->size : 1;
+    }
+    list_push_back(&n->supply->wants, &w->link);
+    if (img->state == SUPPLY_COLD) {
+        supply_unpack(n, img);
+    }
+    return 0;
+}
+
+static void resolve(struct supply_reference *w);
+
+static void on_fetched(void *arg, int rc, const struct image_fetched *got, const char *why)
+{
+    struct supply_reference *w = arg;
+
+    if (rc != 0) {
+        say(w, rc == -EAGAIN ? -EIO : rc, why);
+        return;
+    }
+    struct image_ref ref;
+    if (image_ref_parse(str_of(w->name), &ref, NULL) == 0) {
+        supply_fetched(w->node, &ref);
+    }
+    w->fetched = true;
+    resolve(w);
+}
+
+/* The image is not here, or not all of it. */
+static void fetch(struct supply_reference *w, const struct err *missing)
+{
+    struct image_ref ref;
+    struct err e = { .code = 0 };
+    int rc = image_ref_parse(str_of(w->name), &ref, &e);
+
+    if (rc == 0) {
+        rc = supply_pull_digest(w->node, w->scope, ref.repository, &w->digest, w->first,
+                                SUPPLY_PULL_UNPACK, on_fetched, w, &e);
+        if (rc != 0) {
+            (void)err_prefix(&e, "image '%s'", w->name);
+        }
+    }
+    if (rc != 0) {
+        say(w, rc, rc == -ENOENT ? err_text(missing) : err_text(&e));
+    }
+}
+
+static void on_resolved(void *arg, int status, struct image_resolved *image, const struct err *e)
+{
+    struct supply_reference *w = arg;
+    struct supply_image *img = NULL;
+
+    if (status == -ENOENT && !w->fetched) {
+        fetch(w, e);
+        return;
+    }
+    if (status == 0 && image->layers_len != 0) {
+        img = supply_find(w->node, &image->digest);
+    }
+    if (status != 0 || image->layers_len == 0) {
+        image_resolved_free(image);
+        say(w, status == 0 || status == -EAGAIN ? -ENOEXEC : status,
+            status == 0 ? "the image has no layers" : err_text(e));
+        return;
+    }
+    if (img != NULL) {
+        image_resolved_free(image);
+    } else {
+        img = supply_add(w->node, image);
+    }
+    if (use(w, img) == 1) {
+        say(w, 0, "");
+    }
+}
+
+static void resolve(struct supply_reference *w)
+{
+    struct image_ref ref;
+
+    /* The name says where it can be had again, should it have gone; the digest says what. */
+    if (image_ref_parse(str_of(w->name), &ref, NULL) != 0) {
+        ref = (struct image_ref){ .tag = "" };
+    }
+    ref.digest = w->digest;
+    ref.tag[0] = '\0';
+    if (w->scope == NULL) {
+        w->scope = base_scope(&w->node->scope);
+        scope_hook_add(w->scope, &w->ended, scope_gone, w);
+    }
+    if (supply_resolve(w->node, w->scope, &ref, on_resolved, w) != 0) {
+        say(w, -EAGAIN, "the image store is busy");
+    }
+}
+
+struct supply_reference *supply_reference_new(struct node *n, const struct run *run,
+                                              const char *first, supply_reference_fn *fn, void *arg,
+                                              bool *ret_ready)
+{
+    struct supply_reference *w = base_new(sizeof *w, "an image");
+    struct supply_image *img = supply_find(n, &run->image_digest);
+
+    *w = (struct supply_reference){ .node = n,
+                                    .fn = fn,
+                                    .arg = arg,
+                                    .digest = run->image_digest,
+                                    .is_new = true,
+                                    .since_us = sys_mono_us() };
+    list_init(&w->link);
+    loop_defer_init(&w->later, say_later);
+    (void)str_copy(w->name, sizeof w->name, str_of(run->image));
+    (void)str_copy(w->first, sizeof w->first, str_of(first));
+    *ret_ready = false;
+    /* One that was only looked at may have left the store since. */
+    if (img != NULL && (img->pinned || img->state != SUPPLY_READY)) {
+        *ret_ready = use(w, img) == 1;
+    } else {
+        resolve(w);
+    }
+    w->is_new = false;
+    return w;
+}
+
+/* ---- what is wanted runs ---- */
+
+const struct image_config *supply_config(const struct supply_reference *w)
+{
+    return &w->image->resolved->config;
+}
+
+const struct digest *supply_layers(const struct supply_reference *w, size_t *ret_len)
+{
+    *ret_len = w->image->resolved->layers_len;
+    return w->image->layers;
+}
+
+void supply_reference_started(struct supply_reference *w)
+{
+    enum route_cold_kind kind = w->fetched ? ROUTE_COLD_AWAY : ROUTE_COLD_HERE;
+    uint64_t now = sys_mono_us();
+
+    if (w->cold_bytes != 0 && now > w->since_us) {
+        route_cold_add(&w->node->supply->cold[kind], kind, w->cold_bytes, now - w->since_us);
+        w->cold_bytes = 0;
+    }
+}
+
+void supply_reference_lost(struct supply_reference *w)
+{
+    w->image->state = SUPPLY_COLD;
+}

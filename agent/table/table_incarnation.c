@@ -1,0 +1,440 @@
+#include <errno.h>
+
+#include "agent/table/table_internal.h"
+#include "common/mem.h"
+
+/*
+ * Restarts, old disks, wrong clocks, absence, and what expires.
+ *
+ * A disk that went back (a restored backup): the others know more of our own stream than we do. It
+ * becomes a stream like any other, to be fetched, and what this life wrote moves to a new one.
+ *
+ * Away for longer than tombstones live: what the disk holds may have been deleted meanwhile. Such
+ * rows are doubtful: readable, but not told. When a member that was not away has given us all it
+ * knows, those that it does not know go. They count again when everybody was away as long, and when
+ * the members' table began only after this node went away: they never had the rows to delete.
+ *
+ * A new disk lacks what the cluster deleted, too, until it has compared with such a member. But its
+ * rows are no older than the disk, so a restart does not make them doubtful.
+ */
+
+enum { ALL_STALE_MS = 60 * 1000, SWEEP_STREAMS = 256 };
+
+/* --- moving rows from an own stream to a new one --- */
+
+static void move_row(struct table *t, struct table_row *r, struct table_stream *to, bool restamp,
+                     unsigned later)
+{
+    struct table_stream *from = r->stream;
+    uint64_t size = (uint64_t)r->key_len + r->value_len;
+
+    list_remove(&r->link);
+    from->rows_len--;
+    from->bytes -= size;
+    from->content -= table_row_hash(r);
+    r->clock = restamp ? ++t->clock : r->clock + later;
+    table_clock_seen(t, r->clock);
+    r->stream = to;
+    r->version = ++to->version;
+    list_push_back(&to->rows, &r->link);
+    to->rows_len++;
+    to->bytes += size;
+    to->content += table_row_hash(r);
+    if (table_fx_room(t, 4)) {
+        table_fx_row(t, r, false);
+    }
+}
+
+static void disown(struct table *t, struct table_stream *s)
+{
+    s->own = false;
+    table_stream_empty(t, s);
+    LIST_EACH (i, &s->rows) {
+        const struct table_row *r = LIST_ITEM(i, struct table_row, link);
+        t->types[r->type].own_bytes -= (uint64_t)r->key_len + r->value_len;
+    }
+}
+
+static void restream(struct table *t, unsigned kind, bool restamp)
+{
+    struct table_stream *old = t->own[kind];
+
+    t->own[kind] = NULL;
+    struct table_stream *s = table_own_stream(t, kind);
+    if (s == NULL || !table_durable_room(t)) {
+        t->own[kind] = old; /* no memory: it will be noticed again */
+        return;
+    }
+    struct table_row *r;
+    while ((r = table_stream_after(old, old->boot_version)) != NULL) {
+        /* A little later than what others may hold of it under the old number. */
+        move_row(t, r, s, restamp && table_clock_ms(r->clock) > (uint64_t)t->wall_ms, 1);
+    }
+    old->version = old->boot_version;
+    old->report = old->version;
+    disown(t, old);
+    table_stream_rehash(t, old);
+    if (table_fx_room(t, 4)) {
+        table_fx_stream(t, old, false);
+        table_fx_stream(t, s, false);
+    }
+    table_await_disk(t, s, &(struct table_durable){ .seq = 0 });
+}
+
+void table_restream(struct table *t, unsigned kind)
+{
+    restream(t, kind, false);
+}
+
+void table_epoch_jump(struct table *t, uint64_t seen)
+{
+    struct table_stream *old[TABLE_KIND_CLUSTER];
+
+    for (unsigned kind = 0; kind < TABLE_KIND_CLUSTER; kind++) {
+        old[kind] = t->own[kind];
+    }
+    uint64_t before = t->epoch;
+    t->epoch = seen + 1;
+    if (table_own_nodes(t) != 0) {
+        t->epoch = before;
+        for (unsigned kind = 0; kind < TABLE_KIND_CLUSTER; kind++) {
+            if (t->own[kind] != old[kind] && t->own[kind] != NULL) {
+                table_stream_drop(t, t->own[kind]);
+            }
+            t->own[kind] = old[kind];
+        }
+        return;
+    }
+    t->counters.streams_begun++;
+    for (unsigned kind = 0; kind < TABLE_KIND_CLUSTER; kind++) {
+        while (!list_empty(&old[kind]->rows)) {
+            move_row(t, LIST_ITEM(old[kind]->rows.next, struct table_row, link), t->own[kind],
+                     false, 0);
+        }
+        table_stream_drop(t, old[kind]);
+        table_notify_up_to(t, t->own[kind], t->own[kind]->version);
+    }
+}
+
+/* The latest of all that was dated by a right clock, but no time that deletions are not remembered
+ * from. */
+static uint64_t right_clock(const struct table *t)
+{
+    int64_t since_ms = t->wall_ms - (int64_t)(t->cfg.tombstone_ms / 2);
+    uint64_t latest = since_ms > 0 ? (uint64_t)since_ms << 16 : 0;
+
+    for (size_t type = 0; type < TABLE_TYPES; type++) {
+        for (size_t i = 0; i < t->types[type].n; i++) {
+            uint64_t clock = t->types[type].v[i]->clock;
+            latest = clock > latest && !table_is_ahead(t, clock) ? clock : latest;
+        }
+    }
+    return latest;
+}
+
+/* The clock was set back, and a member's clock says that it is right now: what this node dated into
+ * the future is dated anew, or nobody would take it before then; before now, since others may have
+ * written the same since. */
+void table_check_clock(struct table *t)
+{
+    if (!table_is_ahead(t, t->clock)) {
+        return;
+    }
+    t->clock = right_clock(t);
+    for (unsigned kind = TABLE_KIND_CLUSTER; kind < TABLE_KINDS; kind++) {
+        struct table_stream *s = t->own[kind];
+        const struct table_row *first = NULL;
+        if (s == NULL) {
+            continue;
+        }
+        LIST_EACH (i, &s->rows) {
+            const struct table_row *r = LIST_ITEM(i, struct table_row, link);
+            first = first == NULL && table_is_ahead(t, r->clock) ? r : first;
+        }
+        if (first != NULL) {
+            uint64_t clock = first->clock;
+            s->boot_version =
+                first->version <= s->boot_version ? first->version - 1 : s->boot_version;
+            restream(t, kind, true);
+            t->clock = t->own[kind] == s ? clock : t->clock; /* no memory: noticed again */
+        }
+    }
+}
+
+/* --- what expires --- */
+
+/* How long such a row is kept after it was written; 0: for good. What forgets are profiles: they
+ * outlive their node, but not for ever. */
+static uint64_t life_ms(const struct table *t, unsigned type, unsigned flags)
+{
+    if ((flags & TABLE_ROW_DELETED) != 0) {
+        return t->cfg.tombstone_ms;
+    }
+    return table_limits(type)->forgets ? TABLE_FORGET * t->cfg.tombstone_ms : 0;
+}
+
+bool table_expired(const struct table *t, unsigned type, unsigned flags, uint64_t clock)
+{
+    uint64_t life = life_ms(t, type, flags);
+
+    return life != 0 && table_clock_ms(clock) + life <= (uint64_t)t->wall_ms;
+}
+
+/* All nodes let a row go at the same time: by its own clock. What this node learned is not over
+ * with it. */
+static void sweep_rows(struct table *t, struct table_rows *a)
+{
+    a->oldest = UINT64_MAX;
+    for (size_t i = a->n; i > 0; i--) {
+        struct table_row *r = a->v[i - 1];
+        struct table_stream *s = r->stream;
+        bool deleted = (r->flags & TABLE_ROW_DELETED) != 0;
+        bool over = table_expired(t, r->type, r->flags, r->clock) && r->version <= s->report &&
+                    table_fx_room(t, 4);
+        bool ours = !deleted && !t->stale && str_eq(table_row_owner(r), t->cfg.name);
+        if (!over || ours) {
+            a->oldest = r->clock < a->oldest ? r->clock : a->oldest;
+        }
+        if (over && ours) {
+            table_renew(t, r);
+        } else if (over) {
+            table_fx_row(t, r, true);
+            if (!deleted) {
+                table_fx_changed(t, NULL, r);
+            }
+            table_row_remove(t, r);
+            table_stream_rehash(t, s);
+            t->counters.expired++;
+        }
+    }
+}
+
+static void sweep_streams(struct table *t)
+{
+    struct table_stream *gone[SWEEP_STREAMS];
+    struct table_stream *s;
+    size_t n = 0;
+
+    if (t->now_ms <= t->empty_ms) {
+        return; /* thousands of streams: they are looked at when one may have been empty so long */
+    }
+    t->empty_ms = UINT64_MAX;
+    for (size_t i = 0; (s = map_next(&t->streams, &i)) != NULL;) {
+        uint64_t until = s->changed_ms + TABLE_EMPTY_MS;
+        if (s->own || (s->kind & TABLE_KIND_CLUSTER) == 0 || !list_empty(&s->rows)) {
+            continue;
+        }
+        if (until < t->now_ms && s->held == 0 && n < SWEEP_STREAMS) {
+            gone[n++] = s;
+        } else {
+            t->empty_ms = until < t->empty_ms ? until : t->empty_ms;
+        }
+    }
+    for (size_t i = 0; i < n; i++) {
+        if (!table_fx_room(t, 4)) {
+            t->empty_ms = 0; /* they are looked at again */
+            break;
+        }
+        table_fx_stream(t, gone[i], true);
+        table_stream_drop(t, gone[i]);
+    }
+}
+
+void table_sweep(struct table *t)
+{
+    if (t->now_ms < t->next_sweep_ms) {
+        return;
+    }
+    t->next_sweep_ms = t->now_ms + TABLE_SWEEP_MS;
+    for (size_t i = 0; i < TABLE_TYPES; i++) {
+        struct table_rows *a = &t->types[i];
+        if (a->deleted != 0 || (a->n != 0 && table_expired(t, (unsigned)i, 0, a->oldest))) {
+            sweep_rows(t, a);
+        }
+    }
+    sweep_streams(t);
+}
+
+/* --- what the disk holds --- */
+
+static int load_stream(struct table *t, const struct table_record *rec)
+{
+    bool fine = rec->kind < TABLE_KINDS && (rec->kind & TABLE_KIND_CLUSTER) != 0 &&
+                rec->writer.n >= 1 && rec->writer.n <= TABLE_NAME_MAX &&
+                table_stream_find(t, rec->stream) == NULL;
+
+    if (!fine) {
+        return -EBADMSG;
+    }
+    struct table_stream *s = table_stream_new(t, rec->stream, rec->kind, rec->writer);
+    if (s == NULL) {
+        return -ENOMEM;
+    }
+    s->version = s->report = s->boot_version = rec->version;
+    s->doubtful = t->cfg.absent_ms > t->cfg.tombstone_ms;
+    if (rec->own && !s->doubtful && t->own[rec->kind] == NULL && str_eq(rec->writer, t->cfg.name)) {
+        s->own = true;
+        t->own[rec->kind] = s;
+    }
+    return 0;
+}
+
+static bool number_taken(const struct table_stream *s, uint64_t version)
+{
+    const struct table_row *r = table_stream_after(s, version - 1);
+
+    return r != NULL && r->version == version;
+}
+
+static int load_row(struct table *t, const struct table_record *rec)
+{
+    struct table_stream *s = table_stream_find(t, rec->stream);
+    unsigned flags = rec->deleted ? TABLE_ROW_DELETED : 0U;
+
+    flags |= rec->owner.n != 0 ? TABLE_ROW_OWNED : 0U;
+    if (s == NULL || rec->type == 0 || rec->type >= TABLE_TYPES || rec->key.n > TABLE_KEY_MAX ||
+        rec->value.n > table_limits(rec->type)->value_max || rec->version == 0 ||
+        number_taken(s, rec->version) ||
+        (rec->owner.n != 0 && !str_eq(rec->owner, table_stream_name(s))) ||
+        table_row_find(t, rec->type, rec->owner, rec->key) != NULL) {
+        return -EBADMSG;
+    }
+    struct table_row *r = table_row_new(t, rec->type, flags, rec->key, rec->value);
+    if (r == NULL || table_row_reserve(t, rec->type) != 0) {
+        mem_free(r);
+        return -ENOMEM;
+    }
+    r->version = rec->version;
+    r->clock = rec->clock;
+    table_row_place(t, s, r, NULL);
+    if (s->own && r->version > s->version) {
+        s->version = s->report = s->boot_version = r->version;
+    }
+    table_clock_seen(t, rec->clock);
+    table_stream_rehash(t, s);
+    return 0;
+}
+
+int table_load(struct table *t, int64_t wall_ms, const struct table_record *record)
+{
+    t->wall_ms = wall_ms;
+    switch (record->op) {
+    case TABLE_STREAM_PUT:
+        return load_stream(t, record);
+    case TABLE_ROW_PUT:
+        return load_row(t, record);
+    case TABLE_STREAM_DROP:
+    case TABLE_ROW_DROP:
+    default:
+        return -EBADMSG;
+    }
+}
+
+/* --- absence --- */
+
+/* Doubtful streams leave the map, so that they are fetched as if never known. */
+static void set_doubtful_aside(struct table *t)
+{
+    struct table_stream *s;
+    size_t i = 0;
+
+    while ((s = map_next(&t->streams, &i)) != NULL) {
+        if (s->doubtful) {
+            (void)map_remove(&t->streams, (struct str){ (const char *)&s->id, sizeof s->id });
+            list_remove(&s->bucket);
+            list_remove(&s->recent);
+            list_push_back(&t->doubtful, &s->bucket);
+            i = 0; /* removing moves entries */
+        }
+    }
+}
+
+void table_begin_incarnation(struct table *t)
+{
+    if (!t->begun) {
+        t->begun = true;
+        set_doubtful_aside(t);
+    }
+}
+
+static void doubt_was_right(struct table *t, struct table_stream *s)
+{
+    while (!list_empty(&s->rows)) {
+        struct table_row *r = LIST_ITEM(s->rows.next, struct table_row, link);
+        if (table_fx_room(t, 4)) {
+            table_fx_row(t, r, true);
+            table_fx_changed(t, NULL, r);
+        }
+        table_row_remove(t, r);
+    }
+}
+
+/* The rows count again: in the stream of this id that was begun meanwhile, or in this one. */
+static void doubt_was_wrong(struct table *t, struct table_stream *s)
+{
+    struct table_stream *now = table_stream_find(t, s->id);
+
+    if (now == NULL &&
+        map_add(&t->streams, (struct str){ (const char *)&s->id, sizeof s->id }, s) == 0) {
+        s->doubtful = false;
+        list_remove(&s->bucket);
+        list_push_back(&t->planes[s->kind & TABLE_KIND_VOLATILE].buckets[s->id >> 58], &s->bucket);
+        table_stream_changed(t, s);
+        table_stream_rehash(t, s);
+        table_hot(t, s, 0);
+        return;
+    }
+    doubt_was_right(t, s); /* a member gave this stream: its word counts */
+}
+
+/* Drops the doubtful rows if a member has confirmed that the cluster deleted them, and otherwise
+ * publishes them again. */
+static void unstale(struct table *t, bool confirmed)
+{
+    if (!t->stale) {
+        return;
+    }
+    t->stale = false;
+    while (!list_empty(&t->doubtful)) {
+        struct table_stream *s = LIST_ITEM(t->doubtful.next, struct table_stream, bucket);
+        if (confirmed || list_empty(&s->rows)) {
+            doubt_was_right(t, s);
+        } else {
+            doubt_was_wrong(t, s);
+        }
+        if (s->doubtful) {
+            if (table_stream_find(t, s->id) == NULL && table_fx_room(t, 4)) {
+                table_fx_stream(t, s, true);
+            }
+            table_stream_drop(t, s);
+        }
+    }
+    table_differs(t);
+}
+
+void table_in_step(struct table *t, uint64_t created_ms)
+{
+    const uint64_t start_ms = t->cfg.epoch / 1000;
+    const bool began_later =
+        t->cfg.absent_ms < start_ms && created_ms > start_ms - t->cfg.absent_ms;
+
+    unstale(t, !began_later);
+    if (created_ms < t->cfg.created_ms) {
+        t->cfg.created_ms = created_ms;
+    }
+}
+
+/* A member said whether it was away, too. */
+void table_heard(struct table *t, bool is_stale)
+{
+    if (!t->stale) {
+        return;
+    }
+    if (!is_stale) {
+        t->stale_ms = UINT64_MAX; /* somebody knows: comparing decides */
+    } else if (t->stale_ms == 0) {
+        t->stale_ms = t->now_ms;
+    } else if (t->stale_ms != UINT64_MAX && t->now_ms - t->stale_ms >= ALL_STALE_MS) {
+        unstale(t, false);
+    }
+}

@@ -1,0 +1,114 @@
+/*
+ * Sensors whose condition can make nothing of what comes: `value > 80`, and it is {"value": 85}.
+ * They would be silent for ever, so all nodes are told of the first such message, until one comes
+ * that can be compared.
+ */
+#include <stdio.h>
+
+#include "agent/triggers/uv_triggers_internal.h"
+#include "common/insist.h"
+#include "common/mem.h"
+
+enum {
+    KEY_CAP = RUN_JOB_CAP + TRIGGER_NAME_MAX + 10,
+    SENSORS_MAX = 20000,
+    TOPIC_SHOWN_MAX = 80,
+};
+
+struct unparsable {
+    bool judged, reported;
+    char key[KEY_CAP]; /* of its row, too: a schedule's name has no colon */
+};
+
+static struct str key_of(char dst[KEY_CAP], const char *job, const char *sensor)
+{
+    (void)snprintf(dst, KEY_CAP, "%s/sensor:%s", job, sensor);
+    return str_of(dst);
+}
+
+static bool row_of(const struct node *n, struct str key, struct table_row_view *row)
+{
+    return table_get(table_core(n->table), TABLE_SCHEDULE, STR(""), key, row);
+}
+
+static void row_drop(struct node *n, struct str key)
+{
+    struct table_row_view row;
+
+    if (row_of(n, key, &row)) {
+        (void)table_remove(n->table, TABLE_SCHEDULE, key, NULL, NULL, NULL);
+    }
+}
+
+static struct unparsable *get(struct map *known, struct str key)
+{
+    struct unparsable *x = map_get(known, key);
+
+    if (x == NULL && (x = mem_zalloc(sizeof *x)) != NULL) {
+        (void)str_copy(x->key, sizeof x->key, key);
+        x = map_add(known, str_of(x->key), x) == 0 ? x : mem_free(x);
+    }
+    return x;
+}
+
+void triggers_unparsable_init(struct map *known, uint64_t k0, uint64_t k1)
+{
+    map_init(known, SENSORS_MAX, k0, k1);
+}
+
+void triggers_unparsable_release(struct map *known)
+{
+    struct unparsable *x;
+
+    for (size_t i = 0; (x = map_next(known, &i)) != NULL;) {
+        mem_free(x);
+    }
+    map_release(known);
+}
+
+void triggers_unparsable_heard(struct map *known, struct node *n, const char *job,
+                               const struct trigger_sensor_def *def, struct str topic,
+                               const struct json *const *values)
+{
+    char key[KEY_CAP];
+    char text[TRIGGER_WHEN_FOUND_MAX + 2 * TOPIC_SHOWN_MAX];
+    struct trigger_when_part part;
+    struct unparsable *x = get(known, key_of(key, job, def->name));
+
+    if (x == NULL || x->judged) {
+        return;
+    }
+    if (trigger_when_judges(def->when, values, &part)) {
+        x->judged = true;
+        row_drop(n, str_of(x->key));
+    } else if (!x->reported) {
+        x->reported = true;
+        topic = str_slice(topic, 0, TOPIC_SHOWN_MAX);
+        topic.n = str_utf8_span(topic);
+        (void)snprintf(text, sizeof text, "its condition makes nothing of '%.*s': %s",
+                       STR_ARG(topic), part.found);
+        (void)table_write(n->table, TABLE_SCHEDULE, str_of(x->key), str_of(text), NULL, NULL, NULL);
+    }
+}
+
+void triggers_unparsable_forget(struct map *known, struct node *n, const struct trigger_entry *job)
+{
+    for (size_t i = 0; i < job->set->sensors_len; i++) {
+        char key[KEY_CAP];
+        (void)key_of(key, job->name, job->set->sensors[i].name);
+        mem_free(map_remove(known, str_of(key)));
+        row_drop(n, str_of(key));
+    }
+}
+
+bool triggers_unparsable_list(const struct triggers_one *t, struct json_w *w)
+{
+    struct table_row_view row;
+    char key[KEY_CAP];
+    bool is = row_of(t->node, key_of(key, t->job->name, t->common->name), &row);
+
+    if (is) {
+        json_kv_str(w, "problem", row.value);
+    }
+    return is;
+}
