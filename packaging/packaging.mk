@@ -22,13 +22,7 @@ install: $(B)/agent $(DOCS)
 	install -D -m 644 $(B)/doc/agent.zsh $(DESTDIR)$(PREFIX)/share/zsh/vendor-completions/_agent
 	install -D -m 644 $(B)/doc/agent.fish \
 		$(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d/agent.fish
-	packaging/gen-old-pages $(B)/doc/old
-	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent README.md agent.conf.example \
-		packaging/NEWS.md $(B)/doc/old/*.md
-	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent/manual packaging/manual/*.md
-	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent/fleet packaging/fleet/*
-	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent/prometheus packaging/prometheus/*.yml
-	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/doc/agent/grafana packaging/grafana/agent.*
+	packaging/gen-docs $(DESTDIR)$(PREFIX)/share/doc/agent
 	@mkdir -p $(DESTDIR)$(PREFIX)/lib/systemd/system
 	sed 's,@PREFIX@,$(PREFIX),' packaging/agent.service.in \
 		> $(DESTDIR)$(PREFIX)/lib/systemd/system/agent.service

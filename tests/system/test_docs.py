@@ -95,6 +95,29 @@ def with_the_readmes_image(node, paste):
     return node
 
 
+def test_the_tutorial_can_be_pasted(node, paste):
+    lines = "\necho ====\n".join(blocks("packaging/manual/tutorial.md"))
+    p = paste(lines, AGENT_ADDR=node.addr)
+    assert p.returncode == 0, p
+    (_, _, applied, waited, later, by_curl, broken, debugged, fixed, scheduled, hooked, learned,
+     _) = p.stdout.decode().split("====\n")
+    assert "job/words created" in applied
+    for out in waited, later, by_curl, fixed, hooked:
+        assert re.search(r" 3 fish\n +2 two\n", out), out
+    assert "counting the top 3" in later
+    assert "the run failed" in broken and "ehco done" in debugged
+    assert fixed.endswith("\ndone\n") and hooked.endswith("\ndone\n")
+    assert scheduled.count("Europe/Berlin") == 5 and "words" in learned
+    assert node.cli("jobs", "-q").stdout == b""
+
+
+def test_the_line_of_a_crontab_becomes_a_job(node, paste):
+    _, lines = blocks("packaging/manual/from-cron.md")
+    p = paste(lines, AGENT_ADDR=with_the_readmes_image(node, paste).addr)
+    assert p.returncode == 0 and p.stdout.endswith(b"\nreport for eu\n"), p
+    assert p.stdout.count(b"03:15") == 5
+
+
 def test_the_five_examples_of_the_manual_run(node, paste, tmp_path):
     with_the_readmes_image(node, paste)
     done = [paste(lines, AGENT_ADDR=node.addr)

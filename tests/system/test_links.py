@@ -33,11 +33,12 @@ def test_links_in_the_tree():
     assert broken(pages) == []
 
 
-def test_the_pages_of_earlier_releases_lead_into_the_manual(tmp_path):
-    subprocess.run([TOP / "packaging/gen-old-pages", tmp_path], check=True)
-    (tmp_path / "manual").symlink_to(MANUAL)
+def test_links_of_the_installed_pages(tmp_path):
+    """These include the pages of earlier releases, with their headings."""
+    subprocess.run([TOP / "packaging/gen-docs", tmp_path], check=True)
     assert {"fields", "web-hooks", "retries"} <= anchors(tmp_path / "JOBS.md")
-    assert broken(tmp_path.glob("*.md")) == []
+    assert "](manual/tutorial.md)" in (tmp_path / "README.md").read_text()
+    assert broken(tmp_path.rglob("*.md")) == []
 
 
 def test_the_index_names_every_page():
