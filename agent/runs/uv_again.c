@@ -12,11 +12,16 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { DEBUG_TIMEOUT_MS = 60 * 60 * 1000 };
+enum { DEBUG_TIMEOUT_MS = 60 * 60 * 1000, COMMAND_TEXT_MAX = 16 << 20 };
 
 struct again {
     struct query *query;
-    struct runs_again_args args;
+    struct caller caller;
+    uint64_t delay_ms;
+    bool current;
+    enum run_debug debug;
+    struct json_doc *command; /* NULL: a shell */
+    struct str term;          /* in the scope's memory */
     struct run run; /* the earlier one */
     struct answer_error error;
 };
@@ -56,15 +61,15 @@ static void make_debug(struct again *x, struct job *job)
     struct node *n = x->query->node;
     const uint64_t most_ms = n->settings.sandbox.timeout_max_ms;
     const struct job_debug_args debug = {
-        .command = x->args.command,
+        .command = x->command != NULL ? json_root(x->command) : NULL,
         .shell = SANDBOX_ANY_SHELL,
-        .term = x->args.term,
+        .term = x->term,
         .node = x->run.node,
         .timeout_ms = most_ms != 0 && most_ms < DEBUG_TIMEOUT_MS ? most_ms : DEBUG_TIMEOUT_MS,
     };
     struct err e = { .code = 0 };
 
-    if (!base_caller_could_apply(n, &x->args.caller, job)) {
+    if (!base_caller_could_apply(n, &x->caller, job)) {
         refuse(x, ANSWER_FORBIDDEN, "the run's document has more than this token could apply");
     } else if (run_is_batch(&x->run)) {
         refuse(x, ANSWER_CONFLICT, "this is a batch: debug one of its runs");
@@ -80,7 +85,7 @@ static void submit(struct again *x, struct job *job)
 {
     struct query *q = x->query;
     const struct run *run = &x->run;
-    const bool is_debug = x->args.debug != RUN_DEBUG_NONE;
+    const bool is_debug = x->debug != RUN_DEBUG_NONE;
     AUTO_BODY struct body payload = { .form = BODY_NONE };
     char name[64] = "";
     int rc = 0;
@@ -101,18 +106,18 @@ static void submit(struct again *x, struct job *job)
         return;
     }
     struct runs_submit_args s = {
-        .caller = x->args.caller,
+        .caller = x->caller,
         .spool_name = str_of(name),
         .payload_bytes = run->payload_bytes,
         .trigger = RUN_TRIGGER_API,
         .batch_len = run_is_batch(run) ? run->batch_len : 0,
         .batch_concurrency = run->policy.concurrency,
         .cause = { .run = run->id, .job = str_of(run->job), .end = run_is_ended(run) ? run : NULL },
-        .debug = x->args.debug,
+        .debug = x->debug,
         .scheduled_us = is_debug ? run->scheduled_us : 0,
     };
-    s.image = is_debug && !x->args.current ? run->image_digest : s.image;
-    job->delay_ms = x->args.delay_ms;
+    s.image = is_debug && !x->current ? run->image_digest : s.image;
+    job->delay_ms = x->delay_ms;
     job->size = run->size;
     job->delivery = mem_free(job->delivery);
     (void)body_bytes(&payload, &s.payload);
@@ -147,26 +152,53 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
         refuse(x, ANSWER_CONFLICT, "the job's document is not in the store any more");
     } else if (run->debug != RUN_DEBUG_NONE) {
         refuse(x, ANSWER_CONFLICT, "this is a debug run: name the run that it was made from");
-    } else if (x->args.current) {
-        const struct runs_revise_args args = { &x->args.caller, run, spec, 0 };
+    } else if (x->current) {
+        const struct runs_revise_args args = { &x->caller, run, spec, 0 };
         runs_revise(n, scope_of(x), &args, on_revised, x);
         return;
-    } else if (runs_may_repeat(n, &x->args.caller, run->job, spec, &x->error) &&
+    } else if (runs_may_repeat(n, &x->caller, run->job, spec, &x->error) &&
                (job = job_dup(spec)) == NULL) {
         base_out_of_memory("a job document");
     }
     submit(x, job);
 }
 
+static void again_release(void *p)
+{
+    json_free(((struct again *)p)->command);
+}
+
+static struct json_doc *command_copy(const struct json *command)
+{
+    AUTO_BUF struct buf text = BUF_INIT(COMMAND_TEXT_MAX);
+    struct json_doc *copy = NULL;
+    struct json_w w;
+
+    json_w_begin(&w, &text);
+    json_w_value(&w, command);
+    json_w_end(&w);
+    if (buf_err(&text) != 0 || json_parse(text.data, text.len, NULL, &copy, NULL) != 0) {
+        base_out_of_memory("the command of a debug run");
+    }
+    return copy;
+}
+
 void runs_again(struct node *n, struct ulid id, const struct runs_again_args *args,
                 answer_run_fn *fn, void *arg)
 {
     struct query *q = query_new(n, NULL, arg);
-    struct again *x = base_alloc(scope_of(q), sizeof *x, NULL);
+    struct again *x = base_alloc(scope_of(q), sizeof *x + args->term.n, again_release);
 
     q->id = id;
     q->fn.run = fn;
     x->query = q;
-    x->args = *args;
+    x->caller = args->caller;
+    x->delay_ms = args->delay_ms;
+    x->current = args->current;
+    x->debug = args->debug;
+    x->command = args->command != NULL ? command_copy(args->command) : NULL;
+    if (args->term.n != 0) {
+        x->term = (struct str){ memcpy(x + 1, args->term.p, args->term.n), args->term.n };
+    }
     base_asked(job_store_get_run(n->store, scope_of(q), id, on_run, x));
 }

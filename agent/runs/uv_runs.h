@@ -83,7 +83,7 @@ struct runs_again_args {
     struct caller caller;
     uint64_t delay_ms;
     bool current;
-    /* For a debug run. What these point to is valid until the answer, or until query_forget(). */
+    /* For a debug run. */
     enum run_debug debug;
     const struct json *command; /* NULL: a shell */
     struct str term;

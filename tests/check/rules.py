@@ -27,8 +27,8 @@ PREFIX["base"] = ["base_", "answer_", "bodies_", "caller_", "doc_", "docs_", "ev
                   "files_", "query_", "watch_"]
 PREFIX["cluster"] = ["cluster_", "facts_", "member_", "peer_", "roster_", "row_"]
 PREFIX["executor"] = ["executor_", "attempt_", "remote_attempt", "learn_", "report_", "capacity_",
-                      "spec_", "inventory_", "invocation_", "invoke_", "journal_", "lambda_", "dial_",
-                      "worker_", "workers_"]
+                      "spec_", "inventory_", "invocation_", "invoke_", "journal_", "lambda_",
+                      "dial_", "worker_", "workers_"]
 PREFIX["runs"] = ["runs_", "history_", "progress_", "quota_", "request_"]
 PREFIX["triggers"] = ["trigger_", "triggers_", "callback_", "callbacks_"]
 PREFIX["node"] = ["node_", "jobs_part", "status_part"]

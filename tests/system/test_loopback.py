@@ -174,7 +174,7 @@ def test_a_service_that_is_down_or_not_the_jobs(node):
     assert "refused a connection to down" in end["detail"]
     assert b"1 connection, first to down" in node.cli("inspect", end["id"]).stdout
     assert "only to jobs named own-*" in ran(node, "true", services=["private"],
-                                            retries={"max": 0})["detail"]
+                                             retries={"max": 0})["detail"]
     assert said(node, "nc 127.0.0.1 80 </dev/null | wc -c", "own-1", services=["private"]) == \
         "3000065\n"
     put(node, "nowhere", services=["missing"])

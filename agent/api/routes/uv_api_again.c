@@ -85,26 +85,20 @@ static int debug_read(const struct json *root, struct runs_again_args *args, str
     return 0;
 }
 
-static void debug_release(void *p)
-{
-    json_free(*(struct json_doc **)p);
-}
-
 static void debug_came(void *arg, struct http_req *req, int status, struct str body)
 {
     struct api_call *c = arg;
     struct runs_again_args args = { .caller = c->caller };
-    struct json_doc **doc = NULL;
+    AUTO_JSON struct json_doc *doc = NULL;
     struct err e = { .code = 0 };
     struct ulid id;
 
-    if (!api_body_ok(c, status, DEBUG_BODY_MAX) || !api_param_run(c, &id) ||
-        (doc = api_state_new(c, sizeof(struct json_doc *), debug_release)) == NULL) {
+    if (!api_body_ok(c, status, DEBUG_BODY_MAX) || !api_param_run(c, &id)) {
         return;
     }
     body = str_trim(body).n != 0 ? body : STR("{}");
-    if (json_parse(body.p, body.n, NULL, doc, &e) != 0 ||
-        debug_read(json_root(*doc), &args, &e) != 0) {
+    if (json_parse(body.p, body.n, NULL, &doc, &e) != 0 ||
+        debug_read(json_root(doc), &args, &e) != 0) {
         api_fail(c, 400, "bad_request", "%s", err_text(&e));
     } else {
         runs_again(c->api->node, id, &args, run_came, c);
