@@ -1,3 +1,4 @@
+/* The names and HTTP statuses of the error codes; see answer.h. */
 #include "agent/base/answer.h"
 
 #include <errno.h>
@@ -78,7 +79,8 @@ struct answer_error answer_of_store(int status, enum answer_code not_found, cons
         break;
     case -ENOBUFS:
     case -ECANCELED:
-        /* Pool: the store has more places than the API has requests, which are shared. */
+        /* Pool: the store's queue holds more requests than the API admits, and the API's request
+         * slots are shared fairly. */
         e.code = ANSWER_QUEUE_FULL;
         e.retry_after_s = 1;
         (void)snprintf(e.detail, sizeof e.detail, "the store of this node is busy");

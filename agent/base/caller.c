@@ -1,3 +1,4 @@
+/* Callers, and the comparison of what two job documents grant; see caller.h. */
 #include "agent/base/caller.h"
 
 #include <errno.h>
@@ -37,7 +38,7 @@ static bool has_mount(const struct needs *n, const struct needs_mount *m)
             return true;
         }
     }
-    return m->cache_bytes != 0; /* a cache is its job's own */
+    return m->cache_bytes != 0; /* a cache belongs to the job and needs no grant */
 }
 
 static bool has_device(const struct needs *n, const struct needs_device *d)

@@ -1,3 +1,4 @@
+/* Reference-counted job documents and their LRU cache; see doc.h. */
 #include "agent/base/doc.h"
 
 #include "common/insist.h"

@@ -1,5 +1,5 @@
 /*
- * doc - job documents in memory: counted values, and small caches of them. Pure.
+ * doc - job documents in memory: reference-counted values, and small caches of them. Pure.
  */
 #ifndef AGENT_BASE_DOC_H
 #define AGENT_BASE_DOC_H
@@ -11,16 +11,16 @@
 #include "common/list.h"
 #include "common/map.h"
 
-/* A job document in force; counted, never changed. */
+/* A parsed job document. It is reference-counted and immutable. */
 struct doc {
     unsigned refs;
     struct job *job;
 };
-struct doc *doc_new(struct job *job); /* takes job over, also when it returns NULL */
+struct doc *doc_new(struct job *job); /* takes ownership of job, even when it returns NULL */
 struct doc *doc_ref(struct doc *d);
 struct doc *doc_unref(struct doc *d); /* NULL is fine; returns NULL */
 
-/* A small cache: key text to a document, least recently used first out. */
+/* A small LRU cache from a text key to a document. */
 struct docs {
     struct map map;
     struct list lru; /* the oldest first */
@@ -28,9 +28,10 @@ struct docs {
 };
 void docs_init(struct docs *d, size_t max, uint64_t k0, uint64_t k1);
 void docs_release(struct docs *d);
-/* A new reference, or NULL. */
+/* Returns a new reference to the cached document, or NULL. */
 struct doc *docs_get(struct docs *d, struct str key);
-/* Takes a reference of its own; failure (no memory) only means a read from the store later. */
+/* The cache takes its own reference. Out of memory is ignored: the document is then read from the
+ * store again later. */
 void docs_put(struct docs *d, struct str key, struct doc *doc);
 void docs_drop(struct docs *d, struct str key);
 

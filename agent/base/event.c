@@ -1,3 +1,4 @@
+/* Writes the attributes of a CloudEvent; see event.h. */
 #include "agent/base/event.h"
 
 static void given(struct json_w *w, const char *key, const char *value)

@@ -1,5 +1,5 @@
 /*
- * event - what a node tells, as CloudEvents 1.0 (structured JSON). Pure.
+ * event - writes a node's events in the CloudEvents 1.0 format (structured JSON). Pure.
  */
 #ifndef AGENT_BASE_EVENT_H
 #define AGENT_BASE_EVENT_H
@@ -8,14 +8,13 @@
 
 #include "common/json.h"
 
-/* Texts may be NULL or empty where the specification lets an
- * attribute be absent. */
+/* The attributes of an event. Those that CloudEvents makes optional may be NULL or empty. */
 struct event_head {
     const char *id;
     const char *source;
     const char *type;
     const char *subject;
-    const char *job; /* an extension attribute of ours */
+    const char *job; /* the job's name: our own extension attribute */
     int64_t time_us;
 };
 /* Begins the object, up to the key "data": the caller writes its value, then json_w_end(). */

@@ -1,6 +1,7 @@
 /*
- * results - the tar file in which an attempt's results are kept, as a list and file by file.
- * Blocks: for pool threads. Only headers are read, so large files cost no more than small ones.
+ * results - lists the tar file that holds an attempt's results, and finds single files in it.
+ * These functions block: call them on a pool thread. Only tar headers are read, so large files cost
+ * no more than small ones.
  */
 #ifndef AGENT_BASE_RESULTS_H
 #define AGENT_BASE_RESULTS_H
@@ -11,11 +12,12 @@
 #include "common/json.h"
 #include "common/str.h"
 
-/* Writes an object for each entry into the array that is open: path, type, size, mode, modified_at,
- * and target for a link. 0; -EBADMSG and others of image/tar.h; -Exxx of reading. */
+/* Appends an object for each tar entry to the open JSON array: path, type, size, mode, modified_at,
+ * and target for a link. Returns 0, an error of image/tar.h such as -EBADMSG, or a read error. */
 int files_results_list(int tar_fd, struct json_w *w, struct err *e);
-/* Says where the bytes of a regular file lie in the tar file; a link at the end of the path is
- * followed. -ENOENT, -EISDIR and -ELOOP come with a sentence for the user; else as above. */
+/* Finds the offset and size of a regular file's content in the tar file. A link at the end of the
+ * path is followed. -ENOENT, -EISDIR and -ELOOP come with a message for the user; other errors are
+ * those of files_results_list(). */
 int files_results_find(int tar_fd, struct str path, uint64_t *ret_at, uint64_t *ret_bytes,
                        struct err *e);
 

@@ -1,3 +1,4 @@
+/* Payload, note and output files in the data directory; see files.h. */
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -87,7 +88,7 @@ void files_remove(int spool_fd, const char *name)
     (void)unlinkat(spool_fd, name, 0);
 }
 
-/* A walk is a DIR, which pure headers do not name. */
+/* struct files_walk is really a DIR, a type that pure headers must not use. */
 struct files_walk *files_walk_new(int dirfd)
 {
     int fd = openat(dirfd, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
@@ -150,7 +151,7 @@ void files_write_samples(int samples_fd, const char *name, const void *data, siz
     }
 }
 
-/* ---- what an attempt on a peer left ---- */
+/* ---- the output of an attempt that ran on another node ---- */
 
 static int output_dir(int outputs_fd, const char *dir_name)
 {
@@ -161,7 +162,7 @@ static int output_dir(int outputs_fd, const char *dir_name)
     return fd < 0 ? -errno : fd;
 }
 
-/* Its reader wants stdout and stderr to be there, if only empty. */
+/* Creates the file if it is missing. Readers expect stdout and stderr to exist, even if empty. */
 static int output_touch(int dir, const char *name)
 {
     AUTO_FD int fd = openat(dir, name, O_RDONLY | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0444);
@@ -294,7 +295,7 @@ int files_output_gather(const struct sandbox_output *o, struct bytes files[OUTPU
         files[i].n = 0;
         sent[i] = true;
     }
-    /* From the last on: the small ones first. */
+    /* Go backwards, because the last parts are the small ones and should get the space first. */
     for (size_t i = OUTPUT_INSIDE; wrote && rc == 0 && i-- > 0;) {
         rc = gather_one(sandbox_output_part(o, (enum sandbox_part)i), &left, &files[i], &sent[i]);
     }

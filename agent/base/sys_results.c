@@ -1,3 +1,4 @@
+/* Lists and searches the tar file of an attempt's results; see results.h. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -9,7 +10,7 @@
 
 enum { CHUNK = 64 * 1024, LINKS_MAX = 8, SHOWN_MAX = 150 };
 
-/* Gets an entry and the place of its content. 0 goes on, anything else ends the walk. */
+/* Called with each tar entry and the offset of its content. A result other than 0 ends the walk. */
 typedef int entry_fn(void *arg, const struct image_tar_entry *entry, uint64_t at);
 
 static int walk_with(struct image_tar *t, int fd, char *piece, entry_fn *fn, void *arg,
@@ -21,7 +22,8 @@ static int walk_with(struct image_tar *t, int fd, char *piece, entry_fn *fn, voi
 
     for (;;) {
         if (rest.n == 0) {
-            /* The reader only counts content, so it may get any bytes in its place. */
+            /* The tar parser only counts content bytes, so within a file's content the read is
+             * skipped. */
             ssize_t n = content_end >= at + CHUNK ? CHUNK : sys_pread_full(fd, piece, CHUNK, at);
             if (n <= 0) {
                 return n < 0 ? err_set(e, (int)n, "read the results") : image_tar_finish(t, e);
@@ -56,7 +58,7 @@ static int walk(int fd, entry_fn *fn, void *arg, struct err *e)
     return rc;
 }
 
-/* A directory's name ends with a slash in the tar file, and nowhere else. */
+/* Strips the final slash that a directory's name has in the tar file. */
 static struct str unslashed(struct str path)
 {
     return str_ends(path, "/") ? str_slice(path, 0, path.n - 1) : path;
@@ -97,7 +99,8 @@ struct search {
     uint64_t at, bytes;
 };
 
-/* At a link, the path becomes that of its target. */
+/* Returns 1 at the entry with the searched path. At a link, that path is replaced by the link's
+ * target. */
 static int find_one(void *arg, const struct image_tar_entry *entry, uint64_t at)
 {
     struct search *s = arg;

@@ -1,3 +1,4 @@
+/* Small functions for all parts: allocation that aborts on failure, and closing in steps. */
 #include "agent/base/uv_base.h"
 
 #include <stdlib.h>

@@ -1,10 +1,10 @@
 /*
- * uv_base - a node as all its parts know it: its loop and settings, its machine, its stores and
- * directories, and the parts themselves.
+ * uv_base - struct node, the state that all parts of a node share: event loop, settings, hardware,
+ * stores and directories, and pointers to the parts themselves.
  *
- * Each part (cluster, supply, executor, runs, triggers, …) keeps its state in a struct of its own,
- * which only its folder knows; struct node has the pointer. A part calls the parts below it
- * directly. What the parts above it want to hear goes through their struct node_part.
+ * Each part (cluster, supply, executor, runs, triggers, …) keeps its state in a struct that is
+ * private to its folder; struct node has the pointer. A part calls the parts below it directly. It
+ * notifies the parts above it through the hooks in their struct node_part.
  */
 #ifndef AGENT_BASE_UV_BASE_H
 #define AGENT_BASE_UV_BASE_H
@@ -27,48 +27,49 @@
 struct member;
 struct node;
 
-/* What became of a member (agent/cluster). */
+/* A change in the state of a cluster member (agent/cluster). */
 struct member_news {
     const struct member *member;
-    bool came; /* it can be asked, and could not before, or was started again */
-    bool went; /* it can not be asked any more */
-    bool died; /* ... and did not say goodbye, or was forgotten */
+    bool came; /* the member has become reachable, or has restarted */
+    bool went; /* the member is no longer reachable */
+    bool died; /* the member failed without announcing a leave, or was forgotten */
 };
 
-/* A job's document is in force (agent/node/uv_node_jobs.c). */
+/* A job document has been applied (agent/node/uv_node_jobs.c). */
 struct job_news {
     const struct job *job;
-    bool here;    /* it was applied at this node */
-    bool changed; /* else it was applied again as it is */
+    bool here;    /* the document was applied at this node */
+    bool changed; /* false: the same document was applied again */
 };
 
-/* One part of a node: what it wants to be called for. Any function may be NULL. */
+/* The hooks of one part of a node. Any of them may be NULL. */
 struct node_part {
-    /* In the order of the parts; the process ends when one fails. */
+    /* Called in the order of the parts. The process exits if a start() fails. */
     int (*start)(struct node *n, struct err *e);
-    /* Earlier runs are taken up; new ones are accepted from here on. */
+    /* Called when the stored runs have been recovered. New runs are accepted from then on. */
     void (*ready)(struct node *n);
-    /* Four times a second from then on. */
+    /* Called four times a second, once the node is ready. */
     void (*tick)(struct node *n);
-    void (*reload)(struct node *n); /* n->settings are others */
+    void (*reload)(struct node *n); /* n->settings have been reloaded */
     void (*member)(struct node *n, const struct member_news *news);
     void (*job)(struct node *n, const struct job_news *news);
     void (*job_gone)(struct node *n, const char *name);
-    /* What this part has to say against a document: 0, -EINVAL with a problem for each and the
-     * first in e, -EBUSY (older members would pass over a part of it), -ENOMEM. It may write the
-     * same in another form. */
+    /* Validates a job document, and may rewrite it in an equivalent form. Returns 0; -EINVAL with
+     * every mistake in problems and the first in e; -EBUSY if older members would ignore a part of
+     * the document; or -ENOMEM. */
     int (*check)(struct node *n, struct job *job, struct job_problems *problems, struct err *e);
     void (*run_recovered)(struct node *n,
-                          const struct run *run);             /* unfinished, of an earlier life */
-    void (*run_ended)(struct node *n, const struct run *run); /* durably */
-    void (*run_let_go)(struct node *n, struct ulid run);      /* it is another node's from now on */
-    void (*adopted)(struct node *n, const struct run *run);   /* from another owner; ended or not */
+                          const struct run *run);             /* unfinished from before a restart */
+    void (*run_ended)(struct node *n, const struct run *run); /* the end is durable */
+    void (*run_let_go)(struct node *n, struct ulid run);      /* another node owns the run now */
+    void (*adopted)(struct node *n, const struct run *run);   /* taken over; it may have ended */
     /* Lowers *at_us to the next time at which a schedule of this job fires. */
     void (*next_firing)(struct node *n, const char *job, int64_t *at_us);
-    void (*forget)(struct node *n, const void *arg); /* as query_forget() */
-    /* Nothing new is asked for, and done(n) comes when all answers have. In reverse order. */
+    void (*forget)(struct node *n, const void *arg); /* called by query_forget() */
+    /* The part starts no new requests, and calls done(n) when its pending ones have completed.
+     * Parts are closed in reverse order. */
     void (*close)(struct node *n, void (*done)(struct node *n));
-    void (*release)(struct node *n); /* the last; in reverse order */
+    void (*release)(struct node *n); /* frees the part's state: the last hook, in reverse order */
 };
 
 /* Calls `hook` of each part that has one, the lowest part first. */
@@ -81,58 +82,60 @@ struct node_part {
         } \
     } while (0)
 
-/* Where bytes are kept, for any thread: directories below node.data_dir, and rows of the store. */
+/* Where run data is stored: descriptors of directories below node.data_dir, and rows of the store.
+ * Any thread may use them. */
 struct node_dirs {
     struct job_bodies *rows; /* small payloads, outputs and samples (uv_bodies.h) */
-    int runs;                /* the launcher's: what attempts on this node wrote */
-    int spool;               /* large payloads, by run */
-    int samples;             /* of ended attempts */
-    int remote_attempts;     /* notes about other nodes' attempts here */
-    int outputs;             /* what attempts elsewhere wrote */
-    int answers;             /* what workers here answered and logged, by attempt; their own logs */
-    int workers;             /* notes about the workers that live here */
-    int copies;              /* payloads of other nodes' runs */
-    int ahead;               /* those whose records are to follow */
-    int programs;            /* what images' programs need */
+    int runs;                /* output of attempts on this node; the launcher owns it */
+    int spool;               /* large payloads, named by run id */
+    int samples;             /* resource samples of ended attempts */
+    int remote_attempts;     /* notes about attempts that run here for other nodes */
+    int outputs;             /* output of attempts that ran on other nodes */
+    int answers;             /* local workers' output and logs by attempt; their own logs */
+    int workers;             /* notes about the workers on this node */
+    int copies;              /* payloads of replicas of other nodes' runs */
+    int ahead;               /* replica payloads that arrived before their records */
+    int programs;            /* what the programs in images require */
 };
 
 struct node {
     struct loop *loop;
-    struct loop_owner owner; /* of whatever the parts hold open */
-    /* Of all their operations. It is stopped before the first part's close(), and its memory is
-     * freed between the last close() and the first release(). */
+    struct loop_owner owner; /* counts the loop resources that the parts hold open */
+    /* The parent scope of all operations of the parts. It is stopped before the first part's
+     * close(), and its memory is freed between the last close() and the first release(). */
     struct scope scope;
     struct settings settings;
     struct tls_context *tls; /* for calls to other nodes; NULL: plain HTTP */
     void (*on_ready)(void *arg);
-    void (*on_broken)(void *arg, const char *why); /* the process has to end */
-    void *arg;                                     /* of both */
-    int launcher_fd;                               /* until its client has it */
-    const struct node_part *const *parts;          /* NULL ends them */
+    void (*on_broken)(void *arg, const char *why); /* fatal error: the process must exit */
+    void *arg;                                     /* passed to on_ready and on_broken */
+    int launcher_fd;                               /* until the launcher client takes ownership */
+    const struct node_part *const *parts;          /* NULL-terminated */
     uint64_t started_ms;
-    struct log_limit warnings; /* base_may_warn() */
+    struct log_limit warnings; /* the rate limit of base_may_warn() */
     bool ready, draining, closing;
-    bool loading; /* ready, but the triggers are being read: clients are told "starting" */
+    bool loading; /* ready, but the triggers are still being read: clients get "starting" */
 
-    /* The API's, for uv_tenants.h. tokens NULL: none are asked for, or the API has closed. */
+    /* Set by the API, for uv_tenants.h. tokens is NULL if no tokens are required, or the API has
+     * closed. */
     const struct token_table *tokens;
     int (*tenant_check)(const struct node *n, const char *prefix, const struct job *job,
                         struct job_problems *problems, struct err *e);
 
-    /* The machine. */
-    uint32_t id32; /* cluster_id_of(its name) */
+    /* This machine's identity, hardware and metrics. */
+    uint32_t id32; /* cluster_id_of() the node's name */
     char class_id[HARDWARE_CLASS_LEN + 1];
     struct hardware_facts facts;
     struct telemetry_metrics *metrics;
 
-    /* What outlives this process. */
+    /* State that outlives this process. */
     struct node_dirs dirs;
     struct job_store *store;         /* agent/jobs/uv_store.h */
     struct table_shell *table;       /* agent/table/uv_table.h; NULL once it is closed */
     struct image_store *images;      /* agent/image/image_store.h */
     struct sandbox_client *launcher; /* agent/sandbox/uv_sandbox.h */
 
-    /* The parts' own. */
+    /* The private state of each part. */
     struct list queries;
     struct watches *watches;
     struct feed *feed;
@@ -152,18 +155,21 @@ struct node {
 
 extern const struct node_part base_part;
 
-/* Everything accepted is in the store and what runs goes on: the next process takes both up. */
+/* Logs the failure and aborts. That is safe: accepted runs are in the store and sandboxes keep
+ * running, so the next agent process recovers both. */
 _Noreturn void base_out_of_memory(const char *what);
-/* What a request to the store answered: it was taken, or there is no memory for it. */
+/* Checks the return code of queueing a request to the store. The only failure is out of memory,
+ * which aborts the process. */
 static inline void base_asked(int rc)
 {
     if (rc != 0) {
         base_out_of_memory("a request to the store");
     }
 }
-/* mem_zalloc(), or the process ends. */
+/* Like mem_zalloc(), but aborts the process when out of memory. */
 void *base_new(size_t size, const char *what);
-/* scope_open(), scope_alloc() and scope_new(), or the process ends. */
+/* Like scope_open(), scope_alloc() and scope_new(), but they abort the process when out of memory.
+ */
 void *base_open(struct scope *parent, size_t size, scope_fn *release);
 void *base_alloc(struct scope *s, size_t size, scope_fn *release);
 struct scope *base_scope(struct scope *parent);
@@ -173,32 +179,33 @@ static inline const char *base_id_text(struct ulid id, char dst[ULID_TEXT_CAP])
     ulid_format(id, dst);
     return dst;
 }
-/* For a part whose close() takes several steps: the last of them is base_closed(). */
+/* For a part whose close() takes several asynchronous steps. The last step calls base_closed(). */
 struct base_closing {
     struct node *node;
     void (*done)(struct node *n);
 };
 struct base_closing *base_closing_new(struct node *n, void (*done)(struct node *n));
-void base_closed(void *closing); /* frees it, and calls done */
-/* Warnings that another machine could cause without end. */
+void base_closed(void *closing); /* frees the struct base_closing and calls its done() */
+/* Rate limit for warnings that another machine could cause without end. Returns true if one may be
+ * logged now. */
 bool base_may_warn(struct node *n);
 
-/* -- uv_query.c: questions of the API and of other nodes, from the call to the answer -- */
+/* -- uv_query.c: requests from the API and from other nodes, from the call to the response -- */
 
 enum { QUERY_TEXT_MAX = 8 * 1024 * 1024 };
 
-/* An operation: scope_of(q) is its scope, for whatever is needed to answer it. */
+/* A request in progress. Whatever is needed to serve it belongs to its scope, scope_of(q). */
 struct query {
     struct list link;
     struct scope_hook unlink;
     struct node *node;
-    void *arg; /* of the caller */
+    void *arg; /* the caller's argument for fn */
     bool forgotten;
-    struct ulid id;   /* what it is about, for whoever answers */
+    struct ulid id;   /* the run that the request is about */
     uint32_t attempt; /* of that run; 0: its last */
     struct scope_defer later;
-    struct answer_error error;     /* the answer, unless its code is ANSWER_OK */
-    struct job_problems *problems; /* what it points to; NULL: nothing */
+    struct answer_error error;     /* the error response, unless its code is ANSWER_OK */
+    struct job_problems *problems; /* owned storage for error.problems, or NULL */
     union {
         answer_job_fn *job;
         answer_jobs_fn *jobs;
@@ -207,30 +214,32 @@ struct query {
         answer_found_fn *found;
         answer_text_fn *text;
     } fn;
-    struct buf text; /* an answer that is put together in steps */
+    struct buf text; /* the response text, which may be built in several steps */
     struct json_w json;
-    void *state; /* of such an answer; freed with it */
+    void *state; /* state between those steps; freed with the query */
 };
-/* Ends with its answer, in one of the ways below. fn NULL: q->fn is set by the caller, who calls it
- * unless q->forgotten, and frees the question. */
+/* Creates a query, which ends when one of the functions below sends its response. If fn is NULL,
+ * the caller sets q->fn, calls it unless q->forgotten, and frees the query. */
 struct query *query_new(struct node *n, answer_text_fn *fn, void *arg);
-void query_free(struct query *q); /* ends its scope */
-/* With q->error or q->text: now, in a callback of the loop's; */
+void query_free(struct query *q); /* ends the query's scope */
+/* Delivers q->error or q->text at once and frees the query. Call it only from a loop callback. */
 void query_answer(struct query *q);
-void query_text(struct query *q); /* or soon, from the loop */
+void query_text(struct query *q); /* like query_answer(), but deferred to the event loop */
 void query_refuse(struct query *q, enum answer_code code, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
-/* A write that the query waited for has failed with -Exxx. */
+/* Sends an error response because a write that the query waited for failed with -Exxx. */
 void query_not_durable(struct query *q, int status);
-/* The callback of such a write, with the query as arg: answers "{}", or as above. */
+/* A callback for a write, with the query as arg. Responds with "{}", or calls query_not_durable().
+ */
 void query_written(void *arg, int status);
-/* The caller behind arg is gone: none of its callbacks is called any more. */
+/* Cancels all pending callbacks with this arg, because their caller has gone away. */
 void query_forget(struct node *n, const void *arg);
 
 /* -- uv_watch.c -- */
 
-/* Every state change of one run (or of all: id NULL) from now on, as it happens. The watch lives
- * until watch_end(), which may be called from the callback. At most 65,536 watches: NULL beyond. */
+/* A watch calls fn for every later state change of one run, or of all runs if id is NULL. It lives
+ * until watch_end(), which may be called from the callback. watch_run() returns NULL beyond 65,536
+ * watches. */
 struct watch;
 typedef void watch_fn(void *arg, const struct run *run);
 struct watch *watch_run(struct node *n, const struct ulid *id, watch_fn *fn, void *arg);

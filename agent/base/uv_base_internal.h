@@ -1,4 +1,4 @@
-/* uv_base_internal - how the base makes and frees its own. */
+/* uv_base_internal - creates and frees the watch table and the event feed; private to base/. */
 #ifndef AGENT_BASE_UV_BASE_INTERNAL_H
 #define AGENT_BASE_UV_BASE_INTERNAL_H
 

@@ -1,3 +1,4 @@
+/* Opens a run's payload or output from the store or from files; see uv_bodies.h. */
 #include "agent/base/uv_bodies.h"
 
 #include <errno.h>
@@ -29,8 +30,9 @@ static int open_row(const struct node_dirs *from, struct job_body_key key, bool 
     return rc != 0 ? err_set(e, rc, "read the run's output from the store") : 0;
 }
 
-/* The row comes first, because a power cut may leave an unsynced directory beside it. It also comes
- * last: a directory is removed when its row is committed, which may be between the looks. */
+/* The row is tried first, because a power cut may leave an unsynced directory beside it. It is
+ * tried again last, because the row may be committed and the directory removed between the two
+ * lookups. */
 int bodies_open_output(const struct node_dirs *from, struct ulid id, uint32_t attempt,
                        struct sandbox_output **ret, struct err *e)
 {

@@ -1,6 +1,7 @@
 /*
- * uv_bodies - finds the bytes of a run, wherever they are: small ones are rows of the store, large
- * ones and those of earlier releases are files. Blocks as reading a file does; for any thread.
+ * uv_bodies - opens a run's payload or output, wherever it is stored. Small bodies are rows of the
+ * store; large ones, and those written by earlier releases, are files. These functions block like a
+ * file read, and any thread may call them.
  */
 #ifndef AGENT_BASE_UV_BODIES_H
 #define AGENT_BASE_UV_BODIES_H
@@ -9,14 +10,15 @@
 #include "agent/jobs/uv_store_bodies.h"
 #include "agent/sandbox/sandbox.h"
 
-/* The payload of a run of this node, or of a copy. -ENOENT: it is gone, or there was none. */
+/* Opens the payload of a run that this node owns or holds a replica of. Returns -ENOENT if the
+ * payload is gone or there was none. */
 int bodies_open_payload(const struct node_dirs *from, struct ulid id, struct body *ret);
-/* An attempt's output: of one that runs or ran here, or that another node has handed over.
- * -ENOENT: neither. */
+/* Opens the output of an attempt that runs or ran here, or whose output another node has sent here.
+ * Returns -ENOENT otherwise. */
 int bodies_open_output(const struct node_dirs *from, struct ulid id, uint32_t attempt,
                        struct sandbox_output **ret, struct err *e);
-/* The same without blocking, for the loop: -ENOENT unless the output is in memory, as it is from
- * its attempt's end until some time after the commit. */
+/* Like bodies_open_output(), but never blocks, so the loop may call it. Returns -ENOENT unless the
+ * output is in memory, as it is from the attempt's end until some time after the commit. */
 int bodies_peek_output(const struct node_dirs *from, struct ulid id, uint32_t attempt,
                        struct sandbox_output **ret);
 

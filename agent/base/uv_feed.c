@@ -1,4 +1,4 @@
-/* The feed of events: a ring of texts, and who reads it. */
+/* The event feed: a ring buffer of serialised events, and its readers. */
 #include "agent/base/uv_feed.h"
 
 #include <errno.h>
@@ -25,20 +25,20 @@ struct feed_reader {
     struct node *node;
     void (*fn)(void *arg);
     void *arg;
-    bool reported; /* of what there is: since the last tell */
+    bool reported; /* fn has been called in the current round of report() */
 };
 
 struct feed {
     struct node *node;
-    uint64_t start; /* of this process: the first half of an id */
-    uint64_t first; /* number of the oldest that is remembered */
-    uint64_t next;  /* number of the next one; the first is 1 */
+    uint64_t start; /* this process's start time: the first half of an event id */
+    uint64_t first; /* sequence number of the oldest buffered event */
+    uint64_t next;  /* sequence number of the next event; the first is 1 */
     size_t bytes;
     struct list readers;
     unsigned readers_len;
-    uint64_t warm_until_ms; /* while nobody reads */
+    uint64_t warm_until_ms; /* without readers, events are buffered until this time */
     struct loop_defer report;
-    struct buf text; /* of the one that is being made */
+    struct buf text; /* the JSON of the event that is being written */
     struct json_w w;
     struct event *open;
     struct event ring[FEED_MAX];
@@ -73,7 +73,7 @@ static bool warm(struct feed *v)
     return false;
 }
 
-/* ---- making ---- */
+/* ---- emitting events ---- */
 
 struct json_w *feed_event_begin(struct node *n, const char *type, const char *subject,
                                 const char *job)
@@ -82,7 +82,7 @@ struct json_w *feed_event_begin(struct node *n, const char *type, const char *su
     char source[RUN_NODE_CAP + 16];
 
     if (!warm(v)) {
-        v->first = ++v->next; /* who comes back hears that it has missed something */
+        v->first = ++v->next; /* skip a number, so that a returning reader sees the gap */
         return NULL;
     }
     INSIST(v->open == NULL);
@@ -117,7 +117,7 @@ void feed_event_end(struct node *n)
     v->open = NULL;
     x->text = buf_error(&v->text) == 0 ? mem_dup(v->text.data, v->text.len) : NULL;
     if (x->text == NULL) {
-        return; /* no memory: its number is the next one's */
+        return; /* out of memory: drop the event; the next one takes its number */
     }
     x->len = v->text.len;
     v->bytes += x->len;
@@ -217,7 +217,7 @@ static void report(struct loop_defer *d)
     LIST_EACH (l, &v->readers) {
         LIST_ITEM(l, struct feed_reader, link)->reported = false;
     }
-    /* A reader may close itself, or another one, meanwhile. */
+    /* A callback may close any reader, so the iteration restarts after each call. */
     while (again) {
         again = false;
         LIST_EACH (l, &v->readers) {
@@ -238,7 +238,7 @@ struct feed_reader *feed_open(struct node *n, void (*fn)(void *arg), void *arg)
     struct feed_reader *r = mem_zalloc(sizeof *r);
 
     if (r != NULL) {
-        (void)warm(v); /* what was remembered for nobody is forgotten first */
+        (void)warm(v); /* drops the buffered events if they have expired */
         *r = (struct feed_reader){ .node = n, .fn = fn, .arg = arg, .reported = true };
         list_push_back(&v->readers, &r->link);
         v->readers_len++;

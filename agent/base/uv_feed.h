@@ -1,10 +1,10 @@
 /*
- * uv_feed - the feed of what this node sees: its runs, what set them off, the members,
- * documents, profiles, call-backs; each a CloudEvent, numbered.
+ * uv_feed - this node's event feed: numbered CloudEvents about its runs, triggers, members, job
+ * documents, profiles and call-backs.
  *
- * The newest are remembered (FEED_MAX, FEED_BYTES), so that a reader that lost its
- * connection goes on where it was. Nothing is made while nobody reads: remembering begins with the
- * first reader and ends FEED_WARM_MS after the last has gone.
+ * The newest events are buffered (FEED_MAX, FEED_BYTES), so that a reader that lost its connection
+ * can resume. No events are created while nobody reads: buffering begins with the first reader and
+ * ends FEED_WARM_MS after the last reader has gone.
  */
 #ifndef AGENT_BASE_UV_FEED_H
 #define AGENT_BASE_UV_FEED_H
@@ -18,42 +18,43 @@ enum {
     FEED_WARM_MS = 10 * 60 * 1000,
 };
 
-/* An event with data: the writer stands where the data goes, one value; then feed_event_end(). NULL
- * (and no end is due): nobody wants it. subject, job: NULL or "": none. Never one inside another.
- */
+/* Begins an event. The caller writes one JSON value, the event's data, to the returned writer and
+ * calls feed_event_end(). Returns NULL if nobody reads the feed; do not call feed_event_end() then.
+ * subject and job may be NULL or "". Calls must not be nested. */
 struct json_w *feed_event_begin(struct node *n, const char *type, const char *subject,
                                 const char *job);
 void feed_event_end(struct node *n);
 
-/* agent.run.<state>, and agent.trigger.fired when it is new and nobody called for it. */
+/* Emits agent.run.<state>, preceded by agent.trigger.fired for a new run that a trigger started. */
 void feed_run(struct node *n, const struct run *run);
-/* agent.run.progress: its job has said how far it is. */
+/* Emits agent.run.progress: the run's program has reported its progress. */
 void feed_progress(struct node *n, const struct run *run);
-/* agent.node.<what>: joined, failed, left, draining, resumed. */
+/* Emits agent.node.<what>, where what is joined, failed, left, draining or resumed. */
 void feed_member(struct node *n, const char *what, const char *name);
-/* agent.job.<what>: applied, deleted. */
+/* Emits agent.job.<what>, where what is applied or deleted. */
 void feed_job(struct node *n, const char *what, const char *job, uint32_t revision);
-/* agent.job.profile_updated: this node has measured a run of it. */
+/* Emits agent.job.profile_updated: this node has measured a run of the job. */
 void feed_profile(struct node *n, const char *job, uint32_t revision);
 
 /* -- reading -- */
 
 struct feed_event {
-    const char *id;   /* of the event, and for feed_begin() */
+    const char *id;   /* the event's id, which feed_begin() accepts */
     const char *type; /* "agent.run.succeeded" */
-    const char *job;  /* "": of none */
+    const char *job;  /* "": the event concerns no job */
     struct str text;  /* the event: JSON, on one line */
 };
-/* fn is called, from the loop, when there is more to read; it may close readers. NULL: no memory.
- */
+/* Registers a reader. fn is called from the loop when there are new events, and may close readers.
+ * feed_open() returns NULL when out of memory. */
 struct feed_reader;
 struct feed_reader *feed_open(struct node *n, void (*fn)(void *arg), void *arg);
-struct feed_reader *feed_close(struct feed_reader *r); /* NULL is fine; NULL */
-/* Where to read on: behind that event; empty: from now on. *ret_whole false: some that came after
- * it are not remembered (or it is of another life of the node): from the oldest that is. */
+struct feed_reader *feed_close(struct feed_reader *r); /* NULL is fine; returns NULL */
+/* Returns the read position after the event last_id, or the end of the feed if last_id is empty. If
+ * later events were dropped, or the id is from an earlier agent process, it sets *ret_whole to
+ * false and returns the position of the oldest buffered event. */
 uint64_t feed_begin(struct node *n, struct str last_id, bool *ret_whole);
-/* 1: *ret, valid until the next event, and *pos is behind it. 0: nothing yet. -ESTALE: the one at
- * *pos is forgotten. */
+/* Returns 1 with the event in *ret (valid until the next event is emitted) and advances *pos.
+ * Returns 0 if there is no new event, or -ESTALE if the event at *pos has been dropped. */
 int feed_next(struct node *n, uint64_t *pos, struct feed_event *ret);
 
 #endif

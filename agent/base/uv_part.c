@@ -1,4 +1,4 @@
-/* The base as a part: what is opened before all others, and closed after them. */
+/* The base's own struct node_part: it starts before all other parts and closes after them. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -34,7 +34,7 @@ static int dirs_open(struct node *n, struct err *e)
     const struct {
         const char *name;
         int *fd;
-        bool make; /* else it is the launcher's */
+        bool make; /* false: the launcher creates the directory */
     } dirs[] = {
         { "runs", &n->dirs.runs, false },         { "spool", &n->dirs.spool, false },
         { "db/samples", &n->dirs.samples, true }, { "db/guests", &n->dirs.remote_attempts, true },

@@ -1,4 +1,4 @@
-/* Questions of the API and of peers, from the call to the answer. */
+/* Queries: requests from the API and from peers, from the call to the response. */
 #include <errno.h>
 #include <stdarg.h>
 #include <stdio.h>

@@ -1,3 +1,4 @@
+/* Checks of tenant prefixes and of their share of the shared table; see uv_tenants.h. */
 #include "agent/base/uv_tenants.h"
 
 #include <errno.h>
@@ -41,7 +42,8 @@ void base_tenants_write(const struct node *n, struct buf *out)
     }
 }
 
-/* No caller gives a job's runs the right to start jobs that the caller could not start itself. */
+/* Checks that the job's runs may start only jobs within the prefix. Otherwise a caller could use
+ * them to start jobs that it may not start itself. */
 static int check_reach(const char *prefix, const struct job *job, struct job_problems *problems,
                        struct err *e)
 {
@@ -111,7 +113,8 @@ int base_rows_admit(const struct node *n, const char *prefix, unsigned type, str
     const struct table *t = table_core(n->table);
     const uint64_t used = table_bytes(t, type);
     if (share_admits(info->rows_bytes, used, used, key.n + bytes) ||
-        (table_get(t, type, STR(""), key, &row) && bytes <= row.value.n + 1)) { /* true to false */
+        /* + 1: "true" to "false" */
+        (table_get(t, type, STR(""), key, &row) && bytes <= row.value.n + 1)) {
         return 0;
     }
     while (table_next(t, &walk, &row)) {

@@ -1,25 +1,27 @@
-/* uv_tenants - what the parts ask about prefixes: whose a name is, and what a caller may take. */
+/* uv_tenants - tenant checks for the parts of a node: which tenant's prefix a name has, and what a
+ * caller with a prefix may use. */
 #ifndef AGENT_BASE_UV_TENANTS_H
 #define AGENT_BASE_UV_TENANTS_H
 
 #include "agent/base/uv_base.h"
 
-/* The longest prefix of a tenant that the name begins with; "": none. Valid until the next event.
- */
+/* Returns the longest tenant prefix that the name begins with, or "". The result is valid until the
+ * next event of the loop. */
 const char *base_tenant_of(const struct node *n, struct str name);
-/* Appends the tenants' prefixes, each once and with a comma behind it. */
+/* Appends each tenant's prefix once, followed by a comma. */
 void base_tenants_write(const struct node *n, struct buf *out);
 
-/* Does the document keep to the caller's prefix, and to the rules for tenants if the caller is one?
- * False: *ret says why not, and points to problems. */
+/* Checks that the document stays within the caller's prefix and, if the caller is a tenant, obeys
+ * the rules for tenants. On false, *ret holds the error response and points to problems. */
 bool base_tenant_fits(const struct node *n, const struct caller *caller, const struct job *job,
                       struct job_problems *problems, struct answer_error *ret);
 /* Could the caller have applied the document? */
 bool base_caller_could_apply(const struct node *n, const struct caller *caller,
                              const struct job *job);
 
-/* May the prefix write this row of the shared table, by the rule of common/share.h? Its rows are
- * those whose keys begin with it. Ask right before the write. -EDQUOT with a sentence. */
+/* Checks that the prefix may write this row of the shared table, by the fair-share rule of
+ * common/share.h. A row counts for the prefix that its key begins with. Call this right before the
+ * write. Returns 0, or -EDQUOT with a message. */
 int base_rows_admit(const struct node *n, const char *prefix, unsigned type, struct str key,
                     size_t bytes, struct err *e);
 

@@ -1,4 +1,4 @@
-/* Who wants to hear of each change of a run's state. */
+/* Watches: callbacks that subscribe to the state changes of runs. */
 #include "agent/base/uv_base_internal.h"
 #include "common/insist.h"
 #include "common/list.h"
@@ -7,22 +7,22 @@
 enum { WATCHES_MAX = 65536, LISTS = 256 };
 
 struct watch {
-    struct list link; /* in watches.of of its run, or in watches.all */
+    struct list link; /* in its run's list of watches.by_run, or in watches.all */
     struct list dead_link;
     struct watches *of;
     struct ulid id;
     bool all;
-    bool dead; /* ended while watches are being called */
+    bool dead; /* ended during watch_notify(), which frees it afterwards */
     watch_fn *fn;
     void *arg;
 };
 
 struct watches {
-    struct list by_run[LISTS]; /* by the last byte of the run's id */
+    struct list by_run[LISTS]; /* hash buckets, by the last byte of the run's id */
     struct list all;
     struct list dead;
     size_t len;
-    unsigned calling; /* depth */
+    unsigned calling; /* nesting depth of watch_notify() */
 };
 
 struct watches *watch_new(void)
@@ -54,7 +54,8 @@ struct watch *watch_run(struct node *n, const struct ulid *id, watch_fn *fn, voi
         }
         v->len++;
         list_init(&w->dead_link);
-        /* Newest first: one that is made while watches are being called is not called for that. */
+        /* Insert at the front, so that a watch created during a notification does not receive it.
+         */
         list_push_front(list_of(v, id), &w->link);
     }
     return w;
