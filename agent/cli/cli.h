@@ -25,7 +25,7 @@ enum {
     CLI_EXIT_AGENT = 125,
 };
 
-/* What `agent serve` was asked for. The pointers are argv's. */
+/* The options of `agent serve`. The strings point into argv. */
 struct cli_serve {
     const char *config;     /* path of agent.conf, or NULL */
     const char **overrides; /* "--section.key=value"; heap: free with mem_free() */
@@ -34,28 +34,29 @@ struct cli_serve {
 
 /* Is this the command line of a daemon ("agent serve …" that is not a call for help)? */
 int cli_is_serve(int argc, char **argv);
-/* Reads it. 0, or the exit code to leave with after the trouble has been printed to stderr. */
+/* Parses the command line of `agent serve`. Returns 0, or an exit code after it has printed the
+ * error to stderr. */
 int cli_serve_parse(int argc, char **argv, struct cli_serve *ret);
 
 struct settings;
-/* The settings that other parts have to understand, too: `agent serve` and `agent config check`
- * refuse the same. -EINVAL, -ENOMEM. */
+/* Validates the settings whose values other modules parse, so that `agent serve` and `agent config
+ * check` reject the same values. Returns 0, -EINVAL or -ENOMEM. */
 int cli_config_words(const struct settings *s, struct err *e);
 
-/* For `agent serve` on a managed node. If the node lacks the cluster's keys, gets them with the
- * join token ("": none), and waits for a member as long as that takes. -EINVAL: the token is
- * refused. */
+/* For `agent serve` on a managed node. If the node lacks the cluster's keys, fetches them with the
+ * join token ("": none), and waits indefinitely for a member to respond. Returns -EINVAL if the
+ * token is refused. */
 int cli_enrol_if_needed(const struct settings *s, const char *token, struct err *e);
 
-/* Would `agent serve` take the files that the settings name? The daemon's answer, for `agent config
- * check`. */
+/* Checks the files that the settings name, as `agent serve` would. main.c supplies this function
+ * for `agent config check`. */
 typedef int cli_files_fn(const struct settings *s, struct err *e);
 
-/* What would `agent serve` find of disks and devices? The daemon's answer, for `agent doctor`: it
- * writes a node's members "devices" and "device_problems" into the object that is open, and
- * "exposed" for a volume that is not nosuid, "no_disks" with the reason when runs can have none,
- * "no_limits" when the node would not start for want of cgroups. dir is on the data directory's
- * file system. -Exxx: the devices could not be looked at. */
+/* Probes disks and devices as `agent serve` would; main.c supplies this function for `agent
+ * doctor`. It writes these members into the open JSON object: "devices" and "device_problems";
+ * "exposed" if a volume is not nosuid; "no_disks" with the reason if runs cannot have disks;
+ * "no_limits" if missing cgroups would keep the node from starting. dir is on the data directory's
+ * file system. Returns -Exxx if the devices could not be read. */
 struct json_w;
 typedef int cli_scan_fn(const struct settings *s, const char *dir, struct json_w *w, struct err *e);
 

@@ -6,7 +6,7 @@
 #include "common/docker.h"
 #include "common/insist.h"
 
-/* Where a parse stands. */
+/* The parser's state. */
 struct walk {
     int argc;
     char **argv;
@@ -36,7 +36,8 @@ static const struct cli_option *find_letter(const struct cli_command *c, char le
     return NULL;
 }
 
-/* What `docker run` would take: -EINVAL with what it is here. 0: nothing is known of it. */
+/* If `agent submit` was given an option of `docker run`, returns -EINVAL with a hint at its
+ * equivalent. Otherwise returns 0. */
 static int docker_option(const struct cli_command *c, struct str option, struct err *e)
 {
     const char *hint = c == &cli_commands[CLI_SUBMIT] ? docker_hint(option) : NULL;
@@ -79,7 +80,7 @@ static int give(struct walk *w, const struct cli_option *o, const char *value, s
     return 0;
 }
 
-/* The next word as the value of o. */
+/* Takes the next argument as the value of the option o. */
 static int give_next(struct walk *w, const struct cli_option *o, struct err *e)
 {
     if (w->at + 1 >= w->argc) {
@@ -89,7 +90,7 @@ static int give_next(struct walk *w, const struct cli_option *o, struct err *e)
     return give(w, o, w->argv[w->at], e);
 }
 
-/* "--name", "--name=value". */
+/* Parses a long option: "--name" or "--name=value". */
 static int take_long(struct walk *w, const struct cli_command *c, const char *arg, struct err *e)
 {
     struct str body = str_of(arg + 2);
@@ -108,10 +109,10 @@ static int take_long(struct walk *w, const struct cli_command *c, const char *ar
     return eq >= 0 ? give(w, o, body.p + eq + 1, e) : give_next(w, o, e);
 }
 
-/* "-f", "-fq", "-n5", "-n 5". */
+/* Parses short options: "-f", "-fq", "-n5", "-n 5". */
 static int take_letters(struct walk *w, const struct cli_command *c, const char *arg, struct err *e)
 {
-    int rc = docker_option(c, str_of(arg), e); /* -ti, before -t takes the i */
+    int rc = docker_option(c, str_of(arg), e); /* catches -ti before it is read as "-t i" */
     for (const char *p = arg + 1; *p != '\0' && rc == 0; p++) {
         const struct cli_option *o = find_letter(c, *p);
         if (o == NULL) {
@@ -127,7 +128,8 @@ static int take_letters(struct walk *w, const struct cli_command *c, const char 
     return rc;
 }
 
-/* Settings on the command line ("--section.key=value") are arguments, for those who take them. */
+/* Is arg a setting ("--section.key=value") for a command that accepts settings? These count as
+ * positional arguments. */
 static bool is_setting(const struct cli_command *c, const char *arg)
 {
     bool takes = c == &cli_commands[CLI_SERVE] || c == &cli_commands[CLI_INIT] ||
@@ -149,7 +151,7 @@ static int take_pos(struct walk *w, const char *arg, struct err *e)
         return err_say(e, -EINVAL, "more than %d arguments", (int)CLI_POS_MAX);
     }
     size_t at = w->a->pos_len++;
-    if (!is_setting(w->a->command, arg)) { /* settings come behind all words */
+    if (!is_setting(w->a->command, arg)) { /* keep settings after all other arguments */
         for (; at > 0 && is_setting(w->a->command, w->a->pos[at - 1]); at--) {
             w->a->pos[at] = w->a->pos[at - 1];
         }
@@ -178,8 +180,8 @@ static int check_count(const struct cli_args *a, struct err *e)
     return 0;
 }
 
-/* The command's name: the first word that is no option. Options before it are looked up in the
- * common ones, by `help`, which has none of its own that take part here. */
+/* A pseudo-command for parsing the common options that come before the command's name, which is the
+ * first argument that is not an option. */
 static const struct cli_command global = { .name = "", .usage = "COMMAND", .groups = ~0U };
 
 static int find_command(struct walk *w, struct err *e)
@@ -227,7 +229,7 @@ static int unknown_command(const char *word, struct err *e)
     return err_say(e, -EINVAL, "there is no command '%s'; 'agent help' lists them", word);
 }
 
-/* Options that stood before the command must be the command's too. */
+/* Checks that the command accepts the options that came before its name. */
 static int check_early(const struct cli_args *a, struct err *e)
 {
     for (size_t i = 0; i < a->given_len; i++) {
@@ -260,7 +262,7 @@ int cli_args_parse(int argc, char **argv, struct cli_args *ret, struct err *e)
             break;
         }
         if (ret->command->rest && ret->pos_len == ret->command->args_max && arg[0] != '-') {
-            /* As with docker run: the first word too many begins the command. */
+            /* As with docker run, the first surplus argument begins the container's command. */
             ret->rest_given = true;
             ret->rest = &argv[w.at];
             ret->rest_len = (size_t)(argc - w.at);

@@ -779,7 +779,7 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                    .summary = "show help",
                    .text = "The manual pages are made from the same text.",
                    OPTIONS(help_options),
-                   .args_max = CLI_POS_MAX, /* help token new */
+                   .args_max = CLI_POS_MAX, /* allows `agent help token new` */
                    .words = CLI_WORD_LIST,
                    .list = "",
                    EXAMPLES(help_examples) },

@@ -5,7 +5,7 @@
 #include "agent/cli/cli_internal.h"
 #include "common/insist.h"
 
-/* 'text' for a shell: a quote inside ends, escapes and reopens. */
+/* Appends text in single quotes for a shell; a quote inside it becomes '\''. */
 static void quoted(struct buf *out, const char *text)
 {
     (void)buf_addc(out, '\'');
@@ -37,11 +37,11 @@ static void option_names(struct buf *out, const struct cli_command *c)
     }
 }
 
-/* What an option's value can be, by what stands for it in help. */
+/* The completions for an option's value, by the value's placeholder in help. */
 static const struct {
     const char *value;
     const char *words;
-    const char *ask; /* or the command that lists them */
+    const char *ask; /* if words is NULL: the agent command that lists them */
 } values[] = {
     { "FORMAT", "table json yaml name", NULL },
     { "WHEN", "auto always never", NULL },
@@ -60,7 +60,8 @@ static bool is_file(const struct cli_option *o)
     return o->value != NULL && strcmp(o->value, "FILE") == 0;
 }
 
-/* Appends words, or around with the call in it: "$(%s)" for bash. False: nobody knows them. */
+/* Appends the completions for the option's value: fixed words, or a command between open and close,
+ * such as "$(" and ")". Returns false if there are none. */
 static bool value_words(struct buf *out, const struct cli_option *o, const char *open,
                         const char *close)
 {
@@ -78,7 +79,7 @@ static bool value_words(struct buf *out, const struct cli_option *o, const char 
     return false;
 }
 
-/* The command that lists what a command's words are; NULL: they are no such things. */
+/* Returns the agent command that lists completions for c's arguments, or NULL if there is none. */
 static const char *word_ask(const struct cli_command *c)
 {
     return c->words == CLI_WORD_JOB    ? "jobs -q"
@@ -87,7 +88,7 @@ static const char *word_ask(const struct cli_command *c)
                                        : NULL;
 }
 
-/* What the words of a command are, as a word list and a call. */
+/* Appends the completions for c's arguments: its fixed words, and a command that lists more. */
 static void word_source(struct buf *out, const struct cli_command *c, const char *open,
                         const char *close)
 {
@@ -101,7 +102,7 @@ static void word_source(struct buf *out, const struct cli_command *c, const char
     }
 }
 
-/* "-j|--job". */
+/* Appends a case pattern for the option, such as "-j|--job". */
 static void bash_option(struct buf *out, const struct cli_option *o)
 {
     if (o->letter != 0) {
@@ -110,7 +111,7 @@ static void bash_option(struct buf *out, const struct cli_option *o)
     (void)buf_addf(out, "--%s", o->name);
 }
 
-/* What may stand behind each option that takes a value; of most of them nobody knows. */
+/* Appends the case branches that complete option values. Most values have no completions. */
 static void bash_values(struct buf *out, const struct cli_command *c)
 {
     AUTO_BUF struct buf others = BUF_INIT(4096);
@@ -193,7 +194,7 @@ static void bash(struct buf *out)
                         "complete -o filenames -F _agent agent\n");
 }
 
-/* zsh's _arguments takes '[', ']' and ':' of a description for its own. */
+/* Appends text with '[', ']' and ':' escaped, because they are syntax to zsh's _arguments. */
 static void zsh_text(struct buf *out, const char *text)
 {
     for (const char *p = text; *p != '\0'; p++) {

@@ -1,9 +1,9 @@
-/* What differs between the job's document that is in force and a new one. */
+/* Compares a job's current document with a new one. */
 #include "agent/cli/cli_internal.h"
 
 enum { DOCUMENT_MAX = 4 * 1024 * 1024 };
 
-/* Only an answer says which revision a document is, and since when. */
+/* Is this key metadata that the API adds to its response, rather than part of the document? */
 static bool is_of_answer(struct str key)
 {
     return str_among(key, "revision created_at updated_at applied_by queue_paused");
@@ -76,8 +76,8 @@ static bool is_object(const struct json *v)
     return v != NULL && v->type == JSON_OBJECT;
 }
 
-/* Lists of objects, such as schedules, are compared place by place while their length stays. Other
- * lists, such as a command, read better whole. */
+/* Lists of objects, such as schedules, are compared element by element if they have the same
+ * length. Other lists, such as a command, are easier to read whole. */
 static bool are_rows(const struct json *a, const struct json *b)
 {
     return a != NULL && b != NULL && a->type == JSON_ARRAY && b->type == JSON_ARRAY &&
@@ -101,7 +101,7 @@ static struct str path_to(struct buf *ret, struct str path, struct str key)
     return buf_str(ret);
 }
 
-/* The parser has bounded the depth. */
+/* Recursive; the JSON parser has limited the depth. */
 static void diff(struct cli_view *v, struct str path, const struct json *old,
                  const struct json *now)
 {

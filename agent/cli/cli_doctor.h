@@ -1,6 +1,6 @@
 /*
- * cli_doctor - the rows of `agent doctor`: what is looked at, what was found, what is lost without
- * it and how to get it. Pure.
+ * cli_doctor - the rows of `agent doctor`. A row says what was checked, what was found, what is
+ * lost without the feature, and how to get it. Pure.
  */
 #ifndef AGENT_CLI_CLI_DOCTOR_H
 #define AGENT_CLI_CLI_DOCTOR_H
@@ -47,7 +47,7 @@ enum cli_check {
     CLI_CHECK_TLS,
     CLI_CHECK_PROXY,
     CLI_CHECK_AUTHORITIES,
-    CLI_CHECKS, /* how many */
+    CLI_CHECKS, /* the number of checks */
 };
 
 enum cli_verdict { CLI_SKIPPED, CLI_OK, CLI_WARN, CLI_BAD };
@@ -55,38 +55,40 @@ enum cli_verdict { CLI_SKIPPED, CLI_OK, CLI_WARN, CLI_BAD };
 struct cli_finding {
     enum cli_verdict verdict;
     char found[256];
-    const char *fix; /* how to get it on this machine; NULL: as everywhere */
+    const char *fix; /* advice specific to this machine; NULL: the row's general advice */
 };
 
 struct cli_doctor {
     struct cli_finding rows[CLI_CHECKS];
-    char devices_out[32 * 1024]; /* a line for each device and CDI file that is out */
+    char devices_out[32 * 1024]; /* a line for each unusable device and CDI file */
 };
 
-/* `agent WORD POOL`, not for people: a process of the doctor's that goes where a job is
- * (agent/sandbox/sys_nat_try.h) and ends with an errno value. */
+/* The internal command `agent WORD POOL`. The doctor runs it to test a job's NAT network
+ * (agent/sandbox/sys_nat_try.h); its exit code is an errno value. */
 #define CLI_DOCTOR_NAT_WORD "try-network"
 
-/* Notes what was found for a row; the text is cut. */
+/* Records the result of a check. A text that is too long is truncated. */
 void cli_doctor_note(struct cli_doctor *d, enum cli_check check, enum cli_verdict verdict,
                      const char *fmt, ...) __attribute__((format(printf, 4, 5)));
-/* The way out on this machine, in place of the one for all; the text must outlive d. */
+/* Replaces a row's general advice by advice for this machine. The text must outlive d. */
 void cli_doctor_fix(struct cli_doctor *d, enum cli_check check, const char *fix);
-/* Fills the row of devices from a node's members "devices" and "device_problems". */
+/* Fills the devices row from the JSON members "devices" and "device_problems" of a node. */
 void cli_doctor_devices(struct cli_doctor *d, const struct json *node);
-/* As a table (with what is lost and how to get it under each row that is not ok) or JSON. */
+/* Prints the rows as JSON or as a table. The table shows, under each row that is not ok, what is
+ * lost and how to get it. */
 void cli_doctor_view(const struct cli_doctor *d, struct cli_view *v);
 /* CLI_EXIT_OK, or CLI_EXIT_FAILED when a row is bad. */
 int cli_doctor_exit(const struct cli_doctor *d);
 
-/* ---- judgements of texts of the kernel ---- */
+/* ---- interpreting what the system reports ---- */
 
-/* "6.1.0-25-amd64": 6.1 and newer are fine; from 5.10 on jobs run, too. Bad also when it cannot be
- * read. */
+/* Rates a kernel release such as "6.1.0-25-amd64". 6.1 and newer are ok; jobs also run on 5.10 and
+ * newer. An older or unparsable release is bad. */
 enum cli_verdict cli_doctor_release(struct str release);
-/* The name of a file system by statfs()'s number; NULL for one without a name here. */
+/* Returns the name of a file system for its statfs() magic number, or NULL if it is unknown. */
 const char *cli_doctor_fs_name(unsigned long magic);
-/* Does a range of /etc/subuid meet [base, base + len)? ret_owner (cap 64) gets whose. */
+/* Returns true if a range in the text of /etc/subuid overlaps [base, base + len). ret_owner (64
+ * bytes) receives the range's owner. */
 bool cli_doctor_subid_meets(struct str text, uint64_t base, uint64_t len, char *ret_owner);
 
 #endif

@@ -1,4 +1,5 @@
-/* Documents as text: one or several, JSON with what people add to it, and YAML. */
+/* Reads and writes files of one or more documents: JSON with comments and trailing commas, and
+ * YAML. */
 #include <errno.h>
 
 #include "agent/cli/cli_internal.h"
@@ -6,7 +7,8 @@
 
 enum { DOCUMENT_DEPTH_MAX = 64 };
 
-/* Length of the comment that begins here; 0: none does, or it has no end. */
+/* Returns the length of the comment at the start of s, or 0 if there is none or it is unterminated.
+ */
 static size_t comment_span(struct str s)
 {
     size_t n = 0;
@@ -27,8 +29,8 @@ static size_t comment_span(struct str s)
     return n;
 }
 
-/* Length of what stands for a blank: a comment, a byte-order mark between two files, a no-break
- * space from a web page. */
+/* Returns the length of what counts as white space at the start of s: a comment, a byte-order mark
+ * between concatenated files, or a no-break space copied from a web page. */
 static size_t blank_span(struct str s)
 {
     return str_starts(s, "\xef\xbb\xbf") ? 3 : str_starts(s, "\xc2\xa0") ? 2 : comment_span(s);
@@ -57,7 +59,7 @@ bool cli_documents_are_json(struct str text)
 
 void cli_documents_relax(char *text, size_t n)
 {
-    char *comma = NULL; /* the last thing but blanks, if it is one */
+    char *comma = NULL; /* the last non-blank character, if that was a comma */
     for (size_t i = 0; i < n;) {
         struct str rest = { text + i, n - i };
         size_t blank = blank_span(rest);
@@ -81,8 +83,8 @@ void cli_documents_relax(char *text, size_t n)
     }
 }
 
-/* Index behind the value that begins at 0, or -EINVAL. Only the nesting is looked at; the parser
- * judges the rest. */
+/* Returns the index after the object or array at the start of s, or -EINVAL. Only the nesting is
+ * checked; the parser validates the rest. */
 static ptrdiff_t value_end(struct str s)
 {
     unsigned depth = 0;
@@ -116,7 +118,7 @@ static ptrdiff_t value_end(struct str s)
 int cli_documents_next(struct str *rest, struct str *ret_doc, struct err *e)
 {
     struct str s = str_trim(*rest);
-    /* Three dashes between documents, as people are used to. */
+    /* Accept "---" between documents, as in YAML. */
     while (str_starts(s, "---")) {
         s = str_trim(str_slice(s, 3, s.n));
     }
@@ -130,7 +132,7 @@ int cli_documents_next(struct str *rest, struct str *ret_doc, struct err *e)
     }
     ptrdiff_t end = value_end(s);
     if (end < 0) {
-        /* Let the parser say where it is broken. */
+        /* Return the whole rest, so that the JSON parser reports where the error is. */
         *ret_doc = s;
         *rest = str_slice(s, s.n, 0);
         return 1;

@@ -1,4 +1,5 @@
-/* Commands and their options by what somebody typed; words of neighbouring tools, too. */
+/* Looks up commands and options by name, and suggests a command for a typo or another tool's word.
+ */
 #include <string.h>
 
 #include "agent/cli/cli_internal.h"
@@ -14,7 +15,7 @@ const struct cli_command *cli_command_find(struct str name)
     return NULL;
 }
 
-/* Words that people know from neighbours. */
+/* Command names that users know from other tools. */
 static const struct {
     const char *word;
     enum cli_id id;
@@ -55,7 +56,7 @@ const struct cli_command *cli_command_guess(struct str name)
     for (size_t i = 0; i < CLI_COMMANDS; i++) {
         struct str known = str_of(cli_commands[i].name);
         unsigned d = str_distance(name, known);
-        /* "sub" means submit: a beginning counts as one mistake. */
+        /* A prefix counts as one typo, so that "sub" suggests submit. */
         if (name.n >= 2 && name.n < known.n && memcmp(name.p, known.p, name.n) == 0) {
             d = 1;
         }

@@ -4,9 +4,9 @@
 
 enum { WIDTH = 92, OPTION_COLUMN = 28 };
 
-/* Every command once, by what it is for. */
+/* The order of commands in the help overview, grouped by purpose. */
 static const struct {
-    const char *title; /* NULL: goes on */
+    const char *title; /* the heading of a new group; NULL: the previous group continues */
     enum cli_id id;
 } order[] = {
     { "Jobs and their runs", CLI_SUBMIT },
@@ -84,7 +84,7 @@ void cli_help_all(struct buf *out)
                         "switches colours off.\n");
 }
 
-/* "  -f, --follow           text". */
+/* Appends an option's help: "  -f, --follow           text". */
 static void add_option(struct buf *out, const struct cli_option *o)
 {
     size_t start = out->len;

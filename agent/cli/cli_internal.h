@@ -75,7 +75,7 @@ enum cli_id {
     CLI_COMPLETION,
     CLI_VERSION,
     CLI_HELP,
-    CLI_COMMANDS, /* how many */
+    CLI_COMMANDS, /* the number of commands */
 };
 
 /* What a command's arguments are, for completion. */
@@ -91,7 +91,7 @@ enum cli_words {
 struct cli_option {
     const char *name;  /* without "--" */
     char letter;       /* 0: none */
-    const char *value; /* what stands for the value in help; NULL: a switch */
+    const char *value; /* the value's placeholder in help, e.g. "FILE"; NULL: takes no value */
     bool many;         /* may be given more than once */
     const char *help;
 };
@@ -117,22 +117,23 @@ struct cli_command {
     size_t options_len;
     unsigned groups;
     unsigned args_min, args_max;
-    bool rest; /* takes words after "--" */
+    bool rest; /* accepts further arguments after "--" */
     enum cli_words words;
-    const char *list; /* CLI_WORD_LIST, or first words beside the others: "ls rm prune" */
-    const char *then; /* the command that lists what may stand behind these: "secret ls -q" */
+    const char *list; /* subcommands to complete as the first argument, e.g. "ls rm prune" */
+    const char *then; /* the command that lists completions after a subcommand: "secret ls -q" */
     const struct cli_example *examples;
     size_t examples_len;
 };
 
 extern const struct cli_command cli_commands[CLI_COMMANDS]; /* by enum cli_id */
 extern const struct cli_option cli_common_options[];
-extern const unsigned cli_common_groups[]; /* 0: every command */
+/* each common option's CLI_HAS_… group; 0: all commands */
+extern const unsigned cli_common_groups[];
 extern const size_t cli_common_options_len;
 
-/* NULL when there is none. */
+/* Returns the command with this name, or NULL. */
 const struct cli_command *cli_command_find(struct str name);
-/* By a word of its neighbours': ps, kill. NULL: nobody calls a command so. */
+/* Returns the command that other tools call by this name (ps, kill, …), or NULL. */
 const struct cli_command *cli_command_synonym(struct str name);
 /* The command that was probably meant, or NULL. */
 const struct cli_command *cli_command_guess(struct str name);
@@ -141,7 +142,7 @@ const struct cli_option *cli_command_option(const struct cli_command *c, size_t 
 
 /* ---- command lines (cli_args.c) ---- */
 
-/* xargs gives several thousand ids at a time. */
+/* CLI_POS_MAX is large because xargs passes several thousand ids at a time. */
 enum { CLI_GIVEN_MAX = 512, CLI_POS_MAX = 16384 };
 
 struct cli_given {
@@ -149,7 +150,7 @@ struct cli_given {
     const char *value; /* NULL for a switch */
 };
 
-/* Everything points into argv. */
+/* A parsed command line. All strings point into argv. */
 struct cli_args {
     const struct cli_command *command; /* NULL: none was named */
     const char *word;                  /* the command as typed */
@@ -162,14 +163,14 @@ struct cli_args {
     const char *pos[CLI_POS_MAX];
 };
 
-/* argv[1..] into *ret. -EINVAL: e says what is wrong (unknown option with the nearest known one,
- * a value missing, too few or too many arguments). With --help nothing else is checked.
- * ret->command is set also on failure when it could be found. */
+/* Parses argv[1..] into *ret. On -EINVAL, e says what is wrong: an unknown option (with the nearest
+ * known one), a missing value, too few or too many arguments. With --help the arguments are not
+ * counted. ret->command is set even on failure if the command was found. */
 int cli_args_parse(int argc, char **argv, struct cli_args *ret, struct err *e);
 bool cli_args_has(const struct cli_args *a, const char *option);
 /* The last value given, or NULL. */
 const char *cli_args_value(const struct cli_args *a, const char *option);
-/* All values in turn; start with *i = 0. NULL at the end. */
+/* Iterates over the values of a repeated option; start with *i = 0. Returns NULL at the end. */
 const char *cli_args_next(const struct cli_args *a, const char *option, size_t *i);
 
 /* ---- help, completion, manual (cli_help.c, cli_man.c) ---- */
@@ -185,63 +186,68 @@ int cli_completion(struct str shell, struct buf *out);
 
 enum cli_scheme { CLI_SCHEME_NONE, CLI_SCHEME_HTTP, CLI_SCHEME_HTTPS };
 
-/* host:port, host, :port, [v6]:port, with or without "http://" or "https://" and a final "/".
- * -EINVAL. */
+/* Parses host:port, host, :port or [v6]:port, with or without "http://" or "https://" and a final
+ * "/". Returns 0 or -EINVAL. */
 int cli_addr_parse(const char *text, char *host, size_t host_cap, uint16_t *ret_port,
                    enum cli_scheme *ret_scheme, struct err *e);
-/* "127.0.0.1:7575", "[::1]:7575". */
+/* Formats an address as "127.0.0.1:7575" or "[::1]:7575". */
 void cli_addr_format(const char *host, uint16_t port, char *dst, size_t cap);
-/* Do two addresses name one host and port? */
+/* Do the two addresses have the same host and port? */
 bool cli_addr_same(const char *a, const char *b);
 /* A name with '/', ':' or '@' is an image, any other a job. */
 bool cli_is_image(struct str name);
-/* The whole reference, with the registry's HOST:PORT if there was one: the node knows whose it is.
- */
+/* Appends the full image reference. If the user's text `said` began with a registry's HOST:PORT,
+ * that is kept for the node to interpret. */
 void cli_image_format(struct buf *out, struct str said, const struct image_ref *ref);
-/* An image's name out of an archive without the registry that it came from: the first part goes
- * when it has a dot or a colon or is "localhost", and so does Docker Hub's "library/". */
+/* Strips the registry from an image name found in an archive. The first component is removed if it
+ * has a dot or a colon or is "localhost"; so is Docker Hub's "library/". */
 struct str cli_image_strip(struct str image);
-/* Does a full run id begin or end with these characters (any case)? At least 4. */
+/* Does the run id begin or end with `abbreviated`? Case is ignored, and at least 4 characters are
+ * required. */
 bool cli_run_matches(struct str id, struct str abbreviated);
-/* A duration as older nodes read it, too; another text as it is. */
+/* cli_duration() rewrites a duration in a form that older nodes understand too. It returns any
+ * other text unchanged. */
 enum { CLI_DURATION_CAP = 64 };
 const char *cli_duration(const char *text, char dst[CLI_DURATION_CAP]);
-/* Percent-encodes all but unreserved characters (and '/' when slash). */
+/* Percent-encodes all but unreserved characters. If slash is true, '/' is kept as well. */
 void cli_escape_url(struct buf *out, struct str s, bool slash);
-/* Percent-encodes what no query may have: "a=1&b=x y" keeps its signs. */
+/* Percent-encodes only the characters that a query must not contain: "a=1&b=x y" keeps = and &. */
 void cli_escape_query(struct buf *out, struct str s);
-/* The Content-Type that a sender would give a web hook's body: a form's or JSON's; NULL: empty. */
+/* Guesses the Content-Type of a web hook's body: form data or JSON. Returns NULL for an empty body.
+ */
 const char *cli_payload_type(struct str body);
 
 /* ---- text for people (cli_text.c) ---- */
 
-/* Appends s without anything that moves a terminal: control characters, C1, DEL, bidirectional
- * overrides and bytes that are not UTF-8 come out as \x1b, \u202e. Newline and tab too. */
+/* Appends s, made safe for a terminal: control characters (newline and tab too), C1, DEL,
+ * bidirectional overrides and invalid UTF-8 are escaped as \x1b, \u202e and so on. */
 void cli_text_safe(struct buf *out, struct str s);
-/* The same for a stream that comes in pieces, and may have colours and lines. All zero at first. */
+/* Makes a stream safe for a terminal, chunk by chunk, but lets colours and line breaks pass.
+ * Initialise the struct to zero. */
 struct cli_terminal_text {
-    char held[64]; /* the beginning of a sequence */
+    char held[64]; /* an incomplete control sequence, held back until more bytes arrive */
     size_t len;
-    bool keeps_lines;  /* a carriage return ends its line, which the next one would overwrite */
-    bool in_line;      /* with keeps_lines: the present line has text */
-    bool after_return; /* and that line has ended so */
+    bool keeps_lines;  /* turn a carriage return into a newline, so that no line is overwritten */
+    bool in_line;      /* with keeps_lines: the current line has text */
+    bool after_return; /* with keeps_lines: a carriage return has just ended the line */
 };
 void cli_terminal_text_add(struct cli_terminal_text *t, struct str piece, struct buf *out);
-/* The same for JSON that was written to out from `from` on: \u009b, which means what it was. */
+/* Makes the JSON in out, from offset `from` on, safe for a terminal. It uses JSON escapes such as
+ * \u009b, so the values do not change. */
 void cli_text_json(struct buf *out, size_t from);
-/* Is this JSON or YAML free of such characters, but for those below the blank, which both escape?
- */
+/* Is this JSON or YAML text safe for a terminal? Characters below 0x20 are not checked, because
+ * both formats escape them in values. */
 bool cli_text_is_safe_document(struct str s);
-/* One word as a shell would read it again, in quotes where it needs them. */
+/* Appends one word, quoted for a shell if necessary. */
 void cli_text_shell(struct buf *out, struct str word);
 /* Columns that the text takes on a terminal (code points; safe text only). */
 size_t cli_text_width(struct str s);
-/* "4s", "3m", "5h", "2d", "6w", "3y": how long ago; "-" when then is 0. */
+/* Appends the time since then_us as "4s", "3m", "5h", "2d", "6w" or "3y"; "-" if then_us is 0. */
 void cli_text_age(struct buf *out, int64_t now_us, int64_t then_us);
-/* Seconds for people: "850 ms", "12.4 s", "3m 20s". */
+/* Appends a duration in readable form: "850 ms", "12.4 s", "3m 20s". */
 void cli_text_seconds(struct buf *out, double seconds);
 void cli_text_bytes(struct buf *out, double bytes);
-/* Words wrapped to the width, each line behind an indent. '\n' begins a new paragraph line. */
+/* Appends text, word-wrapped to the width and with each line indented. '\n' begins a new line. */
 void cli_text_wrap(struct buf *out, const char *text, unsigned indent, unsigned width);
 
 /* ---- tables (cli_table.c) ---- */
@@ -250,17 +256,18 @@ enum cli_colour { CLI_PLAIN, CLI_RED, CLI_GREEN, CLI_YELLOW, CLI_BLUE, CLI_DIM, 
 enum { CLI_COLUMNS_MAX = 16, CLI_TABLE_MAX = 64 * 1024 * 1024 };
 
 struct cli_table {
-    const char *heads[CLI_COLUMNS_MAX]; /* '>': aligned to the right; then a digit: left out when
-                                           the terminal is too narrow, 1 first */
+    /* Column headings. A leading '>' aligns the column to the right. A digit after that lets a
+     * narrow terminal drop the column; columns with 1 are dropped first. */
+    const char *heads[CLI_COLUMNS_MAX];
     size_t columns;
-    struct buf text;  /* the cells' text, safe, one after another */
-    struct buf cells; /* struct cli_cell each */
+    struct buf text;  /* the escaped texts of all cells, concatenated */
+    struct buf cells; /* an array of struct cli_cell */
 };
 
 /* heads: NULL-terminated. */
 void cli_table_init(struct cli_table *t, const char *const *heads);
 void cli_table_release(struct cli_table *t);
-/* Cells come row by row. The text is made safe. */
+/* Adds the next cell; cells are added row by row. The text is escaped for the terminal. */
 void cli_table_cell(struct cli_table *t, enum cli_colour colour, struct str text);
 void cli_table_cellf(struct cli_table *t, enum cli_colour colour, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
@@ -268,10 +275,10 @@ void cli_table_cellf(struct cli_table *t, enum cli_colour colour, const char *fm
  * of a buffer. */
 struct cli_view;
 int cli_table_render(const struct cli_table *t, const struct cli_view *v);
-/* For rows in the order of their "name": the element of the array that comes after `last`. NULL
- * stands for the beginning and the end. */
+/* Iterates over a JSON array in the order of the elements' "name". Returns the element after `last`
+ * (the first if last is NULL), or NULL at the end. */
 const struct json *cli_next_by_name(const struct json *array, const struct json *last);
-/* Escape sequences, "" when off. */
+/* Return the escape sequences that begin and end a colour, or "" if `on` is false. */
 const char *cli_colour_on(enum cli_colour c, bool on);
 const char *cli_colour_off(bool on);
 
@@ -284,25 +291,25 @@ struct cli_view {
     enum cli_format format;
     bool heads;
     bool colour;
-    size_t width;   /* of the terminal; 0: no limit */
+    size_t width;   /* the terminal's columns; 0: no limit */
     int64_t now_us; /* wall clock, for ages */
-    size_t *widths; /* a table in pages: its columns so far, which never shrink; else NULL */
+    size_t *widths; /* for a table printed in pages: the largest column widths so far; else NULL */
 };
 
-/* "table", "json", "yaml", "name". Views write JSON for "yaml", and *ret_yaml says that it is to be
- * converted. -EINVAL. */
+/* Parses "table", "json", "yaml" or "name". For "yaml" the views write JSON, and *ret_yaml says
+ * that it must be converted. Returns 0 or -EINVAL. */
 int cli_format_parse(const char *text, enum cli_format *ret, bool *ret_yaml, struct err *e);
-/* Readers with a default. */
-struct str cli_json_str(const struct json *o, const char *key); /* "" */
-double cli_json_num(const struct json *o, const char *key);     /* 0 */
-int64_t cli_json_time(const struct json *o, const char *key);   /* microseconds; 0 */
+/* Read a member of a JSON object, with a default if it is missing. */
+struct str cli_json_str(const struct json *o, const char *key); /* default: "" */
+double cli_json_num(const struct json *o, const char *key);     /* default: 0 */
+int64_t cli_json_time(const struct json *o, const char *key);   /* microseconds; default: 0 */
 bool cli_json_null(const struct json *o, const char *key);      /* absent or null */
-/* The document again, indented, with a newline. */
+/* Prints the document as indented JSON, with a final newline. */
 void cli_view_json(struct cli_view *v, const struct json *root);
-/* One answer each; list answers take the whole answer ({"runs": […]}). */
+/* Each view prints one response of the API. List views take the whole response ({"runs": […]}). */
 void cli_view_runs(struct cli_view *v, const struct json *list);
 void cli_view_run(struct cli_view *v, const struct json *run);
-void cli_view_counts(struct cli_view *v, const struct json *counts); /* of runs, by state */
+void cli_view_counts(struct cli_view *v, const struct json *counts); /* run counts by state */
 void cli_view_batches(struct cli_view *v, const struct json *list);
 void cli_view_workers(struct cli_view *v, const struct json *list);
 void cli_view_worker(struct cli_view *v, const struct json *worker);
@@ -311,11 +318,12 @@ void cli_view_job(struct cli_view *v, const struct json *job);
 void cli_view_files(struct cli_view *v, const struct json *list);
 void cli_view_caches(struct cli_view *v, const struct json *list);
 void cli_view_nodes(struct cli_view *v, const struct json *list);
-/* The table's rows of images, as far as others hold them only. */
+/* Prints the images that only other nodes hold, from the image rows of the shared table. */
 void cli_view_elsewhere(struct cli_view *v, const struct json *list, const struct json *table);
 void cli_view_members(struct cli_view *v, const struct json *list);
 void cli_view_table(struct cli_view *v, const struct json *list);
-/* Prints a list in every format but the table. False: a table is wanted. */
+/* Prints a list if the format is not the table. Returns false if the caller has to print a table.
+ */
 bool cli_no_table(struct cli_view *v, const struct json *list, const struct json *array,
                   const char *kind, const char *key);
 void cli_view_audit(struct cli_view *v, const struct json *list);
@@ -333,57 +341,62 @@ void cli_view_profiles(struct cli_view *v, const struct json *root);
 void cli_view_profile(struct cli_view *v, const struct json *root);
 void cli_view_advice(struct cli_view *v, const struct json *root);
 void cli_view_explain(struct cli_view *v, const struct json *root);
-/* A line of `agent top` in a table of cli_top_heads. samples: the answer about the run's samples;
- * NULL: there is none. Rates are of the last two. */
+/* Adds a run's line of `agent top` to a table with cli_top_heads. samples is the API's response
+ * with the run's samples, or NULL. Rates are computed from the last two samples. */
 extern const char *const cli_top_heads[];
 void cli_view_top_row(struct cli_table *t, const struct json *run, const struct json *samples);
 void cli_view_history(struct cli_view *v, const struct json *root);
 void cli_view_images(struct cli_view *v, const struct json *list);
 void cli_view_status(struct cli_view *v, const struct json *status);
-/* The head of the status page: what needs a look, and the command that shows more of it. */
+/* Prints the top of the status page: problems that need attention, each with the command that shows
+ * more. */
 void cli_view_attention(struct cli_view *v, const struct json *status);
-/* Appends "42% page 7 of 19", safe. False: the run's job has said nothing. */
+/* Appends the run's progress, escaped: "42% page 7 of 19". Returns false if the run has reported
+ * none. */
 bool cli_run_progress(struct buf *out, const struct json *run);
-/* The time that a queued run waits for, because it is put off or is to be retried; 0: none. */
+/* Returns the time until which a queued run is delayed or waits for its retry; 0: none. */
 int64_t cli_run_due_us(const struct json *run, int64_t now_us);
 enum cli_colour cli_state_colour(struct str state);
 
-/* An object with the member "quotas" (cli_view_quotas.c). */
+/* Prints a response that has the member "quotas" (cli_view_quotas.c). */
 void cli_view_quotas(struct cli_view *v, const struct json *root);
 
-/* ---- disks, volumes and devices in words (cli_view_data.c); the text is not yet safe ---- */
+/* ---- disks, volumes and devices as text, not yet escaped (cli_view_data.c) ---- */
 
-/* "41,200". */
+/* Appends a number with thousands separators: "41,200". */
 void cli_data_count(struct buf *out, double n);
 /* Appends what a node can give to runs: "data(ro),shared,2*nvidia.com/gpu". */
 void cli_data_offered(struct buf *out, const struct json *node);
 /* Appends a device as "nvidia.com/gpu=GPU-abc". */
 void cli_data_device(struct buf *out, const struct json *device);
-/* Calls fn with a sentence for each disk, volume, device and CDI file of the node that is out. */
+/* Calls fn with a message for each unusable disk, volume, device and CDI file of the node. */
 void cli_data_each_out(const struct json *node, void (*fn)(void *arg, struct str text), void *arg);
 
-/* ---- workers in words (cli_view_workers.c); the text is not yet safe ---- */
+/* ---- workers as text, not yet escaped (cli_view_workers.c) ---- */
 
 /* Appends "idle", or "ended (revision)". */
 void cli_worker_state(struct buf *out, const struct json *worker);
 /* Appends "ID, its 312th run"; nothing when the run had no worker. */
 void cli_worker_of_run(struct buf *out, const struct json *run);
 
-/* ---- answers and requests (cli_request.c) ---- */
+/* ---- requests and responses (cli_request.c) ---- */
 
 enum {
-    CLI_SPEC_MAX = 6 * 1024,   /* of a one-off's document in the query, escaped */
-    CLI_SUBMIT_MAX = 8 * 1024, /* with the options of a job's run; nodes take no longer ones */
+    CLI_SPEC_MAX = 6 * 1024,   /* bytes of a one-off run's escaped document in the query */
+    CLI_SUBMIT_MAX = 8 * 1024, /* the same for a run's options; nodes accept no more */
 };
 
-/* The sentence for an answer that is no success: the problem document's detail and field errors, or
- * the status. Returns -EREMOTEIO with e set; code (may be NULL, cap 64) gets the problem's code. */
+/* Turns an error response into a message: the problem document's detail and field errors, or else
+ * the HTTP status. Sets e and returns -EREMOTEIO. code (64 bytes, or NULL) receives the problem's
+ * code. */
 int cli_problem(int status, struct str body, char *code, struct err *e);
-/* The document of a one-off from the flags of `agent submit IMAGE`. -EINVAL. */
+/* Writes the job document of a one-off run from the options of `agent submit IMAGE`. Returns
+ * -EINVAL for a bad option. */
 int cli_submit_document(const struct cli_args *a, struct buf *out, struct err *e);
-/* The options of one run of a job; nothing when there are none. -EINVAL. */
+/* Writes the per-run options of `agent submit JOB` as JSON, or nothing if none were given. Returns
+ * -EINVAL for a bad option. */
 int cli_submit_run_options(const struct cli_args *a, struct buf *out, struct err *e);
-/* Flags that only make sense for an image: the first one given, or NULL. */
+/* Returns the first given option that is valid only with an image, or NULL. */
 const char *cli_submit_image_flag(const struct cli_args *a);
 /* Is the run over? */
 bool cli_run_ended(const struct json *run);
@@ -393,24 +406,28 @@ int cli_run_exit(const struct json *run, struct buf *why);
 
 /* ---- job documents in a file (cli_documents.c) ---- */
 
-/* Comments, and commas before a closing bracket, become blanks: places stay as they are. */
+/* Overwrites comments and trailing commas with spaces. Positions are kept, so the parser's error
+ * locations stay right. */
 void cli_documents_relax(char *text, size_t n);
-/* Does the first document begin as one of JSON? */
+/* Does the text begin like JSON rather than YAML? */
 bool cli_documents_are_json(struct str text);
 /* Appends each document of a YAML text as JSON and a newline. -EINVAL: e says "line 3, column 7:
  * …"; -ENOBUFS, -ENOMEM. */
 int cli_yaml_to_json(struct str text, struct buf *out, struct err *e);
-/* Appends each JSON value of a text as a YAML document that is safe for a terminal. *documents
- * counts them: "---" stands before all but the first. -EINVAL: the text is no JSON. */
+/* Appends each JSON value in text as a YAML document that is safe for a terminal. *documents counts
+ * the documents; all but the first are preceded by "---". Returns -EINVAL if the text is not JSON.
+ */
 int cli_json_to_yaml(struct str text, size_t *documents, struct buf *out);
-/* The next JSON value of a text of several: 1 and *ret_doc, 0 at the end, -EINVAL. */
+/* Takes the next JSON value from a text that may hold several. Returns 1 with *ret_doc set, 0 at
+ * the end, or -EINVAL. */
 int cli_documents_next(struct str *rest, struct str *ret_doc, struct err *e);
 
-/* ---- two documents of a job (cli_diff.c) ---- */
+/* ---- comparing two documents of a job (cli_diff.c) ---- */
 
-/* Are these two answers about a job the same document? */
+/* Do two API responses about a job hold the same document, apart from metadata such as the
+ * revision? */
 bool cli_documents_same(const struct json *a, const struct json *b);
-/* Appends a line for each value that goes ("- limits.cpus: 1") and that comes ("+ limits.cpus: 2").
+/* Appends a line for each value that is removed or added: "- limits.cpus: 1", "+ limits.cpus: 2".
  */
 void cli_documents_diff(struct cli_view *v, const struct json *old, const struct json *now);
 

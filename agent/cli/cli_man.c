@@ -4,7 +4,7 @@
 #include "common/settings.h"
 #include "common/version.h"
 
-/* Text with what roff would take for its own escaped. */
+/* Appends text with roff's special characters escaped. */
 static void roff(struct buf *out, const char *text)
 {
     bool line_start = true;
@@ -23,7 +23,7 @@ static void roff(struct buf *out, const char *text)
     }
 }
 
-/* Paragraphs: a newline in the text begins one. */
+/* Appends text as roff; each newline begins a new paragraph. */
 static void roff_paragraphs(struct buf *out, const char *text)
 {
     for (const char *p = text; *p != '\0'; p++) {

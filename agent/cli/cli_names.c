@@ -1,4 +1,4 @@
-/* Addresses, images and runs as people write them. */
+/* Parses and formats addresses, image names and run ids as users type them. */
 #include <errno.h>
 
 #include "agent/cli/cli_internal.h"

@@ -45,7 +45,7 @@ static const struct cli_option submit_options[] = {
     { "idempotency-key", 0, "KEY", false, "submit once only, however often this is repeated" },
     { "progress", 0, "WHEN", false, "auto (default: on a terminal), always, or never" },
     { "env", 'e', "KEY=VALUE", true, "an environment variable" },
-    LIMITS(LIMIT_OPTION, NO_OPTION) /* common/limits.h */
+    LIMITS(LIMIT_OPTION, NO_OPTION) /* an option for each limit in common/limits.h */
     { "no-init", 0, NULL, false, "image: its program is process 1, instead of the agent's init" },
     { "egress", 0, "RULE", true, "image: with network nat, what it may reach: example.org:443" },
     { "retries", 0, "N", false, "image: how often a failed run is tried again; 0: once is all" },

@@ -1,4 +1,4 @@
-/* What is sent to the node and what its answers mean, apart from how they travel. */
+/* Builds request bodies and interprets the node's responses. No I/O happens here. */
 #include <errno.h>
 #include <signal.h>
 
@@ -9,7 +9,8 @@
 #include "common/insist.h"
 #include "common/limits.h"
 
-/* "field: why" of one of a problem's errors. The registry's have code and message. */
+/* Appends "field: detail" for one error of a problem document. The registry's errors have "code"
+ * and "message" instead. */
 static void add_error(const struct json *item, struct buf *text)
 {
     struct str field = cli_json_str(item, "field");
@@ -41,7 +42,7 @@ int cli_problem(int status, struct str body, char *code, struct err *e)
                 AUTO_BUF struct buf one = BUF_INIT(1024);
                 add_error(item, &one);
                 if (str_eq(buf_str(&one), buf_str(&text))) {
-                    continue; /* the detail is the first error */
+                    continue; /* the problem's detail already is this error */
                 }
                 (void)buf_adds(&text, text.len > 0 ? "; " : "");
                 (void)buf_addstr(&text, buf_str(&one));
@@ -60,11 +61,11 @@ int cli_problem(int status, struct str body, char *code, struct err *e)
 
 /* ---- one-off documents ---- */
 
-/* Beside the limits of common/limits.h, whose options have the names of their fields. */
+/* Options that are valid only with an image, in addition to the limits in common/limits.h. */
 static const char *const image_flags[] = { "workdir",     "user",       "retries",
                                            "retry-delay", "entrypoint", "egress",
                                            "no-init",     "files",      "hostname" };
-/* Of those limits the ones that one run of a job may have otherwise. */
+/* The limits that a single run of a job may override. */
 static const char *const run_limits[] = { "memory", "cpus", "timeout" };
 
 static bool is_run_limit(const char *field)
@@ -91,7 +92,8 @@ const char *cli_submit_image_flag(const struct cli_args *a)
     return NULL;
 }
 
-/* Digits and at most one point: a JSON number as it stands, but for a 0 before the point. */
+/* Is s digits with at most one decimal point? That is a valid JSON number once ".5" is written as
+ * "0.5". */
 static bool is_number(const char *s)
 {
     bool digit = false;
@@ -110,7 +112,7 @@ static bool is_number(const char *s)
     return digit && i <= 18 && s[i - 1] != '.' && !zero_first;
 }
 
-/* The member, or nothing of it. */
+/* Writes value as a numeric member. Writes nothing and fails if it is not a number. */
 static int write_number(struct json_w *w, const char *member, const char *option, const char *value,
                         struct err *e)
 {
@@ -123,7 +125,7 @@ static int write_number(struct json_w *w, const char *member, const char *option
     return 0;
 }
 
-/* The member of the option's name. */
+/* Writes the option's value, if it was given, as a member of the same name. */
 static int write_member(struct json_w *w, const struct cli_args *a, const char *option,
                         enum limits_kind kind, struct err *e)
 {
@@ -148,7 +150,8 @@ static int write_member(struct json_w *w, const struct cli_args *a, const char *
     return 0;
 }
 
-/* In one order in all releases: with an idempotency key a repeated request has the same bytes. */
+/* Keep the order of members the same in all releases: a request that is repeated with an
+ * idempotency key must have the same bytes. */
 static int write_members(struct json_w *w, const struct cli_args *a, struct err *e)
 {
     int rc = 0;
@@ -173,7 +176,8 @@ static int write_members(struct json_w *w, const struct cli_args *a, struct err 
     return rc;
 }
 
-/* {"K": "V", …} of the options "--name K=V"; later ones win, as JSON may not repeat a key. */
+/* Writes the options "--name K=V" as an object {"K": "V", …}. The last value of a key wins, as JSON
+ * may not repeat a key. */
 static int write_pairs(struct json_w *w, const struct cli_args *a, const char *option,
                        const char *member, struct err *e)
 {
@@ -246,14 +250,14 @@ static void write_repeated(struct json_w *w, const struct cli_args *a, const cha
     size_t i = 0;
     const char *value;
     while ((value = cli_args_next(a, option, &i)) != NULL) {
-        if (value[0] != '\0') { /* --egress '': nothing at all */
+        if (value[0] != '\0') { /* --egress '' gives an empty list */
             json_w_cstr(w, value);
         }
     }
     json_w_end(w);
 }
 
-/* When it begins. Both: the node says that one is enough. */
+/* Writes --delay and --at. The node rejects a request that has both. */
 static int write_when(struct json_w *w, const struct cli_args *a, struct err *e)
 {
     int rc = write_member(w, a, "delay", LIMITS_TIME, e);
@@ -344,7 +348,7 @@ bool cli_run_ended(const struct json *run)
     return false;
 }
 
-/* "SIGKILL"; NULL for numbers without a name. */
+/* Returns a signal's name such as "SIGKILL", or NULL if it is unknown. */
 static const char *signal_name(int64_t number)
 {
     static const struct {
@@ -415,13 +419,13 @@ int cli_run_exit(const struct json *run, struct buf *why)
         return 128 + (int)signal;
     }
     if (has_code && str_eqs(reason, "exit")) {
-        /* A program says its errors itself. A worker's are in the record, also when it never ran.
-         */
+        /* A program prints its own errors. Those of a worker are only in the run's record, also
+         * when the worker never started. */
         if (cli_json_str(run, "detail").n != 0 &&
             (!cli_json_null(run, "worker") || cli_json_null(run, "started_at"))) {
             why_of(run, "failed", why);
         }
-        return (int)code; /* the program's own, 126 and 127 of a shell among them */
+        return (int)code; /* the program's own code, including a shell's 126 and 127 */
     }
     if (str_eqs(reason, "image") && (code == 126 || code == 127)) {
         why_of(run, "could not be started", why);

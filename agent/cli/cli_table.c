@@ -1,4 +1,4 @@
-/* Tables: cells in, aligned lines out. */
+/* Renders tables: collects cells and prints them in aligned columns. */
 #include <errno.h>
 
 #include "agent/cli/cli_internal.h"
@@ -82,11 +82,11 @@ const char *cli_colour_off(bool on)
 struct column {
     const char *name;
     size_t width;
-    char rank; /* '1' to '9', or 0: always there */
+    char rank; /* drop order on a narrow terminal, '1' to '9'; 0: never dropped */
     bool right, out;
 };
 
-/* One cell, padded; the last column of a line is not. */
+/* Appends one cell, padded to the column's width unless it is the last of its line. */
 static void render_cell(struct buf *out, struct str text, size_t width, const struct column *c,
                         bool last, const char *on, const char *off)
 {
@@ -106,8 +106,8 @@ static void render_cell(struct buf *out, struct str text, size_t width, const st
     (void)buf_adds(out, last ? "\n" : "  ");
 }
 
-/* Takes columns out until the others fit, the lowest rank first. Returns the last one that is in.
- */
+/* Drops columns, lowest rank first, until the rest fit the width. Returns the index of the last
+ * remaining column. */
 static size_t fit(struct column *columns, size_t len, size_t width)
 {
     size_t total = 0;

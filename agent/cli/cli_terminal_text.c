@@ -1,11 +1,12 @@
-/* A job's output on its way to a terminal: colours pass, and other control sequences are shown. */
+/* Filters a job's output for a terminal: colours pass, and other control sequences are made
+ * visible. */
 #include <string.h>
 
 #include "agent/cli/cli_internal.h"
 
 enum { ESCAPE = 0x1b, C1_LEAD = 0xc2 };
 
-/* What is held back begins no colour. */
+/* Flushes the held bytes, which turned out not to be a colour sequence. ESC is shown as ^[. */
 static void give_up(struct cli_terminal_text *t, struct buf *out)
 {
     if (t->len != 0 && t->held[0] == ESCAPE) {
@@ -16,7 +17,7 @@ static void give_up(struct cli_terminal_text *t, struct buf *out)
     t->len = 0;
 }
 
-/* True: the byte belongs to what is held back. */
+/* Continues the held sequence with this byte. Returns true if the byte was consumed. */
 static bool go_on(struct cli_terminal_text *t, unsigned char byte, struct buf *out)
 {
     if (t->held[0] != ESCAPE) {
@@ -39,7 +40,8 @@ static bool go_on(struct cli_terminal_text *t, unsigned char byte, struct buf *o
     return true;
 }
 
-/* True: the byte is dealt with. "\r\n" is one line break, and "\r" on an empty line is none. */
+/* Turns carriage returns into newlines; returns true if the byte was consumed. "\r\n" is one line
+ * break, and "\r" on an empty line is dropped. */
 static bool line_end(struct cli_terminal_text *t, unsigned char byte, struct buf *out)
 {
     const bool was_after_return = t->after_return;

@@ -1,9 +1,9 @@
-/* Text for people: safe for a terminal, ages, sizes, wrapping. */
+/* Formats text for users: escaping for terminals, ages, sizes, word wrapping. */
 #include <string.h>
 
 #include "agent/cli/cli_internal.h"
 
-/* One code point at p of n bytes: its length, or 0 when it is not UTF-8. */
+/* Decodes one code point from the n bytes at p. Returns its length, or 0 for invalid UTF-8. */
 static size_t decode(const unsigned char *p, size_t n, uint32_t *ret)
 {
     if (p[0] < 0x80) {
@@ -29,7 +29,7 @@ static size_t decode(const unsigned char *p, size_t n, uint32_t *ret)
     return len;
 }
 
-/* Would this code point do something else than take its place? */
+/* Is this a control, invisible or text-direction character? */
 static bool is_unsafe(uint32_t c)
 {
     return c < 0x20 || (c >= 0x7f && c < 0xa0) || c == 0x061c || (c >= 0x200b && c <= 0x200f) ||
@@ -139,7 +139,7 @@ size_t cli_text_width(struct str s)
 void cli_text_age(struct buf *out, int64_t now_us, int64_t then_us)
 {
     static const struct {
-        int64_t seconds; /* of one */
+        int64_t seconds; /* the unit's length */
         int64_t until;   /* the next bigger unit begins here */
         char unit;
     } steps[] = {

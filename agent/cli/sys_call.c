@@ -1,4 +1,4 @@
-/* One request to a node, one answer. */
+/* Helpers that send one request to a node and read its response. */
 #include <string.h>
 
 #include "agent/cli/sys_cli.h"

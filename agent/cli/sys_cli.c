@@ -1,4 +1,4 @@
-/* One call of `agent`: reads the command line, runs the command, prints. */
+/* The dispatcher: parses the command line and runs the command. */
 #include <fcntl.h>
 #include <string.h>
 #include <sys/ioctl.h>
@@ -77,7 +77,7 @@ static int cmd_help(struct cli_ctx *ctx)
     return cli_print(ctx, CLI_EXIT_OK);
 }
 
-/* main.c runs the daemon; here only its help is known. */
+/* main.c runs the daemon; this handler only prints the help of `agent serve`. */
 static int cmd_serve(struct cli_ctx *ctx)
 {
     cli_help_command(&cli_commands[CLI_SERVE], &ctx->out);
@@ -147,7 +147,7 @@ static int prepare(struct cli_ctx *ctx, struct err *e)
 {
     const struct cli_args *a = &ctx->args;
     struct winsize size = { .ws_col = 0 };
-    (void)ioctl(STDOUT_FILENO, TIOCGWINSZ, &size); /* no terminal: 0 */
+    (void)ioctl(STDOUT_FILENO, TIOCGWINSZ, &size); /* leaves 0 if stdout is not a terminal */
     ctx->tty_err = cli_is_tty(STDERR_FILENO);
     ctx->view = (struct cli_view){
         .out = &ctx->out,
@@ -161,7 +161,7 @@ static int prepare(struct cli_ctx *ctx, struct err *e)
         ctx->view.format = CLI_FORMAT_QUIET;
         ctx->yaml = false;
     }
-    /* These two need a node only for a backup of the cluster. */
+    /* backup and restore connect later, and only for a backup of the cluster. */
     const bool later =
         a->command == &cli_commands[CLI_BACKUP] || a->command == &cli_commands[CLI_RESTORE];
     if (rc == 0 && (a->command->groups & CLI_HAS_NODE) != 0 && !later) {

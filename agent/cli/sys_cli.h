@@ -1,5 +1,5 @@
 /*
- * sys_cli - what the commands share: the context of one call, HTTP to a node, the terminal.
+ * sys_cli - what the commands share: the context of one invocation, HTTP to a node, the terminal.
  */
 #ifndef AGENT_CLI_SYS_CLI_H
 #define AGENT_CLI_SYS_CLI_H
@@ -16,14 +16,15 @@
 #include "common/token.h"
 
 enum {
-    CLI_ANSWER_MAX = 64 * 1024 * 1024, /* bytes of an answer that is held in memory */
+    CLI_ANSWER_MAX = 64 * 1024 * 1024, /* bytes of a response that is held in memory */
     CLI_TARGET_MAX = 16 * 1024,        /* bytes of a path with its query */
-    CLI_CONNECT_MS = 5000,             /* for a connection, and again for its TLS handshake */
+    CLI_CONNECT_MS = 5000,             /* timeout to connect, and again for the TLS handshake */
     CLI_ADDR_CAP = 280,
     CLI_CONTEXT_CAP = STR_NAME_MAX + 2, /* a context's name, and the newline of its file */
 };
 
-/* AGENT_ADDR, AGENT_CA and AGENT_TOKEN, wherever they were found. "": it was not said. */
+/* The values of AGENT_ADDR, AGENT_CA and AGENT_TOKEN, from the environment or a file. "": not set.
+ */
 struct cli_access {
     char addr[CLI_ADDR_CAP];
     char ca[PATH_MAX];
@@ -32,128 +33,135 @@ struct cli_access {
 
 struct cli_ctx {
     struct cli_args args;
-    struct cli_access access; /* options win over it */
+    struct cli_access access; /* command-line options override these values */
     char host[256];
     uint16_t port;
-    char addr[CLI_ADDR_CAP];    /* for messages */
-    char token[TOKEN_TEXT_CAP]; /* "": none is shown */
+    char addr[CLI_ADDR_CAP];    /* "host:port", for messages */
+    char token[TOKEN_TEXT_CAP]; /* "": no token is sent */
     struct tls_context *tls;    /* NULL: plain HTTP */
-    const char *tls_name;       /* that the node's certificate must have; NULL: host */
-    unsigned answer_ms;         /* how long an answer may take; 0: for ever */
-    struct cli_http *http;      /* the connection of cli_call(); commands for a node have it */
-    const char *ca;             /* the file of authorities that was named, or NULL */
-    struct buf out;             /* what goes to stdout at the end */
+    const char *tls_name;       /* the name required in the node's certificate; NULL: host */
+    unsigned answer_ms;         /* timeout for a response; 0: none */
+    struct cli_http *http;      /* the connection for cli_call(); set if the command uses a node */
+    const char *ca;             /* path of the file of trusted CA certificates, or NULL */
+    struct buf out;             /* buffered output for stdout */
     struct cli_view view;       /* writes to out */
     cli_files_fn *files;        /* for `agent config check` */
     cli_scan_fn *scan;          /* for `agent doctor` */
     bool yaml;                  /* the JSON in out is printed as YAML */
-    size_t yaml_documents;      /* so many have been printed */
+    size_t yaml_documents;      /* the number of YAML documents printed so far */
     bool tty_err;
     bool warned_of_outdated;
-    bool closed; /* stdout takes no more: whatever goes on and on has to end */
+    bool closed; /* a write to stdout has failed: commands that loop must end */
 };
 
 /* ---- the context (sys_io.c, sys_connect.c) ---- */
 
 /* Prints "agent: TEXT" to stderr. Returns code. */
 int cli_fail(int code, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
-/* With -o yaml, the JSON in ctx->out becomes YAML. cli_print() does it by itself. */
+/* With -o yaml, converts the JSON in ctx->out to YAML. cli_print() calls this itself. */
 void cli_convert(struct cli_ctx *ctx);
 /* Writes ctx->out to stdout and empties it. Returns code, or CLI_EXIT_FAILED when it failed. */
 int cli_print(struct cli_ctx *ctx, int code);
-/* read() and write() that wait where somebody else has made the descriptor non-blocking: terminals
- * and pipes are shared. cli_write() writes all of it: 0 or -Exxx. */
+/* Like read() and write(), but they also wait on a non-blocking descriptor: another process may
+ * have set that flag on a shared terminal or pipe. cli_write() writes all bytes and returns 0 or
+ * -Exxx. */
 ssize_t cli_read(int fd, void *p, size_t n);
 int cli_write(int fd, const void *p, size_t n);
-/* For what a job wrote or got, on stdout or stderr: a terminal gets no commands from it. */
+/* Writes a job's untrusted data to stdout or stderr. On a terminal, control sequences other than
+ * colours are escaped. */
 int cli_write_foreign(int fd, struct str piece);
-/* The same for a log, output or payload on stdout: on a terminal no line overwrites another. */
+/* Like cli_write_foreign(), for a stored log, output or payload on stdout. On a terminal, a
+ * carriage return does not overwrite the line. */
 int cli_write_stored(struct str piece);
-/* A file that the user named; "-" is stdin. */
+/* Opens a file that the user named; "-" is stdin. */
 int cli_open_input(const char *file, int *ret_fd, struct err *e);
-/* All of it, as far as out's cap allows. */
+/* Appends the whole file ("-": stdin) to out. Fails if it exceeds the buffer's limit. */
 int cli_read_input(const char *file, struct buf *out, struct err *e);
-/* What --payload or --data says; when neither is there, otherwise. */
+/* Appends the payload given by --payload or --data, or the text `otherwise` if neither was given.
+ */
 int cli_read_payload(const struct cli_args *a, const char *otherwise, struct buf *out,
                      struct err *e);
-/* Has each --header the form "Name: value"? -EINVAL. */
+/* Checks that each --header has the form "Name: value". Returns 0 or -EINVAL. */
 int cli_check_headers(const struct cli_args *a, struct err *e);
-/* Prepares the connection to the node at addr; `from` names where that came from, for errors. The
- * authority and the token are those of the options, or else of ctx->access. */
+/* Prepares the connection to the node at addr. `from` names the address's source in error messages.
+ * The CA file and the token come from the options, or else from ctx->access. */
 int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct err *e);
 /* cli_connect() to the node that the options, the environment or the context name. */
 int cli_use_node(struct cli_ctx *ctx, struct err *e);
-/* Makes the text the token that requests show. -EINVAL: it is none. */
+/* Sets the token that requests send. Returns -EINVAL if the text is not a valid token. */
 int cli_use_token(struct cli_ctx *ctx, struct str text, const char *from, struct err *e);
-/* "auto", "always", "never" of --progress. -EINVAL. */
+/* Evaluates --progress ("auto", "always" or "never"). Returns 0 or -EINVAL. */
 int cli_wants_progress(const struct cli_ctx *ctx, bool *ret, struct err *e);
 
-/* ---- whose stdin is (sys_stdin.c) ---- */
+/* ---- deciding whether stdin is a payload (sys_stdin.c) ---- */
 
-/* May there be something for a command that waits? Not on a terminal, /dev/null, a closed one. */
+/* Should a command with --wait read stdin as its payload? Not if it is a terminal, /dev/null or
+ * closed. */
 bool cli_stdin_is_payload(void);
-/* A regular file that nobody has read from yet. Somewhere within a file is the list of a loop, or
- * the script that a shell reads. */
+/* Is stdin a regular file at offset 0? A partly read file is the input of a shell loop, or the
+ * script that the shell is running. */
 bool cli_stdin_is_fresh_file(void);
-/* Is stdin a pipe that only we read, and that brings something? It does in a shell's pipeline, and
- * when bytes come within a moment. The pipe of ssh or of a CI runner may be silent for ever. */
+/* Is stdin a pipe that only this process reads and that will deliver data? That is so in a shell
+ * pipeline, or if bytes arrive within a moment. A pipe from ssh or a CI runner may stay silent for
+ * ever. */
 bool cli_stdin_is_pipeline(void);
-/* Has a pipe or socket that was made for this command bytes that nobody has read? */
+/* Is stdin a pipe or socket, made for this command, that has unread bytes? */
 bool cli_stdin_is_ignored(void);
 
 /* ---- the progress line (sys_terminal.c) ---- */
 
 struct cli_progress {
     bool on;
-    bool tty;         /* one line that is redrawn; else lines */
-    bool shown;       /* something stands on the line */
-    bool taken;       /* a run's text without a newline stands there: it would be wiped out */
-    uint64_t next_us; /* not before */
+    bool tty;         /* redraw one line in place; false: print a new line each time */
+    bool shown;       /* a progress text is on the screen */
+    bool taken;       /* the line holds a run's unfinished output, which a redraw would erase */
+    uint64_t next_us; /* the earliest time of the next update */
 };
 
 void cli_progress_init(struct cli_progress *p, bool on);
 /* Is it time for a new text? */
 bool cli_progress_due(const struct cli_progress *p);
 void cli_progress_show(struct cli_progress *p, const char *text);
-/* This was written to fd: another one's line, when both are terminals, until it ends. */
+/* Notes that data was written to fd. If that leaves an unfinished line on the terminal, progress is
+ * not drawn until the line ends. */
 void cli_progress_wrote(struct cli_progress *p, int fd, struct str data);
-/* Takes the line away. */
+/* Erases the progress line. */
 void cli_progress_clear(struct cli_progress *p);
 bool cli_is_tty(int fd);
-/* Waits between two pictures. True: the user pressed q. */
+/* Waits between two screen refreshes. Returns true if the user pressed q. */
 bool cli_pause(int ms);
-/* Appends a line of stdin. A terminal shows the prompt, and not what is typed. */
+/* Appends a line from stdin to out. On a terminal it shows the prompt and turns echo off. */
 int cli_read_secret(const char *prompt, struct buf *out, struct err *e);
-/* One on which a line can be drawn again: not TERM=dumb, as in an editor's shell. */
+/* Is fd a terminal that can redraw a line? TERM=dumb, as in an editor's shell, cannot. */
 bool cli_can_redraw(int fd);
-/* "[#####     ]" of 20 columns. */
+/* Appends a progress bar of 20 columns, like "[#####     ]". */
 void cli_progress_bar(struct buf *out, uint64_t done, uint64_t total);
 
 /* ---- HTTP (uv_http.c, sys_dial.c) ---- */
 
-/* Connects to ctx->host, waiting. The error says how to start or name a node. */
+/* Connects to ctx->host; blocks. The error message says how to start a node or name another. */
 int cli_dial(const struct cli_ctx *ctx, int *ret_fd, struct err *e);
 
 struct cli_http; /* a connection to the node; connects when it is needed */
 
 /* Reads up to n bytes of a body into p: the count, 0 at the end, -Exxx with e set. */
 typedef ssize_t cli_source_fn(void *arg, void *p, size_t n, struct err *e);
-/* Takes a piece of an answer's body. 0, or -Exxx to stop. */
+/* Receives a chunk of a response body. Returns 0, or -Exxx to stop. */
 typedef int cli_sink_fn(void *arg, struct str data, struct err *e);
 
 struct cli_request {
     const char *method;
     const char *target;    /* path and query, escaped */
     const char *type;      /* Content-Type, or NULL */
-    const char *headers;   /* more lines, each with CRLF; or NULL */
-    struct str body;       /* when source is NULL */
+    const char *headers;   /* more header lines, each ending in CRLF; or NULL */
+    struct str body;       /* the body, if source is NULL */
     cli_source_fn *source; /* a streamed body */
     void *source_arg;
-    bool has_length; /* of the source; else chunked */
+    bool has_length; /* the source's length is known; false: chunked encoding */
     uint64_t length;
 };
 
-/* -ENOMEM. */
+/* Creates a connection object, but does not connect yet. Returns 0 or -ENOMEM. */
 int cli_http_new(const struct cli_ctx *ctx, struct cli_http **ret, struct err *e);
 struct cli_http *cli_http_free(struct cli_http *h); /* returns NULL */
 static inline void cli_http_cleanup(struct cli_http **h)
@@ -162,130 +170,143 @@ static inline void cli_http_cleanup(struct cli_http **h)
 }
 #define AUTO_HTTP __attribute__((cleanup(cli_http_cleanup)))
 
-/* Sends the request and reads the head of its answer: 0, then see cli_http_status(). A
- * connection that was kept alive and has gone meanwhile is made again for requests without a
- * source. -ECONNREFUSED and the like: nobody answers; -ECONNRESET, -EPIPE: lost on the way. */
+/* Sends the request and reads the response's head; after 0, see cli_http_status(). If a kept-alive
+ * connection turns out to be closed, a request without a source is sent again. Returns
+ * -ECONNREFUSED or similar if no node is reachable, and -ECONNRESET or -EPIPE if the connection
+ * broke. */
 int cli_http_request(struct cli_http *h, const struct cli_request *req, struct err *e);
-/* As cli_http_request(), but does not wait for the answer: pump until the head is there. */
+/* Like cli_http_request(), but does not wait for the response. Call cli_http_pump() to receive it.
+ */
 int cli_http_begin(struct cli_http *h, const struct cli_request *req, struct err *e);
-/* The answer's status, also when the connection broke since; 0 until its head has come. */
+/* Returns the response's status, even if the connection has broken since; 0 until the head has
+ * arrived. */
 int cli_http_status(const struct cli_http *h);
-struct str cli_http_location(const struct cli_http *h); /* the answer's header; may be empty */
-/* Whatever waits on this connection ends with -EINTR once there is something to read from fd. */
+struct str cli_http_location(const struct cli_http *h); /* the Location header; may be empty */
+/* Makes every wait on this connection end with -EINTR as soon as fd is readable. */
 void cli_http_stop_on(struct cli_http *h, int fd);
-/* For poll(2). When cli_http_pending() says so, pump without waiting for it. */
+/* The descriptor to poll(2). If cli_http_pending() is true, call cli_http_pump() without polling.
+ */
 int cli_http_fd(const struct cli_http *h);
 bool cli_http_pending(const struct cli_http *h);
-/* Gives the sink what has come in, without waiting: 1 the answer is over, 0 there may
- * be more, -Exxx. */
+/* Passes the data that has arrived to the sink, without blocking. Returns 1 when the response is
+ * complete, 0 if more may come, or -Exxx. */
 int cli_http_pump(struct cli_http *h, cli_sink_fn *sink, void *arg, struct err *e);
-/* The whole rest of the answer, waiting. */
+/* Passes the rest of the response to the sink; blocks until it is complete. */
 int cli_http_drain(struct cli_http *h, cli_sink_fn *sink, void *arg, struct err *e);
-/* Appends the whole rest to out. */
+/* Appends the rest of the response body to out; blocks. */
 int cli_http_body(struct cli_http *h, struct buf *out, struct err *e);
-/* Request and answer in one. *ret_status is set when all of it came. */
+/* Sends a request and appends the response body to `answer`. *ret_status is set only if the whole
+ * response arrived. */
 int cli_http_call(struct cli_http *h, const struct cli_request *req, struct buf *answer,
                   int *ret_status, struct err *e);
 
-/* ---- the environment (sys_env.c); before any thread ---- */
+/* ---- the environment (sys_env.c); call these before any thread is started ---- */
 
-/* Set and not empty, or NULL. */
+/* Returns the value of an environment variable, or NULL if it is unset or empty. */
 const char *cli_variable(const char *name);
-/* Fills a zeroed *ret from a context, the environment or the client's file; the head of sys_env.c
- * has their order. It may stay empty. */
+/* Fills a zeroed *ret from a saved context, the environment or ~/.config/agent/env, in the order
+ * given at the top of sys_env.c. *ret may stay empty. */
 int cli_access_find(const struct cli_args *a, struct cli_access *ret, struct err *e);
 int cli_access_from_variables(struct cli_access *ret, struct err *e);
-/* The name of the first of the three variables that is set, or NULL. */
+/* Returns the name of the first of AGENT_ADDR, AGENT_CA and AGENT_TOKEN that is set, or NULL. */
 const char *cli_access_variable(void);
-/* Appends ~/.config/agent, or the directory of a context (may be NULL) in it, and then `below`.
- * -ENOENT: there is no home; -EINVAL: the context's name is none. */
+/* Appends the path ~/.config/agent, or that of the context's directory if context is not NULL,
+ * followed by `below`. Returns -ENOENT if there is no home directory, -EINVAL for an invalid
+ * context name. */
 int cli_config_path(struct buf *ret, const char *below, const char *context, struct err *e);
-int cli_context_read(const char *name, struct cli_access *ret, struct err *e); /* -ENOENT */
-void cli_context_current(char dst[CLI_CONTEXT_CAP]);                           /* "": none is */
+int cli_context_read(const char *name, struct cli_access *ret, struct err *e); /* or -ENOENT */
+void cli_context_current(char dst[CLI_CONTEXT_CAP]); /* "": no current one */
 
-/* Saves ctx's node and token, with these authorities (PEM, or empty), as the current context
- * (sys_login.c). */
+/* Saves ctx's node and token and these CA certificates (PEM, or empty) as a context, and makes it
+ * the current one (sys_login.c). */
 int cli_context_save(const struct cli_ctx *ctx, const char *name, struct str authorities,
                      struct err *e);
-/* A new token, and its hash in *t (sys_token.c). -ENOMEM. */
+/* Generates a token: the text goes to `text` and its hash to *t (sys_token.c). Returns 0 or
+ * -ENOMEM. */
 int cli_token_make(struct token *t, char text[TOKEN_TEXT_CAP]);
 
-/* ---- one request, one answer (sys_call.c) ---- */
+/* ---- single requests (sys_call.c) ---- */
 
-/* Appends "/v1/jobs/", the name escaped, "/runs". */
+/* Appends before, the URL-escaped name, and after; e.g. "/v1/jobs/" NAME "/runs". */
 void cli_target(struct buf *target, const char *before, struct str name, const char *after);
 /* Appends a parameter to the query; nothing when value is NULL. */
 void cli_target_add(struct buf *target, const char *name, const char *value);
 /* Appends the option's value as a parameter of the same name; nothing when it was not given. */
 void cli_target_option(const struct cli_ctx *ctx, struct buf *target, const char *option);
 
-/* A JSON answer with a 2xx status; anything else is an error whose sentence is the server's. body
- * may be empty. ret_doc may be NULL; *ret_status (may be NULL) is set whenever an answer came. */
+/* Sends a request and parses its JSON response. A status other than 2xx is an error with the
+ * server's message. body may be empty and ret_doc NULL. *ret_status (may be NULL) is set whenever a
+ * response arrived. */
 int cli_call(struct cli_ctx *ctx, const char *method, const char *target, struct str body,
              struct json_doc **ret_doc, int *ret_status, struct err *e);
 int cli_get(struct cli_ctx *ctx, const char *target, struct json_doc **ret_doc, struct err *e);
-/* As cli_call(), with a type and headers of its own. */
+/* Like cli_call(), but the caller supplies the whole request, with Content-Type and headers. */
 int cli_call_as(struct cli_ctx *ctx, const struct cli_request *req, struct json_doc **ret_doc,
                 int *ret_status, struct err *e);
-/* Gives the sink what a 200 brings, as it comes; anything else is an error as above. *ret_status: 0
- * when no answer came. */
+/* Streams the body of a 200 response to the sink. Any other status is an error with the server's
+ * message. *ret_status is 0 if no response arrived. */
 int cli_stream(struct cli_ctx *ctx, const struct cli_request *req, cli_sink_fn *sink, void *arg,
                int *ret_status, struct err *e);
 /* Gets a document and prints what view makes of it. Returns the exit code. */
 int cli_show(struct cli_ctx *ctx, const char *target,
              void (*view)(struct cli_view *v, const struct json *root));
-/* Appends the nodes that an answer names as "partial": it says nothing of them. */
+/* Appends the names in a response's "partial" list: the nodes whose data the response lacks. */
 void cli_silent_nodes(struct buf *names, const struct json *root);
 
-/* The whole run id that was meant by `word`: an id, the beginning or end of one, the name of a job
- * or an image, or "last". cap is at least 64. */
+/* Resolves `word` to a full run id. It may be an id, the beginning or end of an id, the name of a
+ * job or an image, or "last". cap must be at least 64. */
 int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap, struct err *e);
 
-/* One request about the worker that `word` means: its id, or the beginning or end of it
- * (sys_workers.c). The answer is the worker. */
+/* Sends a request about the worker whose id is, begins with or ends with `word` (sys_workers.c).
+ * The response describes the worker. */
 int cli_call_worker(struct cli_ctx *ctx, const char *method, const char *word,
                     struct json_doc **ret_doc, struct err *e);
 
-/* The chain that a run is in (sys_chain.c): {"runs": [each with its "depth"], "more": false}. */
+/* Fetches the chain of runs that `run` belongs to: its first cause and all that followed
+ * (sys_chain.c). *ret is {"runs": [each with its "depth"], "more": false}. */
 int cli_chain(struct cli_ctx *ctx, const struct json *run, struct json_doc **ret, struct err *e);
 
-/* Pushes the image of ref's digest, whose blobs the archive has as an OCI layout does, under ref's
- * tag if it has one (sys_push.c). An index goes with those of its platforms that are there. */
+/* cli_push_stored() pushes the image with ref's digest from an archive that stores blobs like an
+ * OCI layout, and tags it if ref has a tag (sys_push.c). An index is pushed with those platforms
+ * that the archive has. */
 struct cli_archive;
 struct image_ref;
 int cli_push_stored(struct cli_ctx *ctx, struct cli_archive *archive, const struct image_ref *ref,
                     struct err *e);
 
-/* Unpacks the tar file at that target into dir (sys_unpack.c). Returns the exit code. */
+/* Downloads the tar file at `target` and unpacks it into dir (sys_unpack.c). Returns the exit code.
+ */
 int cli_unpack(struct cli_ctx *ctx, const char *target, const char *dir);
 
 /* ---- long lists (sys_pages.c) ---- */
 
 struct cli_pages {
-    const char *target; /* "/v1/runs?job=x" */
-    const char *key;    /* "runs" */
+    const char *target; /* the list's path and query, e.g. "/v1/runs?job=x" */
+    const char *key;    /* the response's member with the array, e.g. "runs" */
     uint64_t limit;     /* 0: all */
     void (*view)(struct cli_view *v, const struct json *list);
 };
 typedef int cli_page_fn(struct cli_ctx *ctx, const struct json *root, void *arg, struct err *e);
-/* Gives fn each page; only the first may be empty. 0: that was all; 1: there is more than the
- * limit; -Exxx, also fn's. */
+/* Calls fn with each page; only the first page may be empty. Returns 0 at the end of the list, 1 if
+ * there is more than the limit, or -Exxx from a request or from fn. */
 int cli_each_page(struct cli_ctx *ctx, const struct cli_pages *p, cli_page_fn *fn, void *arg,
                   struct err *e);
-/* Both return the exit code. When they cut a list and the user has named no limit, they say so on
- * stderr. cli_show_list() is cli_show() for an answer with "more"; advice: how to see the rest. */
+/* Print a list and return the exit code. If the list is truncated and the user gave no --limit,
+ * both say so on stderr. cli_show_list() makes a single request and reads the response's "more";
+ * advice says how to see the rest. */
 int cli_show_pages(struct cli_ctx *ctx, const struct cli_pages *p);
 int cli_show_list(struct cli_ctx *ctx, const char *target,
                   void (*view)(struct cli_view *v, const struct json *root), const char *advice);
 void cli_warn_of_partial(const struct json *root);
 
-/* POSTs to /v1/runs/RUN/VERB, with /current behind it for --current, and prints the run. False: it
- * was refused, and stderr says why under the name `shown`. */
+/* POSTs to /v1/runs/RUN/VERB (plus /current with --current) and prints the run. Returns false after
+ * it has printed the error, in which the run is called `shown`. */
 bool cli_run_post(struct cli_ctx *ctx, const char *run, const char *shown, const char *verb);
-/* Says once that a run keeps an older revision or image, if the answer has "outdated". */
+/* If the response has "outdated", warns once that the run keeps an older revision or image. */
 void cli_warn_of_outdated(struct cli_ctx *ctx, const struct json *run);
 
-/* POSTs to /v1/nodes/NODE + what and says in what state the node is. Returns the exit code. */
+/* POSTs to /v1/nodes/NODE followed by `what`, and prints the node's state. Returns the exit code.
+ */
 int cli_node_post(struct cli_ctx *ctx, struct str node, const char *what, struct str body);
 
 /* ---- commands; each returns the exit code ---- */
@@ -343,21 +364,22 @@ int cli_cmd_restore(struct cli_ctx *ctx);
 int cli_cmd_doctor(struct cli_ctx *ctx);
 int cli_cmd_config(struct cli_ctx *ctx);
 
-/* The libraries that are linked, by name, each with its version (sys_dependencies.c). */
+/* Calls fn with the name and version of each linked library (sys_dependencies.c). */
 void cli_dependencies(void (*fn)(void *arg, const char *name, const char *version), void *arg);
 
-/* Follows a submitted run to its end (sys_wait.c): the run's streams to stdout and stderr. Returns
+/* Waits for a submitted run to end, and copies its stdout and stderr to ours (sys_wait.c). Returns
  * the run's exit code. */
 int cli_wait_run(struct cli_ctx *ctx, const char *id, struct cli_progress *progress);
-/* The headers of a command's nth submit, from 0: its key, and the run and trace that it is in. */
+/* Appends the headers for the command's nth submit (from 0): the idempotency key, the parent run
+ * and the trace context. */
 int cli_submit_headers(const struct cli_ctx *ctx, unsigned nth, struct buf *headers, struct err *e);
 enum { CLI_BATCH_MAX = 100000, CLI_BATCH_FAILED_MAX = 101 };
-/* Shows the results of a batch as they come (sys_batch_wait.c). lines: its input; signals: a
- * signalfd that cancels it. Returns how many runs failed, up to CLI_BATCH_FAILED_MAX, or a higher
- * exit code. */
+/* Prints the results of a batch as they arrive (sys_batch_wait.c). lines is the batch's input;
+ * signals is a signalfd that cancels the batch. Returns the number of failed runs, at most
+ * CLI_BATCH_FAILED_MAX, or a higher exit code. */
 int cli_wait_batch(struct cli_ctx *ctx, const char *id, struct str lines, int signals,
                    struct cli_progress *progress);
-/* submit --each, --count (sys_batch.c). Returns the exit code. */
+/* Implements `submit --each` and `submit --count` (sys_batch.c). Returns the exit code. */
 int cli_submit_batch(struct cli_ctx *ctx, bool waits, struct cli_progress *progress);
 
 #endif

@@ -1,4 +1,4 @@
-/* Which node a command talks to, and with which token and authorities. */
+/* Chooses the node that a command talks to, its token, and the trusted certificate authorities. */
 #include <errno.h>
 #include <fcntl.h>
 
@@ -13,7 +13,7 @@
 int cli_use_token(struct cli_ctx *ctx, struct str text, const char *from, struct err *e)
 {
     text = str_trim(text);
-    int rc = token_text_check(text); /* the text itself is never shown */
+    int rc = token_text_check(text); /* error messages must never contain the token */
     if (rc == -EILSEQ) {
         return err_say(e, -EINVAL, "%s: the token is mistyped: its check does not fit", from);
     }
@@ -46,7 +46,8 @@ static int set_token(struct cli_ctx *ctx, struct err *e)
     return rc;
 }
 
-/* What the node's certificate is held against: the named file, or the system's list. */
+/* Sets up TLS if it is wanted. The node's certificate is verified against the file `ca`, or else
+ * the system's CA bundle. */
 static int set_tls(struct cli_ctx *ctx, const char *ca, enum cli_scheme scheme, struct err *e)
 {
     AUTO_BUF struct buf pem = BUF_INIT((size_t)4 * 1024 * 1024);
@@ -80,7 +81,7 @@ static int set_pin(struct cli_ctx *ctx, const char *pin, struct err *e)
                          "--tls-pin: a pin is the 32 hex digits that 'agent key show' prints");
 }
 
-/* TLS is spoken when the address begins with https://, or has no scheme and an authority is named.
+/* TLS is used if the address begins with https://, or if it has no scheme and a CA file is given.
  */
 int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct err *e)
 {
@@ -92,7 +93,7 @@ int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct 
     }
     cli_addr_format(ctx->host, ctx->port, ctx->addr, sizeof(ctx->addr));
     ctx->ca = ca != NULL ? ca : ctx->access.ca[0] != '\0' ? ctx->access.ca : NULL;
-    /* A node that was saved with TLS is not spoken to without it, unless --node says http://. */
+    /* A node that was saved with https:// keeps using TLS, unless --node says http://. */
     if (scheme == CLI_SCHEME_NONE && cli_addr_same(addr, ctx->access.addr) &&
         str_starts(str_of(ctx->access.addr), "https://")) {
         scheme = CLI_SCHEME_HTTPS;

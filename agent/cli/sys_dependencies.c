@@ -1,5 +1,5 @@
-/* What is linked into this binary, as each library says itself: a static binary is not mended by
- * the system's updates, so that its owner has to be able to ask. */
+/* The versions of the linked libraries, as they report them. System updates do not patch a static
+ * binary, so its operator needs a way to list them. */
 #include <MQTTAsync.h>
 #include <gnu/libc-version.h>
 #include <http_parser.h>
@@ -42,7 +42,7 @@ void cli_dependencies(void (*fn)(void *arg, const char *name, const char *versio
                    sc != NULL ? sc->minor : 0, sc != NULL ? sc->micro : 0);
     fn(arg, "glibc", gnu_get_libc_version());
     fn(arg, "http-parser", text[0]);
-    fn(arg, "inih", version_inih); /* it has no function for it: asked when this was built */
+    fn(arg, "inih", version_inih); /* inih has no version function: recorded at build time */
     fn(arg, "libarchive", "none"); /* not linked; programs may still look the name up */
     fn(arg, "libseccomp", text[2]);
     fn(arg, "libuv", loop_uv_version());

@@ -1,6 +1,6 @@
 /*
- * A socket to the node. The HTTP client would look the name up on a pool thread, and a command must
- * stay one thread: it forks, and it blocks signals to read them from a descriptor.
+ * Connects a socket to the node. The HTTP client would resolve the name on a pool thread, but a
+ * command must stay single-threaded: it forks, and it blocks signals to read them from a signalfd.
  */
 #include <errno.h>
 #include <netdb.h>
@@ -38,7 +38,7 @@ static int connect_one(const struct addrinfo *a, int *ret_fd)
         }
     }
     int on = 1;
-    /* A machine that is gone says nothing, and a run may be silent for hours. */
+    /* TCP keep-alive tells a machine that is gone from a run that is silent for hours. */
     static const struct {
         int name, value;
     } keep[] = { { TCP_KEEPIDLE, 20 }, { TCP_KEEPINTVL, 5 }, { TCP_KEEPCNT, 4 } };

@@ -1,13 +1,13 @@
 /*
- * Where a client finds its node, authority and token: in three variables, or in a file that holds
- * them. The first of these counts, and nothing is taken from the others, because a token is for the
- * node that is named beside it:
+ * Finds the client's node address, CA file and token: AGENT_ADDR, AGENT_CA and AGENT_TOKEN, in the
+ * environment or in a file. The first source that exists is used, and nothing is taken from the
+ * others, because a token is meant only for the node that is named with it:
  *
- *   --context NAME     ~/.config/agent/contexts/NAME/env
- *   the environment    any of the three variables
- *   AGENT_CONTEXT      as --context
- *   the current one    whose name is in ~/.config/agent/context
- *   a file by hand     ~/.config/agent/env
+ *   --context NAME        ~/.config/agent/contexts/NAME/env
+ *   the environment       if any of the three variables is set
+ *   AGENT_CONTEXT         like --context
+ *   the current context   whose name is in ~/.config/agent/context
+ *   a hand-written file   ~/.config/agent/env
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -47,7 +47,7 @@ int cli_config_path(struct buf *ret, const char *below, const char *context, str
     return rc == 0 ? 0 : err_set(e, -ENAMETOOLONG, "the path of ~/.config/agent");
 }
 
-/* Stores one variable. The path of an authority's file may be relative to dir. */
+/* Stores one variable in *to. A relative AGENT_CA is resolved against dir. */
 static int take(struct cli_access *to, struct str name, struct str text, const char *dir,
                 struct err *e)
 {
@@ -68,7 +68,7 @@ static int take(struct cli_access *to, struct str name, struct str text, const c
     return rc == 0 ? 0 : err_say(e, -EINVAL, "%.*s is too long", STR_ARG(name));
 }
 
-/* A line as a shell would take it: [export] NAME=VALUE ... [# comment] */
+/* Parses a line in shell syntax: [export] NAME=VALUE ... [# comment] */
 static int take_line(struct cli_access *to, struct str line, const char *dir, struct err *e)
 {
     int rc = 0;
@@ -92,7 +92,7 @@ static int take_line(struct cli_access *to, struct str line, const char *dir, st
     return rc;
 }
 
-/* Reads the file of a context, or with NULL the one that is written by hand. */
+/* Reads a context's file, or ~/.config/agent/env if context is NULL. */
 static int read_file(const char *context, struct cli_access *ret, struct err *e)
 {
     AUTO_BUF struct buf dir = BUF_INIT(PATH_MAX);
@@ -172,7 +172,7 @@ int cli_access_find(const struct cli_args *a, struct cli_access *ret, struct err
     }
     int rc = cli_context_read(current, ret, e);
     if (rc == 0 && node != NULL && !cli_addr_same(node, ret->addr)) {
-        mem_wipe(ret, sizeof *ret); /* that node may be of another cluster */
+        mem_wipe(ret, sizeof *ret); /* --node may be in another cluster: do not send it the token */
     }
     return rc;
 }

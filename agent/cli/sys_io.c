@@ -64,7 +64,7 @@ void cli_convert(struct cli_ctx *ctx)
     if (rc == 0) {
         buf_reset(&ctx->out);
         (void)buf_addstr(&ctx->out, buf_str(&yaml));
-    } else if (rc != -EINVAL) { /* a sentence stays what it is */
+    } else if (rc != -EINVAL) { /* -EINVAL: plain text, which is printed unchanged */
         ctx->out.error = rc;
     }
 }

@@ -1,4 +1,4 @@
-/* Lists that come in pages: each is printed before the next one is asked for. */
+/* Paginated lists: each page is printed before the next one is requested. */
 #include <errno.h>
 #include <string.h>
 #include <unistd.h>
@@ -7,7 +7,7 @@
 
 enum { PAGE = 1000 };
 
-/* A list that may lack runs says so. */
+/* Warns that the list may lack the runs of the nodes in the response's "partial". */
 void cli_warn_of_partial(const struct json *root)
 {
     AUTO_BUF struct buf names = BUF_INIT(1024);
@@ -64,7 +64,7 @@ int cli_each_page(struct cli_ctx *ctx, const struct cli_pages *p, cli_page_fn *f
 
 struct showing {
     const struct cli_pages *pages;
-    struct json_w json; /* -o json: the one document that all pages are */
+    struct json_w json; /* with -o json, all pages are merged into this one document */
     bool begun;
 };
 
@@ -75,7 +75,8 @@ static void members_write(struct json_w *w, const struct json *root, const char 
     }
 }
 
-/* A page as a document of its own. Without the line of its key it continues the page before. */
+/* Returns a page as YAML. Later pages omit the line with the list's key, so that they continue the
+ * first page's document. */
 static struct str page_as_yaml(struct cli_ctx *ctx, const struct showing *s,
                                const struct json *root)
 {

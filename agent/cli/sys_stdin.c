@@ -1,4 +1,4 @@
-/* Whose is stdin? A payload for `submit`, or something that the caller goes on reading. */
+/* Decides whether stdin is a payload for `submit`, or input that the calling shell still needs. */
 #include <dirent.h>
 #include <fcntl.h>
 #include <poll.h>
@@ -33,8 +33,8 @@ static bool is_same(const struct stat *a, const struct stat *b)
     return a->st_dev == b->st_dev && a->st_ino == b->st_ino;
 }
 
-/* Has the process that started us the same stdin? Then it may read on: the lines of a loop, or the
- * script that it carries out. `unknown` is the answer when we may not look at that process. */
+/* Does the parent process have the same stdin? Then it may go on reading it: the lines of a loop,
+ * or its script. Returns `unknown` if the parent cannot be inspected. */
 static bool parent_has(const struct stat *own, bool unknown)
 {
     char path[48];
@@ -43,8 +43,8 @@ static bool parent_has(const struct stat *own, bool unknown)
     return stat(path, &its) == 0 ? is_same(&its, own) : unknown;
 }
 
-/* Has this process the pipe open for writing? A shell's child has it at another descriptor before
- * it moves it to stdout. */
+/* Does the process have the pipe open for writing? All descriptors are checked, because a shell's
+ * child has the pipe at another one before it moves it to stdout. */
 static bool writes_to(struct str pid, const struct stat *pipe)
 {
     char path[48];
@@ -56,13 +56,13 @@ static bool writes_to(struct str pid, const struct stat *pipe)
     }
     for (const struct dirent *d; !found && (d = readdir(dir)) != NULL;) {
         struct stat st;
-        /* The mode of the link is the mode in which the file was opened. */
+        /* The permissions of the /proc link show the mode in which the file was opened. */
         found = fstatat(dirfd(dir), d->d_name, &st, 0) == 0 && is_same(&st, pipe) &&
                 fstatat(dirfd(dir), d->d_name, &st, AT_SYMLINK_NOFOLLOW) == 0 &&
                 (st.st_mode & S_IWUSR) != 0;
     }
     (void)closedir(dir);
-    /* It may have moved the pipe while we read the list. */
+    /* The process may have moved the pipe to stdout while its descriptors were being listed. */
     struct stat out;
     (void)snprintf(path, sizeof(path), "/proc/%.*s/fd/1", STR_ARG(str_slice(pid, 0, 20)));
     return found || (stat(path, &out) == 0 && is_same(&out, pipe));
@@ -97,8 +97,8 @@ static bool has_bytes_within(int ms)
     return poll(&p, 1, ms) > 0 && ioctl(STDIN_FILENO, FIONREAD, &bytes) == 0 && bytes > 0;
 }
 
-/* A shell leaves the writing to a child. A parent that writes itself may never close the pipe, and
- * each child that it forks has the pipe for a moment. */
+/* Does a sibling process write to the pipe, as in a shell pipeline? False if the parent itself
+ * writes: it may never close the pipe, and each child that it forks holds the pipe for a moment. */
 static bool a_sibling_writes_to(const struct stat *pipe)
 {
     char parent[24];
@@ -113,7 +113,7 @@ bool cli_stdin_is_pipeline(void)
     if (fstat(STDIN_FILENO, &st) != 0 || !is_own_pipe(&st)) {
         return false;
     }
-    /* A pipe that is silent and open may have a slow writer. That is our own child in `agent submit
+    /* An open but empty pipe may have a slow writer: a sibling, or our own child in `agent submit
      * JOB < <(command)`. */
     if (poll(&p, 1, 0) == 0 && (a_sibling_writes_to(&st) || a_child_writes_to(getpid(), &st))) {
         return true;
@@ -128,5 +128,6 @@ bool cli_stdin_is_ignored(void)
         parent_has(&st, false)) {
         return false;
     }
-    return has_bytes_within(is_own_pipe(&st) ? 0 : WRITER_BEGINS_MS); /* we wait once */
+    /* For a pipe of our own, cli_stdin_is_pipeline() has already waited. */
+    return has_bytes_within(is_own_pipe(&st) ? 0 : WRITER_BEGINS_MS);
 }

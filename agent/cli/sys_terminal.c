@@ -1,4 +1,4 @@
-/* The terminal: keys, a hidden line, the progress line. */
+/* Terminal handling: key presses, input without echo, the progress line. */
 #include <errno.h>
 #include <poll.h>
 #include <signal.h>
@@ -23,8 +23,8 @@ bool cli_can_redraw(int fd)
     return cli_is_tty(fd) && term != NULL && term[0] != '\0' && strcmp(term, "dumb") != 0;
 }
 
-/* Keys come one by one only while we wait here, so whoever ends the program at another time finds
- * the terminal as it was. Ctrl-C is a key like others meanwhile. */
+/* The terminal is in raw mode only during this wait, so a kill at any other time leaves it intact.
+ * Ctrl-C is read as a key, and raised as SIGINT after the mode is restored. */
 bool cli_pause(int ms)
 {
     enum { CTRL_C = 3 };
@@ -33,7 +33,7 @@ bool cli_pause(int ms)
     uint64_t end = sys_mono_us() + (uint64_t)ms * 1000;
     char key = '\0';
     if (tcgetpgrp(STDIN_FILENO) != getpgrp() || tcgetattr(STDIN_FILENO, &before) != 0) {
-        sys_sleep_ms((uint64_t)ms); /* no terminal, or another one's */
+        sys_sleep_ms((uint64_t)ms); /* no terminal, or we are in the background */
         return false;
     }
     struct termios keys = before;
@@ -53,7 +53,7 @@ bool cli_pause(int ms)
     return key == 'q' || key == 'Q';
 }
 
-/* Ctrl-C ends the line like Enter, so that the terminal shows keys again before the signal. */
+/* Ctrl-C ends the line like Enter, so that echo is restored before SIGINT is raised. */
 int cli_read_secret(const char *prompt, struct buf *out, struct err *e)
 {
     enum { CTRL_C = 3 };

@@ -1,10 +1,10 @@
 /*
  * Blocking requests to a node: common/loop/http_client on a private loop, which runs only inside
- * these functions. The client has no time-outs here, since they would also count the time that the
- * command spends on its input and output; wait_until() has them.
+ * these functions. The client's own timeouts are off by default, since they would also count the
+ * time that the command spends on its input and output; wait_until() enforces the timeouts.
  *
- * An early answer (413, 422, …) ends the sending: a node that has refused a payload need not
- * swallow it.
+ * An early response (413, 422, …) stops the upload, so a node that has refused a payload does not
+ * have to read it.
  */
 #include <errno.h>
 #include <poll.h>
@@ -16,10 +16,11 @@
 #include "common/sys/sys.h"
 
 enum {
-    STALL_MS = 60 * 1000,   /* for the node to take a chunk of the request */
-    ANSWER_MS = 300 * 1000, /* for the head of an answer */
+    STALL_MS = 60 * 1000,   /* timeout for the node to accept a chunk of the request */
+    ANSWER_MS = 300 * 1000, /* timeout for the head of a response */
     CHUNK_MAX = 128 * 1024,
-    PUMP_MAX = 64 * 1024, /* for a slow sink, until the caller can look for signals */
+    /* bytes per pump, so that the caller can check signals despite a slow sink */
+    PUMP_MAX = 64 * 1024,
 };
 
 struct cli_http {
@@ -28,24 +29,25 @@ struct cli_http {
     struct loop loop;
     struct http_client *client;
     int dialed;  /* a socket that the client has not taken yet, or -1 */
-    int stop_fd; /* -1: nothing ends a wait */
-    /* Of the latest request: */
-    struct http_call *call; /* NULL once it has ended */
-    bool reused;            /* it went over a kept connection */
-    int status;             /* 0 until the head has come */
+    int stop_fd; /* a wait ends when this is readable; -1: none */
+    /* State of the latest request: */
+    struct http_call *call; /* NULL once the request has ended */
+    bool reused;            /* the request used a kept-alive connection */
+    int status;             /* 0 until the response's head has arrived */
     int rc;                 /* how the call ended */
     bool paused;
     size_t pumped; /* bytes, since cli_http_pump() was called */
     struct err why;
-    bool warned; /* of nodes that lack a write: once is enough */
+    bool warned; /* the warning about nodes that missed a write has been printed */
     struct buf location;
-    cli_sink_fn *sink; /* NULL: the call pauses behind its head */
+    cli_sink_fn *sink; /* NULL: the call pauses after the response's head */
     void *sink_arg;
-    sighandler_t sigpipe; /* the command's own handling, for the sink */
+    sighandler_t sigpipe; /* the command's SIGPIPE handler, restored while the sink runs */
     char chunk[CHUNK_MAX];
 };
 
-/* libuv writes to sockets with write(), and SIGPIPE must still end a command whose reader left. */
+/* SIGPIPE is ignored while libuv runs, because it uses write() on sockets. It is restored
+ * afterwards, so that a closed stdout still ends the command. */
 static void sigpipe_restore(sighandler_t *before)
 {
     (void)signal(SIGPIPE, *before);
@@ -156,7 +158,7 @@ static void on_done(void *arg, struct http_call *call, int rc, int status, const
 {
     struct cli_http *h = arg;
     const char *addr = h->ctx->addr;
-    const char *colon = strstr(why, ": "); /* the cause follows host and stage */
+    const char *colon = strstr(why, ": "); /* why is "host and stage: cause" */
     const char *cause = colon != NULL ? colon + 2 : why;
 
     h->call = NULL;
@@ -179,7 +181,8 @@ static void on_done(void *arg, struct http_call *call, int rc, int status, const
     }
 }
 
-/* Does all that needs no waiting. Afterwards the loop's descriptor shows when there is more. */
+/* Runs the loop until it would block. After that, the loop's descriptor becomes readable when there
+ * is more work. */
 static void run_loop(struct cli_http *h)
 {
     while (uv_run(&h->uv, UV_RUN_NOWAIT) != 0 && uv_backend_timeout(&h->uv) == 0) {
@@ -210,7 +213,8 @@ static int outcome(const struct cli_http *h, struct err *e)
 
 enum goal { SENT, ANSWERED };
 
-/* Waits until what was written has left, or for the answer's head. An answer ends either wait. */
+/* Waits until the written data has been sent (SENT), or until the response's head has arrived. A
+ * response ends either wait. */
 static int wait_until(struct cli_http *h, enum goal goal, struct err *e)
 {
     int rc = 0;
@@ -229,7 +233,8 @@ static int wait_until(struct cli_http *h, enum goal goal, struct err *e)
                         : err_say(e, rc, "the node at %s does not answer", h->ctx->addr);
 }
 
-/* Writes the body chunk by chunk, each when the one before has left. UINT64_MAX: to its end. */
+/* Sends `left` bytes of the body, one chunk at a time. With UINT64_MAX it sends until the source
+ * ends. */
 static int stream_body(struct cli_http *h, const struct cli_request *req, uint64_t left,
                        struct err *e)
 {
@@ -286,15 +291,15 @@ int cli_http_begin(struct cli_http *h, const struct cli_request *req, struct err
     };
     IGNORE_SIGPIPE;
 
-    h->call = http_call_cancel(h->call); /* the last answer may not have been read to its end */
+    h->call = http_call_cancel(h->call); /* the last response may be partly unread */
     h->dialed = fd_close(h->dialed);
     h->status = h->rc = 0;
     h->sink = NULL;
     h->paused = false;
     buf_reset(&h->location);
-    run_loop(h); /* notices a kept connection that the node has closed */
+    run_loop(h); /* detects a kept-alive connection that the node has closed */
     h->reused = http_client_stats(h->client)->idle != 0;
-    /* Both may come from an archive or from an earlier answer. */
+    /* Target and type are untrusted: they may come from an archive or an earlier response. */
     if (!str_is_printable(str_of(req->target)) || strchr(req->target, ' ') != NULL ||
         !str_is_printable(str_of(req->type))) {
         return err_say(e, -EINVAL, "the request's path or type has a character that HTTP forbids");
@@ -319,7 +324,8 @@ int cli_http_request(struct cli_http *h, const struct cli_request *req, struct e
         if (rc != 0) {
             h->call = http_call_cancel(h->call);
         }
-        /* Closed between two requests: nothing of this one was looked at. */
+        /* Retry only if the node closed a kept-alive connection between requests, and so never saw
+         * this one. */
         if (!h->reused || req->source != NULL || (rc != -EPIPE && rc != -ECONNRESET)) {
             return rc;
         }

@@ -1,10 +1,10 @@
 /*
  * cli_ca - the list of certificates that an authority has issued: the file `issued` beside its key.
- * Pure.
+ * Pure. Each line has this form:
  *
  *   SERIAL NAME until=2027-01-31T00:00:00Z by=SERIAL [revoked=2026-12-01T10:00:00Z]
  *
- * by: the authority's own serial number, for during a rotation there are two.
+ * `by` is the serial number of the issuing authority; during a rotation there are two authorities.
  */
 #ifndef AGENT_CLI_ADMIN_CLI_CA_H
 #define AGENT_CLI_ADMIN_CLI_CA_H
@@ -28,7 +28,7 @@ struct cli_ca_entry {
     char name[CLI_CA_NAME_CAP];
     char by[CLI_CA_SERIAL_CAP];
     int64_t until_s;   /* seconds since 1970 */
-    int64_t revoked_s; /* 0: it is not */
+    int64_t revoked_s; /* 0: not revoked */
 };
 
 struct cli_ca_list {
@@ -36,14 +36,15 @@ struct cli_ca_list {
     size_t len, cap;
 };
 
-/* "issued:LINE: what is wrong". -EINVAL, -E2BIG, -ENOMEM; *ret is then empty. */
+/* Parses the file. On -EINVAL, -E2BIG or -ENOMEM, *ret is empty and e says "issued:LINE: what is
+ * wrong". */
 int cli_ca_parse(struct str text, struct cli_ca_list *ret, struct err *e);
-/* -ENOMEM, -E2BIG. */
+/* Appends an entry. Returns 0, -ENOMEM or -E2BIG. */
 int cli_ca_add(struct cli_ca_list *list, const struct cli_ca_entry *entry, struct err *e);
-/* Removes what this authority issued. */
+/* Removes the entries that the authority with the serial number `by` issued. */
 void cli_ca_drop(struct cli_ca_list *list, const char *by);
-/* Marks as revoked what has this name, or a serial number that begins so (at least 8 digits), and
- * is not yet. How many. */
+/* Revokes the entries whose name is `which`, or whose serial number begins with it (at least 8
+ * digits). Returns how many were newly revoked. */
 size_t cli_ca_revoke(struct cli_ca_list *list, struct str which, int64_t now_s);
 void cli_ca_write(const struct cli_ca_list *list, struct buf *out);
 void cli_ca_release(struct cli_ca_list *list);

@@ -1,5 +1,6 @@
-/* `agent backup`: a copy of the node's data while it runs. SQLite's own online backup makes each
- * database a consistent one; files beside them are written once and renamed, so each is whole. */
+/* `agent backup`: copies the node's data while the node runs. SQLite's online backup gives a
+ * consistent copy of each database. The other files are written once and then renamed, so each is
+ * complete. */
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -26,19 +27,19 @@ struct backup {
     struct settings settings;
     struct digest_ctx *hash;
     int out;
-    char file[SETTINGS_PATH_MAX + 8]; /* what is being written */
-    char copy[SETTINGS_PATH_MAX + 8]; /* a database's copy, beside it */
+    char file[SETTINGS_PATH_MAX + 8]; /* path of the unfinished archive */
+    char copy[SETTINGS_PATH_MAX + 8]; /* path of a database's temporary copy */
     uint64_t bytes;
     unsigned entries;
-    bool own_key; /* the node's own, which opens its secrets, is in it */
+    bool own_key; /* the archive has the node's own key for secrets */
     bool of_cluster;
-    struct buf summary; /* what a backup of the cluster has */
-    unsigned missing;   /* images that it lacks */
+    struct buf summary; /* the record counts of a cluster backup, as text */
+    unsigned missing;   /* the number of images that were left out */
     char buf[BACKUP_BUF];
 };
 
-/* What a signal has to take away: files that were made here, or NULL. The next backup would be
- * refused because of them. */
+/* The temporary files that the signal handler removes, or NULL. If they stayed, the next backup
+ * would fail. */
 static const char *volatile made[2];
 
 static void on_signal(int number)
@@ -48,7 +49,7 @@ static void on_signal(int number)
             (void)unlink(made[i]);
         }
     }
-    (void)raise(number); /* once more, for the usual end: SA_RESETHAND */
+    (void)raise(number); /* SA_RESETHAND has restored the default action */
 }
 
 static void clean_on_signals(void)
@@ -57,13 +58,15 @@ static void clean_on_signals(void)
     struct sigaction now;
     const struct sigaction ours = { .sa_handler = on_signal, .sa_flags = (int)SA_RESETHAND };
     for (size_t i = 0; i < ARRAY_LEN(numbers); i++) {
-        if (sigaction(numbers[i], NULL, &now) == 0 && now.sa_handler != SIG_IGN) { /* nohup */
+        /* keeps nohup working */
+        if (sigaction(numbers[i], NULL, &now) == 0 && now.sa_handler != SIG_IGN) {
             (void)sigaction(numbers[i], &ours, NULL);
         }
     }
 }
 
-/* Makes a file that on_signal() removes. Signals wait until the file is noted in made[]. */
+/* Creates a file that on_signal() removes. Signals are blocked until the file is recorded in
+ * made[]. */
 static int make_file(size_t slot, const char *path, int access)
 {
     sigset_t all;
@@ -101,7 +104,7 @@ int cli_backup_put_entry(struct backup *b, const char *name, struct str content,
     return rc == 0 ? cli_backup_put_padding(b, content.n, e) : rc;
 }
 
-/* As long as it is now; a file that shrinks meanwhile fails. */
+/* Archives the file at its current size. Fails if the file shrinks meanwhile. */
 static int put_file(struct backup *b, const char *name, int fd, struct err *e)
 {
     char block[BACKUP_BLOCK];
@@ -123,14 +126,15 @@ static int put_file(struct backup *b, const char *name, int fd, struct err *e)
     return rc == 0 ? cli_backup_put_padding(b, (uint64_t)st.st_size, e) : rc;
 }
 
-/* Page by page into the copy, again from the start when the agent wrote meanwhile: all in one
- * transaction of the source's in the end. */
+/* Copies a database in steps. SQLite starts over when the agent writes meanwhile, so the result is
+ * a consistent snapshot. */
 static int copy_pages(sqlite3 *from, sqlite3 *to)
 {
     sqlite3_backup *k = sqlite3_backup_init(to, "main", from, "main");
     int rc = k != NULL ? SQLITE_OK : sqlite3_errcode(to);
     for (int i = 0; rc == SQLITE_OK || rc == SQLITE_BUSY || rc == SQLITE_LOCKED; i++) {
-        /* What does not end by small steps beside a busy writer ends by one. */
+        /* A busy writer can keep small steps from ever finishing: after TRIES steps, copy all at
+         * once. */
         rc = sqlite3_backup_step(k, i < TRIES ? PAGES_AT_ONCE : -1);
         if ((rc == SQLITE_BUSY || rc == SQLITE_LOCKED) && i < 2 * TRIES) {
             (void)sqlite3_sleep(WAIT_MS);
@@ -175,7 +179,7 @@ static int put_one(struct backup *b, int dirfd, const char *dir, const char *bas
     struct str s = str_of(base);
     struct stat st;
     if (base[0] == '.' || str_ends(s, "-wal") || str_ends(s, "-shm") || str_ends(s, "-journal")) {
-        return 0; /* half-written, or SQLite's own */
+        return 0; /* a temporary file, or one of SQLite's */
     }
     if ((size_t)snprintf(name, sizeof(name), "%s/%s", dir, base) >= sizeof(name)) {
         return err_set(e, -ENAMETOOLONG, "read '%s'", base);
@@ -198,11 +202,11 @@ static int put_one(struct backup *b, int dirfd, const char *dir, const char *bas
     return put_file(b, name, fd, e);
 }
 
-/* name: from the data directory on; its last part is in dirfd. */
+/* Archives a directory recursively. name is relative to the data directory; dirfd is its parent. */
 static int put_tree(struct backup *b, int dirfd, const char *name, unsigned depth, struct err *e)
 {
     const char *slash = strrchr(name, '/');
-    /* A folder of the data directory may be a link of root's. */
+    /* Follow a symbolic link only at the top level, where root may have made one. */
     int fd = depth == 0 ? openat(dirfd, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
                         : sys_open_dir(dirfd, slash != NULL ? slash + 1 : name, false);
     fd = fd == -1 ? -errno : fd;
@@ -219,8 +223,8 @@ static int put_tree(struct backup *b, int dirfd, const char *name, unsigned dept
     return rc;
 }
 
-/* What a run that has ended here wrote. It goes to where a node keeps what its peers hand over: run
- * directories are their launcher's. */
+/* Archives the output of an attempt that ended on this node. It is stored under db/outputs, like
+ * output received from peers, because the run directories belong to the launcher. */
 static int put_output(struct backup *b, int dirfd, const char *run, struct err *e)
 {
     static const char *const files[] = {
@@ -231,12 +235,13 @@ static int put_output(struct backup *b, int dirfd, const char *run, struct err *
     struct stat st;
     int rc = 0;
     if (dir < 0 || fstatat(dir, "exit", &st, AT_SYMLINK_NOFOLLOW) != 0 || st.st_size == 0) {
-        return 0; /* it went away, or it runs */
+        return 0; /* the attempt was removed, or is still running */
     }
     for (size_t i = 0; i < ARRAY_LEN(files); i++) {
         fds[i] = openat(dir, files[i], O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
     }
-    /* The launcher gives the directory of a small run to the next one, but no file that is open. */
+    /* The launcher may reuse a small run's directory for the next run, but never a file that is
+     * open. So check the name again after opening. */
     const bool still_its = fstatat(dirfd, run, &st, AT_SYMLINK_NOFOLLOW) == 0;
     for (size_t i = 0; i < ARRAY_LEN(files); i++) {
         char name[BACKUP_NAME_CAP];
@@ -249,7 +254,8 @@ static int put_output(struct backup *b, int dirfd, const char *run, struct err *
     return rc;
 }
 
-/* A payload that is too large for the database; uploads that are under way have other names. */
+/* Archives a payload that was too large for the database. Uploads in progress are skipped: their
+ * names are not run ids. */
 static int put_payload(struct backup *b, int dirfd, const char *run, struct err *e)
 {
     char name[BACKUP_NAME_CAP];
@@ -262,7 +268,7 @@ static int put_payload(struct backup *b, int dirfd, const char *run, struct err 
     return fd < 0 ? 0 : put_file(b, name, fd, e);
 }
 
-/* What a directory has of each run. */
+/* Calls put_run for each entry of the directory `name`. */
 static int put_runs(struct backup *b, int data, const char *name,
                     int (*put_run)(struct backup *b, int dirfd, const char *run, struct err *e),
                     struct err *e)
@@ -360,7 +366,7 @@ static int backup(struct backup *b, struct cli_ctx *ctx, struct err *e)
         return err_set(e, b->out, "make '%s'", b->file);
     }
     rc = write_all(b, ctx, e);
-    /* Never over a file that is there: link() refuses. */
+    /* link(), unlike rename(), never replaces an existing file. */
     if (rc == 0 && link(b->file, to) != 0) {
         rc = err_set(e, -errno, "name it '%s'", to);
     }

@@ -1,8 +1,9 @@
 /*
- * sys_backup - what `agent backup` writes and `agent restore` reads: a ustar archive that any tar
- * can list and unpack. First "agent-backup-1" (the format's version; its text says which node),
- * then "db/..." and with images "blobs/...", with keys "keys/SECTION.KEY", at the end "SHA256", the
- * hex digest of every byte before that entry. Regular files only.
+ * sys_backup - what `agent backup` writes and `agent restore` reads: a ustar archive of regular
+ * files that any tar can list and unpack. The first entry is "agent-backup-1": its name gives the
+ * format's version, and its text names the node. Then come "db/...", "blobs/..." (with --images)
+ * and "keys/SECTION.KEY" (with --keys). The last entry is "SHA256", the hex digest of every byte
+ * before it.
  *
  * A backup of the cluster begins with "agent-cluster-backup-1". It has "records/KIND/N", the pages
  * of GET /v1/backup/KIND from 0 on, and the images' "blobs/sha256/HEX", and ends the same way.
@@ -30,17 +31,18 @@ struct backup_entry {
     uint64_t size;
 };
 
-/* The files of settings that --keys takes along: nth of them, NULL at the end. *ret_name is its
- * name in the archive. "": not set. */
+/* Returns the path of the nth key file that --keys includes: "" if its setting is not set, NULL
+ * after the last one. *ret_name is the file's name in the archive. */
 const char *cli_backup_key(const struct settings *s, size_t nth, const char **ret_name);
-/* A header block. -ENAMETOOLONG (over 99 bytes), -EFBIG (8 GiB and more). */
+/* Writes a tar header. Returns -ENAMETOOLONG for a name over 99 bytes, -EFBIG for 8 GiB or more. */
 int cli_backup_head(char block[BACKUP_BLOCK], const char *name, uint64_t size, struct err *e);
-/* Reads one: 0, or -EBADMSG for whatever cli_backup_head() would not write. */
+/* Parses a tar header. Returns 0, or -EBADMSG for any block that cli_backup_head() would not write.
+ */
 int cli_backup_head_read(const char block[BACKUP_BLOCK], struct backup_entry *ret, struct err *e);
 
 /* ---- a backup of the cluster ---- */
 
-/* In the order of a restore: a job comes after all that its runs need. */
+/* The kinds of records, in restore order: a job comes after everything that its runs need. */
 enum backup_kind {
     BACKUP_IMAGES,
     BACKUP_SECRETS,
@@ -51,9 +53,9 @@ enum backup_kind {
     BACKUP_KINDS
 };
 extern const char *const cli_backup_kinds[BACKUP_KINDS];
-/* The entry of a page of records. Returns dst. */
+/* Writes the archive name of a page of records to dst, and returns dst. */
 char *cli_backup_page_name(char dst[BACKUP_NAME_CAP], const char *kind, unsigned page);
-/* *ret has an array "records". */
+/* Parses a page of records, and checks that it has the array "records". */
 int cli_backup_page_parse(struct str text, struct json_doc **ret, struct err *e);
 /* Appends "2 jobs, 1 pause, …". */
 void cli_backup_summary(struct buf *out, const size_t counts[BACKUP_KINDS]);
@@ -65,15 +67,17 @@ int cli_backup_put_padding(struct backup *b, uint64_t size, struct err *e);
 int cli_backup_put_entry(struct backup *b, const char *name, struct str content, struct err *e);
 
 struct cli_args;
-/* -EINVAL: an option or a setting belongs to the other kind of backup. */
+/* Returns -EINVAL if an option or a setting belongs to the other kind of backup (node or cluster).
+ */
 int cli_backup_check_options(const struct cli_args *a, bool of_cluster, struct err *e);
 
 struct cli_ctx;
-/* Writes all entries between the first and the last. An image that cannot be had is named on
- * stderr, counted in *ret_missing, and is no error. */
+/* Writes all entries between the first and the last. An image that cannot be fetched is not an
+ * error: it is reported on stderr and counted in *ret_missing. */
 int cli_backup_cluster(struct cli_ctx *ctx, struct backup *file, struct buf *summary,
                        unsigned *ret_missing, struct err *e);
-/* Restores a file whose checksum was compared, and says so in ctx->out. */
+/* Restores a cluster backup whose checksum the caller has verified. Writes a summary to ctx->out.
+ */
 int cli_restore_cluster(struct cli_ctx *ctx, const char *file, struct err *e);
 
 #endif

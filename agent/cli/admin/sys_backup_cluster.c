@@ -10,17 +10,18 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-/* Image blobs in one backup. The archive reader indexes 65,536 files, and the records need some. */
+/* The limit on image blobs in one backup. The archive reader indexes 65,536 files, including the
+ * records. */
 enum { BLOBS_MAX = 65000 };
 
 struct saving {
     struct cli_ctx *ctx;
     struct backup *file;
-    struct map blobs; /* the paths of those in the file; each is its own value */
+    struct map blobs; /* the set of blob paths that are already in the archive */
     struct digest_ctx *hash;
-    uint64_t left;    /* bytes of the blob that is being copied */
-    bool broken;      /* the file is of no use: the last error ends the backup */
-    unsigned missing; /* images that are left out */
+    uint64_t left;    /* remaining bytes of the blob that is being copied */
+    bool broken;      /* the archive is unusable: the last error aborts the backup */
+    unsigned missing; /* the number of images that are left out */
 };
 
 static int put_entry(struct saving *s, const char *name, struct str content, struct err *e)
@@ -59,7 +60,7 @@ static int blob_chunk(void *arg, struct str data, struct err *e)
     return cli_backup_put(s->file, data.p, data.n, e);
 }
 
-/* The answer's body becomes an entry. The file is of no use after a failure. */
+/* Copies the response body into the archive as an entry. A failure leaves the archive unusable. */
 static int blob_copy(struct saving *s, const char head[BACKUP_BLOCK],
                      const struct image_descriptor *d, struct err *e)
 {
@@ -113,7 +114,8 @@ static int save_blob(struct saving *s, const char *repository, const struct imag
     return cli_problem(status, buf_str(&answer), NULL, e);
 }
 
-/* The node fetches an image that it lacks from the other nodes. */
+/* Gets a manifest. If the node lacks it, the node is first asked to fetch the image from other
+ * nodes. */
 static int manifest_get(struct saving *s, const char *repository, const struct digest *d,
                         struct buf *out, struct err *e)
 {
@@ -180,7 +182,8 @@ static int save_manifest(struct saving *s, const char *repository, const struct 
     if (map_get(&s->blobs, str_of(image_layout_blob(d, path))) != NULL) {
         return 0;
     }
-    int rc = cli_backup_head(head, path, 0, e); /* the name of a SHA-512 is too long */
+    /* fails for a SHA-512 digest: the name is too long */
+    int rc = cli_backup_head(head, path, 0, e);
     rc = rc == 0 ? manifest_get(s, repository, d, &text, e) : rc;
     rc = rc == 0 ? image_manifest_parse(buf_str(&text), STR(""), &m, e) : rc;
     if (rc != 0) {
@@ -239,7 +242,7 @@ static int page_get(struct saving *s, const char *kind, const char *after, struc
         if (strcmp(code, "no_tokens") != 0) {
             return rc;
         }
-        buf_reset(text); /* a node without auth.tokens_file has no part in tokens */
+        buf_reset(text); /* a node without auth.tokens_file has no tokens to back up */
         rc = buf_adds(text, "{\"records\":[],\"next\":null}");
     }
     return rc == 0 ? cli_backup_page_parse(buf_str(text), ret, e) : rc;
@@ -284,7 +287,8 @@ int cli_backup_cluster(struct cli_ctx *ctx, struct backup *file, struct buf *sum
     int rc = digest_ctx_new(DIGEST_SHA256, &s.hash) == 0 ? 0 : err_set(e, -ENOMEM, "begin");
 
     map_init(&s.blobs, BLOBS_MAX, sys_random_u64(), sys_random_u64());
-    /* Jobs first: what a job needs was written before the job, and so is in the backup. */
+    /* Go in reverse, jobs first: whatever a saved job needs existed before the job, so it is saved
+     * too. */
     for (size_t i = BACKUP_KINDS; rc == 0 && i-- > 0;) {
         rc = save_kind(&s, cli_backup_kinds[i], &counts[i], e);
     }

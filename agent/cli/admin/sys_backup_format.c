@@ -1,4 +1,4 @@
-/* The archive's blocks: sys_backup.h. */
+/* The backup archive's headers, entry names and record pages; see sys_backup.h. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>

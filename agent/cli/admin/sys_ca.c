@@ -1,12 +1,12 @@
 /*
- * `agent ca`: a small authority in a directory.
+ * `agent ca`: a small certificate authority in a directory.
  *
- *   ca.pem   its certificate; during a rotation the new one, then the old one
- *   ca.key   its key (0600); old.key: the old one's, during a rotation
- *   crl.pem  what is revoked, one list for each authority
- *   issued   what was issued (cli_ca.h)
+ *   ca.pem   the authority's certificate; during a rotation the new one, then the old one
+ *   ca.key   the authority's key (0600); during a rotation old.key holds the old key
+ *   crl.pem  the revocation lists, one for each authority
+ *   issued   the list of issued certificates (cli_ca.h)
  *
- * Files are replaced whole, and the directory is locked while they are.
+ * Files are replaced atomically, while the directory is locked.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -31,7 +31,7 @@ enum { CA_DAYS = 3650, CERT_DAYS = 397, SOON_DAYS = 30, DAYS_MAX = 36500 };
 struct ca {
     struct cli_ctx *ctx;
     const char *path;
-    int dir; /* locked */
+    int dir; /* the directory, locked with flock() */
     struct buf cert, key, old_key;
     struct sys_cert_info own, old; /* old.serial "": no rotation is under way */
     struct cli_ca_list list;
@@ -83,7 +83,7 @@ static int ca_open(struct ca *ca, struct err *e)
     return rc == 0 ? 0 : err_prefix(e, "the authority in '%s'", ca->path);
 }
 
-/* For what needs the keys. */
+/* Loads the private keys, which only the subcommands that sign need. */
 static int ca_keys(struct ca *ca, struct err *e)
 {
     int rc = sys_read_file(ca->dir, "ca.key", SYS_CERT_PEM_MAX, &ca->key, e);
@@ -122,7 +122,7 @@ static int crl_of(const struct ca *ca, const char *serial, struct str cert, stru
     return rc;
 }
 
-/* The second certificate's own text. */
+/* Returns the PEM text that follows the first certificate. */
 static struct str second_of(struct str pem)
 {
     static const char end[] = "-----END CERTIFICATE-----";
@@ -197,7 +197,7 @@ static int issued_write(const struct ca *ca, const char *out_dir, const struct s
     (void)snprintf(file, sizeof(file), "%s.pem", name);
     rc = rc == 0 ? sys_write_file_atomic(dir, file, cert->data, cert->len, 0644, e) : rc;
     if (rc == 0 && !r->client) {
-        /* agent.conf is read from anywhere. */
+        /* Print absolute paths, because agent.conf may be read from any working directory. */
         char *at = realpath(out_dir, NULL);
         char *home = realpath(ca->path, NULL);
         const char *dir_text = at != NULL ? at : out_dir;
@@ -253,7 +253,8 @@ static int ca_issue(struct ca *ca, struct err *e)
         entry.until_s = info.not_after_s;
         rc = cli_ca_add(&ca->list, &entry, e);
     }
-    /* First known, then given away: so that it can be revoked whatever happens. */
+    /* Record the certificate before writing it out, so that it can be revoked even after a failure.
+     */
     rc = rc == 0 ? list_write(ca, e) : rc;
     rc = rc == 0 ? issued_write(ca, out_dir != NULL ? out_dir : ".", &r, &cert, &key, e) : rc;
     buf_wipe(&key);
@@ -280,7 +281,8 @@ static int ca_revoke(struct ca *ca, struct err *e)
     rc = rc == 0 ? list_write(ca, e) : rc;
     rc = rc == 0 ? crl_write(ca, e) : rc;
     if (rc == 0 && missing != NULL) {
-        /* The others are no less to be revoked. */
+        /* An unknown name is reported only now, so that the other certificates are still revoked.
+         */
         return err_say(e, -ENOENT,
                        "'%s': no certificate of that name or number is in use; %zu revoked, see "
                        "%s/crl.pem",
@@ -295,8 +297,8 @@ static int ca_revoke(struct ca *ca, struct err *e)
     return rc;
 }
 
-/* "cluster" becomes "cluster-2", "cluster-2" "cluster-3": people tell authorities by their names.
- */
+/* Derives the new authority's name: "cluster" becomes "cluster-2", and that "cluster-3". Users tell
+ * authorities apart by name. */
 static void next_name(const char *name, char *dst, size_t cap)
 {
     struct str s = str_of(name);
@@ -535,7 +537,7 @@ int cli_cmd_keygen(struct cli_ctx *ctx)
     static const char set[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     uint8_t key[33];
     sys_random(key, sizeof(key));
-    key[32] = 0; /* fills the last group of three */
+    key[32] = 0; /* pads the last base64 group of three bytes */
     for (size_t i = 0; i < sizeof(key); i += 3) {
         uint32_t bits = ((uint32_t)key[i] << 16) | ((uint32_t)key[i + 1] << 8) | key[i + 2];
         for (int shift = 18; shift >= 0; shift -= 6) {

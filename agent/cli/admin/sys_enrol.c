@@ -1,3 +1,4 @@
+/* Fetches a managed cluster's keys from a member and stores them; see sys_enrol.h. */
 #include "agent/cli/admin/sys_enrol.h"
 
 #include <errno.h>
@@ -81,16 +82,17 @@ int cli_keyring_store(const struct settings *s, const struct keyring_file *f, st
     return rc;
 }
 
-/* ---- asking members ---- */
+/* ---- requesting the keys from members ---- */
 
 struct attempt {
     const struct settings *settings;
     struct str token, pin;
     bool is_again;    /* the node has been a member under this name */
-    struct err worst; /* the failure that says most */
+    struct err worst; /* the most informative failure so far */
 };
 
-/* A refusal (-EINVAL) says more than a foreign authority, and that more than silence. */
+/* Keeps the most informative failure: a refusal (-EINVAL), else another cluster's authority
+ * (-EACCES), else no response. */
 static void note_failure(struct attempt *a, const struct err *e)
 {
     if (a->worst.code != -EINVAL && (a->worst.code != -EACCES || e->code == -EINVAL)) {
@@ -147,7 +149,8 @@ static int ask_address(const struct attempt *a, struct cli_ctx *ctx, struct buf 
     return judge(ctx, rc, status, buf_str(out), e);
 }
 
-/* Asks every address of the place. True: a member has answered with the keys. */
+/* Tries every address that the host in `place` resolves to. Returns true when a member has sent the
+ * keys. */
 static bool ask_place(struct attempt *a, struct str place, struct buf *out)
 {
     const struct addrinfo hints = { .ai_socktype = SOCK_STREAM };
@@ -231,7 +234,7 @@ static int ask_patiently(struct attempt *a, unsigned seconds, struct buf *out, s
     }
 }
 
-/* files: what the node has, and what it gets. */
+/* files[0] receives the node's existing keyring, and files[1] the new one. */
 static int enrol(const struct settings *s, struct str token, unsigned seconds,
                  struct keyring_file files[2], struct err *e)
 {
@@ -242,7 +245,7 @@ static int enrol(const struct settings *s, struct str token, unsigned seconds,
         return e->code = -EINVAL;
     }
     a.is_again = cli_keyring_read(s, &files[0], NULL) == 0;
-    (void)buf_reserve(&answer, answer.max); /* it never moves, so one wipe is enough */
+    (void)buf_reserve(&answer, answer.max); /* no realloc, so one wipe erases the keys */
     int rc = ask_patiently(&a, seconds, &answer, e);
     rc = rc == 0 ? keyring_file_parse(buf_str(&answer), &files[1], e) : rc;
     buf_wipe(&answer);
@@ -271,8 +274,8 @@ int cli_enrol_if_needed(const struct settings *s, const char *token, struct err 
     struct str secret;
     struct str pin;
     const int rc = cli_keyring_read(s, &own, e);
-    /* A token for an authority that the node does not know is the operator's way to let it in
-     * again. */
+    /* The operator lets a node rejoin by giving it a join token for an authority that the node does
+     * not know yet. */
     const bool is_needed =
         rc == -ENOENT ||
         (rc == 0 && keyring_join_token_split(str_of(token), &secret, &pin, NULL) == 0 &&

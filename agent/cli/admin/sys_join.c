@@ -24,7 +24,7 @@ enum { JOIN_S = 5, TOKEN_HOURS = 24, WORD_CAP = SETTINGS_LIST_MAX + 32 };
 /* What the command will write, and the settings that result. */
 struct setup {
     const char *config;
-    char dir[PATH_MAX]; /* of config */
+    char dir[PATH_MAX]; /* the directory of config */
     char first[WORD_CAP];
     const char *overrides[CLI_POS_MAX + 1];
     size_t overrides_len;
@@ -41,7 +41,8 @@ static void setup_free(struct setup **s)
 }
 #define AUTO_SETUP __attribute__((cleanup(setup_free)))
 
-/* s->first is filled in. Nothing is written. */
+/* Checks the options and loads the resulting settings; writes nothing. The caller has set s->first
+ * to the command's own override. */
 static int setup_read(const struct cli_args *a, struct setup *s, struct err *e)
 {
     AUTO_BUF struct buf had = BUF_INIT(1 << 20);
@@ -212,7 +213,7 @@ int cli_cmd_join(struct cli_ctx *ctx)
 
 /* ---- init ---- */
 
-/* The address that the machine has on its default route. Nothing is sent. */
+/* Finds this machine's source address on its default route. No packet is sent. */
 static void own_host(char *dst, size_t cap)
 {
     static const char *const far[] = { "192.0.2.1", "2001:db8::1" };
@@ -243,7 +244,7 @@ static bool is_any(const char *host)
     return host[0] == '\0' || strcmp(host, "0.0.0.0") == 0 || strcmp(host, "::") == 0;
 }
 
-/* Where others reach this node's API, into ctx->host and ctx->port. */
+/* Sets ctx->host and ctx->port to the address at which other nodes reach this node's API. */
 static int own_address(struct cli_ctx *ctx, const struct settings *s, struct err *e)
 {
     const char *const others[] = { s->gossip.advertise, s->gossip.listen };
@@ -329,7 +330,7 @@ static int init(struct cli_ctx *ctx, struct setup *s, struct err *e)
         rc = err_set(e, -ENOMEM, "make the first tokens");
     }
     rc = rc == 0 ? cli_keyring_store(&s->settings, &s->keys, e) : rc;
-    if (rc == 0) { /* from here on the tokens count, so they are shown whatever fails */
+    if (rc == 0) { /* the tokens are valid now, so print them even if a later step fails */
         init_print(ctx, join, s->keys.ring.authorities[0].pin, expires_us);
     }
     return rc == 0 ? settings_write(s, e) : rc;

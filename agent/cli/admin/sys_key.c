@@ -42,8 +42,8 @@ static void keys_view(struct cli_view *v, const struct json *keys)
     (void)buf_addc(v->out, '\n');
 }
 
-/* This command, and the saved login that it uses, go on with the authorities that the node named.
- */
+/* Makes this command, and the saved context that it uses, trust the authorities in the node's
+ * response. */
 static int trust(struct cli_ctx *ctx, const struct json *keys, struct err *e)
 {
     AUTO_BUF struct buf contexts = BUF_INIT(PATH_MAX);

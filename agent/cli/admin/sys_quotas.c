@@ -1,4 +1,4 @@
-/* quota: what all jobs with a prefix may have together. */
+/* `agent quota`: limits on the combined use of all jobs with a name prefix. */
 #include <string.h>
 
 #include "agent/cli/sys_cli.h"
@@ -6,7 +6,7 @@
 
 static const char *const limits[] = { "runs", "queued", "memory", "disk" };
 
-/* The node judges the values, and names the one that is wrong. */
+/* Builds the quota's JSON from the options. The node validates the values. */
 static void document_of(const struct cli_args *a, struct buf *out)
 {
     struct json_w w;

@@ -1,6 +1,7 @@
-/* `agent restore`: first the whole file is read and its checksum compared, then it is unpacked
- * beside the data directory, and that becomes the data directory by one rename; or inside, where
- * that is a disk of its own. A backup of the cluster goes on in sys_restore_cluster.c. */
+/* `agent restore`: first reads the whole archive and verifies its checksum. Then it unpacks the
+ * archive beside the data directory and renames the result into place. If the data directory is a
+ * mount point, it unpacks inside it instead. A backup of the cluster is passed on to
+ * sys_restore_cluster.c. */
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -21,8 +22,8 @@ struct restore {
     struct digest_ctx *hash;
     const char *file;
     int in;
-    int dir;  /* where it is unpacked; -1: only looked at */
-    int keys; /* -1: keys stay where they are */
+    int dir;  /* the directory to unpack into; -1: only verify */
+    int keys; /* the directory for key files; -1: they are not unpacked */
     uid_t uid;
     gid_t gid;
     unsigned entries, keys_seen;
@@ -40,7 +41,8 @@ static int get(struct restore *r, void *p, size_t n, struct err *e)
     return 0;
 }
 
-/* The file of an entry, in a directory that only we can reach. -1: it is not wanted. */
+/* Creates the file for an entry, in a directory that only this user can reach. *ret_fd is -1 if the
+ * entry is to be skipped. */
 static int make_file(struct restore *r, const char *name, int *ret_fd, struct err *e)
 {
     bool key = strncmp(name, "keys/", 5) == 0;
@@ -48,7 +50,8 @@ static int make_file(struct restore *r, const char *name, int *ret_fd, struct er
     const char *base = key ? name + 5 : name;
     char path[BACKUP_NAME_CAP];
     *ret_fd = -1;
-    /* A restored disk lacks what came after the backup: the cluster has to see a new one. */
+    /* db/identity is not restored. The restored data lacks everything written after the backup, so
+     * the cluster must see it as a new disk. */
     if (dir < 0 || strcmp(name, "db/identity") == 0) {
         return 0;
     }
@@ -64,7 +67,9 @@ static int make_file(struct restore *r, const char *name, int *ret_fd, struct er
     }
     int fd = openat(dir, base, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0600);
     if (fd < 0 && errno == EEXIST && strncmp(name, "db/outputs/", 11) == 0) {
-        return 0; /* of a run that was executed there for a peer, which handed it over, too */
+        /* The archive has this output twice: the attempt ran on the node for a peer, which also
+         * sent the output to it. */
+        return 0;
     }
     if (fd < 0 || (!key && fchown(fd, r->uid, r->gid) != 0)) {
         int rc = err_set(e, -errno, "make '%s'", base);
@@ -75,7 +80,7 @@ static int make_file(struct restore *r, const char *name, int *ret_fd, struct er
     return 0;
 }
 
-/* The content of an entry with what fills its last block. */
+/* Reads an entry's content and padding, hashes them, and writes the content to its file. */
 static int take(struct restore *r, const struct backup_entry *entry, struct err *e)
 {
     AUTO_FD int fd = -1;
@@ -121,7 +126,7 @@ static int checked(struct restore *r, const struct backup_entry *entry, struct e
                    : err_say(e, rc, "'%s': the checksum does not fit: damaged or changed", r->file);
 }
 
-/* The whole file, once. */
+/* Makes one pass over the archive: verifies it, and unpacks it if r->dir is open. */
 static int pass(struct restore *r, struct err *e)
 {
     char block[BACKUP_BLOCK];
@@ -150,7 +155,7 @@ static int pass(struct restore *r, struct err *e)
         if (first) {
             int keys = r->keys;
             int dir = r->dir;
-            r->keys = r->dir = -1; /* its text is for people */
+            r->keys = r->dir = -1; /* the first entry is informational: do not unpack it */
             rc = take(r, &entry, e);
             r->keys = keys;
             r->dir = dir;
@@ -163,7 +168,7 @@ static int pass(struct restore *r, struct err *e)
     }
 }
 
-/* A mounted file system is never removed, and a new one may have a lost+found. */
+/* Is the mount point empty? A new file system may have a lost+found, which does not count. */
 static bool empty_disk(const char *data)
 {
     int fd = sys_open_dir(AT_FDCWD, data, false);
@@ -182,7 +187,8 @@ static bool empty_disk(const char *data)
     return empty;
 }
 
-/* Missing or empty: whatever is there, running or not, is somebody's node. */
+/* Checks that the data directory is missing or empty, so that no node's data is overwritten. An
+ * empty one is removed, unless it is a mount point: *ret_disk says so. */
 static int place_free(const char *data, bool *ret_disk, struct err *e)
 {
     if (rmdir(data) == 0 || errno == ENOENT) {
@@ -206,7 +212,8 @@ static int place_free(const char *data, bool *ret_disk, struct err *e)
                          *ret_disk ? "what it has" : "it");
 }
 
-/* db last: with it there is a node. */
+/* Moves the unpacked folders into the data directory. db goes last, because its presence marks a
+ * complete node. */
 static int move_up(int from, const char *data)
 {
     AUTO_FD int to = sys_open_dir(AT_FDCWD, data, false);
@@ -269,7 +276,8 @@ static int restore_node(struct restore *r, const struct cli_args *a, struct err 
     }
     rc = rc == 0 ? unpack(r, e) : rc;
     if (rc != 0 && r->keys >= 0) {
-        (void)sys_remove_tree(AT_FDCWD, keys, NULL); /* made here: the next try makes it again */
+        /* we created it; the next try creates it again */
+        (void)sys_remove_tree(AT_FDCWD, keys, NULL);
     }
     return rc;
 }
@@ -283,7 +291,8 @@ int cli_cmd_restore(struct cli_ctx *ctx)
     }
     r->file = ctx->args.pos[0];
     r->in = r->dir = r->keys = -1;
-    /* A mistake in a configuration that was named is reported before a large file is read. */
+    /* Load a given --config first, so that a mistake in it is reported before a large file is read.
+     */
     int rc = cli_args_has(&ctx->args, "config") ? load_settings(r, &ctx->args, &e) : 0;
     rc = rc == 0 ? verify(r, &e) : rc;
     const bool misused =

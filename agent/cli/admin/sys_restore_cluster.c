@@ -22,8 +22,8 @@ struct restoring {
     bool has_old_key;
     struct seal_keys old_keys;
     size_t counts[BACKUP_KINDS];
-    size_t refused_tokens; /* by a node that asks nobody for a token */
-    struct buf paused;     /* the schedules, one to a line */
+    size_t refused_tokens; /* tokens that the node refused because it uses no tokens */
+    struct buf paused;     /* the names of the paused schedules, one per line */
 };
 
 static int old_key_read(struct restoring *r, const char *path, struct err *e)
@@ -39,8 +39,8 @@ static int old_key_read(struct restoring *r, const char *path, struct err *e)
     return rc == 0 ? 0 : err_prefix(e, "--secrets-key");
 }
 
-/* The old key stays on this machine: a secret is opened here, and set as `agent secret set` does.
- * -ENOKEY: the old key does not open it. */
+/* Decrypts a secret with the old key and sets it as `agent secret set` does, so the old key never
+ * leaves this machine. Returns -ENOKEY if the old key does not decrypt the secret. */
 static int secret_set(struct restoring *r, const struct json *record, struct err *e)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
@@ -65,7 +65,8 @@ static int secret_set(struct restoring *r, const struct json *record, struct err
     return rc;
 }
 
-/* 1: restored; 0: left out; or -Exxx. So are the next functions. */
+/* Returns 1 if the record was restored, 0 if it was skipped, or -Exxx. So do the next three
+ * functions. */
 static int image_push(struct restoring *r, const struct json *record, struct err *e)
 {
     char path[IMAGE_BLOB_PATH_CAP];
@@ -182,7 +183,7 @@ static int page_restore(struct restoring *r, size_t kind, const char *member, st
     return 0;
 }
 
-/* Every kind has its page 0. */
+/* Restores, or only checks, all pages of all kinds. Page 0 of every kind must exist. */
 static int all_restore(struct restoring *r, bool check_only, struct err *e)
 {
     char member[BACKUP_NAME_CAP];

@@ -1,5 +1,5 @@
-/* `agent token`: `new` makes a token here, without any node; `create`, `ls` and `revoke` are about
- * the cluster's own. */
+/* `agent token`: `new` generates a token locally, without a node; `create`, `ls` and `revoke`
+ * manage the tokens that the cluster stores. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -15,7 +15,7 @@
 #include "common/sys/sys.h"
 #include "common/sys/sys_user.h"
 
-/* A duration from now or a time. */
+/* Parses --expires: a duration from now, or a point in time. */
 static int expiry_parse(const char *text, int64_t now_us, int64_t *ret_us, struct err *e)
 {
     uint64_t ms;
@@ -24,7 +24,7 @@ static int expiry_parse(const char *text, int64_t now_us, int64_t *ret_us, struc
     }
     if (str_duration_ms(str_of(text), &ms) == 0 && ms > 0 &&
         ms <= (uint64_t)100 * 366 * 24 * 3600 * 1000) {
-        /* Whole seconds are enough. */
+        /* Round up to whole seconds. */
         *ret_us = (now_us / 1000000 + (int64_t)((ms + 999) / 1000)) * 1000000;
         return 0;
     }
@@ -68,7 +68,8 @@ static int fields_parse(const struct cli_args *a, int64_t now_us, struct token *
     return expires != NULL ? expiry_parse(expires, now_us, &t->expires_us, e) : 0;
 }
 
-/* Adds the token's line to a file. One that is made is readable for the node's usual user. */
+/* Appends the token's line to a file. If root creates the file, it is made readable for the group
+ * of the user "agent". */
 static int append(const char *file, const struct token *t, struct err *e)
 {
     AUTO_BUF struct buf line = BUF_INIT(1024);
@@ -149,7 +150,8 @@ static int token_new(struct cli_ctx *ctx)
 
 /* ---- the cluster's tokens ---- */
 
-/* The secret is made here: the node, and whoever may listen, sees its hash. */
+/* Writes the request that creates a token. It has only the token's hash, so neither the node nor an
+ * eavesdropper sees the secret. */
 static void document_of(const struct token *t, bool with_tenant, struct buf *out)
 {
     AUTO_BUF struct buf scopes = BUF_INIT(256);
@@ -205,8 +207,8 @@ static int token_create(struct cli_ctx *ctx)
     if (cli_token_make(&t, text) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "out of memory");
     }
-    /* A node that knows no tenants refuses the member, where it would make a token that may more.
-     */
+    /* Always send "tenant" for a tenant's token. An older node then refuses the request, rather
+     * than create a token with more rights. */
     document_of(&t, t.tenant || (t.prefix[0] != '\0' && knows_tenants(ctx)), &body);
     int rc = (t.scopes & TOKEN_JOIN) != 0 ? pin_append(ctx, text, &e) : 0;
     rc = rc == 0 ? cli_call(ctx, "POST", "/v1/tokens", buf_str(&body), NULL, NULL, &e) : rc;
@@ -223,7 +225,7 @@ static int token_create(struct cli_ctx *ctx)
         json_w_end(&w);
         (void)buf_addc(&ctx->out, '\n');
     } else {
-        (void)buf_addf(&ctx->out, "%s\n", text); /* so that $(agent token create ...) is it */
+        (void)buf_addf(&ctx->out, "%s\n", text); /* only the token, for $(agent token create ...) */
     }
     mem_wipe(text, sizeof(text));
     return cli_print(ctx, CLI_EXIT_OK);
@@ -310,7 +312,7 @@ static int token_revoke(struct cli_ctx *ctx)
         AUTO_BUF struct buf target = BUF_INIT(4096);
         cli_target(&target, "/v1/tokens/", str_of(ctx->args.pos[i]), "");
         if (cli_call(ctx, "DELETE", buf_cstr(&target), STR(""), NULL, NULL, &e) != 0) {
-            /* The others are no less to be revoked. */
+            /* Report the failure, and go on to revoke the other tokens. */
             code = cli_fail(CLI_EXIT_FAILED, "%s: %s", ctx->args.pos[i], e.text);
         } else {
             cli_text_safe(&ctx->out, str_of(ctx->args.pos[i]));
@@ -325,7 +327,7 @@ int cli_cmd_token(struct cli_ctx *ctx)
     static const struct {
         const char *word;
         int (*run)(struct cli_ctx *ctx);
-        bool one; /* takes no more words */
+        bool one; /* the subcommand takes no further arguments */
     } verbs[] = { { "new", token_new, true },
                   { "create", token_create, true },
                   { "ls", token_list, true },

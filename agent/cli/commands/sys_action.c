@@ -1,4 +1,4 @@
-/* Commands that change something: cancel, retry, drain; and config, which reads a file. */
+/* The commands cancel, retry, pause, resume and drain; and config, which works locally. */
 #include <errno.h>
 #include <string.h>
 
@@ -76,7 +76,7 @@ static void cancelled_print(struct cli_ctx *ctx, const char *job, double runs, d
     (void)buf_adds(&ctx->out, " cancelled\n");
 }
 
-/* Is every node that the answer lacks known to be stopped or dead? */
+/* Are all nodes that did not respond known to be stopped or dead? */
 static bool are_all_missing(const struct json *root)
 {
     const struct json *partial = json_get(root, "partial");
@@ -103,7 +103,8 @@ static int cancel_all(struct cli_ctx *ctx, const char *job)
     const struct json *cancelled = json_get(json_root(doc), "cancelled");
     const double runs = cli_json_num(cancelled, "runs");
     const double batches = cli_json_num(cancelled, "batches");
-    /* A deleted job may have had runs; without any, the name may be misspelt. */
+    /* If nothing was cancelled, the name may be misspelt. Check that only now, because a deleted
+     * job can still have runs. */
     buf_reset(&target);
     cli_target(&target, "/v1/jobs/", str_of(job), "");
     if (runs + batches == 0 &&
@@ -227,7 +228,8 @@ int cli_node_post(struct cli_ctx *ctx, struct str node, const char *what, struct
     return cli_print(ctx, CLI_EXIT_OK);
 }
 
-/* Is that how the node that we talk to sees the other one? Nobody there, or no answer: yes. */
+/* Does the node that we talk to see `node` in the wanted drain state? Also true if `node` is not
+ * listed or the request fails. */
 static bool is_seen(struct cli_ctx *ctx, const char *node, bool draining)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -256,7 +258,7 @@ int cli_cmd_drain(struct cli_ctx *ctx)
                              keep       ? STR("{\"draining\":true,\"keep\":true}")
                              : draining ? STR("{\"draining\":true}")
                                         : STR("{\"draining\":false}"));
-    /* Others hear of it by gossip: the next 'agent status' shall not deny it. */
+    /* The new state spreads by gossip. Wait for that, so that the next 'agent status' shows it. */
     for (int i = 0; code == CLI_EXIT_OK && i < TRIES && !is_seen(ctx, ctx->args.pos[0], draining);
          i++) {
         sys_sleep_ms(PAUSE_MS);

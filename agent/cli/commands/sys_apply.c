@@ -1,4 +1,4 @@
-/* apply: all documents are read and checked before the first is put in force. */
+/* `agent apply`: all documents are read and checked before the first one is applied. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -10,7 +10,8 @@
 
 enum { DOCUMENTS_MAX = 64 * 1024 * 1024 };
 
-/* One job, in apply.text: its name, then its document as every release of the agent reads it. */
+/* One job in apply.text: its name at offset `at`, then its document in the form that every release
+ * of the agent accepts. */
 struct document {
     const char *file;
     size_t at;
@@ -21,10 +22,10 @@ struct document {
 
 struct apply {
     struct cli_ctx *ctx;
-    struct json_w w; /* -o json: an array of the answers */
-    struct buf text; /* what struct document points into */
-    struct buf list; /* struct document each */
-    size_t done;     /* the first so many are in force */
+    struct json_w w; /* with -o json: the array of the responses */
+    struct buf text; /* the names and documents that struct document points into */
+    struct buf list; /* an array of struct document */
+    size_t done;     /* the number of documents applied so far */
 };
 
 static const struct document *document_at(const struct apply *a, size_t i)
@@ -46,7 +47,8 @@ static struct str body_of(const struct apply *a, const struct document *d)
 
 /* ---- reading ---- */
 
-/* What somebody has to know whose document is not one of ours: Compose's, Kubernetes'. */
+/* Returns a hint if the document seems to be for another tool, such as Compose or Kubernetes; else
+ * NULL. */
 static const char *foreign(const struct json *document)
 {
     const char *hint = NULL;
@@ -82,11 +84,13 @@ static int add(struct apply *a, const char *file, const struct json *document, s
     return rc == 0 ? 0 : err_say(e, rc, "the documents are too long");
 }
 
-/* One JSON value of the text. What is wrong with it is told by its place in the file. */
+/* Parses one JSON value of the text. On a syntax error it blanks out the text before the value and
+ * parses again, so that line and column refer to the whole file. */
 static int parse(const struct buf *text, struct str value, struct json_doc **ret, struct err *e)
 {
     struct json_doc *none = NULL;
-    /* An array of documents may fill the file; a node has the limit for each of them. */
+    /* The limit is high because one array may hold many documents. The node limits each document.
+     */
     const struct json_limits limits = { .nodes_max = DOCUMENTS_MAX / 16, .keep_numbers = true };
     int rc = json_parse(value.p, value.n, &limits, ret, e);
     if (rc == -EINVAL) {
@@ -122,7 +126,7 @@ static int read_text(struct apply *a, const char *file, struct buf *text, struct
     return more;
 }
 
-/* What a file holds, as JSON. */
+/* Reads a JSON or YAML file into *ret as strict JSON. */
 static int read_json(const char *file, struct buf *ret, struct err *e)
 {
     AUTO_BUF struct buf raw = BUF_INIT(DOCUMENTS_MAX);
@@ -138,7 +142,7 @@ static int read_json(const char *file, struct buf *ret, struct err *e)
         return cli_yaml_to_json(buf_str(&text), ret, e);
     }
     *ret = text;
-    buf_init(&text, 0); /* it is ret's now */
+    buf_init(&text, 0); /* ownership of the memory has passed to *ret */
     if (ret->len > 0) {
         cli_documents_relax(ret->data, ret->len);
     }
@@ -173,14 +177,14 @@ static int read_all(struct apply *a, struct err *e)
     return rc;
 }
 
-/* ---- asking the node ---- */
+/* ---- requests to the node ---- */
 
 static int refused(const struct apply *a, const struct document *d, struct err *e)
 {
     return err_prefix(e, "%s: job '%.*s'", d->file, STR_ARG(name_of(a, d)));
 }
 
-/* What is in force, or *ret_doc NULL. */
+/* Gets the job's current document. *ret_doc stays NULL if the job does not exist. */
 static int current(struct apply *a, const char *target, struct json_doc **ret_doc, struct err *e)
 {
     int status = 0;
@@ -218,7 +222,8 @@ static int say_dry(struct apply *a, const struct document *d, const struct json 
     return rc;
 }
 
-/* Would the node take them all? An older one cannot say. */
+/* Has the node validate all documents without applying them. An older node cannot, which is an
+ * error only with --dry-run. */
 static int check_all(struct apply *a, bool dry, struct err *e)
 {
     const struct document *d;
@@ -241,7 +246,7 @@ static int check_all(struct apply *a, bool dry, struct err *e)
     return 0;
 }
 
-/* A waiting run keeps the revision that it was submitted with. */
+/* Warns if runs of the job are queued: they keep the revision that they were submitted with. */
 static void say_waiting(struct apply *a, const struct json *job)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
@@ -312,8 +317,8 @@ static int apply_all(struct apply *a, struct err *e)
     return rc;
 }
 
-/* What would keep the jobs from running, once all are there: one may come after another. A node
- * that cannot say it is no mistake. */
+/* Warns of whatever would keep the applied jobs from running. This comes last, because one job may
+ * refer to another. A failed request is ignored. */
 static void say_lacks(struct apply *a)
 {
     const struct document *d;
@@ -353,7 +358,7 @@ int cli_cmd_apply(struct cli_ctx *ctx)
         json_w_arr(&a.w);
     }
     int rc = read_all(&a, &e);
-    /* The answer to a single one is check enough. */
+    /* A single document needs no separate check: applying it validates it. */
     bool several = document_at(&a, 1) != NULL;
     if (rc == 0 && (several || dry)) {
         rc = check_all(&a, dry, &e);

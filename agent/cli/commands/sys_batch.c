@@ -1,8 +1,8 @@
 /*
- * submit --each and --count: many runs with one request, or with one for every 100,000 lines.
+ * submit --each and --count: submits many runs with one request, or one request per 100,000 lines.
  *
- * Each line of the input is a payload, or stands where '{}' is in the words of the run. With --wait
- * the outputs come in the order of the lines.
+ * Each line of the input becomes a run's payload, or replaces '{}' in the run's arguments. With
+ * --wait the outputs are printed in the order of the lines.
  */
 #include <errno.h>
 #include <signal.h>
@@ -22,17 +22,17 @@ enum {
 struct batch {
     struct cli_ctx *ctx;
     struct cli_progress *progress;
-    int fd;     /* of the input */
-    bool ended; /* the input has */
+    int fd;     /* the input */
+    bool ended; /* the input has reached its end */
     struct buf input;
-    struct str lines; /* at its front: those of this batch */
+    struct str lines; /* the current batch's lines, at the front of input */
     char id[64];
-    unsigned posted; /* batches so far */
+    unsigned posted; /* the number of batches submitted so far */
 };
 
-/* ---- what is sent ---- */
+/* ---- building the request ---- */
 
-/* An option that is a number of runs, as a member; nothing when it was not given. */
+/* Writes an option whose value is a number of runs as a JSON member, if the option was given. */
 static int write_number(struct json_w *w, const struct cli_args *a, const char *option,
                         const char *member, struct err *e)
 {
@@ -77,7 +77,7 @@ static bool has_place(const struct cli_args *a)
     return false;
 }
 
-/* A run whose words have the line in the place of each {}. */
+/* Appends one run as a line of JSON, with each {} in its arguments replaced by the input line. */
 static void write_words(const struct cli_args *a, struct str line, struct buf *out)
 {
     AUTO_BUF struct buf word = BUF_INIT(INPUT_MAX);
@@ -100,7 +100,8 @@ static void write_words(const struct cli_args *a, struct str line, struct buf *o
     (void)buf_addc(out, '\n');
 }
 
-/* Up to 100,000 lines of the input, from the front of b->input. *ret_n: their bytes. */
+/* Reads until b->input holds 100,000 lines or the input ends. *ret_n is the size of those lines in
+ * bytes. */
 static int read_lines(struct batch *b, size_t *ret_n, struct err *e)
 {
     size_t lines = 0;
@@ -130,7 +131,8 @@ static int read_lines(struct batch *b, size_t *ret_n, struct err *e)
     }
 }
 
-/* The next batch's body from the input; empty: there was nothing more. */
+/* Builds the next batch's request body from the input. The body stays empty at the end of the
+ * input. */
 static int next_lines(struct batch *b, struct buf *body, struct err *e)
 {
     const struct cli_args *a = &b->ctx->args;
@@ -156,7 +158,7 @@ static int next_lines(struct batch *b, struct buf *body, struct err *e)
     return buf_error(body) == 0 ? 0 : err_set(e, buf_error(body), "the lines");
 }
 
-/* {"count": 100, "payload": …} */
+/* Builds the request body for --count: {"count": 100, "payload_base64": …}. */
 static int one_line(struct batch *b, struct buf *body, struct err *e)
 {
     const struct cli_args *a = &b->ctx->args;
@@ -191,7 +193,7 @@ static int post(struct batch *b, struct buf *body, const char *type, struct err 
     int rc = write_rules(a, &text, e);
     cli_escape_url(&target, buf_str(&text), false);
     buf_reset(&text);
-    a->rest_len = has_place(a) ? 0 : words; /* those are the lines' */
+    a->rest_len = has_place(a) ? 0 : words; /* arguments with {} are sent per line instead */
     rc = rc == 0 ? cli_submit_run_options(a, &text, e) : rc;
     a->rest_len = words;
     rc = rc == 0 ? cli_submit_headers(ctx, b->posted++, &headers, e) : rc;
@@ -213,7 +215,8 @@ static int post(struct batch *b, struct buf *body, const char *type, struct err 
 
 /* ---- the command ---- */
 
-/* From the request on, Ctrl-C cancels the batch; while lines are read it ends the command. */
+/* Blocks signals before the request is sent, so that Ctrl-C cancels the batch. Earlier, while lines
+ * are read, Ctrl-C just ends the command. */
 static int post_and_wait(struct batch *b, struct buf *body, const char *type, struct err *e)
 {
     sigset_t set;
@@ -232,7 +235,7 @@ static int post_and_wait(struct batch *b, struct buf *body, const char *type, st
     return rc;
 }
 
-/* One batch after the other, as long as there are lines. */
+/* Submits one batch after another until the input ends. Returns the exit code or -Exxx. */
 static int each(struct batch *b, bool waits, struct err *e)
 {
     bool one = cli_args_has(&b->ctx->args, "count");
@@ -245,7 +248,7 @@ static int each(struct batch *b, bool waits, struct err *e)
         AUTO_BUF struct buf body = BUF_INIT(INPUT_MAX);
         int rc = one ? one_line(b, &body, e) : next_lines(b, &body, e);
         if (rc == 0 && body.len == 0) {
-            return code; /* no line, no run */
+            return code; /* the input has no more lines */
         }
         rc = rc == 0 ? (waits ? post_and_wait : post)(b, &body, type, e) : rc;
         if (rc < 0 || rc > CLI_BATCH_FAILED_MAX) {

@@ -1,7 +1,7 @@
 /*
- * Waiting for a batch. The node sends a line of JSON for each run that has ended; its output goes
- * to stdout and its log to stderr, each in one piece. A stream that broke off begins again, and
- * runs that were shown are passed over.
+ * Waits for a batch. The node streams a line of JSON for each run that has ended. The run's output
+ * goes to stdout and its log to stderr, never mixed with another run's. A broken stream is
+ * restarted from the beginning, and runs that were already shown are skipped.
  */
 #include <errno.h>
 #include <poll.h>
@@ -16,25 +16,25 @@
 #include "common/sys/sys.h"
 
 enum {
-    AGAIN_MS = 500,      /* a stream that broke off is taken up again after this */
-    LOST_MS = 30 * 1000, /* without any answer from the node: given up */
+    AGAIN_MS = 500,      /* delay before a refused stream is requested again */
+    LOST_MS = 30 * 1000, /* give up after this long without a response from the node */
     STATE_MS = 500,
 };
 
 struct batch {
     struct cli_ctx *ctx;
     struct cli_progress *progress;
-    struct cli_http *h; /* the results */
+    struct cli_http *h; /* the connection that streams the results */
     const char *id;
     int signals;
     int interrupted;
-    struct buf line;  /* of the results, as far as it has come */
-    bool *shown;      /* by index */
-    struct str *tags; /* by index: the line of the input; NULL: no --tag */
+    struct buf line;  /* the result line that is being received */
+    bool *shown;      /* by the run's index: its result was printed */
+    struct str *tags; /* by the run's index: its input line; NULL without --tag */
     uint64_t contact_ms, state_ms;
-    int broken; /* a result could not be shown: -Exxx */
+    int broken; /* -Exxx if a result could not be printed; else 0 */
     struct err why;
-    unsigned gone; /* outputs: they count as failures */
+    unsigned gone; /* runs whose output was lost; they count as failures */
     struct json_doc *state;
 };
 
@@ -80,7 +80,8 @@ static struct str member(const struct json *run, const char *stream, const char 
     return cli_json_str(run, key);
 }
 
-/* stream: "output" or "log". It stands in the line as text or in base 64, or is fetched. */
+/* Prints a run's "output" or "log". The result line has it as text or in base64, or gives a URL to
+ * fetch it from. */
 static int show_stream(struct showing s, const struct json *run, const char *stream, struct err *e)
 {
     const struct cli_request req = { .method = "GET", .target = member(run, stream, "_url").p };
@@ -122,7 +123,7 @@ static int show_run(struct batch *b, struct err *e)
     int rc = show_stream(s, run, "output", e);
     s.fd = STDERR_FILENO;
     rc = rc == 0 ? show_stream(s, run, "log", e) : rc;
-    /* What the job could not say itself. */
+    /* Report failures that the run's own log cannot show. */
     if (!str_among(cli_json_str(run, "state"), "succeeded cancelled")) {
         cli_text_safe(&why, cli_json_str(run, "detail"));
     } else if (!cli_json_null(run, "output_gone")) {
@@ -225,7 +226,8 @@ static int open_outputs(struct batch *b, struct err *e)
     return cli_http_begin(b->h, &req, e);
 }
 
-/* 1: the outputs are whole; 0: go on; else why not. */
+/* Polls the stream and the signals once. Returns 1 when all results have arrived, 0 to continue, or
+ * -Exxx. */
 static int turn(struct batch *b, bool *open)
 {
     struct err e;
@@ -252,7 +254,8 @@ static int turn(struct batch *b, bool *open)
     }
     if (rc != 0) {
         *open = false;
-        /* A quiet stream was contact, too; after a refusal the node has a moment for itself. */
+        /* A stream that was open counts as contact, even if it was silent. After an error response,
+         * pause before retrying. */
         if (cli_http_status(b->h) == 200) {
             b->contact_ms = sys_mono_ms();
         } else {
@@ -262,7 +265,7 @@ static int turn(struct batch *b, bool *open)
     return rc == 1 && cli_http_status(b->h) == 200 ? 1 : 0;
 }
 
-/* Outputs to stdout, until the batch has ended. The exit code. */
+/* Prints the results until the batch has ended. Returns the exit code. */
 static int wait(struct batch *b)
 {
     struct err e;

@@ -1,4 +1,4 @@
-/* cache: what the nodes keep for jobs from run to run. */
+/* `agent cache`: lists and removes the caches that nodes keep for jobs between runs. */
 #include <string.h>
 
 #include "agent/cli/sys_cli.h"

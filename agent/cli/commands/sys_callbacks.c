@@ -1,4 +1,4 @@
-/* callback. */
+/* `agent callback`: lists call-back deliveries and sends them again. */
 #include <string.h>
 
 #include "agent/cli/sys_cli.h"

@@ -1,22 +1,24 @@
-/* inspect --tree: the first cause of a run, and all runs that came of it. */
+/* inspect --tree: finds the root cause of a run, and all runs that the root caused directly or
+ * indirectly. */
 #include "agent/cli/sys_cli.h"
 
 enum { LINES_MAX = 1000, DEPTH_MAX = 100 };
 
-/* The runs that one run caused, the newest first. */
+/* One level of the tree walk: the runs that one run caused, newest first. */
 struct level {
     struct json_doc *doc;
-    size_t left; /* not shown yet */
+    size_t left; /* how many of them are not written yet */
 };
 
 struct chain {
     struct cli_ctx *ctx;
-    struct json_w w; /* the runs in the order of their lines, each with its depth */
+    struct json_w w; /* writes the runs in display order, each with its depth */
     size_t lines, depth;
     struct level levels[DEPTH_MAX];
 };
 
-/* *top stays NULL when the run has no cause, or one that is forgotten or not this token's. */
+/* Follows the run's causes up to the root, into *top. *top stays NULL if the run has no cause, or
+ * the cause was deleted or is hidden from this token. */
 static void climb(struct cli_ctx *ctx, const struct json *run, struct json_doc **top)
 {
     for (size_t i = 1; i < DEPTH_MAX; i++) {
@@ -34,7 +36,7 @@ static void climb(struct cli_ctx *ctx, const struct json *run, struct json_doc *
     }
 }
 
-/* Writes a run, and asks for those that it caused. */
+/* Writes a run, and fetches the runs that it caused as the next level. */
 static int enter(struct chain *c, const struct json *run, struct err *e)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);

@@ -1,8 +1,8 @@
 /*
- * debug: a shell or a command in a new sandbox of an earlier run.
+ * `agent debug`: runs a shell or a command in a new sandbox that is set up like an earlier run's.
  *
- *   POST /v1/runs/ID/debug ─> wait until the new run has begun ─> its node's terminal:
- *   one connection reads the output, another one sends each piece of input.
+ *   POST /v1/runs/ID/debug ─> wait until the new run has begun ─> attach to its terminal:
+ *   one connection reads the output, and another sends each chunk of input.
  */
 #include <errno.h>
 #include <poll.h>
@@ -20,7 +20,7 @@
 
 enum {
     TICK_MS = 20,
-    QUIET_LOOKS = 100, /* before the user hears that the run waits */
+    QUIET_LOOKS = 100, /* polls before the user is told that the run is still waiting */
     END_LOOKS = 250,
     INPUT_MAX = 16 * 1024,
     FRAME_HEAD = 3,
@@ -30,14 +30,14 @@ struct session {
     struct cli_ctx *ctx;
     bool is_terminal;
     int signals; /* a signalfd */
-    int signal;  /* that has ended the session; 0: none */
+    int signal;  /* the signal that ended the session; 0: none */
     char id[ULID_TEXT_CAP];
-    struct buf target; /* of the terminal */
-    struct buf frames; /* output that is not a whole frame yet */
-    int exit_code;     /* -1: it has not come */
+    struct buf target; /* the URL path of the run's terminal */
+    struct buf frames; /* received output that is not a complete frame yet */
+    int exit_code;     /* -1 until the exit code has arrived */
     bool input_ended;
     bool size_changed;
-    size_t input_len; /* of a message that the node has not taken yet */
+    size_t input_len; /* bytes in input that the node has not accepted yet */
     char input[1 + INPUT_MAX];
 };
 
@@ -84,7 +84,7 @@ static int run_call(const struct session *s, const char *method, const char *aft
     return cli_call(s->ctx, method, buf_cstr(&target), STR(""), ret, NULL, e);
 }
 
-/* Waits so long for a signal. */
+/* Waits up to wait_ms for a signal, and records it in the session. */
 static void take_signals(struct session *s, int wait_ms)
 {
     struct pollfd p = { .fd = s->signals, .events = POLLIN };
@@ -104,7 +104,8 @@ static int say_why_it_failed(const struct json *run, struct err *e)
     return err_say(e, -ECHILD, "%s", buf_cstr(&why));
 }
 
-/* A short command may have ended already: its node keeps the output for a while. */
+/* Waits until the debug run has started on a node. A short command may already have succeeded; its
+ * node keeps the output for a while. */
 static int wait_for_node(struct session *s, struct err *e)
 {
     for (unsigned looks = 0; s->signal == 0; looks++) {
@@ -146,7 +147,7 @@ static int take_output(void *arg, struct str data, struct err *e)
         }
         if (rest.p[0] == 'x' && len == 1) {
             s->exit_code = (uint8_t)bytes.p[0];
-        } else if (s->is_terminal) { /* editors and pagers need the terminal's commands */
+        } else if (s->is_terminal) { /* unfiltered: editors and pagers need control sequences */
             rc = cli_write(STDOUT_FILENO, bytes.p, bytes.n);
         } else {
             rc = cli_write_foreign(rest.p[0] == 'e' ? STDERR_FILENO : STDOUT_FILENO, bytes);
@@ -177,7 +178,8 @@ static void next_input(struct session *s, bool stdin_is_ready)
     s->size_changed = false;
 }
 
-/* 429: the job has not read the earlier input. 404: it has just ended. */
+/* Posts the pending input. 429 means that the run has not read the earlier input, so this is kept
+ * for a retry; 404 means that the run has just ended. */
 static int send_input(struct session *s, struct err *e)
 {
     AUTO_BUF struct buf answer = BUF_INIT(CLI_ANSWER_MAX);
@@ -244,7 +246,8 @@ static int attach(struct session *s, struct err *e)
     return rc;
 }
 
-/* An exit code alone does not tell of a missing program or of a limit. */
+/* Prints the run's detail, because the exit code alone does not reveal a missing program or an
+ * exceeded limit. */
 static void say_how_it_ended(struct session *s)
 {
     struct err e = { .code = 0 };

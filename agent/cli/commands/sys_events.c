@@ -1,4 +1,4 @@
-/* events: the feed of a node, line by line, for as long as it takes. */
+/* `agent events`: follows a node's event feed and prints a line for each event. */
 #include <errno.h>
 #include <string.h>
 #include <unistd.h>
@@ -12,14 +12,14 @@ enum { LINE_MAX_BYTES = 256 * 1024, ID_MAX = 128, TRIES_MAX = 20, PAUSE_MS = 500
 
 struct reader {
     struct cli_ctx *ctx;
-    struct buf line; /* that is not whole yet */
+    struct buf line; /* the incomplete line that is being received */
     char last[ID_MAX + 1];
-    char id[ID_MAX + 1]; /* of the event that is being read */
-    uint64_t seen, want; /* want 0: no end */
+    char id[ID_MAX + 1]; /* the id of the event that is being read */
+    uint64_t seen, want; /* events printed, and --count (0: no limit) */
     bool json;
 };
 
-/* One event as people read it. */
+/* Prints one event, as JSON or as a readable line. */
 static void show(struct reader *r, struct str text)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -130,7 +130,7 @@ static int follow(struct reader *r, const char *target)
         if (rc == 0) {
             rc = err_say(&e, -ECONNRESET, "the node has ended the feed");
         }
-        /* The connection went away, which another one can make good. */
+        /* Only a lost connection is worth a retry. */
         bool broken = status == 0 || (status == 200 && !r->ctx->closed &&
                                       (rc == -ECONNRESET || rc == -EPIPE || rc == -EPROTO));
         tries = r->seen > before ? 0 : tries;

@@ -1,13 +1,13 @@
-/* hook. */
+/* `agent hook`: lists, shows and repeats web hook deliveries, and prints a signed test request. */
 #include <string.h>
 
 #include "agent/cli/sys_cli.h"
 
 enum { BODY_MAX = 64 * 1024 * 1024 };
 
-/* ---- a signed call ---- */
+/* ---- a signed test request ---- */
 
-/* In single quotes for a shell. */
+/* Appends s in single quotes for a shell. */
 static void quoted(struct buf *out, struct str s)
 {
     (void)buf_addc(out, '\'');
@@ -21,7 +21,7 @@ static void quoted(struct buf *out, struct str s)
     (void)buf_addc(out, '\'');
 }
 
-/* JOB HOOK, JOB/HOOK, or JOB/hook/HOOK as 'agent trigger' has it. */
+/* Parses the hook's name: JOB HOOK, JOB/HOOK, or JOB/hook/HOOK as in 'agent trigger'. */
 static bool hook_of(const struct cli_args *a, struct str *ret_job, struct str *ret_hook)
 {
     struct str rest = str_of(a->pos[1]);
@@ -77,7 +77,7 @@ static int test(struct cli_ctx *ctx)
         (void)buf_adds(&ctx->out, " -H ");
         quoted(&ctx->out, str_of(own));
     }
-    (void)buf_adds(&ctx->out, " --data-raw "); /* with the others '@' names a file */
+    (void)buf_adds(&ctx->out, " --data-raw "); /* curl's other data options read a file at '@' */
     quoted(&ctx->out, buf_str(&body));
     (void)buf_addf(&ctx->out, " '%s%s/v1/hooks/%.*s/%.*s'\n",
                    ctx->tls != NULL ? "https://" : "http://", ctx->addr, STR_ARG(job),
@@ -85,7 +85,7 @@ static int test(struct cli_ctx *ctx)
     return cli_print(ctx, CLI_EXIT_OK);
 }
 
-/* ---- what came ---- */
+/* ---- deliveries ---- */
 
 static int list(struct cli_ctx *ctx, const char *hook)
 {

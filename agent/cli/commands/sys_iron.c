@@ -1,4 +1,4 @@
-/* iron env: what IronWorker's clients need to find a node. */
+/* `agent iron env`: prints the settings that point IronWorker's clients at a node. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -6,9 +6,9 @@
 #include "agent/cli/sys_cli.h"
 #include "common/insist.h"
 
-enum { PROJECT_LEN = 24 }; /* both Ruby gems refuse any other */
+enum { PROJECT_LEN = 24 }; /* both Ruby gems reject a project id of another length */
 
-/* Clients refuse to start without a token; a node that asks for none takes any. */
+/* IronWorker's clients refuse to start without a token. A node that requires none accepts any. */
 static const char *token_of(const struct cli_ctx *ctx)
 {
     return ctx->token[0] != '\0' ? ctx->token : "none";

@@ -14,7 +14,7 @@
 
 enum { DEFAULT_PORT = 7575, AUTHORITIES_MAX = 4 * 1024 * 1024, CONTEXTS_MAX = 1024 };
 
-/* Opens the client's directory, or a context's, and makes it when it is missing. */
+/* Opens ~/.config/agent, or a context's directory in it, and creates it if it is missing. */
 static int open_dir(const char *context, int *ret_fd, struct err *e)
 {
     AUTO_BUF struct buf path = BUF_INIT(PATH_MAX);
@@ -26,7 +26,7 @@ static int open_dir(const char *context, int *ret_fd, struct err *e)
     return rc == 0 && *ret_fd < 0 ? err_set(e, *ret_fd, "open '%s'", buf_cstr(&path)) : rc;
 }
 
-/* "" makes none the current one. */
+/* Makes the named context the current one. With "", no context is current. */
 static int make_current(const char *name, struct err *e)
 {
     AUTO_FD int dir = -1;
@@ -51,9 +51,9 @@ static void warn_of_variables(const char *name)
 
 /* ---- login ---- */
 
-/* Asks who the caller is. A node without that route shows by another one that it lets the caller
- * in, and so does a 403 for a token that may not read: *ret_me stays NULL then. -EACCES: it wants a
- * token, or another one. */
+/* Checks the token with GET /v1/me. An older node without that route is tested with /v1/status
+ * instead. A 403 also counts as success: the token is valid but may not read. In both cases *ret_me
+ * stays NULL. Returns -EACCES if the node requires a token or rejects this one. */
 static int ask_node(struct cli_ctx *ctx, struct json_doc **ret_me, struct err *e)
 {
     int status = 0;
@@ -74,7 +74,7 @@ static int ask_token(struct cli_ctx *ctx, struct err *e)
     char prompt[CLI_ADDR_CAP + 16];
 
     (void)snprintf(prompt, sizeof prompt, "Token for %s: ", ctx->addr);
-    (void)buf_reserve(&line, line.max); /* it never moves, so one wipe is enough */
+    (void)buf_reserve(&line, line.max); /* no realloc, so one wipe erases the token */
     int rc = cli_read_secret(prompt, &line, e);
     if (rc == 0 && line.len == 0) {
         return err_say(e, -EACCES,
@@ -144,7 +144,7 @@ static void say_logged_in(struct cli_ctx *ctx, const char *name, const struct js
     (void)buf_addc(&ctx->out, '\n');
 }
 
-/* The host, with its port when that is not the usual one. */
+/* The default name of a context: the host, plus the port if that is not the default. */
 static void default_name(const struct cli_ctx *ctx, struct buf *name)
 {
     (void)buf_addf(name, ctx->port == DEFAULT_PORT ? "%s" : "%s-%u", ctx->host, ctx->port);
@@ -166,7 +166,7 @@ int cli_cmd_login(struct cli_ctx *ctx)
     if (name != NULL && !str_is_name(str_of(name))) {
         return cli_fail(CLI_EXIT_USAGE, "'--name %.80s': a name has " STR_NAME_RULE, name);
     }
-    /* The variables count unless they are for another node. */
+    /* Use AGENT_CA and AGENT_TOKEN, unless AGENT_ADDR shows that they are for another node. */
     int rc = other == NULL || cli_addr_same(other, node)
                  ? cli_access_from_variables(&ctx->access, &e)
                  : 0;
@@ -195,7 +195,7 @@ static int by_name(const void *a, const void *b)
     return strcmp(a, b);
 }
 
-/* Appends the names of the contexts, CLI_CONTEXT_CAP bytes each, in their order. */
+/* Appends the sorted names of the contexts, CLI_CONTEXT_CAP bytes each. */
 static int list_names(struct buf *names, struct err *e)
 {
     AUTO_BUF struct buf path = BUF_INIT(PATH_MAX);

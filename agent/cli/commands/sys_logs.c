@@ -1,4 +1,5 @@
-/* logs, output, files, payload: what a run wrote or got, raw; its streams also while it runs. */
+/* The commands logs, output, files and payload: they print a run's data unchanged, and can follow
+ * its streams while it runs. */
 #include <errno.h>
 #include <string.h>
 #include <unistd.h>
@@ -10,11 +11,11 @@
 
 enum { TARGET_MAX = 8 * 1024, TRIES_MAX = 20, PAUSE_MS = 250 };
 
-/* Where a stream goes, and how far it came: a follow that broke is taken up there. */
+/* The progress of copying a stream to stdout, so that a broken download can resume. */
 struct stream {
     uint64_t seen; /* bytes written so far */
-    uint64_t skip; /* bytes of this answer that were written before */
-    bool closed;   /* stdout takes no more: no reason to ask again */
+    uint64_t skip; /* bytes at the start of this response that were already written */
+    bool closed;   /* a write to stdout failed: do not retry */
 };
 
 static int to_stdout(void *arg, struct str data, struct err *e)
@@ -35,8 +36,9 @@ static int to_stdout(void *arg, struct str data, struct err *e)
     return 0;
 }
 
-/* resume: the text does not change behind our back, so that a broken answer can go on. *bytes grows
- * by what was written. */
+/* Copies the response for target to stdout, and adds the bytes written to *bytes. resume says that
+ * a repeated request gives the same bytes, so a broken download can continue. Returns the exit
+ * code. */
 static int copy_stream(struct cli_ctx *ctx, const char *target, bool resume, uint64_t *bytes)
 {
     const struct cli_request req = { .method = "GET", .target = target };
@@ -65,7 +67,8 @@ static int copy_stream(struct cli_ctx *ctx, const char *target, bool resume, uin
     }
 }
 
-/* The run's attempt, and whether it is over. -Exxx after many tries. */
+/* Gets the run's current attempt, and whether the run has ended. Retries for a while if the node is
+ * unreachable. */
 static int look(struct cli_ctx *ctx, const char *run, int64_t *ret_attempt, bool *ret_ended,
                 struct err *e)
 {
@@ -86,8 +89,8 @@ static int look(struct cli_ctx *ctx, const char *run, int64_t *ret_attempt, bool
     }
 }
 
-/* To the run's end, attempt by attempt: so what was written is known by attempt, and a broken
- * answer is never taken up in another one. */
+/* Follows a stream until the run ends. Each attempt is requested separately, so that a broken
+ * download never resumes in another attempt's stream. */
 static int follow(struct cli_ctx *ctx, const char *run, const char *path, uint64_t *bytes)
 {
     int64_t attempt = 0;
@@ -102,7 +105,7 @@ static int follow(struct cli_ctx *ctx, const char *run, const char *path, uint64
             return CLI_EXIT_OK;
         }
         if (attempt == latest) {
-            sys_sleep_ms(PAUSE_MS); /* its end or the next attempt comes soon */
+            sys_sleep_ms(PAUSE_MS); /* the run will soon end or begin its next attempt */
             continue;
         }
         attempt = attempt == 0 ? latest : attempt + 1;
@@ -136,8 +139,8 @@ static int add_number(const struct cli_ctx *ctx, const char *option, struct buf 
     return 0;
 }
 
-/* Who looks for a reason is told what the run itself could not write; and where its output is that
- * other tools have among the logs. */
+/* Adds hints after a log: on a terminal, why the run failed; and if the log was empty, how to get
+ * stdout, which other tools include in their logs. */
 static void say_more(struct cli_ctx *ctx, const char *run, bool nothing)
 {
     AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
@@ -183,7 +186,8 @@ static int print_logs(struct cli_ctx *ctx, const char *run, const char *stream, 
     return code != 0 ? code : copy_stream(ctx, buf_cstr(&target), whole, bytes);
 }
 
-/* A whole id stands for a run without anybody being asked, but it may be a worker's. */
+/* Is word a full id that belongs to no run? cli_resolve_run() accepts any full id unchecked, but it
+ * may be a worker's. */
 static bool is_id_of_no_run(struct cli_ctx *ctx, const char *word)
 {
     AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
@@ -303,7 +307,8 @@ int cli_cmd_files(struct cli_ctx *ctx)
     if (to != NULL) {
         return cli_unpack(ctx, buf_cstr(&target), to);
     }
-    /* Without a number "the last attempt" may be another one after a break. */
+    /* Resume only with --attempt: otherwise the last attempt may be a different one after a
+     * reconnect. */
     return one || tar ? copy_stream(ctx, buf_cstr(&target), cli_args_has(a, "attempt"), &bytes)
                       : cli_show(ctx, buf_cstr(&target), cli_view_files);
 }

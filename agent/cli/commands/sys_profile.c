@@ -1,4 +1,4 @@
-/* Commands about what runs taught: profile, explain, top. */
+/* The commands that show what was measured and learned from runs: profile, advise, explain, top. */
 #include <errno.h>
 #include <unistd.h>
 

@@ -1,4 +1,5 @@
-/* Commands that ask and show: status, runs, jobs, nodes, images, inspect. */
+/* The commands that list and show things: status, history, runs, jobs, nodes, images, inspect and
+ * others. */
 #include <errno.h>
 #include <string.h>
 #include <unistd.h>
@@ -11,8 +12,8 @@
 
 enum { RUNS_DEFAULT = 20 };
 
-/* The page again and again, in place on a terminal: until the user has seen enough (q, Ctrl-C). A
- * node that does not answer for a while is asked again. */
+/* Prints the status page repeatedly, in place on a terminal, until the user presses q or Ctrl-C.
+ * After the first page, a failed request is retried. */
 static int watch_status(struct cli_ctx *ctx)
 {
     enum { EVERY_MS = 2000 };
@@ -106,7 +107,7 @@ int cli_cmd_table(struct cli_ctx *ctx)
     return rc != 0 ? rc : cli_show_pages(ctx, &p);
 }
 
-/* An option that names a run, as a parameter with its whole id. */
+/* Adds an option that names a run to the query, resolved to the run's full id. */
 static int target_run(struct cli_ctx *ctx, struct buf *target, const char *option, struct err *e)
 {
     const char *word = cli_args_value(&ctx->args, option);
@@ -170,7 +171,7 @@ int cli_cmd_batches(struct cli_ctx *ctx)
                          "-n shows up to 1000, -j and -s choose among them");
 }
 
-/* ---- what failed for good ---- */
+/* ---- runs that have used up their retries ---- */
 
 static void failed_pages(const struct cli_ctx *ctx, struct buf *target, struct cli_pages *p)
 {
@@ -179,7 +180,7 @@ static void failed_pages(const struct cli_ctx *ctx, struct buf *target, struct c
     *p = (struct cli_pages){ .target = buf_cstr(target), .key = "runs", .view = cli_view_runs };
 }
 
-/* arg: a buffer for the ids, each with its NUL. */
+/* A cli_page_fn that appends each run's id, NUL-terminated, to the struct buf in arg. */
 static int keep_ids(struct cli_ctx *ctx, const struct json *root, void *arg, struct err *e)
 {
     struct buf *ids = arg;
@@ -191,7 +192,7 @@ static int keep_ids(struct cli_ctx *ctx, const struct json *root, void *arg, str
     return buf_error(ids) == 0 ? 0 : err_say(e, buf_error(ids), "the list is too long");
 }
 
-/* The list is read as a whole first: what is retried may fail again meanwhile. */
+/* Reads the whole list before retrying, because a retried run may fail again and reappear in it. */
 static int retry_all(struct cli_ctx *ctx)
 {
     AUTO_BUF struct buf ids = BUF_INIT(8ULL * CLI_ANSWER_MAX);
@@ -244,7 +245,7 @@ int cli_cmd_failed(struct cli_ctx *ctx)
 
 typedef int remove_fn(struct cli_ctx *ctx, const char *name, struct err *e);
 
-/* Removes each name behind the first word; prints a line for each that went. */
+/* Removes each name after the subcommand, and prints a line for each one that was removed. */
 static int remove_each(struct cli_ctx *ctx, remove_fn *remove)
 {
     struct err e;
@@ -298,7 +299,7 @@ static int remove_image(struct cli_ctx *ctx, const char *name, struct err *e)
     }
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     if (ref.digest.algo != DIGEST_NONE) {
-        /* A manifest with all its tags: the registry's own request. */
+        /* A digest removes the manifest with all its tags, through the registry API. */
         (void)buf_addf(&target, "/v2/%s/manifests/%s", ref.repository,
                        digest_format(&ref.digest, digest));
     } else {
@@ -351,7 +352,8 @@ static int prune_images(struct cli_ctx *ctx)
     return cli_print(ctx, CLI_EXIT_OK);
 }
 
-/* What this node holds; on a terminal also what only others do: a script reads one table. */
+/* Lists the images on this node. Those that only other nodes hold are added only on a terminal,
+ * because scripts expect a single table. */
 static int list_images(struct cli_ctx *ctx)
 {
     AUTO_JSON struct json_doc *images = NULL;
@@ -386,9 +388,10 @@ int cli_cmd_images(struct cli_ctx *ctx)
     return cli_fail(CLI_EXIT_USAGE, "'agent images %s': ls, rm or prune is wanted", word);
 }
 
-/* ---- runs by what people type ---- */
+/* ---- resolving the user's name for a run ---- */
 
-/* Looks through the newest runs: 0 with dst set, -ENOENT, -EEXIST (several). */
+/* Finds the run in the list whose id begins or ends with word. Returns 0 with dst set, -ENOENT, or
+ * -EEXIST if several match. */
 static int search_runs(const struct json *root, struct str word, char *dst, size_t cap,
                        struct err *e)
 {
@@ -419,7 +422,7 @@ static int search_runs(const struct json *root, struct str word, char *dst, size
     return found == 1 ? 0 : -ENOENT;
 }
 
-/* The newest run of the image that 'agent submit' would take by that name. */
+/* Finds the newest run in the list whose image is `word`, parsed as 'agent submit' would. */
 static int search_image(const struct json *root, struct str word, char *dst, size_t cap)
 {
     const struct json *runs = json_get(root, "runs");
@@ -438,7 +441,8 @@ static int search_image(const struct json *root, struct str word, char *dst, siz
     return -ENOENT;
 }
 
-/* The newest run, of a job or (job is empty) of all: 0 with dst set, -ENOENT, or nobody answers. */
+/* Finds the newest run of a job, or of all jobs if job is empty. Returns 0 with dst set, -ENOENT,
+ * or a connection error. */
 static int newest_run(struct cli_ctx *ctx, struct str job, char *dst, size_t cap, struct err *e)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -447,7 +451,7 @@ static int newest_run(struct cli_ctx *ctx, struct str job, char *dst, size_t cap
     cli_target(&target, job.n != 0 ? "/v1/runs?limit=1&job=" : "/v1/runs?limit=1", job, "");
     int rc = cli_call(ctx, "GET", buf_cstr(&target), STR(""), &doc, &status, e);
     if (rc != 0) {
-        return status != 0 ? -ENOENT : rc; /* refused: it cannot be a job's name */
+        return status != 0 ? -ENOENT : rc; /* an error response: not a valid job name */
     }
     const struct json *runs = json_get(json_root(doc), "runs");
     return runs != NULL && runs->type == JSON_ARRAY && runs->child != NULL
@@ -455,7 +459,7 @@ static int newest_run(struct cli_ctx *ctx, struct str job, char *dst, size_t cap
                : -ENOENT;
 }
 
-/* Among all runs that are kept, by the beginning of the id. A refusal means that it is none. */
+/* Searches all stored runs by the beginning of the id. A failed request counts as not found. */
 static int search_older(struct cli_ctx *ctx, struct str start, char *dst, size_t cap, struct err *e)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -478,9 +482,11 @@ int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap
         ulid_format(id, text);
         return str_copy(dst, cap, str_of(text));
     }
-    /* A whole name before a part of an id: now and then a run ends with a job's name. */
+    /* Try a job's name before a partial id, because a run's id may happen to end with a job's name.
+     */
     int rc = is_run ? -ENOENT : newest_run(ctx, w, dst, cap, e);
-    /* A job's name may look like a UUID, or like a task's id, so those forms come second. */
+    /* A job's name may look like a UUID or an IronWorker task id, so those forms are tried second.
+     */
     if (rc == -ENOENT && !is_job &&
         (ulid_parse_uuid(w, &id) == 0 || ulid_parse_short(w, &id) == 0)) {
         char text[ULID_TEXT_CAP];
@@ -500,7 +506,7 @@ int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap
     return rc == -ENOENT ? err_say(e, rc, "there is no run '%s' (see 'agent runs')", word) : rc;
 }
 
-/* A job of that name; false when there is none. */
+/* Gets the job with this name. Returns false if there is none or the request fails. */
 static bool get_job(struct cli_ctx *ctx, struct str name, struct json_doc **ret_doc, struct err *e)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
@@ -509,7 +515,7 @@ static bool get_job(struct cli_ctx *ctx, struct str name, struct json_doc **ret_
     return cli_call(ctx, "GET", buf_cstr(&target), STR(""), ret_doc, &status, e) == 0;
 }
 
-/* People see its chain below a run that has one; --tree shows the chain alone. */
+/* Prints a run, and below it its chain of causes if it has one. --tree prints only the chain. */
 static int show_run(struct cli_ctx *ctx, const struct json *run)
 {
     AUTO_JSON struct json_doc *chain = NULL;

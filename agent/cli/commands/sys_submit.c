@@ -1,4 +1,5 @@
-/* submit: the payload and what describes the run, up to the node's answer. */
+/* `agent submit`: sends the payload and the description of the run, and reads the node's response.
+ */
 #include <errno.h>
 #include <fcntl.h>
 #include <string.h>
@@ -13,10 +14,10 @@
 enum { TARGET_MAX = 64 * 1024, DOCUMENT_MAX = 1024 * 1024 };
 
 struct payload {
-    int fd;        /* -1: none, or text */
-    bool in_place; /* read from `sent` on, without moving the place that others share */
+    int fd;        /* -1: there is no payload, or it is in text */
+    bool in_place; /* use pread() at `sent`, so that the shared file offset does not move */
     struct str text;
-    const char *name; /* of its file; NULL: none */
+    const char *name; /* the payload's file name; NULL: none */
     bool has_length;
     uint64_t length;
     uint64_t sent;
@@ -49,8 +50,8 @@ static ssize_t payload_source(void *arg, void *p, size_t n, struct err *e)
     return got;
 }
 
-/* The size of what is left in a regular file; pipes and devices have none, nor do files of /proc,
- * which say 0 and hold something. */
+/* Sets the payload's length to the remaining size of a regular file. The length stays unknown for
+ * pipes and devices, and for files in /proc, which report size 0. */
 static int measure(struct payload *load, struct err *e)
 {
     struct stat st;
@@ -103,8 +104,8 @@ static int open_payload(const struct cli_ctx *ctx, bool wait, struct payload *lo
     return rc != 0 ? rc : measure(load, e);
 }
 
-/* A bare word is a job, or else the newest of an image: word:latest. Whoever may not look gets the
- * node's answer to the submit. */
+/* Is the name a job? A bare word that is not a job means the image word:latest. If the token may
+ * not read jobs, a job is assumed and the submit itself gives the error. */
 static bool is_job(struct cli_ctx *ctx, struct str name)
 {
     AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
@@ -119,7 +120,8 @@ static bool is_job(struct cli_ctx *ctx, struct str name)
     return status != 404;
 }
 
-/* Where to, and for an image what: the document goes into the body when there is no payload. */
+/* Builds the request's target and, for an image, the job document. The document goes into the query
+ * if there is a payload; otherwise it is the body. */
 static int address(struct cli_ctx *ctx, bool has_payload, struct buf *target, struct buf *document,
                    struct err *e)
 {
@@ -191,7 +193,8 @@ int cli_submit_headers(const struct cli_ctx *ctx, unsigned nth, struct buf *head
     return 0;
 }
 
-/* The form of RFC 8187 carries any name. */
+/* Adds the payload's file name as Content-Disposition, in the encoding of RFC 8187, which can carry
+ * any name. */
 static void add_payload_name(const struct cli_args *a, const char *of_file, struct buf *headers)
 {
     const char *name =
@@ -207,7 +210,8 @@ static void add_payload_name(const struct cli_args *a, const char *of_file, stru
 static int post(struct cli_ctx *ctx, struct payload *load, const char *target,
                 const struct buf *document, struct json_doc **ret_doc, struct err *e)
 {
-    /* Not ctx->http: over a connection that was used before, a lost submit would be sent again. */
+    /* Use a new connection: on a reused one, a request whose response is lost would be sent again.
+     */
     AUTO_HTTP struct cli_http *h = NULL;
     AUTO_BUF struct buf headers = BUF_INIT(8 * 1024);
     AUTO_BUF struct buf answer = BUF_INIT(CLI_ANSWER_MAX);
@@ -325,7 +329,7 @@ int cli_cmd_submit(struct cli_ctx *ctx)
                           "read only with '-p -'");
     }
     if (ctx->view.format == CLI_FORMAT_TABLE) {
-        ctx->view.format = CLI_FORMAT_QUIET; /* the id, for scripts */
+        ctx->view.format = CLI_FORMAT_QUIET; /* print only the id, for scripts */
     }
     cli_view_run(&ctx->view, json_root(doc));
     return cli_print(ctx, CLI_EXIT_OK);

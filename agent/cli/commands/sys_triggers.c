@@ -1,4 +1,4 @@
-/* trigger, schedule, secret. */
+/* The commands trigger, schedule and secret. */
 #include <errno.h>
 #include <string.h>
 #include <unistd.h>
@@ -10,7 +10,7 @@
 
 enum { BODY_MAX = 64 * 1024 * 1024 };
 
-/* The triggers of one job; NULL: of all. */
+/* Builds the target that lists the triggers of one job, or of all jobs if job is NULL. */
 static void list_target(struct buf *target, const char *job)
 {
     cli_target(target, job != NULL ? "/v1/triggers?job=" : "/v1/triggers",
@@ -33,8 +33,8 @@ int cli_check_headers(const struct cli_args *a, struct err *e)
     return 0;
 }
 
-/* The headers of the event to be tested, each behind "Agent-Test-": so none is taken for one of
- * this call. */
+/* Writes the headers of the event to test. Each gets the prefix "Agent-Test-", so that the node
+ * does not take it for a header of this request. */
 static int test_headers(const struct cli_args *a, struct buf *out, struct err *e)
 {
     const char *text;
@@ -51,7 +51,7 @@ static int test_headers(const struct cli_args *a, struct buf *out, struct err *e
     return buf_error(out) == 0 ? 0 : err_say(e, -EINVAL, "the headers are too long");
 }
 
-/* The answer's line, then what each part of the condition met. */
+/* Prints whether the trigger would fire, and then the result of each part of its condition. */
 static int test_print(struct cli_ctx *ctx, const struct json *root)
 {
     const struct json *parts = json_get(root, "parts");
@@ -80,7 +80,8 @@ static int test_print(struct cli_ctx *ctx, const struct json *root)
 
 /* ---- test, fire, pause, resume ---- */
 
-/* name: NULL, or the trigger's when `trigger` is the job's alone. */
+/* Posts the verb for a trigger. If `trigger` is only the job's name, `name` may give the trigger's
+ * name; otherwise it is NULL. */
 static int trigger_do(struct cli_ctx *ctx, const char *verb, const char *trigger, const char *name)
 {
     struct err e = { 0 };
@@ -191,8 +192,8 @@ static int secret_change(struct cli_ctx *ctx, const char *method, const char *na
                           : cli_fail(code, "warning: secret '%s': %.*s", name, STR_ARG(warning));
 }
 
-/* One line of text, as echo or an editor leaves it, becomes UTF-8 without its line break. All else
- * keeps its bytes: ssh refuses a key without its last line break. */
+/* A secret that is one line of text, as from echo or an editor, is converted to UTF-8 and loses its
+ * line break. Anything else is kept unchanged: ssh refuses a key without its final line break. */
 static struct str secret_value(struct str raw, struct buf *text)
 {
     if (text_to_utf8(raw, text, NULL) != 0) {

@@ -1,6 +1,6 @@
 /*
- * files --to: a run's results become files as they come. The node is not trusted: each name is
- * opened below the directory without following a link, and nothing that exists is replaced.
+ * files --to: unpacks a run's results while they are downloaded. The node is not trusted: each name
+ * is opened below the directory without following links, and nothing that exists is replaced.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -14,11 +14,11 @@
 
 struct unpacking {
     const char *dir;
-    int root; /* -1 until the first entry: a refusal makes no directory */
+    int root; /* -1 until the first entry, so that an error response creates no directory */
     struct image_tar *tar;
-    int file; /* that is being written, or -1 */
+    int file; /* the file that is being written, or -1 */
     struct timespec modified;
-    bool whole; /* the end marker has come */
+    bool whole; /* the tar file's end marker has arrived */
 };
 
 static int file_end(struct unpacking *u, struct err *e)

@@ -1,10 +1,10 @@
 /*
  * submit --wait: follows a run to its end.
  *
- * Two connections carry the run's stdout and stderr as they come; a third one asks for its state,
- * for the progress line and at the end. A follow that breaks is taken up where it was, so that a
- * restart of the agent does not disturb. A stream is asked for attempt by attempt, so that bytes of
- * two never run together; when a failed attempt is tried again both begin anew.
+ * Two connections stream the run's stdout and stderr. A third one polls its state, for the progress
+ * line and at the end. A broken stream resumes where it stopped, so the command survives a restart
+ * of the agent. Each request names one attempt, so that the bytes of two attempts are never joined;
+ * when a failed attempt is retried, both streams start over.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -21,10 +21,10 @@
 enum {
     TARGET_MAX = 256,
     REFUSAL_MAX = 64 * 1024,
-    RETRY_MIN_MS = 20, /* between two tries to open a stream or to see the end */
+    RETRY_MIN_MS = 20, /* back-off range for reopening a stream */
     RETRY_MAX_MS = 500,
-    LOST_MS = 30 * 1000, /* without any answer from the node: given up */
-    STATE_MS = 500,      /* between two looks at the state, for the progress line */
+    LOST_MS = 30 * 1000, /* give up after this long without a response from the node */
+    STATE_MS = 500,      /* interval for polling the run's state */
 };
 
 enum follow_state { FOLLOW_IDLE, FOLLOW_OPEN, FOLLOW_DONE };
@@ -35,15 +35,15 @@ struct wait;
 struct follow {
     struct wait *w;
     struct cli_http *h;
-    const char *path; /* "output?follow=1" */
-    int fd;           /* where it goes */
+    const char *path; /* e.g. "output?follow=1" */
+    int fd;           /* stdout or stderr */
     enum follow_state state;
-    uint64_t seen; /* bytes of this attempt written */
-    uint64_t skip; /* bytes of this answer that were written before */
+    uint64_t seen; /* bytes of this attempt that have been written */
+    uint64_t skip; /* bytes at the start of this response that were already written */
     uint64_t retry_ms;
     unsigned pause_ms;
-    bool after_end;     /* the run had ended when this was asked for */
-    struct buf refusal; /* the body of an answer that is not 200 */
+    bool after_end;     /* the run had already ended when the stream was requested */
+    struct buf refusal; /* the body of a response other than 200 */
 };
 
 struct wait {
@@ -52,12 +52,13 @@ struct wait {
     struct cli_progress *progress;
     struct follow streams[2];
     int signals;
-    int interrupted; /* the signal that asked for a cancel; 0 none */
+    int interrupted; /* the signal that cancelled the run; 0: none */
     int broken;      /* stdout or stderr could not be written: -Exxx */
     int64_t attempt;
-    off_t stdout_start;  /* of a regular file that nobody else appends to; -1 */
-    uint64_t contact_ms; /* when the node was heard last */
-    uint64_t state_ms;   /* when to ask for the state again */
+    /* stdout's first offset if it is a regular file without O_APPEND; else -1 */
+    off_t stdout_start;
+    uint64_t contact_ms; /* when the node last responded */
+    uint64_t state_ms;   /* when to poll the state again */
     unsigned end_pause_ms;
     struct json_doc *run;
 };
@@ -113,7 +114,7 @@ static void follow_open(struct follow *f)
     }
 }
 
-/* Asks for the run. A node that does not answer is not an error yet. */
+/* Fetches the run's record into w->run. A failure is ignored here; LOST_MS limits the wait. */
 static void look(struct wait *w)
 {
     struct err e;
@@ -131,8 +132,8 @@ static void look(struct wait *w)
     w->run = doc;
 }
 
-/* The run is tried again: what the last attempt wrote to a file is taken back, and what may still
- * come of it is not waited for. */
+/* Switches to a new attempt. If stdout is a file, the failed attempt's output is truncated away.
+ * The rest of that attempt's streams is not waited for. */
 static void next_attempt(struct wait *w, int64_t attempt)
 {
     bool written = w->streams[0].seen > 0 || w->streams[1].seen > 0;
@@ -158,7 +159,8 @@ static void next_attempt(struct wait *w, int64_t attempt)
     }
 }
 
-/* Before streams are opened again: is this still the attempt that they belong to? True: no. */
+/* Switches to the run's latest attempt. Returns true if that replaces an attempt that was being
+ * followed. */
 static bool check_attempt(struct wait *w)
 {
     int64_t attempt = 0;
@@ -185,13 +187,13 @@ static void follow_ended(struct follow *f, int rc)
         return;
     }
     if (rc == 1 && f->after_end) {
-        return; /* refused although the run is over: it never wrote anything */
+        return; /* an error response for an ended run: it never wrote anything */
     }
     if (rc < 0 && cli_http_status(f->h) != 0) {
-        f->w->contact_ms = sys_mono_ms(); /* it was there until now, however silent the run */
+        f->w->contact_ms = sys_mono_ms(); /* the node was connected until now */
     }
     look(f->w);
-    follow_later(f); /* broke off, or it is too early */
+    follow_later(f); /* the stream broke, or the run has not started yet */
 }
 
 static void on_signal(struct wait *w)
@@ -203,7 +205,7 @@ static void on_signal(struct wait *w)
     int first = w->interrupted;
     w->interrupted = (int)info.ssi_signo;
     if (first != 0) {
-        w->broken = -EINTR; /* leave at once */
+        w->broken = -EINTR; /* a second signal: exit at once */
         return;
     }
     struct err e;
@@ -248,12 +250,12 @@ static void show_progress(struct wait *w)
     cli_progress_show(w->progress, buf_cstr(&b));
 }
 
-/* How long poll() may sleep. */
+/* Returns how long poll() may sleep. */
 static int sleep_ms(const struct wait *w, uint64_t now)
 {
     uint64_t until = now + 10 * 1000;
     if (w->streams[0].state == FOLLOW_DONE && w->streams[1].state == FOLLOW_DONE) {
-        return 0; /* nothing comes any more: is_over() has paused */
+        return 0; /* both streams are done, and is_over() has already slept */
     }
     for (size_t i = 0; i < 2; i++) {
         const struct follow *f = &w->streams[i];
@@ -267,7 +269,7 @@ static int sleep_ms(const struct wait *w, uint64_t now)
     return until > now ? (int)(until - now) : 0;
 }
 
-/* Opens what is due, waits, and moves what has come. */
+/* Opens the streams that are due, polls once, and copies the data that has arrived. */
 static void turn(struct wait *w)
 {
     struct pollfd p[3] = { { .fd = w->signals, .events = POLLIN } };
@@ -299,7 +301,8 @@ static void turn(struct wait *w)
     }
 }
 
-/* Both streams are through: over, tried again, or the end is not recorded yet. True when over. */
+/* Returns true if both streams and the run have ended. After its streams end, a run may also be
+ * retried, or its end may not be recorded yet. */
 static bool is_over(struct wait *w)
 {
     if (w->streams[0].state != FOLLOW_DONE || w->streams[1].state != FOLLOW_DONE) {
@@ -307,7 +310,7 @@ static bool is_over(struct wait *w)
     }
     look(w);
     if (check_attempt(w)) {
-        return false; /* also when the run is over by now: the last attempt's streams are wanted */
+        return false; /* even if the run has ended: the new attempt's streams are needed */
     }
     if (w->run != NULL && cli_run_ended(json_root(w->run))) {
         return true;
@@ -329,7 +332,7 @@ static int leave(struct wait *w)
     (void)buf_addf(&target, "/v1/runs/%s/cancel", w->id);
     (void)cli_call(w->ctx, "POST", buf_cstr(&target), STR(""), NULL, NULL, &ignored);
     if (w->broken == -EPIPE) {
-        return 128 + SIGPIPE; /* as any filter whose reader went away */
+        return 128 + SIGPIPE; /* like any filter whose reader has gone */
     }
     return cli_fail(CLI_EXIT_AGENT, "%s; run %s is cancelled", e.text, w->id);
 }
@@ -345,13 +348,14 @@ static int follow_to_end(struct wait *w)
             cli_progress_clear(w->progress);
             return leave(w);
         }
-        /* An open stream is a node that is there; else only answers say so. */
+        /* Open streams show that the node is alive. Otherwise its state has to be polled. */
         bool waiting = w->streams[0].state != FOLLOW_OPEN || w->streams[1].state != FOLLOW_OPEN;
         if ((w->progress->on || waiting) && now >= w->state_ms) {
             look(w);
             (void)check_attempt(w);
         }
-        if (waiting && sys_mono_ms() - w->contact_ms > LOST_MS) { /* look() may just have set it */
+        /* not `now`: look() may have just set contact_ms */
+        if (waiting && sys_mono_ms() - w->contact_ms > LOST_MS) {
             cli_progress_clear(w->progress);
             return cli_fail(
                 CLI_EXIT_AGENT,
@@ -390,7 +394,7 @@ static int prepare(struct wait *w, struct err *e)
         w->stdout_start = lseek(STDOUT_FILENO, 0, SEEK_CUR);
     }
     int rc = 0;
-    cli_http_stop_on(w->ctx->http, w->signals); /* Ctrl-C also works while a node is stuck */
+    cli_http_stop_on(w->ctx->http, w->signals); /* so that Ctrl-C works while a node hangs */
     for (size_t i = 0; i < 2 && rc == 0; i++) {
         struct follow *f = &w->streams[i];
         f->path = paths[i];

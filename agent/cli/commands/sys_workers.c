@@ -1,4 +1,5 @@
-/* workers: the programs that stay between runs; and workers by what people type. */
+/* `agent workers`: lists and stops workers, the programs that keep running between runs. Also
+ * resolves abbreviated worker ids. */
 #include <errno.h>
 #include <string.h>
 

@@ -7,7 +7,7 @@
 
 static const struct {
     const char *name;
-    const char *lost; /* without it */
+    const char *lost; /* what is lost if the check fails */
     const char *fix;
 } texts[CLI_CHECKS] = {
     [CLI_CHECK_ROOT] = { "root", "mounts, namespaces and the data directory were not tried",
@@ -139,7 +139,7 @@ void cli_doctor_devices(struct cli_doctor *d, const struct json *node)
                     usable.len != 0 ? buf_cstr(&usable) : "CDI files describe none that is usable");
 }
 
-/* The lines that stand below a row. */
+/* Returns the extra lines to print below row i. Only the devices row has any. */
 static struct str more_of(const struct cli_doctor *d, size_t i)
 {
     return str_trim(str_of(i == CLI_CHECK_DEVICES ? d->devices_out : ""));

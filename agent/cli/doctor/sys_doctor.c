@@ -1,4 +1,4 @@
-/* doctor: looks at this machine as `agent serve` would. */
+/* `agent doctor`: examines this machine as `agent serve` would find it. */
 #include <errno.h>
 #include <string.h>
 #include <unistd.h>
@@ -12,7 +12,7 @@
 #include "common/sys/sys_outbound.h"
 #include "common/sys/sys_settings.h"
 
-/* The data directory, or what there is of the way to it. */
+/* Copies the path dir to dst, or its nearest existing ancestor if dir does not exist. */
 static void existing_part(const char *dir, char *dst, size_t cap)
 {
     struct str s = str_of(dir);
@@ -122,8 +122,8 @@ static void data_rows(struct cli_ctx *ctx, struct cli_doctor *d, const struct se
     cli_doctor_devices(d, json_root(doc));
 }
 
-/* Settings as they are given; the defaults when they are wrong, so that the rest can be looked at.
- */
+/* Loads the settings. If they are invalid, reports that and uses the defaults, so that the other
+ * checks can run. */
 static void load(struct cli_ctx *ctx, struct cli_doctor *d, struct settings *s)
 {
     const struct cli_args *a = &ctx->args;

@@ -1,4 +1,4 @@
-/* What the kernel lets us do, tried in children that change nothing outside themselves. */
+/* Probes kernel features in child processes that change nothing outside themselves. */
 #include <errno.h>
 #include <fcntl.h>
 #include <linux/mount.h>
@@ -20,14 +20,15 @@
 #include "common/insist.h"
 #include "common/sys/sys.h"
 
-/* One probe: what it needs, and where it is tried. */
+/* The arguments of a probe. */
 struct probe {
     const char *path;
     uint64_t uid_base;
     int flag;
 };
 
-/* Runs fn in a child. 0, or the errno value that it came back with; ECHILD when it died. */
+/* Runs fn in a child process. Returns fn's result (0 or an errno value), or ECHILD if the child was
+ * killed. */
 static int in_child(int (*fn)(const struct probe *p), const struct probe *p)
 {
     int status = 0;
@@ -58,7 +59,7 @@ static int try_unshare(const struct probe *p)
     return unshare(p->flag) == 0 ? 0 : errno;
 }
 
-/* A mount namespace of its own, from which nothing comes out. */
+/* Enters a new mount namespace whose mounts do not propagate to the host. */
 static int private_mounts(void)
 {
     if (unshare(CLONE_NEWNS) != 0 || mount(NULL, "/", NULL, MS_REC | MS_PRIVATE, NULL) != 0) {
@@ -79,7 +80,8 @@ static int try_tmpfs(const struct probe *p)
                : errno;
 }
 
-/* An overlay in /tmp, over a plain directory or (not -1) this detached mount. */
+/* Mounts an overlay in /tmp. Its lower layer is the detached mount `layer`, or a plain directory if
+ * that is -1. */
 static int mount_overlay(int layer)
 {
     static const char *const dirs[] = { "/tmp/l", "/tmp/u", "/tmp/w", "/tmp/m" };
@@ -115,7 +117,7 @@ static int write_map(pid_t pid, const char *file, uint64_t base)
     return sys_write_text(AT_FDCWD, path, text);
 }
 
-/* A user namespace with the map of a run. The descriptor or -Exxx. */
+/* Creates a user namespace with an id map like a run's. Returns its descriptor or -Exxx. */
 static int mapped_userns(uint64_t base)
 {
     int ends[2];
@@ -123,7 +125,7 @@ static int mapped_userns(uint64_t base)
     if (rc != 0) {
         return rc;
     }
-    /* The sibling stays in its new namespace until the pipe closes. */
+    /* The child keeps the new namespace alive until the pipe closes. */
     pid_t pid = (pid_t)syscall(SYS_clone, CLONE_NEWUSER | SIGCHLD, 0, 0, 0, 0);
     if (pid == 0) {
         char c;
@@ -168,7 +170,7 @@ static int try_idmap(const struct probe *p)
     if (syscall(SYS_mount_setattr, tree, "", AT_EMPTY_PATH, &attr, sizeof(attr)) != 0) {
         return errno;
     }
-    return mount_overlay(tree); /* an older kernel refuses just this */
+    return mount_overlay(tree); /* an older kernel fails only at this step */
 }
 
 static int try_seccomp(const struct probe *p)

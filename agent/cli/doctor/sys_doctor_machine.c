@@ -21,13 +21,13 @@
 #include "common/sys/sys_user.h"
 
 enum {
-    JUMP_US = 5000, /* the clocks may differ by that over PAUSE_MS */
+    JUMP_US = 5000, /* allowed drift between wall and monotonic clock during PAUSE_MS */
     PAUSE_MS = 50,
     SYNCS = 9,
     SYNC_SLOW_US = 20 * 1000,
     NOFILE_WANTED = 65536,
     IDS_PER_SLOT = 65536,
-    SLOTS_GUESS = 4096, /* most slots that there can be */
+    SLOTS_GUESS = 4096, /* the largest possible number of slots */
 };
 
 static const char *reason(int code)
@@ -145,7 +145,8 @@ static void files_row(struct cli_doctor *d)
     }
 }
 
-/* RLIMIT_CORE keeps secrets from core files and programs ("|..."), not from a socket ("@..."). */
+/* RLIMIT_CORE keeps a job's secrets out of core files and core handlers ("|..."), but not out of a
+ * core socket ("@..."). */
 static void core_row(struct cli_doctor *d)
 {
     char text[256] = "";
@@ -183,7 +184,7 @@ static void ids_row(struct cli_doctor *d, const struct settings *s)
     static const char *const files[] = { "/etc/subuid", "/etc/subgid" };
     uint64_t base = s->sandbox.uid_base;
     uint64_t slots = s->node.slots != 0 ? s->node.slots : SLOTS_GUESS;
-    slots += slots + settings_idle_workers(s, slots); /* workers have their own */
+    slots += slots + settings_idle_workers(s, slots); /* workers have slots of their own */
     uint64_t len = (slots + 1) * IDS_PER_SLOT;
     for (size_t i = 0; i < ARRAY_LEN(files); i++) {
         AUTO_BUF struct buf text = BUF_INIT(1024 * 1024);

@@ -1,4 +1,4 @@
-/* What network nat needs: tried in network namespaces of our own, and through the host's firewall.
+/* Probes what network "nat" needs: in private network namespaces, and through the host's firewall.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -23,7 +23,7 @@
 
 enum { MESSAGES_MAX = 4096 };
 
-/* 0 or an errno value. */
+/* Sends netlink messages to the kernel. Returns 0 or a positive errno value. */
 static int ask(int protocol, const struct buf *messages)
 {
     AUTO_FD int fd = sys_netlink_open(protocol);
@@ -44,7 +44,7 @@ static int try_veth(void)
     return ask(NETLINK_ROUTE, &out);
 }
 
-/* A table with a chain that translates addresses, and one rule that masquerades. */
+/* Creates an nftables table with a NAT chain and one masquerade rule. */
 static int try_nft(void)
 {
     AUTO_BUF struct buf out = BUF_INIT(MESSAGES_MAX);
@@ -82,7 +82,8 @@ static int try_nft(void)
     return ask(NETLINK_NETFILTER, &out);
 }
 
-/* Needs a network namespace that goes with the child. */
+/* These two run in a child process, in a new network namespace that vanishes when the child exits.
+ */
 static int try_veth_apart(const struct settings *s)
 {
     return unshare(CLONE_NEWNET) == 0 ? try_veth() : errno;
@@ -93,7 +94,7 @@ static int try_nft_apart(const struct settings *s)
     return unshare(CLONE_NEWNET) == 0 ? try_nft() : errno;
 }
 
-/* 0 or an errno value. */
+/* Runs fn in a child process. Returns 0 or a positive errno value. */
 static int in_child(int (*fn)(const struct settings *s), const struct settings *s)
 {
     int status = 0;
@@ -125,14 +126,14 @@ static bool on(const char *path)
     return sys_read_text(AT_FDCWD, path, text, sizeof(text)) > 0 && text[0] != '0';
 }
 
-/* This program again, as whoever goes where a job is. */
+/* Executes this binary as `agent try-network`, which sends a packet the way a job does. */
 static int try_firewall(const struct settings *s)
 {
     (void)execl("/proc/self/exe", "agent", CLI_DOCTOR_NAT_WORD, s->sandbox.nat_pool4, (char *)NULL);
     return errno;
 }
 
-/* Does the kernel know the table of firewalld? */
+/* Does firewalld's nftables table exist? */
 static bool has_firewalld(void)
 {
     AUTO_BUF struct buf out = BUF_INIT(MESSAGES_MAX);
@@ -145,7 +146,7 @@ static bool has_firewalld(void)
     return ask(NETLINK_NETFILTER, &out) == 0;
 }
 
-/* Iptables of the old kind: its tables are out of the agent's sight. */
+/* Is legacy iptables filtering packets? Its tables are not visible through nftables. */
 static bool has_legacy(void)
 {
     char names[256];

@@ -21,7 +21,8 @@ static void files_release(struct files *f)
     buf_release(&f->ca);
 }
 
-/* -Exxx of the file that cannot be read, with the sentence. */
+/* Reads the certificate, key and CA files. Returns -Exxx with a message for the first that cannot
+ * be read. */
 static int files_read(const struct settings *s, struct files *f, struct err *e)
 {
     int rc = sys_read_file(AT_FDCWD, s->http.tls_cert, SYS_CERT_PEM_MAX, &f->cert, e);

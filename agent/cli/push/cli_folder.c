@@ -13,13 +13,14 @@
 
 enum {
     LARGE_BYTES = 256 * 1024,
-    SHARED_LAYERS = 8, /* more large files, or directories, in one place share so many layers */
+    /* more large files or directories than this in one directory share this many layers */
+    SHARED_LAYERS = 8,
     KINDS_MAX = 64,
     TEXT_MAX = 512 * 1024 * 1024,
 };
 
-/* Package managers fill these. They change as a whole, so dividing them would only use up layers.
- */
+/* Package managers fill these directories. They change as a whole, so dividing them would only use
+ * up layers. */
 #define PACKAGES "node_modules site-packages .venv venv vendor"
 
 void cli_folder_init(struct cli_folder *f)
@@ -78,7 +79,7 @@ int cli_folder_add(struct cli_folder *f, const struct cli_entry *x, struct str p
 
 struct division {
     struct cli_folder *folder;
-    unsigned layers;                     /* how many are given away */
+    unsigned layers;                     /* the number of layers assigned so far */
     size_t queue[CLI_FOLDER_LAYERS_MAX]; /* the directories that have a layer of their own */
     size_t queue_len;
 };
@@ -87,10 +88,10 @@ struct division {
 struct group {
     struct str kind;
     uint64_t bytes;
-    uint32_t layer; /* its bit; 0: it has none yet */
+    uint32_t layer; /* the layer's bit; 0: not assigned yet */
 };
 
-/* The bit of a new layer. 0: none is left. */
+/* Returns the bit of a new layer, or 0 if none is left. */
 static uint32_t layer_new(struct division *d)
 {
     return d->layers < CLI_FOLDER_LAYERS_MAX ? UINT32_C(1) << d->layers++ : 0;
@@ -102,7 +103,7 @@ static struct str name_of(const struct cli_folder *f, const struct cli_entry *x)
     return str_slice(path, (size_t)(str_rfind(path, '/') + 1), SIZE_MAX);
 }
 
-/* The group of a small entry. NULL: the directory has too many kinds. */
+/* Finds or adds the group of a small entry. Returns NULL if the directory has too many kinds. */
 static struct group *group_of(const struct cli_folder *f, const struct cli_entry *x,
                               struct group groups[KINDS_MAX])
 {

@@ -16,7 +16,7 @@
 
 enum { CLI_FOLDER_LAYERS_MAX = 24, CLI_FOLDER_ENTRIES_MAX = 1000000 };
 
-/* What tells, without reading it, whether a file is still the same. */
+/* File metadata that shows whether a file has changed, without reading it. */
 struct cli_file_stamp {
     uint64_t size, device, inode;
     int64_t mtime_ns, ctime_ns;
@@ -24,14 +24,15 @@ struct cli_file_stamp {
 
 struct cli_entry {
     enum ustar_type type;
-    uint32_t mode;               /* in the image */
-    struct cli_file_stamp stamp; /* of files only */
+    uint32_t mode;               /* the permission bits in the image */
+    struct cli_file_stamp stamp; /* set for regular files only */
     size_t path_at, path_len;    /* in cli_folder.text; a NUL and a link's target follow */
     size_t link_len;
-    size_t end; /* the index behind the last entry below this one */
-    /* These come from cli_folder_divide(). */
-    uint64_t bytes;  /* of a tar file with it and all below it */
-    uint32_t layers; /* a bit for each layer that has it; only a directory can be in several */
+    size_t end; /* the index after this entry's last descendant */
+    /* Set by cli_folder_divide(): */
+    uint64_t bytes; /* tar size of this entry and its descendants */
+    /* a bit for each layer that has the entry; only a directory can be in several */
+    uint32_t layers;
 };
 
 /* Entry 0 is the folder itself, with an empty path. Each directory is followed by all that is in
@@ -43,14 +44,16 @@ struct cli_folder {
 void cli_folder_init(struct cli_folder *f);
 void cli_folder_release(struct cli_folder *f);
 size_t cli_folder_len(const struct cli_folder *f);
-struct cli_entry *cli_folder_at(const struct cli_folder *f, size_t i); /* until the next add */
-struct str cli_folder_path(const struct cli_folder *f, const struct cli_entry *x); /* with a NUL */
+/* valid until the next add */
+struct cli_entry *cli_folder_at(const struct cli_folder *f, size_t i);
+/* NUL-terminated */
+struct str cli_folder_path(const struct cli_folder *f, const struct cli_entry *x);
 struct str cli_folder_link(const struct cli_folder *f, const struct cli_entry *x);
-/* Takes type, mode and stamp of *x. After the entries of a directory, the caller sets its end.
- * -ENOBUFS: too many entries; -ENOMEM. */
+/* Adds an entry with the type, mode and stamp of *x. The caller sets a directory's `end` after
+ * adding its entries. Returns -ENOBUFS if there are too many entries, or -ENOMEM. */
 int cli_folder_add(struct cli_folder *f, const struct cli_entry *x, struct str path,
                    struct str link);
-/* Sets the layers of all entries. Those of entry 0 are all layers that are not empty. */
+/* Assigns all entries to layers. Afterwards entry 0 has the bits of all non-empty layers. */
 void cli_folder_divide(struct cli_folder *f);
 
 #endif

@@ -1,3 +1,4 @@
+/* Parses and matches .gitignore and .dockerignore rules; see cli_ignore.h. */
 #include "agent/cli/push/cli_ignore.h"
 
 #include <errno.h>
@@ -5,11 +6,11 @@
 #include "common/insist.h"
 
 struct rule {
-    size_t at, len; /* in cli_ignore.patterns */
+    size_t at, len; /* the pattern's place in cli_ignore.patterns */
     size_t dir_len;
-    bool includes;  /* it began with "!" */
-    bool dirs_only; /* git: it ended with "/" */
-    bool by_name;   /* git: it has no other "/", and so is matched against a path's last part */
+    bool includes;  /* the line began with "!" */
+    bool dirs_only; /* git: the pattern ended with "/" */
+    bool by_name;   /* git: the pattern has no other "/", so it matches a path's last component */
 };
 
 /* ---- characters and sets ---- */
@@ -22,7 +23,7 @@ static uint32_t char_next(struct str s, size_t *at, bool utf8)
 
     for (int i = 0; is_lead && i < 3 && *at < s.n && ((unsigned char)s.p[*at] & 0xc0) == 0x80;
          i++) {
-        c = c << 8 | (unsigned char)s.p[(*at)++]; /* this keeps the order of code points */
+        c = c << 8 | (unsigned char)s.p[(*at)++]; /* packed UTF-8 bytes sort like code points */
     }
     return c;
 }
@@ -59,7 +60,8 @@ static uint32_t set_char_next(struct str s, size_t *at, bool utf8)
     return char_next(s, at, utf8);
 }
 
-/* s begins with "[". Returns the length of the set, or 0 if it is malformed. */
+/* Parses the bracket expression at the start of s; *ret_has says whether c matches it. Returns its
+ * length, or 0 if it is malformed. */
 static size_t set_read(struct str s, bool docker, uint32_t c, bool *ret_has)
 {
     const bool negated = str_starts(s, "[^") || (!docker && str_starts(s, "[!"));
@@ -95,7 +97,7 @@ static size_t set_read(struct str s, bool docker, uint32_t c, bool *ret_has)
 
 enum token_kind {
     TOKEN_BAD,
-    TOKEN_BYTE, /* the last byte of its text */
+    TOKEN_BYTE, /* a literal: the last byte of the token's text */
     TOKEN_ONE,  /* "?" */
     TOKEN_SET,
     TOKEN_NAME, /* any text without "/" */
@@ -113,7 +115,7 @@ static bool is_special(char c)
     return c == '*' || c == '?' || c == '[' || c == '\\';
 }
 
-/* The length of the beginning that has no wildcard. */
+/* Returns the length of the prefix of s that has no wildcard or backslash. */
 static size_t literal_span(struct str s)
 {
     size_t n = 0;
@@ -137,7 +139,7 @@ static struct token stars_read(struct str pattern, size_t at, bool docker)
     if (n == 1 || (!docker && !is_part)) {
         return (struct token){ TOKEN_NAME, n };
     }
-    /* Docker takes "**.log" as any path with that end. */
+    /* For Docker, "**.log" matches any path that ends with ".log". */
     if (rest.n == 0 || (!slash && at == 0 && literal_span(rest) == rest.n)) {
         return (struct token){ TOKEN_ANY, n };
     }
@@ -176,8 +178,8 @@ static bool is_well_formed(struct str pattern, bool docker)
     return true;
 }
 
-/* ends[i] says whether the pattern so far can match the first i bytes of the path. Both functions
- * add one token to that pattern. */
+/* ends[i] says whether the pattern so far can match the first i bytes of the path. match_stars()
+ * and match_char() each extend that pattern by one token. */
 static void match_stars(enum token_kind kind, struct str path, bool *ends)
 {
     bool begun = false;
@@ -191,7 +193,7 @@ static void match_stars(enum token_kind kind, struct str path, bool *ends)
     }
 }
 
-/* False: no end is left. */
+/* Returns false if the pattern can no longer match. */
 static bool match_char(enum token_kind kind, struct str token, struct str path, bool docker,
                        bool *ends)
 {
@@ -226,7 +228,7 @@ static bool matches(struct str pattern, struct str path, bool docker)
     REQUIRE(path.n != 0 && path.n <= CLI_IGNORE_PATH_MAX);
     if (literal > path.n || memcmp(pattern.p, path.p, literal) != 0 ||
         (!docker && !is_special(last) && last != ']' && last != path.p[path.n - 1])) {
-        return false; /* most rules end here */
+        return false; /* the fast path: most rules fail here */
     }
     memset(ends, 0, path.n + 1);
     ends[literal] = true;
@@ -249,7 +251,7 @@ static bool matches(struct str pattern, struct str path, bool docker)
 
 /* ---- lines ---- */
 
-/* Blanks at the end go, unless a backslash stands before them. */
+/* Removes trailing spaces, unless they are escaped by a backslash. */
 static struct str git_trim(struct str line)
 {
     size_t keep = 0;
@@ -275,7 +277,8 @@ static void git_line(struct str line, struct rule *r, struct buf *out)
     (void)buf_addstr(out, str_slice(line, str_starts(line, "/") ? 1 : 0, SIZE_MAX));
 }
 
-/* The pattern is cleaned like a path: empty parts and "." go, and ".." takes a part back. */
+/* Docker normalises a pattern like a path: empty components and "." are dropped, and ".." removes
+ * the previous component. */
 static void docker_line(struct str line, struct rule *r, struct buf *out)
 {
     struct str part;
@@ -382,7 +385,7 @@ bool cli_ignore_may_include(const struct cli_ignore *ig, struct str dir)
         const size_t literal = literal_span(pattern);
         if (!r->includes) {
             if (matches(pattern, dir, true)) {
-                return false; /* it overrules the earlier rules for all below dir */
+                return false; /* this rule overrides earlier rules for everything below dir */
             }
         } else if (memcmp(pattern.p, dir.p, literal < dir.n ? literal : dir.n) == 0 &&
                    (literal > dir.n ? pattern.p[dir.n] == '/' : literal < pattern.n)) {

@@ -21,7 +21,7 @@
 
 enum { CLI_IGNORE_BYTES_MAX = 1024 * 1024, CLI_IGNORE_PATH_MAX = 4095 };
 
-/* The rules of the directories on the way to a path, the outermost first. */
+/* The rules of the current directory and its ancestors, the outermost first. */
 struct cli_ignore {
     bool docker;
     struct buf patterns, rules;
@@ -29,12 +29,14 @@ struct cli_ignore {
 
 void cli_ignore_init(struct cli_ignore *ig, bool docker);
 void cli_ignore_release(struct cli_ignore *ig);
-/* Adds the rules of a file. dir_len: the length of its directory, with the last "/", in the paths
- * that will be matched. -EINVAL: e names the line; -E2BIG; -ENOMEM. */
+/* Adds the rules in the text of an ignore file. dir_len is the length of the file's directory,
+ * including the final "/", in the paths that will be matched. Returns -EINVAL (e names the line),
+ * -E2BIG or -ENOMEM. */
 int cli_ignore_add(struct cli_ignore *ig, size_t dir_len, struct str file, struct err *e);
 /* Drops the rules of directories whose dir_len is at least this. */
 void cli_ignore_leave(struct cli_ignore *ig, size_t dir_len);
-/* Is the path ignored? By git's rules the caller must not ask below an ignored directory. */
+/* Is the path ignored? With git's rules, the caller must not pass a path below an ignored
+ * directory. */
 bool cli_ignore_matches(const struct cli_ignore *ig, struct str path, bool is_dir);
 /* Could a rule include something below this ignored directory? */
 bool cli_ignore_may_include(const struct cli_ignore *ig, struct str dir);

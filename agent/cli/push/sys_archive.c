@@ -1,4 +1,4 @@
-/* Members of an image archive. */
+/* Indexes and reads the members of an image archive; see sys_archive.h. */
 #include "agent/cli/push/sys_archive.h"
 
 #include <errno.h>
@@ -19,7 +19,7 @@ enum { MEMBERS_MAX = 65536, LINKS_MAX = 8, CHUNK = 256 * 1024 };
 
 struct entry {
     uint64_t offset, size;
-    const char *link; /* behind the name; NULL: a file */
+    const char *link; /* a link's target, stored after the name; NULL for a file */
     char name[];
 };
 
@@ -44,7 +44,7 @@ struct cli_archive *cli_archive_free(struct cli_archive *a)
     return mem_free(a);
 }
 
-/* A repeated name: the last one counts, as for every tar reader. */
+/* Adds a member to the index. If a name is repeated the last entry wins, as in every tar reader. */
 static int add_entry(struct cli_archive *a, const char *name, const char *link, uint64_t offset,
                      uint64_t size, struct err *e)
 {
@@ -65,7 +65,8 @@ static int add_entry(struct cli_archive *a, const char *name, const char *link, 
     int rc = map_add(&a->members, str_of(entry->name), entry);
     if (rc != 0) {
         mem_free(entry);
-        /* Only a root file system has so many, and that is taken as a whole. */
+        /* A full index is not an error: only a root file system has so many members, and that is
+         * pushed as a whole. */
         return rc == -ENOBUFS ? 0 : err_set(e, rc, "read the archive");
     }
     return 0;
@@ -80,10 +81,10 @@ static int take_entry(struct cli_archive *a, const struct image_tar_entry *t, ui
         return err_say(e, -EBADMSG, "the archive has a member '%.*s'", STR_ARG(t->path));
     }
     switch (t->type) {
-    case IMAGE_TAR_FILE: /* a sparse one has no place where all of it stands */
+    case IMAGE_TAR_FILE: /* a sparse file is skipped: it is not stored contiguously */
         return t->stored == t->size ? add_entry(a, name, NULL, offset, t->size, e) : 0;
     case IMAGE_TAR_SYMLINK:
-        /* One that leaves the archive is no member. */
+        /* A link that points outside the archive is skipped. */
         return image_archive_link(name, t->link, link) == 0 ? add_entry(a, name, link, 0, 0, e) : 0;
     case IMAGE_TAR_HARDLINK:
         return image_archive_name(t->link, link) == 0 ? add_entry(a, name, link, 0, 0, e) : 0;
@@ -96,7 +97,7 @@ static int take_entry(struct cli_archive *a, const struct image_tar_entry *t, ui
     return 0;
 }
 
-/* Walks the headers; contents are seeked over. */
+/* Reads through the tar file and indexes its members. */
 static int scan(struct cli_archive *a, struct err *e)
 {
     AUTO_IMAGE_TAR struct image_tar *tar = NULL;
@@ -104,7 +105,7 @@ static int scan(struct cli_archive *a, struct err *e)
     if (piece == NULL || image_tar_new(&tar) != 0) {
         return err_set(e, -ENOMEM, "read the archive");
     }
-    uint64_t at = 0; /* of what is fed next */
+    uint64_t at = 0; /* the file offset of the next chunk */
     for (;;) {
         ssize_t got = sys_pread_full(a->fd, piece, CHUNK, at);
         if (got < 0) {
@@ -134,7 +135,7 @@ static int scan(struct cli_archive *a, struct err *e)
     }
 }
 
-/* A file without a name. */
+/* Creates an unnamed temporary file in TMPDIR. Returns its descriptor or -Exxx. */
 static int open_scratch(struct err *e)
 {
     const char *dir = getenv("TMPDIR"); /* NOLINT(concurrency-mt-unsafe) */
@@ -145,7 +146,7 @@ static int open_scratch(struct err *e)
     return fd >= 0 ? fd : err_set(e, -errno, "make a file in '%s' (TMPDIR)", dir);
 }
 
-/* What can be read only once, as a file. */
+/* Copies a stream, which can be read only once, to a temporary file that replaces a->fd. */
 static int spool(struct cli_archive *a, struct err *e)
 {
     AUTO_FD int scratch = open_scratch(e);
@@ -208,7 +209,7 @@ int cli_archive_open(const char *path, struct cli_archive **ret, struct err *e)
     if (fstat(a->fd, &st) != 0) {
         return err_set(e, -errno, "open '%s'", path);
     }
-    /* /dev/null is an empty one. */
+    /* A character device such as /dev/null counts as a stream, unless it is a terminal. */
     bool stream =
         S_ISFIFO(st.st_mode) || S_ISSOCK(st.st_mode) || (S_ISCHR(st.st_mode) && isatty(a->fd) != 1);
     a->is_dir = S_ISDIR(st.st_mode);

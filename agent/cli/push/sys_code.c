@@ -1,7 +1,7 @@
 /*
- * "code" in a job's document. The folder is pushed under a tag that comes from the image's digest,
- * and the node gets a document with that image. So changed code is a new revision, unchanged code
- * is none, and the push alone changes no job.
+ * Handles "code" in a job's document. The folder is pushed under a tag that is derived from the
+ * image's digest, and the node gets a document with that image. So changed code makes a new
+ * revision, unchanged code does not, and the push alone changes no job.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -64,14 +64,14 @@ static int names_read(const struct json *document, struct cli_code *ret, struct 
         return err_prefix(e, "image");
     }
     if (str_rfind(said, ':') < str_rfind(said, '/') || str_find(said, ':') < 0) {
-        ret->image.tag[0] = '\0'; /* "latest" was not asked for */
+        ret->image.tag[0] = '\0'; /* drop the implied "latest" */
     }
     memcpy(ret->named_tag, ret->image.tag, sizeof ret->named_tag);
     return 0;
 }
 
-/* dir counts from the document's file, or from the working directory if the document came through
- * stdin or a pipe. */
+/* Resolves the code's dir relative to the document's file, or to the working directory if the
+ * document came through stdin or a pipe. */
 static void dir_write(const char *file, const char *dir, struct buf *out)
 {
     const struct str path = str_of(file);
@@ -144,7 +144,7 @@ int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *docu
     return with_image(document, &ret->image, ret_doc, e);
 }
 
-/* ---- afterwards ---- */
+/* ---- after the document is applied ---- */
 
 static int named_tag_set(struct cli_ctx *ctx, const struct cli_code *code, struct err *e)
 {
@@ -193,7 +193,8 @@ static int newest_first(const void *a, const void *b)
     return strcmp(x->tag, y->tag);
 }
 
-/* The registry removes only the tag. The image stays for runs that wait, as after a tag's move. */
+/* Removes all but the newest TAGS_KEPT code tags of the job. The images stay for queued runs, as
+ * they do when a tag is moved. */
 static int old_tags_remove(struct cli_ctx *ctx, const struct image_ref *now, struct err *e)
 {
     AUTO_JSON struct json_doc *doc = NULL;

@@ -1,4 +1,4 @@
-/* The walk through a folder that is to be pushed. */
+/* Scans a folder that is to be pushed, and applies its ignore rules. */
 #include "agent/cli/push/sys_folder.h"
 
 #include <dirent.h>
@@ -16,9 +16,9 @@ enum { DEPTH_MAX = 200, NAMES_MAX = 256 * 1024 * 1024 };
 struct scan {
     struct cli_folder *folder;
     struct cli_ignore ignore;
-    /* Of the present entry. It begins at the top of the git work tree, if there is one. */
+    /* The current entry's path, relative to the top of the git work tree if there is one. */
     char path[CLI_IGNORE_PATH_MAX + 2];
-    size_t top_len; /* where the folder's own part of path begins */
+    size_t top_len; /* the offset in path at which the part inside the folder begins */
 };
 
 struct cli_file_stamp cli_file_stamp_of(const struct stat *st)
@@ -45,7 +45,7 @@ static int rules_read(struct scan *s, int dir, size_t dir_len, struct err *e)
     const char *name = s->ignore.docker ? ".dockerignore" : ".gitignore";
     struct stat st;
 
-    /* Git follows no link here. */
+    /* Git does not follow a .gitignore that is a symbolic link. */
     if (!s->ignore.docker &&
         (fstatat(dir, name, &st, AT_SYMLINK_NOFOLLOW) != 0 || !S_ISREG(st.st_mode))) {
         return 0;
@@ -64,7 +64,7 @@ static int open_above(const char *path, size_t n)
     return open(above, O_PATH | O_DIRECTORY | O_CLOEXEC);
 }
 
-/* The length of the beginning of this absolute path that names a git work tree; -1: none does. */
+/* Returns the length of the longest prefix of this absolute path that is a git work tree, or -1. */
 static ptrdiff_t work_tree_of(struct str path)
 {
     for (ptrdiff_t n = (ptrdiff_t)path.n; n >= 0;
@@ -105,8 +105,9 @@ static int rules_above_read(struct scan *s, const char *dir, struct err *e)
     return 0;
 }
 
-/* Python uses a .pyc file without a look at the source if the source's time and size fit, or if it
- * was compiled as "unchecked". Only those that check the source's hash are safe and of use. */
+/* Python uses a .pyc file without reading the source if the source's time and size match, or if it
+ * was compiled as "unchecked". Only .pyc files that check the source's hash are safe and useful in
+ * an image. */
 static bool is_checked_pyc(int dir, const char *name)
 {
     enum { FLAGS_AT = 4, CHECKED_HASH = 3 }; /* PEP 552 */
@@ -117,10 +118,10 @@ static bool is_checked_pyc(int dir, const char *name)
            head[FLAGS_AT] == CHECKED_HASH;
 }
 
-/* ---- the walk ---- */
+/* ---- the scan ---- */
 
-/* Files belong to root in the image, and the job may run as any user: so all may read, and all may
- * execute what the owner may. Set-id bits would give root's rights, and go. */
+/* Files belong to root in the image, but the job may run as any user. So everyone may read them,
+ * and execute what the owner may. Set-id bits are dropped, as they would grant root's rights. */
 static struct cli_entry entry_of(const struct stat *st)
 {
     const uint32_t mode = (st->st_mode & 01777) | 0444;
@@ -162,7 +163,7 @@ static int add(struct scan *s, int dir, const char *name, const struct stat *st,
 
 static int scan_dir(struct scan *s, int dir, size_t dir_len, unsigned depth, struct err *e);
 
-/* only_if_filled: the directory is kept only for the sake of entries in it. */
+/* With only_if_filled, the directory is dropped again if none of its entries is included. */
 static int scan_subdir(struct scan *s, int dir, const char *name, bool only_if_filled,
                        unsigned depth, struct err *e)
 {
@@ -201,7 +202,7 @@ static int scan_entry(struct scan *s, int dir, size_t dir_len, const char *name,
     }
     memcpy(s->path + dir_len, name, strlen(name) + 1);
     if (fstatat(dir, name, &st, AT_SYMLINK_NOFOLLOW) != 0) {
-        /* Editors have files that come and go. */
+        /* A file may vanish during the scan, such as an editor's temporary file. */
         return errno == ENOENT ? 0 : err_set(e, -errno, "look at '%s'", s->path + s->top_len);
     }
     const bool is_dir = S_ISDIR(st.st_mode);
@@ -220,7 +221,7 @@ static int scan_entry(struct scan *s, int dir, size_t dir_len, const char *name,
                : scan_subdir(s, dir, name, ignored || strcmp(name, "__pycache__") == 0, depth, e);
 }
 
-/* Appends each name with its NUL. Returns how many, or -Exxx. */
+/* Appends each name in the directory, except .git, with its NUL. Returns the count or -Exxx. */
 static ptrdiff_t names_read(int dir, struct buf *names)
 {
     AUTO_FD int own = fd_dup(dir, 3);

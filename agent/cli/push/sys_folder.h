@@ -15,23 +15,23 @@
 
 /* ---- sys_folder.c ---- */
 
-/* Adds the entries of the directory that are not ignored to the empty *f. dir: its path, of which
- * fd is a descriptor. Sockets, FIFOs and devices are left out with a warning. */
+/* Fills the empty *f with the directory's entries that are not ignored. fd is the open directory
+ * and dir its path. Sockets, FIFOs and devices are left out with a warning. */
 int cli_folder_scan(int fd, const char *dir, struct cli_folder *f, struct err *e);
 struct cli_file_stamp cli_file_stamp_of(const struct stat *st);
 
 /* ---- sys_folder_tar.c ---- */
 
-/* One layer of a folder. It is valid as long as the folder, the descriptor and the text are. */
+/* One layer of a folder. It borrows the folder, the descriptor and the text of `at`. */
 struct cli_layer {
-    const struct cli_folder *folder; /* divided */
-    int fd;                          /* of its directory */
-    struct str at;                   /* its place in the image, without a "/" at either end */
+    const struct cli_folder *folder; /* after cli_folder_divide() */
+    int fd;                          /* the folder's open directory */
+    struct str at;                   /* the folder's path in the image, without "/" at either end */
     uint32_t layer;                  /* one bit of cli_entry.layers */
 };
 
-/* The digest and the size of the layer. Those of a large layer are remembered in the user's cache
- * directory, and its files are not read again until one of them changes. */
+/* Computes the layer's digest and size. For a large layer they are cached in the user's cache
+ * directory, so its files are not read again until one of them changes. */
 int cli_layer_measure(const struct cli_layer *layer, struct image_blob *ret, struct err *e);
 
 struct cli_upload;

@@ -11,22 +11,22 @@
 enum {
     CHUNK = 256 * 1024,
     MTIME_S = 315619200, /* 2 January 1980: a zip file can hold this time in any time zone */
-    MTIME_BITS = 30,     /* so many bits of a hash keep a time before 2015 */
+    MTIME_BITS = 30,     /* a hash of this many bits, added to MTIME_S, stays before 2015 */
     CACHED_BYTES_MIN = 256 * 1024,
     CACHE_SLOTS = 16384,
 };
 
-/* Has to change whenever equal files would give another tar file. */
+/* Part of the cache key. Change it whenever the same files would give a different tar file. */
 #define FORMAT "agent layer 1"
 
 /* ---- the tar file ---- */
 
 struct reader {
     struct cli_layer layer;
-    size_t next;    /* the entry */
-    struct buf due; /* headers and padding, which come before more content */
-    int fd;         /* of entry next - 1; -1: no file is being read */
-    uint64_t left;  /* of that file */
+    size_t next;    /* the index of the next entry */
+    struct buf due; /* headers and padding to emit before more content */
+    int fd;         /* the open file of entry next - 1; -1: none */
+    uint64_t left;  /* bytes of that file that are not read yet */
     bool ended;
 };
 
@@ -58,9 +58,9 @@ static bool is_unchanged(int fd, const struct cli_entry *x)
     return memcmp(&now, &x->stamp, sizeof now) == 0;
 }
 
-/* Python takes a compiled file as valid while its source has the same time and size. With one time
- * for all files, an edit that keeps the size would run the old code wherever compiled files outlive
- * a run. So the time of a Python file comes from its content. */
+/* Python treats a compiled file as valid while its source has the same time and size. If all files
+ * had one fixed time, an edit that keeps the size would run old code wherever compiled files
+ * outlive a run. So a Python file's time is derived from its content. */
 static int python_mtime(int fd, uint64_t *ret_s)
 {
     AUTO_DIGEST_CTX struct digest_ctx *hash = NULL;
@@ -106,13 +106,13 @@ static int entry_begin(struct reader *r, const struct cli_entry *x, struct err *
     (void)buf_adds(&name, r->layer.at.n != 0 && path.n != 0 ? "/" : "");
     (void)buf_addstr(&name, path);
     head.name = buf_str(&name);
-    if (name.len != 0) { /* the image's root keeps its own mode */
+    if (name.len != 0) { /* no header for the image's root: it keeps the base's mode */
         ustar_head(&head, &r->due);
     }
     return buf_error(&name) == 0 ? 0 : err_set(e, buf_error(&name), "pack '%s'", path.p);
 }
 
-/* Goes on behind a file's content or a header, to the next thing that is due. */
+/* Finishes the current entry, and queues the next entry's header or the end of the tar file. */
 static int advance(struct reader *r, struct err *e)
 {
     static const char zeroes[USTAR_END];
@@ -151,7 +151,7 @@ static ssize_t content_read(struct reader *r, void *p, size_t n, struct err *e)
     return got;
 }
 
-/* A cli_source_fn. */
+/* The cli_source_fn that produces the layer's tar file. */
 static ssize_t reader_read(void *arg, void *p, size_t n, struct err *e)
 {
     struct reader *r = arg;
@@ -211,18 +211,19 @@ static int hash_layer(const struct cli_layer *layer, struct digest_ctx *hash,
 struct slot {
     uint8_t key[32], digest[32];
     uint64_t size;
-    uint8_t check[8]; /* of the other members: a write may have been torn */
+    uint8_t check[8]; /* checksum of the other members, to detect a torn write */
 };
 
-/* A file that was written a moment ago could be written again without getting another time. */
+/* Is the file old enough to trust its stamp? A file that was written a moment ago could be written
+ * again within the same timestamp tick. */
 static bool has_settled(const struct cli_file_stamp *stamp, int64_t now_us)
 {
     const int64_t tick_us = stamp->ctime_ns % 1000000000 != 0 ? 50000 : 2000000;
     return stamp->ctime_ns / 1000 < now_us - tick_us;
 }
 
-/* Hashes all that the layer depends on, with stamps in place of contents. False: the cache is not
- * to be used for this layer. */
+/* Computes the cache key: a hash of everything that the layer depends on, with stamps instead of
+ * contents. Returns false if the layer is too small or too fresh to cache. */
 static bool key_make(const struct cli_layer *layer, struct digest_ctx *hash, struct digest *ret)
 {
     const struct cli_folder *f = layer->folder;
@@ -247,7 +248,7 @@ static bool key_make(const struct cli_layer *layer, struct digest_ctx *hash, str
     return settled && bytes >= CACHED_BYTES_MIN;
 }
 
-/* Below 0: there is no cache, which only costs time. */
+/* Opens the cache file. Returns -1 if that fails, in which case layers are just hashed again. */
 static int cache_open(void)
 {
     AUTO_BUF struct buf path = BUF_INIT(PATH_MAX);
@@ -265,7 +266,7 @@ static int cache_open(void)
         return -1;
     }
     AUTO_FD int fd = open(buf_cstr(&path), O_RDWR | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0600);
-    /* Another user's cache could name any blob as the layer. */
+    /* Do not trust a cache that another user owns: it could name any blob as the layer. */
     return fd >= 0 && fstat(fd, &st) == 0 && st.st_uid == geteuid() ? fd_take(&fd) : -1;
 }
 

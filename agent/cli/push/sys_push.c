@@ -1,9 +1,9 @@
 /*
- * push: images out of an archive to a node's registry, only what it does not hold.
+ * `agent push`: uploads images from an archive to a node's registry, except blobs that it has.
  *
- * An OCI layout names its manifests; what `docker save` wrote has none, so that an OCI manifest is
- * made here, over the layers as they lie in the archive. Any other tar file is a root file system:
- * the one layer of an image whose configuration is made here, too.
+ * An OCI layout has its manifests. The output of `docker save` has none, so an OCI manifest is made
+ * here for the layers as they are in the archive. Any other tar file is a root file system: it
+ * becomes the only layer of an image whose configuration is made here, too.
  */
 #include <errno.h>
 #include <string.h>
@@ -22,7 +22,7 @@ enum { CHUNK = 256 * 1024, INDEX_MAX = 4096 * 1024 };
 struct push {
     struct cli_upload to;
     struct cli_archive *archive;
-    bool of_backup; /* parts that the registry does not require may be missing */
+    bool of_backup; /* the archive is a backup, which may lack optional platforms and layers */
 };
 
 /* ---- members of the archive ---- */
@@ -60,9 +60,9 @@ static const char *reference_of(const struct push *p, const struct digest *d,
     return p->to.ref.tag[0] != '\0' ? p->to.ref.tag : digest_format(d, text);
 }
 
-/* ---- what the node finds in it ---- */
+/* ---- the node's analysis of the image ---- */
 
-/* The image of that digest in the node's list; NULL: it is not there any more. */
+/* Returns the image with this digest from the node's list, or NULL if it is no longer there. */
 static const struct json *image_of(const struct json *list, const char *digest)
 {
     const struct json *images = json_get(list, "images");
@@ -77,8 +77,8 @@ static const struct json *image_of(const struct json *list, const char *digest)
     return NULL;
 }
 
-/* An entrypoint of 32 bits ends the push, as nobody could run the image; owners that became
- * nobody's are worth a line. */
+/* Reports the node's analysis. A 32-bit entrypoint is an error, as no node could run the image.
+ * Files whose owner is replaced by nobody get a notice. */
 static int facts_say(struct push *p, const struct json *facts, struct err *e)
 {
     char name[IMAGE_REF_CAP];
@@ -100,8 +100,8 @@ static int facts_say(struct push *p, const struct json *facts, struct err *e)
     return 0;
 }
 
-/* A node looks at a tag's image at once, unpacking it for its first run. Who may push only, or asks
- * a node that is busy for long, hears nothing of it. */
+/* Waits for the node to unpack and analyse a newly tagged image, and reports the result. Nothing is
+ * reported if the token may only push, or the node takes too long. */
 static int await_look(struct push *p, const struct digest *d, struct err *e)
 {
     enum { MOST_MS = 20000, PAUSE_MAX_MS = 500 };
@@ -156,7 +156,7 @@ static int push_children(struct push *p, const struct image_manifest *m, unsigne
     return rc;
 }
 
-/* A manifest or index of the layout with all that it names. */
+/* Pushes a manifest or an index of the layout, after everything that it refers to. */
 static int push_document(struct push *p, const struct image_descriptor *d, unsigned depth,
                          const char *reference, struct err *e)
 {
@@ -192,7 +192,7 @@ int cli_push_stored(struct cli_ctx *ctx, struct cli_archive *archive, const stru
     return push_document(&p, &d, 0, reference_of(&p, &d.digest, text), e);
 }
 
-/* An index some of whose platforms did not come along (docker save does this): true. */
+/* Does the archive lack some platforms of this index? `docker save` writes such archives. */
 static bool is_partial(struct push *p, const struct image_manifest *index)
 {
     char path[IMAGE_BLOB_PATH_CAP];
@@ -204,7 +204,7 @@ static bool is_partial(struct push *p, const struct image_manifest *index)
     return false;
 }
 
-/* Goes from a partial index to the one manifest for this platform. */
+/* If *d is a partial index, replaces it by the manifest for this machine's platform. */
 static int narrow(struct push *p, struct image_descriptor *d, struct err *e)
 {
     AUTO_BUF struct buf document = BUF_INIT(IMAGE_MANIFEST_MAX);
@@ -247,13 +247,13 @@ static int push_entry(struct push *p, const struct image_descriptor *entry, stru
     return rc;
 }
 
-/* Does a name in the archive say a repository, or only a tag? */
+/* Does a name in the archive include a repository, rather than only a tag? */
 static bool is_full_name(const char *name)
 {
     return name != NULL && cli_is_image(str_of(name));
 }
 
-/* Which names there are, for the message. */
+/* Fails with a message that lists the archive's images and asks the user to choose one. */
 static int which(const struct image_manifest *index, struct err *e)
 {
     AUTO_BUF struct buf names = BUF_INIT(400);
@@ -269,7 +269,8 @@ static int which(const struct image_manifest *index, struct err *e)
                    index->entries_len, buf_cstr(&names));
 }
 
-/* The entry that is meant by REPOSITORY:TAG among several: by its whole name, or by its tag. */
+/* Finds the index entry that REPOSITORY:TAG means, by its full name or by its tag. Returns NULL if
+ * none matches. */
 static const struct image_descriptor *choose(const struct push *p,
                                              const struct image_manifest *index)
 {
@@ -342,7 +343,7 @@ static int push_layout(struct push *p, const char *name, struct err *e)
 
 /* ---- docker save ---- */
 
-/* Digest, size and kind of a member, by reading it. */
+/* Reads a member to find its digest, size and media type. */
 static int measure(struct push *p, const char *member, bool is_layer, struct image_descriptor *ret,
                    struct err *e)
 {
@@ -384,7 +385,7 @@ static int measure(struct push *p, const char *member, bool is_layer, struct ima
     return rc;
 }
 
-/* The manifest over blobs that are there now. */
+/* Writes and uploads a manifest for a config and layers that have already been uploaded. */
 static int push_made(struct push *p, const struct image_descriptor *config,
                      const struct image_descriptor *layers, size_t layers_len, struct err *e)
 {
@@ -482,7 +483,7 @@ static int push_saved(struct push *p, const char *name, struct err *e)
 
 /* ---- root file systems ---- */
 
-/* Made, not read: small, and the same for the same layer. */
+/* Generates and uploads a minimal image configuration. The same layer always gives the same one. */
 static int push_config(struct push *p, const struct digest *layer, struct image_descriptor *ret,
                        struct err *e)
 {

@@ -1,7 +1,9 @@
 /*
+ * Pushes a folder on top of a base image:
+ *
  *   the folder is scanned and divided into layers, which are hashed
- *     -> the node fetches the base, mounts its layers, and answers with its documents
- *     -> the new image's documents are written, for each platform of the base
+ *     -> the node fetches the base, mounts its layers, and responds with its manifests and configs
+ *     -> the new image's manifest and config are written, for each platform of the base
  *     -> the blobs that the node lacks are sent, and then the manifests
  */
 #include "agent/cli/push/sys_push_folder.h"
@@ -19,7 +21,7 @@ struct pushing {
     struct cli_upload *to;
     struct cli_folder folder;
     int fd;
-    char workdir[1 + IMAGE_PATH_MAX]; /* "/app" */
+    char workdir[1 + IMAGE_PATH_MAX]; /* the folder's path in the image, e.g. "/app" */
     uint32_t bits[CLI_FOLDER_LAYERS_MAX];
     struct image_blob layers[CLI_FOLDER_LAYERS_MAX];
     size_t layers_len;
@@ -78,7 +80,7 @@ static int layers_make(struct pushing *p, const char *dir, struct err *e)
     return rc == 0 ? 0 : err_prefix(e, "folder '%s'", dir);
 }
 
-/* ---- the documents ---- */
+/* ---- manifests and configs ---- */
 
 static int base_get(struct pushing *p, const struct cli_push_folder_args *args,
                     struct json_doc **ret, struct err *e)

@@ -14,10 +14,11 @@ enum { CLI_TAG_DIGITS = 12 };
 struct cli_push_folder_args {
     const char *dir;
     const char *from;
-    const char *at; /* NULL: /app */
-    /* Not NULL: the tag becomes this text, and CLI_TAG_DIGITS digits of the image's digest. */
+    const char *at; /* the folder's path in the image; NULL: /app */
+    /* If not NULL, the tag is this prefix followed by CLI_TAG_DIGITS digits of the image's digest.
+     */
     const char *tag_prefix;
-    bool dry; /* only the digest and the tag are wanted */
+    bool dry; /* only compute the digest and the tag; upload nothing */
 };
 
 struct cli_pushed {
@@ -25,9 +26,10 @@ struct cli_pushed {
     bool is_index;
 };
 
-/* May an image of this name be made from that base? -EINVAL. */
+/* Checks that `image` is a valid name for an image built on the base `from`. Returns 0 or -EINVAL.
+ */
 int cli_push_base_check(const char *from, const struct image_ref *image, struct err *e);
-/* Pushes the image as to->ref. */
+/* Builds the image from the folder and its base, and pushes it as to->ref. */
 int cli_push_folder(struct cli_upload *to, const struct cli_push_folder_args *args,
                     struct cli_pushed *ret, struct err *e);
 int cli_cmd_push_folder(struct cli_ctx *ctx); /* returns the exit code */
@@ -36,17 +38,18 @@ int cli_cmd_push_folder(struct cli_ctx *ctx); /* returns the exit code */
 
 /* What was pushed for one document. */
 struct cli_code {
-    struct image_ref image; /* with an empty repository: nothing */
+    struct image_ref image; /* an empty repository: nothing was pushed */
     bool is_index;
     char named_tag[IMAGE_TAG_MAX + 1]; /* the tag in the document's "image"; "": none */
 };
 
-/* If the document has "code": pushes that folder, unless this is a dry run, and gives the document
- * with "image" in its place. Else *ret_doc stays as it is. file: where the document came from. */
+/* If the document has "code", pushes that folder (unless this is a dry run) and sets *ret_doc to a
+ * copy of the document with "image" instead. Otherwise *ret_doc is unchanged. file is the
+ * document's path. */
 int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *document,
                   struct cli_code *ret, struct json_doc **ret_doc, struct err *e);
-/* The document is in force: sets the tag that it names, and removes the job's oldest tags. A
- * failure is only a warning. */
+/* Call this after the document has been applied. It sets the tag that the document names, and
+ * removes the job's oldest tags. A failure is only a warning. */
 void cli_code_applied(struct cli_ctx *ctx, const struct cli_code *code);
 
 #endif

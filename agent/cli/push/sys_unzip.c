@@ -1,4 +1,4 @@
-/* The compression around an archive. */
+/* Decompresses a gzip or zstd archive. */
 #include <errno.h>
 #include <string.h>
 #include <unistd.h>
@@ -9,7 +9,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { CHUNK = 256 * 1024, WINDOW_LOG_MAX = 27 /* 128 MiB, what zstd itself takes by default */ };
+enum { CHUNK = 256 * 1024, WINDOW_LOG_MAX = 27 /* 128 MiB, zstd's default limit */ };
 
 struct unzip {
     int in_fd, out_fd;
@@ -46,7 +46,7 @@ static int gunzip(struct unzip *u, struct err *e)
         return err_set(e, -ENOMEM, "gunzip");
     }
     int rc = 0;
-    bool inside = true; /* in a gzip member */
+    bool inside = true; /* within a gzip member, not between two */
     while (rc == 0) {
         if (z.avail_in == 0) {
             rc = refill(u, e);
@@ -58,7 +58,7 @@ static int gunzip(struct unzip *u, struct err *e)
             }
         }
         if (rc == 0 && !inside) {
-            /* Behind a member: another one, or padding. */
+            /* A gzip member is followed by another member or by padding. */
             if (z.next_in[0] != 0x1f) {
                 break;
             }
@@ -91,7 +91,7 @@ static int unzstd(struct unzip *u, struct err *e)
     while (rc == 0 && u->len > 0) {
         ZSTD_inBuffer in = { .src = u->in, .size = u->len };
         ZSTD_outBuffer out = { .dst = u->out, .size = sizeof(u->out), .pos = sizeof(u->out) };
-        /* A full output means that there may be more of it without further input. */
+        /* If the output buffer is full, more output may be pending without further input. */
         while (rc == 0 && (in.pos < in.size || out.pos == out.size)) {
             out.pos = 0;
             left = ZSTD_decompressStream(z, &out, &in);
@@ -113,7 +113,7 @@ int cli_unzip(int in_fd, int out_fd, bool *ret_compressed, struct err *e)
         return err_set(e, (int)n, "read the archive");
     }
     bool is_gzip = n >= 2 && magic[0] == 0x1f && magic[1] == 0x8b;
-    /* A frame, or a skippable one before it. */
+    /* A zstd file begins with a frame or with a skippable frame. */
     bool is_zstd =
         n == 4 && ((memcmp(magic, "\x28\xb5\x2f\xfd", 4) == 0) ||
                    ((magic[0] & 0xf0) == 0x50 && memcmp(magic + 1, "\x2a\x4d\x18", 3) == 0));

@@ -1,3 +1,4 @@
+/* Uploads blobs and manifests through the registry API; see sys_upload.h. */
 #include "agent/cli/push/sys_upload.h"
 
 #include <errno.h>
@@ -13,7 +14,8 @@ int cli_upload_has(struct cli_upload *u, const struct digest *d, bool *ret_there
     (void)buf_addf(&target, "/v2/%s/blobs/%s", u->ref.repository, digest_format(d, text));
     const struct cli_request req = { .method = "HEAD", .target = buf_cstr(&target) };
     int rc = cli_http_call(u->ctx->http, &req, &answer, &status, e);
-    /* An answer to HEAD has no words: who may not push hears why when the upload begins. */
+    /* A response to HEAD has no error text. So a 403 is ignored here, and the upload reports the
+     * reason. */
     if (rc == 0 && status != 200 && status != 404 && status != 403) {
         return cli_problem(status, buf_str(&answer), NULL, e);
     }
@@ -22,8 +24,8 @@ int cli_upload_has(struct cli_upload *u, const struct digest *d, bool *ret_there
     return rc;
 }
 
-/* Opens an upload: *ret_mounted when the node had the blob in another repository, else where to
- * send it. */
+/* Starts an upload. Sets *ret_mounted if the node mounted the blob from another repository;
+ * otherwise location is where to send it. */
 static int open_upload(struct cli_upload *u, const struct digest *d, struct buf *location,
                        bool *ret_mounted, struct err *e)
 {
@@ -43,7 +45,7 @@ static int open_upload(struct cli_upload *u, const struct digest *d, struct buf 
     }
     *ret_mounted = status == 201;
     struct str where = cli_http_location(u->ctx->http);
-    /* Absolute, or relative to this node. */
+    /* The Location header is an absolute URL or a path. Only the path is used. */
     if (str_starts(where, "http://")) {
         struct str rest = str_slice(where, 7, where.n);
         ptrdiff_t slash = str_find(rest, '/');

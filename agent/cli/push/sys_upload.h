@@ -1,5 +1,5 @@
 /*
- * sys_upload - blobs and manifests on their way into one repository of a node's registry.
+ * sys_upload - uploads blobs and manifests into one repository of a node's registry.
  */
 #ifndef AGENT_CLI_PUSH_SYS_UPLOAD_H
 #define AGENT_CLI_PUSH_SYS_UPLOAD_H
@@ -9,19 +9,19 @@
 struct cli_upload {
     struct cli_ctx *ctx;
     struct cli_progress progress;
-    struct image_ref ref; /* where to */
+    struct image_ref ref; /* the target repository and tag */
     unsigned blobs, blobs_new;
     uint64_t bytes_new;
 };
 
-/* Does the repository have the blob? This counts it as a blob of the image. */
+/* Checks whether the repository has the blob, and counts the blob in u->blobs. */
 int cli_upload_has(struct cli_upload *u, const struct digest *d, bool *ret_there, struct err *e);
-/* Sends what the source gives, unless the node has the blob in another repository. */
+/* Uploads a blob from the source, unless the node can mount it from another repository. */
 int cli_upload_blob(struct cli_upload *u, const struct digest *d, uint64_t size,
                     cli_source_fn *source, void *source_arg, struct err *e);
-/* Both of them, for a blob that is in memory. */
+/* Uploads a blob that is in memory, unless the repository has it. */
 int cli_upload_text(struct cli_upload *u, const struct digest *d, struct str text, struct err *e);
-/* reference: a tag or a digest. */
+/* Uploads a manifest under `reference`, which is a tag or a digest. */
 int cli_upload_manifest(struct cli_upload *u, struct str document, const char *type,
                         const char *reference, struct err *e);
 /* Appends the line about the pushed image to the command's output, and resets the counts. */

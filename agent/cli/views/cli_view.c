@@ -90,7 +90,7 @@ int64_t cli_run_due_us(const struct json *run, int64_t now_us)
     return us > now_us && str_eqs(cli_json_str(run, "state"), "queued") ? us : 0;
 }
 
-/* The array of a list answer, or of the answer itself. Never NULL: an empty one. */
+/* Returns the array `key` of a list response, or an empty array if it is missing. */
 static const struct json *members_of(const struct json *list, const char *key)
 {
     static const struct json none = { .type = JSON_ARRAY };
@@ -98,8 +98,6 @@ static const struct json *members_of(const struct json *list, const char *key)
     return a != NULL && a->type == JSON_ARRAY ? a : &none;
 }
 
-/* Writes the list as JSON, or "kind/name" or "name" per line of its array, when that was asked for.
- * False: a table is wanted. */
 bool cli_no_table(struct cli_view *v, const struct json *list, const struct json *array,
                   const char *kind, const char *key)
 {
@@ -134,7 +132,7 @@ static void bytes_cell(struct cli_table *t, double bytes)
     cli_table_cell(t, CLI_PLAIN, buf_str(&b));
 }
 
-/* "-" when nobody said it. */
+/* A size, or "-" if the member is missing. */
 static void known_bytes_cell(struct cli_table *t, const struct json *o, const char *key)
 {
     bytes_cell(t, cli_json_null(o, key) ? -1 : cli_json_num(o, key));
@@ -145,7 +143,7 @@ static void text_cell(struct cli_table *t, struct str s)
     cli_table_cell(t, CLI_PLAIN, s.n > 0 ? s : STR("-"));
 }
 
-/* A time to the second. */
+/* A timestamp without its fraction of a second. */
 static void moment_cell(struct cli_table *t, struct str time)
 {
     ptrdiff_t dot = str_find(time, '.');
@@ -179,7 +177,7 @@ static void time_cell(struct cli_view *v, struct cli_table *t, const struct json
     int64_t ended = cli_json_time(run, "ended_at");
     if (started == 0) {
         (void)buf_addc(&b, '-');
-    } else if (ended > started && cli_json_null(run, "run_seconds")) { /* as told by its node */
+    } else if (ended > started && cli_json_null(run, "run_seconds")) { /* no measured duration */
         cli_text_seconds(&b, (double)(ended - started) / 1e6);
     } else if (cli_run_ended(run)) {
         cli_text_seconds(&b, cli_json_num(run, "run_seconds"));
@@ -233,7 +231,7 @@ static bool has_sibling(const struct json *run, int depth)
     return run != NULL && cli_json_num(run, "depth") >= depth;
 }
 
-/* Runs of a chain have a depth, and stand as a tree. */
+/* The run's id, after the lines of a tree if the run has a depth in a chain. */
 static void id_cell(struct cli_table *t, const struct json *run)
 {
     AUTO_BUF struct buf b = BUF_INIT(1024);
@@ -360,7 +358,7 @@ void cli_view_jobs(struct cli_view *v, const struct json *list)
         number_cell(&t, job, "revision");
         text_cell(&t, cli_json_str(job, "image"));
         for (size_t i = 0; i < 3; i++) {
-            /* Sizes and times are text or numbers. */
+            /* A size or a time may be given as text or as a number. */
             static const char *const keys[] = { "memory", "cpus", "timeout" };
             const struct json *value = json_get(job, keys[i]);
             struct str s = { NULL, 0 };
@@ -386,7 +384,7 @@ void cli_view_jobs(struct cli_view *v, const struct json *list)
     finish(v, &t);
 }
 
-/* What tells processors apart when jobs are placed: the first name that the node has of each. */
+/* Short names of the node's processor capabilities that matter for placement. */
 static void caps_cell(struct cli_table *t, const struct json *node)
 {
     static const struct {
@@ -421,7 +419,7 @@ static void data_cells(struct cli_table *t, const struct json *node)
     text_cell(t, buf_str(&b));
 }
 
-/* The columns of data are there when a node tells of it: in a status none does. */
+/* The DISK and HAS columns appear only if a node lists volumes; in a status response none does. */
 static void nodes_table(struct cli_view *v, const struct json *nodes)
 {
     const char *heads[] = { "NODE",    "5ADDRESS", "STATE",  "1CLASS", "4CAN",   ">CPUS",
@@ -456,7 +454,7 @@ static void nodes_table(struct cli_view *v, const struct json *nodes)
         text_cell(&t, cli_json_str(node, "version"));
         double up = cli_json_num(node, "uptime_seconds");
         age_cell(v, &t, up > 0 && up < 1e12 ? v->now_us - (int64_t)(up * 1e6) : 0);
-        /* How old that is. */
+        /* KNOWN: the age of this information about the node. */
         double age = cli_json_null(node, "age_seconds") ? -1 : cli_json_num(node, "age_seconds");
         age_cell(v, &t, age >= 0 && age < 1e12 ? v->now_us - (int64_t)(age * 1e6) : 0);
         if (data) {
@@ -629,7 +627,7 @@ static struct str trigger_when(const struct json *t)
     return STR("-");
 }
 
-/* Of a web hook, below the table. */
+/* Prints a line about the last request that a web hook refused. */
 static void last_refusal(struct cli_view *v, const struct json *t)
 {
     const struct json *r = json_get(t, "refused");
@@ -676,7 +674,6 @@ void cli_view_triggers(struct cli_view *v, const struct json *list)
     }
 }
 
-/* The next firings of schedules, in UTC and in their zones. */
 bool cli_has_schedule(const struct json *list)
 {
     const struct json *triggers = members_of(list, "triggers");
@@ -813,7 +810,7 @@ static void image_name(struct buf *out, const struct json *image)
     cli_text_safe(out, tag.n > 0 ? tag : cli_json_str(image, "digest"));
 }
 
-/* What its program asks of a processor. */
+/* The architecture or x86-64 level that the image's program needs. */
 static void needs_cell(struct cli_table *t, const struct json *programs)
 {
     AUTO_BUF struct buf platforms = BUF_INIT(1024);
@@ -884,7 +881,7 @@ static void headline(struct cli_view *v, const char *text)
                    cli_colour_off(v->colour));
 }
 
-/* All that went wrong, as `agent failed` lists it. */
+/* The number of failed, timed-out and lost runs, which `agent failed` lists. */
 static double failures_of(const struct json *counts)
 {
     return cli_json_num(counts, "failed") + cli_json_num(counts, "timed_out") +
@@ -906,7 +903,7 @@ static void status_jobs(struct cli_view *v, const struct json *jobs)
         number_cell(&t, job, "running");
         number_cell(&t, job, "succeeded");
         cli_table_cellf(&t, failures_of(job) > 0 ? CLI_RED : CLI_PLAIN, "%.0f", failures_of(job));
-        /* A time, or the run itself. */
+        /* last_run is a timestamp or a whole run. */
         const struct json *last = json_get(job, "last_run");
         age_cell(v, &t,
                  last != NULL && last->type == JSON_OBJECT ? cli_json_time(last, "created_at")

@@ -47,7 +47,7 @@ static void class_row(struct cli_table *t, const struct json *c, bool is_referen
     ratio_cell(t, json_get(c, "cost_ratio"), is_reference);
 }
 
-/* One paragraph, with a line for each sentence or each object's "text". */
+/* Prints a paragraph with one line for each item: a string, or an object's "text". */
 static void sentences(struct cli_view *v, const struct json *list)
 {
     if (list->count != 0) {

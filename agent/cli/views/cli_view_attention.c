@@ -1,4 +1,4 @@
-/* The head of `agent status`: which nodes, jobs and warnings need a look. */
+/* The top of `agent status`: the nodes, jobs and warnings that need attention. */
 #include "agent/cli/cli_internal.h"
 
 enum { NODES_SHOWN = 5, TEXT_MAX = 1024 * 1024 };
@@ -10,7 +10,7 @@ struct attention {
     size_t count;
 };
 
-/* Begins the line of one more thing. */
+/* Counts one more problem and begins its line. */
 static struct buf *thing(struct attention *a, enum cli_colour colour, const char *kind)
 {
     a->count++;
@@ -19,7 +19,8 @@ static struct buf *thing(struct attention *a, enum cli_colour colour, const char
     return &a->lines;
 }
 
-/* A node that drains, or has left after `agent leave`, does what its operator asked for. */
+/* Lists missing, dead and suspect nodes. A node that drains or has left is not a problem: its
+ * operator asked for that. */
 static void add_nodes(struct attention *a, const struct json *status)
 {
     size_t silent = 0;
@@ -103,7 +104,8 @@ static void say_end(struct buf *line, const struct json *run)
     }
 }
 
-/* Names each job once, by its newest failure. Whoever started a one-off has seen how it ended. */
+/* Lists each failed job once, by its newest failure. One-off runs are skipped: their submitter has
+ * seen the result. */
 static void add_jobs(struct attention *a, const struct json *status)
 {
     const struct json *first = json_first(status, "failures");

@@ -1,4 +1,4 @@
-/* Disks, volumes and devices in words, for the views of nodes and for the doctor. */
+/* Describes disks, volumes and devices as text, for the views of nodes and for the doctor. */
 #include "agent/cli/cli_internal.h"
 
 void cli_data_count(struct buf *out, double n)
@@ -27,7 +27,7 @@ void cli_data_offered(struct buf *out, const struct json *node)
                            read_only ? "(ro)" : "");
         }
     }
-    /* Devices of one kind stand together. */
+    /* Devices of one kind are adjacent in the list. */
     for (const struct json *d = json_first(node, "devices"); d != NULL; d = d->next) {
         usable += cli_json_null(d, "out") ? 1 : 0;
         if (usable != 0 && !str_eq(cli_json_str(d, "kind"), cli_json_str(d->next, "kind"))) {

@@ -1,5 +1,5 @@
-/* Images that other nodes hold and the one that was asked does not: it fetches them when a run
- * needs them. */
+/* Lists the images that only other nodes hold. The queried node fetches them when a run needs them.
+ */
 #include <stdlib.h>
 
 #include "agent/cli/cli_internal.h"
@@ -13,7 +13,7 @@ static int by_key(const void *a, const void *b)
     return order != 0 ? order : str_cmp(cli_json_str(*x, "owner"), cli_json_str(*y, "owner"));
 }
 
-/* Is "repository:tag" in the list of the node that was asked? */
+/* Is the key "repository:tag" among the queried node's images? */
 static bool is_here(const struct json *images, struct str key)
 {
     ptrdiff_t colon = str_rfind(key, ':');
@@ -27,7 +27,7 @@ static bool is_here(const struct json *images, struct str key)
     return false;
 }
 
-/* Some of the rows' nodes, and how many more. */
+/* Adds a cell with the first few nodes that hold the image, and the number of the others. */
 static void nodes_cell(struct cli_table *t, const struct json *const *rows, size_t n)
 {
     enum { NAMED = 3 };

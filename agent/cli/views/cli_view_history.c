@@ -1,7 +1,7 @@
-/* `agent history`: a line for each step in which a node was there. */
+/* `agent history`: prints a line for each time step in which the cluster had slots. */
 #include "agent/cli/cli_internal.h"
 
-/* Of all node classes together. */
+/* Sums a bucket's member `key` over all node classes. */
 static double sum_of(const struct json *bucket, const char *key)
 {
     const struct json *classes = json_get(bucket, key);

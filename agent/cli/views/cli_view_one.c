@@ -23,7 +23,7 @@ static void row_if(struct cli_view *v, const char *name, struct str text)
     }
 }
 
-/* Any JSON value on one line. */
+/* Prints any JSON value on one line. */
 static void row_json(struct cli_view *v, const char *name, const struct json *value)
 {
     if (value == NULL || value->type == JSON_NULL) {
@@ -41,7 +41,7 @@ static void row_json(struct cli_view *v, const char *name, const struct json *va
     row(v, name, buf_str(&b));
 }
 
-/* "2026-11-23T08:36:23.1Z (4m ago)". */
+/* Prints a time with its age: "2026-11-23T08:36:23.1Z (4m ago)". */
 static void row_time(struct cli_view *v, const char *name, const struct json *o, const char *key)
 {
     int64_t us = cli_json_time(o, key);
@@ -56,7 +56,7 @@ static void row_time(struct cli_view *v, const char *name, const struct json *o,
     row(v, name, buf_str(&b));
 }
 
-/* The words of an array, a comma between them, or the members of an object as key=value. */
+/* Appends an array's elements, or an object's members as key=value, separated by `between`. */
 static void words(struct buf *out, const struct json *list, const char *between)
 {
     if (list == NULL || (list->type != JSON_ARRAY && list->type != JSON_OBJECT)) {
@@ -92,7 +92,7 @@ static void row_words(struct cli_view *v, const char *name, const struct json *l
     row_if(v, name, buf_str(&b));
 }
 
-/* A command as a shell would take it. */
+/* Prints a command, quoted as for a shell. */
 static void row_command(struct cli_view *v, const char *name, const struct json *list)
 {
     AUTO_BUF struct buf b = BUF_INIT(1024 * 1024);
@@ -108,7 +108,7 @@ static void row_command(struct cli_view *v, const char *name, const struct json 
     row_if(v, name, buf_str(&b));
 }
 
-/* What is not known yet, or never was, is left out. */
+/* Appends `word` and the duration in the member `key`. Returns false if the member is missing. */
 static bool add_time(const struct json *run, const char *word, const char *key, struct buf *b)
 {
     if (cli_json_null(run, key)) {
@@ -132,7 +132,7 @@ static void add_times(const struct json *run, struct buf *b)
     (void)add_time(run, "ran", "run_seconds", b);
 }
 
-/* Which trigger it was, and the message or the run behind it. */
+/* Appends what caused the run: the trigger, and the message's topic or the parent run. */
 static void add_cause(struct buf *b, const struct json *cause)
 {
     static const char *const members[] = { "trigger", "topic", "run", "state" };
@@ -190,7 +190,7 @@ static void run_disk(struct cli_view *v, const struct json *run)
     row(v, "disk", buf_str(&b));
 }
 
-/* Its results, and the caches and devices that it was given. */
+/* Prints the run's result files, and the caches and devices that it was given. */
 static void run_attachments(struct cli_view *v, const struct json *run)
 {
     AUTO_BUF struct buf b = BUF_INIT(1024);
@@ -264,7 +264,7 @@ static void run_network(struct cli_view *v, const struct json *r)
     row(v, "network", buf_str(&b));
 }
 
-/* What the processor told of the cache, and the class of service. */
+/* Prints the run's CPU cache use, memory bandwidth and class of service. */
 static void run_cache(struct cli_view *v, const struct json *r)
 {
     AUTO_BUF struct buf b = BUF_INIT(1024);
@@ -289,7 +289,7 @@ static void run_cache(struct cli_view *v, const struct json *r)
     row(v, "cache", buf_str(&b));
 }
 
-/* What else is known of what it did; members that are not there are 0. */
+/* Prints the run's event counters that are above 0, such as page faults. */
 static void run_counts(struct cli_view *v, const struct json *r)
 {
     static const struct {
@@ -311,7 +311,7 @@ static void run_counts(struct cli_view *v, const struct json *r)
     }
 }
 
-/* The limits that the run reached, in words. */
+/* Prints the limits that the run reached. */
 static void run_hits(struct cli_view *v, const struct json *list)
 {
     static const struct {
@@ -357,7 +357,7 @@ static void run_refused(struct cli_view *v, const struct json *refused)
     }
 }
 
-/* "read 6 GiB in 5120 operations"; the operations only where they were counted. */
+/* Appends "read 6 GiB in 5120 operations". The operations are left out if none were counted. */
 static void add_io(struct buf *b, const char *what, double bytes, double operations)
 {
     (void)buf_adds(b, what);
@@ -453,7 +453,7 @@ static void run_state(struct cli_view *v, const struct json *run)
                    cli_colour_off(v->colour));
 }
 
-/* What became of each, when there were several. */
+/* Prints a table of the run's attempts, if there were several. */
 static void run_attempts(struct cli_view *v, const struct json *attempts)
 {
     static const char *const heads[] = { ">ATTEMPT", "STATE",   "REASON",  "NODE", ">TIME",
@@ -607,7 +607,8 @@ void cli_view_worker(struct cli_view *v, const struct json *worker)
     worker_use(v, worker);
 }
 
-/* Seconds and bytes of a document, which are numbers unless somebody wrote them as a text. */
+/* Prints a numeric time or size of a job document with its unit. Returns false for any other
+ * member, or one given as text. */
 static bool job_number(struct cli_view *v, const char *name, const struct json *value)
 {
     static const struct {
@@ -638,7 +639,7 @@ static bool job_number(struct cli_view *v, const char *name, const struct json *
     return b.len > 0;
 }
 
-/* A line for each of "hooks": [{"name": …}, …]. */
+/* Prints a line for each element of a list such as "hooks": [{"name": …}, …]. */
 static void job_each(struct cli_view *v, const char *name, const struct json *list)
 {
     JSON_EACH (item, list) {
@@ -646,7 +647,8 @@ static void job_each(struct cli_view *v, const char *name, const struct json *li
     }
 }
 
-/* "lambda, idle_timeout 5m 0s, init_timeout 1m 0s", and whatever else is not the default. */
+/* Prints a job's worker settings: "lambda, idle_timeout 5m 0s, init_timeout 1m 0s", and any others
+ * that are not the default. */
 static void job_worker(struct cli_view *v, const struct json *worker)
 {
     AUTO_BUF struct buf b = BUF_INIT(1024);
@@ -716,7 +718,7 @@ void cli_view_job(struct cli_view *v, const struct json *job)
     }
 }
 
-/* Capabilities: many words, wrapped. */
+/* Prints the node's capabilities, word-wrapped. */
 static void node_capabilities(struct cli_view *v, const struct json *node)
 {
     AUTO_BUF struct buf list = BUF_INIT(256 * 1024);
@@ -837,7 +839,7 @@ void cli_view_node(struct cli_view *v, const struct json *node)
     row_words(v, "warnings", json_get(node, "warnings"), "; ");
 }
 
-/* ---- a web hook that came ---- */
+/* ---- a web hook delivery ---- */
 
 void cli_view_delivery(struct cli_view *v, const struct json *d)
 {

@@ -1,4 +1,4 @@
-/* Views of what runs taught: profiles, and why a run went where it went. */
+/* Views of what was learned from runs: job profiles, and why a run was placed on its node. */
 #include "agent/cli/cli_internal.h"
 #include "common/insist.h"
 
@@ -68,7 +68,7 @@ void cli_view_profiles(struct cli_view *v, const struct json *root)
     }
 }
 
-/* "aes sha avx2, 32 MiB cache, 2.4 GHz". */
+/* Adds a cell such as "aes sha avx2, 32 MiB cache, 2.4 GHz". */
 static void features_cell(struct cli_table *t, const struct json *class_)
 {
     AUTO_BUF struct buf b = BUF_INIT(256);
@@ -93,8 +93,8 @@ static void features_cell(struct cli_table *t, const struct json *class_)
     cli_table_cell(t, CLI_PLAIN, b.len > 0 ? buf_str(&b) : STR("-"));
 }
 
-/* Appends the name of the class's processor. Its id is added where two classes have one name, and
- * stands alone where no node of the class is left to tell the name. The text is not yet safe. */
+/* Appends the name of the class's processor, not yet escaped. The class id is added if two classes
+ * have the same name, and is used alone if no node of the class is left to supply the name. */
 static void class_name(struct buf *out, const struct json *root, const struct json *class_)
 {
     const struct str brand = cli_json_str(class_, "brand");
@@ -109,7 +109,7 @@ static void class_name(struct buf *out, const struct json *root, const struct js
     }
 }
 
-/* Below the classes: on which of them the job fails. */
+/* Prints the node classes on which the job has failed. */
 static void failures(struct cli_view *v, const struct json *root)
 {
     JSON_EACH (c, list_of(root, "classes")) {
@@ -179,7 +179,8 @@ static void add_bytes(struct buf *b, const char *name, const struct json *o, con
     cli_text_bytes(b, cli_json_num(o, key));
 }
 
-/* "asked 512 MiB, uses p99 190 MiB": what a run gets, and why. */
+/* Prints the job's resource use and the limits that follow from it: "asked 512 MiB, uses p99 190
+ * MiB". */
 static void limits(struct cli_view *v, const struct json *root)
 {
     const struct json *m = json_get(root, "memory");
@@ -232,7 +233,7 @@ static void limits(struct cli_view *v, const struct json *root)
     }
 }
 
-/* With a profile_key: by its values. */
+/* For a job with a profile_key, prints a row for each value of the key. */
 static void keys(struct cli_view *v, const struct json *root)
 {
     static const char *const heads[] = { "KEY", ">RUNS", ">CPU", ">MEMORY", ">LIMIT", NULL };
@@ -272,8 +273,8 @@ void cli_view_profile(struct cli_view *v, const struct json *root)
     keys(v, root);
 }
 
-/* Whether a worker is idle there, or how long a run would wait for one; "~": the node has not
- * measured that itself. */
+/* Appends whether the candidate node has an idle worker, or how long a run would wait for one. "~"
+ * marks a time that the node has not measured itself. */
 static void add_worker(struct buf *b, const struct json *worker)
 {
     const double wait = cli_json_num(worker, "wait_seconds");
@@ -335,7 +336,7 @@ static void why_cell(struct cli_table *t, const struct json *c)
     cli_table_cell(t, str_eqs(verdict, "fit") ? CLI_PLAIN : CLI_DIM, buf_str(&b));
 }
 
-/* What the image says by itself. */
+/* Prints the image's own requirements and its size. */
 static void image_line(struct cli_view *v, const struct json *root)
 {
     struct str needs = cli_json_str(root, "image_needs");
@@ -371,7 +372,8 @@ static void image_line(struct cli_view *v, const struct json *root)
     }
 }
 
-/* What an image costs that is not ready there; "~": nothing of the kind was measured there yet. */
+/* The cold-start time on a node that does not have the image ready. "~" marks a guess: no cold
+ * start was measured there yet. */
 static void cold_cell(struct cli_table *t, const struct json *candidate)
 {
     AUTO_BUF struct buf b = BUF_INIT(64);
@@ -387,7 +389,8 @@ static void cold_cell(struct cli_table *t, const struct json *candidate)
     cli_table_cell(t, CLI_PLAIN, buf_str(&b));
 }
 
-/* ": 200 ms; no wait", when runs of the job have shown how long it takes. */
+/* Appends the expected time, like ": 200 ms; no wait", if it has been learned from runs of the job.
+ */
 static void expected(struct buf *b, const struct json *candidate)
 {
     double wait = cli_json_num(candidate, "wait_seconds") +
@@ -407,7 +410,8 @@ static void expected(struct buf *b, const struct json *candidate)
     }
 }
 
-/* The reason in one sentence, for who does not know the words of the table. */
+/* Prints the reason for the placement in one sentence, for users who do not know the table's terms.
+ */
 static void reason(struct cli_view *v, const struct json *root)
 {
     static const struct {

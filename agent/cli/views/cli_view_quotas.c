@@ -1,4 +1,4 @@
-/* Quotas, each with how much of it is used. */
+/* The table of quotas and their current use. */
 #include "agent/cli/cli_internal.h"
 #include "common/insist.h"
 
@@ -11,7 +11,7 @@ static void amount(struct buf *out, const struct json *o, const char *key)
     }
 }
 
-/* "3 of 10", or only what is used where there is no limit. */
+/* Adds a cell such as "3 of 10", or only the amount used if there is no limit. */
 static void limit_cell(struct cli_table *t, const struct json *quota, const char *key)
 {
     AUTO_BUF struct buf text = BUF_INIT(128);

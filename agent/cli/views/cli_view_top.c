@@ -11,7 +11,8 @@ static double seconds_between(const struct json *before, const struct json *last
     return cli_json_num(last, "t") - cli_json_num(before, "t");
 }
 
-/* Growth of a counter in a second; before NULL: since the start. */
+/* Returns a counter's growth per second between two samples, or since the run's start if before is
+ * NULL. */
 static double rate(const struct json *before, const struct json *last, const char *key)
 {
     double time = seconds_between(before, last);
@@ -26,7 +27,7 @@ static void bytes_cell(struct cli_table *t, const struct json *last, const char 
     AUTO_BUF struct buf b = BUF_INIT(64);
 
     if (last == NULL || cli_json_null(last, key)) {
-        cli_table_cell(t, CLI_PLAIN, STR("-")); /* not measured (yet, or there) */
+        cli_table_cell(t, CLI_PLAIN, STR("-")); /* not measured yet, or not on that node */
         return;
     }
     cli_text_bytes(&b, bytes);

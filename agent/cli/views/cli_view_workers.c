@@ -1,4 +1,4 @@
-/* Workers as a table, and in words for other views. */
+/* Workers as a table, and as text for other views. */
 #include "agent/cli/cli_internal.h"
 
 static enum cli_colour state_colour(struct str state)
@@ -35,7 +35,7 @@ void cli_worker_of_run(struct buf *out, const struct json *run)
     }
 }
 
-/* The cell takes what b holds, and b is empty again. */
+/* Adds the text in b as a cell ("-" if it is empty), and empties b. */
 static void cell_take(struct cli_table *t, enum cli_colour colour, struct buf *b)
 {
     cli_table_cell(t, colour, b->len != 0 ? buf_str(b) : STR("-"));
