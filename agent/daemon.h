@@ -9,12 +9,12 @@
 
 #include "common/settings.h"
 
-/* The word in argv[1] that makes this binary an agent process. Not a command for people: it only
- * works with the descriptors that the launcher hands over. */
+/* The word in argv[1] that makes this binary an agent process. It is not a command for users: it
+ * works only with the descriptors that the launcher passes on. */
 #define DAEMON_AGENT_WORD "node-process"
 
-/* What the agent process inherits, in the order of sandbox_launcher_config.listen_fds. The last two
- * are there when gossip.listen is set. */
+/* The descriptors that the agent process inherits, in the order of
+ * sandbox_launcher_config.listen_fds. The last two exist only when gossip.listen is set. */
 enum {
     DAEMON_FD_HTTP,
     DAEMON_FD_SETTINGS,
@@ -25,7 +25,7 @@ enum {
 };
 
 struct daemon_options {
-    const char *config; /* path, or NULL: the built-in defaults */
+    const char *config; /* path of agent.conf; NULL: use the built-in defaults */
     const char *const *overrides;
     size_t overrides_len;
 };
@@ -33,10 +33,11 @@ struct daemon_options {
 /* If gossip.join names a program, starts the process that runs it (sys_finder.c). */
 int daemon_finder_start(const struct settings *s, struct err *e);
 
-/* As process 1 it returns only in a child (sys_pid1.c). */
+/* If this is process 1, forks and returns only in the child; the parent stays to forward signals
+ * (sys_pid1.c). */
 int daemon_leave_pid1(struct err *e);
 
-/* The process's exit status. */
+/* The main functions of `agent serve` and of the agent process. Both return the exit status. */
 int daemon_serve(const struct daemon_options *opt);
 int daemon_agent(int argc, char **argv);
 

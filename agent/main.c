@@ -33,7 +33,7 @@ static int serve(int argc, char **argv)
     return code;
 }
 
-/* A cli_scan_fn: the client knows nothing of sandboxes. */
+/* The cli_scan_fn for `agent doctor`. It is here because cli/ must not depend on sandbox/. */
 static int scan(const struct settings *s, const char *dir, struct json_w *w, struct err *e)
 {
     AUTO_BUF struct buf unhealthy = BUF_INIT(64 * 1024);
@@ -59,7 +59,7 @@ static int scan(const struct settings *s, const char *dir, struct json_w *w, str
 
 int main(int argc, char **argv)
 {
-    sandbox_main_hook(argc, argv); /* before anything: a slot's spawner goes no further */
+    sandbox_main_hook(argc, argv); /* must come first: it does not return in a slot's spawner */
     if (fd_fill_std() != 0) {
         return CLI_EXIT_FAILED;
     }

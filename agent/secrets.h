@@ -1,11 +1,11 @@
 /*
- * secrets - the files that the node shows and trusts: certificates, their keys, the gossip keys.
+ * secrets - passes the node's certificates, their keys and the gossip keys to the agent process.
  *
- * They may be root's alone (mode 0600). The launcher, which never speaks to the network, reads them
- * and hands what they say to every agent process in one memory file that only it can write. It
- * looks at them once a second, and at once on SIGHUP; when what they say has changed it writes
- * the memory file anew and tells the agent process (SIGUSR1), so that a certificate is renewed by
- * putting new files in the old ones' place.
+ * The files may be readable by root only (mode 0600). The launcher, which never uses the network,
+ * reads them and passes their contents to every agent process in a memory file that only the
+ * launcher can write. It checks the files once a second, and at once on SIGHUP. When their contents
+ * have changed it rewrites the memory file and sends the agent process SIGUSR1. So a certificate is
+ * renewed by replacing its files.
  */
 #ifndef AGENT_SECRETS_H
 #define AGENT_SECRETS_H
@@ -23,52 +23,56 @@ enum daemon_secret {
     DAEMON_TLS_KEY,
     DAEMON_TLS_CLIENT_CA,
     DAEMON_TLS_CRL,
-    DAEMON_GOSSIP_KEYS, /* gossip.key_file as it is */
-    DAEMON_SECRETS,     /* how many */
+    DAEMON_GOSSIP_KEYS, /* the unparsed content of gossip.key_file */
+    DAEMON_SECRETS,     /* the number of secrets */
 };
 
-/* What the files say; "" for one that is not set. */
+/* The contents of the files. An item is empty if its setting is not set. */
 struct daemon_secrets {
     struct buf items[DAEMON_SECRETS];
 };
 
 void daemon_secrets_init(struct daemon_secrets *s);
-void daemon_secrets_release(struct daemon_secrets *s); /* wipes */
+void daemon_secrets_release(struct daemon_secrets *s); /* wipes the contents and frees them */
 
 /* -- in the launcher -- */
 
 struct daemon_vault;
 
-/* Reads the files that the settings name (s stays in use). A missing or unreadable one is an error
- * that names its key. *ret_fd is what agent processes inherit. -ENOMEM, -EINVAL, -Exxx. */
+/* Reads the files that the settings name; s must outlive the vault. *ret_fd is the memory file that
+ * agent processes inherit. A missing or unreadable file is an error that names its setting. Returns
+ * 0, -ENOMEM, -EINVAL or another -Exxx. */
 int daemon_vault_open(const struct settings *s, struct daemon_vault **ret, int *ret_fd,
                       struct err *e);
-/* Looks again: below the directory `root`, for the launcher lives in an empty one. asked: read now;
- * else only what looks changed, and stood still since the last look. True: something changed, and
- * the memory file has it. Trouble is logged, also that they would not be taken
- * (daemon_secrets_check), and everything stays as it was. */
+/* Checks the files for changes. Paths are resolved below the directory `root`, because the
+ * launcher's own root is empty. If `asked`, the files are read at once; otherwise only after they
+ * changed and then stayed the same for one check. Returns true if the memory file has new contents.
+ * A read error or a failed daemon_secrets_check() is logged, and the old contents stay. */
 bool daemon_vault_refresh(void *vault, int root, bool asked);
 
-/* Would they be taken, and can node.user read the files that the agent process reads itself? As
- * root; anybody else hears what he may not read. -Exxx with the key's name. */
+/* Checks that the secret files are valid, and that node.user can read the files that the agent
+ * process opens itself. A caller other than root gets an error for files that it may not read.
+ * Returns 0, or -Exxx with a message that names the setting. */
 int daemon_files_check(const struct settings *s, struct err *e);
 
 /* -- in the agent process -- */
 
-/* What the memory file says. -EAGAIN: it is being written just now. */
+/* Reads the secrets from the memory file. Returns -EAGAIN while the launcher is writing it. */
 int daemon_secrets_take(int fd, struct daemon_secrets *ret, struct err *e);
 
-/* In a managed cluster: makes them from the keyring, into an empty *ret. The certificate is new,
- * and names `address` (host:port, or "") beside what the settings name. */
+/* In a managed cluster, fills the empty *ret from the keyring. The certificate is newly issued, for
+ * `address` (host:port, or "") and for the names in the settings. */
 int daemon_secrets_issue(const struct keyring *ring, const struct settings *s, const char *address,
                          struct daemon_secrets *ret, struct err *e);
 
-/* -- both -- */
+/* -- in both processes -- */
 
-/* TLS of the HTTP server, or of calls to other nodes: slices of s. */
+/* Returns the TLS configuration for the HTTP server, or for calls to other nodes. It points into s.
+ */
 struct tls_config daemon_secrets_tls(const struct daemon_secrets *s, bool server);
-/* Would the agent process take them? Also: is the certificate the node's own (http.tls_client_ca
- * is set: nodes know each other by it)? -EINVAL with the key's name. */
+/* Checks that the agent process can use the secrets. If http.tls_client_ca is set, nodes identify
+ * each other by certificate, so the certificate must be this node's. Returns 0, or -EINVAL with a
+ * message that names the setting. */
 int daemon_secrets_check(const struct daemon_secrets *s, const struct settings *settings,
                          struct err *e);
 

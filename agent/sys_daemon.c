@@ -1,4 +1,4 @@
-/* `agent serve`, before and around the launcher: what needs root and happens once. */
+/* The start of `agent serve`: one-time setup that needs root, before the launcher's main loop. */
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -79,7 +79,8 @@ static const struct sandbox_unpack_ops unpack_ops = { .decompress = decompress,
 
 /* ---- sockets ---- */
 
-/* After a kill -9 the last launcher's children are still dying, with its socket in their hands. */
+/* Retries bind() for a second. After a kill -9, the previous launcher's children may still hold its
+ * socket while they exit. */
 static int bind_patiently(int fd, const struct addrinfo *to)
 {
     const struct timespec pause = { .tv_nsec = 50 * 1000 * 1000 };
@@ -124,8 +125,8 @@ static int listen_on(const char *addr, int *ret_fd, struct err *e)
     return rc;
 }
 
-/* The settings as this process read them, for agent processes: they may not be able to read the
- * file. */
+/* Puts the settings into a sealed memory file for agent processes, which may not be able to read
+ * agent.conf. Returns the descriptor or -Exxx. */
 static int settings_hand(const struct settings *s, struct err *e)
 {
     int fd = memfd_create("agent-settings", MFD_CLOEXEC | MFD_ALLOW_SEALING);
@@ -147,7 +148,7 @@ static int secrets_hand(const struct settings *s, struct sandbox_launcher_config
 
     if (rc == 0) {
         config->refresh = daemon_vault_refresh;
-        config->refresh_arg = vault; /* as long as the process lives */
+        config->refresh_arg = vault; /* never freed */
     }
     return rc;
 }
@@ -178,8 +179,8 @@ static char **agent_argv(const struct daemon_options *opt)
 
 /* ---- the data directory ---- */
 
-/* Its real path takes the place of what the settings say, so that two spellings are one node, and
- * no database is opened through a link. */
+/* Creates the data directory and replaces node.data_dir by its real path. So two spellings of the
+ * path mean the same node, and no database is opened through a symbolic link. */
 static int data_dir_resolve(struct settings *s, struct err *e)
 {
     const char *said = s->node.data_dir;
@@ -209,7 +210,8 @@ static int data_dir_resolve(struct settings *s, struct err *e)
     return rc;
 }
 
-/* The agent process works in it as node.user, who has to get through all folders above. */
+/* Checks that node.user, as which the agent process runs, can traverse every parent of the data
+ * directory. */
 static int data_dir_reach(const struct settings *s, struct err *e)
 {
     char path[SETTINGS_PATH_MAX + 2];
@@ -240,7 +242,8 @@ static int data_dir_reach(const struct settings *s, struct err *e)
 
 /* ---- SIGHUP ---- */
 
-/* The agent process reads the same files, and says what is wrong with them. */
+/* Reloads the launcher's settings. Errors are ignored: the agent process reads the same files and
+ * reports them. */
 static void reload(const void *arg, int root, struct settings *s)
 {
     const struct daemon_options *opt = arg;
@@ -301,7 +304,7 @@ static int start(const struct daemon_options *opt, struct settings *s,
                        "network runs as node.user ('%s')",
                        s->node.user);
     }
-    /* A mistake in them is told to the one who starts the node. */
+    /* Check the files here, so that the user who starts the node sees the error. */
     if ((rc = daemon_files_check(s, e)) != 0) {
         return rc;
     }
@@ -313,7 +316,8 @@ static int start(const struct daemon_options *opt, struct settings *s,
     if ((rc = enrol(s, e)) != 0 || (rc = daemon_finder_start(s, e)) != 0) {
         return rc;
     }
-    sys_outbound_hide(); /* a program that finds members may need the proxy */
+    /* only after the fork above: the program that finds members may need the proxy */
+    sys_outbound_hide();
     int *fds = config->listen_fds;
     if ((rc = secrets_hand(s, config, e)) != 0 ||
         (rc = listen_on(s->http.listen, &fds[DAEMON_FD_HTTP], e)) != 0) {

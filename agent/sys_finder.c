@@ -1,7 +1,7 @@
 /*
- * `join = exec:PROGRAM`. Neither the launcher nor the agent process may start a program, so a child
- * of `agent serve` does, as node.user. It keeps what the program prints in a file that gossip
- * reads.
+ * Member discovery by `join = exec:PROGRAM`. Neither the launcher nor the agent process may start a
+ * program, so a child of `agent serve` runs it periodically, as node.user. The child saves the
+ * addresses that the program prints in a file that gossip reads.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -20,7 +20,8 @@
 
 enum { PAUSE_MAX_S = 30 };
 
-/* hosts_only: the program is that of cluster.join, whose ports are not gossip's. */
+/* Runs the program once and appends its addresses to out. hosts_only drops the ports: the program
+ * of cluster.join prints API ports, not gossip ports. */
 static int find_once(const char *program, bool hosts_only, struct buf *out, struct err *e)
 {
     AUTO_BUF struct buf printed = BUF_INIT(SETTINGS_FOUND_MAX);

@@ -14,7 +14,8 @@ struct names {
     size_t len;
 };
 
-/* What no certificate can have, such as a pattern, is left out. */
+/* Adds a name for the certificate. Names that a certificate cannot hold, such as patterns, are
+ * skipped. */
 static void name_add(struct names *names, struct str name)
 {
     if (names->len == SYS_CERT_SANS_MAX || str_eqs(name, "0.0.0.0") || str_eqs(name, "::") ||

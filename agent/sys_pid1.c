@@ -1,6 +1,6 @@
 /*
- * As process 1 of a container, `agent serve` leaves the launcher to a child. The launcher moves
- * into an empty root, and `podman exec` and `kubectl exec` enter the root of process 1.
+ * As process 1 of a container, `agent serve` runs the launcher in a child. The reason: the launcher
+ * moves into an empty root, and `podman exec` and `kubectl exec` enter the root of process 1.
  */
 #include <errno.h>
 #include <signal.h>

@@ -1,4 +1,4 @@
-/* Certificates and keys on their way from root's files to the agent process. */
+/* Passes certificates and keys from root's files to the agent process; see secrets.h. */
 #include "agent/secrets.h"
 
 #include <errno.h>
@@ -27,7 +27,8 @@
 enum {
     FILE_MAX = 1 << 20,
     TICK_MS = 1000,
-    /* The memory file: the sum of what follows, then each file's length (u32) and its bytes. */
+    /* Layout of the memory file: a checksum of the rest, then each file's length (u32) and bytes.
+     */
     MEMORY_HEAD = sizeof(uint64_t),
     MEMORY_MAX = MEMORY_HEAD + DAEMON_SECRETS * (FILE_MAX + 8),
 };
@@ -38,7 +39,7 @@ static const char *const names[DAEMON_SECRETS] = {
     [DAEMON_GOSSIP_KEYS] = "gossip.key_file",
 };
 
-/* What tells one version of a file from another. */
+/* File metadata that changes when the file is replaced or written. */
 struct stamp {
     dev_t dev;
     ino_t ino;
@@ -47,10 +48,10 @@ struct stamp {
 };
 
 struct daemon_vault {
-    const struct settings *settings;                  /* as long as the process lives */
+    const struct settings *settings;                  /* valid for the life of the process */
     char path[DAEMON_SECRETS][SETTINGS_PATH_MAX * 2]; /* absolute; "": not set */
-    struct stamp read[DAEMON_SECRETS];                /* of what is in secrets */
-    struct stamp seen[DAEMON_SECRETS];                /* at the last look */
+    struct stamp read[DAEMON_SECRETS];                /* when the files were last read */
+    struct stamp seen[DAEMON_SECRETS];                /* at the last check */
     struct daemon_secrets secrets;
     int memory;
     uint64_t looked_ms;
@@ -137,7 +138,7 @@ static int files_read(const struct daemon_vault *v, int root, struct daemon_secr
 
 /* ---- the memory file ---- */
 
-/* Tells a file that is being written from a whole one. */
+/* The checksum by which a reader detects a half-written memory file. */
 static uint64_t memory_sum(const char *body, size_t n)
 {
     return map_hash(0, 0, body, n);
@@ -210,7 +211,7 @@ int daemon_secrets_take(int fd, struct daemon_secrets *ret, struct err *e)
     return rc;
 }
 
-/* ---- what they mean ---- */
+/* ---- using and validating the secrets ---- */
 
 struct tls_config daemon_secrets_tls(const struct daemon_secrets *s, bool server)
 {
@@ -258,7 +259,7 @@ int daemon_secrets_check(const struct daemon_secrets *s, const struct settings *
     return rc;
 }
 
-/* ---- the vault ---- */
+/* ---- the vault: the launcher's copy of the secrets ---- */
 
 static int vault_path(struct daemon_vault *v, enum daemon_secret which, const char *path)
 {
@@ -289,7 +290,7 @@ static int vault_paths(struct daemon_vault *v, const struct settings *s, struct 
     return 0;
 }
 
-/* Opens files from now on as node.user does, when root asks. */
+/* If this process is root, switches its file system user and group to node.user. */
 static int files_as_user(const struct settings *s, struct err *e)
 {
     uint32_t uid = 0;
@@ -317,7 +318,7 @@ static int open_as_user(const struct settings *s, const char *path, struct err *
     return rc;
 }
 
-/* What the agent process reads by itself when it starts. */
+/* Checks the files that the agent process opens itself when it starts. */
 static int own_files_check(const struct settings *s, struct err *e)
 {
     const struct {
@@ -357,7 +358,8 @@ int daemon_files_check(const struct settings *s, struct err *e)
     return rc == 0 ? own_files_check(s, e) : rc;
 }
 
-/* The memory file's two ends. Only root can open it for writing. */
+/* Creates the memory file, and a read-only descriptor for it in *ret_fd. Only root can open the
+ * file for writing. */
 static int vault_memory(struct daemon_vault *v, int *ret_fd, struct err *e)
 {
     char path[40];
@@ -423,7 +425,8 @@ bool daemon_vault_refresh(void *vault, int root, bool asked)
     bool still = memcmp(now, v->seen, sizeof(now)) == 0;
     bool changed = memcmp(now, v->read, sizeof(now)) != 0;
     memcpy(v->seen, now, sizeof(now));
-    /* A certificate and its key are two files: both have to be in place. */
+    /* Wait until the files have stopped changing: a certificate and its key must both be in place.
+     */
     if (!asked && (!changed || !still)) {
         return false;
     }
@@ -435,7 +438,8 @@ bool daemon_vault_refresh(void *vault, int root, bool asked)
     if (secrets_equal(&next, &v->secrets)) {
         return false;
     }
-    /* A running agent process would keep the old ones; the next one could not begin with these. */
+    /* Do not pass on invalid secrets: a running agent process would keep the old ones, but the next
+     * one could not start. */
     if (daemon_secrets_check(&next, v->settings, &e) != 0 ||
         memory_write(v->memory, &next, &e) != 0) {
         log_error("certificates and keys stay as they were: %s", err_text(&e));

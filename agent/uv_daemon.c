@@ -1,4 +1,4 @@
-/* The agent process: one loop that joins node, registry and API, and what signals do to them. */
+/* The agent process: runs node, registry and API on one event loop, and handles signals. */
 #include <errno.h>
 #include <signal.h>
 #include <stdbool.h>
@@ -37,8 +37,8 @@ enum {
     GOSSIP_TCP_FD = SANDBOX_LISTEN_FD + DAEMON_FD_GOSSIP_TCP,
     CERT_SOON_S = 30 * 86400,
     RENEWAL_TICK_MS = 1000,
-    LINGER_MS = 1000,      /* after a leave, so that a client that polls reads its result */
-    CLOSE_GRACE_MS = 1000, /* for open requests once nothing runs any more */
+    LINGER_MS = 1000,      /* delay after a leave, so that a polling client reads the result */
+    CLOSE_GRACE_MS = 1000, /* time for open requests to finish after the last run has ended */
 };
 
 struct daemon {
@@ -47,9 +47,9 @@ struct daemon {
     struct loop_owner owner;
     uv_signal_t term, intr, quit, hup, usr1;
     struct settings settings;
-    struct buf gossip_keys;         /* until gossip has them */
+    struct buf gossip_keys;         /* kept until gossip starts */
     struct tls_context *tls_server; /* NULL: plain HTTP */
-    struct tls_context *tls_client; /* for calls to other nodes; NULL as well then */
+    struct tls_context *tls_client; /* for calls to other nodes; NULL with plain HTTP */
     const char *config;
     const char *const *overrides;
     size_t overrides_len;
@@ -59,15 +59,15 @@ struct daemon {
     struct iron *iron;
     struct gossip_shell *gossip; /* NULL when gossip.listen is not set */
     struct scope_timer linger;
-    struct scope_timer renewal; /* of a managed node's certificate */
+    struct scope_timer renewal; /* renews a managed node's certificate */
     int64_t issued_us;
     bool draining, closing;
-    bool leaving;  /* by a request: the service is not started again */
-    bool stopping; /* by a signal */
+    bool leaving;  /* a leave was requested through the API: the service is not restarted */
+    bool stopping; /* a signal has begun the shutdown */
     int status;
 };
 
-/* ---- the end ---- */
+/* ---- shutdown ---- */
 
 static void signals_closed(struct loop_owner *o)
 {
@@ -84,7 +84,7 @@ static void node_closed(void *arg)
     loop_handle_close(&d->owner, (uv_handle_t *)&d->quit);
     loop_handle_close(&d->owner, (uv_handle_t *)&d->hup);
     loop_handle_close(&d->owner, (uv_handle_t *)&d->usr1);
-    (void)signal(SIGHUP, SIG_IGN); /* without a handler they would end it in its last moment */
+    (void)signal(SIGHUP, SIG_IGN); /* unhandled, these two would kill the process during its exit */
     (void)signal(SIGUSR1, SIG_IGN);
     loop_owner_close(&d->owner);
 }
@@ -163,7 +163,8 @@ static void hand_over(struct daemon *d, uint64_t grace_ms)
     runs_leave(d->node, grace_ms, on_handed_over, d);
 }
 
-/* With cluster.leave_on_stop the first signal to stop begins a leave, or lets one go on. */
+/* With cluster.leave_on_stop, the first stop signal begins a leave or lets a running leave
+ * continue. Returns true if it did. */
 static bool leaves_on_stop(struct daemon *d)
 {
     if (!d->settings.cluster.leave_on_stop || d->stopping || d->closing) {
@@ -213,7 +214,8 @@ static void on_quit(uv_signal_t *h, int signum)
     }
 }
 
-/* NULL: the node asks for no tokens. A managed node always does. */
+/* Loads the API tokens. *ret is NULL if the node requires no tokens; a managed node always requires
+ * them. */
 static int tokens_load(const struct daemon *d, const struct settings *s, struct token_table **ret,
                        struct err *e)
 {
@@ -226,8 +228,8 @@ static int tokens_load(const struct daemon *d, const struct settings *s, struct 
     return rc;
 }
 
-/* What can be reloaded is taken from the files again, all or nothing; names of what cannot go to
- * `kept`. */
+/* Reads settings and tokens from their files again, all or nothing. The names of changed settings
+ * that need a restart are appended to `kept`. */
 static int reload(struct daemon *d, size_t *ret_taken, struct buf *kept,
                   struct token_table **ret_tokens, struct err *e)
 {
@@ -235,7 +237,8 @@ static int reload(struct daemon *d, size_t *ret_taken, struct buf *kept,
     struct settings next;
     int rc = sys_settings_load(d->config, d->overrides, d->overrides_len, &next, e);
 
-    /* The launcher has resolved it: another way to the same directory is no change. */
+    /* The launcher resolved node.data_dir, so another path to the same directory is not a change.
+     */
     char *real = rc == 0 ? realpath(next.node.data_dir, NULL) : NULL;
     if (real != NULL && strcmp(real, d->settings.node.data_dir) == 0) {
         (void)str_copy(next.node.data_dir, sizeof(next.node.data_dir), str_of(real));
@@ -257,7 +260,7 @@ static int reload(struct daemon *d, size_t *ret_taken, struct buf *kept,
 
 /* ---- certificates and keys ---- */
 
-/* Makes the contexts, or gives those that are there what the files say now. */
+/* Creates the TLS contexts, or loads the new secrets into the existing ones. */
 static int tls_take(struct daemon *d, const struct daemon_secrets *s, struct err *e)
 {
     const struct tls_config server = daemon_secrets_tls(s, true);
@@ -276,7 +279,8 @@ static int tls_take(struct daemon *d, const struct daemon_secrets *s, struct err
     return rc;
 }
 
-/* Before the node has started, the keyring is read from its file. */
+/* Issues a managed node's secrets. Before the node has started, the keyring is read from its file.
+ */
 static int secrets_issue(struct daemon *d, struct daemon_secrets *ret, struct err *e)
 {
     struct keyring_file stored = { .peers_len = 0 };
@@ -329,7 +333,8 @@ static void renew(void *arg)
     }
 }
 
-/* Goes by the wall clock, which may be set either way. */
+/* Renews the certificate at half its lifetime. It uses the wall clock, so it also renews when that
+ * clock was set back. */
 static void renew_if_due(void *arg)
 {
     const struct daemon *d = arg;
@@ -390,7 +395,7 @@ static void on_hup(uv_signal_t *h, int signum)
     }
 }
 
-/* ---- the start ---- */
+/* ---- startup ---- */
 
 static void on_ready(void *arg)
 {
@@ -494,8 +499,8 @@ static void more_metrics(void *arg, struct buf *out)
     tls_metrics(d, out);
 }
 
-/* Where others find our API: the gossip address with this port, unless http.advertise names
- * another host. */
+/* Fills in where other nodes reach this node's API: at its gossip address with the API's port,
+ * unless http.advertise names another host. */
 static void http_place(const struct settings *s, struct gossip_meta *m)
 {
     const char *at = s->http.advertise[0] != '\0' ? s->http.advertise : s->http.listen;
@@ -556,7 +561,7 @@ static void gossip_settings(const struct daemon *d, struct settings_gossip *ret)
                            keys->peers[i].gossip);
         }
     }
-    if (keys != NULL) { /* gossip takes keys only under a file's name */
+    if (keys != NULL) { /* gossip accepts keys only if key_file is set */
         (void)str_copy(ret->key_file, sizeof(ret->key_file), STR("db/keyring"));
     }
 }
@@ -619,7 +624,7 @@ static int start(struct daemon *d, struct err *e)
         return rc;
     }
     if (d->settings.cluster.managed) {
-        renew(d); /* gossip has found this node's address */
+        renew(d); /* the certificate can now name the address that gossip found */
         cluster_keyring_watch(d->node, renew, d);
         scope_timer_start(&d->node->scope, &d->renewal, RENEWAL_TICK_MS, RENEWAL_TICK_MS,
                           renew_if_due, d);
@@ -678,15 +683,15 @@ int daemon_agent(int argc, char **argv)
     d.config = argc > 2 && argv[2][0] != '\0' ? argv[2] : NULL;
     d.overrides = (const char *const *)(argv + 3);
     d.overrides_len = argc > 3 ? (size_t)(argc - 3) : 0;
-    /* The launcher's copy is from its own start: an agent process that took another's place would
-     * go back behind the last SIGHUP. */
-    AUTO_TOKEN_TABLE struct token_table *tokens = NULL; /* start() reads them for itself */
+    /* The launcher's copy of the settings dates from its own start. Reload them, or a restarted
+     * agent process would undo the last SIGHUP. */
+    AUTO_TOKEN_TABLE struct token_table *tokens = NULL; /* unused: start() loads them again */
     size_t taken = 0;
     if (d.config != NULL && reload(&d, &taken, NULL, &tokens, &e) != 0) {
         log_warn("the configuration of the launcher's start holds: %s", err_text(&e));
     }
     sys_sqlite_init();
-    /* One disk wants few threads, and each costs stack. */
+    /* More threads do not make one disk faster, and each costs stack memory. */
     (void)setenv("UV_THREADPOOL_SIZE", "4", 0);
     INSIST(uv_loop_init(&d.uv) == 0 && loop_init(&d.loop, &d.uv) == 0);
     loop_owner_init(&d.owner, &d.loop, signals_closed);
