@@ -60,7 +60,7 @@ static _Noreturn void find_for_ever(const struct settings *s, const char *progra
             rc = sys_write_file_atomic(AT_FDCWD, path, buf_cstr(&found), found.len, 0600, &e);
         }
         if (rc != 0 && !has_failed) {
-            log_warn("gossip.join: %s; trying on", err_text(&e));
+            log_warn("gossip.join: %s; retrying", err_text(&e));
         }
         has_failed = rc != 0;
         sys_sleep_ms(pause_s * 1000);

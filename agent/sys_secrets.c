@@ -170,7 +170,8 @@ static int memory_parse(struct str body, struct daemon_secrets *ret, struct err 
         uint32_t n = cur_le32(&c);
         struct str item = cur_bytes(&c, n);
         if (!cur_ok(&c)) {
-            return err_say(e, -EBADMSG, "certificates and keys were handed over in pieces");
+            return err_say(e, -EBADMSG,
+                           "the launcher's memory file of certificates and keys is truncated");
         }
         int rc = buf_addstr(&ret->items[i], item);
         if (rc != 0) {

@@ -688,7 +688,8 @@ int daemon_agent(int argc, char **argv)
     AUTO_TOKEN_TABLE struct token_table *tokens = NULL; /* unused: start() loads them again */
     size_t taken = 0;
     if (d.config != NULL && reload(&d, &taken, NULL, &tokens, &e) != 0) {
-        log_warn("the configuration of the launcher's start holds: %s", err_text(&e));
+        log_warn("cannot reload the configuration; using the one from the launcher's start: %s",
+                 err_text(&e));
     }
     sys_sqlite_init();
     /* More threads do not make one disk faster, and each costs stack memory. */

@@ -12,11 +12,12 @@ const struct cli_option cli_common_options[] = {
     { "node", 0, "ADDR", false,
       "the node to talk to, host:port (AGENT_ADDR; default 127.0.0.1:7575); https:// for TLS" },
     { "tls-ca", 0, "FILE", false,
-      "speak TLS, and trust the authorities in FILE (AGENT_CA; with https:// only: the system's)" },
+      "use TLS and trust the CA certificates in FILE (AGENT_CA; default "
+      "with https://: the system's)" },
     { "token-file", 0, "FILE", false,
-      "the token to show to the node is FILE's first line (or AGENT_TOKEN)" },
+      "read the token from the first line of FILE (default: AGENT_TOKEN)" },
     { "context", 0, "CONTEXT", false,
-      "take node, authority and token from what 'agent login' saved (AGENT_CONTEXT)" },
+      "use the node, CA and token that 'agent login' saved under this name (AGENT_CONTEXT)" },
     { "output", 'o', "FORMAT", false,
       "table (default; a narrow terminal gets its main columns, a pipe all), json, yaml, or name" },
     { "no-headers", 0, NULL, false, "leave out a table's heading line" },
@@ -87,7 +88,7 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_JOBS] = { .name = "jobs",
                    .usage = "[ls | rm JOB ...]",
                    .summary = "list jobs, or remove some",
-                   .text = "Without a word, or with 'ls', the registered jobs.",
+                   .text = "Without arguments, or with 'ls', lists the registered jobs.",
                    OPTIONS(jobs_options),
                    .groups = LISTING,
                    .args_max = CLI_POS_MAX,
@@ -207,10 +208,10 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                       EXAMPLES(explain_examples) },
     [CLI_PROFILE] = { .name = "profile",
                       .usage = "[JOB]",
-                      .summary = "show what runs taught about a job",
-                      .text = "Expected time with its spread for each node class, processor, "
-                              "memory and I/O, and the limits that the next run gets. A one-off is "
-                              "known by its image.",
+                      .summary = "show what was learned about a job from its runs",
+                      .text = "Shows the job's expected run time and its spread for each node "
+                              "class, its use of CPU, memory and I/O, and the limits that the next "
+                              "run gets. For one-off runs, give the image's name.",
                       .groups = LISTING,
                       .args_max = 1,
                       .words = CLI_WORD_JOB,
@@ -228,18 +229,19 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_TOP] = { .name = "top",
                   .usage = "",
                   .summary = "watch nodes and running runs",
-                  .text = "Of each run, from its last two samples: CPU, memory, block I/O read and "
-                          "written a second, last level cache held and memory bandwidth (where "
-                          "resctrl measures), time.",
+                  .text = "Shows for each running run, from its last two samples: CPU, memory, "
+                          "block I/O read and written per second, last-level cache use and memory "
+                          "bandwidth (where resctrl measures them), and elapsed time.",
                   OPTIONS(top_options),
                   .groups = TABLE,
                   .words = CLI_NO_WORDS,
                   EXAMPLES(top_examples) },
     [CLI_HISTORY] = { .name = "history",
                       .usage = "[--since TIME] [--step TIME]",
-                      .summary = "show ends of runs and busy slots over time",
-                      .text =
-                          "Of the whole cluster, also of nodes that are gone. QUEUED is the most that waited at once; BUSY is the share of the slots' time that runs took.",
+                      .summary = "show finished runs and busy slots over time",
+                      .text = "Covers the whole cluster, including nodes that are gone. QUEUED is "
+                              "the largest number of runs that waited at once; BUSY is the share "
+                              "of the slots' time that runs used.",
                       OPTIONS(history_options),
                       .groups = TABLE,
                       EXAMPLES(history_examples) },
@@ -256,7 +258,7 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                      EXAMPLES(cancel_examples) },
     [CLI_RETRY] = { .name = "retry",
                     .usage = "[--current] [--new] RUN ...",
-                    .summary = "run ended runs again",
+                    .summary = "run finished runs again",
                     .text =
                         "Only a run that has ended can be tried again, and none that "
                         "succeeded. --new makes a new run of any, with the same payload and "
@@ -284,8 +286,8 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_PAUSE] = { .name = "pause",
                     .usage = "JOB|BATCH ... [--triggers]",
                     .summary = "hold a job's queue: its runs are taken in and wait",
-                    .text = "On every node, over restarts. What runs goes on; \"queue_timeout\" "
-                            "goes on counting.",
+                    .text = "Applies to every node and survives restarts. Runs that have started "
+                            "continue, and \"queue_timeout\" keeps counting.",
                     OPTIONS(pause_options),
                     .args_min = 1,
                     .args_max = CLI_POS_MAX,
@@ -294,7 +296,7 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                     EXAMPLES(pause_examples) },
     [CLI_RESUME] = { .name = "resume",
                      .usage = "JOB|BATCH ... [--triggers]",
-                     .summary = "let the queue of a paused job go on",
+                     .summary = "resume the queue of a paused job",
                      .text = "",
                      OPTIONS(pause_options),
                      .args_min = 1,
@@ -364,11 +366,11 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_CACHE] = { .name = "cache",
                     .usage = "[ls [JOB] | rm JOB[/NAME] ...]",
                     .summary = "list or remove the caches that nodes keep for jobs",
-                    .text =
-                        "Each node has caches of its own. SAVES is the time that they save a "
-                        "run of the job there, once that is measured. 'rm' removes them on "
-                        "every node; runs that use one keep it until they end. A node that "
-                        "cannot be asked keeps its caches: it is named, and the exit code is 1.",
+                    .text = "Each node has its own caches. SAVES is the time that a cache saves "
+                            "per run on that node, once it has been measured. 'rm' removes "
+                            "caches on every node; a run that is using one keeps it until it "
+                            "ends. An unreachable node keeps its caches: it is reported, and the "
+                            "exit code is 1.",
                     .groups = LISTING,
                     .args_max = CLI_POS_MAX,
                     .words = CLI_WORD_LIST,
@@ -392,9 +394,9 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_DRAIN] = { .name = "drain",
                     .usage = "NODE [--keep | --resume]",
                     .summary = "stop (or resume) taking runs on a node",
-                    .text =
-                        "The node accepts no runs and takes none of its peers; runs that wait "
-                        "there go to other nodes, those that run go on. A restart ends the drain, unless it was made with --keep.",
+                    .text = "A draining node accepts no runs from clients or from other nodes. "
+                            "Its queued runs move to other nodes, and its running ones continue. "
+                            "A restart ends the drain, unless --keep was given.",
                     OPTIONS(drain_options),
                     .args_min = 1,
                     .args_max = 1,
@@ -404,10 +406,10 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_LEAVE] = { .name = "leave",
                     .usage = "[NODE]",
                     .summary = "take a node out of the cluster",
-                    .text = "The node drains, gives what runs sandbox.grace to end, hands its runs "
-                            "and images over to the other nodes, and ends. Start it to have it "
-                            "back. With --wait or --deadline the exit code is 0 only when nothing "
-                            "depends on the node any more.",
+                    .text = "The node drains, gives its running runs sandbox.grace to finish, "
+                            "hands its runs and images over to the other nodes, and exits. Start "
+                            "it again to rejoin. With --wait or --deadline the exit code is 0 "
+                            "only when nothing depends on the node any more.",
                     OPTIONS(leave_options),
                     .args_max = 1,
                     .groups = CLI_HAS_NODE,
@@ -416,11 +418,10 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_MEMBERS] = { .name = "members",
                       .usage = "",
                       .summary = "list the members as gossip sees them",
-                      .text =
-                          "The raw view of the node that is asked: address of its gossip port, "
-                          "state (alive, suspect, dead, left), incarnation, round trip of its own "
-                          "probes, and the port of the API. Members that do not run this agent "
-                          "(memberlist, Serf) are listed as 'other'.",
+                      .text = "Shows each member as the queried node sees it: gossip address, "
+                              "state (alive, suspect, dead, left), incarnation, round-trip time of "
+                              "probes, and API port. Members that do not run this agent "
+                              "(memberlist, Serf) are listed as 'other'.",
                       .groups = LISTING,
                       .args_max = 0,
                       .words = CLI_NO_WORDS,
@@ -428,12 +429,12 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_TABLE] = { .name = "table",
                     .usage = "[-t TYPE] [-n N]",
                     .summary = "list the shared table as one node knows it",
-                    .text =
-                        "Every node holds the same rows a few seconds after a write. Those of a "
-                        "node (capability, load, image) go with it; those of the cluster (job, "
-                        "token, secret, schedule) are kept on every node's disk; profiles are one "
-                        "row per node that learned something. Values of tokens and secrets are "
-                        "never shown. For debugging: the rows' form may change.",
+                    .text = "Every node has the same rows a few seconds after a write. A node's "
+                            "own rows (capability, load, image) disappear with the node. The "
+                            "cluster's rows (job, token, secret, schedule) are stored on every "
+                            "node's disk. A profile has one row for each node that has measured "
+                            "the job. Values of tokens and secrets are never shown. This command "
+                            "is for debugging: the format of rows may change.",
                     OPTIONS(table_options),
                     .groups = LISTING,
                     .args_max = 0,
@@ -493,12 +494,12 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_CALLBACK] = { .name = "callback",
                        .usage = "[ls] [-j JOB] [-s STATE] | retry ID ...",
                        .summary = "list call-backs, or send them again",
-                       .text =
-                           "Who is told of a run's end, as its document (\"callbacks\") or the "
-                           "header X-Callback-Url says. 'ls' shows the deliveries of all nodes, "
-                           "'retry' sends some at once, whatever became of them, with the id "
-                           "and the body that they had. A receiver that answers 410 (gone) is told "
-                           "of no more runs of the job (off) until the job is applied anew.",
+                       .text = "A call-back reports the end of a run to a URL from the job's "
+                               "document (\"callbacks\") or from the header X-Callback-Url. 'ls' "
+                               "shows the deliveries of all nodes. 'retry' sends the given ones "
+                               "again at once, whatever their state, with the same id and body. A "
+                               "receiver that responds with 410 (gone) gets no more call-backs of "
+                               "the job (off) until the job is applied again.",
                        OPTIONS(callback_options),
                        .groups = LISTING,
                        .args_max = CLI_POS_MAX,
@@ -519,15 +520,14 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                     EXAMPLES(audit_examples) },
     [CLI_EVENTS] = { .name = "events",
                      .usage = "[-t PREFIX] [-j JOB] [-n N]",
-                     .summary = "follow what happens",
-                     .text =
-                         "A line for each event as it happens, or with -o json a CloudEvent: runs "
-                         "that the node accepted (agent.run.STATE), what set them off "
-                         "(agent.trigger.fired), members (agent.node.joined, failed, left, "
-                         "draining, resumed), documents (agent.job.applied, deleted), what its "
-                         "runs taught (agent.job.profile_updated), call-backs (agent.callback.STATE). "
-                         "Goes on where it was when the connection breaks; agent.feed.gap says that "
-                         "some are not remembered any more.",
+                     .summary = "follow the node's events",
+                     .text = "Prints a line for each event as it happens, or a CloudEvent with -o "
+                             "json: runs that the node accepted (agent.run.STATE), their triggers "
+                             "(agent.trigger.fired), members (agent.node.joined, failed, left, "
+                             "draining, resumed), job documents (agent.job.applied, deleted), job "
+                             "profiles (agent.job.profile_updated), call-backs "
+                             "(agent.callback.STATE). After a broken connection it resumes where "
+                             "it stopped; agent.feed.gap means that some events were lost.",
                      OPTIONS(events_options),
                      .groups = CLI_HAS_NODE | CLI_HAS_FORMAT,
                      .args_max = 0,
@@ -581,7 +581,7 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                     EXAMPLES(token_examples) },
     [CLI_QUOTA] = { .name = "quota",
                     .usage = "[ls | set PREFIX [OPTIONS] | rm PREFIX]",
-                    .summary = "limit what the jobs with a prefix have together",
+                    .summary = "limit the combined use of jobs with a name prefix",
                     .text =
                         "A quota counts for all jobs whose names begin with PREFIX, in the whole "
                         "cluster. 'set' replaces the quota: what it does not name has no limit. "
@@ -623,13 +623,13 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_CONTEXT] = { .name = "context",
                       .usage = "[ls | use NAME | unset | rm NAME ...]",
                       .summary = "list, choose or forget what 'agent login' saved",
-                      .text =
-                          "Commands use the first of these, whole: --context; AGENT_ADDR, AGENT_CA "
-                          "and AGENT_TOKEN when any of them is set; AGENT_CONTEXT; the current "
-                          "context; ~/.config/agent/env. A --node with another address gets the "
-                          "current context's token only when --context names it. After 'unset' no "
-                          "context is the current one. 'rm' forgets a token, and 'agent token "
-                          "revoke' ends it.",
+                      .text = "Commands take address, CA and token together from the first of "
+                              "these sources: --context; AGENT_ADDR, AGENT_CA and AGENT_TOKEN if "
+                              "any of them is set; AGENT_CONTEXT; the current context; "
+                              "~/.config/agent/env. If --node names another address, the current "
+                              "context's token is sent only if --context names that context. After "
+                              "'unset' no context is current. 'rm' only deletes the saved token; "
+                              "'agent token revoke' invalidates it.",
                       .groups = CLI_HAS_FORMAT | CLI_HAS_QUIET,
                       .args_max = CLI_POS_MAX,
                       .words = CLI_WORD_LIST,

@@ -117,7 +117,7 @@ void cli_man(struct buf *out)
         { "AGENT_TOKEN", "The token to show to the node; --token-file wins." },
         { "AGENT_CONTEXT", "The context of 'agent login' to use, when none of these three is set." },
         { "NO_COLOR", "When set and not empty, no colours." },
-        { "TMPDIR", "Where 'push' keeps what it has to keep (default /tmp)." },
+        { "TMPDIR", "Where 'push' puts temporary files (default /tmp)." },
     }, codes[] = {
         { "0", "Done." },
         { "1", "The request failed, or no node answered." },

@@ -15,7 +15,7 @@ static const struct cli_example serve_examples[] = {
 };
 
 static const struct cli_option status_options[] = {
-    { "watch", 'w', NULL, false, "again every two seconds, until q or Ctrl-C" },
+    { "watch", 'w', NULL, false, "refresh every two seconds, until q or Ctrl-C" },
 };
 static const struct cli_example status_examples[] = {
     { "agent status", "nodes, jobs and the last failures" },
@@ -37,34 +37,40 @@ static const struct cli_option submit_options[] = {
     { "payload-type", 0, "TYPE", false, "the payload's Content-Type: text/csv" },
     { "each", 0, NULL, false, "a run for each line of stdin, or of --payload" },
     { "count", 0, "N", false, "N runs, which find their number in AGENT_INDEX" },
-    { "concurrency", 'j', "N", false, "with --each or --count: so many at a time" },
-    { "stop-after", 0, "N", false, "the same: no other begins once N have failed" },
-    { "then", 0, "JOB", false, "the same: start this job when all have succeeded" },
-    { "as-ended", 0, NULL, false, "the same, with --wait: results as they come, not in order" },
-    { "tag", 0, NULL, false, "the same: a run's input line and a tab before each of its lines" },
-    { "idempotency-key", 0, "KEY", false, "submit once only, however often this is repeated" },
+    { "concurrency", 'j', "N", false, "with --each or --count: run at most N at a time" },
+    { "stop-after", 0, "N", false,
+      "with --each or --count: start no more runs after N have failed" },
+    { "then", 0, "JOB", false, "with --each or --count: start JOB when all runs have succeeded" },
+    { "as-ended", 0, NULL, false,
+      "with a batch and --wait: print results as they end, not in input order" },
+    { "tag", 0, NULL, false,
+      "with a batch and --wait: prefix each output line with the run's input line and a tab" },
+    { "idempotency-key", 0, "KEY", false,
+      "create only one run, however often the command is repeated with this KEY" },
     { "progress", 0, "WHEN", false, "auto (default: on a terminal), always, or never" },
     { "env", 'e', "KEY=VALUE", true, "an environment variable" },
     LIMITS(LIMIT_OPTION, NO_OPTION) /* an option for each limit in common/limits.h */
     { "no-init", 0, NULL, false, "image: its program is process 1, instead of the agent's init" },
-    { "egress", 0, "RULE", true, "image: with network nat, what it may reach: example.org:443" },
-    { "retries", 0, "N", false, "image: how often a failed run is tried again; 0: once is all" },
-    { "retry-delay", 0, "TIME", false, "image: time before the first new try" },
+    { "egress", 0, "RULE", true,
+      "image: with network nat, a destination that the run may reach: example.org:443" },
+    { "retries", 0, "N", false, "image: how many times a failed run is retried; 0: never" },
+    { "retry-delay", 0, "TIME", false, "image: delay before the first retry" },
     { "label", 'l', "KEY=VALUE", true, "a label" },
     { "require", 0, "WHAT", true, "a capability or label=value that the node must have" },
     { "priority", 0, "N", false, "0 to 100, higher runs first" },
     { "size", 0, "SIZE", false, "of its input, where the payload only names that: 3GiB" },
-    { "delay", 0, "TIME", false, "begin so much later: 10m; up to 90 days" },
+    { "delay", 0, "TIME", false, "start after this delay: 10m; up to 90 days" },
     { "at", 0, "TIME", false, "begin at this time: 2027-01-01T08:00Z" },
     { "entrypoint", 0, "PROGRAM", false, "image: run this instead of the image's entrypoint" },
     { "workdir", 'C', "DIR", false, "image: working directory" },
     { "user", 'u', "USER[:GROUP]", false, "image: user, by name or number" },
-    { "hostname", 0, "NAME", false, "image: its host name, the same for each run" },
-    { "files", 0, "DIR", false, "image: keep what it leaves in this folder ('agent files')" },
+    { "hostname", 0, "NAME", false, "image: the host name inside the sandbox" },
+    { "files", 0, "DIR", false,
+      "image: keep the files that the run leaves in DIR ('agent files')" },
 };
 static const struct cli_example submit_examples[] = {
     { "agent submit encrypt --wait < file > file.enc", "a job as a filter" },
-    { "agent submit encrypt < file", "print the run's id and go" },
+    { "agent submit encrypt < file", "print the run's id without waiting" },
     { "agent submit resize -e Q=9 -t 5m -p a.jpg -- -w 800", "this run with its own arguments" },
     { "agent submit report --delay 10m", "in ten minutes" },
     { "seq 1000 | agent submit --each resize --wait", "a run for each line; results in order" },
@@ -77,22 +83,24 @@ static const struct cli_option jobs_options[] = {
 };
 static const struct cli_example jobs_examples[] = {
     { "agent jobs", "all jobs" },
-    { "agent jobs rm encrypt", "forget a job; its runs stay" },
+    { "agent jobs rm encrypt", "delete a job; its runs are kept" },
 };
 
 static const struct cli_option runs_options[] = {
     { "job", 'j', "JOB", false, "only runs of this job" },
     { "state", 's', "STATE,...", false,
       "only these: queued, placed, preparing, running, succeeded, failed, timed_out, cancelled, lost" },
-    { "batch", 0, "BATCH|any", false, "the runs of a batch; any: those of all, too" },
+    { "batch", 0, "BATCH|any", false,
+      "only runs of this batch; any: also list the runs of all batches" },
     { "on", 0, "NODE", false, "only runs whose last attempt is or was on this node" },
     { "since", 0, "TIME", false, "accepted since: 1h, 2027-01-01, 2027-01-01T08:00:00Z" },
     { "until", 0, "TIME", false, "accepted before" },
-    { "trigger", 0, "KIND|NAME", false, "set off by api, schedule, hook, ..., or by this trigger" },
+    { "trigger", 0, "KIND|NAME", false,
+      "only runs started by api, schedule, hook, ..., or by this trigger" },
     { "reason", 0, "REASON", false, "ended by exit, signal, oom, timeout, image, node_lost, ..." },
     { "label", 'l', "KEY[=VALUE]", true, "only runs with this label" },
     { "parent", 0, "RUN", false, "only runs that this one caused" },
-    { "id", 0, "START", false, "only runs whose id begins so" },
+    { "id", 0, "START", false, "only runs whose id begins with START" },
     { "count", 0, NULL, false, "count them by state instead; with -q: one number" },
     { "limit", 'n', "N", false, "at most N, newest first (default 20; 0: all)" },
 };
@@ -104,16 +112,17 @@ static const struct cli_option batches_options[] = {
 };
 static const struct cli_example batches_examples[] = {
     { "agent batches", "how far they are" },
-    { "agent runs --batch 7QK2 -s failed", "what failed of one" },
-    { "agent retry 7QK2", "run that again" },
+    { "agent runs --batch 7QK2 -s failed", "the failed runs of one batch" },
+    { "agent retry 7QK2", "retry those runs" },
 };
 
 static const struct cli_example runs_examples[] = {
     { "agent runs", "the newest 20" },
-    { "agent runs -s failed,timed_out,lost -n 0", "all that went wrong" },
-    { "agent runs --on b --since 1h --reason oom --count", "how many were out of memory there" },
+    { "agent runs -s failed,timed_out,lost -n 0", "all runs that failed, timed out or were lost" },
+    { "agent runs --on b --since 1h --reason oom --count",
+      "count the runs that ran out of memory on node b" },
     { "agent runs -q -n 0 -s queued --until 1h | xargs agent cancel",
-      "cancel what waits too long" },
+      "cancel runs that have been queued for over an hour" },
 };
 
 static const struct cli_option failed_options[] = {
@@ -128,7 +137,7 @@ static const struct cli_example failed_examples[] = {
 };
 
 static const struct cli_option workers_options[] = {
-    { "all", 'a', NULL, false, "those that have ended lately, too" },
+    { "all", 'a', NULL, false, "also list workers that ended recently" },
     { "on", 0, "NODE", false, "only those on this node" },
 };
 static const struct cli_example workers_examples[] = {
@@ -143,7 +152,7 @@ static const struct cli_option logs_options[] = {
     { "both", 'b', NULL, false, "both, by time" },
     { "times", 't', NULL, false, "begin each line with the time at which it was written" },
     { "tail", 'n', "N", false, "only the last N lines" },
-    { "since", 0, "TIME", false, "only what is younger: 10m, or 2026-11-23T08:00:00Z" },
+    { "since", 0, "TIME", false, "only lines newer than this: 10m, or 2026-11-23T08:00:00Z" },
     { "attempt", 0, "N", false, "of this attempt (default: the last)" },
 };
 static const struct cli_example logs_examples[] = {
@@ -200,7 +209,7 @@ static const struct cli_example profile_examples[] = {
 };
 static const struct cli_option history_options[] = {
     { "since", 0, "TIME", false, "from when on: 7d, 2027-01-01 (default 24h; 90d at most)" },
-    { "step", 0, "TIME", false, "a line for so long, a multiple of 15m" },
+    { "step", 0, "TIME", false, "the time that each line covers, a multiple of 15m" },
 };
 static const struct cli_example history_examples[] = {
     { "agent history --step 1h", "the last day, hour by hour" },
@@ -219,7 +228,7 @@ static const struct cli_example top_examples[] = {
 
 static const struct cli_option retry_options[] = {
     { "current", 0, NULL, false, "with the job's current revision and image" },
-    { "new", 0, NULL, false, "as a new run; one that succeeded, too" },
+    { "new", 0, NULL, false, "create a new run; also works for a run that succeeded" },
 };
 static const struct cli_option debug_options[] = {
     { "current", 0, NULL, false, "with the job's current revision and image" },
@@ -229,23 +238,24 @@ static const struct cli_example debug_examples[] = {
     { "agent debug --current report -- python3 -m pdb main.py", "try a fix on the last input" },
 };
 static const struct cli_option pause_options[] = {
-    { "triggers", 0, NULL, false, "its triggers, too: nothing sets it off meanwhile" },
+    { "triggers", 0, NULL, false, "also pause or resume the job's triggers" },
 };
 static const struct cli_example pause_examples[] = {
     { "agent pause resize", "until 'agent resume resize'" },
     { "agent pause --triggers report", "no run begins, and no schedule adds one" },
 };
 static const struct cli_example resume_examples[] = {
-    { "agent resume resize", "what waits begins now" },
+    { "agent resume resize", "queued runs start now" },
 };
 static const struct cli_option cancel_options[] = {
     { "all", 0, NULL, false, "all runs and batches of a job, on all nodes" },
-    { "job", 'j', "JOB", false, "--all: this job's" },
-    { "state", 's', "STATE", false, "--all: 'queued' lets what has begun go on" },
+    { "job", 'j', "JOB", false, "with --all: the job whose runs are cancelled" },
+    { "state", 's', "STATE", false,
+      "with --all: 'queued' cancels only runs that have not started" },
 };
 static const struct cli_example cancel_examples[] = {
     { "agent cancel 7QK2", "stop signal, then SIGKILL after the job's grace time" },
-    { "agent cancel --all -j encrypt -s queued", "cancel what waits" },
+    { "agent cancel --all -j encrypt -s queued", "cancel the job's queued runs" },
 };
 static const struct cli_example retry_examples[] = {
     { "agent retry 7QK2", "run it again with the same payload" },
@@ -258,9 +268,10 @@ static const struct cli_option apply_options[] = {
 };
 static const struct cli_example apply_examples[] = {
     { "agent apply -f encrypt.json", "create or change a job" },
-    { "agent apply -f jobs.yaml --dry-run", "would the node take them?" },
+    { "agent apply -f jobs.yaml --dry-run", "check the documents without applying them" },
     { "cat jobs/*.json | agent apply -f -", "several at once" },
-    { "agent inspect encrypt -o yaml > encrypt.yaml", "what is in force, to change and apply" },
+    { "agent inspect encrypt -o yaml > encrypt.yaml",
+      "export the current document, to edit and apply it" },
 };
 
 static const struct cli_option push_options[] = {
@@ -295,8 +306,8 @@ static const struct cli_example trigger_examples[] = {
     { "agent trigger ls", "all of them" },
     { "agent trigger ls report", "those of one job" },
     { "agent trigger test deploy/github -H 'X-GitHub-Event: push' -p push.json",
-      "would this set it off?" },
-    { "agent trigger fire report/nightly", "now, not at its time" },
+      "would this request fire the trigger?" },
+    { "agent trigger fire report/nightly", "fire it now, outside its schedule" },
     { "agent trigger pause report", "until 'agent trigger resume report'" },
 };
 static const struct cli_option trigger_options[] = {
@@ -317,7 +328,7 @@ static const struct cli_option hook_options[] = {
 };
 static const struct cli_example hook_examples[] = {
     { "agent hook deliveries deploy/github", "what came, and what became of it" },
-    { "agent hook test deploy/github -p push.json | sh", "what the sender would do" },
+    { "agent hook test deploy/github -p push.json | sh", "send a signed test request" },
 };
 static const struct cli_option callback_options[] = {
     { "job", 'j', "JOB", false, "only this job's" },
@@ -326,12 +337,12 @@ static const struct cli_option callback_options[] = {
 };
 static const struct cli_example callback_examples[] = {
     { "agent callback ls --state failed", "what nobody took" },
-    { "agent callback ls -q -s failed | xargs agent callback retry", "once more, all of it" },
+    { "agent callback ls -q -s failed | xargs agent callback retry", "send them all again" },
 };
 static const struct cli_option audit_options[] = {
     { "by", 0, "NAME", false, "only what the token of this name did" },
     { "method", 0, "METHOD", false, "only GET, PUT, POST or DELETE" },
-    { "since", 0, "TIME", false, "only from this time on, or of the last 2h" },
+    { "since", 0, "TIME", false, "only records since this time, or of this last period: 2h" },
     { "before", 0, "ID", false, "only records that are older than this one" },
     { "limit", 0, "N", false, "at most this many (100)" },
 };
@@ -343,7 +354,7 @@ static const struct cli_option events_options[] = {
     { "type", 't', "PREFIX", false, "only events whose type begins with this" },
     { "job", 'j', "JOB", false, "only this job's" },
     { "count", 'n', "N", false, "end after this many" },
-    { "after", 0, "ID", false, "begin behind this event, when it is remembered" },
+    { "after", 0, "ID", false, "start after this event, if the node still has it" },
 };
 static const struct cli_example events_examples[] = {
     { "agent events", "everything that happens on this node" },
@@ -360,24 +371,25 @@ static const struct cli_option drain_options[] = {
 };
 static const struct cli_example drain_examples[] = {
     { "agent drain node-a", "before its maintenance: what runs there goes on" },
-    { "agent drain node-a --keep", "the same, through the reboots that it takes" },
-    { "agent drain node-a --resume", "and back again" },
+    { "agent drain node-a --keep", "the same, but stay drained across reboots" },
+    { "agent drain node-a --resume", "accept runs again" },
 };
 
 static const struct cli_option leave_options[] = {
     { "wait", 0, NULL, false, "let what runs there end, and return when the machine can go" },
-    { "deadline", 0, "DURATION", false, "the same within this time; runs get two thirds of it" },
+    { "deadline", 0, "DURATION", false,
+      "like --wait, but with a time limit; runs get two thirds of it" },
 };
 static const struct cli_example leave_examples[] = {
-    { "agent leave", "the node that is asked" },
+    { "agent leave", "the node that the command talks to" },
     { "agent leave node-a --wait", "another one, before its machine is deleted" },
     { "agent leave --deadline 110s", "on a spot machine's notice" },
 };
 
 static const struct cli_example members_examples[] = {
-    { "agent members", "who is in the cluster, who lives" },
+    { "agent members", "the cluster's members and their states" },
     { "agent members -o json | jq '.members[] | select(.state != \"alive\") | .name'",
-      "those that do not" },
+      "the members that are not alive" },
 };
 
 static const struct cli_option table_options[] = {
@@ -392,7 +404,7 @@ static const struct cli_example table_examples[] = {
 
 static const struct cli_option quota_options[] = {
     { "runs", 0, "N", false, "runs at work at a time" },
-    { "queued", 0, "N", false, "runs that wait; more are refused" },
+    { "queued", 0, "N", false, "the most runs that may be queued; more are refused" },
     { "memory", 0, "SIZE", false, "the memory limits of the runs at work, together" },
     { "disk", 0, "SIZE", false, "the disks of the runs at work, together" },
 };
@@ -402,11 +414,14 @@ static const struct cli_example quota_examples[] = {
 };
 
 static const struct cli_option token_options[] = {
-    { "name", 0, "NAME", false, "whose it is: shown in the audit's lines" },
+    { "name", 0, "NAME", false, "the token's name, which the audit trail shows" },
     { "scope", 0, "SCOPE,...", false, "what it may do: read, submit, apply, push, admin, join" },
-    { "prefix", 0, "PREFIX", false, "a tenant's: it has the names that begin with PREFIX" },
-    { "no-tenant", 0, NULL, false, "with --prefix: no lists, and documents may name any secret" },
-    { "expires", 0, "TIME", false, "from now, such as 30d, or a time: 2027-01-31T00:00:00Z" },
+    { "prefix", 0, "PREFIX", false,
+      "make a tenant's token, limited to names that begin with PREFIX" },
+    { "no-tenant", 0, NULL, false,
+      "with --prefix: not a tenant; it cannot list, and its documents may name any secret" },
+    { "expires", 0, "TIME", false,
+      "expire after a duration such as 30d, or at a time: 2027-01-31T00:00:00Z" },
     { "append", 0, "FILE", false,
       "new: add the token's line to FILE (auth.tokens_file), and print the token alone" },
 };
@@ -415,8 +430,8 @@ static const struct cli_example token_examples[] = {
     { "agent token new --name root --scope admin --append /etc/agent/tokens",
       "the first one, in auth.tokens_file" },
     { "agent token create --name shop --scope read,submit,apply,push --prefix shop-", "a tenant" },
-    { "agent token revoke ci", "it is good for nothing any more" },
-    { "AGENT_TOKEN=agt_... agent status", "show it to a node; --token-file FILE does so too" },
+    { "agent token revoke ci", "invalidate the token" },
+    { "AGENT_TOKEN=agt_... agent status", "use a token; --token-file FILE works too" },
     { "skopeo copy --dest-creds x:$AGENT_TOKEN oci:img docker://HOST:7575/team/img:1",
       "any user name will do" },
     { "echo $AGENT_TOKEN | docker login -u x --password-stdin HOST:7575", "for docker and podman" },
@@ -476,17 +491,17 @@ static const struct cli_option ca_options[] = {
     { "dir", 0, "DIR", false, "the authority's directory (default: ca)" },
     { "out", 0, "DIR", false, "issue: where NAME.pem and NAME.key go (default: here)" },
     { "name", 0, "NAME", false, "init, rotate: the authority's name (default: agent-cluster)" },
-    { "days", 0, "N", false, "how long it is good (init, rotate: 3650; issue: 397)" },
-    { "client", 0, NULL, false, "issue: for a client, which no node takes for a node" },
-    { "finish", 0, NULL, false, "rotate: trust the old authority no more" },
+    { "days", 0, "N", false, "days of validity (init, rotate: 3650; issue: 397)" },
+    { "client", 0, NULL, false, "issue: a client certificate, which cannot act as a node" },
+    { "finish", 0, NULL, false, "rotate: stop trusting the old authority" },
     { "output", 'o', "FORMAT", false, "show: table (default) or json" },
     { "no-headers", 0, NULL, false, "show: leave out the heading line" },
 };
 static const struct cli_example ca_examples[] = {
     { "agent ca init", "make ca/ca.pem, ca/ca.key, ca/crl.pem" },
     { "agent ca issue node-a 10.0.0.1", "node-a.pem and node-a.key, for one node" },
-    { "agent ca revoke node-a", "whoever has that key is no node any more" },
-    { "AGENT_CA=ca/ca.pem agent status --node node-a:7575", "talk to it" },
+    { "agent ca revoke node-a", "node-a's key is no longer accepted as a node's" },
+    { "AGENT_CA=ca/ca.pem agent status --node node-a:7575", "connect to that node with TLS" },
 };
 
 static const struct cli_example keygen_examples[] = {
@@ -496,7 +511,7 @@ static const struct cli_example keygen_examples[] = {
 static const struct cli_option doctor_options[] = {
     { "config", 'c', "FILE", false, "look at the settings of this agent.conf" },
     { "output", 'o', "FORMAT", false, "table (default) or json" },
-    { "no-headers", 0, NULL, false, "leave the heading line of a table away" },
+    { "no-headers", 0, NULL, false, "leave out a table's heading line" },
 };
 static const struct cli_example doctor_examples[] = {
     { "sudo agent doctor", "root sees more: mounts, cgroups, the data directory" },
@@ -504,7 +519,7 @@ static const struct cli_example doctor_examples[] = {
 
 static const struct cli_example config_examples[] = {
     { "agent config example > agent.conf", "every key with its default, unit and range" },
-    { "agent config check /etc/agent/agent.conf", "what would 'agent serve' say to it?" },
+    { "agent config check /etc/agent/agent.conf", "check the file as 'agent serve' would" },
 };
 
 static const struct cli_example completion_examples[] = {
@@ -515,8 +530,9 @@ static const struct cli_example completion_examples[] = {
 
 static const struct cli_option backup_options[] = {
     { "config", 'c', "FILE", false, "the node's agent.conf" },
-    { "images", 0, NULL, false, "images, too" },
-    { "keys", 0, NULL, false, "key files, certificates, tokens that agent.conf names, too" },
+    { "images", 0, NULL, false, "include images" },
+    { "keys", 0, NULL, false,
+      "include the key files, certificates and tokens that agent.conf names" },
     { "cluster", 0, NULL, false, "the cluster's jobs, images and access, through the API" },
 };
 static const struct cli_example backup_examples[] = {
@@ -525,7 +541,7 @@ static const struct cli_example backup_examples[] = {
 };
 static const struct cli_option restore_options[] = {
     { "config", 'c', "FILE", false, "the node's agent.conf" },
-    { "keys", 0, "DIR", false, "the keys go to DIR, which is made" },
+    { "keys", 0, "DIR", false, "create DIR and unpack the backup's key files into it" },
     { "secrets-key", 0, "FILE", false, "the old cluster's secrets key, if this one has another" },
 };
 static const struct cli_example restore_examples[] = {

@@ -73,7 +73,7 @@ int cli_print(struct cli_ctx *ctx, int code)
 {
     cli_convert(ctx);
     if (buf_error(&ctx->out) != 0) {
-        return cli_fail(CLI_EXIT_FAILED, "what was to be printed does not fit in memory");
+        return cli_fail(CLI_EXIT_FAILED, "the output does not fit in memory");
     }
     int rc = ctx->out.len > 0 ? cli_write(STDOUT_FILENO, ctx->out.data, ctx->out.len) : 0;
     buf_reset(&ctx->out);

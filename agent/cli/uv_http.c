@@ -228,8 +228,8 @@ static int wait_until(struct cli_http *h, enum goal goal, struct err *e)
     if (rc != -ETIMEDOUT) {
         return lost(h, rc, e);
     }
-    return goal == SENT ? err_say(e, rc, "the node at %s takes nothing for %d s", h->ctx->addr,
-                                  STALL_MS / 1000)
+    return goal == SENT ? err_say(e, rc, "the node at %s has accepted no data for %d s",
+                                  h->ctx->addr, STALL_MS / 1000)
                         : err_say(e, rc, "the node at %s does not answer", h->ctx->addr);
 }
 

@@ -273,7 +273,8 @@ static int save_kind(struct saving *s, const char *kind, size_t *ret_count, stru
         const struct str next = cli_json_str(root, "next");
         if (rc == 0 &&
             ((next.n != 0 && str_eqs(next, after)) || str_copy(after, sizeof after, next) != 0)) {
-            rc = err_say(e, -EPROTO, "the node's list of %s does not go on", kind);
+            rc = err_say(e, -EPROTO,
+                         "the node's list of %s has an invalid cursor for its next page", kind);
         }
     }
     return rc;

@@ -112,7 +112,7 @@ static int show_run(struct batch *b, struct err *e)
     if (buf_error(&b->line) != 0 || json_parse(b->line.data, b->line.len, NULL, &doc, e) != 0 ||
         !json_int(json_get(json_root(doc), "index"), &index) || index < 0 ||
         index >= CLI_BATCH_MAX) {
-        return err_say(e, -EBADMSG, "the node's answer is no result of a run");
+        return err_say(e, -EBADMSG, "the node's response is not a valid run result");
     }
     if (b->shown[index]) {
         return 0;

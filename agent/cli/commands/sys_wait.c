@@ -218,7 +218,7 @@ static void on_signal(struct wait *w)
     } else if (rc != 0) {
         (void)cli_fail(0, "could not cancel: %s", e.text);
     } else if (w->ctx->tty_err) {
-        (void)cli_fail(0, "cancelling run %s; once more to leave it alone", w->id);
+        (void)cli_fail(0, "cancelling run %s; press Ctrl-C again to stop waiting", w->id);
     }
 }
 
@@ -326,7 +326,7 @@ static int leave(struct wait *w)
     if (w->broken == -EINTR) {
         return 128 + w->interrupted;
     }
-    (void)err_set(&e, w->broken, "write what the run said");
+    (void)err_set(&e, w->broken, "write the run's output");
     AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
     struct err ignored;
     (void)buf_addf(&target, "/v1/runs/%s/cancel", w->id);
