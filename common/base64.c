@@ -24,7 +24,7 @@ int base64_encode(struct buf *out, const void *data, size_t n)
     return buf_error(out);
 }
 
-/* 0 to 63, or -1. */
+/* Returns the value of a Base64 digit (0 to 63), or -1 for any other character. */
 static int value_of(char c)
 {
     if (c >= 'A' && c <= 'Z') {

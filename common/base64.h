@@ -1,5 +1,5 @@
 /*
- * base64 - bytes as text and back (RFC 4648).
+ * base64 - Base64 encoding and decoding (RFC 4648).
  *
  * Pure.
  */
@@ -11,14 +11,15 @@
 #include "common/buf.h"
 #include "common/str.h"
 
-/* Appends the text of n bytes (section 4, with padding). 0, or the buf's sticky error. */
+/* Appends the encoding of n bytes (RFC 4648 section 4, with padding). Returns 0 or the buffer's
+ * sticky error. */
 int base64_encode(struct buf *out, const void *data, size_t n);
-/* Section 4: with padding, without line breaks. *ret (NUL-terminated, the caller frees it) and its
- * length. One text per content: -EINVAL for anything else. -ENOMEM. */
+/* Decodes the canonical form only: section 4, with padding, without line breaks. *ret is
+ * NUL-terminated and the caller frees it. Returns 0, -EINVAL for any other form, or -ENOMEM. */
 int base64_decode(struct str text, char **ret, size_t *ret_len);
-/* What others send: either alphabet (section 5's too), with or without padding, but strict beyond
- * that. Into dst[cap], which may be where the text is; 0 and *ret_n, -EINVAL, -ENOBUFS (over cap).
- */
+/* Decodes what other programs send: either alphabet (section 4 or 5), with or without padding, but
+ * otherwise strict. dst may be the text's own memory. Returns 0 and sets *ret_n, or -EINVAL, or
+ * -ENOBUFS if the result exceeds cap. */
 int base64_read(struct str text, void *dst, size_t cap, size_t *ret_n);
 
 #endif

@@ -119,7 +119,7 @@ int buf_vaddf(struct buf *b, const char *fmt, va_list ap)
     if (b->error != 0) {
         return b->error;
     }
-    size_t room = b->cap - b->len; /* cap 0: len is 0, too */
+    size_t room = b->cap - b->len; /* if cap is 0, len is 0 too */
     va_list again;
     va_copy(again, ap);
     int n = vsnprintf(room != 0 ? b->data + b->len : NULL, room, fmt, ap);

@@ -1,9 +1,10 @@
 /*
- * The engine: values by type, files through inih, overrides. conf_print.c has the way back to text.
+ * The configuration parser: typed values, files (read through inih) and command-line overrides.
+ * conf_print.c converts values back to text.
  *
- * inih cuts over-long lines silently, skips over NUL and byte-order marks, takes "key: value" for
- * an assignment, joins indented lines, knows no quotes and reports no line numbers. So the reader
- * that feeds it hands over one checked line at a time, counts, and keeps the value for itself.
+ * inih silently truncates long lines, skips NUL and byte-order marks, takes "key: value" for an
+ * assignment, joins indented lines, knows no quotes and reports no line numbers. So our reader
+ * passes inih one checked line at a time, counts the lines, and parses the value itself.
  */
 #include "common/conf.h"
 
@@ -71,7 +72,7 @@ static bool addr_ok(struct str s)
     return true;
 }
 
-/* "a, b,c" to "a,b,c"; empty pieces are refused. */
+/* Normalizes "a, b,c" to "a,b,c". Empty items are refused. */
 static int set_list(const struct conf_key *k, struct str value, void *obj)
 {
     char list[CONF_LINE_MAX];
@@ -113,7 +114,7 @@ static int set_text(const struct conf_key *k, struct str value, void *obj)
                                 : str_copy(text_of(k, obj), k->size, value);
 }
 
-/* "0.5" to 500. */
+/* Parses a decimal number into thousandths: "0.5" becomes 500. */
 static int parse_milli(struct str s, uint64_t *ret)
 {
     ptrdiff_t dot = str_find(s, '.');
@@ -169,7 +170,7 @@ static int set_choice(const struct conf_key *k, struct str value, void *obj)
     return -EINVAL;
 }
 
-/* Leaves obj alone on failure: -EINVAL or -ERANGE. */
+/* Parses the value into obj. Returns -EINVAL or -ERANGE on failure and leaves obj unchanged. */
 static int set_value(const struct conf_key *k, struct str value, void *obj)
 {
     switch (k->type) {
@@ -179,7 +180,7 @@ static int set_value(const struct conf_key *k, struct str value, void *obj)
     case CONF_LIST:
         return set_text(k, value, obj);
     case CONF_NAMED:
-        return value.n == 0 ? 0 : -EINVAL; /* only its default comes here */
+        return value.n == 0 ? 0 : -EINVAL; /* only reached for the default value */
     case CONF_CHOICE:
         return set_choice(k, value, obj);
     case CONF_BOOL: {
@@ -227,7 +228,7 @@ static bool section_known(const struct conf_table *t, struct str section)
     return false;
 }
 
-/* Nearest name, if it is near enough to be what was meant. */
+/* The known name closest to a misspelt one, if any is close enough to suggest. */
 struct nearest {
     const char *name;
     unsigned distance;
@@ -242,7 +243,8 @@ static void nearest_try(struct nearest *n, struct str given, const char *name)
     }
 }
 
-/* where: "agent.conf:12: " or "--sandbox.memry: ". */
+/* Reports an unknown section or key. `where` is the message's prefix: "agent.conf:12: " or
+ * "--sandbox.memry: ". */
 static int unknown_key(const struct conf_table *t, const char *where, struct str section,
                        struct str key, struct err *e)
 {
@@ -269,7 +271,7 @@ static int unknown_key(const struct conf_table *t, const char *where, struct str
         return err_say(e, -EINVAL, "%sunknown key '%.*s' in [%.*s]; did you mean '%s'?", where,
                        STR_ARG(shown), STR_ARG(shown_section), near.name);
     }
-    /* The right key in the wrong section? */
+    /* Perhaps the key exists in another section. */
     for (size_t i = 0; i < t->keys_len; i++) {
         if (str_eqs(key, t->keys[i].key)) {
             return err_say(e, -EINVAL, "%sunknown key '%.*s' in [%.*s]; there is one in [%s]",
@@ -291,7 +293,8 @@ static int bad_value(const struct conf_key *k, const char *where, struct str val
                    k->key, STR_ARG(shown), cut ? "…" : "", buf_cstr(&allowed));
 }
 
-/* The line of this name among those of a CONF_NAMED, with its newline; empty: there is none. */
+/* Finds the "name=value" line in the text of a CONF_NAMED key. Returns the line with its newline,
+ * or an empty slice. */
 static struct str named_line(const char *lines, struct str name)
 {
     struct str rest = str_of(lines);
@@ -305,8 +308,8 @@ static struct str named_line(const char *lines, struct str name)
     return STR("");
 }
 
-/* own: how many bytes at the end of the lines come from the file that is being read, which may not
- * repeat a name; NULL for an override. */
+/* Sets or removes one entry of a CONF_NAMED key. *own counts the bytes at the end of the key's text
+ * that come from the current file, which may not repeat a name. own is NULL for an override. */
 static int assign_named(const struct conf_key *k, const char *where, struct str name,
                         struct str value, uint32_t *own, void *obj, struct err *e)
 {
@@ -341,7 +344,7 @@ static int assign_named(const struct conf_key *k, const char *where, struct str 
     return 0;
 }
 
-/* One assignment from wherever. line: see struct conf_seen. */
+/* Applies one assignment from a file or an override. For `line`, see struct conf_seen. */
 static int assign(const struct conf_table *t, const char *where, struct str section, struct str key,
                   struct str value, uint32_t line, void *obj, struct conf_seen *seen, struct err *e)
 {
@@ -373,7 +376,7 @@ struct reader {
     const struct conf_table *table;
     const char *name;
     struct str rest;
-    struct str value; /* behind the '=' of this line */
+    struct str value; /* the text after the '=' of the current line */
     uint32_t line;
     void *obj;
     struct conf_seen *seen;
@@ -396,7 +399,8 @@ __attribute__((format(printf, 2, 3))) static char *reader_fail(struct reader *rd
     return NULL;
 }
 
-/* What inih would read otherwise than it says in our manual. */
+/* Returns an error message for a line that inih would read differently from our manual, else NULL.
+ */
 static const char *line_problem(struct str line)
 {
     if (str_find(line, '\0') >= 0) {
@@ -423,12 +427,12 @@ static const char *line_problem(struct str line)
     if (equals == 0) {
         return "there is no key before '='";
     }
-    /* "key=;x": a comment to one reader, a value to the next. */
+    /* "key=;x" is ambiguous: some parsers see a comment, others a value. */
     bool semicolon = str_starts(str_slice(text, (size_t)equals + 1, SIZE_MAX), ";");
     return semicolon ? "a value cannot begin with ';'" : NULL;
 }
 
-/* inih's source of lines, like fgets(). */
+/* The callback from which inih reads lines, like fgets(). */
 static char *read_line(char *dst, int room, void *arg)
 {
     struct reader *rd = arg;
@@ -503,7 +507,8 @@ int conf_parse(const struct conf_table *t, const char *name, struct str text, vo
         }
         seen = own;
     }
-    /* Debian's inih takes these at run time; its own limit is 200 bytes on the stack. */
+    /* Debian's inih reads these options at run time. By default it limits lines to 200 bytes, on
+     * the stack. */
     ini_use_stack = false;
     ini_initial_alloc = CONF_LINE_MAX + 4;
     ini_max_line = CONF_LINE_MAX + 4;

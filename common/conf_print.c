@@ -1,4 +1,5 @@
-/* The table as text: what a key takes, one value, the example file. */
+/* Prints the table of keys as text: the values that a key allows, a single value, and the example
+ * file. */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -101,7 +102,7 @@ bool conf_equal(const struct conf_key *k, const void *a, const void *b)
     return is_text(k) ? strcmp(x, y) == 0 : memcmp(x, y, k->size) == 0;
 }
 
-/* Each line of text behind "# ". */
+/* Appends each line of text with the prefix "# ". */
 static void put_comment(struct buf *out, const char *text)
 {
     struct str rest = str_of(text);

@@ -5,7 +5,8 @@ static bool is_blank(char c)
     return c == ' ' || c == '\t';
 }
 
-/* Length of "text" or 'text' with its quotes, at the beginning of s; 0: there is none. */
+/* Returns the length, quotes included, of the "text" or 'text' at the start of s, or 0 if there is
+ * none. */
 static size_t quoted_span(struct str s)
 {
     if (s.n < 2 || (s.p[0] != '"' && s.p[0] != '\'')) {

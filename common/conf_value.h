@@ -1,8 +1,8 @@
 /*
- * conf_value - what stands behind '=' in a line of agent.conf: the value, and a comment behind it.
+ * conf_value - splits the text after '=' in a line of agent.conf into the value and a comment.
  *
- * " ;" begins a comment, and so does a '#' between blanks. "name #1" may be either: in a text it
- * stays, as it always did, and conf_doubts() tells. Within quotes both are text.
+ * " ;" begins a comment, and so does a '#' between blanks. "name #1" is ambiguous: in a text value
+ * the '#' is kept, and conf_doubts() warns about it. Within quotes, ';' and '#' are plain text.
  */
 #ifndef COMMON_CONF_VALUE_H
 #define COMMON_CONF_VALUE_H
@@ -13,14 +13,14 @@
 #include "common/conf.h"
 #include "common/str.h"
 
-/* The value, a part of s, without the blanks and quotes round it. text: it may hold a '#'.
- * *ret_doubt: it holds one that looks like a comment. */
+/* Returns the value as a slice of s, without the surrounding blanks and quotes. `text` says that
+ * the value may contain a '#'. *ret_doubt is set if it contains a '#' that looks like a comment. */
 struct str conf_value(struct str s, bool text, bool *ret_doubt);
-/* Is it a key whose values may hold a '#'? */
+/* May the values of this key contain a '#'? */
 bool conf_holds_text(const struct conf_key *k);
-/* Without the quotes, when it stands in them as a whole. */
+/* Returns s without its quotes if all of s is quoted, else s unchanged. */
 struct str conf_unquoted(struct str s);
-/* Appends a line for each value in which a '#' may have been meant as a comment. */
+/* Appends a warning line for each value in which a '#' may have been meant as a comment. */
 void conf_doubts(const struct conf_table *t, const char *name, struct str text, struct buf *out);
 
 #endif

@@ -26,7 +26,7 @@ bool cur_done(const struct cur *c)
     return !c->failed && c->p == c->end;
 }
 
-/* The next n bytes, or NULL; after a failure nothing more is read. */
+/* Returns the next n bytes, or NULL if too few are left. After a failure nothing more is read. */
 static const uint8_t *cur_take(struct cur *c, size_t n)
 {
     if (c->failed || n > cur_left(c)) {

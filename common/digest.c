@@ -11,7 +11,7 @@
 
 struct digest_ctx {
     enum digest_algo algo;
-    EVP_MD *md; /* fetched once: a fetch per message costs more than a small message */
+    EVP_MD *md; /* fetched once: a fetch costs more than hashing a small message */
     EVP_MD_CTX *ctx;
 };
 
@@ -144,7 +144,8 @@ struct digest_ctx *digest_ctx_free(struct digest_ctx *c)
 
 void digest_ctx_reset(struct digest_ctx *c)
 {
-    /* Neither allocates nor looks anything up: it cannot fail on a context that began once. */
+    /* This neither allocates nor looks anything up, so it cannot fail on a context that was
+     * initialized before. */
     INSIST(EVP_DigestInit_ex2(c->ctx, NULL, NULL) == 1);
 }
 

@@ -19,8 +19,9 @@ static char name_char(uint8_t c)
     return plain ? (char)c : '?';
 }
 
-/* The name at *at; *at moves behind it. Pointers only lead back, so it ends; never
- * into the header, which changes on the way. -EBADMSG. */
+/* Decodes the name at *at and advances *at past it. Compression pointers must point backwards, so
+ * the loop ends, and never into the header, which changes during forwarding. Returns 0 or -EBADMSG.
+ */
 static int name_take(const uint8_t *p, size_t n, size_t *at, char dst[DNS_NAME_CAP])
 {
     size_t pos = *at;
@@ -71,7 +72,8 @@ static int question_take(const uint8_t *p, size_t n, struct dns_question *ret)
         be16(p + at + 2) != CLASS_IN) {
         return -EBADMSG;
     }
-    /* The first name has nothing to point back to: its length is what it says. */
+    /* The first name cannot be compressed, so its encoded length must match the length of its text.
+     */
     if (at != DNS_HEADER + strlen(ret->name) + (ret->name[0] != '\0' ? 2 : 1)) {
         return -EBADMSG;
     }
@@ -86,7 +88,7 @@ int dns_query_parse(const void *p, size_t n, struct dns_question *ret)
     const uint8_t *b = p;
     struct dns_question q;
 
-    /* A query, of the standard kind; no answers in it. */
+    /* Accept only a standard query that carries no answer records. */
     if (n < DNS_HEADER || n > DNS_MESSAGE_MAX || (b[2] & 0xf8) != 0 || be16(b + 6) != 0 ||
         question_take(b, n, &q) != 0) {
         return -EBADMSG;
@@ -95,7 +97,8 @@ int dns_query_parse(const void *p, size_t n, struct dns_question *ret)
     return 0;
 }
 
-/* One record of the answer section. name: what is asked for by now. */
+/* Parses one record of the answer section. `name` is the name to match; a CNAME record replaces it.
+ */
 static int record_take(const uint8_t *p, size_t n, size_t *at, char name[DNS_NAME_CAP],
                        struct dns_addr dst[DNS_ADDRS_MAX], size_t *count)
 {
@@ -159,8 +162,8 @@ size_t dns_error(const void *query, const struct dns_question *q, uint8_t rcode,
     uint8_t *out = dst;
 
     memcpy(out, b, q->end);
-    out[2] = (uint8_t)(0x80 | (b[2] & 0x01));  /* an answer; recursion as asked for */
-    out[3] = (uint8_t)(0x80 | (rcode & 0x0f)); /* recursion is to be had */
+    out[2] = (uint8_t)(0x80 | (b[2] & 0x01));  /* QR (response); RD copied from the query */
+    out[3] = (uint8_t)(0x80 | (rcode & 0x0f)); /* RA (recursion available) */
     memset(out + 6, 0, DNS_HEADER - 6);
     return q->end;
 }

@@ -1,6 +1,6 @@
 /*
- * dns - DNS messages (RFC 1035), as far as a forwarder looks into them: what is asked, and which
- * addresses an answer gives. Pure. Bytes are from outside on both sides.
+ * dns - parses DNS messages (RFC 1035) as far as a forwarder needs: the question of a query, and
+ * the addresses in a response. Pure. Queries and responses are both untrusted.
  */
 #ifndef COMMON_DNS_H
 #define COMMON_DNS_H
@@ -17,31 +17,32 @@ enum {
     DNS_SERVFAIL = 2,
     DNS_NXDOMAIN = 3,
 };
-/* Types that matter here. */
+/* The record types that this module uses. */
 enum { DNS_A = 1, DNS_CNAME = 5, DNS_AAAA = 28 };
 
 struct dns_question {
     uint16_t id;
     uint16_t type;
-    size_t end;              /* where the question ends in the message */
-    char name[DNS_NAME_CAP]; /* lower case, without a dot at the end; "": the root. A byte that no
-                                host name has is '?' */
+    size_t end; /* offset of the end of the question in the message */
+    /* Lower case, without a trailing dot; "" is the root. Bytes that are invalid in a host name
+     * become '?'. */
+    char name[DNS_NAME_CAP];
 };
 
 struct dns_addr {
     bool six;
-    uint8_t addr[16]; /* the first four of IPv4 */
+    uint8_t addr[16]; /* IPv4 uses the first four bytes */
 };
 
-/* One standard query with one question of class IN. -EBADMSG: something else. */
+/* Parses a standard query with one question of class IN. Returns -EBADMSG for anything else. */
 int dns_query_parse(const void *p, size_t n, struct dns_question *ret);
-/* An answer to q (its id may be another: the caller compares). Appends to dst what its answer
- * section says of the name or of what the name is an alias of; *ret_n of at most DNS_ADDRS_MAX.
- * -EBADMSG: no answer to that question, or broken. */
+/* Parses a response to q; the caller must compare the id. Stores in dst the addresses that the
+ * answer section gives for the name or its CNAME targets, and their count (at most DNS_ADDRS_MAX)
+ * in *ret_n. Returns -EBADMSG if the message is malformed or answers another question. */
 int dns_answer_parse(const void *p, size_t n, const struct dns_question *q,
                      struct dns_addr dst[DNS_ADDRS_MAX], size_t *ret_n);
-/* The answer with an error code to a query that dns_query_parse() took, into dst (DNS_MESSAGE_MAX
- * bytes). Its length. */
+/* Builds an error response to a query that dns_query_parse() accepted. dst holds DNS_MESSAGE_MAX
+ * bytes. Returns the response's length. */
 size_t dns_error(const void *query, const struct dns_question *q, uint8_t rcode, void *dst);
 
 #endif

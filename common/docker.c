@@ -2,7 +2,7 @@
 
 #include "common/insist.h"
 
-/* The words with a blank between them. */
+/* `words` is a space-separated list of the options and members that get the hint. */
 static const struct {
     const char *words;
     const char *hint;

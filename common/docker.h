@@ -1,7 +1,7 @@
 /*
- * docker - what people who know Docker, Compose or Kubernetes write, and what it is here.
+ * docker - hints for users who write Docker, Compose or Kubernetes options: what to use instead.
  *
- * One table for the command line and for job documents: a sentence teaches at the moment of need.
+ * One table serves the command line and job documents, so that their errors can show the hint.
  */
 #ifndef COMMON_DOCKER_H
 #define COMMON_DOCKER_H
@@ -10,10 +10,11 @@
 
 #include "common/str.h"
 
-/* The sentence for an option ("-v", "--rm") or a member of a document ("volumes"); NULL when there
+/* Returns the hint for an option ("-v", "--rm") or a document member ("volumes"), or NULL if there
  * is none. */
 const char *docker_hint(struct str word);
-/* "80:80", "127.0.0.1:8080:80/tcp": what `docker run -p` takes. */
+/* Is this a port mapping as `docker run -p` takes it, such as "80:80" or "127.0.0.1:8080:80/tcp"?
+ */
 bool docker_is_ports(struct str text);
 
 #endif

@@ -2,8 +2,8 @@
 
 #include "common/limits.h"
 
-/* Members that release 0.2 reads as durations. Later ones need no place here: only nodes that read
- * all forms know them. */
+/* The members that release 0.2 reads as durations. Members added later need not be listed: every
+ * node that knows them accepts all forms. */
 #define OF_RETRIES "delay max_delay"
 #define OF_TRIGGERS "tolerance jitter start_deadline run_every for debounce every"
 
@@ -18,7 +18,8 @@ static bool is_duration(struct str key, const char *names)
     return str_eqs(key, "queue_timeout") || (row != NULL && row->kind == LIMITS_TIME);
 }
 
-/* "@every 5 min" of a schedule. */
+/* Rewrites a schedule such as "@every 5 min" with the short form of its duration. Returns false for
+ * other schedules. */
 static bool every_plain(struct str cron, char text[DURATION_CAP])
 {
     static const char every[] = "@every ";
@@ -90,7 +91,7 @@ static void write_env(struct json_w *w, const struct json *env)
     json_w_end(w);
 }
 
-/* names: those of durations; NULL: the document's own. */
+/* `names` lists the members that are durations. NULL selects those of the document's top level. */
 static void write_value(struct json_w *w, const struct json *v, const char *names)
 {
     char text[DURATION_CAP];
@@ -119,8 +120,8 @@ static void write_members(struct json_w *w, const struct json *v, const char *na
     }
 }
 
-/* A sensor without `when` goes off at each message. Release 0.2.0 would switch off all triggers of
- * the job for the want of it: so the condition is written down. */
+/* A sensor without `when` fires on each message. Release 0.2.0 disables all triggers of the job if
+ * `when` is missing, so the condition is written out. */
 static void write_trigger(struct json_w *w, const struct json *v, bool sensor)
 {
     if (v->type != JSON_OBJECT) {

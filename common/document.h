@@ -1,27 +1,28 @@
 /*
- * document - a job's document in the words that every release reads.
+ * document - writes a job's document in the form that every release can read.
  *
- * People may write "5 min"; a node of release 0.2 takes "5m" only, and switches off all triggers of
- * a job when one of them has more. So whoever sends or keeps a document writes it here.
+ * Users may write "5 min", but a node of release 0.2 accepts only "5m", and disables all triggers
+ * of a job if one of them uses a newer form. So code that sends or stores a document normalizes it
+ * with these functions.
  */
 #ifndef COMMON_DOCUMENT_H
 #define COMMON_DOCUMENT_H
 
 #include "common/json.h"
 
-/* The whole document: durations in the short form, variables as strings, cpus as a number, what a
- * sensor leaves to be understood; all else as it is. */
+/* Writes the whole document with durations in the short form, environment variables as strings,
+ * cpus as a number, and a sensor's implied condition spelt out. Everything else is unchanged. */
 void document_write(struct json_w *w, const struct json *document);
-/* The value of its member "triggers". */
+/* Writes the value of the document's member "triggers". */
 void document_write_triggers(struct json_w *w, const struct json *triggers);
-/* The value of its member "trigger_options", which is an object. */
+/* Writes the value of the document's member "trigger_options", which must be an object. */
 void document_write_trigger_options(struct json_w *w, const struct json *options);
 
-/* A value of "env" as text: a string, or a number or boolean as it was written. A real number keeps
- * its spelling if it was parsed with keep_numbers. *ret may point into *scratch. False: another
- * type. */
+/* Converts a value of "env" to text: a string, or a number or boolean as it was written. A real
+ * number keeps its spelling if it was parsed with keep_numbers. *ret may point into *scratch.
+ * Returns false for any other type. */
 bool document_env_text(const struct json *v, struct buf *scratch, struct str *ret);
-/* Processors as Compose and Kubernetes write them, "1.5" or "500m", in thousandths. */
+/* Parses a CPU count as Compose and Kubernetes write it, "1.5" or "500m", into thousandths. */
 bool document_cpus_parse(struct str text, uint64_t *ret_milli);
 void document_cpus_write(struct json_w *w, uint64_t milli);
 

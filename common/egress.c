@@ -13,7 +13,7 @@ static char lower(char c)
     return c >= 'A' && c <= 'Z' ? (char)(c - 'A' + 'a') : c;
 }
 
-/* Decimal without leading zeroes, at most max. */
+/* Parses a decimal number without leading zeroes, at most max. */
 static int number(struct str s, uint64_t max, uint64_t *ret)
 {
     return s.n == 0 || (s.n > 1 && s.p[0] == '0') ? -EINVAL : str_u64_in(s, 0, max, ret);
@@ -54,7 +54,8 @@ static int hex_group(struct str s, uint8_t *dst)
     return 0;
 }
 
-/* Groups between single colons; the last may be an IPv4 address. *ret_n: bytes written. */
+/* Parses hex groups separated by single colons; the last may be an IPv4 address. *ret_n is the
+ * number of bytes written. */
 static int hex_groups(struct str s, uint8_t dst[16], size_t *ret_n)
 {
     size_t n = 0;
@@ -111,7 +112,7 @@ int egress_ip6_parse(struct str text, uint8_t dst[16])
     return 0;
 }
 
-/* Bits of addr behind the prefix are 0? */
+/* Are all bits of addr beyond the prefix 0? */
 static bool prefix_fits(const uint8_t *addr, size_t bytes, unsigned prefix)
 {
     for (size_t i = 0; i < bytes; i++) {
@@ -193,7 +194,7 @@ bool egress_net_holds(const struct egress_net *n, uint8_t kind, const uint8_t *a
 int egress_name_parse(struct str text, char dst[EGRESS_NAME_CAP], struct err *e)
 {
     size_t label = 0;
-    bool digits = true; /* the last label holds nothing else */
+    bool digits = true; /* the last label has only digits */
 
     if (text.n > 1 && text.p[text.n - 1] == '.') {
         text.n--;
@@ -231,7 +232,7 @@ bool egress_name_matches(const struct egress_rule *r, struct str name)
     if (r->name[0] != '*') {
         return str_eqs(name, r->name);
     }
-    size_t n = strlen(r->name + 1); /* with its dot */
+    size_t n = strlen(r->name + 1); /* length of the suffix, with its leading dot */
     return name.n > n && memcmp(name.p + name.n - n, r->name + 1, n) == 0;
 }
 
@@ -256,7 +257,7 @@ static int parse_ports(struct str s, struct egress_net *r, struct err *e)
     return 0;
 }
 
-/* The host as it stands, without brackets. */
+/* Parses the host part of a rule. The caller has removed any brackets. */
 static int parse_host(struct str s, bool bracketed, struct egress_rule *r, struct err *e)
 {
     struct egress_net net;

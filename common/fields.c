@@ -86,7 +86,7 @@ bool fields_has(const struct fields_row *f, const void *s)
     return false;
 }
 
-/* The row of item i of a list. */
+/* Builds a row that describes item i of a list. */
 static struct fields_row item_row(const struct fields_row *f, size_t i)
 {
     return (struct fields_row){ .name = f->name,
@@ -311,7 +311,7 @@ static int read_json(const struct fields_row *f, const struct json *v, char *dst
     return 0;
 }
 
-/* Another release may have fewer or more items in a tuple. */
+/* Reads a list or a tuple. Another release may write fewer or more items in a tuple. */
 static int read_array(struct fields_reader *r, const struct fields_row *f, const struct json *v,
                       void *s)
 {

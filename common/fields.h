@@ -1,5 +1,5 @@
 /*
- * fields - a struct to JSON and back, described once as a table of rows.
+ * fields - converts a struct to JSON and back. A table with one row per member describes it.
  *
  *     static const struct fields_row point_fields[] = {
  *         FIELD(point, x, "x", UINT, .max = 100, .flags = FIELDS_REQUIRED),
@@ -9,7 +9,7 @@
  *
  * Pure. Members are written in the order of the rows. They are read in any order, and in linear
  * time when the order is that of the rows. The reader skips members that have no row, and leaves
- * the struct's member as it is when the JSON has null or nothing. After a failure the struct is
+ * the struct's member unchanged if the JSON value is null or absent. After a failure the struct is
  * partly filled.
  */
 #ifndef COMMON_FIELDS_H
@@ -18,8 +18,8 @@
 #include "common/json.h"
 
 enum fields_type {
-    FIELDS_CUSTOM,      /* only .write and .read handle it; without .read it is not read */
-    FIELDS_UINT,        /* an integer of any width from .min to .max, written times .unit */
+    FIELDS_CUSTOM,      /* handled only by .write and .read; not read if .read is NULL */
+    FIELDS_UINT,        /* integer of any width, .min to .max; JSON has the value * .unit */
     FIELDS_INT,         /* int64_t */
     FIELDS_BOOL,        /* bool, or an integer */
     FIELDS_MILLI,       /* thousandths up to .max, written as a number: 1500 is 1.500 */
@@ -30,13 +30,13 @@ enum fields_type {
     FIELDS_TEXT,        /* char[], of at least .min bytes */
     FIELDS_STR,         /* struct str; once read, it points into the JSON tree */
     FIELDS_JSON_OBJECT, /* char[] that holds compact JSON; "" stands for {} */
-    FIELDS_JSON_ARRAY,  /* the same for [] */
+    FIELDS_JSON_ARRAY,  /* like FIELDS_JSON_OBJECT, but "" stands for [] */
     FIELDS_ULID,
     FIELDS_DIGEST,
-    FIELDS_HEX,    /* uint8_t[], at most 64 */
-    FIELDS_OBJECT, /* a struct with the table .rows */
-    FIELDS_TUPLE,  /* the values of .rows as an array; what cannot be read is skipped */
-    FIELDS_LIST,   /* an array of structs with the table .rows, or else of unsigned integers */
+    FIELDS_HEX,    /* uint8_t[] of at most 64 bytes, written in hex */
+    FIELDS_OBJECT, /* a nested struct, described by the table .rows */
+    FIELDS_TUPLE,  /* the values of .rows as a JSON array; bad items are skipped */
+    FIELDS_LIST,   /* an array of structs described by .rows, or else of unsigned integers */
 };
 
 enum {
@@ -49,7 +49,7 @@ enum {
     FIELDS_LENIENT = 64, /* a bad value is skipped also by a strict reader */
 };
 
-/* An integer member of a struct. */
+/* The offset and size of an integer member of a struct. */
 struct fields_place {
     uint32_t at, size;
 };
@@ -61,13 +61,14 @@ struct fields_reader {
 
 struct fields_row {
     struct str name;
-    uint32_t at, size; /* of the member */
+    uint32_t at, size; /* offset and size of the struct member */
     enum fields_type type;
     unsigned flags;
-    uint64_t min, max; /* max 0: what the member can hold, at most INT64_MAX */
-    uint32_t unit;     /* 0: 1 */
+    uint64_t min, max; /* max 0 means the member's own maximum, at most INT64_MAX */
+    uint32_t unit;     /* multiplier for FIELDS_UINT; 0 means 1 */
     uint32_t item_size;
-    struct fields_place len; /* of a list; without it the list is a tuple of all its items */
+    /* The member that counts a list's items. Without it, the whole array is written and read. */
+    struct fields_place len;
     /* See FIELDS_IF(). */
     struct fields_place bits;
     uint32_t bit;
@@ -75,12 +76,13 @@ struct fields_row {
     const char *(*names)(unsigned value);
     const char *const *words; /* ends with NULL */
     const struct fields_row *rows;
-    const char *label; /* a client shows this text as it is, under this label */
-    /* These get the struct that the row belongs to, and replace what the type would do. */
-    bool (*has)(const void *s); /* "is not empty"; by default: is not zero, or not "" */
+    const char *label; /* if set, a client shows the member's text verbatim under this label */
+    /* These callbacks get the struct that the row belongs to, and override the type's default
+     * behaviour. */
+    bool (*has)(const void *s); /* is the value non-empty? Default: not zero and not "" */
     /* Writes key and value. It may write several members, or none. */
     void (*write)(struct json_w *w, const struct fields_row *f, const void *s);
-    /* v is not null. 0, -EINVAL or -ENOMEM. */
+    /* Reads v, which is never null. Returns 0, -EINVAL or -ENOMEM. */
     int (*read)(struct fields_reader *r, const struct json *v, void *s);
 };
 
@@ -89,12 +91,14 @@ struct fields_row {
 #define FIELDS_AT(s, member) .at = offsetof(struct s, member), .size = FIELDS_SIZE(s, member)
 #define FIELDS_NAME(key) .name = { "" key, sizeof(key) - 1 }
 
-/* A row. After the key come the type without its prefix, and any other members of the row. */
+/* Defines a row. After the key come the type, without its FIELDS_ prefix, and any other
+ * initializers of the row. */
 #define FIELD(s, member, key, ...) \
     { \
         FIELDS_NAME(key), FIELDS_AT(s, member), .type = FIELDS_##__VA_ARGS__ \
     }
-/* A row without a member: it is computed, or its .rows describe more of the same struct. */
+/* Defines a row without a struct member: its value is computed, or its .rows describe more of the
+ * same struct. */
 #define FIELD_KEY(key, ...) \
     { \
         FIELDS_NAME(key), .type = FIELDS_##__VA_ARGS__ \
@@ -115,29 +119,32 @@ struct fields_row {
 
 #define FIELDS_EACH(f, table) for (const struct fields_row *f = (table); f->name.p != NULL; f++)
 
-/* The value of an integer member of any width. */
+/* Get and set the value of an integer member of any width. */
 uint64_t fields_get(const struct fields_row *f, const void *s);
 void fields_set(const struct fields_row *f, void *s, uint64_t value);
-/* Is the value not empty? */
+/* Returns true if the member's value is not empty. */
 bool fields_has(const struct fields_row *f, const void *s);
 
-/* Into an object that is open. view: FIELDS_INTERNAL or FIELDS_EXTERNAL. */
+/* Writes the members into a JSON object that is already open. view is FIELDS_INTERNAL or
+ * FIELDS_EXTERNAL. */
 void fields_write(struct json_w *w, const struct fields_row *rows, const void *s, unsigned view);
 void fields_write_row(struct json_w *w, const struct fields_row *f, const void *s, unsigned view);
-/* As one object; and as one compact text for the store or for other nodes. */
+/* fields_write_object() writes a complete object. fields_format() appends one as compact text, for
+ * the store or for other nodes. */
 void fields_write_object(struct json_w *w, const struct fields_row *rows, const void *s,
                          unsigned view);
 void fields_format(struct buf *out, const struct fields_row *rows, const void *s);
 
-/* Reads the members of o; anything but an object has none. -EINVAL: e begins with `what` and names
- * the member that is bad or missing. -ENOMEM. */
+/* Reads the members of o into s; a value that is not an object counts as empty. Returns 0, -ENOMEM,
+ * or -EINVAL with a message that begins with `what` and names the bad or missing member. */
 int fields_read(const struct json *o, const struct fields_row *rows, void *s, bool lenient,
                 const char *what, struct err *e);
-/* The same, leniently, for a text that must be an object. With ret_doc the caller gets the tree,
- * also after a failure. */
+/* Like a lenient fields_read(), but first parses a text, which must be an object. If ret_doc is not
+ * NULL, the caller owns the JSON tree, even after a failure. */
 int fields_parse(struct str text, const struct fields_row *rows, void *s, struct json_doc **ret_doc,
                  const char *what, struct err *e);
-/* For a row's .read: reads the value v, which may be NULL, by another row. */
+/* For use in a row's .read callback: reads the value v, which may be NULL, as the row f describes.
+ */
 int fields_read_row(struct fields_reader *r, const struct fields_row *f, const struct json *v,
                     void *s);
 

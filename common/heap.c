@@ -38,7 +38,7 @@ static void heap_put(struct heap *h, size_t i, struct heap_slot s)
     s.node->index = i;
 }
 
-/* Into the free slot i, or above it. Where it went. */
+/* Sifts s up from the free slot i. Returns its final index. */
 static size_t heap_up(struct heap *h, size_t i, struct heap_slot s)
 {
     while (i > 0) {
@@ -53,7 +53,7 @@ static size_t heap_up(struct heap *h, size_t i, struct heap_slot s)
     return i;
 }
 
-/* Into the free slot i, or below it. */
+/* Sifts s down from the free slot i. */
 static void heap_down(struct heap *h, size_t i, struct heap_slot s)
 {
     for (;;) {

@@ -1,13 +1,13 @@
 /*
- * A connection's messages: where the head ends, what the body's framing is, chunks.
+ * Parses the messages of a connection: the end of the head, the body's framing, and chunks.
  *
  *   HEAD --end of head--> BODY_LENGTH | BODY_CHUNKED | BODY_CLOSE | DONE
  *   BODY_LENGTH --last byte--> DONE          BODY_CLOSE --http1_finish()--> DONE
  *   BODY_CHUNKED: CHUNK_SIZE -> CHUNK_DATA -> CHUNK_END -> CHUNK_SIZE … TRAILER -> DONE
- *   DONE --http1_reset()--> HEAD             anything --error--> FAILED, for good
+ *   DONE --http1_reset()--> HEAD             any state --error--> FAILED (final)
  *
- * Whatever the pieces that bytes arrive in, the same bytes give the same result: lines are judged
- * when they are complete, limits by position.
+ * The result does not depend on how the input is split into reads: a line is checked only when it
+ * is complete, and limits are checked by position.
  */
 #include "common/http1.h"
 
@@ -20,14 +20,14 @@
 #include "common/mem.h"
 
 enum {
-    HEAD_FIRST = 512, /* bytes of head buffer to begin with */
-    HEAD_KEEP = 4096, /* more is given back at reset: idle connections stay small */
+    HEAD_FIRST = 512, /* initial size of the head buffer */
+    HEAD_KEEP = 4096, /* a larger buffer is freed at reset, so idle connections stay small */
     HEADERS_FIRST = 16,
     CHUNK_DIGITS_MAX = 16,
-    CHUNK_WASTE_MAX = 16 * 1024, /* overhead beyond what honest chunks have */
+    CHUNK_WASTE_MAX = 16 * 1024, /* limit on excess chunk overhead; see chunk_waste() */
 };
 
-/* The whole line of a request: method, target, version. */
+/* The longest request line: method, target and version. */
 enum { REQUEST_LINE_MAX = HTTP1_TARGET_MAX + 64 };
 
 int http1_new(enum http1_side side, struct http1 **ret)
@@ -148,7 +148,7 @@ static int head_grow(struct http1 *h, size_t need)
     return 0;
 }
 
-/* A header line was complete: is there a place for its slices? */
+/* Makes sure that the header array has a free entry for the line just completed. */
 static int headers_grow(struct http1 *h)
 {
     if (h->lines < h->headers_cap) {
@@ -172,7 +172,8 @@ static bool head_first_line(const struct http1 *h)
     return h->line_start == 0;
 }
 
-/* One line without its CR LF. *ret_over: it was the empty one that ends the head. */
+/* Checks one line of the head, given without CR LF. Sets *ret_over if it is the empty line that
+ * ends the head. */
 static int head_line(struct http1 *h, struct str line, bool *ret_over, struct err *e)
 {
     *ret_over = false;
@@ -206,13 +207,15 @@ static int head_too_long(struct http1 *h, struct err *e)
     return http1_fail(h, -E2BIG, 431, e, "the head is longer than %d bytes", HTTP1_HEAD_MAX);
 }
 
-/* How long the head may be as far as one can tell now. */
+/* Returns the current size limit of the head, which is lower while the request line is being read.
+ */
 static size_t head_limit(const struct http1 *h)
 {
     return head_first_line(h) && h->side == HTTP1_REQUEST ? REQUEST_LINE_MAX + 2 : HTTP1_HEAD_MAX;
 }
 
-/* RFC 9112, 2.2: one empty line before a request is ignored. Returns how many bytes it took. */
+/* RFC 9112, 2.2: one empty line before a request is ignored. *ret_used is the number of bytes
+ * skipped. */
 static int head_skip_blank(struct http1 *h, const char *p, size_t n, size_t *ret_used,
                            struct err *e)
 {
@@ -240,7 +243,8 @@ static int head_skip_blank(struct http1 *h, const char *p, size_t n, size_t *ret
     return 0;
 }
 
-/* Judges the lines that are complete from `scan` on. 1: the head is over at h->scan. */
+/* Checks the complete lines from h->scan on. Returns 1 if the head ends at h->scan, 0 if more input
+ * is needed, or an error. */
 static int head_scan(struct http1 *h, struct err *e)
 {
     for (;;) {
@@ -286,7 +290,7 @@ static int feed_head(struct http1 *h, const char *p, size_t n, size_t *ret_used,
         *ret_used = skipped;
         return HTTP1_MORE;
     }
-    /* One byte more than the limit shows that it was crossed. */
+    /* Copy up to one byte more than the limit, to detect a head that exceeds it. */
     size_t had = h->len;
     size_t take = n < HTTP1_HEAD_MAX + 1 - had ? n : HTTP1_HEAD_MAX + 1 - had;
     if (head_grow(h, had + take) != 0) {
@@ -302,7 +306,7 @@ static int feed_head(struct http1 *h, const char *p, size_t n, size_t *ret_used,
         *ret_used = skipped + take;
         return HTTP1_MORE;
     }
-    h->len = h->scan; /* what is behind the head stays the caller's */
+    h->len = h->scan; /* the bytes after the head are not consumed */
     r = http1_parse_head(h, e);
     if (r != 0) {
         return r;
@@ -311,7 +315,7 @@ static int feed_head(struct http1 *h, const char *p, size_t n, size_t *ret_used,
     return HTTP1_HEAD;
 }
 
-/* Takes bytes of a line that is dropped, up to its LF. */
+/* Consumes and discards the bytes of a dropped header line, up to its LF. */
 static int drop_value(struct http1 *h, const char *p, size_t n, size_t *ret_used, struct err *e)
 {
     size_t i = 0;
@@ -331,8 +335,8 @@ static int drop_value(struct http1 *h, const char *p, size_t n, size_t *ret_used
     return HTTP1_MORE;
 }
 
-/* Takes bytes up to the end of a line, or up to where the colon of drop_header would stand. When
- * the line turns out to be that header, its name leaves the buffer again. */
+/* Consumes bytes up to the end of a line, or up to where the colon of drop_header would be. If the
+ * line turns out to be that header, its name is removed from the buffer again. */
 static int drop_find(struct http1 *h, const char *p, size_t n, size_t *ret_used, struct err *e)
 {
     size_t name_n = strlen(h->opt.drop_header);
@@ -370,8 +374,8 @@ static int feed_head_dropping(struct http1 *h, const char *p, size_t n, size_t *
 
 /* --- chunks --- */
 
-/* What a chunk's line and end cost beyond 16 bytes and twice its data adds up: a body of one-byte
- * chunks with long extensions is an attack, not a message. */
+/* Adds up each chunk's overhead beyond 16 bytes plus twice its data, and fails at a limit. This
+ * stops an attack that sends one-byte chunks with long extensions. */
 static int chunk_waste(struct http1 *h, struct err *e)
 {
     uint64_t fair = h->left > UINT64_MAX / 4 ? UINT64_MAX / 2 : 16 + 2 * h->left;
@@ -388,7 +392,7 @@ static bool chunk_text(unsigned char c)
     return c == '\t' || (c >= 0x20 && c != 0x7f);
 }
 
-/* "1a;name=value" CR LF, byte by byte. */
+/* Parses one byte of a chunk's size line: "1a;name=value" CR LF. */
 static int chunk_size_byte(struct http1 *h, char c, struct err *e)
 {
     if (++h->overhead > HTTP1_CHUNK_OVERHEAD_MAX) {
@@ -432,7 +436,7 @@ static int chunk_size_byte(struct http1 *h, char c, struct err *e)
     return 0;
 }
 
-/* CR LF after the data. */
+/* Parses one byte of the CR LF that follows a chunk's data. */
 static int chunk_end_byte(struct http1 *h, char c, struct err *e)
 {
     if (c != (h->saw_cr ? '\n' : '\r')) {
@@ -445,7 +449,7 @@ static int chunk_end_byte(struct http1 *h, char c, struct err *e)
     return 0;
 }
 
-/* Checks a byte of the trailers, and keeps it when the owner wants them and there is room. */
+/* Checks one byte of the trailers, and stores it if opt.keep_trailers is set and there is space. */
 static int trailer_byte(struct http1 *h, char c, struct err *e)
 {
     size_t max = h->opt.keep_trailers ? HTTP1_DROPPED_MAX : HTTP1_CHUNK_OVERHEAD_MAX;

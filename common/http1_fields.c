@@ -1,4 +1,4 @@
-/* Looking things up in a parsed head, percent-encoding, and header lines to be sent. */
+/* Look-ups in a parsed head, percent-decoding, and formatting of header lines. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -93,7 +93,7 @@ int http1_query(struct str query, const char *name, size_t nth, char *dst, size_
     while (str_split(&query, '&', &pair)) {
         ptrdiff_t equals = str_find(pair, '=');
         struct str raw = str_slice(pair, 0, equals < 0 ? SIZE_MAX : (size_t)equals);
-        /* A name that does not decode or fit is not the one that is wanted. */
+        /* A name that is malformed or too long cannot be the wanted name. */
         if (unescape(raw, true, key, sizeof key, &n) != 0 ||
             !str_eq((struct str){ key, n }, wanted)) {
             continue;
@@ -202,7 +202,8 @@ const char *http1_reason(int status)
 
 /* -- Retry-After -- */
 
-/* "Sun, 06 Nov 1994 08:49:37 GMT": the one form that is to be written (RFC 9110, 5.6.7). */
+/* Parses "Sun, 06 Nov 1994 08:49:37 GMT", the only date format that senders may use (RFC 9110,
+ * 5.6.7). */
 static bool http_date(struct str s, int64_t *ret_us)
 {
     static const char months[] = "JanFebMarAprMayJunJulAugSepOctNovDec";
@@ -233,7 +234,7 @@ uint64_t http1_retry_after_ms(struct str value, int64_t now_us)
     if (!http_date(s, &at_us) || at_us <= now_us) {
         return 0;
     }
-    uint64_t ms = ((uint64_t)(at_us - now_us) + 999) / 1000; /* never before that second */
+    uint64_t ms = ((uint64_t)(at_us - now_us) + 999) / 1000; /* round up: never retry too early */
     return ms < (uint64_t)HTTP1_RETRY_AFTER_MAX_S * 1000 ? ms
                                                          : (uint64_t)HTTP1_RETRY_AFTER_MAX_S * 1000;
 }

@@ -1,6 +1,6 @@
 /*
- * The head: lexical checks line by line, then http-parser over the whole, then what the fields say
- * together (framing, Host). http-parser sees only bytes that passed the checks and never a body.
+ * Parses the head in three steps: lexical checks of each line, http-parser over the whole head,
+ * then checks across fields (framing, Host). http-parser sees only checked bytes and never a body.
  */
 #include <errno.h>
 #include <http_parser.h>
@@ -107,7 +107,7 @@ static int check_status_line(struct http1 *h, struct str line, struct err *e)
     if (r != 0) {
         return r;
     }
-    /* The blank before an empty reason is missing in practice. */
+    /* Real servers omit the blank before an empty reason phrase, so accept that. */
     if (line.n < 12 || line.p[8] != ' ' ||
         str_u64_in(str_slice(line, 9, 3), 100, 599, &status) != 0 ||
         (line.n > 12 && line.p[12] != ' ') || find_control(line) >= 0) {
@@ -183,7 +183,7 @@ static int on_complete(http_parser *p)
     h->head.status = h->side == HTTP1_RESPONSE ? (int)p->status_code : 0;
     h->head.headers = h->headers;
     h->complete = true;
-    return h->side == HTTP1_RESPONSE ? 1 : 0; /* 1: no body, which it would wait for */
+    return h->side == HTTP1_RESPONSE ? 1 : 0; /* 1: http-parser must not wait for a body */
 }
 
 static int parser_error(struct http1 *h, enum http_errno number, struct err *e)
@@ -215,7 +215,7 @@ static int run_parser(struct http1 *h, struct err *e)
     if (HTTP_PARSER_ERRNO(&p) != HPE_OK) {
         return parser_error(h, HTTP_PARSER_ERRNO(&p), e);
     }
-    /* Two readers of the same bytes must have seen the same fields. */
+    /* http-parser and our own line scan must have seen the same number of fields. */
     if (!h->complete || h->head.headers_len != h->lines) {
         return http1_fail(h, -EBADMSG, 400, e, "malformed head");
     }
@@ -225,9 +225,9 @@ static int run_parser(struct http1 *h, struct err *e)
     return 0;
 }
 
-/* --- what the fields say --- */
+/* --- the meaning of the fields --- */
 
-/* How many fields of that name; the first one's value. */
+/* Returns the number of fields with this name, and the first one's value in *ret_first. */
 static size_t count_header(const struct http1_head *head, const char *name, struct str *ret_first)
 {
     struct str value;
@@ -240,7 +240,8 @@ static size_t count_header(const struct http1_head *head, const char *name, stru
     return n;
 }
 
-/* Only "chunked" alone: nobody needs more, and each combination is a trick. */
+/* Accepts only a lone "chunked". No client needs more, and combinations of codings are used for
+ * attacks. */
 static int parse_coding(struct http1 *h, struct str value, size_t fields, struct err *e)
 {
     if (h->head.minor == 0) {
@@ -295,9 +296,8 @@ static bool same_host(struct str a, struct str b)
         return false;
     }
     for (size_t i = 0; i < a.n; i++) {
-        /* Setting bit 5 folds letters; of what host_ok() lets through it mixes up only "[{", "]}",
-         * "^~",
-         * "_DEL": none of them names a host that exists. */
+        /* Setting bit 5 folds the case of letters. Among the characters that host_ok() accepts, it
+         * confuses only the pairs "[{", "]}" and "^~", and no real host name depends on those. */
         if ((a.p[i] | 0x20) != (b.p[i] | 0x20)) {
             return false;
         }
@@ -316,8 +316,8 @@ static bool host_ok(struct str host)
     return true;
 }
 
-/* Splits the target; with an absolute one the authority must be what Host says, or two parts of the
- * program could believe different names. */
+/* Splits the target into path and query. The authority of an absolute target must equal Host, or
+ * two parts of the program could see different host names. */
 static int parse_target(struct http1 *h, struct err *e)
 {
     struct str host = { NULL, 0 };
@@ -331,7 +331,7 @@ static int parse_target(struct http1 *h, struct err *e)
         return http1_fail(h, -EBADMSG, 400, e, "malformed Host");
     }
     if (rest.p[0] != '/' && rest.p[0] != '*') {
-        size_t scheme = (size_t)str_find(rest, ':') + 3; /* "http://", "https://": checked before */
+        size_t scheme = (size_t)str_find(rest, ':') + 3; /* check_target() saw "http(s)://" */
         rest = str_slice(rest, scheme, SIZE_MAX);
         size_t n = 0;
         while (n < rest.n && rest.p[n] != '/' && rest.p[n] != '?') {
@@ -352,7 +352,7 @@ static int parse_target(struct http1 *h, struct err *e)
     return 0;
 }
 
-/* RFC 9112, 6.3 */
+/* Chooses how the body is framed (RFC 9112, 6.3). */
 static enum http1_state body_state(struct http1 *h)
 {
     const struct http1_head *head = &h->head;

@@ -1,5 +1,5 @@
 /*
- * http1's own: the connection's state, shared by http1.c (framing) and http1_head.c (the head).
+ * Private to http1: the parser's state, shared by http1.c (framing) and http1_head.c (the head).
  */
 #ifndef COMMON_HTTP1_INTERNAL_H
 #define COMMON_HTTP1_INTERNAL_H
@@ -23,34 +23,34 @@ struct http1 {
     struct http1_options opt;
     enum http1_state state;
     bool no_body;
-    int status;  /* after a failure: what to answer */
-    int failure; /* after a failure: its code */
+    int status;  /* after a failure: the HTTP status to respond with */
+    int failure; /* after a failure: the negative errno */
 
     /* The head: all of its bytes are in buf, which the slices of `head` point into. */
     char *buf;
     size_t len;
     size_t buf_cap;
-    size_t scan;       /* searched for LF up to here */
-    size_t line_start; /* of the line that is not complete yet */
+    size_t scan;       /* buf has been searched for LF up to this offset */
+    size_t line_start; /* offset of the line that is not complete yet */
     size_t lines;      /* header lines so far */
-    bool blank_line;   /* the CR of an empty line before the request was taken */
-    bool blank_done;   /* and its LF */
+    bool blank_line;   /* the CR of an empty line before the request was consumed */
+    bool blank_done;   /* the LF of that empty line was consumed too */
     bool complete;     /* http-parser saw the end of the head */
     bool dropping;     /* the bytes belong to a line of opt.drop_header */
-    size_t dropped;    /* bytes of such lines so far */
+    size_t dropped;    /* bytes of opt.drop_header lines discarded so far */
     struct http1_header *headers;
     size_t headers_cap;
     struct http1_head head;
 
     /* The body. */
-    uint64_t left;   /* bytes of the body or of the chunk; while reading a size: its value so far */
+    uint64_t left;   /* bytes left in the body or chunk; in a size line, the size parsed so far */
     uint64_t waste;  /* chunk overhead that the data does not justify */
     size_t overhead; /* bytes of this size line, or of all trailers */
     unsigned digits;
     bool in_extension;
     bool saw_cr;
-    bool in_line;        /* a trailer line is not empty */
-    struct buf trailers; /* with opt.keep_trailers: their first bytes, as they came */
+    bool in_line;        /* the current trailer line is not empty */
+    struct buf trailers; /* with opt.keep_trailers: the first bytes of the trailers, verbatim */
 };
 
 /* Marks the connection as failed. Returns code. */
@@ -61,7 +61,8 @@ int http1_fail(struct http1 *h, int code, int status, struct err *e, const char 
 int http1_check_first_line(struct http1 *h, struct str line, struct err *e);
 int http1_check_header_line(struct http1 *h, struct str line, struct err *e);
 
-/* buf[0, len) is a whole head of checked lines: fills h->head and chooses the next state. */
+/* Parses buf[0, len), a complete head of checked lines. Fills h->head and chooses the next state.
+ */
 int http1_parse_head(struct http1 *h, struct err *e);
 
 #endif

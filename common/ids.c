@@ -47,7 +47,7 @@ struct ulid ulid_next(struct ulid_gen *g, uint64_t now_ms, uint64_t entropy)
 struct ulid ulid_block(struct ulid_gen *g, uint64_t now_ms, uint64_t entropy, uint32_t n)
 {
     if (ulid_tail_mask - g->last_tail <= n) {
-        g->last_tail = ulid_tail_mask; /* the next millisecond has room */
+        g->last_tail = ulid_tail_mask; /* makes ulid_next() move on to the next millisecond */
     }
     struct ulid id = ulid_next(g, now_ms, entropy);
     g->last_tail += n;
@@ -98,7 +98,7 @@ static int ulid_digit(char c)
 
 int ulid_parse(struct str s, struct ulid *ret)
 {
-    if (s.n != ULID_TEXT_LEN || s.p[0] > '7') { /* 130 bits of digits hold 128 of id */
+    if (s.n != ULID_TEXT_LEN || s.p[0] > '7') { /* 26 digits hold 130 bits, an id only 128 */
         return -EINVAL;
     }
     uint64_t hi = 0;
@@ -116,7 +116,7 @@ int ulid_parse(struct str s, struct ulid *ret)
     return 0;
 }
 
-/* The bytes of a UUID's five groups. */
+/* The length in bytes of each of a UUID's five groups. */
 static const size_t uuid_groups[] = { 4, 2, 2, 2, 6 };
 
 void ulid_format_uuid(struct ulid id, char dst[UUID_TEXT_CAP])
@@ -283,7 +283,7 @@ char *time_format(int64_t unix_us, char dst[TIME_TEXT_CAP])
     return dst;
 }
 
-/* Exactly n digits off the front. */
+/* Consumes exactly n digits from the front of s. */
 static bool take_digits(struct str *s, size_t n, unsigned *ret)
 {
     uint64_t v;
@@ -313,7 +313,7 @@ static bool take_fraction(struct str *s, int64_t *ret_us)
     size_t digits = 0;
     int64_t scale = us_per_s / 10;
     while (s->n != 0 && s->p[0] >= '0' && s->p[0] <= '9') {
-        *ret_us += (s->p[0] - '0') * scale; /* digits past the sixth count 0 */
+        *ret_us += (s->p[0] - '0') * scale; /* digits after the sixth add nothing */
         scale /= 10;
         digits++;
         *s = str_slice(*s, 1, SIZE_MAX);

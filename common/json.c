@@ -1,13 +1,13 @@
 /*
- * Reading, over yajl's callbacks. yajl's traps and what closes them here (all have a test):
+ * The JSON parser, built on yajl's callbacks. yajl's pitfalls and how we avoid them (all tested):
  *
- *  - its tree API recurses: only the callbacks are used, and they count the depth;
- *  - it never looks whether an allocation worked: our allocator leaves by longjmp() instead of
- * returning NULL, and then frees the blocks that yajl held;
- *  - text split over calls costs quadratic time: there is one call;
- *  - it lets overlong UTF-8, lone surrogates and \u0000 through (and drops a character after a lone
- *    one): the text is checked before yajl sees it;
- *  - duplicate keys and numbers that do not fit are the callbacks' business.
+ *  - Its tree API recurses. We use only the callbacks, and they count the depth.
+ *  - It never checks for a failed allocation. Our allocator calls longjmp() instead of returning
+ *    NULL, and we then free the blocks that yajl held.
+ *  - A text split over several calls takes quadratic time. We make a single call.
+ *  - It accepts overlong UTF-8, lone surrogates and \u0000 (and drops the character after a lone
+ *    surrogate). We check the text before yajl sees it.
+ *  - It does not detect duplicate keys or numbers that do not fit. Our callbacks do.
  */
 #include "common/json.h"
 
@@ -30,7 +30,7 @@ enum {
     JSON_DEPTH_MAX = 256,
     JSON_NODES_DEFAULT = 65536,
     JSON_NUMBER_MAX = 128, /* characters */
-    JSON_KEYS_LINEAR = 16, /* more members: duplicates are looked for by sorting at the end */
+    JSON_KEYS_LINEAR = 16, /* larger objects are checked for duplicate keys by sorting */
     JSON_CHUNK_MIN = 1024,
     JSON_CHUNK_MAX = 256 * 1024,
 };
@@ -99,7 +99,7 @@ const struct json *json_root(const struct json_doc *doc)
 
 struct json_level {
     struct json *node;
-    struct json *last; /* its newest member */
+    struct json *last; /* the member last added to node */
 };
 
 struct json_parser {
@@ -112,15 +112,15 @@ struct json_parser {
     size_t nodes_left;
     bool big_numbers;
     bool keep_numbers;
-    struct str key; /* of the member that comes next */
+    struct str key; /* the key of the next member */
     yajl_handle yajl;
-    size_t token_end; /* of the last token that made a callback */
-    int error;        /* what a callback refused */
+    size_t token_end; /* end offset of the last token that caused a callback */
+    int error;        /* set when a callback refuses the input */
     char why[160];
-    /* Blocks that yajl holds, and the way out when there are no more. */
+    /* The blocks that yajl has allocated, and the longjmp() target for a failed allocation. */
     struct list blocks;
     jmp_buf no_memory;
-    struct json_level levels[]; /* depth_max */
+    struct json_level levels[]; /* depth_max entries */
 };
 
 struct yajl_block {
@@ -173,7 +173,7 @@ __attribute__((format(printf, 3, 4))) static int json_refuse(struct json_parser 
     va_start(ap, fmt);
     (void)vsnprintf(p->why, sizeof p->why, fmt, ap);
     va_end(ap);
-    return 0; /* yajl: cancel */
+    return 0; /* tells yajl to stop */
 }
 
 static int json_no_memory(struct json_parser *p)
@@ -195,7 +195,8 @@ static bool doc_str(struct json_parser *p, const unsigned char *s, size_t n, str
     return true;
 }
 
-/* A new node as the next member of the innermost open array or object; NULL after json_refuse(). */
+/* Appends a new node to the innermost open array or object. On failure, calls json_refuse() and
+ * returns NULL. */
 static struct json *json_add(struct json_parser *p, enum json_type type)
 {
     if (p->nodes_left == 0) {
@@ -352,7 +353,8 @@ static int key_order(const void *a, const void *b)
     return str_cmp(**x, **y);
 }
 
-/* A hash table would need a secret; sorting is never quadratic. */
+/* Checks a large object for duplicate keys by sorting, which is never quadratic. A hash table would
+ * need a secret seed. */
 static int on_close_object(void *ctx)
 {
     struct json_parser *p = ctx;
@@ -397,13 +399,14 @@ static int json_fail(const struct json_parser *p, size_t at, int code, const cha
     return err_say(e, code, "line %zu, column %zu: %s", line, column, why);
 }
 
-/* The 16 bits of "\uXXXX" at s. */
+/* Parses a "\uXXXX" escape at the start of s into its 16-bit value. */
 static bool escape_unit(struct str s, uint64_t *ret)
 {
     return str_starts(s, "\\u") && s.n >= 6 && str_hex_u64(str_slice(s, 2, 4), ret) == 0;
 }
 
-/* What yajl does not check of a text. Everything else about escapes is left to it. */
+/* Makes the checks that yajl omits: valid UTF-8, no NUL, no lone surrogates. yajl checks all other
+ * escapes. */
 static int json_check_text(const struct json_parser *p, struct err *e)
 {
     struct str all = { p->text, p->n };
@@ -440,7 +443,7 @@ static int json_check_text(const struct json_parser *p, struct err *e)
     return 0;
 }
 
-/* Where the token begins that yajl did not like. */
+/* Returns the offset of the token that yajl rejected. */
 static size_t json_error_at(const struct json_parser *p)
 {
     size_t end = yajl_get_bytes_consumed(p->yajl);
@@ -467,7 +470,8 @@ static int json_yajl_error(struct json_parser *p, struct err *e)
     if (early) {
         return json_fail(p, at, -EINVAL, "the text ends too early", e);
     }
-    /* Else "lexical error: invalid char", "parse error: trailing garbage", … */
+    /* Otherwise yajl's message is "lexical error: invalid char", "parse error: trailing garbage" or
+     * similar. */
     bool over = strstr(why, "trailing") != NULL;
     const char *mistake = over ? NULL : json_mistake((struct str){ p->text, p->n }, at);
     return json_fail(p, at, -EINVAL, mistake != NULL ? mistake : why, e);

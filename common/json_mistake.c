@@ -1,11 +1,11 @@
-/* What people write that JSON does not have, so that a message can name it. */
+/* Recognizes common mistakes in hand-written JSON, so that the error message can name them. */
 #include "common/json.h"
 
 #include <stdio.h>
 
 #include "common/insist.h"
 
-/* Things that are recognized by how they begin. */
+/* Mistakes that are recognized by their first characters. */
 static const struct {
     const char *begins;
     const char *why;
@@ -37,7 +37,7 @@ static bool is_letter(char c)
     return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || c == '_';
 }
 
-/* Does a value end with this character? */
+/* Can a JSON value end with this character? */
 static bool ends_value(char c)
 {
     return c != '\0' && (strchr("\"}]", c) != NULL || (c >= '0' && c <= '9') || is_letter(c));

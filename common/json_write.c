@@ -1,4 +1,5 @@
-/* Writing: straight into the buf, whose sticky error makes checks along the way unnecessary. */
+/* The JSON writer. It appends directly to the buffer, whose sticky error makes a check after each
+ * append unnecessary. */
 #include <errno.h>
 #include <math.h>
 #include <stdio.h>
@@ -9,12 +10,12 @@
 #include "common/insist.h"
 #include "common/json.h"
 
-/* state[depth - 1] of the innermost open object or array. */
+/* Flags in state[depth - 1], which describes the innermost open object or array. */
 enum {
-    W_OBJECT = 1,  /* else an array */
-    W_MEMBERS = 2, /* there is one already: a comma goes first */
+    W_OBJECT = 1,  /* set for an object, clear for an array */
+    W_MEMBERS = 2, /* it has a member already, so the next one needs a comma */
     W_KEYED = 4,   /* a key was written: its value comes next */
-    W_DONE = 8,    /* state[0] at depth 0: the document's one value is written */
+    W_DONE = 8,    /* in state[0] at depth 0: the top-level value has been written */
 };
 
 void json_w_init(struct json_w *w, struct buf *out, bool pretty)
@@ -32,7 +33,7 @@ static void w_newline(struct json_w *w, size_t depth)
     }
 }
 
-/* What goes between the members, or before a key. */
+/* Writes the comma and the indentation that precede an array item or a key. */
 static void w_separate(struct json_w *w, uint8_t *state)
 {
     if ((*state & W_MEMBERS) != 0) {
@@ -42,7 +43,7 @@ static void w_separate(struct json_w *w, uint8_t *state)
     w_newline(w, w->depth);
 }
 
-/* Before each value. */
+/* Called before each value: updates the state and writes a separator if needed. */
 static void w_value(struct json_w *w)
 {
     if (w->depth == 0) {
@@ -97,7 +98,7 @@ void json_w_end(struct json_w *w)
     }
 }
 
-/* Goes out as it is? */
+/* Can this byte be written without escaping? */
 static bool plain(unsigned char c)
 {
     return c >= 0x20 && c < 0x7f && c != '"' && c != '\\';
@@ -116,7 +117,7 @@ static void w_escape(struct buf *out, unsigned char c)
     }
 }
 
-/* Is plain() true for all 8 bytes at p? Each term sets the top bit of a byte that is not. */
+/* Is plain() true for all 8 bytes at p? Each term sets the top bit of a byte that is not plain. */
 static bool plain_word(const char *p)
 {
     const uint64_t ones = UINT64_MAX / 0xff;
@@ -144,7 +145,7 @@ static size_t plain_span(struct str s)
     return n;
 }
 
-/* Nearly every string: all of it goes out as it is. */
+/* Fast path for a string that needs no escaping, which is nearly every string. */
 static void w_plain(struct buf *out, struct str s)
 {
     char *p = buf_reserve(out, s.n + 2);
@@ -195,7 +196,8 @@ static void w_string(struct buf *out, struct str s)
     buf_addc(out, '"');
 }
 
-/* Nearly every key: the comma, the key and the colon in one step. */
+/* Fast path for a key that needs no escaping: writes the comma, the key and the colon in one step.
+ */
 static void w_plain_key(struct buf *out, struct str key, bool comma)
 {
     const size_t n = (comma ? 1 : 0) + key.n + 3;
@@ -249,7 +251,8 @@ void json_w_cstr(struct json_w *w, const char *s)
     json_w_str(w, str_of(s));
 }
 
-/* v in decimal before `end`, at least `least` digits. Where it begins. */
+/* Writes v in decimal, backwards from `end`, with at least `least` digits. Returns the first
+ * digit's address. */
 static char *digits_before(char *end, uint64_t v, int least)
 {
     do {
@@ -284,8 +287,8 @@ void json_w_u64(struct json_w *w, uint64_t v)
     w_integer(w->out, v, false);
 }
 
-/* "%.*f" of a number that is neither large nor so near the middle of two results that the product
- * below could take the wrong one. False: it is one of those. */
+/* Fast path for "%.*f". Returns false, writing nothing, if v is negative or large, or so near a
+ * rounding tie that the multiplication below could round it the wrong way. */
 static bool w_fixed(struct buf *out, double v, int decimals)
 {
     static const uint32_t scales[] = { 1, 10, 100, 1000, 10000, 100000, 1000000 };
@@ -331,7 +334,7 @@ static void w_real(struct buf *out, double v, int decimals)
                 break;
             }
         }
-        /* It stays a real number when it is read again. */
+        /* Append ".0" if needed, so that the text is parsed as a real number again. */
         buf_addf(out, "%s%s", text, strpbrk(text, ".e") == NULL ? ".0" : "");
     }
 }
@@ -401,7 +404,7 @@ static void w_tree(struct json_w *w, const struct json *v, size_t depth)
             w_string(w->out, member->key);
             buf_adds(w->out, w->pretty ? ": " : ":");
         }
-        w_tree(w, member, depth + 1); /* no deeper than json_parse() let it be */
+        w_tree(w, member, depth + 1); /* json_parse() has limited the depth */
     }
     if (v->child != NULL) {
         w_newline(w, depth);
@@ -409,8 +412,7 @@ static void w_tree(struct json_w *w, const struct json *v, size_t depth)
     buf_addc(w->out, object ? '}' : ']');
 }
 
-/* Does not go through state[]: how deep a tree from outside is must not be able to fail an INSIST.
- */
+/* Bypasses state[], so that a deeply nested untrusted tree cannot fail an INSIST. */
 void json_w_value(struct json_w *w, const struct json *v)
 {
     w_value(w);

@@ -1,6 +1,6 @@
 /*
- * YAML into JSON, as YAML 1.2's core schema means it: `on`, `yes` and `no` are text, 010 is ten,
- * 12:30 is text. Over libyaml's events; positions are told in lines and columns of the file.
+ * Converts YAML to JSON by the core schema of YAML 1.2: `on`, `yes`, `no` and 12:30 are text, and
+ * 010 is ten. Built on libyaml's events. Errors give the line and column in the file.
  */
 #include "common/json_yaml.h"
 
@@ -26,22 +26,22 @@ enum {
 
 struct anchor {
     char name[ANCHOR_CAP];
-    size_t at, len; /* its JSON in yaml.out; len 0: it is not complete yet */
+    size_t at, len; /* the anchored value's JSON in yaml.out; len is 0 until it is complete */
 };
 
 struct level {
     bool map;
-    bool value;    /* of a map: a value comes next, not a key */
-    bool begun;    /* something stands in it */
-    bool of_texts; /* a map whose plain values are strings */
-    size_t keys;   /* so many keys of others are open */
-    int anchor;    /* its place in yaml.anchors, or -1 */
+    bool value;    /* in a map: a value comes next, not a key */
+    bool begun;    /* the map or list has at least one entry */
+    bool of_texts; /* a map whose unquoted values are taken as strings */
+    size_t keys;   /* index in yaml.keys of this level's first key */
+    int anchor;    /* index in yaml.anchors, or -1 */
 };
 
 struct key {
     size_t at, len; /* in yaml.key_text */
     yaml_mark_t mark;
-    struct str text; /* only while a map is being closed */
+    struct str text; /* set only while a map is being closed */
 };
 
 struct yaml {
@@ -51,7 +51,7 @@ struct yaml {
     struct buf *out;
     struct err *e;
     struct buf key_text;
-    struct buf keys; /* struct key each: those of the open maps */
+    struct buf keys; /* array of struct key: the keys of all open maps */
     size_t depth;
     size_t copied;
     int anchors_len;
@@ -80,7 +80,8 @@ static int key_order(const void *a, const void *b)
     return order != 0 ? order : x->mark.index < y->mark.index ? -1 : x->mark.index > y->mark.index;
 }
 
-/* Closes the innermost map's list of keys: none may be there twice. */
+/* Refuses duplicates among the innermost map's keys, which begin at index `first`, and then pops
+ * them. */
 static int close_keys(struct yaml *y, size_t first)
 {
     struct key *keys = (void *)y->keys.data;
@@ -114,9 +115,9 @@ static int add_key(struct yaml *y, struct str text, yaml_mark_t mark)
     return 0;
 }
 
-/* ---- places ---- */
+/* ---- separators, anchors and aliases ---- */
 
-/* What stands between the values; true: a key comes now. */
+/* Writes the ',' or ':' before the next item. Returns true if that item is a key. */
 static bool separate(struct yaml *y)
 {
     if (y->depth == 0) {
@@ -134,7 +135,7 @@ static bool separate(struct yaml *y)
     return key;
 }
 
-/* Begins an anchor that the next value belongs to; *ret -1: it has none. */
+/* Starts an anchor for the next value. *ret is the anchor's index, or -1 if name is NULL. */
 static int open_anchor(struct yaml *y, const yaml_char_t *name, yaml_mark_t mark, int *ret)
 {
     *ret = -1;
@@ -199,7 +200,7 @@ static size_t digits(struct str s, size_t from)
     return n - from;
 }
 
-/* Is it [-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)? */
+/* Does s match [-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)? (a decimal number of YAML)? */
 static bool is_number(struct str s, bool *ret_whole)
 {
     size_t at = s.n > 0 && (s.p[0] == '-' || s.p[0] == '+') ? 1 : 0;
@@ -222,7 +223,7 @@ static bool is_number(struct str s, bool *ret_whole)
     return at == s.n;
 }
 
-/* 0o17 and 0x1f. */
+/* Is s an octal or hex number such as 0o17 or 0x1f? *ret_rc is -ERANGE if it overflows. */
 static bool is_based(struct str s, uint64_t *ret, int *ret_rc)
 {
     struct str body = str_slice(s, 2, SIZE_MAX);
@@ -246,7 +247,8 @@ static bool is_based(struct str s, uint64_t *ret, int *ret_rc)
     return true;
 }
 
-/* A JSON number has no '+', no zeros before it, and digits on both sides of its point. */
+/* Rewrites a YAML number as JSON, which allows no '+' and no leading zeros, and needs digits on
+ * both sides of the point. */
 static void put_real(struct buf *out, struct str s)
 {
     size_t at = 0;
@@ -294,7 +296,7 @@ static void put_text(struct yaml *y, struct str s)
     json_w_str(&w, s);
 }
 
-/* What stands there without quotes. */
+/* Converts an unquoted scalar to null, a boolean, a number or a string. */
 static int put_plain(struct yaml *y, struct str s, yaml_mark_t mark)
 {
     uint64_t based = 0;
@@ -359,9 +361,10 @@ static int scalar(struct yaml *y, const yaml_event_t *ev)
     return rc;
 }
 
-/* ---- what holds others ---- */
+/* ---- maps and lists ---- */
 
-/* The latest key of the open map at this depth; empty if that level is a list. */
+/* Returns the latest key of the open map at this depth, or an empty slice if that level is a list.
+ */
 static struct str key_at(const struct yaml *y, size_t depth)
 {
     const struct key *keys = (const void *)y->keys.data;
@@ -445,7 +448,7 @@ static int take(struct yaml *y, const yaml_event_t *ev)
     return 0;
 }
 
-/* ---- the parser's own complaints ---- */
+/* ---- errors from libyaml ---- */
 
 static char char_at(struct str text, yaml_mark_t mark)
 {
@@ -458,7 +461,8 @@ static char char_at(struct str text, yaml_mark_t mark)
     }
     size_t at = 0;
     for (size_t column = 0; at < line.n; at++) {
-        bool first = ((unsigned char)line.p[at] & 0xc0) != 0x80; /* of a character's bytes */
+        /* first byte of a UTF-8 character */
+        bool first = ((unsigned char)line.p[at] & 0xc0) != 0x80;
         if (first && column++ == mark.column) {
             return line.p[at];
         }

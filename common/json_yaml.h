@@ -1,8 +1,9 @@
 /*
- * json_yaml - YAML into JSON and back, so that one parser and one tree serve both. Over libyaml.
+ * json_yaml - converts YAML to JSON and back, using libyaml, so that one parser and one tree type
+ * serve both formats.
  *
- * Scalars mean what the core schema of YAML 1.2 says. Tags, merge keys and keys that appear twice
- * are refused; depth, anchors and what aliases add are bounded.
+ * Scalars follow the core schema of YAML 1.2. Tags, merge keys and duplicate keys are refused. The
+ * depth, the number of anchors and the bytes that aliases add are limited.
  */
 #ifndef COMMON_JSON_YAML_H
 #define COMMON_JSON_YAML_H
@@ -15,15 +16,16 @@
 #include "common/str.h"
 
 /* Appends each document of a YAML text as JSON and a newline. A document that is a lone scalar is
- * refused with the sentence `wanted`. -EINVAL: e says "line 3, column 7: …"; -ENOBUFS, -ENOMEM. */
+ * refused with the message `wanted`. Returns 0, -EINVAL (e says "line 3, column 7: …"), -ENOBUFS or
+ * -ENOMEM. */
 int json_from_yaml(struct str text, const char *wanted, struct buf *out, struct err *e);
-/* The same for job documents: the values of "env" become strings as they are written, so that 010
- * and 1.10 stay what they are. */
+/* Like json_from_yaml(), for job documents: the values of "env" become strings exactly as written,
+ * so that 010 and 1.10 keep their spelling. */
 int json_from_job_yaml(struct str text, const char *wanted, struct buf *out, struct err *e);
 
-/* Appends the tree as one document, without "---". Readers of YAML 1.1 and 1.2 get the same values:
- * text that one of them might take for something else stands in quotes. With `ascii`, all other
- * characters are escaped. -ENOBUFS, -ENOMEM. */
+/* Appends the tree as one YAML document, without "---". Text that YAML 1.1 or 1.2 might read as
+ * another type is quoted, so both get the same values. With `ascii`, non-ASCII characters are
+ * escaped. Returns 0, -ENOBUFS or -ENOMEM. */
 int json_to_yaml(const struct json *root, bool ascii, struct buf *out);
 
 #endif

@@ -1,4 +1,5 @@
-/* A JSON tree as YAML, through libyaml's emitter, which knows what the syntax wants quoted. */
+/* Writes a JSON tree as YAML through libyaml's emitter, which adds the quotes that the syntax
+ * requires. */
 #include <errno.h>
 #include <limits.h>
 #include <yaml.h>
@@ -13,7 +14,7 @@ static int append(void *out, unsigned char *data, size_t n)
     return buf_add(out, data, n) == 0;
 }
 
-/* Does every version of YAML take this for text when it has no quotes? Numbers, dates and times
+/* Does every version of YAML read this as a string when it is unquoted? Numbers, dates and times
  * begin with a digit, a sign or a point. */
 static bool reads_as_text(struct str s)
 {
@@ -58,7 +59,7 @@ static bool emit_word(yaml_emitter_t *y, const struct json *v)
     return buf_error(&word) == 0 && emit_scalar(y, buf_str(&word), YAML_PLAIN_SCALAR_STYLE);
 }
 
-/* The parser has bounded the tree's depth. */
+/* Recursion is safe here: the JSON parser has limited the tree's depth. */
 static bool emit_value(yaml_emitter_t *y, const struct json *v)
 {
     const bool map = v->type == JSON_OBJECT;
@@ -90,7 +91,7 @@ int json_to_yaml(const struct json *root, bool ascii, struct buf *out)
     }
     yaml_emitter_set_output(&y, append, out);
     yaml_emitter_set_unicode(&y, !ascii);
-    yaml_emitter_set_width(&y, -1); /* a value stays on its line, for grep */
+    yaml_emitter_set_width(&y, -1); /* no line folding, so that grep works */
     bool ok = yaml_stream_start_event_initialize(&ev, YAML_UTF8_ENCODING) &&
               yaml_emitter_emit(&y, &ev) &&
               yaml_document_start_event_initialize(&ev, NULL, NULL, NULL, 1) &&

@@ -20,7 +20,7 @@ const char *keyring_step_name(enum keyring_step step)
 
 /* ---- rotation ---- */
 
-/* The oldest key makes room. */
+/* Inserts a key at index `at`. If the set is full, the last (oldest) key is dropped. */
 static void insert(struct seal_keys *keys, size_t at, const uint8_t key[SEAL_KEY_BYTES])
 {
     at = at < keys->len ? at : keys->len;
@@ -78,9 +78,9 @@ void keyring_advance(struct keyring *r)
     r->step = KEYRING_STEADY;
 }
 
-/* ---- two rings ---- */
+/* ---- comparing and merging rings ---- */
 
-/* Members see the stamp in the shared table, so its hash is a keyed one. */
+/* The stamp is visible in the shared table, so it uses a keyed hash. */
 char *keyring_stamp(const struct keyring *r, char dst[KEYRING_STAMP_CAP])
 {
     uint64_t key[2];
@@ -100,7 +100,7 @@ void keyring_keep_secrets_key(struct keyring *r, const uint8_t key[SEAL_KEY_BYTE
             return;
         }
     }
-    insert(&r->secrets, 2, key); /* behind a key that is staged */
+    insert(&r->secrets, 2, key); /* index 1 may hold a staged key */
     r->version++;
 }
 
@@ -132,7 +132,7 @@ bool keyring_has_had(const struct keyring *r, struct str pin)
     return has;
 }
 
-/* ---- text ---- */
+/* ---- the file format ---- */
 
 static void keys_write(struct json_w *w, const char *name, const struct seal_keys *keys)
 {
@@ -231,7 +231,8 @@ static bool ring_read(const struct json *root, struct keyring *r)
 int keyring_file_parse(struct str text, struct keyring_file *ret, struct err *e)
 {
     AUTO_JSON struct json_doc *doc = NULL;
-    const int rc = json_parse(text.p, text.n, NULL, &doc, NULL); /* its message may quote a key */
+    /* The parser's error message is discarded, because it may quote a key. */
+    const int rc = json_parse(text.p, text.n, NULL, &doc, NULL);
 
     if (rc != 0) {
         return err_say(e, rc == -ENOMEM ? rc : -EINVAL, "the keyring is not JSON");

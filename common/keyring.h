@@ -1,15 +1,17 @@
 /*
- * keyring - the keys of a managed cluster, of which every member has a copy: the authority that
- * signs the nodes' certificates, the gossip keys, and the keys of secrets.
+ * keyring - the keys of a managed cluster (one that makes its own keys and certificates): the
+ * certificate authority that signs the nodes' certificates, the gossip keys, and the keys that
+ * encrypt secrets. Every member has a copy.
  *
- * A rotation takes three versions. Any member makes the next one when all live members have the
- * present one, and all members compute the same:
+ * A key rotation passes through three versions of the keyring. Any member makes the next version
+ * once all live members have the current one, and all members compute the same result:
  *
  *   STEADY --keyring_rotate()--> STAGED --keyring_advance()--> ACTIVE --keyring_advance()--> STEADY
- *                                the new keys are accepted     they are used     the old ones go
+ *                                new keys are accepted         new keys are used    old keys
+ * dropped
  *
- * Old keys of secrets are kept, as far as there is room: they open backups, and what a node sealed
- * while it was cut off. Pure; the structs are values, which their owners wipe.
+ * Old keys of secrets are kept, up to a limit: they decrypt backups, and secrets that a node
+ * encrypted while it was partitioned. Pure. The structs hold no pointers; wipe them after use.
  */
 #ifndef COMMON_KEYRING_H
 #define COMMON_KEYRING_H
@@ -41,47 +43,54 @@ struct keyring_authority {
 };
 
 struct keyring {
-    uint64_t version; /* from 1 */
+    uint64_t version; /* starts at 1 */
     enum keyring_step step;
-    struct seal_keys gossip, secrets; /* the first of each is in use */
-    struct seal_keys tasks; /* one key that no rotation changes: cluster_secret_derive() */
+    struct seal_keys gossip, secrets; /* the first key of each set is in use */
+    /* One key that rotations leave unchanged, for cluster_secret_derive(). */
+    struct seal_keys tasks;
     struct keyring_authority authorities[2]; /* the first signs; both are trusted */
     size_t authorities_len;
-    char former[KEYRING_FORMER_MAX][KEYRING_PIN_CAP]; /* earlier authorities, the latest first */
+    char former[KEYRING_FORMER_MAX][KEYRING_PIN_CAP]; /* pins of past authorities, newest first */
 };
 
-/* The file db/keyring, and what a member answers a node that asks for the keys. */
+/* The content of the file db/keyring, and of a member's response to a node that requests the keys.
+ */
 struct keyring_file {
     struct keyring ring;
     struct keyring_peer {
         char http[KEYRING_ADDRESS_CAP], gossip[KEYRING_ADDRESS_CAP];
-    } peers[KEYRING_PEERS_MAX]; /* where members were seen last */
+    } peers[KEYRING_PEERS_MAX]; /* last known addresses of members */
     size_t peers_len;
-    char tokens[1024]; /* lines of common/token.h from `agent init`, until the table has them */
+    /* Token lines (see common/token.h) from `agent init`, kept until the shared table has them. */
+    char tokens[1024];
 };
 
-/* Begins a rotation of a STEADY ring. authority: NULL keeps the present one. */
+/* Begins a rotation of a STEADY ring. If authority is NULL, the current authority stays. */
 void keyring_rotate(struct keyring *r, const uint8_t gossip[SEAL_KEY_BYTES],
                     const uint8_t secrets[SEAL_KEY_BYTES],
                     const struct keyring_authority *authority);
 void keyring_advance(struct keyring *r);
-/* Equal for equal rings. Of two rings, the one whose stamp is greater by strcmp() stands. */
+/* Formats a stamp that is equal for equal rings. Of two rings, the one whose stamp is greater by
+ * strcmp() wins a merge. */
 char *keyring_stamp(const struct keyring *r, char dst[KEYRING_STAMP_CAP]);
-/* Takes the other ring if that one stands. True: *r has changed. */
+/* Replaces *r with the other ring if that ring's stamp is greater. Returns true if *r has changed.
+ */
 bool keyring_merge(struct keyring *r, const struct keyring *other);
-/* Secrets may be sealed with this key. If the ring lacks it, the ring gets it, in a new version. */
+/* Makes sure that the ring can decrypt secrets sealed with this key. Adding the key makes a new
+ * version. */
 void keyring_keep_secrets_key(struct keyring *r, const uint8_t key[SEAL_KEY_BYTES]);
 /* Is or was this the pin of one of the ring's authorities? */
 bool keyring_has_had(const struct keyring *r, struct str pin);
 const char *keyring_step_name(enum keyring_step step);
 
-/* 0, or the buf's error. */
+/* Returns 0 or the buffer's error. */
 int keyring_file_write(struct buf *out, const struct keyring_file *f);
-/* -EINVAL, -EPROTONOSUPPORT (a later format), -ENOMEM. *ret is undefined after a failure. */
+/* Returns 0, -EINVAL, -EPROTONOSUPPORT (a newer format) or -ENOMEM. *ret is undefined after a
+ * failure. */
 int keyring_file_parse(struct str text, struct keyring_file *ret, struct err *e);
 
-/* A join token is an API token, a dot, and the authority's pin. -EINVAL, -EILSEQ with a sentence.
- */
+/* Splits a join token, which is an API token, a dot, and the authority's pin. Fails with a message
+ * and -EINVAL, or -EILSEQ if the token is mistyped. */
 int keyring_join_token_split(struct str text, struct str *ret_token, struct str *ret_pin,
                              struct err *e);
 bool keyring_is_pin(struct str text);

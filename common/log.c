@@ -46,7 +46,7 @@ bool log_enabled(enum log_level level)
     return (int)level <= atomic_load_explicit(&log_state.level, memory_order_relaxed);
 }
 
-/* A line under construction; has room for the worst case, so nothing is checked but that. */
+/* A log line being built. The buffer fits the worst case; line_adds() truncates as a safeguard. */
 struct line {
     char text[LOG_LINE_MAX];
     size_t n;
@@ -62,7 +62,8 @@ static void line_adds(struct line *l, const char *s)
     l->n += n;
 }
 
-/* No control character, no C1 control, no malformed UTF-8 reaches a terminal or a log shipper. */
+/* Escapes control characters, C1 controls and malformed UTF-8, so that none reaches a terminal or a
+ * log shipper. */
 static void line_add_escaped(struct line *l, const char *s, bool json)
 {
     struct str rest = str_of(s);

@@ -6,7 +6,7 @@
 #include "common/insist.h"
 #include "common/mem.h"
 
-enum { MAP_FIRST = 16 }; /* slots; always a power of two, at most 3/4 of them used */
+enum { MAP_FIRST = 16 }; /* initial slots; always a power of two, at most 3/4 in use */
 
 static inline uint64_t sip_rotl(uint64_t v, unsigned by)
 {
@@ -70,7 +70,7 @@ void map_release(struct map *m)
     map_init(m, m->max, m->k0, m->k1);
 }
 
-/* The slot of key, or the free one where it would go. cap is not 0. */
+/* Returns the slot of key, or the free slot where it would go. m->cap must not be 0. */
 static size_t map_slot(const struct map *m, struct str key, uint64_t hash)
 {
     size_t mask = m->cap - 1;
@@ -142,7 +142,8 @@ void *map_remove(struct map *m, struct str key)
     if (value == NULL) {
         return NULL;
     }
-    /* Close the gap: every later entry of the cluster that may live at the gap moves there. */
+    /* Backward-shift deletion: move each later entry of the probe sequence into the gap if its hash
+     * allows that. */
     for (size_t i = (gap + 1) & mask; m->entries[i].value != NULL; i = (i + 1) & mask) {
         size_t home = (size_t)m->entries[i].hash & mask;
         if (((i - home) & mask) >= ((i - gap) & mask)) {

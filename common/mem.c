@@ -5,7 +5,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* Faults for tests. Atomic, because pool threads allocate while a test has a fault armed. */
+/* Fault injection for tests. Atomic, because pool threads allocate while a test has a fault armed.
+ */
 static struct {
     _Atomic bool armed;
     _Atomic bool forever;

@@ -40,7 +40,8 @@ static uint64_t fail(struct cur *c)
     return 0;
 }
 
-/* A count of things that take at least `each` bytes. */
+/* Returns n if the remaining input can hold n items of at least `each` bytes. Otherwise fails the
+ * cursor. */
 static uint32_t counted(struct cur *c, uint32_t n, size_t each)
 {
     return !cur_ok(c) || n > cur_left(c) / each ? (uint32_t)fail(c) : n;
@@ -70,7 +71,7 @@ static uint32_t take_array(struct cur *c)
     return t == ARRAY32 ? counted(c, cur_be32(c), 1) : (uint32_t)fail(c);
 }
 
-/* The value, or UINT64_MAX for what is not an integer that is not negative. */
+/* Reads a non-negative integer. Returns UINT64_MAX for any other value. */
 static uint64_t uint_of(struct cur *c)
 {
     uint8_t t = cur_u8(c);
@@ -123,7 +124,7 @@ bool msgpack_bool(struct cur *c)
     return t == TRUE_ && cur_ok(c);
 }
 
-/* Length of text or bytes whose first byte is t. False: it is something else. */
+/* Reads the length of the text or bytes whose type byte is t. Returns false for any other type. */
 static bool bytes_len(struct cur *c, uint8_t t, uint32_t *ret)
 {
     if ((t & 0xE0) == 0xA0) {
@@ -178,7 +179,8 @@ struct str msgpack_bytes_or_array(struct cur *c, uint8_t *scratch, size_t cap)
     return (struct str){ (const char *)scratch, cur_ok(c) ? n : 0 };
 }
 
-/* Bytes of a value that has no parts, without its first one; or -1. */
+/* Returns the number of bytes that follow the type byte t of a fixed-size value, or -1 for other
+ * types. */
 static int plain_len(uint8_t t)
 {
     if (t < 0x80 || t >= 0xE0) {
@@ -204,12 +206,13 @@ static int plain_len(uint8_t t)
     case FLOAT64:
         return 8;
     default:
-        /* one byte of type, then 1, 2, 4, 8 or 16 */
+        /* fixext: an extension type byte, then 1, 2, 4, 8 or 16 bytes of data */
         return t >= FIXEXT1 && t <= FIXEXT16 ? 1 + (1 << (t - FIXEXT1)) : -1;
     }
 }
 
-/* Values in what begins with t (its first byte is still to be read); 0 when it is none. */
+/* Reads the header of the map or array whose type byte t is next in the input. Returns the number
+ * of values in it, or 0 on failure. */
 static uint64_t parts(struct cur *c, uint8_t t)
 {
     if ((t & 0xF0) == 0x80 || t == MAP16 || t == MAP32) {

@@ -1,4 +1,6 @@
 /*
+ * The states of the multipart parser. A "mark" is the delimiter: CR LF, "--" and the boundary.
+ *
  *   PREAMBLE ─ mark ─> MARKED ─ CR LF ─> HEAD ─ empty line ─> CONTENT ─ mark ─> MARKED
  *                        └─ '-' ─> DASH ─ '-' ─> OVER
  */
@@ -9,7 +11,8 @@
 
 enum { PREAMBLE, MARKED, DASH, HEAD, CONTENT, OVER };
 
-/* The value of a header's parameter: ; key=value or ; key="value". p is NULL without one. */
+/* Returns the value of a header's parameter: ; key=value or ; key="value". The slice's p is NULL if
+ * the parameter is absent. */
 static struct str parameter(struct str rest, const char *name)
 {
     for (ptrdiff_t at = str_find(rest, ';'); at >= 0; at = str_find(rest, ';')) {
@@ -49,7 +52,7 @@ int multipart_init(struct multipart *f, struct str content_type, unsigned parts_
     memset(f, 0, sizeof *f);
     f->mark_len = (size_t)snprintf(f->mark, sizeof f->mark, "\r\n--%.*s", STR_ARG(boundary));
     f->parts_max = parts_max;
-    f->from = f->matched = 2; /* the first mark needs no line before it */
+    f->from = f->matched = 2; /* the first delimiter needs no CR LF before it */
     return 0;
 }
 
@@ -60,8 +63,8 @@ static char take(struct str *in)
     return c;
 }
 
-/* Bytes that are no part of a mark; none when it is a mark so far. A mark has CR and LF only at its
- * front, so no other mark can begin inside what was held back. */
+/* Returns the next bytes that are not part of a delimiter; empty while the input still matches one.
+ * A delimiter has CR and LF only at its start, so no other can begin inside the bytes held back. */
 static struct str read_content(struct multipart *f, struct str *in)
 {
     if (f->matched == 0) {
@@ -91,7 +94,7 @@ static struct str read_content(struct multipart *f, struct str *in)
     return STR("");
 }
 
-/* A line of the head is whole. */
+/* Handles a complete line of a part's head. */
 static int read_line(struct multipart *f, struct err *e)
 {
     const struct str line = str_trim((struct str){ f->line, f->line_len });
@@ -108,7 +111,7 @@ static int read_line(struct multipart *f, struct err *e)
     }
     if (line.n == 0) {
         f->state = CONTENT;
-        f->from = f->matched = 2; /* a part without content: the mark follows at once */
+        f->from = f->matched = 2; /* in an empty part the delimiter follows at once */
         return MULTIPART_PART;
     }
     if (colon > 0 && str_ieqs(str_slice(line, 0, (size_t)colon), "Content-Disposition")) {

@@ -1,6 +1,6 @@
 /*
- * multipart - a body of the type multipart/form-data (RFC 7578), read as it comes. Pure; it holds
- * one line of a part's head and nothing of its content. Lines may end with CR LF or with LF.
+ * multipart - a streaming parser for multipart/form-data (RFC 7578). Pure. It buffers one line of a
+ * part's head and none of the part's content. Lines may end with CR LF or with LF.
  *
  *   --x
  *   Content-Disposition: form-data; name="data"      MULTIPART_PART "data"
@@ -21,27 +21,29 @@ enum {
 
 enum multipart_event { MULTIPART_MORE, MULTIPART_PART, MULTIPART_BYTES, MULTIPART_END };
 
-/* Embedded in its owner; it owns no memory. */
+/* The parser's state. Embed it in another struct; it allocates no memory. */
 struct multipart {
     unsigned state;
     unsigned parts, parts_max;
-    bool is_file;                              /* the latest PART has a file name */
-    char mark[4 + MULTIPART_BOUNDARY_MAX + 1]; /* CR LF "--" and the boundary */
+    bool is_file;                              /* the current part has a file name */
+    char mark[4 + MULTIPART_BOUNDARY_MAX + 1]; /* the delimiter: CR LF, "--" and the boundary */
     size_t mark_len;
-    size_t from, matched; /* these bytes of the mark have come, and are held back */
+    size_t from, matched; /* mark[from, matched) has arrived and is held back */
     size_t head_len;
     size_t line_len;
     char line[MULTIPART_HEAD_MAX];
     char name[MULTIPART_HEAD_MAX];
 };
 
-/* -ENOTSUP: the type is another one. -EINVAL: it names no boundary that can be. */
+/* Returns 0, -ENOTSUP for another content type, or -EINVAL if the boundary is missing or invalid.
+ */
 int multipart_init(struct multipart *f, struct str content_type, unsigned parts_max, struct err *e);
-/* Takes bytes off *in up to the next event, which it returns; MORE: all are taken. *ret is the name
- * of a PART ("" when it has none) or the BYTES, valid until the next call. END comes
- * once, and what follows it is dropped. -EBADMSG, after which nothing more may be fed. */
+/* Consumes bytes from *in up to the next event, and returns that event; MULTIPART_MORE means that
+ * all input was consumed. *ret is the name of a PART ("" if it has none) or the BYTES, valid until
+ * the next call. END comes once, and later input is dropped. After -EBADMSG nothing more may be
+ * fed. */
 int multipart_feed(struct multipart *f, struct str *in, struct str *ret, struct err *e);
-/* Has END come? */
+/* Has the closing delimiter (MULTIPART_END) been seen? */
 bool multipart_is_whole(const struct multipart *f);
 
 #endif

@@ -18,7 +18,7 @@ void netlink_init(struct netlink *n, struct buf *out, uint32_t seq)
     *n = (struct netlink){ .out = out, .seq = seq };
 }
 
-/* A length that is known only now. */
+/* Fills in a length field that was not known when its header was appended. */
 static void patch(struct netlink *n, size_t at, const void *p, size_t len)
 {
     if (buf_error(n->out) == 0) {

@@ -7,7 +7,7 @@
 #include "common/egress.h"
 #include "common/http1.h"
 
-/* Takes ":PORT" and an IPv6 address's brackets off. *ret_port is 0 without a port. */
+/* Strips ":PORT" and an IPv6 address's brackets from *text. *ret_port is 0 if there is no port. */
 static bool split_port(struct str *text, uint64_t *ret_port)
 {
     const bool has_brackets = str_starts(*text, "[");
@@ -30,7 +30,7 @@ static bool split_port(struct str *text, uint64_t *ret_port)
     return true;
 }
 
-/* EGRESS_IP4, EGRESS_IP6, or EGRESS_NAME for any other text. */
+/* Classifies a host as EGRESS_IP4, EGRESS_IP6, or EGRESS_NAME for any other text. */
 static uint8_t kind_of(struct str host, uint8_t ip[16])
 {
     return egress_ip4_parse(host, ip) == 0   ? EGRESS_IP4

@@ -9,7 +9,7 @@ bool pq_is_before(const struct pq_node *a, const struct pq_node *b)
     return a->key != b->key ? a->key < b->key : a->tie < b->tie;
 }
 
-/* Both are roots without siblings; either may be NULL. */
+/* Merges two heaps. Both arguments are roots without siblings; either may be NULL. */
 static struct pq_node *meld(struct pq_node *a, struct pq_node *b)
 {
     if (a == NULL || b == NULL) {
@@ -29,7 +29,8 @@ static struct pq_node *meld(struct pq_node *a, struct pq_node *b)
     return a;
 }
 
-/* The children of a removed node, joined in pairs from the left, then from the right. */
+/* Merges the children of a removed node into one heap: first in pairs from the left, then the pairs
+ * from the right. */
 static struct pq_node *meld_children(struct pq_node *first)
 {
     struct pq_node *pairs = NULL; /* linked by next, the last pair first */

@@ -1,7 +1,7 @@
 /*
- * pq - a priority queue that needs no memory: a pairing heap whose nodes live in the elements, so
- * no operation can fail. All zero is an empty queue, and a node that is in none. heap.h is faster
- * where adding may fail.
+ * pq - an intrusive priority queue (a pairing heap). Its nodes live in the elements, so it never
+ * allocates and no operation can fail. A zeroed queue is empty, and a zeroed node is in no queue.
+ * heap.h is faster, if the caller can handle a failed insertion.
  */
 #ifndef COMMON_PQ_H
 #define COMMON_PQ_H
@@ -11,10 +11,11 @@
 
 struct pq_node {
     struct pq_node *child;
-    struct pq_node *next; /* sibling */
-    struct pq_node *prev; /* sibling, or parent of the first child; NULL: root or in no queue */
+    struct pq_node *next; /* next sibling */
+    /* previous sibling, or a first child's parent; NULL: root or not queued */
+    struct pq_node *prev;
     uint64_t key;
-    uint64_t tie; /* unique among the elements: the order is total */
+    uint64_t tie; /* breaks ties between equal keys; must be unique */
     bool in;
 };
 
@@ -23,8 +24,8 @@ struct pq {
 };
 
 bool pq_is_before(const struct pq_node *a, const struct pq_node *b);
-void pq_add(struct pq *q, struct pq_node *n);    /* key and tie are set */
-void pq_remove(struct pq *q, struct pq_node *n); /* nothing happens when it is not in */
+void pq_add(struct pq *q, struct pq_node *n);    /* set n->key and n->tie first */
+void pq_remove(struct pq *q, struct pq_node *n); /* does nothing if n is not queued */
 void pq_move_all(struct pq *to, struct pq *from);
 
 #endif

@@ -8,7 +8,7 @@
 #define COMMON_PROTOCOL_H
 
 enum protocol_level {
-    PROTOCOL_0_2 = 0, /* and all releases before it */
+    PROTOCOL_0_2 = 0, /* release 0.2 and all earlier releases */
     PROTOCOL_0_3 = 1,
     PROTOCOL_0_4 = 2,
 

@@ -1,8 +1,8 @@
 /*
- * rendezvous - who of the living looks after a key: highest random weight (Thaler and Ravishankar,
- * 1998). Every node that knows the same members picks the same ones in the same order, and when a
- * member goes only its keys move. The weights are the same in every version: they are part of what
- * nodes agree on.
+ * rendezvous - rendezvous hashing (highest random weight; Thaler and Ravishankar, 1998): chooses
+ * which live members are responsible for a key. Nodes that know the same members pick the same
+ * members in the same order, and when a member leaves only its keys move. The weight function must
+ * never change, because nodes of different releases have to agree on it.
  */
 #ifndef COMMON_RENDEZVOUS_H
 #define COMMON_RENDEZVOUS_H
@@ -12,12 +12,13 @@
 
 #include "common/str.h"
 
-/* The key's hash; unkeyed on purpose. */
+/* Hashes a key. The seed is fixed on purpose: all nodes must get the same hash. */
 uint64_t rendezvous_key(struct str key);
-/* How strongly a node is drawn to a key; ties are broken by the smaller id. */
+/* Returns a node's weight for a key. The highest weight wins, and the smaller node id breaks ties.
+ */
 uint64_t rendezvous_weight(uint64_t key, uint32_t node);
-/* The first `want` of the n nodes in the key's order, into ret (room for want). Returns how many:
- * the smaller of both. Time grows with n * want: want is small. nodes hold no id twice. */
+/* Stores the `want` nodes with the highest weights in ret, best first, and returns min(n, want).
+ * Takes time n * want, so keep want small. The ids in nodes must be distinct. */
 size_t rendezvous_pick(uint64_t key, const uint32_t *nodes, size_t n, uint32_t *ret, size_t want);
 
 #endif

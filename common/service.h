@@ -1,6 +1,6 @@
 /*
- * service - a line of [services] in agent.conf: a TCP server that the operator offers to jobs, on
- * their own loopback. Pure.
+ * service - parses a line of [services] in agent.conf: a TCP server that the operator offers to
+ * jobs, which reach it on their own loopback interface. Pure.
  *
  *   postgres = 127.0.0.1:5432, port=15432, jobs=backup-*
  */
@@ -16,24 +16,25 @@
 
 enum { SERVICE_COUNT_MAX = 32 };
 
-/* The texts point into the line. */
+/* A parsed line. The slices point into the line's text. */
 struct service {
     struct str name;
-    struct str jobs; /* patterns for str_matches(); empty: all jobs, and one-offs */
+    struct str jobs; /* patterns for str_matches(); empty: all jobs, and one-off runs */
     bool is_ip6;
-    uint8_t addr[16]; /* where the node connects to */
+    uint8_t addr[16]; /* the server's address, to which the node connects */
     uint16_t port;
-    uint16_t run_port; /* where a run finds the service, at 127.0.0.1 */
+    uint16_t run_port; /* the port on the run's own 127.0.0.1 */
 };
 
-/* Takes the next valid line from `lines`, which are as the settings keep them. False: none is left.
- */
+/* Consumes and parses the next valid line of `lines`, which is in the settings' "name=value" form.
+ * Returns false if none is left. */
 bool service_next(struct str *lines, struct service *ret);
-/* The service of this name, if the job ("": a one-off) may use it. -ENOENT, -EPERM. */
+/* Finds the service with this name for a job ("" for a one-off run). Returns -ENOENT if there is
+ * none, or -EPERM if the job may not use it. */
 int service_find(const char *lines, struct str name, const char *job, struct service *ret,
                  struct err *e);
-/* Checks each line, that no two services have the same run_port, and that none leads to one of
- * own_ports, which are the agent's. -EINVAL. */
+/* Checks that each line is valid, that no two services have the same run_port, and that no service
+ * points at own_ports, the agent's own ports. Returns 0 or -EINVAL. */
 int service_check_all(const char *lines, const uint16_t *own_ports, size_t own_len, struct err *e);
 
 #endif

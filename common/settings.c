@@ -64,7 +64,7 @@ bool settings_addr_is_loopback(const char *addr)
            (str_starts(s, "127.") && all_in(s, "0123456789."));
 }
 
-/* --- what holds between keys --- */
+/* --- checks that involve several keys --- */
 
 static int check_node(const struct settings_node *n, struct err *e)
 {
@@ -123,7 +123,7 @@ static bool given(const char *text)
     return text[0] != '\0';
 }
 
-/* Nobody opens a machine to the network by accident. */
+/* Refuses settings that would expose the machine to the network by accident. */
 static int check_exposure(const struct settings *s, struct err *e)
 {
     const struct settings_http *h = &s->http;
@@ -182,7 +182,7 @@ static int check_limits(const struct settings *s, struct err *e)
     if (b->memory_max != 0 && b->memory > b->memory_max) {
         return err_say(e, -EINVAL, "sandbox.memory is larger than sandbox.memory_max");
     }
-    /* Ids are 32 bits, the last one means "nobody". */
+    /* User ids have 32 bits, and the highest value is reserved. */
     if (s->node.slots > (UINT32_MAX - b->uid_base) / 65536) {
         return err_say(e, -EINVAL,
                        "sandbox.uid_base leaves no room for node.slots times 65536 ids");
@@ -190,7 +190,7 @@ static int check_limits(const struct settings *s, struct err *e)
     return 0;
 }
 
-/* The URL is not quoted: people write passwords into it. */
+/* The messages do not quote the URL, because users put passwords into it. */
 static int check_mqtt(const struct settings_mqtt *m, struct err *e)
 {
     struct str url = str_of(m->url);
@@ -348,9 +348,10 @@ int settings_parse_files(const struct settings_file *files, size_t files_len,
     return r;
 }
 
-/* --- obstacles --- */
+/* --- obstacles: valid settings that keep nodes from working together --- */
 
-/* Only literal addresses count: a name may stand for this machine. */
+/* Does gossip.join list another machine? Only literal addresses count, because a name may resolve
+ * to this machine. */
 static bool joins_another_machine(const struct settings_gossip *g)
 {
     struct str rest = str_of(g->join);
@@ -468,7 +469,8 @@ int settings_reload(struct settings *s, const struct settings *next, size_t *ret
             buf_addf(kept, "%s%s.%s", kept->len != 0 ? ", " : "", k->section, k->key);
         }
     }
-    /* Both were right, but old listen addresses with new credentials may not be. */
+    /* The old and new settings are each valid, but their mix (old listen addresses with new
+     * credentials) may not be. */
     int r = settings_check(mixed, e);
     if (r == 0) {
         *s = *mixed;

@@ -1,4 +1,5 @@
-/* The places of gossip.join and cluster.join, and what cluster.managed means for other settings. */
+/* Parses the entries ("places") of gossip.join and cluster.join, and applies cluster.managed to the
+ * other settings. */
 #include "common/settings_join.h"
 
 #include <errno.h>

@@ -16,7 +16,7 @@
     .size = sizeof(((struct settings *)NULL)->section_.member_)
 /* NOLINTEND(bugprone-macro-parentheses) */
 
-/* The values of the enums in settings.h, and of log.h's. */
+/* The names of the enum values in settings.h and log.h, in the same order. */
 static const char *const networks[] = { "none", "host", "nat", NULL };
 static const char *const demands[] = { "required", "optional", NULL };
 static const char *const profiles[] = { "lan", "wan", "local", NULL };

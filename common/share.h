@@ -1,9 +1,10 @@
 /*
- * share - the one rule by which prefixes divide a pool: a prefix may take more while it holds less
- * than what is still free. One prefix alone gets about half, and the next one half of the rest. A
- * sixteenth of each pool is for callers without a prefix, who may also take all that is free.
+ * share - the rule by which callers divide a limited resource, called a pool: callers are grouped
+ * by their token's name prefix, and a prefix may take more while it holds less than what is free.
+ * So one prefix alone gets about half, and the next gets half of the rest. A sixteenth of each pool
+ * is reserved for callers without a prefix, who may also take everything that is free.
  *
- * Pure. A pool is all zero at first, and allocates nothing.
+ * Pure. A zeroed pool is empty, and a pool allocates nothing.
  */
 #ifndef COMMON_SHARE_H
 #define COMMON_SHARE_H
@@ -13,9 +14,10 @@
 
 #include "common/list.h"
 
-/* used: by all callers; held: by this prefix. With held = used, true spares counting. */
+/* May a prefix take `more`? `used` is the total of all callers, and `held` that of this prefix. If
+ * held = used gives true, the caller need not compute the real `held`. */
 bool share_admits(uint64_t capacity, uint64_t used, uint64_t held, uint64_t more);
-/* How much the prefix may still take by that rule, if nobody else takes any. */
+/* Returns how much the prefix may still take, provided that no other caller takes any. */
 uint64_t share_left(uint64_t capacity, uint64_t used, uint64_t held);
 
 struct share_pool {
@@ -23,7 +25,7 @@ struct share_pool {
     uint64_t used;
 };
 
-/* A member of whatever holds a part of the pool; all zero while it holds nothing. */
+/* One holder's part of the pool. Embed it in the holder; a zeroed claim holds nothing. */
 struct share_claim {
     struct list link;
     struct share_pool *pool;
@@ -31,11 +33,12 @@ struct share_claim {
     uint64_t amount;
 };
 
-/* False: refused. prefix ("": none) has to stay valid until share_give(). */
+/* Claims an amount for a prefix ("" for none). Returns false if it is refused. The prefix string
+ * must stay valid until share_give(). */
 bool share_take(struct share_pool *pool, uint64_t capacity, struct share_claim *claim,
                 const char *prefix, uint64_t amount);
-/* Another claim takes this one's place. prefix: the same text, in memory of the new holder. */
+/* Transfers a claim from `from` to `to`. prefix is the same text, in the new holder's memory. */
 void share_move(struct share_claim *from, struct share_claim *to, const char *prefix);
-void share_give(struct share_claim *claim); /* one that holds nothing is fine */
+void share_give(struct share_claim *claim); /* releases the claim; an empty claim is fine */
 
 #endif

@@ -229,7 +229,7 @@ int str_hex_u64(struct str s, uint64_t *ret)
 
 enum { FRACTION_DIGITS = 6, FRACTION_ONE = 1000000 };
 
-/* Takes "12" or "12.5" off the front; the fraction is in millionths. */
+/* Consumes "12" or "12.5" from the front of s. The fraction is returned in millionths. */
 static int take_decimal(struct str *s, uint64_t *ret_whole, uint64_t *ret_millionths)
 {
     size_t n = 0;
@@ -258,7 +258,7 @@ static int take_decimal(struct str *s, uint64_t *ret_whole, uint64_t *ret_millio
     return 0;
 }
 
-/* (whole + millionths / 10^6) * unit, cut to an integer. unit is at most 2^43. */
+/* Computes (whole + millionths / 10^6) * unit, rounded down. unit is at most 2^43. */
 static int scale_decimal(uint64_t whole, uint64_t millionths, uint64_t unit, uint64_t *ret)
 {
     if (whole > UINT64_MAX / unit) {
@@ -312,7 +312,7 @@ int str_size(struct str s, uint64_t *ret_bytes)
     }
     for (size_t i = 0; i < ARRAY_LEN(units); i++) {
         if (str_ieqs(s, units[i].suffix)) {
-            /* Part of a byte means nothing. */
+            /* A fraction of a byte is invalid. */
             return units[i].unit == 1 && millionths != 0
                        ? -EINVAL
                        : scale_decimal(whole, millionths, units[i].unit, ret_bytes);
@@ -322,7 +322,7 @@ int str_size(struct str s, uint64_t *ret_bytes)
 }
 
 static const struct {
-    const char *plain; /* NULL: release 0.2 had no weeks */
+    const char *plain; /* the spelling that release 0.2 reads; NULL: it has no such unit */
     const char *names;
     uint64_t ms;
 } duration_units[] = {
@@ -334,12 +334,13 @@ static const struct {
     { "ms", "ms msec msecs millisecond milliseconds", 1 },
 };
 
-/* The place in the table of the word that s begins with, from `next` on; ARRAY_LEN: it has none. */
+/* Returns the index of word in duration_units, searching from `next`, or ARRAY_LEN(duration_units)
+ * if it is not found. */
 static size_t duration_unit(struct str word, size_t next)
 {
     char low[16];
     INSIST(word.n == 0 || word.p != NULL);
-    if (word.n >= sizeof low || str_eqs(word, "M")) { /* a month? */
+    if (word.n >= sizeof low || str_eqs(word, "M")) { /* "M" might mean months */
         return ARRAY_LEN(duration_units);
     }
     for (size_t i = 0; i < word.n; i++) {
@@ -352,7 +353,7 @@ static size_t duration_unit(struct str word, size_t next)
     return next;
 }
 
-/* Takes the blanks off the front; were there any? */
+/* Skips leading blanks. Returns true if there were any. */
 static bool skip_blanks(struct str *s)
 {
     size_t n = 0;
@@ -424,7 +425,7 @@ char *str_put_duration(char *dst, size_t cap, uint64_t ms)
         uint64_t ms;
         const char *unit;
     } units[] = { { 86400000, "d" }, { 3600000, "h" }, { 60000, "m" }, { 1000, "s" }, { 1, "ms" } };
-    size_t i = ms == 0 ? 3 : 0; /* "0s" */
+    size_t i = ms == 0 ? 3 : 0; /* zero is written as "0s" */
     while (ms % units[i].ms != 0) {
         i++;
     }
@@ -487,14 +488,14 @@ int str_unhex(struct str s, void *dst, size_t n)
     return 0;
 }
 
-/* --- for people --- */
+/* --- formatting for display --- */
 
 char *str_fmt_size(char *dst, size_t cap, uint64_t bytes)
 {
     static const char *const units[] = { "B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB" };
     size_t u = 0;
     uint64_t v = bytes;
-    uint64_t below = 0; /* what was cut off, in 1024ths of the unit */
+    uint64_t below = 0; /* the remainder, in 1024ths of the unit */
     while (v >= 1024) {
         below = v % 1024;
         v /= 1024;
@@ -537,7 +538,8 @@ char *str_fmt_duration(char *dst, size_t cap, uint64_t us)
 
 /* --- text --- */
 
-/* Length of the well-formed sequence at p (n > 0 bytes are there), or 0: Unicode's table 3-7. */
+/* Returns the length of the well-formed UTF-8 sequence at p (Unicode table 3-7), or 0. n must be at
+ * least 1. */
 static size_t utf8_sequence(const unsigned char *p, size_t n)
 {
     unsigned char c = p[0];
@@ -664,7 +666,7 @@ static bool matches(struct str s, struct str pattern)
 {
     size_t at = 0;
     size_t i = 0;
-    size_t behind_star = 0; /* 0: no star so far */
+    size_t behind_star = 0; /* pattern index after the last '*'; 0: none so far */
     size_t star_took = 0;
 
     while (i < s.n) {

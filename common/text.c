@@ -12,7 +12,7 @@ bool text_is_utf16(struct str s)
     return str_starts(s, "\xff\xfe") || str_starts(s, "\xfe\xff");
 }
 
-/* A code point of at least 0x80, or a character of ASCII. */
+/* Appends the code point c as UTF-8. */
 static void put(struct buf *out, uint32_t c)
 {
     if (c < 0x80) {

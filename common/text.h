@@ -1,6 +1,6 @@
 /*
- * text - files as editors save them: Notepad and Excel put a byte-order mark before UTF-8, and what
- * Windows PowerShell redirects into a file is UTF-16.
+ * text - handles the encodings that editors produce. Notepad and Excel put a byte-order mark before
+ * UTF-8, and Windows PowerShell writes UTF-16 when it redirects output to a file.
  */
 #ifndef COMMON_TEXT_H
 #define COMMON_TEXT_H
@@ -11,12 +11,12 @@
 #include "common/err.h"
 #include "common/str.h"
 
-/* s without the byte-order mark of UTF-8, if it begins with one. */
+/* Returns s without its UTF-8 byte-order mark, if it begins with one. */
 struct str text_unmarked(struct str s);
-/* Does it begin with a byte-order mark of UTF-16? */
+/* Does s begin with a UTF-16 byte-order mark? */
 bool text_is_utf16(struct str s);
-/* Appends it in UTF-8 without a mark; what is neither kind of UTF-16 is appended as it is. -EINVAL:
- * half a character. -ENOMEM, -ENOBUFS. */
+/* Appends s as UTF-8 without a byte-order mark. Text that is not UTF-16 is otherwise copied
+ * unchanged. Returns 0, -EINVAL for an incomplete UTF-16 character, -ENOMEM or -ENOBUFS. */
 int text_to_utf8(struct str s, struct buf *out, struct err *e);
 
 #endif

@@ -17,7 +17,7 @@ static const char mark[] = "agt_";
 enum { MARK_LEN = 4, BODY_LEN = 52, CHECK_LEN = 4, CHECKED_LEN = MARK_LEN + BODY_LEN };
 static const char letters[] = "abcdefghijklmnopqrstuvwxyz234567";
 
-/* Could there be a secret in it? Then it is not for messages. */
+/* Does s contain "agt_"? Then it may hold a token and must not appear in messages. */
 static bool has_mark(struct str s)
 {
     return s.n >= MARK_LEN && memmem(s.p, s.n, mark, MARK_LEN) != NULL;
@@ -25,7 +25,8 @@ static bool has_mark(struct str s)
 
 /* --- text --- */
 
-/* The 20 bits that stand at a token's end. They follow from the rest, so they tell nothing. */
+/* Computes the 20-bit checksum at the end of a token. It is derived from the rest, so it reveals
+ * nothing more. */
 static int check_of(const char *p, char ret[CHECK_LEN])
 {
     struct digest d;
@@ -47,7 +48,7 @@ char *token_format(const uint8_t secret[TOKEN_SECRET_BYTES], char dst[TOKEN_TEXT
     memcpy(dst, mark, MARK_LEN);
     for (size_t i = 0; i < BODY_LEN; i++) {
         if (have < 5) {
-            /* Behind the last byte come four zero bits. */
+            /* Four zero bits pad the last byte. */
             bits = (bits << 8) | (at < TOKEN_SECRET_BYTES ? secret[at] : 0);
             at++;
             have += 8;
@@ -181,7 +182,7 @@ static bool made_of(struct str s, const char *more)
 
 bool token_name_ok(struct str name)
 {
-    /* Names get into logs: a token that was put in a name's place must not. */
+    /* Names appear in logs, so refuse a token that was pasted in place of a name. */
     return name.n > 0 && name.n < TOKEN_NAME_CAP && is_word(name.p[0]) && made_of(name, "._@-") &&
            !has_mark(name);
 }
@@ -245,7 +246,7 @@ bool token_expired(const struct token *t, int64_t now_us)
     return t->expires_us != 0 && now_us >= t->expires_us;
 }
 
-/* The next word of a line; false at its end. */
+/* Consumes the next word of a line. Returns false at the end of the line. */
 static bool word_next(struct str *rest, struct str *ret)
 {
     *rest = str_trim(*rest);
@@ -296,7 +297,7 @@ static int take_option(struct str word, struct token *t, bool *hashed, struct er
         *hashed = true;
         return 0;
     }
-    /* The word is not shown: somebody may have put the token itself here. */
+    /* The message does not quote the word, because it may be the token itself. */
     return err_say(e, -EINVAL,
                    "a word that is not prefix=, tenant=, expires=, created=, by= or sha256:, or "
                    "is there twice");

@@ -1,20 +1,20 @@
 /*
- * token - API tokens: their text, the file that holds their hashes, and what each one may do.
+ * token - API tokens: their text, the file that holds their hashes, and their permissions.
  *
- * Pure. A token is "agt_", 52 characters of base 32 (a-z, 2-7) that hold 32 random bytes, and 4
- * characters that check the rest, so that a mistyped one is told apart from an unknown one. A node
- * keeps only the SHA-256 of the whole text: with 256 random bits no slower hash is needed.
+ * Pure. A token is "agt_", 52 characters of base 32 (a-z, 2-7) that hold 32 random bytes, and a
+ * checksum of 4 characters, which distinguishes a mistyped token from an unknown one. A node keeps
+ * only the SHA-256 of the whole text: with 256 random bits no slower hash is needed.
  *
- * The file (auth.tokens_file), one token per line, '#' begins a comment line:
+ * The file (auth.tokens_file) has one token per line; '#' begins a comment line:
  *
  *   NAME SCOPE,... [prefix=PREFIX | tenant=PREFIX] [expires=2027-01-31T00:00:00Z] [created=TIME]
  *   [by=NAME] sha256:HEX
  *
- * A release that knows no tenants cannot read a line with tenant=, and so gives that token nothing.
+ * A release without tenants cannot parse a line with tenant=, and so grants that token nothing.
  *
- * The cluster's own tokens are rows of the shared table: one such line each, by NAME.
+ * The cluster's own tokens are rows of the shared table: one such line each, keyed by NAME.
  *
- * Secrets on the caller's stack are the caller's to wipe (mem_wipe()).
+ * The caller must wipe secrets from its own stack (mem_wipe()).
  */
 #ifndef COMMON_TOKEN_H
 #define COMMON_TOKEN_H
@@ -34,87 +34,92 @@ enum {
     TOKEN_TEXT_CAP = TOKEN_TEXT_LEN + 1,
     TOKEN_NAME_CAP = 65,
     TOKEN_PREFIX_CAP = 129,
-    TOKEN_TENANT_MAX = 62, /* bytes of a tenant's prefix */
+    TOKEN_TENANT_MAX = 62, /* longest prefix of a tenant, in bytes */
     TOKEN_ENTRIES_MAX = 4096,
     TOKEN_FILE_MAX = 1024 * 1024,
 };
 
-/* admin has them all. */
+/* What a token may do. TOKEN_ADMIN implies all other scopes. */
 enum token_scope {
     TOKEN_READ = 1,   /* see jobs, runs, outputs, logs, nodes, metrics; pull images */
     TOKEN_SUBMIT = 2, /* start, cancel and retry runs */
     TOKEN_APPLY = 4,  /* create, change and delete jobs */
     TOKEN_PUSH = 8,   /* push, pull and delete images */
-    TOKEN_ADMIN = 16, /* all that, and drain and prune */
+    TOKEN_ADMIN = 16, /* everything, including drain and prune */
     TOKEN_JOIN = 32,  /* get a managed cluster's keys, and so become a node */
-    TOKEN_CALL = 64,  /* only start registered jobs; submit has it too */
+    TOKEN_CALL = 64,  /* only start registered jobs; TOKEN_SUBMIT allows this too */
     TOKEN_ALL = 127,
 };
 
-/* A value. */
+/* One token's entry. It holds no pointers and may be copied. */
 struct token {
     char name[TOKEN_NAME_CAP];
-    char prefix[TOKEN_PREFIX_CAP]; /* "": every job and repository */
+    char prefix[TOKEN_PREFIX_CAP]; /* limits the job and repository names; "": no limit */
     unsigned scopes;               /* enum token_scope */
     int64_t expires_us;            /* microseconds since 1970; 0: never */
     int64_t created_us;            /* 0: not known */
-    char by[TOKEN_NAME_CAP];       /* whose token made it; "": not known */
+    char by[TOKEN_NAME_CAP];       /* name of the token that created this one; "": unknown */
     uint8_t hash[TOKEN_HASH_BYTES];
-    bool tenant; /* the prefix is a tenant's (agent/api/api_tenant.h) */
+    bool tenant; /* the prefix names a tenant (see agent/api/api_tenant.h) */
 };
 
 /* -- text -- */
 
-/* The text of a token out of 32 random bytes. Returns dst. -ENOMEM can not be told: a token without
- * its check is "". */
+/* Formats 32 random bytes as a token and returns dst. If the checksum cannot be computed (out of
+ * memory), dst is "". */
 char *token_format(const uint8_t secret[TOKEN_SECRET_BYTES], char dst[TOKEN_TEXT_CAP]);
-/* Is this a token? 0; -EINVAL: another text; -EILSEQ: one with a wrong character. */
+/* Checks a token's format and checksum. Returns 0, -EINVAL if the text is not a token, or -EILSEQ
+ * if a character is wrong. */
 int token_text_check(struct str text);
-/* -ENOMEM. */
+/* Computes the SHA-256 of a token's text. Returns 0 or -ENOMEM. */
 int token_hash(struct str text, uint8_t ret[TOKEN_HASH_BYTES]);
-/* The token in an Authorization header: "Bearer TOKEN", or (with basic) "Basic BASE64" of
- * "anything:TOKEN". The scheme in any case. -EINVAL: neither, or longer than a token. */
+/* Extracts the token from an Authorization header: "Bearer TOKEN" or, if `basic` is set, "Basic
+ * BASE64" of "anything:TOKEN". The scheme is case-insensitive. Returns -EINVAL for any other form,
+ * or if the text is longer than a token. */
 int token_from_header(struct str value, bool basic, char dst[TOKEN_TEXT_CAP]);
 
 /* -- scopes -- */
 
-/* "read,submit". -EINVAL names the unknown one. */
+/* Parses a list such as "read,submit". Fails with -EINVAL and a message that names the unknown
+ * scope. */
 int token_scopes_parse(struct str text, unsigned *ret, struct err *e);
-/* Appends "read,submit". */
+/* Appends the scopes as a list such as "read,submit". */
 void token_scopes_write(struct buf *out, unsigned set);
-/* 1 to 64 of letters, digits and "._@-", the first one a letter or a digit; no
- * "agt_" in it. */
+/* A valid name has 1 to 64 letters, digits and "._@-", begins with a letter or a digit, and does
+ * not contain "agt_". */
 bool token_name_ok(struct str name);
-/* 1 to 128 of letters, digits and "._/-": the beginning of names of jobs and repositories. */
+/* A valid prefix (the start of job and repository names) has 1 to 128 letters, digits and "._/-".
+ */
 bool token_prefix_ok(struct str prefix);
-/* Has it one of these scopes, or admin? needs == 0: yes. */
+/* Does the token have admin or one of the scopes in `needs`? Always true if needs is 0. */
 bool token_has(const struct token *t, unsigned needs);
-/* Does its prefix let it touch the job or repository of this name? */
+/* Does the token's prefix give it access to the job or repository with this name? */
 bool token_covers(const struct token *t, struct str name);
 
 /* -- the file -- */
 
 struct token_table;
 
-/* name is for messages. "FILE:LINE: what is wrong"; -EINVAL, -E2BIG, -ENOMEM. An empty file is a
- * table that knows nobody. */
+/* Parses a token file; `name` is used in messages ("FILE:LINE: what is wrong"). Returns 0, -EINVAL,
+ * -E2BIG or -ENOMEM. An empty file gives a table without tokens. */
 int token_table_parse(const char *name, struct str text, struct token_table **ret, struct err *e);
 struct token_table *token_table_free(struct token_table *t); /* NULL is fine; returns NULL */
 size_t token_table_len(const struct token_table *t);
-/* In the file's order; i < token_table_len(). */
+/* Returns entry i, in the order of the file; i < token_table_len(). */
 const struct token *token_table_at(const struct token_table *t, size_t i);
-/* The token of this hash, or NULL. Looks at every entry, whatever it finds. Expired ones are found:
- * ask token_expired(). Valid until the table goes. */
+/* Returns the token with this hash, or NULL. It compares every entry, even after a match. Expired
+ * tokens are found too: check token_expired(). The pointer is valid until the table is freed. */
 const struct token *token_table_find(const struct token_table *t,
                                      const uint8_t hash[TOKEN_HASH_BYTES]);
 bool token_expired(const struct token *t, int64_t now_us);
-/* The token of one line. -EINVAL, with the sentence. */
+/* Parses one line of a token file. Fails with -EINVAL and a message. */
 int token_line_parse(struct str line, struct token *ret, struct err *e);
-/* An empty table. NULL: no memory. */
+/* Returns an empty table, or NULL when out of memory. */
 struct token_table *token_table_new(void);
-/* -EEXIST: the name or the hash is there already; -E2BIG, -ENOMEM. */
+/* Adds a copy of the token. Returns 0, -EEXIST if its name or hash is already in the table, -E2BIG
+ * or -ENOMEM. */
 int token_table_add(struct token_table *t, const struct token *token, struct err *e);
-/* The token of this name, or NULL. Valid until the table changes. */
+/* Returns the token with this name, or NULL. The pointer is valid until the table changes. */
 const struct token *token_table_named(const struct token_table *t, struct str name);
 /* Appends the token's line with its newline. */
 void token_line_write(struct buf *out, const struct token *t);

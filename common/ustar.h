@@ -1,5 +1,5 @@
 /*
- * ustar - the headers of a tar archive that we write. Pure. agent/image/tar.h reads archives.
+ * ustar - writes the headers of tar archives. Pure. agent/image/tar.h reads archives.
  */
 #ifndef COMMON_USTAR_H
 #define COMMON_USTAR_H
@@ -9,24 +9,25 @@
 #include "common/buf.h"
 #include "common/str.h"
 
-enum { USTAR_BLOCK = 512, USTAR_END = 2 * USTAR_BLOCK /* zeroes, behind the last entry */ };
+enum { USTAR_BLOCK = 512, USTAR_END = 2 * USTAR_BLOCK /* zero bytes at the end */ };
 enum ustar_type { USTAR_FILE = '0', USTAR_LINK = '2', USTAR_DIR = '5' };
 
-/* Its owner is always 0:0. */
+/* One entry of an archive. Its user and group ids are always 0. */
 struct ustar_entry {
     enum ustar_type type;
     struct str name;
-    struct str link; /* of USTAR_LINK */
+    struct str link; /* the link's target, for USTAR_LINK */
     uint32_t mode;
     uint64_t size;
     uint64_t mtime_s;
 };
 
-/* One block. Names are cut at 99 bytes; a size of 8 GiB or more becomes 0. */
+/* Formats one header block. Names are truncated to 99 bytes; a size of 8 GiB or more becomes 0. */
 void ustar_block(const struct ustar_entry *entry, char dst[USTAR_BLOCK]);
-/* Appends the block, behind a pax header with what it has no room for. */
+/* Appends the header block, preceded by a pax header if a name or the size does not fit in the
+ * block. */
 void ustar_head(const struct ustar_entry *entry, struct buf *out);
-/* How many zeroes follow content of this size. */
+/* Returns the number of zero bytes that must follow content of this size. */
 size_t ustar_padding(uint64_t size);
 
 #endif

@@ -21,7 +21,8 @@ static bool owner_parse(struct str s, struct volume *v)
     return true;
 }
 
-/* What is wrong with a word behind the path, or NULL. */
+/* Applies one option that follows the path. Returns NULL, or a text that says what is wrong with
+ * it. */
 static const char *word_take(struct str word, struct volume *v)
 {
     const struct str value = str_slice(word, (size_t)str_find(word, '=') + 1, SIZE_MAX);

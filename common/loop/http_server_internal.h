@@ -1,12 +1,12 @@
 /*
- * http_server_internal - what the files of the HTTP server share: uv_http_server.c (listening,
- * deadlines, end), uv_http_conn.c (a connection's pump), uv_http_req.c (requests and bodies) and
- * uv_http_res.c (responses).
+ * http_server_internal - shared by the files of the HTTP server: uv_http_server.c (listening,
+ * deadlines, shutdown), uv_http_conn.c (the pump, which parses a connection's input and fires
+ * callbacks), uv_http_req.c (requests and bodies) and uv_http_res.c (responses).
  *
- * One rule makes "no callback inside a call" hold: everything that can call a handler happens in
- * http_conn_pump(), and the pump runs from libuv callbacks only. A call of the handler sets flags
- * and, when it did not come from the pump itself, posts the connection to the server's idle handle
- * (http_conn_kick).
+ * No callback fires from inside a public function: handlers are called only in http_conn_pump(),
+ * and the pump runs only from libuv callbacks. A public function sets flags and, unless the pump is
+ * running already, "kicks" the connection: http_conn_kick() schedules the pump through the server's
+ * idle handle.
  */
 #ifndef COMMON_LOOP_HTTP_SERVER_INTERNAL_H
 #define COMMON_LOOP_HTTP_SERVER_INTERNAL_H
@@ -18,38 +18,39 @@
 
 enum {
     HTTP_READ_BUF = 64 * 1024,
-    HTTP_READ_AHEAD = 16 * 1024, /* of it, while no body is wanted: what is not used is kept */
+    HTTP_READ_AHEAD = 16 * 1024, /* read size while no body is wanted; unused bytes are kept */
     HTTP_FILE_BUF = 256 * 1024,
-    HTTP_QUEUE_MAX = 256 * 1024,      /* http_res_write() answers false above */
-    HTTP_RES_HEADERS_MAX = 16 * 1024, /* of the handler, in bytes */
+    HTTP_QUEUE_MAX = 256 * 1024,      /* above this, http_res_write() returns false */
+    HTTP_RES_HEADERS_MAX = 16 * 1024, /* bytes of headers that a handler may add */
     HTTP_POOL_MAX = 64,               /* parsers and requests kept for the next connection */
-    HTTP_POOL_KEEP = 4096,            /* header bytes that a pooled request keeps */
+    HTTP_POOL_KEEP = 4096,            /* largest header buffer that a pooled request keeps */
     HTTP_LINGER_MS = 2000,
     HTTP_LINGER_BYTES = 8 * 1024 * 1024,
     HTTP_HALF_CLOSED_MS = 5000,
-    HTTP_SLOWEST_OF = 64,       /* readers that are looked at when one has to go */
-    HTTP_REFUSED_MAX = 64,      /* connections over the limit that get a written 503 at a time */
-    HTTP_TLS_SLICE = 64 * 1024, /* plain bytes that are enciphered at a time */
-    HTTP_TLS_STAGE = 16 * 1024, /* a record: what is smaller goes into one */
+    HTTP_SLOWEST_OF = 64,       /* clients compared when the slowest must be dropped */
+    HTTP_REFUSED_MAX = 64,      /* most connections over the limit that are sent a 503 at a time */
+    HTTP_TLS_SLICE = 64 * 1024, /* plaintext bytes encrypted at a time */
+    HTTP_TLS_STAGE = 16 * 1024, /* writes up to this size are combined into one TLS record */
 };
 
-/* Every connection waits in exactly one of these; all waits of one kind last equally long, so each
- * queue is sorted by itself and one timer serves them all. */
+/* What a connection is waiting for. Each connection is in the queue of exactly one kind. All waits
+ * of one kind have the same timeout, so each queue is sorted by deadline and one timer serves them
+ * all. */
 enum http_wait {
-    HTTP_WAIT_NONE, /* the handler thinks, or data moves */
+    HTTP_WAIT_NONE, /* no timeout: the handler is working, or data is flowing */
     HTTP_WAIT_HEAD,
     HTTP_WAIT_IDLE,
     HTTP_WAIT_BODY,
     HTTP_WAIT_WRITE,
-    HTTP_WAIT_HALF,   /* the peer closed its side; the answer is still owed */
-    HTTP_WAIT_LINGER, /* the answer is out; what the peer still sends is dropped */
+    HTTP_WAIT_HALF,   /* the peer closed its side; the response is still pending */
+    HTTP_WAIT_LINGER, /* the response is sent; further input is discarded */
     HTTP_WAITS
 };
 
 enum http_body_mode {
-    HTTP_BODY_UNASKED, /* the handler has not asked yet */
+    HTTP_BODY_UNASKED, /* the handler has not requested the body yet */
     HTTP_BODY_WANTED,
-    HTTP_BODY_REFUSED, /* on_end said -EFBIG */
+    HTTP_BODY_REFUSED, /* on_end was called with -EFBIG */
     HTTP_BODY_DONE,
 };
 
@@ -67,24 +68,24 @@ struct http_conn {
     struct http_req *req;    /* NULL between requests */
     struct http1 *parser;    /* NULL while idle */
     struct tls_session *tls; /* NULL: plain */
-    char *pending;           /* bytes that were read and wait; NULL when none */
-    uint32_t pending_at;     /* what is used up of it */
+    char *pending;           /* bytes read but not yet parsed; NULL when none */
+    uint32_t pending_at;     /* offset of the first unparsed byte in pending */
     uint32_t pending_len;
-    uint32_t linger_bytes; /* dropped so far */
+    uint32_t linger_bytes; /* bytes discarded while lingering */
     uint64_t out_total;    /* bytes given to libuv */
-    uint64_t out_seen;     /* of those, what the client had taken when the wait began */
-    size_t held;           /* its part of server->held */
-    uint64_t body_at_ms;   /* since when body_bytes are counted */
-    uint64_t body_bytes;   /* read while the handler wanted some */
+    uint64_t out_seen;     /* bytes that the client had received when the wait began */
+    size_t held;           /* this connection's part of server->held */
+    uint64_t body_at_ms;   /* start of the interval in which body_bytes are counted */
+    uint64_t body_bytes;   /* body bytes read in that interval, for the rate check */
     uint8_t wait;          /* enum http_wait */
     bool in_pump;
     bool closing;  /* uv_close() was called */
-    bool reading;  /* uv_read_start() is on */
+    bool reading;  /* uv_read_start() is active */
     bool peer_eof; /* the peer closed its side */
-    bool greeted;  /* a byte was seen */
-    bool linger;   /* answered for the last time */
-    bool refused;  /* over connections_max */
-    bool inner;    /* of http_server_connect() */
+    bool greeted;  /* the first byte, which selects TLS or plain, has been seen */
+    bool linger;   /* the last response is sent; further input is discarded */
+    bool refused;  /* refused with 503 for exceeding connections_max */
+    bool inner;    /* made by http_server_connect() */
 };
 
 struct http_req {
@@ -98,35 +99,35 @@ struct http_req {
     char user[HTTP_USER_CAP];
     char group[HTTP_GROUP_CAP];
     unsigned mark;
-    bool is_kept; /* http_req_keep() */
+    bool is_kept; /* set by http_req_keep() */
     bool has_credential;
     uint8_t credential[HTTP_CREDENTIAL_BYTES];
-    const char *revoked; /* the detail of http_req_revoke(); NULL: it was not called */
+    const char *revoked; /* the message given to http_req_revoke(); NULL: not revoked */
     /* body */
     enum http_body_mode body;
     struct http_body_sink sink;
     uint64_t body_max;
-    uint64_t body_seen; /* bytes of the body, dropped ones too */
+    uint64_t body_seen; /* body bytes so far, including discarded bytes */
     bool asked;         /* http_req_read() was called */
     bool paused;
     bool refusal_due; /* on_end(-EFBIG) has to be called */
-    bool end_due;     /* the body was over before the handler asked for it */
-    struct buf whole; /* http_req_read_all() */
-    size_t partial;   /* bytes in it, until the body is over */
+    bool end_due;     /* the body is complete, and on_end has yet to be called */
+    struct buf whole; /* the body collected by http_req_read_all() */
+    size_t partial;   /* bytes in `whole` while the body is incomplete */
     void (*on_whole)(void *arg, struct http_req *req, int status, struct str body);
     void *whole_arg;
     /* response */
     struct buf headers;
     void (*on_drain)(void *arg, struct http_req *req);
     void *drain_arg;
-    struct http_file *file; /* being sent */
+    struct http_file *file; /* the file being sent as the body */
     int status;
     bool started;
-    bool ended;     /* the handler gave all of it */
-    bool streaming; /* between begin and end */
+    bool ended;     /* the handler has supplied the whole response */
+    bool streaming; /* between http_res_begin() and http_res_end() */
     bool chunked;
     bool bodyless;   /* HEAD, 204, 304: nothing after the head */
-    bool want_drain; /* a write answered false */
+    bool want_drain; /* http_res_write() has returned false */
     bool drain_due;
     bool keep;     /* the connection may serve another request */
     bool lead_out; /* 100 Continue was sent */
@@ -140,17 +141,17 @@ struct http_server {
         uv_tcp_t tcp;
         uv_pipe_t pipe;
     } uv;
-    uv_timer_t timer; /* the earliest deadline */
+    uv_timer_t timer; /* fires at the earliest deadline */
     uv_timer_t grace;
-    uv_idle_t idle; /* runs while a connection is kicked */
+    uv_idle_t idle; /* active while `kicked` is not empty */
     bool is_pipe;
     bool closing;
-    bool accept_stalled; /* a connection waits for memory */
+    bool accept_stalled; /* an accept was postponed for lack of memory */
     bool spare_used;
-    unsigned handles; /* open: listener, timers, idle */
-    unsigned files;   /* reads in the thread pool */
+    unsigned handles; /* number of open handles: listener, timers, idle */
+    unsigned files;   /* number of file reads running in the thread pool */
     uint64_t partial; /* the sum of http_req.partial */
-    uint64_t held;    /* bytes of answers in the queues, as of each connection's last turn */
+    uint64_t held;    /* queued response bytes, as of each connection's last pump */
     unsigned refused; /* connections that linger after a 503 */
     struct http_server_options opt;
     char name[64];
@@ -162,18 +163,18 @@ struct http_server {
     unsigned req_pool_len;
     unsigned parser_pool_len;
     struct http1 *parser_pool[HTTP_POOL_MAX];
-    struct http_conn *spare; /* so that a connection can be refused without memory */
+    struct http_conn *spare; /* preallocated, to accept and close a connection when out of memory */
     uint64_t id_seed;
     uint64_t id_next;
     uint64_t date_at_ms;
     char date[32];  /* "Sun, 06 Nov 1994 08:49:37 GMT" */
-    struct buf out; /* a response head is put together here */
+    struct buf out; /* scratch buffer for a response's head */
     void (*on_closed)(void *arg);
     void *closed_arg;
-    char *plain;       /* with TLS: a read, deciphered */
-    struct buf cipher; /* ... what is to be sent, enciphered */
-    /* HTTP_READ_BUF bytes for one read at a time: the callback uses or copies them. NULL in a small
-     * server, which allocates a buffer for each read. */
+    char *plain;       /* with TLS: the decrypted bytes of one read */
+    struct buf cipher; /* with TLS: scratch buffer for encrypted output */
+    /* A read buffer of HTTP_READ_BUF bytes shared by all connections; the read callback parses or
+     * copies its content. NULL in a small server, which allocates a buffer for each read. */
     char *rbuf;
 };
 
@@ -182,51 +183,58 @@ void http_conn_wait(struct http_conn *c, enum http_wait w);
 void http_server_conn_closed(struct http_conn *c);
 void http_server_maybe_gone(struct http_server *s);
 const char *http_server_date(struct http_server *s);
-/* The connection's queue holds n bytes. Over the limit of all, the slowest reader is let go. */
+/* Records that the connection has n response bytes queued. While the server's total exceeds its
+ * limit, the slowest client is disconnected. */
 void http_conn_hold(struct http_conn *c, size_t n);
-/* How much of an answer may be in memory: `most`, or less while others hold a lot. */
+/* Returns how many bytes of one response may be buffered: `most`, or less while the server's total
+ * is high. */
 size_t http_server_share(const struct http_server *s, size_t most);
 
 /* -- uv_http_conn.c -- */
 void http_conn_start(struct http_conn *c);
 void http_conn_pump(struct http_conn *c);
-/* Makes the pump run soon, unless it runs now. */
+/* Schedules the pump for this connection, unless it is running now. */
 void http_conn_kick(struct http_conn *c);
-/* Puts plain bytes, enciphered, behind out. False: the connection was broken. */
+/* Encrypts the bytes and appends them to out. On failure, closes the connection and returns false.
+ */
 bool http_conn_encipher(struct http_conn *c, const uv_buf_t *iov, unsigned n, struct buf *out);
-/* Closes at once; a request that is open ends with on_done(aborted). */
+/* Closes the connection at once. An open request ends with on_done(aborted). */
 void http_conn_break(struct http_conn *c);
-/* No more requests: sends what is queued, then FIN, and drops what comes for a while. */
+/* Ends the connection gracefully: sends what is queued, then FIN, and discards input for a while.
+ */
 void http_conn_linger(struct http_conn *c);
 void http_conn_timeout(struct http_conn *c);
-/* Writes at once what the socket takes and queues a copy of the rest. */
+/* Writes as much as the socket accepts at once, and queues a copy of the rest. */
 void http_conn_write(struct http_conn *c, const uv_buf_t *iov, unsigned n);
 size_t http_conn_queued(const struct http_conn *c);
-/* Bytes that the client has taken. */
+/* Returns the number of bytes that the client has received. */
 uint64_t http_conn_taken(const struct http_conn *c);
 
 /* -- uv_http_req.c -- */
 /* NULL when there is no memory. */
 struct http_req *http_req_new(struct http_conn *c);
-/* on_done, then the request is gone. */
+/* Calls on_done, then frees the request or returns it to the pool. */
 void http_req_finish(struct http_req *req, bool aborted);
-struct http_req *http_req_discard(struct http_req *req); /* frees a pooled one; NULL */
-/* False: too much of the body, or nobody knows how much, is unread for the connection to serve
- * another request. */
+struct http_req *http_req_discard(struct http_req *req); /* frees a pooled request; returns NULL */
+/* Can the rest of the body be discarded so that the connection serves another request? False if the
+ * rest is too long or of unknown length. */
 bool http_req_rest_fits(const struct http_req *req);
 /* Writes "127.0.0.1:40312" (or "unix") into dst[64]. */
 void http_conn_peer(struct http_conn *c, char dst[64]);
-/* One step of the body: feeds p[n], returns what it used; *ret_stop when it cannot go on. */
+/* Parses one step of the body from p[0, n) and returns the bytes consumed. Sets *ret_stop if it
+ * cannot continue. */
 size_t http_req_feed(struct http_req *req, const char *p, size_t n, bool *ret_stop);
 
 /* -- uv_http_res.c -- */
-/* All of the response has left? */
+/* Has the whole response been sent? */
 bool http_res_done(const struct http_req *req);
-/* The queue has become empty. */
+/* Called when the connection's write queue has become empty. */
 void http_res_drained(struct http_req *req);
-/* The request goes away: a file that is being sent is left to the thread pool's callback. */
+/* Detaches a file body from a request that is ending. If a read is running, its callback frees the
+ * file. */
 void http_res_detach(struct http_req *req);
-/* A problem document, for errors that no handler sees. */
+/* Sends an application/problem+json response and ends the connection, for errors that no handler
+ * sees. */
 void http_res_problem(struct http_conn *c, int status, const char *detail);
 
 #endif

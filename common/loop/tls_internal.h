@@ -12,7 +12,7 @@
 #include "common/loop/tls.h"
 
 enum {
-    TLS_TICKETS_MAX = 1024, /* of servers that a client will see again */
+    TLS_TICKETS_MAX = 1024, /* most session tickets that a client keeps, one per server */
     TLS_KEY_CAP = TLS_NAME_CAP + 8,
 };
 
@@ -24,7 +24,7 @@ struct tls_context {
     BIO_METHOD *bio;
     int64_t not_after;
     struct tls_stats stats;
-    struct list tickets; /* struct tls_ticket, the one used last is the first */
+    struct list tickets; /* struct tls_ticket, most recently used first */
     unsigned tickets_len;
     char pin[65];
     struct buf pinned;
@@ -33,13 +33,13 @@ struct tls_context {
 struct tls_session {
     SSL *ssl;
     struct tls_context *context;
-    struct str in;   /* during a call: what is not read yet */
-    struct buf *out; /* during a call */
-    uint64_t began;  /* generation of the context then */
-    uint64_t judged; /* generation of the context by which the peer was found good */
+    struct str in;   /* during a call: input that OpenSSL has not read yet */
+    struct buf *out; /* during a call: where OpenSSL's output is appended */
+    uint64_t began;  /* the context's generation when the session began */
+    uint64_t judged; /* the context's generation when the peer was last verified */
     bool ready, closed, failed;
-    bool rejected;         /* the peer is good no more */
-    char key[TLS_KEY_CAP]; /* client: "name:port" */
+    bool rejected;         /* the peer's certificate is not accepted as a node's */
+    char key[TLS_KEY_CAP]; /* client: "name:port", the key of its session ticket */
     char peer[TLS_NAME_CAP];
 };
 
@@ -47,9 +47,10 @@ struct tls_session {
 BIO_METHOD *tls_bio_method(void);
 
 /* -- uv_tls_context.c -- */
-/* Begins with a ticket of an earlier connection, if there is one. */
+/* Lets the session resume with a ticket from an earlier connection, if there is one. */
 void tls_context_resume(struct tls_context *c, struct tls_session *s);
-/* Does the certificate chain to what the context trusts, unrevoked and in time? */
+/* Does the certificate chain to a trusted authority, and is it unrevoked and within its validity
+ * period? */
 bool tls_context_trusts(struct tls_context *c, X509 *cert, STACK_OF(X509) * chain);
 
 #endif

@@ -1,6 +1,6 @@
 /*
- * A client connection's pump: the answer's bytes in, events to the call's owner out, deadlines.
- * Everything that can call the owner happens here, and here is reached from libuv only.
+ * The pump of a client connection: parses the response, fires the call's callbacks and sets the
+ * timeouts. All callbacks from a connection fire here, and this code runs only from libuv.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -9,8 +9,8 @@
 #include "common/loop/http_client_internal.h"
 #include "common/mem.h"
 
-/* The call is over, well or not: its connection goes on or ends first, so that what on_done starts
- * can have it. */
+/* Ends the call, successfully or not. The connection is released or closed first, so that a call
+ * started by on_done can reuse it. */
 static void answer_over(struct http_link *l, int rc, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
 
@@ -75,7 +75,7 @@ static void on_body(struct http_link *l, struct str data)
     }
 }
 
-/* A message is over: an interim one, or the answer. `more`: bytes that belong to none follow. */
+/* Handles the end of a 1xx or final response. `more` means that unexpected bytes follow it. */
 static void on_end(struct http_link *l, bool more)
 {
     struct http_call *call = l->call;
@@ -91,7 +91,7 @@ static void on_end(struct http_link *l, bool more)
     answer_over(l, 0, "%s", "");
 }
 
-/* The connection has ended and nothing of it is left to read. */
+/* Handles the end of the connection, once all its bytes have been parsed. */
 static void on_close(struct http_link *l)
 {
     struct http_call *call = l->call;
@@ -120,13 +120,15 @@ static void on_close(struct http_link *l)
     }
 }
 
-/* The request can not be sent to its end. Whoever closed may have said why: that is read first. */
+/* Should a write error fail the call at once? Not after EPIPE or ECONNRESET: the server may have
+ * sent a response that explains why it closed, so that is read first. */
 static bool write_failed(const struct http_link *l)
 {
     return l->write_rc != 0 && l->write_rc != UV_EPIPE && l->write_rc != UV_ECONNRESET;
 }
 
-/* One step. False: nothing more can be done with what is there. */
+/* Does one step of the pump. Returns false if no more progress is possible with the available
+ * input. */
 static bool link_step(struct http_link *l, const char *p, size_t n, size_t *ret_used)
 {
     struct http_call *call = l->call;
@@ -199,7 +201,7 @@ static void wait_update(struct http_link *l, bool progress)
     const struct http_call *call = l->call;
     enum http_link_wait w = HTTP_LINK_WAIT_NONE;
     if (l->state != HTTP_LINK_OPEN) {
-        return; /* the deadline of making a connection runs */
+        return; /* the connect timeout is running */
     }
     if (call == NULL) {
         w = HTTP_LINK_WAIT_IDLE;
@@ -256,7 +258,7 @@ void http_link_timeout(struct http_due *due)
         [HTTP_LINK_WAIT_IN] = "the rest of its answer",
     };
     const char *what = l->state == HTTP_LINK_OPEN ? waits[l->wait] : stages[l->state];
-    l->used = false; /* nobody closed it: the call is not sent once more */
+    l->used = false; /* the server did not close the connection, so do not retry */
     http_link_lost(l, -ETIMEDOUT, "%s: waited too long for %s",
                    http_link_name(l->place, name, sizeof(name)), what);
 }

@@ -1,8 +1,8 @@
 /*
- * A call as its owner sees it: put together, sent, written to, ended.
+ * The public functions of a call: building, sending, writing the body and ending.
  *
- *   new ──send──> waiting ──a connection──> begun ──answer whole, or failed──> on_done, gone
- *                    ^                         │ the kept connection was closed, nothing came
+ *   new ──send──> waiting ──a connection──> begun ──response complete, or error──> on_done, freed
+ *                    ^                         │ a reused connection closed before any response
  *                    └──────── rewind ─────────┘
  */
 #include <errno.h>
@@ -13,18 +13,18 @@
 #include "common/loop/tls.h"
 #include "common/mem.h"
 
-/* The file of a body, read in the thread pool: outlives the call while a read is under way. */
+/* Reads a file body in the thread pool: the struct outlives the call while a read is running. */
 struct http_call_file {
     struct http_client *client;
-    struct http_call *call; /* NULL: gone */
+    struct http_call *call; /* NULL after the call has been freed */
     uv_fs_t fs;
     int fd;
     bool reading;
-    uint64_t at; /* where in the body what is read belongs */
+    uint64_t at; /* offset in the body of the current read */
     char data[HTTP_CALL_FILE_BUF];
 };
 
-/* -- life -- */
+/* -- creating and freeing -- */
 
 static void call_ended(struct loop_defer *d);
 static void call_overdue(struct http_due *due);
@@ -80,7 +80,8 @@ static bool method_repeats(const char *method)
     return false;
 }
 
-/* The scheme's own port is left out, as all clients do: object stores sign the header's text. */
+/* Host omits the scheme's default port, as other clients do, because object stores sign the
+ * header's exact text. */
 static void head_begin(struct http_call *call, const char *method, const char *target)
 {
     bool six = strchr(call->host, ':') != NULL;
@@ -215,7 +216,7 @@ void http_call_wait_limit(struct http_call *call, unsigned times)
     call->wait_limit = times;
 }
 
-/* -- the end -- */
+/* -- ending a call -- */
 
 void http_call_done(struct http_call *call)
 {
@@ -236,7 +237,8 @@ static void call_ended(struct loop_defer *d)
     http_call_done(CONTAINER_OF(d, struct http_call, end));
 }
 
-/* Its connection is of no use to it any more, but perhaps to another. */
+/* Detaches the call from its queue or connection. An open connection is closed; one that is still
+ * connecting passes to the next waiting call. */
 static void call_leave(struct http_call *call)
 {
     struct http_link *l = call->link;
@@ -360,13 +362,14 @@ void http_call_begin(struct http_call *call)
     if (chunked) {
         (void)snprintf(length, sizeof(length), "Transfer-Encoding: chunked\r\n\r\n");
     } else if (call->body != HTTP_CALL_NONE) {
-        /* What was written before there was a connection is in `out` already. */
+        /* Bytes written before there was a connection are in `out`, and no longer count in
+         * stream_left. */
         n += call->body == HTTP_CALL_STREAM ? call->out.len : 0;
         (void)snprintf(length, sizeof(length), "Content-Length: %llu\r\n\r\n",
                        (unsigned long long)n);
     }
     call->started = true;
-    /* What was waited for is over, be it the connection or the answer to the call before. */
+    /* Clear the timeout left from connecting or from the previous call. */
     http_client_due_clear(call->client, &l->due);
     if (call->is_head) {
         http1_expect_no_body(l->parser);
@@ -417,10 +420,10 @@ static void file_came(uv_fs_t *fs)
         return;
     }
     if (call->link == NULL || !call->started) {
-        return; /* it failed, or begins anew */
+        return; /* the call has failed, or waits for its retry */
     }
     if (f->at != call->file_sent) {
-        file_next(call); /* it has begun anew */
+        file_next(call); /* the call was restarted: read from the new offset */
         return;
     }
     struct http_link *l = call->link;
@@ -428,7 +431,7 @@ static void file_came(uv_fs_t *fs)
     call->file_sent += (uint64_t)n;
     call->body_ended = call->file_sent == call->file_len;
     http_link_write(l, &iov, 1);
-    http_link_pump(l); /* which reads on when little waits */
+    http_link_pump(l); /* starts the next read once the write queue is empty */
 }
 
 static void file_next(struct http_call *call)
@@ -466,7 +469,7 @@ static void file_next(struct http_call *call)
     }
 }
 
-/* -- a body that is written piece by piece -- */
+/* -- streamed bodies -- */
 
 static bool write_is_over(const struct http_call *call)
 {
@@ -499,7 +502,7 @@ bool http_call_write(struct http_call *call, const void *p, size_t n)
     }
     size_t queued = call->started ? http_link_queued(call->link) : call->out.len;
     if (call->started) {
-        http_link_kick(call->link); /* for its deadline */
+        http_link_kick(call->link); /* the pump updates the timeout */
     }
     if (queued > HTTP_CALL_QUEUE_MAX) {
         call->want_drain = true;

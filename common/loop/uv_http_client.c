@@ -1,9 +1,10 @@
 /*
- * The pool: places, who gets which connection, deadlines, start and end of a client.
+ * The connection pool: destinations (struct http_place), assigning calls to connections, deadlines,
+ * and the client's start and shutdown.
  *
- *   call ─send─> waiting (place) ─┬─ an idle connection ──────> on it
- *                                 ├─ fewer than per_host_max ──> a new one, on it
- *                                 └─ else: until one is free, in order
+ *   call ─send─> waiting (place) ─┬─ a connection is idle ─────> use it
+ *                                 ├─ fewer than per_host_max ──> open a new connection
+ *                                 └─ otherwise ────────────────> wait in order for a free one
  */
 #include <errno.h>
 #include <stddef.h>
@@ -33,7 +34,8 @@ static void timer_fired(struct loop_timer *t)
     struct http_client *c = CONTAINER_OF(t, struct http_client, timer);
     struct heap_node *first;
     uint64_t now = loop_now_ms(c->loop);
-    /* What fn does may change everything here, but what it adds is due later. */
+    /* A callback may change the heap, so fetch the minimum each time. Deadlines that it adds are
+     * due later. */
     while ((first = heap_min(&c->due)) != NULL && first->key <= now) {
         heap_remove(&c->due, first);
         struct http_due *due = CONTAINER_OF(first, struct http_due, node);
@@ -50,7 +52,8 @@ bool http_client_due(struct http_client *c, struct http_due *due, uint64_t ms)
     } else if (heap_push(&c->due, &due->node, at) != 0) {
         return false;
     }
-    /* One that is put off is not worth a timer's restart: the timer looks again when it fires. */
+    /* Restart the timer only for an earlier deadline. If a deadline was postponed, the timer
+     * re-arms itself when it fires. */
     if (heap_min(&c->due) == &due->node &&
         (!loop_timer_active(&c->timer) || uv_timer_get_due_in(&c->timer.uv) > ms)) {
         timer_arm(c);
@@ -63,7 +66,7 @@ void http_client_due_clear(struct http_client *c, struct http_due *due)
     heap_remove(&c->due, &due->node);
 }
 
-/* -- places -- */
+/* -- destinations -- */
 
 static size_t place_key(const struct http_call *call, char dst[HTTP_PLACE_KEY_CAP])
 {
@@ -145,7 +148,7 @@ void http_place_dispatch(struct http_place *p)
     }
 }
 
-/* -- start and end -- */
+/* -- start and shutdown -- */
 
 static void client_gone(struct loop_owner *o)
 {
@@ -178,7 +181,8 @@ int http_client_start(struct loop *loop, const struct http_client_options *opt,
     if (c == NULL) {
         return err_set(e, -ENOMEM, "start the HTTP client");
     }
-    memset(c, 0, offsetof(struct http_client, rbuf)); /* most never read anything */
+    /* Leave the large buffers untouched: most clients never read anything. */
+    memset(c, 0, offsetof(struct http_client, rbuf));
     c->user_agent = mem_strdup(o->user_agent != NULL ? o->user_agent : "");
     if (c->user_agent == NULL) {
         mem_free(c);

@@ -1,12 +1,11 @@
 /*
- * A connection's pump: bytes in, events to the handler, deadlines.
+ * The pump of a server connection: parses the input, calls the handler and sets the timeouts.
  *
- * With TLS bytes are deciphered on their way in, all that a read brought; from there on nothing
- * differs.
+ * With TLS, each read is first decrypted completely; after that the processing is the same.
  *
- *   idle ──bytes──> head ──complete──> request ──answered, body over──> idle
- *                     │ error             │ answered, body unread: drop up to discard_max
- *                     v                   v too much of it, error, Connection: close
+ *   idle ──bytes──> head ──complete──> request ──response sent, body read──> idle
+ *                     │ error             │ response sent, body unread: drop up to discard_max
+ *                     v                   v too much unread, error, Connection: close
  *                   problem ─────────> linger (FIN sent, input dropped) ──EOF, 2 s──> closed
  */
 #include <errno.h>
@@ -48,11 +47,11 @@ static void conn_write_raw(struct http_conn *c, const uv_buf_t *iov, unsigned n)
         c->server->stats.bytes_out += iov[i].len;
     }
     if (rc > 0) {
-        http_conn_kick(c); /* so that the deadline of the write is set */
+        http_conn_kick(c); /* the pump sets the write timeout */
     }
 }
 
-/* Sends what TLS has made. */
+/* Sends the encrypted bytes that TLS has produced. */
 static void conn_flush_cipher(struct http_conn *c)
 {
     struct buf *b = &c->server->cipher;
@@ -155,7 +154,8 @@ static void conn_closed(uv_handle_t *h)
 
 static void conn_reading(struct http_conn *c);
 
-/* See http_req_keep(). */
+/* Must the request stay open for its handler even though the connection is lost? See
+ * http_req_keep(). */
 static bool is_acting(const struct http_conn *c)
 {
     const struct http_req *req = c->req;
@@ -168,7 +168,9 @@ void http_conn_break(struct http_conn *c)
     if (c->closing) {
         return;
     }
-    if (is_acting(c)) { /* as if it were half closed, whose deadline comes here again */
+    /* Treat a kept request's connection as half closed. That state's timeout calls this function
+     * again. */
+    if (is_acting(c)) {
         c->peer_eof = true;
         conn_reading(c);
         http_conn_wait(c, HTTP_WAIT_HALF);
@@ -177,8 +179,8 @@ void http_conn_break(struct http_conn *c)
     c->closing = true;
     http_conn_hold(c, 0);
     http_conn_wait(c, HTTP_WAIT_NONE);
-    /* Where the close is the end of a stream, one that is cut off must not look like a whole one.
-     */
+    /* If the close marks the end of the body, send a reset, so that a truncated body does not look
+     * complete. */
     bool cut = c->req != NULL && c->req->streaming && !c->req->chunked && !http_res_done(c->req);
     if (!cut || c->server->is_pipe || uv_tcp_close_reset(&c->uv.tcp, conn_closed) != 0) {
         uv_close(&c->uv.handle, conn_closed);
@@ -192,8 +194,9 @@ static void conn_alloc(uv_handle_t *h, size_t suggested, uv_buf_t *buf)
     struct http_conn *c = h->data;
     bool wanted = c->req != NULL && c->req->body == HTTP_BODY_WANTED && !c->req->paused;
     bool small = c->server->rbuf == NULL;
-    /* malloc() would map and unmap a buffer of HTTP_READ_BUF bytes for each read. Without memory
-     * libuv reports UV_ENOBUFS, which breaks the connection. */
+    /* A small server allocates each read buffer, and avoids HTTP_READ_BUF because malloc() would
+     * map and unmap that size each time. If base is NULL, libuv reports UV_ENOBUFS and the
+     * connection is closed. */
     buf->len = !small && (wanted || c->linger) ? HTTP_READ_BUF : HTTP_READ_AHEAD;
     buf->base = small ? mem_alloc(buf->len) : c->server->rbuf;
 }
@@ -301,7 +304,8 @@ static bool conn_head(struct http_conn *c, const char *p, size_t n, size_t *ret_
     return true;
 }
 
-/* The response has left. Drops what is unread of the body, then makes room for the next request. */
+/* Runs after the response has been sent: discards the unread body, then prepares for the next
+ * request. */
 static bool conn_after(struct http_conn *c, const char *p, size_t n, size_t *ret_used)
 {
     struct http_server *s = c->server;
@@ -326,7 +330,8 @@ static bool conn_after(struct http_conn *c, const char *p, size_t n, size_t *ret
     return true;
 }
 
-/* One step. False: nothing more can be done with what is there. */
+/* Does one step of the pump. Returns false if no more progress is possible with the available
+ * input. */
 static bool conn_step(struct http_conn *c, const char *p, size_t n, size_t *ret_used)
 {
     struct http_req *req = c->req;
@@ -355,8 +360,8 @@ static bool conn_step(struct http_conn *c, const char *p, size_t n, size_t *ret_
     return !stop;
 }
 
-/* A body that drips just often enough keeps its connection for ever: over each body_timeout it has
- * to come at the least rate. False: it does not. */
+/* Checks that the body arrives at body_rate or faster, averaged over each body_timeout. Otherwise a
+ * client that trickles bytes could keep its connection for ever. */
 static bool body_keeps_up(struct http_conn *c, bool begins, size_t n)
 {
     const struct http_server_options *opt = &c->server->opt;
@@ -377,7 +382,8 @@ uint64_t http_conn_taken(const struct http_conn *c)
     return c->out_total - loop_backlog(&c->uv.stream);
 }
 
-/* Which deadline holds now. A wait that goes on is not begun again, except by progress. */
+/* Chooses the timeout for the connection's current state. A running timeout restarts only when
+ * there is progress. */
 static void conn_wait_update(struct http_conn *c, size_t used)
 {
     bool progress = used > 0;
@@ -406,7 +412,7 @@ static void conn_wait_update(struct http_conn *c, size_t used)
         }
         http_conn_wait(c, w);
     }
-    /* A file's plain bytes stay beside the enciphered ones. */
+    /* With TLS, count double: a file's plaintext stays in memory beside its ciphertext. */
     http_conn_hold(c, http_conn_queued(c) << (c->tls != NULL));
 }
 
@@ -427,12 +433,12 @@ static void conn_keep_rest(struct http_conn *c, const char *p, size_t n)
     }
 }
 
-/* The client has closed its side. True: the connection has no more use. */
+/* After the client has closed its side: returns true if the connection should be closed. */
 static bool conn_forsaken(const struct http_conn *c)
 {
     const struct http_req *req = c->req;
     if (req == NULL || (req->body == HTTP_BODY_WANTED && !req->ended)) {
-        return true; /* what is missing can never come */
+        return true; /* a missing request or body can no longer arrive */
     }
     return c->server->opt.eof_aborts && !req->started;
 }
@@ -491,14 +497,15 @@ static void conn_eof(struct http_conn *c, ssize_t status)
 
 /* -- TLS -- */
 
-/* The first byte of the connection. False: it is over. */
+/* Chooses TLS or plain HTTP by the connection's first byte. Returns false if the connection is
+ * being closed. */
 static bool conn_greet(struct http_conn *c, char first)
 {
     struct http_server *s = c->server;
     bool hello = (unsigned char)first == TLS_HELLO;
     c->greeted = true;
     if (hello && (s->opt.tls == NULL || tls_session_server(s->opt.tls, &c->tls, NULL) != 0)) {
-        /* A client that tries HTTPS first would wait for an answer to its hello. */
+        /* Close at once, or a client that tries HTTPS first would wait for a reply to its hello. */
         http_conn_break(c);
     } else if (hello) {
         http_conn_wait(c, HTTP_WAIT_HEAD);
@@ -520,7 +527,7 @@ static void conn_tls_failed(struct http_conn *c, int rc, const struct err *e)
     if (c->req != NULL) {
         http_conn_break(c);
     } else {
-        http_conn_linger(c); /* so that the alert gets there */
+        http_conn_linger(c); /* so that the TLS alert reaches the client */
     }
 }
 

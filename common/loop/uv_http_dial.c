@@ -1,10 +1,10 @@
 /*
- * From a name to a connected socket. The addresses are tried in turn, each a quarter of a second
- * after the one before, or at once when that was refused; the first that answers is taken (RFC
- * 8305). So an address that swallows packets costs a quarter of a second, not the whole call.
+ * Resolves a name and connects (Happy Eyeballs, RFC 8305). Each address is tried 250 ms after the
+ * previous one, or at once if that was refused, and the first to connect is used. So an address
+ * that drops packets delays the call by 250 ms instead of failing it. A "dial" is one such try.
  *
- *   look-up ──> a dial ──refused, or silent so far──> one more dial, to the next address
- *                  └──connected──> the others are closed ──> http_link_dialed()
+ *   look-up ──> a dial ──refused, or no reply yet──> another dial, to the next address
+ *                  └──connected──> the other dials are closed ──> http_link_dialed()
  */
 #include <errno.h>
 #include <netdb.h>
@@ -61,7 +61,7 @@ static void dial_answered(uv_connect_t *req, int status)
     struct http_dial *d = CONTAINER_OF(req, struct http_dial, connect);
     struct http_link *l = d->owner;
     if (uv_is_closing((uv_handle_t *)&d->tcp)) {
-        return; /* another address was faster, or nobody wants it any more */
+        return; /* another address was faster, or the connection is closing */
     }
     if (status != 0) {
         l->dial_rc = status;
@@ -84,7 +84,7 @@ static int dial(struct http_link *l, const struct sockaddr *to)
         return UV_ENOMEM;
     }
     int rc = uv_tcp_init(l->client->loop->uv, &d->tcp);
-    INSIST(rc == 0); /* no socket is made here */
+    INSIST(rc == 0); /* cannot fail: no socket is created yet */
     d->owner = l;
     d->tcp.data = l;
     l->sockets++;
@@ -109,7 +109,8 @@ static void dial_next(struct http_link *l)
         int rc = dial(l, to);
         if (rc == 0) {
             if (l->addrs_tried < l->addrs_len) {
-                /* Without memory for it the next one waits for this one's end. */
+                /* If this fails for lack of memory, the next address is tried only after this one
+                 * fails. */
                 (void)http_client_due(l->client, &l->later, NEXT_MS);
             }
             return;
@@ -117,7 +118,7 @@ static void dial_next(struct http_link *l)
         l->dial_rc = rc;
     }
     if (list_empty(&l->dials)) {
-        l->broken_rc = l->dial_rc; /* the pump tells */
+        l->broken_rc = l->dial_rc; /* the pump reports the error */
         http_link_kick(l);
     }
 }
@@ -151,7 +152,7 @@ static void dial_begin(struct http_link *l)
         }
     }
     l->state = HTTP_LINK_CONNECT;
-    l->dial_rc = UV_EPERM; /* until one may be tried */
+    l->dial_rc = UV_EPERM; /* the error if may_connect refuses every address */
     dial_next(l);
 }
 
@@ -163,7 +164,8 @@ static const struct addrinfo *of_family(const struct addrinfo *ai, bool six)
     return ai;
 }
 
-/* The families by turns, beginning with the first address's: often all of one do not work. */
+/* Alternates between IPv4 and IPv6, starting with the first address's family, because often a whole
+ * family is unreachable. */
 static void take_addresses(struct http_link *l, const struct addrinfo *found)
 {
     const struct addrinfo *left[2] = { of_family(found, false), of_family(found, true) };
@@ -200,7 +202,7 @@ static void resolved(uv_getaddrinfo_t *req, int status, struct addrinfo *found)
     dial_begin(l);
 }
 
-/* The client's owner has the socket. */
+/* Gets a connected socket from the opt.open callback instead of connecting. */
 static void open_later(struct http_due *due)
 {
     struct http_link *l = CONTAINER_OF(due, struct http_link, later);
@@ -228,14 +230,14 @@ void http_dial_start(struct http_link *l)
     if (l->client->opt.open != NULL) {
         l->state = HTTP_LINK_CONNECT;
         l->later.fn = open_later;
-        (void)http_client_due(l->client, &l->later, 0); /* without memory the connect times out */
+        (void)http_client_due(l->client, &l->later, 0); /* if this fails, the connect times out */
         return;
     }
     l->later.fn = dial_later;
     if (l->place->proxy != NULL && opt->may_connect != NULL &&
         address_parse(l->place->host, &l->addrs[0]) &&
         !opt->may_connect(opt->arg, &l->addrs[0].any)) {
-        dial_begin(l); /* without an address: it fails with -EPERM */
+        dial_begin(l); /* with no addresses, this fails with -EPERM */
         return;
     }
     if (address_parse(host, &l->addrs[0])) {

@@ -1,10 +1,10 @@
 /*
- * A client's connection: written to, given on, ended.
+ * A client connection (struct http_link): opening, writing, reading, reuse and closing.
  *
- *   RESOLVE ──> CONNECT ──> [TUNNEL] ──> [HANDSHAKE] ──> OPEN ──answer whole──> idle or next call
- *   (an address ^ begins here)            │ all refused                        │ EOF, deadline
+ *   RESOLVE ──> CONNECT ──> [TUNNEL] ──> [HANDSHAKE] ──> OPEN ──response done──> idle or next call
+ *   (a literal  ^ address starts here)    │ all refused                        │ EOF, deadline
  *                                         v                                    v
- *                                       closing ──last close callback──> gone
+ *                                       closing ──last close callback──> freed
  */
 #include <errno.h>
 #include <stdio.h>
@@ -42,7 +42,7 @@ static void link_kicked(struct loop_defer *d)
     http_link_pump(CONTAINER_OF(d, struct http_link, kick));
 }
 
-/* -- the end -- */
+/* -- closing -- */
 
 void http_link_maybe_gone(struct http_link *l)
 {
@@ -59,7 +59,7 @@ void http_link_maybe_gone(struct http_link *l)
     loop_drop(&c->owner);
 }
 
-/* One that never had a socket. */
+/* Frees a connection that has no socket, and so gets no close callback. */
 static void link_gone(struct loop_defer *d)
 {
     http_link_maybe_gone(CONTAINER_OF(d, struct http_link, kick));
@@ -184,7 +184,7 @@ static void link_write_raw(struct http_link *l, const uv_buf_t *iov, unsigned n)
     }
 }
 
-/* What TLS wants to say. */
+/* Sends the encrypted bytes that TLS has produced. */
 static void link_flush_cipher(struct http_link *l)
 {
     struct buf *b = &l->client->cipher;
@@ -239,7 +239,7 @@ static void link_open(struct http_link *l)
     }
 }
 
-/* Deciphers a read. False: nothing is left to be done with it. */
+/* Decrypts a read. Returns true if there is plaintext to parse. */
 static bool link_decipher(struct http_link *l, const char *p, size_t n, size_t *ret_plain)
 {
     struct http_client *c = l->client;
@@ -266,7 +266,7 @@ static void link_read(uv_stream_t *stream, ssize_t n, const uv_buf_t *buf)
     struct http_link *l = stream->data;
     size_t plain = 0;
     if (n < 0) {
-        /* TLS says when it ends; without that the rest was cut off. */
+        /* TLS ends with close_notify, so a bare EOF means that the data was truncated. */
         l->broken_rc = n == UV_EOF && l->tls != NULL ? UV_ECONNRESET : (int)n;
         http_link_reading(l);
         http_link_pump(l);
@@ -302,7 +302,7 @@ void http_link_reading(struct http_link *l)
     }
 }
 
-/* -- making one -- */
+/* -- opening -- */
 
 void http_link_handshake(struct http_link *l)
 {
@@ -362,9 +362,11 @@ int http_link_new(struct http_place *p, struct http_call *call)
     p->links++;
     p->refs++;
     c->stats.connections++;
-    uv_update_time(c->loop->uv); /* what kept the loop busy until now is not the connection's */
+    /* Refresh the loop's clock, so that earlier work in this iteration does not count against the
+     * connect timeout. */
+    uv_update_time(c->loop->uv);
     if (!http_client_due(c, &l->due, c->opt.connect_timeout_ms)) {
-        l->broken_rc = UV_ENOMEM; /* the pump tells */
+        l->broken_rc = UV_ENOMEM; /* the pump reports the error */
         http_link_kick(l);
         return 0;
     }
@@ -382,7 +384,8 @@ void http_link_take(struct http_link *l, struct http_call *call)
     call->link = l;
     http_call_begin(call);
     if (!l->closing) {
-        /* For its deadline and on_drain; also from the pump, whose look at them is over. */
+        /* Schedule the pump to set the timeout and fire on_drain. Do so even inside the pump, which
+         * may be past those steps. */
         loop_defer_post(l->client->loop, &l->kick);
     }
 }

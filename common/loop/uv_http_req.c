@@ -1,4 +1,4 @@
-/* Requests: what a handler asks about them, and their bodies. */
+/* Server requests: their lifetime, the accessors that handlers use, and reading their bodies. */
 #include <errno.h>
 #include <netinet/in.h>
 #include <stdio.h>
@@ -7,7 +7,7 @@
 #include "common/loop/http_server_internal.h"
 #include "common/mem.h"
 
-/* -- life -- */
+/* -- creating and ending -- */
 
 struct http_req *http_req_new(struct http_conn *c)
 {
@@ -128,7 +128,7 @@ void http_req_set_arg(struct http_req *req, void *arg, void (*on_done)(void *arg
     req->on_done = on_done;
 }
 
-/* -- who asks -- */
+/* -- the head and the client -- */
 
 const struct http1_head *http_req_head(const struct http_req *req)
 {
@@ -142,7 +142,8 @@ struct str http_req_trailer(const struct http_req *req, const char *name)
 
 static int peer_name(const struct http_conn *c, struct sockaddr_storage *ret)
 {
-    /* getpeername() refuses a connection that was reset. SO_PEERNAME wants the exact length. */
+    /* getpeername() fails on a connection that was reset, but SO_PEERNAME works if it is given the
+     * exact length. */
     socklen_t six = sizeof(struct sockaddr_in6);
     socklen_t four = sizeof(struct sockaddr_in);
     int n = sizeof(*ret);
@@ -156,7 +157,8 @@ static int peer_name(const struct http_conn *c, struct sockaddr_storage *ret)
                : rc;
 }
 
-/* The address of a v4 client on a v6 socket is written (and judged) as v4. */
+/* Gets the client's IPv4 address, if it has one. An IPv4-mapped address on an IPv6 socket counts as
+ * IPv4. */
 static bool peer_v4(const struct sockaddr_storage *sa, struct in_addr *ret)
 {
     const struct sockaddr_in6 *six = (const struct sockaddr_in6 *)sa;
@@ -193,7 +195,7 @@ void http_conn_peer(struct http_conn *c, char dst[64])
 
 const char *http_req_peer(const struct http_req *creq)
 {
-    /* The text is made when somebody asks: most requests are never logged. */
+    /* Format the address on first use, because most requests are never logged. */
     struct http_req *req = creq->conn->req == creq ? creq->conn->req : NULL;
     if (creq->peer[0] == '\0' && req != NULL) {
         http_conn_peer(req->conn, req->peer);
@@ -220,8 +222,8 @@ const char *http_req_id(const struct http_req *creq)
 {
     struct http_req *req = creq->conn->req == creq ? creq->conn->req : NULL;
     if (creq->id[0] == '\0' && req != NULL) {
-        /* An odd factor permutes the 64-bit numbers: no id comes twice, and none tells how many
-         * there were. */
+        /* Multiplying by an odd number permutes the 64-bit integers, so ids are unique and do not
+         * look like a request count. */
         struct http_server *s = req->conn->server;
         uint64_t id = (s->id_seed + s->id_next++) * UINT64_C(0x9e3779b97f4a7c15);
         (void)snprintf(req->id, sizeof(req->id), "%016llx", (unsigned long long)id);
@@ -272,7 +274,7 @@ static void body_refuse(struct http_req *req)
     req->sink.on_end(req->sink.arg, req, -EFBIG);
 }
 
-/* A malformed body: nothing after it can be understood. */
+/* Responds to a malformed body and ends the connection, because later input cannot be parsed. */
 static void body_bad(struct http_req *req, const struct err *e)
 {
     struct http_conn *c = req->conn;
@@ -289,7 +291,7 @@ static void body_bytes(struct http_req *req, struct str data)
         req->end_due = true;
     }
     if (req->ended) {
-        return; /* dropped, for the next request's sake */
+        return; /* already responded: discard the body to reach the next request */
     }
     if (req->body_seen > req->body_max) {
         req->end_due = false;
@@ -337,7 +339,7 @@ size_t http_req_feed(struct http_req *req, const char *p, size_t n, bool *ret_st
 bool http_req_rest_fits(const struct http_req *req)
 {
     const struct http1_head *head = req->head;
-    /* Whether a client that was not told to continue sends its body nevertheless is open. */
+    /* A client that was not sent 100 Continue may or may not send its body. */
     bool unsure = head->expect_continue && !req->lead_out && req->body_seen == 0;
     return req->body == HTTP_BODY_DONE ||
            (!unsure && head->has_length &&
@@ -352,8 +354,8 @@ static void whole_end(void *arg, struct http_req *req, int status)
     req->on_whole(req->whole_arg, req, status, body);
 }
 
-/* Bodies that are begun and never ended must not fill the memory. False: no other one waits for its
- * client. */
+/* Frees memory by timing out another connection whose buffered body is incomplete. Returns false if
+ * there is none. */
 static bool partial_drop(struct http_server *s, const struct http_conn *but)
 {
     LIST_EACH (it, &s->waits[HTTP_WAIT_BODY]) {
@@ -377,7 +379,7 @@ static void whole_data(void *arg, struct http_req *req, struct str data)
         req->partial += data.n;
         s->partial += data.n;
     } else {
-        /* The rest is not wanted any more: as if it were too long, with its own reason. */
+        /* Refuse the rest of the body as if it were too long, but report -ENOMEM. */
         req->body = req->body == HTTP_BODY_DONE ? HTTP_BODY_DONE : HTTP_BODY_REFUSED;
         req->end_due = false;
         whole_end(arg, req, -ENOMEM);

@@ -7,8 +7,8 @@
 #include "common/loop/http_server_internal.h"
 #include "common/mem.h"
 
-/* A file on its way out: while one buffer is written, the other is filled in the thread pool. It
- * outlives the request while a read is under way. */
+/* A file being sent with two buffers: while one is written, the other is filled in the thread pool.
+ * The struct outlives the request while a read is running. */
 struct http_file {
     struct http_req *req; /* NULL: the request is gone */
     struct http_server *server;
@@ -18,15 +18,15 @@ struct http_file {
     unsigned fill;    /* the buffer to be filled next */
     size_t buf_size;
     uint64_t offset;
-    uint64_t left; /* to be read */
+    uint64_t left; /* bytes still to be read */
     struct str head;
     uv_fs_t fs;
     struct http_file_buf {
         uv_write_t write;
         struct http_file *file;
         char *data;
-        struct buf cipher; /* with TLS: what is sent of it */
-        size_t len;        /* 0: free */
+        struct buf cipher; /* with TLS: the encrypted form of data */
+        size_t len;        /* 0: the buffer is free */
     } bufs[2];
 };
 
@@ -98,8 +98,8 @@ static bool status_bodyless(int status)
     return status == 204 || status == 304;
 }
 
-/* Puts the head together in server->out. length: UINT64_MAX for a stream. False: the connection was
- * broken, there was no memory for it. */
+/* Builds the response's head in server->out. length is UINT64_MAX for a stream. If memory runs out,
+ * closes the connection and returns false. */
 static bool res_head(struct http_req *req, int status, const char *type, uint64_t length)
 {
     struct http_conn *c = req->conn;
@@ -108,7 +108,8 @@ static bool res_head(struct http_req *req, int status, const char *type, uint64_
     REQUIRE(!req->started && status >= 200 && status <= 599);
     req->started = true;
     req->status = status;
-    /* Who answers before the body is over does not want the rest: the client is told in time. */
+    /* The handler may respond before it has read the body. If the rest cannot be discarded, this
+     * response already says "Connection: close". */
     req->keep = req->keep && !s->closing && http_req_rest_fits(req);
     if (s->handler.on_answer != NULL) {
         s->handler.on_answer(s->handler.arg, req, status);
@@ -191,7 +192,7 @@ void http_res_problem(struct http_conn *c, int status, const char *detail)
     struct json_w w;
     const char *code = "bad_request";
     if (c->closing || (c->req != NULL && c->req->started && !http_res_done(c->req))) {
-        http_conn_break(c); /* in the middle of an answer there is nothing more to say */
+        http_conn_break(c); /* a second response cannot follow a partial one */
         return;
     }
     if (c->req != NULL && c->req->started) {
@@ -305,7 +306,7 @@ void http_res_detach(struct http_req *req)
     if (f == NULL) {
         return;
     }
-    /* The connection is closed: libuv has given back what it wrote. */
+    /* The connection is closed, so libuv has returned all write buffers. */
     INSIST(f->writing == 0);
     req->file = NULL;
     f->req = NULL;
@@ -388,7 +389,8 @@ static void file_came(uv_fs_t *fs)
         return;
     }
     if (n <= 0) {
-        /* An I/O error, or shorter than was promised: the client must see a broken answer. */
+        /* After an I/O error, or if the file is shorter than announced, close so that the client
+         * sees a truncated response. */
         http_conn_break(c);
         return;
     }
@@ -411,7 +413,7 @@ static void file_read(struct http_file *f)
         return;
     }
     if (b->data == NULL) {
-        b->data = mem_alloc(want); /* a buffer's first use is its largest */
+        b->data = mem_alloc(want); /* later reads into this buffer are never larger */
     }
     uv_buf_t iov = { .base = b->data, .len = want };
     f->fs.data = f;
@@ -440,7 +442,7 @@ void http_res_send_file(struct http_req *req, int status, const char *type, int 
         http_conn_break(c);
         return;
     }
-    /* The head waits for the first bytes, to leave in one packet with them. */
+    /* Keep the head until the first bytes of the file are read, so that both go in one packet. */
     char *head = (char *)(f + 1);
     memcpy(head, s->out.data, s->out.len);
     f->head = (struct str){ head, s->out.len };

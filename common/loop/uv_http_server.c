@@ -1,4 +1,4 @@
-/* Listening, deadlines, pools and the end of an HTTP server. See http_server_internal.h. */
+/* The HTTP server's listener, timeouts, memory limits and shutdown. See http_server_internal.h. */
 #include <errno.h>
 #include <limits.h>
 #include <stdio.h>
@@ -8,7 +8,7 @@
 #include "common/loop/http_server_internal.h"
 #include "common/mem.h"
 
-/* A wait without a limit lasts for millions of years, so it needs no queue of its own. */
+/* Maps "no timeout" to millions of years, so that such waits need no queue of their own. */
 static uint64_t limit_ms(unsigned timeout_ms)
 {
     return timeout_ms == UINT_MAX ? UINT64_MAX / 4 : timeout_ms;
@@ -65,7 +65,7 @@ static void timer_fired(uv_timer_t *t)
             if (c->deadline_ms > now) {
                 break;
             }
-            /* To the end of its queue or out of it: the walk always gets on. */
+            /* This moves c to the end of its queue or out of it, so the loop terminates. */
             http_conn_timeout(c);
         }
     }
@@ -82,7 +82,8 @@ void http_conn_wait(struct http_conn *c, enum http_wait w)
         return;
     }
     c->deadline_ms = uv_now(s->loop) + wait_ms(s, w);
-    /* Only the first of a queue can be the earliest; a timer that fires too early arms itself. */
+    /* Only the head of a queue can have the earliest deadline. A timer that fires too early re-arms
+     * itself. */
     if (s->waits[w].next == &c->wait_link && (!uv_is_active((uv_handle_t *)&s->timer) ||
                                               uv_timer_get_due_in(&s->timer) > wait_ms(s, w))) {
         uv_timer_start(&s->timer, timer_fired, wait_ms(s, w), 0);
@@ -96,8 +97,8 @@ size_t http_server_share(const struct http_server *s, size_t most)
     return s->held > s->opt.answers_max / 2 ? most / 16 : most;
 }
 
-/* Of those that wait for longest the one that takes least; who has just begun is not judged by his
- * first moments. */
+/* Returns the client with the lowest read rate among those that have waited longest. Adding
+ * HTTP_READ_BUF to each count protects a client that has only just started. */
 static struct http_conn *slowest_reader(struct http_server *s)
 {
     struct http_conn *slowest = NULL;
@@ -172,7 +173,8 @@ static int accept_one(struct http_server *s)
     bool spare = c == NULL;
     if (spare) {
         if (s->spare_used) {
-            /* libuv holds the descriptor until somebody takes it: the next closed one does. */
+            /* libuv keeps the descriptor until uv_accept(), which is retried when a connection
+             * closes. */
             s->accept_stalled = true;
             return -ENOMEM;
         }
@@ -233,7 +235,8 @@ static void connection_came(uv_stream_t *stream, int status)
     if (status == 0 && !s->closing) {
         (void)accept_one(s);
     } else if (status == UV_EINVAL && !s->closing) {
-        /* The socket listens no more, and libuv would call accept() until its handle is closed. */
+        /* The socket is no longer listening. Close the handle, or libuv would keep calling
+         * accept(). */
         s->stats.listener_lost = true;
         uv_close(&s->uv.handle, server_handle_closed);
     }
@@ -263,7 +266,7 @@ void http_server_conn_closed(struct http_conn *c)
 static void kicked_run(uv_idle_t *idle)
 {
     struct http_server *s = idle->data;
-    /* What is kicked meanwhile has its turn in the next round. */
+    /* Connections that are kicked during this round wait for the next round. */
     struct list now;
     list_init(&now);
     list_move_all(&now, &s->kicked);
@@ -277,7 +280,7 @@ static void kicked_run(uv_idle_t *idle)
     }
 }
 
-/* -- start and end -- */
+/* -- start and shutdown -- */
 
 static void server_free(struct http_server *s)
 {
@@ -334,7 +337,8 @@ void http_server_set_times(struct http_server *s, const struct http_server_optio
 {
     uint64_t now = uv_now(s->loop);
     take_times(s, opt);
-    /* So that each queue stays sorted: what begins now must not wait behind longer ones. */
+    /* Clamp the existing deadlines to the new timeouts, so that each queue stays sorted when new
+     * waits are appended. */
     for (int w = HTTP_WAIT_NONE + 1; w < HTTP_WAITS; w++) {
         uint64_t latest = now + wait_ms(s, (enum http_wait)w);
         LIST_EACH (it, &s->waits[w]) {
@@ -413,7 +417,7 @@ int http_server_start(uv_loop_t *loop, int fd, const struct http_server_options 
         list_init(&s->waits[w]);
     }
     if (uv_random(NULL, NULL, &s->id_seed, sizeof(s->id_seed), 0, NULL) != 0) {
-        s->id_seed = uv_hrtime(); /* ids stay unique in this process all the same */
+        s->id_seed = uv_hrtime(); /* ids are still unique within this process */
     }
     (void)uv_timer_init(loop, &s->timer);
     (void)uv_timer_init(loop, &s->grace);

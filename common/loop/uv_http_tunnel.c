@@ -1,4 +1,5 @@
-/* TLS through a proxy: one CONNECT (RFC 9110, 9.3.6) between the connection and the handshake. */
+/* TLS through a proxy: sends CONNECT (RFC 9110, 9.3.6) after connecting and before the handshake.
+ */
 #include <errno.h>
 
 #include "common/loop/http_client_internal.h"
@@ -25,7 +26,8 @@ void http_tunnel_begin(struct http_link *l)
     http_link_reading(l);
 }
 
-/* The client speaks first in TLS, so nothing follows the proxy's head. */
+/* Parses the proxy's response. In TLS the client sends first, so no bytes follow the response's
+ * head. */
 void http_tunnel_read(struct http_link *l, const char *p, size_t n)
 {
     struct err e = { .code = 0 };

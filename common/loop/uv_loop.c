@@ -9,13 +9,15 @@
 
 /* --- the loop, deferred calls --- */
 
-/* libuv's idle phase comes before it polls, and an active idle handle keeps it from sleeping. */
+/* Runs the deferred calls. libuv's idle phase comes before its poll, and an active idle handle
+ * keeps the poll from blocking. */
 static void run_deferred(uv_idle_t *idle)
 {
     struct loop *l = idle->data;
     struct list round;
 
-    /* What is posted from now on waits for the next round: no call chain can starve the loop. */
+    /* Calls posted from now on wait for the next round, so that no chain of calls can starve the
+     * loop. */
     list_init(&round);
     if (!list_empty(&l->deferred)) {
         list_insert_before(&l->deferred, &round);
@@ -24,7 +26,7 @@ static void run_deferred(uv_idle_t *idle)
     while (!list_empty(&round)) {
         struct loop_defer *d = LIST_ITEM(round.next, struct loop_defer, link);
         list_remove(&d->link);
-        d->fn(d); /* may cancel others of this round, may free d */
+        d->fn(d); /* may cancel other calls of this round, and may free d */
     }
     if (list_empty(&l->deferred)) {
         uv_idle_stop(idle);
@@ -88,7 +90,7 @@ bool loop_defer_pending(const struct loop_defer *d)
 static void anchor_closed(uv_handle_t *anchor)
 {
     struct loop_owner *o = anchor->data;
-    o->on_closed(o); /* o may be gone now */
+    o->on_closed(o); /* may free o */
 }
 
 static void owner_end_if_over(struct loop_owner *o)
@@ -110,8 +112,8 @@ void loop_owner_init(struct loop_owner *o, struct loop *l, loop_closed_fn *on_cl
 
 void loop_hold(struct loop_owner *o)
 {
-    /* Once it is closing only what is held already may hold more: the end may be under way
-     * otherwise. */
+    /* A closing owner may get a new hold only while it still has one. Otherwise its final close may
+     * already have begun. */
     REQUIRE(!o->closing || o->open != 0);
     o->open++;
 }
@@ -150,7 +152,7 @@ static void timer_fired(uv_timer_t *uv)
 {
     struct loop_timer *t = uv->data;
     t->firing = true;
-    t->fn(t); /* its owner may be closed by now, but is freed later */
+    t->fn(t); /* may close the timer's owner, which is freed only later */
     t->firing = false;
 }
 
@@ -173,7 +175,8 @@ void loop_timer_init(struct loop_timer *t, struct loop_owner *o, loop_timer_fn *
 void loop_timer_start(struct loop_timer *t, uint64_t delay_ms, uint64_t repeat_ms)
 {
     if (!uv_is_closing((uv_handle_t *)&t->uv)) {
-        /* libuv runs what is due until nothing is, without a look at anything else. */
+        /* libuv runs due timers until none is left, so a timer that restarts itself with no delay
+         * would starve the loop. */
         uint64_t delay = delay_ms == 0 && t->firing ? 1 : delay_ms;
         INSIST(uv_timer_start(&t->uv, timer_fired, delay, repeat_ms) == 0);
     }
@@ -210,7 +213,7 @@ static void work_done(uv_work_t *req, int status)
     struct loop_owner *o = w->owner;
     w->busy = false;
     w->done(w, status == UV_ECANCELED ? -ECANCELED : 0);
-    loop_drop(o); /* last: w lives in what o's end frees */
+    loop_drop(o); /* last, because closing o frees the memory of w */
 }
 
 int loop_work_start(struct loop_work *w, struct loop_owner *o, loop_work_fn *work,

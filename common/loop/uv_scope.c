@@ -6,14 +6,14 @@
 
 enum { BLOCK_MAGIC = 0x53434f50 };
 
-/* One allocation. Any allocation can be a pool job. */
+/* The header of one scope_alloc() allocation. Any allocation can be used as a pool job. */
 struct block {
     uint32_t magic;
     bool handed_over;
     struct list link; /* in its scope's blocks */
     struct scope *scope;
     scope_fn *release;
-    /* While it is handed over: */
+    /* These members are used while the block is a queued or running pool job. */
     struct scope_queue *queue;
     struct list waiting;
     struct loop_work work;
@@ -38,7 +38,8 @@ static struct block *block_of(const void *p)
 
 /* --- scopes --- */
 
-/* A root that has settled can be used again, by code that runs while its owner closes. */
+/* Makes a root scope hold its owner open. Code that runs while the owner closes may use a root
+ * again after it has released that hold. */
 static void keep_owner(struct scope *s)
 {
     if (s->parent == NULL && !s->holds_owner) {
@@ -134,7 +135,8 @@ struct scope *scope_end(struct scope *s) /* NOLINT(misc-no-recursion): as deep a
     return NULL;
 }
 
-/* Calls nothing, so the tree does not change meanwhile. */
+/* Marks the subtree as stopped and collects its hooks. It runs no callbacks, so the tree cannot
+ * change during the walk. */
 static void stop(struct scope *s, struct list *hooks) /* NOLINT(misc-no-recursion): as above */
 {
     s->ended = s->stopped = true;
@@ -357,7 +359,7 @@ static void job_done(struct loop_work *w, int status)
     if (!s->ended) {
         memcpy(b->home, &job, sizeof job);
         if (b->done != NULL) {
-            b->done(b->arg); /* may free b, or hand it over again */
+            b->done(b->arg); /* may free b, or submit it as a job again */
         }
     }
     if (q != NULL && list_empty(&q->waiting)) {
@@ -402,5 +404,5 @@ void scope_work_last(void *job, scope_fn *work)
     struct scope *s = scope_of(job);
 
     scope_work(NULL, &job, work, NULL, NULL);
-    (void)scope_end(s); /* so nothing is written to &job afterwards */
+    (void)scope_end(s); /* ending the scope keeps job_done() from writing to the local `job` */
 }

@@ -54,6 +54,6 @@ void scope_poll_want(struct scope_poll *p, bool readable, bool writable)
 
     if (p->scope != NULL && !p->scope->ended && events != p->wanted) {
         p->wanted = events;
-        (void)uv_poll_start(&p->uv, events, poll_fired); /* without events it stops */
+        (void)uv_poll_start(&p->uv, events, poll_fired); /* with no events, libuv stops polling */
     }
 }

@@ -1,4 +1,5 @@
-/* What one side of TLS shows and trusts, and the session tickets that a client keeps. */
+/* TLS contexts: one side's certificate and trusted authorities, and the session tickets that a
+ * client keeps. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -46,7 +47,8 @@ static struct tls_ticket *ticket_of(struct tls_context *c, const char *key)
     return NULL;
 }
 
-/* OpenSSL has a new ticket. Returns 1: the session is ours. */
+/* OpenSSL's callback for a new session ticket. Returns 1 if we keep the reference to the session.
+ */
 static int ticket_came(SSL *ssl, SSL_SESSION *session)
 {
     struct tls_session *s = SSL_get_app_data(ssl);
@@ -78,7 +80,8 @@ void tls_context_resume(struct tls_context *c, struct tls_session *s)
 {
     struct tls_ticket *t = ticket_of(c, s->key);
     if (t != NULL) {
-        /* Used once: two connections with the same ticket could be told to be one client's. */
+        /* Use each ticket only once, or an observer could link two connections to the same client.
+         */
         (void)SSL_set_session(s->ssl, t->session);
         ticket_free(c, t);
     }
@@ -91,7 +94,7 @@ static BIO *pem_bio(struct str s)
     return BIO_new_mem_buf(s.p, (int)s.n);
 }
 
-/* The end of the PEM text, and not something unreadable in it. */
+/* Did the last PEM read fail because the text ended, and not because it is malformed? */
 static bool pem_ended(void)
 {
     unsigned long code = ERR_peek_last_error();
@@ -102,7 +105,7 @@ static bool pem_ended(void)
 
 static int refuse_pass(char *buf, int size, int rwflag, void *u)
 {
-    return -1; /* never ask a terminal */
+    return -1; /* never prompt for a pass phrase */
 }
 
 static int load_own(SSL_CTX *ssl, const struct tls_config *config, int64_t *ret_not_after,
@@ -199,7 +202,7 @@ static void set_server(SSL_CTX *ssl, const struct tls_config *config)
 {
     static const unsigned char id[] = "agent";
     (void)SSL_CTX_set_session_id_context(ssl, id, sizeof(id) - 1);
-    (void)SSL_CTX_set_session_cache_mode(ssl, SSL_SESS_CACHE_OFF); /* tickets hold it all */
+    (void)SSL_CTX_set_session_cache_mode(ssl, SSL_SESS_CACHE_OFF); /* tickets carry the state */
     (void)SSL_CTX_set_num_tickets(ssl, 1);
     (void)SSL_CTX_set_timeout(ssl, 3600);
     SSL_CTX_set_alpn_select_cb(ssl, alpn_pick, NULL);
@@ -207,8 +210,8 @@ static void set_server(SSL_CTX *ssl, const struct tls_config *config)
     (void)SSL_CTX_set_purpose(ssl, X509_PURPOSE_SSL_CLIENT);
 }
 
-/* Many load balancers know no TLS 1.3. Of 1.2 only what 1.3 has kept: fresh keys for each session,
- * ciphers that authenticate, no renegotiation. */
+/* Many load balancers lack TLS 1.3. Allow only those parts of TLS 1.2 that 1.3 has kept: ephemeral
+ * keys, authenticated ciphers, and no renegotiation. */
 static bool allow_tls12(SSL_CTX *ssl)
 {
     (void)SSL_CTX_set_options(ssl, SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
@@ -276,7 +279,8 @@ static void pinned_keep(struct tls_context *c, X509 *authority)
     (void)BIO_free(out);
 }
 
-/* The pinned authority becomes trusted; the chain is then verified as any other. */
+/* Adds the certificate that matches the pin to the trust store, then verifies the chain as usual.
+ */
 static int verify_by_pin(X509_STORE_CTX *verifying, void *arg)
 {
     struct tls_context *c = arg;

@@ -1,4 +1,4 @@
-/* A client's context from a file of authorities. */
+/* Creates a client's TLS context from a file of certificate authorities. */
 #include <fcntl.h>
 
 #include "common/loop/tls.h"

@@ -1,4 +1,5 @@
-/* A TLS connection as a filter, over OpenSSL with a BIO that is only two slices. */
+/* A TLS session as a filter. OpenSSL uses a custom BIO that reads from a slice and appends to a
+ * buffer. */
 #include <errno.h>
 #include <string.h>
 
@@ -47,9 +48,10 @@ BIO_METHOD *tls_bio_method(void)
     return m;
 }
 
-/* -- failures in words -- */
+/* -- error messages -- */
 
-/* Alerts with which the other side refuses our certificate, or says that it wants one. */
+/* Does this error mean that either side refused a certificate, or that a required certificate is
+ * missing? */
 static bool is_refusal(unsigned long code)
 {
     switch (ERR_GET_REASON(code)) {
@@ -92,7 +94,7 @@ static int session_failed(struct tls_session *s, struct err *e)
     return err_say(e, -EPROTO, "%s", reason != NULL ? reason : "bad TLS");
 }
 
-/* -- life -- */
+/* -- creating and freeing -- */
 
 static int session_new(struct tls_context *c, struct tls_session **ret, struct err *e)
 {
@@ -122,7 +124,8 @@ struct tls_session *tls_session_free(struct tls_session *s)
     if (s != NULL) {
         s->out = NULL;
         if (s->ready && !s->failed) {
-            /* Without this OpenSSL takes a session whose connection was just dropped for bad. */
+            /* Without this, OpenSSL would invalidate the session of a connection that was dropped
+             * without a shutdown. */
             SSL_set_shutdown(s->ssl, SSL_SENT_SHUTDOWN | SSL_RECEIVED_SHUTDOWN);
         }
         SSL_free(s->ssl);
@@ -168,7 +171,7 @@ int tls_session_client(struct tls_context *c, const char *name, uint16_t port,
     bool address = is_address(name);
     int good = address ? X509_VERIFY_PARAM_set1_ip_asc(param, name)
                        : X509_VERIFY_PARAM_set1_host(param, name, 0);
-    char sni[TLS_NAME_CAP]; /* OpenSSL's macro knows no const */
+    char sni[TLS_NAME_CAP]; /* a copy, because OpenSSL's macro takes a non-const pointer */
     if (good == 1 && !address) {
         good = str_copy(sni, sizeof(sni), str_of(name)) == 0 &&
                SSL_set_tlsext_host_name(s->ssl, sni) == 1;
@@ -192,10 +195,10 @@ int tls_session_client(struct tls_context *c, const char *name, uint16_t port,
     return 0;
 }
 
-/* -- bytes -- */
+/* -- reading and writing -- */
 
-/* SSL_get_error() needs an empty queue of errors. ERR_clear_error() goes through all its sixteen
- * places even when none is used, which is too much for every record. */
+/* SSL_get_error() needs an empty error queue. ERR_clear_error() walks all 16 entries even if none
+ * is used, which is too slow to do for every record. */
 static void errors_forget(void)
 {
     if (ERR_peek_error() != 0) {
@@ -203,7 +206,7 @@ static void errors_forget(void)
     }
 }
 
-/* The handshake, as far as it gets. */
+/* Advances the handshake as far as the available input allows. */
 static int session_step(struct tls_session *s, struct err *e)
 {
     errors_forget();
@@ -224,9 +227,10 @@ static int session_read(struct tls_session *s, char *plain, size_t cap, size_t *
     size_t got = 0;
     int rc;
     errors_forget();
-    /* A further read with nothing left would allocate a record's buffer only to learn that. */
+    /* Stop when no input is left: another read would allocate a record buffer just to find that
+     * out. */
     do {
-        INSIST(n < cap); /* a record is never longer than what it came in */
+        INSIST(n < cap); /* plaintext is never longer than its record */
         rc = SSL_read_ex(s->ssl, plain + n, cap - n, &got);
         n += rc == 1 ? got : 0;
     } while (rc == 1 && (s->in.n > 0 || SSL_has_pending(s->ssl)));
@@ -237,7 +241,7 @@ static int session_read(struct tls_session *s, char *plain, size_t cap, size_t *
     int why = SSL_get_error(s->ssl, rc);
     if (why == SSL_ERROR_ZERO_RETURN) {
         s->closed = true;
-        s->in.n = 0; /* nothing that follows counts */
+        s->in.n = 0; /* ignore input after close_notify */
         return 0;
     }
     return why == SSL_ERROR_WANT_READ ? 0 : session_failed(s, e);
@@ -308,9 +312,10 @@ void tls_session_end(struct tls_session *s, struct buf *out)
     }
 }
 
-/* -- who is there -- */
+/* -- the peer's identity -- */
 
-/* The first DNS name; false: none that is plain text. */
+/* Copies the certificate's first DNS name to dst. Returns false if there is none or it is not a
+ * usable string. */
 static bool first_name(X509 *cert, char dst[TLS_NAME_CAP])
 {
     GENERAL_NAMES *names = X509_get_ext_d2i(cert, NID_subject_alt_name, NULL, NULL);
@@ -331,8 +336,8 @@ static bool first_name(X509 *cert, char dst[TLS_NAME_CAP])
     return found;
 }
 
-/* Nodes serve and call: their certificates say both. One that says nothing of its purpose, or that
- * is for clients only, may be good for whatever else its authority is used for. */
+/* A node's certificate has the extended key usages of both server and client. A certificate without
+ * them, or for clients only, may have been issued by the same authority for another purpose. */
 static bool is_node(X509 *cert)
 {
     const uint32_t both = XKU_SSL_SERVER | XKU_SSL_CLIENT;
@@ -348,8 +353,8 @@ const char *tls_session_node(struct tls_session *s)
         return "";
     }
     if (s->judged != s->context->generation) {
-        /* The rules have changed since; the chain that it showed may be gone with a resumption, so
-         * that a certificate under an intermediate has to shake hands again. */
+        /* The context was reloaded, so verify the peer again. A resumed session may lack the peer's
+         * chain; a certificate issued by an intermediate then needs a new handshake. */
         s->judged = s->context->generation;
         s->rejected = !tls_context_trusts(s->context, cert, SSL_get_peer_cert_chain(s->ssl));
     }

@@ -86,7 +86,7 @@ static ssize_t pread_cached(const struct body *b, void *dst, size_t n)
     const struct iovec to = { dst, n };
     const ssize_t got = preadv2(b->fd, &to, 1, 0, RWF_NOWAIT);
 
-    if (got < 0 && (errno == EOPNOTSUPP || errno == ENOSYS)) { /* tmpfs, for one, cannot tell */
+    if (got < 0 && (errno == EOPNOTSUPP || errno == ENOSYS)) { /* no RWF_NOWAIT, as on tmpfs */
         return body_pread(b, dst, n, 0);
     }
     return got < 0 ? -errno : (size_t)got < n ? -EAGAIN : got;

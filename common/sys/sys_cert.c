@@ -18,7 +18,7 @@
 
 enum { CLOCK_SLACK_S = 3600, DAY_S = 24 * 3600, SERIAL_BYTES = 20 };
 
-/* Everything that one certificate needs, so that one place frees it. */
+/* The OpenSSL objects of one operation, grouped so that work_release() frees them all. */
 struct work {
     X509 *ca;
     EVP_PKEY *ca_key;
@@ -41,10 +41,10 @@ static void work_release(struct work *w)
 
 static int refuse_pass(char *buf, int size, int rwflag, void *u)
 {
-    return -1; /* never ask a terminal */
+    return -1; /* never prompt for a pass phrase */
 }
 
-/* What OpenSSL says, behind our own words. */
+/* Sets the error to `what`, followed by OpenSSL's reason. */
 static int failed(struct err *e, const char *what)
 {
     const char *why = ERR_reason_error_string(ERR_peek_last_error());
@@ -69,7 +69,8 @@ static EVP_PKEY *key_of(struct str pem)
     return key;
 }
 
-/* Appends what `write` put into a memory BIO. */
+/* Appends the content of a memory BIO to dst and frees the BIO. `written` is the result of the
+ * PEM_write call. */
 static int bio_to_buf(BIO *out, int written, struct buf *dst, struct err *e)
 {
     char *p = NULL;
@@ -116,7 +117,7 @@ static bool set_serial(ASN1_INTEGER *serial)
 {
     uint8_t bytes[SERIAL_BYTES];
     sys_random(bytes, sizeof(bytes));
-    bytes[0] = (uint8_t)((bytes[0] & 0x7f) | 0x40); /* positive, always as long */
+    bytes[0] = (uint8_t)((bytes[0] & 0x7f) | 0x40); /* positive, and of fixed length */
     BIGNUM *n = BN_bin2bn(bytes, sizeof(bytes), NULL);
     bool done = n != NULL && BN_to_ASN1_INTEGER(n, serial) != NULL;
     BN_free(n);
@@ -156,11 +157,12 @@ static bool name_ok(const char *name)
 {
     static const char set[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._";
     size_t n = strlen(name);
-    /* 64 bytes is what a common name may have. */
+    /* A common name may have at most 64 bytes. */
     return n > 0 && n <= 64 && strspn(name, set) == n && name[0] != '.' && name[0] != '-';
 }
 
-/* subjectAltName without OpenSSL's own little language, into which a name could write. */
+/* Builds a subjectAltName entry directly. OpenSSL's configuration syntax would let a name inject
+ * further entries. */
 static bool add_san(GENERAL_NAMES *names, const char *text)
 {
     GENERAL_NAME *g = GENERAL_NAME_new();
@@ -200,7 +202,7 @@ static bool add_sans(X509 *cert, const struct sys_cert_request *r)
     return done;
 }
 
-/* A certificate with a key of its own, but without extensions and signature. */
+/* Creates a new key and a certificate for it, still without extensions and signature. */
 static bool begin(struct work *w, const char *cn, unsigned days, unsigned seconds)
 {
     w->key = EVP_EC_gen("P-256");
@@ -301,7 +303,8 @@ static bool add_revoked(X509_CRL *crl, const struct sys_cert_revoked *r)
     return done;
 }
 
-/* Which key signed it: during a rotation two authorities may have one name. */
+/* Records which key signed the list, because during a rotation two authorities may have the same
+ * name. */
 static bool add_crl_key(X509_CRL *crl, X509 *ca)
 {
     X509V3_CTX ctx;

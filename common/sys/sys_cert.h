@@ -1,9 +1,9 @@
 /*
- * sys_cert - X.509 for a closed cluster: an authority, certificates of its members, revocation
- * lists. PEM in, PEM out; files are the caller's. Keys are ECDSA P-256, serial numbers 159 random
- * bits, lifetimes count from one hour ago (clocks differ).
+ * sys_cert - X.509 for a private cluster: a certificate authority, the members' certificates, and
+ * revocation lists. Input and output are PEM; the caller handles files. Keys are ECDSA P-256 and
+ * serial numbers have 159 random bits. Validity starts one hour ago, to allow for clock skew.
  *
- * Private keys in the buffers are the caller's to wipe (mem_wipe()).
+ * The caller must wipe the private keys in the buffers (mem_wipe()).
  */
 #ifndef COMMON_SYS_CERT_H
 #define COMMON_SYS_CERT_H
@@ -20,24 +20,25 @@ enum {
     SYS_CERT_NAME_CAP = 256,
     SYS_CERT_SERIAL_CAP = 43,   /* hex digits and NUL */
     SYS_CERT_SANS_MAX = 32,     /* names and addresses in one certificate */
-    SYS_CERT_PEM_MAX = 1 << 20, /* bytes of any PEM text here */
+    SYS_CERT_PEM_MAX = 1 << 20, /* longest PEM text accepted, in bytes */
 };
 
-/* A self-signed authority that may sign certificates of members and revocation lists, but no other
- * authority. name: its common name. -EINVAL, -ENOMEM. */
+/* Creates a self-signed authority that may sign members' certificates and revocation lists, but no
+ * other authority. name is its common name. Returns 0, -EINVAL or -ENOMEM. */
 int sys_cert_ca(const char *name, unsigned days, struct buf *cert, struct buf *key, struct err *e);
 
 struct sys_cert_request {
     const char *name;        /* common name and first DNS SAN: the node's or the client's name */
-    const char *const *sans; /* more names, and addresses */
+    const char *const *sans; /* further DNS names and IP addresses */
     size_t sans_len;
-    unsigned days;    /* never longer than the authority's */
-    unsigned seconds; /* beside the days */
-    bool client;      /* for the client's side only: no node takes it for another node's */
+    unsigned days;    /* validity, capped at the authority's expiry */
+    unsigned seconds; /* added to days */
+    bool client;      /* client authentication only, so it cannot pass as a node */
 };
 
-/* A new key and its certificate, for both sides of TLS (a node's) or a client's only, signed by the
- * authority: the first certificate of ca_cert. -EINVAL (the authority's PEM, a name), -ENOMEM. */
+/* Creates a key and its certificate, for both sides of TLS (a node) or for a client only. The first
+ * certificate in ca_cert signs it. Returns 0, -EINVAL (bad PEM of the authority, or a bad name) or
+ * -ENOMEM. */
 int sys_cert_issue(struct str ca_cert, struct str ca_key, const struct sys_cert_request *r,
                    struct buf *cert, struct buf *key, struct err *e);
 
@@ -46,27 +47,29 @@ struct sys_cert_revoked {
     int64_t at_s;                     /* seconds since 1970 */
 };
 
-/* Appends the authority's revocation list, good as long as the authority is. */
+/* Appends the authority's revocation list, which is valid until the authority expires. */
 int sys_cert_crl(struct str ca_cert, struct str ca_key, const struct sys_cert_revoked *list,
                  size_t len, struct buf *crl, struct err *e);
 
 struct sys_cert_info {
     char name[SYS_CERT_NAME_CAP];   /* the first DNS SAN, or the common name */
-    char issuer[SYS_CERT_NAME_CAP]; /* common name */
+    char issuer[SYS_CERT_NAME_CAP]; /* the issuer's common name */
     char serial[SYS_CERT_SERIAL_CAP];
-    char sans[1024]; /* "name, name, 10.0.0.1", cut */
+    char sans[1024]; /* "name, name, 10.0.0.1"; names that do not fit are omitted */
     int64_t not_before_s, not_after_s;
     bool is_ca;
-    bool is_node; /* says that it is for both sides of TLS */
+    bool is_node; /* has the extended key usages of both server and client */
 };
 
-/* The nth certificate of a PEM text. -ENOENT: there are not so many; -EINVAL: not PEM. */
+/* Describes the nth certificate of a PEM text. Returns -ENOENT if there are fewer, or -EINVAL if
+ * the text is not PEM. */
 int sys_cert_read(struct str pem, size_t nth, struct sys_cert_info *ret, struct err *e);
-/* The first cap - 1 hex digits of the first certificate's SHA-256; cap is 65 at most. */
+/* Writes the pin of the first certificate: the first cap - 1 hex digits of its SHA-256. cap is at
+ * most 65. */
 bool sys_cert_pin(struct str pem, char *dst, size_t cap);
-/* Can a certificate have this name or address? */
+/* Is this name or address valid as a subject alternative name? */
 bool sys_cert_san_ok(const char *text);
-/* Is the first certificate's key this one? */
+/* Does the private key belong to the first certificate in `cert`? */
 bool sys_cert_matches(struct str cert, struct str key);
 
 #endif

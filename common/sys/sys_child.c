@@ -36,7 +36,7 @@ pid_t sys_child_fork(const char *user, struct err *e)
     return 0;
 }
 
-/* until_ms: by sys_mono_ms(); 0: no deadline. */
+/* Reads until EOF. until_ms is a deadline on the sys_mono_ms() clock; 0 means none. */
 static int read_to_end(int fd, uint64_t until_ms, struct buf *out)
 {
     char block[4096];

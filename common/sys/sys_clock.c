@@ -38,6 +38,6 @@ void sys_sleep_ms(uint64_t ms)
 {
     struct timespec t = { .tv_sec = (time_t)(ms / 1000), .tv_nsec = (long)(ms % 1000) * 1000000 };
     while (clock_nanosleep(CLOCK_MONOTONIC, 0, &t, &t) == EINTR) {
-        /* t holds what is left */
+        /* t now holds the remaining time */
     }
 }

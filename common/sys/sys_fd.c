@@ -8,7 +8,7 @@ int fd_close(int fd)
 {
     if (fd >= 0) {
         int saved = errno;
-        (void)close(fd); /* not again after EINTR: the number may be somebody else's by then */
+        (void)close(fd); /* no retry after EINTR: the number may already be reused */
         errno = saved;
     }
     return -1;
@@ -43,7 +43,7 @@ int fd_dup(int fd, int least)
 int fd_fill_std(void)
 {
     for (int fd = STDIN_FILENO; fd <= STDERR_FILENO; fd++) {
-        /* open() takes the lowest number that is free: this one. */
+        /* open() returns the lowest free number, which is fd. */
         if (fcntl(fd, F_GETFD) < 0 && open("/dev/null", O_RDWR) < 0) {
             return -errno;
         }

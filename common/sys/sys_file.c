@@ -24,7 +24,8 @@ int sys_open_beneath(int dirfd, const char *path, int flags, mode_t mode, unsign
     how.resolve |= (rules & SYS_IN_ROOT) != 0 ? RESOLVE_IN_ROOT : RESOLVE_BENEATH;
     how.resolve |= (rules & SYS_NO_SYMLINKS) != 0 ? RESOLVE_NO_SYMLINKS : 0;
     how.resolve |= (rules & SYS_NO_XDEV) != 0 ? RESOLVE_NO_XDEV : 0;
-    /* -EAGAIN: a rename elsewhere raced with the walk. Bounded, so that nobody can hold us here. */
+    /* EAGAIN means that a rename raced with the path walk. Retries are limited, so that an attacker
+     * cannot keep us looping. */
     for (int tries = 0;; tries++) {
         long fd = syscall(SYS_openat2, dirfd, path, &how, sizeof how);
         if (fd >= 0) {
@@ -61,8 +62,8 @@ int sys_read_file(int dirfd, const char *name, size_t max, struct buf *out, stru
     }
     size_t total = 0;
     for (;;) {
-        /* One byte more than allowed tells whether there is more. Sizes of kernel files mean
-         * nothing. */
+        /* Read one byte more than allowed to detect a file that is too large. fstat() would not do:
+         * kernel files report no real size. */
         size_t want = max - total < CHUNK ? max - total + 1 : CHUNK;
         char piece[CHUNK];
         ssize_t got = sys_read(fd, piece, want);
@@ -152,7 +153,7 @@ int sys_fsync_dir(int dirfd)
     return fsync(dirfd) < 0 ? -errno : 0;
 }
 
-/* The directory that holds name: dirfd itself, or one below. */
+/* Opens the directory that contains name: dirfd itself, or the directory part of the path. */
 static int open_parent(int dirfd, const char *name)
 {
     const char *slash = strrchr(name, '/');

@@ -4,19 +4,19 @@
 
 #include "common/keyring.h"
 
-/* A new authority for 20 years. -EINVAL, -ENOMEM. */
+/* Creates a certificate authority that is valid for 20 years. Returns 0, -EINVAL or -ENOMEM. */
 int sys_keyring_authority(struct keyring_authority *ret, struct err *e);
-/* The first version, with new keys. */
+/* Creates version 1 of a keyring, with new random keys. */
 int sys_keyring_new(struct keyring *ret, struct err *e);
 
-/* Reads DATA_DIR/db/keyring. -ENOENT: there is none. */
+/* Reads DATA_DIR/db/keyring. Returns -ENOENT if the file does not exist. */
 int sys_keyring_read(const char *data_dir, struct keyring_file *ret, struct err *e);
-/* Writes that file durably, and then db/secrets.key, which `agent restore --secrets-key` reads. */
+/* Writes db/keyring durably, and then db/secrets.key, which `agent restore --secrets-key` reads. */
 int sys_keyring_write(const char *data_dir, const struct keyring_file *f, struct err *e);
 
 struct sys_cert_request;
-/* Appends a new key and its certificate. The authority's own certificate follows that one, for
- * clients that know only its pin. */
+/* Appends a new key and its certificate, followed by the authority's certificate for clients that
+ * know only the authority's pin. */
 int sys_keyring_issue(const struct keyring *r, const struct sys_cert_request *request,
                       struct buf *cert, struct buf *key, struct err *e);
 /* Appends the certificates of all authorities that the ring trusts. */

@@ -1,5 +1,5 @@
 /*
- * sys_lines - a file's lines, one after the other. Blocks: for pool threads.
+ * sys_lines - reads a file line by line. The calls block, so use them in pool threads.
  */
 #ifndef COMMON_SYS_SYS_LINES_H
 #define COMMON_SYS_SYS_LINES_H
@@ -9,15 +9,17 @@
 struct sys_lines {
     int fd; /* -1: none */
     struct buf text;
-    size_t at;   /* of text: where the next line begins */
-    size_t line; /* so many were read */
+    size_t at;   /* offset of the next line in text */
+    size_t line; /* number of lines read so far */
     bool ended;
 };
 
-/* Takes the descriptor over. A line may have so many bytes. */
+/* Takes ownership of fd. `longest` is the longest line allowed, in bytes. */
 void sys_lines_open(struct sys_lines *l, int fd, size_t longest);
-void sys_lines_close(struct sys_lines *l); /* one that is closed, or all zero but its fd, is fine */
-/* Without its end; valid until the next call. 1, 0: there is none; -E2BIG, -EIO, … */
+/* Harmless if l is already closed, or zeroed with fd set to -1. */
+void sys_lines_close(struct sys_lines *l);
+/* Gets the next line without its newline, valid until the next call. Returns 1, 0 at the end of the
+ * file, or an error such as -E2BIG or -EIO. */
 int sys_lines_next(struct sys_lines *l, struct str *ret);
 int sys_lines_rewind(struct sys_lines *l);
 

@@ -10,8 +10,8 @@
 #include "common/str.h"
 #include "common/sys/sys_clock.h"
 
-/* Does JOURNAL_STREAM name what stderr is? A unit that redirects stderr inherits the variable, too.
- */
+/* Is stderr the stream that JOURNAL_STREAM names? The variable alone is not enough: a unit that
+ * redirects stderr inherits it too. */
 static bool stderr_is_journal(void)
 {
     struct stat st;
@@ -24,8 +24,8 @@ static bool stderr_is_journal(void)
            fstat(STDERR_FILENO, &st) == 0 && st.st_dev == dev && st.st_ino == ino;
 }
 
-/* One system call per line: lines of threads and processes do not mix. A line that cannot be
- * written is lost: there is nobody left to tell. */
+/* Writes each line with one system call, so that lines of different threads and processes do not
+ * mix. A write error is ignored, because there is nowhere to report it. */
 static void sink_plain(void *arg, enum log_level level, const char *line, size_t len)
 {
     ssize_t put = write(STDERR_FILENO, line, len);

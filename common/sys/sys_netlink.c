@@ -20,7 +20,7 @@ int sys_netlink_open(int protocol)
     if (fd < 0 || bind(fd, (const struct sockaddr *)&own, sizeof(own)) < 0) {
         return -errno;
     }
-    /* An error brings its sentence, and not our whole message back. */
+    /* Make error replies carry the kernel's message instead of a copy of our request. */
     (void)setsockopt(fd, SOL_NETLINK, NETLINK_CAP_ACK, &on, sizeof(on));
     (void)setsockopt(fd, SOL_NETLINK, NETLINK_EXT_ACK, &on, sizeof(on));
     (void)setsockopt(fd, SOL_SOCKET, SO_SNDBUFFORCE, &size, sizeof(size));
@@ -37,7 +37,7 @@ static int send_all(int fd, const struct buf *b)
     return n < 0 ? -errno : (size_t)n == b->len ? 0 : -EMSGSIZE;
 }
 
-/* What the kernel says of an error, or "". */
+/* Copies the kernel's text from an error reply to dst, or "" if there is none. */
 static void error_text(const struct nlmsghdr *h, char dst[160])
 {
     size_t at = NLMSG_LENGTH(sizeof(struct nlmsgerr));
@@ -53,7 +53,7 @@ static void error_text(const struct nlmsghdr *h, char dst[160])
     }
 }
 
-/* The messages of one datagram. */
+/* Scans the replies in one datagram for acknowledgements and the first error. */
 static void take_answers(const char *p, size_t n, int *rc, bool *acked, char text[160])
 {
     while (n >= sizeof(struct nlmsghdr)) {

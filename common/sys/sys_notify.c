@@ -10,7 +10,7 @@
 #include "common/str.h"
 #include "common/sys/sys_fd.h"
 
-/* The supervisor's socket, once sys_sd_notify_open() found it. */
+/* The socket to the service manager (systemd); set by sys_sd_notify_open(). */
 static int notify_fd = -1;
 
 int sys_sd_notify_open(void)
@@ -33,7 +33,7 @@ int sys_sd_notify_open(void)
     if (sock < 0) {
         return -errno;
     }
-    /* An abstract name has no NUL: the length says where it ends. */
+    /* An abstract socket name has no terminating NUL, so the length must be exact. */
     socklen_t len = (socklen_t)(offsetof(struct sockaddr_un, sun_path) + name.n);
     if (connect(sock, (const struct sockaddr *)&to, len) != 0) {
         return -errno;

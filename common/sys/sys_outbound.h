@@ -1,10 +1,10 @@
-/* sys_outbound - proxies and authorities as the environment and this machine name them. */
+/* sys_outbound - reads the proxy settings from the environment and finds the system's CA bundle. */
 #ifndef COMMON_SYS_OUTBOUND_H
 #define COMMON_SYS_OUTBOUND_H
 
 #include "common/outbound.h"
 
-/* Reads http_proxy, https_proxy and no_proxy (in lower case, else in upper case), and finds the
+/* Reads http_proxy, https_proxy and no_proxy (lower case first, then upper case), and finds the CA
  * bundle: SSL_CERT_FILE, or the first of the distributions' usual files. */
 void sys_outbound_read(struct outbound *ret);
 /* Takes the proxy variables out of the environment, so that no library and no child process follows

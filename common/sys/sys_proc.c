@@ -30,7 +30,7 @@ int sys_pidfd_signal(int pidfd, int sig)
 
 int sys_proc_start_time(pid_t pid, uint64_t *ret_ticks)
 {
-    enum { FIELD = 22, FIRST = 3 }; /* FIRST is the one behind "(name) " */
+    enum { FIELD = 22, FIRST = 3 }; /* starttime, and the first field after "(name) " */
     char path[32];
     char text[1024];
 
@@ -58,8 +58,8 @@ int sys_pidfd_open_started(pid_t pid, uint64_t start_ticks)
     if (fd < 0) {
         return fd == -EINVAL ? -ESRCH : fd;
     }
-    /* Read after opening: if the number was recycled in between, the times differ or the pidfd has
-     * ended. */
+    /* Read the start time after opening the pidfd. If the pid was reused in between, either the
+     * times differ or the pidfd's process has ended. */
     int r = sys_proc_start_time(pid, &ticks);
     if (r != 0 || ticks != start_ticks || sys_pidfd_ended(fd)) {
         return r != 0 && r != -ESRCH ? r : -ESRCH;
@@ -79,7 +79,7 @@ bool sys_pidfd_ended(int pidfd)
 
 void sys_proc_rest(void)
 {
-    extern char __ehdr_start[]; /* where the linker has the program begin */
+    extern char __ehdr_start[]; /* the program's ELF header, provided by the linker */
     const ElfW(Ehdr) *header = (const void *)__ehdr_start;
     const ElfW(Phdr) *p = (const void *)(__ehdr_start + header->e_phoff);
     for (size_t i = 0; i < header->e_phnum; i++) {
@@ -91,7 +91,8 @@ void sys_proc_rest(void)
 
 void sys_proc_give_back(void)
 {
-    /* Said once, they stay; else the first large block that is freed lifts both to tens of MiB. */
+    /* Setting the thresholds fixes them. Otherwise glibc raises the mmap and trim thresholds to
+     * tens of MiB when the first large block is freed. */
     (void)mallopt(M_MMAP_THRESHOLD, 64 * 1024);
     (void)mallopt(M_TOP_PAD, 64 * 1024);
     (void)mallopt(M_TRIM_THRESHOLD, 1024 * 1024);
@@ -99,7 +100,7 @@ void sys_proc_give_back(void)
 
 int sys_boot_id(char dst[37])
 {
-    char text[64]; /* the file has a newline, for which dst has no room */
+    char text[64]; /* larger than dst, because the file ends with a newline */
     ssize_t n = sys_read_text(AT_FDCWD, "/proc/sys/kernel/random/boot_id", text, sizeof text);
     if (n != 36) {
         return n < 0 ? (int)n : -EBADMSG;

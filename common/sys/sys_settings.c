@@ -20,7 +20,7 @@
 
 enum { FILES_MAX = 1 + SYS_SETTINGS_CONF_D_MAX };
 
-/* The main file, then those of conf.d. */
+/* The configuration files: the main file first, then those of conf.d. */
 struct files {
     size_t len;
     char *paths[FILES_MAX];
@@ -48,14 +48,15 @@ static int files_add(struct files *f, const char *path, struct err *e)
     return 0;
 }
 
-/* --- where the files are --- */
+/* --- finding the files --- */
 
 static bool has_conf_d(const char *absolute)
 {
     return absolute[0] == '/' && str_ends(str_of(absolute), "/agent/" MAIN_NAME);
 }
 
-/* Makes path absolute and keeps its last part, which may be a link. False: it has no conf.d. */
+/* Makes path absolute without resolving its last component, which may be a link. Returns false if
+ * conf.d does not apply to this path. */
 static bool beside_conf_d(const char *path, char ret[PATH_MAX])
 {
     char dir[PATH_MAX];
@@ -120,7 +121,7 @@ static int path_order(const void *a, const void *b)
     return strcmp(*(char *const *)a, *(char *const *)b);
 }
 
-/* Adds the paths of the files of conf.d behind that of the main file. */
+/* Appends the paths of the files in conf.d, sorted, after the main file's path. */
 static int list_conf_d(int root, const char *path, struct files *f, struct err *e)
 {
     char absolute[PATH_MAX];
@@ -150,7 +151,7 @@ static int list_conf_d(int root, const char *path, struct files *f, struct err *
     return r;
 }
 
-/* --- what they say --- */
+/* --- reading the files --- */
 
 static int read_regular(int root, const char *path, struct buf *text, struct err *e)
 {

@@ -8,7 +8,8 @@
 #include "common/insist.h"
 #include "common/sys/sys_fd.h"
 
-/* The kernel passes at most 253 in one message: room for all, so that none is dropped unseen. */
+/* The kernel passes at most 253 descriptors in one message. Receiving has space for all, so none is
+ * dropped unnoticed. */
 enum { KERNEL_FDS_MAX = 253 };
 
 int sys_seqpacket_pair(int ret_fds[2])
@@ -24,7 +25,7 @@ int sys_send_fds(int sock, const void *p, size_t n, const int *fds, size_t fds_l
         char bytes[CMSG_SPACE(SYS_FDS_MAX * sizeof(int))];
     } control = { .bytes = { 0 } };
     struct iovec iov = { .iov_len = n };
-    memcpy(&iov.iov_base, &p, sizeof p); /* the interface is not const, sendmsg() is */
+    memcpy(&iov.iov_base, &p, sizeof p); /* iov_base is not const, but sendmsg() only reads */
     struct msghdr m = { .msg_iov = &iov, .msg_iovlen = 1 };
 
     if (fds_len != 0) {
@@ -47,7 +48,7 @@ int sys_send_fds(int sock, const void *p, size_t n, const int *fds, size_t fds_l
     return 0;
 }
 
-/* Takes the message's descriptors out of its control data. Returns how many. */
+/* Copies the descriptors from the message's control data to fds. Returns their number. */
 static size_t take_fds(struct msghdr *m, int fds[KERNEL_FDS_MAX])
 {
     size_t n = 0;

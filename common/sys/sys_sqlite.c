@@ -9,11 +9,11 @@
 #include "common/insist.h"
 #include "common/sys/sys_file.h"
 
-enum { WAIT_MS = 5000 }; /* for another connection's lock */
+enum { WAIT_MS = 5000 }; /* how long to wait for another connection's lock */
 
-/* SQLite calls these for each file that it opens, to add full-text search and R-trees. No statement
- * of ours uses them, and a foreign file must not reach them. The linker takes these functions and
- * so leaves out the library's own, a third of a megabyte. */
+/* SQLite calls these for each file that it opens, to add full-text search and R-trees. We use
+ * neither, and an untrusted file must not reach them. With these stubs the linker leaves out the
+ * library's own versions, a third of a megabyte. */
 int sqlite3Fts3Init(sqlite3 *c);
 int sqlite3Fts5Init(sqlite3 *c);
 int sqlite3RtreeInit(sqlite3 *c);
@@ -93,7 +93,7 @@ static int exec(sqlite3 *c, const char *sql)
     return sql != NULL ? sqlite3_exec(c, sql, NULL, NULL, NULL) : SQLITE_OK;
 }
 
-/* What a hostile or damaged file may not make us do, and what we never need. */
+/* Disables the features that we never need and that a hostile or damaged file could abuse. */
 static int harden(sqlite3 *c, const struct sys_sqlite_file *f)
 {
     static const struct {
@@ -122,7 +122,8 @@ static int harden(sqlite3 *c, const struct sys_sqlite_file *f)
                       "PRAGMA cell_size_check=ON; PRAGMA mmap_size=0; PRAGMA temp_store=MEMORY;");
 }
 
-/* Does the file belong to us, and to this version or an earlier one? *ret_version. */
+/* Checks that the file belongs to this program and is not of a newer version. Stores its version in
+ * *ret_version. */
 static int recognize(sqlite3 *c, const struct sys_sqlite_file *f, int64_t *ret_version,
                      struct err *e)
 {
@@ -168,11 +169,13 @@ static int migrate(sqlite3 *c, const struct sys_sqlite_file *f, struct err *e)
     return r != 0 ? r : sys_sqlite_error(c, f->name, exec(c, f->beside), e);
 }
 
-/* A new file is made in memory and written at once: two syncs instead of one or more for each step,
- * and a power cut leaves a whole file or none. f->name is its path here. */
+/* Builds a new database in memory and writes it in one go. That takes two syncs instead of at least
+ * one per migration, and a power cut leaves a complete file or none. Here f->name is the full path.
+ */
 static int make(const struct sys_sqlite_file *f, struct err *e)
 {
-    enum { WRITE_VERSION = 18, READ_VERSION = 19, WAL = 2 }; /* of the file's header */
+    /* two offsets in the file header, and the value that selects WAL */
+    enum { WRITE_VERSION = 18, READ_VERSION = 19, WAL = 2 };
     char log[4096 + 8];
     sqlite3 *c = NULL;
     sqlite3_int64 n = 0;
@@ -184,7 +187,7 @@ static int make(const struct sys_sqlite_file *f, struct err *e)
     unsigned char *bytes = r == 0 ? sqlite3_serialize(c, "main", &n, 0) : NULL;
     if (bytes != NULL) {
         bytes[WRITE_VERSION] = bytes[READ_VERSION] = WAL;
-        /* The log of a file that was removed is not the new one's. */
+        /* Remove a stale write-ahead log left by a deleted database. */
         (void)snprintf(log, sizeof log, "%s-wal", f->name);
         (void)unlink(log);
         r = sys_write_file_atomic(AT_FDCWD, f->name, bytes, (size_t)n, 0644, e);
@@ -216,7 +219,7 @@ int sys_sqlite_open(const char *dir, const struct sys_sqlite_file *f, bool write
                     struct err *e)
 {
     char path[4096];
-    struct sys_sqlite_file named = *f; /* messages tell where it is */
+    struct sys_sqlite_file named = *f; /* a copy named by its full path, for messages */
     struct stat st;
     sqlite3 *c = NULL;
     int n = snprintf(path, sizeof path, "%s/%s", dir, f->name);

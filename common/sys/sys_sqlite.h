@@ -1,9 +1,9 @@
 /*
- * sys_sqlite - a SQLite file of ours: opened, hardened, brought to this program's version.
+ * sys_sqlite - opens one of our SQLite databases, hardens it and migrates it to the current schema.
  *
- * A file may come from a disk that was damaged or from somebody else: its schema is not trusted,
- * it has no extensions, triggers or views, it can attach nothing. WAL and synchronous = FULL: what
- * is committed outlives a power cut. Blocking calls, for threads that may wait.
+ * A file may be damaged or come from an attacker, so its schema is not trusted, and extensions,
+ * triggers, views and ATTACH are disabled. With WAL and synchronous = FULL, a commit survives a
+ * power cut. All calls block, so use them only in threads that may wait.
  */
 #ifndef COMMON_SYS_SYS_SQLITE_H
 #define COMMON_SYS_SYS_SQLITE_H
@@ -16,31 +16,33 @@
 #include "common/str.h"
 
 struct sys_sqlite_file {
-    const char *name;   /* in its directory; messages begin with it */
-    int application_id; /* "PRAGMA application_id"; 0: the file says none */
-    /* Version n is what the first n of these make: SQL, each run in a transaction of its own. */
+    const char *name;   /* file name within its directory; prefixes error messages */
+    int application_id; /* "PRAGMA application_id"; 0: the file has none */
+    /* SQL scripts, each run in its own transaction. Schema version n is the result of the first n
+     * scripts. */
     const char *const *migrations;
     int version;
-    const char *remedy;  /* of a file that a newer program wrote: "restore a backup" */
-    const char *first;   /* pragmas that count only before the first table; NULL */
-    const char *pragmas; /* for each connection, besides the ones of every file; NULL */
-    const char *beside;  /* "CREATE … IF NOT EXISTS", of no version: a writer makes it; NULL */
-    int value_max;       /* bytes of one value or row, at most */
+    const char *remedy;  /* advice if a newer program wrote the file: "restore a backup" */
+    const char *first;   /* pragmas that must run before the first table is created; or NULL */
+    const char *pragmas; /* extra pragmas for each connection; or NULL */
+    const char *beside;  /* unversioned "CREATE … IF NOT EXISTS" that a writer runs; or NULL */
+    int value_max;       /* largest value or row, in bytes */
 };
 
-/* Before the first file, while the process has one thread: a cache takes memory for the pages that
- * it has, not for 20 at once. */
+/* Call this before opening any file, while the process has one thread. It makes page caches
+ * allocate pages as needed instead of 20 at once. */
 void sys_sqlite_init(void);
 
-/* What rc (a result code of SQLite's) is in terms of errno: 0 for OK, ROW and DONE; -ENOSPC (also
- * over quota), -ENOMEM, -EBADMSG (damaged, or no database), -EROFS, -EBUSY, -EIO. Sets e, whose
- * text begins with name. c may be NULL. */
+/* Maps the SQLite result code rc to an errno: 0 for OK, ROW and DONE; -ENOSPC (also over quota),
+ * -ENOMEM, -EBADMSG (damaged, or not a database), -EROFS, -EBUSY or -EIO. Sets e to a message that
+ * begins with name. c may be NULL. */
 int sys_sqlite_error(sqlite3 *c, const char *name, int rc, struct err *e);
 
-/* Opens dir/name. writer: makes it, durable and as a whole, when it is missing or empty, and runs
- * what migrations it lacks; others are query-only. *ret is the caller's, for one thread at a time:
- * sqlite3_close(). As above, and -ENAMETOOLONG, -EBADMSG (another program's file), -EPROTONOSUPPORT
- * (a newer version: untouched). A migration that fails leaves the file as it was. */
+/* Opens dir/name. A writer creates the file atomically and durably if it is missing or empty, and
+ * runs the missing migrations; a failed migration is rolled back. Other connections are query-only.
+ * Use *ret from one thread at a time and close it with sqlite3_close(). Returns the errors of
+ * sys_sqlite_error(), -ENAMETOOLONG, -EBADMSG (another program's file) or -EPROTONOSUPPORT (a newer
+ * version; the file is not touched). */
 int sys_sqlite_open(const char *dir, const struct sys_sqlite_file *f, bool writer, sqlite3 **ret,
                     struct err *e);
 
@@ -48,18 +50,19 @@ int sys_sqlite_open(const char *dir, const struct sys_sqlite_file *f, bool write
 
 struct sys_sqlite {
     sqlite3 *c;
-    const char *name;       /* messages begin with it */
-    const char *const *sql; /* len of them */
-    sqlite3_stmt **st;      /* len places, NULL at first */
+    const char *name;       /* prefixes error messages */
+    const char *const *sql; /* the SQL of each statement; len entries */
+    sqlite3_stmt **st;      /* the prepared statements; len entries, initially NULL */
     size_t len;
-    struct err error; /* the last failure's sentence */
+    struct err error; /* the message of the last failure */
 };
-/* Ends the statements and the connection. */
+/* Finalizes the statements and closes the connection. */
 void sys_sqlite_close(struct sys_sqlite *db);
 int sys_sqlite_exec(struct sys_sqlite *db, const char *sql);
 
-/* One use of a statement: bind in order, then run it or read its rows and end it. The first failure
- * sticks, and is what the end returns. What is bound stays the caller's until then. */
+/* One execution of a statement: bind the parameters in order, then either run it, or read its rows
+ * and end it. The first failure is kept, and sys_sqlite_end() returns it. Bound data must stay
+ * valid until then. */
 struct sys_sqlite_use {
     struct sys_sqlite *db;
     sqlite3_stmt *st;
@@ -70,13 +73,14 @@ struct sys_sqlite_use sys_sqlite_use(struct sys_sqlite *db, size_t which);
 void sys_sqlite_bind_i64(struct sys_sqlite_use *u, int64_t v);
 void sys_sqlite_bind_text(struct sys_sqlite_use *u, struct str s);
 void sys_sqlite_bind_blob(struct sys_sqlite_use *u, struct str s);
-bool sys_sqlite_row(struct sys_sqlite_use *u); /* is there another? */
+bool sys_sqlite_row(struct sys_sqlite_use *u); /* steps; returns true if there is a row */
 int sys_sqlite_end(struct sys_sqlite_use *u);
-int sys_sqlite_run(struct sys_sqlite_use *u); /* one step and the end */
-/* Valid until the next row or the end. */
+int sys_sqlite_run(struct sys_sqlite_use *u); /* steps once and ends the statement */
+/* Returns column i of the current row, valid until the next row or sys_sqlite_end(). */
 struct str sys_sqlite_column(const struct sys_sqlite_use *u, int i);
 
-/* The first column of the first row; *ret stays without one. SQLite's result code. */
+/* Runs sql and stores the first column of the first row in *ret, which is unchanged if there is no
+ * row. Returns SQLite's result code. */
 int sys_sqlite_i64(sqlite3 *c, const char *sql, int64_t *ret);
 
 #endif

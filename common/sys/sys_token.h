@@ -1,14 +1,14 @@
 /*
- * sys_token - auth.tokens_file from the file system.
+ * sys_token - loads the token file that auth.tokens_file names.
  */
 #ifndef COMMON_SYS_TOKEN_H
 #define COMMON_SYS_TOKEN_H
 
 #include "common/token.h"
 
-/* Reads path; "" gives NULL: no tokens are asked for. user: who reads, for the message when it may
- * not. A file that anybody may write is refused. -EACCES, -EPERM, -ENOENT, -EINVAL, … with the
- * sentence in e. */
+/* Loads the tokens from path. If path is "", *ret is NULL and no tokens are required. `user` names
+ * the reading user in the message for a permission error. A world-writable file is refused. Fails
+ * with -EACCES, -EPERM, -ENOENT, -EINVAL, … and a message in e. */
 int sys_token_load(const char *path, const char *user, struct token_table **ret, struct err *e);
 
 #endif

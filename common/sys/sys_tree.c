@@ -1,10 +1,10 @@
 /*
  * sys_remove_tree(): depth first, without recursion and with a handful of descriptors at any depth.
  *
- * A stack remembers the device and inode of the directories above the one that is being emptied;
- * going up opens ".." and checks that it is the one that the stack says, so that somebody who moves
- * a directory out while we are in it cannot lead us to a place above. The nearest of them stay open
- * to be read on where their subdirectory was found: from the start it takes longer each time.
+ * A stack records the device and inode of each directory above the one being emptied. Going up
+ * opens ".." and compares it with the stack, so an attacker who moves a directory while we are in
+ * it cannot lead us out of the tree. The nearest directories keep their streams open, so reading
+ * resumes where the subdirectory was found; restarting from the beginning gets slower each time.
  */
 #include <dirent.h>
 #include <errno.h>
@@ -20,24 +20,23 @@
 #include "common/sys/sys_file.h"
 
 enum {
-    TREE_DEPTH_MAX =
-        65536, /* names of one byte in the deepest tree that PATH_MAX-free calls can make */
-    TREE_ROUNDS_MAX = 1000, /* somebody fills the directory as fast as we empty it */
+    TREE_DEPTH_MAX = 65536, /* a cap, because relative calls can nest directories beyond PATH_MAX */
+    TREE_ROUNDS_MAX = 1000, /* retries when another process refills a directory that we emptied */
     TREE_STREAMS_MAX = 8,
 };
 
 struct level {
     dev_t dev;
     ino_t ino;
-    DIR *dir;                /* being read; NULL: from its start */
-    char name[NAME_MAX + 1]; /* in the directory above */
+    DIR *dir;                /* the open stream; NULL: read again from the start */
+    char name[NAME_MAX + 1]; /* this directory's name in its parent */
 };
 
 struct tree {
     struct level *levels;
     size_t depth;
     size_t cap;
-    dev_t dev; /* of the top: everything else is another mount */
+    dev_t dev; /* device of the top directory; any other device is another mount */
     int fd;    /* the innermost directory */
 };
 
@@ -89,7 +88,8 @@ static int tree_push(struct tree *t, int fd, const char *name)
     return 0;
 }
 
-/* One step down never crosses a mount, not even a bind mount of the same file system. */
+/* Opens one directory. Going down never crosses a mount, not even a bind mount of the same file
+ * system. */
 static int open_step(int dirfd, const char *name, bool down)
 {
     if (!down) {
@@ -106,8 +106,8 @@ static int open_to_empty(int dirfd, const char *name, bool down)
     if (fd != -EACCES) {
         return fd;
     }
-    /* No fchmodat() without following links before 6.6: through the descriptor's /proc name
-     * instead. */
+    /* Before Linux 6.6, fchmodat() always follows links. So open the directory with O_PATH and
+     * chmod its /proc name. */
     AUTO_FD int path = sys_open_dir(dirfd, name, true);
     if (path < 0) {
         return path;
@@ -120,7 +120,7 @@ static int open_to_empty(int dirfd, const char *name, bool down)
     return open_step(dirfd, name, down);
 }
 
-/* Removes a name that is not a directory. 1: it is a directory. */
+/* Unlinks name unless it is a directory. Returns 0, 1 for a directory, or -Exxx. */
 static int remove_file(int dirfd, const char *name)
 {
     if (unlinkat(dirfd, name, 0) == 0 || errno == ENOENT) {
@@ -139,7 +139,8 @@ static int remove_file(int dirfd, const char *name)
     return r;
 }
 
-/* Writing to a directory may be forbidden while reading it is not. */
+/* Like remove_file(), but makes the directory writable if needed: it may be readable and yet not
+ * writable. */
 static int remove_file_hard(int dirfd, const char *name)
 {
     int r = remove_file(dirfd, name);
@@ -174,7 +175,7 @@ static int empty_files(const struct tree *t, char ret_sub[NAME_MAX + 1])
         errno = 0;
         const struct dirent *d = readdir(l->dir);
         if (d == NULL && errno == 0 && !whole) {
-            rewinddir(l->dir); /* what came meanwhile, or was passed over */
+            rewinddir(l->dir); /* pick up entries that were added or skipped meanwhile */
             whole = true;
             continue;
         }
@@ -189,7 +190,7 @@ static int empty_files(const struct tree *t, char ret_sub[NAME_MAX + 1])
         if (r == 1) {
             r = str_copy(ret_sub, NAME_MAX + 1, str_of(d->d_name));
             if (r == 0 && unlinkat(t->fd, d->d_name, AT_REMOVEDIR) < 0) {
-                return 0; /* not empty, or not ours to judge here: the caller enters it */
+                return 0; /* not empty, or another error: the caller descends into it */
             }
             ret_sub[0] = '\0';
         }
@@ -213,7 +214,7 @@ static int tree_pop(struct tree *t)
         return -errno;
     }
     if (st.st_dev != outer->dev || st.st_ino != outer->ino) {
-        return -EBUSY; /* it was moved elsewhere meanwhile */
+        return -EBUSY; /* the directory was moved elsewhere meanwhile */
     }
     if (unlinkat(up, inner->name, AT_REMOVEDIR) < 0 && errno != ENOENT) {
         int r = -errno;
@@ -276,7 +277,7 @@ int sys_remove_tree(int dirfd, const char *name, struct err *e)
     if (r < 0) {
         return err_set(e, r, "remove '%s'", name);
     }
-    /* A path may lead over mounts; what a name in dirfd stands for is in it, or a mount itself. */
+    /* A path with slashes may cross mounts. A plain name must not be a mount point. */
     AUTO_FD int fd = open_to_empty(dirfd, name, strchr(name, '/') == NULL);
     if (fd < 0) {
         return fd == -ENOENT ? 0 : err_set(e, fd, "remove '%s'", name);

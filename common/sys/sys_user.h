@@ -1,5 +1,6 @@
 /*
- * sys_user - users of this machine. getpwnam() has no place in a static program: it loads modules.
+ * sys_user - looks up this machine's users. getpwnam() is not used, because it loads NSS modules,
+ * which a static program cannot do.
  */
 #ifndef COMMON_SYS_USER_H
 #define COMMON_SYS_USER_H
@@ -8,13 +9,13 @@
 
 #include "common/err.h"
 
-/* The ids of the default user on a machine that does not have that user. Debian and systemd give
- * this range to nobody else. */
+/* The uid and gid of the default user on a machine that lacks that user. Debian and systemd do not
+ * allocate ids in this range. */
 enum { SYS_USER_FALLBACK_ID = 60757 };
 #define SYS_USER_DEFAULT "agent"
 
-/* Of "uid" (its group has the same number), "uid:gid", or a name in /etc/passwd. -ENOENT: there is
- * no such user, and it is not SYS_USER_DEFAULT; -Exxx of reading. */
+/* Resolves "uid" (the gid is the same number), "uid:gid", or a name in /etc/passwd. Returns -ENOENT
+ * for an unknown user other than SYS_USER_DEFAULT, or -Exxx if the file cannot be read. */
 int sys_user_find(const char *user, uint32_t *ret_uid, uint32_t *ret_gid, struct err *e);
 
 #endif
