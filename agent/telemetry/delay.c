@@ -1,21 +1,22 @@
 /*
- * delay - how long a run waited for a processor because of other runs or its quota.
+ * delay - estimates how long a run waited for a processor because of other runs or its CPU quota.
  *
- * The "full" line of cpu.pressure counts the time in which a group wanted a processor and had none.
- * But between two readings the kernel averages that time over the processors that the group used.
- * A thread that moved once shows half of its wait, and short-lived children show less still. So a
- * delayed run is read often, which keeps the number of processors in an interval small. Where the
- * wait on a few processors explains all of an interval, the run did not sleep in it, and its time
- * alone follows from its processor time. In all other intervals the line counts as it is.
+ * The "full" line of cpu.pressure counts the time in which a cgroup was runnable but had no
+ * processor. But between two readings the kernel averages that time over the processors that the
+ * group used: a thread that migrated once shows half of its wait, and short-lived children show
+ * even less. So a delayed run is read often, which keeps the processors per interval few. If the
+ * wait on a few processors can explain a whole interval, the run did not sleep in it, and the time
+ * that it would have needed alone follows from its CPU time. In all other intervals the "full" time
+ * is used unchanged.
  *
- * A run that sleeps for a few milliseconds at a time on a crowded node can pass for one that does
- * not sleep. Without cpu.pressure the delay is an estimate from the node's load and throttled time.
+ * A run that sleeps for a few milliseconds at a time on a crowded node can be mistaken for one that
+ * never sleeps. Without cpu.pressure, the delay is estimated from node load and throttled time.
  */
 #include "agent/telemetry/telemetry.h"
 
 enum {
-    OFTEN_US = 25000,    /* between two readings of a run that is being delayed */
-    RARELY_US = 1000000, /* at most, of any other run */
+    OFTEN_US = 25000,    /* interval between readings of a run that is being delayed */
+    RARELY_US = 1000000, /* longest interval between readings of any other run */
     SPREAD_MAX = 4,      /* processors that a thread and its children use within OFTEN_US */
     PRESSURE = TELEMETRY_HAS_CPU | TELEMETRY_HAS_PSI_CPU,
 };
@@ -63,12 +64,13 @@ static bool add_interval(struct telemetry_delay *d, const struct telemetry_readi
     const uint64_t some = lesser(since(d->some_us, now->psi_cpu_us), elapsed);
     const bool has_full = (d->has & TELEMETRY_HAS_PSI_CPU_FULL) != 0;
     uint64_t full = has_full ? lesser((uint32_t)(now->psi_cpu_full_us - d->full_us), some) : some;
-    const uint64_t own = some - full; /* a thread waited for another one of the same run */
-    /* The kernel weighs processors by whole ticks, hence the quarter. */
+    const uint64_t own = some - full; /* time that threads waited for other threads of this run */
+    /* Add a quarter as a margin, because the kernel weights processors by whole ticks. */
     const double spread = within(cpus_of(d), 2, SPREAD_MAX) + 0.25;
 
-    /* The first and the last interval also hold the sandbox's set-up and end, which are not in
-     * the elapsed time. Their wait must not pass for threads that ran side by side. */
+    /* The first and the last interval also include the sandbox's set-up and teardown, which are not
+     * in the elapsed time. Cap the wait, so that it is not mistaken for threads that ran in
+     * parallel. */
     if (edge) {
         full = lesser(full, since(cpu, elapsed));
     }
@@ -107,9 +109,9 @@ void telemetry_delay_add(struct telemetry_delay *d, const struct telemetry_readi
 
 static double by_pressure(const struct telemetry_delay *d)
 {
-    /* More processor time than time without a wait: threads ran side by side. */
+    /* CPU time beyond the time without a wait comes from parallel threads, so take the smaller. */
     const double running = (double)lesser(d->busy.cpu_us, d->busy.elapsed_us - d->busy.full_us);
-    /* Alone, threads that had to share a processor would have had one each. */
+    /* On an otherwise idle node, threads that had to share a processor would have had one each. */
     const double shared = running > 0 ? within((double)d->busy.own_us / running, 0, 1) : 0;
     const double elapsed = (double)d->busy.elapsed_us;
     const double least = (double)d->busy.cpu_us / cpus_of(d);
@@ -122,7 +124,7 @@ static double by_load(const struct telemetry_delay *d, const struct telemetry_to
 {
     const double elapsed = (double)t->elapsed_us;
     const double cpu = (double)t->cpu_total_us;
-    /* Both are sums over the run's threads. */
+    /* CPU time and throttled time are both sums over the run's threads. */
     const double waited = cpu * (d->crowded_us / (double)d->at_us - 1) + (double)t->throttled_us;
     const double threads = within((cpu + waited) / elapsed, 1, cpus_of(d));
 
@@ -140,7 +142,8 @@ void telemetry_delay_end(const struct telemetry_delay *d, const struct telemetry
     }
     const double delay = (end.has & PRESSURE) == PRESSURE ? by_pressure(&end) : by_load(&end, t);
     const double elapsed = (double)t->elapsed_us;
-    /* No run is faster than on all processors, and each takes some time. */
+    /* Even alone, the run needs its CPU time divided by the number of processors, and at least 1
+     * us. */
     const double least = within((double)t->cpu_total_us / cpus_of(d), 1, elapsed);
     t->delayed_us = (uint64_t)within(delay, 0, elapsed - least);
     t->has |= TELEMETRY_HAS_DELAY;

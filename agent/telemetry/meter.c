@@ -1,5 +1,5 @@
 /*
- * meter - what one run used, out of the counters of a cgroup that others used before it.
+ * meter - computes one run's usage from the counters of a cgroup that earlier runs have used too.
  */
 #include <errno.h>
 
@@ -17,7 +17,8 @@ static uint64_t sat_add(uint64_t a, uint64_t b)
     return a > UINT64_MAX - b ? UINT64_MAX : a + b;
 }
 
-/* A counter that went back was reset or its group made anew: what it shows now is all ours. */
+/* Returns now - base. If the counter fell, it was reset or its cgroup was recreated, so all of
+ * `now` belongs to this run. */
 static uint64_t counted(uint64_t base, uint64_t now)
 {
     return now >= base ? now - base : now;
@@ -101,14 +102,14 @@ void telemetry_meter_init(struct telemetry_meter *m, const struct telemetry_read
     if (base != NULL) {
         m->base = *base;
     } else {
-        m->base.has = UINT32_MAX; /* a fresh group: zero is known of everything */
+        m->base.has = UINT32_MAX; /* a fresh cgroup: every counter is known to be zero */
     }
     m->start_wall_us = start_wall_us;
     m->peak_reset = peak_was_reset;
 }
 
-/* What the run holds: the group's memory without what was there before it, but never less than what
- * cannot be reclaimed. */
+/* Returns the run's memory: the cgroup's usage minus its usage before the run, but at least the
+ * unreclaimable part `fixed`. */
 static uint64_t own_memory(const struct telemetry_meter *m, const struct telemetry_reading *now,
                            uint64_t fixed)
 {
@@ -117,14 +118,15 @@ static uint64_t own_memory(const struct telemetry_meter *m, const struct telemet
     return max_u64(left, fixed < now->mem_bytes ? fixed : now->mem_bytes);
 }
 
-/* Anonymous, shared and kernel memory beyond what the group held before. */
+/* Returns the run's unreclaimable memory: anonymous, shared and kernel memory beyond what the
+ * cgroup held before. */
 static uint64_t fixed_memory(const struct telemetry_meter *m, const struct telemetry_reading *now)
 {
     uint64_t here = sat_add(sat_add(now->mem_anon, now->mem_shmem), now->mem_kernel);
     uint64_t before = sat_add(sat_add(m->base.mem_anon, m->base.mem_shmem), m->base.mem_kernel);
 
     here = here > before ? here - before : 0;
-    return here < INT64_MAX ? here : INT64_MAX; /* JSON's integers end there */
+    return here < INT64_MAX ? here : INT64_MAX; /* the largest integer in our JSON */
 }
 
 static void sample_fill(const struct telemetry_meter *m, const struct telemetry_reading *now,
@@ -133,8 +135,8 @@ static void sample_fill(const struct telemetry_meter *m, const struct telemetry_
     struct telemetry_reading d;
 
     telemetry_delta(&m->base, now, &d);
-    *s = m->last; /* what could not be read this time stays */
-    /* A counter needs its base; a gauge does not. */
+    *s = m->last; /* figures missing from this reading keep their last value */
+    /* A counter is known only if the base reading had it too. A gauge needs no base. */
     s->has |= d.has |
               (now->has & (TELEMETRY_HAS_MEMORY | TELEMETRY_HAS_MEMORY_STAT | TELEMETRY_HAS_PIDS));
     s->at_us = max_u64(at_us, m->last.at_us);
@@ -167,7 +169,7 @@ static void sample_fill(const struct telemetry_meter *m, const struct telemetry_
         s->mbm_bytes = max_u64(d.mbm_bytes, m->last.mbm_bytes);
         s->rdt |= TELEMETRY_HAS_MBM;
     }
-    /* No base: what the cache holds is not a difference. */
+    /* Cache occupancy is a gauge, so no base is subtracted. */
     if ((now->has & TELEMETRY_HAS_LLC) != 0 && s->at_us >= TELEMETRY_RDT_SETTLE_US) {
         s->llc_bytes = now->llc_bytes;
         s->rdt |= TELEMETRY_HAS_LLC;
@@ -187,14 +189,15 @@ static void sample_fill(const struct telemetry_meter *m, const struct telemetry_
     }
 }
 
-/* KiB x us of one step fits: a step is at most an hour. */
+/* Adds bytes * dt_us to a sum in KiB x ms. The product cannot overflow, because the caller caps
+ * dt_us at an hour. */
 static uint64_t held(uint64_t sum, uint64_t bytes, uint64_t dt_us)
 {
     return bytes >> 10 < UINT32_MAX ? sat_add(sum, (bytes >> 10) * dt_us / 1000) : UINT64_MAX;
 }
 
-/* What the cache held, where this very reading says so. The first such reading has no time before
- * it: it counts for what follows it. */
+/* Adds the cache occupancy of a reading that has one to the maximum and to the time-weighted mean.
+ */
 static void llc_add(struct telemetry_meter *m, const struct telemetry_sample *s, uint64_t dt_us)
 {
     m->has |= TELEMETRY_HAS_LLC;
@@ -210,7 +213,7 @@ void telemetry_meter_add(struct telemetry_meter *m, const struct telemetry_readi
     uint64_t dt_us = 0;
 
     sample_fill(m, now, at_us, &s);
-    /* The memory seen now stands for the time since the last sample. */
+    /* The current memory usage is taken to apply to the whole time since the last sample. */
     dt_us = s.at_us - m->last.at_us;
     dt_us = dt_us < 3600000000ULL ? dt_us : 3600000000ULL;
     m->mem_kib_ms = held(m->mem_kib_ms, s.mem_bytes, dt_us);
@@ -245,7 +248,8 @@ static uint64_t llc_mean(const struct telemetry_meter *m)
     return mean < m->llc_max ? mean : m->llc_max;
 }
 
-/* Of kib_ms over the time of all samples; last: the answer where that has none. */
+/* Returns the time-weighted mean in bytes of a sum in KiB x ms, or `last` if no time has passed or
+ * the sum overflowed. */
 static uint64_t mean_bytes(const struct telemetry_meter *m, uint64_t kib_ms, uint64_t last)
 {
     uint64_t us = m->last.at_us;
@@ -259,10 +263,11 @@ static uint64_t mean_bytes(const struct telemetry_meter *m, uint64_t kib_ms, uin
     } else {
         mean = kib_ms / (us / 1000 + 1) << 10;
     }
-    return mean < m->mem_peak ? mean : m->mem_peak; /* rounding never shows a mean above the peak */
+    return mean < m->mem_peak ? mean : m->mem_peak; /* rounding must not exceed the peak */
 }
 
-/* The kernel's mark is this run's own when it was reset before it, or has risen since. */
+/* Chooses the memory peak. The kernel's high-water mark belongs to this run only if it was reset
+ * before the run or has risen since. */
 static void peak_fill(const struct telemetry_meter *m, const struct telemetry_reading *now,
                       struct telemetry_totals *t)
 {
@@ -309,7 +314,7 @@ void telemetry_meter_end(const struct telemetry_meter *m, const struct telemetry
         t.psi_io_us = (d.has & TELEMETRY_HAS_PSI_IO) != 0 ? d.psi_io_us : 0;
     }
     t.has = end.has;
-    /* Samples may be dated by a clock that was set meanwhile; who saw the end knows better. */
+    /* Prefer the caller's duration: samples may be timed by a clock that was set during the run. */
     t.elapsed_us = at_us != 0 ? at_us : end.last.at_us;
     t.cpu_total_us = end.last.cpu_total_us;
     t.cpu_user_us = end.last.cpu_user_us;
@@ -328,7 +333,7 @@ void telemetry_meter_end(const struct telemetry_meter *m, const struct telemetry
     t.mbm_bytes = end.last.mbm_bytes;
     t.mem_mean_bytes = m->samples > 0 ? mean_bytes(m, m->mem_kib_ms, m->last.mem_bytes)
                                       : mean_bytes(&end, end.mem_kib_ms, end.last.mem_bytes);
-    if (m->samples > 0) { /* else only what was left at the end is known */
+    if (m->samples > 0) { /* otherwise only the usage after the run's end is known */
         t.mem_mean_anon = mean_bytes(m, m->anon_kib_ms, m->last.mem_anon);
         t.mem_mean_file = mean_bytes(m, m->file_kib_ms, m->last.mem_file);
         t.mem_mean_kernel = mean_bytes(m, m->kernel_kib_ms, m->last.mem_kernel);
@@ -354,7 +359,7 @@ void telemetry_series_release(struct telemetry_series *s)
     telemetry_series_init(s, s->max);
 }
 
-/* Two neighbours as one: the later counters, the larger gauges. */
+/* Merges two adjacent samples, keeping the later counters and the larger gauges. */
 static void sample_join(struct telemetry_sample *a, const struct telemetry_sample *later)
 {
     struct telemetry_sample j = *later;
@@ -381,7 +386,8 @@ static void series_halve(struct telemetry_series *s)
         s->s[i] = a;
     }
     if (odd) {
-        /* The last one waits for its partner: it is half of the next kept sample. */
+        /* The odd last sample has no partner yet: it becomes the first half of the next kept
+         * sample. */
         struct telemetry_sample a = s->s[s->n - 1];
         if (s->pending > 0) {
             sample_join(&a, &s->open);
@@ -393,7 +399,7 @@ static void series_halve(struct telemetry_series *s)
     s->stride *= 2;
 }
 
-/* Room for one more: grows, else joins pairs. */
+/* Makes space for one more sample: grows the array or, if that is not possible, merges pairs. */
 static int series_room(struct telemetry_series *s)
 {
     if (s->n < s->cap) {

@@ -1,5 +1,6 @@
 /*
- * metrics - the process's own metrics: a table of families, and their series, both bounded.
+ * metrics - the agent's own Prometheus metrics: a table of metric families, and a bounded set of
+ * series (struct cell).
  */
 #include <errno.h>
 #include <string.h>
@@ -12,7 +13,7 @@
 
 enum { METRICS_MAGIC = 0x6d657472, JOBS_DEFAULT = 200, CELLS_DEFAULT = 8192 };
 
-static const char other_jobs[] = "other"; /* the label of jobs that came too late */
+static const char other_jobs[] = "other"; /* the label for jobs beyond jobs_max */
 
 static const struct family {
     const char *name;
@@ -198,7 +199,8 @@ static const struct family {
                                   "Things dropped because a bound was reached." },
 };
 
-/* Upper ends, and as they stand in the "le" label; +Inf is the count. */
+/* The buckets' upper bounds, in microseconds and as "le" labels. The +Inf bucket is the total
+ * count. */
 static const struct {
     uint64_t us;
     const char *le;
@@ -216,10 +218,10 @@ struct histogram {
 };
 
 struct cell {
-    struct list link; /* in its family */
-    uint64_t value;   /* a histogram's count */
+    struct list link; /* in its family's list */
+    uint64_t value;   /* for a histogram, the number of observations */
     struct histogram *h;
-    struct str key; /* the family's number and the label values, each with a NUL */
+    struct str key; /* the family's number, then the NUL-terminated label values */
     char text[];
 };
 
@@ -237,11 +239,11 @@ struct telemetry_metrics {
     const char *revision;
     struct map cells;            /* struct cell by key */
     struct map jobs;             /* struct job_label by name */
-    struct telemetry_used other; /* by jobs without a label of their own */
+    struct telemetry_used other; /* usage of the jobs that have no label of their own */
     struct list families[TELEMETRY_METRIC_COUNT];
 };
 
-/* A cell's key while it is looked up. */
+/* A buffer in which a cell's key is built for a lookup. */
 struct cell_key {
     char text[1 + TELEMETRY_LABELS_MAX * (TELEMETRY_LABEL_LEN_MAX + 1)];
     size_t n;
@@ -252,8 +254,8 @@ static size_t value_len(const char *v)
     return v != NULL ? strnlen(v, TELEMETRY_LABEL_LEN_MAX) : 0;
 }
 
-/* The name as it will stand in the label. With add (the same object as m) a new name is registered
- * while there is room. */
+/* Returns the label value for a job: its name, or "other". If add is not NULL (it is then m,
+ * without const), a new name is registered while there is space. */
 static const char *job_name(const struct telemetry_metrics *m, struct telemetry_metrics *add,
                             const char *job)
 {
@@ -464,7 +466,7 @@ void telemetry_forget_job(struct telemetry_metrics *m, const char *job)
 
     REQUIRE(m != NULL && m->magic == METRICS_MAGIC);
     if (map_get(&m->jobs, name) == NULL) {
-        return; /* its figures are in "other" */
+        return; /* the job was counted under "other" */
     }
     for (size_t i = 0; i < TELEMETRY_METRIC_COUNT; i++) {
         const char *first = families[i].labels[0];
@@ -481,7 +483,7 @@ void telemetry_forget_job(struct telemetry_metrics *m, const char *job)
     (void)mem_free(map_remove(&m->jobs, name));
 }
 
-/* ---- what jobs have used -------------------------------------------------------------------- */
+/* ---- resource usage by job ------------------------------------------------------------------ */
 
 const char *telemetry_job_label(const struct telemetry_metrics *m, const char *job)
 {

@@ -1,6 +1,6 @@
 /*
- * parse - cgroup files, v1 and v2, into a reading. Kernels differ in which lines a file has, so
- * every line stands alone: a known key with a number counts, the rest is passed over.
+ * parse - parses cgroup files (v1 and v2) into a reading. Kernels differ in which lines a file has,
+ * so each line is parsed on its own: a known key with a number is stored, and the rest is skipped.
  */
 #include <errno.h>
 #include <stddef.h>
@@ -10,8 +10,7 @@
 
 enum {
     TEXT_MAX = 16384,
-    USER_HZ_US =
-        10000 /* cpuacct.stat counts 1/100 s: USER_HZ, the same on every architecture here */
+    USER_HZ_US = 10000 /* cpuacct.stat counts in USER_HZ, 1/100 s on all supported architectures */
 };
 
 static const char *const file_names[TELEMETRY_FILE_COUNT] = {
@@ -57,7 +56,8 @@ const char *telemetry_file_name(enum telemetry_file file)
     return file_names[file];
 }
 
-/* Everything stays below 2^63, where JSON's integers end; a larger figure is garbage. */
+/* Figures must stay below 2^63, the limit of integers in our JSON. A larger figure is treated as
+ * garbage. */
 static int read_u64(struct str s, uint64_t *ret)
 {
     return str_u64_in(s, 0, INT64_MAX, ret);
@@ -77,7 +77,7 @@ static uint64_t sat_mul(uint64_t a, uint64_t b)
 
 struct key {
     const char *name;
-    size_t offset; /* of a uint64_t in struct telemetry_reading */
+    size_t offset; /* offset of a uint64_t in struct telemetry_reading */
     uint32_t part;
 };
 #define KEY(name, field, part) \
@@ -90,7 +90,7 @@ static uint64_t *field_at(struct telemetry_reading *r, size_t offset)
     return (uint64_t *)(void *)((char *)r + offset);
 }
 
-/* Stores the keys that stand in text; returns the parts that were seen. */
+/* Stores the values of the keys found in text. Returns their TELEMETRY_HAS_* bits. */
 static uint32_t parse_keys(struct str text, const struct key *keys, size_t n,
                            struct telemetry_reading *r)
 {
@@ -167,7 +167,7 @@ static uint32_t v2_memory_stat(struct str text, struct telemetry_reading *r)
         KEY("pgmajfault", faults_major, FAULTS),
         KEY("inactive_file", mem_inactive, MEMORY_STAT),
     };
-    /* Before Linux 5.18 there is no sum of the kernel's own memory, only its parts. */
+    /* Before Linux 5.18 there is no "kernel" line, so add up its components. */
     static const char *const parts[] = { "kernel_stack", "pagetables", "percpu",
                                          "sock",         "vmalloc",    "slab" };
     uint64_t sum = 0;
@@ -193,7 +193,7 @@ static uint32_t v2_memory_stat(struct str text, struct telemetry_reading *r)
     return seen;
 }
 
-/* v1's own lines come first and leave out child groups; the total_ lines hold them. */
+/* In v1 the plain lines exclude child groups, so read the total_ lines, which include them. */
 static uint32_t v1_memory_stat(struct str text, struct telemetry_reading *r)
 {
     static const struct key keys[] = {
@@ -222,16 +222,16 @@ static uint32_t number(struct str text, uint64_t *dst, uint32_t part)
     return read_u64(str_trim(text), dst) == 0 ? part : 0;
 }
 
-/* ---- disks upon disks: each of them counts what passes through it ---- */
+/* ---- stacked disks: each layer counts the I/O that passes through it ---- */
 
-/* Of a counter: what the lowest disks say, and what the highest of those made of others say. */
+/* One I/O counter, summed separately over the bottom disks and the top disks of all stacks. */
 struct io_sum {
     uint64_t bottom, top;
 };
 
-/* LVM and LUKS hand an access on as the job's, so both say the same, and with RAID the lowest say
- * what was really moved. A layer that writes from a thread of its own may do so in the kernel's
- * name: then only the highest knows of it. */
+/* Counts each access once, by taking the larger sum. LVM and LUKS pass I/O on in the job's name, so
+ * both sums agree; with RAID the bottom shows what was really moved. A layer that writes from its
+ * own thread may charge the kernel instead, and then only the top has the job's I/O. */
 static uint64_t io_once(const struct io_sum *s)
 {
     return s->bottom > s->top ? s->bottom : s->top;
@@ -266,7 +266,7 @@ static uint32_t v2_io_stat(struct str text, const struct telemetry_disks *disks,
         KEY("rios", io_read_ops, IO),
         KEY("wios", io_write_ops, IO),
     };
-    uint32_t seen = str_trim(text).n == 0 ? TELEMETRY_HAS_IO : 0; /* empty: nothing was done yet */
+    uint32_t seen = str_trim(text).n == 0 ? TELEMETRY_HAS_IO : 0; /* an empty file: no I/O yet */
     struct io_sum sums[ARRAY_LEN(keys)] = { { 0, 0 } };
     struct str line;
     struct str word;
@@ -359,7 +359,7 @@ static uint32_t cpu_pressure(struct str text, struct telemetry_reading *r)
     return some | TELEMETRY_HAS_PSI_CPU_FULL;
 }
 
-/* ---- the door ------------------------------------------------------------------------------- */
+/* ---- entry points --------------------------------------------------------------------------- */
 
 static uint32_t cpuacct_usage(struct str text, struct telemetry_reading *r)
 {
@@ -369,7 +369,7 @@ static uint32_t cpuacct_usage(struct str text, struct telemetry_reading *r)
     return seen;
 }
 
-/* One domain's number, added to the others'. */
+/* Adds one cache domain's figure to the sum over all domains. */
 static uint32_t rdt_number(enum telemetry_file file, struct str text, struct telemetry_reading *r)
 {
     bool llc = file < TELEMETRY_RDT_MBM;

@@ -99,7 +99,7 @@ void telemetry_job_labels(struct telemetry_label dst[TELEMETRY_JOB_LABELS], stru
 
 /* ---- runs ----------------------------------------------------------------------------------- */
 
-/* The live runs of a job. */
+/* The sums over all live runs of one job. */
 struct live_sum {
     struct str job;
     uint64_t mem, working_set, peak, limit;
@@ -113,7 +113,7 @@ struct run_family {
     bool seconds; /* the field is in microseconds */
     size_t offset;
     const char *help;
-    uint32_t rdt; /* only where that is measured: TELEMETRY_HAS_LLC, TELEMETRY_HAS_MBM */
+    uint32_t rdt; /* TELEMETRY_HAS_LLC or TELEMETRY_HAS_MBM if the family needs that measurement */
 };
 
 #define USED(name, seconds, field, help) \
@@ -170,7 +170,8 @@ static uint64_t without(uint64_t all, uint64_t some)
     return all > some ? all - some : 0;
 }
 
-/* As cAdvisor has it: all but inactive page cache. Never less than what cannot be dropped. */
+/* The working set as cAdvisor defines it: all memory except inactive page cache, but at least the
+ * unreclaimable memory. */
 static uint64_t working_set(const struct telemetry_sample *s)
 {
     uint64_t fixed = s->mem_anon + s->mem_shmem + s->mem_kernel;
@@ -195,7 +196,7 @@ static void live_add(struct live_sum *s, const struct telemetry_live *l)
     s->start_us = s->start_us == 0 || start < s->start_us ? start : s->start_us;
 }
 
-/* The job's sum, or a new one. */
+/* Returns the job's entry in sums, appending a new one if needed. */
 static struct live_sum *live_find(struct live_sum *sums, size_t *n, struct str job)
 {
     for (size_t i = 0; i < *n; i++) {
@@ -207,8 +208,8 @@ static struct live_sum *live_find(struct live_sum *sums, size_t *n, struct str j
     return &sums[(*n)++];
 }
 
-/* A series. The family's lines stand before its first one: a family that no run has figures for is
- * left out. */
+/* Writes one series. The family's HELP and TYPE lines are written before its first series, so a
+ * family without series is left out. */
 static void series(struct buf *out, const struct run_family *f, enum telemetry_prom_type type,
                    struct str job, const void *fields, bool *begun)
 {

@@ -1,4 +1,5 @@
-/* Disks made of others. A disk that has "slaves" is; one that has "holders" is part of another. */
+/* Stacked disks. In sysfs, a disk with "slaves" is built on other disks, and a disk with "holders"
+ * is part of another. */
 #include <dirent.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -16,7 +17,7 @@ void telemetry_disks_below(int root)
     sys_root = root;
 }
 
-/* Has that directory of the disk's an entry? */
+/* Does the disk's sysfs directory `which` have any entry? */
 static bool has_any(const char *device, const char *which)
 {
     char path[96];
@@ -58,7 +59,8 @@ static bool is_device(struct str s)
     return digits;
 }
 
-/* The places of disks are settled when they are made: they are asked for once. */
+/* A disk's position in its stack is fixed when the disk is created, so each disk is looked up only
+ * once. */
 const struct telemetry_disks *telemetry_disks_of(enum telemetry_file file, struct str text)
 {
     struct str line;
@@ -74,7 +76,7 @@ const struct telemetry_disks *telemetry_disks_of(enum telemetry_file file, struc
         }
         struct telemetry_disk *d = &known.v[known.len++];
         (void)str_copy(d->device, sizeof(d->device), device);
-        /* A loop device stands on the disk that holds its file. */
+        /* A loop device (major 7) counts as stacked on the disk that holds its file. */
         d->place = str_starts(device, "7:") && !has_any(d->device, "holders") ? TELEMETRY_DISK_TOP
                    : !has_any(d->device, "slaves") ? TELEMETRY_DISK_BOTTOM
                    : has_any(d->device, "holders") ? TELEMETRY_DISK_MIDDLE

@@ -1,5 +1,5 @@
 /*
- * sys_perf - the processor's own counters of a process and all that it starts.
+ * sys_perf - hardware performance counters of a process and all its descendants.
  */
 #include <errno.h>
 #include <linux/perf_event.h>
@@ -24,7 +24,7 @@ int telemetry_perf_open_events(pid_t pid, uint32_t type, const uint64_t *events,
         .type = type,
         .size = sizeof(attr),
         .read_format = PERF_FORMAT_TOTAL_TIME_ENABLED | PERF_FORMAT_TOTAL_TIME_RUNNING,
-        .inherit = 1, /* children that come later count, too */
+        .inherit = 1, /* also count children that start later */
         .exclude_hv = 1,
     };
     int rc = 0;
@@ -50,7 +50,8 @@ int telemetry_perf_open(pid_t pid, struct telemetry_perf *ret, struct err *e)
     return telemetry_perf_open_events(pid, PERF_TYPE_HARDWARE, events, ret, e);
 }
 
-/* With more counters asked for than the processor has, they take turns. */
+/* The kernel multiplexes counters if the processor has too few. Scales a value up to the whole time
+ * enabled. */
 static uint64_t scaled(uint64_t value, uint64_t enabled_ns, uint64_t running_ns)
 {
     if (running_ns == 0 || running_ns >= enabled_ns) {
@@ -63,7 +64,7 @@ void telemetry_perf_read(const struct telemetry_perf *p, struct telemetry_readin
 {
     uint64_t *const to[TELEMETRY_PERF_COUNTERS] = { &r->cycles, &r->instructions,
                                                     &r->cache_misses };
-    uint64_t got[TELEMETRY_PERF_COUNTERS][3]; /* value, and ns: enabled, running */
+    uint64_t got[TELEMETRY_PERF_COUNTERS][3]; /* value, ns enabled, ns running */
 
     for (size_t i = 0; i < ARRAY_LEN(to); i++) {
         if (p->fd[i] < 0 || read(p->fd[i], got[i], sizeof(got[i])) != (ssize_t)sizeof(got[i])) {

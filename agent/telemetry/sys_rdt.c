@@ -1,4 +1,4 @@
-/* The figures of a resctrl monitoring group that has many cache domains. */
+/* Reads the counters of a resctrl monitoring group, summed over its cache domains. */
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -27,7 +27,7 @@ ssize_t telemetry_rdt_pread(int fd, char *dst, size_t cap)
     return n;
 }
 
-/* One file of a domain into r. False: it has no number. */
+/* Adds one file of a domain to r. Returns false if the file holds no number. */
 static bool domain_read(int dir, const char *domain, const char *name, enum telemetry_file file,
                         struct telemetry_reading *r)
 {
@@ -42,8 +42,8 @@ static bool domain_read(int dir, const char *domain, const char *name, enum tele
 
 uint32_t telemetry_rdt_read(int dir, struct telemetry_reading *r)
 {
-    /* As getdents64() writes them; a descriptor of its own, since the place in a directory is
-     * shared with whoever else reads `dir`. */
+    /* A buffer for getdents64(). The directory is reopened below, because its read offset is shared
+     * with other users of `dir`. */
     union {
         struct dirent64 first;
         char bytes[4096];

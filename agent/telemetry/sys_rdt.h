@@ -1,17 +1,17 @@
 /*
- * sys_rdt - reading monitoring groups of resctrl, whose files do not always have a number.
+ * sys_rdt - reads resctrl monitoring groups, whose files sometimes hold a word instead of a number.
  */
 #ifndef AGENT_TELEMETRY_SYS_RDT_H
 #define AGENT_TELEMETRY_SYS_RDT_H
 
 #include "agent/telemetry/telemetry.h"
 
-/* pread() of a counter from its start. An AMD processor says "Unavailable" at the first look after
- * it began to count for this group: such a file is read once more. */
+/* Reads a counter file from offset 0. On AMD processors the first read after counting starts for a
+ * group gives "Unavailable", so that result is retried once. */
 ssize_t telemetry_rdt_pread(int fd, char *dst, size_t cap);
 
-/* Adds what the group has in all domains to r; dir: its mon_data. Returns the parts that a domain
- * had no number for, so that their sums mean nothing. */
+/* Adds the group's figures from all cache domains to r; dir is the group's mon_data. Returns the
+ * TELEMETRY_HAS_* bits of the sums that are invalid because a domain gave no number. */
 uint32_t telemetry_rdt_read(int dir, struct telemetry_reading *r);
 
 #endif

@@ -1,5 +1,5 @@
 /*
- * sys_telemetry - opens a slot's cgroup files and reads them: one pread each, no memory.
+ * sys_telemetry - opens a slot's cgroup files and reads each with one pread, without allocating.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -94,7 +94,7 @@ int telemetry_open(const struct telemetry_dirs *dirs, struct telemetry_fds *ret,
     return 0;
 }
 
-/* A sample leaves out what only the totals show. */
+/* Is this file needed for a sample? The others are needed only for a run's totals. */
 static bool in_sample(enum telemetry_file f)
 {
     return f != TELEMETRY_V2_MEMORY_PEAK && f != TELEMETRY_V1_MEMORY_MAX_USAGE &&
@@ -118,7 +118,8 @@ static bool is_wanted(enum telemetry_file f, enum telemetry_depth depth)
     return f != TELEMETRY_PROCS && (depth == TELEMETRY_ALL || in_sample(f));
 }
 
-/* One file into r. Returns the parts of a reading that now lack a cache domain. */
+/* Reads one file into r. Returns the TELEMETRY_HAS_* bits of the sums that are invalid because a
+ * cache domain gave no number. */
 static uint32_t read_file(int fd, enum telemetry_file file, struct telemetry_reading *r)
 {
     char text[READ_MAX];
@@ -167,7 +168,7 @@ int telemetry_read(const struct telemetry_fds *fds, enum telemetry_depth depth,
             cut |= read_file(fds->fd[i], file, &r);
         }
     }
-    r.has &= ~cut; /* a sum that lacks a domain would look like a counter that went back */
+    r.has &= ~cut; /* a sum that lacks a domain would look like a counter reset */
     if (r.has == 0) {
         return -ENODATA;
     }
@@ -183,7 +184,8 @@ int telemetry_processes(const struct telemetry_fds *fds, uint64_t *ret)
     ssize_t n;
     char path[32];
 
-    /* With cgroup v1 an open file repeats its list for as long as it is read once a second. */
+    /* Reopen the file: with cgroup v1, an open file keeps returning its cached list as long as it
+     * is read at least once a second. */
     (void)snprintf(path, sizeof path, "/proc/self/fd/%d", fds->fd[TELEMETRY_PROCS]);
     AUTO_FD int fresh = open(path, O_RDONLY | O_CLOEXEC);
     const int fd = fresh >= 0 ? fresh : fds->fd[TELEMETRY_PROCS];
