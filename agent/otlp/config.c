@@ -1,5 +1,5 @@
-/* The collector's address, and the headers that it wants. Errors quote neither: both may hold a
- * password. */
+/* Parses the collector's address and the headers to send to it. Error messages quote neither,
+ * because both may hold a password. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -50,7 +50,8 @@ static bool is_name(struct str name)
     return name.n != 0;
 }
 
-/* The agent's own: a second one would change what the request means. */
+/* Is this a header that only the agent may set? A duplicate would change the meaning of the
+ * request. */
 static bool is_reserved(struct str name)
 {
     static const char *const names[] = { "Host",       "Content-Length",   "Content-Type",
@@ -65,17 +66,18 @@ static bool is_reserved(struct str name)
     return false;
 }
 
-/* Appends a text and its NUL, and returns where it begins. */
+/* Appends a text and its NUL to h->text, and returns its offset. */
 static size_t text_add(struct otlp_headers *h, size_t *used, struct str s)
 {
     const size_t at = *used;
 
-    INSIST(str_copy(h->text + at, sizeof h->text - at, s) == 0); /* ':' and '\n' make the room */
+    /* Always fits: the NULs take the place of the line's ':' and '\n'. */
+    INSIST(str_copy(h->text + at, sizeof h->text - at, s) == 0);
     *used += s.n + 1;
     return at;
 }
 
-/* With h NULL it only checks. */
+/* Parses the header lines into h. If h is NULL, only validates them. */
 static int headers_read(struct str rest, struct otlp_headers *h, struct err *e)
 {
     struct str line;

@@ -1,4 +1,5 @@
-/* Records wait here for a collector. One batch is being sent at a time, so they arrive in order. */
+/* The queue of records for the collector. Only one batch is sent at a time, so records arrive in
+ * order. */
 #include "agent/otlp/otlp.h"
 #include "common/mem.h"
 
@@ -87,7 +88,8 @@ int otlp_queue_take(struct otlp_queue *q, struct buf *out)
     return buf_error(out);
 }
 
-/* Between the half and the whole of a wait that doubles: nodes do not all come back at once. */
+/* Exponential backoff with jitter (50 to 100 % of the delay), so that nodes do not all retry at
+ * once. A longer Retry-After wins. */
 static uint64_t backoff_ms(unsigned failures, const struct otlp_answer *a)
 {
     uint64_t most = (uint64_t)OTLP_BACKOFF_MIN_MS << (failures < 16 ? failures - 1 : 15);
@@ -108,7 +110,7 @@ enum otlp_verdict otlp_queue_answered(struct otlp_queue *q, const struct otlp_an
 
     REQUIRE(q->flying != 0);
     q->failures_total += taken ? 0 : 1;
-    /* The protocol allows another try after these, and forbids it after all others. */
+    /* OTLP allows a retry after these statuses and forbids it after all others. */
     if (status == 0 || status == 429 || status == 502 || status == 503 || status == 504) {
         q->flying = 0;
         q->not_before_ms = now_ms + backoff_ms(++q->failures, a);

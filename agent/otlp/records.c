@@ -1,8 +1,8 @@
 /*
- * Spans and log records in OTLP's JSON: ids are hex, and numbers of 64 bits are strings.
+ * Spans and log records in OTLP's JSON encoding: ids are hex, and 64-bit numbers are strings.
  *
- * Spans say nothing that a caller or a job has written: no command, environment, payload or label,
- * and no detail of a failure, which may quote the job.
+ * Spans contain nothing that a caller or a job has written: no command, environment, payload or
+ * label, and no failure detail, which may quote the job's output.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -13,7 +13,7 @@ enum { KIND_INTERNAL = 1, KIND_CONSUMER = 5, STATUS_ERROR = 2, FLAG_SAMPLED = 1 
 
 /* ---- ids ---- */
 
-/* The id of a span that nobody else has to know. */
+/* Derives a span id from the run's id, for a span that no other code refers to. */
 static int span_id(const struct run *r, const char *what, uint32_t number, char *ret_hex)
 {
     char id[ULID_TEXT_CAP];
@@ -29,7 +29,8 @@ static int span_id(const struct run *r, const char *what, uint32_t number, char 
     return rc;
 }
 
-/* The caller's trace and span; without one, a trace of the run's own and no span. */
+/* Gets the caller's trace id and span id. If the caller gave none, uses the run's own trace id and
+ * an empty span id. */
 static int caller_ids(const struct run *r, struct run_trace *given, struct otlp_ids *ret)
 {
     struct str fields[4];
@@ -51,7 +52,8 @@ static int caller_ids(const struct run *r, struct run_trace *given, struct otlp_
     return 0;
 }
 
-/* The id that the job finds in TRACEPARENT, and that call-backs and later jobs are told. */
+/* Gets the attempt's span id, which the job sees in TRACEPARENT and which is passed to call-backs
+ * and later jobs. */
 static void attempt_span_id(const struct run *r, char *ret_hex)
 {
     uint8_t span[RUN_SPAN_BYTES];
@@ -69,8 +71,8 @@ int otlp_attempt_ids(const struct run *attempt, struct otlp_ids *ret)
     return rc;
 }
 
-/* A run that somebody retries ends a second time, in a new epoch: that is another span. A batch has
- * no attempt, so its own span takes the id that it hands on. */
+/* A run that a user retries ends again in a new epoch, and so gets another span id. A batch has no
+ * attempt, so its own span uses the id that it passes on. */
 static int run_span_id(const struct run *r, char *ret_hex)
 {
     if (run_is_batch(r)) {
@@ -108,7 +110,7 @@ static void attribute_end(struct json_w *w)
     json_w_end(w);
 }
 
-/* An empty text is left out. */
+/* Writes a string attribute, unless the text is empty. */
 static void attribute_text(struct json_w *w, const char *key, const char *text)
 {
     if (text[0] != '\0') {
@@ -125,7 +127,7 @@ static void attribute_count(struct json_w *w, const char *key, uint64_t v)
     attribute_end(w);
 }
 
-/* For figures of which 0 says nothing. */
+/* Writes an integer attribute unless it is 0, for figures where 0 means "unknown". */
 static void attribute_known(struct json_w *w, const char *key, uint64_t v)
 {
     if (v != 0) {
@@ -188,7 +190,7 @@ static void usage_attributes(struct json_w *w, const struct run_usage *u)
 
 /* ---- spans ---- */
 
-/* What the spans of one record share while they are written. */
+/* State shared by the spans of one run or attempt while they are written. */
 struct writer {
     struct json_w json;
     struct buf *out;
@@ -200,7 +202,7 @@ struct writer {
 };
 
 struct span {
-    const char *name, *id, *parent; /* parent "": the trace begins here */
+    const char *name, *id, *parent; /* parent is "" for the root span of a trace */
     int kind;
     int64_t from_us, to_us;
 };
@@ -220,7 +222,7 @@ static void record_begin(struct json_w *w, struct buf *out)
     json_w_begin(w, out);
 }
 
-/* Leaves the span's attributes open. */
+/* Starts a span and leaves its array of attributes open, so that the caller can add more. */
 static void span_begin(struct writer *s, const struct span *span)
 {
     struct json_w *w = &s->json;
@@ -237,7 +239,8 @@ static void span_begin(struct writer *s, const struct span *span)
     json_kv_cstr(w, "name", span->name);
     json_kv_int(w, "kind", span->kind);
     kv_time(w, "startTimeUnixNano", span->from_us);
-    /* The two times may be of two nodes' clocks. */
+    /* The two times may come from different nodes' clocks, so keep the end from preceding the
+     * start. */
     kv_time(w, "endTimeUnixNano", span->to_us > span->from_us ? span->to_us : span->from_us);
     json_kv_arr(w, "attributes");
     attribute_id(w, "agent.run.id", s->run->id);
@@ -245,7 +248,7 @@ static void span_begin(struct writer *s, const struct span *span)
     attribute_count(w, "agent.attempt", s->run->attempt);
 }
 
-/* With is_end the span says how the run or the attempt has ended. */
+/* Finishes a span. With is_end, it also records the outcome of the run or attempt. */
 static void span_end(struct writer *s, bool is_end)
 {
     struct json_w *w = &s->json;
@@ -335,7 +338,8 @@ int otlp_attempt_spans(const struct run *attempt, const struct otlp_machine *mac
         return rc;
     }
     attempt_span_id(r, own);
-    /* An attempt that ended in the queue has only this span: later jobs name it as their parent. */
+    /* An attempt that ended in the queue has only this span. It gets the attempt's id, which later
+     * jobs use as their parent. */
     span_begin(&s, &(struct span){ "wait", placed ? wait : own, s.run_span, KIND_INTERNAL,
                                    r->queued_us, placed ? r->placed_us : r->ended_us });
     span_end(&s, !placed);
@@ -361,7 +365,8 @@ bool otlp_tail_add(struct otlp_tail *t, struct str bytes, int64_t wall_us)
             t->starts[slot].at = t->len;
             t->starts[slot].wall_us = wall_us;
         }
-        /* Some readers of JSON refuse a NUL: it becomes U+FFFD, as other bytes that are no text. */
+        /* Some JSON parsers refuse NUL. Store 0xff instead, which the writer turns into U+FFFD like
+         * other invalid bytes. */
         t->text[t->len++] = (char)(bytes.p[i] != '\0' ? bytes.p[i] : '\xff');
     }
     return t->len < sizeof t->text;
@@ -414,7 +419,7 @@ int otlp_log_records(const struct otlp_source *source, const struct otlp_tail *t
     return buf_error(out);
 }
 
-/* ---- requests and answers ---- */
+/* ---- requests and responses ---- */
 
 static const struct {
     const char *resources, *scopes, *records, *rejected;

@@ -1,4 +1,5 @@
-/* Reads the file with the collector's headers, and leaves no copy of them behind. */
+/* Reads the file with the collector's headers, and wipes temporary copies, which may hold
+ * credentials. */
 #include "agent/otlp/sys_otlp.h"
 
 #include <fcntl.h>

@@ -1,6 +1,7 @@
 /*
- * Makes records of a run that has ended. The store has its earlier attempts, and a pool thread
- * reads its logs; each of the two has one request at a time, so neither crowds out a run.
+ * Builds the records of a run that has ended. Its earlier attempts are fetched from the store, and
+ * its logs are read in a pool thread. Each of the two gets only one request at a time, so that this
+ * work does not delay runs.
  */
 #include <errno.h>
 
@@ -12,9 +13,9 @@
 #include "common/mem.h"
 
 enum {
-    ATTEMPTS_MAX = 32,  /* of one run: the last ones */
-    RETRIED_MAX = 1024, /* runs that wait for the store */
-    LOGS_MAX = 4096,    /* logs that wait to be read */
+    ATTEMPTS_MAX = 32,  /* attempts exported per run; the latest are kept */
+    RETRIED_MAX = 1024, /* most runs that wait for their earlier attempts */
+    LOGS_MAX = 4096,    /* most logs that wait to be read */
     LOGS_AT_ONCE = 8,
 };
 
@@ -45,7 +46,7 @@ static int tail_read(const struct node_dirs *dirs, const struct otlp_source *sou
     int rc = bodies_open_output(dirs, source->run, source->attempt, &output, NULL);
 
     rc = rc == 0 ? sandbox_output_stat(output, SANDBOX_STDERR, &stat, NULL) : rc;
-    /* The mark for what the log itself has left out needs room, too. */
+    /* Leave space for the marker that stands where the stored log itself was truncated. */
     const uint64_t room = OTLP_TAIL_BYTES - SANDBOX_READ_MIN;
     t->skipped = merge.pos[SANDBOX_STDERR] = stat.total > room ? stat.total - room : 0;
     for (bool more = rc == 0; more;) {
@@ -157,8 +158,9 @@ static void machine_of(struct node *n, const char *name, struct otlp_machine *re
     }
 }
 
-/* earlier: the records of its attempts before the last, the first first. Those of another epoch
- * were sent when the run ended before, or belong to an owner that has died. */
+/* Queues the spans and logs of a run. `earlier` holds its attempts before the last, oldest first.
+ * Attempts of another epoch are skipped: they were sent when the run ended before, or belong to an
+ * owner that has died. */
 static void run_gather(struct otlp *o, const struct run *run, const struct run *earlier, size_t len)
 {
     AUTO_BUF struct buf text = BUF_INIT(OTLP_ITEM_BYTES);
@@ -167,7 +169,7 @@ static void run_gather(struct otlp *o, const struct run *run, const struct run *
     size_t first = 0;
 
     while (len > 0 && earlier[len - 1].attempt >= run->attempt) {
-        len--; /* somebody has retried the run since */
+        len--; /* the run has been retried since it ended */
     }
     while (first < len && earlier[first].epoch != run->epoch) {
         first++;
@@ -201,7 +203,7 @@ struct retried {
     struct run run;
 };
 
-/* The store has not told of its earlier attempts. */
+/* Queues only the last attempt, when there are no earlier attempts or they could not be fetched. */
 static void last_gather(struct otlp *o, const struct run *run)
 {
     o->attempts_skipped += run->attempt - 1;
@@ -278,6 +280,6 @@ void otlp_gather_init(struct otlp *o)
 
 void otlp_gather_release(struct otlp *o)
 {
-    INSIST(list_empty(&o->retried)); /* the store has answered */
+    INSIST(list_empty(&o->retried)); /* all store requests have completed */
     logs_free(&o->logs);
 }

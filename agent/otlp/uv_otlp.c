@@ -1,4 +1,4 @@
-/* The part's start and end, its requests to the collector, and its metrics. */
+/* The OTLP exporter's start and shutdown, its requests to the collector, and its metrics. */
 #include <stdio.h>
 
 #include "agent/otlp/sys_otlp.h"
@@ -12,7 +12,7 @@
 
 enum {
     REQUEST_MS = 10 * 1000,
-    CLOSE_MS = 2000, /* a node that stops gives the collector so long for what waits */
+    CLOSE_MS = 2000, /* how long a stopping node keeps sending queued records */
     ANSWER_BYTES = 64 * 1024,
     BODY_BYTES = OTLP_ITEM_BYTES + 8192,
 };
@@ -49,7 +49,8 @@ static const char *advice(int status)
     return status == 401 || status == 403 ? "; check otlp.headers_file" : "";
 }
 
-/* why: what happened instead of an answer. The answer's text is not logged: it may repeat a key. */
+/* Handles the result of a request. If no response arrived, `why` is the reason. The response's body
+ * is not logged, because it may echo an API key. */
 static void answered(struct otlp_lane *l, int status, const char *why)
 {
     struct otlp *o = l->otlp;
@@ -237,7 +238,7 @@ void otlp_metrics(const struct node *n, struct buf *out)
     }
 }
 
-/* ---- the part ---- */
+/* ---- the node_part callbacks ---- */
 
 static void owner_closed(struct loop_owner *owner)
 {
@@ -247,7 +248,8 @@ static void owner_closed(struct loop_owner *owner)
 static int start(struct node *n, struct err *e)
 {
     const struct settings_otlp *s = &n->settings.otlp;
-    /* Collectors close idle connections sooner than this client would by itself. */
+    /* Use a short idle timeout, because collectors close idle connections sooner than the client's
+     * default. */
     const struct http_client_options http = { .per_host_max = OTLP_SIGNALS,
                                               .idle_timeout_ms = 4000,
                                               .outbound = &n->settings.outbound,
@@ -297,7 +299,8 @@ static void on_run_ended(struct node *n, const struct run *run)
     }
 }
 
-/* The other parts close meanwhile; the node ends when our owner lets go of its. */
+/* Reports completion at once, so that the other parts can close while the last batches are sent.
+ * The node ends only after our loop_owner releases the node's. */
 static void close_part(struct node *n, void (*done)(struct node *n))
 {
     if (n->otlp != NULL) {

@@ -9,7 +9,7 @@
 
 extern const struct node_part otlp_part;
 
-/* What was sent and dropped; nothing without an endpoint. */
+/* Writes metrics on the records sent and dropped. Writes nothing if otlp.endpoint is not set. */
 void otlp_metrics(const struct node *n, struct buf *out);
 
 #endif

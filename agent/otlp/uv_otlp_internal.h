@@ -5,7 +5,7 @@
 #include "agent/otlp/otlp.h"
 #include "agent/otlp/uv_otlp.h"
 
-/* One signal on its way to the collector. */
+/* The queue and the request in flight for one signal (traces or logs). */
 struct otlp_lane {
     struct otlp *otlp;
     enum otlp_signal signal;
@@ -13,15 +13,16 @@ struct otlp_lane {
     struct http_call *call; /* NULL: no batch is being sent */
     struct buf answer;
     uint64_t retry_after_ms;
-    bool troubled; /* the last request failed, and the log has said so */
-    bool given_up; /* a request failed while the node closes */
+    bool troubled; /* the last request failed, and a warning has been logged */
+    bool given_up; /* a request failed during shutdown, so no more are sent */
 };
 
-/* It lives until the node's parts are released, so late answers of the store still find it. */
+/* The exporter's state. It lives until the node's parts are released, so that late callbacks from
+ * the store can still use it. */
 struct otlp {
     struct node *node;
-    struct loop_owner owner; /* holds the node's, so it can go on while the other parts close */
-    struct scope scope;      /* a root: it ends with the last batch */
+    struct loop_owner owner; /* keeps the node's owner open while the other parts close */
+    struct scope scope;      /* a root scope, which ends after the last batch */
     struct loop_timer timer;
     struct otlp_endpoint endpoint;
     struct otlp_headers headers;
@@ -29,15 +30,15 @@ struct otlp {
     struct http_client *http;
     struct otlp_lane lanes[OTLP_SIGNALS];
     struct log_limit warnings;
-    uint64_t close_by_ms; /* 0: the node is not closing */
+    uint64_t close_by_ms; /* deadline of the shutdown; 0: the node is not closing */
     bool closed;
 
-    /* uv_gather.c */
-    struct list retried; /* runs with earlier attempts; the store is reading those of the first */
+    /* used by uv_gather.c */
+    struct list retried; /* runs that wait for their earlier attempts; the first is being fetched */
     size_t retried_len;
     struct list logs; /* attempts whose logs are to be read */
     size_t logs_len;
-    struct logs_job *reading; /* a few of them at a time */
+    struct logs_job *reading; /* the pool job, which reads a few logs at a time */
     uint64_t attempts_skipped, logs_skipped;
 };
 
@@ -48,9 +49,9 @@ bool otlp_gather_is_idle(const struct otlp *o);
 void otlp_gather_release(struct otlp *o);
 
 /* -- uv_otlp.c -- */
-/* Queues records, which may be none. */
+/* Queues records for the collector. `records` may be 0. */
 void otlp_add(struct otlp *o, enum otlp_signal signal, struct str text, uint64_t records);
-/* Sends what is due, and sets the timer. */
+/* Sends the batches that are due, and sets the timer for the next. */
 void otlp_pump(struct otlp *o);
 
 #endif
