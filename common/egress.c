@@ -144,7 +144,7 @@ int egress_net_parse(struct str text, struct egress_net *ret, struct err *e)
     if (slash < 0) {
         prefix = bits;
     } else if (number(str_slice(text, (size_t)slash + 1, text.n), bits, &prefix) != 0) {
-        return err_say(e, -EINVAL, "the prefix behind '/' is not 0 to %u", (unsigned)bits);
+        return err_say(e, -EINVAL, "the prefix length after '/' must be 0 to %u", (unsigned)bits);
     }
     if (r.kind == EGRESS_IP6 && prefix >= 96 && memcmp(r.addr, mapped, sizeof mapped) == 0) {
         return err_say(e, -EINVAL, "is IPv4 in IPv6: write it as IPv4");

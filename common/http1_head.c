@@ -46,7 +46,8 @@ static int check_version(struct http1 *h, struct str version, struct err *e)
     }
     if (version.n == 8 && str_starts(version, "HTTP/") && version.p[6] == '.' &&
         version.p[5] >= '0' && version.p[5] <= '9' && version.p[7] >= '0' && version.p[7] <= '9') {
-        return http1_fail(h, -EBADMSG, 505, e, "%.*s is not spoken here", STR_ARG(version));
+        return http1_fail(h, -EBADMSG, 505, e, "%.*s is not supported: use HTTP/1.1",
+                          STR_ARG(version));
     }
     return http1_fail(h, -EBADMSG, 400, e, "malformed HTTP version");
 }
@@ -339,7 +340,8 @@ static int parse_target(struct http1 *h, struct err *e)
         }
         struct str authority = str_slice(rest, 0, n);
         if (n == 0 || !host_ok(authority) || (hosts == 1 && !same_host(authority, host))) {
-            return http1_fail(h, -EPROTO, 400, e, "the target's authority is not Host");
+            return http1_fail(h, -EPROTO, 400, e,
+                              "the host in the request target does not match the Host header");
         }
         rest = str_slice(rest, n, SIZE_MAX);
     }

@@ -13,7 +13,7 @@ static const struct {
     { "#", "JSON has no comments" },
     { "//", "JSON has no comments" },
     { "/*", "JSON has no comments" },
-    { "```", "a fence of Markdown: take the lines with ``` away" },
+    { "```", "a Markdown code fence: remove the lines with ```" },
     { "'", "text stands in double quotes, not in single ones" },
     { "\xe2\x80\x98", "a curly quote: JSON wants the straight one, \"" },
     { "\xe2\x80\x99", "a curly quote: JSON wants the straight one, \"" },

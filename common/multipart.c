@@ -43,7 +43,7 @@ int multipart_init(struct multipart *f, struct str content_type, unsigned parts_
 
     (void)str_split(&content_type, ';', &type);
     if (!str_ieqs(str_trim(type), "multipart/form-data")) {
-        return err_say(e, -ENOTSUP, "the body is no multipart/form-data");
+        return err_say(e, -ENOTSUP, "the body is not multipart/form-data");
     }
     if (boundary.n == 0 || boundary.n > MULTIPART_BOUNDARY_MAX || !str_is_printable(boundary)) {
         return err_say(e, -EINVAL, "Content-Type needs a boundary of 1 to %d characters",

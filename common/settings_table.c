@@ -30,21 +30,21 @@ static const struct conf_section sections[] = {
     { "gossip", "Membership: one UDP and TCP port." },
     { "cluster", "Which nodes belong together, and when a missing node is replaced." },
     { "table",
-      "The table that all nodes share: job documents, what nodes are, how busy they are." },
+      "The table that all nodes share: job documents, and the hardware and load of each node." },
     { "auth", "Who may do what." },
     { "store", "Runs and their output on disk." },
     { "secrets", "Secrets of jobs and web hooks." },
     { "image", "The image store of this node." },
     { "registry", "Other registries that images come from." },
     { "routing", "How the processor for a run is chosen." },
-    { "sandbox", "What a run may use. A job's own limits stand within these." },
+    { "sandbox", "Default and maximum limits of runs. A job's own limits must be within these." },
     { "volumes", "Directories of this machine that jobs may mount, by name." },
     { "services", "TCP servers that jobs may reach on their own loopback, by name." },
     { "caches", "What is kept for a job from run to run on this node." },
     { "devices", "GPUs and other devices that jobs may ask for, described by CDI files." },
     { "telemetry", "What is measured while runs run." },
     { "mqtt", "Sensors: the broker whose topics trigger jobs." },
-    { "callbacks", "Who is told of a run's end." },
+    { "callbacks", "Call-backs: HTTP requests that report the end of a run." },
     { "otlp", "Traces and logs of runs, for an OpenTelemetry collector." },
     { "iron", "IronWorker's API, under /2." },
     { "audit", "The audit trail: who did what ('agent audit')." },
@@ -69,8 +69,9 @@ static const struct conf_key keys[] = {
     { AT(node, slots), .key = "slots", .type = CONF_INT, .def = "auto", .min = 1, .max = 4096,
       .zero = "auto",
       .help =
-          "Runs at a time. auto: four per CPU, and at least 8, of runs that keep a CPU busy or whose\n"
-          "job is new; up to eight times as many of jobs that mostly wait. Memory limits them as well." },
+          "The most runs at a time. auto: four per CPU (at least 8) for runs that keep a CPU busy\n"
+          "or whose job is new, and up to eight times as many for jobs that mostly wait. Memory\n"
+          "also limits the number." },
     { AT(node, memory), .key = "memory", .type = CONF_SIZE, .def = "auto", .min = MIB(16),
       .max = TIB(64), .zero = "auto", .reloadable = true,
       .help =
@@ -88,13 +89,13 @@ static const struct conf_key keys[] = {
     { AT(node, labels), .key = "labels", .type = CONF_LIST, .def = "",
       .help = "key=value pairs that jobs can ask for." },
     { AT(node, capabilities_mask), .key = "capabilities_mask", .type = CONF_LIST, .def = "",
-      .help =
-          "CPU capabilities that this node keeps to itself (cpu-cpuid.AESNI, …), to test placement." },
+      .help = "CPU capabilities that this node hides from placement (cpu-cpuid.AESNI, …), for\n"
+              "testing." },
 
     /* --- http --- */
     { AT(http, listen), .key = "listen", .type = CONF_ADDR, .def = "127.0.0.1:7575",
-      .help =
-          "Address and port to listen on. Beyond loopback TLS and tokens are needed (auth.insecure)." },
+      .help = "Address and port to listen on. Any address but loopback requires TLS and tokens,\n"
+              "unless auth.insecure is set." },
     { AT(http, advertise), .key = "advertise", .type = CONF_ADDR, .def = "",
       .help = "Address and port that other nodes reach this one by. Not set: http.listen." },
     { AT(http, names), .key = "names", .type = CONF_LIST, .def = "",
@@ -119,8 +120,8 @@ static const struct conf_key keys[] = {
     { AT(http, max_event_bytes), .key = "max_event_bytes", .type = CONF_SIZE, .def = "25MiB",
       .min = KIB(1), .max = MIB(64), .reloadable = true,
       .help =
-          "The longest web hook, and request with events; held in memory until it is verified.\n"
-          "GitHub and GitLab send up to 25 MB." },
+          "The largest body of a web hook or of a request with events. It is held in memory until\n"
+          "it is verified. GitHub and GitLab send up to 25 MB." },
     { AT(http, max_connections), .key = "max_connections", .type = CONF_INT, .def = "12000",
       .min = 16, .max = 1000000, .help = "Connections at a time; more are closed at once." },
     { AT(http, header_timeout_ms), .key = "header_timeout", .type = CONF_DURATION, .def = "10s",
@@ -128,11 +129,11 @@ static const struct conf_key keys[] = {
       .help = "A request's head must be complete within this time." },
     { AT(http, body_timeout_ms), .key = "body_timeout", .type = CONF_DURATION, .def = "30s",
       .min = 100, .max = HOURS(1), .reloadable = true,
-      .help = "A body, or a client that reads an answer, may make no progress for this long." },
+      .help = "How long a client may stall while it sends a body or reads a response." },
     { AT(http, body_rate), .key = "body_rate", .type = CONF_SIZE, .def = "64", .max = MIB(1),
       .reloadable = true,
-      .help = "Bytes per second at which a body has to come, over each http.body_timeout; slower\n"
-              "ones end with 408. 0: any rate." },
+      .help = "The minimum rate of a request's body in bytes per second, averaged over\n"
+              "http.body_timeout. Slower requests get 408. 0: no minimum." },
     { AT(http, idle_timeout_ms), .key = "idle_timeout", .type = CONF_DURATION, .def = "75s",
       .min = SECONDS(1), .max = DAYS(1), .reloadable = true,
       .help = "A connection without a request is closed after this time." },
@@ -142,9 +143,8 @@ static const struct conf_key keys[] = {
 
     /* --- gossip --- */
     { AT(gossip, listen), .key = "listen", .type = CONF_ADDR, .def = "127.0.0.1:7946",
-      .help =
-          "Address and port to listen on, UDP and TCP. Beyond loopback gossip.key_file is needed\n"
-          "(auth.insecure)." },
+      .help = "Address and port to listen on, UDP and TCP. Any address but loopback requires\n"
+              "gossip.key_file, unless auth.insecure is set." },
     { AT(gossip, advertise), .key = "advertise", .type = CONF_ADDR, .def = "",
       .help = "Address and port that other nodes reach this one by. Not set: gossip.listen." },
     { AT(gossip, join), .key = "join", .type = CONF_LIST, .def = "",
@@ -163,7 +163,8 @@ static const struct conf_key keys[] = {
       .help = "Timing of probes and gossip." },
     { AT(gossip, vsn), .key = "vsn", .type = CONF_LIST, .def = "1,5,2,0,0,0",
       .help =
-          "Protocol versions that are announced: least, most, current, and the delegate's three." },
+          "The gossip protocol versions to announce: minimum, maximum and current, then the same\n"
+          "three for memberlist's delegate." },
 
     /* --- cluster --- */
     { AT(cluster, id), .key = "id", .type = CONF_TEXT, .def = "", .max = 64,
@@ -185,12 +186,14 @@ static const struct conf_key keys[] = {
     { AT(cluster, certificate_ms), .key = "certificate_lifetime", .type = CONF_DURATION,
       .def = "90d", .min = SECONDS(10), .max = SECONDS(UINT64_C(397) * 86400),
       .help =
-          "How long a managed node's certificate holds. The node renews it at half of that time." },
+          "How long a managed node's certificate is valid. The node renews it after half of that\n"
+          "time." },
     { AT(cluster, lease_ms), .key = "lease", .type = CONF_DURATION, .def = "1m", .min = SECONDS(1),
       .max = DAYS(1), .reloadable = true,
       .help =
-          "How long attempts on a silent node still count against their jobs' limits. After a crash\n"
-          "such jobs wait so long; after a longer stall they can overlap. The same on all nodes." },
+          "How long attempts on an unreachable node still count against their jobs' limits. After\n"
+          "a crash such jobs wait this long; after a longer stall their runs can overlap. Use the\n"
+          "same value on all nodes." },
     { AT(cluster, repair_after_ms), .key = "repair_after", .type = CONF_DURATION, .def = "5m",
       .min = SECONDS(1), .max = DAYS(365), .reloadable = true,
       .help =
@@ -199,8 +202,8 @@ static const struct conf_key keys[] = {
     { AT(cluster, repair_bytes_per_s), .key = "repair_bytes_per_s", .type = CONF_SIZE,
       .def = "32MiB", .min = 1000, .max = MIB(102400), .reloadable = true,
       .help =
-          "What this node sends in a second to move ended runs and keys, and fetches on average\n"
-          "to be a replica of images. A node that leaves hands over as fast as it can." },
+          "Bytes per second that this node may send to replicate ended runs and keys, and may\n"
+          "fetch on average to replicate images. A node that leaves hands over at full speed." },
     { AT(cluster, leave_on_stop), .key = "leave_on_stop", .type = CONF_BOOL, .def = "no",
       .reloadable = true,
       .help = "yes: stopping the service is an 'agent leave', for machines that never come back." },
@@ -209,11 +212,13 @@ static const struct conf_key keys[] = {
     { AT(table, tombstone_ms), .key = "tombstone", .type = CONF_DURATION, .def = "7d",
       .min = SECONDS(600), .max = DAYS(365), .reloadable = true,
       .help =
-          "How long it is remembered what was deleted. Longer than any node is away: one that is away\n"
-          "longer takes no part until it has heard what the others know. The same on all nodes." },
+          "How long deletions are remembered. Choose a time longer than any node is offline: a\n"
+          "node that was offline longer takes no part until it has caught up with the others. Use\n"
+          "the same value on all nodes." },
     { AT(table, bytes_per_s), .key = "bytes_per_s", .type = CONF_SIZE, .def = "20000", .min = 1000,
       .max = MIB(100), .reloadable = true,
-      .help = "What this node sends in a second, at most, while little changes." },
+      .help =
+          "The most bytes per second that this node sends for the table while little changes." },
 
     /* --- auth --- */
     { AT(auth, tokens_file), .key = "tokens_file", .type = CONF_PATH, .def = "", .reloadable = true,
@@ -230,10 +235,11 @@ static const struct conf_key keys[] = {
     { AT(store, replicas), .key = "replicas", .type = CONF_INT, .def = "2", .min = 1, .max = 7,
       .reloadable = true,
       .help =
-          "Members that hold each run's record and payload, this one counted; and each image." },
+          "The number of members that store each run's record and payload (including this node),\n"
+          "and each image." },
     { AT(store, replicas_min), .key = "replicas_min", .type = CONF_INT, .def = "1", .min = 1,
       .max = 7, .reloadable = true,
-      .help = "With fewer of them alive new runs are refused (503)." },
+      .help = "New runs are refused (503) while fewer than this many replica nodes are alive." },
     { AT(store, replicate_output_bytes), .key = "replicate_output_bytes", .type = CONF_SIZE,
       .def = "1MiB", .max = GIB(1), .reloadable = true,
       .help = "Output up to this size is replicated with the run's end." },
@@ -242,17 +248,21 @@ static const struct conf_key keys[] = {
       .help = "Ended runs, their payload and output are kept this long." },
     { AT(store, retention_failed_ms), .key = "retention_failed", .type = CONF_DURATION,
       .def = "30d", .min = 1000, .max = DAYS(3650), .reloadable = true,
-      .help = "The same for runs that failed for good: 'agent failed' lists and retries them." },
+      .help = "Runs that have failed finally are kept this long: 'agent failed' lists and retries\n"
+              "them." },
     { AT(store, retention_bytes), .key = "retention_bytes", .type = CONF_SIZE, .def = "10GiB",
       .min = MIB(1), .max = TIB(64), .reloadable = true,
       .help =
           "Ended runs may take this much of the disk, with their records; the oldest go first." },
     { AT(store, max_queued), .key = "max_queued", .type = CONF_INT, .def = "100000", .min = 1,
       .max = 10000000, .reloadable = true,
-      .help = "Runs that may wait on this node; more: 503. A job gets 7/8 at most, then 429." },
+      .help =
+          "The most runs that may be queued on this node; more get 503. One job may use 7/8 of\n"
+          "this; its further runs get 429." },
     { AT(store, min_free_bytes), .key = "min_free_bytes", .type = CONF_SIZE, .def = "256MiB",
       .max = TIB(1), .reloadable = true,
-      .help = "With less free on the data directory's disk new work is refused (507)." },
+      .help = "New work is refused (507) while the data directory's disk has less free space than\n"
+              "this." },
 
     /* --- secrets --- */
     { AT(secrets, key_file), .key = "key_file", .type = CONF_PATH, .def = "",
@@ -265,20 +275,21 @@ static const struct conf_key keys[] = {
     /* --- image --- */
     { AT(image, max_bytes), .key = "max_bytes", .type = CONF_SIZE, .def = "20GiB", .min = MIB(1),
       .max = TIB(64), .reloadable = true,
-      .help =
-          "Size of the image store: of the images as they came, not of their unpacked layers. When it\n"
-          "is full unused images go, least recently used first: copies beyond store.replicas, images\n"
-          "without a tag, and those from upstreams. When nothing can go a push is answered with 507." },
+      .help = "Size limit of the image store, counting images as they were received, not their\n"
+              "unpacked layers. When it is full, unused images are removed, least recently used\n"
+              "first: replicas beyond store.replicas, images without a tag, and images from\n"
+              "upstreams. If none can be removed, a push gets 507." },
     { AT(image, layer_bytes), .key = "layer_bytes", .type = CONF_SIZE, .def = "10GiB",
       .min = KIB(64), .max = TIB(1), .help = "The most that one layer may unpack to." },
     { AT(image, layer_entries), .key = "layer_entries", .type = CONF_INT, .def = "1000000",
       .min = 16, .max = 100000000, .help = "Files and directories in one layer." },
     { AT(image, layers), .key = "layers", .type = CONF_INT, .def = "127", .min = 1, .max = 500,
       .reloadable = true,
-      .help = "Layers of an image that is to run. More than 127 are never taken." },
+      .help =
+          "The most layers that an image may have in order to run. The limit is never above 127." },
     { AT(image, manifest_bytes), .key = "manifest_bytes", .type = CONF_SIZE, .def = "4MiB",
       .min = KIB(4), .max = MIB(16), .reloadable = true,
-      .help = "The longest manifest that may be pushed. More than 4MiB are never taken." },
+      .help = "The largest manifest that may be pushed. The limit is never above 4MiB." },
     { AT(image, upload_timeout_ms), .key = "upload_timeout", .type = CONF_DURATION, .def = "1h",
       .min = SECONDS(10), .max = DAYS(7), .reloadable = true,
       .help = "An unfinished upload that nobody touches is dropped after this time." },
@@ -308,7 +319,7 @@ static const struct conf_key keys[] = {
           "Whether a client that asks /v2 for an image of an upstream gets it pulled, and then served." },
     { AT(registry, pull_timeout_ms), .key = "pull_timeout", .type = CONF_DURATION, .def = "30m",
       .min = SECONDS(1), .max = DAYS(7), .reloadable = true,
-      .help = "An image that has not come by then is given up; what came of it is thrown away." },
+      .help = "A pull that takes longer than this is abandoned, and its partial data is deleted." },
 
     /* --- routing --- */
     { AT(routing, policy), .key = "policy", .type = CONF_CHOICE, .def = "learned",
@@ -321,14 +332,14 @@ static const struct conf_key keys[] = {
     /* --- sandbox --- */
     { AT(sandbox, strict), .key = "strict", .type = CONF_BOOL, .def = "no",
       .help =
-          "Take all that root may do from root in a job, too: no change of owners, of users, no set-uid\n"
+          "Remove root's privileges inside jobs too: no changing of owners or users, no set-uid\n"
           "programs, no debuggers. Most official images then cannot set themselves up." },
     { AT(sandbox, allow_no_limits), .key = "allow_no_limits", .type = CONF_BOOL, .def = "no",
       .help =
           "Start in a container that may not make cgroups, although jobs' limits on memory and CPU\n"
           "are not enforced there." },
     { AT(sandbox, network), .key = "network", .type = CONF_CHOICE, .def = "none",
-      .choices = networks, .reloadable = true, .help = "The network of jobs that do not say." },
+      .choices = networks, .reloadable = true, .help = "The default network of jobs." },
     { AT(sandbox, allow_host_network), .key = "allow_host_network", .type = CONF_BOOL, .def = "no",
       .help =
           "May a job ask for the machine's network? Needs auth.tokens_file: a job could otherwise call\n"
@@ -351,9 +362,9 @@ static const struct conf_key keys[] = {
           "Private IPv6 network for the slots: a prefix of 16 to 112. auto: a unique local /48 made from\n"
           "the machine's id. none: no IPv6." },
     { AT(sandbox, nat_resolvers), .key = "nat_resolvers", .type = CONF_LIST, .def = "",
-      .help =
-          "DNS resolvers, as addresses, that the questions of jobs with network nat are sent on to. Not\n"
-          "set: those of /etc/resolv.conf, which may be on this machine's loopback." },
+      .help = "Addresses of the DNS resolvers to which the queries of jobs with network nat are\n"
+              "forwarded. Not set: those of /etc/resolv.conf, which may be on this machine's\n"
+              "loopback." },
     { AT(sandbox, nat_closed), .key = "nat_closed", .type = CONF_LIST, .def = "",
       .help =
           "Networks that jobs never reach, such as 10.0.0.0/8,2001:db8::/32, beside what is always closed:\n"
@@ -367,17 +378,17 @@ static const struct conf_key keys[] = {
       .help = "The first of the user and group ids that sandboxes are mapped to, 65536 per slot." },
     { AT(sandbox, cpus_milli), .key = "cpus", .type = CONF_MILLI, .def = "none", .min = 10,
       .max = 4096000, .zero = "none", .reloadable = true,
-      .help = "CPUs that a job may use if it does not say: 0.5 is half of one's time." },
+      .help = "The default CPU limit of jobs: 0.5 is half of one CPU's time." },
     { AT(sandbox, memory), .key = "memory", .type = CONF_SIZE, .def = "512MiB", .min = MIB(4),
       .max = TIB(64), .reloadable = true,
-      .help = "Memory limit that a job starts with if it does not say. It grows from there." },
+      .help = "The initial memory limit of jobs that set none. It grows from there." },
     { AT(sandbox, memory_max), .key = "memory_max", .type = CONF_SIZE, .def = "auto", .min = MIB(4),
       .max = TIB(64), .zero = "auto", .reloadable = true,
       .help = "The highest memory limit that a job may ask for, or grow to. auto: node.memory." },
     { AT(sandbox, pids), .key = "pids", .type = CONF_INT, .def = "2048", .min = 4, .max = 1000000,
-      .reloadable = true, .help = "Processes and threads of a job that does not say." },
+      .reloadable = true, .help = "The default limit on a run's processes and threads." },
     { AT(sandbox, timeout_ms), .key = "timeout", .type = CONF_DURATION, .def = "1h", .min = 100,
-      .max = DAYS(30), .reloadable = true, .help = "The longest run of a job that does not say." },
+      .max = DAYS(30), .reloadable = true, .help = "The default timeout of jobs." },
     { AT(sandbox, timeout_max_ms), .key = "timeout_max", .type = CONF_DURATION, .def = "1d",
       .min = 100, .max = DAYS(30), .reloadable = true,
       .help = "The longest timeout that a job may ask for." },
@@ -398,10 +409,12 @@ static const struct conf_key keys[] = {
     { AT(sandbox, output_bytes), .key = "output_bytes", .type = CONF_SIZE, .def = "1GiB",
       .min = KIB(4), .max = TIB(1), .reloadable = true,
       .help =
-          "stdout of a run. Past it the run fails with reason 'output', unless its job truncates." },
+          "Size limit of a run's stdout. Beyond it the run fails with reason 'output', unless its\n"
+          "job truncates the output." },
     { AT(sandbox, log_bytes), .key = "log_bytes", .type = CONF_SIZE, .def = "16MiB", .min = KIB(4),
       .max = GIB(16), .reloadable = true,
-      .help = "stderr of a run; of more the first and the last half are kept." },
+      .help = "Size limit of a run's stderr. Of a longer log, the beginning and the end are kept,\n"
+              "each half of this size." },
     { AT(sandbox, shm_bytes), .key = "shm_bytes", .type = CONF_SIZE, .def = "64MiB", .min = KIB(64),
       .max = TIB(1), .reloadable = true, .help = "Size of /dev/shm." },
     { AT(sandbox, nofile), .key = "nofile", .type = CONF_INT, .def = "65536", .min = 16,
@@ -413,9 +426,9 @@ static const struct conf_key keys[] = {
     { AT(sandbox, prepared), .key = "prepared", .type = CONF_INT, .def = "64", .min = 1,
       .max = 4096, .zero = "none",
       .help =
-          "The most sandboxes that wait ready for the next run of a job in use, one per slot.\n"
-          "Each takes about 1 MiB beside what node.memory gives to runs; while the machine is short\n"
-          "of memory none waits. none: each is built when its run comes." },
+          "The most sandboxes that are prepared in advance for the next run of an active job, one\n"
+          "per slot. Each takes about 1 MiB outside node.memory. None is kept while the machine\n"
+          "is short of memory. none: each sandbox is built when its run starts." },
     { AT(sandbox, idle_workers), .key = "idle_workers", .type = CONF_INT, .def = "auto", .min = 1,
       .max = 4096, .zero = "auto",
       .help =
@@ -447,11 +460,11 @@ static const struct conf_key keys[] = {
     { AT(caches, max_bytes), .key = "max_bytes", .type = CONF_SIZE, .def = "20GiB", .max = TIB(15),
       .reloadable = true,
       .help =
-          "All caches of this node together, and never more than a fifth of the disk. The longest\n"
-          "unused ones go first." },
+          "Size limit of all caches on this node together; never more than a fifth of the disk.\n"
+          "The least recently used caches are removed first." },
     { AT(caches, age_ms), .key = "age", .type = CONF_DURATION, .def = "14d", .min = SECONDS(1),
       .max = DAYS(3650), .reloadable = true,
-      .help = "A cache that no run has used for so long goes." },
+      .help = "A cache that no run has used for this long is removed." },
 
     /* --- devices --- */
     { AT(devices, dirs), .key = "dirs", .type = CONF_LIST, .def = "/etc/cdi,/var/run/cdi",
@@ -462,10 +475,10 @@ static const struct conf_key keys[] = {
     { AT(devices, unhealthy), .key = "unhealthy", .type = CONF_PATH,
       .def = "/run/agent/unhealthy-devices", .reloadable = true,
       .help =
-          "A file with a device's name in each line, for whoever watches the hardware: no new run\n"
-          "gets these." },
+          "A file with one device name per line, written by your hardware monitoring. New runs do\n"
+          "not get these devices." },
     { AT(devices, left_out), .key = "not", .type = CONF_LIST, .def = "", .reloadable = true,
-      .help = "Devices that are kept for others, such as nvidia.com/gpu=0." },
+      .help = "Devices that jobs never get, such as nvidia.com/gpu=0." },
 
     /* --- telemetry --- */
     { AT(telemetry, interval_ms), .key = "interval", .type = CONF_DURATION, .def = "1s", .min = 100,
@@ -473,8 +486,8 @@ static const struct conf_key keys[] = {
     { AT(telemetry, resctrl_path), .key = "resctrl_path", .type = CONF_PATH,
       .def = SETTINGS_RESCTRL_PATH,
       .help =
-          "Where resctrl is mounted (Intel RDT: cache use and memory bandwidth of runs). Another\n"
-          "path than this is taken for resctrl without a look at the kind of file system." },
+          "Where resctrl is mounted (Intel RDT: cache use and memory bandwidth of runs). For any\n"
+          "path but the default, the type of the file system is not checked." },
     { AT(telemetry, cgroup_path), .key = "cgroup_path", .type = CONF_PATH, .def = "",
       .help = "The control group that runs live under. Not set: the agent's own." },
 
@@ -486,14 +499,16 @@ static const struct conf_key keys[] = {
     { AT(mqtt, password_file), .key = "password_file", .type = CONF_PATH, .def = "",
       .help = "File whose first line is the account's password." },
     { AT(mqtt, ca_file), .key = "ca_file", .type = CONF_PATH, .def = "",
-      .help = "Who signed the broker's certificate (PEM). Not set: the system's authorities." },
+      .help =
+          "PEM file with the authorities for the broker's certificate. Not set: the system's." },
     { AT(mqtt, cert_file), .key = "cert_file", .type = CONF_PATH, .def = "",
       .help = "The client certificate (PEM), for a broker that asks for one." },
     { AT(mqtt, key_file), .key = "key_file", .type = CONF_PATH, .def = "",
       .help = "Its private key (PEM, without a pass phrase). Not set: the key is in cert_file." },
     { AT(mqtt, session), .key = "session", .type = CONF_TEXT, .def = "agent",
-      .help = "What the client ids begin with. The same on all nodes of a cluster, for its nodes\n"
-              "hand sessions over; clusters that share a broker need different ones." },
+      .help = "The prefix of the MQTT client ids. Use the same on all nodes of a cluster, because\n"
+              "they hand sessions over to each other. Clusters that share a broker need different\n"
+              "prefixes." },
 
     /* --- callbacks --- */
     { AT(callbacks, allow_private), .key = "allow_private", .type = CONF_BOOL, .def = "no",
@@ -502,7 +517,9 @@ static const struct conf_key keys[] = {
           "May call-backs go to this machine, to private and to link-local addresses? Whoever may\n"
           "submit a run can then make this node send requests into its own network." },
     { AT(callbacks, ca_file), .key = "ca_file", .type = CONF_PATH, .def = "",
-      .help = "Who signed the certificates of https receivers (PEM). Not set: the system's." },
+      .help =
+          "PEM file with the authorities for the certificates of https receivers. Not set: the\n"
+          "system's." },
     { AT(callbacks, timeout_ms), .key = "timeout", .type = CONF_DURATION, .def = "20s", .min = 100,
       .max = UINT64_C(300000), .reloadable = true, .help = "A receiver has this long to answer." },
 
@@ -516,7 +533,8 @@ static const struct conf_key keys[] = {
           "A file with headers for the collector, one 'Name: value' in each line. SIGHUP reads\n"
           "it again." },
     { AT(otlp, ca_file), .key = "ca_file", .type = CONF_PATH, .def = "",
-      .help = "Who signed the collector's certificate (PEM). Not set: the system's authorities." },
+      .help =
+          "PEM file with the authorities for the collector's certificate. Not set: the system's." },
     { AT(otlp, service_name), .key = "service_name", .type = CONF_TEXT, .def = "agent",
       .reloadable = true, .help = "The name under which the collector shows this cluster." },
     { AT(otlp, logs), .key = "logs", .type = CONF_BOOL, .def = "no", .reloadable = true,
@@ -533,8 +551,8 @@ static const struct conf_key keys[] = {
           "Whether tasks on this node find /2 on a socket inside their sandbox, where they can read\n"
           "their project, queue tasks and report progress." },
     { AT(iron, stacks), .key = "stacks", .type = CONF_LIST, .def = "", .reloadable = true,
-      .help = "The images of packages that name none, by their stack or else their runtime:\n"
-              "sh=team/base:1,php-5.6=team/php:5 is one." },
+      .help = "Default images for code packages that name no image, chosen by stack or else by\n"
+              "runtime. Example: sh=team/base:1,php-5.6=team/php:5." },
     { AT(iron, encrypted), .key = "encrypted", .type = CONF_CHOICE, .def = "required",
       .choices = demands, .reloadable = true,
       .help =

@@ -40,7 +40,7 @@ static const char *word_take(struct str word, struct volume *v)
         v->jobs = str_trim(value);
         return !again && v->jobs.n != 0 && v->jobs.n <= VOLUME_JOBS_MAX
                    ? NULL
-                   : "stands once, with up to 127 bytes of names and blanks between them";
+                   : "may be given only once, with up to 127 bytes of names separated by blanks";
     } else {
         return "is not known: write read-only, owner=UID:GID, jobs=NAME NAME*, ids=host or ids=server";
     }

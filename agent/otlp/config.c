@@ -16,8 +16,9 @@ int otlp_endpoint_parse(struct str url, struct otlp_endpoint *ret, struct err *e
         return err_say(e, -EINVAL, "otlp.endpoint is longer than %d bytes", SETTINGS_PATH_MAX - 1);
     }
     if (str_find(url, '@') >= 0 || str_find(url, '?') >= 0) {
-        return err_say(e, -EINVAL,
-                       "otlp.endpoint holds no account and no query: set otlp.headers_file");
+        return err_say(
+            e, -EINVAL,
+            "otlp.endpoint must not contain credentials or a query: use otlp.headers_file");
     }
     if (trigger_callback_url(url, &u, e) != 0) {
         (void)err_prefix(e, "otlp.endpoint");

@@ -37,7 +37,7 @@ static void on_head(struct http_link *l)
     if (head->status < 200) {
         l->interim = true;
         if (head->status == 101 || ++l->interims > HTTP_LINK_INTERIM_MAX) {
-            answer_over(l, -EPROTO, "%s answered with status %d, which nobody asked for",
+            answer_over(l, -EPROTO, "%s answered with the unexpected status %d",
                         http_link_name(l->place, name, sizeof(name)), head->status);
         }
         return;

@@ -496,8 +496,8 @@ bool http_call_write(struct http_call *call, const void *p, size_t n)
         (void)buf_add(&call->out, "\r\n", chunked ? 2 : 0);
     }
     if (buf_error(&call->out) != 0) {
-        http_call_fail(call, buf_error(&call->out), "%s:%u: too much waits to be sent", call->host,
-                       call->port);
+        http_call_fail(call, buf_error(&call->out), "%s:%u: too much request data is queued",
+                       call->host, call->port);
         return false;
     }
     size_t queued = call->started ? http_link_queued(call->link) : call->out.len;

@@ -128,7 +128,7 @@ static int load_own(SSL_CTX *ssl, const struct tls_config *config, int64_t *ret_
     } else if (SSL_CTX_use_PrivateKey(ssl, key) != 1 || SSL_CTX_check_private_key(ssl) != 1) {
         rc = err_say(e, -EINVAL, "the key is not the certificate's");
     } else if (ASN1_TIME_to_tm(X509_get0_notAfter(cert), &tm) != 1) {
-        rc = err_say(e, -EINVAL, "the certificate has no readable end");
+        rc = err_say(e, -EINVAL, "the certificate's expiry date cannot be read");
     } else {
         *ret_not_after = (int64_t)timegm(&tm);
     }

@@ -216,7 +216,7 @@ int sys_cert_ca(const char *name, unsigned days, struct buf *cert, struct buf *k
 {
     AUTO_WORK struct work w = { .ca = NULL };
     if (!name_ok(name)) {
-        return err_say(e, -EINVAL, "'%s' is no name for an authority", name);
+        return err_say(e, -EINVAL, "'%s' is not a valid name for a certificate authority", name);
     }
     if (!begin(&w, name, days, 0) ||
         X509_set_issuer_name(w.cert, X509_get_subject_name(w.cert)) != 1 ||

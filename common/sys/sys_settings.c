@@ -245,7 +245,7 @@ int sys_settings_load(const char *path, const char *const *overrides, size_t ove
         s->node.name[sizeof s->node.name - 1] = '\0';
         r = settings_check(s, e);
         if (r != 0) {
-            return err_prefix(e, "the host name does not do, set node.name");
+            return err_prefix(e, "the host name is not a valid node name, set node.name");
         }
     }
     sys_outbound_read(&s->outbound);
