@@ -75,7 +75,7 @@ unsigned facts_slots(const struct facts_size *size, unsigned used, uint32_t cpu_
     return room != 0 && fit < size->slots ? (unsigned)fit : size->slots;
 }
 
-/* ---- this node's own ---- */
+/* ---- this node's facts ---- */
 
 static void add(struct facts *f, struct str name, struct str value)
 {

@@ -1,7 +1,5 @@
-/*
- * facts - what a node says of its machine, as pairs of text: hardware capabilities, labels, and the
- * few figures that decide how fast runs are there. Pure.
- */
+/* facts - a node's description of its machine, as name/value strings: hardware capabilities,
+ * labels, and the few figures that decide how fast runs are on that machine. Pure. */
 #ifndef AGENT_CLUSTER_FACTS_H
 #define AGENT_CLUSTER_FACTS_H
 
@@ -13,7 +11,7 @@
 #include "agent/routing/routing.h"
 #include "common/settings.h"
 
-enum { FACTS_MAX = 320 }; /* of one node */
+enum { FACTS_MAX = 320 }; /* per node */
 
 #define FACT_LLC "cpu-cache.llc-mib"
 #define FACT_MHZ "cpu-model.base-mhz"
@@ -21,52 +19,53 @@ enum { FACTS_MAX = 320 }; /* of one node */
 /* "true" or "false": does the node have a broker (mqtt.url)? */
 #define FACT_MQTT "node.mqtt"
 
-/* What a machine gives to runs. */
+/* The resources that a machine offers to runs. */
 struct facts_size {
     unsigned slots; /* the most runs at a time */
     uint64_t memory_bytes;
     uint32_t cpu_milli;      /* 1000: one processor */
     uint32_t cpu_room_milli; /* processors that all runs together may hold; 0: only slots count */
 };
-/* The slots that people and members of release 0.3.0 are told of: the `used` ones, whose runs hold
- * cpu_held_milli, and one for each further run that fits if it keeps a processor busy. */
+/* Returns the slot count that is shown to users and sent to members of release 0.3.0: the `used`
+ * slots, whose runs hold cpu_held_milli, plus one slot for each further run that would fit if it
+ * kept a processor busy. */
 unsigned facts_slots(const struct facts_size *size, unsigned used, uint32_t cpu_held_milli);
 
-/* How much of a node's processors is held, as its load row and its answers tell it. */
+/* How much of a node's processor capacity is reserved, as its load row and its responses report. */
 struct facts_cpu {
     bool
         reported; /* false: a member of release 0.3.0, where each used slot counts as a processor */
     uint32_t held_milli;
-    /* Of the free slots, those for which no whole processor is left: only runs that mostly wait can
-     * use them. Members of release 0.3.0 are not told of these slots. */
+    /* The number of free slots for which no whole processor is left, so that only mostly idle runs
+     * can use them. These slots are not reported to members of release 0.3.0. */
     unsigned light_slots;
 };
 
-/* This node's own. */
+/* The facts of this node. */
 struct facts {
     size_t len;
     struct route_fact v[FACTS_MAX];
-    char labels[SETTINGS_LIST_MAX]; /* what some of them point into */
+    char labels[SETTINGS_LIST_MAX]; /* storage that the label facts point into */
     char cpus[16], llc[24], mhz[16], level[16];
 };
-/* Capabilities, labels and the few facts that people select by. Their texts are in what is given
- * here, and in *ret. */
+/* Builds this node's facts: capabilities, labels and the few values that users select nodes by. The
+ * strings point into the arguments and into *ret. */
 void facts_make(const struct settings *s, const struct hardware_facts *machine,
                 const char *class_id, struct facts *ret);
 
-/* What decides how fast a node's runs are. Texts are the facts' own. */
+/* The properties that decide how fast a node's runs are. The strings point into the facts. */
 struct facts_class {
-    struct str class_id; /* empty: the node did not say */
+    struct str class_id; /* empty: the node has not published a class */
     struct str arch;
     struct route_features features;
     uint8_t isa; /* x86-64 level; 0: not known */
-    /* Not of its class, but asked for at every decision, too. */
+    /* Not part of the node class, but every placement decision needs these. */
     uint64_t disk_bytes;
     uint32_t disk_mib_per_s;
     bool has_devices;
 };
 void facts_class_of(const struct route_fact *facts, size_t n, struct facts_class *ret);
-/* Fills in what placement wants to know of a node's class. */
+/* Copies a node's class into the candidate that placement judges. */
 void facts_class_publish(const struct facts_class *from, struct route_candidate *to);
 
 #endif

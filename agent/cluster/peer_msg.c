@@ -27,7 +27,7 @@ const char *peer_says_name(enum peer_says s)
     return says_names[s];
 }
 
-/* ---- small reads ---- */
+/* ---- helpers for parsing and writing ---- */
 
 static int open_object(struct str text, struct json_doc **ret, struct err *e)
 {
@@ -56,7 +56,7 @@ static int run_of(const struct json *root, struct run *ret, struct err *e)
     return rc;
 }
 
-/* Text of base 64 to bytes; an absent member is none. */
+/* Decodes the base64 field `key`. If the field is absent, *ret stays unchanged. */
 static int bytes_of(const struct json *obj, const char *key, size_t max, struct bytes *ret,
                     struct err *e)
 {
@@ -82,7 +82,7 @@ static void bytes_write(struct json_w *w, const char *key, const void *p, size_t
     (void)buf_addc(out, '"');
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 static bool tells_room(const void *s)
 {
@@ -136,7 +136,7 @@ int peer_answer_parse(struct str text, struct peer_answer *ret, struct err *e)
     int rc = fields_parse(text, answer_fields, &a, NULL, "the answer", e);
 
     if (a.cpu.held_milli == UINT32_MAX || a.cpu.light_slots >= UINT32_MAX - a.slots_free) {
-        a.cpu = (struct facts_cpu){ .reported = false }; /* a part of it is missing, or too large */
+        a.cpu = (struct facts_cpu){ .reported = false }; /* a CPU field is missing or too large */
     }
     a.slots_free += a.cpu.light_slots;
     if (rc == 0) {
@@ -168,7 +168,7 @@ void peer_offer_write(struct buf *out, const struct run *run, const struct job *
     }
 }
 
-/* As job_parse_stored(), of a document that can be written down and sent again. */
+/* Like job_parse_stored(), but also checks that the document can be serialized again. */
 static int document_of(struct str text, struct job **ret, struct err *e)
 {
     AUTO_BUF struct buf again = BUF_INIT(JOB_TEXT_MAX);
@@ -262,7 +262,7 @@ static int samples_of(const struct json *root, struct bytes *ret, struct err *e)
     if (!json_str(v, &s) || s.n > PEER_MSG_SAMPLES_MAX) {
         return err_say(e, -EINVAL, "the samples are no text, or too long");
     }
-    /* It is handed to clients as it is. */
+    /* Check that the samples are valid JSON, because clients get them unchanged. */
     int rc = json_parse(s.p, s.n, &(struct json_limits){ .nodes_max = SAMPLES_NODES_MAX }, &doc, e);
     if (rc != 0) {
         return rc;
@@ -340,7 +340,7 @@ void peer_report_result(const struct peer_report *r, struct job_result *ret)
     }
 }
 
-/* ---- room ---- */
+/* ---- room: claims of capacity ---- */
 
 #define NEEDED(s, member, ...) FIELD(s, member, #member, __VA_ARGS__, .flags = FIELDS_REQUIRED)
 

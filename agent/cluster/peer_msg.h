@@ -1,17 +1,17 @@
 /*
- * peer_msg - what nodes say to each other about runs: the bodies of /v1/peer, as JSON.
+ * peer_msg - the messages that nodes exchange about runs: the JSON bodies of /v1/peer.
  *
- * Pure. What is parsed comes from another machine: every member is checked, what is too long is
- * refused. The record of a run is the store's (run_to_record), a document is the stored form.
+ * Pure. The input comes from another machine, so the parsers check every field and refuse what is
+ * too long. A run's record (run_to_record) and a job document have the same form as in the store.
  *
- *   offer    owner to executor: run, document, payload when it is small; answered by an answer
- *   started  executor to owner: run as it is
- *   end      executor to owner: run as it ended, its samples, its files when they are small
- *   room     owner to executor: a run claims room; answered "taken" when the room is free now
- *   about    owner to executor: which attempt (cancel, check)
+ *   offer    owner to executor: run, document, and a small payload; the response is a peer_answer
+ *   started  executor to owner: the run's current record
+ *   end      executor to owner: the run's final record, its samples, and its files if small
+ *   room     owner to executor: a run claims capacity; the response is "taken" once that is free
+ *   about    owner to executor: names the attempts to cancel or check
  *
- * (epoch, attempt) and the sender's name fence: who is answered PEER_SAYS_STALE or _UNKNOWN lets
- * the attempt go.
+ * The epoch, the attempt number and the sender's name act as a fencing token: a node that gets
+ * PEER_SAYS_STALE or PEER_SAYS_UNKNOWN as the response abandons the attempt.
  */
 #ifndef AGENT_CLUSTER_PEER_MSG_H
 #define AGENT_CLUSTER_PEER_MSG_H
@@ -32,34 +32,34 @@
 enum {
     PEER_MSG_MAX = 4 * 1024 * 1024,     /* bytes of a body */
     PEER_MSG_PAYLOAD_MAX = 32 * 1024,   /* bytes of a payload inside an offer */
-    PEER_MSG_SAMPLES_MAX = 1024 * 1024, /* bytes of an end's samples */
+    PEER_MSG_SAMPLES_MAX = 1024 * 1024, /* bytes of the samples in an `end` message */
     PEER_MSG_CHECK_MAX = 256,           /* attempts in one check */
 };
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 enum peer_says {
-    PEER_SAYS_TAKEN,      /* to an offer: it is ours now */
-    PEER_SAYS_BUSY,       /* to an offer: no room; what there is, is said */
-    PEER_SAYS_DRAINING,   /* to an offer: nothing new */
-    PEER_SAYS_IMPOSSIBLE, /* to an offer: never here */
-    PEER_SAYS_KEPT,       /* to started, end, cancel: taken down (an end: durably) */
-    PEER_SAYS_STALE,      /* the attempt is over, or somebody else's */
-    PEER_SAYS_UNKNOWN,    /* no such run here */
+    PEER_SAYS_TAKEN,      /* to an offer: the executor has accepted the attempt */
+    PEER_SAYS_BUSY,       /* to an offer: no capacity; the response says how much is free */
+    PEER_SAYS_DRAINING,   /* to an offer: the node accepts no new attempts */
+    PEER_SAYS_IMPOSSIBLE, /* to an offer: the node can never run this attempt */
+    PEER_SAYS_KEPT,       /* to started, end, cancel: recorded (an end: durably) */
+    PEER_SAYS_STALE,      /* the attempt is over, or belongs to another node */
+    PEER_SAYS_UNKNOWN,    /* the node does not know the run */
     PEER_SAYS_COUNT
 };
-const char *peer_says_name(enum peer_says s); /* "taken" */
+const char *peer_says_name(enum peer_says s); /* for example "taken" */
 
 struct peer_answer {
     enum peer_says says;
-    unsigned slots_free; /* TAKEN, BUSY: after it */
+    unsigned slots_free; /* TAKEN, BUSY: free slots after this offer was handled */
     struct facts_cpu cpu;
     uint64_t memory_free_bytes;
     uint64_t wait_us;
-    struct route_workers workers; /* to a probe */
+    struct route_workers workers; /* only in the response to a probe */
 };
 void peer_answer_write(struct buf *out, const struct peer_answer *a);
-/* -EINVAL. */
+/* Returns 0 or -EINVAL. */
 int peer_answer_parse(struct str text, struct peer_answer *ret, struct err *e);
 
 /* ---- offer ---- */
@@ -67,14 +67,16 @@ int peer_answer_parse(struct str text, struct peer_answer *ret, struct err *e);
 struct peer_offer {
     struct run run; /* queued; epoch and attempt are set */
     struct job *job;
-    bool has_payload; /* else: none, or to be fetched from the owner (run.payload_bytes) */
+    /* false: there is none, or the executor has to fetch it from the owner (see run.payload_bytes)
+     */
+    bool has_payload;
     char *payload;
     size_t payload_len;
 };
-/* payload.p NULL: not inside. */
+/* If payload.p is NULL, the offer does not include the payload. */
 void peer_offer_write(struct buf *out, const struct run *run, const struct job *job,
                       struct str payload);
-/* -EINVAL, -ENOMEM. */
+/* Returns 0, -EINVAL or -ENOMEM. */
 int peer_offer_parse(struct str text, struct peer_offer *ret, struct err *e);
 void peer_offer_release(struct peer_offer *o);
 
@@ -82,26 +84,26 @@ void peer_offer_release(struct peer_offer *o);
 
 struct peer_report {
     struct run run;
-    bool uncharged;       /* as job_result.innocent */
+    bool uncharged;       /* as job_result.uncharged: not charged to the run's retries */
     struct bytes samples; /* JSON */
     struct bytes files[OUTPUT_FILES];
 };
-/* For `started` as well: without samples and files. */
+/* Writes an `end` message, or a `started` message, which has no samples and no files. */
 void peer_report_write(struct buf *out, const struct peer_report *r);
-/* -EINVAL, -ENOMEM. The run is running (started) or ended. */
+/* Returns 0, -EINVAL or -ENOMEM. On success the run is either running (`started`) or has ended. */
 int peer_report_parse(struct str text, struct peer_report *ret, struct err *e);
 void peer_report_release(struct peer_report *r);
-/* The end of an attempt as the queue wants it. detail points into *r. */
+/* Converts an `end` message into the result that the queue takes. ret->detail points into *r. */
 void peer_report_result(const struct peer_report *r, struct job_result *ret);
 
-/* ---- room ---- */
+/* ---- room: claims of capacity ---- */
 
-/* What a run that has waited long claims of a node (agent/executor/capacity_claims.h). */
+/* The capacity that a long-waiting run claims on a node (agent/executor/capacity_claims.h). */
 enum { PEER_CAPACITY_LEASE_MAX_MS = 10000 };
 struct peer_capacity {
     struct ulid id;
     int64_t since_us;  /* wall clock: when the claim became due. The oldest is served first */
-    uint64_t lease_ms; /* the claim lapses unless it is said again within this time; 0: it ends */
+    uint64_t lease_ms; /* the claim lapses unless it is renewed within this time; 0 ends it */
     uint64_t memory_bytes, disk_bytes;
     uint32_t cores_milli;
     size_t devices_len;
@@ -117,10 +119,10 @@ struct peer_about {
     struct ulid id;
     uint32_t epoch;
     uint32_t attempt;
-    bool known; /* in the answer to a check */
+    bool known; /* in the response to a check: the node knows this attempt */
 };
 void peer_about_write(struct buf *out, const struct peer_about *v, size_t n);
-/* At most max of them; more: -E2BIG. -EINVAL. */
+/* Parses up to `max` attempts into v. Returns 0, -E2BIG if there are more, or -EINVAL. */
 int peer_about_parse(struct str text, struct peer_about *v, size_t max, size_t *ret_n,
                      struct err *e);
 

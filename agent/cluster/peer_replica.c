@@ -68,7 +68,7 @@ static void take_files(struct cur *c, struct peer_replica_files *x)
     }
 }
 
-/* One entry; its record is not looked at. */
+/* Reads one entry, without parsing its record. */
 static void take_entry(struct cur *c, struct job_replica *v, struct peer_replica_files *files)
 {
     unsigned flags = cur_u8(c);
@@ -153,7 +153,7 @@ void peer_replicas_release(struct peer_replicas *c)
     c->n = 0;
 }
 
-/* ---- the answer ---- */
+/* ---- the response ---- */
 
 void peer_replica_answer_write(struct buf *out, const struct job_replica *v, size_t n)
 {

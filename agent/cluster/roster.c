@@ -71,10 +71,10 @@ int roster_identity_parse(struct str text, struct roster_identity *ret, struct e
     return rc;
 }
 
-/* ---- the order ---- */
+/* ---- the order of replica nodes ---- */
 
 struct rank {
-    uint16_t copies; /* in the node's zone */
+    uint16_t copies; /* replicas that the node's zone has so far */
     uint64_t weight;
     uint32_t id;
 };

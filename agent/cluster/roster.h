@@ -19,49 +19,50 @@
 
 enum {
     ROSTER_NODES_MAX = 8192,
-    ROSTER_TEXT_CAP = 128, /* of a zone, an address and a cluster's id */
+    ROSTER_TEXT_CAP = 128, /* buffer size for a zone, an address or a cluster id */
     ROSTER_ROW_BYTES = 2048,
 };
 
 enum roster_state { ROSTER_SERVING, ROSTER_DRAINING, ROSTER_LEAVING, ROSTER_REMOVED };
 
-/* What has replicas. */
+/* The kinds of items that have replicas. */
 enum roster_item { ROSTER_RUNS, ROSTER_IMAGES, ROSTER_ITEMS };
 
 struct roster_row {
     /* DRAINING: by `agent drain --keep`. REMOVED: the node has ended after `agent leave`. */
     enum roster_state state;
-    uint64_t disk; /* 0: a node of release 0.3.0 */
+    uint64_t disk; /* id of the node's data directory; 0: a node of release 0.3.0 */
     char zone[ROSTER_TEXT_CAP];
-    char address[ROSTER_TEXT_CAP]; /* of its gossip; "" until the node has found its cluster */
-    /* Unix times that another node adds while this one is away; 0: not yet. */
-    int64_t dropped_us;  /* it had been missing for cluster.repair_after */
-    int64_t repaired_us; /* after that, or after it left, no item lacked a replica */
+    char address[ROSTER_TEXT_CAP]; /* gossip address; "" until the node has found its cluster */
+    /* Unix times that another node writes while this row's node is away; 0: not yet. */
+    int64_t dropped_us; /* when the node had been missing for cluster.repair_after */
+    /* when, after the node was dropped or had left, no item lacked a replica */
+    int64_t repaired_us;
 };
 void roster_row_write(struct buf *out, const struct roster_row *row);
 int roster_row_parse(struct str text, struct roster_row *ret, struct err *e); /* -EINVAL */
 
 /* The file db/identity. */
 struct roster_identity {
-    uint64_t disk; /* random; never 0 */
+    uint64_t disk; /* random id of the data directory; never 0 */
     char name[RUN_NODE_CAP];
-    char former_name[RUN_NODE_CAP]; /* under which the directory was used before; "": none */
+    char former_name[RUN_NODE_CAP]; /* the node name that used the directory before; "": none */
     char cluster[ROSTER_TEXT_CAP];  /* the first cluster.id that was set; "": none */
     bool began_empty;               /* false: the directory is older than this file */
 };
 void roster_identity_write(struct buf *out, const struct roster_identity *id);
 int roster_identity_parse(struct str text, struct roster_identity *ret, struct err *e);
 
-/* Nodes that replicas can go to. Equal numbers in `zones` stand for one zone, and are below `len`;
- * a node without a zone has a number of its own. zones NULL: no node has a zone. */
+/* The nodes that can receive replicas. zones[i] is the zone number of ids[i], and is below `len`. A
+ * node without a zone has a number of its own. `zones` is NULL if no node has a zone. */
 struct roster_nodes {
     const uint32_t *ids;
     const uint16_t *zones;
     size_t len; /* at most ROSTER_NODES_MAX */
 };
-/* The first `want` nodes for a key, without `owner`: each next node is from a zone that has the
- * fewest copies so far, and the first of those in rendezvous order. owner_zone counts as having
- * one copy; SIZE_MAX: none does. Returns how many. */
+/* Chooses up to `want` nodes for a key, leaving out `owner`, and returns how many it chose. Each
+ * next node is the first in rendezvous order among the zones with the fewest replicas so far.
+ * owner_zone starts with one replica; pass SIZE_MAX if the owner has no zone. */
 size_t roster_order(const struct roster_nodes *nodes, uint64_t key, uint32_t owner,
                     size_t owner_zone, uint32_t *ret, size_t want);
 

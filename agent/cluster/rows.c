@@ -10,9 +10,10 @@
 #include "common/insist.h"
 #include "common/mem.h"
 
-/* ---- load: short names, since it is the row that travels most ---- */
+/* ---- load: the field names are short, because this row is sent most often ---- */
 
-/* A row that says the same is not sent again: what is learned says it when it matters. */
+/* Rounds down to two significant digits. An unchanged row is not sent again, so small changes of
+ * the learned figures cause no traffic. */
 static uint32_t two_digits(uint32_t v)
 {
     uint32_t unit = 1;
@@ -28,7 +29,7 @@ static bool has_cold(const void *s)
     return ((const struct row_load *)s)->cold.runs != 0;
 }
 
-/* "dev" has a kind's hash and how many of it are free, for each kind. */
+/* "dev" has two numbers for each kind of device: the kind's hash, and how many devices are free. */
 static void kinds_write(struct json_w *w, const struct fields_row *f, const void *s)
 {
     const struct route_stock *stock = &((const struct row_load *)s)->stock;
@@ -57,7 +58,7 @@ static int kinds_read(struct fields_reader *r, const struct json *list, void *s)
     return 0;
 }
 
-/* "work" comes last, and takes the room that the other members have left. */
+/* "work" is written last, and gets the space that the other fields have left in the row. */
 static void workers_write(struct json_w *w, const struct fields_row *f, const void *s)
 {
     const size_t used = w->out->len + strlen(",\"work\":\"\"}");
@@ -141,7 +142,7 @@ int row_load_parse(struct str text, struct row_load *ret, struct err *e)
     int rc = fields_parse(text, load_fields, &l, NULL, "the load row", e);
 
     if (l.cold.base_us == UINT32_MAX || l.cold.mib_us == UINT32_MAX || l.cold.runs == 0) {
-        l.cold = (struct route_cold_line){ .runs = 0 }; /* a part of it is missing */
+        l.cold = (struct route_cold_line){ .runs = 0 }; /* one of the three fields is missing */
     }
     l.slots_free += l.cpu.light_slots;
     if (rc == 0) {
@@ -364,7 +365,7 @@ static void failure_write(struct json_w *w, const struct run *r, bool sizes)
     json_w_end(w);
 }
 
-/* How many found room. */
+/* Returns how many runs fitted into the row. */
 static size_t failures_write(struct buf *out, const struct run *runs, size_t n, bool sizes)
 {
     size_t reported = 0;
@@ -389,7 +390,8 @@ void row_failures_write(struct buf *out, const struct run *runs, size_t n)
     size_t wanted = n < ROW_FAILURES_MAX ? n : ROW_FAILURES_MAX;
 
     buf_reset(out);
-    if (failures_write(out, runs, n, true) < wanted) { /* long names: better all runs than sizes */
+    /* With long names not all runs fit. Leave out the sizes rather than runs. */
+    if (failures_write(out, runs, n, true) < wanted) {
         buf_reset(out);
         (void)failures_write(out, runs, n, false);
     }
@@ -454,7 +456,7 @@ static int facts_read(struct fields_reader *r, const struct json *v, void *s)
 
 #define CAPABILITY(...) FIELD(row_capability, __VA_ARGS__)
 
-/* "slots" is for release 0.3.0. "slots_max" comes behind it, and replaces it. */
+/* "slots" is for release 0.3.0. "slots_max" is parsed after it, and overwrites its value. */
 static const struct fields_row capability_fields[] = {
     CAPABILITY(version, "version", STR),
     CAPABILITY(class_id, "class", STR),
@@ -577,7 +579,7 @@ void row_job_write(struct buf *out, const struct job *job)
     job_to_wire(job, &text);
     json_w_begin(&w, out);
     fields_write(&w, revision_fields, job, FIELDS_INTERNAL);
-    if (job->profile_key != NULL) { /* job_to_wire() leaves it out as a rule */
+    if (job->profile_key != NULL) { /* job_to_wire() usually leaves it out */
         json_kv_cstr(&w, "profile_key", job->profile_key);
     }
     if (job->trigger_options != NULL) {

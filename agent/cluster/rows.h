@@ -1,20 +1,20 @@
 /*
- * rows - what a node says of itself in the shared table, as JSON.
+ * rows - the JSON rows that a node publishes in the shared table.
  *
- *   capability  key ""          what it is: room, class, version, facts; once per start
- *   load        key ""          how busy it is; at most once a second
- *   runs        key ""          its runs by state, its store and images, what it warns of
+ *   capability  key ""          the node's capacity, class, version and facts; once per start
+ *   load        key ""          how busy the node is; at most once a second
+ *   runs        key ""          the node's runs by state, its store and images, its warnings
  *               key "job:NAME"  that job's runs by state; NAME empty: one-offs
- *               key "failures"  its last failures in short form
- *               key "places"    of jobs with a `concurrency`: how many run, for members of 0.3.0
- *               key "claims"    for which roster it has moved its claims (uv_claim_move.c)
- *   image       key "repo:tag"  the digest behind a tag that it holds, since when, and what the
- *                               image's programs need
- *               key ""          which images are unpacked there
+ *               key "failures"  the node's last failures in short form
+ *               key "places"    active runs of jobs with a `concurrency`, for members of 0.3.0
+ *               key "claims"    the roster for which its claims were moved (uv_claim_move.c)
+ *   image       key "repo:tag"  the digest behind a tag that the node holds, since when, and what
+ *                               the image's programs need
+ *               key ""          the images that are unpacked on the node
  *   job         key NAME        a document with its revision (cluster-owned)
  *
- * Pure. What is parsed comes from another machine: what is missing or out of range is an error,
- * members that are not known are passed over.
+ * Pure. The input comes from another machine: a missing or out-of-range field is an error, and
+ * unknown fields are ignored.
  */
 #ifndef AGENT_CLUSTER_ROWS_H
 #define AGENT_CLUSTER_ROWS_H
@@ -36,32 +36,35 @@ struct row_load {
     uint64_t memory_free_bytes;
     uint64_t wait_us;
     unsigned running, active, queued;
-    unsigned polluters;          /* runs there with high memory bandwidth */
-    struct route_cold_line cold; /* of images that it has to fetch; runs 0: nothing measured */
+    unsigned polluters; /* the node's runs that use much memory bandwidth */
+    /* cost of a cold start when the node has to fetch the image; cold.runs is 0 if nothing was
+     * measured */
+    struct route_cold_line cold;
     struct route_stock stock;
     struct route_workers workers;
     bool draining;
 };
-enum { ROW_LOAD_BYTES = 512 }; /* the type's value_max, which older nodes hold rows to as well */
-/* Writes into an empty buffer; of the workers the first ones, as many as fit. */
+enum { ROW_LOAD_BYTES = 512 }; /* the row type's value_max, which older nodes enforce too */
+/* Writes the row into an empty buffer, with as many of the first workers as fit. */
 void row_load_write(struct buf *out, const struct row_load *l);
-/* The same, but it repeats the row `before` when only the waits for busy workers differ from it:
- * they count down all the time. */
+/* Like row_load_write(), but repeats the row `before` if only the waits for busy workers have
+ * changed. Those waits count down all the time, and would cause a new row at every tick. */
 void row_load_write_after(struct buf *out, const struct row_load *l, struct str before);
 int row_load_parse(struct str text, struct row_load *ret, struct err *e); /* -EINVAL */
 
-/* -- runs: what GET /v1/status says of a member -- */
+/* -- runs: the figures that GET /v1/status shows for a member -- */
 
 enum {
-    ROW_FAILURES_MAX = 3,      /* in one row */
-    ROW_FAILURES_BYTES = 1024, /* of one row: the type's value_max */
-    ROW_JOBS_BYTES = 5120,     /* keys and values of all jobs' rows: with both of the others they
-                                       stay below the type's rows_bytes */
+    ROW_FAILURES_MAX = 3,      /* failures in one row */
+    ROW_FAILURES_BYTES = 1024, /* size of the failures row: the row type's value_max */
+    /* Limit for the keys and values of all "job:" rows. Together with the "" and "failures" rows
+     * they stay below the row type's rows_bytes. */
+    ROW_JOBS_BYTES = 5120,
 };
 #define ROW_FAILURES "failures"
 #define ROW_JOB "job:"
 
-/* What a node warns of, as bits: of a newer node unknown ones may be set. */
+/* A node's warnings, as bits. A node of a newer release may set bits that are unknown here. */
 enum row_warning {
     ROW_WARN_NO_CGROUP = 1,
     ROW_WARN_NO_MEMORY = 2,
@@ -83,9 +86,10 @@ enum row_warning {
     ROW_WARN_GOSSIP_LABEL = 1 << 17,
     ROW_WARN_GOSSIP_VSN = 1 << 18,
 };
-/* The bits of the obstacles that these settings have; has_members as in settings_has_obstacle(). */
+/* Returns the warning bits for those settings that keep a node from working in a cluster. For
+ * has_members, see settings_has_obstacle(). */
 unsigned row_warnings_of_settings(const struct settings *s, bool has_members);
-/* The sentences of the bits that are set, into an array that is open. */
+/* Appends a sentence for each set bit to an open JSON array. */
 void row_warnings_write(struct json_w *w, unsigned bits);
 
 struct row_published {
@@ -95,31 +99,32 @@ struct row_published {
     uint64_t store_bytes, kept_bytes, runs, jobs;
     uint64_t images, image_bytes, image_limit_bytes;
     unsigned warnings;
-    uint64_t lacking[ROSTER_ITEMS]; /* its items that are short of replicas */
-    unsigned jobs_left_out;         /* jobs whose counts found no room in the rows */
+    uint64_t lacking[ROSTER_ITEMS]; /* the node's runs and images that have too few replicas */
+    unsigned jobs_left_out;         /* jobs whose counts did not fit into the rows */
 };
 void row_published_write(struct buf *out, const struct row_published *t);
 int row_published_parse(struct str text, struct row_published *ret, struct err *e); /* -EINVAL */
 
 struct row_job_published {
     uint64_t by_state[RUN_STATE_COUNT];
-    int64_t last_us; /* the newest run was created */
+    int64_t last_us; /* when the job's newest run was created */
 };
 void row_job_published_write(struct buf *out, const struct row_job_published *t);
 int row_job_published_parse(struct str text, struct row_job_published *ret,
                             struct err *e); /* -EINVAL */
 
-/* Into an empty buffer: the first of them, at most ROW_FAILURES_MAX, as many as fit. */
+/* Writes the first failed runs into an empty buffer: as many as fit, at most ROW_FAILURES_MAX. */
 void row_failures_write(struct buf *out, const struct run *runs, size_t n);
-/* As members of an array that is open, each a Run with the members that were told. What makes no
- * sense is passed over. */
+/* Appends the runs of a failures row to an open JSON array, each as a Run with only the published
+ * fields. Invalid entries are skipped. */
 void row_failures_show(struct json_w *w, struct str text);
 
-/* Of a Status, into an object that is open: "runs" and "store"; "images". */
+/* These write fields of a Status into an open JSON object: the first function "runs" and "store",
+ * the second "images". */
 void row_published_show_runs(struct json_w *w, const struct row_published *t);
 void row_published_show_images(struct json_w *w, const struct row_published *t);
-/* A job with its counts, into an array that is open. job NULL: it is not registered, or nobody
- * said how. */
+/* Appends a job with its counts to an open JSON array. `job` is NULL if the job is not registered,
+ * or its document is not known. */
 void row_job_show(struct json_w *w, struct str name, const struct job *job,
                   const uint64_t by_state[RUN_STATE_COUNT], int64_t last_us);
 
@@ -129,32 +134,34 @@ struct row_capability {
     struct facts_size size;
     struct str version;
     struct str class_id;
-    struct str brand;     /* the processor's name; release 0.2.0 says none */
-    uint64_t price_milli; /* node.price; 0: not said */
+    struct str brand;     /* the processor's name; release 0.2.0 does not publish it */
+    uint64_t price_milli; /* node.price; 0: not published */
     struct route_fact facts[FACTS_MAX];
     size_t facts_len;
-    struct json_doc *doc; /* what the texts point into, when it was parsed */
+    struct json_doc *doc; /* after parsing: the document that the strings point into */
 };
 void row_capability_write(struct buf *out, const struct row_capability *c);
-/* -EINVAL, -ENOMEM. */
+/* Returns 0, -EINVAL or -ENOMEM. */
 int row_capability_parse(struct str text, struct row_capability *ret, struct err *e);
 void row_capability_release(struct row_capability *c);
 
 /* -- image -- */
 
-/* Eight bytes of an image's digest: enough to say that it is there. */
+/* Returns the first eight bytes of an image's digest, which suffice to say that a node has the
+ * image. */
 uint64_t row_image_hash(const struct digest *d);
-/* Hashes as text; as many as fit into max bytes. Sorts them: the same images are
- * the same row, which is not written again. */
+/* Writes as many image hashes as fit into `max` bytes, in hex. It sorts `images` first, so that the
+ * same images give the same row, which then is not written again. */
 void row_ready_write(struct buf *out, uint64_t *images, size_t n, size_t max);
-/* At most cap of them; what makes no sense is passed over. The number. */
+/* Parses up to `cap` image hashes, skipping invalid ones. Returns how many it stored. */
 size_t row_ready_parse(struct str text, uint64_t *images, size_t cap);
 
 struct row_tag {
     struct digest digest;
     int64_t pushed_us;
-    uint64_t bytes;    /* as it is stored; 0: not known, or an older agent says it */
-    bool has_programs; /* false: they are still being looked at, or it is an older agent */
+    uint64_t bytes; /* stored size of the image; 0: unknown, or the row is from an older release */
+    /* false: the programs are still being inspected, or the row is from an older release */
+    bool has_programs;
     struct image_programs programs;
 };
 void row_tag_write(struct buf *out, const struct row_tag *t);
@@ -163,10 +170,10 @@ int row_tag_parse(struct str text, struct row_tag *ret, struct err *e); /* -EINV
 /* -- job -- */
 
 void row_job_write(struct buf *out, const struct job *job);
-/* *ret is the caller's. -EINVAL, -ENOMEM. */
+/* The caller frees *ret. Returns 0, -EINVAL or -ENOMEM. */
 int row_job_parse(struct str name, struct str text, struct job **ret, struct err *e);
-/* Did release 0.2.0 write a row that its own other nodes refuse? Its document has a
- * concurrency_per_key, and the profile_key stands beside it only. */
+/* Is this a faulty row of release 0.2.0, which even other nodes of that release refuse? In such a
+ * row the document has a concurrency_per_key, but the profile_key is only outside the document. */
 bool row_job_halved(struct str text);
 
 #endif

@@ -1,8 +1,8 @@
-/* What this node may have missed: it notices its own stalls, and has members check its table. */
+/* Detects stalls of this process, and has members check this node's table for missed writes. */
 #include "agent/cluster/uv_roster_internal.h"
 
 enum {
-    TICK_GAP_MAX_MS = 2000, /* a longer time between two looks: this process did not run */
+    TICK_GAP_MAX_MS = 2000, /* a longer gap between two ticks means that this process stalled */
     CATCH_UP_MS = 5000,
     ASK_MS = 100,
     BACKLOG_MS = 250,
@@ -28,7 +28,8 @@ bool roster_has_stalled(const struct node *n)
            (r->stalled_ms != 0 && loop_now_ms(n->loop) - r->stalled_ms < BACKLOG_MS);
 }
 
-/* Members of release 0.3.0 do not answer a check. */
+/* Are there other nodes that can confirm that this node's table is up to date? Members of release
+ * 0.3.0 do not respond to that check. */
 static bool has_witnesses(const struct node *n)
 {
     bool has_member = false;

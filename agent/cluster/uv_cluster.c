@@ -1,9 +1,9 @@
 /*
- * The node in its cluster: members come from gossip, what they say of themselves from the shared
- * table.
+ * The list of members. Gossip supplies the members, and the shared table supplies what each member
+ * publishes about itself.
  *
- *   gossip ── member changed ──> table, struct member ──> the parts (struct member_news)
- *   a call ── certificate refused ──> hidden for REFUSED_MS ──> asked again
+ *   gossip ── member changed ──> table, struct member ──> the node's parts (struct member_news)
+ *   a request ── certificate refused ──> member hidden for REFUSED_MS ──> tried again
  */
 #include <arpa/inet.h>
 #include <errno.h>
@@ -18,7 +18,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { REFUSED_MS = 30 * 1000 }; /* no second handshake before */
+enum { REFUSED_MS = 30 * 1000 }; /* wait after a refused certificate, before the next handshake */
 
 const struct list *member_list(const struct node *n)
 {
@@ -100,7 +100,7 @@ static bool is_there(const struct member *m)
 static void report(struct node *n, const struct member *m, const struct member *was)
 {
     bool before = was != NULL && is_there(was);
-    /* Who was started again may have lost its disk meanwhile, however short that took. */
+    /* A restart counts as an arrival, however short it was: the member may have lost its disk. */
     const struct member_news news = {
         .member = m,
         .came = is_there(m) && (!before || was->boot != m->boot),
@@ -128,8 +128,8 @@ static void forget(struct node *n, struct member *m)
     mem_free(m);
 }
 
-/* Gossip may know more members than this node can have runs with, and those that went for long.
- * NULL: there is no place for a new one. */
+/* Adds a member. Gossip may know more than MEMBERS_MAX, so in a full list a live member replaces
+ * the one that has been dead longest. Returns NULL if the member cannot be added. */
 static struct member *add(struct node *n, const struct member *from)
 {
     struct cluster *c = n->cluster;
@@ -182,8 +182,8 @@ void member_set(struct node *n, const struct member *from)
     report(n, m, is_new ? NULL : &was);
 }
 
-/* Whoever it is, runs and keys must not wait for it. Found out again after a while: certificates
- * are renewed. A member that comes anew is asked at once. */
+/* The member is hidden so that runs and key claims do not wait for it. It is tried again after a
+ * while, because certificates get renewed, and at once if it restarts or comes back. */
 void member_refused(struct node *n, struct str name, const char *why)
 {
     struct member *m = find(n, name);
@@ -208,14 +208,14 @@ static void tick(struct node *n)
         if (m->refused_ms != 0 && now >= m->refused_ms) {
             const struct member was = *m;
             m->refused_ms = 0;
-            m->hidden = false; /* it was not before that */
+            m->hidden = false; /* the refusal was the only reason to hide it */
             report(n, m, &was);
         }
     }
     cluster_mismatch_tick(n);
 }
 
-/* ---- from the gossip ---- */
+/* ---- events from gossip ---- */
 
 static void read_view(const struct node *n, struct member *m, const struct gossip_view *v)
 {
@@ -242,7 +242,8 @@ static void read_view(const struct node *n, struct member *m, const struct gossi
     m->outdated = meta.level < PROTOCOL_OLDEST;
     m->foreign =
         meta.cluster != 0 && roster_cluster_hash(n) != 0 && meta.cluster != roster_cluster_hash(n);
-    /* Who speaks TLS says nothing in the clear: such a member takes no run and keeps no copy. */
+    /* A node with TLS sends nothing unencrypted, so a member without TLS gets no runs or replicas.
+     */
     m->hidden = m->outdated || m->foreign || (n->tls != NULL && !m->tls);
 }
 
@@ -271,7 +272,7 @@ void cluster_on_member(struct node *n, enum gossip_change change, const struct g
         log_warn("node '%s' is refused: its cluster.id differs from this node's", m.name);
     }
     if (change != GOSSIP_REAPED) {
-        m.draining = known != NULL && known->alive && known->draining; /* as its row says */
+        m.draining = known != NULL && known->alive && known->draining; /* as its load row says */
         member_set(n, &m);
     } else if (known != NULL) {
         forget(n, known);
@@ -387,7 +388,8 @@ static void forget_caller(struct node *n, const void *arg)
     }
 }
 
-/* Calls, then the table: each tells when the last of its answers has come. */
+/* The HTTP clients close first, then the table. Each step calls back when it has nothing pending.
+ */
 static void table_closed(void *arg)
 {
     struct base_closing *x = arg;

@@ -34,7 +34,7 @@ int roster_identity_start(struct node *n, struct roster_identity *ret, struct er
     if (!str_eqs(name, id.name)) {
         memcpy(id.former_name, id.name, sizeof id.name);
         (void)str_copy(id.name, sizeof id.name, name);
-        id.disk = sys_random_u64() >> 12 | 1; /* exact as a number in JSON */
+        id.disk = sys_random_u64() >> 12 | 1; /* 52 bits, so that a JSON number holds it exactly */
     }
     if (id.cluster[0] == '\0') {
         (void)str_copy(id.cluster, sizeof id.cluster, str_of(n->settings.cluster.id));
@@ -43,7 +43,8 @@ int roster_identity_start(struct node *n, struct roster_identity *ret, struct er
     if (buf_error(&after) != 0) {
         return err_set(e, -ENOMEM, "make '%s'", path);
     }
-    /* A node has to start on a full disk, too. Its next start then looks like a new disk. */
+    /* A failed write is only a warning, because a node has to start even on a full disk. At its
+     * next start the node then seems to have a new disk. */
     if (!str_eq(buf_str(&before), buf_str(&after)) &&
         sys_write_file_atomic(AT_FDCWD, path, after.data, after.len, 0600, &why) != 0) {
         log_warn("the data directory's identity is not stored: %s", err_text(&why));
@@ -54,7 +55,7 @@ int roster_identity_start(struct node *n, struct roster_identity *ret, struct er
 
 /* ---- finding the cluster ---- */
 
-/* A node that has moved or was renamed listens so long for the node that it may be a clone of. */
+/* A node with a new address or name may be a clone. It listens this long for the original node. */
 enum { SEARCH_MS = 5000 };
 
 uint32_t roster_cluster_hash(const struct node *n)
@@ -91,7 +92,8 @@ static bool sees_only_foreign_nodes(const struct node *n)
     return foreign;
 }
 
-/* Was the data directory last used under another name? A row with an address ends that doubt. */
+/* Was the data directory last used under another name? This stops mattering once the node's own row
+ * has an address. */
 static bool is_renamed(const struct roster *r)
 {
     return r->identity.former_name[0] != '\0' && r->self->row.address[0] == '\0';
@@ -118,7 +120,8 @@ static bool is_found(const struct node *n, const char *address)
     if (is_first_start) {
         return sizes.has_matched || !r->identity.began_empty || !joins_only_others(n);
     }
-    /* Members send their tables only to the node that has the name in their view. */
+    /* Members send their tables only to the node that they know under this name, so a node whose
+     * table has matched a member's is not a clone. */
     if (sizes.has_matched && !is_renamed(r)) {
         return true;
     }

@@ -1,10 +1,11 @@
 /*
- * The keyring of a managed cluster (common/keyring.h) at one member. Each member has its ring's
- * stamp in a row of the shared table. A member that sees a greater stamp fetches that ring.
+ * The keyring of a managed cluster (common/keyring.h) at one member. Each member publishes the
+ * stamp (version) of its keyring in the shared table. A member that sees a greater stamp fetches
+ * that keyring.
  *
- * A node that has missed a rotation cannot read gossip any more, but its certificate still holds.
- * So the file remembers where members were, and those that do not answer in gossip are asked for
- * their rings from time to time.
+ * A node that has missed a rotation cannot decrypt gossip any more, but its certificate is still
+ * valid. So the keyring file remembers the members' addresses, and the node periodically requests
+ * the keyring from those members that gossip cannot reach.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -21,7 +22,8 @@
 #define ROW_KEY "keyring"
 enum {
     ANSWER_MS = 3000,
-    STEP_MS = 2000, /* a step lasts at least so long: what was sent with the keys before has come */
+    /* minimum length of a rotation step, so that packets with the previous keys have arrived */
+    STEP_MS = 2000,
     SEEK_ALONE_MS = 1000,
     SEEK_MS = 10000,
     PEERS_MS = 2000,
@@ -33,7 +35,7 @@ struct cluster_keyring {
     struct keyring_file file; /* as on disk */
     char stamp[KEYRING_STAMP_CAP];
     uint64_t changed_ms, seek_ms, peers_ms;
-    size_t turn; /* of the places that are asked */
+    size_t turn; /* index of the next address to try (place_at()) */
     unsigned fetches;
     void (*on_change)(void *arg);
     void *change_arg;
@@ -50,7 +52,7 @@ static bool is_live(const struct member *m)
     return m->alive && !m->hidden;
 }
 
-/* The members are told of a ring only when it is durable. */
+/* Writes the keyring to disk. Its stamp is published to the members only once it is durable. */
 static int store(struct cluster_keyring *k, const struct keyring_file *next, struct err *e)
 {
     struct node *n = k->node;
@@ -84,7 +86,8 @@ static void store_or_warn(struct cluster_keyring *k, const struct keyring_file *
     }
 }
 
-/* Compares a member's stamp with this node's; below 0 also when the member has told none. */
+/* Compares a member's stamp with this node's, like memcmp(). The result is also negative if the
+ * member has published no stamp. */
 static int compare_stamp(const struct cluster_keyring *k, const struct member *m)
 {
     struct table_row_view row;
@@ -95,7 +98,7 @@ static int compare_stamp(const struct cluster_keyring *k, const struct member *m
                : -1;
 }
 
-/* ---- where the members are ---- */
+/* ---- the members' addresses ---- */
 
 static void peer_add(struct keyring_file *f, const struct keyring_peer *p)
 {
@@ -123,7 +126,8 @@ static void peer_add_named(const struct node *n, struct keyring_file *f, const c
     }
 }
 
-/* Members that do not answer get half of the places at most: they may be behind a split. */
+/* Unreachable members are remembered too, as they may be behind a network split. They get at most
+ * half of the entries. */
 static void peers_add_members(const struct node *n, struct keyring_file *f)
 {
     for (int wants_live = 0; wants_live < 2; wants_live++) {
@@ -180,7 +184,8 @@ static void on_data(void *arg, struct http_call *call, struct str data)
 {
     struct fetch *f = arg;
 
-    memcpy(f->text + f->len, data.p, data.n); /* the call ends at body_max */
+    /* cannot overflow: the request fails beyond body_max */
+    memcpy(f->text + f->len, data.p, data.n);
     f->len += data.n;
 }
 
@@ -235,7 +240,8 @@ static bool is_live_at(const struct node *n, const char *host, uint16_t port)
     return false;
 }
 
-/* The remembered members, and then the places of cluster.join. Empty: there are fewer. */
+/* Returns address number `at`, counting the remembered members first and then the addresses of
+ * cluster.join. Returns an empty string past the end. */
 static struct str place_at(const struct cluster_keyring *k, size_t at)
 {
     struct str rest = str_of(k->node->settings.cluster.join);
@@ -252,7 +258,7 @@ static struct str place_at(const struct cluster_keyring *k, size_t at)
     return place;
 }
 
-/* Asks the next places at which gossip sees no live member. */
+/* Requests the keyring from the next addresses at which gossip sees no live member. */
 static void seek(struct cluster_keyring *k)
 {
     char host[SETTINGS_TEXT_MAX];
@@ -270,8 +276,9 @@ static void seek(struct cluster_keyring *k)
 
 /* ---- rotation ---- */
 
-/* Counts the nodes that keep the rotation from its next step, and writes their names if w is given.
- * A missing node could not follow a new authority, so that rotation waits for missing nodes too. */
+/* Counts the nodes that the rotation's next step waits for, and writes their names if w is not
+ * NULL. A rotation of the certificate authority also waits for missing nodes, which could not catch
+ * up later. */
 static size_t awaited(const struct cluster_keyring *k, struct json_w *w)
 {
     const struct node *n = k->node;
@@ -329,7 +336,7 @@ void cluster_keyring_status_write(const struct node *n, struct json_w *w)
     json_w_end(w);
 }
 
-/* ---- for others ---- */
+/* ---- functions for other parts ---- */
 
 const struct keyring_file *cluster_keyring(const struct node *n)
 {
@@ -352,7 +359,7 @@ int cluster_keyring_hand_out(const struct node *n, struct buf *out)
     return keyring_file_write(out, &f);
 }
 
-/* ---- the part ---- */
+/* ---- the hooks of this node_part ---- */
 
 static void on_tokens_stored(void *arg, int status)
 {
@@ -365,7 +372,8 @@ static void on_tokens_stored(void *arg, int status)
     }
 }
 
-/* A token that was revoked before the file could be rewritten stays revoked. */
+/* Moves the tokens of the keyring file into the shared table. Tokens that the table has seen are
+ * skipped, so a token that was revoked before the file could be rewritten stays revoked. */
 static int tokens_store(struct cluster_keyring *k, struct err *e)
 {
     struct table_shell *table = k->node->table;
@@ -382,7 +390,8 @@ static int tokens_store(struct cluster_keyring *k, struct err *e)
     return rc == 0 && k->file.tokens[0] != '\0' ? table_confirm(table, on_tokens_stored, k) : rc;
 }
 
-/* Also in a cluster with key files. The live member with the least id seals secrets anew. */
+/* The live member with the lowest id seals secrets that have an old key with the current key. This
+ * also applies to a cluster that uses key files. */
 static void reseal_in_turn(struct node *n)
 {
     const struct cluster_keyring *k = n->cluster->keyring;

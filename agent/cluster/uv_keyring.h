@@ -7,15 +7,18 @@
 
 extern const struct node_part cluster_keyring_part;
 
-/* Valid until the next event. NULL: the node is not managed, and nothing below may be called. */
+/* Returns the keyring, valid until the next event. Returns NULL if the node is not managed; then
+ * none of the functions below may be called. */
 const struct keyring_file *cluster_keyring(const struct node *n);
-/* on_change(arg) comes for each new version, before the members hear of it. One watcher. */
+/* Calls on_change(arg) for each new version of the keyring, before the version is published to the
+ * members. There is only one watcher. */
 void cluster_keyring_watch(struct node *n, void (*on_change)(void *arg), void *arg);
-/* Appends what a node needs to become a member: all keys, and where members are. */
+/* Appends what a node needs to become a member: all keys, and the addresses of members. */
 int cluster_keyring_hand_out(const struct node *n, struct buf *out);
-/* Begins a rotation, which the members finish by themselves. -EBUSY: one is under way; -Exxx. */
+/* Begins a key rotation, which the members finish by themselves. Returns 0, -EBUSY if a rotation is
+ * under way, or another -Exxx. */
 int cluster_keyring_rotate(struct node *n, bool with_authority, struct err *e);
-/* Writes the members of GET /v1/keys into the object that is open. No key is among them. */
+/* Writes the fields of GET /v1/keys into an open JSON object. They contain no secret key. */
 void cluster_keyring_status_write(const struct node *n, struct json_w *w);
 
 #endif

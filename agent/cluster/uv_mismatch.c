@@ -1,5 +1,5 @@
-/* Finds settings with which this node and other nodes refuse each other, for the warnings of a
- * Status. What one node's settings alone show is judged in common/settings.c. */
+/* Finds settings that make this node and other nodes refuse each other, for the warnings of a
+ * Status. Problems that show in one node's settings alone are detected in common/settings.c. */
 #include <stdio.h>
 
 #include "agent/cluster/rows.h"
@@ -73,14 +73,15 @@ unsigned cluster_mismatch_warnings(const struct node *n)
 
     for (size_t i = 0; i < GOSSIP_MISMATCHES; i++) {
         const struct cluster_refusals *r = &n->cluster->refusals[i];
-        /* Only a real member gets as far as the versions, and the core reports those rarely. */
+        /* One version mismatch is enough: only a real member gets as far as the version check, and
+         * the gossip core reports that rarely. */
         const uint64_t least = i == GOSSIP_MISMATCH_VSN ? 1 : REFUSALS_MIN;
         bits |= r->count >= least && is_recent(n, r) ? gossip_bits[i] : 0;
     }
     return bits | (n->cluster->has_foreign_secret ? ROW_WARN_SECRETS_KEY : 0);
 }
 
-/* NULL: no setting keeps this node from working with the member. */
+/* Returns why this node cannot work with the member, or NULL if no setting prevents it. */
 static const char *mismatch_of(const struct node *n, const struct member *m)
 {
     if (!m->alive || m->port == 0 || m->outdated) {

@@ -1,4 +1,4 @@
-/* How members are asked, and files go from one to the other. */
+/* HTTP requests to members, and file transfers between members. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -23,7 +23,7 @@ bool peer_target(const struct node *n, struct str name, struct http_target *ret)
     if (m == NULL || m->port == 0) {
         return false;
     }
-    /* Its certificate must be for its name. */
+    /* The member's certificate must be valid for the member's name. */
     *ret = (struct http_target){
         .host = m->host, .port = m->port, .tls = n->tls, .tls_name = m->name
     };
@@ -40,7 +40,7 @@ struct http_client *peer_streams(struct node *n)
     return n->cluster->streams;
 }
 
-/* ---- questions ---- */
+/* ---- requests ---- */
 
 struct peer_call {
     struct node *node;
@@ -71,7 +71,7 @@ static void call_data(void *arg, struct http_call *call, struct str data)
     (void)buf_addstr(&c->answer, data);
 }
 
-/* Failures that say: no byte of it was read there. */
+/* Does this error prove that the peer has read no byte of the request? */
 static bool never_came(int rc)
 {
     return rc == -ECONNREFUSED || rc == -EHOSTUNREACH || rc == -ENETUNREACH || rc == -EAGAIN ||
@@ -87,7 +87,7 @@ static void call_done(void *arg, struct http_call *call, int rc, int status, con
     end.why = why != NULL ? why : "";
     if (rc == 0 && status != 200) {
         end.rc = -EREMOTEIO;
-        end.never = true; /* every refusal is one before anything was taken */
+        end.never = true; /* a peer that refuses a request has not acted on it */
         (void)snprintf(refusal, sizeof(refusal), "it answered %d: %.200s", status,
                        buf_cstr(&c->answer));
         end.why = refusal;
@@ -146,7 +146,7 @@ struct peer_call *peer_cancel(struct peer_call *c)
     return NULL;
 }
 
-/* ---- a body into a file ---- */
+/* ---- downloading into a file ---- */
 
 struct write_job {
     int fd;
@@ -156,13 +156,13 @@ struct write_job {
 };
 
 struct peer_fetch {
-    struct http_call *http; /* NULL once all bytes came */
+    struct http_call *http; /* NULL once the whole body has arrived */
     struct write_job *job;
     struct scope_defer failed;
     struct scope_hook remove;
-    int dirfd; /* where its file is */
+    int dirfd; /* the directory of the file */
     char name[64];
-    int rc; /* of a failure at the start */
+    int rc; /* the error, if the download could not be started */
     bool paused;
     uint64_t left;
     struct buf fill;
@@ -195,7 +195,7 @@ static void write_work(void *p)
 
 static void fetch_over(struct peer_fetch *f, int rc, const char *why)
 {
-    scope_hook_remove(&f->remove); /* the file is the caller's */
+    scope_hook_remove(&f->remove); /* from here on the caller owns the file */
     (void)scope_end(scope_of(f));
     f->fn(f->arg, rc, why);
 }
@@ -236,7 +236,7 @@ static void fetch_data(void *arg, struct http_call *call, struct str data)
     struct peer_fetch *f = arg;
 
     if (data.n > f->left || buf_addstr(&f->fill, data) != 0) {
-        f->left = UINT64_MAX; /* not what was promised */
+        f->left = UINT64_MAX; /* too long, or not buffered: fetch_done() will fail */
         return;
     }
     f->left -= data.n;
@@ -317,7 +317,7 @@ struct peer_fetch *peer_fetch_cancel(struct peer_fetch *f)
     return NULL;
 }
 
-/* ---- a file to a member ---- */
+/* ---- uploading a file to a member ---- */
 
 struct http_call *peer_put_file(struct node *n, const char *peer, const char *target, int fd,
                                 uint64_t bytes, const struct http_call_events *events)

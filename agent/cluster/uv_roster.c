@@ -13,7 +13,7 @@ static struct roster *roster_of(const struct node *n)
     return n->cluster->roster;
 }
 
-/* Where the node with this id is, or would be. */
+/* Returns the index of the node with this id, or the index at which to insert it. */
 static size_t position(const struct roster *r, uint32_t id)
 {
     size_t low = 0;
@@ -37,7 +37,7 @@ struct roster_node *roster_find(const struct node *n, uint32_t id)
     return at < r->len && r->nodes[at]->id == id ? r->nodes[at] : NULL;
 }
 
-/* ---- questions ---- */
+/* ---- queries ---- */
 
 enum roster_state roster_state_of(const struct node *n, uint32_t id)
 {
@@ -104,7 +104,8 @@ size_t roster_size(const struct node *n)
     return roster_of(n)->counted.len;
 }
 
-/* The number of a zone is the position of its first node that counts. SIZE_MAX: it has none. */
+/* Returns a zone's number: the position of the zone's first node among the nodes that count.
+ * Returns SIZE_MAX for "" and for a zone without such a node. */
 static size_t zone_number(const struct roster *r, const char *zone)
 {
     size_t at = 0;
@@ -243,7 +244,7 @@ void roster_update(struct node *n, struct roster_node *node)
     }
 }
 
-/* NULL: there is no room, or the name is none. */
+/* Returns NULL if the roster is full, or the name is empty or too long. */
 static struct roster_node *find_or_add(struct node *n, struct str name)
 {
     struct roster *r = roster_of(n);
@@ -291,7 +292,7 @@ static void on_row(void *arg, const struct table_row_view *row, const struct tab
     const struct str name = str_slice(key, strlen(ROSTER_KEY_NODE), key.n);
     struct roster_row said = { .state = ROSTER_SERVING };
 
-    /* This node knows its own row better than the table does, and writes the row again. */
+    /* Ignore the table's version of this node's own row: roster_write_tick() overwrites it. */
     if (!str_starts(key, ROSTER_KEY_NODE) || str_eqs(name, roster_of(n)->self->name) ||
         (row != NULL && roster_row_parse(row->value, &said, NULL) != 0)) {
         return;
@@ -355,7 +356,8 @@ static void tick(struct node *n)
 
 /* ---- start and end ---- */
 
-/* What this node's row said when the node last ran on this disk still holds, but for a leave. */
+/* Adds this node. If its stored row is for this disk, the address and a drain are restored from the
+ * row, but a leave is not. */
 static void add_self(struct node *n)
 {
     struct roster *r = roster_of(n);

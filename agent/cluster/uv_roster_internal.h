@@ -8,24 +8,25 @@
 struct roster_node {
     uint32_t id;
     char name[RUN_NODE_CAP];
-    struct roster_row row; /* all zero without has_row; of this node: what its row should say */
+    /* all zero unless has_row; for this node: the row that it should publish */
+    struct roster_row row;
     bool has_row;
     bool alive;          /* as gossip says */
-    bool said_goodbye;   /* its last word in gossip was that it stops */
-    uint64_t missing_ms; /* how long this process has seen it not alive */
-    /* As of the present version. */
+    bool said_goodbye;   /* the node has announced in gossip that it stops */
+    uint64_t missing_ms; /* how long this process has seen the node not alive */
+    /* These two belong to the roster's current version. */
     enum roster_state state;
     bool counts;
 };
 
 struct roster {
     struct roster_identity identity;
-    bool found; /* this node has found its cluster, and no twin has its place there */
+    bool found; /* this node has found its cluster, and no clone of this node is a member */
     struct roster_node *self;
     struct roster_node *nodes[ROSTER_NODES_MAX]; /* ordered by id; this node is among them */
     size_t len;
     uint64_t version;
-    /* The nodes that count. */
+    /* The nodes whose replicas count (roster_counts()). */
     uint32_t ids[ROSTER_NODES_MAX];
     uint16_t zones[ROSTER_NODES_MAX];
     struct roster_nodes counted;
@@ -33,32 +34,32 @@ struct roster {
         uint64_t version, lacking;
     } reports[ROSTER_ITEMS];
     uint64_t looked_ms, written_ms;
-    uint64_t resumed_ms;    /* the first look after this process started or stalled */
-    uint64_t stalled_ms;    /* the same, but not after a start; 0: never */
+    uint64_t resumed_ms;    /* time of the first tick after this process started or stalled */
+    uint64_t stalled_ms;    /* time of the first tick after the last stall; 0: no stall so far */
     uint64_t away_until_ms; /* resumed_ms, or when a new node met its first member */
     struct scope_timer ask;
 };
 
 struct roster_node *roster_find(const struct node *n, uint32_t id);
-/* Call it after a change of the node's fields. */
+/* Recomputes the node's `state` and `counts`. Call it after changing the node's other fields. */
 void roster_update(struct node *n, struct roster_node *node);
 
 /* uv_catch_up.c */
-/* Returns the milliseconds since the last look; 0 after a start or a stall. */
+/* Returns the milliseconds since the last tick; 0 after a start or a stall. */
 uint64_t roster_catch_up_tick(struct node *n);
-/* Call it for a live member, before the roster has that member. */
+/* Starts a check for missed writes. Call it for a live member, before adding it to the roster. */
 void roster_catch_up_member(struct node *n);
 
 /* uv_roster_write.c */
 void roster_write_tick(struct node *n);
 int roster_remove_rows(struct node *n, const char *name, table_done_fn *done, void *arg,
                        struct err *e);
-/* The value of the label `zone` in a list of labels. */
+/* Copies the value of the label `zone` from a list of labels; "" if there is no such label. */
 void roster_zone_of_labels(const char *labels, char ret[ROSTER_TEXT_CAP]);
 
-/* uv_identity.c: reads db/identity, or makes it. */
+/* uv_identity.c: reads the file db/identity, or creates it. */
 int roster_identity_start(struct node *n, struct roster_identity *ret, struct err *e);
-/* Sets roster.found when its time has come. */
+/* Sets roster.found once this node has found its cluster and no clone of itself. */
 void roster_identity_tick(struct node *n);
 
 #endif

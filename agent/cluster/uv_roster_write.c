@@ -1,10 +1,10 @@
 /*
- * Writing the roster's rows. Each node writes its own, and again when the table says otherwise.
- * The live node with the lowest id also writes for the nodes that cannot:
+ * Writes the roster's rows. Each node writes its own row, and writes it again whenever the table
+ * has a different one. The live node with the lowest id also writes for the nodes that cannot:
  *
  *   a member of release 0.3.0 ─> its row
  *   missing for cluster.repair_after ─> dropped ─┬─ no item lacks a replica ─> repaired
- *   leaving, and said goodbye ─> removed ────────┘                 a day later the row is deleted
+ *   leaving, and has stopped ─> removed ─────────┘                 a day later the row is deleted
  */
 #include <errno.h>
 #include <stdio.h>
@@ -17,7 +17,8 @@
 
 enum {
     WRITE_MS = 1000,
-    COUNT_MS = 60 * 1000, /* after a node was dropped, all nodes have counted what they lack */
+    /* time for all nodes to count their missing replicas after a node was dropped */
+    COUNT_MS = 60 * 1000,
     KEEP_MS = 24 * 3600 * 1000,
     KEY_CAP = sizeof ROSTER_KEY_OFFER + RUN_NODE_CAP,
 };
@@ -54,7 +55,7 @@ static void put_row(struct node *n, const char *name, const struct roster_row *r
     }
 }
 
-/* The capability row goes with its node, so the roster keeps a copy. */
+/* A capability row disappears together with its node, so the roster keeps a copy. */
 static void put_offer(struct node *n, const char *name)
 {
     AUTO_BUF struct buf copy = BUF_INIT(table_type_info(TABLE_CAPABILITY)->value_max + 1);
@@ -152,7 +153,8 @@ int roster_remove_rows(struct node *n, const char *name, table_done_fn *done, vo
     char offer[KEY_CAP];
     char node[KEY_CAP];
 
-    (void)key_of(ROSTER_KEY_NODE, name, node); /* name goes with its row */
+    /* copy it first: `name` is freed with the node's row */
+    (void)key_of(ROSTER_KEY_NODE, name, node);
     (void)table_remove(n->table, TABLE_ROSTER, key_of(ROSTER_KEY_OFFER, name, offer), NULL, NULL,
                        NULL);
     return table_remove(n->table, TABLE_ROSTER, str_of(node), done, arg, e);
@@ -189,13 +191,14 @@ static void write_for_absent(struct node *n, const struct roster_node *node)
     const int64_t now_us = sys_wall_us();
     struct roster_row row = node->row;
 
-    /* A node that has just started has not heard yet which members are alive. */
+    /* Wait COUNT_MS before changing a dropped node's row: just after its start, this node has not
+     * heard yet which members are alive. */
     if (node->counts || !node->has_row || (node->missing_ms < COUNT_MS && row.dropped_us != 0)) {
         return;
     }
     if (row.dropped_us == 0 && node->state == ROSTER_LEAVING &&
         node->missing_ms <= n->settings.cluster.repair_after_ms) {
-        return; /* its goodbye may still come */
+        return; /* the node may still announce that it has stopped */
     }
     if (row.repaired_us != 0 && (now_us - row.repaired_us) / 1000 > KEEP_MS) {
         log_info("node '%s' is removed from the roster: it has been away for a day", node->name);
@@ -226,7 +229,7 @@ void roster_write_tick(struct node *n)
     if (!writes_for_others(n)) {
         return;
     }
-    for (size_t i = r->len; i-- > 0;) { /* a removal moves only the nodes behind it */
+    for (size_t i = r->len; i-- > 0;) { /* backwards, because a removal shifts the later nodes */
         if (r->nodes[i]->alive) {
             write_for_older(n, r->nodes[i]);
         } else {

@@ -1,6 +1,6 @@
-/* Secrets: sealed under the cluster's key before they go anywhere, kept and replicated by the table
- * only so. The keys are a managed cluster's, or a file that every node has (secrets.key_file); a
- * lone node makes its own. */
+/* Secrets. They are sealed (encrypted) with the cluster's key first, and the table stores and
+ * replicates only the sealed form. The keys come from a managed cluster's keyring, or from a file
+ * that every node has (secrets.key_file). A single node generates its own key. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -47,7 +47,7 @@ int cluster_secrets_start(struct node *n, struct err *e)
     struct err why = { 0 };
 
     if (n->settings.cluster.managed) {
-        return 0; /* uv_keyring.c has them */
+        return 0; /* uv_keyring.c supplies the keys */
     }
     (void)snprintf(own, sizeof own, "%s/db/secrets.key", n->settings.node.data_dir);
     if (path[0] == '\0') {
@@ -94,7 +94,8 @@ static bool is_ascii_text(struct str s)
     return true;
 }
 
-/* A key of random bytes may begin like a byte-order mark, but does not go on like ASCII. */
+/* The converted text is used only if it is ASCII, because a binary key may happen to begin like a
+ * byte-order mark. */
 int cluster_secret_text(struct node *n, struct str name, struct buf *out, struct err *e)
 {
     AUTO_WIPED struct buf text = BUF_INIT(2 * CLUSTER_SECRET_MAX);
@@ -176,7 +177,7 @@ void cluster_secrets_reseal(struct node *n)
     }
 }
 
-/* Never less than what is in them. */
+/* Returns an upper bound for the total size of the job's secrets after decryption. */
 static size_t sealed_size(struct node *n, const struct job *job)
 {
     size_t sum = 1;
@@ -201,14 +202,15 @@ uint64_t cluster_secrets_stamp(struct node *n, const struct job *job)
         struct str name;
         (void)job_secret_file(job->secrets.v[i], &name);
         if (table_get(table_core(n->table), TABLE_SECRET, STR(""), name, &row)) {
-            stamp = map_hash(stamp, i, row.value.p, row.value.n); /* of what is sealed */
+            stamp = map_hash(stamp, i, row.value.p, row.value.n); /* hashes the sealed bytes */
         }
     }
     return stamp;
 }
 
-/* A variable is text: UTF-8 without a byte-order mark or a last line break. Appends that text to
- * `texts`, which has room for it, and points *bytes there. */
+/* Converts a secret into the value of an environment variable: UTF-8 without a byte-order mark or a
+ * final line break. Appends the text to `texts`, which must have enough space, and points *bytes at
+ * it. */
 static int make_variable(struct str name, struct str *bytes, struct buf *texts, struct err *e)
 {
     const size_t from = texts->len;
@@ -243,9 +245,10 @@ int cluster_secrets_of(struct node *n, const struct job *job, const struct sandb
     if (len == 0) {
         return 0;
     }
-    /* As large as it will be from the start: what grows leaves copies behind that nobody wipes. */
+    /* Reserve the final size now: a buffer that grows leaves unwiped copies of the secrets behind.
+     */
     size_t room = sealed_size(n, job);
-    const size_t recoded = room * 3 / 2; /* UTF-16 grows by so much at most */
+    const size_t recoded = room * 3 / 2; /* the most that UTF-16 grows as UTF-8 */
     if (buf_reserve(&plain, room + recoded) == NULL ||
         buf_reserve(out, SANDBOX_SECRETS_HEAD + recoded + more_bytes) == NULL) {
         return err_set(e, -ENOMEM, "the run's secrets");
@@ -287,7 +290,8 @@ int cluster_secret_derive(const struct node *n, struct str purpose, uint8_t ret[
 
 struct secret_write {
     struct query *query;
-    bool ours_only; /* sealed with a key of this node's own, and there are others */
+    /* sealed with a key that only this node has, although there are other members */
+    bool ours_only;
 };
 
 static void on_secret(void *arg, int status)
@@ -325,7 +329,8 @@ void cluster_secret_put(struct node *n, struct str name, struct str value, answe
     }
     if (rc != 0) {
         mem_free(x);
-        /* Pool: the API has asked for the prefix's share in the same step. */
+        /* Pool: the table. The API has checked the tenant prefix's share of it in the same loop
+         * step. */
         query_refuse(q, rc == -EDQUOT || rc == -E2BIG ? ANSWER_QUEUE_FULL : ANSWER_INTERNAL, "%s",
                      e.code != 0 ? err_text(&e) : err_name(rc));
         return;

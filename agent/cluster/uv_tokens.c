@@ -1,4 +1,4 @@
-/* The cluster's tokens: rows of the table, one line of common/token.h each. */
+/* The cluster's tokens. Each is a row of the shared table, in the line format of common/token.h. */
 #include "agent/cluster/uv_cluster_internal.h"
 #include "common/log.h"
 
@@ -8,7 +8,7 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
     const char *what = row == NULL ? "is revoked" : old == NULL ? "is known here" : "has changed";
     struct str key = str_slice(row != NULL ? row->key : old->key, 0, 64);
 
-    /* Who asked for it stands in the log of the node that was asked. */
+    /* The node that received the API request logs which caller made the change. */
     log_info("audit: the token '%.*s' of the cluster %s", STR_ARG(key), what);
     if (n->cluster->on_tokens != NULL) {
         n->cluster->on_tokens(n->cluster->tokens_arg);
